@@ -34,9 +34,6 @@ import (
 	"fleet/node/system/service"
 )
 
-// env adds this package's methods to kit.Env, the environment of the running command.
-type env struct{ *kit.Env }
-
 // Main runs one command line and returns the exit code. version and commit identify the build.
 func Main(args []string, version, commit string) int {
 	return mainWith(args, version, commit, service.Open)
@@ -53,7 +50,7 @@ func mainWith(args []string, version, commit string, manager func() (service.Man
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 
 	prompted := false
-	e := &env{&kit.Env{
+	env := &kit.Env{
 		In:     os.Stdin,
 		Out:    os.Stdout,
 		Err:    os.Stderr,
@@ -79,12 +76,12 @@ func mainWith(args []string, version, commit string, manager func() (service.Man
 			prompted = true
 			return kit.ReadHidden(ctx, os.Stdin)
 		},
-	}}
-	if e.OutTTY {
-		e.Width, _, _ = term.GetSize(int(os.Stdout.Fd())) // 0 (no limit) if the width is unknown
+	}
+	if env.OutTTY {
+		env.Width, _, _ = term.GetSize(int(os.Stdout.Fd())) // 0 (no limit) if the width is unknown
 	}
 
-	code := e.execute(ctx, args)
+	code := execute(ctx, env, args)
 	if prompted && code != kit.ExitDone {
 		kit.DiscardInput(os.Stdin) // the shell would run the remaining lines of a pasted secret
 	}
@@ -104,72 +101,72 @@ func homeDir() string {
 	return ""
 }
 
-func (e *env) execute(ctx context.Context, args []string) int {
+func execute(ctx context.Context, env *kit.Env, args []string) int {
 	if len(args) > 1 && args[1] == kit.CompleteCommand {
-		e.Complete(ctx, e.commandTree(), args[2:])
+		env.Complete(ctx, commandTree(env), args[2:])
 		return kit.ExitDone
 	}
 
 	// fleet starts these internal commands itself. They are not in the command tree.
 	if len(args) == 3 && args[1] == upgrade.GuardCommand {
-		return e.Fail(hostcmd.On(e.Env).Guard(ctx, args[2]))
+		return env.Fail(hostcmd.Guard(ctx, env, args[2]))
 	}
 	if len(args) == 3 && args[1] == process.KeeperCommand {
-		return e.Fail(process.Keep(ctx, args[2]))
+		return env.Fail(process.Keep(ctx, args[2]))
 	}
 	if len(args) == 3 && args[1] == patch.WorkCommand {
 		// Cancellation may send SIGTERM twice. The worker must not exit before the host is in a
 		// consistent state.
 		signal.Notify(make(chan os.Signal, 1), syscall.SIGTERM)
-		code, err := patch.Work(ctx, args[2], e.Out, e.Err)
-		return max(code, e.Fail(err))
+		code, err := patch.Work(ctx, args[2], env.Out, env.Err)
+		return max(code, env.Fail(err))
 	}
 	if len(args) == 3 && args[1] == patch.EnsureCommand {
 		// Catch these signals, so that neither a second SIGTERM nor a broken pipe to the agent
 		// interrupts a package transaction.
 		signal.Notify(make(chan os.Signal, 1), syscall.SIGTERM, syscall.SIGPIPE)
-		return e.Fail(patch.Ensure(ctx, args[2], e.Out, e.Err))
+		return env.Fail(patch.Ensure(ctx, args[2], env.Out, env.Err))
 	}
 	if len(args) == 3 && args[1] == session.ChildCommand {
 		signal.Reset(syscall.SIGTERM) // session.Child ignores ctx, so let SIGTERM kill the process
-		return e.Fail(session.Child(args[2]))
+		return env.Fail(session.Child(args[2]))
 	}
 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	out := &kit.Results{W: e.Out, Width: e.Width, OnBrokenPipe: cancel}
+	out := &kit.Results{W: env.Out, Width: env.Width, OnBrokenPipe: cancel}
 
 	// A command records state in its environment, so it gets a copy.
-	current := &env{new(*e.Env)}
+	current := new(*env)
 	current.Out = out
 
-	err := current.invoke(ctx, args)
+	err := invoke(ctx, current, args)
 	err = current.CheckComplete(err)
 	return current.Fail(out.Outcome(err))
 }
 
-func (e *env) invoke(ctx context.Context, args []string) error {
+func invoke(ctx context.Context, env *kit.Env, args []string) error {
 	words := args[min(1, len(args)):]
-	tree := e.commandsFor(words)
+	tree := commandsFor(env, words)
 
-	e.Notes(dashNotes(args))
+	env.Notes(dashNotes(args))
 	line, err := arrange(tree, words)
 	if err != nil {
 		return err
 	}
-	e.Notes(line.flagNotes())
+	env.Notes(line.flagNotes())
 	if line.help {
-		e.writeHelp(tree, line)
+		writeHelp(env, tree, line)
 		return nil
 	}
 
-	if err := line.checkRun(e.In); err != nil {
+	if err := line.checkRun(env.In); err != nil {
 		return err
 	}
-	if err := e.checkEmptyValues(line); err != nil {
+	if err := checkEmptyValues(env, line); err != nil {
 		return err
 	}
-	if err := e.expandShortIDs(ctx, line); err != nil {
+	if err := expandShortIDs(ctx, env, line); err != nil {
 		return err
 	}
 

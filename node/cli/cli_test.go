@@ -58,9 +58,9 @@ func golden(t *testing.T, name, got string) {
 
 var testNow = time.Date(2026, 7, 7, 12, 0, 0, 0, time.UTC)
 
-// world is an env whose streams and environment the test controls.
+// world is an environment whose streams and environment the test controls.
 type world struct {
-	*env
+	*kit.Env
 	stdin          *bytes.Buffer
 	stdout, stderr bytes.Buffer
 	vars           map[string]string
@@ -69,14 +69,14 @@ type world struct {
 func newWorld(t *testing.T) *world {
 	t.Helper()
 	w := &world{stdin: &bytes.Buffer{}, vars: map[string]string{}}
-	w.env = &env{&kit.Env{
+	w.Env = &kit.Env{
 		In: w.stdin, Out: &w.stdout, Err: &w.stderr, Getenv: func(k string) string { return w.vars[k] },
 		Home: t.TempDir(), Hostname: func() (string, error) { return "web1.example.net", nil },
 		Now: func() time.Time { return testNow }, Version: "1.2.3",
 		Password: func() ([]byte, error) { return nil, io.EOF },
 		Manager:  func() (service.Manager, error) { return nil, errNoManager },
 		Program:  func() (string, error) { return "/usr/bin/fleet", nil }, ReadyTimeout: 30 * time.Second,
-	}}
+	}
 	return w
 }
 
@@ -86,7 +86,7 @@ func (w *world) run(t *testing.T, args ...string) int {
 	t.Helper()
 	w.stdout.Reset()
 	w.stderr.Reset()
-	return w.execute(t.Context(), append([]string{"fleet"}, args...))
+	return execute(t.Context(), w.Env, append([]string{"fleet"}, args...))
 }
 
 // leaves calls f for each command without subcommands.
@@ -102,7 +102,7 @@ func leaves(tree []*cli.Command, path []*cli.Command, f func(path []*cli.Command
 }
 
 func TestEveryCommandHasHelp(t *testing.T) {
-	leaves(newWorld(t).commandTree(), nil, func(path []*cli.Command) {
+	leaves(commandTree(newWorld(t).Env), nil, func(path []*cli.Command) {
 		c := path[len(path)-1]
 		name := (&line{path: path}).name()
 		for _, want := range []string{"Example", "Exit codes: 0", "  " + name} {
@@ -153,14 +153,14 @@ func TestHelp(t *testing.T) {
 			walk(c.Subcommands, words)
 		}
 	}
-	walk(w.commandTree(), nil)
+	walk(commandTree(w.Env), nil)
 	if w.run(t); !strings.HasPrefix(w.stdout.String(), "fleet: manage your hosts") {
 		t.Error("no arguments: no help")
 	}
 }
 
 func TestArrange(t *testing.T) {
-	tree := newWorld(t).commandTree()
+	tree := commandTree(newWorld(t).Env)
 	tests := []struct {
 		line string
 		want string // the rearranged command line that is passed to urfave/cli
@@ -344,7 +344,7 @@ func TestTokenIsNeverAnArgument(t *testing.T) {
 			t.Errorf("%d: %s", code, w.stderr.String())
 		}
 	}
-	leaves(newWorld(t).commandTree(), nil, func(path []*cli.Command) {
+	leaves(commandTree(newWorld(t).Env), nil, func(path []*cli.Command) {
 		for _, f := range path[len(path)-1].Flags {
 			for _, n := range f.Names() {
 				if n == "token" || strings.Contains(n, "passphrase-") || n == "password" {
@@ -384,7 +384,7 @@ func TestTokenSources(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			w := newWorld(t)
 			tt.set(w)
-			got, err := hostcmd.On(w.Env).Token(tt.path, "")
+			got, err := hostcmd.Token(w.Env, tt.path, "")
 			if err != nil || got.Encode() != want.Encode() {
 				t.Errorf("got another token, or %v", err)
 			}
@@ -392,7 +392,7 @@ func TestTokenSources(t *testing.T) {
 	}
 	w := newWorld(t)
 	w.vars["FLEET_TOKEN"] = "fleet1_" + strings.Repeat("secret", 300)
-	if _, err := hostcmd.On(w.Env).Token("", ""); err == nil || strings.Contains(err.Error(), "secret") {
+	if _, err := hostcmd.Token(w.Env, "", ""); err == nil || strings.Contains(err.Error(), "secret") {
 		t.Errorf("a damaged token: %v", err)
 	}
 }
@@ -588,7 +588,7 @@ func TestStaleIsOffered(t *testing.T) {
 		{nil, nil, "start it"},
 	} {
 		app := &cli.App{ExitErrHandler: func(*cli.Context, error) {}, Commands: []*cli.Command{
-			kit.Leaf(&cli.Command{Name: "c", Flags: tt.flags}, 0, 0, func(*cli.Context) error {
+			new(kit.Env).Leaf(&cli.Command{Name: "c", Flags: tt.flags}, 0, 0, func(*kit.Env, *cli.Context) error {
 				return fleet.Errorf(fleet.NoQuorum, "no quorum").WithHint("start it")
 			}),
 		}}

@@ -248,7 +248,7 @@ func (w *world) follow(ctx context.Context, t *testing.T, script string) (exit c
 	out := &signalingWriter{Writer: &w.stdout, wrote: make(chan struct{}, 1)}
 	w.Out, exit = out, make(chan int, 1)
 	go func() {
-		exit <- w.execute(ctx, []string{"fleet", "run", "--all", "--live", "--", "echo began; " + script})
+		exit <- execute(ctx, w.Env, []string{"fleet", "run", "--all", "--live", "--", "echo began; " + script})
 	}()
 	select {
 	case <-out.wrote:
@@ -297,7 +297,7 @@ func TestInterruptOnATerminal(t *testing.T) {
 		t.Errorf("cancelled: exit %d: %s%s", code, w.stdout.String(), w.stderr.String())
 	}
 	// SIGTERM does not prompt, because the terminal may be unattended.
-	if sending.On(w.Env).PromptOnInterrupt(sending.NewAnswers("c"), kit.Interrupted{Signal: syscall.SIGTERM}, &sending.Progress{}, nil) != nil {
+	if sending.PromptOnInterrupt(w.Env, sending.NewAnswers("c"), kit.Interrupted{Signal: syscall.SIGTERM}, &sending.Progress{}, nil) != nil {
 		t.Error("SIGTERM caused a prompt")
 	}
 }

@@ -10,15 +10,16 @@ import (
 
 // With a wrong name, commandsFor would build the wrong command, or all of them.
 func TestTopCommandsHaveTheirNames(t *testing.T) {
-	for _, top := range newWorld(t).topCommands() {
-		if got := top.build().Name; got != top.name {
+	w := newWorld(t)
+	for _, top := range topCommands() {
+		if got := top.build(w.Env).Name; got != top.name {
 			t.Errorf("the command %q is listed as %q", got, top.name)
 		}
 	}
 }
 
 func TestPreviewedCommandsExist(t *testing.T) {
-	tree := newWorld(t).commandTree()
+	tree := commandTree(newWorld(t).Env)
 	for noun, verbs := range previewed {
 		below := tree
 		for word := range strings.FieldsSeq(noun) {

@@ -292,8 +292,8 @@ func FuzzComplete(f *testing.F) {
 		if len(words) == 0 {
 			t.Fatal("no word at the cursor")
 		}
-		e := &env{&kit.Env{Getenv: func(string) string { return "" }, Now: time.Now}}
-		r := e.NewCompleter(t.Context()).Completions(e.commandTree(), words)
+		env := &kit.Env{Getenv: func(string) string { return "" }, Now: time.Now}
+		r := env.NewCompleter(t.Context()).Completions(commandTree(env), words)
 		for _, v := range r.Values {
 			if strings.ContainsAny(v.Value, "\n\t$`;|&<>\"'\\") && !strings.HasPrefix(v.Value, "-") {
 				t.Errorf("%q offers %q", line, v.Value)
@@ -315,9 +315,9 @@ func TestCompletionCoversHelpPlaceholders(t *testing.T) {
 		t.Errorf("%s, %s: nothing completes %s: offer values for it beside the command, or add it to notCompleted",
 			(&line{path: path}).name(), where, kind)
 	}
-	leaves(w.commandTree(), nil, func(path []*cli.Command) {
+	leaves(commandTree(w.Env), nil, func(path []*cli.Command) {
 		c := path[len(path)-1]
-		e := w.env.NewCompleter(t.Context())
+		e := w.NewCompleter(t.Context())
 		for _, f := range c.Flags {
 			doc, ok := f.(cli.DocGenerationFlag)
 			if _, isBool := f.(*cli.BoolFlag); !ok || isBool {

@@ -28,11 +28,11 @@ var zshCompletion string
 //go:embed completion/fleet.fish
 var fishCompletion string
 
-func (e *env) completionCommand() *cli.Command {
+func completionCommand(env *kit.Env) *cli.Command {
 	scripts := map[string]string{"bash": bashCompletion, "zsh": zshCompletion, "fish": fishCompletion}
 	shells := []string{"bash", "zsh", "fish"}
 
-	return kit.Leaf(&cli.Command{
+	return env.Leaf(&cli.Command{
 		Name:      "completion",
 		Category:  kit.CategoryMe,
 		ArgsUsage: "bash|zsh|fish",
@@ -48,7 +48,7 @@ Examples:
   fleet completion fish > ~/.config/fish/completions/fleet.fish
 
 Exit codes: 0 success, 64 usage error`,
-	}, 1, 1, func(c *cli.Context) error {
+	}, 1, 1, func(env *kit.Env, c *cli.Context) error {
 		shell := c.Args().First()
 		script, ok := scripts[shell]
 		if !ok {
@@ -59,7 +59,7 @@ Exit codes: 0 success, 64 usage error`,
 			return err
 		}
 
-		_, err := io.WriteString(e.Out, script)
+		_, err := io.WriteString(env.Out, script)
 		return err
 	})
 }

@@ -27,7 +27,7 @@ func TestUnreadableCredential(t *testing.T) {
 // The known_hosts file in the credential directory must not be listed as a context.
 func TestKnownHostsIsNotAContext(t *testing.T) {
 	w := newWorld(t)
-	known, err := sessioncmd.On(w.Env).KnownHosts()
+	known, err := sessioncmd.KnownHosts(w.Env)
 	if err != nil {
 		t.Fatal(err)
 	}

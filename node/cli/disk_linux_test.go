@@ -48,7 +48,7 @@ func TestFullDisk(t *testing.T) {
 		a := newWorld(t)
 		a.Now = time.Now
 		agents.Go(func() {
-			if code := a.execute(ctx, []string{"fleet", "agent", "--config", f.spec.Config, "--log-level", "error"}); code != 0 {
+			if code := execute(ctx, a.Env, []string{"fleet", "agent", "--config", f.spec.Config, "--log-level", "error"}); code != 0 {
 				t.Errorf("agent: exit %d: %s", code, a.stderr.String())
 			}
 		})

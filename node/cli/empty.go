@@ -71,9 +71,9 @@ func ruleFor[T any](rules map[string]T, command, flag string) T {
 
 // checkEmptyValues reports the empty values of a line. On a terminal, it asks before the command
 // continues without an account, directory, file or context that the user meant to give.
-func (e *env) checkEmptyValues(l *line) error {
+func checkEmptyValues(env *kit.Env, l *line) error {
 	for _, warning := range l.warnings {
-		e.Say("warning: " + warning)
+		env.Say("warning: " + warning)
 	}
 
 	mustAsk := false
@@ -86,22 +86,22 @@ func (e *env) checkEmptyValues(l *line) error {
 			continue
 		}
 
-		if effect := e.emptyEffect(l, flag); effect != "" {
-			e.Say(fmt.Sprintf("warning: --%s is empty, so %s", name, effect))
+		if effect := emptyEffect(env, l, flag); effect != "" {
+			env.Say(fmt.Sprintf("warning: --%s is empty, so %s", name, effect))
 		} else {
-			e.Say(fmt.Sprintf("warning: --%s has an empty value; check for an unset shell variable", name))
+			env.Say(fmt.Sprintf("warning: --%s has an empty value; check for an unset shell variable", name))
 		}
 		mustAsk = mustAsk || namesAccountOrPlace(flag)
 	}
 
 	if i := slices.Index(l.rest, ""); i >= 0 && !takesAnyText(l.leaf()) {
-		e.Say(fmt.Sprintf("warning: argument %d has an empty value; check for an unset shell variable", i+1))
+		env.Say(fmt.Sprintf("warning: argument %d has an empty value; check for an unset shell variable", i+1))
 	}
 
 	// With stderr redirected, the user would not see the question.
-	interactive := e.InTTY && e.ErrTTY
+	interactive := env.InTTY && env.ErrTTY
 	if mustAsk && interactive && !l.enabled("yes") && !l.enabled("dry-run") {
-		return e.Confirm("Continue?")
+		return env.Confirm("Continue?")
 	}
 	return nil
 }
@@ -148,7 +148,7 @@ func (l *line) valuesInEffect(flag cli.Flag) []string {
 }
 
 // emptyEffect describes what the command does with an empty flag, or returns "" if that is unknown.
-func (e *env) emptyEffect(l *line, flag cli.Flag) string {
+func emptyEffect(env *kit.Env, l *line, flag cli.Flag) string {
 	name := flag.Names()[0]
 	if strings.Join(l.valuesInEffect(flag), "") != "" {
 		return "" // only spaces, or one of several values: neither selects the default
@@ -165,9 +165,9 @@ func (e *env) emptyEffect(l *line, flag cli.Flag) string {
 
 	switch {
 	case name == "context", name == "credential":
-		return e.credentialInUse(l)
+		return credentialInUse(env, l)
 	case name == "config":
-		return "the configuration is read from " + cmp.Or(e.Getenv("FLEET_CONFIG"), config.DefaultFile)
+		return "the configuration is read from " + cmp.Or(env.Getenv("FLEET_CONFIG"), config.DefaultFile)
 	case kit.Placeholder(flag) == "FILE" && !strings.Contains(kit.FlagUsage(flag), "(default"):
 		return "no file is used"
 	}
@@ -175,15 +175,15 @@ func (e *env) emptyEffect(l *line, flag cli.Flag) string {
 }
 
 // credentialInUse names the credential that the line selects, or returns "" if there is none.
-func (e *env) credentialInUse(l *line) string {
-	choice, err := e.ChooseNamed(l.value("credential"), l.value("context"))
+func credentialInUse(env *kit.Env, l *line) string {
+	choice, err := env.ChooseNamed(l.value("credential"), l.value("context"))
 	switch {
 	case err != nil:
 		return "" // a command that needs a credential reports this itself
 	case choice.Name != "":
 		return "the context " + choice.Name + " is used"
 	case choice.Path != "":
-		return "the credential in " + e.Tilde(choice.Path) + " is used"
+		return "the credential in " + env.Tilde(choice.Path) + " is used"
 	}
 	return "the credential in " + choice.Reason + " is used"
 }

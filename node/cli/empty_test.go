@@ -16,7 +16,7 @@ import (
 func TestNoEmptyFlagIsSilent(t *testing.T) {
 	w := newWorld(t)
 	w.InTTY, w.ErrTTY = true, true
-	tree := w.commandTree()
+	tree := commandTree(w.Env)
 	exists := map[string]bool{}
 
 	leaves(tree, nil, func(path []*cli.Command) {
@@ -28,7 +28,7 @@ func TestNoEmptyFlagIsSilent(t *testing.T) {
 			exists[name], exists[key] = true, true
 
 			w.stderr.Reset()
-			code := w.Fail(w.checkEmptyValues(l))
+			code := w.Fail(checkEmptyValues(w.Env, l))
 			reported := strings.Contains(w.stderr.String(), name+" ")
 			documented := strings.Contains(flagHelp(l.command(), flag)[1], `"" clears it`)
 			if reported == documented {
@@ -55,7 +55,7 @@ func TestNoEmptyFlagIsSilent(t *testing.T) {
 func TestEmptyValueMessages(t *testing.T) {
 	w := newWorld(t)
 	saveCredential(t, w, "acme")
-	tree := w.commandTree()
+	tree := commandTree(w.Env)
 
 	for typed, want := range map[string]string{
 		`run web1 --script "" -- a`:            "error: --script is empty",
@@ -83,7 +83,7 @@ func TestEmptyValueMessages(t *testing.T) {
 		testcheck.NoError(t, err)
 
 		w.stderr.Reset()
-		w.Fail(w.checkEmptyValues(l))
+		w.Fail(checkEmptyValues(w.Env, l))
 		if got := kit.FirstLine(w.stderr.String()); got != want {
 			t.Errorf("%s: got %q, want %q", typed, got, want)
 		}
@@ -118,7 +118,7 @@ func TestEmptyAccountAsksOnTerminal(t *testing.T) {
 }
 
 func TestMissingValueDoesNotSwallowAFlag(t *testing.T) {
-	tree := newWorld(t).commandTree()
+	tree := commandTree(newWorld(t).Env)
 	for typed, refused := range map[string]bool{
 		"reboot web1 -y --comment --dry-run":         true,
 		"reboot --label a=b --comment --exclude db1": true,

@@ -55,7 +55,7 @@ func examples(text, prompt string) (all []string) {
 // must exist and the request must be valid. Nothing is sent, since there is no credential.
 func TestExamples(t *testing.T) {
 	text := ""
-	leaves(newWorld(t).commandTree(), nil, func(path []*cli.Command) { text += path[len(path)-1].Description + "\n" })
+	leaves(commandTree(newWorld(t).Env), nil, func(path []*cli.Command) { text += path[len(path)-1].Description + "\n" })
 	help := examples(text, ` {2,}(?:\$ )?`)
 	if len(help) < 100 {
 		t.Errorf("only %d examples are found", len(help))
@@ -81,7 +81,7 @@ func TestExamples(t *testing.T) {
 	for _, line := range help {
 		w := newWorld(t)
 		args := typedWords(short.Replace(line))
-		tree := w.commandTree()
+		tree := commandTree(w.Env)
 		l, err := arrange(tree, args[1:])
 		if err != nil {
 			t.Errorf("%s\n\t%v; %s", line, err, kit.HintOf(err))

@@ -346,14 +346,14 @@ func TestFirstHour(t *testing.T) {
 		a := newWorld(t)
 		a.Now = time.Now
 		agents.Go(func() {
-			if code := a.execute(ctx, []string{"fleet", "agent", "--data-dir", data, "--listen", addr, "--advertise", addr, "--log-level", "error"}); code != 0 {
+			if code := execute(ctx, a.Env, []string{"fleet", "agent", "--data-dir", data, "--listen", addr, "--advertise", addr, "--log-level", "error"}); code != 0 {
 				t.Errorf("agent of %s: exit %d: %s", data, code, a.stderr.String())
 			}
 		})
 		deadline := time.Now().Add(30 * time.Second)
 		probe := newWorld(t)
 		for {
-			code := probe.execute(ctx, []string{"fleet", "status", "--socket", filepath.Join(data, "fleet.sock")})
+			code := execute(ctx, probe.Env, []string{"fleet", "status", "--socket", filepath.Join(data, "fleet.sock")})
 			if code == 0 && strings.Contains(probe.stdout.String(), "reached, last answer") && !strings.Contains(probe.stdout.String(), "not reached") {
 				return
 			}
@@ -441,7 +441,7 @@ func TestDev(t *testing.T) {
 	ctx, cancel := context.WithCancel(t.Context())
 	defer cancel()
 	code := make(chan int, 1)
-	go func() { code <- w.execute(ctx, []string{"fleet", "dev", "--nodes", "1", "--dir", dir}) }()
+	go func() { code <- execute(ctx, w.Env, []string{"fleet", "dev", "--nodes", "1", "--dir", dir}) }()
 	await(t, filepath.Join(dir, "env"))
 	cancel()
 	select {

@@ -89,10 +89,10 @@ func TestFoldedAnswers(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			w := newWorld(t)
 			var out bytes.Buffer
-			sending.On(w.Env).WriteFolded(&out, tt.all, false)
+			sending.WriteFolded(w.Env, &out, tt.all, false)
 			fmt.Fprintln(&out, "--")
 			fmt.Fprintln(&out, tt.all.Totals())
-			sending.On(w.Env).WriteFailures(&out, tt.all.Answers)
+			sending.WriteFailures(w.Env, &out, tt.all.Answers)
 			golden(t, "answers/"+tt.name+".txt", out.String())
 		})
 	}

@@ -65,7 +65,7 @@ func TestApplyResumesAfterDisconnect(t *testing.T) {
 		return cutConn{conn, left}, err
 	}
 	delete(w.vars, "FLEET_SOCKET") // no fallback through the local agent
-	if code := w.execute(waiting, []string{"fleet", "apply", dir}); code == kit.ExitDone || left.Load() >= 0 {
+	if code := execute(waiting, w.Env, []string{"fleet", "apply", dir}); code == kit.ExitDone || left.Load() >= 0 {
 		t.Fatal("the connection was not dropped")
 	}
 	w.Dial = nil

@@ -28,16 +28,16 @@ var firstCommands = []struct {
 }
 
 // writeHelp writes the top-level help, or that of a command group or command.
-func (e *env) writeHelp(tree []*cli.Command, l *line) {
+func writeHelp(env *kit.Env, tree []*cli.Command, l *line) {
 	switch {
 	case l.helpAll:
-		programHelp(e.Out, tree)
+		programHelp(env.Out, tree)
 	case len(l.path) == 0:
-		shortHelp(e.Out, tree)
+		shortHelp(env.Out, tree)
 	case len(l.leaf().Subcommands) > 0:
-		nounHelp(e.Out, l)
+		nounHelp(env.Out, l)
 	default:
-		commandHelp(e.Out, l)
+		commandHelp(env.Out, l)
 	}
 }
 

@@ -24,7 +24,7 @@ func TestFirstHelpFitsOneScreen(t *testing.T) {
 	}
 
 	w.run(t, "help", "all")
-	for _, c := range w.commandTree() {
+	for _, c := range commandTree(w.Env) {
 		if listed := strings.Contains(w.stdout.String(), "\n  "+c.Name+" "); listed == c.Hidden {
 			t.Errorf("fleet help all: %s is listed: %t", c.Name, listed)
 		}
@@ -52,7 +52,7 @@ func TestEveryHelpStartsWithExamples(t *testing.T) {
 			}
 		}
 	}
-	check(w.commandTree(), nil)
+	check(commandTree(w.Env), nil)
 }
 
 func checkHelpIsComplete(t *testing.T, c *cli.Command, help string) {
@@ -74,7 +74,7 @@ func checkHelpIsComplete(t *testing.T, c *cli.Command, help string) {
 
 func TestFlagGroups(t *testing.T) {
 	got := map[string]string{}
-	leaves(newWorld(t).commandTree(), nil, func(path []*cli.Command) {
+	leaves(commandTree(newWorld(t).Env), nil, func(path []*cli.Command) {
 		l := &line{path: path}
 		for _, group := range groupFlags(l.leaf()) {
 			for _, flag := range group.flags {

@@ -85,7 +85,7 @@ func TestSecondInterrupt(t *testing.T) {
 	w.Err = cueWriter{w.Err, "1 of 2 done", func() { pressFirst(ctrlC) }}
 	w.Err = cueWriter{w.Err, "[d]etach", func() { pressSecond(ctrlC) }}
 
-	code := w.execute(first, []string{"fleet", "run", "--all", "--", script})
+	code := execute(first, w.Env, []string{"fleet", "run", "--all", "--", script})
 	if !giveUp.Stop() {
 		t.Error("Ctrl-C did not end the prompt")
 	}

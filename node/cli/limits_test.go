@@ -129,7 +129,7 @@ func TestImportIsInterruptible(t *testing.T) {
 	ctx, cancel := context.WithCancelCause(t.Context())
 	defer cancel(nil)
 	w.In = stalledInput{cancel, t.Context().Done()}
-	if code := w.execute(ctx, []string{"fleet", "import", "-", "--to", t.TempDir()}); code != kit.ExitFailed || !strings.Contains(w.stderr.String(), "interrupt") {
+	if code := execute(ctx, w.Env, []string{"fleet", "import", "-", "--to", t.TempDir()}); code != kit.ExitFailed || !strings.Contains(w.stderr.String(), "interrupt") {
 		t.Errorf("exit code %d: %s", code, &w.stderr)
 	}
 }

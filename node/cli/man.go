@@ -19,8 +19,8 @@ import (
 // such as fleet-node-ls.1. They ship in the OS packages.
 
 // manCommand returns the hidden "man" command, which is for packagers.
-func (e *env) manCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func manCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name:      "man",
 		Hidden:    true,
 		ArgsUsage: "DIR",
@@ -31,13 +31,13 @@ Example:
   fleet man /usr/share/man/man1
 
 Exit codes: 0 success, 1 failure, 64 usage error`,
-	}, 1, 1, func(c *cli.Context) error {
+	}, 1, 1, func(env *kit.Env, c *cli.Context) error {
 		dir := c.Args().First()
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			return fleet.Errorf(fleet.Invalid, "cannot create the directory for the manual pages: %w", err)
 		}
 
-		pages := manPages(e.commandTree(), e.Version)
+		pages := manPages(commandTree(env), env.Version)
 		var failures []error
 		for name, page := range pages {
 			err := os.WriteFile(filepath.Join(dir, name), page, 0o644)
@@ -47,7 +47,7 @@ Exit codes: 0 success, 1 failure, 64 usage error`,
 			return err
 		}
 
-		fmt.Fprintf(e.Err, "%s in %s\n", kit.Count(len(pages), "page"), dir)
+		fmt.Fprintf(env.Err, "%s in %s\n", kit.Count(len(pages), "page"), dir)
 		return nil
 	})
 }

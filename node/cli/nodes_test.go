@@ -16,7 +16,7 @@ import (
 func runContext(t *testing.T, line string) *cli.Context {
 	t.Helper()
 	w := newWorld(t)
-	run := commandcmd.On(w.Env).RunCommand()
+	run := commandcmd.RunCommand(w.Env)
 	l, err := arrange([]*cli.Command{run}, strings.Fields(line))
 	if err != nil {
 		t.Fatal(err)

@@ -35,7 +35,7 @@ func TestHelpReference(t *testing.T) {
 			list(sub, "", indent+"  ")
 		}
 	}
-	commands := newWorld(t).commandTree()
+	commands := commandTree(newWorld(t).Env)
 	slices.SortFunc(commands, func(a, b *cli.Command) int { return strings.Compare(a.Name, b.Name) })
 	for _, c := range commands {
 		list(c, "fleet ", "")

@@ -54,7 +54,7 @@ func (h *hosts) start(i int) {
 	a.Now = time.Now
 	go func() {
 		defer close(done)
-		if code := a.execute(ctx, []string{"fleet", "agent", "--data-dir", h.data(i), "--listen", h.at(i), "--advertise", h.at(i), "--log-level", "error"}); code != 0 {
+		if code := execute(ctx, a.Env, []string{"fleet", "agent", "--data-dir", h.data(i), "--listen", h.at(i), "--advertise", h.at(i), "--log-level", "error"}); code != 0 {
 			h.t.Errorf("agent %d: exit %d: %s", i, code, a.stderr.String())
 		}
 	}()
@@ -84,7 +84,7 @@ func (h *hosts) wait(i int, pattern string) {
 	for deadline := time.Now().Add(time.Minute); ; {
 		probe.stdout.Reset()
 		probe.stderr.Reset()
-		if code := probe.execute(h.t.Context(), []string{"fleet", "status", "--socket", filepath.Join(h.data(i), "fleet.sock")}); code == 0 && want.MatchString(probe.stdout.String()+probe.stderr.String()) {
+		if code := execute(h.t.Context(), probe.Env, []string{"fleet", "status", "--socket", filepath.Join(h.data(i), "fleet.sock")}); code == 0 && want.MatchString(probe.stdout.String()+probe.stderr.String()) {
 			return
 		}
 		if time.Now().After(deadline) {

@@ -15,8 +15,8 @@ import (
 	"fleet/node/operator/access"
 )
 
-func (e *env) revokeCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func revokeCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name:      "revoke",
 		Category:  kit.CategoryNouns,
 		ArgsUsage: "node|operator|activation|lease NAME...",
@@ -43,24 +43,24 @@ Examples:
   fleet revoke ci
   fleet revoke alice@corp` + kit.RequestExits,
 		Flags: kit.Flags(kit.YesFlag("skip the confirmation prompt"), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-	}, 1, -1, e.revoke)
+	}, 1, -1, revoke)
 }
 
-func (e *env) revoke(c *cli.Context) error {
+func revoke(env *kit.Env, c *cli.Context) error {
 	kind := c.Args().First()
 	if c.NArg() == 1 {
-		return e.revokeByName(c, kind)
+		return revokeByName(env, c, kind)
 	}
 
 	switch strings.ToLower(kind) {
 	case "lease":
-		return e.Connected(accesscmd.On(e.Env).LeaseRm)(withoutFirst(c))
+		return kit.Connected(accesscmd.LeaseRm)(env, withoutFirst(c))
 	case "node":
-		return e.Connected(nodecmd.On(e.Env).NodeRm)(withoutFirst(c))
+		return kit.Connected(nodecmd.NodeRm)(env, withoutFirst(c))
 	case "operator":
-		return accesscmd.On(e.Env).OperatorRm(withoutFirst(c))
+		return accesscmd.OperatorRm(env, withoutFirst(c))
 	case "activation":
-		return nodecmd.On(e.Env).ActivationRm(withoutFirst(c))
+		return nodecmd.ActivationRm(env, withoutFirst(c))
 	}
 
 	if kind == fleet.RoleNameVoter || kind == "quorum" {
@@ -73,14 +73,14 @@ func (e *env) revoke(c *cli.Context) error {
 // revokeByName handles "fleet revoke NAME", which revokes only leases. Any other name is a
 // usage error, so that forgetting the word "node" or "operator" neither removes anything nor
 // appears to succeed.
-func (e *env) revokeByName(c *cli.Context, name string) error {
+func revokeByName(env *kit.Env, c *cli.Context, name string) error {
 	kinds := []string{"node", "operator", "activation", "lease", "quorum", fleet.RoleNameVoter}
 	if slices.Contains(kinds, strings.ToLower(name)) {
 		return kit.Usagef("fleet revoke requires %s", c.Command.ArgsUsage).WithHint("fleet revoke --help")
 	}
 
-	return e.Connected(func(c *cli.Context, api *client.Client) error {
-		err := access.RevokeLease(c.Context, api, name, e.Say)
+	return env.WithClient(c, func(api *client.Client) error {
+		err := access.RevokeLease(c.Context, api, name, env.Say)
 		if fleet.KindOf(err) == fleet.NotFound {
 			hint := `list leases with "fleet lease ls"; for anything else, use: fleet revoke node|operator|activation NAME`
 			if similar := access.SimilarLogins(c.Context, api, name); len(similar) > 0 {
@@ -89,7 +89,7 @@ func (e *env) revokeByName(c *cli.Context, name string) error {
 			return kit.Usagef("nothing was revoked: %q is not a lease that you can see", name).WithHint("%s", hint)
 		}
 		return err
-	})(c)
+	})
 }
 
 // withoutFirst returns a copy of c without its first argument.

@@ -77,7 +77,7 @@ func TestScenarioScripts(t *testing.T) {
 // splitScripts separates the script of each command from the scenarios, which have other names.
 func splitScripts(t *testing.T) (quick, scenarios []string) {
 	ofCommand := map[string]bool{}
-	leaves(newWorld(t).commandTree(), nil, func(path []*cli.Command) {
+	leaves(commandTree(newWorld(t).Env), nil, func(path []*cli.Command) {
 		ofCommand[strings.Join(commandWords(path), "-")] = true
 	})
 
@@ -376,7 +376,7 @@ func commandWords(path []*cli.Command) []string { return kit.Names(path) }
 
 // A new command fails this test until it has a script.
 func TestEveryCommandHasAScript(t *testing.T) {
-	leaves(newWorld(t).commandTree(), nil, func(path []*cli.Command) {
+	leaves(commandTree(newWorld(t).Env), nil, func(path []*cli.Command) {
 		if path[len(path)-1].Hidden {
 			return
 		}
@@ -405,7 +405,7 @@ func TestNoHelpWithoutACommand(t *testing.T) {
 			walk(c.Subcommands, prefix+c.Name+"-")
 		}
 	}
-	walk(newWorld(t).commandTree(), "")
+	walk(commandTree(newWorld(t).Env), "")
 	entries, err := os.ReadDir("testdata/help")
 	if err != nil {
 		t.Fatal(err)

@@ -151,7 +151,7 @@ type workerPool struct {
 type workerPoolKey struct{}
 
 func newWorkerPool(t *testing.T) *workerPool {
-	p := &workerPool{commands: newWorld(t).commandTree()}
+	p := &workerPool{commands: commandTree(newWorld(t).Env)}
 	t.Cleanup(func() {
 		for _, w := range p.idle {
 			w.stop()

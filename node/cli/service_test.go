@@ -92,7 +92,7 @@ func (f *fakeService) runsAgent(t *testing.T, args ...string) {
 		defer f.mu.Unlock()
 		f.status = service.Status{Installed: true, Running: true, State: "active (running)", Config: f.spec.Config}
 		agents.Go(func() {
-			if code := a.execute(t.Context(), append([]string{"fleet", "agent", "--config", f.spec.Config}, args...)); code != 0 {
+			if code := execute(t.Context(), a.Env, append([]string{"fleet", "agent", "--config", f.spec.Config}, args...)); code != 0 {
 				t.Errorf("agent: exit %d: %s", code, a.stderr.String())
 			}
 		})
@@ -210,13 +210,13 @@ func TestEnrolmentIsFinished(t *testing.T) {
 	args := []string{"fleet", "init", "--name", "acme", "--root-key", filepath.Join(dir, "k"), "--node-name", "host1",
 		"--data-dir", filepath.Join(dir, "d"), "--listen", testcheck.FreeAddress(t)}
 	w.Out = brokenPipe{}
-	if code := w.execute(t.Context(), args); code == 0 || f.called() != "install start" {
+	if code := execute(t.Context(), w.Env, args); code == 0 || f.called() != "install start" {
 		t.Errorf("without a reader: exit %d, calls %q\n%s", code, f.called(), w.stderr.String())
 	}
 	if err := os.Remove(w.vars["FLEET_CONFIG"]); err != nil { // simulate a power failure before the file was written
 		t.Fatal(err)
 	}
-	if code := w.execute(t.Context(), args); code == 0 || f.called() != "install start install start" {
+	if code := execute(t.Context(), w.Env, args); code == 0 || f.called() != "install start install start" {
 		t.Errorf("the second time: exit %d, calls %q\n%s", code, f.called(), w.stderr.String())
 	}
 	if _, err := os.Stat(w.vars["FLEET_CONFIG"]); err != nil {

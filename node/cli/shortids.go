@@ -38,7 +38,7 @@ type idExpander struct {
 }
 
 // expandShortIDs replaces short IDs wherever the line expects a host or an activation.
-func (e *env) expandShortIDs(ctx context.Context, l *line) error {
+func expandShortIDs(ctx context.Context, env *kit.Env, l *line) error {
 	opensSession := strings.HasPrefix(l.leaf().ArgsUsage, kit.OptionalUser)
 	switch {
 	case kit.FlagOf(l.leaf(), "credential") == nil:
@@ -49,7 +49,7 @@ func (e *env) expandShortIDs(ctx context.Context, l *line) error {
 		return nil // emergency access must not depend on the voters
 	}
 
-	x := &idExpander{ctx: ctx, connect: func() (*client.Client, error) { return e.connectFor(ctx, l) }}
+	x := &idExpander{ctx: ctx, connect: func() (*client.Client, error) { return connectFor(ctx, env, l) }}
 	for i, given := range l.flags {
 		if name, value, ok := strings.Cut(given, "="); ok {
 			l.flags[i] = name + "=" + x.flagValue(kit.FlagOf(l.leaf(), strings.TrimPrefix(name, "--")), value)
@@ -64,14 +64,14 @@ func (e *env) expandShortIDs(ctx context.Context, l *line) error {
 
 	// Any other exit code would look like that of the remote program.
 	if x.err != nil && opensSession {
-		e.Fail(x.err)
+		env.Fail(x.err)
 		return kit.ExitError(kit.ExitSession)
 	}
 	return x.err
 }
 
 // connectFor connects with the connection flags of a line.
-func (e *env) connectFor(ctx context.Context, l *line) (*client.Client, error) {
+func connectFor(ctx context.Context, env *kit.Env, l *line) (*client.Client, error) {
 	set := flag.NewFlagSet("", flag.ContinueOnError)
 	set.Bool("stale", l.enabled("stale"), "")
 	for _, f := range kit.Flags(kit.ClientFlags(), kit.SocketFlag(), kit.TimeoutFlag()) {
@@ -93,8 +93,8 @@ func (e *env) connectFor(ctx context.Context, l *line) (*client.Client, error) {
 	c := cli.NewContext(cli.NewApp(), set, nil)
 	c.Context = ctx
 	c.Command.Name = l.command()
-	api, err := e.Connect(c)
-	e.Sent = false // the command has yet to check its usage
+	api, err := env.Connect(c)
+	env.Sent = false // the command has yet to check its usage
 	return api, err
 }
 

@@ -5,6 +5,8 @@ import (
 	"strings"
 
 	"github.com/urfave/cli/v2"
+
+	"fleet/node/cli/kit"
 )
 
 // previewed lists the commands that can stop or narrow standing work, by noun.
@@ -40,16 +42,16 @@ var covering = map[string]string{
 }
 
 // withStandingWork adds previews and coverage to the commands of a noun, and to those below them.
-func (e *env) withStandingWork(noun string, commands []*cli.Command) []*cli.Command {
+func withStandingWork(env *kit.Env, noun string, commands []*cli.Command) []*cli.Command {
 	previewedVerbs := strings.Fields(previewed[noun])
 	for _, cmd := range commands {
 		if slices.Contains(previewedVerbs, cmd.Name) {
-			e.Previewed(cmd)
+			env.Previewed(cmd)
 		}
 		if typ := covering[noun]; typ != "" && (cmd.Name == "ls" || cmd.Name == "show") {
-			e.WithCoverage(cmd, typ)
+			env.WithCoverage(cmd, typ)
 		}
-		e.withStandingWork(strings.TrimSpace(noun+" "+cmd.Name), cmd.Subcommands)
+		withStandingWork(env, strings.TrimSpace(noun+" "+cmd.Name), cmd.Subcommands)
 	}
 	return commands
 }

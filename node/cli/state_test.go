@@ -46,7 +46,7 @@ func TestStatePutLeavesItsRolloutRunning(t *testing.T) {
 	defer cancel()
 	done := make(chan int, 1)
 	go func() {
-		done <- w.execute(ctx, []string{"fleet", "state", "put", "slow", "--all", "--workdir", dir, "--", "touch started; until test -e go; do sleep 0.1; done; touch ended"})
+		done <- execute(ctx, w.Env, []string{"fleet", "state", "put", "slow", "--all", "--workdir", dir, "--", "touch started; until test -e go; do sleep 0.1; done; touch ended"})
 	}()
 	awaitMany(t, filepath.Join(dir, "started"), 1)
 	cancel()

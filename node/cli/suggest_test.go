@@ -8,7 +8,7 @@ import (
 )
 
 func TestSuggestionsKeepTheMeaning(t *testing.T) {
-	tree := newWorld(t).commandTree()
+	tree := commandTree(newWorld(t).Env)
 	for typed, want := range map[string]string{
 		"param set":       "did you mean fleet param put?",
 		"param add":       "did you mean fleet param put?",

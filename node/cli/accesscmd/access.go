@@ -16,11 +16,11 @@ import (
 	"fleet/node/operator/access"
 )
 
-func (e *CLI) AccessCommand() *cli.Command {
+func AccessCommand(env *kit.Env) *cli.Command {
 	return &cli.Command{
 		Name: "access", Category: kit.CategoryNouns, Usage: "request temporary access, and explain permissions",
-		Subcommands: append(e.accessRequestCommands(), e.accessWhoCommand(),
-			kit.Leaf(&cli.Command{
+		Subcommands: append(accessRequestCommands(env), accessWhoCommand(env),
+			env.Leaf(&cli.Command{
 				Name: "check", ArgsUsage: "OPERATOR OPERATION [HOST|NAME]", Usage: "check a permission and show the rule that decides",
 				Description: `Print yes or no, the reason, and the rule that allows the operation or comes closest.
 Nothing is run. OPERATOR is an operator, person, service account or lease, with all of
@@ -50,12 +50,12 @@ Exit codes: 0 yes, 1 request failed, 3 no quorum, 4 no or permission denied,
 					opt.Account.Define("check the account `USER` on the host"),
 					opt.Tunnel.Define("for StartSession, check a tunnel to `HOST:PORT` instead of a shell"),
 				}, kit.ReadFlags()),
-			}, 2, 3, e.accessCheck),
+			}, 2, 3, accessCheck),
 		),
 	}
 }
 
-func (e *CLI) accessCheck(c *cli.Context) error {
+func accessCheck(env *kit.Env, c *cli.Context) error {
 	req := fleet.CheckAccessRequest{
 		Operator:   c.Args().First(),
 		Document:   sending.Opt.Document.Get(c),
@@ -75,7 +75,7 @@ func (e *CLI) accessCheck(c *cli.Context) error {
 		return err
 	}
 
-	return e.Connected(func(c *cli.Context, api *client.Client) error {
+	return env.WithClient(c, func(api *client.Client) error {
 		a, err := access.Check(c.Context, api, req)
 		if err != nil {
 			return err
@@ -88,7 +88,7 @@ func (e *CLI) accessCheck(c *cli.Context) error {
 			verdict = "yes"
 		}
 
-		err = e.Print(c, kit.Result{Value: a, Names: []string{verdict}, Table: func(w io.Writer) {
+		err = env.Print(c, kit.Result{Value: a, Names: []string{verdict}, Table: func(w io.Writer) {
 			fmt.Fprintln(w, verdict)
 			pairs := []string{"operator", string(a.Operator), "reason", a.Reason}
 			if a.Rule != nil {
@@ -100,7 +100,7 @@ func (e *CLI) accessCheck(c *cli.Context) error {
 			return kit.ExitError(kit.ExitNotAllowed)
 		}
 		return err
-	})(c)
+	})
 }
 
 // RuleSummary describes a rule of a role on one line.

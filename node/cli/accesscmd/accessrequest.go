@@ -24,9 +24,9 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-func (e *CLI) accessRequestCommands() []*cli.Command {
+func accessRequestCommands(env *kit.Env) []*cli.Command {
 	return []*cli.Command{
-		kit.Leaf(&cli.Command{
+		env.Leaf(&cli.Command{
 			Name: "request", ArgsUsage: "ROLE", Usage: "ask the approvers of a role for a temporary lease",
 			Description: `Generates a key, asks for a lease with one of your roles that has approvers, and waits
 for their answer. The lease starts with the last approval. A request expires after 24
@@ -52,8 +52,8 @@ Exit codes: 0 approved or detached, 1 denied, expired, failed or wait interrupte
 				opt.New.Define("write the credential to `FILE` instead of a context"),
 				sending.Opt.Detach.Define("print the ID of the request and do not wait"),
 			}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-		}, 1, 1, e.accessRequest),
-		kit.Leaf(&cli.Command{
+		}, 1, 1, accessRequest),
+		env.Leaf(&cli.Command{
 			Name: "ls", Aliases: []string{"list"}, Usage: "list your requests for roles",
 			Description: `Lists your requests for leases, commands and runbooks, newest first. TIME is that of the
 approval, or else of the request. "fleet approve" lists the requests of others, and
@@ -62,8 +62,8 @@ approval, or else of the request. "fleet approve" lists the requests of others, 
 Example:
   fleet access ls` + kit.RequestExits,
 			Flags: kit.ReadFlags(),
-		}, 0, 0, e.Connected(e.accessLs)),
-		kit.Leaf(&cli.Command{
+		}, 0, 0, kit.Connected(accessLs)),
+		env.Leaf(&cli.Command{
 			Name: "withdraw", Aliases: []string{"rm"}, ArgsUsage: "REQUEST", Usage: "withdraw a request that is waiting",
 			Description: `A request that has ended without its approval is not an error. To give up a lease that
 was approved, use "fleet lease rm".
@@ -71,7 +71,7 @@ was approved, use "fleet lease rm".
 Example:
   fleet access withdraw 3f2a91c4` + kit.RequestExits,
 			Flags: kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
-		}, 1, 1, e.Connected(e.accessWithdraw)),
+		}, 1, 1, kit.Connected(accessWithdraw)),
 	}
 }
 
@@ -98,12 +98,12 @@ func accessTerms(c *cli.Context) (t approvals.Terms, err error) {
 }
 
 // accessCredential returns where the credential of a request goes, and the flag that selects it.
-func (e *CLI) accessCredential(c *cli.Context, api *client.Client, role string) (path, flag string, err error) {
+func accessCredential(env *kit.Env, c *cli.Context, api *client.Client, role string) (path, flag string, err error) {
 	if path := opt.New.Get(c); path != "" {
 		return path, "--credential " + path, nil
 	}
 
-	dir := e.Store()
+	dir := env.Store()
 	name := role + "@" + api.FleetName()
 	if dir == "" || credentials.CheckName(name) != nil {
 		return "", "", kit.Usagef("cannot save the credential as the context %s", name).WithHint("choose a file with --new FILE")
@@ -118,19 +118,19 @@ func (e *CLI) accessCredential(c *cli.Context, api *client.Client, role string) 
 	return dir.Path(name), "--context " + name, os.MkdirAll(string(dir), 0o700)
 }
 
-func (e *CLI) accessRequest(c *cli.Context) error {
+func accessRequest(env *kit.Env, c *cli.Context) error {
 	terms, err := accessTerms(c)
 	if err != nil {
 		return err
 	}
 
-	api, err := e.Connect(c)
+	api, err := env.Connect(c)
 	if err != nil {
 		return err
 	}
 	defer api.Close()
 
-	path, flag, err := e.accessCredential(c, api, terms.Role)
+	path, flag, err := accessCredential(env, c, api, terms.Role)
 	if err != nil {
 		return err
 	}
@@ -143,21 +143,21 @@ func (e *CLI) accessRequest(c *cli.Context) error {
 	var who fleet.GetCallerIdentityResult
 	err = ops.GetCallerIdentity.Call(c.Context, api, fleet.GetCallerIdentityRequest{}, &who)
 	if err == nil && who.Login != nil {
-		e.Notes([]string{"the lease ends with your login at the latest: on " + kit.Date(who.Until)})
+		env.Notes([]string{"the lease ends with your login at the latest: on " + kit.Date(who.Until)})
 	}
 	if sending.Opt.Detach.Get(c) {
-		e.Say("once the request is approved, use the lease with " + flag)
-		return sending.On(e.Env).PrintRequestID(c, id)
+		env.Say("once the request is approved, use the lease with " + flag)
+		return sending.PrintRequestID(env, c, id)
 	}
 
-	v, err := sending.On(e.Env).AwaitApproval(c, api, id)
+	v, err := sending.AwaitApproval(env, c, api, id)
 	if err == nil && v.Status != fleet.ExecutionSuccess {
 		err = approvals.Ended(v)
 	}
 	switch {
 	case v == nil:
 		// The request may still be approved, so keep its key.
-		e.Say("once it is approved, use the lease with " + flag)
+		env.Say("once it is approved, use the lease with " + flag)
 		return err
 	case err != nil:
 		return errors.Join(err, os.Remove(path))
@@ -173,13 +173,13 @@ func (e *CLI) accessRequest(c *cli.Context) error {
 			WithHint("repeat the command to make a new request")
 	}
 
-	return e.Print(c, kit.Result{Value: fleet.CreateLeaseResult{Lease: *l}, Names: []string{string(l.Name)}, Table: func(w io.Writer) {
+	return env.Print(c, kit.Result{Value: fleet.CreateLeaseResult{Lease: *l}, Names: []string{string(l.Name)}, Table: func(w io.Writer) {
 		fmt.Fprintln(w, kit.EscapeCell(fmt.Sprintf("lease %s %s, until %s", l.Name, HeldText(l.May, l.Roles), kit.Date(l.Until))))
 		fmt.Fprintln(w, kit.EscapeCell("use it with "+flag))
 	}})
 }
 
-func (e *CLI) accessLs(c *cli.Context, api *client.Client) error {
+func accessLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 	all, err := approvals.Own(c.Context, api)
 	if err != nil {
 		return err
@@ -198,7 +198,7 @@ func (e *CLI) accessLs(c *cli.Context, api *client.Client) error {
 		}
 		t.Add(kit.ShortRunID(v), kit.Date(v.Due), requestText(v), requestStatus(v, leases), approvalCount(v.Approval), v.Lease, reason)
 	}
-	return e.Print(c, kit.Result{Value: fleet.DescribeExecutionsResult{Executions: all}, Names: requestIDs(all), Table: t.Write})
+	return env.Print(c, kit.Result{Value: fleet.DescribeExecutionsResult{Executions: all}, Names: requestIDs(all), Table: t.Write})
 }
 
 // requestStatus describes the status of a request, or of the resulting lease.
@@ -221,7 +221,7 @@ func requestStatus(v *fleet.ExecutionView, leases []fleet.LeaseView) string {
 	return string(v.Status)
 }
 
-func (e *CLI) accessWithdraw(c *cli.Context, api *client.Client) error {
+func accessWithdraw(env *kit.Env, c *cli.Context, api *client.Client) error {
 	r, err := approvals.Get(c.Context, api, c.Args().First())
 	if err != nil {
 		return err
@@ -232,7 +232,7 @@ func (e *CLI) accessWithdraw(c *cli.Context, api *client.Client) error {
 		return fleet.Errorf(fleet.NotFound, "%s is not a request for a role", kit.ShortRunID(v)).WithHint("list yours with: fleet access ls")
 	}
 	if refusal := approvals.Refusal(v); refusal != nil {
-		e.Say("nothing to do: " + refusal.Error())
+		env.Say("nothing to do: " + refusal.Error())
 		return nil
 	}
 	if len(v.Steps) > 0 || approvals.Approved(v) {
@@ -250,6 +250,6 @@ func (e *CLI) accessWithdraw(c *cli.Context, api *client.Client) error {
 	if approvals.Approved(v) {
 		return alreadyApproved(v)
 	}
-	e.Say("withdrew request " + kit.ShortRunID(v))
+	env.Say("withdrew request " + kit.ShortRunID(v))
 	return nil
 }

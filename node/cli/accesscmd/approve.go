@@ -20,9 +20,9 @@ import (
 // with the same prefix infeasible.
 var digestPrefix = kit.OnFirstUse(`^[0-9a-f]{16,64}$`)
 
-func (e *CLI) ApproveCommand() *cli.Command {
-	e.Offer(requestSource.Complete, "REQUEST")
-	return kit.Interruptible(kit.Leaf(&cli.Command{
+func ApproveCommand(env *kit.Env) *cli.Command {
+	env.Offer(requestSource.Complete, "REQUEST")
+	return kit.Interruptible(env.Leaf(&cli.Command{
 		Name: "approve", Category: kit.CategoryDaily, ArgsUsage: "[REQUEST]", Usage: "list, review and approve requests",
 		Description: `Without an ID, lists the requests that wait, and whether you can answer them.
 
@@ -46,11 +46,11 @@ Examples:
 			opt.Digest.Define("approve without a prompt if the digest starts with `TEXT`, at least 16 hexadecimal digits"),
 			opt.Comment.Define("`TEXT` to store with your answer"),
 		}, kit.YesFlag("approve without a prompt"), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-	}, 0, 1, e.approve))
+	}, 0, 1, approve))
 }
 
-func (e *CLI) DenyCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func DenyCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "deny", Category: kit.CategoryDaily, ArgsUsage: "REQUEST", Usage: "deny a request for approval",
 		Description: `One denial is final, even if others have approved. Denying a request that was already
 denied, withdrawn or has expired is not an error. "fleet approve" lists the requests.
@@ -58,14 +58,14 @@ denied, withdrawn or has expired is not an error. "fleet approve" lists the requ
 Example:
   fleet deny 3f2a91c4 --comment 'not during the sale'` + kit.RequestExits,
 		Flags: kit.Flags([]cli.Flag{opt.Comment.Define("`TEXT` to show to the requester")}, kit.ClientFlags(), kit.TimeoutFlag()),
-	}, 1, 1, e.Connected(e.deny))
+	}, 1, 1, kit.Connected(deny))
 }
 
 func typedDigest(c *cli.Context) string {
 	return strings.ToLower(strings.TrimSpace(opt.Digest.Get(c)))
 }
 
-func (e *CLI) approve(c *cli.Context) error {
+func approve(env *kit.Env, c *cli.Context) error {
 	for _, flag := range kit.FlagNames(opt.Show, opt.Digest, opt.Comment, kit.Opt.Yes) {
 		switch {
 		case !c.IsSet(flag):
@@ -81,18 +81,18 @@ func (e *CLI) approve(c *cli.Context) error {
 		return kit.Usagef("invalid --digest %.80q: expected 16 to 64 hexadecimal digits", opt.Digest.Get(c)).
 			WithHint("--show prints the digest")
 	case c.NArg() == 0:
-		return e.Connected(e.approveLs)(c)
+		return kit.Connected(approveLs)(env, c)
 	}
-	return e.Connected(e.approveOne)(c)
+	return kit.Connected(approveOne)(env, c)
 }
 
-func (e *CLI) approveLs(c *cli.Context, api *client.Client) error {
+func approveLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 	all, err := approvals.Pending(c.Context, api)
 	if err != nil {
 		return err
 	}
 	if len(all) == 0 {
-		e.Notes([]string{"no requests are waiting for approval"})
+		env.Notes([]string{"no requests are waiting for approval"})
 	}
 
 	t := kit.NewTable("ID", "REQUESTER", "REQUEST", "APPROVALS", "EXPIRES", "YOU CAN ANSWER", "MESSAGE")
@@ -111,7 +111,7 @@ func (e *CLI) approveLs(c *cli.Context, api *client.Client) error {
 		request := requestText(v) + targetText(v, hostName)
 		t.Add(kit.ShortRunID(v), string(a.Requester), request, approvalCount(a), kit.Date(a.Expires), can, visible(a.Message))
 	}
-	return e.Print(c, kit.Result{Value: fleet.DescribeExecutionsResult{Executions: all}, Names: requestIDs(all), Table: t.Write})
+	return env.Print(c, kit.Result{Value: fleet.DescribeExecutionsResult{Executions: all}, Names: requestIDs(all), Table: t.Write})
 }
 
 func requestIDs(all []fleet.ExecutionView) []string {
@@ -188,7 +188,7 @@ func findRequest(c *cli.Context, api *client.Client) (*approvals.Request, error)
 		WithHint("list pending requests with: fleet approve")
 }
 
-func (e *CLI) approveOne(c *cli.Context, api *client.Client) error {
+func approveOne(env *kit.Env, c *cli.Context, api *client.Client) error {
 	r, err := findRequest(c, api)
 	if err != nil {
 		return err
@@ -197,7 +197,7 @@ func (e *CLI) approveOne(c *cli.Context, api *client.Client) error {
 	a := v.Approval
 
 	show := func(table func(io.Writer)) error {
-		return e.Print(c, kit.Result{Value: r, Names: []string{v.ExecutionId}, Table: table})
+		return env.Print(c, kit.Result{Value: r, Names: []string{v.ExecutionId}, Table: table})
 	}
 	if opt.Show.Get(c) {
 		return show(func(w io.Writer) { writeRequest(w, r) })
@@ -208,7 +208,7 @@ func (e *CLI) approveOne(c *cli.Context, api *client.Client) error {
 	}
 	if !a.Waiting && !v.Status.Final() {
 		if children := waitingChildren(c, api); children != "" {
-			defer e.Notes([]string{"its child runs wait for approval: " + children})
+			defer env.Notes([]string{"its child runs wait for approval: " + children})
 		}
 	}
 	if err := checkApprovable(r, typedDigest(c)); err != nil {
@@ -220,14 +220,14 @@ func (e *CLI) approveOne(c *cli.Context, api *client.Client) error {
 	case err != nil:
 		return err
 	case already:
-		e.Say(fmt.Sprintf("nothing to do: you have already approved %s; %s", kit.ShortRunID(v), missingText(approvals.Missing(a))))
+		env.Say(fmt.Sprintf("nothing to do: you have already approved %s; %s", kit.ShortRunID(v), missingText(approvals.Missing(a))))
 	case !a.Waiting:
-		e.Say(fmt.Sprintf("nothing to do: %s already has all its approvals", kit.ShortRunID(v)))
+		env.Say(fmt.Sprintf("nothing to do: %s already has all its approvals", kit.ShortRunID(v)))
 	default:
-		if err := e.review(c, r); err != nil {
+		if err := review(env, c, r); err != nil {
 			return err
 		}
-		if err := e.sendApproval(c, api, r); err != nil {
+		if err := sendApproval(env, c, api, r); err != nil {
 			return err
 		}
 	}
@@ -258,7 +258,7 @@ func checkApprovable(r *approvals.Request, prefix string) error {
 }
 
 // sendApproval approves r, refreshes r.Execution, and reports how many approvals are still missing.
-func (e *CLI) sendApproval(c *cli.Context, api *client.Client, r *approvals.Request) error {
+func sendApproval(env *kit.Env, c *cli.Context, api *client.Client, r *approvals.Request) error {
 	id := r.Execution.ExecutionId
 	before := r.Execution.Approval
 	if err := approvals.Approve(c.Context, api, id, r.Subject.Step, r.Digest, opt.Comment.Get(c)); err != nil {
@@ -275,21 +275,21 @@ func (e *CLI) sendApproval(c *cli.Context, api *client.Client, r *approvals.Requ
 		r.Execution = after.Execution
 		missing = approvals.Missing(after.Execution.Approval)
 	}
-	e.Say(fmt.Sprintf("approved %s; %s", kit.ShortRunID(&r.Execution), missingText(missing)))
+	env.Say(fmt.Sprintf("approved %s; %s", kit.ShortRunID(&r.Execution), missingText(missing)))
 	return nil
 }
 
 // review prints a request and asks for confirmation, unless --yes or --digest is set.
-func (e *CLI) review(c *cli.Context, r *approvals.Request) error {
+func review(env *kit.Env, c *cli.Context, r *approvals.Request) error {
 	confirmed := kit.Opt.Yes.Get(c) || opt.Digest.IsSet(c)
-	prompts := !confirmed && e.InTTY
+	prompts := !confirmed && env.InTTY
 	asTable := kit.Opt.Output.Get(c) == kit.FormTable
 	switch {
-	case prompts && (!e.OutTTY || !asTable):
+	case prompts && (!env.OutTTY || !asTable):
 		// The user must see the request before answering, even if stdout goes to a program.
-		writeRequest(e.Err, r)
+		writeRequest(env.Err, r)
 	case asTable:
-		writeRequest(e.Out, r)
+		writeRequest(env.Out, r)
 	}
 
 	id := kit.ShortRunID(&r.Execution)
@@ -299,11 +299,11 @@ func (e *CLI) review(c *cli.Context, r *approvals.Request) error {
 		return nil
 	case obstacle != "":
 		return fleet.Errorf(fleet.Denied, "you cannot answer request %s: %s", id, obstacle)
-	case !e.InTTY:
+	case !env.InTTY:
 		return kit.Usagef("confirmation required, and stdin is not a terminal").
 			WithHint("to approve exactly this: fleet approve %s --digest %.16s", id, r.Digest)
 	}
-	return e.Confirm(fmt.Sprintf("Approve request %s by %s?", id, visible(string(r.Subject.Requester))))
+	return env.Confirm(fmt.Sprintf("Approve request %s by %s?", id, visible(string(r.Subject.Requester))))
 }
 
 func missingText(missing int) string {
@@ -313,7 +313,7 @@ func missingText(missing int) string {
 	return "it needs " + kit.Count(missing, "more approval")
 }
 
-func (e *CLI) deny(c *cli.Context, api *client.Client) error {
+func deny(env *kit.Env, c *cli.Context, api *client.Client) error {
 	r, err := findRequest(c, api)
 	if err != nil {
 		return err
@@ -322,7 +322,7 @@ func (e *CLI) deny(c *cli.Context, api *client.Client) error {
 	v := &r.Execution
 	a := v.Approval
 	if refusal := approvals.Refusal(v); refusal != nil {
-		e.Say("nothing to do: " + refusal.Error())
+		env.Say("nothing to do: " + refusal.Error())
 		return nil
 	}
 	if approvals.Approved(v) {
@@ -332,7 +332,7 @@ func (e *CLI) deny(c *cli.Context, api *client.Client) error {
 	if err := approvals.Deny(c.Context, api, v.ExecutionId, a.Step, opt.Comment.Get(c)); err != nil {
 		return err
 	}
-	e.Say(fmt.Sprintf("denied %s, which had %s approvals", kit.ShortRunID(v), approvalCount(a)))
+	env.Say(fmt.Sprintf("denied %s, which had %s approvals", kit.ShortRunID(v), approvalCount(a)))
 	return nil
 }
 

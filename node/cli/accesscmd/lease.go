@@ -18,11 +18,11 @@ import (
 	"fleet/node/operator/access"
 )
 
-func (e *CLI) LeaseCommand() *cli.Command {
+func LeaseCommand(env *kit.Env) *cli.Command {
 	return &cli.Command{
 		Name: "lease", Aliases: []string{"leases"}, Category: kit.CategoryNouns, Usage: "manage expiring credentials for CI and temporary access",
 		Subcommands: []*cli.Command{
-			kit.Leaf(&cli.Command{
+			env.Leaf(&cli.Command{
 				Name: "create", ArgsUsage: "NAME", Usage: "issue or renew a lease",
 				Description: `Give a key some of your permissions for at most 90 days. This requires CreateLease.
 You are the lease's parent: it is suspended while you lack any of its permissions, and
@@ -53,8 +53,8 @@ Examples:
 					opt.Key.Define("`PUBLICKEY` printed by \"fleet login\", or an OpenSSH Ed25519 public key or .pub file"),
 					opt.New.Define("generate a key and write the credential to `FILE`, or to stdout for -"),
 				}, LeaseFlags(), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 1, 1, e.leaseCreate),
-			kit.Leaf(&cli.Command{
+			}, 1, 1, leaseCreate),
+			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list leases",
 				Description: `List active and suspended leases. A lease is suspended while its parent lacks one of
 its permissions. An ended lease is kept for an hour, or as long as a command or another
@@ -65,16 +65,16 @@ Examples:
   fleet lease ls
   fleet lease ls --all` + kit.RequestExits,
 				Flags: kit.Flags([]cli.Flag{kit.Opt.All.Define("include expired and revoked leases", "a")}, kit.ReadFlags()),
-			}, 0, 0, e.Connected(e.leaseLs)),
-			kit.Leaf(&cli.Command{
+			}, 0, 0, kit.Connected(leaseLs)),
+			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME", Usage: "show a lease",
 				Description: `Show the lease that has the name, or else the last one that had it.
 
 Example:
   fleet lease show ci` + kit.RequestExits,
 				Flags: kit.ReadFlags(),
-			}, 1, 1, e.Connected(e.leaseShow)),
-			kit.Leaf(&cli.Command{
+			}, 1, 1, kit.Connected(leaseShow)),
+			env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "revoke leases",
 				Description: `Revoke leases. Their connections close immediately and their sessions within 30
 seconds. Commands they already sent keep running; all of this is listed first. A lease that has already ended is not
@@ -89,7 +89,7 @@ unless you disable their account at the identity provider.
 Example:
   fleet lease rm ci` + kit.RequestExits,
 				Flags: kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 1, -1, e.Connected(e.LeaseRm)),
+			}, 1, -1, kit.Connected(LeaseRm)),
 		},
 	}
 }
@@ -101,7 +101,7 @@ func LeaseFlags() []cli.Flag {
 }
 
 // LeaseTerms reads the name, permissions and expiry of a new lease.
-func (e *CLI) LeaseTerms(c *cli.Context) (req fleet.CreateLeaseRequest, err error) {
+func LeaseTerms(env *kit.Env, c *cli.Context) (req fleet.CreateLeaseRequest, err error) {
 	req.Name = c.Args().First()
 	req.Parent = opt.Parent.Get(c)
 	if _, err := fleet.ParseOperatorName(req.Parent); err != nil && opt.Parent.IsSet(c) {
@@ -122,13 +122,13 @@ func (e *CLI) LeaseTerms(c *cli.Context) (req fleet.CreateLeaseRequest, err erro
 		return req, kit.Usagef("--until is required").WithHint("for example --until 1h")
 	}
 
-	req.Until, err = kit.UntilFlag(c, e.Now())
+	req.Until, err = kit.UntilFlag(c, env.Now())
 	return req, err
 }
 
 // leaseRequest reads the arguments of "lease create".
-func (e *CLI) leaseRequest(c *cli.Context) (req fleet.CreateLeaseRequest, err error) {
-	if req, err = e.LeaseTerms(c); err != nil {
+func leaseRequest(env *kit.Env, c *cli.Context) (req fleet.CreateLeaseRequest, err error) {
+	if req, err = LeaseTerms(env, c); err != nil {
 		return req, err
 	}
 	if opt.New.Get(c) == "-" && kit.Opt.Output.IsSet(c) {
@@ -138,12 +138,12 @@ func (e *CLI) leaseRequest(c *cli.Context) (req fleet.CreateLeaseRequest, err er
 	return req, err
 }
 
-func (e *CLI) leaseCreate(c *cli.Context) error {
-	req, err := e.leaseRequest(c)
+func leaseCreate(env *kit.Env, c *cli.Context) error {
+	req, err := leaseRequest(env, c)
 	if err != nil {
 		return err
 	}
-	api, err := e.Connect(c)
+	api, err := env.Connect(c)
 	if err != nil {
 		return err
 	}
@@ -167,11 +167,11 @@ func (e *CLI) leaseCreate(c *cli.Context) error {
 	l := made.Lease
 	summary := fmt.Sprintf("lease %s %s, until %s", l.Name, HeldText(l.May, l.Roles), kit.Date(l.Until))
 	if credential != nil {
-		e.Say(summary)
-		_, err := fmt.Fprintf(e.Out, "%s\n", credential)
+		env.Say(summary)
+		_, err := fmt.Fprintf(env.Out, "%s\n", credential)
 		return err
 	}
-	return e.Print(c, kit.Result{Value: made, Names: []string{string(l.Name)}, Table: func(w io.Writer) {
+	return env.Print(c, kit.Result{Value: made, Names: []string{string(l.Name)}, Table: func(w io.Writer) {
 		fmt.Fprintln(w, kit.EscapeCell(summary))
 		if path != "" {
 			fmt.Fprintf(w, "credential  %s   use it with --credential or FLEET_CREDENTIAL\n", kit.EscapeCell(path))
@@ -179,7 +179,7 @@ func (e *CLI) leaseCreate(c *cli.Context) error {
 	}})
 }
 
-func (e *CLI) leaseLs(c *cli.Context, api *client.Client) error {
+func leaseLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 	all, err := access.Leases(c.Context, api, fleet.DescribeLeasesRequest{Ended: kit.Opt.All.Get(c)})
 	if err != nil {
 		return err
@@ -205,15 +205,15 @@ func (e *CLI) leaseLs(c *cli.Context, api *client.Client) error {
 	}
 
 	names := operator.Map(all, func(l fleet.LeaseView) string { return string(l.Name) })
-	return e.Print(c, kit.Result{Value: fleet.DescribeLeasesResult{Leases: all}, Names: names, Table: t.Write})
+	return env.Print(c, kit.Result{Value: fleet.DescribeLeasesResult{Leases: all}, Names: names, Table: t.Write})
 }
 
-func (e *CLI) leaseShow(c *cli.Context, api *client.Client) error {
+func leaseShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 	l, err := access.FindLease(c.Context, api, c.Args().First())
 	if err != nil {
 		return err
 	}
-	return e.Print(c, kit.Result{Value: l, Names: []string{string(l.Name)}, Table: func(w io.Writer) {
+	return env.Print(c, kit.Result{Value: l, Names: []string{string(l.Name)}, Table: func(w io.Writer) {
 		pairs := []string{
 			"name", string(l.Name),
 			"status", l.Status,
@@ -245,7 +245,7 @@ func OriginRows(parent fleet.OperatorName, login *fleet.Login) []string {
 }
 
 // LeaseRm tries every name, so that a typo does not leave the other leases active.
-func (e *CLI) LeaseRm(c *cli.Context, api *client.Client) (err error) {
+func LeaseRm(env *kit.Env, c *cli.Context, api *client.Client) (err error) {
 	if kit.Opt.DryRun.Get(c) {
 		return stored.PreviewRevocations(c, api)
 	}
@@ -258,7 +258,7 @@ func (e *CLI) LeaseRm(c *cli.Context, api *client.Client) (err error) {
 			continue
 		}
 
-		failed := access.RevokeLease(c.Context, api, name, e.Say)
+		failed := access.RevokeLease(c.Context, api, name, env.Say)
 		if fleet.KindOf(failed) == fleet.NotFound {
 			err = errors.Join(err, failed)
 		} else if failed != nil {
@@ -267,7 +267,7 @@ func (e *CLI) LeaseRm(c *cli.Context, api *client.Client) (err error) {
 	}
 
 	if own {
-		return errors.Join(access.RevokeLease(c.Context, api, string(api.Operator()), e.Say), err)
+		return errors.Join(access.RevokeLease(c.Context, api, string(api.Operator()), env.Say), err)
 	}
 	return err
 }

@@ -22,14 +22,14 @@ import (
 	"fleet/node/trust/ops"
 )
 
-func (e *CLI) OperatorCommand() *cli.Command {
-	e.Offer(operatorSource.Complete, "OPERATOR", "operator NAME")
-	e.Offer(kit.OneOf(), "operator add *")
-	e.Offer(kit.OneOf(access.Grantable()...), "OPERATION")
+func OperatorCommand(env *kit.Env) *cli.Command {
+	env.Offer(operatorSource.Complete, "OPERATOR", "operator NAME")
+	env.Offer(kit.OneOf(), "operator add *")
+	env.Offer(kit.OneOf(access.Grantable()...), "OPERATION")
 	return &cli.Command{
 		Name: "operator", Aliases: []string{"operators"}, Category: kit.CategoryNouns, Usage: "manage operators and their permissions",
 		Subcommands: []*cli.Command{
-			kit.Leaf(&cli.Command{
+			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list operators and their permissions",
 				Description: `List operators and service accounts. The ROLES column appears if any of them has a
 role. If your roles have limits, you see only yourself and those you can manage.
@@ -39,8 +39,8 @@ Examples:
   fleet operator ls --former` + kit.RequestExits,
 				Flags: kit.Flags([]cli.Flag{opt.Former.Define("list former operators instead")},
 					kit.ReadFlags()),
-			}, 0, 0, e.Connected(e.operatorLs)),
-			kit.Leaf(&cli.Command{
+			}, 0, 0, kit.Connected(operatorLs)),
+			env.Leaf(&cli.Command{
 				Name: "add", Aliases: []string{"create"}, ArgsUsage: "NAME", Usage: "add an operator or service account",
 				Description: `Add an operator. Pass --key the public key that "fleet login" prints on their
 machine, or use --new to write a credential file that you copy there. Only the public
@@ -103,8 +103,8 @@ Exit codes: 0 success or no change needed, 1 request failed, 3 no quorum,
 					opt.Service.Define("add a service account, which has no key"),
 				}, PermissionFlags("expire the permissions after `DATE`, such as 2027-03-31, friday or 30d"),
 					[]cli.Flag{kit.RootKeyFlag()}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag(), kit.SocketFlag()),
-			}, 1, 1, kit.FormChecked(e.operatorAdd)),
-			kit.Leaf(&cli.Command{
+			}, 1, 1, kit.FormChecked(operatorAdd)),
+			env.Leaf(&cli.Command{
 				Name: "put", ArgsUsage: "NAME", Usage: "change an operator's permissions or expiry",
 				Description: `--role, --may or --admin replaces all of the operator's roles and permissions. Without
 them, only the expiry changes. Their commands and anything they created are kept, but
@@ -121,8 +121,8 @@ Exit codes: 0 success or no change needed, 1 request failed, 3 no quorum,
 4 permission denied, 64 usage error`,
 				Flags: kit.Flags(PermissionFlags("expire the permissions after `DATE`, such as 2027-03-31, friday or 30d; \"never\" removes the expiry"),
 					kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 1, 1, kit.FormChecked(e.operatorPut)),
-			kit.Leaf(&cli.Command{
+			}, 1, 1, kit.FormChecked(operatorPut)),
+			env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "remove operators and revoke their keys",
 				Description: `Permanently revoke the operator's key and activations. Their connections close
 immediately and their sessions within 30 seconds. Commands they already sent keep
@@ -140,7 +140,7 @@ Examples:
   fleet operator rm ada@laptop --yes` + kit.RequestExits,
 				Flags: kit.Flags(kit.YesFlag("skip the confirmation prompt when removing yourself"),
 					[]cli.Flag{kit.Opt.DryRun.Define("only list what would stop working")}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 1, -1, e.OperatorRm),
+			}, 1, -1, OperatorRm),
 		},
 	}
 }
@@ -183,7 +183,7 @@ func permissionOptions(c *cli.Context) (may, roles []string, err error) {
 	return may, nil, err
 }
 
-func (e *CLI) operatorLs(c *cli.Context, api *client.Client) error {
+func operatorLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 	all, err := access.ListOperators(c.Context, api)
 	if err != nil {
 		return err
@@ -194,13 +194,13 @@ func (e *CLI) operatorLs(c *cli.Context, api *client.Client) error {
 		list = all.Former
 	}
 	names := operator.Map(list, func(o fleet.OperatorView) string { return string(o.Name) })
-	return e.Print(c, kit.Result{Value: all, Names: names, Table: func(w io.Writer) {
-		e.writeOperators(w, list, opt.Former.Get(c))
+	return env.Print(c, kit.Result{Value: all, Names: names, Table: func(w io.Writer) {
+		writeOperators(env, w, list, opt.Former.Get(c))
 	}})
 }
 
 // writeOperators writes the table of operators. UNTIL and ROLES appear only if some operator has them.
-func (e *CLI) writeOperators(w io.Writer, list []fleet.OperatorView, former bool) {
+func writeOperators(env *kit.Env, w io.Writer, list []fleet.OperatorView, former bool) {
 	ends := slices.ContainsFunc(list, func(o fleet.OperatorView) bool { return o.Until != 0 })
 	showRoles := slices.ContainsFunc(list, func(o fleet.OperatorView) bool { return len(o.Roles) > 0 })
 
@@ -222,7 +222,7 @@ func (e *CLI) writeOperators(w io.Writer, list []fleet.OperatorView, former bool
 		switch {
 		case former:
 			row = append(row, kit.Date(o.Ended))
-		case ends && o.Until != 0 && o.Until.Nanos() <= e.Now().UnixNano():
+		case ends && o.Until != 0 && o.Until.Nanos() <= env.Now().UnixNano():
 			row = append(row, "ended "+kit.Date(o.Until))
 		case ends:
 			row = append(row, kit.Date(o.Until))
@@ -274,7 +274,7 @@ func keyOption(c *cli.Context) ([]byte, error) {
 }
 
 // operatorRequest reads the arguments of "operator add".
-func (e *CLI) operatorRequest(c *cli.Context) (req fleet.PutOperatorRequest, err error) {
+func operatorRequest(env *kit.Env, c *cli.Context) (req fleet.PutOperatorRequest, err error) {
 	req.Name = c.Args().First()
 	req.Service = opt.Service.Get(c)
 	if _, err := fleet.ParseOperatorName(req.Name); err != nil {
@@ -308,7 +308,7 @@ func (e *CLI) operatorRequest(c *cli.Context) (req fleet.PutOperatorRequest, err
 			WithHint("for a CI credential, use: fleet lease create")
 	}
 
-	req.Until, err = kit.UntilFlag(c, e.Now())
+	req.Until, err = kit.UntilFlag(c, env.Now())
 	if err != nil {
 		return req, err
 	}
@@ -318,8 +318,8 @@ func (e *CLI) operatorRequest(c *cli.Context) (req fleet.PutOperatorRequest, err
 	return req, err
 }
 
-func (e *CLI) operatorAdd(c *cli.Context) error {
-	req, err := e.operatorRequest(c)
+func operatorAdd(env *kit.Env, c *cli.Context) error {
+	req, err := operatorRequest(env, c)
 	if err != nil {
 		return err
 	}
@@ -330,36 +330,36 @@ func (e *CLI) operatorAdd(c *cli.Context) error {
 		if err != nil {
 			return err
 		}
-		return e.printPermissions(c, made, path)
+		return printPermissions(env, c, made, path)
 	}
 
 	if kit.Opt.RootKey.Get(c) == "" {
-		return e.Connected(func(c *cli.Context, api *client.Client) error {
+		return env.WithClient(c, func(api *client.Client) error {
 			err := add(access.AsOperator(api))
 			if err == nil && len(req.Roles) > 0 {
-				e.WarningLines(access.Uncapped(c.Context, api, "", fleet.OperatorName(req.Name)))
+				env.WarningLines(access.Uncapped(c.Context, api, "", fleet.OperatorName(req.Name)))
 			}
 			return err
-		})(c)
+		})
 	}
 
 	if kit.Opt.Until.Get(c) != "" {
 		return kit.Usagef("--until cannot be used with --root-key").WithHint("omit --until, then run: fleet operator put %s --until %s",
 			c.Args().First(), kit.Opt.Until.Get(c))
 	}
-	openRootKey := func() (*identity.RootKeyFile, identity.PrivateKey, error) { return e.OpenRootKey(c) }
-	by, err := access.AsRoot(c.Context, e.Local(c), e.Now, openRootKey)
+	openRootKey := func() (*identity.RootKeyFile, identity.PrivateKey, error) { return env.OpenRootKey(c) }
+	by, err := access.AsRoot(c.Context, env.Local(c), env.Now, openRootKey)
 	if err != nil {
 		return err
 	}
-	e.Sent = true
+	env.Sent = true
 	return add(by)
 }
 
 // printPermissions prints an operator's current permissions. path is the new credential file, if any.
-func (e *CLI) printPermissions(c *cli.Context, made *fleet.CreateOperatorResult, path string) error {
+func printPermissions(env *kit.Env, c *cli.Context, made *fleet.CreateOperatorResult, path string) error {
 	o := made.Operator
-	return e.Print(c, kit.Result{Value: made, Names: []string{string(o.Name)}, Table: func(w io.Writer) {
+	return env.Print(c, kit.Result{Value: made, Names: []string{string(o.Name)}, Table: func(w io.Writer) {
 		end := ""
 		if o.Until != 0 {
 			end = ", until " + kit.Date(o.Until)
@@ -374,7 +374,7 @@ func (e *CLI) printPermissions(c *cli.Context, made *fleet.CreateOperatorResult,
 	}})
 }
 
-func (e *CLI) operatorPut(c *cli.Context) error {
+func operatorPut(env *kit.Env, c *cli.Context) error {
 	name, err := fleet.ParseOperatorName(c.Args().First())
 	if err != nil {
 		return kit.Usagef("%s", err)
@@ -386,7 +386,7 @@ func (e *CLI) operatorPut(c *cli.Context) error {
 	}
 	never := strings.EqualFold(kit.Opt.Until.Get(c), "never")
 	if !never {
-		if req.Until, err = kit.UntilFlag(c, e.Now()); err != nil {
+		if req.Until, err = kit.UntilFlag(c, env.Now()); err != nil {
 			return err
 		}
 	}
@@ -394,7 +394,7 @@ func (e *CLI) operatorPut(c *cli.Context) error {
 		return kit.Usagef("no change specified").WithHint("use --role NAME, --may OPERATION,..., --admin or --until DATE")
 	}
 
-	api, err := e.Connect(c)
+	api, err := env.Connect(c)
 	if err != nil {
 		return err
 	}
@@ -405,19 +405,19 @@ func (e *CLI) operatorPut(c *cli.Context) error {
 	}
 
 	if len(made.Operator.Roles) > 0 {
-		e.WarningLines(access.Uncapped(c.Context, api, "", name))
+		env.WarningLines(access.Uncapped(c.Context, api, "", name))
 	}
 	if len(revoked) > 0 {
 		what := "permissions revoked from %s: %s\n"
 		if len(req.Roles) > 0 {
 			what = "the roles of %s replace: %s\n"
 		}
-		fmt.Fprintf(e.Err, what, kit.EscapeCell(string(name)), kit.EscapeCell(GrantText(revoked)))
+		fmt.Fprintf(env.Err, what, kit.EscapeCell(string(name)), kit.EscapeCell(GrantText(revoked)))
 	}
-	return e.printPermissions(c, made, "")
+	return printPermissions(env, c, made, "")
 }
 
-func (e *CLI) OperatorRm(c *cli.Context) error {
+func OperatorRm(env *kit.Env, c *cli.Context) error {
 	var names []fleet.OperatorName
 	for _, arg := range c.Args().Slice() {
 		name, err := fleet.ParseOperatorName(arg)
@@ -429,34 +429,34 @@ func (e *CLI) OperatorRm(c *cli.Context) error {
 		}
 	}
 
-	api, err := e.Connect(c)
+	api, err := env.Connect(c)
 	if err != nil {
 		return err
 	}
 	defer api.Close()
 	if kit.Opt.DryRun.Get(c) {
-		return e.printDependents(c, api, names)
+		return printDependents(env, c, api, names)
 	}
 
 	// The warnings below replace the usual review: they include the standing work, and more.
 	c.Context = client.WithReviewer(c.Context, nil)
-	if err := e.warnOfDependents(c, api, names); err != nil {
+	if err := warnOfDependents(env, c, api, names); err != nil {
 		return err
 	}
 	if slices.Contains(names, api.Operator()) {
 		question := fmt.Sprintf("Revoke your own access to fleet %s (you are %s)?", api.FleetName(), api.Operator())
-		if err := e.ConfirmUnlessYes(c, question); err != nil {
+		if err := env.ConfirmUnlessYes(c, question); err != nil {
 			return err
 		}
 	}
 
-	return access.Remove(c.Context, api, names, e.Say, func(name fleet.OperatorName) {
-		e.WarningLines(access.OpenCommands(c.Context, api, name))
+	return access.Remove(c.Context, api, names, env.Say, func(name fleet.OperatorName) {
+		env.WarningLines(access.OpenCommands(c.Context, api, name))
 	})
 }
 
 // warnOfDependents warns about what removing the operators stops. It fails only without a quorum.
-func (e *CLI) warnOfDependents(c *cli.Context, api *client.Client, names []fleet.OperatorName) error {
+func warnOfDependents(env *kit.Env, c *cli.Context, api *client.Client, names []fleet.OperatorName) error {
 	var dependents []access.Dependent
 	for _, name := range names {
 		found, err := access.Dependents(c.Context, api, name)
@@ -466,31 +466,31 @@ func (e *CLI) warnOfDependents(c *cli.Context, api *client.Client, names []fleet
 		case kind == fleet.NotFound || kind == fleet.Denied:
 		// The removal request reports these itself.
 		case err != nil:
-			e.WarningLines([]fleet.Warning{{Message: fmt.Sprintf("cannot list what depends on %s: %v", name, err)}})
+			env.WarningLines([]fleet.Warning{{Message: fmt.Sprintf("cannot list what depends on %s: %v", name, err)}})
 		}
-		e.WarningLines(operator.Map(found, access.Dependent.Warning))
+		env.WarningLines(operator.Map(found, access.Dependent.Warning))
 		dependents = append(dependents, found...)
 	}
 
 	// Commands are listed after the removal.
-	effects := e.otherEffects(c, api, names, dependents)
+	effects := otherEffects(env, c, api, names, dependents)
 	effects = slices.DeleteFunc(effects, func(one fleet.Consequence) bool { return one.Type == "command" })
-	e.WarningLines(standing.SideEffects(effects))
+	env.WarningLines(standing.SideEffects(effects))
 	return nil
 }
 
 // otherEffects returns the consequences of removing operators, apart from their dependents.
-func (e *CLI) otherEffects(c *cli.Context, api *client.Client, names []fleet.OperatorName, dependents []access.Dependent) []fleet.Consequence {
+func otherEffects(env *kit.Env, c *cli.Context, api *client.Client, names []fleet.OperatorName, dependents []access.Dependent) []fleet.Consequence {
 	listed := operator.Map(dependents, func(d access.Dependent) fleet.Dependent { return d.Dependent })
 	all, err := standing.IndirectEffects(c.Context, api, names, listed)
 	if err != nil {
-		e.WarningLines([]fleet.Warning{{Message: "cannot check what else this change stops: " + err.Error()}})
+		env.WarningLines([]fleet.Warning{{Message: "cannot check what else this change stops: " + err.Error()}})
 	}
 	return all
 }
 
 // printDependents lists what would stop working if the operators were removed.
-func (e *CLI) printDependents(c *cli.Context, api *client.Client, names []fleet.OperatorName) error {
+func printDependents(env *kit.Env, c *cli.Context, api *client.Client, names []fleet.OperatorName) error {
 	all := []access.Dependent{}
 	for _, name := range names {
 		found, err := access.Dependents(c.Context, api, name)
@@ -499,14 +499,14 @@ func (e *CLI) printDependents(c *cli.Context, api *client.Client, names []fleet.
 		}
 		all = append(all, found...)
 	}
-	others := e.otherEffects(c, api, names, all)
-	defer e.WarningLines(standing.SideEffects(others))
+	others := otherEffects(env, c, api, names, all)
+	defer env.WarningLines(standing.SideEffects(others))
 
 	t := kit.NewTable("OPERATOR", "TYPE", "NAME", "ACTION")
 	for _, d := range all {
 		t.Add(string(d.Operator), d.Type, d.Name, d.Remedy)
 	}
-	return e.Print(c, kit.Result{
+	return env.Print(c, kit.Result{
 		Value: map[string]any{"Dependents": all, "Consequences": others},
 		Names: operator.Map(all, func(d access.Dependent) string { return d.Name }),
 		Table: t.Write,

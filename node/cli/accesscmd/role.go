@@ -22,55 +22,55 @@ import (
 
 var roleNoun = &stored.Noun{Type: fleet.RoleType, Name: "role", Example: "web-ops"}
 
-func (e *CLI) RoleCommand() *cli.Command {
-	e.Offer(roleNames, "ROLE", "role NAME")
+func RoleCommand(env *kit.Env) *cli.Command {
+	env.Offer(roleNames, "ROLE", "role NAME")
 
-	ls := kit.Leaf(&cli.Command{
+	ls := env.Leaf(&cli.Command{
 		Name: "ls", Aliases: []string{"list"}, Usage: "list the built-in and stored roles",
 		Description: "Examples:\n  fleet role ls\n  fleet role ls -o name" + kit.RequestExits, Flags: kit.ReadFlags(),
-	}, 0, 0, e.Connected(e.roleLs))
+	}, 0, 0, kit.Connected(roleLs))
 
-	show := kit.Leaf(&cli.Command{
+	show := env.Leaf(&cli.Command{
 		Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME[:VERSION]", Usage: "show what a role allows and who holds it",
 		Description: `The output of -o yaml and -o json is a valid file for "fleet role put -f".
 
 Examples:
   fleet role show web-ops
   fleet role show web-ops -o yaml > web-ops.yaml` + kit.RequestExits, Flags: kit.ReadFlags(),
-	}, 1, 1, e.Connected(e.roleShow))
+	}, 1, 1, kit.Connected(roleShow))
 
-	rm := kit.Leaf(&cli.Command{
+	rm := env.Leaf(&cli.Command{
 		Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete roles",
 		Description: "A role cannot be deleted while an operator or lease holds it.\n\nExample:\n  fleet role rm web-ops" + kit.RequestExits,
 		Flags:       kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
-	}, 1, -1, func(c *cli.Context) error {
+	}, 1, -1, func(env *kit.Env, c *cli.Context) error {
 		for _, name := range c.Args().Slice() {
 			if policy.BuiltIn(strings.ToLower(name)) != nil {
 				return kit.Usagef("%s is a built-in role and cannot be deleted", name)
 			}
 		}
-		return e.Connected(func(c *cli.Context, api *client.Client) error {
-			return stored.On(e.Env).DefinitionRm(c, api, roleNoun)
-		})(c)
+		return env.WithClient(c, func(api *client.Client) error {
+			return stored.DefinitionRm(env, c, api, roleNoun)
+		})
 	})
 
-	versions := kit.Find(stored.On(e.Env).DefinitionVerbs(roleNoun), "versions")
+	versions := kit.Find(stored.DefinitionVerbs(env, roleNoun), "versions")
 	versions.Description = "Lists the newest 100 versions. To read one: fleet role show NAME:VERSION.\n\nExample:\n  fleet role versions web-ops" + kit.RequestExits
 
 	return &cli.Command{
 		Name: "role", Aliases: []string{"roles"}, Category: kit.CategoryNouns, Usage: "manage roles, which limit what operators can do",
-		Subcommands: []*cli.Command{e.rolePutCommand(), ls, show, versions, rm},
+		Subcommands: []*cli.Command{rolePutCommand(env), ls, show, versions, rm},
 	}
 }
 
-func (e *CLI) roleLs(c *cli.Context, api *client.Client) error {
+func roleLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 	all, err := access.Roles(c.Context, api)
 	if err != nil {
 		return err
 	}
 
 	names := operator.Map(all, func(r *access.Role) string { return r.Name })
-	return e.Print(c, kit.Result{Value: map[string]any{"Roles": all}, Names: names, Table: func(w io.Writer) {
+	return env.Print(c, kit.Result{Value: map[string]any{"Roles": all}, Names: names, Table: func(w io.Writer) {
 		holders, err := access.RoleHolders(c.Context, api)
 		t := kit.NewTable("NAME", "VERSION", "HOLDERS", "OPERATIONS", "APPROVERS", "DESCRIPTION")
 		for _, role := range all {
@@ -99,12 +99,12 @@ func roleVersion(role *access.Role) string {
 	return fmt.Sprint(role.Version)
 }
 
-func (e *CLI) roleShow(c *cli.Context, api *client.Client) error {
+func roleShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 	role, err := access.FindRole(c.Context, api, c.Args().First())
 	if err != nil {
 		return err
 	}
-	return e.Print(c, kit.Result{Value: role, Names: []string{role.Name}, Table: func(w io.Writer) {
+	return env.Print(c, kit.Result{Value: role, Names: []string{role.Name}, Table: func(w io.Writer) {
 		kit.Properties(w, "name", role.Name, "version", roleVersion(role), "description", role.Description)
 		describeRole(c, api, w, role.Name, &role.AccessRole)
 	}})

@@ -19,8 +19,8 @@ import (
 	"fleet/node/spec/folder"
 )
 
-func (e *CLI) rolePutCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func rolePutCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "put", ArgsUsage: "NAME", Usage: "create or replace a role",
 		Description: `A role is a list of rules, each of which allows operations within limits. The flags
 define one rule. For several rules, use a YAML or JSON file:
@@ -83,7 +83,7 @@ Examples:
 			opt.NoApprovers.Define("remove the approvers, so that holders can use the role at any time"),
 			opt.Description.Define("describe the role with `TEXT`"),
 		}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-	}, 1, 1, e.rolePut)
+	}, 1, 1, rolePut)
 }
 
 var (
@@ -193,13 +193,13 @@ func limitRole(c *cli.Context, role *fleet.AccessRole) error {
 }
 
 // localRole returns the role of --may or --file, or nil if it is copied from the fleet.
-func (e *CLI) localRole(c *cli.Context) (role *fleet.AccessRole, err error) {
+func localRole(env *kit.Env, c *cli.Context) (role *fleet.AccessRole, err error) {
 	switch {
 	case opt.May.IsSet(c):
 		role = &fleet.AccessRole{Rules: []fleet.AccessRule{{Operations: opt.May.Get(c)}}}
 	case opt.File.IsSet(c):
 		path := opt.File.Get(c)
-		b, err := e.ReadBytes(path, folder.MaxRoleFile)
+		b, err := env.ReadBytes(path, folder.MaxRoleFile)
 		if err != nil {
 			return nil, fleet.Errorf(fleet.Invalid, "%w", err)
 		}
@@ -233,18 +233,18 @@ func copiedRole(c *cli.Context, api *client.Client, name string) (role *fleet.Ac
 	return role, ifVersion, limitRole(c, role)
 }
 
-func (e *CLI) rolePut(c *cli.Context) error {
+func rolePut(env *kit.Env, c *cli.Context) error {
 	if err := checkRoleFlags(c); err != nil {
 		return err
 	}
 
 	name := c.Args().First()
-	role, err := e.localRole(c)
+	role, err := localRole(env, c)
 	if err != nil {
 		return err
 	}
 
-	return e.Connected(func(c *cli.Context, api *client.Client) error {
+	return env.WithClient(c, func(api *client.Client) error {
 		var ifVersion *uint32
 		if role == nil {
 			role, ifVersion, err = copiedRole(c, api, name)
@@ -275,7 +275,7 @@ func (e *CLI) rolePut(c *cli.Context) error {
 			access.ReviewRoleApprovers(c.Context, api, name, before, role.Approvers),
 			access.DroppedLimits(name, old, role))
 		if kit.Opt.DryRun.Get(c) {
-			e.WarningLines(warnings)
+			env.WarningLines(warnings)
 			warnings = nil
 		}
 
@@ -286,9 +286,9 @@ func (e *CLI) rolePut(c *cli.Context) error {
 		if role.MaxDuration != "" {
 			warnings = append(warnings, access.Uncapped(c.Context, api, name, "")...)
 		}
-		defer e.WarningLines(warnings)
+		defer env.WarningLines(warnings)
 
-		return e.Print(c, kit.Result{Value: []definitions.PutResult{done}, Names: []string{name}, Table: func(w io.Writer) {
+		return env.Print(c, kit.Result{Value: []definitions.PutResult{done}, Names: []string{name}, Table: func(w io.Writer) {
 			fmt.Fprintf(w, "%s version %d", name, done.Version)
 			if done.Unchanged {
 				fmt.Fprint(w, ", unchanged")
@@ -296,5 +296,5 @@ func (e *CLI) rolePut(c *cli.Context) error {
 			fmt.Fprintln(w)
 			describeRole(c, api, w, name, role)
 		}})
-	})(c)
+	})
 }

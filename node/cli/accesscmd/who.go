@@ -13,8 +13,8 @@ import (
 	"fleet/node/operator/targets"
 )
 
-func (e *CLI) accessWhoCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func accessWhoCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "who", ArgsUsage: "[NODE...]", Usage: "list who can reach hosts, as which account, and how",
 		Description: `List each way in which someone can run something on a host: with their key, a login, a
 provider's group, a lease, an approval, by changing the host's labels, or through a
@@ -33,10 +33,10 @@ Examples:
 			opt.Account.Define("only access as the account `USER`"),
 			kit.Opt.Output.Default(kit.FormTable).Define("output `FORM`: table, json, yaml, name or csv (default table)", "o"),
 		}, kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-	}, 0, -1, e.accessWho)
+	}, 0, -1, accessWho)
 }
 
-func (e *CLI) accessWho(c *cli.Context) error {
+func accessWho(env *kit.Env, c *cli.Context) error {
 	for _, set := range c.Args().Slice() {
 		if err := c.Set(kit.Opt.Node.Name, set); err != nil {
 			return err
@@ -47,14 +47,14 @@ func (e *CLI) accessWho(c *cli.Context) error {
 		return err
 	}
 
-	return e.Connected(func(c *cli.Context, api *client.Client) error {
+	return env.WithClient(c, func(api *client.Client) error {
 		var ids []string
 		if !selector.All || len(selector.Exclude) > 0 {
 			selected, err := targets.Resolve(c.Context, api, selector)
 			if err != nil {
 				return err
 			}
-			e.Notes(selected.Notes)
+			env.Notes(selected.Notes)
 			if len(selected.Nodes) == 0 {
 				return fleet.Errorf(fleet.NotFound, "no host is selected")
 			}
@@ -66,7 +66,7 @@ func (e *CLI) accessWho(c *cli.Context) error {
 			return err
 		}
 		if kit.Opt.Output.Get(c) == kit.FormCSV {
-			return kit.WriteRows(e.Out, access.WhoRecords(all))
+			return kit.WriteRows(env.Out, access.WhoRecords(all))
 		}
 
 		t := kit.NewTable("HOST", "WHO", "KIND", "ACCOUNT", "ALLOWS", "UNTIL", "HOW")
@@ -76,6 +76,6 @@ func (e *CLI) accessWho(c *cli.Context) error {
 		}
 		names := operator.Map(all, func(a fleet.HostAccess) string { return a.Who })
 		names = slices.Compact(slices.Sorted(slices.Values(names)))
-		return e.Print(c, kit.Result{Value: fleet.DescribeHostAccessResult{Access: all}, Names: names, Table: t.Write})
-	})(c)
+		return env.Print(c, kit.Result{Value: fleet.DescribeHostAccessResult{Access: all}, Names: names, Table: t.Write})
+	})
 }

@@ -23,11 +23,11 @@ import (
 const localExits = "\n\nExit codes: 0 success, 1 failure, 64 usage error"
 
 // BundleCommand returns "fleet bundle".
-func (e *CLI) BundleCommand() *cli.Command {
+func BundleCommand(env *kit.Env) *cli.Command {
 	return &cli.Command{
 		Name: "bundle", Aliases: []string{"bundles"}, Category: kit.CategoryNouns, Usage: "move updates and evidence across an air gap",
 		Subcommands: append([]*cli.Command{
-			kit.Leaf(&cli.Command{
+			env.Leaf(&cli.Command{
 				Name: "request", Usage: "describe what the hosts need, for \"fleet bundle create\"",
 				Description: `Run this in the air-gapped fleet. The request lists the hosts' repositories, repository
 keys and installed packages, and the fleet's baselines and stored files. It contains no
@@ -37,8 +37,8 @@ default, it covers all hosts.
 Example:
   fleet bundle request --all > room.req` + someExits,
 				Flags: kit.Flags(kit.SelectFlags(), kit.ClientFlags()),
-			}, 0, 0, e.Connected(e.bundleRequest)),
-			kit.Leaf(&cli.Command{
+			}, 0, 0, kit.Connected(bundleRequest)),
+			env.Leaf(&cli.Command{
 				Name: "create", ArgsUsage: "DIR", Usage: "create a signed bundle on a connected machine",
 				Description: `Downloads the indexes and updates for a request from "fleet bundle request". It uses this
 machine's apt or dnf, with its proxies and credentials; dnf requires root. The machine
@@ -58,8 +58,8 @@ Examples:
 					opt.Binary.Define("include the fleet binary `FILE`; repeatable"),
 					opt.Advisories.Define("include the vulnerability data in `FILE`, a folder or a URL, as for fleet cve import; repeatable"),
 				}, exportFlags(), kit.OutputFlag()),
-			}, 1, 1, kit.FormChecked(e.bundleCreate)),
-			kit.Leaf(&cli.Command{
+			}, 1, 1, kit.FormChecked(bundleCreate)),
+			env.Leaf(&cli.Command{
 				Name: "import", ArgsUsage: "DIR", Usage: "verify a bundle, and store it as a snapshot",
 				Description: `Checks the signer, every file and the free disk space, and then copies the files to the
 store hosts. It patches no hosts, and does not change DIR. To resume an import, or to
@@ -74,8 +74,8 @@ Example:
 					opt.Name.Define("name the snapshot `NAME` (default: the bundle's date)"),
 					kit.Opt.DryRun.Define("verify and show what is new, but store nothing"),
 				}, storeFlags(), kit.OutputFlag(), kit.ClientFlags()),
-			}, 1, 1, e.Connected(e.bundleImport)),
-			kit.Leaf(&cli.Command{
+			}, 1, 1, kit.Connected(bundleImport)),
+			env.Leaf(&cli.Command{
 				Name: "extract", ArgsUsage: "DIR DIRECTORY", Usage: "verify and extract a bundle's definitions and binaries",
 				Description: `Copies them from the bundle in DIR to DIRECTORY, which must not contain other files. The
 fleet must trust the bundle's key. Nothing is applied or installed.
@@ -84,23 +84,23 @@ Example:
   fleet bundle extract /media/disk dec
   fleet diff dec/definitions` + kit.RequestExits,
 				Flags: kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 2, 2, e.Connected(e.bundleExtract)),
-			kit.Leaf(&cli.Command{
+			}, 2, 2, kit.Connected(bundleExtract)),
+			env.Leaf(&cli.Command{
 				Name: "key", ArgsUsage: "FILE", Usage: "create a signing key if needed, and print its public key",
 				Description: "FILE contains the private key. Do not store it on the same disk as a bundle.\n\nExample:\n  fleet bundle key carrier.key" + localExits,
-			}, 1, 1, func(c *cli.Context) error {
+			}, 1, 1, func(env *kit.Env, c *cli.Context) error {
 				key, created, err := bundles.Key(c.Args().First(), true)
 				if err != nil {
 					return err
 				}
 				if created {
-					e.Say("created " + c.Args().First())
+					env.Say("created " + c.Args().First())
 				}
-				_, err = fmt.Fprintln(e.Out, key.Public().Text())
+				_, err = fmt.Fprintln(env.Out, key.Public().Text())
 				return err
 			}),
-			e.signerCommand(),
-		}, e.evidenceCommands()...),
+			signerCommand(env),
+		}, evidenceCommands(env)...),
 	}
 }
 
@@ -114,43 +114,43 @@ func signingKey(c *cli.Context) (key identity.PrivateKey, err error) {
 	return key, err
 }
 
-func (e *CLI) bundleRequest(c *cli.Context, api *client.Client) error {
-	if e.OutTTY {
+func bundleRequest(env *kit.Env, c *cli.Context, api *client.Client) error {
+	if env.OutTTY {
 		return kit.Usagef("the request is a large file").WithHint("redirect it: fleet bundle request --all > room.req")
 	}
-	request, err := e.collect(c, api)
+	request, err := collect(env, c, api)
 	if err != nil {
 		return err
 	}
-	if _, err := e.Out.Write(request.Encode()); err != nil {
+	if _, err := env.Out.Write(request.Encode()); err != nil {
 		return err
 	}
 
-	e.Say("the request describes " + kit.Count(request.Hosts, "host") + ", and names these repositories:")
+	env.Say("the request describes " + kit.Count(request.Hosts, "host") + ", and names these repositories:")
 	seen := map[string]bool{}
 	for _, s := range request.Systems {
 		for _, url := range s.URLs() {
 			if line := "  " + s.Product() + "  " + url; !seen[line] {
 				seen[line] = true
-				e.Say(line)
+				env.Say(line)
 			}
 		}
 	}
 
 	for _, server := range request.ServersWithTokens() {
-		e.Say("warning: a URL on " + server + " seems to contain a token; if it does, protect the request and its bundles like a password")
+		env.Say("warning: a URL on " + server + " seems to contain a token; if it does, protect the request and its bundles like a password")
 	}
 	return exitFor(request)
 }
 
-func (e *CLI) bundleCreate(c *cli.Context) (err error) {
+func bundleCreate(env *kit.Env, c *cli.Context) (err error) {
 	o := bundles.CreateOptions{
 		Request:    opt.Request.Get(c),
 		After:      opt.After.Get(c),
 		Full:       opt.Full.Get(c),
 		Folder:     opt.Folder.Get(c),
 		Binaries:   opt.Binary.Get(c),
-		Now:        e.Now(),
+		Now:        env.Now(),
 		Advisories: opt.Advisories.Get(c),
 	}
 	o.ExportOptions, err = exportOptions(c)
@@ -173,25 +173,25 @@ func (e *CLI) bundleCreate(c *cli.Context) (err error) {
 	}
 
 	var done func()
-	o.Progress, done = e.Progress()
+	o.Progress, done = env.Progress()
 	var f *bundles.Folder
 	var notes []string
-	err = e.exportAfterAsking(o.ExportOptions, done, func(export patch.ExportOptions) (err error) {
+	err = exportAfterAsking(env, o.ExportOptions, done, func(export patch.ExportOptions) (err error) {
 		o.ExportOptions = export
 		f, notes, err = bundles.Create(c.Context, c.Args().First(), o)
 		return err
 	})
 	done()
-	e.warn(notes)
+	warn(env, notes)
 	if err != nil {
 		return err
 	}
-	return e.printBundle(c, f)
+	return printBundle(env, c, f)
 }
 
-func (e *CLI) printBundle(c *cli.Context, f *bundles.Folder) error {
+func printBundle(env *kit.Env, c *cli.Context, f *bundles.Folder) error {
 	s := f.Summary()
-	return e.Print(c, kit.Result{Value: s, Names: []string{f.Dir}, Table: func(w io.Writer) { writeSummary(w, f.Dir, s) }})
+	return env.Print(c, kit.Result{Value: s, Names: []string{f.Dir}, Table: func(w io.Writer) { writeSummary(w, f.Dir, s) }})
 }
 
 func writeSummary(w io.Writer, dir string, s bundles.Summary) {
@@ -218,8 +218,8 @@ func writeSummary(w io.Writer, dir string, s bundles.Summary) {
 // maxNew is how many new packages an import lists, unless it is a dry run.
 const maxNew = 20
 
-func (e *CLI) bundleImport(c *cli.Context, api *client.Client) error {
-	o, done, err := e.storeOptions(c)
+func bundleImport(env *kit.Env, c *cli.Context, api *client.Client) error {
+	o, done, err := storeOptions(env, c)
 	if err == nil && opt.Name.IsSet(c) {
 		err = checkNames(opt.Name.Get(c))
 	}
@@ -230,17 +230,17 @@ func (e *CLI) bundleImport(c *cli.Context, api *client.Client) error {
 	f, err := bundles.OpenTrusted(c.Context, api, c.Args().First())
 	onlyAdvisories := err == nil && !f.HasSnapshot() && len(f.Summary().Advisories) > 0
 	if !onlyAdvisories {
-		return e.importSnapshot(c, api, o, done)
+		return importSnapshot(env, c, api, o, done)
 	}
 
-	releases, importErr := e.importAdvisories(c, api, f, o)
+	releases, importErr := importAdvisories(env, c, api, f, o)
 	done()
 	if len(releases) == 0 {
 		return importErr
 	}
 
 	value := map[string]any{"Bundle": f.Summary(), "Advisories": releases}
-	err = e.Print(c, kit.Result{Value: value, Table: func(w io.Writer) {
+	err = env.Print(c, kit.Result{Value: value, Table: func(w io.Writer) {
 		writeSummary(w, f.Dir, f.Summary())
 		writeAdvisories(w, releases)
 	}})
@@ -248,7 +248,7 @@ func (e *CLI) bundleImport(c *cli.Context, api *client.Client) error {
 }
 
 // importSnapshot imports a bundle's packages, and then any advisories.
-func (e *CLI) importSnapshot(c *cli.Context, api *client.Client, o snapshots.Options, endProgress func()) error {
+func importSnapshot(env *kit.Env, c *cli.Context, api *client.Client, o snapshots.Options, endProgress func()) error {
 	dryRun := kit.Opt.DryRun.Get(c)
 	changed := false
 	im, err := bundles.PlanImport(c.Context, api, c.Args().First(), opt.Name.Get(c), o)
@@ -259,7 +259,7 @@ func (e *CLI) importSnapshot(c *cli.Context, api *client.Client, o snapshots.Opt
 	releases := []*cves.Data{}
 	var notImported error
 	if err == nil && len(im.Bundle.Summary().Advisories) > 0 {
-		releases, notImported = e.importAdvisories(c, api, im.Bundle, o)
+		releases, notImported = importAdvisories(env, c, api, im.Bundle, o)
 		// Older advisories are not an error, because an earlier disk can repair a snapshot.
 		if errors.Is(notImported, cves.ErrOlder) {
 			im.Notes = append(im.Notes, notImported.Error())
@@ -269,7 +269,7 @@ func (e *CLI) importSnapshot(c *cli.Context, api *client.Client, o snapshots.Opt
 
 	endProgress()
 	if im != nil {
-		e.warn(im.Notes)
+		warn(env, im.Notes)
 	}
 	if err != nil {
 		return err
@@ -283,7 +283,7 @@ func (e *CLI) importSnapshot(c *cli.Context, api *client.Client, o snapshots.Opt
 
 		Advisories []*cves.Data `json:"Advisories"`
 	}{im.View, im.Bundle.Summary(), im.New, changed, releases}
-	err = e.Print(c, kit.Result{Value: value, Names: []string{im.Name}, Table: func(w io.Writer) {
+	err = env.Print(c, kit.Result{Value: value, Names: []string{im.Name}, Table: func(w io.Writer) {
 		writeSummary(w, im.Bundle.Dir, value.Bundle)
 		fmt.Fprintf(w, "\nnew packages: %d\n", len(im.New))
 		for i, line := range im.New {
@@ -307,7 +307,7 @@ func (e *CLI) importSnapshot(c *cli.Context, api *client.Client, o snapshots.Opt
 	return cmp.Or(err, notImported)
 }
 
-func (e *CLI) importAdvisories(c *cli.Context, api *client.Client, f *bundles.Folder, o snapshots.Options) (releases []*cves.Data, _ error) {
+func importAdvisories(env *kit.Env, c *cli.Context, api *client.Client, f *bundles.Folder, o snapshots.Options) (releases []*cves.Data, _ error) {
 	im := &cves.Import{Transfer: o.Transfer, MaxAgeDays: o.MaxAgeDays, DryRun: kit.Opt.DryRun.Get(c)}
 	paths, err := f.Advisories()
 	if err == nil {
@@ -315,7 +315,7 @@ func (e *CLI) importAdvisories(c *cli.Context, api *client.Client, f *bundles.Fo
 	}
 
 	o.Progress("")
-	e.warn(im.Notes)
+	warn(env, im.Notes)
 	if err != nil {
 		err = fmt.Errorf("cannot import all advisories: %w", err)
 	}
@@ -329,14 +329,14 @@ func writeAdvisories(w io.Writer, releases []*cves.Data) {
 	}
 }
 
-func (e *CLI) bundleExtract(c *cli.Context, api *client.Client) error {
+func bundleExtract(env *kit.Env, c *cli.Context, api *client.Client) error {
 	f, err := bundles.OpenTrusted(c.Context, api, c.Args().First())
 	if err != nil {
 		return err
 	}
 	paths, err := f.Extract(filepath.Clean(c.Args().Get(1)))
 	for _, path := range paths {
-		fmt.Fprintln(e.Out, kit.EscapeCell(path))
+		fmt.Fprintln(env.Out, kit.EscapeCell(path))
 	}
 	return err
 }

@@ -16,12 +16,6 @@ import (
 	"fleet/node/spec/snapshot"
 )
 
-// CLI adds this package's methods to kit.Env, the environment of the running command.
-type CLI struct{ *kit.Env }
-
-// On wraps e so that this package's methods can be called on it.
-func On(e *kit.Env) *CLI { return &CLI{e} }
-
 // opt has the flags of this package.
 var opt = kit.Bind[struct {
 	Full, KnownOnly, Packages, Remove, Strict, WithUndo kit.Bool
@@ -86,8 +80,8 @@ func exportOptions(c *cli.Context) (o patch.ExportOptions, err error) {
 
 // exportAfterAsking runs an export. On a terminal, it asks before the export reads a repository
 // that the downloading machine does not have. endProgress clears the progress display.
-func (e *CLI) exportAfterAsking(o patch.ExportOptions, endProgress func(), export func(patch.ExportOptions) error) error {
-	if !e.InTTY || o.KnownOnly {
+func exportAfterAsking(env *kit.Env, o patch.ExportOptions, endProgress func(), export func(patch.ExportOptions) error) error {
+	if !env.InTTY || o.KnownOnly {
 		return export(o)
 	}
 
@@ -99,11 +93,11 @@ func (e *CLI) exportAfterAsking(o patch.ExportOptions, endProgress func(), expor
 	}
 
 	endProgress()
-	e.Say("hosts name these repositories, which the downloading machine does not have:")
+	env.Say("hosts name these repositories, which the downloading machine does not have:")
 	for _, url := range unfamiliar.URLs {
-		e.Say("  " + url)
+		env.Say("  " + url)
 	}
-	if err := e.Confirm("Read them? (--allow URL approves one in advance)"); err != nil {
+	if err := env.Confirm("Read them? (--allow URL approves one in advance)"); err != nil {
 		return err
 	}
 
@@ -119,9 +113,9 @@ func storeFlags() []cli.Flag {
 }
 
 // storeOptions also returns a function that ends the progress display.
-func (e *CLI) storeOptions(c *cli.Context) (o snapshots.Options, done func(), err error) {
-	o = snapshots.Options{Transfer: stores.Transfer{Dial: e.Dial, Now: e.Now}}
-	o.Progress, done = e.Progress()
+func storeOptions(env *kit.Env, c *cli.Context) (o snapshots.Options, done func(), err error) {
+	o = snapshots.Options{Transfer: stores.Transfer{Dial: env.Dial, Now: env.Now}}
+	o.Progress, done = env.Progress()
 	o.MaxAgeDays, err = opt.MaxAge.Days(c, snapshot.MaxMaxAgeDays)
 	if err != nil || !opt.Store.IsSet(c) {
 		return o, done, err
@@ -144,14 +138,14 @@ func checkNames(names ...string) error {
 	return nil
 }
 
-func (e *CLI) warn(texts []string) {
+func warn(env *kit.Env, texts []string) {
 	for _, text := range texts {
-		e.Say("warning: " + text)
+		env.Say("warning: " + text)
 	}
 }
 
 // collect describes the selected hosts, or all.
-func (e *CLI) collect(c *cli.Context, api *client.Client) (*snapshots.Collected, error) {
+func collect(env *kit.Env, c *cli.Context, api *client.Client) (*snapshots.Collected, error) {
 	if !kit.SelectsHosts(c) {
 		if err := c.Set(kit.Opt.All.Name, "true"); err != nil {
 			return nil, err
@@ -167,23 +161,23 @@ func (e *CLI) collect(c *cli.Context, api *client.Client) (*snapshots.Collected,
 
 	hosts, err := targets.Resolve(c.Context, api, selector)
 	if err == nil {
-		e.Notes(hosts.Notes)
+		env.Notes(hosts.Notes)
 		err = hosts.Require()
 	}
 	if err != nil {
 		return nil, err
 	}
 
-	finished := e.WhileWaiting("waiting for the hosts to describe their packages")
-	request, err := snapshots.Collect(c.Context, api, hosts.Nodes, e.Now())
+	finished := env.WhileWaiting("waiting for the hosts to describe their packages")
+	request, err := snapshots.Collect(c.Context, api, hosts.Nodes, env.Now())
 	finished()
 	if err != nil {
 		return nil, err
 	}
 
-	e.warn(request.Warnings)
+	warn(env, request.Warnings)
 	for _, text := range request.LeftOut {
-		e.Say("warning: left out " + text)
+		env.Say("warning: left out " + text)
 	}
 	return request, nil
 }

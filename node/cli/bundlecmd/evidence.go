@@ -20,10 +20,10 @@ import (
 	"fleet/node/operator/patching"
 )
 
-func (e *CLI) evidenceCommands() []*cli.Command {
+func evidenceCommands(env *kit.Env) []*cli.Command {
 	signer := func() cli.Flag { return opt.Signer.Define("trust signatures by `PUBLICKEY`; repeatable") }
 	return []*cli.Command{
-		kit.Leaf(&cli.Command{
+		env.Leaf(&cli.Command{
 			Name: "evidence", ArgsUsage: "DIR", Usage: "write signed compliance, patch and audit records",
 			Description: `Writes the records to a new folder in DIR, and prints its path. Unlike a request, evidence
 contains the names of hosts and operators. It requires the Read permission for the whole
@@ -35,13 +35,13 @@ Example:
 				keyFlag(), opt.Since.Define("include audit lines and package changes since `WHEN`: 2026-11-30 or 30d (default: all)"),
 				opt.MaxAge.Define("treat a patch scan that is older than `DURATION` as unknown"),
 			}, kit.ClientFlags()),
-		}, 1, 1, e.Connected(e.bundleEvidence)),
-		kit.Leaf(&cli.Command{
+		}, 1, 1, kit.Connected(bundleEvidence)),
+		env.Leaf(&cli.Command{
 			Name: "verify", ArgsUsage: "DIR", Usage: "verify a bundle or evidence, without a fleet",
 			Description: "Checks the signature and every file of the bundle and of any evidence in DIR.\n\nExample:\n  fleet bundle verify /media/disk --signer \"$(cat carrier.pub)\"" + localExits,
 			Flags:       []cli.Flag{signer()},
-		}, 1, 1, e.bundleVerify),
-		kit.Leaf(&cli.Command{
+		}, 1, 1, bundleVerify),
+		env.Leaf(&cli.Command{
 			Name: "report", ArgsUsage: "DIR...", Usage: "verify and summarize the evidence of one or more fleets",
 			Description: `Uses the newest evidence of each air-gapped fleet, or "room". A host is compliant if it is
 patch compliant and passes all rules. The table lists only hosts that are non-compliant
@@ -56,12 +56,12 @@ not compliant or unknown, 64 usage error`,
 				signer(), opt.Strict.Define("exit with 2 unless all hosts are compliant"),
 				kit.Opt.Output.Default(kit.FormTable).Define("output `FORM`: table, csv, json, yaml or name (default table)", "o"),
 			},
-		}, 1, -1, kit.FormChecked(e.bundleReport)),
+		}, 1, -1, kit.FormChecked(bundleReport)),
 	}
 }
 
-func (e *CLI) bundleEvidence(c *cli.Context, api *client.Client) (err error) {
-	o := bundles.EvidenceOptions{Now: e.Now(), MaxAge: patching.MaxAge{Text: opt.MaxAge.Get(c)}}
+func bundleEvidence(env *kit.Env, c *cli.Context, api *client.Client) (err error) {
+	o := bundles.EvidenceOptions{Now: env.Now(), MaxAge: patching.MaxAge{Text: opt.MaxAge.Get(c)}}
 	var errs [3]error
 	o.Period, errs[0] = audit.ParsePeriod(opt.Since.Get(c), "", o.Now)
 	o.MaxAge.Duration, errs[1] = opt.MaxAge.Duration(c)
@@ -74,8 +74,8 @@ func (e *CLI) bundleEvidence(c *cli.Context, api *client.Client) (err error) {
 	if err != nil {
 		return err
 	}
-	e.warn(notes)
-	_, err = fmt.Fprintln(e.Out, kit.EscapeCell(f.Dir))
+	warn(env, notes)
+	_, err = fmt.Fprintln(env.Out, kit.EscapeCell(f.Dir))
 	return err
 }
 
@@ -90,7 +90,7 @@ func signers(c *cli.Context) (keys []string, _ error) {
 	return keys, nil
 }
 
-func (e *CLI) bundleVerify(c *cli.Context) error {
+func bundleVerify(env *kit.Env, c *cli.Context) error {
 	keys, err := signers(c)
 	if err != nil {
 		return err
@@ -98,7 +98,7 @@ func (e *CLI) bundleVerify(c *cli.Context) error {
 
 	evidence := bundles.FindEvidence(c.Args().First())
 	if f, err := bundles.Open(c.Args().First(), bundles.KindBundle); err == nil {
-		show, done := e.Progress()
+		show, done := env.Progress()
 		if err = f.CheckSigner(keys, bundles.SignerHint); err == nil {
 			err = f.Verify(c.Context, show)
 		}
@@ -106,7 +106,7 @@ func (e *CLI) bundleVerify(c *cli.Context) error {
 		if err != nil {
 			return err
 		}
-		fmt.Fprintf(e.Out, "%s: intact bundle of %s\n", kit.EscapeCell(f.Dir), f.Created.Format(time.RFC3339))
+		fmt.Fprintf(env.Out, "%s: intact bundle of %s\n", kit.EscapeCell(f.Dir), f.Created.Format(time.RFC3339))
 	} else if fleet.KindOf(err) != fleet.NotFound || len(evidence) == 0 {
 		return err
 	}
@@ -116,14 +116,14 @@ func (e *CLI) bundleVerify(c *cli.Context) error {
 		if err != nil {
 			return err
 		}
-		e.warn(room.Notes)
+		warn(env, room.Notes)
 		line := fmt.Sprintf("%s: intact evidence of %s, %s", dir, room.Name, room.Collected.Format(time.RFC3339))
-		fmt.Fprintln(e.Out, kit.EscapeCell(line))
+		fmt.Fprintln(env.Out, kit.EscapeCell(line))
 	}
 	return nil
 }
 
-func (e *CLI) bundleReport(c *cli.Context) error {
+func bundleReport(env *kit.Env, c *cli.Context) error {
 	keys, err := signers(c)
 	if err != nil {
 		return err
@@ -147,15 +147,15 @@ func (e *CLI) bundleReport(c *cli.Context) error {
 
 	rooms = bundles.Newest(rooms)
 	for _, room := range rooms {
-		e.warn(operator.Map(room.Notes, func(text string) string { return room.Name + ": " + text }))
+		warn(env, operator.Map(room.Notes, func(text string) string { return room.Name + ": " + text }))
 	}
 
 	if kit.Opt.Output.Get(c) == kit.FormCSV {
-		err = kit.WriteRows(e.Out, reportRows(rooms))
+		err = kit.WriteRows(env.Out, reportRows(rooms))
 	} else {
 		names := operator.Map(rooms, func(r *bundles.Room) string { return r.Name })
 		table := func(w io.Writer) { reportTables(w, rooms) }
-		err = e.Print(c, kit.Result{Value: map[string]any{"Rooms": rooms}, Names: names, Table: table})
+		err = env.Print(c, kit.Result{Value: map[string]any{"Rooms": rooms}, Names: names, Table: table})
 	}
 	if err != nil {
 		return err

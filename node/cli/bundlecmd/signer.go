@@ -16,11 +16,11 @@ import (
 	"fleet/node/spec/snapshot"
 )
 
-func (e *CLI) signerCommand() *cli.Command {
+func signerCommand(env *kit.Env) *cli.Command {
 	return &cli.Command{
 		Name: "signer", Aliases: []string{"signers"}, Usage: "manage the keys that are trusted to sign bundles",
 		Subcommands: []*cli.Command{
-			kit.Leaf(&cli.Command{
+			env.Leaf(&cli.Command{
 				Name: "put", ArgsUsage: "NAME PUBLICKEY", Usage: "trust the bundles that a key signs",
 				Description: `PUBLICKEY is the output of "fleet bundle key" on the connected machine. Transfer it
 separately from the bundle, so that someone who alters the disk cannot also replace it.
@@ -28,17 +28,17 @@ separately from the bundle, so that someone who alters the disk cannot also repl
 Example:
   fleet bundle signer put carrier "$(cat carrier.pub)"` + kit.RequestExits,
 				Flags: kit.Flags(kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 2, 2, e.signerPut),
-			kit.Leaf(&cli.Command{
+			}, 2, 2, signerPut),
+			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list the trusted keys",
 				Description: "Example:\n  fleet bundle signer ls" + kit.RequestExits, Flags: kit.ReadFlags(),
-			}, 0, 0, e.Connected(e.signerLs)),
-			kit.Leaf(&cli.Command{
+			}, 0, 0, kit.Connected(signerLs)),
+			env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "stop trusting keys",
 				Description: "Snapshots that are already imported are kept.\n\nExample:\n  fleet bundle signer rm carrier" + kit.RequestExits,
 				Flags:       kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 1, -1, e.Connected(func(c *cli.Context, api *client.Client) error {
-				return stored.On(e.Env).DefinitionRm(c, api, &stored.Noun{Type: fleet.BundleSignerType})
+			}, 1, -1, kit.Connected(func(env *kit.Env, c *cli.Context, api *client.Client) error {
+				return stored.DefinitionRm(env, c, api, &stored.Noun{Type: fleet.BundleSignerType})
 			})),
 		},
 	}
@@ -53,7 +53,7 @@ func publicKey(text string) (string, error) {
 	return key.Text(), nil
 }
 
-func (e *CLI) signerPut(c *cli.Context) error {
+func signerPut(env *kit.Env, c *cli.Context) error {
 	key, err := publicKey(c.Args().Get(1))
 	if err != nil {
 		return err
@@ -62,7 +62,7 @@ func (e *CLI) signerPut(c *cli.Context) error {
 		return err
 	}
 
-	return e.Connected(func(c *cli.Context, api *client.Client) error {
+	return env.WithClient(c, func(api *client.Client) error {
 		// This only checks that the voters support signers, so an unreadable one does not matter.
 		listing, _ := operator.WithOmissions(c.Context)
 		if _, err := snapshots.Stored(listing, api, fleet.BundleSignerType); err != nil {
@@ -74,18 +74,18 @@ func (e *CLI) signerPut(c *cli.Context) error {
 		if err != nil {
 			return err
 		}
-		return stored.On(e.Env).PrintPut(c, done, func(string) string { return key })
-	})(c)
+		return stored.PrintPut(env, c, done, func(string) string { return key })
+	})
 }
 
-func (e *CLI) signerLs(c *cli.Context, api *client.Client) error {
+func signerLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 	all, err := snapshots.Stored(c.Context, api, fleet.BundleSignerType)
 	if err != nil {
 		return err
 	}
 
 	value := fleet.DescribeDefinitionsResult{Definitions: all}
-	return e.Print(c, kit.Result{Value: value, Names: definitions.Names(all), Table: func(w io.Writer) {
+	return env.Print(c, kit.Result{Value: value, Names: definitions.Names(all), Table: func(w io.Writer) {
 		t := kit.NewTable("NAME", "KEY", "CHANGED", "BY")
 		for i := range all {
 			if s, err := snapshot.ParseSigner(all[i].Bytes()); err == nil {

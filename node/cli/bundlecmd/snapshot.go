@@ -24,11 +24,11 @@ import (
 )
 
 // SnapshotCommand returns "fleet snapshot".
-func (e *CLI) SnapshotCommand() *cli.Command {
-	e.Offer(namesAndLabels.Complete, "SNAPSHOT")
-	e.Offer(kit.StoredNames(fleet.SnapshotLabelType), "snapshot label LABEL")
-	e.Offer(kit.OneOf(), "snapshot create NAME")
-	e.Offer(func(c *kit.Completer, typed string) kit.Completion {
+func SnapshotCommand(env *kit.Env) *cli.Command {
+	env.Offer(namesAndLabels.Complete, "SNAPSHOT")
+	env.Offer(kit.StoredNames(fleet.SnapshotLabelType), "snapshot label LABEL")
+	env.Offer(kit.OneOf(), "snapshot create NAME")
+	env.Offer(func(c *kit.Completer, typed string) kit.Completion {
 		r := namesAndLabels.Complete(c, typed)
 		r.Values = append(r.Values, kit.Choices(snapshot.None).Values...)
 		return r
@@ -37,16 +37,16 @@ func (e *CLI) SnapshotCommand() *cli.Command {
 	return &cli.Command{
 		Name: "snapshot", Aliases: []string{"snapshots"}, Category: kit.CategoryNouns, Usage: "manage point-in-time copies of package repositories",
 		Subcommands: []*cli.Command{
-			kit.Leaf(&cli.Command{
+			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list snapshots with their labels, age and copies",
 				Description: "Example:\n  fleet snapshot ls" + kit.RequestExits, Flags: kit.ReadFlags(),
-			}, 0, 0, e.Connected(e.snapshotLs)),
-			kit.Leaf(&cli.Command{
+			}, 0, 0, kit.Connected(snapshotLs)),
+			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "SNAPSHOT", Usage: "show a snapshot, or its packages",
 				Description: "SNAPSHOT can also be a label.\n\nExamples:\n  fleet snapshot show production\n  fleet snapshot show dec --packages" + kit.RequestExits,
 				Flags:       kit.Flags([]cli.Flag{opt.Packages.Define("list the packages")}, kit.ReadFlags()),
-			}, 1, 1, e.Connected(e.snapshotShow)),
-			kit.Leaf(&cli.Command{
+			}, 1, 1, kit.Connected(snapshotShow)),
+			env.Leaf(&cli.Command{
 				Name: "create", ArgsUsage: "NAME", Usage: "create a snapshot on a host that can reach the repositories",
 				Description: `The --from host downloads the repository indexes and updates for the selected hosts, or
 by default for all hosts. In an air-gapped fleet, use "fleet bundle" instead.
@@ -59,8 +59,8 @@ Example:
 				Flags: kit.Flags([]cli.Flag{
 					opt.From.Define("download on `HOST`"),
 				}, kit.SelectFlags(), exportFlags(), storeFlags(), kit.OutputFlag(), kit.ClientFlags()),
-			}, 1, 1, e.Connected(e.snapshotCreate)),
-			kit.Leaf(&cli.Command{
+			}, 1, 1, kit.Connected(snapshotCreate)),
+			env.Leaf(&cli.Command{
 				Name: "label", ArgsUsage: "SNAPSHOT LABEL...", Usage: "add, move or remove snapshot labels",
 				Description: `SNAPSHOT is a name or a label. A label that is on another snapshot is moved, which does
 not affect runs in progress. To patch from a label, pass --snapshot LABEL, or give the
@@ -70,8 +70,8 @@ Examples:
   fleet snapshot label dec staging
   fleet snapshot label staging production` + kit.RequestExits,
 				Flags: kit.Flags([]cli.Flag{opt.Remove.Define("remove the labels")}, kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 2, -1, e.Connected(e.snapshotLabel)),
-			kit.Leaf(&cli.Command{
+			}, 2, -1, kit.Connected(snapshotLabel)),
+			env.Leaf(&cli.Command{
 				Name: "set", ArgsUsage: "SNAPSHOT", Usage: "change the store hosts or the age limit of a snapshot",
 				Description: `The files are copied to the new store hosts before they are removed from the old ones.
 A new age limit takes effect at each host's next scan.
@@ -80,8 +80,8 @@ Examples:
   fleet snapshot set dec --store 'files[1-2]'
   fleet snapshot set dec --max-age 60d` + kit.RequestExits,
 				Flags: kit.Flags(storeFlags(), kit.OutputFlag(), kit.ClientFlags()),
-			}, 1, 1, e.Connected(e.snapshotSet)),
-			kit.Leaf(&cli.Command{
+			}, 1, 1, kit.Connected(snapshotSet)),
+			env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete snapshots",
 				Description: `Within a few minutes, the store hosts delete the files that no other snapshot uses. You
 cannot delete a snapshot that has a label, or that a host, window or association uses.
@@ -90,8 +90,8 @@ Keep a snapshot for as long as "fleet patch undo" may need its package versions.
 Example:
   fleet snapshot rm oct` + kit.RequestExits,
 				Flags: kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 1, -1, e.Connected(func(c *cli.Context, api *client.Client) error {
-				return stored.On(e.Env).DefinitionRm(c, api, &stored.Noun{Type: fleet.SnapshotType})
+			}, 1, -1, kit.Connected(func(env *kit.Env, c *cli.Context, api *client.Client) error {
+				return stored.DefinitionRm(env, c, api, &stored.Noun{Type: fleet.SnapshotType})
 			})),
 		},
 	}
@@ -111,33 +111,33 @@ func listNamesAndLabels(ctx context.Context, api *client.Client) (values []strin
 	return values, err
 }
 
-func (e *CLI) snapshotAge(v *snapshots.View) string {
-	days := int(e.Now().Sub(v.Time()).Hours() / 24)
+func snapshotAge(env *kit.Env, v *snapshots.View) string {
+	days := int(env.Now().Sub(v.Time()).Hours() / 24)
 	text := kit.Count(max(0, days), "day")
-	if e.Now().After(v.Expires()) {
+	if env.Now().After(v.Expires()) {
 		text += ", too old"
 	}
 	return text
 }
 
-func (e *CLI) snapshotLs(c *cli.Context, api *client.Client) error {
+func snapshotLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 	all, _, err := snapshots.WithCopies(c.Context, api)
 	if err != nil {
 		return err
 	}
 
 	names := operator.Map(all, func(v *snapshots.View) string { return v.Name })
-	return e.Print(c, kit.Result{Value: map[string]any{"Snapshots": all}, Names: names, Table: func(w io.Writer) {
+	return env.Print(c, kit.Result{Value: map[string]any{"Snapshots": all}, Names: names, Table: func(w io.Writer) {
 		t := kit.NewTable("NAME", "LABELS", "CREATED", "AGE", "SIZE", "COPIES")
 		for _, v := range all {
 			copies := fmt.Sprintf("%d of %d", len(v.Complete()), len(v.Copies))
-			t.Add(v.Name, strings.Join(v.Labels, " "), v.Time().Format(time.DateOnly), e.snapshotAge(v), size(v.Size), copies)
+			t.Add(v.Name, strings.Join(v.Labels, " "), v.Time().Format(time.DateOnly), snapshotAge(env, v), size(v.Size), copies)
 		}
 		t.Write(w)
 	}})
 }
 
-func (e *CLI) snapshotShow(c *cli.Context, api *client.Client) error {
+func snapshotShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 	all, _, err := snapshots.WithCopies(c.Context, api)
 	if err != nil {
 		return err
@@ -147,15 +147,15 @@ func (e *CLI) snapshotShow(c *cli.Context, api *client.Client) error {
 		return err
 	}
 	if opt.Packages.Get(c) {
-		return e.printPackages(c, api, v)
+		return printPackages(env, c, api, v)
 	}
 
-	return e.Print(c, kit.Result{Value: v, Names: []string{v.Name}, Table: func(w io.Writer) {
+	return env.Print(c, kit.Result{Value: v, Names: []string{v.Name}, Table: func(w io.Writer) {
 		kit.Properties(w,
 			"name", v.Name,
 			"labels", strings.Join(v.Labels, " "),
 			"created", v.Created,
-			"age", e.snapshotAge(v),
+			"age", snapshotAge(env, v),
 			"max age", kit.Count(v.MaxAgeDays, "day"),
 			"size", size(v.Size),
 			"origin", v.Origin,
@@ -170,7 +170,7 @@ func (e *CLI) snapshotShow(c *cli.Context, api *client.Client) error {
 	}})
 }
 
-func (e *CLI) printPackages(c *cli.Context, api *client.Client, v *snapshots.View) error {
+func printPackages(env *kit.Env, c *cli.Context, api *client.Client, v *snapshots.View) error {
 	m, err := v.ReadManifest(c.Context, api)
 	if err != nil {
 		return err
@@ -193,10 +193,10 @@ func (e *CLI) printPackages(c *cli.Context, api *client.Client, v *snapshots.Vie
 	}
 
 	names := operator.Map(rows, func(r row) string { return r.Name })
-	return e.Print(c, kit.Result{Value: map[string]any{"Packages": rows}, Names: names, Table: t.Write})
+	return env.Print(c, kit.Result{Value: map[string]any{"Packages": rows}, Names: names, Table: t.Write})
 }
 
-func (e *CLI) snapshotCreate(c *cli.Context, api *client.Client) error {
+func snapshotCreate(env *kit.Env, c *cli.Context, api *client.Client) error {
 	if err := checkNames(c.Args().First()); err != nil {
 		return err
 	}
@@ -204,7 +204,7 @@ func (e *CLI) snapshotCreate(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	o, done, err := e.storeOptions(c)
+	o, done, err := storeOptions(env, c)
 	if err != nil {
 		return err
 	}
@@ -224,20 +224,20 @@ func (e *CLI) snapshotCreate(c *cli.Context, api *client.Client) error {
 		return fleet.Errorf(fleet.Conflict, "snapshot %s exists, and its files cannot change", s.Name).WithHint("choose another name")
 	}
 
-	request, err := e.collect(c, api)
+	request, err := collect(env, c, api)
 	if err != nil {
 		return err
 	}
-	err = e.exportAfterAsking(export, done, func(export patch.ExportOptions) error {
+	err = exportAfterAsking(env, export, done, func(export patch.ExportOptions) error {
 		return s.Create(c.Context, *peer, request.Request, export)
 	})
 	done()
-	e.warn(s.Notes)
+	warn(env, s.Notes)
 	if err != nil {
 		return err
 	}
 
-	if err := e.printStored(c, s, "created"); err != nil {
+	if err := printStored(env, c, s, "created"); err != nil {
 		return err
 	}
 	return exitFor(request)
@@ -250,12 +250,12 @@ func storedText(s *snapshots.Storing, what string) string {
 	return kit.EscapeCell(text)
 }
 
-func (e *CLI) printStored(c *cli.Context, s *snapshots.Storing, what string) error {
+func printStored(env *kit.Env, c *cli.Context, s *snapshots.Storing, what string) error {
 	table := func(w io.Writer) { fmt.Fprintln(w, storedText(s, what)) }
-	return e.Print(c, kit.Result{Value: s.View, Names: []string{s.Name}, Table: table})
+	return env.Print(c, kit.Result{Value: s.View, Names: []string{s.Name}, Table: table})
 }
 
-func (e *CLI) snapshotLabel(c *cli.Context, api *client.Client) error {
+func snapshotLabel(env *kit.Env, c *cli.Context, api *client.Client) error {
 	labels := slices.DeleteFunc(operator.SplitCommas(c.Args().Tail()), func(label string) bool { return label == "" })
 	if len(labels) == 0 {
 		return kit.Usagef("specify at least one label")
@@ -264,19 +264,19 @@ func (e *CLI) snapshotLabel(c *cli.Context, api *client.Client) error {
 		return err
 	}
 
-	lines, warnings, err := snapshots.Label(c.Context, api, c.Args().First(), labels, opt.Remove.Get(c), e.Now())
+	lines, warnings, err := snapshots.Label(c.Context, api, c.Args().First(), labels, opt.Remove.Get(c), env.Now())
 	if err != nil {
 		return err
 	}
-	e.warn(warnings)
+	warn(env, warnings)
 	for _, line := range lines {
-		fmt.Fprintln(e.Out, line)
+		fmt.Fprintln(env.Out, line)
 	}
-	return stored.On(e.Env).IfUnchanged(len(lines) > 0, nil)
+	return stored.IfUnchanged(env, len(lines) > 0, nil)
 }
 
-func (e *CLI) snapshotSet(c *cli.Context, api *client.Client) error {
-	o, done, err := e.storeOptions(c)
+func snapshotSet(env *kit.Env, c *cli.Context, api *client.Client) error {
+	o, done, err := storeOptions(env, c)
 	if err != nil {
 		return err
 	}
@@ -289,10 +289,10 @@ func (e *CLI) snapshotSet(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	e.warn(s.Notes)
+	warn(env, s.Notes)
 
 	if changed {
-		return e.printStored(c, s, "changed")
+		return printStored(env, c, s, "changed")
 	}
-	return e.printStored(c, s, "unchanged")
+	return printStored(env, c, s, "unchanged")
 }

@@ -23,8 +23,8 @@ import (
 	"fleet/node/ssm"
 )
 
-func (e *CLI) commandCancelCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func commandCancelCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name:      "cancel",
 		ArgsUsage: "COMMAND",
 		Usage:     "cancel a command on all or some hosts",
@@ -48,10 +48,10 @@ Exit codes: 0 finished on all hosts, 1 request failed,
 			kit.Opt.Node.Define("cancel only on the hosts in `SET`: names, IDs, web[01-20], web*; comma-separated or repeated (default: all)", "w"),
 			sending.Opt.Detach.Define("do not wait for the hosts to confirm"),
 		}, kit.ClientFlags(), kit.WaitFlag()),
-	}, 1, 1, e.commandCancel)
+	}, 1, 1, commandCancel)
 }
 
-func (e *CLI) commandCancel(c *cli.Context) error {
+func commandCancel(env *kit.Env, c *cli.Context) error {
 	if err := run.CheckID(c.Args().First()); err != nil {
 		return err
 	}
@@ -62,7 +62,7 @@ func (e *CLI) commandCancel(c *cli.Context) error {
 	}
 
 	unbounded := c.Context // resolveCommand limits c.Context to --timeout
-	api, id, end, err := e.resolveCommand(c)
+	api, id, end, err := resolveCommand(env, c)
 	if err != nil {
 		return err
 	}
@@ -82,7 +82,7 @@ func (e *CLI) commandCancel(c *cli.Context) error {
 		return err
 	}
 	if !sending.Opt.Detach.Get(c) {
-		if err := e.AwaitCancelled(c.Context, api, id, nodes); err != nil && c.Context.Err() == nil {
+		if err := AwaitCancelled(c.Context, env, api, id, nodes); err != nil && c.Context.Err() == nil {
 			return err
 		}
 	}
@@ -96,7 +96,7 @@ func (e *CLI) commandCancel(c *cli.Context) error {
 	if len(nodes) > 0 {
 		d.Keep(named)
 	}
-	err = e.Print(c, kit.Result{Value: d, Names: []string{string(id)}, Table: func(w io.Writer) { e.writeStates(w, d) }})
+	err = env.Print(c, kit.Result{Value: d, Names: []string{string(id)}, Table: func(w io.Writer) { writeStates(env, w, d) }})
 	if err != nil {
 		return err
 	}
@@ -105,12 +105,12 @@ func (e *CLI) commandCancel(c *cli.Context) error {
 	if len(open) == 0 {
 		anyCancelled := slices.ContainsFunc(d.CommandInvocations, func(i ssm.CommandInvocation) bool { return i.Status == "Cancelled" })
 		if hadFinished || !anyCancelled {
-			e.reportNothingCancelled(c, api, id)
+			reportNothingCancelled(env, c, api, id)
 		}
 		return nil
 	}
 
-	fmt.Fprintf(e.Err, "cancellation requested; %s not confirmed yet: fleet command show %s\n", hostsHave(len(open)), id)
+	fmt.Fprintf(env.Err, "cancellation requested; %s not confirmed yet: fleet command show %s\n", hostsHave(len(open)), id)
 	switch {
 	case errors.Is(unbounded.Err(), context.Canceled):
 		return kit.ExitError(kit.ExitFailed)
@@ -128,15 +128,15 @@ func hostsHave(hosts int) string {
 }
 
 // AwaitCancelled waits until the command has finished on nodes, or on all targets if nodes is empty.
-func (e *CLI) AwaitCancelled(ctx context.Context, api *client.Client, id fleet.CommandID, nodes []fleet.NodeID) error {
+func AwaitCancelled(ctx context.Context, env *kit.Env, api *client.Client, id fleet.CommandID, nodes []fleet.NodeID) error {
 	return run.AwaitCancelled(ctx, api, id, nodes, func(missing []string) {
-		fmt.Fprintf(e.Err, "waiting for %s to confirm; an offline host is notified when it reconnects (Ctrl-C only stops the wait)\n",
+		fmt.Fprintf(env.Err, "waiting for %s to confirm; an offline host is notified when it reconnects (Ctrl-C only stops the wait)\n",
 			kit.EscapeCell(kit.FirstOf(nodeset.Fold(missing), "the hosts")))
 	})
 }
 
 // writeStates writes a command's results, grouping hosts by status and reason.
-func (e *CLI) writeStates(w io.Writer, d *run.Detail) {
+func writeStates(env *kit.Env, w io.Writer, d *run.Detail) {
 	type outcome struct{ state, why string }
 	hosts := map[outcome][]string{}
 	for _, i := range d.CommandInvocations {
@@ -154,7 +154,7 @@ func (e *CLI) writeStates(w io.Writer, d *run.Detail) {
 
 	t := kit.NewTable("STATUS", "HOSTS", "NAMES", "WHY")
 	for _, f := range outcomes {
-		t.Add(f.state, strconv.Itoa(len(hosts[f])), nodeset.Fold(hosts[f]), e.ReasonText(f.why))
+		t.Add(f.state, strconv.Itoa(len(hosts[f])), nodeset.Fold(hosts[f]), env.ReasonText(f.why))
 	}
 	t.Write(w)
 }

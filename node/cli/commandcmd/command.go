@@ -21,9 +21,9 @@ import (
 	"fleet/node/trust/ops"
 )
 
-func (e *CLI) CommandCommand() *cli.Command {
-	e.Offer(RecentCommands("commands", nil), "COMMAND")
-	e.Offer(kit.OneOf(run.Statuses...), "command --status")
+func CommandCommand(env *kit.Env) *cli.Command {
+	env.Offer(RecentCommands("commands", nil), "COMMAND")
+	env.Offer(kit.OneOf(run.Statuses...), "command --status")
 
 	return &cli.Command{
 		Name:     "command",
@@ -31,7 +31,7 @@ func (e *CLI) CommandCommand() *cli.Command {
 		Category: kit.CategoryNouns,
 		Usage:    "inspect, cancel and rerun commands",
 		Subcommands: []*cli.Command{
-			kit.Leaf(&cli.Command{
+			env.Leaf(&cli.Command{
 				Name:    "ls",
 				Aliases: []string{"list"},
 				Usage:   "list commands, newest first",
@@ -56,8 +56,8 @@ Examples:
 					kit.Opt.Until.Define("only commands sent before `WHEN`, a duration or a time; a date includes that day"),
 					sending.Opt.Document.Define("only commands that ran the document `NAME`"),
 				}, kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 0, 0, e.commandLs),
-			kit.Leaf(&cli.Command{
+			}, 0, 0, commandLs),
+			env.Leaf(&cli.Command{
 				Name:      "show",
 				Aliases:   []string{"get"},
 				ArgsUsage: "COMMAND",
@@ -70,8 +70,8 @@ Examples:
 				Flags: kit.Flags(kit.OutputFlag(), []cli.Flag{
 					kit.Opt.Node.Define("show only the hosts in `SET`", "w"),
 				}, kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 1, 1, e.commandShow),
-			kit.Leaf(&cli.Command{
+			}, 1, 1, commandShow),
+			env.Leaf(&cli.Command{
 				Name:      "attach",
 				ArgsUsage: "COMMAND",
 				Usage:     "wait for a command and show its results",
@@ -86,8 +86,8 @@ Examples:
 Exit codes: 0 success, 1 request failed or wait interrupted, 2 some hosts failed,
 3 no quorum, 4 permission denied, 5 output incomplete, 64 usage error`,
 				Flags: kit.Flags(sending.AnswerFlags(), kit.OutputFlag(), kit.ClientFlags(), kit.WaitFlag()),
-			}, 1, 1, e.commandOutput),
-			kit.Leaf(&cli.Command{
+			}, 1, 1, commandOutput),
+			env.Leaf(&cli.Command{
 				Name:      "output",
 				ArgsUsage: "COMMAND [NODE...]",
 				Usage:     "show the output of a command",
@@ -111,17 +111,17 @@ Exit codes: 0 success, 1 request failed, 2 some hosts failed, 3 no quorum,
 					opt.Stderr.Define("show stderr instead of stdout; requires a NODE"),
 					opt.Step.Define("show the step `NAME` of a multi-step document; requires a NODE"),
 				}, sending.AnswerFlags(), kit.ClientFlags(), kit.WaitFlag()),
-			}, 1, -1, e.commandOutput),
-			e.grepCommand(),
-			e.exportCommand(),
-			e.commandCancelCommand(),
-			e.rerunCommand(),
+			}, 1, -1, commandOutput),
+			grepCommand(env),
+			exportCommand(env),
+			commandCancelCommand(env),
+			rerunCommand(env),
 		},
 	}
 }
 
 // commandFilters converts the flags of "command ls" to SSM filters.
-func (e *CLI) commandFilters(c *cli.Context) ([]ssm.CommandFilter, error) {
+func commandFilters(env *kit.Env, c *cli.Context) ([]ssm.CommandFilter, error) {
 	filter := run.Filter{
 		Status:   opt.Status.Get(c),
 		Operator: opt.Operator.Get(c),
@@ -129,27 +129,27 @@ func (e *CLI) commandFilters(c *cli.Context) ([]ssm.CommandFilter, error) {
 		Since:    opt.Since.Get(c),
 		Until:    kit.Opt.Until.Get(c),
 	}
-	return filter.Parse(e.Now())
+	return filter.Parse(env.Now())
 }
 
-func (e *CLI) commandLs(c *cli.Context) error {
+func commandLs(env *kit.Env, c *cli.Context) error {
 	limit := opt.Limit.Get(c)
 	if limit < 1 || limit > 10000 {
 		return kit.Usagef("invalid --limit %d: expected 1 to 10000", limit)
 	}
-	filters, err := e.commandFilters(c)
+	filters, err := commandFilters(env, c)
 	if err != nil {
 		return err
 	}
 
-	api, err := e.Connect(c)
+	api, err := env.Connect(c)
 	if err != nil {
 		return err
 	}
 	defer api.Close()
 
 	// Scripts get every row.
-	interactive := e.OutTTY && kit.Opt.Output.Get(c) == kit.FormTable
+	interactive := env.OutTTY && kit.Opt.Output.Get(c) == kit.FormTable
 	listing := run.Listing{
 		Filters:      filters,
 		Host:         opt.NodeString.Get(c),
@@ -179,33 +179,33 @@ func (e *CLI) commandLs(c *cli.Context) error {
 	t.DropEmpty(1)
 
 	// Scripts read the comment up to the end of the line, so no column may follow it.
-	if !e.OutTTY && !opt.Operator.IsSet(c) {
+	if !env.OutTTY && !opt.Operator.IsSet(c) {
 		const personColumn = 8
 		t.Rows = operator.Map(t.Rows, func(row []string) []string { return row[:personColumn] })
 	}
 
-	err = e.Print(c, kit.Result{Value: all, Names: ids, Table: t.Write})
+	err = env.Print(c, kit.Result{Value: all, Names: ids, Table: t.Write})
 	if hidden > 0 {
-		e.Notes([]string{kit.Count(hidden, "row") + " of sessions and internal file transfers not shown; use --all to include them"})
+		env.Notes([]string{kit.Count(hidden, "row") + " of sessions and internal file transfers not shown; use --all to include them"})
 	}
 	if hidden == run.MaxHidden {
-		e.Notes([]string{"older commands were not searched; narrow the list with --until, --operator or --document"})
+		env.Notes([]string{"older commands were not searched; narrow the list with --until, --operator or --document"})
 	}
 	return err
 }
 
-func (e *CLI) commandShow(c *cli.Context) error {
+func commandShow(env *kit.Env, c *cli.Context) error {
 	if err := run.CheckID(c.Args().First()); err != nil {
 		return err
 	}
 
-	api, err := e.Connect(c)
+	api, err := env.Connect(c)
 	if err != nil {
 		return err
 	}
 	defer api.Close()
 
-	id, err := e.findCommand(c, api, c.Args().First())
+	id, err := findCommand(env, c, api, c.Args().First())
 	if err != nil {
 		return err
 	}
@@ -221,16 +221,16 @@ func (e *CLI) commandShow(c *cli.Context) error {
 		}
 		d.Keep(nodes)
 		if len(d.CommandInvocations) == 0 {
-			fmt.Fprintf(e.Err, "the command was not sent to %s\n", kit.EscapeCell(strings.Join(sets, ",")))
+			fmt.Fprintf(env.Err, "the command was not sent to %s\n", kit.EscapeCell(strings.Join(sets, ",")))
 		}
 	}
 
-	return e.Print(c, kit.Result{Value: d, Names: []string{d.Command.CommandId}, Table: func(w io.Writer) { e.commandText(w, d) }})
+	return env.Print(c, kit.Result{Value: d, Names: []string{d.Command.CommandId}, Table: func(w io.Writer) { commandText(env, w, d) }})
 }
 
-func (e *CLI) commandText(w io.Writer, d *run.Detail) {
+func commandText(env *kit.Env, w io.Writer, d *run.Detail) {
 	cmd := d.Command
-	countsFormat := e.Wording(
+	countsFormat := env.Wording(
 		"%d, %d done, %d with errors, %d not heard of in time",
 		"%d, %d done, %d with errors, %d not delivered in time",
 	)
@@ -256,20 +256,20 @@ func (e *CLI) commandText(w io.Writer, d *run.Detail) {
 	})
 	t := kit.NewTable("NAME", "ID", "STATUS", "WHY")
 	for _, i := range d.CommandInvocations {
-		t.Add(i.InstanceName, i.InstanceId, kit.StatusText(i.Status, i.StatusDetails), e.ReasonText(i.TraceOutput))
+		t.Add(i.InstanceName, i.InstanceId, kit.StatusText(i.Status, i.StatusDetails), env.ReasonText(i.TraceOutput))
 	}
 	t.Write(w)
 
 	switch {
 	case cmd.CompletedCount < cmd.TargetCount:
-		fmt.Fprintf(e.Err, "wait for the remaining hosts: fleet command attach %s\n", cmd.CommandId)
+		fmt.Fprintf(env.Err, "wait for the remaining hosts: fleet command attach %s\n", cmd.CommandId)
 	case cmd.CompletedCount > 0:
-		fmt.Fprintf(e.Err, "output: fleet command output %s\n", cmd.CommandId)
+		fmt.Fprintf(env.Err, "output: fleet command output %s\n", cmd.CommandId)
 	}
-	sending.On(e.Env).WriteFailures(e.Err, d.Answers())
+	sending.WriteFailures(env, env.Err, d.Answers())
 }
 
-func (e *CLI) commandOutput(c *cli.Context) error {
+func commandOutput(env *kit.Env, c *cli.Context) error {
 	if err := sending.CheckAnswerFlags(c); err != nil {
 		return err
 	}
@@ -287,16 +287,16 @@ func (e *CLI) commandOutput(c *cli.Context) error {
 		return kit.Usagef("--diff and --no-fold cannot be used with a NODE")
 	}
 
-	api, id, end, err := e.resolveCommand(c)
+	api, id, end, err := resolveCommand(env, c)
 	if err != nil {
 		return err
 	}
 	defer end()
 
 	if len(names) == 0 {
-		return sending.On(e.Env).Attach(c, api, id)
+		return sending.Attach(env, c, api, id)
 	}
-	return e.printStored(c, api, id, names)
+	return printStored(env, c, api, id, names)
 }
 
 // commandArgHelp explains the argument COMMAND.
@@ -305,11 +305,11 @@ most recent command.`
 
 // resolveCommand connects within --timeout and resolves the first argument to a command ID.
 // end closes the connection.
-func (e *CLI) resolveCommand(c *cli.Context) (api *client.Client, id fleet.CommandID, end func(), err error) {
-	if api, end, err = e.ConnectWithin(c); err != nil {
+func resolveCommand(env *kit.Env, c *cli.Context) (api *client.Client, id fleet.CommandID, end func(), err error) {
+	if api, end, err = env.ConnectWithin(c); err != nil {
 		return nil, "", nil, err
 	}
-	if id, err = e.findCommand(c, api, c.Args().First()); err != nil {
+	if id, err = findCommand(env, c, api, c.Args().First()); err != nil {
 		end()
 		return nil, "", nil, err
 	}

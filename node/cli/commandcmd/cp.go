@@ -23,9 +23,9 @@ import (
 	"fleet/node/operator/targets"
 )
 
-func (e *CLI) CpCommand() *cli.Command {
-	e.Offer(kit.CompleteCopyPath, "cp *")
-	return kit.Leaf(&cli.Command{
+func CpCommand(env *kit.Env) *cli.Command {
+	env.Offer(kit.CompleteCopyPath, "cp *")
+	return env.Leaf(&cli.Command{
 		Name:      "cp",
 		Category:  kit.CategoryDaily,
 		Usage:     "copy files and folders to hosts, or collect them",
@@ -61,11 +61,11 @@ Exit codes: 0 success, 1 request failed, 2 some hosts failed, 3 no quorum,
 			kit.Opt.Quiet.Define("print only failures and warnings", "q"),
 			kit.Opt.Yes.Define("do not ask for confirmation", "y"),
 		}, kit.OutputFlag(), kit.ClientFlags()),
-	}, 2, -1, e.cp)
+	}, 2, -1, cp)
 }
 
-func (e *CLI) cp(c *cli.Context) error {
-	job := &copying.Copy{Options: copying.Options{Dial: e.Dial, Now: e.Now}}
+func cp(env *kit.Env, c *cli.Context) error {
+	job := &copying.Copy{Options: copying.Options{Dial: env.Dial, Now: env.Now}}
 	if err := kit.CheckForm(c); err != nil {
 		return err
 	}
@@ -79,20 +79,20 @@ func (e *CLI) cp(c *cli.Context) error {
 	// Explain how --exclude was read even if the selection is invalid, since that may be the cause.
 	sets, fileLike := splitExclude(c)
 	selector, selectionErr := kit.ReadSelectionExcept(c, slices.Concat(sets, opt.ExcludeHosts.Get(c)))
-	if err := e.noteHostSets(c, sets...); err != nil {
+	if err := noteHostSets(env, c, sets...); err != nil {
 		return err
 	}
 	if selectionErr != nil {
 		return selectionErr
 	}
 
-	api, err := e.Connect(c)
+	api, err := env.Connect(c)
 	if err != nil {
 		return err
 	}
 	defer api.Close()
 
-	if err := e.assignExclude(c, api, fileLike, &selector, &job.Options); err != nil {
+	if err := assignExclude(env, c, api, fileLike, &selector, &job.Options); err != nil {
 		return err
 	}
 	selector.For, err = job.Permission()
@@ -109,41 +109,41 @@ func (e *CLI) cp(c *cli.Context) error {
 		return err
 	}
 
-	e.Notes(hosts.Notes)
+	env.Notes(hosts.Notes)
 	selectionErr = hosts.Require()
-	onlineErr := e.OnlyOnline(c, api, hosts)
+	onlineErr := env.OnlyOnline(c, api, hosts)
 	if err := cmp.Or(selectionErr, onlineErr); err != nil {
 		return err
 	}
 
 	if job.Delete {
-		e.Notes(platforms.OfAction(hosts.Nodes, document.ActionCopyV2))
+		env.Notes(platforms.OfAction(hosts.Nodes, document.ActionCopyV2))
 	} else if !job.Collect {
-		e.Notes(platforms.OfAction(hosts.Nodes, document.ActionCopy))
+		env.Notes(platforms.OfAction(hosts.Nodes, document.ActionCopy))
 	}
 	if !job.DryRun {
-		if err := e.ConfirmMany(c, len(hosts.Nodes)); err != nil {
+		if err := env.ConfirmMany(c, len(hosts.Nodes)); err != nil {
 			return err
 		}
 	}
-	return e.runCopy(c, api, job, hosts.Nodes)
+	return runCopy(env, c, api, job, hosts.Nodes)
 }
 
 // runCopy runs a copy and prints its outcome, even a partial one.
-func (e *CLI) runCopy(c *cli.Context, api *client.Client, job *copying.Copy, nodes []fleet.NodeView) error {
-	e.IgnoreBrokenPipe()
+func runCopy(env *kit.Env, c *cli.Context, api *client.Client, job *copying.Copy, nodes []fleet.NodeView) error {
+	env.IgnoreBrokenPipe()
 
-	stopProgress := e.showCopyProgress(c, job)
-	began := e.Now()
+	stopProgress := showCopyProgress(env, c, job)
+	began := env.Now()
 	outcome, err := job.Run(c.Context, api, nodes)
 	stopProgress()
 	if err != nil && len(outcome.Commands) == 0 {
 		return err
 	}
 
-	status := e.printCopy(c, job, outcome, e.Now().Sub(began))
+	status := printCopy(env, c, job, outcome, env.Now().Sub(began))
 	if err != nil {
-		fmt.Fprintln(e.Err, "repeat the command to resume")
+		fmt.Fprintln(env.Err, "repeat the command to resume")
 		return err
 	}
 	return status

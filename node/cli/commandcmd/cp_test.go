@@ -14,11 +14,11 @@ import (
 
 func TestCopyWarnsOfAlteredData(t *testing.T) {
 	var stderr strings.Builder
-	e, set := &CLI{&kit.Env{Out: io.Discard, Err: &stderr, Getenv: func(string) string { return "" }}}, flag.NewFlagSet("cp", flag.ContinueOnError)
+	env, set := &kit.Env{Out: io.Discard, Err: &stderr, Getenv: func(string) string { return "" }}, flag.NewFlagSet("cp", flag.ContinueOnError)
 	set.String("output", kit.FormTable, "")
 	set.Bool("quiet", true, "")
 	r := &copying.Result{Hosts: []*copying.Host{{Name: "web2", Status: copying.Copied, Corrupt: []string{"web1"}}}}
-	err := e.printCopy(cli.NewContext(nil, set, nil), &copying.Copy{}, r, 0)
+	err := printCopy(env, cli.NewContext(nil, set, nil), &copying.Copy{}, r, 0)
 	if want := "warning: web1 had altered data, which web2 rejected; check that host\n"; err != nil || stderr.String() != want {
 		t.Errorf("got %q and %v, want %q", &stderr, err, want)
 	}

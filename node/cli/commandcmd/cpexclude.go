@@ -43,14 +43,14 @@ func splitExclude(c *cli.Context) (sets, fileLike []string) {
 }
 
 // noteHostSets reports the values of --exclude that are read as hosts.
-func (e *CLI) noteHostSets(c *cli.Context, sets ...string) error {
+func noteHostSets(env *kit.Env, c *cli.Context, sets ...string) error {
 	for _, set := range sets {
 		if opt.Delete.Get(c) { // if it was meant to protect files, they would be deleted
 			return kit.Usagef("--exclude %.80q could mean hosts or files, which is unsafe with --delete", set).
 				WithHint("use --exclude-hosts or --exclude-files")
 		}
 		if !kit.Opt.Quiet.Get(c) {
-			e.Notes([]string{fmt.Sprintf("reading --exclude %.80q as --exclude-hosts; for files, use --exclude-files", set)})
+			env.Notes([]string{fmt.Sprintf("reading --exclude %.80q as --exclude-hosts; for files, use --exclude-files", set)})
 		}
 	}
 	return nil
@@ -58,7 +58,7 @@ func (e *CLI) noteHostSets(c *cli.Context, sets ...string) error {
 
 // assignExclude adds each value to the excluded hosts if it resembles any, or else to the
 // excluded files. A mistyped host thus fails when the selector is resolved.
-func (e *CLI) assignExclude(c *cli.Context, api *client.Client, values []string, s *targets.Selector, o *copying.Options) error {
+func assignExclude(env *kit.Env, c *cli.Context, api *client.Client, values []string, s *targets.Selector, o *copying.Options) error {
 	if len(values) == 0 {
 		return nil
 	}
@@ -70,10 +70,10 @@ func (e *CLI) assignExclude(c *cli.Context, api *client.Client, values []string,
 	for _, value := range values {
 		if !hosts.Resembles(value) {
 			o.Exclude = append(o.Exclude, value)
-			e.Notes([]string{fmt.Sprintf("reading --exclude %.80q as --exclude-files, because it matches no hosts", value)})
+			env.Notes([]string{fmt.Sprintf("reading --exclude %.80q as --exclude-files, because it matches no hosts", value)})
 			continue
 		}
-		if err := e.noteHostSets(c, value); err != nil {
+		if err := noteHostSets(env, c, value); err != nil {
 			return err
 		}
 		s.Exclude = append(s.Exclude, value)

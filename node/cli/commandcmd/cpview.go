@@ -20,20 +20,20 @@ import (
 )
 
 // showCopyProgress keeps one line on the terminal current, until stop is called.
-func (e *CLI) showCopyProgress(c *cli.Context, job *copying.Copy) (stop func()) {
+func showCopyProgress(env *kit.Env, c *cli.Context, job *copying.Copy) (stop func()) {
 	const (
 		every     = 250 * time.Millisecond
 		samples   = 12 // the rate is averaged over this many intervals
 		clearLine = "\r\x1b[K"
 	)
-	if !e.ErrTTY || kit.Opt.Quiet.Get(c) {
+	if !env.ErrTTY || kit.Opt.Quiet.Get(c) {
 		return func() {}
 	}
 
 	ctx, cancel := context.WithCancel(c.Context)
 	var showing sync.WaitGroup
 	showing.Go(func() {
-		defer fmt.Fprint(e.Err, clearLine)
+		defer fmt.Fprint(env.Err, clearLine)
 
 		var recent []int64 // the latest byte counts, oldest first
 		for sleep.For(ctx, every) {
@@ -53,7 +53,7 @@ func (e *CLI) showCopyProgress(c *cli.Context, job *copying.Copy) (stop func()) 
 					line += fmt.Sprintf("  %s/s  %s left", kit.Size(uint64(rate)), left)
 				}
 			}
-			fmt.Fprint(e.Err, clearLine+line)
+			fmt.Fprint(env.Err, clearLine+line)
 		}
 	})
 
@@ -64,7 +64,7 @@ func (e *CLI) showCopyProgress(c *cli.Context, job *copying.Copy) (stop func()) 
 }
 
 // printCopy prints the hosts grouped by outcome, and returns the exit code.
-func (e *CLI) printCopy(c *cli.Context, job *copying.Copy, r *copying.Result, took time.Duration) error {
+func printCopy(env *kit.Env, c *cli.Context, job *copying.Copy, r *copying.Result, took time.Duration) error {
 	quiet := kit.Opt.Quiet.Get(c)
 	outcomes := map[string][]string{} // host names by printed outcome
 	rejected := map[string][]string{} // host names by the peer whose data they rejected
@@ -80,7 +80,7 @@ func (e *CLI) printCopy(c *cli.Context, job *copying.Copy, r *copying.Result, to
 		if h.Status != copying.Failed {
 			names = append(names, h.Name)
 		} else if kit.Opt.Output.Get(c) == kit.FormName {
-			fmt.Fprintf(e.Err, "%s: %s\n", kit.EscapeCell(h.Name), kit.EscapeCell(outcome))
+			fmt.Fprintf(env.Err, "%s: %s\n", kit.EscapeCell(h.Name), kit.EscapeCell(outcome))
 		}
 
 		if len(h.Unreachable) > 0 {
@@ -97,16 +97,16 @@ func (e *CLI) printCopy(c *cli.Context, job *copying.Copy, r *copying.Result, to
 		received += h.Received
 	}
 
-	e.Notes(r.Notes)
+	env.Notes(r.Notes)
 	if len(isolated) > 0 && !quiet {
-		e.Notes([]string{nodeset.Fold(isolated) + " could not connect to a peer, which slows a copy; -o json names the peers"})
+		env.Notes([]string{nodeset.Fold(isolated) + " could not connect to a peer, which slows a copy; -o json names the peers"})
 	}
 	for _, peer := range slices.Sorted(maps.Keys(rejected)) {
-		fmt.Fprintf(e.Err, "%s %s had altered data, which %s rejected; check that host\n",
-			e.Paint(e.ErrTTY, kit.Red, "warning:"), kit.EscapeCell(peer), kit.EscapeCell(nodeset.Fold(rejected[peer])))
+		fmt.Fprintf(env.Err, "%s %s had altered data, which %s rejected; check that host\n",
+			env.Paint(env.ErrTTY, kit.Red, "warning:"), kit.EscapeCell(peer), kit.EscapeCell(nodeset.Fold(rejected[peer])))
 	}
 
-	err := e.Print(c, kit.Result{Value: r, Names: names, Table: func(w io.Writer) {
+	err := env.Print(c, kit.Result{Value: r, Names: names, Table: func(w io.Writer) {
 		for _, outcome := range slices.Sorted(maps.Keys(outcomes)) {
 			fmt.Fprintf(w, "%s: %s\n", kit.EscapeCell(nodeset.Fold(outcomes[outcome])), outcome)
 		}
@@ -114,9 +114,9 @@ func (e *CLI) printCopy(c *cli.Context, job *copying.Copy, r *copying.Result, to
 			return
 		}
 
-		e.showSavedPaths(job.Destination, r.Hosts)
+		showSavedPaths(env, job.Destination, r.Hosts)
 		if job.DryRun {
-			fmt.Fprintf(e.Err, "hosts: %d would change, %d unchanged, %d failed (dry run)\n",
+			fmt.Fprintf(env.Err, "hosts: %d would change, %d unchanged, %d failed (dry run)\n",
 				statuses[copying.WouldChange], statuses[copying.Unchanged], statuses[copying.Failed])
 			return
 		}
@@ -125,7 +125,7 @@ func (e *CLI) printCopy(c *cli.Context, job *copying.Copy, r *copying.Result, to
 		if job.Collect {
 			traffic = "received " + kit.Size(uint64(received))
 		}
-		fmt.Fprintf(e.Err, "hosts: %d copied, %d unchanged, %d failed; %s, %s; %s in %s\n",
+		fmt.Fprintf(env.Err, "hosts: %d copied, %d unchanged, %d failed; %s, %s; %s in %s\n",
 			statuses[copying.Copied], statuses[copying.Unchanged], statuses[copying.Failed],
 			kit.Count(r.Files, "file"), kit.Size(uint64(r.Size)), traffic, kit.Short(took))
 	}})
@@ -136,7 +136,7 @@ func (e *CLI) printCopy(c *cli.Context, job *copying.Copy, r *copying.Result, to
 }
 
 // showSavedPaths reports where collected files are. Unlike scp, fleet always creates a folder for each host.
-func (e *CLI) showSavedPaths(destination string, hosts []*copying.Host) {
+func showSavedPaths(env *kit.Env, destination string, hosts []*copying.Host) {
 	var paths []string
 	for _, h := range hosts {
 		if h.Path != "" {
@@ -146,9 +146,9 @@ func (e *CLI) showSavedPaths(destination string, hosts []*copying.Host) {
 
 	switch {
 	case len(paths) == 1:
-		e.Say("saved to " + paths[0])
+		env.Say("saved to " + paths[0])
 	case len(paths) > 1:
-		e.Say(fmt.Sprintf("saved to %s, such as %s", filepath.Join(destination, "HOST"), slices.Min(paths)))
+		env.Say(fmt.Sprintf("saved to %s, such as %s", filepath.Join(destination, "HOST"), slices.Min(paths)))
 	}
 }
 

@@ -17,8 +17,8 @@ import (
 	"fleet/node/operator/run"
 )
 
-func (e *CLI) exportCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func exportCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name:      "export",
 		ArgsUsage: "COMMAND FILE",
 		Usage:     "export a command and its stored output to files",
@@ -46,7 +46,7 @@ Exit codes: 0 success, 1 request failed, 2 output unreadable, or binary and alte
 		Flags: kit.Flags([]cli.Flag{
 			opt.Format.Define("output `FORM`: json, csv or dir (default: from the extension of FILE, otherwise dir)", "o"),
 		}, kit.ClientFlags(), kit.WaitFlag()),
-	}, 2, 2, e.export)
+	}, 2, 2, export)
 }
 
 // formOfPath returns the export format that a path's extension implies.
@@ -60,7 +60,7 @@ func formOfPath(path string) string {
 	return kit.FormDir
 }
 
-func (e *CLI) export(c *cli.Context) error {
+func export(env *kit.Env, c *cli.Context) error {
 	if err := run.CheckID(c.Args().First()); err != nil {
 		return err
 	}
@@ -79,7 +79,7 @@ func (e *CLI) export(c *cli.Context) error {
 		return fleet.Errorf(fleet.Conflict, "%s already exists", path).WithHint("choose a new path; export never overwrites")
 	}
 
-	api, id, end, err := e.resolveCommand(c)
+	api, id, end, err := resolveCommand(env, c)
 	if err != nil {
 		return err
 	}
@@ -94,7 +94,7 @@ func (e *CLI) export(c *cli.Context) error {
 		return err
 	}
 
-	x := &sending.Exporter{Env: sending.On(e.Env), C: c, API: api, Detail: detail, Answers: answers}
+	x := &sending.Exporter{Env: env, C: c, API: api, Detail: detail, Answers: answers}
 	if form == kit.FormDir {
 		err = x.Directory(path)
 	} else {
@@ -105,7 +105,7 @@ func (e *CLI) export(c *cli.Context) error {
 	}
 
 	if path != "-" {
-		fmt.Fprintf(e.Err, "%s: %s of %d\n", path, kit.Count(len(answers.Final), "host"), answers.Counts.TargetCount)
+		fmt.Fprintf(env.Err, "%s: %s of %d\n", path, kit.Count(len(answers.Final), "host"), answers.Counts.TargetCount)
 	}
 	if x.Incomplete {
 		return kit.ExitError(kit.ExitSome)

@@ -16,8 +16,8 @@ import (
 	"fleet/node/ssm"
 )
 
-func (e *CLI) grepCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func grepCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name:      "grep",
 		ArgsUsage: "PATTERN [COMMAND...]",
 		Usage:     "search the output of commands",
@@ -44,10 +44,10 @@ Exit codes: 0 a line matched, 1 no match or request failed,
 			opt.Count.Define("print only the number of matching lines per host", "c"),
 			opt.Last.Default(1).Define("search the newest `N` commands if no COMMAND is given (default 1)"),
 		}, kit.ClientFlags(), kit.WaitFlag()),
-	}, 1, -1, e.grep)
+	}, 1, -1, grep)
 }
 
-func (e *CLI) grep(c *cli.Context) error {
+func grep(env *kit.Env, c *cli.Context) error {
 	text := c.Args().First()
 	if opt.IgnoreCase.Get(c) {
 		text = "(?i)" + text
@@ -74,24 +74,24 @@ func (e *CLI) grep(c *cli.Context) error {
 		return kit.Usagef("--last cannot be used with a COMMAND")
 	}
 
-	api, end, err := e.ConnectWithin(c)
+	api, end, err := env.ConnectWithin(c)
 	if err != nil {
 		return err
 	}
 	defer end()
 
-	ids, err := e.commandsToSearch(c, api, last)
+	ids, err := commandsToSearch(env, c, api, last)
 	if err != nil {
 		return err
 	}
-	return e.search(c, api, ids, &run.Search{Pattern: pattern, Invert: opt.InvertMatch.Get(c), Matches: []run.Match{}})
+	return search(env, c, api, ids, &run.Search{Pattern: pattern, Invert: opt.InvertMatch.Get(c), Matches: []run.Match{}})
 }
 
 // commandsToSearch returns the commands in the arguments, or else up to last of the newest ones.
-func (e *CLI) commandsToSearch(c *cli.Context, api *client.Client, last int) ([]fleet.CommandID, error) {
+func commandsToSearch(env *kit.Env, c *cli.Context, api *client.Client, last int) ([]fleet.CommandID, error) {
 	var ids []fleet.CommandID
 	for _, text := range c.Args().Tail() {
-		id, err := e.findCommand(c, api, text)
+		id, err := findCommand(env, c, api, text)
 		if err != nil {
 			return nil, err
 		}
@@ -111,13 +111,13 @@ func (e *CLI) commandsToSearch(c *cli.Context, api *client.Client, last int) ([]
 	}
 
 	if len(ids) == 1 { // otherwise each line names its command
-		e.Say("searching command " + e.commandLine(newest.Commands[0]))
+		env.Say("searching command " + commandLine(env, newest.Commands[0]))
 	}
 	return ids, nil
 }
 
 // search searches the output that the commands have so far, and prints the matches.
-func (e *CLI) search(c *cli.Context, api *client.Client, ids []fleet.CommandID, s *run.Search) error {
+func search(env *kit.Env, c *cli.Context, api *client.Client, ids []fleet.CommandID, s *run.Search) error {
 	table := kit.Opt.Output.Get(c) == kit.FormTable
 	onlyHosts := opt.Hosts.Get(c)
 	onlyCounts := opt.Count.Get(c)
@@ -130,7 +130,7 @@ func (e *CLI) search(c *cli.Context, api *client.Client, ids []fleet.CommandID, 
 				return nil
 			}
 			printedBinary = printedBinary || sending.IsBinary(m.Text)
-			_, err := fmt.Fprintf(e.Out, "%s%s%d:%s\n", head, sending.StreamMarks[m.Stream], m.Line, kit.Escape(m.Text))
+			_, err := fmt.Fprintf(env.Out, "%s%s%d:%s\n", head, sending.StreamMarks[m.Stream], m.Line, kit.Escape(m.Text))
 			return err
 		}
 	}
@@ -143,7 +143,7 @@ func (e *CLI) search(c *cli.Context, api *client.Client, ids []fleet.CommandID, 
 			return err
 		}
 		if missing := a.Counts.TargetCount - len(a.Final); missing > 0 {
-			fmt.Fprintf(e.Err, "%s: %s with no result yet\n", id, kit.Count(missing, "host"))
+			fmt.Fprintf(env.Err, "%s: %s with no result yet\n", id, kit.Count(missing, "host"))
 		}
 
 		labels := a.Labels()
@@ -156,15 +156,15 @@ func (e *CLI) search(c *cli.Context, api *client.Client, ids []fleet.CommandID, 
 
 			n, err := s.Host(c.Context, api, id, i, func(err error) {
 				incomplete = true
-				fmt.Fprintf(e.Err, "%s: not searched: %s\n", name, kit.EscapeCell(err.Error()))
+				fmt.Fprintf(env.Err, "%s: not searched: %s\n", name, kit.EscapeCell(err.Error()))
 			})
 			switch {
 			case err != nil:
 				return err
 			case table && onlyHosts && n > 0:
-				fmt.Fprintln(e.Out, head)
+				fmt.Fprintln(env.Out, head)
 			case table && onlyCounts:
-				fmt.Fprintf(e.Out, "%s:%d\n", head, n)
+				fmt.Fprintf(env.Out, "%s:%d\n", head, n)
 			}
 			if n > 0 {
 				found = append(found, string(i.InstanceId))
@@ -173,10 +173,10 @@ func (e *CLI) search(c *cli.Context, api *client.Client, ids []fleet.CommandID, 
 	}
 
 	if printedBinary {
-		e.Notes([]string{"binary lines were escaped; for the exact bytes: fleet command output COMMAND NODE --raw > FILE"})
+		env.Notes([]string{"binary lines were escaped; for the exact bytes: fleet command output COMMAND NODE --raw > FILE"})
 	}
 	if !table {
-		if err := e.Print(c, kit.Result{Value: s.Matches, Names: found}); err != nil {
+		if err := env.Print(c, kit.Result{Value: s.Matches, Names: found}); err != nil {
 			return err
 		}
 	}

@@ -14,7 +14,7 @@ import (
 
 // findCommand resolves the argument COMMAND. It names the command that "last" selects, because
 // the user may have sent a newer one than they remember.
-func (e *CLI) findCommand(c *cli.Context, api *client.Client, text string) (fleet.CommandID, error) {
+func findCommand(env *kit.Env, c *cli.Context, api *client.Client, text string) (fleet.CommandID, error) {
 	id, err := run.Find(c.Context, api, text, run.Commands)
 	if err != nil || text != run.Last || kit.Opt.Quiet.Get(c) {
 		return id, err
@@ -24,13 +24,13 @@ func (e *CLI) findCommand(c *cli.Context, api *client.Client, text string) (flee
 	if err != nil {
 		return "", err
 	}
-	e.Say(fmt.Sprintf("%q is command %s", text, e.commandLine(*cmd)))
+	env.Say(fmt.Sprintf("%q is command %s", text, commandLine(env, *cmd)))
 	return id, nil
 }
 
 // commandLine identifies a command in a message. The caller must escape it.
-func (e *CLI) commandLine(cmd ssm.Command) string {
-	age := kit.Ago(e.Now(), fleet.Instant(cmd.RequestedDateTime))
+func commandLine(env *kit.Env, cmd ssm.Command) string {
+	age := kit.Ago(env.Now(), fleet.Instant(cmd.RequestedDateTime))
 	return fmt.Sprintf("%.8s (%s, %s, %s): %s", cmd.CommandId, cmd.Status, kit.Count(cmd.TargetCount, "host"), age, kit.Cut(run.Summary(cmd), 60))
 }
 
@@ -39,27 +39,27 @@ const maxRunningShown = 5
 
 // reportNothingCancelled explains a cancellation that came too late. After "last", it lists the
 // commands that the user may have meant.
-func (e *CLI) reportNothingCancelled(c *cli.Context, api *client.Client, id fleet.CommandID) {
-	fmt.Fprintf(e.Err, "nothing to cancel: command %.8s has already finished on these hosts\n", id)
+func reportNothingCancelled(env *kit.Env, c *cli.Context, api *client.Client, id fleet.CommandID) {
+	fmt.Fprintf(env.Err, "nothing to cancel: command %.8s has already finished on these hosts\n", id)
 	if c.Args().First() != run.Last {
 		return
 	}
 
 	running, err := run.OwnRunning(c.Context, api, maxRunningShown+1)
 	if err != nil {
-		e.Say("cannot list your running commands: " + err.Error())
+		env.Say("cannot list your running commands: " + err.Error())
 		return
 	}
 	if len(running) == 0 {
 		return
 	}
 
-	e.Say("your commands that are still running:")
+	env.Say("your commands that are still running:")
 	for _, cmd := range running[:min(len(running), maxRunningShown)] {
-		e.Say("  " + e.commandLine(cmd))
+		env.Say("  " + commandLine(env, cmd))
 	}
 	if len(running) > maxRunningShown {
-		e.Say("  and more: fleet command ls --status InProgress")
+		env.Say("  and more: fleet command ls --status InProgress")
 	}
-	e.Say("to cancel the newest: fleet command cancel " + running[0].CommandId)
+	env.Say("to cancel the newest: fleet command cancel " + running[0].CommandId)
 }

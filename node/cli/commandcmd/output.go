@@ -21,7 +21,7 @@ import (
 
 // An outputPrinter prints one stored stream of a command, for the hosts that the user named.
 type outputPrinter struct {
-	env     *sending.CLI
+	env     *kit.Env
 	api     *client.Client
 	request fleet.GetCommandOutputRequest // without a host
 
@@ -31,12 +31,12 @@ type outputPrinter struct {
 }
 
 // printStored implements "command output COMMAND NODE...".
-func (e *CLI) printStored(c *cli.Context, api *client.Client, id fleet.CommandID, names []string) (err error) {
+func printStored(env *kit.Env, c *cli.Context, api *client.Client, id fleet.CommandID, names []string) (err error) {
 	p := &outputPrinter{
-		env:      sending.On(e.Env),
+		env:      env,
 		api:      api,
 		request:  fleet.GetCommandOutputRequest{CommandId: id, StepName: opt.Step.Get(c), Stream: fleet.StreamStdout},
-		raw:      sending.Opt.Raw.Get(c) && !e.OutTTY,
+		raw:      sending.Opt.Raw.Get(c) && !env.OutTTY,
 		prefixed: len(names) > 1 || nodeset.IsExpression(names[0]),
 	}
 	if opt.Stderr.Get(c) {
@@ -49,7 +49,7 @@ func (e *CLI) printStored(c *cli.Context, api *client.Client, id fleet.CommandID
 		err = p.printNamed(c.Context, names[0])
 	}
 
-	corrupted := p.env.ReportAlterations(&p.altered, id)
+	corrupted := sending.ReportAlterations(p.env, &p.altered, id)
 	if corrupted && err == nil {
 		return kit.ExitError(kit.ExitPart)
 	}
@@ -131,5 +131,5 @@ func (p *outputPrinter) format(host, output string) string {
 		prefix := host + sending.StreamMarks[p.request.Stream] + " "
 		return p.altered.Prefixed(host, prefix, output, p.raw)
 	}
-	return p.altered.Verbatim(host, output, p.raw || p.env.SavesExactly(output))
+	return p.altered.Verbatim(host, output, p.raw || sending.SavesExactly(p.env, output))
 }

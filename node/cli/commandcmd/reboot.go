@@ -16,8 +16,8 @@ import (
 	"fleet/node/operator/targets"
 )
 
-func (e *CLI) RebootCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func RebootCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "reboot", Category: kit.CategoryDaily, ArgsUsage: "[SET...]", Usage: "reboot hosts and wait until they are back",
 		Description: `Reboots the selected hosts, a few at a time, and stops at the first failure.
 
@@ -52,11 +52,11 @@ Exit codes: 0 all hosts are back, 1 request failed or wait interrupted,
 			kit.Opt.DryRun.Define("list the target hosts without rebooting them"),
 			kit.Opt.Yes.Define("do not ask for confirmation", "y"),
 		}, kit.OutputFlag(), kit.ClientFlags()),
-	}, 0, -1, e.reboot)
+	}, 0, -1, reboot)
 }
 
-func (e *CLI) reboot(c *cli.Context) error {
-	if err := errors.Join(kit.CheckForm(c), sending.On(e.Env).CheckCanary(c)); err != nil {
+func reboot(env *kit.Env, c *cli.Context) error {
+	if err := errors.Join(kit.CheckForm(c), sending.CheckCanary(env, c)); err != nil {
 		return err
 	}
 	for _, set := range c.Args().Slice() {
@@ -74,25 +74,25 @@ func (e *CLI) reboot(c *cli.Context) error {
 	}
 
 	// --timeout applies to the hosts, not to each request.
-	api, err := e.ConnectWith(c, func(_ identity.Credential, o *client.Options) { o.Timeout = 0 })
+	api, err := env.ConnectWith(c, func(_ identity.Credential, o *client.Options) { o.Timeout = 0 })
 	if err != nil {
 		return err
 	}
 	defer api.Close()
 
 	selector.For = command.Permission()
-	hosts, err := e.hostsToReboot(c, api, selector)
+	hosts, err := hostsToReboot(env, c, api, selector)
 	if err != nil {
 		return err
 	}
 	notes, err := command.BindReboot(c.Context, api, hosts)
-	e.Notes(notes)
+	env.Notes(notes)
 	if err != nil {
 		return err
 	}
 
-	e.noteOwnReboot(c, hosts.Nodes)
-	return sending.On(e.Env).Launch(c, api, command)
+	noteOwnReboot(env, c, hosts.Nodes)
+	return sending.Launch(env, c, api, command)
 }
 
 func rebootToSend(c *cli.Context) (*run.Command, error) {
@@ -107,24 +107,24 @@ func rebootToSend(c *cli.Context) (*run.Command, error) {
 	return run.Reboot(timeout, options)
 }
 
-func (e *CLI) hostsToReboot(c *cli.Context, api *client.Client, selector targets.Selector) (*targets.Selection, error) {
+func hostsToReboot(env *kit.Env, c *cli.Context, api *client.Client, selector targets.Selector) (*targets.Selection, error) {
 	hosts, err := targets.Resolve(c.Context, api, selector)
 	if err != nil {
 		return nil, err
 	}
-	e.Notes(hosts.Notes)
+	env.Notes(hosts.Notes)
 
-	if err := e.Where(c, api, hosts); err != nil {
+	if err := env.Where(c, api, hosts); err != nil {
 		return nil, err
 	}
-	return hosts, e.OnlyOnline(c, api, hosts)
+	return hosts, env.OnlyOnline(c, api, hosts)
 }
 
 // noteOwnReboot warns if the client runs on one of the hosts, and so cannot report the result.
-func (e *CLI) noteOwnReboot(c *cli.Context, hosts []fleet.NodeView) {
+func noteOwnReboot(env *kit.Env, c *cli.Context, hosts []fleet.NodeView) {
 	ctx, cancel := context.WithTimeout(c.Context, 2*time.Second)
 	defer cancel()
-	self, err := e.Local(c).Status(ctx)
+	self, err := env.Local(c).Status(ctx)
 	if err != nil {
 		return // no agent runs here
 	}
@@ -132,8 +132,8 @@ func (e *CLI) noteOwnReboot(c *cli.Context, hosts []fleet.NodeView) {
 		return
 	}
 
-	e.Notes([]string{self.Name + " is this machine; after its reboot, see the result with: fleet command attach last"})
+	env.Notes([]string{self.Name + " is this machine; after its reboot, see the result with: fleet command attach last"})
 	if sending.Opt.Canary.Get(c) != "" {
-		e.Notes([]string{"if this machine is a canary, the other hosts are not rebooted"})
+		env.Notes([]string{"if this machine is a canary, the other hosts are not rebooted"})
 	}
 }

@@ -12,8 +12,8 @@ import (
 	"fleet/node/operator/run"
 )
 
-func (e *CLI) rerunCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func rerunCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name:      "rerun",
 		ArgsUsage: "COMMAND",
 		Usage:     "run a command again",
@@ -37,10 +37,10 @@ Exit codes: 0 success, 1 request failed or wait interrupted, 2 some hosts failed
 			kit.Opt.Node.Define("run only on the original hosts that are in `SET`", "w"),
 			kit.Opt.Timeout.Define("kill the command on a host after `DURATION`, 5s to 48h (default: as before)"),
 		}, sending.RateControlFlags("as before"), sendFlags(), sending.AnswerFlags(), kit.OutputFlag(), kit.ClientFlags()),
-	}, 1, 1, e.rerun)
+	}, 1, 1, rerun)
 }
 
-func (e *CLI) rerun(c *cli.Context) error {
+func rerun(env *kit.Env, c *cli.Context) error {
 	if err := sending.CheckAnswerFlags(c); err != nil {
 		return err
 	}
@@ -60,13 +60,13 @@ func (e *CLI) rerun(c *cli.Context) error {
 	}
 
 	// --timeout limits the command on each host, not the wait for all of them.
-	api, err := e.ConnectWith(c, func(_ identity.Credential, o *client.Options) { o.Timeout = 0 })
+	api, err := env.ConnectWith(c, func(_ identity.Credential, o *client.Options) { o.Timeout = 0 })
 	if err != nil {
 		return err
 	}
 	defer api.Close()
 
-	id, err := e.findCommand(c, api, c.Args().First())
+	id, err := findCommand(env, c, api, c.Args().First())
 	if err != nil {
 		return err
 	}
@@ -79,7 +79,7 @@ func (e *CLI) rerun(c *cli.Context) error {
 		return err
 	}
 	command, notes, err := run.Again(c.Context, api, d.Command, d.CommandInvocations, r)
-	e.Notes(notes)
+	env.Notes(notes)
 	if err != nil {
 		return err
 	}
@@ -87,7 +87,7 @@ func (e *CLI) rerun(c *cli.Context) error {
 	if !kit.Opt.DryRun.Get(c) {
 		names := kit.EscapeCell(kit.FoldViews(command.Nodes))
 		summary := kit.EscapeCell(kit.Cut(run.Summary(d.Command), 100))
-		fmt.Fprintf(e.Err, "rerunning on %s (%d): %s\n", names, len(command.Nodes), summary)
+		fmt.Fprintf(env.Err, "rerunning on %s (%d): %s\n", names, len(command.Nodes), summary)
 	}
-	return sending.On(e.Env).Launch(c, api, command)
+	return sending.Launch(env, c, api, command)
 }

@@ -12,12 +12,12 @@ import (
 	"fleet/node/operator/targets"
 )
 
-func (e *CLI) RunCommand() *cli.Command {
-	e.Offer(kit.OneOf(), "run *")
-	e.Offer(kit.OneOf(sending.Shells...), "SHELL")
-	e.Offer(kit.OneOf(kit.ArgsModes...), "MODE")
+func RunCommand(env *kit.Env) *cli.Command {
+	env.Offer(kit.OneOf(), "run *")
+	env.Offer(kit.OneOf(sending.Shells...), "SHELL")
+	env.Offer(kit.OneOf(kit.ArgsModes...), "MODE")
 
-	return kit.Leaf(&cli.Command{
+	return env.Leaf(&cli.Command{
 		Name:      "run",
 		Category:  kit.CategoryDaily,
 		ArgsUsage: "SET [FLAGS] -- COMMAND...  |  run FLAGS [--] COMMAND...",
@@ -101,7 +101,7 @@ Exit codes: 0 success, 1 request failed or wait interrupted, 2 some hosts failed
 			kit.OutputFlag(),
 			kit.ClientFlags(),
 		),
-	}, 0, -1, e.runOnHosts)
+	}, 0, -1, runOnHosts)
 }
 
 // sendFlags returns the flags that control how a command is sent.
@@ -114,16 +114,16 @@ func sendFlags() []cli.Flag {
 	}
 }
 
-func (e *CLI) runOnHosts(c *cli.Context) error {
+func runOnHosts(env *kit.Env, c *cli.Context) error {
 	role, reason, err := sending.RequestedRole(c, "canary", "pause", "comment", "notify")
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(sending.CheckAnswerFlags(c), sending.On(e.Env).CheckCanary(c)); err != nil {
+	if err := errors.Join(sending.CheckAnswerFlags(c), sending.CheckCanary(env, c)); err != nil {
 		return err
 	}
 
-	build := sending.On(e.Env).ScriptToRun
+	build := sending.ScriptToRun
 	if sending.Opt.Document.IsSet(c) {
 		// This adds hosts to --node, so it precedes reading the selection.
 		if err := sending.DocumentWords(c); err != nil {
@@ -142,43 +142,43 @@ func (e *CLI) runOnHosts(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	command, err := build(c, options)
+	command, err := build(env, c, options)
 	if err != nil {
 		return err
 	}
 
-	api, err := e.Connect(c)
+	api, err := env.Connect(c)
 	if err != nil {
 		return err
 	}
 	defer api.Close()
 
 	selector.Role = role
-	if err := e.bindCommand(c, api, command, selector); err != nil {
+	if err := bindCommand(env, c, api, command, selector); err != nil {
 		return err
 	}
-	if noted := e.noteUnsentInput(c); !noted {
+	if noted := noteUnsentInput(env, c); !noted {
 		// A slow producer may write later. Waiting for it would hang on a pipe that stays idle.
-		defer e.noteUnsentInput(c)
+		defer noteUnsentInput(env, c)
 	}
 
 	if role != "" && !kit.Opt.DryRun.Get(c) {
-		return sending.On(e.Env).RequestRun(c, api, command, role, reason)
+		return sending.RequestRun(env, c, api, command, role, reason)
 	}
-	return sending.On(e.Env).Launch(c, api, command)
+	return sending.Launch(env, c, api, command)
 }
 
 // noteUnsentInput tells the user if the hosts do not get the input, and reports whether it did.
-func (e *CLI) noteUnsentInput(c *cli.Context) bool {
+func noteUnsentInput(env *kit.Env, c *cli.Context) bool {
 	requested := sending.Opt.Stdin.Get(c)
-	unread := !requested && kit.HasPendingInput(e.In)
+	unread := !requested && kit.HasPendingInput(env.In)
 	isDocument := sending.Opt.Document.Get(c) != ""
 
 	switch {
 	case isDocument && (requested || unread):
-		e.Notes([]string{"stdin was not sent to the hosts; a document gets only its parameters"})
+		env.Notes([]string{"stdin was not sent to the hosts; a document gets only its parameters"})
 	case unread:
-		e.Notes([]string{"stdin was not sent to the hosts; use --stdin to send it"})
+		env.Notes([]string{"stdin was not sent to the hosts; use --stdin to send it"})
 	default:
 		return false
 	}
@@ -186,9 +186,9 @@ func (e *CLI) noteUnsentInput(c *cli.Context) bool {
 }
 
 // bindCommand resolves a command's document and its hosts, and prints the notes about them.
-func (e *CLI) bindCommand(c *cli.Context, api *client.Client, command *run.Command, selector targets.Selector) error {
+func bindCommand(env *kit.Env, c *cli.Context, api *client.Client, command *run.Command, selector targets.Selector) error {
 	notes, err := command.BindDocument(c.Context, api)
-	e.Notes(notes)
+	env.Notes(notes)
 	if err != nil {
 		return err
 	}
@@ -198,25 +198,25 @@ func (e *CLI) bindCommand(c *cli.Context, api *client.Client, command *run.Comma
 	if err != nil {
 		return err
 	}
-	e.Notes(hosts.Notes)
-	if e.ErrTTY {
-		e.Notes(e.Store().ChangedTargets(api, hosts.Saved))
+	env.Notes(hosts.Notes)
+	if env.ErrTTY {
+		env.Notes(env.Store().ChangedTargets(api, hosts.Saved))
 	}
 
-	if err := e.Where(c, api, hosts); err != nil {
+	if err := env.Where(c, api, hosts); err != nil {
 		return err
 	}
-	if err := e.OnlyOnline(c, api, hosts); err != nil {
+	if err := env.OnlyOnline(c, api, hosts); err != nil {
 		return err
 	}
 
 	notes, err = command.Bind(c.Context, api, hosts)
-	e.Notes(notes)
+	env.Notes(notes)
 	return err
 }
 
 // documentToRun returns the command for --document.
-func documentToRun(c *cli.Context, options run.Options) (*run.Command, error) {
+func documentToRun(_ *kit.Env, c *cli.Context, options run.Options) (*run.Command, error) {
 	if kit.Opt.Args.IsSet(c) {
 		return nil, kit.Usagef("--args cannot be used with --document").WithHint("parameter values are always passed unchanged")
 	}

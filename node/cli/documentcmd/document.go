@@ -36,12 +36,12 @@ var documents = &stored.Noun{
 	Show: showDocument, BuiltInNames: document.BuiltinNames, BuiltIn: bind.BuiltInDocument,
 }
 
-func (e *CLI) DocumentCommand() *cli.Command {
-	e.Offer(kit.StoredNames(documents.Type), "--document")
-	e.Offer(parameterAssignments, "--param")
-	e.Offer(parameterNames, "--each")
+func DocumentCommand(env *kit.Env) *cli.Command {
+	env.Offer(kit.StoredNames(documents.Type), "--document")
+	env.Offer(parameterAssignments, "--param")
+	env.Offer(parameterNames, "--each")
 
-	put := kit.Leaf(&cli.Command{
+	put := env.Leaf(&cli.Command{
 		Name: "put", ArgsUsage: "FILE...", Usage: "create or update documents",
 		Description: `Stores SSM documents, in JSON or YAML. The name is the file name without its
 extension. Unchanged content does not create a new version.
@@ -53,13 +53,13 @@ Examples:
 		Flags: kit.Flags([]cli.Flag{
 			stored.Opt.Name.Define("document `NAME`, instead of the file name (one file only)"),
 		}, strictFlag(), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-	}, 1, -1, func(c *cli.Context) error {
-		return stored.On(e.Env).PutFiles(c, documents, definition.CheckDocumentName, func(path string, content []byte) (string, error) {
-			return e.checkDocument(c, path, content)
+	}, 1, -1, func(env *kit.Env, c *cli.Context) error {
+		return stored.PutFiles(env, c, documents, definition.CheckDocumentName, func(path string, content []byte) (string, error) {
+			return checkDocument(env, c, path, content)
 		})
 	})
 
-	validate := kit.Leaf(&cli.Command{
+	validate := env.Leaf(&cli.Command{
 		Name: "validate", Aliases: []string{"lint"}, ArgsUsage: "FILE...", Usage: "check documents for errors without contacting the fleet",
 		Description: `Example:
   fleet document validate rotate-logs.yaml
@@ -67,32 +67,32 @@ Examples:
 Exit codes: 0 all documents are valid, 1 some are invalid or --strict found a mistake,
 64 usage error`,
 		Flags: strictFlag(),
-	}, 1, -1, e.documentValidate)
+	}, 1, -1, documentValidate)
 
 	return &cli.Command{
 		Name: "document", Aliases: []string{"documents", "doc"}, Category: kit.CategoryNouns, Usage: "manage SSM documents",
-		Subcommands: append([]*cli.Command{put, validate}, stored.On(e.Env).DefinitionVerbs(documents)...),
+		Subcommands: append([]*cli.Command{put, validate}, stored.DefinitionVerbs(env, documents)...),
 	}
 }
 
-func (e *CLI) documentValidate(c *cli.Context) error {
+func documentValidate(env *kit.Env, c *cli.Context) error {
 	bad := false
 	for _, path := range c.Args().Slice() {
-		name, content, err := e.ReadDocument(path)
+		name, content, err := env.ReadDocument(path)
 		if equivalent := document.Equivalent(kit.FirstOf(name, path)); equivalent != "" {
-			e.Notes([]string{fmt.Sprintf("fleet does not include %s; %s", kit.FirstOf(name, path), equivalent)})
+			env.Notes([]string{fmt.Sprintf("fleet does not include %s; %s", kit.FirstOf(name, path), equivalent)})
 		}
 		if err != nil {
 			return err
 		}
 
-		summary, err := e.checkDocument(c, path, content)
+		summary, err := checkDocument(env, c, path, content)
 		if err != nil {
 			bad = true
-			e.Fail(err)
+			env.Fail(err)
 			continue
 		}
-		fmt.Fprintln(e.Out, kit.EscapeCell(path+": "+summary))
+		fmt.Fprintln(env.Out, kit.EscapeCell(path+": "+summary))
 	}
 
 	if bad {
@@ -131,14 +131,14 @@ func parametersOf(v *fleet.DefinitionView) (all []string) {
 	return all
 }
 
-func (e *CLI) checkDocument(c *cli.Context, path string, content []byte) (string, error) {
+func checkDocument(env *kit.Env, c *cli.Context, path string, content []byte) (string, error) {
 	summary, notes, err := definitions.CheckDocument(path, content)
 	mistakes := definitions.DocumentMistakes(path, content)
 
 	// A note that is also a mistake is printed only once, as a mistake.
 	isMistake := func(note string) bool { return slices.Contains(mistakes, fleet.Warning{Message: note}) }
-	e.Notes(slices.DeleteFunc(notes, isMistake))
-	strictErr := stored.On(e.Env).ReportMistakes(mistakes, opt.Strict.Get(c))
+	env.Notes(slices.DeleteFunc(notes, isMistake))
+	strictErr := stored.ReportMistakes(env, mistakes, opt.Strict.Get(c))
 	return summary, cmp.Or(err, strictErr)
 }
 

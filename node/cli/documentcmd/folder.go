@@ -27,8 +27,8 @@ import (
 
 // This file has the commands that compare a folder with the fleet: apply, diff and export.
 
-func (e *CLI) ApplyCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func ApplyCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "apply", Category: kit.CategoryDaily, ArgsUsage: "DIR", Usage: "apply a folder of definitions to the fleet",
 		Description: `Applies the documents, parameters, grants, rules, baselines, roles, freezes, windows,
 runbooks, associations, notifications, recording policies and identity providers in DIR
@@ -57,28 +57,28 @@ Exit codes: 0 success, 1 request failed, you declined or --strict found a mistak
 			confirmFlag(), strictFlag(),
 			[]cli.Flag{opt.Wait.Define("wait for the rollouts of associations, and show how they change files")},
 			kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-	}, 1, 1, func(c *cli.Context) error {
+	}, 1, 1, func(env *kit.Env, c *cli.Context) error {
 		if opt.Wait.Get(c) {
-			return e.applyAndWait(c)
+			return applyAndWait(env, c)
 		}
-		return e.withPlan(c, false, e.apply)
+		return withPlan(env, c, false, apply)
 	})
 }
 
-func (e *CLI) applyAndWait(c *cli.Context) error {
+func applyAndWait(env *kit.Env, c *cli.Context) error {
 	if kit.Opt.Output.Get(c) != kit.FormTable {
 		return kit.Usagef("--wait cannot be used with --output").WithHint("afterward, get the results with: fleet state ls -o json")
 	}
-	return e.withPlan(c, false, func(c *cli.Context, api *client.Client, found *folders.Plan) error {
-		if err := e.apply(c, api, found); err != nil {
+	return withPlan(env, c, false, func(env *kit.Env, c *cli.Context, api *client.Client, found *folders.Plan) error {
+		if err := apply(env, c, api, found); err != nil {
 			return err
 		}
-		return statecmd.On(e.Env).AwaitRollouts(c, api, found.Associations, found.States)
+		return statecmd.AwaitRollouts(env, c, api, found.Associations, found.States)
 	})
 }
 
-func (e *CLI) DiffCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func DiffCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "diff", Category: kit.CategoryDaily, ArgsUsage: "DIR", Usage: "show what \"fleet apply\" would change",
 		Description: `Examples:
   fleet diff infra/
@@ -89,11 +89,11 @@ mistake, 3 no quorum, 4 permission denied, 5 skipped definitions of a newer rele
 64 usage error`,
 		Flags: kit.Flags(pruneFlags("include what apply --prune would delete"),
 			strictFlag(), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-	}, 1, 1, func(c *cli.Context) error { return e.diffError(e.withPlan(c, true, e.diff)) })
+	}, 1, 1, func(env *kit.Env, c *cli.Context) error { return diffError(env, withPlan(env, c, true, diff)) })
 }
 
 // withPlan reads the named folder, compares it with the fleet and calls the action.
-func (e *CLI) withPlan(c *cli.Context, diff bool, action func(*cli.Context, *client.Client, *folders.Plan) error) error {
+func withPlan(env *kit.Env, c *cli.Context, diff bool, action func(*kit.Env, *cli.Context, *client.Client, *folders.Plan) error) error {
 	if err := kit.CheckForm(c); err != nil {
 		return err
 	}
@@ -101,20 +101,20 @@ func (e *CLI) withPlan(c *cli.Context, diff bool, action func(*cli.Context, *cli
 	if err != nil {
 		return err
 	}
-	items, ignored, err := e.readFolder(c)
+	items, ignored, err := readFolder(env, c)
 	if err != nil {
 		return err
 	}
 
-	return e.Connected(func(c *cli.Context, api *client.Client) error {
+	return env.WithClient(c, func(api *client.Client) error {
 		found, err := folders.Compare(c.Context, api, c.Args().First(), items, prune, diff)
 		if err != nil {
 			return err
 		}
 
 		found.Skipped = append(found.Skipped, ignored...)
-		e.WarningLines(operator.UnreadableWarnings(found.Unreadable))
-		e.ReportUnreadable(found.Skipped)
+		env.WarningLines(operator.UnreadableWarnings(found.Unreadable))
+		env.ReportUnreadable(found.Skipped)
 
 		if err := found.CheckLimits(c.Context, api); err != nil {
 			if !diff {
@@ -128,37 +128,37 @@ func (e *CLI) withPlan(c *cli.Context, diff bool, action func(*cli.Context, *cli
 		case len(found.Changes) == 0:
 			found.Mistakes = append(found.Mistakes, found.Failed...)
 		default: // --strict must not block a change that might be the fix
-			e.WarningLines(found.Failed)
+			env.WarningLines(found.Failed)
 		}
-		if err := stored.On(e.Env).ReportMistakes(found.Mistakes, opt.Strict.Get(c)); err != nil {
+		if err := stored.ReportMistakes(env, found.Mistakes, opt.Strict.Get(c)); err != nil {
 			return err
 		}
-		return action(c, api, found)
-	})(c)
+		return action(env, c, api, found)
+	})
 }
 
 // readFolder reads the named folder. ignored are its files of types that only the fleet knows.
-func (e *CLI) readFolder(c *cli.Context) (items []*folder.Item, ignored []definition.Unreadable, _ error) {
+func readFolder(env *kit.Env, c *cli.Context) (items []*folder.Item, ignored []definition.Unreadable, _ error) {
 	dir := c.Args().First()
 	items, invalid := folders.Read(dir)
 	if !folders.MayBeNewer(invalid) {
 		return items, nil, invalid
 	}
 
-	sent := e.Sent
-	err := e.Connected(func(c *cli.Context, api *client.Client) (err error) {
+	sent := env.Sent
+	err := env.WithClient(c, func(api *client.Client) (err error) {
 		items, ignored, err = folders.ReadAgainst(c.Context, api, dir)
 		return err
-	})(c)
+	})
 	if err != nil {
 		// The fleet does not explain the problem, so it remains a usage error.
-		e.Sent = sent
+		env.Sent = sent
 		return nil, nil, invalid
 	}
 	return items, ignored, nil
 }
 
-func (e *CLI) apply(c *cli.Context, api *client.Client, found *folders.Plan) error {
+func apply(env *kit.Env, c *cli.Context, api *client.Client, found *folders.Plan) error {
 	var errs []error
 	var removals, changedDocuments []string
 	for _, f := range found.Changes {
@@ -169,12 +169,12 @@ func (e *CLI) apply(c *cli.Context, api *client.Client, found *folders.Plan) err
 			if s, err := compliance.Judge(c.Context, api, "", f.Name, f.Item.Content); err != nil {
 				errs = append(errs, fmt.Errorf("%s: %w", f.Item.File, err))
 			} else {
-				querycmd.On(e.Env).RuleWarnings(s)
+				querycmd.RuleWarnings(env, s)
 			}
 		case f.Type == folder.Document:
 			changedDocuments = append(changedDocuments, f.Name)
 		case f.Type == folder.Baseline:
-			_, _ = patchcmd.On(e.Env).CheckBaseline(f.Item.File, f.Item.Content) // for its warnings: folders.Read has validated it
+			_, _ = patchcmd.CheckBaseline(env, f.Item.File, f.Item.Content) // for its warnings: folders.Read has validated it
 		}
 	}
 	if err := errors.Join(errs...); err != nil {
@@ -182,13 +182,13 @@ func (e *CLI) apply(c *cli.Context, api *client.Client, found *folders.Plan) err
 	}
 
 	if slices.ContainsFunc(found.Changes, storesWork) {
-		e.Notes(platforms.OfFleet(c.Context, api))
+		env.Notes(platforms.OfFleet(c.Context, api))
 	}
 
 	if err := kit.Rehearse(c, api, found.Rehearsal(api)); err != nil {
 		return err
 	}
-	if err := e.confirmPrune(c, removals, "from the fleet, including all versions"); err != nil {
+	if err := confirmPrune(env, c, removals, "from the fleet, including all versions"); err != nil {
 		return err
 	}
 
@@ -199,14 +199,14 @@ func (e *CLI) apply(c *cli.Context, api *client.Client, found *folders.Plan) err
 	if err := found.Apply(c.Context, api); err != nil {
 		return err
 	}
-	defer e.WarningLines(suspended())
+	defer env.WarningLines(suspended())
 
 	startsRollout := func(f folders.Change) bool { return f.Type == fleet.AssociationType && f.To > 0 && !f.Pause }
 	if !opt.Wait.Get(c) && slices.ContainsFunc(found.Changes, startsRollout) {
-		defer e.Notes([]string{"apply does not wait for rollouts without --wait; see their results with: fleet state ls"})
+		defer env.Notes([]string{"apply does not wait for rollouts without --wait; see their results with: fleet state ls"})
 	}
-	defer stored.On(e.Env).NoteStaleRoles(c, api, changedDocuments, found.RoleFiles)
-	return e.printChanges(c, found, func(w io.Writer, f *folders.Change) { fmt.Fprintln(w, kit.EscapeCell(f.String())) })
+	defer stored.NoteStaleRoles(env, c, api, changedDocuments, found.RoleFiles)
+	return printChanges(env, c, found, func(w io.Writer, f *folders.Change) { fmt.Fprintln(w, kit.EscapeCell(f.String())) })
 }
 
 // storesWork reports whether f adds or changes an association, a window or a runbook.
@@ -217,10 +217,10 @@ func storesWork(f folders.Change) bool {
 	return f.Type == fleet.AssociationType || f.Type == fleet.WindowType || f.Type == fleet.RunbookType
 }
 
-func (e *CLI) printChanges(c *cli.Context, found *folders.Plan, show func(w io.Writer, f *folders.Change)) error {
+func printChanges(env *kit.Env, c *cli.Context, found *folders.Plan, show func(w io.Writer, f *folders.Change)) error {
 	changes := found.Changes
 	names := operator.Map(changes, func(f folders.Change) string { return f.Name })
-	err := e.Print(c, kit.Result{Value: found, Names: names, Table: func(w io.Writer) {
+	err := env.Print(c, kit.Result{Value: found, Names: names, Table: func(w io.Writer) {
 		for i := range changes {
 			show(w, &changes[i])
 		}
@@ -243,13 +243,13 @@ func (e *CLI) printChanges(c *cli.Context, found *folders.Plan, show func(w io.W
 		}
 	}
 
-	fmt.Fprintln(e.Err, total)
-	e.WarningLines(found.Warnings())
+	fmt.Fprintln(env.Err, total)
+	env.WarningLines(found.Warnings())
 	return err
 }
 
-func (e *CLI) diff(c *cli.Context, api *client.Client, found *folders.Plan) error {
-	err := e.printChanges(c, found, func(w io.Writer, f *folders.Change) {
+func diff(env *kit.Env, c *cli.Context, api *client.Client, found *folders.Plan) error {
+	err := printChanges(env, c, found, func(w io.Writer, f *folders.Change) {
 		fmt.Fprintln(w, kit.EscapeCell(f.String()))
 		if f.Change != folders.Update {
 			return
@@ -265,9 +265,9 @@ func (e *CLI) diff(c *cli.Context, api *client.Client, found *folders.Plan) erro
 		return err
 	}
 
-	e.WarningLines(found.Obstacles(c.Context, api))
-	if _, err := api.Review(client.WithReviewer(c.Context, e.WarnOfConsequences), found.Rehearsal(api)); err != nil {
-		e.Notes([]string{"cannot check what these changes stop or narrow: " + err.Error()})
+	env.WarningLines(found.Obstacles(c.Context, api))
+	if _, err := api.Review(client.WithReviewer(c.Context, env.WarnOfConsequences), found.Rehearsal(api)); err != nil {
+		env.Notes([]string{"cannot check what these changes stop or narrow: " + err.Error()})
 	}
 
 	if len(found.Skipped) > 0 {
@@ -277,11 +277,11 @@ func (e *CLI) diff(c *cli.Context, api *client.Client, found *folders.Plan) erro
 }
 
 // diffError reports err and changes exit code 1 to 2, because diff uses 1 for "differences found".
-func (e *CLI) diffError(err error) error {
+func diffError(env *kit.Env, err error) error {
 	if err == nil || errors.As(err, new(kit.ExitError)) {
 		return err
 	}
-	code := e.Fail(err)
+	code := env.Fail(err)
 	if code == kit.ExitFailed {
 		code = kit.ExitSome
 	}
@@ -302,23 +302,23 @@ func confirmFlag() []cli.Flag {
 }
 
 // confirmPrune lists removals and asks about them, if --confirm is set.
-func (e *CLI) confirmPrune(c *cli.Context, removals []string, where string) error {
+func confirmPrune(env *kit.Env, c *cli.Context, removals []string, where string) error {
 	if !opt.Confirm.Get(c) || len(removals) == 0 {
 		return nil
 	}
 	for _, line := range removals {
-		fmt.Fprintln(e.Err, kit.EscapeCell(line))
+		fmt.Fprintln(env.Err, kit.EscapeCell(line))
 	}
 
-	if !e.InTTY {
+	if !env.InTTY {
 		return kit.Usagef("--confirm requires a terminal to confirm deleting %s; nothing was changed", kit.Count(len(removals), "definition")).
 			WithHint("if the list is correct, run the command again without --confirm")
 	}
-	return e.Confirm(fmt.Sprintf("Delete %s %s?", kit.Count(len(removals), "definition"), where))
+	return env.Confirm(fmt.Sprintf("Delete %s %s?", kit.Count(len(removals), "definition"), where))
 }
 
-func (e *CLI) ExportFolderCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func ExportFolderCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "export", Category: kit.CategoryDaily, ArgsUsage: "DIR", Usage: "export the fleet's definitions to a folder",
 		Description: `Writes the newest version of every definition except secrets to DIR. A definition
 stays in the file that already contains it. Files that match the fleet are not
@@ -334,10 +334,10 @@ Exit codes: 0 success, 1 request failed or you declined, 3 no quorum,
 4 permission denied, 5 skipped definitions of a newer release, 64 usage error`,
 		Flags: kit.Flags(pruneFlags("delete definitions from the folder that are not in the fleet"),
 			confirmFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-	}, 1, 1, e.Connected(e.exportFolder))
+	}, 1, 1, kit.Connected(exportFolder))
 }
 
-func (e *CLI) exportFolder(c *cli.Context, api *client.Client) error {
+func exportFolder(env *kit.Env, c *cli.Context, api *client.Client) error {
 	prune, err := folders.NewScope(opt.Prune.Get(c), opt.PrunePath.Get(c))
 	if err != nil {
 		return err
@@ -348,34 +348,34 @@ func (e *CLI) exportFolder(c *cli.Context, api *client.Client) error {
 	}
 
 	for _, item := range x.Extra {
-		fmt.Fprintf(e.Err, "%s exists only in the folder (--prune removes it)\n", kit.EscapeCell(folders.Place(item)))
+		fmt.Fprintf(env.Err, "%s exists only in the folder (--prune removes it)\n", kit.EscapeCell(folders.Place(item)))
 	}
-	e.Notes(x.Notes)
-	e.ReportUnreadable(x.Skipped)
-	e.WarningLines(x.Warnings)
+	env.Notes(x.Notes)
+	env.ReportUnreadable(x.Skipped)
+	env.WarningLines(x.Warnings)
 
 	removals := operator.Map(x.Remove, func(item *folder.Item) string { return "- " + folders.Place(item) })
-	if err := e.confirmPrune(c, removals, "from "+x.Folder.Dir); err != nil {
+	if err := confirmPrune(env, c, removals, "from "+x.Folder.Dir); err != nil {
 		return err
 	}
-	e.WarningLines(x.PinWarnings)
-	return e.writeFolder(x)
+	env.WarningLines(x.PinWarnings)
+	return writeFolder(env, x)
 }
 
 // writeFolder applies x to its folder and reports the changed files.
-func (e *CLI) writeFolder(x *folders.Edit) error {
+func writeFolder(env *kit.Env, x *folders.Edit) error {
 	f := x.Folder
 	w, err := f.Write(x.Items, x.Remove)
 	// Files that were written before a failure are reported too.
 	if w != nil {
 		for _, file := range w.Files {
-			fmt.Fprintln(e.Out, kit.EscapeCell(f.Path(file)))
+			fmt.Fprintln(env.Out, kit.EscapeCell(f.Path(file)))
 		}
 		for _, file := range w.Removed {
-			fmt.Fprintf(e.Err, "removed %s\n", kit.EscapeCell(f.Path(file)))
+			fmt.Fprintf(env.Err, "removed %s\n", kit.EscapeCell(f.Path(file)))
 		}
 		for _, file := range w.Hidden {
-			e.WarningLines([]fleet.Warning{{
+			env.WarningLines([]fleet.Warning{{
 				Message: f.Path(file) + " is a hidden file: apply ignores it, and apply --prune deletes its definition",
 				Remedy:  "use a name that does not start with a dot",
 			}})
@@ -385,6 +385,6 @@ func (e *CLI) writeFolder(x *folders.Edit) error {
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(e.Err, "%s, %s written\n", kit.Count(len(x.Items), "definition"), kit.Count(len(w.Files), "file"))
+	fmt.Fprintf(env.Err, "%s, %s written\n", kit.Count(len(x.Items), "definition"), kit.Count(len(w.Files), "file"))
 	return nil
 }

@@ -17,11 +17,11 @@ import (
 
 const GrantVerb = "grant"
 
-func (e *CLI) grantCommand() *cli.Command {
+func grantCommand(env *kit.Env) *cli.Command {
 	return &cli.Command{
 		Name: GrantVerb, Usage: "manage which hosts and accounts can read parameters",
 		Subcommands: []*cli.Command{
-			kit.Leaf(&cli.Command{
+			env.Leaf(&cli.Command{
 				Name: "put", ArgsUsage: "PATH|NAME", Usage: "allow hosts to read a parameter, or all parameters under a path",
 				Description: `Lets root and the --user accounts on the selected hosts read parameters without a
 credential, using "fleet param get", "fleet param exec" or any SSM client (see
@@ -47,16 +47,16 @@ Examples:
 					kit.Opt.All.Define("select all hosts", "a"),
 					opt.User.Define("allow the account `NAME` in addition to root; may be repeated"),
 				}, kit.OwnerFlag(), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 1, 1, e.grantPut),
-			kit.Leaf(&cli.Command{
+			}, 1, 1, grantPut),
+			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list grants",
 				Description: `Lists grants. The GIVES column shows how many parameters and hosts each grant
 currently covers, or why it has no effect. OWNER appears if a service account owns one.
 
 Example:
   fleet param grant ls` + kit.RequestExits, Flags: kit.ReadFlags(),
-			}, 0, 0, e.Connected(e.grantLs)),
-			kit.Leaf(&cli.Command{
+			}, 0, 0, kit.Connected(grantLs)),
+			env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "PATH|NAME...", Usage: "revoke grants",
 				Description: `Revokes grants. Hosts drop cached values when they next reach a voter, within
 minutes. Applications keep the values they have already read, so rotate any secrets.
@@ -71,12 +71,12 @@ Examples:
 					kit.Opt.Label.Define("remove only the entry for the label `KEY=VALUE`; repeat for each of its labels", "l"),
 					kit.Opt.All.Define("remove only the entry for all hosts", "a"),
 				}, kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 1, -1, e.grantRm),
+			}, 1, -1, grantRm),
 		},
 	}
 }
 
-func (e *CLI) grantRm(c *cli.Context) error {
+func grantRm(env *kit.Env, c *cli.Context) error {
 	var reader *fleet.Reader
 	if kit.Opt.Label.IsSet(c) || kit.Opt.All.IsSet(c) {
 		r, err := params.NewReader(kit.Opt.Label.Get(c), kit.Opt.All.Get(c), nil)
@@ -86,13 +86,14 @@ func (e *CLI) grantRm(c *cli.Context) error {
 		reader = &r
 	}
 
-	return e.Connected(func(c *cli.Context, api *client.Client) error {
-		return stored.On(e.Env).IfUnchanged(params.RemoveGrants(c.Context, api, c.Args().Slice(), reader))
-	})(c)
+	return env.WithClient(c, func(api *client.Client) error {
+		changed, err := params.RemoveGrants(c.Context, api, c.Args().Slice(), reader)
+		return stored.IfUnchanged(env, changed, err)
+	})
 }
 
-func (e *CLI) grantLs(c *cli.Context, api *client.Client) error {
-	all, access, err := params.Grants(c.Context, api, e.Now())
+func grantLs(env *kit.Env, c *cli.Context, api *client.Client) error {
+	all, access, err := params.Grants(c.Context, api, env.Now())
 	if err != nil {
 		return err
 	}
@@ -111,10 +112,10 @@ func (e *CLI) grantLs(c *cli.Context, api *client.Client) error {
 		}
 		t.Add(row[:len(head)]...)
 	}
-	return e.Print(c, kit.Result{Value: all, Names: definitions.Names(all.Definitions), Table: t.Write})
+	return env.Print(c, kit.Result{Value: all, Names: definitions.Names(all.Definitions), Table: t.Write})
 }
 
-func (e *CLI) grantPut(c *cli.Context) error {
+func grantPut(env *kit.Env, c *cli.Context) error {
 	name, err := params.GrantName(c.Args().First())
 	if err != nil {
 		return err
@@ -134,11 +135,11 @@ func (e *CLI) grantPut(c *cli.Context) error {
 		reader = &r
 	}
 
-	return e.Connected(func(c *cli.Context, api *client.Client) error {
-		done, err := params.PutGrant(c.Context, api, name, reader, owner, e.WarningLines)
+	return env.WithClient(c, func(api *client.Client) error {
+		done, err := params.PutGrant(c.Context, api, name, reader, owner, env.WarningLines)
 		if err != nil {
 			return err
 		}
-		return stored.On(e.Env).PrintPut(c, []definitions.PutResult{done}, func(string) string { return "" })
-	})(c)
+		return stored.PrintPut(env, c, []definitions.PutResult{done}, func(string) string { return "" })
+	})
 }

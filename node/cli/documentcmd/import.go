@@ -16,8 +16,8 @@ import (
 	"fleet/node/spec/folder"
 )
 
-func (e *CLI) ImportCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func ImportCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "import", Category: kit.CategoryDaily, ArgsUsage: "FILE...", Usage: "convert SSM exports and other files into a folder for \"fleet apply\"",
 		Description: `Reads the output of "aws ssm get-parameters-by-path", "describe-parameters",
 "get-document" and "describe-association", .env files, JSON, YAML, and CSV with the
@@ -41,10 +41,10 @@ Exit codes: 0 success, 1 file error or request failed, 3 no quorum,
 			opt.Secrets.Define("encrypt SecureStrings and store them in the fleet"),
 			opt.AsSecret.Define("treat parameters as SecureStrings if their name or its last part matches `GLOB`; may be repeated"),
 		}, kit.ClientFlags(), kit.TimeoutFlag()),
-	}, 1, -1, e.importFiles)
+	}, 1, -1, importFiles)
 }
 
-func (e *CLI) importFiles(c *cli.Context) error {
+func importFiles(env *kit.Env, c *cli.Context) error {
 	im := &folder.Import{Prefix: opt.Prefix.Get(c), AsSecret: opt.AsSecret.Get(c), WithSecrets: opt.Secrets.Get(c)}
 	if opt.To.Get(c) == "" && !im.WithSecrets {
 		return kit.Usagef("specify the destination folder with --to").
@@ -52,7 +52,7 @@ func (e *CLI) importFiles(c *cli.Context) error {
 	}
 
 	for _, name := range c.Args().Slice() {
-		b, err := e.ReadBytes(name, folder.MaxImport)
+		b, err := env.ReadBytes(name, folder.MaxImport)
 		if err != nil {
 			return fleet.Errorf(fleet.Invalid, "%w", err)
 		}
@@ -63,25 +63,25 @@ func (e *CLI) importFiles(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	e.importNotes("skipped:", im.Left)
-	e.importNotes(e.Paint(e.ErrTTY, kit.Yellow, "warning:"), im.Warnings)
+	importNotes(env, "skipped:", im.Left)
+	importNotes(env, env.Paint(env.ErrTTY, kit.Yellow, "warning:"), im.Warnings)
 	if len(x.Items)+len(im.Secrets) == 0 {
 		return fleet.Errorf(fleet.NotFound, "nothing to import in %s", strings.Join(c.Args().Slice(), ", "))
 	}
 
-	e.IgnoreBrokenPipe()
+	env.IgnoreBrokenPipe()
 	if len(im.Secrets) > 0 {
-		err = e.Connected(func(c *cli.Context, api *client.Client) error { return e.importSecrets(c, api, im.Secrets) })(c)
+		err = env.WithClient(c, func(api *client.Client) error { return importSecrets(env, c, api, im.Secrets) })
 	}
 	if err != nil || x.Folder == nil {
 		return err
 	}
-	e.WarningLines(x.Warnings)
-	return e.writeFolder(x)
+	env.WarningLines(x.Warnings)
+	return writeFolder(env, x)
 }
 
 // importNotes prints notes grouped by their next step.
-func (e *CLI) importNotes(label string, notes []folder.Note) {
+func importNotes(env *kit.Env, label string, notes []folder.Note) {
 	var steps []string
 	texts := map[string][]string{}
 	for _, n := range notes {
@@ -93,17 +93,17 @@ func (e *CLI) importNotes(label string, notes []folder.Note) {
 
 	for _, next := range steps {
 		for _, text := range texts[next] {
-			fmt.Fprintln(e.Err, label, kit.EscapeCell(text))
+			fmt.Fprintln(env.Err, label, kit.EscapeCell(text))
 		}
 		if next != "" {
-			fmt.Fprintln(e.Err, "    next:", next)
+			fmt.Fprintln(env.Err, "    next:", next)
 		}
 	}
 }
 
-func (e *CLI) importSecrets(c *cli.Context, api *client.Client, items []*folder.Item) error {
+func importSecrets(env *kit.Env, c *cli.Context, api *client.Client, items []*folder.Item) error {
 	if len(items) > 100 { // this will be slow: each secret takes several requests
-		fmt.Fprintf(e.Err, "encrypting %d secrets\n", len(items))
+		fmt.Fprintf(env.Err, "encrypting %d secrets\n", len(items))
 	}
 	done, err := folders.PutSecrets(c.Context, api, items)
 	if err != nil {
@@ -116,13 +116,13 @@ func (e *CLI) importSecrets(c *cli.Context, api *client.Client, items []*folder.
 			continue
 		}
 		written++
-		fmt.Fprintf(e.Out, "%s version %d\n", d.Name, d.Version)
+		fmt.Fprintf(env.Out, "%s version %d\n", d.Name, d.Version)
 		if d.Version > 1 {
-			e.WarningLines(params.PlaintextWarnings(c.Context, api, d.Name))
+			env.WarningLines(params.PlaintextWarnings(c.Context, api, d.Name))
 		}
 	}
 
-	fmt.Fprintf(e.Err, "%s, %d stored in the fleet, %d unchanged\n", kit.Count(len(done), "secret"), written, len(done)-written)
-	stored.On(e.Env).WarnOfPinnedPuts(c, api, definition.Parameter, done)
+	fmt.Fprintf(env.Err, "%s, %d stored in the fleet, %d unchanged\n", kit.Count(len(done), "secret"), written, len(done)-written)
+	stored.WarnOfPinnedPuts(env, c, api, definition.Parameter, done)
 	return nil
 }

@@ -33,21 +33,21 @@ var parameters = &stored.Noun{
 		opt.Search.Define("list only parameters whose name or description contains each word of `TEXT`"),
 		opt.Exposed.Define("list only secrets that a former voter could have read, which you should rotate"),
 	},
-	Only: func(e *kit.Env, c *cli.Context, api *client.Client, all []fleet.DefinitionView) ([]fleet.DefinitionView, error) {
+	Only: func(env *kit.Env, c *cli.Context, api *client.Client, all []fleet.DefinitionView) ([]fleet.DefinitionView, error) {
 		all = params.Search(all, opt.Search.Get(c))
 		if !opt.Exposed.Get(c) {
 			return all, nil
 		}
 		exposure, err := params.Exposed(c.Context, api, all)
-		e.WarningLines(exposure.Warnings)
+		env.WarningLines(exposure.Warnings)
 		return exposure.Versions, err
 	},
 }
 
-func (e *CLI) ParamCommand() *cli.Command {
-	e.Offer(kit.StoredNames(definition.Parameter), "param grant NAME")
+func ParamCommand(env *kit.Env) *cli.Command {
+	env.Offer(kit.StoredNames(definition.Parameter), "param grant NAME")
 	own := []*cli.Command{
-		kit.Leaf(&cli.Command{
+		env.Leaf(&cli.Command{
 			Name: "put", ArgsUsage: "NAME [VALUE]  |  put NAME=VALUE...", Usage: "set parameters",
 			Description: `Sets a parameter to VALUE, or to a value from a prompt, stdin or --file. A final
 newline is removed, except from PEM and OpenSSH key files; --raw keeps every byte.
@@ -73,8 +73,8 @@ Examples:
 				opt.Pattern.Define("require values to match the regular expression `PATTERN`"),
 				opt.IfVersion.Define("set the parameter only if its newest version is `N`; 0 means that it must not exist"),
 			}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-		}, 1, -1, e.paramPut),
-		kit.Leaf(&cli.Command{
+		}, 1, -1, paramPut),
+		env.Leaf(&cli.Command{
 			Name: "get", ArgsUsage: "NAME[:VERSION]...", Usage: "print parameter values",
 			Description: `Prints parameter values. VERSION is a number or a label. Without an operator
 credential, it reads what is granted to this host and account ("fleet param grant").
@@ -86,13 +86,13 @@ Examples:
   fleet param get /app/db/url:prod
   fleet param get /app/license --raw > license.txt` + kit.RequestExits,
 			Flags: append(kit.ReadFlags(), sending.Opt.Raw.Define("print the exact bytes of one value, without adding a newline")),
-		}, 1, -1, e.paramGet),
-		kit.Leaf(&cli.Command{
+		}, 1, -1, paramGet),
+		env.Leaf(&cli.Command{
 			Name: "tree", ArgsUsage: "[PATH]", Usage: "show parameters as a tree",
 			Description: "Example:\n  fleet param tree /app" + kit.RequestExits,
 			Flags:       kit.ReadFlags(),
-		}, 0, 1, e.paramTree),
-		kit.Leaf(&cli.Command{
+		}, 0, 1, paramTree),
+		env.Leaf(&cli.Command{
 			Name: "env", ArgsUsage: "PATH...", Usage: "print parameters as shell variables",
 			Description: `Prints an export statement for each parameter, named after its relative path:
 /app/db/url becomes DB_URL. If several paths set a variable, the last one wins, with
@@ -101,8 +101,8 @@ a warning. Variables such as PATH, HOME and LD_PRELOAD also cause a warning.
 Examples:
   fleet param env /app
   eval "$(fleet param env /app)"` + kit.RequestExits, Flags: kit.Flags(kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-		}, 1, -1, e.paramEnv),
-		kit.Leaf(&cli.Command{
+		}, 1, -1, paramEnv),
+		env.Leaf(&cli.Command{
 			Name: "exec", ArgsUsage: "PATH... -- COMMAND...", Usage: "run a local command with parameters as environment variables",
 			Description: `Runs COMMAND on this machine and exits with its exit code. Without an operator
 credential, it reads what is granted to this host and account ("fleet param grant"),
@@ -114,12 +114,12 @@ executable file, it is treated as the command; add a trailing slash to prevent t
 Examples:
   fleet param exec /app -- ./server
   fleet param exec /common /app -- ./server` + kit.RequestExits, Flags: kit.Flags(kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-		}, 2, -1, e.paramExec),
+		}, 2, -1, paramExec),
 	}
-	own = append(own, e.grantCommand())
+	own = append(own, grantCommand(env))
 	return &cli.Command{
 		Name: "param", Aliases: []string{"params", "parameter", "parameters"}, Category: kit.CategoryNouns, Usage: "manage parameters and secrets",
-		Subcommands: append(own, stored.On(e.Env).DefinitionVerbs(parameters)...),
+		Subcommands: append(own, stored.DefinitionVerbs(env, parameters)...),
 	}
 }
 
@@ -129,7 +129,7 @@ func valueInArguments(c *cli.Context) bool {
 }
 
 // assignments reads the arguments of param put.
-func (e *CLI) assignments(c *cli.Context) ([]client.Change, error) {
+func assignments(env *kit.Env, c *cli.Context) ([]client.Change, error) {
 	args := c.Args().Slice()
 	change := func(name, value string) client.Change { return definitions.NewVersion(name, []byte(value), nil) }
 
@@ -149,7 +149,7 @@ func (e *CLI) assignments(c *cli.Context) ([]client.Change, error) {
 		if len(args) == 2 {
 			return []client.Change{change(args[0], args[1])}, nil
 		}
-		b, err := e.readValue(c, args[0])
+		b, err := readValue(env, c, args[0])
 		return []client.Change{change(args[0], string(b))}, err
 	}
 
@@ -167,8 +167,8 @@ func (e *CLI) assignments(c *cli.Context) ([]client.Change, error) {
 	return all, nil
 }
 
-func (e *CLI) paramPut(c *cli.Context) error {
-	items, err := e.assignments(c)
+func paramPut(env *kit.Env, c *cli.Context) error {
+	items, err := assignments(env, c)
 	if err != nil {
 		return err
 	}
@@ -191,7 +191,7 @@ func (e *CLI) paramPut(c *cli.Context) error {
 		return err
 	}
 
-	return e.Connected(func(c *cli.Context, api *client.Client) error {
+	return env.WithClient(c, func(api *client.Client) error {
 		opts := params.PutOptions{FromArguments: valueInArguments(c)}
 		if opt.IfVersion.IsSet(c) {
 			n := uint32(max(0, opt.IfVersion.Get(c)))
@@ -204,25 +204,25 @@ func (e *CLI) paramPut(c *cli.Context) error {
 
 		for _, i := range items {
 			if definitions.IsSecret(i.Attributes) {
-				e.WarningLines(params.PlaintextWarnings(c.Context, api, i.Name))
+				env.WarningLines(params.PlaintextWarnings(c.Context, api, i.Name))
 			}
 		}
-		stored.On(e.Env).WarnOfPinnedPuts(c, api, parameters.Type, done)
-		return stored.On(e.Env).PrintPut(c, done, func(string) string { return "" })
-	})(c)
+		stored.WarnOfPinnedPuts(env, c, api, parameters.Type, done)
+		return stored.PrintPut(env, c, done, func(string) string { return "" })
+	})
 }
 
-func (e *CLI) paramGet(c *cli.Context) error {
+func paramGet(env *kit.Env, c *cli.Context) error {
 	if sending.Opt.Raw.Get(c) && (c.NArg() > 1 || kit.Opt.Output.Get(c) != kit.FormTable) {
 		return kit.Usagef("--raw requires a single name and cannot be used with --output")
 	}
-	all, err := e.values(c, "", c.Args().Slice(), true)
+	all, err := values(env, c, "", c.Args().Slice(), true)
 	if err != nil {
 		return err
 	}
 
 	value := &fleet.DescribeDefinitionsResult{Definitions: all}
-	return e.Print(c, kit.Result{Value: value, Names: definitions.Names(all), Table: func(w io.Writer) {
+	return env.Print(c, kit.Result{Value: value, Names: definitions.Names(all), Table: func(w io.Writer) {
 		for _, v := range all {
 			fmt.Fprint(w, v.Content) // unescaped, because scripts read it
 			if !sending.Opt.Raw.Get(c) && !params.IsKeyFile(v.Content) {
@@ -234,16 +234,16 @@ func (e *CLI) paramGet(c *cli.Context) error {
 
 // values returns the parameters under path, or those in names. Secrets are decrypted if
 // decrypt is set.
-func (e *CLI) values(c *cli.Context, path string, names []string, decrypt bool) ([]fleet.DefinitionView, error) {
+func values(env *kit.Env, c *cli.Context, path string, names []string, decrypt bool) ([]fleet.DefinitionView, error) {
 	var all []fleet.DefinitionView
-	api, err := e.Connect(c)
+	api, err := env.Connect(c)
 	if err == nil {
 		all, err = params.Get(c.Context, api, path, names, decrypt)
 		api.Close()
 	}
 
-	if err != nil && decrypt && e.shouldUseGrants(c, err) {
-		all, err = e.granted(c, err, path, names)
+	if err != nil && decrypt && shouldUseGrants(env, c, err) {
+		all, err = granted(env, c, err, path, names)
 	} else if fleet.KindOf(err) == fleet.Denied && fleet.MissingPermission.For(ops.GetSecrets.Name).In(err) {
 		err = fleet.Errorf(fleet.Denied, "%w", err).WithHint("ask an authorized operator for the GetSecrets permission. To use this host's grant instead,\n" +
 			"run without a credential: FLEET_CREDENTIAL= FLEET_CONTEXT= XDG_CONFIG_HOME=/nonexistent fleet param ...")
@@ -256,22 +256,22 @@ func (e *CLI) values(c *cli.Context, path string, names []string, decrypt bool) 
 }
 
 // valuesUnder returns the parameters under path, and path with a trailing slash.
-func (e *CLI) valuesUnder(c *cli.Context, path string, decrypt bool) ([]fleet.DefinitionView, string, error) {
+func valuesUnder(env *kit.Env, c *cli.Context, path string, decrypt bool) ([]fleet.DefinitionView, string, error) {
 	prefix := strings.TrimRight(path, "/") + "/"
 	if prefix[0] != '/' {
 		return nil, "", kit.Usagef("invalid path %q: must begin with /", path)
 	}
-	all, err := e.values(c, prefix, nil, decrypt)
+	all, err := values(env, c, prefix, nil, decrypt)
 	return all, prefix, err
 }
 
-func (e *CLI) paramTree(c *cli.Context) error {
-	all, path, err := e.valuesUnder(c, c.Args().First(), false)
+func paramTree(env *kit.Env, c *cli.Context) error {
+	all, path, err := valuesUnder(env, c, c.Args().First(), false)
 	if err != nil {
 		return err
 	}
 
-	return e.Print(c, kit.Result{Value: all, Names: definitions.Names(all), Table: func(w io.Writer) {
+	return env.Print(c, kit.Result{Value: all, Names: definitions.Names(all), Table: func(w io.Writer) {
 		fmt.Fprintln(w, path)
 		var last []string
 		for i := range all {
@@ -309,14 +309,14 @@ func shownValue(v *fleet.DefinitionView) string {
 }
 
 // readValue prompts for the value of a parameter, or reads it from a file or stdin.
-func (e *CLI) readValue(c *cli.Context, name string) ([]byte, error) {
+func readValue(env *kit.Env, c *cli.Context, name string) ([]byte, error) {
 	file := opt.File.Get(c)
-	if file == "" && e.InTTY {
-		first, err := e.Secret("Value of " + name + ": ")
+	if file == "" && env.InTTY {
+		first, err := env.Secret("Value of " + name + ": ")
 		if err != nil || !opt.Secret.Get(c) {
 			return first, err
 		}
-		again, err := e.Secret("Repeat the value: ")
+		again, err := env.Secret("Repeat the value: ")
 		if err == nil && !bytes.Equal(first, again) {
 			err = fleet.Errorf(fleet.Invalid, "the values do not match").WithHint("for a value with several lines, use --file FILE")
 		}
@@ -327,7 +327,7 @@ func (e *CLI) readValue(c *cli.Context, name string) ([]byte, error) {
 	if opt.Secret.Get(c) {
 		limit = secrets.MaxValue
 	}
-	b, err := e.ReadEncoded(kit.FirstOf(file, "-"), limit)
+	b, err := env.ReadEncoded(kit.FirstOf(file, "-"), limit)
 	var named *fs.PathError
 	if errors.As(err, &named) && named.Op == "open" { // omit the path: the user may have passed the secret value by mistake
 		err = fmt.Errorf("cannot open --file: %w", named.Err)
@@ -344,27 +344,27 @@ func (e *CLI) readValue(c *cli.Context, name string) ([]byte, error) {
 // shouldUseGrants reports whether a failed operator read should fall back to this host's
 // grants: either there is no credential, or it belongs to this host's fleet and there is no
 // quorum.
-func (e *CLI) shouldUseGrants(c *cli.Context, err error) bool {
+func shouldUseGrants(env *kit.Env, c *cli.Context, err error) bool {
 	if kit.ExitCode(kit.UnavailableAsNoQuorum(err)) != kit.ExitNoQuorum {
 		return kit.IsNoCredential(err)
 	}
 
-	cred, _, err := e.Credential(c)
+	cred, _, err := env.Credential(c)
 	if err != nil {
 		return false
 	}
-	host, err := e.Local(c).Status(c.Context)
+	host, err := env.Local(c).Status(c.Context)
 	return err == nil && host.FleetId == cred.Fleet
 }
 
 // granted reads the parameters granted to this host and account. operatorErr is the error from
 // the attempt to read them as an operator.
-func (e *CLI) granted(c *cli.Context, operatorErr error, path string, names []string) ([]fleet.DefinitionView, error) {
-	all, age, err := e.Local(c).Granted(c.Context, path, names)
+func granted(env *kit.Env, c *cli.Context, operatorErr error, path string, names []string) ([]fleet.DefinitionView, error) {
+	all, age, err := env.Local(c).Granted(c.Context, path, names)
 	switch fleet.KindOf(err) {
 	case fleet.Unavailable, fleet.Other:
-		if err != nil && e.EnrolledHere(c.Context) {
-			return nil, kit.ExitError(e.Fail(kit.UnavailableAsNoQuorum(err))) // print the error here, without the hint to use --stale
+		if err != nil && env.EnrolledHere(c.Context) {
+			return nil, kit.ExitError(env.Fail(kit.UnavailableAsNoQuorum(err))) // print the error here, without the hint to use --stale
 		}
 		if err != nil { // this machine is not enrolled
 			return nil, operatorErr
@@ -381,7 +381,7 @@ func (e *CLI) granted(c *cli.Context, operatorErr error, path string, names []st
 	}
 
 	if age > 0 {
-		fmt.Fprintf(e.Err, "no voter is reachable: these cached values are %s old\n", age)
+		fmt.Fprintf(env.Err, "no voter is reachable: these cached values are %s old\n", age)
 	}
 	return params.FromHost(all, path), nil
 }

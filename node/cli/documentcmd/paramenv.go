@@ -8,6 +8,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator/params"
 	"fleet/node/operator/run"
@@ -20,17 +21,17 @@ import (
 // cannot occur in a command-line argument.
 const PathSeparator = "\x00"
 
-func (e *CLI) paramEnv(c *cli.Context) error {
-	vars, err := e.variablesBelow(c, c.Args().Slice())
+func paramEnv(env *kit.Env, c *cli.Context) error {
+	vars, err := variablesBelow(env, c, c.Args().Slice())
 	for _, v := range vars {
-		e.WarningLines(v.ShellWarnings())
-		fmt.Fprintf(e.Out, "export %s=%s\n", v.Name, run.Quote(v.Value))
+		env.WarningLines(v.ShellWarnings())
+		fmt.Fprintf(env.Out, "export %s=%s\n", v.Name, run.Quote(v.Value))
 	}
 	return err
 }
 
-func (e *CLI) paramExec(c *cli.Context) error {
-	vars, err := e.variablesBelow(c, strings.Split(c.Args().First(), PathSeparator))
+func paramExec(env *kit.Env, c *cli.Context) error {
+	vars, err := variablesBelow(env, c, strings.Split(c.Args().First(), PathSeparator))
 	if err != nil {
 		return err
 	}
@@ -44,9 +45,9 @@ func (e *CLI) paramExec(c *cli.Context) error {
 	return process.Exec(c.Args().Tail(), environ)
 }
 
-func (e *CLI) variablesBelow(c *cli.Context, paths []string) ([]params.Variable, error) {
-	read := func(path string) ([]fleet.DefinitionView, string, error) { return e.valuesUnder(c, path, true) }
+func variablesBelow(env *kit.Env, c *cli.Context, paths []string) ([]params.Variable, error) {
+	read := func(path string) ([]fleet.DefinitionView, string, error) { return valuesUnder(env, c, path, true) }
 	vars, warnings, err := params.Variables(paths, read)
-	e.WarningLines(warnings)
+	env.WarningLines(warnings)
 	return vars, err
 }

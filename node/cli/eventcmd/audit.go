@@ -8,14 +8,14 @@ import (
 	"fleet/node/operator/audit"
 )
 
-func (e *CLI) AuditCommand() *cli.Command {
-	e.Offer(kit.OneOf(audit.Kinds...), "KIND")
-	e.Offer(kit.OneOf(audit.Outcomes...), "OUTCOME")
-	e.Offer(kit.OneOf(audit.Actions()...), "ACTION")
+func AuditCommand(env *kit.Env) *cli.Command {
+	env.Offer(kit.OneOf(audit.Kinds...), "KIND")
+	env.Offer(kit.OneOf(audit.Outcomes...), "OUTCOME")
+	env.Offer(kit.OneOf(audit.Actions()...), "ACTION")
 	return &cli.Command{
 		Name: "audit", Category: kit.CategoryNouns, Usage: "search, export and verify the audit trail",
 		Subcommands: []*cli.Command{
-			kit.Leaf(&cli.Command{
+			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list who did what",
 				Description: `List changes, commands, sessions, secret reads and denials, oldest first. This requires
 Read without limits. Without --since, only the newest 100 lines are listed.
@@ -34,8 +34,8 @@ Examples:
 Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
 5 the voter has missing or damaged lines in this period, 64 usage error`,
 				Flags: kit.Flags(auditPeriodFlags(), auditFilterFlags(), kit.OutputFlag(), kit.StaleFlag(), kit.ClientFlags(), kit.WaitFlag()),
-			}, 0, 0, kit.FormChecked(e.auditLs)),
-			kit.Leaf(&cli.Command{
+			}, 0, 0, kit.FormChecked(auditLs)),
+			env.Leaf(&cli.Command{
 				Name: "export", ArgsUsage: "[FILE]", Usage: "write a signed copy of the audit trail",
 				Description: `Write every line of a period to FILE, which must not exist, or to stdout. The first
 line is a checkpoint signed by the voters, so "fleet audit verify FILE" works offline.
@@ -51,8 +51,8 @@ Examples:
 Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
 5 exported, but with gaps that the checkpoint declares, 64 usage error`,
 				Flags: kit.Flags(auditPeriodFlags(), auditRejectedFlags(), kit.StaleFlag(), kit.ClientFlags(), kit.WaitFlag()),
-			}, 0, 1, e.auditExport),
-			kit.Leaf(&cli.Command{
+			}, 0, 1, auditExport),
+			env.Leaf(&cli.Command{
 				Name: "verify", ArgsUsage: "[FILE]", Usage: "check the voters' audit trails, or an export",
 				Description: `Name every edited, removed, inserted, reordered or truncated line.
 
@@ -75,7 +75,7 @@ Exit codes: 0 intact, 1 damaged or request failed, 2 a voter could not be checke
 					opt.FleetID.Define("`ID` or root key fingerprint of the fleet that must have signed FILE"),
 					kit.TrustFloorFlag(),
 				}, kit.OutputFlag(), kit.StaleFlag(), kit.ClientFlags(), kit.WaitFlag()),
-			}, 0, 1, kit.FormChecked(e.auditVerify)),
+			}, 0, 1, kit.FormChecked(auditVerify)),
 		},
 	}
 }
@@ -114,12 +114,12 @@ func auditFilterFlags() []cli.Flag {
 	}
 }
 
-func (e *CLI) auditPeriod(c *cli.Context) (fleet.AuditPeriod, error) {
+func auditPeriod(env *kit.Env, c *cli.Context) (fleet.AuditPeriod, error) {
 	for _, flag := range kit.FlagNames(opt.Since, kit.Opt.Until) {
 		if c.IsSet(flag) && c.String(flag) == "" { // probably an unset shell variable
-			_, err := kit.ParseWhen(flag, "", e.Now(), false)
+			_, err := kit.ParseWhen(flag, "", env.Now(), false)
 			return fleet.AuditPeriod{}, err
 		}
 	}
-	return audit.ParsePeriod(opt.Since.Get(c), kit.Opt.Until.Get(c), e.Now())
+	return audit.ParsePeriod(opt.Since.Get(c), kit.Opt.Until.Get(c), env.Now())
 }

@@ -19,7 +19,7 @@ const (
 	auditRows  = 1000 // rows aligned at a time; longer tables are streamed in batches
 )
 
-func (e *CLI) auditRequest(c *cli.Context) (req fleet.ListAuditRequest, err error) {
+func auditRequest(env *kit.Env, c *cli.Context) (req fleet.ListAuditRequest, err error) {
 	f := audit.Filter{Text: opt.Grep.Get(c), All: kit.Opt.All.Get(c)}
 	for _, list := range f.Lists() {
 		*list.Values = c.StringSlice(list.Flag)
@@ -39,23 +39,23 @@ func (e *CLI) auditRequest(c *cli.Context) (req fleet.ListAuditRequest, err erro
 		req.Limit = auditLimit
 	}
 
-	req.Period, err = e.auditPeriod(c)
+	req.Period, err = auditPeriod(env, c)
 	return req, err
 }
 
-func (e *CLI) auditLs(c *cli.Context) error {
-	req, err := e.auditRequest(c)
+func auditLs(env *kit.Env, c *cli.Context) error {
+	req, err := auditRequest(env, c)
 	if err != nil {
 		return err
 	}
-	api, end, err := e.ConnectWithin(c)
+	api, end, err := env.ConnectWithin(c)
 	if err != nil {
 		return err
 	}
 	defer end()
 
 	form := kit.Opt.Output.Get(c)
-	out := bufio.NewWriter(e.Out)
+	out := bufio.NewWriter(env.Out)
 	listed := 0
 	t := kit.NewTable("TIME", "OPERATOR", "ACTION", "OUTCOME", "DETAILS")
 	found, err := audit.List(c.Context, api, req, func(r *fleet.AuditRecord, line []byte) (err error) {
@@ -73,7 +73,7 @@ func (e *CLI) auditLs(c *cli.Context) error {
 		default:
 			t.Add(audit.Date(r.Time), audit.Who(r), r.Action, r.Outcome, audit.Summary(r, req.Targets))
 			if len(t.Rows) == auditRows {
-				t.Write(e.Out)
+				t.Write(env.Out)
 				t.Rows = t.Rows[:0]
 			}
 		}
@@ -82,38 +82,38 @@ func (e *CLI) auditLs(c *cli.Context) error {
 
 	// Lines that arrived before a failure are printed too.
 	if form == kit.FormTable && listed > 0 {
-		t.Write(e.Out)
+		t.Write(env.Out)
 	}
 	flushErr := out.Flush()
 	if err := cmp.Or(err, flushErr); err != nil {
 		return err
 	}
 
-	err = e.auditLsNotes(&req, found, listed)
+	err = auditLsNotes(env, &req, found, listed)
 	if listed == 0 {
 		for _, note := range audit.Misspellings(c.Context, api, &req) {
-			e.Say(note)
+			env.Say(note)
 		}
 	}
 	return err
 }
 
 // auditLsNotes reports what the list leaves out.
-func (e *CLI) auditLsNotes(req *fleet.ListAuditRequest, found *fleet.ListAuditResult, listed int) error {
+func auditLsNotes(env *kit.Env, req *fleet.ListAuditRequest, found *fleet.ListAuditResult, listed int) error {
 	switch {
 	case found.More:
-		e.Say(fmt.Sprintf("listed only the newest %d; for older lines, use --since or --limit", listed))
+		env.Say(fmt.Sprintf("listed only the newest %d; for older lines, use --since or --limit", listed))
 	case listed == 0 && req.Brief:
-		e.Say("no lines match; --all includes results of single hosts and other events")
+		env.Say("no lines match; --all includes results of single hosts and other events")
 	case listed == 0:
-		e.Say("no lines match")
+		env.Say("no lines match")
 	}
 	if found.Oldest != "" {
-		e.Say(fmt.Sprintf("the audit trail on %s starts at %s", found.Voter, audit.Date(found.Oldest)))
+		env.Say(fmt.Sprintf("the audit trail on %s starts at %s", found.Voter, audit.Date(found.Oldest)))
 	}
 
 	warnings := audit.Gaps(found)
-	e.WarningLines(warnings)
+	env.WarningLines(warnings)
 	if len(warnings) > 0 {
 		return kit.ExitError(kit.ExitPart)
 	}

@@ -16,19 +16,19 @@ import (
 	"fleet/node/operator/audit"
 )
 
-func (e *CLI) auditExport(c *cli.Context) error {
+func auditExport(env *kit.Env, c *cli.Context) error {
 	for _, f := range auditRejectedFlags() {
 		if name := f.Names()[0]; c.IsSet(name) {
 			return kit.Usagef("an export cannot be filtered with --%s: leaving out lines would break the hash chain", name).
 				WithHint("limit it with --since and --until, or use: fleet audit ls -o json")
 		}
 	}
-	period, err := e.auditPeriod(c)
+	period, err := auditPeriod(env, c)
 	if err != nil {
 		return err
 	}
 
-	api, end, err := e.ConnectWithin(c)
+	api, end, err := env.ConnectWithin(c)
 	if err != nil {
 		return err
 	}
@@ -38,33 +38,33 @@ func (e *CLI) auditExport(c *cli.Context) error {
 	switch path := c.Args().First(); {
 	case c.Args().Present() && path != "-":
 		report, err = audit.ExportFile(c.Context, api, period, path)
-	case e.OutTTY:
-		report, err = audit.Export(c.Context, api, period, &kit.EscapeWriter{W: e.Out})
+	case env.OutTTY:
+		report, err = audit.Export(c.Context, api, period, &kit.EscapeWriter{W: env.Out})
 	default:
-		report, err = audit.Export(c.Context, api, period, e.Out)
+		report, err = audit.Export(c.Context, api, period, env.Out)
 	}
 	if err != nil {
 		return err
 	}
 
-	e.Say(fmt.Sprintf("exported %s of fleet %s, from %s to %s",
+	env.Say(fmt.Sprintf("exported %s of fleet %s, from %s to %s",
 		kit.Count(report.Lines, "line"), report.FleetId, audit.Date(report.From), audit.Date(report.To)))
-	return e.auditGaps(report)
+	return auditGaps(env, report)
 }
 
-func (e *CLI) auditGaps(report *audit.Report) error {
+func auditGaps(env *kit.Env, report *audit.Report) error {
 	if len(report.Gaps) == 0 {
 		return nil
 	}
-	e.WarningLines([]fleet.Warning{{
+	env.WarningLines([]fleet.Warning{{
 		Message: "the export lacks Seq " + audit.Ranges(report.Gaps) + ", which the voter did not have; the checkpoint declares this",
 	}})
 	return kit.ExitError(kit.ExitPart)
 }
 
-func (e *CLI) auditVerify(c *cli.Context) error {
+func auditVerify(env *kit.Env, c *cli.Context) error {
 	if c.Args().Present() {
-		return e.auditVerifyFile(c, c.Args().First())
+		return auditVerifyFile(env, c, c.Args().First())
 	}
 	if opt.FleetID.IsSet(c) {
 		return kit.Usagef("--fleet-id requires FILE")
@@ -73,7 +73,7 @@ func (e *CLI) auditVerify(c *cli.Context) error {
 		return kit.Usagef("--trust-floor requires FILE")
 	}
 
-	api, end, err := e.ConnectWithin(c)
+	api, end, err := env.ConnectWithin(c)
 	if err != nil {
 		return err
 	}
@@ -91,7 +91,7 @@ func (e *CLI) auditVerify(c *cli.Context) error {
 		}
 		t.Add(v.Name, v.Status, lines)
 	}
-	err = e.Print(c, kit.Result{Value: found, Names: audit.VotersWith(found, fleet.AuditIntact), Table: func(w io.Writer) {
+	err = env.Print(c, kit.Result{Value: found, Names: audit.VotersWith(found, fleet.AuditIntact), Table: func(w io.Writer) {
 		t.Write(w)
 		for _, v := range found.Voters {
 			if v.Reason != "" {
@@ -105,7 +105,7 @@ func (e *CLI) auditVerify(c *cli.Context) error {
 	}
 
 	unverified, err := audit.Verdict(found)
-	e.WarningLines(unverified)
+	env.WarningLines(unverified)
 	if len(unverified) > 0 {
 		return kit.ExitError(kit.ExitSome)
 	}
@@ -136,7 +136,7 @@ type auditAnchor struct {
 	credential identity.TrustFloor
 }
 
-func (e *CLI) readAuditAnchor(c *cli.Context) (anchor auditAnchor, err error) {
+func readAuditAnchor(env *kit.Env, c *cli.Context) (anchor auditAnchor, err error) {
 	if anchor.required, err = kit.TrustFloor(c); err != nil {
 		return anchor, err
 	}
@@ -149,7 +149,7 @@ func (e *CLI) readAuditAnchor(c *cli.Context) (anchor auditAnchor, err error) {
 		return anchor, nil
 	}
 
-	cred, _, err := e.Credential(c)
+	cred, _, err := env.Credential(c)
 	named := kit.Opt.Credential.IsSet(c) || kit.Opt.Context.IsSet(c)
 	switch {
 	case !kit.IsNoCredential(err) || named:
@@ -163,14 +163,14 @@ func (e *CLI) readAuditAnchor(c *cli.Context) (anchor auditAnchor, err error) {
 	return anchor, nil
 }
 
-func (e *CLI) auditVerifyFile(c *cli.Context, path string) error {
-	anchor, err := e.readAuditAnchor(c)
+func auditVerifyFile(env *kit.Env, c *cli.Context, path string) error {
+	anchor, err := readAuditAnchor(env, c)
 	if err != nil {
 		return err
 	}
 
-	e.Sent = true // later errors concern the file and are not usage errors
-	in := e.In
+	env.Sent = true // later errors concern the file and are not usage errors
+	in := env.In
 	if path != "-" {
 		f, err := os.Open(path)
 		if err != nil {
@@ -194,10 +194,10 @@ func (e *CLI) auditVerifyFile(c *cli.Context, path string) error {
 		intact = []string{path}
 	}
 	table := func(w io.Writer) { writeAuditReport(w, report, anchor) }
-	if err := e.Print(c, kit.Result{Value: report, Names: intact, Table: table}); err != nil {
+	if err := env.Print(c, kit.Result{Value: report, Names: intact, Table: table}); err != nil {
 		return err
 	}
-	return e.auditFileVerdict(path, report, anchor)
+	return auditFileVerdict(env, path, report, anchor)
 }
 
 // writeAuditReport lists the problems of an export, or describes it if it has none.
@@ -230,7 +230,7 @@ func writeAuditReport(w io.Writer, report *audit.Report, anchor auditAnchor) {
 }
 
 // auditFileVerdict fails if an export has problems. Otherwise it warns about what is not proven.
-func (e *CLI) auditFileVerdict(path string, report *audit.Report, anchor auditAnchor) error {
+func auditFileVerdict(env *kit.Env, path string, report *audit.Report, anchor auditAnchor) error {
 	if len(report.Problems) > 0 {
 		hint := "do not rely on it; export the period again, and compare the two files"
 		ofOtherFleet := anchor.fleet != "" && report.FleetId != "" && !report.Anchored
@@ -243,16 +243,16 @@ func (e *CLI) auditFileVerdict(path string, report *audit.Report, anchor auditAn
 	}
 
 	if !report.Anchored {
-		e.WarningLines([]fleet.Warning{{
+		env.WarningLines([]fleet.Warning{{
 			Message: "anyone can create a fleet and sign an export; this one was not compared with a fleet that you know",
 			Remedy:  "get the fleet ID from a source that you trust (\"fleet whoami\" shows it), and pass it with --fleet-id",
 		}})
 	}
 	if weakness := report.Weakness(cmp.Or(anchor.required, anchor.credential)); weakness != "" {
-		e.WarningLines([]fleet.Warning{{
+		env.WarningLines([]fleet.Warning{{
 			Message: "a former key could have signed this export: " + weakness,
 			Remedy:  "pass --trust-floor with the floor that \"fleet context show\" printed when the export was made",
 		}})
 	}
-	return e.auditGaps(report)
+	return auditGaps(env, report)
 }

@@ -14,8 +14,8 @@ import (
 	"fleet/node/operator/standing"
 )
 
-func (e *CLI) CoverageCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func CoverageCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "coverage", Category: kit.CategoryDaily, ArgsUsage: "[NAME]", Usage: "show which hosts standing work covers, and what has stopped",
 		Description: `Standing work is whatever acts or grants access while nobody watches: windows,
 associations, runbooks with triggers, grants, notifications, recording policies, backup
@@ -26,10 +26,10 @@ Examples:
   fleet coverage
   fleet coverage nightly -o json` + kit.RequestExits,
 		Flags: kit.ReadFlags(),
-	}, 0, 1, e.Connected(e.coverage))
+	}, 0, 1, kit.Connected(coverage))
 }
 
-func (e *CLI) coverage(c *cli.Context, api *client.Client) error {
+func coverage(env *kit.Env, c *cli.Context, api *client.Client) error {
 	all, err := standing.Coverage(c.Context, api, "", c.Args().First())
 	if err != nil {
 		return err
@@ -62,7 +62,7 @@ func (e *CLI) coverage(c *cli.Context, api *client.Client) error {
 		warnings = append(warnings, w.Warnings...)
 	}
 
-	defer e.WarningLines(warnings)
+	defer env.WarningLines(warnings)
 	names := operator.Map(all, func(w fleet.Coverage) string { return w.Name })
-	return e.Print(c, kit.Result{Value: fleet.DescribeCoverageResult{Coverage: all}, Names: names, Table: t.Write})
+	return env.Print(c, kit.Result{Value: fleet.DescribeCoverageResult{Coverage: all}, Names: names, Table: t.Write})
 }

@@ -24,7 +24,7 @@ const eventExits = `
 Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
 5 events may be missing, 64 usage error`
 
-func (e *CLI) EventCommand() *cli.Command {
+func EventCommand(env *kit.Env) *cli.Command {
 	filterFlags := func(own ...cli.Flag) []cli.Flag {
 		return kit.Flags(own, []cli.Flag{
 			opt.On.Define("only events of `PRESET`, such as failure, host or window; repeatable"),
@@ -35,7 +35,7 @@ func (e *CLI) EventCommand() *cli.Command {
 	return &cli.Command{
 		Name: "event", Aliases: []string{"events"}, Category: kit.CategoryNouns, Usage: "list and follow what happens in the fleet",
 		Subcommands: []*cli.Command{
-			kit.Interruptible(kit.Leaf(&cli.Command{
+			kit.Interruptible(env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list events, newest first",
 				Description: `Lists the events that you may read. With both --on and --pattern, an event must match
 one of them, as in a notification. Audit records are listed only if one selects them.
@@ -50,8 +50,8 @@ Examples:
 					kit.Opt.Until.Define("only events before `WHEN`"),
 					opt.Limit.Default(50).Define("list at most `N` events; 0 lists all (default 50)"),
 				),
-			}, 0, 0, e.eventLs)),
-			kit.Interruptible(kit.Leaf(&cli.Command{
+			}, 0, 0, eventLs)),
+			kit.Interruptible(env.Leaf(&cli.Command{
 				Name: "watch", Aliases: []string{"follow"}, Usage: "print events as they happen",
 				Description: `Runs until you interrupt it. If its voter fails, it continues on another without losing
 or repeating an event. With -o json, it prints one event per line.
@@ -63,51 +63,51 @@ Examples:
 					opt.Since.Define("start with the events since `WHEN`, such as 10m or today"),
 					opt.Limit.Define("exit after `N` events"),
 				),
-			}, 0, 0, e.eventWatch)),
+			}, 0, 0, eventWatch)),
 		},
 	}
 }
 
 // eventLs prints tables and names as they arrive, because the list can be long.
-func (e *CLI) eventLs(c *cli.Context) error {
+func eventLs(env *kit.Env, c *cli.Context) error {
 	form := kit.Opt.Output.Get(c)
 	whole := form == kit.FormJSON || form == kit.FormYAML // one document, printed at the end
 
 	n := 0
 	all := []fleet.Event{}
-	missing, err := e.eachEvent(c, false, func(event *fleet.Event) error {
+	missing, err := eachEvent(env, c, false, func(event *fleet.Event) error {
 		n++
 		if whole {
 			all = append(all, *event)
 			return nil
 		}
 		if n == 1 && form == kit.FormTable {
-			fmt.Fprintf(e.Out, eventRow, "TIME", "", "SUMMARY")
+			fmt.Fprintf(env.Out, eventRow, "TIME", "", "SUMMARY")
 		}
-		return e.printEvent(c, event)
+		return printEvent(env, c, event)
 	})
 	if err != nil {
 		return err
 	}
 
 	if n == 0 {
-		e.Say("no events match")
+		env.Say("no events match")
 	} else if n == opt.Limit.Get(c) && !opt.Limit.IsSet(c) {
-		e.Say(fmt.Sprintf("these are the newest %d events; list all with --limit 0", n))
+		env.Say(fmt.Sprintf("these are the newest %d events; list all with --limit 0", n))
 	}
 
 	if whole {
-		err = e.Print(c, kit.Result{Value: fleet.ListEventsResult{Events: all}})
+		err = env.Print(c, kit.Result{Value: fleet.ListEventsResult{Events: all}})
 	}
 	if err == nil && missing > 0 {
-		e.warnOfMissingLines(missing)
+		warnOfMissingLines(env, missing)
 		return kit.ExitError(kit.ExitPart)
 	}
 	return err
 }
 
-func (e *CLI) warnOfMissingLines(n uint64) {
-	e.WarningLines([]fleet.Warning{{
+func warnOfMissingLines(env *kit.Env, n uint64) {
+	env.WarningLines([]fleet.Warning{{
 		Message: "the voters that answered lack " + kit.Count(int(n), "line") + " of the audit trail, so events may be missing",
 		Remedy:  "fleet audit verify",
 	}})
@@ -116,7 +116,7 @@ func (e *CLI) warnOfMissingLines(n uint64) {
 // eventRow is the format of one event. A table would truncate the summary to the terminal width.
 const eventRow = "%-19s  %1s %s\n"
 
-func (e *CLI) printEvent(c *cli.Context, event *fleet.Event) error {
+func printEvent(env *kit.Env, c *cli.Context, event *fleet.Event) error {
 	when := event.Time
 	if t, err := time.Parse(time.RFC3339, when); err == nil {
 		when = t.Local().Format(time.DateTime)
@@ -126,24 +126,24 @@ func (e *CLI) printEvent(c *cli.Context, event *fleet.Event) error {
 		mark = "!"
 	}
 
-	return e.Print(c, kit.Result{Value: event, Names: []string{event.ID}, Table: func(w io.Writer) {
+	return env.Print(c, kit.Result{Value: event, Names: []string{event.ID}, Table: func(w io.Writer) {
 		fmt.Fprintf(w, eventRow, kit.EscapeCell(when), mark, kit.EscapeCell(event.Summary()))
 	}})
 }
 
-func (e *CLI) eventWatch(c *cli.Context) error {
-	missing, err := e.eachEvent(c, true, func(event *fleet.Event) error {
+func eventWatch(env *kit.Env, c *cli.Context) error {
+	missing, err := eachEvent(env, c, true, func(event *fleet.Event) error {
 		switch kit.Opt.Output.Get(c) {
 		case kit.FormJSON:
 			line, err := json.Marshal(event)
 			if err == nil {
-				_, err = fmt.Fprintln(e.Out, kit.EscapeJSON(string(line)))
+				_, err = fmt.Fprintln(env.Out, kit.EscapeJSON(string(line)))
 			}
 			return err
 		case kit.FormYAML:
-			fmt.Fprintln(e.Out, "---")
+			fmt.Fprintln(env.Out, "---")
 		}
-		return e.printEvent(c, event)
+		return printEvent(env, c, event)
 	})
 	if err == nil && missing > 0 {
 		return kit.ExitError(kit.ExitPart)
@@ -154,12 +154,12 @@ func (e *CLI) eventWatch(c *cli.Context) error {
 var errEnoughEvents = errors.New("event limit reached")
 
 // eachEvent calls each for the events that the flags select, and counts the missing audit lines.
-func (e *CLI) eachEvent(c *cli.Context, follow bool, each func(*fleet.Event) error) (missing uint64, _ error) {
-	req, err := e.eventRequest(c)
+func eachEvent(env *kit.Env, c *cli.Context, follow bool, each func(*fleet.Event) error) (missing uint64, _ error) {
+	req, err := eventRequest(env, c)
 	if err != nil {
 		return 0, err
 	}
-	api, err := e.Connect(c)
+	api, err := env.Connect(c)
 	if err != nil {
 		return 0, err
 	}
@@ -182,7 +182,7 @@ func (e *CLI) eachEvent(c *cli.Context, follow bool, each func(*fleet.Event) err
 	err = api.Events(c.Context, req, func(b *client.EventBatch) error {
 		missing += b.Missing
 		if follow && b.Missing > 0 {
-			e.warnOfMissingLines(b.Missing)
+			warnOfMissingLines(env, b.Missing)
 		}
 		for i := range b.Events {
 			if err := each(&b.Events[i]); err != nil {
@@ -202,11 +202,11 @@ func (e *CLI) eachEvent(c *cli.Context, follow bool, each func(*fleet.Event) err
 }
 
 // eventTime reads --since or --until. It returns 0 if the flag is not set.
-func (e *CLI) eventTime(c *cli.Context, flag string) (fleet.Instant, error) {
+func eventTime(env *kit.Env, c *cli.Context, flag string) (fleet.Instant, error) {
 	if !c.IsSet(flag) {
 		return 0, nil
 	}
-	t, err := kit.ParseWhen(flag, c.String(flag), e.Now(), flag == "until")
+	t, err := kit.ParseWhen(flag, c.String(flag), env.Now(), flag == "until")
 	if err != nil {
 		return 0, err
 	}
@@ -220,16 +220,16 @@ func (e *CLI) eventTime(c *cli.Context, flag string) (fleet.Instant, error) {
 }
 
 // eventRequest reads and checks the flags that need no connection.
-func (e *CLI) eventRequest(c *cli.Context) (req fleet.ListEventsRequest, err error) {
+func eventRequest(env *kit.Env, c *cli.Context) (req fleet.ListEventsRequest, err error) {
 	if opt.Limit.Get(c) < 0 {
 		return req, kit.Usagef("invalid --limit %d: expected 0 or more", opt.Limit.Get(c))
 	}
 
-	req.Since, err = e.eventTime(c, opt.Since.Name)
+	req.Since, err = eventTime(env, c, opt.Since.Name)
 	if err != nil {
 		return req, err
 	}
-	req.Until, err = e.eventTime(c, kit.Opt.Until.Name)
+	req.Until, err = eventTime(env, c, kit.Opt.Until.Name)
 	if err != nil {
 		return req, err
 	}
@@ -245,7 +245,7 @@ func (e *CLI) eventRequest(c *cli.Context) (req fleet.ListEventsRequest, err err
 	if opt.Pattern.IsSet(c) {
 		text := []byte(opt.Pattern.Get(c))
 		if path, ok := strings.CutPrefix(opt.Pattern.Get(c), "@"); ok {
-			if text, err = e.ReadInput(path, folder.MaxWindowFile); err != nil {
+			if text, err = env.ReadInput(path, folder.MaxWindowFile); err != nil {
 				return req, err
 			}
 		}

@@ -24,17 +24,17 @@ import (
 	"fleet/node/spec/notification"
 )
 
-func (e *CLI) NotifyCommand() *cli.Command {
-	e.Offer(kit.StoredNames(fleet.NotificationType), "--notify")
-	e.Offer(kit.OneOf(fleet.FramingOctets, fleet.FramingNewline), "--syslog-framing")
-	e.Offer(kit.StoredNames(definition.Parameter), "notify SECRET")
-	e.Offer(kit.CommaList(kit.OneOf(notification.PresetNames()...)), "PRESET")
+func NotifyCommand(env *kit.Env) *cli.Command {
+	env.Offer(kit.StoredNames(fleet.NotificationType), "--notify")
+	env.Offer(kit.OneOf(fleet.FramingOctets, fleet.FramingNewline), "--syslog-framing")
+	env.Offer(kit.StoredNames(definition.Parameter), "notify SECRET")
+	env.Offer(kit.CommaList(kit.OneOf(notification.PresetNames()...)), "PRESET")
 
 	return &cli.Command{
 		Name: "notify", Aliases: []string{"notification", "notifications"}, Category: kit.CategoryNouns, Usage: "send events to webhooks, chat, mail, syslog and S3",
 		Subcommands: []*cli.Command{
-			kit.Interruptible(e.notifyPutCommand()),
-			kit.Leaf(&cli.Command{
+			kit.Interruptible(notifyPutCommand(env)),
+			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list notifications and the status of their sinks",
 				Description: `  ok        the last delivery succeeded
   idle      no event has been sent yet; check the sink with "fleet notify test"
@@ -44,8 +44,8 @@ func (e *CLI) NotifyCommand() *cli.Command {
 
 Example:
   fleet notify ls` + kit.RequestExits, Flags: kit.ReadFlags(),
-			}, 0, 0, e.Connected(e.notifyLs)),
-			kit.Leaf(&cli.Command{
+			}, 0, 0, kit.Connected(notifyLs)),
+			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME", Usage: "show a notification with its recent failures",
 				Description: `Lists the periods in which the sink failed, and the messages that were dropped, with the
 lines of the audit trail that they concern.
@@ -54,8 +54,8 @@ Examples:
   fleet notify show oncall
   fleet notify show oncall --content > oncall.yaml` + kit.RequestExits,
 				Flags: append(kit.ReadFlags(), stored.Opt.Content.Define(`print the notification as a file for "fleet notify put"`)),
-			}, 1, 1, stored.On(e.Env).ForNames(e.notifyShow)),
-			kit.Leaf(&cli.Command{
+			}, 1, 1, stored.ForNames(notifyShow)),
+			env.Leaf(&cli.Command{
 				Name: "test", ArgsUsage: "NAME", Usage: "send a test event to a notification's sink",
 				Description: `The leader sends one test event, whatever the notification selects, and does not retry.
 If the sink accepts it, waiting messages are retried at once. Teams and syslog do not
@@ -67,17 +67,17 @@ Example:
 Exit codes: 0 the sink accepted the event, 1 the sink or the request failed, 3 no quorum,
 4 permission denied, 64 usage error`,
 				Flags: kit.Flags(kit.OutputFlag(), kit.ClientFlags()),
-			}, 1, 1, stored.On(e.Env).ForNames(e.notifyTest)),
-			kit.Leaf(&cli.Command{
+			}, 1, 1, stored.ForNames(notifyTest)),
+			env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete notifications",
 				Description: "Events that are waiting are not sent.\n\nExample:\n  fleet notify rm oncall" + kit.RequestExits,
 				Flags:       kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 1, -1, stored.On(e.Env).ForNames(e.notifyRm)),
+			}, 1, -1, stored.ForNames(notifyRm)),
 		},
 	}
 }
 
-func (e *CLI) notifyLs(c *cli.Context, api *client.Client) error {
+func notifyLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 	all, err := api.Notifications(c.Context, "")
 	if err != nil {
 		return err
@@ -91,7 +91,7 @@ func (e *CLI) notifyLs(c *cli.Context, api *client.Client) error {
 	for i := range all {
 		v := &all[i]
 		status, reason := deliveryStatus(v)
-		t.Add(v.Name, status, fmt.Sprint(v.Sent), kit.Ago(e.Now(), v.LastSent), selectedEvents(&v.Notification), sinkText(&v.Notification))
+		t.Add(v.Name, status, fmt.Sprint(v.Sent), kit.Ago(env.Now(), v.LastSent), selectedEvents(&v.Notification), sinkText(&v.Notification))
 		if reason != "" {
 			problems = append(problems, fleet.Warning{
 				Message: fmt.Sprintf("notification %s: %s", v.Name, reason),
@@ -100,9 +100,9 @@ func (e *CLI) notifyLs(c *cli.Context, api *client.Client) error {
 		}
 	}
 
-	defer e.WarningLines(problems)
+	defer env.WarningLines(problems)
 	names := operator.Map(all, func(v fleet.NotificationView) string { return v.Name })
-	return e.Print(c, kit.Result{Value: fleet.DescribeNotificationsResult{Notifications: all}, Names: names, Table: t.Write})
+	return env.Print(c, kit.Result{Value: fleet.DescribeNotificationsResult{Notifications: all}, Names: names, Table: t.Write})
 }
 
 // deliveryStatus returns the status of a sink, and the reason if it needs attention.
@@ -154,7 +154,7 @@ func sinkText(n *fleet.Notification) string {
 	return ""
 }
 
-func (e *CLI) notifyShow(c *cli.Context, api *client.Client) error {
+func notifyShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 	v, err := notifications.State(c.Context, api, c.Args().First())
 	if err != nil {
 		return err
@@ -167,10 +167,10 @@ func (e *CLI) notifyShow(c *cli.Context, api *client.Client) error {
 
 	if stored.Opt.Content.Get(c) {
 		file := &folder.NotificationFile{Name: v.Name, Notification: v.Notification}
-		_, err := e.Out.Write(file.Format())
+		_, err := env.Out.Write(file.Format())
 		return err
 	}
-	return e.Print(c, kit.Result{Value: v, Names: []string{v.Name}, Table: func(w io.Writer) { writeNotification(w, v) }})
+	return env.Print(c, kit.Result{Value: v, Names: []string{v.Name}, Table: func(w io.Writer) { writeNotification(w, v) }})
 }
 
 func writeNotification(w io.Writer, v *fleet.NotificationView) {
@@ -243,26 +243,26 @@ func certificateText(chain string) string {
 	return ""
 }
 
-func (e *CLI) notifyTest(c *cli.Context, api *client.Client) error {
+func notifyTest(env *kit.Env, c *cli.Context, api *client.Client) error {
 	name := c.Args().First()
 	sent, err := api.TestNotification(c.Context, name)
 	if err != nil {
 		return err
 	}
-	defer e.Notes(sent.Notes)
-	return e.Print(c, kit.Result{Value: sent, Names: []string{sent.EventId}, Table: func(w io.Writer) {
+	defer env.Notes(sent.Notes)
+	return env.Print(c, kit.Result{Value: sent, Names: []string{sent.EventId}, Table: func(w io.Writer) {
 		fmt.Fprintln(w, kit.EscapeCell(fmt.Sprintf("%s sent test event %s to %s", sent.Voter, sent.EventId, name)))
 	}})
 }
 
-func (e *CLI) notifyRm(c *cli.Context, api *client.Client) error {
+func notifyRm(env *kit.Env, c *cli.Context, api *client.Client) error {
 	if _, err := api.Notifications(c.Context, ""); err != nil { // with an older voter, this error advises upgrading
 		return err
 	}
 
 	gone, err := definitions.Remove(c.Context, api, fleet.NotificationType, c.Args().Slice())
 	for _, note := range gone {
-		_ = e.IgnoreNotFound(note) // called only to print the note
+		_ = env.IgnoreNotFound(note) // called only to print the note
 	}
 	return err
 }

@@ -19,8 +19,8 @@ import (
 	"fleet/node/spec/window"
 )
 
-func (e *CLI) notifyPutCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func notifyPutCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "put", ArgsUsage: "NAME", Usage: "create or replace a notification",
 		Description: `Sends new events to one sink if they match a preset or the pattern, and if the owner may
 read them. You become the owner, unless a service account owns the notification or you
@@ -56,7 +56,7 @@ Examples:
 		Flags: kit.Flags(notificationFlags(), []cli.Flag{
 			opt.File.Define("read the notification from the YAML or JSON `FILE` (- for stdin); NAME is then optional", "f"),
 		}, kit.OwnerFlag(), kit.OutputFlag(), kit.ClientFlags()),
-	}, 0, -1, e.notifyPut)
+	}, 0, -1, notifyPut)
 }
 
 // notificationFlags define the content of a notification.
@@ -128,7 +128,7 @@ var flagOfNotificationField = map[string]string{
 // byNotificationFlag replaces the field that an error names with its flag.
 func byNotificationFlag(err error) error { return stored.ByFieldFlag(flagOfNotificationField, err) }
 
-func (e *CLI) readNotification(c *cli.Context) (in stored.PutInput[fleet.Notification], err error) {
+func readNotification(env *kit.Env, c *cli.Context) (in stored.PutInput[fleet.Notification], err error) {
 	line := stored.PutLine{Noun: "notification", Name: c.Args().First(), Path: opt.File.Get(c)}
 	if !opt.File.IsSet(c) && slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(line.Name)) {
 		line.Path, line.Name = line.Name, ""
@@ -143,7 +143,7 @@ func (e *CLI) readNotification(c *cli.Context) (in stored.PutInput[fleet.Notific
 	case line.Path != "" && defined:
 		err = kit.Usagef("%s defines the whole notification: only --owner can be added", line.Path)
 	case line.Path != "":
-		return stored.ReadPutFile(stored.On(e.Env), line, func(content []byte) (in stored.PutInput[fleet.Notification], _ error) {
+		return stored.ReadPutFile(env, line, func(content []byte) (in stored.PutInput[fleet.Notification], _ error) {
 			f, err := folder.ParseNotificationFile(content)
 			if err != nil {
 				return in, err
@@ -154,7 +154,7 @@ func (e *CLI) readNotification(c *cli.Context) (in stored.PutInput[fleet.Notific
 		err = kit.Usagef("fleet notify put requires a NAME or --file FILE").WithHint("fleet notify put --help")
 	case defined || !kit.Opt.Owner.IsSet(c):
 		in.Explain = byNotificationFlag
-		in.Content, err = e.notificationOfFlags(c)
+		in.Content, err = notificationOfFlags(env, c)
 	}
 	return in, err
 }
@@ -228,7 +228,7 @@ func setSink(c *cli.Context, n *fleet.Notification) {
 	}
 }
 
-func (e *CLI) notificationOfFlags(c *cli.Context) (*fleet.Notification, error) {
+func notificationOfFlags(env *kit.Env, c *cli.Context) (*fleet.Notification, error) {
 	if err := checkNotificationFlags(c); err != nil {
 		return nil, err
 	}
@@ -246,13 +246,13 @@ func (e *CLI) notificationOfFlags(c *cli.Context) (*fleet.Notification, error) {
 	var ca, cert []byte
 	var err error
 	if opt.CA.IsSet(c) {
-		_, ca, err = e.ReadDefinition(opt.CA.Get(c))
+		_, ca, err = env.ReadDefinition(opt.CA.Get(c))
 	}
 	if err == nil && opt.ClientCert.IsSet(c) {
-		_, cert, err = e.ReadDefinition(opt.ClientCert.Get(c))
+		_, cert, err = env.ReadDefinition(opt.ClientCert.Get(c))
 	}
 	if err == nil && opt.PatternFile.IsSet(c) {
-		_, pattern, err = e.ReadDefinition(opt.PatternFile.Get(c))
+		_, pattern, err = env.ReadDefinition(opt.PatternFile.Get(c))
 	}
 	if err != nil {
 		return nil, err
@@ -274,8 +274,8 @@ func (e *CLI) notificationOfFlags(c *cli.Context) (*fleet.Notification, error) {
 	return n, byNotificationFlag(notification.Check(n))
 }
 
-func (e *CLI) notifyPut(c *cli.Context) error {
-	in, err := e.readNotification(c)
+func notifyPut(env *kit.Env, c *cli.Context) error {
+	in, err := readNotification(env, c)
 	if err != nil {
 		return err
 	}
@@ -287,7 +287,7 @@ func (e *CLI) notifyPut(c *cli.Context) error {
 		return err
 	}
 
-	return e.Connected(func(c *cli.Context, api *client.Client) error {
+	return env.WithClient(c, func(api *client.Client) error {
 		if in.Content == nil {
 			// Only the owner changes, so the current content is stored again.
 			v, err := notifications.State(c.Context, api, in.Name)
@@ -308,8 +308,8 @@ func (e *CLI) notifyPut(c *cli.Context) error {
 		if !done.Unchanged {
 			notes = slices.Concat(notes, notification.Notes(in.Content), []string{"check the sink with: fleet notify test " + in.Name})
 		}
-		defer e.Notes(notes)
+		defer env.Notes(notes)
 		sendsTo := func(string) string { return "sends to " + sinkText(in.Content) }
-		return stored.On(e.Env).PrintPut(c, []definitions.PutResult{done}, sendsTo)
-	})(c)
+		return stored.PrintPut(env, c, []definitions.PutResult{done}, sendsTo)
+	})
 }

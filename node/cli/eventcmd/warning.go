@@ -17,17 +17,17 @@ import (
 	"fleet/node/trust/ops"
 )
 
-func (e *CLI) WarningCommand() *cli.Command {
-	e.Offer(kit.OneOf(warning.Codes()...), "warning CODE")
+func WarningCommand(env *kit.Env) *cli.Command {
+	env.Offer(kit.OneOf(warning.Codes()...), "warning CODE")
 	return &cli.Command{
 		Name: "warning", Category: kit.CategoryNouns, Usage: "list and silence the warnings of \"fleet status\"",
 		Subcommands: []*cli.Command{
-			kit.Leaf(&cli.Command{
+			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list warnings and silences",
 				Description: "\"fleet status\" shows the remedies.\n\nExample:\n  fleet warning ls" + kit.RequestExits,
 				Flags:       kit.ReadFlags(),
-			}, 0, 0, e.Connected(e.warningLs)),
-			kit.Leaf(&cli.Command{
+			}, 0, 0, kit.Connected(warningLs)),
+			env.Leaf(&cli.Command{
 				Name: "silence", ArgsUsage: "CODE [SUBJECT]", Usage: "hide a warning for some time",
 				Description: `Hides a warning from "fleet status", strict checks, metrics and events, even if it gets
 worse. Without a SUBJECT, hides all warnings with the CODE, including new ones. "fleet
@@ -39,22 +39,22 @@ Example:
 					kit.Opt.Until.Define("end the silence at `DATE`, or after a duration such as 7d; at most a year"),
 					opt.Reason.Define("`TEXT` that says why, up to 110 bytes"),
 				}, kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 1, 2, func(c *cli.Context) error {
+			}, 1, 2, func(env *kit.Env, c *cli.Context) error {
 				if !kit.Opt.Until.IsSet(c) || !opt.Reason.IsSet(c) {
 					return kit.Usagef("fleet warning silence requires --until and --reason").WithHint(`for example: --until 7d --reason "ticket 4711"`)
 				}
-				return e.silence(c)
+				return silence(env, c)
 			}),
-			kit.Leaf(&cli.Command{
+			env.Leaf(&cli.Command{
 				Name: "unsilence", ArgsUsage: "CODE [SUBJECT]", Usage: "end a silence early",
 				Description: "Example:\n  fleet warning unsilence PausedLong nightly" + kit.RequestExits,
 				Flags:       kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 1, 2, e.silence),
+			}, 1, 2, silence),
 		},
 	}
 }
 
-func (e *CLI) warningLs(c *cli.Context, api *client.Client) error {
+func warningLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 	list, stale := standing.Warnings(c.Context, api)
 	if list == nil {
 		return stale
@@ -79,17 +79,17 @@ func (e *CLI) warningLs(c *cli.Context, api *client.Client) error {
 	}
 
 	codes := operator.Map(list.Warnings, func(w fleet.Warning) string { return w.Code })
-	err := e.Print(c, kit.Result{Value: list, Names: codes, Table: t.Write})
+	err := env.Print(c, kit.Result{Value: list, Names: codes, Table: t.Write})
 	return cmp.Or(err, stale)
 }
 
 // silence starts a silence or, without --until, ends one.
-func (e *CLI) silence(c *cli.Context) error {
+func silence(env *kit.Env, c *cli.Context) error {
 	code, err := standing.ParseCode(c.Args().First())
 	if err != nil {
 		return err
 	}
-	until, err := kit.UntilFlag(c, e.Now())
+	until, err := kit.UntilFlag(c, env.Now())
 	if err != nil {
 		return err
 	}
@@ -100,14 +100,14 @@ func (e *CLI) silence(c *cli.Context) error {
 		Until:   fleet.Instant(until),
 		Reason:  strings.TrimSpace(opt.Reason.Get(c)),
 	}
-	if err := warning.CheckSilence(s, e.Now()); err != nil {
+	if err := warning.CheckSilence(s, env.Now()); err != nil {
 		return err
 	}
 	if c.NArg() > 1 && s.Subject == "" {
 		return kit.Usagef("SUBJECT is empty").WithHint("omit it to select all warnings with the code")
 	}
 
-	return e.Connected(func(c *cli.Context, api *client.Client) error {
+	return env.WithClient(c, func(api *client.Client) error {
 		if err := ops.SilenceWarning.Call(c.Context, api, s, nil); err != nil {
 			return err
 		}
@@ -119,13 +119,13 @@ func (e *CLI) silence(c *cli.Context) error {
 		hidden := slices.DeleteFunc(list.Silenced, func(w fleet.Warning) bool { return !s.Hides(w) })
 		switch {
 		case s.Until != 0:
-			fmt.Fprintf(e.Out, "silenced %s until %s\n", kit.EscapeCell(kit.JoinSet(" for ", s.Code, s.Subject)), kit.Date(s.Until))
+			fmt.Fprintf(env.Out, "silenced %s until %s\n", kit.EscapeCell(kit.JoinSet(" for ", s.Code, s.Subject)), kit.Date(s.Until))
 			if len(hidden) == 0 {
-				e.Notes([]string{"no warning has this code and subject now; compare them with: fleet warning ls"})
+				env.Notes([]string{"no warning has this code and subject now; compare them with: fleet warning ls"})
 			}
 		case slices.ContainsFunc(list.Silences, func(other fleet.Silence) bool { return other.Code == s.Code }):
-			e.Notes([]string{"another silence for " + s.Code + " remains; list it with: fleet warning ls"})
+			env.Notes([]string{"another silence for " + s.Code + " remains; list it with: fleet warning ls"})
 		}
 		return nil
-	})(c)
+	})
 }

@@ -27,14 +27,14 @@ const stopTimeout = 20 * time.Second
 
 // newLogger returns the agent's logger and its levels. It logs to events if that is non-nil, and
 // otherwise to stderr.
-func (e *CLI) newLogger(cfg *config.Config, events logging.Events) (*slog.Logger, *logging.Levels) {
+func newLogger(env *kit.Env, cfg *config.Config, events logging.Events) (*slog.Logger, *logging.Levels) {
 	var level slog.Level
 	if err := level.UnmarshalText([]byte(cfg.Log.Level)); err != nil {
 		level = slog.LevelInfo // already validated by config
 	}
 
 	form := logging.Form(cfg.Log.Format)
-	if form == logging.Text && logging.ToJournal(e.Err, e.Getenv) {
+	if form == logging.Text && logging.ToJournal(env.Err, env.Getenv) {
 		form = logging.Journal
 	}
 
@@ -42,13 +42,13 @@ func (e *CLI) newLogger(cfg *config.Config, events logging.Events) (*slog.Logger
 	if events != nil {
 		return logging.NewEvents(events, levels), levels
 	}
-	return logging.New(e.Err, form, levels), levels
+	return logging.New(env.Err, form, levels), levels
 }
 
-func (e *CLI) AgentCommand() *cli.Command {
-	e.Offer(kit.OneOf("debug", "info", "warn", "error"), "LEVEL", "--log-level")
-	e.Offer(kit.OneOf("text", "json"), "--log-format")
-	return kit.Leaf(&cli.Command{
+func AgentCommand(env *kit.Env) *cli.Command {
+	env.Offer(kit.OneOf("debug", "info", "warn", "error"), "LEVEL", "--log-level")
+	env.Offer(kit.OneOf("text", "json"), "--log-format")
+	return env.Leaf(&cli.Command{
 		Name: "agent", Category: kit.CategoryHost, Usage: "run the agent of an enrolled host, in this terminal or as a service",
 		Description: `Run the agent. The first Ctrl-C stops it gracefully, the second immediately.
 
@@ -65,58 +65,58 @@ Exit codes: 0 stopped or ready, 1 failed, 3 no quorum, 64 usage error`,
 			opt.Service.Define("install and start the service, or restart it if it is running"),
 			opt.Force.Define("with --service: " + replaceUsage),
 		}, hostFlags()),
-	}, 0, 0, e.agent)
+	}, 0, 0, agent)
 }
 
-func (e *CLI) agent(c *cli.Context) error {
+func agent(env *kit.Env, c *cli.Context) error {
 	if opt.Service.Get(c) {
-		return e.installService(c)
+		return installService(env, c)
 	}
 
 	// Load the configuration under supervision, so that errors reach the service manager's log.
-	return service.Supervised(c.Context, e.Getenv, func(ctx context.Context, notify *service.Notifier) error {
-		cfg, err := e.HostConfig(c)
+	return service.Supervised(c.Context, env.Getenv, func(ctx context.Context, notify *service.Notifier) error {
+		cfg, err := HostConfig(env, c)
 		if err != nil {
 			return err
 		}
-		return e.runAgent(ctx, cfg, notify)
+		return runAgent(ctx, env, cfg, notify)
 	})
 }
 
 // installService installs and starts the service of an enrolled host, or restarts it.
-func (e *CLI) installService(c *cli.Context) error {
-	cfg, err := e.HostConfig(c)
+func installService(env *kit.Env, c *cli.Context) error {
+	cfg, err := HostConfig(env, c)
 	if err != nil {
 		return err
 	}
 	if _, _, err := enrol.OpenDir(cfg.DataDir); err != nil {
 		return err
 	}
-	if err := e.checkCopy(c.Context, cfg); err != nil {
+	if err := checkCopy(c.Context, env, cfg); err != nil {
 		return err
 	}
 
-	plan, err := e.PlanService(c, cfg)
+	plan, err := PlanService(env, c, cfg)
 	if err != nil {
 		return err
 	}
 
-	e.Sent = true
-	e.IgnoreBrokenPipe()
-	return e.startAfterEnroll(c, cfg, plan)
+	env.Sent = true
+	env.IgnoreBrokenPipe()
+	return startAfterEnroll(env, c, cfg, plan)
 }
 
 // runAgent runs the agent until ctx is done or the agent fails. If this machine is a clone of
 // another host, the agent idles until an administrator resolves its identity. Exiting would
 // only make the service manager restart it.
-func (e *CLI) runAgent(ctx context.Context, cfg *config.Config, notify *service.Notifier) error {
+func runAgent(ctx context.Context, env *kit.Env, cfg *config.Config, notify *service.Notifier) error {
 	for {
-		reason := e.runHost(ctx, cfg, notify)
+		reason := runHost(ctx, env, cfg, notify)
 		if _, _, err := enrol.OpenDir(cfg.DataDir); !enrol.IsCopy(err) {
 			return reason
 		}
 
-		log, _ := e.newLogger(cfg, notify.Events())
+		log, _ := newLogger(env, cfg, notify.Events())
 		log.Error("the agent is idle", "reason", reason, "remedy", fleet.HintOf(reason))
 		logIfFailed := logNotifyError(log)
 		logIfFailed(notify.Ready("idle: this machine is a copy of another host"))
@@ -146,7 +146,7 @@ func logNotifyError(log *slog.Logger) func(error) {
 }
 
 // newNodeConfig translates the host configuration into the node's, and opens the cgroups.
-func (e *CLI) newNodeConfig(cfg *config.Config, log *slog.Logger, levels *logging.Levels) (node.Config, error) {
+func newNodeConfig(env *kit.Env, cfg *config.Config, log *slog.Logger, levels *logging.Levels) (node.Config, error) {
 	limits, err := cfg.Limits(process.TotalMemory())
 	if err != nil {
 		return node.Config{}, err
@@ -171,20 +171,20 @@ func (e *CLI) newNodeConfig(cfg *config.Config, log *slog.Logger, levels *loggin
 		Advertise:      cfg.Advertise,
 		Socket:         cfg.Socket,
 		Metrics:        cfg.Metrics,
-		Version:        e.Version,
+		Version:        env.Version,
 		Parameters:     cfg.ParametersAddress(),
 		AskFrom:        cfg.AskFromHosts(),
 		DiskBudget:     cfg.Budget(),
 		AuditRetention: cfg.Retention(),
 		Logger:         log,
 		Levels:         levels,
-		Keeper:         e.upgradeManager,
+		Keeper:         func() (service.UpgradeManager, error) { return upgradeManager(env) },
 		Signers:        signers,
 		Sessions:       policy,
 		Inventory:      cfg.InventoryDir(),
 		Cgroups:        cgroups,
-		Outlive:        e.HasKeeper && cgroups.Outlive(),
-		Restart:        e.HasKeeper,
+		Outlive:        env.HasKeeper && cgroups.Outlive(),
+		Restart:        env.HasKeeper,
 		Limits:         process.Limits{Tasks: limits.Processes, Memory: limits.Memory, CPU: limits.CPU},
 		At:             failpoints(),
 		Direct:         direct(),
@@ -194,14 +194,14 @@ func (e *CLI) newNodeConfig(cfg *config.Config, log *slog.Logger, levels *loggin
 }
 
 // runHost starts the node, and reports its state to the service manager until it stops.
-func (e *CLI) runHost(ctx context.Context, cfg *config.Config, notify *service.Notifier) error {
-	e.Sent = true
-	log, levels := e.newLogger(cfg, notify.Events())
+func runHost(ctx context.Context, env *kit.Env, cfg *config.Config, notify *service.Notifier) error {
+	env.Sent = true
+	log, levels := newLogger(env, cfg, notify.Events())
 	logIfFailed := logNotifyError(log)
 	started := sync.OnceFunc(notify.Starting(logIfFailed))
 	defer started()
 
-	nodeConfig, err := e.newNodeConfig(cfg, log, levels)
+	nodeConfig, err := newNodeConfig(env, cfg, log, levels)
 	if err != nil {
 		return err
 	}
@@ -221,7 +221,7 @@ func (e *CLI) runHost(ctx context.Context, cfg *config.Config, notify *service.N
 	}
 
 	status := n.LocalStatus()
-	log.Info("agent started", "version", e.Version, "commit", e.Commit,
+	log.Info("agent started", "version", env.Version, "commit", env.Commit,
 		"fleet", status.FleetName, "node", n.ID(), "name", n.Name(), "role", status.Role,
 		"data", cfg.DataDir, "listen", cfg.Listen, "addr", n.Address(), "socket", cfg.Socket,
 		"containment", nodeConfig.Cgroups, "next", nextStep(cfg))

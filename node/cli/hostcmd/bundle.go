@@ -14,8 +14,8 @@ import (
 	"fleet/node/system/config"
 )
 
-func (e *CLI) debugBundle() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func debugBundle(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "bundle", Usage: "collect diagnostic data about this host",
 		Description: `Write a tar.gz with versions, configuration, status, this host's node list,
 trust.json, certificates, store sizes, recent logs, goroutines and system details. It
@@ -31,40 +31,40 @@ Exit codes: 0 success, 1 failed, 4 not root, 64 usage error`,
 			opt.Config.Define("host configuration `FILE`"),
 			opt.DataDir.Define("data directory `DIR` (default: from the configuration)"),
 		},
-	}, 0, 0, func(c *cli.Context) error {
-		b := doctor.Collect(c.Context, e.bundleOptions(c))
+	}, 0, 0, func(env *kit.Env, c *cli.Context) error {
+		b := doctor.Collect(c.Context, bundleOptions(env, c))
 
-		host, err := e.Hostname()
+		host, err := env.Hostname()
 		if err != nil || fleet.CheckNodeName(host) != nil {
 			host = "host"
 		}
-		path := kit.FirstOf(opt.File.Get(c), fmt.Sprintf("fleet-%s-%s.tar.gz", host, e.Now().UTC().Format("20060102T150405Z")))
-		if err := e.writeFile(path, func(w io.Writer) error { return b.Write(w, e.Now()) }); err != nil {
+		path := kit.FirstOf(opt.File.Get(c), fmt.Sprintf("fleet-%s-%s.tar.gz", host, env.Now().UTC().Format("20060102T150405Z")))
+		if err := writeFile(env, path, func(w io.Writer) error { return b.Write(w, env.Now()) }); err != nil {
 			return err
 		}
 
 		for _, problem := range b.Missing {
-			fmt.Fprintf(e.Err, "not included: %s\n", kit.EscapeCell(problem))
+			fmt.Fprintf(env.Err, "not included: %s\n", kit.EscapeCell(problem))
 		}
 		return nil
 	})
 }
 
-func (e *CLI) bundleOptions(c *cli.Context) doctor.BundleOptions {
+func bundleOptions(env *kit.Env, c *cli.Context) doctor.BundleOptions {
 	o := doctor.BundleOptions{
-		Sources:     config.Sources{Getenv: e.Getenv, Flags: map[string]string{}},
-		Credentials: e.CredentialDir(),
-		Socket:      e.Getenv("FLEET_SOCKET"),
-		Manager:     e.Manager,
+		Sources:     config.Sources{Getenv: env.Getenv, Flags: map[string]string{}},
+		Credentials: env.CredentialDir(),
+		Socket:      env.Getenv("FLEET_SOCKET"),
+		Manager:     env.Manager,
 		Version: versionResult{
-			Version:  e.Version,
-			Commit:   e.Commit,
+			Version:  env.Version,
+			Commit:   env.Commit,
 			Go:       runtime.Version(),
 			Platform: runtime.GOOS + "/" + runtime.GOARCH,
 		},
 	}
 
-	o.Sources.File, _ = e.configFile(c) // without a working directory, there is no file to read
+	o.Sources.File, _ = configFile(env, c) // without a working directory, there is no file to read
 	if dir, err := filepath.Abs(opt.DataDir.Get(c)); err == nil && opt.DataDir.Get(c) != "" {
 		o.Sources.Flags["data-dir"] = dir
 	}

@@ -13,11 +13,11 @@ import (
 	"fleet/node/system/config"
 )
 
-func (e *CLI) ConfigCommand() *cli.Command {
+func ConfigCommand(env *kit.Env) *cli.Command {
 	return &cli.Command{
 		Name: "config", Category: kit.CategoryHost, Usage: "inspect this host's configuration",
 		Subcommands: []*cli.Command{
-			kit.Leaf(&cli.Command{
+			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get", "ls", "list"}, Usage: "show every setting and its source",
 				Description: `Show every setting. The order of precedence is flag, environment variable, file,
 default. The flags are those of "fleet agent". All invalid values are reported
@@ -32,7 +32,7 @@ Examples:
 
 Exit codes: 0 success, 1 invalid value or unreadable file, 64 usage error`,
 				Flags: kit.Flags(kit.OutputFlag(), hostFlags()),
-			}, 0, 0, kit.FormChecked(e.configShow)),
+			}, 0, 0, kit.FormChecked(configShow)),
 		},
 	}
 }
@@ -47,12 +47,12 @@ type configResult struct {
 	Running map[string]string `json:"Running"`
 }
 
-func (e *CLI) configShow(c *cli.Context) error {
-	sources, err := e.configSources(c)
+func configShow(env *kit.Env, c *cli.Context) error {
+	sources, err := configSources(env, c)
 	if err != nil {
 		return err
 	}
-	e.Sent = true // errors in the file are not usage errors
+	env.Sent = true // errors in the file are not usage errors
 	cfg, err := config.Read(sources)
 	if err != nil {
 		return err
@@ -63,7 +63,7 @@ func (e *CLI) configShow(c *cli.Context) error {
 	r.Running, warnings = setup.CompareWithAgent(c.Context, cfg)
 
 	keys := operator.Map(r.Values, func(v config.Value) string { return v.Key })
-	err = e.Print(c, kit.Result{Value: r, Names: keys, Table: func(w io.Writer) {
+	err = env.Print(c, kit.Result{Value: r, Names: keys, Table: func(w io.Writer) {
 		t := kit.NewTable("KEY", "VALUE", "FROM", "FLAG", "VARIABLE")
 		for _, v := range r.Values {
 			from := v.Source
@@ -74,14 +74,14 @@ func (e *CLI) configShow(c *cli.Context) error {
 		}
 		t.Write(w)
 		if r.File == "" {
-			fmt.Fprintf(e.Err, "configuration file %s not found\n", kit.EscapeCell(sources.File))
+			fmt.Fprintf(env.Err, "configuration file %s not found\n", kit.EscapeCell(sources.File))
 		}
 	}})
 	if err != nil {
 		return err
 	}
 
-	e.WarningLines(warnings)
+	env.WarningLines(warnings)
 	if err := cfg.Validate(); err != nil {
 		return fleet.Errorf(fleet.KindOf(err), "%w", err).
 			WithHint("correct the values listed; the agent does not start with an invalid configuration")

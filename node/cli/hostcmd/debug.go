@@ -19,15 +19,15 @@ import (
 	"fleet/node/spec/nodeset"
 )
 
-func (e *CLI) DebugCommand() *cli.Command {
+func DebugCommand(env *kit.Env) *cli.Command {
 	return &cli.Command{
 		Name: "debug", Category: kit.CategoryHost, Usage: "debug this host's agent (root only); sign and verify files",
-		Subcommands: []*cli.Command{e.debugBundle(), e.debugLogLevel(), e.debugProfile(), e.signCommand(), e.verifyCommand()},
+		Subcommands: []*cli.Command{debugBundle(env), debugLogLevel(env), debugProfile(env), signCommand(env), verifyCommand(env)},
 	}
 }
 
-func (e *CLI) debugLogLevel() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func debugLogLevel(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "log-level", Usage: "show or change the running agent's log level", ArgsUsage: "[LEVEL]",
 		Description: `Set the log level, or show it if LEVEL is omitted. LEVEL is debug, info, warn, error,
 or "default" for the configured level. The change is not saved: without --for, it
@@ -44,11 +44,11 @@ Exit codes: 0 success, 1 request failed, 4 not root, 64 usage error`,
 			opt.For.Define("restore the configured level after `DURATION`, such as 10m; at most 24h"),
 			opt.Component.Define("change only the component `NAME`, such as gossip, quorum, transport or runcmd"),
 		}, kit.OutputFlag(), kit.SocketFlag()),
-	}, 0, 1, func(c *cli.Context) error {
+	}, 0, 1, func(env *kit.Env, c *cli.Context) error {
 		if err := kit.CheckForm(c); err != nil {
 			return err
 		}
-		levels, err := e.logLevels(c)
+		levels, err := logLevels(env, c)
 		if err != nil {
 			return err
 		}
@@ -59,17 +59,17 @@ Exit codes: 0 success, 1 request failed, 4 not root, 64 usage error`,
 			t.Add(kit.FirstOf(l.Component, "(all)"), l.Level, kit.FirstOf(kit.Date(l.Until), "the agent ends"))
 			names = append(names, l.Level)
 		}
-		return e.Print(c, kit.Result{Value: levels, Names: names, Table: t.Write})
+		return env.Print(c, kit.Result{Value: levels, Names: names, Table: t.Write})
 	})
 }
 
 // logLevels sets the level, if one is given, and returns the levels in effect.
-func (e *CLI) logLevels(c *cli.Context) (*fleet.LogLevels, error) {
+func logLevels(env *kit.Env, c *cli.Context) (*fleet.LogLevels, error) {
 	if !c.Args().Present() {
 		if opt.For.IsSet(c) || opt.Component.IsSet(c) {
 			return nil, kit.Usagef("--for and --component require a LEVEL").WithHint("use debug, info, warn or error")
 		}
-		return e.Local(c).LogLevels(c.Context)
+		return env.Local(c).LogLevels(c.Context)
 	}
 
 	req := fleet.SetLogLevelRequest{Level: c.Args().First(), Component: opt.Component.Get(c)}
@@ -95,8 +95,8 @@ func (e *CLI) logLevels(c *cli.Context) (*fleet.LogLevels, error) {
 		return nil, kit.Usagef("--for %s exceeds the maximum of 24h", opt.For.Get(c))
 	}
 
-	e.Sent = true
-	return e.Local(c).SetLogLevel(c.Context, req)
+	env.Sent = true
+	return env.Local(c).SetLogLevel(c.Context, req)
 }
 
 // profiles maps each supported profile to its pprof endpoint.
@@ -105,8 +105,8 @@ var profiles = map[string]string{
 	"mutex": "mutex", "block": "block", "threads": "threadcreate",
 }
 
-func (e *CLI) debugProfile() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func debugProfile(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "profile", Usage: "profile the running agent", ArgsUsage: "cpu|heap|allocs|goroutine|mutex|block|threads|trace",
 		Description: `Write a profile for "go tool pprof" or "go tool trace". The agent serves profiles
 only on its local socket, to root and to the user it runs as.
@@ -119,7 +119,7 @@ Exit codes: 0 success, 1 request failed, 4 not root, 64 usage error`,
 			opt.For.Define("`DURATION` of a cpu profile or trace (default 10s)"),
 			opt.File.Define("write the profile to a new `FILE` (default: named after the profile, such as cpu.pprof)"),
 		}, kit.SocketFlag()),
-	}, 1, 1, func(c *cli.Context) (err error) {
+	}, 1, 1, func(env *kit.Env, c *cli.Context) (err error) {
 		kind := c.Args().First()
 		name, ok := profiles[kind]
 		if !ok {
@@ -145,16 +145,16 @@ Exit codes: 0 success, 1 request failed, 4 not root, 64 usage error`,
 		if timed {
 			query.Set("seconds", fmt.Sprint(max(1, int(d.Seconds()))))
 		}
-		e.Sent = true
-		return e.writeFile(kit.FirstOf(opt.File.Get(c), kind+".pprof"), func(w io.Writer) error {
-			return e.Local(c).Profile(c.Context, name, query.Encode(), w)
+		env.Sent = true
+		return writeFile(env, kit.FirstOf(opt.File.Get(c), kind+".pprof"), func(w io.Writer) error {
+			return env.Local(c).Profile(c.Context, name, query.Encode(), w)
 		})
 	})
 }
 
 // writeFile creates a file readable only by its owner and prints its path. It leaves no
 // partial file on error.
-func (e *CLI) writeFile(path string, write func(io.Writer) error) (err error) {
+func writeFile(env *kit.Env, path string, write func(io.Writer) error) (err error) {
 	f, err := private.Create(path)
 	if err != nil {
 		if errors.Is(err, os.ErrExist) {
@@ -166,6 +166,6 @@ func (e *CLI) writeFile(path string, write func(io.Writer) error) (err error) {
 	if err := errors.Join(write(f), f.Close()); err != nil {
 		return errors.Join(err, os.Remove(path))
 	}
-	fmt.Fprintln(e.Out, kit.EscapeCell(path))
+	fmt.Fprintln(env.Out, kit.EscapeCell(path))
 	return nil
 }

@@ -26,8 +26,8 @@ var AdjustDev = func(*devfleet.Options) {}
 // many hosts in one process, their open files make forking slow.
 const forkerFrom = 50
 
-func (e *CLI) DevCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func DevCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "dev", Category: kit.CategoryHost, Usage: "run a local test fleet in this terminal",
 		Description: `Run real hosts, certificates and Raft in one process on loopback. When the fleet is
 ready, source DIR/env to use it from a shell. DIR/auditor.key is the key for
@@ -45,10 +45,10 @@ Exit codes: 0 stopped, 1 failed, 64 usage error`,
 			opt.Dir.Define("new `DIR` for all files (default: a temporary directory)"),
 			opt.LogLevel.Default("error").Define("debug, info, warn or error (default error)"),
 		},
-	}, 0, 0, e.dev)
+	}, 0, 0, dev)
 }
 
-func (e *CLI) dev(c *cli.Context) (err error) {
+func dev(env *kit.Env, c *cli.Context) (err error) {
 	voters := opt.Quorum.Get(c)
 	if voters == 0 {
 		voters = 3
@@ -74,13 +74,13 @@ func (e *CLI) dev(c *cli.Context) (err error) {
 		return fmt.Errorf("--dir: %w", err)
 	}
 
-	log, _ := e.newLogger(&config.Config{Log: config.Log{Level: level.String(), Format: "text"}}, nil)
+	log, _ := newLogger(env, &config.Config{Log: config.Log{Level: level.String(), Format: "text"}}, nil)
 	auditor, err := age.GenerateX25519Identity()
 	if err != nil {
 		return fmt.Errorf("generate the auditor key: %w", err)
 	}
 
-	if e.HasKeeper && opt.Nodes.Get(c) >= forkerFrom {
+	if env.HasKeeper && opt.Nodes.Get(c) >= forkerFrom {
 		stop, err := process.UseForker()
 		if err != nil {
 			return err
@@ -92,12 +92,12 @@ func (e *CLI) dev(c *cli.Context) (err error) {
 		Dir:        dir,
 		Nodes:      opt.Nodes.Get(c),
 		Quorum:     voters,
-		Version:    e.Version,
+		Version:    env.Version,
 		Logger:     log,
 		Inventory:  true,
 		Auditors:   []age.Recipient{auditor.Recipient()},
-		Parameters: e.Getenv("FLEET_PARAMETERS"),
-		Progress:   func(line string) { fmt.Fprintln(e.Err, line) },
+		Parameters: env.Getenv("FLEET_PARAMETERS"),
+		Progress:   func(line string) { fmt.Fprintln(env.Err, line) },
 	}
 	AdjustDev(&options)
 	f, err := devfleet.Start(c.Context, options)
@@ -118,7 +118,7 @@ func (e *CLI) dev(c *cli.Context) (err error) {
 		return fmt.Errorf("save the auditor key: %w", err)
 	}
 
-	fmt.Fprintf(e.Out, `%s, %s. In another terminal:
+	fmt.Fprintf(env.Out, `%s, %s. In another terminal:
 
   . %s
   fleet status
@@ -128,6 +128,6 @@ Ctrl-C here stops it.
 `, kit.Count(opt.Nodes.Get(c), "node"), kit.Count(voters, "voter"), envFile)
 
 	<-c.Context.Done()
-	fmt.Fprintln(e.Err, "stopping")
+	fmt.Fprintln(env.Err, "stopping")
 	return nil
 }

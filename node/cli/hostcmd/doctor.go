@@ -21,8 +21,8 @@ import (
 	"fleet/node/system/config"
 )
 
-func (e *CLI) DoctorCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func DoctorCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "doctor", Category: kit.CategoryHost, Usage: "diagnose why this host cannot join or is unreachable",
 		ArgsUsage: "[ADDRESS...]",
 		Description: `Check this host's name, data directory, port, clock, firewall and installed binaries,
@@ -42,11 +42,11 @@ Examples:
 
 Exit codes: 0 no problems, 1 problem found, 64 usage error`,
 		Flags: kit.Flags(kit.OutputFlag(), hostFlags(), kit.ContextFlags()),
-	}, 0, -1, kit.FormChecked(e.runDoctor))
+	}, 0, -1, kit.FormChecked(runDoctor))
 }
 
-func (e *CLI) runDoctor(c *cli.Context) error {
-	cfg, err := e.HostConfig(c)
+func runDoctor(env *kit.Env, c *cli.Context) error {
+	cfg, err := HostConfig(env, c)
 	if err != nil {
 		return err
 	}
@@ -59,13 +59,13 @@ func (e *CLI) runDoctor(c *cli.Context) error {
 	}
 
 	var findings []doctor.Finding
-	if e.diagnosesClient(c) {
-		findings, err = e.examineClient(c, addresses)
+	if diagnosesClient(env, c) {
+		findings, err = examineClient(env, c, addresses)
 		if err != nil {
 			return err
 		}
 	} else {
-		findings = e.examine(c.Context, cfg, addresses)
+		findings = examine(c.Context, env, cfg, addresses)
 	}
 
 	var names []string // failed checks, for -o name
@@ -74,10 +74,10 @@ func (e *CLI) runDoctor(c *cli.Context) error {
 			names = append(names, strings.TrimSpace(f.Host+" "+f.Check))
 		}
 	}
-	err = e.Print(c, kit.Result{
+	err = env.Print(c, kit.Result{
 		Value: struct{ Findings []doctor.Finding }{findings},
 		Names: names,
-		Table: func(w io.Writer) { e.writeFindings(w, findings) },
+		Table: func(w io.Writer) { writeFindings(env, w, findings) },
 	})
 	if err == nil && len(names) > 0 {
 		return kit.ExitError(kit.ExitFailed)
@@ -86,7 +86,7 @@ func (e *CLI) runDoctor(c *cli.Context) error {
 }
 
 // diagnosesClient reports whether doctor checks this machine as a client instead of as a host.
-func (e *CLI) diagnosesClient(c *cli.Context) bool {
+func diagnosesClient(env *kit.Env, c *cli.Context) bool {
 	if kit.AnySet(c, kit.Opt.Credential, kit.Opt.Context) {
 		return true
 	}
@@ -95,21 +95,21 @@ func (e *CLI) diagnosesClient(c *cli.Context) bool {
 	if c.Args().Present() || kit.AnySet(c, opt.Config, opt.DataDir, opt.Listen, opt.Advertise, kit.Opt.Socket) {
 		return false
 	}
-	if e.EnrolledHere(c.Context) {
+	if env.EnrolledHere(c.Context) {
 		return false
 	}
-	if _, err := e.Local(c).Status(c.Context); fleet.KindOf(err) != fleet.Unavailable {
+	if _, err := env.Local(c).Status(c.Context); fleet.KindOf(err) != fleet.Unavailable {
 		return false
 	}
 
-	_, err := e.Choose(c)
+	_, err := env.Choose(c)
 	return !kit.IsNoCredential(err)
 }
 
 // examineClient checks the credential, the quorum and the connections to addresses, which
 // default to those that other commands would use.
-func (e *CLI) examineClient(c *cli.Context, addresses []string) ([]doctor.Finding, error) {
-	cred, path, options, err := e.ClientOptions(c)
+func examineClient(env *kit.Env, c *cli.Context, addresses []string) ([]doctor.Finding, error) {
+	cred, path, options, err := env.ClientOptions(c)
 	if err != nil {
 		return nil, err
 	}
@@ -117,12 +117,12 @@ func (e *CLI) examineClient(c *cli.Context, addresses []string) ([]doctor.Findin
 		options.Addresses = addresses
 	}
 
-	finished := e.WhileWaiting("waiting for the voters to respond")
+	finished := env.WhileWaiting("waiting for the voters to respond")
 	defer finished()
 
 	var status *fleet.GetStatusResult
-	probes := doctor.Options{Fleet: cred.Fleet, Addresses: cred.Addresses, Now: e.Now, Dial: e.Dial}
-	api, err := credentials.Open(c.Context, cred, path, options, e.Say)
+	probes := doctor.Options{Fleet: cred.Fleet, Addresses: cred.Addresses, Now: env.Now, Dial: env.Dial}
+	api, err := credentials.Open(c.Context, cred, path, options, env.Say)
 	if err == nil {
 		defer api.Close()
 		probes.Addresses = api.Quorum() // the credential may list former voters
@@ -138,17 +138,17 @@ func (e *CLI) examineClient(c *cli.Context, addresses []string) ([]doctor.Findin
 
 // examine checks this host and its connectivity to addresses, which default to the known
 // quorum members.
-func (e *CLI) examine(ctx context.Context, cfg *config.Config, addresses []string) []doctor.Finding {
-	o := doctor.Options{Config: cfg, Addresses: addresses, Getenv: e.Getenv, Now: e.Now, Dial: e.Dial}
-	o.Name, _ = setup.NodeName(cfg, e.Hostname) // an empty name is reported as a finding
+func examine(ctx context.Context, env *kit.Env, cfg *config.Config, addresses []string) []doctor.Finding {
+	o := doctor.Options{Config: cfg, Addresses: addresses, Getenv: env.Getenv, Now: env.Now, Dial: env.Dial}
+	o.Name, _ = setup.NodeName(cfg, env.Hostname) // an empty name is reported as a finding
 	o.ReadHost(ctx)
 	agent, _ := client.OpenLocal(cfg.Socket).Status(ctx) // nil if the agent is not running
-	o.Binaries = e.binaryWarnings(ctx, agent)
+	o.Binaries = binaryWarnings(ctx, env, agent)
 	return doctor.Examine(ctx, o)
 }
 
 // writeFindings writes the findings, starting with those for this host.
-func (e *CLI) writeFindings(w io.Writer, findings []doctor.Finding) {
+func writeFindings(env *kit.Env, w io.Writer, findings []doctor.Finding) {
 	at := ""
 	problems, warnings := 0, 0
 	fmt.Fprintln(w, "this host")
@@ -158,14 +158,14 @@ func (e *CLI) writeFindings(w io.Writer, findings []doctor.Finding) {
 			fmt.Fprintf(w, "%s\n", kit.EscapeCell(at))
 		}
 
-		mark := e.Paint(e.OutTTY, kit.Green, "ok")
+		mark := env.Paint(env.OutTTY, kit.Green, "ok")
 		switch f.State {
 		case doctor.Problem:
 			problems++
-			mark = e.Paint(e.OutTTY, kit.Red, "PROBLEM")
+			mark = env.Paint(env.OutTTY, kit.Red, "PROBLEM")
 		case doctor.Warning:
 			warnings++
-			mark = e.Paint(e.OutTTY, kit.Yellow, "warning")
+			mark = env.Paint(env.OutTTY, kit.Yellow, "warning")
 		case doctor.Skipped:
 			mark = "skipped"
 		}
@@ -176,21 +176,21 @@ func (e *CLI) writeFindings(w io.Writer, findings []doctor.Finding) {
 		}
 	}
 
-	fmt.Fprintf(e.Err, "%s, %s\n", kit.Count(problems, "problem"), kit.Count(warnings, "warning"))
+	fmt.Fprintf(env.Err, "%s, %s\n", kit.Count(problems, "problem"), kit.Count(warnings, "warning"))
 }
 
 // explainJoin diagnoses connectivity to the token's addresses after a join that reached no host.
-func (e *CLI) explainJoin(c *cli.Context, cfg *config.Config, token identity.JoinToken, err error) {
+func explainJoin(env *kit.Env, c *cli.Context, cfg *config.Config, token identity.JoinToken, err error) {
 	if fleet.KindOf(err) != fleet.Unavailable || c.Context.Err() != nil {
 		return
 	}
 
-	fmt.Fprintf(e.Err, "no host responded; \"fleet doctor\" results for the addresses in the join token:\n")
+	fmt.Fprintf(env.Err, "no host responded; \"fleet doctor\" results for the addresses in the join token:\n")
 	var problems []doctor.Finding
-	for _, f := range e.examine(context.WithoutCancel(c.Context), cfg, token.Addresses) {
+	for _, f := range examine(context.WithoutCancel(c.Context), env, cfg, token.Addresses) {
 		if f.State == doctor.Problem || f.State == doctor.Warning {
 			problems = append(problems, f)
 		}
 	}
-	e.writeFindings(e.Err, problems)
+	writeFindings(env, env.Err, problems)
 }

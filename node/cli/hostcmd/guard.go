@@ -3,6 +3,7 @@ package hostcmd
 import (
 	"context"
 
+	"fleet/node/cli/kit"
 	"fleet/node/feature/upgrade"
 	"fleet/node/fleet"
 	"fleet/node/lib/logging"
@@ -10,8 +11,8 @@ import (
 )
 
 // upgradeManager returns this host's service manager, if it supports managed upgrades.
-func (e *CLI) upgradeManager() (service.UpgradeManager, error) {
-	manager, err := e.Manager()
+func upgradeManager(env *kit.Env) (service.UpgradeManager, error) {
+	manager, err := env.Manager()
 	if err != nil {
 		return nil, err
 	}
@@ -25,24 +26,24 @@ func (e *CLI) upgradeManager() (service.UpgradeManager, error) {
 
 // Guard runs the upgrade guard: the old binary watches the new one and rolls it back if it is
 // unhealthy. It is started by a service unit, not by users.
-func (e *CLI) Guard(ctx context.Context, dir string) error {
-	keeper, err := e.upgradeManager()
+func Guard(ctx context.Context, env *kit.Env, dir string) error {
+	keeper, err := upgradeManager(env)
 	if err != nil {
 		return err
 	}
 
 	form := logging.Text
-	if logging.ToJournal(e.Err, e.Getenv) {
+	if logging.ToJournal(env.Err, env.Getenv) {
 		form = logging.Journal
 	}
 
-	notify := service.NewNotifier(e.Getenv)
+	notify := service.NewNotifier(env.Getenv)
 	g := upgrade.Guard{
 		DataDir: dir,
 		Manager: keeper,
-		Now:     e.Now,
+		Now:     env.Now,
 		Ready:   func() error { return notify.Ready("guarding") },
-		Log:     logging.New(e.Err, form, logging.NewLevels(0)),
+		Log:     logging.New(env.Err, form, logging.NewLevels(0)),
 	}
 	return g.Run(ctx)
 }

@@ -45,7 +45,7 @@ func enrolFlags() []cli.Flag {
 }
 
 // checkService plans the service installation. It returns nil with --foreground or --enroll-only.
-func (e *CLI) checkService(c *cli.Context, cfg *config.Config) (*setup.Plan, error) {
+func checkService(env *kit.Env, c *cli.Context, cfg *config.Config) (*setup.Plan, error) {
 	foreground := opt.Foreground.Get(c)
 	enrollOnly := opt.EnrollOnly.Get(c)
 	switch {
@@ -54,47 +54,47 @@ func (e *CLI) checkService(c *cli.Context, cfg *config.Config) (*setup.Plan, err
 	case foreground || enrollOnly:
 		return nil, nil
 	}
-	return e.PlanService(c, cfg)
+	return PlanService(env, c, cfg)
 }
 
 // resume completes init or join on a host that is already enrolled. An earlier run may have
 // been interrupted, or the same command may run at every start.
-func (e *CLI) resume(c *cli.Context, cfg *config.Config, f *enrol.Fleet) error {
+func resume(env *kit.Env, c *cli.Context, cfg *config.Config, f *enrol.Fleet) error {
 	name := opt.NodeName.Get(c)
 	nameDiffers := name != "" && name != f.NodeName
-	if nameDiffers && enrol.Moved(cfg.DataDir, e.Now()) {
+	if nameDiffers && enrol.Moved(cfg.DataDir, env.Now()) {
 		return fleet.Errorf(fleet.Conflict, "%s was not enrolled: %s has the identity of %s, from another machine",
 			name, cfg.DataDir, f.NodeName).
 			WithHint("%s", warning.MachineChanged.Remedy)
 	}
 
-	fmt.Fprintf(e.Out, "fleet       %s  %s\n", kit.EscapeCell(f.Name), f.Fleet)
-	fmt.Fprintf(e.Out, "node        %s  %s  enrolled already\n", kit.EscapeCell(f.NodeName), f.Node)
+	fmt.Fprintf(env.Out, "fleet       %s  %s\n", kit.EscapeCell(f.Name), f.Fleet)
+	fmt.Fprintf(env.Out, "node        %s  %s  enrolled already\n", kit.EscapeCell(f.NodeName), f.Node)
 	if nameDiffers {
-		e.WarningLines([]fleet.Warning{{
+		env.WarningLines([]fleet.Warning{{
 			Message: fmt.Sprintf("this host is named %s, not %s", f.NodeName, name),
 			Remedy:  fmt.Sprintf("fleet node rename %s %s", f.Node, name),
 		}})
 	}
 
 	wantsService := !opt.Foreground.Get(c) && !opt.EnrollOnly.Get(c)
-	if wantsService && e.serviceReady(c.Context, cfg, f.Node) {
-		fmt.Fprintln(e.Out, e.Wording("service     runs: there is nothing left to do", "service     already running"))
-		e.warnOfHost(c.Context, cfg)
+	if wantsService && serviceReady(c.Context, env, cfg, f.Node) {
+		fmt.Fprintln(env.Out, env.Wording("service     runs: there is nothing left to do", "service     already running"))
+		warnOfHost(c.Context, env, cfg)
 		return nil
 	}
 
-	plan, err := e.checkService(c, cfg)
+	plan, err := checkService(env, c, cfg)
 	if err != nil {
 		return err
 	}
-	e.startHint(c, cfg)
-	return e.startAfterEnroll(c, cfg, plan)
+	startHint(env, c, cfg)
+	return startAfterEnroll(env, c, cfg, plan)
 }
 
 // serviceReady reports whether the service is running as host id and can reach the quorum.
-func (e *CLI) serviceReady(ctx context.Context, cfg *config.Config, id fleet.NodeID) bool {
-	manager, err := e.Manager()
+func serviceReady(ctx context.Context, env *kit.Env, cfg *config.Config, id fleet.NodeID) bool {
+	manager, err := env.Manager()
 	if err != nil {
 		return false
 	}
@@ -108,37 +108,37 @@ func (e *CLI) serviceReady(ctx context.Context, cfg *config.Config, id fleet.Nod
 }
 
 // printLocations prints where the host keeps its files.
-func (e *CLI) printLocations(cfg *config.Config, p *setup.Plan) {
+func printLocations(env *kit.Env, cfg *config.Config, p *setup.Plan) {
 	if p == nil {
-		fmt.Fprintf(e.Out, "data        %s\n", cfg.DataDir)
+		fmt.Fprintf(env.Out, "data        %s\n", cfg.DataDir)
 		return
 	}
 	_, logs := p.Manager.Commands()
-	fmt.Fprintf(e.Out, "config      %s   data %s   logs %s\n", p.Spec.Config, cfg.DataDir, logs)
+	fmt.Fprintf(env.Out, "config      %s   data %s   logs %s\n", p.Spec.Config, cfg.DataDir, logs)
 }
 
-func (e *CLI) startHint(c *cli.Context, cfg *config.Config) {
+func startHint(env *kit.Env, c *cli.Context, cfg *config.Config) {
 	if opt.EnrollOnly.Get(c) {
-		fmt.Fprintf(e.Out, "start it    %s\n", AgentHint(c, cfg))
+		fmt.Fprintf(env.Out, "start it    %s\n", AgentHint(c, cfg))
 	}
 }
 
 // startAfterEnroll starts the service or runs the agent in the foreground, unless
 // --enroll-only is set.
-func (e *CLI) startAfterEnroll(c *cli.Context, cfg *config.Config, p *setup.Plan) error {
+func startAfterEnroll(env *kit.Env, c *cli.Context, cfg *config.Config, p *setup.Plan) error {
 	switch {
 	case p != nil:
-		defer e.warnOfHost(c.Context, cfg)
-		return e.startService(c.Context, p)
+		defer warnOfHost(c.Context, env, cfg)
+		return startService(c.Context, env, p)
 	case opt.EnrollOnly.Get(c):
 		return nil
 	}
-	return e.runAgent(c.Context, cfg, service.NewNotifier(e.Getenv))
+	return runAgent(c.Context, env, cfg, service.NewNotifier(env.Getenv))
 }
 
 // HostConfig reads the configuration of this host.
-func (e *CLI) HostConfig(c *cli.Context) (*config.Config, error) {
-	sources, err := e.configSources(c)
+func HostConfig(env *kit.Env, c *cli.Context) (*config.Config, error) {
+	sources, err := configSources(env, c)
 	if err != nil {
 		return nil, err
 	}
@@ -146,7 +146,7 @@ func (e *CLI) HostConfig(c *cli.Context) (*config.Config, error) {
 }
 
 // configSources returns the file, environment and flags that configure this host.
-func (e *CLI) configSources(c *cli.Context) (config.Sources, error) {
+func configSources(env *kit.Env, c *cli.Context) (config.Sources, error) {
 	given := map[string]string{}
 	overrides := kit.FlagNames(opt.NodeName, opt.DataDir, opt.Listen, opt.Advertise, kit.Opt.Socket,
 		opt.LogLevel, opt.LogFormat, opt.DiskBudget)
@@ -168,9 +168,9 @@ func (e *CLI) configSources(c *cli.Context) (config.Sources, error) {
 	}
 
 	return config.Sources{
-		File:         kit.FirstOf(opt.Config.Get(c), e.Getenv("FLEET_CONFIG"), config.DefaultFile),
+		File:         kit.FirstOf(opt.Config.Get(c), env.Getenv("FLEET_CONFIG"), config.DefaultFile),
 		FileRequired: opt.Config.Get(c) != "",
-		Getenv:       e.Getenv,
+		Getenv:       env.Getenv,
 		Flags:        given,
 	}, nil
 }

@@ -19,8 +19,8 @@ import (
 	"fleet/node/system/config"
 )
 
-func (e *CLI) InitCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func InitCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "init", Category: kit.CategoryHost, Usage: "create a new fleet with this host as its first voter",
 		Description: `Create the root key and the first operator's credential, install and start the
 service, and wait until the agent is ready. Keep the root key on removable media: you
@@ -42,31 +42,31 @@ Exit codes: 0 success, 1 failed, 3 no quorum, 64 usage error`,
 			opt.Operator.Define("`NAME` of the first operator (default: user@host)"),
 			kit.Opt.Credential.Define("write the operator's credential to a new `FILE` (default ~/.config/fleet/NAME)"),
 		}, enrolFlags(), hostFlags()),
-	}, 0, 0, e.initFleet)
+	}, 0, 0, initFleet)
 }
 
-func (e *CLI) initFleet(c *cli.Context) error {
-	opts, err := e.initOptions(c)
+func initFleet(env *kit.Env, c *cli.Context) error {
+	opts, err := initOptions(env, c)
 	if err != nil {
 		return err
 	}
-	cfg, err := e.HostConfig(c)
+	cfg, err := HostConfig(env, c)
 	if err != nil {
 		return err
 	}
 	if runtime.GOOS != "linux" {
-		e.WarningLines([]fleet.Warning{platforms.OfVoter("this host")})
+		env.WarningLines([]fleet.Warning{platforms.OfVoter("this host")})
 	}
 
-	e.IgnoreBrokenPipe()
-	if err := e.checkCopy(c.Context, cfg); err != nil {
+	env.IgnoreBrokenPipe()
+	if err := checkCopy(c.Context, env, cfg); err != nil {
 		return err
 	}
 	if f, err := enrol.Enrolled(cfg.DataDir); err == nil && f != nil {
-		return e.initAgain(c, cfg, opts, f)
+		return initAgain(env, c, cfg, opts, f)
 	}
 
-	if opts.NodeName, err = setup.NodeName(cfg, e.Hostname); err != nil {
+	if opts.NodeName, err = setup.NodeName(cfg, env.Hostname); err != nil {
 		return err
 	}
 	if opts.Operator == "" {
@@ -77,16 +77,16 @@ func (e *CLI) initFleet(c *cli.Context) error {
 		return err
 	}
 
-	plan, err := e.checkService(c, cfg)
+	plan, err := checkService(env, c, cfg)
 	if err != nil {
 		return err
 	}
-	if err := e.preflight(c, cfg, plan); err != nil {
+	if err := preflight(env, c, cfg, plan); err != nil {
 		return err
 	}
 
-	if opt.Passphrase.Get(c) || e.Getenv(kit.PassphraseFile) != "" {
-		if opts.Passphrase, err = e.NewPassphraseOf("the root key", kit.PassphraseFile); err != nil {
+	if opt.Passphrase.Get(c) || env.Getenv(kit.PassphraseFile) != "" {
+		if opts.Passphrase, err = env.NewPassphraseOf("the root key", kit.PassphraseFile); err != nil {
 			return err
 		}
 	}
@@ -95,30 +95,30 @@ func (e *CLI) initFleet(c *cli.Context) error {
 		return err
 	}
 
-	e.Sent = true
-	e.describeInit(c, cfg, opts, r, plan)
-	err = e.startAfterEnroll(c, cfg, plan)
+	env.Sent = true
+	describeInit(env, c, cfg, opts, r, plan)
+	err = startAfterEnroll(env, c, cfg, plan)
 	if plan != nil {
-		e.warnOneVoter(r.NodeName)
+		warnOneVoter(env, r.NodeName)
 	}
 	return err
 }
 
 // initAgain handles init on an enrolled host. It continues only if opts describe the same fleet.
-func (e *CLI) initAgain(c *cli.Context, cfg *config.Config, opts *enrol.InitOptions, enrolled *enrol.Fleet) error {
+func initAgain(env *kit.Env, c *cli.Context, cfg *config.Config, opts *enrol.InitOptions, enrolled *enrol.Fleet) error {
 	key, err := identity.ReadRootKeyFile(opts.RootKeyPath)
 	switch {
 	case enrolled.Name != opts.Name:
 		return enrolled.AlreadyEnrolledError(cfg.DataDir)
 	case errors.Is(err, fs.ErrNotExist): // normal once the root key has been moved offline
-		fmt.Fprintf(e.Err, "%s not found; the root key was generated when the fleet was created\n", opts.RootKeyPath)
+		fmt.Fprintf(env.Err, "%s not found; the root key was generated when the fleet was created\n", opts.RootKeyPath)
 	case err != nil || key.Fleet != enrolled.Fleet:
 		return enrolled.AlreadyEnrolledError(cfg.DataDir)
 	}
-	return e.resume(c, cfg, enrolled)
+	return resume(env, c, cfg, enrolled)
 }
 
-func (e *CLI) initOptions(c *cli.Context) (*enrol.InitOptions, error) {
+func initOptions(env *kit.Env, c *cli.Context) (*enrol.InitOptions, error) {
 	name := opt.Name.Get(c)
 	if name == "" {
 		return nil, kit.Usagef("--name is required").WithHint("name the fleet with --name NAME")
@@ -133,7 +133,7 @@ func (e *CLI) initOptions(c *cli.Context) (*enrol.InitOptions, error) {
 
 	credential := kit.Opt.Credential.Get(c)
 	if credential == "" {
-		dir := e.CredentialDir()
+		dir := env.CredentialDir()
 		if dir == "" {
 			return nil, kit.Usagef("cannot determine the home directory").WithHint("use --credential FILE")
 		}
@@ -145,32 +145,32 @@ func (e *CLI) initOptions(c *cli.Context) (*enrol.InitOptions, error) {
 		RootKeyPath:    kit.Opt.RootKey.Get(c),
 		CredentialPath: credential,
 		Operator:       fleet.OperatorName(opt.Operator.Get(c)),
-		Now:            e.Now,
+		Now:            env.Now,
 	}, nil
 }
 
-func (e *CLI) describeInit(c *cli.Context, cfg *config.Config, opts *enrol.InitOptions, r *enrol.InitResult, p *setup.Plan) {
-	fmt.Fprintf(e.Out, "fleet       %s  %s\n", r.Name, r.Fleet)
-	fmt.Fprintf(e.Out, "node        %s  %s  at %s\n", r.NodeName, r.Node, opts.Advertise)
-	e.otherAddresses(cfg, opts.Advertise, p)
+func describeInit(env *kit.Env, c *cli.Context, cfg *config.Config, opts *enrol.InitOptions, r *enrol.InitResult, p *setup.Plan) {
+	fmt.Fprintf(env.Out, "fleet       %s  %s\n", r.Name, r.Fleet)
+	fmt.Fprintf(env.Out, "node        %s  %s  at %s\n", r.NodeName, r.Node, opts.Advertise)
+	otherAddresses(env, cfg, opts.Advertise, p)
 
-	fmt.Fprintf(e.Out, "root key    %s   store it offline; needed to add, remove or recover quorum hosts\n", r.RootKeyPath)
-	fmt.Fprintf(e.Out, e.Wording("credential  %s   yours: operator %q, may do everything\n",
-		"credential  %s   for operator %q, with all permissions\n"), e.Tilde(r.CredentialPath), opts.Operator)
-	fmt.Fprintf(e.Out, e.Wording("            whoever is root on this host is that operator; to end that, take the file to your own machine (there: fleet login --key-file FILE), and here: rm %s\n",
+	fmt.Fprintf(env.Out, "root key    %s   store it offline; needed to add, remove or recover quorum hosts\n", r.RootKeyPath)
+	fmt.Fprintf(env.Out, env.Wording("credential  %s   yours: operator %q, may do everything\n",
+		"credential  %s   for operator %q, with all permissions\n"), env.Tilde(r.CredentialPath), opts.Operator)
+	fmt.Fprintf(env.Out, env.Wording("            whoever is root on this host is that operator; to end that, take the file to your own machine (there: fleet login --key-file FILE), and here: rm %s\n",
 		"            root on this host can use it; to prevent that, import it on your own machine (fleet login --key-file FILE), then run here: rm %s\n"),
-		e.Tilde(r.CredentialPath))
+		env.Tilde(r.CredentialPath))
 
-	e.printLocations(cfg, p)
-	e.startHint(c, cfg)
+	printLocations(env, cfg, p)
+	startHint(env, c, cfg)
 	if p == nil {
-		e.warnOneVoter(r.NodeName)
+		warnOneVoter(env, r.NodeName)
 	}
 }
 
 // otherAddresses explains how to advertise another of this host's addresses. The detected one
 // is unreachable if NAT gives every machine the same address.
-func (e *CLI) otherAddresses(cfg *config.Config, taken string, p *setup.Plan) {
+func otherAddresses(env *kit.Env, cfg *config.Config, taken string, p *setup.Plan) {
 	others := setup.OtherAddresses(cfg, taken)
 	if len(others) == 0 {
 		return
@@ -181,11 +181,11 @@ func (e *CLI) otherAddresses(cfg *config.Config, taken string, p *setup.Plan) {
 		restart, _ := p.Manager.Commands()
 		other = fmt.Sprintf("write \"advertise: %s\" into %s, then %s", others[0], p.Spec.Config, restart)
 	}
-	fmt.Fprintf(e.Out, e.Wording("address     %s   others must reach it there; this host has %s too; to take that: %s\n",
+	fmt.Fprintf(env.Out, env.Wording("address     %s   others must reach it there; this host has %s too; to take that: %s\n",
 		"address     %s   other hosts must reach this address; to use %s instead: %s\n"), taken, strings.Join(others, ", "), other)
 }
 
-func (e *CLI) warnOneVoter(name string) {
-	fmt.Fprintf(e.Err, "%s     only one voter: if %s stops, the fleet has no quorum. Next, join two more hosts (fleet activation create) and run fleet quorum add\n",
-		e.Paint(e.ErrTTY, kit.Yellow, "WARNING"), name)
+func warnOneVoter(env *kit.Env, name string) {
+	fmt.Fprintf(env.Err, "%s     only one voter: if %s stops, the fleet has no quorum. Next, join two more hosts (fleet activation create) and run fleet quorum add\n",
+		env.Paint(env.ErrTTY, kit.Yellow, "WARNING"), name)
 }

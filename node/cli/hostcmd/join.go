@@ -31,8 +31,8 @@ const (
 	removalPoll    = 100 * time.Millisecond
 )
 
-func (e *CLI) JoinCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func JoinCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "join", Category: kit.CategoryHost, ArgsUsage: "[ADDRESS...]", Usage: "join this host to a fleet",
 		Description: `Enroll this host, install and start the service, and wait until the agent is ready. If
 join is interrupted, run it again to finish.
@@ -65,51 +65,51 @@ Exit codes: 0 success, 1 failed, 3 no quorum, 4 permission denied, 64 usage erro
 			opt.Rejoin.Define("reconnect this previously enrolled host; arguments are addresses (HOST:PORT) of hosts in its fleet"),
 			opt.NodeName.Define("`NAME` of this host (default: from the activation, or the system's host name)"),
 		}, enrolFlags(), hostFlags()),
-	}, 0, -1, e.join)
+	}, 0, -1, join)
 }
 
-func (e *CLI) join(c *cli.Context) error {
+func join(env *kit.Env, c *cli.Context) error {
 	if opt.Rejoin.Get(c) {
-		return e.rejoin(c)
+		return rejoin(env, c)
 	}
 	if c.Args().Present() {
 		return joinArgumentError(c.Args())
 	}
-	cfg, err := e.HostConfig(c)
+	cfg, err := HostConfig(env, c)
 	if err != nil {
 		return err
 	}
 
-	e.IgnoreBrokenPipe()
+	env.IgnoreBrokenPipe()
 	readToken := sync.OnceValues(func() (identity.JoinToken, error) { // stdin can be read only once
-		return e.Token(opt.TokenFile.Get(c), opt.ActivationID.Get(c))
+		return Token(env, opt.TokenFile.Get(c), opt.ActivationID.Get(c))
 	})
-	hasToken := opt.TokenFile.Get(c) != "" || e.Getenv("FLEET_TOKEN") != ""
+	hasToken := opt.TokenFile.Get(c) != "" || env.Getenv("FLEET_TOKEN") != ""
 
-	if err := e.checkCopy(c.Context, cfg); err != nil {
-		canReadToken := hasToken || e.InTTY
+	if err := checkCopy(c.Context, env, cfg); err != nil {
+		canReadToken := hasToken || env.InTTY
 		if !enrol.IsCopy(err) || !canReadToken || enrol.HasLog(cfg.DataDir) {
 			return err
 		}
-		e.Notes([]string{err.Error() + ". With a token, it joins as a new host"})
+		env.Notes([]string{err.Error() + ". With a token, it joins as a new host"})
 	}
 
 	enrolled, err := enrol.Enrolled(cfg.DataDir)
 	if err != nil || enrolled == nil {
-		return e.joinAsNew(c, cfg, readToken)
+		return joinAsNew(env, c, cfg, readToken)
 	}
 	if hasToken {
-		return e.joinAgain(c, cfg, enrolled, readToken)
+		return joinAgain(env, c, cfg, enrolled, readToken)
 	}
 
 	if enrolled.Alone(cfg.DataDir) { // the user probably ran init on every host
 		hint := fleet.HintOf(enrolled.AlreadyEnrolledError(cfg.DataDir))
-		e.WarningLines([]fleet.Warning{{
+		env.WarningLines([]fleet.Warning{{
 			Message: "nothing was joined: this host has a fleet of its own, " + enrolled.Name,
 			Remedy:  strings.ReplaceAll(hint, "\n", " "),
 		}})
 	}
-	return e.resume(c, cfg, enrolled)
+	return resume(env, c, cfg, enrolled)
 }
 
 // joinArgumentError explains what to use instead of the arguments that were passed to join.
@@ -138,37 +138,37 @@ type tokenReader func() (identity.JoinToken, error)
 
 // joinAgain handles a join with a token on an enrolled host. The host keeps its identity unless
 // it was removed from its fleet.
-func (e *CLI) joinAgain(c *cli.Context, cfg *config.Config, enrolled *enrol.Fleet, readToken tokenReader) error {
+func joinAgain(env *kit.Env, c *cli.Context, cfg *config.Config, enrolled *enrol.Fleet, readToken tokenReader) error {
 	token, err := readToken()
 	if errors.Is(err, fs.ErrNotExist) {
 		// The token file may have been deleted after the first run.
-		return e.resume(c, cfg, enrolled)
+		return resume(env, c, cfg, enrolled)
 	}
 	if err != nil {
 		return fleet.Errorf(fleet.Conflict, "%v; %w", enrolled.AlreadyEnrolledError(cfg.DataDir), err)
 	}
 
-	removed, err := e.wasRemoved(c.Context, cfg, token)
+	removed, err := wasRemoved(c.Context, env, cfg, token)
 	if err != nil {
 		return err
 	}
 	if removed {
-		return e.joinAsNew(c, cfg, readToken)
+		return joinAsNew(env, c, cfg, readToken)
 	}
 
 	if root := enrolled.Root(); token.Root != fleet.Sum(root[:]) {
 		return enrolled.AlreadyEnrolledError(cfg.DataDir)
 	}
-	return e.resume(c, cfg, enrolled)
+	return resume(env, c, cfg, enrolled)
 }
 
 // joinAsNew enrolls this machine as a new host and starts its agent.
-func (e *CLI) joinAsNew(c *cli.Context, cfg *config.Config, readToken tokenReader) error {
-	plan, err := e.checkService(c, cfg)
+func joinAsNew(env *kit.Env, c *cli.Context, cfg *config.Config, readToken tokenReader) error {
+	plan, err := checkService(env, c, cfg)
 	if err != nil {
 		return err
 	}
-	if err := e.preflight(c, cfg, plan); err != nil {
+	if err := preflight(env, c, cfg, plan); err != nil {
 		return err
 	}
 
@@ -186,31 +186,31 @@ func (e *CLI) joinAsNew(c *cli.Context, cfg *config.Config, readToken tokenReade
 		Token:     token,
 		NodeName:  cfg.Name,
 		Advertise: address,
-		Now:       e.Now,
-		Dial:      e.Dial,
-		OnSlow:    func(addr string) { fmt.Fprintf(e.Err, "no response from %s; trying the next host\n", addr) },
+		Now:       env.Now,
+		Dial:      env.Dial,
+		OnSlow:    func(addr string) { fmt.Fprintf(env.Err, "no response from %s; trying the next host\n", addr) },
 		Busy: func() {
-			fmt.Fprintln(e.Err, "the fleet is busy, possibly with other joining hosts; retrying for two minutes")
+			fmt.Fprintln(env.Err, "the fleet is busy, possibly with other joining hosts; retrying for two minutes")
 		},
 	}
-	e.Sent = true
+	env.Sent = true
 	r, err := enrol.Join(c.Context, opts)
 	if refused, ok := errors.AsType[*fleet.Error](err); ok && refused.Code == fleet.CodeNoNodeName && opts.NodeName == "" {
 		// The name in the activation takes precedence over the system's host name.
-		if opts.NodeName, err = setup.NodeName(cfg, e.Hostname); err != nil {
+		if opts.NodeName, err = setup.NodeName(cfg, env.Hostname); err != nil {
 			return err
 		}
 		r, err = enrol.Join(c.Context, opts)
 	}
 	if err != nil {
-		e.explainJoin(c, cfg, token, err)
+		explainJoin(env, c, cfg, token, err)
 		return kit.UnavailableAsNoQuorum(err)
 	}
 
-	fmt.Fprintf(e.Out, "fleet       %s  %s\n", kit.EscapeCell(r.Name), r.Fleet)
-	fmt.Fprintf(e.Out, "node        %s  %s  at %s\n", kit.EscapeCell(r.NodeName), r.Node, address)
+	fmt.Fprintf(env.Out, "fleet       %s  %s\n", kit.EscapeCell(r.Name), r.Fleet)
+	fmt.Fprintf(env.Out, "node        %s  %s  at %s\n", kit.EscapeCell(r.NodeName), r.Node, address)
 	if r.Replaces != "" {
-		fmt.Fprintf(e.Out, e.Wording("replaces    %s, which is of the fleet no more\n",
+		fmt.Fprintf(env.Out, env.Wording("replaces    %s, which is of the fleet no more\n",
 			"replaces    %s, which was removed from the fleet\n"), r.Replaces)
 		if opts.NodeName != "" && opts.NodeName != r.NodeName {
 			r.Warnings = append(r.Warnings, fmt.Sprintf(
@@ -219,17 +219,17 @@ func (e *CLI) joinAsNew(c *cli.Context, cfg *config.Config, readToken tokenReade
 		}
 	}
 
-	e.printLocations(cfg, plan)
+	printLocations(env, cfg, plan)
 	for _, warning := range r.Warnings {
-		e.WarningLines([]fleet.Warning{{Message: warning}})
+		env.WarningLines([]fleet.Warning{{Message: warning}})
 	}
-	e.startHint(c, cfg)
-	return e.startAfterEnroll(c, cfg, plan)
+	startHint(env, c, cfg)
+	return startAfterEnroll(env, c, cfg, plan)
 }
 
 // wasRemoved asks the voters whether this enrolled host was removed from its fleet. If
 // so, the data directory records the removal when it returns.
-func (e *CLI) wasRemoved(ctx context.Context, cfg *config.Config, token identity.JoinToken) (bool, error) {
+func wasRemoved(ctx context.Context, env *kit.Env, cfg *config.Config, token identity.JoinToken) (bool, error) {
 	dir, info, err := enrol.OpenDir(cfg.DataDir)
 	if err != nil {
 		return false, err
@@ -238,7 +238,7 @@ func (e *CLI) wasRemoved(ctx context.Context, cfg *config.Config, token identity
 	var gone *enrol.Gone
 	id, err := dir.LoadIdentity(enrol.Agent)
 	if err == nil {
-		host := &enrol.Rejoiner{Dir: dir, Info: info, Key: id.Key, Now: e.Now, Dial: e.Dial}
+		host := &enrol.Rejoiner{Dir: dir, Info: info, Key: id.Key, Now: env.Now, Dial: env.Dial}
 		gone, err = host.CheckMembership(ctx)
 		if err != nil && host.Unknown(ctx, token.Addresses) {
 			return false, fleet.Errorf(fleet.Conflict,
@@ -248,7 +248,7 @@ func (e *CLI) wasRemoved(ctx context.Context, cfg *config.Config, token identity
 	}
 	if err != nil {
 		message := fmt.Sprintf("could not confirm that this host is still in fleet %s: %v", info.Name, err)
-		e.WarningLines([]fleet.Warning{{Message: message}})
+		env.WarningLines([]fleet.Warning{{Message: message}})
 	}
 	if gone == nil {
 		return false, context.Cause(ctx)
@@ -259,7 +259,7 @@ func (e *CLI) wasRemoved(ctx context.Context, cfg *config.Config, token identity
 	}
 
 	// A running agent writes to the data directory until it detects the removal itself.
-	fmt.Fprintln(e.Err, "this host was removed from its fleet; waiting for its agent to detect that")
+	fmt.Fprintln(env.Err, "this host was removed from its fleet; waiting for its agent to detect that")
 	ctx, cancel := context.WithTimeout(ctx, removalTimeout)
 	defer cancel()
 	for sleep.For(ctx, removalPoll) {
@@ -273,7 +273,7 @@ func (e *CLI) wasRemoved(ctx context.Context, cfg *config.Config, token identity
 
 // rejoin reconnects a host that lost contact with its fleet, because addresses changed or its
 // certificate expired while it was offline.
-func (e *CLI) rejoin(c *cli.Context) error {
+func rejoin(env *kit.Env, c *cli.Context) error {
 	if opt.TokenFile.IsSet(c) || opt.NodeName.IsSet(c) {
 		return kit.Usagef("--token-file and --node-name cannot be used with --rejoin, which keeps the host's key and name").
 			WithHint("to join as a new host, use an empty --data-dir and run: fleet join --token-file FILE")
@@ -286,14 +286,14 @@ func (e *CLI) rejoin(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	cfg, err := e.HostConfig(c)
+	cfg, err := HostConfig(env, c)
 	if err != nil {
 		return err
 	}
 
-	e.Sent = true
-	opts := enrol.RejoinOptions{DataDir: cfg.DataDir, Addresses: addresses, Now: e.Now, Dial: e.Dial}
-	if err := e.checkCopy(c.Context, cfg); err != nil && !enrol.IsCopy(err) {
+	env.Sent = true
+	opts := enrol.RejoinOptions{DataDir: cfg.DataDir, Addresses: addresses, Now: env.Now, Dial: env.Dial}
+	if err := checkCopy(c.Context, env, cfg); err != nil && !enrol.IsCopy(err) {
 		return err
 	}
 	took, err := enrol.TakeOver(c.Context, opts)
@@ -301,13 +301,13 @@ func (e *CLI) rejoin(c *cli.Context) error {
 		return err
 	}
 	if took {
-		e.Say("this machine now has the host's identity; do not start the original again")
+		env.Say("this machine now has the host's identity; do not start the original again")
 	}
 
 	r, err := enrol.RejoinHost(c.Context, opts)
 	if err != nil && took && len(addresses) == 0 && !opt.Foreground.Get(c) {
 		if f, unreadable := enrol.Enrolled(cfg.DataDir); unreadable == nil && f != nil && f.Alone(cfg.DataDir) {
-			e.Say("this host is the only voter, so it renews its own certificate; if its agent is stopped, run: fleet agent --service")
+			env.Say("this host is the only voter, so it renews its own certificate; if its agent is stopped, run: fleet agent --service")
 			return nil
 		}
 	}
@@ -315,29 +315,29 @@ func (e *CLI) rejoin(c *cli.Context) error {
 		return err
 	}
 
-	fmt.Fprintf(e.Out, "fleet  %s  %s\n", kit.EscapeCell(r.Name), r.Fleet)
-	state := e.Wording("its certificate is renewed when the voters have found each other",
+	fmt.Fprintf(env.Out, "fleet  %s  %s\n", kit.EscapeCell(r.Name), r.Fleet)
+	state := env.Wording("its certificate is renewed when the voters have found each other",
 		"its certificate will be renewed once there is a quorum")
 	if r.Renewed {
-		state = e.Wording("has a certificate of today", "certificate renewed")
+		state = env.Wording("has a certificate of today", "certificate renewed")
 	}
-	fmt.Fprintf(e.Out, "node        %s  %s  %s\n", kit.EscapeCell(r.NodeName), r.Node, state)
+	fmt.Fprintf(env.Out, "node        %s  %s  %s\n", kit.EscapeCell(r.NodeName), r.Node, state)
 	for _, p := range r.Answered {
-		fmt.Fprintf(e.Out, e.Wording("answers     %s  %s\n", "reachable   %s  %s\n"), p.Address, p.Node)
+		fmt.Fprintf(env.Out, env.Wording("answers     %s  %s\n", "reachable   %s  %s\n"), p.Address, p.Node)
 	}
 	for _, addr := range r.Silent {
-		fmt.Fprintf(e.Out, e.Wording("silent      %s  is asked again until a host of the fleet answers\n",
+		fmt.Fprintf(env.Out, env.Wording("silent      %s  is asked again until a host of the fleet answers\n",
 			"unreachable %s  will be retried\n"), addr)
 	}
 	for _, warning := range r.Warnings {
-		e.WarningLines([]fleet.Warning{{Message: warning}})
+		env.WarningLines([]fleet.Warning{{Message: warning}})
 	}
 
 	if opt.Foreground.Get(c) {
-		return e.runAgent(c.Context, cfg, service.NewNotifier(e.Getenv))
+		return runAgent(c.Context, env, cfg, service.NewNotifier(env.Getenv))
 	}
-	if _, err := e.Local(c).Status(c.Context); err != nil { // a running agent reconnects automatically
-		fmt.Fprintf(e.Out, "start  %s\n", AgentHint(c, cfg))
+	if _, err := env.Local(c).Status(c.Context); err != nil { // a running agent reconnects automatically
+		fmt.Fprintf(env.Out, "start  %s\n", AgentHint(c, cfg))
 	}
 	return nil
 }

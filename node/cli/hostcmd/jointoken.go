@@ -11,14 +11,14 @@ import (
 
 // Token reads the join token: never from the command line. With an activation ID, it
 // reads the activation code instead.
-func (e *CLI) Token(path, activationID string) (identity.JoinToken, error) {
-	text := e.Getenv("FLEET_TOKEN")
+func Token(env *kit.Env, path, activationID string) (identity.JoinToken, error) {
+	text := env.Getenv("FLEET_TOKEN")
 	switch {
 	case identity.IsJoinToken(path) && len(path) > 100:
 		return identity.JoinToken{}, kit.Usagef("--token-file takes the name of a file, not the token").
 			WithHint("run fleet join without it and paste the token at the prompt, or set FLEET_TOKEN")
 	case path != "":
-		b, err := e.ReadEncoded(path, identity.MaxJoinToken)
+		b, err := env.ReadEncoded(path, identity.MaxJoinToken)
 		if err != nil {
 			return identity.JoinToken{}, fleet.Errorf(fleet.Invalid, "--token-file: %w", err)
 		}
@@ -26,19 +26,19 @@ func (e *CLI) Token(path, activationID string) (identity.JoinToken, error) {
 			b = decoded
 		}
 		text = string(b)
-	case text == "" && e.InTTY:
-		return e.promptToken(activationID)
+	case text == "" && env.InTTY:
+		return promptToken(env, activationID)
 	}
 	return parseToken(text, activationID)
 }
 
 // promptToken prompts for a join token. If the pasted token spans several lines, it reads them
 // all, so that the shell does not run the rest as commands.
-func (e *CLI) promptToken(activationID string) (identity.JoinToken, error) {
+func promptToken(env *kit.Env, activationID string) (identity.JoinToken, error) {
 	text := ""
 	blanks := 0 // only two blank lines in a row end the input, because a pasted CRLF adds one
 	for prompt := "Token: "; ; prompt = "Rest of the token (Enter twice to stop): " {
-		line, err := e.Secret(prompt)
+		line, err := env.Secret(prompt)
 		if err != nil {
 			return identity.JoinToken{}, err
 		}

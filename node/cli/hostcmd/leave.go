@@ -19,8 +19,8 @@ import (
 	"fleet/raftfsm"
 )
 
-func (e *CLI) LeaveCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func LeaveCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "leave", Category: kit.CategoryHost, Usage: "permanently remove this host from its fleet",
 		Description: `Remove this host from the fleet, revoke its key, stop its agent and disable its
 service. It refuses while commands are running here; --force cancels them and reports
@@ -41,22 +41,22 @@ Exit codes: 0 success, 1 request failed, 3 no quorum, 4 not root, 64 usage error
 			opt.Force.Define("cancel fleet commands that are running on this host"),
 			kit.Opt.Yes.Define("skip the confirmation prompt", "y"),
 		}, kit.OutputFlag(), kit.SocketFlag()),
-	}, 0, 0, kit.FormChecked(e.leave))
+	}, 0, 0, kit.FormChecked(leave))
 }
 
-func (e *CLI) leave(c *cli.Context) error {
-	local := e.Local(c)
+func leave(env *kit.Env, c *cli.Context) error {
+	local := env.Local(c)
 	status, err := local.Status(c.Context)
 	if err != nil {
-		if dir, left := e.leftHere(); left != nil {
-			fmt.Fprintf(e.Err, "nothing to do: %s\n", left)
-			_, err = e.disableService(c, dir) // an earlier run may have been interrupted before this step
+		if dir, left := leftHere(env); left != nil {
+			fmt.Fprintf(env.Err, "nothing to do: %s\n", left)
+			_, err = disableService(env, c, dir) // an earlier run may have been interrupted before this step
 		}
 		return err
 	}
 
 	// For a cloned voter, let the agent return its own error.
-	if status.Role != fleet.RoleNameAgent && !enrol.Moved(status.DataDir, e.Now()) {
+	if status.Role != fleet.RoleNameAgent && !enrol.Moved(status.DataDir, env.Now()) {
 		return raftfsm.VoterRemovalError(&fleet.Node{ID: status.InstanceId, Name: status.Name})
 	}
 
@@ -67,7 +67,7 @@ func (e *CLI) leave(c *cli.Context) error {
 		}
 		question := fmt.Sprintf("%s (%s) will permanently leave fleet %s%s, and its agent will stop. %s stays until fleet uninstall --purge, and the fleet keeps the host's history. Leave the fleet?",
 			status.Name, status.InstanceId, status.FleetName, running, status.DataDir)
-		if err := e.Confirm(question); err != nil {
+		if err := env.Confirm(question); err != nil {
 			return err
 		}
 	}
@@ -77,19 +77,19 @@ func (e *CLI) leave(c *cli.Context) error {
 	signal.Notify(hangups, syscall.SIGHUP)
 	defer signal.Stop(hangups)
 
-	e.Sent = true
-	finished := e.WhileWaiting("waiting for the voters; they first finish any change of the quorum")
+	env.Sent = true
+	finished := env.WhileWaiting("waiting for the voters; they first finish any change of the quorum")
 	left, err := local.Leave(c.Context, fleet.LeaveRequest{Force: opt.Force.Get(c)})
 	finished()
 	if err != nil {
 		return err
 	}
 
-	disabled, serviceErr := e.disableService(c, left.DataDir)
-	printErr := e.Print(c, kit.Result{Value: left, Names: []string{string(left.InstanceId)}, Table: func(w io.Writer) {
+	disabled, serviceErr := disableService(env, c, left.DataDir)
+	printErr := env.Print(c, kit.Result{Value: left, Names: []string{string(left.InstanceId)}, Table: func(w io.Writer) {
 		service := ""
 		if disabled && serviceErr == nil {
-			service = e.Wording("stopped, and not started at boot any more", "stopped and disabled")
+			service = env.Wording("stopped, and not started at boot any more", "stopped and disabled")
 		}
 		cancelled := ""
 		if left.Cancelled > 0 {
@@ -104,7 +104,7 @@ func (e *CLI) leave(c *cli.Context) error {
 	}})
 
 	if left.Unreported > 0 {
-		e.WarningLines([]fleet.Warning{warning.Unreported.With(kit.Count(left.Unreported, "result"), left.DataDir)})
+		env.WarningLines([]fleet.Warning{warning.Unreported.With(kit.Count(left.Unreported, "result"), left.DataDir)})
 	}
 	if serviceErr != nil {
 		err := fleet.Errorf(fleet.KindOf(serviceErr), "the host left the fleet, but its service was not disabled: %w", serviceErr).
@@ -115,8 +115,8 @@ func (e *CLI) leave(c *cli.Context) error {
 }
 
 // disableService stops and disables the service that uses dataDir, if there is one.
-func (e *CLI) disableService(c *cli.Context, dataDir string) (bool, error) {
-	manager, err := e.Manager()
+func disableService(env *kit.Env, c *cli.Context, dataDir string) (bool, error) {
+	manager, err := env.Manager()
 	if err != nil {
 		return false, nil // no service manager, so no service
 	}
@@ -126,8 +126,8 @@ func (e *CLI) disableService(c *cli.Context, dataDir string) (bool, error) {
 // leftHere returns this host's data directory and, if the host has left its fleet, an error
 // that describes that. The error is nil if the host has not left or the directory is
 // unreadable.
-func (e *CLI) leftHere() (dir string, left error) {
-	cfg, err := config.Load(config.Sources{File: kit.FirstOf(e.Getenv("FLEET_CONFIG"), config.DefaultFile), Getenv: e.Getenv})
+func leftHere(env *kit.Env) (dir string, left error) {
+	cfg, err := config.Load(config.Sources{File: kit.FirstOf(env.Getenv("FLEET_CONFIG"), config.DefaultFile), Getenv: env.Getenv})
 	if err != nil {
 		return "", nil
 	}

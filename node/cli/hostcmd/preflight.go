@@ -7,6 +7,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/kit"
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/operator/doctor"
@@ -16,33 +17,33 @@ import (
 )
 
 // preflight checks this host before it is enrolled.
-func (e *CLI) preflight(c *cli.Context, cfg *config.Config, plan *setup.Plan) error {
-	o := doctor.Options{Config: cfg, Now: e.Now, Running: plan != nil && plan.Restarts()} // a restart frees the port
+func preflight(env *kit.Env, c *cli.Context, cfg *config.Config, plan *setup.Plan) error {
+	o := doctor.Options{Config: cfg, Now: env.Now, Running: plan != nil && plan.Restarts()} // a restart frees the port
 	warnings, err := doctor.Preflight(o, !opt.EnrollOnly.Get(c))
-	e.WarningLines(warnings)
+	env.WarningLines(warnings)
 	return err
 }
 
 // checkCopy fails if the data directory is a copy of another host's.
-func (e *CLI) checkCopy(ctx context.Context, cfg *config.Config) error {
+func checkCopy(ctx context.Context, env *kit.Env, cfg *config.Config) error {
 	if _, err := client.OpenLocal(cfg.Socket).Status(ctx); err == nil {
 		return nil // a running agent has already made this check
 	}
-	return enrol.CheckCopy(ctx, enrol.RejoinOptions{DataDir: cfg.DataDir, Now: e.Now, Dial: e.Dial})
+	return enrol.CheckCopy(ctx, enrol.RejoinOptions{DataDir: cfg.DataDir, Now: env.Now, Dial: env.Dial})
 }
 
 // binaryWarnings warns if another installed fleet binary shadows the service's, or if this
 // binary is newer than the running agent. agent is nil if none is running.
-func (e *CLI) binaryWarnings(ctx context.Context, agent *fleet.LocalStatus) (all []fleet.Warning) {
-	if manager, err := e.Manager(); err == nil {
+func binaryWarnings(ctx context.Context, env *kit.Env, agent *fleet.LocalStatus) (all []fleet.Warning) {
+	if manager, err := env.Manager(); err == nil {
 		all = service.Shadows(ctx, manager)
 	}
 	if agent == nil || len(all) > 0 {
 		return all
 	}
-	if newer, _ := service.NewerVersion(e.Version, agent.Version); newer {
+	if newer, _ := service.NewerVersion(env.Version, agent.Version); newer {
 		all = append(all, fleet.Warning{
-			Message: fmt.Sprintf("this binary is version %s, but the agent still runs %s", e.Version, agent.Version),
+			Message: fmt.Sprintf("this binary is version %s, but the agent still runs %s", env.Version, agent.Version),
 			Remedy:  "upgrade this host with fleet agent --service, or all hosts with fleet upgrade",
 		})
 	}
@@ -51,8 +52,8 @@ func (e *CLI) binaryWarnings(ctx context.Context, agent *fleet.LocalStatus) (all
 
 // warnOfHost prints the version and identity warnings of a running agent, so that repeating
 // init or join does not report success without mentioning them.
-func (e *CLI) warnOfHost(ctx context.Context, cfg *config.Config) {
+func warnOfHost(ctx context.Context, env *kit.Env, cfg *config.Config) {
 	if agent, err := client.OpenLocal(cfg.Socket).Status(ctx); err == nil {
-		e.WarningLines(append(e.binaryWarnings(ctx, agent), doctor.IdentityWarnings(agent)...))
+		env.WarningLines(append(binaryWarnings(ctx, env, agent), doctor.IdentityWarnings(agent)...))
 	}
 }

@@ -18,43 +18,43 @@ import (
 
 // PlanService plans the installation of the service. It checks that the service can be
 // installed, and that it will use the same configuration as this command.
-func (e *CLI) PlanService(c *cli.Context, cfg *config.Config) (*setup.Plan, error) {
-	manager, err := e.Manager()
+func PlanService(env *kit.Env, c *cli.Context, cfg *config.Config) (*setup.Plan, error) {
+	manager, err := env.Manager()
 	if err != nil {
 		return nil, err
 	}
 
-	startedByFleet := e.Getenv(process.MarkVariable) != "" || e.Getenv("FLEET_SESSION") != ""
+	startedByFleet := env.Getenv(process.MarkVariable) != "" || env.Getenv("FLEET_SESSION") != ""
 	if runtime.GOOS != "linux" && startedByFleet {
 		return nil, fleet.Errorf(fleet.Conflict, "cannot reinstall the service from a fleet command or session, which would end before it starts the service again").
 			WithHint("run it in a terminal on the host, or from a scheduled task")
 	}
 	if runtime.GOOS == "darwin" {
-		e.Notes([]string{"support for macOS is experimental and has never been tested there; try a spare host first"})
+		env.Notes([]string{"support for macOS is experimental and has never been tested there; try a spare host first"})
 	}
 
-	program, err := e.Program()
+	program, err := env.Program()
 	if err != nil {
 		return nil, fmt.Errorf("locate this binary: %w", err)
 	}
-	file, err := e.configFile(c)
+	file, err := configFile(env, c)
 	if err != nil {
 		return nil, err
 	}
 
 	return setup.PlanService(c.Context, manager, service.Spec{
 		Binary:  program,
-		Version: e.Version,
+		Version: env.Version,
 		Config:  file,
 		DataDir: cfg.DataDir,
 		Force:   opt.Force.Get(c),
-		Warn:    func(w fleet.Warning) { e.WarningLines([]fleet.Warning{w}) },
+		Warn:    func(w fleet.Warning) { env.WarningLines([]fleet.Warning{w}) },
 	}, cfg)
 }
 
 // configFile is the path of the configuration file.
-func (e *CLI) configFile(c *cli.Context) (string, error) {
-	file, err := filepath.Abs(kit.FirstOf(opt.Config.Get(c), e.Getenv("FLEET_CONFIG"), config.DefaultFile))
+func configFile(env *kit.Env, c *cli.Context) (string, error) {
+	file, err := filepath.Abs(kit.FirstOf(opt.Config.Get(c), env.Getenv("FLEET_CONFIG"), config.DefaultFile))
 	if err != nil {
 		return "", fmt.Errorf("--config: %w", err)
 	}
@@ -62,16 +62,16 @@ func (e *CLI) configFile(c *cli.Context) (string, error) {
 }
 
 // startService applies the plan and reports the result.
-func (e *CLI) startService(ctx context.Context, p *setup.Plan) error {
-	took, log, err := p.Apply(ctx, e.ReadyTimeout)
+func startService(ctx context.Context, env *kit.Env, p *setup.Plan) error {
+	took, log, err := p.Apply(ctx, env.ReadyTimeout)
 	if len(log) > 0 {
-		fmt.Fprintln(e.Err, "last lines of the agent's log:")
+		fmt.Fprintln(env.Err, "last lines of the agent's log:")
 	}
 	for _, line := range log {
-		fmt.Fprintf(e.Err, "  %s\n", kit.EscapeCell(line))
+		fmt.Fprintf(env.Err, "  %s\n", kit.EscapeCell(line))
 	}
 	if err == nil {
-		fmt.Fprintf(e.Out, "service     ready after %s, started at boot\n", kit.Short(took))
+		fmt.Fprintf(env.Out, "service     ready after %s, started at boot\n", kit.Short(took))
 	}
 	return err
 }

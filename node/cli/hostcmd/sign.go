@@ -16,8 +16,8 @@ const signatureSuffix = ".sig"
 
 // signCommand and verifyCommand sign and verify files, mainly release checksums, with an
 // operator's key. They work offline.
-func (e *CLI) signCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func signCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "sign", Usage: "sign a file with an operator's key", ArgsUsage: "FILE",
 		Description: `Writes the signature FILE.sig, which contains the file's SHA-256 and the operator's
 public key. No host is contacted. Check the signature with "fleet debug verify".
@@ -29,11 +29,11 @@ Exit codes: 0 success, 1 signing failed, 64 usage error`,
 		Flags: kit.Flags([]cli.Flag{
 			opt.Signature.Define("write the signature to `FILE` (default: the signed file's name plus .sig)"),
 		}, kit.ClientFlags()),
-	}, 1, 1, e.sign)
+	}, 1, 1, sign)
 }
 
-func (e *CLI) verifyCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func verifyCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "verify", Usage: "verify an operator's signature on a file", ArgsUsage: "FILE",
 		Description: `Checks that FILE.sig is a valid signature of FILE, made with --key or, by default,
 with the key of your credential. No host is contacted.
@@ -46,44 +46,44 @@ Exit codes: 0 valid signature, 1 verification failed, 64 usage error`,
 			opt.Signature.Define("read the signature from `FILE` (default: the signed file's name plus .sig)"),
 			opt.Key.Define("public `KEY` of the signer, as shown by \"fleet operator ls\" and \"fleet whoami\", or an OpenSSH public key or .pub file"),
 		}, kit.ClientFlags()),
-	}, 1, 1, e.verify)
+	}, 1, 1, verify)
 }
 
-func (e *CLI) sign(c *cli.Context) error {
+func sign(env *kit.Env, c *cli.Context) error {
 	path := c.Args().First()
-	cred, _, err := e.UnlockedCredential(c)
+	cred, _, err := env.UnlockedCredential(c)
 	if err != nil {
 		return err
 	}
 	to := kit.FirstOf(opt.Signature.Get(c), path+signatureSuffix)
-	if err := credentials.SignFile(cred, path, to, e.Now()); err != nil {
+	if err := credentials.SignFile(cred, path, to, env.Now()); err != nil {
 		return err
 	}
-	fmt.Fprintf(e.Out, "%s  signed by %s, %s\n", to, cred.Operator, cred.Key.Public().Text())
+	fmt.Fprintf(env.Out, "%s  signed by %s, %s\n", to, cred.Operator, cred.Key.Public().Text())
 	return nil
 }
 
-func (e *CLI) verify(c *cli.Context) error {
+func verify(env *kit.Env, c *cli.Context) error {
 	path := c.Args().First()
-	want, err := e.signer(c)
+	want, err := signer(env, c)
 	if err != nil {
 		return err
 	}
-	e.Sent = true // later errors concern the files and are not usage errors
+	env.Sent = true // later errors concern the files and are not usage errors
 	s, err := credentials.VerifyFile(want, path, kit.FirstOf(opt.Signature.Get(c), path+signatureSuffix))
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(e.Out, "%s  signed by %s at %s\n", kit.EscapeCell(path), s.Operator, time.Unix(s.Made, 0).UTC().Format(time.RFC3339))
+	fmt.Fprintf(env.Out, "%s  signed by %s at %s\n", kit.EscapeCell(path), s.Operator, time.Unix(s.Made, 0).UTC().Format(time.RFC3339))
 	return nil
 }
 
 // signer returns the expected signer's key: --key, or else the key of the current credential.
-func (e *CLI) signer(c *cli.Context) (fleet.PublicKey, error) {
+func signer(env *kit.Env, c *cli.Context) (fleet.PublicKey, error) {
 	if text := opt.Key.Get(c); text != "" {
 		return credentials.ParsePublicKey(text)
 	}
-	cred, _, err := e.Credential(c)
+	cred, _, err := env.Credential(c)
 	if err != nil {
 		return fleet.PublicKey{}, kit.Usagef("no credential found, so the signer's key is unknown").WithHint("specify it with --key KEY")
 	}

@@ -20,8 +20,8 @@ import (
 	"fleet/node/trust/ops"
 )
 
-func (e *CLI) StatusCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func StatusCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "status", Category: kit.CategoryDaily, Usage: "show the status of this host and the fleet",
 		Description: `Show this host, if its agent is running, and the fleet, if you have a credential.
 Warnings and their remedies are printed to stderr.
@@ -38,7 +38,7 @@ Examples:
 			opt.Check.Define("print one line and use monitoring exit codes"),
 			opt.Strict.Define("with --check, fail on any warning"),
 		}, kit.OutputFlag(), kit.StaleFlag(), kit.SocketFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-	}, 0, 0, kit.FormChecked(e.status))
+	}, 0, 0, kit.FormChecked(status))
 }
 
 // statusResult is the JSON output of status. Unavailable parts are null.
@@ -47,37 +47,37 @@ type statusResult struct {
 	Fleet *fleet.GetStatusResult `json:"Fleet"`
 }
 
-func (e *CLI) status(c *cli.Context) error {
+func status(env *kit.Env, c *cli.Context) error {
 	if opt.Check.Get(c) {
-		return e.check(c)
+		return check(env, c)
 	}
 	if opt.Strict.Get(c) {
 		return kit.Usagef("--strict requires --check")
 	}
 
 	var s statusResult
-	local, localErr := e.Local(c).Status(c.Context)
+	local, localErr := env.Local(c).Status(c.Context)
 	var left error // why no agent runs, according to the data directory
 	if localErr == nil {
 		s.Host = local
-	} else if _, left = e.leftHere(); left != nil {
+	} else if _, left = leftHere(env); left != nil {
 		localErr = left
 	}
 	if enrol.IsCopy(left) {
 		return left
 	}
-	if s.Host != nil && s.Host.Version != e.Version {
-		defer e.WarningLines(e.binaryWarnings(c.Context, s.Host))
+	if s.Host != nil && s.Host.Version != env.Version {
+		defer env.WarningLines(binaryWarnings(c.Context, env, s.Host))
 	}
-	agentDown := left == nil && fleet.KindOf(localErr) == fleet.Unavailable && e.EnrolledHere(c.Context)
+	agentDown := left == nil && fleet.KindOf(localErr) == fleet.Unavailable && env.EnrolledHere(c.Context)
 
-	api, err := e.Connect(c)
+	api, err := env.Connect(c)
 	if err == nil {
 		defer api.Close()
 		s.Fleet, err = voters.Status(c.Context, api)
 	}
 	if err == nil {
-		e.NoteHidden(c, api)
+		env.NoteHidden(c, api)
 	}
 	switch {
 	case s.Host == nil && kit.IsNoCredential(err):
@@ -101,15 +101,15 @@ func (e *CLI) status(c *cli.Context) error {
 		s.Host.Warnings = append(s.Host.Warnings, warning.QuorumUnreachable.With())
 	}
 
-	printErr := e.Print(c, kit.Result{Value: s, Names: names, Table: func(w io.Writer) {
-		e.statusText(w, s)
-		if f := s.Fleet; f != nil && f.OnlyAdmin != "" && e.Store().FirstTime("only-admin-"+string(f.FleetId)) {
-			fmt.Fprintf(e.Err, "advice   %s is the only administrator; add another in case that key is lost: fleet operator add NAME --admin --key PUBLICKEY\n",
+	printErr := env.Print(c, kit.Result{Value: s, Names: names, Table: func(w io.Writer) {
+		statusText(env, w, s)
+		if f := s.Fleet; f != nil && f.OnlyAdmin != "" && env.Store().FirstTime("only-admin-"+string(f.FleetId)) {
+			fmt.Fprintf(env.Err, "advice   %s is the only administrator; add another in case that key is lost: fleet operator add NAME --admin --key PUBLICKEY\n",
 				kit.EscapeCell(string(f.OnlyAdmin)))
 		}
 	}})
 	if left != nil {
-		e.WarningLines([]fleet.Warning{warning.Left.With(left, fleet.HintOf(left))})
+		env.WarningLines([]fleet.Warning{warning.Left.With(left, fleet.HintOf(left))})
 	}
 
 	switch {
@@ -140,25 +140,25 @@ const (
 
 // check prints one line that reports whether the fleet has a quorum. It asks the local agent,
 // or else a voter from the credential.
-func (e *CLI) check(c *cli.Context) error {
+func check(env *kit.Env, c *cli.Context) error {
 	ctx, cancel := context.WithTimeout(c.Context, checkTimeout)
 	defer cancel()
 	c.Context = ctx
 
-	h, err := e.Local(c).Health(ctx)
+	h, err := env.Local(c).Health(ctx)
 	switch {
 	case err == nil:
-	case fleet.KindOf(err) == fleet.Unavailable && e.EnrolledHere(c.Context):
-		if _, left := e.leftHere(); enrol.IsCopy(left) {
+	case fleet.KindOf(err) == fleet.Unavailable && env.EnrolledHere(c.Context):
+		if _, left := leftHere(env); enrol.IsCopy(left) {
 			err = left
 		}
 		h = &fleet.Health{Status: fleet.HealthCritical, Message: err.Error()}
 	default:
-		h = e.remoteHealth(c, err)
+		h = remoteHealth(env, c, err)
 	}
 
 	if opt.Strict.Get(c) && (h.Status == fleet.HealthOK || h.Status == fleet.HealthWarning) {
-		if warnings, err := e.allWarnings(c); err != nil {
+		if warnings, err := allWarnings(env, c); err != nil {
 			h.Status = healthUnknown
 			h.Message += "; cannot read the warnings: " + err.Error()
 		} else {
@@ -167,8 +167,8 @@ func (e *CLI) check(c *cli.Context) error {
 	}
 
 	h.Message = strings.Join(strings.Fields(h.Message), " ") // errors can span several lines
-	err = e.Print(c, kit.Result{Value: h, Names: []string{h.Status}, Table: func(w io.Writer) {
-		fmt.Fprintf(w, "%s: %s\n", h.Status, kit.EscapeCell(e.ReasonText(h.Message)))
+	err = env.Print(c, kit.Result{Value: h, Names: []string{h.Status}, Table: func(w io.Writer) {
+		fmt.Fprintf(w, "%s: %s\n", h.Status, kit.EscapeCell(env.ReasonText(h.Message)))
 	}})
 	if err != nil {
 		return err
@@ -181,13 +181,13 @@ func (e *CLI) check(c *cli.Context) error {
 
 // allWarnings returns the warnings of this host, and those of the fleet if the host is a voter
 // or there is a credential.
-func (e *CLI) allWarnings(c *cli.Context) ([]fleet.Warning, error) {
-	local, localErr := e.Local(c).Warnings(c.Context)
+func allWarnings(env *kit.Env, c *cli.Context) ([]fleet.Warning, error) {
+	local, localErr := env.Local(c).Warnings(c.Context)
 	if local.FleetWide {
 		return local.Warnings, localErr
 	}
 
-	api, err := e.Connect(c)
+	api, err := env.Connect(c)
 	if kit.IsNoCredential(err) {
 		return local.Warnings, localErr
 	}
@@ -205,8 +205,8 @@ func (e *CLI) allWarnings(c *cli.Context) ([]fleet.Warning, error) {
 }
 
 // remoteHealth queries a voter. reason is why the local agent could not be queried.
-func (e *CLI) remoteHealth(c *cli.Context, reason error) *fleet.Health {
-	api, err := e.Connect(c)
+func remoteHealth(env *kit.Env, c *cli.Context, reason error) *fleet.Health {
+	api, err := env.Connect(c)
 	if kit.IsNoCredential(err) {
 		return &fleet.Health{Status: healthUnknown, Message: reason.Error() + ", and there is no credential to ask a voter with"}
 	}
@@ -223,10 +223,10 @@ func (e *CLI) remoteHealth(c *cli.Context, reason error) *fleet.Health {
 	return &h
 }
 
-func (e *CLI) statusText(w io.Writer, s statusResult) {
+func statusText(env *kit.Env, w io.Writer, s statusResult) {
 	if s.Host != nil {
-		e.writeHostStatus(w, s.Host)
-		e.WarningLines(s.Host.Warnings)
+		writeHostStatus(env, w, s.Host)
+		env.WarningLines(s.Host.Warnings)
 	}
 	if s.Fleet == nil {
 		return
@@ -235,7 +235,7 @@ func (e *CLI) statusText(w io.Writer, s statusResult) {
 	if s.Host != nil {
 		fmt.Fprintln(w)
 	}
-	e.writeFleetStatus(w, s.Fleet)
+	writeFleetStatus(env, w, s.Fleet)
 
 	// Do not repeat the warnings that were printed for the host.
 	var warnings []fleet.Warning
@@ -244,20 +244,20 @@ func (e *CLI) statusText(w io.Writer, s statusResult) {
 			warnings = append(warnings, warning)
 		}
 	}
-	e.WarningLines(warnings)
+	env.WarningLines(warnings)
 	if len(s.Fleet.Silenced) > 0 {
-		e.Notes([]string{kit.Count(len(s.Fleet.Silenced), "warning") + " silenced; see: fleet warning ls"})
+		env.Notes([]string{kit.Count(len(s.Fleet.Silenced), "warning") + " silenced; see: fleet warning ls"})
 	}
 }
 
-func (e *CLI) writeHostStatus(w io.Writer, h *fleet.LocalStatus) {
+func writeHostStatus(env *kit.Env, w io.Writer, h *fleet.LocalStatus) {
 	lastContact := "never"
 	if h.HeartbeatAge >= 0 {
 		lastContact = kit.Short(time.Duration(h.HeartbeatAge*float64(time.Second))) + " ago"
 	}
-	quorum := e.Wording("not reached; last answer ", "unreachable; last response ") + lastContact
+	quorum := env.Wording("not reached; last answer ", "unreachable; last response ") + lastContact
 	if h.QuorumReachable {
-		quorum = e.Wording("reached, last answer ", "reachable, last response ") + lastContact
+		quorum = env.Wording("reached, last answer ", "reachable, last response ") + lastContact
 	}
 
 	kit.Properties(w,
@@ -266,16 +266,16 @@ func (e *CLI) writeHostStatus(w io.Writer, h *fleet.LocalStatus) {
 		"role", h.Role,
 		"address", strings.TrimSpace(h.Address+"  "+kit.ReachText(h.Reach, "")),
 		"quorum", quorum,
-		e.Wording("ring", "gossip"), fmt.Sprintf(e.Wording("%d alive", "%d online"), h.RingAlive),
+		env.Wording("ring", "gossip"), fmt.Sprintf(env.Wording("%d alive", "%d online"), h.RingAlive),
 		"running", fmt.Sprint(h.OpenInvocations),
-		e.Wording("containment", "commands"), e.Wording(h.Containment, "tracked by "+h.Containment),
+		env.Wording("containment", "commands"), env.Wording(h.Containment, "tracked by "+h.Containment),
 		"data", h.DataDir,
 		"disk", diskText(h.Disk),
 		"version", h.Version,
 		"fingerprint", h.Candidate)
 }
 
-func (e *CLI) writeFleetStatus(w io.Writer, f *fleet.GetStatusResult) {
+func writeFleetStatus(env *kit.Env, w io.Writer, f *fleet.GetStatusResult) {
 	var by []string
 	for _, state := range []string{fleet.PingOnline, fleet.PingConnectionLost, fleet.PingUnknown} {
 		if n := f.PingStatus[state]; n > 0 {
@@ -293,13 +293,13 @@ func (e *CLI) writeFleetStatus(w io.Writer, f *fleet.GetStatusResult) {
 	kit.Properties(w,
 		"fleet", f.Name+"  "+string(f.FleetId),
 		"nodes", nodes,
-		"quorum", e.Wording(fmt.Sprintf("%d of %d voters answer, %d sign a ticket", f.Reachable, f.Voters, f.Threshold),
+		"quorum", env.Wording(fmt.Sprintf("%d of %d voters answer, %d sign a ticket", f.Reachable, f.Voters, f.Threshold),
 			fmt.Sprintf("%d of %d voters reachable; commands need %s", f.Reachable, f.Voters, kit.Count(f.Threshold, "signature"))),
 		"leader", kit.FirstOf(f.LeaderName, string(f.Leader), "none"),
 		"commands", fmt.Sprintf("%d running", f.OpenCommands),
-		e.Wording("trust", "voters"), fmt.Sprintf(e.Wording("version %d", "revision %d of the signed list"), f.TrustVersion),
-		"features", fmt.Sprintf(e.Wording("level %d", "level %d; it rises once all voters support newer features"), f.FeatureLevel),
-		"backups", e.lastBackups(f.Backups))
+		env.Wording("trust", "voters"), fmt.Sprintf(env.Wording("version %d", "revision %d of the signed list"), f.TrustVersion),
+		"features", fmt.Sprintf(env.Wording("level %d", "level %d; it rises once all voters support newer features"), f.FeatureLevel),
+		"backups", lastBackups(env, f.Backups))
 }
 
 // diskText describes a host's disk usage.
@@ -327,12 +327,12 @@ func LastBackup(s fleet.BackupScheduleView) (last fleet.Instant, healthy string)
 }
 
 // lastBackups summarizes the latest backup of each schedule in one line.
-func (e *CLI) lastBackups(all []fleet.BackupScheduleView) string {
+func lastBackups(env *kit.Env, all []fleet.BackupScheduleView) string {
 	var text []string
 	for _, s := range all {
 		last, healthy := LastBackup(s)
 		when := kit.FirstOf(kit.Date(last), "none yet")
-		text = append(text, fmt.Sprintf(e.Wording("%s %s, well on %s", "%s %s, healthy on %s"), s.Name, when, healthy))
+		text = append(text, fmt.Sprintf(env.Wording("%s %s, well on %s", "%s %s, healthy on %s"), s.Name, when, healthy))
 	}
 	return strings.Join(text, "; ")
 }

@@ -12,8 +12,8 @@ import (
 	"fleet/node/system/config"
 )
 
-func (e *CLI) UninstallCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func UninstallCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "uninstall", Category: kit.CategoryHost, Usage: "remove the service from this host, and with --purge its data",
 		Description: `List what will be removed, ask for confirmation, and remove it. Without --purge, the
 host keeps its identity and "fleet agent --service" restores the service. Files from
@@ -36,11 +36,11 @@ Exit codes: 0 success, 1 failed, 4 not root, 64 usage error`,
 			opt.Force.Define("uninstall even if this host is a voter, leaving one fewer reachable voter"),
 			opt.Config.Define("host configuration `FILE` (default: the one the service uses)"),
 		},
-	}, 0, 0, e.uninstall)
+	}, 0, 0, uninstall)
 }
 
-func (e *CLI) uninstall(c *cli.Context) error {
-	manager, err := e.Manager()
+func uninstall(env *kit.Env, c *cli.Context) error {
+	manager, err := env.Manager()
 	if err != nil {
 		if !opt.Purge.Get(c) {
 			return err // there is no service to remove
@@ -49,9 +49,9 @@ func (e *CLI) uninstall(c *cli.Context) error {
 	}
 
 	sources := config.Sources{
-		File:         kit.FirstOf(opt.Config.Get(c), e.Getenv("FLEET_CONFIG")),
+		File:         kit.FirstOf(opt.Config.Get(c), env.Getenv("FLEET_CONFIG")),
 		FileRequired: opt.Config.Get(c) != "",
-		Getenv:       e.Getenv,
+		Getenv:       env.Getenv,
 	}
 	r, err := setup.PlanRemoval(c.Context, manager, sources, opt.Purge.Get(c))
 	if err != nil {
@@ -59,24 +59,24 @@ func (e *CLI) uninstall(c *cli.Context) error {
 	}
 	hasFiles := len(r.Paths) > 0 || r.Data != "" || r.Config != ""
 	if !hasFiles && !r.Status.Running {
-		fmt.Fprintln(e.Err, "nothing to remove")
+		fmt.Fprintln(env.Err, "nothing to remove")
 		return nil
 	}
 	if err := r.Check(c.Context, opt.Force.Get(c)); err != nil {
 		return err
 	}
 
-	e.listRemoval(r)
-	if err := e.ConfirmUnlessYes(c, "Uninstall?"); err != nil {
+	listRemoval(env, r)
+	if err := env.ConfirmUnlessYes(c, "Uninstall?"); err != nil {
 		return err
 	}
 	if err := r.Apply(c.Context); err != nil {
 		return err
 	}
 
-	fmt.Fprintln(e.Out, "removed")
+	fmt.Fprintln(env.Out, "removed")
 	if len(r.Mounted) > 0 {
-		e.WarningLines([]fleet.Warning{{
+		env.WarningLines([]fleet.Warning{{
 			Message: fmt.Sprintf("fleet deletes nothing on another mount, so these remain in %s: %s", r.Data, operator.Some(r.Mounted)),
 			Remedy:  "check what is mounted there, and delete fleet's files yourself",
 		}})
@@ -87,39 +87,39 @@ func (e *CLI) uninstall(c *cli.Context) error {
 	voterRemains := !r.Voter || r.Others > 0
 	if registered && voterRemains {
 		// Suggest the ID, because another host may have taken the name.
-		fmt.Fprintf(e.Err, "%s is still registered in fleet %s; remove it from another host with: fleet node rm %s\n",
+		fmt.Fprintf(env.Err, "%s is still registered in fleet %s; remove it from another host with: fleet node rm %s\n",
 			kit.EscapeCell(r.Host.NodeName), kit.EscapeCell(r.Host.Name), r.Host.Node)
 	}
 	return nil
 }
 
-func (e *CLI) listRemoval(r *setup.Removal) {
+func listRemoval(env *kit.Env, r *setup.Removal) {
 	if r.Status.Running {
-		fmt.Fprintf(e.Err, "stops    the service, %s; commands running on this host are killed\n", r.Status.State)
+		fmt.Fprintf(env.Err, "stops    the service, %s; commands running on this host are killed\n", r.Status.State)
 	}
 	for _, p := range r.Paths {
-		fmt.Fprintf(e.Err, "removes  %s\n", p)
+		fmt.Fprintf(env.Err, "removes  %s\n", p)
 	}
 	if r.Data != "" {
-		fmt.Fprintf(e.Err, "removes  fleet's files in %s: this host's keys, journal, command output and copy of the fleet state\n", r.Data)
+		fmt.Fprintf(env.Err, "removes  fleet's files in %s: this host's keys, journal, command output and copy of the fleet state\n", r.Data)
 	}
 	if len(r.Kept) > 0 {
-		fmt.Fprintf(e.Err, "keeps    the other files in %s: %s\n", r.Data, kit.EscapeCell(operator.Some(r.Kept)))
+		fmt.Fprintf(env.Err, "keeps    the other files in %s: %s\n", r.Data, kit.EscapeCell(operator.Some(r.Kept)))
 	}
 	if r.Config != "" {
-		fmt.Fprintf(e.Err, "removes  %s\n", r.Config)
+		fmt.Fprintf(env.Err, "removes  %s\n", r.Config)
 	}
 	if r.Status.Packaged {
-		fmt.Fprintln(e.Err, "keeps    the binary and the service file, which belong to a package")
+		fmt.Fprintln(env.Err, "keeps    the binary and the service file, which belong to a package")
 	}
 	if r.Data == "" && r.Host != nil {
-		fmt.Fprintln(e.Err, "keeps    the data directory and the configuration (--purge removes them)")
+		fmt.Fprintln(env.Err, "keeps    the data directory and the configuration (--purge removes them)")
 	}
 	if r.Manager != nil {
-		fmt.Fprintln(e.Err, "keeps    the service's entries in the system log")
+		fmt.Fprintln(env.Err, "keeps    the service's entries in the system log")
 	}
 	if r.Voter {
-		fmt.Fprintf(e.Err, "%s  %s is a voter: %d of %d voters will remain\n",
-			e.Paint(e.ErrTTY, kit.Yellow, "WARNING"), kit.EscapeCell(r.Host.NodeName), r.Others, r.Others+1)
+		fmt.Fprintf(env.Err, "%s  %s is a voter: %d of %d voters will remain\n",
+			env.Paint(env.ErrTTY, kit.Yellow, "WARNING"), kit.EscapeCell(r.Host.NodeName), r.Others, r.Others+1)
 	}
 }

@@ -28,8 +28,8 @@ import (
 	"fleet/node/system/service"
 )
 
-func (e *CLI) UpgradeCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func UpgradeCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "upgrade", Category: kit.CategoryHost, Usage: "upgrade the fleet binary on all hosts", ArgsUsage: "--file FILE | upgrade ls",
 		Description: `Checks the binary and uploads it to the voters; hosts then pass it on. Upgrades the
 canaries, then the other hosts --concurrency at a time, then the voters one at a
@@ -67,18 +67,18 @@ Exit codes: 0 success, 1 request failed, 2 some hosts were not upgraded, 3 no qu
 			kit.Opt.DryRun.Define("show the plan without upgrading"),
 			kit.Opt.Yes.Define("do not ask for confirmation", "y"),
 		}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-	}, 0, 1, func(c *cli.Context) error {
+	}, 0, 1, func(env *kit.Env, c *cli.Context) error {
 		switch c.Args().First() {
 		case "ls", "list", "status":
-			return e.Connected(e.upgradeLs)(c)
+			return kit.Connected(upgradeLs)(env, c)
 		case "":
-			return e.upgradeHosts(c)
+			return upgradeHosts(env, c)
 		}
 		return kit.Usagef("unexpected argument %q for fleet upgrade", c.Args().First()).WithHint("fleet upgrade --file FILE, or fleet upgrade ls")
 	})
 }
 
-func (e *CLI) upgradeHosts(c *cli.Context) error {
+func upgradeHosts(env *kit.Env, c *cli.Context) error {
 	if err := kit.CheckForm(c); err != nil {
 		return err
 	}
@@ -95,7 +95,7 @@ func (e *CLI) upgradeHosts(c *cli.Context) error {
 		return err
 	}
 
-	api, err := e.Connect(c)
+	api, err := env.Connect(c)
 	if err != nil {
 		return err
 	}
@@ -105,30 +105,30 @@ func (e *CLI) upgradeHosts(c *cli.Context) error {
 		return err
 	}
 
-	e.Notes(u.Notes)
-	e.showUpgrade(binaries, u.Plan)
-	e.showSkipped(u.Skipped)
+	env.Notes(u.Notes)
+	showUpgrade(env, binaries, u.Plan)
+	showSkipped(env, u.Skipped)
 	if kit.Opt.DryRun.Get(c) || u.Plan.Hosts() == 0 {
-		return e.upgraded(c, u, binaries.Name(), nil)
+		return upgraded(env, c, u, binaries.Name(), nil)
 	}
 	question := fmt.Sprintf("Upgrade %s to %s?", kit.Count(u.Plan.Hosts(), "host"), binaries.Name())
-	if err := e.ConfirmUnlessYes(c, question); err != nil {
+	if err := env.ConfirmUnlessYes(c, question); err != nil {
 		return err
 	}
 
-	e.IgnoreBrokenPipe()
+	env.IgnoreBrokenPipe()
 	err = u.Run(c.Context, api, rollout.Progress[rollout.UpgradedHost]{
 		Sent: func(phase string, hosts []rollout.Host, id string) {
-			fmt.Fprintf(e.Err, "%s: %s  (command %s)\n", phase, kit.EscapeCell(sending.FoldHosts(hosts)), id)
+			fmt.Fprintf(env.Err, "%s: %s  (command %s)\n", phase, kit.EscapeCell(sending.FoldHosts(hosts)), id)
 		},
 		Finished: func(h *rollout.UpgradedHost) {
-			fmt.Fprintf(e.Err, "  %s  %s\n", kit.EscapeCell(h.Name), sending.On(e.Env).HostMark(h.Status, h.Reason))
+			fmt.Fprintf(env.Err, "  %s  %s\n", kit.EscapeCell(h.Name), sending.HostMark(env, h.Status, h.Reason))
 		},
 	})
 	if detached, ok := errors.AsType[*rollout.Detached](err); ok {
-		fmt.Fprintf(e.Err, "upgrades that have started continue; follow them with: fleet command attach %s\n", detached.CommandID)
+		fmt.Fprintf(env.Err, "upgrades that have started continue; follow them with: fleet command attach %s\n", detached.CommandID)
 	}
-	return e.upgraded(c, u, binaries.Name(), err)
+	return upgraded(env, c, u, binaries.Name(), err)
 }
 
 // readBinaries reads and checks --file, --signature and the time limits.
@@ -191,10 +191,10 @@ func durationBetween(c *cli.Context, flag kit.String, least, most time.Duration)
 }
 
 // showUpgrade prints the binaries and the plan.
-func (e *CLI) showUpgrade(b *rollout.Binaries, p rollout.Plan) {
+func showUpgrade(env *kit.Env, b *rollout.Binaries, p rollout.Plan) {
 	version := kit.FirstOf(b.Order.Version, "unknown version (built for another platform)")
 	for _, program := range b.Order.Programs {
-		fmt.Fprintf(e.Err, "%s: %s, %s, %.1f MiB, SHA-256 %s\n", kit.EscapeCell(b.Paths[program.Digest]), version,
+		fmt.Fprintf(env.Err, "%s: %s, %s, %.1f MiB, SHA-256 %s\n", kit.EscapeCell(b.Paths[program.Digest]), version,
 			program.Platform, float64(program.Size)/(1<<20), program.Digest)
 	}
 
@@ -207,27 +207,27 @@ func (e *CLI) showUpgrade(b *rollout.Binaries, p rollout.Plan) {
 		}
 	}
 
-	sending.On(e.Env).Phases(p)
+	sending.Phases(env, p)
 	if len(newer) > 0 {
-		fmt.Fprintf(e.Err, "%s this is a downgrade for %s. A voter rolls back automatically if its log has entries that %s cannot read\n",
-			e.Paint(e.ErrTTY, kit.Red, "warning:"), kit.EscapeCell(nodeset.Fold(newer)), b.Name())
+		fmt.Fprintf(env.Err, "%s this is a downgrade for %s. A voter rolls back automatically if its log has entries that %s cannot read\n",
+			env.Paint(env.ErrTTY, kit.Red, "warning:"), kit.EscapeCell(nodeset.Fold(newer)), b.Name())
 	}
 }
 
 // showSkipped prints the hosts that cannot install the binary, grouped by reason.
-func (e *CLI) showSkipped(hosts []rollout.UpgradedHost) {
+func showSkipped(env *kit.Env, hosts []rollout.UpgradedHost) {
 	byReason := map[string][]string{}
 	for _, h := range hosts {
 		byReason[h.Reason] = append(byReason[h.Reason], h.Name)
 	}
 
 	for _, reason := range slices.Sorted(maps.Keys(byReason)) {
-		e.Say(fmt.Sprintf("%-9s %s: %s", "skipped", nodeset.Fold(byReason[reason]), reason))
+		env.Say(fmt.Sprintf("%-9s %s: %s", "skipped", nodeset.Fold(byReason[reason]), reason))
 	}
 }
 
 // upgraded prints the result of an upgrade that ended with err.
-func (e *CLI) upgraded(c *cli.Context, u *rollout.Upgrade, version string, err error) error {
+func upgraded(env *kit.Env, c *cli.Context, u *rollout.Upgrade, version string, err error) error {
 	good := len(u.Done)
 	var bad, untouched int
 	var names []string
@@ -245,15 +245,15 @@ func (e *CLI) upgraded(c *cli.Context, u *rollout.Upgrade, version string, err e
 		}
 	}
 
-	printErr := e.Print(c, kit.Result{Value: u, Names: names, Table: func(w io.Writer) {
+	printErr := env.Print(c, kit.Result{Value: u, Names: names, Table: func(w io.Writer) {
 		if kit.Opt.DryRun.Get(c) {
 			fmt.Fprintf(w, "%s would be upgraded\n", kit.Count(untouched, "host"))
 			return
 		}
 		fmt.Fprintln(w, kit.Count(good, "host")+" run "+version+
-			sending.CountIfAny(bad, e.Wording("do not", "failed"))+
-			sending.CountIfAny(untouched, e.Wording("were not begun", "not started"))+
-			sending.CountIfAny(len(u.Away), e.Wording("are away", "offline"))+
+			sending.CountIfAny(bad, env.Wording("do not", "failed"))+
+			sending.CountIfAny(untouched, env.Wording("were not begun", "not started"))+
+			sending.CountIfAny(len(u.Away), env.Wording("are away", "offline"))+
 			sending.CountIfAny(len(u.Skipped), "skipped"))
 	}})
 
@@ -262,7 +262,7 @@ func (e *CLI) upgraded(c *cli.Context, u *rollout.Upgrade, version string, err e
 	case printErr != nil:
 		return printErr
 	case errors.As(err, &stopped):
-		fmt.Fprintf(e.Err, "%s\nfix the cause and run the command again to resume, or leave hosts out with --exclude SET\n", kit.EscapeCell(err.Error()))
+		fmt.Fprintf(env.Err, "%s\nfix the cause and run the command again to resume, or leave hosts out with --exclude SET\n", kit.EscapeCell(err.Error()))
 		return kit.ExitError(kit.ExitSome)
 	case err == nil && !kit.Opt.DryRun.Get(c) && bad+len(u.Away)+len(u.Skipped) > 0:
 		return kit.ExitError(kit.ExitSome)
@@ -278,12 +278,12 @@ type binaryView struct {
 }
 
 // upgradeLs shows which binaries the hosts run.
-func (e *CLI) upgradeLs(c *cli.Context, api *client.Client) error {
+func upgradeLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 	hosts, err := rollout.Hosts(c.Context, api)
 	if err != nil {
 		return err
 	}
-	e.NoteHidden(c, api)
+	env.NoteHidden(c, api)
 
 	groups := map[string]*binaryView{}
 	for _, h := range hosts {
@@ -310,17 +310,17 @@ func (e *CLI) upgradeLs(c *cli.Context, api *client.Client) error {
 		Programs []*binaryView `json:"Programs"`
 	}{views}
 
-	return e.Print(c, kit.Result{Value: result, Names: versions, Table: func(w io.Writer) {
+	return env.Print(c, kit.Result{Value: result, Names: versions, Table: func(w io.Writer) {
 		t := kit.NewTable("VERSION", "PROGRAM", "COUNT", "HOSTS")
 		for _, v := range views {
 			names := operator.Map(v.Hosts, func(h rollout.UpgradedHost) string { return h.Name })
-			version := kit.FirstOf(v.Version, e.Wording("not heard of", "unknown"))
+			version := kit.FirstOf(v.Version, env.Wording("not heard of", "unknown"))
 			shortDigest := fmt.Sprintf("%.12s", kit.FirstOf(v.Digest, "-"))
 			t.Add(version, shortDigest, strconv.Itoa(len(v.Hosts)), nodeset.Fold(names))
 		}
 		t.Write(w)
 		if len(views) > 1 {
-			fmt.Fprintf(e.Err, "the hosts run %s; to align them: fleet upgrade --file FILE\n", kit.Count(len(views), "different build"))
+			fmt.Fprintf(env.Err, "the hosts run %s; to align them: fleet upgrade --file FILE\n", kit.Count(len(views), "different build"))
 		}
 	}})
 }

@@ -24,23 +24,23 @@ type versionResult struct {
 	Commit string `json:"Commit,omitempty"`
 }
 
-func (e *CLI) VersionCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func VersionCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "version", Category: kit.CategoryHost, Usage: "print the version",
 		Description: `Example:
   fleet version -o json
 
 Exit codes: 0 success, 64 usage error`,
 		Flags: kit.OutputFlag(),
-	}, 0, 0, func(c *cli.Context) error {
+	}, 0, 0, func(env *kit.Env, c *cli.Context) error {
 		v := versionResult{
-			Version:  e.Version,
+			Version:  env.Version,
 			Go:       runtime.Version(),
 			Platform: upgrade.ThisPlatform(),
 			DataDirs: []string{enrol.Format},
-			Commit:   e.Commit,
+			Commit:   env.Commit,
 		}
-		return e.Print(c, kit.Result{
+		return env.Print(c, kit.Result{
 			Value: v, Names: []string{v.Version},
 			Table: func(w io.Writer) {
 				fmt.Fprintf(w, "fleet %s (%s, %s)", v.Version, v.Go, v.Platform)

@@ -68,10 +68,13 @@ func Names(commands []*cli.Command) []string {
 
 var UnknownValue = operator.UnknownValue
 
+// An Action is what a command does.
+type Action func(env *Env, c *cli.Context) error
+
 // Leaf completes the definition of a command without subcommands. Flag errors become usage
 // errors, and the command accepts minArgs to maxArgs arguments. A negative maxArgs means no
-// limit.
-func Leaf(c *cli.Command, minArgs, maxArgs int, action func(c *cli.Context) error) *cli.Command {
+// limit. The action runs in this environment.
+func (e *Env) Leaf(c *cli.Command, minArgs, maxArgs int, action Action) *cli.Command {
 	c.OnUsageError = func(_ *cli.Context, err error, _ bool) error {
 		text := err.Error()
 		if _, flag, ok := strings.Cut(text, "\" for -"); ok && strings.HasPrefix(text, "invalid boolean value") {
@@ -92,7 +95,7 @@ func Leaf(c *cli.Command, minArgs, maxArgs int, action func(c *cli.Context) erro
 				WithHint("fleet %s --help", CommandName(ctx))
 		}
 
-		err := action(ctx)
+		err := action(e, ctx)
 		return offerStale(ctx, err)
 	}
 	return c

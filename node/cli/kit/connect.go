@@ -68,21 +68,26 @@ func SocketFlag() []cli.Flag {
 }
 
 // Connected wraps an action so that it runs with a connected client.
-func (e *Env) Connected(action func(*cli.Context, *client.Client) error) cli.ActionFunc {
-	return func(c *cli.Context) error {
-		api, err := e.Connect(c)
-		if err != nil {
-			return err
-		}
-		defer api.Close()
+func Connected(action func(*Env, *cli.Context, *client.Client) error) Action {
+	return func(e *Env, c *cli.Context) error {
+		return e.WithClient(c, func(api *client.Client) error { return action(e, c, api) })
+	}
+}
 
-		err = e.withOmissions(c, func() error { return action(c, api) })
-		ranToEnd := err == nil || errors.As(err, new(ExitError))
-		if e.afterAction != nil && ranToEnd {
-			e.afterAction(api)
-		}
+// WithClient connects, calls use, and closes the connection.
+func (e *Env) WithClient(c *cli.Context, use func(*client.Client) error) error {
+	api, err := e.Connect(c)
+	if err != nil {
 		return err
 	}
+	defer api.Close()
+
+	err = e.withOmissions(c, func() error { return use(api) })
+	ranToEnd := err == nil || errors.As(err, new(ExitError))
+	if e.afterAction != nil && ranToEnd {
+		e.afterAction(api)
+	}
+	return err
 }
 
 // Connect loads the operator's credential and connects to a quorum member.
@@ -215,8 +220,8 @@ func (e *Env) NameFleet(c *cli.Context, err error) error {
 }
 
 // RemoveEach parses all arguments, connects and removes each. One that does not exist is not an error.
-func RemoveEach[Name, Req, Resp any](e *Env, parse func(string) (Name, error), op ops.Op[Req, Resp], request func(Name) Req) cli.ActionFunc {
-	return func(c *cli.Context) error {
+func RemoveEach[Name, Req, Resp any](parse func(string) (Name, error), op ops.Op[Req, Resp], request func(Name) Req) Action {
+	return func(e *Env, c *cli.Context) error {
 		var names []Name
 		for _, arg := range c.Args().Slice() {
 			name, err := parse(arg)
@@ -243,19 +248,18 @@ func RemoveEach[Name, Req, Resp any](e *Env, parse func(string) (Name, error), o
 }
 
 // FormChecked rejects an unknown output format before the action starts.
-func FormChecked(action cli.ActionFunc) cli.ActionFunc {
-	return func(c *cli.Context) error {
+func FormChecked(action Action) Action {
+	return func(e *Env, c *cli.Context) error {
 		if err := CheckForm(c); err != nil {
 			return err
 		}
-		return action(c)
+		return action(e, c)
 	}
 }
 
 // CallOnce connects for a single operation.
 func CallOnce[Req, Resp any](e *Env, c *cli.Context, op ops.Op[Req, Resp], req Req, resp *Resp) error {
-	call := e.Connected(func(c *cli.Context, api *client.Client) error {
+	return e.WithClient(c, func(api *client.Client) error {
 		return op.Call(c.Context, api, req, resp)
 	})
-	return call(c)
 }

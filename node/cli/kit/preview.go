@@ -100,7 +100,7 @@ func (e *Env) printPreview(c *cli.Context, preview *fleet.PreviewChangesResult) 
 }
 
 // WithCoverage makes a listing of one type of standing work warn about the hosts that are left
-// out, and about what ends soon. The command must use Connected.
+// out, and about what ends soon. The command must use Connected or WithClient.
 func (e *Env) WithCoverage(cmd *cli.Command, typ string) {
 	action := cmd.Action
 	cmd.Action = func(c *cli.Context) error {

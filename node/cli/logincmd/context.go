@@ -14,15 +14,15 @@ import (
 	"fleet/node/operator/credentials"
 )
 
-func (e *CLI) ContextCommand() *cli.Command {
-	e.Offer(func(*kit.Completer, string) kit.Completion {
-		names, _ := e.Store().Contexts() //nolint:errcheck // completion prints no errors
+func ContextCommand(env *kit.Env) *cli.Command {
+	env.Offer(func(*kit.Completer, string) kit.Completion {
+		names, _ := env.Store().Contexts() //nolint:errcheck // completion prints no errors
 		return kit.Choices(names...)
 	}, "CONTEXT", "--context", "context NAME", "logout NAME")
 	return &cli.Command{
 		Name: "context", Aliases: []string{"contexts"}, Category: kit.CategoryMe, Usage: "manage the credentials stored on this machine",
 		Subcommands: []*cli.Command{
-			kit.Leaf(&cli.Command{
+			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list contexts; * marks the current one",
 				Description: `List the credentials in ~/.config/fleet. No host is contacted.
 
@@ -31,8 +31,8 @@ Example:
 
 Exit codes: 0 success, 1 failed, 64 usage error`,
 				Flags: kit.OutputFlag(),
-			}, 0, 0, kit.FormChecked(e.contextLs)),
-			kit.Leaf(&cli.Command{
+			}, 0, 0, kit.FormChecked(contextLs)),
+			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "[NAME]", Usage: "show a context, or the current one and why it is selected",
 				Description: `Show a context. The current one is selected by --credential or --context, then
 FLEET_CREDENTIAL or FLEET_CONTEXT, then "fleet context use". If there is only one
@@ -43,16 +43,16 @@ Example:
 
 Exit codes: 0 success, 1 failed, 4 no credential, 64 usage error`,
 				Flags: kit.Flags(kit.OutputFlag(), kit.ContextFlags()),
-			}, 0, 1, kit.FormChecked(e.contextShow)),
-			kit.Leaf(&cli.Command{
+			}, 0, 1, kit.FormChecked(contextShow)),
+			env.Leaf(&cli.Command{
 				Name: "use", ArgsUsage: "NAME", Usage: "set the current context",
 				Description: `Example:
   fleet context use acme
 
 Exit codes: 0 success, 1 context not found, 64 usage error`,
-			}, 1, 1, e.contextUse),
-			e.passphraseCommand(),
-			kit.Leaf(&cli.Command{
+			}, 1, 1, contextUse),
+			passphraseCommand(env),
+			env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete contexts and their credentials",
 				Description: `Delete credentials from this machine, as "fleet logout" does. The fleet still accepts
 their keys, except those of logins from single sign-on, which are revoked.
@@ -62,7 +62,7 @@ Example:
 
 Exit codes: 0 success, 1 failed, 64 usage error`,
 				Flags: kit.YesFlag("skip the confirmation prompt"),
-			}, 1, -1, func(c *cli.Context) error { return e.forget(c, true, c.Args().Slice()...) }),
+			}, 1, -1, func(env *kit.Env, c *cli.Context) error { return forget(env, c, true, c.Args().Slice()...) }),
 		},
 	}
 }
@@ -71,16 +71,16 @@ type contextsResult struct {
 	Contexts []credentials.View `json:"Contexts"`
 }
 
-func (e *CLI) contextLs(c *cli.Context) error {
-	names, err := e.Store().Contexts()
+func contextLs(env *kit.Env, c *cli.Context) error {
+	names, err := env.Store().Contexts()
 	if err != nil {
 		return err
 	}
 
-	which, chooseErr := e.Choose(c)
+	which, chooseErr := env.Choose(c)
 	r := contextsResult{Contexts: []credentials.View{}}
 	for _, name := range names {
-		v := credentials.Choice{Name: name, Path: e.Store().Path(name)}.View()
+		v := credentials.Choice{Name: name, Path: env.Store().Path(name)}.View()
 		if chooseErr == nil && which.Path == v.File {
 			v.Current = true
 			v.Reason = which.Reason
@@ -89,14 +89,14 @@ func (e *CLI) contextLs(c *cli.Context) error {
 	}
 
 	if len(names) == 0 {
-		dir := kit.FirstOf(e.Tilde(e.CredentialDir()), "~/.config/fleet")
-		fmt.Fprintf(e.Err, "no credentials in %s; create one with: fleet login HOST\n", dir)
+		dir := kit.FirstOf(env.Tilde(env.CredentialDir()), "~/.config/fleet")
+		fmt.Fprintf(env.Err, "no credentials in %s; create one with: fleet login HOST\n", dir)
 	}
 	if chooseErr == nil && which.Name == "" {
-		fmt.Fprintf(e.Err, "using %s, selected by %s\n", kit.EscapeCell(kit.FirstOf(which.Path, "an inline key")), which.Reason)
+		fmt.Fprintf(env.Err, "using %s, selected by %s\n", kit.EscapeCell(kit.FirstOf(which.Path, "an inline key")), which.Reason)
 	}
 
-	return e.Print(c, kit.Result{Value: r, Names: names, Table: func(w io.Writer) {
+	return env.Print(c, kit.Result{Value: r, Names: names, Table: func(w io.Writer) {
 		t := kit.NewTable("", "NAME", "FLEET", "OPERATOR", "KEY", "ADDRESSES")
 		for _, v := range r.Contexts {
 			mark := " "
@@ -113,18 +113,18 @@ func (e *CLI) contextLs(c *cli.Context) error {
 	}})
 }
 
-func (e *CLI) contextShow(c *cli.Context) error {
-	which, err := e.Choose(c)
+func contextShow(env *kit.Env, c *cli.Context) error {
+	which, err := env.Choose(c)
 	if name := c.Args().First(); name != "" {
-		if err := e.Store().Check(name); err != nil {
+		if err := env.Store().Check(name); err != nil {
 			return err
 		}
-		path := e.Store().Path(name)
+		path := env.Store().Path(name)
 		if err != nil || which.Path != path {
 			which = credentials.Choice{Path: path, Name: name}
 		}
 	} else if err != nil {
-		return e.NameFleet(c, err)
+		return env.NameFleet(c, err)
 	}
 
 	v := which.View()
@@ -135,7 +135,7 @@ func (e *CLI) contextShow(c *cli.Context) error {
 		return err
 	}
 
-	return e.Print(c, kit.Result{Value: v, Names: []string{kit.FirstOf(v.Name, v.File, v.FleetName)}, Table: func(w io.Writer) {
+	return env.Print(c, kit.Result{Value: v, Names: []string{kit.FirstOf(v.Name, v.File, v.FleetName)}, Table: func(w io.Writer) {
 		kit.Properties(w,
 			"context", v.Name,
 			"used", v.Reason,
@@ -144,51 +144,51 @@ func (e *CLI) contextShow(c *cli.Context) error {
 			"key", v.KeyId,
 			"public key", v.PublicKey,
 			"protection", strings.TrimSpace(string(v.Protection)+"  "+v.SSHKey),
-			"file", e.Tilde(v.File),
+			"file", env.Tilde(v.File),
 			"addresses", strings.Join(v.Addresses, " "),
 			"floor", v.TrustFloor)
 	}})
 }
 
-func (e *CLI) contextUse(c *cli.Context) error {
+func contextUse(env *kit.Env, c *cli.Context) error {
 	name := c.Args().First()
-	if err := e.Store().Use(name); err != nil {
+	if err := env.Store().Use(name); err != nil {
 		return err
 	}
-	fmt.Fprintf(e.Err, "switched to context %s\n", name)
-	e.warnOverride()
+	fmt.Fprintf(env.Err, "switched to context %s\n", name)
+	warnOverride(env)
 	return nil
 }
 
 // forget deletes the credentials of the named contexts from this machine. If entirely is true,
 // it also deletes the fleet details that are saved for the next single sign-on.
-func (e *CLI) forget(c *cli.Context, entirely bool, args ...string) error {
+func forget(env *kit.Env, c *cli.Context, entirely bool, args ...string) error {
 	var names, logins []string
 	for _, name := range args {
-		switch err := e.Store().Check(name); {
-		case fleet.KindOf(err) == fleet.NotFound && e.Store().Deleted(name):
-			e.Say("nothing to do: " + name + " was already deleted")
+		switch err := env.Store().Check(name); {
+		case fleet.KindOf(err) == fleet.NotFound && env.Store().Deleted(name):
+			env.Say("nothing to do: " + name + " was already deleted")
 		case err != nil:
 			return err
-		case e.Store().IsLogin(name):
+		case env.Store().IsLogin(name):
 			logins = append(logins, name)
 		case !slices.Contains(names, name):
 			names = append(names, name)
 		}
 	}
 
-	if err := e.deleteKeys(c, names); err != nil {
+	if err := deleteKeys(env, c, names); err != nil {
 		return err
 	}
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(logins))) {
-		if err := e.endLogin(c, name); err != nil {
+		if err := endLogin(env, c, name); err != nil {
 			return err
 		}
 	}
 
 	if entirely {
 		for _, name := range args {
-			if err := e.Store().Forget(name); err != nil {
+			if err := env.Store().Forget(name); err != nil {
 				return err
 			}
 		}
@@ -197,36 +197,36 @@ func (e *CLI) forget(c *cli.Context, entirely bool, args ...string) error {
 }
 
 // deleteKeys deletes contexts that cannot be restored by logging in again.
-func (e *CLI) deleteKeys(c *cli.Context, names []string) error {
+func deleteKeys(env *kit.Env, c *cli.Context, names []string) error {
 	if len(names) == 0 {
 		return nil
 	}
 	question := fmt.Sprintf("Delete the key for %s? It cannot be recovered unless you have a copy.", strings.Join(names, ", "))
-	if err := e.ConfirmUnlessYes(c, question); err != nil {
+	if err := env.ConfirmUnlessYes(c, question); err != nil {
 		return err
 	}
 
 	for _, name := range names {
-		path := e.Store().Path(name)
+		path := env.Store().Path(name)
 		cred, loadErr := identity.LoadCredential(path)
-		if err := e.Store().Delete(name); err != nil {
+		if err := env.Store().Delete(name); err != nil {
 			return err
 		}
 		if loadErr != nil {
-			fmt.Fprintf(e.Err, "%s deleted\n", e.Tilde(path))
+			fmt.Fprintf(env.Err, "%s deleted\n", env.Tilde(path))
 			continue
 		}
-		fmt.Fprintf(e.Err, "%s deleted. Fleet %s still accepts the key of operator %s; revoke it with: fleet operator rm %s\n",
-			e.Tilde(path), cred.Name, cred.Operator, cred.Operator)
+		fmt.Fprintf(env.Err, "%s deleted. Fleet %s still accepts the key of operator %s; revoke it with: fleet operator rm %s\n",
+			env.Tilde(path), cred.Name, cred.Operator, cred.Operator)
 	}
 	return nil
 }
 
 // warnOverride warns about variables that take precedence over the current context.
-func (e *CLI) warnOverride() {
+func warnOverride(env *kit.Env) {
 	for _, variable := range []string{"FLEET_CREDENTIAL", "FLEET_CONTEXT"} {
-		if e.Getenv(variable) != "" {
-			e.WarningLines([]fleet.Warning{{Message: variable + " is set and takes precedence", Remedy: "unset " + variable}})
+		if env.Getenv(variable) != "" {
+			env.WarningLines([]fleet.Warning{{Message: variable + " is set and takes precedence", Remedy: "unset " + variable}})
 		}
 	}
 }

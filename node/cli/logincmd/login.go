@@ -31,8 +31,8 @@ const (
 // grantHint explains the permissions in the suggested "operator add" command.
 const grantHint = "this lets you run, cancel and read; use --admin instead of --may for all permissions"
 
-func (e *CLI) LoginCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func LoginCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "login", Category: kit.CategoryMe, ArgsUsage: "[HOST]", Usage: "log in to a fleet as an operator, or with single sign-on",
 		Description: `Generate a key that never leaves this machine, print the command that an
 administrator must run to add it, and wait. After Ctrl-C, run login again to continue
@@ -87,10 +87,10 @@ Exit codes: 0 success, 1 failed or not added yet, 3 no quorum, 4 permission deni
 			kit.Opt.Until.Define("end the login at `DATE`, such as 1h or 18:00, if that is before the provider's limit"),
 			opt.User.Define("LDAP: log in as `USER`, USER@DOMAIN or DOMAIN\\USER"),
 		}, signOnFlags(), kit.SocketFlag()),
-	}, 0, 1, kit.FormChecked(e.login))
+	}, 0, 1, kit.FormChecked(login))
 }
 
-func (e *CLI) login(c *cli.Context) error {
+func login(env *kit.Env, c *cli.Context) error {
 	wait, err := kit.Opt.Timeout.Duration(c)
 	if err != nil {
 		return err
@@ -106,16 +106,16 @@ func (e *CLI) login(c *cli.Context) error {
 			return err
 		}
 	}
-	if e.CredentialDir() == "" {
+	if env.CredentialDir() == "" {
 		return kit.Usagef("cannot determine the home directory").WithHint("set HOME or XDG_CONFIG_HOME")
 	}
 
-	l := credentials.Login{Dir: e.Store(), Context: kit.Opt.Context.Get(c), Dial: e.Dial, Now: e.Now, Agent: e.Local(c)}
+	l := credentials.Login{Dir: env.Store(), Context: kit.Opt.Context.Get(c), Dial: env.Dial, Now: env.Now, Agent: env.Local(c)}
 	if l.TrustFloor, err = kit.TrustFloor(c); err != nil {
 		return err
 	}
 	l.OnWeakTrust = func(weakness string) {
-		e.WarningLines([]fleet.Warning{{
+		env.WarningLines([]fleet.Warning{{
 			Message: weakness + ", and nothing on this machine shows that this is current",
 			Remedy:  "if you expect more voters, log out, and log in with the --trust-floor from an operator's \"fleet context show\"",
 		}})
@@ -123,18 +123,18 @@ func (e *CLI) login(c *cli.Context) error {
 
 	wait = cmp.Or(wait, defaultLogin)
 	if opt.SSO.Get(c) {
-		return e.loginSSO(c, l, wait)
+		return loginSSO(env, c, l, wait)
 	}
-	return e.loginWithKey(c, l, wait)
+	return loginWithKey(env, c, l, wait)
 }
 
 // loginWithKey logs in with an operator's key. wait limits the time for an administrator to add it.
-func (e *CLI) loginWithKey(c *cli.Context, l credentials.Login, wait time.Duration) error {
-	l.Prepare = func(cred *identity.Credential) error { return e.prepareKey(c, cred) }
+func loginWithKey(env *kit.Env, c *cli.Context, l credentials.Login, wait time.Duration) error {
+	l.Prepare = func(cred *identity.Credential) error { return prepareKey(env, c, cred) }
 
 	var own *identity.PrivateKey // nil unless the user supplies the key
 	if usesAgent(c) {
-		key, err := credentials.AgentKey(c.Context, e.SSHAgent(), opt.SSHKey.Get(c))
+		key, err := credentials.AgentKey(c.Context, env.SSHAgent(), opt.SSHKey.Get(c))
 		if err != nil {
 			return err
 		}
@@ -146,16 +146,16 @@ func (e *CLI) loginWithKey(c *cli.Context, l credentials.Login, wait time.Durati
 			return err
 		}
 		if cred != nil {
-			return e.loginWithCredential(c, l, path, *cred)
+			return loginWithCredential(env, c, l, path, *cred)
 		}
 		own = key
 	}
 
-	t, err := e.loginTarget(c, l)
+	t, err := loginTarget(env, c, l)
 	if err != nil {
 		return err
 	}
-	host, err := e.Hostname()
+	host, err := env.Hostname()
 	if err != nil {
 		host = "unknown"
 	}
@@ -166,11 +166,11 @@ func (e *CLI) loginWithKey(c *cli.Context, l credentials.Login, wait time.Durati
 
 	r := credentials.LoginResult{FleetId: t.Fleet, FleetName: t.Name, Operator: cred.Operator, PublicKey: cred.Key.Public().Text()}
 	r.Command = fmt.Sprintf("fleet operator add %s --key %s --may SendCommand,CancelCommand", r.Operator, r.PublicKey)
-	e.Sent = true
+	env.Sent = true
 	if opt.NoWait.Get(c) {
 		admitted, err := l.Try(c.Context, cred, t.Addresses)
 		if err == nil {
-			return e.finishLogin(c, l, admitted, pending)
+			return finishLogin(env, c, l, admitted, pending)
 		}
 		if cred.Key.Protection() == identity.BySSHAgent && fleet.KindOf(err) == fleet.Denied {
 			return err
@@ -183,51 +183,51 @@ func (e *CLI) loginWithKey(c *cli.Context, l credentials.Login, wait time.Durati
 		if !l.TrustFloor.IsZero() {
 			again += " --trust-floor " + l.TrustFloor.String()
 		}
-		return e.Print(c, kit.Result{Value: r, Names: []string{r.PublicKey}, Table: func(w io.Writer) {
+		return env.Print(c, kit.Result{Value: r, Names: []string{r.PublicKey}, Table: func(w io.Writer) {
 			fmt.Fprintln(w, r.Command)
-			fmt.Fprintf(e.Err, "ask an administrator to run this command (%s), then run: %s\n", grantHint, again)
+			fmt.Fprintf(env.Err, "ask an administrator to run this command (%s), then run: %s\n", grantHint, again)
 		}})
 	}
 
-	admitted, err := e.awaitAdmission(c, l, cred, t, r.Command, wait)
+	admitted, err := awaitAdmission(env, c, l, cred, t, r.Command, wait)
 	if err != nil {
 		return err
 	}
-	return e.finishLogin(c, l, admitted, pending)
+	return finishLogin(env, c, l, admitted, pending)
 }
 
 func usesAgent(c *cli.Context) bool { return opt.SSHAgent.Get(c) || opt.SSHKey.IsSet(c) }
 
-func (e *CLI) loginTarget(c *cli.Context, l credentials.Login) (*credentials.Target, error) {
+func loginTarget(env *kit.Env, c *cli.Context, l credentials.Login) (*credentials.Target, error) {
 	pinned, err := credentials.ParseFleetID(opt.Fleet.Get(c))
 	if err != nil {
 		return nil, err
 	}
 
-	t, err := l.Find(c.Context, e.Local(c), c.Args().First(), pinned, func(address string, seen transport.Seen) error {
+	t, err := l.Find(c.Context, env.Local(c), c.Args().First(), pinned, func(address string, seen transport.Seen) error {
 		id := fleet.IDOf(seen.Root)
-		fmt.Fprintf(e.Err, "%s belongs to fleet %s\n  root key  %s\n  fleet ID  %s\n", address, kit.FirstOf(seen.Name, "(unnamed)"),
+		fmt.Fprintf(env.Err, "%s belongs to fleet %s\n  root key  %s\n  fleet ID  %s\n", address, kit.FirstOf(seen.Name, "(unnamed)"),
 			seen.Root.Fingerprint(), id)
-		if !e.InTTY {
+		if !env.InTTY {
 			return kit.Usagef("cannot confirm the fleet's identity without a terminal").
 				WithHint("if this is the right fleet, pass --fleet %s", id)
 		}
-		return e.Confirm("Compare the fleet ID with the one that another operator sees. Is this the right fleet?")
+		return env.Confirm("Compare the fleet ID with the one that another operator sees. Is this the right fleet?")
 	})
 	return t, kit.UnavailableAsNoQuorum(err)
 }
 
 // awaitAdmission waits until an administrator has added the key.
-func (e *CLI) awaitAdmission(c *cli.Context, l credentials.Login, cred identity.Credential, t *credentials.Target, command string,
+func awaitAdmission(env *kit.Env, c *cli.Context, l credentials.Login, cred identity.Credential, t *credentials.Target, command string,
 	wait time.Duration) (*credentials.Admission, error) {
 	ctx, cancel := context.WithTimeout(c.Context, wait)
 	defer cancel()
 	admitted, err := l.Wait(ctx, cred, t.Addresses, func(answered bool) {
 		if !answered {
-			e.Say("the quorum is not responding; retrying")
+			env.Say("the quorum is not responding; retrying")
 			return
 		}
-		fmt.Fprintf(e.Err, "operator  %s\nkey       %s\nask an administrator to run:\n  %s\n  (%s)\nwaiting up to %s; after Ctrl-C, run the same command to continue\n",
+		fmt.Fprintf(env.Err, "operator  %s\nkey       %s\nask an administrator to run:\n  %s\n  (%s)\nwaiting up to %s; after Ctrl-C, run the same command to continue\n",
 			cred.Operator, cred.Key.Public().ID(), command, grantHint, kit.Short(wait))
 	})
 	if err == nil || !errors.Is(err, ctx.Err()) {
@@ -244,13 +244,13 @@ func (e *CLI) awaitAdmission(c *cli.Context, l credentials.Login, cred identity.
 }
 
 // finishLogin finishes a login and prints the result.
-func (e *CLI) finishLogin(c *cli.Context, l credentials.Login, admitted *credentials.Admission, pending string) error {
+func finishLogin(env *kit.Env, c *cli.Context, l credentials.Login, admitted *credentials.Admission, pending string) error {
 	r, err := l.Finish(admitted, pending)
 	if err != nil {
 		return err
 	}
-	e.warnOverride()
-	return e.Print(c, kit.Result{Value: r, Names: []string{r.Context}, Table: func(w io.Writer) {
+	warnOverride(env)
+	return env.Print(c, kit.Result{Value: r, Names: []string{r.Context}, Table: func(w io.Writer) {
 		permissions := "may " + mayText(r.May)
 		if len(r.Roles) > 0 {
 			permissions = accesscmd.HeldText(nil, r.Roles)
@@ -263,14 +263,14 @@ func (e *CLI) finishLogin(c *cli.Context, l credentials.Login, admitted *credent
 		pairs = append(pairs, accesscmd.OriginRows(r.Parent, r.Login)...)
 		pairs = append(pairs,
 			"until", kit.Date(r.Until),
-			"credential", e.Tilde(r.File),
+			"credential", env.Tilde(r.File),
 			"context", r.Context+", used from now on")
 		kit.Properties(w, pairs...)
 	}})
 }
 
 // loginWithCredential imports an existing credential.
-func (e *CLI) loginWithCredential(c *cli.Context, l credentials.Login, path string, cred identity.Credential) error {
+func loginWithCredential(env *kit.Env, c *cli.Context, l credentials.Login, path string, cred identity.Credential) error {
 	if opt.Operator.Get(c) != "" {
 		return kit.Usagef("--operator cannot be used with a credential: %s already names the operator", path)
 	}
@@ -286,16 +286,16 @@ func (e *CLI) loginWithCredential(c *cli.Context, l credentials.Login, path stri
 	if err != nil {
 		return err
 	}
-	if err := e.prepareKey(c, &cred); err != nil {
+	if err := prepareKey(env, c, &cred); err != nil {
 		return err
 	}
 
-	e.Sent = true
+	env.Sent = true
 	admitted, err := l.Try(c.Context, cred, addresses)
 	if err != nil {
 		return err
 	}
-	return e.finishLogin(c, l, admitted, "")
+	return finishLogin(env, c, l, admitted, "")
 }
 
 // mayText formats an operator's permissions for display.
@@ -309,8 +309,8 @@ func mayText(may []string) string {
 	return "read and " + strings.Join(may, ", ")
 }
 
-func (e *CLI) LogoutCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func LogoutCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "logout", Category: kit.CategoryMe, ArgsUsage: "[NAME]", Usage: "delete a credential from this machine",
 		Description: `Delete the credential of context NAME (see "fleet context ls"), by default the
 current one. The fleet accepts the key until you run "fleet operator rm".
@@ -325,21 +325,21 @@ Example:
 
 Exit codes: 0 success, 1 failed, 4 no credential, 64 usage error`,
 		Flags: kit.Flags(kit.YesFlag("skip the confirmation prompt"), kit.ContextFlags()[1:]),
-	}, 0, 1, e.logout)
+	}, 0, 1, logout)
 }
 
-func (e *CLI) logout(c *cli.Context) error {
+func logout(env *kit.Env, c *cli.Context) error {
 	if name := c.Args().First(); name != "" {
-		return e.forget(c, false, name)
+		return forget(env, c, false, name)
 	}
 
-	which, err := e.Choose(c)
-	if kit.IsNoCredential(err) && e.Store().Deleted("*") { // a named context gives another error
-		e.Say("nothing to do: the credential was already deleted")
+	which, err := env.Choose(c)
+	if kit.IsNoCredential(err) && env.Store().Deleted("*") { // a named context gives another error
+		env.Say("nothing to do: the credential was already deleted")
 		return nil
 	}
 	if err != nil {
-		return e.NameFleet(c, err)
+		return env.NameFleet(c, err)
 	}
 
 	if which.Name == "" {
@@ -350,11 +350,11 @@ func (e *CLI) logout(c *cli.Context) error {
 		return kit.Usagef("%s selects %s, but logout deletes only credentials in ~/.config/fleet", which.Reason, selected).
 			WithHint("run fleet logout NAME; list the names with: fleet context ls")
 	}
-	return e.forget(c, false, which.Name)
+	return forget(env, c, false, which.Name)
 }
 
-func (e *CLI) WhoamiCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func WhoamiCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "whoami", Category: kit.CategoryMe, Usage: "show your operator name and permissions",
 		Description: `Query the fleet, which confirms that it accepts your key. Each rule of your roles is
 shown on one line. For a lease, parent is the operator who issued it. After single
@@ -363,20 +363,20 @@ sign-on, provider and subject identify you.
 Example:
   fleet whoami` + kit.RequestExits,
 		Flags: kit.ReadFlags(),
-	}, 0, 0, e.Connected(e.whoami))
+	}, 0, 0, kit.Connected(whoami))
 }
 
-func (e *CLI) whoami(c *cli.Context, api *client.Client) error {
+func whoami(env *kit.Env, c *cli.Context, api *client.Client) error {
 	var who fleet.GetCallerIdentityResult
 	if err := ops.GetCallerIdentity.Call(c.Context, api, fleet.GetCallerIdentityRequest{}, &who); err != nil {
 		return err
 	}
-	which, err := e.Choose(c)
+	which, err := env.Choose(c)
 	if err != nil {
 		return err
 	}
 
-	return e.Print(c, kit.Result{Value: who, Names: []string{string(who.Operator)}, Table: func(w io.Writer) {
+	return env.Print(c, kit.Result{Value: who, Names: []string{string(who.Operator)}, Table: func(w io.Writer) {
 		pairs := []string{"operator", string(who.Operator), "key", who.KeyId, "fleet", who.FleetName + "  " + string(who.FleetId)}
 		if len(who.Roles) == 0 || len(who.May) > 0 {
 			pairs = append(pairs, "may", mayText(who.May))
@@ -393,7 +393,7 @@ func (e *CLI) whoami(c *cli.Context, api *client.Client) error {
 		pairs = append(pairs,
 			"since", kit.Date(who.Created),
 			"until", kit.Date(who.Until),
-			"credential", e.Tilde(which.Path),
+			"credential", env.Tilde(which.Path),
 			"used", which.Reason)
 		kit.Properties(w, pairs...)
 	}})

@@ -48,8 +48,8 @@ func checkLoginFlags(c *cli.Context) error {
 }
 
 // loginSSO logs in through an identity provider. wait limits the time that the user has for it.
-func (e *CLI) loginSSO(c *cli.Context, l credentials.Login, wait time.Duration) error {
-	now := e.Now()
+func loginSSO(env *kit.Env, c *cli.Context, l credentials.Login, wait time.Duration) error {
+	now := env.Now()
 	until, err := kit.UntilFlag(c, now)
 	if err != nil {
 		return err
@@ -60,7 +60,7 @@ func (e *CLI) loginSSO(c *cli.Context, l credentials.Login, wait time.Duration) 
 	}
 
 	l.SSO = new(credentials.Account)
-	t, err := e.ssoTarget(c, &l)
+	t, err := ssoTarget(env, c, &l)
 	if err != nil {
 		return err
 	}
@@ -69,7 +69,7 @@ func (e *CLI) loginSSO(c *cli.Context, l credentials.Login, wait time.Duration) 
 		return err
 	}
 
-	e.Sent = true
+	env.Sent = true
 	offer, err := chooseProvider(c, guest, last.Provider)
 	if err != nil {
 		return err
@@ -84,10 +84,10 @@ func (e *CLI) loginSSO(c *cli.Context, l credentials.Login, wait time.Duration) 
 	var lease *fleet.PlanLoginResult
 	cred := identity.Credential{Fleet: t.Fleet, Name: t.Name}
 	if offer.IsOIDC() {
-		lease, cred.Key, err = e.loginInBrowser(ctx, c, guest, offer, seconds)
+		lease, cred.Key, err = loginInBrowser(ctx, env, c, guest, offer, seconds)
 	} else {
 		req := logins.PasswordRequest{Fleet: t.Fleet, Provider: offer.Name, Seconds: seconds}
-		lease, cred.Key, err = e.loginWithPassword(ctx, c, offer, l.SSO, req)
+		lease, cred.Key, err = loginWithPassword(ctx, env, c, offer, l.SSO, req)
 	}
 	if err != nil {
 		return err
@@ -112,9 +112,9 @@ func (e *CLI) loginSSO(c *cli.Context, l credentials.Login, wait time.Duration) 
 
 	const toleranceSeconds = 60
 	if lease.Until < until-toleranceSeconds {
-		e.Notes([]string{"the login expires before --until, which exceeds the lifetime that provider " + offer.Name + " or one of your roles allows"})
+		env.Notes([]string{"the login expires before --until, which exceeds the lifetime that provider " + offer.Name + " or one of your roles allows"})
 	}
-	return e.finishLogin(c, l, admitted, "")
+	return finishLogin(env, c, l, admitted, "")
 }
 
 func withinLogin(ctx context.Context, wait time.Duration) (context.Context, context.CancelFunc) {
@@ -124,23 +124,23 @@ func withinLogin(ctx context.Context, wait time.Duration) (context.Context, cont
 }
 
 // ssoTarget finds the fleet: that of HOST, of a context, or of the local agent.
-func (e *CLI) ssoTarget(c *cli.Context, l *credentials.Login) (*credentials.Target, error) {
+func ssoTarget(env *kit.Env, c *cli.Context, l *credentials.Login) (*credentials.Target, error) {
 	if c.NArg() > 0 {
-		return e.loginTarget(c, *l)
+		return loginTarget(env, c, *l)
 	}
 	pinned, err := credentials.ParseFleetID(opt.Fleet.Get(c))
 	if err != nil {
 		return nil, err
 	}
 
-	if name := e.Getenv("FLEET_CONTEXT"); l.Context == "" && credentials.CheckName(name) == nil && e.Store().Deleted(name) {
+	if name := env.Getenv("FLEET_CONTEXT"); l.Context == "" && credentials.CheckName(name) == nil && env.Store().Deleted(name) {
 		l.Context = name // the user may have logged out of this context
 	}
-	selected, _ := e.ChooseNamed("", "") // on error, fall back to the other sources
+	selected, _ := env.ChooseNamed("", "") // on error, fall back to the other sources
 	if t, err := l.Recall(selected, pinned); t != nil || err != nil {
 		return t, err
 	}
-	return e.loginTarget(c, *l)
+	return loginTarget(env, c, *l)
 }
 
 // chooseProvider returns the provider of --provider, or else the last one used, or the only one.
@@ -156,22 +156,22 @@ func chooseProvider(c *cli.Context, guest *client.Guest, last string) (*fleet.Pr
 	return logins.Choose(offers, cmp.Or(named, last))
 }
 
-func (e *CLI) browserLogin(c *cli.Context, provider string) (*providers.BrowserLogin, error) {
+func browserLogin(env *kit.Env, c *cli.Context, provider string) (*providers.BrowserLogin, error) {
 	for _, name := range kit.FlagNames(opt.User, opt.AskPassword, opt.PasswordStdin) {
 		if c.IsSet(name) {
 			return nil, kit.Usagef("--%s cannot be used with provider %s, which logs you in with a browser", name, provider)
 		}
 	}
-	login := &providers.BrowserLogin{Pasted: e.In, Say: e.Say}
+	login := &providers.BrowserLogin{Pasted: env.In, Say: env.Say}
 	if !opt.NoBrowser.Get(c) {
-		login.Getenv = e.Getenv
+		login.Getenv = env.Getenv
 	}
 	return login, nil
 }
 
-func (e *CLI) loginInBrowser(ctx context.Context, c *cli.Context, guest *client.Guest, offer *fleet.ProviderOffer,
+func loginInBrowser(ctx context.Context, env *kit.Env, c *cli.Context, guest *client.Guest, offer *fleet.ProviderOffer,
 	seconds int64) (_ *fleet.PlanLoginResult, key identity.PrivateKey, _ error) {
-	login, err := e.browserLogin(c, offer.Name)
+	login, err := browserLogin(env, c, offer.Name)
 	if err != nil {
 		return nil, key, err
 	}
@@ -188,15 +188,15 @@ func (e *CLI) loginInBrowser(ctx context.Context, c *cli.Context, guest *client.
 
 // loginWithPassword fills in and sends req. account supplies the default user name, and is
 // updated with the name that was used.
-func (e *CLI) loginWithPassword(ctx context.Context, c *cli.Context, offer *fleet.ProviderOffer, account *credentials.Account,
+func loginWithPassword(ctx context.Context, env *kit.Env, c *cli.Context, offer *fleet.ProviderOffer, account *credentials.Account,
 	req logins.PasswordRequest) (_ *fleet.PlanLoginResult, key identity.PrivateKey, err error) {
 	req.User = opt.User.Get(c)
-	canPrompt := e.InTTY && !opt.PasswordStdin.Get(c)
+	canPrompt := env.InTTY && !opt.PasswordStdin.Get(c)
 	if req.User == "" && canPrompt {
 		prompt := fmt.Sprintf("User at %s [%s]", offer.Name, account.User)
 		prompt = strings.TrimSuffix(prompt, " []") // there may be no default user
-		fmt.Fprint(e.Err, kit.EscapeCell(prompt), ": ")
-		req.User, err = e.awaitInput(ctx, e.readLine)
+		fmt.Fprint(env.Err, kit.EscapeCell(prompt), ": ")
+		req.User, err = awaitInput(ctx, env, readLine)
 		if err != nil {
 			return nil, key, err
 		}
@@ -211,7 +211,7 @@ func (e *CLI) loginWithPassword(ctx context.Context, c *cli.Context, offer *flee
 	if _, err := logins.ProbeConsole(ctx, offer.ConsoleURL, offer.ConsoleCA); err != nil {
 		return nil, key, logins.Unreachable(offer, err)
 	}
-	req.Password, err = e.directoryPassword(ctx, c, fmt.Sprintf("%s (sent to %s)", req.User, offer.ConsoleURL))
+	req.Password, err = directoryPassword(ctx, env, c, fmt.Sprintf("%s (sent to %s)", req.User, offer.ConsoleURL))
 	if err != nil {
 		return nil, key, err
 	}
@@ -226,21 +226,21 @@ func (e *CLI) loginWithPassword(ctx context.Context, c *cli.Context, offer *flee
 }
 
 // directoryPassword reads a password from stdin, or asks for it without echo.
-func (e *CLI) directoryPassword(ctx context.Context, c *cli.Context, whose string) (string, error) {
-	read := e.readLine
+func directoryPassword(ctx context.Context, env *kit.Env, c *cli.Context, whose string) (string, error) {
+	read := readLine
 	switch {
-	case e.InTTY:
-		fmt.Fprintf(e.Err, "Password of %s: ", kit.EscapeCell(whose))
-		defer fmt.Fprintln(e.Err)
-		read = func() (string, error) {
-			b, err := e.Password()
+	case env.InTTY:
+		fmt.Fprintf(env.Err, "Password of %s: ", kit.EscapeCell(whose))
+		defer fmt.Fprintln(env.Err)
+		read = func(env *kit.Env) (string, error) {
+			b, err := env.Password()
 			return string(b), err
 		}
 	case !opt.PasswordStdin.Get(c):
 		return "", kit.Usagef("cannot ask for the password: stdin is not a terminal").WithHint("pass it on stdin with --password-stdin")
 	}
 
-	password, err := e.awaitInput(ctx, read)
+	password, err := awaitInput(ctx, env, read)
 	if err == nil && password == "" {
 		err = kit.Usagef("the password is empty")
 	}
@@ -248,8 +248,8 @@ func (e *CLI) directoryPassword(ctx context.Context, c *cli.Context, whose strin
 }
 
 // readLine returns the next line of stdin without its line ending.
-func (e *CLI) readLine() (string, error) {
-	line, err := bufio.NewReader(bounded.Reader(e.In, kit.MaxTypedLine)).ReadString('\n')
+func readLine(env *kit.Env) (string, error) {
+	line, err := bufio.NewReader(bounded.Reader(env.In, kit.MaxTypedLine)).ReadString('\n')
 	switch {
 	case fleet.KindOf(err) == fleet.TooLarge:
 		return "", kit.Usagef("the line on stdin exceeds %d bytes", kit.MaxTypedLine)
@@ -260,8 +260,8 @@ func (e *CLI) readLine() (string, error) {
 }
 
 // awaitInput abandons a read when ctx ends, and then turns the terminal's echo back on.
-func (e *CLI) awaitInput(ctx context.Context, read func() (string, error)) (string, error) {
-	if f, ok := e.In.(*os.File); ok {
+func awaitInput(ctx context.Context, env *kit.Env, read func(*kit.Env) (string, error)) (string, error) {
+	if f, ok := env.In.(*os.File); ok {
 		if state, err := term.GetState(int(f.Fd())); err == nil {
 			defer term.Restore(int(f.Fd()), state)
 		}
@@ -271,7 +271,7 @@ func (e *CLI) awaitInput(ctx context.Context, read func() (string, error)) (stri
 	done := make(chan error, 1)
 	go func() {
 		var err error
-		text, err = read()
+		text, err = read(env)
 		done <- err
 	}()
 
@@ -284,28 +284,28 @@ func (e *CLI) awaitInput(ctx context.Context, read func() (string, error)) (stri
 }
 
 // endLogin revokes the logins of a context, if the fleet can be reached, and deletes its key.
-func (e *CLI) endLogin(c *cli.Context, name string) error {
-	who := credentials.Choice{Path: e.Store().Path(name)}.View()
-	opts := client.Options{Dial: e.Dial, Now: e.Now, Command: kit.RunningCommand(c), Agent: e.Local(c)}
+func endLogin(env *kit.Env, c *cli.Context, name string) error {
+	who := credentials.Choice{Path: env.Store().Path(name)}.View()
+	opts := client.Options{Dial: env.Dial, Now: env.Now, Command: kit.RunningCommand(c), Agent: env.Local(c)}
 	var err error
-	if opts.Addresses, err = e.Addresses(c); err != nil {
+	if opts.Addresses, err = env.Addresses(c); err != nil {
 		return err
 	}
-	if err := e.confirmStoppingRuns(c, name, opts); err != nil {
+	if err := confirmStoppingRuns(env, c, name, opts); err != nil {
 		return err
 	}
 
 	// Delete the key even if the revocation fails: logging out must work without the fleet.
-	warnings, revokeErr := e.Store().Revoke(c.Context, name, opts)
-	if err := e.Store().Delete(name); err != nil {
+	warnings, revokeErr := env.Store().Revoke(c.Context, name, opts)
+	if err := env.Store().Delete(name); err != nil {
 		return err
 	}
-	e.Say(fmt.Sprintf("logged %s out of fleet %s", who.Operator, who.FleetName))
-	e.WarningLines(warnings)
+	env.Say(fmt.Sprintf("logged %s out of fleet %s", who.Operator, who.FleetName))
+	env.WarningLines(warnings)
 
 	// Unauthenticated means that the login has already ended.
 	if revokeErr != nil && fleet.KindOf(revokeErr) != fleet.Unauthenticated {
-		e.WarningLines([]fleet.Warning{{
+		env.WarningLines([]fleet.Warning{{
 			Message: "the key was deleted, but its login was not revoked: " + strings.Join(strings.Fields(revokeErr.Error()), " "),
 			Remedy:  "it expires by itself; if the key may have been copied, run: fleet revoke " + string(who.Operator),
 		}})

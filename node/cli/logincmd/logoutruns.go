@@ -8,6 +8,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/operator/access"
@@ -18,22 +19,22 @@ import (
 const runsTimeout = 3 * time.Second
 
 // confirmStoppingRuns warns about the runs that a logout can stop, and asks in a terminal.
-func (e *CLI) confirmStoppingRuns(c *cli.Context, name string, opts client.Options) error {
-	runs := e.unfinishedRuns(c.Context, e.Store().Path(name), opts)
+func confirmStoppingRuns(env *kit.Env, c *cli.Context, name string, opts client.Options) error {
+	runs := unfinishedRuns(c.Context, env, env.Store().Path(name), opts)
 	for _, run := range runs {
-		e.WarningLines([]fleet.Warning{{
+		env.WarningLines([]fleet.Warning{{
 			Message: fmt.Sprintf("your %s %.8s has not finished; logging out stops it if you started it on this machine", run.Type, run.Name),
 			Remedy:  "wait for it; work that a service account owns does not need your login",
 		}})
 	}
-	if len(runs) == 0 || !e.InTTY {
+	if len(runs) == 0 || !env.InTTY {
 		return nil
 	}
-	return e.ConfirmUnlessYes(c, "Log out anyway?")
+	return env.ConfirmUnlessYes(c, "Log out anyway?")
 }
 
 // unfinishedRuns is best effort.
-func (e *CLI) unfinishedRuns(ctx context.Context, path string, opts client.Options) []fleet.Dependent {
+func unfinishedRuns(ctx context.Context, env *kit.Env, path string, opts client.Options) []fleet.Dependent {
 	ctx, cancel := context.WithTimeout(ctx, runsTimeout)
 	defer cancel()
 	cred, err := identity.LoadCredential(path)

@@ -12,8 +12,8 @@ import (
 // newPassphraseFile is the variable that names a file with a credential's next passphrase.
 const newPassphraseFile = "FLEET_NEW_PASSPHRASE_FILE"
 
-func (e *CLI) passphraseCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func passphraseCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "passphrase", ArgsUsage: "[NAME]", Usage: "add, change or remove the passphrase of a credential",
 		Description: `Encrypt the key of context NAME, by default the current one, with a new passphrase.
 The key stays the same, and no host is contacted. Copies of the file are not changed.
@@ -29,15 +29,15 @@ Examples:
 
 Exit codes: 0 success, 1 failed, 4 wrong passphrase or no credential, 64 usage error`,
 		Flags: kit.Flags([]cli.Flag{opt.Remove.Define("store the key unencrypted")}, kit.ContextFlags()),
-	}, 0, 1, e.changePassphrase)
+	}, 0, 1, changePassphrase)
 }
 
-func (e *CLI) changePassphrase(c *cli.Context) error {
+func changePassphrase(env *kit.Env, c *cli.Context) error {
 	if c.Args().Present() && kit.AnySet(c, kit.Opt.Credential, kit.Opt.Context) {
 		return kit.Usagef("NAME cannot be used with --credential or --context: each selects a credential")
 	}
 
-	which, err := e.ChooseNamed(kit.Opt.Credential.Get(c), kit.FirstOf(c.Args().First(), kit.Opt.Context.Get(c)))
+	which, err := env.ChooseNamed(kit.Opt.Credential.Get(c), kit.FirstOf(c.Args().First(), kit.Opt.Context.Get(c)))
 	if err != nil {
 		return err
 	}
@@ -48,7 +48,7 @@ func (e *CLI) changePassphrase(c *cli.Context) error {
 	if err := which.CheckPassphrase(cred); err != nil {
 		return err
 	}
-	if err := e.Unlock(c.Context, &cred); err != nil {
+	if err := env.Unlock(c.Context, &cred); err != nil {
 		return err
 	}
 
@@ -57,7 +57,7 @@ func (e *CLI) changePassphrase(c *cli.Context) error {
 		done = " has no passphrase now"
 		cred.Key, err = cred.Key.WithPassphrase(nil)
 	} else {
-		err = e.setPassphrase(c.Context, &cred, newPassphraseFile)
+		err = setPassphrase(c.Context, env, &cred, newPassphraseFile)
 	}
 	if err != nil {
 		return err
@@ -66,14 +66,14 @@ func (e *CLI) changePassphrase(c *cli.Context) error {
 	if err := identity.ReplaceCredential(which.Path, cred); err != nil {
 		return err
 	}
-	e.Say(e.Tilde(which.Path) + done)
+	env.Say(env.Tilde(which.Path) + done)
 	return nil
 }
 
 // setPassphrase asks for a new passphrase for an unlocked credential.
-func (e *CLI) setPassphrase(ctx context.Context, cred *identity.Credential, variable string) error {
+func setPassphrase(ctx context.Context, env *kit.Env, cred *identity.Credential, variable string) error {
 	what := "the key of " + string(cred.Operator) + " in " + cred.Name
-	passphrase, err := e.OnTerminal(ctx, (*kit.Env).NewPassphraseOf, what, variable)
+	passphrase, err := env.OnTerminal(ctx, (*kit.Env).NewPassphraseOf, what, variable)
 	if err != nil {
 		return err
 	}
@@ -82,13 +82,13 @@ func (e *CLI) setPassphrase(ctx context.Context, cred *identity.Credential, vari
 }
 
 // prepareKey unlocks the key of a login, and encrypts it if --passphrase requires that.
-func (e *CLI) prepareKey(c *cli.Context, cred *identity.Credential) error {
+func prepareKey(env *kit.Env, c *cli.Context, cred *identity.Credential) error {
 	switch protection := cred.Key.Protection(); {
 	case opt.Passphrase.Get(c) && protection == identity.Unprotected:
-		return e.setPassphrase(c.Context, cred, kit.CredentialPassphraseFile)
+		return setPassphrase(c.Context, env, cred, kit.CredentialPassphraseFile)
 	case opt.Passphrase.Get(c) && protection == identity.BySSHAgent:
 		return kit.Usagef("--passphrase cannot be used: the key of %s is in ssh-agent", cred.Operator).
 			WithHint("omit --passphrase, or start again with another name: --operator NAME")
 	}
-	return e.Unlock(c.Context, cred)
+	return env.Unlock(c.Context, cred)
 }

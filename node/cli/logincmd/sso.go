@@ -21,49 +21,49 @@ import (
 	"fleet/node/spec/sso"
 )
 
-func (e *CLI) SSOCommand() *cli.Command {
-	e.Offer(kit.StoredNames(fleet.ProviderType), "PROVIDER")
-	e.Offer(kit.StoredNames(definition.Parameter), "sso SECRET")
+func SSOCommand(env *kit.Env) *cli.Command {
+	env.Offer(kit.StoredNames(fleet.ProviderType), "PROVIDER")
+	env.Offer(kit.StoredNames(definition.Parameter), "sso SECRET")
 	return &cli.Command{
 		Name: "sso", Category: kit.CategoryNouns, Usage: "manage single sign-on with OIDC, LDAP and Active Directory",
 		Subcommands: []*cli.Command{
-			kit.Interruptible(e.ssoPutCommand()),
-			kit.Leaf(&cli.Command{
+			kit.Interruptible(ssoPutCommand(env)),
+			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list identity providers",
 				Description: "LOGINS counts the active logins; \"fleet lease ls\" lists them.\n\nExample:\n  fleet sso ls" + kit.RequestExits,
 				Flags:       kit.ReadFlags(),
-			}, 0, 0, e.Connected(e.ssoLs)),
-			kit.Leaf(&cli.Command{
+			}, 0, 0, kit.Connected(ssoLs)),
+			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME", Usage: "show an identity provider and the roles of its groups",
 				Description: "Examples:\n  fleet sso show corp\n  fleet sso show corp --content > corp.yaml" + kit.RequestExits,
 				Flags:       append(kit.ReadFlags(), stored.Opt.Content.Define(`print the provider as a file for "fleet sso put"`)),
-			}, 1, 1, e.forProvider(e.ssoShow)),
-			e.ssoTestCommand(),
-			kit.Leaf(&cli.Command{
+			}, 1, 1, forProvider(ssoShow)),
+			ssoTestCommand(env),
+			env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete identity providers",
 				Description: `The provider's logins end at once, also if you put it back.
 
 Example:
   fleet sso rm corp` + kit.RequestExits,
 				Flags: kit.Flags(kit.YesFlag("skip the confirmation prompt"), kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 1, -1, e.ssoRm),
+			}, 1, -1, ssoRm),
 		},
 	}
 }
 
 // forProvider is an action on the provider that the first argument names.
-func (e *CLI) forProvider(action func(*cli.Context, *client.Client, *providers.View) error) cli.ActionFunc {
-	return func(c *cli.Context) error {
+func forProvider(action func(*kit.Env, *cli.Context, *client.Client, *providers.View) error) kit.Action {
+	return func(env *kit.Env, c *cli.Context) error {
 		if err := sso.CheckName(c.Args().First()); err != nil {
 			return err
 		}
-		return e.Connected(func(c *cli.Context, api *client.Client) error {
+		return env.WithClient(c, func(api *client.Client) error {
 			v, err := providers.Find(c.Context, api, c.Args().First())
 			if err != nil {
 				return err
 			}
-			return action(c, api, v)
-		})(c)
+			return action(env, c, api, v)
+		})
 	}
 }
 
@@ -75,7 +75,7 @@ func providerText(p *fleet.IdentityProvider) string {
 	return "LDAP " + strings.Join(p.LDAP.Servers, " ")
 }
 
-func (e *CLI) ssoLs(c *cli.Context, api *client.Client) error {
+func ssoLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 	all, err := providers.List(c.Context, api)
 	if err != nil {
 		return err
@@ -89,15 +89,15 @@ func (e *CLI) ssoLs(c *cli.Context, api *client.Client) error {
 		t.Add(v.Name, protocol, fmt.Sprint(len(v.Groups)), lifetime, fmt.Sprint(v.ActiveLogins), server)
 		warnings = append(warnings, v.Warnings()...)
 	}
-	defer e.WarningLines(warnings)
+	defer env.WarningLines(warnings)
 
 	names := operator.Map(all, func(v providers.View) string { return v.Name })
-	return e.Print(c, kit.Result{Value: struct{ Providers []providers.View }{all}, Names: names, Table: t.Write})
+	return env.Print(c, kit.Result{Value: struct{ Providers []providers.View }{all}, Names: names, Table: t.Write})
 }
 
-func (e *CLI) ssoShow(c *cli.Context, _ *client.Client, v *providers.View) error {
+func ssoShow(env *kit.Env, c *cli.Context, _ *client.Client, v *providers.View) error {
 	if stored.Opt.Content.Get(c) {
-		_, err := e.Out.Write(folder.FormatProvider(v.Name, &v.IdentityProvider))
+		_, err := env.Out.Write(folder.FormatProvider(v.Name, &v.IdentityProvider))
 		return err
 	}
 
@@ -108,8 +108,8 @@ func (e *CLI) ssoShow(c *cli.Context, _ *client.Client, v *providers.View) error
 			Remedy:  "correct that, then check it with: fleet sso test " + v.Name,
 		})
 	}
-	defer e.WarningLines(warnings)
-	return e.Print(c, kit.Result{Value: v, Names: []string{v.Name}, Table: func(w io.Writer) { writeProvider(w, v) }})
+	defer env.WarningLines(warnings)
+	return env.Print(c, kit.Result{Value: v, Names: []string{v.Name}, Table: func(w io.Writer) { writeProvider(w, v) }})
 }
 
 // writeProvider writes a provider's settings, labeled with their flags, and the roles of its groups.
@@ -145,7 +145,7 @@ func writeProvider(w io.Writer, v *providers.View) {
 	t.Write(w)
 }
 
-func (e *CLI) ssoRm(c *cli.Context) error {
+func ssoRm(env *kit.Env, c *cli.Context) error {
 	names := slices.Compact(slices.Sorted(slices.Values(c.Args().Slice())))
 	for _, name := range names {
 		if err := sso.CheckName(name); err != nil {
@@ -153,7 +153,7 @@ func (e *CLI) ssoRm(c *cli.Context) error {
 		}
 	}
 
-	return e.Connected(func(c *cli.Context, api *client.Client) error {
+	return env.WithClient(c, func(api *client.Client) error {
 		listing, omissions := operator.WithOmissions(c.Context)
 		found, err := providers.List(listing, api, names...)
 		if err != nil {
@@ -167,7 +167,7 @@ func (e *CLI) ssoRm(c *cli.Context) error {
 			what = append(what, unreadable.Name+" and end its active logins")
 		}
 		if len(what) > 0 && !kit.Opt.DryRun.Get(c) {
-			if err := e.ConfirmUnlessYes(c, "Delete identity provider "+strings.Join(what, ", and ")+"?"); err != nil {
+			if err := env.ConfirmUnlessYes(c, "Delete identity provider "+strings.Join(what, ", and ")+"?"); err != nil {
 				return err
 			}
 		}
@@ -177,11 +177,11 @@ func (e *CLI) ssoRm(c *cli.Context) error {
 			return err
 		}
 		for _, note := range gone {
-			_ = e.IgnoreNotFound(note) // called only to print the note
+			_ = env.IgnoreNotFound(note) // called only to print the note
 		}
 		for _, v := range found {
-			e.Say(fmt.Sprintf("deleted identity provider %s; %s stopped working", v.Name, kit.Count(v.ActiveLogins, "login")))
+			env.Say(fmt.Sprintf("deleted identity provider %s; %s stopped working", v.Name, kit.Count(v.ActiveLogins, "login")))
 		}
 		return nil
-	})(c)
+	})
 }

@@ -21,8 +21,8 @@ import (
 	"fleet/node/spec/window"
 )
 
-func (e *CLI) ssoPutCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func ssoPutCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "put", ArgsUsage: "NAME", Usage: "create or replace an identity provider",
 		Description: `Lets the members of the mapped groups log in as USER@NAME, with the roles of their
 groups. This requires all permissions, and an operator's own key that does not expire.
@@ -46,7 +46,7 @@ Examples:
 		Flags: kit.Flags(providerFlags(), []cli.Flag{
 			opt.File.Define("read the provider from the YAML or JSON `FILE` (- for stdin); NAME is then optional", "f"),
 		}, kit.OutputFlag(), kit.ClientFlags()),
-	}, 0, -1, e.ssoPut)
+	}, 0, -1, ssoPut)
 }
 
 // providerFlags define the content of a provider.
@@ -109,7 +109,7 @@ var flagOfProviderField = map[string]string{
 	"ConsoleCA":     "console-ca",
 }
 
-func (e *CLI) readProvider(c *cli.Context) (in stored.PutInput[fleet.IdentityProvider], err error) {
+func readProvider(env *kit.Env, c *cli.Context) (in stored.PutInput[fleet.IdentityProvider], err error) {
 	line := stored.PutLine{Noun: "sso", Name: c.Args().First(), Path: opt.File.Get(c)}
 	defined := slices.ContainsFunc(providerFlags(), func(f cli.Flag) bool { return c.IsSet(f.Names()[0]) })
 	namesFile := slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(line.Name))
@@ -125,14 +125,14 @@ func (e *CLI) readProvider(c *cli.Context) (in stored.PutInput[fleet.IdentityPro
 	case line.Path != "" && defined:
 		return in, kit.Usagef("%s defines the whole provider: it cannot be combined with flags that define one", line.Path)
 	case line.Path != "":
-		return stored.ReadPutFile(stored.On(e.Env), line, parseProviderFile)
+		return stored.ReadPutFile(env, line, parseProviderFile)
 	case line.Name == "":
 		return in, kit.Usagef("fleet sso put requires a NAME or --file FILE").WithHint("fleet sso put --help")
 	}
 
 	in.Name = line.Name
 	in.Explain = func(err error) error { return stored.ByFieldFlag(flagOfProviderField, err) }
-	in.Content, err = e.providerOfFlags(c)
+	in.Content, err = providerOfFlags(env, c)
 	if err != nil {
 		return in, in.Explain(err)
 	}
@@ -173,7 +173,7 @@ func checkProviderFlags(c *cli.Context) error {
 	})
 }
 
-func (e *CLI) providerOfFlags(c *cli.Context) (p *fleet.IdentityProvider, err error) {
+func providerOfFlags(env *kit.Env, c *cli.Context) (p *fleet.IdentityProvider, err error) {
 	if err := checkProviderFlags(c); err != nil {
 		return nil, err
 	}
@@ -191,7 +191,7 @@ func (e *CLI) providerOfFlags(c *cli.Context) (p *fleet.IdentityProvider, err er
 		case f.List != nil:
 			*f.List = c.StringSlice(name)
 		case strings.HasSuffix(f.Name, "CA"):
-			file, err := e.ReadBytes(c.String(name), 4*sso.MaxContent)
+			file, err := env.ReadBytes(c.String(name), 4*sso.MaxContent)
 			if err != nil {
 				return nil, kit.Usagef("--%s: %s", name, err)
 			}
@@ -217,8 +217,8 @@ func (e *CLI) providerOfFlags(c *cli.Context) (p *fleet.IdentityProvider, err er
 	return p, window.In("Lifetime", err)
 }
 
-func (e *CLI) ssoPut(c *cli.Context) error {
-	in, err := e.readProvider(c)
+func ssoPut(env *kit.Env, c *cli.Context) error {
+	in, err := readProvider(env, c)
 	if err != nil {
 		return err
 	}
@@ -226,7 +226,7 @@ func (e *CLI) ssoPut(c *cli.Context) error {
 		return err
 	}
 
-	return e.Connected(func(c *cli.Context, api *client.Client) error {
+	return env.WithClient(c, func(api *client.Client) error {
 		suspended := providers.WatchLogins(c.Context, api)
 		done, old, err := providers.Put(c.Context, api, in.Name, in.Content)
 		if err != nil {
@@ -234,14 +234,14 @@ func (e *CLI) ssoPut(c *cli.Context) error {
 		}
 		if !done.Unchanged {
 			defer func() {
-				e.WarningLines(suspended())
-				e.Notes(providerNotes(in.Name, old, in.Content))
+				env.WarningLines(suspended())
+				env.Notes(providerNotes(in.Name, old, in.Content))
 			}()
 		}
-		return stored.On(e.Env).PrintPut(c, []definitions.PutResult{done}, func(string) string {
+		return stored.PrintPut(env, c, []definitions.PutResult{done}, func(string) string {
 			return providerText(in.Content) + ", " + kit.Count(len(in.Content.Groups), "group")
 		})
-	})(c)
+	})
 }
 
 // providerNotes returns notes on the settings that "sso put" removed, and on the next setup

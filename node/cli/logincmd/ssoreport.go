@@ -18,8 +18,8 @@ import (
 	"fleet/node/system/browser"
 )
 
-func (e *CLI) ssoTestCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func ssoTestCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "test", ArgsUsage: "NAME [USER]", Usage: "show a user's groups and roles, or why their login fails",
 		Description: `No lease is issued.
 
@@ -39,15 +39,15 @@ Exit codes: 0 no problem found, 1 the login would fail or the request failed, 3 
 			opt.AskPassword.Define("LDAP: ask for the user's password, and check it"),
 			kit.Opt.Timeout.Define("wait at most `DURATION` for the login (default 10m)"),
 		}, kit.OutputFlag(), kit.ClientFlags()),
-	}, 1, -1, func(c *cli.Context) error {
+	}, 1, -1, func(env *kit.Env, c *cli.Context) error {
 		if c.NArg() > 2 { // do not print the extra argument: it may be a password
 			return kit.Usagef("fleet sso test takes only NAME and USER").WithHint("--ask-password takes no value")
 		}
-		return e.forProvider(e.ssoTest)(c)
+		return forProvider(ssoTest)(env, c)
 	})
 }
 
-func (e *CLI) ssoTest(c *cli.Context, api *client.Client, v *providers.View) error {
+func ssoTest(env *kit.Env, c *cli.Context, api *client.Client, v *providers.View) error {
 	wait, err := kit.Opt.Timeout.Duration(c)
 	if err != nil {
 		return err
@@ -55,11 +55,11 @@ func (e *CLI) ssoTest(c *cli.Context, api *client.Client, v *providers.View) err
 	ctx, cancel := withinLogin(c.Context, cmp.Or(wait, defaultLogin))
 	defer cancel()
 
-	test := e.testLDAP
+	test := testLDAP
 	if v.OIDC != nil {
-		test = e.testOIDC
+		test = testOIDC
 	}
-	r, err := test(ctx, c, api, v)
+	r, err := test(ctx, env, c, api, v)
 	if err != nil {
 		return err
 	}
@@ -72,7 +72,7 @@ func (e *CLI) ssoTest(c *cli.Context, api *client.Client, v *providers.View) err
 		names = []string{string(r.Lease.Name)}
 	}
 	table := func(w io.Writer) { writeLoginReport(w, r, sso.Lifetime(&v.IdentityProvider)) }
-	if err := e.Print(c, kit.Result{Value: r, Names: names, Table: table}); err != nil {
+	if err := env.Print(c, kit.Result{Value: r, Names: names, Table: table}); err != nil {
 		return err
 	}
 
@@ -80,31 +80,31 @@ func (e *CLI) ssoTest(c *cli.Context, api *client.Client, v *providers.View) err
 	for _, text := range r.Warnings {
 		warnings = append(warnings, fleet.Warning{Message: text})
 	}
-	e.WarningLines(warnings)
+	env.WarningLines(warnings)
 	if len(r.Problems) > 0 {
 		return fleet.Errorf(fleet.Other, "the login would fail: %s", strings.Join(r.Problems, "\n"))
 	}
 	return nil
 }
 
-func (e *CLI) testOIDC(ctx context.Context, c *cli.Context, api *client.Client, v *providers.View) (*providers.Report, error) {
-	login, err := e.browserLogin(c, v.Name)
+func testOIDC(ctx context.Context, env *kit.Env, c *cli.Context, api *client.Client, v *providers.View) (*providers.Report, error) {
+	login, err := browserLogin(env, c, v.Name)
 	switch {
 	case err != nil:
 		return nil, err
-	case !e.InTTY && !opt.NoBrowser.Get(c) && !browser.Available(e.Getenv):
+	case !env.InTTY && !opt.NoBrowser.Get(c) && !browser.Available(env.Getenv):
 		login = nil
-		e.Notes([]string{
+		env.Notes([]string{
 			"there is no terminal or browser, so no login is tested; to get a link for one, add --no-browser",
 			"only a login checks the client ID, the client secret and the redirect URL",
 		})
 	case c.NArg() > 1:
-		e.Notes([]string{fmt.Sprintf("OIDC cannot look up a user: the result is for whoever logs in, so log in as %s", c.Args().Get(1))})
+		env.Notes([]string{fmt.Sprintf("OIDC cannot look up a user: the result is for whoever logs in, so log in as %s", c.Args().Get(1))})
 	}
 	return providers.TestOIDC(ctx, api, v.Name, login)
 }
 
-func (e *CLI) testLDAP(ctx context.Context, c *cli.Context, api *client.Client, v *providers.View) (*providers.Report, error) {
+func testLDAP(ctx context.Context, env *kit.Env, c *cli.Context, api *client.Client, v *providers.View) (*providers.Report, error) {
 	user := strings.TrimSpace(c.Args().Get(1))
 	asked := opt.AskPassword.Get(c) || opt.PasswordStdin.Get(c)
 	if user == "" && asked {
@@ -112,12 +112,12 @@ func (e *CLI) testLDAP(ctx context.Context, c *cli.Context, api *client.Client, 
 	}
 
 	// Without a bind account, the search may have to run as the user.
-	searchesAsUser := user != "" && v.LDAP.BindDN == "" && e.InTTY
+	searchesAsUser := user != "" && v.LDAP.BindDN == "" && env.InTTY
 	if !asked && !searchesAsUser {
 		return providers.TestLDAP(ctx, api, v.Name, user, nil)
 	}
 
-	password, err := e.directoryPassword(ctx, c, user)
+	password, err := directoryPassword(ctx, env, c, user)
 	if err != nil {
 		return nil, err
 	}

@@ -23,12 +23,12 @@ import (
 
 const maxExpires = 30 * 24 * time.Hour
 
-func (e *CLI) ActivationCommand() *cli.Command {
-	e.Offer(activationSource.Complete, "ACTIVATION")
+func ActivationCommand(env *kit.Env) *cli.Command {
+	env.Offer(activationSource.Complete, "ACTIVATION")
 	return &cli.Command{
 		Name: "activation", Aliases: []string{"activations"}, Category: kit.CategoryNouns, Usage: "manage activations, which let hosts join",
 		Subcommands: []*cli.Command{
-			kit.Leaf(&cli.Command{
+			env.Leaf(&cli.Command{
 				Name: "create", Usage: "create an activation and print its join token",
 				Description: `Create an activation and print its join token, once. Anyone with the token can enroll
 up to --limit hosts until it expires. The hosts get the activation's labels.
@@ -52,31 +52,31 @@ Examples:
 					opt.Address.Define("`ADDRESS` (DNS name or IP, optional :PORT) for joining hosts to contact instead of the voters' addresses; may be repeated"),
 					opt.TokenFile.Define("write the token to a new `FILE` instead of stdout"),
 				}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 0, 0, kit.FormChecked(e.activationCreate)),
-			kit.Leaf(&cli.Command{
+			}, 0, 0, kit.FormChecked(activationCreate)),
+			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list activations",
 				Description: `Example:
   fleet activation ls` + kit.RequestExits,
 				Flags: kit.ReadFlags(),
-			}, 0, 0, e.Connected(e.activationLs)),
-			kit.Leaf(&cli.Command{
+			}, 0, 0, kit.Connected(activationLs)),
+			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "ACTIVATION", Usage: "show an activation",
 				Description: `Example:
   fleet activation show 6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b` + kit.RequestExits,
 				Flags: kit.ReadFlags(),
-			}, 1, 1, e.activationShow),
-			kit.Leaf(&cli.Command{
+			}, 1, 1, activationShow),
+			env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "ACTIVATION...",
 				Usage: "revoke activations; hosts that already joined stay",
 				Description: `Example:
   fleet activation rm 6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b` + kit.RequestExits,
 				Flags: kit.Flags(kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 1, -1, e.ActivationRm),
+			}, 1, -1, ActivationRm),
 		},
 	}
 }
 
-func (e *CLI) activationCreate(c *cli.Context) error {
+func activationCreate(env *kit.Env, c *cli.Context) error {
 	if kit.Opt.Output.Get(c) == kit.FormName && opt.TokenFile.Get(c) == "" {
 		return kit.Usagef("-o name requires --token-file: it prints only the activation ID, so the token would be lost").
 			WithHint("save the token with --token-file FILE, or print both with -o json")
@@ -86,7 +86,7 @@ func (e *CLI) activationCreate(c *cli.Context) error {
 		return err
 	}
 
-	api, err := e.Connect(c)
+	api, err := env.Connect(c)
 	if err != nil {
 		return err
 	}
@@ -97,11 +97,11 @@ func (e *CLI) activationCreate(c *cli.Context) error {
 	}
 
 	if made.Existed {
-		e.Say("nothing to do: the activation already exists")
+		env.Say("nothing to do: the activation already exists")
 	} else if n := made.Replaces; n != nil {
-		e.Say(fmt.Sprintf("the host that joins with this token replaces %s (%s), which is then removed from the fleet", n.Name, n.InstanceId))
+		env.Say(fmt.Sprintf("the host that joins with this token replaces %s (%s), which is then removed from the fleet", n.Name, n.InstanceId))
 	}
-	return e.printActivation(c, made.Token, o.TokenFile)
+	return printActivation(env, c, made.Token, o.TokenFile)
 }
 
 func activationOptions(c *cli.Context) (*access.ActivationOptions, error) {
@@ -156,25 +156,25 @@ type activationResult struct {
 	TokenFile    string `json:"TokenFile,omitempty"`
 }
 
-func (e *CLI) printActivation(c *cli.Context, token identity.JoinToken, path string) error {
+func printActivation(env *kit.Env, c *cli.Context, token identity.JoinToken, path string) error {
 	r := activationResult{ActivationId: string(token.Activation), TokenFile: path}
 	if path == "" {
 		r.Token = token.Encode()
 	}
 
-	return e.Print(c, kit.Result{Value: r, Names: []string{r.ActivationId}, Table: func(w io.Writer) {
+	return env.Print(c, kit.Result{Value: r, Names: []string{r.ActivationId}, Table: func(w io.Writer) {
 		if path == "" {
 			fmt.Fprintln(w, r.Token)
-			fmt.Fprintf(e.Err, "created activation %s; the token is not shown again. Run this on the host and enter the token:\n"+
+			fmt.Fprintf(env.Err, "created activation %s; the token is not shown again. Run this on the host and enter the token:\n"+
 				"  fleet join\n", r.ActivationId)
 			return
 		}
 		fmt.Fprintln(w, r.ActivationId)
-		fmt.Fprintf(e.Err, "token written to %s. Copy it to the host and run:\n  fleet join --token-file %s\n", path, filepath.Base(path))
+		fmt.Fprintf(env.Err, "token written to %s. Copy it to the host and run:\n  fleet join --token-file %s\n", path, filepath.Base(path))
 	}})
 }
 
-func (e *CLI) activationLs(c *cli.Context, api *client.Client) error {
+func activationLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 	all, err := access.Activations(c.Context, api)
 	if err != nil {
 		return err
@@ -183,10 +183,10 @@ func (e *CLI) activationLs(c *cli.Context, api *client.Client) error {
 	ids := operator.Map(all, func(a ssm.Activation) string { return a.ActivationId })
 	t := kit.NewTable("ACTIVATION", "USED", "EXPIRES", "BY", "NAME", "LABELS", "REPLACES", "DESCRIPTION")
 	for _, a := range all {
-		t.Add(a.ActivationId, usedText(a), e.expiry(a), a.Operator, a.DefaultInstanceName,
+		t.Add(a.ActivationId, usedText(a), expiry(env, a), a.Operator, a.DefaultInstanceName,
 			kit.LabelText(labelsOf(a.Tags)), kit.FirstOf(a.ReplacesName, a.Replaces), a.Description)
 	}
-	return e.Print(c, kit.Result{Value: ssm.DescribeActivationsResult{ActivationList: all}, Names: ids, Table: t.Write})
+	return env.Print(c, kit.Result{Value: ssm.DescribeActivationsResult{ActivationList: all}, Names: ids, Table: t.Write})
 }
 
 func usedText(a ssm.Activation) string {
@@ -201,14 +201,14 @@ func labelsOf(tags []ssm.Tag) map[string]string {
 	return labels
 }
 
-func (e *CLI) activationShow(c *cli.Context) error {
+func activationShow(env *kit.Env, c *cli.Context) error {
 	id, err := fleet.ParseActivationID(c.Args().First())
 	if err != nil {
 		return err
 	}
 
 	var page ssm.DescribeActivationsResult
-	err = kit.CallOnce(e.Env, c, ops.DescribeActivations, ssm.DescribeActivationsRequest{
+	err = kit.CallOnce(env, c, ops.DescribeActivations, ssm.DescribeActivationsRequest{
 		Filters: []ssm.DescribeActivationsFilter{{FilterKey: "ActivationIds", FilterValues: []string{string(id)}}},
 	}, &page)
 	if err != nil {
@@ -220,7 +220,7 @@ func (e *CLI) activationShow(c *cli.Context) error {
 	}
 
 	a := page.ActivationList[0]
-	return e.Print(c, kit.Result{Value: a, Names: []string{a.ActivationId}, Table: func(w io.Writer) {
+	return env.Print(c, kit.Result{Value: a, Names: []string{a.ActivationId}, Table: func(w io.Writer) {
 		replaces := a.Replaces
 		if a.ReplacesName != "" {
 			replaces = fmt.Sprintf("%s (%s)", a.ReplacesName, a.Replaces)
@@ -230,7 +230,7 @@ func (e *CLI) activationShow(c *cli.Context) error {
 			"used", usedText(a),
 			"created", kit.Date(fleet.Instant(a.CreatedDate)),
 			"by", a.Operator,
-			"expires", kit.Date(fleet.Instant(a.ExpirationDate))+", "+e.expiry(a),
+			"expires", kit.Date(fleet.Instant(a.ExpirationDate))+", "+expiry(env, a),
 			"name", a.DefaultInstanceName,
 			"labels", kit.LabelText(labelsOf(a.Tags)),
 			"replaces", replaces,
@@ -240,11 +240,11 @@ func (e *CLI) activationShow(c *cli.Context) error {
 
 // expiry formats the time until an activation expires. The server's Expired flag overrides the
 // local clock.
-func (e *CLI) expiry(a ssm.Activation) string {
+func expiry(env *kit.Env, a ssm.Activation) string {
 	if a.Expired {
 		return "expired"
 	}
-	return kit.Until(e.Now(), fleet.Instant(a.ExpirationDate))
+	return kit.Until(env.Now(), fleet.Instant(a.ExpirationDate))
 }
 
 // revokedActivations is the JSON output of "activation rm".
@@ -252,14 +252,14 @@ type revokedActivations struct {
 	ActivationIds []string `json:"ActivationIds"`
 }
 
-func (e *CLI) ActivationRm(c *cli.Context) error {
+func ActivationRm(env *kit.Env, c *cli.Context) error {
 	for _, id := range c.Args().Slice() {
 		if _, err := fleet.ParseActivationID(id); err != nil {
 			return err
 		}
 	}
 
-	api, err := e.Connect(c)
+	api, err := env.Connect(c)
 	if err != nil {
 		return err
 	}
@@ -284,16 +284,16 @@ func (e *CLI) ActivationRm(c *cli.Context) error {
 	for _, id := range c.Args().Slice() {
 		err := access.RevokeActivation(c.Context, api, id)
 		if fleet.KindOf(err) == fleet.NotFound {
-			_ = e.IgnoreNotFound(err) // prints the note
+			_ = env.IgnoreNotFound(err) // prints the note
 			continue
 		}
 		if err != nil {
-			list(e.Err) // report those revoked before the error
+			list(env.Err) // report those revoked before the error
 			return err
 		}
 		revoked.ActivationIds = append(revoked.ActivationIds, id)
 	}
-	return e.Print(c, kit.Result{Value: revoked, Names: revoked.ActivationIds, Table: list})
+	return env.Print(c, kit.Result{Value: revoked, Names: revoked.ActivationIds, Table: list})
 }
 
 var activationSource = kit.Source{Key: "activations", Valid: kit.Parses(fleet.ParseActivationID), Ask: activationCompletions}

@@ -23,12 +23,12 @@ import (
 	"fleet/node/ssm"
 )
 
-func (e *CLI) NodeCommand() *cli.Command {
-	e.Offer(kit.OneOf(fleet.PingOnline, fleet.PingConnectionLost, fleet.PingUnknown), "STATUS")
+func NodeCommand(env *kit.Env) *cli.Command {
+	env.Offer(kit.OneOf(fleet.PingOnline, fleet.PingConnectionLost, fleet.PingUnknown), "STATUS")
 	return &cli.Command{
 		Name: "node", Aliases: []string{"nodes"}, Category: kit.CategoryNouns, Usage: "manage hosts",
 		Subcommands: []*cli.Command{
-			kit.Leaf(&cli.Command{
+			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, ArgsUsage: "[NODE...]", Usage: "list hosts",
 				Description: `Lists hosts. NODE is a name, an ID or a node set, as in "fleet run". Without an
 operator credential, shows this host's local copy and its age.
@@ -42,8 +42,8 @@ Examples:
 					opt.Search.Define("only hosts that match every word of `TEXT`: a node set, KEY=VALUE, or part of a name, address or label value"),
 					opt.Removed.Define("list hosts that were removed or left the fleet"),
 				}, kit.StaleFlag(), kit.SocketFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 0, -1, e.nodeLs),
-			kit.Leaf(&cli.Command{
+			}, 0, -1, nodeLs),
+			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NODE", Usage: "show one host",
 				Description: `Shows a host. "hostname" is the machine's own name, as of its last inventory. Its name
 in the fleet changes only with "fleet node rename".
@@ -54,8 +54,8 @@ older agent. For all hosts, query the table session_policy.
 Example:
   fleet node show web1` + kit.RequestExits,
 				Flags: kit.ReadFlags(),
-			}, 1, 1, e.Connected(e.nodeShow)),
-			kit.Leaf(&cli.Command{
+			}, 1, 1, kit.Connected(nodeShow)),
+			env.Leaf(&cli.Command{
 				Name: "label", ArgsUsage: "NODE KEY=VALUE... [KEY-...]", Usage: "set or remove host labels",
 				Description: `Sets a label with KEY=VALUE, or removes it with KEY-. Only operators can set labels,
 because labels select hosts for commands. NODE may be a node set.
@@ -65,8 +65,8 @@ Examples:
   fleet node label 'web[02-04]' role=web
   fleet node label web1 rack-` + kit.RequestExits,
 				Flags: kit.Flags(kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 2, -1, e.nodeLabel),
-			kit.Leaf(&cli.Command{
+			}, 2, -1, nodeLabel),
+			env.Leaf(&cli.Command{
 				Name: "rename", ArgsUsage: "NODE NAME", Usage: "rename a host",
 				Description: `Changes a host's name in the fleet, not its system hostname. Names need not be
 unique; IDs are.
@@ -74,8 +74,8 @@ unique; IDs are.
 Example:
   fleet node rename mi-0123456789abcdef0 web1` + kit.RequestExits,
 				Flags: kit.Flags(kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 2, 2, e.nodeRename),
-			e.nodeRmCommand(),
+			}, 2, 2, nodeRename),
+			nodeRmCommand(env),
 		},
 	}
 }
@@ -84,7 +84,7 @@ func labelFlag() []cli.Flag {
 	return []cli.Flag{kit.Opt.Label.Define("only hosts with the label `KEY=VALUE`; KEY=A,B matches either, KEY!=VALUE negates; if repeated, all must match", "l")}
 }
 
-func (e *CLI) nodeLs(c *cli.Context) error {
+func nodeLs(env *kit.Env, c *cli.Context) error {
 	labels, without, err := kit.LabelFilters(c)
 	if err != nil {
 		return err
@@ -107,9 +107,9 @@ func (e *CLI) nodeLs(c *cli.Context) error {
 	// The local copy is always listed in full, so it cannot stand in for a filtered list.
 	selectsHosts := len(req.Nodes) > 0 || len(kit.Opt.Label.Get(c)) > 0 || opt.Search.IsSet(c)
 	selectsStatus := len(req.PingStatus) > 0 || req.Removed
-	api, err := e.Connect(c)
+	api, err := env.Connect(c)
 	if kit.IsNoCredential(err) && !selectsHosts && !selectsStatus {
-		return e.localNodes(c, err)
+		return localNodes(env, c, err)
 	}
 	if err != nil {
 		return err
@@ -133,7 +133,7 @@ func (e *CLI) nodeLs(c *cli.Context) error {
 	}
 	if len(nodes) == 0 && !req.Removed {
 		if suggestion := targets.SuggestLabel(c.Context, api, labels); suggestion != "" {
-			e.Notes([]string{"a label matches no host; " + suggestion})
+			env.Notes([]string{"a label matches no host; " + suggestion})
 		}
 	}
 
@@ -141,33 +141,33 @@ func (e *CLI) nodeLs(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	e.Notes(notes)
+	env.Notes(notes)
 	nodes = slices.DeleteFunc(nodes, func(n fleet.NodeView) bool {
 		outsideSet := named != nil && named[n.InstanceId] == ""
 		return outsideSet || targets.HasAny(n, without)
 	})
 	if len(nodes) == 0 {
-		e.NoteHidden(c, api)
+		env.NoteHidden(c, api)
 	}
 
-	return e.Print(c, kit.Result{
+	return env.Print(c, kit.Result{
 		Value: fleet.DescribeNodesResult{Nodes: nodes}, Names: targets.IDs(nodes),
 		Table: func(w io.Writer) {
 			if req.Removed {
-				e.removedTable(w, nodes)
+				removedTable(env, w, nodes)
 			} else {
-				e.nodeTable(w, nodes)
+				nodeTable(env, w, nodes)
 			}
 		},
 	})
 }
 
-func (e *CLI) nodeTable(w io.Writer, nodes []fleet.NodeView) {
+func nodeTable(env *kit.Env, w io.Writer, nodes []fleet.NodeView) {
 	slices.SortFunc(nodes, targets.ByName)
 	t := kit.NewTable("NAME", "ID", "ROLE", "STATUS", "HEARD", "REACH", "ADDRESS", "VERSION", "LABELS")
 	byID := targets.NamesByID(nodes)
 	for _, n := range nodes {
-		t.Add(n.Name, string(n.InstanceId), kit.RoleText(n.Role, n.Leader), n.PingStatus, kit.Ago(e.Now(), n.LastPing),
+		t.Add(n.Name, string(n.InstanceId), kit.RoleText(n.Role, n.Leader), n.PingStatus, kit.Ago(env.Now(), n.LastPing),
 			kit.ReachText(n.Reach, byID[n.ReachVia]), n.Address, n.AgentVersion, kit.LabelText(n.Labels))
 	}
 	t.Write(w)
@@ -179,7 +179,7 @@ func (e *CLI) nodeTable(w io.Writer, nodes []fleet.NodeView) {
 		}
 	}
 	for _, code := range slices.Sorted(maps.Keys(warn)) {
-		e.WarningLines([]fleet.Warning{{
+		env.WarningLines([]fleet.Warning{{
 			Message: nodeset.Fold(warn[code]) + ": " + code,
 			Remedy:  "for details, run fleet status on the host",
 		}})
@@ -187,18 +187,18 @@ func (e *CLI) nodeTable(w io.Writer, nodes []fleet.NodeView) {
 }
 
 // localNodes lists the local agent's copy of the hosts, which needs no credential.
-func (e *CLI) localNodes(c *cli.Context, noCredential error) error {
+func localNodes(env *kit.Env, c *cli.Context, noCredential error) error {
 	if err := kit.CheckForm(c); err != nil {
 		return err
 	}
-	local, err := e.Local(c).Nodes(c.Context)
+	local, err := env.Local(c).Nodes(c.Context)
 	if err != nil {
 		return noCredential
 	}
 
 	names := operator.Map(local.Nodes, func(n fleet.LocalNode) string { return string(n.InstanceId) })
-	fmt.Fprintf(e.Err, "showing this host's local copy, last confirmed %s (no operator credential)\n", kit.Ago(e.Now(), local.AsOf))
-	return e.Print(c, kit.Result{Value: local, Names: names, Table: func(w io.Writer) {
+	fmt.Fprintf(env.Err, "showing this host's local copy, last confirmed %s (no operator credential)\n", kit.Ago(env.Now(), local.AsOf))
+	return env.Print(c, kit.Result{Value: local, Names: names, Table: func(w io.Writer) {
 		slices.SortFunc(local.Nodes, func(a, b fleet.LocalNode) int { return nodeset.Compare(a.Name, b.Name) })
 		t := kit.NewTable("NAME", "ID", "ROLE", "GOSSIP", "ADDRESS", "LABELS")
 		for _, n := range local.Nodes {
@@ -208,13 +208,13 @@ func (e *CLI) localNodes(c *cli.Context, noCredential error) error {
 	}})
 }
 
-func (e *CLI) nodeShow(c *cli.Context, api *client.Client) error {
+func nodeShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 	n, err := targets.OneOrRemoved(c.Context, api, c.Args().First(), false)
 	if err != nil {
 		return err
 	}
 	if n.Removed != nil {
-		return e.showRemoved(c, n)
+		return showRemoved(env, c, n)
 	}
 
 	shown := struct {
@@ -223,13 +223,13 @@ func (e *CLI) nodeShow(c *cli.Context, api *client.Client) error {
 		Hostname      string           `json:"Hostname,omitempty"` // absent if unknown
 	}{n, sessions.PolicyOf(c.Context, api, n.InstanceId), query.Hostname(c.Context, api, n.InstanceId)}
 
-	return e.Print(c, kit.Result{Value: shown, Names: []string{string(n.InstanceId)}, Table: func(w io.Writer) {
+	return env.Print(c, kit.Result{Value: shown, Names: []string{string(n.InstanceId)}, Table: func(w io.Writer) {
 		kit.Properties(w,
 			"name", n.Name,
 			"ID", string(n.InstanceId),
 			"role", kit.RoleText(n.Role, n.Leader),
 			"status", n.PingStatus,
-			"heard", kit.Ago(e.Now(), n.LastPing),
+			"heard", kit.Ago(env.Now(), n.LastPing),
 			"reach", kit.ReachText(n.Reach, string(n.ReachVia)),
 			"address", n.Address,
 			"version", n.AgentVersion,
@@ -242,8 +242,8 @@ func (e *CLI) nodeShow(c *cli.Context, api *client.Client) error {
 			"hostname", shown.Hostname)
 
 		differs := shown.Hostname != "" && !strings.EqualFold(shown.Hostname, n.Name)
-		if differs && e.OutTTY {
-			e.Notes([]string{"the name in the fleet does not follow the hostname; to change it: fleet node rename " + string(n.InstanceId) + " NAME"})
+		if differs && env.OutTTY {
+			env.Notes([]string{"the name in the fleet does not follow the hostname; to change it: fleet node rename " + string(n.InstanceId) + " NAME"})
 		}
 	}})
 }
@@ -272,12 +272,12 @@ func parseLabelChanges(args []string) (set []ssm.Tag, remove []string, _ error) 
 	return set, remove, nil
 }
 
-func (e *CLI) nodeLabel(c *cli.Context) error {
+func nodeLabel(env *kit.Env, c *cli.Context) error {
 	set, remove, err := parseLabelChanges(c.Args().Tail())
 	if err != nil {
 		return err
 	}
-	api, err := e.Connect(c)
+	api, err := env.Connect(c)
 	if err != nil {
 		return err
 	}
@@ -290,7 +290,7 @@ func (e *CLI) nodeLabel(c *cli.Context) error {
 	if len(remove) > 0 {
 		need = append(need, policy.Request{Operation: policy.RemoveTags})
 	}
-	nodes, err := e.NodesFor(c, api, c.Args().Slice()[:1], need...)
+	nodes, err := env.NodesFor(c, api, c.Args().Slice()[:1], need...)
 	if err != nil {
 		return err
 	}
@@ -304,7 +304,7 @@ func (e *CLI) nodeLabel(c *cli.Context) error {
 	for i := range nodes {
 		if tags, err = targets.ChangeLabels(c.Context, api, nodes[i], set, remove); err != nil {
 			if i > 0 { // report partial progress
-				fmt.Fprintf(e.Err, "%s labeled before the error\n", kit.Count(i, "host"))
+				fmt.Fprintf(env.Err, "%s labeled before the error\n", kit.Count(i, "host"))
 			}
 			return err
 		}
@@ -315,14 +315,14 @@ func (e *CLI) nodeLabel(c *cli.Context) error {
 	if nodeset.IsExpression(c.Args().First()) {
 		value = fleet.DescribeNodesResult{Nodes: nodes}
 	}
-	return e.Print(c, kit.Result{Value: value, Names: targets.IDs(nodes), Table: func(w io.Writer) {
+	return env.Print(c, kit.Result{Value: value, Names: targets.IDs(nodes), Table: func(w io.Writer) {
 		for _, n := range nodes {
 			fmt.Fprintf(w, "%s  %s\n", kit.EscapeCell(n.Name), kit.FirstOf(kit.EscapeCell(kit.LabelText(n.Labels)), "no labels"))
 		}
 	}})
 }
 
-func (e *CLI) nodeRename(c *cli.Context) error {
+func nodeRename(env *kit.Env, c *cli.Context) error {
 	name := c.Args().Get(1)
 	if err := fleet.CheckNodeName(name); err != nil {
 		return kit.Usagef("%s", err)
@@ -331,7 +331,7 @@ func (e *CLI) nodeRename(c *cli.Context) error {
 		return kit.Usagef("invalid name %s: it looks like a node ID", name)
 	}
 
-	api, err := e.Connect(c)
+	api, err := env.Connect(c)
 	if err != nil {
 		return err
 	}
@@ -341,16 +341,16 @@ func (e *CLI) nodeRename(c *cli.Context) error {
 		return err
 	}
 	if was == name {
-		fmt.Fprintf(e.Err, "nothing to do: %s is already named %s\n", n.InstanceId, kit.EscapeCell(name))
-		return e.Print(c, kit.Result{Value: n, Names: []string{string(n.InstanceId)}, Table: func(io.Writer) {}})
+		fmt.Fprintf(env.Err, "nothing to do: %s is already named %s\n", n.InstanceId, kit.EscapeCell(name))
+		return env.Print(c, kit.Result{Value: n, Names: []string{string(n.InstanceId)}, Table: func(io.Writer) {}})
 	}
 
 	// The rename succeeded, so ignore errors from this check for duplicate names.
 	same, err := targets.Describe(c.Context, api, fleet.DescribeNodesRequest{Nodes: []string{name}, Brief: true})
 	if err == nil && len(same) > 1 {
-		e.WarningLines([]fleet.Warning{{Message: fmt.Sprintf("%d hosts are now named %s: refer to them by ID", len(same), name)}})
+		env.WarningLines([]fleet.Warning{{Message: fmt.Sprintf("%d hosts are now named %s: refer to them by ID", len(same), name)}})
 	}
-	return e.Print(c, kit.Result{Value: n, Names: []string{string(n.InstanceId)}, Table: func(w io.Writer) {
+	return env.Print(c, kit.Result{Value: n, Names: []string{string(n.InstanceId)}, Table: func(w io.Writer) {
 		fmt.Fprintf(w, "%s  %s  was %s\n", n.InstanceId, kit.EscapeCell(name), kit.EscapeCell(was))
 	}})
 }

@@ -16,8 +16,8 @@ import (
 	"fleet/node/spec/policy"
 )
 
-func (e *CLI) nodeRmCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func nodeRmCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "rm", Aliases: []string{"delete", "remove"}, ArgsUsage: "NODE...", Usage: "permanently remove hosts from the fleet",
 		Description: `Remove hosts, revoke their keys and close their connections to the voters. Their
 unfinished commands end as Undeliverable or Interrupted. Voters cannot be removed.
@@ -31,20 +31,20 @@ Examples:
   fleet node rm web7
   fleet node rm mi-0123456789abcdef0 'web[08-12]' --yes` + kit.RequestExits,
 		Flags: kit.Flags(kit.YesFlag("skip the confirmation prompt"), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-	}, 1, -1, e.Connected(e.NodeRm))
+	}, 1, -1, kit.Connected(NodeRm))
 }
 
-func (e *CLI) NodeRm(c *cli.Context, api *client.Client) error {
+func NodeRm(env *kit.Env, c *cli.Context, api *client.Client) error {
 	args := c.Args().Slice()
 	need := policy.Request{Operation: "DeregisterManagedInstance"}
-	nodes, err := e.NodesFor(c, api, args, need) // resolve all hosts before removing any
+	nodes, err := env.NodesFor(c, api, args, need) // resolve all hosts before removing any
 	if targets.IsMissing(err) {
 		// Skip hosts that are already removed, so that the command can be repeated.
-		args = access.NotRemoved(c.Context, api, args, e.Say)
+		args = access.NotRemoved(c.Context, api, args, env.Say)
 		if len(args) == 0 {
 			return nil
 		}
-		nodes, err = e.NodesFor(c, api, args, need)
+		nodes, err = env.NodesFor(c, api, args, need)
 	}
 	if err != nil {
 		return err
@@ -57,7 +57,7 @@ func (e *CLI) NodeRm(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	if err := e.ConfirmUnlessYes(c, removalQuestion(api.FleetName(), nodes)); err != nil {
+	if err := env.ConfirmUnlessYes(c, removalQuestion(api.FleetName(), nodes)); err != nil {
 		return err
 	}
 
@@ -68,10 +68,10 @@ func (e *CLI) NodeRm(c *cli.Context, api *client.Client) error {
 		}
 	}
 	if err != nil {
-		list(e.Err) // report those removed before the error
+		list(env.Err) // report those removed before the error
 		return err
 	}
-	return e.Print(c, kit.Result{Value: fleet.DescribeNodesResult{Nodes: removed}, Names: targets.IDs(removed), Table: list})
+	return env.Print(c, kit.Result{Value: fleet.DescribeNodesResult{Nodes: removed}, Names: targets.IDs(removed), Table: list})
 }
 
 func removalQuestion(fleetName string, nodes []fleet.NodeView) string {
@@ -88,7 +88,7 @@ func removalQuestion(fleetName string, nodes []fleet.NodeView) string {
 }
 
 // removedTable lists hosts that were removed from the fleet.
-func (e *CLI) removedTable(w io.Writer, nodes []fleet.NodeView) {
+func removedTable(env *kit.Env, w io.Writer, nodes []fleet.NodeView) {
 	t := kit.NewTable("NAME", "ID", "REMOVED", "BY", "ENROLLED", "LABELS")
 	for _, n := range nodes {
 		if n.Removed == nil {
@@ -110,8 +110,8 @@ func removedBy(r *fleet.RemovedView) string {
 }
 
 // showRemoved prints a host that is no longer in the fleet.
-func (e *CLI) showRemoved(c *cli.Context, n *fleet.NodeView) error {
-	return e.Print(c, kit.Result{Value: n, Names: []string{string(n.InstanceId)}, Table: func(w io.Writer) {
+func showRemoved(env *kit.Env, c *cli.Context, n *fleet.NodeView) error {
+	return env.Print(c, kit.Result{Value: n, Names: []string{string(n.InstanceId)}, Table: func(w io.Writer) {
 		kit.Properties(w,
 			"name", n.Name,
 			"ID", string(n.InstanceId),

@@ -18,26 +18,26 @@ import (
 	"fleet/node/trust/ops"
 )
 
-func (e *CLI) TargetCommand() *cli.Command {
-	e.Offer(targetSource.Complete, "TARGET", "--target", "target NAME")
-	e.Offer(kit.CommaList(completeSet), "SET")
+func TargetCommand(env *kit.Env) *cli.Command {
+	env.Offer(targetSource.Complete, "TARGET", "--target", "target NAME")
+	env.Offer(kit.CommaList(completeSet), "SET")
 	return &cli.Command{
 		Name: "target", Aliases: []string{"targets"}, Category: kit.CategoryNouns, Usage: "manage saved targets",
 		Subcommands: []*cli.Command{
-			kit.Leaf(&cli.Command{
+			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list saved targets",
 				Description: `Examples:
   fleet target ls
   fleet target ls -o name` + kit.RequestExits,
 				Flags: kit.ReadFlags(),
-			}, 0, 0, e.Connected(e.targetLs)),
-			kit.Leaf(&cli.Command{
+			}, 0, 0, kit.Connected(targetLs)),
+			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME", Usage: "show a saved target and the hosts it currently selects",
 				Description: `Example:
   fleet target show web` + kit.RequestExits,
 				Flags: kit.ReadFlags(),
-			}, 1, 1, e.Connected(e.targetShow)),
-			kit.Leaf(&cli.Command{
+			}, 1, 1, kit.Connected(targetShow)),
+			env.Leaf(&cli.Command{
 				Name: "put", ArgsUsage: "NAME [SET...]", Usage: "create or replace a saved target",
 				Description: `Saves a selection for use as --target NAME, or as @NAME in a node set. SET is a node
 set as in "fleet run" and may include other targets (@db). Labels narrow SET, or
@@ -53,22 +53,22 @@ Examples:
 					kit.Opt.Label.Define("select hosts with the label `KEY=VALUE`; KEY=A,B matches either; if repeated, all must match", "l"),
 					opt.Description.Define("`TEXT` that describes the target"),
 				}, kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 1, -1, e.targetPut),
-			kit.Leaf(&cli.Command{
+			}, 1, -1, targetPut),
+			env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete saved targets",
 				Description: `Deletes saved targets. Hosts and command history are not affected.
 
 Example:
   fleet target rm web` + kit.RequestExits,
 				Flags: kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 1, -1, kit.RemoveEach(e.Env, fleet.ParseTargetName, ops.DeleteTarget, func(name fleet.TargetName) fleet.DeleteTargetRequest {
+			}, 1, -1, kit.RemoveEach(fleet.ParseTargetName, ops.DeleteTarget, func(name fleet.TargetName) fleet.DeleteTargetRequest {
 				return fleet.DeleteTargetRequest{Name: name}
 			})),
 		},
 	}
 }
 
-func (e *CLI) targetLs(c *cli.Context, api *client.Client) error {
+func targetLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 	all, err := targets.ListSaved(c.Context, api)
 	if err != nil {
 		return err
@@ -79,7 +79,7 @@ func (e *CLI) targetLs(c *cli.Context, api *client.Client) error {
 	for _, s := range all {
 		t.Add(string(s.Name), kit.Cut(s.NodeSet, 40), selectorText(s.Targets), kit.Date(s.Modified), string(s.Operator), s.Description)
 	}
-	return e.Print(c, kit.Result{Value: fleet.DescribeTargetsResult{Targets: all}, Names: names, Table: t.Write})
+	return env.Print(c, kit.Result{Value: fleet.DescribeTargetsResult{Targets: all}, Names: names, Table: t.Write})
 }
 
 // selectorText writes selectors as they are typed: "env=prod,test rack".
@@ -95,7 +95,7 @@ func selectorText(selectors []fleet.Target) string {
 	return strings.Join(all, " ")
 }
 
-func (e *CLI) targetShow(c *cli.Context, api *client.Client) error {
+func targetShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 	t, err := targets.FindSaved(c.Context, api, c.Args().First())
 	if err != nil {
 		return err
@@ -105,8 +105,8 @@ func (e *CLI) targetShow(c *cli.Context, api *client.Client) error {
 		return err
 	}
 
-	e.Notes(d.Notes)
-	return e.Print(c, kit.Result{Value: d, Names: targets.IDs(d.Nodes), Table: func(w io.Writer) {
+	env.Notes(d.Notes)
+	return env.Print(c, kit.Result{Value: d, Names: targets.IDs(d.Nodes), Table: func(w io.Writer) {
 		t := d.Target
 		kit.Properties(w,
 			"name", string(t.Name),
@@ -124,7 +124,7 @@ func (e *CLI) targetShow(c *cli.Context, api *client.Client) error {
 	}})
 }
 
-func (e *CLI) targetPut(c *cli.Context) error {
+func targetPut(env *kit.Env, c *cli.Context) error {
 	name, err := fleet.ParseTargetName(c.Args().First())
 	if err != nil {
 		return err
@@ -152,7 +152,7 @@ func (e *CLI) targetPut(c *cli.Context) error {
 			WithHint("give a node set, as in fleet target put %s 'web[01-20]', or --label KEY=VALUE", name)
 	}
 
-	api, err := e.Connect(c)
+	api, err := env.Connect(c)
 	if err != nil {
 		return err
 	}
@@ -162,8 +162,8 @@ func (e *CLI) targetPut(c *cli.Context) error {
 		return err
 	}
 
-	e.Notes(m.Notes)
-	return e.Print(c, kit.Result{Value: m.Target, Names: []string{string(name)}, Table: func(w io.Writer) {
+	env.Notes(m.Notes)
+	return env.Print(c, kit.Result{Value: m.Target, Names: []string{string(name)}, Table: func(w io.Writer) {
 		hosts := kit.Count(len(m.Nodes), "host") + "  " + nodeset.Fold(targets.Names(m.Nodes))
 		fmt.Fprintf(w, "%s  %s\n", name, kit.EscapeCell(strings.TrimSpace(hosts)))
 	}})

@@ -19,19 +19,13 @@ import (
 	"fleet/node/spec/distributor"
 )
 
-// CLI adds this package's methods to kit.Env, the environment of the running command.
-type CLI struct{ *kit.Env }
-
-// On wraps e so that this package's methods can be called on it.
-func On(e *kit.Env) *CLI { return &CLI{e} }
-
 // PackageCommand returns "fleet package".
-func (e *CLI) PackageCommand() *cli.Command {
-	e.Offer(kit.StoredNames(fleet.PackageType), "package show NAME", "package default NAME", "package rm NAME")
+func PackageCommand(env *kit.Env) *cli.Command {
+	env.Offer(kit.StoredNames(fleet.PackageType), "package show NAME", "package default NAME", "package rm NAME")
 	return &cli.Command{
 		Name: "package", Category: kit.CategoryNouns, Usage: "store your own software for hosts to install, as in SSM Distributor",
 		Subcommands: []*cli.Command{
-			kit.Interruptible(kit.Leaf(&cli.Command{
+			kit.Interruptible(env.Leaf(&cli.Command{
 				Name: "put", ArgsUsage: "DIR", Usage: "store a version of a package",
 				Description: `DIR has a manifest.json in the format of SSM Distributor, and the zip archives that it
 lists. Only archives that the voters lack are uploaded. No host changes until it runs the
@@ -45,61 +39,62 @@ Examples:
 				Flags: kit.Flags([]cli.Flag{
 					stored.Opt.Name.Define("the package's `NAME` (default: the name of DIR)"),
 				}, kit.OutputFlag(), kit.ClientFlags()),
-			}, 1, 1, e.Connected(e.put))),
-			kit.Leaf(&cli.Command{
+			}, 1, 1, kit.Connected(put))),
+			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list the stored packages",
 				Description: `Shows the default version of each package.
 
 Examples:
   fleet package ls
   fleet query 'SELECT node, Name, Version, Status FROM component'    what hosts have installed` + kit.RequestExits, Flags: kit.ReadFlags(),
-			}, 0, 0, e.Connected(e.ls)),
-			kit.Leaf(&cli.Command{
+			}, 0, 0, kit.Connected(ls)),
+			env.Leaf(&cli.Command{
 				Name: "show", ArgsUsage: "NAME", Usage: "list the versions of a package, and the platforms of each",
 				Description: "Example:\n  fleet package show my-agent" + kit.RequestExits, Flags: kit.ReadFlags(),
-			}, 1, 1, e.Connected(e.show)),
-			kit.Leaf(&cli.Command{
+			}, 1, 1, kit.Connected(show)),
+			env.Leaf(&cli.Command{
 				Name: "default", ArgsUsage: "NAME VERSION", Usage: "choose the version that hosts install if none is specified",
 				Description: `VERSION is the version in a manifest, or "latest" to always use the one stored last.
 
 Examples:
   fleet package default my-agent 1.0.1
   fleet package default my-agent latest` + kit.RequestExits, Flags: kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 2, 2, e.Connected(func(c *cli.Context, api *client.Client) error {
-				return stored.On(e.Env).IfUnchanged(packages.SetDefault(c.Context, api, c.Args().Get(0), c.Args().Get(1)))
+			}, 2, 2, kit.Connected(func(env *kit.Env, c *cli.Context, api *client.Client) error {
+				changed, err := packages.SetDefault(c.Context, api, c.Args().Get(0), c.Args().Get(1))
+				return stored.IfUnchanged(env, changed, err)
 			})),
-			kit.Leaf(&cli.Command{
+			env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete packages and all their versions",
 				Description: `Hosts keep what they have installed, and can still uninstall it. Windows and associations
 that install the package fail from now on.
 
 Example:
   fleet package rm my-agent` + kit.RequestExits, Flags: kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 1, -1, e.Connected(func(c *cli.Context, api *client.Client) error {
-				return stored.On(e.Env).DefinitionRm(c, api, &stored.Noun{Type: fleet.PackageType})
+			}, 1, -1, kit.Connected(func(env *kit.Env, c *cli.Context, api *client.Client) error {
+				return stored.DefinitionRm(env, c, api, &stored.Noun{Type: fleet.PackageType})
 			})),
 		},
 	}
 }
 
-func (e *CLI) put(c *cli.Context, api *client.Client) error {
+func put(env *kit.Env, c *cli.Context, api *client.Client) error {
 	source, err := packages.Folder(c.Args().First())
 	if err != nil {
 		return err
 	}
 	source.Name = kit.FirstOf(stored.Opt.Name.Get(c), source.Name)
 
-	progress, stop := e.Progress()
+	progress, stop := env.Progress()
 	ctx := client.WithReviewer(c.Context, func(ctx context.Context, api *client.Client, changes []fleet.ProposedChange) error {
 		stop() // the upload has ended
-		return e.WarnOfConsequences(ctx, api, changes)
+		return env.WarnOfConsequences(ctx, api, changes)
 	})
-	u, done, err := packages.Put(ctx, api, source, stores.Transfer{Dial: e.Dial, Now: e.Now, Progress: progress})
+	u, done, err := packages.Put(ctx, api, source, stores.Transfer{Dial: env.Dial, Now: env.Now, Progress: progress})
 	stop()
 	if err != nil {
 		return err
 	}
-	e.QueryWarnings(u.Notes...)
+	env.QueryWarnings(u.Notes...)
 
 	all, err := packages.Versions(c.Context, api, source.Name)
 	if err != nil {
@@ -108,35 +103,35 @@ func (e *CLI) put(c *cli.Context, api *client.Client) error {
 	for _, v := range all {
 		pushedOut := !done.Unchanged && v.Number+distributor.MaxVersions == done.Version
 		if v.Default && v.Number != done.Version {
-			e.Say(fmt.Sprintf("the default version remains %s; change it with: fleet package default %s %s", v.Version, v.Name, u.Version))
+			env.Say(fmt.Sprintf("the default version remains %s; change it with: fleet package default %s %s", v.Version, v.Name, u.Version))
 		} else if v.Status == packages.Expired && pushedOut {
-			e.Say(fmt.Sprintf("version %s has expired: a package keeps its newest %d versions", v.Version, distributor.MaxVersions))
+			env.Say(fmt.Sprintf("version %s has expired: a package keeps its newest %d versions", v.Version, distributor.MaxVersions))
 		}
 	}
 
 	all = slices.DeleteFunc(all, func(v packages.Version) bool { return v.Number != done.Version })
-	err = e.printVersions(c, all)
-	return stored.On(e.Env).IfUnchanged(!done.Unchanged || u.Restored, err)
+	err = printVersions(env, c, all)
+	return stored.IfUnchanged(env, !done.Unchanged || u.Restored, err)
 }
 
-func (e *CLI) ls(c *cli.Context, api *client.Client) error {
+func ls(env *kit.Env, c *cli.Context, api *client.Client) error {
 	all, err := packages.List(c.Context, api)
 	if err != nil {
 		return err
 	}
-	return e.printVersions(c, all)
+	return printVersions(env, c, all)
 }
 
-func (e *CLI) printVersions(c *cli.Context, all []packages.Version) error {
+func printVersions(env *kit.Env, c *cli.Context, all []packages.Version) error {
 	t := kit.NewTable("NAME", "VERSION", "SIZE", "STATUS", "CHANGED", "BY")
 	for _, v := range all {
 		t.Add(v.Name, v.Version, operator.Size(uint64(v.Size)), v.Status, kit.Date(v.Modified), string(v.Operator))
 	}
 	names := operator.Map(all, func(v packages.Version) string { return v.Name })
-	return e.Print(c, kit.Result{Value: map[string]any{"Packages": all}, Names: names, Table: t.Write})
+	return env.Print(c, kit.Result{Value: map[string]any{"Packages": all}, Names: names, Table: t.Write})
 }
 
-func (e *CLI) show(c *cli.Context, api *client.Client) error {
+func show(env *kit.Env, c *cli.Context, api *client.Client) error {
 	all, err := packages.Versions(c.Context, api, c.Args().First())
 	if err != nil {
 		return err
@@ -144,7 +139,7 @@ func (e *CLI) show(c *cli.Context, api *client.Client) error {
 	slices.Reverse(all)
 
 	names := operator.Map(all, func(v packages.Version) string { return v.Version })
-	return e.Print(c, kit.Result{Value: map[string]any{"Versions": all}, Names: names, Table: func(w io.Writer) {
+	return env.Print(c, kit.Result{Value: map[string]any{"Versions": all}, Names: names, Table: func(w io.Writer) {
 		t := kit.NewTable("VERSION", "DEFAULT", "SIZE", "STATUS", "CHANGED", "BY", "PLATFORMS")
 		for _, v := range all {
 			var isDefault string

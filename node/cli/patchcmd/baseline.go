@@ -31,8 +31,8 @@ var baselines = &stored.Noun{
 	Show: func(w io.Writer, v *fleet.DefinitionView) { fmt.Fprintf(w, "\n%s", kit.Escape(v.Content)) },
 }
 
-func (e *CLI) BaselineCommand() *cli.Command {
-	put := kit.Leaf(&cli.Command{
+func BaselineCommand(env *kit.Env) *cli.Command {
+	put := env.Leaf(&cli.Command{
 		Name: "put", ArgsUsage: "FILE...", Usage: "create or update patch baselines",
 		Description: `Stores patch baselines, which define the patches that hosts must have. Use the JSON
 or YAML output of "aws ssm get-patch-baseline", or this short form:
@@ -55,18 +55,20 @@ Examples:
 		Flags: kit.Flags([]cli.Flag{
 			stored.Opt.Name.Define("baseline `NAME`, instead of the file name (one file only)"),
 		}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-	}, 1, -1, func(c *cli.Context) error {
-		return stored.On(e.Env).PutFiles(c, baselines, definition.CheckBaselineName, e.CheckBaseline)
+	}, 1, -1, func(env *kit.Env, c *cli.Context) error {
+		return stored.PutFiles(env, c, baselines, definition.CheckBaselineName, func(path string, content []byte) (string, error) {
+			return CheckBaseline(env, path, content)
+		})
 	})
 
 	return &cli.Command{
 		Name: "baseline", Aliases: []string{"baselines"}, Category: kit.CategoryNouns, Usage: "manage patch baselines",
-		Subcommands: append([]*cli.Command{put}, stored.On(e.Env).DefinitionVerbs(baselines)...),
+		Subcommands: append([]*cli.Command{put}, stored.DefinitionVerbs(env, baselines)...),
 	}
 }
 
-func (e *CLI) CheckBaseline(path string, content []byte) (string, error) {
+func CheckBaseline(env *kit.Env, path string, content []byte) (string, error) {
 	summary, warnings, err := definitions.CheckBaseline(path, content)
-	e.QueryWarnings(warnings...)
+	env.QueryWarnings(warnings...)
 	return summary, err
 }

@@ -53,7 +53,7 @@ func installFlags() []cli.Flag {
 	}
 }
 
-func (e *CLI) PatchCommand() *cli.Command {
+func PatchCommand(env *kit.Env) *cli.Command {
 	with := func(groups ...[]cli.Flag) []cli.Flag {
 		return kit.Flags(kit.SelectFlags(), kit.Flags(groups...), kit.OutputFlag(), kit.ClientFlags())
 	}
@@ -70,7 +70,7 @@ func (e *CLI) PatchCommand() *cli.Command {
 	return &cli.Command{
 		Name: "patch", Aliases: []string{"patches"}, Category: kit.CategoryNouns, Usage: "scan for and install operating system patches",
 		Subcommands: []*cli.Command{
-			kit.Leaf(&cli.Command{
+			env.Leaf(&cli.Command{
 				Name: "status", Aliases: []string{"ls", "list"}, ArgsUsage: "[SET]", Usage: "show missing patches with their severity and age",
 				Description: `Shows the result of each host's last scan or installation, without contacting it.
 A host is unknown if it was never scanned, is offline, has changed since the scan, or
@@ -82,11 +82,11 @@ Examples:
   fleet patch status --label env=prod --max-age 7d
   fleet patch status --at 2026-11-30 -o csv` + kit.RequestExits,
 				Flags: kit.Flags(kit.SelectFlags(), []cli.Flag{
-					querycmd.On(e.Env).AtFlag(),
+					querycmd.AtFlag(env),
 					querycmd.MaxAgeFlag(),
 				}, querycmd.RowsFlag(), kit.ClientFlags()),
-			}, 0, 1, e.patchStatus),
-			kit.Leaf(&cli.Command{
+			}, 0, 1, patchStatus),
+			env.Leaf(&cli.Command{
 				Name: "scan", ArgsUsage: "[SET]", Usage: "scan hosts for missing patches",
 				Description: `Compares the package lists of each host's own mirrors with its baseline (see "fleet
 baseline --help"). Nothing is installed. Without a SET, all hosts are scanned.
@@ -97,8 +97,8 @@ Examples:
   fleet patch scan 'web[01-20]'
   fleet patch scan --label zone=isolated --via gateway1` + patchExits,
 				Flags: with(patchSourceFlags()),
-			}, 0, 1, func(c *cli.Context) error { return e.patchScan(c, false) }),
-			kit.Leaf(&cli.Command{
+			}, 0, 1, func(env *kit.Env, c *cli.Context) error { return patchScan(env, c, false) }),
+			env.Leaf(&cli.Command{
 				Name: "plan", ArgsUsage: "[SET]", Usage: "preview what \"fleet patch install\" would do",
 				Description: `Scans the hosts and lists every upgrade, new package, removal and expected reboot.
 With --baseline, --only, --like or --allow-remove, their patch status is not updated.
@@ -109,8 +109,8 @@ Examples:
 				Flags: with(what(), sending.PhaseFlags("patch"), patchSourceFlags(), []cli.Flag{
 					opt.Strict.Define("exit with 2 if the installation would fail a patch, such as an unavailable version"),
 				}),
-			}, 0, 1, func(c *cli.Context) error { return e.patchScan(c, true) }),
-			kit.Leaf(&cli.Command{
+			}, 0, 1, func(env *kit.Env, c *cli.Context) error { return patchScan(env, c, true) }),
+			env.Leaf(&cli.Command{
 				Name: "install", ArgsUsage: "SET", Usage: "install missing patches, starting with canaries",
 				Description: `Patches the canaries, then the other hosts --concurrency at a time, then the voters
 one at a time, leader last. The first host to get any version is a canary for it.
@@ -144,13 +144,13 @@ Examples:
 					sending.Opt.Detach.Define("let the voters run the rollout; print its ID and exit"),
 					kit.Opt.Yes.Define("do not ask for confirmation", "y"),
 				}, sending.RequestRoleFlags(), patchSourceFlags()),
-			}, 0, 1, e.patchInstall),
-			e.patchReportCommand(), e.patchUndoCommand(), e.patchReleaseCommand(),
-			kit.Leaf(&cli.Command{
+			}, 0, 1, patchInstall),
+			patchReportCommand(env), patchUndoCommand(env), patchReleaseCommand(env),
+			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "HOST", Usage: "show the patches of one host",
 				Description: "Example:\n  fleet patch show web1" + kit.RequestExits, Flags: kit.Flags(kit.OutputFlag(), kit.ClientFlags()),
-			}, 1, 1, e.Connected(e.patchShow)),
-			kit.Leaf(&cli.Command{
+			}, 1, 1, kit.Connected(patchShow)),
+			env.Leaf(&cli.Command{
 				Name: "history", ArgsUsage: "[SET]", Usage: "list installations and scans, newest first",
 				Description: `With --packages, lists the packages that installations changed in the last year.
 
@@ -163,14 +163,14 @@ Examples:
 					opt.Packages.Define("list changed packages, with versions, operator and reboot"),
 					opt.Since.Define("with --packages, list only changes since `WHEN`: 2026-11-30, 12h or 30d (UTC)"),
 				}, querycmd.RowsFlag(), kit.ClientFlags()),
-			}, 0, 1, e.Connected(e.patchHistory)),
+			}, 0, 1, kit.Connected(patchHistory)),
 		},
 	}
 }
 
 // patchView prints the patches of some hosts.
 type patchView struct {
-	*CLI
+	env *kit.Env
 	*patching.Set
 	c   *cli.Context
 	api *client.Client
@@ -178,15 +178,15 @@ type patchView struct {
 	notesToStderr bool // print host notes to stderr instead of stdout; see patchView.remarks
 }
 
-func (e *CLI) viewPatches(c *cli.Context, api *client.Client, nodes []fleet.NodeView) *patchView {
-	p := &patchView{CLI: e, Set: patching.NewSet(nodes, e.Now()), c: c, api: api}
+func viewPatches(env *kit.Env, c *cli.Context, api *client.Client, nodes []fleet.NodeView) *patchView {
+	p := &patchView{env: env, Set: patching.NewSet(nodes, env.Now()), c: c, api: api}
 	p.At = opt.At.Get(c)
-	p.Delayed = func(host, why string) { e.Say("  " + host + "  " + why) }
+	p.Delayed = func(host, why string) { env.Say("  " + host + "  " + why) }
 	return p
 }
 
 // newPatching resolves the selected hosts. If all is set, an empty selection means all hosts.
-func (e *CLI) newPatching(c *cli.Context, all bool) (*patchView, error) {
+func newPatching(env *kit.Env, c *cli.Context, all bool) (*patchView, error) {
 	if err := kit.CheckForm(c); err != nil {
 		return nil, err
 	}
@@ -207,13 +207,13 @@ func (e *CLI) newPatching(c *cli.Context, all bool) (*patchView, error) {
 	}
 	selector.Role = sending.Opt.Request.Get(c)
 
-	api, err := e.Connect(c)
+	api, err := env.Connect(c)
 	if err != nil {
 		return nil, err
 	}
 	s, err := targets.Resolve(c.Context, api, selector)
 	if err == nil {
-		e.Notes(s.Notes)
+		env.Notes(s.Notes)
 		err = s.Require()
 	}
 	if err != nil {
@@ -221,7 +221,7 @@ func (e *CLI) newPatching(c *cli.Context, all bool) (*patchView, error) {
 		return nil, err
 	}
 
-	p := e.viewPatches(c, api, s.Nodes)
+	p := viewPatches(env, c, api, s.Nodes)
 	p.Selection = s
 	return p, nil
 }
@@ -270,8 +270,8 @@ func PatchOptions(c *cli.Context) (o patching.Options, err error) {
 	return o, err
 }
 
-func (e *CLI) patchScan(c *cli.Context, plan bool) error {
-	p, err := e.newPatching(c, true)
+func patchScan(env *kit.Env, c *cli.Context, plan bool) error {
+	p, err := newPatching(env, c, true)
 	if err != nil {
 		return err
 	}
@@ -289,7 +289,7 @@ func (e *CLI) patchScan(c *cli.Context, plan bool) error {
 
 	stopProgress := func() {}
 	err = p.Scan(c.Context, p.api, options, preview, func(int) {
-		stopProgress = showScanProgress(c.Context, e.Env, p.Set)
+		stopProgress = showScanProgress(c.Context, env, p.Set)
 	})
 	stopProgress()
 	p.report(err)
@@ -319,7 +319,7 @@ func (e *CLI) patchScan(c *cli.Context, plan bool) error {
 
 // wouldFail warns about patches that would fail to install, and reports whether there are any.
 func (p *patchView) wouldFail() (some bool) {
-	p.hostLines(p.Err, func(h *patching.Host) []string {
+	p.hostLines(p.env.Err, func(h *patching.Host) []string {
 		if h.Report == nil || h.Report.Plan == nil || len(h.Report.Plan.Fails) == 0 {
 			return nil
 		}
@@ -331,9 +331,9 @@ func (p *patchView) wouldFail() (some bool) {
 
 // report prints the notes of a scan or installation that ended with err.
 func (p *patchView) report(err error) {
-	p.CLI.Notes(p.Notes)
+	p.env.Notes(p.Notes)
 	if detached, ok := errors.AsType[*rollout.Detached](err); ok {
-		fmt.Fprintf(p.Err, "the command continues in the background; follow it with: fleet command attach %s, then run: fleet patch status\n", detached.CommandID)
+		fmt.Fprintf(p.env.Err, "the command continues in the background; follow it with: fleet command attach %s, then run: fleet patch status\n", detached.CommandID)
 	}
 }
 
@@ -341,9 +341,9 @@ func (p *patchView) report(err error) {
 func (p *patchView) matchedNothing() bool {
 	patterns := p.Unmatched()
 	for _, pattern := range patterns {
-		fmt.Fprintf(p.Err, "--only %s matches nothing: no installed package, update or advisory has that name\n", kit.EscapeCell(pattern))
+		fmt.Fprintf(p.env.Err, "--only %s matches nothing: no installed package, update or advisory has that name\n", kit.EscapeCell(pattern))
 		if definition.NamesAdvisory(pattern) {
-			fmt.Fprintln(p.Err, "the hosts may have no affected package; with apt, they need release 0.4.0 and imported advisories: see fleet cve show --help")
+			fmt.Fprintln(p.env.Err, "the hosts may have no affected package; with apt, they need release 0.4.0 and imported advisories: see fleet cve show --help")
 		}
 	}
 	return len(patterns) > 0
@@ -358,8 +358,8 @@ func (p *patchView) load() error {
 	return p.Load(p.c.Context, p.api, patching.MaxAge{Duration: age, Text: opt.MaxAge.Get(p.c)})
 }
 
-func (e *CLI) patchStatus(c *cli.Context) error {
-	p, err := e.newPatching(c, true)
+func patchStatus(env *kit.Env, c *cli.Context) error {
+	p, err := newPatching(env, c, true)
 	if err != nil {
 		return err
 	}
@@ -398,7 +398,7 @@ func (p *patchView) writeCSV() error {
 		unknown := make([]string, len(header)-len(row))
 		rows = append(rows, append(row, unknown...))
 	}
-	return kit.WriteRows(p.Out, rows)
+	return kit.WriteRows(p.env.Out, rows)
 }
 
 // reportCells returns the CSV cells from "system" on, as far as r has data for them.

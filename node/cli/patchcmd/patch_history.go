@@ -18,13 +18,13 @@ import (
 	"fleet/node/ssm"
 )
 
-func (e *CLI) patchHistory(c *cli.Context, api *client.Client) error {
+func patchHistory(env *kit.Env, c *cli.Context, api *client.Client) error {
 	ids, err := historyHosts(c, api)
 	if err != nil {
 		return err
 	}
 	if opt.Packages.Get(c) {
-		return e.packageHistory(c, api, ids)
+		return packageHistory(env, c, api, ids)
 	}
 	if opt.Since.IsSet(c) || kit.Opt.Output.Get(c) == kit.FormCSV {
 		return kit.Usagef("--since and -o csv require --packages")
@@ -51,16 +51,16 @@ func (e *CLI) patchHistory(c *cli.Context, api *client.Client) error {
 	if !slices.ContainsFunc(list.Commands, hasSources) {
 		t.Rows = operator.Map(t.Rows, func(row []string) []string { return row[:len(row)-2] })
 	}
-	return e.Print(c, kit.Result{Value: list, Names: names, Table: t.Write})
+	return env.Print(c, kit.Result{Value: list, Names: names, Table: t.Write})
 }
 
 // packageHistory lists the rows of patch_change, of some hosts or all.
-func (e *CLI) packageHistory(c *cli.Context, api *client.Client, hosts []string) error {
+func packageHistory(env *kit.Env, c *cli.Context, api *client.Client, hosts []string) error {
 	var since time.Time
 	var limit int
 	var err error
 	if opt.Since.IsSet(c) {
-		if since, err = kit.ParseWhen("since", opt.Since.Get(c), e.Now().UTC(), false); err != nil {
+		if since, err = kit.ParseWhen("since", opt.Since.Get(c), env.Now().UTC(), false); err != nil {
 			return err
 		}
 	}
@@ -72,7 +72,7 @@ func (e *CLI) packageHistory(c *cli.Context, api *client.Client, hosts []string)
 	if err != nil {
 		return err
 	}
-	e.Notes(h.Notes())
+	env.Notes(h.Notes())
 
 	var names []string
 	rows := [][]string{{
@@ -86,9 +86,9 @@ func (e *CLI) packageHistory(c *cli.Context, api *client.Client, hosts []string)
 	}
 
 	if kit.Opt.Output.Get(c) == kit.FormCSV {
-		return kit.WriteRows(e.Out, rows)
+		return kit.WriteRows(env.Out, rows)
 	}
-	return e.Print(c, kit.Result{Value: h, Names: names, Table: func(w io.Writer) {
+	return env.Print(c, kit.Result{Value: h, Names: names, Table: func(w io.Writer) {
 		header := []string{"TIME", "HOST", "PACKAGE", "ACTION", "OLD", "NEW", "RESULT", "REBOOT", "OPERATOR"}
 		t := kit.NewTable(header...)
 		for _, row := range rows[1:] {

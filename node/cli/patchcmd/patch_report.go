@@ -18,8 +18,8 @@ import (
 	"fleet/node/spec/window"
 )
 
-func (e *CLI) patchReportCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func patchReportCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "report", ArgsUsage: "[RUN]", Usage: "show what a patch run did on each host, problems first",
 		Description: `Shows each host's outcome, cause, package changes and reboot, whether it is still drained,
 and what it is missing now. RUN is the ID of a window's run, a rollout or a patch command,
@@ -36,7 +36,7 @@ Examples:
 			opt.Since.Define("all runs since `WHEN`: 2026-11-30, 12h or 7d (UTC)"),
 			kit.Opt.Output.Default(kit.FormTable).Define("output `FORM`: table, html, csv, json, yaml or name (default table)", "o"),
 		}, kit.ClientFlags()),
-	}, 0, 1, e.Connected(e.patchReport))
+	}, 0, 1, kit.Connected(patchReport))
 }
 
 // patchRunArgument returns the ID of a run as it was typed.
@@ -49,7 +49,7 @@ func patchRunArgument(c *cli.Context) (string, error) {
 	return id, nil
 }
 
-func (e *CLI) patchReport(c *cli.Context, api *client.Client) error {
+func patchReport(env *kit.Env, c *cli.Context, api *client.Client) error {
 	id, err := patchRunArgument(c)
 	if err != nil {
 		return err
@@ -60,13 +60,13 @@ func (e *CLI) patchReport(c *cli.Context, api *client.Client) error {
 		return kit.Usagef("RUN cannot be used with --since or --window")
 	}
 	if opt.Since.IsSet(c) {
-		since, err := kit.ParseWhen("since", opt.Since.Get(c), e.Now().UTC(), false)
+		since, err := kit.ParseWhen("since", opt.Since.Get(c), env.Now().UTC(), false)
 		if err != nil {
 			return err
 		}
 		req.Since = fleet.InstantOf(max(since.UnixNano(), int64(time.Second)))
-		if e.Now().Sub(since) > 31*24*time.Hour {
-			e.Notes([]string{"results are kept for at most 30 days; for earlier changes, see: fleet patch history --packages"})
+		if env.Now().Sub(since) > 31*24*time.Hour {
+			env.Notes([]string{"results are kept for at most 30 days; for earlier changes, see: fleet patch history --packages"})
 		}
 	}
 	if opt.Window.IsSet(c) {
@@ -78,28 +78,28 @@ func (e *CLI) patchReport(c *cli.Context, api *client.Client) error {
 		}
 	}
 
-	report, err := patchreport.Read(c.Context, api, req, e.Now())
+	report, err := patchreport.Read(c.Context, api, req, env.Now())
 	if err != nil {
 		return err
 	}
-	e.Notes(report.Notes)
+	env.Notes(report.Notes)
 	if len(report.Runs) == 0 {
-		e.Notes([]string{"no patches were installed in this period"})
+		env.Notes([]string{"no patches were installed in this period"})
 	}
-	return e.printPatchReport(c, report)
+	return printPatchReport(env, c, report)
 }
 
-func (e *CLI) printPatchReport(c *cli.Context, report *patchreport.Report) error {
+func printPatchReport(env *kit.Env, c *cli.Context, report *patchreport.Report) error {
 	switch kit.Opt.Output.Get(c) {
 	case kit.FormCSV:
-		return kit.WriteRows(e.Out, report.Records())
+		return kit.WriteRows(env.Out, report.Records())
 	case kit.FormHTML:
-		_, err := io.WriteString(e.Out, report.HTML())
+		_, err := io.WriteString(env.Out, report.HTML())
 		return err
 	}
 
 	ids := operator.Map(report.Runs, func(r patchreport.Run) string { return r.RunId })
-	return e.Print(c, kit.Result{Value: report, Names: ids, Table: func(w io.Writer) {
+	return env.Print(c, kit.Result{Value: report, Names: ids, Table: func(w io.Writer) {
 		for i, r := range report.Runs {
 			if i > 0 {
 				fmt.Fprintln(w)

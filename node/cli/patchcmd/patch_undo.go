@@ -20,8 +20,8 @@ import (
 	"fleet/node/spec/nodeset"
 )
 
-func (e *CLI) patchUndoCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func patchUndoCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "undo", ArgsUsage: "RUN [SET]", Usage: "return hosts to the package versions from before a run",
 		Description: `Shows a plan, asks for confirmation, and downgrades the packages that the run upgraded.
 The earlier versions come from the host's package cache, a peer or a repository. The plan
@@ -39,11 +39,11 @@ Examples:
 			kit.Opt.DryRun.Define("only show the plan"),
 			kit.Opt.Yes.Define("do not ask for confirmation", "y"),
 		}, patchSourceFlags(), kit.OutputFlag(), kit.ClientFlags()),
-	}, 1, 2, e.Connected(e.patchUndo))
+	}, 1, 2, kit.Connected(patchUndo))
 }
 
 // findUndo looks up the patch run to undo, limited to the hosts selected on the command line, if any.
-func (e *CLI) findUndo(c *cli.Context, api *client.Client) (*patching.Undo, error) {
+func findUndo(env *kit.Env, c *cli.Context, api *client.Client) (*patching.Undo, error) {
 	id, err := patchRunArgument(c)
 	if err == nil && c.NArg() > 1 {
 		err = c.Set(kit.Opt.Node.Name, c.Args().Get(1))
@@ -52,7 +52,7 @@ func (e *CLI) findUndo(c *cli.Context, api *client.Client) (*patching.Undo, erro
 		return nil, err
 	}
 	if !kit.SelectsHosts(c) {
-		return patching.NewUndo(c.Context, api, id, nil, e.Now())
+		return patching.NewUndo(c.Context, api, id, nil, env.Now())
 	}
 
 	selector, err := kit.ReadSelection(c)
@@ -63,14 +63,14 @@ func (e *CLI) findUndo(c *cli.Context, api *client.Client) (*patching.Undo, erro
 	if err != nil {
 		return nil, err
 	}
-	e.Notes(s.Notes)
+	env.Notes(s.Notes)
 	if err := s.Require(); err != nil {
 		return nil, err
 	}
-	return patching.NewUndo(c.Context, api, id, s.Nodes, e.Now())
+	return patching.NewUndo(c.Context, api, id, s.Nodes, env.Now())
 }
 
-func (e *CLI) patchUndo(c *cli.Context, api *client.Client) error {
+func patchUndo(env *kit.Env, c *cli.Context, api *client.Client) error {
 	install, err := readInstallation(c)
 	if err != nil {
 		return err
@@ -80,7 +80,7 @@ func (e *CLI) patchUndo(c *cli.Context, api *client.Client) error {
 		return err
 	}
 
-	u, err := e.findUndo(c, api)
+	u, err := findUndo(env, c, api)
 	if err == nil && !kit.Opt.DryRun.Get(c) {
 		err = u.CheckStopped()
 	}
@@ -88,8 +88,8 @@ func (e *CLI) patchUndo(c *cli.Context, api *client.Client) error {
 		return err
 	}
 
-	p := &patchView{CLI: e, c: c, api: api}
-	planning := e.WhileWaiting("waiting for the hosts' plans")
+	p := &patchView{env: env, c: c, api: api}
+	planning := env.WhileWaiting("waiting for the hosts' plans")
 	p.Set, err = u.Plan(c.Context, api, options)
 	planning()
 	p.report(err)
@@ -108,7 +108,7 @@ func (e *CLI) patchUndo(c *cli.Context, api *client.Client) error {
 		p.notesToStderr = true
 		err = p.show(func(w io.Writer) { p.writeUndoPlan(w, u) })
 	} else {
-		p.writeUndoPlan(e.Err, u)
+		p.writeUndoPlan(env.Err, u)
 		err = p.runUndo(u, options, install)
 	}
 	return cmp.Or(err, incomplete)
@@ -125,20 +125,20 @@ func (p *patchView) runUndo(u *patching.Undo, options patching.Options, install 
 
 	plan, limits, err := changed.order()
 	if err == nil {
-		err = p.ConfirmUnlessYes(p.c, fmt.Sprintf("Undo run %.8s on %s?", u.Run.RunId, kit.Count(plan.Hosts(), "host")))
+		err = p.env.ConfirmUnlessYes(p.c, fmt.Sprintf("Undo run %.8s on %s?", u.Run.RunId, kit.Count(plan.Hosts(), "host")))
 	}
 	if err != nil {
 		return err
 	}
 
-	p.IgnoreBrokenPipe()
+	p.env.IgnoreBrokenPipe()
 	others.Set, err = u.HoldOthers(p.c.Context, p.api, options, p.Set)
 	if err != nil {
 		return err
 	}
 	unheld := others.failures("cannot put the versions on hold")
 	err = changed.install(prepared, plan, limits)
-	p.Say("undone versions stay on hold until: fleet patch release SET")
+	p.env.Say("undone versions stay on hold until: fleet patch release SET")
 	return cmp.Or(err, unheld)
 }
 
@@ -173,15 +173,15 @@ func (p *patchView) writeUndoPlan(w io.Writer, u *patching.Undo) {
 func (p *patchView) failures(what string) (err error) {
 	for _, h := range p.Sorted() {
 		if h.Status != "Success" && (h.Report == nil || h.Report.Error != "") { // a host that is only drained has not failed
-			p.Say(h.Name + ": " + what + ": " + kit.FirstOf(h.Reason, h.Status))
+			p.env.Say(h.Name + ": " + what + ": " + kit.FirstOf(h.Reason, h.Status))
 			err = kit.ExitError(kit.ExitSome)
 		}
 	}
 	return err
 }
 
-func (e *CLI) patchReleaseCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func patchReleaseCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "release", ArgsUsage: "SET", Usage: "let hosts install undone versions again",
 		Description: `Ends the holds of "fleet patch undo", and scans the hosts. Nothing is installed.
 
@@ -191,15 +191,15 @@ Examples:
 		Flags: kit.Flags(kit.SelectFlags(), []cli.Flag{
 			opt.Only.Define("release only packages that match `PATTERN`; comma-separated"),
 		}, patchSourceFlags(), kit.OutputFlag(), kit.ClientFlags()),
-	}, 0, 1, e.patchRelease)
+	}, 0, 1, patchRelease)
 }
 
-func (e *CLI) patchRelease(c *cli.Context) error {
+func patchRelease(env *kit.Env, c *cli.Context) error {
 	options, err := PatchOptions(c)
 	if err != nil {
 		return err
 	}
-	p, err := e.newPatching(c, false)
+	p, err := newPatching(env, c, false)
 	if err != nil {
 		return err
 	}

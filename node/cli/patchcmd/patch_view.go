@@ -34,7 +34,7 @@ func (p *patchView) show(table func(io.Writer)) error {
 		Hosts patching.Sums    `json:"Hosts"`
 		Nodes []*patching.Host `json:"Nodes"`
 	}{p.Sums(), p.Sorted()}
-	return p.Print(p.c, kit.Result{Value: value, Names: p.noncompliant(), Table: func(w io.Writer) {
+	return p.env.Print(p.c, kit.Result{Value: value, Names: p.noncompliant(), Table: func(w io.Writer) {
 		table(w)
 		p.remarks(w)
 	}})
@@ -97,7 +97,7 @@ func (p *patchView) remarks(w io.Writer) {
 		return
 	}
 	p.hostLines(w, (*patching.Host).Findings)
-	p.hostLines(p.Err, p.hostNotes)
+	p.hostLines(p.env.Err, p.hostNotes)
 }
 
 // hostNotes returns a host's advice, the age of its scan, and the reasons that the table shortened.
@@ -138,13 +138,13 @@ func (p *patchView) hostLines(w io.Writer, lines func(*patching.Host) []string) 
 	}
 }
 
-func (e *CLI) patchShow(c *cli.Context, api *client.Client) error {
+func patchShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 	node, err := targets.One(c.Context, api, c.Args().First(), true)
 	if err != nil {
 		return err
 	}
 
-	p := e.viewPatches(c, api, []fleet.NodeView{*node})
+	p := viewPatches(env, c, api, []fleet.NodeView{*node})
 	p.notesToStderr = true
 	h := p.Hosts[node.InstanceId]
 	if err := p.load(); err != nil {
@@ -154,7 +154,7 @@ func (e *CLI) patchShow(c *cli.Context, api *client.Client) error {
 		return fleet.Errorf(fleet.NotFound, "no patch data for %s", h.Name).WithHint("scan it with: fleet patch scan %s", h.Name)
 	}
 
-	return e.Print(c, kit.Result{Value: h, Names: []string{h.Name}, Table: func(w io.Writer) {
+	return env.Print(c, kit.Result{Value: h, Names: []string{h.Name}, Table: func(w io.Writer) {
 		r := h.Report
 		kit.Properties(w,
 			"host", h.Name,

@@ -37,9 +37,9 @@ func (p *patchView) order() (plan rollout.Plan, o rollout.Options, err error) {
 		return plan, o, err
 	}
 
-	sending.On(p.Env).Phases(plan)
+	sending.Phases(p.env, plan)
 	warnings, err := p.ClusterWarnings(p.c.Context, p.api)
-	p.CLI.Notes(warnings)
+	p.env.Notes(warnings)
 	return plan, o, err
 }
 
@@ -132,7 +132,7 @@ func readInstallation(c *cli.Context) (install patching.Installation, _ error) {
 	return install, cmp.Or(errs[:]...)
 }
 
-func (e *CLI) patchInstall(c *cli.Context) error {
+func patchInstall(env *kit.Env, c *cli.Context) error {
 	install, err := readInstallation(c)
 	if err != nil {
 		return err
@@ -142,7 +142,7 @@ func (e *CLI) patchInstall(c *cli.Context) error {
 		return err
 	}
 
-	p, err := e.newPatching(c, false)
+	p, err := newPatching(env, c, false)
 	if err != nil {
 		return err
 	}
@@ -155,7 +155,7 @@ func (e *CLI) patchInstall(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	e.Notes(p.Notes)
+	env.Notes(p.Notes)
 	p.Notes = nil
 
 	plan, limits, err := p.order()
@@ -167,12 +167,12 @@ func (e *CLI) patchInstall(c *cli.Context) error {
 			WithHint("see when they were last seen with: fleet node ls")
 	}
 
-	e.WarningLines(access.Outlives(c.Context, p.api, "", e.Now()))
-	if err := e.ConfirmUnlessYes(c, fmt.Sprintf("Install missing patches on %s?", kit.Count(plan.Hosts(), "host"))); err != nil {
+	env.WarningLines(access.Outlives(c.Context, p.api, "", env.Now()))
+	if err := env.ConfirmUnlessYes(c, fmt.Sprintf("Install missing patches on %s?", kit.Count(plan.Hosts(), "host"))); err != nil {
 		return err
 	}
 
-	e.IgnoreBrokenPipe()
+	env.IgnoreBrokenPipe()
 	if sending.Opt.Detach.Get(c) || install.Role != "" {
 		return p.detach(prepared, plan, limits)
 	}
@@ -185,13 +185,13 @@ func (p *patchView) install(prepared *patching.Installation, plan rollout.Plan, 
 	line := func(host, text string) {
 		printing.Lock()
 		defer printing.Unlock()
-		fmt.Fprintf(p.Err, "  %s  %s\n", kit.EscapeCell(host), text)
+		fmt.Fprintf(p.env.Err, "  %s  %s\n", kit.EscapeCell(host), text)
 	}
 	p.Delayed = func(host, why string) { line(host, kit.EscapeCell(why)) }
 
 	err := prepared.Run(p.c.Context, p.api, plan, limits, rollout.Progress[patching.Host]{
 		Sent: func(phase string, hosts []rollout.Host, _ string) {
-			fmt.Fprintf(p.Err, "%s: %s\n", phase, kit.EscapeCell(sending.FoldHosts(hosts)))
+			fmt.Fprintf(p.env.Err, "%s: %s\n", phase, kit.EscapeCell(sending.FoldHosts(hosts)))
 		},
 		Finished: func(h *patching.Host) { line(h.Name, p.installed(h)) },
 	})
@@ -202,23 +202,23 @@ func (p *patchView) install(prepared *patching.Installation, plan rollout.Plan, 
 // approval and --detach is not set, it instead waits for the approval and follows the rollout.
 func (p *patchView) detach(i *patching.Installation, plan rollout.Plan, limits rollout.Options) error {
 	id, err := i.Detach(p.c.Context, p.api, plan, limits)
-	p.CLI.Notes(p.Notes)
+	p.env.Notes(p.Notes)
 	if err != nil {
 		return err
 	}
 
 	if i.Role != "" {
 		if sending.Opt.Detach.Get(p.c) {
-			return sending.On(p.Env).PrintRequestID(p.c, id)
+			return sending.PrintRequestID(p.env, p.c, id)
 		}
-		if _, err := sending.On(p.Env).AwaitApproval(p.c, p.api, id); err != nil {
+		if _, err := sending.AwaitApproval(p.env, p.c, p.api, id); err != nil {
 			return err
 		}
-		return sending.On(p.Env).FollowRun(p.c, p.api, id)
+		return sending.FollowRun(p.env, p.c, p.api, id)
 	}
 
-	fmt.Fprintf(p.Err, "the voters run the rollout\nfollow it with: fleet window show %s\nstop it with:   fleet window stop %[1]s\n", id)
-	return p.Print(p.c, kit.Result{
+	fmt.Fprintf(p.env.Err, "the voters run the rollout\nfollow it with: fleet window show %s\nstop it with:   fleet window stop %[1]s\n", id)
+	return p.env.Print(p.c, kit.Result{
 		Value: fleet.SignalExecutionResult{ExecutionId: id},
 		Names: []string{id},
 		Table: func(w io.Writer) { fmt.Fprintln(w, id) },
@@ -227,7 +227,7 @@ func (p *patchView) detach(i *patching.Installation, plan rollout.Plan, limits r
 
 // installed describes the result of one host.
 func (p *patchView) installed(h *patching.Host) string {
-	mark := sending.On(p.Env).HostMark(h.Status, h.Reason)
+	mark := sending.HostMark(p.env, h.Status, h.Reason)
 	switch {
 	case h.Untouched():
 		mark = "not started"
@@ -280,17 +280,17 @@ func (p *patchView) finish(plan rollout.Plan, err error) error {
 		sending.CountIfAny(bad, "failed") +
 		sending.CountIfAny(untouched, "not started") +
 		sending.CountIfAny(len(plan.Away), "offline")
-	fmt.Fprintln(p.Err, summary)
+	fmt.Fprintln(p.env.Err, summary)
 	if early {
-		fmt.Fprintln(p.Err, kit.EscapeCell(stopped.Error()))
+		fmt.Fprintln(p.env.Err, kit.EscapeCell(stopped.Error()))
 	}
 
 	if err := p.printStatus(); err != nil {
 		return err
 	}
-	fmt.Fprintf(p.Err, "see this run again with: fleet patch report %.8s\n", p.RunID)
+	fmt.Fprintf(p.env.Err, "see this run again with: fleet patch report %.8s\n", p.RunID)
 	if p.matchedNothing() || bad+untouched+len(plan.Away) > 0 {
-		fmt.Fprintln(p.Err, "fix the cause and run the command again to resume")
+		fmt.Fprintln(p.env.Err, "fix the cause and run the command again to resume")
 		return kit.ExitError(kit.ExitSome)
 	}
 	return nil

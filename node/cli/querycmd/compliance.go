@@ -34,8 +34,8 @@ var rules = &stored.Noun{
 	Show: func(w io.Writer, v *fleet.DefinitionView) { fmt.Fprintln(w, "\n"+kit.Escape(v.Content)) },
 }
 
-func (e *CLI) RuleCommand() *cli.Command {
-	put := kit.Leaf(&cli.Command{
+func RuleCommand(env *kit.Env) *cli.Command {
+	put := env.Leaf(&cli.Command{
 		Name: "put", ArgsUsage: "FILE...", Usage: "create or update rules from SQL files",
 		Description: `Runs each rule once, then stores it under the name of its file. The query must return
 the non-compliant hosts in the column "node". Comments set the title and severity:
@@ -52,15 +52,15 @@ Examples:
 		Flags: kit.Flags([]cli.Flag{
 			stored.Opt.Name.Define("rule `NAME`, instead of the file name (one file only)"),
 		}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-	}, 1, -1, e.rulePut)
+	}, 1, -1, rulePut)
 
 	return &cli.Command{
 		Name: "rule", Aliases: []string{"rules"}, Category: kit.CategoryNouns, Usage: "manage compliance rules",
-		Subcommands: append([]*cli.Command{put}, stored.On(e.Env).DefinitionVerbs(rules)...),
+		Subcommands: append([]*cli.Command{put}, stored.DefinitionVerbs(env, rules)...),
 	}
 }
 
-func (e *CLI) rulePut(c *cli.Context) error {
+func rulePut(env *kit.Env, c *cli.Context) error {
 	var items []client.Change
 	for _, path := range c.Args().Slice() {
 		name := stored.Opt.Name.Get(c)
@@ -73,7 +73,7 @@ func (e *CLI) rulePut(c *cli.Context) error {
 			name = strings.TrimSuffix(filepath.Base(path), filepath.Ext(path))
 		}
 
-		b, err := e.ReadInput(path, entry.MaxDocument)
+		b, err := env.ReadInput(path, entry.MaxDocument)
 		if err != nil {
 			return err
 		}
@@ -83,7 +83,7 @@ func (e *CLI) rulePut(c *cli.Context) error {
 		items = append(items, definitions.NewVersion(name, b, nil))
 	}
 
-	api, err := e.Connect(c)
+	api, err := env.Connect(c)
 	if err != nil {
 		return err
 	}
@@ -96,7 +96,7 @@ func (e *CLI) rulePut(c *cli.Context) error {
 		if err != nil {
 			return fmt.Errorf("%s: %w", i.Name, err)
 		}
-		e.RuleWarnings(s)
+		RuleWarnings(env, s)
 		found[i.Name] = fmt.Sprintf("%s not compliant, %d unknown", kit.Count(len(s.NonCompliant), "host"), len(s.Unknown))
 	}
 
@@ -104,12 +104,12 @@ func (e *CLI) rulePut(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	stored.On(e.Env).WarnOfPinnedPuts(c, api, rules.Type, done)
-	return stored.On(e.Env).PrintPut(c, done, func(name string) string { return found[name] })
+	stored.WarnOfPinnedPuts(env, c, api, rules.Type, done)
+	return stored.PrintPut(env, c, done, func(name string) string { return found[name] })
 }
 
-func (e *CLI) ComplianceCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func ComplianceCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "compliance", Category: kit.CategoryDaily, Usage: "check hosts against compliance rules",
 		Description: `Checks every host against the rules (see "fleet rule --help"). A host without current
 data is unknown, unless its last report already violates the rule. --at applies the
@@ -129,27 +129,27 @@ Exit codes: 0 no violations, 1 request failed or no data for --at, 2 some hosts 
 non-compliant (or unknown, with --strict), 3 no quorum, 4 permission denied,
 64 usage error`,
 		Flags: kit.Flags([]cli.Flag{
-			e.AtFlag(),
+			AtFlag(env),
 			opt.Evidence.Define("list every host for every rule, with capture times, reasons and offending rows"),
 			opt.Patches.Define("include each host's patch status as the rule fleet:patches"),
 			MaxAgeFlag(),
 			opt.Strict.Define("exit with code 2 if any host is unknown"),
 		}, asffFlags(), RowsFlag(), kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-	}, 0, 0, func(c *cli.Context) error {
+	}, 0, 0, func(env *kit.Env, c *cli.Context) error {
 		account, err := asffAccount(c)
 		if err != nil {
 			return err
 		}
-		return e.Connected(func(c *cli.Context, api *client.Client) error { return e.showCompliance(c, api, account) })(c)
+		return env.WithClient(c, func(api *client.Client) error { return showCompliance(env, c, api, account) })
 	})
 }
 
-func (e *CLI) showCompliance(c *cli.Context, api *client.Client, account events.Account) error {
+func showCompliance(env *kit.Env, c *cli.Context, api *client.Client, account events.Account) error {
 	if err := compliance.RequireHosts(c.Context, api); err != nil {
 		return err
 	}
 	if api.Limited() {
-		e.NoteHidden(c, api)
+		env.NoteHidden(c, api)
 	}
 
 	var list []*compliance.Standing
@@ -158,7 +158,7 @@ func (e *CLI) showCompliance(c *cli.Context, api *client.Client, account events.
 		if err != nil {
 			return err
 		}
-		s, err := compliance.Patches(c.Context, api, opt.At.Get(c), e.Now(), patching.MaxAge{Duration: age, Text: opt.MaxAge.Get(c)})
+		s, err := compliance.Patches(c.Context, api, opt.At.Get(c), env.Now(), patching.MaxAge{Duration: age, Text: opt.MaxAge.Get(c)})
 		if err != nil {
 			return err
 		}
@@ -171,37 +171,37 @@ func (e *CLI) showCompliance(c *cli.Context, api *client.Client, account events.
 	if err != nil {
 		return err
 	}
-	return e.printCompliance(c, slices.Concat(list, stored), account)
+	return printCompliance(env, c, slices.Concat(list, stored), account)
 }
 
 // RuleWarnings prints a rule's problem and warnings to stderr.
-func (e *CLI) RuleWarnings(s *compliance.Standing) {
+func RuleWarnings(env *kit.Env, s *compliance.Standing) {
 	for _, text := range append([]string{s.Problem}, s.Warnings...) {
 		if text != "" {
-			e.QueryWarnings(s.Rule + ": " + text)
+			env.QueryWarnings(s.Rule + ": " + text)
 		}
 	}
 }
 
 // printCompliance prints each rule's results and returns the exit status.
-func (e *CLI) printCompliance(c *cli.Context, list []*compliance.Standing, account events.Account) (err error) {
+func printCompliance(env *kit.Env, c *cli.Context, list []*compliance.Standing, account events.Account) (err error) {
 	for _, s := range list {
-		e.RuleWarnings(s)
+		RuleWarnings(env, s)
 	}
 
 	r := compliance.NewReport(list)
 	switch asCSV := kit.Opt.Output.Get(c) == kit.FormCSV; {
 	case opt.ASFF.Get(c):
-		err = e.printASFF(r, account)
+		err = printASFF(env, r, account)
 	case opt.Evidence.Get(c) && asCSV:
-		err = evidenceCSV(e.Out, r.Evidence(opt.At.Get(c), e.Now()))
+		err = evidenceCSV(env.Out, r.Evidence(opt.At.Get(c), env.Now()))
 	case opt.Evidence.Get(c):
-		x := r.Evidence(opt.At.Get(c), e.Now())
-		err = e.Print(c, kit.Result{Value: x, Names: r.Hosts, Table: func(w io.Writer) { evidenceTable(w, x) }})
+		x := r.Evidence(opt.At.Get(c), env.Now())
+		err = env.Print(c, kit.Result{Value: x, Names: r.Hosts, Table: func(w io.Writer) { evidenceTable(w, x) }})
 	case asCSV:
-		err = complianceCSV(e.Out, r)
+		err = complianceCSV(env.Out, r)
 	default:
-		err = e.Print(c, kit.Result{Value: r, Names: r.Hosts, Table: func(w io.Writer) { complianceTable(w, r) }})
+		err = env.Print(c, kit.Result{Value: r, Names: r.Hosts, Table: func(w io.Writer) { complianceTable(w, r) }})
 	}
 	if err != nil {
 		return err
@@ -209,7 +209,7 @@ func (e *CLI) printCompliance(c *cli.Context, list []*compliance.Standing, accou
 
 	switch {
 	case len(list) == 0:
-		e.Notes([]string{"no rules are defined; to add one, see: fleet rule put --help"})
+		env.Notes([]string{"no rules are defined; to add one, see: fleet rule put --help"})
 	case r.Failed:
 		return kit.ExitError(kit.ExitFailed)
 	case len(r.Hosts) > 0, r.Unknown && opt.Strict.Get(c):

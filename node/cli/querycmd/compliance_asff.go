@@ -49,13 +49,13 @@ func asffAccount(c *cli.Context) (events.Account, error) {
 }
 
 // printASFF prints one BatchImportFindings request per line.
-func (e *CLI) printASFF(r *compliance.Report, account events.Account) error {
-	for batch := range slices.Chunk(r.ASFF(account, e.Now()), compliance.MaxImport) {
+func printASFF(env *kit.Env, r *compliance.Report, account events.Account) error {
+	for batch := range slices.Chunk(r.ASFF(account, env.Now()), compliance.MaxImport) {
 		line, err := json.Marshal(map[string]any{"Findings": batch})
 		if err != nil {
 			return err
 		}
-		if _, err := fmt.Fprintln(e.Out, kit.EscapeJSON(string(line))); err != nil {
+		if _, err := fmt.Fprintln(env.Out, kit.EscapeJSON(string(line))); err != nil {
 			return err
 		}
 	}

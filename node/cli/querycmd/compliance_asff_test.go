@@ -20,8 +20,8 @@ func TestASFFRequestsHoldAHundredFindings(t *testing.T) {
 		s.Hosts = append(s.Hosts, compliance.Verdict{Name: fmt.Sprint("web", i), Status: patching.Unknown, Rows: []map[string]any{{"Path": "confidential"}}})
 	}
 	var out strings.Builder
-	e := &CLI{&kit.Env{Out: &out, Now: time.Now}}
-	err := e.printASFF(compliance.NewReport([]*compliance.Standing{s}), events.Account{})
+	env := &kit.Env{Out: &out, Now: time.Now}
+	err := printASFF(env, compliance.NewReport([]*compliance.Standing{s}), events.Account{})
 	var sizes []int
 	for line := range strings.Lines(out.String()) {
 		var request struct{ Findings []any }

@@ -19,21 +19,23 @@ import (
 	"fleet/node/spec/policy"
 )
 
-func (e *CLI) InventoryCommand() *cli.Command {
+func InventoryCommand(env *kit.Env) *cli.Command {
 	read := func() []cli.Flag { return kit.Flags(RowsFlag(), kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag()) }
 	return &cli.Command{
 		Name: "inventory", Aliases: []string{"inv"}, Category: kit.CategoryNouns, Usage: "view and compare host inventory",
 		Subcommands: []*cli.Command{
-			kit.Leaf(&cli.Command{
+			env.Leaf(&cli.Command{
 				Name: "package", Aliases: []string{"packages"}, ArgsUsage: "NAME...", Usage: "show which hosts have a package, and which version",
 				Description: `Lists the hosts that have a package installed. A * in NAME matches any text.
 
 Examples:
   fleet inventory package openssl
   fleet inventory package 'linux-image-*' -o csv` + kit.RequestExits,
-				Flags: kit.Flags([]cli.Flag{e.AtFlag()}, read()),
-			}, 1, -1, func(c *cli.Context) error { return e.askAndPrint(c, query.PackageSQL(c.Args().Slice())) }),
-			kit.Leaf(&cli.Command{
+				Flags: kit.Flags([]cli.Flag{AtFlag(env)}, read()),
+			}, 1, -1, func(env *kit.Env, c *cli.Context) error {
+				return askAndPrint(env, c, query.PackageSQL(c.Args().Slice()))
+			}),
+			env.Leaf(&cli.Command{
 				Name: "show", ArgsUsage: "HOST", Usage: "show a host's inventory",
 				Description: `Shows a host's inventory. Packages, files, patches, associations and the session policy
 are shown only if you select them, for example with --type session_policy.
@@ -41,9 +43,9 @@ are shown only if you select them, for example with --type session_policy.
 Examples:
   fleet inventory show web1
   fleet inventory show web1 --type network --type port` + kit.RequestExits,
-				Flags: kit.Flags([]cli.Flag{typeFlag(), e.AtFlag()}, kit.ReadFlags()),
-			}, 1, 1, e.Connected(e.inventoryShow)),
-			kit.Leaf(&cli.Command{
+				Flags: kit.Flags([]cli.Flag{typeFlag(), AtFlag(env)}, kit.ReadFlags()),
+			}, 1, 1, kit.Connected(inventoryShow)),
+			env.Leaf(&cli.Command{
 				Name: "diff", ArgsUsage: "HOST [HOST]", Usage: "compare two hosts, or a host with its earlier state",
 				Description: `Compares inventories, ignoring values that always differ, such as times and sizes.
 
@@ -55,8 +57,8 @@ Examples:
 					typeFlag(),
 					opt.Since.Define("compare with the end of `DATE` (2026-11-30, 7d, 2w), or with a time some hours ago (1h)"),
 				}, read()),
-			}, 1, 2, e.inventoryDiff),
-			kit.Leaf(&cli.Command{
+			}, 1, 2, inventoryDiff),
+			env.Leaf(&cli.Command{
 				Name: "outliers", Usage: "show packages that differ from the majority of hosts",
 				Description: `Compares hosts that should be identical. Lists the packages and versions that only a
 minority of them has, and those that a minority lacks.
@@ -66,8 +68,8 @@ Example:
 				Flags: kit.Flags([]cli.Flag{
 					kit.Opt.Label.Define("compare hosts with the label `KEY=VALUE`; KEY=A,B matches either; if repeated, all must match", "l"),
 				}, read()),
-			}, 0, 0, e.inventoryOutliers),
-			kit.Leaf(&cli.Command{
+			}, 0, 0, inventoryOutliers),
+			env.Leaf(&cli.Command{
 				Name: "collect", ArgsUsage: "[HOST...]", Usage: "collect inventory now",
 				Description: `Collects inventory from the given hosts, or from all, and waits for the results.
 Hosts also collect it every ten minutes, and within seconds of a package change.
@@ -79,8 +81,8 @@ Examples:
 Exit codes: 0 success, 1 request failed, 2 some hosts reported incomplete inventory,
 3 no quorum, 4 permission denied, 64 usage error`,
 				Flags: kit.Flags(kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 0, -1, e.Connected(e.inventoryCollect)),
-			kit.Leaf(&cli.Command{
+			}, 0, -1, kit.Connected(inventoryCollect)),
+			env.Leaf(&cli.Command{
 				Name: "ansible", Usage: "act as a dynamic inventory for Ansible",
 				Description: `Prints hosts as an Ansible dynamic inventory. Labels become groups: role=web is
 role_web. After "fleet ssh-config >> ~/.ssh/config", Ansible connects through fleet
@@ -95,7 +97,7 @@ Example:
 					opt.List.Define("print all groups and hosts"),
 					opt.Host.Define("print the variables of the host `NAME`"),
 				}, kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 0, 0, e.inventoryAnsible),
+			}, 0, 0, inventoryAnsible),
 		},
 	}
 }
@@ -116,7 +118,7 @@ func findHost(c *cli.Context, api *client.Client, word string) (*fleet.NodeView,
 	return &nodes[0], nil
 }
 
-func (e *CLI) inventoryShow(c *cli.Context, api *client.Client) error {
+func inventoryShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 	host, err := findHost(c, api, c.Args().First())
 	if err != nil {
 		return err
@@ -126,12 +128,12 @@ func (e *CLI) inventoryShow(c *cli.Context, api *client.Client) error {
 		return err
 	}
 
-	err = e.Print(c, kit.Result{Value: h.Parts, Names: []string{host.Name}, Table: func(w io.Writer) {
+	err = env.Print(c, kit.Result{Value: h.Parts, Names: []string{host.Name}, Table: func(w io.Writer) {
 		for _, p := range h.Parts {
 			if len(p.Rows) == 0 {
 				continue
 			}
-			fmt.Fprintln(w, e.Paint(e.OutTTY, kit.Bold, p.Schema.Table))
+			fmt.Fprintln(w, env.Paint(env.OutTTY, kit.Bold, p.Schema.Table))
 			var attributes []string
 			for _, a := range p.Schema.Attributes {
 				attributes = append(attributes, a.Name)
@@ -146,12 +148,12 @@ func (e *CLI) inventoryShow(c *cli.Context, api *client.Client) error {
 
 	if !opt.At.IsSet(c) { // current problems do not apply to a past date
 		notes, err := h.Problems(c.Context, api, host.Name)
-		e.Notes(notes)
+		env.Notes(notes)
 		if err != nil {
 			return err
 		}
 	}
-	e.UnknownHosts(&fleet.QueryInventoryResult{Unknown: h.Unknown, Hosts: 1})
+	env.UnknownHosts(&fleet.QueryInventoryResult{Unknown: h.Unknown, Hosts: 1})
 	return nil
 }
 
@@ -185,8 +187,8 @@ func writeInventoryRows(w io.Writer, attributes []string, rows []map[string]stri
 	t.Write(w)
 }
 
-func (e *CLI) inventoryDiff(c *cli.Context) error {
-	since, err := query.ParseDay("since", opt.Since.Get(c), e.Now())
+func inventoryDiff(env *kit.Env, c *cli.Context) error {
+	since, err := query.ParseDay("since", opt.Since.Get(c), env.Now())
 	if err != nil {
 		return err
 	}
@@ -201,7 +203,7 @@ func (e *CLI) inventoryDiff(c *cli.Context) error {
 		return err
 	}
 
-	api, err := e.Connect(c)
+	api, err := env.Connect(c)
 	if err != nil {
 		return err
 	}
@@ -211,8 +213,8 @@ func (e *CLI) inventoryDiff(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	past, notes, err := query.Since(c.Context, api, opt.Since.Get(c), e.Now())
-	e.Notes(notes)
+	past, notes, err := query.Since(c.Context, api, opt.Since.Get(c), env.Now())
+	env.Notes(notes)
 	if err != nil {
 		return err
 	}
@@ -227,25 +229,25 @@ func (e *CLI) inventoryDiff(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	return e.printRows(c, out)
+	return printRows(env, c, out)
 }
 
-func (e *CLI) inventoryOutliers(c *cli.Context) error {
+func inventoryOutliers(env *kit.Env, c *cli.Context) error {
 	labels, without, err := kit.LabelFilters(c)
 	if err != nil {
 		return err
 	}
-	return e.askAndPrint(c, query.OutliersSQL(labels, without))
+	return askAndPrint(env, c, query.OutliersSQL(labels, without))
 }
 
-func (e *CLI) inventoryCollect(c *cli.Context, api *client.Client) (err error) {
+func inventoryCollect(env *kit.Env, c *cli.Context, api *client.Client) (err error) {
 	var nodes []fleet.NodeView
 	need := policy.Request{Operation: policy.SendCommand, Partial: true}
 	switch {
 	case c.Args().Present():
-		nodes, err = e.NodesFor(c, api, c.Args().Slice(), need)
+		nodes, err = env.NodesFor(c, api, c.Args().Slice(), need)
 	case api.Limited():
-		nodes, err = e.NodesFor(c, api, []string{"@*"}, need)
+		nodes, err = env.NodesFor(c, api, []string{"@*"}, need)
 	default:
 		nodes, err = targets.Describe(c.Context, api, fleet.DescribeNodesRequest{Brief: true})
 	}
@@ -268,7 +270,7 @@ func (e *CLI) inventoryCollect(c *cli.Context, api *client.Client) (err error) {
 		hosts[outcome] = append(hosts[outcome], n.Name)
 	}
 
-	err = e.Print(c, kit.Result{Value: all, Names: collected, Table: func(w io.Writer) {
+	err = env.Print(c, kit.Result{Value: all, Names: collected, Table: func(w io.Writer) {
 		t := kit.NewTable("HOSTS", "INVENTORY")
 		for _, outcome := range slices.Sorted(maps.Keys(hosts)) {
 			t.Add(nodeset.Fold(hosts[outcome]), outcome)
@@ -281,12 +283,12 @@ func (e *CLI) inventoryCollect(c *cli.Context, api *client.Client) (err error) {
 	return err
 }
 
-func (e *CLI) inventoryAnsible(c *cli.Context) error {
+func inventoryAnsible(env *kit.Env, c *cli.Context) error {
 	if opt.List.Get(c) == (opt.Host.Get(c) != "") {
 		return kit.Usagef("specify either --list or --host NAME").WithHint("Ansible passes these flags itself: ansible -i FILE all -m ping")
 	}
 
-	api, err := e.Connect(c)
+	api, err := env.Connect(c)
 	if err != nil {
 		return err
 	}
@@ -296,7 +298,7 @@ func (e *CLI) inventoryAnsible(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	cred, _, err := e.Credential(c)
+	cred, _, err := env.Credential(c)
 	if err != nil {
 		return err
 	}
@@ -305,7 +307,7 @@ func (e *CLI) inventoryAnsible(c *cli.Context) error {
 	var answer any = list
 	switch host := opt.Host.Get(c); {
 	case host == "":
-		e.WarningLines(warnings)
+		env.WarningLines(warnings)
 	case byHost[host] == nil:
 		if _, err := targets.One(c.Context, api, host, true); fleet.KindOf(err) == fleet.Denied {
 			return err
@@ -319,6 +321,6 @@ func (e *CLI) inventoryAnsible(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	_, err = fmt.Fprintln(e.Out, kit.EscapeJSON(string(b)))
+	_, err = fmt.Fprintln(env.Out, kit.EscapeJSON(string(b)))
 	return err
 }

@@ -15,8 +15,8 @@ import (
 	"fleet/node/operator/query"
 )
 
-func (e *CLI) QueryCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func QueryCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "query", Category: kit.CategoryDaily, ArgsUsage: "SQL", Usage: "query the inventory with SQL",
 		Description: `Runs a read-only SQLite query on the inventory: packages, services, addresses, users
 and more. Every table has the columns node, node_id and labels; --schema lists the
@@ -33,19 +33,19 @@ Examples:
   fleet query - < question.sql` + kit.RequestExits,
 		Flags: kit.Flags([]cli.Flag{
 			opt.Schema.Define("list the tables, or the columns of the given table"),
-			e.AtFlag(),
+			AtFlag(env),
 			opt.Limit.Define("print at most `N` rows (default 10000)"),
 		}, RowsFlag(), kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-	}, 0, -1, kit.FormChecked(e.runQuery))
+	}, 0, -1, kit.FormChecked(runQuery))
 }
 
 // AtFlag returns the --at flag, which converts dates such as "yesterday" to the API's format.
-func (e *CLI) AtFlag() cli.Flag {
+func AtFlag(env *kit.Env) cli.Flag {
 	return &cli.StringFlag{
 		Name:  opt.At.Name,
 		Usage: "use the data as of the end of a past `DATE`: 2026-11-30, yesterday (UTC)",
 		Action: func(c *cli.Context, _ string) error {
-			day, err := query.ParseDay("at", opt.At.Get(c), e.Now())
+			day, err := query.ParseDay("at", opt.At.Get(c), env.Now())
 			if err != nil {
 				return err
 			}
@@ -54,15 +54,15 @@ func (e *CLI) AtFlag() cli.Flag {
 	}
 }
 
-func (e *CLI) runQuery(c *cli.Context) error {
+func runQuery(env *kit.Env, c *cli.Context) error {
 	if opt.Schema.Get(c) {
-		return e.schema(c)
+		return schema(env, c)
 	}
 
 	sql := strings.Join(c.Args().Slice(), " ")
 	if sql == "-" {
 		const maxQuery = 64 << 10 // bytes
-		b, err := e.ReadInput("-", maxQuery)
+		b, err := env.ReadInput("-", maxQuery)
 		if err != nil {
 			return err
 		}
@@ -72,12 +72,12 @@ func (e *CLI) runQuery(c *cli.Context) error {
 		return kit.Usagef("fleet query requires an SQL query").
 			WithHint(`fleet query "SELECT node, version FROM application WHERE name = 'bash'"`)
 	}
-	return e.askAndPrint(c, sql, query.Advice(sql)...)
+	return askAndPrint(env, c, sql, query.Advice(sql)...)
 }
 
 // askAndPrint runs a query and prints its result, after the notes.
-func (e *CLI) askAndPrint(c *cli.Context, sql string, notes ...string) error {
-	api, err := e.Connect(c)
+func askAndPrint(env *kit.Env, c *cli.Context, sql string, notes ...string) error {
+	api, err := env.Connect(c)
 	if err != nil {
 		return err
 	}
@@ -87,14 +87,14 @@ func (e *CLI) askAndPrint(c *cli.Context, sql string, notes ...string) error {
 	if err != nil {
 		return err
 	}
-	e.Notes(notes)
-	return e.printRows(c, a)
+	env.Notes(notes)
+	return printRows(env, c, a)
 }
 
 // writeRows prints the rows of a query result in the selected form. A row's name is its first cell.
-func (e *CLI) writeRows(c *cli.Context, a *fleet.QueryInventoryResult) error {
+func writeRows(env *kit.Env, c *cli.Context, a *fleet.QueryInventoryResult) error {
 	if kit.Opt.Output.Get(c) == kit.FormCSV {
-		return query.WriteCSV(e.Out, a)
+		return query.WriteCSV(env.Out, a)
 	}
 
 	cells := query.Texts(a)
@@ -105,7 +105,7 @@ func (e *CLI) writeRows(c *cli.Context, a *fleet.QueryInventoryResult) error {
 		}
 	}
 
-	return e.Print(c, kit.Result{Value: a, Names: slices.Compact(names), Table: func(w io.Writer) {
+	return env.Print(c, kit.Result{Value: a, Names: slices.Compact(names), Table: func(w io.Writer) {
 		t := &kit.Table{}
 		t.Add(operator.Map(a.Columns, strings.ToUpper)...)
 		for _, row := range cells {
@@ -116,19 +116,19 @@ func (e *CLI) writeRows(c *cli.Context, a *fleet.QueryInventoryResult) error {
 }
 
 // printRows prints a query result, and notes on stderr if it is incomplete.
-func (e *CLI) printRows(c *cli.Context, a *fleet.QueryInventoryResult) error {
-	if err := e.writeRows(c, a); err != nil {
+func printRows(env *kit.Env, c *cli.Context, a *fleet.QueryInventoryResult) error {
+	if err := writeRows(env, c, a); err != nil {
 		return err
 	}
 
 	if a.More {
-		e.Notes([]string{fmt.Sprintf("result truncated to %d rows: narrow the query or raise --limit", len(a.Rows))})
+		env.Notes([]string{fmt.Sprintf("result truncated to %d rows: narrow the query or raise --limit", len(a.Rows))})
 	}
 	if a.NoData {
-		e.Notes([]string{"no data for " + opt.At.Get(c)})
+		env.Notes([]string{"no data for " + opt.At.Get(c)})
 	}
-	e.QueryWarnings(a.Warnings...)
-	e.UnknownHosts(a)
+	env.QueryWarnings(a.Warnings...)
+	env.UnknownHosts(a)
 	return nil
 }
 
@@ -139,12 +139,12 @@ func RowsFlag() []cli.Flag {
 
 // schema prints the tables, or the columns of the given tables. It contacts the fleet only for
 // custom inventory tables.
-func (e *CLI) schema(c *cli.Context) error {
+func schema(env *kit.Env, c *cli.Context) error {
 	named := c.Args().Slice()
 	tables := slices.Concat(query.FleetTables, inventory.Types)
 	isCustom := func(name string) bool { return strings.HasPrefix(strings.ToLower(name), "custom") }
 	if len(named) == 0 || slices.ContainsFunc(named, isCustom) {
-		api, err := e.Connect(c)
+		api, err := env.Connect(c)
 		if err == nil {
 			defer api.Close()
 			tables, err = query.Tables(c.Context, api)
@@ -153,12 +153,12 @@ func (e *CLI) schema(c *cli.Context) error {
 			return err
 		}
 		if err != nil {
-			e.Notes([]string{"custom inventory tables are not shown: " + err.Error()})
+			env.Notes([]string{"custom inventory tables are not shown: " + err.Error()})
 		}
 	}
 
 	if len(named) == 0 {
-		return e.Print(c, kit.Result{Value: tables, Names: query.TableNames(tables), Table: func(w io.Writer) {
+		return env.Print(c, kit.Result{Value: tables, Names: query.TableNames(tables), Table: func(w io.Writer) {
 			t := kit.NewTable("TABLE", "ROWS", "TYPE")
 			for _, typ := range tables {
 				t.Add(typ.Table, typ.Help, typ.Name)
@@ -179,7 +179,7 @@ func (e *CLI) schema(c *cli.Context) error {
 		}
 	}
 
-	return e.Print(c, kit.Result{Value: types, Names: names, Table: func(w io.Writer) {
+	return env.Print(c, kit.Result{Value: types, Names: names, Table: func(w io.Writer) {
 		t := kit.NewTable("TABLE", "COLUMN", "TYPE", "WHAT IT IS")
 		for _, typ := range types {
 			for _, a := range query.Columns(typ) {

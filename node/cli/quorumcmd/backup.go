@@ -23,11 +23,11 @@ import (
 	"fleet/node/system/config"
 )
 
-func (e *CLI) BackupCommand() *cli.Command {
+func BackupCommand(env *kit.Env) *cli.Command {
 	return &cli.Command{
 		Name: "backup", Aliases: []string{"backups"}, Category: kit.CategoryNouns, Usage: "back up and restore fleet state",
 		Subcommands: []*cli.Command{
-			kit.Leaf(&cli.Command{
+			env.Leaf(&cli.Command{
 				Name: "create", ArgsUsage: "FILE", Usage: "write a backup of the fleet state",
 				Description: `Back up hosts, people, secrets, all definitions, and commands with their results, but
 not their output. --with-audit adds the audit trail. FILE must not exist.
@@ -51,8 +51,8 @@ Examples:
 					opt.WithKeys.Define("include this voter's private keys; requires a recipient"),
 					withAuditFlag(),
 				}, dataDirFlags(), kit.OutputFlag(), kit.StaleFlag(), kit.ClientFlags(), kit.WaitFlag()),
-			}, 1, 1, kit.FormChecked(e.backupCreate)),
-			kit.Leaf(&cli.Command{
+			}, 1, 1, kit.FormChecked(backupCreate)),
+			env.Leaf(&cli.Command{
 				Name: "keygen", ArgsUsage: "FILE", Usage: "generate a key for backups or recordings and print its public key",
 				Description: `Write an age private key to FILE, in "age-keygen" format, and print its public key
 (the recipient). If FILE already holds a key, only print its public key.
@@ -65,8 +65,8 @@ Examples:
   fleet backup create acme.backup --recipient "$(fleet backup keygen /media/usb/backup.key)"
 
 Exit codes: 0 success or key already exists, 1 failed, 64 usage error`,
-			}, 1, 1, e.backupKeygen),
-			kit.Leaf(&cli.Command{
+			}, 1, 1, backupKeygen),
+			env.Leaf(&cli.Command{
 				Name: "inspect", Aliases: []string{"show"}, ArgsUsage: "FILE", Usage: "verify a backup and show its contents",
 				Description: `Read the whole backup and verify its signatures, as a restore does: the state must
 originate from the root key of the fleet shown, and an operator or voter of that
@@ -82,28 +82,28 @@ Examples:
 Exit codes: 0 valid, 1 damaged, missing or signed by an unknown key,
 4 wrong key or passphrase, 64 usage error`,
 				Flags: kit.Flags(identityFlag(), kit.OutputFlag()),
-			}, 1, 1, kit.FormChecked(e.backupInspect)),
-			e.backupRestoreCommand(),
-			e.backupResumeCommand(),
-			e.backupScheduleCommand(),
+			}, 1, 1, kit.FormChecked(backupInspect)),
+			backupRestoreCommand(env),
+			backupResumeCommand(env),
+			backupScheduleCommand(env),
 		},
 	}
 }
 
 // backupKeygen generates an age key and prints its recipient.
-func (e *CLI) backupKeygen(c *cli.Context) error {
+func backupKeygen(env *kit.Env, c *cli.Context) error {
 	path := c.Args().First()
-	e.Sent = true // later errors concern the file and are not usage errors
-	recipient, created, err := backups.GenerateKey(path, e.Now())
+	env.Sent = true // later errors concern the file and are not usage errors
+	recipient, created, err := backups.GenerateKey(path, env.Now())
 	if err != nil {
 		return err
 	}
 	if created {
-		e.Say(path + " decrypts the backups or recordings encrypted to this key: store it with the root key, not on a fleet host")
+		env.Say(path + " decrypts the backups or recordings encrypted to this key: store it with the root key, not on a fleet host")
 	} else {
-		e.Say(path + " already contains a key")
+		env.Say(path + " already contains a key")
 	}
-	fmt.Fprintln(e.Out, recipient)
+	fmt.Fprintln(env.Out, recipient)
 	return nil
 }
 
@@ -131,8 +131,8 @@ func identityFlag() []cli.Flag {
 	return []cli.Flag{kit.Opt.Identity.Define("`FILE` with the age private key that decrypts the backup", "i")}
 }
 
-func (e *CLI) backupPrint(c *cli.Context, info *backups.Info) error {
-	return e.Print(c, kit.Result{Value: info, Names: []string{info.File}, Table: func(w io.Writer) {
+func backupPrint(env *kit.Env, c *cli.Context, info *backups.Info) error {
+	return env.Print(c, kit.Result{Value: info, Names: []string{info.File}, Table: func(w io.Writer) {
 		by := string(info.Operator)
 		if info.Voter != "" {
 			by = fmt.Sprintf("%s, a voter, by a schedule of %s", info.Voter, by)
@@ -190,12 +190,12 @@ func backupContents(info *backups.Info) string {
 	return strings.Join(counts, ", ")
 }
 
-func (e *CLI) backupCreate(c *cli.Context) error {
+func backupCreate(env *kit.Env, c *cli.Context) error {
 	path := c.Args().First()
 	if opt.WithKeys.Get(c) && opt.RecipientsFile.Get(c) == "" && len(opt.Recipient.Get(c)) == 0 {
 		return kit.Usagef("--with-keys requires a recipient, because a passphrase can be guessed").WithHint("use --recipient KEY")
 	}
-	recipients, err := e.backupRecipients(c)
+	recipients, err := backupRecipients(env, c)
 	if err != nil {
 		return err
 	}
@@ -206,13 +206,13 @@ func (e *CLI) backupCreate(c *cli.Context) error {
 		return fleet.Errorf(fleet.Invalid, "write the backup: %w", err)
 	}
 
-	cred, _, err := e.UnlockedCredential(c)
+	cred, _, err := env.UnlockedCredential(c)
 	if err != nil {
 		return err
 	}
 	var keys map[string][]byte
 	if opt.WithKeys.Get(c) {
-		cfg, err := hostcmd.On(e.Env).HostConfig(c)
+		cfg, err := hostcmd.HostConfig(env, c)
 		if err != nil {
 			return err
 		}
@@ -221,30 +221,30 @@ func (e *CLI) backupCreate(c *cli.Context) error {
 		}
 	}
 
-	api, end, err := e.ConnectWithin(c)
+	api, end, err := env.ConnectWithin(c)
 	if err != nil {
 		return err
 	}
 	defer end()
 	extras := backups.Extras{Keys: keys, Audit: opt.WithAudit.Get(c)}
-	info, err := backups.Create(c.Context, api, cred, path, extras, recipients, e.Now())
+	info, err := backups.Create(c.Context, api, cred, path, extras, recipients, env.Now())
 	if err != nil {
 		return err
 	}
 
 	if info.AuditProblem != "" {
-		e.WarningLines([]fleet.Warning{{
+		env.WarningLines([]fleet.Warning{{
 			Message: "the audit trail in the backup is incomplete: " + info.AuditProblem,
 			Remedy:  "fleet audit verify",
 		}})
 	}
 	if info.NeedsNewerRelease {
-		e.WarningLines([]fleet.Warning{{
+		env.WarningLines([]fleet.Warning{{
 			Message: "the fleet runs a newer release than this client: the backup is complete, but the summary counts only what this release can read",
 			Remedy:  "upgrade fleet on this machine before you inspect or restore the backup",
 		}})
 	}
-	return e.backupPrint(c, info)
+	return backupPrint(env, c, info)
 }
 
 // namedRecipients returns the recipients given by flags, or nil if there are none.
@@ -264,12 +264,12 @@ func namedRecipients(c *cli.Context) ([]age.Recipient, error) {
 }
 
 // backupRecipients returns the recipients given by flags, or else one derived from a passphrase.
-func (e *CLI) backupRecipients(c *cli.Context) ([]age.Recipient, error) {
+func backupRecipients(env *kit.Env, c *cli.Context) ([]age.Recipient, error) {
 	if all, err := namedRecipients(c); err != nil || len(all) > 0 {
 		return all, err
 	}
 
-	phrase, err := e.BackupPassphrase(true)
+	phrase, err := env.BackupPassphrase(true)
 	if err != nil {
 		return nil, err
 	}
@@ -281,23 +281,23 @@ func (e *CLI) backupRecipients(c *cli.Context) ([]age.Recipient, error) {
 }
 
 // openBackup reads and verifies a backup. It also returns the identities that decrypted it.
-func (e *CLI) openBackup(c *cli.Context, path string) (b *backup.Backup, ids []age.Identity, err error) {
+func openBackup(env *kit.Env, c *cli.Context, path string) (b *backup.Backup, ids []age.Identity, err error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, nil, fleet.Errorf(fleet.NotFound, "%w", err)
 	}
 	defer func() { err = errors.Join(err, f.Close()) }()
-	if ids, err = e.Identities(c); err != nil {
+	if ids, err = env.Identities(c); err != nil {
 		return nil, nil, err
 	}
-	e.Sent = true // from here on, an Invalid error means a bad file, not a usage error
+	env.Sent = true // from here on, an Invalid error means a bad file, not a usage error
 	b, err = backup.Read(f, ids...)
 	return b, ids, err
 }
 
-func (e *CLI) backupInspect(c *cli.Context) error {
+func backupInspect(env *kit.Env, c *cli.Context) error {
 	path := c.Args().First()
-	b, _, err := e.openBackup(c, path)
+	b, _, err := openBackup(env, c, path)
 	if err != nil {
 		return err
 	}
@@ -307,8 +307,8 @@ func (e *CLI) backupInspect(c *cli.Context) error {
 	}
 
 	slices.Sort(info.Voters)
-	e.warnUnproven(enrol.Unproven(b, b.State().Trust()))
-	if err := e.backupPrint(c, info); err != nil {
+	warnUnproven(env, enrol.Unproven(b, b.State().Trust()))
+	if err := backupPrint(env, c, info); err != nil {
 		return err
 	}
 

@@ -18,24 +18,24 @@ import (
 	"fleet/node/trust/ops"
 )
 
-func (e *CLI) backupScheduleCommand() *cli.Command {
+func backupScheduleCommand(env *kit.Env) *cli.Command {
 	return &cli.Command{
 		Name: "schedule", Aliases: []string{"schedules"}, Usage: "manage scheduled backups",
 		Subcommands: []*cli.Command{
-			kit.Leaf(&cli.Command{
+			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list backup schedules and their last successful backup",
 				Description: `Examples:
   fleet backup schedule ls
   fleet backup schedule ls -o json` + kit.RequestExits,
 				Flags: kit.ReadFlags(),
-			}, 0, 0, e.backupScheduleLs),
-			kit.Leaf(&cli.Command{
+			}, 0, 0, backupScheduleLs),
+			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME", Usage: "show a schedule and each voter's last successful backup",
 				Description: `Example:
   fleet backup schedule show nightly` + kit.RequestExits,
 				Flags: kit.ReadFlags(),
-			}, 1, 1, e.backupScheduleShow),
-			kit.Leaf(&cli.Command{
+			}, 1, 1, backupScheduleShow),
+			env.Leaf(&cli.Command{
 				Name: "put", ArgsUsage: "NAME", Usage: "create or replace a backup schedule",
 				Description: `Make every voter write backups to an existing directory on its own disk. The first
 backup starts immediately; repeating the same schedule changes nothing. Old backups
@@ -64,15 +64,15 @@ Examples:
 					opt.Keep.Default(14).Define("keep `N` backups on each voter (default 14)"),
 					withAuditFlag(),
 				}, recipientFlags(), kit.OwnerFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 1, 1, e.backupSchedulePut),
-			kit.Leaf(&cli.Command{
+			}, 1, 1, backupSchedulePut),
+			env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete backup schedules",
 				Description: `Existing backups are kept.
 
 Example:
   fleet backup schedule rm nightly` + kit.RequestExits,
 				Flags: kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 1, -1, kit.RemoveEach(e.Env, fleet.ParseScheduleName, ops.ScheduleBackup, func(name fleet.ScheduleName) fleet.ScheduleBackupRequest {
+			}, 1, -1, kit.RemoveEach(fleet.ParseScheduleName, ops.ScheduleBackup, func(name fleet.ScheduleName) fleet.ScheduleBackupRequest {
 				return fleet.ScheduleBackupRequest{Name: name, Remove: true}
 			})),
 		},
@@ -80,23 +80,23 @@ Example:
 }
 
 // backupSchedules returns all schedules, or only the named ones.
-func (e *CLI) backupSchedules(c *cli.Context, names ...fleet.ScheduleName) (*fleet.DescribeBackupSchedulesResult, error) {
+func backupSchedules(env *kit.Env, c *cli.Context, names ...fleet.ScheduleName) (*fleet.DescribeBackupSchedulesResult, error) {
 	all := new(fleet.DescribeBackupSchedulesResult)
-	err := e.Connected(func(c *cli.Context, api *client.Client) (err error) {
+	err := env.WithClient(c, func(api *client.Client) (err error) {
 		all.Schedules, err = backups.Schedules(c.Context, api, names...)
 		return err
-	})(c)
+	})
 	return all, err
 }
 
-func (e *CLI) backupScheduleLs(c *cli.Context) error {
-	all, err := e.backupSchedules(c)
+func backupScheduleLs(env *kit.Env, c *cli.Context) error {
+	all, err := backupSchedules(env, c)
 	if err != nil {
 		return err
 	}
 
 	names := operator.Map(all.Schedules, func(s fleet.BackupScheduleView) string { return string(s.Name) })
-	return e.Print(c, kit.Result{Value: all, Names: names, Table: func(w io.Writer) {
+	return env.Print(c, kit.Result{Value: all, Names: names, Table: func(w io.Writer) {
 		head := []string{"NAME", "SCHEDULE", "LAST", "NEXT", "KEEP", "DIRECTORY", "WELL"}
 		showOwner := slices.ContainsFunc(all.Schedules, func(s fleet.BackupScheduleView) bool { return s.Owner != "" })
 		if showOwner {
@@ -115,7 +115,7 @@ func (e *CLI) backupScheduleLs(c *cli.Context) error {
 		t.Write(w)
 
 		for _, s := range all.Schedules {
-			e.backupProblems(s)
+			backupProblems(env, s)
 		}
 	}})
 }
@@ -125,20 +125,20 @@ func scheduleText(s fleet.BackupScheduleView) string {
 }
 
 // backupProblems prints a warning for each voter that has a problem with the schedule.
-func (e *CLI) backupProblems(s fleet.BackupScheduleView) {
+func backupProblems(env *kit.Env, s fleet.BackupScheduleView) {
 	for _, v := range s.Voters {
 		if v.Problem != "" {
-			e.WarningLines([]fleet.Warning{{Message: fmt.Sprintf("%s on %s: %s", s.Name, v.Name, v.Problem), Remedy: v.Remedy}})
+			env.WarningLines([]fleet.Warning{{Message: fmt.Sprintf("%s on %s: %s", s.Name, v.Name, v.Problem), Remedy: v.Remedy}})
 		}
 	}
 }
 
-func (e *CLI) backupScheduleShow(c *cli.Context) error {
+func backupScheduleShow(env *kit.Env, c *cli.Context) error {
 	name, err := fleet.ParseScheduleName(c.Args().First())
 	if err != nil {
 		return err
 	}
-	found, err := e.backupSchedules(c, name)
+	found, err := backupSchedules(env, c, name)
 	if err != nil {
 		return err
 	}
@@ -147,7 +147,7 @@ func (e *CLI) backupScheduleShow(c *cli.Context) error {
 	}
 
 	s := found.Schedules[0]
-	return e.Print(c, kit.Result{Value: s, Names: []string{string(s.Name)}, Table: func(w io.Writer) {
+	return env.Print(c, kit.Result{Value: s, Names: []string{string(s.Name)}, Table: func(w io.Writer) {
 		audit := ""
 		if s.Audit {
 			audit = "included"
@@ -174,13 +174,13 @@ func (e *CLI) backupScheduleShow(c *cli.Context) error {
 			t.Add(v.Name, kit.Date(v.Last), bytes, v.File)
 		}
 		t.Write(w)
-		e.backupProblems(s)
+		backupProblems(env, s)
 	}})
 }
 
 // scheduleSettings reads the flags that describe a backup schedule.
-func (e *CLI) scheduleSettings(c *cli.Context) (*fleet.ScheduleBackupRequest, error) {
-	if _, err := schedule.Parse(opt.Schedule.Get(c), opt.Timezone.Get(c), e.Now()); err != nil {
+func scheduleSettings(env *kit.Env, c *cli.Context) (*fleet.ScheduleBackupRequest, error) {
+	if _, err := schedule.Parse(opt.Schedule.Get(c), opt.Timezone.Get(c), env.Now()); err != nil {
 		return nil, err
 	}
 	if opt.Directory.Get(c) == "" {
@@ -209,7 +209,7 @@ func (e *CLI) scheduleSettings(c *cli.Context) (*fleet.ScheduleBackupRequest, er
 	return req, nil
 }
 
-func (e *CLI) backupSchedulePut(c *cli.Context) error {
+func backupSchedulePut(env *kit.Env, c *cli.Context) error {
 	name, err := fleet.ParseScheduleName(c.Args().First())
 	if err != nil {
 		return err
@@ -224,12 +224,12 @@ func (e *CLI) backupSchedulePut(c *cli.Context) error {
 	hasSettings := kit.AnySet(c, opt.Schedule, opt.Timezone, opt.Directory, opt.Keep,
 		opt.WithAudit, opt.Recipient, opt.RecipientsFile)
 	if owner == "" || hasSettings {
-		if settings, err = e.scheduleSettings(c); err != nil {
+		if settings, err = scheduleSettings(env, c); err != nil {
 			return err
 		}
 	}
 
-	api, err := e.Connect(c)
+	api, err := env.Connect(c)
 	if err != nil {
 		return err
 	}
@@ -240,12 +240,12 @@ func (e *CLI) backupSchedulePut(c *cli.Context) error {
 	}
 
 	if settings == nil {
-		e.Notes([]string{"the backups are still encrypted to " + strings.Join(saved.Recipients, " ")})
+		env.Notes([]string{"the backups are still encrypted to " + strings.Join(saved.Recipients, " ")})
 	}
-	return e.Print(c, kit.Result{Value: saved, Names: []string{string(saved.Name)}, Table: func(w io.Writer) {
-		what := e.Wording("the first is being made; how it went", "the first backup has started; check it with")
+	return env.Print(c, kit.Result{Value: saved, Names: []string{string(saved.Name)}, Table: func(w io.Writer) {
+		what := env.Wording("the first is being made; how it went", "the first backup has started; check it with")
 		if saved.Unchanged {
-			what = e.Wording("is so already; how it goes", "unchanged; check it with")
+			what = env.Wording("is so already; how it goes", "unchanged; check it with")
 		}
 		fmt.Fprintf(w, "%s  %s: fleet backup schedule show %s\n", saved.Name, what, saved.Name)
 	}})

@@ -11,11 +11,11 @@ import (
 	"fleet/node/operator/voters"
 )
 
-func (e *CLI) CACommand() *cli.Command {
+func CACommand(env *kit.Env) *cli.Command {
 	return &cli.Command{
 		Name: "ca", Category: kit.CategoryNouns, Usage: "manage the keys that sign host certificates",
 		Subcommands: []*cli.Command{
-			kit.Leaf(&cli.Command{
+			env.Leaf(&cli.Command{
 				Name: "status", Aliases: []string{"ls", "list", "show"}, Usage: "list the trusted issuing keys",
 				Description: `List the issuing keys in trust.json, one per voter. Certificates signed by a retired
 key stay valid until the date shown, so that hosts have time to renew.
@@ -23,8 +23,8 @@ key stay valid until the date shown, so that hosts have time to renew.
 Example:
   fleet ca status` + kit.RequestExits,
 				Flags: kit.ReadFlags(),
-			}, 0, 0, e.Connected(e.caStatus)),
-			kit.Leaf(&cli.Command{
+			}, 0, 0, kit.Connected(caStatus)),
+			env.Leaf(&cli.Command{
 				Name: "rotate", Usage: "rotate the voters' issuing keys",
 				Description: `Make each voter generate a new issuing key, which the root key certifies. No private
 key is transferred. Old certificates stay valid for 7 days, during which online hosts
@@ -37,44 +37,44 @@ Example:
 ` + rootKeyHelp,
 				Flags: kit.Flags([]cli.Flag{kit.RootKeyFlag()}, kit.YesFlag("skip the confirmation prompt"),
 					kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 0, 0, e.withRootKey(e.caRotate)),
+			}, 0, 0, withRootKey(caRotate)),
 		},
 	}
 }
 
-func (e *CLI) caStatus(c *cli.Context, api *client.Client) error {
+func caStatus(env *kit.Env, c *cli.Context, api *client.Client) error {
 	keys, err := voters.Issuers(c.Context, api)
 	if err != nil {
 		return err
 	}
-	return e.printIssuers(c, keys)
+	return printIssuers(env, c, keys)
 }
 
-func (e *CLI) printIssuers(c *cli.Context, keys []voters.Issuer) error {
+func printIssuers(env *kit.Env, c *cli.Context, keys []voters.Issuer) error {
 	ids := []string{}
-	t := kit.NewTable("NAME", "ID", "KEY", e.Wording("COUNTS", "VALID"))
+	t := kit.NewTable("NAME", "ID", "KEY", env.Wording("COUNTS", "VALID"))
 	for _, k := range keys {
 		counts := "in use"
 		if k.Until != 0 {
 			until := time.Unix(0, k.Until.Nanos())
 			counts = "until " + until.UTC().Format(time.RFC3339)
-			if until.Before(e.Now()) {
-				counts = e.Wording("no more", "expired")
+			if until.Before(env.Now()) {
+				counts = env.Wording("no more", "expired")
 			}
 		}
 		ids = append(ids, k.Fingerprint)
 		t.Add(k.Name, string(k.InstanceId), k.Fingerprint, counts)
 	}
-	return e.Print(c, kit.Result{Value: keys, Names: ids, Table: t.Write})
+	return env.Print(c, kit.Result{Value: keys, Names: ids, Table: t.Write})
 }
 
-func (e *CLI) caRotate(c *cli.Context, r *voters.Change) error {
+func caRotate(env *kit.Env, c *cli.Context, r *voters.Change) error {
 	keys, err := r.RotateIssuers(c.Context, func() error {
 		count := kit.Count(len(r.Trust.Voters), "voter")
-		return e.ConfirmUnlessYes(c, fmt.Sprintf("Rotate the issuing keys of the %s of fleet %s?", count, r.API.FleetName()))
+		return env.ConfirmUnlessYes(c, fmt.Sprintf("Rotate the issuing keys of the %s of fleet %s?", count, r.API.FleetName()))
 	})
 	if err != nil {
 		return err
 	}
-	return e.printIssuers(c, keys)
+	return printIssuers(env, c, keys)
 }

@@ -13,11 +13,11 @@ import (
 	"fleet/node/operator/voters"
 )
 
-func (e *CLI) GossipKeyCommand() *cli.Command {
+func GossipKeyCommand(env *kit.Env) *cli.Command {
 	return &cli.Command{
 		Name: "gossip-key", Category: kit.CategoryNouns, Usage: "manage the key that encrypts gossip",
 		Subcommands: []*cli.Command{
-			kit.Leaf(&cli.Command{
+			env.Leaf(&cli.Command{
 				Name: "status", Aliases: []string{"show"}, Usage: "show the gossip key's age and rotation progress",
 				Description: `The key rotates automatically every 30 days and when a host leaves or is removed.
 Hosts receive it with their heartbeats and switch once all online hosts have it. The
@@ -26,8 +26,8 @@ old key is then retired. Offline hosts receive the new key when they return.
 Example:
   fleet gossip-key status` + kit.RequestExits,
 				Flags: kit.ReadFlags(),
-			}, 0, 0, e.Connected(e.gossipKeyStatus)),
-			kit.Leaf(&cli.Command{
+			}, 0, 0, kit.Connected(gossipKeyStatus)),
+			env.Leaf(&cli.Command{
 				Name: "rotate", Usage: "rotate the gossip key now",
 				Description: `Start a rotation. It takes a minute or two, or ten minutes per stage if an online
 host does not accept the key. Interrupting --wait does not stop the rotation.
@@ -40,25 +40,25 @@ Examples:
   fleet gossip-key rotate --wait` + kit.RequestExits,
 				Flags: kit.Flags([]cli.Flag{opt.Wait.Define("wait until the old key is retired")},
 					kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 0, 0, e.Connected(e.gossipKeyRotate)),
+			}, 0, 0, kit.Connected(gossipKeyRotate)),
 		},
 	}
 }
 
-func (e *CLI) gossipKeyStatus(c *cli.Context, api *client.Client) error {
+func gossipKeyStatus(env *kit.Env, c *cli.Context, api *client.Client) error {
 	key, err := voters.GossipKey(c.Context, api)
 	if err != nil {
 		return err
 	}
-	return e.printGossipKey(c, key)
+	return printGossipKey(env, c, key)
 }
 
-func (e *CLI) printGossipKey(c *cli.Context, key *fleet.DescribeGossipKeyResult) error {
-	return e.Print(c, kit.Result{Value: key, Names: []string{fmt.Sprint(key.Number)}, Table: func(w io.Writer) {
-		fmt.Fprintf(w, e.Wording("key      %d, made %s, the next by itself %s\n",
+func printGossipKey(env *kit.Env, c *cli.Context, key *fleet.DescribeGossipKeyResult) error {
+	return env.Print(c, kit.Result{Value: key, Names: []string{fmt.Sprint(key.Number)}, Table: func(w io.Writer) {
+		fmt.Fprintf(w, env.Wording("key      %d, made %s, the next by itself %s\n",
 			"key      %d, created %s, next automatic rotation %s\n"), key.Number, kit.Date(key.Made), kit.Date(key.Next))
 		fmt.Fprintf(w, "stage    %s since %s\n", gossipStage(key), kit.Date(key.Since))
-		fmt.Fprintf(w, e.Wording("hosts    %d of %d that are heard of have what this stage gives them\n",
+		fmt.Fprintf(w, env.Wording("hosts    %d of %d that are heard of have what this stage gives them\n",
 			"hosts    %d of %d online hosts have completed this stage\n"), key.Holding, key.Live)
 		if len(key.Behind) > 0 {
 			fmt.Fprintf(w, "not yet  %s\n", strings.Join(key.Behind, " "))
@@ -79,19 +79,19 @@ func gossipStage(key *fleet.DescribeGossipKeyResult) string {
 	return key.Stage
 }
 
-func (e *CLI) gossipKeyRotate(c *cli.Context, api *client.Client) error {
+func gossipKeyRotate(env *kit.Env, c *cli.Context, api *client.Client) error {
 	begun, underWay, err := voters.RotateGossipKey(c.Context, api)
 	if err != nil {
 		return err
 	}
 	if underWay != "" {
-		e.Say("nothing to do: " + underWay)
+		env.Say("nothing to do: " + underWay)
 	}
 
 	if !opt.Wait.Get(c) {
-		return e.Print(c, kit.Result{Value: begun, Names: []string{fmt.Sprint(begun.Number)}, Table: func(w io.Writer) {
+		return env.Print(c, kit.Result{Value: begun, Names: []string{fmt.Sprint(begun.Number)}, Table: func(w io.Writer) {
 			if underWay == "" {
-				fmt.Fprintf(w, e.Wording("key %d is being spread; how far it is: fleet gossip-key status\n",
+				fmt.Fprintf(w, env.Wording("key %d is being spread; how far it is: fleet gossip-key status\n",
 					"distributing key %d; check the progress with: fleet gossip-key status\n"), begun.Number)
 			}
 		}})
@@ -106,5 +106,5 @@ func (e *CLI) gossipKeyRotate(c *cli.Context, api *client.Client) error {
 			key.Number, key.Stage, key.Holding, key.Live).
 			WithHint("the rotation continues; check it with: fleet gossip-key status")
 	}
-	return e.printGossipKey(c, key)
+	return printGossipKey(env, c, key)
 }

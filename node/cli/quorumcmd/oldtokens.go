@@ -12,10 +12,10 @@ import (
 
 // warnOfOldTokens is for a change of voters. A join token keeps the trust floor that it was
 // created with, so the earlier voters can still deceive a host that uses it.
-func (e *CLI) warnOfOldTokens(ctx context.Context, api *client.Client) {
+func warnOfOldTokens(ctx context.Context, env *kit.Env, api *client.Client) {
 	all, err := access.Activations(ctx, api)
 	if err != nil {
-		e.Say("cannot check for join tokens that should be replaced: " + err.Error())
+		env.Say("cannot check for join tokens that should be replaced: " + err.Error())
 		return
 	}
 
@@ -29,7 +29,7 @@ func (e *CLI) warnOfOldTokens(ctx context.Context, api *client.Client) {
 		return
 	}
 
-	e.WarningLines([]fleet.Warning{{
+	env.WarningLines([]fleet.Warning{{
 		Message: fmt.Sprintf("%s will still trust the earlier voters after this change", kit.Count(usable, "join token")),
 		Remedy:  "create new tokens afterwards, and revoke the old ones; see fleet activation ls",
 	}})

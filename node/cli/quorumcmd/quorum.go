@@ -22,17 +22,17 @@ import (
 	"fleet/node/trust/ops"
 )
 
-func (e *CLI) QuorumCommand() *cli.Command {
+func QuorumCommand(env *kit.Env) *cli.Command {
 	return &cli.Command{
 		Name: "quorum", Category: kit.CategoryNouns, Usage: "manage the voters",
 		Subcommands: []*cli.Command{
-			kit.Leaf(&cli.Command{
+			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list", "show"}, Usage: "list voters and eligible hosts",
 				Description: `Example:
   fleet quorum ls --stale` + kit.RequestExits,
 				Flags: kit.ReadFlags(),
-			}, 0, 0, e.quorumLs),
-			kit.Leaf(&cli.Command{
+			}, 0, 0, quorumLs),
+			env.Leaf(&cli.Command{
 				Name: "add", ArgsUsage: "NODE...", Usage: "make hosts voters",
 				Description: `Make hosts voters, using the root key. Compare each fingerprint shown with the one in
 "fleet status" on that host. It covers the host's ID and two keys, so it differs from
@@ -47,8 +47,8 @@ Example:
 ` + rootKeyHelp,
 				Flags: kit.Flags([]cli.Flag{kit.RootKeyFlag()}, kit.YesFlag("skip the fingerprint confirmation"),
 					kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 1, -1, e.withRootKey(e.quorumAdd)),
-			kit.Leaf(&cli.Command{
+			}, 1, -1, withRootKey(quorumAdd)),
+			env.Leaf(&cli.Command{
 				Name: "remove", Aliases: []string{"rm", "delete"}, ArgsUsage: "NODE...", Usage: "remove hosts from the quorum",
 				Description: `Demote voters to ordinary hosts and revoke their quorum certificates. A leader
 transfers leadership first. Certificates they issued stay valid for 7 days while
@@ -70,8 +70,8 @@ Examples:
 ` + rootKeyHelp,
 				Flags: kit.Flags([]cli.Flag{kit.RootKeyFlag(), compromisedFlag(), forceFlag()},
 					kit.YesFlag("skip the confirmation prompt"), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 1, -1, e.quorumRemove),
-			kit.Leaf(&cli.Command{
+			}, 1, -1, quorumRemove),
+			env.Leaf(&cli.Command{
 				Name: "replace", ArgsUsage: "NODE NODE", Usage: "replace a voter with another host",
 				Description: `Replace the first host with the second in a single update of trust.json, keeping the
 number of voters. The second host votes once it has caught up with the log. The
@@ -85,8 +85,8 @@ Example:
 ` + rootKeyHelp,
 				Flags: kit.Flags([]cli.Flag{kit.RootKeyFlag(), compromisedFlag(), forceFlag()},
 					kit.YesFlag("skip the fingerprint confirmation"), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 2, 2, e.withRootKey(e.quorumReplace)),
-			kit.Leaf(&cli.Command{
+			}, 2, 2, withRootKey(quorumReplace)),
+			env.Leaf(&cli.Command{
 				Name: "renew", ArgsUsage: "[NODE...]", Usage: "renew voter certificates",
 				Description: `Renew the certificates of the named voters, or of all. Keys and trust.json do not
 change. Certificates last 400 days; "fleet quorum ls" shows when they expire, and
@@ -106,8 +106,8 @@ Examples:
 					opt.Config.Define("configuration `FILE` to use instead of " + config.DefaultFile + ", for --here"),
 					opt.DataDir.Define("data directory `DIR`, for --here (default: from the configuration)"),
 				}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 0, -1, e.quorumRenew),
-			e.quorumRecoverCommand(),
+			}, 0, -1, quorumRenew),
+			quorumRecoverCommand(env),
 		},
 	}
 }
@@ -123,64 +123,64 @@ func forceFlag() cli.Flag {
 	return opt.Force.Define("proceed even if no majority of voters would be reachable")
 }
 
-func (e *CLI) quorumLs(c *cli.Context) error {
-	api, err := e.Connect(c)
+func quorumLs(env *kit.Env, c *cli.Context) error {
+	api, err := env.Connect(c)
 	if kit.Opt.Stale.Get(c) && fleet.KindOf(err) == fleet.NoQuorum {
 		// A voter that started without a quorum has no state yet, so it cannot authenticate operators.
 		// The local agent can still list the voters.
-		if h, localErr := e.Local(c).Health(c.Context); localErr == nil && len(h.Members) > 0 {
-			fmt.Fprintf(e.Err, "%s; details are unavailable until a majority of voters is running\n", kit.EscapeCell(h.Message))
-			return e.showQuorum(c, &fleet.DescribeQuorumResult{Members: h.Members})
+		if h, localErr := env.Local(c).Health(c.Context); localErr == nil && len(h.Members) > 0 {
+			fmt.Fprintf(env.Err, "%s; details are unavailable until a majority of voters is running\n", kit.EscapeCell(h.Message))
+			return showQuorum(env, c, &fleet.DescribeQuorumResult{Members: h.Members})
 		}
 	}
 	if err != nil {
 		return err
 	}
 	defer api.Close()
-	return e.printQuorum(c, api)
+	return printQuorum(env, c, api)
 }
 
-func (e *CLI) printQuorum(c *cli.Context, api *client.Client) error {
+func printQuorum(env *kit.Env, c *cli.Context, api *client.Client) error {
 	q, err := voters.ReadAnyway(c.Context, api, ops.DescribeQuorum, fleet.DescribeQuorumRequest{})
 	if q == nil {
 		return err
 	}
-	return errors.Join(err, e.showQuorum(c, q))
+	return errors.Join(err, showQuorum(env, c, q))
 }
 
 // printCommitted shows the quorum after a change.
-func (e *CLI) printCommitted(c *cli.Context, api *client.Client, done *fleet.ChangeQuorumResult) error {
+func printCommitted(env *kit.Env, c *cli.Context, api *client.Client, done *fleet.ChangeQuorumResult) error {
 	if q := voters.Await(c.Context, api, done); q != nil {
-		return e.showQuorum(c, q)
+		return showQuorum(env, c, q)
 	}
-	return e.printQuorum(c, api)
+	return printQuorum(env, c, api)
 }
 
-func (e *CLI) showQuorum(c *cli.Context, q *fleet.DescribeQuorumResult) error {
+func showQuorum(env *kit.Env, c *cli.Context, q *fleet.DescribeQuorumResult) error {
 	ids := operator.Map(q.Members, func(m fleet.QuorumMember) string { return string(m.InstanceId) })
-	return e.Print(c, kit.Result{Value: q, Names: ids, Table: func(w io.Writer) {
+	return env.Print(c, kit.Result{Value: q, Names: ids, Table: func(w io.Writer) {
 		slices.SortFunc(q.Members, func(a, b fleet.QuorumMember) int { return nodeset.Compare(a.Name, b.Name) })
 
 		// After a change, the key looks like a mismatch with the fingerprint that the user has
 		// just compared, and new voters are still catching up.
-		brief := e.OutTTY && c.Command.Name != "ls"
-		e.writeMembers(w, q.Members, brief)
+		brief := env.OutTTY && c.Command.Name != "ls"
+		writeMembers(env, w, q.Members, brief)
 
 		if q.Threshold > 0 {
-			version := e.Wording(fmt.Sprintf("; trust version %d", q.TrustVersion), "")
-			fmt.Fprintf(e.Err, "%s required to authorize a command%s\n", kit.Count(q.Threshold, "voter"), version)
+			version := env.Wording(fmt.Sprintf("; trust version %d", q.TrustVersion), "")
+			fmt.Fprintf(env.Err, "%s required to authorize a command%s\n", kit.Count(q.Threshold, "voter"), version)
 		}
 	}})
 }
 
 // writeMembers writes the table of quorum members. A brief one omits their logs and keys.
-func (e *CLI) writeMembers(w io.Writer, members []fleet.QuorumMember, brief bool) {
+func writeMembers(env *kit.Env, w io.Writer, members []fleet.QuorumMember, brief bool) {
 	var newest uint64
 	for _, m := range members {
 		newest = max(newest, m.AppliedIndex)
 	}
 
-	t := kit.NewTable("NAME", "ID", "ROLE", e.Wording("ANSWERS", "ONLINE"), e.Wording("APPLIED", "DATA"), "ADDRESS", "EXPIRES", "QUORUM KEY")
+	t := kit.NewTable("NAME", "ID", "ROLE", env.Wording("ANSWERS", "ONLINE"), env.Wording("APPLIED", "DATA"), "ADDRESS", "EXPIRES", "QUORUM KEY")
 	if brief {
 		t = kit.NewTable("NAME", "ID", "ROLE", "ONLINE", "ADDRESS", "EXPIRES")
 	}
@@ -193,14 +193,14 @@ func (e *CLI) writeMembers(w io.Writer, members []fleet.QuorumMember, brief bool
 		}
 		expires := ""
 		if m.CertificateExpires != 0 {
-			expires = kit.Until(e.Now(), m.CertificateExpires)
+			expires = kit.Until(env.Now(), m.CertificateExpires)
 		}
 
 		if brief {
 			t.Add(m.Name, string(m.InstanceId), role, online, m.Address, expires)
 			continue
 		}
-		applied := e.Wording(fmt.Sprint(m.AppliedIndex), lagText(m, newest))
+		applied := env.Wording(fmt.Sprint(m.AppliedIndex), lagText(m, newest))
 		t.Add(m.Name, string(m.InstanceId), role, online, applied, m.Address, expires, m.Fingerprint)
 	}
 	t.Write(w)
@@ -218,38 +218,38 @@ func lagText(m fleet.QuorumMember, newest uint64) string {
 }
 
 // withRootKey is an action that changes the quorum with the root key.
-func (e *CLI) withRootKey(action func(*cli.Context, *voters.Change) error) cli.ActionFunc {
-	return func(c *cli.Context) error {
+func withRootKey(action func(*kit.Env, *cli.Context, *voters.Change) error) kit.Action {
+	return func(env *kit.Env, c *cli.Context) error {
 		if kit.Opt.RootKey.Get(c) == "" { // fail before connecting or prompting
-			_, _, err := e.OpenRootKey(c)
+			_, _, err := env.OpenRootKey(c)
 			return err
 		}
 
-		return e.Connected(func(c *cli.Context, api *client.Client) error {
-			file, root, err := e.OpenRootKey(c)
+		return env.WithClient(c, func(api *client.Client) error {
+			file, root, err := env.OpenRootKey(c)
 			if err != nil {
 				return err
 			}
-			r := &voters.Change{API: api, File: file, Root: root, Now: e.Now, Note: e.Say, Warn: e.WarningLines}
+			r := &voters.Change{API: api, File: file, Root: root, Now: env.Now, Note: env.Say, Warn: env.WarningLines}
 			if err := r.Load(c.Context); err != nil {
 				return err
 			}
-			return action(c, r)
-		})(c)
+			return action(env, c, r)
+		})
 	}
 }
 
 // commitQuorum asks for confirmation, commits a plan, and shows the new quorum.
-func (e *CLI) commitQuorum(c *cli.Context, r *voters.Change, plan *enrol.VoterPlan, question string) error {
+func commitQuorum(env *kit.Env, c *cli.Context, r *voters.Change, plan *enrol.VoterPlan, question string) error {
 	votersChange := len(plan.Removed) > 0 || len(plan.Voters) != len(r.Trust.Voters)
 	if votersChange {
-		e.warnOfOldTokens(c.Context, r.API)
+		warnOfOldTokens(c.Context, env, r.API)
 	}
-	if err := e.ConfirmUnlessYes(c, question); err != nil {
+	if err := env.ConfirmUnlessYes(c, question); err != nil {
 		return err
 	}
 
-	finished := e.WhileWaiting("waiting for the voters to commit the change; a new voter first copies the log")
+	finished := env.WhileWaiting("waiting for the voters to commit the change; a new voter first copies the log")
 	done, err := r.Commit(c.Context, plan, opt.Force.Get(c))
 	finished()
 	if err != nil {
@@ -257,119 +257,119 @@ func (e *CLI) commitQuorum(c *cli.Context, r *voters.Change, plan *enrol.VoterPl
 	}
 
 	if len(plan.Removed) == 0 && len(plan.Eligible) > 0 {
-		fmt.Fprintf(e.Err, "eligible: %s; add one more host to reach %d voters: fleet quorum add NODE --root-key %s\n",
+		fmt.Fprintf(env.Err, "eligible: %s; add one more host to reach %d voters: fleet quorum add NODE --root-key %s\n",
 			kit.EscapeCell(nameList(plan.Eligible, r.Names)), len(plan.Voters)+2, r.File.Path)
 	}
-	return e.printCommitted(c, r.API, done)
+	return printCommitted(env, c, r.API, done)
 }
 
-func (e *CLI) quorumAdd(c *cli.Context, r *voters.Change) error {
+func quorumAdd(env *kit.Env, c *cli.Context, r *voters.Change) error {
 	plan, err := r.PlanAdd(c.Context, c.Args().Slice())
 	if err != nil {
 		return err
 	}
 	if plan == nil {
-		return e.printQuorum(c, r.API)
+		return printQuorum(env, c, r.API)
 	}
-	e.showPlan(plan, r.Names)
-	return e.commitQuorum(c, r, plan, "Do these fingerprints match \"fleet status\" on those hosts?")
+	showPlan(env, plan, r.Names)
+	return commitQuorum(env, c, r, plan, "Do these fingerprints match \"fleet status\" on those hosts?")
 }
 
-func (e *CLI) quorumRemove(c *cli.Context) error {
-	signed := e.withRootKey(func(c *cli.Context, r *voters.Change) error { return e.demote(c, r, c.Args().Slice()) })
+func quorumRemove(env *kit.Env, c *cli.Context) error {
+	signed := withRootKey(func(env *kit.Env, c *cli.Context, r *voters.Change) error { return demote(env, c, r, c.Args().Slice()) })
 	if kit.Opt.RootKey.Get(c) != "" {
-		return signed(c)
+		return signed(env, c)
 	}
 
 	// Hosts that are only eligible can be removed without the root key.
-	return e.Connected(func(c *cli.Context, api *client.Client) error {
-		done, err := voters.RemoveEligible(c.Context, api, c.Args().Slice(), e.Say)
+	return env.WithClient(c, func(api *client.Client) error {
+		done, err := voters.RemoveEligible(c.Context, api, c.Args().Slice(), env.Say)
 		switch {
 		case errors.Is(err, voters.ErrNeedsRootKey):
-			return signed(c) // fails with "--root-key is required"
+			return signed(env, c) // fails with "--root-key is required"
 		case err != nil:
 			return err
 		case done == nil:
-			return e.printQuorum(c, api)
+			return printQuorum(env, c, api)
 		}
-		return e.printCommitted(c, api, done)
-	})(c)
+		return printCommitted(env, c, api, done)
+	})
 }
 
 // demote removes the named hosts from the quorum if they are still in it. With --compromised,
 // it also revokes the certificates that they issued.
-func (e *CLI) demote(c *cli.Context, r *voters.Change, names []string) error {
+func demote(env *kit.Env, c *cli.Context, r *voters.Change, names []string) error {
 	plan, err := r.PlanRemove(c.Context, names, opt.Compromised.Get(c))
 	if err != nil {
 		return err
 	}
 	if plan == nil {
-		return e.printQuorum(c, r.API)
+		return printQuorum(env, c, r.API)
 	}
 
-	e.Say("voters after this change: " + nameList(plan.Voters, r.Names))
+	env.Say("voters after this change: " + nameList(plan.Voters, r.Names))
 	if len(plan.Voters) == 1 && len(r.Trust.Voters) > 1 {
-		e.WarningLines([]fleet.Warning{{
+		env.WarningLines([]fleet.Warning{{
 			Message: "with one voter, compromising that host is enough to run commands on every host, and there is no quorum while it is offline",
 		}})
 	}
 	question := fmt.Sprintf("Remove %s from the quorum of fleet %s?", nameList(plan.Removed, r.Names), r.API.FleetName())
-	return e.commitQuorum(c, r, plan, question)
+	return commitQuorum(env, c, r, plan, question)
 }
 
-func (e *CLI) quorumReplace(c *cli.Context, r *voters.Change) error {
+func quorumReplace(env *kit.Env, c *cli.Context, r *voters.Change) error {
 	plan, err := r.PlanReplace(c.Context, c.Args().Get(0), c.Args().Get(1), opt.Compromised.Get(c))
 	if err != nil {
 		return err
 	}
 	if plan == nil {
-		return e.demote(c, r, c.Args().Slice()[:1])
+		return demote(env, c, r, c.Args().Slice()[:1])
 	}
-	e.showPlan(plan, r.Names)
-	return e.commitQuorum(c, r, plan, "Does this fingerprint match \"fleet status\" on that host?")
+	showPlan(env, plan, r.Names)
+	return commitQuorum(env, c, r, plan, "Does this fingerprint match \"fleet status\" on that host?")
 }
 
-func (e *CLI) quorumRenew(c *cli.Context) error {
+func quorumRenew(env *kit.Env, c *cli.Context) error {
 	if opt.Here.Get(c) {
-		return e.renewHere(c)
+		return renewHere(env, c)
 	}
 	if opt.DataDir.IsSet(c) || opt.Config.IsSet(c) {
 		return kit.Usagef("--data-dir and --config require --here")
 	}
 
-	return e.withRootKey(func(c *cli.Context, r *voters.Change) error {
+	return withRootKey(func(env *kit.Env, c *cli.Context, r *voters.Change) error {
 		done, err := r.Renew(c.Context, c.Args().Slice())
 		if err != nil {
 			return err
 		}
-		return e.printCommitted(c, r.API, done)
-	})(c)
+		return printCommitted(env, c, r.API, done)
+	})(env, c)
 }
 
 // renewHere renews the certificates in a data directory.
-func (e *CLI) renewHere(c *cli.Context) error {
+func renewHere(env *kit.Env, c *cli.Context) error {
 	if c.Args().Present() {
 		return kit.Usagef("--here applies to this host and takes no NODE")
 	}
-	cfg, err := hostcmd.On(e.Env).HostConfig(c)
+	cfg, err := hostcmd.HostConfig(env, c)
 	if err != nil {
 		return err
 	}
-	file, root, err := e.OpenRootKey(c)
+	file, root, err := env.OpenRootKey(c)
 	if err != nil {
 		return err
 	}
 
-	until, err := enrol.RenewHere(cfg.DataDir, root, file, e.Now())
+	until, err := enrol.RenewHere(cfg.DataDir, root, file, env.Now())
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(e.Out, "certificates until %s\n", until.UTC().Format(time.DateOnly))
-	fmt.Fprintf(e.Out, "start  %s\n", hostcmd.AgentHint(c, cfg))
+	fmt.Fprintf(env.Out, "certificates until %s\n", until.UTC().Format(time.DateOnly))
+	fmt.Fprintf(env.Out, "start  %s\n", hostcmd.AgentHint(c, cfg))
 	return nil
 }
 
-func (e *CLI) showPlan(plan *enrol.VoterPlan, names map[fleet.NodeID]string) {
+func showPlan(env *kit.Env, plan *enrol.VoterPlan, names map[fleet.NodeID]string) {
 	t := kit.NewTable("NAME", "ID", "WILL BE", "FINGERPRINT")
 	for _, candidate := range plan.Candidates {
 		will := fleet.RoleNameVoter
@@ -378,8 +378,8 @@ func (e *CLI) showPlan(plan *enrol.VoterPlan, names map[fleet.NodeID]string) {
 		}
 		t.Add(names[candidate.Node], string(candidate.Node), will, candidate.Fingerprint())
 	}
-	t.Write(e.Err)
-	fmt.Fprintf(e.Err, "voters after this change: %s\n", kit.EscapeCell(nameList(plan.Voters, names)))
+	t.Write(env.Err)
+	fmt.Fprintf(env.Err, "voters after this change: %s\n", kit.EscapeCell(nameList(plan.Voters, names)))
 }
 
 func nameList(ids []fleet.NodeID, names map[fleet.NodeID]string) string {

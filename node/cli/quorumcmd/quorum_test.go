@@ -33,7 +33,7 @@ func TestQuorumTable(t *testing.T) {
 		var out strings.Builder
 		c := cli.NewContext(nil, flags, nil)
 		c.Command = &cli.Command{Name: tt.command}
-		testcheck.NoError(t, On(&kit.Env{Out: &out, Err: &out, OutTTY: tt.terminal}).showQuorum(c, quorum))
+		testcheck.NoError(t, showQuorum(&kit.Env{Out: &out, Err: &out, OutTTY: tt.terminal}, c, quorum))
 
 		for _, text := range tt.shown {
 			if !strings.Contains(out.String(), text) {

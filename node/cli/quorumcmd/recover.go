@@ -20,8 +20,8 @@ import (
 	"fleet/node/system/config"
 )
 
-func (e *CLI) quorumRecoverCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func quorumRecoverCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "recover", Usage: "recover a lost quorum from one surviving voter",
 		Description: `Make this host the only voter after a majority is permanently lost. Run it as root on
 a surviving voter, with its agent stopped. If several survive, choose the one with
@@ -47,7 +47,7 @@ file named by FLEET_ROOT_PASSPHRASE_FILE.
 
 Exit codes: 0 success, 1 failed and nothing changed, 64 usage error`,
 		Flags: recoveryFlags("recover even if other voters are reachable or this host is behind"),
-	}, 0, 0, kit.FormChecked(e.quorumRecover))
+	}, 0, 0, kit.FormChecked(quorumRecover))
 }
 
 func recoveryFlags(force string) []cli.Flag {
@@ -71,18 +71,18 @@ func unlessDryRun(err error) error {
 }
 
 // confirmRecovery asks whether to continue. One of the answers pauses automation.
-func (e *CLI) confirmRecovery(c *cli.Context, file *identity.RootKeyFile, r *enrol.Recoverable, question string) error {
+func confirmRecovery(env *kit.Env, c *cli.Context, file *identity.RootKeyFile, r *enrol.Recoverable, question string) error {
 	if file.Succession != nil {
-		e.WarningLines([]fleet.Warning{{
+		env.WarningLines([]fleet.Warning{{
 			Message: "the root key has changed, so hosts that run a release before 0.4.0 cannot accept the new quorum and will receive no commands",
 			Remedy:  "install 0.4.0 on those hosts manually; they do not need to join again",
 		}})
 	}
-	e.warnUnproven(r.Unproven)
+	warnUnproven(env, r.Unproven)
 
 	r.AutomationPaused = r.AutomationPaused || opt.PauseAutomation.Get(c)
 	if !r.AutomationPaused {
-		e.WarningLines([]fleet.Warning{{
+		env.WarningLines([]fleet.Warning{{
 			Message: "if associations or secrets changed after that, hosts go back to the earlier versions within seconds",
 			Remedy:  "to review that first, use --pause-automation",
 		}})
@@ -90,16 +90,16 @@ func (e *CLI) confirmRecovery(c *cli.Context, file *identity.RootKeyFile, r *enr
 
 	switch {
 	case kit.Opt.DryRun.Get(c):
-		e.Say("dry run: the checks passed; nothing was changed")
+		env.Say("dry run: the checks passed; nothing was changed")
 		return errDryRun
-	case r.AutomationPaused || kit.Opt.Yes.Get(c) || !e.InTTY:
-		return e.ConfirmUnlessYes(c, question)
+	case r.AutomationPaused || kit.Opt.Yes.Get(c) || !env.InTTY:
+		return env.ConfirmUnlessYes(c, question)
 	}
 
 	// Offer pausing as an extra answer instead of a second prompt, so that scripts that answer a
 	// single "y" keep working.
-	e.Say(`answer "p" to continue with automation paused (recommended)`)
-	answer, err := e.Ask(question)
+	env.Say(`answer "p" to continue with automation paused (recommended)`)
+	answer, err := env.Ask(question)
 	r.AutomationPaused = answer == "p" || answer == "pause"
 	if err != nil || r.AutomationPaused {
 		return err
@@ -108,20 +108,20 @@ func (e *CLI) confirmRecovery(c *cli.Context, file *identity.RootKeyFile, r *enr
 }
 
 // localAccount names the person at this host for the audit trail.
-func (e *CLI) localAccount() string {
+func localAccount(env *kit.Env) string {
 	name := "unknown"
 	if u, err := user.Current(); err == nil {
 		name = u.Username
 	}
-	return cmp.Or(e.Getenv("SUDO_USER"), name)
+	return cmp.Or(env.Getenv("SUDO_USER"), name)
 }
 
-func (e *CLI) quorumRecover(c *cli.Context) error {
-	cfg, err := hostcmd.On(e.Env).HostConfig(c)
+func quorumRecover(env *kit.Env, c *cli.Context) error {
+	cfg, err := hostcmd.HostConfig(env, c)
 	if err != nil {
 		return err
 	}
-	file, root, err := e.OpenRootKeyWith(c, e.RootPassphrase)
+	file, root, err := env.OpenRootKeyWith(c, env.RootPassphrase)
 	if err != nil {
 		return err
 	}
@@ -130,34 +130,34 @@ func (e *CLI) quorumRecover(c *cli.Context) error {
 		DataDir:        cfg.DataDir,
 		Root:           root,
 		File:           file,
-		By:             e.localAccount(),
+		By:             localAccount(env),
 		Force:          opt.Force.Get(c),
 		WithoutSecrets: opt.WithoutSecrets.Get(c),
-		Now:            e.Now,
-		Dial:           e.Dial,
+		Now:            env.Now,
+		Dial:           env.Dial,
 		Confirm: func(r *enrol.Recoverable) error {
-			e.showRecoverable(r)
-			return e.confirmRecovery(c, file, r, fmt.Sprintf("Make %s the only voter of fleet %s?", r.NodeName, r.Fleet))
+			showRecoverable(env, r)
+			return confirmRecovery(env, c, file, r, fmt.Sprintf("Make %s the only voter of fleet %s?", r.NodeName, r.Fleet))
 		},
 	})
 	if err != nil {
 		return unlessDryRun(err)
 	}
-	return e.printRecovered(c, cfg, file, done)
+	return printRecovered(env, c, cfg, file, done)
 }
 
 // printRecovered prints the result of a recovery and the next steps.
-func (e *CLI) printRecovered(c *cli.Context, cfg *config.Config, file *identity.RootKeyFile, done *enrol.Recovered) error {
-	e.WarningLines(voters.NoteTrust(file, done.TrustVersion))
+func printRecovered(env *kit.Env, c *cli.Context, cfg *config.Config, file *identity.RootKeyFile, done *enrol.Recovered) error {
+	env.WarningLines(voters.NoteTrust(file, done.TrustVersion))
 
 	// Suggest --service only if the agent is likely to run as a service.
 	start := hostcmd.AgentHint(c, cfg)
-	if _, err := hostcmd.On(e.Env).PlanService(c, cfg); err == nil && !opt.DataDir.IsSet(c) {
+	if _, err := hostcmd.PlanService(env, c, cfg); err == nil && !opt.DataDir.IsSet(c) {
 		start += " --service"
 	}
 
-	return e.Print(c, kit.Result{Value: done, Names: []string{string(done.Node)}, Table: func(w io.Writer) {
-		fmt.Fprintf(w, e.Wording("%s votes alone, in epoch %d, trust version %d\n",
+	return env.Print(c, kit.Result{Value: done, Names: []string{string(done.Node)}, Table: func(w io.Writer) {
+		fmt.Fprintf(w, env.Wording("%s votes alone, in epoch %d, trust version %d\n",
 			"%s is now the only voter, in epoch %d, with revision %d of the voter list\n"),
 			kit.EscapeCell(done.NodeName), done.Epoch, done.TrustVersion)
 		fmt.Fprintf(w, "start  %s\n", start)
@@ -169,16 +169,16 @@ func (e *CLI) printRecovered(c *cli.Context, cfg *config.Config, file *identity.
 }
 
 // showRecoverable shows the state that a recovery keeps, and warns about what may be lost.
-func (e *CLI) showRecoverable(r *enrol.Recoverable) {
+func showRecoverable(env *kit.Env, r *enrol.Recoverable) {
 	written := "time unknown"
 	if !r.Written.IsZero() {
-		written = fmt.Sprintf("written at %s, %s ago", r.Written.UTC().Format(time.RFC3339), e.Now().Sub(r.Written).Round(time.Second))
+		written = fmt.Sprintf("written at %s, %s ago", r.Written.UTC().Format(time.RFC3339), env.Now().Sub(r.Written).Round(time.Second))
 	}
 
-	fmt.Fprintf(e.Err, "last log entry     %d, %s\n", r.Index, written)
-	fmt.Fprintf(e.Err, "this host's clock  %s\n", e.Now().UTC().Format(time.RFC3339))
-	fmt.Fprintf(e.Err, "other voters       %s\n", kit.EscapeCell(voterStates(r.Voters)))
-	e.WarningLines([]fleet.Warning{{
+	fmt.Fprintf(env.Err, "last log entry     %d, %s\n", r.Index, written)
+	fmt.Fprintf(env.Err, "this host's clock  %s\n", env.Now().UTC().Format(time.RFC3339))
+	fmt.Fprintf(env.Err, "other voters       %s\n", kit.EscapeCell(voterStates(r.Voters)))
+	env.WarningLines([]fleet.Warning{{
 		Message: "anything the other voters committed after that entry is lost; everything in this host's log becomes committed, even if it never reached a majority",
 	}, singleVoterWarning(r)})
 }

@@ -21,8 +21,8 @@ import (
 	"fleet/node/system/config"
 )
 
-func (e *CLI) backupRestoreCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func backupRestoreCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "restore", ArgsUsage: "FILE", Usage: "restore the fleet from a backup after losing every voter",
 		Description: `Restore a backup and make this host the only voter. If a voter survives with its log,
 use "fleet quorum recover" instead, which loses less.
@@ -57,43 +57,43 @@ Example:
 Exit codes: 0 success, 1 failed and the fleet is unchanged,
 4 wrong key or passphrase, 64 usage error`,
 		Flags: kit.Flags(identityFlag(), recoveryFlags("restore even if voters are reachable or an unknown key signed the backup")),
-	}, 1, 1, kit.FormChecked(e.backupRestore))
+	}, 1, 1, kit.FormChecked(backupRestore))
 }
 
-func (e *CLI) backupRestore(c *cli.Context) error {
-	cfg, err := hostcmd.On(e.Env).HostConfig(c)
+func backupRestore(env *kit.Env, c *cli.Context) error {
+	cfg, err := hostcmd.HostConfig(env, c)
 	if err != nil {
 		return err
 	}
 	o := enrol.RestoreOptions{
 		DataDir:        cfg.DataDir,
 		Path:           c.Args().First(),
-		By:             e.localAccount(),
+		By:             localAccount(env),
 		Force:          opt.Force.Get(c),
 		WithoutSecrets: opt.WithoutSecrets.Get(c),
-		Now:            e.Now,
-		Dial:           e.Dial,
+		Now:            env.Now,
+		Dial:           env.Dial,
 	}
 
 	// The root key is optional for a dry run, which then shows only the preview.
 	if !kit.Opt.DryRun.Get(c) || kit.Opt.RootKey.IsSet(c) {
-		o.File, o.Root, err = e.OpenRootKeyWith(c, e.RootPassphrase)
+		o.File, o.Root, err = env.OpenRootKeyWith(c, env.RootPassphrase)
 		if err != nil {
 			return err
 		}
 	}
-	b, identities, err := e.openBackup(c, o.Path)
+	b, identities, err := openBackup(env, c, o.Path)
 	if err != nil {
 		return err
 	}
 
 	if kit.Opt.DryRun.Get(c) {
-		if err := e.previewRestore(c, cfg, b); err != nil {
+		if err := previewRestore(env, c, cfg, b); err != nil {
 			return err
 		}
 		if o.File == nil {
-			e.warnUnproven(enrol.Unproven(b, b.State().Trust()))
-			e.Say("not checked: whether the voters changed after this backup; to check that, stop fleet and add --root-key")
+			warnUnproven(env, enrol.Unproven(b, b.State().Trust()))
+			env.Say("not checked: whether the voters changed after this backup; to check that, stop fleet and add --root-key")
 			return nil
 		}
 	}
@@ -110,19 +110,19 @@ func (e *CLI) backupRestore(c *cli.Context) error {
 		return errors.Join(b.CopyAudit(to, f, identities...), f.Close())
 	}
 	o.Confirm = func(r *enrol.Recoverable) error {
-		e.showRestorable(r, b)
+		showRestorable(env, r, b)
 		question := fmt.Sprintf("Restore this backup and make %s the only voter of fleet %s?", r.NodeName, r.Fleet)
-		return e.confirmRecovery(c, o.File, r, question)
+		return confirmRecovery(env, c, o.File, r, question)
 	}
 	done, err := enrol.RestoreFleet(c.Context, o)
 	if err != nil {
 		return unlessDryRun(err)
 	}
 
-	err = e.printRecovered(c, cfg, o.File, done)
+	err = printRecovered(env, c, cfg, o.File, done)
 	for _, s := range b.State().BackupSchedules() {
 		if dirErr := backup.CheckDirectory(cfg.DataDir, s.Directory); dirErr != nil {
-			e.WarningLines([]fleet.Warning{{
+			env.WarningLines([]fleet.Warning{{
 				Message: fmt.Sprintf("backup schedule %s was restored, but cannot run: %v", s.Name, dirErr),
 				Remedy:  fleet.HintOf(dirErr),
 			}})
@@ -131,7 +131,7 @@ func (e *CLI) backupRestore(c *cli.Context) error {
 	return err
 }
 
-func (e *CLI) previewRestore(c *cli.Context, cfg *config.Config, b *backup.Backup) error {
+func previewRestore(env *kit.Env, c *cli.Context, cfg *config.Config, b *backup.Backup) error {
 	var current []fleet.LocalNode
 	local := client.OpenLocal(cfg.Socket)
 	if status, err := local.Status(c.Context); err == nil && status.FleetId == b.State().Fleet().ID {
@@ -141,32 +141,32 @@ func (e *CLI) previewRestore(c *cli.Context, cfg *config.Config, b *backup.Backu
 	}
 
 	lastChange := kit.Date(fleet.InstantOf(b.State().LastStamp()))
-	e.Say(fmt.Sprintf("fleet %s would go back to %s; whatever is not listed would be lost", b.State().Fleet().Name, lastChange))
+	env.Say(fmt.Sprintf("fleet %s would go back to %s; whatever is not listed would be lost", b.State().Fleet().Name, lastChange))
 	if len(current) == 0 {
-		e.Say("no agent here has a list of the fleet's hosts, so hosts that joined or left after the backup are not marked")
+		env.Say("no agent here has a list of the fleet's hosts, so hosts that joined or left after the backup are not marked")
 	}
 
-	items := backups.Preview(b, current, e.Now())
+	items := backups.Preview(b, current, env.Now())
 	t := kit.NewTable("TYPE", "NAME", "AFTER THE RESTORE")
 	for _, item := range items {
 		t.Add(item.Type, item.Name, item.State)
 	}
 	names := operator.Map(items, func(i backups.Item) string { return i.Name })
-	return e.Print(c, kit.Result{Value: items, Names: names, Table: t.Write})
+	return env.Print(c, kit.Result{Value: items, Names: names, Table: t.Write})
 }
 
 // showRestorable summarizes a backup, and warns about what a restore loses.
-func (e *CLI) showRestorable(r *enrol.Recoverable, b *backup.Backup) {
-	fmt.Fprintf(e.Err, "backup        %s, signed by %s at %s\n", kit.Count(len(b.State().Nodes()), "host"), kit.EscapeCell(b.Signer()),
+func showRestorable(env *kit.Env, r *enrol.Recoverable, b *backup.Backup) {
+	fmt.Fprintf(env.Err, "backup        %s, signed by %s at %s\n", kit.Count(len(b.State().Nodes()), "host"), kit.EscapeCell(b.Signer()),
 		time.Unix(b.Signature.Made, 0).UTC().Format(time.RFC3339))
-	fmt.Fprintf(e.Err, "last change   %s, %s ago\n", r.Written.UTC().Format(time.RFC3339), e.Now().Sub(r.Written).Round(time.Second))
-	fmt.Fprintf(e.Err, "other voters  %s\n", kit.EscapeCell(voterStates(r.Voters)))
+	fmt.Fprintf(env.Err, "last change   %s, %s ago\n", r.Written.UTC().Format(time.RFC3339), env.Now().Sub(r.Written).Round(time.Second))
+	fmt.Fprintf(env.Err, "other voters  %s\n", kit.EscapeCell(voterStates(r.Voters)))
 
-	e.WarningLines([]fleet.Warning{{
+	env.WarningLines([]fleet.Warning{{
 		Message: "everything after the last change is lost: newer hosts must join again, and hosts and operators removed since then are restored",
 	}, singleVoterWarning(r)})
 	if b.SignedByOperator() {
-		e.WarningLines([]fleet.Warning{{
+		env.WarningLines([]fleet.Warning{{
 			Message: fmt.Sprintf("the backup cannot show whether %s was removed later, and its signer chose both dates", b.Signer()),
 			Remedy:  "if that key was revoked or stolen, restore a copy that you made before then",
 		}})
@@ -174,21 +174,21 @@ func (e *CLI) showRestorable(r *enrol.Recoverable, b *backup.Backup) {
 }
 
 // warnUnproven lists what one voter could have added to the state.
-func (e *CLI) warnUnproven(unproven []string) {
+func warnUnproven(env *kit.Env, unproven []string) {
 	if len(unproven) == 0 {
 		return
 	}
 	for _, item := range unproven {
-		e.WarningLines([]fleet.Warning{{Message: "cannot verify " + item}})
+		env.WarningLines([]fleet.Warning{{Message: "cannot verify " + item}})
 	}
-	e.WarningLines([]fleet.Warning{{
+	env.WarningLines([]fleet.Warning{{
 		Message: "a compromised voter could have forged these, and hosts act on them unless automation is paused",
 		Remedy:  "restore another backup if you doubt its signer; otherwise keep automation paused (--pause-automation) until you have removed what you do not recognize",
 	}})
 }
 
-func (e *CLI) backupResumeCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func backupResumeCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "resume", Usage: "resume automation after a restore or recovery",
 		Description: `Show what changes when associations, windows and triggers run again and hosts get the
 restored parameters, then resume them. It requires all permissions.
@@ -201,10 +201,10 @@ Examples:
   fleet backup resume` + kit.RequestExits,
 		Flags: kit.Flags([]cli.Flag{kit.Opt.DryRun.Define("only show what would change")},
 			kit.YesFlag("skip the confirmation prompt"), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-	}, 0, 0, e.Connected(e.backupResume))
+	}, 0, 0, kit.Connected(backupResume))
 }
 
-func (e *CLI) backupResume(c *cli.Context, api *client.Client) error {
+func backupResume(env *kit.Env, c *cli.Context, api *client.Client) error {
 	plan, err := backups.PlanResume(c.Context, api)
 	if err != nil {
 		return err
@@ -215,7 +215,7 @@ func (e *CLI) backupResume(c *cli.Context, api *client.Client) error {
 		t.Add(change.Type, change.Name, change.Hosts, change.Change)
 	}
 	names := operator.Map(plan.Changes, func(change fleet.ResumeChange) string { return change.Name })
-	err = e.Print(c, kit.Result{Value: plan, Names: names, Table: func(w io.Writer) {
+	err = env.Print(c, kit.Result{Value: plan, Names: names, Table: func(w io.Writer) {
 		switch {
 		case plan.PausedSince == 0:
 			fmt.Fprintln(w, "automation is not paused")
@@ -227,18 +227,18 @@ func (e *CLI) backupResume(c *cli.Context, api *client.Client) error {
 	}})
 	if len(plan.Unknown) > 0 {
 		message := "unknown changes on " + nodeset.Fold(plan.Unknown) + ": these hosts are offline, or run a release before 0.4.0"
-		e.WarningLines([]fleet.Warning{{Message: message}})
+		env.WarningLines([]fleet.Warning{{Message: message}})
 	}
 	if err != nil || plan.PausedSince == 0 || kit.Opt.DryRun.Get(c) {
 		return err
 	}
 
-	if err := e.ConfirmUnlessYes(c, "Resume automation?"); err != nil {
+	if err := env.ConfirmUnlessYes(c, "Resume automation?"); err != nil {
 		return err
 	}
 	if err := backups.Resume(c.Context, api); err != nil {
 		return err
 	}
-	e.Say("automation is resumed")
+	env.Say("automation is resumed")
 	return nil
 }

@@ -23,7 +23,7 @@ import (
 // NewPassphraseFile is the variable that names a file with the passphrase of a new root key.
 const NewPassphraseFile = "FLEET_NEW_ROOT_PASSPHRASE_FILE"
 
-func (e *CLI) RootKeyCommand() *cli.Command {
+func RootKeyCommand(env *kit.Env) *cli.Command {
 	changeFlags := func(more ...cli.Flag) []cli.Flag {
 		return kit.Flags(more, []cli.Flag{
 			opt.NewRootKey.Define("write the new root key to `FILE`"),
@@ -33,7 +33,7 @@ func (e *CLI) RootKeyCommand() *cli.Command {
 	return &cli.Command{
 		Name: "root-key", Category: kit.CategoryNouns, Usage: "rotate or export the root key, or replace a lost one",
 		Subcommands: []*cli.Command{
-			kit.Leaf(&cli.Command{
+			env.Leaf(&cli.Command{
 				Name: "status", Usage: "show the root key's fingerprint and any replacement in progress",
 				Description: `Show the fingerprints of the current and former root keys, and which voters have
 confirmed the replacement of a lost key.
@@ -41,8 +41,8 @@ confirmed the replacement of a lost key.
 Example:
   fleet root-key status` + kit.RequestExits,
 				Flags: kit.ReadFlags(),
-			}, 0, 0, e.Connected(e.rootKeyStatus)),
-			kit.Leaf(&cli.Command{
+			}, 0, 0, kit.Connected(rootKeyStatus)),
+			env.Leaf(&cli.Command{
 				Name: "rotate", Usage: "replace the root key with a new one, without downtime",
 				Description: `Generate a new root key, and have the current one appoint it. Online hosts follow
 within seconds, and others when they return. The old key then opens no emergency
@@ -59,8 +59,8 @@ Examples:
 
 ` + rootKeyHelp,
 				Flags: changeFlags(kit.RootKeyFlag(), kit.Opt.DryRun.Define("only show what the rotation affects")),
-			}, 0, 0, e.changingRootKey(e.rootKeyRotate)),
-			kit.Leaf(&cli.Command{
+			}, 0, 0, changingRootKey(rootKeyRotate)),
+			env.Leaf(&cli.Command{
 				Name: "replace", Usage: "replace a lost root key, with the approval of all voters",
 				Description: `Replace a lost root key in three steps:
 
@@ -74,8 +74,8 @@ with "fleet root-key veto".
 Example:
   fleet root-key replace --new-root-key /media/usb/acme-2.key` + kit.RequestExits,
 				Flags: changeFlags(),
-			}, 0, 0, e.changingRootKey(e.rootKeyReplace)),
-			kit.Leaf(&cli.Command{
+			}, 0, 0, changingRootKey(rootKeyReplace)),
+			env.Leaf(&cli.Command{
 				Name: "confirm", ArgsUsage: "[PUBLICKEY]", Usage: "confirm the replacement of a lost root key on this voter",
 				Description: `Start this voter's waiting period of 72 hours for the public key that
 "fleet root-key replace" printed. Run it as root on each voter. Once all have waited,
@@ -87,8 +87,8 @@ Examples:
 
 Exit codes: 0 success, 1 failed, 4 not root, 64 usage error`,
 				Flags: kit.Flags([]cli.Flag{opt.Withdraw.Define("withdraw this voter's confirmation")}, kit.SocketFlag(), kit.OutputFlag()),
-			}, 0, 1, kit.FormChecked(e.rootKeyConfirm)),
-			kit.Leaf(&cli.Command{
+			}, 0, 1, kit.FormChecked(rootKeyConfirm)),
+			env.Leaf(&cli.Command{
 				Name: "veto", Usage: "stop the replacement of a root key that is not lost",
 				Description: `Cancel the confirmations of all voters. Someone had root on the voters that confirmed:
 if you do not know who, treat those voters as compromised.
@@ -98,20 +98,20 @@ Example:
 
 ` + rootKeyHelp,
 				Flags: kit.Flags([]cli.Flag{kit.RootKeyFlag()}, kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 0, 0, e.withRootKey(e.rootKeyVeto)),
-			e.rootKeyExportCommand(),
+			}, 0, 0, withRootKey(rootKeyVeto)),
+			rootKeyExportCommand(env),
 		},
 	}
 }
 
-func (e *CLI) rootKeyStatus(c *cli.Context, api *client.Client) error {
+func rootKeyStatus(env *kit.Env, c *cli.Context, api *client.Client) error {
 	status, err := rootkeys.Describe(c.Context, api)
 	if err != nil {
 		return err
 	}
 
 	slices.SortFunc(status.Voters, func(a, b fleet.RootKeyVoter) int { return nodeset.Compare(a.Name, b.Name) })
-	return e.Print(c, kit.Result{Value: status, Names: []string{status.Fingerprint}, Table: func(w io.Writer) {
+	return env.Print(c, kit.Result{Value: status, Names: []string{status.Fingerprint}, Table: func(w io.Writer) {
 		kit.Properties(w, "root key", status.Fingerprint, "former keys", strings.Join(status.Former, ", "))
 		if !slices.ContainsFunc(status.Voters, func(v fleet.RootKeyVoter) bool { return v.Key != "" }) {
 			return
@@ -130,62 +130,62 @@ func (e *CLI) rootKeyStatus(c *cli.Context, api *client.Client) error {
 }
 
 // changingRootKey is an action that makes --new-root-key the root key.
-func (e *CLI) changingRootKey(action func(*cli.Context, *rootkeys.Change) (changed bool, _ error)) cli.ActionFunc {
-	return func(c *cli.Context) error {
+func changingRootKey(action func(*kit.Env, *cli.Context, *rootkeys.Change) (changed bool, _ error)) kit.Action {
+	return func(env *kit.Env, c *cli.Context) error {
 		path := opt.NewRootKey.Get(c)
 		if path == "" {
 			return kit.Usagef("--new-root-key is required").WithHint("name a new file, preferably on removable media")
 		}
 
 		// Skip this check if the user cannot read the host's configuration.
-		if cfg, err := hostcmd.On(e.Env).HostConfig(c); err == nil {
+		if cfg, err := hostcmd.HostConfig(env, c); err == nil {
 			if err := enrol.CheckRootKeyPath(cfg.DataDir, path); err != nil {
 				return err
 			}
 		}
 
-		return e.Connected(func(c *cli.Context, api *client.Client) error {
-			changed, err := action(c, &rootkeys.Change{
+		return env.WithClient(c, func(api *client.Client) error {
+			changed, err := action(env, c, &rootkeys.Change{
 				API:        api,
-				Now:        e.Now,
-				Warn:       e.WarningLines,
+				Now:        env.Now,
+				Warn:       env.WarningLines,
 				Path:       path,
-				Passphrase: e.newRootPassphrase(opt.Passphrase.Get(c)),
-				Confirm:    func(impact *rootkeys.Impact) error { return e.confirmRootChange(c, api, impact) },
+				Passphrase: newRootPassphrase(env, opt.Passphrase.Get(c)),
+				Confirm:    func(impact *rootkeys.Impact) error { return confirmRootChange(env, c, api, impact) },
 			})
 			switch {
 			case err != nil:
 				return unlessDryRun(err)
 			case changed:
-				e.Say(path + " is now the root key: copy it to a safe place, then create a backup")
+				env.Say(path + " is now the root key: copy it to a safe place, then create a backup")
 			default:
-				e.Say(path + " is already the root key")
+				env.Say(path + " is already the root key")
 			}
-			return e.rootKeyStatus(c, api)
-		})(c)
+			return rootKeyStatus(env, c, api)
+		})
 	}
 }
 
-func (e *CLI) newRootPassphrase(wanted bool) func(create bool) ([]byte, error) {
+func newRootPassphrase(env *kit.Env, wanted bool) func(create bool) ([]byte, error) {
 	variable := NewPassphraseFile
-	if e.Getenv(variable) == "" && e.Getenv(kit.PassphraseFile) != "" {
+	if env.Getenv(variable) == "" && env.Getenv(kit.PassphraseFile) != "" {
 		variable = kit.PassphraseFile
 	}
 
 	return func(create bool) ([]byte, error) {
 		switch {
 		case !create:
-			return e.PassphraseOf("the new root key", variable)
-		case wanted || e.Getenv(variable) != "":
-			return e.NewPassphraseOf("the new root key", variable)
+			return env.PassphraseOf("the new root key", variable)
+		case wanted || env.Getenv(variable) != "":
+			return env.NewPassphraseOf("the new root key", variable)
 		}
 		return nil, nil
 	}
 }
 
-func (e *CLI) confirmRootChange(c *cli.Context, api *client.Client, impact *rootkeys.Impact) error {
+func confirmRootChange(env *kit.Env, c *cli.Context, api *client.Client, impact *rootkeys.Impact) error {
 	if len(impact.TooOld) > 0 {
-		e.WarningLines([]fleet.Warning{{
+		env.WarningLines([]fleet.Warning{{
 			Message: "too old to accept a new root key: " + nodeset.Fold(impact.TooOld) +
 				"; these hosts keep running commands, but accept only the first root key, " +
 				"and cannot follow a later restore or change of voters",
@@ -193,36 +193,36 @@ func (e *CLI) confirmRootChange(c *cli.Context, api *client.Client, impact *root
 		}})
 	}
 	if len(impact.Offline) > 0 {
-		e.WarningLines([]fleet.Warning{{
+		env.WarningLines([]fleet.Warning{{
 			Message: "offline: " + nodeset.Fold(impact.Offline) +
 				"; these hosts accept the old key until they reconnect, and then switch to the new one if they run 0.4.0 or later",
 		}})
 	}
 	if impact.Activations > 0 {
-		e.WarningLines([]fleet.Warning{{
+		env.WarningLines([]fleet.Warning{{
 			Message: kit.Count(impact.Activations, "join token") + " will be revoked",
 			Remedy:  "afterwards, create new ones: fleet activation create",
 		}})
 	}
-	e.Say("clients older than 0.4.0 will not be able to add hosts, and will stop working when the voters next get new certificates")
+	env.Say("clients older than 0.4.0 will not be able to add hosts, and will stop working when the voters next get new certificates")
 
 	if kit.Opt.DryRun.Get(c) {
-		e.Say("dry run: the root key can be rotated; nothing was changed")
+		env.Say("dry run: the root key can be rotated; nothing was changed")
 		return errDryRun
 	}
-	return e.ConfirmUnlessYes(c, fmt.Sprintf("Replace the root key of fleet %s?", api.FleetName()))
+	return env.ConfirmUnlessYes(c, fmt.Sprintf("Replace the root key of fleet %s?", api.FleetName()))
 }
 
-func (e *CLI) rootKeyRotate(c *cli.Context, change *rootkeys.Change) (bool, error) {
-	file, root, err := e.OpenRootKeyWith(c, e.RootPassphrase)
+func rootKeyRotate(env *kit.Env, c *cli.Context, change *rootkeys.Change) (bool, error) {
+	file, root, err := env.OpenRootKeyWith(c, env.RootPassphrase)
 	if err != nil {
 		return false, err
 	}
-	change.Passphrase = e.newRootPassphrase(file.Sealed || opt.Passphrase.Get(c))
+	change.Passphrase = newRootPassphrase(env, file.Sealed || opt.Passphrase.Get(c))
 	return change.Rotate(c.Context, file, root)
 }
 
-func (e *CLI) rootKeyReplace(c *cli.Context, change *rootkeys.Change) (bool, error) {
+func rootKeyReplace(env *kit.Env, c *cli.Context, change *rootkeys.Change) (bool, error) {
 	changed, err := change.Replace(c.Context)
 	if !errors.Is(err, rootkeys.ErrNotApproved) {
 		return changed, err
@@ -230,7 +230,7 @@ func (e *CLI) rootKeyReplace(c *cli.Context, change *rootkeys.Change) (bool, err
 
 	// The user needs the public key to run "fleet root-key confirm" on each voter.
 	key := change.Key().Text()
-	printErr := e.Print(c, kit.Result{
+	printErr := env.Print(c, kit.Result{
 		Value: fleet.RootKeyConfirmation{Key: key},
 		Names: []string{key},
 		Table: func(w io.Writer) { fmt.Fprintln(w, key) },
@@ -238,7 +238,7 @@ func (e *CLI) rootKeyReplace(c *cli.Context, change *rootkeys.Change) (bool, err
 	return changed, cmp.Or(printErr, err)
 }
 
-func (e *CLI) rootKeyConfirm(c *cli.Context) error {
+func rootKeyConfirm(env *kit.Env, c *cli.Context) error {
 	key := c.Args().First()
 	if opt.Withdraw.Get(c) == (key != "") {
 		return kit.Usagef("specify either a public key or --withdraw")
@@ -247,11 +247,11 @@ func (e *CLI) rootKeyConfirm(c *cli.Context) error {
 		return kit.Usagef("%s", err).WithHint("copy the entire key that \"fleet root-key replace\" printed")
 	}
 
-	done, err := e.Local(c).ConfirmRootKey(c.Context, fleet.ConfirmRootKeyRequest{Key: key})
+	done, err := env.Local(c).ConfirmRootKey(c.Context, fleet.ConfirmRootKeyRequest{Key: key})
 	if err != nil {
 		return err
 	}
-	return e.Print(c, kit.Result{Value: done, Names: []string{done.Key}, Table: func(w io.Writer) {
+	return env.Print(c, kit.Result{Value: done, Names: []string{done.Key}, Table: func(w io.Writer) {
 		if done.Key == "" {
 			fmt.Fprintln(w, "this voter has no confirmation")
 		} else {
@@ -260,10 +260,10 @@ func (e *CLI) rootKeyConfirm(c *cli.Context) error {
 	}})
 }
 
-func (e *CLI) rootKeyVeto(c *cli.Context, r *voters.Change) error {
+func rootKeyVeto(env *kit.Env, c *cli.Context, r *voters.Change) error {
 	if err := rootkeys.Veto(c.Context, r); err != nil {
 		return err
 	}
-	fmt.Fprintln(e.Out, "all confirmations so far are cancelled; list them with: fleet audit ls --action "+fleet.ActionConfirmRoot)
+	fmt.Fprintln(env.Out, "all confirmations so far are cancelled; list them with: fleet audit ls --action "+fleet.ActionConfirmRoot)
 	return nil
 }

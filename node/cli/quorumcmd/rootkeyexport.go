@@ -8,8 +8,8 @@ import (
 	"fleet/node/system/sshagent"
 )
 
-func (e *CLI) rootKeyExportCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func rootKeyExportCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "export", ArgsUsage: "FILE", Usage: "export the root key for ssh-agent",
 		Description: `Write the root key to FILE in OpenSSH's format, for ssh-add or a password manager. FILE
 gets the root key's passphrase, if it has one. With "-", the key goes unencrypted to
@@ -30,23 +30,23 @@ file named by ` + kit.PassphraseFile + `.
 
 Exit codes: 0 success, 1 failed, 4 wrong passphrase, 64 usage error`,
 		Flags: []cli.Flag{kit.RootKeyFlag(), opt.AgentFile.Define("write the agent file to `FILE`")},
-	}, 1, 1, e.rootKeyExport)
+	}, 1, 1, rootKeyExport)
 }
 
-func (e *CLI) rootKeyExport(c *cli.Context) error {
+func rootKeyExport(env *kit.Env, c *cli.Context) error {
 	path := c.Args().First()
 	agentFile := opt.AgentFile.Get(c)
 	switch {
 	case agentFile == "" || agentFile == path:
 		return kit.Usagef("--agent-file is required, and must differ from FILE").WithHint("name a new file, which you then pass as --root-key")
-	case path == "-" && e.OutTTY:
+	case path == "-" && env.OutTTY:
 		return kit.Usagef("the root key is not printed to a terminal").WithHint("pipe it to \"ssh-add -\", or name a file")
 	}
 
 	// Remember the passphrase: an exported file gets the same one, but a pipe gets none.
 	var passphrase []byte
-	file, root, err := e.OpenRootKeyWith(c, func() (_ []byte, err error) {
-		passphrase, err = e.RootPassphrase()
+	file, root, err := env.OpenRootKeyWith(c, func() (_ []byte, err error) {
+		passphrase, err = env.RootPassphrase()
 		return passphrase, err
 	})
 	if err != nil {
@@ -64,7 +64,7 @@ func (e *CLI) rootKeyExport(c *cli.Context) error {
 		return err
 	}
 	if path == "-" {
-		_, err = e.Out.Write(encoded)
+		_, err = env.Out.Write(encoded)
 	} else {
 		err = identity.SaveOpenSSH(path, encoded)
 	}
@@ -72,7 +72,7 @@ func (e *CLI) rootKeyExport(c *cli.Context) error {
 		return err
 	}
 
-	e.Say("exported key " + sshagent.Fingerprint(root.Public()) + "; once it is in ssh-agent, use --root-key " + agentFile)
-	e.Say("keep " + file.Path + ": restoring a backup, recovering the quorum and rotating the root key require it")
+	env.Say("exported key " + sshagent.Fingerprint(root.Public()) + "; once it is in ssh-agent, use --root-key " + agentFile)
+	env.Say("keep " + file.Path + ": restoring a backup, recovering the quorum and rotating the root key require it")
 	return nil
 }

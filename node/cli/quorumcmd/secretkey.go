@@ -15,11 +15,11 @@ import (
 	"fleet/node/spec/definition"
 )
 
-func (e *CLI) SecretKeyCommand() *cli.Command {
+func SecretKeyCommand(env *kit.Env) *cli.Command {
 	return &cli.Command{
 		Name: "secret-key", Category: kit.CategoryNouns, Usage: "manage the key that encrypts secrets",
 		Subcommands: []*cli.Command{
-			kit.Leaf(&cli.Command{
+			env.Leaf(&cli.Command{
 				Name: "status", Aliases: []string{"show"}, Usage: "show the current key, who can decrypt secrets, and how many to rotate",
 				Description: `Shows the key that encrypts secrets. The voters hold the private key, and the root
 key can recover it. It is rotated whenever the voters change. A former voter could
@@ -28,8 +28,8 @@ have read older secrets: change them where they are used, then store the new val
 Example:
   fleet secret-key status` + kit.RequestExits,
 				Flags: kit.ReadFlags(),
-			}, 0, 0, e.Connected(e.secretKeyStatus)),
-			kit.Leaf(&cli.Command{
+			}, 0, 0, kit.Connected(secretKeyStatus)),
+			env.Leaf(&cli.Command{
 				Name: "rotate", Usage: "rotate the secret key now",
 				Description: `Creates a new key, which encrypts all secrets stored from now on. The voters keep the
 old keys, so existing secrets remain readable.
@@ -37,12 +37,12 @@ old keys, so existing secrets remain readable.
 Example:
   fleet secret-key rotate` + kit.RequestExits,
 				Flags: kit.Flags(kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 0, 0, e.Connected(e.secretKeyRotate)),
+			}, 0, 0, kit.Connected(secretKeyRotate)),
 		},
 	}
 }
 
-func (e *CLI) secretKeyStatus(c *cli.Context, api *client.Client) error {
+func secretKeyStatus(env *kit.Env, c *cli.Context, api *client.Client) error {
 	all, err := api.Definitions(c.Context, fleet.DescribeDefinitionsRequest{Type: definition.Parameter})
 	if err != nil {
 		return err
@@ -58,11 +58,11 @@ func (e *CLI) secretKeyStatus(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	e.WarningLines(exposure.Warnings)
+	env.WarningLines(exposure.Warnings)
 
 	key := exposure.Key
 	known := exposure.Versions
-	return e.Print(c, kit.Result{Value: key, Names: []string{fmt.Sprint(key.Number)}, Table: func(w io.Writer) {
+	return env.Print(c, kit.Result{Value: key, Names: []string{fmt.Sprint(key.Number)}, Table: func(w io.Writer) {
 		kit.Properties(w,
 			"key", fmt.Sprintf("%d, made %s", key.Number, kit.Date(key.Made)),
 			"opened by", strings.Join(key.Voters, " "),
@@ -73,12 +73,12 @@ func (e *CLI) secretKeyStatus(c *cli.Context, api *client.Client) error {
 	}})
 }
 
-func (e *CLI) secretKeyRotate(c *cli.Context, api *client.Client) error {
+func secretKeyRotate(env *kit.Env, c *cli.Context, api *client.Client) error {
 	made, err := params.RotateSecretKey(c.Context, api)
 	if err != nil {
 		return err
 	}
-	return e.Print(c, kit.Result{Value: made, Names: []string{fmt.Sprint(made.Number)}, Table: func(w io.Writer) {
-		fmt.Fprintf(w, e.Wording("secrets are sealed to key %d\n", "new secrets are encrypted with key %d\n"), made.Number)
+	return env.Print(c, kit.Result{Value: made, Names: []string{fmt.Sprint(made.Number)}, Table: func(w io.Writer) {
+		fmt.Fprintf(w, env.Wording("secrets are sealed to key %d\n", "new secrets are encrypted with key %d\n"), made.Number)
 	}})
 }

@@ -24,13 +24,13 @@ on some hosts or in child runs, 3 no quorum, 4 permission denied, 64 usage error
 
 var runbookNoun = &stored.Noun{Type: fleet.RunbookType, Name: "runbook", Example: "rolling-restart"}
 
-func (e *CLI) RunbookCommand() *cli.Command {
-	e.Offer(kit.StoredNames(fleet.RunbookType), "--runbook")
-	e.Offer(completeRun, "runbook ID")
+func RunbookCommand(env *kit.Env) *cli.Command {
+	env.Offer(kit.StoredNames(fleet.RunbookType), "--runbook")
+	env.Offer(completeRun, "runbook ID")
 	changeFlags := func() []cli.Flag { return kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()) }
 
 	var versionVerbs []*cli.Command
-	for _, verb := range stored.On(e.Env).DefinitionVerbs(runbookNoun) {
+	for _, verb := range stored.DefinitionVerbs(env, runbookNoun) {
 		if slices.Contains([]string{"versions", "diff", "label"}, verb.Name) {
 			verb.Aliases = nil // drop the alias "history", because "runbook history" lists runs
 			versionVerbs = append(versionVerbs, verb)
@@ -40,8 +40,8 @@ func (e *CLI) RunbookCommand() *cli.Command {
 	return &cli.Command{
 		Name: "runbook", Aliases: []string{"runbooks"}, Category: kit.CategoryNouns, Usage: "automate multi-step procedures",
 		Subcommands: append([]*cli.Command{
-			kit.Interruptible(e.runbookPutCommand()),
-			kit.Interruptible(kit.Leaf(&cli.Command{
+			kit.Interruptible(runbookPutCommand(env)),
+			kit.Interruptible(env.Leaf(&cli.Command{
 				Name: "validate", ArgsUsage: "FILE...", Usage: "check runbooks for errors without contacting the fleet",
 				Description: `Reports all errors with their lines. Only "fleet runbook put" checks that the documents,
 child runbooks and host exist.
@@ -50,13 +50,13 @@ Example:
   fleet runbook validate rolling-restart.yaml
 
 Exit codes: 0 all runbooks are valid, 1 some are invalid, 64 usage error`,
-			}, 1, -1, e.runbookValidate)),
-			e.runbookRunCommand(),
-			kit.Leaf(&cli.Command{
+			}, 1, -1, runbookValidate)),
+			runbookRunCommand(env),
+			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list runbooks with their last runs",
 				Description: "Example:\n  fleet runbook ls" + kit.RequestExits, Flags: kit.ReadFlags(),
-			}, 0, 0, e.Connected(e.runbookLs)),
-			kit.Leaf(&cli.Command{
+			}, 0, 0, kit.Connected(runbookLs)),
+			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME[:VERSION]|ID", Usage: "show a runbook, or one run with its steps",
 				Description: `For a runbook, shows its parameters, steps, triggers, owner and pinned versions. For a
 run, shows its steps, outputs, child runs and approvals. The first 8 characters of a
@@ -70,8 +70,8 @@ Examples:
 				Flags: append(kit.ReadFlags(),
 					stored.Opt.Content.Define("print only the runbook's text, byte for byte"),
 					opt.Follow.Define("follow the run until it ends", "f")),
-			}, 1, 1, e.Connected(e.runbookShow)),
-			kit.Leaf(&cli.Command{
+			}, 1, 1, kit.Connected(runbookShow)),
+			env.Leaf(&cli.Command{
 				Name: "history", ArgsUsage: "[NAME]", Usage: "list runs and their results, newest first",
 				Description: `Without a NAME, lists the runs of all runbooks, except for child runs.
 
@@ -85,8 +85,8 @@ Examples:
   fleet runbook history rolling-restart
   fleet runbook history --limit 0 -o json` + kit.RequestExits,
 				Flags: append(kit.ReadFlags(), opt.Limit.Default(20).Define("list at most `N` runs; 0 lists all (default 20)")),
-			}, 0, 1, stored.On(e.Env).ForNames(e.runbookHistory)),
-			kit.Leaf(&cli.Command{
+			}, 0, 1, stored.ForNames(runbookHistory)),
+			env.Leaf(&cli.Command{
 				Name: "stop", Aliases: []string{"cancel"}, ArgsUsage: "ID|NAME", Usage: "stop a run",
 				Description: `Cancels the current step's command or child runs, and then runs its onCancel step. Steps
 with isCleanup finish first. With a NAME, stops the runbook's run if there is only one.
@@ -95,27 +95,27 @@ The command returns at once, and succeeds if nothing is running.
 Example:
   fleet runbook stop 5f0c1a2e` + kit.RequestExits,
 				Flags: append(changeFlags(), opt.Force.Define("also cancel or skip onCancel and cleanup steps")),
-			}, 1, 1, stored.On(e.Env).ForNames(e.runbookStop)),
-			kit.Leaf(&cli.Command{
+			}, 1, 1, stored.ForNames(runbookStop)),
+			env.Leaf(&cli.Command{
 				Name: "continue", ArgsUsage: "ID", Usage: "continue a run that waits at an aws:pause step",
 				Description: "The command returns at once.\n\nExample:\n  fleet runbook continue 5f0c1a2e" + kit.RequestExits, Flags: changeFlags(),
-			}, 1, 1, stored.On(e.Env).ForNames(e.runbookContinue)),
-			kit.Leaf(&cli.Command{
+			}, 1, 1, stored.ForNames(runbookContinue)),
+			env.Leaf(&cli.Command{
 				Name: "pause", ArgsUsage: "NAME...", Usage: "stop events from starting runbooks",
 				Description: `The triggers of a paused runbook start nothing. Runs in progress continue, and you can
 still start it by hand. The runbook stays paused if you put it again.
 
 Example:
   fleet runbook pause clean-disk` + kit.RequestExits, Flags: changeFlags(),
-			}, 1, -1, stored.On(e.Env).ForNames(func(c *cli.Context, api *client.Client) error { return e.runbookPause(c, api, true) })),
-			kit.Leaf(&cli.Command{
+			}, 1, -1, stored.ForNames(func(env *kit.Env, c *cli.Context, api *client.Client) error { return runbookPause(env, c, api, true) })),
+			env.Leaf(&cli.Command{
 				Name: "resume", ArgsUsage: "NAME...", Usage: "resume the triggers of paused runbooks",
 				Description: `To end an aws:pause step, use "fleet runbook continue" instead.
 
 Example:
   fleet runbook resume clean-disk` + kit.RequestExits, Flags: changeFlags(),
-			}, 1, -1, stored.On(e.Env).ForNames(func(c *cli.Context, api *client.Client) error { return e.runbookPause(c, api, false) })),
-			kit.Leaf(&cli.Command{
+			}, 1, -1, stored.ForNames(func(env *kit.Env, c *cli.Context, api *client.Client) error { return runbookPause(env, c, api, false) })),
+			env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete runbooks and all their versions",
 				Description: `Without --stop, a run in progress finishes its current command and then fails, without its
 onCancel step; if it has steps with isCleanup, the runbook is not deleted.
@@ -124,12 +124,12 @@ onCancel step; if it has steps with isCleanup, the runbook is not deleted.
 Example:
   fleet runbook rm --stop rolling-restart` + kit.RequestExits,
 				Flags: append(changeFlags(), opt.Stop.Define("first stop unfinished runs, and wait for their onCancel and cleanup steps")),
-			}, 1, -1, e.Connected(e.runbookRm)),
+			}, 1, -1, kit.Connected(runbookRm)),
 		}, versionVerbs...),
 	}
 }
 
-func (e *CLI) runbookLs(c *cli.Context, api *client.Client) error {
+func runbookLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 	all, err := runbooks.List(c.Context, api)
 	if err != nil {
 		return err
@@ -147,12 +147,12 @@ func (e *CLI) runbookLs(c *cli.Context, api *client.Client) error {
 		problems = append(problems, runbooks.Problems(v)...)
 	}
 
-	defer e.WarningLines(problems)
+	defer env.WarningLines(problems)
 	names := operator.Map(all, func(v fleet.RunbookView) string { return v.Name })
-	return e.Print(c, kit.Result{Value: fleet.DescribeRunbooksResult{Runbooks: all}, Names: names, Table: t.Write})
+	return env.Print(c, kit.Result{Value: fleet.DescribeRunbooksResult{Runbooks: all}, Names: names, Table: t.Write})
 }
 
-func (e *CLI) runbookPause(c *cli.Context, api *client.Client, paused bool) error {
+func runbookPause(env *kit.Env, c *cli.Context, api *client.Client, paused bool) error {
 	changed := false
 	for _, name := range c.Args().Slice() {
 		before, err := runbooks.SetPaused(c.Context, api, name, paused)
@@ -169,19 +169,20 @@ func (e *CLI) runbookPause(c *cli.Context, api *client.Client, paused bool) erro
 			changed = true
 		}
 		if paused && before.Triggers == 0 {
-			e.Notes([]string{"runbook " + name + " has no triggers; pausing affects neither its runs nor its windows"})
+			env.Notes([]string{"runbook " + name + " has no triggers; pausing affects neither its runs nor its windows"})
 		}
 	}
-	return stored.On(e.Env).IfUnchanged(changed, nil)
+	return stored.IfUnchanged(env, changed, nil)
 }
 
-func (e *CLI) runbookRm(c *cli.Context, api *client.Client) error {
+func runbookRm(env *kit.Env, c *cli.Context, api *client.Client) error {
 	if opt.Stop.Get(c) {
 		if kit.Opt.DryRun.Get(c) {
 			return kit.Usagef("--stop cannot be used with --dry-run").
 				WithHint("list the runs that it would stop with: fleet runbook history NAME")
 		}
-		if err := runbooks.StopAll(c.Context, api, c.Args().Slice(), e.reportStop); err != nil {
+		report := func(r *fleet.ExecutionView) { reportStop(env, r) }
+		if err := runbooks.StopAll(c.Context, api, c.Args().Slice(), report); err != nil {
 			return err
 		}
 	}
@@ -194,10 +195,10 @@ func (e *CLI) runbookRm(c *cli.Context, api *client.Client) error {
 		}
 	}
 
-	if err := stored.On(e.Env).DefinitionRm(c, api, runbookNoun); err != nil {
+	if err := stored.DefinitionRm(env, c, api, runbookNoun); err != nil {
 		return err
 	}
-	e.WarningLines(operator.Map(open, abandonedRunWarning))
+	env.WarningLines(operator.Map(open, abandonedRunWarning))
 	return nil
 }
 
@@ -211,11 +212,11 @@ func abandonedRunWarning(r fleet.ExecutionView) fleet.Warning {
 	}
 }
 
-func (e *CLI) reportStop(r *fleet.ExecutionView) {
+func reportStop(env *kit.Env, r *fleet.ExecutionView) {
 	if r.Status.Final() {
-		e.Say(kit.JoinSet(": ", "run "+kit.ShortRunID(r), string(r.Status), r.Reason))
+		env.Say(kit.JoinSet(": ", "run "+kit.ShortRunID(r), string(r.Status), r.Reason))
 	} else {
-		e.Say(fmt.Sprintf("waiting for run %[1]s of %[2]s to stop; to skip its cleanup: fleet runbook stop --force %[1]s", kit.ShortRunID(r), r.Name))
+		env.Say(fmt.Sprintf("waiting for run %[1]s of %[2]s to stop; to skip its cleanup: fleet runbook stop --force %[1]s", kit.ShortRunID(r), r.Name))
 	}
 }
 

@@ -20,8 +20,8 @@ import (
 	"fleet/node/spec/window"
 )
 
-func (e *CLI) runbookPutCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func runbookPutCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "put", ArgsUsage: "FILE", Usage: "create or update a runbook",
 		Description: `Stores an SSM Automation document (schema 0.3), in JSON or YAML, as the default version.
 The name is the file name without its extension. If nothing has changed, no version is
@@ -44,34 +44,34 @@ Examples:
 			opt.Host.Define("run scripts and webhooks on `HOST`, unless their step has an InstanceId"),
 			opt.Force.Define("create a version even if nothing has changed, to accept changes to documents that cannot be pinned"),
 		}, kit.OwnerFlag(), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-	}, 1, 1, e.runbookPut)
+	}, 1, 1, runbookPut)
 }
 
-func (e *CLI) runbookPut(c *cli.Context) error {
-	d, summary, err := e.readRunbook(c)
+func runbookPut(env *kit.Env, c *cli.Context) error {
+	d, summary, err := readRunbook(env, c)
 	if err != nil {
 		return err
 	}
 
-	return e.Connected(func(c *cli.Context, api *client.Client) error {
+	return env.WithClient(c, func(api *client.Client) error {
 		done, err := runbooks.Put(c.Context, api, d)
 		if err != nil {
 			return err
 		}
 
 		if v, err := runbooks.State(c.Context, api, d.Name); err != nil {
-			e.Notes([]string{"the runbook is stored, but cannot be read back: " + err.Error()})
+			env.Notes([]string{"the runbook is stored, but cannot be read back: " + err.Error()})
 		} else {
 			summary = kit.JoinSet(", ", summary, runsAsText(v))
-			defer e.WarningLines(slices.Concat(runbooks.Problems(v), pausedWarnings(v), delegationWarnings(c, api, v)))
+			defer env.WarningLines(slices.Concat(runbooks.Problems(v), pausedWarnings(v), delegationWarnings(c, api, v)))
 		}
 
 		if len(d.Name) < 3 {
-			e.Notes([]string{"AWS clients cannot start a runbook whose name has fewer than 3 characters"})
+			env.Notes([]string{"AWS clients cannot start a runbook whose name has fewer than 3 characters"})
 		}
-		defer e.WarningLines(access.ReviewRunbookApprovers(c.Context, api, d.Name, d.Content))
-		return stored.On(e.Env).PrintPut(c, []definitions.PutResult{done}, func(string) string { return summary })
-	})(c)
+		defer env.WarningLines(access.ReviewRunbookApprovers(c.Context, api, d.Name, d.Content))
+		return stored.PrintPut(env, c, []definitions.PutResult{done}, func(string) string { return summary })
+	})
 }
 
 // isRunbookName reports whether the argument of "runbook put" looks like a name, and not like a file.
@@ -84,7 +84,7 @@ func isRunbookName(arg string) bool {
 }
 
 // readRunbook returns the draft that the command line describes, and a summary of its file.
-func (e *CLI) readRunbook(c *cli.Context) (d runbooks.Draft, summary string, err error) {
+func readRunbook(env *kit.Env, c *cli.Context) (d runbooks.Draft, summary string, err error) {
 	path := c.Args().First()
 	d = runbooks.Draft{Host: strings.TrimSpace(opt.Host.Get(c)), Force: opt.Force.Get(c)}
 	if d.Owner, err = kit.OwnerOption(c); err != nil {
@@ -101,7 +101,7 @@ func (e *CLI) readRunbook(c *cli.Context) (d runbooks.Draft, summary string, err
 		return d, "", nil
 	}
 
-	name, content, err := e.ReadDocument(path)
+	name, content, err := env.ReadDocument(path)
 	if err != nil {
 		return d, "", err
 	}
@@ -112,7 +112,7 @@ func (e *CLI) readRunbook(c *cli.Context) (d runbooks.Draft, summary string, err
 		return d, "", kit.Usagef("--name is required to read a runbook from stdin").WithHint("fleet runbook put --name NAME -")
 	}
 
-	summary, err = e.checkRunbook(path, content)
+	summary, err = checkRunbook(env, path, content)
 	if err != nil {
 		return d, "", err
 	}
@@ -120,9 +120,9 @@ func (e *CLI) readRunbook(c *cli.Context) (d runbooks.Draft, summary string, err
 }
 
 // checkRunbook prints the warnings of a runbook and returns a summary.
-func (e *CLI) checkRunbook(path string, content []byte) (string, error) {
+func checkRunbook(env *kit.Env, path string, content []byte) (string, error) {
 	rb, warnings, err := runbooks.Check(path, content)
-	e.Notes(warnings)
+	env.Notes(warnings)
 	if err != nil {
 		return "", err
 	}
@@ -137,17 +137,17 @@ func (e *CLI) checkRunbook(path string, content []byte) (string, error) {
 	return summary, nil
 }
 
-func (e *CLI) runbookValidate(c *cli.Context) (failure error) {
+func runbookValidate(env *kit.Env, c *cli.Context) (failure error) {
 	for _, path := range c.Args().Slice() {
-		_, content, err := e.ReadDocument(path)
+		_, content, err := env.ReadDocument(path)
 		if err != nil {
 			return err
 		}
-		if summary, err := e.checkRunbook(path, content); err != nil {
+		if summary, err := checkRunbook(env, path, content); err != nil {
 			failure = kit.ExitError(kit.ExitFailed)
-			e.Fail(err)
+			env.Fail(err)
 		} else {
-			fmt.Fprintln(e.Out, kit.EscapeCell(path+": "+summary))
+			fmt.Fprintln(env.Out, kit.EscapeCell(path+": "+summary))
 		}
 	}
 	return failure

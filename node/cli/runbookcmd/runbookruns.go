@@ -22,8 +22,8 @@ import (
 	"fleet/node/operator/targets"
 )
 
-func (e *CLI) runbookRunCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func runbookRunCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "run", ArgsUsage: "NAME[:VERSION] [KEY=VALUE...]", Usage: "start a runbook and follow its steps",
 		Description: `KEY=VALUE sets a parameter; repeat a key to pass a list. Progress is printed to stderr,
 and the runbook's outputs to stdout. The voters drive the run, so it continues if you
@@ -50,11 +50,11 @@ Examples:
 			sending.Opt.Request.Define("wait for the approvers of `ROLE`, and then run with its permissions"),
 			sending.Opt.Reason.Define("`TEXT` that tells the approvers why you need the role"),
 		}, kit.OutputFlag(), kit.ClientFlags()),
-	}, 1, -1, e.runbookRun)
+	}, 1, -1, runbookRun)
 }
 
 // readRunRequest reads the command line. hosts is nil unless the runbook runs for each host.
-func (e *CLI) readRunRequest(c *cli.Context) (req runbooks.Request, hosts *targets.Selector, err error) {
+func readRunRequest(env *kit.Env, c *cli.Context) (req runbooks.Request, hosts *targets.Selector, err error) {
 	words := slices.DeleteFunc(c.Args().Tail(), func(word string) bool { return word == "--" })
 	for _, word := range words {
 		if !strings.Contains(word, "=") {
@@ -99,7 +99,7 @@ func (e *CLI) readRunRequest(c *cli.Context) (req runbooks.Request, hosts *targe
 	case opt.Values.IsSet(c) && len(values) == 0:
 		return req, nil, kit.Usagef("--values is empty")
 	case opt.Values.IsSet(c):
-		req.Input.Targets = []fleet.RunbookTarget{{Key: "ParameterValues", Values: e.withoutRepeats(values)}}
+		req.Input.Targets = []fleet.RunbookTarget{{Key: "ParameterValues", Values: withoutRepeats(env, values)}}
 	case stored.Opt.Each.IsSet(c):
 		selector, err := kit.ReadSelection(c)
 		if err != nil {
@@ -110,7 +110,7 @@ func (e *CLI) readRunRequest(c *cli.Context) (req runbooks.Request, hosts *targe
 	return req, hosts, sending.CheckRateControl(c)
 }
 
-func (e *CLI) withoutRepeats(values []string) (unique []string) {
+func withoutRepeats(env *kit.Env, values []string) (unique []string) {
 	seen := map[string]int{}
 	for _, value := range values {
 		seen[value]++
@@ -118,50 +118,50 @@ func (e *CLI) withoutRepeats(values []string) (unique []string) {
 		case 1:
 			unique = append(unique, value)
 		case 2:
-			e.Notes([]string{fmt.Sprintf("--values repeats %.80q; it gets one child run", value)})
+			env.Notes([]string{fmt.Sprintf("--values repeats %.80q; it gets one child run", value)})
 		}
 	}
 	return unique
 }
 
-func (e *CLI) runbookRun(c *cli.Context) error {
-	req, hosts, err := e.readRunRequest(c)
+func runbookRun(env *kit.Env, c *cli.Context) error {
+	req, hosts, err := readRunRequest(env, c)
 	if err != nil {
 		return err
 	}
 
-	return e.Connected(func(c *cli.Context, api *client.Client) error {
+	return env.WithClient(c, func(api *client.Client) error {
 		if hosts != nil {
 			var notes []string
 			req.Input.Targets, notes, err = runbooks.HostTargets(c.Context, api, *hosts)
-			e.Notes(notes)
+			env.Notes(notes)
 			if err != nil {
 				return err
 			}
 		}
-		e.Notes(platforms.OfFleet(c.Context, api))
-		e.warnIfOutlived(c, api, req.Runbook)
+		env.Notes(platforms.OfFleet(c.Context, api))
+		warnIfOutlived(env, c, api, req.Runbook)
 
 		id, err := runbooks.Start(c.Context, api, req)
 		if hosts != nil && fleet.KindOf(err) == fleet.Invalid && fleet.BadParameter.For(req.Input.TargetParameterName).In(err) {
-			e.Notes([]string{"--each passes the ID of each host, such as " + req.Input.Targets[0].Values[0] + "; to pass names, use --values"})
+			env.Notes([]string{"--each passes the ID of each host, such as " + req.Input.Targets[0].Values[0] + "; to pass names, use --values"})
 		}
 		if err != nil {
 			return err
 		}
 
 		if sending.Opt.Detach.Get(c) {
-			return sending.On(e.Env).PrintStarted(c, id)
+			return sending.PrintStarted(env, c, id)
 		}
-		fmt.Fprintf(e.Err, "started run %.8s\n", kit.EscapeCell(id))
-		return sending.On(e.Env).FollowRunbook(c, api, id)
-	})(c)
+		fmt.Fprintf(env.Err, "started run %.8s\n", kit.EscapeCell(id))
+		return sending.FollowRunbook(env, c, api, id)
+	})
 }
 
 // warnIfOutlived warns if a run needs the caller's permissions, and may take longer than they last.
-func (e *CLI) warnIfOutlived(c *cli.Context, api *client.Client, reference string) {
+func warnIfOutlived(env *kit.Env, c *cli.Context, api *client.Client, reference string) {
 	name, version := fleet.CutSelector(reference)
-	warnings := access.Outlives(c.Context, api, name, e.Now())
+	warnings := access.Outlives(c.Context, api, name, env.Now())
 	if len(warnings) == 0 {
 		return
 	}
@@ -172,11 +172,11 @@ func (e *CLI) warnIfOutlived(c *cli.Context, api *client.Client, reference strin
 
 	otherVersion := version != "" && version != fmt.Sprint(book.Version)
 	if !book.Delegated || otherVersion {
-		e.WarningLines(warnings)
+		env.WarningLines(warnings)
 	}
 }
 
-func (e *CLI) runbookHistory(c *cli.Context, api *client.Client) error {
+func runbookHistory(env *kit.Env, c *cli.Context, api *client.Client) error {
 	limit := opt.Limit.Get(c)
 	if limit < 0 {
 		return kit.Usagef("invalid --limit %d: expected 0 or more", limit)
@@ -187,11 +187,11 @@ func (e *CLI) runbookHistory(c *cli.Context, api *client.Client) error {
 		return err
 	}
 	if len(runs) == 0 {
-		e.Notes([]string{"there are no runs yet"})
+		env.Notes([]string{"there are no runs yet"})
 	}
 
 	ids := operator.Map(runs, func(r fleet.ExecutionView) string { return r.ExecutionId })
-	return e.Print(c, kit.Result{Value: fleet.DescribeExecutionsResult{Executions: runs}, Names: ids, Table: func(w io.Writer) {
+	return env.Print(c, kit.Result{Value: fleet.DescribeExecutionsResult{Executions: runs}, Names: ids, Table: func(w io.Writer) {
 		t := kit.NewTable("RUN", "RUNBOOK", "TIME", "STARTED BY", "STATUS", "RESULT", "PERSON")
 		for i := range runs {
 			r := &runs[i]
@@ -202,7 +202,7 @@ func (e *CLI) runbookHistory(c *cli.Context, api *client.Client) error {
 	}})
 }
 
-func (e *CLI) runbookStop(c *cli.Context, api *client.Client) error {
+func runbookStop(env *kit.Env, c *cli.Context, api *client.Client) error {
 	run, err := runbooks.Current(c.Context, api, c.Args().First())
 	if run != nil && opt.Force.Get(c) {
 		run, err = runbooks.ForceStop(c.Context, api, run.ExecutionId)
@@ -213,21 +213,21 @@ func (e *CLI) runbookStop(c *cli.Context, api *client.Client) error {
 		return err
 	}
 	if run == nil || run.Status.Final() {
-		fmt.Fprintf(e.Err, "nothing to do: %s is not running\n", c.Args().First())
+		fmt.Fprintf(env.Err, "nothing to do: %s is not running\n", c.Args().First())
 		return nil
 	}
 
 	if n := len(run.Steps); n > 0 && run.Steps[n-1].Cleanup && !opt.Force.Get(c) {
-		e.Notes([]string{fmt.Sprintf("cleanup step %s finishes first; to cancel it, add --force", run.Steps[n-1].Task)})
+		env.Notes([]string{fmt.Sprintf("cleanup step %s finishes first; to cancel it, add --force", run.Steps[n-1].Task)})
 	}
-	e.Say(fmt.Sprintf("stopping run %[1]s; wait for it with: fleet runbook show %[1]s --follow", kit.ShortRunID(run)))
+	env.Say(fmt.Sprintf("stopping run %[1]s; wait for it with: fleet runbook show %[1]s --follow", kit.ShortRunID(run)))
 	return nil
 }
 
-func (e *CLI) runbookContinue(c *cli.Context, api *client.Client) error {
+func runbookContinue(env *kit.Env, c *cli.Context, api *client.Client) error {
 	run, err := runbooks.Resume(c.Context, api, c.Args().First())
 	if err == nil {
-		e.Say(fmt.Sprintf("run %[1]s continues; follow it with: fleet runbook show %[1]s --follow", kit.ShortRunID(run)))
+		env.Say(fmt.Sprintf("run %[1]s continues; follow it with: fleet runbook show %[1]s --follow", kit.ShortRunID(run)))
 	}
 	return err
 }

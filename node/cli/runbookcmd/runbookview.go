@@ -20,7 +20,7 @@ import (
 	"fleet/node/spec/runbook"
 )
 
-func (e *CLI) runbookShow(c *cli.Context, api *client.Client) error {
+func runbookShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 	reference := c.Args().First()
 	run, err := runbooks.Runs.FindRun(c.Context, api, reference)
 	switch {
@@ -31,19 +31,19 @@ func (e *CLI) runbookShow(c *cli.Context, api *client.Client) error {
 	case run != nil && stored.Opt.Content.Get(c):
 		return kit.Usagef("--content requires the name of a runbook").WithHint("fleet runbook show %s:%d --content", run.Name, run.Version)
 	case opt.Follow.Get(c):
-		return sending.On(e.Env).FollowRunbook(c, api, run.ExecutionId)
+		return sending.FollowRunbook(env, c, api, run.ExecutionId)
 	case run != nil:
-		return sending.On(e.Env).PrintRunbookRun(c, api, run)
+		return sending.PrintRunbookRun(env, c, api, run)
 	}
-	return e.showDefinition(c, api, reference)
+	return showDefinition(env, c, api, reference)
 }
 
 // showDefinition shows the runbook version that reference names.
-func (e *CLI) showDefinition(c *cli.Context, api *client.Client, reference string) error {
+func showDefinition(env *kit.Env, c *cli.Context, api *client.Client, reference string) error {
 	// --content needs only the stored text, so it works even if that cannot be parsed.
 	v, rb, err := runbooks.Content(c.Context, api, reference)
 	if v != nil && stored.Opt.Content.Get(c) {
-		_, err = e.Out.Write(v.Bytes())
+		_, err = env.Out.Write(v.Bytes())
 		return err
 	}
 	if err != nil {
@@ -58,13 +58,13 @@ func (e *CLI) showDefinition(c *cli.Context, api *client.Client, reference strin
 	if err != nil {
 		return err
 	}
-	defer e.WarningLines(append(runbooks.Problems(state), pausedWarnings(state)...))
+	defer env.WarningLines(append(runbooks.Problems(state), pausedWarnings(state)...))
 
 	value := struct {
 		fleet.RunbookView
 		Definition *fleet.DefinitionView `json:"Definition"` // the version that was asked for
 	}{*state, v}
-	return e.Print(c, kit.Result{Value: value, Names: []string{v.Name}, Table: func(w io.Writer) {
+	return env.Print(c, kit.Result{Value: value, Names: []string{v.Name}, Table: func(w io.Writer) {
 		parameters, needed := sending.ParameterTable(rb.Parameters)
 		var last, runsAs string
 		if state.Last != nil {

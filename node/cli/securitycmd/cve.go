@@ -22,14 +22,14 @@ import (
 )
 
 // CVECommand returns "fleet cve".
-func (e *CLI) CVECommand() *cli.Command {
-	e.Offer(kit.OneOf(ratings...), "cve ls --severity")
-	e.Offer(kit.CompleteFiles, "cve import SOURCE")
+func CVECommand(env *kit.Env) *cli.Command {
+	env.Offer(kit.OneOf(ratings...), "cve ls --severity")
+	env.Offer(kit.CompleteFiles, "cve import SOURCE")
 	strict := opt.Strict.Define("exit with code 2 if any host is affected or unknown")
 	return &cli.Command{
 		Name: "cve", Aliases: []string{"cves"}, Category: kit.CategoryNouns, Usage: "find the hosts that have a vulnerability",
 		Subcommands: []*cli.Command{
-			kit.Leaf(&cli.Command{
+			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list the vulnerabilities of the hosts, known exploited first",
 				Description: `Matches the inventory against the data from "fleet cve import". It contacts no host. Hosts
 that cannot be assessed are listed on stderr.
@@ -42,24 +42,24 @@ Examples:
 					opt.Fixable.Define("list only those that an update, restart or reboot fixes"),
 					opt.Severity.Define("list only those rated `LEVEL` or higher, and unrated ones: critical, high, medium or low"),
 					opt.Accepted.Define("include those whose risk is accepted on all affected hosts"), strict),
-			}, 0, 0, e.Connected(e.cveLs)),
-			kit.Leaf(&cli.Command{
+			}, 0, 0, kit.Connected(cveLs)),
+			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "CVE", Usage: "show the affected hosts and packages, and the fix",
 				Description: `A host whose advisory data does not list the CVE is unknown. -o name prints the affected hosts.
 
 Example:
   fleet cve show CVE-2024-6387` + strictExits,
 				Flags: readFlags(strict),
-			}, 1, 1, e.Connected(e.cveShow)),
-			e.importCommand(), e.dataCommand(), e.riskCommand(),
+			}, 1, 1, kit.Connected(cveShow)),
+			importCommand(env), dataCommand(env), riskCommand(env),
 		},
 	}
 }
 
 var ratings = advisory.Severities[:4]
 
-func (e *CLI) exposure(c *cli.Context, api *client.Client, req fleet.DescribeExposureRequest) (r *fleet.DescribeExposureResult, err error) {
-	if req.Only, err = e.selectedHosts(c, api); err != nil {
+func exposure(env *kit.Env, c *cli.Context, api *client.Client, req fleet.DescribeExposureRequest) (r *fleet.DescribeExposureResult, err error) {
+	if req.Only, err = selectedHosts(env, c, api); err != nil {
 		return nil, err
 	}
 	if r, err = cves.Exposure(c.Context, api, req); err != nil {
@@ -71,15 +71,15 @@ func (e *CLI) exposure(c *cli.Context, api *client.Client, req fleet.DescribeExp
 		dates = append(dates, release+" until "+time.Unix(0, at.Nanos()).UTC().Format(time.DateOnly))
 	}
 	slices.Sort(dates)
-	if e.ErrTTY && len(dates) > 0 {
-		e.Say("advisory data: " + strings.Join(dates, ", "))
+	if env.ErrTTY && len(dates) > 0 {
+		env.Say("advisory data: " + strings.Join(dates, ", "))
 	}
-	e.QueryWarnings(r.Warnings...)
+	env.QueryWarnings(r.Warnings...)
 	return r, nil
 }
 
 // noteUnknown groups the hosts by their reason.
-func (e *CLI) noteUnknown(unknown []fleet.UnknownFacts) {
+func noteUnknown(env *kit.Env, unknown []fleet.UnknownFacts) {
 	const maxReasons = 10
 	var reasons []string
 	hosts := map[string][]string{}
@@ -95,10 +95,10 @@ func (e *CLI) noteUnknown(unknown []fleet.UnknownFacts) {
 	}
 
 	for _, why := range reasons[:min(len(reasons), maxReasons)] {
-		e.Say("unknown: " + kit.Cut(nodeset.Fold(hosts[why]), 200) + ": " + why)
+		env.Say("unknown: " + kit.Cut(nodeset.Fold(hosts[why]), 200) + ": " + why)
 	}
 	if len(reasons) > maxReasons {
-		e.Say(fmt.Sprintf("%d hosts are unknown; -o json lists all", len(unknown)))
+		env.Say(fmt.Sprintf("%d hosts are unknown; -o json lists all", len(unknown)))
 	}
 }
 
@@ -117,13 +117,13 @@ func yes(is bool) string {
 	return ""
 }
 
-func (e *CLI) cveLs(c *cli.Context, api *client.Client) error {
+func cveLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 	level := slices.Index(ratings, strings.ToLower(opt.Severity.Get(c)))
 	if opt.Severity.IsSet(c) && level < 0 {
 		return operator.UnknownValue("severity", opt.Severity.Get(c), ratings...)
 	}
 
-	r, err := e.exposure(c, api, fleet.DescribeExposureRequest{Exploited: opt.Kev.Get(c)})
+	r, err := exposure(env, c, api, fleet.DescribeExposureRequest{Exploited: opt.Kev.Get(c)})
 	if err != nil {
 		return err
 	}
@@ -163,7 +163,7 @@ func (e *CLI) cveLs(c *cli.Context, api *client.Client) error {
 	}
 
 	names := operator.Map(r.Vulnerabilities, func(v fleet.Vulnerability) string { return v.CVE })
-	err = e.printWithCSV(c, withUnknown, kit.Result{Value: r, Names: names, Table: func(w io.Writer) {
+	err = printWithCSV(env, c, withUnknown, kit.Result{Value: r, Names: names, Table: func(w io.Writer) {
 		const packagesColumn, summaryColumn = 5, 6
 		for _, row := range t[1:] {
 			row[packagesColumn] = kit.Cut(row[packagesColumn], 30)
@@ -173,18 +173,18 @@ func (e *CLI) cveLs(c *cli.Context, api *client.Client) error {
 	}})
 
 	if accepted > 0 {
-		e.Say(fmt.Sprintf("%d with an accepted risk not shown; add --accepted", accepted))
+		env.Say(fmt.Sprintf("%d with an accepted risk not shown; add --accepted", accepted))
 	}
-	e.noteUnknown(r.Unknown)
+	noteUnknown(env, r.Unknown)
 	return cmp.Or(err, exitIfStrict(c, r))
 }
 
-func (e *CLI) cveShow(c *cli.Context, api *client.Client) error {
+func cveShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 	id, err := cves.ParseID(c.Args().First())
 	if err != nil {
 		return err
 	}
-	r, err := e.exposure(c, api, fleet.DescribeExposureRequest{CVE: id})
+	r, err := exposure(env, c, api, fleet.DescribeExposureRequest{CVE: id})
 	if err != nil {
 		return err
 	}
@@ -214,7 +214,7 @@ func (e *CLI) cveShow(c *cli.Context, api *client.Client) error {
 	}
 
 	slices.SortFunc(affected, nodeset.Compare)
-	err = e.printWithCSV(c, perHost, kit.Result{Value: r, Names: slices.Compact(affected), Table: func(w io.Writer) {
+	err = printWithCSV(env, c, perHost, kit.Result{Value: r, Names: slices.Compact(affected), Table: func(w io.Writer) {
 		kit.Properties(w,
 			"cve", v.CVE,
 			"summary", v.Summary,
@@ -230,7 +230,7 @@ func (e *CLI) cveShow(c *cli.Context, api *client.Client) error {
 			fmt.Fprintf(w, "\nTo install the fix: fleet patch install --only %s --node HOSTS\n", id)
 		}
 	}})
-	e.noteUnknown(r.Unknown)
+	noteUnknown(env, r.Unknown)
 	return cmp.Or(err, exitIfStrict(c, r))
 }
 

@@ -22,8 +22,8 @@ import (
 	"fleet/node/spec/advisory"
 )
 
-func (e *CLI) importCommand() *cli.Command {
-	return kit.Interruptible(kit.Leaf(&cli.Command{
+func importCommand(env *kit.Env) *cli.Command {
+	return kit.Interruptible(env.Leaf(&cli.Command{
 		Name: "import", ArgsUsage: "SOURCE...", Usage: "import OSV advisories and CISA's catalog of exploited vulnerabilities",
 		Description: `A SOURCE is a JSON file, a zip or tar archive, a folder of them, an https URL or a bundle.
 fleet reads the OSV data of Debian, Ubuntu, AlmaLinux, Rocky Linux, Red Hat and SUSE, and
@@ -42,10 +42,10 @@ Examples:
 			opt.Force.Define("replace data even with older or fewer records"),
 			kit.Opt.DryRun.Define("read and check the data, but store nothing"),
 		}, kit.OutputFlag(), kit.ClientFlags()),
-	}, 1, -1, e.Connected(e.cveImport)))
+	}, 1, -1, kit.Connected(cveImport)))
 }
 
-func (e *CLI) cveImport(c *cli.Context, api *client.Client) (err error) {
+func cveImport(env *kit.Env, c *cli.Context, api *client.Client) (err error) {
 	im := &cves.Import{Releases: opt.Release.Get(c), Force: opt.Force.Get(c), DryRun: kit.Opt.DryRun.Get(c)}
 	if im.MaxAgeDays, err = opt.MaxAge.Days(c, advisory.MaxMaxAgeDays); err != nil {
 		return err
@@ -61,26 +61,26 @@ func (e *CLI) cveImport(c *cli.Context, api *client.Client) (err error) {
 	}
 
 	var done func()
-	im.Transfer, done = e.newTransfer()
+	im.Transfer, done = newTransfer(env)
 	imported, err := im.Run(c.Context, api, sources)
 	done()
-	e.QueryWarnings(im.Notes...)
+	env.QueryWarnings(im.Notes...)
 	if len(imported) == 0 {
 		return err
 	}
 
 	// Some releases can be imported although others were rejected.
-	printErr := e.printData(c, imported)
+	printErr := printData(env, c, imported)
 	return cmp.Or(printErr, err)
 }
 
-func (e *CLI) newTransfer() (t stores.Transfer, done func()) {
-	t = stores.Transfer{Dial: e.Dial, Now: e.Now}
-	t.Progress, done = e.Progress()
+func newTransfer(env *kit.Env) (t stores.Transfer, done func()) {
+	t = stores.Transfer{Dial: env.Dial, Now: env.Now}
+	t.Progress, done = env.Progress()
 	return t, done
 }
 
-func (e *CLI) printData(c *cli.Context, all []*cves.Data) error {
+func printData(env *kit.Env, c *cli.Context, all []*cves.Data) error {
 	t := kit.NewTable("RELEASE", "HOSTS", "RECORDS", "NEWEST", "MAX AGE", "STATUS")
 	for _, d := range all {
 		var hosts, records, newest, maxAge string
@@ -97,36 +97,36 @@ func (e *CLI) printData(c *cli.Context, all []*cves.Data) error {
 	}
 
 	names := operator.Map(all, func(d *cves.Data) string { return string(d.Release) })
-	return e.Print(c, kit.Result{Value: map[string]any{"Releases": all}, Names: names, Table: t.Write})
+	return env.Print(c, kit.Result{Value: map[string]any{"Releases": all}, Names: names, Table: t.Write})
 }
 
-func (e *CLI) dataCommand() *cli.Command {
-	e.Offer(kit.StoredNames(fleet.AdvisoriesType), "cve data rm RELEASE")
+func dataCommand(env *kit.Env) *cli.Command {
+	env.Offer(kit.StoredNames(fleet.AdvisoriesType), "cve data rm RELEASE")
 	return &cli.Command{
 		Name: "data", Usage: "manage the imported advisory data",
 		Subcommands: []*cli.Command{
-			kit.Leaf(&cli.Command{
+			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list the releases of the hosts, and the age of their data",
 				Description: "Example:\n  fleet cve data ls" + kit.RequestExits, Flags: kit.ReadFlags(),
-			}, 0, 0, e.Connected(func(c *cli.Context, api *client.Client) error {
-				all, err := cves.List(c.Context, api, e.Now())
+			}, 0, 0, kit.Connected(func(env *kit.Env, c *cli.Context, api *client.Client) error {
+				all, err := cves.List(c.Context, api, env.Now())
 				if err != nil {
 					return err
 				}
-				return e.printData(c, cves.Sorted(all))
+				return printData(env, c, cves.Sorted(all))
 			})),
-			e.rmCommand(fleet.AdvisoriesType, "RELEASE...", "delete the data of releases",
+			rmCommand(env, fleet.AdvisoriesType, "RELEASE...", "delete the data of releases",
 				"Hosts that have the release become unknown.\n\nExample:\n  fleet cve data rm debian-11"),
 		},
 	}
 }
 
-func (e *CLI) riskCommand() *cli.Command {
-	e.Offer(kit.StoredNames(fleet.RiskAcceptanceType), "cve risk rm CVE")
+func riskCommand(env *kit.Env) *cli.Command {
+	env.Offer(kit.StoredNames(fleet.RiskAcceptanceType), "cve risk rm CVE")
 	return &cli.Command{
 		Name: "risk", Aliases: []string{"risks"}, Usage: "accept the risk of a vulnerability for a limited time",
 		Subcommands: []*cli.Command{
-			kit.Leaf(&cli.Command{
+			env.Leaf(&cli.Command{
 				Name: "accept", ArgsUsage: "CVE", Usage: "accept a risk, with a reason and an end date",
 				Description: `Until the end date, the CVE does not count as a finding on the selected hosts, or by default
 on any host. This replaces an earlier acceptance of the same CVE.
@@ -138,23 +138,23 @@ Example:
 					kit.Opt.Until.Define("end the acceptance after `DATE`, or a duration such as 30d"),
 					kit.Opt.Label.Define("accept it only on hosts with the label `KEY=VALUE`; if repeated, all must match", "l"),
 				}, kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 1, 1, e.Connected(e.riskAccept)),
-			kit.Leaf(&cli.Command{
+			}, 1, 1, kit.Connected(riskAccept)),
+			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list the accepted risks",
 				Description: "Example:\n  fleet cve risk ls" + kit.RequestExits,
 				Flags:       kit.ReadFlags(),
-			}, 0, 0, e.Connected(e.riskLs)),
-			e.rmCommand(fleet.RiskAcceptanceType, "CVE...", "end acceptances now", "Example:\n  fleet cve risk rm CVE-2024-6387"),
+			}, 0, 0, kit.Connected(riskLs)),
+			rmCommand(env, fleet.RiskAcceptanceType, "CVE...", "end acceptances now", "Example:\n  fleet cve risk rm CVE-2024-6387"),
 		},
 	}
 }
 
-func (e *CLI) riskAccept(c *cli.Context, api *client.Client) error {
+func riskAccept(env *kit.Env, c *cli.Context, api *client.Client) error {
 	id, err := cves.ParseID(c.Args().First())
 	if err != nil {
 		return err
 	}
-	until, err := kit.UntilFlag(c, e.Now())
+	until, err := kit.UntilFlag(c, env.Now())
 	if err != nil {
 		return err
 	}
@@ -190,18 +190,18 @@ func (e *CLI) riskAccept(c *cli.Context, api *client.Client) error {
 	}
 
 	if earlier := before.Vulnerabilities[0].Acceptance; changed && earlier != "" {
-		e.Say("warning: this replaces the acceptance " + earlier)
+		env.Say("warning: this replaces the acceptance " + earlier)
 	}
 	if r, err := cves.Exposure(c.Context, api, fleet.DescribeExposureRequest{CVE: id}); err == nil {
-		fmt.Fprintf(e.Out, "%s is accepted until %s; hosts: %s\n", id, a.Until, tally(r))
+		fmt.Fprintf(env.Out, "%s is accepted until %s; hosts: %s\n", id, a.Until, tally(r))
 		if r.Vulnerabilities[0].Accepted == 0 {
-			e.Say("warning: the acceptance covers no affected host; check the CVE and the labels")
+			env.Say("warning: the acceptance covers no affected host; check the CVE and the labels")
 		}
 	}
-	return stored.On(e.Env).IfUnchanged(changed, nil)
+	return stored.IfUnchanged(env, changed, nil)
 }
 
-func (e *CLI) riskLs(c *cli.Context, api *client.Client) error {
+func riskLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 	stored, err := definitions.AllReadable(c.Context, api, fleet.RiskAcceptanceType)
 	if err != nil {
 		return err
@@ -220,7 +220,7 @@ func (e *CLI) riskLs(c *cli.Context, api *client.Client) error {
 		if err != nil {
 			return fmt.Errorf("%s: %w", stored[i].Name, err)
 		}
-		r := risk{CVE: stored[i].Name, Acceptance: a, Expired: !e.Now().Before(a.End()), By: stored[i].Operator}
+		r := risk{CVE: stored[i].Name, Acceptance: a, Expired: !env.Now().Before(a.End()), By: stored[i].Operator}
 		all = append(all, r)
 
 		until := a.Until
@@ -231,5 +231,5 @@ func (e *CLI) riskLs(c *cli.Context, api *client.Client) error {
 	}
 
 	names := operator.Map(all, func(r risk) string { return r.CVE })
-	return e.Print(c, kit.Result{Value: map[string]any{"Risks": all}, Names: names, Table: t.Write})
+	return env.Print(c, kit.Result{Value: map[string]any{"Risks": all}, Names: names, Table: t.Write})
 }

@@ -28,13 +28,13 @@ Exit codes: 0 success, even if rules fail, 1 request failed, 2 it failed on some
 3 no quorum, 4 permission denied, 64 usage error`
 
 // HardeningCommand returns "fleet hardening".
-func (e *CLI) HardeningCommand() *cli.Command {
-	e.Offer(kit.StoredNames(fleet.HardeningContentType), "hardening content rm NAME")
+func HardeningCommand(env *kit.Env) *cli.Command {
+	env.Offer(kit.StoredNames(fleet.HardeningContentType), "hardening content rm NAME")
 	profile := opt.Profile.Define("show only the results of `PROFILE`")
 	return &cli.Command{
 		Name: "hardening", Category: kit.CategoryNouns, Usage: "check hosts against CIS, STIG and other SCAP profiles",
 		Subcommands: []*cli.Command{
-			kit.Interruptible(kit.Leaf(&cli.Command{
+			kit.Interruptible(env.Leaf(&cli.Command{
 				Name: "scan", Usage: "scan hosts with their OpenSCAP",
 				Description: `Each host needs oscap, and gets the content from the voters. The scan changes no settings.
 If --content is a local file, it is stored under its name first. To scan on a schedule, use
@@ -50,30 +50,30 @@ Example:
 					opt.Concurrency.Default("20").Define("scan at most `N` hosts, or N%, at a time (default 20)"),
 					kit.Opt.Timeout.Define("stop a scan after `DURATION` (default 1h)"),
 				}, kit.SelectFlags(), querycmd.RowsFlag(), kit.ClientFlags()),
-			}, 0, 0, e.Connected(e.hardeningScan))),
-			kit.Leaf(&cli.Command{
+			}, 0, 0, kit.Connected(hardeningScan))),
+			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list", "status"}, Usage: "list the last scan of each host and profile",
 				Description: "Example:\n  fleet hardening ls --label env=prod" + strings.Replace(strictExits, "are affected or\nunknown", "fail or are\nunknown", 1),
 				Flags:       readFlags(profile, opt.Strict.Define("exit with code 2 if any host fails a rule or is unknown")),
-			}, 0, 0, e.Connected(e.hardeningLs)),
-			kit.Leaf(&cli.Command{
+			}, 0, 0, kit.Connected(hardeningLs)),
+			env.Leaf(&cli.Command{
 				Name: "rules", Usage: "list the rules that did not pass, and on how many hosts",
 				Description: "The table scap_result of \"fleet query\" has a row for each rule and host.\n\nExamples:\n  fleet hardening rules\n  fleet hardening rules --node web1 --passed" + kit.RequestExits,
 				Flags:       readFlags(profile, opt.Passed.Define("include the rules that passed or do not apply")),
-			}, 0, 0, e.Connected(e.hardeningRules)),
-			kit.Interruptible(kit.Leaf(&cli.Command{
+			}, 0, 0, kit.Connected(hardeningRules)),
+			kit.Interruptible(env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, Usage: "delete the results of a profile from hosts",
 				Description: "The results of past days remain in the inventory.\n\nExample:\n  fleet hardening rm --all --profile standard" + strings.Replace(scanExits, ", even if rules fail", "", 1),
 				Flags:       kit.Flags([]cli.Flag{opt.Profile.Define("delete the results of `PROFILE`")}, kit.SelectFlags(), kit.ClientFlags()),
-			}, 0, 0, e.Connected(func(c *cli.Context, api *client.Client) error {
-				return e.runScan(c, api, &hardening.Scan{Remove: true})
+			}, 0, 0, kit.Connected(func(env *kit.Env, c *cli.Context, api *client.Client) error {
+				return runScan(env, c, api, &hardening.Scan{Remove: true})
 			}))),
-			e.contentCommand(),
+			contentCommand(env),
 		},
 	}
 }
 
-func (e *CLI) hardeningScan(c *cli.Context, api *client.Client) (err error) {
+func hardeningScan(env *kit.Env, c *cli.Context, api *client.Client) (err error) {
 	s := &hardening.Scan{
 		Content:     strings.TrimSpace(opt.Content.Get(c)),
 		MemoryMiB:   opt.Memory.Get(c),
@@ -97,10 +97,10 @@ func (e *CLI) hardeningScan(c *cli.Context, api *client.Client) (err error) {
 	case opt.Memory.IsSet(c) && (s.MemoryMiB < 1 || s.MemoryMiB > 999_999):
 		return kit.Usagef("invalid --memory %d: expected a number of MiB, such as 2048", s.MemoryMiB)
 	}
-	return e.runScan(c, api, s)
+	return runScan(env, c, api, s)
 }
 
-func (e *CLI) runScan(c *cli.Context, api *client.Client, s *hardening.Scan) error {
+func runScan(env *kit.Env, c *cli.Context, api *client.Client, s *hardening.Scan) error {
 	s.Profile = scap.ShortID(strings.TrimSpace(opt.Profile.Get(c)))
 	if s.Profile == "" {
 		return kit.Usagef("--profile is required").WithHint("list the profiles of stored content with: fleet hardening content ls")
@@ -113,33 +113,33 @@ func (e *CLI) runScan(c *cli.Context, api *client.Client, s *hardening.Scan) err
 	}
 
 	if !s.Remove {
-		t, done := e.newTransfer()
+		t, done := newTransfer(env)
 		err := s.Prepare(c.Context, api, t)
 		done()
 		if err != nil {
 			return err
 		}
-		e.QueryWarnings(s.Notes...)
+		env.QueryWarnings(s.Notes...)
 	}
 
 	permission, err := s.Permission()
 	if err != nil {
 		return err
 	}
-	hosts, err := e.resolveHosts(c, api, permission)
+	hosts, err := resolveHosts(env, c, api, permission)
 	if err != nil {
 		return err
 	}
 
-	finished := e.WhileWaiting("waiting for " + kit.Count(len(hosts), "host") + "; a scan can take several minutes")
+	finished := env.WhileWaiting("waiting for " + kit.Count(len(hosts), "host") + "; a scan can take several minutes")
 	results, failures, err := s.Run(c.Context, api, hosts)
 	finished()
 
 	if err == nil && !s.Remove {
-		err = e.printSummaries(c, results)
+		err = printSummaries(env, c, results)
 	}
 	for _, text := range failures {
-		e.Say("failed: " + text)
+		env.Say("failed: " + text)
 	}
 	if err == nil && len(failures) > 0 {
 		return kit.ExitError(kit.ExitSome)
@@ -147,7 +147,7 @@ func (e *CLI) runScan(c *cli.Context, api *client.Client, s *hardening.Scan) err
 	return err
 }
 
-func (e *CLI) printSummaries(c *cli.Context, all []hardening.Summary) error {
+func printSummaries(env *kit.Env, c *cli.Context, all []hardening.Summary) error {
 	t := newTable("HOST", "PROFILE", "STATUS", "PASSED", "FAILED", "MANUAL", "N/A", "SCANNED", "REASON")
 	for _, s := range all {
 		cells := operator.Map([]int{s.Passed, s.Failed, s.Manual, s.NotApplicable}, strconv.Itoa)
@@ -163,11 +163,11 @@ func (e *CLI) printSummaries(c *cli.Context, all []hardening.Summary) error {
 
 	names := operator.Map(all, func(s hardening.Summary) string { return s.Name })
 	names = slices.Compact(names) // a host has one summary for each profile
-	return e.printWithCSV(c, t, kit.Result{Value: map[string]any{"Scans": all}, Names: names, Table: t.write})
+	return printWithCSV(env, c, t, kit.Result{Value: map[string]any{"Scans": all}, Names: names, Table: t.write})
 }
 
-func (e *CLI) hardeningLs(c *cli.Context, api *client.Client) error {
-	hosts, err := e.selectedHosts(c, api)
+func hardeningLs(env *kit.Env, c *cli.Context, api *client.Client) error {
+	hosts, err := selectedHosts(env, c, api)
 	if err != nil {
 		return err
 	}
@@ -175,7 +175,7 @@ func (e *CLI) hardeningLs(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	if err := e.printSummaries(c, all); err != nil {
+	if err := printSummaries(env, c, all); err != nil {
 		return err
 	}
 
@@ -186,8 +186,8 @@ func (e *CLI) hardeningLs(c *cli.Context, api *client.Client) error {
 	return nil
 }
 
-func (e *CLI) hardeningRules(c *cli.Context, api *client.Client) error {
-	hosts, err := e.selectedHosts(c, api)
+func hardeningRules(env *kit.Env, c *cli.Context, api *client.Client) error {
+	hosts, err := selectedHosts(env, c, api)
 	if err != nil {
 		return err
 	}
@@ -200,20 +200,20 @@ func (e *CLI) hardeningRules(c *cli.Context, api *client.Client) error {
 	t := newTable(operator.Map(r.Columns, strings.ToUpper)...)
 	t = append(t, rows...)
 	names := operator.Map(rows, func(row []string) string { return row[0] })
-	err = e.printWithCSV(c, t, kit.Result{Value: r, Names: names, Table: t.write})
+	err = printWithCSV(env, c, t, kit.Result{Value: r, Names: names, Table: t.write})
 
-	e.noteUnknown(r.Unknown)
+	noteUnknown(env, r.Unknown)
 	if r.More {
-		e.Say(fmt.Sprintf("only the first %d rows are shown: add --profile", len(r.Rows)))
+		env.Say(fmt.Sprintf("only the first %d rows are shown: add --profile", len(r.Rows)))
 	}
 	return err
 }
 
-func (e *CLI) contentCommand() *cli.Command {
+func contentCommand(env *kit.Env) *cli.Command {
 	return &cli.Command{
 		Name: "content", Usage: "manage the stored SCAP content",
 		Subcommands: []*cli.Command{
-			kit.Interruptible(kit.Leaf(&cli.Command{
+			kit.Interruptible(env.Leaf(&cli.Command{
 				Name: "put", ArgsUsage: "FILE", Usage: "store or replace a source data stream",
 				Description: `Stores FILE on the voters, under its name. Scheduled scans that name it use the new version
 from now on. Content can run scripts as root, so store only files that you trust.
@@ -221,48 +221,48 @@ from now on. Content can run scripts as root, so store only files that you trust
 Example:
   fleet hardening content put ssg-debian12-ds.xml` + kit.RequestExits,
 				Flags: kit.Flags(kit.OutputFlag(), kit.ClientFlags()),
-			}, 1, 1, e.Connected(e.contentPut))),
-			kit.Leaf(&cli.Command{
+			}, 1, 1, kit.Connected(contentPut))),
+			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list the stored content and its profiles",
 				Description: "Example:\n  fleet hardening content ls" + kit.RequestExits,
 				Flags:       kit.ReadFlags(),
-			}, 0, 0, e.Connected(func(c *cli.Context, api *client.Client) error {
+			}, 0, 0, kit.Connected(func(env *kit.Env, c *cli.Context, api *client.Client) error {
 				all, err := hardening.Contents(c.Context, api)
 				if err != nil {
 					return err
 				}
-				return e.printContents(c, all)
+				return printContents(env, c, all)
 			})),
-			e.rmCommand(fleet.HardeningContentType, "NAME...", "delete stored content",
+			rmCommand(env, fleet.HardeningContentType, "NAME...", "delete stored content",
 				"You cannot delete content that a window or association uses.\n\nExample:\n  fleet hardening content rm ssg-debian11-ds.xml"),
 		},
 	}
 }
 
-func (e *CLI) contentPut(c *cli.Context, api *client.Client) error {
+func contentPut(env *kit.Env, c *cli.Context, api *client.Client) error {
 	content, err := hardening.ReadContent(c.Args().First())
 	if err != nil {
 		return err
 	}
 
-	t, done := e.newTransfer()
+	t, done := newTransfer(env)
 	changed, notes, err := content.Put(c.Context, api, c.Args().First(), t)
 	done()
 	if err != nil {
 		return err
 	}
-	e.QueryWarnings(notes...)
+	env.QueryWarnings(notes...)
 
-	printErr := e.printContents(c, []hardening.Content{*content})
-	err = stored.On(e.Env).IfUnchanged(changed, nil)
+	printErr := printContents(env, c, []hardening.Content{*content})
+	err = stored.IfUnchanged(env, changed, nil)
 	return cmp.Or(printErr, err)
 }
 
-func (e *CLI) printContents(c *cli.Context, all []hardening.Content) error {
+func printContents(env *kit.Env, c *cli.Context, all []hardening.Content) error {
 	t := kit.NewTable("NAME", "SHA256", "PROFILES")
 	for _, one := range all {
 		t.Add(one.Name, one.SHA256, strings.Join(one.Profiles, " "))
 	}
 	names := operator.Map(all, func(c hardening.Content) string { return c.Name })
-	return e.Print(c, kit.Result{Value: map[string]any{"Contents": all}, Names: names, Table: t.Write})
+	return env.Print(c, kit.Result{Value: map[string]any{"Contents": all}, Names: names, Table: t.Write})
 }

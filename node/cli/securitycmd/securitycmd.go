@@ -18,12 +18,6 @@ import (
 	"fleet/node/spec/policy"
 )
 
-// CLI adds this package's methods to kit.Env, the environment of the running command.
-type CLI struct{ *kit.Env }
-
-// On wraps e so that this package's methods can be called on it.
-func On(e *kit.Env) *CLI { return &CLI{e} }
-
 // opt has the flags of this package.
 var opt = kit.Bind[struct {
 	Accepted, Fixable, Force, Kev, Passed, Strict kit.Bool
@@ -41,7 +35,7 @@ Exit codes: 0 success, 1 request failed, 2 with --strict, some hosts are affecte
 unknown, 3 no quorum, 4 permission denied, 64 usage error`
 
 // resolveHosts returns the selected hosts.
-func (e *CLI) resolveHosts(c *cli.Context, api *client.Client, permission policy.Request) ([]fleet.NodeView, error) {
+func resolveHosts(env *kit.Env, c *cli.Context, api *client.Client, permission policy.Request) ([]fleet.NodeView, error) {
 	selector, err := kit.ReadSelection(c)
 	if err != nil {
 		return nil, err
@@ -51,29 +45,29 @@ func (e *CLI) resolveHosts(c *cli.Context, api *client.Client, permission policy
 	if err != nil {
 		return nil, err
 	}
-	e.Notes(hosts.Notes)
+	env.Notes(hosts.Notes)
 	return hosts.Nodes, hosts.Require()
 }
 
 // selectedHosts returns the hosts that the flags of a read select, or nil for all.
-func (e *CLI) selectedHosts(c *cli.Context, api *client.Client) ([]fleet.NodeID, error) {
+func selectedHosts(env *kit.Env, c *cli.Context, api *client.Client) ([]fleet.NodeID, error) {
 	if !kit.SelectsHosts(c) {
 		if api.Limited() {
-			e.NoteHidden(c, api)
+			env.NoteHidden(c, api)
 		}
 		return nil, compliance.RequireHosts(c.Context, api)
 	}
-	hosts, err := e.resolveHosts(c, api, policy.Request{})
+	hosts, err := resolveHosts(env, c, api, policy.Request{})
 	return operator.Map(hosts, func(n fleet.NodeView) fleet.NodeID { return n.InstanceId }), err
 }
 
 // rmCommand returns the command that removes definitions of a type.
-func (e *CLI) rmCommand(typ, args, usage, description string) *cli.Command {
-	return kit.Leaf(&cli.Command{
+func rmCommand(env *kit.Env, typ, args, usage, description string) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "rm", Aliases: []string{"delete"}, ArgsUsage: args, Usage: usage,
 		Description: description + kit.RequestExits,
 		Flags:       kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
-	}, 1, -1, e.Connected(func(c *cli.Context, api *client.Client) error {
+	}, 1, -1, kit.Connected(func(env *kit.Env, c *cli.Context, api *client.Client) error {
 		names := c.Args().Slice()
 		if typ == fleet.RiskAcceptanceType {
 			for i, name := range names {
@@ -84,7 +78,7 @@ func (e *CLI) rmCommand(typ, args, usage, description string) *cli.Command {
 				names[i] = id
 			}
 		}
-		return stored.On(e.Env).DefinitionRm(kit.WithArgs(c, names), api, &stored.Noun{Type: typ})
+		return stored.DefinitionRm(env, kit.WithArgs(c, names), api, &stored.Noun{Type: typ})
 	}))
 }
 
@@ -102,11 +96,11 @@ func (t table) write(w io.Writer) {
 }
 
 // printWithCSV adds CSV, with the cells of a table, to the forms of a result.
-func (e *CLI) printWithCSV(c *cli.Context, t table, r kit.Result) error {
+func printWithCSV(env *kit.Env, c *cli.Context, t table, r kit.Result) error {
 	if kit.Opt.Output.Get(c) == kit.FormCSV {
-		return kit.WriteRows(e.Out, t)
+		return kit.WriteRows(env.Out, t)
 	}
-	return e.Print(c, r)
+	return env.Print(c, r)
 }
 
 func readFlags(own ...cli.Flag) []cli.Flag {

@@ -46,38 +46,38 @@ func (a *Answers) expectHosts(nodes []fleet.NodeView) {
 
 // WriteFolded writes all results, grouping identical ones. Output is indented, so that a host
 // cannot spoof another host's heading.
-func (e *CLI) WriteFolded(w io.Writer, a *Answers, raw bool) {
+func WriteFolded(env *kit.Env, w io.Writer, a *Answers, raw bool) {
 	for _, f := range a.Groups(a.written, a.fetchFull != nil) {
 		i := f.Example
 		noOutput := i.OutputError == "" && i.Stdout.Total == 0 && i.Stderr.Total == 0
 		if noOutput && i.Status != "Success" {
 			continue // WriteFailures prints the reason
 		}
-		e.writeFold(w, a, f, raw)
+		writeFold(env, w, a, f, raw)
 	}
 }
 
 // writeHead writes the heading of a group of results.
-func (e *CLI) writeHead(w io.Writer, f run.Group, more string) {
+func writeHead(env *kit.Env, w io.Writer, f run.Group, more string) {
 	head := fmt.Sprintf("%s (%d)", nodeset.Fold(f.Hosts), len(f.Hosts))
-	fmt.Fprint(w, e.Paint(e.OutTTY, kit.Bold, kit.EscapeCell(head)))
+	fmt.Fprint(w, env.Paint(env.OutTTY, kit.Bold, kit.EscapeCell(head)))
 	if f.Example.Status != "Success" {
-		fmt.Fprintf(w, "  %s", e.Paint(e.OutTTY, kit.Red, kit.EscapeCell(run.Outcome(f.Example))))
+		fmt.Fprintf(w, "  %s", env.Paint(env.OutTTY, kit.Red, kit.EscapeCell(run.Outcome(f.Example))))
 	}
 	fmt.Fprintln(w, kit.EscapeCell(more))
 }
 
-func (e *CLI) writeFold(w io.Writer, a *Answers, f run.Group, raw bool) {
+func writeFold(env *kit.Env, w io.Writer, a *Answers, f run.Group, raw bool) {
 	i := a.full(f.Example)
-	e.writeHead(w, f, "")
+	writeHead(env, w, f, "")
 	if i.OutputError != "" {
-		fmt.Fprintf(e.Err, "%s: %s\n", kit.EscapeCell(nodeset.Fold(f.Hosts)), kit.EscapeCell(i.OutputError))
+		fmt.Fprintf(env.Err, "%s: %s\n", kit.EscapeCell(nodeset.Fold(f.Hosts)), kit.EscapeCell(i.OutputError))
 	}
 
-	e.writeStream(w, "  ", a, i, fleet.StreamStdout, raw)
+	writeStream(env, w, "  ", a, i, fleet.StreamStdout, raw)
 	if i.Stderr.Total > 0 {
 		fmt.Fprintln(w, "  stderr:")
-		e.writeStream(w, "    ", a, i, fleet.StreamStderr, raw)
+		writeStream(env, w, "    ", a, i, fleet.StreamStderr, raw)
 	}
 }
 
@@ -92,45 +92,45 @@ func (a *Answers) full(i fleet.InvocationEvent) fleet.InvocationEvent {
 
 // writePlain writes the output of a single-host command without heading or indentation, for a
 // pipe or file. sole is false if another command's output goes there too.
-func (e *CLI) writePlain(a *Answers, raw, sole bool) {
+func writePlain(env *kit.Env, a *Answers, raw, sole bool) {
 	for _, i := range a.Final {
 		i = a.full(i)
 
 		stdout := run.Text(i.Stdout)
-		exact := raw || (sole && e.SavesExactly(stdout))
-		fmt.Fprint(e.Out, a.altered.Verbatim(nameOf(i), stdout, exact))
-		e.noteTruncation(e.Err, "", a, i, fleet.StreamStdout)
+		exact := raw || (sole && SavesExactly(env, stdout))
+		fmt.Fprint(env.Out, a.altered.Verbatim(nameOf(i), stdout, exact))
+		noteTruncation(env, env.Err, "", a, i, fleet.StreamStdout)
 
-		fmt.Fprint(e.Err, a.altered.Verbatim(nameOf(i), run.Text(i.Stderr), raw && !e.ErrTTY))
-		e.noteTruncation(e.Err, "", a, i, fleet.StreamStderr)
+		fmt.Fprint(env.Err, a.altered.Verbatim(nameOf(i), run.Text(i.Stderr), raw && !env.ErrTTY))
+		noteTruncation(env, env.Err, "", a, i, fleet.StreamStderr)
 
 		// The end of the data may be missing. WriteFailures prints the host's warning.
 		if fleet.OutputCut.In(i.Reason) && IsBinary(stdout) {
 			a.incomplete = true
 		}
 		if i.OutputError != "" {
-			fmt.Fprintf(e.Err, "%s\n", kit.EscapeCell(i.OutputError))
+			fmt.Fprintf(env.Err, "%s\n", kit.EscapeCell(i.OutputError))
 		}
 	}
 }
 
 // writeDiff writes the most common result, and a diff against it for each other group.
-func (e *CLI) writeDiff(w io.Writer, a *Answers, raw bool) {
+func writeDiff(env *kit.Env, w io.Writer, a *Answers, raw bool) {
 	folds := a.Groups(a.written, a.fetchFull != nil)
 	if len(folds) == 0 {
 		return
 	}
 
-	e.writeFold(w, a, folds[0], raw)
+	writeFold(env, w, a, folds[0], raw)
 	most := folds[0].Example
 	for _, f := range folds[1:] {
 		i := f.Example
 		if i.OutputError != "" {
-			e.writeFold(w, a, f, raw)
+			writeFold(env, w, a, f, raw)
 			continue
 		}
 
-		e.writeHead(w, f, "  differs from "+nodeset.Fold(folds[0].Hosts))
+		writeHead(env, w, f, "  differs from "+nodeset.Fold(folds[0].Hosts))
 		streams := []struct {
 			name     string
 			old, new fleet.OutputText
@@ -148,7 +148,7 @@ func (e *CLI) writeDiff(w io.Writer, a *Answers, raw bool) {
 					fmt.Fprintln(w, "  stderr:")
 				}
 				a.altered.check(nameOf(i), run.Text(s.new))
-				e.writeDiffLines(w, &a.altered, lines, raw)
+				writeDiffLines(env, w, &a.altered, lines, raw)
 			}
 			if s.old.Truncated || s.new.Truncated {
 				fmt.Fprintf(w, "  ... only the first %s of %s were compared\n", kit.Size(fleet.MaxEventOutput), s.name)
@@ -160,7 +160,7 @@ func (e *CLI) writeDiff(w io.Writer, a *Answers, raw bool) {
 	}
 }
 
-func (e *CLI) writeDiffLines(w io.Writer, altered *Alterations, lines []string, raw bool) {
+func writeDiffLines(env *kit.Env, w io.Writer, altered *Alterations, lines []string, raw bool) {
 	for _, l := range lines {
 		text := l
 		if !raw {
@@ -169,24 +169,24 @@ func (e *CLI) writeDiffLines(w io.Writer, altered *Alterations, lines []string, 
 		text = strings.ReplaceAll(text, "\n", "\n  ") // indent the "No newline at end of file" marker
 		switch l[0] {
 		case '-':
-			text = e.Paint(e.OutTTY, kit.Red, text)
+			text = env.Paint(env.OutTTY, kit.Red, text)
 		case '+':
-			text = e.Paint(e.OutTTY, kit.Green, text)
+			text = env.Paint(env.OutTTY, kit.Green, text)
 		}
 		fmt.Fprintf(w, "  %s\n", text)
 	}
 }
 
 // writeStream writes one output stream, indented, and reports any truncation.
-func (e *CLI) writeStream(w io.Writer, indent string, a *Answers, i fleet.InvocationEvent, stream string, raw bool) {
+func writeStream(env *kit.Env, w io.Writer, indent string, a *Answers, i fleet.InvocationEvent, stream string, raw bool) {
 	output := run.Text(*run.Stream(&i, stream))
 	fmt.Fprint(w, a.altered.Prefixed(nameOf(i), indent, output, raw))
-	e.noteTruncation(w, indent, a, i, stream)
+	noteTruncation(env, w, indent, a, i, stream)
 }
 
 // noteTruncation reports that a stream is truncated: inline on a terminal, and otherwise on
 // stderr so that piped output stays intact.
-func (e *CLI) noteTruncation(w io.Writer, indent string, a *Answers, i fleet.InvocationEvent, stream string) {
+func noteTruncation(env *kit.Env, w io.Writer, indent string, a *Answers, i fleet.InvocationEvent, stream string) {
 	o := run.Stream(&i, stream)
 	if !o.Truncated {
 		return
@@ -200,11 +200,11 @@ func (e *CLI) noteTruncation(w io.Writer, indent string, a *Answers, i fleet.Inv
 
 	if a.fetchFull != nil {
 		a.incomplete = true
-		w = e.Err
+		w = env.Err
 		indent = name + ": " + stream + " "
 	}
 
-	defer ShowEnd(e.Err, name, stream, o.End)
+	defer ShowEnd(env.Err, name, stream, o.End)
 	switch {
 	case o.Kept == 0:
 		fmt.Fprintf(w, "%s... truncated: %s in total, none stored\n", indent, kit.Size(o.Total))
@@ -236,12 +236,12 @@ func ShowEnd(w io.Writer, host, stream, end string) {
 }
 
 // WriteFailures lists the hosts that failed, and the warnings of those that succeeded.
-func (e *CLI) WriteFailures(w io.Writer, a *run.Answers) {
+func WriteFailures(env *kit.Env, w io.Writer, a *run.Answers) {
 	for n, f := range a.Failures() {
 		if n == 0 {
 			fmt.Fprintln(w, "\nnot successful:")
 		}
-		line := kit.EscapeCell(nodeset.Fold(f.Hosts)) + "  " + e.Paint(e.ErrTTY, kit.Red, kit.EscapeCell(f.Outcome))
+		line := kit.EscapeCell(nodeset.Fold(f.Hosts)) + "  " + env.Paint(env.ErrTTY, kit.Red, kit.EscapeCell(f.Outcome))
 		if f.Reason != "" {
 			line += ": " + kit.EscapeCell(fleet.PlainReason(f.Reason))
 		}

@@ -108,36 +108,36 @@ func prefixLines(prefix, text string) string {
 
 // ReportAlterations explains on stderr how the output of a command was altered. If binary output
 // was, the caller must not exit with 0.
-func (e *CLI) ReportAlterations(a *Alterations, id fleet.CommandID) (corrupted bool) {
+func ReportAlterations(env *kit.Env, a *Alterations, id fleet.CommandID) (corrupted bool) {
 	unaltered := a.binaryHost == "" && !a.escapedText
-	if unaltered || e.discardsOutput() {
+	if unaltered || discardsOutput(env) {
 		return false
 	}
 
 	if a.binaryHost == "" {
-		if !e.OutTTY { // a terminal shows the escapes, and ignores --raw
-			e.Notes([]string{"control characters or invalid UTF-8 in the output were escaped; use --raw to keep them"})
+		if !env.OutTTY { // a terminal shows the escapes, and ignores --raw
+			env.Notes([]string{"control characters or invalid UTF-8 in the output were escaped; use --raw to keep them"})
 		}
 		return false
 	}
 
 	host := kit.EscapeCell(a.binaryHost)
-	fmt.Fprintf(e.Err, "%s the output of %s is binary, and was altered for display\n", e.Paint(e.ErrTTY, kit.Red, "error:"), host)
-	fmt.Fprintf(e.Err, "  for the exact bytes, redirect one host's output with --raw: fleet command output %s %s --raw > FILE\n", id, host)
-	fmt.Fprintf(e.Err, "  or save stdout and stderr of all hosts: fleet command export %s DIR\n", id)
+	fmt.Fprintf(env.Err, "%s the output of %s is binary, and was altered for display\n", env.Paint(env.ErrTTY, kit.Red, "error:"), host)
+	fmt.Fprintf(env.Err, "  for the exact bytes, redirect one host's output with --raw: fleet command output %s %s --raw > FILE\n", id, host)
+	fmt.Fprintf(env.Err, "  or save stdout and stderr of all hosts: fleet command export %s DIR\n", id)
 	return true
 }
 
 // SavesExactly reports whether a single host's output goes to stdout unescaped even without --raw.
 // A pipe never qualifies, because it often ends at a terminal.
-func (e *CLI) SavesExactly(output string) bool {
-	stdout := fileInfo(e.Out)
+func SavesExactly(env *kit.Env, output string) bool {
+	stdout := fileInfo(env.Out)
 	if stdout == nil || !stdout.Mode().IsRegular() {
 		return false
 	}
 
 	// After "> FILE 2>&1" the file is a log, which also gets fleet's own messages.
-	if os.SameFile(stdout, fileInfo(e.Err)) {
+	if os.SameFile(stdout, fileInfo(env.Err)) {
 		return false
 	}
 
@@ -145,11 +145,11 @@ func (e *CLI) SavesExactly(output string) bool {
 	return !utf8.ValidString(output) || IsBinary(output)
 }
 
-func (e *CLI) discardsOutput() bool {
-	stdout := fileInfo(e.Out)
+func discardsOutput(env *kit.Env) bool {
+	stdout := fileInfo(env.Out)
 
 	// On Windows, os.SameFile cannot tell pipes, consoles and the null device apart.
-	if stdout == nil || stdout.Mode()&fs.ModeCharDevice == 0 || e.OutTTY {
+	if stdout == nil || stdout.Mode()&fs.ModeCharDevice == 0 || env.OutTTY {
 		return false
 	}
 	null, err := os.Stat(os.DevNull)

@@ -21,7 +21,7 @@ import (
 
 // Exporter writes one command to files.
 type Exporter struct {
-	Env        *CLI
+	Env        *kit.Env
 	C          *cli.Context
 	API        *client.Client
 	Detail     *run.Detail

@@ -26,19 +26,19 @@ import (
 )
 
 // send sends a command and follows it, unless --detach is given.
-func (e *CLI) send(c *cli.Context, api *client.Client, command *run.Command) error {
+func send(env *kit.Env, c *cli.Context, api *client.Client, command *run.Command) error {
 	sent, err := command.Send(c.Context, api)
 	if err != nil {
 		return err
 	}
 
 	if Opt.Detach.Get(c) {
-		return e.Print(c, kit.Result{
+		return env.Print(c, kit.Result{
 			Value: ssm.SendCommandResult{Command: sent},
 			Names: []string{sent.CommandId},
 			Table: func(w io.Writer) {
 				fmt.Fprintln(w, sent.CommandId)
-				fmt.Fprintf(e.Err, "wait for the results: fleet command attach %s\n", sent.CommandId)
+				fmt.Fprintf(env.Err, "wait for the results: fleet command attach %s\n", sent.CommandId)
 			},
 		})
 	}
@@ -49,13 +49,13 @@ func (e *CLI) send(c *cli.Context, api *client.Client, command *run.Command) err
 
 	a.expectReboot(sent.DocumentName, command.Parameters())
 	if a.Reboot == run.ManagedReboot && !kit.Opt.Quiet.Get(c) {
-		e.Say("rebooting; if you lose this terminal: fleet command attach " + sent.CommandId)
+		env.Say("rebooting; if you lose this terminal: fleet command attach " + sent.CommandId)
 	}
-	return e.Follow(c, api, a)
+	return Follow(env, c, api, a)
 }
 
 // Attach follows a command that was sent earlier.
-func (e *CLI) Attach(c *cli.Context, api *client.Client, id fleet.CommandID) error {
+func Attach(env *kit.Env, c *cli.Context, api *client.Client, id fleet.CommandID) error {
 	cmd, err := run.Get(c.Context, api, id)
 	if err != nil {
 		return err
@@ -63,7 +63,7 @@ func (e *CLI) Attach(c *cli.Context, api *client.Client, id fleet.CommandID) err
 
 	a := NewAnswers(id)
 	a.expectReboot(cmd.DocumentName, cmd.Parameters)
-	return e.Follow(c, api, a)
+	return Follow(env, c, api, a)
 }
 
 // RunResult is what run and command output print as JSON.
@@ -83,7 +83,7 @@ const (
 
 // viewer displays the results of one command.
 type viewer struct {
-	*CLI
+	env *kit.Env
 	c   *cli.Context
 	api *client.Client
 	raw bool
@@ -107,13 +107,13 @@ type viewer struct {
 
 // Follow waits for a command's results and prints them. If the wait ends early, it prints the
 // results so far.
-func (e *CLI) Follow(c *cli.Context, api *client.Client, a *Answers) error {
+func Follow(env *kit.Env, c *cli.Context, api *client.Client, a *Answers) error {
 	v := &viewer{
-		CLI:    e,
+		env:    env,
 		c:      c,
 		api:    api,
 		a:      a,
-		raw:    Opt.Raw.Get(c) && !e.OutTTY,
+		raw:    Opt.Raw.Get(c) && !env.OutTTY,
 		table:  kit.Opt.Output.Get(c) == kit.FormTable,
 		stream: Opt.NoFold.Get(c),
 		quiet:  kit.Opt.Quiet.Get(c),
@@ -123,17 +123,17 @@ func (e *CLI) Follow(c *cli.Context, api *client.Client, a *Answers) error {
 		v.stream = true // hosts finish minutes apart
 	}
 
-	began := e.Now()
-	v.progress = e.newProgress(v.table && !v.quiet, began)
+	began := env.Now()
+	v.progress = newProgress(env, v.table && !v.quiet, began)
 	req := fleet.WatchCommandRequest{CommandId: a.Command, Output: true}
 	if Opt.Live.Get(c) {
-		v.live = newLiveOutput(e.Out, v.raw, &a.altered)
+		v.live = newLiveOutput(env.Out, v.raw, &a.altered)
 		req.Live = &fleet.LiveOutput{}
 		req.Output = false
 	} else if v.progress.W != nil {
 		req.Live = &fleet.LiveOutput{Newest: true}
 	}
-	if !e.OutTTY || !v.table {
+	if !env.OutTTY || !v.table {
 		a.fetchFull = v.fetchFull
 	}
 
@@ -159,7 +159,7 @@ func (v *viewer) collect(req fleet.WatchCommandRequest, rebooting bool) error {
 
 	older := func() {
 		if v.live != nil {
-			fmt.Fprintln(v.Err, "no live output: the voter runs an older release; output is shown as each host finishes")
+			fmt.Fprintln(v.env.Err, "no live output: the voter runs an older release; output is shown as each host finishes")
 		}
 	}
 	ended := make(chan error, 1)
@@ -180,7 +180,7 @@ func (v *viewer) finish(began time.Time, err error) error {
 	}
 	v.progress.Clear()
 	if err != nil && a.Counts.TargetCount == 0 {
-		return v.reportDetached(a, err) // no events were received
+		return reportDetached(v.env, a, err) // no events were received
 	}
 
 	if !v.table {
@@ -205,28 +205,28 @@ func (v *viewer) finish(began time.Time, err error) error {
 		}
 	}
 
-	printErr := v.Print(v.c, kit.Result{
+	printErr := v.env.Print(v.c, kit.Result{
 		Value: RunResult{Command: a.Counts, Invocations: a.Sorted(), OutputCut: a.OutputCut()},
 		Names: []string{string(a.Command)},
 		Table: func(io.Writer) {
 			v.write()
-			fmt.Fprintf(v.Err, "%s, %s\n", a.Totals(), kit.Short(v.Now().Sub(began)))
+			fmt.Fprintf(v.env.Err, "%s, %s\n", a.Totals(), kit.Short(v.env.Now().Sub(began)))
 			if late {
-				fmt.Fprintf(v.Err, "not reached in time, so the command will not start on: %s\n  check the final status: fleet command show %s\n",
+				fmt.Fprintf(v.env.Err, "not reached in time, so the command will not start on: %s\n  check the final status: fleet command show %s\n",
 					kit.EscapeCell(v.offlineNames), a.Command)
 			} else if err != nil {
 				v.reportMissing()
 			}
-			v.WriteFailures(v.Err, a.Answers)
+			WriteFailures(v.env, v.env.Err, a.Answers)
 		},
 	})
-	corrupted := v.ReportAlterations(&a.altered, a.Command)
+	corrupted := ReportAlterations(v.env, &a.altered, a.Command)
 
 	switch {
 	case printErr != nil:
 		return printErr
 	case err != nil:
-		return v.reportDetached(a, err)
+		return reportDetached(v.env, a, err)
 	case a.Counts.SuccessCount < a.Counts.TargetCount:
 		return kit.ExitError(kit.ExitSome)
 	case a.incomplete, corrupted:
@@ -246,7 +246,7 @@ func (v *viewer) reportMissing() {
 	if others := v.a.Counts.TargetCount - len(v.a.Final) - len(missing); others > 0 {
 		text += fmt.Sprintf(" and %d that did not start", others)
 	}
-	fmt.Fprintf(v.Err, "no result yet: %s\n", kit.EscapeCell(text))
+	fmt.Fprintf(v.env.Err, "no result yet: %s\n", kit.EscapeCell(text))
 }
 
 // event handles one watch event.
@@ -256,7 +256,7 @@ func (v *viewer) event(ev fleet.WatchEvent) error {
 
 	v.a.Add(ev)
 	if ev.Output != nil || ev.Invocation != nil {
-		v.lastEvent = v.Now()
+		v.lastEvent = v.env.Now()
 	}
 
 	i := ev.Invocation
@@ -265,7 +265,7 @@ func (v *viewer) event(ev fleet.WatchEvent) error {
 	switch {
 	case v.live != nil && ev.Output != nil && ev.Output.Older:
 		v.progress.Clear()
-		fmt.Fprintf(v.Err, "no live output: %s runs an older release; its output is shown when it finishes\n", kit.EscapeCell(ev.Output.Name))
+		fmt.Fprintf(v.env.Err, "no live output: %s runs an older release; its output is shown when it finishes\n", kit.EscapeCell(ev.Output.Name))
 	case v.live != nil && ev.Output != nil:
 		v.progress.Clear()
 		v.live.add(ev.Output)
@@ -276,25 +276,25 @@ func (v *viewer) event(ev fleet.WatchEvent) error {
 		v.live.end(i)
 		v.a.written[i.InstanceId] = true
 		if i.OutputError != "" {
-			fmt.Fprintf(v.Err, "%s: %s\n", kit.EscapeCell(i.Name), kit.EscapeCell(i.OutputError))
+			fmt.Fprintf(v.env.Err, "%s: %s\n", kit.EscapeCell(i.Name), kit.EscapeCell(i.OutputError))
 		}
 		for _, stream := range []string{fleet.StreamStdout, fleet.StreamStderr} {
-			v.noteTruncation(v.Err, kit.EscapeCell(i.Name)+": ", v.a, *i, stream)
+			noteTruncation(v.env, v.env.Err, kit.EscapeCell(i.Name)+": ", v.a, *i, stream)
 		}
 	case v.stream && v.table && done:
 		if v.quiet && i.Status == "Success" {
 			break
 		}
 		v.progress.Clear()
-		v.writeStreamed(v.a, *i, v.raw)
+		writeStreamed(v.env, v.a, *i, v.raw)
 		v.a.written[i.InstanceId] = true
 	case waiting && !v.waitReported:
 		v.waitReported = true // report only the first waiting host
 		v.progress.Clear()
-		fmt.Fprintf(v.Err, "%s is waiting: %s\n", kit.EscapeCell(i.Name), kit.EscapeCell(i.Reason))
+		fmt.Fprintf(v.env.Err, "%s is waiting: %s\n", kit.EscapeCell(i.Name), kit.EscapeCell(i.Reason))
 	}
 
-	v.progress.Show(v.a, v.Now())
+	v.progress.Show(v.a, v.env.Now())
 	return nil
 }
 
@@ -303,11 +303,11 @@ func (v *viewer) write() {
 	linesArePrefixed := v.stream || v.live != nil
 	switch {
 	case Opt.Diff.Get(v.c):
-		v.writeDiff(v.Out, v.a, v.raw)
-	case !v.OutTTY && !linesArePrefixed && v.a.Counts.TargetCount == 1:
-		v.writePlain(v.a, v.raw, Opt.Canary.Get(v.c) == "")
+		writeDiff(v.env, v.env.Out, v.a, v.raw)
+	case !v.env.OutTTY && !linesArePrefixed && v.a.Counts.TargetCount == 1:
+		writePlain(v.env, v.a, v.raw, Opt.Canary.Get(v.c) == "")
 	default:
-		v.WriteFolded(v.Out, v.a, v.raw)
+		WriteFolded(v.env, v.env.Out, v.a, v.raw)
 	}
 
 	for id := range v.a.Final {
@@ -323,14 +323,14 @@ func (v *viewer) fetchFull(i fleet.InvocationEvent) fleet.InvocationEvent {
 		ctx = context.WithoutCancel(ctx)
 	}
 
-	x := &Exporter{Env: v.CLI, C: v.c, API: v.api, Answers: v.a.Answers}
+	x := &Exporter{Env: v.env, C: v.c, API: v.api, Answers: v.a.Answers}
 	full, err := x.full(ctx, i)
 	if x.Incomplete {
 		v.a.incomplete = true
 	}
 	if err != nil {
 		v.a.incomplete = true
-		fmt.Fprintf(v.Err, "%s: %s\n", kit.EscapeCell(i.Name), kit.EscapeCell(err.Error()))
+		fmt.Fprintf(v.env.Err, "%s: %s\n", kit.EscapeCell(i.Name), kit.EscapeCell(err.Error()))
 	}
 	return full
 }
@@ -359,7 +359,7 @@ func (v *viewer) await(ctx context.Context, ended <-chan error, stop context.Can
 			return err
 		case <-ticker.C:
 			v.screen.Lock()
-			v.progress.Show(v.a, v.Now())
+			v.progress.Show(v.a, v.env.Now())
 			v.checkOffline(ctx, offlineHosts)
 			pending := v.a.Counts.TargetCount - v.a.Counts.CompletedCount
 			onlyOffline := v.offlineCount > 0 && pending == v.offlineCount
@@ -382,7 +382,7 @@ func (v *viewer) await(ctx context.Context, ended <-chan error, stop context.Can
 
 			// Hold the lock so that nothing overwrites the prompt.
 			v.screen.Lock()
-			next := v.PromptOnInterrupt(v.a, context.Cause(interrupt), v.progress, func(ctx context.Context) error {
+			next := PromptOnInterrupt(v.env, v.a, context.Cause(interrupt), v.progress, func(ctx context.Context) error {
 				return run.Cancel(ctx, v.api, v.a.Command, nil)
 			})
 			v.screen.Unlock()
@@ -421,7 +421,7 @@ func busy(last *int, completed int) bool {
 // command. If a pending host is online, the wait continues until its result is committed with
 // a reason.
 func (v *viewer) checkOffline(ctx context.Context, found chan<- map[fleet.NodeID]fleet.NodeView) {
-	now := v.Now()
+	now := v.env.Now()
 	counts := v.a.Counts
 	pending := counts.TargetCount - counts.CompletedCount
 	if counts.TargetCount == 0 || pending == 0 {
@@ -493,7 +493,7 @@ func (v *viewer) reportOffline(lost map[fleet.NodeID]fleet.NodeView) {
 	if !Opt.Diff.Get(v.c) {
 		v.write()
 	}
-	fmt.Fprintf(v.Err, "waiting until %s (%s) for offline hosts: %s\n",
+	fmt.Fprintf(v.env.Err, "waiting until %s (%s) for offline hosts: %s\n",
 		until.Format("15:04:05"), kit.Short(left), offlineAdvice(kit.EscapeCell(text), kit.Opt.Online.Get(v.c)))
 }
 
@@ -508,17 +508,17 @@ func offlineAdvice(hosts string, online bool) string {
 // PromptOnInterrupt asks the user whether to detach, cancel or keep waiting after Ctrl-C. It
 // returns a function that creates the context for further waiting, or nil to detach. After a
 // cancellation, the wait continues until all hosts have confirmed.
-func (e *CLI) PromptOnInterrupt(a *Answers, cause error, p *Progress,
+func PromptOnInterrupt(env *kit.Env, a *Answers, cause error, p *Progress,
 	cancel func(context.Context) error) func() (context.Context, context.CancelFunc) {
 	var interrupted kit.Interrupted
 	ctrlC := errors.As(cause, &interrupted) && interrupted.Signal == os.Interrupt
-	canPrompt := e.InTTY && e.ErrTTY && e.NewSignalContext != nil
+	canPrompt := env.InTTY && env.ErrTTY && env.NewSignalContext != nil
 	if !ctrlC || !canPrompt {
 		return nil
 	}
 
 	// Another Ctrl-C detaches. Uncaught, it would kill the process before any result is printed.
-	prompt, stop := e.NewSignalContext()
+	prompt, stop := env.NewSignalContext()
 	defer stop()
 
 	p.Clear()
@@ -526,29 +526,29 @@ func (e *CLI) PromptOnInterrupt(a *Answers, cause error, p *Progress,
 	if a.Counts.TargetCount > 0 {
 		summary = a.Totals()
 	}
-	fmt.Fprintf(e.Err, "\n%s: fleet command attach %s\n[d]etach (it keeps running), [c]ancel, or continue waiting? [d/c/Enter] ", summary, a.Command)
-	answer, answered := e.readAnswer(prompt)
+	fmt.Fprintf(env.Err, "\n%s: fleet command attach %s\n[d]etach (it keeps running), [c]ancel, or continue waiting? [d/c/Enter] ", summary, a.Command)
+	answer, answered := readAnswer(prompt, env)
 
 	switch {
 	case !answered:
-		fmt.Fprintln(e.Err)
+		fmt.Fprintln(env.Err)
 		return nil
 	case strings.HasPrefix(answer, "d"):
 		return nil
 	case strings.HasPrefix(answer, "c"):
 		if err := cancel(prompt); err != nil {
-			fmt.Fprintf(e.Err, "cannot cancel the command: %s\n", kit.EscapeCell(err.Error()))
+			fmt.Fprintf(env.Err, "cannot cancel the command: %s\n", kit.EscapeCell(err.Error()))
 		} else {
-			fmt.Fprintln(e.Err, "cancelled; waiting for the hosts to confirm")
+			fmt.Fprintln(env.Err, "cancelled; waiting for the hosts to confirm")
 		}
 	}
-	return e.NewSignalContext
+	return env.NewSignalContext
 }
 
 // readAnswer returns a typed line in lower case, unless the input or ctx ends first. A read from
 // a terminal cannot be interrupted, so it may continue until the process exits.
-func (e *CLI) readAnswer(ctx context.Context) (answer string, answered bool) {
-	input := bufio.NewReader(bounded.Reader(e.In, kit.MaxTypedLine))
+func readAnswer(ctx context.Context, env *kit.Env) (answer string, answered bool) {
+	input := bufio.NewReader(bounded.Reader(env.In, kit.MaxTypedLine))
 	lines := make(chan string, 1)
 	go func() {
 		defer close(lines)
@@ -566,9 +566,9 @@ func (e *CLI) readAnswer(ctx context.Context) (answer string, answered bool) {
 }
 
 // reportDetached explains a wait that ended before the command did.
-func (e *CLI) reportDetached(a *Answers, err error) error {
+func reportDetached(env *kit.Env, a *Answers, err error) error {
 	if a.sent || a.Counts.TargetCount > 0 {
-		fmt.Fprintf(e.Err, "the command continues on the hosts; reattach with: fleet command attach %s\n", a.Command)
+		fmt.Fprintf(env.Err, "the command continues on the hosts; reattach with: fleet command attach %s\n", a.Command)
 	}
 	if errors.Is(err, context.Canceled) {
 		return kit.ExitError(kit.ExitFailed)
@@ -577,13 +577,13 @@ func (e *CLI) reportDetached(a *Answers, err error) error {
 }
 
 // writeStreamed writes one result, prefixing each line with the host name.
-func (e *CLI) writeStreamed(a *Answers, i fleet.InvocationEvent, raw bool) {
+func writeStreamed(env *kit.Env, a *Answers, i fleet.InvocationEvent, raw bool) {
 	i = a.full(i)
 	name := kit.EscapeCell(nameOf(i))
-	e.writeStream(e.Out, name+": ", a, i, fleet.StreamStdout, raw)
-	e.writeStream(e.Out, name+"! ", a, i, fleet.StreamStderr, raw)
+	writeStream(env, env.Out, name+": ", a, i, fleet.StreamStdout, raw)
+	writeStream(env, env.Out, name+"! ", a, i, fleet.StreamStderr, raw)
 	if i.OutputError != "" {
-		fmt.Fprintf(e.Err, "%s: %s\n", name, kit.EscapeCell(i.OutputError))
+		fmt.Fprintf(env.Err, "%s: %s\n", name, kit.EscapeCell(i.OutputError))
 	}
 }
 
@@ -600,16 +600,16 @@ type Progress struct {
 	rows  int       // number of rows on the screen
 }
 
-func (e *CLI) newProgress(wanted bool, began time.Time) *Progress {
-	if !wanted || !e.ErrTTY || e.Getenv("TERM") == "dumb" {
+func newProgress(env *kit.Env, wanted bool, began time.Time) *Progress {
+	if !wanted || !env.ErrTTY || env.Getenv("TERM") == "dumb" {
 		return &Progress{}
 	}
 
 	width := 0
-	if e.OutTTY && e.Width > 1 {
-		width = e.Width - 1
+	if env.OutTTY && env.Width > 1 {
+		width = env.Width - 1
 	}
-	return &Progress{W: e.Err, width: width, Began: began}
+	return &Progress{W: env.Err, width: width, Began: began}
 }
 
 func (p *Progress) Show(a *Answers, now time.Time) {
@@ -700,9 +700,9 @@ func (v *viewer) explainWait(ctx context.Context) {
 				open[id] = kit.FirstOf(i.Name, string(id))
 			}
 		}
-		if explainPause && len(open) > 0 && v.Now().Sub(v.lastEvent) >= explainAfter {
+		if explainPause && len(open) > 0 && v.env.Now().Sub(v.lastEvent) >= explainAfter {
 			explainPause = false
-			fmt.Fprintf(v.Err, "no new output; waiting for %s\n", kit.EscapeCell(nodeset.Fold(v.a.Busy())))
+			fmt.Fprintf(v.env.Err, "no new output; waiting for %s\n", kit.EscapeCell(nodeset.Fold(v.a.Busy())))
 		}
 		v.screen.Unlock()
 
@@ -720,7 +720,7 @@ func (v *viewer) explainWait(ctx context.Context) {
 		}
 		if len(names) > 0 {
 			v.progress.Clear()
-			fmt.Fprintf(v.Err, "no recent heartbeat from %s; waiting for a reconnect or the command's timeout\n", kit.EscapeCell(nodeset.Fold(names)))
+			fmt.Fprintf(v.env.Err, "no recent heartbeat from %s; waiting for a reconnect or the command's timeout\n", kit.EscapeCell(nodeset.Fold(names)))
 		}
 		v.screen.Unlock()
 	}

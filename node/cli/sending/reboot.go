@@ -19,12 +19,12 @@ import (
 )
 
 // confirm prompts before every reboot, and before any other command on many hosts.
-func (e *CLI) confirm(c *cli.Context, command *run.Command) error {
+func confirm(env *kit.Env, c *cli.Context, command *run.Command) error {
 	if command.RebootKind() != run.ManagedReboot {
-		return e.ConfirmMany(c, len(command.Nodes))
+		return env.ConfirmMany(c, len(command.Nodes))
 	}
 	names := kit.Cut(kit.FoldViews(command.Nodes), 200)
-	return e.ConfirmUnlessYes(c, fmt.Sprintf("Reboot %s (%s)?", kit.Count(len(command.Nodes), "host"), names))
+	return env.ConfirmUnlessYes(c, fmt.Sprintf("Reboot %s (%s)?", kit.Count(len(command.Nodes), "host"), names))
 }
 
 // expectReboot records whether the command reboots its hosts.
@@ -83,7 +83,7 @@ func (v *viewer) notice(text string) {
 	v.screen.Lock()
 	defer v.screen.Unlock()
 	v.progress.Clear()
-	v.Say(text)
+	v.env.Say(text)
 }
 
 // reasonInterval is how often the reasons of waiting hosts are read while nothing else happens.
@@ -95,7 +95,7 @@ func (v *viewer) explainReboot(ctx context.Context) {
 	reported := map[string]string{} // by host ID
 	for sleep.For(ctx, reasonInterval) {
 		v.screen.Lock()
-		idle := v.Now().Sub(v.lastEvent) >= explainAfter
+		idle := v.env.Now().Sub(v.lastEvent) >= explainAfter
 		v.screen.Unlock()
 		if !idle {
 			continue

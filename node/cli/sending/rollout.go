@@ -32,7 +32,7 @@ func RolloutFlags() []cli.Flag {
 }
 
 // CheckCanary rejects flag combinations that a canary rollout cannot support.
-func (e *CLI) CheckCanary(c *cli.Context) error {
+func CheckCanary(env *kit.Env, c *cli.Context) error {
 	pause, err := Opt.Pause.Duration(c)
 	switch {
 	case err != nil:
@@ -45,7 +45,7 @@ func (e *CLI) CheckCanary(c *cli.Context) error {
 		return kit.Usagef("--canary cannot be used with --detach: the client must check the canaries' results")
 	case kit.Opt.Output.Get(c) != kit.FormTable:
 		return kit.Usagef("--canary cannot be used with --output %s: it sends two commands", kit.Opt.Output.Get(c))
-	case pause == 0 && !e.InTTY && !kit.Opt.Yes.Get(c) && !kit.Opt.DryRun.Get(c):
+	case pause == 0 && !env.InTTY && !kit.Opt.Yes.Get(c) && !kit.Opt.DryRun.Get(c):
 		return kit.Usagef("cannot prompt after the canaries: stdin is not a terminal").
 			WithHint("use --pause 10m to wait instead, or --yes to continue immediately")
 	}
@@ -69,9 +69,9 @@ func ReadCanary(c *cli.Context, o *rollout.Options, least, most int, allowed str
 }
 
 // Launch sends a bound command and follows it, on the canaries first if there are any.
-func (e *CLI) Launch(c *cli.Context, api *client.Client, command *run.Command) error {
+func Launch(env *kit.Env, c *cli.Context, api *client.Client, command *run.Command) error {
 	if command.RebootKind() == run.ScriptedReboot && !kit.Opt.Quiet.Get(c) {
-		e.Notes([]string{`a reboot interrupts this command; "fleet reboot" waits until each host is back`})
+		env.Notes([]string{`a reboot interrupts this command; "fleet reboot" waits until each host is back`})
 	}
 
 	var plan rollout.Plan
@@ -95,42 +95,42 @@ func (e *CLI) Launch(c *cli.Context, api *client.Client, command *run.Command) e
 			return fleet.Errorf(fleet.KindOf(err), "--canary: %w", err).WithHint("select fewer hosts, or send large files with fleet cp")
 		}
 		others = fmt.Sprintf("the other %d", len(plan.Phases[1].Hosts))
-		fmt.Fprintf(e.Err, "first on %s, then on %s\n", kit.EscapeCell(FoldHosts(plan.Phases[0].Hosts)), others)
+		fmt.Fprintf(env.Err, "first on %s, then on %s\n", kit.EscapeCell(FoldHosts(plan.Phases[0].Hosts)), others)
 	}
 
 	if kit.Opt.DryRun.Get(c) {
-		return e.dryRun(c, command)
+		return dryRun(env, c, command)
 	}
-	if err := e.confirm(c, command); err != nil {
+	if err := confirm(env, c, command); err != nil {
 		return err
 	}
 	if others == "" {
-		return e.send(c, api, command)
+		return send(env, c, api, command)
 	}
-	return e.sendCanariesFirst(c, api, command, plan, others)
+	return sendCanariesFirst(env, c, api, command, plan, others)
 }
 
 // sendCanariesFirst sends the command once for each of the plan's two phases. others describes
 // the hosts of the second phase in messages.
-func (e *CLI) sendCanariesFirst(c *cli.Context, api *client.Client, command *run.Command, plan rollout.Plan, others string) error {
+func sendCanariesFirst(env *kit.Env, c *cli.Context, api *client.Client, command *run.Command, plan rollout.Plan, others string) error {
 	var incomplete error // the canaries succeeded, but some of their output is missing
 	return plan.Run(c.Context, api, func(phase rollout.Phase, hosts []rollout.Host) (int, error) {
 		part := command.On(rollout.Nodes(hosts, command.Nodes))
 		if phase.Name != rollout.Canaries {
-			if err := e.proceedAfterCanaries(c, others); err != nil {
+			if err := proceedAfterCanaries(env, c, others); err != nil {
 				return 0, err
 			}
-			err := e.send(c, api, part)
+			err := send(env, c, api, part)
 			return 0, errors.Join(err, incomplete)
 		}
 
-		err := e.send(c, api, part)
+		err := send(env, c, api, part)
 		if errors.Is(err, kit.ExitError(kit.ExitPart)) {
 			incomplete = err
 			return 0, nil
 		}
 		if err != nil {
-			fmt.Fprintf(e.Err, "not started on %s: %s\n", others, kit.EscapeCell(FoldHosts(plan.Phases[1].Hosts)))
+			fmt.Fprintf(env.Err, "not started on %s: %s\n", others, kit.EscapeCell(FoldHosts(plan.Phases[1].Hosts)))
 		}
 		return 0, err
 	})
@@ -157,16 +157,16 @@ func RolloutOptions(c *cli.Context) (o rollout.Options, err error) {
 }
 
 // Phases prints the hosts of each rollout phase to stderr.
-func (e *CLI) Phases(p rollout.Plan) {
+func Phases(env *kit.Env, p rollout.Plan) {
 	for _, phase := range p.Phases {
-		fmt.Fprintf(e.Err, "%-9s %s, %d at a time: %s\n",
+		fmt.Fprintf(env.Err, "%-9s %s, %d at a time: %s\n",
 			phase.Name, kit.Count(len(phase.Hosts), "host"), phase.AtOnce, kit.EscapeCell(planNames(phase)))
 	}
 	if len(p.Done) > 0 {
-		fmt.Fprintf(e.Err, "%-9s %s already up to date\n", "done", kit.Count(len(p.Done), "host"))
+		fmt.Fprintf(env.Err, "%-9s %s already up to date\n", "done", kit.Count(len(p.Done), "host"))
 	}
 	if len(p.Away) > 0 {
-		fmt.Fprintf(e.Err, "%-9s %s, skipped: %s\n", "offline", kit.Count(len(p.Away), "host"), kit.EscapeCell(FoldHosts(p.Away)))
+		fmt.Fprintf(env.Err, "%-9s %s, skipped: %s\n", "offline", kit.Count(len(p.Away), "host"), kit.EscapeCell(FoldHosts(p.Away)))
 	}
 }
 
@@ -180,11 +180,11 @@ func planNames(p rollout.Phase) string {
 }
 
 // proceedAfterCanaries waits for --pause, or else asks for confirmation.
-func (e *CLI) proceedAfterCanaries(c *cli.Context, others string) error {
+func proceedAfterCanaries(env *kit.Env, c *cli.Context, others string) error {
 	pause, _ := Opt.Pause.Duration(c) // validated by CheckCanary
 	switch {
 	case pause > 0:
-		fmt.Fprintf(e.Err, "continuing with %s at %s; press Ctrl-C to stop here\n", others, e.Now().Add(pause).Format("15:04:05"))
+		fmt.Fprintf(env.Err, "continuing with %s at %s; press Ctrl-C to stop here\n", others, env.Now().Add(pause).Format("15:04:05"))
 		if !sleep.For(c.Context, pause) {
 			return fleet.Errorf(fleet.Invalid, "not started on %s", others)
 		}
@@ -192,18 +192,18 @@ func (e *CLI) proceedAfterCanaries(c *cli.Context, others string) error {
 	case kit.Opt.Yes.Get(c):
 		return nil
 	}
-	if err := e.Confirm("Continue with " + others + "?"); err != nil {
+	if err := env.Confirm("Continue with " + others + "?"); err != nil {
 		return fmt.Errorf("not started on %s: %w", others, err)
 	}
 	return nil
 }
 
 // HostMark is the result of one host in a rollout's progress.
-func (e *CLI) HostMark(status, reason string) string {
+func HostMark(env *kit.Env, status, reason string) string {
 	if status == "Success" {
 		return "ok"
 	}
-	return e.Paint(e.ErrTTY, kit.Red, status) + ": " + kit.EscapeCell(kit.FirstOf(fleet.PlainReason(reason), "no reason was given"))
+	return env.Paint(env.ErrTTY, kit.Red, status) + ": " + kit.EscapeCell(kit.FirstOf(fleet.PlainReason(reason), "no reason was given"))
 }
 
 // CountIfAny returns ", n text" for a summary line, or "" if n is 0.
@@ -215,7 +215,7 @@ func CountIfAny(n int, text string) string {
 }
 
 // dryRun lists the hosts that would run a command.
-func (e *CLI) dryRun(c *cli.Context, command *run.Command) error {
+func dryRun(env *kit.Env, c *cli.Context, command *run.Command) error {
 	nodes := command.Nodes
 	table := func(w io.Writer) {
 		slices.SortFunc(nodes, targets.ByName)
@@ -234,7 +234,7 @@ func (e *CLI) dryRun(c *cli.Context, command *run.Command) error {
 			)
 			text += ": " + reword.Replace(pace)
 		}
-		fmt.Fprintln(e.Err, text)
+		fmt.Fprintln(env.Err, text)
 	}
-	return e.Print(c, kit.Result{Value: fleet.DescribeNodesResult{Nodes: nodes}, Names: targets.IDs(nodes), Table: table})
+	return env.Print(c, kit.Result{Value: fleet.DescribeNodesResult{Nodes: nodes}, Names: targets.IDs(nodes), Table: table})
 }

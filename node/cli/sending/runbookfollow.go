@@ -22,16 +22,16 @@ import (
 )
 
 // FollowRunbook reports the steps of a run on stderr, then prints its outputs and returns its exit code.
-func (e *CLI) FollowRunbook(c *cli.Context, api *client.Client, id string) error {
-	log := e.newStepLog(c, api)
+func FollowRunbook(env *kit.Env, c *cli.Context, api *client.Client, id string) error {
+	log := newStepLog(env, c, api)
 	r, err := executions.Wait(c.Context, api, id, log.progress)
 	if err != nil {
-		fmt.Fprintf(e.Err, "run %.8[1]s was not stopped; follow it with: fleet runbook show %.8[1]s --follow, or stop it with: fleet runbook stop %.8[1]s\n", kit.EscapeCell(id))
+		fmt.Fprintf(env.Err, "run %.8[1]s was not stopped; follow it with: fleet runbook show %.8[1]s --follow, or stop it with: fleet runbook stop %.8[1]s\n", kit.EscapeCell(id))
 		return err
 	}
 	log.progress(r, nil)
 
-	err = e.Print(c, kit.Result{Value: r, Names: []string{r.ExecutionId}, Table: func(w io.Writer) {
+	err = env.Print(c, kit.Result{Value: r, Names: []string{r.ExecutionId}, Table: func(w io.Writer) {
 		if r.Run != nil {
 			kit.Properties(w, valuePairs(r.Run, "", "", r.Run.Outputs)...)
 		}
@@ -41,9 +41,9 @@ func (e *CLI) FollowRunbook(c *cli.Context, api *client.Client, id string) error
 	}
 
 	if r.Status == fleet.ExecutionSuccess {
-		e.Say(kit.JoinSet(" in ", "run "+kit.ShortRunID(r)+" succeeded", tookText(r.Started, r.Ended)))
+		env.Say(kit.JoinSet(" in ", "run "+kit.ShortRunID(r)+" succeeded", tookText(r.Started, r.Ended)))
 		if r.LeftOutCount > 0 {
-			e.Notes([]string{windows.Summary(r)})
+			env.Notes([]string{windows.Summary(r)})
 		}
 		return nil
 	}
@@ -52,7 +52,7 @@ func (e *CLI) FollowRunbook(c *cli.Context, api *client.Client, id string) error
 		WithHint("see its steps with: fleet runbook show %s", kit.ShortRunID(r))
 	hostsFailed := r.Status != fleet.ExecutionCancelled && slices.ContainsFunc(r.Steps, failedOnHosts)
 	if r.Status == fleet.ExecutionIncomplete || hostsFailed {
-		e.Fail(err)
+		env.Fail(err)
 		return kit.ExitError(kit.ExitSome)
 	}
 	return err
@@ -72,9 +72,9 @@ type stepLog struct {
 	ended    map[string]bool // the runs and steps whose end has been reported
 }
 
-func (e *CLI) newStepLog(c *cli.Context, api *client.Client) *stepLog {
+func newStepLog(env *kit.Env, c *cli.Context, api *client.Client) *stepLog {
 	return &stepLog{
-		ProgressLog: ProgressLog{Env: e, Last: map[string]string{}},
+		ProgressLog: ProgressLog{Env: env, Last: map[string]string{}},
 		c:           c,
 		api:         api,
 		hostName:    HostNamer(c, api),
@@ -198,8 +198,8 @@ func (l *stepLog) failures(s *fleet.StepView) {
 		return
 	}
 
-	e := *l.Env
-	e.OutTTY = e.ErrTTY // all of this goes to stderr
+	env := l.Env
+	env.OutTTY = env.ErrTTY // all of this goes to stderr
 	if present, err := run.Present(l.c.Context, l.api, s.CommandId); err == nil {
 		a := &Answers{Answers: present}
 		failed := slices.DeleteFunc(a.Groups(nil, false), func(g run.Group) bool { return g.Example.Status == "Success" })
@@ -207,14 +207,14 @@ func (l *stepLog) failures(s *fleet.StepView) {
 			if s.Status == fleet.ExecutionCutOff && g.Example.Status == "Cancelled" { // the timeout cancelled it
 				g.Example.StatusDetails = string(s.Status)
 			}
-			e.writeFold(e.Err, a, g, false)
+			writeFold(env, env.Err, a, g, false)
 			if g.Example.Reason != "" && g.Example.ResponseCode <= 0 {
-				e.Say("  " + g.Example.Reason)
+				env.Say("  " + g.Example.Reason)
 			}
 		}
 	}
 
-	e.Notes([]string{"see all of its output with: fleet command output " + string(s.CommandId)})
+	env.Notes([]string{"see all of its output with: fleet command output " + string(s.CommandId)})
 }
 
 // hiddenOutputText returns the note to print if the caller lacks permission to read a step's output.

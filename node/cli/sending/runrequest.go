@@ -48,7 +48,7 @@ func RequestedRole(c *cli.Context, unsupported ...string) (role, reason string, 
 }
 
 // RequestRun hands a bound command to the voters, and shows its results once it is approved.
-func (e *CLI) RequestRun(c *cli.Context, api *client.Client, command *run.Command, role, reason string) error {
+func RequestRun(env *kit.Env, c *cli.Context, api *client.Client, command *run.Command, role, reason string) error {
 	task, err := command.Task(c.Context, api)
 	if err != nil {
 		return err
@@ -58,7 +58,7 @@ func (e *CLI) RequestRun(c *cli.Context, api *client.Client, command *run.Comman
 		task.DeliverWithin = within.String()
 	}
 
-	if err := e.ConfirmMany(c, len(command.Nodes)); err != nil {
+	if err := env.ConfirmMany(c, len(command.Nodes)); err != nil {
 		return err
 	}
 	id, err := rollout.Request(c.Context, api, task, role, reason)
@@ -66,22 +66,22 @@ func (e *CLI) RequestRun(c *cli.Context, api *client.Client, command *run.Comman
 		return err
 	}
 	if Opt.Detach.Get(c) {
-		e.Say(fmt.Sprintf("wait for the results: fleet window attach %.8s", id))
-		return e.PrintRequestID(c, id)
+		env.Say(fmt.Sprintf("wait for the results: fleet window attach %.8s", id))
+		return PrintRequestID(env, c, id)
 	}
 
-	if _, err := e.AwaitApproval(c, api, id); err != nil {
+	if _, err := AwaitApproval(env, c, api, id); err != nil {
 		return err
 	}
 	sent, err := approvals.Command(c.Context, api, id)
 	if err != nil {
-		e.Say(fmt.Sprintf("request %.8s was approved; see its state with: fleet window show %.8[1]s", id))
+		env.Say(fmt.Sprintf("request %.8s was approved; see its state with: fleet window show %.8[1]s", id))
 		return err
 	}
 
 	a := NewAnswers(sent)
 	a.expectHosts(command.Nodes)
-	return e.Follow(c, api, a)
+	return Follow(env, c, api, a)
 }
 
 // RequestReason reads --reason.
@@ -96,16 +96,16 @@ func RequestReason(c *cli.Context) (string, error) {
 	return reason, nil
 }
 
-func (e *CLI) PrintRequestID(c *cli.Context, id string) error {
-	e.Say(fmt.Sprintf("approvers answer with: fleet approve %.8s", id))
-	return e.PrintStarted(c, id)
+func PrintRequestID(env *kit.Env, c *cli.Context, id string) error {
+	env.Say(fmt.Sprintf("approvers answer with: fleet approve %.8s", id))
+	return PrintStarted(env, c, id)
 }
 
 // AwaitApproval waits for a request's approvers and shows the progress. If the request is
 // refused, it returns both the execution and an error. If the wait is interrupted, the
 // execution is nil.
-func (e *CLI) AwaitApproval(c *cli.Context, api *client.Client, id string) (*fleet.ExecutionView, error) {
-	log := ProgressLog{Env: e, Last: map[string]string{}}
+func AwaitApproval(env *kit.Env, c *cli.Context, api *client.Client, id string) (*fleet.ExecutionView, error) {
+	log := ProgressLog{Env: env, Last: map[string]string{}}
 	request := fmt.Sprintf("request %.8s", id)
 
 	v, err := approvals.Wait(c.Context, api, id, func(v *fleet.ExecutionView, err error) {
@@ -119,7 +119,7 @@ func (e *CLI) AwaitApproval(c *cli.Context, api *client.Client, id string) (*fle
 		}
 	})
 	if err != nil {
-		e.Say(fmt.Sprintf("%s was not withdrawn; check it with: fleet access ls, or end it with: fleet access withdraw %.8s", request, id))
+		env.Say(fmt.Sprintf("%s was not withdrawn; check it with: fleet access ls, or end it with: fleet access withdraw %.8s", request, id))
 		return nil, err
 	}
 	return v, approvals.Refusal(v)

@@ -15,8 +15,8 @@ import (
 )
 
 // PrintStarted prints the ID of a run that the client does not wait for.
-func (e *CLI) PrintStarted(c *cli.Context, id string) error {
-	return e.Print(c, kit.Result{
+func PrintStarted(env *kit.Env, c *cli.Context, id string) error {
+	return env.Print(c, kit.Result{
 		Value: fleet.SignalExecutionResult{ExecutionId: id},
 		Names: []string{id},
 		Table: func(w io.Writer) { fmt.Fprintln(w, kit.EscapeCell(id)) },
@@ -25,7 +25,7 @@ func (e *CLI) PrintStarted(c *cli.Context, id string) error {
 
 // ProgressLog writes a line to stderr whenever the state of a subject changes.
 type ProgressLog struct {
-	Env  *CLI
+	Env  *kit.Env
 	Last map[string]string
 }
 
@@ -61,8 +61,8 @@ func (p ProgressLog) Run(r *fleet.ExecutionView, err error, name func(*fleet.Ste
 }
 
 // FollowRun reports the progress of a run on stderr, then prints it and returns its exit code.
-func (e *CLI) FollowRun(c *cli.Context, api *client.Client, id string) error {
-	log := e.newStepLog(c, api)
+func FollowRun(env *kit.Env, c *cli.Context, api *client.Client, id string) error {
+	log := newStepLog(env, c, api)
 	run, err := executions.Wait(c.Context, api, id, func(r *fleet.ExecutionView, err error) {
 		log.Run(r, err, windows.StepName)
 		if err == nil {
@@ -70,12 +70,12 @@ func (e *CLI) FollowRun(c *cli.Context, api *client.Client, id string) error {
 		}
 	})
 	if err != nil {
-		fmt.Fprintf(e.Err, "run %.8[1]s was not stopped; follow it with: fleet window attach %.8[1]s, or stop it with: fleet window stop %.8[1]s\n", kit.EscapeCell(id))
+		fmt.Fprintf(env.Err, "run %.8[1]s was not stopped; follow it with: fleet window attach %.8[1]s, or stop it with: fleet window stop %.8[1]s\n", kit.EscapeCell(id))
 		return err
 	}
 
 	log.tasks(run)
-	if err := e.PrintRun(c, api, run); err != nil {
+	if err := PrintRun(env, c, api, run); err != nil {
 		return err
 	}
 	if run.Status == fleet.ExecutionSuccess {

@@ -48,8 +48,8 @@ func valuePairs(run *fleet.RunView, label, prefix string, values map[string][]st
 	return pairs
 }
 
-func (e *CLI) PrintRunbookRun(c *cli.Context, api *client.Client, r *fleet.ExecutionView) error {
-	return e.Print(c, kit.Result{Value: r, Names: []string{r.ExecutionId}, Table: func(w io.Writer) {
+func PrintRunbookRun(env *kit.Env, c *cli.Context, api *client.Client, r *fleet.ExecutionView) error {
+	return env.Print(c, kit.Result{Value: r, Names: []string{r.ExecutionId}, Table: func(w io.Writer) {
 		details := r.Run
 		if details == nil {
 			details = new(fleet.RunView)
@@ -89,14 +89,14 @@ func (e *CLI) PrintRunbookRun(c *cli.Context, api *client.Client, r *fleet.Execu
 			}
 		}
 
-		kit.WriteTables(w, steps, outputs, e.childRuns(c, api, r), answersTable(r.Approval))
-		e.noteOutput(r)
-		e.Notes(notes)
+		kit.WriteTables(w, steps, outputs, childRuns(env, c, api, r), answersTable(r.Approval))
+		noteOutput(env, r)
+		env.Notes(notes)
 	}})
 }
 
 // childRuns lists the runs that the steps of a runbook or window have started.
-func (e *CLI) childRuns(c *cli.Context, api *client.Client, r *fleet.ExecutionView) *kit.Table {
+func childRuns(env *kit.Env, c *cli.Context, api *client.Client, r *fleet.ExecutionView) *kit.Table {
 	t := kit.NewTable("CHILD RUN", "STEP", "RUNBOOK", "TARGET", "STATUS", "RESULT")
 	if !slices.ContainsFunc(r.Steps, func(s fleet.StepView) bool { return s.Runbook != "" }) {
 		return t
@@ -104,7 +104,7 @@ func (e *CLI) childRuns(c *cli.Context, api *client.Client, r *fleet.ExecutionVi
 
 	all, err := runbooks.Children(c.Context, api, r.ExecutionId)
 	if err != nil {
-		e.Notes([]string{"cannot list the child runs: " + err.Error()})
+		env.Notes([]string{"cannot list the child runs: " + err.Error()})
 	}
 
 	hostName := HostNamer(c, api)
@@ -153,12 +153,12 @@ func RunZones(c *cli.Context, api *client.Client, name string) func(*fleet.Execu
 	}
 }
 
-func (e *CLI) PrintRun(c *cli.Context, api *client.Client, r *fleet.ExecutionView) error {
+func PrintRun(env *kit.Env, c *cli.Context, api *client.Client, r *fleet.ExecutionView) error {
 	if r.Type == fleet.RunbookType {
-		return e.PrintRunbookRun(c, api, r)
+		return PrintRunbookRun(env, c, api, r)
 	}
 
-	return e.Print(c, kit.Result{Value: r, Names: []string{r.ExecutionId}, Table: func(w io.Writer) {
+	return env.Print(c, kit.Result{Value: r, Names: []string{r.ExecutionId}, Table: func(w io.Writer) {
 		zone := RunZones(c, api, r.Name)(r)
 		kind := strings.ToLower(r.Type)
 		source := r.Name
@@ -193,13 +193,13 @@ func (e *CLI) PrintRun(c *cli.Context, api *client.Client, r *fleet.ExecutionVie
 			s := &r.Steps[i]
 			t.Add(windows.StepName(s), string(s.Status), string(s.CommandId), windows.StepSummary(s))
 		}
-		kit.WriteTables(w, t, e.childRuns(c, api, r), answersTable(r.Approval))
-		e.noteOutput(r)
+		kit.WriteTables(w, t, childRuns(env, c, api, r), answersTable(r.Approval))
+		noteOutput(env, r)
 	}})
 }
 
 // noteOutput says how to see the output of the first step that failed, or else of the last.
-func (e *CLI) noteOutput(r *fleet.ExecutionView) {
+func noteOutput(env *kit.Env, r *fleet.ExecutionView) {
 	var example *fleet.StepView
 	for i := range r.Steps {
 		if r.Steps[i].CommandId == "" {
@@ -224,7 +224,7 @@ func (e *CLI) noteOutput(r *fleet.ExecutionView) {
 	default:
 		note = fmt.Sprintf("see the output of step %q with: fleet command output %s", windows.StepName(example), example.CommandId)
 	}
-	e.Notes([]string{note})
+	env.Notes([]string{note})
 }
 
 func WindowZone(w *fleet.WindowView) *time.Location {

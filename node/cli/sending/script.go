@@ -21,12 +21,12 @@ const (
 
 // script reads the text, shell, arguments and input of a script: from the words of the
 // command line, a file, or what is piped in.
-func (e *CLI) script(c *cli.Context) (s run.Script, err error) {
+func script(env *kit.Env, c *cli.Context) (s run.Script, err error) {
 	words := c.Args().Slice()
 	path := Opt.Script.Get(c)
 	what := "--script" // names the script's source in errors
 	shell := Opt.Shell.Get(c)
-	mode, err := e.ArgsMode(c)
+	mode, err := env.ArgsMode(c)
 	if err != nil {
 		return s, err
 	}
@@ -39,14 +39,14 @@ func (e *CLI) script(c *cli.Context) (s run.Script, err error) {
 		path, what = "-", "stdin"
 		words = nil
 	case path == "" && len(words) > 0:
-		if text, shell, err = e.CommandLine(words, mode, shell); err != nil {
+		if text, shell, err = env.CommandLine(words, mode, shell); err != nil {
 			return s, err
 		}
-		if err := e.checkUnsentInput(c, text); err != nil {
+		if err := checkUnsentInput(env, c, text); err != nil {
 			return s, err
 		}
 		words = nil // they are the script, so it has no arguments
-	case path == "" && (e.InTTY || Opt.Stdin.Get(c)):
+	case path == "" && (env.InTTY || Opt.Stdin.Get(c)):
 		return s, kit.Usagef("no command specified").WithHint(run.SendHint)
 	case path == "":
 		path, what = "-", "stdin"
@@ -56,7 +56,7 @@ func (e *CLI) script(c *cli.Context) (s run.Script, err error) {
 		return s, kit.Usagef("stdin cannot be both the script and its input").WithHint("use --script FILE --stdin")
 	}
 	if path != "" {
-		if text, err = e.scriptFile(path, what); err != nil {
+		if text, err = scriptFile(env, path, what); err != nil {
 			return s, err
 		}
 	}
@@ -66,16 +66,16 @@ func (e *CLI) script(c *cli.Context) (s run.Script, err error) {
 	}
 	s = run.Script{Text: text, Shell: shell, Args: words}
 	if Opt.Stdin.Get(c) {
-		s.Input, err = e.readScriptInput("-", "--stdin", MaxInput)
+		s.Input, err = readScriptInput(env, "-", "--stdin", MaxInput)
 	}
 	return s, err
 }
 
 // checkUnsentInput rejects a command line that would get its redirected input with ssh, and do
 // harm or nothing without it. Other commands ignore stdin, which may feed the caller's own loop.
-func (e *CLI) checkUnsentInput(c *cli.Context, line string) error {
+func checkUnsentInput(env *kit.Env, c *cli.Context, line string) error {
 	offersStdin := kit.FlagOf(c.Command, "stdin") != nil // stored work has no input
-	mayHaveInput := kit.IsRedirected(e.In) && !kit.IsEmptyFile(e.In)
+	mayHaveInput := kit.IsRedirected(env.In) && !kit.IsEmptyFile(env.In)
 	if !offersStdin || Opt.Stdin.Get(c) || !mayHaveInput {
 		return nil
 	}
@@ -89,8 +89,8 @@ func (e *CLI) checkUnsentInput(c *cli.Context, line string) error {
 }
 
 // readScriptInput reads a script or its standard input.
-func (e *CLI) readScriptInput(path, what string, limit int64) ([]byte, error) {
-	b, err := e.ReadBytes(path, limit)
+func readScriptInput(env *kit.Env, path, what string, limit int64) ([]byte, error) {
+	b, err := env.ReadBytes(path, limit)
 	switch {
 	case fleet.KindOf(err) == fleet.TooLarge:
 		return nil, fleet.Errorf(fleet.TooLarge, "%w", err).WithHint("copy the file to the hosts with fleet cp, then use it there")
@@ -100,8 +100,8 @@ func (e *CLI) readScriptInput(path, what string, limit int64) ([]byte, error) {
 	return b, nil
 }
 
-func (e *CLI) scriptFile(path, what string) (string, error) {
-	b, err := e.readScriptInput(path, what, MaxScript)
+func scriptFile(env *kit.Env, path, what string) (string, error) {
+	b, err := readScriptInput(env, path, what, MaxScript)
 	if err != nil {
 		return "", err
 	}
@@ -121,7 +121,7 @@ func (e *CLI) scriptFile(path, what string) (string, error) {
 var Shells = []string{run.Auto, run.Sh, run.Bash, run.PowerShell}
 
 // ScriptToRun returns the command for a script and its flags.
-func (e *CLI) ScriptToRun(c *cli.Context, options run.Options) (*run.Command, error) {
+func ScriptToRun(env *kit.Env, c *cli.Context, options run.Options) (*run.Command, error) {
 	timeout, err := run.ParseTimeout(kit.Opt.Timeout.Get(c))
 	if err != nil {
 		return nil, err
@@ -131,11 +131,11 @@ func (e *CLI) ScriptToRun(c *cli.Context, options run.Options) (*run.Command, er
 			WithHint("for another interpreter, use a --script that starts with a line such as #!/usr/bin/python3")
 	}
 
-	variables, err := e.readVariables(c)
+	variables, err := readVariables(env, c)
 	if err != nil {
 		return nil, err
 	}
-	s, err := e.script(c)
+	s, err := script(env, c)
 	if err != nil {
 		return nil, err
 	}
@@ -148,13 +148,13 @@ func (e *CLI) ScriptToRun(c *cli.Context, options run.Options) (*run.Command, er
 
 // readVariables reads --env and validates it as the hosts will. A bare NAME passes the local
 // value, which keeps it out of "ps".
-func (e *CLI) readVariables(c *cli.Context) ([]string, error) {
+func readVariables(env *kit.Env, c *cli.Context) ([]string, error) {
 	values := Opt.Env.Get(c)
 	all := slices.Clone(values)
 	for i, v := range all {
 		name, _, ok := strings.Cut(v, "=")
 		if !ok {
-			value := e.Getenv(name)
+			value := env.Getenv(name)
 			if value == "" {
 				return nil, kit.Usagef("invalid --env %.64q: expected NAME=VALUE or the name of a variable that is set locally", name).
 					WithHint("to set an empty value, use --env NAME=")

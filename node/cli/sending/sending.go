@@ -4,12 +4,6 @@ package sending
 
 import "fleet/node/cli/kit"
 
-// CLI adds this package's methods to kit.Env, the environment of the running command.
-type CLI struct{ *kit.Env }
-
-// On wraps e so that this package's methods can be called on it.
-func On(e *kit.Env) *CLI { return &CLI{e} }
-
 // Opt has the flags that this package reads or defines.
 var Opt = kit.Bind[struct {
 	Detach, Diff, Live, NoFold, Raw, Stdin kit.Bool

@@ -14,9 +14,9 @@ import (
 	"fleet/node/operator/credentials"
 )
 
-func (e *CLI) AWSCommand() *cli.Command {
-	e.Offer(kit.CompleteFiles, "aws *")
-	return kit.Leaf(&cli.Command{
+func AWSCommand(env *kit.Env) *cli.Command {
+	env.Offer(kit.CompleteFiles, "aws *")
+	return env.Leaf(&cli.Command{
 		Name: "aws", ArgsUsage: "-- PROGRAM [ARGUMENT...]", Category: kit.CategoryDaily, Usage: "run the AWS CLI, an SDK script or Terraform against the fleet",
 		Description: `Serves the API of AWS Systems Manager on 127.0.0.1 with your permissions, and runs
 PROGRAM with that endpoint, a region and temporary keys in its environment.
@@ -45,7 +45,7 @@ cannot be run, 127 it was not found, 1 failed, 3 no quorum, 4 permission denied,
 			opt.Service.Define("send requests for other AWS services to an endpoint, as `NAME[,NAME...]=URL`; repeatable"),
 			opt.ServiceKeys.Define("give PROGRAM the keys in your AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, for those endpoints"),
 		}, kit.ClientFlags()),
-	}, 1, -1, e.aws)
+	}, 1, -1, aws)
 }
 
 func gatewayOwnerFlag() []cli.Flag {
@@ -56,7 +56,7 @@ func requireDigestFlag() cli.Flag {
 	return opt.RequireDigest.Define("reject approvals whose payload has no Digest")
 }
 
-func (e *CLI) aws(c *cli.Context) error {
+func aws(env *kit.Env, c *cli.Context) error {
 	owner, err := kit.OwnerOption(c)
 	if err != nil {
 		return err
@@ -66,22 +66,22 @@ func (e *CLI) aws(c *cli.Context) error {
 		return kit.Usagef("%s", err)
 	}
 
-	cred, path, opts, err := e.ClientOptions(c)
+	cred, path, opts, err := env.ClientOptions(c)
 	if err != nil {
 		return err
 	}
 	key := &gateway.Key{Owner: string(owner), Connect: func(ctx context.Context) (*client.Client, error) {
-		return credentials.Open(ctx, cred, path, opts, e.Say)
+		return credentials.Open(ctx, cred, path, opts, env.Say)
 	}}
 
-	cmd := gateway.Command{Args: c.Args().Slice(), Env: os.Environ(), Stdin: e.In, Stdout: e.Out, Stderr: e.Err}
-	if out, ok := e.Out.(*kit.Results); ok {
+	cmd := gateway.Command{Args: c.Args().Slice(), Env: os.Environ(), Stdin: env.In, Stdout: env.Out, Stderr: env.Err}
+	if out, ok := env.Out.(*kit.Results); ok {
 		cmd.Stdout = out.W // unwrap stdout, so that the child can detect a terminal
 	}
 	code, err := gateway.RunCommand(c.Context, cmd, key, gateway.Config{
-		Dial:          e.Dial,
-		Directory:     e.Store(),
-		Log:           log.New(e.Err, "warning: ", 0),
+		Dial:          env.Dial,
+		Directory:     env.Store(),
+		Log:           log.New(env.Err, "warning: ", 0),
 		RequireDigest: opt.RequireDigest.Get(c),
 		Services:      services,
 	})
@@ -92,7 +92,7 @@ func (e *CLI) aws(c *cli.Context) error {
 	if code == gateway.ExitNotFound && err != nil && isAWSService(cmd.Args[0]) {
 		err = fleet.Errorf(fleet.NotFound, "%w", err).WithHint("%s", AWSHint(cmd.Args[0]))
 	}
-	e.Fail(err)
+	env.Fail(err)
 	return kit.ExitError(code)
 }
 

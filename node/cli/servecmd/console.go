@@ -19,8 +19,8 @@ import (
 	"fleet/node/operator/credentials"
 )
 
-func (e *CLI) ConsoleCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func ConsoleCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "console", Category: kit.CategoryDaily, Usage: "open the web console in your browser, or serve it to a team",
 		Description: `Serves the web console on 127.0.0.1 with your permissions, and opens your browser
 (BROWSER selects one). It stops on Ctrl-C, or when nobody has used it for
@@ -54,27 +54,27 @@ Exit codes: 0 stopped, 1 failed, 4 permission denied, 64 usage error`,
 			opt.IdleTimeout.Define("log out after `DURATION` without keyboard or mouse input; a personal console also stops (default 30m)"),
 			kit.Opt.Identity.Define("`FILE` with an auditor's private key, to replay sessions", "i"),
 		}, sharedConsoleFlags(), kit.SocketFlag(), kit.ClientFlags()),
-	}, 0, 0, e.serveConsole)
+	}, 0, 0, serveConsole)
 }
 
-func (e *CLI) serveConsole(c *cli.Context) error {
+func serveConsole(env *kit.Env, c *cli.Context) error {
 	if opt.Uninstall.Get(c) {
-		return e.uninstallConsole(c)
+		return uninstallConsole(env, c)
 	}
 	if opt.Listen.IsSet(c) {
-		return e.sharedConsole(c)
+		return sharedConsole(env, c)
 	}
 	for _, flag := range sharedConsoleFlags() {
 		if name := flag.Names()[0]; c.IsSet(name) {
 			return kit.Usagef("--%s requires --listen", name).WithHint("for example --listen :8443")
 		}
 	}
-	return e.personalConsole(c)
+	return personalConsole(env, c)
 }
 
 // personalConsole serves the console on loopback with the user's own credential.
-func (e *CLI) personalConsole(c *cli.Context) error {
-	cfg, err := e.consoleConfig(c)
+func personalConsole(env *kit.Env, c *cli.Context) error {
+	cfg, err := consoleConfig(env, c)
 	if err != nil {
 		return err
 	}
@@ -88,13 +88,13 @@ func (e *CLI) personalConsole(c *cli.Context) error {
 		printing.Lock()
 		defer printing.Unlock()
 		link, _ := server.LoginLink()
-		fmt.Fprintln(e.Out, link)
+		fmt.Fprintln(env.Out, link)
 	}
-	fmt.Fprintf(e.Err, "The console is at %s. Press Ctrl-C to stop it.\n", server.URL())
-	if e.InTTY {
-		fmt.Fprintln(e.Err, "Press Enter to print a one-time login link.")
+	fmt.Fprintf(env.Err, "The console is at %s. Press Ctrl-C to stop it.\n", server.URL())
+	if env.InTTY {
+		fmt.Fprintln(env.Err, "Press Enter to print a one-time login link.")
 		go func() { // ends with the process: a read from the terminal cannot be interrupted
-			for lines := bufio.NewScanner(e.In); lines.Scan(); {
+			for lines := bufio.NewScanner(env.In); lines.Scan(); {
 				printLink()
 			}
 		}()
@@ -108,9 +108,9 @@ func (e *CLI) personalConsole(c *cli.Context) error {
 		printLink()
 	} else {
 		browser.Go(func() {
-			switch err := server.OpenBrowser(ctx, e.Getenv); {
-			case err != nil && e.InTTY:
-				e.Say(fmt.Sprintf("cannot open a browser: %s", err))
+			switch err := server.OpenBrowser(ctx, env.Getenv); {
+			case err != nil && env.InTTY:
+				env.Say(fmt.Sprintf("cannot open a browser: %s", err))
 			case err != nil: // without a browser or a link, there is no way to log in
 				unopened = fleet.Errorf(fleet.Other, "cannot open a browser: %w", err).WithHint("use --print-link, and open the link yourself")
 				stop()
@@ -122,14 +122,14 @@ func (e *CLI) personalConsole(c *cli.Context) error {
 	stop()
 	browser.Wait()
 	if errors.Is(err, console.ErrIdle) {
-		fmt.Fprintf(e.Err, "The console stopped after %s without input.\n", kit.Short(cfg.IdleTimeout))
+		fmt.Fprintf(env.Err, "The console stopped after %s without input.\n", kit.Short(cfg.IdleTimeout))
 		return nil
 	}
 	return cmp.Or(unopened, err)
 }
 
-func (e *CLI) consoleConfig(c *cli.Context) (cfg console.Config, err error) {
-	cfg = console.Config{Port: opt.Port.Get(c), Dial: e.Dial, ErrorLog: log.New(e.Err, "warning: ", 0), Directory: e.Store()}
+func consoleConfig(env *kit.Env, c *cli.Context) (cfg console.Config, err error) {
+	cfg = console.Config{Port: opt.Port.Get(c), Dial: env.Dial, ErrorLog: log.New(env.Err, "warning: ", 0), Directory: env.Store()}
 	if cfg.Port < 0 || cfg.Port > 65535 {
 		return cfg, kit.Usagef("invalid --port %d: expected 1 to 65535", cfg.Port)
 	}
@@ -143,21 +143,21 @@ func (e *CLI) consoleConfig(c *cli.Context) (cfg console.Config, err error) {
 		return cfg, err
 	}
 	if kit.Opt.Identity.IsSet(c) {
-		if cfg.Identities, err = e.Identities(c); err != nil {
+		if cfg.Identities, err = env.Identities(c); err != nil {
 			return cfg, err
 		}
 	}
 
-	cred, path, opts, err := e.ClientOptions(c)
+	cred, path, opts, err := env.ClientOptions(c)
 	cfg.Connect = func(ctx context.Context, stale bool) (*client.Client, error) {
 		opts := opts
 		opts.Stale = stale
-		return credentials.Open(ctx, cred, path, opts, e.Say)
+		return credentials.Open(ctx, cred, path, opts, env.Say)
 	}
 	cfg.Open = func(ctx context.Context, lease identity.Credential, stale bool) (*client.Client, error) {
 		opts := opts
 		opts.Stale = stale
-		credentials.PinTrust(&opts, path, e.Say)
+		credentials.PinTrust(&opts, path, env.Say)
 		return client.Open(ctx, lease, opts)
 	}
 	return cfg, err

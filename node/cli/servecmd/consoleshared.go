@@ -47,8 +47,8 @@ type consoleFleet struct {
 	path       string // credential file
 }
 
-func (e *CLI) sharedConsole(c *cli.Context) error {
-	warnings := log.New(e.Err, "warning: ", 0)
+func sharedConsole(env *kit.Env, c *cli.Context) error {
+	warnings := log.New(env.Err, "warning: ", 0)
 	shared, err := sharedConsoleAddress(c)
 	if err != nil {
 		return err
@@ -58,20 +58,20 @@ func (e *CLI) sharedConsole(c *cli.Context) error {
 		return err
 	}
 
-	if err := service.CheckConsoleFile(e.Getenv("CREDENTIALS_DIRECTORY"), opt.TLSCert.Get(c)); err != nil {
+	if err := service.CheckConsoleFile(env.Getenv("CREDENTIALS_DIRECTORY"), opt.TLSCert.Get(c)); err != nil {
 		return err
 	}
 	if shared.TLS, err = inbound.LoadTLS(opt.TLSCert.Get(c), opt.TLSKey.Get(c), warnings); err != nil {
 		return err
 	}
 
-	found, err := e.findConsoleFleet(c)
+	found, err := findConsoleFleet(env, c)
 	if err != nil {
 		return err
 	}
 	shared.Credential = found.credential
-	shared.Log = log.New(e.Err, "", 0)
-	shared.CheckHost = e.passwordHostCheck(c)
+	shared.Log = log.New(env.Err, "", 0)
+	shared.CheckHost = passwordHostCheck(env, c)
 
 	// Only a console with a credential checks passwords, so only that one must stay off the voters.
 	if found.credential != nil {
@@ -82,12 +82,12 @@ func (e *CLI) sharedConsole(c *cli.Context) error {
 			return kit.Usagef("the key of %s is protected, and a service has no terminal or ssh-agent", found.path).
 				WithHint("create a credential for the console: fleet operator add NAME --new FILE")
 		}
-		if err := e.Unlock(c.Context, found.credential); err != nil {
+		if err := env.Unlock(c.Context, found.credential); err != nil {
 			return err
 		}
 	}
 
-	cfg := console.Config{IdleTimeout: cmp.Or(idle, console.DefaultIdleTimeout), Dial: e.Dial, ErrorLog: warnings}
+	cfg := console.Config{IdleTimeout: cmp.Or(idle, console.DefaultIdleTimeout), Dial: env.Dial, ErrorLog: warnings}
 	if cfg.Assets, err = console.Assets(); err != nil {
 		return err
 	}
@@ -97,28 +97,28 @@ func (e *CLI) sharedConsole(c *cli.Context) error {
 		}
 	}
 	if opt.Install.Get(c) {
-		return e.installConsole(c, shared, found)
+		return installConsole(env, c, shared, found)
 	}
 
-	opts := client.Options{Addresses: found.addresses, Now: e.Now, Command: kit.RunningCommand(c), Agent: e.Local(c)}
+	opts := client.Options{Addresses: found.addresses, Now: env.Now, Command: kit.RunningCommand(c), Agent: env.Local(c)}
 	if found.credential != nil {
 		opts.TrustFloor = found.credential.TrustFloor
 	}
 	beside := found.path
-	if dir := e.Getenv("STATE_DIRECTORY"); dir != "" { // set by systemd
+	if dir := env.Getenv("STATE_DIRECTORY"); dir != "" { // set by systemd
 		beside = filepath.Join(dir, string(found.id))
 	}
 	credentials.PinTrust(&opts, beside, func(note string) { warnings.Print(note) })
 
-	shared.Fleet = logins.NewConnector(found.id, opts, console.LimitConnections(e.Dial))
+	shared.Fleet = logins.NewConnector(found.id, opts, console.LimitConnections(env.Dial))
 	server, err := console.ListenShared(cfg, shared)
 	if err != nil {
 		return err
 	}
 
 	state := "serving the shared console at " + server.URL()
-	e.Say(state + "; the redirect URL for OIDC providers is " + server.URL() + console.CallbackPath)
-	if err := service.NewNotifier(e.Getenv).Ready(state); err != nil {
+	env.Say(state + "; the redirect URL for OIDC providers is " + server.URL() + console.CallbackPath)
+	if err := service.NewNotifier(env.Getenv).Ready(state); err != nil {
 		warnings.Print(err)
 	}
 	return server.Serve(c.Context)
@@ -148,16 +148,16 @@ func sharedConsoleAddress(c *cli.Context) (shared console.Shared, err error) {
 // findConsoleFleet identifies the fleet without contacting a voter. Only a flag selects a
 // credential, because the environment and the default context belong to the user who starts
 // the console.
-func (e *CLI) findConsoleFleet(c *cli.Context) (found consoleFleet, err error) {
+func findConsoleFleet(env *kit.Env, c *cli.Context) (found consoleFleet, err error) {
 	if found.id, err = credentials.ParseFleetID(opt.Fleet.Get(c)); err != nil {
 		return found, err
 	}
-	if found.addresses, err = e.Addresses(c); err != nil {
+	if found.addresses, err = env.Addresses(c); err != nil {
 		return found, err
 	}
 
 	if kit.Opt.Credential.Get(c) != "" || kit.Opt.Context.Get(c) != "" {
-		cred, path, err := e.consoleCredential(c)
+		cred, path, err := consoleCredential(env, c)
 		if err != nil {
 			return found, err
 		}
@@ -176,7 +176,7 @@ func (e *CLI) findConsoleFleet(c *cli.Context) (found consoleFleet, err error) {
 	}
 
 	const hint = "use --connect VOTER with --fleet ID, or --credential FILE"
-	local := e.Local(c)
+	local := env.Local(c)
 	status, err := local.Status(c.Context)
 	if err != nil {
 		return found, kit.Usagef("cannot find the fleet: %s", err).WithHint(hint)
@@ -197,10 +197,10 @@ func (e *CLI) findConsoleFleet(c *cli.Context) (found consoleFleet, err error) {
 
 // consoleCredential loads the console's credential. It skips the file permission check in
 // systemd's CREDENTIALS_DIRECTORY, where an ACL makes files appear group-readable.
-func (e *CLI) consoleCredential(c *cli.Context) (identity.Credential, string, error) {
+func consoleCredential(env *kit.Env, c *cli.Context) (identity.Credential, string, error) {
 	path := kit.Opt.Credential.Get(c)
-	if filepath.Dir(path) != e.Getenv("CREDENTIALS_DIRECTORY") {
-		return e.Credential(c)
+	if filepath.Dir(path) != env.Getenv("CREDENTIALS_DIRECTORY") {
+		return env.Credential(c)
 	}
 	b, err := bounded.ReadFile(path, maxConsoleCredential)
 	if err != nil {
@@ -211,12 +211,12 @@ func (e *CLI) consoleCredential(c *cli.Context) (identity.Credential, string, er
 }
 
 // passwordHostCheck returns a function that fails while this host is, or may be, a quorum member.
-func (e *CLI) passwordHostCheck(c *cli.Context) func(context.Context) error {
+func passwordHostCheck(env *kit.Env, c *cli.Context) func(context.Context) error {
 	allowed := opt.OnVoter.Get(c)
-	local := e.Local(c)
+	local := env.Local(c)
 
 	// The installed service may be denied access to the agent, but --install has already run this check.
-	installed := e.Getenv("CREDENTIALS_DIRECTORY") != ""
+	installed := env.Getenv("CREDENTIALS_DIRECTORY") != ""
 
 	return func(ctx context.Context) error {
 		if allowed {
@@ -234,7 +234,7 @@ func (e *CLI) passwordHostCheck(c *cli.Context) func(context.Context) error {
 	}
 }
 
-func (e *CLI) installConsole(c *cli.Context, shared console.Shared, found consoleFleet) (err error) {
+func installConsole(env *kit.Env, c *cli.Context, shared console.Shared, found consoleFleet) (err error) {
 	if shared.Address.Port == 0 {
 		return kit.Usagef("--install requires a fixed port in --listen")
 	}
@@ -246,7 +246,7 @@ func (e *CLI) installConsole(c *cli.Context, shared console.Shared, found consol
 	}
 
 	spec := service.Console{
-		Version: e.Version,
+		Version: env.Version,
 		Args:    []string{"--listen", opt.Listen.Get(c), "--fleet", string(found.id), "--connect", strings.Join(found.addresses, ",")},
 		Files:   map[string]string{"tls-cert": opt.TLSCert.Get(c), "tls-key": opt.TLSKey.Get(c)},
 		LowPort: shared.Address.Port < 1024,
@@ -269,12 +269,12 @@ func (e *CLI) installConsole(c *cli.Context, shared console.Shared, found consol
 	if err := service.InstallConsole(c.Context, spec); err != nil {
 		return err
 	}
-	e.Say("fleet-console.service is serving " + url + "; the redirect URL for OIDC providers is " + url + console.CallbackPath)
-	e.Say("after you renew the certificate, run: systemctl restart fleet-console")
+	env.Say("fleet-console.service is serving " + url + "; the redirect URL for OIDC providers is " + url + console.CallbackPath)
+	env.Say("after you renew the certificate, run: systemctl restart fleet-console")
 	return nil
 }
 
-func (e *CLI) uninstallConsole(c *cli.Context) error {
+func uninstallConsole(env *kit.Env, c *cli.Context) error {
 	if opt.Install.Get(c) {
 		return kit.Usagef("--install cannot be used with --uninstall")
 	}
@@ -283,9 +283,9 @@ func (e *CLI) uninstallConsole(c *cli.Context) error {
 	case err != nil:
 		return err
 	case removed:
-		e.Say("stopped and removed fleet-console.service")
+		env.Say("stopped and removed fleet-console.service")
 	default:
-		e.Say("nothing to do: fleet-console.service is not installed")
+		env.Say("nothing to do: fleet-console.service is not installed")
 	}
 	return nil
 }

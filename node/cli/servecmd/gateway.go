@@ -24,12 +24,12 @@ import (
 	"fleet/node/system/service"
 )
 
-func (e *CLI) GatewayCommand() *cli.Command {
-	e.Offer(e.gatewayKeyNames, "gateway NAME")
+func GatewayCommand(env *kit.Env) *cli.Command {
+	env.Offer(gatewayKeyNames, "gateway NAME")
 	return &cli.Command{
 		Name: "gateway", Category: kit.CategoryNouns, Usage: "serve the SSM API to other machines, with TLS and access keys",
 		Subcommands: []*cli.Command{
-			kit.Leaf(&cli.Command{
+			env.Leaf(&cli.Command{
 				Name: "serve", Usage: "run the gateway",
 				Description: `Serve the API of AWS Systems Manager until interrupted. Clients set AWS_ENDPOINT_URL
 and use a key from "fleet gateway key create". For a command on this machine, "fleet aws"
@@ -51,15 +51,15 @@ Exit codes: 0 stopped, 1 failed, 64 usage error`,
 					requireDigestFlag(),
 					kit.FlagOf(&cli.Command{Flags: kit.ClientFlags()}, "connect"),
 				}, gatewayDirFlag()),
-			}, 0, 0, e.gatewayServe),
-			{Name: "key", Aliases: []string{"keys"}, Usage: "manage the gateway's access keys", Subcommands: e.gatewayKeyCommands()},
+			}, 0, 0, gatewayServe),
+			{Name: "key", Aliases: []string{"keys"}, Usage: "manage the gateway's access keys", Subcommands: gatewayKeyCommands(env)},
 		},
 	}
 }
 
-func (e *CLI) gatewayKeyCommands() []*cli.Command {
+func gatewayKeyCommands(env *kit.Env) []*cli.Command {
 	return []*cli.Command{
-		kit.Leaf(&cli.Command{
+		env.Leaf(&cli.Command{
 			Name: "create", ArgsUsage: "NAME", Usage: "issue or renew an access key",
 			Description: `Issue an access key, backed by a lease of the same name with some of your permissions.
 This requires CreateLease. Run it on the gateway's machine, as the gateway's account.
@@ -79,8 +79,8 @@ Examples:
 			Flags: kit.Flags(accesscmd.LeaseFlags(), gatewayOwnerFlag(), gatewayDirFlag(), []cli.Flag{
 				kit.Opt.Output.Default(kit.FormTable).Define("output `FORM`: table, json or yaml (default table)", "o"),
 			}, kit.ClientFlags(), kit.TimeoutFlag()),
-		}, 1, 1, e.gatewayKeyCreate),
-		kit.Leaf(&cli.Command{
+		}, 1, 1, gatewayKeyCreate),
+		env.Leaf(&cli.Command{
 			Name: "ls", Aliases: []string{"list"}, Usage: "list access keys",
 			Description: `List the keys in the gateway's folder with the status of their leases. The status is
 unknown if the lease ended and was deleted, or if you cannot see it. It is incomplete if
@@ -89,8 +89,8 @@ unknown if the lease ended and was deleted, or if you cannot see it. It is incom
 Example:
   fleet gateway key ls` + kit.RequestExits,
 			Flags: kit.Flags(gatewayDirFlag(), kit.ReadFlags()),
-		}, 0, 0, e.Connected(e.gatewayKeyLs)),
-		kit.Leaf(&cli.Command{
+		}, 0, 0, kit.Connected(gatewayKeyLs)),
+		env.Leaf(&cli.Command{
 			Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "remove access keys and revoke their leases",
 			Description: `Remove keys from the gateway's folder and revoke their leases. The gateway rejects them
 at once, even without a quorum; in that case, repeat the command later to revoke the leases.
@@ -101,7 +101,7 @@ From any other machine, "fleet revoke NAME" ends a key's access too.
 Example:
   fleet gateway key rm ci` + kit.RequestExits,
 			Flags: kit.Flags(gatewayDirFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-		}, 1, -1, e.gatewayKeyRm),
+		}, 1, -1, gatewayKeyRm),
 	}
 }
 
@@ -111,11 +111,11 @@ func gatewayDirFlag() []cli.Flag {
 
 // gatewayDir returns the directory given by --dir. The default is ".gateway" in the credential
 // directory, a name that cannot collide with a context.
-func (e *CLI) gatewayDir(flag string) (gateway.KeyDir, error) {
-	if flag == "" && e.Store() == "" {
+func gatewayDir(env *kit.Env, flag string) (gateway.KeyDir, error) {
+	if flag == "" && env.Store() == "" {
 		return "", kit.Usagef("--dir is required, because the home directory is unknown")
 	}
-	return gateway.KeyDir(kit.FirstOf(flag, filepath.Join(e.CredentialDir(), ".gateway"))), nil
+	return gateway.KeyDir(kit.FirstOf(flag, filepath.Join(env.CredentialDir(), ".gateway"))), nil
 }
 
 // gatewayAddress reads --listen, and checks it against the TLS flags.
@@ -140,28 +140,28 @@ func gatewayAddress(c *cli.Context) (*net.TCPAddr, error) {
 	return address, nil
 }
 
-func (e *CLI) gatewayServe(c *cli.Context) error {
+func gatewayServe(env *kit.Env, c *cli.Context) error {
 	address, err := gatewayAddress(c)
 	if err != nil {
 		return err
 	}
 
-	warnings := log.New(e.Err, "warning: ", 0)
+	warnings := log.New(env.Err, "warning: ", 0)
 	keys := &gateway.KeyRing{
 		Log:     warnings,
-		Options: client.Options{Dial: e.Dial, Now: e.Now, Command: kit.RunningCommand(c), Agent: e.Local(c)},
+		Options: client.Options{Dial: env.Dial, Now: env.Now, Command: kit.RunningCommand(c), Agent: env.Local(c)},
 	}
-	if keys.Options.Addresses, err = e.Addresses(c); err != nil {
+	if keys.Options.Addresses, err = env.Addresses(c); err != nil {
 		return err
 	}
-	if keys.Dir, err = e.gatewayDir(opt.Dir.Get(c)); err != nil {
+	if keys.Dir, err = gatewayDir(env, opt.Dir.Get(c)); err != nil {
 		return err
 	}
 
 	cfg := gateway.Config{
 		Key:           keys.Find,
 		Ready:         keys.Ready,
-		Dial:          e.Dial,
+		Dial:          env.Dial,
 		Log:           warnings,
 		RequireDigest: opt.RequireDigest.Get(c),
 	}
@@ -178,15 +178,15 @@ func (e *CLI) gatewayServe(c *cli.Context) error {
 	}
 	return gateway.ServeTCP(c.Context, address, cfg, func(bound net.Addr) {
 		state := fmt.Sprintf("serving %s://%s with the access keys in %s", scheme, bound, keys.Dir)
-		e.Say(state)
-		if err := service.NewNotifier(e.Getenv).Ready(state); err != nil {
+		env.Say(state)
+		if err := service.NewNotifier(env.Getenv).Ready(state); err != nil {
 			warnings.Print(err)
 		}
 	})
 }
 
-func (e *CLI) gatewayKeyCreate(c *cli.Context) error {
-	req, err := accesscmd.On(e.Env).LeaseTerms(c)
+func gatewayKeyCreate(env *kit.Env, c *cli.Context) error {
+	req, err := accesscmd.LeaseTerms(env, c)
 	if err != nil {
 		return err
 	}
@@ -197,12 +197,12 @@ func (e *CLI) gatewayKeyCreate(c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	dir, err := e.gatewayDir(opt.Dir.Get(c))
+	dir, err := gatewayDir(env, opt.Dir.Get(c))
 	if err != nil {
 		return err
 	}
 
-	api, err := e.Connect(c)
+	api, err := env.Connect(c)
 	if err != nil {
 		return err
 	}
@@ -216,27 +216,27 @@ func (e *CLI) gatewayKeyCreate(c *cli.Context) error {
 		// The key exists, so its secret must be printed even if the check fails.
 		actAs, err := access.Check(c.Context, api, fleet.CheckAccessRequest{Operator: key.Name, Operation: "ActAs"})
 		if err == nil && !actAs.Allowed {
-			e.WarningLines([]fleet.Warning{{
+			env.WarningLines([]fleet.Warning{{
 				Message: "the key cannot transfer ownership to " + key.Owner + ": " + actAs.Reason,
 				Remedy:  "give it a role with ActAs",
 			}})
 		}
 	}
 
-	return e.Print(c, kit.Result{Value: key, Table: func(w io.Writer) {
+	return env.Print(c, kit.Result{Value: key, Table: func(w io.Writer) {
 		held := accesscmd.HeldText(key.Lease.May, key.Lease.Roles)
 		terms := fmt.Sprintf("access key %s %s, until %s", key.Name, held, kit.Date(key.Lease.Until))
 		if key.SecretAccessKey == "" {
-			e.Say(terms + "; its secret is unchanged")
+			env.Say(terms + "; its secret is unchanged")
 			return
 		}
-		e.Say(terms + "; its secret is not shown again")
+		env.Say(terms + "; its secret is not shown again")
 		fmt.Fprintf(w, "[%s]\naws_access_key_id = %s\naws_secret_access_key = %s\n", key.Name, key.AccessKeyId, key.SecretAccessKey)
 	}})
 }
 
-func (e *CLI) gatewayKeyLs(c *cli.Context, api *client.Client) error {
-	dir, err := e.gatewayDir(opt.Dir.Get(c))
+func gatewayKeyLs(env *kit.Env, c *cli.Context, api *client.Client) error {
+	dir, err := gatewayDir(env, opt.Dir.Get(c))
 	if err != nil {
 		return err
 	}
@@ -256,17 +256,17 @@ func (e *CLI) gatewayKeyLs(c *cli.Context, api *client.Client) error {
 		t.Add(key.Name, key.AccessKeyId, key.Status, until, key.Owner, roles, may)
 	}
 	names := operator.Map(keys, func(key gateway.AccessKey) string { return key.Name })
-	return e.Print(c, kit.Result{Value: map[string]any{"AccessKeys": keys}, Names: names, Table: t.Write})
+	return env.Print(c, kit.Result{Value: map[string]any{"AccessKeys": keys}, Names: names, Table: t.Write})
 }
 
 // gatewayKeyRm removes the named access keys. It disables them all locally before it revokes
 // their leases, so that they stop working even if the fleet is unreachable.
-func (e *CLI) gatewayKeyRm(c *cli.Context) error {
+func gatewayKeyRm(env *kit.Env, c *cli.Context) error {
 	if kit.Opt.DryRun.Get(c) {
-		return e.Connected(stored.PreviewRevocations)(c)
+		return env.WithClient(c, func(api *client.Client) error { return stored.PreviewRevocations(c, api) })
 	}
 
-	dir, err := e.gatewayDir(opt.Dir.Get(c))
+	dir, err := gatewayDir(env, opt.Dir.Get(c))
 	if err != nil {
 		return err
 	}
@@ -291,25 +291,25 @@ func (e *CLI) gatewayKeyRm(c *cli.Context) error {
 	}
 
 	unrevoked := disabled
-	err = e.Connected(func(c *cli.Context, api *client.Client) error {
+	err = env.WithClient(c, func(api *client.Client) error {
 		for _, name := range unrevoked {
 			if err := dir.Revoke(c.Context, api, name); err != nil {
 				return err
 			}
 			unrevoked = unrevoked[1:]
-			e.Say("removed access key " + name + " and revoked its lease")
+			env.Say("removed access key " + name + " and revoked its lease")
 		}
 		return nil
-	})(c)
+	})
 	if err != nil {
-		e.Say("the gateway now rejects " + strings.Join(unrevoked, ", ") + "; repeat the command to revoke the leases too")
+		env.Say("the gateway now rejects " + strings.Join(unrevoked, ", ") + "; repeat the command to revoke the leases too")
 	}
 	return errors.Join(err, failed)
 }
 
 // gatewayKeyNames completes the names of access keys.
-func (e *CLI) gatewayKeyNames(c *kit.Completer, _ string) kit.Completion {
-	dir, err := e.gatewayDir(c.Given["dir"])
+func gatewayKeyNames(c *kit.Completer, _ string) kit.Completion {
+	dir, err := gatewayDir(c.Env, c.Given["dir"])
 	if err != nil {
 		return kit.Completion{}
 	}

@@ -8,8 +8,8 @@ import (
 	"fleet/node/cli/kit"
 )
 
-func (e *CLI) ShellCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func ShellCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "shell", Category: kit.CategoryDaily, Usage: "open a shell on a host", ArgsUsage: "[USER@]HOST",
 		Description: `Opens an interactive shell. The host needs no SSH port or key, and its firewall may
 block all inbound connections. "fleet session ls" lists the session.
@@ -26,11 +26,13 @@ Examples:
 Exit codes: 0 success, otherwise the shell's exit code;
 255 connection failed or lost, 64 usage error`,
 		Flags: shellFlags(),
-	}, 1, 1, func(c *cli.Context) error { return e.inSession(c, remoteProgram{terminal: e.InTTY && e.OutTTY}) })
+	}, 1, 1, func(env *kit.Env, c *cli.Context) error {
+		return inSession(env, c, remoteProgram{terminal: env.InTTY && env.OutTTY})
+	})
 }
 
-func (e *CLI) ExecCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func ExecCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "exec", Category: kit.CategoryDaily, Usage: "run a program on one host, attached to this terminal or pipe",
 		ArgsUsage: "[USER@]HOST -- PROGRAM [ARGUMENT...]",
 		Description: `Runs a program and passes its stdin, stdout, stderr and exit code through unchanged.
@@ -61,11 +63,11 @@ Exit codes: 0 success, otherwise the program's exit code;
 		Flags: kit.Flags([]cli.Flag{
 			opt.Tty.Define("run the program in a terminal, even if stdin is not one (like ssh -tt)", "t"),
 		}, kit.ArgsFlag(), shellFlags()),
-	}, 2, -1, e.exec)
+	}, 2, -1, exec)
 }
 
-func (e *CLI) exec(c *cli.Context) error {
-	mode, err := e.ArgsMode(c)
+func exec(env *kit.Env, c *cli.Context) error {
+	mode, err := env.ArgsMode(c)
 	if err != nil {
 		return err
 	}
@@ -76,5 +78,5 @@ func (e *CLI) exec(c *cli.Context) error {
 	if strings.TrimSpace(command) == "" { // an empty command would open a shell
 		return kit.Usagef("the command is empty").WithHint("for an interactive shell, use fleet shell")
 	}
-	return e.inSession(c, remoteProgram{command: command, terminal: opt.Tty.Get(c)})
+	return inSession(env, c, remoteProgram{command: command, terminal: opt.Tty.Get(c)})
 }

@@ -25,7 +25,7 @@ func sessionFlags() []cli.Flag {
 }
 
 // sessionOptions reads the argument [USER@]HOST and the session flags.
-func (e *CLI) sessionOptions(c *cli.Context) (host string, o sessions.Options, err error) {
+func sessionOptions(env *kit.Env, c *cli.Context) (host string, o sessions.Options, err error) {
 	host, user, err := sessions.ParseTarget(c.Args().First(), opt.User.Get(c))
 	if err != nil {
 		return "", o, err
@@ -34,22 +34,22 @@ func (e *CLI) sessionOptions(c *cli.Context) (host string, o sessions.Options, e
 	o = sessions.Options{
 		User:   user,
 		Reason: opt.Reason.Get(c),
-		Dial:   e.Dial,
-		Now:    e.Now,
-		Notes:  e.Notes,
+		Dial:   env.Dial,
+		Now:    env.Now,
+		Notes:  env.Notes,
 		Waiting: func(host string, limit time.Duration) {
-			fmt.Fprintf(e.Err, "waiting for %s, up to %s\n", kit.EscapeCell(host), kit.Short(limit))
+			fmt.Fprintf(env.Err, "waiting for %s, up to %s\n", kit.EscapeCell(host), kit.Short(limit))
 		},
 	}
 	return host, o, nil
 }
 
 // openSession connects to the quorum and opens a session on host.
-func (e *CLI) openSession(c *cli.Context, host string, o sessions.Options) (*sessions.Session, error) {
+func openSession(env *kit.Env, c *cli.Context, host string, o sessions.Options) (*sessions.Session, error) {
 	ctx, cancel := context.WithCancel(c.Context)
 	defer cancel()
-	api, err := e.ConnectWith(c, func(cred identity.Credential, opts *client.Options) {
-		o.Prepare(ctx, cred, opts, host, e.CredentialDir())
+	api, err := env.ConnectWith(c, func(cred identity.Credential, opts *client.Options) {
+		o.Prepare(ctx, cred, opts, host, env.CredentialDir())
 	})
 	if err != nil {
 		return nil, err
@@ -90,13 +90,13 @@ func checkEmergencyFlags(c *cli.Context, _ string) error {
 }
 
 // openEmergency opens a session with the root key.
-func (e *CLI) openEmergency(c *cli.Context, host string, o sessions.Options) (*sessions.Session, error) {
-	file, root, err := e.OpenRootKey(c)
+func openEmergency(env *kit.Env, c *cli.Context, host string, o sessions.Options) (*sessions.Session, error) {
+	file, root, err := env.OpenRootKey(c)
 	if err != nil {
 		return nil, err
 	}
 
-	address, node, err := sessions.Locate(c.Context, e.Local(c), file, host)
+	address, node, err := sessions.Locate(c.Context, env.Local(c), file, host)
 	if err != nil {
 		return nil, err
 	}
@@ -110,9 +110,9 @@ func (e *CLI) openEmergency(c *cli.Context, host string, o sessions.Options) (*s
 		return nil, err
 	}
 
-	fmt.Fprintf(e.Err, "emergency session %s on %s (%s)\n", s.ID, peer.Node, s.Host)
-	if e.Now().After(peer.NotAfter) {
-		fmt.Fprintf(e.Err, "warning: the host's certificate expired on %s\n", peer.NotAfter.UTC().Format(time.DateOnly))
+	fmt.Fprintf(env.Err, "emergency session %s on %s (%s)\n", s.ID, peer.Node, s.Host)
+	if env.Now().After(peer.NotAfter) {
+		fmt.Fprintf(env.Err, "warning: the host's certificate expired on %s\n", peer.NotAfter.UTC().Format(time.DateOnly))
 	}
 	return s, nil
 }

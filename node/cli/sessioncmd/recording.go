@@ -22,8 +22,8 @@ import (
 // recordingWait is how long put waits for hosts to confirm a policy.
 const recordingWait = 5 * time.Second
 
-func (e *CLI) recordingCommand() *cli.Command {
-	put := kit.Leaf(&cli.Command{
+func recordingCommand(env *kit.Env) *cli.Command {
+	put := env.Leaf(&cli.Command{
 		Name: "put", ArgsUsage: "NAME", Usage: "create or replace a recording policy",
 		Description: `Records new sessions on the selected hosts, including hosts that join or get the
 labels later. Open sessions are not affected. A host encrypts its recordings to the
@@ -42,19 +42,19 @@ Examples:
 			opt.NewKey.Define("add an auditor and write their private key to `FILE`; a key that is already there is reused"),
 			opt.Syslog.Define("also send unencrypted transcripts to each host's syslog"),
 		}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-	}, 1, 1, e.recordingPut)
+	}, 1, 1, recordingPut)
 
-	ls := kit.Leaf(&cli.Command{
+	ls := env.Leaf(&cli.Command{
 		Name: "ls", Aliases: []string{"list"}, Usage: "list recording policies",
 		Description: "Examples:\n  fleet session recording ls\n  fleet session recording ls -o json" + kit.RequestExits, Flags: kit.ReadFlags(),
-	}, 0, 0, e.Connected(e.recordingLs))
+	}, 0, 0, kit.Connected(recordingLs))
 
-	show := kit.Leaf(&cli.Command{
+	show := env.Leaf(&cli.Command{
 		Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME", Usage: "show a recording policy and how many hosts apply it",
 		Description: "Example:\n  fleet session recording show prod" + kit.RequestExits, Flags: kit.ReadFlags(),
-	}, 1, 1, e.Connected(e.recordingShow))
+	}, 1, 1, kit.Connected(recordingShow))
 
-	status := kit.Leaf(&cli.Command{
+	status := env.Leaf(&cli.Command{
 		Name: "status", ArgsUsage: "[NODE...]", Usage: "show which hosts record sessions, and why",
 		Description: `Shows what each host has reported. SOURCE lists the policies in effect, and "(host)"
 if the host's own fleet.yaml has auditors.
@@ -69,17 +69,17 @@ if the host's own fleet.yaml has auditors.
 Examples:
   fleet session recording status
   fleet session recording status web1 -o json` + kit.RequestExits, Flags: kit.ReadFlags(),
-	}, 0, -1, e.Connected(e.recordingStatus))
+	}, 0, -1, kit.Connected(recordingStatus))
 
-	rm := kit.Leaf(&cli.Command{
+	rm := env.Leaf(&cli.Command{
 		Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete recording policies",
 		Description: `Hosts keep recording if another policy or their own fleet.yaml says so. Existing
 recordings and open sessions are not affected.
 
 Example:
   fleet session recording rm prod` + kit.RequestExits, Flags: kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
-	}, 1, -1, e.Connected(func(c *cli.Context, api *client.Client) error {
-		return stored.On(e.Env).DefinitionRm(c, api, &stored.Noun{Type: fleet.RecordingPolicyType})
+	}, 1, -1, kit.Connected(func(env *kit.Env, c *cli.Context, api *client.Client) error {
+		return stored.DefinitionRm(env, c, api, &stored.Noun{Type: fleet.RecordingPolicyType})
 	}))
 
 	return &cli.Command{
@@ -88,7 +88,7 @@ Example:
 	}
 }
 
-func (e *CLI) recordingPut(c *cli.Context) (err error) {
+func recordingPut(env *kit.Env, c *cli.Context) (err error) {
 	p := fleet.RecordingPolicy{
 		All:      kit.Opt.All.Get(c),
 		Auditors: operator.SplitCommas(opt.Auditor.Get(c)),
@@ -109,15 +109,15 @@ func (e *CLI) recordingPut(c *cli.Context) (err error) {
 		newKey = backups.ThrowawayRecipient
 	case path != "":
 		newKey = func() (string, error) {
-			key, created, err := backups.GenerateKey(path, e.Now())
+			key, created, err := backups.GenerateKey(path, env.Now())
 			if created {
-				e.Say(path + " decrypts the recordings: store it safely, not on a fleet host")
+				env.Say(path + " decrypts the recordings: store it safely, not on a fleet host")
 			}
 			return key, err
 		}
 	}
 
-	return e.Connected(func(c *cli.Context, api *client.Client) error {
+	return env.WithClient(c, func(api *client.Client) error {
 		done, err := sessions.PutRecordingPolicy(c.Context, api, c.Args().First(), p, newKey)
 		if err != nil {
 			return err
@@ -129,14 +129,14 @@ func (e *CLI) recordingPut(c *cli.Context) (err error) {
 			Hosts []sessions.HostRecording `json:"Hosts"` // null if unknown
 		}{done, hosts}
 
-		return e.Print(c, kit.Result{Value: result, Names: []string{done.Name}, Table: func(w io.Writer) {
+		return env.Print(c, kit.Result{Value: result, Names: []string{done.Name}, Table: func(w io.Writer) {
 			unchanged := ""
 			if done.Unchanged {
 				unchanged = ", unchanged"
 			}
 			fmt.Fprintf(w, "%s version %d%s\n%s\n", done.Name, done.Version, unchanged, kit.EscapeCell(recordingSummary(hosts, unknown)))
 		}})
-	})(c)
+	})
 }
 
 // recordingSummary counts hosts by status, and names those that need attention.
@@ -195,7 +195,7 @@ func onOrOff(on bool) string {
 	return "off"
 }
 
-func (e *CLI) recordingLs(c *cli.Context, api *client.Client) error {
+func recordingLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 	all, err := sessions.RecordingPolicies(c.Context, api)
 	if err != nil {
 		return err
@@ -207,15 +207,15 @@ func (e *CLI) recordingLs(c *cli.Context, api *client.Client) error {
 			onOrOff(p.Syslog), kit.Date(p.Modified), string(p.Operator))
 	}
 	names := operator.Map(all, func(p *sessions.RecordingPolicy) string { return p.Name })
-	return e.Print(c, kit.Result{Value: map[string]any{"Policies": all}, Names: names, Table: t.Write})
+	return env.Print(c, kit.Result{Value: map[string]any{"Policies": all}, Names: names, Table: t.Write})
 }
 
-func (e *CLI) recordingShow(c *cli.Context, api *client.Client) error {
+func recordingShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 	p, err := sessions.FindRecordingPolicy(c.Context, api, c.Args().First())
 	if err != nil {
 		return err
 	}
-	return e.Print(c, kit.Result{Value: p, Names: []string{p.Name}, Table: func(w io.Writer) {
+	return env.Print(c, kit.Result{Value: p, Names: []string{p.Name}, Table: func(w io.Writer) {
 		hosts, unknown := sessions.RecordingStatus(c.Context, api, fleet.DescribeNodesRequest{}, p.Name)
 		kit.Properties(w,
 			"name", p.Name,
@@ -229,14 +229,14 @@ func (e *CLI) recordingShow(c *cli.Context, api *client.Client) error {
 	}})
 }
 
-func (e *CLI) recordingStatus(c *cli.Context, api *client.Client) error {
+func recordingStatus(env *kit.Env, c *cli.Context, api *client.Client) error {
 	hosts, err := sessions.RecordingStatus(c.Context, api, fleet.DescribeNodesRequest{Nodes: c.Args().Slice()}, "")
 	if err != nil {
 		return err
 	}
 
 	names := operator.Map(hosts, func(h sessions.HostRecording) string { return string(h.InstanceId) })
-	return e.Print(c, kit.Result{Value: map[string]any{"Hosts": hosts}, Names: names, Table: func(w io.Writer) {
+	return env.Print(c, kit.Result{Value: map[string]any{"Hosts": hosts}, Names: names, Table: func(w io.Writer) {
 		t := kit.NewTable("HOST", "STATUS", "SOURCE", "SYSLOG", "REASON")
 		for _, h := range hosts {
 			var sources []string
@@ -251,6 +251,6 @@ func (e *CLI) recordingStatus(c *cli.Context, api *client.Client) error {
 			t.Add(h.Name, h.Status, source, syslog, h.Reason)
 		}
 		t.Write(w)
-		e.Say(kit.EscapeCell(recordingSummary(hosts, nil)))
+		env.Say(kit.EscapeCell(recordingSummary(hosts, nil)))
 	}})
 }

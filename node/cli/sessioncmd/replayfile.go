@@ -12,6 +12,7 @@ import (
 	"filippo.io/age"
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/kit"
 	"fleet/node/feature/recordings"
 	"fleet/node/feature/session"
 )
@@ -20,7 +21,7 @@ import (
 func isRecordingFile(arg string) bool { return strings.ContainsAny(arg, `./\`) }
 
 // replayFile plays a recording that was downloaded from a bucket. It needs no fleet.
-func (e *CLI) replayFile(c *cli.Context, keys []age.Identity, pause time.Duration) error {
+func replayFile(env *kit.Env, c *cli.Context, keys []age.Identity, pause time.Duration) error {
 	f, err := os.Open(c.Args().First())
 	if err != nil {
 		return err
@@ -35,13 +36,13 @@ func (e *CLI) replayFile(c *cli.Context, keys []age.Identity, pause time.Duratio
 	if err != nil {
 		return fmt.Errorf("%s is not a valid recording: %w", f.Name(), err)
 	}
-	return e.play(c, plain, pause)
+	return play(env, c, plain, pause)
 }
 
 // play replays a decrypted recording, or with --cast copies it to stdout.
-func (e *CLI) play(c *cli.Context, plain io.Reader, pause time.Duration) error {
+func play(env *kit.Env, c *cli.Context, plain io.Reader, pause time.Duration) error {
 	if opt.Cast.Get(c) {
-		_, err := io.Copy(e.Out, plain)
+		_, err := io.Copy(env.Out, plain)
 		return err
 	}
 
@@ -49,5 +50,5 @@ func (e *CLI) play(c *cli.Context, plain io.Reader, pause time.Duration) error {
 	if err != nil {
 		return err
 	}
-	return session.Player{Speed: opt.Speed.Get(c), Pause: pause}.Play(c.Context, e.Out, r)
+	return session.Player{Speed: opt.Speed.Get(c), Pause: pause}.Play(c.Context, env.Out, r)
 }

@@ -16,12 +16,12 @@ import (
 	"fleet/node/operator/sessions"
 )
 
-func (e *CLI) SessionCommand() *cli.Command {
-	e.Offer(commandcmd.RecentCommands("sessions", run.Sessions.Filters), "SESSION")
+func SessionCommand(env *kit.Env) *cli.Command {
+	env.Offer(commandcmd.RecentCommands("sessions", run.Sessions.Filters), "SESSION")
 	return &cli.Command{
 		Name: "session", Aliases: []string{"sessions"}, Category: kit.CategoryNouns, Usage: "list, replay and kill sessions",
 		Subcommands: []*cli.Command{
-			kit.Leaf(&cli.Command{
+			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list sessions, newest first",
 				Description: `Lists sessions opened with "fleet shell", "fleet exec" or ssh.
 
@@ -42,8 +42,8 @@ Examples:
 					kit.Opt.Until.Define("only sessions opened before `WHEN`; a date includes that day"),
 					opt.Emergency.Define("only sessions opened with the root key"),
 				}, kit.ReadFlags()),
-			}, 0, 0, e.sessionLs),
-			kit.Leaf(&cli.Command{
+			}, 0, 0, sessionLs),
+			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "SESSION", Usage: "show a session's commands, files and forwarded addresses",
 				Description: `SESSION is an ID, a prefix of one, or "last" for your own most recent session.
 
@@ -51,8 +51,8 @@ Examples:
   fleet session show 6d5f
   fleet session show last` + kit.RequestExits,
 				Flags: kit.ReadFlags(),
-			}, 1, 1, e.sessionShow),
-			kit.Leaf(&cli.Command{
+			}, 1, 1, sessionShow),
+			env.Leaf(&cli.Command{
 				Name: "replay", ArgsUsage: "SESSION --identity FILE", Usage: "replay the recording of a session",
 				Description: `Replays a recording, even of an open session. Requires the ReplaySession permission
 and the private key of one of the host's auditors, to whom recordings are encrypted:
@@ -68,8 +68,8 @@ Examples:
 					opt.Pause.Define("limit pauses to `DURATION`, such as 2s"),
 					opt.Cast.Define("write the decrypted recording in asciinema format"),
 				}, kit.ClientFlags()),
-			}, 1, 1, e.sessionReplay),
-			kit.Leaf(&cli.Command{
+			}, 1, 1, sessionReplay),
+			env.Leaf(&cli.Command{
 				Name: "kill", ArgsUsage: "SESSION", Usage: "kill a session and all its processes",
 				Description: `Stops the session's input and kills its processes, including detached ones.
 SendCommand or StartSession permits killing your own sessions, CancelCommand those of
@@ -81,13 +81,13 @@ Examples:
 Exit codes: 0 killed or already ended, 1 request failed, 3 no quorum,
 4 permission denied, 64 usage error`,
 				Flags: kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 1, 1, e.sessionKill),
-			e.recordingCommand(),
+			}, 1, 1, sessionKill),
+			recordingCommand(env),
 		},
 	}
 }
 
-func (e *CLI) sessionLs(c *cli.Context) error {
+func sessionLs(env *kit.Env, c *cli.Context) error {
 	if opt.Limit.Get(c) < 1 {
 		return kit.Usagef("invalid --limit %d: expected 1 or more", opt.Limit.Get(c))
 	}
@@ -99,17 +99,17 @@ func (e *CLI) sessionLs(c *cli.Context) error {
 		Until:     kit.Opt.Until.Get(c),
 		Emergency: opt.Emergency.Get(c),
 	}
-	q, filters, err := filter.Query(e.Now())
+	q, filters, err := filter.Query(env.Now())
 	if err != nil {
 		return err
 	}
 
-	api, err := e.Connect(c)
+	api, err := env.Connect(c)
 	if err != nil {
 		return err
 	}
 	defer api.Close()
-	all, err := e.sessionReader(api).List(c.Context, q, filters, opt.Limit.Get(c))
+	all, err := sessionReader(env, api).List(c.Context, q, filters, opt.Limit.Get(c))
 	if err != nil {
 		return err
 	}
@@ -125,7 +125,7 @@ func (e *CLI) sessionLs(c *cli.Context) error {
 			did += fmt.Sprintf(" (%d more)", more)
 		}
 		t.Add(s.CommandId[:8], cell(s.Name, 64), cell(s.User, 32), cell(s.Operator, 64),
-			kit.Date(s.Began), s.Took(e.Now()), s.Status, cell(s.Reason, 32), did, s.Exit(), s.EndingText(),
+			kit.Date(s.Began), s.Took(env.Now()), s.Status, cell(s.Reason, 32), did, s.Exit(), s.EndingText(),
 			cell(s.Source, 52), s.Recorded, cell(kit.PersonCell(s.Person, s.Operator), 64), s.ClaimedAddress)
 	}
 	t.DropEmpty(2)
@@ -134,41 +134,41 @@ func (e *CLI) sessionLs(c *cli.Context) error {
 	result := struct {
 		Sessions []sessions.View `json:"Sessions"`
 	}{all}
-	return e.Print(c, kit.Result{Value: result, Names: names, Table: t.Write})
+	return env.Print(c, kit.Result{Value: result, Names: names, Table: t.Write})
 }
 
 // sessionArgument returns the argument SESSION. It replaces "last" with an ID, and names that session.
-func (e *CLI) sessionArgument(c *cli.Context, api *client.Client) (string, error) {
+func sessionArgument(env *kit.Env, c *cli.Context, api *client.Client) (string, error) {
 	text := c.Args().First()
 	if text != run.Last {
 		return text, nil
 	}
 
-	s, err := e.sessionReader(api).Find(c.Context, text, false)
+	s, err := sessionReader(env, api).Find(c.Context, text, false)
 	if err != nil {
 		return "", err
 	}
-	e.Say(fmt.Sprintf("%q is session %.8s on %s (%s, %s)", text, s.CommandId, s.Name, s.Status, kit.Ago(e.Now(), s.Began)))
+	env.Say(fmt.Sprintf("%q is session %.8s on %s (%s, %s)", text, s.CommandId, s.Name, s.Status, kit.Ago(env.Now(), s.Began)))
 	return s.CommandId, nil
 }
 
-func (e *CLI) sessionShow(c *cli.Context) error {
-	api, end, err := e.ConnectWithin(c)
+func sessionShow(env *kit.Env, c *cli.Context) error {
+	api, end, err := env.ConnectWithin(c)
 	if err != nil {
 		return err
 	}
 	defer end()
 
-	name, err := e.sessionArgument(c, api)
+	name, err := sessionArgument(env, c, api)
 	if err != nil {
 		return err
 	}
-	s, err := e.sessionReader(api).Describe(c.Context, name)
+	s, err := sessionReader(env, api).Describe(c.Context, name)
 	if err != nil {
 		return err
 	}
 
-	return e.Print(c, kit.Result{Value: s, Names: []string{s.CommandId}, Table: func(w io.Writer) {
+	return env.Print(c, kit.Result{Value: s, Names: []string{s.CommandId}, Table: func(w io.Writer) {
 		kit.Properties(w,
 			"ID", s.CommandId,
 			"host", s.Name,
@@ -176,7 +176,7 @@ func (e *CLI) sessionShow(c *cli.Context) error {
 			"operator", s.Operator,
 			"reason", s.Reason,
 			"began", kit.Date(s.Began),
-			"took", s.Took(e.Now()),
+			"took", s.Took(env.Now()),
 			"status", s.Status,
 			"why", s.Why,
 			"exit", s.Exit(),
@@ -191,29 +191,29 @@ func (e *CLI) sessionShow(c *cli.Context) error {
 	}})
 }
 
-func (e *CLI) sessionKill(c *cli.Context) error {
-	api, end, err := e.ConnectWithin(c)
+func sessionKill(env *kit.Env, c *cli.Context) error {
+	api, end, err := env.ConnectWithin(c)
 	if err != nil {
 		return err
 	}
 	defer end()
 
-	name, err := e.sessionArgument(c, api)
+	name, err := sessionArgument(env, c, api)
 	if err != nil {
 		return err
 	}
-	id, ended, err := e.sessionReader(api).Kill(c.Context, name)
+	id, ended, err := sessionReader(env, api).Kill(c.Context, name)
 	if err != nil {
 		return err
 	}
 	if ended {
-		fmt.Fprintf(e.Err, "nothing to do: %s has already ended\n", id)
+		fmt.Fprintf(env.Err, "nothing to do: %s has already ended\n", id)
 		return nil
 	}
-	return commandcmd.On(e.Env).AwaitCancelled(c.Context, api, id, nil)
+	return commandcmd.AwaitCancelled(c.Context, env, api, id, nil)
 }
 
-func (e *CLI) sessionReplay(c *cli.Context) error {
+func sessionReplay(env *kit.Env, c *cli.Context) error {
 	pause, err := opt.Pause.Duration(c)
 	if err != nil {
 		return err
@@ -221,25 +221,25 @@ func (e *CLI) sessionReplay(c *cli.Context) error {
 	if kit.Opt.Identity.Get(c) == "" {
 		return kit.Usagef("--identity is required to decrypt the recording").WithHint("use --identity FILE with an auditor's private key")
 	}
-	keys, err := e.Identities(c)
+	keys, err := env.Identities(c)
 	if err != nil {
 		return err
 	}
 	if isRecordingFile(c.Args().First()) {
-		return e.replayFile(c, keys, pause)
+		return replayFile(env, c, keys, pause)
 	}
 
-	api, end, err := e.ConnectWithin(c)
+	api, end, err := env.ConnectWithin(c)
 	if err != nil {
 		return err
 	}
 	defer end()
 
-	name, err := e.sessionArgument(c, api)
+	name, err := sessionArgument(env, c, api)
 	if err != nil {
 		return err
 	}
-	id, err := e.sessionReader(api).FindID(c.Context, name)
+	id, err := sessionReader(env, api).FindID(c.Context, name)
 	if err != nil {
 		return err
 	}
@@ -248,12 +248,12 @@ func (e *CLI) sessionReplay(c *cli.Context) error {
 		return err
 	}
 	defer encrypted.Close() //nolint:errcheck // only read
-	return e.play(c, recordings.Open(encrypted, keys...), pause)
+	return play(env, c, recordings.Open(encrypted, keys...), pause)
 }
 
-func (e *CLI) sessionReader(api *client.Client) sessions.Reader {
-	return sessions.Reader{API: api, Now: e.Now, Incomplete: func(voters []string) {
-		fmt.Fprintf(e.Err, "warning: session details may be incomplete; voters that are unreachable or need an upgrade: %s\n",
+func sessionReader(env *kit.Env, api *client.Client) sessions.Reader {
+	return sessions.Reader{API: api, Now: env.Now, Incomplete: func(voters []string) {
+		fmt.Fprintf(env.Err, "warning: session details may be incomplete; voters that are unreachable or need an upgrade: %s\n",
 			kit.EscapeCell(strings.Join(voters, ", ")))
 	}}
 }

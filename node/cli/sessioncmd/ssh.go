@@ -15,8 +15,8 @@ import (
 	"fleet/node/operator/sessions"
 )
 
-func (e *CLI) SSHConfigCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func SSHConfigCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "ssh-config", Category: kit.CategoryDaily, Usage: "print an SSH configuration for ssh, scp, sftp, rsync and Ansible",
 		Description: `Prints lines for ~/.ssh/config that let any tool that uses ssh connect to HOST.FLEET.
 Hosts need no SSH server or authorized keys. ssh uses the first value that it finds for
@@ -30,11 +30,11 @@ Examples:
 		Flags: kit.Flags([]cli.Flag{
 			opt.User.Default("root").Define("log in as the user `NAME` unless another is given (default root)", "u"),
 		}, kit.ClientFlags(), kit.TimeoutFlag()),
-	}, 0, 0, e.sshConfig)
+	}, 0, 0, sshConfig)
 }
 
-func (e *CLI) SSHProxyCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func SSHProxyCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "ssh-proxy", Category: kit.CategoryDaily, Hidden: true, Usage: "connect ssh to a host, as its ProxyCommand", ArgsUsage: "[USER@]HOST",
 		Description: `Connects stdin and stdout to the SSH server in the host's agent, after saving that
 server's host key for ssh to verify. See "fleet ssh-config".
@@ -45,40 +45,40 @@ Examples:
 
 Exit codes: 0 session ended, 255 connection failed, 64 usage error`,
 		Flags: kit.Flags(sessionFlags(), kit.ClientFlags()),
-	}, 1, 1, e.sshProxy)
+	}, 1, 1, sshProxy)
 }
 
 // KnownHosts returns the path of fleet's known_hosts file. The leading dot keeps it from being
 // listed as a context.
-func (e *CLI) KnownHosts() (string, error) {
-	dir := e.CredentialDir()
+func KnownHosts(env *kit.Env) (string, error) {
+	dir := env.CredentialDir()
 	if dir == "" {
 		return "", fleet.Errorf(fleet.Invalid, "cannot store SSH host keys: no home directory").WithHint("set HOME or XDG_CONFIG_HOME")
 	}
 	return filepath.Join(dir, ".known_hosts"), nil
 }
 
-func (e *CLI) sshConfig(c *cli.Context) error {
-	known, err := e.KnownHosts()
+func sshConfig(env *kit.Env, c *cli.Context) error {
+	known, err := KnownHosts(env)
 	if err != nil {
 		return err
 	}
-	program, err := e.Program()
+	program, err := env.Program()
 	if err != nil {
 		return err
 	}
-	cred, path, err := e.Credential(c)
+	cred, path, err := env.Credential(c)
 	if err != nil {
-		return e.NameFleet(c, err)
+		return env.NameFleet(c, err)
 	}
 
 	words := []string{program, "ssh-proxy"}
 	if path == "" {
-		e.Say("note: the credential is not in a file, so set FLEET_CREDENTIAL wherever you run ssh")
+		env.Say("note: the credential is not in a file, so set FLEET_CREDENTIAL wherever you run ssh")
 	} else if path, err := filepath.Abs(path); err == nil {
 		words = append(words, "--credential", path)
 	}
-	addresses, err := e.Addresses(c)
+	addresses, err := env.Addresses(c)
 	if err != nil {
 		return err
 	}
@@ -106,50 +106,50 @@ Host *.%[1]s
     ForwardX11 no
     ServerAliveInterval 30
 `, cred.Name, strings.Join(words, " "), opt.User.Get(c), strings.ReplaceAll(known, "%", "%%"), known)
-	fmt.Fprint(e.Out, section)
+	fmt.Fprint(env.Out, section)
 
 	// Check after printing, because the output may go to a file that the configuration includes.
-	e.warnOfOverrides(c.Context, section, cred.Name)
+	warnOfOverrides(c.Context, env, section, cred.Name)
 	return nil
 }
 
 // warnOfOverrides warns if the user's SSH configuration takes precedence over section.
-func (e *CLI) warnOfOverrides(ctx context.Context, section, fleetName string) {
-	file := filepath.Join(e.Home, ".ssh", "config")
+func warnOfOverrides(ctx context.Context, env *kit.Env, section, fleetName string) {
+	file := filepath.Join(env.Home, ".ssh", "config")
 	overrides, err := sshOverrides(ctx, file, section, "host."+fleetName)
 	if err != nil {
-		e.Notes([]string{fmt.Sprintf("cannot check whether %s overrides these settings: %s", file, err)})
+		env.Notes([]string{fmt.Sprintf("cannot check whether %s overrides these settings: %s", file, err)})
 		return
 	}
 
 	if len(overrides) > 0 {
-		e.WarningLines([]fleet.Warning{{
+		env.WarningLines([]fleet.Warning{{
 			Message: fmt.Sprintf("earlier lines in %s override fleet's settings: %s", file, strings.Join(overrides, ", ")),
 			Remedy:  fmt.Sprintf(`ssh uses the first value that it finds: put the new "Host *.%s" section above those lines`, fleetName),
 		}})
 	}
 }
 
-func (e *CLI) sshProxy(c *cli.Context) error {
-	typed, o, err := e.sessionOptions(c)
+func sshProxy(env *kit.Env, c *cli.Context) error {
+	typed, o, err := sessionOptions(env, c)
 	if err != nil {
 		return err
 	}
-	if err := e.proxy(c, typed, o); err != nil {
-		e.Fail(err)
+	if err := proxy(env, c, typed, o); err != nil {
+		env.Fail(err)
 		return kit.ExitError(kit.ExitSession)
 	}
 	return nil
 }
 
-func (e *CLI) proxy(c *cli.Context, typed string, o sessions.Options) error {
-	known, err := e.KnownHosts()
+func proxy(env *kit.Env, c *cli.Context, typed string, o sessions.Options) error {
+	known, err := KnownHosts(env)
 	if err != nil {
 		return err
 	}
 
 	o.Qualified = true
-	v, err := e.openSession(c, typed, o)
+	v, err := openSession(env, c, typed, o)
 	if err != nil {
 		return err
 	}
@@ -164,32 +164,32 @@ func (e *CLI) proxy(c *cli.Context, typed string, o sessions.Options) error {
 	defer stop()
 	sshExited := make(chan struct{})
 	go func() { // runs until the process exits: a pipe read cannot be interrupted
-		if _, err := io.Copy(v.Conn, e.In); err == nil { // ssh may exit at any time
+		if _, err := io.Copy(v.Conn, env.In); err == nil { // ssh may exit at any time
 			close(sshExited)
 		}
 		_ = v.Conn.Close()
 	}()
-	_, _ = io.Copy(e.Out, v.Conn) // ssh itself reports an unclean disconnect
+	_, _ = io.Copy(env.Out, v.Conn) // ssh itself reports an unclean disconnect
 
 	// If ssh does not close its end promptly, it was the host that hung up.
 	select {
 	case <-sshExited:
 	case <-c.Context.Done():
 	case <-time.After(200 * time.Millisecond):
-		e.explainHangup(c)
+		explainHangup(env, c)
 	}
 	return nil
 }
 
 // explainHangup reports access that has ended. The host cannot say so to "ssh -N", which opens no channel.
-func (e *CLI) explainHangup(c *cli.Context) {
+func explainHangup(env *kit.Env, c *cli.Context) {
 	var cancel context.CancelFunc
 	c.Context, cancel = context.WithTimeout(c.Context, 3*time.Second)
 	defer cancel()
 
-	if api, err := e.Connect(c); err == nil {
+	if api, err := env.Connect(c); err == nil {
 		api.Close()
 	} else if fleet.KindOf(err) == fleet.Unauthenticated {
-		fmt.Fprintf(e.Err, "fleet: your access has ended: %s\r\n", kit.EscapeCell(err.Error()))
+		fmt.Fprintf(env.Err, "fleet: your access has ended: %s\r\n", kit.EscapeCell(err.Error()))
 	}
 }

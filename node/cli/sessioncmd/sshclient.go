@@ -29,37 +29,37 @@ type remoteProgram struct {
 
 // inSession runs a program on the host that the first argument names, and returns its
 // exit code as an exitError.
-func (e *CLI) inSession(c *cli.Context, p remoteProgram) error {
-	host, o, err := e.sessionOptions(c)
+func inSession(env *kit.Env, c *cli.Context, p remoteProgram) error {
+	host, o, err := sessionOptions(env, c)
 	if err != nil {
 		return err
 	}
 	o.OneProgram = true
 
-	open := e.openSession
+	open := openSession
 	if kit.Opt.RootKey.IsSet(c) {
-		open = e.openEmergency
+		open = openEmergency
 	}
-	v, err := open(c, host, o)
+	v, err := open(env, c, host, o)
 	// With --root-key, a usage error keeps its exit code. Any other failure to connect exits with 255.
 	if kit.Opt.RootKey.IsSet(c) && errors.As(err, new(*operator.UsageError)) {
 		return err
 	}
 	if err == nil {
-		err = e.runRemote(c.Context, v, p)
+		err = runRemote(c.Context, env, v, p)
 	}
-	return e.sessionExit(c.Context, err)
+	return sessionExit(c.Context, env, err)
 }
 
 // sessionExit reports how a session ended and converts that to an exit code.
-func (e *CLI) sessionExit(ctx context.Context, err error) error {
+func sessionExit(ctx context.Context, env *kit.Env, err error) error {
 	var ended *ssh.ExitError
 	switch {
 	case err == nil:
 		return nil
 	case errors.As(err, &ended):
 		if ended.Signal() != "" && ended.Msg() != "" {
-			fmt.Fprintf(e.Err, "%s\n", kit.Escape(ended.Msg()))
+			fmt.Fprintf(env.Err, "%s\n", kit.Escape(ended.Msg()))
 		}
 		if ended.ExitStatus()%256 == 0 { // Unix would truncate a Windows exit code such as 256 to 0
 			return kit.ExitError(kit.ExitFailed)
@@ -68,20 +68,20 @@ func (e *CLI) sessionExit(ctx context.Context, err error) error {
 	case ctx.Err() != nil:
 		return kit.ExitError(kit.ExitSession)
 	}
-	e.Fail(sessions.Explain(err))
+	env.Fail(sessions.Explain(err))
 	return kit.ExitError(kit.ExitSession)
 }
 
 // runRemote runs the program and closes the connection. It never waits for the network
 // or for local I/O itself, so it can always restore the terminal and return. Goroutines
 // that are blocked on the standard streams end with the process.
-func (e *CLI) runRemote(ctx context.Context, v *sessions.Session, p remoteProgram) error {
+func runRemote(ctx context.Context, env *kit.Env, v *sessions.Session, p remoteProgram) error {
 	ctx, abort := context.WithCancelCause(ctx)
 	defer abort(nil)
 	defer v.Close()
 
-	in := e.In
-	if p.terminal && e.InTTY {
+	in := env.In
+	if p.terminal && env.InTTY {
 		p.modes = session.TerminalModes(os.Stdin)
 		restore, err := kit.RawTerminal(ctx, abort)
 		if err != nil {
@@ -92,7 +92,7 @@ func (e *CLI) runRemote(ctx context.Context, v *sessions.Session, p remoteProgra
 	}
 
 	done := make(chan error, 1)
-	go func() { done <- e.speakSSH(ctx, abort, v, p, in) }()
+	go func() { done <- speakSSH(ctx, env, abort, v, p, in) }()
 	select {
 	case err := <-done:
 		return cmp.Or(context.Cause(ctx), err)
@@ -101,7 +101,7 @@ func (e *CLI) runRemote(ctx context.Context, v *sessions.Session, p remoteProgra
 	}
 }
 
-func (e *CLI) speakSSH(ctx context.Context, abort func(error), v *sessions.Session, p remoteProgram, in io.Reader) error {
+func speakSSH(ctx context.Context, env *kit.Env, abort func(error), v *sessions.Session, p remoteProgram, in io.Reader) error {
 	client, err := v.Client(ctx, abort)
 	if err != nil {
 		return err
@@ -111,8 +111,8 @@ func (e *CLI) speakSSH(ctx context.Context, abort func(error), v *sessions.Sessi
 		return fmt.Errorf("start the session: %w", err)
 	}
 
-	s.Stdout = abortingWriter{e.Out, abort}
-	s.Stderr = abortingWriter{e.Err, abort}
+	s.Stdout = abortingWriter{env.Out, abort}
+	s.Stderr = abortingWriter{env.Err, abort}
 	stdin, err := s.StdinPipe()
 	if err != nil {
 		return err
@@ -122,7 +122,7 @@ func (e *CLI) speakSSH(ctx context.Context, abort func(error), v *sessions.Sessi
 		sendLocale(s)
 	}
 	if p.terminal {
-		if err := e.RequestTerminal(ctx, s, p.modes); err != nil {
+		if err := env.RequestTerminal(ctx, s, p.modes); err != nil {
 			return err
 		}
 	}
@@ -138,8 +138,8 @@ func (e *CLI) speakSSH(ctx context.Context, abort func(error), v *sessions.Sessi
 
 	go func() {
 		source := &inputReader{from: in}
-		_, _ = io.Copy(stdin, source)      // the program may exit before its input ends
-		if source.err != nil && !e.InTTY { // a background job cannot read its terminal
+		_, _ = io.Copy(stdin, source)        // the program may exit before its input ends
+		if source.err != nil && !env.InTTY { // a background job cannot read its terminal
 			abort(fmt.Errorf("read stdin: %w", source.err))
 			return
 		}

@@ -57,9 +57,9 @@ func runAgainst(t *testing.T, stdin io.Reader, serve func(ssh.NewChannel, *lossy
 		serve(<-channels, link)
 	}()
 	var out bytes.Buffer
-	e := &CLI{&kit.Env{In: stdin, Out: io.Discard, Err: &out, Getenv: func(string) string { return "" }}}
-	err = e.runRemote(t.Context(), &sessions.Session{Host: "web1", Conn: local, HostKey: signer.PublicKey()}, remoteProgram{})
-	return e.Fail(e.sessionExit(t.Context(), err)), out.String()
+	env := &kit.Env{In: stdin, Out: io.Discard, Err: &out, Getenv: func(string) string { return "" }}
+	err = runRemote(t.Context(), env, &sessions.Session{Host: "web1", Conn: local, HostKey: signer.PublicKey()}, remoteProgram{})
+	return env.Fail(sessionExit(t.Context(), env, err)), out.String()
 }
 
 func TestRejectedLogin(t *testing.T) {

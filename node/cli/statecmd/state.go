@@ -34,8 +34,8 @@ Exit codes: 0 success, 1 request failed, 2 --strict found a problem, 3 no quorum
 4 permission denied, 64 usage error`
 )
 
-func (e *CLI) StateCommand() *cli.Command {
-	e.Offer(kit.OneOf(operator.Map(association.Severities, strings.ToLower)...), "SEVERITY")
+func StateCommand(env *kit.Env) *cli.Command {
+	env.Offer(kit.OneOf(operator.Map(association.Severities, strings.ToLower)...), "SEVERITY")
 	changeFlags := func() []cli.Flag { return kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()) }
 	strict := func() cli.Flag {
 		return opt.Strict.Define("exit with code 2 if a host is failed, drifted or unknown, or a rollout failed or cannot start")
@@ -44,8 +44,8 @@ func (e *CLI) StateCommand() *cli.Command {
 	return &cli.Command{
 		Name: "state", Aliases: []string{"association", "associations"}, Category: kit.CategoryNouns, Usage: "keep hosts in a desired state with associations",
 		Subcommands: []*cli.Command{
-			kit.Interruptible(e.statePutCommand()),
-			kit.Leaf(&cli.Command{
+			kit.Interruptible(statePutCommand(env)),
+			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list associations and how many hosts are in sync",
 				Description: `Each host counts once, by its last run:
 
@@ -60,8 +60,8 @@ Examples:
   fleet state ls --host web1
   fleet state ls --strict -o json` + strictExits,
 				Flags: append(kit.ReadFlags(), opt.Host.Define("list the associations of `HOST`, with its status for each"), strict()),
-			}, 0, 0, e.Connected(e.stateLs)),
-			kit.Leaf(&cli.Command{
+			}, 0, 0, kit.Connected(stateLs)),
+			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME", Usage: "show an association and the status of its hosts",
 				Description: `Hosts are grouped by status, reason and changes. A host that needed three corrections
 in seven days is listed under recurring drift.
@@ -70,8 +70,8 @@ Examples:
   fleet state show no-telnet
   fleet state show no-telnet --content > no-telnet.yaml` + strictExits,
 				Flags: append(kit.ReadFlags(), stored.Opt.Content.Define(`print the association as a file for "fleet state put"`), strict()),
-			}, 1, 1, stored.On(e.Env).ForNames(e.stateShow)),
-			kit.Leaf(&cli.Command{
+			}, 1, 1, stored.ForNames(stateShow)),
+			env.Leaf(&cli.Command{
 				Name: "run", ArgsUsage: "NAME", Usage: "roll out an association now and wait for the result",
 				Description: `Applies the newest version on the canaries, then on the other online hosts. If a rollout
 is already running, waits for that one. The voters drive the rollout, so it continues if
@@ -80,8 +80,8 @@ you press Ctrl-C. To stop it, pause the association.
 Example:
   fleet state run no-telnet` + rolloutExits,
 				Flags: kit.Flags(followFlags(), kit.OutputFlag(), kit.ClientFlags()),
-			}, 1, 1, stored.On(e.Env).ForNames(e.stateRun)),
-			kit.Leaf(&cli.Command{
+			}, 1, 1, stored.ForNames(stateRun)),
+			env.Leaf(&cli.Command{
 				Name: "history", ArgsUsage: "[NAME [HOST]]", Usage: "list rollouts, or the recent runs on one host",
 				Description: `Without a HOST, lists the rollouts of one association or of all, newest first.
 
@@ -92,30 +92,30 @@ Examples:
   fleet state history no-telnet
   fleet state history no-telnet web1` + kit.RequestExits,
 				Flags: append(kit.ReadFlags(), opt.Limit.Default(20).Define("list at most `N` rollouts or runs; 0 lists all (default 20)")),
-			}, 0, 2, e.Connected(e.stateHistory)),
-			kit.Leaf(&cli.Command{
+			}, 0, 2, kit.Connected(stateHistory)),
+			env.Leaf(&cli.Command{
 				Name: "pause", ArgsUsage: "NAME...", Usage: "stop applying associations",
 				Description: `Hosts stop applying the association, and a rollout in progress is stopped. Offline hosts
 continue until they reconnect. The association stays paused if you put it again.
 
 Example:
   fleet state pause no-telnet` + kit.RequestExits, Flags: changeFlags(),
-			}, 1, -1, stored.On(e.Env).ForNames(func(c *cli.Context, api *client.Client) error { return e.statePause(c, api, true) })),
-			kit.Leaf(&cli.Command{
+			}, 1, -1, stored.ForNames(func(env *kit.Env, c *cli.Context, api *client.Client) error { return statePause(env, c, api, true) })),
+			env.Leaf(&cli.Command{
 				Name: "resume", ArgsUsage: "NAME...", Usage: "resume paused associations",
 				Description: `Changes that were made during the pause are rolled out now.
 
 Example:
   fleet state resume no-telnet` + kit.RequestExits, Flags: changeFlags(),
-			}, 1, -1, stored.On(e.Env).ForNames(func(c *cli.Context, api *client.Client) error { return e.statePause(c, api, false) })),
-			kit.Leaf(&cli.Command{
+			}, 1, -1, stored.ForNames(func(env *kit.Env, c *cli.Context, api *client.Client) error { return statePause(env, c, api, false) })),
+			env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete associations",
 				Description: `Hosts stop applying the association, but keep what it has applied. Offline hosts continue
 until they reconnect. To undo its effect, first put it with the opposite state.
 
 Example:
   fleet state rm no-telnet` + kit.RequestExits, Flags: changeFlags(),
-			}, 1, -1, stored.On(e.Env).ForNames(e.stateRm)),
+			}, 1, -1, stored.ForNames(stateRm)),
 		},
 	}
 }
@@ -128,9 +128,9 @@ func strictExit(c *cli.Context, healthy bool, err error) error {
 	return err
 }
 
-func (e *CLI) stateLs(c *cli.Context, api *client.Client) error {
+func stateLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 	if opt.Host.IsSet(c) {
-		return e.stateOfHost(c, api)
+		return stateOfHost(env, c, api)
 	}
 	all, err := associations.List(c.Context, api)
 	if err != nil {
@@ -148,15 +148,15 @@ func (e *CLI) stateLs(c *cli.Context, api *client.Client) error {
 	}
 
 	names := operator.Map(all, func(v fleet.AssociationView) string { return v.Name })
-	err = e.Print(c, kit.Result{Value: fleet.DescribeAssociationsResult{Associations: all}, Names: names, Table: t.Write})
+	err = env.Print(c, kit.Result{Value: fleet.DescribeAssociationsResult{Associations: all}, Names: names, Table: t.Write})
 	for _, v := range all {
-		e.WarningLines(associations.ProblemWarnings(&v))
+		env.WarningLines(associations.ProblemWarnings(&v))
 	}
-	e.NoteHidden(c, api)
+	env.NoteHidden(c, api)
 	return strictExit(c, healthy, err)
 }
 
-func (e *CLI) stateOfHost(c *cli.Context, api *client.Client) error {
+func stateOfHost(env *kit.Env, c *cli.Context, api *client.Client) error {
 	if opt.Host.Get(c) == "" {
 		return kit.Usagef("--host is empty")
 	}
@@ -177,11 +177,11 @@ func (e *CLI) stateOfHost(c *cli.Context, api *client.Client) error {
 	}
 
 	names := operator.Map(all, func(h fleet.AssociationHost) string { return h.Name })
-	err = e.Print(c, kit.Result{Value: fleet.DescribeAssociationHostsResult{Hosts: all}, Names: names, Table: t.Write})
+	err = env.Print(c, kit.Result{Value: fleet.DescribeAssociationHostsResult{Hosts: all}, Names: names, Table: t.Write})
 	return strictExit(c, healthy, err)
 }
 
-func (e *CLI) stateShow(c *cli.Context, api *client.Client) error {
+func stateShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 	name := c.Args().First()
 	if stored.Opt.Content.Get(c) {
 		a, err := associations.Content(c.Context, api, name)
@@ -189,7 +189,7 @@ func (e *CLI) stateShow(c *cli.Context, api *client.Client) error {
 			return err
 		}
 		file := &folder.AssociationFile{Name: name, Association: *a}
-		_, err = e.Out.Write(file.Format())
+		_, err = env.Out.Write(file.Format())
 		return err
 	}
 
@@ -197,26 +197,26 @@ func (e *CLI) stateShow(c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	err = e.Print(c, kit.Result{Value: d, Names: []string{name}, Table: func(w io.Writer) {
+	err = env.Print(c, kit.Result{Value: d, Names: []string{name}, Table: func(w io.Writer) {
 		writeAssociation(w, d, associations.Unapplied(c.Context, api, &d.AssociationView))
 		if r := d.Rollout; r != nil && !r.Activated {
 			if i := slices.IndexFunc(r.Steps, func(s fleet.StepView) bool { return s.Hosts.Failed > 0 }); i >= 0 {
-				e.Notes([]string{"see the output of the rollout with: fleet command output " + string(r.Steps[i].CommandId)})
+				env.Notes([]string{"see the output of the rollout with: fleet command output " + string(r.Steps[i].CommandId)})
 			}
 		}
 		if i := slices.IndexFunc(d.HostStatus, func(h fleet.AssociationHost) bool { return h.Status == fleet.SyncFailed }); i >= 0 {
-			e.Notes([]string{fmt.Sprintf("see a host's output with: fleet state history %s %s", name, d.HostStatus[i].Host)})
+			env.Notes([]string{fmt.Sprintf("see a host's output with: fleet state history %s %s", name, d.HostStatus[i].Host)})
 		}
 	}})
 
 	draft := associations.NewLinter(c.Context, api, definitions.Store(c.Context, api)).Add(name, d.Content, definitions.File{})
-	e.WarningLines(slices.Concat(associations.ProblemWarnings(&d.AssociationView), draft.UnsafeCheck(), draft.Conflicts()))
-	e.WarningLines(associations.ShellWarnings(name, d.Content))
-	e.NoteHidden(c, api)
+	env.WarningLines(slices.Concat(associations.ProblemWarnings(&d.AssociationView), draft.UnsafeCheck(), draft.Conflicts()))
+	env.WarningLines(associations.ShellWarnings(name, d.Content))
+	env.NoteHidden(c, api)
 	return strictExit(c, associations.Healthy(&d.AssociationView), err)
 }
 
-func (e *CLI) stateHistory(c *cli.Context, api *client.Client) error {
+func stateHistory(env *kit.Env, c *cli.Context, api *client.Client) error {
 	name := c.Args().First()
 	limit := opt.Limit.Get(c)
 	if limit < 0 {
@@ -226,7 +226,7 @@ func (e *CLI) stateHistory(c *cli.Context, api *client.Client) error {
 		return err
 	}
 	if c.NArg() == 2 {
-		return e.stateRuns(c, api, limit)
+		return stateRuns(env, c, api, limit)
 	}
 
 	read := limit
@@ -243,32 +243,32 @@ func (e *CLI) stateHistory(c *cli.Context, api *client.Client) error {
 		all = known[:min(limit, len(known))]
 	}
 	if len(all) == 0 {
-		e.Notes([]string{"there are no rollouts yet"})
+		env.Notes([]string{"there are no rollouts yet"})
 	}
 
 	ids := operator.Map(all, func(r fleet.ExecutionView) string { return r.ExecutionId })
 	table := func(w io.Writer) { writeRollouts(w, known, len(all), name == "") }
-	return e.Print(c, kit.Result{Value: fleet.DescribeExecutionsResult{Executions: all}, Names: ids, Table: table})
+	return env.Print(c, kit.Result{Value: fleet.DescribeExecutionsResult{Executions: all}, Names: ids, Table: table})
 }
 
-func (e *CLI) stateRuns(c *cli.Context, api *client.Client, limit int) error {
+func stateRuns(env *kit.Env, c *cli.Context, api *client.Client, limit int) error {
 	name := c.Args().First()
 	host, own, err := associations.HostRuns(c.Context, api, name, c.Args().Get(1))
 	if err != nil {
 		return err
 	}
 	if len(own.Runs) == 0 {
-		e.Notes([]string{fmt.Sprintf("%s has not run %s", host.Name, name)})
+		env.Notes([]string{fmt.Sprintf("%s has not run %s", host.Name, name)})
 	}
 	if limit > 0 {
 		own.Runs = own.Runs[:min(limit, len(own.Runs))]
 	}
 
 	ids := operator.Map(own.Runs, func(r fleet.AssociationRun) string { return string(r.CommandId) })
-	return e.Print(c, kit.Result{Value: own, Names: ids, Table: func(w io.Writer) { writeHostRuns(w, own.Runs, own.Next) }})
+	return env.Print(c, kit.Result{Value: own, Names: ids, Table: func(w io.Writer) { writeHostRuns(w, own.Runs, own.Next) }})
 }
 
-func (e *CLI) statePause(c *cli.Context, api *client.Client, paused bool) error {
+func statePause(env *kit.Env, c *cli.Context, api *client.Client, paused bool) error {
 	changed := false
 	for _, name := range c.Args().Slice() {
 		before, err := associations.SetPaused(c.Context, api, name, paused)
@@ -281,40 +281,40 @@ func (e *CLI) statePause(c *cli.Context, api *client.Client, paused bool) error 
 
 		changed = true
 		if paused {
-			e.noteCancelled(before)
+			noteCancelled(env, before)
 		} else if before.ActiveVersion != before.Version {
-			e.noteResumed(c, api, name)
+			noteResumed(env, c, api, name)
 		}
 	}
 
 	if changed && paused {
-		e.Notes([]string{"offline hosts continue until they reconnect"})
+		env.Notes([]string{"offline hosts continue until they reconnect"})
 	}
-	return stored.On(e.Env).IfUnchanged(changed, nil)
+	return stored.IfUnchanged(env, changed, nil)
 }
 
 // noteResumed explains whether an inactive version will be rolled out. A failed rollout does
 // not restart.
-func (e *CLI) noteResumed(c *cli.Context, api *client.Client, name string) {
+func noteResumed(env *kit.Env, c *cli.Context, api *client.Client, name string) {
 	v, err := associations.State(c.Context, api, name)
 	if err != nil {
 		return // the association is resumed, and the note is only advice
 	}
 
 	if associations.Busy(v) || associations.Passed(v) {
-		e.Notes([]string{fmt.Sprintf("version %d is rolled out automatically; see the result with: fleet state show %s", v.Version, name)})
+		env.Notes([]string{fmt.Sprintf("version %d is rolled out automatically; see the result with: fleet state show %s", v.Version, name)})
 	} else {
-		e.Notes([]string{fmt.Sprintf("the rollout of version %d did not pass; try again with: fleet state run %s", v.Version, name)})
+		env.Notes([]string{fmt.Sprintf("the rollout of version %d did not pass; try again with: fleet state run %s", v.Version, name)})
 	}
 }
 
-func (e *CLI) noteCancelled(v *fleet.AssociationView) {
+func noteCancelled(env *kit.Env, v *fleet.AssociationView) {
 	if associations.Rolling(v) {
-		e.Notes([]string{fmt.Sprintf("stopping the rollout of %s: hosts that have started finish their run, and no others start", v.Name)})
+		env.Notes([]string{fmt.Sprintf("stopping the rollout of %s: hosts that have started finish their run, and no others start", v.Name)})
 	}
 }
 
-func (e *CLI) stateRm(c *cli.Context, api *client.Client) error {
+func stateRm(env *kit.Env, c *cli.Context, api *client.Client) error {
 	all, err := associations.List(c.Context, api)
 	if err != nil {
 		return err
@@ -322,7 +322,7 @@ func (e *CLI) stateRm(c *cli.Context, api *client.Client) error {
 
 	gone, err := definitions.Remove(c.Context, api, fleet.AssociationType, c.Args().Slice())
 	for _, note := range gone {
-		_ = e.IgnoreNotFound(note) // called only to print the note
+		_ = env.IgnoreNotFound(note) // called only to print the note
 	}
 	all = slices.DeleteFunc(all, func(v fleet.AssociationView) bool { return !slices.Contains(c.Args().Slice(), v.Name) })
 	if err != nil || len(all) == 0 {
@@ -330,8 +330,8 @@ func (e *CLI) stateRm(c *cli.Context, api *client.Client) error {
 	}
 
 	for _, v := range all {
-		e.noteCancelled(&v)
+		noteCancelled(env, &v)
 	}
-	e.Notes([]string{"hosts keep what was applied; offline hosts continue to apply it until they reconnect"})
+	env.Notes([]string{"hosts keep what was applied; offline hosts continue to apply it until they reconnect"})
 	return nil
 }

@@ -21,8 +21,8 @@ import (
 	"fleet/node/spec/window"
 )
 
-func (e *CLI) statePutCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func statePutCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "put", ArgsUsage: "NAME [-- PROGRAM [ARGUMENT...]]", Usage: "create or replace an association, and roll it out",
 		Description: `Stores an association: a document, command or patch scan that the selected hosts apply on
 their own schedule, even without a quorum. Hosts that match later apply it too. A script
@@ -56,7 +56,7 @@ Examples:
 			opt.Paused.Define("also pause the association, so that nothing is rolled out"),
 			opt.Strict.Define(stored.StrictUsage),
 		}, kit.OwnerFlag(), followFlags(), kit.OutputFlag(), kit.ClientFlags()),
-	}, 0, -1, e.statePut)
+	}, 0, -1, statePut)
 }
 
 // stateFlags define the content of an association.
@@ -84,7 +84,7 @@ func stateFlags() []cli.Flag {
 	})
 }
 
-func (e *CLI) readAssociation(c *cli.Context) (in stored.PutInput[fleet.Association], _ error) {
+func readAssociation(env *kit.Env, c *cli.Context) (in stored.PutInput[fleet.Association], _ error) {
 	line, err := windowcmd.ReadPutLine(c, "association", stateFlags())
 	in.Name = line.Name
 	in.Explain = func(err error) error { return err }
@@ -94,7 +94,7 @@ func (e *CLI) readAssociation(c *cli.Context) (in stored.PutInput[fleet.Associat
 
 	switch {
 	case line.Path != "":
-		return stored.ReadPutFile(stored.On(e.Env), line, func(content []byte) (in stored.PutInput[fleet.Association], _ error) {
+		return stored.ReadPutFile(env, line, func(content []byte) (in stored.PutInput[fleet.Association], _ error) {
 			f, err := folder.ParseAssociationFile(content)
 			if err != nil {
 				return in, err
@@ -109,16 +109,16 @@ func (e *CLI) readAssociation(c *cli.Context) (in stored.PutInput[fleet.Associat
 		})
 	case !line.OwnerOnly:
 		in.Explain = windowcmd.ByFlag
-		in.Content, err = e.associationOfFlags(c, line)
+		in.Content, err = associationOfFlags(env, c, line)
 	}
 	return in, err
 }
 
-func (e *CLI) associationOfFlags(c *cli.Context, line stored.PutLine) (*fleet.Association, error) {
+func associationOfFlags(env *kit.Env, c *cli.Context, line stored.PutLine) (*fleet.Association, error) {
 	if err := checkStateFlags(c, len(line.Command) > 0 || sending.Opt.Script.IsSet(c)); err != nil {
 		return nil, err
 	}
-	hosts, tasks, err := windowcmd.On(e.Env).TasksOfFlags(c, line)
+	hosts, tasks, err := windowcmd.TasksOfFlags(env, c, line)
 	if err != nil {
 		return nil, err
 	}
@@ -167,8 +167,8 @@ func checkStateFlags(c *cli.Context, command bool) error {
 	})
 }
 
-func (e *CLI) statePut(c *cli.Context) error {
-	in, err := e.readAssociation(c)
+func statePut(env *kit.Env, c *cli.Context) error {
+	in, err := readAssociation(env, c)
 	if err != nil {
 		return err
 	}
@@ -181,23 +181,23 @@ func (e *CLI) statePut(c *cli.Context) error {
 		return err
 	}
 
-	return e.Connected(func(c *cli.Context, api *client.Client) error {
-		a, err := e.resolveAssociation(c, api, in)
+	return env.WithClient(c, func(api *client.Client) error {
+		a, err := resolveAssociation(env, c, api, in)
 		if err != nil {
 			return in.Explain(err)
 		}
 
-		e.WarningLines(associations.ShellWarnings(in.Name, a))
+		env.WarningLines(associations.ShellWarnings(in.Name, a))
 		draft := associations.NewLinter(c.Context, api, definitions.Store(c.Context, api)).Add(in.Name, a, in.File)
 		mistakes := append(draft.Mistakes(), draft.MissingGrants()...)
-		if err := stored.On(e.Env).ReportMistakes(mistakes, opt.Strict.Get(c)); err != nil {
+		if err := stored.ReportMistakes(env, mistakes, opt.Strict.Get(c)); err != nil {
 			return err
 		}
 
 		// An association that could change hosts despite --check must not be rolled out.
 		pause := opt.Paused.Get(c) || in.Paused || len(draft.UnsafeCheck()) > 0
 		impact := associations.ImpactOf(c.Context, api, in.Name, a, owner)
-		if err := e.confirmImpact(c, in.Name, impact, pause); err != nil {
+		if err := confirmImpact(env, c, in.Name, impact, pause); err != nil {
 			return err
 		}
 
@@ -205,16 +205,16 @@ func (e *CLI) statePut(c *cli.Context) error {
 		if err != nil {
 			return in.Explain(err)
 		}
-		return e.afterPut(c, api, a, done)
-	})(c)
+		return afterPut(env, c, api, a, done)
+	})
 }
 
 // confirmImpact reports what a put will do to hosts, and asks at most one question.
-func (e *CLI) confirmImpact(c *cli.Context, name string, impact associations.Impact, pause bool) error {
-	e.Notes(impact.Notes)
+func confirmImpact(env *kit.Env, c *cli.Context, name string, impact associations.Impact, pause bool) error {
+	env.Notes(impact.Notes)
 	if n := len(impact.Dropped); n > 0 {
 		dropped := kit.Cut(nodeset.Fold(impact.Dropped), windowcmd.MaxHostList)
-		e.WarningLines([]fleet.Warning{{
+		env.WarningLines([]fleet.Warning{{
 			Message: fmt.Sprintf("this change removes %s from %s: %s", name, kit.Count(n, "host"), dropped),
 			Remedy:  "if that is not intended, correct the labels or host names and put it again",
 		}})
@@ -224,20 +224,20 @@ func (e *CLI) confirmImpact(c *cli.Context, name string, impact associations.Imp
 	}
 
 	if impact.Repeats {
-		e.Notes([]string{fmt.Sprintf("any change runs %s again, also on the hosts that have already applied it", name)})
-		if e.InTTY {
-			return e.ConfirmUnlessYes(c, fmt.Sprintf("Run %s on %s now?", name, kit.Count(impact.Hosts, "host")))
+		env.Notes([]string{fmt.Sprintf("any change runs %s again, also on the hosts that have already applied it", name)})
+		if env.InTTY {
+			return env.ConfirmUnlessYes(c, fmt.Sprintf("Run %s on %s now?", name, kit.Count(impact.Hosts, "host")))
 		}
 	}
-	return e.ConfirmMany(c, impact.Hosts)
+	return env.ConfirmMany(c, impact.Hosts)
 }
 
-func (e *CLI) resolveAssociation(c *cli.Context, api *client.Client, in stored.PutInput[fleet.Association]) (*fleet.Association, error) {
+func resolveAssociation(env *kit.Env, c *cli.Context, api *client.Client, in stored.PutInput[fleet.Association]) (*fleet.Association, error) {
 	if in.Content == nil {
 		return associations.Content(c.Context, api, in.Name)
 	}
-	notes, err := associations.Resolve(c.Context, api, definitions.Store(c.Context, api), in.Content, e.Now())
-	e.Notes(notes)
+	notes, err := associations.Resolve(c.Context, api, definitions.Store(c.Context, api), in.Content, env.Now())
+	env.Notes(notes)
 	if err != nil {
 		return nil, err
 	}
@@ -250,14 +250,14 @@ func (e *CLI) resolveAssociation(c *cli.Context, api *client.Client, in stored.P
 }
 
 // afterPut reports a put, and follows or repeats its rollout.
-func (e *CLI) afterPut(c *cli.Context, api *client.Client, a *fleet.Association, done definitions.PutResult) error {
+func afterPut(env *kit.Env, c *cli.Context, api *client.Client, a *fleet.Association, done definitions.PutResult) error {
 	v, err := associations.State(c.Context, api, done.Name)
 	if err != nil {
 		return fmt.Errorf("version %d is stored, but cannot be read back: %w", done.Version, err)
 	}
 	if kit.Opt.Output.Get(c) == kit.FormTable {
 		runsAs := func(string) string { return "runs as " + string(v.Owner) }
-		if err := stored.On(e.Env).PrintPut(c, []definitions.PutResult{done}, runsAs); err != nil {
+		if err := stored.PrintPut(env, c, []definitions.PutResult{done}, runsAs); err != nil {
 			return err
 		}
 	}
@@ -267,13 +267,13 @@ func (e *CLI) afterPut(c *cli.Context, api *client.Client, a *fleet.Association,
 	awaitsSchedule := a.ApplyOnlyAtCronInterval && v.ActiveVersion == v.Version
 	switch {
 	case v.Paused:
-		e.Notes([]string{"the association is paused, so nothing is rolled out; resume it with: fleet state resume " + v.Name})
-		return e.printState(c, stateResult{AssociationView: v, Unchanged: done.Unchanged}, "")
+		env.Notes([]string{"the association is paused, so nothing is rolled out; resume it with: fleet state resume " + v.Name})
+		return printState(env, c, stateResult{AssociationView: v, Unchanged: done.Unchanged}, "")
 	case settled && (associations.Passed(v) || awaitsSchedule):
-		return e.printState(c, stateResult{AssociationView: v, Unchanged: true}, activeText(v))
+		return printState(env, c, stateResult{AssociationView: v, Unchanged: true}, activeText(v))
 	case settled:
-		e.Say("the last rollout did not pass; trying again")
-		return e.startRollout(c, api, done)
+		env.Say("the last rollout did not pass; trying again")
+		return startRollout(env, c, api, done)
 	}
-	return e.followRollout(c, api, done, "")
+	return followRollout(env, c, api, done, "")
 }

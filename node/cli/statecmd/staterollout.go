@@ -39,8 +39,8 @@ type stateResult struct {
 }
 
 // printState prints r. In table format, it prints the given lines instead.
-func (e *CLI) printState(c *cli.Context, r stateResult, lines ...string) error {
-	return e.Print(c, kit.Result{Value: r, Names: []string{r.Name}, Table: func(w io.Writer) {
+func printState(env *kit.Env, c *cli.Context, r stateResult, lines ...string) error {
+	return env.Print(c, kit.Result{Value: r, Names: []string{r.Name}, Table: func(w io.Writer) {
 		for _, line := range lines {
 			if line != "" {
 				fmt.Fprintln(w, kit.EscapeCell(line))
@@ -53,7 +53,7 @@ func activeText(v *fleet.AssociationView) string {
 	return fmt.Sprintf("version %d is active: %s", v.ActiveVersion, syncText(v.Hosts))
 }
 
-func (e *CLI) stateRun(c *cli.Context, api *client.Client) error {
+func stateRun(env *kit.Env, c *cli.Context, api *client.Client) error {
 	v, err := associations.State(c.Context, api, c.Args().First())
 	if err != nil {
 		return err
@@ -62,39 +62,39 @@ func (e *CLI) stateRun(c *cli.Context, api *client.Client) error {
 	put := definitions.PutResult{Name: v.Name, Version: v.Version, Unchanged: true}
 	if associations.Busy(v) && !v.Paused {
 		if associations.Rolling(v) || v.Problem == "" { // otherwise followRollout reports v.Problem instead
-			e.Notes([]string{"a rollout is already running or waiting to start"})
+			env.Notes([]string{"a rollout is already running or waiting to start"})
 		}
-		return e.followRollout(c, api, put, "")
+		return followRollout(env, c, api, put, "")
 	}
 
 	n := v.Hosts
-	if err := e.ConfirmMany(c, n.InSync+n.Corrected+n.Drifted+n.Failed+n.Unknown); err != nil {
+	if err := env.ConfirmMany(c, n.InSync+n.Corrected+n.Drifted+n.Failed+n.Unknown); err != nil {
 		return err
 	}
-	return e.startRollout(c, api, put)
+	return startRollout(env, c, api, put)
 }
 
-func (e *CLI) startRollout(c *cli.Context, api *client.Client, put definitions.PutResult) error {
+func startRollout(env *kit.Env, c *cli.Context, api *client.Client, put definitions.PutResult) error {
 	id, err := associations.Start(c.Context, api, put.Name)
 	if err != nil {
 		return err
 	}
-	return e.followRollout(c, api, put, id)
+	return followRollout(env, c, api, put, id)
 }
 
 // followRollout reports the progress of a version's rollout on stderr, then prints the result
 // and returns its exit code.
-func (e *CLI) followRollout(c *cli.Context, api *client.Client, put definitions.PutResult, started string) error {
+func followRollout(env *kit.Env, c *cli.Context, api *client.Client, put definitions.PutResult, started string) error {
 	if sending.Opt.Detach.Get(c) {
 		v, err := associations.State(c.Context, api, put.Name)
 		if err != nil {
 			return err
 		}
-		e.Notes([]string{"see the result of the rollout with: fleet state show " + put.Name})
-		return e.printState(c, stateResult{AssociationView: v, Unchanged: put.Unchanged})
+		env.Notes([]string{"see the result of the rollout with: fleet state show " + put.Name})
+		return printState(env, c, stateResult{AssociationView: v, Unchanged: put.Unchanged})
 	}
 
-	p := sending.ProgressLog{Env: sending.On(e.Env), Last: map[string]string{}}
+	p := sending.ProgressLog{Env: env, Last: map[string]string{}}
 	v, err := associations.Follow(c.Context, api, put.Name, put.Version, started, associations.Progress{
 		Pending: func(v *fleet.AssociationView) {
 			p.Report("waiting", kit.FirstOf(v.Problem, "the rollout has not started yet"))
@@ -114,7 +114,7 @@ func (e *CLI) followRollout(c *cli.Context, api *client.Client, put definitions.
 	})
 	if err != nil {
 		if fleet.KindOf(err) != fleet.NotFound {
-			e.Say(fmt.Sprintf("the rollout was not stopped; see it with: fleet state show %[1]s, or stop it with: fleet state pause %[1]s", put.Name))
+			env.Say(fmt.Sprintf("the rollout was not stopped; see it with: fleet state show %[1]s, or stop it with: fleet state pause %[1]s", put.Name))
 		}
 		return err
 	}
@@ -127,9 +127,9 @@ func (e *CLI) followRollout(c *cli.Context, api *client.Client, put definitions.
 	r := stateResult{AssociationView: v, Unchanged: put.Unchanged}
 	ofOtherVersion := v.Rollout != nil && v.Rollout.Version != 0 && v.Rollout.Version != put.Version
 	if v.Pending || v.Rollout == nil || ofOtherVersion {
-		return e.notStarted(c, r)
+		return notStarted(env, c, r)
 	}
-	return e.rolloutEnded(c, api, r)
+	return rolloutEnded(env, c, api, r)
 }
 
 // inEffect describes which version hosts apply after an unsuccessful rollout.
@@ -143,26 +143,26 @@ func inEffect(v *fleet.AssociationView) string {
 	return fmt.Sprintf("version %d stays active", v.ActiveVersion)
 }
 
-func (e *CLI) notStarted(c *cli.Context, r stateResult) error {
+func notStarted(env *kit.Env, c *cli.Context, r stateResult) error {
 	line := fmt.Sprintf("the rollout of version %d has not started; %s", r.Version, inEffect(r.AssociationView))
-	if err := e.printState(c, r, line); err != nil {
+	if err := printState(env, c, r, line); err != nil {
 		return err
 	}
 
-	e.WarningLines(associations.ProblemWarnings(r.AssociationView))
+	env.WarningLines(associations.ProblemWarnings(r.AssociationView))
 	if associations.WaitsForCanaries(r.AssociationView) {
 		return kit.ExitError(kit.ExitSome)
 	}
 	return kit.ExitError(kit.ExitFailed)
 }
 
-func (e *CLI) rolloutEnded(c *cli.Context, api *client.Client, r stateResult) (err error) {
+func rolloutEnded(env *kit.Env, c *cli.Context, api *client.Client, r stateResult) (err error) {
 	rollout := r.Rollout
 	r.Failures, err = associations.Failures(c.Context, api, rollout)
 	if err != nil {
-		e.Notes([]string{"cannot read why hosts failed: " + err.Error()})
+		env.Notes([]string{"cannot read why hosts failed: " + err.Error()})
 	}
-	e.printDiffs(c, api, rollout)
+	printDiffs(env, c, api, rollout)
 
 	ending := "passed"
 	if !rollout.Activated {
@@ -178,9 +178,9 @@ func (e *CLI) rolloutEnded(c *cli.Context, api *client.Client, r stateResult) (e
 		lines = append(lines, inEffect(r.AssociationView)+fallbackText(c, api, r.AssociationView))
 	case len(rollout.Steps) == 0: // the rollout had nothing to run
 		if rollout.Status == fleet.ExecutionSkipped {
-			e.Notes([]string{"no patches were installed: " + rollout.Reason})
+			env.Notes([]string{"no patches were installed: " + rollout.Reason})
 		} else {
-			e.Notes([]string{rollout.Reason})
+			env.Notes([]string{rollout.Reason})
 		}
 		lines = []string{fmt.Sprintf("version %d is active", r.ActiveVersion)}
 	default:
@@ -191,14 +191,14 @@ func (e *CLI) rolloutEnded(c *cli.Context, api *client.Client, r stateResult) (e
 		lines = append(lines, activeText(r.AssociationView))
 	}
 
-	if err := e.printState(c, r, lines...); err != nil {
+	if err := printState(env, c, r, lines...); err != nil {
 		return err
 	}
 	if len(r.Failures) > 0 {
-		e.Notes([]string{"see the output with: fleet command output " + string(r.Failures[0].CommandId)})
+		env.Notes([]string{"see the output with: fleet command output " + string(r.Failures[0].CommandId)})
 	}
 	if rollout.Activated && rollout.Hosts.Offline > 0 && !installs(c, api, r.AssociationView) {
-		e.Notes([]string{
+		env.Notes([]string{
 			"offline hosts that have not applied this version do so when they reconnect; the others keep their schedule",
 			"older agents count as offline until you upgrade them",
 		})
@@ -237,25 +237,25 @@ func fallbackText(c *cli.Context, api *client.Client, v *fleet.AssociationView) 
 }
 
 // printDiffs prints on stderr how a rollout changed files, or would change them.
-func (e *CLI) printDiffs(c *cli.Context, api *client.Client, rollout *fleet.ExecutionView) {
+func printDiffs(env *kit.Env, c *cli.Context, api *client.Client, rollout *fleet.ExecutionView) {
 	diffs, more, err := associations.Diffs(c.Context, api, rollout)
 	for _, d := range diffs {
-		e.Say(kit.Cut(nodeset.Fold(d.Hosts), windowcmd.MaxHostList) + ":")
+		env.Say(kit.Cut(nodeset.Fold(d.Hosts), windowcmd.MaxHostList) + ":")
 		for line := range strings.Lines(d.Text) {
-			fmt.Fprintln(e.Err, "  "+kit.Escape(strings.TrimSuffix(line, "\n")))
+			fmt.Fprintln(env.Err, "  "+kit.Escape(strings.TrimSuffix(line, "\n")))
 		}
 	}
 
 	if err != nil {
-		e.Notes([]string{"cannot read the diffs of files: " + err.Error()})
+		env.Notes([]string{"cannot read the diffs of files: " + err.Error()})
 	} else if more != "" && len(diffs) > 0 {
-		e.Notes([]string{"see the other hosts with: fleet command output " + string(more)})
+		env.Notes([]string{"see the other hosts with: fleet command output " + string(more)})
 	}
 }
 
 // AwaitRollouts follows the rollouts of associations, and retries those whose last one failed.
 // before has their states from before they were stored. It returns the first failure.
-func (e *CLI) AwaitRollouts(c *cli.Context, api *client.Client, names []string, before []fleet.AssociationView) (failure error) {
+func AwaitRollouts(env *kit.Env, c *cli.Context, api *client.Client, names []string, before []fleet.AssociationView) (failure error) {
 	for _, name := range names {
 		v, err := associations.State(c.Context, api, name)
 		if err != nil {
@@ -266,11 +266,11 @@ func (e *CLI) AwaitRollouts(c *cli.Context, api *client.Client, names []string, 
 			return old.Name == name && old.Version == v.Version && reflect.DeepEqual(old.Rollout, v.Rollout)
 		})
 		if v.Paused {
-			e.Notes([]string{name + " is paused, so nothing is rolled out"})
+			env.Notes([]string{name + " is paused, so nothing is rolled out"})
 			continue
 		}
 		if settled && v.Problem != "" {
-			e.WarningLines(associations.ProblemWarnings(v))
+			env.WarningLines(associations.ProblemWarnings(v))
 			failure = cmp.Or(failure, error(kit.ExitError(kit.ExitFailed)))
 		}
 		if settled && associations.Passed(v) {
@@ -285,13 +285,13 @@ func (e *CLI) AwaitRollouts(c *cli.Context, api *client.Client, names []string, 
 			settled = !a.ApplyOnlyAtCronInterval
 		}
 
-		fmt.Fprintf(e.Out, "association %s:\n", name)
+		fmt.Fprintf(env.Out, "association %s:\n", name)
 		put := definitions.PutResult{Name: name, Version: v.Version}
 		if settled {
-			e.Say("the last rollout did not pass; trying again")
-			err = e.startRollout(c, api, put)
+			env.Say("the last rollout did not pass; trying again")
+			err = startRollout(env, c, api, put)
 		} else {
-			err = e.followRollout(c, api, put, "")
+			err = followRollout(env, c, api, put, "")
 		}
 		if err != nil && !errors.As(err, new(kit.ExitError)) {
 			return err

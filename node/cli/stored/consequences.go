@@ -12,9 +12,9 @@ import (
 )
 
 // NoteStaleRoles names the roles that do not allow the current version of changed documents.
-func (e *CLI) NoteStaleRoles(c *cli.Context, api *client.Client, changed []string, files map[string]string) {
+func NoteStaleRoles(env *kit.Env, c *cli.Context, api *client.Client, changed []string, files map[string]string) {
 	for _, stale := range access.StaleRoles(c.Context, api, changed, files) {
-		e.Notes([]string{stale.Message + "; " + stale.Remedy})
+		env.Notes([]string{stale.Message + "; " + stale.Remedy})
 	}
 }
 

@@ -39,16 +39,16 @@ type Noun struct {
 
 	// LsFlags are extra filter flags for ls, which Only applies.
 	LsFlags []cli.Flag
-	Only    func(e *kit.Env, c *cli.Context, api *client.Client, all []fleet.DefinitionView) ([]fleet.DefinitionView, error)
+	Only    func(env *kit.Env, c *cli.Context, api *client.Client, all []fleet.DefinitionView) ([]fleet.DefinitionView, error)
 }
 
 // DefinitionVerbs returns the subcommands that all definition types share.
-func (e *CLI) DefinitionVerbs(n *Noun) []*cli.Command {
+func DefinitionVerbs(env *kit.Env, n *Noun) []*cli.Command {
 	help := func(text string) string {
 		return strings.NewReplacer("NOUN", n.Name, "EXAMPLE", n.Example).Replace(text) + kit.RequestExits
 	}
-	ofNoun := func(verb func(*cli.Context, *client.Client, *Noun) error) cli.ActionFunc {
-		return e.Connected(func(c *cli.Context, api *client.Client) error { return verb(c, api, n) })
+	ofNoun := func(verb func(*kit.Env, *cli.Context, *client.Client, *Noun) error) kit.Action {
+		return kit.Connected(func(env *kit.Env, c *cli.Context, api *client.Client) error { return verb(env, c, api, n) })
 	}
 
 	ls := &cli.Command{
@@ -69,13 +69,13 @@ func (e *CLI) DefinitionVerbs(n *Noun) []*cli.Command {
 	}
 
 	return []*cli.Command{
-		kit.Leaf(ls, 0, maxLsArgs, func(c *cli.Context) error {
+		env.Leaf(ls, 0, maxLsArgs, func(env *kit.Env, c *cli.Context) error {
 			if Opt.BuiltIn.Get(c) {
-				return e.builtInLs(c, n)
+				return builtInLs(env, c, n)
 			}
-			return ofNoun(e.definitionLs)(c)
+			return ofNoun(definitionLs)(env, c)
 		}),
-		kit.Leaf(&cli.Command{
+		env.Leaf(&cli.Command{
 			Name:      "show",
 			Aliases:   n.ShowAliases,
 			ArgsUsage: "NAME[:VERSION]",
@@ -87,16 +87,16 @@ Examples:
   fleet NOUN show EXAMPLE
   fleet NOUN show EXAMPLE:2 --content > old`),
 			Flags: append(kit.ReadFlags(), Opt.Content.Define("print only the content, byte for byte")),
-		}, 1, 1, func(c *cli.Context) error { return e.definitionShow(c, n) }),
-		kit.Leaf(&cli.Command{
+		}, 1, 1, func(env *kit.Env, c *cli.Context) error { return definitionShow(env, c, n) }),
+		env.Leaf(&cli.Command{
 			Name:        "versions",
 			Aliases:     []string{"history"},
 			ArgsUsage:   "NAME",
 			Usage:       "list the versions of a " + n.Name + " and their authors",
 			Description: help("Lists the stored versions: the newest 100, and any that have a label.\n\nExample:\n  fleet NOUN versions EXAMPLE"),
 			Flags:       kit.ReadFlags(),
-		}, 1, 1, ofNoun(e.definitionVersions)),
-		kit.Leaf(&cli.Command{
+		}, 1, 1, ofNoun(definitionVersions)),
+		env.Leaf(&cli.Command{
 			Name:      "diff",
 			ArgsUsage: "NAME [VERSION [VERSION]]",
 			Usage:     "compare two versions of a " + n.Name,
@@ -107,8 +107,8 @@ Examples:
   fleet NOUN diff EXAMPLE
   fleet NOUN diff EXAMPLE prod`),
 			Flags: kit.ReadFlags(),
-		}, 1, 3, ofNoun(e.definitionDiff)),
-		kit.Leaf(&cli.Command{
+		}, 1, 3, ofNoun(definitionDiff)),
+		env.Leaf(&cli.Command{
 			Name:      "label",
 			ArgsUsage: "NAME[:VERSION] LABEL...",
 			Usage:     "label a version of a " + n.Name,
@@ -120,19 +120,19 @@ Examples:
   fleet NOUN label EXAMPLE prod
   fleet NOUN label EXAMPLE prod --remove`),
 			Flags: kit.Flags([]cli.Flag{Opt.Remove.Define("remove the labels")}, kit.ClientFlags(), kit.TimeoutFlag()),
-		}, 2, -1, ofNoun(e.definitionLabel)),
-		kit.Leaf(&cli.Command{
+		}, 2, -1, ofNoun(definitionLabel)),
+		env.Leaf(&cli.Command{
 			Name:        "rm",
 			Aliases:     []string{"delete"},
 			ArgsUsage:   "NAME...",
 			Usage:       "delete " + n.Name + "s and all their versions",
 			Description: help("Example:\n  fleet NOUN rm EXAMPLE"),
 			Flags:       kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
-		}, 1, -1, ofNoun(e.DefinitionRm)),
+		}, 1, -1, ofNoun(DefinitionRm)),
 	}
 }
 
-func (e *CLI) definitionLs(c *cli.Context, api *client.Client, n *Noun) error {
+func definitionLs(env *kit.Env, c *cli.Context, api *client.Client, n *Noun) error {
 	all, err := api.Definitions(c.Context, fleet.DescribeDefinitionsRequest{
 		Type:     n.Type,
 		Path:     c.Args().First(),
@@ -142,18 +142,18 @@ func (e *CLI) definitionLs(c *cli.Context, api *client.Client, n *Noun) error {
 		return err
 	}
 	if n.Only != nil {
-		all.Definitions, err = n.Only(e.Env, c, api, all.Definitions)
+		all.Definitions, err = n.Only(env, c, api, all.Definitions)
 		if err != nil {
 			return err
 		}
 	}
 
 	definitions.NoteUnreadable(c.Context, n.Type, all.Definitions...)
-	return e.printDefinitions(c, n, all)
+	return printDefinitions(env, c, n, all)
 }
 
 // builtInLs lists the built-ins of this binary. It needs no connection.
-func (e *CLI) builtInLs(c *cli.Context, n *Noun) error {
+func builtInLs(env *kit.Env, c *cli.Context, n *Noun) error {
 	var all fleet.DescribeDefinitionsResult
 	for _, name := range n.BuiltInNames() {
 		v, err := n.BuiltIn(name)
@@ -162,11 +162,11 @@ func (e *CLI) builtInLs(c *cli.Context, n *Noun) error {
 		}
 		all.Definitions = append(all.Definitions, *v)
 	}
-	return e.printDefinitions(c, n, &all)
+	return printDefinitions(env, c, n, &all)
 }
 
-func (e *CLI) printDefinitions(c *cli.Context, n *Noun, all *fleet.DescribeDefinitionsResult) error {
-	return e.Print(c, kit.Result{Value: all, Names: definitions.Names(all.Definitions), Table: func(w io.Writer) {
+func printDefinitions(env *kit.Env, c *cli.Context, n *Noun, all *fleet.DescribeDefinitionsResult) error {
+	return env.Print(c, kit.Result{Value: all, Names: definitions.Names(all.Definitions), Table: func(w io.Writer) {
 		t := kit.NewTable(slices.Concat([]string{"NAME", "VERSION", "LABELS"}, n.Columns, []string{"CHANGED", "BY"})...)
 		for i := range all.Definitions {
 			v := &all.Definitions[i]
@@ -188,29 +188,29 @@ func VersionText(v *fleet.DefinitionView) string {
 	return fmt.Sprintf("%d of %d", v.Version, v.Newest)
 }
 
-func (e *CLI) definitionShow(c *cli.Context, n *Noun) (err error) {
+func definitionShow(env *kit.Env, c *cli.Context, n *Noun) (err error) {
 	var v *fleet.DefinitionView
 	if name := c.Args().First(); n.BuiltIn != nil && definition.BuiltIn(name) {
 		v, err = n.BuiltIn(name)
 	} else {
-		err = e.Connected(func(c *cli.Context, api *client.Client) (err error) {
+		err = env.WithClient(c, func(api *client.Client) (err error) {
 			v, err = definitions.FindVerbatim(c.Context, api, n.Type, name)
 			if err == nil {
 				definitions.NoteUnreadable(c.Context, n.Type, *v)
 			}
 			return err
-		})(c)
+		})
 	}
 	if err != nil {
 		return err
 	}
 
 	if Opt.Content.Get(c) {
-		_, err := e.Out.Write(v.Bytes())
+		_, err := env.Out.Write(v.Bytes())
 		return err
 	}
 
-	return e.Print(c, kit.Result{Value: v, Names: []string{v.Name}, Table: func(w io.Writer) {
+	return env.Print(c, kit.Result{Value: v, Names: []string{v.Name}, Table: func(w io.Writer) {
 		kit.Properties(w,
 			"name", v.Name,
 			"version", VersionText(v),
@@ -226,7 +226,7 @@ func (e *CLI) definitionShow(c *cli.Context, n *Noun) (err error) {
 	}})
 }
 
-func (e *CLI) definitionVersions(c *cli.Context, api *client.Client, n *Noun) error {
+func definitionVersions(env *kit.Env, c *cli.Context, api *client.Client, n *Noun) error {
 	all, err := definitions.Versions(c.Context, api, n.Type, c.Args().First())
 	if err != nil {
 		return err
@@ -234,7 +234,7 @@ func (e *CLI) definitionVersions(c *cli.Context, api *client.Client, n *Noun) er
 
 	slices.Reverse(all)
 	names := operator.Map(all, func(v fleet.DefinitionView) string { return fmt.Sprintf("%s:%d", v.Name, v.Version) })
-	return e.Print(c, kit.Result{Value: fleet.DescribeDefinitionsResult{Definitions: all}, Names: names, Table: func(w io.Writer) {
+	return env.Print(c, kit.Result{Value: fleet.DescribeDefinitionsResult{Definitions: all}, Names: names, Table: func(w io.Writer) {
 		t := kit.NewTable(slices.Concat([]string{"VERSION", "LABELS"}, n.Columns, []string{"CHANGED", "BY", "SHA256"})...)
 		for i := range all {
 			v := &all[i]
@@ -253,7 +253,7 @@ func (e *CLI) definitionVersions(c *cli.Context, api *client.Client, n *Noun) er
 	}})
 }
 
-func (e *CLI) definitionDiff(c *cli.Context, api *client.Client, n *Noun) error {
+func definitionDiff(env *kit.Env, c *cli.Context, api *client.Client, n *Noun) error {
 	from, to, err := definitions.Pair(c.Context, api, n.Type, c.Args().First(), c.Args().Tail())
 	if err != nil {
 		return err
@@ -266,9 +266,9 @@ func (e *CLI) definitionDiff(c *cli.Context, api *client.Client, n *Noun) error 
 		textdiff.Unified(before[1], after[1]),
 	)
 
-	return e.Print(c, kit.Result{Value: map[string]any{"From": from, "To": to}, Names: lines, Table: func(w io.Writer) {
+	return env.Print(c, kit.Result{Value: map[string]any{"From": from, "To": to}, Names: lines, Table: func(w io.Writer) {
 		if len(lines) == 0 {
-			fmt.Fprintf(e.Err, "versions %d and %d are identical\n", from.Version, to.Version)
+			fmt.Fprintf(env.Err, "versions %d and %d are identical\n", from.Version, to.Version)
 			return
 		}
 		fmt.Fprintf(w, "--- %s:%d\n+++ %s:%d\n", from.Name, from.Version, to.Name, to.Version)
@@ -278,29 +278,29 @@ func (e *CLI) definitionDiff(c *cli.Context, api *client.Client, n *Noun) error 
 	}})
 }
 
-func (e *CLI) definitionLabel(c *cli.Context, api *client.Client, n *Noun) error {
+func definitionLabel(env *kit.Env, c *cli.Context, api *client.Client, n *Noun) error {
 	changed, err := definitions.Label(c.Context, api, n.Type, c.Args().First(), c.Args().Tail(), Opt.Remove.Get(c))
 	if changed && err == nil && n.Type == folder.Document {
 		name, _ := fleet.CutSelector(c.Args().First())
-		e.NoteStaleRoles(c, api, []string{name}, nil)
+		NoteStaleRoles(env, c, api, []string{name}, nil)
 	}
-	return e.IfUnchanged(changed, err)
+	return IfUnchanged(env, changed, err)
 }
 
-func (e *CLI) DefinitionRm(c *cli.Context, api *client.Client, n *Noun) error {
+func DefinitionRm(env *kit.Env, c *cli.Context, api *client.Client, n *Noun) error {
 	gone, err := definitions.Remove(c.Context, api, n.Type, c.Args().Slice())
 	for _, note := range gone {
-		_ = e.IgnoreNotFound(note) // prints the note
+		_ = env.IgnoreNotFound(note) // prints the note
 	}
 	if err == nil && (n.Type == folder.Document || n.Type == fleet.RunbookType) {
-		e.WarningLines(runbooks.Dependents(c.Context, api, n.Type, c.Args().Slice()))
+		env.WarningLines(runbooks.Dependents(c.Context, api, n.Type, c.Args().Slice()))
 	}
 	return err
 }
 
 // PutFiles stores the files named in the arguments as definitions of one type. check validates
 // a file and returns a one-line summary.
-func (e *CLI) PutFiles(c *cli.Context, n *Noun, checkName func(string) error, check func(path string, content []byte) (string, error)) error {
+func PutFiles(env *kit.Env, c *cli.Context, n *Noun, checkName func(string) error, check func(path string, content []byte) (string, error)) error {
 	if Opt.Name.IsSet(c) && c.NArg() > 1 {
 		return kit.Usagef("--name requires a single file, got %d", c.NArg())
 	}
@@ -308,7 +308,7 @@ func (e *CLI) PutFiles(c *cli.Context, n *Noun, checkName func(string) error, ch
 	var items []client.Change
 	summaries := map[string]string{}
 	for _, path := range c.Args().Slice() {
-		name, content, err := e.ReadDocument(path)
+		name, content, err := env.ReadDocument(path)
 		if err != nil {
 			return err
 		}
@@ -331,27 +331,27 @@ func (e *CLI) PutFiles(c *cli.Context, n *Noun, checkName func(string) error, ch
 		items = append(items, definitions.NewVersion(name, content, nil))
 	}
 
-	return e.Connected(func(c *cli.Context, api *client.Client) error {
+	return env.WithClient(c, func(api *client.Client) error {
 		done, err := definitions.Put(c.Context, api, n.Type, items, nil)
 		if err != nil {
 			return err
 		}
-		e.WarnOfPinnedPuts(c, api, n.Type, done)
+		WarnOfPinnedPuts(env, c, api, n.Type, done)
 		if n.Type == folder.Document {
-			defer e.NoteStaleRoles(c, api, definitions.ChangedNames(items), nil)
+			defer NoteStaleRoles(env, c, api, definitions.ChangedNames(items), nil)
 		}
-		return e.PrintPut(c, done, func(name string) string { return summaries[name] })
-	})(c)
+		return PrintPut(env, c, done, func(name string) string { return summaries[name] })
+	})
 }
 
 // IfUnchanged reports that a successful request had nothing to change.
-func (e *CLI) IfUnchanged(changed bool, err error) error {
+func IfUnchanged(env *kit.Env, changed bool, err error) error {
 	if err == nil && !changed {
-		fmt.Fprintln(e.Err, "nothing to do: no change is needed")
+		fmt.Fprintln(env.Err, "nothing to do: no change is needed")
 	}
 	return err
 }
 
-func (e *CLI) WarnOfPinnedPuts(c *cli.Context, api *client.Client, typ string, done []definitions.PutResult) {
-	e.WarningLines(definitions.PinWarnings(c.Context, api, typ, done))
+func WarnOfPinnedPuts(env *kit.Env, c *cli.Context, api *client.Client, typ string, done []definitions.PutResult) {
+	env.WarningLines(definitions.PinWarnings(c.Context, api, typ, done))
 }

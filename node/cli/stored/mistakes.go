@@ -9,7 +9,7 @@ import (
 const StrictUsage = "treat warnings about mistakes as errors"
 
 // ReportMistakes prints each distinct mistake as a warning. With strict, it fails if there are any.
-func (e *CLI) ReportMistakes(mistakes []fleet.Warning, strict bool) error {
+func ReportMistakes(env *kit.Env, mistakes []fleet.Warning, strict bool) error {
 	var distinct []fleet.Warning
 	seen := map[fleet.Warning]bool{}
 	for _, mistake := range mistakes {
@@ -19,7 +19,7 @@ func (e *CLI) ReportMistakes(mistakes []fleet.Warning, strict bool) error {
 		}
 	}
 
-	e.WarningLines(distinct)
+	env.WarningLines(distinct)
 	if !strict || len(distinct) == 0 {
 		return nil
 	}

@@ -18,9 +18,9 @@ import (
 )
 
 // PrintPut prints the result of a put for each definition.
-func (e *CLI) PrintPut(c *cli.Context, done []definitions.PutResult, about func(name string) string) error {
+func PrintPut(env *kit.Env, c *cli.Context, done []definitions.PutResult, about func(name string) string) error {
 	names := operator.Map(done, func(d definitions.PutResult) string { return d.Name })
-	return e.Print(c, kit.Result{Value: done, Names: names, Table: func(w io.Writer) {
+	return env.Print(c, kit.Result{Value: done, Names: names, Table: func(w io.Writer) {
 		for _, d := range done {
 			text := about(d.Name)
 			if d.Unchanged {
@@ -67,8 +67,8 @@ type PutInput[T any] struct {
 
 // ReadPutFile reads and parses the file given to a "put" command. parse may leave
 // PutInput.Explain nil.
-func ReadPutFile[T any](e *CLI, l PutLine, parse func(content []byte) (PutInput[T], error)) (in PutInput[T], _ error) {
-	base, content, err := e.ReadDefinition(l.Path)
+func ReadPutFile[T any](env *kit.Env, l PutLine, parse func(content []byte) (PutInput[T], error)) (in PutInput[T], _ error) {
+	base, content, err := env.ReadDefinition(l.Path)
 	if err != nil {
 		return in, err
 	}
@@ -119,14 +119,14 @@ func CheckTaskFlags(c *cli.Context, groups []FlagGroup) error {
 
 // ForNames is like Connected, for a command whose arguments are names of windows or
 // associations, or IDs of runs.
-func (e *CLI) ForNames(action func(*cli.Context, *client.Client) error) cli.ActionFunc {
-	return func(c *cli.Context) error {
+func ForNames(action func(*kit.Env, *cli.Context, *client.Client) error) kit.Action {
+	return func(env *kit.Env, c *cli.Context) error {
 		for _, name := range c.Args().Slice() {
 			if err := window.CheckName(name); err != nil {
 				return err
 			}
 		}
-		return e.Connected(action)(c)
+		return kit.Connected(action)(env, c)
 	}
 }
 

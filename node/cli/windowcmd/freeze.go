@@ -27,8 +27,8 @@ var freezeNoun = &stored.Noun{Type: fleet.FreezeType, Name: "freeze", Example: "
 // periodsAfterPut is how many periods put prints; show prints all.
 const periodsAfterPut = 10
 
-func (e *CLI) FreezeCommand() *cli.Command {
-	put := kit.Leaf(&cli.Command{
+func FreezeCommand(env *kit.Env) *cli.Command {
+	put := env.Leaf(&cli.Command{
 		Name: "put", ArgsUsage: "NAME", Usage: "create or replace a change freeze",
 		Description: `During a freeze, maintenance windows and associations that install patches do not start,
 and their runs are recorded as skipped. Runs that have already started continue.
@@ -56,9 +56,9 @@ Examples:
 			opt.Window.Define("freeze only the windows and associations that match `PATTERN`, such as 'prod-*'; comma-separated or repeated (default: all)"),
 			opt.Description.Define("describe the freeze with `TEXT`"),
 		}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-	}, 1, 1, e.freezePut)
+	}, 1, 1, freezePut)
 
-	ls := kit.Leaf(&cli.Command{
+	ls := env.Leaf(&cli.Command{
 		Name: "ls", Aliases: []string{"list"}, Usage: "list change freezes",
 		Description: `Shows the current or next period of each freeze, or the last one if all have ended.
 A period ends just before the time in ENDS.
@@ -66,15 +66,15 @@ A period ends just before the time in ENDS.
 Examples:
   fleet freeze ls
   fleet freeze ls -o name` + kit.RequestExits, Flags: kit.ReadFlags(),
-	}, 0, 0, e.Connected(e.freezeLs))
+	}, 0, 0, kit.Connected(freezeLs))
 
-	show := kit.Leaf(&cli.Command{
+	show := env.Leaf(&cli.Command{
 		Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME", Usage: "show a freeze's periods and the runs that it skips",
 		Description: "Examples:\n  fleet freeze show year-end\n  fleet freeze show year-end -o json" + kit.RequestExits,
 		Flags:       kit.ReadFlags(),
-	}, 1, 1, e.Connected(e.freezeShow))
+	}, 1, 1, kit.Connected(freezeShow))
 
-	rm := kit.Find(stored.On(e.Env).DefinitionVerbs(freezeNoun), "rm")
+	rm := kit.Find(stored.DefinitionVerbs(env, freezeNoun), "rm")
 	rm.Usage = "delete change freezes"
 	rm.Description = "Windows start again at their next scheduled time. Skipped runs are not repeated.\n\n" + rm.Description
 
@@ -85,7 +85,7 @@ Examples:
 }
 
 // freezeFromFlags returns the freeze that the flags describe, and notes about it.
-func (e *CLI) freezeFromFlags(c *cli.Context) (f *fleet.Freeze, notes []string, err error) {
+func freezeFromFlags(env *kit.Env, c *cli.Context) (f *fleet.Freeze, notes []string, err error) {
 	switch imported := opt.Calendar.IsSet(c); {
 	case imported && (opt.From.IsSet(c) || kit.Opt.Until.IsSet(c)):
 		return nil, nil, kit.Usagef("--calendar cannot be used with --from or --until").
@@ -111,9 +111,9 @@ func (e *CLI) freezeFromFlags(c *cli.Context) (f *fleet.Freeze, notes []string, 
 	f.Windows = slices.Compact(f.Windows)
 
 	if opt.Calendar.IsSet(c) {
-		notes, err = e.importCalendar(c, f, zone)
+		notes, err = importCalendar(env, c, f, zone)
 	} else {
-		from := e.Now().In(zone).Format(time.DateOnly)
+		from := env.Now().In(zone).Format(time.DateOnly)
 		if opt.From.IsSet(c) {
 			from = opt.From.Get(c)
 		}
@@ -136,8 +136,8 @@ func (e *CLI) freezeFromFlags(c *cli.Context) (f *fleet.Freeze, notes []string, 
 }
 
 // importCalendar sets the periods of f.
-func (e *CLI) importCalendar(c *cli.Context, f *fleet.Freeze, zone *time.Location) (notes []string, _ error) {
-	now := e.Now().In(zone)
+func importCalendar(env *kit.Env, c *cli.Context, f *fleet.Freeze, zone *time.Location) (notes []string, _ error) {
+	now := env.Now().In(zone)
 	horizon := kit.FirstOf(opt.Horizon.Get(c), fmt.Sprintf("%d-12-31", now.Year()+2))
 	span, err := window.ParsePeriod("1970-01-01", horizon, zone) // only its end matters
 	if err != nil {
@@ -152,7 +152,7 @@ func (e *CLI) importCalendar(c *cli.Context, f *fleet.Freeze, zone *time.Locatio
 		return nil, kit.Usagef("--calendar takes a file, not a URL").
 			WithHint("curl -fsS URL | fleet freeze put %s --calendar -", c.Args().First())
 	}
-	b, err := e.ReadBytes(path, icalendar.MaxFile)
+	b, err := env.ReadBytes(path, icalendar.MaxFile)
 	if err != nil {
 		return nil, fleet.Errorf(fleet.Invalid, "%w", err)
 	}
@@ -194,13 +194,13 @@ func (e *CLI) importCalendar(c *cli.Context, f *fleet.Freeze, zone *time.Locatio
 	return append(notes, freezes.Fit(f, span.Until)...), nil
 }
 
-func (e *CLI) freezePut(c *cli.Context) error {
-	f, notes, err := e.freezeFromFlags(c)
+func freezePut(env *kit.Env, c *cli.Context) error {
+	f, notes, err := freezeFromFlags(env, c)
 	if err != nil {
 		return err
 	}
 
-	now := e.Now()
+	now := env.Now()
 	_, localOffset := now.Zone()
 	mayExpectLocalTime := localOffset != 0 && !opt.Timezone.IsSet(c)
 	if remaining := freezes.Remaining(f, now); len(remaining) == 0 {
@@ -209,7 +209,7 @@ func (e *CLI) freezePut(c *cli.Context) error {
 		notes = append(notes, "times are in UTC; for local time, use --timezone")
 	}
 
-	return e.Connected(func(c *cli.Context, api *client.Client) error {
+	return env.WithClient(c, func(api *client.Client) error {
 		done, err := freezes.Put(c.Context, api, c.Args().First(), f, now)
 		if err != nil {
 			return err
@@ -221,8 +221,8 @@ func (e *CLI) freezePut(c *cli.Context) error {
 			}
 		}
 
-		defer e.Notes(notes)
-		return e.Print(c, kit.Result{Value: []definitions.PutResult{done}, Names: []string{done.Name}, Table: func(w io.Writer) {
+		defer env.Notes(notes)
+		return env.Print(c, kit.Result{Value: []definitions.PutResult{done}, Names: []string{done.Name}, Table: func(w io.Writer) {
 			unchanged := ""
 			if done.Unchanged {
 				unchanged = ", unchanged"
@@ -235,19 +235,19 @@ func (e *CLI) freezePut(c *cli.Context) error {
 			}
 			writeSkipped(w, effect, unknown)
 		}})
-	})(c)
+	})
 }
 
-func (e *CLI) freezeLs(c *cli.Context, api *client.Client) error {
+func freezeLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 	all, err := freezes.List(c.Context, api)
 	if err != nil {
 		return err
 	}
 
 	names := operator.Map(all, func(f *freezes.Freeze) string { return f.Name })
-	return e.Print(c, kit.Result{Value: map[string]any{"Freezes": all}, Names: names, Table: func(w io.Writer) {
+	return env.Print(c, kit.Result{Value: map[string]any{"Freezes": all}, Names: names, Table: func(w io.Writer) {
 		t := kit.NewTable("NAME", "STATE", "STARTS", "ENDS", "PERIODS", "WINDOWS", "DESCRIPTION")
-		now := e.Now()
+		now := env.Now()
 		for _, f := range all {
 			var from, until string
 			if p := freezes.Nearest(&f.Freeze, now); p != nil {
@@ -260,22 +260,22 @@ func (e *CLI) freezeLs(c *cli.Context, api *client.Client) error {
 	}})
 }
 
-func (e *CLI) freezeShow(c *cli.Context, api *client.Client) error {
+func freezeShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 	f, err := freezes.Find(c.Context, api, c.Args().First())
 	if err != nil {
 		return err
 	}
-	return e.Print(c, kit.Result{Value: f, Names: []string{f.Name}, Table: func(w io.Writer) {
+	return env.Print(c, kit.Result{Value: f, Names: []string{f.Name}, Table: func(w io.Writer) {
 		kit.Properties(w,
 			"name", f.Name,
 			"version", fmt.Sprint(f.Version),
 			"description", f.Description,
 			"windows", frozenWindows(&f.Freeze),
-			"state", freezes.State(&f.Freeze, e.Now()),
+			"state", freezes.State(&f.Freeze, env.Now()),
 			"changed", kit.Date(f.Modified),
 			"by", string(f.Operator))
 		writePeriods(w, f.Periods)
-		effect, unknown := freezes.EffectOf(c.Context, api, &f.Freeze, e.Now())
+		effect, unknown := freezes.EffectOf(c.Context, api, &f.Freeze, env.Now())
 		writeSkipped(w, effect, unknown)
 	}})
 }

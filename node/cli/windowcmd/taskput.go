@@ -64,7 +64,7 @@ func TaskScriptFlags() []cli.Flag {
 }
 
 // TasksOfFlags returns the hosts and the tasks that the flags define, with their rate control.
-func (e *CLI) TasksOfFlags(c *cli.Context, l stored.PutLine) ([]fleet.WindowTarget, []fleet.WindowTask, error) {
+func TasksOfFlags(env *kit.Env, c *cli.Context, l stored.PutLine) ([]fleet.WindowTarget, []fleet.WindowTask, error) {
 	patches := opt.Patch.Get(c) || opt.Scan.Get(c)
 	hasCommand := sending.Opt.Script.IsSet(c) || len(l.Command) > 0
 	onlyRunbook := stored.Opt.Runbook.IsSet(c) && !patches && !hasCommand
@@ -85,7 +85,7 @@ func (e *CLI) TasksOfFlags(c *cli.Context, l stored.PutLine) ([]fleet.WindowTarg
 		}}
 	}
 
-	tasks, err := e.windowTasks(c, l.Parameters, l.Command)
+	tasks, err := windowTasks(env, c, l.Parameters, l.Command)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -28,17 +28,17 @@ interrupted, 2 hosts failed, were offline or were not started, 3 no quorum,
 	maxUpcoming = 1000
 )
 
-func (e *CLI) WindowCommand() *cli.Command {
+func WindowCommand(env *kit.Env) *cli.Command {
 	changeFlags := func() []cli.Flag { return kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()) }
 	return &cli.Command{
 		Name: "window", Aliases: []string{"windows"}, Category: kit.CategoryNouns, Usage: "schedule patching and commands in maintenance windows",
 		Subcommands: []*cli.Command{
-			kit.Interruptible(e.windowPutCommand()),
-			kit.Leaf(&cli.Command{
+			kit.Interruptible(windowPutCommand(env)),
+			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list maintenance windows with their next and last runs",
 				Description: "Example:\n  fleet window ls" + kit.RequestExits, Flags: kit.ReadFlags(),
-			}, 0, 0, e.Connected(e.windowLs)),
-			kit.Leaf(&cli.Command{
+			}, 0, 0, kit.Connected(windowLs)),
+			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME|ID", Usage: "show a window, or one run with its steps",
 				Description: `For a window, shows its tasks, how many hosts match now, and its next runs. For a run,
 shows each step and the command that holds its output. The first 8 characters of a run's
@@ -49,8 +49,8 @@ Examples:
   fleet window show sunday --content > sunday.yaml
   fleet window show 5f0c1a2e` + kit.RequestExits,
 				Flags: append(kit.ReadFlags(), stored.Opt.Content.Define(`print the window as a file for "fleet window put"`)),
-			}, 1, 1, stored.On(e.Env).ForNames(e.windowShow)),
-			kit.Leaf(&cli.Command{
+			}, 1, 1, stored.ForNames(windowShow)),
+			env.Leaf(&cli.Command{
 				Name: "next", ArgsUsage: "[NAME]", Usage: "list the upcoming runs of one window or of all",
 				Description: `Times are in each window's time zone. Runs that a pause or a change freeze would skip
 are marked.
@@ -59,8 +59,8 @@ Examples:
   fleet window next
   fleet window next sunday --limit 52` + kit.RequestExits,
 				Flags: append(kit.ReadFlags(), opt.Limit.Default(10).Define("list `N` runs, up to 1000 (default 10)")),
-			}, 0, 1, stored.On(e.Env).ForNames(e.windowNext)),
-			kit.Leaf(&cli.Command{
+			}, 0, 1, stored.ForNames(windowNext)),
+			env.Leaf(&cli.Command{
 				Name: "history", ArgsUsage: "[NAME]", Usage: "list runs and their results, newest first",
 				Description: `Without a NAME, lists the runs of all windows, and the rollouts of "fleet patch install
 --detach". Each host counts once, by its worst result. Times are in the window's time
@@ -78,8 +78,8 @@ Examples:
   fleet window history sunday
   fleet window history --limit 0 -o json` + kit.RequestExits,
 				Flags: append(kit.ReadFlags(), opt.Limit.Default(20).Define("list at most `N` runs; 0 lists all (default 20)")),
-			}, 0, 1, stored.On(e.Env).ForNames(e.windowHistory)),
-			kit.Leaf(&cli.Command{
+			}, 0, 1, stored.ForNames(windowHistory)),
+			env.Leaf(&cli.Command{
 				Name: "run", ArgsUsage: "NAME", Usage: "start a window now and wait for its result",
 				Description: `Runs the window's tasks with its owner's permissions, even if it is paused. Its duration
 and cutoff count from now, and its schedule is unchanged.
@@ -93,8 +93,8 @@ Examples:
 					sending.Opt.Detach.Define("print the ID of the run and do not wait"),
 					opt.IgnoreFreeze.Define("start even during a change freeze; requires DefineFreeze"),
 				}, kit.OutputFlag(), kit.ClientFlags()),
-			}, 1, 1, stored.On(e.Env).ForNames(e.windowRun)),
-			kit.Leaf(&cli.Command{
+			}, 1, 1, stored.ForNames(windowRun)),
+			env.Leaf(&cli.Command{
 				Name: "attach", Aliases: []string{"wait"}, ArgsUsage: "NAME|ID", Usage: "wait for a run and show its result",
 				Description: `With a NAME, waits for the window's current run, or shows its latest one.
 
@@ -102,8 +102,8 @@ Examples:
   fleet window attach sunday
   fleet window attach 5f0c1a2e -o json` + runExits,
 				Flags: kit.Flags(kit.OutputFlag(), kit.ClientFlags()),
-			}, 1, 1, stored.On(e.Env).ForNames(e.windowAttach)),
-			kit.Leaf(&cli.Command{
+			}, 1, 1, stored.ForNames(windowAttach)),
+			env.Leaf(&cli.Command{
 				Name: "stop", Aliases: []string{"cancel"}, ArgsUsage: "NAME|ID", Usage: "stop a run of a window, or a rollout",
 				Description: `Hosts that have started finish their current task, and no others start. A task without
 rate control has already started on all hosts that are online.
@@ -113,32 +113,32 @@ scheduled; to prevent that, pause the window.
 
 Example:
   fleet window stop sunday` + kit.RequestExits, Flags: changeFlags(),
-			}, 1, 1, stored.On(e.Env).ForNames(e.windowStop)),
-			kit.Leaf(&cli.Command{
+			}, 1, 1, stored.ForNames(windowStop)),
+			env.Leaf(&cli.Command{
 				Name: "pause", ArgsUsage: "NAME...", Usage: "skip the scheduled runs of windows",
 				Description: `Runs that are due while a window is paused are recorded as Skipped. A run in progress
 continues. The window stays paused if you put it again.
 
 Example:
   fleet window pause sunday` + kit.RequestExits, Flags: changeFlags(),
-			}, 1, -1, stored.On(e.Env).ForNames(func(c *cli.Context, api *client.Client) error { return e.windowPause(c, api, true) })),
-			kit.Leaf(&cli.Command{
+			}, 1, -1, stored.ForNames(func(env *kit.Env, c *cli.Context, api *client.Client) error { return windowPause(env, c, api, true) })),
+			env.Leaf(&cli.Command{
 				Name: "resume", ArgsUsage: "NAME...", Usage: "resume paused windows",
 				Description: "Skipped runs are not repeated.\n\nExample:\n  fleet window resume sunday" + kit.RequestExits, Flags: changeFlags(),
-			}, 1, -1, stored.On(e.Env).ForNames(func(c *cli.Context, api *client.Client) error { return e.windowPause(c, api, false) })),
-			kit.Leaf(&cli.Command{
+			}, 1, -1, stored.ForNames(func(env *kit.Env, c *cli.Context, api *client.Client) error { return windowPause(env, c, api, false) })),
+			env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete windows",
 				Description: `A run in progress is stopped: hosts that have started finish their current task, and no
 others start. "fleet window history NAME" still lists the runs of a deleted window.
 
 Example:
   fleet window rm sunday` + kit.RequestExits, Flags: changeFlags(),
-			}, 1, -1, stored.On(e.Env).ForNames(e.windowRm)),
+			}, 1, -1, stored.ForNames(windowRm)),
 		},
 	}
 }
 
-func (e *CLI) windowLs(c *cli.Context, api *client.Client) error {
+func windowLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 	all, err := windows.List(c.Context, api)
 	if err != nil {
 		return err
@@ -159,17 +159,17 @@ func (e *CLI) windowLs(c *cli.Context, api *client.Client) error {
 		}
 	}
 
-	defer e.WarningLines(problems)
+	defer env.WarningLines(problems)
 	names := operator.Map(all, func(w fleet.WindowView) string { return w.Name })
-	return e.Print(c, kit.Result{Value: fleet.DescribeWindowsResult{Windows: all}, Names: names, Table: t.Write})
+	return env.Print(c, kit.Result{Value: fleet.DescribeWindowsResult{Windows: all}, Names: names, Table: t.Write})
 }
 
-func (e *CLI) windowShow(c *cli.Context, api *client.Client) error {
+func windowShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 	name := c.Args().First()
 	if stored.Opt.Content.Get(c) {
 		w, err := windows.Content(c.Context, api, name)
 		if err == nil {
-			_, err = e.Out.Write(folder.WriteWindow(name, w))
+			_, err = env.Out.Write(folder.WriteWindow(name, w))
 		}
 		return err
 	}
@@ -179,37 +179,37 @@ func (e *CLI) windowShow(c *cli.Context, api *client.Client) error {
 		return err
 	}
 	if run != nil {
-		return sending.On(e.Env).PrintRun(c, api, run)
+		return sending.PrintRun(env, c, api, run)
 	}
 
-	d, err := windows.Describe(c.Context, api, name, e.Now())
+	d, err := windows.Describe(c.Context, api, name, env.Now())
 	if err != nil {
 		return err
 	}
-	defer e.WarningLines(d.Warnings)
-	return e.Print(c, kit.Result{Value: d, Names: []string{name}, Table: func(w io.Writer) { writeWindow(w, d) }})
+	defer env.WarningLines(d.Warnings)
+	return env.Print(c, kit.Result{Value: d, Names: []string{name}, Table: func(w io.Writer) { writeWindow(w, d) }})
 }
 
-func (e *CLI) windowNext(c *cli.Context, api *client.Client) error {
+func windowNext(env *kit.Env, c *cli.Context, api *client.Client) error {
 	limit := opt.Limit.Get(c)
 	if limit < 1 || limit > maxUpcoming {
 		return kit.Usagef("invalid --limit %d: expected 1 to %d", limit, maxUpcoming)
 	}
 
-	all, err := windows.Next(c.Context, api, c.Args().First(), e.Now(), limit)
+	all, err := windows.Next(c.Context, api, c.Args().First(), env.Now(), limit)
 	if err != nil {
 		return err
 	}
 	if len(all) == 0 {
-		e.Notes([]string{"no runs are scheduled"})
+		env.Notes([]string{"no runs are scheduled"})
 	}
 
 	names := operator.Map(all, func(o windows.Occurrence) string { return o.Window })
 	table := func(w io.Writer) { writeUpcoming(w, all, c.NArg() == 0) }
-	return e.Print(c, kit.Result{Value: map[string]any{"Upcoming": all}, Names: names, Table: table})
+	return env.Print(c, kit.Result{Value: map[string]any{"Upcoming": all}, Names: names, Table: table})
 }
 
-func (e *CLI) windowPause(c *cli.Context, api *client.Client, paused bool) error {
+func windowPause(env *kit.Env, c *cli.Context, api *client.Client, paused bool) error {
 	changed := false
 	for _, name := range c.Args().Slice() {
 		before, err := windows.SetPaused(c.Context, api, name, paused)
@@ -220,13 +220,13 @@ func (e *CLI) windowPause(c *cli.Context, api *client.Client, paused bool) error
 			changed = true
 		}
 		if paused && windows.Running(before) {
-			e.Notes([]string{fmt.Sprintf("run %s continues; stop it with: fleet window stop %s", kit.ShortRunID(before.Last), name)})
+			env.Notes([]string{fmt.Sprintf("run %s continues; stop it with: fleet window stop %s", kit.ShortRunID(before.Last), name)})
 		}
 	}
-	return stored.On(e.Env).IfUnchanged(changed, nil)
+	return stored.IfUnchanged(env, changed, nil)
 }
 
-func (e *CLI) windowRm(c *cli.Context, api *client.Client) error {
+func windowRm(env *kit.Env, c *cli.Context, api *client.Client) error {
 	all, err := windows.List(c.Context, api)
 	if err != nil {
 		return err
@@ -234,7 +234,7 @@ func (e *CLI) windowRm(c *cli.Context, api *client.Client) error {
 
 	gone, err := definitions.Remove(c.Context, api, fleet.WindowType, c.Args().Slice())
 	for _, note := range gone {
-		_ = e.IgnoreNotFound(note) // called only to print the note
+		_ = env.IgnoreNotFound(note) // called only to print the note
 	}
 	if err != nil {
 		return err
@@ -242,7 +242,7 @@ func (e *CLI) windowRm(c *cli.Context, api *client.Client) error {
 
 	for _, w := range all {
 		if windows.Running(&w) && slices.Contains(c.Args().Slice(), w.Name) {
-			e.noteStopping(w.Last.ExecutionId)
+			noteStopping(env, w.Last.ExecutionId)
 		}
 	}
 	return nil

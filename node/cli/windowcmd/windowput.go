@@ -22,8 +22,8 @@ import (
 	"fleet/node/spec/window"
 )
 
-func (e *CLI) windowPutCommand() *cli.Command {
-	return kit.Leaf(&cli.Command{
+func windowPutCommand(env *kit.Env) *cli.Command {
+	return env.Leaf(&cli.Command{
 		Name: "put", ArgsUsage: "NAME [-- PROGRAM [ARGUMENT...]]", Usage: "create or replace a maintenance window",
 		Description: `Stores a window, which the voters run on schedule with its owner's permissions. You
 become the owner, unless a service account owns it or you name one with --owner. The
@@ -55,7 +55,7 @@ Examples:
 			opt.File.Define("read the window from the YAML or JSON `FILE` (- for stdin); NAME is then optional", "f"),
 			opt.Paused.Define("also pause the window"),
 		}, kit.OwnerFlag(), kit.OutputFlag(), kit.ClientFlags()),
-	}, 0, -1, e.windowPut)
+	}, 0, -1, windowPut)
 }
 
 // windowFlags define the content of a window.
@@ -140,7 +140,7 @@ func ByFlag(err error) error {
 	return err
 }
 
-func (e *CLI) readWindow(c *cli.Context) (in stored.PutInput[fleet.Window], _ error) {
+func readWindow(env *kit.Env, c *cli.Context) (in stored.PutInput[fleet.Window], _ error) {
 	line, err := ReadPutLine(c, "window", windowFlags())
 	in.Name = line.Name
 	in.Explain = func(err error) error { return err }
@@ -150,7 +150,7 @@ func (e *CLI) readWindow(c *cli.Context) (in stored.PutInput[fleet.Window], _ er
 
 	switch {
 	case line.Path != "":
-		return stored.ReadPutFile(stored.On(e.Env), line, func(content []byte) (in stored.PutInput[fleet.Window], _ error) {
+		return stored.ReadPutFile(env, line, func(content []byte) (in stored.PutInput[fleet.Window], _ error) {
 			f, err := folder.ParseWindowFile(content)
 			if err != nil {
 				return in, err
@@ -164,16 +164,16 @@ func (e *CLI) readWindow(c *cli.Context) (in stored.PutInput[fleet.Window], _ er
 		})
 	case !line.OwnerOnly:
 		in.Explain = ByFlag
-		in.Content, err = e.windowOfFlags(c, line)
+		in.Content, err = windowOfFlags(env, c, line)
 	}
 	return in, err
 }
 
-func (e *CLI) windowOfFlags(c *cli.Context, line stored.PutLine) (*fleet.Window, error) {
+func windowOfFlags(env *kit.Env, c *cli.Context, line stored.PutLine) (*fleet.Window, error) {
 	if err := checkWindowFlags(c, len(line.Command) > 0 || sending.Opt.Script.IsSet(c)); err != nil {
 		return nil, err
 	}
-	hosts, tasks, err := e.TasksOfFlags(c, line)
+	hosts, tasks, err := TasksOfFlags(env, c, line)
 	if err != nil {
 		return nil, err
 	}
@@ -229,7 +229,7 @@ func checkWindowFlags(c *cli.Context, command bool) error {
 }
 
 // windowTasks returns the tasks that the flags define, in the order in which they run.
-func (e *CLI) windowTasks(c *cli.Context, parameters, command []string) (tasks []fleet.WindowTask, _ error) {
+func windowTasks(env *kit.Env, c *cli.Context, parameters, command []string) (tasks []fleet.WindowTask, _ error) {
 	if opt.Patch.Get(c) || opt.Scan.Get(c) {
 		t, err := windowPatchTask(c)
 		if err != nil {
@@ -260,7 +260,7 @@ func (e *CLI) windowTasks(c *cli.Context, parameters, command []string) (tasks [
 	}
 
 	if len(command) > 0 || sending.Opt.Script.IsSet(c) {
-		script, err := sending.On(e.Env).ScriptToRun(kit.WithArgs(c, command), run.Options{})
+		script, err := sending.ScriptToRun(env, kit.WithArgs(c, command), run.Options{})
 		if err != nil {
 			return nil, err
 		}
@@ -338,8 +338,8 @@ func windowPatchTask(c *cli.Context) (t fleet.WindowTask, _ error) {
 	return t, nil
 }
 
-func (e *CLI) windowPut(c *cli.Context) error {
-	in, err := e.readWindow(c)
+func windowPut(env *kit.Env, c *cli.Context) error {
+	in, err := readWindow(env, c)
 	if err != nil {
 		return err
 	}
@@ -351,39 +351,39 @@ func (e *CLI) windowPut(c *cli.Context) error {
 		return err
 	}
 
-	return e.Connected(func(c *cli.Context, api *client.Client) error {
-		done, err := e.storeWindow(c, api, in, cmp.Or(owner, in.Owner))
+	return env.WithClient(c, func(api *client.Client) error {
+		done, err := storeWindow(env, c, api, in, cmp.Or(owner, in.Owner))
 		if err != nil {
 			return in.Explain(err)
 		}
 
-		d, err := windows.Describe(c.Context, api, in.Name, e.Now())
+		d, err := windows.Describe(c.Context, api, in.Name, env.Now())
 		if err != nil {
-			e.Notes([]string{"the window is stored, but cannot be read back: " + err.Error()})
-			return stored.On(e.Env).PrintPut(c, []definitions.PutResult{done}, func(string) string { return "" })
+			env.Notes([]string{"the window is stored, but cannot be read back: " + err.Error()})
+			return stored.PrintPut(env, c, []definitions.PutResult{done}, func(string) string { return "" })
 		}
 		runsAs := func(string) string { return "runs as " + string(d.Owner) }
-		if err := stored.On(e.Env).PrintPut(c, []definitions.PutResult{done}, runsAs); err != nil {
+		if err := stored.PrintPut(env, c, []definitions.PutResult{done}, runsAs); err != nil {
 			return err
 		}
 		if kit.Opt.Output.Get(c) == kit.FormTable {
-			writePlan(e.Out, d)
+			writePlan(env.Out, d)
 		}
 
 		if d.Schedule == "" {
-			e.Notes([]string{"the window has no schedule; start it with: fleet window run " + d.Name})
+			env.Notes([]string{"the window has no schedule; start it with: fleet window run " + d.Name})
 		} else if d.ScheduleTimezone == "" && !strings.HasPrefix(d.Schedule, "rate") {
 			d.Warnings = append(d.Warnings, fleet.Warning{
 				Message: "the schedule has no time zone, so it is in UTC",
 				Remedy:  "set one with --timezone, or ScheduleTimezone in a file",
 			})
 		}
-		e.WarningLines(d.Warnings)
+		env.WarningLines(d.Warnings)
 		return nil
-	})(c)
+	})
 }
 
-func (e *CLI) storeWindow(c *cli.Context, api *client.Client, in stored.PutInput[fleet.Window], owner fleet.OperatorName) (none definitions.PutResult, err error) {
+func storeWindow(env *kit.Env, c *cli.Context, api *client.Client, in stored.PutInput[fleet.Window], owner fleet.OperatorName) (none definitions.PutResult, err error) {
 	var notes []string
 	if in.Content == nil {
 		// Only the owner changes, so the current content is stored again.
@@ -391,7 +391,7 @@ func (e *CLI) storeWindow(c *cli.Context, api *client.Client, in stored.PutInput
 	} else {
 		notes, err = windows.Resolve(c.Context, api, in.Content)
 	}
-	e.Notes(notes)
+	env.Notes(notes)
 	if err != nil {
 		return none, err
 	}
@@ -404,9 +404,9 @@ func (e *CLI) storeWindow(c *cli.Context, api *client.Client, in stored.PutInput
 		return none, err
 	}
 
-	e.WarningLines(associations.NewLinter(c.Context, api, definitions.Store(c.Context, api)).UnsafeTasks(in.Content))
+	env.WarningLines(associations.NewLinter(c.Context, api, definitions.Store(c.Context, api)).UnsafeTasks(in.Content))
 	if opt.Paused.Get(c) || in.Paused {
-		return windows.PutPaused(c.Context, api, in.Name, in.Content, owner, e.Now())
+		return windows.PutPaused(c.Context, api, in.Name, in.Content, owner, env.Now())
 	}
-	return windows.Put(c.Context, api, in.Name, in.Content, owner, e.Now())
+	return windows.Put(c.Context, api, in.Name, in.Content, owner, env.Now())
 }

@@ -16,7 +16,7 @@ import (
 	"fleet/node/operator/windows"
 )
 
-func (e *CLI) windowHistory(c *cli.Context, api *client.Client) error {
+func windowHistory(env *kit.Env, c *cli.Context, api *client.Client) error {
 	name := c.Args().First()
 	limit := opt.Limit.Get(c)
 	if limit < 0 {
@@ -28,11 +28,11 @@ func (e *CLI) windowHistory(c *cli.Context, api *client.Client) error {
 		return err
 	}
 	if len(runs) == 0 {
-		e.Notes([]string{"there are no runs yet"})
+		env.Notes([]string{"there are no runs yet"})
 	}
 
 	ids := operator.Map(runs, func(r fleet.ExecutionView) string { return r.ExecutionId })
-	return e.Print(c, kit.Result{Value: fleet.DescribeExecutionsResult{Executions: runs}, Names: ids, Table: func(w io.Writer) {
+	return env.Print(c, kit.Result{Value: fleet.DescribeExecutionsResult{Executions: runs}, Names: ids, Table: func(w io.Writer) {
 		t := kit.NewTable("WINDOW", "RUN", "TIME", "STATUS", "RESULT", "PERSON")
 		zone := sending.RunZones(c, api, name)
 		for _, r := range runs {
@@ -58,19 +58,19 @@ func runSource(r *fleet.ExecutionView) string {
 
 const MaxHostList = 60 // columns
 
-func (e *CLI) windowRun(c *cli.Context, api *client.Client) error {
+func windowRun(env *kit.Env, c *cli.Context, api *client.Client) error {
 	id, err := windows.Start(c.Context, api, c.Args().First(), opt.IgnoreFreeze.Get(c))
 	if err != nil {
 		return err
 	}
 	if sending.Opt.Detach.Get(c) {
-		return sending.On(e.Env).PrintStarted(c, id)
+		return sending.PrintStarted(env, c, id)
 	}
-	fmt.Fprintf(e.Err, "started run %.8s\n", kit.EscapeCell(id))
-	return sending.On(e.Env).FollowRun(c, api, id)
+	fmt.Fprintf(env.Err, "started run %.8s\n", kit.EscapeCell(id))
+	return sending.FollowRun(env, c, api, id)
 }
 
-func (e *CLI) windowAttach(c *cli.Context, api *client.Client) error {
+func windowAttach(env *kit.Env, c *cli.Context, api *client.Client) error {
 	name := c.Args().First()
 	run, err := windows.Current(c.Context, api, name)
 	if err != nil {
@@ -81,25 +81,25 @@ func (e *CLI) windowAttach(c *cli.Context, api *client.Client) error {
 	}
 
 	if run.Type == fleet.RunbookType {
-		return sending.On(e.Env).FollowRunbook(c, api, run.ExecutionId)
+		return sending.FollowRunbook(env, c, api, run.ExecutionId)
 	}
-	return sending.On(e.Env).FollowRun(c, api, run.ExecutionId)
+	return sending.FollowRun(env, c, api, run.ExecutionId)
 }
 
-func (e *CLI) windowStop(c *cli.Context, api *client.Client) error {
+func windowStop(env *kit.Env, c *cli.Context, api *client.Client) error {
 	id, err := windows.Stop(c.Context, api, c.Args().First())
 	if err != nil {
 		return err
 	}
 
 	if id == "" {
-		fmt.Fprintf(e.Err, "nothing to do: %s is not running\n", c.Args().First())
+		fmt.Fprintf(env.Err, "nothing to do: %s is not running\n", c.Args().First())
 	} else {
-		e.noteStopping(id)
+		noteStopping(env, id)
 	}
 	return nil
 }
 
-func (e *CLI) noteStopping(id string) {
-	fmt.Fprintf(e.Err, "stopping run %.8[1]s: hosts that have started finish their task, and no others start\nwait for it with: fleet window attach %.8[1]s\n", kit.EscapeCell(id))
+func noteStopping(env *kit.Env, id string) {
+	fmt.Fprintf(env.Err, "stopping run %.8[1]s: hosts that have started finish their task, and no others start\nwait for it with: fleet window attach %.8[1]s\n", kit.EscapeCell(id))
 }
