@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node"
+	"fleet/node/cli/hostconfig"
 	"fleet/node/cli/kit"
 	"fleet/node/cluster/enrol"
 	"fleet/node/feature/rendezvous"
@@ -63,8 +64,8 @@ Example:
 Exit codes: 0 stopped or ready, 1 failed, 3 no quorum, 64 usage error`,
 		Flags: kit.Flags([]cli.Flag{
 			opt.Service.Define("install and start the service, or restart it if it is running"),
-			opt.Force.Define("with --service: " + replaceUsage),
-		}, hostFlags()),
+			hostconfig.Opt.Force.Define("with --service: " + replaceUsage),
+		}, hostconfig.Flags()),
 	}, 0, 0, agent)
 }
 
@@ -75,7 +76,7 @@ func agent(env *kit.Env, c *cli.Context) error {
 
 	// Load the configuration under supervision, so that errors reach the service manager's log.
 	return service.Supervised(c.Context, env.Getenv, func(ctx context.Context, notify *service.Notifier) error {
-		cfg, err := HostConfig(env, c)
+		cfg, err := hostconfig.Load(env, c)
 		if err != nil {
 			return err
 		}
@@ -85,7 +86,7 @@ func agent(env *kit.Env, c *cli.Context) error {
 
 // installService installs and starts the service of an enrolled host, or restarts it.
 func installService(env *kit.Env, c *cli.Context) error {
-	cfg, err := HostConfig(env, c)
+	cfg, err := hostconfig.Load(env, c)
 	if err != nil {
 		return err
 	}
@@ -96,7 +97,7 @@ func installService(env *kit.Env, c *cli.Context) error {
 		return err
 	}
 
-	plan, err := PlanService(env, c, cfg)
+	plan, err := hostconfig.PlanService(env, c, cfg)
 	if err != nil {
 		return err
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/hostconfig"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator/doctor"
@@ -28,8 +29,8 @@ Example:
 Exit codes: 0 success, 1 failed, 4 not root, 64 usage error`,
 		Flags: []cli.Flag{
 			opt.File.Define("write the bundle to a new `FILE` (default fleet-HOST-TIME.tar.gz)", "o"),
-			opt.Config.Define("host configuration `FILE`"),
-			opt.DataDir.Define("data directory `DIR` (default: from the configuration)"),
+			hostconfig.Opt.Config.Define("host configuration `FILE`"),
+			hostconfig.Opt.DataDir.Define("data directory `DIR` (default: from the configuration)"),
 		},
 	}, 0, 0, func(env *kit.Env, c *cli.Context) error {
 		b := doctor.Collect(c.Context, bundleOptions(env, c))
@@ -64,8 +65,8 @@ func bundleOptions(env *kit.Env, c *cli.Context) doctor.BundleOptions {
 		},
 	}
 
-	o.Sources.File, _ = configFile(env, c) // without a working directory, there is no file to read
-	if dir, err := filepath.Abs(opt.DataDir.Get(c)); err == nil && opt.DataDir.Get(c) != "" {
+	o.Sources.File, _ = hostconfig.File(env, c) // without a working directory, there is no file to read
+	if dir, err := filepath.Abs(hostconfig.Opt.DataDir.Get(c)); err == nil && hostconfig.Opt.DataDir.Get(c) != "" {
 		o.Sources.Flags["data-dir"] = dir
 	}
 	return o

@@ -6,6 +6,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/hostconfig"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator"
@@ -31,7 +32,7 @@ Examples:
   fleet config show --config ./fleet.yaml -o json
 
 Exit codes: 0 success, 1 invalid value or unreadable file, 64 usage error`,
-				Flags: kit.Flags(kit.OutputFlag(), hostFlags()),
+				Flags: kit.Flags(kit.OutputFlag(), hostconfig.Flags()),
 			}, 0, 0, kit.FormChecked(configShow)),
 		},
 	}
@@ -48,7 +49,7 @@ type configResult struct {
 }
 
 func configShow(env *kit.Env, c *cli.Context) error {
-	sources, err := configSources(env, c)
+	sources, err := hostconfig.Sources(env, c)
 	if err != nil {
 		return err
 	}

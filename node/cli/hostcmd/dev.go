@@ -11,6 +11,7 @@ import (
 	"filippo.io/age"
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/hostconfig"
 	"fleet/node/cli/kit"
 	"fleet/node/devfleet"
 	"fleet/node/lib/private"
@@ -43,7 +44,7 @@ Exit codes: 0 stopped, 1 failed, 64 usage error`,
 			opt.Nodes.Default(3).Define("run `N` hosts, 1 to 1000 (default 3)"),
 			opt.Quorum.Define("make `N` hosts voters: 1, 3 or 5 (default 3, or 1 with fewer than 3 hosts)"),
 			opt.Dir.Define("new `DIR` for all files (default: a temporary directory)"),
-			opt.LogLevel.Default("error").Define("debug, info, warn or error (default error)"),
+			hostconfig.Opt.LogLevel.Default("error").Define("debug, info, warn or error (default error)"),
 		},
 	}, 0, 0, dev)
 }
@@ -58,8 +59,8 @@ func dev(env *kit.Env, c *cli.Context) (err error) {
 	}
 
 	var level slog.Level
-	if err := level.UnmarshalText([]byte(opt.LogLevel.Get(c))); err != nil {
-		return kit.UnknownValue("--log-level", opt.LogLevel.Get(c), "debug", "info", "warn", "error")
+	if err := level.UnmarshalText([]byte(hostconfig.Opt.LogLevel.Get(c))); err != nil {
+		return kit.UnknownValue("--log-level", hostconfig.Opt.LogLevel.Get(c), "debug", "info", "warn", "error")
 	}
 
 	dir := opt.Dir.Get(c)

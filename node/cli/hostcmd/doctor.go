@@ -11,6 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/hostconfig"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -41,12 +42,12 @@ Examples:
   fleet doctor 10.0.0.5:7790
 
 Exit codes: 0 no problems, 1 problem found, 64 usage error`,
-		Flags: kit.Flags(kit.OutputFlag(), hostFlags(), kit.ContextFlags()),
+		Flags: kit.Flags(kit.OutputFlag(), hostconfig.Flags(), kit.ContextFlags()),
 	}, 0, -1, kit.FormChecked(runDoctor))
 }
 
 func runDoctor(env *kit.Env, c *cli.Context) error {
-	cfg, err := HostConfig(env, c)
+	cfg, err := hostconfig.Load(env, c)
 	if err != nil {
 		return err
 	}
@@ -92,7 +93,7 @@ func diagnosesClient(env *kit.Env, c *cli.Context) bool {
 	}
 
 	// An address or a host setting asks whether this machine could join.
-	if c.Args().Present() || kit.AnySet(c, opt.Config, opt.DataDir, opt.Listen, opt.Advertise, kit.Opt.Socket) {
+	if c.Args().Present() || kit.AnySet(c, hostconfig.Opt.Config, hostconfig.Opt.DataDir, hostconfig.Opt.Listen, hostconfig.Opt.Advertise, kit.Opt.Socket) {
 		return false
 	}
 	if env.EnrolledHere(c.Context) {

@@ -4,11 +4,11 @@ import (
 	"context"
 	"fmt"
 	"path/filepath"
-	"strings"
 
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/hostconfig"
 	"fleet/node/cli/kit"
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
@@ -18,20 +18,6 @@ import (
 	"fleet/node/system/service"
 )
 
-// hostFlags returns the flags that override the host configuration.
-func hostFlags() []cli.Flag {
-	return []cli.Flag{
-		opt.Config.Define("configuration `FILE` (default " + config.DefaultFile + ", if it exists)"),
-		opt.DataDir.Define("data directory `DIR` for keys, journal and replicated state (default " + config.DefaultDataDir + ")"),
-		opt.Listen.Define("`ADDRESS:PORT` to listen on, TCP and UDP (default :7790)"),
-		opt.Advertise.Define("`IP:PORT` at which other hosts reach this one (default: detected from the route)"),
-		kit.Opt.Socket.Define("`PATH` of the local socket (default " + config.DefaultSocket + ", or inside a non-default data directory)"),
-		opt.LogLevel.Define("debug, info, warn or error (default info)"),
-		opt.LogFormat.Define("text or json (default text)"),
-		opt.DiskBudget.Define("total `SIZE` of command output and history, journal, recordings and inventory, but not the Raft log (default 1GiB)"),
-	}
-}
-
 // replaceUsage is the usage text of --force.
 var replaceUsage = "overwrite a newer binary in " + filepath.Dir(service.InstallPath) + " and a service file that fleet did not write"
 
@@ -40,7 +26,7 @@ func enrolFlags() []cli.Flag {
 	return []cli.Flag{
 		opt.Foreground.Define("run the agent in this terminal or container instead of as a service"),
 		opt.EnrollOnly.Define("enroll without starting the agent; start it later with \"fleet agent\""),
-		opt.Force.Define(replaceUsage),
+		hostconfig.Opt.Force.Define(replaceUsage),
 	}
 }
 
@@ -54,13 +40,13 @@ func checkService(env *kit.Env, c *cli.Context, cfg *config.Config) (*setup.Plan
 	case foreground || enrollOnly:
 		return nil, nil
 	}
-	return PlanService(env, c, cfg)
+	return hostconfig.PlanService(env, c, cfg)
 }
 
 // resume completes init or join on a host that is already enrolled. An earlier run may have
 // been interrupted, or the same command may run at every start.
 func resume(env *kit.Env, c *cli.Context, cfg *config.Config, f *enrol.Fleet) error {
-	name := opt.NodeName.Get(c)
+	name := hostconfig.Opt.NodeName.Get(c)
 	nameDiffers := name != "" && name != f.NodeName
 	if nameDiffers && enrol.Moved(cfg.DataDir, env.Now()) {
 		return fleet.Errorf(fleet.Conflict, "%s was not enrolled: %s has the identity of %s, from another machine",
@@ -119,7 +105,7 @@ func printLocations(env *kit.Env, cfg *config.Config, p *setup.Plan) {
 
 func startHint(env *kit.Env, c *cli.Context, cfg *config.Config) {
 	if opt.EnrollOnly.Get(c) {
-		fmt.Fprintf(env.Out, "start it    %s\n", AgentHint(c, cfg))
+		fmt.Fprintf(env.Out, "start it    %s\n", hostconfig.AgentHint(c, cfg))
 	}
 }
 
@@ -134,62 +120,4 @@ func startAfterEnroll(env *kit.Env, c *cli.Context, cfg *config.Config, p *setup
 		return nil
 	}
 	return runAgent(c.Context, env, cfg, service.NewNotifier(env.Getenv))
-}
-
-// HostConfig reads the configuration of this host.
-func HostConfig(env *kit.Env, c *cli.Context) (*config.Config, error) {
-	sources, err := configSources(env, c)
-	if err != nil {
-		return nil, err
-	}
-	return config.Load(sources)
-}
-
-// configSources returns the file, environment and flags that configure this host.
-func configSources(env *kit.Env, c *cli.Context) (config.Sources, error) {
-	given := map[string]string{}
-	overrides := kit.FlagNames(opt.NodeName, opt.DataDir, opt.Listen, opt.Advertise, kit.Opt.Socket,
-		opt.LogLevel, opt.LogFormat, opt.DiskBudget)
-	for _, name := range overrides {
-		if c.IsSet(name) {
-			given[name] = c.String(name)
-		}
-	}
-
-	for _, name := range []string{"data-dir", "socket"} {
-		if given[name] == "" {
-			continue
-		}
-		abs, err := filepath.Abs(given[name])
-		if err != nil {
-			return config.Sources{}, fmt.Errorf("--%s: %w", name, err)
-		}
-		given[name] = abs
-	}
-
-	return config.Sources{
-		File:         kit.FirstOf(opt.Config.Get(c), env.Getenv("FLEET_CONFIG"), config.DefaultFile),
-		FileRequired: opt.Config.Get(c) != "",
-		Getenv:       env.Getenv,
-		Flags:        given,
-	}, nil
-}
-
-// AgentHint returns the command line that runs the agent with this configuration.
-func AgentHint(c *cli.Context, cfg *config.Config) string {
-	flags := []struct{ name, value string }{
-		{"config", opt.Config.Get(c)},
-		{"data-dir", cfg.DataDir},
-		{"listen", cfg.Listen},
-		{"advertise", cfg.Advertise},
-		{"socket", cfg.Socket},
-	}
-
-	words := []string{"fleet", "agent"}
-	for _, flag := range flags {
-		if c.IsSet(flag.name) {
-			words = append(words, "--"+flag.name, flag.value)
-		}
-	}
-	return strings.Join(words, " ")
 }

@@ -13,7 +13,7 @@ var opt = kit.Bind[struct {
 
 	SignatureList kit.List `flag:"signature"`
 
-	ActivationID, Advertise, Component, Config, DataDir, Dir, DiskBudget, File, For      kit.String
-	HealthyWithin, Key, Listen, LogFormat, LogLevel, Name, NodeName, Operator, Signature kit.String
-	TokenFile, WaitForCommands                                                           kit.String
+	ActivationID, Component, Dir, File, For       kit.String
+	HealthyWithin, Key, Name, Operator, Signature kit.String
+	TokenFile, WaitForCommands                    kit.String
 }]()

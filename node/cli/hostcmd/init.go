@@ -10,6 +10,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/hostconfig"
 	"fleet/node/cli/kit"
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
@@ -38,10 +39,10 @@ Exit codes: 0 success, 1 failed, 3 no quorum, 64 usage error`,
 			opt.Name.Define("`NAME` of the fleet"),
 			kit.Opt.RootKey.Define("write the root key to a new `FILE`, outside the data directory"),
 			opt.Passphrase.Define("encrypt the root key with a passphrase, prompted for or read from the file named by FLEET_ROOT_PASSPHRASE_FILE"),
-			opt.NodeName.Define("`NAME` of this host (default: the system's host name)"),
+			hostconfig.Opt.NodeName.Define("`NAME` of this host (default: the system's host name)"),
 			opt.Operator.Define("`NAME` of the first operator (default: user@host)"),
 			kit.Opt.Credential.Define("write the operator's credential to a new `FILE` (default ~/.config/fleet/NAME)"),
-		}, enrolFlags(), hostFlags()),
+		}, enrolFlags(), hostconfig.Flags()),
 	}, 0, 0, initFleet)
 }
 
@@ -50,7 +51,7 @@ func initFleet(env *kit.Env, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	cfg, err := HostConfig(env, c)
+	cfg, err := hostconfig.Load(env, c)
 	if err != nil {
 		return err
 	}

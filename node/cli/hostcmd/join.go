@@ -14,6 +14,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/hostconfig"
 	"fleet/node/cli/kit"
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
@@ -63,8 +64,8 @@ Exit codes: 0 success, 1 failed, 3 no quorum, 4 permission denied, 64 usage erro
 			opt.TokenFile.Define("`FILE` with the join token from \"fleet activation create\"; - reads stdin"),
 			opt.ActivationID.Define("`ID` of an activation from the SSM API; the token is then its activation code"),
 			opt.Rejoin.Define("reconnect this previously enrolled host; arguments are addresses (HOST:PORT) of hosts in its fleet"),
-			opt.NodeName.Define("`NAME` of this host (default: from the activation, or the system's host name)"),
-		}, enrolFlags(), hostFlags()),
+			hostconfig.Opt.NodeName.Define("`NAME` of this host (default: from the activation, or the system's host name)"),
+		}, enrolFlags(), hostconfig.Flags()),
 	}, 0, -1, join)
 }
 
@@ -75,7 +76,7 @@ func join(env *kit.Env, c *cli.Context) error {
 	if c.Args().Present() {
 		return joinArgumentError(c.Args())
 	}
-	cfg, err := HostConfig(env, c)
+	cfg, err := hostconfig.Load(env, c)
 	if err != nil {
 		return err
 	}
@@ -274,7 +275,7 @@ func wasRemoved(ctx context.Context, env *kit.Env, cfg *config.Config, token ide
 // rejoin reconnects a host that lost contact with its fleet, because addresses changed or its
 // certificate expired while it was offline.
 func rejoin(env *kit.Env, c *cli.Context) error {
-	if opt.TokenFile.IsSet(c) || opt.NodeName.IsSet(c) {
+	if opt.TokenFile.IsSet(c) || hostconfig.Opt.NodeName.IsSet(c) {
 		return kit.Usagef("--token-file and --node-name cannot be used with --rejoin, which keeps the host's key and name").
 			WithHint("to join as a new host, use an empty --data-dir and run: fleet join --token-file FILE")
 	}
@@ -286,7 +287,7 @@ func rejoin(env *kit.Env, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	cfg, err := HostConfig(env, c)
+	cfg, err := hostconfig.Load(env, c)
 	if err != nil {
 		return err
 	}
@@ -337,7 +338,7 @@ func rejoin(env *kit.Env, c *cli.Context) error {
 		return runAgent(c.Context, env, cfg, service.NewNotifier(env.Getenv))
 	}
 	if _, err := env.Local(c).Status(c.Context); err != nil { // a running agent reconnects automatically
-		fmt.Fprintf(env.Out, "start  %s\n", AgentHint(c, cfg))
+		fmt.Fprintf(env.Out, "start  %s\n", hostconfig.AgentHint(c, cfg))
 	}
 	return nil
 }

@@ -314,23 +314,11 @@ func diskText(d fleet.DiskState) string {
 	return text
 }
 
-// LastBackup returns the time of the newest successful backup, and how many voters report no problem.
-func LastBackup(s fleet.BackupScheduleView) (last fleet.Instant, healthy string) {
-	n := 0
-	for _, v := range s.Voters {
-		last = max(last, v.Last)
-		if v.Problem == "" {
-			n++
-		}
-	}
-	return last, fmt.Sprintf("%d of %d voters", n, len(s.Voters))
-}
-
 // lastBackups summarizes the latest backup of each schedule in one line.
 func lastBackups(env *kit.Env, all []fleet.BackupScheduleView) string {
 	var text []string
 	for _, s := range all {
-		last, healthy := LastBackup(s)
+		last, healthy := kit.LastBackup(s)
 		when := kit.FirstOf(kit.Date(last), "none yet")
 		text = append(text, fmt.Sprintf(env.Wording("%s %s, well on %s", "%s %s, healthy on %s"), s.Name, when, healthy))
 	}

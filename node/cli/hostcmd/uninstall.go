@@ -5,6 +5,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/hostconfig"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator"
@@ -34,7 +35,7 @@ Exit codes: 0 success, 1 failed, 4 not root, 64 usage error`,
 			opt.Purge.Define("also remove the configuration and fleet's files in the data directory, including this host's keys"),
 			kit.Opt.Yes.Define("skip the confirmation prompt", "y"),
 			opt.Force.Define("uninstall even if this host is a voter, leaving one fewer reachable voter"),
-			opt.Config.Define("host configuration `FILE` (default: the one the service uses)"),
+			hostconfig.Opt.Config.Define("host configuration `FILE` (default: the one the service uses)"),
 		},
 	}, 0, 0, uninstall)
 }
@@ -49,8 +50,8 @@ func uninstall(env *kit.Env, c *cli.Context) error {
 	}
 
 	sources := config.Sources{
-		File:         kit.FirstOf(opt.Config.Get(c), env.Getenv("FLEET_CONFIG")),
-		FileRequired: opt.Config.Get(c) != "",
+		File:         kit.FirstOf(hostconfig.Opt.Config.Get(c), env.Getenv("FLEET_CONFIG")),
+		FileRequired: hostconfig.Opt.Config.Get(c) != "",
 		Getenv:       env.Getenv,
 	}
 	r, err := setup.PlanRemoval(c.Context, manager, sources, opt.Purge.Get(c))

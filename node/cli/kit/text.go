@@ -115,3 +115,15 @@ func WriteHosts(w io.Writer, nodes []fleet.NodeView) {
 }
 
 func ShortRunID(r *fleet.ExecutionView) string { return fmt.Sprintf("%.8s", r.ExecutionId) }
+
+// LastBackup returns the time of the newest successful backup, and how many voters report no problem.
+func LastBackup(s fleet.BackupScheduleView) (last fleet.Instant, healthy string) {
+	n := 0
+	for _, v := range s.Voters {
+		last = max(last, v.Last)
+		if v.Problem == "" {
+			n++
+		}
+	}
+	return last, fmt.Sprintf("%d of %d voters", n, len(s.Voters))
+}

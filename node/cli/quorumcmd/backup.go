@@ -12,7 +12,7 @@ import (
 	"filippo.io/age"
 	"github.com/urfave/cli/v2"
 
-	"fleet/node/cli/hostcmd"
+	"fleet/node/cli/hostconfig"
 	"fleet/node/cli/kit"
 	"fleet/node/cluster/backup"
 	"fleet/node/cluster/enrol"
@@ -110,8 +110,8 @@ func backupKeygen(env *kit.Env, c *cli.Context) error {
 // dataDirFlags name the data directory of this host.
 func dataDirFlags() []cli.Flag {
 	return []cli.Flag{
-		opt.Config.Define("configuration `FILE` to use instead of " + config.DefaultFile),
-		opt.DataDir.Define("data directory `DIR` (default: from the configuration)"),
+		hostconfig.Opt.Config.Define("configuration `FILE` to use instead of " + config.DefaultFile),
+		hostconfig.Opt.DataDir.Define("data directory `DIR` (default: from the configuration)"),
 	}
 }
 
@@ -212,7 +212,7 @@ func backupCreate(env *kit.Env, c *cli.Context) error {
 	}
 	var keys map[string][]byte
 	if opt.WithKeys.Get(c) {
-		cfg, err := hostcmd.HostConfig(env, c)
+		cfg, err := hostconfig.Load(env, c)
 		if err != nil {
 			return err
 		}

@@ -9,7 +9,6 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
-	"fleet/node/cli/hostcmd"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator"
@@ -105,7 +104,7 @@ func backupScheduleLs(env *kit.Env, c *cli.Context) error {
 
 		t := kit.NewTable(head...)
 		for _, s := range all.Schedules {
-			last, healthy := hostcmd.LastBackup(s)
+			last, healthy := kit.LastBackup(s)
 			row := []string{string(s.Name), scheduleText(s), kit.Date(last), kit.Date(s.Next), fmt.Sprint(s.Keep), s.Directory, healthy}
 			if showOwner {
 				row = append(row, string(s.Owner))

@@ -11,7 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
-	"fleet/node/cli/hostcmd"
+	"fleet/node/cli/hostconfig"
 	"fleet/node/cli/kit"
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
@@ -103,8 +103,8 @@ Examples:
 				Flags: kit.Flags([]cli.Flag{
 					kit.RootKeyFlag(),
 					opt.Here.Define("renew the certificates in this host's data directory, without contacting the fleet"),
-					opt.Config.Define("configuration `FILE` to use instead of " + config.DefaultFile + ", for --here"),
-					opt.DataDir.Define("data directory `DIR`, for --here (default: from the configuration)"),
+					hostconfig.Opt.Config.Define("configuration `FILE` to use instead of " + config.DefaultFile + ", for --here"),
+					hostconfig.Opt.DataDir.Define("data directory `DIR`, for --here (default: from the configuration)"),
 				}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 			}, 0, -1, quorumRenew),
 			quorumRecoverCommand(env),
@@ -333,7 +333,7 @@ func quorumRenew(env *kit.Env, c *cli.Context) error {
 	if opt.Here.Get(c) {
 		return renewHere(env, c)
 	}
-	if opt.DataDir.IsSet(c) || opt.Config.IsSet(c) {
+	if hostconfig.Opt.DataDir.IsSet(c) || hostconfig.Opt.Config.IsSet(c) {
 		return kit.Usagef("--data-dir and --config require --here")
 	}
 
@@ -351,7 +351,7 @@ func renewHere(env *kit.Env, c *cli.Context) error {
 	if c.Args().Present() {
 		return kit.Usagef("--here applies to this host and takes no NODE")
 	}
-	cfg, err := hostcmd.HostConfig(env, c)
+	cfg, err := hostconfig.Load(env, c)
 	if err != nil {
 		return err
 	}
@@ -365,7 +365,7 @@ func renewHere(env *kit.Env, c *cli.Context) error {
 		return err
 	}
 	fmt.Fprintf(env.Out, "certificates until %s\n", until.UTC().Format(time.DateOnly))
-	fmt.Fprintf(env.Out, "start  %s\n", hostcmd.AgentHint(c, cfg))
+	fmt.Fprintf(env.Out, "start  %s\n", hostconfig.AgentHint(c, cfg))
 	return nil
 }
 

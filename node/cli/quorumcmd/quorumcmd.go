@@ -12,5 +12,5 @@ var opt = kit.Bind[struct {
 
 	Recipient kit.List
 
-	AgentFile, Config, DataDir, Directory, NewRootKey, RecipientsFile, Schedule, Timezone kit.String
+	AgentFile, Directory, NewRootKey, RecipientsFile, Schedule, Timezone kit.String
 }]()

@@ -11,7 +11,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"fleet/node/cli/hostcmd"
+	"fleet/node/cli/hostconfig"
 	"fleet/node/cli/kit"
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
@@ -117,7 +117,7 @@ func localAccount(env *kit.Env) string {
 }
 
 func quorumRecover(env *kit.Env, c *cli.Context) error {
-	cfg, err := hostcmd.HostConfig(env, c)
+	cfg, err := hostconfig.Load(env, c)
 	if err != nil {
 		return err
 	}
@@ -151,8 +151,8 @@ func printRecovered(env *kit.Env, c *cli.Context, cfg *config.Config, file *iden
 	env.WarningLines(voters.NoteTrust(file, done.TrustVersion))
 
 	// Suggest --service only if the agent is likely to run as a service.
-	start := hostcmd.AgentHint(c, cfg)
-	if _, err := hostcmd.PlanService(env, c, cfg); err == nil && !opt.DataDir.IsSet(c) {
+	start := hostconfig.AgentHint(c, cfg)
+	if _, err := hostconfig.PlanService(env, c, cfg); err == nil && !hostconfig.Opt.DataDir.IsSet(c) {
 		start += " --service"
 	}
 

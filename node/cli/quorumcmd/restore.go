@@ -10,7 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
-	"fleet/node/cli/hostcmd"
+	"fleet/node/cli/hostconfig"
 	"fleet/node/cli/kit"
 	"fleet/node/cluster/backup"
 	"fleet/node/cluster/enrol"
@@ -61,7 +61,7 @@ Exit codes: 0 success, 1 failed and the fleet is unchanged,
 }
 
 func backupRestore(env *kit.Env, c *cli.Context) error {
-	cfg, err := hostcmd.HostConfig(env, c)
+	cfg, err := hostconfig.Load(env, c)
 	if err != nil {
 		return err
 	}

@@ -11,7 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
-	"fleet/node/cli/hostcmd"
+	"fleet/node/cli/hostconfig"
 	"fleet/node/cli/kit"
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
@@ -138,7 +138,7 @@ func changingRootKey(action func(*kit.Env, *cli.Context, *rootkeys.Change) (chan
 		}
 
 		// Skip this check if the user cannot read the host's configuration.
-		if cfg, err := hostcmd.HostConfig(env, c); err == nil {
+		if cfg, err := hostconfig.Load(env, c); err == nil {
 			if err := enrol.CheckRootKeyPath(cfg.DataDir, path); err != nil {
 				return err
 			}
