@@ -3,13 +3,12 @@ package accesscmd
 import (
 	"fmt"
 	"io"
-	"maps"
-	"slices"
 	"strings"
 
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/accessterms"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/sending"
 	"fleet/node/fleet"
@@ -92,7 +91,7 @@ func accessCheck(env *kit.Env, c *cli.Context) error {
 			fmt.Fprintln(w, verdict)
 			pairs := []string{"operator", string(a.Operator), "reason", a.Reason}
 			if a.Rule != nil {
-				pairs = append(pairs, "rule", a.Role+": "+RuleSummary(a.Rule))
+				pairs = append(pairs, "rule", a.Role+": "+accessterms.RuleSummary(a.Rule))
 			}
 			kit.Properties(w, pairs...)
 		}})
@@ -101,40 +100,4 @@ func accessCheck(env *kit.Env, c *cli.Context) error {
 		}
 		return err
 	})
-}
-
-// RuleSummary describes a rule of a role on one line.
-func RuleSummary(r *fleet.AccessRule) string {
-	var labels, documents []string
-	if len(r.Labels) > 0 {
-		labels = append(labels, kit.LabelText(r.Labels))
-	}
-	if r.Voters {
-		labels = append(labels, "(including voters)")
-	}
-
-	for _, d := range r.Documents {
-		var parameters []string
-		for _, name := range slices.Sorted(maps.Keys(d.Parameters)) {
-			if values := d.Parameters[name]; len(values) > 0 {
-				name += "=" + strings.Join(values, "|")
-			}
-			parameters = append(parameters, name)
-		}
-		documents = append(documents, fmt.Sprintf("%s (%s)", d.Name, kit.FirstOf(strings.Join(parameters, " "), "no parameters")))
-	}
-
-	text := GrantText(r.Operations)
-	limit := func(what string, values []string) {
-		if len(values) > 0 {
-			text += "; " + what + " " + strings.Join(values, " ")
-		}
-	}
-	limit("hosts", labels)
-	limit("documents", documents)
-	limit("accounts", r.Accounts)
-	limit("paths", r.Paths)
-	limit("name prefixes", r.Prefixes)
-	limit("only tunnels to", r.Tunnels)
-	return text
 }

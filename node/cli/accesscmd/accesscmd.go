@@ -5,11 +5,11 @@ import "fleet/node/cli/kit"
 
 // opt has the flags of this package.
 var opt = kit.Bind[struct {
-	Admin, Former, KillAtExpiry, NoApprovers, Refresh, Service, Show, Voters kit.Bool
+	Former, KillAtExpiry, NoApprovers, Refresh, Service, Show, Voters kit.Bool
 
 	Approvals kit.Int
 
-	Approver, May, Parameter, Path, Prefix, Role kit.List
+	Approver, May, Parameter, Path, Prefix kit.List
 
 	AccountList kit.List `flag:"account"`
 
@@ -17,5 +17,5 @@ var opt = kit.Bind[struct {
 
 	DocumentList kit.List `flag:"document"`
 
-	Account, Comment, Description, Digest, File, From, Key, MaxDuration, New, Parent, Tunnel kit.String
+	Account, Comment, Description, Digest, File, From, Key, MaxDuration, New, Tunnel kit.String
 }]()

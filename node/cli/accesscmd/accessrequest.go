@@ -12,6 +12,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/accessterms"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/sending"
 	"fleet/node/fleet"
@@ -174,7 +175,7 @@ func accessRequest(env *kit.Env, c *cli.Context) error {
 	}
 
 	return env.Print(c, kit.Result{Value: fleet.CreateLeaseResult{Lease: *l}, Names: []string{string(l.Name)}, Table: func(w io.Writer) {
-		fmt.Fprintln(w, kit.EscapeCell(fmt.Sprintf("lease %s %s, until %s", l.Name, HeldText(l.May, l.Roles), kit.Date(l.Until))))
+		fmt.Fprintln(w, kit.EscapeCell(fmt.Sprintf("lease %s %s, until %s", l.Name, accessterms.HeldText(l.May, l.Roles), kit.Date(l.Until))))
 		fmt.Fprintln(w, kit.EscapeCell("use it with "+flag))
 	}})
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/accessterms"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/stored"
 	"fleet/node/fleet"
@@ -52,7 +53,7 @@ Examples:
 				Flags: kit.Flags([]cli.Flag{
 					opt.Key.Define("`PUBLICKEY` printed by \"fleet login\", or an OpenSSH Ed25519 public key or .pub file"),
 					opt.New.Define("generate a key and write the credential to `FILE`, or to stdout for -"),
-				}, LeaseFlags(), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+				}, accessterms.LeaseFlags(), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 			}, 1, 1, leaseCreate),
 			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list leases",
@@ -94,41 +95,9 @@ Example:
 	}
 }
 
-// LeaseFlags returns the flags that LeaseTerms reads.
-func LeaseFlags() []cli.Flag {
-	return append(PermissionFlags("expire at `DATE`: exactly after a duration such as 15m or 30d, at a time, or at the end of a day (required)"),
-		opt.Parent.Define("make it depend on the service account `OPERATOR` instead of you"))
-}
-
-// LeaseTerms reads the name, permissions and expiry of a new lease.
-func LeaseTerms(env *kit.Env, c *cli.Context) (req fleet.CreateLeaseRequest, err error) {
-	req.Name = c.Args().First()
-	req.Parent = opt.Parent.Get(c)
-	if _, err := fleet.ParseOperatorName(req.Parent); err != nil && opt.Parent.IsSet(c) {
-		return req, kit.Usagef("--parent: %s", err)
-	}
-	if _, err := fleet.ParseOperatorName(req.Name); err != nil {
-		return req, kit.Usagef("%s", err)
-	}
-
-	req.May, req.Roles, err = permissionOptions(c)
-	if err != nil {
-		return req, err
-	}
-	switch {
-	case len(req.May)+len(req.Roles) == 0:
-		return req, kit.Usagef("no permissions specified for %s", req.Name).WithHint("use --role NAME or --may OPERATION,...")
-	case !kit.Opt.Until.IsSet(c):
-		return req, kit.Usagef("--until is required").WithHint("for example --until 1h")
-	}
-
-	req.Until, err = kit.UntilFlag(c, env.Now())
-	return req, err
-}
-
 // leaseRequest reads the arguments of "lease create".
 func leaseRequest(env *kit.Env, c *cli.Context) (req fleet.CreateLeaseRequest, err error) {
-	if req, err = LeaseTerms(env, c); err != nil {
+	if req, err = accessterms.ReadLease(env, c); err != nil {
 		return req, err
 	}
 	if opt.New.Get(c) == "-" && kit.Opt.Output.IsSet(c) {
@@ -165,7 +134,7 @@ func leaseCreate(env *kit.Env, c *cli.Context) error {
 	}
 
 	l := made.Lease
-	summary := fmt.Sprintf("lease %s %s, until %s", l.Name, HeldText(l.May, l.Roles), kit.Date(l.Until))
+	summary := fmt.Sprintf("lease %s %s, until %s", l.Name, accessterms.HeldText(l.May, l.Roles), kit.Date(l.Until))
 	if credential != nil {
 		env.Say(summary)
 		_, err := fmt.Fprintf(env.Out, "%s\n", credential)
@@ -195,7 +164,7 @@ func leaseLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 	for _, l := range all {
 		row := []string{
 			string(l.Name), l.Status, kit.Date(l.Until), string(l.Parent),
-			strings.Join(l.Roles, " "), GrantText(l.May), fmt.Sprintf("%.8s", l.Request),
+			strings.Join(l.Roles, " "), accessterms.GrantText(l.May), fmt.Sprintf("%.8s", l.Request),
 		}
 		if showLogins {
 			login := cmp.Or(l.Login, &fleet.Login{})
@@ -219,9 +188,9 @@ func leaseShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 			"status", l.Status,
 			"reason", l.Reason,
 			"roles", strings.Join(l.Roles, " "),
-			"may", GrantText(l.May),
+			"may", accessterms.GrantText(l.May),
 		}
-		pairs = append(pairs, OriginRows(l.Parent, l.Login)...)
+		pairs = append(pairs, accessterms.OriginRows(l.Parent, l.Login)...)
 		pairs = append(pairs,
 			"created by", string(l.Creator),
 			"request", l.Request,
@@ -230,18 +199,6 @@ func leaseShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 			"key", l.Key)
 		kit.Properties(w, pairs...)
 	}})
-}
-
-// OriginRows are the properties that say where a lease came from. login may be nil.
-func OriginRows(parent fleet.OperatorName, login *fleet.Login) []string {
-	if login == nil {
-		return []string{"parent", string(parent)}
-	}
-	rows := []string{"provider", login.Provider, "user", login.User, "subject", login.Subject}
-	if !strings.HasPrefix(string(parent), fleet.ProviderPrefix) {
-		rows = append(rows, "parent", string(parent))
-	}
-	return rows
 }
 
 // LeaseRm tries every name, so that a typo does not leave the other leases active.

@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/accessterms"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -101,7 +102,7 @@ Exit codes: 0 success or no change needed, 1 request failed, 3 no quorum,
 					opt.Key.Define("`PUBLICKEY` printed by \"fleet login\", or an OpenSSH Ed25519 public key or .pub file"),
 					opt.New.Define("generate a key and write the credential to a new `FILE`"),
 					opt.Service.Define("add a service account, which has no key"),
-				}, PermissionFlags("expire the permissions after `DATE`, such as 2027-03-31, friday or 30d"),
+				}, accessterms.PermissionFlags("expire the permissions after `DATE`, such as 2027-03-31, friday or 30d"),
 					[]cli.Flag{kit.RootKeyFlag()}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag(), kit.SocketFlag()),
 			}, 1, 1, kit.FormChecked(operatorAdd)),
 			env.Leaf(&cli.Command{
@@ -119,7 +120,7 @@ Examples:
 
 Exit codes: 0 success or no change needed, 1 request failed, 3 no quorum,
 4 permission denied, 64 usage error`,
-				Flags: kit.Flags(PermissionFlags("expire the permissions after `DATE`, such as 2027-03-31, friday or 30d; \"never\" removes the expiry"),
+				Flags: kit.Flags(accessterms.PermissionFlags("expire the permissions after `DATE`, such as 2027-03-31, friday or 30d; \"never\" removes the expiry"),
 					kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 			}, 1, 1, kit.FormChecked(operatorPut)),
 			env.Leaf(&cli.Command{
@@ -143,44 +144,6 @@ Examples:
 			}, 1, -1, OperatorRm),
 		},
 	}
-}
-
-// PermissionFlags returns the flags that set an operator's permissions. until is the usage
-// text of --until.
-func PermissionFlags(until string) []cli.Flag {
-	return []cli.Flag{
-		opt.Role.Define("assign `ROLE`; comma-separated or repeated"),
-		opt.May.Define("`OPERATION` to allow; comma-separated or repeated"),
-		opt.Admin.Define("grant all permissions"),
-		kit.Opt.Until.Define(until),
-	}
-}
-
-// permissionOptions reads --role, --may and --admin. At most one of the results is not empty.
-func permissionOptions(c *cli.Context) (may, roles []string, err error) {
-	words := operator.SplitCommas(opt.May.Get(c))
-	for _, role := range operator.SplitCommas(opt.Role.Get(c)) {
-		if err := policy.CheckName(role); err != nil {
-			return nil, nil, kit.Usagef("%s", err)
-		}
-		if !slices.Contains(roles, role) {
-			roles = append(roles, role)
-		}
-	}
-
-	switch {
-	case len(roles) > 0 && (len(words) > 0 || opt.Admin.Get(c)):
-		return nil, nil, kit.Usagef("--role cannot be used with --may or --admin").
-			WithHint("put the additional permissions in a role: fleet role put --help")
-	case len(roles) > 0:
-		return []string{}, roles, nil
-	case opt.Admin.Get(c) && len(words) > 0:
-		return nil, nil, kit.Usagef("--may cannot be used with --admin, which grants all permissions")
-	case opt.Admin.Get(c):
-		return []string{authz.All}, nil, nil
-	}
-	may, err = access.ParsePermissions(words)
-	return may, nil, err
 }
 
 func operatorLs(env *kit.Env, c *cli.Context, api *client.Client) error {
@@ -218,7 +181,7 @@ func writeOperators(env *kit.Env, w io.Writer, list []fleet.OperatorView, former
 
 	t := kit.NewTable(head...)
 	for _, o := range list {
-		row := []string{string(o.Name), GrantText(o.May), kit.Date(o.Created)}
+		row := []string{string(o.Name), accessterms.GrantText(o.May), kit.Date(o.Created)}
 		switch {
 		case former:
 			row = append(row, kit.Date(o.Ended))
@@ -239,25 +202,6 @@ func writeOperators(env *kit.Env, w io.Writer, list []fleet.OperatorView, former
 		t.Add(row...)
 	}
 	t.Write(w)
-}
-
-// GrantText formats an operator's permissions for a table.
-func GrantText(may []string) string {
-	if slices.Contains(may, authz.All) {
-		return "everything"
-	}
-	return strings.Join(may, " ")
-}
-
-// HeldText describes the roles, or else the permissions, of an operator or lease.
-func HeldText(may, roles []string) string {
-	switch len(roles) {
-	case 0:
-		return "may " + GrantText(may)
-	case 1:
-		return "has role " + roles[0]
-	}
-	return "has roles " + strings.Join(roles, " ")
 }
 
 // keyOption reads --key. The result is nil if --new was given instead.
@@ -281,7 +225,7 @@ func operatorRequest(env *kit.Env, c *cli.Context) (req fleet.PutOperatorRequest
 		return req, kit.Usagef("%s", err)
 	}
 
-	req.May, req.Roles, err = permissionOptions(c)
+	req.May, req.Roles, err = accessterms.ReadPermissions(c)
 	if err != nil {
 		return req, err
 	}
@@ -367,7 +311,7 @@ func printPermissions(env *kit.Env, c *cli.Context, made *fleet.CreateOperatorRe
 		if o.Service {
 			fmt.Fprint(w, "service account ")
 		}
-		fmt.Fprintf(w, "%s %s%s\n", kit.EscapeCell(string(o.Name)), kit.EscapeCell(HeldText(o.May, o.Roles)), end)
+		fmt.Fprintf(w, "%s %s%s\n", kit.EscapeCell(string(o.Name)), kit.EscapeCell(accessterms.HeldText(o.May, o.Roles)), end)
 		if path != "" {
 			fmt.Fprintf(w, "credential  %s   carry it to the other machine: fleet login --key-file FILE\n", kit.EscapeCell(path))
 		}
@@ -381,7 +325,7 @@ func operatorPut(env *kit.Env, c *cli.Context) error {
 	}
 
 	req := fleet.PutOperatorRequest{Name: string(name)}
-	if req.May, req.Roles, err = permissionOptions(c); err != nil {
+	if req.May, req.Roles, err = accessterms.ReadPermissions(c); err != nil {
 		return err
 	}
 	never := strings.EqualFold(kit.Opt.Until.Get(c), "never")
@@ -412,7 +356,7 @@ func operatorPut(env *kit.Env, c *cli.Context) error {
 		if len(req.Roles) > 0 {
 			what = "the roles of %s replace: %s\n"
 		}
-		fmt.Fprintf(env.Err, what, kit.EscapeCell(string(name)), kit.EscapeCell(GrantText(revoked)))
+		fmt.Fprintf(env.Err, what, kit.EscapeCell(string(name)), kit.EscapeCell(accessterms.GrantText(revoked)))
 	}
 	return printPermissions(env, c, made, "")
 }

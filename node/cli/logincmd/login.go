@@ -13,7 +13,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
-	"fleet/node/cli/accesscmd"
+	"fleet/node/cli/accessterms"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -253,14 +253,14 @@ func finishLogin(env *kit.Env, c *cli.Context, l credentials.Login, admitted *cr
 	return env.Print(c, kit.Result{Value: r, Names: []string{r.Context}, Table: func(w io.Writer) {
 		permissions := "may " + mayText(r.May)
 		if len(r.Roles) > 0 {
-			permissions = accesscmd.HeldText(nil, r.Roles)
+			permissions = accessterms.HeldText(nil, r.Roles)
 		}
 
 		pairs := []string{
 			"fleet", r.FleetName + "  " + string(r.FleetId),
 			"operator", string(r.Operator) + ", " + permissions,
 		}
-		pairs = append(pairs, accesscmd.OriginRows(r.Parent, r.Login)...)
+		pairs = append(pairs, accessterms.OriginRows(r.Parent, r.Login)...)
 		pairs = append(pairs,
 			"until", kit.Date(r.Until),
 			"credential", env.Tilde(r.File),
@@ -383,13 +383,13 @@ func whoami(env *kit.Env, c *cli.Context, api *client.Client) error {
 		}
 		for _, role := range who.Roles {
 			for i := range role.Rules {
-				pairs = append(pairs, "role", role.Name+": "+accesscmd.RuleSummary(&role.Rules[i]))
+				pairs = append(pairs, "role", role.Name+": "+accessterms.RuleSummary(&role.Rules[i]))
 			}
 			if role.Approvers != nil {
 				pairs = append(pairs, "role", role.Name+": requires the approval of "+approvals.Who(role.Approvers))
 			}
 		}
-		pairs = append(pairs, accesscmd.OriginRows(who.Parent, who.Login)...)
+		pairs = append(pairs, accessterms.OriginRows(who.Parent, who.Login)...)
 		pairs = append(pairs,
 			"since", kit.Date(who.Created),
 			"until", kit.Date(who.Until),

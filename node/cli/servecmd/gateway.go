@@ -13,7 +13,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
-	"fleet/node/cli/accesscmd"
+	"fleet/node/cli/accessterms"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/stored"
 	"fleet/node/fleet"
@@ -76,7 +76,7 @@ To create windows and associations, a key needs --owner and a role with ActAs.
 Examples:
   fleet gateway key create ci --role web-ops --until 30d >> ~/.aws/credentials
   fleet gateway key create terraform --role infra --parent deploy --owner deploy --until 90d -o json` + kit.RequestExits,
-			Flags: kit.Flags(accesscmd.LeaseFlags(), gatewayOwnerFlag(), gatewayDirFlag(), []cli.Flag{
+			Flags: kit.Flags(accessterms.LeaseFlags(), gatewayOwnerFlag(), gatewayDirFlag(), []cli.Flag{
 				kit.Opt.Output.Default(kit.FormTable).Define("output `FORM`: table, json or yaml (default table)", "o"),
 			}, kit.ClientFlags(), kit.TimeoutFlag()),
 		}, 1, 1, gatewayKeyCreate),
@@ -186,7 +186,7 @@ func gatewayServe(env *kit.Env, c *cli.Context) error {
 }
 
 func gatewayKeyCreate(env *kit.Env, c *cli.Context) error {
-	req, err := accesscmd.LeaseTerms(env, c)
+	req, err := accessterms.ReadLease(env, c)
 	if err != nil {
 		return err
 	}
@@ -224,7 +224,7 @@ func gatewayKeyCreate(env *kit.Env, c *cli.Context) error {
 	}
 
 	return env.Print(c, kit.Result{Value: key, Table: func(w io.Writer) {
-		held := accesscmd.HeldText(key.Lease.May, key.Lease.Roles)
+		held := accessterms.HeldText(key.Lease.May, key.Lease.Roles)
 		terms := fmt.Sprintf("access key %s %s, until %s", key.Name, held, kit.Date(key.Lease.Until))
 		if key.SecretAccessKey == "" {
 			env.Say(terms + "; its secret is unchanged")
@@ -251,7 +251,7 @@ func gatewayKeyLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 		if l := key.Lease; l != nil {
 			until = kit.Date(l.Until)
 			roles = strings.Join(l.Roles, " ")
-			may = accesscmd.GrantText(l.May)
+			may = accessterms.GrantText(l.May)
 		}
 		t.Add(key.Name, key.AccessKeyId, key.Status, until, key.Owner, roles, may)
 	}
