@@ -127,3 +127,9 @@ func LastBackup(s fleet.BackupScheduleView) (last fleet.Instant, healthy string)
 	}
 	return last, fmt.Sprintf("%d of %d voters", n, len(s.Voters))
 }
+
+// MaxHostList is the width, in columns, at which a list of hosts is cut.
+const MaxHostList = 60
+
+// ScriptCell shortens a script for a table, and hides the secrets in it.
+func ScriptCell(script string) string { return Cut(WithoutSecrets(script), MaxHostList) }

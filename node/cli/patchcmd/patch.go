@@ -12,6 +12,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/cli/kit"
+	"fleet/node/cli/patchflags"
 	"fleet/node/cli/querycmd"
 	"fleet/node/cli/sending"
 	"fleet/node/feature/patch"
@@ -29,27 +30,18 @@ Exit codes: 0 success, 1 request failed, 2 some hosts failed, 3 no quorum,
 
 func patchSourceFlags() []cli.Flag {
 	return []cli.Flag{
-		opt.Via.Define("get indexes and packages from the hosts in `SET` instead of the repositories"),
-		SnapshotFlag(),
+		patchflags.Opt.Via.Define("get indexes and packages from the hosts in `SET` instead of the repositories"),
+		patchflags.SnapshotFlag(),
 		kit.Opt.Timeout.Define("time out on each host after `DURATION`, 1m to 48h (default 30m)"),
 	}
 }
 
-// SnapshotFlag defines --snapshot.
-func SnapshotFlag() cli.Flag {
-	return opt.Snapshot.Define("get packages from `SNAPSHOT`, a name or label; \"none\" selects the repositories (default: the host label patch-snapshot)")
-}
-
-func HealthFlag() cli.Flag {
-	return opt.Health.Define("require the script `FILE` to pass on each host before --before and after --after")
-}
-
 func installFlags() []cli.Flag {
 	return []cli.Flag{
-		opt.Before.Define("run the script `FILE` on each host before installing"),
-		opt.After.Define("run the script `FILE` on each host afterwards"),
-		opt.Watch.Default("10s").Define("require previously running services to stay up for `DURATION`, up to 10m (default 10s; 60s on canaries)"),
-		HealthFlag(),
+		patchflags.Opt.Before.Define("run the script `FILE` on each host before installing"),
+		patchflags.Opt.After.Define("run the script `FILE` on each host afterwards"),
+		patchflags.Opt.Watch.Default("10s").Define("require previously running services to stay up for `DURATION`, up to 10m (default 10s; 60s on canaries)"),
+		patchflags.HealthFlag(),
 	}
 }
 
@@ -59,11 +51,11 @@ func PatchCommand(env *kit.Env) *cli.Command {
 	}
 	what := func() []cli.Flag {
 		return []cli.Flag{
-			opt.Only.Define("select only packages, advisories or CVEs that match `PATTERN`, regardless of the baseline; comma-separated"),
-			opt.Like.Define("select the package versions that the hosts in `SET` have; nothing is downgraded"),
-			opt.Baseline.Define("use the baseline `NAME` instead of each host's own"),
-			opt.AllowRemove.Define("allow removing packages that match `PATTERN` if an update conflicts with them; comma-separated"),
-			opt.Reboot.Default("if-needed").Define("reboot hosts `WHEN`: if-needed or never (default if-needed)"),
+			patchflags.Opt.Only.Define("select only packages, advisories or CVEs that match `PATTERN`, regardless of the baseline; comma-separated"),
+			patchflags.Opt.Like.Define("select the package versions that the hosts in `SET` have; nothing is downgraded"),
+			patchflags.Opt.Baseline.Define("use the baseline `NAME` instead of each host's own"),
+			patchflags.Opt.AllowRemove.Define("allow removing packages that match `PATTERN` if an update conflicts with them; comma-separated"),
+			patchflags.Opt.Reboot.Default("if-needed").Define("reboot hosts `WHEN`: if-needed or never (default if-needed)"),
 		}
 	}
 
@@ -226,50 +218,6 @@ func newPatching(env *kit.Env, c *cli.Context, all bool) (*patchView, error) {
 	return p, nil
 }
 
-// PatchOptions reads the flags that scans and installations share.
-func PatchOptions(c *cli.Context) (o patching.Options, err error) {
-	o = patching.Options{
-		Only:        opt.Only.Get(c),
-		AllowRemove: opt.AllowRemove.Get(c),
-		Baseline:    opt.Baseline.Get(c),
-		Snapshot:    strings.TrimSpace(opt.Snapshot.Get(c)),
-		Reboot:      patching.RebootOptions[opt.Reboot.Get(c)],
-	}
-
-	for flag, sets := range map[string]*[]string{opt.Like.Name: &o.Like, opt.Via.Name: &o.Via} {
-		if !c.IsSet(flag) {
-			continue
-		}
-		if slices.ContainsFunc(c.StringSlice(flag), func(set string) bool { return strings.TrimSpace(set) == "" }) {
-			return o, kit.Usagef("--%s is empty", flag)
-		}
-		if *sets, err = kit.HostSets(c.StringSlice(flag)); err != nil {
-			return o, err
-		}
-	}
-
-	o.Timeout, err = kit.Opt.Timeout.Duration(c)
-	if err != nil {
-		return o, err
-	}
-
-	switch {
-	case o.Timeout != 0 && (o.Timeout < time.Minute || o.Timeout > 48*time.Hour):
-		err = kit.Usagef("invalid --timeout %s: expected 1m to 48h", kit.Opt.Timeout.Get(c))
-	case opt.Only.IsSet(c) && strings.Trim(o.Only, ", \t\r\n") == "":
-		err = kit.Usagef("--only requires at least one patch").WithHint("omit it to install everything that the baseline approves")
-	case opt.Snapshot.IsSet(c) && o.Snapshot == "":
-		err = kit.Usagef("--snapshot is empty")
-	case opt.Snapshot.IsSet(c) && opt.Via.IsSet(c):
-		err = kit.Usagef("--snapshot cannot be used with --via")
-	case opt.Only.IsSet(c) && opt.Like.IsSet(c):
-		err = kit.Usagef("--like cannot be used with --only")
-	case opt.Reboot.IsSet(c) && o.Reboot == "":
-		err = kit.Usagef("invalid --reboot %q: expected if-needed or never", opt.Reboot.Get(c))
-	}
-	return o, err
-}
-
 func patchScan(env *kit.Env, c *cli.Context, plan bool) error {
 	p, err := newPatching(env, c, true)
 	if err != nil {
@@ -277,14 +225,14 @@ func patchScan(env *kit.Env, c *cli.Context, plan bool) error {
 	}
 	defer p.api.Close()
 
-	options, err := PatchOptions(c)
+	options, err := patchflags.ReadOptions(c)
 	if err != nil {
 		return err
 	}
 
 	// A preview does not update the patch status of the hosts.
-	otherSelection := kit.AnySet(c, opt.Only, opt.Like, opt.Baseline, opt.AllowRemove)
-	plansSnapshot := plan && opt.Snapshot.IsSet(c)
+	otherSelection := kit.AnySet(c, patchflags.Opt.Only, patchflags.Opt.Like, patchflags.Opt.Baseline, patchflags.Opt.AllowRemove)
+	plansSnapshot := plan && patchflags.Opt.Snapshot.IsSet(c)
 	preview := otherSelection || plansSnapshot
 
 	stopProgress := func() {}

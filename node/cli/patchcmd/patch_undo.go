@@ -12,6 +12,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/cli/kit"
+	"fleet/node/cli/patchflags"
 	"fleet/node/cli/sending"
 	"fleet/node/feature/patch"
 	"fleet/node/operator"
@@ -35,7 +36,7 @@ Examples:
   fleet patch undo 3f2a91c4 --dry-run
   fleet patch undo 3f2a91c4 web1` + patchExits,
 		Flags: kit.Flags(kit.SelectFlags(), sending.PhaseFlags("undo")[1:], installFlags(), []cli.Flag{
-			opt.Reboot.Define("reboot hosts `WHEN`: if-needed or never"),
+			patchflags.Opt.Reboot.Define("reboot hosts `WHEN`: if-needed or never"),
 			kit.Opt.DryRun.Define("only show the plan"),
 			kit.Opt.Yes.Define("do not ask for confirmation", "y"),
 		}, patchSourceFlags(), kit.OutputFlag(), kit.ClientFlags()),
@@ -75,7 +76,7 @@ func patchUndo(env *kit.Env, c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	options, err := PatchOptions(c)
+	options, err := patchflags.ReadOptions(c)
 	if err != nil {
 		return err
 	}
@@ -189,13 +190,13 @@ Examples:
   fleet patch release --all
   fleet patch release web1 --only openssl` + patchExits,
 		Flags: kit.Flags(kit.SelectFlags(), []cli.Flag{
-			opt.Only.Define("release only packages that match `PATTERN`; comma-separated"),
+			patchflags.Opt.Only.Define("release only packages that match `PATTERN`; comma-separated"),
 		}, patchSourceFlags(), kit.OutputFlag(), kit.ClientFlags()),
 	}, 0, 1, patchRelease)
 }
 
 func patchRelease(env *kit.Env, c *cli.Context) error {
-	options, err := PatchOptions(c)
+	options, err := patchflags.ReadOptions(c)
 	if err != nil {
 		return err
 	}

@@ -9,8 +9,6 @@ var opt = kit.Bind[struct {
 
 	Limit kit.Int
 
-	Like, Via kit.List
-
-	After, AllowRemove, At, Baseline, Before, Health, MaxAge, Only, Reboot kit.String
-	Since, Snapshot, Watch, Window                                         kit.String
+	At, MaxAge    kit.String
+	Since, Window kit.String
 }]()

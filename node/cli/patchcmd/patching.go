@@ -7,26 +7,22 @@ import (
 	"io"
 	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/cli/kit"
+	"fleet/node/cli/patchflags"
 	"fleet/node/cli/sending"
 	"fleet/node/feature/patch"
 	"fleet/node/fleet"
-	"fleet/node/lib/bounded"
-	"fleet/node/lib/savedtext"
 	"fleet/node/operator"
 	"fleet/node/operator/access"
 	"fleet/node/operator/patching"
 	"fleet/node/operator/rollout"
 	"fleet/node/spec/nodeset"
 )
-
-const maxHook = 32 << 10 // maximum size of each hook script, in bytes
 
 // order plans the phases and prints them.
 func (p *patchView) order() (plan rollout.Plan, o rollout.Options, err error) {
@@ -78,7 +74,7 @@ func (p *patchView) printPlan() error {
 // planRows returns a table row for each step of a host's planned package transaction, and for
 // each missing patch that the plan skips.
 func (p *patchView) planRows(r *patch.Report) [][]string {
-	return operator.Map(patching.Steps(r, r.Legacy() && opt.Reboot.Get(p.c) != "never"), func(s patch.Step) []string {
+	return operator.Map(patching.Steps(r, r.Legacy() && patchflags.Opt.Reboot.Get(p.c) != "never"), func(s patch.Step) []string {
 		reason := kit.FirstOf(s.Reason, "patch")
 		if s.Action == patching.Repair || s.Action == patching.Skip {
 			reason = kit.Cut(s.Reason, reasonWidth)
@@ -87,48 +83,22 @@ func (p *patchView) planRows(r *patch.Report) [][]string {
 	})
 }
 
-// PatchScript reads the lines of the hook script named by flag f, to send with the command.
-func PatchScript(c *cli.Context, f kit.String) ([]string, error) {
-	flag, path := f.Name, f.Get(c)
-
-	// An empty path means no script, except that --health "" is an error.
-	required := f == opt.Health && f.IsSet(c)
-	if path == "" && !required {
-		return nil, nil
-	}
-
-	b, err := bounded.ReadFile(path, maxHook)
-	if err == nil {
-		b, err = savedtext.Decode(b)
-	}
-	if err == nil {
-		err = operator.CheckText(string(b))
-	}
-	if err == nil && len(strings.TrimSpace(string(b))) == 0 {
-		err = errors.New("file is empty")
-	}
-	if err != nil {
-		return nil, fleet.Errorf(fleet.Invalid, "--%s %s: %w", flag, path, err)
-	}
-	return strings.Split(strings.TrimRight(string(b), "\n"), "\n"), nil
-}
-
 // readInstallation reads installFlags.
 func readInstallation(c *cli.Context) (install patching.Installation, _ error) {
-	watch, err := opt.Watch.Duration(c)
+	watch, err := patchflags.Opt.Watch.Duration(c)
 	if err != nil || watch > 10*time.Minute {
-		return install, kit.Usagef("invalid --watch %s: expected a duration of at most 10m", opt.Watch.Get(c))
+		return install, kit.Usagef("invalid --watch %s: expected a duration of at most 10m", patchflags.Opt.Watch.Get(c))
 	}
 	install.Watch = watch
 	install.CanaryWatch = watch
-	if !opt.Watch.IsSet(c) {
+	if !patchflags.Opt.Watch.IsSet(c) {
 		install.CanaryWatch = patching.DefaultCanaryWatch
 	}
 
 	var errs [3]error
-	install.Before, errs[0] = PatchScript(c, opt.Before)
-	install.After, errs[1] = PatchScript(c, opt.After)
-	install.Health, errs[2] = PatchScript(c, opt.Health)
+	install.Before, errs[0] = patchflags.ReadHook(c, patchflags.Opt.Before)
+	install.After, errs[1] = patchflags.ReadHook(c, patchflags.Opt.After)
+	install.Health, errs[2] = patchflags.ReadHook(c, patchflags.Opt.Health)
 	return install, cmp.Or(errs[:]...)
 }
 
@@ -147,7 +117,7 @@ func patchInstall(env *kit.Env, c *cli.Context) error {
 		return err
 	}
 	defer p.api.Close()
-	options, err := PatchOptions(c)
+	options, err := patchflags.ReadOptions(c)
 	if err != nil {
 		return err
 	}

@@ -9,9 +9,10 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/cli/kit"
+	"fleet/node/cli/patchflags"
 	"fleet/node/cli/sending"
 	"fleet/node/cli/stored"
-	"fleet/node/cli/windowcmd"
+	"fleet/node/cli/taskflags"
 	"fleet/node/fleet"
 	"fleet/node/operator/associations"
 	"fleet/node/operator/definitions"
@@ -52,7 +53,7 @@ Examples:
   fleet state put warm-cache --label role=web --schedule boot -- /opt/app/warm-cache
   fleet state put --file no-telnet.yaml` + rolloutExits,
 		Flags: kit.Flags(stateFlags(), []cli.Flag{
-			opt.File.Define("read the association from the YAML or JSON `FILE` (- for stdin); NAME is then optional", "f"),
+			taskflags.Opt.File.Define("read the association from the YAML or JSON `FILE` (- for stdin); NAME is then optional", "f"),
 			opt.Paused.Define("also pause the association, so that nothing is rolled out"),
 			opt.Strict.Define(stored.StrictUsage),
 		}, kit.OwnerFlag(), followFlags(), kit.OutputFlag(), kit.ClientFlags()),
@@ -72,11 +73,11 @@ func stateFlags() []cli.Flag {
 		sending.Opt.Document.Define("apply the document `NAME` or NAME:VERSION; KEY=VALUE arguments set its parameters"),
 	}, sending.DocumentFlags()[1:], []cli.Flag{
 		opt.Check.Define("report drift without correcting it; short for Check=True"),
-		opt.FollowDocuments.Define("roll out each new default version of the document; its editors can then act as the owner"),
+		taskflags.Opt.FollowDocuments.Define("roll out each new default version of the document; its editors can then act as the owner"),
 		opt.PatchScan.Define("scan for missing patches", "scan"),
-		opt.Baseline.Define("scan with the patch baseline `NAME` instead of each host's own"),
-	}, windowcmd.TaskScriptFlags(), []cli.Flag{
-		opt.User.Define("run the document or command as `USER` instead of root", "u", "run-as"),
+		patchflags.Opt.Baseline.Define("scan with the patch baseline `NAME` instead of each host's own"),
+	}, taskflags.ScriptFlags(), []cli.Flag{
+		taskflags.Opt.User.Define("run the document or command as `USER` instead of root", "u", "run-as"),
 		kit.Opt.Timeout.Define("time out on each host after `DURATION` (default 30m for a scan, 1h for a command)"),
 		sending.Opt.Canary.Define("roll out to `N` hosts first, or to named ones, and continue only if they succeed (default 1)"),
 		sending.Opt.Concurrency.Define("roll out to at most `N` or N% of the hosts at a time (default 10%)"),
@@ -85,7 +86,7 @@ func stateFlags() []cli.Flag {
 }
 
 func readAssociation(env *kit.Env, c *cli.Context) (in stored.PutInput[fleet.Association], _ error) {
-	line, err := windowcmd.ReadPutLine(c, "association", stateFlags())
+	line, err := taskflags.ReadPutLine(c, "association", stateFlags())
 	in.Name = line.Name
 	in.Explain = func(err error) error { return err }
 	if err != nil {
@@ -108,7 +109,7 @@ func readAssociation(env *kit.Env, c *cli.Context) (in stored.PutInput[fleet.Ass
 			}, nil
 		})
 	case !line.OwnerOnly:
-		in.Explain = windowcmd.ByFlag
+		in.Explain = taskflags.ByFlag
 		in.Content, err = associationOfFlags(env, c, line)
 	}
 	return in, err
@@ -118,7 +119,7 @@ func associationOfFlags(env *kit.Env, c *cli.Context, line stored.PutLine) (*fle
 	if err := checkStateFlags(c, len(line.Command) > 0 || sending.Opt.Script.IsSet(c)); err != nil {
 		return nil, err
 	}
-	hosts, tasks, err := windowcmd.TasksOfFlags(env, c, line)
+	hosts, tasks, err := taskflags.ReadTasks(env, c, line)
 	if err != nil {
 		return nil, err
 	}
@@ -148,7 +149,7 @@ func associationOfFlags(env *kit.Env, c *cli.Context, line stored.PutLine) (*fle
 
 // checkStateFlags rejects missing flags, and flags that would have no effect.
 func checkStateFlags(c *cli.Context, command bool) error {
-	scan := opt.Scan.Get(c)
+	scan := taskflags.Opt.Scan.Get(c)
 	document := sending.Opt.Document.IsSet(c)
 	switch {
 	case !scan && !document && !command:
@@ -158,11 +159,11 @@ func checkStateFlags(c *cli.Context, command bool) error {
 	}
 
 	return stored.CheckTaskFlags(c, []stored.FlagGroup{
-		stored.Require("--patch-scan", scan, opt.Baseline),
+		stored.Require("--patch-scan", scan, patchflags.Opt.Baseline),
 		stored.Require("--document", document,
-			sending.Opt.Param, sending.Opt.ParamFile, sending.Opt.ParamFrom, opt.FollowDocuments, opt.Check),
+			sending.Opt.Param, sending.Opt.ParamFile, sending.Opt.ParamFrom, taskflags.Opt.FollowDocuments, opt.Check),
 		stored.Require("a command", command, sending.Opt.Shell, sending.Opt.Env, sending.Opt.Workdir, kit.Opt.Args),
-		stored.Require("--document or a command", document || command, opt.User),
+		stored.Require("--document or a command", document || command, taskflags.Opt.User),
 		stored.Require("--patch-scan or a command", scan || command, kit.Opt.Timeout),
 	})
 }
@@ -213,7 +214,7 @@ func statePut(env *kit.Env, c *cli.Context) error {
 func confirmImpact(env *kit.Env, c *cli.Context, name string, impact associations.Impact, pause bool) error {
 	env.Notes(impact.Notes)
 	if n := len(impact.Dropped); n > 0 {
-		dropped := kit.Cut(nodeset.Fold(impact.Dropped), windowcmd.MaxHostList)
+		dropped := kit.Cut(nodeset.Fold(impact.Dropped), kit.MaxHostList)
 		env.WarningLines([]fleet.Warning{{
 			Message: fmt.Sprintf("this change removes %s from %s: %s", name, kit.Count(n, "host"), dropped),
 			Remedy:  "if that is not intended, correct the labels or host names and put it again",

@@ -16,7 +16,6 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/sending"
-	"fleet/node/cli/windowcmd"
 	"fleet/node/fleet"
 	"fleet/node/operator/associations"
 	"fleet/node/operator/definitions"
@@ -170,7 +169,7 @@ func rolloutEnded(env *kit.Env, c *cli.Context, api *client.Client, r stateResul
 	}
 	lines := []string{kit.JoinSet(": ", "rollout "+ending, windows.Summary(rollout))}
 	for _, f := range r.Failures[:min(len(r.Failures), maxFailures)] {
-		lines = append(lines, fmt.Sprintf("  %s: %s", kit.Cut(nodeset.Fold(f.Hosts), windowcmd.MaxHostList), f.Reason))
+		lines = append(lines, fmt.Sprintf("  %s: %s", kit.Cut(nodeset.Fold(f.Hosts), kit.MaxHostList), f.Reason))
 	}
 
 	switch {
@@ -240,7 +239,7 @@ func fallbackText(c *cli.Context, api *client.Client, v *fleet.AssociationView) 
 func printDiffs(env *kit.Env, c *cli.Context, api *client.Client, rollout *fleet.ExecutionView) {
 	diffs, more, err := associations.Diffs(c.Context, api, rollout)
 	for _, d := range diffs {
-		env.Say(kit.Cut(nodeset.Fold(d.Hosts), windowcmd.MaxHostList) + ":")
+		env.Say(kit.Cut(nodeset.Fold(d.Hosts), kit.MaxHostList) + ":")
 		for line := range strings.Lines(d.Text) {
 			fmt.Fprintln(env.Err, "  "+kit.Escape(strings.TrimSuffix(line, "\n")))
 		}

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"fleet/node/cli/kit"
-	"fleet/node/cli/windowcmd"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/associations"
@@ -47,7 +46,7 @@ func parametersText(values map[string][]string) string {
 	var pairs []string
 	for _, name := range slices.Sorted(maps.Keys(values)) {
 		pair := kit.WithoutSecrets(name + "=" + strings.Join(values[name], ","))
-		pairs = append(pairs, kit.Cut(pair, windowcmd.MaxHostList))
+		pairs = append(pairs, kit.Cut(pair, kit.MaxHostList))
 	}
 	return strings.Join(pairs, " ")
 }
@@ -67,7 +66,7 @@ func writeAssociation(w io.Writer, d *associations.Detail, unapplied []string) {
 		"active version", kit.FirstOf(versionNumber(d.ActiveVersion), "none"),
 		"changed", kit.Date(d.Modified),
 		"owner", string(d.Owner),
-		"action", windows.TaskAction(task, windowcmd.ScriptCell),
+		"action", windows.TaskAction(task, kit.ScriptCell),
 		"parameters", parametersText(a.Parameters),
 		"targets", strings.Join(operator.Map(a.Targets, windows.TargetText), "; "),
 		"schedule", associations.ScheduleText(a),
@@ -79,7 +78,7 @@ func writeAssociation(w io.Writer, d *associations.Detail, unapplied []string) {
 
 	statuses := kit.NewTable("STATUS", "COUNT", "HOSTS", "DETAILS")
 	for _, g := range associations.Groups(d.HostStatus) {
-		hosts := kit.Cut(nodeset.Fold(g.Hosts), windowcmd.MaxHostList)
+		hosts := kit.Cut(nodeset.Fold(g.Hosts), kit.MaxHostList)
 		statuses.Add(syncWords[g.Status], fmt.Sprint(len(g.Hosts)), hosts, kit.JoinSet("; ", g.Reason, g.Changes))
 	}
 

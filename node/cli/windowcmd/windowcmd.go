@@ -5,14 +5,12 @@ import "fleet/node/cli/kit"
 
 // opt has the flags of this package.
 var opt = kit.Bind[struct {
-	FollowDocuments, IgnoreFreeze, Patch, Paused, Scan, StopOnFailure kit.Bool
+	IgnoreFreeze, Paused kit.Bool
 
 	Limit, Offset kit.Int
 
-	Like, Via, Window kit.List
-	Snapshot          kit.String
+	Window kit.List
 
-	After, AllowRemove, Baseline, Before, Calendar, Cutoff, Description, Duration, EndDate kit.String
-	File, From, Health, Horizon, Only, Reboot, StartDate, Timezone, User                   kit.String
-	Watch                                                                                  kit.String
+	Calendar, Cutoff, Description, Duration, EndDate kit.String
+	From, Horizon, StartDate, Timezone               kit.String
 }]()

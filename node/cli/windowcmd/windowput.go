@@ -2,21 +2,19 @@ package windowcmd
 
 import (
 	"cmp"
-	"maps"
 	"strings"
-	"time"
 
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/patchcmd"
+	"fleet/node/cli/patchflags"
 	"fleet/node/cli/sending"
 	"fleet/node/cli/stored"
+	"fleet/node/cli/taskflags"
 	"fleet/node/fleet"
 	"fleet/node/operator/associations"
 	"fleet/node/operator/definitions"
-	"fleet/node/operator/run"
 	"fleet/node/operator/windows"
 	"fleet/node/spec/folder"
 	"fleet/node/spec/window"
@@ -52,7 +50,7 @@ Examples:
   fleet window put --file sunday.yaml
   fleet window put sunday --owner patcher` + kit.RequestExits,
 		Flags: kit.Flags(windowFlags(), []cli.Flag{
-			opt.File.Define("read the window from the YAML or JSON `FILE` (- for stdin); NAME is then optional", "f"),
+			taskflags.Opt.File.Define("read the window from the YAML or JSON `FILE` (- for stdin); NAME is then optional", "f"),
 			opt.Paused.Define("also pause the window"),
 		}, kit.OwnerFlag(), kit.OutputFlag(), kit.ClientFlags()),
 	}, 0, -1, windowPut)
@@ -70,78 +68,37 @@ func windowFlags() []cli.Flag {
 		opt.EndDate.Define("schedule no runs after `DATE`, in ISO 8601"),
 		opt.Description.Define("`TEXT` to store with the window"),
 	}, kit.SelectFlags(), []cli.Flag{
-		opt.Patch.Define(`install missing patches, as "fleet patch install" does`),
-		opt.Scan.Define("scan for missing patches"),
-		opt.Baseline.Define("use the patch baseline `NAME` instead of each host's own"),
-		opt.Reboot.Define("reboot patched hosts `WHEN`: if-needed or never (default if-needed)"),
-		opt.Only.Define("install only packages, advisories or CVEs that match `PATTERN`; comma-separated"),
-		opt.Like.Define("install the package versions that the hosts in `SET` have when the task starts"),
-		patchcmd.SnapshotFlag(),
-		opt.Via.Define("get indexes and packages from the hosts in `SET` instead of the repositories"),
-		opt.AllowRemove.Define("allow removing packages that match `PATTERN` if an update conflicts with them; comma-separated"),
-		opt.Before.Define("run the script `FILE` on each host before installing patches"),
-		opt.After.Define("run the script `FILE` on each host after installing patches"),
-		patchcmd.HealthFlag(),
-		opt.Watch.Define("require previously running services to stay up for `DURATION` after patching, up to 10m"),
+		taskflags.Opt.Patch.Define(`install missing patches, as "fleet patch install" does`),
+		taskflags.Opt.Scan.Define("scan for missing patches"),
+		patchflags.Opt.Baseline.Define("use the patch baseline `NAME` instead of each host's own"),
+		patchflags.Opt.Reboot.Define("reboot patched hosts `WHEN`: if-needed or never (default if-needed)"),
+		patchflags.Opt.Only.Define("install only packages, advisories or CVEs that match `PATTERN`; comma-separated"),
+		patchflags.Opt.Like.Define("install the package versions that the hosts in `SET` have when the task starts"),
+		patchflags.SnapshotFlag(),
+		patchflags.Opt.Via.Define("get indexes and packages from the hosts in `SET` instead of the repositories"),
+		patchflags.Opt.AllowRemove.Define("allow removing packages that match `PATTERN` if an update conflicts with them; comma-separated"),
+		patchflags.Opt.Before.Define("run the script `FILE` on each host before installing patches"),
+		patchflags.Opt.After.Define("run the script `FILE` on each host after installing patches"),
+		patchflags.HealthFlag(),
+		patchflags.Opt.Watch.Define("require previously running services to stay up for `DURATION` after patching, up to 10m"),
 		sending.Opt.Document.Define("run the document `NAME` or NAME:VERSION; KEY=VALUE arguments set its parameters"),
 		stored.Opt.Runbook.Define("run the runbook `NAME` or NAME:VERSION; KEY=VALUE arguments set its parameters"),
 		stored.Opt.Each.Define("run the runbook once for each host, with the host's ID as `PARAMETER`"),
 	}, sending.DocumentFlags()[1:], []cli.Flag{
-		opt.FollowDocuments.Define("use the default version of each document at each run; its editors can then act as the owner"),
-	}, TaskScriptFlags(), []cli.Flag{
-		opt.User.Define("run the document and the command as `USER` instead of root", "u"),
+		taskflags.Opt.FollowDocuments.Define("use the default version of each document at each run; its editors can then act as the owner"),
+	}, taskflags.ScriptFlags(), []cli.Flag{
+		taskflags.Opt.User.Define("run the document and the command as `USER` instead of root", "u"),
 		kit.Opt.Timeout.Define("time out on each host after `DURATION` (default 30m for patches, 1h for the command)"),
 		sending.Opt.Concurrency.Define("run on at most `N` or N% of the hosts at a time (default 10% for --patch, 50 for --scan, otherwise all)"),
 		sending.Opt.MaxErrors.Define("start no more hosts once more than `N` or N% have failed (default 0 for --patch, otherwise no limit)"),
 		sending.Opt.Canary.Define("start with `N` hosts, or named ones, and continue only if they succeed (default 1 for --patch, otherwise 0)"),
 		sending.Opt.DeliverWithin.Define("wait `DURATION` (30s or more) for offline hosts instead of skipping them"),
-		opt.StopOnFailure.Define("skip the remaining tasks once one has failed on any host"),
+		taskflags.Opt.StopOnFailure.Define("skip the remaining tasks once one has failed on any host"),
 	})
 }
 
-// flagOfField names the flag that sets each field of a window or association.
-var flagOfField = map[string]string{
-	"Schedule":                "schedule",
-	"ScheduleTimezone":        "timezone",
-	"ScheduleOffset":          "offset",
-	"StartDate":               "start-date",
-	"EndDate":                 "end-date",
-	"Duration":                "duration",
-	"Cutoff":                  "cutoff",
-	"Description":             "description",
-	"Nodes":                   "node",
-	"Exclude":                 "exclude",
-	"CanaryHosts":             "canary",
-	"Document":                "document",
-	"Runbook":                 "runbook",
-	"TargetParameter":         "each",
-	"Baseline":                "baseline",
-	"RunAs":                   "user",
-	"DeliverWithin":           "deliver-within",
-	"ApplyOnlyAtCronInterval": "only-at-schedule",
-	"ComplianceSeverity":      "severity",
-	"Like":                    "like",
-	"Via":                     "via",
-}
-
-// ByFlag replaces the field that an error starts with by its flag.
-func ByFlag(err error) error {
-	for field, rest := range window.Fields(err) {
-		name := flagOfField[field]
-		switch {
-		case name != "" && fleet.KindOf(err) == fleet.Invalid:
-			return kit.Usagef("--%s: %s", name, strings.TrimPrefix(rest, "Nodes: ")).WithHint("%s", kit.HintOf(err))
-		case name != "":
-			return fleet.Errorf(fleet.KindOf(err), "--%s: %s", name, strings.TrimPrefix(rest, "Nodes: ")).WithHint("%s", kit.HintOf(err))
-		case field != "Targets" && !strings.HasPrefix(field, "task "):
-			return err
-		}
-	}
-	return err
-}
-
 func readWindow(env *kit.Env, c *cli.Context) (in stored.PutInput[fleet.Window], _ error) {
-	line, err := ReadPutLine(c, "window", windowFlags())
+	line, err := taskflags.ReadPutLine(c, "window", windowFlags())
 	in.Name = line.Name
 	in.Explain = func(err error) error { return err }
 	if err != nil {
@@ -163,7 +120,7 @@ func readWindow(env *kit.Env, c *cli.Context) (in stored.PutInput[fleet.Window],
 			}, nil
 		})
 	case !line.OwnerOnly:
-		in.Explain = ByFlag
+		in.Explain = taskflags.ByFlag
 		in.Content, err = windowOfFlags(env, c, line)
 	}
 	return in, err
@@ -173,7 +130,7 @@ func windowOfFlags(env *kit.Env, c *cli.Context, line stored.PutLine) (*fleet.Wi
 	if err := checkWindowFlags(c, len(line.Command) > 0 || sending.Opt.Script.IsSet(c)); err != nil {
 		return nil, err
 	}
-	hosts, tasks, err := TasksOfFlags(env, c, line)
+	hosts, tasks, err := taskflags.ReadTasks(env, c, line)
 	if err != nil {
 		return nil, err
 	}
@@ -194,8 +151,8 @@ func windowOfFlags(env *kit.Env, c *cli.Context, line stored.PutLine) (*fleet.Wi
 
 // checkWindowFlags rejects missing flags, and flags that would have no effect.
 func checkWindowFlags(c *cli.Context, command bool) error {
-	install := opt.Patch.Get(c)
-	scan := opt.Scan.Get(c)
+	install := taskflags.Opt.Patch.Get(c)
+	scan := taskflags.Opt.Scan.Get(c)
 	document := sending.Opt.Document.IsSet(c)
 	runbook := stored.Opt.Runbook.IsSet(c)
 	onHosts := install || scan || document || command
@@ -214,128 +171,18 @@ func checkWindowFlags(c *cli.Context, command bool) error {
 	return stored.CheckTaskFlags(c, []stored.FlagGroup{
 		stored.Require("--schedule", stored.Opt.Schedule.IsSet(c), opt.Offset, opt.StartDate, opt.EndDate),
 		stored.Require("--patch", install,
-			opt.Reboot, opt.Only, opt.AllowRemove, opt.Before, opt.After, opt.Health, opt.Watch, opt.Like),
-		stored.Require("--patch or --scan", install || scan, opt.Baseline, opt.Via, opt.Snapshot),
+			patchflags.Opt.Reboot, patchflags.Opt.Only, patchflags.Opt.AllowRemove, patchflags.Opt.Before, patchflags.Opt.After, patchflags.Opt.Health, patchflags.Opt.Watch, patchflags.Opt.Like),
+		stored.Require("--patch or --scan", install || scan, patchflags.Opt.Baseline, patchflags.Opt.Via, patchflags.Opt.Snapshot),
 		stored.Require("--document or --runbook", document || runbook,
-			sending.Opt.Param, sending.Opt.ParamFile, sending.Opt.ParamFrom, opt.FollowDocuments),
+			sending.Opt.Param, sending.Opt.ParamFile, sending.Opt.ParamFrom, taskflags.Opt.FollowDocuments),
 		stored.Require("--runbook", runbook, stored.Opt.Each),
 		stored.Require("--each with --runbook", onHosts || stored.Opt.Each.IsSet(c),
 			kit.Opt.All, kit.Opt.Node, kit.Opt.Target, kit.Opt.Exclude, kit.Opt.Label, sending.Opt.Concurrency, sending.Opt.MaxErrors),
 		stored.Require("--patch, --scan, --document or a command", onHosts, sending.Opt.Canary, sending.Opt.DeliverWithin),
 		stored.Require("a command", command, sending.Opt.Shell, sending.Opt.Env, sending.Opt.Workdir, kit.Opt.Args),
-		stored.Require("--document or a command", document || command, opt.User),
+		stored.Require("--document or a command", document || command, taskflags.Opt.User),
 		stored.Require("--patch, --scan or a command", install || scan || command, kit.Opt.Timeout),
 	})
-}
-
-// windowTasks returns the tasks that the flags define, in the order in which they run.
-func windowTasks(env *kit.Env, c *cli.Context, parameters, command []string) (tasks []fleet.WindowTask, _ error) {
-	if opt.Patch.Get(c) || opt.Scan.Get(c) {
-		t, err := windowPatchTask(c)
-		if err != nil {
-			return nil, err
-		}
-		tasks = append(tasks, t)
-	}
-
-	if sending.Opt.Document.IsSet(c) || stored.Opt.Runbook.IsSet(c) {
-		values, err := sending.DocumentParameters(kit.WithArgs(c, parameters))
-		if err != nil {
-			return nil, err
-		}
-		t := fleet.WindowTask{
-			Name:            "document",
-			Document:        sending.Opt.Document.Get(c),
-			Parameters:      values,
-			FollowDocuments: opt.FollowDocuments.Get(c),
-			RunAs:           opt.User.Get(c),
-		}
-		if stored.Opt.Runbook.IsSet(c) {
-			t.Name = "runbook"
-			t.Runbook = stored.Opt.Runbook.Get(c)
-			t.TargetParameter = stored.Opt.Each.Get(c)
-			t.RunAs = "" // --user applies only to documents and commands
-		}
-		tasks = append(tasks, t)
-	}
-
-	if len(command) > 0 || sending.Opt.Script.IsSet(c) {
-		script, err := sending.ScriptToRun(env, kit.WithArgs(c, command), run.Options{})
-		if err != nil {
-			return nil, err
-		}
-		values := maps.Clone(script.Parameters())
-		delete(values, "commands")
-		tasks = append(tasks, fleet.WindowTask{
-			Name:       "command",
-			Script:     strings.Join(script.Parameters()["commands"], "\n"),
-			Parameters: values,
-			RunAs:      opt.User.Get(c),
-		})
-	}
-	return tasks, nil
-}
-
-func windowPatchTask(c *cli.Context) (t fleet.WindowTask, _ error) {
-	o, err := patchcmd.PatchOptions(c)
-	if err != nil {
-		return t, err
-	}
-
-	t = fleet.WindowTask{Name: "patch", Patch: fleet.PatchInstall, Baseline: o.Baseline, Canary: 1, Parameters: map[string][]string{}}
-	if opt.Scan.Get(c) {
-		t.Name = "scan"
-		t.Patch = fleet.PatchScan
-		t.Canary = 0
-	}
-	if o.Like != nil {
-		t.Like = &fleet.WindowTarget{Nodes: o.Like}
-	}
-	if o.Via != nil {
-		t.Via = &fleet.WindowTarget{Nodes: o.Via}
-	}
-
-	watch, err := opt.Watch.Duration(c)
-	if err != nil || watch > 10*time.Minute {
-		return t, kit.Usagef("invalid --watch %s: expected a duration of at most 10m", opt.Watch.Get(c))
-	}
-	if o.Timeout != 0 {
-		t.Parameters["executionTimeout"] = run.Seconds(o.Timeout)
-	}
-	if watch != 0 {
-		t.Parameters["WatchServices"] = run.Seconds(watch)
-	}
-
-	optional := map[string]string{
-		"InstallOverrideList": o.Only,
-		"AllowRemove":         o.AllowRemove,
-		"RebootOption":        o.Reboot,
-		"Snapshot":            o.Snapshot,
-	}
-	for name, value := range optional {
-		if value != "" {
-			t.Parameters[name] = []string{value}
-		}
-	}
-
-	hooks := []struct {
-		parameter string
-		flag      kit.String
-	}{
-		{"Before", opt.Before},
-		{"After", opt.After},
-		{"Health", opt.Health},
-	}
-	for _, hook := range hooks {
-		lines, err := patchcmd.PatchScript(c, hook.flag)
-		if err != nil {
-			return t, err
-		}
-		if lines != nil {
-			t.Parameters[hook.parameter] = lines
-		}
-	}
-	return t, nil
 }
 
 func windowPut(env *kit.Env, c *cli.Context) error {

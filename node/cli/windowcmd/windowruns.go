@@ -56,8 +56,6 @@ func runSource(r *fleet.ExecutionView) string {
 	return r.Name
 }
 
-const MaxHostList = 60 // columns
-
 func windowRun(env *kit.Env, c *cli.Context, api *client.Client) error {
 	id, err := windows.Start(c.Context, api, c.Args().First(), opt.IgnoreFreeze.Get(c))
 	if err != nil {

@@ -75,8 +75,8 @@ func writePlan(w io.Writer, d *windows.Detail) {
 		if windows.RunsOnce(&task) {
 			hosts, selected = "", ""
 		}
-		action := windows.TaskAction(&task, ScriptCell)
-		t.Add(task.Name, fmt.Sprint(task.Priority), hosts, kit.Cut(selected, MaxHostList), windows.TaskLimits(&task), action)
+		action := windows.TaskAction(&task, kit.ScriptCell)
+		t.Add(task.Name, fmt.Sprint(task.Priority), hosts, kit.Cut(selected, kit.MaxHostList), windows.TaskLimits(&task), action)
 	}
 	fmt.Fprintln(w)
 	t.Write(w)
@@ -86,8 +86,6 @@ func writePlan(w io.Writer, d *windows.Detail) {
 		writeUpcoming(w, d.Upcoming, false)
 	}
 }
-
-func ScriptCell(script string) string { return kit.Cut(kit.WithoutSecrets(script), MaxHostList) }
 
 func writeUpcoming(w io.Writer, all []windows.Occurrence, named bool) {
 	t := kit.NewTable("WINDOW", "START", "CUTOFF", "END", "SKIPPED")

@@ -1,0 +1,108 @@
+// Package patchflags reads the options of a patch scan or installation, whether it runs now or
+// as the task of a window or association.
+package patchflags
+
+import (
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/cli/kit"
+	"fleet/node/fleet"
+	"fleet/node/lib/bounded"
+	"fleet/node/lib/savedtext"
+	"fleet/node/operator"
+	"fleet/node/operator/patching"
+)
+
+// Opt has the flags that this package reads or defines.
+var Opt = kit.Bind[struct {
+	Like, Via kit.List
+
+	After, AllowRemove, Baseline, Before, Health, Only, Reboot, Snapshot, Watch kit.String
+}]()
+
+// SnapshotFlag defines --snapshot.
+func SnapshotFlag() cli.Flag {
+	return Opt.Snapshot.Define("get packages from `SNAPSHOT`, a name or label; \"none\" selects the repositories (default: the host label patch-snapshot)")
+}
+
+// HealthFlag defines --health.
+func HealthFlag() cli.Flag {
+	return Opt.Health.Define("require the script `FILE` to pass on each host before --before and after --after")
+}
+
+// ReadOptions reads the flags that scans and installations share.
+func ReadOptions(c *cli.Context) (o patching.Options, err error) {
+	o = patching.Options{
+		Only:        Opt.Only.Get(c),
+		AllowRemove: Opt.AllowRemove.Get(c),
+		Baseline:    Opt.Baseline.Get(c),
+		Snapshot:    strings.TrimSpace(Opt.Snapshot.Get(c)),
+		Reboot:      patching.RebootOptions[Opt.Reboot.Get(c)],
+	}
+
+	for flag, sets := range map[string]*[]string{Opt.Like.Name: &o.Like, Opt.Via.Name: &o.Via} {
+		if !c.IsSet(flag) {
+			continue
+		}
+		if slices.ContainsFunc(c.StringSlice(flag), func(set string) bool { return strings.TrimSpace(set) == "" }) {
+			return o, kit.Usagef("--%s is empty", flag)
+		}
+		if *sets, err = kit.HostSets(c.StringSlice(flag)); err != nil {
+			return o, err
+		}
+	}
+
+	o.Timeout, err = kit.Opt.Timeout.Duration(c)
+	if err != nil {
+		return o, err
+	}
+
+	switch {
+	case o.Timeout != 0 && (o.Timeout < time.Minute || o.Timeout > 48*time.Hour):
+		err = kit.Usagef("invalid --timeout %s: expected 1m to 48h", kit.Opt.Timeout.Get(c))
+	case Opt.Only.IsSet(c) && strings.Trim(o.Only, ", \t\r\n") == "":
+		err = kit.Usagef("--only requires at least one patch").WithHint("omit it to install everything that the baseline approves")
+	case Opt.Snapshot.IsSet(c) && o.Snapshot == "":
+		err = kit.Usagef("--snapshot is empty")
+	case Opt.Snapshot.IsSet(c) && Opt.Via.IsSet(c):
+		err = kit.Usagef("--snapshot cannot be used with --via")
+	case Opt.Only.IsSet(c) && Opt.Like.IsSet(c):
+		err = kit.Usagef("--like cannot be used with --only")
+	case Opt.Reboot.IsSet(c) && o.Reboot == "":
+		err = kit.Usagef("invalid --reboot %q: expected if-needed or never", Opt.Reboot.Get(c))
+	}
+	return o, err
+}
+
+const maxHook = 32 << 10 // maximum size of each hook script, in bytes
+
+// ReadHook reads the lines of the hook script named by flag f, to send with the command.
+func ReadHook(c *cli.Context, f kit.String) ([]string, error) {
+	flag, path := f.Name, f.Get(c)
+
+	// An empty path means no script, except that --health "" is an error.
+	required := f == Opt.Health && f.IsSet(c)
+	if path == "" && !required {
+		return nil, nil
+	}
+
+	b, err := bounded.ReadFile(path, maxHook)
+	if err == nil {
+		b, err = savedtext.Decode(b)
+	}
+	if err == nil {
+		err = operator.CheckText(string(b))
+	}
+	if err == nil && len(strings.TrimSpace(string(b))) == 0 {
+		err = errors.New("file is empty")
+	}
+	if err != nil {
+		return nil, fleet.Errorf(fleet.Invalid, "--%s %s: %w", flag, path, err)
+	}
+	return strings.Split(strings.TrimRight(string(b), "\n"), "\n"), nil
+}

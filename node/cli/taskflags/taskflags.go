@@ -1,0 +1,283 @@
+// Package taskflags turns the command line of "window put" and "state put" into hosts and tasks.
+package taskflags
+
+import (
+	"maps"
+	"math"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/urfave/cli/v2"
+
+	"fleet/node/cli/kit"
+	"fleet/node/cli/patchflags"
+	"fleet/node/cli/sending"
+	"fleet/node/cli/stored"
+	"fleet/node/fleet"
+	"fleet/node/operator/rollout"
+	"fleet/node/operator/run"
+	"fleet/node/operator/windows"
+	"fleet/node/spec/window"
+)
+
+// Opt has the flags that this package reads.
+var Opt = kit.Bind[struct {
+	FollowDocuments, Patch, Scan, StopOnFailure kit.Bool
+
+	File, User kit.String
+}]()
+
+// ReadPutLine reads the arguments of "window put" or "state put". content lists the flags that
+// define the content, and so cannot be combined with a file.
+func ReadPutLine(c *cli.Context, noun string, content []cli.Flag) (stored.PutLine, error) {
+	l := stored.PutLine{Noun: noun, Path: Opt.File.Get(c)}
+	words := c.Args().Slice()
+	if i := slices.Index(words, "--"); i >= 0 {
+		words, l.Command = words[:i], words[i+1:]
+	}
+	if len(words) > 0 {
+		l.Name, l.Parameters = words[0], words[1:]
+	}
+	if !Opt.File.IsSet(c) && slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(l.Name)) {
+		l.Path, l.Name = l.Name, "" // as in "fleet document put FILE"
+	}
+
+	takesParameters := sending.Opt.Document.IsSet(c) || stored.Opt.Runbook.IsSet(c)
+	for _, word := range l.Parameters {
+		if !takesParameters || !strings.Contains(word, "=") {
+			return l, kit.Usagef("unexpected argument %.80q", word).
+				WithHint("put a command after --, and separate hosts with commas: --node web1,web2")
+		}
+	}
+
+	defined := len(l.Command) > 0 || slices.ContainsFunc(content, func(f cli.Flag) bool { return c.IsSet(f.Names()[0]) })
+	l.OwnerOnly = !defined && kit.Opt.Owner.IsSet(c)
+	switch {
+	case l.Path != "" && defined:
+		return l, kit.Usagef("%s defines the whole %s: only --owner and --paused can be added", l.Path, noun)
+	case l.Path == "" && l.Name == "":
+		command := kit.CommandName(c)
+		return l, kit.Usagef("fleet %s requires a NAME or --file FILE", command).WithHint("fleet %s --help", command)
+	}
+	return l, nil
+}
+
+// ScriptFlags returns the flags of a task that runs a command or script.
+func ScriptFlags() []cli.Flag {
+	return kit.Flags([]cli.Flag{
+		sending.Opt.Script.Define("run the script in `FILE` (- for stdin); the words after -- are its arguments"),
+		sending.Opt.Shell.Default(run.Auto).Define("`SHELL` for the command: auto, sh, bash or powershell"),
+		sending.Opt.Env.Define("set the command's environment variable `NAME=VALUE`; repeatable; not for secrets", "e"),
+		sending.Opt.Workdir.Define("run the command in `DIRECTORY`"),
+	}, kit.ArgsFlag())
+}
+
+// ReadTasks returns the hosts and the tasks that the flags define, with their rate control.
+func ReadTasks(env *kit.Env, c *cli.Context, l stored.PutLine) ([]fleet.WindowTarget, []fleet.WindowTask, error) {
+	patches := Opt.Patch.Get(c) || Opt.Scan.Get(c)
+	hasCommand := sending.Opt.Script.IsSet(c) || len(l.Command) > 0
+	onlyRunbook := stored.Opt.Runbook.IsSet(c) && !patches && !hasCommand
+
+	// Without --each, a runbook runs once and needs no hosts.
+	var selected []fleet.WindowTarget
+	if !onlyRunbook || stored.Opt.Each.IsSet(c) {
+		hosts, err := kit.ReadSelection(c)
+		if err != nil {
+			return nil, nil, err
+		}
+		selected = []fleet.WindowTarget{{
+			All:     hosts.All,
+			Labels:  hosts.Labels,
+			Without: hosts.Without,
+			Nodes:   hosts.Sets,
+			Exclude: hosts.Exclude,
+		}}
+	}
+
+	tasks, err := orderedTasks(env, c, l.Parameters, l.Command)
+	if err != nil {
+		return nil, nil, err
+	}
+	if err := sending.CheckRateControl(c); err != nil {
+		return nil, nil, err
+	}
+	var canary rollout.Options
+	if err := sending.ReadCanary(c, &canary, 0, math.MaxInt, "of 0 or more"); err != nil {
+		return nil, nil, err
+	}
+
+	for i := range tasks {
+		t := &tasks[i]
+		t.Priority = i + 1
+		t.StopOnFailure = Opt.StopOnFailure.Get(c)
+		if !windows.RunsOnce(t) {
+			t.MaxConcurrency = sending.Opt.Concurrency.Get(c)
+			t.MaxErrors = sending.Opt.MaxErrors.Get(c)
+		}
+		if t.Runbook != "" {
+			continue
+		}
+
+		t.DeliverWithin = sending.Opt.DeliverWithin.Get(c)
+		if sending.Opt.Canary.IsSet(c) {
+			t.Canary = canary.Canary
+		}
+		if canary.CanarySets != nil {
+			t.CanaryHosts = &fleet.WindowTarget{Nodes: canary.CanarySets}
+		}
+	}
+	return selected, tasks, nil
+}
+
+// orderedTasks returns the tasks that the flags define, in the order in which they run.
+func orderedTasks(env *kit.Env, c *cli.Context, parameters, command []string) (tasks []fleet.WindowTask, _ error) {
+	if Opt.Patch.Get(c) || Opt.Scan.Get(c) {
+		t, err := patchTask(c)
+		if err != nil {
+			return nil, err
+		}
+		tasks = append(tasks, t)
+	}
+
+	if sending.Opt.Document.IsSet(c) || stored.Opt.Runbook.IsSet(c) {
+		values, err := sending.DocumentParameters(kit.WithArgs(c, parameters))
+		if err != nil {
+			return nil, err
+		}
+		t := fleet.WindowTask{
+			Name:            "document",
+			Document:        sending.Opt.Document.Get(c),
+			Parameters:      values,
+			FollowDocuments: Opt.FollowDocuments.Get(c),
+			RunAs:           Opt.User.Get(c),
+		}
+		if stored.Opt.Runbook.IsSet(c) {
+			t.Name = "runbook"
+			t.Runbook = stored.Opt.Runbook.Get(c)
+			t.TargetParameter = stored.Opt.Each.Get(c)
+			t.RunAs = "" // --user applies only to documents and commands
+		}
+		tasks = append(tasks, t)
+	}
+
+	if len(command) > 0 || sending.Opt.Script.IsSet(c) {
+		script, err := sending.ScriptToRun(env, kit.WithArgs(c, command), run.Options{})
+		if err != nil {
+			return nil, err
+		}
+		values := maps.Clone(script.Parameters())
+		delete(values, "commands")
+		tasks = append(tasks, fleet.WindowTask{
+			Name:       "command",
+			Script:     strings.Join(script.Parameters()["commands"], "\n"),
+			Parameters: values,
+			RunAs:      Opt.User.Get(c),
+		})
+	}
+	return tasks, nil
+}
+
+func patchTask(c *cli.Context) (t fleet.WindowTask, _ error) {
+	o, err := patchflags.ReadOptions(c)
+	if err != nil {
+		return t, err
+	}
+
+	t = fleet.WindowTask{Name: "patch", Patch: fleet.PatchInstall, Baseline: o.Baseline, Canary: 1, Parameters: map[string][]string{}}
+	if Opt.Scan.Get(c) {
+		t.Name = "scan"
+		t.Patch = fleet.PatchScan
+		t.Canary = 0
+	}
+	if o.Like != nil {
+		t.Like = &fleet.WindowTarget{Nodes: o.Like}
+	}
+	if o.Via != nil {
+		t.Via = &fleet.WindowTarget{Nodes: o.Via}
+	}
+
+	watch, err := patchflags.Opt.Watch.Duration(c)
+	if err != nil || watch > 10*time.Minute {
+		return t, kit.Usagef("invalid --watch %s: expected a duration of at most 10m", patchflags.Opt.Watch.Get(c))
+	}
+	if o.Timeout != 0 {
+		t.Parameters["executionTimeout"] = run.Seconds(o.Timeout)
+	}
+	if watch != 0 {
+		t.Parameters["WatchServices"] = run.Seconds(watch)
+	}
+
+	optional := map[string]string{
+		"InstallOverrideList": o.Only,
+		"AllowRemove":         o.AllowRemove,
+		"RebootOption":        o.Reboot,
+		"Snapshot":            o.Snapshot,
+	}
+	for name, value := range optional {
+		if value != "" {
+			t.Parameters[name] = []string{value}
+		}
+	}
+
+	hooks := []struct {
+		parameter string
+		flag      kit.String
+	}{
+		{"Before", patchflags.Opt.Before},
+		{"After", patchflags.Opt.After},
+		{"Health", patchflags.Opt.Health},
+	}
+	for _, hook := range hooks {
+		lines, err := patchflags.ReadHook(c, hook.flag)
+		if err != nil {
+			return t, err
+		}
+		if lines != nil {
+			t.Parameters[hook.parameter] = lines
+		}
+	}
+	return t, nil
+}
+
+// flagOfField names the flag that sets each field of a window or association.
+var flagOfField = map[string]string{
+	"Schedule":                "schedule",
+	"ScheduleTimezone":        "timezone",
+	"ScheduleOffset":          "offset",
+	"StartDate":               "start-date",
+	"EndDate":                 "end-date",
+	"Duration":                "duration",
+	"Cutoff":                  "cutoff",
+	"Description":             "description",
+	"Nodes":                   "node",
+	"Exclude":                 "exclude",
+	"CanaryHosts":             "canary",
+	"Document":                "document",
+	"Runbook":                 "runbook",
+	"TargetParameter":         "each",
+	"Baseline":                "baseline",
+	"RunAs":                   "user",
+	"DeliverWithin":           "deliver-within",
+	"ApplyOnlyAtCronInterval": "only-at-schedule",
+	"ComplianceSeverity":      "severity",
+	"Like":                    "like",
+	"Via":                     "via",
+}
+
+// ByFlag replaces the field that an error starts with by its flag.
+func ByFlag(err error) error {
+	for field, rest := range window.Fields(err) {
+		name := flagOfField[field]
+		switch {
+		case name != "" && fleet.KindOf(err) == fleet.Invalid:
+			return kit.Usagef("--%s: %s", name, strings.TrimPrefix(rest, "Nodes: ")).WithHint("%s", kit.HintOf(err))
+		case name != "":
+			return fleet.Errorf(fleet.KindOf(err), "--%s: %s", name, strings.TrimPrefix(rest, "Nodes: ")).WithHint("%s", kit.HintOf(err))
+		case field != "Targets" && !strings.HasPrefix(field, "task "):
+			return err
+		}
+	}
+	return err
+}
