@@ -18,7 +18,8 @@ export function splitLabels(typed: string): string[] {
   return words.map((word) => word.replaceAll('"', ""));
 }
 
-const quoteValueWithSpaces = (label: string) => label.replace(/=(.* .*)/, '="$1"');
+/** Writes a label so that splitLabels reads it as one. */
+export const quoteLabel = (label: string) => label.replace(/=(.* .*)/, '="$1"');
 
 /** Returns the selection in the URL's parameters node, label and exclude; null if there is none. */
 export function useSelection(): Selection | null {
@@ -46,7 +47,7 @@ export function HostPicker() {
   const [, setParams] = useParams();
   const choices = useQuery("selection.choices", {}).data;
   const field = useParamField();
-  const labels = choices?.Labels?.map(quoteValueWithSpaces);
+  const labels = choices?.Labels?.map(quoteLabel);
 
   return (
     <div class="fields">

@@ -20,8 +20,11 @@ const isActive = (r: OwnRequest) => r.Granted?.Status === "active";
 
 export function Access(_: { path: string[] }) {
   const query = useQuery("access.list", {}, { every: 3 });
-  const active = query.data?.Requests?.filter(isActive).length;
-  useEffect(() => refreshStatus(), [active]);
+
+  // The status carries the user's leases, so it is read again when one starts or ends.
+  const activeCount = query.data?.Requests?.filter(isActive).length;
+  useEffect(() => refreshStatus(), [activeCount]);
+
   return (
     <Page title="My access" command={["access", "ls"]}>
       <Load query={query}>{(own) => <Lists own={own} reload={query.reload} />}</Load>
@@ -32,7 +35,13 @@ export function Access(_: { path: string[] }) {
 function Lists({ own: { Roles, Requests, Total }, reload }: { own: OwnAccess; reload(): void }) {
   const [params, setParams] = useParams();
   const asked = Roles?.find((r) => r.Name === params.get("role"));
-  const roles: Column<FleetHeldRole>[] = [
+  const close = () => setParams({ role: "" });
+  const onSent = () => {
+    close();
+    reload();
+  };
+
+  const roleColumns: Column<FleetHeldRole>[] = [
     { title: "Role", cell: (r) => <b>{r.Name}</b> },
     { title: "Allows", class: "wide wrap", cell: (r) => <Rules rules={r.Rules} /> },
     { title: "Approvers", class: "wide wrap", cell: (r) => r.Approvers && approvers(r.Approvers) },
@@ -46,24 +55,25 @@ function Lists({ own: { Roles, Requests, Total }, reload }: { own: OwnAccess; re
       ),
     },
   ];
-  const requests: Column<OwnRequest>[] = [
+
+  const requestColumns: Column<OwnRequest>[] = [
     { title: "Request", class: "wrap", cell: (r) => <a href={href(["approvals", r.ID])}>{purpose(r)}</a> },
     { title: "Status", class: "wrap", cell: (r) => <RequestStatus request={r} /> },
     { title: "Reason", class: "wide wrap", cell: (r) => <span class="clamped">{r.Approval.Message}</span> },
     { title: "Time", class: "wide", cell: (r) => <Time at={r.Due} /> },
     { title: "Actions", class: "actions", cell: (r) => <Actions request={r} reload={reload} /> },
   ];
-  const close = () => setParams({ role: "" });
+
   return (
     <>
       <Card title="Roles that you can request">
-        <Table label="Roles" rows={Roles} columns={roles} empty={<Empty title="None of your roles needs an approval" />} />
+        <Table label="Roles" rows={Roles} columns={roleColumns} empty={<Empty title="None of your roles needs an approval" />} />
       </Card>
       <Card title="Your requests">
         <Table
           label="Requests"
           rows={Requests}
-          columns={requests}
+          columns={requestColumns}
           rowKey={(r) => r.ID}
           empty={<Empty title="No requests yet" />}
         />
@@ -74,10 +84,7 @@ function Lists({ own: { Roles, Requests, Total }, reload }: { own: OwnAccess; re
           role={asked}
           current={Requests?.find((r) => r.Role === asked.Name && isActive(r))}
           onClose={close}
-          onSent={() => {
-            close();
-            reload();
-          }}
+          onSent={onSent}
         />
       )}
     </>
@@ -92,16 +99,18 @@ function RequestStatus({ request: r }: { request: OwnRequest }) {
         {!r.HasKey && <div class="muted">Its key is in the CLI or in another console. To use it here, request it again.</div>}
       </>
     );
+
   if (r.Type === "Access" && r.Status === "Success")
     return (
       <>
         <Status value={r.Granted?.Status ?? "Ended"} tone="none" /> {r.Granted?.Reason}
       </>
     );
+
+  const detail = r.Approval.Waiting ? `${progress(r)} approvals` : r.Reason?.replace(/^denied /, "");
   return (
     <>
-      <Outcome request={r} />{" "}
-      <span class="muted">{r.Approval.Waiting ? `${progress(r)} approvals` : r.Reason?.replace(/^denied /, "")}</span>
+      <Outcome request={r} /> <span class="muted">{detail}</span>
     </>
   );
 }
@@ -110,6 +119,7 @@ function Actions({ request: r, reload }: { request: OwnRequest; reload(): void }
   const [, setParams] = useParams();
   const lease = useStore(access)?.Leases?.find((l) => l.Name === r.Lease);
   const used = useStore(usedLease)?.Name === r.Lease;
+
   if (r.Approval.Waiting)
     return (
       <ActionButton
@@ -123,6 +133,7 @@ function Actions({ request: r, reload }: { request: OwnRequest; reload(): void }
         The approvers can then no longer answer it.
       </ActionButton>
     );
+
   if (!isActive(r)) return null;
   return (
     <span class="row end">
@@ -149,12 +160,23 @@ function Actions({ request: r, reload }: { request: OwnRequest; reload(): void }
   );
 }
 
+/** Suggests an hour, or the role's limit if that is in seconds or under 60 minutes. */
+function defaultDuration(limit = ""): string {
+  const isShort = /^[1-5]?\dm$|^\d+s$/.test(limit);
+  return isShort ? limit : "1h";
+}
+
 function RequestForm(p: { role: FleetHeldRole; current?: OwnRequest; onSent(): void; onClose(): void }) {
   const { Name: Role, MaxDuration, Approvers } = p.role;
   const [Reason, setReason] = useState(p.current?.Approval.Message ?? "");
-  const [Duration, setDuration] = useState(/^[1-5]?\dm$|^\d+s$/.test(MaxDuration ?? "") ? (MaxDuration ?? "") : "1h");
+  const [Duration, setDuration] = useState(defaultDuration(MaxDuration));
   const action = useAction("access.request");
-  const send = async () => (await action.run({ Role, Reason, Duration })) && p.onSent();
+
+  const send = async () => {
+    const sent = await action.run({ Role, Reason, Duration });
+    if (sent) p.onSent();
+  };
+
   return (
     <Confirm title={`Request role ${Role}`} verb="Request" action={action} onConfirm={send} onClose={p.onClose}>
       <Rules rules={p.role.Rules} />
@@ -171,7 +193,7 @@ function RequestForm(p: { role: FleetHeldRole; current?: OwnRequest; onSent(): v
         value={Duration}
         onChange={setDuration}
         suggestions={["30m", "1h", "4h"]}
-        help={`From the approval${MaxDuration ? `, at most ${MaxDuration}` : ""}`}
+        help={MaxDuration ? `From the approval, at most ${MaxDuration}` : "From the approval"}
       />
       {p.current?.Granted && (
         <p>Terminals that are open now still close at {date(p.current.Granted.Until)}. New ones use the renewed access.</p>

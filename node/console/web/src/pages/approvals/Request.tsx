@@ -20,6 +20,7 @@ export function RequestPage({ id }: { id: string }) {
     query.reload();
     recount();
   };
+
   return (
     <Page
       title={r ? purpose(r) : id}
@@ -47,26 +48,13 @@ function Request({ request: r, onAnswer }: { request: ApprovalDetail; onAnswer()
   first.current ??= current;
   const [chosen, choose] = useState<Shown>();
   const shown = current && (chosen ?? first.current);
-  const changes = current && shown && current.digest !== shown.digest ? differences(shown.subject, current.subject) : undefined;
+
+  const outdated = current && shown && current.digest !== shown.digest;
+  const changes = outdated ? differences(shown.subject, current.subject) : undefined;
+
   return (
     <>
-      {current && changes && (
-        <div class="request-changed">
-          <Notice tone="bad">
-            <strong>The request has changed since you opened it</strong>
-            <p>Changed: {changes.join(", ")}. This page still shows the old request, which cannot be approved.</p>
-            <button
-              type="button"
-              onClick={() => {
-                choose({ ...current, changes });
-                scrollTo(0, 0);
-              }}
-            >
-              Show the new request
-            </button>
-          </Notice>
-        </div>
-      )}
+      {current && changes && <ChangedNotice changes={changes} onShow={() => choose({ ...current, changes })} />}
       {!changes && shown?.changes && <Notice>Review what has changed: {shown.changes.join(", ")}.</Notice>}
       <Card title="Approvers" actions={r.Type !== "Access" && <a href={runHref(r.ID)}>Show the run</a>}>
         <Facts
@@ -95,17 +83,34 @@ function Request({ request: r, onAnswer }: { request: ApprovalDetail; onAnswer()
   );
 }
 
+function ChangedNotice({ changes, onShow }: { changes: string[]; onShow(): void }) {
+  const show = () => {
+    onShow();
+    scrollTo(0, 0);
+  };
+
+  return (
+    <div class="request-changed">
+      <Notice tone="bad">
+        <strong>The request has changed since you opened it</strong>
+        <p>Changed: {changes.join(", ")}. This page still shows the old request, which cannot be approved.</p>
+        <button type="button" onClick={show}>
+          Show the new request
+        </button>
+      </Notice>
+    </div>
+  );
+}
+
+function answerStatus(answer: FleetAnswerView) {
+  if (!answer.Approved) return <Status value="Denied" />;
+  if (answer.Lapsed) return <Status value="Lapsed" tone="warn" />;
+  return <Status value="Approved" tone="good" />;
+}
+
 const answerColumns: Column<FleetAnswerView>[] = [
   { title: "Person", cell: (a) => a.Person },
-  {
-    title: "Answer",
-    cell: (a) =>
-      !a.Approved ? (
-        <Status value="Denied" />
-      ) : (
-        <Status value={a.Lapsed ? "Lapsed" : "Approved"} tone={a.Lapsed ? "warn" : "good"} />
-      ),
-  },
+  { title: "Answer", cell: answerStatus },
   {
     title: "Comment",
     class: "wrap",
@@ -127,6 +132,7 @@ function Answer({ shown, outdated, last, onAnswer }: { shown: Shown; outdated: b
     setComment("");
     onAnswer();
   };
+
   return (
     <>
       <Field

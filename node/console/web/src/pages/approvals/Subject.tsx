@@ -12,45 +12,69 @@ const titleOf = (d: FleetPlannedDefinition) => `${d.Type} ${d.Name}`;
 
 /** Returns the parts of a subject by the names that the page gives them. */
 function partsOf({ Role, Lease, Values, Commands, Definitions, ...request }: FleetSubject): Map<string, string> {
-  const parts: (readonly [string, unknown])[] = [
-    ["the request", request],
-    ["the role", Role],
-    ["the lease", Lease],
-    ["the values", Values],
-    ...(Commands ?? []).map((c) => [`step ${c.Step}`, c] as const),
-    ...(Definitions ?? []).map((d) => [`${d.Type.toLowerCase()} ${d.Name}`, d] as const),
-  ];
-  const all = new Map<string, string>();
-  for (const [name, value] of parts) all.set(name, (all.get(name) ?? "") + JSON.stringify(value));
-  return all;
+  const parts = new Map<string, string>();
+
+  // Parts with the same name are joined, so that a change in any of them shows.
+  const add = (name: string, value: unknown) => {
+    const earlier = parts.get(name) ?? "";
+    parts.set(name, earlier + JSON.stringify(value));
+  };
+
+  add("the request", request);
+  add("the role", Role);
+  add("the lease", Lease);
+  add("the values", Values);
+  for (const command of Commands ?? []) {
+    add(`step ${command.Step}`, command);
+  }
+  for (const definition of Definitions ?? []) {
+    add(`${definition.Type.toLowerCase()} ${definition.Name}`, definition);
+  }
+  return parts;
 }
 
 /** Names the parts in which two subjects differ. */
 export function differences(old: FleetSubject, next: FleetSubject): string[] {
-  const [a, b] = [partsOf(old), partsOf(next)];
-  const names = [...new Set([...b.keys(), ...a.keys()])].filter((name) => a.get(name) !== b.get(name));
-  return names.length ? names : ["the digest"];
+  const before = partsOf(old);
+  const after = partsOf(next);
+
+  const names = new Set([...after.keys(), ...before.keys()]);
+  const changed = [...names].filter((name) => before.get(name) !== after.get(name));
+  return changed.length ? changed : ["the digest"];
 }
 
 /** Formats seconds without rounding, such as "1h 30m". */
-const exactDuration = (s: number) =>
-  Object.entries({ h: Math.floor(s / 3600), m: Math.floor(s / 60) % 60, s: s % 60 })
-    .flatMap(([unit, n]) => (n ? `${n}${unit}` : []))
-    .join(" ");
+function exactDuration(total: number): string {
+  const hours = Math.floor(total / 3600);
+  const minutes = Math.floor(total / 60) % 60;
+  const seconds = total % 60;
+
+  const parts: string[] = [];
+  if (hours) parts.push(`${hours}h`);
+  if (minutes) parts.push(`${minutes}m`);
+  if (seconds) parts.push(`${seconds}s`);
+  return parts.join(" ");
+}
 
 export function SubjectCards({ subject: s, digest }: { subject: FleetSubject; digest: string }) {
+  const nameTitle = s.Type === "Runbook" ? "Runbook" : "Requested as";
+
+  const values: Record<string, string[]> = {};
+  if (s.Message) values.Message = [s.Message];
+  values["SHA-256"] = [digest];
+
   return (
     <>
       <Card title="Request">
         <Facts
           facts={{
             Requester: s.Requester,
-            [s.Type === "Runbook" ? s.Type : "Requested as"]: s.Name,
+            [nameTitle]: s.Name,
             "Permissions of": s.RunsAs,
             "Approval at step": s.Step > 0 && s.Step,
           }}
         />
-        <Values values={{ ...(s.Message && { Message: [s.Message] }), "SHA-256": [digest] }} />
+        <Values values={values} />
       </Card>
       {s.Lease && (
         <Card title="Lease">
@@ -116,24 +140,28 @@ function Planned({ command: c }: { command: FleetPlannedCommand }) {
   );
 }
 
-function Rule({
-  rule: { Operations, Labels, Voters, Accounts, Documents, Paths, Prefixes, Tunnels },
-}: {
-  rule: FleetAccessRule;
-}) {
+function hostWords(labels: string[], includesVoters?: boolean): string {
+  if (!labels.length) return "All, including voters";
+  return `${labels.join(" and ")}, ${includesVoters ? "including" : "except"} voters`;
+}
+
+function Rule({ rule }: { rule: FleetAccessRule }) {
+  const { Operations, Labels, Voters, Accounts, Documents, Paths, Prefixes, Tunnels } = rule;
   const labels = Object.entries(Labels ?? {}).map(([key, value]) => `${key}=${value}`);
   const limited = labels.length > 0 || Accounts || Documents || Paths || Prefixes || Tunnels;
+  const anyUnlessLimited = limited ? undefined : "Any";
+
   return (
     <div class="stack subject-part">
       <Facts
         facts={{
           Permissions: Operations && capitalized(Operations.map(permissionWords).join(", ")),
-          Hosts: labels.length ? `${labels.join(" and ")}, ${Voters ? "including" : "except"} voters` : "All, including voters",
+          Hosts: hostWords(labels, Voters),
           Accounts: Accounts?.join(", ") ?? "Any",
           "Only tunnels to": Tunnels?.join(", "),
           Documents: Documents?.map((d) => d.Name).join(", ") ?? "Any",
-          "Parameter paths": Paths?.join(", ") ?? (!limited && "Any"),
-          "Name prefixes": Prefixes?.join(", ") ?? (!limited && "Any"),
+          "Parameter paths": Paths?.join(", ") ?? anyUnlessLimited,
+          "Name prefixes": Prefixes?.join(", ") ?? anyUnlessLimited,
         }}
       />
       {Documents?.map(({ Name, ...limits }) => (

@@ -16,10 +16,21 @@ export const isApprover = new Store(false);
 /** Returns how many requests the user can answer. The list explains why a call fails. */
 export function useApprovalCount(): number {
   const query = useQuery("approvals.count", {}, { every: 10 });
-  const may = useMay();
-  const past = useQuery("approvals.history", useStore(access) && !may("ReadFleet", "Request") ? {} : null);
   reload = query.reload;
-  useEffect(() => isApprover.set(!!(query.data || past.data?.Total || (isApprover.value && past.data))), [query.data, past.data]);
+
+  // Users with these abilities have the page in their menu anyway.
+  const may = useMay();
+  const accessKnown = !!useStore(access);
+  const needsHistory = accessKnown && !may("ReadFleet", "Request");
+  const past = useQuery("approvals.history", needsHistory ? {} : null);
+
+  useEffect(() => {
+    const wasAsked = !!query.data || !!past.data?.Total;
+    // The history is not polled, so it lacks a request that was just answered.
+    const staysApprover = isApprover.value && !!past.data;
+    isApprover.set(wasAsked || staysApprover);
+  }, [query.data, past.data]);
+
   return query.data ?? 0;
 }
 

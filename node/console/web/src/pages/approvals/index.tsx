@@ -10,10 +10,14 @@ import { RequestPage } from "./Request";
 
 export const Approvals = ({ path: [id] }: { path: string[] }) => (id ? <RequestPage id={id} /> : <RequestList />);
 
-const columns: Column<ApprovalRow>[] = [
+const commonColumns: Column<ApprovalRow>[] = [
   { title: "Request", class: "wrap", cell: (r) => <a href={href(["approvals", r.ID])}>{purpose(r)}</a> },
   { title: "Requester", class: "wide", cell: (r) => r.Approval.Requester },
   { title: "Message", class: "wide wrap", cell: (r) => <span class="clamped">{r.Approval.Message}</span> },
+];
+
+const waitingColumns: Column<ApprovalRow>[] = [
+  ...commonColumns,
   { title: "Approvals", class: "wide", cell: progress },
   {
     title: "Waits for",
@@ -23,7 +27,7 @@ const columns: Column<ApprovalRow>[] = [
 ];
 
 const pastColumns: Column<ApprovalRow>[] = [
-  ...columns.slice(0, 3),
+  ...commonColumns,
   { title: "Outcome", cell: (r) => <Outcome request={r} /> },
   { title: "Answered by", class: "wide wrap", cell: (r) => r.Approval.Answers?.map((a) => a.Person).join(", ") },
   { title: "Time", class: "wide", cell: (r) => <Time at={r.Due} /> },
@@ -32,6 +36,7 @@ const pastColumns: Column<ApprovalRow>[] = [
 function RequestList() {
   const past = useQuery("approvals.history", {}, { every: 10 });
   const list = useQuery("approvals.list", {}, { every: 3 });
+
   return (
     <Page title="Approvals" command="approve">
       <Load query={list}>
@@ -40,7 +45,7 @@ function RequestList() {
             <Table
               label="Requests"
               rows={Requests}
-              columns={columns}
+              columns={waitingColumns}
               rowKey={(r) => r.ID}
               empty={
                 <Empty title="No requests that you can read are waiting">

@@ -4,7 +4,8 @@ import { Status } from "../../ui/values";
 /** Says what a request is for. */
 export function purpose({ Type, Name, Role }: Pick<ApprovalRow, "Type" | "Name" | "Role">): string {
   if (Type === "Access") return `Access to role ${Role}`;
-  return Type === "Rollout" ? `Command with role ${Role}` : `Runbook ${Name}`;
+  if (Type === "Rollout") return `Command with role ${Role}`;
+  return `Runbook ${Name}`;
 }
 
 export const approvers = ({ Required, From }: FleetApprovers) => `${Required} of ${From?.join(", ")}`;
@@ -16,5 +17,6 @@ export function Outcome({ request: r }: { request: ApprovalRow }) {
   if (r.Approval.Waiting) return <Status value="Waiting" />;
   if (r.Approval.Answers?.some((a) => !a.Approved)) return <Status value="Denied" />;
   if (r.Missing > 0) return <Status value="Not approved" tone="warn" />;
-  return r.Type === "Access" && r.Status === "Failed" ? <Status value="Failed" /> : <Status value="Approved" tone="good" />;
+  if (r.Type === "Access" && r.Status === "Failed") return <Status value="Failed" />;
+  return <Status value="Approved" tone="good" />;
 }

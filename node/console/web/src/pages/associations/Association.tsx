@@ -7,6 +7,7 @@ import { type Column, Table } from "../../ui/Table";
 import { number, operand } from "../../ui/text";
 import { href } from "../../ui/url";
 import { Status, sentence, Time } from "../../ui/values";
+import { capitalized } from "../../ui/words";
 import { EditButton } from "../edit/kinds";
 import { scheduleWords } from "../edit/schedule";
 import { ActionButton } from "../windows/ActionButton";
@@ -16,11 +17,13 @@ import { AssociationState } from "./status";
 
 export function AssociationPage({ name }: { name: string }) {
   const detail = useQuery("associations.describe", { Name: name }, { every: 5 });
-  const history = useQuery("associations.history", { Name: name, Limit: useRunLimit() }, { every: 3, keep: true });
+  const limit = useRunLimit();
+  const history = useQuery("associations.history", { Name: name, Limit: limit }, { every: 3, keep: true });
   const reload = () => {
     detail.reload();
     history.reload();
   };
+
   return (
     <Page
       title={name}
@@ -41,6 +44,7 @@ function Actions({ association: a, onDone }: { association: AssociationDetail; o
   const { route } = useLocation();
   const { Name, Paused, Version } = a;
   const hosts: ["associations.preview", string] = ["associations.preview", Name];
+
   return (
     <>
       <ActionButton
@@ -88,37 +92,53 @@ function Actions({ association: a, onDone }: { association: AssociationDetail; o
   );
 }
 
-function Details({ detail: d }: { detail: AssociationDetail }) {
-  const runsOn = (host: string) => (
-    <a key={host} href={href(["associations", d.Name], { host })}>
-      {host}
-    </a>
+/** Links to the runs of an association on a host. */
+const RunsLink = ({ association, host }: { association: string; host: string }) => (
+  <a href={href(["associations", association], { host })}>{host}</a>
+);
+
+function GroupHosts({ association, group }: { association: string; group: AssociationGroup }) {
+  const omitted = group.All.Count - (group.Hosts?.length ?? 0);
+  const text = `and ${number(omitted)} more`;
+  // A truncated node set would not find all the hosts.
+  const rest = group.All.Cut ? text : <a href={href(["hosts"], { q: group.All.Set })}>{text}</a>;
+
+  return (
+    <div class="row">
+      {group.Hosts?.map((host) => (
+        <RunsLink key={host} association={association} host={host} />
+      ))}
+      {omitted > 0 && rest}
+    </div>
   );
-  const hostsOf = (g: AssociationGroup) => {
-    const more = g.All.Count - (g.Hosts?.length ?? 0);
-    const rest = `and ${number(more)} more`;
-    return (
-      <div class="row">
-        {g.Hosts?.map(runsOn)}
-        {more > 0 && (g.All.Cut ? rest : <a href={href(["hosts"], { q: g.All.Set })}>{rest}</a>)}
-      </div>
-    );
-  };
+}
+
+/** Puts the expression and the time zone at the start of a schedule's text into words. */
+function describeSchedule(text: string): string {
+  const expressionAndZone = /^(\w+\(.*?\)|boot|once)(?: ([^,]+))?/;
+  return text.replace(expressionAndZone, (_, expression, zone) => scheduleWords(expression, zone));
+}
+
+function Details({ detail: d }: { detail: AssociationDetail }) {
+  const notes = d.Notes && !d.Paused ? [capitalized(d.Notes)] : [];
+
   const groups: Column<AssociationGroup>[] = [
     { title: "Status", cell: (g) => <Status value={g.Status} /> },
     { title: "Count", cell: (g) => number(g.All.Count) },
-    { title: "Hosts", cell: hostsOf },
+    { title: "Hosts", cell: (g) => <GroupHosts association={d.Name} group={g} /> },
     { title: "Details", class: "wrap", cell: (g) => [g.Reason, g.Changes].filter(Boolean).join("; ") },
   ];
+
   const drift: Column<FleetAssociationHost>[] = [
-    { title: "Host", cell: (h) => runsOn(h.Host || h.InstanceId) },
+    { title: "Host", cell: (h) => <RunsLink association={d.Name} host={h.Host || h.InstanceId} /> },
     { title: "Corrections in 7 days", class: "number", cell: (h) => h.Corrections },
     { title: "Last", class: "wide", cell: (h) => <Time at={h.LastCorrected} /> },
     { title: "Changes", class: "wrap", cell: (h) => h.Changes },
   ];
+
   return (
     <>
-      <Notes notes={d.Notes && !d.Paused ? [d.Notes.charAt(0).toUpperCase() + d.Notes.slice(1)] : []} />
+      <Notes notes={notes} />
       <Warnings warnings={d.Warnings} />
       <Card title="Hosts">
         <Table
@@ -142,9 +162,7 @@ function Details({ detail: d }: { detail: AssociationDetail }) {
           facts={{
             Action: d.Task.Action,
             Targets: d.Task.Targets,
-            Schedule: d.ScheduleText.replace(/^(\w+\(.*?\)|boot|once)(?: ([^,]+))?/, (_, expression, zone) =>
-              scheduleWords(expression, zone),
-            ),
+            Schedule: describeSchedule(d.ScheduleText),
             "Rollout limits": d.Task.Limits,
             Severity: sentence(d.Severity),
             Owner: d.Owner,

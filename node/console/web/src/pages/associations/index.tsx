@@ -13,19 +13,27 @@ import { HostRuns } from "./HostRuns";
 import { AssociationState } from "./status";
 
 export function Associations({ path: [name] }: { path: string[] }) {
-  const host = useParams()[0].get("host");
+  const [params] = useParams();
+  const host = params.get("host");
+
   if (!name) return <AssociationList />;
   return host ? <HostRuns name={name} host={host} /> : <AssociationPage name={name} />;
 }
 
+const hostStatuses = ["InSync", "Corrected", "Drifted", "Failed", "Unknown"] as const;
+
+const hostCount = (n: number) => (n ? <b>{number(n)}</b> : <span class="muted">0</span>);
+
+const countColumns: Column<AssociationRow>[] = hostStatuses.map((status) => ({
+  title: sentence(status),
+  class: status === "Failed" ? "number" : "number wide",
+  cell: (a) => hostCount(a.Hosts[status]),
+}));
+
 const columns: Column<AssociationRow>[] = [
   { title: "Name", cell: (a) => <a href={href(["associations", a.Name])}>{a.Name}</a> },
   { title: "State", cell: (a) => <AssociationState association={a} /> },
-  ...(["InSync", "Corrected", "Drifted", "Failed", "Unknown"] as const).map((status) => ({
-    title: sentence(status),
-    class: status === "Failed" ? "number" : "number wide",
-    cell: (a: AssociationRow) => (a.Hosts[status] ? <b>{number(a.Hosts[status])}</b> : <span class="muted">0</span>),
-  })),
+  ...countColumns,
   { title: "Schedule", class: "wide wrap", cell: (a) => scheduleWords(a.Schedule, a.ScheduleTimezone, a.ScheduleOffset) },
   { title: "Notes", class: "wide wrap", cell: (a) => a.Notes },
 ];

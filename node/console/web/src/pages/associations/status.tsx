@@ -5,5 +5,8 @@ export function AssociationState({ association: a }: { association: AssociationR
   if (a.Paused) return <Status value="Paused" tone="warn" />;
   if (a.Busy && !a.Problem) return <Status value="Rolling out" tone="info" />;
   if (!a.Healthy) return <Status value="Needs attention" tone="warn" />;
-  return a.Hosts.InSync + a.Hosts.Corrected ? <Status value="Healthy" tone="good" /> : <Status value="No hosts" tone="none" />;
+
+  const healthyHosts = a.Hosts.InSync + a.Hosts.Corrected;
+  if (!healthyHosts) return <Status value="No hosts" tone="none" />;
+  return <Status value="Healthy" tone="good" />;
 }

@@ -6,18 +6,33 @@ import { actionWords } from "../../ui/words";
 
 // Each has the name of its flag, also in the URL.
 const fields = [
-  ["since", "Since", "2h, yesterday, 2026-11-01"],
-  ["until", "Until", "monday 9:30"],
-  ["operator", "Operator", ""],
-  ["host", "Host", "db1, web[01-20]"],
-  ["action", "Action", ""],
-  ["outcome", "Outcome", "Failed"],
-  ["target", "Target", "Name, path or ID"],
-  ["address", "Client address", "10.1.0.0/16"],
-  ["grep", "Contains", ""],
-] as const;
+  { name: "since", label: "Since", placeholder: "2h, yesterday, 2026-11-01" },
+  { name: "until", label: "Until", placeholder: "monday 9:30" },
+  { name: "operator", label: "Operator" },
+  { name: "host", label: "Host", placeholder: "db1, web[01-20]" },
+  { name: "action", label: "Action" },
+  { name: "outcome", label: "Outcome", placeholder: "Failed" },
+  { name: "target", label: "Target", placeholder: "Name, path or ID" },
+  { name: "address", label: "Client address", placeholder: "10.1.0.0/16" },
+  { name: "grep", label: "Contains" },
+];
 
-export const filterNames = [...fields.map(([name]) => name), "kind"];
+export const filterNames = [...fields.map(({ name }) => name), "kind"];
+
+/** Lists the known actions and the selected one, sorted by title. */
+function actionOptions(known: string[], selected: string) {
+  const names = [...new Set([...known, selected])].filter(Boolean);
+  const options = names.map((name) => [name, actionWords(name)] as const);
+  options.sort(([, titleA], [, titleB]) => titleA.localeCompare(titleB));
+  return [["", "Any"] as const, ...options];
+}
+
+/** Text that was typed but not submitted. */
+interface Edits {
+  /** The filters that applied while it was typed. */
+  of: string;
+  values: Record<string, string>;
+}
 
 interface Props {
   value(name: string): string;
@@ -29,41 +44,45 @@ interface Props {
 /** A search can read a year of lines, so typed text applies only when it is submitted. */
 export function Filters({ value, onChange, onRepeat }: Props) {
   const choices = useQuery("audit.choices", {}).data;
-  const suggestions: Record<string, string[] | null | undefined> = { outcome: choices?.Outcomes };
-  const applied = JSON.stringify(fields.map(([name]) => value(name)));
-  const [edits, setEdits] = useState<{ of: string; values: Record<string, string> }>();
-  const draft = edits?.of === applied ? edits.values : {}; // following a link discards it
-  const actions = [
-    ["", "Any"] as const,
-    ...[...new Set([...(choices?.Actions ?? []), value("action")])]
-      .filter(Boolean)
-      .map((a) => [a, actionWords(a)] as const)
-      .sort((a, b) => a[1].localeCompare(b[1])),
-  ];
+  const actions = actionOptions(choices?.Actions ?? [], value("action"));
+  const kinds = (choices?.Kinds ?? []).map((kind) => [kind, `${sentence(kind)}s`] as const);
+
+  // Following a link changes the applied filters, which discards the edits.
+  const applied = JSON.stringify(fields.map(({ name }) => value(name)));
+  const draftOf = (edits?: Edits) => (edits?.of === applied ? edits.values : {});
+  const [edits, setEdits] = useState<Edits>();
+  const draft = draftOf(edits);
+
+  const edit = (name: string, text: string) => {
+    setEdits((old) => ({ of: applied, values: { ...draftOf(old), [name]: text } }));
+  };
+
   const apply = (more: Record<string, string>) => {
     const changes = { ...draft, ...more };
     setEdits(undefined);
-    if (Object.entries(changes).some(([name, text]) => text.trim() !== value(name))) onChange(changes);
+
+    const changed = Object.entries(changes).some(([name, text]) => text.trim() !== value(name));
+    if (changed) onChange(changes);
     else onRepeat();
   };
+
   const submit = (e: Event) => {
     e.preventDefault();
     apply({});
   };
+
   return (
     <form class="stack" aria-label="Filters" onSubmit={submit}>
       <div class="fields audit-fields">
-        {fields.map(([name, label, placeholder]) => (
+        {fields.map(({ name, label, placeholder = "" }) => (
           <Field
             key={name}
             label={label}
             placeholder={placeholder}
-            suggestions={suggestions[name]}
+            suggestions={name === "outcome" ? choices?.Outcomes : undefined}
             options={name === "action" ? actions : undefined}
             value={draft[name] ?? value(name)}
-            onChange={(text) =>
-              setEdits((old) => ({ of: applied, values: { ...(old?.of === applied && old.values), [name]: text } }))
-            }
+            onChange={(text) => edit(name, text)}
           />
         ))}
         <button type="submit" class="primary">
@@ -74,7 +93,7 @@ export function Filters({ value, onChange, onRepeat }: Props) {
         <Choice
           label="Kind"
           value={value("kind").toLowerCase()}
-          options={[["", "All"], ...(choices?.Kinds ?? []).map((kind) => [kind, `${sentence(kind)}s`] as const)]}
+          options={[["", "All"], ...kinds]}
           onChange={(kind) => apply({ kind })}
         />
         <label class="row">

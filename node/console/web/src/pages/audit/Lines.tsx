@@ -3,27 +3,60 @@ import type { AuditLine } from "../../../api.gen";
 import { Dialog } from "../../ui/forms";
 import { Facts, Output } from "../../ui/Page";
 import { Notice } from "../../ui/states";
-import { Table } from "../../ui/Table";
+import { type Column, Table } from "../../ui/Table";
 import { href, useParams } from "../../ui/url";
 import { HostLink, Status, Time } from "../../ui/values";
 import { actionWords, plain } from "../../ui/words";
 
 export const seconds = (time: string) => Date.parse(time) / 1000;
 
-const summary = ({ Action, Kind, Summary }: AuditLine) =>
-  Action === "EndCommand" ? Summary.replace("(not ", "(failed or not run: ") : Kind === "denial" ? plain(Summary) : Summary;
+function summary({ Action, Kind, Summary }: AuditLine): string {
+  if (Action === "EndCommand") return Summary.replace("(not ", "(failed or not run: ");
+  if (Kind === "denial") return plain(Summary);
+  return Summary;
+}
 
-const Outcome = ({ line }: { line: AuditLine }) =>
-  line.Outcome ? <Status value={line.Outcome} tone={line.Kind === "denial" ? "bad" : undefined} /> : null;
+function Outcome({ line }: { line: AuditLine }) {
+  if (!line.Outcome) return null;
+  return <Status value={line.Outcome} tone={line.Kind === "denial" ? "bad" : undefined} />;
+}
 
 /** Links to the command or the session that a line is about. */
-const Subject = ({ line, children }: { line: AuditLine; children: ComponentChildren }) =>
-  line.Command ? <a href={href([line.Kind === "session" ? "sessions" : "commands", line.Command])}>{children}</a> : children;
+function Subject({ line, children }: { line: AuditLine; children: ComponentChildren }) {
+  if (!line.Command) return children;
+
+  const area = line.Kind === "session" ? "sessions" : "commands";
+  return <a href={href([area, line.Command])}>{children}</a>;
+}
 
 export function Lines({ lines, empty }: { lines: AuditLine[] | null; empty: ComponentChildren }) {
   const [params, setParams] = useParams();
   const seq = params.get("line");
   const selected = lines?.find((line) => String(line.Seq) === seq);
+
+  const columns: Column<AuditLine>[] = [
+    {
+      title: "Line",
+      cell: (line) => (
+        <button type="button" class="link" aria-label={`Line ${line.Seq}`} onClick={() => setParams({ line: line.Seq })}>
+          {line.Seq}
+        </button>
+      ),
+    },
+    { title: "Time", class: "wide", cell: (line) => <Time at={seconds(line.Time)} absolute /> },
+    { title: "Operator", class: "audit-name", cell: (line) => line.Who },
+    { title: "Action", class: "audit-name", cell: (line) => <Subject line={line}>{actionWords(line.Action)}</Subject> },
+    {
+      title: "Outcome",
+      cell: (line) => (
+        <span data-kind={line.Kind}>
+          <Outcome line={line} />
+        </span>
+      ),
+    },
+    { title: "Details", class: "wide wrap", cell: summary },
+  ];
+
   return (
     <div class="stack audit-lines">
       {seq && !selected && <Notice>Line {seq} is not among these lines. Show older lines, or change the filters.</Notice>}
@@ -33,28 +66,7 @@ export function Lines({ lines, empty }: { lines: AuditLine[] | null; empty: Comp
         rowKey={(line) => line.Seq}
         pageSize={lines?.length}
         empty={empty}
-        columns={[
-          {
-            title: "Line",
-            cell: (line) => (
-              <button type="button" class="link" aria-label={`Line ${line.Seq}`} onClick={() => setParams({ line: line.Seq })}>
-                {line.Seq}
-              </button>
-            ),
-          },
-          { title: "Time", class: "wide", cell: (line) => <Time at={seconds(line.Time)} absolute /> },
-          { title: "Operator", class: "audit-name", cell: (line) => line.Who },
-          { title: "Action", class: "audit-name", cell: (line) => <Subject line={line}>{actionWords(line.Action)}</Subject> },
-          {
-            title: "Outcome",
-            cell: (line) => (
-              <span data-kind={line.Kind}>
-                <Outcome line={line} />
-              </span>
-            ),
-          },
-          { title: "Details", class: "wide wrap", cell: summary },
-        ]}
+        columns={columns}
       />
       {selected && <Details line={selected} onClose={() => setParams({ line: "" })} />}
     </div>
@@ -97,8 +109,9 @@ function Details({ line, onClose }: { line: AuditLine; onClose(): void }) {
   );
 }
 
-const Values = ({ title, values }: { title: string; values?: Record<string, string> }) =>
-  values ? (
+function Values({ title, values }: { title: string; values?: Record<string, string> }) {
+  if (!values) return null;
+  return (
     <>
       <h3>{title}</h3>
       <dl class="audit-values">
@@ -110,4 +123,5 @@ const Values = ({ title, values }: { title: string; values?: Record<string, stri
         ))}
       </dl>
     </>
-  ) : null;
+  );
+}

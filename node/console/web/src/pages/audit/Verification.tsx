@@ -5,37 +5,66 @@ import { Command } from "../../ui/Page";
 import { Failure, Loading, Notice, Warnings } from "../../ui/states";
 import { Table } from "../../ui/Table";
 import { count } from "../../ui/text";
-import { HostLink, Status } from "../../ui/values";
+import { HostLink, Status, type Tone } from "../../ui/values";
+
+type Voter = NonNullable<AuditVerdict["Result"]["Voters"]>[number];
 
 export function Verification(p: { verdict?: AuditVerdict; problem?: Problem; onClose(): void }) {
+  let content = <Loading />;
+  if (p.verdict) {
+    content = <Verdict verdict={p.verdict} />;
+  } else if (p.problem) {
+    content = <Failure problem={p.problem} />;
+  }
+
   return (
     <Dialog title="Verify the audit trail" onClose={p.onClose}>
       <Command words={["audit", "verify"]} />
-      {p.verdict ? <Verdict verdict={p.verdict} /> : p.problem ? <Failure problem={p.problem} /> : <Loading />}
+      {content}
     </Dialog>
   );
 }
 
-function Verdict({ verdict: { Result: result, Unverified: unverified, Damage: damage } }: { verdict: AuditVerdict }) {
-  const findings = (result.Voters ?? []).flatMap((v) =>
-    [
-      v.Reason,
-      ...(v.Problems ?? []).map((p) => `${p.File ?? ""}${p.Line ? `:${p.Line}` : ""}: ${p.Message}`),
-      v.MoreProblems && count(v.MoreProblems, "more problem"),
-    ].flatMap((text) => (text ? `${v.Name}: ${text}` : [])),
-  );
+/** Lists what is wrong with one voter's trail. */
+function findingsOf(voter: Voter): string[] {
+  const findings: string[] = [];
+  if (voter.Reason) findings.push(voter.Reason);
+
+  for (const problem of voter.Problems ?? []) {
+    const line = problem.Line ? `:${problem.Line}` : "";
+    findings.push(`${problem.File ?? ""}${line}: ${problem.Message}`);
+  }
+  if (voter.MoreProblems) findings.push(count(voter.MoreProblems, "more problem"));
+
+  return findings.map((text) => `${voter.Name}: ${text}`);
+}
+
+function voterTone(voter: Voter): Tone {
+  if (voter.Status === "intact") return "good";
+  if (voter.Status === "unknown") return "none";
+  return "bad";
+}
+
+function Conclusion({ verdict }: { verdict: AuditVerdict }) {
+  if (verdict.Damage) {
+    return (
+      <Notice tone="bad">
+        <strong>{verdict.Damage.Message}</strong>
+        <p>{verdict.Damage.Hint}</p>
+      </Notice>
+    );
+  }
+  if (verdict.Unverified?.length) return <Warnings warnings={verdict.Unverified} />;
+  return <p role="status">The trail is intact on every voter, up to line {verdict.Result.Last}.</p>;
+}
+
+function Verdict({ verdict }: { verdict: AuditVerdict }) {
+  const result = verdict.Result;
+  const findings = (result.Voters ?? []).flatMap(findingsOf);
+
   return (
     <>
-      {damage ? (
-        <Notice tone="bad">
-          <strong>{damage.Message}</strong>
-          <p>{damage.Hint}</p>
-        </Notice>
-      ) : unverified?.length ? (
-        <Warnings warnings={unverified} />
-      ) : (
-        <p role="status">The trail is intact on every voter, up to line {result.Last}.</p>
-      )}
+      <Conclusion verdict={verdict} />
       <Table
         label="Voters"
         rows={result.Voters}
@@ -43,12 +72,7 @@ function Verdict({ verdict: { Result: result, Unverified: unverified, Damage: da
         empty={null}
         columns={[
           { title: "Voter", cell: (v) => <HostLink name={v.Name} id={v.InstanceId} /> },
-          {
-            title: "Status",
-            cell: (v) => (
-              <Status value={v.Status} tone={v.Status === "intact" ? "good" : v.Status === "unknown" ? "none" : "bad"} />
-            ),
-          },
+          { title: "Status", cell: (v) => <Status value={v.Status} tone={voterTone(v)} /> },
           { title: "Lines", cell: (v) => (v.First ? `${v.First}–${result.Last}` : "") },
         ]}
       />

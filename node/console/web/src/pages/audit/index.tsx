@@ -18,53 +18,59 @@ const maxLines = 1000; // the server's limit
 export function Audit(_: { path: string[] }) {
   const [params, setParams] = useParams();
   const value = (name: string) => params.getAll(name).join(",").trim();
-  const limit = Math.min(maxLines, Math.max(1, Number.parseInt(value("limit"), 10) || step));
+  const askedLimit = Number.parseInt(value("limit"), 10) || step;
+  const limit = Math.min(maxLines, Math.max(1, askedLimit));
   const all = value("all") !== "";
-  const query = useQuery(
-    "audit.search",
-    {
-      Filter: {
-        Operators: [value("operator")],
-        Actions: [value("action")],
-        Kinds: [value("kind")],
-        Outcomes: [value("outcome")],
-        Hosts: [value("host")],
-        Targets: [value("target")],
-        Addresses: [value("address")],
-        Text: value("grep"),
-        All: all,
-      },
-      Since: value("since"),
-      Until: value("until"),
-      Limit: limit,
+
+  const request = {
+    Filter: {
+      Operators: [value("operator")],
+      Actions: [value("action")],
+      Kinds: [value("kind")],
+      Outcomes: [value("outcome")],
+      Hosts: [value("host")],
+      Targets: [value("target")],
+      Addresses: [value("address")],
+      Text: value("grep"),
+      All: all,
     },
-    { keep: true },
-  );
+    Since: value("since"),
+    Until: value("until"),
+    Limit: limit,
+  };
+  const query = useQuery("audit.search", request, { keep: true });
+  // The lines of the previous search are not shown under an invalid filter.
+  const results = query.problem?.kind === "invalid" ? { ...query, data: undefined } : query;
+
   const verify = useAction("audit.verify");
   const [verification, setVerification] = useState<{ verdict?: AuditVerdict }>();
   const startVerifying = async () => {
     setVerification({});
     if (verify.busy) return;
+
     const verdict = await verify.run({});
-    setVerification((open) => open && { verdict });
+    setVerification((open) => open && { verdict }); // a dialog that was closed meanwhile stays closed
   };
 
-  // A period ends before its last instant, and lines can share a millisecond.
-  const older = (page: AuditPage) =>
-    limit < maxLines
-      ? setParams({ limit: Math.min(maxLines, limit + step) })
-      : setParams({ limit: "", until: new Date(Date.parse(page.Lines?.at(-1)?.Time ?? "") + 1).toJSON() });
+  const showOlder = (page: AuditPage) => {
+    if (query.loading) return;
+    if (limit < maxLines) {
+      setParams({ limit: Math.min(maxLines, limit + step) });
+      return;
+    }
+
+    // A period ends before its last instant, and lines can share a millisecond.
+    const oldestShown = Date.parse(page.Lines?.at(-1)?.Time ?? "");
+    setParams({ limit: "", until: new Date(oldestShown + 1).toJSON() });
+  };
+
+  const filterFlags = filterNames.map((name) => flag(`--${name}`, value(name)));
+  const needsLimitFlag = limit !== step || value("since") !== "";
 
   return (
     <Page
       title="Audit"
-      command={[
-        "audit",
-        "ls",
-        filterNames.map((name) => flag(`--${name}`, value(name))),
-        all && "--all",
-        (limit !== step || value("since") !== "") && ["--limit", String(limit)],
-      ]}
+      command={["audit", "ls", filterFlags, all && "--all", needsLimitFlag && ["--limit", String(limit)]]}
       actions={
         <>
           <button type="button" onClick={query.reload}>
@@ -79,7 +85,7 @@ export function Audit(_: { path: string[] }) {
       }
     >
       <Filters value={value} onChange={(changes) => setParams({ ...changes, limit: "" })} onRepeat={query.reload} />
-      <Load query={query.problem?.kind === "invalid" ? { ...query, data: undefined } : query}>
+      <Load query={results}>
         {(page) => (
           <>
             <Warnings warnings={page.Gaps} />
@@ -96,7 +102,7 @@ export function Audit(_: { path: string[] }) {
             <div class="row audit-end">
               <Extent page={page} />
               {page.Result.More && (
-                <button type="button" onClick={() => query.loading || older(page)}>
+                <button type="button" onClick={() => showOlder(page)}>
                   {limit < maxLines ? "Show older lines" : "Continue with older lines"}
                 </button>
               )}
@@ -117,6 +123,7 @@ function Extent({ page: { Lines: lines, Period: period, Result: result } }: { pa
         {prefix} <Time at={seconds(at)} absolute />
       </>
     );
+
   return (
     <p class="muted" role="status">
       {result.More && "The newest "}

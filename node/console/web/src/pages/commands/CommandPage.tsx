@@ -1,6 +1,6 @@
 import { Ban, RotateCw } from "lucide-preact";
 import { useEffect, useState } from "preact/hooks";
-import type { CommandRow, HostSet } from "../../../api.gen";
+import type { CommandRow, CommandSnapshot, HostSet } from "../../../api.gen";
 import { useMay } from "../../api/access";
 import { useAction, useQuery } from "../../api/hooks";
 import { Exact, Values } from "../../ui/Exact";
@@ -19,97 +19,60 @@ import { Matches } from "./Matches";
 import { Progress, Results } from "./Results";
 import { useWatch } from "./watch";
 
+type DialogName = "cancel" | "again" | "failed";
+
 export function CommandPage({ id: asked }: { id: string }) {
-  const [params, setParams] = useParams();
+  const [params] = useParams();
+  const host = params.get("host")?.trim() ?? "";
+  const stream = params.get("stream") === "stderr" ? "stderr" : "stdout";
+  const page = usePage();
+
   // "last" and a prefix must keep meaning the command that they first found.
   const [id, setID] = useState(asked);
   const query = useQuery("commands.get", { ID: id }, { keep: true });
   const command = query.data;
   useEffect(() => setID((id) => command?.CommandId ?? id), [command]);
-  const host = params.get("host")?.trim() ?? "";
-  const search = params.get("q") ?? "";
-  const may = useMay();
-  const watch = useWatch(command?.CommandId, usePage(), host);
+
+  const watch = useWatch(command?.CommandId, page, host);
   const snapshot = watch.data;
   const counts = snapshot?.Counts;
-  const [dialog, setDialog] = useState<"cancel" | "again" | "failed">();
-  const close = () => setDialog(undefined);
-  const stream = params.get("stream") === "stderr" ? "stderr" : "stdout";
   const status = counts ?? command;
-  const cancelled = !!counts?.Status.startsWith("Cancel");
-  useEffect(() => void (cancelled && query.reload()), [cancelled]); // to show who cancelled it
+  const finished = command?.CompletedCount === command?.TargetCount || !!counts?.Ended;
 
-  const openHost = (e: SubmitEvent) => {
-    e.preventDefault();
-    setParams({ host: String(new FormData(e.currentTarget as HTMLFormElement).get("host")).trim() });
-  };
-  const session = command?.DocumentName === "Fleet-Session";
+  // The request is read again to show who cancelled it.
+  const cancelled = !!counts?.Status.startsWith("Cancel");
+  useEffect(() => {
+    if (cancelled) query.reload();
+  }, [cancelled]);
+
+  const [dialog, setDialog] = useState<DialogName>();
+  const close = () => setDialog(undefined);
+
+  const isSession = command?.DocumentName === "Fleet-Session";
+  const hostWords = host !== "" && [operand(host), stream === "stderr" && "--stderr"];
   return (
     <Page
       title={id.slice(0, 8)}
       parent={{ title: "Commands", href: "/commands" }}
       status={status && <CommandStatus of={status} />}
-      command={["command", "output", operand(id), !!host && [operand(host), stream === "stderr" && "--stderr"]]}
-      actions={
-        session ? (
-          <a class="button" href={href(["sessions", id])}>
-            Show the session
-          </a>
-        ) : (
-          snapshot && (
-            <>
-              {!snapshot.Counts.Ended && may("SendCommand", "CancelCommand") && (
-                <button type="button" onClick={() => setDialog("cancel")}>
-                  <Ban />
-                  Cancel
-                </button>
-              )}
-              {snapshot.FailureCount > 0 && may("SendCommand") && (
-                <button type="button" onClick={() => setDialog("failed")}>
-                  Run again on failed hosts
-                </button>
-              )}
-              {may("SendCommand") && (
-                <button type="button" onClick={() => setDialog("again")}>
-                  <RotateCw />
-                  Run again
-                </button>
-              )}
-            </>
-          )
-        )
-      }
+      command={["command", "output", operand(id), hostWords]}
+      actions={isSession ? <SessionLink id={id} /> : <Actions snapshot={snapshot} onOpen={setDialog} />}
     >
       <Load query={query}>{(c) => <Request command={c} />}</Load>
       <Load query={watch}>
         {(s) => (
           <>
-            <section class="card" aria-label="Progress">
-              <header>
-                <h2>{s.Totals}</h2>
-                <form class="row" onSubmit={openHost}>
-                  <input {...verbatim} name="host" aria-label="Host" placeholder="Host name" size={14} required />
-                  <button type="submit">Show output</button>
-                </form>
-              </header>
-              <Progress snapshot={s} />
-            </section>
-            {!host && (
-              <div class="row">
-                <SearchBox label="Search the output" value={search} onChange={(q) => setParams({ q })} />
-                <DownloadButton request={{ ID: id }} file={`command-${id.slice(0, 8)}.txt`} disabled={!s.Counts.CompletedCount} />
-              </div>
-            )}
-            {!host && (search.trim() ? <Matches id={id} text={search.trim()} snapshot={s} /> : <Results snapshot={s} />)}
+            <ProgressCard snapshot={s} />
+            {!host && <AllOutput id={id} snapshot={s} />}
           </>
         )}
       </Load>
       {host && command && (
         <HostOutput
-          key={`${host} ${stream} ${command.CompletedCount === command.TargetCount || !!counts?.Ended}`}
+          key={`${host} ${stream} ${finished}`}
           id={command.CommandId}
           host={host}
-          title={[...(snapshot?.Groups ?? []), ...(snapshot?.Live ?? [])].find((g) => g.Example === host)?.Name || host}
+          title={hostName(host, snapshot)}
           stream={stream}
           snapshot={snapshot}
         />
@@ -119,6 +82,86 @@ export function CommandPage({ id: asked }: { id: string }) {
         <Again command={command} failed={dialog === "failed"} onClose={close} />
       )}
     </Page>
+  );
+}
+
+/** Returns the name of a host that the URL identifies by its ID, if the snapshot has it. */
+function hostName(host: string, snapshot?: CommandSnapshot): string {
+  const groups = [...(snapshot?.Groups ?? []), ...(snapshot?.Live ?? [])];
+  return groups.find((group) => group.Example === host)?.Name || host;
+}
+
+const SessionLink = ({ id }: { id: string }) => (
+  <a class="button" href={href(["sessions", id])}>
+    Show the session
+  </a>
+);
+
+function Actions({ snapshot, onOpen }: { snapshot?: CommandSnapshot; onOpen(dialog: DialogName): void }) {
+  const may = useMay();
+  if (!snapshot) return null;
+
+  const canCancel = !snapshot.Counts.Ended && may("SendCommand", "CancelCommand");
+  const canRun = may("SendCommand");
+  return (
+    <>
+      {canCancel && (
+        <button type="button" onClick={() => onOpen("cancel")}>
+          <Ban />
+          Cancel
+        </button>
+      )}
+      {canRun && snapshot.FailureCount > 0 && (
+        <button type="button" onClick={() => onOpen("failed")}>
+          Run again on failed hosts
+        </button>
+      )}
+      {canRun && (
+        <button type="button" onClick={() => onOpen("again")}>
+          <RotateCw />
+          Run again
+        </button>
+      )}
+    </>
+  );
+}
+
+function ProgressCard({ snapshot }: { snapshot: CommandSnapshot }) {
+  const [, setParams] = useParams();
+  const openHost = (e: SubmitEvent) => {
+    e.preventDefault();
+    const form = new FormData(e.currentTarget as HTMLFormElement);
+    setParams({ host: String(form.get("host")).trim() });
+  };
+
+  return (
+    <section class="card" aria-label="Progress">
+      <header>
+        <h2>{snapshot.Totals}</h2>
+        <form class="row" onSubmit={openHost}>
+          <input {...verbatim} name="host" aria-label="Host" placeholder="Host name" size={14} required />
+          <button type="submit">Show output</button>
+        </form>
+      </header>
+      <Progress snapshot={snapshot} />
+    </section>
+  );
+}
+
+/** Shows the output of all hosts, or the lines that match the search. */
+function AllOutput({ id, snapshot }: { id: string; snapshot: CommandSnapshot }) {
+  const [params, setParams] = useParams();
+  const typed = params.get("q") ?? "";
+  const search = typed.trim();
+
+  return (
+    <>
+      <div class="row">
+        <SearchBox label="Search the output" value={typed} onChange={(q) => setParams({ q })} />
+        <DownloadButton request={{ ID: id }} file={`command-${id.slice(0, 8)}.txt`} disabled={!snapshot.Counts.CompletedCount} />
+      </div>
+      {search ? <Matches id={id} text={search} snapshot={snapshot} /> : <Results snapshot={snapshot} />}
+    </>
   );
 }
 
@@ -146,10 +189,14 @@ function Request({ command: c }: { command: CommandRow }) {
   );
 }
 
-const documentFacts = (c: CommandRow) => ({
-  Document: [c.DocumentName, /^\d+$/.test(c.DocumentVersion ?? "") && c.DocumentVersion].filter(Boolean).join(":"),
-  Account: c.RunAs || "root",
-});
+function documentFacts(command: CommandRow) {
+  const isNumbered = /^\d+$/.test(command.DocumentVersion ?? "");
+  const version = isNumbered ? command.DocumentVersion : "";
+  return {
+    Document: [command.DocumentName, version].filter(Boolean).join(":"),
+    Account: command.RunAs || "root",
+  };
+}
 
 /** Shows a command's script and parameters. */
 function Content({ command }: { command: CommandRow }) {
@@ -170,7 +217,11 @@ function Content({ command }: { command: CommandRow }) {
 
 function Cancel({ id, hosts, onClose }: { id: string; hosts: HostSet; onClose(): void }) {
   const action = useAction("commands.cancel");
-  const cancel = async () => (await action.run({ ID: id })) && onClose();
+  const cancel = async () => {
+    const cancelled = await action.run({ ID: id });
+    if (cancelled) onClose();
+  };
+
   return (
     <Confirm title="Cancel this command?" verb="Cancel the command" danger action={action} onConfirm={cancel} onClose={onClose}>
       <Targets preview={{ ...hosts, Notes: null }} />

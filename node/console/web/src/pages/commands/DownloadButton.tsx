@@ -12,6 +12,7 @@ import { count } from "../../ui/text";
 /** Saves one stream of one host or, without a host, the output of all that have finished. */
 export function DownloadButton(p: { request: Partial<CommandStreamRef>; file: string; disabled?: boolean }) {
   const [state, setState] = useState<{ busy?: boolean; problem?: Problem }>({});
+
   const save = () => {
     const parts: BlobPart[] = [];
     setState({ busy: true });
@@ -29,6 +30,7 @@ export function DownloadButton(p: { request: Partial<CommandStreamRef>; file: st
       },
     });
   };
+
   return (
     <>
       <button type="button" disabled={state.busy || p.disabled} onClick={save}>

@@ -1,5 +1,6 @@
 import { useEffect } from "preact/hooks";
-import type { CommandSnapshot } from "../../../api.gen";
+import type { CommandGroup, CommandSnapshot } from "../../../api.gen";
+import type { Result } from "../../api/client";
 import { useQuery } from "../../api/hooks";
 import { Choice } from "../../ui/forms";
 import { Card, Output } from "../../ui/Page";
@@ -18,30 +19,31 @@ interface Props {
   snapshot?: CommandSnapshot;
 }
 
+const streams = [
+  ["stdout", "stdout"],
+  ["stderr", "stderr"],
+] as const;
+
 /** Shows one stream of one host. */
 export function HostOutput({ id, host, title, stream, snapshot }: Props) {
   const [, setParams] = useParams();
   const request = { ID: id, Host: host, Stream: stream };
   const query = useQuery("commands.output", request);
+
+  // Whenever some host finishes, it may have been this one.
   const unfinished = query.data?.Unfinished;
   const remaining = snapshot?.Unfinished.Count;
-  useEffect(() => void (unfinished && query.reload()), [unfinished, remaining]);
+  useEffect(() => {
+    if (unfinished) query.reload();
+  }, [unfinished, remaining]);
+
   const running = snapshot?.Live?.find((g) => host === g.Example || host === g.Name);
-  const live = running?.[stream === "stderr" ? "Stderr" : "Stdout"];
   return (
     <Card
       title={`Output of ${title}`}
       actions={
         <>
-          <Choice
-            label="Stream"
-            value={stream}
-            options={[
-              ["stdout", "stdout"],
-              ["stderr", "stderr"],
-            ]}
-            onChange={(s) => setParams({ stream: s === "stderr" && s })}
-          />
+          <Choice label="Stream" value={stream} options={streams} onChange={(s) => setParams({ stream: s === "stderr" && s })} />
           <DownloadButton
             request={request}
             file={`${title}-${id.slice(0, 8)}-${stream}.txt`}
@@ -53,29 +55,36 @@ export function HostOutput({ id, host, title, stream, snapshot }: Props) {
         </>
       }
     >
-      <Load query={query}>
-        {(output) =>
-          unfinished ? (
-            <>
-              <Notice tone="info">
-                The command {running || unfinished === "InProgress" ? "is still running" : "has not finished"} on this host.
-                {live?.Cut && " This is its latest output."} {running?.OutputError}
-              </Notice>
-              {live?.Text && <Output text={live.Text} follow />}
-            </>
-          ) : (
-            <>
-              {output.Cut && (
-                <Notice tone="info">
-                  This is the start {output.End && "and the end "}of {count(output.Total, "byte")}. Download all that was stored.
-                </Notice>
-              )}
-              {output.Text ? <Output text={output.Text} /> : <p class="muted">No output</p>}
-              <End of={output} />
-            </>
-          )
-        }
-      </Load>
+      <Load query={query}>{(output) => (unfinished ? liveOutput(unfinished, stream, running) : storedOutput(output))}</Load>
     </Card>
+  );
+}
+
+function liveOutput(status: string, stream: string, running?: CommandGroup) {
+  const live = stream === "stderr" ? running?.Stderr : running?.Stdout;
+  const isRunning = !!running || status === "InProgress";
+
+  return (
+    <>
+      <Notice tone="info">
+        The command {isRunning ? "is still running" : "has not finished"} on this host.
+        {live?.Cut && " This is its latest output."} {running?.OutputError}
+      </Notice>
+      {live?.Text && <Output text={live.Text} follow />}
+    </>
+  );
+}
+
+function storedOutput(output: Result<"commands.output">) {
+  return (
+    <>
+      {output.Cut && (
+        <Notice tone="info">
+          This is the start {output.End && "and the end "}of {count(output.Total, "byte")}. Download all that was stored.
+        </Notice>
+      )}
+      {output.Text ? <Output text={output.Text} /> : <p class="muted">No output</p>}
+      <End of={output} />
+    </>
   );
 }

@@ -1,4 +1,4 @@
-import type { CommandSnapshot } from "../../../api.gen";
+import type { CommandGroup, CommandSnapshot } from "../../../api.gen";
 import { useQuery } from "../../api/hooks";
 import { Card } from "../../ui/Page";
 import { Empty, Load, Notes } from "../../ui/states";
@@ -14,24 +14,29 @@ interface Line {
   text: string;
 }
 
+/** Searches the latest output of a group of running hosts. */
+function liveMatches(group: CommandGroup, search: string): Line[] {
+  const wanted = search.toLowerCase();
+  const matchesIn = (stream: string, output: string): Line[] => {
+    const matching = output.split("\n").filter((line) => line.toLowerCase().includes(wanted));
+    return matching.map((text) => ({ hosts: group.Set, example: group.Example, stream, place: "running", text }));
+  };
+
+  return [...matchesIn("stdout", group.Stdout.Text), ...matchesIn("stderr", group.Stderr.Text)];
+}
+
 /** Lists the lines that contain a text: in the stored output, and in the latest output of running hosts. */
 export function Matches({ id, text, snapshot: s }: { id: string; text: string; snapshot: CommandSnapshot }) {
   const query = useQuery("commands.find", { ID: id, Text: text }, { delay: 300, every: s.Counts.Ended ? 0 : 5 });
-  const live = (s.Live ?? []).flatMap((g) =>
-    Object.entries({ stdout: g.Stdout, stderr: g.Stderr }).flatMap(([stream, { Text }]) =>
-      Text.split("\n")
-        .filter((line) => line.toLowerCase().includes(text.toLowerCase()))
-        .map((line): Line => ({ hosts: g.Set, example: g.Example, stream, place: "running", text: line })),
-    ),
-  );
+  const live = (s.Live ?? []).flatMap((group) => liveMatches(group, text));
+
+  const outputHref = (line: Line) => href(["commands", id], { host: line.example, stream: line.stream === "stderr" && "stderr" });
   const columns: Column<Line>[] = [
-    {
-      title: "Hosts",
-      cell: (l) => <a href={href(["commands", id], { host: l.example, stream: l.stream === "stderr" && l.stream })}>{l.hosts}</a>,
-    },
+    { title: "Hosts", cell: (l) => <a href={outputHref(l)}>{l.hosts}</a> },
     { title: "Line", class: "wide", cell: (l) => `${l.stream}, ${l.place}` },
     { title: "Text", class: "wrap mono", cell: (l) => l.text },
   ];
+
   return (
     <Card title="Matching lines">
       <Load query={query}>

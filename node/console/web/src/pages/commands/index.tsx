@@ -17,25 +17,46 @@ const maxLimit = 500;
 
 function CommandList() {
   const [params, setParams] = useParams();
-  const [Status, Node, Operator, Document, Since, Until] = filters.map((name) => params.get(name)?.trim() ?? "");
-  const Limit = Math.min(Number.parseInt(params.get("limit") ?? "", 10) || defaultLimit, maxLimit);
-  const query = useQuery(
-    "commands.list",
-    { Status, Node, Operator, Document, Since, Until, Limit },
-    { every: 5, delay: 200, keep: true },
-  );
+  const value = (name: string) => params.get(name)?.trim() ?? "";
+  const askedLimit = Number.parseInt(value("limit"), 10) || defaultLimit;
+  const limit = Math.min(askedLimit, maxLimit);
+
+  const request = {
+    Status: value("status"),
+    Node: value("node"),
+    Operator: value("operator"),
+    Document: value("document"),
+    Since: value("since"),
+    Until: value("until"),
+    Limit: limit,
+  };
+  const query = useQuery("commands.list", request, { every: 5, delay: 200, keep: true });
+
+  // All filters except the host apply while they are typed. useFilters explains the exception.
   const { field, apply, submit } = useFilters();
   const live = (name: string) => ({ ...field(name), onChange: (text: string) => apply({ [name]: text }) });
+  const filtered = filters.some((name) => params.get(name));
+
+  const selectedStatuses = request.Status ? [request.Status] : [];
+  const statuses = query.data?.Statuses ?? selectedStatuses;
+  const statusOptions = statuses.map((status) => [status, sentence(status)] as const);
+
+  const showMore = () => setParams({ limit: Math.min(limit * 5, maxLimit) });
+  const moreButton = (
+    <button type="button" class="link" onClick={showMore}>
+      Show more
+    </button>
+  );
+
   const may = useMay();
-  const statuses = query.data?.Statuses ?? (Status ? [Status] : []);
   return (
     <Page
       title="Commands"
       command={[
         "command",
         "ls",
-        filters.map((name) => flag(`--${name}`, params.get(name)?.trim())),
-        Limit !== defaultLimit && ["--limit", String(Limit)],
+        filters.map((name) => flag(`--${name}`, value(name))),
+        limit !== defaultLimit && ["--limit", String(limit)],
       ]}
       actions={
         may("SendCommand") && (
@@ -47,7 +68,7 @@ function CommandList() {
       }
     >
       <form class="filters" onSubmit={submit}>
-        <Field label="Status" {...live("status")} options={[["", "Any"], ...statuses.map((s) => [s, sentence(s)] as const)]} />
+        <Field label="Status" {...live("status")} options={[["", "Any"], ...statusOptions]} />
         <Field label="Host" {...field("node")} />
         <Field label="Operator" {...live("operator")} />
         <Field label="Document" {...live("document")} />
@@ -57,28 +78,22 @@ function CommandList() {
       </form>
       <History
         query={query}
-        more={
-          Limit < maxLimit ? (
-            <button type="button" class="link" onClick={() => setParams({ limit: Math.min(Limit * 5, maxLimit) })}>
-              Show more
-            </button>
-          ) : (
-            "Set Until to see older ones."
-          )
-        }
-        empty={
-          filters.some((name) => params.get(name)) ? (
-            <Empty title="No commands match">
-              <a href="/commands">Show all commands</a>
-            </Empty>
-          ) : (
-            <Empty title="No commands yet">
-              A command runs a script or a document on hosts.
-              <Command words={["run", "--all", "--", "uname", "-r"]} />
-            </Empty>
-          )
-        }
+        more={limit < maxLimit ? moreButton : "Set Until to see older ones."}
+        empty={filtered ? <NoMatches /> : <NoCommands />}
       />
     </Page>
   );
 }
+
+const NoMatches = () => (
+  <Empty title="No commands match">
+    <a href="/commands">Show all commands</a>
+  </Empty>
+);
+
+const NoCommands = () => (
+  <Empty title="No commands yet">
+    A command runs a script or a document on hosts.
+    <Command words={["run", "--all", "--", "uname", "-r"]} />
+  </Empty>
+);

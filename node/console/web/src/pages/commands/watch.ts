@@ -12,8 +12,10 @@ export function useWatch(id: string | undefined, page: number, host: string): Qu
   const [state, setState] = useState<{ data?: CommandSnapshot; problem?: Problem }>({});
   const [attempt, setAttempt] = useState(0);
   const reload = () => setAttempt((n) => n + 1);
+
   useEffect(() => {
     if (!id) return;
+
     let timer: ReturnType<typeof setTimeout> | undefined;
     const stream = openStream(
       "commands.watch",
@@ -23,14 +25,18 @@ export function useWatch(id: string | undefined, page: number, host: string): Qu
         interrupted: (lost) => setState(({ data }) => ({ data, problem: lost ? disconnected() : undefined })),
         end(problem) {
           setState(({ data }) => ({ data, problem }));
-          if (problem && transient.includes(problem.kind)) timer = setTimeout(() => setAttempt(attempt + 1), retryAfter);
+          const shouldRetry = problem && transient.includes(problem.kind);
+          if (shouldRetry) timer = setTimeout(() => setAttempt(attempt + 1), retryAfter);
         },
       },
     );
+
     return () => {
       stream.close();
       clearTimeout(timer);
     };
   }, [id, page, host, attempt]);
-  return { ...state, loading: !!id && !state.data && !state.problem, reload };
+
+  const loading = !!id && !state.data && !state.problem;
+  return { ...state, loading, reload };
 }

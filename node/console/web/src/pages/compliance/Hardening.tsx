@@ -8,15 +8,16 @@ import { counts, flag, number } from "../../ui/text";
 import { href, useParams } from "../../ui/url";
 import { HostLink, Status, sentence, Time } from "../../ui/values";
 
-const tabs = Object.entries({ "": "Hosts", rules: "Rules that did not pass" }).map(([id, title]) => ({
-  id,
-  title,
-  href: id ? `/hardening/${id}` : "/hardening",
-}));
+const tabs = [
+  { id: "", title: "Hosts", href: "/hardening" },
+  { id: "rules", title: "Rules that did not pass", href: "/hardening/rules" },
+];
 
 export function Hardening({ path: [tab = ""] }: { path: string[] }) {
   const [params] = useParams();
-  const [profile, host] = [params.get("profile") ?? "", params.get("host") ?? ""];
+  const profile = params.get("profile") ?? "";
+  const host = params.get("host") ?? "";
+
   return (
     <Page title="Hardening" command={["hardening", tab ? "rules" : "ls", flag("--profile", profile), flag("--node", host)]}>
       <Tabs label="Hardening" current={tab} tabs={tabs} />
@@ -27,34 +28,37 @@ export function Hardening({ path: [tab = ""] }: { path: string[] }) {
 
 const scanned = (s: HardeningSummary, n: number) => (s.Scanned ? number(n) : "–");
 
+function failedRules(scan: HardeningSummary) {
+  if (!scan.Failed) return scanned(scan, 0);
+
+  const link = href(["hardening", "rules"], { profile: scan.Profile, host: scan.InstanceId });
+  return (
+    <a aria-label={`${scan.Failed} failed rules of ${scan.Name}`} href={link}>
+      {number(scan.Failed)}
+    </a>
+  );
+}
+
 const scanColumns: Column<HardeningSummary>[] = [
   { title: "Host", cell: (s) => <HostLink name={s.Name} id={s.InstanceId} /> },
   { title: "Status", cell: (s) => <Status value={s.Status} /> },
   { title: "Profile", class: "wide", cell: (s) => s.Profile },
   { title: "Passed", class: "wide number", cell: (s) => scanned(s, s.Passed) },
-  {
-    title: "Failed",
-    class: "number",
-    cell: (s) =>
-      s.Failed ? (
-        <a
-          aria-label={`${s.Failed} failed rules of ${s.Name}`}
-          href={href(["hardening", "rules"], { profile: s.Profile, host: s.InstanceId })}
-        >
-          {number(s.Failed)}
-        </a>
-      ) : (
-        scanned(s, 0)
-      ),
-  },
+  { title: "Failed", class: "number", cell: failedRules },
   { title: "Manual", class: "wide number", cell: (s) => scanned(s, s.Manual) },
   { title: "Scanned", class: "wide", cell: (s) => <Time at={Date.parse(s.Scanned ?? "") / 1000} /> },
   { title: "Details", class: "wide wrap", cell: (s) => s.Reason },
 ];
 
+function statusCounts(statuses: Record<string, number>): string {
+  const inWords = Object.entries(statuses).map(([status, n]) => [sentence(status).toLowerCase(), n]);
+  return counts(Object.fromEntries(inWords)) || "No results";
+}
+
 function Scans() {
   const { request, box } = useSearch("Search by host or profile");
   const query = useQuery("hardening.hosts", request, { every: 60, delay: 200, keep: true });
+
   return (
     <>
       {box}
@@ -62,10 +66,8 @@ function Scans() {
         {({ Scans, Statuses, Paging }) => (
           <>
             <p class="muted">
-              {counts(
-                Object.fromEntries(Object.entries(Statuses ?? {}).map(([status, n]) => [sentence(status).toLowerCase(), n])),
-              ) || "No results"}
-              . To scan hosts against a benchmark such as CIS, use <code>fleet hardening scan</code>.
+              {statusCounts(Statuses ?? {})}. To scan hosts against a benchmark such as CIS, use <code>fleet hardening scan</code>
+              .
             </p>
             <Table label="Scans" rows={Scans} columns={scanColumns} paging={Paging} empty={<Empty title="No hosts match" />} />
           </>
@@ -75,18 +77,25 @@ function Scans() {
   );
 }
 
-const ruleColumns: Column<string[] | null>[] = [
-  { title: "Rule", class: "wrap", cell: (r) => r?.[5] || r?.[0] },
-  { title: "Result", cell: (r) => <Status value={r?.[1] ?? ""} tone={r?.[1] === "fail" ? "bad" : "warn"} /> },
-  { title: "Severity", class: "wide", cell: (r) => sentence(r?.[2] ?? "") },
-  { title: "Hosts", class: "number", cell: (r) => r?.[3] },
-  { title: "Profile", class: "wide", cell: (r) => r?.[4] },
-  { title: "ID", class: "wide wrap mono", cell: (r) => r?.[0] },
+/** Names the cells of a row of hardening.rules. */
+function ruleOf(row: string[] | null) {
+  const [id, result = "", severity = "", hosts, profile, title] = row ?? [];
+  return { id, result, severity, hosts, profile, title };
+}
+
+const ruleColumns: Column<ReturnType<typeof ruleOf>>[] = [
+  { title: "Rule", class: "wrap", cell: (r) => r.title || r.id },
+  { title: "Result", cell: (r) => <Status value={r.result} tone={r.result === "fail" ? "bad" : "warn"} /> },
+  { title: "Severity", class: "wide", cell: (r) => sentence(r.severity) },
+  { title: "Hosts", class: "number", cell: (r) => r.hosts },
+  { title: "Profile", class: "wide", cell: (r) => r.profile },
+  { title: "ID", class: "wide wrap mono", cell: (r) => r.id },
 ];
 
 function Rules({ profile, host }: { profile: string; host: string }) {
   const { request, box } = useSearch("Search rules");
   const query = useQuery("hardening.rules", { ...request, Profile: profile, Host: host }, { delay: 200, keep: true });
+
   return (
     <>
       {box}
@@ -101,7 +110,7 @@ function Rules({ profile, host }: { profile: string; host: string }) {
             {More && <Notice>The list is truncated. Choose one host to see all its rules.</Notice>}
             <Table
               label="Rules"
-              rows={Rows}
+              rows={Rows?.map(ruleOf)}
               columns={ruleColumns}
               paging={Paging}
               empty={<Empty title="No stored scan has such a rule" />}

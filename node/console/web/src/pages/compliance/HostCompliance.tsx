@@ -15,7 +15,9 @@ const columns: Column<ComplianceFinding>[] = [
 ];
 
 export function HostCompliance({ host }: { host: FleetNodeView }) {
-  const query = useQuery("compliance.host", { ID: host.InstanceId }, { every: useSlowPoll() });
+  const every = useSlowPoll();
+  const query = useQuery("compliance.host", { ID: host.InstanceId }, { every });
+
   return (
     <Load query={query}>
       {(findings) => (

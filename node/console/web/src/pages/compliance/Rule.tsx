@@ -1,4 +1,4 @@
-import type { ComplianceRulePage, ComplianceVerdict } from "../../../api.gen";
+import type { ComplianceRule, ComplianceRulePage, ComplianceVerdict } from "../../../api.gen";
 import { useQuery } from "../../api/hooks";
 import { Choice, SearchBox } from "../../ui/forms";
 import { Card, Facts, Page } from "../../ui/Page";
@@ -15,16 +15,31 @@ const columns: Column<ComplianceVerdict>[] = [
   ...verdictColumns<ComplianceVerdict>((v) => v),
 ];
 
+function statusOptions(rule: ComplianceRule) {
+  // A rule that cannot be evaluated has no counts.
+  const counted = (title: string, n: number) => (rule.Problem ? title : `${title} ${number(n)}`);
+  return [
+    ["", "All"],
+    ["NON_COMPLIANT", counted("Non-compliant", rule.NonCompliant.Count)],
+    ["UNKNOWN", counted("Unknown", rule.Unknown.Count)],
+    ["COMPLIANT", counted("Compliant", rule.Compliant)],
+  ] as const;
+}
+
 export function Rule({ name }: { name: string }) {
   const [params, setParams] = useParams();
-  const [at, status, text] = [params.get("at") ?? "", params.get("status") ?? "", params.get("q") ?? ""];
+  const at = params.get("at") ?? "";
+  const status = params.get("status") ?? "";
+  const text = params.get("q") ?? "";
   const page = usePage();
+
   const every = useSlowPoll();
   const query = useQuery(
     "compliance.rule",
     { Rule: name, At: at, Status: status, Text: text, Page: page },
     { every: at ? 0 : every, keep: true, delay: text ? 300 : 0 },
   );
+
   return (
     <Page
       title={name}
@@ -33,65 +48,63 @@ export function Rule({ name }: { name: string }) {
       actions={<DayPicker />}
     >
       <Load query={query}>
-        {(p) => {
-          const choice = (value: string, title: string, n: number) =>
-            [value, p.Rule.Problem ? title : `${title} ${number(n)}`] as const;
-          return (
-            <>
-              <Definition page={p} at={at} />
-              {p.Rule.Problem && (
-                <Notice tone="bad">
-                  <strong>The rule cannot be evaluated</strong>
-                  <p>{p.Rule.Problem}</p>
-                </Notice>
-              )}
-              <Notes notes={p.Rule.Warnings} />
-              <div class="row">
-                <SearchBox label="Search hosts by name" value={text} onChange={(q) => setParams({ q, page: "" })} />
-                <Choice
-                  label="Status"
-                  value={status}
-                  options={[
-                    ["", "All"],
-                    choice("NON_COMPLIANT", "Non-compliant", p.Rule.NonCompliant.Count),
-                    choice("UNKNOWN", "Unknown", p.Rule.Unknown.Count),
-                    choice("COMPLIANT", "Compliant", p.Rule.Compliant),
-                  ]}
-                  onChange={(status) => setParams({ status, page: "" })}
-                />
-              </div>
-              <Table
-                label="Hosts"
-                rows={p.Hosts}
-                columns={columns}
-                rowKey={(v) => v.InstanceId || v.Name}
-                paging={p.Paging}
-                empty={<Empty title={status || text ? "No hosts match" : "The rule has no result for any host"} />}
+        {(p) => (
+          <>
+            <Definition page={p} at={at} />
+            {p.Rule.Problem && (
+              <Notice tone="bad">
+                <strong>The rule cannot be evaluated</strong>
+                <p>{p.Rule.Problem}</p>
+              </Notice>
+            )}
+            <Notes notes={p.Rule.Warnings} />
+            <div class="row">
+              <SearchBox label="Search hosts by name" value={text} onChange={(q) => setParams({ q, page: "" })} />
+              <Choice
+                label="Status"
+                value={status}
+                options={statusOptions(p.Rule)}
+                onChange={(status) => setParams({ status, page: "" })}
               />
-            </>
-          );
-        }}
+            </div>
+            <Table
+              label="Hosts"
+              rows={p.Hosts}
+              columns={columns}
+              rowKey={(v) => v.InstanceId || v.Name}
+              paging={p.Paging}
+              empty={<Empty title={status || text ? "No hosts match" : "The rule has no result for any host"} />}
+            />
+          </>
+        )}
       </Load>
     </Page>
   );
 }
 
-function Definition({ page: { Rule: rule, Query: sql }, at }: { page: ComplianceRulePage; at: string }) {
-  const [source, link] = rule.Association
-    ? ["Open the association", href(["associations", rule.Association])]
-    : sql
-      ? ["Open in Query", href(["query"], { sql, at })]
-      : ["Open Patching", "/patching"];
-  const { Set: violators, Cut } = rule.NonCompliant;
+/** Links to where a rule's results come from. */
+function sourceLink({ Rule: rule, Query: sql }: ComplianceRulePage, at: string) {
+  if (rule.Association) return <a href={href(["associations", rule.Association])}>Open the association</a>;
+  if (sql) return <a href={href(["query"], { sql, at })}>Open in Query</a>;
+  return <a href="/patching">Open Patching</a>;
+}
+
+/** Names the non-compliant hosts, with a link to them if the node set is complete. */
+function violators(rule: ComplianceRule) {
+  const { Set: hosts, Cut } = rule.NonCompliant;
+  if (Cut || !hosts) return hosts;
+  return <a href={href(["hosts"], { q: searchFor(hosts) })}>{hosts}</a>;
+}
+
+function Definition({ page, at }: { page: ComplianceRulePage; at: string }) {
+  const { Rule: rule, Query: sql } = page;
   return (
-    <Card title={rule.Title || rule.Rule} actions={<a href={link}>{source}</a>}>
+    <Card title={rule.Title || rule.Rule} actions={sourceLink(page, at)}>
       <Facts
         facts={{
           Severity: <Status value={rule.Severity} />,
           Version: rule.Version || undefined,
-          "Non-compliant hosts": Cut
-            ? violators
-            : violators && <a href={href(["hosts"], { q: searchFor(violators) })}>{violators}</a>,
+          "Non-compliant hosts": violators(rule),
         }}
       />
       {sql && (

@@ -12,8 +12,26 @@ import { Rule } from "./Rule";
 
 export const Compliance = ({ path: [rule] }: { path: string[] }) => (rule ? <Rule key={rule} name={rule} /> : <RuleList />);
 
-const counted = (r: ComplianceRule, n: number, style?: string) =>
-  r.Problem ? "?" : <span class={n ? style : "muted"}>{number(n)}</span>;
+function counted(rule: ComplianceRule, n: number, style?: string) {
+  if (rule.Problem) return "?";
+  return <span class={n ? style : "muted"}>{number(n)}</span>;
+}
+
+function hostShares(rule: ComplianceRule) {
+  if (rule.Problem) return <Status value="Not evaluated" tone="warn" />;
+
+  const shares = [
+    ["good", rule.Compliant],
+    ["bad", rule.NonCompliant.Count],
+    ["none", rule.Unknown.Count],
+  ] as const;
+  return <Meter shares={shares} />;
+}
+
+function notesOf(rule: ComplianceRule): string[] {
+  const texts = [rule.Problem, ...(rule.Warnings ?? [])].filter(Boolean);
+  return texts.map((text) => `${rule.Rule}: ${text}`);
+}
 
 const columns = (at: string): Column<ComplianceRule>[] => [
   { title: "Rule", cell: (r) => <a href={href(["compliance", r.Rule], { at })}>{r.Rule}</a> },
@@ -22,29 +40,17 @@ const columns = (at: string): Column<ComplianceRule>[] => [
   { title: "Compliant", class: "number wide", cell: (r) => counted(r, r.Compliant) },
   { title: "Non-compliant", class: "number", cell: (r) => counted(r, r.NonCompliant.Count, "violations bad") },
   { title: "Unknown", class: "number", cell: (r) => counted(r, r.Unknown.Count) },
-  {
-    title: "Hosts",
-    class: "wide",
-    cell: (r) =>
-      r.Problem ? (
-        <Status value="Not evaluated" tone="warn" />
-      ) : (
-        <Meter
-          shares={[
-            ["good", r.Compliant],
-            ["bad", r.NonCompliant.Count],
-            ["none", r.Unknown.Count],
-          ]}
-        />
-      ),
-  },
+  { title: "Hosts", class: "wide", cell: hostShares },
 ];
 
 function RuleList() {
   const [params, setParams] = useParams();
-  const [at, patches] = [params.get("at") ?? "", params.has("patches")];
+  const at = params.get("at") ?? "";
+  const patches = params.has("patches");
+
   const every = useSlowPoll();
   const query = useQuery("compliance.rules", { At: at, Patches: patches }, { every: at ? 0 : every });
+
   return (
     <Page
       title="Compliance"
@@ -52,7 +58,7 @@ function RuleList() {
       actions={
         <>
           <label class="row include-patches">
-            <input type="checkbox" checked={patches} onChange={() => setParams({ patches: !patches && 1 })} />
+            <input type="checkbox" checked={patches} onChange={() => setParams({ patches: patches ? "" : 1 })} />
             Include patches
           </label>
           <DayPicker />
@@ -62,11 +68,7 @@ function RuleList() {
       <Load query={query}>
         {(rules) => (
           <>
-            <Notes
-              notes={rules?.flatMap((r) =>
-                [r.Problem, ...(r.Warnings ?? [])].filter(Boolean).map((text) => `${r.Rule}: ${text}`),
-              )}
-            />
+            <Notes notes={rules?.flatMap(notesOf)} />
             <Table label="Rules" rows={rules} columns={columns(at)} rowKey={(r) => r.Rule} empty={<NoRules />} />
           </>
         )}

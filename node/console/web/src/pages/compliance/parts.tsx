@@ -20,16 +20,13 @@ export const NoRules = ({ title = "No compliance rules" }) => (
 export function DayPicker() {
   const [params, setParams] = useParams();
   const at = params.get("at") ?? "";
+  const today = new Date().toJSON().slice(0, 10);
+
   return (
     <span class="row">
       <label class="row muted">
         As of (UTC)
-        <input
-          type="date"
-          value={at}
-          max={new Date().toJSON().slice(0, 10)}
-          onChange={(e) => setParams({ at: e.currentTarget.value, page: "" })}
-        />
+        <input type="date" value={at} max={today} onChange={(e) => setParams({ at: e.currentTarget.value, page: "" })} />
       </label>
       {at && (
         <button type="button" onClick={() => setParams({ at: "", page: "" })}>
@@ -40,25 +37,32 @@ export function DayPicker() {
   );
 }
 
+const maxUnfoldedLines = 3;
+
+/** Returns the cells of a row, except those that are empty or only identify the host. */
+function evidenceCells(row: Record<string, unknown> | null) {
+  const namesHost = (column: string) => /^node(_id)?$/i.test(column);
+  return Object.entries(row ?? {}).filter(([column, value]) => !namesHost(column) && value !== "");
+}
+
 function Evidence({ verdict }: { verdict: ComplianceVerdict }) {
   const rows = verdict.Rows ?? [];
-  const lines = rows
-    .map((row) => Object.entries(row ?? {}).filter(([key, value]) => !/^node(_id)?$/i.test(key) && value !== ""))
-    .filter((cells) => cells.length)
-    .map((cells, i) => (
-      <div key={i} class="evidence mono">
-        {cells.map(([key, value]) => (
-          <span key={key}>
-            <span class="muted">{key}=</span>
-            {String(value ?? "NULL")}{" "}
-          </span>
-        ))}
-      </div>
-    ));
+  const informative = rows.map(evidenceCells).filter((cells) => cells.length > 0);
+  const lines = informative.map((cells, i) => (
+    <div key={i} class="evidence mono">
+      {cells.map(([key, value]) => (
+        <span key={key}>
+          <span class="muted">{key}=</span>
+          {String(value ?? "NULL")}{" "}
+        </span>
+      ))}
+    </div>
+  ));
+
   return (
     <>
       {verdict.Reason && <div>{verdict.Reason}</div>}
-      {lines.length > 3 ? (
+      {lines.length > maxUnfoldedLines ? (
         <details>
           <summary>{count(verdict.RowCount, "row")}</summary>
           {lines}

@@ -1,5 +1,5 @@
 import { RefreshCw } from "lucide-preact";
-import type { FleetVulnerability, VulnerabilityFinding, VulnerabilityPage } from "../../../api.gen";
+import type { FleetVulnerability, HostSet, VulnerabilityFinding, VulnerabilityPage } from "../../../api.gen";
 import { useMay } from "../../api/access";
 import { useQuery } from "../../api/hooks";
 import { Choice, useSearch } from "../../ui/forms";
@@ -43,7 +43,9 @@ type BasisOf = Pick<VulnerabilityPage, "Hosts" | "DataUntil" | "Unknown" | "Unkn
 
 /** Says what the result rests on, and which hosts could not be assessed. */
 function Basis({ basis: b }: { basis: BasisOf }) {
-  const data = Object.entries(b.DataUntil ?? {}).map(([release, at]) => `${release} until ${date(at).slice(0, 10)}`);
+  const dayOf = (instant: number) => date(instant).slice(0, 10);
+  const data = Object.entries(b.DataUntil ?? {}).map(([release, at]) => `${release} until ${dayOf(at)}`);
+
   return (
     <>
       <Remarks title={`${count(b.Unknowns, "host")} not fully assessed`} column="Reason" remarks={b.Unknown} />
@@ -65,6 +67,7 @@ function List() {
     { ...request, Exploited: only === "exploited", Fixable: only === "fixable" },
     { delay: 300, keep: true },
   );
+
   return (
     <Page
       title="Vulnerabilities"
@@ -115,29 +118,35 @@ const findingColumns: Column<VulnerabilityFinding>[] = [
   },
 ];
 
+/** Opens a patch plan for hosts. If exact, the plan has only the fix for this CVE. */
+function FixButton({ hosts, cve, exact }: { hosts: HostSet; cve?: string; exact: boolean }) {
+  const node = hosts.Cut ? "@*" : hosts.Set; // a truncated node set would leave hosts out
+  return (
+    <a class="button primary" href={href(["patching", "plan"], { node, only: exact && cve })}>
+      {exact ? "Fix on" : "Patch"} {count(hosts.Count, "host")}
+    </a>
+  );
+}
+
 function Vulnerability({ id }: { id: string }) {
   const may = useMay();
   const query = useQuery("cves.show", { ID: id }, { every: 30 });
   const d = query.data;
-  const only = d?.Vulnerability.CVE;
+  const cve = d?.Vulnerability.CVE;
+
+  const canFix = !!d?.Fixable.Count && may("Patch");
   const exact = may("OverrideBaseline");
+
   return (
     <Page
-      title={only || id}
+      title={cve || id}
       parent={{ title: "Vulnerabilities", href: "/cves" }}
       command={["cve", "show", operand(id)]}
       status={d && <Rating of={d.Vulnerability} />}
       actions={
         <>
           <Refresh onClick={query.reload} />
-          {!!d?.Fixable.Count && may("Patch") && (
-            <a
-              class="button primary"
-              href={href(["patching", "plan"], { node: d.Fixable.Cut ? "@*" : d.Fixable.Set, only: exact && only })}
-            >
-              {exact ? "Fix on" : "Patch"} {count(d.Fixable.Count, "host")}
-            </a>
-          )}
+          {canFix && <FixButton hosts={d.Fixable} cve={cve} exact={exact} />}
         </>
       }
     >
@@ -145,7 +154,7 @@ function Vulnerability({ id }: { id: string }) {
         {({ Vulnerability: v, Findings, Total, ...basis }) => (
           <>
             <Notes notes={basis.Warnings} />
-            {!!basis.Fixable.Count && may("Patch") && !exact && (
+            {canFix && !exact && (
               <Notice tone="info">
                 Your roles allow only the patches that a baseline approves. Check that the plan has this fix.
               </Notice>

@@ -13,9 +13,12 @@ import { checked, Items, integer, ListField, list, listOf, type Part, partOf, ty
 
 type Props = { file: Part };
 
+/** Returns a new task. If the others have priorities, it gets the next one. */
 function nextTask(others: Tree[]): Tree {
-  const priorities = others.flatMap((t) => (t.Priority === undefined ? [] : Number(t.Priority)));
-  return { Patch: "Scan", ...(priorities.length > 0 && { Priority: Math.max(...priorities) + 1 }) };
+  const task: Tree = { Patch: "Scan" };
+  const priorities = others.filter((other) => other.Priority !== undefined).map((other) => Number(other.Priority));
+  if (priorities.length > 0) task.Priority = Math.max(...priorities) + 1;
+  return task;
 }
 
 export const WindowForm = ({ file }: Props) => (
@@ -41,6 +44,8 @@ export const WindowForm = ({ file }: Props) => (
   </>
 );
 
+const hasCronSchedule = (file: Part) => /^cron/i.test(String(file.value.Schedule));
+
 export const AssociationForm = ({ file }: Props) => (
   <>
     <Card title="What to apply">
@@ -49,7 +54,7 @@ export const AssociationForm = ({ file }: Props) => (
     <TargetsCard of={file} />
     <Card title="Schedule">
       <SchedulePicker of={file} type="association" />
-      {/^cron/i.test(String(file.value.Schedule)) && (
+      {hasCronSchedule(file) && (
         <Check label="Run only at these times, also after a change" {...checked(file, "ApplyOnlyAtCronInterval")} />
       )}
     </Card>
@@ -64,6 +69,7 @@ function InstantField({ label, of, name }: { label: string; of: Part; name: stri
     setTyped(wall);
     of.set({ [name]: instantOf(wall) });
   };
+
   return <Field label={label} type="datetime-local" value={typed} onChange={change} help={zone.value} />;
 }
 
@@ -111,46 +117,59 @@ export const eventTitles: Record<string, string> = {
 
 const secret = "The path of a secret parameter, not the secret itself";
 
-/** The fields of each destination: key, label, placeholder and help. */
-export const destinations: Record<string, readonly (readonly string[])[]> = {
+interface DestinationField {
+  key: string;
+  label: string;
+  placeholder?: string;
+  help?: string;
+}
+
+export const destinations: Record<string, readonly DestinationField[]> = {
   Mail: [
-    ["Server", "Server", "smtp://mail.example.com:587"],
-    ["From", "From", "fleet@example.com"],
-    ["To", "To", "ops@example.com"],
-    ["User", "User name"],
-    ["Password", "Password", "/mail/password", secret],
+    { key: "Server", label: "Server", placeholder: "smtp://mail.example.com:587" },
+    { key: "From", label: "From", placeholder: "fleet@example.com" },
+    { key: "To", label: "To", placeholder: "ops@example.com" },
+    { key: "User", label: "User name" },
+    { key: "Password", label: "Password", placeholder: "/mail/password", help: secret },
   ],
-  Slack: [["URL", "Webhook URL", "/slack/url", secret]],
-  Teams: [["URL", "Webhook URL", "/teams/url", secret]],
+  Slack: [{ key: "URL", label: "Webhook URL", placeholder: "/slack/url", help: secret }],
+  Teams: [{ key: "URL", label: "Webhook URL", placeholder: "/teams/url", help: secret }],
   Webhook: [
-    ["URL", "URL", "https://alerts.example.com/fleet"],
-    ["SigningKey", "Signing key", "", secret],
-    ["Authorization", "Authorization header", "", secret],
+    { key: "URL", label: "URL", placeholder: "https://alerts.example.com/fleet" },
+    { key: "SigningKey", label: "Signing key", placeholder: "", help: secret },
+    { key: "Authorization", label: "Authorization header", placeholder: "", help: secret },
   ],
-  Syslog: [["Server", "Server", "tls://logs.example.com:6514"]],
+  Syslog: [{ key: "Server", label: "Server", placeholder: "tls://logs.example.com:6514" }],
   S3: [
-    ["Location", "Location", "s3://bucket/prefix"],
-    ["Endpoint", "Endpoint"],
-    ["Region", "Region"],
-    ["AccessKey", "Access key ID"],
-    ["SecretKey", "Secret access key", "", secret],
+    { key: "Location", label: "Location", placeholder: "s3://bucket/prefix" },
+    { key: "Endpoint", label: "Endpoint" },
+    { key: "Region", label: "Region" },
+    { key: "AccessKey", label: "Access key ID" },
+    { key: "SecretKey", label: "Secret access key", placeholder: "", help: secret },
   ],
 };
 
 /** Adds the values that a list of options lacks. */
-const withOthers = (options: [string, string][], values: string[], title = (v: string) => v) => [
-  ...options,
-  ...values.filter((v) => !options.some(([known]) => known === v)).map((v) => [v, title(v)] as const),
-];
+function withOthers(options: [string, string][], values: string[], title = (value: string) => value) {
+  const known = options.map(([value]) => value);
+  const others = values.filter((value) => !known.includes(value));
+  return [...options, ...others.map((value) => [value, title(value)] as const)];
+}
 
 export function NotificationForm({ file }: Props) {
+  // The file has no key for a destination whose fields are all empty, so the choice is also kept here.
   const [chosen, setChosen] = useState("Mail");
   const kind = Object.keys(destinations).find((key) => key in file.value) ?? chosen;
   const sink = partOf(file, kind);
+
   const choose = (next: string) => {
     setChosen(next);
     file.set({ [kind]: "" });
   };
+  const keepChoice = (e: Event) => {
+    if (e.target instanceof HTMLInputElement) setChosen(kind);
+  };
+
   const on = listOf(file, "On");
   return (
     <>
@@ -164,9 +183,9 @@ export function NotificationForm({ file }: Props) {
         {"Pattern" in file.value && <p class="muted">It also sends the events that match the pattern in the YAML.</p>}
       </Card>
       <Card title="Destination">
-        <div class="fields" onInput={(e) => e.target instanceof HTMLInputElement && setChosen(kind)}>
+        <div class="fields" onInput={keepChoice}>
           <Field label="Send to" value={kind} options={Object.keys(destinations)} onChange={choose} />
-          {destinations[kind]?.map(([key = "", label = "", placeholder, help]) =>
+          {destinations[kind]?.map(({ key, label, placeholder, help }) =>
             key === "To" ? (
               <ListField key={key} label={label} {...list(sink, key)} placeholder={placeholder} />
             ) : (
@@ -179,17 +198,35 @@ export function NotificationForm({ file }: Props) {
   );
 }
 
-export const scriptStep = (others: Tree[]): Tree => {
+/** Returns a new step with an unused name. */
+export function scriptStep(others: Tree[]): Tree {
+  const taken = others.map((step) => step.name);
   let n = others.length + 1;
-  while (others.some((step) => step.name === `step${n}`)) n++;
+  while (taken.includes(`step${n}`)) n++;
   return { action: "aws:runShellScript", name: `step${n}` };
-};
+}
+
+function StepFields({ step }: { step: Part }) {
+  const inputs = partOf(step, "inputs");
+  const script = listOf(inputs, "runCommand").join("\n");
+  const setScript = (typed: string) => inputs.set({ runCommand: typed ? typed.split("\n") : "" });
+
+  return (
+    <>
+      <Field label="Step name" {...text(step, "name")} />
+      <Field label="Script" rows={6} value={script} onChange={setScript} />
+    </>
+  );
+}
 
 export function DocumentForm({ file }: Props) {
   const parameters = partOf(file, "parameters");
   const names = Object.keys(parameters.value);
-  const rename = (next: string[]) =>
-    file.set({ parameters: Object.fromEntries(next.map((name) => [name, parameters.value[name] ?? { type: "String" }])) });
+  const rename = (next: string[]) => {
+    const entries = next.map((name) => [name, parameters.value[name] ?? { type: "String" }]);
+    file.set({ parameters: Object.fromEntries(entries) });
+  };
+
   return (
     <>
       <Card title="Parameters">
@@ -217,17 +254,7 @@ export function DocumentForm({ file }: Props) {
       </Card>
       <Card title="Steps">
         <Items of={file} name="mainSteps" noun="Step" create={scriptStep}>
-          {(step) => (
-            <>
-              <Field label="Step name" {...text(step, "name")} />
-              <Field
-                label="Script"
-                rows={6}
-                value={listOf(partOf(step, "inputs"), "runCommand").join("\n")}
-                onChange={(script) => partOf(step, "inputs").set({ runCommand: script ? script.split("\n") : "" })}
-              />
-            </>
-          )}
+          {(step) => <StepFields step={step} />}
         </Items>
       </Card>
     </>
@@ -235,14 +262,33 @@ export function DocumentForm({ file }: Props) {
 }
 
 const permissionTitle = (name: string) => capitalized(permissionWords(name));
-const permissions = `Read StartSession SendCommand CancelCommand ReplaySession CreateActivation DefineWindow DefineAssociation
-  SignalExecution DefineDocument DefineParameter GetSecrets ActAs`
-  .split(/\s+/)
-  .map((name): [string, string] => [name, permissionTitle(name)]);
+const commonPermissions = [
+  "Read",
+  "StartSession",
+  "SendCommand",
+  "CancelCommand",
+  "ReplaySession",
+  "CreateActivation",
+  "DefineWindow",
+  "DefineAssociation",
+  "SignalExecution",
+  "DefineDocument",
+  "DefineParameter",
+  "GetSecrets",
+  "ActAs",
+];
+const permissions = commonPermissions.map((name): [string, string] => [name, permissionTitle(name)]);
 
 export function RoleForm({ file }: Props) {
   const approvers = partOf(file, "Approvers");
   const self = useStore(fleetStatus)?.Operator;
+
+  const needsApproval = "Approvers" in file.value;
+  const setNeedsApproval = (on: boolean) => {
+    const From = self ? [self, "role:admin"] : ["role:admin"];
+    file.set({ Approvers: on && { Required: 1, From } });
+  };
+
   return (
     <>
       <Card title="Rules">
@@ -253,11 +299,11 @@ export function RoleForm({ file }: Props) {
       <Card title="Approval">
         <Check
           label="Holders must request this role, and someone else must approve"
-          checked={"Approvers" in file.value}
-          onChange={(on) => file.set({ Approvers: on && { Required: 1, From: [...(self ? [self] : []), "role:admin"] } })}
+          checked={needsApproval}
+          onChange={setNeedsApproval}
         />
         <div class="fields">
-          {"Approvers" in file.value && (
+          {needsApproval && (
             <>
               <ListField
                 label="Approvers"
@@ -284,6 +330,7 @@ function RuleFields({ rule }: { rule: Part }) {
   const { Labels = [], Documents, Tunnels } = rule.value;
   const labels = Array.isArray(Labels) ? Labels : Object.entries(Labels as Tree).map(([key, value]) => `${key}=${value}`);
   const operations = listOf(rule, "Operations");
+
   return (
     <>
       <Checks

@@ -3,7 +3,7 @@ import { useEffect, useState } from "preact/hooks";
 import { useLocation } from "preact-iso";
 import type { DraftPreview, FoldersDraft, WindowsOccurrence } from "../../../api.gen";
 import { useMay } from "../../api/access";
-import { useAction, useQuery } from "../../api/hooks";
+import { type Query, useAction, useQuery } from "../../api/hooks";
 import { Problem } from "../../api/problem";
 import { readSaved, save } from "../../api/saved";
 import { fleetStatus } from "../../api/status";
@@ -24,6 +24,7 @@ export function Edit({ path: [kindName = "", name = ""] }: { path: string[] }) {
   const stored = useQuery("drafts.open", kind && name ? { Type: kind.type, Name: name } : null);
   const known = !!useStore(fleetStatus); // unsaved changes belong to an operator
   if (!kind) return <Empty title="The console has no page at this address" />;
+
   const editor = (start: FoldersDraft) => (known ? <Editor kind={kind} start={start} /> : <Loading />);
   return (
     <Page title={name ? `Edit ${name}` : `New ${kind.noun}`} parent={kind.parent} command={["apply", "FOLDER"]}>
@@ -34,8 +35,9 @@ export function Edit({ path: [kindName = "", name = ""] }: { path: string[] }) {
 
 function blankDraft(kind: Kind): FoldersDraft {
   const blank = kind.blank();
-  const [Text, Fields] = typeof blank === "string" ? [blank, ""] : ["", JSON.stringify(blank)];
-  return { Type: kind.type, Name: "", Version: 0, Text, Fields };
+  const draft = { Type: kind.type, Name: "", Version: 0, Text: "", Fields: "" };
+  if (typeof blank === "string") return { ...draft, Text: blank };
+  return { ...draft, Fields: JSON.stringify(blank) };
 }
 
 interface Edits {
@@ -48,27 +50,40 @@ interface Edits {
   yaml?: string;
 }
 
+/** Starts with the form if the draft has one, and with the YAML otherwise. */
+function initialEdits(kind: Kind, start: FoldersDraft): Edits {
+  const identity = { name: start.Name, version: start.Version };
+  if (kind.form && start.Fields) return { ...identity, fields: JSON.parse(start.Fields) };
+  return { ...identity, yaml: start.Text };
+}
+
+/** Returns the preview only if it is of the current edits. The query keeps the previous one for display. */
+function currentPlan(preview: Query<DraftPreview>): DraftPreview | undefined {
+  if (preview.loading || preview.problem) return undefined;
+  return preview.data;
+}
+
 function Editor({ kind, start }: { kind: Kind; start: FoldersDraft }) {
   const { route } = useLocation();
   const key = `${kind.type} ${start.Name}`;
-  const original: Edits = {
-    name: start.Name,
-    version: start.Version,
-    ...(kind.form && start.Fields ? { fields: JSON.parse(start.Fields) } : { yaml: start.Text }),
-  };
+  const original = initialEdits(kind, start);
   const [restored, setRestored] = useState(() => readSaved<Edits>(key));
   const [edits, setEdits] = useState(restored ?? original);
   const [view, setView] = useState(edits.yaml === undefined ? "form" : "yaml");
+
   const change = (changes: Partial<Edits>) => {
     const next = { ...edits, ...changes };
     setEdits(next);
     save(key, next, kind.sensitive);
   };
+
   const discard = () => {
     save(key, null);
     setRestored(null);
     setEdits(original);
-    setView("yaml"); // the form starts afresh
+
+    // Leaving the form for one render resets the state of its fields.
+    setView("yaml");
     if (original.fields) queueMicrotask(() => setView("form"));
   };
 
@@ -77,18 +92,29 @@ function Editor({ kind, start }: { kind: Kind; start: FoldersDraft }) {
   const draft = { Type: kind.type, Name: name, Version: edits.version, ...content };
   const preview = useQuery("drafts.preview", draft, { delay: 300, keep: true });
   const action = useAction("drafts.save");
-  const plan = preview.loading || preview.problem ? undefined : preview.data;
+  const plan = currentPlan(preview);
+  const canSave = plan && !plan.Problem && !plan.Unchanged && !action.busy;
+  const previewShowsFailure = action.problem?.message === plan?.Problem?.Message;
+
   const submit = async () => {
     const outcome = await action.run(draft);
     if (!outcome) return preview.reload();
+
     const url = kind.pages ? `${kind.parent.href}/${encodeURIComponent(name)}` : kind.parent.href;
     save(key, null);
     announce(`Saved ${kind.noun} ${name}.`, outcome, url);
     route(url);
   };
 
-  const file: Part = { value: edits.fields ?? {}, set: (changes) => change({ fields: merge(edits.fields ?? {}, changes) }) };
-  const yaml = edits.yaml ?? plan?.Text;
+  const fields = edits.fields ?? {};
+  const file: Part = {
+    value: fields,
+    set: (changes) => change({ fields: merge(fields, changes) }),
+  };
+  const showsForm = view === "form" && edits.yaml === undefined;
+  const formReplaced = view === "form" && edits.yaml !== undefined;
+  const descriptionKey = kind.type === "Document" ? "description" : "Description";
+
   return (
     <div class="edit">
       <div class="stack">
@@ -106,20 +132,11 @@ function Editor({ kind, start }: { kind: Kind; start: FoldersDraft }) {
         >
           <div class="fields">
             {!start.Name && <Field label="Name" required value={edits.name} onChange={(name) => change({ name })} />}
-            {view === "form" && edits.yaml === undefined && (
-              <Field label="Description" {...text(file, kind.type === "Document" ? "description" : "Description")} />
-            )}
-            {view === "form" && edits.yaml === undefined && kind.owned && (
-              <OwnerField file={file} isNew={!start.Name} hasOwner={!!original.fields?.Owner} />
-            )}
+            {showsForm && <Field label="Description" {...text(file, descriptionKey)} />}
+            {showsForm && kind.owned && <OwnerField file={file} isNew={!start.Name} hasOwner={!!original.fields?.Owner} />}
           </div>
-          {view === "yaml" &&
-            (yaml === undefined ? (
-              <Loading />
-            ) : (
-              <Field label="YAML" rows={24} value={yaml} onChange={(yaml) => change({ yaml })} help="The format of fleet apply" />
-            ))}
-          {view === "form" && edits.yaml !== undefined && (
+          {view === "yaml" && <YamlField yaml={edits.yaml ?? plan?.Text} onChange={(yaml) => change({ yaml })} />}
+          {formReplaced && (
             <Notice tone="info">
               You have edited the YAML, so the form no longer applies.{" "}
               <button type="button" class="link" onClick={() => change({ yaml: undefined })}>
@@ -128,20 +145,15 @@ function Editor({ kind, start }: { kind: Kind; start: FoldersDraft }) {
             </Notice>
           )}
         </Card>
-        {view === "form" && edits.yaml === undefined && kind.form && <kind.form file={file} />}
+        {showsForm && kind.form && <kind.form file={file} />}
       </div>
       <Card title="Preview">
         <Load query={preview}>
           {(p) => (name ? <Preview preview={p} type={kind.type} /> : <p class="muted">Enter a name to see the preview.</p>)}
         </Load>
-        {action.problem?.message !== plan?.Problem?.Message && <Failure problem={action.problem} />}
+        {!previewShowsFailure && <Failure problem={action.problem} />}
         <div class="row">
-          <button
-            type="button"
-            class="primary"
-            disabled={!plan || !!plan.Problem || plan.Unchanged || action.busy}
-            onClick={submit}
-          >
+          <button type="button" class="primary" disabled={!canSave} onClick={submit}>
             Save
           </button>
           <a class="button" href={kind.parent.href} onClick={() => save(key, null)}>
@@ -153,16 +165,29 @@ function Editor({ kind, start }: { kind: Kind; start: FoldersDraft }) {
   );
 }
 
+function YamlField({ yaml, onChange }: { yaml?: string; onChange(yaml: string): void }) {
+  if (yaml === undefined) return <Loading />;
+  return <Field label="YAML" rows={24} value={yaml} onChange={onChange} help="The format of fleet apply" />;
+}
+
 function OwnerField({ file, isNew, hasOwner }: { file: Part; isNew: boolean; hasOwner: boolean }) {
   const may = useMay();
   const accounts = useQuery("drafts.owners", may("ActAs") ? {} : null).data ?? [];
   const field = text(file, "Owner");
-  const only = isNew && !may("Own") && accounts.length === 1 && accounts[0];
-  useEffect(() => void (only && !field.value && field.onChange(only)), [only]);
-  // A definition cannot go back from a service account to a person.
-  const none = hasOwner ? [] : [["", may("Own") ? "You" : "Choose…"] as const];
-  const options = [...none, ...new Set([...accounts, field.value].filter(Boolean))];
+
+  // If there is only one possible owner, choose it.
+  const needsAccount = isNew && !may("Own");
+  const onlyOwner = needsAccount && accounts.length === 1 ? accounts[0] : undefined;
+  useEffect(() => {
+    if (onlyOwner && !field.value) field.onChange(onlyOwner);
+  }, [onlyOwner]);
+
   if (!field.value && !may("ActAs")) return null;
+
+  const owners = [...new Set([...accounts, field.value])].filter(Boolean);
+  const noAccount = ["", may("Own") ? "You" : "Choose…"] as const;
+  // A definition cannot go back from a service account to a person.
+  const options = hasOwner ? owners : [noAccount, ...owners];
   return <Field label="Owner" {...field} options={options} help="It runs with its owner's permissions" />;
 }
 
@@ -184,7 +209,15 @@ export function Obstacle({ run }: { run: WindowsOccurrence }) {
 
 function Preview({ preview: p, type }: { preview: DraftPreview; type: string }) {
   if (p.Problem) return <Failure problem={Problem.of(p.Problem)} />;
+
   const freeze = type === "Freeze";
+  const runsTitle = freeze ? "Skipped runs" : "Next runs";
+  const runs = p.Runs ?? [];
+  const diff = p.Diff ?? [];
+  const hasRuns = runs.length > 0;
+  const hasDiff = diff.length > 0;
+  const harmless = !p.Unchanged && !p.Warnings?.length;
+
   return (
     <>
       {p.Unchanged && <p class="muted">Nothing has changed.</p>}
@@ -194,11 +227,11 @@ function Preview({ preview: p, type }: { preview: DraftPreview; type: string }) 
       ))}
       {p.Hosts && <h3>Matching hosts</h3>}
       {p.Hosts && <Targets preview={p.Hosts} />}
-      {(p.Runs?.length || freeze) && <h3>{freeze ? "Skipped runs" : "Next runs"}</h3>}
-      {freeze && !p.Runs?.length && <p class="muted">None of the windows that you can read runs in these periods.</p>}
-      {!!p.Runs?.length && (
-        <ul class="edit-runs" aria-label={freeze ? "Skipped runs" : "Next runs"} tabIndex={0}>
-          {p.Runs.map((run) => (
+      {(hasRuns || freeze) && <h3>{runsTitle}</h3>}
+      {freeze && !hasRuns && <p class="muted">None of the windows that you can read runs in these periods.</p>}
+      {hasRuns && (
+        <ul class="edit-runs" aria-label={runsTitle} tabIndex={0}>
+          {runs.map((run) => (
             <li key={run.Window + run.Start} class="row">
               {date(Date.parse(run.Start) / 1000, true)}
               {freeze ? <b>{run.Window}</b> : <Obstacle run={run} />}
@@ -206,10 +239,10 @@ function Preview({ preview: p, type }: { preview: DraftPreview; type: string }) 
           ))}
         </ul>
       )}
-      {!!p.Diff?.length && <h3>Changes</h3>}
-      {!!p.Diff?.length && <Output text={p.Diff.join("\n")} />}
-      {!p.Unchanged && !p.Warnings?.length && <p class="muted">It is valid, and stops no scheduled work that you can read.</p>}
-      {type === "Document" && !!p.Diff?.length && <p class="muted">The runbooks that use this document are not checked.</p>}
+      {hasDiff && <h3>Changes</h3>}
+      {hasDiff && <Output text={diff.join("\n")} />}
+      {harmless && <p class="muted">It is valid, and stops no scheduled work that you can read.</p>}
+      {type === "Document" && hasDiff && <p class="muted">The runbooks that use this document are not checked.</p>}
     </>
   );
 }

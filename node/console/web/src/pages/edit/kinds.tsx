@@ -121,7 +121,8 @@ mainSteps:
 export type KindName = keyof typeof kinds;
 
 function useMayDefine(kind: KindName): boolean {
-  return useMay()(kind === "provider" ? "Admin" : `Define${kinds[kind].type}`);
+  const may = useMay();
+  return may(kind === "provider" ? "Admin" : `Define${kinds[kind].type}`);
 }
 
 export function NewButton({ kind, primary }: { kind: KindName; primary?: boolean }) {

@@ -2,7 +2,7 @@ import { useState } from "preact/hooks";
 import { allZones, wallTime, zone } from "../../api/zone";
 import { Checks, Field } from "../../ui/forms";
 import { count } from "../../ui/text";
-import { integer, type Part, text } from "./tree";
+import { integer, type Part, type Tree, text } from "./tree";
 
 const days = Object.entries({
   MON: "Monday",
@@ -14,8 +14,19 @@ const days = Object.entries({
   SUN: "Sunday",
 });
 const weeks = Object.entries({ 1: "first", 2: "second", 3: "third", 4: "fourth" });
-const day = `(?:${days.map(([code]) => code).join("|")})`;
+const units = Object.entries({ minute: "minutes", hour: "hours", day: "days" });
 
+const dayMs = 86_400_000;
+
+const ratePattern = /^rate\((\d*) (minute|hour|day)s?\)$/;
+const atPattern = /^at\((\d{4}-\d\d-\d\dT\d\d:\d\d):00\)$/;
+const cronPattern = /^cron\((\d\d?) (\d\d?) (?:\* \* \?|\? \* (\S+)) \*\)$/;
+
+const dayCode = `(?:${days.map(([code]) => code).join("|")})`;
+const dayListPattern = new RegExp(`^${dayCode}(,${dayCode})*$`); // MON,THU
+const nthDayPattern = new RegExp(`^${dayCode}#[1-4]$`); // TUE#2
+
+/** A schedule as the picker shows it. Only the fields that apply to its kind are set. */
 interface Picked {
   kind: string;
   time?: string;
@@ -29,47 +40,83 @@ interface Picked {
 /** Reads the expressions that the picker writes. Others are "custom". */
 function pick(expression: string): Picked {
   if (["", "boot", "once"].includes(expression)) return { kind: expression };
-  const [, every, unit] = expression.match(/^rate\((\d*) (minute|hour|day)s?\)$/) ?? [];
+
+  const [, every, unit] = expression.match(ratePattern) ?? [];
   if (unit) return { kind: "rate", every, unit };
-  const [, at] = expression.match(/^at\((\d{4}-\d\d-\d\dT\d\d:\d\d):00\)$/) ?? [];
+
+  const [, at] = expression.match(atPattern) ?? [];
   if (at) return { kind: "at", at };
-  const [, minute = "", hour = "", on = ""] = expression.match(/^cron\((\d\d?) (\d\d?) (?:\* \* \?|\? \* (\S+)) \*\)$/) ?? [];
+
+  const cron = expression.match(cronPattern);
+  if (!cron) return { kind: "custom" };
+
+  const [, minute = "", hour = "", weekdays = "*"] = cron;
   const time = `${hour.padStart(2, "0")}:${minute.padStart(2, "0")}`;
-  if (hour && ["", "*"].includes(on)) return { kind: "daily", time };
-  if (new RegExp(`^${day}(,${day})*$`).test(on)) return { kind: "weekly", time, days: on.split(",") };
-  if (new RegExp(`^${day}#[1-4]$`).test(on)) return { kind: "monthly", time, days: [on.slice(0, 3)], week: on.slice(4) };
+  if (weekdays === "*") return { kind: "daily", time };
+  if (dayListPattern.test(weekdays)) return { kind: "weekly", time, days: weekdays.split(",") };
+  if (nthDayPattern.test(weekdays)) {
+    const [day = "", week] = weekdays.split("#");
+    return { kind: "monthly", time, days: [day], week };
+  }
   return { kind: "custom" };
 }
 
+/** Reverses pick. The defaults fill in what is missing after a change of kind. */
 function expressionOf({ kind, time = "02:00", days = ["SUN"], week = "2", every = "1", unit = "hour", at }: Picked): string {
-  const cron = (on: string) => `cron(${time.split(":").map(Number).reverse().join(" ")} ${on} *)`;
-  const expressions: Record<string, string> = {
-    daily: cron("* * ?"),
-    weekly: cron(`? * ${days.join(",")}`),
-    monthly: cron(`? * ${days[0]}#${week}`),
-    rate: `rate(${every} ${unit}${every === "1" ? "" : "s"})`,
-    at: `at(${at ?? `${wallTime(Date.now() + 864e5).slice(0, 10)}T${time}`}:00)`,
-  };
-  return expressions[kind] ?? kind;
+  const minuteAndHour = time.split(":").map(Number).reverse().join(" ");
+
+  switch (kind) {
+    case "daily":
+      return `cron(${minuteAndHour} * * ? *)`;
+    case "weekly":
+      return `cron(${minuteAndHour} ? * ${days.join(",")} *)`;
+    case "monthly":
+      return `cron(${minuteAndHour} ? * ${days[0]}#${week} *)`;
+    case "rate":
+      return every === "1" ? `rate(1 ${unit})` : `rate(${every} ${unit}s)`;
+    case "at": {
+      const tomorrow = wallTime(Date.now() + dayMs).slice(0, 10);
+      const start = at ?? `${tomorrow}T${time}`;
+      return `at(${start}:00)`;
+    }
+    default:
+      return kind;
+  }
 }
 
 /** Describes a schedule in words, if the picker could have written it. */
 export function scheduleWords(expression = "", timeZone = "", offset = 0): string {
+  const words = expressionWords(expression, timeZone);
+  return offset ? `${words}, ${count(offset, "day")} later` : words;
+}
+
+function expressionWords(expression: string, timeZone: string): string {
   const p = pick(expression);
   const names = days.filter(([code]) => p.days?.includes(code)).map(([, name]) => name);
   const inZone = ` (${timeZone || "UTC"})`;
-  const words: Record<string, string> = {
-    "": "On request",
-    boot: "At each boot",
-    once: "Once for each change",
-    daily: `Daily at ${p.time}${inZone}`,
-    weekly: `${names.join(", ")} at ${p.time}${inZone}`,
-    monthly: `The ${weeks.find(([n]) => n === p.week)?.[1]} ${names[0]} of the month at ${p.time}${inZone}`,
-    rate: p.every === "1" ? `Every ${p.unit}` : `Every ${p.every} ${p.unit}s`,
-    at: `Once, on ${p.at?.replace("T", " at ")}${inZone}`,
-  };
-  const later = offset ? `, ${count(offset, "day")} later` : "";
-  return (words[p.kind] ?? expression + (/^rate/i.test(expression) ? "" : inZone)) + later;
+
+  switch (p.kind) {
+    case "":
+      return "On request";
+    case "boot":
+      return "At each boot";
+    case "once":
+      return "Once for each change";
+    case "daily":
+      return `Daily at ${p.time}${inZone}`;
+    case "weekly":
+      return `${names.join(", ")} at ${p.time}${inZone}`;
+    case "monthly": {
+      const [, ordinal] = weeks.find(([week]) => week === p.week) ?? [];
+      return `The ${ordinal} ${names[0]} of the month at ${p.time}${inZone}`;
+    }
+    case "rate":
+      return p.every === "1" ? `Every ${p.unit}` : `Every ${p.every} ${p.unit}s`;
+    case "at":
+      return `Once, on ${p.at?.replace("T", " at ")}${inZone}`;
+    default:
+      return /^rate/i.test(expression) ? expression : expression + inZone;
+  }
 }
 
 const common = Object.entries({ daily: "Daily", weekly: "Weekly", monthly: "Monthly", rate: "At an interval" });
@@ -82,19 +129,34 @@ export function SchedulePicker({ of, type }: { of: Part; type: keyof typeof kind
   const expression = String(of.value.Schedule ?? "");
   const [custom, setCustom] = useState(false);
   const p = custom ? { kind: "custom" } : pick(expression);
+
   const set = (change: Partial<Picked>) => {
     const Schedule = expressionOf({ ...p, ...change });
-    const [cron, zoned] = [Schedule.startsWith("cron"), /^(cron|at)/.test(Schedule)];
-    of.set({
-      Schedule,
-      ...(change.kind && { ScheduleTimezone: zoned && (of.value.ScheduleTimezone ?? zone.value) }),
-      ...(!cron && { ScheduleOffset: "", ApplyOnlyAtCronInterval: false }),
-    });
+    const changes: Tree = { Schedule };
+
+    // Remove the settings that do not apply to the new expression.
+    if (change.kind) {
+      const hasTimeOfDay = /^(cron|at)/.test(Schedule);
+      const timeZone = of.value.ScheduleTimezone ?? zone.value;
+      changes.ScheduleTimezone = hasTimeOfDay ? timeZone : "";
+    }
+    if (!Schedule.startsWith("cron")) {
+      changes.ScheduleOffset = "";
+      changes.ApplyOnlyAtCronInterval = false;
+    }
+    of.set(changes);
   };
+
   const choose = (kind: string) => {
     setCustom(kind === "custom");
     if (kind !== "custom") set({ kind });
   };
+
+  // The last day cannot be unchecked.
+  const setDays = (chosen: string[]) => set({ days: chosen.length ? chosen : p.days });
+
+  const showsZone = p.time || p.at || p.kind === "custom";
+  const showsOffset = p.week || !!of.value.ScheduleOffset;
   return (
     <>
       <div class="fields">
@@ -105,24 +167,13 @@ export function SchedulePicker({ of, type }: { of: Part; type: keyof typeof kind
         {p.time && <Field label="Time" type="time" value={p.time} onChange={(time) => time && set({ time })} />}
         {p.at && <Field label="Date and time" type="datetime-local" value={p.at} onChange={(at) => at && set({ at })} />}
         {p.unit && <Field label="Every" value={p.every ?? ""} onChange={(n) => set({ every: n.replace(/\D/g, "") })} />}
-        {p.unit && (
-          <Field
-            label="Unit"
-            value={p.unit}
-            options={["minute", "hour", "day"].map((u) => [u, `${u}s`] as const)}
-            onChange={(unit) => set({ unit })}
-          />
-        )}
-        {(p.time || p.at || p.kind === "custom") && (
-          <Field label="Time zone" {...text(of, "ScheduleTimezone")} placeholder="UTC" suggestions={allZones()} />
-        )}
-        {(p.week || !!of.value.ScheduleOffset) && (
+        {p.unit && <Field label="Unit" value={p.unit} options={units} onChange={(unit) => set({ unit })} />}
+        {showsZone && <Field label="Time zone" {...text(of, "ScheduleTimezone")} placeholder="UTC" suggestions={allZones()} />}
+        {showsOffset && (
           <Field label="Days later" {...integer(of, "ScheduleOffset")} placeholder="0" help="Up to 6 days after that date" />
         )}
       </div>
-      {p.kind === "weekly" && (
-        <Checks label="Days" values={p.days ?? []} options={days} onChange={(d) => set({ days: d.length ? d : p.days })} />
-      )}
+      {p.kind === "weekly" && <Checks label="Days" values={p.days ?? []} options={days} onChange={setDays} />}
     </>
   );
 }

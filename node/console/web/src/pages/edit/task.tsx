@@ -2,7 +2,7 @@
 import { useRef, useState } from "preact/hooks";
 import { useQuery } from "../../api/hooks";
 import { Check, Field } from "../../ui/forms";
-import { splitLabels } from "../../ui/HostPicker";
+import { quoteLabel, splitLabels } from "../../ui/HostPicker";
 import { Card } from "../../ui/Page";
 import { Load } from "../../ui/states";
 import { count } from "../../ui/text";
@@ -23,9 +23,14 @@ export function TargetsCard({ of }: { of: Part }) {
 
 function Target({ target }: { target: Part }) {
   const choices = useQuery("selection.choices", {}).data;
-  const [labels, without] = [listOf(target, "Labels"), listOf(target, "Without")];
-  const simple = [...labels, ...without].every((l) => typeof l === "string") && without.every((l) => l.includes("="));
+  const labels = listOf(target, "Labels");
+  const without = listOf(target, "Without");
   const byID = listOf(target, "InstanceIds").length;
+
+  // The field shows a label under Without as key!=value, so each must be a string with a value.
+  const allStrings = [...labels, ...without].every((label) => typeof label === "string");
+  const simple = allStrings && without.every((label) => label.includes("="));
+
   return (
     <>
       <Check
@@ -41,7 +46,7 @@ function Target({ target }: { target: Part }) {
             split={splitLabels}
             onChange={(Labels) => target.set({ Labels, Without: "" })}
             placeholder="role=web env!=test"
-            suggestions={choices?.Labels?.map((label) => label.replace(/=(.* .*)/, '="$1"'))}
+            suggestions={choices?.Labels?.map(quoteLabel)}
             help="All must match, at each run"
           />
         )}
@@ -65,10 +70,27 @@ const actions = {
 };
 type Action = keyof typeof actions;
 
-const actionOf = ({ value }: Part) => (value.Patch ?? ["Script", "Document", "Runbook"].find((key) => key in value)) as Action;
+function actionOf({ value }: Part): Action | undefined {
+  const named = ["Script", "Document", "Runbook"].find((key) => key in value);
+  return (value.Patch ?? named) as Action | undefined;
+}
+
+const isPatching = (action: string) => action === "Install" || action === "Scan";
 
 /** The keys that belong to one action. */
-const actionKeys = "Patch Script Document Runbook Parameters Baseline TargetParameter RunAs FollowDocuments Like Via".split(" ");
+const actionKeys = [
+  "Patch",
+  "Script",
+  "Document",
+  "Runbook",
+  "Parameters",
+  "Baseline",
+  "TargetParameter",
+  "RunAs",
+  "FollowDocuments",
+  "Like",
+  "Via",
+];
 
 const rebootOptions = Object.entries({ "": "If needed", NoReboot: "Never" });
 
@@ -76,33 +98,37 @@ export function TaskFields({ task, inWindow }: { task: Part; inWindow?: boolean 
   const [chosen, setChosen] = useState<Action>("Document"); // applies while the action's own field is empty
   const action = actionOf(task) ?? chosen;
   const earlier = useRef<Partial<Record<string, Tree>>>({}); // the settings of the actions that were chosen before
+
   const choose = (next: string) => {
     setChosen(next as Action);
-    const keys = [...actionKeys, ...(inWindow ? ["Name", "Canary"] : [])];
+    const keys = inWindow ? [...actionKeys, "Name", "Canary"] : actionKeys;
     earlier.current[action] = Object.fromEntries(keys.map((key) => [key, task.value[key] ?? ""]));
-    const cleared = Object.fromEntries(keys.map((key) => [key, ""]));
-    task.set(earlier.current[next] ?? { ...cleared, Patch: ["Install", "Scan"].includes(next) && next });
+
+    const blank = Object.fromEntries(keys.map((key) => [key, ""]));
+    if (isPatching(next)) blank.Patch = next;
+    task.set(earlier.current[next] ?? blank);
   };
+
+  /** Binds the field that holds an action's script, document or runbook. */
   const own = (key: Action) => ({
     ...text(task, key),
     onChange(typed: string) {
       setChosen(key);
-      task.set({ [key]: typed, ...(key !== "Script" && { Parameters: "" }) });
+      const changes: Tree = { [key]: typed };
+      if (key !== "Script") changes.Parameters = ""; // they were those of the previous document or runbook
+      task.set(changes);
     },
   });
-  const parameters = partOf(task, "Parameters");
-  const reboot = text(parameters, "RebootOption");
-  const patches = action === "Install" || action === "Scan";
-  const usual = action === "Install" || !inWindow ? ["1", "10%", action === "Install" ? "0" : "10%"] : [];
+
+  const actionOptions = Object.entries(actions).filter(([key]) => inWindow || key !== "Runbook");
+  const reboot = text(partOf(task, "Parameters"), "RebootOption");
+  const patches = isPatching(action);
+  const takesParameters = !!(task.value.Document || task.value.Runbook);
+
   return (
     <>
       <div class="fields">
-        <Field
-          label="Action"
-          value={action}
-          options={Object.entries(actions).filter(([key]) => inWindow || key !== "Runbook")}
-          onChange={choose}
-        />
+        <Field label="Action" value={action} options={actionOptions} onChange={choose} />
         {action === "Document" && <DocumentName {...own("Document")} />}
         {action === "Runbook" && <RunbookName {...own("Runbook")} />}
         {action === "Runbook" && (
@@ -115,35 +141,52 @@ export function TaskFields({ task, inWindow }: { task: Part; inWindow?: boolean 
         {!patches && action !== "Runbook" && <Field label="Account" {...text(task, "RunAs")} placeholder="root" />}
       </div>
       {action === "Script" && <Field label="Script" {...own("Script")} rows={5} />}
-      {!!(task.value.Document || task.value.Runbook) && <Parameters task={task} />}
-      <div class="fields">
-        {action !== "Runbook" && (
-          <Field
-            label="Canaries"
-            {...integer(task, "Canary")}
-            placeholder={usual[0] ?? "0"}
-            help="Hosts that must succeed first"
-          />
-        )}
-        <Field
-          label="Hosts at a time"
-          {...text(task, "MaxConcurrency")}
-          placeholder={usual[1] ?? (action === "Scan" ? "50" : "All")}
-          help="A number or a percentage"
-        />
-        <Field label="Error limit" {...text(task, "MaxErrors")} placeholder={usual[2] ?? "None"} help="More failures stop it" />
-      </div>
+      {takesParameters && <Parameters task={task} />}
+      <RateFields task={task} action={action} inWindow={inWindow} />
       {inWindow && <Check label="If this task fails, skip the later ones" {...checked(task, "StopOnFailure")} />}
     </>
   );
 }
 
+/** Returns the placeholders of the rate control fields. */
+function defaultRates(action: Action, inWindow?: boolean) {
+  if (action === "Install") return { canaries: "1", concurrency: "10%", errors: "0" };
+  if (!inWindow) return { canaries: "1", concurrency: "10%", errors: "10%" };
+  if (action === "Scan") return { canaries: "0", concurrency: "50", errors: "None" };
+  return { canaries: "0", concurrency: "All", errors: "None" };
+}
+
+function RateFields({ task, action, inWindow }: { task: Part; action: Action; inWindow?: boolean }) {
+  const defaults = defaultRates(action, inWindow);
+  return (
+    <div class="fields">
+      {action !== "Runbook" && (
+        <Field
+          label="Canaries"
+          {...integer(task, "Canary")}
+          placeholder={defaults.canaries}
+          help="Hosts that must succeed first"
+        />
+      )}
+      <Field
+        label="Hosts at a time"
+        {...text(task, "MaxConcurrency")}
+        placeholder={defaults.concurrency}
+        help="A number or a percentage"
+      />
+      <Field label="Error limit" {...text(task, "MaxErrors")} placeholder={defaults.errors} help="More failures stop it" />
+    </div>
+  );
+}
+
 type NameProps = { value: string; onChange(name: string): void };
 
-const namesWith = (current: string, ...names: (string[] | null | undefined)[]) => [
-  ["", "Choose…"] as const,
-  ...new Set([...names.flatMap((some) => some ?? []), current].filter(Boolean)),
-];
+/** Lists names as options, and adds the current one if it is not among them. */
+function namesWith(current: string, ...lists: (string[] | null | undefined)[]) {
+  const known = lists.flatMap((list) => list ?? []);
+  const names = new Set([...known, current].filter(Boolean));
+  return [["", "Choose…"] as const, ...names];
+}
 
 function DocumentName(p: NameProps) {
   const all = useQuery("run.documents", {}).data;
@@ -160,27 +203,41 @@ function Parameters({ task }: { task: Part }) {
   const query = useQuery(task.value.Document ? "run.document" : "runbooks.describe", { Reference });
   const values = partOf(task, "Parameters");
   const [typed, setTyped] = useState<Record<string, string>>({});
+
+  const declared = query.data?.Parameters ?? [];
+  const editable = declared.filter((parameter) => parameter.Name !== task.value.TargetParameter);
+  const declaredNames = declared.map((parameter) => parameter.Name);
+  const unknown = Object.keys(values.value).filter((name) => !declaredNames.includes(name));
+
+  const inputs = editable.map((parameter) => {
+    const name = parameter.Name;
+    const key = `${Reference} ${name}`;
+    const stored = name in values.value ? listOf(values, name).join("\n") : defaultText(parameter);
+
+    const change = (next: string) => {
+      setTyped({ ...typed, [key]: next });
+
+      // An empty value stays in a list, because setting "" would remove the key.
+      const items = parameterWords(parameter, next).map((word) => word.slice(`${name}=`.length));
+      const isSingle = items.length === 1 && items[0] !== "";
+      values.set({ [name]: isSingle ? items[0] : items });
+    };
+
+    return (
+      <Input key={key} {...control(parameter)} required={false} label={name} value={typed[key] ?? stored} onChange={change} />
+    );
+  });
+
   return (
     <Load query={query}>
-      {({ Parameters }) => (
+      {() => (
         <div class="fields run-parameters">
-          {Parameters?.filter((p) => p.Name !== task.value.TargetParameter).map((p) => {
-            const key = `${Reference} ${p.Name}`;
-            const change = (next: string) => {
-              const items = parameterWords(p, next).map((word) => word.slice(p.Name.length + 1));
-              setTyped({ ...typed, [key]: next });
-              values.set({ [p.Name]: items.length === 1 && items[0] ? items[0] : items });
-            };
-            const value = typed[key] ?? (p.Name in values.value ? listOf(values, p.Name).join("\n") : defaultText(p));
-            return <Input key={key} {...control(p)} required={false} label={p.Name} value={value} onChange={change} />;
-          })}
-          {Object.keys(values.value)
-            .filter((name) => !Parameters?.some((p) => p.Name === name))
-            .map((name) => (
-              <button key={name} type="button" class="link" onClick={() => values.set({ [name]: "" })}>
-                Remove the unknown parameter {name}
-              </button>
-            ))}
+          {inputs}
+          {unknown.map((name) => (
+            <button key={name} type="button" class="link" onClick={() => values.set({ [name]: "" })}>
+              Remove the unknown parameter {name}
+            </button>
+          ))}
         </div>
       )}
     </Load>

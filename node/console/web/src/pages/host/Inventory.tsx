@@ -21,63 +21,70 @@ function matcher(search: string): (values: readonly string[]) => boolean {
   return (values) => words.every((word) => values.some((v) => v.toLowerCase().includes(word)));
 }
 
+const periods = ["1h", "24h", "7d", "30d"].map((period) => [period, period] as const);
+
+/** Finds a report by the name of its table or its type. */
+function findReport(reports: QueryReport[], name: string): QueryReport | undefined {
+  const wanted = name.toLowerCase();
+  return reports.find((report) => report.Table.toLowerCase() === wanted || report.Type.toLowerCase() === wanted);
+}
+
+function tabsOf(id: string, reports: QueryReport[]) {
+  const path = ["hosts", id, "inventory"];
+  const typeTabs = reports.map((report) => {
+    const name = report.Table || report.Type;
+    return { id: report.Type, title: name, href: href(path, { type: name }) };
+  });
+  return [{ id: "", title: "Recent changes", href: href(path, { since: "24h" }) }, ...typeTabs];
+}
+
 export function Inventory({ host }: { host: FleetNodeView }) {
-  const [params, setParams] = useParams();
-  const [type, since, search] = [typeOf(params), params.get("since") ?? "", params.get("q") ?? ""];
   const id = host.InstanceId;
   const query = useQuery("host.reports", { ID: id }, { every: 30 });
-  const path = ["hosts", id, "inventory"];
+  return <Load query={query}>{(reports) => <Browser id={id} reports={reports ?? []} />}</Load>;
+}
+
+/** Shows the inventory type or the recent changes that the URL selects. */
+function Browser({ id, reports }: { id: string; reports: QueryReport[] }) {
+  const [params, setParams] = useParams();
+  const type = typeOf(params);
+  const since = params.get("since") ?? "";
+  const search = params.get("q") ?? "";
+  const report = findReport(reports, type);
+
+  let content = <Empty title={`This host has no inventory type named ${type}`} />;
+  if (since) {
+    content = <Changes id={id} since={since} search={search} />;
+  } else if (report) {
+    content = <Report key={report.Type} id={id} report={report} search={search} />;
+  }
+
   return (
-    <Load query={query}>
-      {(all) => {
-        const reports = all ?? [];
-        const report = reports.find((r) => [r.Table, r.Type].some((name) => name.toLowerCase() === type.toLowerCase()));
-        return (
-          <div class="host-inventory">
-            <Tabs
-              label="Inventory types"
-              current={since ? "" : (report?.Type ?? type)}
-              tabs={[
-                { id: "", title: "Recent changes", href: href(path, { since: "24h" }) },
-                ...reports.map((r) => ({ id: r.Type, title: r.Table || r.Type, href: href(path, { type: r.Table || r.Type }) })),
-              ]}
-            />
-            <div class="stack">
-              <div class="row">
-                <SearchBox label={`Search ${since ? "changes" : type}`} value={search} onChange={(q) => setParams({ q })} />
-                {since && (
-                  <Choice
-                    label="Period"
-                    value={since}
-                    options={["1h", "24h", "7d", "30d"].map((d) => [d, d] as const)}
-                    onChange={(since) => setParams({ since })}
-                  />
-                )}
-              </div>
-              {since ? (
-                <Changes id={id} since={since} search={search} />
-              ) : report ? (
-                <Report key={report.Type} id={id} report={report} search={search} />
-              ) : (
-                <Empty title={`This host has no inventory type named ${type}`} />
-              )}
-            </div>
-          </div>
-        );
-      }}
-    </Load>
+    <div class="host-inventory">
+      <Tabs label="Inventory types" current={since ? "" : (report?.Type ?? type)} tabs={tabsOf(id, reports)} />
+      <div class="stack">
+        <div class="row">
+          <SearchBox label={`Search ${since ? "changes" : type}`} value={search} onChange={(q) => setParams({ q })} />
+          {since && <Choice label="Period" value={since} options={periods} onChange={(since) => setParams({ since })} />}
+        </div>
+        {content}
+      </div>
+    </div>
   );
 }
 
+const isUnsupported = (report: QueryReport) => report.Problem.startsWith("not supported");
+
 function Report({ id, report, search }: { id: string; report: QueryReport; search: string }) {
   const query = useQuery("host.inventory", report.Table ? { ID: id, Table: report.Table } : null, { every: 60 });
-  const unsupported = report.Problem.startsWith("not supported");
+  const collected = report.Captured > 0 && !isUnsupported(report);
+
   return (
     <>
       <p class="muted">
         {report.Type}
         {report.Help && `: ${report.Help}`}
-        {report.Captured > 0 && !unsupported && (
+        {collected && (
           <>
             {" · collected "}
             <Time at={report.Captured} />
@@ -89,24 +96,13 @@ function Report({ id, report, search }: { id: string; report: QueryReport; searc
         {({ Tables, Notes: notes }) => {
           const table = Tables?.[report.Table];
           const unknown = table?.Unknown || report.Problem;
-          const collect = (
-            <Command words={[report.Table.startsWith("patch") ? ["patch", "scan"] : ["inventory", "collect"], id]} />
-          );
+          if (!table?.Rows?.length) return <NoRows id={id} report={report} unknown={unknown} />;
+
+          const unexplained = unknown && !notes?.length;
           return (
             <>
-              {!!table?.Rows?.length && <Notes notes={notes?.length || !unknown ? notes : [unknown]} />}
-              {table?.Rows?.length ? (
-                <Rows name={report.Table} table={table} search={search} />
-              ) : unknown ? (
-                <Empty title="Unknown">
-                  <p>{unknown}</p>
-                  {!unsupported && collect}
-                </Empty>
-              ) : report.Captured ? (
-                <Empty title="The host reported no rows of this type" />
-              ) : (
-                <Empty title="The host has not reported this type">{collect}</Empty>
-              )}
+              <Notes notes={unexplained ? [unknown] : notes} />
+              <Rows name={report.Table} table={table} search={search} />
             </>
           );
         }}
@@ -115,28 +111,71 @@ function Report({ id, report, search }: { id: string; report: QueryReport; searc
   );
 }
 
+/** Explains why a type has no rows. unknown is the reason why they are not known, if there is one. */
+function NoRows({ id, report, unknown }: { id: string; report: QueryReport; unknown: string }) {
+  const subcommand = report.Table.startsWith("patch") ? ["patch", "scan"] : ["inventory", "collect"];
+  const collect = <Command words={[subcommand, id]} />;
+
+  if (unknown) {
+    return (
+      <Empty title="Unknown">
+        <p>{unknown}</p>
+        {!isUnsupported(report) && collect}
+      </Empty>
+    );
+  }
+  if (report.Captured) return <Empty title="The host reported no rows of this type" />;
+  return <Empty title="The host has not reported this type">{collect}</Empty>;
+}
+
+type InventoryColumn = NonNullable<HostTable["Columns"]>[number];
+type Row = Map<string, string>;
+
 // Packages have more columns than fit, so these come first.
 const packageColumns = ["Name", "FullVersion", "Architecture", "InstalledTime", "Summary"];
 
+function packageRank(column: InventoryColumn): number {
+  const index = packageColumns.indexOf(column.Name);
+  return index >= 0 ? index : packageColumns.length;
+}
+
+/** Returns a cell's value, with times converted from UTC to the user's zone. */
+function cellText(column: InventoryColumn, row?: Row): string | undefined {
+  const value = row?.get(column.Name);
+  if (column.Kind !== "time") return value;
+
+  const ms = Date.parse(`${value?.replace(" ", "T")}Z`);
+  return ms ? date(ms / 1000) : value;
+}
+
+const maxUnwrappedLength = 120;
+
+function columnClass(column: InventoryColumn, rows: Row[]): string {
+  if (column.Kind === "number") return "number";
+
+  const hasLongValue = rows.some((row) => (row.get(column.Name) ?? "").length > maxUnwrappedLength);
+  return hasLongValue ? "wrap long" : "";
+}
+
 function Rows({ name, table, search }: { name: string; table: HostTable; search: string }) {
   const all = (table.Rows ?? []).map((row) => new Map(Object.entries(row ?? {})));
-  const rank = (column: string) => (name === "application" && packageColumns.indexOf(column) + 1) || packageColumns.length + 1;
-  const columns = (table.Columns ?? [])
-    .filter((c) => all.some((row) => row.has(c.Name)))
-    .sort((a, b) => rank(a.Name) - rank(b.Name));
-  const shown = (c: (typeof columns)[number], row?: Map<string, string>) => {
-    const at = c.Kind === "time" && Date.parse(`${row?.get(c.Name)?.replace(" ", "T")}Z`);
-    return at ? date(at / 1000) : row?.get(c.Name);
-  };
+  const hasValues = (column: InventoryColumn) => all.some((row) => row.has(column.Name));
+  const columns = (table.Columns ?? []).filter(hasValues);
+  if (name === "application") columns.sort((a, b) => packageRank(a) - packageRank(b));
+
   const matches = matcher(search);
   const rows = all.filter((row) => matches([...row.values()]));
-  if (all.length === 1 && rows.length === 1 && !table.More) {
+
+  const isSingleRecord = all.length === 1 && rows.length === 1 && !table.More;
+  if (isSingleRecord) {
+    const facts = columns.map((column) => [column.Name, cellText(column, rows[0])]);
     return (
       <div class="card">
-        <Facts facts={Object.fromEntries(columns.map((c) => [c.Name, shown(c, rows[0])]))} />
+        <Facts facts={Object.fromEntries(facts)} />
       </div>
     );
   }
+
   return (
     <>
       {table.More && (
@@ -149,8 +188,8 @@ function Rows({ name, table, search }: { name: string; table: HostTable; search:
         empty={<Empty title={`None of ${count(all.length, "row")} matches`} />}
         columns={columns.map((c) => ({
           title: c.Name,
-          class: c.Kind === "number" ? "number" : all.some((row) => (row.get(c.Name)?.length ?? 0) > 120) ? "wrap long" : "",
-          cell: (row: Map<string, string>) => shown(c, row),
+          class: columnClass(c, all),
+          cell: (row: Row) => cellText(c, row),
         }))}
       />
     </>
@@ -160,6 +199,7 @@ function Rows({ name, table, search }: { name: string; table: HostTable; search:
 function Changes({ id, since, search }: { id: string; since: string; search: string }) {
   const query = useQuery("host.changes", { ID: id, Since: since });
   const absent = <span class="muted">absent</span>;
+
   return (
     <Load query={query}>
       {({ Rows: rows, Total: total, Notes: notes }) => (
@@ -179,10 +219,10 @@ function Changes({ id, since, search }: { id: string; since: string; search: str
               </Empty>
             }
             columns={[
-              { title: "Type", cell: (row) => row[0] },
-              { title: "Item", class: "wrap", cell: (row) => row[1] },
-              { title: "Before", class: "wrap", cell: (row) => row[2] || absent },
-              { title: "Now", class: "wrap", cell: (row) => row[3] || absent },
+              { title: "Type", cell: ([type]) => type },
+              { title: "Item", class: "wrap", cell: ([, item]) => item },
+              { title: "Before", class: "wrap", cell: ([, , before]) => before || absent },
+              { title: "Now", class: "wrap", cell: ([, , , now]) => now || absent },
             ]}
           />
         </>

@@ -1,10 +1,10 @@
-import type { FleetNodeView, HostSummary } from "../../../api.gen";
+import type { FleetNodeView, FleetWarning, HostSummary } from "../../../api.gen";
 import { useNow, useQuery } from "../../api/hooks";
 import { fleetStatus } from "../../api/status";
 import { useStore } from "../../store";
 import { Card, Command, Facts } from "../../ui/Page";
 import { Empty, Load, Notes, Notice } from "../../ui/states";
-import { Table } from "../../ui/Table";
+import { type Column, Table } from "../../ui/Table";
 import { duration, size as formatSize } from "../../ui/text";
 import { HostLink, Labels, quorumRole, Time } from "../../ui/values";
 
@@ -12,6 +12,8 @@ export function Summary({ host }: { host: FleetNodeView }) {
   const { Removed: removed } = host;
   const query = useQuery("host.summary", removed ? null : { ID: host.InstanceId }, { every: 60 });
   const link = (id?: string) => id && <HostLink name={id} />;
+  const lastSeen = host.LastPing ? <Time at={host.LastPing} /> : "never";
+
   return (
     <>
       {host.Warnings?.map((code) => (
@@ -26,7 +28,7 @@ export function Summary({ host }: { host: FleetNodeView }) {
             "Replaced by": link(removed?.ReplacedBy),
             Address: host.Address && <code>{host.Address}</code>,
             Quorum: quorumRole(host),
-            "Last seen": !removed && (host.LastPing ? <Time at={host.LastPing} /> : "never"),
+            "Last seen": !removed && lastSeen,
             Reach: host.Reach && (
               <>
                 {host.Reach} {link(host.ReachVia)}
@@ -46,11 +48,19 @@ export function Summary({ host }: { host: FleetNodeView }) {
   );
 }
 
+/** Reports whether a warning of the fleet names a host, and says more than its code. */
+function explains(warning: FleetWarning, host: string, code: string): boolean {
+  if (warning.Code !== code || warning.Message.endsWith(code)) return false;
+
+  const words = warning.Message.split(/[\s,:()]+/);
+  return words.includes(host);
+}
+
 /** The voters know only the code of most warnings. The fleet's status explains some. */
 function Warning({ host, code }: { host: FleetNodeView; code: string }) {
-  const explained = useStore(fleetStatus)?.Status?.Warnings?.find(
-    (w) => w.Code === code && !w.Message.endsWith(code) && w.Message.split(/[\s,:()]+/).includes(host.Name),
-  );
+  const warnings = useStore(fleetStatus)?.Status?.Warnings;
+  const explained = warnings?.find((warning) => explains(warning, host.Name, code));
+
   return (
     <Notice>
       <strong>{code}</strong>
@@ -73,9 +83,15 @@ const joined = (separator: string, ...parts: (string | undefined)[]) => parts.fi
 function System({ host, summary }: { host: FleetNodeView; summary: HostSummary }) {
   const now = useNow(15);
   const rows = (table: string) => (summary.Inventory.Tables?.[table]?.Rows ?? []).map((row) => row ?? {});
-  const [instance = {}, system = {}] = [rows("instance")[0], rows("system")[0]];
+  const [instance = {}] = rows("instance");
+  const [system = {}] = rows("system");
+  const kernel = rows("kernel").find((row) => row.Running === "1");
+
+  // If the inventory is not current, the host may have rebooted since.
   const booted = Date.parse(`${instance.StartTime?.replace(" ", "T")}Z`);
   const current = host.PingStatus === "Online" && !summary.Inventory.Notes?.length;
+  const uptime = booted && current ? duration(Math.max(0, now - booted) / 1000) : "unknown";
+
   if (!summary.Captured) {
     return (
       <>
@@ -86,6 +102,7 @@ function System({ host, summary }: { host: FleetNodeView; summary: HostSummary }
       </>
     );
   }
+
   return (
     <Card
       title="System"
@@ -99,7 +116,7 @@ function System({ host, summary }: { host: FleetNodeView; summary: HostSummary }
       <Facts
         facts={{
           "Operating system": joined(" ", instance.PlatformName, instance.PlatformVersion) || "unknown",
-          Kernel: rows("kernel").find((k) => k.Running === "1")?.Release ?? "unknown",
+          Kernel: kernel?.Release ?? "unknown",
           Architecture: instance.Architecture,
           Hostname: instance.ComputerName,
           CPU: joined(" × ", system.CPUs, system.CPUModel) || "unknown",
@@ -109,37 +126,36 @@ function System({ host, summary }: { host: FleetNodeView; summary: HostSummary }
           Virtualization: system.Virtualization,
           "Time zone": instance.TimeZone,
           Booted: booted ? <Time at={booted / 1000} absolute /> : "",
-          Uptime: booted && current ? duration(Math.max(0, now - booted) / 1000) : "unknown",
+          Uptime: uptime,
         }}
       />
-      <Table
-        label="File systems"
-        rows={rows("mount")}
-        pageSize={10}
-        empty={null}
-        columns={[
-          { title: "File system", class: "mono wrap", cell: (m) => m.Path },
-          { title: "Device", class: "mono wide", cell: (m) => m.Device },
-          { title: "Type", class: "wide", cell: (m) => m.FileSystem },
-          { title: "Size", class: "number", cell: (m) => size(m.Size) },
-          {
-            title: "Used",
-            class: "number",
-            cell: (m) =>
-              m.UsedPercent && (
-                <span class="host-usage">
-                  <meter aria-label={`Space used on ${m.Path}`} max={100} high={90} optimum={0} value={m.UsedPercent} />
-                  {m.UsedPercent}%
-                </span>
-              ),
-          },
-        ]}
-      />
+      <Table label="File systems" rows={rows("mount")} pageSize={10} empty={null} columns={mountColumns} />
     </Card>
   );
 }
 
+const mountColumns: Column<Record<string, string>>[] = [
+  { title: "File system", class: "mono wrap", cell: (m) => m.Path },
+  { title: "Device", class: "mono wide", cell: (m) => m.Device },
+  { title: "Type", class: "wide", cell: (m) => m.FileSystem },
+  { title: "Size", class: "number", cell: (m) => size(m.Size) },
+  {
+    title: "Used",
+    class: "number",
+    cell: (m) =>
+      m.UsedPercent && (
+        <span class="host-usage">
+          <meter aria-label={`Space used on ${m.Path}`} max={100} high={90} optimum={0} value={m.UsedPercent} />
+          {m.UsedPercent}%
+        </span>
+      ),
+  },
+];
+
+const maxNamedDisks = 4;
+
 function disks(all: Record<string, string>[]): string {
-  const named = all.slice(0, 4).map((d) => joined(" ", d.Name, size(d.Size)));
-  return joined(", ", ...named, all.length > 4 ? `and ${all.length - 4} more` : "");
+  const parts = all.slice(0, maxNamedDisks).map((disk) => joined(" ", disk.Name, size(disk.Size)));
+  if (all.length > maxNamedDisks) parts.push(`and ${all.length - maxNamedDisks} more`);
+  return joined(", ", ...parts);
 }
