@@ -12,7 +12,7 @@ import (
 	"fleet/node/cli/kit"
 	"fleet/node/cli/patchcmd"
 	"fleet/node/cli/querycmd"
-	"fleet/node/cli/statecmd"
+	"fleet/node/cli/staterollout"
 	"fleet/node/cli/stored"
 	"fleet/node/fleet"
 	"fleet/node/lib/textdiff"
@@ -73,7 +73,7 @@ func applyAndWait(env *kit.Env, c *cli.Context) error {
 		if err := apply(env, c, api, found); err != nil {
 			return err
 		}
-		return statecmd.AwaitRollouts(env, c, api, found.Associations, found.States)
+		return staterollout.AwaitAll(env, c, api, found.Associations, found.States)
 	})
 }
 

@@ -10,6 +10,8 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/cli/kit"
+	"fleet/node/cli/sending"
+	"fleet/node/cli/staterollout"
 	"fleet/node/cli/stored"
 	"fleet/node/fleet"
 	"fleet/node/operator"
@@ -143,7 +145,7 @@ func stateLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 	t := kit.NewTable("NAME", "HOSTS", "SCHEDULE", "NOTES")
 	healthy := true
 	for _, v := range all {
-		t.Add(v.Name, syncText(v.Hosts), v.Schedule, associations.Notes(&v, associations.Unapplied(c.Context, api, &v)))
+		t.Add(v.Name, staterollout.SyncText(v.Hosts), v.Schedule, associations.Notes(&v, associations.Unapplied(c.Context, api, &v)))
 		healthy = healthy && associations.Healthy(&v)
 	}
 
@@ -334,4 +336,29 @@ func stateRm(env *kit.Env, c *cli.Context, api *client.Client) error {
 	}
 	env.Notes([]string{"hosts keep what was applied; offline hosts continue to apply it until they reconnect"})
 	return nil
+}
+
+func followFlags() []cli.Flag {
+	return kit.Flags([]cli.Flag{sending.Opt.Detach.Define("do not wait for the rollout")}, kit.YesFlag("do not ask for confirmation"))
+}
+
+func stateRun(env *kit.Env, c *cli.Context, api *client.Client) error {
+	v, err := associations.State(c.Context, api, c.Args().First())
+	if err != nil {
+		return err
+	}
+
+	put := definitions.PutResult{Name: v.Name, Version: v.Version, Unchanged: true}
+	if associations.Busy(v) && !v.Paused {
+		if associations.Rolling(v) || v.Problem == "" { // otherwise Follow reports v.Problem instead
+			env.Notes([]string{"a rollout is already running or waiting to start"})
+		}
+		return staterollout.Follow(env, c, api, put, "")
+	}
+
+	n := v.Hosts
+	if err := env.ConfirmMany(c, n.InSync+n.Corrected+n.Drifted+n.Failed+n.Unknown); err != nil {
+		return err
+	}
+	return staterollout.Start(env, c, api, put)
 }

@@ -11,6 +11,7 @@ import (
 	"fleet/node/cli/kit"
 	"fleet/node/cli/patchflags"
 	"fleet/node/cli/sending"
+	"fleet/node/cli/staterollout"
 	"fleet/node/cli/stored"
 	"fleet/node/cli/taskflags"
 	"fleet/node/fleet"
@@ -269,12 +270,12 @@ func afterPut(env *kit.Env, c *cli.Context, api *client.Client, a *fleet.Associa
 	switch {
 	case v.Paused:
 		env.Notes([]string{"the association is paused, so nothing is rolled out; resume it with: fleet state resume " + v.Name})
-		return printState(env, c, stateResult{AssociationView: v, Unchanged: done.Unchanged}, "")
+		return staterollout.Print(env, c, staterollout.Result{AssociationView: v, Unchanged: done.Unchanged}, "")
 	case settled && (associations.Passed(v) || awaitsSchedule):
-		return printState(env, c, stateResult{AssociationView: v, Unchanged: true}, activeText(v))
+		return staterollout.Print(env, c, staterollout.Result{AssociationView: v, Unchanged: true}, staterollout.ActiveText(v))
 	case settled:
 		env.Say("the last rollout did not pass; trying again")
-		return startRollout(env, c, api, done)
+		return staterollout.Start(env, c, api, done)
 	}
-	return followRollout(env, c, api, done, "")
+	return staterollout.Follow(env, c, api, done, "")
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"fleet/node/cli/kit"
+	"fleet/node/cli/staterollout"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/associations"
@@ -32,14 +33,6 @@ func versionNumber(version uint32) string {
 		return ""
 	}
 	return fmt.Sprint(version)
-}
-
-func syncText(n fleet.SyncCounts) string {
-	var drifted string
-	if n.Drifted > 0 {
-		drifted = fmt.Sprintf("%d drifted, ", n.Drifted)
-	}
-	return fmt.Sprintf("%d in sync, %d corrected, %s%d failed, %d unknown", n.InSync, n.Corrected, drifted, n.Failed, n.Unknown)
 }
 
 func parametersText(values map[string][]string) string {
@@ -73,7 +66,7 @@ func writeAssociation(w io.Writer, d *associations.Detail, unapplied []string) {
 		"severity", strings.ToLower(d.Severity),
 		"rollout limits", windows.TaskLimits(task),
 		"last rollout", last,
-		"hosts", syncText(d.Hosts),
+		"hosts", staterollout.SyncText(d.Hosts),
 		"notes", associations.Notes(&d.AssociationView, unapplied))
 
 	statuses := kit.NewTable("STATUS", "COUNT", "HOSTS", "DETAILS")

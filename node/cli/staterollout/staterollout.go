@@ -1,6 +1,6 @@
-package statecmd
-
-// Following the rollout of an association.
+// Package staterollout follows the rollout of an association and prints its result, for
+// "fleet state" and "fleet apply --wait".
+package staterollout
 
 import (
 	"cmp"
@@ -26,19 +26,15 @@ import (
 
 const maxFailures = 10 // distinct reasons that are printed
 
-func followFlags() []cli.Flag {
-	return kit.Flags([]cli.Flag{sending.Opt.Detach.Define("do not wait for the rollout")}, kit.YesFlag("do not ask for confirmation"))
-}
-
-// stateResult is the result of "state put" and "state run".
-type stateResult struct {
+// Result is the result of "state put" and "state run".
+type Result struct {
 	*fleet.AssociationView
 	Unchanged bool                   `json:"Unchanged,omitempty"` // no version was stored
 	Failures  []associations.Failure `json:"Failures,omitempty"`
 }
 
-// printState prints r. In table format, it prints the given lines instead.
-func printState(env *kit.Env, c *cli.Context, r stateResult, lines ...string) error {
+// Print prints r. In table format, it prints the given lines instead.
+func Print(env *kit.Env, c *cli.Context, r Result, lines ...string) error {
 	return env.Print(c, kit.Result{Value: r, Names: []string{r.Name}, Table: func(w io.Writer) {
 		for _, line := range lines {
 			if line != "" {
@@ -48,49 +44,30 @@ func printState(env *kit.Env, c *cli.Context, r stateResult, lines ...string) er
 	}})
 }
 
-func activeText(v *fleet.AssociationView) string {
-	return fmt.Sprintf("version %d is active: %s", v.ActiveVersion, syncText(v.Hosts))
+// ActiveText names the active version, and counts the hosts by status.
+func ActiveText(v *fleet.AssociationView) string {
+	return fmt.Sprintf("version %d is active: %s", v.ActiveVersion, SyncText(v.Hosts))
 }
 
-func stateRun(env *kit.Env, c *cli.Context, api *client.Client) error {
-	v, err := associations.State(c.Context, api, c.Args().First())
-	if err != nil {
-		return err
-	}
-
-	put := definitions.PutResult{Name: v.Name, Version: v.Version, Unchanged: true}
-	if associations.Busy(v) && !v.Paused {
-		if associations.Rolling(v) || v.Problem == "" { // otherwise followRollout reports v.Problem instead
-			env.Notes([]string{"a rollout is already running or waiting to start"})
-		}
-		return followRollout(env, c, api, put, "")
-	}
-
-	n := v.Hosts
-	if err := env.ConfirmMany(c, n.InSync+n.Corrected+n.Drifted+n.Failed+n.Unknown); err != nil {
-		return err
-	}
-	return startRollout(env, c, api, put)
-}
-
-func startRollout(env *kit.Env, c *cli.Context, api *client.Client, put definitions.PutResult) error {
+// Start starts a rollout and follows it.
+func Start(env *kit.Env, c *cli.Context, api *client.Client, put definitions.PutResult) error {
 	id, err := associations.Start(c.Context, api, put.Name)
 	if err != nil {
 		return err
 	}
-	return followRollout(env, c, api, put, id)
+	return Follow(env, c, api, put, id)
 }
 
-// followRollout reports the progress of a version's rollout on stderr, then prints the result
+// Follow reports the progress of a version's rollout on stderr, then prints the result
 // and returns its exit code.
-func followRollout(env *kit.Env, c *cli.Context, api *client.Client, put definitions.PutResult, started string) error {
+func Follow(env *kit.Env, c *cli.Context, api *client.Client, put definitions.PutResult, started string) error {
 	if sending.Opt.Detach.Get(c) {
 		v, err := associations.State(c.Context, api, put.Name)
 		if err != nil {
 			return err
 		}
 		env.Notes([]string{"see the result of the rollout with: fleet state show " + put.Name})
-		return printState(env, c, stateResult{AssociationView: v, Unchanged: put.Unchanged})
+		return Print(env, c, Result{AssociationView: v, Unchanged: put.Unchanged})
 	}
 
 	p := sending.ProgressLog{Env: env, Last: map[string]string{}}
@@ -123,7 +100,7 @@ func followRollout(env *kit.Env, c *cli.Context, api *client.Client, put definit
 			WithHint("see the rollouts with: fleet state history %s", v.Name)
 	}
 
-	r := stateResult{AssociationView: v, Unchanged: put.Unchanged}
+	r := Result{AssociationView: v, Unchanged: put.Unchanged}
 	ofOtherVersion := v.Rollout != nil && v.Rollout.Version != 0 && v.Rollout.Version != put.Version
 	if v.Pending || v.Rollout == nil || ofOtherVersion {
 		return notStarted(env, c, r)
@@ -142,9 +119,9 @@ func inEffect(v *fleet.AssociationView) string {
 	return fmt.Sprintf("version %d stays active", v.ActiveVersion)
 }
 
-func notStarted(env *kit.Env, c *cli.Context, r stateResult) error {
+func notStarted(env *kit.Env, c *cli.Context, r Result) error {
 	line := fmt.Sprintf("the rollout of version %d has not started; %s", r.Version, inEffect(r.AssociationView))
-	if err := printState(env, c, r, line); err != nil {
+	if err := Print(env, c, r, line); err != nil {
 		return err
 	}
 
@@ -155,7 +132,7 @@ func notStarted(env *kit.Env, c *cli.Context, r stateResult) error {
 	return kit.ExitError(kit.ExitFailed)
 }
 
-func rolloutEnded(env *kit.Env, c *cli.Context, api *client.Client, r stateResult) (err error) {
+func rolloutEnded(env *kit.Env, c *cli.Context, api *client.Client, r Result) (err error) {
 	rollout := r.Rollout
 	r.Failures, err = associations.Failures(c.Context, api, rollout)
 	if err != nil {
@@ -187,10 +164,10 @@ func rolloutEnded(env *kit.Env, c *cli.Context, api *client.Client, r stateResul
 		if now, err := associations.State(c.Context, api, r.Name); err == nil {
 			r.Hosts = now.Hosts
 		}
-		lines = append(lines, activeText(r.AssociationView))
+		lines = append(lines, ActiveText(r.AssociationView))
 	}
 
-	if err := printState(env, c, r, lines...); err != nil {
+	if err := Print(env, c, r, lines...); err != nil {
 		return err
 	}
 	if len(r.Failures) > 0 {
@@ -205,7 +182,7 @@ func rolloutEnded(env *kit.Env, c *cli.Context, api *client.Client, r stateResul
 	return rolloutExit(rollout)
 }
 
-// rolloutExit returns the exit code for a rollout that has ended; see rolloutExits.
+// rolloutExit returns the exit code for a rollout that has ended; see rolloutExits in statecmd.
 func rolloutExit(rollout *fleet.ExecutionView) error {
 	n := rollout.Hosts
 	incomplete := n.Failed+n.Offline+n.Partial+n.NotStarted > 0 || rollout.HostsDropped
@@ -252,9 +229,9 @@ func printDiffs(env *kit.Env, c *cli.Context, api *client.Client, rollout *fleet
 	}
 }
 
-// AwaitRollouts follows the rollouts of associations, and retries those whose last one failed.
+// AwaitAll follows the rollouts of associations, and retries those whose last one failed.
 // before has their states from before they were stored. It returns the first failure.
-func AwaitRollouts(env *kit.Env, c *cli.Context, api *client.Client, names []string, before []fleet.AssociationView) (failure error) {
+func AwaitAll(env *kit.Env, c *cli.Context, api *client.Client, names []string, before []fleet.AssociationView) (failure error) {
 	for _, name := range names {
 		v, err := associations.State(c.Context, api, name)
 		if err != nil {
@@ -276,7 +253,7 @@ func AwaitRollouts(env *kit.Env, c *cli.Context, api *client.Client, names []str
 			continue
 		}
 
-		if settled && v.ActiveVersion == v.Version { // as in afterPut, a retry must not run it outside its schedule
+		if settled && v.ActiveVersion == v.Version { // as in "state put", a retry must not run it outside its schedule
 			a, err := associations.Active(c.Context, api, v)
 			if err != nil {
 				return err
@@ -288,9 +265,9 @@ func AwaitRollouts(env *kit.Env, c *cli.Context, api *client.Client, names []str
 		put := definitions.PutResult{Name: name, Version: v.Version}
 		if settled {
 			env.Say("the last rollout did not pass; trying again")
-			err = startRollout(env, c, api, put)
+			err = Start(env, c, api, put)
 		} else {
-			err = followRollout(env, c, api, put, "")
+			err = Follow(env, c, api, put, "")
 		}
 		if err != nil && !errors.As(err, new(kit.ExitError)) {
 			return err
@@ -298,4 +275,13 @@ func AwaitRollouts(env *kit.Env, c *cli.Context, api *client.Client, names []str
 		failure = cmp.Or(failure, err)
 	}
 	return failure
+}
+
+// SyncText formats the number of hosts with each status.
+func SyncText(n fleet.SyncCounts) string {
+	var drifted string
+	if n.Drifted > 0 {
+		drifted = fmt.Sprintf("%d drifted, ", n.Drifted)
+	}
+	return fmt.Sprintf("%d in sync, %d corrected, %s%d failed, %d unknown", n.InSync, n.Corrected, drifted, n.Failed, n.Unknown)
 }
