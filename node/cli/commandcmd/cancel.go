@@ -13,7 +13,6 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"fleet/node/api/client"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/sending"
 	"fleet/node/fleet"
@@ -82,7 +81,7 @@ func commandCancel(env *kit.Env, c *cli.Context) error {
 		return err
 	}
 	if !sending.Opt.Detach.Get(c) {
-		if err := AwaitCancelled(c.Context, env, api, id, nodes); err != nil && c.Context.Err() == nil {
+		if err := sending.AwaitCancelled(c.Context, env, api, id, nodes); err != nil && c.Context.Err() == nil {
 			return err
 		}
 	}
@@ -125,14 +124,6 @@ func hostsHave(hosts int) string {
 		return "1 host has"
 	}
 	return fmt.Sprintf("%d hosts have", hosts)
-}
-
-// AwaitCancelled waits until the command has finished on nodes, or on all targets if nodes is empty.
-func AwaitCancelled(ctx context.Context, env *kit.Env, api *client.Client, id fleet.CommandID, nodes []fleet.NodeID) error {
-	return run.AwaitCancelled(ctx, api, id, nodes, func(missing []string) {
-		fmt.Fprintf(env.Err, "waiting for %s to confirm; an offline host is notified when it reconnects (Ctrl-C only stops the wait)\n",
-			kit.EscapeCell(kit.FirstOf(nodeset.Fold(missing), "the hosts")))
-	})
 }
 
 // writeStates writes a command's results, grouping hosts by status and reason.

@@ -1,7 +1,6 @@
 package commandcmd
 
 import (
-	"context"
 	"fmt"
 	"io"
 	"slices"
@@ -18,11 +17,10 @@ import (
 	"fleet/node/operator/run"
 	"fleet/node/spec/nodeset"
 	"fleet/node/ssm"
-	"fleet/node/trust/ops"
 )
 
 func CommandCommand(env *kit.Env) *cli.Command {
-	env.Offer(RecentCommands("commands", nil), "COMMAND")
+	env.Offer(sending.RecentCommands("commands", nil), "COMMAND")
 	env.Offer(kit.OneOf(run.Statuses...), "command --status")
 
 	return &cli.Command{
@@ -314,17 +312,4 @@ func resolveCommand(env *kit.Env, c *cli.Context) (api *client.Client, id fleet.
 		return nil, "", nil, err
 	}
 	return api, id, end, nil
-}
-
-// RecentCommands completes command IDs.
-func RecentCommands(key string, filters []ssm.CommandFilter) kit.CompleteFunc {
-	ask := func(ctx context.Context, api *client.Client) (all []string, _ error) {
-		var r ssm.ListCommandsResult
-		err := ops.ListCommands.Call(ctx, api, ssm.ListCommandsRequest{MaxResults: 50, Filters: filters}, &r)
-		for _, v := range r.Commands {
-			all = append(all, kit.Described(v.CommandId, v.Status+" "+run.Summary(v)))
-		}
-		return all, err
-	}
-	return kit.Source{Key: key, Valid: kit.Parses(fleet.ParseCommandID), Ask: ask}.Complete
 }

@@ -10,8 +10,6 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/patchcmd"
-	"fleet/node/cli/querycmd"
 	"fleet/node/cli/staterollout"
 	"fleet/node/cli/stored"
 	"fleet/node/fleet"
@@ -169,12 +167,12 @@ func apply(env *kit.Env, c *cli.Context, api *client.Client, found *folders.Plan
 			if s, err := compliance.Judge(c.Context, api, "", f.Name, f.Item.Content); err != nil {
 				errs = append(errs, fmt.Errorf("%s: %w", f.Item.File, err))
 			} else {
-				querycmd.RuleWarnings(env, s)
+				stored.RuleWarnings(env, s)
 			}
 		case f.Type == folder.Document:
 			changedDocuments = append(changedDocuments, f.Name)
 		case f.Type == folder.Baseline:
-			_, _ = patchcmd.CheckBaseline(env, f.Item.File, f.Item.Content) // for its warnings: folders.Read has validated it
+			_, _ = stored.CheckBaseline(env, f.Item.File, f.Item.Content) // for its warnings: folders.Read has validated it
 		}
 	}
 	if err := errors.Join(errs...); err != nil {

@@ -7,6 +7,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/operator"
+	"fleet/node/operator/query"
 )
 
 var timeForms = []string{"2006-1-2 15:04", "2006-1-2T15:04", "2006-1-2 15:04:05", "2006-1-2T15:04:05"}
@@ -83,4 +84,24 @@ func (f String) Days(c *cli.Context, limit int) (int, error) {
 		return 0, Usagef("invalid --%s %.40q: expected whole days, from 1d to %dd", f.Name, f.Get(c), limit)
 	}
 	return days, nil
+}
+
+// AtFlag returns the --at flag, which converts dates such as "yesterday" to the API's format.
+func AtFlag(env *Env) cli.Flag {
+	return &cli.StringFlag{
+		Name:  Opt.At.Name,
+		Usage: "use the data as of the end of a past `DATE`: 2026-11-30, yesterday (UTC)",
+		Action: func(c *cli.Context, _ string) error {
+			day, err := query.ParseDay("at", Opt.At.Get(c), env.Now())
+			if err != nil {
+				return err
+			}
+			return c.Set(Opt.At.Name, day)
+		},
+	}
+}
+
+// MaxAgeFlag defines --max-age for reports on patch scans.
+func MaxAgeFlag() cli.Flag {
+	return Opt.MaxAge.Define("count a host as unknown if its patch scan is older than `DURATION`, such as 7d")
 }

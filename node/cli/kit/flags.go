@@ -57,5 +57,5 @@ var Opt = Bind[struct {
 	Connect, Exclude, Label, Node, Target List
 
 	Args, Context, Credential, Identity, Output, Owner, RootKey, Socket, Timeout String
-	Until, Where                                                                 String
+	At, MaxAge, Until, Where                                                     String
 }]()

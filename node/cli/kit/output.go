@@ -272,3 +272,8 @@ func (e *Env) Wording(released, plain string) string {
 
 // ReasonText returns the Wording of a stored reason.
 func (e *Env) ReasonText(reason string) string { return e.Wording(reason, fleet.PlainReason(reason)) }
+
+// RowsFlag is like OutputFlag, and also offers CSV.
+func RowsFlag() []cli.Flag {
+	return []cli.Flag{Opt.Output.Default(FormTable).Define("output `FORM`: table, csv, json, yaml or name (default table)", "o")}
+}

@@ -57,7 +57,7 @@ Examples:
 		}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 	}, 1, -1, func(env *kit.Env, c *cli.Context) error {
 		return stored.PutFiles(env, c, baselines, definition.CheckBaselineName, func(path string, content []byte) (string, error) {
-			return CheckBaseline(env, path, content)
+			return stored.CheckBaseline(env, path, content)
 		})
 	})
 
@@ -65,10 +65,4 @@ Examples:
 		Name: "baseline", Aliases: []string{"baselines"}, Category: kit.CategoryNouns, Usage: "manage patch baselines",
 		Subcommands: append([]*cli.Command{put}, stored.DefinitionVerbs(env, baselines)...),
 	}
-}
-
-func CheckBaseline(env *kit.Env, path string, content []byte) (string, error) {
-	summary, warnings, err := definitions.CheckBaseline(path, content)
-	env.QueryWarnings(warnings...)
-	return summary, err
 }

@@ -13,7 +13,6 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/patchflags"
-	"fleet/node/cli/querycmd"
 	"fleet/node/cli/sending"
 	"fleet/node/feature/patch"
 	"fleet/node/fleet"
@@ -74,9 +73,9 @@ Examples:
   fleet patch status --label env=prod --max-age 7d
   fleet patch status --at 2026-11-30 -o csv` + kit.RequestExits,
 				Flags: kit.Flags(kit.SelectFlags(), []cli.Flag{
-					querycmd.AtFlag(env),
-					querycmd.MaxAgeFlag(),
-				}, querycmd.RowsFlag(), kit.ClientFlags()),
+					kit.AtFlag(env),
+					kit.MaxAgeFlag(),
+				}, kit.RowsFlag(), kit.ClientFlags()),
 			}, 0, 1, patchStatus),
 			env.Leaf(&cli.Command{
 				Name: "scan", ArgsUsage: "[SET]", Usage: "scan hosts for missing patches",
@@ -154,7 +153,7 @@ Examples:
 					opt.Limit.Default(20).Define("print at most `N` rows (default 20 commands, or all packages)"),
 					opt.Packages.Define("list changed packages, with versions, operator and reboot"),
 					opt.Since.Define("with --packages, list only changes since `WHEN`: 2026-11-30, 12h or 30d (UTC)"),
-				}, querycmd.RowsFlag(), kit.ClientFlags()),
+				}, kit.RowsFlag(), kit.ClientFlags()),
 			}, 0, 1, kit.Connected(patchHistory)),
 		},
 	}
@@ -172,7 +171,7 @@ type patchView struct {
 
 func viewPatches(env *kit.Env, c *cli.Context, api *client.Client, nodes []fleet.NodeView) *patchView {
 	p := &patchView{env: env, Set: patching.NewSet(nodes, env.Now()), c: c, api: api}
-	p.At = opt.At.Get(c)
+	p.At = kit.Opt.At.Get(c)
 	p.Delayed = func(host, why string) { env.Say("  " + host + "  " + why) }
 	return p
 }
@@ -299,11 +298,11 @@ func (p *patchView) matchedNothing() bool {
 
 // load reads the stored results, and applies --max-age.
 func (p *patchView) load() error {
-	age, err := opt.MaxAge.Duration(p.c)
+	age, err := kit.Opt.MaxAge.Duration(p.c)
 	if err != nil {
 		return err
 	}
-	return p.Load(p.c.Context, p.api, patching.MaxAge{Duration: age, Text: opt.MaxAge.Get(p.c)})
+	return p.Load(p.c.Context, p.api, patching.MaxAge{Duration: age, Text: kit.Opt.MaxAge.Get(p.c)})
 }
 
 func patchStatus(env *kit.Env, c *cli.Context) error {
@@ -313,7 +312,7 @@ func patchStatus(env *kit.Env, c *cli.Context) error {
 	}
 	defer p.api.Close()
 
-	if opt.At.IsSet(c) {
+	if kit.Opt.At.IsSet(c) {
 		allHosts := !kit.AnySet(c, kit.Opt.Node, kit.Opt.Target, kit.Opt.Exclude, kit.Opt.Label)
 		if err := p.HostsOfTheDay(c.Context, p.api, allHosts); err != nil {
 			return err

@@ -173,7 +173,7 @@ func patchShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 func (p *patchView) age(r *patch.Report) string {
 	d := p.AsOf().Sub(r.Ended)
 	switch {
-	case opt.At.Get(p.c) != "":
+	case kit.Opt.At.Get(p.c) != "":
 		return "on " + r.Ended.Format(time.DateOnly)
 	case d < time.Hour:
 		return "less than an hour ago"

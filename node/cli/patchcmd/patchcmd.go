@@ -9,6 +9,5 @@ var opt = kit.Bind[struct {
 
 	Limit kit.Int
 
-	At, MaxAge    kit.String
 	Since, Window kit.String
 }]()

@@ -96,7 +96,7 @@ func rulePut(env *kit.Env, c *cli.Context) error {
 		if err != nil {
 			return fmt.Errorf("%s: %w", i.Name, err)
 		}
-		RuleWarnings(env, s)
+		stored.RuleWarnings(env, s)
 		found[i.Name] = fmt.Sprintf("%s not compliant, %d unknown", kit.Count(len(s.NonCompliant), "host"), len(s.Unknown))
 	}
 
@@ -129,12 +129,12 @@ Exit codes: 0 no violations, 1 request failed or no data for --at, 2 some hosts 
 non-compliant (or unknown, with --strict), 3 no quorum, 4 permission denied,
 64 usage error`,
 		Flags: kit.Flags([]cli.Flag{
-			AtFlag(env),
+			kit.AtFlag(env),
 			opt.Evidence.Define("list every host for every rule, with capture times, reasons and offending rows"),
 			opt.Patches.Define("include each host's patch status as the rule fleet:patches"),
-			MaxAgeFlag(),
+			kit.MaxAgeFlag(),
 			opt.Strict.Define("exit with code 2 if any host is unknown"),
-		}, asffFlags(), RowsFlag(), kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+		}, asffFlags(), kit.RowsFlag(), kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 	}, 0, 0, func(env *kit.Env, c *cli.Context) error {
 		account, err := asffAccount(c)
 		if err != nil {
@@ -154,39 +154,30 @@ func showCompliance(env *kit.Env, c *cli.Context, api *client.Client, account ev
 
 	var list []*compliance.Standing
 	if opt.Patches.Get(c) {
-		age, err := opt.MaxAge.Duration(c)
+		age, err := kit.Opt.MaxAge.Duration(c)
 		if err != nil {
 			return err
 		}
-		s, err := compliance.Patches(c.Context, api, opt.At.Get(c), env.Now(), patching.MaxAge{Duration: age, Text: opt.MaxAge.Get(c)})
+		s, err := compliance.Patches(c.Context, api, kit.Opt.At.Get(c), env.Now(), patching.MaxAge{Duration: age, Text: kit.Opt.MaxAge.Get(c)})
 		if err != nil {
 			return err
 		}
 		list = append(list, s)
-	} else if opt.MaxAge.IsSet(c) {
+	} else if kit.Opt.MaxAge.IsSet(c) {
 		return kit.Usagef("--max-age requires --patches")
 	}
 
-	stored, err := compliance.Evaluate(c.Context, api, opt.At.Get(c))
+	stored, err := compliance.Evaluate(c.Context, api, kit.Opt.At.Get(c))
 	if err != nil {
 		return err
 	}
 	return printCompliance(env, c, slices.Concat(list, stored), account)
 }
 
-// RuleWarnings prints a rule's problem and warnings to stderr.
-func RuleWarnings(env *kit.Env, s *compliance.Standing) {
-	for _, text := range append([]string{s.Problem}, s.Warnings...) {
-		if text != "" {
-			env.QueryWarnings(s.Rule + ": " + text)
-		}
-	}
-}
-
 // printCompliance prints each rule's results and returns the exit status.
 func printCompliance(env *kit.Env, c *cli.Context, list []*compliance.Standing, account events.Account) (err error) {
 	for _, s := range list {
-		RuleWarnings(env, s)
+		stored.RuleWarnings(env, s)
 	}
 
 	r := compliance.NewReport(list)
@@ -194,9 +185,9 @@ func printCompliance(env *kit.Env, c *cli.Context, list []*compliance.Standing, 
 	case opt.ASFF.Get(c):
 		err = printASFF(env, r, account)
 	case opt.Evidence.Get(c) && asCSV:
-		err = evidenceCSV(env.Out, r.Evidence(opt.At.Get(c), env.Now()))
+		err = evidenceCSV(env.Out, r.Evidence(kit.Opt.At.Get(c), env.Now()))
 	case opt.Evidence.Get(c):
-		x := r.Evidence(opt.At.Get(c), env.Now())
+		x := r.Evidence(kit.Opt.At.Get(c), env.Now())
 		err = env.Print(c, kit.Result{Value: x, Names: r.Hosts, Table: func(w io.Writer) { evidenceTable(w, x) }})
 	case asCSV:
 		err = complianceCSV(env.Out, r)
@@ -311,8 +302,4 @@ func evidenceTime(t time.Time) string {
 		return ""
 	}
 	return t.UTC().Format(time.RFC3339)
-}
-
-func MaxAgeFlag() cli.Flag {
-	return opt.MaxAge.Define("count a host as unknown if its patch scan is older than `DURATION`, such as 7d")
 }

@@ -36,7 +36,7 @@ func asffAccount(c *cli.Context) (events.Account, error) {
 		return a, kit.Usagef("--aws-account and --aws-region require --asff")
 	case !opt.ASFF.Get(c):
 		return a, nil
-	case opt.At.IsSet(c):
+	case kit.Opt.At.IsSet(c):
 		return a, kit.Usagef("--asff cannot be combined with --at: past results would replace the current findings")
 	case opt.Evidence.Get(c) || otherForm:
 		return a, kit.Usagef("--asff prints JSON, and cannot be combined with --evidence or another output form")

@@ -20,7 +20,9 @@ import (
 )
 
 func InventoryCommand(env *kit.Env) *cli.Command {
-	read := func() []cli.Flag { return kit.Flags(RowsFlag(), kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag()) }
+	read := func() []cli.Flag {
+		return kit.Flags(kit.RowsFlag(), kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag())
+	}
 	return &cli.Command{
 		Name: "inventory", Aliases: []string{"inv"}, Category: kit.CategoryNouns, Usage: "view and compare host inventory",
 		Subcommands: []*cli.Command{
@@ -31,7 +33,7 @@ func InventoryCommand(env *kit.Env) *cli.Command {
 Examples:
   fleet inventory package openssl
   fleet inventory package 'linux-image-*' -o csv` + kit.RequestExits,
-				Flags: kit.Flags([]cli.Flag{AtFlag(env)}, read()),
+				Flags: kit.Flags([]cli.Flag{kit.AtFlag(env)}, read()),
 			}, 1, -1, func(env *kit.Env, c *cli.Context) error {
 				return askAndPrint(env, c, query.PackageSQL(c.Args().Slice()))
 			}),
@@ -43,7 +45,7 @@ are shown only if you select them, for example with --type session_policy.
 Examples:
   fleet inventory show web1
   fleet inventory show web1 --type network --type port` + kit.RequestExits,
-				Flags: kit.Flags([]cli.Flag{typeFlag(), AtFlag(env)}, kit.ReadFlags()),
+				Flags: kit.Flags([]cli.Flag{typeFlag(), kit.AtFlag(env)}, kit.ReadFlags()),
 			}, 1, 1, kit.Connected(inventoryShow)),
 			env.Leaf(&cli.Command{
 				Name: "diff", ArgsUsage: "HOST [HOST]", Usage: "compare two hosts, or a host with its earlier state",
@@ -123,7 +125,7 @@ func inventoryShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	h, err := query.OfHost(c.Context, api, host.InstanceId, opt.Type.Get(c), opt.At.Get(c))
+	h, err := query.OfHost(c.Context, api, host.InstanceId, opt.Type.Get(c), kit.Opt.At.Get(c))
 	if err != nil {
 		return err
 	}
@@ -146,7 +148,7 @@ func inventoryShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 		return err
 	}
 
-	if !opt.At.IsSet(c) { // current problems do not apply to a past date
+	if !kit.Opt.At.IsSet(c) { // current problems do not apply to a past date
 		notes, err := h.Problems(c.Context, api, host.Name)
 		env.Notes(notes)
 		if err != nil {

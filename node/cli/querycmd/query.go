@@ -33,25 +33,10 @@ Examples:
   fleet query - < question.sql` + kit.RequestExits,
 		Flags: kit.Flags([]cli.Flag{
 			opt.Schema.Define("list the tables, or the columns of the given table"),
-			AtFlag(env),
+			kit.AtFlag(env),
 			opt.Limit.Define("print at most `N` rows (default 10000)"),
-		}, RowsFlag(), kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+		}, kit.RowsFlag(), kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 	}, 0, -1, kit.FormChecked(runQuery))
-}
-
-// AtFlag returns the --at flag, which converts dates such as "yesterday" to the API's format.
-func AtFlag(env *kit.Env) cli.Flag {
-	return &cli.StringFlag{
-		Name:  opt.At.Name,
-		Usage: "use the data as of the end of a past `DATE`: 2026-11-30, yesterday (UTC)",
-		Action: func(c *cli.Context, _ string) error {
-			day, err := query.ParseDay("at", opt.At.Get(c), env.Now())
-			if err != nil {
-				return err
-			}
-			return c.Set(opt.At.Name, day)
-		},
-	}
 }
 
 func runQuery(env *kit.Env, c *cli.Context) error {
@@ -83,7 +68,7 @@ func askAndPrint(env *kit.Env, c *cli.Context, sql string, notes ...string) erro
 	}
 	defer api.Close()
 
-	a, err := query.Ask(c.Context, api, fleet.QueryInventoryRequest{Query: sql, At: opt.At.Get(c), MaxRows: opt.Limit.Get(c)})
+	a, err := query.Ask(c.Context, api, fleet.QueryInventoryRequest{Query: sql, At: kit.Opt.At.Get(c), MaxRows: opt.Limit.Get(c)})
 	if err != nil {
 		return err
 	}
@@ -125,16 +110,11 @@ func printRows(env *kit.Env, c *cli.Context, a *fleet.QueryInventoryResult) erro
 		env.Notes([]string{fmt.Sprintf("result truncated to %d rows: narrow the query or raise --limit", len(a.Rows))})
 	}
 	if a.NoData {
-		env.Notes([]string{"no data for " + opt.At.Get(c)})
+		env.Notes([]string{"no data for " + kit.Opt.At.Get(c)})
 	}
 	env.QueryWarnings(a.Warnings...)
 	env.UnknownHosts(a)
 	return nil
-}
-
-// RowsFlag is like kit.OutputFlag, and also offers CSV.
-func RowsFlag() []cli.Flag {
-	return []cli.Flag{kit.Opt.Output.Default(kit.FormTable).Define("output `FORM`: table, csv, json, yaml or name (default table)", "o")}
 }
 
 // schema prints the tables, or the columns of the given tables. It contacts the fleet only for

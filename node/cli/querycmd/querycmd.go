@@ -11,5 +11,5 @@ var opt = kit.Bind[struct {
 
 	Type kit.List
 
-	At, AwsAccount, AwsRegion, Host, MaxAge, Since kit.String
+	AwsAccount, AwsRegion, Host, Since kit.String
 }]()

@@ -12,7 +12,6 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/querycmd"
 	"fleet/node/cli/stored"
 	"fleet/node/fleet"
 	"fleet/node/operator"
@@ -49,7 +48,7 @@ Example:
 					opt.MaxAge.Define("report a host as unknown once its scan is older than `DURATION` (default 35d)"),
 					opt.Concurrency.Default("20").Define("scan at most `N` hosts, or N%, at a time (default 20)"),
 					kit.Opt.Timeout.Define("stop a scan after `DURATION` (default 1h)"),
-				}, kit.SelectFlags(), querycmd.RowsFlag(), kit.ClientFlags()),
+				}, kit.SelectFlags(), kit.RowsFlag(), kit.ClientFlags()),
 			}, 0, 0, kit.Connected(hardeningScan))),
 			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list", "status"}, Usage: "list the last scan of each host and profile",

@@ -8,7 +8,6 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/querycmd"
 	"fleet/node/cli/stored"
 	"fleet/node/fleet"
 	"fleet/node/operator"
@@ -104,5 +103,5 @@ func printWithCSV(env *kit.Env, c *cli.Context, t table, r kit.Result) error {
 }
 
 func readFlags(own ...cli.Flag) []cli.Flag {
-	return kit.Flags(own, kit.SelectFlags(), querycmd.RowsFlag(), kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag())
+	return kit.Flags(own, kit.SelectFlags(), kit.RowsFlag(), kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag())
 }

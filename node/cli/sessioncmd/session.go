@@ -8,8 +8,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
-	"fleet/node/cli/commandcmd"
 	"fleet/node/cli/kit"
+	"fleet/node/cli/sending"
 	"fleet/node/feature/recordings"
 	"fleet/node/operator"
 	"fleet/node/operator/run"
@@ -17,7 +17,7 @@ import (
 )
 
 func SessionCommand(env *kit.Env) *cli.Command {
-	env.Offer(commandcmd.RecentCommands("sessions", run.Sessions.Filters), "SESSION")
+	env.Offer(sending.RecentCommands("sessions", run.Sessions.Filters), "SESSION")
 	return &cli.Command{
 		Name: "session", Aliases: []string{"sessions"}, Category: kit.CategoryNouns, Usage: "list, replay and kill sessions",
 		Subcommands: []*cli.Command{
@@ -210,7 +210,7 @@ func sessionKill(env *kit.Env, c *cli.Context) error {
 		fmt.Fprintf(env.Err, "nothing to do: %s has already ended\n", id)
 		return nil
 	}
-	return commandcmd.AwaitCancelled(c.Context, env, api, id, nil)
+	return sending.AwaitCancelled(c.Context, env, api, id, nil)
 }
 
 func sessionReplay(env *kit.Env, c *cli.Context) error {

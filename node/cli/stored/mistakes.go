@@ -3,6 +3,8 @@ package stored
 import (
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
+	"fleet/node/operator/compliance"
+	"fleet/node/operator/definitions"
 )
 
 // StrictUsage describes --strict for the commands that call ReportMistakes.
@@ -25,4 +27,20 @@ func ReportMistakes(env *kit.Env, mistakes []fleet.Warning, strict bool) error {
 	}
 	return fleet.Errorf(fleet.Conflict, "--strict found %s; nothing was stored", kit.Count(len(distinct), "mistake")).
 		WithHint("fix the warnings above, or omit --strict")
+}
+
+// RuleWarnings prints a rule's problem and warnings to stderr.
+func RuleWarnings(env *kit.Env, s *compliance.Standing) {
+	for _, text := range append([]string{s.Problem}, s.Warnings...) {
+		if text != "" {
+			env.QueryWarnings(s.Rule + ": " + text)
+		}
+	}
+}
+
+// CheckBaseline validates a patch baseline, prints its warnings and returns a summary.
+func CheckBaseline(env *kit.Env, path string, content []byte) (string, error) {
+	summary, warnings, err := definitions.CheckBaseline(path, content)
+	env.QueryWarnings(warnings...)
+	return summary, err
 }

@@ -1,0 +1,35 @@
+package sending
+
+import (
+	"context"
+	"fmt"
+
+	"fleet/node/api/client"
+	"fleet/node/cli/kit"
+	"fleet/node/fleet"
+	"fleet/node/operator/run"
+	"fleet/node/spec/nodeset"
+	"fleet/node/ssm"
+	"fleet/node/trust/ops"
+)
+
+// RecentCommands completes command IDs.
+func RecentCommands(key string, filters []ssm.CommandFilter) kit.CompleteFunc {
+	ask := func(ctx context.Context, api *client.Client) (all []string, _ error) {
+		var r ssm.ListCommandsResult
+		err := ops.ListCommands.Call(ctx, api, ssm.ListCommandsRequest{MaxResults: 50, Filters: filters}, &r)
+		for _, v := range r.Commands {
+			all = append(all, kit.Described(v.CommandId, v.Status+" "+run.Summary(v)))
+		}
+		return all, err
+	}
+	return kit.Source{Key: key, Valid: kit.Parses(fleet.ParseCommandID), Ask: ask}.Complete
+}
+
+// AwaitCancelled waits until the command has finished on nodes, or on all targets if nodes is empty.
+func AwaitCancelled(ctx context.Context, env *kit.Env, api *client.Client, id fleet.CommandID, nodes []fleet.NodeID) error {
+	return run.AwaitCancelled(ctx, api, id, nodes, func(missing []string) {
+		fmt.Fprintf(env.Err, "waiting for %s to confirm; an offline host is notified when it reconnects (Ctrl-C only stops the wait)\n",
+			kit.EscapeCell(kit.FirstOf(nodeset.Fold(missing), "the hosts")))
+	})
+}
