@@ -26,11 +26,7 @@ import (
 
 	"fleet/node/cli/hostcmd"
 	"fleet/node/cli/kit"
-	"fleet/node/feature/patch"
-	"fleet/node/feature/session"
-	"fleet/node/feature/upgrade"
 	"fleet/node/operator/setup"
-	"fleet/node/system/process"
 	"fleet/node/system/service"
 )
 
@@ -107,29 +103,10 @@ func execute(ctx context.Context, env *kit.Env, args []string) int {
 		return kit.ExitDone
 	}
 
-	// fleet starts these internal commands itself. They are not in the command tree.
-	if len(args) == 3 && args[1] == upgrade.GuardCommand {
-		return env.Fail(hostcmd.Guard(ctx, env, args[2]))
-	}
-	if len(args) == 3 && args[1] == process.KeeperCommand {
-		return env.Fail(process.Keep(ctx, args[2]))
-	}
-	if len(args) == 3 && args[1] == patch.WorkCommand {
-		// Cancellation may send SIGTERM twice. The worker must not exit before the host is in a
-		// consistent state.
-		signal.Notify(make(chan os.Signal, 1), syscall.SIGTERM)
-		code, err := patch.Work(ctx, args[2], env.Out, env.Err)
-		return max(code, env.Fail(err))
-	}
-	if len(args) == 3 && args[1] == patch.EnsureCommand {
-		// Catch these signals, so that neither a second SIGTERM nor a broken pipe to the agent
-		// interrupts a package transaction.
-		signal.Notify(make(chan os.Signal, 1), syscall.SIGTERM, syscall.SIGPIPE)
-		return env.Fail(patch.Ensure(ctx, args[2], env.Out, env.Err))
-	}
-	if len(args) == 3 && args[1] == session.ChildCommand {
-		signal.Reset(syscall.SIGTERM) // session.Child ignores ctx, so let SIGTERM kill the process
-		return env.Fail(session.Child(args[2]))
+	if len(args) == 3 {
+		if code, found := hostcmd.RunInternal(ctx, env, args[1], args[2]); found {
+			return code
+		}
 	}
 
 	ctx, cancel := context.WithCancel(ctx)

@@ -24,9 +24,9 @@ func upgradeManager(env *kit.Env) (service.UpgradeManager, error) {
 	return keeper, nil
 }
 
-// Guard runs the upgrade guard: the old binary watches the new one and rolls it back if it is
+// guardUpgrade runs the upgrade guard: the old binary watches the new one and rolls it back if it is
 // unhealthy. It is started by a service unit, not by users.
-func Guard(ctx context.Context, env *kit.Env, dir string) error {
+func guardUpgrade(ctx context.Context, env *kit.Env, dir string) error {
 	keeper, err := upgradeManager(env)
 	if err != nil {
 		return err
