@@ -231,3 +231,7 @@ func (e *Env) Paint(tty bool, style, text string) string {
 	}
 	return "\x1b[" + style + "m" + text + "\x1b[0m"
 }
+
+// ExitSession is the exit code when a session fails to start or is disconnected, as in ssh.
+// Other exit codes come from the remote program.
+const ExitSession = 255

@@ -83,12 +83,12 @@ func runRemote(ctx context.Context, env *kit.Env, v *sessions.Session, p remoteP
 	in := env.In
 	if p.terminal && env.InTTY {
 		p.modes = session.TerminalModes(os.Stdin)
-		restore, err := kit.RawTerminal(ctx, abort)
+		restore, err := rawTerminal(ctx, abort)
 		if err != nil {
 			return err
 		}
 		defer restore()
-		in = kit.WatchEscapes(ctx, in, abort)
+		in = watchEscapes(ctx, in, abort)
 	}
 
 	done := make(chan error, 1)
@@ -122,7 +122,7 @@ func speakSSH(ctx context.Context, env *kit.Env, abort func(error), v *sessions.
 		sendLocale(s)
 	}
 	if p.terminal {
-		if err := env.RequestTerminal(ctx, s, p.modes); err != nil {
+		if err := requestTerminal(ctx, env, s, p.modes); err != nil {
 			return err
 		}
 	}

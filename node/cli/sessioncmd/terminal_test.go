@@ -1,4 +1,4 @@
-package kit
+package sessioncmd
 
 import (
 	"context"
@@ -13,7 +13,7 @@ import (
 func TestEscapeSequences(t *testing.T) {
 	for typed, want := range map[string]string{"a~.": "a~.", "~~.": "~.", "~~~.": "~~.", "\r~/x": "\r~/x", "~": "~", "~\r~.": "~\r quit", "a\n~.b": "a\n quit"} {
 		quit := ""
-		sent, err := io.ReadAll(WatchEscapes(t.Context(), iotest.OneByteReader(strings.NewReader(typed)), func(error) { quit = " quit" }))
+		sent, err := io.ReadAll(watchEscapes(t.Context(), iotest.OneByteReader(strings.NewReader(typed)), func(error) { quit = " quit" }))
 		if got := string(sent) + quit; got != want || err != nil {
 			t.Errorf("%q: got %q, %v; want %q", typed, got, err, want)
 		}
@@ -24,7 +24,7 @@ func TestEscapeWhileInputIsBlocked(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		ctx, abort := context.WithCancelCause(t.Context())
 		defer abort(nil)
-		WatchEscapes(ctx, strings.NewReader(strings.Repeat("x", 4<<20)+"\r~."), abort) // nothing reads the result
+		watchEscapes(ctx, strings.NewReader(strings.Repeat("x", 4<<20)+"\r~."), abort) // nothing reads the result
 		synctest.Wait()
 		if err := context.Cause(ctx); !errors.Is(err, errEscaped) {
 			t.Errorf("got %v, want %v", err, errEscaped)

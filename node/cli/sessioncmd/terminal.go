@@ -1,4 +1,4 @@
-package kit
+package sessioncmd
 
 import (
 	"context"
@@ -13,16 +13,17 @@ import (
 	"golang.org/x/crypto/ssh"
 	"golang.org/x/term"
 
+	"fleet/node/cli/kit"
 	"fleet/node/lib/sleep"
 )
 
 // resizeEvery is the polling interval for the terminal size. Not every OS signals a resize.
 const resizeEvery = 250 * time.Millisecond
 
-// RequestTerminal allocates a remote terminal that follows the size of the local one.
-func (e *Env) RequestTerminal(ctx context.Context, s *ssh.Session, modes ssh.TerminalModes) error {
+// requestTerminal allocates a remote terminal that follows the size of the local one.
+func requestTerminal(ctx context.Context, env *kit.Env, s *ssh.Session, modes ssh.TerminalModes) error {
 	width, height := terminalSize()
-	if err := s.RequestPty(FirstOf(e.Getenv("TERM"), "xterm"), height, width, modes); err != nil {
+	if err := s.RequestPty(kit.FirstOf(env.Getenv("TERM"), "xterm"), height, width, modes); err != nil {
 		return fmt.Errorf("request a terminal: %w", err)
 	}
 
@@ -46,11 +47,11 @@ func terminalSize() (width, height int) {
 	return 80, 24
 }
 
-// RawTerminal puts stdin into raw mode until restore is called. Meanwhile, signals that
+// rawTerminal puts stdin into raw mode until restore is called. Meanwhile, signals that
 // would kill the process call abort instead. Main handles SIGINT and SIGTERM.
-func RawTerminal(ctx context.Context, abort func(error)) (restore func(), err error) {
+func rawTerminal(ctx context.Context, abort func(error)) (restore func(), err error) {
 	signalled, stop := signal.NotifyContext(ctx, syscall.SIGHUP, syscall.SIGQUIT)
-	context.AfterFunc(signalled, func() { abort(ExitError(ExitSession)) })
+	context.AfterFunc(signalled, func() { abort(kit.ExitError(kit.ExitSession)) })
 
 	in := int(os.Stdin.Fd())
 	before, err := term.MakeRaw(in)
@@ -66,10 +67,10 @@ func RawTerminal(ctx context.Context, abort func(error)) (restore func(), err er
 
 var errEscaped = errors.New("disconnected by the escape sequence")
 
-// WatchEscapes returns the input without escape sequences, and calls abort on "~.".
+// watchEscapes returns the input without escape sequences, and calls abort on "~.".
 // It reads up to 16 MiB ahead, so that it sees the sequence while the host accepts no
 // input. Beyond that it waits and drops nothing.
-func WatchEscapes(ctx context.Context, in io.Reader, abort func(error)) io.Reader {
+func watchEscapes(ctx context.Context, in io.Reader, abort func(error)) io.Reader {
 	const chunkSize = 1 << 10
 	const readAhead = 16 << 20
 
@@ -134,7 +135,3 @@ func (f *escapeFilter) next(typed []byte) (send []byte, quit bool) {
 	}
 	return send, false
 }
-
-// ExitSession is the exit code when a session fails to start or is disconnected, as in ssh.
-// Other exit codes come from the remote program.
-const ExitSession = 255
