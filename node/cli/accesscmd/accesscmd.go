@@ -1,21 +1,21 @@
 // Package accesscmd has the commands for operators, roles, leases and approvals.
 package accesscmd
 
-import "fleet/node/cli/kit"
+import "fleet/node/cli/flagdef"
 
 // opt has the flags of this package.
-var opt = kit.Bind[struct {
-	Former, KillAtExpiry, NoApprovers, Refresh, Service, Show, Voters kit.Bool
+var opt = flagdef.Bind[struct {
+	Former, KillAtExpiry, NoApprovers, Refresh, Service, Show, Voters flagdef.Bool
 
-	Approvals kit.Int
+	Approvals flagdef.Int
 
-	Approver, May, Parameter, Path, Prefix kit.List
+	Approver, May, Parameter, Path, Prefix flagdef.List
 
-	AccountList kit.List `flag:"account"`
+	AccountList flagdef.List `flag:"account"`
 
-	TunnelList kit.List `flag:"tunnel"`
+	TunnelList flagdef.List `flag:"tunnel"`
 
-	DocumentList kit.List `flag:"document"`
+	DocumentList flagdef.List `flag:"document"`
 
-	Account, Comment, Description, Digest, File, From, Key, MaxDuration, New, Tunnel kit.String
+	Account, Comment, Description, Digest, File, From, Key, MaxDuration, New, Tunnel flagdef.String
 }]()

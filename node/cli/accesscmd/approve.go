@@ -9,6 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/flagdef"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/sending"
 	"fleet/node/fleet"
@@ -66,7 +67,7 @@ func typedDigest(c *cli.Context) string {
 }
 
 func approve(env *kit.Env, c *cli.Context) error {
-	for _, flag := range kit.FlagNames(opt.Show, opt.Digest, opt.Comment, kit.Opt.Yes) {
+	for _, flag := range flagdef.Names(opt.Show, opt.Digest, opt.Comment, kit.Opt.Yes) {
 		switch {
 		case !c.IsSet(flag):
 		case c.NArg() == 0:

@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/flagdef"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/sending"
 	"fleet/node/fleet"
@@ -116,8 +117,8 @@ func asRoleFlags(err error) error {
 }
 
 func checkRoleFlags(c *cli.Context) error {
-	set := func(flags ...kit.Flag) []string {
-		return slices.DeleteFunc(kit.FlagNames(flags...), func(name string) bool { return !c.IsSet(name) })
+	set := func(flags ...flagdef.Flag) []string {
+		return slices.DeleteFunc(flagdef.Names(flags...), func(name string) bool { return !c.IsSet(name) })
 	}
 	sources := set(opt.May, opt.From, opt.File)
 	limits := set(kit.Opt.Label, opt.Voters, sending.Opt.Document, opt.Account, opt.Path, opt.Prefix,

@@ -10,6 +10,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/flagdef"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator"
@@ -19,12 +20,12 @@ import (
 )
 
 // Opt has the flags that this package reads or defines.
-var Opt = kit.Bind[struct {
-	Admin kit.Bool
+var Opt = flagdef.Bind[struct {
+	Admin flagdef.Bool
 
-	May, Role kit.List
+	May, Role flagdef.List
 
-	Parent kit.String
+	Parent flagdef.String
 }]()
 
 // PermissionFlags returns the flags that set an operator's permissions. until is the usage

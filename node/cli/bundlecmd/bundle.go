@@ -12,6 +12,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/flagdef"
 	"fleet/node/cli/kit"
 	"fleet/node/feature/patch"
 	"fleet/node/identity"
@@ -160,7 +161,7 @@ func bundleCreate(env *kit.Env, c *cli.Context) (err error) {
 
 	// A bundle of only definitions, binaries or advisories needs no request.
 	hasOtherFiles := o.Folder != "" || len(o.Binaries) > 0 || len(o.Advisories) > 0
-	hasPackageFlags := kit.AnySet(c, opt.Add, opt.Allow, opt.KnownOnly, opt.Mirror, opt.Skip, opt.WithUndo, opt.After, opt.Full)
+	hasPackageFlags := flagdef.AnySet(c, opt.Add, opt.Allow, opt.KnownOnly, opt.Mirror, opt.Skip, opt.WithUndo, opt.After, opt.Full)
 	needsRequest := hasPackageFlags || !hasOtherFiles
 	switch {
 	case needsRequest && o.Request == "":

@@ -8,6 +8,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/flagdef"
 	"fleet/node/cli/kit"
 	"fleet/node/feature/patch"
 	"fleet/node/operator/snapshots"
@@ -17,13 +18,13 @@ import (
 )
 
 // opt has the flags of this package.
-var opt = kit.Bind[struct {
-	Full, KnownOnly, Packages, Remove, Strict, WithUndo kit.Bool
+var opt = flagdef.Bind[struct {
+	Full, KnownOnly, Packages, Remove, Strict, WithUndo flagdef.Bool
 
-	Add, Store                                             kit.List
-	Advisories, After, Allow, Binary, Mirror, Signer, Skip kit.Raw
+	Add, Store                                             flagdef.List
+	Advisories, After, Allow, Binary, Mirror, Signer, Skip flagdef.Raw
 
-	Folder, From, Key, MaxAge, Name, Request, Since kit.String
+	Folder, From, Key, MaxAge, Name, Request, Since flagdef.String
 }]()
 
 const someExits = `

@@ -12,6 +12,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/flagdef"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/stored"
 	"fleet/node/feature/patch"
@@ -280,7 +281,7 @@ func snapshotSet(env *kit.Env, c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	if !kit.AnySet(c, opt.Store, opt.MaxAge) {
+	if !flagdef.AnySet(c, opt.Store, opt.MaxAge) {
 		return kit.Usagef("specify --store or --max-age").WithHint("the default age limit is %dd", snapshot.DefaultMaxAgeDays)
 	}
 

@@ -1,18 +1,18 @@
 // Package commandcmd has the commands for running commands on hosts, their history, and file copies.
 package commandcmd
 
-import "fleet/node/cli/kit"
+import "fleet/node/cli/flagdef"
 
 // opt has the flags of this package.
-var opt = kit.Bind[struct {
-	Count, Delete, Failed, Hosts, IgnoreCase, InvertMatch, Recursive, Stderr kit.Bool
+var opt = flagdef.Bind[struct {
+	Count, Delete, Failed, Hosts, IgnoreCase, InvertMatch, Recursive, Stderr flagdef.Bool
 
-	Last, Limit kit.Int
+	Last, Limit flagdef.Int
 
-	ExcludeHosts kit.List
-	ExcludeFiles kit.Raw
+	ExcludeHosts flagdef.List
+	ExcludeFiles flagdef.Raw
 
-	Bwlimit, Comment, Format, Mode, Operator, Since, Status, Step, User kit.String
+	Bwlimit, Comment, Format, Mode, Operator, Since, Status, Step, User flagdef.String
 
-	NodeString kit.String `flag:"node"`
+	NodeString flagdef.String `flag:"node"`
 }]()

@@ -12,6 +12,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/flagdef"
 	"fleet/node/cli/kit"
 	"fleet/node/document"
 	"fleet/node/feature/transfer"
@@ -227,7 +228,7 @@ func readCopyFlags(c *cli.Context, o *copying.Options) (err error) {
 	o.Owner = strings.TrimSpace(kit.Opt.Owner.Get(c))
 	o.Mode = strings.TrimSpace(opt.Mode.Get(c))
 
-	for _, flag := range kit.FlagNames(kit.Opt.Owner, opt.Mode, opt.Bwlimit) {
+	for _, flag := range flagdef.Names(kit.Opt.Owner, opt.Mode, opt.Bwlimit) {
 		if c.IsSet(flag) && strings.TrimSpace(c.String(flag)) == "" {
 			return kit.Usagef("--%s is empty", flag)
 		}

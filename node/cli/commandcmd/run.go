@@ -6,6 +6,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/flagdef"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/sending"
 	"fleet/node/operator/run"
@@ -220,7 +221,7 @@ func documentToRun(_ *kit.Env, c *cli.Context, options run.Options) (*run.Comman
 	if kit.Opt.Args.IsSet(c) {
 		return nil, kit.Usagef("--args cannot be used with --document").WithHint("parameter values are always passed unchanged")
 	}
-	for _, flag := range kit.FlagNames(sending.Opt.Script, sending.Opt.Shell, sending.Opt.Env, sending.Opt.Workdir, kit.Opt.Timeout) {
+	for _, flag := range flagdef.Names(sending.Opt.Script, sending.Opt.Shell, sending.Opt.Env, sending.Opt.Workdir, kit.Opt.Timeout) {
 		if c.IsSet(flag) {
 			return nil, kit.Usagef("--%s cannot be used with --document", flag).
 				WithHint("list its parameters with: fleet document show %s", sending.Opt.Document.Get(c))

@@ -1,15 +1,15 @@
 // Package documentcmd has the commands for documents, parameters, grants and folders.
 package documentcmd
 
-import "fleet/node/cli/kit"
+import "fleet/node/cli/flagdef"
 
 // opt has the flags of this package.
-var opt = kit.Bind[struct {
-	Confirm, Exposed, Prune, Secret, Secrets, Strict, Wait kit.Bool
+var opt = flagdef.Bind[struct {
+	Confirm, Exposed, Prune, Secret, Secrets, Strict, Wait flagdef.Bool
 
-	IfVersion kit.Int
+	IfVersion flagdef.Int
 
-	AsSecret, PrunePath, User kit.List
+	AsSecret, PrunePath, User flagdef.List
 
-	Description, File, Pattern, Prefix, Search, To, Type kit.String
+	Description, File, Pattern, Prefix, Search, To, Type flagdef.String
 }]()

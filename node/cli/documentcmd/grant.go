@@ -7,6 +7,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/flagdef"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/stored"
 	"fleet/node/fleet"
@@ -127,7 +128,7 @@ func grantPut(env *kit.Env, c *cli.Context) error {
 
 	// With --owner alone there is no new reader, and only the owner changes.
 	var reader *fleet.Reader
-	if owner == "" || kit.AnySet(c, kit.Opt.Label, kit.Opt.All, opt.User) {
+	if owner == "" || flagdef.AnySet(c, kit.Opt.Label, kit.Opt.All, opt.User) {
 		r, err := params.NewReader(kit.Opt.Label.Get(c), kit.Opt.All.Get(c), operator.SplitCommas(opt.User.Get(c)))
 		if err != nil {
 			return err

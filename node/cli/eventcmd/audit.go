@@ -3,6 +3,7 @@ package eventcmd
 import (
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/flagdef"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator/audit"
@@ -115,7 +116,7 @@ func auditFilterFlags() []cli.Flag {
 }
 
 func auditPeriod(env *kit.Env, c *cli.Context) (fleet.AuditPeriod, error) {
-	for _, flag := range kit.FlagNames(opt.Since, kit.Opt.Until) {
+	for _, flag := range flagdef.Names(opt.Since, kit.Opt.Until) {
 		if c.IsSet(flag) && c.String(flag) == "" { // probably an unset shell variable
 			_, err := kit.ParseWhen(flag, "", env.Now(), false)
 			return fleet.AuditPeriod{}, err

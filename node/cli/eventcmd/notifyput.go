@@ -9,6 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/flagdef"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/stored"
 	"fleet/node/fleet"
@@ -170,7 +171,7 @@ func checkNotificationFlags(c *cli.Context) error {
 		}
 	}
 
-	sinks := kit.FlagNames(opt.Webhook, opt.Slack, opt.Teams, opt.MailTo, opt.Syslog, opt.S3)
+	sinks := flagdef.Names(opt.Webhook, opt.Slack, opt.Teams, opt.MailTo, opt.Syslog, opt.S3)
 	sinks = slices.DeleteFunc(sinks, func(name string) bool { return !c.IsSet(name) })
 	switch {
 	case len(sinks) == 0:

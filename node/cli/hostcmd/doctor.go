@@ -11,6 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/flagdef"
 	"fleet/node/cli/hostconfig"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
@@ -88,12 +89,12 @@ func runDoctor(env *kit.Env, c *cli.Context) error {
 
 // diagnosesClient reports whether doctor checks this machine as a client instead of as a host.
 func diagnosesClient(env *kit.Env, c *cli.Context) bool {
-	if kit.AnySet(c, kit.Opt.Credential, kit.Opt.Context) {
+	if flagdef.AnySet(c, kit.Opt.Credential, kit.Opt.Context) {
 		return true
 	}
 
 	// An address or a host setting asks whether this machine could join.
-	if c.Args().Present() || kit.AnySet(c, hostconfig.Opt.Config, hostconfig.Opt.DataDir, hostconfig.Opt.Listen, hostconfig.Opt.Advertise, kit.Opt.Socket) {
+	if c.Args().Present() || flagdef.AnySet(c, hostconfig.Opt.Config, hostconfig.Opt.DataDir, hostconfig.Opt.Listen, hostconfig.Opt.Advertise, kit.Opt.Socket) {
 		return false
 	}
 	if env.EnrolledHere(c.Context) {

@@ -1,19 +1,19 @@
 // Package hostcmd has the commands for installing, checking and upgrading fleet itself.
 package hostcmd
 
-import "fleet/node/cli/kit"
+import "fleet/node/cli/flagdef"
 
 // opt has the flags of this package.
-var opt = kit.Bind[struct {
-	Check, EnrollOnly, Force, Foreground, Passphrase, Purge, Rejoin, Service, Strict kit.Bool
+var opt = flagdef.Bind[struct {
+	Check, EnrollOnly, Force, Foreground, Passphrase, Purge, Rejoin, Service, Strict flagdef.Bool
 
-	Nodes, Quorum kit.Int
+	Nodes, Quorum flagdef.Int
 
-	FileList kit.List `flag:"file"`
+	FileList flagdef.List `flag:"file"`
 
-	SignatureList kit.List `flag:"signature"`
+	SignatureList flagdef.List `flag:"signature"`
 
-	ActivationID, Component, Dir, File, For       kit.String
-	HealthyWithin, Key, Name, Operator, Signature kit.String
-	TokenFile, WaitForCommands                    kit.String
+	ActivationID, Component, Dir, File, For       flagdef.String
+	HealthyWithin, Key, Name, Operator, Signature flagdef.String
+	TokenFile, WaitForCommands                    flagdef.String
 }]()

@@ -16,6 +16,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/flagdef"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/sending"
 	"fleet/node/feature/upgrade"
@@ -179,7 +180,7 @@ func readBinaries(c *cli.Context) (*rollout.Binaries, error) {
 }
 
 // durationBetween reads a duration flag and checks its range. It returns 0 if the flag is not set.
-func durationBetween(c *cli.Context, flag kit.String, least, most time.Duration) (time.Duration, error) {
+func durationBetween(c *cli.Context, flag flagdef.String, least, most time.Duration) (time.Duration, error) {
 	d, err := flag.Duration(c)
 	if err != nil {
 		return 0, err

@@ -10,6 +10,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/flagdef"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator/setup"
@@ -19,10 +20,10 @@ import (
 )
 
 // Opt has the flags that this package reads or defines.
-var Opt = kit.Bind[struct {
-	Force kit.Bool
+var Opt = flagdef.Bind[struct {
+	Force flagdef.Bool
 
-	Advertise, Config, DataDir, DiskBudget, Listen, LogFormat, LogLevel, NodeName kit.String
+	Advertise, Config, DataDir, DiskBudget, Listen, LogFormat, LogLevel, NodeName flagdef.String
 }]()
 
 // Flags returns the flags that override the host configuration.
@@ -51,7 +52,7 @@ func Load(env *kit.Env, c *cli.Context) (*config.Config, error) {
 // Sources returns the file, environment and flags that configure this host.
 func Sources(env *kit.Env, c *cli.Context) (config.Sources, error) {
 	given := map[string]string{}
-	overrides := kit.FlagNames(Opt.NodeName, Opt.DataDir, Opt.Listen, Opt.Advertise, kit.Opt.Socket,
+	overrides := flagdef.Names(Opt.NodeName, Opt.DataDir, Opt.Listen, Opt.Advertise, kit.Opt.Socket,
 		Opt.LogLevel, Opt.LogFormat, Opt.DiskBudget)
 	for _, name := range overrides {
 		if c.IsSet(name) {

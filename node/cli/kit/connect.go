@@ -9,6 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/flagdef"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/operator"
@@ -36,7 +37,7 @@ func TimeoutFlag() []cli.Flag {
 }
 
 // TrustFloorOption is --trust-floor.
-var TrustFloorOption = Bind[struct{ TrustFloor String }]().TrustFloor
+var TrustFloorOption = flagdef.Bind[struct{ TrustFloor flagdef.String }]().TrustFloor
 
 // TrustFloorFlag returns the --trust-floor flag.
 func TrustFloorFlag() cli.Flag {

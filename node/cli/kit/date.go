@@ -72,20 +72,6 @@ func UntilFlag(c *cli.Context, now time.Time) (int64, error) {
 	return end.Unix(), nil
 }
 
-// Days reads a duration of whole days, up to a limit. It is 0 if the flag is not set.
-func (f String) Days(c *cli.Context, limit int) (int, error) {
-	const day = 24 * time.Hour
-	age, err := f.Duration(c)
-	days := int(age / day)
-
-	wholeDays := err == nil && age%day == 0
-	inRange := days >= 1 && days <= limit
-	if f.IsSet(c) && (!wholeDays || !inRange) {
-		return 0, Usagef("invalid --%s %.40q: expected whole days, from 1d to %dd", f.Name, f.Get(c), limit)
-	}
-	return days, nil
-}
-
 // AtFlag returns the --at flag, which converts dates such as "yesterday" to the API's format.
 func AtFlag(env *Env) cli.Flag {
 	return &cli.StringFlag{

@@ -3,6 +3,7 @@ package kit
 import (
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/flagdef"
 	"fleet/node/fleet"
 )
 
@@ -31,31 +32,12 @@ func OwnerOption(c *cli.Context) (fleet.OperatorName, error) {
 	return name, nil
 }
 
-// rawValues is a flag that may be repeated and keeps each value as it is. The
-// library's own lists trim spaces, and replace what is not UTF-8.
-type rawValues []string
-
-// copied is the sentinel that urfave/cli sets on the flag's aliases, which share this value.
-// No real argument can contain a NUL.
-const copied = "\x00"
-
-func (r *rawValues) Set(s string) error {
-	if s != copied {
-		*r = append(*r, s)
-	}
-	return nil
-}
-
-func (r *rawValues) String() string { return "" }
-
-func (r *rawValues) Serialize() string { return copied }
-
 // Opt has the flags that this package reads or defines.
-var Opt = Bind[struct {
-	All, DryRun, Online, Quiet, Stale, Yes Bool
+var Opt = flagdef.Bind[struct {
+	All, DryRun, Online, Quiet, Stale, Yes flagdef.Bool
 
-	Connect, Exclude, Label, Node, Target List
+	Connect, Exclude, Label, Node, Target flagdef.List
 
-	Args, Context, Credential, Identity, Output, Owner, RootKey, Socket, Timeout String
-	At, MaxAge, Until, Where                                                     String
+	Args, Context, Credential, Identity, Output, Owner, RootKey, Socket, Timeout flagdef.String
+	At, MaxAge, Until, Where                                                     flagdef.String
 }]()

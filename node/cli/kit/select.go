@@ -9,6 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/flagdef"
 	"fleet/node/fleet"
 	"fleet/node/operator/query"
 	"fleet/node/operator/targets"
@@ -279,5 +280,5 @@ func (e *Env) UnknownHosts(a *fleet.QueryInventoryResult) {
 
 // SelectsHosts reports whether one of SelectFlags is set.
 func SelectsHosts(c *cli.Context) bool {
-	return AnySet(c, Opt.All, Opt.Node, Opt.Target, Opt.Exclude, Opt.Label)
+	return flagdef.AnySet(c, Opt.All, Opt.Node, Opt.Target, Opt.Exclude, Opt.Label)
 }

@@ -1,17 +1,17 @@
 // Package logincmd has the commands for logins, contexts and identity providers.
 package logincmd
 
-import "fleet/node/cli/kit"
+import "fleet/node/cli/flagdef"
 
 // opt has the flags of this package.
-var opt = kit.Bind[struct {
-	AskPassword, NoBrowser, NoWait, Passphrase, PasswordStdin, Remove, SSHAgent, SSO kit.Bool
+var opt = flagdef.Bind[struct {
+	AskPassword, NoBrowser, NoWait, Passphrase, PasswordStdin, Remove, SSHAgent, SSO flagdef.Bool
 
-	Console, LDAP, Scope kit.List
+	Console, LDAP, Scope flagdef.List
 
-	Group kit.Raw
+	Group flagdef.Raw
 
-	BaseDN, BindDN, BindPassword, CA, ClientID, ClientSecret, ConsoleCA, ConsoleURL, Description kit.String
-	Domain, File, Fleet, GroupBaseDN, GroupsClaim, Issuer, KeyFile, Lifetime, Operator           kit.String
-	Provider, Proxy, RedirectURL, SSHKey, User, UserAttribute, UserClaim, UserFilter             kit.String
+	BaseDN, BindDN, BindPassword, CA, ClientID, ClientSecret, ConsoleCA, ConsoleURL, Description flagdef.String
+	Domain, File, Fleet, GroupBaseDN, GroupsClaim, Issuer, KeyFile, Lifetime, Operator           flagdef.String
+	Provider, Proxy, RedirectURL, SSHKey, User, UserAttribute, UserClaim, UserFilter             flagdef.String
 }]()

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/term"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/flagdef"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/stored"
 	"fleet/node/fleet"
@@ -35,7 +36,7 @@ func signOnFlags() []cli.Flag {
 }
 
 func checkLoginFlags(c *cli.Context) error {
-	for _, name := range kit.FlagNames(opt.Operator, opt.KeyFile, opt.NoWait, opt.SSHAgent, opt.SSHKey, opt.Passphrase) {
+	for _, name := range flagdef.Names(opt.Operator, opt.KeyFile, opt.NoWait, opt.SSHAgent, opt.SSHKey, opt.Passphrase) {
 		if opt.SSO.Get(c) && c.IsSet(name) {
 			return kit.Usagef("--%s cannot be used with --sso", name)
 		}
@@ -157,7 +158,7 @@ func chooseProvider(c *cli.Context, guest *client.Guest, last string) (*fleet.Pr
 }
 
 func browserLogin(env *kit.Env, c *cli.Context, provider string) (*providers.BrowserLogin, error) {
-	for _, name := range kit.FlagNames(opt.User, opt.AskPassword, opt.PasswordStdin) {
+	for _, name := range flagdef.Names(opt.User, opt.AskPassword, opt.PasswordStdin) {
 		if c.IsSet(name) {
 			return nil, kit.Usagef("--%s cannot be used with provider %s, which logs you in with a browser", name, provider)
 		}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/flagdef"
 	"fleet/node/cli/kit"
 	"fleet/node/identity"
 )
@@ -33,7 +34,7 @@ Exit codes: 0 success, 1 failed, 4 wrong passphrase or no credential, 64 usage e
 }
 
 func changePassphrase(env *kit.Env, c *cli.Context) error {
-	if c.Args().Present() && kit.AnySet(c, kit.Opt.Credential, kit.Opt.Context) {
+	if c.Args().Present() && flagdef.AnySet(c, kit.Opt.Credential, kit.Opt.Context) {
 		return kit.Usagef("NAME cannot be used with --credential or --context: each selects a credential")
 	}
 

@@ -1,15 +1,15 @@
 // Package nodecmd has the commands for hosts, saved targets and activations.
 package nodecmd
 
-import "fleet/node/cli/kit"
+import "fleet/node/cli/flagdef"
 
 // opt has the flags of this package.
-var opt = kit.Bind[struct {
-	Removed kit.Bool
+var opt = flagdef.Bind[struct {
+	Removed flagdef.Bool
 
-	Limit kit.Int
+	Limit flagdef.Int
 
-	Address kit.List
+	Address flagdef.List
 
-	Description, Expires, Name, Replaces, Search, Status, TokenFile kit.String
+	Description, Expires, Name, Replaces, Search, Status, TokenFile flagdef.String
 }]()

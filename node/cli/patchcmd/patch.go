@@ -11,6 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/flagdef"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/patchflags"
 	"fleet/node/cli/sending"
@@ -187,7 +188,7 @@ func newPatching(env *kit.Env, c *cli.Context, all bool) (*patchView, error) {
 			return nil, err
 		}
 	}
-	if all && !kit.AnySet(c, kit.Opt.All, kit.Opt.Node, kit.Opt.Target, kit.Opt.Exclude, kit.Opt.Label) {
+	if all && !flagdef.AnySet(c, kit.Opt.All, kit.Opt.Node, kit.Opt.Target, kit.Opt.Exclude, kit.Opt.Label) {
 		if err := c.Set(kit.Opt.All.Name, "true"); err != nil {
 			return nil, err
 		}
@@ -230,7 +231,7 @@ func patchScan(env *kit.Env, c *cli.Context, plan bool) error {
 	}
 
 	// A preview does not update the patch status of the hosts.
-	otherSelection := kit.AnySet(c, patchflags.Opt.Only, patchflags.Opt.Like, patchflags.Opt.Baseline, patchflags.Opt.AllowRemove)
+	otherSelection := flagdef.AnySet(c, patchflags.Opt.Only, patchflags.Opt.Like, patchflags.Opt.Baseline, patchflags.Opt.AllowRemove)
 	plansSnapshot := plan && patchflags.Opt.Snapshot.IsSet(c)
 	preview := otherSelection || plansSnapshot
 
@@ -313,7 +314,7 @@ func patchStatus(env *kit.Env, c *cli.Context) error {
 	defer p.api.Close()
 
 	if kit.Opt.At.IsSet(c) {
-		allHosts := !kit.AnySet(c, kit.Opt.Node, kit.Opt.Target, kit.Opt.Exclude, kit.Opt.Label)
+		allHosts := !flagdef.AnySet(c, kit.Opt.Node, kit.Opt.Target, kit.Opt.Exclude, kit.Opt.Label)
 		if err := p.HostsOfTheDay(c.Context, p.api, allHosts); err != nil {
 			return err
 		}

@@ -1,13 +1,13 @@
 // Package patchcmd has the commands for patching and baselines.
 package patchcmd
 
-import "fleet/node/cli/kit"
+import "fleet/node/cli/flagdef"
 
 // opt has the flags of this package.
-var opt = kit.Bind[struct {
-	Packages, Strict kit.Bool
+var opt = flagdef.Bind[struct {
+	Packages, Strict flagdef.Bool
 
-	Limit kit.Int
+	Limit flagdef.Int
 
-	Since, Window kit.String
+	Since, Window flagdef.String
 }]()

@@ -10,6 +10,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/flagdef"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/lib/bounded"
@@ -19,10 +20,10 @@ import (
 )
 
 // Opt has the flags that this package reads or defines.
-var Opt = kit.Bind[struct {
-	Like, Via kit.List
+var Opt = flagdef.Bind[struct {
+	Like, Via flagdef.List
 
-	After, AllowRemove, Baseline, Before, Health, Only, Reboot, Snapshot, Watch kit.String
+	After, AllowRemove, Baseline, Before, Health, Only, Reboot, Snapshot, Watch flagdef.String
 }]()
 
 // SnapshotFlag defines --snapshot.
@@ -82,7 +83,7 @@ func ReadOptions(c *cli.Context) (o patching.Options, err error) {
 const maxHook = 32 << 10 // maximum size of each hook script, in bytes
 
 // ReadHook reads the lines of the hook script named by flag f, to send with the command.
-func ReadHook(c *cli.Context, f kit.String) ([]string, error) {
+func ReadHook(c *cli.Context, f flagdef.String) ([]string, error) {
 	flag, path := f.Name, f.Get(c)
 
 	// An empty path means no script, except that --health "" is an error.

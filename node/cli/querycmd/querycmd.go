@@ -1,15 +1,15 @@
 // Package querycmd has the commands for inventory, queries and compliance.
 package querycmd
 
-import "fleet/node/cli/kit"
+import "fleet/node/cli/flagdef"
 
 // opt has the flags of this package.
-var opt = kit.Bind[struct {
-	ASFF, Evidence, List, Patches, Schema, Strict kit.Bool
+var opt = flagdef.Bind[struct {
+	ASFF, Evidence, List, Patches, Schema, Strict flagdef.Bool
 
-	Limit kit.Int
+	Limit flagdef.Int
 
-	Type kit.List
+	Type flagdef.List
 
-	AwsAccount, AwsRegion, Host, Since kit.String
+	AwsAccount, AwsRegion, Host, Since flagdef.String
 }]()

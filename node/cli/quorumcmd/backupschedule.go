@@ -9,6 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/flagdef"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator"
@@ -220,7 +221,7 @@ func backupSchedulePut(env *kit.Env, c *cli.Context) error {
 
 	// --owner alone changes only the owner of an existing schedule, so settings stays nil.
 	var settings *fleet.ScheduleBackupRequest
-	hasSettings := kit.AnySet(c, opt.Schedule, opt.Timezone, opt.Directory, opt.Keep,
+	hasSettings := flagdef.AnySet(c, opt.Schedule, opt.Timezone, opt.Directory, opt.Keep,
 		opt.WithAudit, opt.Recipient, opt.RecipientsFile)
 	if owner == "" || hasSettings {
 		if settings, err = scheduleSettings(env, c); err != nil {

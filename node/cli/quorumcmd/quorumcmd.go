@@ -1,16 +1,16 @@
 // Package quorumcmd has the commands for voters, keys, backups and recovery.
 package quorumcmd
 
-import "fleet/node/cli/kit"
+import "fleet/node/cli/flagdef"
 
 // opt has the flags of this package.
-var opt = kit.Bind[struct {
-	Compromised, Force, Here, Passphrase, PauseAutomation, Wait, WithAudit, WithKeys kit.Bool
-	Withdraw, WithoutSecrets                                                         kit.Bool
+var opt = flagdef.Bind[struct {
+	Compromised, Force, Here, Passphrase, PauseAutomation, Wait, WithAudit, WithKeys flagdef.Bool
+	Withdraw, WithoutSecrets                                                         flagdef.Bool
 
-	Keep kit.Int
+	Keep flagdef.Int
 
-	Recipient kit.List
+	Recipient flagdef.List
 
-	AgentFile, Directory, NewRootKey, RecipientsFile, Schedule, Timezone kit.String
+	AgentFile, Directory, NewRootKey, RecipientsFile, Schedule, Timezone flagdef.String
 }]()

@@ -1,15 +1,15 @@
 // Package runbookcmd has the commands for runbooks.
 package runbookcmd
 
-import "fleet/node/cli/kit"
+import "fleet/node/cli/flagdef"
 
 // opt has the flags of this package.
-var opt = kit.Bind[struct {
-	Follow, Force, Stop kit.Bool
+var opt = flagdef.Bind[struct {
+	Follow, Force, Stop flagdef.Bool
 
-	Limit kit.Int
+	Limit flagdef.Int
 
-	Values kit.List
+	Values flagdef.List
 
-	Host kit.String
+	Host flagdef.String
 }]()

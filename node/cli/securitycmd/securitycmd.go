@@ -7,6 +7,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/flagdef"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/stored"
 	"fleet/node/fleet"
@@ -18,14 +19,14 @@ import (
 )
 
 // opt has the flags of this package.
-var opt = kit.Bind[struct {
-	Accepted, Fixable, Force, Kev, Passed, Strict kit.Bool
+var opt = flagdef.Bind[struct {
+	Accepted, Fixable, Force, Kev, Passed, Strict flagdef.Bool
 
-	Memory kit.Int
+	Memory flagdef.Int
 
-	Release kit.List
+	Release flagdef.List
 
-	Concurrency, Content, MaxAge, Profile, Reason, Severity kit.String
+	Concurrency, Content, MaxAge, Profile, Reason, Severity flagdef.String
 }]()
 
 const strictExits = `

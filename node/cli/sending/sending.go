@@ -2,16 +2,16 @@
 // and parameters, and follows the progress of commands and runs.
 package sending
 
-import "fleet/node/cli/kit"
+import "fleet/node/cli/flagdef"
 
 // Opt has the flags that this package reads or defines.
-var Opt = kit.Bind[struct {
-	Detach, Diff, Live, NoFold, Raw, Stdin kit.Bool
+var Opt = flagdef.Bind[struct {
+	Detach, Diff, Live, NoFold, Raw, Stdin flagdef.Bool
 
-	Notify kit.List
+	Notify flagdef.List
 
-	Env, Param, ParamFrom kit.Raw
+	Env, Param, ParamFrom flagdef.Raw
 
-	Canary, Concurrency, DeliverWithin, Document, MaxErrors, ParamFile, Pause, Reason, Request kit.String
-	Script, Shell, Workdir                                                                     kit.String
+	Canary, Concurrency, DeliverWithin, Document, MaxErrors, ParamFile, Pause, Reason, Request flagdef.String
+	Script, Shell, Workdir                                                                     flagdef.String
 }]()

@@ -11,6 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/flagdef"
 	"fleet/node/cli/kit"
 	"fleet/node/console"
 	"fleet/node/fleet"
@@ -126,7 +127,7 @@ func sharedConsole(env *kit.Env, c *cli.Context) error {
 
 // sharedConsoleAddress reads --listen and --url, and checks the flags that go with them.
 func sharedConsoleAddress(c *cli.Context) (shared console.Shared, err error) {
-	for _, name := range kit.FlagNames(opt.Port, opt.PrintLink, kit.Opt.Identity) {
+	for _, name := range flagdef.Names(opt.Port, opt.PrintLink, kit.Opt.Identity) {
 		if c.IsSet(name) {
 			return shared, kit.Usagef("--%s cannot be used with --listen: it is only for a personal console", name)
 		}
@@ -260,7 +261,7 @@ func installConsole(env *kit.Env, c *cli.Context, shared console.Shared, found c
 	if opt.ReplayKey.IsSet(c) {
 		spec.Files[opt.ReplayKey.Name] = opt.ReplayKey.Get(c)
 	}
-	for _, name := range kit.FlagNames(opt.URL, opt.IdleTimeout, opt.OnVoter) {
+	for _, name := range flagdef.Names(opt.URL, opt.IdleTimeout, opt.OnVoter) {
 		if c.IsSet(name) {
 			spec.Args = append(spec.Args, fmt.Sprintf("--%s=%v", name, c.Value(name)))
 		}

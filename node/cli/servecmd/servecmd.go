@@ -1,15 +1,15 @@
 // Package servecmd has the commands for the web console and the SSM gateway.
 package servecmd
 
-import "fleet/node/cli/kit"
+import "fleet/node/cli/flagdef"
 
 // opt has the flags of this package.
-var opt = kit.Bind[struct {
-	Install, OnVoter, PrintLink, RequireDigest, ServiceKeys, Uninstall kit.Bool
+var opt = flagdef.Bind[struct {
+	Install, OnVoter, PrintLink, RequireDigest, ServiceKeys, Uninstall flagdef.Bool
 
-	Service kit.List
+	Service flagdef.List
 
-	Port kit.Int
+	Port flagdef.Int
 
-	Dir, Fleet, IdleTimeout, Listen, ReplayKey, TLSCert, TLSKey, URL kit.String
+	Dir, Fleet, IdleTimeout, Listen, ReplayKey, TLSCert, TLSKey, URL flagdef.String
 }]()

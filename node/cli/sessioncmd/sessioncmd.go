@@ -1,17 +1,17 @@
 // Package sessioncmd has the commands for sessions and their recordings.
 package sessioncmd
 
-import "fleet/node/cli/kit"
+import "fleet/node/cli/flagdef"
 
 // opt has the flags of this package.
-var opt = kit.Bind[struct {
-	Cast, Emergency, Syslog, Tty kit.Bool
+var opt = flagdef.Bind[struct {
+	Cast, Emergency, Syslog, Tty flagdef.Bool
 
-	Speed kit.Float
+	Speed flagdef.Float
 
-	Limit kit.Int
+	Limit flagdef.Int
 
-	Auditor kit.List
+	Auditor flagdef.List
 
-	Host, HostID, NewKey, Operator, Pause, Reason, Since, User kit.String
+	Host, HostID, NewKey, Operator, Pause, Reason, Since, User flagdef.String
 }]()

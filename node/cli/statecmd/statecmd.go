@@ -1,13 +1,13 @@
 // Package statecmd has the commands for associations.
 package statecmd
 
-import "fleet/node/cli/kit"
+import "fleet/node/cli/flagdef"
 
 // opt has the flags of this package.
-var opt = kit.Bind[struct {
-	Check, OnlyAtSchedule, PatchScan, Paused, Strict kit.Bool
+var opt = flagdef.Bind[struct {
+	Check, OnlyAtSchedule, PatchScan, Paused, Strict flagdef.Bool
 
-	Limit, Offset kit.Int
+	Limit, Offset flagdef.Int
 
-	Description, Host, Severity, Timezone kit.String
+	Description, Host, Severity, Timezone flagdef.String
 }]()

@@ -9,6 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/flagdef"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/sending"
 	"fleet/node/fleet"
@@ -101,7 +102,7 @@ type FlagGroup struct {
 
 // CheckTaskFlags rejects empty flags, and flags that would have no effect.
 func CheckTaskFlags(c *cli.Context, groups []FlagGroup) error {
-	for _, name := range kit.FlagNames(Opt.Schedule, sending.Opt.Canary, sending.Opt.Document, sending.Opt.Script, Opt.Runbook, Opt.Each) {
+	for _, name := range flagdef.Names(Opt.Schedule, sending.Opt.Canary, sending.Opt.Document, sending.Opt.Script, Opt.Runbook, Opt.Each) {
 		if c.IsSet(name) && strings.TrimSpace(c.String(name)) == "" {
 			return kit.Usagef("--%s is empty", name)
 		}
@@ -131,6 +132,6 @@ func ForNames(action func(*kit.Env, *cli.Context, *client.Client) error) kit.Act
 }
 
 // Require returns flags that can be given only if a condition is met.
-func Require(requires string, met bool, flags ...kit.Flag) FlagGroup {
-	return FlagGroup{flags: kit.FlagNames(flags...), requires: requires, met: met}
+func Require(requires string, met bool, flags ...flagdef.Flag) FlagGroup {
+	return FlagGroup{flags: flagdef.Names(flags...), requires: requires, met: met}
 }

@@ -2,11 +2,11 @@
 // that all definition types share, and the input handling of "put".
 package stored
 
-import "fleet/node/cli/kit"
+import "fleet/node/cli/flagdef"
 
 // Opt has the flags that this package reads or defines.
-var Opt = kit.Bind[struct {
-	BuiltIn, Content, Remove kit.Bool
+var Opt = flagdef.Bind[struct {
+	BuiltIn, Content, Remove flagdef.Bool
 
-	Each, Name, Runbook, Schedule kit.String
+	Each, Name, Runbook, Schedule flagdef.String
 }]()

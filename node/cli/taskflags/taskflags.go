@@ -11,6 +11,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/flagdef"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/patchflags"
 	"fleet/node/cli/sending"
@@ -23,10 +24,10 @@ import (
 )
 
 // Opt has the flags that this package reads.
-var Opt = kit.Bind[struct {
-	FollowDocuments, Patch, Scan, StopOnFailure kit.Bool
+var Opt = flagdef.Bind[struct {
+	FollowDocuments, Patch, Scan, StopOnFailure flagdef.Bool
 
-	File, User kit.String
+	File, User flagdef.String
 }]()
 
 // ReadPutLine reads the arguments of "window put" or "state put". content lists the flags that
@@ -223,7 +224,7 @@ func patchTask(c *cli.Context) (t fleet.WindowTask, _ error) {
 
 	hooks := []struct {
 		parameter string
-		flag      kit.String
+		flag      flagdef.String
 	}{
 		{"Before", patchflags.Opt.Before},
 		{"After", patchflags.Opt.After},

@@ -1,16 +1,16 @@
 // Package windowcmd has the commands for maintenance windows and change freezes.
 package windowcmd
 
-import "fleet/node/cli/kit"
+import "fleet/node/cli/flagdef"
 
 // opt has the flags of this package.
-var opt = kit.Bind[struct {
-	IgnoreFreeze, Paused kit.Bool
+var opt = flagdef.Bind[struct {
+	IgnoreFreeze, Paused flagdef.Bool
 
-	Limit, Offset kit.Int
+	Limit, Offset flagdef.Int
 
-	Window kit.List
+	Window flagdef.List
 
-	Calendar, Cutoff, Description, Duration, EndDate kit.String
-	From, Horizon, StartDate, Timezone               kit.String
+	Calendar, Cutoff, Description, Duration, EndDate flagdef.String
+	From, Horizon, StartDate, Timezone               flagdef.String
 }]()

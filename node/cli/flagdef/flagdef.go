@@ -1,7 +1,8 @@
-package kit
-
+// Package flagdef declares typed command-line flags.
+//
 // A flag is a field of a struct. Commands define and read it through that field, so a wrong
 // name or type does not compile. A flag that the running command does not define reads as zero.
+package flagdef
 
 import (
 	"cmp"
@@ -50,12 +51,12 @@ func (f named) name() string { return f.Name }
 // IsSet reports whether the flag is on the command line.
 func (f named) IsSet(c *cli.Context) bool { return c.IsSet(f.Name) }
 
-// FlagNames returns the names of flags, without dashes.
-func FlagNames(flags ...Flag) []string { return operator.Map(flags, Flag.name) }
+// Names returns the names of flags, without dashes.
+func Names(flags ...Flag) []string { return operator.Map(flags, Flag.name) }
 
 // AnySet reports whether one of the flags is on the command line.
 func AnySet(c *cli.Context, flags ...Flag) bool {
-	return slices.ContainsFunc(FlagNames(flags...), c.IsSet)
+	return slices.ContainsFunc(Names(flags...), c.IsSet)
 }
 
 // Bool is a flag without a value.
@@ -90,6 +91,20 @@ func (f String) Get(c *cli.Context) string { return c.String(f.Name) }
 // rejects a number without a unit as ambiguous.
 func (f String) Duration(c *cli.Context) (time.Duration, error) {
 	return operator.ParseDurationFlag(f.Name, f.Get(c))
+}
+
+// Days reads a duration of whole days, up to a limit. It is 0 if the flag is not set.
+func (f String) Days(c *cli.Context, limit int) (int, error) {
+	const day = 24 * time.Hour
+	age, err := f.Duration(c)
+	days := int(age / day)
+
+	wholeDays := err == nil && age%day == 0
+	inRange := days >= 1 && days <= limit
+	if f.IsSet(c) && (!wholeDays || !inRange) {
+		return 0, operator.Usagef("invalid --%s %.40q: expected whole days, from 1d to %dd", f.Name, f.Get(c), limit)
+	}
+	return days, nil
 }
 
 // Int is a flag with an integer.
@@ -152,3 +167,22 @@ func (f Raw) Get(c *cli.Context) []string {
 	}
 	return nil
 }
+
+// rawValues is a flag that may be repeated and keeps each value as it is. The
+// library's own lists trim spaces, and replace what is not UTF-8.
+type rawValues []string
+
+// copied is the sentinel that urfave/cli sets on the flag's aliases, which share this value.
+// No real argument can contain a NUL.
+const copied = "\x00"
+
+func (r *rawValues) Set(s string) error {
+	if s != copied {
+		*r = append(*r, s)
+	}
+	return nil
+}
+
+func (r *rawValues) String() string { return "" }
+
+func (r *rawValues) Serialize() string { return copied }
