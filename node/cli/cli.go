@@ -5,7 +5,7 @@
 // does. In all commands, flags may precede or follow arguments (arrange.go), help is generated
 // from the command definitions (help.go), results go to stdout and everything else to stderr,
 // and the error kind determines the exit code. Output from hosts is escaped before it reaches
-// a terminal (kit/escape.go), so that a compromised host cannot control the operator's screen.
+// a terminal (package display), so that a compromised host cannot control the operator's screen.
 //
 // urfave/cli parses flags and runs the action. Its help, suggestions and exit handling are not
 // used, because it stops parsing flags at the first argument and prints help instead of

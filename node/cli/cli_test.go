@@ -18,6 +18,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/display"
 	"fleet/node/cli/hostcmd"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
@@ -560,7 +561,7 @@ func TestConfirm(t *testing.T) {
 // Table rows are truncated to fit a terminal, and never truncated otherwise.
 func TestNarrowTerminal(t *testing.T) {
 	w := newWorld(t)
-	table := kit.NewTable("NAME", "LABELS")
+	table := display.NewTable("NAME", "LABELS")
 	table.Add("日本", strings.Repeat("x", 100))
 	table.Add("web1", "y")
 	w.Width = 20

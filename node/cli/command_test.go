@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/sending"
 	"fleet/node/lib/testcheck"
@@ -67,7 +68,7 @@ func TestRunSelectionAndOptions(t *testing.T) {
 	w.check(t, 0, `(?s)^NAME.*node01.*node03`, `^2 hosts would run it\n$`, "run", "--all", "-x", "node02", "--dry-run", "--", "rm", "-rf", "/")
 
 	// The command and its environment.
-	w.check(t, 0, `^\|`+regexp.QuoteMeta(kit.Escape(nasty))+`\|$`, ``,
+	w.check(t, 0, `^\|`+regexp.QuoteMeta(display.Escape(nasty))+`\|$`, ``,
 		"run", "-w", "node01", "--env", "V="+nasty, "--env", "E=", "--", `printf '|%s|%s' "$V" "$E"; test "${E-x}" = ""`)
 	w.check(t, 0, `^\| a,b=c \|\|\|\n`, ``, "run", "-w", "node01", "-e", "V= a,b=c ", "-e", "E=", "--", `echo "|$V||$E|"`)
 	w.check(t, 0, `^/usr/bin\n$`, ``, "run", "-w", "node01", "--workdir", "/usr/bin", "--", "pwd")

@@ -8,6 +8,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/lib/testcheck"
 )
@@ -84,7 +85,7 @@ func TestEmptyValueMessages(t *testing.T) {
 
 		w.stderr.Reset()
 		w.Fail(checkEmptyValues(w.Env, l))
-		if got := kit.FirstLine(w.stderr.String()); got != want {
+		if got := display.FirstLine(w.stderr.String()); got != want {
 			t.Errorf("%s: got %q, want %q", typed, got, want)
 		}
 	}

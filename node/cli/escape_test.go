@@ -5,7 +5,7 @@ import (
 	"path/filepath"
 	"testing"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/display"
 )
 
 // testdata/hostile.in holds output that a compromised host might write.
@@ -14,5 +14,5 @@ func TestHostileOutput(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	golden(t, "hostile.golden", kit.Escape(string(b)))
+	golden(t, "hostile.golden", display.Escape(string(b)))
 }

@@ -7,6 +7,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 )
 
@@ -154,7 +155,7 @@ func splitDescription(text string) (d description) {
 		case "Exit codes":
 			part = &d.exitCodes
 		}
-		*part = kit.JoinSet("\n\n", *part, paragraph)
+		*part = display.JoinSet("\n\n", *part, paragraph)
 	}
 	return d
 }
@@ -193,11 +194,11 @@ func writePairs(w io.Writer, rows [][2]string) {
 func wrapWords(text string, width int) (lines []string) {
 	current := ""
 	for word := range strings.FieldsSeq(text) {
-		if current != "" && kit.TextWidth(current+" "+word) > width {
+		if current != "" && display.TextWidth(current+" "+word) > width {
 			lines = append(lines, current)
 			current = ""
 		}
-		current = kit.JoinSet(" ", current, word)
+		current = display.JoinSet(" ", current, word)
 	}
 	return append(lines, current)
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 )
 
@@ -57,7 +58,7 @@ func TestEveryHelpStartsWithExamples(t *testing.T) {
 
 func checkHelpIsComplete(t *testing.T, c *cli.Command, help string) {
 	t.Helper()
-	name := kit.FirstLine(help)
+	name := display.FirstLine(help)
 	for text := range strings.Lines(c.Description) {
 		if !strings.Contains(help, text) {
 			t.Errorf("%s: lacks %q", name, text)

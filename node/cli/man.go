@@ -11,6 +11,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 )
@@ -47,7 +48,7 @@ Exit codes: 0 success, 1 failure, 64 usage error`,
 			return err
 		}
 
-		fmt.Fprintf(env.Err, "%s in %s\n", kit.Count(len(pages), "page"), dir)
+		fmt.Fprintf(env.Err, "%s in %s\n", display.Count(len(pages), "page"), dir)
 		return nil
 	})
 }

@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/lib/testcheck"
 )
@@ -18,6 +19,6 @@ func TestShortIDOfAnOldCommand(t *testing.T) {
 		ids = append(ids, strings.TrimSpace(w.stdout.String()))
 	}
 
-	w.check(t, kit.ExitDone, ids[0], ``, "command", "show", ids[0][:kit.ShortIDDigits])
+	w.check(t, kit.ExitDone, ids[0], ``, "command", "show", ids[0][:display.ShortIDDigits])
 	w.check(t, kit.ExitFailed, `^$`, `no command has an ID that starts with 00000000`, "command", "show", "00000000")
 }

@@ -1,6 +1,6 @@
 package cli
 
-// A narrow terminal shows short IDs (kit/narrow.go). This file expands those of hosts and
+// A narrow terminal shows short IDs (display/narrow.go). This file expands those of hosts and
 // activations before a command runs, so that voters and stored definitions only see full IDs.
 // Command IDs need no expansion, because run.Find accepts a prefix.
 
@@ -14,13 +14,14 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/operator/access"
 )
 
 var (
-	shortHostID       = kit.OnFirstUse(fmt.Sprintf(`^mi-[0-9a-f]{%d}$`, kit.ShortIDDigits))
-	shortActivationID = kit.OnFirstUse(fmt.Sprintf(`^[0-9a-f]{%d}$`, kit.ShortIDDigits))
+	shortHostID       = kit.OnFirstUse(fmt.Sprintf(`^mi-[0-9a-f]{%d}$`, display.ShortIDDigits))
+	shortActivationID = kit.OnFirstUse(fmt.Sprintf(`^[0-9a-f]{%d}$`, display.ShortIDDigits))
 
 	// setTerm matches a name, pattern, saved target or file between the operators of a node set.
 	setTerm = kit.OnFirstUse(`[^,!&^\s]+`)

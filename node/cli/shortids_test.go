@@ -6,11 +6,12 @@ import (
 	"strings"
 	"testing"
 
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 )
 
 func TestTablesShortenIDsFirst(t *testing.T) {
-	table := kit.NewTable("NAME", "ID", "REACH", "LABELS")
+	table := display.NewTable("NAME", "ID", "REACH", "LABELS")
 	table.Add("web1", "mi-0123456789abcdef0", "direct", "env=prod")
 	written := func(width int) string {
 		var out bytes.Buffer

@@ -6,6 +6,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/spec/nodeset"
 )
@@ -67,7 +68,7 @@ var synonyms = []struct{ typed, meant string }{
 
 func unknownCommand(l *line, below []*cli.Command, word string) error {
 	err := kit.Usagef("%s has no command %q", l.name(), word)
-	if command := commandFor[kit.JoinSet(" ", l.command(), word)]; command != "" {
+	if command := commandFor[display.JoinSet(" ", l.command(), word)]; command != "" {
 		return err.WithHint("did you mean fleet %s?", command)
 	}
 	if name := similarCommand(kit.Names(below), word); name != "" {

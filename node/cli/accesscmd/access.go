@@ -9,6 +9,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/cli/accessterms"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/sending"
 	"fleet/node/fleet"
@@ -93,7 +94,7 @@ func accessCheck(env *kit.Env, c *cli.Context) error {
 			if a.Rule != nil {
 				pairs = append(pairs, "rule", a.Role+": "+accessterms.RuleSummary(a.Rule))
 			}
-			kit.Properties(w, pairs...)
+			display.Properties(w, pairs...)
 		}})
 		if err == nil && !a.Allowed {
 			return kit.ExitError(kit.ExitNotAllowed)

@@ -13,6 +13,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/cli/accessterms"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/sending"
 	"fleet/node/fleet"
@@ -89,7 +90,7 @@ func accessTerms(c *cli.Context) (t approvals.Terms, err error) {
 	case t.Duration == 0:
 		return t, kit.Usagef("--until is required").WithHint("for example --until 2h")
 	case t.Duration < time.Second || t.Duration > entry.MaxLeaseLife:
-		return t, kit.Usagef("invalid --until %s: expected 1s to %s", kit.Opt.Until.Get(c), kit.Short(entry.MaxLeaseLife))
+		return t, kit.Usagef("invalid --until %s: expected 1s to %s", kit.Opt.Until.Get(c), display.Short(entry.MaxLeaseLife))
 	case opt.New.IsSet(c) && (opt.New.Get(c) == "" || opt.New.Get(c) == "-"):
 		return t, kit.Usagef("--new requires a file name: the key is saved before the request is made")
 	}
@@ -144,7 +145,7 @@ func accessRequest(env *kit.Env, c *cli.Context) error {
 	var who fleet.GetCallerIdentityResult
 	err = ops.GetCallerIdentity.Call(c.Context, api, fleet.GetCallerIdentityRequest{}, &who)
 	if err == nil && who.Login != nil {
-		env.Notes([]string{"the lease ends with your login at the latest: on " + kit.Date(who.Until)})
+		env.Notes([]string{"the lease ends with your login at the latest: on " + display.Date(who.Until)})
 	}
 	if sending.Opt.Detach.Get(c) {
 		env.Say("once the request is approved, use the lease with " + flag)
@@ -175,8 +176,8 @@ func accessRequest(env *kit.Env, c *cli.Context) error {
 	}
 
 	return env.Print(c, kit.Result{Value: fleet.CreateLeaseResult{Lease: *l}, Names: []string{string(l.Name)}, Table: func(w io.Writer) {
-		fmt.Fprintln(w, kit.EscapeCell(fmt.Sprintf("lease %s %s, until %s", l.Name, accessterms.HeldText(l.May, l.Roles), kit.Date(l.Until))))
-		fmt.Fprintln(w, kit.EscapeCell("use it with "+flag))
+		fmt.Fprintln(w, display.EscapeCell(fmt.Sprintf("lease %s %s, until %s", l.Name, accessterms.HeldText(l.May, l.Roles), display.Date(l.Until))))
+		fmt.Fprintln(w, display.EscapeCell("use it with "+flag))
 	}})
 }
 
@@ -190,14 +191,14 @@ func accessLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 		return err
 	}
 
-	t := kit.NewTable("ID", "TIME", "REQUEST", "STATUS", "APPROVALS", "LEASE", "REASON")
+	t := display.NewTable("ID", "TIME", "REQUEST", "STATUS", "APPROVALS", "LEASE", "REASON")
 	for i := range all {
 		v := &all[i]
 		reason := ""
 		if v.Approval != nil {
 			reason = visible(v.Approval.Message)
 		}
-		t.Add(kit.ShortRunID(v), kit.Date(v.Due), requestText(v), requestStatus(v, leases), approvalCount(v.Approval), v.Lease, reason)
+		t.Add(display.ShortRunID(v), display.Date(v.Due), requestText(v), requestStatus(v, leases), approvalCount(v.Approval), v.Lease, reason)
 	}
 	return env.Print(c, kit.Result{Value: fleet.DescribeExecutionsResult{Executions: all}, Names: requestIDs(all), Table: t.Write})
 }
@@ -211,7 +212,7 @@ func requestStatus(v *fleet.ExecutionView, leases []fleet.LeaseView) string {
 	i := slices.IndexFunc(leases, func(l fleet.LeaseView) bool { return l.Request == v.ExecutionId })
 	switch {
 	case i >= 0 && leases[i].Status == fleet.LeaseActive:
-		return "Approved, active until " + kit.Date(leases[i].Until)
+		return "Approved, active until " + display.Date(leases[i].Until)
 	case i >= 0:
 		return "Approved, lease " + leases[i].Status
 	case v.Type == fleet.AccessType && v.Status == fleet.ExecutionSuccess: // ended leases are deleted
@@ -230,7 +231,7 @@ func accessWithdraw(env *kit.Env, c *cli.Context, api *client.Client) error {
 
 	v := &r.Execution
 	if v.Role == "" {
-		return fleet.Errorf(fleet.NotFound, "%s is not a request for a role", kit.ShortRunID(v)).WithHint("list yours with: fleet access ls")
+		return fleet.Errorf(fleet.NotFound, "%s is not a request for a role", display.ShortRunID(v)).WithHint("list yours with: fleet access ls")
 	}
 	if refusal := approvals.Refusal(v); refusal != nil {
 		env.Say("nothing to do: " + refusal.Error())
@@ -251,6 +252,6 @@ func accessWithdraw(env *kit.Env, c *cli.Context, api *client.Client) error {
 	if approvals.Approved(v) {
 		return alreadyApproved(v)
 	}
-	env.Say("withdrew request " + kit.ShortRunID(v))
+	env.Say("withdrew request " + display.ShortRunID(v))
 	return nil
 }

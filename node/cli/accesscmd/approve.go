@@ -9,6 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/flagdef"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/sending"
@@ -96,7 +97,7 @@ func approveLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 		env.Notes([]string{"no requests are waiting for approval"})
 	}
 
-	t := kit.NewTable("ID", "REQUESTER", "REQUEST", "APPROVALS", "EXPIRES", "YOU CAN ANSWER", "MESSAGE")
+	t := display.NewTable("ID", "REQUESTER", "REQUEST", "APPROVALS", "EXPIRES", "YOU CAN ANSWER", "MESSAGE")
 	hostName := sending.HostNamer(c, api)
 	for i := range all {
 		v := &all[i]
@@ -110,7 +111,7 @@ func approveLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 			can = "no: " + a.Obstacle
 		}
 		request := requestText(v) + targetText(v, hostName)
-		t.Add(kit.ShortRunID(v), string(a.Requester), request, approvalCount(a), kit.Date(a.Expires), can, visible(a.Message))
+		t.Add(display.ShortRunID(v), string(a.Requester), request, approvalCount(a), display.Date(a.Expires), can, visible(a.Message))
 	}
 	return env.Print(c, kit.Result{Value: fleet.DescribeExecutionsResult{Executions: all}, Names: requestIDs(all), Table: t.Write})
 }
@@ -155,7 +156,7 @@ func waitingChildren(c *cli.Context, api *client.Client) string {
 		return ""
 	}
 	hostName := sending.HostNamer(c, api)
-	return fleet.FewOf(operator.Map(all, func(v fleet.ExecutionView) string { return kit.ShortRunID(&v) + targetText(&v, hostName) }))
+	return fleet.FewOf(operator.Map(all, func(v fleet.ExecutionView) string { return display.ShortRunID(&v) + targetText(&v, hostName) }))
 }
 
 func approvalCount(a *fleet.ApprovalView) string {
@@ -185,7 +186,7 @@ func findRequest(c *cli.Context, api *client.Client) (*approvals.Request, error)
 	}
 
 	v := &r.Execution
-	return nil, fleet.Errorf(fleet.Conflict, "%s has not asked for an approval; its status is %s", kit.ShortRunID(v), v.Status).
+	return nil, fleet.Errorf(fleet.Conflict, "%s has not asked for an approval; its status is %s", display.ShortRunID(v), v.Status).
 		WithHint("list pending requests with: fleet approve")
 }
 
@@ -221,9 +222,9 @@ func approveOne(env *kit.Env, c *cli.Context, api *client.Client) error {
 	case err != nil:
 		return err
 	case already:
-		env.Say(fmt.Sprintf("nothing to do: you have already approved %s; %s", kit.ShortRunID(v), missingText(approvals.Missing(a))))
+		env.Say(fmt.Sprintf("nothing to do: you have already approved %s; %s", display.ShortRunID(v), missingText(approvals.Missing(a))))
 	case !a.Waiting:
-		env.Say(fmt.Sprintf("nothing to do: %s already has all its approvals", kit.ShortRunID(v)))
+		env.Say(fmt.Sprintf("nothing to do: %s already has all its approvals", display.ShortRunID(v)))
 	default:
 		if err := review(env, c, r); err != nil {
 			return err
@@ -239,7 +240,7 @@ func approveOne(env *kit.Env, c *cli.Context, api *client.Client) error {
 // whose digest starts with prefix.
 func checkApprovable(r *approvals.Request, prefix string) error {
 	v := &r.Execution
-	id := kit.ShortRunID(v)
+	id := display.ShortRunID(v)
 	if !v.Approval.Waiting {
 		if approvals.Approved(v) {
 			return nil
@@ -276,7 +277,7 @@ func sendApproval(env *kit.Env, c *cli.Context, api *client.Client, r *approvals
 		r.Execution = after.Execution
 		missing = approvals.Missing(after.Execution.Approval)
 	}
-	env.Say(fmt.Sprintf("approved %s; %s", kit.ShortRunID(&r.Execution), missingText(missing)))
+	env.Say(fmt.Sprintf("approved %s; %s", display.ShortRunID(&r.Execution), missingText(missing)))
 	return nil
 }
 
@@ -293,7 +294,7 @@ func review(env *kit.Env, c *cli.Context, r *approvals.Request) error {
 		writeRequest(env.Out, r)
 	}
 
-	id := kit.ShortRunID(&r.Execution)
+	id := display.ShortRunID(&r.Execution)
 	obstacle := r.Execution.Approval.Obstacle
 	switch {
 	case confirmed: // skip the local check, so that the voters record a denied attempt
@@ -311,7 +312,7 @@ func missingText(missing int) string {
 	if missing == 0 {
 		return "it has all its approvals"
 	}
-	return "it needs " + kit.Count(missing, "more approval")
+	return "it needs " + display.Count(missing, "more approval")
 }
 
 func deny(env *kit.Env, c *cli.Context, api *client.Client) error {
@@ -333,22 +334,22 @@ func deny(env *kit.Env, c *cli.Context, api *client.Client) error {
 	if err := approvals.Deny(c.Context, api, v.ExecutionId, a.Step, opt.Comment.Get(c)); err != nil {
 		return err
 	}
-	env.Say(fmt.Sprintf("denied %s, which had %s approvals", kit.ShortRunID(v), approvalCount(a)))
+	env.Say(fmt.Sprintf("denied %s, which had %s approvals", display.ShortRunID(v), approvalCount(a)))
 	return nil
 }
 
 // alreadyApproved returns the error for denying or withdrawing a request that is already approved.
 func alreadyApproved(v *fleet.ExecutionView) error {
-	late := fleet.Errorf(fleet.Conflict, "request %s is already approved; its status is %s", kit.ShortRunID(v), v.Status)
+	late := fleet.Errorf(fleet.Conflict, "request %s is already approved; its status is %s", display.ShortRunID(v), v.Status)
 	switch {
 	case v.Type == fleet.AccessType:
 		return late.WithHint("revoke its lease with: fleet lease rm %s", v.Lease)
 	case v.Status.Final():
 		return late
 	case v.Type == fleet.RunbookType:
-		return late.WithHint("stop it with: fleet runbook stop %s", kit.ShortRunID(v))
+		return late.WithHint("stop it with: fleet runbook stop %s", display.ShortRunID(v))
 	}
-	return late.WithHint("stop it with: fleet window stop %s", kit.ShortRunID(v))
+	return late.WithHint("stop it with: fleet window stop %s", display.ShortRunID(v))
 }
 
 var requestSource = kit.Source{Key: "requests", Valid: kit.Parses(fleet.ParseCommandID), Ask: requestCompletions}

@@ -12,6 +12,7 @@ import (
 	"time"
 	"unicode"
 
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator"
@@ -35,7 +36,7 @@ func visible(text string) string {
 }
 
 func visibleProperties(w io.Writer, pairs ...string) {
-	kit.Properties(w, operator.Map(pairs, visible)...)
+	display.Properties(w, operator.Map(pairs, visible)...)
 }
 
 // writeQuoted writes each line of a text after a margin. It keeps tabs.
@@ -80,7 +81,7 @@ func writeRequest(w io.Writer, r *approvals.Request) {
 	if r.Subject != nil {
 		writeSubject(w, r.Subject)
 		fmt.Fprintln(w)
-		pairs = []string{"expires", kit.Date(a.Expires), "you cannot answer", a.Obstacle, "digest", r.Digest}
+		pairs = []string{"expires", display.Date(a.Expires), "you cannot answer", a.Obstacle, "digest", r.Digest}
 	} else {
 		visibleProperties(w, "request", v.ExecutionId, "requester", string(a.Requester), "for", requestText(v), "message", a.Message)
 		fmt.Fprintln(w)
@@ -90,7 +91,7 @@ func writeRequest(w io.Writer, r *approvals.Request) {
 	answers := []string{"approvers", approvals.Who(&a.Approvers), "approvals", approvalCount(a)}
 	for _, answer := range a.Answers {
 		label := "denied by"
-		text := fmt.Sprintf("%s at %s", answer.Person, kit.Date(answer.Time))
+		text := fmt.Sprintf("%s at %s", answer.Person, display.Date(answer.Time))
 		if answer.Approved {
 			label = "approved by"
 		}
@@ -161,7 +162,7 @@ func writeSubject(w io.Writer, s *fleet.Subject) {
 		hosts := ""
 		account := command.RunAs
 		if command.HostCount > 0 || command.HostsDigest != "" {
-			hosts = fmt.Sprintf("%s (%s)", command.Hosts, kit.Count(command.HostCount, "host"))
+			hosts = fmt.Sprintf("%s (%s)", command.Hosts, display.Count(command.HostCount, "host"))
 			account = kit.FirstOf(account, "root")
 		}
 		visibleProperties(w,

@@ -12,6 +12,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/cli/accessterms"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/stored"
 	"fleet/node/fleet"
@@ -134,16 +135,16 @@ func leaseCreate(env *kit.Env, c *cli.Context) error {
 	}
 
 	l := made.Lease
-	summary := fmt.Sprintf("lease %s %s, until %s", l.Name, accessterms.HeldText(l.May, l.Roles), kit.Date(l.Until))
+	summary := fmt.Sprintf("lease %s %s, until %s", l.Name, accessterms.HeldText(l.May, l.Roles), display.Date(l.Until))
 	if credential != nil {
 		env.Say(summary)
 		_, err := fmt.Fprintf(env.Out, "%s\n", credential)
 		return err
 	}
 	return env.Print(c, kit.Result{Value: made, Names: []string{string(l.Name)}, Table: func(w io.Writer) {
-		fmt.Fprintln(w, kit.EscapeCell(summary))
+		fmt.Fprintln(w, display.EscapeCell(summary))
 		if path != "" {
-			fmt.Fprintf(w, "credential  %s   use it with --credential or FLEET_CREDENTIAL\n", kit.EscapeCell(path))
+			fmt.Fprintf(w, "credential  %s   use it with --credential or FLEET_CREDENTIAL\n", display.EscapeCell(path))
 		}
 	}})
 }
@@ -160,10 +161,10 @@ func leaseLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 		head = append(head, "PROVIDER", "SUBJECT")
 	}
 
-	t := kit.NewTable(head...)
+	t := display.NewTable(head...)
 	for _, l := range all {
 		row := []string{
-			string(l.Name), l.Status, kit.Date(l.Until), string(l.Parent),
+			string(l.Name), l.Status, display.Date(l.Until), string(l.Parent),
 			strings.Join(l.Roles, " "), accessterms.GrantText(l.May), fmt.Sprintf("%.8s", l.Request),
 		}
 		if showLogins {
@@ -194,10 +195,10 @@ func leaseShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 		pairs = append(pairs,
 			"created by", string(l.Creator),
 			"request", l.Request,
-			"since", kit.Date(l.Created),
-			"until", kit.Date(l.Until),
+			"since", display.Date(l.Created),
+			"until", display.Date(l.Until),
 			"key", l.Key)
-		kit.Properties(w, pairs...)
+		display.Properties(w, pairs...)
 	}})
 }
 

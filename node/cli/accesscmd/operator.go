@@ -11,6 +11,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/cli/accessterms"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -179,16 +180,16 @@ func writeOperators(env *kit.Env, w io.Writer, list []fleet.OperatorView, former
 		head = append(head, "ROLES")
 	}
 
-	t := kit.NewTable(head...)
+	t := display.NewTable(head...)
 	for _, o := range list {
-		row := []string{string(o.Name), accessterms.GrantText(o.May), kit.Date(o.Created)}
+		row := []string{string(o.Name), accessterms.GrantText(o.May), display.Date(o.Created)}
 		switch {
 		case former:
-			row = append(row, kit.Date(o.Ended))
+			row = append(row, display.Date(o.Ended))
 		case ends && o.Until != 0 && o.Until.Nanos() <= env.Now().UnixNano():
-			row = append(row, "ended "+kit.Date(o.Until))
+			row = append(row, "ended "+display.Date(o.Until))
 		case ends:
-			row = append(row, kit.Date(o.Until))
+			row = append(row, display.Date(o.Until))
 		}
 
 		key := strings.Join(o.Keys, " ")
@@ -306,14 +307,14 @@ func printPermissions(env *kit.Env, c *cli.Context, made *fleet.CreateOperatorRe
 	return env.Print(c, kit.Result{Value: made, Names: []string{string(o.Name)}, Table: func(w io.Writer) {
 		end := ""
 		if o.Until != 0 {
-			end = ", until " + kit.Date(o.Until)
+			end = ", until " + display.Date(o.Until)
 		}
 		if o.Service {
 			fmt.Fprint(w, "service account ")
 		}
-		fmt.Fprintf(w, "%s %s%s\n", kit.EscapeCell(string(o.Name)), kit.EscapeCell(accessterms.HeldText(o.May, o.Roles)), end)
+		fmt.Fprintf(w, "%s %s%s\n", display.EscapeCell(string(o.Name)), display.EscapeCell(accessterms.HeldText(o.May, o.Roles)), end)
 		if path != "" {
-			fmt.Fprintf(w, "credential  %s   carry it to the other machine: fleet login --key-file FILE\n", kit.EscapeCell(path))
+			fmt.Fprintf(w, "credential  %s   carry it to the other machine: fleet login --key-file FILE\n", display.EscapeCell(path))
 		}
 	}})
 }
@@ -356,7 +357,7 @@ func operatorPut(env *kit.Env, c *cli.Context) error {
 		if len(req.Roles) > 0 {
 			what = "the roles of %s replace: %s\n"
 		}
-		fmt.Fprintf(env.Err, what, kit.EscapeCell(string(name)), kit.EscapeCell(accessterms.GrantText(revoked)))
+		fmt.Fprintf(env.Err, what, display.EscapeCell(string(name)), display.EscapeCell(accessterms.GrantText(revoked)))
 	}
 	return printPermissions(env, c, made, "")
 }
@@ -446,7 +447,7 @@ func printDependents(env *kit.Env, c *cli.Context, api *client.Client, names []f
 	others := otherEffects(env, c, api, names, all)
 	defer env.WarningLines(standing.SideEffects(others))
 
-	t := kit.NewTable("OPERATOR", "TYPE", "NAME", "ACTION")
+	t := display.NewTable("OPERATOR", "TYPE", "NAME", "ACTION")
 	for _, d := range all {
 		t.Add(string(d.Operator), d.Type, d.Name, d.Remedy)
 	}

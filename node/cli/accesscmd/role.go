@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/stored"
 	"fleet/node/fleet"
@@ -72,7 +73,7 @@ func roleLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 	names := operator.Map(all, func(r *access.Role) string { return r.Name })
 	return env.Print(c, kit.Result{Value: map[string]any{"Roles": all}, Names: names, Table: func(w io.Writer) {
 		holders, err := access.RoleHolders(c.Context, api)
-		t := kit.NewTable("NAME", "VERSION", "HOLDERS", "OPERATIONS", "APPROVERS", "DESCRIPTION")
+		t := display.NewTable("NAME", "VERSION", "HOLDERS", "OPERATIONS", "APPROVERS", "DESCRIPTION")
 		for _, role := range all {
 			var operations []string
 			for _, r := range role.Rules {
@@ -86,7 +87,7 @@ func roleLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 				held = "unknown"
 			}
 			t.Add(role.Name, roleVersion(role), held, strings.Join(operations, ","),
-				approversText(role.Approvers), kit.FirstLine(role.Description))
+				approversText(role.Approvers), display.FirstLine(role.Description))
 		}
 		t.Write(w)
 	}})
@@ -105,7 +106,7 @@ func roleShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 		return err
 	}
 	return env.Print(c, kit.Result{Value: role, Names: []string{role.Name}, Table: func(w io.Writer) {
-		kit.Properties(w, "name", role.Name, "version", roleVersion(role), "description", role.Description)
+		display.Properties(w, "name", role.Name, "version", roleVersion(role), "description", role.Description)
 		describeRole(c, api, w, role.Name, &role.AccessRole)
 	}})
 }
@@ -129,19 +130,19 @@ func describeRole(c *cli.Context, api *client.Client, w io.Writer, name string, 
 		matches := "number unknown"
 		excluded := ""
 		if err == nil {
-			matches = kit.Count(reaches[i].Hosts, "host") + visible
+			matches = display.Count(reaches[i].Hosts, "host") + visible
 			excluded = nodeset.Fold(reaches[i].ExcludedVoters)
 		}
 		fmt.Fprintln(w)
-		kit.Properties(w, rulePairs(i, &role.Rules[i], " ("+matches+")", excluded)...)
+		display.Properties(w, rulePairs(i, &role.Rules[i], " ("+matches+")", excluded)...)
 	}
 
 	fmt.Fprintln(w)
-	kit.Properties(w, append([]string{"approvers", approversText(role.Approvers)}, termPairs(role.RoleTerms)...)...)
+	display.Properties(w, append([]string{"approvers", approversText(role.Approvers)}, termPairs(role.RoleTerms)...)...)
 	if holders, err := access.RoleHolders(c.Context, api); err != nil {
-		kit.Properties(w, "held by", "unknown: "+err.Error())
+		display.Properties(w, "held by", "unknown: "+err.Error())
 	} else {
-		kit.Properties(w, "held by", kit.FirstOf(strings.Join(holders[name], ", "), "nobody"+visible))
+		display.Properties(w, "held by", kit.FirstOf(strings.Join(holders[name], ", "), "nobody"+visible))
 	}
 }
 
@@ -178,7 +179,7 @@ func rulePairs(i int, r *fleet.AccessRule, matches, excluded string) []string {
 }
 
 func ruleHosts(r *fleet.AccessRule) string {
-	text := kit.FirstOf(kit.LabelText(r.Labels), "all")
+	text := kit.FirstOf(display.LabelText(r.Labels), "all")
 	if r.Voters || len(r.Labels) == 0 {
 		text += ", including voters"
 	}

@@ -6,6 +6,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator"
@@ -69,10 +70,10 @@ func accessWho(env *kit.Env, c *cli.Context) error {
 			return kit.WriteRows(env.Out, access.WhoRecords(all))
 		}
 
-		t := kit.NewTable("HOST", "WHO", "KIND", "ACCOUNT", "ALLOWS", "UNTIL", "HOW")
+		t := display.NewTable("HOST", "WHO", "KIND", "ACCOUNT", "ALLOWS", "UNTIL", "HOW")
 		for i := range all {
 			a := &all[i]
-			t.Add(a.Host, a.Who, a.Kind, access.AccountsText(a), a.Allows, kit.Date(a.Until), a.How)
+			t.Add(a.Host, a.Who, a.Kind, access.AccountsText(a), a.Allows, display.Date(a.Until), a.How)
 		}
 		names := operator.Map(all, func(a fleet.HostAccess) string { return a.Who })
 		names = slices.Compact(slices.Sorted(slices.Values(names)))

@@ -10,6 +10,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/display"
 	"fleet/node/cli/flagdef"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
@@ -121,7 +122,7 @@ func HeldText(may, roles []string) string {
 func RuleSummary(r *fleet.AccessRule) string {
 	var labels, documents []string
 	if len(r.Labels) > 0 {
-		labels = append(labels, kit.LabelText(r.Labels))
+		labels = append(labels, display.LabelText(r.Labels))
 	}
 	if r.Voters {
 		labels = append(labels, "(including voters)")

@@ -12,6 +12,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/flagdef"
 	"fleet/node/cli/kit"
 	"fleet/node/feature/patch"
@@ -127,7 +128,7 @@ func bundleRequest(env *kit.Env, c *cli.Context, api *client.Client) error {
 		return err
 	}
 
-	env.Say("the request describes " + kit.Count(request.Hosts, "host") + ", and names these repositories:")
+	env.Say("the request describes " + display.Count(request.Hosts, "host") + ", and names these repositories:")
 	seen := map[string]bool{}
 	for _, s := range request.Systems {
 		for _, url := range s.URLs() {
@@ -213,7 +214,7 @@ func writeSummary(w io.Writer, dir string, s bundles.Summary) {
 	if len(s.Extras) > 0 {
 		pairs = append(pairs, "other files", fmt.Sprintf("%d; get them with: fleet bundle extract", len(s.Extras)))
 	}
-	kit.Properties(w, pairs...)
+	display.Properties(w, pairs...)
 }
 
 // maxNew is how many new packages an import lists, unless it is a dry run.
@@ -292,7 +293,7 @@ func importSnapshot(env *kit.Env, c *cli.Context, api *client.Client, o snapshot
 				fmt.Fprintf(w, "  and %d more; see: fleet snapshot show %s --packages\n", len(im.New)-i, im.Name)
 				break
 			}
-			fmt.Fprintln(w, "  "+kit.EscapeCell(line))
+			fmt.Fprintln(w, "  "+display.EscapeCell(line))
 		}
 
 		switch {
@@ -326,7 +327,7 @@ func importAdvisories(env *kit.Env, c *cli.Context, api *client.Client, f *bundl
 func writeAdvisories(w io.Writer, releases []*cves.Data) {
 	for _, d := range releases {
 		newest := d.Newest.UTC().Format(time.DateOnly)
-		fmt.Fprintf(w, "advisories for %s %s: %s until %s\n", d.Release, d.Result, kit.Count(d.Records, "record"), newest)
+		fmt.Fprintf(w, "advisories for %s %s: %s until %s\n", d.Release, d.Result, display.Count(d.Records, "record"), newest)
 	}
 }
 
@@ -337,7 +338,7 @@ func bundleExtract(env *kit.Env, c *cli.Context, api *client.Client) error {
 	}
 	paths, err := f.Extract(filepath.Clean(c.Args().Get(1)))
 	for _, path := range paths {
-		fmt.Fprintln(env.Out, kit.EscapeCell(path))
+		fmt.Fprintln(env.Out, display.EscapeCell(path))
 	}
 	return err
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/flagdef"
 	"fleet/node/cli/kit"
 	"fleet/node/feature/patch"
@@ -190,4 +191,4 @@ func exitFor(request *snapshots.Collected) error {
 	return nil
 }
 
-func size(bytes int64) string { return kit.Size(uint64(bytes)) }
+func size(bytes int64) string { return display.Size(uint64(bytes)) }

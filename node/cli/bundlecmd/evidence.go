@@ -12,6 +12,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator"
@@ -75,7 +76,7 @@ func bundleEvidence(env *kit.Env, c *cli.Context, api *client.Client) (err error
 		return err
 	}
 	warn(env, notes)
-	_, err = fmt.Fprintln(env.Out, kit.EscapeCell(f.Dir))
+	_, err = fmt.Fprintln(env.Out, display.EscapeCell(f.Dir))
 	return err
 }
 
@@ -106,7 +107,7 @@ func bundleVerify(env *kit.Env, c *cli.Context) error {
 		if err != nil {
 			return err
 		}
-		fmt.Fprintf(env.Out, "%s: intact bundle of %s\n", kit.EscapeCell(f.Dir), f.Created.Format(time.RFC3339))
+		fmt.Fprintf(env.Out, "%s: intact bundle of %s\n", display.EscapeCell(f.Dir), f.Created.Format(time.RFC3339))
 	} else if fleet.KindOf(err) != fleet.NotFound || len(evidence) == 0 {
 		return err
 	}
@@ -118,7 +119,7 @@ func bundleVerify(env *kit.Env, c *cli.Context) error {
 		}
 		warn(env, room.Notes)
 		line := fmt.Sprintf("%s: intact evidence of %s, %s", dir, room.Name, room.Collected.Format(time.RFC3339))
-		fmt.Fprintln(env.Out, kit.EscapeCell(line))
+		fmt.Fprintln(env.Out, display.EscapeCell(line))
 	}
 	return nil
 }
@@ -195,8 +196,8 @@ func reportRows(rooms []*bundles.Room) [][]string {
 }
 
 func reportTables(w io.Writer, rooms []*bundles.Room) {
-	sums := kit.NewTable("ROOM", "COLLECTED", "HOSTS", "COMPLIANT", "NON-COMPLIANT", "UNKNOWN", "OLDEST SNAPSHOT", "CHANGES", "AUDIT LINES")
-	hosts := kit.NewTable("ROOM", "HOST", "STATUS", "FINDINGS")
+	sums := display.NewTable("ROOM", "COLLECTED", "HOSTS", "COMPLIANT", "NON-COMPLIANT", "UNKNOWN", "OLDEST SNAPSHOT", "CHANGES", "AUDIT LINES")
+	hosts := display.NewTable("ROOM", "HOST", "STATUS", "FINDINGS")
 	for _, r := range rooms {
 		oldest := ""
 		for _, h := range r.Hosts {
@@ -216,7 +217,7 @@ func reportTables(w io.Writer, rooms []*bundles.Room) {
 				if h.Missing > 0 {
 					missing = fmt.Sprint(h.Missing, " missing")
 				}
-				findings = append(findings, "patches: "+kit.JoinSet("; ", missing, h.Reason))
+				findings = append(findings, "patches: "+display.JoinSet("; ", missing, h.Reason))
 			}
 			for _, rule := range h.Broken {
 				findings = append(findings, "violates "+rule)
@@ -234,5 +235,5 @@ func reportTables(w io.Writer, rooms []*bundles.Room) {
 	}
 
 	sums.Write(w)
-	kit.WriteTables(w, hosts)
+	display.WriteTables(w, hosts)
 }

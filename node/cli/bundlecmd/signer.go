@@ -7,6 +7,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/stored"
 	"fleet/node/fleet"
@@ -86,10 +87,10 @@ func signerLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 
 	value := fleet.DescribeDefinitionsResult{Definitions: all}
 	return env.Print(c, kit.Result{Value: value, Names: definitions.Names(all), Table: func(w io.Writer) {
-		t := kit.NewTable("NAME", "KEY", "CHANGED", "BY")
+		t := display.NewTable("NAME", "KEY", "CHANGED", "BY")
 		for i := range all {
 			if s, err := snapshot.ParseSigner(all[i].Bytes()); err == nil {
-				t.Add(all[i].Name, s.Key, kit.Date(all[i].Modified), string(all[i].Operator))
+				t.Add(all[i].Name, s.Key, display.Date(all[i].Modified), string(all[i].Operator))
 			}
 		}
 		t.Write(w)

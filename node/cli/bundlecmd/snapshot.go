@@ -12,6 +12,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/flagdef"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/stored"
@@ -114,7 +115,7 @@ func listNamesAndLabels(ctx context.Context, api *client.Client) (values []strin
 
 func snapshotAge(env *kit.Env, v *snapshots.View) string {
 	days := int(env.Now().Sub(v.Time()).Hours() / 24)
-	text := kit.Count(max(0, days), "day")
+	text := display.Count(max(0, days), "day")
 	if env.Now().After(v.Expires()) {
 		text += ", too old"
 	}
@@ -129,7 +130,7 @@ func snapshotLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 
 	names := operator.Map(all, func(v *snapshots.View) string { return v.Name })
 	return env.Print(c, kit.Result{Value: map[string]any{"Snapshots": all}, Names: names, Table: func(w io.Writer) {
-		t := kit.NewTable("NAME", "LABELS", "CREATED", "AGE", "SIZE", "COPIES")
+		t := display.NewTable("NAME", "LABELS", "CREATED", "AGE", "SIZE", "COPIES")
 		for _, v := range all {
 			copies := fmt.Sprintf("%d of %d", len(v.Complete()), len(v.Copies))
 			t.Add(v.Name, strings.Join(v.Labels, " "), v.Time().Format(time.DateOnly), snapshotAge(env, v), size(v.Size), copies)
@@ -152,22 +153,22 @@ func snapshotShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 	}
 
 	return env.Print(c, kit.Result{Value: v, Names: []string{v.Name}, Table: func(w io.Writer) {
-		kit.Properties(w,
+		display.Properties(w,
 			"name", v.Name,
 			"labels", strings.Join(v.Labels, " "),
 			"created", v.Created,
 			"age", snapshotAge(env, v),
-			"max age", kit.Count(v.MaxAgeDays, "day"),
+			"max age", display.Count(v.MaxAgeDays, "day"),
 			"size", size(v.Size),
 			"origin", v.Origin,
 			"left out", strings.Join(v.Skip, " "),
 			"by", string(v.By))
 
-		t := kit.NewTable("STORE", "COPY")
+		t := display.NewTable("STORE", "COPY")
 		for _, one := range v.Copies {
 			t.Add(one.Name, cmp.Or(one.Problem, "complete"))
 		}
-		kit.WriteTables(w, t)
+		display.WriteTables(w, t)
 	}})
 }
 
@@ -184,7 +185,7 @@ func printPackages(env *kit.Env, c *cli.Context, api *client.Client, v *snapshot
 		Size    int64  `json:"Size"`
 	}
 	rows := []row{}
-	t := kit.NewTable("PACKAGE", "VERSION", "SIZE")
+	t := display.NewTable("PACKAGE", "VERSION", "SIZE")
 	for _, file := range m.Files {
 		if line, ok := strings.CutPrefix(file.Name, patch.PackagePrefix); ok {
 			name, version, _ := strings.Cut(line, " ")
@@ -248,7 +249,7 @@ func storedText(s *snapshots.Storing, what string) string {
 	hosts := operator.Map(s.Copies, func(c snapshots.Copy) string { return c.Name })
 	text := fmt.Sprintf("snapshot %s %s: %s on %s, usable until %s",
 		s.Name, what, size(s.Size), nodeset.Fold(hosts), s.Expires().Format(time.DateOnly))
-	return kit.EscapeCell(text)
+	return display.EscapeCell(text)
 }
 
 func printStored(env *kit.Env, c *cli.Context, s *snapshots.Storing, what string) error {

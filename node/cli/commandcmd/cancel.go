@@ -13,6 +13,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/sending"
 	"fleet/node/fleet"
@@ -131,7 +132,7 @@ func writeStates(env *kit.Env, w io.Writer, d *run.Detail) {
 	type outcome struct{ state, why string }
 	hosts := map[outcome][]string{}
 	for _, i := range d.CommandInvocations {
-		f := outcome{kit.StatusText(i.Status, i.StatusDetails), i.TraceOutput}
+		f := outcome{display.StatusText(i.Status, i.StatusDetails), i.TraceOutput}
 		hosts[f] = append(hosts[f], kit.FirstOf(i.InstanceName, i.InstanceId))
 	}
 
@@ -143,7 +144,7 @@ func writeStates(env *kit.Env, w io.Writer, d *run.Detail) {
 		)
 	})
 
-	t := kit.NewTable("STATUS", "HOSTS", "NAMES", "WHY")
+	t := display.NewTable("STATUS", "HOSTS", "NAMES", "WHY")
 	for _, f := range outcomes {
 		t.Add(f.state, strconv.Itoa(len(hosts[f])), nodeset.Fold(hosts[f]), env.ReasonText(f.why))
 	}

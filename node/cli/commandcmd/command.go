@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/sending"
 	"fleet/node/fleet"
@@ -160,18 +161,18 @@ func commandLs(env *kit.Env, c *cli.Context) error {
 	}
 
 	ids := operator.Map(all.Commands, func(cmd ssm.Command) string { return cmd.CommandId })
-	t := kit.NewTable("COMMAND", "REQUESTED", "BY", "STATUS", "DONE", "ERRORS", "WHAT", "COMMENT", "PERSON")
+	t := display.NewTable("COMMAND", "REQUESTED", "BY", "STATUS", "DONE", "ERRORS", "WHAT", "COMMENT", "PERSON")
 	for _, cmd := range all.Commands {
 		t.Add(
 			cmd.CommandId,
-			kit.Date(fleet.Instant(cmd.RequestedDateTime)),
+			display.Date(fleet.Instant(cmd.RequestedDateTime)),
 			cmd.Operator,
-			kit.StatusText(cmd.Status, cmd.StatusDetails),
+			display.StatusText(cmd.Status, cmd.StatusDetails),
 			fmt.Sprintf("%d/%d", cmd.CompletedCount, cmd.TargetCount),
 			strconv.Itoa(cmd.ErrorCount),
-			kit.Cut(run.Summary(cmd), 60),
+			display.Cut(run.Summary(cmd), 60),
 			cmd.Comment,
-			kit.PersonCell(cmd.Person, cmd.Operator),
+			display.PersonCell(cmd.Person, cmd.Operator),
 		)
 	}
 	t.DropEmpty(1)
@@ -184,7 +185,7 @@ func commandLs(env *kit.Env, c *cli.Context) error {
 
 	err = env.Print(c, kit.Result{Value: all, Names: ids, Table: t.Write})
 	if hidden > 0 {
-		env.Notes([]string{kit.Count(hidden, "row") + " of sessions and internal file transfers not shown; use --all to include them"})
+		env.Notes([]string{display.Count(hidden, "row") + " of sessions and internal file transfers not shown; use --all to include them"})
 	}
 	if hidden == run.MaxHidden {
 		env.Notes([]string{"older commands were not searched; narrow the list with --until, --operator or --document"})
@@ -219,7 +220,7 @@ func commandShow(env *kit.Env, c *cli.Context) error {
 		}
 		d.Keep(nodes)
 		if len(d.CommandInvocations) == 0 {
-			fmt.Fprintf(env.Err, "the command was not sent to %s\n", kit.EscapeCell(strings.Join(sets, ",")))
+			fmt.Fprintf(env.Err, "the command was not sent to %s\n", display.EscapeCell(strings.Join(sets, ",")))
 		}
 	}
 
@@ -232,19 +233,19 @@ func commandText(env *kit.Env, w io.Writer, d *run.Detail) {
 		"%d, %d done, %d with errors, %d not heard of in time",
 		"%d, %d done, %d with errors, %d not delivered in time",
 	)
-	kit.Properties(w,
+	display.Properties(w,
 		"command", cmd.CommandId,
 		"document", cmd.DocumentName+" "+cmd.DocumentVersion,
 		"what", run.Summary(cmd),
 		"comment", cmd.Comment,
-		"requested", kit.Date(fleet.Instant(cmd.RequestedDateTime)),
+		"requested", display.Date(fleet.Instant(cmd.RequestedDateTime)),
 		"by", cmd.Operator,
 		"as user", cmd.RunAs,
-		"status", kit.StatusText(cmd.Status, cmd.StatusDetails),
+		"status", display.StatusText(cmd.Status, cmd.StatusDetails),
 		"cancelled by", strings.Join(cmd.CancelledBy, " "),
 		"targets", fmt.Sprintf(countsFormat, cmd.TargetCount, cmd.CompletedCount, cmd.ErrorCount, cmd.DeliveryTimedOutCount),
 		"pace", sending.RateControlText(cmd.MaxConcurrency, cmd.MaxErrors, cmd.TargetCount),
-		"expires", kit.Date(fleet.Instant(cmd.ExpiresAfter)),
+		"expires", display.Date(fleet.Instant(cmd.ExpiresAfter)),
 		"person", cmd.Person,
 	)
 	fmt.Fprintln(w)
@@ -252,9 +253,9 @@ func commandText(env *kit.Env, w io.Writer, d *run.Detail) {
 	slices.SortFunc(d.CommandInvocations, func(a, b ssm.CommandInvocation) int {
 		return nodeset.Compare(a.InstanceName, b.InstanceName)
 	})
-	t := kit.NewTable("NAME", "ID", "STATUS", "WHY")
+	t := display.NewTable("NAME", "ID", "STATUS", "WHY")
 	for _, i := range d.CommandInvocations {
-		t.Add(i.InstanceName, i.InstanceId, kit.StatusText(i.Status, i.StatusDetails), env.ReasonText(i.TraceOutput))
+		t.Add(i.InstanceName, i.InstanceId, display.StatusText(i.Status, i.StatusDetails), env.ReasonText(i.TraceOutput))
 	}
 	t.Write(w)
 

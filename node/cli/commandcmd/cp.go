@@ -12,6 +12,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/flagdef"
 	"fleet/node/cli/kit"
 	"fleet/node/document"
@@ -209,7 +210,7 @@ func readCopyPaths(c *cli.Context, o *copying.Options) error {
 
 	o.Sources = paths[:last]
 	o.Destination = paths[last]
-	o.Comment = cmp.Or(opt.Comment.Get(c), fmt.Sprintf("cp %.97s", kit.EscapeCell(strings.Join(args, " "))))
+	o.Comment = cmp.Or(opt.Comment.Get(c), fmt.Sprintf("cp %.97s", display.EscapeCell(strings.Join(args, " "))))
 
 	switch {
 	case len(slices.Compact(sets)) > 1:

@@ -13,6 +13,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/lib/sleep"
 	"fleet/node/operator/copying"
@@ -44,13 +45,13 @@ func showCopyProgress(env *kit.Env, c *cli.Context, job *copying.Copy) (stop fun
 			}
 
 			if p.Total > 0 {
-				line += fmt.Sprintf("  %d%% of %s", p.Present*100/p.Total, kit.Size(uint64(p.Total)))
+				line += fmt.Sprintf("  %d%% of %s", p.Present*100/p.Total, display.Size(uint64(p.Total)))
 				recent = append(recent[max(0, len(recent)-samples):], p.Present)
 
 				rate := float64(p.Present-recent[0]) / every.Seconds() / float64(len(recent)-1)
 				if rate > 0 && len(recent) > samples/3 {
 					left := time.Duration(float64(p.Total-p.Present)/rate) * time.Second
-					line += fmt.Sprintf("  %s/s  %s left", kit.Size(uint64(rate)), left)
+					line += fmt.Sprintf("  %s/s  %s left", display.Size(uint64(rate)), left)
 				}
 			}
 			fmt.Fprint(env.Err, clearLine+line)
@@ -80,14 +81,14 @@ func printCopy(env *kit.Env, c *cli.Context, job *copying.Copy, r *copying.Resul
 		if h.Status != copying.Failed {
 			names = append(names, h.Name)
 		} else if kit.Opt.Output.Get(c) == kit.FormName {
-			fmt.Fprintf(env.Err, "%s: %s\n", kit.EscapeCell(h.Name), kit.EscapeCell(outcome))
+			fmt.Fprintf(env.Err, "%s: %s\n", display.EscapeCell(h.Name), display.EscapeCell(outcome))
 		}
 
 		if len(h.Unreachable) > 0 {
 			isolated = append(isolated, h.Name)
 		}
 		if h.Reason != "" || !quiet {
-			outcome = kit.EscapeCell(outcome) + listChanges(h, job.DryRun)
+			outcome = display.EscapeCell(outcome) + listChanges(h, job.DryRun)
 			outcomes[outcome] = append(outcomes[outcome], h.Name)
 		}
 		for _, peer := range h.Corrupt {
@@ -103,12 +104,12 @@ func printCopy(env *kit.Env, c *cli.Context, job *copying.Copy, r *copying.Resul
 	}
 	for _, peer := range slices.Sorted(maps.Keys(rejected)) {
 		fmt.Fprintf(env.Err, "%s %s had altered data, which %s rejected; check that host\n",
-			env.Paint(env.ErrTTY, kit.Red, "warning:"), kit.EscapeCell(peer), kit.EscapeCell(nodeset.Fold(rejected[peer])))
+			env.Paint(env.ErrTTY, kit.Red, "warning:"), display.EscapeCell(peer), display.EscapeCell(nodeset.Fold(rejected[peer])))
 	}
 
 	err := env.Print(c, kit.Result{Value: r, Names: names, Table: func(w io.Writer) {
 		for _, outcome := range slices.Sorted(maps.Keys(outcomes)) {
-			fmt.Fprintf(w, "%s: %s\n", kit.EscapeCell(nodeset.Fold(outcomes[outcome])), outcome)
+			fmt.Fprintf(w, "%s: %s\n", display.EscapeCell(nodeset.Fold(outcomes[outcome])), outcome)
 		}
 		if quiet {
 			return
@@ -121,13 +122,13 @@ func printCopy(env *kit.Env, c *cli.Context, job *copying.Copy, r *copying.Resul
 			return
 		}
 
-		traffic := "sent " + kit.Size(uint64(r.Sent))
+		traffic := "sent " + display.Size(uint64(r.Sent))
 		if job.Collect {
-			traffic = "received " + kit.Size(uint64(received))
+			traffic = "received " + display.Size(uint64(received))
 		}
 		fmt.Fprintf(env.Err, "hosts: %d copied, %d unchanged, %d failed; %s, %s; %s in %s\n",
 			statuses[copying.Copied], statuses[copying.Unchanged], statuses[copying.Failed],
-			kit.Count(r.Files, "file"), kit.Size(uint64(r.Size)), traffic, kit.Short(took))
+			display.Count(r.Files, "file"), display.Size(uint64(r.Size)), traffic, display.Short(took))
 	}})
 	if err == nil && statuses[copying.Failed] > 0 {
 		return kit.ExitError(kit.ExitSome)
@@ -156,7 +157,7 @@ func showSavedPaths(env *kit.Env, destination string, hosts []*copying.Host) {
 func listChanges(h *copying.Host, dryRun bool) string {
 	var b strings.Builder
 	for _, change := range h.Changes {
-		b.WriteString("\n  " + kit.EscapeCell(change))
+		b.WriteString("\n  " + display.EscapeCell(change))
 	}
 
 	total := h.Deleted
@@ -164,7 +165,7 @@ func listChanges(h *copying.Host, dryRun bool) string {
 		total = h.Changed
 	}
 	if more := total - len(h.Changes); more > 0 {
-		fmt.Fprintf(&b, "\n  and %d more (%s in total); see: fleet command output last HOST", more, kit.Count(h.Deleted, "deletion"))
+		fmt.Fprintf(&b, "\n  and %d more (%s in total); see: fleet command output last HOST", more, display.Count(h.Deleted, "deletion"))
 	}
 	return b.String()
 }

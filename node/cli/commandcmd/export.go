@@ -11,6 +11,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/sending"
 	"fleet/node/fleet"
@@ -105,7 +106,7 @@ func export(env *kit.Env, c *cli.Context) error {
 	}
 
 	if path != "-" {
-		fmt.Fprintf(env.Err, "%s: %s of %d\n", path, kit.Count(len(answers.Final), "host"), answers.Counts.TargetCount)
+		fmt.Fprintf(env.Err, "%s: %s of %d\n", path, display.Count(len(answers.Final), "host"), answers.Counts.TargetCount)
 	}
 	if x.Incomplete {
 		return kit.ExitError(kit.ExitSome)

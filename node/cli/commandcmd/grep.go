@@ -8,6 +8,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/sending"
 	"fleet/node/fleet"
@@ -130,7 +131,7 @@ func search(env *kit.Env, c *cli.Context, api *client.Client, ids []fleet.Comman
 				return nil
 			}
 			printedBinary = printedBinary || sending.IsBinary(m.Text)
-			_, err := fmt.Fprintf(env.Out, "%s%s%d:%s\n", head, sending.StreamMarks[m.Stream], m.Line, kit.Escape(m.Text))
+			_, err := fmt.Fprintf(env.Out, "%s%s%d:%s\n", head, sending.StreamMarks[m.Stream], m.Line, display.Escape(m.Text))
 			return err
 		}
 	}
@@ -143,12 +144,12 @@ func search(env *kit.Env, c *cli.Context, api *client.Client, ids []fleet.Comman
 			return err
 		}
 		if missing := a.Counts.TargetCount - len(a.Final); missing > 0 {
-			fmt.Fprintf(env.Err, "%s: %s with no result yet\n", id, kit.Count(missing, "host"))
+			fmt.Fprintf(env.Err, "%s: %s with no result yet\n", id, display.Count(missing, "host"))
 		}
 
 		labels := a.Labels()
 		for _, i := range a.Sorted() {
-			name := kit.EscapeCell(labels[i.InstanceId])
+			name := display.EscapeCell(labels[i.InstanceId])
 			head = name
 			if len(ids) > 1 {
 				head = string(id)[:8] + " " + name
@@ -156,7 +157,7 @@ func search(env *kit.Env, c *cli.Context, api *client.Client, ids []fleet.Comman
 
 			n, err := s.Host(c.Context, api, id, i, func(err error) {
 				incomplete = true
-				fmt.Fprintf(env.Err, "%s: not searched: %s\n", name, kit.EscapeCell(err.Error()))
+				fmt.Fprintf(env.Err, "%s: not searched: %s\n", name, display.EscapeCell(err.Error()))
 			})
 			switch {
 			case err != nil:

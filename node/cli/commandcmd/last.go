@@ -6,6 +6,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator/run"
@@ -30,8 +31,8 @@ func findCommand(env *kit.Env, c *cli.Context, api *client.Client, text string) 
 
 // commandLine identifies a command in a message. The caller must escape it.
 func commandLine(env *kit.Env, cmd ssm.Command) string {
-	age := kit.Ago(env.Now(), fleet.Instant(cmd.RequestedDateTime))
-	return fmt.Sprintf("%.8s (%s, %s, %s): %s", cmd.CommandId, cmd.Status, kit.Count(cmd.TargetCount, "host"), age, kit.Cut(run.Summary(cmd), 60))
+	age := display.Ago(env.Now(), fleet.Instant(cmd.RequestedDateTime))
+	return fmt.Sprintf("%.8s (%s, %s, %s): %s", cmd.CommandId, cmd.Status, display.Count(cmd.TargetCount, "host"), age, display.Cut(run.Summary(cmd), 60))
 }
 
 // maxRunningShown is how many unfinished commands are suggested for cancellation.

@@ -11,6 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/sending"
 	"fleet/node/fleet"
@@ -97,7 +98,7 @@ func (p *outputPrinter) printSets(c *cli.Context, sets []string) error {
 func (p *outputPrinter) printHost(ctx context.Context, n *fleet.NodeView) error {
 	req := p.request
 	req.InstanceId = n.InstanceId
-	name := kit.EscapeCell(kit.FirstOf(n.Name, string(n.InstanceId)))
+	name := display.EscapeCell(kit.FirstOf(n.Name, string(n.InstanceId)))
 
 	// Any byte can show that the output is binary, so read all of it first.
 	var output strings.Builder
@@ -108,7 +109,7 @@ func (p *outputPrinter) printHost(ctx context.Context, n *fleet.NodeView) error 
 	}
 
 	if kept < total {
-		fmt.Fprintf(p.env.Err, "%s: output truncated: stored %s of %s\n", name, kit.Size(kept), kit.Size(total))
+		fmt.Fprintf(p.env.Err, "%s: output truncated: stored %s of %s\n", name, display.Size(kept), display.Size(total))
 		if end, err := run.EndOf(ctx, p.api, req); err == nil { // the exit code already reports missing output
 			sending.ShowEnd(p.env.Err, name, req.Stream, end)
 		}

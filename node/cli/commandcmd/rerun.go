@@ -6,6 +6,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/sending"
 	"fleet/node/identity"
@@ -85,8 +86,8 @@ func rerun(env *kit.Env, c *cli.Context) error {
 	}
 
 	if !kit.Opt.DryRun.Get(c) {
-		names := kit.EscapeCell(kit.FoldViews(command.Nodes))
-		summary := kit.EscapeCell(kit.Cut(run.Summary(d.Command), 100))
+		names := display.EscapeCell(kit.FoldViews(command.Nodes))
+		summary := display.EscapeCell(display.Cut(run.Summary(d.Command), 100))
 		fmt.Fprintf(env.Err, "rerunning on %s (%d): %s\n", names, len(command.Nodes), summary)
 	}
 	return sending.Launch(env, c, api, command)

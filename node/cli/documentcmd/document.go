@@ -12,6 +12,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/sending"
 	"fleet/node/cli/stored"
@@ -31,7 +32,7 @@ var documents = &stored.Noun{
 		if err != nil {
 			return []string{""}
 		}
-		return []string{kit.FirstLine(d.Description)}
+		return []string{display.FirstLine(d.Description)}
 	},
 	Show: showDocument, BuiltInNames: document.BuiltinNames, BuiltIn: bind.BuiltInDocument,
 }
@@ -92,7 +93,7 @@ func documentValidate(env *kit.Env, c *cli.Context) error {
 			env.Fail(err)
 			continue
 		}
-		fmt.Fprintln(env.Out, kit.EscapeCell(path+": "+summary))
+		fmt.Fprintln(env.Out, display.EscapeCell(path+": "+summary))
 	}
 
 	if bad {
@@ -104,16 +105,16 @@ func documentValidate(env *kit.Env, c *cli.Context) error {
 func showDocument(w io.Writer, v *fleet.DefinitionView) {
 	d, err := document.Parse(v.Bytes())
 	if err != nil {
-		kit.Properties(w, "unreadable", err.Error())
+		display.Properties(w, "unreadable", err.Error())
 		return
 	}
 
 	t, needed := sending.ParameterTable(d.Parameters)
-	kit.Properties(w,
-		"about", kit.FirstLine(d.Description),
+	display.Properties(w,
+		"about", display.FirstLine(d.Description),
 		"steps", fmt.Sprint(len(d.Steps)),
 		"run it", "fleet run SET --document "+v.Name+needed)
-	kit.WriteTables(w, t)
+	display.WriteTables(w, t)
 }
 
 // parametersOf returns "NAME=" with a description for each parameter of a document or runbook.
@@ -126,7 +127,7 @@ func parametersOf(v *fleet.DefinitionView) (all []string) {
 	}
 
 	for _, name := range slices.Sorted(maps.Keys(parameters)) {
-		all = append(all, name+"=\t"+kit.FirstLine(parameters[name].Description))
+		all = append(all, name+"=\t"+display.FirstLine(parameters[name].Description))
 	}
 	return all
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/staterollout"
 	"fleet/node/cli/stored"
@@ -204,7 +205,7 @@ func apply(env *kit.Env, c *cli.Context, api *client.Client, found *folders.Plan
 		defer env.Notes([]string{"apply does not wait for rollouts without --wait; see their results with: fleet state ls"})
 	}
 	defer stored.NoteStaleRoles(env, c, api, changedDocuments, found.RoleFiles)
-	return printChanges(env, c, found, func(w io.Writer, f *folders.Change) { fmt.Fprintln(w, kit.EscapeCell(f.String())) })
+	return printChanges(env, c, found, func(w io.Writer, f *folders.Change) { fmt.Fprintln(w, display.EscapeCell(f.String())) })
 }
 
 // storesWork reports whether f adds or changes an association, a window or a runbook.
@@ -224,18 +225,18 @@ func printChanges(env *kit.Env, c *cli.Context, found *folders.Plan, show func(w
 		}
 	}})
 
-	total := kit.Count(len(changes), "change")
+	total := display.Count(len(changes), "change")
 	if len(changes) == 0 {
 		total = "no changes"
 	}
 	if len(found.Skipped) > 0 {
-		total += "; " + kit.Count(len(found.Skipped), "definition") + " skipped"
+		total += "; " + display.Count(len(found.Skipped), "definition") + " skipped"
 	}
 	if len(found.Pinned) > 0 {
-		total += "; " + kit.Count(len(found.Pinned), "definition") + " pinned to another version"
+		total += "; " + display.Count(len(found.Pinned), "definition") + " pinned to another version"
 	}
 	if found.Extra > 0 {
-		total += "; " + kit.Count(found.Extra, "definition") + " only in the fleet"
+		total += "; " + display.Count(found.Extra, "definition") + " only in the fleet"
 		if !opt.PrunePath.IsSet(c) {
 			total += " (to delete: --prune-path PATH or --prune, with --confirm)"
 		}
@@ -248,15 +249,15 @@ func printChanges(env *kit.Env, c *cli.Context, found *folders.Plan, show func(w
 
 func diff(env *kit.Env, c *cli.Context, api *client.Client, found *folders.Plan) error {
 	err := printChanges(env, c, found, func(w io.Writer, f *folders.Change) {
-		fmt.Fprintln(w, kit.EscapeCell(f.String()))
+		fmt.Fprintln(w, display.EscapeCell(f.String()))
 		if f.Change != folders.Update {
 			return
 		}
 		for _, line := range textdiff.Unified(f.Texts()) {
-			fmt.Fprintln(w, "    "+kit.Escape(line))
+			fmt.Fprintln(w, "    "+display.Escape(line))
 		}
 		for _, line := range f.AttributeLines() {
-			fmt.Fprintln(w, "    "+kit.EscapeCell(line))
+			fmt.Fprintln(w, "    "+display.EscapeCell(line))
 		}
 	})
 	if err != nil || len(found.Changes) == 0 {
@@ -305,14 +306,14 @@ func confirmPrune(env *kit.Env, c *cli.Context, removals []string, where string)
 		return nil
 	}
 	for _, line := range removals {
-		fmt.Fprintln(env.Err, kit.EscapeCell(line))
+		fmt.Fprintln(env.Err, display.EscapeCell(line))
 	}
 
 	if !env.InTTY {
-		return kit.Usagef("--confirm requires a terminal to confirm deleting %s; nothing was changed", kit.Count(len(removals), "definition")).
+		return kit.Usagef("--confirm requires a terminal to confirm deleting %s; nothing was changed", display.Count(len(removals), "definition")).
 			WithHint("if the list is correct, run the command again without --confirm")
 	}
-	return env.Confirm(fmt.Sprintf("Delete %s %s?", kit.Count(len(removals), "definition"), where))
+	return env.Confirm(fmt.Sprintf("Delete %s %s?", display.Count(len(removals), "definition"), where))
 }
 
 func ExportFolderCommand(env *kit.Env) *cli.Command {
@@ -346,7 +347,7 @@ func exportFolder(env *kit.Env, c *cli.Context, api *client.Client) error {
 	}
 
 	for _, item := range x.Extra {
-		fmt.Fprintf(env.Err, "%s exists only in the folder (--prune removes it)\n", kit.EscapeCell(folders.Place(item)))
+		fmt.Fprintf(env.Err, "%s exists only in the folder (--prune removes it)\n", display.EscapeCell(folders.Place(item)))
 	}
 	env.Notes(x.Notes)
 	env.ReportUnreadable(x.Skipped)
@@ -367,10 +368,10 @@ func writeFolder(env *kit.Env, x *folders.Edit) error {
 	// Files that were written before a failure are reported too.
 	if w != nil {
 		for _, file := range w.Files {
-			fmt.Fprintln(env.Out, kit.EscapeCell(f.Path(file)))
+			fmt.Fprintln(env.Out, display.EscapeCell(f.Path(file)))
 		}
 		for _, file := range w.Removed {
-			fmt.Fprintf(env.Err, "removed %s\n", kit.EscapeCell(f.Path(file)))
+			fmt.Fprintf(env.Err, "removed %s\n", display.EscapeCell(f.Path(file)))
 		}
 		for _, file := range w.Hidden {
 			env.WarningLines([]fleet.Warning{{
@@ -383,6 +384,6 @@ func writeFolder(env *kit.Env, x *folders.Edit) error {
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(env.Err, "%s, %s written\n", kit.Count(len(x.Items), "definition"), kit.Count(len(w.Files), "file"))
+	fmt.Fprintf(env.Err, "%s, %s written\n", display.Count(len(x.Items), "definition"), display.Count(len(w.Files), "file"))
 	return nil
 }

@@ -7,6 +7,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/flagdef"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/stored"
@@ -104,12 +105,12 @@ func grantLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 		head = append(head, "OWNER")
 	}
 
-	t := kit.NewTable(head...)
+	t := display.NewTable(head...)
 	for _, a := range access {
 		accounts := append([]string{"root"}, a.Reader.Users...)
 		row := []string{
 			params.GrantLabel(a.Grant.Name), a.Reader.Hosts(), strings.Join(accounts, " "), a.Gives,
-			kit.Date(a.Grant.Modified), string(a.Grant.Operator), string(params.ServiceOwner(a.Grant)),
+			display.Date(a.Grant.Modified), string(a.Grant.Operator), string(params.ServiceOwner(a.Grant)),
 		}
 		t.Add(row[:len(head)]...)
 	}

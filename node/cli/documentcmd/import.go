@@ -7,6 +7,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/stored"
 	"fleet/node/fleet"
@@ -93,7 +94,7 @@ func importNotes(env *kit.Env, label string, notes []folder.Note) {
 
 	for _, next := range steps {
 		for _, text := range texts[next] {
-			fmt.Fprintln(env.Err, label, kit.EscapeCell(text))
+			fmt.Fprintln(env.Err, label, display.EscapeCell(text))
 		}
 		if next != "" {
 			fmt.Fprintln(env.Err, "    next:", next)
@@ -122,7 +123,7 @@ func importSecrets(env *kit.Env, c *cli.Context, api *client.Client, items []*fo
 		}
 	}
 
-	fmt.Fprintf(env.Err, "%s, %d stored in the fleet, %d unchanged\n", kit.Count(len(done), "secret"), written, len(done)-written)
+	fmt.Fprintf(env.Err, "%s, %d stored in the fleet, %d unchanged\n", display.Count(len(done), "secret"), written, len(done)-written)
 	stored.WarnOfPinnedPuts(env, c, api, definition.Parameter, done)
 	return nil
 }

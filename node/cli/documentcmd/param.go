@@ -12,6 +12,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/sending"
 	"fleet/node/cli/stored"
@@ -28,7 +29,7 @@ var parameters = &stored.Noun{
 	Type: "Parameter", Name: "param", Example: "/app/db/url", Paths: true,
 	Columns: []string{"VALUE"},
 	Cells:   func(v *fleet.DefinitionView) []string { return []string{shortValue(v)} },
-	Show:    func(w io.Writer, v *fleet.DefinitionView) { kit.Properties(w, "value", shownValue(v)) },
+	Show:    func(w io.Writer, v *fleet.DefinitionView) { display.Properties(w, "value", shownValue(v)) },
 	LsFlags: []cli.Flag{
 		opt.Search.Define("list only parameters whose name or description contains each word of `TEXT`"),
 		opt.Exposed.Define("list only secrets that a former voter could have read, which you should rotate"),
@@ -288,7 +289,7 @@ func paramTree(env *kit.Env, c *cli.Context) error {
 			}
 
 			line := fmt.Sprintf("%s%s = %s", strings.Repeat("  ", same+1), parts[same], shortValue(v))
-			fmt.Fprintln(w, kit.EscapeCell(line))
+			fmt.Fprintln(w, display.EscapeCell(line))
 			last = parts
 		}
 	}})
@@ -297,7 +298,7 @@ func paramTree(env *kit.Env, c *cli.Context) error {
 // shortValue returns as much of shownValue as a list shows.
 func shortValue(v *fleet.DefinitionView) string {
 	const columns = 60
-	return kit.Cut(kit.FirstLine(shownValue(v)), columns)
+	return display.Cut(display.FirstLine(shownValue(v)), columns)
 }
 
 // shownValue returns a parameter's value for display, or a placeholder for a secret.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator"
@@ -57,12 +58,12 @@ func auditLs(env *kit.Env, c *cli.Context) error {
 	form := kit.Opt.Output.Get(c)
 	out := bufio.NewWriter(env.Out)
 	listed := 0
-	t := kit.NewTable("TIME", "OPERATOR", "ACTION", "OUTCOME", "DETAILS")
+	t := display.NewTable("TIME", "OPERATOR", "ACTION", "OUTCOME", "DETAILS")
 	found, err := audit.List(c.Context, api, req, func(r *fleet.AuditRecord, line []byte) (err error) {
 		listed++
 		switch form {
 		case kit.FormJSON:
-			_, err = fmt.Fprintln(out, kit.EscapeJSON(string(line)))
+			_, err = fmt.Fprintln(out, display.EscapeJSON(string(line)))
 		case kit.FormName:
 			_, err = fmt.Fprintln(out, r.Seq)
 		case kit.FormYAML:

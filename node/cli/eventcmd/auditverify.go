@@ -9,6 +9,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -39,7 +40,7 @@ func auditExport(env *kit.Env, c *cli.Context) error {
 	case c.Args().Present() && path != "-":
 		report, err = audit.ExportFile(c.Context, api, period, path)
 	case env.OutTTY:
-		report, err = audit.Export(c.Context, api, period, &kit.EscapeWriter{W: env.Out})
+		report, err = audit.Export(c.Context, api, period, &display.EscapeWriter{W: env.Out})
 	default:
 		report, err = audit.Export(c.Context, api, period, env.Out)
 	}
@@ -48,7 +49,7 @@ func auditExport(env *kit.Env, c *cli.Context) error {
 	}
 
 	env.Say(fmt.Sprintf("exported %s of fleet %s, from %s to %s",
-		kit.Count(report.Lines, "line"), report.FleetId, audit.Date(report.From), audit.Date(report.To)))
+		display.Count(report.Lines, "line"), report.FleetId, audit.Date(report.From), audit.Date(report.To)))
 	return auditGaps(env, report)
 }
 
@@ -83,7 +84,7 @@ func auditVerify(env *kit.Env, c *cli.Context) error {
 		return err
 	}
 
-	t := kit.NewTable("VOTER", "STATUS", "SEQ")
+	t := display.NewTable("VOTER", "STATUS", "SEQ")
 	for _, v := range found.Voters {
 		lines := ""
 		if v.First != 0 {
@@ -95,7 +96,7 @@ func auditVerify(env *kit.Env, c *cli.Context) error {
 		t.Write(w)
 		for _, v := range found.Voters {
 			if v.Reason != "" {
-				fmt.Fprintln(w, kit.EscapeCell(v.Name+": "+v.Reason))
+				fmt.Fprintln(w, display.EscapeCell(v.Name+": "+v.Reason))
 			}
 			writeAuditProblems(w, v.Name+": ", v.Problems, v.MoreProblems)
 		}
@@ -117,10 +118,10 @@ func writeAuditProblems(w io.Writer, prefix string, problems []fleet.AuditProble
 		if p.Line > 0 {
 			p.File += fmt.Sprint(":", p.Line)
 		}
-		fmt.Fprintln(w, kit.EscapeCell(prefix+p.File+": "+p.Message))
+		fmt.Fprintln(w, display.EscapeCell(prefix+p.File+": "+p.Message))
 	}
 	if more > 0 {
-		fmt.Fprintln(w, kit.EscapeCell(prefix+kit.Count(more, "more problem")))
+		fmt.Fprintln(w, display.EscapeCell(prefix+display.Count(more, "more problem")))
 	}
 }
 
@@ -218,7 +219,7 @@ func writeAuditReport(w io.Writer, report *audit.Report, anchor auditAnchor) {
 		epoch = fmt.Sprint(report.Epoch)
 	}
 
-	kit.Properties(w,
+	display.Properties(w,
 		"status", status,
 		"fleet", fmt.Sprintf("%s (%s)", report.FleetId, origin),
 		"signed by", strings.Join(operator.Map(report.Signers, fleet.NodeID.String), ", "),

@@ -8,6 +8,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator"
@@ -39,7 +40,7 @@ func coverage(env *kit.Env, c *cli.Context, api *client.Client) error {
 			WithHint("list it with: fleet coverage")
 	}
 
-	t := kit.NewTable("TYPE", "NAME", "OWNER", "HOSTS", "UNTIL", "LEFT OUT", "WHY")
+	t := display.NewTable("TYPE", "NAME", "OWNER", "HOSTS", "UNTIL", "LEFT OUT", "WHY")
 	var warnings []fleet.Warning
 	for _, w := range all {
 		var hosts string
@@ -57,8 +58,8 @@ func coverage(env *kit.Env, c *cli.Context, api *client.Client) error {
 			reasons = append(reasons, "it skips its runs "+w.Frozen[0])
 		}
 
-		why := kit.JoinSet("; ", slices.Compact(reasons)...)
-		t.Add(w.Type, w.Name, string(w.Owner), hosts, kit.Date(w.Until), strings.Join(leftOut, "; "), why)
+		why := display.JoinSet("; ", slices.Compact(reasons)...)
+		t.Add(w.Type, w.Name, string(w.Owner), hosts, display.Date(w.Until), strings.Join(leftOut, "; "), why)
 		warnings = append(warnings, w.Warnings...)
 	}
 

@@ -11,6 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator"
@@ -108,7 +109,7 @@ func eventLs(env *kit.Env, c *cli.Context) error {
 
 func warnOfMissingLines(env *kit.Env, n uint64) {
 	env.WarningLines([]fleet.Warning{{
-		Message: "the voters that answered lack " + kit.Count(int(n), "line") + " of the audit trail, so events may be missing",
+		Message: "the voters that answered lack " + display.Count(int(n), "line") + " of the audit trail, so events may be missing",
 		Remedy:  "fleet audit verify",
 	}})
 }
@@ -127,7 +128,7 @@ func printEvent(env *kit.Env, c *cli.Context, event *fleet.Event) error {
 	}
 
 	return env.Print(c, kit.Result{Value: event, Names: []string{event.ID}, Table: func(w io.Writer) {
-		fmt.Fprintf(w, eventRow, kit.EscapeCell(when), mark, kit.EscapeCell(event.Summary()))
+		fmt.Fprintf(w, eventRow, display.EscapeCell(when), mark, display.EscapeCell(event.Summary()))
 	}})
 }
 
@@ -137,7 +138,7 @@ func eventWatch(env *kit.Env, c *cli.Context) error {
 		case kit.FormJSON:
 			line, err := json.Marshal(event)
 			if err == nil {
-				_, err = fmt.Fprintln(env.Out, kit.EscapeJSON(string(line)))
+				_, err = fmt.Fprintln(env.Out, display.EscapeJSON(string(line)))
 			}
 			return err
 		case kit.FormYAML:

@@ -13,6 +13,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/stored"
 	"fleet/node/fleet"
@@ -86,12 +87,12 @@ func notifyLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 		return err
 	}
 
-	t := kit.NewTable("NAME", "STATUS", "SENT", "LAST", "ON", "SINK")
+	t := display.NewTable("NAME", "STATUS", "SENT", "LAST", "ON", "SINK")
 	var problems []fleet.Warning
 	for i := range all {
 		v := &all[i]
 		status, reason := deliveryStatus(v)
-		t.Add(v.Name, status, fmt.Sprint(v.Sent), kit.Ago(env.Now(), v.LastSent), selectedEvents(&v.Notification), sinkText(&v.Notification))
+		t.Add(v.Name, status, fmt.Sprint(v.Sent), display.Ago(env.Now(), v.LastSent), selectedEvents(&v.Notification), sinkText(&v.Notification))
 		if reason != "" {
 			problems = append(problems, fleet.Warning{
 				Message: fmt.Sprintf("notification %s: %s", v.Name, reason),
@@ -111,9 +112,9 @@ func deliveryStatus(v *fleet.NotificationView) (status, reason string) {
 	case v.Problem != "":
 		return "blocked", v.Problem
 	case v.Error != "":
-		return "failing since " + kit.Date(v.FailingSince), v.Error
+		return "failing since " + display.Date(v.FailingSince), v.Error
 	case len(v.Failures) > 0 && v.Failures[0].Dropped && v.Failures[0].Until >= v.LastSent:
-		return "dropping since " + kit.Date(v.Failures[0].Since), v.Failures[0].Error
+		return "dropping since " + display.Date(v.Failures[0].Since), v.Failures[0].Error
 	case v.Sent == 0:
 		return "idle", ""
 	}
@@ -202,13 +203,13 @@ func writeNotification(w io.Writer, v *fleet.NotificationView) {
 		add(v.S3.Recordings, "recordings", "of all recorded sessions")
 	}
 
-	add(v.CA != "", "CA", kit.Count(strings.Count(v.CA, "-----BEGIN"), "certificate"))
+	add(v.CA != "", "CA", display.Count(strings.Count(v.CA, "-----BEGIN"), "certificate"))
 	rows = append(rows, "client cert", certificateText(v.ClientCert), "client key", v.ClientKey)
 	status, reason := deliveryStatus(v)
 	rows = append(rows, "proxy", v.Proxy, "status", status, "error", reason)
-	add(v.Backlog > 0, "waiting", kit.Count(int(v.Backlog), "audit line")+", not all of which match")
-	add(v.Sent > 0, "sent", fmt.Sprintf("%s, most recently at %s", kit.Count(int(v.Sent), "event"), kit.Date(v.LastSent)))
-	kit.Properties(w, rows...)
+	add(v.Backlog > 0, "waiting", display.Count(int(v.Backlog), "audit line")+", not all of which match")
+	add(v.Sent > 0, "sent", fmt.Sprintf("%s, most recently at %s", display.Count(int(v.Sent), "event"), display.Date(v.LastSent)))
+	display.Properties(w, rows...)
 	writeDeliveryFailures(w, v)
 }
 
@@ -217,7 +218,7 @@ func writeDeliveryFailures(w io.Writer, v *fleet.NotificationView) {
 		return
 	}
 
-	t := kit.NewTable("SINCE", "UNTIL", "RESULT", "ATTEMPTS", "LINES", "ERROR")
+	t := display.NewTable("SINCE", "UNTIL", "RESULT", "ATTEMPTS", "LINES", "ERROR")
 	for _, f := range v.Failures {
 		outcome := "recovered"
 		if f.Dropped {
@@ -227,7 +228,7 @@ func writeDeliveryFailures(w io.Writer, v *fleet.NotificationView) {
 		if f.LastSeq > f.FirstSeq {
 			lines += fmt.Sprint("-", f.LastSeq)
 		}
-		t.Add(kit.Date(f.Since), kit.Date(f.Until), outcome, fmt.Sprint(f.Attempts), lines, f.Error)
+		t.Add(display.Date(f.Since), display.Date(f.Until), outcome, fmt.Sprint(f.Attempts), lines, f.Error)
 	}
 	fmt.Fprintln(w)
 	t.Write(w)
@@ -251,7 +252,7 @@ func notifyTest(env *kit.Env, c *cli.Context, api *client.Client) error {
 	}
 	defer env.Notes(sent.Notes)
 	return env.Print(c, kit.Result{Value: sent, Names: []string{sent.EventId}, Table: func(w io.Writer) {
-		fmt.Fprintln(w, kit.EscapeCell(fmt.Sprintf("%s sent test event %s to %s", sent.Voter, sent.EventId, name)))
+		fmt.Fprintln(w, display.EscapeCell(fmt.Sprintf("%s sent test event %s to %s", sent.Voter, sent.EventId, name)))
 	}})
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator"
@@ -60,7 +61,7 @@ func warningLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 		return stale
 	}
 
-	t := kit.NewTable("CODE", "SUBJECT", "SEVERITY", "SILENCED", "MESSAGE")
+	t := display.NewTable("CODE", "SUBJECT", "SEVERITY", "SILENCED", "MESSAGE")
 	add := func(w fleet.Warning, silenced string) {
 		kind, _ := warning.Of(w.Code)
 		t.Add(w.Code, w.Subject, string(kind.Severity), silenced, w.Message)
@@ -75,7 +76,7 @@ func warningLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 				hidden = append(hidden, w.Message)
 			}
 		}
-		add(fleet.Warning{Code: s.Code, Subject: s.Subject, Message: fleet.FewOf(hidden)}, "until "+kit.Date(s.Until)+": "+s.Reason)
+		add(fleet.Warning{Code: s.Code, Subject: s.Subject, Message: fleet.FewOf(hidden)}, "until "+display.Date(s.Until)+": "+s.Reason)
 	}
 
 	codes := operator.Map(list.Warnings, func(w fleet.Warning) string { return w.Code })
@@ -119,7 +120,7 @@ func silence(env *kit.Env, c *cli.Context) error {
 		hidden := slices.DeleteFunc(list.Silenced, func(w fleet.Warning) bool { return !s.Hides(w) })
 		switch {
 		case s.Until != 0:
-			fmt.Fprintf(env.Out, "silenced %s until %s\n", kit.EscapeCell(kit.JoinSet(" for ", s.Code, s.Subject)), kit.Date(s.Until))
+			fmt.Fprintf(env.Out, "silenced %s until %s\n", display.EscapeCell(display.JoinSet(" for ", s.Code, s.Subject)), display.Date(s.Until))
 			if len(hidden) == 0 {
 				env.Notes([]string{"no warning has this code and subject now; compare them with: fleet warning ls"})
 			}

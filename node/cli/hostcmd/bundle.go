@@ -8,6 +8,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/display"
 	"fleet/node/cli/hostconfig"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
@@ -45,7 +46,7 @@ Exit codes: 0 success, 1 failed, 4 not root, 64 usage error`,
 		}
 
 		for _, problem := range b.Missing {
-			fmt.Fprintf(env.Err, "not included: %s\n", kit.EscapeCell(problem))
+			fmt.Fprintf(env.Err, "not included: %s\n", display.EscapeCell(problem))
 		}
 		return nil
 	})

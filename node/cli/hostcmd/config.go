@@ -6,6 +6,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/display"
 	"fleet/node/cli/hostconfig"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
@@ -65,7 +66,7 @@ func configShow(env *kit.Env, c *cli.Context) error {
 
 	keys := operator.Map(r.Values, func(v config.Value) string { return v.Key })
 	err = env.Print(c, kit.Result{Value: r, Names: keys, Table: func(w io.Writer) {
-		t := kit.NewTable("KEY", "VALUE", "FROM", "FLAG", "VARIABLE")
+		t := display.NewTable("KEY", "VALUE", "FROM", "FLAG", "VARIABLE")
 		for _, v := range r.Values {
 			from := v.Source
 			if v.Line > 0 {
@@ -75,7 +76,7 @@ func configShow(env *kit.Env, c *cli.Context) error {
 		}
 		t.Write(w)
 		if r.File == "" {
-			fmt.Fprintf(env.Err, "configuration file %s not found\n", kit.EscapeCell(sources.File))
+			fmt.Fprintf(env.Err, "configuration file %s not found\n", display.EscapeCell(sources.File))
 		}
 	}})
 	if err != nil {

@@ -13,6 +13,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/lib/private"
@@ -53,10 +54,10 @@ Exit codes: 0 success, 1 request failed, 4 not root, 64 usage error`,
 			return err
 		}
 
-		t := kit.NewTable("COMPONENT", "LEVEL", "UNTIL")
+		t := display.NewTable("COMPONENT", "LEVEL", "UNTIL")
 		var names []string
 		for _, l := range levels.Levels {
-			t.Add(kit.FirstOf(l.Component, "(all)"), l.Level, kit.FirstOf(kit.Date(l.Until), "the agent ends"))
+			t.Add(kit.FirstOf(l.Component, "(all)"), l.Level, kit.FirstOf(display.Date(l.Until), "the agent ends"))
 			names = append(names, l.Level)
 		}
 		return env.Print(c, kit.Result{Value: levels, Names: names, Table: t.Write})
@@ -166,6 +167,6 @@ func writeFile(env *kit.Env, path string, write func(io.Writer) error) (err erro
 	if err := errors.Join(write(f), f.Close()); err != nil {
 		return errors.Join(err, os.Remove(path))
 	}
-	fmt.Fprintln(env.Out, kit.EscapeCell(path))
+	fmt.Fprintln(env.Out, display.EscapeCell(path))
 	return nil
 }

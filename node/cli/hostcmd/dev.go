@@ -11,6 +11,7 @@ import (
 	"filippo.io/age"
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/display"
 	"fleet/node/cli/hostconfig"
 	"fleet/node/cli/kit"
 	"fleet/node/devfleet"
@@ -126,7 +127,7 @@ func dev(env *kit.Env, c *cli.Context) (err error) {
   fleet run --all -- uname -sr
 
 Ctrl-C here stops it.
-`, kit.Count(opt.Nodes.Get(c), "node"), kit.Count(voters, "voter"), envFile)
+`, display.Count(opt.Nodes.Get(c), "node"), display.Count(voters, "voter"), envFile)
 
 	<-c.Context.Done()
 	fmt.Fprintln(env.Err, "stopping")

@@ -11,6 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/flagdef"
 	"fleet/node/cli/hostconfig"
 	"fleet/node/cli/kit"
@@ -157,7 +158,7 @@ func writeFindings(env *kit.Env, w io.Writer, findings []doctor.Finding) {
 	for _, f := range findings {
 		if f.Host != at {
 			at = f.Host
-			fmt.Fprintf(w, "%s\n", kit.EscapeCell(at))
+			fmt.Fprintf(w, "%s\n", display.EscapeCell(at))
 		}
 
 		mark := env.Paint(env.OutTTY, kit.Green, "ok")
@@ -172,13 +173,13 @@ func writeFindings(env *kit.Env, w io.Writer, findings []doctor.Finding) {
 			mark = "skipped"
 		}
 
-		fmt.Fprintf(w, "  %-9s  %s: %s\n", f.Check, mark, kit.EscapeCell(f.Text))
+		fmt.Fprintf(w, "  %-9s  %s: %s\n", f.Check, mark, display.EscapeCell(f.Text))
 		if f.Remedy != "" {
-			fmt.Fprintf(w, "  %-9s  -> %s\n", "", kit.EscapeCell(f.Remedy))
+			fmt.Fprintf(w, "  %-9s  -> %s\n", "", display.EscapeCell(f.Remedy))
 		}
 	}
 
-	fmt.Fprintf(env.Err, "%s, %s\n", kit.Count(problems, "problem"), kit.Count(warnings, "warning"))
+	fmt.Fprintf(env.Err, "%s, %s\n", display.Count(problems, "problem"), display.Count(warnings, "warning"))
 }
 
 // explainJoin diagnoses connectivity to the token's addresses after a join that reached no host.

@@ -8,6 +8,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/hostconfig"
 	"fleet/node/cli/kit"
 	"fleet/node/cluster/enrol"
@@ -54,8 +55,8 @@ func resume(env *kit.Env, c *cli.Context, cfg *config.Config, f *enrol.Fleet) er
 			WithHint("%s", warning.MachineChanged.Remedy)
 	}
 
-	fmt.Fprintf(env.Out, "fleet       %s  %s\n", kit.EscapeCell(f.Name), f.Fleet)
-	fmt.Fprintf(env.Out, "node        %s  %s  enrolled already\n", kit.EscapeCell(f.NodeName), f.Node)
+	fmt.Fprintf(env.Out, "fleet       %s  %s\n", display.EscapeCell(f.Name), f.Fleet)
+	fmt.Fprintf(env.Out, "node        %s  %s  enrolled already\n", display.EscapeCell(f.NodeName), f.Node)
 	if nameDiffers {
 		env.WarningLines([]fleet.Warning{{
 			Message: fmt.Sprintf("this host is named %s, not %s", f.NodeName, name),

@@ -14,6 +14,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/hostconfig"
 	"fleet/node/cli/kit"
 	"fleet/node/cluster/enrol"
@@ -208,8 +209,8 @@ func joinAsNew(env *kit.Env, c *cli.Context, cfg *config.Config, readToken token
 		return kit.UnavailableAsNoQuorum(err)
 	}
 
-	fmt.Fprintf(env.Out, "fleet       %s  %s\n", kit.EscapeCell(r.Name), r.Fleet)
-	fmt.Fprintf(env.Out, "node        %s  %s  at %s\n", kit.EscapeCell(r.NodeName), r.Node, address)
+	fmt.Fprintf(env.Out, "fleet       %s  %s\n", display.EscapeCell(r.Name), r.Fleet)
+	fmt.Fprintf(env.Out, "node        %s  %s  at %s\n", display.EscapeCell(r.NodeName), r.Node, address)
 	if r.Replaces != "" {
 		fmt.Fprintf(env.Out, env.Wording("replaces    %s, which is of the fleet no more\n",
 			"replaces    %s, which was removed from the fleet\n"), r.Replaces)
@@ -316,13 +317,13 @@ func rejoin(env *kit.Env, c *cli.Context) error {
 		return err
 	}
 
-	fmt.Fprintf(env.Out, "fleet  %s  %s\n", kit.EscapeCell(r.Name), r.Fleet)
+	fmt.Fprintf(env.Out, "fleet  %s  %s\n", display.EscapeCell(r.Name), r.Fleet)
 	state := env.Wording("its certificate is renewed when the voters have found each other",
 		"its certificate will be renewed once there is a quorum")
 	if r.Renewed {
 		state = env.Wording("has a certificate of today", "certificate renewed")
 	}
-	fmt.Fprintf(env.Out, "node        %s  %s  %s\n", kit.EscapeCell(r.NodeName), r.Node, state)
+	fmt.Fprintf(env.Out, "node        %s  %s  %s\n", display.EscapeCell(r.NodeName), r.Node, state)
 	for _, p := range r.Answered {
 		fmt.Fprintf(env.Out, env.Wording("answers     %s  %s\n", "reachable   %s  %s\n"), p.Address, p.Node)
 	}

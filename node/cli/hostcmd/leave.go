@@ -10,6 +10,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
@@ -63,7 +64,7 @@ func leave(env *kit.Env, c *cli.Context) error {
 	if !kit.Opt.Yes.Get(c) {
 		running := ""
 		if n := status.OpenInvocations; n > 0 && opt.Force.Get(c) {
-			running = fmt.Sprintf(", cancelling %s running here", kit.Count(n, "command"))
+			running = fmt.Sprintf(", cancelling %s running here", display.Count(n, "command"))
 		}
 		question := fmt.Sprintf("%s (%s) will permanently leave fleet %s%s, and its agent will stop. %s stays until fleet uninstall --purge, and the fleet keeps the host's history. Leave the fleet?",
 			status.Name, status.InstanceId, status.FleetName, running, status.DataDir)
@@ -93,10 +94,10 @@ func leave(env *kit.Env, c *cli.Context) error {
 		}
 		cancelled := ""
 		if left.Cancelled > 0 {
-			cancelled = kit.Count(left.Cancelled, "command")
+			cancelled = display.Count(left.Cancelled, "command")
 		}
-		kit.Properties(w,
-			"left", fmt.Sprintf("fleet %s on %s", left.FleetName, kit.Date(left.At)),
+		display.Properties(w,
+			"left", fmt.Sprintf("fleet %s on %s", left.FleetName, display.Date(left.At)),
 			"host", left.Name+"  "+string(left.InstanceId),
 			"cancelled", cancelled,
 			"service", service,
@@ -104,7 +105,7 @@ func leave(env *kit.Env, c *cli.Context) error {
 	}})
 
 	if left.Unreported > 0 {
-		env.WarningLines([]fleet.Warning{warning.Unreported.With(kit.Count(left.Unreported, "result"), left.DataDir)})
+		env.WarningLines([]fleet.Warning{warning.Unreported.With(display.Count(left.Unreported, "result"), left.DataDir)})
 	}
 	if serviceErr != nil {
 		err := fleet.Errorf(fleet.KindOf(serviceErr), "the host left the fleet, but its service was not disabled: %w", serviceErr).

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/operator/setup"
 )
@@ -15,10 +16,10 @@ func startService(ctx context.Context, env *kit.Env, p *setup.Plan) error {
 		fmt.Fprintln(env.Err, "last lines of the agent's log:")
 	}
 	for _, line := range log {
-		fmt.Fprintf(env.Err, "  %s\n", kit.EscapeCell(line))
+		fmt.Fprintf(env.Err, "  %s\n", display.EscapeCell(line))
 	}
 	if err == nil {
-		fmt.Fprintf(env.Out, "service     ready after %s, started at boot\n", kit.Short(took))
+		fmt.Fprintf(env.Out, "service     ready after %s, started at boot\n", display.Short(took))
 	}
 	return err
 }

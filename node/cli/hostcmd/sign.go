@@ -6,6 +6,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator/credentials"
@@ -74,7 +75,7 @@ func verify(env *kit.Env, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(env.Out, "%s  signed by %s at %s\n", kit.EscapeCell(path), s.Operator, time.Unix(s.Made, 0).UTC().Format(time.RFC3339))
+	fmt.Fprintf(env.Out, "%s  signed by %s at %s\n", display.EscapeCell(path), s.Operator, time.Unix(s.Made, 0).UTC().Format(time.RFC3339))
 	return nil
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
@@ -105,7 +106,7 @@ func status(env *kit.Env, c *cli.Context) error {
 		statusText(env, w, s)
 		if f := s.Fleet; f != nil && f.OnlyAdmin != "" && env.Store().FirstTime("only-admin-"+string(f.FleetId)) {
 			fmt.Fprintf(env.Err, "advice   %s is the only administrator; add another in case that key is lost: fleet operator add NAME --admin --key PUBLICKEY\n",
-				kit.EscapeCell(string(f.OnlyAdmin)))
+				display.EscapeCell(string(f.OnlyAdmin)))
 		}
 	}})
 	if left != nil {
@@ -168,7 +169,7 @@ func check(env *kit.Env, c *cli.Context) error {
 
 	h.Message = strings.Join(strings.Fields(h.Message), " ") // errors can span several lines
 	err = env.Print(c, kit.Result{Value: h, Names: []string{h.Status}, Table: func(w io.Writer) {
-		fmt.Fprintf(w, "%s: %s\n", h.Status, kit.EscapeCell(env.ReasonText(h.Message)))
+		fmt.Fprintf(w, "%s: %s\n", h.Status, display.EscapeCell(env.ReasonText(h.Message)))
 	}})
 	if err != nil {
 		return err
@@ -246,25 +247,25 @@ func statusText(env *kit.Env, w io.Writer, s statusResult) {
 	}
 	env.WarningLines(warnings)
 	if len(s.Fleet.Silenced) > 0 {
-		env.Notes([]string{kit.Count(len(s.Fleet.Silenced), "warning") + " silenced; see: fleet warning ls"})
+		env.Notes([]string{display.Count(len(s.Fleet.Silenced), "warning") + " silenced; see: fleet warning ls"})
 	}
 }
 
 func writeHostStatus(env *kit.Env, w io.Writer, h *fleet.LocalStatus) {
 	lastContact := "never"
 	if h.HeartbeatAge >= 0 {
-		lastContact = kit.Short(time.Duration(h.HeartbeatAge*float64(time.Second))) + " ago"
+		lastContact = display.Short(time.Duration(h.HeartbeatAge*float64(time.Second))) + " ago"
 	}
 	quorum := env.Wording("not reached; last answer ", "unreachable; last response ") + lastContact
 	if h.QuorumReachable {
 		quorum = env.Wording("reached, last answer ", "reachable, last response ") + lastContact
 	}
 
-	kit.Properties(w,
+	display.Properties(w,
 		"host", h.Name+"  "+string(h.InstanceId),
 		"fleet", h.FleetName+"  "+string(h.FleetId),
 		"role", h.Role,
-		"address", strings.TrimSpace(h.Address+"  "+kit.ReachText(h.Reach, "")),
+		"address", strings.TrimSpace(h.Address+"  "+display.ReachText(h.Reach, "")),
 		"quorum", quorum,
 		env.Wording("ring", "gossip"), fmt.Sprintf(env.Wording("%d alive", "%d online"), h.RingAlive),
 		"running", fmt.Sprint(h.OpenInvocations),
@@ -290,11 +291,11 @@ func writeFleetStatus(env *kit.Env, w io.Writer, f *fleet.GetStatusResult) {
 		nodes += ": " + nodeset.Fold(f.Unheard)
 	}
 
-	kit.Properties(w,
+	display.Properties(w,
 		"fleet", f.Name+"  "+string(f.FleetId),
 		"nodes", nodes,
 		"quorum", env.Wording(fmt.Sprintf("%d of %d voters answer, %d sign a ticket", f.Reachable, f.Voters, f.Threshold),
-			fmt.Sprintf("%d of %d voters reachable; commands need %s", f.Reachable, f.Voters, kit.Count(f.Threshold, "signature"))),
+			fmt.Sprintf("%d of %d voters reachable; commands need %s", f.Reachable, f.Voters, display.Count(f.Threshold, "signature"))),
 		"leader", kit.FirstOf(f.LeaderName, string(f.Leader), "none"),
 		"commands", fmt.Sprintf("%d running", f.OpenCommands),
 		env.Wording("trust", "voters"), fmt.Sprintf(env.Wording("version %d", "revision %d of the signed list"), f.TrustVersion),
@@ -307,9 +308,9 @@ func diskText(d fleet.DiskState) string {
 	if d.Budget == 0 {
 		return "" // an agent of another version may not report disk usage
 	}
-	text := fmt.Sprintf("%s of %s used", kit.Size(uint64(d.Used)), kit.Size(uint64(d.Budget)))
+	text := fmt.Sprintf("%s of %s used", display.Size(uint64(d.Used)), display.Size(uint64(d.Budget)))
 	if d.Total > 0 {
-		text += ", " + kit.Size(uint64(d.Free)) + " free on the file system"
+		text += ", " + display.Size(uint64(d.Free)) + " free on the file system"
 	}
 	return text
 }
@@ -318,8 +319,8 @@ func diskText(d fleet.DiskState) string {
 func lastBackups(env *kit.Env, all []fleet.BackupScheduleView) string {
 	var text []string
 	for _, s := range all {
-		last, healthy := kit.LastBackup(s)
-		when := kit.FirstOf(kit.Date(last), "none yet")
+		last, healthy := display.LastBackup(s)
+		when := kit.FirstOf(display.Date(last), "none yet")
 		text = append(text, fmt.Sprintf(env.Wording("%s %s, well on %s", "%s %s, healthy on %s"), s.Name, when, healthy))
 	}
 	return strings.Join(text, "; ")

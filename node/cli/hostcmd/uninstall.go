@@ -5,6 +5,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/display"
 	"fleet/node/cli/hostconfig"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
@@ -89,7 +90,7 @@ func uninstall(env *kit.Env, c *cli.Context) error {
 	if registered && voterRemains {
 		// Suggest the ID, because another host may have taken the name.
 		fmt.Fprintf(env.Err, "%s is still registered in fleet %s; remove it from another host with: fleet node rm %s\n",
-			kit.EscapeCell(r.Host.NodeName), kit.EscapeCell(r.Host.Name), r.Host.Node)
+			display.EscapeCell(r.Host.NodeName), display.EscapeCell(r.Host.Name), r.Host.Node)
 	}
 	return nil
 }
@@ -105,7 +106,7 @@ func listRemoval(env *kit.Env, r *setup.Removal) {
 		fmt.Fprintf(env.Err, "removes  fleet's files in %s: this host's keys, journal, command output and copy of the fleet state\n", r.Data)
 	}
 	if len(r.Kept) > 0 {
-		fmt.Fprintf(env.Err, "keeps    the other files in %s: %s\n", r.Data, kit.EscapeCell(operator.Some(r.Kept)))
+		fmt.Fprintf(env.Err, "keeps    the other files in %s: %s\n", r.Data, display.EscapeCell(operator.Some(r.Kept)))
 	}
 	if r.Config != "" {
 		fmt.Fprintf(env.Err, "removes  %s\n", r.Config)
@@ -121,6 +122,6 @@ func listRemoval(env *kit.Env, r *setup.Removal) {
 	}
 	if r.Voter {
 		fmt.Fprintf(env.Err, "%s  %s is a voter: %d of %d voters will remain\n",
-			env.Paint(env.ErrTTY, kit.Yellow, "WARNING"), kit.EscapeCell(r.Host.NodeName), r.Others, r.Others+1)
+			env.Paint(env.ErrTTY, kit.Yellow, "WARNING"), display.EscapeCell(r.Host.NodeName), r.Others, r.Others+1)
 	}
 }

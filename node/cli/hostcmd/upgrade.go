@@ -16,6 +16,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/flagdef"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/sending"
@@ -112,7 +113,7 @@ func upgradeHosts(env *kit.Env, c *cli.Context) error {
 	if kit.Opt.DryRun.Get(c) || u.Plan.Hosts() == 0 {
 		return upgraded(env, c, u, binaries.Name(), nil)
 	}
-	question := fmt.Sprintf("Upgrade %s to %s?", kit.Count(u.Plan.Hosts(), "host"), binaries.Name())
+	question := fmt.Sprintf("Upgrade %s to %s?", display.Count(u.Plan.Hosts(), "host"), binaries.Name())
 	if err := env.ConfirmUnlessYes(c, question); err != nil {
 		return err
 	}
@@ -120,10 +121,10 @@ func upgradeHosts(env *kit.Env, c *cli.Context) error {
 	env.IgnoreBrokenPipe()
 	err = u.Run(c.Context, api, rollout.Progress[rollout.UpgradedHost]{
 		Sent: func(phase string, hosts []rollout.Host, id string) {
-			fmt.Fprintf(env.Err, "%s: %s  (command %s)\n", phase, kit.EscapeCell(sending.FoldHosts(hosts)), id)
+			fmt.Fprintf(env.Err, "%s: %s  (command %s)\n", phase, display.EscapeCell(sending.FoldHosts(hosts)), id)
 		},
 		Finished: func(h *rollout.UpgradedHost) {
-			fmt.Fprintf(env.Err, "  %s  %s\n", kit.EscapeCell(h.Name), sending.HostMark(env, h.Status, h.Reason))
+			fmt.Fprintf(env.Err, "  %s  %s\n", display.EscapeCell(h.Name), sending.HostMark(env, h.Status, h.Reason))
 		},
 	})
 	if detached, ok := errors.AsType[*rollout.Detached](err); ok {
@@ -195,7 +196,7 @@ func durationBetween(c *cli.Context, flag flagdef.String, least, most time.Durat
 func showUpgrade(env *kit.Env, b *rollout.Binaries, p rollout.Plan) {
 	version := kit.FirstOf(b.Order.Version, "unknown version (built for another platform)")
 	for _, program := range b.Order.Programs {
-		fmt.Fprintf(env.Err, "%s: %s, %s, %.1f MiB, SHA-256 %s\n", kit.EscapeCell(b.Paths[program.Digest]), version,
+		fmt.Fprintf(env.Err, "%s: %s, %s, %.1f MiB, SHA-256 %s\n", display.EscapeCell(b.Paths[program.Digest]), version,
 			program.Platform, float64(program.Size)/(1<<20), program.Digest)
 	}
 
@@ -211,7 +212,7 @@ func showUpgrade(env *kit.Env, b *rollout.Binaries, p rollout.Plan) {
 	sending.Phases(env, p)
 	if len(newer) > 0 {
 		fmt.Fprintf(env.Err, "%s this is a downgrade for %s. A voter rolls back automatically if its log has entries that %s cannot read\n",
-			env.Paint(env.ErrTTY, kit.Red, "warning:"), kit.EscapeCell(nodeset.Fold(newer)), b.Name())
+			env.Paint(env.ErrTTY, kit.Red, "warning:"), display.EscapeCell(nodeset.Fold(newer)), b.Name())
 	}
 }
 
@@ -248,10 +249,10 @@ func upgraded(env *kit.Env, c *cli.Context, u *rollout.Upgrade, version string, 
 
 	printErr := env.Print(c, kit.Result{Value: u, Names: names, Table: func(w io.Writer) {
 		if kit.Opt.DryRun.Get(c) {
-			fmt.Fprintf(w, "%s would be upgraded\n", kit.Count(untouched, "host"))
+			fmt.Fprintf(w, "%s would be upgraded\n", display.Count(untouched, "host"))
 			return
 		}
-		fmt.Fprintln(w, kit.Count(good, "host")+" run "+version+
+		fmt.Fprintln(w, display.Count(good, "host")+" run "+version+
 			sending.CountIfAny(bad, env.Wording("do not", "failed"))+
 			sending.CountIfAny(untouched, env.Wording("were not begun", "not started"))+
 			sending.CountIfAny(len(u.Away), env.Wording("are away", "offline"))+
@@ -263,7 +264,7 @@ func upgraded(env *kit.Env, c *cli.Context, u *rollout.Upgrade, version string, 
 	case printErr != nil:
 		return printErr
 	case errors.As(err, &stopped):
-		fmt.Fprintf(env.Err, "%s\nfix the cause and run the command again to resume, or leave hosts out with --exclude SET\n", kit.EscapeCell(err.Error()))
+		fmt.Fprintf(env.Err, "%s\nfix the cause and run the command again to resume, or leave hosts out with --exclude SET\n", display.EscapeCell(err.Error()))
 		return kit.ExitError(kit.ExitSome)
 	case err == nil && !kit.Opt.DryRun.Get(c) && bad+len(u.Away)+len(u.Skipped) > 0:
 		return kit.ExitError(kit.ExitSome)
@@ -312,7 +313,7 @@ func upgradeLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 	}{views}
 
 	return env.Print(c, kit.Result{Value: result, Names: versions, Table: func(w io.Writer) {
-		t := kit.NewTable("VERSION", "PROGRAM", "COUNT", "HOSTS")
+		t := display.NewTable("VERSION", "PROGRAM", "COUNT", "HOSTS")
 		for _, v := range views {
 			names := operator.Map(v.Hosts, func(h rollout.UpgradedHost) string { return h.Name })
 			version := kit.FirstOf(v.Version, env.Wording("not heard of", "unknown"))
@@ -321,7 +322,7 @@ func upgradeLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 		}
 		t.Write(w)
 		if len(views) > 1 {
-			fmt.Fprintf(env.Err, "the hosts run %s; to align them: fleet upgrade --file FILE\n", kit.Count(len(views), "different build"))
+			fmt.Fprintf(env.Err, "the hosts run %s; to align them: fleet upgrade --file FILE\n", display.Count(len(views), "different build"))
 		}
 	}})
 }

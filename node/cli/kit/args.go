@@ -11,6 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 	"mvdan.cc/sh/v3/syntax"
 
+	"fleet/node/cli/display"
 	"fleet/node/operator"
 	"fleet/node/operator/run"
 	"fleet/node/spec/bashism"
@@ -84,7 +85,7 @@ func (e *Env) CommandLine(words []string, mode, shell string) (line, useShell st
 	}
 	if mode == ArgsAuto && Ambiguous(words) {
 		e.Notes([]string{
-			"the arguments are ambiguous; the hosts will run: " + WithoutSecrets(line),
+			"the arguments are ambiguous; the hosts will run: " + display.WithoutSecrets(line),
 			fmt.Sprintf("use --args exact to pass each argument unchanged, or --args join to join them for the shell as ssh does (or set %s)", argsVariable),
 		})
 	}
@@ -188,4 +189,26 @@ var laterArgument = OnFirstUse(`\s(/|--?\w)`)
 // such as "/opt/my app/run".
 func mayBeProgram(word string) bool {
 	return strings.Contains(word, "/") && !laterArgument().MatchString(word)
+}
+
+// reserved lists shell keywords.
+var reserved = strings.Fields("if then else elif fi for while until do done case esac select function time coproc in end switch foreach")
+
+// ShellWord is like run.Quote, but for readability quotes only words that need it.
+func ShellWord(w string) string {
+	special := func(r rune) bool {
+		switch {
+		case '0' <= r && r <= '9', 'a' <= r && r <= 'z', 'A' <= r && r <= 'Z':
+			return false
+		case r == '=':
+			// Outside a flag, the shell could read "=" as a variable assignment.
+			return w[0] != '-'
+		}
+		return !strings.ContainsRune("/.-_:%@,+", r)
+	}
+
+	if w == "" || strings.ContainsFunc(w, special) || slices.Contains(reserved, w) {
+		return run.Quote(w)
+	}
+	return w
 }

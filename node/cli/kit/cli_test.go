@@ -6,6 +6,7 @@ import (
 
 	"github.com/goccy/go-yaml"
 
+	"fleet/node/cli/display"
 	"fleet/node/operator"
 )
 
@@ -17,7 +18,7 @@ func TestYAMLRoundTrip(t *testing.T) {
 			t.Fatal(err)
 		}
 		var back map[string]string
-		if err := yaml.Unmarshal([]byte(printed), &back); err != nil || back["Text"] != text || Escape(printed) != printed {
+		if err := yaml.Unmarshal([]byte(printed), &back); err != nil || back["Text"] != text || display.Escape(printed) != printed {
 			t.Errorf("%q was printed as %q and read as %q (%v)", text, printed, back["Text"], err)
 		}
 	}
@@ -51,7 +52,7 @@ func TestTextWidth(t *testing.T) {
 	for text, want := range map[string]int{
 		"": 0, "web1": 4, "é": 1, "e\u0301": 1, "日本": 4, "한국": 4, "ｆ": 2, "🚀": 2, "a\u200db": 2, "Ω": 1, "…": 1,
 	} {
-		if got := TextWidth(text); got != want {
+		if got := display.TextWidth(text); got != want {
 			t.Errorf("%q: got %d, want %d", text, got, want)
 		}
 	}
@@ -63,7 +64,7 @@ func TestTextWidth(t *testing.T) {
 		{"short", 80, "short"}, {"exactly", 7, "exactly"}, {"too long", 7, "too lo…"}, {"too  long", 6, "too…"},
 		{"日本日本", 8, "日本日本"}, {"日本日本", 7, "日本日…"}, {"日本日本", 6, "日本…"},
 	} {
-		if got := CutWidth(tt.text, tt.columns); got != tt.want {
+		if got := display.CutWidth(tt.text, tt.columns); got != tt.want {
 			t.Errorf("%q in %d: got %q, want %q", tt.text, tt.columns, got, tt.want)
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	"golang.org/x/term"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/operator"
@@ -127,6 +128,9 @@ func (r *Results) Write(b []byte) (int, error) {
 	return n, r.err
 }
 
+// Columns implements display.Terminal.
+func (r *Results) Columns() int { return r.Width }
+
 // Outcome combines the command's error with any write error, which may have caused it.
 func (r *Results) Outcome(err error) error {
 	var silent ExitError
@@ -155,10 +159,10 @@ func (e *Env) Fail(err error) int {
 		return int(silent)
 	}
 
-	text := Escape(WithoutSecrets(errorText(err)))
+	text := display.Escape(display.WithoutSecrets(errorText(err)))
 	fmt.Fprintf(e.Err, "%s %s\n", e.Paint(e.ErrTTY, Red, "error:"), indentRest(text))
 	if hint := HintOf(err); hint != "" {
-		fmt.Fprintf(e.Err, "%s  %s\n", e.Paint(e.ErrTTY, Bold, "hint:"), indentRest(Escape(WithoutSecrets(hint))))
+		fmt.Fprintf(e.Err, "%s  %s\n", e.Paint(e.ErrTTY, Bold, "hint:"), indentRest(display.Escape(display.WithoutSecrets(hint))))
 	}
 
 	if !e.Sent && fleet.KindOf(err) == fleet.Invalid {

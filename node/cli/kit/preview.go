@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/standing"
@@ -81,9 +82,9 @@ func (e *Env) WarnOfConsequences(ctx context.Context, api *client.Client, change
 func (e *Env) printPreview(c *cli.Context, preview *fleet.PreviewChangesResult) error {
 	write := func(w io.Writer) {
 		for _, one := range preview.Consequences {
-			fmt.Fprintln(w, EscapeCell(one.Message))
+			fmt.Fprintln(w, display.EscapeCell(one.Message))
 			if one.Remedy != "" {
-				fmt.Fprintln(w, "  "+EscapeCell(one.Remedy))
+				fmt.Fprintln(w, "  "+display.EscapeCell(one.Remedy))
 			}
 		}
 		if len(preview.Consequences) == 0 {

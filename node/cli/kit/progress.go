@@ -3,6 +3,8 @@ package kit
 import (
 	"fmt"
 	"sync"
+
+	"fleet/node/cli/display"
 )
 
 // Progress shows one changing line on a terminal, until done is called.
@@ -13,7 +15,7 @@ func (e *Env) Progress() (show func(string), done func()) {
 		mu.Lock()
 		defer mu.Unlock()
 		if e.ErrTTY {
-			fmt.Fprint(e.Err, clearLine+Cut(EscapeCell(text), 79))
+			fmt.Fprint(e.Err, clearLine+display.Cut(display.EscapeCell(text), 79))
 		}
 	}
 	return show, func() { show("") }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/display"
 	"fleet/node/fleet"
 	"fleet/node/lib/bounded"
 )
@@ -31,7 +32,7 @@ func (e *Env) Confirm(question string) error {
 
 // Ask returns the answer to a question, in lower case.
 func (e *Env) Ask(question string) (string, error) {
-	fmt.Fprintf(e.Err, "%s [y/N] ", Escape(question))
+	fmt.Fprintf(e.Err, "%s [y/N] ", display.Escape(question))
 	answer, err := bufio.NewReader(bounded.Reader(e.In, MaxTypedLine)).ReadString('\n')
 	if err != nil && !errors.Is(err, io.EOF) {
 		return "", fmt.Errorf("read the answer: %w", err)
@@ -147,7 +148,7 @@ func (e *Env) ConfirmUnlessYes(c *cli.Context, question string) error {
 }
 
 // Say writes one line of untrusted text to stderr.
-func (e *Env) Say(text string) { fmt.Fprintln(e.Err, EscapeCell(text)) }
+func (e *Env) Say(text string) { fmt.Fprintln(e.Err, display.EscapeCell(text)) }
 
 // WhileWaiting prints text unless the returned function is called within a few seconds.
 func (e *Env) WhileWaiting(text string) (finished func()) {

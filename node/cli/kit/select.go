@@ -9,6 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/flagdef"
 	"fleet/node/fleet"
 	"fleet/node/operator/query"
@@ -226,9 +227,9 @@ func (e *Env) Where(c *cli.Context, api *client.Client, s *targets.Selection) er
 	e.UnknownHosts(a)
 
 	if len(s.Nodes) == 0 {
-		return fleet.Errorf(fleet.NotFound, "--where matches none of %s", Count(a.Hosts, "host"))
+		return fleet.Errorf(fleet.NotFound, "--where matches none of %s", display.Count(a.Hosts, "host"))
 	}
-	e.Notes([]string{fmt.Sprintf("--where matches %d of %s: %s", len(s.Nodes), Count(a.Hosts, "host"), FoldViews(s.Nodes))})
+	e.Notes([]string{fmt.Sprintf("--where matches %d of %s: %s", len(s.Nodes), display.Count(a.Hosts, "host"), FoldViews(s.Nodes))})
 	return nil
 }
 
@@ -269,7 +270,7 @@ func LabelFilters(c *cli.Context) (with, without []fleet.LabelFilter, err error)
 
 func (e *Env) QueryWarnings(all ...string) {
 	for _, text := range all {
-		fmt.Fprintf(e.Err, "warning: %s\n", EscapeCell(text))
+		fmt.Fprintf(e.Err, "warning: %s\n", display.EscapeCell(text))
 	}
 }
 

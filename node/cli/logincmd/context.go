@@ -8,6 +8,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -93,11 +94,11 @@ func contextLs(env *kit.Env, c *cli.Context) error {
 		fmt.Fprintf(env.Err, "no credentials in %s; create one with: fleet login HOST\n", dir)
 	}
 	if chooseErr == nil && which.Name == "" {
-		fmt.Fprintf(env.Err, "using %s, selected by %s\n", kit.EscapeCell(kit.FirstOf(which.Path, "an inline key")), which.Reason)
+		fmt.Fprintf(env.Err, "using %s, selected by %s\n", display.EscapeCell(kit.FirstOf(which.Path, "an inline key")), which.Reason)
 	}
 
 	return env.Print(c, kit.Result{Value: r, Names: names, Table: func(w io.Writer) {
-		t := kit.NewTable("", "NAME", "FLEET", "OPERATOR", "KEY", "ADDRESSES")
+		t := display.NewTable("", "NAME", "FLEET", "OPERATOR", "KEY", "ADDRESSES")
 		for _, v := range r.Contexts {
 			mark := " "
 			if v.Current {
@@ -136,7 +137,7 @@ func contextShow(env *kit.Env, c *cli.Context) error {
 	}
 
 	return env.Print(c, kit.Result{Value: v, Names: []string{kit.FirstOf(v.Name, v.File, v.FleetName)}, Table: func(w io.Writer) {
-		kit.Properties(w,
+		display.Properties(w,
 			"context", v.Name,
 			"used", v.Reason,
 			"fleet", v.FleetName+"  "+string(v.FleetId),

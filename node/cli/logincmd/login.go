@@ -14,6 +14,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/cli/accessterms"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -228,13 +229,13 @@ func awaitAdmission(env *kit.Env, c *cli.Context, l credentials.Login, cred iden
 			return
 		}
 		fmt.Fprintf(env.Err, "operator  %s\nkey       %s\nask an administrator to run:\n  %s\n  (%s)\nwaiting up to %s; after Ctrl-C, run the same command to continue\n",
-			cred.Operator, cred.Key.Public().ID(), command, grantHint, kit.Short(wait))
+			cred.Operator, cred.Key.Public().ID(), command, grantHint, display.Short(wait))
 	})
 	if err == nil || !errors.Is(err, ctx.Err()) {
 		return admitted, err
 	}
 
-	what := fmt.Sprintf("operator %s was not added within %s", cred.Operator, kit.Short(wait))
+	what := fmt.Sprintf("operator %s was not added within %s", cred.Operator, display.Short(wait))
 	if c.Context.Err() != nil {
 		what = "interrupted before operator " + string(cred.Operator) + " was added"
 	}
@@ -262,10 +263,10 @@ func finishLogin(env *kit.Env, c *cli.Context, l credentials.Login, admitted *cr
 		}
 		pairs = append(pairs, accessterms.OriginRows(r.Parent, r.Login)...)
 		pairs = append(pairs,
-			"until", kit.Date(r.Until),
+			"until", display.Date(r.Until),
 			"credential", env.Tilde(r.File),
 			"context", r.Context+", used from now on")
-		kit.Properties(w, pairs...)
+		display.Properties(w, pairs...)
 	}})
 }
 
@@ -391,10 +392,10 @@ func whoami(env *kit.Env, c *cli.Context, api *client.Client) error {
 		}
 		pairs = append(pairs, accessterms.OriginRows(who.Parent, who.Login)...)
 		pairs = append(pairs,
-			"since", kit.Date(who.Created),
-			"until", kit.Date(who.Until),
+			"since", display.Date(who.Created),
+			"until", display.Date(who.Until),
 			"credential", env.Tilde(which.Path),
 			"used", which.Reason)
-		kit.Properties(w, pairs...)
+		display.Properties(w, pairs...)
 	}})
 }

@@ -16,6 +16,7 @@ import (
 	"golang.org/x/term"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/flagdef"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/stored"
@@ -119,7 +120,7 @@ func loginSSO(env *kit.Env, c *cli.Context, l credentials.Login, wait time.Durat
 }
 
 func withinLogin(ctx context.Context, wait time.Duration) (context.Context, context.CancelFunc) {
-	cause := fleet.Errorf(fleet.Other, "the login was not completed within %s", kit.Short(wait)).
+	cause := fleet.Errorf(fleet.Other, "the login was not completed within %s", display.Short(wait)).
 		WithHint("start again, or allow more time with --timeout DURATION")
 	return context.WithTimeoutCause(ctx, wait, cause)
 }
@@ -196,7 +197,7 @@ func loginWithPassword(ctx context.Context, env *kit.Env, c *cli.Context, offer 
 	if req.User == "" && canPrompt {
 		prompt := fmt.Sprintf("User at %s [%s]", offer.Name, account.User)
 		prompt = strings.TrimSuffix(prompt, " []") // there may be no default user
-		fmt.Fprint(env.Err, kit.EscapeCell(prompt), ": ")
+		fmt.Fprint(env.Err, display.EscapeCell(prompt), ": ")
 		req.User, err = awaitInput(ctx, env, readLine)
 		if err != nil {
 			return nil, key, err
@@ -231,7 +232,7 @@ func directoryPassword(ctx context.Context, env *kit.Env, c *cli.Context, whose 
 	read := readLine
 	switch {
 	case env.InTTY:
-		fmt.Fprintf(env.Err, "Password of %s: ", kit.EscapeCell(whose))
+		fmt.Fprintf(env.Err, "Password of %s: ", display.EscapeCell(whose))
 		defer fmt.Fprintln(env.Err)
 		read = func(env *kit.Env) (string, error) {
 			b, err := env.Password()

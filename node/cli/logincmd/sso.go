@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/stored"
 	"fleet/node/fleet"
@@ -81,7 +82,7 @@ func ssoLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 		return err
 	}
 
-	t := kit.NewTable("NAME", "TYPE", "GROUPS", "LIFETIME", "LOGINS", "SERVER")
+	t := display.NewTable("NAME", "TYPE", "GROUPS", "LIFETIME", "LOGINS", "SERVER")
 	var warnings []fleet.Warning
 	for _, v := range all {
 		protocol, server, _ := strings.Cut(providerText(&v.IdentityProvider), " ")
@@ -116,7 +117,7 @@ func ssoShow(env *kit.Env, c *cli.Context, _ *client.Client, v *providers.View) 
 func writeProvider(w io.Writer, v *providers.View) {
 	p := &v.IdentityProvider
 	rows := []string{
-		"provider", fmt.Sprintf("%s, version %d, put by %s on %s", v.Name, v.Version, v.Operator, kit.Date(v.Modified)),
+		"provider", fmt.Sprintf("%s, version %d, put by %s on %s", v.Name, v.Version, v.Operator, display.Date(v.Modified)),
 		"description", p.Description,
 	}
 	for _, f := range append(sso.Fields(p), sso.Field{Name: "CA", Text: &p.CA}) {
@@ -124,14 +125,14 @@ func writeProvider(w io.Writer, v *providers.View) {
 		if f.Name == "RedirectURL" {
 			text = cmp.Or(text, sso.DefaultRedirectURL)
 		} else if strings.HasSuffix(f.Name, "CA") && text != "" {
-			text = kit.Count(strings.Count(text, "-----BEGIN"), "certificate")
+			text = display.Count(strings.Count(text, "-----BEGIN"), "certificate")
 		}
 		rows = append(rows, flagOfProviderField[f.Name], text)
 	}
 	rows = append(rows, "lifetime", sso.FormatLifetime(sso.Lifetime(p)), "logins", fmt.Sprint(v.ActiveLogins, " active"))
-	kit.Properties(w, rows...)
+	display.Properties(w, rows...)
 
-	t := kit.NewTable("GROUP", "ROLES")
+	t := display.NewTable("GROUP", "ROLES")
 	for _, g := range p.Groups {
 		roles := operator.Map(g.Roles, func(role string) string {
 			if slices.Contains(v.MissingRoles, role) {
@@ -161,7 +162,7 @@ func ssoRm(env *kit.Env, c *cli.Context) error {
 		}
 
 		what := operator.Map(found, func(v providers.View) string {
-			return v.Name + " and end its " + kit.Count(v.ActiveLogins, "active login")
+			return v.Name + " and end its " + display.Count(v.ActiveLogins, "active login")
 		})
 		for _, unreadable := range omissions.All() {
 			what = append(what, unreadable.Name+" and end its active logins")
@@ -180,7 +181,7 @@ func ssoRm(env *kit.Env, c *cli.Context) error {
 			_ = env.IgnoreNotFound(note) // called only to print the note
 		}
 		for _, v := range found {
-			env.Say(fmt.Sprintf("deleted identity provider %s; %s stopped working", v.Name, kit.Count(v.ActiveLogins, "login")))
+			env.Say(fmt.Sprintf("deleted identity provider %s; %s stopped working", v.Name, display.Count(v.ActiveLogins, "login")))
 		}
 		return nil
 	})

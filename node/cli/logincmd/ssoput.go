@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/stored"
 	"fleet/node/fleet"
@@ -239,7 +240,7 @@ func ssoPut(env *kit.Env, c *cli.Context) error {
 			}()
 		}
 		return stored.PrintPut(env, c, []definitions.PutResult{done}, func(string) string {
-			return providerText(in.Content) + ", " + kit.Count(len(in.Content.Groups), "group")
+			return providerText(in.Content) + ", " + display.Count(len(in.Content.Groups), "group")
 		})
 	})
 }

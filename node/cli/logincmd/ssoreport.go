@@ -11,6 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator/providers"
@@ -147,5 +148,5 @@ func writeLoginReport(w io.Writer, r *providers.Report, lifetime time.Duration) 
 	if l := r.Lease; l != nil {
 		rows = append(rows, "name", string(l.Name), "roles", strings.Join(l.Roles, " "), "lifetime", sso.FormatLifetime(lifetime))
 	}
-	kit.Properties(w, rows...)
+	display.Properties(w, rows...)
 }

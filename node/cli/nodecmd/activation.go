@@ -11,6 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -181,10 +182,10 @@ func activationLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 	}
 
 	ids := operator.Map(all, func(a ssm.Activation) string { return a.ActivationId })
-	t := kit.NewTable("ACTIVATION", "USED", "EXPIRES", "BY", "NAME", "LABELS", "REPLACES", "DESCRIPTION")
+	t := display.NewTable("ACTIVATION", "USED", "EXPIRES", "BY", "NAME", "LABELS", "REPLACES", "DESCRIPTION")
 	for _, a := range all {
 		t.Add(a.ActivationId, usedText(a), expiry(env, a), a.Operator, a.DefaultInstanceName,
-			kit.LabelText(labelsOf(a.Tags)), kit.FirstOf(a.ReplacesName, a.Replaces), a.Description)
+			display.LabelText(labelsOf(a.Tags)), kit.FirstOf(a.ReplacesName, a.Replaces), a.Description)
 	}
 	return env.Print(c, kit.Result{Value: ssm.DescribeActivationsResult{ActivationList: all}, Names: ids, Table: t.Write})
 }
@@ -225,14 +226,14 @@ func activationShow(env *kit.Env, c *cli.Context) error {
 		if a.ReplacesName != "" {
 			replaces = fmt.Sprintf("%s (%s)", a.ReplacesName, a.Replaces)
 		}
-		kit.Properties(w,
+		display.Properties(w,
 			"activation", a.ActivationId,
 			"used", usedText(a),
-			"created", kit.Date(fleet.Instant(a.CreatedDate)),
+			"created", display.Date(fleet.Instant(a.CreatedDate)),
 			"by", a.Operator,
-			"expires", kit.Date(fleet.Instant(a.ExpirationDate))+", "+expiry(env, a),
+			"expires", display.Date(fleet.Instant(a.ExpirationDate))+", "+expiry(env, a),
 			"name", a.DefaultInstanceName,
-			"labels", kit.LabelText(labelsOf(a.Tags)),
+			"labels", display.LabelText(labelsOf(a.Tags)),
 			"replaces", replaces,
 			"description", a.Description)
 	}})
@@ -244,7 +245,7 @@ func expiry(env *kit.Env, a ssm.Activation) string {
 	if a.Expired {
 		return "expired"
 	}
-	return kit.Until(env.Now(), fleet.Instant(a.ExpirationDate))
+	return display.Until(env.Now(), fleet.Instant(a.ExpirationDate))
 }
 
 // revokedActivations is the JSON output of "activation rm".

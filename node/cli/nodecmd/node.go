@@ -11,6 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator"
@@ -164,11 +165,11 @@ func nodeLs(env *kit.Env, c *cli.Context) error {
 
 func nodeTable(env *kit.Env, w io.Writer, nodes []fleet.NodeView) {
 	slices.SortFunc(nodes, targets.ByName)
-	t := kit.NewTable("NAME", "ID", "ROLE", "STATUS", "HEARD", "REACH", "ADDRESS", "VERSION", "LABELS")
+	t := display.NewTable("NAME", "ID", "ROLE", "STATUS", "HEARD", "REACH", "ADDRESS", "VERSION", "LABELS")
 	byID := targets.NamesByID(nodes)
 	for _, n := range nodes {
-		t.Add(n.Name, string(n.InstanceId), kit.RoleText(n.Role, n.Leader), n.PingStatus, kit.Ago(env.Now(), n.LastPing),
-			kit.ReachText(n.Reach, byID[n.ReachVia]), n.Address, n.AgentVersion, kit.LabelText(n.Labels))
+		t.Add(n.Name, string(n.InstanceId), display.RoleText(n.Role, n.Leader), n.PingStatus, display.Ago(env.Now(), n.LastPing),
+			display.ReachText(n.Reach, byID[n.ReachVia]), n.Address, n.AgentVersion, display.LabelText(n.Labels))
 	}
 	t.Write(w)
 
@@ -197,12 +198,12 @@ func localNodes(env *kit.Env, c *cli.Context, noCredential error) error {
 	}
 
 	names := operator.Map(local.Nodes, func(n fleet.LocalNode) string { return string(n.InstanceId) })
-	fmt.Fprintf(env.Err, "showing this host's local copy, last confirmed %s (no operator credential)\n", kit.Ago(env.Now(), local.AsOf))
+	fmt.Fprintf(env.Err, "showing this host's local copy, last confirmed %s (no operator credential)\n", display.Ago(env.Now(), local.AsOf))
 	return env.Print(c, kit.Result{Value: local, Names: names, Table: func(w io.Writer) {
 		slices.SortFunc(local.Nodes, func(a, b fleet.LocalNode) int { return nodeset.Compare(a.Name, b.Name) })
-		t := kit.NewTable("NAME", "ID", "ROLE", "GOSSIP", "ADDRESS", "LABELS")
+		t := display.NewTable("NAME", "ID", "ROLE", "GOSSIP", "ADDRESS", "LABELS")
 		for _, n := range local.Nodes {
-			t.Add(n.Name, string(n.InstanceId), n.Role, n.Gossip, n.Address, kit.LabelText(n.Labels))
+			t.Add(n.Name, string(n.InstanceId), n.Role, n.Gossip, n.Address, display.LabelText(n.Labels))
 		}
 		t.Write(w)
 	}})
@@ -224,17 +225,17 @@ func nodeShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 	}{n, sessions.PolicyOf(c.Context, api, n.InstanceId), query.Hostname(c.Context, api, n.InstanceId)}
 
 	return env.Print(c, kit.Result{Value: shown, Names: []string{string(n.InstanceId)}, Table: func(w io.Writer) {
-		kit.Properties(w,
+		display.Properties(w,
 			"name", n.Name,
 			"ID", string(n.InstanceId),
-			"role", kit.RoleText(n.Role, n.Leader),
+			"role", display.RoleText(n.Role, n.Leader),
 			"status", n.PingStatus,
-			"heard", kit.Ago(env.Now(), n.LastPing),
-			"reach", kit.ReachText(n.Reach, string(n.ReachVia)),
+			"heard", display.Ago(env.Now(), n.LastPing),
+			"reach", display.ReachText(n.Reach, string(n.ReachVia)),
 			"address", n.Address,
 			"version", n.AgentVersion,
-			"labels", kit.LabelText(n.Labels),
-			"enrolled", kit.Date(n.Enrolled),
+			"labels", display.LabelText(n.Labels),
+			"enrolled", display.Date(n.Enrolled),
 			"activation", string(n.ActivationId),
 			"replaces", string(n.Replaces),
 			"warnings", strings.Join(n.Warnings, " "),
@@ -304,7 +305,7 @@ func nodeLabel(env *kit.Env, c *cli.Context) error {
 	for i := range nodes {
 		if tags, err = targets.ChangeLabels(c.Context, api, nodes[i], set, remove); err != nil {
 			if i > 0 { // report partial progress
-				fmt.Fprintf(env.Err, "%s labeled before the error\n", kit.Count(i, "host"))
+				fmt.Fprintf(env.Err, "%s labeled before the error\n", display.Count(i, "host"))
 			}
 			return err
 		}
@@ -317,7 +318,7 @@ func nodeLabel(env *kit.Env, c *cli.Context) error {
 	}
 	return env.Print(c, kit.Result{Value: value, Names: targets.IDs(nodes), Table: func(w io.Writer) {
 		for _, n := range nodes {
-			fmt.Fprintf(w, "%s  %s\n", kit.EscapeCell(n.Name), kit.FirstOf(kit.EscapeCell(kit.LabelText(n.Labels)), "no labels"))
+			fmt.Fprintf(w, "%s  %s\n", display.EscapeCell(n.Name), kit.FirstOf(display.EscapeCell(display.LabelText(n.Labels)), "no labels"))
 		}
 	}})
 }
@@ -341,7 +342,7 @@ func nodeRename(env *kit.Env, c *cli.Context) error {
 		return err
 	}
 	if was == name {
-		fmt.Fprintf(env.Err, "nothing to do: %s is already named %s\n", n.InstanceId, kit.EscapeCell(name))
+		fmt.Fprintf(env.Err, "nothing to do: %s is already named %s\n", n.InstanceId, display.EscapeCell(name))
 		return env.Print(c, kit.Result{Value: n, Names: []string{string(n.InstanceId)}, Table: func(io.Writer) {}})
 	}
 
@@ -351,6 +352,6 @@ func nodeRename(env *kit.Env, c *cli.Context) error {
 		env.WarningLines([]fleet.Warning{{Message: fmt.Sprintf("%d hosts are now named %s: refer to them by ID", len(same), name)}})
 	}
 	return env.Print(c, kit.Result{Value: n, Names: []string{string(n.InstanceId)}, Table: func(w io.Writer) {
-		fmt.Fprintf(w, "%s  %s  was %s\n", n.InstanceId, kit.EscapeCell(name), kit.EscapeCell(was))
+		fmt.Fprintf(w, "%s  %s  was %s\n", n.InstanceId, display.EscapeCell(name), display.EscapeCell(was))
 	}})
 }

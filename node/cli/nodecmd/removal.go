@@ -9,6 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator/access"
@@ -64,7 +65,7 @@ func NodeRm(env *kit.Env, c *cli.Context, api *client.Client) error {
 	removed, err := access.RemoveNodes(c.Context, api, nodes)
 	list := func(w io.Writer) {
 		for _, n := range removed {
-			fmt.Fprintf(w, "removed %s %s\n", kit.EscapeCell(n.Name), n.InstanceId)
+			fmt.Fprintf(w, "removed %s %s\n", display.EscapeCell(n.Name), n.InstanceId)
 		}
 	}
 	if err != nil {
@@ -84,17 +85,17 @@ func removalQuestion(fleetName string, nodes []fleet.NodeView) string {
 	if len(nodes) > most {
 		text += fmt.Sprintf(" and %d more", len(nodes)-most)
 	}
-	return fmt.Sprintf("Permanently remove %s from fleet %s: %s?", kit.Count(len(nodes), "host"), fleetName, text)
+	return fmt.Sprintf("Permanently remove %s from fleet %s: %s?", display.Count(len(nodes), "host"), fleetName, text)
 }
 
 // removedTable lists hosts that were removed from the fleet.
 func removedTable(env *kit.Env, w io.Writer, nodes []fleet.NodeView) {
-	t := kit.NewTable("NAME", "ID", "REMOVED", "BY", "ENROLLED", "LABELS")
+	t := display.NewTable("NAME", "ID", "REMOVED", "BY", "ENROLLED", "LABELS")
 	for _, n := range nodes {
 		if n.Removed == nil {
 			continue
 		}
-		t.Add(n.Name, string(n.InstanceId), kit.Date(n.Removed.At), removedBy(n.Removed), kit.Date(n.Enrolled), kit.LabelText(n.Labels))
+		t.Add(n.Name, string(n.InstanceId), display.Date(n.Removed.At), removedBy(n.Removed), display.Date(n.Enrolled), display.LabelText(n.Labels))
 	}
 	t.Write(w)
 }
@@ -112,13 +113,13 @@ func removedBy(r *fleet.RemovedView) string {
 // showRemoved prints a host that is no longer in the fleet.
 func showRemoved(env *kit.Env, c *cli.Context, n *fleet.NodeView) error {
 	return env.Print(c, kit.Result{Value: n, Names: []string{string(n.InstanceId)}, Table: func(w io.Writer) {
-		kit.Properties(w,
+		display.Properties(w,
 			"name", n.Name,
 			"ID", string(n.InstanceId),
-			"removed", kit.Date(n.Removed.At)+" by "+removedBy(n.Removed),
+			"removed", display.Date(n.Removed.At)+" by "+removedBy(n.Removed),
 			"address", n.Address,
-			"labels", kit.LabelText(n.Labels),
-			"enrolled", kit.Date(n.Enrolled),
+			"labels", display.LabelText(n.Labels),
+			"enrolled", display.Date(n.Enrolled),
 			"activation", string(n.ActivationId),
 			"replaces", string(n.Replaces))
 	}})

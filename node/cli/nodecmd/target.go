@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator"
@@ -75,9 +76,9 @@ func targetLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 	}
 
 	names := operator.Map(all, func(t fleet.TargetView) string { return string(t.Name) })
-	t := kit.NewTable("NAME", "NODES", "LABELS", "CHANGED", "BY", "DESCRIPTION")
+	t := display.NewTable("NAME", "NODES", "LABELS", "CHANGED", "BY", "DESCRIPTION")
 	for _, s := range all {
-		t.Add(string(s.Name), kit.Cut(s.NodeSet, 40), selectorText(s.Targets), kit.Date(s.Modified), string(s.Operator), s.Description)
+		t.Add(string(s.Name), display.Cut(s.NodeSet, 40), selectorText(s.Targets), display.Date(s.Modified), string(s.Operator), s.Description)
 	}
 	return env.Print(c, kit.Result{Value: fleet.DescribeTargetsResult{Targets: all}, Names: names, Table: t.Write})
 }
@@ -108,19 +109,19 @@ func targetShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 	env.Notes(d.Notes)
 	return env.Print(c, kit.Result{Value: d, Names: targets.IDs(d.Nodes), Table: func(w io.Writer) {
 		t := d.Target
-		kit.Properties(w,
+		display.Properties(w,
 			"name", string(t.Name),
 			"description", t.Description,
 			"nodes", t.NodeSet,
 			"labels", selectorText(t.Targets),
-			"changed", kit.Date(t.Modified),
+			"changed", display.Date(t.Modified),
 			"by", string(t.Operator),
-			"hosts now", kit.Count(len(d.Nodes), "host"))
+			"hosts now", display.Count(len(d.Nodes), "host"))
 		if len(d.Nodes) == 0 {
 			return
 		}
 		fmt.Fprintln(w)
-		kit.WriteHosts(w, d.Nodes)
+		display.WriteHosts(w, d.Nodes)
 	}})
 }
 
@@ -164,8 +165,8 @@ func targetPut(env *kit.Env, c *cli.Context) error {
 
 	env.Notes(m.Notes)
 	return env.Print(c, kit.Result{Value: m.Target, Names: []string{string(name)}, Table: func(w io.Writer) {
-		hosts := kit.Count(len(m.Nodes), "host") + "  " + nodeset.Fold(targets.Names(m.Nodes))
-		fmt.Fprintf(w, "%s  %s\n", name, kit.EscapeCell(strings.TrimSpace(hosts)))
+		hosts := display.Count(len(m.Nodes), "host") + "  " + nodeset.Fold(targets.Names(m.Nodes))
+		fmt.Fprintf(w, "%s  %s\n", name, display.EscapeCell(strings.TrimSpace(hosts)))
 	}})
 }
 

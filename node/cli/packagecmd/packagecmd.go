@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/stored"
 	"fleet/node/fleet"
@@ -123,9 +124,9 @@ func ls(env *kit.Env, c *cli.Context, api *client.Client) error {
 }
 
 func printVersions(env *kit.Env, c *cli.Context, all []packages.Version) error {
-	t := kit.NewTable("NAME", "VERSION", "SIZE", "STATUS", "CHANGED", "BY")
+	t := display.NewTable("NAME", "VERSION", "SIZE", "STATUS", "CHANGED", "BY")
 	for _, v := range all {
-		t.Add(v.Name, v.Version, operator.Size(uint64(v.Size)), v.Status, kit.Date(v.Modified), string(v.Operator))
+		t.Add(v.Name, v.Version, operator.Size(uint64(v.Size)), v.Status, display.Date(v.Modified), string(v.Operator))
 	}
 	names := operator.Map(all, func(v packages.Version) string { return v.Name })
 	return env.Print(c, kit.Result{Value: map[string]any{"Packages": all}, Names: names, Table: t.Write})
@@ -140,7 +141,7 @@ func show(env *kit.Env, c *cli.Context, api *client.Client) error {
 
 	names := operator.Map(all, func(v packages.Version) string { return v.Version })
 	return env.Print(c, kit.Result{Value: map[string]any{"Versions": all}, Names: names, Table: func(w io.Writer) {
-		t := kit.NewTable("VERSION", "DEFAULT", "SIZE", "STATUS", "CHANGED", "BY", "PLATFORMS")
+		t := display.NewTable("VERSION", "DEFAULT", "SIZE", "STATUS", "CHANGED", "BY", "PLATFORMS")
 		for _, v := range all {
 			var isDefault string
 			if v.Default {
@@ -148,7 +149,7 @@ func show(env *kit.Env, c *cli.Context, api *client.Client) error {
 			}
 			size := operator.Size(uint64(v.Size))
 			platforms := operator.Map(v.Manifest.Platforms(), distributor.Platform.String)
-			t.Add(v.Version, isDefault, size, v.Status, kit.Date(v.Modified), string(v.Operator), kit.JoinSet(" ", platforms...))
+			t.Add(v.Version, isDefault, size, v.Status, display.Date(v.Modified), string(v.Operator), display.JoinSet(" ", platforms...))
 		}
 		t.Write(w)
 	}})

@@ -6,6 +6,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/stored"
 	"fleet/node/fleet"
@@ -28,7 +29,7 @@ var baselines = &stored.Noun{
 		}
 		return []string{b.OperatingSystem, definitions.BaselineHosts(b)}
 	},
-	Show: func(w io.Writer, v *fleet.DefinitionView) { fmt.Fprintf(w, "\n%s", kit.Escape(v.Content)) },
+	Show: func(w io.Writer, v *fleet.DefinitionView) { fmt.Fprintf(w, "\n%s", display.Escape(v.Content)) },
 }
 
 func BaselineCommand(env *kit.Env) *cli.Command {

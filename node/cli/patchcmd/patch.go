@@ -11,6 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/flagdef"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/patchflags"
@@ -289,7 +290,7 @@ func (p *patchView) report(err error) {
 func (p *patchView) matchedNothing() bool {
 	patterns := p.Unmatched()
 	for _, pattern := range patterns {
-		fmt.Fprintf(p.env.Err, "--only %s matches nothing: no installed package, update or advisory has that name\n", kit.EscapeCell(pattern))
+		fmt.Fprintf(p.env.Err, "--only %s matches nothing: no installed package, update or advisory has that name\n", display.EscapeCell(pattern))
 		if definition.NamesAdvisory(pattern) {
 			fmt.Fprintln(p.env.Err, "the hosts may have no affected package; with apt, they need release 0.4.0 and imported advisories: see fleet cve show --help")
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator"
@@ -36,12 +37,12 @@ func patchHistory(env *kit.Env, c *cli.Context, api *client.Client) error {
 	}
 
 	names := operator.Map(list.Commands, func(command ssm.Command) string { return command.CommandId })
-	t := kit.NewTable("SENT", "COMMAND", "WHAT", "STATUS", "HOSTS", "FAILED", "COMMENT", "LIKE", "VIA")
+	t := display.NewTable("SENT", "COMMAND", "WHAT", "STATUS", "HOSTS", "FAILED", "COMMENT", "LIKE", "VIA")
 	for _, command := range list.Commands {
 		what := strings.Join(command.Parameters["Operation"], "")
 		like, via := patching.Sources(&command)
-		sent := kit.Date(fleet.Instant(command.RequestedDateTime))
-		status := kit.StatusText(command.Status, command.StatusDetails)
+		sent := display.Date(fleet.Instant(command.RequestedDateTime))
+		status := display.StatusText(command.Status, command.StatusDetails)
 		t.Add(sent, command.CommandId, what, status,
 			strconv.Itoa(command.TargetCount), strconv.Itoa(command.ErrorCount), command.Comment, like, via)
 	}
@@ -90,7 +91,7 @@ func packageHistory(env *kit.Env, c *cli.Context, api *client.Client, hosts []st
 	}
 	return env.Print(c, kit.Result{Value: h, Names: names, Table: func(w io.Writer) {
 		header := []string{"TIME", "HOST", "PACKAGE", "ACTION", "OLD", "NEW", "RESULT", "REBOOT", "OPERATOR"}
-		t := kit.NewTable(header...)
+		t := display.NewTable(header...)
 		for _, row := range rows[1:] {
 			t.Add(row[:len(header)]...)
 		}

@@ -9,6 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator"
@@ -104,16 +105,16 @@ func printPatchReport(env *kit.Env, c *cli.Context, report *patchreport.Report) 
 			if i > 0 {
 				fmt.Fprintln(w)
 			}
-			fmt.Fprintln(w, kit.EscapeCell(r.Title()))
+			fmt.Fprintln(w, display.EscapeCell(r.Title()))
 
-			t := kit.NewTable("HOST", "OUTCOME", "DETAILS")
+			t := display.NewTable("HOST", "OUTCOME", "DETAILS")
 			for _, h := range r.Hosts {
 				const leftToDo = 4 // index in cells
 				cells := h.Cells(2)
 				if cells[leftToDo] != "" {
 					cells[leftToDo] = "left to do: " + cells[leftToDo]
 				}
-				t.Add(cells[0], cells[1], kit.JoinSet("; ", cells[2:]...))
+				t.Add(cells[0], cells[1], display.JoinSet("; ", cells[2:]...))
 			}
 			t.Write(w)
 		}

@@ -11,6 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/patchflags"
 	"fleet/node/cli/sending"
@@ -126,7 +127,7 @@ func (p *patchView) runUndo(u *patching.Undo, options patching.Options, install 
 
 	plan, limits, err := changed.order()
 	if err == nil {
-		err = p.env.ConfirmUnlessYes(p.c, fmt.Sprintf("Undo run %.8s on %s?", u.Run.RunId, kit.Count(plan.Hosts(), "host")))
+		err = p.env.ConfirmUnlessYes(p.c, fmt.Sprintf("Undo run %.8s on %s?", u.Run.RunId, display.Count(plan.Hosts(), "host")))
 	}
 	if err != nil {
 		return err
@@ -146,7 +147,7 @@ func (p *patchView) runUndo(u *patching.Undo, options patching.Options, install 
 func (p *patchView) writeUndoPlan(w io.Writer, u *patching.Undo) {
 	answered := slices.DeleteFunc(p.Sorted(), func(h *patching.Host) bool { return h.Report == nil })
 	fmt.Fprintf(w, "run %.8s changed packages on %d of the %s that answered\n",
-		u.Run.RunId, len(u.Changed.Hosts), kit.Count(len(answered), "host"))
+		u.Run.RunId, len(u.Changed.Hosts), display.Count(len(answered), "host"))
 
 	p.hostTable(w, []string{"ACTION", "PACKAGE", "NOW", "EARLIER", "REASON"}, func(r *patch.Report) (rows [][]string) {
 		plan := cmp.Or(r.Plan, new(patch.Plan))
@@ -161,7 +162,7 @@ func (p *patchView) writeUndoPlan(w io.Writer, u *patching.Undo) {
 
 	if len(u.Others) > 0 && len(u.Changed.Hosts) > 0 {
 		others := slices.Collect(maps.Values(targets.NamesByID(u.Others)))
-		fmt.Fprintln(w, "also puts these versions on hold on:", kit.EscapeCell(nodeset.Fold(others)))
+		fmt.Fprintln(w, "also puts these versions on hold on:", display.EscapeCell(nodeset.Fold(others)))
 	}
 	for _, name := range []string{"Before", "After", "Health"} {
 		if flag := strings.ToLower(name); u.Inherited[name] != nil && !p.c.IsSet(flag) {
@@ -217,7 +218,7 @@ func patchRelease(env *kit.Env, c *cli.Context) error {
 		released := slices.DeleteFunc(p.Sorted(), func(h *patching.Host) bool {
 			return h.Report == nil || len(h.Report.Released) == 0
 		})
-		fmt.Fprintln(w, "ended holds on", kit.Count(len(released), "host"))
+		fmt.Fprintln(w, "ended holds on", display.Count(len(released), "host"))
 		p.hostTable(w, []string{"RELEASED"}, func(r *patch.Report) [][]string {
 			return operator.Map(r.Released, func(version string) []string { return []string{version} })
 		})

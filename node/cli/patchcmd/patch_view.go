@@ -12,6 +12,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/feature/patch"
 	"fleet/node/fleet"
@@ -69,11 +70,11 @@ func (p *patchView) patchTable(w io.Writer, all []*patching.Missing) {
 	}
 
 	fmt.Fprintln(w)
-	t := kit.NewTable("PATCH", "VERSION", "CLASS", "SEVERITY", "SINCE", "STATE", "COUNT", "HOSTS")
+	t := display.NewTable("PATCH", "VERSION", "CLASS", "SEVERITY", "SINCE", "STATE", "COUNT", "HOSTS")
 	for _, m := range all {
 		state := string(m.State)
 		if m.Reason != "" {
-			state += ": " + kit.Cut(m.Reason, reasonWidth)
+			state += ": " + display.Cut(m.Reason, reasonWidth)
 		}
 		severity := m.Severity
 		if m.Level == "CRITICAL" {
@@ -134,7 +135,7 @@ func (p *patchView) hostLines(w io.Writer, lines func(*patching.Host) []string) 
 		fmt.Fprintln(w)
 	}
 	for _, text := range slices.Sorted(maps.Keys(by)) {
-		fmt.Fprintln(w, kit.EscapeCell(nodeset.Fold(by[text])+"  "+text))
+		fmt.Fprintln(w, display.EscapeCell(nodeset.Fold(by[text])+"  "+text))
 	}
 }
 
@@ -156,12 +157,12 @@ func patchShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 
 	return env.Print(c, kit.Result{Value: h, Names: []string{h.Name}, Table: func(w io.Writer) {
 		r := h.Report
-		kit.Properties(w,
+		display.Properties(w,
 			"host", h.Name,
 			"system", r.Product,
 			"baseline", r.Baseline,
 			"state", r.Summary(),
-			"seen", kit.Date(fleet.InstantOf(r.Ended.UnixNano())),
+			"seen", display.Date(fleet.InstantOf(r.Ended.UnixNano())),
 			"installed", fmt.Sprintf("%d by the baseline, %d others", r.Counts[patch.Installed], r.Counts[patch.InstalledOther]))
 		p.patchTable(w, p.Listed())
 		p.remarks(w)
@@ -178,9 +179,9 @@ func (p *patchView) age(r *patch.Report) string {
 	case d < time.Hour:
 		return "less than an hour ago"
 	case d < 48*time.Hour:
-		return kit.Count(int(d.Hours()), "hour") + " ago"
+		return display.Count(int(d.Hours()), "hour") + " ago"
 	}
-	return kit.Count(int(d.Hours()/24), "day") + " ago"
+	return display.Count(int(d.Hours()/24), "day") + " ago"
 }
 
 // hostTable prints the rows of all hosts, each distinct row once with its hosts.
@@ -203,7 +204,7 @@ func (p *patchView) hostTable(w io.Writer, header []string, rows func(*patch.Rep
 		return
 	}
 
-	t := kit.NewTable(append(header, "HOSTS")...)
+	t := display.NewTable(append(header, "HOSTS")...)
 	for _, key := range slices.Sorted(maps.Keys(hosts)) {
 		t.Add(append(strings.Split(key, "\n"), nodeset.Fold(hosts[key]))...)
 	}

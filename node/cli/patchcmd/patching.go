@@ -12,6 +12,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/patchflags"
 	"fleet/node/cli/sending"
@@ -51,7 +52,7 @@ func (p *patchView) printPlan() error {
 				on[name] = true
 			}
 		}
-		fmt.Fprintf(w, "%s would be brought up to date on %s\n", kit.Count(len(wanted), "package"), kit.Count(len(on), "host"))
+		fmt.Fprintf(w, "%s would be brought up to date on %s\n", display.Count(len(wanted), "package"), display.Count(len(on), "host"))
 		p.patchTable(w, wanted)
 
 		with := map[string][]string{} // host names by additional package
@@ -64,7 +65,7 @@ func (p *patchView) printPlan() error {
 			}
 		}
 		for _, name := range slices.Sorted(maps.Keys(with)) {
-			fmt.Fprintf(w, "%s  comes with them: %s\n", kit.EscapeCell(nodeset.Fold(with[name])), kit.EscapeCell(name))
+			fmt.Fprintf(w, "%s  comes with them: %s\n", display.EscapeCell(nodeset.Fold(with[name])), display.EscapeCell(name))
 		}
 
 		p.hostTable(w, []string{"ACTION", "PACKAGE", "OLD", "NEW", "REASON"}, p.planRows)
@@ -77,7 +78,7 @@ func (p *patchView) planRows(r *patch.Report) [][]string {
 	return operator.Map(patching.Steps(r, r.Legacy() && patchflags.Opt.Reboot.Get(p.c) != "never"), func(s patch.Step) []string {
 		reason := kit.FirstOf(s.Reason, "patch")
 		if s.Action == patching.Repair || s.Action == patching.Skip {
-			reason = kit.Cut(s.Reason, reasonWidth)
+			reason = display.Cut(s.Reason, reasonWidth)
 		}
 		return []string{s.Action, s.Name, s.From, s.To, reason}
 	})
@@ -138,7 +139,7 @@ func patchInstall(env *kit.Env, c *cli.Context) error {
 	}
 
 	env.WarningLines(access.Outlives(c.Context, p.api, "", env.Now()))
-	if err := env.ConfirmUnlessYes(c, fmt.Sprintf("Install missing patches on %s?", kit.Count(plan.Hosts(), "host"))); err != nil {
+	if err := env.ConfirmUnlessYes(c, fmt.Sprintf("Install missing patches on %s?", display.Count(plan.Hosts(), "host"))); err != nil {
 		return err
 	}
 
@@ -155,13 +156,13 @@ func (p *patchView) install(prepared *patching.Installation, plan rollout.Plan, 
 	line := func(host, text string) {
 		printing.Lock()
 		defer printing.Unlock()
-		fmt.Fprintf(p.env.Err, "  %s  %s\n", kit.EscapeCell(host), text)
+		fmt.Fprintf(p.env.Err, "  %s  %s\n", display.EscapeCell(host), text)
 	}
-	p.Delayed = func(host, why string) { line(host, kit.EscapeCell(why)) }
+	p.Delayed = func(host, why string) { line(host, display.EscapeCell(why)) }
 
 	err := prepared.Run(p.c.Context, p.api, plan, limits, rollout.Progress[patching.Host]{
 		Sent: func(phase string, hosts []rollout.Host, _ string) {
-			fmt.Fprintf(p.env.Err, "%s: %s\n", phase, kit.EscapeCell(sending.FoldHosts(hosts)))
+			fmt.Fprintf(p.env.Err, "%s: %s\n", phase, display.EscapeCell(sending.FoldHosts(hosts)))
 		},
 		Finished: func(h *patching.Host) { line(h.Name, p.installed(h)) },
 	})
@@ -212,7 +213,7 @@ func (p *patchView) installed(h *patching.Host) string {
 
 	remark := fleet.ParsePatchRemark(h.Reason)
 	if remark.Left != "" && h.Status == "Success" && !remark.AwaitsReboot() {
-		mark += ", but " + kit.EscapeCell(remark.Left)
+		mark += ", but " + display.EscapeCell(remark.Left)
 	}
 	return mark
 }
@@ -245,14 +246,14 @@ func (p *patchView) finish(plan rollout.Plan, err error) error {
 	if p.c.Command.Name == "undo" {
 		done = "undone"
 	}
-	summary := kit.Count(good, "host") + " " + done +
+	summary := display.Count(good, "host") + " " + done +
 		sending.CountIfAny(partly, "not fully "+done) +
 		sending.CountIfAny(bad, "failed") +
 		sending.CountIfAny(untouched, "not started") +
 		sending.CountIfAny(len(plan.Away), "offline")
 	fmt.Fprintln(p.env.Err, summary)
 	if early {
-		fmt.Fprintln(p.env.Err, kit.EscapeCell(stopped.Error()))
+		fmt.Fprintln(p.env.Err, display.EscapeCell(stopped.Error()))
 	}
 
 	if err := p.printStatus(); err != nil {

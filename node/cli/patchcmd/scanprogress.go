@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/lib/sleep"
 	"fleet/node/operator/patching"
@@ -41,7 +42,7 @@ func showScanProgress(ctx context.Context, env *kit.Env, set *patching.Set) (sto
 	}
 	total := len(p.pending)
 	set.Scanned = p.scanned
-	fmt.Fprintf(env.Err, "scanning %s ...\n", kit.Count(total, "host"))
+	fmt.Fprintf(env.Err, "scanning %s ...\n", display.Count(total, "host"))
 
 	ctx, cancel := context.WithCancel(ctx)
 	var showing sync.WaitGroup

@@ -12,6 +12,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/stored"
 	"fleet/node/feature/events"
@@ -31,7 +32,7 @@ var rules = &stored.Noun{
 		r, _ := definition.ParseRule(v.Bytes()) // on error, show the fields that parsed
 		return []string{strings.ToLower(r.Severity), r.Title}
 	},
-	Show: func(w io.Writer, v *fleet.DefinitionView) { fmt.Fprintln(w, "\n"+kit.Escape(v.Content)) },
+	Show: func(w io.Writer, v *fleet.DefinitionView) { fmt.Fprintln(w, "\n"+display.Escape(v.Content)) },
 }
 
 func RuleCommand(env *kit.Env) *cli.Command {
@@ -97,7 +98,7 @@ func rulePut(env *kit.Env, c *cli.Context) error {
 			return fmt.Errorf("%s: %w", i.Name, err)
 		}
 		stored.RuleWarnings(env, s)
-		found[i.Name] = fmt.Sprintf("%s not compliant, %d unknown", kit.Count(len(s.NonCompliant), "host"), len(s.Unknown))
+		found[i.Name] = fmt.Sprintf("%s not compliant, %d unknown", display.Count(len(s.NonCompliant), "host"), len(s.Unknown))
 	}
 
 	done, err := definitions.Put(c.Context, api, rules.Type, items, nil)
@@ -224,7 +225,7 @@ func complianceCSV(w io.Writer, r *compliance.Report) error {
 }
 
 func complianceTable(w io.Writer, r *compliance.Report) {
-	t := kit.NewTable("RULE", "SEVERITY", "COMPLIANT", "NOT", "UNKNOWN", "TITLE")
+	t := display.NewTable("RULE", "SEVERITY", "COMPLIANT", "NOT", "UNKNOWN", "TITLE")
 	for _, s := range r.Rules {
 		severity := strings.ToLower(s.Severity)
 		if s.Problem != "" {
@@ -250,7 +251,7 @@ func complianceTable(w io.Writer, r *compliance.Report) {
 		same[key] = append(same[key], host)
 	}
 
-	t = kit.NewTable("HOSTS", "DO NOT COMPLY WITH")
+	t = display.NewTable("HOSTS", "DO NOT COMPLY WITH")
 	for _, key := range order {
 		t.Add(nodeset.Fold(same[key]), key)
 	}
@@ -272,7 +273,7 @@ func evidenceCSV(w io.Writer, x compliance.Evidence) error {
 				if err != nil {
 					return err
 				}
-				cells[i] = kit.EscapeJSON(string(b))
+				cells[i] = display.EscapeJSON(string(b))
 			}
 
 			for _, cell := range cells {
@@ -288,7 +289,7 @@ func evidenceCSV(w io.Writer, x compliance.Evidence) error {
 
 func evidenceTable(w io.Writer, x compliance.Evidence) {
 	fmt.Fprintf(w, "Evidence as of %s, generated %s\n\n", x.AsOf, x.Generated)
-	t := kit.NewTable("RULE", "VERSION", "HOST", "ID", "STATUS", "CAPTURED", "ROWS", "REASON")
+	t := display.NewTable("RULE", "VERSION", "HOST", "ID", "STATUS", "CAPTURED", "ROWS", "REASON")
 	for _, r := range x.Rules {
 		for _, h := range r.Hosts {
 			t.Add(r.Rule, fmt.Sprint(r.Version), h.Name, string(h.ID), h.Status, evidenceTime(h.Captured), fmt.Sprint(len(h.Rows)), h.Reason)

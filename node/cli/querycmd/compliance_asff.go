@@ -9,6 +9,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/feature/events"
 	"fleet/node/operator/compliance"
@@ -55,7 +56,7 @@ func printASFF(env *kit.Env, r *compliance.Report, account events.Account) error
 		if err != nil {
 			return err
 		}
-		if _, err := fmt.Fprintln(env.Out, kit.EscapeJSON(string(line))); err != nil {
+		if _, err := fmt.Fprintln(env.Out, display.EscapeJSON(string(line))); err != nil {
 			return err
 		}
 	}

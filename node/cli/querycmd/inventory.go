@@ -11,6 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator/query"
@@ -115,7 +116,7 @@ func findHost(c *cli.Context, api *client.Client, word string) (*fleet.NodeView,
 		return nil, err
 	}
 	if len(nodes) != 1 {
-		return nil, kit.Usagef("%s matches %s: specify exactly one", word, kit.Count(len(nodes), "host"))
+		return nil, kit.Usagef("%s matches %s: specify exactly one", word, display.Count(len(nodes), "host"))
 	}
 	return &nodes[0], nil
 }
@@ -166,7 +167,7 @@ func writeInventoryRows(w io.Writer, attributes []string, rows []map[string]stri
 		for _, name := range attributes {
 			pairs = append(pairs, "  "+name, rows[0][name])
 		}
-		kit.Properties(w, pairs...)
+		display.Properties(w, pairs...)
 		return
 	}
 
@@ -178,7 +179,7 @@ func writeInventoryRows(w io.Writer, attributes []string, rows []map[string]stri
 	}
 
 	// The blank first column indents the table under its heading.
-	t := kit.NewTable(append([]string{" "}, used...)...)
+	t := display.NewTable(append([]string{" "}, used...)...)
 	for _, row := range rows {
 		cells := []string{" "}
 		for _, name := range used {
@@ -273,7 +274,7 @@ func inventoryCollect(env *kit.Env, c *cli.Context, api *client.Client) (err err
 	}
 
 	err = env.Print(c, kit.Result{Value: all, Names: collected, Table: func(w io.Writer) {
-		t := kit.NewTable("HOSTS", "INVENTORY")
+		t := display.NewTable("HOSTS", "INVENTORY")
 		for _, outcome := range slices.Sorted(maps.Keys(hosts)) {
 			t.Add(nodeset.Fold(hosts[outcome]), outcome)
 		}
@@ -323,6 +324,6 @@ func inventoryAnsible(env *kit.Env, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	_, err = fmt.Fprintln(env.Out, kit.EscapeJSON(string(b)))
+	_, err = fmt.Fprintln(env.Out, display.EscapeJSON(string(b)))
 	return err
 }

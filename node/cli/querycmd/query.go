@@ -8,6 +8,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
@@ -91,7 +92,7 @@ func writeRows(env *kit.Env, c *cli.Context, a *fleet.QueryInventoryResult) erro
 	}
 
 	return env.Print(c, kit.Result{Value: a, Names: slices.Compact(names), Table: func(w io.Writer) {
-		t := &kit.Table{}
+		t := &display.Table{}
 		t.Add(operator.Map(a.Columns, strings.ToUpper)...)
 		for _, row := range cells {
 			t.Add(row...)
@@ -139,7 +140,7 @@ func schema(env *kit.Env, c *cli.Context) error {
 
 	if len(named) == 0 {
 		return env.Print(c, kit.Result{Value: tables, Names: query.TableNames(tables), Table: func(w io.Writer) {
-			t := kit.NewTable("TABLE", "ROWS", "TYPE")
+			t := display.NewTable("TABLE", "ROWS", "TYPE")
 			for _, typ := range tables {
 				t.Add(typ.Table, typ.Help, typ.Name)
 			}
@@ -160,7 +161,7 @@ func schema(env *kit.Env, c *cli.Context) error {
 	}
 
 	return env.Print(c, kit.Result{Value: types, Names: names, Table: func(w io.Writer) {
-		t := kit.NewTable("TABLE", "COLUMN", "TYPE", "WHAT IT IS")
+		t := display.NewTable("TABLE", "COLUMN", "TYPE", "WHAT IT IS")
 		for _, typ := range types {
 			for _, a := range query.Columns(typ) {
 				t.Add(typ.Table, a.Name, a.Kind.String(), a.Help)

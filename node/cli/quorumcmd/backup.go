@@ -12,6 +12,7 @@ import (
 	"filippo.io/age"
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/display"
 	"fleet/node/cli/hostconfig"
 	"fleet/node/cli/kit"
 	"fleet/node/cluster/backup"
@@ -148,13 +149,13 @@ func backupPrint(env *kit.Env, c *cli.Context, info *backups.Info) error {
 			trail = "included"
 		}
 
-		kit.Properties(w,
+		display.Properties(w,
 			"backup", info.File,
-			"size", kit.Size(uint64(info.Size)),
+			"size", display.Size(uint64(info.Size)),
 			"fleet", info.FleetName+"  "+string(info.FleetId),
 			"signed by", by,
-			"made", kit.Date(info.Made),
-			"last change", kit.Date(info.LastChange),
+			"made", display.Date(info.Made),
+			"last change", display.Date(info.LastChange),
 			"log index", fmt.Sprint(info.LogIndex),
 			"trust", fmt.Sprintf("version %d, epoch %d", info.Trust, info.Epoch),
 			"voters", nodeset.Fold(info.Voters),
@@ -168,15 +169,15 @@ func backupPrint(env *kit.Env, c *cli.Context, info *backups.Info) error {
 // backupContents lists how many objects of each type a backup holds.
 func backupContents(info *backups.Info) string {
 	counts := []string{
-		kit.Count(info.Hosts, "host"),
-		kit.Count(info.Operators, "operator"),
-		kit.Count(info.Targets, "saved target"),
-		kit.Count(info.Commands, "command"),
+		display.Count(info.Hosts, "host"),
+		display.Count(info.Operators, "operator"),
+		display.Count(info.Targets, "saved target"),
+		display.Count(info.Commands, "command"),
 	}
 
 	addIfAny := func(n int, noun string) {
 		if n > 0 {
-			counts = append(counts, kit.Count(n, noun))
+			counts = append(counts, display.Count(n, noun))
 		}
 	}
 	addIfAny(info.Roles, "role")

@@ -9,6 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/flagdef"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
@@ -103,10 +104,10 @@ func backupScheduleLs(env *kit.Env, c *cli.Context) error {
 			head = append(head, "OWNER")
 		}
 
-		t := kit.NewTable(head...)
+		t := display.NewTable(head...)
 		for _, s := range all.Schedules {
-			last, healthy := kit.LastBackup(s)
-			row := []string{string(s.Name), scheduleText(s), kit.Date(last), kit.Date(s.Next), fmt.Sprint(s.Keep), s.Directory, healthy}
+			last, healthy := display.LastBackup(s)
+			row := []string{string(s.Name), scheduleText(s), display.Date(last), display.Date(s.Next), fmt.Sprint(s.Keep), s.Directory, healthy}
 			if showOwner {
 				row = append(row, string(s.Owner))
 			}
@@ -152,26 +153,26 @@ func backupScheduleShow(env *kit.Env, c *cli.Context) error {
 		if s.Audit {
 			audit = "included"
 		}
-		kit.Properties(w,
+		display.Properties(w,
 			"name", string(s.Name),
 			"schedule", scheduleText(s),
-			"next", kit.Date(s.Next),
+			"next", display.Date(s.Next),
 			"directory", s.Directory,
 			"keep", fmt.Sprintf("%d on each voter", s.Keep),
 			"recipients", strings.Join(s.Recipients, " "),
-			"changed", kit.Date(s.Modified),
+			"changed", display.Date(s.Modified),
 			"by", string(s.Operator),
 			"owner", string(s.Owner),
 			"audit", audit)
 		fmt.Fprintln(w)
 
-		t := kit.NewTable("VOTER", "LAST", "SIZE", "FILE")
+		t := display.NewTable("VOTER", "LAST", "SIZE", "FILE")
 		for _, v := range s.Voters {
 			bytes := ""
 			if v.Size > 0 {
-				bytes = kit.Size(uint64(v.Size))
+				bytes = display.Size(uint64(v.Size))
 			}
-			t.Add(v.Name, kit.Date(v.Last), bytes, v.File)
+			t.Add(v.Name, display.Date(v.Last), bytes, v.File)
 		}
 		t.Write(w)
 		backupProblems(env, s)

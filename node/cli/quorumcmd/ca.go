@@ -7,6 +7,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/operator/voters"
 )
@@ -52,7 +53,7 @@ func caStatus(env *kit.Env, c *cli.Context, api *client.Client) error {
 
 func printIssuers(env *kit.Env, c *cli.Context, keys []voters.Issuer) error {
 	ids := []string{}
-	t := kit.NewTable("NAME", "ID", "KEY", env.Wording("COUNTS", "VALID"))
+	t := display.NewTable("NAME", "ID", "KEY", env.Wording("COUNTS", "VALID"))
 	for _, k := range keys {
 		counts := "in use"
 		if k.Until != 0 {
@@ -70,7 +71,7 @@ func printIssuers(env *kit.Env, c *cli.Context, keys []voters.Issuer) error {
 
 func caRotate(env *kit.Env, c *cli.Context, r *voters.Change) error {
 	keys, err := r.RotateIssuers(c.Context, func() error {
-		count := kit.Count(len(r.Trust.Voters), "voter")
+		count := display.Count(len(r.Trust.Voters), "voter")
 		return env.ConfirmUnlessYes(c, fmt.Sprintf("Rotate the issuing keys of the %s of fleet %s?", count, r.API.FleetName()))
 	})
 	if err != nil {

@@ -8,6 +8,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator/voters"
@@ -56,8 +57,8 @@ func gossipKeyStatus(env *kit.Env, c *cli.Context, api *client.Client) error {
 func printGossipKey(env *kit.Env, c *cli.Context, key *fleet.DescribeGossipKeyResult) error {
 	return env.Print(c, kit.Result{Value: key, Names: []string{fmt.Sprint(key.Number)}, Table: func(w io.Writer) {
 		fmt.Fprintf(w, env.Wording("key      %d, made %s, the next by itself %s\n",
-			"key      %d, created %s, next automatic rotation %s\n"), key.Number, kit.Date(key.Made), kit.Date(key.Next))
-		fmt.Fprintf(w, "stage    %s since %s\n", gossipStage(key), kit.Date(key.Since))
+			"key      %d, created %s, next automatic rotation %s\n"), key.Number, display.Date(key.Made), display.Date(key.Next))
+		fmt.Fprintf(w, "stage    %s since %s\n", gossipStage(key), display.Date(key.Since))
 		fmt.Fprintf(w, env.Wording("hosts    %d of %d that are heard of have what this stage gives them\n",
 			"hosts    %d of %d online hosts have completed this stage\n"), key.Holding, key.Live)
 		if len(key.Behind) > 0 {

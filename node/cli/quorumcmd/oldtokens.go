@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator/access"
@@ -30,7 +31,7 @@ func warnOfOldTokens(ctx context.Context, env *kit.Env, api *client.Client) {
 	}
 
 	env.WarningLines([]fleet.Warning{{
-		Message: fmt.Sprintf("%s will still trust the earlier voters after this change", kit.Count(usable, "join token")),
+		Message: fmt.Sprintf("%s will still trust the earlier voters after this change", display.Count(usable, "join token")),
 		Remedy:  "create new tokens afterwards, and revoke the old ones; see fleet activation ls",
 	}})
 }

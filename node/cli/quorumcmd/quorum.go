@@ -11,6 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/hostconfig"
 	"fleet/node/cli/kit"
 	"fleet/node/cluster/enrol"
@@ -129,7 +130,7 @@ func quorumLs(env *kit.Env, c *cli.Context) error {
 		// A voter that started without a quorum has no state yet, so it cannot authenticate operators.
 		// The local agent can still list the voters.
 		if h, localErr := env.Local(c).Health(c.Context); localErr == nil && len(h.Members) > 0 {
-			fmt.Fprintf(env.Err, "%s; details are unavailable until a majority of voters is running\n", kit.EscapeCell(h.Message))
+			fmt.Fprintf(env.Err, "%s; details are unavailable until a majority of voters is running\n", display.EscapeCell(h.Message))
 			return showQuorum(env, c, &fleet.DescribeQuorumResult{Members: h.Members})
 		}
 	}
@@ -168,7 +169,7 @@ func showQuorum(env *kit.Env, c *cli.Context, q *fleet.DescribeQuorumResult) err
 
 		if q.Threshold > 0 {
 			version := env.Wording(fmt.Sprintf("; trust version %d", q.TrustVersion), "")
-			fmt.Fprintf(env.Err, "%s required to authorize a command%s\n", kit.Count(q.Threshold, "voter"), version)
+			fmt.Fprintf(env.Err, "%s required to authorize a command%s\n", display.Count(q.Threshold, "voter"), version)
 		}
 	}})
 }
@@ -180,20 +181,20 @@ func writeMembers(env *kit.Env, w io.Writer, members []fleet.QuorumMember, brief
 		newest = max(newest, m.AppliedIndex)
 	}
 
-	t := kit.NewTable("NAME", "ID", "ROLE", env.Wording("ANSWERS", "ONLINE"), env.Wording("APPLIED", "DATA"), "ADDRESS", "EXPIRES", "QUORUM KEY")
+	t := display.NewTable("NAME", "ID", "ROLE", env.Wording("ANSWERS", "ONLINE"), env.Wording("APPLIED", "DATA"), "ADDRESS", "EXPIRES", "QUORUM KEY")
 	if brief {
-		t = kit.NewTable("NAME", "ID", "ROLE", "ONLINE", "ADDRESS", "EXPIRES")
+		t = display.NewTable("NAME", "ID", "ROLE", "ONLINE", "ADDRESS", "EXPIRES")
 	}
 
 	for _, m := range members {
-		role := kit.RoleText(m.Role, m.Leader)
+		role := display.RoleText(m.Role, m.Leader)
 		online := "no"
 		if m.Reachable {
 			online = "yes"
 		}
 		expires := ""
 		if m.CertificateExpires != 0 {
-			expires = kit.Until(env.Now(), m.CertificateExpires)
+			expires = display.Until(env.Now(), m.CertificateExpires)
 		}
 
 		if brief {
@@ -212,7 +213,7 @@ func lagText(m fleet.QuorumMember, newest uint64) string {
 	case !m.Reachable || m.AppliedIndex == 0:
 		return "unknown"
 	case m.AppliedIndex < newest:
-		return kit.Count(int(newest-m.AppliedIndex), "change") + " behind"
+		return display.Count(int(newest-m.AppliedIndex), "change") + " behind"
 	}
 	return "up to date"
 }
@@ -258,7 +259,7 @@ func commitQuorum(env *kit.Env, c *cli.Context, r *voters.Change, plan *enrol.Vo
 
 	if len(plan.Removed) == 0 && len(plan.Eligible) > 0 {
 		fmt.Fprintf(env.Err, "eligible: %s; add one more host to reach %d voters: fleet quorum add NODE --root-key %s\n",
-			kit.EscapeCell(nameList(plan.Eligible, r.Names)), len(plan.Voters)+2, r.File.Path)
+			display.EscapeCell(nameList(plan.Eligible, r.Names)), len(plan.Voters)+2, r.File.Path)
 	}
 	return printCommitted(env, c, r.API, done)
 }
@@ -370,7 +371,7 @@ func renewHere(env *kit.Env, c *cli.Context) error {
 }
 
 func showPlan(env *kit.Env, plan *enrol.VoterPlan, names map[fleet.NodeID]string) {
-	t := kit.NewTable("NAME", "ID", "WILL BE", "FINGERPRINT")
+	t := display.NewTable("NAME", "ID", "WILL BE", "FINGERPRINT")
 	for _, candidate := range plan.Candidates {
 		will := fleet.RoleNameVoter
 		if slices.Contains(plan.Eligible, candidate.Node) {
@@ -379,7 +380,7 @@ func showPlan(env *kit.Env, plan *enrol.VoterPlan, names map[fleet.NodeID]string
 		t.Add(names[candidate.Node], string(candidate.Node), will, candidate.Fingerprint())
 	}
 	t.Write(env.Err)
-	fmt.Fprintf(env.Err, "voters after this change: %s\n", kit.EscapeCell(nameList(plan.Voters, names)))
+	fmt.Fprintf(env.Err, "voters after this change: %s\n", display.EscapeCell(nameList(plan.Voters, names)))
 }
 
 func nameList(ids []fleet.NodeID, names map[fleet.NodeID]string) string {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/display"
 	"fleet/node/cli/hostconfig"
 	"fleet/node/cli/kit"
 	"fleet/node/cluster/enrol"
@@ -159,9 +160,9 @@ func printRecovered(env *kit.Env, c *cli.Context, cfg *config.Config, file *iden
 	return env.Print(c, kit.Result{Value: done, Names: []string{string(done.Node)}, Table: func(w io.Writer) {
 		fmt.Fprintf(w, env.Wording("%s votes alone, in epoch %d, trust version %d\n",
 			"%s is now the only voter, in epoch %d, with revision %d of the voter list\n"),
-			kit.EscapeCell(done.NodeName), done.Epoch, done.TrustVersion)
+			display.EscapeCell(done.NodeName), done.Epoch, done.TrustVersion)
 		fmt.Fprintf(w, "start  %s\n", start)
-		fmt.Fprintf(w, "then   fleet quorum add NODE NODE --root-key %s\n", kit.EscapeCell(file.Path))
+		fmt.Fprintf(w, "then   fleet quorum add NODE NODE --root-key %s\n", display.EscapeCell(file.Path))
 		if done.AutomationPaused {
 			fmt.Fprintln(w, "last   fleet backup resume")
 		}
@@ -177,7 +178,7 @@ func showRecoverable(env *kit.Env, r *enrol.Recoverable) {
 
 	fmt.Fprintf(env.Err, "last log entry     %d, %s\n", r.Index, written)
 	fmt.Fprintf(env.Err, "this host's clock  %s\n", env.Now().UTC().Format(time.RFC3339))
-	fmt.Fprintf(env.Err, "other voters       %s\n", kit.EscapeCell(voterStates(r.Voters)))
+	fmt.Fprintf(env.Err, "other voters       %s\n", display.EscapeCell(voterStates(r.Voters)))
 	env.WarningLines([]fleet.Warning{{
 		Message: "anything the other voters committed after that entry is lost; everything in this host's log becomes committed, even if it never reached a majority",
 	}, singleVoterWarning(r)})

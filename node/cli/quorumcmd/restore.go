@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/hostconfig"
 	"fleet/node/cli/kit"
 	"fleet/node/cluster/backup"
@@ -140,14 +141,14 @@ func previewRestore(env *kit.Env, c *cli.Context, cfg *config.Config, b *backup.
 		}
 	}
 
-	lastChange := kit.Date(fleet.InstantOf(b.State().LastStamp()))
+	lastChange := display.Date(fleet.InstantOf(b.State().LastStamp()))
 	env.Say(fmt.Sprintf("fleet %s would go back to %s; whatever is not listed would be lost", b.State().Fleet().Name, lastChange))
 	if len(current) == 0 {
 		env.Say("no agent here has a list of the fleet's hosts, so hosts that joined or left after the backup are not marked")
 	}
 
 	items := backups.Preview(b, current, env.Now())
-	t := kit.NewTable("TYPE", "NAME", "AFTER THE RESTORE")
+	t := display.NewTable("TYPE", "NAME", "AFTER THE RESTORE")
 	for _, item := range items {
 		t.Add(item.Type, item.Name, item.State)
 	}
@@ -157,10 +158,10 @@ func previewRestore(env *kit.Env, c *cli.Context, cfg *config.Config, b *backup.
 
 // showRestorable summarizes a backup, and warns about what a restore loses.
 func showRestorable(env *kit.Env, r *enrol.Recoverable, b *backup.Backup) {
-	fmt.Fprintf(env.Err, "backup        %s, signed by %s at %s\n", kit.Count(len(b.State().Nodes()), "host"), kit.EscapeCell(b.Signer()),
+	fmt.Fprintf(env.Err, "backup        %s, signed by %s at %s\n", display.Count(len(b.State().Nodes()), "host"), display.EscapeCell(b.Signer()),
 		time.Unix(b.Signature.Made, 0).UTC().Format(time.RFC3339))
 	fmt.Fprintf(env.Err, "last change   %s, %s ago\n", r.Written.UTC().Format(time.RFC3339), env.Now().Sub(r.Written).Round(time.Second))
-	fmt.Fprintf(env.Err, "other voters  %s\n", kit.EscapeCell(voterStates(r.Voters)))
+	fmt.Fprintf(env.Err, "other voters  %s\n", display.EscapeCell(voterStates(r.Voters)))
 
 	env.WarningLines([]fleet.Warning{{
 		Message: "everything after the last change is lost: newer hosts must join again, and hosts and operators removed since then are restored",
@@ -210,7 +211,7 @@ func backupResume(env *kit.Env, c *cli.Context, api *client.Client) error {
 		return err
 	}
 
-	t := kit.NewTable("TYPE", "NAME", "HOSTS", "CHANGE")
+	t := display.NewTable("TYPE", "NAME", "HOSTS", "CHANGE")
 	for _, change := range plan.Changes {
 		t.Add(change.Type, change.Name, change.Hosts, change.Change)
 	}

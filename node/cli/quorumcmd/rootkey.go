@@ -11,6 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/hostconfig"
 	"fleet/node/cli/kit"
 	"fleet/node/cluster/enrol"
@@ -112,17 +113,17 @@ func rootKeyStatus(env *kit.Env, c *cli.Context, api *client.Client) error {
 
 	slices.SortFunc(status.Voters, func(a, b fleet.RootKeyVoter) int { return nodeset.Compare(a.Name, b.Name) })
 	return env.Print(c, kit.Result{Value: status, Names: []string{status.Fingerprint}, Table: func(w io.Writer) {
-		kit.Properties(w, "root key", status.Fingerprint, "former keys", strings.Join(status.Former, ", "))
+		display.Properties(w, "root key", status.Fingerprint, "former keys", strings.Join(status.Former, ", "))
 		if !slices.ContainsFunc(status.Voters, func(v fleet.RootKeyVoter) bool { return v.Key != "" }) {
 			return
 		}
 
-		t := kit.NewTable("VOTER", "CONFIRMED KEY", "APPROVES FROM")
+		t := display.NewTable("VOTER", "CONFIRMED KEY", "APPROVES FROM")
 		for _, v := range status.Voters {
 			if v.Error != "" {
 				v.Key = "unknown: no answer"
 			}
-			t.Add(v.Name, cmp.Or(v.Key, "none"), kit.Date(v.Due))
+			t.Add(v.Name, cmp.Or(v.Key, "none"), display.Date(v.Due))
 		}
 		fmt.Fprintln(w)
 		t.Write(w)
@@ -200,7 +201,7 @@ func confirmRootChange(env *kit.Env, c *cli.Context, api *client.Client, impact 
 	}
 	if impact.Activations > 0 {
 		env.WarningLines([]fleet.Warning{{
-			Message: kit.Count(impact.Activations, "join token") + " will be revoked",
+			Message: display.Count(impact.Activations, "join token") + " will be revoked",
 			Remedy:  "afterwards, create new ones: fleet activation create",
 		}})
 	}
@@ -255,7 +256,7 @@ func rootKeyConfirm(env *kit.Env, c *cli.Context) error {
 		if done.Key == "" {
 			fmt.Fprintln(w, "this voter has no confirmation")
 		} else {
-			fmt.Fprintf(w, "this voter approves the new root key from %s\n", kit.Date(done.Due))
+			fmt.Fprintf(w, "this voter approves the new root key from %s\n", display.Date(done.Due))
 		}
 	}})
 }

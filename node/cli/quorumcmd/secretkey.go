@@ -8,6 +8,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator/definitions"
@@ -63,12 +64,12 @@ func secretKeyStatus(env *kit.Env, c *cli.Context, api *client.Client) error {
 	key := exposure.Key
 	known := exposure.Versions
 	return env.Print(c, kit.Result{Value: key, Names: []string{fmt.Sprint(key.Number)}, Table: func(w io.Writer) {
-		kit.Properties(w,
-			"key", fmt.Sprintf("%d, made %s", key.Number, kit.Date(key.Made)),
+		display.Properties(w,
+			"key", fmt.Sprintf("%d, made %s", key.Number, display.Date(key.Made)),
 			"opened by", strings.Join(key.Voters, " "),
 			"secrets", fmt.Sprint(sealed))
 		if len(known) > 0 {
-			kit.Properties(w, "to change", fmt.Sprintf("%d, which a former voter could read: fleet param ls --exposed", len(known)))
+			display.Properties(w, "to change", fmt.Sprintf("%d, which a former voter could read: fleet param ls --exposed", len(known)))
 		}
 	}})
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/stored"
 	"fleet/node/fleet"
@@ -138,12 +139,12 @@ func runbookLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 		return err
 	}
 
-	t := kit.NewTable("NAME", "VERSION", "STEPS", "TRIGGERS", "OWNER", "LAST", "DESCRIPTION")
+	t := display.NewTable("NAME", "VERSION", "STEPS", "TRIGGERS", "OWNER", "LAST", "DESCRIPTION")
 	var problems []fleet.Warning
 	for i := range all {
 		v := &all[i]
 		t.Add(v.Name, fmt.Sprint(v.Version), fmt.Sprint(v.Steps), triggersText(v),
-			string(v.Owner), lastRunText(v.Last), kit.FirstLine(v.Description))
+			string(v.Owner), lastRunText(v.Last), display.FirstLine(v.Description))
 		problems = append(problems, runbooks.Problems(v)...)
 	}
 
@@ -204,7 +205,7 @@ func runbookRm(env *kit.Env, c *cli.Context, api *client.Client) error {
 
 // abandonedRunWarning is the warning for an unfinished run whose runbook was deleted.
 func abandonedRunWarning(r fleet.ExecutionView) fleet.Warning {
-	id := kit.ShortRunID(&r)
+	id := display.ShortRunID(&r)
 	return fleet.Warning{
 		Message: fmt.Sprintf("run %s of %s starts no further step, not even onCancel or onFailure; --stop would have run onCancel first",
 			id, r.Name),
@@ -214,9 +215,9 @@ func abandonedRunWarning(r fleet.ExecutionView) fleet.Warning {
 
 func reportStop(env *kit.Env, r *fleet.ExecutionView) {
 	if r.Status.Final() {
-		env.Say(kit.JoinSet(": ", "run "+kit.ShortRunID(r), string(r.Status), r.Reason))
+		env.Say(display.JoinSet(": ", "run "+display.ShortRunID(r), string(r.Status), r.Reason))
 	} else {
-		env.Say(fmt.Sprintf("waiting for run %[1]s of %[2]s to stop; to skip its cleanup: fleet runbook stop --force %[1]s", kit.ShortRunID(r), r.Name))
+		env.Say(fmt.Sprintf("waiting for run %[1]s of %[2]s to stop; to skip its cleanup: fleet runbook stop --force %[1]s", display.ShortRunID(r), r.Name))
 	}
 }
 

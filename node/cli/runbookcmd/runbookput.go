@@ -11,6 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/stored"
 	"fleet/node/fleet"
@@ -62,7 +63,7 @@ func runbookPut(env *kit.Env, c *cli.Context) error {
 		if v, err := runbooks.State(c.Context, api, d.Name); err != nil {
 			env.Notes([]string{"the runbook is stored, but cannot be read back: " + err.Error()})
 		} else {
-			summary = kit.JoinSet(", ", summary, runsAsText(v))
+			summary = display.JoinSet(", ", summary, runsAsText(v))
 			defer env.WarningLines(slices.Concat(runbooks.Problems(v), pausedWarnings(v), delegationWarnings(c, api, v)))
 		}
 
@@ -127,9 +128,9 @@ func checkRunbook(env *kit.Env, path string, content []byte) (string, error) {
 		return "", err
 	}
 
-	summary := kit.Count(len(rb.Steps), "step")
+	summary := display.Count(len(rb.Steps), "step")
 	if len(rb.Triggers) > 0 {
-		summary += ", " + kit.Count(len(rb.Triggers), "trigger")
+		summary += ", " + display.Count(len(rb.Triggers), "trigger")
 	}
 	if len(rb.Parameters) > 0 {
 		summary += ", parameters: " + strings.Join(slices.Sorted(maps.Keys(rb.Parameters)), " ")
@@ -147,7 +148,7 @@ func runbookValidate(env *kit.Env, c *cli.Context) (failure error) {
 			failure = kit.ExitError(kit.ExitFailed)
 			env.Fail(err)
 		} else {
-			fmt.Fprintln(env.Out, kit.EscapeCell(path+": "+summary))
+			fmt.Fprintln(env.Out, display.EscapeCell(path+": "+summary))
 		}
 	}
 	return failure

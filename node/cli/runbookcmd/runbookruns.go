@@ -11,6 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/sending"
 	"fleet/node/cli/stored"
@@ -153,7 +154,7 @@ func runbookRun(env *kit.Env, c *cli.Context) error {
 		if sending.Opt.Detach.Get(c) {
 			return sending.PrintStarted(env, c, id)
 		}
-		fmt.Fprintf(env.Err, "started run %.8s\n", kit.EscapeCell(id))
+		fmt.Fprintf(env.Err, "started run %.8s\n", display.EscapeCell(id))
 		return sending.FollowRunbook(env, c, api, id)
 	})
 }
@@ -192,11 +193,11 @@ func runbookHistory(env *kit.Env, c *cli.Context, api *client.Client) error {
 
 	ids := operator.Map(runs, func(r fleet.ExecutionView) string { return r.ExecutionId })
 	return env.Print(c, kit.Result{Value: fleet.DescribeExecutionsResult{Executions: runs}, Names: ids, Table: func(w io.Writer) {
-		t := kit.NewTable("RUN", "RUNBOOK", "TIME", "STARTED BY", "STATUS", "RESULT", "PERSON")
+		t := display.NewTable("RUN", "RUNBOOK", "TIME", "STARTED BY", "STATUS", "RESULT", "PERSON")
 		for i := range runs {
 			r := &runs[i]
-			t.Add(kit.ShortRunID(r), fmt.Sprintf("%s:%d", r.Name, r.Version), kit.Date(r.Due), runbooks.Starter(r),
-				string(r.Status), runbooks.Summary(r), kit.PersonCell(r.Person, r.StartedBy))
+			t.Add(display.ShortRunID(r), fmt.Sprintf("%s:%d", r.Name, r.Version), display.Date(r.Due), runbooks.Starter(r),
+				string(r.Status), runbooks.Summary(r), display.PersonCell(r.Person, r.StartedBy))
 		}
 		t.DropEmpty(1).Write(w)
 	}})
@@ -220,14 +221,14 @@ func runbookStop(env *kit.Env, c *cli.Context, api *client.Client) error {
 	if n := len(run.Steps); n > 0 && run.Steps[n-1].Cleanup && !opt.Force.Get(c) {
 		env.Notes([]string{fmt.Sprintf("cleanup step %s finishes first; to cancel it, add --force", run.Steps[n-1].Task)})
 	}
-	env.Say(fmt.Sprintf("stopping run %[1]s; wait for it with: fleet runbook show %[1]s --follow", kit.ShortRunID(run)))
+	env.Say(fmt.Sprintf("stopping run %[1]s; wait for it with: fleet runbook show %[1]s --follow", display.ShortRunID(run)))
 	return nil
 }
 
 func runbookContinue(env *kit.Env, c *cli.Context, api *client.Client) error {
 	run, err := runbooks.Resume(c.Context, api, c.Args().First())
 	if err == nil {
-		env.Say(fmt.Sprintf("run %[1]s continues; follow it with: fleet runbook show %[1]s --follow", kit.ShortRunID(run)))
+		env.Say(fmt.Sprintf("run %[1]s continues; follow it with: fleet runbook show %[1]s --follow", display.ShortRunID(run)))
 	}
 	return err
 }

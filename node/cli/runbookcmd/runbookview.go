@@ -12,6 +12,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/sending"
 	"fleet/node/cli/stored"
@@ -68,31 +69,31 @@ func showDefinition(env *kit.Env, c *cli.Context, api *client.Client, reference 
 		parameters, needed := sending.ParameterTable(rb.Parameters)
 		var last, runsAs string
 		if state.Last != nil {
-			last = kit.ShortRunID(state.Last) + " " + lastRunText(state.Last)
+			last = display.ShortRunID(state.Last) + " " + lastRunText(state.Last)
 		}
 		if v.Version == state.Version {
 			runsAs = runsAsText(state)
 		}
 
 		hostName := sending.HostNamer(c, api)
-		kit.Properties(w,
+		display.Properties(w,
 			"name", v.Name,
-			"description", kit.FirstLine(rb.Description),
+			"description", display.FirstLine(rb.Description),
 			"version", stored.VersionText(v),
 			"labels", strings.Join(v.Labels, " "),
-			"changed", kit.Date(v.Modified),
+			"changed", display.Date(v.Modified),
 			"owner", kit.FirstOf(v.Attributes[fleet.OwnerAttribute], string(v.Operator)),
 			"permissions", kit.FirstOf(runsAs, "runs as whoever starts it"),
 			"host", hostName(v.Attributes[runbook.HostAttribute]),
 			"outputs", strings.Join(rb.Outputs, " "),
 			"last run", last,
 			"run it", "fleet runbook run "+reference+needed)
-		kit.WriteTables(w, parameters, runbookSteps(rb), runbookTriggers(rb), runbookPins(pins))
+		display.WriteTables(w, parameters, runbookSteps(rb), runbookTriggers(rb), runbookPins(pins))
 	}})
 }
 
-func runbookSteps(rb *runbook.Runbook) *kit.Table {
-	t := kit.NewTable("STEP", "ACTION", "ATTEMPTS", "ON FAILURE", "DESCRIPTION")
+func runbookSteps(rb *runbook.Runbook) *display.Table {
+	t := display.NewTable("STEP", "ACTION", "ATTEMPTS", "ON FAILURE", "DESCRIPTION")
 	for _, s := range rb.Steps {
 		name := s.Name
 		for loop := s.Loop; loop != nil; loop = loop.Loop {
@@ -105,21 +106,21 @@ func runbookSteps(rb *runbook.Runbook) *kit.Table {
 		} else if s.Continue {
 			onFailure = "continue"
 		}
-		t.Add(name, s.Action, fmt.Sprint(s.MaxAttempts), onFailure, kit.FirstLine(s.Description))
+		t.Add(name, s.Action, fmt.Sprint(s.MaxAttempts), onFailure, display.FirstLine(s.Description))
 	}
 	return t
 }
 
-func runbookTriggers(rb *runbook.Runbook) *kit.Table {
-	t := kit.NewTable("TRIGGER", "PER HOUR", "PATTERN")
+func runbookTriggers(rb *runbook.Runbook) *display.Table {
+	t := display.NewTable("TRIGGER", "PER HOUR", "PATTERN")
 	for i, trigger := range rb.Triggers {
 		t.Add(fmt.Sprint(i+1), fmt.Sprint(trigger.PerHour), trigger.Pattern)
 	}
 	return t
 }
 
-func runbookPins(pins runbook.Pins) *kit.Table {
-	t := kit.NewTable("PINNED", "TYPE", "VERSION")
+func runbookPins(pins runbook.Pins) *display.Table {
+	t := display.NewTable("PINNED", "TYPE", "VERSION")
 	for _, key := range slices.Sorted(maps.Keys(pins)) {
 		typ, name, _ := strings.Cut(key, "/")
 		t.Add(name, strings.ToLower(typ), fmt.Sprint(pins[key].Version))
@@ -150,5 +151,5 @@ func lastRunText(r *fleet.ExecutionView) string {
 	if r == nil {
 		return ""
 	}
-	return kit.Date(r.Due) + " " + string(r.Status)
+	return display.Date(r.Due) + " " + string(r.Status)
 }

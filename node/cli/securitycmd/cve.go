@@ -12,6 +12,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator"
@@ -95,7 +96,7 @@ func noteUnknown(env *kit.Env, unknown []fleet.UnknownFacts) {
 	}
 
 	for _, why := range reasons[:min(len(reasons), maxReasons)] {
-		env.Say("unknown: " + kit.Cut(nodeset.Fold(hosts[why]), 200) + ": " + why)
+		env.Say("unknown: " + display.Cut(nodeset.Fold(hosts[why]), 200) + ": " + why)
 	}
 	if len(reasons) > maxReasons {
 		env.Say(fmt.Sprintf("%d hosts are unknown; -o json lists all", len(unknown)))
@@ -149,7 +150,7 @@ func cveLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 	for _, v := range r.Vulnerabilities {
 		status := fleet.ExposureCounts(v.ByStatus)
 		if v.Accepted > 0 {
-			status = kit.JoinSet(", ", status, fmt.Sprint(v.Accepted, " accepted"))
+			status = display.JoinSet(", ", status, fmt.Sprint(v.Accepted, " accepted"))
 		}
 		packages := strings.Join(v.Packages, " ")
 		t = append(t, []string{v.CVE, yes(v.Exploited), v.Severity, strconv.Itoa(v.Hosts), status, packages, v.Summary})
@@ -166,8 +167,8 @@ func cveLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 	err = printWithCSV(env, c, withUnknown, kit.Result{Value: r, Names: names, Table: func(w io.Writer) {
 		const packagesColumn, summaryColumn = 5, 6
 		for _, row := range t[1:] {
-			row[packagesColumn] = kit.Cut(row[packagesColumn], 30)
-			row[summaryColumn] = kit.Cut(row[summaryColumn], 60)
+			row[packagesColumn] = display.Cut(row[packagesColumn], 30)
+			row[summaryColumn] = display.Cut(row[summaryColumn], 60)
 		}
 		t.write(w)
 	}})
@@ -215,7 +216,7 @@ func cveShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 
 	slices.SortFunc(affected, nodeset.Compare)
 	err = printWithCSV(env, c, perHost, kit.Result{Value: r, Names: slices.Compact(affected), Table: func(w io.Writer) {
-		kit.Properties(w,
+		display.Properties(w,
 			"cve", v.CVE,
 			"summary", v.Summary,
 			"severity", v.Severity,

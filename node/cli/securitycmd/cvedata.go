@@ -11,6 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/stored"
 	"fleet/node/fleet"
@@ -81,7 +82,7 @@ func newTransfer(env *kit.Env) (t stores.Transfer, done func()) {
 }
 
 func printData(env *kit.Env, c *cli.Context, all []*cves.Data) error {
-	t := kit.NewTable("RELEASE", "HOSTS", "RECORDS", "NEWEST", "MAX AGE", "STATUS")
+	t := display.NewTable("RELEASE", "HOSTS", "RECORDS", "NEWEST", "MAX AGE", "STATUS")
 	for _, d := range all {
 		var hosts, records, newest, maxAge string
 		if d.Release != advisory.KEV {
@@ -92,7 +93,7 @@ func printData(env *kit.Env, c *cli.Context, all []*cves.Data) error {
 			newest = d.Newest.UTC().Format(time.DateOnly)
 			maxAge = fmt.Sprintf("%dd", d.MaxAgeDays)
 		}
-		status := kit.FirstOf(kit.JoinSet(", ", d.Result, d.Problem), "current")
+		status := kit.FirstOf(display.JoinSet(", ", d.Result, d.Problem), "current")
 		t.Add(string(d.Release), hosts, records, newest, maxAge, status)
 	}
 
@@ -177,7 +178,7 @@ func riskAccept(env *kit.Env, c *cli.Context, api *client.Client) error {
 		if slices.Contains(l.Values, "") {
 			return kit.Usagef("--label %s has an empty value", l.Key)
 		}
-		a.Labels = append(a.Labels, kit.JoinSet("=", l.Key, strings.Join(l.Values, ",")))
+		a.Labels = append(a.Labels, display.JoinSet("=", l.Key, strings.Join(l.Values, ",")))
 	}
 
 	before, err := cves.Exposure(c.Context, api, fleet.DescribeExposureRequest{CVE: id})
@@ -214,7 +215,7 @@ func riskLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 		By      fleet.OperatorName `json:"By"`
 	}
 	all := []risk{}
-	t := kit.NewTable("CVE", "UNTIL", "LABELS", "BY", "REASON")
+	t := display.NewTable("CVE", "UNTIL", "LABELS", "BY", "REASON")
 	for i := range stored {
 		a, err := advisory.ParseAcceptance(stored[i].Bytes())
 		if err != nil {

@@ -11,6 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/stored"
 	"fleet/node/fleet"
@@ -130,7 +131,7 @@ func runScan(env *kit.Env, c *cli.Context, api *client.Client, s *hardening.Scan
 		return err
 	}
 
-	finished := env.WhileWaiting("waiting for " + kit.Count(len(hosts), "host") + "; a scan can take several minutes")
+	finished := env.WhileWaiting("waiting for " + display.Count(len(hosts), "host") + "; a scan can take several minutes")
 	results, failures, err := s.Run(c.Context, api, hosts)
 	finished()
 
@@ -258,7 +259,7 @@ func contentPut(env *kit.Env, c *cli.Context, api *client.Client) error {
 }
 
 func printContents(env *kit.Env, c *cli.Context, all []hardening.Content) error {
-	t := kit.NewTable("NAME", "SHA256", "PROFILES")
+	t := display.NewTable("NAME", "SHA256", "PROFILES")
 	for _, one := range all {
 		t.Add(one.Name, one.SHA256, strings.Join(one.Profiles, " "))
 	}

@@ -7,6 +7,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/flagdef"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/stored"
@@ -88,7 +89,7 @@ type table [][]string
 func newTable(headings ...string) table { return table{headings} }
 
 func (t table) write(w io.Writer) {
-	escaped := kit.NewTable(t[0]...)
+	escaped := display.NewTable(t[0]...)
 	for _, row := range t[1:] {
 		escaped.Add(row...)
 	}

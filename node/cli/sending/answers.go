@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/lib/textdiff"
@@ -60,18 +61,18 @@ func WriteFolded(env *kit.Env, w io.Writer, a *Answers, raw bool) {
 // writeHead writes the heading of a group of results.
 func writeHead(env *kit.Env, w io.Writer, f run.Group, more string) {
 	head := fmt.Sprintf("%s (%d)", nodeset.Fold(f.Hosts), len(f.Hosts))
-	fmt.Fprint(w, env.Paint(env.OutTTY, kit.Bold, kit.EscapeCell(head)))
+	fmt.Fprint(w, env.Paint(env.OutTTY, kit.Bold, display.EscapeCell(head)))
 	if f.Example.Status != "Success" {
-		fmt.Fprintf(w, "  %s", env.Paint(env.OutTTY, kit.Red, kit.EscapeCell(run.Outcome(f.Example))))
+		fmt.Fprintf(w, "  %s", env.Paint(env.OutTTY, kit.Red, display.EscapeCell(run.Outcome(f.Example))))
 	}
-	fmt.Fprintln(w, kit.EscapeCell(more))
+	fmt.Fprintln(w, display.EscapeCell(more))
 }
 
 func writeFold(env *kit.Env, w io.Writer, a *Answers, f run.Group, raw bool) {
 	i := a.full(f.Example)
 	writeHead(env, w, f, "")
 	if i.OutputError != "" {
-		fmt.Fprintf(env.Err, "%s: %s\n", kit.EscapeCell(nodeset.Fold(f.Hosts)), kit.EscapeCell(i.OutputError))
+		fmt.Fprintf(env.Err, "%s: %s\n", display.EscapeCell(nodeset.Fold(f.Hosts)), display.EscapeCell(i.OutputError))
 	}
 
 	writeStream(env, w, "  ", a, i, fleet.StreamStdout, raw)
@@ -109,7 +110,7 @@ func writePlain(env *kit.Env, a *Answers, raw, sole bool) {
 			a.incomplete = true
 		}
 		if i.OutputError != "" {
-			fmt.Fprintf(env.Err, "%s\n", kit.EscapeCell(i.OutputError))
+			fmt.Fprintf(env.Err, "%s\n", display.EscapeCell(i.OutputError))
 		}
 	}
 }
@@ -151,7 +152,7 @@ func writeDiff(env *kit.Env, w io.Writer, a *Answers, raw bool) {
 				writeDiffLines(env, w, &a.altered, lines, raw)
 			}
 			if s.old.Truncated || s.new.Truncated {
-				fmt.Fprintf(w, "  ... only the first %s of %s were compared\n", kit.Size(fleet.MaxEventOutput), s.name)
+				fmt.Fprintf(w, "  ... only the first %s of %s were compared\n", display.Size(fleet.MaxEventOutput), s.name)
 			}
 		}
 		if same {
@@ -192,7 +193,7 @@ func noteTruncation(env *kit.Env, w io.Writer, indent string, a *Answers, i flee
 		return
 	}
 
-	name := kit.EscapeCell(a.Argument(i))
+	name := display.EscapeCell(a.Argument(i))
 	more := fmt.Sprintf("fleet command output %s %s", a.Command, name)
 	if stream == fleet.StreamStderr {
 		more += " --stderr"
@@ -207,13 +208,13 @@ func noteTruncation(env *kit.Env, w io.Writer, indent string, a *Answers, i flee
 	defer ShowEnd(env.Err, name, stream, o.End)
 	switch {
 	case o.Kept == 0:
-		fmt.Fprintf(w, "%s... truncated: %s in total, none stored\n", indent, kit.Size(o.Total))
+		fmt.Fprintf(w, "%s... truncated: %s in total, none stored\n", indent, display.Size(o.Total))
 	case o.Kept < o.Total && a.fetchFull != nil:
-		fmt.Fprintf(w, "%s... truncated: %s in total, first %s stored\n", indent, kit.Size(o.Total), kit.Size(o.Kept))
+		fmt.Fprintf(w, "%s... truncated: %s in total, first %s stored\n", indent, display.Size(o.Total), display.Size(o.Kept))
 	case o.Kept < o.Total:
-		fmt.Fprintf(w, "%s... truncated: %s in total, first %s stored: %s\n", indent, kit.Size(o.Total), kit.Size(o.Kept), more)
+		fmt.Fprintf(w, "%s... truncated: %s in total, first %s stored: %s\n", indent, display.Size(o.Total), display.Size(o.Kept), more)
 	default:
-		fmt.Fprintf(w, "%s... truncated: %s in total: %s\n", indent, kit.Size(o.Total), more)
+		fmt.Fprintf(w, "%s... truncated: %s in total: %s\n", indent, display.Size(o.Total), more)
 	}
 }
 
@@ -231,7 +232,7 @@ func ShowEnd(w io.Writer, host, stream, end string) {
 	fmt.Fprintf(w, "%s: %s ends with:\n", host, stream)
 	for _, line := range lastLines {
 		tail := line[max(0, len(line)-maxLineBytes):]
-		fmt.Fprintln(w, "  "+kit.EscapeCell(tail))
+		fmt.Fprintln(w, "  "+display.EscapeCell(tail))
 	}
 }
 
@@ -241,13 +242,13 @@ func WriteFailures(env *kit.Env, w io.Writer, a *run.Answers) {
 		if n == 0 {
 			fmt.Fprintln(w, "\nnot successful:")
 		}
-		line := kit.EscapeCell(nodeset.Fold(f.Hosts)) + "  " + env.Paint(env.ErrTTY, kit.Red, kit.EscapeCell(f.Outcome))
+		line := display.EscapeCell(nodeset.Fold(f.Hosts)) + "  " + env.Paint(env.ErrTTY, kit.Red, display.EscapeCell(f.Outcome))
 		if f.Reason != "" {
-			line += ": " + kit.EscapeCell(fleet.PlainReason(f.Reason))
+			line += ": " + display.EscapeCell(fleet.PlainReason(f.Reason))
 		}
 		fmt.Fprintf(w, "  %s\n", line)
 		if f.Remedy != "" {
-			fmt.Fprintf(w, "    %s\n", kit.EscapeCell(f.Remedy))
+			fmt.Fprintf(w, "    %s\n", display.EscapeCell(f.Remedy))
 		}
 	}
 
@@ -256,6 +257,6 @@ func WriteFailures(env *kit.Env, w io.Writer, a *run.Answers) {
 		fmt.Fprintln(w, "\nsuccessful, with warnings:")
 	}
 	for _, reason := range slices.Sorted(maps.Keys(remarks)) {
-		fmt.Fprintf(w, "  %s  %s\n", kit.EscapeCell(nodeset.Fold(remarks[reason])), kit.EscapeCell(fleet.PlainReason(reason)))
+		fmt.Fprintf(w, "  %s  %s\n", display.EscapeCell(nodeset.Fold(remarks[reason])), display.EscapeCell(fleet.PlainReason(reason)))
 	}
 }

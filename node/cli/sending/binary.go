@@ -11,6 +11,7 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 )
@@ -89,7 +90,7 @@ func (a *Alterations) check(host, output string) {
 }
 
 func (a *Alterations) escape(output string) string {
-	escaped := kit.Escape(output)
+	escaped := display.Escape(output)
 	if escaped != output {
 		a.escapedText = true
 	}
@@ -121,7 +122,7 @@ func ReportAlterations(env *kit.Env, a *Alterations, id fleet.CommandID) (corrup
 		return false
 	}
 
-	host := kit.EscapeCell(a.binaryHost)
+	host := display.EscapeCell(a.binaryHost)
 	fmt.Fprintf(env.Err, "%s the output of %s is binary, and was altered for display\n", env.Paint(env.ErrTTY, kit.Red, "error:"), host)
 	fmt.Fprintf(env.Err, "  for the exact bytes, redirect one host's output with --raw: fleet command output %s %s --raw > FILE\n", id, host)
 	fmt.Fprintf(env.Err, "  or save stdout and stderr of all hosts: fleet command export %s DIR\n", id)

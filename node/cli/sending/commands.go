@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator/run"
@@ -30,6 +31,6 @@ func RecentCommands(key string, filters []ssm.CommandFilter) kit.CompleteFunc {
 func AwaitCancelled(ctx context.Context, env *kit.Env, api *client.Client, id fleet.CommandID, nodes []fleet.NodeID) error {
 	return run.AwaitCancelled(ctx, api, id, nodes, func(missing []string) {
 		fmt.Fprintf(env.Err, "waiting for %s to confirm; an offline host is notified when it reconnects (Ctrl-C only stops the wait)\n",
-			kit.EscapeCell(kit.FirstOf(nodeset.Fold(missing), "the hosts")))
+			display.EscapeCell(kit.FirstOf(nodeset.Fold(missing), "the hosts")))
 	})
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator/run"
@@ -33,7 +34,7 @@ type Exporter struct {
 func (x *Exporter) full(ctx context.Context, i fleet.InvocationEvent) (fleet.InvocationEvent, error) {
 	return run.Whole(ctx, x.API, x.Answers.Command, i, func(stream string, err error) {
 		x.Incomplete = true
-		fmt.Fprintf(x.Env.Err, "%s: cannot read %s: %s\n", kit.EscapeCell(nameOf(i)), stream, kit.EscapeCell(err.Error()))
+		fmt.Fprintf(x.Env.Err, "%s: cannot read %s: %s\n", display.EscapeCell(nameOf(i)), stream, display.EscapeCell(err.Error()))
 	})
 }
 
@@ -50,7 +51,7 @@ func (x *Exporter) exported(i fleet.InvocationEvent) (fleet.InvocationEvent, err
 		text := run.Text(*output)
 		switch {
 		case output.Truncated:
-			x.Env.Say(fmt.Sprintf("%s: %s is truncated: exported %s of %s", nameOf(i), stream, kit.Size(uint64(len(text))), kit.Size(output.Total)))
+			x.Env.Say(fmt.Sprintf("%s: %s is truncated: exported %s of %s", nameOf(i), stream, display.Size(uint64(len(text))), display.Size(output.Total)))
 		case text != "" && fleet.OutputCut.In(i.Reason):
 			x.Env.Say(fmt.Sprintf("%s: %s may be truncated: a background process kept it open", nameOf(i), stream))
 		default:
@@ -100,7 +101,7 @@ func (x *Exporter) json(w io.Writer) error {
 	if err != nil {
 		return fmt.Errorf("export: %w", err)
 	}
-	if _, err := fmt.Fprintf(w, "{\"Command\":%s,\n\"Invocations\":[", kit.EscapeJSON(string(cmd))); err != nil {
+	if _, err := fmt.Fprintf(w, "{\"Command\":%s,\n\"Invocations\":[", display.EscapeJSON(string(cmd))); err != nil {
 		return err
 	}
 
@@ -114,7 +115,7 @@ func (x *Exporter) json(w io.Writer) error {
 		if err != nil {
 			return fmt.Errorf("export: %w", err)
 		}
-		if _, err := io.WriteString(w, separator+kit.EscapeJSON(string(b))); err != nil {
+		if _, err := io.WriteString(w, separator+display.EscapeJSON(string(b))); err != nil {
 			return err
 		}
 		separator = ",\n"
@@ -135,7 +136,7 @@ func (x *Exporter) csv(w io.Writer) error {
 
 		rows = append(rows, []string{
 			string(x.Answers.Command), i.Name, string(i.InstanceId), i.Status, i.StatusDetails, strconv.Itoa(i.ResponseCode), i.Reason,
-			kit.Date(i.Started), kit.Date(i.Ended), run.Text(i.Stdout), run.Text(i.Stderr),
+			display.Date(i.Started), display.Date(i.Ended), run.Text(i.Stdout), run.Text(i.Stderr),
 		})
 		if err := kit.WriteRows(w, rows); err != nil {
 			return err
@@ -203,7 +204,7 @@ func (x *Exporter) Directory(path string) error {
 	if err != nil {
 		return fmt.Errorf("export: %w", err)
 	}
-	return writeNew(root, "index.json", kit.EscapeJSON(string(b))+"\n")
+	return writeNew(root, "index.json", display.EscapeJSON(string(b))+"\n")
 }
 
 func writeNew(root *os.Root, name, text string) error {

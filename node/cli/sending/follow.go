@@ -15,6 +15,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/lib/bounded"
@@ -210,10 +211,10 @@ func (v *viewer) finish(began time.Time, err error) error {
 		Names: []string{string(a.Command)},
 		Table: func(io.Writer) {
 			v.write()
-			fmt.Fprintf(v.env.Err, "%s, %s\n", a.Totals(), kit.Short(v.env.Now().Sub(began)))
+			fmt.Fprintf(v.env.Err, "%s, %s\n", a.Totals(), display.Short(v.env.Now().Sub(began)))
 			if late {
 				fmt.Fprintf(v.env.Err, "not reached in time, so the command will not start on: %s\n  check the final status: fleet command show %s\n",
-					kit.EscapeCell(v.offlineNames), a.Command)
+					display.EscapeCell(v.offlineNames), a.Command)
 			} else if err != nil {
 				v.reportMissing()
 			}
@@ -246,7 +247,7 @@ func (v *viewer) reportMissing() {
 	if others := v.a.Counts.TargetCount - len(v.a.Final) - len(missing); others > 0 {
 		text += fmt.Sprintf(" and %d that did not start", others)
 	}
-	fmt.Fprintf(v.env.Err, "no result yet: %s\n", kit.EscapeCell(text))
+	fmt.Fprintf(v.env.Err, "no result yet: %s\n", display.EscapeCell(text))
 }
 
 // event handles one watch event.
@@ -265,7 +266,7 @@ func (v *viewer) event(ev fleet.WatchEvent) error {
 	switch {
 	case v.live != nil && ev.Output != nil && ev.Output.Older:
 		v.progress.Clear()
-		fmt.Fprintf(v.env.Err, "no live output: %s runs an older release; its output is shown when it finishes\n", kit.EscapeCell(ev.Output.Name))
+		fmt.Fprintf(v.env.Err, "no live output: %s runs an older release; its output is shown when it finishes\n", display.EscapeCell(ev.Output.Name))
 	case v.live != nil && ev.Output != nil:
 		v.progress.Clear()
 		v.live.add(ev.Output)
@@ -276,10 +277,10 @@ func (v *viewer) event(ev fleet.WatchEvent) error {
 		v.live.end(i)
 		v.a.written[i.InstanceId] = true
 		if i.OutputError != "" {
-			fmt.Fprintf(v.env.Err, "%s: %s\n", kit.EscapeCell(i.Name), kit.EscapeCell(i.OutputError))
+			fmt.Fprintf(v.env.Err, "%s: %s\n", display.EscapeCell(i.Name), display.EscapeCell(i.OutputError))
 		}
 		for _, stream := range []string{fleet.StreamStdout, fleet.StreamStderr} {
-			noteTruncation(v.env, v.env.Err, kit.EscapeCell(i.Name)+": ", v.a, *i, stream)
+			noteTruncation(v.env, v.env.Err, display.EscapeCell(i.Name)+": ", v.a, *i, stream)
 		}
 	case v.stream && v.table && done:
 		if v.quiet && i.Status == "Success" {
@@ -291,7 +292,7 @@ func (v *viewer) event(ev fleet.WatchEvent) error {
 	case waiting && !v.waitReported:
 		v.waitReported = true // report only the first waiting host
 		v.progress.Clear()
-		fmt.Fprintf(v.env.Err, "%s is waiting: %s\n", kit.EscapeCell(i.Name), kit.EscapeCell(i.Reason))
+		fmt.Fprintf(v.env.Err, "%s is waiting: %s\n", display.EscapeCell(i.Name), display.EscapeCell(i.Reason))
 	}
 
 	v.progress.Show(v.a, v.env.Now())
@@ -330,7 +331,7 @@ func (v *viewer) fetchFull(i fleet.InvocationEvent) fleet.InvocationEvent {
 	}
 	if err != nil {
 		v.a.incomplete = true
-		fmt.Fprintf(v.env.Err, "%s: %s\n", kit.EscapeCell(i.Name), kit.EscapeCell(err.Error()))
+		fmt.Fprintf(v.env.Err, "%s: %s\n", display.EscapeCell(i.Name), display.EscapeCell(err.Error()))
 	}
 	return full
 }
@@ -494,7 +495,7 @@ func (v *viewer) reportOffline(lost map[fleet.NodeID]fleet.NodeView) {
 		v.write()
 	}
 	fmt.Fprintf(v.env.Err, "waiting until %s (%s) for offline hosts: %s\n",
-		until.Format("15:04:05"), kit.Short(left), offlineAdvice(kit.EscapeCell(text), kit.Opt.Online.Get(v.c)))
+		until.Format("15:04:05"), display.Short(left), offlineAdvice(display.EscapeCell(text), kit.Opt.Online.Get(v.c)))
 }
 
 // offlineAdvice appends a hint about --online to a list of hosts, unless that flag is already set.
@@ -537,7 +538,7 @@ func PromptOnInterrupt(env *kit.Env, a *Answers, cause error, p *Progress,
 		return nil
 	case strings.HasPrefix(answer, "c"):
 		if err := cancel(prompt); err != nil {
-			fmt.Fprintf(env.Err, "cannot cancel the command: %s\n", kit.EscapeCell(err.Error()))
+			fmt.Fprintf(env.Err, "cannot cancel the command: %s\n", display.EscapeCell(err.Error()))
 		} else {
 			fmt.Fprintln(env.Err, "cancelled; waiting for the hosts to confirm")
 		}
@@ -579,11 +580,11 @@ func reportDetached(env *kit.Env, a *Answers, err error) error {
 // writeStreamed writes one result, prefixing each line with the host name.
 func writeStreamed(env *kit.Env, a *Answers, i fleet.InvocationEvent, raw bool) {
 	i = a.full(i)
-	name := kit.EscapeCell(nameOf(i))
+	name := display.EscapeCell(nameOf(i))
 	writeStream(env, env.Out, name+": ", a, i, fleet.StreamStdout, raw)
 	writeStream(env, env.Out, name+"! ", a, i, fleet.StreamStderr, raw)
 	if i.OutputError != "" {
-		fmt.Fprintf(env.Err, "%s: %s\n", name, kit.EscapeCell(i.OutputError))
+		fmt.Fprintf(env.Err, "%s: %s\n", name, display.EscapeCell(i.OutputError))
 	}
 }
 
@@ -620,7 +621,7 @@ func (p *Progress) Show(a *Answers, now time.Time) {
 
 	lines := append([]string{progressText(a, now.Sub(p.Began), now)}, a.running(now)...)
 	for i, line := range lines {
-		lines[i] = kit.CutWidth(kit.EscapeCell(line), cmp.Or(p.width, progressWidth))
+		lines[i] = display.CutWidth(display.EscapeCell(line), cmp.Or(p.width, progressWidth))
 	}
 	_, _ = io.WriteString(p.W, p.wipe()+strings.Join(lines, "\n"))
 	p.last = now
@@ -649,18 +650,18 @@ func progressText(a *Answers, elapsed time.Duration, now time.Time) string {
 		text += ", stopped after too many errors"
 	}
 
-	text += ", " + kit.Short(elapsed)
+	text += ", " + display.Short(elapsed)
 	if done >= minDoneForEstimate && done < all && elapsed >= time.Second {
 		rate := float64(done) / elapsed.Seconds()
 		left := time.Duration(float64(all-done) / rate * float64(time.Second))
-		text += fmt.Sprintf(" (%.1f/s, about %s left)", rate, kit.Short(left))
+		text += fmt.Sprintf(" (%.1f/s, about %s left)", rate, display.Short(left))
 	}
 
 	// An offline host is awaited until the delivery deadline. Show the deadline so that the
 	// command does not appear to hang.
 	pending := all - done - a.Counts.InProgressCount - a.Counts.CancellingCount - a.Counts.StagedCount - a.Counts.ReleasedCount
 	if left := run.ReachBy(a.Counts).Sub(now); pending > 0 && elapsed >= explainAfter && left > 0 {
-		text += fmt.Sprintf(", %d not reached, giving up in %s", pending, kit.Short(left))
+		text += fmt.Sprintf(", %d not reached, giving up in %s", pending, display.Short(left))
 	}
 
 	// A host can be counted as done before its result arrives. Name the remaining hosts only if
@@ -702,7 +703,7 @@ func (v *viewer) explainWait(ctx context.Context) {
 		}
 		if explainPause && len(open) > 0 && v.env.Now().Sub(v.lastEvent) >= explainAfter {
 			explainPause = false
-			fmt.Fprintf(v.env.Err, "no new output; waiting for %s\n", kit.EscapeCell(nodeset.Fold(v.a.Busy())))
+			fmt.Fprintf(v.env.Err, "no new output; waiting for %s\n", display.EscapeCell(nodeset.Fold(v.a.Busy())))
 		}
 		v.screen.Unlock()
 
@@ -720,7 +721,7 @@ func (v *viewer) explainWait(ctx context.Context) {
 		}
 		if len(names) > 0 {
 			v.progress.Clear()
-			fmt.Fprintf(v.env.Err, "no recent heartbeat from %s; waiting for a reconnect or the command's timeout\n", kit.EscapeCell(nodeset.Fold(names)))
+			fmt.Fprintf(v.env.Err, "no recent heartbeat from %s; waiting for a reconnect or the command's timeout\n", display.EscapeCell(nodeset.Fold(names)))
 		}
 		v.screen.Unlock()
 	}

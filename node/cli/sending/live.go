@@ -12,6 +12,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator/run"
@@ -114,7 +115,7 @@ func (l *liveOutput) write(id fleet.NodeID, name, stream string, b []byte, end b
 	if !l.raw {
 		text = l.altered.escape(text)
 	}
-	prefix := kit.EscapeCell(kit.FirstOf(name, string(id))) + StreamMarks[stream] + " "
+	prefix := display.EscapeCell(kit.FirstOf(name, string(id))) + StreamMarks[stream] + " "
 	fmt.Fprint(l.out, prefixLines(prefix, text))
 }
 
@@ -131,15 +132,15 @@ func (a *Answers) running(now time.Time) (lines []string) {
 
 	width := 0
 	for _, n := range all {
-		width = max(width, kit.TextWidth(n.Name))
+		width = max(width, display.TextWidth(n.Name))
 	}
 
 	for _, n := range all {
 		since := ""
 		if !n.Started.IsZero() {
-			since = kit.Short(max(0, now.Sub(n.Started)))
+			since = display.Short(max(0, now.Sub(n.Started)))
 		}
-		lines = append(lines, fmt.Sprintf("  %s%s  %5s  %s", n.Name, strings.Repeat(" ", width-kit.TextWidth(n.Name)), since, n.Line))
+		lines = append(lines, fmt.Sprintf("  %s%s  %5s  %s", n.Name, strings.Repeat(" ", width-display.TextWidth(n.Name)), since, n.Line))
 	}
 	return lines
 }

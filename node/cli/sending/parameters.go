@@ -7,6 +7,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/document"
 	"fleet/node/operator/definitions"
@@ -16,11 +17,11 @@ import (
 
 // ParameterTable returns a table of parameters, and a usage string with " NAME=..." for each
 // required one.
-func ParameterTable(parameters map[string]document.Parameter) (t *kit.Table, needed string) {
-	t = kit.NewTable("PARAMETER", "TYPE", "DEFAULT", "ABOUT")
+func ParameterTable(parameters map[string]document.Parameter) (t *display.Table, needed string) {
+	t = display.NewTable("PARAMETER", "TYPE", "DEFAULT", "ABOUT")
 	for _, name := range slices.Sorted(maps.Keys(parameters)) {
 		p := parameters[name]
-		initial := kit.FirstLine(p.DefaultText())
+		initial := display.FirstLine(p.DefaultText())
 		switch {
 		case p.Default == nil:
 			initial = "(needed)"
@@ -28,7 +29,7 @@ func ParameterTable(parameters map[string]document.Parameter) (t *kit.Table, nee
 		case initial == "":
 			initial = "(empty)"
 		}
-		t.Add(name, string(p.Type), initial, kit.FirstLine(p.Description))
+		t.Add(name, string(p.Type), initial, display.FirstLine(p.Description))
 	}
 	return t, needed
 }

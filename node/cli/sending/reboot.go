@@ -11,6 +11,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
@@ -23,8 +24,8 @@ func confirm(env *kit.Env, c *cli.Context, command *run.Command) error {
 	if command.RebootKind() != run.ManagedReboot {
 		return env.ConfirmMany(c, len(command.Nodes))
 	}
-	names := kit.Cut(kit.FoldViews(command.Nodes), 200)
-	return env.ConfirmUnlessYes(c, fmt.Sprintf("Reboot %s (%s)?", kit.Count(len(command.Nodes), "host"), names))
+	names := display.Cut(kit.FoldViews(command.Nodes), 200)
+	return env.ConfirmUnlessYes(c, fmt.Sprintf("Reboot %s (%s)?", display.Count(len(command.Nodes), "host"), names))
 }
 
 // expectReboot records whether the command reboots its hosts.
@@ -64,7 +65,7 @@ func (v *viewer) watch(ctx context.Context, req fleet.WatchCommandRequest, older
 
 		if outageBegan.IsZero() {
 			outageBegan = time.Now()
-			v.notice("no response from the voters; waiting up to " + kit.Short(v.a.patience) + " for their return")
+			v.notice("no response from the voters; waiting up to " + display.Short(v.a.patience) + " for their return")
 		}
 		if time.Since(outageBegan) > v.a.patience {
 			return err

@@ -12,6 +12,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
@@ -95,7 +96,7 @@ func Launch(env *kit.Env, c *cli.Context, api *client.Client, command *run.Comma
 			return fleet.Errorf(fleet.KindOf(err), "--canary: %w", err).WithHint("select fewer hosts, or send large files with fleet cp")
 		}
 		others = fmt.Sprintf("the other %d", len(plan.Phases[1].Hosts))
-		fmt.Fprintf(env.Err, "first on %s, then on %s\n", kit.EscapeCell(FoldHosts(plan.Phases[0].Hosts)), others)
+		fmt.Fprintf(env.Err, "first on %s, then on %s\n", display.EscapeCell(FoldHosts(plan.Phases[0].Hosts)), others)
 	}
 
 	if kit.Opt.DryRun.Get(c) {
@@ -130,7 +131,7 @@ func sendCanariesFirst(env *kit.Env, c *cli.Context, api *client.Client, command
 			return 0, nil
 		}
 		if err != nil {
-			fmt.Fprintf(env.Err, "not started on %s: %s\n", others, kit.EscapeCell(FoldHosts(plan.Phases[1].Hosts)))
+			fmt.Fprintf(env.Err, "not started on %s: %s\n", others, display.EscapeCell(FoldHosts(plan.Phases[1].Hosts)))
 		}
 		return 0, err
 	})
@@ -160,13 +161,13 @@ func RolloutOptions(c *cli.Context) (o rollout.Options, err error) {
 func Phases(env *kit.Env, p rollout.Plan) {
 	for _, phase := range p.Phases {
 		fmt.Fprintf(env.Err, "%-9s %s, %d at a time: %s\n",
-			phase.Name, kit.Count(len(phase.Hosts), "host"), phase.AtOnce, kit.EscapeCell(planNames(phase)))
+			phase.Name, display.Count(len(phase.Hosts), "host"), phase.AtOnce, display.EscapeCell(planNames(phase)))
 	}
 	if len(p.Done) > 0 {
-		fmt.Fprintf(env.Err, "%-9s %s already up to date\n", "done", kit.Count(len(p.Done), "host"))
+		fmt.Fprintf(env.Err, "%-9s %s already up to date\n", "done", display.Count(len(p.Done), "host"))
 	}
 	if len(p.Away) > 0 {
-		fmt.Fprintf(env.Err, "%-9s %s, skipped: %s\n", "offline", kit.Count(len(p.Away), "host"), kit.EscapeCell(FoldHosts(p.Away)))
+		fmt.Fprintf(env.Err, "%-9s %s, skipped: %s\n", "offline", display.Count(len(p.Away), "host"), display.EscapeCell(FoldHosts(p.Away)))
 	}
 }
 
@@ -203,7 +204,7 @@ func HostMark(env *kit.Env, status, reason string) string {
 	if status == "Success" {
 		return "ok"
 	}
-	return env.Paint(env.ErrTTY, kit.Red, status) + ": " + kit.EscapeCell(kit.FirstOf(fleet.PlainReason(reason), "no reason was given"))
+	return env.Paint(env.ErrTTY, kit.Red, status) + ": " + display.EscapeCell(kit.FirstOf(fleet.PlainReason(reason), "no reason was given"))
 }
 
 // CountIfAny returns ", n text" for a summary line, or "" if n is 0.
@@ -219,9 +220,9 @@ func dryRun(env *kit.Env, c *cli.Context, command *run.Command) error {
 	nodes := command.Nodes
 	table := func(w io.Writer) {
 		slices.SortFunc(nodes, targets.ByName)
-		kit.WriteHosts(w, nodes)
+		display.WriteHosts(w, nodes)
 
-		text := kit.Count(len(nodes), "host") + " would run it"
+		text := display.Count(len(nodes), "host") + " would run it"
 		concurrency, maxErrors := command.Limits()
 		if pace := RateControlText(concurrency, maxErrors, len(nodes)); pace != "" {
 			// The wording of RateControlText is fixed because "command show" prints it on stdout.

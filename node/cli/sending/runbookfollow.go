@@ -11,6 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator/executions"
@@ -26,14 +27,14 @@ func FollowRunbook(env *kit.Env, c *cli.Context, api *client.Client, id string) 
 	log := newStepLog(env, c, api)
 	r, err := executions.Wait(c.Context, api, id, log.progress)
 	if err != nil {
-		fmt.Fprintf(env.Err, "run %.8[1]s was not stopped; follow it with: fleet runbook show %.8[1]s --follow, or stop it with: fleet runbook stop %.8[1]s\n", kit.EscapeCell(id))
+		fmt.Fprintf(env.Err, "run %.8[1]s was not stopped; follow it with: fleet runbook show %.8[1]s --follow, or stop it with: fleet runbook stop %.8[1]s\n", display.EscapeCell(id))
 		return err
 	}
 	log.progress(r, nil)
 
 	err = env.Print(c, kit.Result{Value: r, Names: []string{r.ExecutionId}, Table: func(w io.Writer) {
 		if r.Run != nil {
-			kit.Properties(w, valuePairs(r.Run, "", "", r.Run.Outputs)...)
+			display.Properties(w, valuePairs(r.Run, "", "", r.Run.Outputs)...)
 		}
 	}})
 	if err != nil {
@@ -41,15 +42,15 @@ func FollowRunbook(env *kit.Env, c *cli.Context, api *client.Client, id string) 
 	}
 
 	if r.Status == fleet.ExecutionSuccess {
-		env.Say(kit.JoinSet(" in ", "run "+kit.ShortRunID(r)+" succeeded", tookText(r.Started, r.Ended)))
+		env.Say(display.JoinSet(" in ", "run "+display.ShortRunID(r)+" succeeded", tookText(r.Started, r.Ended)))
 		if r.LeftOutCount > 0 {
 			env.Notes([]string{windows.Summary(r)})
 		}
 		return nil
 	}
 
-	err = fleet.Errorf(fleet.Other, "the run ended as %s", kit.JoinSet(": ", string(r.Status), r.Reason)).
-		WithHint("see its steps with: fleet runbook show %s", kit.ShortRunID(r))
+	err = fleet.Errorf(fleet.Other, "the run ended as %s", display.JoinSet(": ", string(r.Status), r.Reason)).
+		WithHint("see its steps with: fleet runbook show %s", display.ShortRunID(r))
 	hostsFailed := r.Status != fleet.ExecutionCancelled && slices.ContainsFunc(r.Steps, failedOnHosts)
 	if r.Status == fleet.ExecutionIncomplete || hostsFailed {
 		env.Fail(err)
@@ -110,7 +111,7 @@ func (l *stepLog) progress(r *fleet.ExecutionView, err error) {
 
 func (l *stepLog) steps(prefix string, r *fleet.ExecutionView) {
 	l.reportAs(r.ExecutionId+"/role", prefix+"role "+r.Role, roleWaitText(r))
-	l.reportAs(r.ExecutionId+"/stop", prefix+"run "+kit.ShortRunID(r), runbooks.Stopping(r))
+	l.reportAs(r.ExecutionId+"/stop", prefix+"run "+display.ShortRunID(r), runbooks.Stopping(r))
 
 	var loops []int // ended loops, which are reported after their steps; the innermost is last
 	endLoops := func(within int) {
@@ -186,7 +187,7 @@ func (l *stepLog) child(prefix string, r *fleet.ExecutionView) {
 
 	l.ended[r.ExecutionId] = r.Status.Final()
 	if r.Status.Final() {
-		l.Env.Say(fmt.Sprintf("%s: run %s: %s", name, kit.ShortRunID(r), kit.JoinSet(": ", string(r.Status), r.Reason)))
+		l.Env.Say(fmt.Sprintf("%s: run %s: %s", name, display.ShortRunID(r), display.JoinSet(": ", string(r.Status), r.Reason)))
 	}
 }
 
@@ -225,9 +226,9 @@ func hiddenOutputText(s *fleet.StepView) string {
 // stepProgress describes the state of a step, and what it waits for.
 func stepProgress(r *fleet.ExecutionView, step int) string {
 	if s := &r.Steps[step]; s.Status.Final() {
-		return kit.JoinSet(": ", string(s.Status), runbooks.StepSummary(r, step))
+		return display.JoinSet(": ", string(s.Status), runbooks.StepSummary(r, step))
 	}
-	return kit.JoinSet("; ", kit.FirstOf(runbooks.StepSummary(r, step), "running"), nextAction(r, step+1))
+	return display.JoinSet("; ", kit.FirstOf(runbooks.StepSummary(r, step), "running"), nextAction(r, step+1))
 }
 
 // roleWaitText describes the wait for the approvers of a role, before any step.
@@ -243,9 +244,9 @@ func roleWaitText(r *fleet.ExecutionView) string {
 func nextAction(r *fleet.ExecutionView, step int) string {
 	switch {
 	case runbooks.AwaitsApproval(r, step):
-		return "to approve it: fleet approve " + kit.ShortRunID(r)
+		return "to approve it: fleet approve " + display.ShortRunID(r)
 	case step > 0 && runbooks.PausedAt(r) == step:
-		return "to continue: fleet runbook continue " + kit.ShortRunID(r)
+		return "to continue: fleet runbook continue " + display.ShortRunID(r)
 	}
 	return ""
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator/executions"
@@ -19,7 +20,7 @@ func PrintStarted(env *kit.Env, c *cli.Context, id string) error {
 	return env.Print(c, kit.Result{
 		Value: fleet.SignalExecutionResult{ExecutionId: id},
 		Names: []string{id},
-		Table: func(w io.Writer) { fmt.Fprintln(w, kit.EscapeCell(id)) },
+		Table: func(w io.Writer) { fmt.Fprintln(w, display.EscapeCell(id)) },
 	})
 }
 
@@ -70,7 +71,7 @@ func FollowRun(env *kit.Env, c *cli.Context, api *client.Client, id string) erro
 		}
 	})
 	if err != nil {
-		fmt.Fprintf(env.Err, "run %.8[1]s was not stopped; follow it with: fleet window attach %.8[1]s, or stop it with: fleet window stop %.8[1]s\n", kit.EscapeCell(id))
+		fmt.Fprintf(env.Err, "run %.8[1]s was not stopped; follow it with: fleet window attach %.8[1]s, or stop it with: fleet window stop %.8[1]s\n", display.EscapeCell(id))
 		return err
 	}
 

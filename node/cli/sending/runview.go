@@ -11,6 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator/runbooks"
@@ -23,7 +24,7 @@ func tookText(started, ended fleet.Instant) string {
 	if started == 0 || ended == 0 {
 		return ""
 	}
-	return kit.Short(time.Duration(ended.Nanos() - started.Nanos()))
+	return display.Short(time.Duration(ended.Nanos() - started.Nanos()))
 }
 
 // valuePairs formats a run's parameters, variables or outputs as alternating keys and values,
@@ -31,7 +32,7 @@ func tookText(started, ended fleet.Instant) string {
 // contains prefix+name.
 func valuePairs(run *fleet.RunView, label, prefix string, values map[string][]string) (pairs []string) {
 	for _, name := range slices.Sorted(maps.Keys(values)) {
-		key := kit.EscapeCell(label + name)
+		key := display.EscapeCell(label + name)
 		text := strings.Join(values[name], ", ")
 		if slices.Contains(run.Lists, prefix+name) {
 			pairs = append(pairs, key, "["+text+"]")
@@ -63,7 +64,7 @@ func PrintRunbookRun(env *kit.Env, c *cli.Context, api *client.Client, r *fleet.
 			"runs as", string(r.Owner),
 			"role", r.Role,
 			"stopped by", string(r.StoppedBy),
-			"time", kit.Date(r.Due),
+			"time", display.Date(r.Due),
 			"took", tookText(r.Started, r.Ended),
 			"status", string(r.Status),
 			"reason", kit.FirstOf(runbooks.Stopping(r), r.Reason, roleWaitText(r)),
@@ -72,10 +73,10 @@ func PrintRunbookRun(env *kit.Env, c *cli.Context, api *client.Client, r *fleet.
 		pairs = append(pairs, valuePairs(details, "parameter ", "", details.Parameters)...)
 		pairs = append(pairs, valuePairs(details, "variable ", "variable:", details.Variables)...)
 		pairs = append(pairs, valuePairs(details, "output ", "", details.Outputs)...)
-		kit.Properties(w, pairs...)
+		display.Properties(w, pairs...)
 
-		steps := kit.NewTable("STEP", "ACTION", "STATUS", "TOOK", "COMMAND", "RESULT")
-		outputs := kit.NewTable("STEP OUTPUT", "VALUE")
+		steps := display.NewTable("STEP", "ACTION", "STATUS", "TOOK", "COMMAND", "RESULT")
+		outputs := display.NewTable("STEP OUTPUT", "VALUE")
 		var notes []string
 		for i := range r.Steps {
 			s := &r.Steps[i]
@@ -89,15 +90,15 @@ func PrintRunbookRun(env *kit.Env, c *cli.Context, api *client.Client, r *fleet.
 			}
 		}
 
-		kit.WriteTables(w, steps, outputs, childRuns(env, c, api, r), answersTable(r.Approval))
+		display.WriteTables(w, steps, outputs, childRuns(env, c, api, r), answersTable(r.Approval))
 		noteOutput(env, r)
 		env.Notes(notes)
 	}})
 }
 
 // childRuns lists the runs that the steps of a runbook or window have started.
-func childRuns(env *kit.Env, c *cli.Context, api *client.Client, r *fleet.ExecutionView) *kit.Table {
-	t := kit.NewTable("CHILD RUN", "STEP", "RUNBOOK", "TARGET", "STATUS", "RESULT")
+func childRuns(env *kit.Env, c *cli.Context, api *client.Client, r *fleet.ExecutionView) *display.Table {
+	t := display.NewTable("CHILD RUN", "STEP", "RUNBOOK", "TARGET", "STATUS", "RESULT")
 	if !slices.ContainsFunc(r.Steps, func(s fleet.StepView) bool { return s.Runbook != "" }) {
 		return t
 	}
@@ -114,14 +115,14 @@ func childRuns(env *kit.Env, c *cli.Context, api *client.Client, r *fleet.Execut
 			if child.Run != nil {
 				target = hostName(child.Run.Target)
 			}
-			t.Add(kit.ShortRunID(&child), r.Steps[i].Task, r.Steps[i].Runbook, target, string(child.Status), runbooks.Summary(&child))
+			t.Add(display.ShortRunID(&child), r.Steps[i].Task, r.Steps[i].Runbook, target, string(child.Status), runbooks.Summary(&child))
 		}
 	}
 	return t
 }
 
-func answersTable(a *fleet.ApprovalView) *kit.Table {
-	t := kit.NewTable("APPROVER", "ANSWER", "TIME", "COMMENT")
+func answersTable(a *fleet.ApprovalView) *display.Table {
+	t := display.NewTable("APPROVER", "ANSWER", "TIME", "COMMENT")
 	if a == nil {
 		return t
 	}
@@ -133,7 +134,7 @@ func answersTable(a *fleet.ApprovalView) *kit.Table {
 		} else if answer.Approved {
 			verdict = "approved"
 		}
-		t.Add(string(answer.Person), verdict, kit.Date(answer.Time), answer.Comment)
+		t.Add(string(answer.Person), verdict, display.Date(answer.Time), answer.Comment)
 	}
 	return t
 }
@@ -172,7 +173,7 @@ func PrintRun(env *kit.Env, c *cli.Context, api *client.Client, r *fleet.Executi
 			trigger = "a change"
 		}
 
-		kit.Properties(w,
+		display.Properties(w,
 			"run", r.ExecutionId,
 			kind, source,
 			"owner", string(r.Owner),
@@ -188,12 +189,12 @@ func PrintRun(env *kit.Env, c *cli.Context, api *client.Client, r *fleet.Executi
 			"person", string(r.Person),
 		)
 
-		t := kit.NewTable("STEP", "STATUS", "COMMAND", "RESULT")
+		t := display.NewTable("STEP", "STATUS", "COMMAND", "RESULT")
 		for i := range r.Steps {
 			s := &r.Steps[i]
 			t.Add(windows.StepName(s), string(s.Status), string(s.CommandId), windows.StepSummary(s))
 		}
-		kit.WriteTables(w, t, childRuns(env, c, api, r), answersTable(r.Approval))
+		display.WriteTables(w, t, childRuns(env, c, api, r), answersTable(r.Approval))
 		noteOutput(env, r)
 	}})
 }

@@ -12,6 +12,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/console"
 	"fleet/node/fleet"
@@ -122,7 +123,7 @@ func personalConsole(env *kit.Env, c *cli.Context) error {
 	stop()
 	browser.Wait()
 	if errors.Is(err, console.ErrIdle) {
-		fmt.Fprintf(env.Err, "The console stopped after %s without input.\n", kit.Short(cfg.IdleTimeout))
+		fmt.Fprintf(env.Err, "The console stopped after %s without input.\n", display.Short(cfg.IdleTimeout))
 		return nil
 	}
 	return cmp.Or(unopened, err)

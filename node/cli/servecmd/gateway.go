@@ -14,6 +14,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/cli/accessterms"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/stored"
 	"fleet/node/fleet"
@@ -225,7 +226,7 @@ func gatewayKeyCreate(env *kit.Env, c *cli.Context) error {
 
 	return env.Print(c, kit.Result{Value: key, Table: func(w io.Writer) {
 		held := accessterms.HeldText(key.Lease.May, key.Lease.Roles)
-		terms := fmt.Sprintf("access key %s %s, until %s", key.Name, held, kit.Date(key.Lease.Until))
+		terms := fmt.Sprintf("access key %s %s, until %s", key.Name, held, display.Date(key.Lease.Until))
 		if key.SecretAccessKey == "" {
 			env.Say(terms + "; its secret is unchanged")
 			return
@@ -245,11 +246,11 @@ func gatewayKeyLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 		return err
 	}
 
-	t := kit.NewTable("NAME", "ACCESS KEY", "STATUS", "UNTIL", "OWNER", "ROLES", "MAY")
+	t := display.NewTable("NAME", "ACCESS KEY", "STATUS", "UNTIL", "OWNER", "ROLES", "MAY")
 	for _, key := range keys {
 		var until, roles, may string
 		if l := key.Lease; l != nil {
-			until = kit.Date(l.Until)
+			until = display.Date(l.Until)
 			roles = strings.Join(l.Roles, " ")
 			may = accessterms.GrantText(l.May)
 		}

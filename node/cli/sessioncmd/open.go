@@ -9,6 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -38,7 +39,7 @@ func sessionOptions(env *kit.Env, c *cli.Context) (host string, o sessions.Optio
 		Now:    env.Now,
 		Notes:  env.Notes,
 		Waiting: func(host string, limit time.Duration) {
-			fmt.Fprintf(env.Err, "waiting for %s, up to %s\n", kit.EscapeCell(host), kit.Short(limit))
+			fmt.Fprintf(env.Err, "waiting for %s, up to %s\n", display.EscapeCell(host), display.Short(limit))
 		},
 	}
 	return host, o, nil

@@ -9,6 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/stored"
 	"fleet/node/fleet"
@@ -134,7 +135,7 @@ func recordingPut(env *kit.Env, c *cli.Context) (err error) {
 			if done.Unchanged {
 				unchanged = ", unchanged"
 			}
-			fmt.Fprintf(w, "%s version %d%s\n%s\n", done.Name, done.Version, unchanged, kit.EscapeCell(recordingSummary(hosts, unknown)))
+			fmt.Fprintf(w, "%s version %d%s\n%s\n", done.Name, done.Version, unchanged, display.EscapeCell(recordingSummary(hosts, unknown)))
 		}})
 	})
 }
@@ -165,11 +166,11 @@ func recordingSummary(hosts []sessions.HostRecording, unknown error) string {
 			part = strings.Replace(part, "needs", "need", 1)
 		}
 		if status != sessions.RecordingOn && status != sessions.RecordingOff {
-			part += " (" + kit.CutWidth(nodeset.Fold(names[status]), 60) + ")"
+			part += " (" + display.CutWidth(nodeset.Fold(names[status]), 60) + ")"
 		}
 		parts = append(parts, part)
 	}
-	return kit.Count(len(hosts), "host") + ": " + strings.Join(parts, ", ")
+	return display.Count(len(hosts), "host") + ": " + strings.Join(parts, ", ")
 }
 
 func recordedHosts(p *fleet.RecordingPolicy) string {
@@ -201,10 +202,10 @@ func recordingLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 		return err
 	}
 
-	t := kit.NewTable("NAME", "VERSION", "HOSTS", "AUDITORS", "SYSLOG", "CHANGED", "BY")
+	t := display.NewTable("NAME", "VERSION", "HOSTS", "AUDITORS", "SYSLOG", "CHANGED", "BY")
 	for _, p := range all {
 		t.Add(p.Name, fmt.Sprint(p.Version), recordedHosts(&p.RecordingPolicy), fmt.Sprint(len(p.Auditors)),
-			onOrOff(p.Syslog), kit.Date(p.Modified), string(p.Operator))
+			onOrOff(p.Syslog), display.Date(p.Modified), string(p.Operator))
 	}
 	names := operator.Map(all, func(p *sessions.RecordingPolicy) string { return p.Name })
 	return env.Print(c, kit.Result{Value: map[string]any{"Policies": all}, Names: names, Table: t.Write})
@@ -217,13 +218,13 @@ func recordingShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 	}
 	return env.Print(c, kit.Result{Value: p, Names: []string{p.Name}, Table: func(w io.Writer) {
 		hosts, unknown := sessions.RecordingStatus(c.Context, api, fleet.DescribeNodesRequest{}, p.Name)
-		kit.Properties(w,
+		display.Properties(w,
 			"name", p.Name,
 			"version", fmt.Sprint(p.Version),
 			"hosts", recordedHosts(&p.RecordingPolicy),
 			"auditors", strings.Join(p.Auditors, " "),
 			"syslog", onOrOff(p.Syslog),
-			"changed", kit.Date(p.Modified),
+			"changed", display.Date(p.Modified),
 			"by", string(p.Operator),
 			"status", recordingSummary(hosts, unknown))
 	}})
@@ -237,7 +238,7 @@ func recordingStatus(env *kit.Env, c *cli.Context, api *client.Client) error {
 
 	names := operator.Map(hosts, func(h sessions.HostRecording) string { return string(h.InstanceId) })
 	return env.Print(c, kit.Result{Value: map[string]any{"Hosts": hosts}, Names: names, Table: func(w io.Writer) {
-		t := kit.NewTable("HOST", "STATUS", "SOURCE", "SYSLOG", "REASON")
+		t := display.NewTable("HOST", "STATUS", "SOURCE", "SYSLOG", "REASON")
 		for _, h := range hosts {
 			var sources []string
 			if h.HostAuditors {
@@ -251,6 +252,6 @@ func recordingStatus(env *kit.Env, c *cli.Context, api *client.Client) error {
 			t.Add(h.Name, h.Status, source, syslog, h.Reason)
 		}
 		t.Write(w)
-		env.Say(kit.EscapeCell(recordingSummary(hosts, nil)))
+		env.Say(display.EscapeCell(recordingSummary(hosts, nil)))
 	}})
 }

@@ -8,6 +8,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/sending"
 	"fleet/node/feature/recordings"
@@ -114,10 +115,10 @@ func sessionLs(env *kit.Env, c *cli.Context) error {
 		return err
 	}
 
-	t := kit.NewTable("ID", "HOST", "USER", "OPERATOR",
+	t := display.NewTable("ID", "HOST", "USER", "OPERATOR",
 		"BEGAN", "TOOK", "STATUS", "REASON", "DID", "EXIT", "ENDING",
 		"SOURCE", "RECORDED", "PERSON", "CLIENT")
-	cell := func(text string, width int) string { return kit.CutWidth(kit.EscapeCell(text), width) }
+	cell := func(text string, width int) string { return display.CutWidth(display.EscapeCell(text), width) }
 	for _, s := range all {
 		did, more := s.FirstEvent()
 		did = cell(did, 48)
@@ -125,8 +126,8 @@ func sessionLs(env *kit.Env, c *cli.Context) error {
 			did += fmt.Sprintf(" (%d more)", more)
 		}
 		t.Add(s.CommandId[:8], cell(s.Name, 64), cell(s.User, 32), cell(s.Operator, 64),
-			kit.Date(s.Began), s.Took(env.Now()), s.Status, cell(s.Reason, 32), did, s.Exit(), s.EndingText(),
-			cell(s.Source, 52), s.Recorded, cell(kit.PersonCell(s.Person, s.Operator), 64), s.ClaimedAddress)
+			display.Date(s.Began), s.Took(env.Now()), s.Status, cell(s.Reason, 32), did, s.Exit(), s.EndingText(),
+			cell(s.Source, 52), s.Recorded, cell(display.PersonCell(s.Person, s.Operator), 64), s.ClaimedAddress)
 	}
 	t.DropEmpty(2)
 
@@ -148,7 +149,7 @@ func sessionArgument(env *kit.Env, c *cli.Context, api *client.Client) (string, 
 	if err != nil {
 		return "", err
 	}
-	env.Say(fmt.Sprintf("%q is session %.8s on %s (%s, %s)", text, s.CommandId, s.Name, s.Status, kit.Ago(env.Now(), s.Began)))
+	env.Say(fmt.Sprintf("%q is session %.8s on %s (%s, %s)", text, s.CommandId, s.Name, s.Status, display.Ago(env.Now(), s.Began)))
 	return s.CommandId, nil
 }
 
@@ -169,13 +170,13 @@ func sessionShow(env *kit.Env, c *cli.Context) error {
 	}
 
 	return env.Print(c, kit.Result{Value: s, Names: []string{s.CommandId}, Table: func(w io.Writer) {
-		kit.Properties(w,
+		display.Properties(w,
 			"ID", s.CommandId,
 			"host", s.Name,
 			"user", s.User,
 			"operator", s.Operator,
 			"reason", s.Reason,
-			"began", kit.Date(s.Began),
+			"began", display.Date(s.Began),
 			"took", s.Took(env.Now()),
 			"status", s.Status,
 			"why", s.Why,
@@ -186,7 +187,7 @@ func sessionShow(env *kit.Env, c *cli.Context) error {
 			"person", s.Person,
 			"client", s.ClaimedAddress)
 		for _, line := range s.Did {
-			fmt.Fprintln(w, kit.Escape(line))
+			fmt.Fprintln(w, display.Escape(line))
 		}
 	}})
 }
@@ -254,6 +255,6 @@ func sessionReplay(env *kit.Env, c *cli.Context) error {
 func sessionReader(env *kit.Env, api *client.Client) sessions.Reader {
 	return sessions.Reader{API: api, Now: env.Now, Incomplete: func(voters []string) {
 		fmt.Fprintf(env.Err, "warning: session details may be incomplete; voters that are unreachable or need an upgrade: %s\n",
-			kit.EscapeCell(strings.Join(voters, ", ")))
+			display.EscapeCell(strings.Join(voters, ", ")))
 	}}
 }

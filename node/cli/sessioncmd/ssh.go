@@ -10,6 +10,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator/sessions"
@@ -190,6 +191,6 @@ func explainHangup(env *kit.Env, c *cli.Context) {
 	if api, err := env.Connect(c); err == nil {
 		api.Close()
 	} else if fleet.KindOf(err) == fleet.Unauthenticated {
-		fmt.Fprintf(env.Err, "fleet: your access has ended: %s\r\n", kit.EscapeCell(err.Error()))
+		fmt.Fprintf(env.Err, "fleet: your access has ended: %s\r\n", display.EscapeCell(err.Error()))
 	}
 }

@@ -14,6 +14,7 @@ import (
 	"github.com/urfave/cli/v2"
 	"golang.org/x/crypto/ssh"
 
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/feature/session"
 	"fleet/node/operator"
@@ -59,7 +60,7 @@ func sessionExit(ctx context.Context, env *kit.Env, err error) error {
 		return nil
 	case errors.As(err, &ended):
 		if ended.Signal() != "" && ended.Msg() != "" {
-			fmt.Fprintf(env.Err, "%s\n", kit.Escape(ended.Msg()))
+			fmt.Fprintf(env.Err, "%s\n", display.Escape(ended.Msg()))
 		}
 		if ended.ExitStatus()%256 == 0 { // Unix would truncate a Windows exit code such as 256 to 0
 			return kit.ExitError(kit.ExitFailed)

@@ -9,6 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/sending"
 	"fleet/node/cli/staterollout"
@@ -142,7 +143,7 @@ func stateLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 		return err
 	}
 
-	t := kit.NewTable("NAME", "HOSTS", "SCHEDULE", "NOTES")
+	t := display.NewTable("NAME", "HOSTS", "SCHEDULE", "NOTES")
 	healthy := true
 	for _, v := range all {
 		t.Add(v.Name, staterollout.SyncText(v.Hosts), v.Schedule, associations.Notes(&v, associations.Unapplied(c.Context, api, &v)))
@@ -171,10 +172,10 @@ func stateOfHost(env *kit.Env, c *cli.Context, api *client.Client) error {
 		return err
 	}
 
-	t := kit.NewTable("NAME", "STATUS", "VERSION", "SINCE", "DETAILS")
+	t := display.NewTable("NAME", "STATUS", "VERSION", "SINCE", "DETAILS")
 	healthy := true
 	for _, h := range all {
-		t.Add(h.Name, syncWords[h.Status], versionNumber(h.Version), kit.Date(h.Since), associations.HostDetails(&h))
+		t.Add(h.Name, syncWords[h.Status], versionNumber(h.Version), display.Date(h.Since), associations.HostDetails(&h))
 		healthy = healthy && associations.Compliant(&h)
 	}
 

@@ -8,6 +8,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/patchflags"
 	"fleet/node/cli/sending"
@@ -215,9 +216,9 @@ func statePut(env *kit.Env, c *cli.Context) error {
 func confirmImpact(env *kit.Env, c *cli.Context, name string, impact associations.Impact, pause bool) error {
 	env.Notes(impact.Notes)
 	if n := len(impact.Dropped); n > 0 {
-		dropped := kit.Cut(nodeset.Fold(impact.Dropped), kit.MaxHostList)
+		dropped := display.Cut(nodeset.Fold(impact.Dropped), display.MaxHostList)
 		env.WarningLines([]fleet.Warning{{
-			Message: fmt.Sprintf("this change removes %s from %s: %s", name, kit.Count(n, "host"), dropped),
+			Message: fmt.Sprintf("this change removes %s from %s: %s", name, display.Count(n, "host"), dropped),
 			Remedy:  "if that is not intended, correct the labels or host names and put it again",
 		}})
 	}
@@ -228,7 +229,7 @@ func confirmImpact(env *kit.Env, c *cli.Context, name string, impact association
 	if impact.Repeats {
 		env.Notes([]string{fmt.Sprintf("any change runs %s again, also on the hosts that have already applied it", name)})
 		if env.InTTY {
-			return env.ConfirmUnlessYes(c, fmt.Sprintf("Run %s on %s now?", name, kit.Count(impact.Hosts, "host")))
+			return env.ConfirmUnlessYes(c, fmt.Sprintf("Run %s on %s now?", name, display.Count(impact.Hosts, "host")))
 		}
 	}
 	return env.ConfirmMany(c, impact.Hosts)

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/staterollout"
 	"fleet/node/fleet"
@@ -38,8 +39,8 @@ func versionNumber(version uint32) string {
 func parametersText(values map[string][]string) string {
 	var pairs []string
 	for _, name := range slices.Sorted(maps.Keys(values)) {
-		pair := kit.WithoutSecrets(name + "=" + strings.Join(values[name], ","))
-		pairs = append(pairs, kit.Cut(pair, kit.MaxHostList))
+		pair := display.WithoutSecrets(name + "=" + strings.Join(values[name], ","))
+		pairs = append(pairs, display.Cut(pair, display.MaxHostList))
 	}
 	return strings.Join(pairs, " ")
 }
@@ -49,17 +50,17 @@ func writeAssociation(w io.Writer, d *associations.Detail, unapplied []string) {
 	task := &association.Rollout(a).Tasks[0]
 	var last string
 	if r := d.Rollout; r != nil {
-		last = kit.JoinSet(": ", kit.Date(r.Due)+" "+string(r.Status), windows.Summary(r))
+		last = display.JoinSet(": ", display.Date(r.Due)+" "+string(r.Status), windows.Summary(r))
 	}
 
-	kit.Properties(w,
+	display.Properties(w,
 		"name", d.Name,
 		"description", d.Description,
 		"version", fmt.Sprint(d.Version),
 		"active version", kit.FirstOf(versionNumber(d.ActiveVersion), "none"),
-		"changed", kit.Date(d.Modified),
+		"changed", display.Date(d.Modified),
 		"owner", string(d.Owner),
-		"action", windows.TaskAction(task, kit.ScriptCell),
+		"action", windows.TaskAction(task, display.ScriptCell),
 		"parameters", parametersText(a.Parameters),
 		"targets", strings.Join(operator.Map(a.Targets, windows.TargetText), "; "),
 		"schedule", associations.ScheduleText(a),
@@ -69,20 +70,20 @@ func writeAssociation(w io.Writer, d *associations.Detail, unapplied []string) {
 		"hosts", staterollout.SyncText(d.Hosts),
 		"notes", associations.Notes(&d.AssociationView, unapplied))
 
-	statuses := kit.NewTable("STATUS", "COUNT", "HOSTS", "DETAILS")
+	statuses := display.NewTable("STATUS", "COUNT", "HOSTS", "DETAILS")
 	for _, g := range associations.Groups(d.HostStatus) {
-		hosts := kit.Cut(nodeset.Fold(g.Hosts), kit.MaxHostList)
-		statuses.Add(syncWords[g.Status], fmt.Sprint(len(g.Hosts)), hosts, kit.JoinSet("; ", g.Reason, g.Changes))
+		hosts := display.Cut(nodeset.Fold(g.Hosts), display.MaxHostList)
+		statuses.Add(syncWords[g.Status], fmt.Sprint(len(g.Hosts)), hosts, display.JoinSet("; ", g.Reason, g.Changes))
 	}
 
-	drift := kit.NewTable("RECURRING DRIFT", "CORRECTIONS IN 7 DAYS", "LAST", "CHANGES")
+	drift := display.NewTable("RECURRING DRIFT", "CORRECTIONS IN 7 DAYS", "LAST", "CHANGES")
 	for _, h := range d.HostStatus {
 		if h.RecurringDrift {
-			drift.Add(h.Host, fmt.Sprint(h.Corrections), kit.Date(h.LastCorrected), h.Changes)
+			drift.Add(h.Host, fmt.Sprint(h.Corrections), display.Date(h.LastCorrected), h.Changes)
 		}
 	}
 
-	for _, t := range []*kit.Table{statuses, drift} {
+	for _, t := range []*display.Table{statuses, drift} {
 		if len(t.Rows) > 1 { // the first row is the header
 			fmt.Fprintln(w)
 			t.Write(w)
@@ -92,15 +93,15 @@ func writeAssociation(w io.Writer, d *associations.Detail, unapplied []string) {
 
 // writeRollouts lists the first n rollouts.
 func writeRollouts(w io.Writer, all []fleet.ExecutionView, n int, named bool) {
-	t := kit.NewTable("NAME", "ROLLOUT", "TIME", "VERSION", "STARTED BY", "STATUS", "ACTIVATED", "RESULT", "PERSON")
+	t := display.NewTable("NAME", "ROLLOUT", "TIME", "VERSION", "STARTED BY", "STATUS", "ACTIVATED", "RESULT", "PERSON")
 	for i, r := range all[:n] {
 		by := associations.StartedBy(all[i:])
 		activated := "no"
 		if r.Activated {
 			activated = "yes"
 		}
-		t.Add(r.Name, kit.ShortRunID(&r), kit.Date(r.Due), versionNumber(r.Version), by,
-			string(r.Status), activated, windows.Summary(&r), kit.PersonCell(r.Person, r.StartedBy))
+		t.Add(r.Name, display.ShortRunID(&r), display.Date(r.Due), versionNumber(r.Version), by,
+			string(r.Status), activated, windows.Summary(&r), display.PersonCell(r.Person, r.StartedBy))
 	}
 
 	t.DropEmpty(1)
@@ -111,30 +112,30 @@ func writeRollouts(w io.Writer, all []fleet.ExecutionView, n int, named bool) {
 }
 
 func writeHostRuns(w io.Writer, runs []fleet.AssociationRun, next fleet.Instant) {
-	t := kit.NewTable("STARTED", "TOOK", "VERSION", "STARTED BY", "STATUS", "DETAILS")
+	t := display.NewTable("STARTED", "TOOK", "VERSION", "STARTED BY", "STATUS", "DETAILS")
 	for _, r := range runs {
 		var took string
 		status := "running"
 		if r.Ended != 0 {
-			took = kit.Short(time.Duration(r.Ended.Nanos() - r.Started.Nanos()))
+			took = display.Short(time.Duration(r.Ended.Nanos() - r.Started.Nanos()))
 			status = syncWords[r.Status]
 		}
 		by := "the host"
 		if r.Rollout {
 			by = "a rollout"
 		}
-		details := kit.JoinSet("; ", r.Reason, strings.Join(r.Changes, "; "))
-		t.Add(kit.Date(r.Started), took, versionNumber(r.Version), by, status, details)
+		details := display.JoinSet("; ", r.Reason, strings.Join(r.Changes, "; "))
+		t.Add(display.Date(r.Started), took, versionNumber(r.Version), by, status, details)
 	}
 	t.Write(w)
 
 	if next != 0 {
-		fmt.Fprintf(w, "\nnext run: %s\n", kit.Date(next))
+		fmt.Fprintf(w, "\nnext run: %s\n", display.Date(next))
 	}
 
 	latest := slices.IndexFunc(runs, func(r fleet.AssociationRun) bool { return r.Ended != 0 })
 	if latest >= 0 && runs[latest].Output != "" {
-		output := kit.Escape(strings.TrimRight(runs[latest].Output, "\n"))
-		fmt.Fprintf(w, "\noutput of the run at %s:\n%s\n", kit.Date(runs[latest].Started), output)
+		output := display.Escape(strings.TrimRight(runs[latest].Output, "\n"))
+		fmt.Fprintf(w, "\noutput of the run at %s:\n%s\n", display.Date(runs[latest].Started), output)
 	}
 }

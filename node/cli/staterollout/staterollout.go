@@ -14,6 +14,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/sending"
 	"fleet/node/fleet"
@@ -38,7 +39,7 @@ func Print(env *kit.Env, c *cli.Context, r Result, lines ...string) error {
 	return env.Print(c, kit.Result{Value: r, Names: []string{r.Name}, Table: func(w io.Writer) {
 		for _, line := range lines {
 			if line != "" {
-				fmt.Fprintln(w, kit.EscapeCell(line))
+				fmt.Fprintln(w, display.EscapeCell(line))
 			}
 		}
 	}})
@@ -144,9 +145,9 @@ func rolloutEnded(env *kit.Env, c *cli.Context, api *client.Client, r Result) (e
 	if !rollout.Activated {
 		ending = associations.RolloutEnding(rollout)
 	}
-	lines := []string{kit.JoinSet(": ", "rollout "+ending, windows.Summary(rollout))}
+	lines := []string{display.JoinSet(": ", "rollout "+ending, windows.Summary(rollout))}
 	for _, f := range r.Failures[:min(len(r.Failures), maxFailures)] {
-		lines = append(lines, fmt.Sprintf("  %s: %s", kit.Cut(nodeset.Fold(f.Hosts), kit.MaxHostList), f.Reason))
+		lines = append(lines, fmt.Sprintf("  %s: %s", display.Cut(nodeset.Fold(f.Hosts), display.MaxHostList), f.Reason))
 	}
 
 	switch {
@@ -216,9 +217,9 @@ func fallbackText(c *cli.Context, api *client.Client, v *fleet.AssociationView) 
 func printDiffs(env *kit.Env, c *cli.Context, api *client.Client, rollout *fleet.ExecutionView) {
 	diffs, more, err := associations.Diffs(c.Context, api, rollout)
 	for _, d := range diffs {
-		env.Say(kit.Cut(nodeset.Fold(d.Hosts), kit.MaxHostList) + ":")
+		env.Say(display.Cut(nodeset.Fold(d.Hosts), display.MaxHostList) + ":")
 		for line := range strings.Lines(d.Text) {
-			fmt.Fprintln(env.Err, "  "+kit.Escape(strings.TrimSuffix(line, "\n")))
+			fmt.Fprintln(env.Err, "  "+display.Escape(strings.TrimSuffix(line, "\n")))
 		}
 	}
 

@@ -10,6 +10,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/document"
 	"fleet/node/fleet"
@@ -167,14 +168,14 @@ func builtInLs(env *kit.Env, c *cli.Context, n *Noun) error {
 
 func printDefinitions(env *kit.Env, c *cli.Context, n *Noun, all *fleet.DescribeDefinitionsResult) error {
 	return env.Print(c, kit.Result{Value: all, Names: definitions.Names(all.Definitions), Table: func(w io.Writer) {
-		t := kit.NewTable(slices.Concat([]string{"NAME", "VERSION", "LABELS"}, n.Columns, []string{"CHANGED", "BY"})...)
+		t := display.NewTable(slices.Concat([]string{"NAME", "VERSION", "LABELS"}, n.Columns, []string{"CHANGED", "BY"})...)
 		for i := range all.Definitions {
 			v := &all.Definitions[i]
 			row := []string{v.Name, VersionText(v), strings.Join(v.Labels, " ")}
 			if n.Cells != nil {
 				row = append(row, n.Cells(v)...)
 			}
-			t.Add(append(row, kit.Date(v.Modified), string(v.Operator))...)
+			t.Add(append(row, display.Date(v.Modified), string(v.Operator))...)
 		}
 		t.Write(w)
 	}})
@@ -211,16 +212,16 @@ func definitionShow(env *kit.Env, c *cli.Context, n *Noun) (err error) {
 	}
 
 	return env.Print(c, kit.Result{Value: v, Names: []string{v.Name}, Table: func(w io.Writer) {
-		kit.Properties(w,
+		display.Properties(w,
 			"name", v.Name,
 			"version", VersionText(v),
 			"labels", strings.Join(v.Labels, " "),
-			"changed", kit.Date(v.Modified),
+			"changed", display.Date(v.Modified),
 			"by", string(v.Operator),
 			"sha256", v.SHA256,
 		)
 		for _, k := range slices.Sorted(maps.Keys(v.Attributes)) {
-			kit.Properties(w, k, v.Attributes[k])
+			display.Properties(w, k, v.Attributes[k])
 		}
 		n.Show(w, v)
 	}})
@@ -235,7 +236,7 @@ func definitionVersions(env *kit.Env, c *cli.Context, api *client.Client, n *Nou
 	slices.Reverse(all)
 	names := operator.Map(all, func(v fleet.DefinitionView) string { return fmt.Sprintf("%s:%d", v.Name, v.Version) })
 	return env.Print(c, kit.Result{Value: fleet.DescribeDefinitionsResult{Definitions: all}, Names: names, Table: func(w io.Writer) {
-		t := kit.NewTable(slices.Concat([]string{"VERSION", "LABELS"}, n.Columns, []string{"CHANGED", "BY", "SHA256"})...)
+		t := display.NewTable(slices.Concat([]string{"VERSION", "LABELS"}, n.Columns, []string{"CHANGED", "BY", "SHA256"})...)
 		for i := range all {
 			v := &all[i]
 			row := []string{fmt.Sprint(v.Version), strings.Join(v.Labels, " ")}
@@ -246,7 +247,7 @@ func definitionVersions(env *kit.Env, c *cli.Context, api *client.Client, n *Nou
 				row = append(row, n.Cells(v)...)
 			}
 			shortDigest := v.SHA256[:min(12, len(v.SHA256))]
-			row = append(row, kit.Date(v.Modified), string(v.Operator), shortDigest)
+			row = append(row, display.Date(v.Modified), string(v.Operator), shortDigest)
 			t.Add(row...)
 		}
 		t.Write(w)
@@ -273,7 +274,7 @@ func definitionDiff(env *kit.Env, c *cli.Context, api *client.Client, n *Noun) e
 		}
 		fmt.Fprintf(w, "--- %s:%d\n+++ %s:%d\n", from.Name, from.Version, to.Name, to.Version)
 		for _, line := range lines {
-			fmt.Fprintln(w, kit.Escape(strings.TrimSuffix(line, "\n")))
+			fmt.Fprintln(w, display.Escape(strings.TrimSuffix(line, "\n")))
 		}
 	}})
 }

@@ -1,6 +1,7 @@
 package stored
 
 import (
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator/compliance"
@@ -25,7 +26,7 @@ func ReportMistakes(env *kit.Env, mistakes []fleet.Warning, strict bool) error {
 	if !strict || len(distinct) == 0 {
 		return nil
 	}
-	return fleet.Errorf(fleet.Conflict, "--strict found %s; nothing was stored", kit.Count(len(distinct), "mistake")).
+	return fleet.Errorf(fleet.Conflict, "--strict found %s; nothing was stored", display.Count(len(distinct), "mistake")).
 		WithHint("fix the warnings above, or omit --strict")
 }
 

@@ -9,6 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/flagdef"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/sending"
@@ -29,7 +30,7 @@ func PrintPut(env *kit.Env, c *cli.Context, done []definitions.PutResult, about 
 			}
 			line := fmt.Sprintf("%s version %d, %s", d.Name, d.Version, text)
 			line = strings.TrimRight(line, ", ") // text may be empty
-			fmt.Fprintln(w, kit.EscapeCell(line))
+			fmt.Fprintln(w, display.EscapeCell(line))
 		}
 	}})
 }

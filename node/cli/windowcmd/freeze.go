@@ -11,6 +11,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/stored"
 	"fleet/node/fleet"
@@ -172,7 +173,7 @@ func importCalendar(env *kit.Env, c *cli.Context, f *fleet.Freeze, zone *time.Lo
 	var omitted []string
 	count := func(n int, noun string) {
 		if n > 0 {
-			omitted = append(omitted, kit.Count(n, noun))
+			omitted = append(omitted, display.Count(n, noun))
 		}
 	}
 	count(calendar.Past, "past event")
@@ -228,7 +229,7 @@ func freezePut(env *kit.Env, c *cli.Context) error {
 				unchanged = ", unchanged"
 			}
 			fmt.Fprintf(w, "%s version %d%s\n", done.Name, done.Version, unchanged)
-			kit.Properties(w, "windows", frozenWindows(f), "state", freezes.State(f, now))
+			display.Properties(w, "windows", frozenWindows(f), "state", freezes.State(f, now))
 			writePeriods(w, f.Periods[:min(len(f.Periods), periodsAfterPut)])
 			if more := len(f.Periods) - periodsAfterPut; more > 0 {
 				fmt.Fprintf(w, "and %d more: fleet freeze show %s\n", more, done.Name)
@@ -246,7 +247,7 @@ func freezeLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 
 	names := operator.Map(all, func(f *freezes.Freeze) string { return f.Name })
 	return env.Print(c, kit.Result{Value: map[string]any{"Freezes": all}, Names: names, Table: func(w io.Writer) {
-		t := kit.NewTable("NAME", "STATE", "STARTS", "ENDS", "PERIODS", "WINDOWS", "DESCRIPTION")
+		t := display.NewTable("NAME", "STATE", "STARTS", "ENDS", "PERIODS", "WINDOWS", "DESCRIPTION")
 		now := env.Now()
 		for _, f := range all {
 			var from, until string
@@ -254,7 +255,7 @@ func freezeLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 				from, until = periodTime(p.From), periodTime(p.Until)
 			}
 			state := freezes.State(&f.Freeze, now)
-			t.Add(f.Name, state, from, until, fmt.Sprint(len(f.Periods)), frozenWindows(&f.Freeze), kit.FirstLine(f.Description))
+			t.Add(f.Name, state, from, until, fmt.Sprint(len(f.Periods)), frozenWindows(&f.Freeze), display.FirstLine(f.Description))
 		}
 		t.Write(w)
 	}})
@@ -266,13 +267,13 @@ func freezeShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 		return err
 	}
 	return env.Print(c, kit.Result{Value: f, Names: []string{f.Name}, Table: func(w io.Writer) {
-		kit.Properties(w,
+		display.Properties(w,
 			"name", f.Name,
 			"version", fmt.Sprint(f.Version),
 			"description", f.Description,
 			"windows", frozenWindows(&f.Freeze),
 			"state", freezes.State(&f.Freeze, env.Now()),
-			"changed", kit.Date(f.Modified),
+			"changed", display.Date(f.Modified),
 			"by", string(f.Operator))
 		writePeriods(w, f.Periods)
 		effect, unknown := freezes.EffectOf(c.Context, api, &f.Freeze, env.Now())
@@ -295,7 +296,7 @@ func writePeriods(w io.Writer, periods []fleet.FreezePeriod) {
 	if len(periods) == 0 {
 		return
 	}
-	t := kit.NewTable("STARTS", "ENDS", "LAST DAY", "SUMMARY")
+	t := display.NewTable("STARTS", "ENDS", "LAST DAY", "SUMMARY")
 	for _, p := range periods {
 		lastMoment := p.Until.Add(-time.Nanosecond) // Until is not part of the period
 		t.Add(periodTime(p.From), periodTime(p.Until), lastMoment.Format("Mon 2006-01-02"), p.Summary)
@@ -308,11 +309,11 @@ func writeSkipped(w io.Writer, effect *freezes.Effect, unknown error) {
 	fmt.Fprintln(w)
 	switch {
 	case unknown != nil:
-		kit.Properties(w, "skipped runs", "unknown: "+unknown.Error())
+		display.Properties(w, "skipped runs", "unknown: "+unknown.Error())
 	case len(effect.Skipped) == 0:
 		fmt.Fprintln(w, "No scheduled runs will be skipped.")
 	default:
-		t := kit.NewTable("WINDOW", "SKIPPED RUNS", "FIRST", "LAST")
+		t := display.NewTable("WINDOW", "SKIPPED RUNS", "FIRST", "LAST")
 		for _, s := range effect.Skipped {
 			runs := fmt.Sprint(len(s.Runs))
 			last := s.Runs[len(s.Runs)-1].Format(window.TimeLayout)

@@ -8,6 +8,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/sending"
 	"fleet/node/cli/stored"
@@ -147,7 +148,7 @@ func windowLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 		return err
 	}
 
-	t := kit.NewTable("NAME", "SCHEDULE", "DURATION", "OWNER", "NEXT", "LAST")
+	t := display.NewTable("NAME", "SCHEDULE", "DURATION", "OWNER", "NEXT", "LAST")
 	var problems []fleet.Warning
 	for _, w := range all {
 		t.Add(w.Name, w.Schedule, w.Duration, string(w.Owner), nextText(&w), lastText(&w))
@@ -220,7 +221,7 @@ func windowPause(env *kit.Env, c *cli.Context, api *client.Client, paused bool) 
 			changed = true
 		}
 		if paused && windows.Running(before) {
-			env.Notes([]string{fmt.Sprintf("run %s continues; stop it with: fleet window stop %s", kit.ShortRunID(before.Last), name)})
+			env.Notes([]string{fmt.Sprintf("run %s continues; stop it with: fleet window stop %s", display.ShortRunID(before.Last), name)})
 		}
 	}
 	return stored.IfUnchanged(env, changed, nil)

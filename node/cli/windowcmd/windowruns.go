@@ -9,6 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/sending"
 	"fleet/node/fleet"
@@ -33,12 +34,12 @@ func windowHistory(env *kit.Env, c *cli.Context, api *client.Client) error {
 
 	ids := operator.Map(runs, func(r fleet.ExecutionView) string { return r.ExecutionId })
 	return env.Print(c, kit.Result{Value: fleet.DescribeExecutionsResult{Executions: runs}, Names: ids, Table: func(w io.Writer) {
-		t := kit.NewTable("WINDOW", "RUN", "TIME", "STATUS", "RESULT", "PERSON")
+		t := display.NewTable("WINDOW", "RUN", "TIME", "STATUS", "RESULT", "PERSON")
 		zone := sending.RunZones(c, api, name)
 		for _, r := range runs {
 			due := sending.RunTime(r.Due, zone(&r))
-			person := kit.PersonCell(r.Person, r.StartedBy)
-			t.Add(runSource(&r), kit.ShortRunID(&r), due, string(r.Status), windows.Summary(&r), person)
+			person := display.PersonCell(r.Person, r.StartedBy)
+			t.Add(runSource(&r), display.ShortRunID(&r), due, string(r.Status), windows.Summary(&r), person)
 		}
 
 		t.DropEmpty(1)
@@ -64,7 +65,7 @@ func windowRun(env *kit.Env, c *cli.Context, api *client.Client) error {
 	if sending.Opt.Detach.Get(c) {
 		return sending.PrintStarted(env, c, id)
 	}
-	fmt.Fprintf(env.Err, "started run %.8s\n", kit.EscapeCell(id))
+	fmt.Fprintf(env.Err, "started run %.8s\n", display.EscapeCell(id))
 	return sending.FollowRun(env, c, api, id)
 }
 
@@ -99,5 +100,5 @@ func windowStop(env *kit.Env, c *cli.Context, api *client.Client) error {
 }
 
 func noteStopping(env *kit.Env, id string) {
-	fmt.Fprintf(env.Err, "stopping run %.8[1]s: hosts that have started finish their task, and no others start\nwait for it with: fleet window attach %.8[1]s\n", kit.EscapeCell(id))
+	fmt.Fprintf(env.Err, "stopping run %.8[1]s: hosts that have started finish their task, and no others start\nwait for it with: fleet window attach %.8[1]s\n", display.EscapeCell(id))
 }

@@ -7,6 +7,7 @@ import (
 	"io"
 	"strings"
 
+	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/sending"
 	"fleet/node/fleet"
@@ -36,21 +37,21 @@ func lastText(w *fleet.WindowView) string {
 func writeWindow(w io.Writer, d *windows.Detail) {
 	var last, offset, zone string
 	if d.Last != nil {
-		last = fmt.Sprintf("%s %s: %s", kit.ShortRunID(d.Last), lastText(&d.WindowView), windows.Summary(d.Last))
+		last = fmt.Sprintf("%s %s: %s", display.ShortRunID(d.Last), lastText(&d.WindowView), windows.Summary(d.Last))
 		last = strings.TrimSuffix(last, ": ")
 	}
 	if days := d.Content.ScheduleOffset; days != 0 {
-		offset = kit.Count(days, "day")
+		offset = display.Count(days, "day")
 	}
 	if d.Schedule != "" {
 		zone = sending.WindowZone(&d.WindowView).String()
 	}
 
-	kit.Properties(w,
+	display.Properties(w,
 		"name", d.Name,
 		"description", d.Description,
 		"version", fmt.Sprint(d.Version),
-		"changed", kit.Date(d.Modified),
+		"changed", display.Date(d.Modified),
 		"owner", string(d.Owner),
 		"schedule", kit.FirstOf(d.Schedule, "none"),
 		"time zone", zone,
@@ -65,7 +66,7 @@ func writeWindow(w io.Writer, d *windows.Detail) {
 
 // writePlan writes the tasks of a window in the order in which they run, and its next runs.
 func writePlan(w io.Writer, d *windows.Detail) {
-	t := kit.NewTable("TASK", "PRIORITY", "HOSTS", "TARGETS", "LIMITS", "ACTION")
+	t := display.NewTable("TASK", "PRIORITY", "HOSTS", "TARGETS", "LIMITS", "ACTION")
 	for _, task := range windows.OrderedTasks(d.Content) {
 		hosts := "unknown"
 		if n, known := d.Hosts[task.Name]; known {
@@ -75,8 +76,8 @@ func writePlan(w io.Writer, d *windows.Detail) {
 		if windows.RunsOnce(&task) {
 			hosts, selected = "", ""
 		}
-		action := windows.TaskAction(&task, kit.ScriptCell)
-		t.Add(task.Name, fmt.Sprint(task.Priority), hosts, kit.Cut(selected, kit.MaxHostList), windows.TaskLimits(&task), action)
+		action := windows.TaskAction(&task, display.ScriptCell)
+		t.Add(task.Name, fmt.Sprint(task.Priority), hosts, display.Cut(selected, display.MaxHostList), windows.TaskLimits(&task), action)
 	}
 	fmt.Fprintln(w)
 	t.Write(w)
@@ -88,7 +89,7 @@ func writePlan(w io.Writer, d *windows.Detail) {
 }
 
 func writeUpcoming(w io.Writer, all []windows.Occurrence, named bool) {
-	t := kit.NewTable("WINDOW", "START", "CUTOFF", "END", "SKIPPED")
+	t := display.NewTable("WINDOW", "START", "CUTOFF", "END", "SKIPPED")
 	for _, o := range all {
 		skipped := ""
 		if o.Paused {

@@ -1,7 +1,9 @@
-package kit
+package display
 
 import (
 	"io"
+	"regexp"
+	"sync"
 	"unicode/utf8"
 
 	"fleet/node/operator"
@@ -20,8 +22,10 @@ func EscapeCell(s string) string {
 
 // keyForms matches secrets that users pass in place of a file name, and that a "no such file"
 // error would then print. The last alternative is base64 of JSON, a token, an age key or PEM.
-var keyForms = OnFirstUse(`(?s)fleet1_[\w-]+|AGE-SECRET-KEY-[\w-]+|-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(-----END [A-Z ]*-----|$)|\\?"key\\?"\s*:\s*\\?"[^"]*"` +
-	`|\b(eyJ|ewo|ZmxlZXQx|QUdFLV|IyB|LS0tLS)[\w+/=\r\n\\-]{40,}`)
+var keyForms = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`(?s)fleet1_[\w-]+|AGE-SECRET-KEY-[\w-]+|-----BEGIN [A-Z ]*PRIVATE KEY-----.*?(-----END [A-Z ]*-----|$)|\\?"key\\?"\s*:\s*\\?"[^"]*"` +
+		`|\b(eyJ|ewo|ZmxlZXQx|QUdFLV|IyB|LS0tLS)[\w+/=\r\n\\-]{40,}`)
+})
 
 // WithoutSecrets redacts keys and tokens from text that may end up in logs.
 func WithoutSecrets(s string) string { return keyForms().ReplaceAllString(s, doctor.Redacted) }

@@ -1,4 +1,4 @@
-package kit
+package display
 
 // This file fits tables to a narrow terminal. Piped output never passes through it.
 
@@ -24,9 +24,9 @@ type idColumn struct {
 
 // idColumns is indexed by heading.
 var idColumns = map[string]idColumn{
-	"ID":         {Parses(fleet.ParseNodeID), len("mi-") + ShortIDDigits},
-	"COMMAND":    {Parses(fleet.ParseCommandID), ShortIDDigits},
-	"ACTIVATION": {Parses(fleet.ParseActivationID), ShortIDDigits},
+	"ID":         {isNodeID, len("mi-") + ShortIDDigits},
+	"COMMAND":    {isCommandID, ShortIDDigits},
+	"ACTIVATION": {isActivationID, ShortIDDigits},
 }
 
 // A narrowLayout makes room for an important column that is too far right to be visible.
@@ -120,4 +120,19 @@ func spanOf(widths []int) int {
 		span += width
 	}
 	return span
+}
+
+func isNodeID(cell string) bool {
+	_, err := fleet.ParseNodeID(cell)
+	return err == nil
+}
+
+func isCommandID(cell string) bool {
+	_, err := fleet.ParseCommandID(cell)
+	return err == nil
+}
+
+func isActivationID(cell string) bool {
+	_, err := fleet.ParseActivationID(cell)
+	return err == nil
 }

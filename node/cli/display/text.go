@@ -1,18 +1,15 @@
-package kit
+package display
 
 import (
 	"cmp"
 	"fmt"
-	"io"
 	"maps"
-	"path/filepath"
 	"slices"
 	"strings"
 	"time"
 
 	"fleet/node/fleet"
 	"fleet/node/operator"
-	"fleet/node/operator/run"
 )
 
 // StatusText returns details, or status if details is empty.
@@ -27,19 +24,13 @@ func Cut(s string, n int) string {
 	return string(r[:n-3]) + "..."
 }
 
+// FirstLine returns the first line of s that is not blank.
 func FirstLine(s string) string {
 	line, _, _ := strings.Cut(strings.TrimSpace(s), "\n")
 	return line
 }
 
-// Tilde abbreviates the home directory in path as "~".
-func (e *Env) Tilde(path string) string {
-	if rest, ok := strings.CutPrefix(path, e.Home+string(filepath.Separator)); ok && e.Home != "" {
-		return "~/" + rest
-	}
-	return path
-}
-
+// RoleText returns a host's role, or "leader".
 func RoleText(role string, leader bool) string {
 	if leader {
 		return "leader"
@@ -55,6 +46,7 @@ func ReachText(reach, via string) string {
 	return reach
 }
 
+// LabelText formats labels as KEY=VALUE, sorted by key.
 func LabelText(labels map[string]string) string {
 	all := operator.Map(slices.Sorted(maps.Keys(labels)), func(k string) string { return k + "=" + labels[k] })
 	return strings.Join(all, " ")
@@ -69,51 +61,12 @@ func Until(now time.Time, at fleet.Instant) string {
 	return "in " + Short(d)
 }
 
-// WriteTables writes the tables that have rows, each after an empty line.
-func WriteTables(w io.Writer, tables ...*Table) {
-	for _, t := range tables {
-		if len(t.Rows) > 1 {
-			fmt.Fprintln(w)
-			t.Write(w)
-		}
-	}
-}
-
-// reserved lists shell keywords.
-var reserved = strings.Fields("if then else elif fi for while until do done case esac select function time coproc in end switch foreach")
-
-// ShellWord is like run.Quote, but for readability quotes only words that need it.
-func ShellWord(w string) string {
-	special := func(r rune) bool {
-		switch {
-		case '0' <= r && r <= '9', 'a' <= r && r <= 'z', 'A' <= r && r <= 'Z':
-			return false
-		case r == '=':
-			// Outside a flag, the shell could read "=" as a variable assignment.
-			return w[0] != '-'
-		}
-		return !strings.ContainsRune("/.-_:%@,+", r)
-	}
-
-	if w == "" || strings.ContainsFunc(w, special) || slices.Contains(reserved, w) {
-		return run.Quote(w)
-	}
-	return w
-}
-
 // JoinSet joins the parts that are not empty.
 func JoinSet(separator string, parts ...string) string {
 	return strings.Join(slices.DeleteFunc(parts, func(part string) bool { return part == "" }), separator)
 }
 
-func WriteHosts(w io.Writer, nodes []fleet.NodeView) {
-	t := NewTable("NAME", "ID", "LABELS")
-	for _, n := range nodes {
-		t.Add(n.Name, string(n.InstanceId), LabelText(n.Labels))
-	}
-	t.Write(w)
-}
-
+// ShortRunID returns the first eight characters of a run's ID.
 func ShortRunID(r *fleet.ExecutionView) string { return fmt.Sprintf("%.8s", r.ExecutionId) }
 
 // LastBackup returns the time of the newest successful backup, and how many voters report no problem.
@@ -133,3 +86,26 @@ const MaxHostList = 60
 
 // ScriptCell shortens a script for a table, and hides the secrets in it.
 func ScriptCell(script string) string { return Cut(WithoutSecrets(script), MaxHostList) }
+
+// Ago formats the time since at, to about two significant digits.
+func Ago(now time.Time, at fleet.Instant) string {
+	if at == 0 {
+		return "never"
+	}
+	d := max(now.Sub(time.Unix(0, at.Nanos())), 0)
+	return Short(d) + " ago"
+}
+
+// Size formats a number of bytes.
+func Size(n uint64) string { return operator.Size(n) }
+
+// Count formats a number and its noun, in the plural if needed.
+func Count(n int, noun string) string { return operator.Count(n, noun) }
+
+// Formats that the operator library also uses.
+var (
+	Short     = operator.Duration
+	Date      = operator.Date
+	TextWidth = operator.TextWidth
+	CutWidth  = operator.CutWidth
+)
