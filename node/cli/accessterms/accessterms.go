@@ -20,8 +20,8 @@ import (
 	"fleet/node/trust/authz"
 )
 
-// Opt has the flags that this package reads or defines.
-var Opt = flagdef.Bind[struct {
+// opt has the flags that this package reads or defines.
+var opt = flagdef.Bind[struct {
 	Admin flagdef.Bool
 
 	May, Role flagdef.List
@@ -33,17 +33,17 @@ var Opt = flagdef.Bind[struct {
 // text of --until.
 func PermissionFlags(until string) []cli.Flag {
 	return []cli.Flag{
-		Opt.Role.Define("assign `ROLE`; comma-separated or repeated"),
-		Opt.May.Define("`OPERATION` to allow; comma-separated or repeated"),
-		Opt.Admin.Define("grant all permissions"),
+		opt.Role.Define("assign `ROLE`; comma-separated or repeated"),
+		opt.May.Define("`OPERATION` to allow; comma-separated or repeated"),
+		opt.Admin.Define("grant all permissions"),
 		kit.Opt.Until.Define(until),
 	}
 }
 
 // ReadPermissions reads --role, --may and --admin. At most one of the results is not empty.
 func ReadPermissions(c *cli.Context) (may, roles []string, err error) {
-	words := operator.SplitCommas(Opt.May.Get(c))
-	for _, role := range operator.SplitCommas(Opt.Role.Get(c)) {
+	words := operator.SplitCommas(opt.May.Get(c))
+	for _, role := range operator.SplitCommas(opt.Role.Get(c)) {
 		if err := policy.CheckName(role); err != nil {
 			return nil, nil, kit.Usagef("%s", err)
 		}
@@ -53,14 +53,14 @@ func ReadPermissions(c *cli.Context) (may, roles []string, err error) {
 	}
 
 	switch {
-	case len(roles) > 0 && (len(words) > 0 || Opt.Admin.Get(c)):
+	case len(roles) > 0 && (len(words) > 0 || opt.Admin.Get(c)):
 		return nil, nil, kit.Usagef("--role cannot be used with --may or --admin").
 			WithHint("put the additional permissions in a role: fleet role put --help")
 	case len(roles) > 0:
 		return []string{}, roles, nil
-	case Opt.Admin.Get(c) && len(words) > 0:
+	case opt.Admin.Get(c) && len(words) > 0:
 		return nil, nil, kit.Usagef("--may cannot be used with --admin, which grants all permissions")
-	case Opt.Admin.Get(c):
+	case opt.Admin.Get(c):
 		return []string{authz.All}, nil, nil
 	}
 	may, err = access.ParsePermissions(words)
@@ -70,14 +70,14 @@ func ReadPermissions(c *cli.Context) (may, roles []string, err error) {
 // LeaseFlags returns the flags that ReadLease reads.
 func LeaseFlags() []cli.Flag {
 	return append(PermissionFlags("expire at `DATE`: exactly after a duration such as 15m or 30d, at a time, or at the end of a day (required)"),
-		Opt.Parent.Define("make it depend on the service account `OPERATOR` instead of you"))
+		opt.Parent.Define("make it depend on the service account `OPERATOR` instead of you"))
 }
 
 // ReadLease reads the name, permissions and expiry of a new lease.
 func ReadLease(env *kit.Env, c *cli.Context) (req fleet.CreateLeaseRequest, err error) {
 	req.Name = c.Args().First()
-	req.Parent = Opt.Parent.Get(c)
-	if _, err := fleet.ParseOperatorName(req.Parent); err != nil && Opt.Parent.IsSet(c) {
+	req.Parent = opt.Parent.Get(c)
+	if _, err := fleet.ParseOperatorName(req.Parent); err != nil && opt.Parent.IsSet(c) {
 		return req, kit.Usagef("--parent: %s", err)
 	}
 	if _, err := fleet.ParseOperatorName(req.Name); err != nil {

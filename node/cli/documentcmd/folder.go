@@ -88,7 +88,9 @@ mistake, 3 no quorum, 4 permission denied, 5 skipped definitions of a newer rele
 64 usage error`,
 		Flags: kit.Flags(pruneFlags("include what apply --prune would delete"),
 			strictFlag(), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-	}, 1, 1, func(env *kit.Env, c *cli.Context) error { return diffError(env, withPlan(env, c, true, diff)) })
+	}, 1, 1, func(env *kit.Env, c *cli.Context) error {
+		return diffError(env, withPlan(env, c, true, diff))
+	})
 }
 
 // withPlan reads the named folder, compares it with the fleet and calls the action.

@@ -63,7 +63,9 @@ Example:
 
 Exit codes: 0 success, 1 failed, 64 usage error`,
 				Flags: kit.YesFlag("skip the confirmation prompt"),
-			}, 1, -1, func(env *kit.Env, c *cli.Context) error { return forget(env, c, true, c.Args().Slice()...) }),
+			}, 1, -1, func(env *kit.Env, c *cli.Context) error {
+				return forget(env, c, true, c.Args().Slice()...)
+			}),
 		},
 	}
 }

@@ -20,7 +20,7 @@ const runsTimeout = 3 * time.Second
 
 // confirmStoppingRuns warns about the runs that a logout can stop, and asks in a terminal.
 func confirmStoppingRuns(env *kit.Env, c *cli.Context, name string, opts client.Options) error {
-	runs := unfinishedRuns(c.Context, env, env.Store().Path(name), opts)
+	runs := unfinishedRuns(c.Context, env.Store().Path(name), opts)
 	for _, run := range runs {
 		env.WarningLines([]fleet.Warning{{
 			Message: fmt.Sprintf("your %s %.8s has not finished; logging out stops it if you started it on this machine", run.Type, run.Name),
@@ -34,7 +34,7 @@ func confirmStoppingRuns(env *kit.Env, c *cli.Context, name string, opts client.
 }
 
 // unfinishedRuns is best effort.
-func unfinishedRuns(ctx context.Context, env *kit.Env, path string, opts client.Options) []fleet.Dependent {
+func unfinishedRuns(ctx context.Context, path string, opts client.Options) []fleet.Dependent {
 	ctx, cancel := context.WithTimeout(ctx, runsTimeout)
 	defer cancel()
 	cred, err := identity.LoadCredential(path)

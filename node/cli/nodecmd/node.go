@@ -155,7 +155,7 @@ func nodeLs(env *kit.Env, c *cli.Context) error {
 		Value: fleet.DescribeNodesResult{Nodes: nodes}, Names: targets.IDs(nodes),
 		Table: func(w io.Writer) {
 			if req.Removed {
-				removedTable(env, w, nodes)
+				removedTable(w, nodes)
 			} else {
 				nodeTable(env, w, nodes)
 			}

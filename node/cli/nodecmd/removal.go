@@ -89,7 +89,7 @@ func removalQuestion(fleetName string, nodes []fleet.NodeView) string {
 }
 
 // removedTable lists hosts that were removed from the fleet.
-func removedTable(env *kit.Env, w io.Writer, nodes []fleet.NodeView) {
+func removedTable(w io.Writer, nodes []fleet.NodeView) {
 	t := display.NewTable("NAME", "ID", "REMOVED", "BY", "ENROLLED", "LABELS")
 	for _, n := range nodes {
 		if n.Removed == nil {

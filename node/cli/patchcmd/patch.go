@@ -90,7 +90,9 @@ Examples:
   fleet patch scan 'web[01-20]'
   fleet patch scan --label zone=isolated --via gateway1` + patchExits,
 				Flags: with(patchSourceFlags()),
-			}, 0, 1, func(env *kit.Env, c *cli.Context) error { return patchScan(env, c, false) }),
+			}, 0, 1, func(env *kit.Env, c *cli.Context) error {
+				return patchScan(env, c, false)
+			}),
 			env.Leaf(&cli.Command{
 				Name: "plan", ArgsUsage: "[SET]", Usage: "preview what \"fleet patch install\" would do",
 				Description: `Scans the hosts and lists every upgrade, new package, removal and expected reboot.
@@ -102,7 +104,9 @@ Examples:
 				Flags: with(what(), sending.PhaseFlags("patch"), patchSourceFlags(), []cli.Flag{
 					opt.Strict.Define("exit with 2 if the installation would fail a patch, such as an unavailable version"),
 				}),
-			}, 0, 1, func(env *kit.Env, c *cli.Context) error { return patchScan(env, c, true) }),
+			}, 0, 1, func(env *kit.Env, c *cli.Context) error {
+				return patchScan(env, c, true)
+			}),
 			env.Leaf(&cli.Command{
 				Name: "install", ArgsUsage: "SET", Usage: "install missing patches, starting with canaries",
 				Description: `Patches the canaries, then the other hosts --concurrency at a time, then the voters

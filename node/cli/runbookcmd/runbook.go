@@ -108,14 +108,18 @@ still start it by hand. The runbook stays paused if you put it again.
 
 Example:
   fleet runbook pause clean-disk` + kit.RequestExits, Flags: changeFlags(),
-			}, 1, -1, stored.ForNames(func(env *kit.Env, c *cli.Context, api *client.Client) error { return runbookPause(env, c, api, true) })),
+			}, 1, -1, stored.ForNames(func(env *kit.Env, c *cli.Context, api *client.Client) error {
+				return runbookPause(env, c, api, true)
+			})),
 			env.Leaf(&cli.Command{
 				Name: "resume", ArgsUsage: "NAME...", Usage: "resume the triggers of paused runbooks",
 				Description: `To end an aws:pause step, use "fleet runbook continue" instead.
 
 Example:
   fleet runbook resume clean-disk` + kit.RequestExits, Flags: changeFlags(),
-			}, 1, -1, stored.ForNames(func(env *kit.Env, c *cli.Context, api *client.Client) error { return runbookPause(env, c, api, false) })),
+			}, 1, -1, stored.ForNames(func(env *kit.Env, c *cli.Context, api *client.Client) error {
+				return runbookPause(env, c, api, false)
+			})),
 			env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete runbooks and all their versions",
 				Description: `Without --stop, a run in progress finishes its current command and then fails, without its

@@ -103,14 +103,18 @@ continue until they reconnect. The association stays paused if you put it again.
 
 Example:
   fleet state pause no-telnet` + kit.RequestExits, Flags: changeFlags(),
-			}, 1, -1, stored.ForNames(func(env *kit.Env, c *cli.Context, api *client.Client) error { return statePause(env, c, api, true) })),
+			}, 1, -1, stored.ForNames(func(env *kit.Env, c *cli.Context, api *client.Client) error {
+				return statePause(env, c, api, true)
+			})),
 			env.Leaf(&cli.Command{
 				Name: "resume", ArgsUsage: "NAME...", Usage: "resume paused associations",
 				Description: `Changes that were made during the pause are rolled out now.
 
 Example:
   fleet state resume no-telnet` + kit.RequestExits, Flags: changeFlags(),
-			}, 1, -1, stored.ForNames(func(env *kit.Env, c *cli.Context, api *client.Client) error { return statePause(env, c, api, false) })),
+			}, 1, -1, stored.ForNames(func(env *kit.Env, c *cli.Context, api *client.Client) error {
+				return statePause(env, c, api, false)
+			})),
 			env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete associations",
 				Description: `Hosts stop applying the association, but keep what it has applied. Offline hosts continue

@@ -122,11 +122,15 @@ continues. The window stays paused if you put it again.
 
 Example:
   fleet window pause sunday` + kit.RequestExits, Flags: changeFlags(),
-			}, 1, -1, stored.ForNames(func(env *kit.Env, c *cli.Context, api *client.Client) error { return windowPause(env, c, api, true) })),
+			}, 1, -1, stored.ForNames(func(env *kit.Env, c *cli.Context, api *client.Client) error {
+				return windowPause(env, c, api, true)
+			})),
 			env.Leaf(&cli.Command{
 				Name: "resume", ArgsUsage: "NAME...", Usage: "resume paused windows",
 				Description: "Skipped runs are not repeated.\n\nExample:\n  fleet window resume sunday" + kit.RequestExits, Flags: changeFlags(),
-			}, 1, -1, stored.ForNames(func(env *kit.Env, c *cli.Context, api *client.Client) error { return windowPause(env, c, api, false) })),
+			}, 1, -1, stored.ForNames(func(env *kit.Env, c *cli.Context, api *client.Client) error {
+				return windowPause(env, c, api, false)
+			})),
 			env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete windows",
 				Description: `A run in progress is stopped: hosts that have started finish their current task, and no
