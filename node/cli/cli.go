@@ -24,7 +24,7 @@ import (
 	"github.com/urfave/cli/v2"
 	"golang.org/x/term"
 
-	"fleet/node/cli/hostcmd"
+	"fleet/node/cli/agentcmd"
 	"fleet/node/cli/kit"
 	"fleet/node/operator/setup"
 	"fleet/node/system/service"
@@ -104,7 +104,7 @@ func execute(ctx context.Context, env *kit.Env, args []string) int {
 	}
 
 	if len(args) == 3 {
-		if code, found := hostcmd.RunInternal(ctx, env, args[1], args[2]); found {
+		if code, found := agentcmd.RunInternal(ctx, env, args[1], args[2]); found {
 			return code
 		}
 	}

@@ -18,8 +18,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/agentcmd"
 	"fleet/node/cli/display"
-	"fleet/node/cli/hostcmd"
 	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -385,7 +385,7 @@ func TestTokenSources(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			w := newWorld(t)
 			tt.set(w)
-			got, err := hostcmd.Token(w.Env, tt.path, "")
+			got, err := agentcmd.Token(w.Env, tt.path, "")
 			if err != nil || got.Encode() != want.Encode() {
 				t.Errorf("got another token, or %v", err)
 			}
@@ -393,7 +393,7 @@ func TestTokenSources(t *testing.T) {
 	}
 	w := newWorld(t)
 	w.vars["FLEET_TOKEN"] = "fleet1_" + strings.Repeat("secret", 300)
-	if _, err := hostcmd.Token(w.Env, "", ""); err == nil || strings.Contains(err.Error(), "secret") {
+	if _, err := agentcmd.Token(w.Env, "", ""); err == nil || strings.Contains(err.Error(), "secret") {
 		t.Errorf("a damaged token: %v", err)
 	}
 }

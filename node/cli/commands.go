@@ -4,11 +4,11 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/cli/accesscmd"
+	"fleet/node/cli/agentcmd"
 	"fleet/node/cli/bundlecmd"
 	"fleet/node/cli/commandcmd"
 	"fleet/node/cli/documentcmd"
 	"fleet/node/cli/eventcmd"
-	"fleet/node/cli/hostcmd"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/logincmd"
 	"fleet/node/cli/nodecmd"
@@ -44,7 +44,7 @@ func topCommands() []topCommand {
 		{"compliance", querycmd.ComplianceCommand},
 		{"approve", accesscmd.ApproveCommand},
 		{"deny", accesscmd.DenyCommand},
-		{"status", hostcmd.StatusCommand},
+		{"status", agentcmd.StatusCommand},
 		{"coverage", eventcmd.CoverageCommand},
 		{"console", servecmd.ConsoleCommand},
 		{"aws", servecmd.AWSCommand},
@@ -53,17 +53,17 @@ func topCommands() []topCommand {
 		{"export", interruptible(documentcmd.ExportFolderCommand)},
 		{"import", interruptible(documentcmd.ImportCommand)},
 
-		{"init", hostcmd.InitCommand},
-		{"join", hostcmd.JoinCommand},
-		{"agent", hostcmd.AgentCommand},
-		{"leave", hostcmd.LeaveCommand},
-		{"doctor", hostcmd.DoctorCommand},
-		{"config", hostcmd.ConfigCommand},
-		{"uninstall", hostcmd.UninstallCommand},
-		{"upgrade", hostcmd.UpgradeCommand},
-		{"debug", hostcmd.DebugCommand},
-		{"dev", hostcmd.DevCommand},
-		{"version", hostcmd.VersionCommand},
+		{"init", agentcmd.InitCommand},
+		{"join", agentcmd.JoinCommand},
+		{"agent", agentcmd.AgentCommand},
+		{"leave", agentcmd.LeaveCommand},
+		{"doctor", agentcmd.DoctorCommand},
+		{"config", agentcmd.ConfigCommand},
+		{"uninstall", agentcmd.UninstallCommand},
+		{"upgrade", agentcmd.UpgradeCommand},
+		{"debug", agentcmd.DebugCommand},
+		{"dev", agentcmd.DevCommand},
+		{"version", agentcmd.VersionCommand},
 
 		{"login", logincmd.LoginCommand},
 		{"logout", logincmd.LogoutCommand},

@@ -12,7 +12,7 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
-	"fleet/node/cli/hostcmd"
+	"fleet/node/cli/agentcmd"
 	"fleet/node/cli/kit"
 	"fleet/node/feature/session"
 	"fleet/node/lib/passphrase"
@@ -32,7 +32,7 @@ func TestMain(m *testing.M) {
 		*path = noRoot + *path
 	}
 	kit.CompleteWithin = time.Minute // keep completion from timing out on a busy machine
-	hostcmd.AdjustDev = adjustDev
+	agentcmd.AdjustDev = adjustDev
 	passphrase.Work = 10
 	main := func(args []string) int {
 		return mainWith(args, "1.2.3", "", func() (service.Manager, error) { return nil, errNoManager })

@@ -1,6 +1,6 @@
 //go:build failpoints && unix
 
-package hostcmd
+package agentcmd
 
 import (
 	"os"

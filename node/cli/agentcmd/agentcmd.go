@@ -1,5 +1,5 @@
-// Package hostcmd has the commands for installing, checking and upgrading fleet itself.
-package hostcmd
+// Package agentcmd has the commands that install, run, check and upgrade the agent.
+package agentcmd
 
 import "fleet/node/cli/flagdef"
 
