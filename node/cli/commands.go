@@ -17,10 +17,10 @@ import (
 	"fleet/node/cli/querycmd"
 	"fleet/node/cli/quorumcmd"
 	"fleet/node/cli/runbookcmd"
-	"fleet/node/cli/securitycmd"
 	"fleet/node/cli/servecmd"
 	"fleet/node/cli/sessioncmd"
 	"fleet/node/cli/statecmd"
+	"fleet/node/cli/vulncmd"
 	"fleet/node/cli/windowcmd"
 )
 
@@ -99,8 +99,8 @@ func topCommands() []topCommand {
 		{"snapshot", interruptible(bundlecmd.SnapshotCommand)},
 		{"bundle", interruptible(bundlecmd.BundleCommand)},
 		{"package", packagecmd.PackageCommand},
-		{"cve", securitycmd.CVECommand},
-		{"hardening", securitycmd.HardeningCommand},
+		{"cve", vulncmd.CVECommand},
+		{"hardening", vulncmd.HardeningCommand},
 		{"window", windowcmd.WindowCommand},
 		{"state", statecmd.StateCommand},
 		{"runbook", runbookcmd.RunbookCommand},

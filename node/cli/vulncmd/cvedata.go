@@ -1,4 +1,4 @@
-package securitycmd
+package vulncmd
 
 import (
 	"cmp"

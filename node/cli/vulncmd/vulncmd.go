@@ -1,5 +1,5 @@
-// Package securitycmd has the commands for vulnerabilities and hardening.
-package securitycmd
+// Package vulncmd has the commands for vulnerabilities and hardening.
+package vulncmd
 
 import (
 	"io"
