@@ -45,10 +45,17 @@ const tabs: readonly Tab[] = [
 const parent = { title: "Hosts", href: "/hosts" };
 const tabHref = (id: string, tab: string) => href(tab ? ["hosts", id, tab] : ["hosts", id]);
 
+function statusOf(host: FleetNodeView, outdated = false): string {
+  if (host.Removed) return "Removed";
+  if (outdated) return "Unknown";
+  return host.PingStatus ?? "";
+}
+
 export function Host({ path: [word = "", tabID = ""] }: { path: string[] }) {
   const [params] = useParams();
   const may = useMay();
   const query = useQuery("host.find", { Host: word }, { every: 5 });
+
   const host = query.data?.Total === 1 ? query.data.Hosts?.[0] : undefined;
   if (!host) {
     return (
@@ -61,12 +68,17 @@ export function Host({ path: [word = "", tabID = ""] }: { path: string[] }) {
 
   const id = host.InstanceId;
   const available = tabs.filter((t) => t.removed || !host.Removed);
-  const tab = available.find((t) => t.id === (tabID === "summary" ? "" : tabID));
+  const permitted = available.filter((t) => !t.needs || may(t.needs));
+  const links = permitted.map((t) => ({ ...t, href: tabHref(id, t.id) }));
+
+  const wantedID = tabID === "summary" ? "" : tabID;
+  const tab = available.find((t) => t.id === wantedID);
+
   return (
     <Page
       title={host.Name || id}
       parent={parent}
-      status={<Status value={host.Removed ? "Removed" : query.problem ? "Unknown" : (host.PingStatus ?? "")} />}
+      status={<Status value={statusOf(host, !!query.problem)} />}
       command={tab ? tab.command(id, params) : ["node", "show", id]}
       actions={
         !host.Removed && (
@@ -83,24 +95,8 @@ export function Host({ path: [word = "", tabID = ""] }: { path: string[] }) {
       }
     >
       <Failure problem={query.problem} retry={query.reload} outdated />
-      {host.PingStatus === "ConnectionLost" && (
-        <Notice tone="bad">
-          <strong>This host is offline</strong>
-          <p>
-            {host.LastPing ? (
-              <>
-                It was last seen <Time at={host.LastPing} />.{" "}
-              </>
-            ) : null}
-            The data below is from its last report. To find the cause, run <code>fleet doctor</code> on the host.
-          </p>
-        </Notice>
-      )}
-      <Tabs
-        label="Host"
-        current={tab?.id ?? tabID}
-        tabs={available.filter((t) => !t.needs || may(t.needs)).map((t) => ({ ...t, href: tabHref(id, t.id) }))}
-      />
+      {host.PingStatus === "ConnectionLost" && <OfflineNotice lastPing={host.LastPing} />}
+      <Tabs label="Host" current={tab?.id ?? tabID} tabs={links} />
       {tab ? (
         <tab.view key={id} host={host} />
       ) : (
@@ -109,6 +105,20 @@ export function Host({ path: [word = "", tabID = ""] }: { path: string[] }) {
     </Page>
   );
 }
+
+const OfflineNotice = ({ lastPing }: { lastPing?: number }) => (
+  <Notice tone="bad">
+    <strong>This host is offline</strong>
+    <p>
+      {!!lastPing && (
+        <>
+          It was last seen <Time at={lastPing} />.{" "}
+        </>
+      )}
+      The data below is from its last report. To find the cause, run <code>fleet doctor</code> on the host.
+    </p>
+  </Notice>
+);
 
 function Namesakes({ name, found, tab }: { name: string; found: HostMatches; tab: string }) {
   const shown = found.Hosts?.length ?? 0;
@@ -128,7 +138,7 @@ function Namesakes({ name, found, tab }: { name: string; found: HostMatches; tab
             class: "mono",
             cell: (n) => <a href={tabHref(n.InstanceId, tab)}>{n.InstanceId}</a>,
           },
-          { title: "Status", cell: (n) => <Status value={n.Removed ? "Removed" : (n.PingStatus ?? "")} /> },
+          { title: "Status", cell: (n) => <Status value={statusOf(n)} /> },
           { title: "Address", class: "mono", cell: (n) => n.Address },
           { title: "Labels", class: "wide wrap", cell: (n) => <Labels labels={n.Labels} /> },
           { title: "Enrolled", class: "wide", cell: (n) => <Time at={n.Enrolled} /> },

@@ -20,33 +20,27 @@ export function Join(_: { path: string[] }) {
     value: form[name],
     onChange: (text: string) => setForm({ ...form, [name]: text }),
   });
+
   const choices = useQuery("selection.choices", {}).data;
   const tokens = useQuery("activations.list", {}, { every: 5 });
   const create = useAction("activations.create");
   const [made, setMade] = useState<JoinToken & { limit: number }>();
-  const [Labels, Limit] = [splitLabels(form.labels), Number(form.limit)];
+
+  const Labels = splitLabels(form.labels);
+  const Limit = Number(form.limit);
   const Name = Limit === 1 ? form.Name.trim() : "";
+
   const submit = async (e: Event) => {
     e.preventDefault();
-    const token = await create.run({ Labels, Limit: Number.isSafeInteger(Limit) ? Limit : 0, Name, Lifetime: form.Lifetime });
+    const wholeLimit = Number.isSafeInteger(Limit) ? Limit : 0;
+    const token = await create.run({ Labels, Limit: wholeLimit, Name, Lifetime: form.Lifetime });
     if (token) setMade({ ...token, limit: Limit });
     tokens.reload();
   };
+
+  const flags = [["--limit", form.limit], ["--expires", form.Lifetime], flag("--label", Labels), flag("--name", Name)];
   return (
-    <Page
-      title="Add a host"
-      parent={{ title: "Hosts", href: "/hosts" }}
-      command={[
-        "activation",
-        "create",
-        "--limit",
-        form.limit,
-        "--expires",
-        form.Lifetime,
-        flag("--label", Labels),
-        flag("--name", Name),
-      ]}
-    >
+    <Page title="Add a host" parent={{ title: "Hosts", href: "/hosts" }} command={["activation", "create", flags]}>
       {made ? (
         <Arrivals token={made} onAgain={() => setMade(undefined)} />
       ) : (
@@ -137,6 +131,7 @@ function Tokens({ all, onRevoked }: { all: SsmActivation[] | null; onRevoked(): 
       New hosts can no longer join with this token. Hosts that have already joined are not affected.
     </ActionButton>
   );
+
   const columns: Column<SsmActivation>[] = [
     { title: "Created by", cell: (a) => a.Operator },
     { title: "Used", cell: (a) => `${a.RegistrationsCount} of ${a.RegistrationLimit}` },
@@ -144,5 +139,6 @@ function Tokens({ all, onRevoked }: { all: SsmActivation[] | null; onRevoked(): 
     { title: "Expires", class: "wide", cell: (a) => <Time at={Number(a.ExpirationDate)} /> },
     { title: "Actions", class: "actions", cell: (a) => may("DeleteActivation") && revoke(a) },
   ];
+
   return <Table label="Tokens" rows={all} columns={columns} rowKey={(a) => a.ActivationId} empty={<Empty title="None" />} />;
 }

@@ -1,6 +1,7 @@
 import { Play, Plus } from "lucide-preact";
 import type { FleetNodeView } from "../../../api.gen";
 import { useMay } from "../../api/access";
+import type { Result } from "../../api/client";
 import { useQuery } from "../../api/hooks";
 import { Choice, SearchBox } from "../../ui/forms";
 import { Page } from "../../ui/Page";
@@ -32,27 +33,46 @@ const columns: Column<FleetNodeView>[] = [
   { title: "Last seen", class: "wide", cell: (n) => <Time at={n.LastPing} /> },
 ];
 
+type Found = Result<"hosts.search">;
+
+function statusOptions(selected: string, found?: Found) {
+  const counts = found?.Statuses ?? {};
+  const statuses = ["Online", "ConnectionLost"];
+  if (counts.Unknown || selected === "Unknown") statuses.push("Unknown");
+
+  return statuses.map((status) => {
+    const hosts = found ? number(counts[status] ?? 0) : "";
+    return [status, `${sentence(status)} ${hosts}`] as const;
+  });
+}
+
+function MatchCount({ found }: { found: Found }) {
+  const matching = found.Paging.Total;
+  const text = matching === found.Total ? number(matching) : `${number(matching)} of ${number(found.Total)}`;
+  return (
+    <span class="muted" role="status">
+      {text}
+    </span>
+  );
+}
+
 function HostList() {
   const [params, setParams] = useParams();
-  const [text, status] = [params.get("q") ?? "", params.get("status") ?? ""];
+  const text = params.get("q") ?? "";
+  const status = params.get("status") ?? "";
   const page = usePage();
+
   const query = useQuery("hosts.search", { Text: text, Status: status, Page: page }, { every: 5, keep: true });
   const found = query.data;
   const may = useMay();
-  const counts = found?.Statuses ?? {};
-  const statuses = ["Online", "ConnectionLost", "Unknown"].filter((s) => s !== "Unknown" || counts[s] || s === status);
+
+  // The previous search stays visible while the next one loads, but Run must not target its hosts.
   const current = found?.Set && !query.loading && !query.problem;
 
   return (
     <Page
       title="Hosts"
-      status={
-        found && (
-          <span class="muted" role="status">
-            {found.Paging.Total === found.Total ? number(found.Total) : `${number(found.Paging.Total)} of ${number(found.Total)}`}
-          </span>
-        )
-      }
+      status={found && <MatchCount found={found} />}
       command={["node", "ls", flag("--search", text.trim()), flag("--status", status)]}
       actions={
         <>
@@ -81,36 +101,38 @@ function HostList() {
         <Choice
           label="Status"
           value={status}
-          options={[["", "All"], ...statuses.map((s) => [s, `${sentence(s)} ${found ? number(counts[s] ?? 0) : ""}`] as const)]}
+          options={[["", "All"], ...statusOptions(status, found)]}
           onChange={(status) => setParams({ status, page: "" })}
         />
       </div>
-      <Load query={query}>
-        {(p) => (
-          <>
-            <Notes notes={p.Notes} />
-            <Table
-              label="Hosts"
-              rows={p.Hosts}
-              columns={[
-                ...columns,
-                { title: "Actions", class: "actions", cell: (n) => <ConnectButton host={n} shells={p.Shells} /> },
-              ]}
-              rowKey={(n) => n.InstanceId}
-              paging={p.Paging}
-              empty={
-                p.Total ? (
-                  <Empty title="No hosts match">
-                    <a href="/hosts">Show all {count(p.Total, "host")}</a>
-                  </Empty>
-                ) : (
-                  <NoHosts />
-                )
-              }
-            />
-          </>
-        )}
-      </Load>
+      <Load query={query}>{(found) => <HostTable found={found} />}</Load>
     </Page>
+  );
+}
+
+function HostTable({ found }: { found: Found }) {
+  const actions: Column<FleetNodeView> = {
+    title: "Actions",
+    class: "actions",
+    cell: (n) => <ConnectButton host={n} shells={found.Shells} />,
+  };
+  const noMatches = (
+    <Empty title="No hosts match">
+      <a href="/hosts">Show all {count(found.Total, "host")}</a>
+    </Empty>
+  );
+
+  return (
+    <>
+      <Notes notes={found.Notes} />
+      <Table
+        label="Hosts"
+        rows={found.Hosts}
+        columns={[...columns, actions]}
+        rowKey={(n) => n.InstanceId}
+        paging={found.Paging}
+        empty={found.Total ? noMatches : <NoHosts />}
+      />
+    </>
   );
 }

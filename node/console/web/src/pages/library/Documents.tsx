@@ -13,12 +13,16 @@ import { DeleteButton, EditButton, NewButton } from "../edit/kinds";
 
 export const Documents = ({ path: [name] }: { path: string[] }) => (name ? <Document name={name} /> : <List />);
 
-const RunButton = ({ name }: { name: string }) =>
-  useMay()("SendCommand") && (
+function RunButton({ name }: { name: string }) {
+  const may = useMay();
+  if (!may("SendCommand")) return null;
+
+  return (
     <a class="button" aria-label={`Run ${name}`} href={href(["run"], { document: name })}>
       Run
     </a>
   );
+}
 
 const columns: Column<DocumentRow>[] = [
   { title: "Name", class: "wrap", cell: (d) => <a href={href(["documents", d.Name])}>{d.Name}</a> },
@@ -31,6 +35,7 @@ const columns: Column<DocumentRow>[] = [
 function List() {
   const { request, box } = useSearch("Search documents");
   const query = useQuery("documents.list", request, { every: 15, keep: true });
+
   return (
     <Page title="Documents" command={["document", "ls"]} actions={<NewButton kind="document" primary />}>
       {box}
@@ -57,6 +62,7 @@ function List() {
 function Document({ name }: { name: string }) {
   const { route } = useLocation();
   const query = useQuery("drafts.open", { Type: "Document", Name: name });
+
   return (
     <Page
       title={name}

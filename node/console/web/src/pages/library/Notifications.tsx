@@ -12,13 +12,27 @@ import { DeleteButton, EditButton, NewButton } from "../edit/kinds";
 import { ActionButton } from "../windows/ActionButton";
 
 function Delivery({ of: n }: { of: FleetNotificationView }) {
-  if (n.Problem || n.FailingSince) return <Status value={n.Problem ? "Cannot send" : "Failing"} tone="bad" />;
-  return n.LastSent ? <Status value="Delivering" tone="good" /> : <Status value="Nothing sent yet" />;
+  if (n.Problem) return <Status value="Cannot send" tone="bad" />;
+  if (n.FailingSince) return <Status value="Failing" tone="bad" />;
+  if (n.LastSent) return <Status value="Delivering" tone="good" />;
+  return <Status value="Nothing sent yet" />;
+}
+
+function eventsOf({ On, Pattern }: FleetNotificationView): string {
+  const titles = (On ?? []).map((event) => eventTitles[event] ?? event);
+  if (Pattern) titles.push("A pattern");
+  return titles.join(", ");
+}
+
+function notesOf(notification: FleetNotificationView): string[] {
+  const texts = [notification.Problem, notification.Error, ...(notification.Notes ?? [])].filter(Boolean);
+  return texts.map((text) => `${notification.Name}: ${text}`);
 }
 
 export function Notifications(_: { path: string[] }) {
   const may = useMay();
   const query = useQuery("notifications.list", {}, { every: 5 });
+
   const actions = ({ Name }: FleetNotificationView) => (
     <span class="row end">
       {may("DefineNotification") && (
@@ -38,28 +52,22 @@ export function Notifications(_: { path: string[] }) {
       <DeleteButton kind="notification" name={Name} onDone={query.reload} />
     </span>
   );
+
   const columns: Column<FleetNotificationView>[] = [
     { title: "Name", cell: (n) => <b>{n.Name}</b> },
     { title: "Status", class: "wide", cell: (n) => <Delivery of={n} /> },
     { title: "Destination", class: "wide", cell: (n) => Object.keys(destinations).find((kind) => kind in n) },
-    {
-      title: "Events",
-      class: "wide wrap",
-      cell: (n) => [...(n.On ?? []).map((on) => eventTitles[on] ?? on), ...(n.Pattern ? ["A pattern"] : [])].join(", "),
-    },
+    { title: "Events", class: "wide wrap", cell: eventsOf },
     { title: "Last sent", class: "wide", cell: (n) => <Time at={n.LastSent} /> },
     { title: "Actions", class: "actions", cell: actions },
   ];
+
   return (
     <Page title="Notifications" command={["notify", "ls"]} actions={<NewButton kind="notification" primary />}>
       <Load query={query}>
         {(all) => (
           <>
-            <Notes
-              notes={all?.flatMap((n) =>
-                [n.Problem, n.Error, ...(n.Notes ?? [])].filter(Boolean).map((text) => `${n.Name}: ${text}`),
-              )}
-            />
+            <Notes notes={all?.flatMap(notesOf)} />
             <Table
               label="Notifications"
               rows={all}

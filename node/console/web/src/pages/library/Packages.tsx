@@ -14,13 +14,25 @@ const installer = "AWS-ConfigureAWSPackage";
 
 /** Fills in the Run page, where the user chooses the hosts. */
 function prepare({ Name, Version }: PackageRow): void {
-  for (const [key, value] of Object.entries({ action: "Install", name: Name, version: Version }))
-    edit(`${installer} ${key}`, value);
+  edit(`${installer} action`, "Install");
+  edit(`${installer} name`, Name);
+  edit(`${installer} version`, Version);
 }
 
+const packageColumns: Column<PackageRow>[] = [
+  { title: "Name", cell: (p) => <a href={href(["packages", p.Name])}>{p.Name}</a> },
+  { title: "Default version", cell: (p) => p.Version },
+];
+
+const versionColumns: Column<PackageRow>[] = [
+  { title: "Version", cell: (p) => (p.Default ? `${p.Version} (default)` : p.Version) },
+];
+
+/** Lists all packages, or the versions of one. */
 export function Packages({ path: [name = ""] }: { path: string[] }) {
   const may = useMay();
   const query = useQuery("packages.list", { Name: name }, { every: 15 });
+
   const actions = (p: PackageRow) => (
     <span class="row end">
       {!p.Default && may("DefinePackage") && (
@@ -49,9 +61,9 @@ export function Packages({ path: [name = ""] }: { path: string[] }) {
       )}
     </span>
   );
+
   const columns: Column<PackageRow>[] = [
-    ...(name ? [] : [{ title: "Name", cell: (p: PackageRow) => <a href={href(["packages", p.Name])}>{p.Name}</a> }]),
-    { title: name ? "Version" : "Default version", cell: (p) => p.Version + (name && p.Default ? " (default)" : "") },
+    ...(name ? versionColumns : packageColumns),
     {
       title: "Status",
       class: "wide",
@@ -63,6 +75,7 @@ export function Packages({ path: [name = ""] }: { path: string[] }) {
     { title: "By", class: "wide", cell: (p) => p.Operator },
     { title: "Actions", class: "actions", cell: actions },
   ];
+
   return (
     <Page
       title={name || "Packages"}

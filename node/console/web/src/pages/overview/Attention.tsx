@@ -4,7 +4,7 @@ import { Card } from "../../ui/Page";
 import { Loading, Notice } from "../../ui/states";
 import { number } from "../../ui/text";
 import { useParams } from "../../ui/url";
-import { concerns } from "./concerns";
+import { type Concern, concerns } from "./concerns";
 import type { Sources } from "./sources";
 
 const shownAtFirst = 5;
@@ -16,6 +16,12 @@ const icons = {
   none: <CircleHelp role="img" aria-label="Unknown" class="none" />,
 };
 
+function whyCommandsUnread({ data, problem }: Sources["commands"]): string | undefined {
+  if (problem) return problem.message;
+  if (data?.More && !data.Failed?.length) return "too many sessions failed; run fleet command ls";
+  return undefined;
+}
+
 /** Returns the names of the sources that could not be read, by cause. */
 function unread({ status, hosts, patches, compliance, associations, runs, runbooks, commands }: Sources): [string, string[]][] {
   const causes = Object.entries({
@@ -26,29 +32,39 @@ function unread({ status, hosts, patches, compliance, associations, runs, runboo
     associations: associations.problem?.message,
     "window runs": runs.problem?.message,
     runbooks: runbooks.problem?.message,
-    commands:
-      commands.problem?.message ??
-      (commands.data?.More && !commands.data.Failed?.length ? "too many sessions failed; run fleet command ls" : undefined),
+    commands: whyCommandsUnread(commands),
   });
+
   const names = new Map<string, string[]>();
-  for (const [name, cause] of causes) if (cause) names.set(cause, [...(names.get(cause) ?? []), name]);
+  for (const [name, cause] of causes) {
+    if (!cause) continue;
+    const others = names.get(cause) ?? [];
+    names.set(cause, [...others, name]);
+  }
   return [...names];
 }
 
 export function Attention({ sources }: { sources: Sources }) {
   const [params, setParams] = useParams();
-  const { status, upcoming: _, ...queries } = sources;
-  const [items, failures, all] = [concerns(sources), unread(sources), params.has("all")];
-  const may = useMay();
-  const failed = Object.values(queries).some((q) => q.problem);
-  const loading = (!status && !failed) || Object.values(queries).some((q) => q.loading);
+  const showAll = params.has("all");
+  const items = concerns(sources);
+  const shown = showAll ? items : items.slice(0, shownAtFirst);
+  const failures = unread(sources);
+
+  // Upcoming windows raise no concerns, so the card does not wait for them.
+  const { status, upcoming: _, ...checked } = sources;
+  const queries = Object.values(checked);
+  const awaitsStatus = !status && !queries.some((query) => query.problem);
+  const loading = awaitsStatus || queries.some((query) => query.loading);
+  const allClear = !loading && !items.length && !failures.length;
+
   return (
     <Card
       title="Needs attention"
       actions={
         items.length > shownAtFirst && (
-          <button type="button" class="link" onClick={() => setParams({ all: !all && 1 })}>
-            {all ? "Show fewer" : `Show all ${number(items.length)}`}
+          <button type="button" class="link" onClick={() => setParams({ all: showAll ? "" : 1 })}>
+            {showAll ? "Show fewer" : `Show all ${number(items.length)}`}
           </button>
         )
       }
@@ -62,26 +78,13 @@ export function Attention({ sources }: { sources: Sources }) {
         ))}
         {items.length > 0 && (
           <ul>
-            {items.slice(0, all ? undefined : shownAtFirst).map((c) => (
-              <li key={c.title}>
-                {icons[c.level]}
-                <div>
-                  <div>
-                    <a class="title" href={c.href}>
-                      {c.title}
-                    </a>{" "}
-                    <span class="muted detail">{c.detail}</span>
-                  </div>
-                  <small class="muted">
-                    {c.remedy} {c.fix && (!c.needs || may(c.needs)) && <a href={c.fix[1]}>{c.fix[0]}</a>}
-                  </small>
-                </div>
-              </li>
+            {shown.map((concern) => (
+              <Item key={concern.title} concern={concern} />
             ))}
           </ul>
         )}
         {loading && (items.length ? <small class="muted">Still checking…</small> : <Loading />)}
-        {!loading && !items.length && !failures.length && (
+        {allClear && (
           <div class="all-clear good">
             <CircleCheck />
             <strong>{sources.hosts.data?.ReadsAll ? "All clear" : "All clear within your roles"}</strong>
@@ -90,5 +93,27 @@ export function Attention({ sources }: { sources: Sources }) {
         )}
       </div>
     </Card>
+  );
+}
+
+function Item({ concern: { level, title, href, detail, remedy, fix, needs } }: { concern: Concern }) {
+  const may = useMay();
+  const mayFix = !needs || may(needs);
+
+  return (
+    <li>
+      {icons[level]}
+      <div>
+        <div>
+          <a class="title" href={href}>
+            {title}
+          </a>{" "}
+          <span class="muted detail">{detail}</span>
+        </div>
+        <small class="muted">
+          {remedy} {fix && mayFix && <a href={fix.href}>{fix.text}</a>}
+        </small>
+      </div>
+    </li>
   );
 }

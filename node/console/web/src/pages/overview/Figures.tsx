@@ -1,5 +1,5 @@
 import type { ComponentChildren } from "preact";
-import type { OverviewTally } from "../../../api.gen";
+import type { OverviewHosts, OverviewTally, Status } from "../../../api.gen";
 import { count, counts, number } from "../../ui/text";
 import { Meter } from "../../ui/values";
 import type { Sources } from "./sources";
@@ -11,9 +11,11 @@ interface Value {
   meter?: ComponentChildren;
 }
 
-/** Without a value, it is loading, unless there is a kind of failure. */
+/** Shows one number. With neither a value nor a failure (a problem's kind), it is loading. */
 function Figure({ title, href, value, failure }: { title: string; href: string; value?: Value; failure?: string }) {
-  const shown = failure ? { note: failure === "denied" ? "Permission denied" : "Could not be read" } : value;
+  const failureNote = failure === "denied" ? "Permission denied" : "Could not be read";
+  const shown = failure ? { note: failureNote } : value;
+
   return (
     <a class="figure" href={href} aria-busy={!shown}>
       <span class="muted">{title}</span>
@@ -42,42 +44,41 @@ const share = (good: number, bad: number, none: number, note: string): Value => 
   ),
 });
 
-const ofTally = (t: OverviewTally, fine: string) =>
-  share(t.Compliant, t.NonCompliant, t.Unknown, counts({ "non-compliant": t.NonCompliant, unknown: t.Unknown }) || fine);
+function ofTally(tally: OverviewTally, noteIfFine: string): Value {
+  const problems = counts({ "non-compliant": tally.NonCompliant, unknown: tally.Unknown });
+  return share(tally.Compliant, tally.NonCompliant, tally.Unknown, problems || noteIfFine);
+}
+
+/** Counts the list that the map uses too, so the two always agree. */
+function ofHosts(hosts: OverviewHosts): Value {
+  const size = (state: string) => hosts.Sets?.[state]?.Count ?? 0;
+  const online = size("Online") + size("Warning");
+  const offline = size("ConnectionLost");
+  const unknown = size("Unknown");
+  return share(online, offline, unknown, counts({ offline, unknown }) || "None offline");
+}
+
+function ofVoters({ Reachable, Voters, Leader, LeaderName }: NonNullable<Status["Status"]>): Value {
+  let note = "No leader";
+  if (Leader) {
+    const hasName = LeaderName && !LeaderName.startsWith("mi-"); // not just an ID
+    note = hasName ? `The leader is ${LeaderName}` : "A leader is elected";
+  }
+  return share(Reachable, Voters - Reachable, 0, note);
+}
+
+function ofRules(tally: OverviewTally, rules = 0): Value {
+  return rules ? ofTally(tally, count(rules, "rule")) : { note: "No rules" };
+}
 
 export function Figures({ sources: { status, hosts, patches, compliance } }: { sources: Sources }) {
-  const s = status?.Status;
-  const failure = s ? undefined : status?.Problem?.Kind;
-  // The map uses the same list, so the two always agree.
-  const size = (state: string) => hosts.data?.Sets?.[state]?.Count ?? 0;
-  const [online, offline, unknown] = [size("Online") + size("Warning"), size("ConnectionLost"), size("Unknown")];
-  const rules = compliance.data?.Rules?.length ?? 0;
+  const fleet = status?.Status;
+  const failure = fleet ? undefined : status?.Problem?.Kind;
+
   return (
     <section class="figures" aria-label="Key figures">
-      <Figure
-        title="Hosts online"
-        href="/hosts"
-        failure={hosts.problem?.kind}
-        value={hosts.data && share(online, offline, unknown, counts({ offline, unknown }) || "None offline")}
-      />
-      <Figure
-        title="Voters reachable"
-        href="/hosts"
-        failure={failure}
-        value={
-          s &&
-          share(
-            s.Reachable,
-            s.Voters - s.Reachable,
-            0,
-            s.Leader
-              ? /^(mi-|$)/.test(s.LeaderName ?? "")
-                ? "A leader is elected"
-                : `The leader is ${s.LeaderName}`
-              : "No leader",
-          )
-        }
-      />
+      <Figure title="Hosts online" href="/hosts" failure={hosts.problem?.kind} value={hosts.data && ofHosts(hosts.data)} />
+      <Figure title="Voters reachable" href="/hosts" failure={failure} value={fleet && ofVoters(fleet)} />
       <Figure
         title="Hosts patched"
         href="/patching"
@@ -88,13 +89,13 @@ export function Figures({ sources: { status, hosts, patches, compliance } }: { s
         title="Hosts compliant"
         href="/compliance"
         failure={compliance.problem?.kind}
-        value={compliance.data && (rules ? ofTally(compliance.data.Tally, count(rules, "rule")) : { note: "No rules" })}
+        value={compliance.data && ofRules(compliance.data.Tally, compliance.data.Rules?.length)}
       />
       <Figure
         title="Commands running"
         href="/commands"
         failure={failure}
-        value={s && { n: s.OpenCommands, note: "Including sessions", meter: <span /> }}
+        value={fleet && { n: fleet.OpenCommands, note: "Including sessions", meter: <span /> }}
       />
     </section>
   );

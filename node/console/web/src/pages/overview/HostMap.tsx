@@ -32,14 +32,34 @@ const looks = {
 
 type Color = keyof typeof looks;
 
+const colorOptions = [
+  ["health", "Health"],
+  ["patches", "Patches"],
+  ["compliance", "Compliance"],
+] as const;
+
 const maxTiles = 48;
 const maxGroups = 24;
 
 export function HostMap({ sources }: { sources: Sources }) {
   const [params, setParams] = useParams();
-  const color = (["patches", "compliance"] as const).find((c) => c === params.get("color")) ?? "health";
-  const label = params.get("group") ?? "";
+  const asked = params.get("color");
+  const color = asked === "patches" || asked === "compliance" ? asked : "health";
   const verdicts = color === "health" ? undefined : sources[color];
+
+  const label = params.get("group") ?? "";
+  const knownLabels = sources.hosts.data?.Labels ?? [];
+  const groupOptions = [...new Set(["", ...knownLabels, label])];
+
+  const content = (hosts: OverviewHosts) => {
+    if (!hosts.IDs?.length) return <NoHosts />;
+    if (verdicts?.problem) return <Failure problem={verdicts.problem} retry={verdicts.reload} />;
+    if (verdicts?.loading) return <Loading />;
+
+    const failed = sources.associations.data?.FailedOn;
+    return <Groups hosts={hosts} color={color} states={verdicts?.data?.States} failed={failed} label={label} />;
+  };
+
   return (
     <Card
       title="Host map"
@@ -48,11 +68,7 @@ export function HostMap({ sources }: { sources: Sources }) {
           <Choice
             label="Color by"
             value={color}
-            options={[
-              ["health", "Health"],
-              ["patches", "Patches"],
-              ["compliance", "Compliance"],
-            ]}
+            options={colorOptions}
             onChange={(c) => setParams({ color: c !== "health" && c })}
           />
           <select
@@ -61,7 +77,7 @@ export function HostMap({ sources }: { sources: Sources }) {
             value={label}
             onChange={(e) => setParams({ group: e.currentTarget.value })}
           >
-            {[...new Set(["", ...(sources.hosts.data?.Labels ?? []), label])].map((key) => (
+            {groupOptions.map((key) => (
               <option key={key} value={key}>
                 {key ? `By ${key}` : "No groups"}
               </option>
@@ -70,25 +86,7 @@ export function HostMap({ sources }: { sources: Sources }) {
         </>
       }
     >
-      <Load query={sources.hosts}>
-        {(hosts) =>
-          !hosts.IDs?.length ? (
-            <NoHosts />
-          ) : verdicts?.problem ? (
-            <Failure problem={verdicts.problem} retry={verdicts.reload} />
-          ) : verdicts?.loading ? (
-            <Loading />
-          ) : (
-            <Groups
-              hosts={hosts}
-              color={color}
-              states={verdicts?.data?.States}
-              failed={sources.associations.data?.FailedOn}
-              label={label}
-            />
-          )
-        }
-      </Load>
+      <Load query={sources.hosts}>{content}</Load>
     </Card>
   );
 }
@@ -96,37 +94,69 @@ export function HostMap({ sources }: { sources: Sources }) {
 interface GroupsProps {
   hosts: OverviewHosts;
   color: Color;
-  /** Host IDs by state, unless the colour is health. */
+  /** Host IDs by state, unless the color is health. */
   states?: Record<string, string[] | null> | null;
   /** The hosts on which an association has failed. */
   failed?: string[] | null;
   label: string;
 }
 
-function arrange({ hosts, color, states, failed, label }: GroupsProps) {
+/** Returns a cell for each host, in the order of hosts.IDs. */
+function cellsOf({ hosts, color, states, failed }: GroupsProps): Cell[] {
   const ids = hosts.IDs ?? [];
-  const lookOf = new Map<string | undefined, Look>();
-  for (const [state, look] of Object.entries(looks[color]))
-    for (const id of (states ? states[state] : hosts.States?.[state]?.map((i) => ids[i])) ?? []) lookOf.set(id, look);
 
-  for (const id of failed ?? []) if (lookOf.get(id) === looks.health.Online) lookOf.set(id, looks.health.Failed);
-  const legend = new Map<Look, number>(Object.values(looks[color]).map((look) => [look, 0]));
-  const byValue = new Map<string, Cell[]>();
-  for (const [i, id] of ids.entries()) {
-    const look = lookOf.get(id) ?? (color === "compliance" ? noResult : unknown);
-    const value = hosts.Values?.[i] ?? "";
-    legend.set(look, (legend.get(look) ?? 0) + 1);
-    if (!byValue.has(value)) byValue.set(value, []);
-    byValue.get(value)?.push({ id, name: hosts.Names?.[i] ?? id, look });
+  const lookOf = new Map<string | undefined, Look>();
+  for (const [state, look] of Object.entries(looks[color])) {
+    // The health states list indexes instead of IDs.
+    const inState = states ? states[state] : hosts.States?.[state]?.map((index) => ids[index]);
+    for (const id of inState ?? []) lookOf.set(id, look);
   }
 
+  // A failed association shows only on a host that has no other problem.
+  for (const id of failed ?? []) {
+    if (lookOf.get(id) === looks.health.Online) lookOf.set(id, looks.health.Failed);
+  }
+
+  const defaultLook = color === "compliance" ? noResult : unknown;
+  return ids.map((id, i) => ({
+    id,
+    name: hosts.Names?.[i] ?? id,
+    look: lookOf.get(id) ?? defaultLook,
+  }));
+}
+
+/** Groups cells by the value of a label. The hosts without it come last. */
+function groupByLabel(cells: Cell[], hosts: OverviewHosts, label: string): [title: string, cells: Cell[]][] {
+  const byValue = Map.groupBy(cells, (_, i) => hosts.Values?.[i] ?? "");
+  const unlabeled = byValue.get("");
+  byValue.delete("");
+
   const { compare } = new Intl.Collator("en", { numeric: true });
-  const groups = [...byValue].filter(([value]) => value).sort(([a], [b]) => compare(a, b));
-  const rest = groups.splice(maxGroups);
-  if (rest.length) groups.push([count(rest.length, "other value"), rest.flatMap(([, cells]) => cells)]);
-  const unlabelled = byValue.get("");
-  if (unlabelled) groups.push([hosts.Values && label ? `Without ${label}` : "", unlabelled]);
-  return { groups, legend: [...legend], total: ids.length };
+  const groups = [...byValue].sort(([a], [b]) => compare(a, b));
+
+  const overflow = groups.splice(maxGroups);
+  if (overflow.length) {
+    const merged = overflow.flatMap(([, members]) => members);
+    groups.push([count(overflow.length, "other value"), merged]);
+  }
+
+  if (unlabeled) {
+    const title = hosts.Values && label ? `Without ${label}` : "";
+    groups.push([title, unlabeled]);
+  }
+  return groups;
+}
+
+function arrange(props: GroupsProps) {
+  const cells = cellsOf(props);
+  const groups = groupByLabel(cells, props.hosts, props.label);
+
+  // The legend also lists the looks that no host has.
+  const legend = new Map<Look, number>();
+  for (const look of Object.values(looks[props.color])) legend.set(look, 0);
+  for (const { look } of cells) legend.set(look, (legend.get(look) ?? 0) + 1);
+
+  return { groups, legend: [...legend], total: cells.length };
 }
 
 function Groups(p: GroupsProps) {

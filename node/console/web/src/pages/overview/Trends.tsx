@@ -10,6 +10,8 @@ import type { Sources } from "./sources";
 export function Trends({ sources: { patches, compliance, status } }: { sources: Sources }) {
   const period = <small class="muted">{trendDays} days, UTC</small>;
   const scope = status?.Access?.Scope ?? "";
+  const ruleVersions = compliance.data?.Rules?.map((rule) => `${rule.Rule}:${rule.Version}`).join();
+
   return (
     <>
       <Card title="Patch trend" actions={period}>
@@ -18,11 +20,7 @@ export function Trends({ sources: { patches, compliance, status } }: { sources: 
       <Card title="Compliance trend" actions={period}>
         <Load query={compliance}>
           {(now) =>
-            now.Rules?.length ? (
-              <Trend route="overview.complianceOn" now={now} version={scope + now.Rules.map((r) => `${r.Rule}:${r.Version}`)} />
-            ) : (
-              <NoRules />
-            )
+            now.Rules?.length ? <Trend route="overview.complianceOn" now={now} version={scope + ruleVersions} /> : <NoRules />
           }
         </Load>
       </Card>
@@ -32,63 +30,94 @@ export function Trends({ sources: { patches, compliance, status } }: { sources: 
 
 /** From the bottom of a bar to its top. */
 const parts = [
-  ["Compliant", "good", "Compliant"],
-  ["NonCompliant", "bad", "Non-compliant"],
-  ["Unknown", "none", "Unknown"],
+  { key: "Compliant", tone: "good", title: "Compliant" },
+  { key: "NonCompliant", tone: "bad", title: "Non-compliant" },
+  { key: "Unknown", tone: "none", title: "Unknown" },
 ] as const;
 
 const total = (t?: OverviewTally | null) => (t ? t.Compliant + t.NonCompliant + t.Unknown : 0);
 
 function describe({ day, tally }: Day): string {
-  if (!tally || !total(tally)) return `${day}: ${tally === undefined ? "not read" : "no data"}`;
-  return `${day}: ${parts.map(([key, , title]) => `${number(tally[key])} ${title.toLowerCase()}`).join(", ")}`;
+  if (tally === undefined) return `${day}: not read`;
+  if (tally === null || !total(tally)) return `${day}: no data`;
+
+  const shares = parts.map(({ key, title }) => `${number(tally[key])} ${title.toLowerCase()}`);
+  return `${day}: ${shares.join(", ")}`;
 }
 
 const short = (day = "") => new Date(day).toLocaleDateString("en", { month: "short", day: "numeric", timeZone: "UTC" });
 
+// A bar's left margin and width, as shares of its day's width.
+const barMargin = 0.14;
+const barWidth = 0.72;
+
+interface BarProps {
+  day: Day;
+  index: number;
+  /** The width of a day, in percent. */
+  step: number;
+  /** The number of hosts in a bar of full height. */
+  most: number;
+  /** The ID of the pattern for non-compliant hosts. */
+  stripes: string;
+}
+
+function Bar({ day, index, step, most, stripes }: BarProps) {
+  const column = { x: `${(index + barMargin) * step}%`, width: `${barWidth * step}%` };
+
+  const segments = [];
+  let top = 100;
+  for (const { key, tone } of parts) {
+    const hosts = day.tally?.[key];
+    if (!hosts) continue;
+
+    const height = (100 * hosts) / most;
+    top -= height;
+    const style = tone === "bad" ? { fill: `url(#${stripes})` } : undefined;
+    segments.push(<rect key={key} {...column} y={`${top}%`} height={`${height}%`} class={tone} style={style} />);
+  }
+
+  return (
+    <g>
+      <title>{describe(day)}</title>
+      <rect {...column} height="100%" fill="transparent" />
+      {!total(day.tally) && <circle cx={`${(index + 0.5) * step}%`} cy="95%" r="1.5" class="gap" />}
+      {segments}
+    </g>
+  );
+}
+
 function Trend(p: { route: Parameters<typeof usePastDays>[0]; now: { Today: string; Tally: OverviewTally }; version: string }) {
   const past = usePastDays(p.route, p.now.Today, p.version);
   const stripes = useId();
+
   const days = [...(past.data ?? []), { day: p.now.Today, tally: p.now.Tally }];
   const most = Math.max(...days.map((d) => total(d.tally)));
   const step = 100 / days.length;
+  const hasGaps = days.some((d) => !total(d.tally));
+
   return (
     <div class="trend" aria-busy={past.loading}>
       <Failure problem={past.problem} retry={past.reload} />
       <small class="axis muted">
         <span>{count(most, "host")}</span>
-        {days.some((d) => !total(d.tally)) && <span>A dot marks a day without data</span>}
+        {hasGaps && <span>A dot marks a day without data</span>}
       </small>
       <svg aria-hidden="true">
         <pattern id={stripes} class="bad" width="4" height="4" patternUnits="userSpaceOnUse" patternTransform="rotate(45)">
           <rect width="4" height="4" opacity="0.45" />
           <rect width="2.5" height="4" />
         </pattern>
-        {days.map((d, i) => {
-          const column = { x: `${(i + 0.14) * step}%`, width: `${0.72 * step}%` };
-          let top = 100;
-          return (
-            <g key={d.day}>
-              <title>{describe(d)}</title>
-              <rect {...column} height="100%" fill="transparent" />
-              {!total(d.tally) && <circle cx={`${(i + 0.5) * step}%`} cy="95%" r="1.5" class="gap" />}
-              {parts.map(([key, tone]) => {
-                if (!d.tally?.[key]) return null;
-                const height = (100 * d.tally[key]) / most;
-                top -= height;
-                const style = tone === "bad" ? { fill: `url(#${stripes})` } : undefined;
-                return <rect key={key} {...column} y={`${top}%`} height={`${height}%`} class={tone} style={style} />;
-              })}
-            </g>
-          );
-        })}
+        {days.map((day, index) => (
+          <Bar key={day.day} day={day} index={index} step={step} most={most} stripes={stripes} />
+        ))}
       </svg>
       <small class="axis muted">
         <span>{short(days[0]?.day)}</span>
         <span>Today</span>
       </small>
       <ul class="legend" aria-hidden="true">
-        {parts.map(([key, tone, title]) => (
+        {parts.map(({ key, tone, title }) => (
           <li key={key}>
             <i class={tone} />
             {title}

@@ -1,3 +1,4 @@
+import type { WindowsOccurrence } from "../../../api.gen";
 import { access, useMay } from "../../api/access";
 import { useStore } from "../../store";
 import { Card } from "../../ui/Page";
@@ -11,7 +12,9 @@ import type { Sources } from "./sources";
 
 export function Upcoming({ query }: { query: Sources["upcoming"] }) {
   const may = useMay();
-  const partial = !!useStore(access) && !may("ReadFleet");
+  const accessKnown = !!useStore(access);
+  const partial = accessKnown && !may("ReadFleet");
+
   return (
     <Card
       title="Upcoming windows"
@@ -21,20 +24,9 @@ export function Upcoming({ query }: { query: Sources["upcoming"] }) {
         {(runs) =>
           runs?.length ? (
             <ul class="upcoming">
-              {runs.map((run) => {
-                const start = Date.parse(run.Start) / 1000;
-                return (
-                  <li key={run.Window + run.Start}>
-                    <div>
-                      <a href={href(["windows", run.Window])}>{run.Window}</a>
-                      <small class="muted">
-                        {date(start, true)}, {duration(Date.parse(run.End) / 1000 - start)}
-                      </small>
-                    </div>
-                    {run.Problem || run.Frozen || run.Paused ? <Obstacle run={run} /> : <Time at={start} />}
-                  </li>
-                );
-              })}
+              {runs.map((run) => (
+                <Run key={run.Window + run.Start} run={run} />
+              ))}
             </ul>
           ) : (
             <Empty title={partial ? "No scheduled runs that you can read" : "No scheduled runs"}>
@@ -45,5 +37,23 @@ export function Upcoming({ query }: { query: Sources["upcoming"] }) {
       </Load>
       {partial && <small class="muted">Other windows may run on your hosts: your roles do not show all.</small>}
     </Card>
+  );
+}
+
+function Run({ run }: { run: WindowsOccurrence }) {
+  const start = Date.parse(run.Start) / 1000;
+  const end = Date.parse(run.End) / 1000;
+  const blocked = run.Problem || run.Frozen || run.Paused;
+
+  return (
+    <li>
+      <div>
+        <a href={href(["windows", run.Window])}>{run.Window}</a>
+        <small class="muted">
+          {date(start, true)}, {duration(end - start)}
+        </small>
+      </div>
+      {blocked ? <Obstacle run={run} /> : <Time at={start} />}
+    </li>
   );
 }

@@ -31,12 +31,51 @@ export const Tiles = ({ cells }: { cells: Cell[] }) => (
 
 /** The map is about this many pixels high, until its cells reach their smallest size. */
 const mapHeight = 240;
+const minCellSize = 6;
+const maxCellSize = 28;
+
+function cellSize(mapWidth: number, total: number): number {
+  const areaPerCell = (mapWidth * mapHeight) / total;
+  const side = Math.floor(Math.sqrt(areaPerCell));
+  return Math.max(minCellSize, Math.min(maxCellSize, side));
+}
+
+function pathsOf(cells: Cell[], columns: number) {
+  const outlines: Record<MarkTone, string> = { good: "", warn: "", bad: "", none: "" };
+  for (const [i, { look }] of cells.entries()) {
+    outlines[look.tone] += markAt(look.tone, i % columns, Math.floor(i / columns));
+  }
+  return Object.entries(outlines).map(([tone, outline]) => outline && <path key={tone} class={tone} d={outline} />);
+}
+
+/** Returns the index to which a key moves the cursor. It can be outside the map. */
+function destination(key: string, from: number, cells: Cell[], columns: number): number | undefined {
+  switch (key) {
+    case "ArrowLeft":
+      return from - 1;
+    case "ArrowRight":
+      return from + 1;
+    case "ArrowUp":
+      return from - columns;
+    case "ArrowDown":
+      return from + columns;
+    case "Home":
+      return 0;
+    case "End":
+      return cells.length - 1;
+    case "n":
+      return cells.findIndex((cell, i) => i > from && cell.look.tone !== "good");
+    default:
+      return undefined;
+  }
+}
 
 /** Draws many hosts with one path per tone. It is one link, to the host at the pointer or cursor. */
 export function Cells({ cells, total }: { cells: Cell[]; total: number }) {
   const ref = useRef<HTMLAnchorElement>(null);
   const [width, setWidth] = useState(300);
   const [cursor, setCursor] = useState(0);
+
   useLayoutEffect(() => {
     const link = ref.current as HTMLElement;
     const observer = new ResizeObserver(() => setWidth(link.clientWidth));
@@ -44,38 +83,32 @@ export function Cells({ cells, total }: { cells: Cell[]; total: number }) {
     return () => observer.disconnect();
   }, []);
 
-  const size = Math.max(6, Math.min(28, Math.floor(Math.sqrt((width * mapHeight) / total))));
+  const size = cellSize(width, total);
   const columns = Math.max(1, Math.floor(width / size));
   const rows = Math.ceil(cells.length / columns);
-  const paths = useMemo(() => {
-    const d: Record<MarkTone, string> = { good: "", warn: "", bad: "", none: "" };
-    for (const [i, { look }] of cells.entries()) d[look.tone] += markAt(look.tone, i % columns, Math.floor(i / columns));
-    return Object.entries(d).map(([tone, d]) => d && <path key={tone} class={tone} d={d} />);
-  }, [cells, columns]);
+  const paths = useMemo(() => pathsOf(cells, columns), [cells, columns]);
 
   const at = Math.min(cursor, cells.length - 1);
   const cell = cells[at] as Cell;
-  const [x, y] = [(at % columns) * size, Math.floor(at / columns) * size];
+  const x = (at % columns) * size;
+  const y = Math.floor(at / columns) * size;
+
   const point = (e: PointerEvent) => {
     const box = (e.currentTarget as HTMLElement).getBoundingClientRect();
     const column = Math.min(columns - 1, Math.floor((e.clientX - box.left) / size));
-    setCursor(Math.max(0, Math.floor((e.clientY - box.top) / size) * columns + column));
+    const row = Math.floor((e.clientY - box.top) / size);
+    setCursor(Math.max(0, row * columns + column));
   };
+
   const move = (e: KeyboardEvent) => {
-    const ahead = cells.findIndex((c, i) => i > at && c.look.tone !== "good");
-    const to = {
-      ArrowLeft: at - 1,
-      ArrowRight: at + 1,
-      ArrowUp: at - columns,
-      ArrowDown: at + columns,
-      Home: 0,
-      End: cells.length - 1,
-      n: ahead,
-    }[e.key];
-    if (to === undefined || e.ctrlKey || e.metaKey || e.altKey) return;
+    if (e.ctrlKey || e.metaKey || e.altKey) return;
+    const to = destination(e.key, at, cells, columns);
+    if (to === undefined) return;
+
     e.preventDefault();
     if (cells[to]) setCursor(to);
   };
+
   return (
     <a
       ref={ref}

@@ -1,13 +1,14 @@
 // Turns what each source reports into the items that need attention.
 
 import type { ComponentChildren } from "preact";
-import type { HostSet } from "../../../api.gen";
+import type { ComplianceRule, HostSet } from "../../../api.gen";
+import type { Result } from "../../api/client";
 import { commandLine, count, counts } from "../../ui/text";
 import { href, searchFor } from "../../ui/url";
 import { sentence, Time } from "../../ui/values";
 import { plain } from "../../ui/words";
 import { runHref } from "../runbooks/parts";
-import { fixOf } from "./fixes";
+import { type Fix, fixOf } from "./fixes";
 import type { Sources } from "./sources";
 
 /** The most severe first. */
@@ -19,8 +20,8 @@ export interface Concern {
   href: string;
   detail?: ComponentChildren;
   remedy?: ComponentChildren;
-  /** The text and the URL of a link to the page that fixes it, and the ability that this requires. */
-  fix?: [string, string];
+  fix?: Fix;
+  /** The ability that the fix requires. */
   needs?: string;
 }
 
@@ -31,24 +32,34 @@ const run = (text: string, ...words: string[]) => (
 );
 
 /** Returns a concern about some hosts, if there are any. The title completes "3 hosts". */
-const about = (hosts: HostSet | undefined, c: Concern): Concern[] =>
-  hosts?.Count ? [{ detail: hosts.Set, ...c, title: `${count(hosts.Count, "host")} ${c.title}` }] : [];
+function about(hosts: HostSet | undefined, concern: Concern): Concern[] {
+  if (!hosts?.Count) return [];
+
+  const title = `${count(hosts.Count, "host")} ${concern.title}`;
+  return [{ detail: hosts.Set, ...concern, title }];
+}
 
 function ofStatus({ status, hosts }: Sources): Concern[] {
   const warnings = status?.Status?.Warnings ?? [];
   const all = warnings.map((w): Concern => {
     const level = w.Code === "NoQuorum" ? "outage" : "warn";
     const fix = fixOf(w, hosts.data?.Names ?? []);
-    return { level, title: plain(w.Message), href: fix[1], remedy: plain(w.Remedy ?? ""), fix };
+    return { level, title: plain(w.Message), href: fix.href, remedy: plain(w.Remedy ?? ""), fix };
   });
-  if (status?.NoQuorum && !all.some((c) => c.level === "outage"))
+
+  const reportsOutage = all.some((concern) => concern.level === "outage");
+  if (status?.NoQuorum && !reportsOutage)
     all.push({ level: "outage", title: "No quorum", href: "/hosts", remedy: run("Find the missing voters:", "quorum", "ls") });
   return all;
 }
 
 function ofHosts({ hosts: { data }, status }: Sources): Concern[] {
   const { ConnectionLost, Unknown, Warning } = data?.Sets ?? {};
-  const listed = data?.Warnings?.every((code) => status?.Status?.Warnings?.some((w) => w.Code === code)); // by ofStatus
+
+  // Do not repeat the warnings that ofStatus lists.
+  const statusCodes = status?.Status?.Warnings?.map((warning) => warning.Code) ?? [];
+  const listed = data?.Warnings?.every((code) => statusCodes.includes(code));
+
   return [
     ...about(ConnectionLost, {
       level: "bad",
@@ -75,10 +86,12 @@ function ofHosts({ hosts: { data }, status }: Sources): Concern[] {
 function ofPatches({ patches: { data } }: Sources): Concern[] {
   const { Critical, Reboot, NON_COMPLIANT, UNKNOWN } = data?.Sets ?? {};
   const link = (status: string) => href(["patching"], { status });
-  const act = (text: string, page: string, hosts?: HostSet): Pick<Concern, "fix" | "needs"> => ({
-    fix: [text, href(["patching", page], { node: hosts?.Cut ? "@*" : hosts?.Set })],
-    needs: "Patch",
-  });
+  const act = (text: string, page: string, hosts?: HostSet): Pick<Concern, "fix" | "needs"> => {
+    const node = hosts?.Cut ? "@*" : hosts?.Set; // a truncated node set would leave hosts out
+    const fix = { text, href: href(["patching", page], { node }) };
+    return { fix, needs: "Patch" };
+  };
+
   return [
     ...about(Critical, {
       level: "bad",
@@ -108,53 +121,67 @@ function ofPatches({ patches: { data } }: Sources): Concern[] {
 }
 
 function ofRules({ compliance: { data } }: Sources): Concern[] {
-  return (data?.Rules ?? []).flatMap((r): Concern[] => {
-    const link = (status?: string) => href(["compliance", r.Rule], { status });
-    if (r.Association) return []; // see ofAssociations
-    if (r.Problem)
-      return [
-        {
-          level: "warn",
-          title: `Rule ${r.Rule} cannot be evaluated`,
-          href: link(),
-          detail: r.Problem,
-          remedy: run("Correct its query:", "rule", "put", `${r.Rule}.sql`),
-        },
-      ];
-    if (r.NonCompliant.Count)
-      return about(r.NonCompliant, {
-        level: ["CRITICAL", "HIGH"].includes(r.Severity) ? "bad" : "warn",
-        title: `${r.NonCompliant.Count === 1 ? "violates" : "violate"} ${r.Rule}`,
-        href: link("NON_COMPLIANT"),
-        fix:
-          r.Rule === "fleet:exploited"
-            ? ["Fix the vulnerabilities", "/cves?only=exploited"]
-            : ["See why each host fails", link("NON_COMPLIANT")],
-      });
-    return about(r.Unknown, {
-      level: "none",
-      title: `without current data for ${r.Rule}`,
-      href: link("UNKNOWN"),
-      fix: ["See the reasons", link("UNKNOWN")],
+  return (data?.Rules ?? []).flatMap(ofRule);
+}
+
+function ofRule(r: ComplianceRule): Concern[] {
+  const link = (status?: string) => href(["compliance", r.Rule], { status });
+  if (r.Association) return []; // see ofAssociations
+
+  if (r.Problem)
+    return [
+      {
+        level: "warn",
+        title: `Rule ${r.Rule} cannot be evaluated`,
+        href: link(),
+        detail: r.Problem,
+        remedy: run("Correct its query:", "rule", "put", `${r.Rule}.sql`),
+      },
+    ];
+
+  if (r.NonCompliant.Count) {
+    const fix =
+      r.Rule === "fleet:exploited"
+        ? { text: "Fix the vulnerabilities", href: "/cves?only=exploited" }
+        : { text: "See why each host fails", href: link("NON_COMPLIANT") };
+    return about(r.NonCompliant, {
+      level: ["CRITICAL", "HIGH"].includes(r.Severity) ? "bad" : "warn",
+      title: `${r.NonCompliant.Count === 1 ? "violates" : "violate"} ${r.Rule}`,
+      href: link("NON_COMPLIANT"),
+      fix,
     });
+  }
+
+  return about(r.Unknown, {
+    level: "none",
+    title: `without current data for ${r.Rule}`,
+    href: link("UNKNOWN"),
+    fix: { text: "See the reasons", href: link("UNKNOWN") },
   });
 }
 
+type UnhealthyAssociation = NonNullable<Result<"overview.associations">["Unhealthy"]>[number];
+
+/** Returns the worst thing that is wrong with an association. */
+function worstOf({ Problem, Paused, Hosts }: UnhealthyAssociation): { level: Concern["level"]; what: string } {
+  if (Hosts.Failed) return { level: "bad", what: `failed on ${count(Hosts.Failed, "host")}` };
+  if (Hosts.Drifted) return { level: "warn", what: `drifted on ${count(Hosts.Drifted, "host")}` };
+  if (Problem) return { level: "warn", what: "is blocked" };
+  if (Hosts.Unknown && Paused) return { level: "none", what: "is paused" };
+  if (Hosts.Unknown) return { level: "none", what: `is unknown on ${count(Hosts.Unknown, "host")}` };
+  return { level: "warn", what: "did not pass its rollout" };
+}
+
 function ofAssociations({ associations: { data } }: Sources): Concern[] {
-  return (data?.Unhealthy ?? []).map(({ Name, Problem, Paused, Hosts: { Failed, Drifted, Unknown } }) => {
-    const cases: [unknown, Concern["level"], string][] = [
-      [Failed, "bad", `failed on ${count(Failed, "host")}`],
-      [Drifted, "warn", `drifted on ${count(Drifted, "host")}`],
-      [Problem, "warn", "is blocked"],
-      [Unknown, "none", Paused ? "is paused" : `is unknown on ${count(Unknown, "host")}`],
-    ];
-    const [, level, what] = cases.find(([applies]) => applies) ?? [true, "warn", "did not pass its rollout"];
+  return (data?.Unhealthy ?? []).map((association) => {
+    const { Name, Problem } = association;
+    const { level, what } = worstOf(association);
     return {
       level,
       title: `Association ${Name} ${what}`,
       href: href(["associations", Name]),
       detail: Problem,
-      fix: ["See the cause, and run it again", href(["associations", Name])],
+      fix: { text: "See the cause, and run it again", href: href(["associations", Name]) },
     };
   });
 }
@@ -169,7 +196,7 @@ function ofRuns({ runs: { data } }: Sources): Concern[] {
         <Time at={Due} />, {counts({ failed: h.Failed, offline: h.Offline, "not started": h.NotStarted }) || Reason}
       </>
     ),
-    fix: ["See the cause, and run it again", href(["windows", Window])],
+    fix: { text: "See the cause, and run it again", href: href(["windows", Window]) },
   }));
 }
 
@@ -183,7 +210,7 @@ function ofRunbooks({ runbooks: { data } }: Sources): Concern[] {
         <Time at={Due} />, {Summary}
       </>
     ),
-    fix: ["Start it again", href(["runbooks", Name])],
+    fix: { text: "Start it again", href: href(["runbooks", Name]) },
     needs: "SignalExecution",
   }));
 }
@@ -191,6 +218,7 @@ function ofRunbooks({ runbooks: { data } }: Sources): Concern[] {
 function ofCommands({ commands: { data } }: Sources): Concern[] {
   const [newest, ...older] = data?.Failed ?? [];
   if (!newest) return [];
+
   return [
     {
       level: "warn",
@@ -201,12 +229,15 @@ function ofCommands({ commands: { data } }: Sources): Concern[] {
           <a href={href(["commands", newest.ID])}>{newest.Title}</a>, <Time at={newest.Sent} />
         </>
       ),
-      fix: ["Read the output", href(["commands", newest.ID])],
+      fix: { text: "Read the output", href: href(["commands", newest.ID]) },
     },
   ];
 }
 
-export const concerns = (sources: Sources): Concern[] =>
-  [ofHosts, ofStatus, ofPatches, ofRules, ofAssociations, ofRuns, ofRunbooks, ofCommands]
-    .flatMap((of) => of(sources))
-    .sort((a, b) => levels.indexOf(a.level) - levels.indexOf(b.level));
+const collectors = [ofHosts, ofStatus, ofPatches, ofRules, ofAssociations, ofRuns, ofRunbooks, ofCommands];
+
+/** Returns everything that needs attention, the most severe first. */
+export function concerns(sources: Sources): Concern[] {
+  const all = collectors.flatMap((collect) => collect(sources));
+  return all.sort((a, b) => levels.indexOf(a.level) - levels.indexOf(b.level));
+}

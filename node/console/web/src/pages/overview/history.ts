@@ -15,6 +15,14 @@ export interface Day {
 /** Past days do not change, so each is read once for as long as the tab is open. */
 const known = new Map<string, OverviewTally | null>();
 
+const dayMs = 86_400_000;
+
+/** Returns the date some days before another, both as 2006-01-02. */
+function daysBefore(day: string, days: number): string {
+  const earlier = new Date(Date.parse(day) - days * dayMs);
+  return earlier.toJSON().slice(0, 10);
+}
+
 /**
  * Returns the days before today, oldest first. It reads one at a time, back to the start of the history.
  * version names whatever else the results depend on.
@@ -22,24 +30,29 @@ const known = new Map<string, OverviewTally | null>();
 export function usePastDays(route: "overview.patchesOn" | "overview.complianceOn", today: string, version: string): Query<Day[]> {
   const [attempt, setAttempt] = useState(0);
   const [state, setState] = useState<{ problem?: Problem }>({});
-  const days = Array.from({ length: trendDays - 1 }, (_, i) =>
-    new Date(Date.parse(today) - (i + 1) * 864e5).toJSON().slice(0, 10),
-  );
+  const days = Array.from({ length: trendDays - 1 }, (_, i) => daysBefore(today, i + 1));
   const key = (day: string) => `${route} ${day} ${version}`;
 
   useEffect(() => {
     const abort = new AbortController();
     const read = async () => {
-      let tally: OverviewTally | null | undefined;
+      let beforeHistory = false;
       for (const day of days) {
-        if (!known.has(key(day))) known.set(key(day), tally === null ? null : await call(route, { Day: day }, abort.signal));
+        if (!known.has(key(day))) {
+          const tally = beforeHistory ? null : await call(route, { Day: day }, abort.signal);
+          known.set(key(day), tally);
+        }
         if (abort.signal.aborted) return;
-        tally = known.get(key(day));
-        setState({});
+
+        beforeHistory = known.get(key(day)) === null;
+        setState({}); // renders the new day
       }
     };
+
     setState({});
-    read().catch((e) => abort.signal.aborted || setState({ problem: Problem.from(e) }));
+    read().catch((e) => {
+      if (!abort.signal.aborted) setState({ problem: Problem.from(e) });
+    });
     return () => abort.abort();
   }, [route, today, version, attempt]);
 

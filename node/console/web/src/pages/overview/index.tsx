@@ -14,10 +14,12 @@ const maxBeside = 4000;
 export function Overview(_: { path: string[] }) {
   const [params] = useParams();
   const sources = useSources(params.get("group") ?? "");
+  const hostCount = sources.hosts.data?.IDs?.length ?? 0;
+
   return (
     <Page title="Overview" command="status">
       <Figures sources={sources} />
-      <div class={(sources.hosts.data?.IDs?.length ?? 0) > maxBeside ? "overview-row stacked" : "overview-row"}>
+      <div class={hostCount > maxBeside ? "overview-row stacked" : "overview-row"}>
         <Attention sources={sources} />
         <HostMap sources={sources} />
       </div>

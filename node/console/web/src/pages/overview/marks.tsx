@@ -1,6 +1,6 @@
 export type MarkTone = "good" | "warn" | "bad" | "none";
 
-/** Outlines in a square of 10 units. Each tone has its own shape, so that colour is not needed. */
+/** Outlines in a square of 10 units. Each tone has its own shape, so that color is not needed. */
 const shapes: Record<MarkTone, string> = {
   good: "m1 1h8v8h-8z",
   warn: "m5 .6l4.6 8.4h-9.2z",

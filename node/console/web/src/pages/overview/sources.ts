@@ -4,7 +4,9 @@ import { useStore } from "../../store";
 
 /** Returns the seconds between calls that evaluate every host: a minute for each 1,000 hosts. */
 export function useSlowPoll(): number {
-  return 60 * Math.max(1, Math.round((useStore(fleetStatus)?.Status?.Nodes ?? 0) / 1000));
+  const hosts = useStore(fleetStatus)?.Status?.Nodes ?? 0;
+  const minutes = Math.max(1, Math.round(hosts / 1000));
+  return 60 * minutes;
 }
 
 /** Reads what the overview's cards share. label is the one by which the map groups hosts. */

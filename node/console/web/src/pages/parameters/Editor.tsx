@@ -25,7 +25,7 @@ interface Props {
 }
 
 export function Editor({ path, newest, onFailed, onSaved, onClose }: Props) {
-  const [old] = useState(newest);
+  const [old] = useState(newest); // the version with which the editor was opened
   const [form, setForm] = useState({
     Name: old?.Name ?? (path || "/"),
     Version: old?.Version ?? 0,
@@ -35,20 +35,43 @@ export function Editor({ path, newest, onFailed, onSaved, onClose }: Props) {
     Value: old?.Value ?? "",
   });
   const put = useAction("parameters.put");
+
   const field = (name: "Name" | "Type" | "Description" | "Pattern" | "Value") => ({
     value: form[name],
     onChange: (value: string) => setForm((f) => ({ ...f, [name]: value })),
   });
   const name = form.Name.trim();
   const secret = form.Type === secretType;
+
   const save = async () => {
-    const result = await put.run({ ...form, Name: name, Value: old?.Secret && !form.Value ? null : form.Value });
+    // The form never has a secret's current value, so an empty field keeps it.
+    const keepsValue = old?.Secret && !form.Value;
+    const result = await put.run({ ...form, Name: name, Value: keepsValue ? null : form.Value });
     if (result) onSaved(result);
     else onFailed?.();
   };
-  // A parameter that became a secret meanwhile stays one.
-  const replace = (v: ParameterVersion) => setForm((f) => ({ ...f, Version: v.Version, Type: v.Secret ? secretType : f.Type }));
-  const changed = (flag: string, key: "Description" | "Pattern") => form[key] !== (old?.[key] ?? "") && [flag, form[key]];
+
+  const savedMeanwhile = newest && newest.Version > form.Version;
+  const replace = (version: ParameterVersion) =>
+    setForm((current) => ({
+      ...current,
+      Version: version.Version,
+      // A parameter that became a secret meanwhile stays one.
+      Type: version.Secret ? secretType : current.Type,
+    }));
+
+  const flagIfChanged = (flag: string, key: "Description" | "Pattern") => {
+    const before = old?.[key] ?? "";
+    return form[key] === before ? [] : [flag, form[key]];
+  };
+  const command = [
+    ["param", "put", operand(name || "NAME")],
+    secret ? "--secret" : ["--type", form.Type],
+    ["--raw", "--file", "FILE"],
+    flagIfChanged("--description", "Description"),
+    flagIfChanged("--pattern", "Pattern"),
+    ["--if-version", String(form.Version)],
+  ];
 
   return (
     <Confirm title={old ? `Edit ${old.Name}` : "Create a parameter"} verb="Save" action={put} onConfirm={save} onClose={onClose}>
@@ -70,7 +93,7 @@ export function Editor({ path, newest, onFailed, onSaved, onClose }: Props) {
         <Field label="Description" {...field("Description")} />
         <Field label="Allowed pattern" {...field("Pattern")} placeholder="A regular expression" />
       </div>
-      {newest && newest.Version > form.Version && (
+      {savedMeanwhile && (
         <Notice>
           <div class="stack">
             <p>
@@ -83,12 +106,7 @@ export function Editor({ path, newest, onFailed, onSaved, onClose }: Props) {
           </div>
         </Notice>
       )}
-      <Command
-        words={[
-          ["param", "put", operand(name || "NAME"), secret ? "--secret" : ["--type", form.Type], "--raw", "--file", "FILE"],
-          [changed("--description", "Description"), changed("--pattern", "Pattern"), "--if-version", String(form.Version)],
-        ]}
-      />
+      <Command words={command} />
     </Confirm>
   );
 }

@@ -1,5 +1,5 @@
 import { useState } from "preact/hooks";
-import type { FleetWarning, ParameterVersion } from "../../../api.gen";
+import type { FleetWarning, ParameterChanged, ParameterVersion } from "../../../api.gen";
 import { useMay } from "../../api/access";
 import { useAction, useQuery } from "../../api/hooks";
 import { Confirm } from "../../ui/forms";
@@ -20,13 +20,15 @@ export interface Change {
   warnings: FleetWarning[] | null;
 }
 
-export const ChangeReport = ({ change }: { change?: Change }) =>
-  change ? (
+export function ChangeReport({ change }: { change?: Change }) {
+  if (!change) return null;
+  return (
     <>
       <Notice tone="info">{change.text}</Notice>
       <Warnings warnings={change.warnings} />
     </>
-  ) : null;
+  );
+}
 
 export const saved = (r: { Name: string; Version: number; Unchanged?: boolean; Warnings: FleetWarning[] | null }): Change => ({
   url: href(["parameters"], { name: r.Name }),
@@ -49,6 +51,13 @@ export function Parameter(p: { name: string; version: string; change?: Change; o
   const [deleting, setDeleting] = useState<ParameterVersion>();
   const may = useMay();
   const newest = query.data?.Newest;
+
+  const onSaved = (result: ParameterChanged) => {
+    setEditing(false);
+    query.reload();
+    p.onChange(saved(result));
+  };
+
   return (
     <Page
       title={p.name}
@@ -69,56 +78,8 @@ export function Parameter(p: { name: string; version: string; change?: Change; o
       }
     >
       <ChangeReport change={p.change} />
-      <Load query={query}>
-        {({ Selected: v, Versions }) => (
-          <>
-            {v.Version !== v.Newest && (
-              <Notice tone="info">
-                This is version {v.Version}
-                {v.Labels?.includes("default") && ", which is in use because it has the label default"}. Editing starts from the
-                newest version, {v.Newest}.
-              </Notice>
-            )}
-            <Value version={v} />
-            <Card title="Details">
-              <Facts
-                facts={{
-                  Type: v.Type,
-                  Version: versionText(v),
-                  Labels: v.Labels?.join(", "),
-                  Changed: <Time at={v.Modified} absolute />,
-                  By: v.Operator,
-                  Description: v.Description,
-                  "Allowed pattern": v.Pattern && <code>{v.Pattern}</code>,
-                }}
-              />
-            </Card>
-            <Card title="Versions">
-              <Table
-                label="Versions"
-                rows={Versions}
-                columns={versionColumns}
-                rowKey={(r) => r.Version}
-                pageSize={20}
-                empty={null}
-              />
-              <Command words={["param", "versions", operand(v.Name)]} />
-            </Card>
-          </>
-        )}
-      </Load>
-      {editing && (
-        <Editor
-          newest={newest}
-          onFailed={query.reload}
-          onClose={() => setEditing(false)}
-          onSaved={(result) => {
-            setEditing(false);
-            query.reload();
-            p.onChange(saved(result));
-          }}
-        />
-      )}
+      <Load query={query}>{({ Selected, Versions }) => <Details selected={Selected} versions={Versions} />}</Load>
+      {editing && <Editor newest={newest} onFailed={query.reload} onClose={() => setEditing(false)} onSaved={onSaved} />}
       {deleting && (
         <Delete newest={deleting} onFailed={query.reload} onDeleted={p.onChange} onClose={() => setDeleting(undefined)} />
       )}
@@ -126,14 +87,48 @@ export function Parameter(p: { name: string; version: string; change?: Change; o
   );
 }
 
+function Details({ selected: v, versions }: { selected: ParameterVersion; versions: ParameterVersion[] | null }) {
+  return (
+    <>
+      {v.Version !== v.Newest && (
+        <Notice tone="info">
+          This is version {v.Version}
+          {v.Labels?.includes("default") && ", which is in use because it has the label default"}. Editing starts from the newest
+          version, {v.Newest}.
+        </Notice>
+      )}
+      <Value version={v} />
+      <Card title="Details">
+        <Facts
+          facts={{
+            Type: v.Type,
+            Version: versionText(v),
+            Labels: v.Labels?.join(", "),
+            Changed: <Time at={v.Modified} absolute />,
+            By: v.Operator,
+            Description: v.Description,
+            "Allowed pattern": v.Pattern && <code>{v.Pattern}</code>,
+          }}
+        />
+      </Card>
+      <Card title="Versions">
+        <Table label="Versions" rows={versions} columns={versionColumns} rowKey={(r) => r.Version} pageSize={20} empty={null} />
+        <Command words={["param", "versions", operand(v.Name)]} />
+      </Card>
+    </>
+  );
+}
+
 function Delete(p: { newest: ParameterVersion; onFailed(): void; onDeleted(change: Change): void; onClose(): void }) {
   const { Name, Version } = p.newest;
   const action = useAction("parameters.delete");
+
   const confirm = async () => {
     const result = await action.run({ Name, Version });
     if (result) p.onDeleted({ url: parentOf(Name), text: `Deleted ${Name}.`, warnings: result.Warnings });
     else p.onFailed();
   };
+
   return (
     <Confirm title={`Delete ${Name}?`} verb="Delete" danger action={action} onConfirm={confirm} onClose={p.onClose}>
       <p>All its versions are deleted and cannot be restored. Applications, documents and associations that read it will fail.</p>

@@ -25,24 +25,27 @@ const Exact = ({ value }: { value: string }) => (
 );
 
 /** Shows a version's value. The key makes sure that a revealed secret is dropped with its version. */
-export const Value = ({ version: v }: { version: ParameterVersion }) =>
-  v.Secret ? (
-    <Secret key={`${v.Name}:${v.Version}`} version={v} />
-  ) : (
+export function Value({ version: v }: { version: ParameterVersion }) {
+  if (v.Secret) return <Secret key={`${v.Name}:${v.Version}`} version={v} />;
+  return (
     <Card title="Value" actions={<CopyButton text={v.Value} label="Copy the value" />}>
       <Exact value={v.Value} />
     </Card>
   );
+}
 
 function Secret({ version: { Name, Version } }: { version: ParameterVersion }) {
   const read = useAction("parameters.reveal");
   const [value, setValue] = useState<string>();
   const [copied, setCopied] = useState("");
   const may = useMay();
+
+  // A revealed value is hidden again after a while, and as soon as the user leaves the tab.
   const hide = () => setValue(undefined);
   useEffect(() => {
     if (value === undefined) return;
     if (document.hidden) return hide();
+
     const timer = setTimeout(hide, revealSeconds * 1000);
     document.addEventListener("visibilitychange", hide);
     return () => {
@@ -51,11 +54,16 @@ function Secret({ version: { Name, Version } }: { version: ParameterVersion }) {
     };
   }, [value]);
 
-  const reveal = async () => setValue((await read.run({ Name, Version }))?.Value);
+  const reveal = async () => {
+    const secret = await read.run({ Name, Version });
+    setValue(secret?.Value);
+  };
+
   const copy = async () => {
     setCopied("");
     const secret = await read.run({ Name, Version });
     if (!secret) return;
+
     try {
       await navigator.clipboard.writeText(secret.Value);
       setCopied("Copied");
@@ -63,6 +71,7 @@ function Secret({ version: { Name, Version } }: { version: ParameterVersion }) {
       setCopied("The browser denied copying");
     }
   };
+
   return (
     <Card
       title="Value"

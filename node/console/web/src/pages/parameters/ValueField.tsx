@@ -16,11 +16,18 @@ const unassisted = {
 export function ValueField(p: { value: string; secret: boolean; optional: boolean; onChange(value: string): void }) {
   const id = useId();
   const [shown, setShown] = useState(false);
+
+  // A text area converts line endings to LF, so the original text is taken from the paste or drop event.
   const pasted = useRef("");
+  const keepOriginal = (transfer: DataTransfer | null) => {
+    pasted.current = transfer?.getData("text/plain") ?? "";
+  };
+
   const input = ({ currentTarget: area }: { currentTarget: HTMLTextAreaElement }) => {
     p.onChange(applyEdit(p.value, area.value, area.selectionEnd, pasted.current));
     pasted.current = "";
   };
+
   return (
     <div class="field">
       <label for={id}>Value</label>
@@ -34,12 +41,8 @@ export function ValueField(p: { value: string; secret: boolean; optional: boolea
         placeholder={p.optional ? "Leave empty to keep the current value" : undefined}
         aria-describedby={`${id}-help`}
         value={withLF(p.value)}
-        onPaste={(e) => {
-          pasted.current = e.clipboardData?.getData("text/plain") ?? "";
-        }}
-        onDrop={(e) => {
-          pasted.current = e.dataTransfer?.getData("text/plain") ?? "";
-        }}
+        onPaste={(e) => keepOriginal(e.clipboardData)}
+        onDrop={(e) => keepOriginal(e.dataTransfer)}
         onInput={input}
       />
       <small class="row">

@@ -18,15 +18,20 @@ import "./parameters.css";
 export function Parameters(_: { path: string[] }) {
   const [params] = useParams();
   const { url, route } = useLocation();
+
+  // The last change is reported until the user leaves its page.
   const [last, setLast] = useState<Change>();
-  useEffect(() => setLast((c) => (c?.url === url ? c : undefined)), [url]);
+  const ifOnThisPage = (change?: Change) => (change?.url === url ? change : undefined);
+  useEffect(() => setLast(ifOnThisPage), [url]);
+
   const shared = {
-    change: last?.url === url ? last : undefined,
+    change: ifOnThisPage(last),
     onChange(change: Change) {
       setLast(change);
       route(change.url, change.url === url);
     },
   };
+
   const name = params.get("name")?.trim();
   if (!name) return <ParameterList {...shared} />;
   return <Parameter key={name} name={name} version={params.get("version")?.trim() ?? ""} {...shared} />;
@@ -43,13 +48,16 @@ function ParameterList(p: { change?: Change; onChange(change: Change): void }) {
   const [params, setParams] = useParams();
   const levels = (params.get("path") ?? "").trim().split("/").filter(Boolean);
   const pathOf = (depth: number) => (depth ? `/${levels.slice(0, depth).join("/")}/` : "");
-  const [path, text] = [pathOf(levels.length), params.get("q") ?? ""];
+  const path = pathOf(levels.length);
+  const text = params.get("q") ?? "";
   const page = usePage();
+
   const query = useQuery(
     "parameters.list",
     { Path: path, Text: text, Page: page },
     { every: 10, delay: text ? 150 : 0, keep: true },
   );
+
   const may = useMay();
   const [creating, setCreating] = useState(false);
   const link = (path: string) => href(["parameters"], { path, q: text });
@@ -108,23 +116,28 @@ function ParameterList(p: { change?: Change; onChange(change: Change): void }) {
               columns={columns}
               rowKey={(v) => v.Name}
               paging={found.Paging}
-              empty={
-                text.trim() ? (
-                  <Empty title="No parameters match">
-                    <a href="/parameters">Show all parameters</a>
-                  </Empty>
-                ) : (
-                  <Empty title={`No parameters that you can read${path && ` below ${path}`}`}>
-                    <p>Parameters are versioned settings and secrets for applications and documents.</p>
-                    <Command words={["param", "put", `${path || "/app/"}port`, "8080"]} />
-                  </Empty>
-                )
-              }
+              empty={text.trim() ? <NoMatches /> : <NoParameters path={path} />}
             />
           </>
         )}
       </Load>
       {creating && <Editor path={path} onSaved={(result) => p.onChange(saved(result))} onClose={() => setCreating(false)} />}
     </Page>
+  );
+}
+
+const NoMatches = () => (
+  <Empty title="No parameters match">
+    <a href="/parameters">Show all parameters</a>
+  </Empty>
+);
+
+function NoParameters({ path }: { path: string }) {
+  const where = path ? ` below ${path}` : "";
+  return (
+    <Empty title={`No parameters that you can read${where}`}>
+      <p>Parameters are versioned settings and secrets for applications and documents.</p>
+      <Command words={["param", "put", `${path || "/app/"}port`, "8080"]} />
+    </Empty>
   );
 }

@@ -61,6 +61,8 @@ const changeColumns: Column<Record<string, string> | null>[] = [
 /** Lists the packages that installations changed. */
 export function Changes({ of, every = 30 }: { of: Request<"patch.changes">; every?: number }) {
   const query = useQuery("patch.changes", of, { every });
+  const columns = of.Host ? changeColumns.filter((column) => column.title !== "Host") : changeColumns;
+
   return (
     <Load query={query}>
       {({ Changes, Limit, Notes: notes }) => (
@@ -69,7 +71,7 @@ export function Changes({ of, every = 30 }: { of: Request<"patch.changes">; ever
           <Table
             label="Package changes"
             rows={Changes}
-            columns={changeColumns.filter((c) => !(of.Host && c.title === "Host"))}
+            columns={columns}
             empty={
               <Empty title="No package changes are recorded">A host reports its changes after each patch installation.</Empty>
             }

@@ -1,4 +1,4 @@
-import type { FleetNodeView, PatchRow } from "../../../api.gen";
+import type { FleetNodeView, PatchHost, PatchRow } from "../../../api.gen";
 import { useQuery } from "../../api/hooks";
 import { Command, Facts } from "../../ui/Page";
 import { Empty, Load, Notes } from "../../ui/states";
@@ -12,13 +12,29 @@ import { PatchActions, patchColumns } from "./shared";
 const installed: Column<PatchRow> = { title: "Installed", class: "wide mono", cell: (p) => p.Installed };
 const columns = patchColumns.toSpliced(1, 0, installed);
 
+function ScanFacts({ scan }: { scan: NonNullable<PatchHost["Evidence"]> }) {
+  const byBaseline = scan.Counts?.Installed ?? 0;
+  const others = scan.Counts?.InstalledOther ?? 0;
+  return (
+    <Facts
+      facts={{
+        System: scan.System,
+        Baseline: scan.Baseline,
+        Scanned: <Time at={scan.Scanned} />,
+        Installed: `${number(byBaseline)} by the baseline, ${number(others)} others`,
+      }}
+    />
+  );
+}
+
 export function HostPatches({ host }: { host: FleetNodeView }) {
   const query = useQuery("patch.host", { Host: host.InstanceId }, { every: 15 });
   const name = host.Name || host.InstanceId;
+
   return (
     <div class="stack">
       <Load query={query}>
-        {({ Host, Host: { Evidence: scan }, Patches }) => (
+        {({ Host, Patches }) => (
           <>
             <div class="page-head">
               <Verdict host={Host} />
@@ -27,16 +43,7 @@ export function HostPatches({ host }: { host: FleetNodeView }) {
               </div>
             </div>
             <Notes notes={Host.Remarks} />
-            {scan && (
-              <Facts
-                facts={{
-                  System: scan.System,
-                  Baseline: scan.Baseline,
-                  Scanned: <Time at={scan.Scanned} />,
-                  Installed: `${number(scan.Counts?.Installed ?? 0)} by the baseline, ${number(scan.Counts?.InstalledOther ?? 0)} others`,
-                }}
-              />
-            )}
+            {Host.Evidence && <ScanFacts scan={Host.Evidence} />}
             <Table
               label="Patches"
               rows={Patches}

@@ -28,12 +28,16 @@ const watchTimes = [
   ["600", "10 minutes"],
 ] as const;
 
+/** After these kinds of problem, the request may still have taken effect. */
+const uncertainKinds = ["unknown outcome", "disconnected", "no quorum", "unavailable"];
+
 /** A button that installs a plan, after a confirmation. */
 export function Install({ plan, options }: { plan: PatchPlan; options: PatchOptions }) {
   const [open, setOpen] = useState(false);
   const [watch, setWatch] = useState("");
   const install = useAction("patch.install");
   const { route } = useLocation();
+
   const { Approval } = plan;
   const hosts = Approval.Hosts?.length ?? 0;
   const command = [
@@ -41,13 +45,15 @@ export function Install({ plan, options }: { plan: PatchPlan; options: PatchOpti
     ["--concurrency", String(Approval.Concurrency), "--max-errors", String(Approval.MaxErrors)],
     flag("--watch", watch && `${watch}s`),
   ];
+
   const confirm = async () => {
     const run = await install.run({ Approval, Options: options, WatchSeconds: Number(watch) });
     if (!run) return;
     started.set(run);
     route(href(["patching", "rollouts", run.ID]));
   };
-  const uncertain = ["unknown outcome", "disconnected", "no quorum", "unavailable"].includes(install.problem?.kind ?? "");
+
+  const uncertain = uncertainKinds.includes(install.problem?.kind ?? "");
   return (
     <>
       <button type="button" class="primary" onClick={() => setOpen(true)}>

@@ -22,13 +22,24 @@ export function Plan() {
   const text = (name: string) => params.get(name)?.trim() ?? "";
   const list = (name: string) => commaList(text(name));
   const field = useParamField();
-  const options = { Only: list("only"), Baseline: text("baseline"), AllowRemove: list("allow-remove"), Reboot: text("reboot") };
-  const rate = { Canary: list("canary"), Concurrency: text("concurrency"), MaxErrors: text("max-errors") };
+
+  const options = {
+    Only: list("only"),
+    Baseline: text("baseline"),
+    AllowRemove: list("allow-remove"),
+    Reboot: text("reboot"),
+  };
+  const rate = {
+    Canary: list("canary"),
+    Concurrency: text("concurrency"),
+    MaxErrors: text("max-errors"),
+  };
   const rateFlags = [
     flag("--canary", rate.Canary),
     flag("--concurrency", rate.Concurrency),
     flag("--max-errors", rate.MaxErrors),
   ];
+
   return (
     <Page
       title="Plan and install"

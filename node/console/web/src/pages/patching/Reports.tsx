@@ -1,5 +1,6 @@
 import { Download } from "lucide-preact";
 import type { PatchReportHost, PatchRunRow } from "../../../api.gen";
+import type { Result } from "../../api/client";
 import { useAction, useQuery } from "../../api/hooks";
 import { download } from "../../ui/download";
 import { Facts, Page } from "../../ui/Page";
@@ -12,33 +13,26 @@ import { PatchPage } from "./shared";
 
 export const reportHref = (id: string) => href(["patching", "reports", id]);
 
+const outcomeWords = (outcome: string) => sentence(outcome).toLowerCase().replace("success", "succeeded");
+
+function resultOf(run: PatchRunRow): string {
+  const outcomes = Object.entries(run.Outcomes ?? {}).map(([outcome, n]) => [outcomeWords(outcome), n]);
+  const hosts = counts(Object.fromEntries(outcomes));
+  return [run.Undo && "undo", hosts, run.Reason].filter(Boolean).join("; ");
+}
+
 const runColumns: Column<PatchRunRow>[] = [
   { title: "Started", cell: (r) => <a href={reportHref(r.RunId)}>{date(r.Started)}</a> },
   { title: "Started by", class: "wide", cell: (r) => (r.Window ? `Window ${r.Window}` : r.Operator) },
-  {
-    title: "Result",
-    class: "wrap",
-    cell: (r) =>
-      [
-        r.Undo && "undo",
-        counts(
-          Object.fromEntries(
-            Object.entries(r.Outcomes ?? {}).map(([outcome, n]) => [
-              sentence(outcome).toLowerCase().replace("success", "succeeded"),
-              n,
-            ]),
-          ),
-        ),
-        r.Reason,
-      ]
-        .filter(Boolean)
-        .join("; "),
-  },
+  { title: "Result", class: "wrap", cell: resultOf },
 ];
 
 export function Reports() {
-  const Window = useParams()[0].get("window") ?? "";
+  const [params] = useParams();
+  const Window = params.get("window") ?? "";
   const query = useQuery("patch.runs", { Window }, { every: 15 });
+  const ofWindow = Window ? ` of ${Window}` : "";
+
   return (
     <PatchPage tab="reports" command={["patch", "report", "--since", "30d", flag("--window", Window)]}>
       <Load query={query}>
@@ -49,7 +43,7 @@ export function Reports() {
               rows={Runs}
               columns={runColumns}
               rowKey={(r) => r.RunId}
-              empty={<Empty title={`No patch runs${Window && ` of ${Window}`} in the last 30 days`} />}
+              empty={<Empty title={`No patch runs${ofWindow} in the last 30 days`} />}
             />
             <Cut shown={Runs} total={Total} noun="runs" />
           </>
@@ -62,40 +56,45 @@ export function Reports() {
 const hostColumns: Column<PatchReportHost>[] = [
   { title: "Host", cell: (h) => <a href={href(["hosts", h.ID, "patches"])}>{h.Cells?.[0]}</a> },
   { title: "Outcome", cell: (h) => <Status value={h.Cells?.[1] ?? ""} /> },
-  ...["Cause", "Changes", "Left to do"].map((title, i) => ({
-    title,
-    class: "wrap",
-    cell: (h: PatchReportHost) => h.Cells?.[i + 2],
-  })),
+  { title: "Cause", class: "wrap", cell: (h) => h.Cells?.[2] },
+  { title: "Changes", class: "wrap", cell: (h) => h.Cells?.[3] },
+  { title: "Left to do", class: "wrap", cell: (h) => h.Cells?.[4] },
 ];
 
-const formats = { html: "text/html", csv: "text/csv" };
+const formats = [
+  { extension: "html", type: "text/html;charset=utf-8" },
+  { extension: "csv", type: "text/csv;charset=utf-8" },
+];
+
+function ReportStatus({ report }: { report: Result<"patch.report"> }) {
+  if (report.Problem) return <Status value="Needs attention" tone="warn" />;
+  return <Status value={report.Run.Ended ? "Success" : "Running"} />;
+}
 
 export function Report({ id }: { id: string }) {
-  const query = useQuery("patch.report", { ID: id, Page: usePage() }, { every: 15, keep: true });
+  const page = usePage();
+  const query = useQuery("patch.report", { ID: id, Page: page }, { every: 15, keep: true });
+  const report = query.data;
+
   const file = useAction("patch.reportFile");
-  const save = async (Format: keyof typeof formats) => {
-    const text = await file.run({ ID: id, Format });
-    if (text) download(`patch-report-${id.slice(0, 8)}.${Format}`, `${formats[Format]};charset=utf-8`, [text]);
+  const save = async (extension: string, type: string) => {
+    const text = await file.run({ ID: id, Format: extension });
+    if (text) download(`patch-report-${id.slice(0, 8)}.${extension}`, type, [text]);
   };
-  const r = query.data;
+  const downloadButtons = formats.map(({ extension, type }) => (
+    <button key={extension} type="button" onClick={() => save(extension, type)}>
+      <Download />
+      {extension.toUpperCase()}
+    </button>
+  ));
+
   return (
     <Page
       title={`Report ${id.slice(0, 8)}`}
       parent={{ title: "Patching", href: "/patching/reports" }}
       command={["patch", "report", operand(id)]}
-      status={
-        r && (r.Problem ? <Status value="Needs attention" tone="warn" /> : <Status value={r.Run.Ended ? "Success" : "Running"} />)
-      }
-      actions={
-        r &&
-        (["html", "csv"] as const).map((format) => (
-          <button key={format} type="button" onClick={() => save(format)}>
-            <Download />
-            {format.toUpperCase()}
-          </button>
-        ))
-      }
+      status={report && <ReportStatus report={report} />}
+      actions={report && downloadButtons}
     >
       <Failure problem={file.problem} />
       <Load query={query}>

@@ -32,14 +32,23 @@ const hostColumns: Column<PatchRolloutHost>[] = [
   { title: "Details", class: "wrap", cell: (h) => h.Reason },
 ];
 
+/** Returns the seconds between calls. Each call lists all hosts, so a large rollout is read less often. */
+function pollInterval(rollout?: PatchRollout): number {
+  if (rollout?.Final) return 0;
+
+  const hosts = rollout?.Paging.Total ?? 0;
+  return 1 + Math.floor(hosts / 200);
+}
+
 export function Rollout({ id }: { id: string }) {
   const [every, setEvery] = useState(1);
-  const query = useQuery("patch.rollout", { ID: id, Page: usePage() }, { every, keep: true });
+  const page = usePage();
+  const query = useQuery("patch.rollout", { ID: id, Page: page }, { every, keep: true });
   const rollout = query.data;
-  // Each call lists all hosts, so a large rollout is read less often.
-  const interval = rollout?.Final ? 0 : 1 + Math.floor((rollout?.Paging.Total ?? 0) / 200);
+
+  const interval = pollInterval(rollout);
   useEffect(() => setEvery(interval), [interval]);
-  const may = useMay();
+
   const own = useStore(started);
   return (
     <Page
@@ -47,17 +56,7 @@ export function Rollout({ id }: { id: string }) {
       parent={{ ...parent, href: "/patching/rollouts" }}
       command={["window", "show", operand(id)]}
       status={<span role="status">{rollout && <Status value={rollout.Run.Status} />}</span>}
-      actions={
-        rollout?.Final ? (
-          <a class="button" href={reportHref(rollout.Run.ExecutionId)}>
-            Report
-          </a>
-        ) : (
-          rollout &&
-          !rollout.Run.StoppedBy &&
-          may("Patch", "SignalExecution") && <Stop rollout={rollout} onStopped={query.reload} />
-        )
-      }
+      actions={rollout && <Actions rollout={rollout} onStopped={query.reload} />}
     >
       <Notes notes={own?.ID === id ? own.Notes : null} />
       <Load query={query}>{(r) => <Progress rollout={r} />}</Load>
@@ -65,8 +64,27 @@ export function Rollout({ id }: { id: string }) {
   );
 }
 
-function Progress({ rollout, rollout: { Run: run } }: { rollout: PatchRollout }) {
+function Actions({ rollout, onStopped }: { rollout: PatchRollout; onStopped(): void }) {
+  const may = useMay();
+  if (rollout.Final)
+    return (
+      <a class="button" href={reportHref(rollout.Run.ExecutionId)}>
+        Report
+      </a>
+    );
+
+  const canStop = !rollout.Run.StoppedBy && may("Patch", "SignalExecution");
+  return canStop ? <Stop rollout={rollout} onStopped={onStopped} /> : null;
+}
+
+function Progress({ rollout }: { rollout: PatchRollout }) {
+  const run = rollout.Run;
   const commands = (run.Steps ?? []).flatMap((s) => s.CommandId ?? []);
+
+  // Hosts report their changes after they have installed, so fast polling goes on for a minute after the end.
+  const secondsSinceEnd = Date.now() / 1000 - (run.Ended ?? 0);
+  const settled = rollout.Final && secondsSinceEnd > 60;
+
   return (
     <>
       {!rollout.Final && (
@@ -111,7 +129,7 @@ function Progress({ rollout, rollout: { Run: run } }: { rollout: PatchRollout })
             empty={null}
           />
           <h2>Package changes</h2>
-          <Changes of={{ Commands: commands }} every={rollout.Final && Date.now() / 1000 - (run.Ended ?? 0) > 60 ? 60 : 3} />
+          <Changes of={{ Commands: commands }} every={settled ? 60 : 3} />
         </>
       )}
     </>
@@ -121,11 +139,14 @@ function Progress({ rollout, rollout: { Run: run } }: { rollout: PatchRollout })
 function Stop({ rollout: { Run, Running, Waiting }, onStopped }: { rollout: PatchRollout; onStopped(): void }) {
   const [open, setOpen] = useState(false);
   const stop = useAction("patch.stop");
+
   const confirm = async () => {
-    if (!(await stop.run({ ID: Run.ExecutionId }))) return;
+    const stopped = await stop.run({ ID: Run.ExecutionId });
+    if (!stopped) return;
     setOpen(false);
     onStopped();
   };
+
   return (
     <>
       <button type="button" onClick={() => setOpen(true)}>

@@ -21,20 +21,31 @@ interface Props<N extends "patch.scan" | "patch.plan"> {
   children(result: PatchResult): ComponentChildren;
 }
 
+interface ScanState {
+  /** The request that the state belongs to, as JSON. */
+  key: string;
+  running?: boolean;
+  event?: PatchEvent;
+  problem?: Problem;
+}
+
 /** Scans on request and shows the progress. A change to the request discards the result. */
 export function ScanForm<N extends "patch.scan" | "patch.plan">(p: Props<N>) {
   const preview = useQuery("selection.preview", p.selection, { delay: 200 });
   const key = JSON.stringify(p.request);
-  const [state, setState] = useState<{ key: string; running?: boolean; event?: PatchEvent; problem?: Problem }>();
+  const [state, setState] = useState<ScanState>();
   const stream = useRef<Stream>(undefined);
-  useLayoutEffect(
-    () => () => {
+
+  useLayoutEffect(() => {
+    return () => {
       stream.current?.close();
       setState(undefined);
-    },
-    [key],
-  );
-  const { running, event, problem } = state?.key === key ? state : ({} as Partial<NonNullable<typeof state>>);
+    };
+  }, [key]);
+
+  // The first render of a new request comes before that cleanup, and must not show the old result.
+  const current: ScanState = state?.key === key ? state : { key };
+  const { running, event, problem } = current;
 
   const start = (e: Event) => {
     e.preventDefault();

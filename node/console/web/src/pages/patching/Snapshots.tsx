@@ -8,15 +8,22 @@ import { Command } from "../../ui/Page";
 import { Empty, Load } from "../../ui/states";
 import { type Column, Table } from "../../ui/Table";
 import { operand, size } from "../../ui/text";
-import { Status, Time } from "../../ui/values";
+import { Status, Time, type Tone } from "../../ui/values";
 import { PatchPage } from "./shared";
 
+function copiesTone(complete: number, total: number): Tone {
+  if (complete === 0) return "bad";
+  return complete < total ? "warn" : "good";
+}
+
 function Copies({ snapshot: { Copies } }: { snapshot: SnapshotRow }) {
-  const [all, bad] = [Copies ?? [], Copies?.filter((c) => c.Problem) ?? []];
-  const tone = bad.length === all.length ? "bad" : bad.length ? "warn" : "good";
+  const all = Copies ?? [];
+  const bad = all.filter((copy) => copy.Problem);
+  const complete = all.length - bad.length;
+
   return (
     <>
-      <Status value={`${all.length - bad.length} of ${all.length} complete`} tone={tone} />
+      <Status value={`${complete} of ${all.length} complete`} tone={copiesTone(complete, all.length)} />
       {bad.map((c) => `\n${c.Name}: ${c.Problem}`)}
     </>
   );
@@ -26,6 +33,7 @@ export function Snapshots() {
   const may = useMay();
   const query = useQuery("snapshots.list", {}, { every: 30 });
   const [labeling, setLabeling] = useState("");
+
   const columns: Column<SnapshotRow>[] = [
     { title: "Name", cell: (s) => <b>{s.Name}</b> },
     { title: "Labels", class: "wrap", cell: (s) => s.Labels?.join(", ") },
@@ -49,10 +57,12 @@ export function Snapshots() {
         ),
     },
   ];
+
   const close = () => {
     setLabeling("");
     query.reload();
   };
+
   return (
     <PatchPage tab="snapshots" command={["snapshot", "ls"]}>
       <Load query={query}>
@@ -83,17 +93,22 @@ function Label({ name, labels, onClose }: { name: string; labels?: string[]; onC
   const request = { Name: name, Label: label.trim() };
   const action = useAction("snapshots.label");
   const preview = useConsequences("snapshots.label", request.Label ? request : null);
+
   const move = async () => {
     const outcome = await action.run(request);
     if (!outcome) return;
     announce(`The label ${request.Label} is on ${name}.`, outcome);
     onClose();
   };
+
+  const blocked = action.busy || preview.loading || !!preview.problem;
+  const isNew = request.Label && !labels?.includes(request.Label);
+  const effect = "Hosts and windows that follow it patch from this snapshot next";
   return (
     <Confirm
       title={`Label ${name}`}
       verb="Move the label"
-      action={{ ...action, busy: action.busy || preview.loading || !!preview.problem }}
+      action={{ ...action, busy: blocked }}
       onConfirm={move}
       onClose={onClose}
     >
@@ -103,7 +118,7 @@ function Label({ name, labels, onClose }: { name: string; labels?: string[]; onC
         value={label}
         onChange={setLabel}
         suggestions={labels}
-        help={`${request.Label && !labels?.includes(request.Label) ? "This is a new label. " : ""}Hosts and windows that follow it patch from this snapshot next`}
+        help={isNew ? `This is a new label. ${effect}` : effect}
       />
       <Consequences query={preview} />
       <Command words={["snapshot", "label", operand(name), operand(request.Label || "LABEL")]} />

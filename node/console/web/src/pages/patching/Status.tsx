@@ -17,8 +17,10 @@ function useSearch(label: string, placeholder: string) {
   const [params, setParams] = useParams();
   const text = params.get("q") ?? "";
   const maxAge = maxAges.find((age) => age === params.get("max-age")) ?? "";
+  const page = usePage();
+
   return {
-    request: { Text: text, MaxAgeDays: Number.parseInt(maxAge, 10) || 0, Page: usePage() },
+    request: { Text: text, MaxAgeDays: Number.parseInt(maxAge, 10) || 0, Page: page },
     flags: flag("--max-age", maxAge),
     controls: (
       <>
@@ -51,18 +53,17 @@ export const Verdict = ({ host }: { host: PatchHost }) => (
 );
 
 /** An unknown host may miss more than its scan found, so a zero is not shown. */
-const countColumn = (title: string, value: (h: PatchHost) => number | undefined, wide = "wide"): Column<PatchHost> => ({
-  title,
-  class: `number ${wide}`,
-  cell: (h) => (h.Verdict === "UNKNOWN" && !value(h) ? none : number(value(h) ?? 0)),
-});
+function countCell(host: PatchHost, patches = 0) {
+  if (host.Verdict === "UNKNOWN" && !patches) return none;
+  return number(patches);
+}
 
 const hostColumns: Column<PatchHost>[] = [
   { title: "Host", cell: (h) => <a href={href(["hosts", h.ID, "patches"])}>{h.Name}</a> },
   { title: "Status", cell: (h) => <Verdict host={h} /> },
-  countColumn("Missing", (h) => h.Evidence?.Counts?.Missing, ""),
-  countColumn("Failed", (h) => h.Evidence?.Counts?.Failed),
-  countColumn("Critical", (h) => h.Evidence?.Critical, ""),
+  { title: "Missing", class: "number", cell: (h) => countCell(h, h.Evidence?.Counts?.Missing) },
+  { title: "Failed", class: "number wide", cell: (h) => countCell(h, h.Evidence?.Counts?.Failed) },
+  { title: "Critical", class: "number", cell: (h) => countCell(h, h.Evidence?.Critical) },
   { title: "Scanned", class: "wide", cell: (h) => <Time at={h.Evidence?.Scanned} /> },
   { title: "Baseline", class: "wide", cell: (h) => h.Evidence?.Baseline ?? none },
   { title: "Details", class: "wide wrap", cell: (h) => h.Remarks?.join("\n") },
@@ -74,8 +75,17 @@ export function ByHost() {
   const verdict = verdicts.find((v) => v === params.get("status")?.toUpperCase()) ?? "";
   const query = useQuery("patch.hosts", { ...search.request, Verdict: verdict }, { every: 15, delay: 150, keep: true });
   const found = query.data;
+
+  // The CLI command and the buttons get the matching hosts only if their node set is complete.
   const filtered = !!(search.request.Text.trim() || verdict);
-  const set = filtered && found && !found.Matches.Cut && !query.problem ? found.Matches.Set : "";
+  const hasAllMatches = found && !found.Matches.Cut && !query.problem;
+  const set = filtered && hasAllMatches ? found.Matches.Set : "";
+
+  const verdictOptions = verdicts.map((option) => {
+    const hosts = found ? number(found.Verdicts?.[option] ?? 0) : "";
+    return [option, `${sentence(option)} ${hosts}`] as const;
+  });
+
   return (
     <PatchPage tab="" command={["patch", "status", flag("--node", set), search.flags]} node={filtered ? set : undefined}>
       <div class="row">
@@ -83,10 +93,7 @@ export function ByHost() {
         <Choice
           label="Status"
           value={verdict}
-          options={[
-            ["", "All"],
-            ...verdicts.map((v) => [v, `${sentence(v)} ${found ? number(found.Verdicts?.[v] ?? 0) : ""}`] as const),
-          ]}
+          options={[["", "All"], ...verdictOptions]}
           onChange={(status) => setParams({ status, page: "" })}
         />
       </div>
@@ -123,6 +130,7 @@ export function ByHost() {
 export function ByPatch() {
   const search = useSearch("Search patches", "Search by package, advisory or CVE");
   const query = useQuery("patch.missing", search.request, { every: 60, delay: 300, keep: true });
+
   return (
     <PatchPage tab="patches" command={["patch", "status", search.flags]}>
       <div class="row">{search.controls}</div>

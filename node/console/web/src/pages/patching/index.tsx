@@ -24,8 +24,10 @@ const views = new Map([
 export function Patching({ path: [name = "", id] }: { path: string[] }) {
   if (name === "rollouts" && id) return <Rollout key={id} id={id} />;
   if (name === "reports" && id) return <Report id={id} />;
+
   const View = views.get(name);
   if (View && !id) return <View />;
+
   return (
     <Page title="Not found" parent={parent} command={["patch", "--help"]}>
       <Empty title="The console has no page at this address" />

@@ -10,15 +10,15 @@ import { Status, Time } from "../../ui/values";
 
 export const parent = { title: "Patching", href: "/patching" };
 
-const tabs = Object.entries({
-  "": "Hosts",
-  patches: "Patches",
-  reports: "Reports",
-  rollouts: "Rollouts",
-  history: "Commands",
-  changes: "Package changes",
-  snapshots: "Snapshots",
-}).map(([id, title]) => ({ id, title, href: id ? `/patching/${id}` : "/patching" }));
+const tabs = [
+  { id: "", title: "Hosts", href: "/patching" },
+  { id: "patches", title: "Patches", href: "/patching/patches" },
+  { id: "reports", title: "Reports", href: "/patching/reports" },
+  { id: "rollouts", title: "Rollouts", href: "/patching/rollouts" },
+  { id: "history", title: "Commands", href: "/patching/history" },
+  { id: "changes", title: "Package changes", href: "/patching/changes" },
+  { id: "snapshots", title: "Snapshots", href: "/patching/snapshots" },
+];
 
 /** The frame of the tabs. node fills in the hosts of a scan or plan. */
 export function PatchPage(p: { tab: string; command: Word; node?: string; children: ComponentChildren }) {
@@ -30,8 +30,11 @@ export function PatchPage(p: { tab: string; command: Word; node?: string; childr
   );
 }
 
-export const PatchActions = ({ node }: { node: string }) =>
-  useMay()("Patch") && (
+export function PatchActions({ node }: { node: string }) {
+  const may = useMay();
+  if (!may("Patch")) return null;
+
+  return (
     <>
       <a class="button" href={href(["patching", "scan"], { node })}>
         <ScanSearch />
@@ -43,12 +46,17 @@ export const PatchActions = ({ node }: { node: string }) =>
       </a>
     </>
   );
+}
 
-const shownOfSet = 120;
+const maxSetLength = 120;
 
 /** Names hosts, and links to their patch status. */
 function HostSetLink({ hosts }: { hosts: HostSet }) {
-  const text = hosts.Set.length > shownOfSet ? `${hosts.Set.slice(0, shownOfSet)}… (${count(hosts.Count, "host")})` : hosts.Set;
+  let text = hosts.Set;
+  if (text.length > maxSetLength) {
+    text = `${text.slice(0, maxSetLength)}… (${count(hosts.Count, "host")})`;
+  }
+
   if (hosts.Cut) return <span>{text}</span>;
   return <a href={href(["patching"], { q: searchFor(hosts.Set) })}>{text}</a>;
 }
