@@ -17,7 +17,7 @@ import (
 
 	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/sending"
+	"fleet/node/cli/remoterun"
 	"fleet/node/lib/testcheck"
 	"fleet/node/operator"
 )
@@ -184,7 +184,7 @@ func TestCommandVerbs(t *testing.T) {
 		return b
 	}
 	w.check(t, 0, `^$`, `out.json: 2 hosts of 2\n`, "command", "export", id, filepath.Join(dir, "out.json"))
-	var r sending.RunResult
+	var r remoterun.RunResult
 	if err := json.Unmarshal(file("out.json"), &r); err != nil || len(r.Invocations) != 2 || !bytes.HasSuffix(r.Invocations[0].Stdout.Bytes, []byte("\xff\n")) || r.Invocations[0].Stderr.Text != "err match\n" {
 		t.Errorf("json: %v %+v", err, r)
 	}
@@ -298,7 +298,7 @@ func TestInterruptOnATerminal(t *testing.T) {
 		t.Errorf("cancelled: exit %d: %s%s", code, w.stdout.String(), w.stderr.String())
 	}
 	// SIGTERM does not prompt, because the terminal may be unattended.
-	if sending.PromptOnInterrupt(w.Env, sending.NewAnswers("c"), kit.Interrupted{Signal: syscall.SIGTERM}, &sending.Progress{}, nil) != nil {
+	if remoterun.PromptOnInterrupt(w.Env, remoterun.NewAnswers("c"), kit.Interrupted{Signal: syscall.SIGTERM}, &remoterun.Progress{}, nil) != nil {
 		t.Error("SIGTERM caused a prompt")
 	}
 }
@@ -319,7 +319,7 @@ func TestFileName(t *testing.T) {
 		"web1.example.org": "web1.example.org", "../../etc/passwd": "etc-passwd", ".hidden": "hidden", "a/b\\c": "a-b-c", "a\x00b": "a-b", "": "",
 		"-rf": "rf", "NUL": "host-NUL", "con.x": "host-con.x", "é": "", strings.Repeat("x", 300): strings.Repeat("x", 200),
 	} {
-		if got := sending.FileName(in); got != want {
+		if got := remoterun.FileName(in); got != want {
 			t.Errorf("%q: got %q, want %q", in, got, want)
 		}
 	}
@@ -355,8 +355,8 @@ func TestManyHostsRequireConfirmation(t *testing.T) {
 // The progress line is not redrawn for each of thousands of results.
 func TestProgressIsRateLimited(t *testing.T) {
 	var out bytes.Buffer
-	p := &sending.Progress{W: &out, Began: testNow}
-	a := sending.NewAnswers("c")
+	p := &remoterun.Progress{W: &out, Began: testNow}
+	a := remoterun.NewAnswers("c")
 	for i := range 1000 {
 		p.Show(a, testNow.Add(time.Duration(i)*time.Millisecond))
 	}

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"fleet/node/cli/kit"
-	"fleet/node/cli/sending"
+	"fleet/node/cli/remoterun"
 	"fleet/node/devfleet"
 	"fleet/node/lib/testcheck"
 )
@@ -201,7 +201,7 @@ func TestRunEscapesHostileOutput(t *testing.T) {
 	if code := w.run(t, "run", "--all", "-o", "json", "--", script); code != 0 {
 		t.Fatalf("exit %d: %s", code, w.stderr.String())
 	}
-	var r sending.RunResult
+	var r remoterun.RunResult
 	if err := json.Unmarshal(w.stdout.Bytes(), &r); err != nil {
 		t.Fatal(err)
 	}

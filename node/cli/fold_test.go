@@ -5,7 +5,7 @@ import (
 	"fmt"
 	"testing"
 
-	"fleet/node/cli/sending"
+	"fleet/node/cli/remoterun"
 	"fleet/node/fleet"
 )
 
@@ -20,8 +20,8 @@ func event(i int, name, details string, code int, stdout, stderr string) fleet.W
 	}}
 }
 
-func answersOf(events ...fleet.WatchEvent) *sending.Answers {
-	a := sending.NewAnswers("6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b")
+func answersOf(events ...fleet.WatchEvent) *remoterun.Answers {
+	a := remoterun.NewAnswers("6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b")
 	for _, e := range events {
 		a.Add(e)
 	}
@@ -40,7 +40,7 @@ func TestFoldedAnswers(t *testing.T) {
 	}
 	tests := []struct {
 		name string
-		all  *sending.Answers
+		all  *remoterun.Answers
 	}{
 		{"all-equal", answersOf(same...)},
 		{"mixed", answersOf(append(same,
@@ -89,10 +89,10 @@ func TestFoldedAnswers(t *testing.T) {
 		t.Run(tt.name, func(t *testing.T) {
 			w := newWorld(t)
 			var out bytes.Buffer
-			sending.WriteFolded(w.Env, &out, tt.all, false)
+			remoterun.WriteFolded(w.Env, &out, tt.all, false)
 			fmt.Fprintln(&out, "--")
 			fmt.Fprintln(&out, tt.all.Totals())
-			sending.WriteFailures(w.Env, &out, tt.all.Answers)
+			remoterun.WriteFailures(w.Env, &out, tt.all.Answers)
 			golden(t, "answers/"+tt.name+".txt", out.String())
 		})
 	}

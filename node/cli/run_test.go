@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"fleet/node/cli/sending"
+	"fleet/node/cli/remoterun"
 	"fleet/node/devfleet"
 	"fleet/node/lib/testcheck"
 )
@@ -37,7 +37,7 @@ func TestRunPassesInputIntact(t *testing.T) {
 	w.check(t, 0, `/a/\*\n  b`, `the hosts will run: printf '%s\\n' /a/\* b\n`, "run", "--all", "--", "printf", `'%s\n'`, "/a/* b")
 
 	// Arbitrary bytes on stdin.
-	input := make([]byte, sending.MaxInput)
+	input := make([]byte, remoterun.MaxInput)
 	for i := range input {
 		input[i] = byte(rand.Uint32())
 	}
@@ -76,12 +76,12 @@ func TestRunPassesInputIntact(t *testing.T) {
 	w.check(t, 64, `^$`, `cannot send --script: line 2 is not UTF-8`, "run", "--all", "--script", file)
 
 	// Scripts and input at the size limit.
-	save("# " + strings.Repeat("x", sending.MaxScript-10) + "\necho x")
+	save("# " + strings.Repeat("x", remoterun.MaxScript-10) + "\necho x")
 	answer(`x`, "run", "--all", "--script", file)
 	w.stdin.Write(input)
 	w.check(t, 1, `^$`, `total 25\d\.\d KiB; the limit is 192 KiB`, "run", "--all", "-i", "--script", file)
 	w.stdin.Reset()
-	save(strings.Repeat("x", sending.MaxScript+1))
+	save(strings.Repeat("x", remoterun.MaxScript+1))
 	w.check(t, 1, `^$`, `has 131073 bytes, which exceeds the limit of 128 KiB`, "run", "--all", "--script", file)
 
 	// The comment is shown next to the command.

@@ -11,7 +11,7 @@ import (
 	"fleet/node/cli/accessterms"
 	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/sending"
+	"fleet/node/cli/remoterun"
 	"fleet/node/fleet"
 	"fleet/node/operator/access"
 )
@@ -45,7 +45,7 @@ Examples:
 Exit codes: 0 yes, 1 request failed, 3 no quorum, 4 no or permission denied,
 64 usage error`,
 				Flags: kit.Flags([]cli.Flag{
-					sending.Opt.Document.Define("check the document `NAME` or NAME:VERSION"),
+					remoterun.Opt.Document.Define("check the document `NAME` or NAME:VERSION"),
 					opt.Parameter.Define("check the document parameter `NAME=VALUE`; may be repeated", "param"),
 					opt.Account.Define("check the account `USER` on the host"),
 					opt.Tunnel.Define("for StartSession, check a tunnel to `HOST:PORT` instead of a shell"),
@@ -58,7 +58,7 @@ Exit codes: 0 yes, 1 request failed, 3 no quorum, 4 no or permission denied,
 func accessCheck(env *kit.Env, c *cli.Context) error {
 	req := fleet.CheckAccessRequest{
 		Operator:   c.Args().First(),
-		Document:   sending.Opt.Document.Get(c),
+		Document:   remoterun.Opt.Document.Get(c),
 		Account:    opt.Account.Get(c),
 		Tunnel:     opt.Tunnel.Get(c),
 		Parameters: map[string][]string{},

@@ -15,7 +15,7 @@ import (
 	"fleet/node/cli/accessterms"
 	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/sending"
+	"fleet/node/cli/remoterun"
 	"fleet/node/fleet"
 	"fleet/node/operator/access"
 	"fleet/node/operator/approvals"
@@ -50,9 +50,9 @@ Exit codes: 0 approved or detached, 1 denied, expired, failed or wait interrupte
 3 no quorum, 4 permission denied, 64 usage error`,
 			Flags: kit.Flags([]cli.Flag{
 				kit.Opt.Until.Define("end the lease `DURATION` after the approval, such as 30m or 2h (required)"),
-				sending.Opt.Reason.Define("`TEXT` that tells the approvers why (required)"),
+				remoterun.Opt.Reason.Define("`TEXT` that tells the approvers why (required)"),
 				opt.New.Define("write the credential to `FILE` instead of a context"),
-				sending.Opt.Detach.Define("print the ID of the request and do not wait"),
+				remoterun.Opt.Detach.Define("print the ID of the request and do not wait"),
 			}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 		}, 1, 1, accessRequest),
 		env.Leaf(&cli.Command{
@@ -95,7 +95,7 @@ func accessTerms(c *cli.Context) (t approvals.Terms, err error) {
 		return t, kit.Usagef("--new requires a file name: the key is saved before the request is made")
 	}
 
-	t.Reason, err = sending.RequestReason(c)
+	t.Reason, err = remoterun.RequestReason(c)
 	return t, err
 }
 
@@ -147,12 +147,12 @@ func accessRequest(env *kit.Env, c *cli.Context) error {
 	if err == nil && who.Login != nil {
 		env.Notes([]string{"the lease ends with your login at the latest: on " + display.Date(who.Until)})
 	}
-	if sending.Opt.Detach.Get(c) {
+	if remoterun.Opt.Detach.Get(c) {
 		env.Say("once the request is approved, use the lease with " + flag)
-		return sending.PrintRequestID(env, c, id)
+		return remoterun.PrintRequestID(env, c, id)
 	}
 
-	v, err := sending.AwaitApproval(env, c, api, id)
+	v, err := remoterun.AwaitApproval(env, c, api, id)
 	if err == nil && v.Status != fleet.ExecutionSuccess {
 		err = approvals.Ended(v)
 	}

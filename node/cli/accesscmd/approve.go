@@ -12,7 +12,7 @@ import (
 	"fleet/node/cli/display"
 	"fleet/node/cli/flagdef"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/sending"
+	"fleet/node/cli/remoterun"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/approvals"
@@ -98,7 +98,7 @@ func approveLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 	}
 
 	t := display.NewTable("ID", "REQUESTER", "REQUEST", "APPROVALS", "EXPIRES", "YOU CAN ANSWER", "MESSAGE")
-	hostName := sending.HostNamer(c, api)
+	hostName := remoterun.HostNamer(c, api)
 	for i := range all {
 		v := &all[i]
 		a := v.Approval
@@ -155,7 +155,7 @@ func waitingChildren(c *cli.Context, api *client.Client) string {
 	if len(all) == 0 {
 		return ""
 	}
-	hostName := sending.HostNamer(c, api)
+	hostName := remoterun.HostNamer(c, api)
 	return fleet.FewOf(operator.Map(all, func(v fleet.ExecutionView) string { return display.ShortRunID(&v) + targetText(&v, hostName) }))
 }
 

@@ -12,7 +12,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/cli/flagdef"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/sending"
+	"fleet/node/cli/remoterun"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/access"
@@ -121,7 +121,7 @@ func checkRoleFlags(c *cli.Context) error {
 		return slices.DeleteFunc(flagdef.Names(flags...), func(name string) bool { return !c.IsSet(name) })
 	}
 	sources := set(opt.May, opt.From, opt.File)
-	limits := set(kit.Opt.Label, opt.Voters, sending.Opt.Document, opt.Account, opt.Path, opt.Prefix,
+	limits := set(kit.Opt.Label, opt.Voters, remoterun.Opt.Document, opt.Account, opt.Path, opt.Prefix,
 		opt.Approver, opt.Approvals, opt.NoApprovers, opt.Tunnel, opt.MaxDuration, opt.KillAtExpiry)
 	approverSources := set(opt.File, opt.Approver, opt.Approvals)
 	onlyRefresh := opt.Refresh.Get(c) && len(limits) == 0
@@ -140,7 +140,7 @@ func checkRoleFlags(c *cli.Context) error {
 		return kit.Usagef("--max-duration is empty").WithHint("use a duration such as 2h, or none")
 	case opt.May.IsSet(c) && opt.Refresh.Get(c):
 		return kit.Usagef("--refresh cannot be used with --may, which always pins the current versions")
-	case opt.May.IsSet(c) && opt.Parameter.IsSet(c) && len(set(sending.Opt.Document, opt.Account)) == 0:
+	case opt.May.IsSet(c) && opt.Parameter.IsSet(c) && len(set(remoterun.Opt.Document, opt.Account)) == 0:
 		return kit.Usagef("--parameter requires --document").WithHint("for stored parameters, use --path")
 	}
 	return nil

@@ -19,7 +19,7 @@ import (
 	"fleet/node/cli/display"
 	"fleet/node/cli/flagdef"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/sending"
+	"fleet/node/cli/remoterun"
 	"fleet/node/feature/upgrade"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -62,7 +62,7 @@ Exit codes: 0 success, 1 request failed, 2 some hosts were not upgraded, 3 no qu
 		Flags: kit.Flags([]cli.Flag{
 			opt.FileList.Define("`FILE` with the new binary; repeat for each platform"),
 			kit.Opt.Exclude.Define("do not upgrade the hosts in `SET`", "x"),
-		}, sending.PhaseFlags("upgrade"), []cli.Flag{
+		}, remoterun.PhaseFlags("upgrade"), []cli.Flag{
 			opt.HealthyWithin.Define("roll back if the new agent does not reach the quorum within `DURATION`, 20s to 1h (default 3m)"),
 			opt.WaitForCommands.Define("wait at most `DURATION` for running commands on each host, up to 1h (default 10m)"),
 			opt.SignatureList.Define("`FILE` with a builder's signature; may be repeated (default: the binary's name plus .sig, if it exists)"),
@@ -88,7 +88,7 @@ func upgradeHosts(env *kit.Env, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	options, err := sending.RolloutOptions(c)
+	options, err := remoterun.RolloutOptions(c)
 	if err != nil {
 		return err
 	}
@@ -121,10 +121,10 @@ func upgradeHosts(env *kit.Env, c *cli.Context) error {
 	env.IgnoreBrokenPipe()
 	err = u.Run(c.Context, api, rollout.Progress[rollout.UpgradedHost]{
 		Sent: func(phase string, hosts []rollout.Host, id string) {
-			fmt.Fprintf(env.Err, "%s: %s  (command %s)\n", phase, display.EscapeCell(sending.FoldHosts(hosts)), id)
+			fmt.Fprintf(env.Err, "%s: %s  (command %s)\n", phase, display.EscapeCell(remoterun.FoldHosts(hosts)), id)
 		},
 		Finished: func(h *rollout.UpgradedHost) {
-			fmt.Fprintf(env.Err, "  %s  %s\n", display.EscapeCell(h.Name), sending.HostMark(env, h.Status, h.Reason))
+			fmt.Fprintf(env.Err, "  %s  %s\n", display.EscapeCell(h.Name), remoterun.HostMark(env, h.Status, h.Reason))
 		},
 	})
 	if detached, ok := errors.AsType[*rollout.Detached](err); ok {
@@ -209,7 +209,7 @@ func showUpgrade(env *kit.Env, b *rollout.Binaries, p rollout.Plan) {
 		}
 	}
 
-	sending.Phases(env, p)
+	remoterun.Phases(env, p)
 	if len(newer) > 0 {
 		fmt.Fprintf(env.Err, "%s this is a downgrade for %s. A voter rolls back automatically if its log has entries that %s cannot read\n",
 			env.Paint(env.ErrTTY, kit.Red, "warning:"), display.EscapeCell(nodeset.Fold(newer)), b.Name())
@@ -253,10 +253,10 @@ func upgraded(env *kit.Env, c *cli.Context, u *rollout.Upgrade, version string, 
 			return
 		}
 		fmt.Fprintln(w, display.Count(good, "host")+" run "+version+
-			sending.CountIfAny(bad, env.Wording("do not", "failed"))+
-			sending.CountIfAny(untouched, env.Wording("were not begun", "not started"))+
-			sending.CountIfAny(len(u.Away), env.Wording("are away", "offline"))+
-			sending.CountIfAny(len(u.Skipped), "skipped"))
+			remoterun.CountIfAny(bad, env.Wording("do not", "failed"))+
+			remoterun.CountIfAny(untouched, env.Wording("were not begun", "not started"))+
+			remoterun.CountIfAny(len(u.Away), env.Wording("are away", "offline"))+
+			remoterun.CountIfAny(len(u.Skipped), "skipped"))
 	}})
 
 	var stopped *rollout.Stopped

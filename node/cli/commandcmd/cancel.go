@@ -15,7 +15,7 @@ import (
 
 	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/sending"
+	"fleet/node/cli/remoterun"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/run"
@@ -46,7 +46,7 @@ Exit codes: 0 finished on all hosts, 1 request failed,
 2 some hosts have not confirmed, 3 no quorum, 4 permission denied, 64 usage error`,
 		Flags: kit.Flags(kit.OutputFlag(), []cli.Flag{
 			kit.Opt.Node.Define("cancel only on the hosts in `SET`: names, IDs, web[01-20], web*; comma-separated or repeated (default: all)", "w"),
-			sending.Opt.Detach.Define("do not wait for the hosts to confirm"),
+			remoterun.Opt.Detach.Define("do not wait for the hosts to confirm"),
 		}, kit.ClientFlags(), kit.WaitFlag()),
 	}, 1, 1, commandCancel)
 }
@@ -81,8 +81,8 @@ func commandCancel(env *kit.Env, c *cli.Context) error {
 	if err := run.Cancel(c.Context, api, id, nodes); err != nil {
 		return err
 	}
-	if !sending.Opt.Detach.Get(c) {
-		if err := sending.AwaitCancelled(c.Context, env, api, id, nodes); err != nil && c.Context.Err() == nil {
+	if !remoterun.Opt.Detach.Get(c) {
+		if err := remoterun.AwaitCancelled(c.Context, env, api, id, nodes); err != nil && c.Context.Err() == nil {
 			return err
 		}
 	}
@@ -114,7 +114,7 @@ func commandCancel(env *kit.Env, c *cli.Context) error {
 	switch {
 	case errors.Is(unbounded.Err(), context.Canceled):
 		return kit.ExitError(kit.ExitFailed)
-	case sending.Opt.Detach.Get(c):
+	case remoterun.Opt.Detach.Get(c):
 		return nil
 	}
 	return kit.ExitError(kit.ExitSome)

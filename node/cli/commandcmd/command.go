@@ -12,7 +12,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/sending"
+	"fleet/node/cli/remoterun"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/run"
@@ -21,7 +21,7 @@ import (
 )
 
 func CommandCommand(env *kit.Env) *cli.Command {
-	env.Offer(sending.RecentCommands("commands", nil), "COMMAND")
+	env.Offer(remoterun.RecentCommands("commands", nil), "COMMAND")
 	env.Offer(kit.OneOf(run.Statuses...), "command --status")
 
 	return &cli.Command{
@@ -53,7 +53,7 @@ Examples:
 					opt.Operator.Define("only commands sent by the operator, person or lease `NAME`, or by their leases and runs"),
 					opt.Since.Define("only commands sent after `WHEN`, a duration or a time"),
 					kit.Opt.Until.Define("only commands sent before `WHEN`, a duration or a time; a date includes that day"),
-					sending.Opt.Document.Define("only commands that ran the document `NAME`"),
+					remoterun.Opt.Document.Define("only commands that ran the document `NAME`"),
 				}, kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 			}, 0, 0, commandLs),
 			env.Leaf(&cli.Command{
@@ -84,7 +84,7 @@ Examples:
 
 Exit codes: 0 success, 1 request failed or wait interrupted, 2 some hosts failed,
 3 no quorum, 4 permission denied, 5 output incomplete, 64 usage error`,
-				Flags: kit.Flags(sending.AnswerFlags(), kit.OutputFlag(), kit.ClientFlags(), kit.WaitFlag()),
+				Flags: kit.Flags(remoterun.AnswerFlags(), kit.OutputFlag(), kit.ClientFlags(), kit.WaitFlag()),
 			}, 1, 1, commandOutput),
 			env.Leaf(&cli.Command{
 				Name:      "output",
@@ -109,7 +109,7 @@ Exit codes: 0 success, 1 request failed, 2 some hosts failed, 3 no quorum,
 				Flags: kit.Flags(kit.OutputFlag(), []cli.Flag{
 					opt.Stderr.Define("show stderr instead of stdout; requires a NODE"),
 					opt.Step.Define("show the step `NAME` of a multi-step document; requires a NODE"),
-				}, sending.AnswerFlags(), kit.ClientFlags(), kit.WaitFlag()),
+				}, remoterun.AnswerFlags(), kit.ClientFlags(), kit.WaitFlag()),
 			}, 1, -1, commandOutput),
 			grepCommand(env),
 			exportCommand(env),
@@ -124,7 +124,7 @@ func commandFilters(env *kit.Env, c *cli.Context) ([]ssm.CommandFilter, error) {
 	filter := run.Filter{
 		Status:   opt.Status.Get(c),
 		Operator: opt.Operator.Get(c),
-		Document: sending.Opt.Document.Get(c),
+		Document: remoterun.Opt.Document.Get(c),
 		Since:    opt.Since.Get(c),
 		Until:    kit.Opt.Until.Get(c),
 	}
@@ -153,7 +153,7 @@ func commandLs(env *kit.Env, c *cli.Context) error {
 		Filters:      filters,
 		Host:         opt.NodeString.Get(c),
 		Limit:        limit,
-		HideInternal: interactive && !kit.Opt.All.Get(c) && sending.Opt.Document.Get(c) == "",
+		HideInternal: interactive && !kit.Opt.All.Get(c) && remoterun.Opt.Document.Get(c) == "",
 	}
 	all, hidden, err := listing.Read(c.Context, api)
 	if err != nil {
@@ -244,7 +244,7 @@ func commandText(env *kit.Env, w io.Writer, d *run.Detail) {
 		"status", display.StatusText(cmd.Status, cmd.StatusDetails),
 		"cancelled by", strings.Join(cmd.CancelledBy, " "),
 		"targets", fmt.Sprintf(countsFormat, cmd.TargetCount, cmd.CompletedCount, cmd.ErrorCount, cmd.DeliveryTimedOutCount),
-		"pace", sending.RateControlText(cmd.MaxConcurrency, cmd.MaxErrors, cmd.TargetCount),
+		"pace", remoterun.RateControlText(cmd.MaxConcurrency, cmd.MaxErrors, cmd.TargetCount),
 		"expires", display.Date(fleet.Instant(cmd.ExpiresAfter)),
 		"person", cmd.Person,
 	)
@@ -265,11 +265,11 @@ func commandText(env *kit.Env, w io.Writer, d *run.Detail) {
 	case cmd.CompletedCount > 0:
 		fmt.Fprintf(env.Err, "output: fleet command output %s\n", cmd.CommandId)
 	}
-	sending.WriteFailures(env, env.Err, d.Answers())
+	remoterun.WriteFailures(env, env.Err, d.Answers())
 }
 
 func commandOutput(env *kit.Env, c *cli.Context) error {
-	if err := sending.CheckAnswerFlags(c); err != nil {
+	if err := remoterun.CheckAnswerFlags(c); err != nil {
 		return err
 	}
 	if err := run.CheckID(c.Args().First()); err != nil {
@@ -282,7 +282,7 @@ func commandOutput(env *kit.Env, c *cli.Context) error {
 		return kit.Usagef("--stderr and --step require a NODE")
 	case len(names) > 0 && kit.Opt.Output.Get(c) != kit.FormTable:
 		return kit.Usagef("--output cannot be used with a NODE, whose output is written unformatted")
-	case len(names) > 0 && (sending.Opt.Diff.Get(c) || sending.Opt.NoFold.Get(c)):
+	case len(names) > 0 && (remoterun.Opt.Diff.Get(c) || remoterun.Opt.NoFold.Get(c)):
 		return kit.Usagef("--diff and --no-fold cannot be used with a NODE")
 	}
 
@@ -293,7 +293,7 @@ func commandOutput(env *kit.Env, c *cli.Context) error {
 	defer end()
 
 	if len(names) == 0 {
-		return sending.Attach(env, c, api, id)
+		return remoterun.Attach(env, c, api, id)
 	}
 	return printStored(env, c, api, id, names)
 }

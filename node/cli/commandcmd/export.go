@@ -13,7 +13,7 @@ import (
 
 	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/sending"
+	"fleet/node/cli/remoterun"
 	"fleet/node/fleet"
 	"fleet/node/operator/run"
 )
@@ -95,7 +95,7 @@ func export(env *kit.Env, c *cli.Context) error {
 		return err
 	}
 
-	x := &sending.Exporter{Env: env, C: c, API: api, Detail: detail, Answers: answers}
+	x := &remoterun.Exporter{Env: env, C: c, API: api, Detail: detail, Answers: answers}
 	if form == kit.FormDir {
 		err = x.Directory(path)
 	} else {

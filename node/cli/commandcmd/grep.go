@@ -10,7 +10,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/sending"
+	"fleet/node/cli/remoterun"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/run"
@@ -130,8 +130,8 @@ func search(env *kit.Env, c *cli.Context, api *client.Client, ids []fleet.Comman
 			if onlyHosts || onlyCounts {
 				return nil
 			}
-			printedBinary = printedBinary || sending.IsBinary(m.Text)
-			_, err := fmt.Fprintf(env.Out, "%s%s%d:%s\n", head, sending.StreamMarks[m.Stream], m.Line, display.Escape(m.Text))
+			printedBinary = printedBinary || remoterun.IsBinary(m.Text)
+			_, err := fmt.Fprintf(env.Out, "%s%s%d:%s\n", head, remoterun.StreamMarks[m.Stream], m.Line, display.Escape(m.Text))
 			return err
 		}
 	}

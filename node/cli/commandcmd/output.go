@@ -13,7 +13,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/sending"
+	"fleet/node/cli/remoterun"
 	"fleet/node/fleet"
 	"fleet/node/operator/run"
 	"fleet/node/operator/targets"
@@ -28,7 +28,7 @@ type outputPrinter struct {
 
 	raw      bool
 	prefixed bool // each line starts with the host name
-	altered  sending.Alterations
+	altered  remoterun.Alterations
 }
 
 // printStored implements "command output COMMAND NODE...".
@@ -37,7 +37,7 @@ func printStored(env *kit.Env, c *cli.Context, api *client.Client, id fleet.Comm
 		env:      env,
 		api:      api,
 		request:  fleet.GetCommandOutputRequest{CommandId: id, StepName: opt.Step.Get(c), Stream: fleet.StreamStdout},
-		raw:      sending.Opt.Raw.Get(c) && !env.OutTTY,
+		raw:      remoterun.Opt.Raw.Get(c) && !env.OutTTY,
 		prefixed: len(names) > 1 || nodeset.IsExpression(names[0]),
 	}
 	if opt.Stderr.Get(c) {
@@ -50,7 +50,7 @@ func printStored(env *kit.Env, c *cli.Context, api *client.Client, id fleet.Comm
 		err = p.printNamed(c.Context, names[0])
 	}
 
-	corrupted := sending.ReportAlterations(p.env, &p.altered, id)
+	corrupted := remoterun.ReportAlterations(p.env, &p.altered, id)
 	if corrupted && err == nil {
 		return kit.ExitError(kit.ExitPart)
 	}
@@ -111,12 +111,12 @@ func (p *outputPrinter) printHost(ctx context.Context, n *fleet.NodeView) error 
 	if kept < total {
 		fmt.Fprintf(p.env.Err, "%s: output truncated: stored %s of %s\n", name, display.Size(kept), display.Size(total))
 		if end, err := run.EndOf(ctx, p.api, req); err == nil { // the exit code already reports missing output
-			sending.ShowEnd(p.env.Err, name, req.Stream, end)
+			remoterun.ShowEnd(p.env.Err, name, req.Stream, end)
 		}
 		return kit.ExitError(kit.ExitPart)
 	}
 
-	if !sending.IsBinary(output.String()) {
+	if !remoterun.IsBinary(output.String()) {
 		return nil
 	}
 	cut, err := run.WasCut(ctx, p.api, req.CommandId, n.InstanceId)
@@ -129,8 +129,8 @@ func (p *outputPrinter) printHost(ctx context.Context, n *fleet.NodeView) error 
 
 func (p *outputPrinter) format(host, output string) string {
 	if p.prefixed {
-		prefix := host + sending.StreamMarks[p.request.Stream] + " "
+		prefix := host + remoterun.StreamMarks[p.request.Stream] + " "
 		return p.altered.Prefixed(host, prefix, output, p.raw)
 	}
-	return p.altered.Verbatim(host, output, p.raw || sending.SavesExactly(p.env, output))
+	return p.altered.Verbatim(host, output, p.raw || remoterun.SavesExactly(p.env, output))
 }

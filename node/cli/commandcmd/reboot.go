@@ -9,7 +9,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/sending"
+	"fleet/node/cli/remoterun"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/operator/run"
@@ -41,14 +41,14 @@ Exit codes: 0 all hosts are back, 1 request failed or wait interrupted,
 64 usage error`,
 		Flags: kit.Flags(kit.SelectFlags(), []cli.Flag{
 			kit.Opt.Where.Define("keep only the selected hosts that this inventory `SQL` query returns"),
-			sending.Opt.Concurrency.Define("reboot at most `N` or N% of the hosts at a time (default " + run.RebootConcurrency + ")"),
-			sending.Opt.MaxErrors.Define("start no more hosts once more than `N` or N% have failed (default " + run.RebootMaxErrors + ")"),
-		}, sending.RolloutFlags(), []cli.Flag{
+			remoterun.Opt.Concurrency.Define("reboot at most `N` or N% of the hosts at a time (default " + run.RebootConcurrency + ")"),
+			remoterun.Opt.MaxErrors.Define("start no more hosts once more than `N` or N% have failed (default " + run.RebootMaxErrors + ")"),
+		}, remoterun.RolloutFlags(), []cli.Flag{
 			kit.Opt.Timeout.Define("give each host at least `DURATION` to reboot and return (default 30m)"),
-			sending.Opt.DeliverWithin.Define("skip hosts that are not reached within `DURATION`; also how long a single host waits for its cluster (default 60s)"),
+			remoterun.Opt.DeliverWithin.Define("skip hosts that are not reached within `DURATION`; also how long a single host waits for its cluster (default 60s)"),
 			opt.Comment.Define("`TEXT` to store with the command"),
-			sending.Opt.Notify.Define("report the result to the notification `NAME`, even if you detach; repeatable"),
-			sending.Opt.Detach.Define("print the command ID and do not wait for the hosts"),
+			remoterun.Opt.Notify.Define("report the result to the notification `NAME`, even if you detach; repeatable"),
+			remoterun.Opt.Detach.Define("print the command ID and do not wait for the hosts"),
 			kit.Opt.DryRun.Define("list the target hosts without rebooting them"),
 			kit.Opt.Yes.Define("do not ask for confirmation", "y"),
 		}, kit.OutputFlag(), kit.ClientFlags()),
@@ -56,7 +56,7 @@ Exit codes: 0 all hosts are back, 1 request failed or wait interrupted,
 }
 
 func reboot(env *kit.Env, c *cli.Context) error {
-	if err := errors.Join(kit.CheckForm(c), sending.CheckCanary(env, c)); err != nil {
+	if err := errors.Join(kit.CheckForm(c), remoterun.CheckCanary(env, c)); err != nil {
 		return err
 	}
 	for _, set := range c.Args().Slice() {
@@ -92,7 +92,7 @@ func reboot(env *kit.Env, c *cli.Context) error {
 	}
 
 	noteOwnReboot(env, c, hosts.Nodes)
-	return sending.Launch(env, c, api, command)
+	return remoterun.Launch(env, c, api, command)
 }
 
 func rebootToSend(c *cli.Context) (*run.Command, error) {
@@ -133,7 +133,7 @@ func noteOwnReboot(env *kit.Env, c *cli.Context, hosts []fleet.NodeView) {
 	}
 
 	env.Notes([]string{self.Name + " is this machine; after its reboot, see the result with: fleet command attach last"})
-	if sending.Opt.Canary.Get(c) != "" {
+	if remoterun.Opt.Canary.Get(c) != "" {
 		env.Notes([]string{"if this machine is a canary, the other hosts are not rebooted"})
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/sending"
+	"fleet/node/cli/remoterun"
 	"fleet/node/identity"
 	"fleet/node/operator/run"
 )
@@ -37,12 +37,12 @@ Exit codes: 0 success, 1 request failed or wait interrupted, 2 some hosts failed
 			opt.Failed.Define("run only on hosts that finished without success"),
 			kit.Opt.Node.Define("run only on the original hosts that are in `SET`", "w"),
 			kit.Opt.Timeout.Define("kill the command on a host after `DURATION`, 5s to 48h (default: as before)"),
-		}, sending.RateControlFlags("as before"), sendFlags(), sending.AnswerFlags(), kit.OutputFlag(), kit.ClientFlags()),
+		}, remoterun.RateControlFlags("as before"), sendFlags(), remoterun.AnswerFlags(), kit.OutputFlag(), kit.ClientFlags()),
 	}, 1, 1, rerun)
 }
 
 func rerun(env *kit.Env, c *cli.Context) error {
-	if err := sending.CheckAnswerFlags(c); err != nil {
+	if err := remoterun.CheckAnswerFlags(c); err != nil {
 		return err
 	}
 	if err := run.CheckID(c.Args().First()); err != nil {
@@ -90,5 +90,5 @@ func rerun(env *kit.Env, c *cli.Context) error {
 		summary := display.EscapeCell(display.Cut(run.Summary(d.Command), 100))
 		fmt.Fprintf(env.Err, "rerunning on %s (%d): %s\n", names, len(command.Nodes), summary)
 	}
-	return sending.Launch(env, c, api, command)
+	return remoterun.Launch(env, c, api, command)
 }

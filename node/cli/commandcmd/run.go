@@ -8,14 +8,14 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/cli/flagdef"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/sending"
+	"fleet/node/cli/remoterun"
 	"fleet/node/operator/run"
 	"fleet/node/operator/targets"
 )
 
 func RunCommand(env *kit.Env) *cli.Command {
 	env.Offer(kit.OneOf(), "run *")
-	env.Offer(kit.OneOf(sending.Shells...), "SHELL")
+	env.Offer(kit.OneOf(remoterun.Shells...), "SHELL")
 	env.Offer(kit.OneOf(kit.ArgsModes...), "MODE")
 
 	return env.Leaf(&cli.Command{
@@ -82,23 +82,23 @@ Exit codes: 0 success, 1 request failed or wait interrupted, 2 some hosts failed
 3 no quorum, 4 permission denied, 5 output incomplete, 64 usage error`,
 		Flags: kit.Flags(kit.SelectFlags(), []cli.Flag{
 			kit.Opt.Timeout.Define("kill the command on a host after `DURATION`, 5s to 48h (default 1h)"),
-			sending.Opt.Script.Define("run the script in `FILE` (- for stdin); the words after -- are its arguments"),
-			sending.Opt.Stdin.Define("send stdin, up to 96 KiB, to the command on every host", "i"),
-			sending.Opt.Shell.Default(run.Auto).Define("`SHELL` to use: auto, sh, bash or powershell; auto is the #! line, bash for bash syntax, or /bin/sh, and PowerShell on Windows"),
-			sending.Opt.Env.Define("set the environment variable `NAME=VALUE`; NAME alone passes its local value; repeatable", "e"),
+			remoterun.Opt.Script.Define("run the script in `FILE` (- for stdin); the words after -- are its arguments"),
+			remoterun.Opt.Stdin.Define("send stdin, up to 96 KiB, to the command on every host", "i"),
+			remoterun.Opt.Shell.Default(run.Auto).Define("`SHELL` to use: auto, sh, bash or powershell; auto is the #! line, bash for bash syntax, or /bin/sh, and PowerShell on Windows"),
+			remoterun.Opt.Env.Define("set the environment variable `NAME=VALUE`; NAME alone passes its local value; repeatable", "e"),
 			opt.User.Define("run as `USER` instead of root", "u"),
-			sending.Opt.Workdir.Define("run in `DIRECTORY`, absolute or relative to the user's home (default: the home directory)"),
+			remoterun.Opt.Workdir.Define("run in `DIRECTORY`, absolute or relative to the user's home (default: the home directory)"),
 			opt.Comment.Define("`TEXT` to store with the command"),
-			sending.Opt.Notify.Define("report the result to the notification `NAME` (\"fleet notify ls\"), even if you detach; repeatable"),
+			remoterun.Opt.Notify.Define("report the result to the notification `NAME` (\"fleet notify ls\"), even if you detach; repeatable"),
 			kit.Opt.Where.Define("keep only the selected hosts that this inventory `SQL` query returns: \"application WHERE name = 'nginx'\""),
 		},
 			kit.ArgsFlag(),
-			sending.DocumentFlags(),
-			sending.RateControlFlags("all"),
+			remoterun.DocumentFlags(),
+			remoterun.RateControlFlags("all"),
 			sendFlags(),
-			sending.RolloutFlags(),
-			sending.RequestRoleFlags(),
-			sending.AnswerFlags(),
+			remoterun.RolloutFlags(),
+			remoterun.RequestRoleFlags(),
+			remoterun.AnswerFlags(),
 			kit.OutputFlag(),
 			kit.ClientFlags(),
 		),
@@ -108,30 +108,30 @@ Exit codes: 0 success, 1 request failed or wait interrupted, 2 some hosts failed
 // sendFlags returns the flags that control how a command is sent.
 func sendFlags() []cli.Flag {
 	return []cli.Flag{
-		sending.Opt.DeliverWithin.Default("60s").Define("skip hosts that are not reached within `DURATION` (5s or more) of sending, or of getting a concurrency slot (default 60s)"),
-		sending.Opt.Detach.Define("print the command ID and do not wait for results"),
+		remoterun.Opt.DeliverWithin.Default("60s").Define("skip hosts that are not reached within `DURATION` (5s or more) of sending, or of getting a concurrency slot (default 60s)"),
+		remoterun.Opt.Detach.Define("print the command ID and do not wait for results"),
 		kit.Opt.DryRun.Define("list the target hosts without running anything"),
 		kit.Opt.Yes.Define("do not prompt; on a terminal, fleet prompts for 51 or more hosts (ask-from in the voters' fleet.yaml)", "y"),
 	}
 }
 
 func runOnHosts(env *kit.Env, c *cli.Context) error {
-	role, reason, err := sending.RequestedRole(c, "canary", "pause", "comment", "notify")
+	role, reason, err := remoterun.RequestedRole(c, "canary", "pause", "comment", "notify")
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(sending.CheckAnswerFlags(c), sending.CheckCanary(env, c)); err != nil {
+	if err := errors.Join(remoterun.CheckAnswerFlags(c), remoterun.CheckCanary(env, c)); err != nil {
 		return err
 	}
 
-	build := sending.ScriptToRun
-	if sending.Opt.Document.IsSet(c) {
+	build := remoterun.ScriptToRun
+	if remoterun.Opt.Document.IsSet(c) {
 		// This adds hosts to --node, so it precedes reading the selection.
-		if err := sending.DocumentWords(c); err != nil {
+		if err := remoterun.DocumentWords(c); err != nil {
 			return err
 		}
 		build = documentToRun
-	} else if sending.Opt.ParamFrom.IsSet(c) {
+	} else if remoterun.Opt.ParamFrom.IsSet(c) {
 		return kit.Usagef("--param-from requires --document")
 	}
 
@@ -164,16 +164,16 @@ func runOnHosts(env *kit.Env, c *cli.Context) error {
 	}
 
 	if role != "" && !kit.Opt.DryRun.Get(c) {
-		return sending.RequestRun(env, c, api, command, role, reason)
+		return remoterun.RequestRun(env, c, api, command, role, reason)
 	}
-	return sending.Launch(env, c, api, command)
+	return remoterun.Launch(env, c, api, command)
 }
 
 // noteUnsentInput tells the user if the hosts do not get the input, and reports whether it did.
 func noteUnsentInput(env *kit.Env, c *cli.Context) bool {
-	requested := sending.Opt.Stdin.Get(c)
+	requested := remoterun.Opt.Stdin.Get(c)
 	unread := !requested && kit.HasPendingInput(env.In)
-	isDocument := sending.Opt.Document.Get(c) != ""
+	isDocument := remoterun.Opt.Document.Get(c) != ""
 
 	switch {
 	case isDocument && (requested || unread):
@@ -221,15 +221,15 @@ func documentToRun(_ *kit.Env, c *cli.Context, options run.Options) (*run.Comman
 	if kit.Opt.Args.IsSet(c) {
 		return nil, kit.Usagef("--args cannot be used with --document").WithHint("parameter values are always passed unchanged")
 	}
-	for _, flag := range flagdef.Names(sending.Opt.Script, sending.Opt.Shell, sending.Opt.Env, sending.Opt.Workdir, kit.Opt.Timeout) {
+	for _, flag := range flagdef.Names(remoterun.Opt.Script, remoterun.Opt.Shell, remoterun.Opt.Env, remoterun.Opt.Workdir, kit.Opt.Timeout) {
 		if c.IsSet(flag) {
 			return nil, kit.Usagef("--%s cannot be used with --document", flag).
-				WithHint("list its parameters with: fleet document show %s", sending.Opt.Document.Get(c))
+				WithHint("list its parameters with: fleet document show %s", remoterun.Opt.Document.Get(c))
 		}
 	}
 
-	parameters, err := sending.DocumentParameters(c)
-	return run.Document(sending.Opt.Document.Get(c), parameters, options), err
+	parameters, err := remoterun.DocumentParameters(c)
+	return run.Document(remoterun.Opt.Document.Get(c), parameters, options), err
 }
 
 // runOptions reads the flags that scripts, documents and reruns share.
@@ -237,16 +237,16 @@ func runOptions(c *cli.Context) (o run.Options, err error) {
 	o = run.Options{
 		User:        opt.User.Get(c),
 		Comment:     opt.Comment.Get(c),
-		Concurrency: sending.Opt.Concurrency.Get(c),
-		MaxErrors:   sending.Opt.MaxErrors.Get(c),
+		Concurrency: remoterun.Opt.Concurrency.Get(c),
+		MaxErrors:   remoterun.Opt.MaxErrors.Get(c),
 	}
-	o.Notify, err = sending.NotifyOption(c)
+	o.Notify, err = remoterun.NotifyOption(c)
 	if err != nil {
 		return o, err
 	}
 
-	if sending.Opt.DeliverWithin.IsSet(c) {
-		o.DeliverWithin, err = sending.Opt.DeliverWithin.Duration(c)
+	if remoterun.Opt.DeliverWithin.IsSet(c) {
+		o.DeliverWithin, err = remoterun.Opt.DeliverWithin.Duration(c)
 		if err != nil {
 			return o, err
 		}
@@ -255,5 +255,5 @@ func runOptions(c *cli.Context) (o run.Options, err error) {
 		return o, kit.Usagef("invalid --deliver-within %s: expected at least %s", o.DeliverWithin, run.MinDelivery).
 			WithHint("to skip offline hosts, use --online")
 	}
-	return o, sending.CheckRateControl(c)
+	return o, remoterun.CheckRateControl(c)
 }

@@ -14,7 +14,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/sending"
+	"fleet/node/cli/remoterun"
 	"fleet/node/cli/stored"
 	"fleet/node/document"
 	"fleet/node/fleet"
@@ -109,7 +109,7 @@ func showDocument(w io.Writer, v *fleet.DefinitionView) {
 		return
 	}
 
-	t, needed := sending.ParameterTable(d.Parameters)
+	t, needed := remoterun.ParameterTable(d.Parameters)
 	display.Properties(w,
 		"about", display.FirstLine(d.Description),
 		"steps", fmt.Sprint(len(d.Steps)),

@@ -14,7 +14,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/sending"
+	"fleet/node/cli/remoterun"
 	"fleet/node/cli/stored"
 	"fleet/node/fleet"
 	"fleet/node/operator/definitions"
@@ -68,7 +68,7 @@ Examples:
 			Flags: kit.Flags([]cli.Flag{
 				opt.Secret.Define("encrypt the value, which must come from a prompt, stdin or --file"),
 				opt.File.Define("read the value from `FILE`"),
-				sending.Opt.Raw.Define("store the exact bytes of the file or stdin, which must be UTF-8 text"),
+				remoterun.Opt.Raw.Define("store the exact bytes of the file or stdin, which must be UTF-8 text"),
 				opt.Type.Define("set the type to `VALUE`: String, SecureString (same as --secret) or StringList (comma-separated) (default String)"),
 				opt.Description.Define("set the description to `TEXT`"),
 				opt.Pattern.Define("require values to match the regular expression `PATTERN`"),
@@ -86,7 +86,7 @@ Examples:
   fleet param get /app/db/url
   fleet param get /app/db/url:prod
   fleet param get /app/license --raw > license.txt` + kit.RequestExits,
-			Flags: append(kit.ReadFlags(), sending.Opt.Raw.Define("print the exact bytes of one value, without adding a newline")),
+			Flags: append(kit.ReadFlags(), remoterun.Opt.Raw.Define("print the exact bytes of one value, without adding a newline")),
 		}, 1, -1, paramGet),
 		env.Leaf(&cli.Command{
 			Name: "tree", ArgsUsage: "[PATH]", Usage: "show parameters as a tree",
@@ -214,7 +214,7 @@ func paramPut(env *kit.Env, c *cli.Context) error {
 }
 
 func paramGet(env *kit.Env, c *cli.Context) error {
-	if sending.Opt.Raw.Get(c) && (c.NArg() > 1 || kit.Opt.Output.Get(c) != kit.FormTable) {
+	if remoterun.Opt.Raw.Get(c) && (c.NArg() > 1 || kit.Opt.Output.Get(c) != kit.FormTable) {
 		return kit.Usagef("--raw requires a single name and cannot be used with --output")
 	}
 	all, err := values(env, c, "", c.Args().Slice(), true)
@@ -226,7 +226,7 @@ func paramGet(env *kit.Env, c *cli.Context) error {
 	return env.Print(c, kit.Result{Value: value, Names: definitions.Names(all), Table: func(w io.Writer) {
 		for _, v := range all {
 			fmt.Fprint(w, v.Content) // unescaped, because scripts read it
-			if !sending.Opt.Raw.Get(c) && !params.IsKeyFile(v.Content) {
+			if !remoterun.Opt.Raw.Get(c) && !params.IsKeyFile(v.Content) {
 				fmt.Fprintln(w)
 			}
 		}
@@ -333,7 +333,7 @@ func readValue(env *kit.Env, c *cli.Context, name string) ([]byte, error) {
 	if errors.As(err, &named) && named.Op == "open" { // omit the path: the user may have passed the secret value by mistake
 		err = fmt.Errorf("cannot open --file: %w", named.Err)
 	}
-	if err == nil && !sending.Opt.Raw.Get(c) {
+	if err == nil && !remoterun.Opt.Raw.Get(c) {
 		b, err = params.TextValue(b)
 	}
 	if err != nil {

@@ -15,7 +15,7 @@ import (
 	"fleet/node/cli/flagdef"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/patchflags"
-	"fleet/node/cli/sending"
+	"fleet/node/cli/remoterun"
 	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/operator/patching"
@@ -101,7 +101,7 @@ With --baseline, --only, --like or --allow-remove, their patch status is not upd
 Examples:
   fleet patch plan --label env=prod
   fleet patch plan --all --only openssl` + patchExits,
-				Flags: with(what(), sending.PhaseFlags("patch"), patchSourceFlags(), []cli.Flag{
+				Flags: with(what(), remoterun.PhaseFlags("patch"), patchSourceFlags(), []cli.Flag{
 					opt.Strict.Define("exit with 2 if the installation would fail a patch, such as an unavailable version"),
 				}),
 			}, 0, 1, func(env *kit.Env, c *cli.Context) error {
@@ -137,10 +137,10 @@ Examples:
   fleet patch install web1 --only openssl --reboot never
   fleet patch install --all --before ./drain.sh --after ./undrain.sh --yes
   fleet patch install --label env=prod --detach` + patchExits,
-				Flags: with(what(), sending.PhaseFlags("patch"), installFlags(), []cli.Flag{
-					sending.Opt.Detach.Define("let the voters run the rollout; print its ID and exit"),
+				Flags: with(what(), remoterun.PhaseFlags("patch"), installFlags(), []cli.Flag{
+					remoterun.Opt.Detach.Define("let the voters run the rollout; print its ID and exit"),
 					kit.Opt.Yes.Define("do not ask for confirmation", "y"),
-				}, sending.RequestRoleFlags(), patchSourceFlags()),
+				}, remoterun.RequestRoleFlags(), patchSourceFlags()),
 			}, 0, 1, patchInstall),
 			patchReportCommand(env), patchUndoCommand(env), patchReleaseCommand(env),
 			env.Leaf(&cli.Command{
@@ -202,7 +202,7 @@ func newPatching(env *kit.Env, c *cli.Context, all bool) (*patchView, error) {
 	if err != nil {
 		return nil, err
 	}
-	selector.Role = sending.Opt.Request.Get(c)
+	selector.Role = remoterun.Opt.Request.Get(c)
 
 	api, err := env.Connect(c)
 	if err != nil {

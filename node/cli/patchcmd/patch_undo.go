@@ -14,7 +14,7 @@ import (
 	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/patchflags"
-	"fleet/node/cli/sending"
+	"fleet/node/cli/remoterun"
 	"fleet/node/feature/patch"
 	"fleet/node/operator"
 	"fleet/node/operator/patching"
@@ -36,7 +36,7 @@ The run's --before, --after, --health, --via, --reboot and --timeout apply unles
 Examples:
   fleet patch undo 3f2a91c4 --dry-run
   fleet patch undo 3f2a91c4 web1` + patchExits,
-		Flags: kit.Flags(kit.SelectFlags(), sending.PhaseFlags("undo")[1:], installFlags(), []cli.Flag{
+		Flags: kit.Flags(kit.SelectFlags(), remoterun.PhaseFlags("undo")[1:], installFlags(), []cli.Flag{
 			patchflags.Opt.Reboot.Define("reboot hosts `WHEN`: if-needed or never"),
 			kit.Opt.DryRun.Define("only show the plan"),
 			kit.Opt.Yes.Define("do not ask for confirmation", "y"),

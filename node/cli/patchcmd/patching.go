@@ -15,7 +15,7 @@ import (
 	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/patchflags"
-	"fleet/node/cli/sending"
+	"fleet/node/cli/remoterun"
 	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/operator"
@@ -27,14 +27,14 @@ import (
 
 // order plans the phases and prints them.
 func (p *patchView) order() (plan rollout.Plan, o rollout.Options, err error) {
-	if o, err = sending.RolloutOptions(p.c); err != nil {
+	if o, err = remoterun.RolloutOptions(p.c); err != nil {
 		return plan, o, err
 	}
 	if plan, err = p.Plan(p.c.Context, p.api, o); err != nil {
 		return plan, o, err
 	}
 
-	sending.Phases(p.env, plan)
+	remoterun.Phases(p.env, plan)
 	warnings, err := p.ClusterWarnings(p.c.Context, p.api)
 	p.env.Notes(warnings)
 	return plan, o, err
@@ -108,7 +108,7 @@ func patchInstall(env *kit.Env, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	install.Role, install.Reason, err = sending.RequestedRole(c)
+	install.Role, install.Reason, err = remoterun.RequestedRole(c)
 	if err != nil {
 		return err
 	}
@@ -144,7 +144,7 @@ func patchInstall(env *kit.Env, c *cli.Context) error {
 	}
 
 	env.IgnoreBrokenPipe()
-	if sending.Opt.Detach.Get(c) || install.Role != "" {
+	if remoterun.Opt.Detach.Get(c) || install.Role != "" {
 		return p.detach(prepared, plan, limits)
 	}
 	return p.install(prepared, plan, limits)
@@ -162,7 +162,7 @@ func (p *patchView) install(prepared *patching.Installation, plan rollout.Plan, 
 
 	err := prepared.Run(p.c.Context, p.api, plan, limits, rollout.Progress[patching.Host]{
 		Sent: func(phase string, hosts []rollout.Host, _ string) {
-			fmt.Fprintf(p.env.Err, "%s: %s\n", phase, display.EscapeCell(sending.FoldHosts(hosts)))
+			fmt.Fprintf(p.env.Err, "%s: %s\n", phase, display.EscapeCell(remoterun.FoldHosts(hosts)))
 		},
 		Finished: func(h *patching.Host) { line(h.Name, p.installed(h)) },
 	})
@@ -179,13 +179,13 @@ func (p *patchView) detach(i *patching.Installation, plan rollout.Plan, limits r
 	}
 
 	if i.Role != "" {
-		if sending.Opt.Detach.Get(p.c) {
-			return sending.PrintRequestID(p.env, p.c, id)
+		if remoterun.Opt.Detach.Get(p.c) {
+			return remoterun.PrintRequestID(p.env, p.c, id)
 		}
-		if _, err := sending.AwaitApproval(p.env, p.c, p.api, id); err != nil {
+		if _, err := remoterun.AwaitApproval(p.env, p.c, p.api, id); err != nil {
 			return err
 		}
-		return sending.FollowRun(p.env, p.c, p.api, id)
+		return remoterun.FollowRun(p.env, p.c, p.api, id)
 	}
 
 	fmt.Fprintf(p.env.Err, "the voters run the rollout\nfollow it with: fleet window show %s\nstop it with:   fleet window stop %[1]s\n", id)
@@ -198,7 +198,7 @@ func (p *patchView) detach(i *patching.Installation, plan rollout.Plan, limits r
 
 // installed describes the result of one host.
 func (p *patchView) installed(h *patching.Host) string {
-	mark := sending.HostMark(p.env, h.Status, h.Reason)
+	mark := remoterun.HostMark(p.env, h.Status, h.Reason)
 	switch {
 	case h.Untouched():
 		mark = "not started"
@@ -247,10 +247,10 @@ func (p *patchView) finish(plan rollout.Plan, err error) error {
 		done = "undone"
 	}
 	summary := display.Count(good, "host") + " " + done +
-		sending.CountIfAny(partly, "not fully "+done) +
-		sending.CountIfAny(bad, "failed") +
-		sending.CountIfAny(untouched, "not started") +
-		sending.CountIfAny(len(plan.Away), "offline")
+		remoterun.CountIfAny(partly, "not fully "+done) +
+		remoterun.CountIfAny(bad, "failed") +
+		remoterun.CountIfAny(untouched, "not started") +
+		remoterun.CountIfAny(len(plan.Away), "offline")
 	fmt.Fprintln(p.env.Err, summary)
 	if early {
 		fmt.Fprintln(p.env.Err, display.EscapeCell(stopped.Error()))

@@ -13,7 +13,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/sending"
+	"fleet/node/cli/remoterun"
 	"fleet/node/cli/stored"
 	"fleet/node/fleet"
 	"fleet/node/operator"
@@ -39,17 +39,17 @@ Examples:
   fleet runbook run vacuum --each Database --values orders,users --detach
   fleet runbook run failover --request db-admin --reason 'db1 is out of disk'` + runbookExits,
 		Flags: kit.Flags([]cli.Flag{
-			sending.Opt.Detach.Define("print the ID of the run and do not wait"),
-			sending.Opt.Param.Define("set the parameter `KEY=VALUE`, like an argument"),
-			sending.Opt.ParamFile.Define("read parameters from `FILE`, in JSON or YAML"),
-			sending.Opt.ParamFrom.Define("set a parameter to the text of a local file, as `KEY=FILE`; repeatable"),
+			remoterun.Opt.Detach.Define("print the ID of the run and do not wait"),
+			remoterun.Opt.Param.Define("set the parameter `KEY=VALUE`, like an argument"),
+			remoterun.Opt.ParamFile.Define("read parameters from `FILE`, in JSON or YAML"),
+			remoterun.Opt.ParamFrom.Define("set a parameter to the text of a local file, as `KEY=FILE`; repeatable"),
 			stored.Opt.Each.Define("start a child run for each host or value, and pass it as `PARAMETER`"),
 			opt.Values.Define("start a child run for the value `TEXT`, instead of for hosts; comma-separated or repeated"),
 		}, kit.SelectFlags(), []cli.Flag{
-			sending.Opt.Concurrency.Define("run at most `N` or N% of the child runs at a time (default 10)"),
-			sending.Opt.MaxErrors.Define("start no more child runs once more than `N` or N% have failed (default 0)"),
-			sending.Opt.Request.Define("wait for the approvers of `ROLE`, and then run with its permissions"),
-			sending.Opt.Reason.Define("`TEXT` that tells the approvers why you need the role"),
+			remoterun.Opt.Concurrency.Define("run at most `N` or N% of the child runs at a time (default 10)"),
+			remoterun.Opt.MaxErrors.Define("start no more child runs once more than `N` or N% have failed (default 0)"),
+			remoterun.Opt.Request.Define("wait for the approvers of `ROLE`, and then run with its permissions"),
+			remoterun.Opt.Reason.Define("`TEXT` that tells the approvers why you need the role"),
 		}, kit.OutputFlag(), kit.ClientFlags()),
 	}, 1, -1, runbookRun)
 }
@@ -64,16 +64,16 @@ func readRunRequest(env *kit.Env, c *cli.Context) (req runbooks.Request, hosts *
 		}
 	}
 
-	if sending.Opt.Request.IsSet(c) && strings.TrimSpace(sending.Opt.Request.Get(c)) == "" {
+	if remoterun.Opt.Request.IsSet(c) && strings.TrimSpace(remoterun.Opt.Request.Get(c)) == "" {
 		return req, nil, kit.Usagef("--request is empty")
 	}
 	err = stored.CheckTaskFlags(c, []stored.FlagGroup{
 		stored.Require("--each PARAMETER", stored.Opt.Each.IsSet(c),
 			kit.Opt.All, kit.Opt.Node, kit.Opt.Target, kit.Opt.Exclude, kit.Opt.Label,
-			opt.Values, sending.Opt.Concurrency, sending.Opt.MaxErrors),
+			opt.Values, remoterun.Opt.Concurrency, remoterun.Opt.MaxErrors),
 		stored.Require("--values or hosts: "+kit.SelectTargetsHint, opt.Values.IsSet(c) || kit.SelectsHosts(c), stored.Opt.Each),
-		stored.Require("--request", sending.Opt.Request.IsSet(c), sending.Opt.Reason),
-		stored.Require("--reason", strings.TrimSpace(sending.Opt.Reason.Get(c)) != "", sending.Opt.Request),
+		stored.Require("--request", remoterun.Opt.Request.IsSet(c), remoterun.Opt.Reason),
+		stored.Require("--reason", strings.TrimSpace(remoterun.Opt.Reason.Get(c)) != "", remoterun.Opt.Request),
 	})
 	if err != nil {
 		return req, nil, err
@@ -81,15 +81,15 @@ func readRunRequest(env *kit.Env, c *cli.Context) (req runbooks.Request, hosts *
 
 	req = runbooks.Request{
 		Runbook: c.Args().First(),
-		Role:    sending.Opt.Request.Get(c),
-		Reason:  sending.Opt.Reason.Get(c),
+		Role:    remoterun.Opt.Request.Get(c),
+		Reason:  remoterun.Opt.Reason.Get(c),
 		Input: fleet.RunbookInput{
 			TargetParameterName: stored.Opt.Each.Get(c),
-			MaxConcurrency:      sending.Opt.Concurrency.Get(c),
-			MaxErrors:           sending.Opt.MaxErrors.Get(c),
+			MaxConcurrency:      remoterun.Opt.Concurrency.Get(c),
+			MaxErrors:           remoterun.Opt.MaxErrors.Get(c),
 		},
 	}
-	req.Input.Parameters, err = sending.DocumentParameters(kit.WithArgs(c, words))
+	req.Input.Parameters, err = remoterun.DocumentParameters(kit.WithArgs(c, words))
 	if err != nil {
 		return req, nil, err
 	}
@@ -108,7 +108,7 @@ func readRunRequest(env *kit.Env, c *cli.Context) (req runbooks.Request, hosts *
 		}
 		hosts = &selector
 	}
-	return req, hosts, sending.CheckRateControl(c)
+	return req, hosts, remoterun.CheckRateControl(c)
 }
 
 func withoutRepeats(env *kit.Env, values []string) (unique []string) {
@@ -151,11 +151,11 @@ func runbookRun(env *kit.Env, c *cli.Context) error {
 			return err
 		}
 
-		if sending.Opt.Detach.Get(c) {
-			return sending.PrintStarted(env, c, id)
+		if remoterun.Opt.Detach.Get(c) {
+			return remoterun.PrintStarted(env, c, id)
 		}
 		fmt.Fprintf(env.Err, "started run %.8s\n", display.EscapeCell(id))
-		return sending.FollowRunbook(env, c, api, id)
+		return remoterun.FollowRunbook(env, c, api, id)
 	})
 }
 

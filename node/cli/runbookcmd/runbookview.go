@@ -14,7 +14,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/sending"
+	"fleet/node/cli/remoterun"
 	"fleet/node/cli/stored"
 	"fleet/node/fleet"
 	"fleet/node/operator/runbooks"
@@ -32,9 +32,9 @@ func runbookShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 	case run != nil && stored.Opt.Content.Get(c):
 		return kit.Usagef("--content requires the name of a runbook").WithHint("fleet runbook show %s:%d --content", run.Name, run.Version)
 	case opt.Follow.Get(c):
-		return sending.FollowRunbook(env, c, api, run.ExecutionId)
+		return remoterun.FollowRunbook(env, c, api, run.ExecutionId)
 	case run != nil:
-		return sending.PrintRunbookRun(env, c, api, run)
+		return remoterun.PrintRunbookRun(env, c, api, run)
 	}
 	return showDefinition(env, c, api, reference)
 }
@@ -66,7 +66,7 @@ func showDefinition(env *kit.Env, c *cli.Context, api *client.Client, reference 
 		Definition *fleet.DefinitionView `json:"Definition"` // the version that was asked for
 	}{*state, v}
 	return env.Print(c, kit.Result{Value: value, Names: []string{v.Name}, Table: func(w io.Writer) {
-		parameters, needed := sending.ParameterTable(rb.Parameters)
+		parameters, needed := remoterun.ParameterTable(rb.Parameters)
 		var last, runsAs string
 		if state.Last != nil {
 			last = display.ShortRunID(state.Last) + " " + lastRunText(state.Last)
@@ -75,7 +75,7 @@ func showDefinition(env *kit.Env, c *cli.Context, api *client.Client, reference 
 			runsAs = runsAsText(state)
 		}
 
-		hostName := sending.HostNamer(c, api)
+		hostName := remoterun.HostNamer(c, api)
 		display.Properties(w,
 			"name", v.Name,
 			"description", display.FirstLine(rb.Description),

@@ -10,7 +10,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/sending"
+	"fleet/node/cli/remoterun"
 	"fleet/node/feature/recordings"
 	"fleet/node/operator"
 	"fleet/node/operator/run"
@@ -18,7 +18,7 @@ import (
 )
 
 func SessionCommand(env *kit.Env) *cli.Command {
-	env.Offer(sending.RecentCommands("sessions", run.Sessions.Filters), "SESSION")
+	env.Offer(remoterun.RecentCommands("sessions", run.Sessions.Filters), "SESSION")
 	return &cli.Command{
 		Name: "session", Aliases: []string{"sessions"}, Category: kit.CategoryNouns, Usage: "list, replay and kill sessions",
 		Subcommands: []*cli.Command{
@@ -211,7 +211,7 @@ func sessionKill(env *kit.Env, c *cli.Context) error {
 		fmt.Fprintf(env.Err, "nothing to do: %s has already ended\n", id)
 		return nil
 	}
-	return sending.AwaitCancelled(c.Context, env, api, id, nil)
+	return remoterun.AwaitCancelled(c.Context, env, api, id, nil)
 }
 
 func sessionReplay(env *kit.Env, c *cli.Context) error {

@@ -11,7 +11,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/sending"
+	"fleet/node/cli/remoterun"
 	"fleet/node/cli/staterollout"
 	"fleet/node/cli/stored"
 	"fleet/node/fleet"
@@ -344,7 +344,7 @@ func stateRm(env *kit.Env, c *cli.Context, api *client.Client) error {
 }
 
 func followFlags() []cli.Flag {
-	return kit.Flags([]cli.Flag{sending.Opt.Detach.Define("do not wait for the rollout")}, kit.YesFlag("do not ask for confirmation"))
+	return kit.Flags([]cli.Flag{remoterun.Opt.Detach.Define("do not wait for the rollout")}, kit.YesFlag("do not ask for confirmation"))
 }
 
 func stateRun(env *kit.Env, c *cli.Context, api *client.Client) error {

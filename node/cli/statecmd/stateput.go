@@ -11,7 +11,7 @@ import (
 	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/patchflags"
-	"fleet/node/cli/sending"
+	"fleet/node/cli/remoterun"
 	"fleet/node/cli/staterollout"
 	"fleet/node/cli/stored"
 	"fleet/node/cli/taskflags"
@@ -72,8 +72,8 @@ func stateFlags() []cli.Flag {
 		opt.Severity.Define("compliance `SEVERITY`: critical, high, medium, low, informational or unspecified"),
 		opt.Description.Define("`TEXT` to store with the association"),
 	}, kit.SelectFlags(), []cli.Flag{
-		sending.Opt.Document.Define("apply the document `NAME` or NAME:VERSION; KEY=VALUE arguments set its parameters"),
-	}, sending.DocumentFlags()[1:], []cli.Flag{
+		remoterun.Opt.Document.Define("apply the document `NAME` or NAME:VERSION; KEY=VALUE arguments set its parameters"),
+	}, remoterun.DocumentFlags()[1:], []cli.Flag{
 		opt.Check.Define("report drift without correcting it; short for Check=True"),
 		taskflags.Opt.FollowDocuments.Define("roll out each new default version of the document; its editors can then act as the owner"),
 		opt.PatchScan.Define("scan for missing patches", "scan"),
@@ -81,9 +81,9 @@ func stateFlags() []cli.Flag {
 	}, taskflags.ScriptFlags(), []cli.Flag{
 		taskflags.Opt.User.Define("run the document or command as `USER` instead of root", "u", "run-as"),
 		kit.Opt.Timeout.Define("time out on each host after `DURATION` (default 30m for a scan, 1h for a command)"),
-		sending.Opt.Canary.Define("roll out to `N` hosts first, or to named ones, and continue only if they succeed (default 1)"),
-		sending.Opt.Concurrency.Define("roll out to at most `N` or N% of the hosts at a time (default 10%)"),
-		sending.Opt.MaxErrors.Define("fail the rollout once more than `N` or N% of the hosts have failed (default 10%)"),
+		remoterun.Opt.Canary.Define("roll out to `N` hosts first, or to named ones, and continue only if they succeed (default 1)"),
+		remoterun.Opt.Concurrency.Define("roll out to at most `N` or N% of the hosts at a time (default 10%)"),
+		remoterun.Opt.MaxErrors.Define("fail the rollout once more than `N` or N% of the hosts have failed (default 10%)"),
 	})
 }
 
@@ -118,7 +118,7 @@ func readAssociation(env *kit.Env, c *cli.Context) (in stored.PutInput[fleet.Ass
 }
 
 func associationOfFlags(env *kit.Env, c *cli.Context, line stored.PutLine) (*fleet.Association, error) {
-	if err := checkStateFlags(c, len(line.Command) > 0 || sending.Opt.Script.IsSet(c)); err != nil {
+	if err := checkStateFlags(c, len(line.Command) > 0 || remoterun.Opt.Script.IsSet(c)); err != nil {
 		return nil, err
 	}
 	hosts, tasks, err := taskflags.ReadTasks(env, c, line)
@@ -136,7 +136,7 @@ func associationOfFlags(env *kit.Env, c *cli.Context, line stored.PutLine) (*fle
 	}
 	t := &tasks[0] // checkStateFlags allows exactly one
 	t.Targets = hosts
-	association.SetTask(a, t, sending.Opt.Canary.IsSet(c) && t.CanaryHosts == nil)
+	association.SetTask(a, t, remoterun.Opt.Canary.IsSet(c) && t.CanaryHosts == nil)
 
 	if opt.Check.Get(c) {
 		for name := range a.Parameters {
@@ -152,7 +152,7 @@ func associationOfFlags(env *kit.Env, c *cli.Context, line stored.PutLine) (*fle
 // checkStateFlags rejects missing flags, and flags that would have no effect.
 func checkStateFlags(c *cli.Context, command bool) error {
 	scan := taskflags.Opt.Scan.Get(c)
-	document := sending.Opt.Document.IsSet(c)
+	document := remoterun.Opt.Document.IsSet(c)
 	switch {
 	case !scan && !document && !command:
 		return kit.Usagef("the association has nothing to apply").WithHint("add --document NAME, --script FILE, --patch-scan or -- COMMAND; put replaces the whole association")
@@ -163,8 +163,8 @@ func checkStateFlags(c *cli.Context, command bool) error {
 	return stored.CheckTaskFlags(c, []stored.FlagGroup{
 		stored.Require("--patch-scan", scan, patchflags.Opt.Baseline),
 		stored.Require("--document", document,
-			sending.Opt.Param, sending.Opt.ParamFile, sending.Opt.ParamFrom, taskflags.Opt.FollowDocuments, opt.Check),
-		stored.Require("a command", command, sending.Opt.Shell, sending.Opt.Env, sending.Opt.Workdir, kit.Opt.Args),
+			remoterun.Opt.Param, remoterun.Opt.ParamFile, remoterun.Opt.ParamFrom, taskflags.Opt.FollowDocuments, opt.Check),
+		stored.Require("a command", command, remoterun.Opt.Shell, remoterun.Opt.Env, remoterun.Opt.Workdir, kit.Opt.Args),
 		stored.Require("--document or a command", document || command, taskflags.Opt.User),
 		stored.Require("--patch-scan or a command", scan || command, kit.Opt.Timeout),
 	})

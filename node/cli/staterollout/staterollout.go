@@ -16,7 +16,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/sending"
+	"fleet/node/cli/remoterun"
 	"fleet/node/fleet"
 	"fleet/node/operator/associations"
 	"fleet/node/operator/definitions"
@@ -62,7 +62,7 @@ func Start(env *kit.Env, c *cli.Context, api *client.Client, put definitions.Put
 // Follow reports the progress of a version's rollout on stderr, then prints the result
 // and returns its exit code.
 func Follow(env *kit.Env, c *cli.Context, api *client.Client, put definitions.PutResult, started string) error {
-	if sending.Opt.Detach.Get(c) {
+	if remoterun.Opt.Detach.Get(c) {
 		v, err := associations.State(c.Context, api, put.Name)
 		if err != nil {
 			return err
@@ -71,7 +71,7 @@ func Follow(env *kit.Env, c *cli.Context, api *client.Client, put definitions.Pu
 		return Print(env, c, Result{AssociationView: v, Unchanged: put.Unchanged})
 	}
 
-	p := sending.ProgressLog{Env: env, Last: map[string]string{}}
+	p := remoterun.ProgressLog{Env: env, Last: map[string]string{}}
 	v, err := associations.Follow(c.Context, api, put.Name, put.Version, started, associations.Progress{
 		Pending: func(v *fleet.AssociationView) {
 			p.Report("waiting", kit.FirstOf(v.Problem, "the rollout has not started yet"))

@@ -12,7 +12,7 @@ import (
 	"fleet/node/cli/display"
 	"fleet/node/cli/flagdef"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/sending"
+	"fleet/node/cli/remoterun"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/definitions"
@@ -103,7 +103,7 @@ type FlagGroup struct {
 
 // CheckTaskFlags rejects empty flags, and flags that would have no effect.
 func CheckTaskFlags(c *cli.Context, groups []FlagGroup) error {
-	for _, name := range flagdef.Names(Opt.Schedule, sending.Opt.Canary, sending.Opt.Document, sending.Opt.Script, Opt.Runbook, Opt.Each) {
+	for _, name := range flagdef.Names(Opt.Schedule, remoterun.Opt.Canary, remoterun.Opt.Document, remoterun.Opt.Script, Opt.Runbook, Opt.Each) {
 		if c.IsSet(name) && strings.TrimSpace(c.String(name)) == "" {
 			return kit.Usagef("--%s is empty", name)
 		}

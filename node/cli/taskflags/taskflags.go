@@ -14,7 +14,7 @@ import (
 	"fleet/node/cli/flagdef"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/patchflags"
-	"fleet/node/cli/sending"
+	"fleet/node/cli/remoterun"
 	"fleet/node/cli/stored"
 	"fleet/node/fleet"
 	"fleet/node/operator/rollout"
@@ -45,7 +45,7 @@ func ReadPutLine(c *cli.Context, noun string, content []cli.Flag) (stored.PutLin
 		l.Path, l.Name = l.Name, "" // as in "fleet document put FILE"
 	}
 
-	takesParameters := sending.Opt.Document.IsSet(c) || stored.Opt.Runbook.IsSet(c)
+	takesParameters := remoterun.Opt.Document.IsSet(c) || stored.Opt.Runbook.IsSet(c)
 	for _, word := range l.Parameters {
 		if !takesParameters || !strings.Contains(word, "=") {
 			return l, kit.Usagef("unexpected argument %.80q", word).
@@ -68,17 +68,17 @@ func ReadPutLine(c *cli.Context, noun string, content []cli.Flag) (stored.PutLin
 // ScriptFlags returns the flags of a task that runs a command or script.
 func ScriptFlags() []cli.Flag {
 	return kit.Flags([]cli.Flag{
-		sending.Opt.Script.Define("run the script in `FILE` (- for stdin); the words after -- are its arguments"),
-		sending.Opt.Shell.Default(run.Auto).Define("`SHELL` for the command: auto, sh, bash or powershell"),
-		sending.Opt.Env.Define("set the command's environment variable `NAME=VALUE`; repeatable; not for secrets", "e"),
-		sending.Opt.Workdir.Define("run the command in `DIRECTORY`"),
+		remoterun.Opt.Script.Define("run the script in `FILE` (- for stdin); the words after -- are its arguments"),
+		remoterun.Opt.Shell.Default(run.Auto).Define("`SHELL` for the command: auto, sh, bash or powershell"),
+		remoterun.Opt.Env.Define("set the command's environment variable `NAME=VALUE`; repeatable; not for secrets", "e"),
+		remoterun.Opt.Workdir.Define("run the command in `DIRECTORY`"),
 	}, kit.ArgsFlag())
 }
 
 // ReadTasks returns the hosts and the tasks that the flags define, with their rate control.
 func ReadTasks(env *kit.Env, c *cli.Context, l stored.PutLine) ([]fleet.WindowTarget, []fleet.WindowTask, error) {
 	patches := Opt.Patch.Get(c) || Opt.Scan.Get(c)
-	hasCommand := sending.Opt.Script.IsSet(c) || len(l.Command) > 0
+	hasCommand := remoterun.Opt.Script.IsSet(c) || len(l.Command) > 0
 	onlyRunbook := stored.Opt.Runbook.IsSet(c) && !patches && !hasCommand
 
 	// Without --each, a runbook runs once and needs no hosts.
@@ -101,11 +101,11 @@ func ReadTasks(env *kit.Env, c *cli.Context, l stored.PutLine) ([]fleet.WindowTa
 	if err != nil {
 		return nil, nil, err
 	}
-	if err := sending.CheckRateControl(c); err != nil {
+	if err := remoterun.CheckRateControl(c); err != nil {
 		return nil, nil, err
 	}
 	var canary rollout.Options
-	if err := sending.ReadCanary(c, &canary, 0, math.MaxInt, "of 0 or more"); err != nil {
+	if err := remoterun.ReadCanary(c, &canary, 0, math.MaxInt, "of 0 or more"); err != nil {
 		return nil, nil, err
 	}
 
@@ -114,15 +114,15 @@ func ReadTasks(env *kit.Env, c *cli.Context, l stored.PutLine) ([]fleet.WindowTa
 		t.Priority = i + 1
 		t.StopOnFailure = Opt.StopOnFailure.Get(c)
 		if !windows.RunsOnce(t) {
-			t.MaxConcurrency = sending.Opt.Concurrency.Get(c)
-			t.MaxErrors = sending.Opt.MaxErrors.Get(c)
+			t.MaxConcurrency = remoterun.Opt.Concurrency.Get(c)
+			t.MaxErrors = remoterun.Opt.MaxErrors.Get(c)
 		}
 		if t.Runbook != "" {
 			continue
 		}
 
-		t.DeliverWithin = sending.Opt.DeliverWithin.Get(c)
-		if sending.Opt.Canary.IsSet(c) {
+		t.DeliverWithin = remoterun.Opt.DeliverWithin.Get(c)
+		if remoterun.Opt.Canary.IsSet(c) {
 			t.Canary = canary.Canary
 		}
 		if canary.CanarySets != nil {
@@ -142,14 +142,14 @@ func orderedTasks(env *kit.Env, c *cli.Context, parameters, command []string) (t
 		tasks = append(tasks, t)
 	}
 
-	if sending.Opt.Document.IsSet(c) || stored.Opt.Runbook.IsSet(c) {
-		values, err := sending.DocumentParameters(kit.WithArgs(c, parameters))
+	if remoterun.Opt.Document.IsSet(c) || stored.Opt.Runbook.IsSet(c) {
+		values, err := remoterun.DocumentParameters(kit.WithArgs(c, parameters))
 		if err != nil {
 			return nil, err
 		}
 		t := fleet.WindowTask{
 			Name:            "document",
-			Document:        sending.Opt.Document.Get(c),
+			Document:        remoterun.Opt.Document.Get(c),
 			Parameters:      values,
 			FollowDocuments: Opt.FollowDocuments.Get(c),
 			RunAs:           Opt.User.Get(c),
@@ -163,8 +163,8 @@ func orderedTasks(env *kit.Env, c *cli.Context, parameters, command []string) (t
 		tasks = append(tasks, t)
 	}
 
-	if len(command) > 0 || sending.Opt.Script.IsSet(c) {
-		script, err := sending.ScriptToRun(env, kit.WithArgs(c, command), run.Options{})
+	if len(command) > 0 || remoterun.Opt.Script.IsSet(c) {
+		script, err := remoterun.ScriptToRun(env, kit.WithArgs(c, command), run.Options{})
 		if err != nil {
 			return nil, err
 		}

@@ -10,7 +10,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/sending"
+	"fleet/node/cli/remoterun"
 	"fleet/node/cli/stored"
 	"fleet/node/fleet"
 	"fleet/node/operator"
@@ -91,7 +91,7 @@ Examples:
   fleet window run sunday
   fleet window run sunday --detach --ignore-freeze` + runExits,
 				Flags: kit.Flags([]cli.Flag{
-					sending.Opt.Detach.Define("print the ID of the run and do not wait"),
+					remoterun.Opt.Detach.Define("print the ID of the run and do not wait"),
 					opt.IgnoreFreeze.Define("start even during a change freeze; requires DefineFreeze"),
 				}, kit.OutputFlag(), kit.ClientFlags()),
 			}, 1, 1, stored.ForNames(windowRun)),
@@ -184,7 +184,7 @@ func windowShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 		return err
 	}
 	if run != nil {
-		return sending.PrintRun(env, c, api, run)
+		return remoterun.PrintRun(env, c, api, run)
 	}
 
 	d, err := windows.Describe(c.Context, api, name, env.Now())

@@ -9,7 +9,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/patchflags"
-	"fleet/node/cli/sending"
+	"fleet/node/cli/remoterun"
 	"fleet/node/cli/stored"
 	"fleet/node/cli/taskflags"
 	"fleet/node/fleet"
@@ -81,18 +81,18 @@ func windowFlags() []cli.Flag {
 		patchflags.Opt.After.Define("run the script `FILE` on each host after installing patches"),
 		patchflags.HealthFlag(),
 		patchflags.Opt.Watch.Define("require previously running services to stay up for `DURATION` after patching, up to 10m"),
-		sending.Opt.Document.Define("run the document `NAME` or NAME:VERSION; KEY=VALUE arguments set its parameters"),
+		remoterun.Opt.Document.Define("run the document `NAME` or NAME:VERSION; KEY=VALUE arguments set its parameters"),
 		stored.Opt.Runbook.Define("run the runbook `NAME` or NAME:VERSION; KEY=VALUE arguments set its parameters"),
 		stored.Opt.Each.Define("run the runbook once for each host, with the host's ID as `PARAMETER`"),
-	}, sending.DocumentFlags()[1:], []cli.Flag{
+	}, remoterun.DocumentFlags()[1:], []cli.Flag{
 		taskflags.Opt.FollowDocuments.Define("use the default version of each document at each run; its editors can then act as the owner"),
 	}, taskflags.ScriptFlags(), []cli.Flag{
 		taskflags.Opt.User.Define("run the document and the command as `USER` instead of root", "u"),
 		kit.Opt.Timeout.Define("time out on each host after `DURATION` (default 30m for patches, 1h for the command)"),
-		sending.Opt.Concurrency.Define("run on at most `N` or N% of the hosts at a time (default 10% for --patch, 50 for --scan, otherwise all)"),
-		sending.Opt.MaxErrors.Define("start no more hosts once more than `N` or N% have failed (default 0 for --patch, otherwise no limit)"),
-		sending.Opt.Canary.Define("start with `N` hosts, or named ones, and continue only if they succeed (default 1 for --patch, otherwise 0)"),
-		sending.Opt.DeliverWithin.Define("wait `DURATION` (30s or more) for offline hosts instead of skipping them"),
+		remoterun.Opt.Concurrency.Define("run on at most `N` or N% of the hosts at a time (default 10% for --patch, 50 for --scan, otherwise all)"),
+		remoterun.Opt.MaxErrors.Define("start no more hosts once more than `N` or N% have failed (default 0 for --patch, otherwise no limit)"),
+		remoterun.Opt.Canary.Define("start with `N` hosts, or named ones, and continue only if they succeed (default 1 for --patch, otherwise 0)"),
+		remoterun.Opt.DeliverWithin.Define("wait `DURATION` (30s or more) for offline hosts instead of skipping them"),
 		taskflags.Opt.StopOnFailure.Define("skip the remaining tasks once one has failed on any host"),
 	})
 }
@@ -127,7 +127,7 @@ func readWindow(env *kit.Env, c *cli.Context) (in stored.PutInput[fleet.Window],
 }
 
 func windowOfFlags(env *kit.Env, c *cli.Context, line stored.PutLine) (*fleet.Window, error) {
-	if err := checkWindowFlags(c, len(line.Command) > 0 || sending.Opt.Script.IsSet(c)); err != nil {
+	if err := checkWindowFlags(c, len(line.Command) > 0 || remoterun.Opt.Script.IsSet(c)); err != nil {
 		return nil, err
 	}
 	hosts, tasks, err := taskflags.ReadTasks(env, c, line)
@@ -153,7 +153,7 @@ func windowOfFlags(env *kit.Env, c *cli.Context, line stored.PutLine) (*fleet.Wi
 func checkWindowFlags(c *cli.Context, command bool) error {
 	install := taskflags.Opt.Patch.Get(c)
 	scan := taskflags.Opt.Scan.Get(c)
-	document := sending.Opt.Document.IsSet(c)
+	document := remoterun.Opt.Document.IsSet(c)
 	runbook := stored.Opt.Runbook.IsSet(c)
 	onHosts := install || scan || document || command
 
@@ -174,12 +174,12 @@ func checkWindowFlags(c *cli.Context, command bool) error {
 			patchflags.Opt.Reboot, patchflags.Opt.Only, patchflags.Opt.AllowRemove, patchflags.Opt.Before, patchflags.Opt.After, patchflags.Opt.Health, patchflags.Opt.Watch, patchflags.Opt.Like),
 		stored.Require("--patch or --scan", install || scan, patchflags.Opt.Baseline, patchflags.Opt.Via, patchflags.Opt.Snapshot),
 		stored.Require("--document or --runbook", document || runbook,
-			sending.Opt.Param, sending.Opt.ParamFile, sending.Opt.ParamFrom, taskflags.Opt.FollowDocuments),
+			remoterun.Opt.Param, remoterun.Opt.ParamFile, remoterun.Opt.ParamFrom, taskflags.Opt.FollowDocuments),
 		stored.Require("--runbook", runbook, stored.Opt.Each),
 		stored.Require("--each with --runbook", onHosts || stored.Opt.Each.IsSet(c),
-			kit.Opt.All, kit.Opt.Node, kit.Opt.Target, kit.Opt.Exclude, kit.Opt.Label, sending.Opt.Concurrency, sending.Opt.MaxErrors),
-		stored.Require("--patch, --scan, --document or a command", onHosts, sending.Opt.Canary, sending.Opt.DeliverWithin),
-		stored.Require("a command", command, sending.Opt.Shell, sending.Opt.Env, sending.Opt.Workdir, kit.Opt.Args),
+			kit.Opt.All, kit.Opt.Node, kit.Opt.Target, kit.Opt.Exclude, kit.Opt.Label, remoterun.Opt.Concurrency, remoterun.Opt.MaxErrors),
+		stored.Require("--patch, --scan, --document or a command", onHosts, remoterun.Opt.Canary, remoterun.Opt.DeliverWithin),
+		stored.Require("a command", command, remoterun.Opt.Shell, remoterun.Opt.Env, remoterun.Opt.Workdir, kit.Opt.Args),
 		stored.Require("--document or a command", document || command, taskflags.Opt.User),
 		stored.Require("--patch, --scan or a command", install || scan || command, kit.Opt.Timeout),
 	})

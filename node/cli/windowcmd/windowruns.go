@@ -11,7 +11,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/sending"
+	"fleet/node/cli/remoterun"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/windows"
@@ -35,9 +35,9 @@ func windowHistory(env *kit.Env, c *cli.Context, api *client.Client) error {
 	ids := operator.Map(runs, func(r fleet.ExecutionView) string { return r.ExecutionId })
 	return env.Print(c, kit.Result{Value: fleet.DescribeExecutionsResult{Executions: runs}, Names: ids, Table: func(w io.Writer) {
 		t := display.NewTable("WINDOW", "RUN", "TIME", "STATUS", "RESULT", "PERSON")
-		zone := sending.RunZones(c, api, name)
+		zone := remoterun.RunZones(c, api, name)
 		for _, r := range runs {
-			due := sending.RunTime(r.Due, zone(&r))
+			due := remoterun.RunTime(r.Due, zone(&r))
 			person := display.PersonCell(r.Person, r.StartedBy)
 			t.Add(runSource(&r), display.ShortRunID(&r), due, string(r.Status), windows.Summary(&r), person)
 		}
@@ -62,11 +62,11 @@ func windowRun(env *kit.Env, c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	if sending.Opt.Detach.Get(c) {
-		return sending.PrintStarted(env, c, id)
+	if remoterun.Opt.Detach.Get(c) {
+		return remoterun.PrintStarted(env, c, id)
 	}
 	fmt.Fprintf(env.Err, "started run %.8s\n", display.EscapeCell(id))
-	return sending.FollowRun(env, c, api, id)
+	return remoterun.FollowRun(env, c, api, id)
 }
 
 func windowAttach(env *kit.Env, c *cli.Context, api *client.Client) error {
@@ -80,9 +80,9 @@ func windowAttach(env *kit.Env, c *cli.Context, api *client.Client) error {
 	}
 
 	if run.Type == fleet.RunbookType {
-		return sending.FollowRunbook(env, c, api, run.ExecutionId)
+		return remoterun.FollowRunbook(env, c, api, run.ExecutionId)
 	}
-	return sending.FollowRun(env, c, api, run.ExecutionId)
+	return remoterun.FollowRun(env, c, api, run.ExecutionId)
 }
 
 func windowStop(env *kit.Env, c *cli.Context, api *client.Client) error {

@@ -9,7 +9,7 @@ import (
 
 	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/sending"
+	"fleet/node/cli/remoterun"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/windows"
@@ -17,7 +17,7 @@ import (
 )
 
 func nextText(w *fleet.WindowView) string {
-	next := sending.RunTime(w.Next, sending.WindowZone(w))
+	next := remoterun.RunTime(w.Next, remoterun.WindowZone(w))
 	switch {
 	case w.Paused:
 		return "paused"
@@ -31,7 +31,7 @@ func lastText(w *fleet.WindowView) string {
 	if w.Last == nil {
 		return ""
 	}
-	return sending.RunTime(w.Last.Due, sending.WindowZone(w)) + " " + string(w.Last.Status)
+	return remoterun.RunTime(w.Last.Due, remoterun.WindowZone(w)) + " " + string(w.Last.Status)
 }
 
 func writeWindow(w io.Writer, d *windows.Detail) {
@@ -44,7 +44,7 @@ func writeWindow(w io.Writer, d *windows.Detail) {
 		offset = display.Count(days, "day")
 	}
 	if d.Schedule != "" {
-		zone = sending.WindowZone(&d.WindowView).String()
+		zone = remoterun.WindowZone(&d.WindowView).String()
 	}
 
 	display.Properties(w,

@@ -1,4 +1,4 @@
-package sending
+package remoterun
 
 // What differs when a command reboots its hosts, which may include the voter that serves this client.
 

@@ -1,4 +1,4 @@
-package sending
+package remoterun
 
 // Escaping protects the terminal from a host's output, but corrupts binary data. This file decides
 // when output stays exact, and reports when it did not.

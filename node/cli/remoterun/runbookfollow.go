@@ -1,4 +1,4 @@
-package sending
+package remoterun
 
 // This file reports the progress of a runbook run.
 

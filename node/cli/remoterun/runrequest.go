@@ -1,4 +1,4 @@
-package sending
+package remoterun
 
 // Commands that run with a role once its approvers agree.
 

@@ -1,6 +1,6 @@
-// Package sending has helpers for the CLI commands that send work to hosts. It reads scripts
+// Package remoterun has helpers for the CLI commands that send work to hosts. It reads scripts
 // and parameters, and follows the progress of commands and runs.
-package sending
+package remoterun
 
 import "fleet/node/cli/flagdef"
 
