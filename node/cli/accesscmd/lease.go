@@ -12,9 +12,9 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/cli/accessterms"
+	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/stored"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/access"
@@ -205,7 +205,7 @@ func leaseShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 // LeaseRm tries every name, so that a typo does not leave the other leases active.
 func LeaseRm(env *kit.Env, c *cli.Context, api *client.Client) (err error) {
 	if kit.Opt.DryRun.Get(c) {
-		return stored.PreviewRevocations(c, api)
+		return defverbs.PreviewRevocations(c, api)
 	}
 
 	own := false

@@ -10,9 +10,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/stored"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/access"
@@ -21,7 +21,7 @@ import (
 	"fleet/node/spec/policy"
 )
 
-var roleNoun = &stored.Noun{Type: fleet.RoleType, Name: "role", Example: "web-ops"}
+var roleNoun = &defverbs.Noun{Type: fleet.RoleType, Name: "role", Example: "web-ops"}
 
 func RoleCommand(env *kit.Env) *cli.Command {
 	env.Offer(roleNames, "ROLE", "role NAME")
@@ -51,11 +51,11 @@ Examples:
 			}
 		}
 		return env.WithClient(c, func(api *client.Client) error {
-			return stored.DefinitionRm(env, c, api, roleNoun)
+			return defverbs.DefinitionRm(env, c, api, roleNoun)
 		})
 	})
 
-	versions := kit.Find(stored.DefinitionVerbs(env, roleNoun), "versions")
+	versions := kit.Find(defverbs.DefinitionVerbs(env, roleNoun), "versions")
 	versions.Description = "Lists the newest 100 versions. To read one: fleet role show NAME:VERSION.\n\nExample:\n  fleet role versions web-ops" + kit.RequestExits
 
 	return &cli.Command{

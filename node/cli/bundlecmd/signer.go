@@ -7,9 +7,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/stored"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/definitions"
@@ -39,7 +39,7 @@ Example:
 				Description: "Snapshots that are already imported are kept.\n\nExample:\n  fleet bundle signer rm carrier" + kit.RequestExits,
 				Flags:       kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
 			}, 1, -1, kit.Connected(func(env *kit.Env, c *cli.Context, api *client.Client) error {
-				return stored.DefinitionRm(env, c, api, &stored.Noun{Type: fleet.BundleSignerType})
+				return defverbs.DefinitionRm(env, c, api, &defverbs.Noun{Type: fleet.BundleSignerType})
 			})),
 		},
 	}
@@ -75,7 +75,7 @@ func signerPut(env *kit.Env, c *cli.Context) error {
 		if err != nil {
 			return err
 		}
-		return stored.PrintPut(env, c, done, func(string) string { return key })
+		return defverbs.PrintPut(env, c, done, func(string) string { return key })
 	})
 }
 

@@ -12,10 +12,10 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
 	"fleet/node/cli/flagdef"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/stored"
 	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/operator"
@@ -93,7 +93,7 @@ Example:
   fleet snapshot rm oct` + kit.RequestExits,
 				Flags: kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
 			}, 1, -1, kit.Connected(func(env *kit.Env, c *cli.Context, api *client.Client) error {
-				return stored.DefinitionRm(env, c, api, &stored.Noun{Type: fleet.SnapshotType})
+				return defverbs.DefinitionRm(env, c, api, &defverbs.Noun{Type: fleet.SnapshotType})
 			})),
 		},
 	}
@@ -274,7 +274,7 @@ func snapshotLabel(env *kit.Env, c *cli.Context, api *client.Client) error {
 	for _, line := range lines {
 		fmt.Fprintln(env.Out, line)
 	}
-	return stored.IfUnchanged(env, len(lines) > 0, nil)
+	return defverbs.IfUnchanged(env, len(lines) > 0, nil)
 }
 
 func snapshotSet(env *kit.Env, c *cli.Context, api *client.Client) error {

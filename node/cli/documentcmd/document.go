@@ -12,10 +12,10 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/remoterun"
-	"fleet/node/cli/stored"
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/operator/definitions"
@@ -24,7 +24,7 @@ import (
 	"fleet/node/spec/runbook"
 )
 
-var documents = &stored.Noun{
+var documents = &defverbs.Noun{
 	Type: "Document", Name: "document", Example: "rotate-logs", ShowAliases: []string{"get"},
 	Columns: []string{"DESCRIPTION"},
 	Cells: func(v *fleet.DefinitionView) []string {
@@ -52,10 +52,10 @@ Examples:
   fleet document put documents/*.json
   fleet document put --name rotate-logs - < logs.json` + kit.RequestExits,
 		Flags: kit.Flags([]cli.Flag{
-			stored.Opt.Name.Define("document `NAME`, instead of the file name (one file only)"),
+			defverbs.Opt.Name.Define("document `NAME`, instead of the file name (one file only)"),
 		}, strictFlag(), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 	}, 1, -1, func(env *kit.Env, c *cli.Context) error {
-		return stored.PutFiles(env, c, documents, definition.CheckDocumentName, func(path string, content []byte) (string, error) {
+		return defverbs.PutFiles(env, c, documents, definition.CheckDocumentName, func(path string, content []byte) (string, error) {
 			return checkDocument(env, c, path, content)
 		})
 	})
@@ -72,7 +72,7 @@ Exit codes: 0 all documents are valid, 1 some are invalid or --strict found a mi
 
 	return &cli.Command{
 		Name: "document", Aliases: []string{"documents", "doc"}, Category: kit.CategoryNouns, Usage: "manage SSM documents",
-		Subcommands: append([]*cli.Command{put, validate}, stored.DefinitionVerbs(env, documents)...),
+		Subcommands: append([]*cli.Command{put, validate}, defverbs.DefinitionVerbs(env, documents)...),
 	}
 }
 
@@ -139,7 +139,7 @@ func checkDocument(env *kit.Env, c *cli.Context, path string, content []byte) (s
 	// A note that is also a mistake is printed only once, as a mistake.
 	isMistake := func(note string) bool { return slices.Contains(mistakes, fleet.Warning{Message: note}) }
 	env.Notes(slices.DeleteFunc(notes, isMistake))
-	strictErr := stored.ReportMistakes(env, mistakes, opt.Strict.Get(c))
+	strictErr := defverbs.ReportMistakes(env, mistakes, opt.Strict.Get(c))
 	return summary, cmp.Or(err, strictErr)
 }
 

@@ -9,10 +9,10 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/staterollout"
-	"fleet/node/cli/stored"
 	"fleet/node/fleet"
 	"fleet/node/lib/textdiff"
 	"fleet/node/operator"
@@ -131,7 +131,7 @@ func withPlan(env *kit.Env, c *cli.Context, diff bool, action func(*kit.Env, *cl
 		default: // --strict must not block a change that might be the fix
 			env.WarningLines(found.Failed)
 		}
-		if err := stored.ReportMistakes(env, found.Mistakes, opt.Strict.Get(c)); err != nil {
+		if err := defverbs.ReportMistakes(env, found.Mistakes, opt.Strict.Get(c)); err != nil {
 			return err
 		}
 		return action(env, c, api, found)
@@ -170,12 +170,12 @@ func apply(env *kit.Env, c *cli.Context, api *client.Client, found *folders.Plan
 			if s, err := compliance.Judge(c.Context, api, "", f.Name, f.Item.Content); err != nil {
 				errs = append(errs, fmt.Errorf("%s: %w", f.Item.File, err))
 			} else {
-				stored.RuleWarnings(env, s)
+				defverbs.RuleWarnings(env, s)
 			}
 		case f.Type == folder.Document:
 			changedDocuments = append(changedDocuments, f.Name)
 		case f.Type == folder.Baseline:
-			_, _ = stored.CheckBaseline(env, f.Item.File, f.Item.Content) // for its warnings: folders.Read has validated it
+			_, _ = defverbs.CheckBaseline(env, f.Item.File, f.Item.Content) // for its warnings: folders.Read has validated it
 		}
 	}
 	if err := errors.Join(errs...); err != nil {
@@ -206,7 +206,7 @@ func apply(env *kit.Env, c *cli.Context, api *client.Client, found *folders.Plan
 	if !opt.Wait.Get(c) && slices.ContainsFunc(found.Changes, startsRollout) {
 		defer env.Notes([]string{"apply does not wait for rollouts without --wait; see their results with: fleet state ls"})
 	}
-	defer stored.NoteStaleRoles(env, c, api, changedDocuments, found.RoleFiles)
+	defer defverbs.NoteStaleRoles(env, c, api, changedDocuments, found.RoleFiles)
 	return printChanges(env, c, found, func(w io.Writer, f *folders.Change) { fmt.Fprintln(w, display.EscapeCell(f.String())) })
 }
 
@@ -296,7 +296,7 @@ func pruneFlags(usage string) []cli.Flag {
 	}
 }
 
-func strictFlag() []cli.Flag { return []cli.Flag{opt.Strict.Define(stored.StrictUsage)} }
+func strictFlag() []cli.Flag { return []cli.Flag{opt.Strict.Define(defverbs.StrictUsage)} }
 
 func confirmFlag() []cli.Flag {
 	return []cli.Flag{opt.Confirm.Define("list what would be pruned and ask for confirmation")}

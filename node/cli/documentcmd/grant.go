@@ -7,10 +7,10 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
 	"fleet/node/cli/flagdef"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/stored"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/definitions"
@@ -90,7 +90,7 @@ func grantRm(env *kit.Env, c *cli.Context) error {
 
 	return env.WithClient(c, func(api *client.Client) error {
 		changed, err := params.RemoveGrants(c.Context, api, c.Args().Slice(), reader)
-		return stored.IfUnchanged(env, changed, err)
+		return defverbs.IfUnchanged(env, changed, err)
 	})
 }
 
@@ -142,6 +142,6 @@ func grantPut(env *kit.Env, c *cli.Context) error {
 		if err != nil {
 			return err
 		}
-		return stored.PrintPut(env, c, []definitions.PutResult{done}, func(string) string { return "" })
+		return defverbs.PrintPut(env, c, []definitions.PutResult{done}, func(string) string { return "" })
 	})
 }

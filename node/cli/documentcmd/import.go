@@ -7,9 +7,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/stored"
 	"fleet/node/fleet"
 	"fleet/node/operator/folders"
 	"fleet/node/operator/params"
@@ -124,6 +124,6 @@ func importSecrets(env *kit.Env, c *cli.Context, api *client.Client, items []*fo
 	}
 
 	fmt.Fprintf(env.Err, "%s, %d stored in the fleet, %d unchanged\n", display.Count(len(done), "secret"), written, len(done)-written)
-	stored.WarnOfPinnedPuts(env, c, api, definition.Parameter, done)
+	defverbs.WarnOfPinnedPuts(env, c, api, definition.Parameter, done)
 	return nil
 }

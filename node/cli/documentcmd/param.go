@@ -12,10 +12,10 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/remoterun"
-	"fleet/node/cli/stored"
 	"fleet/node/fleet"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/params"
@@ -25,7 +25,7 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-var parameters = &stored.Noun{
+var parameters = &defverbs.Noun{
 	Type: "Parameter", Name: "param", Example: "/app/db/url", Paths: true,
 	Columns: []string{"VALUE"},
 	Cells:   func(v *fleet.DefinitionView) []string { return []string{shortValue(v)} },
@@ -120,7 +120,7 @@ Examples:
 	own = append(own, grantCommand(env))
 	return &cli.Command{
 		Name: "param", Aliases: []string{"params", "parameter", "parameters"}, Category: kit.CategoryNouns, Usage: "manage parameters and secrets",
-		Subcommands: append(own, stored.DefinitionVerbs(env, parameters)...),
+		Subcommands: append(own, defverbs.DefinitionVerbs(env, parameters)...),
 	}
 }
 
@@ -208,8 +208,8 @@ func paramPut(env *kit.Env, c *cli.Context) error {
 				env.WarningLines(params.PlaintextWarnings(c.Context, api, i.Name))
 			}
 		}
-		stored.WarnOfPinnedPuts(env, c, api, parameters.Type, done)
-		return stored.PrintPut(env, c, done, func(string) string { return "" })
+		defverbs.WarnOfPinnedPuts(env, c, api, parameters.Type, done)
+		return defverbs.PrintPut(env, c, done, func(string) string { return "" })
 	})
 }
 

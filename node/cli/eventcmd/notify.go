@@ -13,9 +13,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/stored"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/definitions"
@@ -54,8 +54,8 @@ lines of the audit trail that they concern.
 Examples:
   fleet notify show oncall
   fleet notify show oncall --content > oncall.yaml` + kit.RequestExits,
-				Flags: append(kit.ReadFlags(), stored.Opt.Content.Define(`print the notification as a file for "fleet notify put"`)),
-			}, 1, 1, stored.ForNames(notifyShow)),
+				Flags: append(kit.ReadFlags(), defverbs.Opt.Content.Define(`print the notification as a file for "fleet notify put"`)),
+			}, 1, 1, defverbs.ForNames(notifyShow)),
 			env.Leaf(&cli.Command{
 				Name: "test", ArgsUsage: "NAME", Usage: "send a test event to a notification's sink",
 				Description: `The leader sends one test event, whatever the notification selects, and does not retry.
@@ -68,12 +68,12 @@ Example:
 Exit codes: 0 the sink accepted the event, 1 the sink or the request failed, 3 no quorum,
 4 permission denied, 64 usage error`,
 				Flags: kit.Flags(kit.OutputFlag(), kit.ClientFlags()),
-			}, 1, 1, stored.ForNames(notifyTest)),
+			}, 1, 1, defverbs.ForNames(notifyTest)),
 			env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete notifications",
 				Description: "Events that are waiting are not sent.\n\nExample:\n  fleet notify rm oncall" + kit.RequestExits,
 				Flags:       kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 1, -1, stored.ForNames(notifyRm)),
+			}, 1, -1, defverbs.ForNames(notifyRm)),
 		},
 	}
 }
@@ -166,7 +166,7 @@ func notifyShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 		return err
 	}
 
-	if stored.Opt.Content.Get(c) {
+	if defverbs.Opt.Content.Get(c) {
 		file := &folder.NotificationFile{Name: v.Name, Notification: v.Notification}
 		_, err := env.Out.Write(file.Format())
 		return err

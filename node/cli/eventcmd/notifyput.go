@@ -9,9 +9,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/defverbs"
 	"fleet/node/cli/flagdef"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/stored"
 	"fleet/node/fleet"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/notifications"
@@ -127,10 +127,10 @@ var flagOfNotificationField = map[string]string{
 }
 
 // byNotificationFlag replaces the field that an error names with its flag.
-func byNotificationFlag(err error) error { return stored.ByFieldFlag(flagOfNotificationField, err) }
+func byNotificationFlag(err error) error { return defverbs.ByFieldFlag(flagOfNotificationField, err) }
 
-func readNotification(env *kit.Env, c *cli.Context) (in stored.PutInput[fleet.Notification], err error) {
-	line := stored.PutLine{Noun: "notification", Name: c.Args().First(), Path: opt.File.Get(c)}
+func readNotification(env *kit.Env, c *cli.Context) (in defverbs.PutInput[fleet.Notification], err error) {
+	line := defverbs.PutLine{Noun: "notification", Name: c.Args().First(), Path: opt.File.Get(c)}
 	if !opt.File.IsSet(c) && slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(line.Name)) {
 		line.Path, line.Name = line.Name, ""
 	}
@@ -144,12 +144,12 @@ func readNotification(env *kit.Env, c *cli.Context) (in stored.PutInput[fleet.No
 	case line.Path != "" && defined:
 		err = kit.Usagef("%s defines the whole notification: only --owner can be added", line.Path)
 	case line.Path != "":
-		return stored.ReadPutFile(env, line, func(content []byte) (in stored.PutInput[fleet.Notification], _ error) {
+		return defverbs.ReadPutFile(env, line, func(content []byte) (in defverbs.PutInput[fleet.Notification], _ error) {
 			f, err := folder.ParseNotificationFile(content)
 			if err != nil {
 				return in, err
 			}
-			return stored.PutInput[fleet.Notification]{Name: f.Name, Content: &f.Notification, Owner: fleet.OperatorName(f.Owner)}, nil
+			return defverbs.PutInput[fleet.Notification]{Name: f.Name, Content: &f.Notification, Owner: fleet.OperatorName(f.Owner)}, nil
 		})
 	case line.Name == "":
 		err = kit.Usagef("fleet notify put requires a NAME or --file FILE").WithHint("fleet notify put --help")
@@ -184,11 +184,11 @@ func checkNotificationFlags(c *cli.Context) error {
 		return kit.Usagef("--pattern cannot be used with --pattern-file")
 	}
 
-	return stored.CheckTaskFlags(c, []stored.FlagGroup{
-		stored.Require("--webhook", opt.Webhook.IsSet(c), opt.SigningKey, opt.Authorization),
-		stored.Require("--mail-to", opt.MailTo.IsSet(c), opt.MailFrom, opt.SMTP, opt.SMTPUser, opt.SMTPPassword),
-		stored.Require("--syslog", opt.Syslog.IsSet(c), opt.SyslogFraming),
-		stored.Require("--s3", opt.S3.IsSet(c),
+	return defverbs.CheckTaskFlags(c, []defverbs.FlagGroup{
+		defverbs.Require("--webhook", opt.Webhook.IsSet(c), opt.SigningKey, opt.Authorization),
+		defverbs.Require("--mail-to", opt.MailTo.IsSet(c), opt.MailFrom, opt.SMTP, opt.SMTPUser, opt.SMTPPassword),
+		defverbs.Require("--syslog", opt.Syslog.IsSet(c), opt.SyslogFraming),
+		defverbs.Require("--s3", opt.S3.IsSet(c),
 			opt.S3Endpoint, opt.S3Region, opt.S3AccessKey, opt.S3SecretKey, opt.S3Output, opt.S3Recordings),
 	})
 }
@@ -311,6 +311,6 @@ func notifyPut(env *kit.Env, c *cli.Context) error {
 		}
 		defer env.Notes(notes)
 		sendsTo := func(string) string { return "sends to " + sinkText(in.Content) }
-		return stored.PrintPut(env, c, []definitions.PutResult{done}, sendsTo)
+		return defverbs.PrintPut(env, c, []definitions.PutResult{done}, sendsTo)
 	})
 }

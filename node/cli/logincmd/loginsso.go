@@ -16,10 +16,10 @@ import (
 	"golang.org/x/term"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
 	"fleet/node/cli/flagdef"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/stored"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/bounded"
@@ -45,7 +45,7 @@ func checkLoginFlags(c *cli.Context) error {
 	if usesAgent(c) && (opt.KeyFile.IsSet(c) || opt.Passphrase.Get(c)) {
 		return kit.Usagef("--key-file and --passphrase cannot be used with a key in ssh-agent")
 	}
-	return stored.CheckTaskFlags(c, []stored.FlagGroup{stored.Require("--sso", opt.SSO.Get(c),
+	return defverbs.CheckTaskFlags(c, []defverbs.FlagGroup{defverbs.Require("--sso", opt.SSO.Get(c),
 		opt.Provider, opt.User, opt.PasswordStdin, opt.NoBrowser, kit.Opt.Until)})
 }
 

@@ -10,9 +10,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/stored"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/definitions"
@@ -37,7 +37,7 @@ func SSOCommand(env *kit.Env) *cli.Command {
 			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME", Usage: "show an identity provider and the roles of its groups",
 				Description: "Examples:\n  fleet sso show corp\n  fleet sso show corp --content > corp.yaml" + kit.RequestExits,
-				Flags:       append(kit.ReadFlags(), stored.Opt.Content.Define(`print the provider as a file for "fleet sso put"`)),
+				Flags:       append(kit.ReadFlags(), defverbs.Opt.Content.Define(`print the provider as a file for "fleet sso put"`)),
 			}, 1, 1, forProvider(ssoShow)),
 			ssoTestCommand(env),
 			env.Leaf(&cli.Command{
@@ -97,7 +97,7 @@ func ssoLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 }
 
 func ssoShow(env *kit.Env, c *cli.Context, _ *client.Client, v *providers.View) error {
-	if stored.Opt.Content.Get(c) {
+	if defverbs.Opt.Content.Get(c) {
 		_, err := env.Out.Write(folder.FormatProvider(v.Name, &v.IdentityProvider))
 		return err
 	}

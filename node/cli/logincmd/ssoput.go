@@ -10,9 +10,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/stored"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/definitions"
@@ -110,8 +110,8 @@ var flagOfProviderField = map[string]string{
 	"ConsoleCA":     "console-ca",
 }
 
-func readProvider(env *kit.Env, c *cli.Context) (in stored.PutInput[fleet.IdentityProvider], err error) {
-	line := stored.PutLine{Noun: "sso", Name: c.Args().First(), Path: opt.File.Get(c)}
+func readProvider(env *kit.Env, c *cli.Context) (in defverbs.PutInput[fleet.IdentityProvider], err error) {
+	line := defverbs.PutLine{Noun: "sso", Name: c.Args().First(), Path: opt.File.Get(c)}
 	defined := slices.ContainsFunc(providerFlags(), func(f cli.Flag) bool { return c.IsSet(f.Names()[0]) })
 	namesFile := slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(line.Name))
 	if namesFile && !opt.File.IsSet(c) {
@@ -126,13 +126,13 @@ func readProvider(env *kit.Env, c *cli.Context) (in stored.PutInput[fleet.Identi
 	case line.Path != "" && defined:
 		return in, kit.Usagef("%s defines the whole provider: it cannot be combined with flags that define one", line.Path)
 	case line.Path != "":
-		return stored.ReadPutFile(env, line, parseProviderFile)
+		return defverbs.ReadPutFile(env, line, parseProviderFile)
 	case line.Name == "":
 		return in, kit.Usagef("fleet sso put requires a NAME or --file FILE").WithHint("fleet sso put --help")
 	}
 
 	in.Name = line.Name
-	in.Explain = func(err error) error { return stored.ByFieldFlag(flagOfProviderField, err) }
+	in.Explain = func(err error) error { return defverbs.ByFieldFlag(flagOfProviderField, err) }
 	in.Content, err = providerOfFlags(env, c)
 	if err != nil {
 		return in, in.Explain(err)
@@ -141,7 +141,7 @@ func readProvider(env *kit.Env, c *cli.Context) (in stored.PutInput[fleet.Identi
 	return in, in.Explain(err)
 }
 
-func parseProviderFile(content []byte) (in stored.PutInput[fleet.IdentityProvider], err error) {
+func parseProviderFile(content []byte) (in defverbs.PutInput[fleet.IdentityProvider], err error) {
 	in.Name, in.Content, err = folder.ParseProvider(content)
 	if err != nil {
 		return in, err
@@ -165,10 +165,10 @@ func checkProviderFlags(c *cli.Context) error {
 		return kit.Usagef("specify either --issuer or --ldap").
 			WithHint("put replaces the whole provider; to change a part, edit the output of: fleet sso show NAME --content")
 	}
-	return stored.CheckTaskFlags(c, []stored.FlagGroup{
-		stored.Require("--issuer", opt.Issuer.IsSet(c),
+	return defverbs.CheckTaskFlags(c, []defverbs.FlagGroup{
+		defverbs.Require("--issuer", opt.Issuer.IsSet(c),
 			opt.ClientID, opt.ClientSecret, opt.Scope, opt.UserClaim, opt.GroupsClaim, opt.RedirectURL, opt.Proxy),
-		stored.Require("--ldap", opt.LDAP.IsSet(c),
+		defverbs.Require("--ldap", opt.LDAP.IsSet(c),
 			opt.Domain, opt.BaseDN, opt.BindDN, opt.BindPassword, opt.UserAttribute, opt.UserFilter, opt.GroupBaseDN,
 			opt.Console, opt.ConsoleURL, opt.ConsoleCA),
 	})
@@ -239,7 +239,7 @@ func ssoPut(env *kit.Env, c *cli.Context) error {
 				env.Notes(providerNotes(in.Name, old, in.Content))
 			}()
 		}
-		return stored.PrintPut(env, c, []definitions.PutResult{done}, func(string) string {
+		return defverbs.PrintPut(env, c, []definitions.PutResult{done}, func(string) string {
 			return providerText(in.Content) + ", " + display.Count(len(in.Content.Groups), "group")
 		})
 	})

@@ -10,9 +10,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/stored"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/packages"
@@ -38,7 +38,7 @@ Examples:
   fleet package put ./my-agent
   fleet run --all --document AWS-ConfigureAWSPackage action=Install name=my-agent` + kit.RequestExits,
 				Flags: kit.Flags([]cli.Flag{
-					stored.Opt.Name.Define("the package's `NAME` (default: the name of DIR)"),
+					defverbs.Opt.Name.Define("the package's `NAME` (default: the name of DIR)"),
 				}, kit.OutputFlag(), kit.ClientFlags()),
 			}, 1, 1, kit.Connected(put))),
 			env.Leaf(&cli.Command{
@@ -62,7 +62,7 @@ Examples:
   fleet package default my-agent latest` + kit.RequestExits, Flags: kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
 			}, 2, 2, kit.Connected(func(env *kit.Env, c *cli.Context, api *client.Client) error {
 				changed, err := packages.SetDefault(c.Context, api, c.Args().Get(0), c.Args().Get(1))
-				return stored.IfUnchanged(env, changed, err)
+				return defverbs.IfUnchanged(env, changed, err)
 			})),
 			env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete packages and all their versions",
@@ -72,7 +72,7 @@ that install the package fail from now on.
 Example:
   fleet package rm my-agent` + kit.RequestExits, Flags: kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
 			}, 1, -1, kit.Connected(func(env *kit.Env, c *cli.Context, api *client.Client) error {
-				return stored.DefinitionRm(env, c, api, &stored.Noun{Type: fleet.PackageType})
+				return defverbs.DefinitionRm(env, c, api, &defverbs.Noun{Type: fleet.PackageType})
 			})),
 		},
 	}
@@ -83,7 +83,7 @@ func put(env *kit.Env, c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	source.Name = kit.FirstOf(stored.Opt.Name.Get(c), source.Name)
+	source.Name = kit.FirstOf(defverbs.Opt.Name.Get(c), source.Name)
 
 	progress, stop := env.Progress()
 	ctx := client.WithReviewer(c.Context, func(ctx context.Context, api *client.Client, changes []fleet.ProposedChange) error {
@@ -112,7 +112,7 @@ func put(env *kit.Env, c *cli.Context, api *client.Client) error {
 
 	all = slices.DeleteFunc(all, func(v packages.Version) bool { return v.Number != done.Version })
 	err = printVersions(env, c, all)
-	return stored.IfUnchanged(env, !done.Unchanged || u.Restored, err)
+	return defverbs.IfUnchanged(env, !done.Unchanged || u.Restored, err)
 }
 
 func ls(env *kit.Env, c *cli.Context, api *client.Client) error {

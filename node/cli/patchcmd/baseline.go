@@ -6,16 +6,16 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/stored"
 	"fleet/node/fleet"
 	"fleet/node/operator/definitions"
 	"fleet/node/spec/bind"
 	"fleet/node/spec/definition"
 )
 
-var baselines = &stored.Noun{
+var baselines = &defverbs.Noun{
 	Type: "Baseline", Name: "baseline", Example: "web", ShowAliases: []string{"get"},
 	BuiltInNames: definition.PredefinedBaselines, BuiltIn: bind.BuiltInBaseline,
 	Columns: []string{"SYSTEM", "FOR"},
@@ -54,16 +54,16 @@ Examples:
   fleet baseline put web.yaml
   fleet baseline put --name web - < baseline.json` + kit.RequestExits,
 		Flags: kit.Flags([]cli.Flag{
-			stored.Opt.Name.Define("baseline `NAME`, instead of the file name (one file only)"),
+			defverbs.Opt.Name.Define("baseline `NAME`, instead of the file name (one file only)"),
 		}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 	}, 1, -1, func(env *kit.Env, c *cli.Context) error {
-		return stored.PutFiles(env, c, baselines, definition.CheckBaselineName, func(path string, content []byte) (string, error) {
-			return stored.CheckBaseline(env, path, content)
+		return defverbs.PutFiles(env, c, baselines, definition.CheckBaselineName, func(path string, content []byte) (string, error) {
+			return defverbs.CheckBaseline(env, path, content)
 		})
 	})
 
 	return &cli.Command{
 		Name: "baseline", Aliases: []string{"baselines"}, Category: kit.CategoryNouns, Usage: "manage patch baselines",
-		Subcommands: append([]*cli.Command{put}, stored.DefinitionVerbs(env, baselines)...),
+		Subcommands: append([]*cli.Command{put}, defverbs.DefinitionVerbs(env, baselines)...),
 	}
 }

@@ -12,9 +12,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/stored"
 	"fleet/node/feature/events"
 	"fleet/node/fleet"
 	"fleet/node/operator/compliance"
@@ -25,7 +25,7 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-var rules = &stored.Noun{
+var rules = &defverbs.Noun{
 	Type: definition.RuleType, Name: "rule", Example: "old-openssl",
 	Columns: []string{"SEVERITY", "TITLE"},
 	Cells: func(v *fleet.DefinitionView) []string {
@@ -51,20 +51,20 @@ Examples:
   fleet rule put old-openssl.sql
   fleet rule put - --name old-openssl < question.sql` + kit.RequestExits,
 		Flags: kit.Flags([]cli.Flag{
-			stored.Opt.Name.Define("rule `NAME`, instead of the file name (one file only)"),
+			defverbs.Opt.Name.Define("rule `NAME`, instead of the file name (one file only)"),
 		}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
 	}, 1, -1, rulePut)
 
 	return &cli.Command{
 		Name: "rule", Aliases: []string{"rules"}, Category: kit.CategoryNouns, Usage: "manage compliance rules",
-		Subcommands: append([]*cli.Command{put}, stored.DefinitionVerbs(env, rules)...),
+		Subcommands: append([]*cli.Command{put}, defverbs.DefinitionVerbs(env, rules)...),
 	}
 }
 
 func rulePut(env *kit.Env, c *cli.Context) error {
 	var items []client.Change
 	for _, path := range c.Args().Slice() {
-		name := stored.Opt.Name.Get(c)
+		name := defverbs.Opt.Name.Get(c)
 		switch {
 		case name != "" && c.Args().Len() > 1:
 			return kit.Usagef("--name requires a single file")
@@ -97,7 +97,7 @@ func rulePut(env *kit.Env, c *cli.Context) error {
 		if err != nil {
 			return fmt.Errorf("%s: %w", i.Name, err)
 		}
-		stored.RuleWarnings(env, s)
+		defverbs.RuleWarnings(env, s)
 		found[i.Name] = fmt.Sprintf("%s not compliant, %d unknown", display.Count(len(s.NonCompliant), "host"), len(s.Unknown))
 	}
 
@@ -105,8 +105,8 @@ func rulePut(env *kit.Env, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	stored.WarnOfPinnedPuts(env, c, api, rules.Type, done)
-	return stored.PrintPut(env, c, done, func(name string) string { return found[name] })
+	defverbs.WarnOfPinnedPuts(env, c, api, rules.Type, done)
+	return defverbs.PrintPut(env, c, done, func(name string) string { return found[name] })
 }
 
 func ComplianceCommand(env *kit.Env) *cli.Command {
@@ -178,7 +178,7 @@ func showCompliance(env *kit.Env, c *cli.Context, api *client.Client, account ev
 // printCompliance prints each rule's results and returns the exit status.
 func printCompliance(env *kit.Env, c *cli.Context, list []*compliance.Standing, account events.Account) (err error) {
 	for _, s := range list {
-		stored.RuleWarnings(env, s)
+		defverbs.RuleWarnings(env, s)
 	}
 
 	r := compliance.NewReport(list)

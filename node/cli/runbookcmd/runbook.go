@@ -8,9 +8,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/stored"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/definitions"
@@ -23,7 +23,7 @@ const runbookExits = `
 Exit codes: 0 the run succeeded, 1 it did not, or the wait was interrupted, 2 it failed
 on some hosts or in child runs, 3 no quorum, 4 permission denied, 64 usage error`
 
-var runbookNoun = &stored.Noun{Type: fleet.RunbookType, Name: "runbook", Example: "rolling-restart"}
+var runbookNoun = &defverbs.Noun{Type: fleet.RunbookType, Name: "runbook", Example: "rolling-restart"}
 
 func RunbookCommand(env *kit.Env) *cli.Command {
 	env.Offer(kit.StoredNames(fleet.RunbookType), "--runbook")
@@ -31,7 +31,7 @@ func RunbookCommand(env *kit.Env) *cli.Command {
 	changeFlags := func() []cli.Flag { return kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()) }
 
 	var versionVerbs []*cli.Command
-	for _, verb := range stored.DefinitionVerbs(env, runbookNoun) {
+	for _, verb := range defverbs.DefinitionVerbs(env, runbookNoun) {
 		if slices.Contains([]string{"versions", "diff", "label"}, verb.Name) {
 			verb.Aliases = nil // drop the alias "history", because "runbook history" lists runs
 			versionVerbs = append(versionVerbs, verb)
@@ -69,7 +69,7 @@ Examples:
   fleet runbook show rolling-restart:2 --content > rolling-restart.yaml
   fleet runbook show 5f0c1a2e --follow` + kit.RequestExits,
 				Flags: append(kit.ReadFlags(),
-					stored.Opt.Content.Define("print only the runbook's text, byte for byte"),
+					defverbs.Opt.Content.Define("print only the runbook's text, byte for byte"),
 					opt.Follow.Define("follow the run until it ends", "f")),
 			}, 1, 1, kit.Connected(runbookShow)),
 			env.Leaf(&cli.Command{
@@ -86,7 +86,7 @@ Examples:
   fleet runbook history rolling-restart
   fleet runbook history --limit 0 -o json` + kit.RequestExits,
 				Flags: append(kit.ReadFlags(), opt.Limit.Default(20).Define("list at most `N` runs; 0 lists all (default 20)")),
-			}, 0, 1, stored.ForNames(runbookHistory)),
+			}, 0, 1, defverbs.ForNames(runbookHistory)),
 			env.Leaf(&cli.Command{
 				Name: "stop", Aliases: []string{"cancel"}, ArgsUsage: "ID|NAME", Usage: "stop a run",
 				Description: `Cancels the current step's command or child runs, and then runs its onCancel step. Steps
@@ -96,11 +96,11 @@ The command returns at once, and succeeds if nothing is running.
 Example:
   fleet runbook stop 5f0c1a2e` + kit.RequestExits,
 				Flags: append(changeFlags(), opt.Force.Define("also cancel or skip onCancel and cleanup steps")),
-			}, 1, 1, stored.ForNames(runbookStop)),
+			}, 1, 1, defverbs.ForNames(runbookStop)),
 			env.Leaf(&cli.Command{
 				Name: "continue", ArgsUsage: "ID", Usage: "continue a run that waits at an aws:pause step",
 				Description: "The command returns at once.\n\nExample:\n  fleet runbook continue 5f0c1a2e" + kit.RequestExits, Flags: changeFlags(),
-			}, 1, 1, stored.ForNames(runbookContinue)),
+			}, 1, 1, defverbs.ForNames(runbookContinue)),
 			env.Leaf(&cli.Command{
 				Name: "pause", ArgsUsage: "NAME...", Usage: "stop events from starting runbooks",
 				Description: `The triggers of a paused runbook start nothing. Runs in progress continue, and you can
@@ -108,7 +108,7 @@ still start it by hand. The runbook stays paused if you put it again.
 
 Example:
   fleet runbook pause clean-disk` + kit.RequestExits, Flags: changeFlags(),
-			}, 1, -1, stored.ForNames(func(env *kit.Env, c *cli.Context, api *client.Client) error {
+			}, 1, -1, defverbs.ForNames(func(env *kit.Env, c *cli.Context, api *client.Client) error {
 				return runbookPause(env, c, api, true)
 			})),
 			env.Leaf(&cli.Command{
@@ -117,7 +117,7 @@ Example:
 
 Example:
   fleet runbook resume clean-disk` + kit.RequestExits, Flags: changeFlags(),
-			}, 1, -1, stored.ForNames(func(env *kit.Env, c *cli.Context, api *client.Client) error {
+			}, 1, -1, defverbs.ForNames(func(env *kit.Env, c *cli.Context, api *client.Client) error {
 				return runbookPause(env, c, api, false)
 			})),
 			env.Leaf(&cli.Command{
@@ -177,7 +177,7 @@ func runbookPause(env *kit.Env, c *cli.Context, api *client.Client, paused bool)
 			env.Notes([]string{"runbook " + name + " has no triggers; pausing affects neither its runs nor its windows"})
 		}
 	}
-	return stored.IfUnchanged(env, changed, nil)
+	return defverbs.IfUnchanged(env, changed, nil)
 }
 
 func runbookRm(env *kit.Env, c *cli.Context, api *client.Client) error {
@@ -200,7 +200,7 @@ func runbookRm(env *kit.Env, c *cli.Context, api *client.Client) error {
 		}
 	}
 
-	if err := stored.DefinitionRm(env, c, api, runbookNoun); err != nil {
+	if err := defverbs.DefinitionRm(env, c, api, runbookNoun); err != nil {
 		return err
 	}
 	env.WarningLines(operator.Map(open, abandonedRunWarning))

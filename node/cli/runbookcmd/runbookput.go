@@ -11,9 +11,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/stored"
 	"fleet/node/fleet"
 	"fleet/node/operator/access"
 	"fleet/node/operator/definitions"
@@ -41,7 +41,7 @@ Examples:
   fleet runbook put clean-disk.yaml --owner janitor --host ops1
   fleet runbook put clean-disk --host ops2` + kit.RequestExits,
 		Flags: kit.Flags([]cli.Flag{
-			stored.Opt.Name.Define("runbook `NAME`, instead of the file name"),
+			defverbs.Opt.Name.Define("runbook `NAME`, instead of the file name"),
 			opt.Host.Define("run scripts and webhooks on `HOST`, unless their step has an InstanceId"),
 			opt.Force.Define("create a version even if nothing has changed, to accept changes to documents that cannot be pinned"),
 		}, kit.OwnerFlag(), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
@@ -71,7 +71,7 @@ func runbookPut(env *kit.Env, c *cli.Context) error {
 			env.Notes([]string{"AWS clients cannot start a runbook whose name has fewer than 3 characters"})
 		}
 		defer env.WarningLines(access.ReviewRunbookApprovers(c.Context, api, d.Name, d.Content))
-		return stored.PrintPut(env, c, []definitions.PutResult{done}, func(string) string { return summary })
+		return defverbs.PrintPut(env, c, []definitions.PutResult{done}, func(string) string { return summary })
 	})
 }
 
@@ -97,7 +97,7 @@ func readRunbook(env *kit.Env, c *cli.Context) (d runbooks.Draft, summary string
 
 	// With a name instead of a file, only the owner or the host changes.
 	setsOwnerOrHost := d.Owner != "" || d.Host != ""
-	if setsOwnerOrHost && !stored.Opt.Name.IsSet(c) && isRunbookName(path) {
+	if setsOwnerOrHost && !defverbs.Opt.Name.IsSet(c) && isRunbookName(path) {
 		d.Name = path
 		return d, "", nil
 	}
@@ -106,7 +106,7 @@ func readRunbook(env *kit.Env, c *cli.Context) (d runbooks.Draft, summary string
 	if err != nil {
 		return d, "", err
 	}
-	d.Name = kit.FirstOf(stored.Opt.Name.Get(c), name)
+	d.Name = kit.FirstOf(defverbs.Opt.Name.Get(c), name)
 	d.Content = content
 	d.Path = path
 	if d.Name == "" {

@@ -11,10 +11,10 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/remoterun"
-	"fleet/node/cli/stored"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/access"
@@ -43,7 +43,7 @@ Examples:
 			remoterun.Opt.Param.Define("set the parameter `KEY=VALUE`, like an argument"),
 			remoterun.Opt.ParamFile.Define("read parameters from `FILE`, in JSON or YAML"),
 			remoterun.Opt.ParamFrom.Define("set a parameter to the text of a local file, as `KEY=FILE`; repeatable"),
-			stored.Opt.Each.Define("start a child run for each host or value, and pass it as `PARAMETER`"),
+			defverbs.Opt.Each.Define("start a child run for each host or value, and pass it as `PARAMETER`"),
 			opt.Values.Define("start a child run for the value `TEXT`, instead of for hosts; comma-separated or repeated"),
 		}, kit.SelectFlags(), []cli.Flag{
 			remoterun.Opt.Concurrency.Define("run at most `N` or N% of the child runs at a time (default 10)"),
@@ -67,13 +67,13 @@ func readRunRequest(env *kit.Env, c *cli.Context) (req runbooks.Request, hosts *
 	if remoterun.Opt.Request.IsSet(c) && strings.TrimSpace(remoterun.Opt.Request.Get(c)) == "" {
 		return req, nil, kit.Usagef("--request is empty")
 	}
-	err = stored.CheckTaskFlags(c, []stored.FlagGroup{
-		stored.Require("--each PARAMETER", stored.Opt.Each.IsSet(c),
+	err = defverbs.CheckTaskFlags(c, []defverbs.FlagGroup{
+		defverbs.Require("--each PARAMETER", defverbs.Opt.Each.IsSet(c),
 			kit.Opt.All, kit.Opt.Node, kit.Opt.Target, kit.Opt.Exclude, kit.Opt.Label,
 			opt.Values, remoterun.Opt.Concurrency, remoterun.Opt.MaxErrors),
-		stored.Require("--values or hosts: "+kit.SelectTargetsHint, opt.Values.IsSet(c) || kit.SelectsHosts(c), stored.Opt.Each),
-		stored.Require("--request", remoterun.Opt.Request.IsSet(c), remoterun.Opt.Reason),
-		stored.Require("--reason", strings.TrimSpace(remoterun.Opt.Reason.Get(c)) != "", remoterun.Opt.Request),
+		defverbs.Require("--values or hosts: "+kit.SelectTargetsHint, opt.Values.IsSet(c) || kit.SelectsHosts(c), defverbs.Opt.Each),
+		defverbs.Require("--request", remoterun.Opt.Request.IsSet(c), remoterun.Opt.Reason),
+		defverbs.Require("--reason", strings.TrimSpace(remoterun.Opt.Reason.Get(c)) != "", remoterun.Opt.Request),
 	})
 	if err != nil {
 		return req, nil, err
@@ -84,7 +84,7 @@ func readRunRequest(env *kit.Env, c *cli.Context) (req runbooks.Request, hosts *
 		Role:    remoterun.Opt.Request.Get(c),
 		Reason:  remoterun.Opt.Reason.Get(c),
 		Input: fleet.RunbookInput{
-			TargetParameterName: stored.Opt.Each.Get(c),
+			TargetParameterName: defverbs.Opt.Each.Get(c),
 			MaxConcurrency:      remoterun.Opt.Concurrency.Get(c),
 			MaxErrors:           remoterun.Opt.MaxErrors.Get(c),
 		},
@@ -101,7 +101,7 @@ func readRunRequest(env *kit.Env, c *cli.Context) (req runbooks.Request, hosts *
 		return req, nil, kit.Usagef("--values is empty")
 	case opt.Values.IsSet(c):
 		req.Input.Targets = []fleet.RunbookTarget{{Key: "ParameterValues", Values: withoutRepeats(env, values)}}
-	case stored.Opt.Each.IsSet(c):
+	case defverbs.Opt.Each.IsSet(c):
 		selector, err := kit.ReadSelection(c)
 		if err != nil {
 			return req, nil, err

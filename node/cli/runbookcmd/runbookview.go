@@ -12,10 +12,10 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/remoterun"
-	"fleet/node/cli/stored"
 	"fleet/node/fleet"
 	"fleet/node/operator/runbooks"
 	"fleet/node/spec/runbook"
@@ -29,7 +29,7 @@ func runbookShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 		return err
 	case run == nil && opt.Follow.Get(c):
 		return kit.Usagef("--follow requires the ID of a run").WithHint("list runs with: fleet runbook history")
-	case run != nil && stored.Opt.Content.Get(c):
+	case run != nil && defverbs.Opt.Content.Get(c):
 		return kit.Usagef("--content requires the name of a runbook").WithHint("fleet runbook show %s:%d --content", run.Name, run.Version)
 	case opt.Follow.Get(c):
 		return remoterun.FollowRunbook(env, c, api, run.ExecutionId)
@@ -43,7 +43,7 @@ func runbookShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 func showDefinition(env *kit.Env, c *cli.Context, api *client.Client, reference string) error {
 	// --content needs only the stored text, so it works even if that cannot be parsed.
 	v, rb, err := runbooks.Content(c.Context, api, reference)
-	if v != nil && stored.Opt.Content.Get(c) {
+	if v != nil && defverbs.Opt.Content.Get(c) {
 		_, err = env.Out.Write(v.Bytes())
 		return err
 	}
@@ -79,7 +79,7 @@ func showDefinition(env *kit.Env, c *cli.Context, api *client.Client, reference 
 		display.Properties(w,
 			"name", v.Name,
 			"description", display.FirstLine(rb.Description),
-			"version", stored.VersionText(v),
+			"version", defverbs.VersionText(v),
 			"labels", strings.Join(v.Labels, " "),
 			"changed", display.Date(v.Modified),
 			"owner", kit.FirstOf(v.Attributes[fleet.OwnerAttribute], string(v.Operator)),

@@ -14,9 +14,9 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/cli/accessterms"
+	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/stored"
 	"fleet/node/fleet"
 	"fleet/node/gateway"
 	"fleet/node/inbound"
@@ -264,7 +264,7 @@ func gatewayKeyLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 // their leases, so that they stop working even if the fleet is unreachable.
 func gatewayKeyRm(env *kit.Env, c *cli.Context) error {
 	if kit.Opt.DryRun.Get(c) {
-		return env.WithClient(c, func(api *client.Client) error { return stored.PreviewRevocations(c, api) })
+		return env.WithClient(c, func(api *client.Client) error { return defverbs.PreviewRevocations(c, api) })
 	}
 
 	dir, err := gatewayDir(env, opt.Dir.Get(c))

@@ -9,9 +9,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/stored"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/backups"
@@ -80,7 +80,7 @@ recordings and open sessions are not affected.
 Example:
   fleet session recording rm prod` + kit.RequestExits, Flags: kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
 	}, 1, -1, kit.Connected(func(env *kit.Env, c *cli.Context, api *client.Client) error {
-		return stored.DefinitionRm(env, c, api, &stored.Noun{Type: fleet.RecordingPolicyType})
+		return defverbs.DefinitionRm(env, c, api, &defverbs.Noun{Type: fleet.RecordingPolicyType})
 	}))
 
 	return &cli.Command{

@@ -9,11 +9,11 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/remoterun"
 	"fleet/node/cli/staterollout"
-	"fleet/node/cli/stored"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/associations"
@@ -72,8 +72,8 @@ in seven days is listed under recurring drift.
 Examples:
   fleet state show no-telnet
   fleet state show no-telnet --content > no-telnet.yaml` + strictExits,
-				Flags: append(kit.ReadFlags(), stored.Opt.Content.Define(`print the association as a file for "fleet state put"`), strict()),
-			}, 1, 1, stored.ForNames(stateShow)),
+				Flags: append(kit.ReadFlags(), defverbs.Opt.Content.Define(`print the association as a file for "fleet state put"`), strict()),
+			}, 1, 1, defverbs.ForNames(stateShow)),
 			env.Leaf(&cli.Command{
 				Name: "run", ArgsUsage: "NAME", Usage: "roll out an association now and wait for the result",
 				Description: `Applies the newest version on the canaries, then on the other online hosts. If a rollout
@@ -83,7 +83,7 @@ you press Ctrl-C. To stop it, pause the association.
 Example:
   fleet state run no-telnet` + rolloutExits,
 				Flags: kit.Flags(followFlags(), kit.OutputFlag(), kit.ClientFlags()),
-			}, 1, 1, stored.ForNames(stateRun)),
+			}, 1, 1, defverbs.ForNames(stateRun)),
 			env.Leaf(&cli.Command{
 				Name: "history", ArgsUsage: "[NAME [HOST]]", Usage: "list rollouts, or the recent runs on one host",
 				Description: `Without a HOST, lists the rollouts of one association or of all, newest first.
@@ -103,7 +103,7 @@ continue until they reconnect. The association stays paused if you put it again.
 
 Example:
   fleet state pause no-telnet` + kit.RequestExits, Flags: changeFlags(),
-			}, 1, -1, stored.ForNames(func(env *kit.Env, c *cli.Context, api *client.Client) error {
+			}, 1, -1, defverbs.ForNames(func(env *kit.Env, c *cli.Context, api *client.Client) error {
 				return statePause(env, c, api, true)
 			})),
 			env.Leaf(&cli.Command{
@@ -112,7 +112,7 @@ Example:
 
 Example:
   fleet state resume no-telnet` + kit.RequestExits, Flags: changeFlags(),
-			}, 1, -1, stored.ForNames(func(env *kit.Env, c *cli.Context, api *client.Client) error {
+			}, 1, -1, defverbs.ForNames(func(env *kit.Env, c *cli.Context, api *client.Client) error {
 				return statePause(env, c, api, false)
 			})),
 			env.Leaf(&cli.Command{
@@ -122,7 +122,7 @@ until they reconnect. To undo its effect, first put it with the opposite state.
 
 Example:
   fleet state rm no-telnet` + kit.RequestExits, Flags: changeFlags(),
-			}, 1, -1, stored.ForNames(stateRm)),
+			}, 1, -1, defverbs.ForNames(stateRm)),
 		},
 	}
 }
@@ -190,7 +190,7 @@ func stateOfHost(env *kit.Env, c *cli.Context, api *client.Client) error {
 
 func stateShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 	name := c.Args().First()
-	if stored.Opt.Content.Get(c) {
+	if defverbs.Opt.Content.Get(c) {
 		a, err := associations.Content(c.Context, api, name)
 		if err != nil {
 			return err
@@ -297,7 +297,7 @@ func statePause(env *kit.Env, c *cli.Context, api *client.Client, paused bool) e
 	if changed && paused {
 		env.Notes([]string{"offline hosts continue until they reconnect"})
 	}
-	return stored.IfUnchanged(env, changed, nil)
+	return defverbs.IfUnchanged(env, changed, nil)
 }
 
 // noteResumed explains whether an inactive version will be rolled out. A failed rollout does

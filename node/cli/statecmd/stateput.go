@@ -8,12 +8,12 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/patchflags"
 	"fleet/node/cli/remoterun"
 	"fleet/node/cli/staterollout"
-	"fleet/node/cli/stored"
 	"fleet/node/cli/taskflags"
 	"fleet/node/fleet"
 	"fleet/node/operator/associations"
@@ -57,7 +57,7 @@ Examples:
 		Flags: kit.Flags(stateFlags(), []cli.Flag{
 			taskflags.Opt.File.Define("read the association from the YAML or JSON `FILE` (- for stdin); NAME is then optional", "f"),
 			opt.Paused.Define("also pause the association, so that nothing is rolled out"),
-			opt.Strict.Define(stored.StrictUsage),
+			opt.Strict.Define(defverbs.StrictUsage),
 		}, kit.OwnerFlag(), followFlags(), kit.OutputFlag(), kit.ClientFlags()),
 	}, 0, -1, statePut)
 }
@@ -65,7 +65,7 @@ Examples:
 // stateFlags define the content of an association.
 func stateFlags() []cli.Flag {
 	return kit.Flags([]cli.Flag{
-		stored.Opt.Schedule.Define("`WHEN` hosts apply it: rate(...), cron(...), boot or once (default " + association.DefaultSchedule + ")"),
+		defverbs.Opt.Schedule.Define("`WHEN` hosts apply it: rate(...), cron(...), boot or once (default " + association.DefaultSchedule + ")"),
 		opt.Timezone.Define("IANA time `ZONE` of a cron() schedule, such as Europe/Berlin (default UTC)"),
 		opt.Offset.Define("run `N` days after each cron() date, 1 to 6"),
 		opt.OnlyAtSchedule.Define("run only at the cron() times: a change has no rollout or canary, and missed runs are skipped"),
@@ -87,7 +87,7 @@ func stateFlags() []cli.Flag {
 	})
 }
 
-func readAssociation(env *kit.Env, c *cli.Context) (in stored.PutInput[fleet.Association], _ error) {
+func readAssociation(env *kit.Env, c *cli.Context) (in defverbs.PutInput[fleet.Association], _ error) {
 	line, err := taskflags.ReadPutLine(c, "association", stateFlags())
 	in.Name = line.Name
 	in.Explain = func(err error) error { return err }
@@ -97,12 +97,12 @@ func readAssociation(env *kit.Env, c *cli.Context) (in stored.PutInput[fleet.Ass
 
 	switch {
 	case line.Path != "":
-		return stored.ReadPutFile(env, line, func(content []byte) (in stored.PutInput[fleet.Association], _ error) {
+		return defverbs.ReadPutFile(env, line, func(content []byte) (in defverbs.PutInput[fleet.Association], _ error) {
 			f, err := folder.ParseAssociationFile(content)
 			if err != nil {
 				return in, err
 			}
-			return stored.PutInput[fleet.Association]{
+			return defverbs.PutInput[fleet.Association]{
 				Name:    f.Name,
 				Content: &f.Association,
 				Explain: f.Locate,
@@ -117,7 +117,7 @@ func readAssociation(env *kit.Env, c *cli.Context) (in stored.PutInput[fleet.Ass
 	return in, err
 }
 
-func associationOfFlags(env *kit.Env, c *cli.Context, line stored.PutLine) (*fleet.Association, error) {
+func associationOfFlags(env *kit.Env, c *cli.Context, line defverbs.PutLine) (*fleet.Association, error) {
 	if err := checkStateFlags(c, len(line.Command) > 0 || remoterun.Opt.Script.IsSet(c)); err != nil {
 		return nil, err
 	}
@@ -128,7 +128,7 @@ func associationOfFlags(env *kit.Env, c *cli.Context, line stored.PutLine) (*fle
 
 	a := &fleet.Association{
 		Description:             opt.Description.Get(c),
-		Schedule:                stored.Opt.Schedule.Get(c),
+		Schedule:                defverbs.Opt.Schedule.Get(c),
 		ScheduleTimezone:        opt.Timezone.Get(c),
 		ScheduleOffset:          opt.Offset.Get(c),
 		ApplyOnlyAtCronInterval: opt.OnlyAtSchedule.Get(c),
@@ -160,13 +160,13 @@ func checkStateFlags(c *cli.Context, command bool) error {
 		return kit.Usagef("specify only one of --document, --patch-scan and a command").WithHint("to apply several steps, put them in a document")
 	}
 
-	return stored.CheckTaskFlags(c, []stored.FlagGroup{
-		stored.Require("--patch-scan", scan, patchflags.Opt.Baseline),
-		stored.Require("--document", document,
+	return defverbs.CheckTaskFlags(c, []defverbs.FlagGroup{
+		defverbs.Require("--patch-scan", scan, patchflags.Opt.Baseline),
+		defverbs.Require("--document", document,
 			remoterun.Opt.Param, remoterun.Opt.ParamFile, remoterun.Opt.ParamFrom, taskflags.Opt.FollowDocuments, opt.Check),
-		stored.Require("a command", command, remoterun.Opt.Shell, remoterun.Opt.Env, remoterun.Opt.Workdir, kit.Opt.Args),
-		stored.Require("--document or a command", document || command, taskflags.Opt.User),
-		stored.Require("--patch-scan or a command", scan || command, kit.Opt.Timeout),
+		defverbs.Require("a command", command, remoterun.Opt.Shell, remoterun.Opt.Env, remoterun.Opt.Workdir, kit.Opt.Args),
+		defverbs.Require("--document or a command", document || command, taskflags.Opt.User),
+		defverbs.Require("--patch-scan or a command", scan || command, kit.Opt.Timeout),
 	})
 }
 
@@ -193,7 +193,7 @@ func statePut(env *kit.Env, c *cli.Context) error {
 		env.WarningLines(associations.ShellWarnings(in.Name, a))
 		draft := associations.NewLinter(c.Context, api, definitions.Store(c.Context, api)).Add(in.Name, a, in.File)
 		mistakes := append(draft.Mistakes(), draft.MissingGrants()...)
-		if err := stored.ReportMistakes(env, mistakes, opt.Strict.Get(c)); err != nil {
+		if err := defverbs.ReportMistakes(env, mistakes, opt.Strict.Get(c)); err != nil {
 			return err
 		}
 
@@ -235,7 +235,7 @@ func confirmImpact(env *kit.Env, c *cli.Context, name string, impact association
 	return env.ConfirmMany(c, impact.Hosts)
 }
 
-func resolveAssociation(env *kit.Env, c *cli.Context, api *client.Client, in stored.PutInput[fleet.Association]) (*fleet.Association, error) {
+func resolveAssociation(env *kit.Env, c *cli.Context, api *client.Client, in defverbs.PutInput[fleet.Association]) (*fleet.Association, error) {
 	if in.Content == nil {
 		return associations.Content(c.Context, api, in.Name)
 	}
@@ -260,7 +260,7 @@ func afterPut(env *kit.Env, c *cli.Context, api *client.Client, a *fleet.Associa
 	}
 	if kit.Opt.Output.Get(c) == kit.FormTable {
 		runsAs := func(string) string { return "runs as " + string(v.Owner) }
-		if err := stored.PrintPut(env, c, []definitions.PutResult{done}, runsAs); err != nil {
+		if err := defverbs.PrintPut(env, c, []definitions.PutResult{done}, runsAs); err != nil {
 			return err
 		}
 	}

@@ -11,11 +11,11 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/defverbs"
 	"fleet/node/cli/flagdef"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/patchflags"
 	"fleet/node/cli/remoterun"
-	"fleet/node/cli/stored"
 	"fleet/node/fleet"
 	"fleet/node/operator/rollout"
 	"fleet/node/operator/run"
@@ -32,8 +32,8 @@ var Opt = flagdef.Bind[struct {
 
 // ReadPutLine reads the arguments of "window put" or "state put". content lists the flags that
 // define the content, and so cannot be combined with a file.
-func ReadPutLine(c *cli.Context, noun string, content []cli.Flag) (stored.PutLine, error) {
-	l := stored.PutLine{Noun: noun, Path: Opt.File.Get(c)}
+func ReadPutLine(c *cli.Context, noun string, content []cli.Flag) (defverbs.PutLine, error) {
+	l := defverbs.PutLine{Noun: noun, Path: Opt.File.Get(c)}
 	words := c.Args().Slice()
 	if i := slices.Index(words, "--"); i >= 0 {
 		words, l.Command = words[:i], words[i+1:]
@@ -45,7 +45,7 @@ func ReadPutLine(c *cli.Context, noun string, content []cli.Flag) (stored.PutLin
 		l.Path, l.Name = l.Name, "" // as in "fleet document put FILE"
 	}
 
-	takesParameters := remoterun.Opt.Document.IsSet(c) || stored.Opt.Runbook.IsSet(c)
+	takesParameters := remoterun.Opt.Document.IsSet(c) || defverbs.Opt.Runbook.IsSet(c)
 	for _, word := range l.Parameters {
 		if !takesParameters || !strings.Contains(word, "=") {
 			return l, kit.Usagef("unexpected argument %.80q", word).
@@ -76,14 +76,14 @@ func ScriptFlags() []cli.Flag {
 }
 
 // ReadTasks returns the hosts and the tasks that the flags define, with their rate control.
-func ReadTasks(env *kit.Env, c *cli.Context, l stored.PutLine) ([]fleet.WindowTarget, []fleet.WindowTask, error) {
+func ReadTasks(env *kit.Env, c *cli.Context, l defverbs.PutLine) ([]fleet.WindowTarget, []fleet.WindowTask, error) {
 	patches := Opt.Patch.Get(c) || Opt.Scan.Get(c)
 	hasCommand := remoterun.Opt.Script.IsSet(c) || len(l.Command) > 0
-	onlyRunbook := stored.Opt.Runbook.IsSet(c) && !patches && !hasCommand
+	onlyRunbook := defverbs.Opt.Runbook.IsSet(c) && !patches && !hasCommand
 
 	// Without --each, a runbook runs once and needs no hosts.
 	var selected []fleet.WindowTarget
-	if !onlyRunbook || stored.Opt.Each.IsSet(c) {
+	if !onlyRunbook || defverbs.Opt.Each.IsSet(c) {
 		hosts, err := kit.ReadSelection(c)
 		if err != nil {
 			return nil, nil, err
@@ -142,7 +142,7 @@ func orderedTasks(env *kit.Env, c *cli.Context, parameters, command []string) (t
 		tasks = append(tasks, t)
 	}
 
-	if remoterun.Opt.Document.IsSet(c) || stored.Opt.Runbook.IsSet(c) {
+	if remoterun.Opt.Document.IsSet(c) || defverbs.Opt.Runbook.IsSet(c) {
 		values, err := remoterun.DocumentParameters(kit.WithArgs(c, parameters))
 		if err != nil {
 			return nil, err
@@ -154,10 +154,10 @@ func orderedTasks(env *kit.Env, c *cli.Context, parameters, command []string) (t
 			FollowDocuments: Opt.FollowDocuments.Get(c),
 			RunAs:           Opt.User.Get(c),
 		}
-		if stored.Opt.Runbook.IsSet(c) {
+		if defverbs.Opt.Runbook.IsSet(c) {
 			t.Name = "runbook"
-			t.Runbook = stored.Opt.Runbook.Get(c)
-			t.TargetParameter = stored.Opt.Each.Get(c)
+			t.Runbook = defverbs.Opt.Runbook.Get(c)
+			t.TargetParameter = defverbs.Opt.Each.Get(c)
 			t.RunAs = "" // --user applies only to documents and commands
 		}
 		tasks = append(tasks, t)

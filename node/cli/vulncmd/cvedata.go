@@ -11,9 +11,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/stored"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/bundles"
@@ -199,7 +199,7 @@ func riskAccept(env *kit.Env, c *cli.Context, api *client.Client) error {
 			env.Say("warning: the acceptance covers no affected host; check the CVE and the labels")
 		}
 	}
-	return stored.IfUnchanged(env, changed, nil)
+	return defverbs.IfUnchanged(env, changed, nil)
 }
 
 func riskLs(env *kit.Env, c *cli.Context, api *client.Client) error {

@@ -11,9 +11,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/stored"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/hardening"
@@ -254,7 +254,7 @@ func contentPut(env *kit.Env, c *cli.Context, api *client.Client) error {
 	env.QueryWarnings(notes...)
 
 	printErr := printContents(env, c, []hardening.Content{*content})
-	err = stored.IfUnchanged(env, changed, nil)
+	err = defverbs.IfUnchanged(env, changed, nil)
 	return cmp.Or(printErr, err)
 }
 

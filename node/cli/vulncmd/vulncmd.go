@@ -7,10 +7,10 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
 	"fleet/node/cli/flagdef"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/stored"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/compliance"
@@ -79,7 +79,7 @@ func rmCommand(env *kit.Env, typ, args, usage, description string) *cli.Command 
 				names[i] = id
 			}
 		}
-		return stored.DefinitionRm(env, kit.WithArgs(c, names), api, &stored.Noun{Type: typ})
+		return defverbs.DefinitionRm(env, kit.WithArgs(c, names), api, &defverbs.Noun{Type: typ})
 	}))
 }
 

@@ -11,9 +11,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
-	"fleet/node/cli/stored"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/definitions"
@@ -23,7 +23,7 @@ import (
 	"fleet/node/spec/window"
 )
 
-var freezeNoun = &stored.Noun{Type: fleet.FreezeType, Name: "freeze", Example: "year-end"}
+var freezeNoun = &defverbs.Noun{Type: fleet.FreezeType, Name: "freeze", Example: "year-end"}
 
 // periodsAfterPut is how many periods put prints; show prints all.
 const periodsAfterPut = 10
@@ -75,7 +75,7 @@ Examples:
 		Flags:       kit.ReadFlags(),
 	}, 1, 1, kit.Connected(freezeShow))
 
-	rm := kit.Find(stored.DefinitionVerbs(env, freezeNoun), "rm")
+	rm := kit.Find(defverbs.DefinitionVerbs(env, freezeNoun), "rm")
 	rm.Usage = "delete change freezes"
 	rm.Description = "Windows start again at their next scheduled time. Skipped runs are not repeated.\n\n" + rm.Description
 

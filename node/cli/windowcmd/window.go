@@ -8,10 +8,10 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/remoterun"
-	"fleet/node/cli/stored"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/definitions"
@@ -49,8 +49,8 @@ Examples:
   fleet window show sunday
   fleet window show sunday --content > sunday.yaml
   fleet window show 5f0c1a2e` + kit.RequestExits,
-				Flags: append(kit.ReadFlags(), stored.Opt.Content.Define(`print the window as a file for "fleet window put"`)),
-			}, 1, 1, stored.ForNames(windowShow)),
+				Flags: append(kit.ReadFlags(), defverbs.Opt.Content.Define(`print the window as a file for "fleet window put"`)),
+			}, 1, 1, defverbs.ForNames(windowShow)),
 			env.Leaf(&cli.Command{
 				Name: "next", ArgsUsage: "[NAME]", Usage: "list the upcoming runs of one window or of all",
 				Description: `Times are in each window's time zone. Runs that a pause or a change freeze would skip
@@ -60,7 +60,7 @@ Examples:
   fleet window next
   fleet window next sunday --limit 52` + kit.RequestExits,
 				Flags: append(kit.ReadFlags(), opt.Limit.Default(10).Define("list `N` runs, up to 1000 (default 10)")),
-			}, 0, 1, stored.ForNames(windowNext)),
+			}, 0, 1, defverbs.ForNames(windowNext)),
 			env.Leaf(&cli.Command{
 				Name: "history", ArgsUsage: "[NAME]", Usage: "list runs and their results, newest first",
 				Description: `Without a NAME, lists the runs of all windows, and the rollouts of "fleet patch install
@@ -79,7 +79,7 @@ Examples:
   fleet window history sunday
   fleet window history --limit 0 -o json` + kit.RequestExits,
 				Flags: append(kit.ReadFlags(), opt.Limit.Default(20).Define("list at most `N` runs; 0 lists all (default 20)")),
-			}, 0, 1, stored.ForNames(windowHistory)),
+			}, 0, 1, defverbs.ForNames(windowHistory)),
 			env.Leaf(&cli.Command{
 				Name: "run", ArgsUsage: "NAME", Usage: "start a window now and wait for its result",
 				Description: `Runs the window's tasks with its owner's permissions, even if it is paused. Its duration
@@ -94,7 +94,7 @@ Examples:
 					remoterun.Opt.Detach.Define("print the ID of the run and do not wait"),
 					opt.IgnoreFreeze.Define("start even during a change freeze; requires DefineFreeze"),
 				}, kit.OutputFlag(), kit.ClientFlags()),
-			}, 1, 1, stored.ForNames(windowRun)),
+			}, 1, 1, defverbs.ForNames(windowRun)),
 			env.Leaf(&cli.Command{
 				Name: "attach", Aliases: []string{"wait"}, ArgsUsage: "NAME|ID", Usage: "wait for a run and show its result",
 				Description: `With a NAME, waits for the window's current run, or shows its latest one.
@@ -103,7 +103,7 @@ Examples:
   fleet window attach sunday
   fleet window attach 5f0c1a2e -o json` + runExits,
 				Flags: kit.Flags(kit.OutputFlag(), kit.ClientFlags()),
-			}, 1, 1, stored.ForNames(windowAttach)),
+			}, 1, 1, defverbs.ForNames(windowAttach)),
 			env.Leaf(&cli.Command{
 				Name: "stop", Aliases: []string{"cancel"}, ArgsUsage: "NAME|ID", Usage: "stop a run of a window, or a rollout",
 				Description: `Hosts that have started finish their current task, and no others start. A task without
@@ -114,7 +114,7 @@ scheduled; to prevent that, pause the window.
 
 Example:
   fleet window stop sunday` + kit.RequestExits, Flags: changeFlags(),
-			}, 1, 1, stored.ForNames(windowStop)),
+			}, 1, 1, defverbs.ForNames(windowStop)),
 			env.Leaf(&cli.Command{
 				Name: "pause", ArgsUsage: "NAME...", Usage: "skip the scheduled runs of windows",
 				Description: `Runs that are due while a window is paused are recorded as Skipped. A run in progress
@@ -122,13 +122,13 @@ continues. The window stays paused if you put it again.
 
 Example:
   fleet window pause sunday` + kit.RequestExits, Flags: changeFlags(),
-			}, 1, -1, stored.ForNames(func(env *kit.Env, c *cli.Context, api *client.Client) error {
+			}, 1, -1, defverbs.ForNames(func(env *kit.Env, c *cli.Context, api *client.Client) error {
 				return windowPause(env, c, api, true)
 			})),
 			env.Leaf(&cli.Command{
 				Name: "resume", ArgsUsage: "NAME...", Usage: "resume paused windows",
 				Description: "Skipped runs are not repeated.\n\nExample:\n  fleet window resume sunday" + kit.RequestExits, Flags: changeFlags(),
-			}, 1, -1, stored.ForNames(func(env *kit.Env, c *cli.Context, api *client.Client) error {
+			}, 1, -1, defverbs.ForNames(func(env *kit.Env, c *cli.Context, api *client.Client) error {
 				return windowPause(env, c, api, false)
 			})),
 			env.Leaf(&cli.Command{
@@ -138,7 +138,7 @@ others start. "fleet window history NAME" still lists the runs of a deleted wind
 
 Example:
   fleet window rm sunday` + kit.RequestExits, Flags: changeFlags(),
-			}, 1, -1, stored.ForNames(windowRm)),
+			}, 1, -1, defverbs.ForNames(windowRm)),
 		},
 	}
 }
@@ -171,7 +171,7 @@ func windowLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 
 func windowShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 	name := c.Args().First()
-	if stored.Opt.Content.Get(c) {
+	if defverbs.Opt.Content.Get(c) {
 		w, err := windows.Content(c.Context, api, name)
 		if err == nil {
 			_, err = env.Out.Write(folder.WriteWindow(name, w))
@@ -228,7 +228,7 @@ func windowPause(env *kit.Env, c *cli.Context, api *client.Client, paused bool) 
 			env.Notes([]string{fmt.Sprintf("run %s continues; stop it with: fleet window stop %s", display.ShortRunID(before.Last), name)})
 		}
 	}
-	return stored.IfUnchanged(env, changed, nil)
+	return defverbs.IfUnchanged(env, changed, nil)
 }
 
 func windowRm(env *kit.Env, c *cli.Context, api *client.Client) error {

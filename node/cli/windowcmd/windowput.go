@@ -7,10 +7,10 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/defverbs"
 	"fleet/node/cli/kit"
 	"fleet/node/cli/patchflags"
 	"fleet/node/cli/remoterun"
-	"fleet/node/cli/stored"
 	"fleet/node/cli/taskflags"
 	"fleet/node/fleet"
 	"fleet/node/operator/associations"
@@ -59,7 +59,7 @@ Examples:
 // windowFlags define the content of a window.
 func windowFlags() []cli.Flag {
 	return kit.Flags([]cli.Flag{
-		stored.Opt.Schedule.Define("`WHEN` the window opens: cron(...), rate(...) or at(...)"),
+		defverbs.Opt.Schedule.Define("`WHEN` the window opens: cron(...), rate(...) or at(...)"),
 		opt.Timezone.Define("IANA time `ZONE` of the schedule, such as Europe/Berlin (default UTC)"),
 		opt.Duration.Define("keep the window open for `DURATION`, 1m to 24h (required)"),
 		opt.Cutoff.Define("start nothing in the last `DURATION` of the window"),
@@ -82,8 +82,8 @@ func windowFlags() []cli.Flag {
 		patchflags.HealthFlag(),
 		patchflags.Opt.Watch.Define("require previously running services to stay up for `DURATION` after patching, up to 10m"),
 		remoterun.Opt.Document.Define("run the document `NAME` or NAME:VERSION; KEY=VALUE arguments set its parameters"),
-		stored.Opt.Runbook.Define("run the runbook `NAME` or NAME:VERSION; KEY=VALUE arguments set its parameters"),
-		stored.Opt.Each.Define("run the runbook once for each host, with the host's ID as `PARAMETER`"),
+		defverbs.Opt.Runbook.Define("run the runbook `NAME` or NAME:VERSION; KEY=VALUE arguments set its parameters"),
+		defverbs.Opt.Each.Define("run the runbook once for each host, with the host's ID as `PARAMETER`"),
 	}, remoterun.DocumentFlags()[1:], []cli.Flag{
 		taskflags.Opt.FollowDocuments.Define("use the default version of each document at each run; its editors can then act as the owner"),
 	}, taskflags.ScriptFlags(), []cli.Flag{
@@ -97,7 +97,7 @@ func windowFlags() []cli.Flag {
 	})
 }
 
-func readWindow(env *kit.Env, c *cli.Context) (in stored.PutInput[fleet.Window], _ error) {
+func readWindow(env *kit.Env, c *cli.Context) (in defverbs.PutInput[fleet.Window], _ error) {
 	line, err := taskflags.ReadPutLine(c, "window", windowFlags())
 	in.Name = line.Name
 	in.Explain = func(err error) error { return err }
@@ -107,12 +107,12 @@ func readWindow(env *kit.Env, c *cli.Context) (in stored.PutInput[fleet.Window],
 
 	switch {
 	case line.Path != "":
-		return stored.ReadPutFile(env, line, func(content []byte) (in stored.PutInput[fleet.Window], _ error) {
+		return defverbs.ReadPutFile(env, line, func(content []byte) (in defverbs.PutInput[fleet.Window], _ error) {
 			f, err := folder.ParseWindowFile(content)
 			if err != nil {
 				return in, err
 			}
-			return stored.PutInput[fleet.Window]{
+			return defverbs.PutInput[fleet.Window]{
 				Name:    f.Name,
 				Content: &f.Window,
 				Owner:   fleet.OperatorName(f.Owner),
@@ -126,7 +126,7 @@ func readWindow(env *kit.Env, c *cli.Context) (in stored.PutInput[fleet.Window],
 	return in, err
 }
 
-func windowOfFlags(env *kit.Env, c *cli.Context, line stored.PutLine) (*fleet.Window, error) {
+func windowOfFlags(env *kit.Env, c *cli.Context, line defverbs.PutLine) (*fleet.Window, error) {
 	if err := checkWindowFlags(c, len(line.Command) > 0 || remoterun.Opt.Script.IsSet(c)); err != nil {
 		return nil, err
 	}
@@ -137,7 +137,7 @@ func windowOfFlags(env *kit.Env, c *cli.Context, line stored.PutLine) (*fleet.Wi
 
 	return &fleet.Window{
 		Description:      opt.Description.Get(c),
-		Schedule:         stored.Opt.Schedule.Get(c),
+		Schedule:         defverbs.Opt.Schedule.Get(c),
 		ScheduleTimezone: opt.Timezone.Get(c),
 		ScheduleOffset:   opt.Offset.Get(c),
 		StartDate:        opt.StartDate.Get(c),
@@ -154,7 +154,7 @@ func checkWindowFlags(c *cli.Context, command bool) error {
 	install := taskflags.Opt.Patch.Get(c)
 	scan := taskflags.Opt.Scan.Get(c)
 	document := remoterun.Opt.Document.IsSet(c)
-	runbook := stored.Opt.Runbook.IsSet(c)
+	runbook := defverbs.Opt.Runbook.IsSet(c)
 	onHosts := install || scan || document || command
 
 	switch {
@@ -168,20 +168,20 @@ func checkWindowFlags(c *cli.Context, command bool) error {
 		return kit.Usagef("--duration is required").WithHint("for example, --duration 3h")
 	}
 
-	return stored.CheckTaskFlags(c, []stored.FlagGroup{
-		stored.Require("--schedule", stored.Opt.Schedule.IsSet(c), opt.Offset, opt.StartDate, opt.EndDate),
-		stored.Require("--patch", install,
+	return defverbs.CheckTaskFlags(c, []defverbs.FlagGroup{
+		defverbs.Require("--schedule", defverbs.Opt.Schedule.IsSet(c), opt.Offset, opt.StartDate, opt.EndDate),
+		defverbs.Require("--patch", install,
 			patchflags.Opt.Reboot, patchflags.Opt.Only, patchflags.Opt.AllowRemove, patchflags.Opt.Before, patchflags.Opt.After, patchflags.Opt.Health, patchflags.Opt.Watch, patchflags.Opt.Like),
-		stored.Require("--patch or --scan", install || scan, patchflags.Opt.Baseline, patchflags.Opt.Via, patchflags.Opt.Snapshot),
-		stored.Require("--document or --runbook", document || runbook,
+		defverbs.Require("--patch or --scan", install || scan, patchflags.Opt.Baseline, patchflags.Opt.Via, patchflags.Opt.Snapshot),
+		defverbs.Require("--document or --runbook", document || runbook,
 			remoterun.Opt.Param, remoterun.Opt.ParamFile, remoterun.Opt.ParamFrom, taskflags.Opt.FollowDocuments),
-		stored.Require("--runbook", runbook, stored.Opt.Each),
-		stored.Require("--each with --runbook", onHosts || stored.Opt.Each.IsSet(c),
+		defverbs.Require("--runbook", runbook, defverbs.Opt.Each),
+		defverbs.Require("--each with --runbook", onHosts || defverbs.Opt.Each.IsSet(c),
 			kit.Opt.All, kit.Opt.Node, kit.Opt.Target, kit.Opt.Exclude, kit.Opt.Label, remoterun.Opt.Concurrency, remoterun.Opt.MaxErrors),
-		stored.Require("--patch, --scan, --document or a command", onHosts, remoterun.Opt.Canary, remoterun.Opt.DeliverWithin),
-		stored.Require("a command", command, remoterun.Opt.Shell, remoterun.Opt.Env, remoterun.Opt.Workdir, kit.Opt.Args),
-		stored.Require("--document or a command", document || command, taskflags.Opt.User),
-		stored.Require("--patch, --scan or a command", install || scan || command, kit.Opt.Timeout),
+		defverbs.Require("--patch, --scan, --document or a command", onHosts, remoterun.Opt.Canary, remoterun.Opt.DeliverWithin),
+		defverbs.Require("a command", command, remoterun.Opt.Shell, remoterun.Opt.Env, remoterun.Opt.Workdir, kit.Opt.Args),
+		defverbs.Require("--document or a command", document || command, taskflags.Opt.User),
+		defverbs.Require("--patch, --scan or a command", install || scan || command, kit.Opt.Timeout),
 	})
 }
 
@@ -207,10 +207,10 @@ func windowPut(env *kit.Env, c *cli.Context) error {
 		d, err := windows.Describe(c.Context, api, in.Name, env.Now())
 		if err != nil {
 			env.Notes([]string{"the window is stored, but cannot be read back: " + err.Error()})
-			return stored.PrintPut(env, c, []definitions.PutResult{done}, func(string) string { return "" })
+			return defverbs.PrintPut(env, c, []definitions.PutResult{done}, func(string) string { return "" })
 		}
 		runsAs := func(string) string { return "runs as " + string(d.Owner) }
-		if err := stored.PrintPut(env, c, []definitions.PutResult{done}, runsAs); err != nil {
+		if err := defverbs.PrintPut(env, c, []definitions.PutResult{done}, runsAs); err != nil {
 			return err
 		}
 		if kit.Opt.Output.Get(c) == kit.FormTable {
@@ -230,7 +230,7 @@ func windowPut(env *kit.Env, c *cli.Context) error {
 	})
 }
 
-func storeWindow(env *kit.Env, c *cli.Context, api *client.Client, in stored.PutInput[fleet.Window], owner fleet.OperatorName) (none definitions.PutResult, err error) {
+func storeWindow(env *kit.Env, c *cli.Context, api *client.Client, in defverbs.PutInput[fleet.Window], owner fleet.OperatorName) (none definitions.PutResult, err error) {
 	var notes []string
 	if in.Content == nil {
 		// Only the owner changes, so the current content is stored again.

@@ -1,6 +1,6 @@
-// Package stored has helpers for the CLI commands that manage definitions: the subcommands
+// Package defverbs has helpers for the CLI commands that manage definitions: the subcommands
 // that all definition types share, and the input handling of "put".
-package stored
+package defverbs
 
 import "fleet/node/cli/flagdef"
 
