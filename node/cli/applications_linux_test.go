@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/lib/testcheck"
 )
 
@@ -100,7 +100,7 @@ func TestApplicationStartsWithoutQuorum(t *testing.T) {
 	testcheck.Long(t)
 	w, f := startFleet(t, 4, 3)
 	for _, args := range [][]string{{"param", "put", "/app/url=http://db1"}, {"param", "grant", "/app", "--all"}} {
-		if code := w.run(t, args...); code != kit.ExitDone {
+		if code := w.run(t, args...); code != cmdenv.ExitDone {
 			t.Fatalf("%v: exit %d: %s", args, code, w.stderr.String())
 		}
 	}

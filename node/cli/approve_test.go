@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/feature/events"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
@@ -69,7 +69,7 @@ func TestApproversAreNotified(t *testing.T) {
 	w.InTTY = true
 	w.stdin.WriteString("n\n")
 	w.check(t, 1, `^$`, `(?s)role secrets.*/db.*Approve request `+id+` by ann\? \[y/N\] error: aborted`, "approve", id, "--credential", key("bob"))
-	w.check(t, kit.ExitNotAllowed, `^$`, `you cannot answer request`, "approve", id, "--credential", key("ann"))
+	w.check(t, cmdenv.ExitNotAllowed, `^$`, `you cannot answer request`, "approve", id, "--credential", key("ann"))
 	w.stdin.WriteString("y\n")
 	w.check(t, 0, `^$`, `it has all its approvals`, "approve", id, "--credential", key("bob"))
 	expect(events.TypeAccess, "The request of ann for role secrets was granted; see: fleet approve "+id+" --show")

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"testing"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/operator/run"
 )
 
@@ -74,7 +74,7 @@ func TestGuessedCommandLine(t *testing.T) {
 		{[]string{"sh", "check.sh", "-c", "|", "sort"}, `sh check.sh -c | sort`, true},
 	} {
 		w := newWorld(t)
-		got, _, err := w.CommandLine(tt.words, kit.ArgsAuto, run.Auto)
+		got, _, err := w.CommandLine(tt.words, cmdenv.ArgsAuto, run.Auto)
 		if got != tt.want || err != nil {
 			t.Errorf("%q: got %q, %v; want %q", tt.words, got, err, tt.want)
 		}
@@ -84,12 +84,12 @@ func TestGuessedCommandLine(t *testing.T) {
 			t.Errorf("%q: ambiguous is %v, but stderr is %q", tt.words, tt.ambiguous, note)
 		}
 		w.stderr.Reset()
-		if got, _, _ := w.CommandLine(tt.words, kit.ArgsJoin, run.Auto); got != strings.Join(tt.words, " ") || w.stderr.Len() > 0 {
+		if got, _, _ := w.CommandLine(tt.words, cmdenv.ArgsJoin, run.Auto); got != strings.Join(tt.words, " ") || w.stderr.Len() > 0 {
 			t.Errorf("%q joined: got %q, stderr %q", tt.words, got, &w.stderr)
 		}
 	}
 	// For PowerShell the quotes are kept, because a quoted string is a valid statement there.
-	if got, _, _ := newWorld(t).CommandLine([]string{"date;", "a b"}, kit.ArgsAuto, run.PowerShell); got != "date; 'a b'" {
+	if got, _, _ := newWorld(t).CommandLine([]string{"date;", "a b"}, cmdenv.ArgsAuto, run.PowerShell); got != "date; 'a b'" {
 		t.Errorf("PowerShell: got %q", got)
 	}
 }
@@ -106,7 +106,7 @@ func TestArgumentsAgainstShells(t *testing.T) {
 			word.WriteString(alphabet[random.IntN(len(alphabet))])
 		}
 		all = append(all, word.String())
-		if !kit.Ambiguous([]string{"printf", word.String()}) {
+		if !cmdenv.Ambiguous([]string{"printf", word.String()}) {
 			quiet = append(quiet, word.String())
 		}
 	}
@@ -119,7 +119,7 @@ func TestArgumentsAgainstShells(t *testing.T) {
 			if _, err := exec.LookPath(shell); err != nil {
 				t.Skip(err)
 			}
-			for mode, words := range map[string][]string{kit.ArgsExact: all, kit.ArgsAuto: quiet} {
+			for mode, words := range map[string][]string{cmdenv.ArgsExact: all, cmdenv.ArgsAuto: quiet} {
 				line, _, err := newWorld(t).CommandLine(words, mode, run.Auto)
 				if err != nil {
 					t.Fatal(err)
@@ -137,7 +137,7 @@ func TestArgumentsAgainstShells(t *testing.T) {
 
 func TestExactArgumentsNeedAPOSIXShell(t *testing.T) {
 	for word, want := range map[string]string{"plain": run.Auto, "it's": run.Sh} {
-		if _, shell, err := newWorld(t).CommandLine([]string{"echo", word}, kit.ArgsExact, run.Auto); shell != want || err != nil {
+		if _, shell, err := newWorld(t).CommandLine([]string{"echo", word}, cmdenv.ArgsExact, run.Auto); shell != want || err != nil {
 			t.Errorf("%s: got the shell %q, %v; want %q", word, shell, err, want)
 		}
 	}
@@ -145,10 +145,10 @@ func TestExactArgumentsNeedAPOSIXShell(t *testing.T) {
 
 func TestCodeWithQuotesOnWindows(t *testing.T) {
 	words := []string{"python", "-c", "print('a;b')"}
-	if _, shell, _ := newWorld(t).CommandLine(words, kit.ArgsAuto, run.Auto); shell != run.Sh {
+	if _, shell, _ := newWorld(t).CommandLine(words, cmdenv.ArgsAuto, run.Auto); shell != run.Sh {
 		t.Errorf("got the shell %q, but PowerShell must not read POSIX quotes", shell)
 	}
-	if got, _, _ := newWorld(t).CommandLine(words, kit.ArgsAuto, run.PowerShell); got != "python -c 'print(''a;b'')'" {
+	if got, _, _ := newWorld(t).CommandLine(words, cmdenv.ArgsAuto, run.PowerShell); got != "python -c 'print(''a;b'')'" {
 		t.Errorf("PowerShell: got %q", got)
 	}
 }
@@ -166,7 +166,7 @@ func TestExamplesAreUnambiguous(t *testing.T) {
 			for _, m := range example.FindAllStringSubmatch(string(text), -1) {
 				found++
 				exact := regexp.MustCompile(`--(args|script|document)\b`).MatchString(m[1])
-				if !exact && kit.Ambiguous(typedWords(m[2])) {
+				if !exact && cmdenv.Ambiguous(typedWords(m[2])) {
 					t.Errorf("%s: ambiguous example; quote the whole command or add --args: %s", file, m[0])
 				}
 			}

@@ -8,8 +8,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/documentcmd"
-	"fleet/node/cli/kit"
 	"fleet/node/cli/servecmd"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/nodeset"
@@ -32,7 +32,7 @@ type line struct {
 // args returns the line in the order that urfave/cli expects: flags first, then a double dash
 // so that no argument is parsed as a flag.
 func (l *line) args() []string {
-	return slices.Concat([]string{"fleet"}, kit.Names(l.path), l.flags, []string{"--"}, l.rest)
+	return slices.Concat([]string{"fleet"}, cmdenv.Names(l.path), l.flags, []string{"--"}, l.rest)
 }
 
 // arrange finds the command and moves all its flags before its arguments. Everything after a
@@ -54,7 +54,7 @@ func arrange(tree []*cli.Command, args []string) (*line, error) {
 			l.help = true
 
 		case arg == "--version" && len(l.path) == 0:
-			l.path = append(l.path, kit.Find(tree, "version"))
+			l.path = append(l.path, cmdenv.Find(tree, "version"))
 			below = nil
 
 		case len(arg) > 1 && arg[0] == '-':
@@ -76,11 +76,11 @@ func arrange(tree []*cli.Command, args []string) (*line, error) {
 				continue
 			}
 
-			c := kit.Find(below, arg)
+			c := cmdenv.Find(below, arg)
 			inGrant := len(l.path) > 0 && l.leaf().Name == documentcmd.GrantVerb
 			if c == nil && inGrant && strings.HasPrefix(arg, "/") {
 				// "param grant /app/" is short for "param grant put /app/".
-				l.path = append(l.path, kit.Find(below, "put"))
+				l.path = append(l.path, cmdenv.Find(below, "put"))
 				l.rest = append(l.rest, arg)
 				below = nil
 				continue
@@ -102,7 +102,7 @@ func arrange(tree []*cli.Command, args []string) (*line, error) {
 			}
 
 		case l.path[0].Name == "aws":
-			return nil, kit.Usagef("fleet aws requires -- before the program").WithHint("%s", servecmd.AWSHint(arg))
+			return nil, cmdenv.Usagef("fleet aws requires -- before the program").WithHint("%s", servecmd.AWSHint(arg))
 
 		default:
 			l.rest = append(l.rest, arg)
@@ -118,11 +118,11 @@ func arrange(tree []*cli.Command, args []string) (*line, error) {
 	}
 
 	if len(below) > 0 {
-		return nil, kit.Usagef("%s requires a subcommand: %s", l.name(), strings.Join(kit.Names(below), ", ")).
+		return nil, cmdenv.Usagef("%s requires a subcommand: %s", l.name(), strings.Join(cmdenv.Names(below), ", ")).
 			WithHint("%s --help", l.name())
 	}
 	if slices.Contains(l.overridden(), "where") {
-		return nil, kit.Usagef("--where is given more than once, but only one would narrow the selection").
+		return nil, cmdenv.Usagef("--where is given more than once, but only one would narrow the selection").
 			WithHint("combine the conditions in one query, with AND or INTERSECT")
 	}
 	return l, l.checkFlags()
@@ -150,7 +150,7 @@ func (l *line) addFlag(below []*cli.Command, args []string) (tookNext bool, err 
 	if len(name) > 1 {
 		dashes = "--"
 	}
-	flag := kit.FindFlag(l.path, below, name)
+	flag := cmdenv.FindFlag(l.path, below, name)
 	if flag == nil || arg != dashes+bare {
 		return false, unknownFlag(l, arg, name)
 	}
@@ -161,7 +161,7 @@ func (l *line) addFlag(below []*cli.Command, args []string) (tookNext bool, err 
 		given += "=" + value
 	} else if !isBool {
 		if len(args) == 1 {
-			return false, kit.Usagef("%s requires a value", arg)
+			return false, cmdenv.Usagef("%s requires a value", arg)
 		}
 		if err := l.checkSeparateValue(below, given, args[1]); err != nil {
 			return false, err
@@ -175,11 +175,11 @@ func (l *line) addFlag(below []*cli.Command, args []string) (tookNext bool, err 
 }
 
 func (l *line) name() string {
-	return strings.Join(append([]string{"fleet"}, kit.Names(l.path)...), " ")
+	return strings.Join(append([]string{"fleet"}, cmdenv.Names(l.path)...), " ")
 }
 
 // command returns the command's name without "fleet", such as "node ls".
-func (l *line) command() string { return strings.Join(kit.Names(l.path), " ") }
+func (l *line) command() string { return strings.Join(cmdenv.Names(l.path), " ") }
 
 // leaf returns the last command of the path.
 func (l *line) leaf() *cli.Command { return l.path[len(l.path)-1] }
@@ -215,7 +215,7 @@ func (l *line) enabled(name string) bool {
 func (l *line) checkFlags() error {
 	for _, f := range l.flags {
 		name, _, _ := strings.Cut(strings.TrimPrefix(f, "--"), "=")
-		if kit.FlagOf(l.leaf(), name) == nil {
+		if cmdenv.FlagOf(l.leaf(), name) == nil {
 			return unknownFlag(l, "--"+name, name)
 		}
 	}
@@ -224,7 +224,7 @@ func (l *line) checkFlags() error {
 
 func unknownFlag(l *line, arg, name string) error {
 	typed, _, _ := strings.Cut(arg, "=") // the value may be a secret
-	err := kit.Usagef("%s has no flag %q", l.name(), typed)
+	err := cmdenv.Usagef("%s has no flag %q", l.name(), typed)
 
 	var known []string
 	if len(l.path) > 0 {
@@ -235,7 +235,7 @@ func unknownFlag(l *line, arg, name string) error {
 
 		if c.Name == "exec" && len(l.rest) > 1 {
 			return err.WithHint("put -- before the program: fleet exec %s -- %s %s ...",
-				kit.ShellWord(l.rest[0]), kit.ShellWord(l.rest[1]), typed)
+				cmdenv.ShellWord(l.rest[0]), cmdenv.ShellWord(l.rest[1]), typed)
 		}
 		isNumber := strings.Trim(name, "0123456789.") == ""
 		if isNumber && c.Name != "run" {
@@ -270,7 +270,7 @@ func dashNotes(args []string) (notes []string) {
 func (l *line) flagNotes() (notes []string) {
 	for _, f := range l.flags {
 		text, ok := strings.CutPrefix(f, "--label=")
-		if !ok || kit.ActsOnLabels(l.command()) {
+		if !ok || cmdenv.ActsOnLabels(l.command()) {
 			continue
 		}
 		if split := targets.SplitLabels(text); split != text {
@@ -289,7 +289,7 @@ func (l *line) overridden() (flags []string) {
 	values := map[string]string{}
 	for _, f := range l.flags {
 		name, value, _ := strings.Cut(strings.TrimPrefix(f, "--"), "=")
-		_, single := kit.FindFlag(l.path, nil, name).(*cli.StringFlag)
+		_, single := cmdenv.FindFlag(l.path, nil, name).(*cli.StringFlag)
 		old, seen := values[name]
 		changed := seen && old != value
 		if single && changed && !slices.Contains(flags, name) {

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/lib/testcheck"
 )
 
@@ -47,7 +47,7 @@ func TestBinaryOutput(t *testing.T) {
 		if got := w.redirect(t, path, 0, ``, args...); got != exact {
 			t.Errorf("%q: the file has %q", args, got)
 		}
-		w.check(t, kit.ExitPart, escaped, altered, args...)
+		w.check(t, cmdenv.ExitPart, escaped, altered, args...)
 	}
 	w.check(t, 0, ``, ``, "run", "node01", "--raw", "--", script)
 	if got := w.stdout.String(); got != exact {
@@ -55,11 +55,11 @@ func TestBinaryOutput(t *testing.T) {
 	}
 
 	// Headings and prefixes alter it, even with --raw.
-	w.redirect(t, path, kit.ExitPart, altered, "run", "--all", "--", script)
+	w.redirect(t, path, cmdenv.ExitPart, altered, "run", "--all", "--", script)
 	for _, arg := range []string{"--raw", "--live", "--no-fold", "--diff", "node[01-02]"} {
-		w.check(t, kit.ExitPart, `node`, altered, "command", "output", "last", arg)
+		w.check(t, cmdenv.ExitPart, `node`, altered, "command", "output", "last", arg)
 	}
-	w.check(t, kit.ExitSome, ``, `node01: stdout is binary.*-o dir`, "command", "export", "last", "-", "-o", "csv")
+	w.check(t, cmdenv.ExitSome, ``, `node01: stdout is binary.*-o dir`, "command", "export", "last", "-", "-o", "csv")
 	w.check(t, 0, `\\x1f`, `binary.*--raw`, "command", "grep", ".", "last")
 
 	// Output that is encoded or not printed is not altered.
@@ -68,14 +68,14 @@ func TestBinaryOutput(t *testing.T) {
 	w.redirect(t, os.DevNull, 0, ``, "command", "output", "last")
 
 	// A failed host still decides the exit code.
-	w.check(t, kit.ExitSome, escaped, altered, "run", "node01", "--", script+"; false")
+	w.check(t, cmdenv.ExitSome, escaped, altered, "run", "node01", "--", script+"; false")
 
 	// A truncated file is exact as far as it goes, but not a success.
-	got := w.redirect(t, path, kit.ExitPart, `truncated`, "run", "node01", "--", "head -c 11000000 /dev/zero")
+	got := w.redirect(t, path, cmdenv.ExitPart, `truncated`, "run", "node01", "--", "head -c 11000000 /dev/zero")
 	if got != strings.Repeat("\x00", 10<<20) {
 		t.Errorf("the truncated file has %d bytes, starting with %.8q", len(got), got)
 	}
-	w.check(t, kit.ExitSome, ``, `node01: stdout is truncated`, "command", "export", "last", filepath.Join(dir, "export"))
+	w.check(t, cmdenv.ExitSome, ``, `node01: stdout is truncated`, "command", "export", "last", filepath.Join(dir, "export"))
 }
 
 func TestEscapedText(t *testing.T) {

@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/lib/testcheck"
 	"fleet/node/operator/run"
 )
@@ -49,7 +49,7 @@ func TestCommandCancel(t *testing.T) {
 		t.Errorf("exit %d: %s", code, w.stdout.String())
 	}
 	// Output from before the cancellation is kept.
-	if code := w.run(t, "command", "output", id); code != kit.ExitSome || !strings.Contains(w.stdout.String(), "begun") || !strings.Contains(w.stderr.String(), "the command was cancelled") {
+	if code := w.run(t, "command", "output", id); code != cmdenv.ExitSome || !strings.Contains(w.stdout.String(), "begun") || !strings.Contains(w.stderr.String(), "the command was cancelled") {
 		t.Errorf("exit %d: %s%s", code, w.stdout.String(), w.stderr.String())
 	}
 	if code := w.run(t, "command", "ls", "--status", "Cancelled", "-o", "name"); code != 0 || w.stdout.String() != id+"\n" {
@@ -71,7 +71,7 @@ func TestCommandCancel(t *testing.T) {
 	if err := json.Unmarshal(w.stdout.Bytes(), &d); err != nil || d.Command.Status != "Success" || len(d.CommandInvocations) != 3 {
 		t.Errorf("%v: %s", err, w.stdout.String())
 	}
-	if code := w.run(t, "command", "cancel", "00000000-0000-4000-8000-000000000000"); code != kit.ExitFailed || !strings.Contains(w.stderr.String(), `command "00000000-0000-4000-8000-000000000000" not found`) {
+	if code := w.run(t, "command", "cancel", "00000000-0000-4000-8000-000000000000"); code != cmdenv.ExitFailed || !strings.Contains(w.stderr.String(), `command "00000000-0000-4000-8000-000000000000" not found`) {
 		t.Errorf("exit %d: %s", code, w.stderr.String())
 	}
 }
@@ -89,8 +89,8 @@ func TestCommandCancelOfflineHost(t *testing.T) {
 		t.Fatalf("exit %d: %s", code, w.stderr.String())
 	}
 	id := strings.TrimSpace(w.stdout.String())
-	if code := w.run(t, "command", "cancel", id, "--timeout", "12s"); code != kit.ExitSome {
-		t.Errorf("exit %d, want %d: %s", code, kit.ExitSome, w.stderr.String())
+	if code := w.run(t, "command", "cancel", id, "--timeout", "12s"); code != cmdenv.ExitSome {
+		t.Errorf("exit %d, want %d: %s", code, cmdenv.ExitSome, w.stderr.String())
 	}
 	want := `(?s)\nCancelled +1 +node01 .*\nCancelling +1 +node02 +-\n$`
 	if !regexp.MustCompile(want).MatchString(w.stdout.String()) || !strings.Contains(w.stderr.String(), "cancellation requested; 1 host has not confirmed yet") {

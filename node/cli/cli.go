@@ -25,7 +25,7 @@ import (
 	"golang.org/x/term"
 
 	"fleet/node/cli/agentcmd"
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/operator/setup"
 	"fleet/node/system/service"
 )
@@ -37,7 +37,7 @@ func Main(args []string, version, commit string) int {
 
 func mainWith(args []string, version, commit string, manager func() (service.Manager, error)) int {
 	// The first signal starts a graceful shutdown; the second kills the process.
-	ctx, stop := kit.UntilSignal(context.Background())
+	ctx, stop := cmdenv.UntilSignal(context.Background())
 	defer stop()
 
 	// Make a closed pipe (fleet node ls | head -1) fail the write instead of killing the process.
@@ -46,13 +46,13 @@ func mainWith(args []string, version, commit string, manager func() (service.Man
 	signal.Notify(make(chan os.Signal, 1), syscall.SIGPIPE)
 
 	prompted := false
-	env := &kit.Env{
+	env := &cmdenv.Env{
 		In:     os.Stdin,
 		Out:    os.Stdout,
 		Err:    os.Stderr,
-		InTTY:  kit.IsTerminal(os.Stdin),
-		OutTTY: kit.IsTerminal(os.Stdout),
-		ErrTTY: kit.IsTerminal(os.Stderr),
+		InTTY:  cmdenv.IsTerminal(os.Stdin),
+		OutTTY: cmdenv.IsTerminal(os.Stdout),
+		ErrTTY: cmdenv.IsTerminal(os.Stderr),
 
 		Getenv:   os.Getenv,
 		Home:     homeDir(),
@@ -62,15 +62,15 @@ func mainWith(args []string, version, commit string, manager func() (service.Man
 		Commit:   commit,
 
 		Manager:      manager,
-		Program:      kit.ProgramPath,
+		Program:      cmdenv.ProgramPath,
 		ReadyTimeout: setup.ReadyTimeout,
 		HasKeeper:    true,
 
-		NewSignalContext: func() (context.Context, context.CancelFunc) { return kit.UntilSignal(context.Background()) },
-		OpenTerminal:     kit.OpenTerminal,
+		NewSignalContext: func() (context.Context, context.CancelFunc) { return cmdenv.UntilSignal(context.Background()) },
+		OpenTerminal:     cmdenv.OpenTerminal,
 		Password: func() ([]byte, error) {
 			prompted = true
-			return kit.ReadHidden(ctx, os.Stdin)
+			return cmdenv.ReadHidden(ctx, os.Stdin)
 		},
 	}
 	if env.OutTTY {
@@ -78,8 +78,8 @@ func mainWith(args []string, version, commit string, manager func() (service.Man
 	}
 
 	code := execute(ctx, env, args)
-	if prompted && code != kit.ExitDone {
-		kit.DiscardInput(os.Stdin) // the shell would run the remaining lines of a pasted secret
+	if prompted && code != cmdenv.ExitDone {
+		cmdenv.DiscardInput(os.Stdin) // the shell would run the remaining lines of a pasted secret
 	}
 	return code
 }
@@ -97,10 +97,10 @@ func homeDir() string {
 	return ""
 }
 
-func execute(ctx context.Context, env *kit.Env, args []string) int {
-	if len(args) > 1 && args[1] == kit.CompleteCommand {
+func execute(ctx context.Context, env *cmdenv.Env, args []string) int {
+	if len(args) > 1 && args[1] == cmdenv.CompleteCommand {
 		env.Complete(ctx, commandTree(env), args[2:])
-		return kit.ExitDone
+		return cmdenv.ExitDone
 	}
 
 	if len(args) == 3 {
@@ -111,7 +111,7 @@ func execute(ctx context.Context, env *kit.Env, args []string) int {
 
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	out := &kit.Results{W: env.Out, Width: env.Width, OnBrokenPipe: cancel}
+	out := &cmdenv.Results{W: env.Out, Width: env.Width, OnBrokenPipe: cancel}
 
 	// A command records state in its environment, so it gets a copy.
 	current := new(*env)
@@ -122,7 +122,7 @@ func execute(ctx context.Context, env *kit.Env, args []string) int {
 	return current.Fail(out.Outcome(err))
 }
 
-func invoke(ctx context.Context, env *kit.Env, args []string) error {
+func invoke(ctx context.Context, env *cmdenv.Env, args []string) error {
 	words := args[min(1, len(args)):]
 	tree := commandsFor(env, words)
 

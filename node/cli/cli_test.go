@@ -19,8 +19,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/cli/agentcmd"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
@@ -61,7 +61,7 @@ var testNow = time.Date(2026, 7, 7, 12, 0, 0, 0, time.UTC)
 
 // world is an environment whose streams and environment the test controls.
 type world struct {
-	*kit.Env
+	*cmdenv.Env
 	stdin          *bytes.Buffer
 	stdout, stderr bytes.Buffer
 	vars           map[string]string
@@ -70,7 +70,7 @@ type world struct {
 func newWorld(t *testing.T) *world {
 	t.Helper()
 	w := &world{stdin: &bytes.Buffer{}, vars: map[string]string{}}
-	w.Env = &kit.Env{
+	w.Env = &cmdenv.Env{
 		In: w.stdin, Out: &w.stdout, Err: &w.stderr, Getenv: func(k string) string { return w.vars[k] },
 		Home: t.TempDir(), Hostname: func() (string, error) { return "web1.example.net", nil },
 		Now: func() time.Time { return testNow }, Version: "1.2.3",
@@ -135,7 +135,7 @@ func TestEveryCommandHasHelp(t *testing.T) {
 func TestHelp(t *testing.T) {
 	w := newWorld(t)
 	help := func(file string, args ...string) {
-		if code := w.run(t, args...); code != kit.ExitDone {
+		if code := w.run(t, args...); code != cmdenv.ExitDone {
 			t.Errorf("%v: exit %d: %s", args, code, w.stderr.String())
 		}
 		for l := range strings.Lines(w.stdout.String()) {
@@ -283,8 +283,8 @@ func TestMistakes(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			w := newWorld(t)
-			if code := w.run(t, tt.args...); code != kit.ExitUsage {
-				t.Errorf("exit %d, want %d", code, kit.ExitUsage)
+			if code := w.run(t, tt.args...); code != cmdenv.ExitUsage {
+				t.Errorf("exit %d, want %d", code, cmdenv.ExitUsage)
 			}
 			if !strings.Contains(w.stderr.String(), tt.want) {
 				t.Errorf("got %q, want %q", w.stderr.String(), tt.want)
@@ -301,15 +301,15 @@ func TestExitCodes(t *testing.T) {
 		err  error
 		want int
 	}{
-		{nil, kit.ExitDone},
-		{errors.New("x"), kit.ExitFailed},
-		{fleet.Errorf(fleet.NotFound, "x"), kit.ExitFailed},
-		{kit.ExitError(kit.ExitSome), kit.ExitSome},
-		{fleet.Errorf(fleet.NoQuorum, "x"), kit.ExitNoQuorum},
-		{fmt.Errorf("call: %w", fleet.Errorf(fleet.NoQuorum, "x")), kit.ExitNoQuorum},
-		{fleet.Errorf(fleet.Denied, "x"), kit.ExitNotAllowed},
-		{fleet.Errorf(fleet.Unauthenticated, "x"), kit.ExitNotAllowed},
-		{kit.Usagef("x"), kit.ExitUsage},
+		{nil, cmdenv.ExitDone},
+		{errors.New("x"), cmdenv.ExitFailed},
+		{fleet.Errorf(fleet.NotFound, "x"), cmdenv.ExitFailed},
+		{cmdenv.ExitError(cmdenv.ExitSome), cmdenv.ExitSome},
+		{fleet.Errorf(fleet.NoQuorum, "x"), cmdenv.ExitNoQuorum},
+		{fmt.Errorf("call: %w", fleet.Errorf(fleet.NoQuorum, "x")), cmdenv.ExitNoQuorum},
+		{fleet.Errorf(fleet.Denied, "x"), cmdenv.ExitNotAllowed},
+		{fleet.Errorf(fleet.Unauthenticated, "x"), cmdenv.ExitNotAllowed},
+		{cmdenv.Usagef("x"), cmdenv.ExitUsage},
 	}
 	for _, tt := range tests {
 		if got := newWorld(t).Fail(tt.err); got != tt.want {
@@ -332,7 +332,7 @@ func TestTokenIsNeverAnArgument(t *testing.T) {
 	token := identity.JoinToken{Activation: "6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b", Code: identity.Code{1}, Addresses: []string{"10.0.0.1:7790"}}.Encode()
 	for _, args := range [][]string{{"join", token}, {"join", "--enroll-only", token}, {"join", "--", token}} {
 		w := newWorld(t)
-		if code := w.run(t, args...); code != kit.ExitUsage || !strings.Contains(w.stderr.String(), "do not pass a token on the command line") {
+		if code := w.run(t, args...); code != cmdenv.ExitUsage || !strings.Contains(w.stderr.String(), "do not pass a token on the command line") {
 			t.Errorf("%d: %s", code, w.stderr.String())
 		}
 		if strings.Contains(w.stdout.String()+w.stderr.String(), token[:20]) {
@@ -341,7 +341,7 @@ func TestTokenIsNeverAnArgument(t *testing.T) {
 	}
 	for _, args := range [][]string{{"join", "--token", token}, {"join", "--token=" + token}} {
 		w := newWorld(t)
-		if code := w.run(t, args...); code != kit.ExitUsage || strings.Contains(w.stderr.String(), token[:20]) {
+		if code := w.run(t, args...); code != cmdenv.ExitUsage || strings.Contains(w.stderr.String(), token[:20]) {
 			t.Errorf("%d: %s", code, w.stderr.String())
 		}
 	}
@@ -417,7 +417,7 @@ func TestCredential(t *testing.T) {
 	find := func(w *world, args ...string) (identity.Credential, error) {
 		var cred identity.Credential
 		var found error
-		app := &cli.App{Flags: kit.ClientFlags(), Action: func(c *cli.Context) error {
+		app := &cli.App{Flags: cmdenv.ClientFlags(), Action: func(c *cli.Context) error {
 			cred, _, found = w.Credential(c)
 			return nil
 		}}
@@ -429,10 +429,10 @@ func TestCredential(t *testing.T) {
 
 	w := newWorld(t)
 	_, err = find(w)
-	if !kit.IsNoCredential(err) || !strings.Contains(err.Error(), "no operator credential in "+w.Home) || fleet.HintOf(err) == "" {
+	if !cmdenv.IsNoCredential(err) || !strings.Contains(err.Error(), "no operator credential in "+w.Home) || fleet.HintOf(err) == "" {
 		t.Errorf("none: %v", err)
 	}
-	if _, err := find(w, "--context", "typo"); kit.IsNoCredential(err) || kit.ExitCode(err) != kit.ExitNotAllowed {
+	if _, err := find(w, "--context", "typo"); cmdenv.IsNoCredential(err) || cmdenv.ExitCode(err) != cmdenv.ExitNotAllowed {
 		t.Errorf("missing named context: %v: the local fleet would be used instead", err)
 	}
 	save(w, "acme")
@@ -440,7 +440,7 @@ func TestCredential(t *testing.T) {
 		t.Errorf("the only one: %v, %v", cred.Name, err)
 	}
 	save(w, "beta")
-	if _, err := find(w); kit.ExitCode(err) != kit.ExitUsage || !strings.Contains(kit.HintOf(err), "acme, beta") {
+	if _, err := find(w); cmdenv.ExitCode(err) != cmdenv.ExitUsage || !strings.Contains(cmdenv.HintOf(err), "acme, beta") {
 		t.Errorf("two: %v", err)
 	}
 	if cred, err := find(w, "--context", "beta"); err != nil || cred.Name != "beta" {
@@ -454,7 +454,7 @@ func TestCredential(t *testing.T) {
 		!strings.Contains(fleet.HintOf(err), "acme, beta") {
 		t.Errorf("unknown: %v", err)
 	}
-	if _, err := find(w, "--context", "../x"); kit.ExitCode(err) != kit.ExitUsage {
+	if _, err := find(w, "--context", "../x"); cmdenv.ExitCode(err) != cmdenv.ExitUsage {
 		t.Errorf("a path: %v", err)
 	}
 	w.vars["FLEET_CREDENTIAL"] = filepath.Join(w.Home, ".config", "fleet", "beta")
@@ -493,8 +493,8 @@ func TestVersion(t *testing.T) {
 func TestNoNetworkYet(t *testing.T) {
 	w := newWorld(t)
 	_, err := setup.Advertise(t.Context(), &config.Config{Listen: ":7790"}) // no peer address to find a route to
-	if code := w.Fail(err); code != kit.ExitNoQuorum || !strings.Contains(w.stderr.String(), "--advertise IP:PORT") {
-		t.Errorf("exit code %d, want %d\n%s", code, kit.ExitNoQuorum, w.stderr.String())
+	if code := w.Fail(err); code != cmdenv.ExitNoQuorum || !strings.Contains(w.stderr.String(), "--advertise IP:PORT") {
+		t.Errorf("exit code %d, want %d\n%s", code, cmdenv.ExitNoQuorum, w.stderr.String())
 	}
 }
 
@@ -537,7 +537,7 @@ func TestWriteErrors(t *testing.T) {
 	for _, args := range [][]string{{"version"}, {"version", "-o", "json"}, {"version", "-o", "name"}, {"--help"}, {"run", "--help"}} {
 		w := newWorld(t)
 		w.Out = fullDisk{}
-		if code := w.run(t, args...); code != kit.ExitFailed || w.stderr.String() != "error: write output: no space left on device\n" {
+		if code := w.run(t, args...); code != cmdenv.ExitFailed || w.stderr.String() != "error: write output: no space left on device\n" {
 			t.Errorf("%v: exit %d: %s", args, code, w.stderr.String())
 		}
 	}
@@ -545,7 +545,7 @@ func TestWriteErrors(t *testing.T) {
 
 func TestConfirm(t *testing.T) {
 	w := newWorld(t)
-	if err := w.Confirm("Go?"); kit.ExitCode(err) != kit.ExitUsage || !strings.Contains(kit.HintOf(err), "--yes") {
+	if err := w.Confirm("Go?"); cmdenv.ExitCode(err) != cmdenv.ExitUsage || !strings.Contains(cmdenv.HintOf(err), "--yes") {
 		t.Errorf("without a terminal: %v", err)
 	}
 	w.InTTY = true
@@ -566,8 +566,8 @@ func TestNarrowTerminal(t *testing.T) {
 	table.Add("web1", "y")
 	w.Width = 20
 	var cut, whole bytes.Buffer
-	table.Write(&kit.Results{W: &cut, Width: w.Width})
-	table.Write(&kit.Results{W: &whole})
+	table.Write(&cmdenv.Results{W: &cut, Width: w.Width})
+	table.Write(&cmdenv.Results{W: &whole})
 	if want := "NAME  LABELS\n日本  " + strings.Repeat("x", 13) + "…\nweb1  y\n"; cut.String() != want {
 		t.Errorf("got %q, want %q", cut.String(), want)
 	}
@@ -584,17 +584,17 @@ func TestStaleIsOffered(t *testing.T) {
 		args  []string
 		want  string
 	}{
-		{kit.StaleFlag(), nil, "start it; to read one host's possibly outdated copy, use --stale"},
-		{kit.StaleFlag(), []string{"--stale"}, "start it"},
+		{cmdenv.StaleFlag(), nil, "start it; to read one host's possibly outdated copy, use --stale"},
+		{cmdenv.StaleFlag(), []string{"--stale"}, "start it"},
 		{nil, nil, "start it"},
 	} {
 		app := &cli.App{ExitErrHandler: func(*cli.Context, error) {}, Commands: []*cli.Command{
-			new(kit.Env).Leaf(&cli.Command{Name: "c", Flags: tt.flags}, 0, 0, func(*kit.Env, *cli.Context) error {
+			new(cmdenv.Env).Leaf(&cli.Command{Name: "c", Flags: tt.flags}, 0, 0, func(*cmdenv.Env, *cli.Context) error {
 				return fleet.Errorf(fleet.NoQuorum, "no quorum").WithHint("start it")
 			}),
 		}}
 		err := app.Run(append([]string{"x", "c"}, tt.args...))
-		if got := kit.HintOf(err); got != tt.want || w.Fail(err) != kit.ExitNoQuorum || err.Error() != "no quorum" {
+		if got := cmdenv.HintOf(err); got != tt.want || w.Fail(err) != cmdenv.ExitNoQuorum || err.Error() != "no quorum" {
 			t.Errorf("%v: got %q of %v", tt.args, got, err)
 		}
 	}

@@ -15,8 +15,8 @@ import (
 	"testing"
 	"time"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/cli/remoterun"
 	"fleet/node/lib/testcheck"
 	"fleet/node/operator"
@@ -273,11 +273,11 @@ func TestInterruptOnATerminal(t *testing.T) {
 		w.stderr.Reset()
 		w.NewSignalContext = func() (context.Context, context.CancelFunc) { return context.WithCancel(t.Context()) }
 		done = w.follow(ctx, t, "while ! test -e "+dir+"/end; do sleep 0.1; done; echo over")
-		return func() { cancel(kit.Interrupted{Signal: os.Interrupt}) }, done
+		return func() { cancel(cmdenv.Interrupted{Signal: os.Interrupt}) }, done
 	}
 	interrupt, done := begin("d\n")
 	interrupt()
-	if code := <-done; code != kit.ExitFailed || !regexp.MustCompile(`(?s)1 with no result yet of 1: fleet command attach .*\n\[d\]etach.*continues on the hosts; reattach with: fleet command attach [0-9a-f-]{36}\n$`).MatchString(w.stderr.String()) {
+	if code := <-done; code != cmdenv.ExitFailed || !regexp.MustCompile(`(?s)1 with no result yet of 1: fleet command attach .*\n\[d\]etach.*continues on the hosts; reattach with: fleet command attach [0-9a-f-]{36}\n$`).MatchString(w.stderr.String()) {
 		t.Errorf("detached: exit %d: %s", code, w.stderr.String())
 	}
 	interrupt, done = begin("\n")
@@ -285,7 +285,7 @@ func TestInterruptOnATerminal(t *testing.T) {
 	if err := os.WriteFile(filepath.Join(dir, "end"), nil, 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if code := <-done; code != kit.ExitDone || !strings.Contains(w.stdout.String(), "over\n") || !strings.Contains(w.stderr.String(), "[d]etach") {
+	if code := <-done; code != cmdenv.ExitDone || !strings.Contains(w.stdout.String(), "over\n") || !strings.Contains(w.stderr.String(), "[d]etach") {
 		t.Errorf("kept waiting: exit %d: %s%s", code, w.stdout.String(), w.stderr.String())
 	}
 	if err := os.Remove(filepath.Join(dir, "end")); err != nil {
@@ -293,12 +293,12 @@ func TestInterruptOnATerminal(t *testing.T) {
 	}
 	interrupt, done = begin("c\n")
 	interrupt()
-	if code := <-done; code != kit.ExitSome || !strings.Contains(w.stderr.String(), "cancelled; waiting") ||
+	if code := <-done; code != cmdenv.ExitSome || !strings.Contains(w.stderr.String(), "cancelled; waiting") ||
 		!strings.Contains(w.stderr.String(), "1 Cancelled of 1") || !strings.Contains(w.stderr.String(), " --failed\n") {
 		t.Errorf("cancelled: exit %d: %s%s", code, w.stdout.String(), w.stderr.String())
 	}
 	// SIGTERM does not prompt, because the terminal may be unattended.
-	if remoterun.PromptOnInterrupt(w.Env, remoterun.NewAnswers("c"), kit.Interrupted{Signal: syscall.SIGTERM}, &remoterun.Progress{}, nil) != nil {
+	if remoterun.PromptOnInterrupt(w.Env, remoterun.NewAnswers("c"), cmdenv.Interrupted{Signal: syscall.SIGTERM}, &remoterun.Progress{}, nil) != nil {
 		t.Error("SIGTERM caused a prompt")
 	}
 }

@@ -6,10 +6,10 @@ import (
 	"fleet/node/cli/accesscmd"
 	"fleet/node/cli/agentcmd"
 	"fleet/node/cli/bundlecmd"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/commandcmd"
 	"fleet/node/cli/documentcmd"
 	"fleet/node/cli/eventcmd"
-	"fleet/node/cli/kit"
 	"fleet/node/cli/logincmd"
 	"fleet/node/cli/nodecmd"
 	"fleet/node/cli/packagecmd"
@@ -27,7 +27,7 @@ import (
 // A topCommand is a command or noun directly below "fleet".
 type topCommand struct {
 	name  string
-	build func(*kit.Env) *cli.Command
+	build func(*cmdenv.Env) *cli.Command
 }
 
 // topCommands lists the commands in the order shown in help.
@@ -112,18 +112,18 @@ func topCommands() []topCommand {
 	}
 }
 
-func interruptible(build func(*kit.Env) *cli.Command) func(*kit.Env) *cli.Command {
-	return func(env *kit.Env) *cli.Command { return kit.Interruptible(build(env)) }
+func interruptible(build func(*cmdenv.Env) *cli.Command) func(*cmdenv.Env) *cli.Command {
+	return func(env *cmdenv.Env) *cli.Command { return cmdenv.Interruptible(build(env)) }
 }
 
 // commandTree returns the whole command tree.
-func commandTree(env *kit.Env) []*cli.Command {
+func commandTree(env *cmdenv.Env) []*cli.Command {
 	return buildTree(env, topCommands())
 }
 
 // commandsFor returns the part of the tree that a command line needs. Building all of it takes
 // about as long as a typical command does.
-func commandsFor(env *kit.Env, args []string) []*cli.Command {
+func commandsFor(env *cmdenv.Env, args []string) []*cli.Command {
 	all := topCommands()
 	for _, top := range all {
 		if len(args) > 0 && args[0] == top.name {
@@ -135,7 +135,7 @@ func commandsFor(env *kit.Env, args []string) []*cli.Command {
 	return buildTree(env, all)
 }
 
-func buildTree(env *kit.Env, tops []topCommand) []*cli.Command {
+func buildTree(env *cmdenv.Env, tops []topCommand) []*cli.Command {
 	env.OfferCommon()
 
 	var tree []*cli.Command

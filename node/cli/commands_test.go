@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 )
 
 // With a wrong name, commandsFor would build the wrong command, or all of them.
@@ -23,11 +23,11 @@ func TestPreviewedCommandsExist(t *testing.T) {
 	for noun, verbs := range previewed {
 		below := tree
 		for word := range strings.FieldsSeq(noun) {
-			below = kit.Find(below, word).Subcommands
+			below = cmdenv.Find(below, word).Subcommands
 		}
 
 		for verb := range strings.FieldsSeq(verbs) {
-			if !slices.Contains(kit.Names(below), verb) {
+			if !slices.Contains(cmdenv.Names(below), verb) {
 				t.Errorf("there is no command %q", noun+" "+verb)
 			}
 		}

@@ -16,7 +16,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 )
@@ -132,7 +132,7 @@ func TestComplete(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.line, func(t *testing.T) {
-			if code := w.run(t, kit.CompleteCommand, "--line", tt.line); code != 0 || w.stderr.Len() > 0 {
+			if code := w.run(t, cmdenv.CompleteCommand, "--line", tt.line); code != 0 || w.stderr.Len() > 0 {
 				t.Errorf("exit %d, stderr %q", code, w.stderr.String())
 			}
 			var got []string
@@ -183,8 +183,8 @@ func TestCompleteIsQuickAndSilent(t *testing.T) {
 	defer unresponsive.Close()
 	saveCredential(t, w, "acme")
 	w.vars["FLEET_SOCKET"], w.vars["FLEET_ADDRESS"] = socket, unresponsive.Addr().String()
-	defer func(was time.Duration) { kit.CompleteWithin = was }(kit.CompleteWithin)
-	kit.CompleteWithin = defaultCompleteWithin
+	defer func(was time.Duration) { cmdenv.CompleteWithin = was }(cmdenv.CompleteWithin)
+	cmdenv.CompleteWithin = defaultCompleteWithin
 	var dials atomic.Int32
 	w.Dial = func(ctx context.Context, network, address string) (net.Conn, error) {
 		dials.Add(1)
@@ -194,7 +194,7 @@ func TestCompleteIsQuickAndSilent(t *testing.T) {
 		return new(net.Dialer).DialContext(ctx, network, address)
 	}
 	for _, line := range []string{"fleet node show ", "fleet command show ", "fleet run --label "} {
-		if code := w.run(t, kit.CompleteCommand, "--line", line); code != 0 || w.stderr.Len() > 0 || strings.Count(w.stdout.String(), "\n") != 1 {
+		if code := w.run(t, cmdenv.CompleteCommand, "--line", line); code != 0 || w.stderr.Len() > 0 || strings.Count(w.stdout.String(), "\n") != 1 {
 			t.Errorf("%q: exit %d, %q, %q", line, code, w.stdout.String(), w.stderr.String())
 		}
 	}
@@ -211,7 +211,7 @@ func TestCompleteFromTheFleet(t *testing.T) {
 	offers := func(line string) string {
 		deadline := time.Now().Add(20 * time.Second)
 		for { // retry: 300 ms may be too short on a busy machine
-			w.run(t, kit.CompleteCommand, "--line", line)
+			w.run(t, cmdenv.CompleteCommand, "--line", line)
 			if strings.Count(w.stdout.String(), "\n") > 1 || time.Now().After(deadline) {
 				return w.stdout.String()
 			}
@@ -288,11 +288,11 @@ func FuzzComplete(f *testing.F) {
 	f.Add("fleet run --label env=")
 	f.Add("fleet 'a \\")
 	f.Fuzz(func(t *testing.T, line string) {
-		words := kit.ShellWords(line)
+		words := cmdenv.ShellWords(line)
 		if len(words) == 0 {
 			t.Fatal("no word at the cursor")
 		}
-		env := &kit.Env{Getenv: func(string) string { return "" }, Now: time.Now}
+		env := &cmdenv.Env{Getenv: func(string) string { return "" }, Now: time.Now}
 		r := env.NewCompleter(t.Context()).Completions(commandTree(env), words)
 		for _, v := range r.Values {
 			if strings.ContainsAny(v.Value, "\n\t$`;|&<>\"'\\") && !strings.HasPrefix(v.Value, "-") {
@@ -308,7 +308,7 @@ func TestCompletionCoversHelpPlaceholders(t *testing.T) {
 	w.vars["FLEET_SOCKET"] = testAgent(t)
 	saveCredential(t, w, "acme")
 	needsFleet := []string{"COMMAND", "REQUEST", "SESSION", "ACTIVATION", "OPERATOR", "SECRET", "PROVIDER", "SNAPSHOT"} // the local agent cannot complete these placeholders
-	check := func(path []*cli.Command, where, kind string, r kit.Completion) {
+	check := func(path []*cli.Command, where, kind string, r cmdenv.Completion) {
 		if kind == "" || r.Mode != "" || len(r.Values) > 0 || slices.Contains(notCompleted, kind) || slices.Contains(needsFleet, kind) {
 			return
 		}
@@ -323,9 +323,9 @@ func TestCompletionCoversHelpPlaceholders(t *testing.T) {
 			if _, isBool := f.(*cli.BoolFlag); !ok || isBool {
 				continue
 			}
-			check(path, "--"+f.Names()[0], kit.ValueName(doc.GetUsage()), e.FlagValues(path, f, "", ""))
+			check(path, "--"+f.Names()[0], cmdenv.ValueName(doc.GetUsage()), e.FlagValues(path, f, "", ""))
 		}
-		for i, word := range kit.ArgumentWord().FindAllStringSubmatch(strings.TrimPrefix(c.ArgsUsage, kit.OptionalUser), -1) {
+		for i, word := range cmdenv.ArgumentWord().FindAllStringSubmatch(strings.TrimPrefix(c.ArgsUsage, cmdenv.OptionalUser), -1) {
 			if c.Name != "run" {
 				check(path, fmt.Sprintf("argument %d", i+1), strings.TrimSuffix(word[1], "-"), e.ArgumentValues(path, i, ""))
 			}

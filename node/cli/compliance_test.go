@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/devfleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/operator/compliance"
@@ -35,39 +35,39 @@ func TestComplianceEvidence(t *testing.T) {
 	}
 	put := func(sql, pattern string) {
 		t.Helper()
-		run(kit.ExitDone, pattern, "rule", "put", write("r.sql", "-- title: =1+1\n"+sql))
+		run(cmdenv.ExitDone, pattern, "rule", "put", write("r.sql", "-- title: =1+1\n"+sql))
 	}
-	run(kit.ExitDone, "", "inventory", "collect")
+	run(cmdenv.ExitDone, "", "inventory", "collect")
 
 	put("SELECT node FROM patch WHERE State = 'Missing'", "0 hosts not compliant, 3 unknown")
-	run(kit.ExitDone, "", "compliance")
-	run(kit.ExitSome, "", "compliance", "--strict")
-	run(kit.ExitDone, `node03,r,UNSPECIFIED,'=1\+1,UNKNOWN,mi-\w+,1,never scanned[^,]*,,20`, "compliance", "--evidence", "-o", "csv")
-	run(kit.ExitFailed, `(?s)"AsOf": "2020-01-01".*no data`, "compliance", "--evidence", "--at", "2020-01-01", "-o", "json")
+	run(cmdenv.ExitDone, "", "compliance")
+	run(cmdenv.ExitSome, "", "compliance", "--strict")
+	run(cmdenv.ExitDone, `node03,r,UNSPECIFIED,'=1\+1,UNKNOWN,mi-\w+,1,never scanned[^,]*,,20`, "compliance", "--evidence", "-o", "csv")
+	run(cmdenv.ExitFailed, `(?s)"AsOf": "2020-01-01".*no data`, "compliance", "--evidence", "--at", "2020-01-01", "-o", "json")
 
 	const unquoted = "SELECT node FROM instance WHERE AgentVersion < 0.10"
 	put(unquoted, "warning: r: .*'0.10'")
-	run(kit.ExitDone, "warning: r: .*'0.10'", "compliance", "--strict")
-	run(kit.ExitDone, `(?s)"Warnings".*warning: `, "query", unquoted, "-o", "json")
+	run(cmdenv.ExitDone, "warning: r: .*'0.10'", "compliance", "--strict")
+	run(cmdenv.ExitDone, `(?s)"Warnings".*warning: `, "query", unquoted, "-o", "json")
 
 	// A change within the last hour is in the diff.
 	write("node01/inventory/files", write("watched", "after"))
-	run(kit.ExitDone, "", "inventory", "collect", "node01")
-	run(kit.ExitDone, `watched,,f3959239`, "inventory", "diff", "node01", "--since", "1h", "--type", "file", "-o", "csv")
+	run(cmdenv.ExitDone, "", "inventory", "collect", "node01")
+	run(cmdenv.ExitDone, `watched,,f3959239`, "inventory", "diff", "node01", "--since", "1h", "--type", "file", "-o", "csv")
 
 	// Hosts that share a name count separately.
-	id := strings.TrimSpace(run(kit.ExitDone, "", "query", "SELECT node_id FROM node WHERE node = 'node02'", "-o", "name"))
-	run(kit.ExitDone, "", "node", "rename", "node02", "node01")
+	id := strings.TrimSpace(run(cmdenv.ExitDone, "", "query", "SELECT node_id FROM node WHERE node = 'node02'", "-o", "name"))
+	run(cmdenv.ExitDone, "", "node", "rename", "node02", "node01")
 	put("SELECT DISTINCT node FROM instance WHERE node = 'node01'", "2 hosts not compliant")
-	run(kit.ExitSome, `unspecified +1 +2 +0`, "compliance")
+	run(cmdenv.ExitSome, `unspecified +1 +2 +0`, "compliance")
 	put("SELECT node FROM node GROUP BY node HAVING count(*) > 1", "2 hosts not compliant")
 	put("SELECT node FROM node WHERE node NOT IN (SELECT node FROM file)", "2 hosts not compliant")
 	put("SELECT node, node_id FROM file", "1 host not compliant")
 	put("SELECT node, AgentVersion FROM instance WHERE node_id = "+query.Literal(id), "1 host not compliant")
-	run(kit.ExitSome, `NON_COMPLIANT,`+id+`,7,,20.*""AgentVersion"":""1.2.3""`, "compliance", "--evidence", "-o", "csv")
-	run(kit.ExitSome, `r +7 +node03 +mi-\w+ +COMPLIANT +20`, "compliance", "--evidence")
+	run(cmdenv.ExitSome, `NON_COMPLIANT,`+id+`,7,,20.*""AgentVersion"":""1.2.3""`, "compliance", "--evidence", "-o", "csv")
+	run(cmdenv.ExitSome, `r +7 +node03 +mi-\w+ +COMPLIANT +20`, "compliance", "--evidence")
 	var x compliance.Evidence
-	if err := json.Unmarshal([]byte(run(kit.ExitSome, "", "compliance", "--evidence", "-o", "json")), &x); err != nil || len(x.Rules[0].Hosts) != 3 {
+	if err := json.Unmarshal([]byte(run(cmdenv.ExitSome, "", "compliance", "--evidence", "-o", "json")), &x); err != nil || len(x.Rules[0].Hosts) != 3 {
 		t.Fatalf("%+v, %v; want three hosts", x, err)
 	}
 	for _, h := range x.Rules[0].Hosts {

@@ -6,7 +6,7 @@ import (
 	"runtime"
 	"testing"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/sessioncmd"
 	"fleet/node/fleet"
 	"fleet/node/operator/credentials"
@@ -45,7 +45,7 @@ func TestKnownHostsIsNotAContext(t *testing.T) {
 // A Go program connects with the credential directory that the CLI uses.
 func TestConnectByContext(t *testing.T) {
 	w, _ := startFleet(t, 1, 1)
-	if code := w.run(t, "login", "--key-file", w.Getenv("FLEET_CREDENTIAL"), "--context", "acme"); code != kit.ExitDone {
+	if code := w.run(t, "login", "--key-file", w.Getenv("FLEET_CREDENTIAL"), "--context", "acme"); code != cmdenv.ExitDone {
 		t.Fatalf("exit %d: %s", code, w.stderr.String())
 	}
 	for name, found := range map[string]bool{"": true, "acme": true, "other": false} {

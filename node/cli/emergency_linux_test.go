@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/feature/rendezvous"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -40,7 +40,7 @@ func TestEmergencyWithoutVoters(t *testing.T) {
 	}
 	// Close the emergency listener to simulate a release without emergency access.
 	_ = host.Listener(transport.Emergency).Close()
-	if code := w.run(t, args...); code != kit.ExitSession || !strings.Contains(w.stderr.String(), "does not support emergency access") {
+	if code := w.run(t, args...); code != cmdenv.ExitSession || !strings.Contains(w.stderr.String(), "does not support emergency access") {
 		t.Errorf("earlier release: exit code %d: %s", code, &w.stderr)
 	}
 }

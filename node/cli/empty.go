@@ -12,7 +12,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/system/config"
 )
 
@@ -71,7 +71,7 @@ func ruleFor[T any](rules map[string]T, command, flag string) T {
 
 // checkEmptyValues reports the empty values of a line. On a terminal, it asks before the command
 // continues without an account, directory, file or context that the user meant to give.
-func checkEmptyValues(env *kit.Env, l *line) error {
+func checkEmptyValues(env *cmdenv.Env, l *line) error {
 	for _, warning := range l.warnings {
 		env.Say("warning: " + warning)
 	}
@@ -80,7 +80,7 @@ func checkEmptyValues(env *kit.Env, l *line) error {
 	for _, flag := range l.emptyFlags() {
 		name := flag.Names()[0]
 		if ruleFor(emptyIsError, l.command(), name) {
-			return kit.Usagef("--%s is empty", name).WithHint("check for an unset shell variable, or omit the flag")
+			return cmdenv.Usagef("--%s is empty", name).WithHint("check for an unset shell variable, or omit the flag")
 		}
 		if ruleFor(emptyClears, l.command(), name) {
 			continue
@@ -114,7 +114,7 @@ var harmlessToLose = []string{"yes", "quiet", "detach", "live", "no-fold", "outp
 func (l *line) checkSeparateValue(below []*cli.Command, flag, value string) error {
 	typed, _, _ := strings.Cut(value, "=")
 	name, isLong := strings.CutPrefix(typed, "--")
-	if !isLong || kit.FindFlag(l.path, below, name) == nil {
+	if !isLong || cmdenv.FindFlag(l.path, below, name) == nil {
 		return nil
 	}
 
@@ -122,7 +122,7 @@ func (l *line) checkSeparateValue(below []*cli.Command, flag, value string) erro
 		l.warnings = append(l.warnings, fmt.Sprintf("%s takes %s as its value; check for an unset shell variable", flag, typed))
 		return nil
 	}
-	return kit.Usagef("%s requires a value, but is followed by the flag %s", flag, typed).
+	return cmdenv.Usagef("%s requires a value, but is followed by the flag %s", flag, typed).
 		WithHint("check for an unset shell variable; if that is the value, write %s=%s", flag, typed)
 }
 
@@ -148,13 +148,13 @@ func (l *line) valuesInEffect(flag cli.Flag) []string {
 }
 
 // emptyEffect describes what the command does with an empty flag, or returns "" if that is unknown.
-func emptyEffect(env *kit.Env, l *line, flag cli.Flag) string {
+func emptyEffect(env *cmdenv.Env, l *line, flag cli.Flag) string {
 	name := flag.Names()[0]
 	if strings.Join(l.valuesInEffect(flag), "") != "" {
 		return "" // only spaces, or one of several values: neither selects the default
 	}
 
-	if name == "user" && strings.HasPrefix(l.leaf().ArgsUsage, kit.OptionalUser) && len(l.rest) > 0 {
+	if name == "user" && strings.HasPrefix(l.leaf().ArgsUsage, cmdenv.OptionalUser) && len(l.rest) > 0 {
 		if at := strings.LastIndexByte(l.rest[0], '@'); at > 0 {
 			return "the account is " + l.rest[0][:at]
 		}
@@ -168,14 +168,14 @@ func emptyEffect(env *kit.Env, l *line, flag cli.Flag) string {
 		return credentialInUse(env, l)
 	case name == "config":
 		return "the configuration is read from " + cmp.Or(env.Getenv("FLEET_CONFIG"), config.DefaultFile)
-	case kit.Placeholder(flag) == "FILE" && !strings.Contains(kit.FlagUsage(flag), "(default"):
+	case cmdenv.Placeholder(flag) == "FILE" && !strings.Contains(cmdenv.FlagUsage(flag), "(default"):
 		return "no file is used"
 	}
 	return ""
 }
 
 // credentialInUse names the credential that the line selects, or returns "" if there is none.
-func credentialInUse(env *kit.Env, l *line) string {
+func credentialInUse(env *cmdenv.Env, l *line) string {
 	choice, err := env.ChooseNamed(l.value("credential"), l.value("context"))
 	switch {
 	case err != nil:
@@ -193,7 +193,7 @@ func namesAccountOrPlace(flag cli.Flag) bool {
 	if slices.Contains([]string{"user", "context", "connect"}, flag.Names()[0]) {
 		return true
 	}
-	return slices.Contains([]string{"USER", "DIR", "DIRECTORY", "FILE", "PATH"}, kit.Placeholder(flag))
+	return slices.Contains([]string{"USER", "DIR", "DIRECTORY", "FILE", "PATH"}, cmdenv.Placeholder(flag))
 }
 
 // takesAnyText reports whether a command's arguments include those of another program, or a value

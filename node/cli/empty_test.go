@@ -8,8 +8,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/lib/testcheck"
 )
 
@@ -23,7 +23,7 @@ func TestNoEmptyFlagIsSilent(t *testing.T) {
 	leaves(tree, nil, func(path []*cli.Command) {
 		for _, flag := range path[len(path)-1].Flags {
 			name := "--" + flag.Names()[0]
-			l, err := arrange(tree, append(kit.Names(path), name+"="))
+			l, err := arrange(tree, append(cmdenv.Names(path), name+"="))
 			testcheck.NoError(t, err)
 			key := l.command() + " " + name
 			exists[name], exists[key] = true, true
@@ -36,8 +36,8 @@ func TestNoEmptyFlagIsSilent(t *testing.T) {
 				t.Errorf("%s: want either a message or a meaning in the help, got %q", key, &w.stderr)
 			}
 
-			isPath := slices.Contains([]string{"FILE", "DIR"}, kit.Placeholder(flag))
-			if isPath && code == kit.ExitDone {
+			isPath := slices.Contains([]string{"FILE", "DIR"}, cmdenv.Placeholder(flag))
+			if isPath && code == cmdenv.ExitDone {
 				t.Errorf("%s: continues on a terminal without an answer", key)
 			}
 		}

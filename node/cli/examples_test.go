@@ -9,7 +9,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/identity"
 )
 
@@ -84,17 +84,17 @@ func TestExamples(t *testing.T) {
 		tree := commandTree(w.Env)
 		l, err := arrange(tree, args[1:])
 		if err != nil {
-			t.Errorf("%s\n\t%v; %s", line, err, kit.HintOf(err))
+			t.Errorf("%s\n\t%v; %s", line, err, cmdenv.HintOf(err))
 			continue
 		}
 		// Client commands validate their arguments and then fail for lack of a credential. Other
 		// commands are skipped because they would change this machine.
-		if l.help || kit.FlagOf(l.path[len(l.path)-1], "connect") == nil || strings.Contains(line, " < ") { // the input file does not exist
+		if l.help || cmdenv.FlagOf(l.path[len(l.path)-1], "connect") == nil || strings.Contains(line, " < ") { // the input file does not exist
 			continue
 		}
 		w.stdin.WriteString("true")
 		code := w.run(t, args[1:]...)
-		if said := w.stderr.String(); code == kit.ExitUsage && !strings.Contains(said, "no such file") && !strings.Contains(said, "stdin is not a terminal") && !strings.Contains(said, "without a terminal") {
+		if said := w.stderr.String(); code == cmdenv.ExitUsage && !strings.Contains(said, "no such file") && !strings.Contains(said, "stdin is not a terminal") && !strings.Contains(said, "without a terminal") {
 			t.Errorf("%s\n\t%s", line, said)
 		}
 	}

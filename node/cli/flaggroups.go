@@ -6,7 +6,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 )
 
 // A flagGroup is a heading in a command's help, with its flags.
@@ -75,18 +75,18 @@ func flagsNamed(names string) func(*cli.Command, cli.Flag) bool {
 
 func usageStartsWith(prefix string) func(*cli.Command, cli.Flag) bool {
 	return func(_ *cli.Command, flag cli.Flag) bool {
-		return strings.HasPrefix(kit.FlagUsage(flag), prefix)
+		return strings.HasPrefix(cmdenv.FlagUsage(flag), prefix)
 	}
 }
 
 // selectsHosts requires --node and --label, because other commands use the same names for other things.
 func selectsHosts(c *cli.Command, flag cli.Flag) bool {
-	hasSelection := kit.FlagOf(c, "node") != nil && kit.FlagOf(c, "label") != nil
+	hasSelection := cmdenv.FlagOf(c, "node") != nil && cmdenv.FlagOf(c, "label") != nil
 	return hasSelection && flagsNamed("all node target label exclude exclude-hosts where online")(c, flag)
 }
 
 // configuresConnection compares usage texts, because some commands have their own --timeout or --context.
 func configuresConnection(_ *cli.Command, flag cli.Flag) bool {
-	shared := kit.Flags(kit.ClientFlags(), kit.TimeoutFlag(), kit.StaleFlag(), kit.SocketFlag())
-	return slices.ContainsFunc(shared, func(f cli.Flag) bool { return kit.FlagUsage(f) == kit.FlagUsage(flag) })
+	shared := cmdenv.Flags(cmdenv.ClientFlags(), cmdenv.TimeoutFlag(), cmdenv.StaleFlag(), cmdenv.SocketFlag())
+	return slices.ContainsFunc(shared, func(f cli.Flag) bool { return cmdenv.FlagUsage(f) == cmdenv.FlagUsage(flag) })
 }

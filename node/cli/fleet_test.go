@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/remoterun"
 	"fleet/node/devfleet"
 	"fleet/node/lib/testcheck"
@@ -113,8 +113,8 @@ func TestVerbs(t *testing.T) {
 		{"command output LAST node02", 0, `^later\n$`, ``},
 		{"command output LAST node02 --stderr", 0, `^$`, ``},
 		{"command output 00000000-0000-4000-8000-000000000000", 1, ``, `^error: [^\n]*(\nhint:[^\n]*)?\n$`},
-		{"run --node node01 --timeout 1m -- head -c 12000000 /dev/zero | tr '\\0' x", kit.ExitPart, `^x+\n?$`, `11.4 MiB.*10 MiB`},
-		{"run --node node01 --no-fold -- head -c 12000000 /dev/zero | tr '\\0' x", kit.ExitPart, `^node01: x+\n?$`, `11.4 MiB.*10 MiB`},
+		{"run --node node01 --timeout 1m -- head -c 12000000 /dev/zero | tr '\\0' x", cmdenv.ExitPart, `^x+\n?$`, `11.4 MiB.*10 MiB`},
+		{"run --node node01 --no-fold -- head -c 12000000 /dev/zero | tr '\\0' x", cmdenv.ExitPart, `^node01: x+\n?$`, `11.4 MiB.*10 MiB`},
 		{"command output LAST node02 --step none", 1, ``, `specify one of the steps: runShellScript`},
 		{"command ls --limit 2", 0, `^COMMAND.*(\n.*/dev/zero.*){2}\n$`, ``},
 		{"command ls --status Failed -o name", 0, `^[0-9a-f-]{36}\n`, ``},
@@ -227,8 +227,8 @@ func TestInterruptedRun(t *testing.T) {
 	cancel()
 	select {
 	case got := <-code:
-		if got != kit.ExitFailed {
-			t.Errorf("exit %d, want %d", got, kit.ExitFailed)
+		if got != cmdenv.ExitFailed {
+			t.Errorf("exit %d, want %d", got, cmdenv.ExitFailed)
 		}
 	case <-time.After(5 * time.Second):
 		t.Fatal("run is still waiting after the interrupt")
@@ -247,8 +247,8 @@ func TestPartialAnswers(t *testing.T) {
 		t.Fatalf("exit %d: %s", code, w.stderr.String())
 	}
 	id := strings.TrimSpace(w.stdout.String())
-	if code := w.run(t, "command", "output", id, "--timeout", "3s"); code != kit.ExitFailed {
-		t.Errorf("exit %d, want %d", code, kit.ExitFailed)
+	if code := w.run(t, "command", "output", id, "--timeout", "3s"); code != cmdenv.ExitFailed {
+		t.Errorf("exit %d, want %d", code, cmdenv.ExitFailed)
 	}
 	if !regexp.MustCompile(`^node0[12] \(1\)\n  early\n$`).MatchString(w.stdout.String()) {
 		t.Errorf("stdout: %q", w.stdout.String())
@@ -428,7 +428,7 @@ func TestFirstHour(t *testing.T) {
 	if code := anonymous.run(t, "node", "ls"); code != 0 || !strings.Contains(anonymous.stdout.String(), "host3") || !strings.Contains(anonymous.stderr.String(), "this host's local copy") {
 		t.Errorf("node ls without a credential: %d\n%s%s", code, anonymous.stdout.String(), anonymous.stderr.String())
 	}
-	if code := anonymous.run(t, "run", "--all", "--", "id"); code != kit.ExitNotAllowed || !strings.Contains(anonymous.stderr.String(), "no operator credential for acme") {
+	if code := anonymous.run(t, "run", "--all", "--", "id"); code != cmdenv.ExitNotAllowed || !strings.Contains(anonymous.stderr.String(), "no operator credential for acme") {
 		t.Errorf("run without a credential: %d %s", code, anonymous.stderr.String())
 	}
 }
@@ -453,7 +453,7 @@ func TestDev(t *testing.T) {
 		t.Fatal("fleet dev did not stop")
 	}
 	w = newWorld(t)
-	if got := w.run(t, "dev", "--nodes", "2", "--quorum", "3"); got != kit.ExitUsage || !strings.Contains(w.stderr.String(), "3 voters on 2 nodes") {
+	if got := w.run(t, "dev", "--nodes", "2", "--quorum", "3"); got != cmdenv.ExitUsage || !strings.Contains(w.stderr.String(), "3 voters on 2 nodes") {
 		t.Errorf("exit %d: %s", got, w.stderr.String())
 	}
 }
@@ -481,7 +481,7 @@ func TestWithoutQuorum(t *testing.T) {
 		one := newWorld(t)
 		one.vars, one.Now = w.vars, time.Now
 		all.Go(func() {
-			if code := one.run(t, words(args)...); code != kit.ExitNoQuorum {
+			if code := one.run(t, words(args)...); code != cmdenv.ExitNoQuorum {
 				t.Errorf("%s: exit %d", args, code)
 			}
 			if !regexp.MustCompile(want).MatchString(one.stdout.String()) {
@@ -498,7 +498,7 @@ func TestWithoutQuorum(t *testing.T) {
 	}
 
 	// A timeout is reported as a timeout, whatever its cause.
-	if code := w.run(t, "node", "ls", "--timeout", "1s"); code != kit.ExitFailed ||
+	if code := w.run(t, "node", "ls", "--timeout", "1s"); code != cmdenv.ExitFailed ||
 		!strings.Contains(w.stderr.String(), "error: no response to DescribeNodes: timed out after 1s\nhint:") {
 		t.Errorf("short timeout: exit %d: %s", code, w.stderr.String())
 	}
@@ -508,10 +508,10 @@ func TestWithoutQuorum(t *testing.T) {
 	ordinary.Now = time.Now
 	ordinary.vars["FLEET_SOCKET"] = strings.Replace(w.vars["FLEET_SOCKET"], "node01", "node04", 1)
 	deadline := time.Now().Add(time.Minute)
-	for ordinary.run(t, "status") == kit.ExitDone && time.Now().Before(deadline) {
+	for ordinary.run(t, "status") == cmdenv.ExitDone && time.Now().Before(deadline) {
 		time.Sleep(100 * time.Millisecond)
 	}
-	if code := ordinary.run(t, "status"); code != kit.ExitNoQuorum || !strings.Contains(ordinary.stdout.String(), "not reached") ||
+	if code := ordinary.run(t, "status"); code != cmdenv.ExitNoQuorum || !strings.Contains(ordinary.stdout.String(), "not reached") ||
 		!strings.Contains(ordinary.stderr.String(), "WARNING  this host cannot reach the quorum") {
 		t.Errorf("status of an ordinary host: exit %d: %s%s", code, ordinary.stdout.String(), ordinary.stderr.String())
 	}

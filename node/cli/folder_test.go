@@ -11,7 +11,7 @@ import (
 	"sync/atomic"
 	"testing"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/lib/testcheck"
 )
 
@@ -65,7 +65,7 @@ func TestApplyResumesAfterDisconnect(t *testing.T) {
 		return cutConn{conn, left}, err
 	}
 	delete(w.vars, "FLEET_SOCKET") // no fallback through the local agent
-	if code := execute(waiting, w.Env, []string{"fleet", "apply", dir}); code == kit.ExitDone || left.Load() >= 0 {
+	if code := execute(waiting, w.Env, []string{"fleet", "apply", dir}); code == cmdenv.ExitDone || left.Load() >= 0 {
 		t.Fatal("the connection was not dropped")
 	}
 	w.Dial = nil
@@ -73,17 +73,17 @@ func TestApplyResumesAfterDisconnect(t *testing.T) {
 	if n := strings.Count(names, "\n"); n == 0 || n == files {
 		t.Fatalf("%d of %d documents exist after the disconnect; want a partial apply", n, files)
 	}
-	if code, out, stderr := w.runOutput(t, "apply", dir); code != kit.ExitDone {
+	if code, out, stderr := w.runOutput(t, "apply", dir); code != cmdenv.ExitDone {
 		t.Fatalf("apply again: %d\n%s%s", code, out, stderr)
 	}
-	if code, out, _ := w.runOutput(t, "diff", dir, "--prune"); code != kit.ExitDone || out != "" {
+	if code, out, _ := w.runOutput(t, "diff", dir, "--prune"); code != cmdenv.ExitDone || out != "" {
 		t.Errorf("diff after apply: exit code %d\n%s", code, out)
 	}
 	if _, out, _ := w.runOutput(t, "document", "versions", "doc000", "-o", "name"); strings.Count(out, "\n") != 1 {
 		t.Errorf("versions of a document that was applied twice:\n%s", out)
 	}
 	exported := filepath.Join(filepath.Dir(dir), "out")
-	if code, _, stderr := w.runOutput(t, "export", exported); code != kit.ExitDone {
+	if code, _, stderr := w.runOutput(t, "export", exported); code != cmdenv.ExitDone {
 		t.Fatalf("export: %d %s", code, stderr)
 	}
 	for i := range files {
@@ -107,17 +107,17 @@ func TestApplyPrunes(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if code, _, stderr := w.runOutput(t, "apply", dir); code != kit.ExitDone {
+	if code, _, stderr := w.runOutput(t, "apply", dir); code != cmdenv.ExitDone {
 		t.Fatal(stderr)
 	}
 	if err := os.Remove(filepath.Join(dir, "gone.json")); err != nil {
 		t.Fatal(err)
 	}
-	if code, out, stderr := w.runOutput(t, "apply", dir); code != kit.ExitDone || out != "" || !strings.Contains(stderr, "1 definition only in the fleet") {
+	if code, out, stderr := w.runOutput(t, "apply", dir); code != cmdenv.ExitDone || out != "" || !strings.Contains(stderr, "1 definition only in the fleet") {
 		t.Errorf("without --prune: %d %q %q", code, out, stderr)
 	}
 	for _, want := range []string{"- document   gone\n", ""} { // the second run changes nothing
-		if code, out, stderr := w.runOutput(t, "apply", dir, "--prune"); code != kit.ExitDone || out != want {
+		if code, out, stderr := w.runOutput(t, "apply", dir, "--prune"); code != cmdenv.ExitDone || out != want {
 			t.Errorf("with --prune: %d %q %q; want %q", code, out, stderr, want)
 		}
 	}
@@ -150,11 +150,11 @@ func TestFolderOfRules(t *testing.T) {
 			t.Errorf("fleet %q: exit code %d, want %d and %q\n%s%s", args, got, code, out, stdout, stderr)
 		}
 	}
-	wants(kit.ExitDone, "+ rule       old-openssl  version 1", "apply", dir)
-	wants(kit.ExitDone, "", "diff", dir)
+	wants(cmdenv.ExitDone, "+ rule       old-openssl  version 1", "apply", dir)
+	wants(cmdenv.ExitDone, "", "diff", dir)
 	exported := filepath.Join(shortDir(t), "out")
-	wants(kit.ExitDone, "old-openssl.sql", "export", exported)
-	wants(kit.ExitDone, "", "export", dir, "--prune")
+	wants(cmdenv.ExitDone, "old-openssl.sql", "export", exported)
+	wants(cmdenv.ExitDone, "", "export", dir, "--prune")
 	for name, text := range files {
 		for _, folder := range []string{dir, exported} {
 			if b, err := os.ReadFile(filepath.Join(folder, name)); err != nil || string(b) != text {
@@ -163,8 +163,8 @@ func TestFolderOfRules(t *testing.T) {
 		}
 	}
 	write("rules/old-openssl.sql", "-- severity: low\nSELECT node FROM application WHERE name = 'openssl'\n")
-	wants(kit.ExitFailed, "severity: low", "diff", dir)
-	wants(kit.ExitDone, "old-openssl  version 1 -> 2", "apply", dir)
+	wants(cmdenv.ExitFailed, "severity: low", "diff", dir)
+	wants(cmdenv.ExitDone, "old-openssl  version 1 -> 2", "apply", dir)
 	write("rules/old-openssl.sql", "SELECT node FROM nowhere\n")
-	wants(kit.ExitFailed, "", "apply", dir)
+	wants(cmdenv.ExitFailed, "", "apply", dir)
 }

@@ -7,8 +7,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 )
 
 // helpWidth is the column at which lists of commands and flags wrap.
@@ -29,7 +29,7 @@ var firstCommands = []struct {
 }
 
 // writeHelp writes the top-level help, or that of a command group or command.
-func writeHelp(env *kit.Env, tree []*cli.Command, l *line) {
+func writeHelp(env *cmdenv.Env, tree []*cli.Command, l *line) {
 	switch {
 	case l.helpAll:
 		programHelp(env.Out, tree)
@@ -47,7 +47,7 @@ func shortHelp(w io.Writer, tree []*cli.Command) {
 	for _, group := range firstCommands {
 		fmt.Fprintf(w, "\n%s\n", group.title)
 		for _, name := range group.names {
-			fmt.Fprintf(w, "  %-7s  %s\n", name, kit.Find(tree, name).Usage)
+			fmt.Fprintf(w, "  %-7s  %s\n", name, cmdenv.Find(tree, name).Usage)
 		}
 	}
 
@@ -60,7 +60,7 @@ Run "fleet help all" for all commands, and "fleet COMMAND --help" for examples.
 // programHelp lists all commands.
 func programHelp(w io.Writer, tree []*cli.Command) {
 	fmt.Fprint(w, programIntro)
-	for _, category := range []string{kit.CategoryDaily, kit.CategoryHost, kit.CategoryMe, kit.CategoryNouns} {
+	for _, category := range []string{cmdenv.CategoryDaily, cmdenv.CategoryHost, cmdenv.CategoryMe, cmdenv.CategoryNouns} {
 		var rows [][2]string
 		for _, c := range tree {
 			if c.Category != category || c.Hidden {
@@ -68,7 +68,7 @@ func programHelp(w io.Writer, tree []*cli.Command) {
 			}
 			usage := c.Usage
 			if len(c.Subcommands) > 0 {
-				usage += ": " + strings.Join(kit.Names(c.Subcommands), ", ")
+				usage += ": " + strings.Join(cmdenv.Names(c.Subcommands), ", ")
 			}
 			rows = append(rows, [2]string{c.Name, usage})
 		}
@@ -136,7 +136,7 @@ func commandHelp(w io.Writer, l *line) {
 
 // flagHelp returns the syntax and the explanation of a command's flag.
 func flagHelp(command string, flag cli.Flag) [2]string {
-	row := kit.FlagRow(flag)
+	row := cmdenv.FlagRow(flag)
 	if ruleFor(emptyClears, command, flag.Names()[0]) {
 		row[1] += `; "" clears it`
 	}

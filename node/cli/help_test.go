@@ -8,8 +8,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 )
 
 func TestFirstHelpFitsOneScreen(t *testing.T) {
@@ -67,7 +67,7 @@ func checkHelpIsComplete(t *testing.T, c *cli.Command, help string) {
 
 	spaced := strings.ReplaceAll(help, "\n", "  \n")
 	for _, flag := range c.VisibleFlags() {
-		if n := strings.Count(spaced, "\n  "+kit.FlagRow(flag)[0]+"  "); n != 1 {
+		if n := strings.Count(spaced, "\n  "+cmdenv.FlagRow(flag)[0]+"  "); n != 1 {
 			t.Errorf("%s: lists --%s %d times", name, flag.Names()[0], n)
 		}
 	}

@@ -5,7 +5,7 @@ import (
 	"regexp"
 	"testing"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/devfleet"
 	"fleet/node/lib/testcheck"
 )
@@ -20,8 +20,8 @@ func TestNodeShowHasTheMachinesName(t *testing.T) {
 	testcheck.NoError(t, err)
 
 	want := `(?s)^name +node01\n.*\nhostname +` + regexp.QuoteMeta(hostname) + `\n$`
-	w.check(t, kit.ExitDone, want, `^$`, "node", "show", "node01")
+	w.check(t, cmdenv.ExitDone, want, `^$`, "node", "show", "node01")
 
 	w.OutTTY = true
-	w.check(t, kit.ExitDone, want, `fleet node rename mi-`, "node", "show", "node01")
+	w.check(t, cmdenv.ExitDone, want, `fleet node rename mi-`, "node", "show", "node01")
 }

@@ -5,7 +5,7 @@ import (
 	"regexp"
 	"testing"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/devfleet"
 )
 
@@ -28,25 +28,25 @@ func TestInventoryCollect(t *testing.T) {
 		w.check(t, code, regexp.QuoteMeta(stdout), regexp.QuoteMeta(stderr), args...)
 	}
 	write("node02", "rack.json", `{"SchemaVersion": "1.0", "TypeName": "Custom:Rack", "Content": {"Room": "B12", "Unit": 7}}`)
-	wants(kit.ExitDone, "node[01-02]  collected", "", "inventory", "collect")
-	wants(kit.ExitDone, "node02,B12,7", "", "query", "-o", "csv", "SELECT node, room, unit FROM custom_rack")
-	wants(kit.ExitDone, "custom_rack ", "", "query", "--schema")
-	wants(kit.ExitDone, "Room", "", "query", "--schema", "custom_rack")
-	wants(kit.ExitDone, "B12", "", "inventory", "show", "node02")
+	wants(cmdenv.ExitDone, "node[01-02]  collected", "", "inventory", "collect")
+	wants(cmdenv.ExitDone, "node02,B12,7", "", "query", "-o", "csv", "SELECT node, room, unit FROM custom_rack")
+	wants(cmdenv.ExitDone, "custom_rack ", "", "query", "--schema")
+	wants(cmdenv.ExitDone, "Room", "", "query", "--schema", "custom_rack")
+	wants(cmdenv.ExitDone, "B12", "", "inventory", "show", "node02")
 
 	book := filepath.Join(t.TempDir(), "os.yaml")
 	placeFile(t, book, `schemaVersion: "0.3"
 mainSteps: [{name: os, action: "aws:assertAwsResourceProperty", inputs: {Service: ssm,
   Api: DescribeInstanceInformation, PropertySelector: "$..PlatformType", DesiredValues: [Linux, MacOS, Windows]}}]`)
-	wants(kit.ExitDone, "version 1", "", "runbook", "put", book)
-	wants(kit.ExitDone, "", "os: Success", "runbook", "run", "os")
+	wants(cmdenv.ExitDone, "version 1", "", "runbook", "put", book)
+	wants(cmdenv.ExitDone, "", "os: Success", "runbook", "run", "os")
 
 	write("node01", "room.json", "{\n\"SchemaVersion\": \"1.0\",\n\"TypeName\"; \"Custom:Room\"}")
-	wants(kit.ExitSome, "room.json: line 3", "", "inventory", "collect", "node01")
-	wants(kit.ExitDone, "instance", "room.json: line 3", "inventory", "show", "node01")
+	wants(cmdenv.ExitSome, "room.json: line 3", "", "inventory", "collect", "node01")
+	wants(cmdenv.ExitDone, "instance", "room.json: line 3", "inventory", "show", "node01")
 
 	if err := f.Nodes()[1].Stop(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	wants(kit.ExitSome, "\nnode02  ", "", "inventory", "collect", "node02")
+	wants(cmdenv.ExitSome, "\nnode02  ", "", "inventory", "collect", "node02")
 }

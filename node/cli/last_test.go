@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 )
 
 func TestLastIsNamed(t *testing.T) {
@@ -78,7 +78,7 @@ func TestSecondInterrupt(t *testing.T) {
 	w.In = keyboard
 	w.InTTY, w.ErrTTY = true, true
 
-	ctrlC := kit.Interrupted{Signal: os.Interrupt}
+	ctrlC := cmdenv.Interrupted{Signal: os.Interrupt}
 	first, pressFirst := context.WithCancelCause(t.Context())
 	second, pressSecond := context.WithCancelCause(t.Context())
 	w.NewSignalContext = func() (context.Context, context.CancelFunc) { return context.WithCancel(second) }
@@ -89,7 +89,7 @@ func TestSecondInterrupt(t *testing.T) {
 	if !giveUp.Stop() {
 		t.Error("Ctrl-C did not end the prompt")
 	}
-	if code != kit.ExitFailed || !strings.HasSuffix(w.stdout.String(), "\n  30000\n") {
+	if code != cmdenv.ExitFailed || !strings.HasSuffix(w.stdout.String(), "\n  30000\n") {
 		t.Errorf("exit %d with %d bytes of output: %s", code, w.stdout.Len(), w.stderr.String())
 	}
 }

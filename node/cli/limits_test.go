@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"fleet/node"
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/devfleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/operator/compliance"
@@ -47,7 +47,7 @@ func TestInputLimits(t *testing.T) {
 				{"import", path, "--to", t.TempDir()}, {"diff", filepath.Dir(path)}, {"document", "validate", path}, {"baseline", "put", path},
 				{"run", "--all", "--document", "AWS-RunShellScript", "--param-file", path},
 			} {
-				if code, _, stderr := w.runOutput(t, args...); code == kit.ExitDone || !strings.Contains(stderr, want) {
+				if code, _, stderr := w.runOutput(t, args...); code == cmdenv.ExitDone || !strings.Contains(stderr, want) {
 					t.Errorf("%v: exit code %d, %.300s; want %q", args, code, stderr, want)
 				}
 			}
@@ -55,7 +55,7 @@ func TestInputLimits(t *testing.T) {
 
 		cells := strings.Repeat("1,", 8<<20)
 		for name, start := range map[string]string{"wide.json": "[", "wide.csv": "name,value\n"} {
-			if code, _, stderr := w.runOutput(t, "import", fileWith(t, name, start+cells), "--to", t.TempDir()); code == kit.ExitDone || !strings.Contains(stderr, "more than") {
+			if code, _, stderr := w.runOutput(t, "import", fileWith(t, name, start+cells), "--to", t.TempDir()); code == cmdenv.ExitDone || !strings.Contains(stderr, "more than") {
 				t.Errorf("%s: exit code %d, %.300s", name, code, stderr)
 			}
 		}
@@ -66,7 +66,7 @@ func TestInputLimits(t *testing.T) {
 			fmt.Fprintf(&text, "k%d: v\n", i)
 		}
 		dir := t.TempDir()
-		if code, _, stderr := w.runOutput(t, "import", fileWith(t, "map.yaml", text.String()), "--prefix", "/app", "--to", dir); code != kit.ExitDone {
+		if code, _, stderr := w.runOutput(t, "import", fileWith(t, "map.yaml", text.String()), "--prefix", "/app", "--to", dir); code != cmdenv.ExitDone {
 			t.Fatalf("import of %d keys: %.300s", keys, stderr)
 		}
 		if _, names, stderr := w.runOutput(t, "diff", dir, "-o", "name"); strings.Count(names, "\n") != keys {
@@ -93,16 +93,16 @@ func TestQueryLimits(t *testing.T) {
 			"memory": rows + "SELECT node, printf('%.*c', 900000, 'x') FROM node, n WHERE labels->>'big' = 'yes' ORDER BY i DESC, random()",
 			"size":   "SELECT node, zeroblob(1e9 * length(node)) FROM node WHERE labels->>'big' = 'yes'",
 		} {
-			if code, _, stderr := w.runOutput(t, "rule", "put", fileWith(t, name+".sql", "-- title: A rule\n-- severity: low\n"+query)); code != kit.ExitDone {
+			if code, _, stderr := w.runOutput(t, "rule", "put", fileWith(t, name+".sql", "-- title: A rule\n-- severity: low\n"+query)); code != cmdenv.ExitDone {
 				t.Fatalf("rule %s: %s", name, stderr)
 			}
 		}
-		if code, _, stderr := w.runOutput(t, "node", "label", "node01", "big=yes"); code != kit.ExitDone {
+		if code, _, stderr := w.runOutput(t, "node", "label", "node01", "big=yes"); code != cmdenv.ExitDone {
 			t.Fatal(stderr)
 		}
 		code, out, stderr := w.runOutput(t, "compliance", "-o", "json")
 		var got struct{ Rules []compliance.Standing }
-		if err := json.Unmarshal([]byte(out), &got); err != nil || code != kit.ExitFailed || len(got.Rules) != 3 {
+		if err := json.Unmarshal([]byte(out), &got); err != nil || code != cmdenv.ExitFailed || len(got.Rules) != 3 {
 			t.Fatalf("exit code %d, %v\n%s%s", code, err, out, stderr)
 		}
 		if r := got.Rules; len(r[0].NonCompliant) != 1 || !strings.Contains(r[1].Problem, "256 MiB of memory") || !strings.Contains(r[2].Problem, "6 MiB") {
@@ -119,7 +119,7 @@ type stalledInput struct {
 }
 
 func (s stalledInput) Read([]byte) (int, error) {
-	s.signal(kit.Interrupted{Signal: os.Interrupt})
+	s.signal(cmdenv.Interrupted{Signal: os.Interrupt})
 	<-s.end
 	return 0, io.ErrUnexpectedEOF
 }
@@ -129,7 +129,7 @@ func TestImportIsInterruptible(t *testing.T) {
 	ctx, cancel := context.WithCancelCause(t.Context())
 	defer cancel(nil)
 	w.In = stalledInput{cancel, t.Context().Done()}
-	if code := execute(ctx, w.Env, []string{"fleet", "import", "-", "--to", t.TempDir()}); code != kit.ExitFailed || !strings.Contains(w.stderr.String(), "interrupt") {
+	if code := execute(ctx, w.Env, []string{"fleet", "import", "-", "--to", t.TempDir()}); code != cmdenv.ExitFailed || !strings.Contains(w.stderr.String(), "interrupt") {
 		t.Errorf("exit code %d: %s", code, &w.stderr)
 	}
 }
@@ -140,7 +140,7 @@ func TestNoBreakSpaceIsNamed(t *testing.T) {
 		document = "schemaVersion: '2.2'\nmainSteps:\n- action: aws:runShellScript\n  name: a\n  inputs:\n    runCommand:\n    - |\n      echo a:\u00a0b\n"
 		baseline = "OperatingSystem: DEBIAN\nApprovalRules:\n- Classification: Security\n"
 	)
-	if code, _, stderr := w.runOutput(t, "document", "validate", fileWith(t, "doc.yaml", document)); code != kit.ExitDone {
+	if code, _, stderr := w.runOutput(t, "document", "validate", fileWith(t, "doc.yaml", document)); code != cmdenv.ExitDone {
 		t.Errorf("a no-break space in a script: %s", stderr)
 	}
 	for _, tt := range []struct {
@@ -158,7 +158,7 @@ func TestNoBreakSpaceIsNamed(t *testing.T) {
 	} {
 		path := fileWith(t, "web.yaml", strings.Replace(tt.text, tt.from, tt.to, 1))
 		want := fmt.Sprintf("line %d has a no-break space", tt.line)
-		if code, _, stderr := w.runOutput(t, append(strings.Fields(tt.verb), path)...); code == kit.ExitDone || !strings.Contains(stderr, want) {
+		if code, _, stderr := w.runOutput(t, append(strings.Fields(tt.verb), path)...); code == cmdenv.ExitDone || !strings.Contains(stderr, want) {
 			t.Errorf("%s with %q: exit code %d, %s; want %q", tt.verb, tt.to, code, stderr, want)
 		}
 	}

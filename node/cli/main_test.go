@@ -13,7 +13,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"fleet/node/cli/agentcmd"
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/feature/session"
 	"fleet/node/lib/passphrase"
 	"fleet/node/system/config"
@@ -23,7 +23,7 @@ import (
 // noRoot is a directory that does not exist and that not even root can create.
 const noRoot = "/proc/none"
 
-var defaultCompleteWithin = kit.CompleteWithin
+var defaultCompleteWithin = cmdenv.CompleteWithin
 
 // TestMain runs the tests, or acts as the fleet binary for them. Neither sees the
 // configuration, data, socket or service of an agent that is installed on this machine.
@@ -31,7 +31,7 @@ func TestMain(m *testing.M) {
 	for _, path := range []*string{&config.DefaultFile, &config.DefaultDataDir, &config.DefaultSocket} {
 		*path = noRoot + *path
 	}
-	kit.CompleteWithin = time.Minute // keep completion from timing out on a busy machine
+	cmdenv.CompleteWithin = time.Minute // keep completion from timing out on a busy machine
 	agentcmd.AdjustDev = adjustDev
 	passphrase.Work = 10
 	main := func(args []string) int {

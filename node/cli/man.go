@@ -11,8 +11,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 )
 
@@ -20,7 +20,7 @@ import (
 // such as fleet-node-ls.1. They ship in the OS packages.
 
 // manCommand returns the hidden "man" command, which is for packagers.
-func manCommand(env *kit.Env) *cli.Command {
+func manCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name:      "man",
 		Hidden:    true,
@@ -32,7 +32,7 @@ Example:
   fleet man /usr/share/man/man1
 
 Exit codes: 0 success, 1 failure, 64 usage error`,
-	}, 1, 1, func(env *kit.Env, c *cli.Context) error {
+	}, 1, 1, func(env *cmdenv.Env, c *cli.Context) error {
 		dir := c.Args().First()
 		if err := os.MkdirAll(dir, 0o755); err != nil {
 			return fleet.Errorf(fleet.Invalid, "cannot create the directory for the manual pages: %w", err)
@@ -70,7 +70,7 @@ func manPages(tree []*cli.Command, version string) map[string][]byte {
 				continue
 			}
 
-			name := "fleet-" + strings.Join(kit.Names(here), "-")
+			name := "fleet-" + strings.Join(cmdenv.Names(here), "-")
 			all = append(all, ".BR "+roff(name)+" (1)")
 			pages[name+".1"] = manPage(here, version)
 		}
@@ -96,7 +96,7 @@ func manPage(path []*cli.Command, version string) []byte {
 	c := l.leaf()
 
 	var b bytes.Buffer
-	roffHead(&b, "fleet-"+strings.Join(kit.Names(path), "-"), version, c.Usage)
+	roffHead(&b, "fleet-"+strings.Join(cmdenv.Names(path), "-"), version, c.Usage)
 	fmt.Fprintf(&b, ".SH SYNOPSIS\n.B %s\n%s\n", roff(l.name()), roff(strings.TrimSpace("[FLAGS] "+c.ArgsUsage)))
 	if c.Description != "" {
 		fmt.Fprintf(&b, ".SH DESCRIPTION\n.nf\n%s.fi\n", roffLines(strings.TrimSpace(c.Description)+"\n"))

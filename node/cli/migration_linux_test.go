@@ -16,7 +16,7 @@ import (
 	"time"
 	"unicode/utf8"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/devfleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/spec/folder"
@@ -110,7 +110,7 @@ func TestValuesSurviveMigration(t *testing.T) {
 	w.succeeds(t, "export", exported)
 	for _, dir := range []string{imported, exported} {
 		compare(filepath.Base(dir), read(dir, func(i *folder.Item) string {
-			return kit.FirstOf(i.Attributes[folder.AttributeType], "String") + " " + string(i.Content) + " " + i.Attributes[folder.AttributeDescription]
+			return cmdenv.FirstOf(i.Attributes[folder.AttributeType], "String") + " " + string(i.Content) + " " + i.Attributes[folder.AttributeDescription]
 		}), func(p parameter) string {
 			if p.Type == "SecureString" {
 				return "" // secrets must not be written to the folder

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/devfleet"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
@@ -66,7 +66,7 @@ func TestUnreadableOutput(t *testing.T) {
 		testcheck.NoError(t, os.Remove(blob))
 	}
 	for _, flag := range []string{"--raw", "--no-fold", "--diff"} {
-		w.check(t, kit.ExitPart, `^(node\S+ \(\d\)\n)*$`, `cannot be read`, "command", "output", "last", flag)
+		w.check(t, cmdenv.ExitPart, `^(node\S+ \(\d\)\n)*$`, `cannot be read`, "command", "output", "last", flag)
 	}
-	w.check(t, kit.ExitPart, `OutputError`, ``, "command", "output", "last", "-o", "json")
+	w.check(t, cmdenv.ExitPart, `OutputError`, ``, "command", "output", "last", "-o", "json")
 }

@@ -8,8 +8,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/commandcmd"
-	"fleet/node/cli/kit"
 )
 
 // runContext returns the cli.Context of "fleet run" with the arguments in line.
@@ -54,7 +54,7 @@ func TestSelectionInThePlaceOfACommand(t *testing.T) {
 		{"run -w= -- x", "", "", "--node is empty"},
 	} {
 		line := runContext(t, c.line)
-		s, err := kit.ReadSelection(line)
+		s, err := cmdenv.ReadSelection(line)
 		words := line.Args().Slice()
 		if err != nil || c.err != "" {
 			if err == nil || !strings.Contains(err.Error(), c.err) || c.err == "" {

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 )
@@ -65,8 +65,8 @@ func TestNotify(t *testing.T) {
 	<-received
 
 	w.check(t, 1, `^$`, `(?s)cannot notify hok.*did you mean hook`, "run", "--all", "--notify", "hok", "--", "true")
-	w.check(t, kit.ExitUsage, `^$`, `--notify: invalid name`, "run", "--all", "--notify", "", "--", "true")
-	w.check(t, kit.ExitUsage, `^$`, `at most 5`, "run", "--all", "--notify", "a,b,c,d,e,f", "--", "true")
+	w.check(t, cmdenv.ExitUsage, `^$`, `--notify: invalid name`, "run", "--all", "--notify", "", "--", "true")
+	w.check(t, cmdenv.ExitUsage, `^$`, `at most 5`, "run", "--all", "--notify", "a,b,c,d,e,f", "--", "true")
 	w.succeeds(t, "run", "--all", "--", "true") // this command must not trigger a notification
 	id, _ := w.succeeds(t, "run", "--all", "--notify", "hook", "--notify", "hook", "--detach", "--", "true")
 	expect("command-id", strings.TrimSpace(id))

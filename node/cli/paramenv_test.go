@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 )
 
 // A shell that evaluates the output of "param env" gets every value byte for byte.
@@ -27,10 +27,10 @@ func TestParamEnvIsExact(t *testing.T) {
 		script += fmt.Sprintf(` "$V%d"`, i)
 		want += value + "\x00"
 	}
-	if code := w.run(t, put...); code != kit.ExitDone {
+	if code := w.run(t, put...); code != cmdenv.ExitDone {
 		t.Fatalf("put: exit %d: %s", code, w.stderr.String())
 	}
-	if code := w.run(t, "param", "env", "/app"); code != kit.ExitDone {
+	if code := w.run(t, "param", "env", "/app"); code != cmdenv.ExitDone {
 		t.Fatalf("env: exit %d: %s", code, w.stderr.String())
 	}
 	for _, shell := range []string{"sh", "bash", "zsh"} {

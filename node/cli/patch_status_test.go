@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/devfleet"
 	"fleet/node/feature/patch"
 	"fleet/node/lib/testcheck"
@@ -45,29 +45,29 @@ func TestPatchStatus(t *testing.T) {
 		r.Operation, r.Product, r.Baseline, r.Ended = patch.Scan, "Debian12", "AWS-DebianDefaultPatchBaseline", at
 		write(host+"/patch/state.json", patch.Saved{Last: r, Changes: []patch.Change{{At: at, Command: "c", Name: "bash.amd64", From: "1", To: "2", State: patch.Installed}}})
 	}
-	run(kit.ExitDone, "", "inventory", "collect")
+	run(cmdenv.ExitDone, "", "inventory", "collect")
 
-	run(kit.ExitDone, `(?s)1 compliant, 1 missing \(0 critical\), 1 unknown.*node\[01-03\]  older release \(0.2.0\).*scanned 3 days ago`, "patch", "status")
+	run(cmdenv.ExitDone, `(?s)1 compliant, 1 missing \(0 critical\), 1 unknown.*node\[01-03\]  older release \(0.2.0\).*scanned 3 days ago`, "patch", "status")
 	for _, verb := range []string{"status", "show"} {
 		const notes = "\nnode02  " + patching.LegacyResult + "\nnode02  scanned 3 days ago\n"
 		if _, out, stderr := w.runOutput(t, "patch", verb, "node02"); !regexp.MustCompile(`\n=ssl.all .* node02\n$`).MatchString(out) || stderr != notes {
 			t.Errorf("patch %s: want stdout to end with the table, and the notes on stderr; got\n%s\nstderr:%s", verb, out, stderr)
 		}
 	}
-	run(kit.ExitDone, `0 compliant, 0 missing \(0 critical\), 3 unknown`, "patch", "status", "--max-age", "2d")
-	run(kit.ExitDone, `node02,mi-\w+,NON_COMPLIANT,.*Z,73,1,0,0,'=ssl.all=2,,,,,,,\n`, "patch", "status", "-o", "csv")
-	run(kit.ExitFailed, "no data for 2020-01-01", "patch", "status", "--at", "2020-01-01")
-	run(kit.ExitDone, `REBOOT +OPERATOR\n\S+ +node02 +bash.amd64 +upgrade +1 +2 +Success +- +-\n$`, "patch", "history", "node02", "--packages")
-	run(kit.ExitDone, `^time,.*,reason\n$`, "patch", "history", "--packages", "--since", "2d", "-o", "csv")
-	run(kit.ExitDone, "no rules are defined", "compliance")
-	run(kit.ExitSome, `(?s)node01,fleet:patches,[^\n]*,UNKNOWN[^\n]*older release.*NON_COMPLIANT.*=ssl.all.*UNKNOWN.*refused`, "compliance", "--patches", "--evidence", "-o", "csv")
-	run(kit.ExitFailed, "no data", "compliance", "--patches", "--at", "2020-01-01")
+	run(cmdenv.ExitDone, `0 compliant, 0 missing \(0 critical\), 3 unknown`, "patch", "status", "--max-age", "2d")
+	run(cmdenv.ExitDone, `node02,mi-\w+,NON_COMPLIANT,.*Z,73,1,0,0,'=ssl.all=2,,,,,,,\n`, "patch", "status", "-o", "csv")
+	run(cmdenv.ExitFailed, "no data for 2020-01-01", "patch", "status", "--at", "2020-01-01")
+	run(cmdenv.ExitDone, `REBOOT +OPERATOR\n\S+ +node02 +bash.amd64 +upgrade +1 +2 +Success +- +-\n$`, "patch", "history", "node02", "--packages")
+	run(cmdenv.ExitDone, `^time,.*,reason\n$`, "patch", "history", "--packages", "--since", "2d", "-o", "csv")
+	run(cmdenv.ExitDone, "no rules are defined", "compliance")
+	run(cmdenv.ExitSome, `(?s)node01,fleet:patches,[^\n]*,UNKNOWN[^\n]*older release.*NON_COMPLIANT.*=ssl.all.*UNKNOWN.*refused`, "compliance", "--patches", "--evidence", "-o", "csv")
+	run(cmdenv.ExitFailed, "no data", "compliance", "--patches", "--at", "2020-01-01")
 
 	baseline := write("web.json", json.RawMessage(`{"OperatingSystem": "DEBIAN", "PatchGroups": ["g"], "ApprovalRules": [{"Classification": "Securty"}]}`))
-	run(kit.ExitDone, `warning: .*"Securty" is not one of`, "baseline", "put", baseline)
-	run(kit.ExitDone, "", "node", "label", "node01", "PatchGroup=G")
-	run(kit.ExitDone, `node01  warning: no DEBIAN baseline names the patch group "G"`, "patch", "status", "node01")
-	run(kit.ExitDone, "", "node", "label", "node01", "PatchGroup=g")
-	run(kit.ExitDone, "unknown: stale: .* the baseline is now web:1", "patch", "status", "node01")
-	run(kit.ExitUsage, "--only requires at least one patch", "patch", "install", "node01", "--only", "")
+	run(cmdenv.ExitDone, `warning: .*"Securty" is not one of`, "baseline", "put", baseline)
+	run(cmdenv.ExitDone, "", "node", "label", "node01", "PatchGroup=G")
+	run(cmdenv.ExitDone, `node01  warning: no DEBIAN baseline names the patch group "G"`, "patch", "status", "node01")
+	run(cmdenv.ExitDone, "", "node", "label", "node01", "PatchGroup=g")
+	run(cmdenv.ExitDone, "unknown: stale: .* the baseline is now web:1", "patch", "status", "node01")
+	run(cmdenv.ExitUsage, "--only requires at least one patch", "patch", "install", "node01", "--only", "")
 }

@@ -8,7 +8,7 @@ import (
 	"regexp"
 	"testing"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/lib/testcheck"
 )
 
@@ -17,9 +17,9 @@ import (
 func TestGoPrograms(t *testing.T) {
 	testcheck.Long(t)
 	w, _ := startFleet(t, 1, 1)
-	w.check(t, kit.ExitDone, "", "", "node", "label", "node01", "role=web")
+	w.check(t, cmdenv.ExitDone, "", "", "node", "label", "node01", "role=web")
 	credential := w.vars["FLEET_CREDENTIAL"]
-	w.check(t, kit.ExitDone, "", "", "login", "--key-file", credential)
+	w.check(t, cmdenv.ExitDone, "", "", "login", "--key-file", credential)
 	bin := t.TempDir()
 	if out, err := exec.CommandContext(t.Context(), "go", "build", "-o", bin, "./testdata/released", "../operator/example").CombinedOutput(); err != nil {
 		t.Fatalf("%v\n%s", err, out)

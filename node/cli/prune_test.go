@@ -6,14 +6,14 @@ import (
 	"strings"
 	"testing"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 )
 
 // succeeds runs a command line that must exit with 0, and returns both streams.
 func (w *world) succeeds(t *testing.T, args ...string) (stdout, stderr string) {
 	t.Helper()
 	code, stdout, stderr := w.runOutput(t, args...)
-	if code != kit.ExitDone {
+	if code != cmdenv.ExitDone {
 		t.Fatalf("fleet %q: exit code %d\n%s%s", args, code, stdout, stderr)
 	}
 	return stdout, stderr
@@ -59,34 +59,34 @@ func TestPrune(t *testing.T) {
 	w.succeeds(t, "param", "put", "/ntp=1", "/app/old=1", "/apple=1")
 	w.succeeds(t, "apply", prod)
 
-	wants(kit.ExitUsage, "not a parameter path", "apply", prod, "--prune", "--prune-path", "")
-	wants(kit.ExitUsage, "--confirm requires a terminal", "apply", prod, "--prune", "--confirm")
+	wants(cmdenv.ExitUsage, "not a parameter path", "apply", prod, "--prune", "--prune-path", "")
+	wants(cmdenv.ExitUsage, "--confirm requires a terminal", "apply", prod, "--prune", "--confirm")
 	answer("n")
-	wants(kit.ExitFailed, "- parameter  /app/old\n- parameter  /apple\nDelete 2 definitions", "apply", prod, "--prune", "--confirm")
+	wants(cmdenv.ExitFailed, "- parameter  /app/old\n- parameter  /apple\nDelete 2 definitions", "apply", prod, "--prune", "--confirm")
 	has("after no", "/app/a /app/old /apple /ntp")
 	answer("y")
-	wants(kit.ExitDone, "Delete 1 definition", "apply", prod, "--prune-path", "/app/", "--confirm")
+	wants(cmdenv.ExitDone, "Delete 1 definition", "apply", prod, "--prune-path", "/app/", "--confirm")
 	has("after --prune-path", "/app/a /apple /ntp")
-	wants(kit.ExitDone, "1 change", "apply", prod, "--prune")
+	wants(cmdenv.ExitDone, "1 change", "apply", prod, "--prune")
 	has("after --prune with a linked directory", "/app/a /ntp")
 
 	if err := os.Remove(filepath.Join(prod, "grants.yaml")); err != nil {
 		t.Fatal(err)
 	}
 	for _, verb := range []string{"diff", "apply"} {
-		wants(kit.ExitDone, "grants remain in the fleet and still grant access", verb, prod, "--prune")
-		wants(kit.ExitDone, "fleet param grant rm /app\n", verb, prod, "--prune-path", "/app")
+		wants(cmdenv.ExitDone, "grants remain in the fleet and still grant access", verb, prod, "--prune")
+		wants(cmdenv.ExitDone, "fleet param grant rm /app\n", verb, prod, "--prune-path", "/app")
 	}
 
 	w.succeeds(t, "param", "rm", "/app/a", "/ntp")
 	exists := func(name string) bool { _, err := os.Stat(filepath.Join(dir, name)); return err == nil }
 	answer("n")
-	wants(kit.ExitFailed, "- parameter /app/a in app.yaml\nDelete 1 definition", "export", prod, "--prune", "--confirm")
-	wants(kit.ExitDone, "parameter /app/a in app.yaml exists only in the folder", "export", prod, "--prune-path", "/other")
+	wants(cmdenv.ExitFailed, "- parameter /app/a in app.yaml\nDelete 1 definition", "export", prod, "--prune", "--confirm")
+	wants(cmdenv.ExitDone, "parameter /app/a in app.yaml exists only in the folder", "export", prod, "--prune-path", "/other")
 	if !exists("prod/app.yaml") {
 		t.Error("export pruned after no, or outside --prune-path")
 	}
-	wants(kit.ExitDone, "/ntp in common/ntp.yaml was not removed", "export", prod, "--prune")
+	wants(cmdenv.ExitDone, "/ntp in common/ntp.yaml was not removed", "export", prod, "--prune")
 	if exists("prod/app.yaml") || !exists("common/ntp.yaml") {
 		t.Error("export --prune must delete the folder's own file and keep the linked one")
 	}
@@ -94,5 +94,5 @@ func TestPrune(t *testing.T) {
 	if err := os.Rename(filepath.Join(dir, "common"), filepath.Join(dir, "moved")); err != nil {
 		t.Fatal(err)
 	}
-	wants(kit.ExitUsage, "broken symbolic link", "apply", prod, "--prune")
+	wants(cmdenv.ExitUsage, "broken symbolic link", "apply", prod, "--prune")
 }

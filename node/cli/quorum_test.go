@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"fleet/node"
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/devfleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
@@ -35,7 +35,7 @@ func TestRootKeyRemovedDuringRecovery(t *testing.T) {
 		return time.Now()
 	}
 	code := w.run(t, "quorum", "recover", "--yes", "--root-key", stick, "--data-dir", filepath.Join(filepath.Dir(stick), "node01"))
-	if code != kit.ExitDone || !strings.Contains(w.stdout.String(), "votes alone, in epoch 2") || !strings.Contains(w.stderr.String(), "the change succeeded, but") {
+	if code != cmdenv.ExitDone || !strings.Contains(w.stdout.String(), "votes alone, in epoch 2") || !strings.Contains(w.stderr.String(), "the change succeeded, but") {
 		t.Errorf("exit %d\n%s%s", code, w.stdout.String(), w.stderr.String())
 	}
 	if _, err := os.Stat(stick); err == nil {
@@ -52,19 +52,19 @@ func TestEligibleHostIsGone(t *testing.T) {
 	add := func(name string) int {
 		return w.run(t, "quorum", "add", name, "--yes", "--root-key", f.RootKeyFile())
 	}
-	if code := add("node02"); code != kit.ExitDone {
+	if code := add("node02"); code != cmdenv.ExitDone {
 		t.Fatalf("exit %d: %s", code, w.stderr.String())
 	}
 	if err := f.Nodes()[1].Stop(t.Context()); err != nil {
 		t.Fatal(err)
 	}
-	if code := add("node03"); code != kit.ExitFailed || !strings.Contains(w.stderr.String(), "fleet quorum remove node02") {
+	if code := add("node03"); code != cmdenv.ExitFailed || !strings.Contains(w.stderr.String(), "fleet quorum remove node02") {
 		t.Fatalf("exit %d: %s", code, w.stderr.String())
 	}
-	if code := w.run(t, "quorum", "remove", "node02"); code != kit.ExitDone {
+	if code := w.run(t, "quorum", "remove", "node02"); code != cmdenv.ExitDone {
 		t.Fatalf("exit %d: %s", code, w.stderr.String())
 	}
-	if code := w.run(t, "quorum", "add", "node03", "node04", "--yes", "--root-key", f.RootKeyFile()); code != kit.ExitDone {
+	if code := w.run(t, "quorum", "add", "node03", "node04", "--yes", "--root-key", f.RootKeyFile()); code != cmdenv.ExitDone {
 		t.Errorf("exit %d: %s", code, w.stderr.String())
 	}
 }

@@ -9,16 +9,16 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/cli/accesscmd"
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/nodecmd"
 	"fleet/node/fleet"
 	"fleet/node/operator/access"
 )
 
-func revokeCommand(env *kit.Env) *cli.Command {
+func revokeCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name:      "revoke",
-		Category:  kit.CategoryNouns,
+		Category:  cmdenv.CategoryNouns,
 		ArgsUsage: "node|operator|activation|lease NAME...",
 		Usage:     "revoke a node, operator, activation or lease",
 		Description: `Permanently revoke a key, as "fleet node rm", "fleet operator rm",
@@ -41,12 +41,12 @@ Examples:
   fleet revoke operator ada@laptop --yes
   fleet revoke lease ci
   fleet revoke ci
-  fleet revoke alice@corp` + kit.RequestExits,
-		Flags: kit.Flags(kit.YesFlag("skip the confirmation prompt"), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+  fleet revoke alice@corp` + cmdenv.RequestExits,
+		Flags: cmdenv.Flags(cmdenv.YesFlag("skip the confirmation prompt"), cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 	}, 1, -1, revoke)
 }
 
-func revoke(env *kit.Env, c *cli.Context) error {
+func revoke(env *cmdenv.Env, c *cli.Context) error {
 	kind := c.Args().First()
 	if c.NArg() == 1 {
 		return revokeByName(env, c, kind)
@@ -54,9 +54,9 @@ func revoke(env *kit.Env, c *cli.Context) error {
 
 	switch strings.ToLower(kind) {
 	case "lease":
-		return kit.Connected(accesscmd.LeaseRm)(env, withoutFirst(c))
+		return cmdenv.Connected(accesscmd.LeaseRm)(env, withoutFirst(c))
 	case "node":
-		return kit.Connected(nodecmd.NodeRm)(env, withoutFirst(c))
+		return cmdenv.Connected(nodecmd.NodeRm)(env, withoutFirst(c))
 	case "operator":
 		return accesscmd.OperatorRm(env, withoutFirst(c))
 	case "activation":
@@ -64,19 +64,19 @@ func revoke(env *kit.Env, c *cli.Context) error {
 	}
 
 	if kind == fleet.RoleNameVoter || kind == "quorum" {
-		return kit.Usagef("to revoke a voter, remove it from the quorum with the root key").
+		return cmdenv.Usagef("to revoke a voter, remove it from the quorum with the root key").
 			WithHint("fleet quorum replace OLD NEW --compromised --root-key FILE")
 	}
-	return kit.Usagef("%q cannot be revoked", kind).WithHint("use node, operator, activation or lease")
+	return cmdenv.Usagef("%q cannot be revoked", kind).WithHint("use node, operator, activation or lease")
 }
 
 // revokeByName handles "fleet revoke NAME", which revokes only leases. Any other name is a
 // usage error, so that forgetting the word "node" or "operator" neither removes anything nor
 // appears to succeed.
-func revokeByName(env *kit.Env, c *cli.Context, name string) error {
+func revokeByName(env *cmdenv.Env, c *cli.Context, name string) error {
 	kinds := []string{"node", "operator", "activation", "lease", "quorum", fleet.RoleNameVoter}
 	if slices.Contains(kinds, strings.ToLower(name)) {
-		return kit.Usagef("fleet revoke requires %s", c.Command.ArgsUsage).WithHint("fleet revoke --help")
+		return cmdenv.Usagef("fleet revoke requires %s", c.Command.ArgsUsage).WithHint("fleet revoke --help")
 	}
 
 	return env.WithClient(c, func(api *client.Client) error {
@@ -86,7 +86,7 @@ func revokeByName(env *kit.Env, c *cli.Context, name string) error {
 			if similar := access.SimilarLogins(c.Context, api, name); len(similar) > 0 {
 				hint = "did you mean " + strings.Join(similar, " or ") + "? " + hint
 			}
-			return kit.Usagef("nothing was revoked: %q is not a lease that you can see", name).WithHint("%s", hint)
+			return cmdenv.Usagef("nothing was revoked: %q is not a lease that you can see", name).WithHint("%s", hint)
 		}
 		return err
 	})

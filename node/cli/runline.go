@@ -7,8 +7,8 @@ import (
 	"slices"
 	"strings"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/documentcmd"
-	"fleet/node/cli/kit"
 )
 
 // runsDocument reports whether a "fleet run" command line runs a document, in which case flags
@@ -23,7 +23,7 @@ func runsDocument(flags, rest []string) bool {
 	}
 
 	// In these cases, a later --document may belong to the remote command.
-	if slices.Contains(rest, "--") || slices.ContainsFunc(flags, kit.Selects) {
+	if slices.Contains(rest, "--") || slices.ContainsFunc(flags, cmdenv.Selects) {
 		return false
 	}
 	return slices.ContainsFunc(rest, isDocumentFlag)
@@ -56,20 +56,20 @@ func (l *line) runWord(args []string) (consumed bool, err error) {
 
 	switch {
 	case l.hosts != "" && dashes:
-		return false, kit.Usagef("%s %s: separate hosts with a comma", l.hosts, word).
+		return false, cmdenv.Usagef("%s %s: separate hosts with a comma", l.hosts, word).
 			WithHint("fleet run %s,%s -- COMMAND", l.hosts, word)
 	case l.hosts != "":
 		hint := fmt.Sprintf("put the command after --: fleet run %s -- %s", l.hosts, strings.Join(args, " "))
 		if info, err := os.Stat(word); err == nil && info.Mode().IsRegular() {
 			hint += fmt.Sprintf("; to run the local file: fleet run %s --script %s", l.hosts, word)
 		}
-		return false, kit.Usagef("no command specified for %s", l.hosts).WithHint("%s", hint)
-	case !slices.ContainsFunc(l.flags, kit.Selects):
+		return false, cmdenv.Usagef("no command specified for %s", l.hosts).WithHint("%s", hint)
+	case !slices.ContainsFunc(l.flags, cmdenv.Selects):
 		l.hosts = word
 		l.flags = append(l.flags, "--node="+word)
 		return true, nil
 	case len(args) > 1 && args[1] == "--":
-		return false, kit.Usagef("ambiguous argument %s before --: the flags already select hosts", word).
+		return false, cmdenv.Usagef("ambiguous argument %s before --: the flags already select hosts", word).
 			WithHint("if it is a host, use --node %s; if it starts the command, put -- before it", word)
 	}
 	return false, nil
@@ -84,9 +84,9 @@ func (l *line) checkRun(stdin io.Reader) error {
 	if l.hosts == "" || l.dashes || slices.ContainsFunc(l.flags, suppliesCommand) {
 		return nil
 	}
-	if kit.IsRedirected(stdin) { // it holds the script
+	if cmdenv.IsRedirected(stdin) { // it holds the script
 		return nil
 	}
-	return kit.Usagef("%s: specify both target hosts and a command", l.hosts).
-		WithHint("fleet run --all -- %s, or fleet run %s -- COMMAND; select hosts with %s", l.hosts, l.hosts, kit.SelectTargetsHint)
+	return cmdenv.Usagef("%s: specify both target hosts and a command", l.hosts).
+		WithHint("fleet run --all -- %s, or fleet run %s -- COMMAND; select hosts with %s", l.hosts, l.hosts, cmdenv.SelectTargetsHint)
 }

@@ -20,7 +20,7 @@ import (
 	"github.com/rogpeppe/go-internal/txtar"
 	"github.com/urfave/cli/v2"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/console"
 	"fleet/node/devfleet"
 	"fleet/node/lib/testcheck"
@@ -372,7 +372,7 @@ func scriptOSV(ts *testscript.TestScript, neg bool, args []string) {
 }
 
 // commandWords returns the words of a command path: "node", "ls".
-func commandWords(path []*cli.Command) []string { return kit.Names(path) }
+func commandWords(path []*cli.Command) []string { return cmdenv.Names(path) }
 
 // A new command fails this test until it has a script.
 func TestEveryCommandHasAScript(t *testing.T) {

@@ -23,7 +23,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 	"github.com/urfave/cli/v2"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/devfleet"
 )
 
@@ -209,7 +209,7 @@ func (p *workerPool) accepts(request commandRequest) bool {
 	if err != nil || line.help {
 		return true // no command runs
 	}
-	return !slices.Contains(ownProcessCommands, strings.Join(kit.Names(line.path), " "))
+	return !slices.Contains(ownProcessCommands, strings.Join(cmdenv.Names(line.path), " "))
 }
 
 func TestWorkersAccept(t *testing.T) {

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 )
 
 // A key passed in place of a name must not appear in errors, because CI logs are widely readable.
@@ -50,7 +50,7 @@ func TestNoErrorShowsASecret(t *testing.T) {
 		}
 		code := w.run(t, args...)
 		said := w.stderr.String()
-		if code == kit.ExitDone || said == "" {
+		if code == cmdenv.ExitDone || said == "" {
 			t.Errorf("%s, %s: exit %d: %q", tt.variable, tt.line, code, said)
 		}
 		for _, secret := range []string{seed, token[7:], ageKey[16:], "EIsecret", phrase} {

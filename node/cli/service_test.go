@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"fleet/node/api"
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/system/service"
@@ -264,11 +264,11 @@ func TestServiceIsRefusedBeforeAnythingIsDone(t *testing.T) {
 		code     int
 		want     []string
 	}{
-		{"the manager refuses", fleet.Errorf(fleet.Denied, "installing the service requires root"), "", kit.ExitNotAllowed, []string{"requires root"}},
-		{"the file says otherwise", nil, "version: 1\nlisten: 127.0.0.1:1\nlog:\n  level: debug\n", kit.ExitFailed, []string{
+		{"the manager refuses", fleet.Errorf(fleet.Denied, "installing the service requires root"), "", cmdenv.ExitNotAllowed, []string{"requires root"}},
+		{"the file says otherwise", nil, "version: 1\nlisten: 127.0.0.1:1\nlog:\n  level: debug\n", cmdenv.ExitFailed, []string{
 			"conflicts with this command line", `listen is "127.0.0.1:2" from --listen, but "127.0.0.1:1" in the file`, `/var/lib/fleet" by default`,
 		}},
-		{"the file is wrong", nil, "version: 1\nadvertise: x\nlgo: y\n", kit.ExitUsage, []string{"line 2: advertise", `line 3: unknown key "lgo"`}},
+		{"the file is wrong", nil, "version: 1\nadvertise: x\nlgo: y\n", cmdenv.ExitUsage, []string{"line 2: advertise", `line 3: unknown key "lgo"`}},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -303,7 +303,7 @@ func TestWithoutServiceManager(t *testing.T) {
 	for _, args := range [][]string{
 		{"init", "--name", "acme", "--root-key", filepath.Join(shortDir(t), "k")}, {"join"},
 	} {
-		if code := w.run(t, args...); code != kit.ExitFailed || !strings.Contains(w.stderr.String(), "--foreground") {
+		if code := w.run(t, args...); code != cmdenv.ExitFailed || !strings.Contains(w.stderr.String(), "--foreground") {
 			t.Errorf("%v: exit %d: %s", args, code, w.stderr.String())
 		}
 	}
@@ -318,7 +318,7 @@ func TestAgentThatDoesNotStayUp(t *testing.T) {
 		f.status = service.Status{Installed: true, Running: true, State: "activating (auto-restart)", Result: "exit-code", Restarts: 1, Config: f.spec.Config}
 	}
 	code := w.run(t, "init", "--name", "acme", "--root-key", filepath.Join(dir, "k"), "--data-dir", filepath.Join(dir, "d"), "--listen", testcheck.FreeAddress(t))
-	if code != kit.ExitFailed {
+	if code != cmdenv.ExitFailed {
 		t.Errorf("exit %d", code)
 	}
 	wantParts(t, w.stderr.String(),
@@ -327,7 +327,7 @@ func TestAgentThatDoesNotStayUp(t *testing.T) {
 	)
 	// On a data directory that is not enrolled, agent --service suggests fleet init.
 	f.start = nil
-	if code := w.run(t, "agent", "--service", "--data-dir", filepath.Join(dir, "none")); code != kit.ExitFailed || !strings.Contains(w.stderr.String(), "fleet init") {
+	if code := w.run(t, "agent", "--service", "--data-dir", filepath.Join(dir, "none")); code != cmdenv.ExitFailed || !strings.Contains(w.stderr.String(), "fleet init") {
 		t.Errorf("agent --service without a host: exit %d: %s", code, w.stderr.String())
 	}
 }
@@ -364,7 +364,7 @@ func TestAgentWithoutAVoter(t *testing.T) {
 	socket := serveLocal(t, dir, isolatedAgent{})
 	code := w.run(t, "init", "--name", "acme", "--root-key", filepath.Join(dir, "k"), "--data-dir", filepath.Join(dir, "d"),
 		"--listen", testcheck.FreeAddress(t), "--socket", socket)
-	if code != kit.ExitNoQuorum || !strings.Contains(w.stderr.String(), "no voter responded within 0.5s; the agent keeps trying") {
+	if code != cmdenv.ExitNoQuorum || !strings.Contains(w.stderr.String(), "no voter responded within 0.5s; the agent keeps trying") {
 		t.Errorf("exit %d: %s", code, w.stderr.String())
 	}
 	if f.called() != "install restart" { // the service was already running

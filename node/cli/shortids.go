@@ -14,17 +14,17 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/operator/access"
 )
 
 var (
-	shortHostID       = kit.OnFirstUse(fmt.Sprintf(`^mi-[0-9a-f]{%d}$`, display.ShortIDDigits))
-	shortActivationID = kit.OnFirstUse(fmt.Sprintf(`^[0-9a-f]{%d}$`, display.ShortIDDigits))
+	shortHostID       = cmdenv.OnFirstUse(fmt.Sprintf(`^mi-[0-9a-f]{%d}$`, display.ShortIDDigits))
+	shortActivationID = cmdenv.OnFirstUse(fmt.Sprintf(`^[0-9a-f]{%d}$`, display.ShortIDDigits))
 
 	// setTerm matches a name, pattern, saved target or file between the operators of a node set.
-	setTerm = kit.OnFirstUse(`[^,!&^\s]+`)
+	setTerm = cmdenv.OnFirstUse(`[^,!&^\s]+`)
 )
 
 // An idLookup returns the full form of a short ID.
@@ -39,10 +39,10 @@ type idExpander struct {
 }
 
 // expandShortIDs replaces short IDs wherever the line expects a host or an activation.
-func expandShortIDs(ctx context.Context, env *kit.Env, l *line) error {
-	opensSession := strings.HasPrefix(l.leaf().ArgsUsage, kit.OptionalUser)
+func expandShortIDs(ctx context.Context, env *cmdenv.Env, l *line) error {
+	opensSession := strings.HasPrefix(l.leaf().ArgsUsage, cmdenv.OptionalUser)
 	switch {
-	case kit.FlagOf(l.leaf(), "credential") == nil:
+	case cmdenv.FlagOf(l.leaf(), "credential") == nil:
 		return nil
 	case l.command() == "ssh-proxy":
 		return nil // ssh looks up the host key by the name that it passed
@@ -53,7 +53,7 @@ func expandShortIDs(ctx context.Context, env *kit.Env, l *line) error {
 	x := &idExpander{ctx: ctx, connect: func() (*client.Client, error) { return connectFor(ctx, env, l) }}
 	for i, given := range l.flags {
 		if name, value, ok := strings.Cut(given, "="); ok {
-			l.flags[i] = name + "=" + x.flagValue(kit.FlagOf(l.leaf(), strings.TrimPrefix(name, "--")), value)
+			l.flags[i] = name + "=" + x.flagValue(cmdenv.FlagOf(l.leaf(), strings.TrimPrefix(name, "--")), value)
 		}
 	}
 	for i := range l.rest {
@@ -66,22 +66,22 @@ func expandShortIDs(ctx context.Context, env *kit.Env, l *line) error {
 	// Any other exit code would look like that of the remote program.
 	if x.err != nil && opensSession {
 		env.Fail(x.err)
-		return kit.ExitError(kit.ExitSession)
+		return cmdenv.ExitError(cmdenv.ExitSession)
 	}
 	return x.err
 }
 
 // connectFor connects with the connection flags of a line.
-func connectFor(ctx context.Context, env *kit.Env, l *line) (*client.Client, error) {
+func connectFor(ctx context.Context, env *cmdenv.Env, l *line) (*client.Client, error) {
 	set := flag.NewFlagSet("", flag.ContinueOnError)
 	set.Bool("stale", l.enabled("stale"), "")
-	for _, f := range kit.Flags(kit.ClientFlags(), kit.SocketFlag(), kit.TimeoutFlag()) {
+	for _, f := range cmdenv.Flags(cmdenv.ClientFlags(), cmdenv.SocketFlag(), cmdenv.TimeoutFlag()) {
 		if err := f.Apply(set); err != nil {
 			return nil, err
 		}
 
 		name := f.Names()[0]
-		if !configuresConnection(l.leaf(), kit.FlagOf(l.leaf(), name)) {
+		if !configuresConnection(l.leaf(), cmdenv.FlagOf(l.leaf(), name)) {
 			continue
 		}
 		for _, value := range l.values(name) {
@@ -103,7 +103,7 @@ func (x *idExpander) flagValue(f cli.Flag, value string) string {
 	if f.Names()[0] == "canary" { // a number, or hosts
 		return x.hosts(value)
 	}
-	return x.value(kit.Placeholder(f), value)
+	return x.value(cmdenv.Placeholder(f), value)
 }
 
 func (x *idExpander) argument(l *line, i int) string {
@@ -120,11 +120,11 @@ func (x *idExpander) argument(l *line, i int) string {
 		return arg
 	}
 
-	if i == 0 && strings.HasPrefix(l.leaf().ArgsUsage, kit.OptionalUser) {
+	if i == 0 && strings.HasPrefix(l.leaf().ArgsUsage, cmdenv.OptionalUser) {
 		host := strings.LastIndexByte(arg, '@') + 1
 		return arg[:host] + x.hosts(arg[host:])
 	}
-	return x.value(kit.ArgumentPlaceholder(l.leaf(), i), arg)
+	return x.value(cmdenv.ArgumentPlaceholder(l.leaf(), i), arg)
 }
 
 // value expands a value according to its placeholder in the help.

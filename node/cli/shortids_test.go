@@ -6,8 +6,8 @@ import (
 	"strings"
 	"testing"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 )
 
 func TestTablesShortenIDsFirst(t *testing.T) {
@@ -15,7 +15,7 @@ func TestTablesShortenIDsFirst(t *testing.T) {
 	table.Add("web1", "mi-0123456789abcdef0", "direct", "env=prod")
 	written := func(width int) string {
 		var out bytes.Buffer
-		table.Write(&kit.Results{W: &out, Width: width})
+		table.Write(&cmdenv.Results{W: &out, Width: width})
 		return out.String()
 	}
 
@@ -46,7 +46,7 @@ func TestShortIDsCanBePasted(t *testing.T) {
 		t.Helper()
 		code := w.run(t, typedWords(typed)...)
 		match := regexp.MustCompile("(?m)" + pattern).FindStringSubmatch(w.stdout.String())
-		if code != kit.ExitDone || match == nil {
+		if code != cmdenv.ExitDone || match == nil {
 			t.Fatalf("%s: exit %d, want %s in\n%s%s", typed, code, pattern, &w.stdout, &w.stderr)
 		}
 		return match[len(match)-1]
@@ -74,8 +74,8 @@ func TestShortIDsCanBePasted(t *testing.T) {
 	// A name may look like a short ID, but it cannot take over another host's.
 	fleet("node rename node01 mi-00000000", "")
 	fleet("node rename mi-00000000 "+host, "")
-	w.check(t, kit.ExitFailed, `^$`, `is ambiguous\n.*`+fullID, "run", host, "--", "true")
-	w.check(t, kit.ExitSession, `^$`, `is ambiguous`, "exec", "root@"+host, "--", "true")
+	w.check(t, cmdenv.ExitFailed, `^$`, `is ambiguous\n.*`+fullID, "run", host, "--", "true")
+	w.check(t, cmdenv.ExitSession, `^$`, `is ambiguous`, "exec", "root@"+host, "--", "true")
 
 	voter := fleet("node ls", `(mi-\w{8}) +leader`)
 	fleet("node rename "+voter+" node01", "")

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/identity"
 )
 
@@ -38,10 +38,10 @@ func TestOrdinaryHost(t *testing.T) {
 		}
 		code := host.run(t, words(args)...)
 		// Retry if a leader election is in progress.
-		for deadline := time.Now().Add(time.Minute); code == kit.ExitNoQuorum && time.Now().Before(deadline); {
+		for deadline := time.Now().Add(time.Minute); code == cmdenv.ExitNoQuorum && time.Now().Before(deadline); {
 			code = host.run(t, words(args)...)
 		}
-		if code != kit.ExitDone || !strings.Contains(host.stdout.String(), want) {
+		if code != cmdenv.ExitDone || !strings.Contains(host.stdout.String(), want) {
 			t.Errorf("%s: exit %d: %s%s", args, code, host.stdout.String(), host.stderr.String())
 		}
 	}
@@ -54,7 +54,7 @@ func TestOrdinaryHost(t *testing.T) {
 		t.Fatal(err)
 	}
 	host.vars["FLEET_SOCKET"] = filepath.Join(t.TempDir(), "none")
-	if code := host.run(t, "run", "--all", "--", "true"); code != kit.ExitNoQuorum || strings.Contains(host.stderr.String(), "agent") {
+	if code := host.run(t, "run", "--all", "--", "true"); code != cmdenv.ExitNoQuorum || strings.Contains(host.stderr.String(), "agent") {
 		t.Errorf("without an agent: exit %d: %s", code, host.stderr.String())
 	}
 	host.vars["FLEET_SOCKET"] = socket
@@ -63,7 +63,7 @@ func TestOrdinaryHost(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	if code := host.run(t, "node", "ls", "--timeout", "5s"); code != kit.ExitNoQuorum ||
+	if code := host.run(t, "node", "ls", "--timeout", "5s"); code != cmdenv.ExitNoQuorum ||
 		!strings.Contains(host.stderr.String(), "through this host's agent: this host cannot reach any voter") {
 		t.Errorf("with the quorum gone: exit %d: %s", code, host.stderr.String())
 	}

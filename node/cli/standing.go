@@ -6,7 +6,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 )
 
 // previewed lists the commands that can stop or narrow standing work, by noun.
@@ -42,7 +42,7 @@ var covering = map[string]string{
 }
 
 // withStandingWork adds previews and coverage to the commands of a noun, and to those below them.
-func withStandingWork(env *kit.Env, noun string, commands []*cli.Command) []*cli.Command {
+func withStandingWork(env *cmdenv.Env, noun string, commands []*cli.Command) []*cli.Command {
 	previewedVerbs := strings.Fields(previewed[noun])
 	for _, cmd := range commands {
 		if slices.Contains(previewedVerbs, cmd.Name) {

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/lib/testcheck"
 )
 
@@ -27,7 +27,7 @@ func TestStatePutWithOfflineCanaries(t *testing.T) {
 	}
 	put := []string{"state", "put", "waits", "--node", "node02"}
 	code := w.run(t, append(put, "--", "true")...)
-	if code != kit.ExitSome || !strings.Contains(w.stdout.String(), "has not started; no version is active") || !strings.Contains(w.stderr.String(), "waiting: every host that could be a canary") {
+	if code != cmdenv.ExitSome || !strings.Contains(w.stdout.String(), "has not started; no version is active") || !strings.Contains(w.stderr.String(), "waiting: every host that could be a canary") {
 		t.Errorf("exit %d\n%s%s", code, &w.stdout, &w.stderr)
 	}
 	if out, _ := w.succeeds(t, append(put, "--detach", "--", "true")...); out != "waits version 1, unchanged\n" {
@@ -50,7 +50,7 @@ func TestStatePutLeavesItsRolloutRunning(t *testing.T) {
 	}()
 	awaitMany(t, filepath.Join(dir, "started"), 1)
 	cancel()
-	if code := <-done; code == kit.ExitDone {
+	if code := <-done; code == cmdenv.ExitDone {
 		t.Errorf("an interrupted put succeeded:\n%s%s", &w.stdout, &w.stderr)
 	}
 	if out, _ := w.succeeds(t, "state", "ls"); !strings.Contains(out, "rolling out version 1") {

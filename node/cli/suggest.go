@@ -6,8 +6,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/spec/nodeset"
 )
 
@@ -67,11 +67,11 @@ var synonyms = []struct{ typed, meant string }{
 }
 
 func unknownCommand(l *line, below []*cli.Command, word string) error {
-	err := kit.Usagef("%s has no command %q", l.name(), word)
+	err := cmdenv.Usagef("%s has no command %q", l.name(), word)
 	if command := commandFor[display.JoinSet(" ", l.command(), word)]; command != "" {
 		return err.WithHint("did you mean fleet %s?", command)
 	}
-	if name := similarCommand(kit.Names(below), word); name != "" {
+	if name := similarCommand(cmdenv.Names(below), word); name != "" {
 		return err.WithHint("did you mean %s %s?", l.name(), name)
 	}
 

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 )
 
 func TestSuggestionsKeepTheMeaning(t *testing.T) {
@@ -26,7 +26,7 @@ func TestSuggestionsKeepTheMeaning(t *testing.T) {
 		"param stop":      "list the commands with: fleet param --help", // not "show"
 	} {
 		_, err := arrange(tree, strings.Fields(typed))
-		if got := kit.HintOf(err); got != want {
+		if got := cmdenv.HintOf(err); got != want {
 			t.Errorf("%s: got %q, want %q", typed, got, want)
 		}
 	}

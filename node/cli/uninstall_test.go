@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
@@ -31,11 +31,11 @@ func TestUninstall(t *testing.T) {
 	w, f, dir := enrolled(t)
 	data, file := filepath.Join(dir, "d"), w.vars["FLEET_CONFIG"]
 
-	if code := w.run(t, "uninstall", "--yes"); code != kit.ExitFailed ||
+	if code := w.run(t, "uninstall", "--yes"); code != cmdenv.ExitFailed ||
 		!strings.Contains(w.stderr.String(), "host1 is a voter of fleet acme; without it, the fleet has no quorum") || f.called() != "" {
 		t.Errorf("a voter: exit %d, %s\n%s", code, f.called(), w.stderr.String())
 	}
-	if code := w.run(t, "uninstall", "--force"); code != kit.ExitUsage || !strings.Contains(w.stderr.String(), "confirm with --yes") || f.called() != "" {
+	if code := w.run(t, "uninstall", "--force"); code != cmdenv.ExitUsage || !strings.Contains(w.stderr.String(), "confirm with --yes") || f.called() != "" {
 		t.Errorf("without a terminal: exit %d, %s\n%s", code, f.called(), w.stderr.String())
 	}
 	w.InTTY = true
@@ -96,7 +96,7 @@ func TestUninstallKeepsOtherDirectories(t *testing.T) {
 func TestUninstallWithoutServiceManager(t *testing.T) {
 	w, _, dir := enrolled(t)
 	w.Manager = func() (service.Manager, error) { return nil, errNoManager }
-	if code := w.run(t, "uninstall", "--yes", "--force"); code != kit.ExitFailed || !strings.Contains(w.stderr.String(), "systemd does not run this host") {
+	if code := w.run(t, "uninstall", "--yes", "--force"); code != cmdenv.ExitFailed || !strings.Contains(w.stderr.String(), "systemd does not run this host") {
 		t.Errorf("exit %d\n%s", code, w.stderr.String())
 	}
 	w.succeeds(t, "uninstall", "--yes", "--force", "--purge")

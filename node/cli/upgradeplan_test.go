@@ -7,7 +7,7 @@ import (
 	"runtime"
 	"testing"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/devfleet"
 	"fleet/node/lib/testcheck"
 )
@@ -29,10 +29,10 @@ func TestUpgradeSkipsHostsWithoutService(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "fleet")
 	testcheck.NoError(t, os.WriteFile(file, program, 0o600))
 
-	w.check(t, kit.ExitDone, `^0 hosts would be upgraded`, `skipped +node\[01-02\]: the agent is not a systemd service`,
+	w.check(t, cmdenv.ExitDone, `^0 hosts would be upgraded`, `skipped +node\[01-02\]: the agent is not a systemd service`,
 		"upgrade", "--file", file, "--dry-run")
-	w.check(t, kit.ExitSome, `, 1 skipped\n`, `skipped +node01: `,
+	w.check(t, cmdenv.ExitSome, `, 1 skipped\n`, `skipped +node01: `,
 		"upgrade", "--file", file, "--exclude", "node02", "--yes")
-	w.check(t, kit.ExitDone, `^1 host would be upgraded`, `the canary node02 will probably fail`,
+	w.check(t, cmdenv.ExitDone, `^1 host would be upgraded`, `the canary node02 will probably fail`,
 		"upgrade", "--file", file, "--canary", "node02", "--dry-run")
 }

@@ -9,16 +9,16 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/cli/accessterms"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/cli/remoterun"
 	"fleet/node/fleet"
 	"fleet/node/operator/access"
 )
 
-func AccessCommand(env *kit.Env) *cli.Command {
+func AccessCommand(env *cmdenv.Env) *cli.Command {
 	return &cli.Command{
-		Name: "access", Category: kit.CategoryNouns, Usage: "request temporary access, and explain permissions",
+		Name: "access", Category: cmdenv.CategoryNouns, Usage: "request temporary access, and explain permissions",
 		Subcommands: append(accessRequestCommands(env), accessWhoCommand(env),
 			env.Leaf(&cli.Command{
 				Name: "check", ArgsUsage: "OPERATOR OPERATION [HOST|NAME]", Usage: "check a permission and show the rule that decides",
@@ -44,18 +44,18 @@ Examples:
 
 Exit codes: 0 yes, 1 request failed, 3 no quorum, 4 no or permission denied,
 64 usage error`,
-				Flags: kit.Flags([]cli.Flag{
+				Flags: cmdenv.Flags([]cli.Flag{
 					remoterun.Opt.Document.Define("check the document `NAME` or NAME:VERSION"),
 					opt.Parameter.Define("check the document parameter `NAME=VALUE`; may be repeated", "param"),
 					opt.Account.Define("check the account `USER` on the host"),
 					opt.Tunnel.Define("for StartSession, check a tunnel to `HOST:PORT` instead of a shell"),
-				}, kit.ReadFlags()),
+				}, cmdenv.ReadFlags()),
 			}, 2, 3, accessCheck),
 		),
 	}
 }
 
-func accessCheck(env *kit.Env, c *cli.Context) error {
+func accessCheck(env *cmdenv.Env, c *cli.Context) error {
 	req := fleet.CheckAccessRequest{
 		Operator:   c.Args().First(),
 		Document:   remoterun.Opt.Document.Get(c),
@@ -66,7 +66,7 @@ func accessCheck(env *kit.Env, c *cli.Context) error {
 	for _, pair := range opt.Parameter.Get(c) {
 		name, value, ok := strings.Cut(pair, "=")
 		if !ok || name == "" {
-			return kit.Usagef("invalid --parameter %q: expected NAME=VALUE", pair)
+			return cmdenv.Usagef("invalid --parameter %q: expected NAME=VALUE", pair)
 		}
 		req.Parameters[name] = append(req.Parameters[name], value)
 	}
@@ -88,7 +88,7 @@ func accessCheck(env *kit.Env, c *cli.Context) error {
 			verdict = "yes"
 		}
 
-		err = env.Print(c, kit.Result{Value: a, Names: []string{verdict}, Table: func(w io.Writer) {
+		err = env.Print(c, cmdenv.Result{Value: a, Names: []string{verdict}, Table: func(w io.Writer) {
 			fmt.Fprintln(w, verdict)
 			pairs := []string{"operator", string(a.Operator), "reason", a.Reason}
 			if a.Rule != nil {
@@ -97,7 +97,7 @@ func accessCheck(env *kit.Env, c *cli.Context) error {
 			display.Properties(w, pairs...)
 		}})
 		if err == nil && !a.Allowed {
-			return kit.ExitError(kit.ExitNotAllowed)
+			return cmdenv.ExitError(cmdenv.ExitNotAllowed)
 		}
 		return err
 	})

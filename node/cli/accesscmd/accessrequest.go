@@ -13,8 +13,8 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/cli/accessterms"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/cli/remoterun"
 	"fleet/node/fleet"
 	"fleet/node/operator/access"
@@ -26,7 +26,7 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-func accessRequestCommands(env *kit.Env) []*cli.Command {
+func accessRequestCommands(env *cmdenv.Env) []*cli.Command {
 	return []*cli.Command{
 		env.Leaf(&cli.Command{
 			Name: "request", ArgsUsage: "ROLE", Usage: "ask the approvers of a role for a temporary lease",
@@ -48,12 +48,12 @@ Examples:
 
 Exit codes: 0 approved or detached, 1 denied, expired, failed or wait interrupted,
 3 no quorum, 4 permission denied, 64 usage error`,
-			Flags: kit.Flags([]cli.Flag{
-				kit.Opt.Until.Define("end the lease `DURATION` after the approval, such as 30m or 2h (required)"),
+			Flags: cmdenv.Flags([]cli.Flag{
+				cmdenv.Opt.Until.Define("end the lease `DURATION` after the approval, such as 30m or 2h (required)"),
 				remoterun.Opt.Reason.Define("`TEXT` that tells the approvers why (required)"),
 				opt.New.Define("write the credential to `FILE` instead of a context"),
 				remoterun.Opt.Detach.Define("print the ID of the request and do not wait"),
-			}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+			}, cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 		}, 1, 1, accessRequest),
 		env.Leaf(&cli.Command{
 			Name: "ls", Aliases: []string{"list"}, Usage: "list your requests for roles",
@@ -62,18 +62,18 @@ approval, or else of the request. "fleet approve" lists the requests of others, 
 "fleet approve ID --show" prints one with its answers.
 
 Example:
-  fleet access ls` + kit.RequestExits,
-			Flags: kit.ReadFlags(),
-		}, 0, 0, kit.Connected(accessLs)),
+  fleet access ls` + cmdenv.RequestExits,
+			Flags: cmdenv.ReadFlags(),
+		}, 0, 0, cmdenv.Connected(accessLs)),
 		env.Leaf(&cli.Command{
 			Name: "withdraw", Aliases: []string{"rm"}, ArgsUsage: "REQUEST", Usage: "withdraw a request that is waiting",
 			Description: `A request that has ended without its approval is not an error. To give up a lease that
 was approved, use "fleet lease rm".
 
 Example:
-  fleet access withdraw 3f2a91c4` + kit.RequestExits,
-			Flags: kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
-		}, 1, 1, kit.Connected(accessWithdraw)),
+  fleet access withdraw 3f2a91c4` + cmdenv.RequestExits,
+			Flags: cmdenv.Flags(cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
+		}, 1, 1, cmdenv.Connected(accessWithdraw)),
 	}
 }
 
@@ -83,16 +83,16 @@ func accessTerms(c *cli.Context) (t approvals.Terms, err error) {
 		return t, err
 	}
 
-	t.Duration, err = kit.Opt.Until.Duration(c)
+	t.Duration, err = cmdenv.Opt.Until.Duration(c)
 	switch {
 	case err != nil:
 		return t, err
 	case t.Duration == 0:
-		return t, kit.Usagef("--until is required").WithHint("for example --until 2h")
+		return t, cmdenv.Usagef("--until is required").WithHint("for example --until 2h")
 	case t.Duration < time.Second || t.Duration > entry.MaxLeaseLife:
-		return t, kit.Usagef("invalid --until %s: expected 1s to %s", kit.Opt.Until.Get(c), display.Short(entry.MaxLeaseLife))
+		return t, cmdenv.Usagef("invalid --until %s: expected 1s to %s", cmdenv.Opt.Until.Get(c), display.Short(entry.MaxLeaseLife))
 	case opt.New.IsSet(c) && (opt.New.Get(c) == "" || opt.New.Get(c) == "-"):
-		return t, kit.Usagef("--new requires a file name: the key is saved before the request is made")
+		return t, cmdenv.Usagef("--new requires a file name: the key is saved before the request is made")
 	}
 
 	t.Reason, err = remoterun.RequestReason(c)
@@ -100,7 +100,7 @@ func accessTerms(c *cli.Context) (t approvals.Terms, err error) {
 }
 
 // accessCredential returns where the credential of a request goes, and the flag that selects it.
-func accessCredential(env *kit.Env, c *cli.Context, api *client.Client, role string) (path, flag string, err error) {
+func accessCredential(env *cmdenv.Env, c *cli.Context, api *client.Client, role string) (path, flag string, err error) {
 	if path := opt.New.Get(c); path != "" {
 		return path, "--credential " + path, nil
 	}
@@ -108,7 +108,7 @@ func accessCredential(env *kit.Env, c *cli.Context, api *client.Client, role str
 	dir := env.Store()
 	name := role + "@" + api.FleetName()
 	if dir == "" || credentials.CheckName(name) != nil {
-		return "", "", kit.Usagef("cannot save the credential as the context %s", name).WithHint("choose a file with --new FILE")
+		return "", "", cmdenv.Usagef("cannot save the credential as the context %s", name).WithHint("choose a file with --new FILE")
 	}
 
 	// A single context is the implicit default. Keep it the default when a second one is added.
@@ -120,7 +120,7 @@ func accessCredential(env *kit.Env, c *cli.Context, api *client.Client, role str
 	return dir.Path(name), "--context " + name, os.MkdirAll(string(dir), 0o700)
 }
 
-func accessRequest(env *kit.Env, c *cli.Context) error {
+func accessRequest(env *cmdenv.Env, c *cli.Context) error {
 	terms, err := accessTerms(c)
 	if err != nil {
 		return err
@@ -175,13 +175,13 @@ func accessRequest(env *kit.Env, c *cli.Context) error {
 			WithHint("repeat the command to make a new request")
 	}
 
-	return env.Print(c, kit.Result{Value: fleet.CreateLeaseResult{Lease: *l}, Names: []string{string(l.Name)}, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: fleet.CreateLeaseResult{Lease: *l}, Names: []string{string(l.Name)}, Table: func(w io.Writer) {
 		fmt.Fprintln(w, display.EscapeCell(fmt.Sprintf("lease %s %s, until %s", l.Name, accessterms.HeldText(l.May, l.Roles), display.Date(l.Until))))
 		fmt.Fprintln(w, display.EscapeCell("use it with "+flag))
 	}})
 }
 
-func accessLs(env *kit.Env, c *cli.Context, api *client.Client) error {
+func accessLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	all, err := approvals.Own(c.Context, api)
 	if err != nil {
 		return err
@@ -200,7 +200,7 @@ func accessLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 		}
 		t.Add(display.ShortRunID(v), display.Date(v.Due), requestText(v), requestStatus(v, leases), approvalCount(v.Approval), v.Lease, reason)
 	}
-	return env.Print(c, kit.Result{Value: fleet.DescribeExecutionsResult{Executions: all}, Names: requestIDs(all), Table: t.Write})
+	return env.Print(c, cmdenv.Result{Value: fleet.DescribeExecutionsResult{Executions: all}, Names: requestIDs(all), Table: t.Write})
 }
 
 // requestStatus describes the status of a request, or of the resulting lease.
@@ -223,7 +223,7 @@ func requestStatus(v *fleet.ExecutionView, leases []fleet.LeaseView) string {
 	return string(v.Status)
 }
 
-func accessWithdraw(env *kit.Env, c *cli.Context, api *client.Client) error {
+func accessWithdraw(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	r, err := approvals.Get(c.Context, api, c.Args().First())
 	if err != nil {
 		return err

@@ -9,9 +9,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
 	"fleet/node/cli/flagdef"
-	"fleet/node/cli/kit"
 	"fleet/node/cli/remoterun"
 	"fleet/node/fleet"
 	"fleet/node/operator"
@@ -20,12 +20,12 @@ import (
 
 // digestPrefix matches a digest prefix long enough to make finding a second approval subject
 // with the same prefix infeasible.
-var digestPrefix = kit.OnFirstUse(`^[0-9a-f]{16,64}$`)
+var digestPrefix = cmdenv.OnFirstUse(`^[0-9a-f]{16,64}$`)
 
-func ApproveCommand(env *kit.Env) *cli.Command {
+func ApproveCommand(env *cmdenv.Env) *cli.Command {
 	env.Offer(requestSource.Complete, "REQUEST")
-	return kit.Interruptible(env.Leaf(&cli.Command{
-		Name: "approve", Category: kit.CategoryDaily, ArgsUsage: "[REQUEST]", Usage: "list, review and approve requests",
+	return cmdenv.Interruptible(env.Leaf(&cli.Command{
+		Name: "approve", Category: cmdenv.CategoryDaily, ArgsUsage: "[REQUEST]", Usage: "list, review and approve requests",
 		Description: `Without an ID, lists the requests that wait, and whether you can answer them.
 
 With an ID or its first 8 characters, prints everything that the approval permits and
@@ -42,53 +42,53 @@ Examples:
   fleet approve
   fleet approve 3f2a91c4 --comment 'checked the backup'
   fleet approve 3f2a91c4 --show
-  fleet approve 3f2a91c4 --digest 9b1de0c47a55f203` + kit.RequestExits,
-		Flags: kit.Flags([]cli.Flag{
+  fleet approve 3f2a91c4 --digest 9b1de0c47a55f203` + cmdenv.RequestExits,
+		Flags: cmdenv.Flags([]cli.Flag{
 			opt.Show.Define("print the request without answering it"),
 			opt.Digest.Define("approve without a prompt if the digest starts with `TEXT`, at least 16 hexadecimal digits"),
 			opt.Comment.Define("`TEXT` to store with your answer"),
-		}, kit.YesFlag("approve without a prompt"), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+		}, cmdenv.YesFlag("approve without a prompt"), cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 	}, 0, 1, approve))
 }
 
-func DenyCommand(env *kit.Env) *cli.Command {
+func DenyCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
-		Name: "deny", Category: kit.CategoryDaily, ArgsUsage: "REQUEST", Usage: "deny a request for approval",
+		Name: "deny", Category: cmdenv.CategoryDaily, ArgsUsage: "REQUEST", Usage: "deny a request for approval",
 		Description: `One denial is final, even if others have approved. Denying a request that was already
 denied, withdrawn or has expired is not an error. "fleet approve" lists the requests.
 
 Example:
-  fleet deny 3f2a91c4 --comment 'not during the sale'` + kit.RequestExits,
-		Flags: kit.Flags([]cli.Flag{opt.Comment.Define("`TEXT` to show to the requester")}, kit.ClientFlags(), kit.TimeoutFlag()),
-	}, 1, 1, kit.Connected(deny))
+  fleet deny 3f2a91c4 --comment 'not during the sale'` + cmdenv.RequestExits,
+		Flags: cmdenv.Flags([]cli.Flag{opt.Comment.Define("`TEXT` to show to the requester")}, cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
+	}, 1, 1, cmdenv.Connected(deny))
 }
 
 func typedDigest(c *cli.Context) string {
 	return strings.ToLower(strings.TrimSpace(opt.Digest.Get(c)))
 }
 
-func approve(env *kit.Env, c *cli.Context) error {
-	for _, flag := range flagdef.Names(opt.Show, opt.Digest, opt.Comment, kit.Opt.Yes) {
+func approve(env *cmdenv.Env, c *cli.Context) error {
+	for _, flag := range flagdef.Names(opt.Show, opt.Digest, opt.Comment, cmdenv.Opt.Yes) {
 		switch {
 		case !c.IsSet(flag):
 		case c.NArg() == 0:
-			return kit.Usagef("--%s requires the ID of a request", flag).WithHint("list pending requests with: fleet approve")
+			return cmdenv.Usagef("--%s requires the ID of a request", flag).WithHint("list pending requests with: fleet approve")
 		case flag != "show" && opt.Show.Get(c):
-			return kit.Usagef("--%s cannot be used with --show, which only prints the request", flag)
+			return cmdenv.Usagef("--%s cannot be used with --show, which only prints the request", flag)
 		}
 	}
 
 	switch {
 	case opt.Digest.IsSet(c) && !digestPrefix().MatchString(typedDigest(c)):
-		return kit.Usagef("invalid --digest %.80q: expected 16 to 64 hexadecimal digits", opt.Digest.Get(c)).
+		return cmdenv.Usagef("invalid --digest %.80q: expected 16 to 64 hexadecimal digits", opt.Digest.Get(c)).
 			WithHint("--show prints the digest")
 	case c.NArg() == 0:
-		return kit.Connected(approveLs)(env, c)
+		return cmdenv.Connected(approveLs)(env, c)
 	}
-	return kit.Connected(approveOne)(env, c)
+	return cmdenv.Connected(approveOne)(env, c)
 }
 
-func approveLs(env *kit.Env, c *cli.Context, api *client.Client) error {
+func approveLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	all, err := approvals.Pending(c.Context, api)
 	if err != nil {
 		return err
@@ -113,7 +113,7 @@ func approveLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 		request := requestText(v) + targetText(v, hostName)
 		t.Add(display.ShortRunID(v), string(a.Requester), request, approvalCount(a), display.Date(a.Expires), can, visible(a.Message))
 	}
-	return env.Print(c, kit.Result{Value: fleet.DescribeExecutionsResult{Executions: all}, Names: requestIDs(all), Table: t.Write})
+	return env.Print(c, cmdenv.Result{Value: fleet.DescribeExecutionsResult{Executions: all}, Names: requestIDs(all), Table: t.Write})
 }
 
 func requestIDs(all []fleet.ExecutionView) []string {
@@ -190,7 +190,7 @@ func findRequest(c *cli.Context, api *client.Client) (*approvals.Request, error)
 		WithHint("list pending requests with: fleet approve")
 }
 
-func approveOne(env *kit.Env, c *cli.Context, api *client.Client) error {
+func approveOne(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	r, err := findRequest(c, api)
 	if err != nil {
 		return err
@@ -199,7 +199,7 @@ func approveOne(env *kit.Env, c *cli.Context, api *client.Client) error {
 	a := v.Approval
 
 	show := func(table func(io.Writer)) error {
-		return env.Print(c, kit.Result{Value: r, Names: []string{v.ExecutionId}, Table: table})
+		return env.Print(c, cmdenv.Result{Value: r, Names: []string{v.ExecutionId}, Table: table})
 	}
 	if opt.Show.Get(c) {
 		return show(func(w io.Writer) { writeRequest(w, r) })
@@ -249,7 +249,7 @@ func checkApprovable(r *approvals.Request, prefix string) error {
 	}
 
 	if r.Subject == nil {
-		reason := kit.FirstOf(v.Approval.Obstacle, "the voter did not send it")
+		reason := cmdenv.FirstOf(v.Approval.Obstacle, "the voter did not send it")
 		return fleet.Errorf(fleet.Denied, "cannot show what request %s would permit: %s", id, reason)
 	}
 	if !strings.HasPrefix(r.Digest, prefix) {
@@ -260,7 +260,7 @@ func checkApprovable(r *approvals.Request, prefix string) error {
 }
 
 // sendApproval approves r, refreshes r.Execution, and reports how many approvals are still missing.
-func sendApproval(env *kit.Env, c *cli.Context, api *client.Client, r *approvals.Request) error {
+func sendApproval(env *cmdenv.Env, c *cli.Context, api *client.Client, r *approvals.Request) error {
 	id := r.Execution.ExecutionId
 	before := r.Execution.Approval
 	if err := approvals.Approve(c.Context, api, id, r.Subject.Step, r.Digest, opt.Comment.Get(c)); err != nil {
@@ -282,10 +282,10 @@ func sendApproval(env *kit.Env, c *cli.Context, api *client.Client, r *approvals
 }
 
 // review prints a request and asks for confirmation, unless --yes or --digest is set.
-func review(env *kit.Env, c *cli.Context, r *approvals.Request) error {
-	confirmed := kit.Opt.Yes.Get(c) || opt.Digest.IsSet(c)
+func review(env *cmdenv.Env, c *cli.Context, r *approvals.Request) error {
+	confirmed := cmdenv.Opt.Yes.Get(c) || opt.Digest.IsSet(c)
 	prompts := !confirmed && env.InTTY
-	asTable := kit.Opt.Output.Get(c) == kit.FormTable
+	asTable := cmdenv.Opt.Output.Get(c) == cmdenv.FormTable
 	switch {
 	case prompts && (!env.OutTTY || !asTable):
 		// The user must see the request before answering, even if stdout goes to a program.
@@ -302,7 +302,7 @@ func review(env *kit.Env, c *cli.Context, r *approvals.Request) error {
 	case obstacle != "":
 		return fleet.Errorf(fleet.Denied, "you cannot answer request %s: %s", id, obstacle)
 	case !env.InTTY:
-		return kit.Usagef("confirmation required, and stdin is not a terminal").
+		return cmdenv.Usagef("confirmation required, and stdin is not a terminal").
 			WithHint("to approve exactly this: fleet approve %s --digest %.16s", id, r.Digest)
 	}
 	return env.Confirm(fmt.Sprintf("Approve request %s by %s?", id, visible(string(r.Subject.Requester))))
@@ -315,7 +315,7 @@ func missingText(missing int) string {
 	return "it needs " + display.Count(missing, "more approval")
 }
 
-func deny(env *kit.Env, c *cli.Context, api *client.Client) error {
+func deny(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	r, err := findRequest(c, api)
 	if err != nil {
 		return err
@@ -352,12 +352,12 @@ func alreadyApproved(v *fleet.ExecutionView) error {
 	return late.WithHint("stop it with: fleet window stop %s", display.ShortRunID(v))
 }
 
-var requestSource = kit.Source{Key: "requests", Valid: kit.Parses(fleet.ParseCommandID), Ask: requestCompletions}
+var requestSource = cmdenv.Source{Key: "requests", Valid: cmdenv.Parses(fleet.ParseCommandID), Ask: requestCompletions}
 
 func requestCompletions(ctx context.Context, api *client.Client) (all []string, _ error) {
 	waiting, err := approvals.Pending(ctx, api)
 	for i := range waiting {
-		all = append(all, kit.Described(waiting[i].ExecutionId, requestText(&waiting[i])))
+		all = append(all, cmdenv.Described(waiting[i].ExecutionId, requestText(&waiting[i])))
 	}
 	return all, err
 }

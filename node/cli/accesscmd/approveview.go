@@ -12,8 +12,8 @@ import (
 	"time"
 	"unicode"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/approvals"
@@ -163,7 +163,7 @@ func writeSubject(w io.Writer, s *fleet.Subject) {
 		account := command.RunAs
 		if command.HostCount > 0 || command.HostsDigest != "" {
 			hosts = fmt.Sprintf("%s (%s)", command.Hosts, display.Count(command.HostCount, "host"))
-			account = kit.FirstOf(account, "root")
+			account = cmdenv.FirstOf(account, "root")
 		}
 		visibleProperties(w,
 			"  runs", command.Document,
@@ -196,5 +196,5 @@ func secondsText(seconds int64) (text string) {
 			seconds %= size
 		}
 	}
-	return kit.FirstOf(text, "0s")
+	return cmdenv.FirstOf(text, "0s")
 }

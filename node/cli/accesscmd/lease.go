@@ -12,17 +12,17 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/cli/accessterms"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/access"
 )
 
-func LeaseCommand(env *kit.Env) *cli.Command {
+func LeaseCommand(env *cmdenv.Env) *cli.Command {
 	return &cli.Command{
-		Name: "lease", Aliases: []string{"leases"}, Category: kit.CategoryNouns, Usage: "manage expiring credentials for CI and temporary access",
+		Name: "lease", Aliases: []string{"leases"}, Category: cmdenv.CategoryNouns, Usage: "manage expiring credentials for CI and temporary access",
 		Subcommands: []*cli.Command{
 			env.Leaf(&cli.Command{
 				Name: "create", ArgsUsage: "NAME", Usage: "issue or renew a lease",
@@ -50,11 +50,11 @@ active lease without its credential: "fleet lease show" prints the key.
 Examples:
   fleet lease create ci --role patcher --until 1h --new ci.credential
   fleet lease create deploy --role web-ops --until 30d --new - | gh secret set FLEET_CREDENTIAL
-  fleet lease create vendor --role viewer --until friday --key ed25519:zH...` + kit.RequestExits,
-				Flags: kit.Flags([]cli.Flag{
+  fleet lease create vendor --role viewer --until friday --key ed25519:zH...` + cmdenv.RequestExits,
+				Flags: cmdenv.Flags([]cli.Flag{
 					opt.Key.Define("`PUBLICKEY` printed by \"fleet login\", or an OpenSSH Ed25519 public key or .pub file"),
 					opt.New.Define("generate a key and write the credential to `FILE`, or to stdout for -"),
-				}, accessterms.LeaseFlags(), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+				}, accessterms.LeaseFlags(), cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 			}, 1, 1, leaseCreate),
 			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list leases",
@@ -65,17 +65,17 @@ If there are logins from single sign-on, PROVIDER and SUBJECT identify the peopl
 
 Examples:
   fleet lease ls
-  fleet lease ls --all` + kit.RequestExits,
-				Flags: kit.Flags([]cli.Flag{kit.Opt.All.Define("include expired and revoked leases", "a")}, kit.ReadFlags()),
-			}, 0, 0, kit.Connected(leaseLs)),
+  fleet lease ls --all` + cmdenv.RequestExits,
+				Flags: cmdenv.Flags([]cli.Flag{cmdenv.Opt.All.Define("include expired and revoked leases", "a")}, cmdenv.ReadFlags()),
+			}, 0, 0, cmdenv.Connected(leaseLs)),
 			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME", Usage: "show a lease",
 				Description: `Show the lease that has the name, or else the last one that had it.
 
 Example:
-  fleet lease show ci` + kit.RequestExits,
-				Flags: kit.ReadFlags(),
-			}, 1, 1, kit.Connected(leaseShow)),
+  fleet lease show ci` + cmdenv.RequestExits,
+				Flags: cmdenv.ReadFlags(),
+			}, 1, 1, cmdenv.Connected(leaseShow)),
 			env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "revoke leases",
 				Description: `Revoke leases. Their connections close immediately and their sessions within 30
@@ -89,26 +89,26 @@ A person's name, such as alice@corp, revokes all their logins. They can log in a
 unless you disable their account at the identity provider.
 
 Example:
-  fleet lease rm ci` + kit.RequestExits,
-				Flags: kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 1, -1, kit.Connected(LeaseRm)),
+  fleet lease rm ci` + cmdenv.RequestExits,
+				Flags: cmdenv.Flags(cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
+			}, 1, -1, cmdenv.Connected(LeaseRm)),
 		},
 	}
 }
 
 // leaseRequest reads the arguments of "lease create".
-func leaseRequest(env *kit.Env, c *cli.Context) (req fleet.CreateLeaseRequest, err error) {
+func leaseRequest(env *cmdenv.Env, c *cli.Context) (req fleet.CreateLeaseRequest, err error) {
 	if req, err = accessterms.ReadLease(env, c); err != nil {
 		return req, err
 	}
-	if opt.New.Get(c) == "-" && kit.Opt.Output.IsSet(c) {
-		return req, kit.Usagef("--output cannot be used with --new -, which prints the credential")
+	if opt.New.Get(c) == "-" && cmdenv.Opt.Output.IsSet(c) {
+		return req, cmdenv.Usagef("--output cannot be used with --new -, which prints the credential")
 	}
 	req.PublicKey, err = keyOption(c)
 	return req, err
 }
 
-func leaseCreate(env *kit.Env, c *cli.Context) error {
+func leaseCreate(env *cmdenv.Env, c *cli.Context) error {
 	req, err := leaseRequest(env, c)
 	if err != nil {
 		return err
@@ -141,7 +141,7 @@ func leaseCreate(env *kit.Env, c *cli.Context) error {
 		_, err := fmt.Fprintf(env.Out, "%s\n", credential)
 		return err
 	}
-	return env.Print(c, kit.Result{Value: made, Names: []string{string(l.Name)}, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: made, Names: []string{string(l.Name)}, Table: func(w io.Writer) {
 		fmt.Fprintln(w, display.EscapeCell(summary))
 		if path != "" {
 			fmt.Fprintf(w, "credential  %s   use it with --credential or FLEET_CREDENTIAL\n", display.EscapeCell(path))
@@ -149,8 +149,8 @@ func leaseCreate(env *kit.Env, c *cli.Context) error {
 	}})
 }
 
-func leaseLs(env *kit.Env, c *cli.Context, api *client.Client) error {
-	all, err := access.Leases(c.Context, api, fleet.DescribeLeasesRequest{Ended: kit.Opt.All.Get(c)})
+func leaseLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
+	all, err := access.Leases(c.Context, api, fleet.DescribeLeasesRequest{Ended: cmdenv.Opt.All.Get(c)})
 	if err != nil {
 		return err
 	}
@@ -175,15 +175,15 @@ func leaseLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 	}
 
 	names := operator.Map(all, func(l fleet.LeaseView) string { return string(l.Name) })
-	return env.Print(c, kit.Result{Value: fleet.DescribeLeasesResult{Leases: all}, Names: names, Table: t.Write})
+	return env.Print(c, cmdenv.Result{Value: fleet.DescribeLeasesResult{Leases: all}, Names: names, Table: t.Write})
 }
 
-func leaseShow(env *kit.Env, c *cli.Context, api *client.Client) error {
+func leaseShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	l, err := access.FindLease(c.Context, api, c.Args().First())
 	if err != nil {
 		return err
 	}
-	return env.Print(c, kit.Result{Value: l, Names: []string{string(l.Name)}, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: l, Names: []string{string(l.Name)}, Table: func(w io.Writer) {
 		pairs := []string{
 			"name", string(l.Name),
 			"status", l.Status,
@@ -203,8 +203,8 @@ func leaseShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 }
 
 // LeaseRm tries every name, so that a typo does not leave the other leases active.
-func LeaseRm(env *kit.Env, c *cli.Context, api *client.Client) (err error) {
-	if kit.Opt.DryRun.Get(c) {
+func LeaseRm(env *cmdenv.Env, c *cli.Context, api *client.Client) (err error) {
+	if cmdenv.Opt.DryRun.Get(c) {
 		return defverbs.PreviewRevocations(c, api)
 	}
 

@@ -11,8 +11,8 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/cli/accessterms"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/operator"
@@ -24,12 +24,12 @@ import (
 	"fleet/node/trust/ops"
 )
 
-func OperatorCommand(env *kit.Env) *cli.Command {
+func OperatorCommand(env *cmdenv.Env) *cli.Command {
 	env.Offer(operatorSource.Complete, "OPERATOR", "operator NAME")
-	env.Offer(kit.OneOf(), "operator add *")
-	env.Offer(kit.OneOf(access.Grantable()...), "OPERATION")
+	env.Offer(cmdenv.OneOf(), "operator add *")
+	env.Offer(cmdenv.OneOf(access.Grantable()...), "OPERATION")
 	return &cli.Command{
-		Name: "operator", Aliases: []string{"operators"}, Category: kit.CategoryNouns, Usage: "manage operators and their permissions",
+		Name: "operator", Aliases: []string{"operators"}, Category: cmdenv.CategoryNouns, Usage: "manage operators and their permissions",
 		Subcommands: []*cli.Command{
 			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list operators and their permissions",
@@ -38,10 +38,10 @@ role. If your roles have limits, you see only yourself and those you can manage.
 
 Examples:
   fleet operator ls
-  fleet operator ls --former` + kit.RequestExits,
-				Flags: kit.Flags([]cli.Flag{opt.Former.Define("list former operators instead")},
-					kit.ReadFlags()),
-			}, 0, 0, kit.Connected(operatorLs)),
+  fleet operator ls --former` + cmdenv.RequestExits,
+				Flags: cmdenv.Flags([]cli.Flag{opt.Former.Define("list former operators instead")},
+					cmdenv.ReadFlags()),
+			}, 0, 0, cmdenv.Connected(operatorLs)),
 			env.Leaf(&cli.Command{
 				Name: "add", Aliases: []string{"create"}, ArgsUsage: "NAME", Usage: "add an operator or service account",
 				Description: `Add an operator. Pass --key the public key that "fleet login" prints on their
@@ -99,13 +99,13 @@ Examples:
 
 Exit codes: 0 success or no change needed, 1 request failed, 3 no quorum,
 4 permission denied, 64 usage error`,
-				Flags: kit.Flags([]cli.Flag{
+				Flags: cmdenv.Flags([]cli.Flag{
 					opt.Key.Define("`PUBLICKEY` printed by \"fleet login\", or an OpenSSH Ed25519 public key or .pub file"),
 					opt.New.Define("generate a key and write the credential to a new `FILE`"),
 					opt.Service.Define("add a service account, which has no key"),
 				}, accessterms.PermissionFlags("expire the permissions after `DATE`, such as 2027-03-31, friday or 30d"),
-					[]cli.Flag{kit.RootKeyFlag()}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag(), kit.SocketFlag()),
-			}, 1, 1, kit.FormChecked(operatorAdd)),
+					[]cli.Flag{cmdenv.RootKeyFlag()}, cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag(), cmdenv.SocketFlag()),
+			}, 1, 1, cmdenv.FormChecked(operatorAdd)),
 			env.Leaf(&cli.Command{
 				Name: "put", ArgsUsage: "NAME", Usage: "change an operator's permissions or expiry",
 				Description: `--role, --may or --admin replaces all of the operator's roles and permissions. Without
@@ -121,9 +121,9 @@ Examples:
 
 Exit codes: 0 success or no change needed, 1 request failed, 3 no quorum,
 4 permission denied, 64 usage error`,
-				Flags: kit.Flags(accessterms.PermissionFlags("expire the permissions after `DATE`, such as 2027-03-31, friday or 30d; \"never\" removes the expiry"),
-					kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 1, 1, kit.FormChecked(operatorPut)),
+				Flags: cmdenv.Flags(accessterms.PermissionFlags("expire the permissions after `DATE`, such as 2027-03-31, friday or 30d; \"never\" removes the expiry"),
+					cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
+			}, 1, 1, cmdenv.FormChecked(operatorPut)),
 			env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "remove operators and revoke their keys",
 				Description: `Permanently revoke the operator's key and activations. Their connections close
@@ -139,15 +139,15 @@ would stop to stdout; "-o json" has the rest too.
 Examples:
   fleet operator rm ci
   fleet operator rm kim --dry-run
-  fleet operator rm ada@laptop --yes` + kit.RequestExits,
-				Flags: kit.Flags(kit.YesFlag("skip the confirmation prompt when removing yourself"),
-					[]cli.Flag{kit.Opt.DryRun.Define("only list what would stop working")}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+  fleet operator rm ada@laptop --yes` + cmdenv.RequestExits,
+				Flags: cmdenv.Flags(cmdenv.YesFlag("skip the confirmation prompt when removing yourself"),
+					[]cli.Flag{cmdenv.Opt.DryRun.Define("only list what would stop working")}, cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 			}, 1, -1, OperatorRm),
 		},
 	}
 }
 
-func operatorLs(env *kit.Env, c *cli.Context, api *client.Client) error {
+func operatorLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	all, err := access.ListOperators(c.Context, api)
 	if err != nil {
 		return err
@@ -158,13 +158,13 @@ func operatorLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 		list = all.Former
 	}
 	names := operator.Map(list, func(o fleet.OperatorView) string { return string(o.Name) })
-	return env.Print(c, kit.Result{Value: all, Names: names, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: all, Names: names, Table: func(w io.Writer) {
 		writeOperators(env, w, list, opt.Former.Get(c))
 	}})
 }
 
 // writeOperators writes the table of operators. UNTIL and ROLES appear only if some operator has them.
-func writeOperators(env *kit.Env, w io.Writer, list []fleet.OperatorView, former bool) {
+func writeOperators(env *cmdenv.Env, w io.Writer, list []fleet.OperatorView, former bool) {
 	ends := slices.ContainsFunc(list, func(o fleet.OperatorView) bool { return o.Until != 0 })
 	showRoles := slices.ContainsFunc(list, func(o fleet.OperatorView) bool { return len(o.Roles) > 0 })
 
@@ -208,7 +208,7 @@ func writeOperators(env *kit.Env, w io.Writer, list []fleet.OperatorView, former
 // keyOption reads --key. The result is nil if --new was given instead.
 func keyOption(c *cli.Context) ([]byte, error) {
 	if (opt.New.Get(c) == "") == (opt.Key.Get(c) == "") {
-		return nil, kit.Usagef("specify exactly one of --key PUBLICKEY and --new FILE").
+		return nil, cmdenv.Usagef("specify exactly one of --key PUBLICKEY and --new FILE").
 			WithHint("run \"fleet login\" on the operator's machine to generate and print a key")
 	}
 	if opt.Key.Get(c) == "" {
@@ -219,18 +219,18 @@ func keyOption(c *cli.Context) ([]byte, error) {
 }
 
 // operatorRequest reads the arguments of "operator add".
-func operatorRequest(env *kit.Env, c *cli.Context) (req fleet.PutOperatorRequest, err error) {
+func operatorRequest(env *cmdenv.Env, c *cli.Context) (req fleet.PutOperatorRequest, err error) {
 	req.Name = c.Args().First()
 	req.Service = opt.Service.Get(c)
 	if _, err := fleet.ParseOperatorName(req.Name); err != nil {
-		return req, kit.Usagef("%s", err)
+		return req, cmdenv.Usagef("%s", err)
 	}
 
 	req.May, req.Roles, err = accessterms.ReadPermissions(c)
 	if err != nil {
 		return req, err
 	}
-	root := kit.Opt.RootKey.Get(c) != ""
+	root := cmdenv.Opt.RootKey.Get(c) != ""
 	if root && slices.Contains(req.Roles, policy.Admin) {
 		// The root key cannot assign roles, so grant the equivalent permissions.
 		req.May = []string{authz.All}
@@ -240,20 +240,20 @@ func operatorRequest(env *kit.Env, c *cli.Context) (req fleet.PutOperatorRequest
 	hasKey := opt.New.Get(c) != "" || opt.Key.Get(c) != ""
 	switch {
 	case len(req.May)+len(req.Roles) == 0:
-		return req, kit.Usagef("no permissions specified for %s", req.Name).
+		return req, cmdenv.Usagef("no permissions specified for %s", req.Name).
 			WithHint("use --role NAME, --may OPERATION,... or --admin; list the permissions with: fleet operator add --help")
 	case root && slices.ContainsFunc(req.May, authz.IsUser):
-		return req, kit.Usagef("StartSession:USER cannot be granted with --root-key").
+		return req, cmdenv.Usagef("StartSession:USER cannot be granted with --root-key").
 			WithHint("add an operator with --admin, who can then grant it")
 	case root && (req.Service || len(req.Roles) > 0):
-		return req, kit.Usagef("--root-key cannot add a service account or assign a role other than admin").
+		return req, cmdenv.Usagef("--root-key cannot add a service account or assign a role other than admin").
 			WithHint("add an operator with --admin, who can then do that")
 	case req.Service && hasKey:
-		return req, kit.Usagef("--service cannot be used with --key or --new: a service account has no key").
+		return req, cmdenv.Usagef("--service cannot be used with --key or --new: a service account has no key").
 			WithHint("for a CI credential, use: fleet lease create")
 	}
 
-	req.Until, err = kit.UntilFlag(c, env.Now())
+	req.Until, err = cmdenv.UntilFlag(c, env.Now())
 	if err != nil {
 		return req, err
 	}
@@ -263,7 +263,7 @@ func operatorRequest(env *kit.Env, c *cli.Context) (req fleet.PutOperatorRequest
 	return req, err
 }
 
-func operatorAdd(env *kit.Env, c *cli.Context) error {
+func operatorAdd(env *cmdenv.Env, c *cli.Context) error {
 	req, err := operatorRequest(env, c)
 	if err != nil {
 		return err
@@ -278,7 +278,7 @@ func operatorAdd(env *kit.Env, c *cli.Context) error {
 		return printPermissions(env, c, made, path)
 	}
 
-	if kit.Opt.RootKey.Get(c) == "" {
+	if cmdenv.Opt.RootKey.Get(c) == "" {
 		return env.WithClient(c, func(api *client.Client) error {
 			err := add(access.AsOperator(api))
 			if err == nil && len(req.Roles) > 0 {
@@ -288,9 +288,9 @@ func operatorAdd(env *kit.Env, c *cli.Context) error {
 		})
 	}
 
-	if kit.Opt.Until.Get(c) != "" {
-		return kit.Usagef("--until cannot be used with --root-key").WithHint("omit --until, then run: fleet operator put %s --until %s",
-			c.Args().First(), kit.Opt.Until.Get(c))
+	if cmdenv.Opt.Until.Get(c) != "" {
+		return cmdenv.Usagef("--until cannot be used with --root-key").WithHint("omit --until, then run: fleet operator put %s --until %s",
+			c.Args().First(), cmdenv.Opt.Until.Get(c))
 	}
 	openRootKey := func() (*identity.RootKeyFile, identity.PrivateKey, error) { return env.OpenRootKey(c) }
 	by, err := access.AsRoot(c.Context, env.Local(c), env.Now, openRootKey)
@@ -302,9 +302,9 @@ func operatorAdd(env *kit.Env, c *cli.Context) error {
 }
 
 // printPermissions prints an operator's current permissions. path is the new credential file, if any.
-func printPermissions(env *kit.Env, c *cli.Context, made *fleet.CreateOperatorResult, path string) error {
+func printPermissions(env *cmdenv.Env, c *cli.Context, made *fleet.CreateOperatorResult, path string) error {
 	o := made.Operator
-	return env.Print(c, kit.Result{Value: made, Names: []string{string(o.Name)}, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: made, Names: []string{string(o.Name)}, Table: func(w io.Writer) {
 		end := ""
 		if o.Until != 0 {
 			end = ", until " + display.Date(o.Until)
@@ -319,24 +319,24 @@ func printPermissions(env *kit.Env, c *cli.Context, made *fleet.CreateOperatorRe
 	}})
 }
 
-func operatorPut(env *kit.Env, c *cli.Context) error {
+func operatorPut(env *cmdenv.Env, c *cli.Context) error {
 	name, err := fleet.ParseOperatorName(c.Args().First())
 	if err != nil {
-		return kit.Usagef("%s", err)
+		return cmdenv.Usagef("%s", err)
 	}
 
 	req := fleet.PutOperatorRequest{Name: string(name)}
 	if req.May, req.Roles, err = accessterms.ReadPermissions(c); err != nil {
 		return err
 	}
-	never := strings.EqualFold(kit.Opt.Until.Get(c), "never")
+	never := strings.EqualFold(cmdenv.Opt.Until.Get(c), "never")
 	if !never {
-		if req.Until, err = kit.UntilFlag(c, env.Now()); err != nil {
+		if req.Until, err = cmdenv.UntilFlag(c, env.Now()); err != nil {
 			return err
 		}
 	}
-	if len(req.May)+len(req.Roles) == 0 && !kit.Opt.Until.IsSet(c) {
-		return kit.Usagef("no change specified").WithHint("use --role NAME, --may OPERATION,..., --admin or --until DATE")
+	if len(req.May)+len(req.Roles) == 0 && !cmdenv.Opt.Until.IsSet(c) {
+		return cmdenv.Usagef("no change specified").WithHint("use --role NAME, --may OPERATION,..., --admin or --until DATE")
 	}
 
 	api, err := env.Connect(c)
@@ -362,12 +362,12 @@ func operatorPut(env *kit.Env, c *cli.Context) error {
 	return printPermissions(env, c, made, "")
 }
 
-func OperatorRm(env *kit.Env, c *cli.Context) error {
+func OperatorRm(env *cmdenv.Env, c *cli.Context) error {
 	var names []fleet.OperatorName
 	for _, arg := range c.Args().Slice() {
 		name, err := fleet.ParseOperatorName(arg)
 		if err != nil {
-			return kit.Usagef("%s", err)
+			return cmdenv.Usagef("%s", err)
 		}
 		if !slices.Contains(names, name) {
 			names = append(names, name)
@@ -379,7 +379,7 @@ func OperatorRm(env *kit.Env, c *cli.Context) error {
 		return err
 	}
 	defer api.Close()
-	if kit.Opt.DryRun.Get(c) {
+	if cmdenv.Opt.DryRun.Get(c) {
 		return printDependents(env, c, api, names)
 	}
 
@@ -401,7 +401,7 @@ func OperatorRm(env *kit.Env, c *cli.Context) error {
 }
 
 // warnOfDependents warns about what removing the operators stops. It fails only without a quorum.
-func warnOfDependents(env *kit.Env, c *cli.Context, api *client.Client, names []fleet.OperatorName) error {
+func warnOfDependents(env *cmdenv.Env, c *cli.Context, api *client.Client, names []fleet.OperatorName) error {
 	var dependents []access.Dependent
 	for _, name := range names {
 		found, err := access.Dependents(c.Context, api, name)
@@ -425,7 +425,7 @@ func warnOfDependents(env *kit.Env, c *cli.Context, api *client.Client, names []
 }
 
 // otherEffects returns the consequences of removing operators, apart from their dependents.
-func otherEffects(env *kit.Env, c *cli.Context, api *client.Client, names []fleet.OperatorName, dependents []access.Dependent) []fleet.Consequence {
+func otherEffects(env *cmdenv.Env, c *cli.Context, api *client.Client, names []fleet.OperatorName, dependents []access.Dependent) []fleet.Consequence {
 	listed := operator.Map(dependents, func(d access.Dependent) fleet.Dependent { return d.Dependent })
 	all, err := standing.IndirectEffects(c.Context, api, names, listed)
 	if err != nil {
@@ -435,7 +435,7 @@ func otherEffects(env *kit.Env, c *cli.Context, api *client.Client, names []flee
 }
 
 // printDependents lists what would stop working if the operators were removed.
-func printDependents(env *kit.Env, c *cli.Context, api *client.Client, names []fleet.OperatorName) error {
+func printDependents(env *cmdenv.Env, c *cli.Context, api *client.Client, names []fleet.OperatorName) error {
 	all := []access.Dependent{}
 	for _, name := range names {
 		found, err := access.Dependents(c.Context, api, name)
@@ -451,14 +451,14 @@ func printDependents(env *kit.Env, c *cli.Context, api *client.Client, names []f
 	for _, d := range all {
 		t.Add(string(d.Operator), d.Type, d.Name, d.Remedy)
 	}
-	return env.Print(c, kit.Result{
+	return env.Print(c, cmdenv.Result{
 		Value: map[string]any{"Dependents": all, "Consequences": others},
 		Names: operator.Map(all, func(d access.Dependent) string { return d.Name }),
 		Table: t.Write,
 	})
 }
 
-var operatorSource = kit.Source{Key: "operators", Valid: kit.Parses(fleet.ParseOperatorName), Ask: operatorCompletions}
+var operatorSource = cmdenv.Source{Key: "operators", Valid: cmdenv.Parses(fleet.ParseOperatorName), Ask: operatorCompletions}
 
 func operatorCompletions(ctx context.Context, api *client.Client) (all []string, _ error) {
 	var r fleet.DescribeOperatorsResult

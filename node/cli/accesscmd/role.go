@@ -10,9 +10,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/access"
@@ -23,13 +23,13 @@ import (
 
 var roleNoun = &defverbs.Noun{Type: fleet.RoleType, Name: "role", Example: "web-ops"}
 
-func RoleCommand(env *kit.Env) *cli.Command {
+func RoleCommand(env *cmdenv.Env) *cli.Command {
 	env.Offer(roleNames, "ROLE", "role NAME")
 
 	ls := env.Leaf(&cli.Command{
 		Name: "ls", Aliases: []string{"list"}, Usage: "list the built-in and stored roles",
-		Description: "Examples:\n  fleet role ls\n  fleet role ls -o name" + kit.RequestExits, Flags: kit.ReadFlags(),
-	}, 0, 0, kit.Connected(roleLs))
+		Description: "Examples:\n  fleet role ls\n  fleet role ls -o name" + cmdenv.RequestExits, Flags: cmdenv.ReadFlags(),
+	}, 0, 0, cmdenv.Connected(roleLs))
 
 	show := env.Leaf(&cli.Command{
 		Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME[:VERSION]", Usage: "show what a role allows and who holds it",
@@ -37,17 +37,17 @@ func RoleCommand(env *kit.Env) *cli.Command {
 
 Examples:
   fleet role show web-ops
-  fleet role show web-ops -o yaml > web-ops.yaml` + kit.RequestExits, Flags: kit.ReadFlags(),
-	}, 1, 1, kit.Connected(roleShow))
+  fleet role show web-ops -o yaml > web-ops.yaml` + cmdenv.RequestExits, Flags: cmdenv.ReadFlags(),
+	}, 1, 1, cmdenv.Connected(roleShow))
 
 	rm := env.Leaf(&cli.Command{
 		Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete roles",
-		Description: "A role cannot be deleted while an operator or lease holds it.\n\nExample:\n  fleet role rm web-ops" + kit.RequestExits,
-		Flags:       kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
-	}, 1, -1, func(env *kit.Env, c *cli.Context) error {
+		Description: "A role cannot be deleted while an operator or lease holds it.\n\nExample:\n  fleet role rm web-ops" + cmdenv.RequestExits,
+		Flags:       cmdenv.Flags(cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
+	}, 1, -1, func(env *cmdenv.Env, c *cli.Context) error {
 		for _, name := range c.Args().Slice() {
 			if policy.BuiltIn(strings.ToLower(name)) != nil {
-				return kit.Usagef("%s is a built-in role and cannot be deleted", name)
+				return cmdenv.Usagef("%s is a built-in role and cannot be deleted", name)
 			}
 		}
 		return env.WithClient(c, func(api *client.Client) error {
@@ -55,23 +55,23 @@ Examples:
 		})
 	})
 
-	versions := kit.Find(defverbs.DefinitionVerbs(env, roleNoun), "versions")
-	versions.Description = "Lists the newest 100 versions. To read one: fleet role show NAME:VERSION.\n\nExample:\n  fleet role versions web-ops" + kit.RequestExits
+	versions := cmdenv.Find(defverbs.DefinitionVerbs(env, roleNoun), "versions")
+	versions.Description = "Lists the newest 100 versions. To read one: fleet role show NAME:VERSION.\n\nExample:\n  fleet role versions web-ops" + cmdenv.RequestExits
 
 	return &cli.Command{
-		Name: "role", Aliases: []string{"roles"}, Category: kit.CategoryNouns, Usage: "manage roles, which limit what operators can do",
+		Name: "role", Aliases: []string{"roles"}, Category: cmdenv.CategoryNouns, Usage: "manage roles, which limit what operators can do",
 		Subcommands: []*cli.Command{rolePutCommand(env), ls, show, versions, rm},
 	}
 }
 
-func roleLs(env *kit.Env, c *cli.Context, api *client.Client) error {
+func roleLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	all, err := access.Roles(c.Context, api)
 	if err != nil {
 		return err
 	}
 
 	names := operator.Map(all, func(r *access.Role) string { return r.Name })
-	return env.Print(c, kit.Result{Value: map[string]any{"Roles": all}, Names: names, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: map[string]any{"Roles": all}, Names: names, Table: func(w io.Writer) {
 		holders, err := access.RoleHolders(c.Context, api)
 		t := display.NewTable("NAME", "VERSION", "HOLDERS", "OPERATIONS", "APPROVERS", "DESCRIPTION")
 		for _, role := range all {
@@ -100,12 +100,12 @@ func roleVersion(role *access.Role) string {
 	return fmt.Sprint(role.Version)
 }
 
-func roleShow(env *kit.Env, c *cli.Context, api *client.Client) error {
+func roleShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	role, err := access.FindRole(c.Context, api, c.Args().First())
 	if err != nil {
 		return err
 	}
-	return env.Print(c, kit.Result{Value: role, Names: []string{role.Name}, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: role, Names: []string{role.Name}, Table: func(w io.Writer) {
 		display.Properties(w, "name", role.Name, "version", roleVersion(role), "description", role.Description)
 		describeRole(c, api, w, role.Name, &role.AccessRole)
 	}})
@@ -142,7 +142,7 @@ func describeRole(c *cli.Context, api *client.Client, w io.Writer, name string, 
 	if holders, err := access.RoleHolders(c.Context, api); err != nil {
 		display.Properties(w, "held by", "unknown: "+err.Error())
 	} else {
-		display.Properties(w, "held by", kit.FirstOf(strings.Join(holders[name], ", "), "nobody"+visible))
+		display.Properties(w, "held by", cmdenv.FirstOf(strings.Join(holders[name], ", "), "nobody"+visible))
 	}
 }
 
@@ -179,7 +179,7 @@ func rulePairs(i int, r *fleet.AccessRule, matches, excluded string) []string {
 }
 
 func ruleHosts(r *fleet.AccessRule) string {
-	text := kit.FirstOf(display.LabelText(r.Labels), "all")
+	text := cmdenv.FirstOf(display.LabelText(r.Labels), "all")
 	if r.Voters || len(r.Labels) == 0 {
 		text += ", including voters"
 	}
@@ -207,8 +207,8 @@ func documentRulePairs(d *fleet.DocumentRule) []string {
 }
 
 // roleNames completes the built-in and stored roles, for any flag or argument called ROLE.
-func roleNames(c *kit.Completer, typed string) kit.Completion {
-	r := kit.Choices(policy.BuiltInNames()...)
-	r.Values = append(r.Values, kit.StoredNames(fleet.RoleType)(c, typed).Values...)
+func roleNames(c *cmdenv.Completer, typed string) cmdenv.Completion {
+	r := cmdenv.Choices(policy.BuiltInNames()...)
+	r.Values = append(r.Values, cmdenv.StoredNames(fleet.RoleType)(c, typed).Values...)
 	return r
 }

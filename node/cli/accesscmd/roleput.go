@@ -10,8 +10,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/flagdef"
-	"fleet/node/cli/kit"
 	"fleet/node/cli/remoterun"
 	"fleet/node/fleet"
 	"fleet/node/operator"
@@ -20,7 +20,7 @@ import (
 	"fleet/node/spec/folder"
 )
 
-func rolePutCommand(env *kit.Env) *cli.Command {
+func rolePutCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "put", ArgsUsage: "NAME", Usage: "create or replace a role",
 		Description: `A role is a list of rules, each of which allows operations within limits. The flags
@@ -63,13 +63,13 @@ Examples:
   fleet role put db-admin --may SendCommand --label role=db --approver role:dba --approvals 2
   fleet role put db-reader --may StartSession --label role=db --tunnel localhost:5432 --max-duration 8h
   fleet role put web-lead -f web-lead.yaml
-  fleet role put helpdesk --refresh` + kit.RequestExits,
-		Flags: kit.Flags([]cli.Flag{
+  fleet role put helpdesk --refresh` + cmdenv.RequestExits,
+		Flags: cmdenv.Flags([]cli.Flag{
 			opt.May.Define("allow `OPERATION`; comma-separated or repeated"),
 			opt.From.Define("copy the rules of `ROLE`, and add the limits"),
 			opt.File.Define("read the role from `FILE`; - is stdin", "f"),
 			opt.Refresh.Define("pin the current versions of the role's documents"),
-			kit.Opt.Label.Define("limit to hosts with the label `KEY=VALUE`, except voters; KEY=A,B matches either; if repeated, all must match", "l"),
+			cmdenv.Opt.Label.Define("limit to hosts with the label `KEY=VALUE`, except voters; KEY=A,B matches either; if repeated, all must match", "l"),
 			opt.Voters.Define("include the voters that have the labels"),
 			opt.DocumentList.Define("limit commands to the document `NAME` or NAME:VERSION; repeatable"),
 			opt.Parameter.Define("restrict a document parameter to `NAME=VALUE`, or allow any value with NAME; repeatable", "param"),
@@ -83,14 +83,14 @@ Examples:
 			opt.Approvals.Default(1).Define("require `N` different approvers to agree (default 1)"),
 			opt.NoApprovers.Define("remove the approvers, so that holders can use the role at any time"),
 			opt.Description.Define("describe the role with `TEXT`"),
-		}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+		}, cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 	}, 1, 1, rolePut)
 }
 
 var (
 	// roleField matches possible field names in an error message. It matches a quoted value as a
 	// whole, so that words inside it are not replaced.
-	roleField      = kit.OnFirstUse(`"[^"]*"|the Voters setting|\w+`)
+	roleField      = cmdenv.OnFirstUse(`"[^"]*"|the Voters setting|\w+`)
 	roleFieldFlags = map[string]string{
 		"Operations":         "--may",
 		"Labels":             "--label",
@@ -111,7 +111,7 @@ func asRoleFlags(err error) error {
 		return err
 	}
 	message := roleField().ReplaceAllStringFunc(strings.TrimPrefix(usage.Message, "rule 1: "), func(field string) string {
-		return kit.FirstOf(roleFieldFlags[field], field)
+		return cmdenv.FirstOf(roleFieldFlags[field], field)
 	})
 	return &operator.UsageError{Message: message, Hint: usage.Hint}
 }
@@ -121,27 +121,27 @@ func checkRoleFlags(c *cli.Context) error {
 		return slices.DeleteFunc(flagdef.Names(flags...), func(name string) bool { return !c.IsSet(name) })
 	}
 	sources := set(opt.May, opt.From, opt.File)
-	limits := set(kit.Opt.Label, opt.Voters, remoterun.Opt.Document, opt.Account, opt.Path, opt.Prefix,
+	limits := set(cmdenv.Opt.Label, opt.Voters, remoterun.Opt.Document, opt.Account, opt.Path, opt.Prefix,
 		opt.Approver, opt.Approvals, opt.NoApprovers, opt.Tunnel, opt.MaxDuration, opt.KillAtExpiry)
 	approverSources := set(opt.File, opt.Approver, opt.Approvals)
 	onlyRefresh := opt.Refresh.Get(c) && len(limits) == 0
 
 	switch {
 	case len(sources) > 1:
-		return kit.Usagef("--%s cannot be used with --%s", sources[0], sources[1])
+		return cmdenv.Usagef("--%s cannot be used with --%s", sources[0], sources[1])
 	case len(sources) == 0 && !onlyRefresh:
-		return kit.Usagef("specify what the role allows with --may, --from or --file").
+		return cmdenv.Usagef("specify what the role allows with --may, --from or --file").
 			WithHint("put replaces the whole role; to add limits to it, use --from %s", c.Args().First())
 	case opt.NoApprovers.Get(c) && len(approverSources) > 0:
-		return kit.Usagef("--no-approvers cannot be used with --%s", approverSources[0])
+		return cmdenv.Usagef("--no-approvers cannot be used with --%s", approverSources[0])
 	case opt.File.IsSet(c) && len(limits) > 0:
-		return kit.Usagef("--%s cannot be used with --file", limits[0]).WithHint("add it to the file")
+		return cmdenv.Usagef("--%s cannot be used with --file", limits[0]).WithHint("add it to the file")
 	case opt.MaxDuration.IsSet(c) && strings.TrimSpace(opt.MaxDuration.Get(c)) == "":
-		return kit.Usagef("--max-duration is empty").WithHint("use a duration such as 2h, or none")
+		return cmdenv.Usagef("--max-duration is empty").WithHint("use a duration such as 2h, or none")
 	case opt.May.IsSet(c) && opt.Refresh.Get(c):
-		return kit.Usagef("--refresh cannot be used with --may, which always pins the current versions")
+		return cmdenv.Usagef("--refresh cannot be used with --may, which always pins the current versions")
 	case opt.May.IsSet(c) && opt.Parameter.IsSet(c) && len(set(remoterun.Opt.Document, opt.Account)) == 0:
-		return kit.Usagef("--parameter requires --document").WithHint("for stored parameters, use --path")
+		return cmdenv.Usagef("--parameter requires --document").WithHint("for stored parameters, use --path")
 	}
 	return nil
 }
@@ -173,13 +173,13 @@ func limitRole(c *cli.Context, role *fleet.AccessRole) error {
 	}
 	if opt.Approvals.IsSet(c) {
 		if role.Approvers == nil {
-			return kit.Usagef("--approvals requires --approver")
+			return cmdenv.Usagef("--approvals requires --approver")
 		}
 		role.Approvers.Required = opt.Approvals.Get(c)
 	}
 
 	limits := access.Limits{
-		Labels:    kit.Opt.Label.Get(c),
+		Labels:    cmdenv.Opt.Label.Get(c),
 		Voters:    opt.Voters.Get(c),
 		Documents: opt.DocumentList.Get(c),
 		Accounts:  opt.AccountList.Get(c),
@@ -194,7 +194,7 @@ func limitRole(c *cli.Context, role *fleet.AccessRole) error {
 }
 
 // localRole returns the role of --may or --file, or nil if it is copied from the fleet.
-func localRole(env *kit.Env, c *cli.Context) (role *fleet.AccessRole, err error) {
+func localRole(env *cmdenv.Env, c *cli.Context) (role *fleet.AccessRole, err error) {
 	switch {
 	case opt.May.IsSet(c):
 		role = &fleet.AccessRole{Rules: []fleet.AccessRule{{Operations: opt.May.Get(c)}}}
@@ -205,7 +205,7 @@ func localRole(env *kit.Env, c *cli.Context) (role *fleet.AccessRole, err error)
 			return nil, fleet.Errorf(fleet.Invalid, "%w", err)
 		}
 		if role, err = access.ReadRole(c.Args().First(), b); err != nil {
-			return nil, kit.Usagef("%s: %v", path, err)
+			return nil, cmdenv.Usagef("%s: %v", path, err)
 		}
 	default:
 		return role, nil
@@ -234,7 +234,7 @@ func copiedRole(c *cli.Context, api *client.Client, name string) (role *fleet.Ac
 	return role, ifVersion, limitRole(c, role)
 }
 
-func rolePut(env *kit.Env, c *cli.Context) error {
+func rolePut(env *cmdenv.Env, c *cli.Context) error {
 	if err := checkRoleFlags(c); err != nil {
 		return err
 	}
@@ -262,7 +262,7 @@ func rolePut(env *kit.Env, c *cli.Context) error {
 		dropsApprovers := before != nil && role.Approvers == nil
 		deliberate := opt.File.IsSet(c) || opt.NoApprovers.Get(c)
 		if dropsApprovers && !deliberate {
-			return kit.Usagef("role %s has approvers, and this would let its holders use it without approval", name).
+			return cmdenv.Usagef("role %s has approvers, and this would let its holders use it without approval", name).
 				WithHint("to keep them, add --approver %s --approvals %d; to remove them, add --no-approvers",
 					strings.Join(before.From, ","), before.Required)
 		}
@@ -275,7 +275,7 @@ func rolePut(env *kit.Env, c *cli.Context) error {
 		warnings = slices.Concat(warnings,
 			access.ReviewRoleApprovers(c.Context, api, name, before, role.Approvers),
 			access.DroppedLimits(name, old, role))
-		if kit.Opt.DryRun.Get(c) {
+		if cmdenv.Opt.DryRun.Get(c) {
 			env.WarningLines(warnings)
 			warnings = nil
 		}
@@ -289,7 +289,7 @@ func rolePut(env *kit.Env, c *cli.Context) error {
 		}
 		defer env.WarningLines(warnings)
 
-		return env.Print(c, kit.Result{Value: []definitions.PutResult{done}, Names: []string{name}, Table: func(w io.Writer) {
+		return env.Print(c, cmdenv.Result{Value: []definitions.PutResult{done}, Names: []string{name}, Table: func(w io.Writer) {
 			fmt.Fprintf(w, "%s version %d", name, done.Version)
 			if done.Unchanged {
 				fmt.Fprint(w, ", unchanged")

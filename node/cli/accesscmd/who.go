@@ -6,15 +6,15 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/access"
 	"fleet/node/operator/targets"
 )
 
-func accessWhoCommand(env *kit.Env) *cli.Command {
+func accessWhoCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "who", ArgsUsage: "[NODE...]", Usage: "list who can reach hosts, as which account, and how",
 		Description: `List each way in which someone can run something on a host: with their key, a login, a
@@ -29,21 +29,21 @@ The host's own login policy can still reject an account.
 Examples:
   fleet access who db1
   fleet access who db1 --account root
-  fleet access who --all -o csv > review.csv` + kit.RequestExits,
-		Flags: kit.Flags(kit.SelectFlags(), []cli.Flag{
+  fleet access who --all -o csv > review.csv` + cmdenv.RequestExits,
+		Flags: cmdenv.Flags(cmdenv.SelectFlags(), []cli.Flag{
 			opt.Account.Define("only access as the account `USER`"),
-			kit.Opt.Output.Default(kit.FormTable).Define("output `FORM`: table, json, yaml, name or csv (default table)", "o"),
-		}, kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+			cmdenv.Opt.Output.Default(cmdenv.FormTable).Define("output `FORM`: table, json, yaml, name or csv (default table)", "o"),
+		}, cmdenv.StaleFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 	}, 0, -1, accessWho)
 }
 
-func accessWho(env *kit.Env, c *cli.Context) error {
+func accessWho(env *cmdenv.Env, c *cli.Context) error {
 	for _, set := range c.Args().Slice() {
-		if err := c.Set(kit.Opt.Node.Name, set); err != nil {
+		if err := c.Set(cmdenv.Opt.Node.Name, set); err != nil {
 			return err
 		}
 	}
-	selector, err := kit.ReadSelection(c)
+	selector, err := cmdenv.ReadSelection(c)
 	if err != nil {
 		return err
 	}
@@ -66,8 +66,8 @@ func accessWho(env *kit.Env, c *cli.Context) error {
 		if err != nil {
 			return err
 		}
-		if kit.Opt.Output.Get(c) == kit.FormCSV {
-			return kit.WriteRows(env.Out, access.WhoRecords(all))
+		if cmdenv.Opt.Output.Get(c) == cmdenv.FormCSV {
+			return cmdenv.WriteRows(env.Out, access.WhoRecords(all))
 		}
 
 		t := display.NewTable("HOST", "WHO", "KIND", "ACCOUNT", "ALLOWS", "UNTIL", "HOW")
@@ -77,6 +77,6 @@ func accessWho(env *kit.Env, c *cli.Context) error {
 		}
 		names := operator.Map(all, func(a fleet.HostAccess) string { return a.Who })
 		names = slices.Compact(slices.Sorted(slices.Values(names)))
-		return env.Print(c, kit.Result{Value: fleet.DescribeHostAccessResult{Access: all}, Names: names, Table: t.Write})
+		return env.Print(c, cmdenv.Result{Value: fleet.DescribeHostAccessResult{Access: all}, Names: names, Table: t.Write})
 	})
 }

@@ -10,9 +10,9 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
 	"fleet/node/cli/flagdef"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/access"
@@ -36,7 +36,7 @@ func PermissionFlags(until string) []cli.Flag {
 		opt.Role.Define("assign `ROLE`; comma-separated or repeated"),
 		opt.May.Define("`OPERATION` to allow; comma-separated or repeated"),
 		opt.Admin.Define("grant all permissions"),
-		kit.Opt.Until.Define(until),
+		cmdenv.Opt.Until.Define(until),
 	}
 }
 
@@ -45,7 +45,7 @@ func ReadPermissions(c *cli.Context) (may, roles []string, err error) {
 	words := operator.SplitCommas(opt.May.Get(c))
 	for _, role := range operator.SplitCommas(opt.Role.Get(c)) {
 		if err := policy.CheckName(role); err != nil {
-			return nil, nil, kit.Usagef("%s", err)
+			return nil, nil, cmdenv.Usagef("%s", err)
 		}
 		if !slices.Contains(roles, role) {
 			roles = append(roles, role)
@@ -54,12 +54,12 @@ func ReadPermissions(c *cli.Context) (may, roles []string, err error) {
 
 	switch {
 	case len(roles) > 0 && (len(words) > 0 || opt.Admin.Get(c)):
-		return nil, nil, kit.Usagef("--role cannot be used with --may or --admin").
+		return nil, nil, cmdenv.Usagef("--role cannot be used with --may or --admin").
 			WithHint("put the additional permissions in a role: fleet role put --help")
 	case len(roles) > 0:
 		return []string{}, roles, nil
 	case opt.Admin.Get(c) && len(words) > 0:
-		return nil, nil, kit.Usagef("--may cannot be used with --admin, which grants all permissions")
+		return nil, nil, cmdenv.Usagef("--may cannot be used with --admin, which grants all permissions")
 	case opt.Admin.Get(c):
 		return []string{authz.All}, nil, nil
 	}
@@ -74,14 +74,14 @@ func LeaseFlags() []cli.Flag {
 }
 
 // ReadLease reads the name, permissions and expiry of a new lease.
-func ReadLease(env *kit.Env, c *cli.Context) (req fleet.CreateLeaseRequest, err error) {
+func ReadLease(env *cmdenv.Env, c *cli.Context) (req fleet.CreateLeaseRequest, err error) {
 	req.Name = c.Args().First()
 	req.Parent = opt.Parent.Get(c)
 	if _, err := fleet.ParseOperatorName(req.Parent); err != nil && opt.Parent.IsSet(c) {
-		return req, kit.Usagef("--parent: %s", err)
+		return req, cmdenv.Usagef("--parent: %s", err)
 	}
 	if _, err := fleet.ParseOperatorName(req.Name); err != nil {
-		return req, kit.Usagef("%s", err)
+		return req, cmdenv.Usagef("%s", err)
 	}
 
 	req.May, req.Roles, err = ReadPermissions(c)
@@ -90,12 +90,12 @@ func ReadLease(env *kit.Env, c *cli.Context) (req fleet.CreateLeaseRequest, err 
 	}
 	switch {
 	case len(req.May)+len(req.Roles) == 0:
-		return req, kit.Usagef("no permissions specified for %s", req.Name).WithHint("use --role NAME or --may OPERATION,...")
-	case !kit.Opt.Until.IsSet(c):
-		return req, kit.Usagef("--until is required").WithHint("for example --until 1h")
+		return req, cmdenv.Usagef("no permissions specified for %s", req.Name).WithHint("use --role NAME or --may OPERATION,...")
+	case !cmdenv.Opt.Until.IsSet(c):
+		return req, cmdenv.Usagef("--until is required").WithHint("for example --until 1h")
 	}
 
-	req.Until, err = kit.UntilFlag(c, env.Now())
+	req.Until, err = cmdenv.UntilFlag(c, env.Now())
 	return req, err
 }
 
@@ -136,7 +136,7 @@ func RuleSummary(r *fleet.AccessRule) string {
 			}
 			parameters = append(parameters, name)
 		}
-		documents = append(documents, fmt.Sprintf("%s (%s)", d.Name, kit.FirstOf(strings.Join(parameters, " "), "no parameters")))
+		documents = append(documents, fmt.Sprintf("%s (%s)", d.Name, cmdenv.FirstOf(strings.Join(parameters, " "), "no parameters")))
 	}
 
 	text := GrantText(r.Operations)

@@ -10,8 +10,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/hostconfig"
-	"fleet/node/cli/kit"
 	"fleet/node/cluster/enrol"
 	"fleet/node/feature/rendezvous"
 	"fleet/node/fleet"
@@ -28,7 +28,7 @@ const stopTimeout = 20 * time.Second
 
 // newLogger returns the agent's logger and its levels. It logs to events if that is non-nil, and
 // otherwise to stderr.
-func newLogger(env *kit.Env, cfg *config.Config, events logging.Events) (*slog.Logger, *logging.Levels) {
+func newLogger(env *cmdenv.Env, cfg *config.Config, events logging.Events) (*slog.Logger, *logging.Levels) {
 	var level slog.Level
 	if err := level.UnmarshalText([]byte(cfg.Log.Level)); err != nil {
 		level = slog.LevelInfo // already validated by config
@@ -46,11 +46,11 @@ func newLogger(env *kit.Env, cfg *config.Config, events logging.Events) (*slog.L
 	return logging.New(env.Err, form, levels), levels
 }
 
-func AgentCommand(env *kit.Env) *cli.Command {
-	env.Offer(kit.OneOf("debug", "info", "warn", "error"), "LEVEL", "--log-level")
-	env.Offer(kit.OneOf("text", "json"), "--log-format")
+func AgentCommand(env *cmdenv.Env) *cli.Command {
+	env.Offer(cmdenv.OneOf("debug", "info", "warn", "error"), "LEVEL", "--log-level")
+	env.Offer(cmdenv.OneOf("text", "json"), "--log-format")
 	return env.Leaf(&cli.Command{
-		Name: "agent", Category: kit.CategoryHost, Usage: "run the agent of an enrolled host, in this terminal or as a service",
+		Name: "agent", Category: cmdenv.CategoryHost, Usage: "run the agent of an enrolled host, in this terminal or as a service",
 		Description: `Run the agent. The first Ctrl-C stops it gracefully, the second immediately.
 
 --service installs and starts the service, as "fleet init" and "fleet join" do, or
@@ -62,14 +62,14 @@ Example:
   fleet agent --service
 
 Exit codes: 0 stopped or ready, 1 failed, 3 no quorum, 64 usage error`,
-		Flags: kit.Flags([]cli.Flag{
+		Flags: cmdenv.Flags([]cli.Flag{
 			opt.Service.Define("install and start the service, or restart it if it is running"),
 			hostconfig.Opt.Force.Define("with --service: " + replaceUsage),
 		}, hostconfig.Flags()),
 	}, 0, 0, agent)
 }
 
-func agent(env *kit.Env, c *cli.Context) error {
+func agent(env *cmdenv.Env, c *cli.Context) error {
 	if opt.Service.Get(c) {
 		return installService(env, c)
 	}
@@ -85,7 +85,7 @@ func agent(env *kit.Env, c *cli.Context) error {
 }
 
 // installService installs and starts the service of an enrolled host, or restarts it.
-func installService(env *kit.Env, c *cli.Context) error {
+func installService(env *cmdenv.Env, c *cli.Context) error {
 	cfg, err := hostconfig.Load(env, c)
 	if err != nil {
 		return err
@@ -110,7 +110,7 @@ func installService(env *kit.Env, c *cli.Context) error {
 // runAgent runs the agent until ctx is done or the agent fails. If this machine is a clone of
 // another host, the agent idles until an administrator resolves its identity. Exiting would
 // only make the service manager restart it.
-func runAgent(ctx context.Context, env *kit.Env, cfg *config.Config, notify *service.Notifier) error {
+func runAgent(ctx context.Context, env *cmdenv.Env, cfg *config.Config, notify *service.Notifier) error {
 	for {
 		reason := runHost(ctx, env, cfg, notify)
 		if _, _, err := enrol.OpenDir(cfg.DataDir); !enrol.IsCopy(err) {
@@ -147,7 +147,7 @@ func logNotifyError(log *slog.Logger) func(error) {
 }
 
 // newNodeConfig translates the host configuration into the node's, and opens the cgroups.
-func newNodeConfig(env *kit.Env, cfg *config.Config, log *slog.Logger, levels *logging.Levels) (node.Config, error) {
+func newNodeConfig(env *cmdenv.Env, cfg *config.Config, log *slog.Logger, levels *logging.Levels) (node.Config, error) {
 	limits, err := cfg.Limits(process.TotalMemory())
 	if err != nil {
 		return node.Config{}, err
@@ -195,7 +195,7 @@ func newNodeConfig(env *kit.Env, cfg *config.Config, log *slog.Logger, levels *l
 }
 
 // runHost starts the node, and reports its state to the service manager until it stops.
-func runHost(ctx context.Context, env *kit.Env, cfg *config.Config, notify *service.Notifier) error {
+func runHost(ctx context.Context, env *cmdenv.Env, cfg *config.Config, notify *service.Notifier) error {
 	env.Sent = true
 	log, levels := newLogger(env, cfg, notify.Events())
 	logIfFailed := logNotifyError(log)

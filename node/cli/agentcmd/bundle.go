@@ -8,15 +8,15 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
 	"fleet/node/cli/hostconfig"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator/doctor"
 	"fleet/node/system/config"
 )
 
-func debugBundle(env *kit.Env) *cli.Command {
+func debugBundle(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "bundle", Usage: "collect diagnostic data about this host",
 		Description: `Write a tar.gz with versions, configuration, status, this host's node list,
@@ -33,14 +33,14 @@ Exit codes: 0 success, 1 failed, 4 not root, 64 usage error`,
 			hostconfig.Opt.Config.Define("host configuration `FILE`"),
 			hostconfig.Opt.DataDir.Define("data directory `DIR` (default: from the configuration)"),
 		},
-	}, 0, 0, func(env *kit.Env, c *cli.Context) error {
+	}, 0, 0, func(env *cmdenv.Env, c *cli.Context) error {
 		b := doctor.Collect(c.Context, bundleOptions(env, c))
 
 		host, err := env.Hostname()
 		if err != nil || fleet.CheckNodeName(host) != nil {
 			host = "host"
 		}
-		path := kit.FirstOf(opt.File.Get(c), fmt.Sprintf("fleet-%s-%s.tar.gz", host, env.Now().UTC().Format("20060102T150405Z")))
+		path := cmdenv.FirstOf(opt.File.Get(c), fmt.Sprintf("fleet-%s-%s.tar.gz", host, env.Now().UTC().Format("20060102T150405Z")))
 		if err := writeFile(env, path, func(w io.Writer) error { return b.Write(w, env.Now()) }); err != nil {
 			return err
 		}
@@ -52,7 +52,7 @@ Exit codes: 0 success, 1 failed, 4 not root, 64 usage error`,
 	})
 }
 
-func bundleOptions(env *kit.Env, c *cli.Context) doctor.BundleOptions {
+func bundleOptions(env *cmdenv.Env, c *cli.Context) doctor.BundleOptions {
 	o := doctor.BundleOptions{
 		Sources:     config.Sources{Getenv: env.Getenv, Flags: map[string]string{}},
 		Credentials: env.CredentialDir(),

@@ -6,18 +6,18 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
 	"fleet/node/cli/hostconfig"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/setup"
 	"fleet/node/system/config"
 )
 
-func ConfigCommand(env *kit.Env) *cli.Command {
+func ConfigCommand(env *cmdenv.Env) *cli.Command {
 	return &cli.Command{
-		Name: "config", Category: kit.CategoryHost, Usage: "inspect this host's configuration",
+		Name: "config", Category: cmdenv.CategoryHost, Usage: "inspect this host's configuration",
 		Subcommands: []*cli.Command{
 			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get", "ls", "list"}, Usage: "show every setting and its source",
@@ -33,8 +33,8 @@ Examples:
   fleet config show --config ./fleet.yaml -o json
 
 Exit codes: 0 success, 1 invalid value or unreadable file, 64 usage error`,
-				Flags: kit.Flags(kit.OutputFlag(), hostconfig.Flags()),
-			}, 0, 0, kit.FormChecked(configShow)),
+				Flags: cmdenv.Flags(cmdenv.OutputFlag(), hostconfig.Flags()),
+			}, 0, 0, cmdenv.FormChecked(configShow)),
 		},
 	}
 }
@@ -49,7 +49,7 @@ type configResult struct {
 	Running map[string]string `json:"Running"`
 }
 
-func configShow(env *kit.Env, c *cli.Context) error {
+func configShow(env *cmdenv.Env, c *cli.Context) error {
 	sources, err := hostconfig.Sources(env, c)
 	if err != nil {
 		return err
@@ -65,7 +65,7 @@ func configShow(env *kit.Env, c *cli.Context) error {
 	r.Running, warnings = setup.CompareWithAgent(c.Context, cfg)
 
 	keys := operator.Map(r.Values, func(v config.Value) string { return v.Key })
-	err = env.Print(c, kit.Result{Value: r, Names: keys, Table: func(w io.Writer) {
+	err = env.Print(c, cmdenv.Result{Value: r, Names: keys, Table: func(w io.Writer) {
 		t := display.NewTable("KEY", "VALUE", "FROM", "FLAG", "VARIABLE")
 		for _, v := range r.Values {
 			from := v.Source

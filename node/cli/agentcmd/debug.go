@@ -13,21 +13,21 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/lib/private"
 	"fleet/node/spec/nodeset"
 )
 
-func DebugCommand(env *kit.Env) *cli.Command {
+func DebugCommand(env *cmdenv.Env) *cli.Command {
 	return &cli.Command{
-		Name: "debug", Category: kit.CategoryHost, Usage: "debug this host's agent (root only); sign and verify files",
+		Name: "debug", Category: cmdenv.CategoryHost, Usage: "debug this host's agent (root only); sign and verify files",
 		Subcommands: []*cli.Command{debugBundle(env), debugLogLevel(env), debugProfile(env), signCommand(env), verifyCommand(env)},
 	}
 }
 
-func debugLogLevel(env *kit.Env) *cli.Command {
+func debugLogLevel(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "log-level", Usage: "show or change the running agent's log level", ArgsUsage: "[LEVEL]",
 		Description: `Set the log level, or show it if LEVEL is omitted. LEVEL is debug, info, warn, error,
@@ -41,12 +41,12 @@ Example:
   fleet debug log-level default
 
 Exit codes: 0 success, 1 request failed, 4 not root, 64 usage error`,
-		Flags: kit.Flags([]cli.Flag{
+		Flags: cmdenv.Flags([]cli.Flag{
 			opt.For.Define("restore the configured level after `DURATION`, such as 10m; at most 24h"),
 			opt.Component.Define("change only the component `NAME`, such as gossip, quorum, transport or runcmd"),
-		}, kit.OutputFlag(), kit.SocketFlag()),
-	}, 0, 1, func(env *kit.Env, c *cli.Context) error {
-		if err := kit.CheckForm(c); err != nil {
+		}, cmdenv.OutputFlag(), cmdenv.SocketFlag()),
+	}, 0, 1, func(env *cmdenv.Env, c *cli.Context) error {
+		if err := cmdenv.CheckForm(c); err != nil {
 			return err
 		}
 		levels, err := logLevels(env, c)
@@ -57,18 +57,18 @@ Exit codes: 0 success, 1 request failed, 4 not root, 64 usage error`,
 		t := display.NewTable("COMPONENT", "LEVEL", "UNTIL")
 		var names []string
 		for _, l := range levels.Levels {
-			t.Add(kit.FirstOf(l.Component, "(all)"), l.Level, kit.FirstOf(display.Date(l.Until), "the agent ends"))
+			t.Add(cmdenv.FirstOf(l.Component, "(all)"), l.Level, cmdenv.FirstOf(display.Date(l.Until), "the agent ends"))
 			names = append(names, l.Level)
 		}
-		return env.Print(c, kit.Result{Value: levels, Names: names, Table: t.Write})
+		return env.Print(c, cmdenv.Result{Value: levels, Names: names, Table: t.Write})
 	})
 }
 
 // logLevels sets the level, if one is given, and returns the levels in effect.
-func logLevels(env *kit.Env, c *cli.Context) (*fleet.LogLevels, error) {
+func logLevels(env *cmdenv.Env, c *cli.Context) (*fleet.LogLevels, error) {
 	if !c.Args().Present() {
 		if opt.For.IsSet(c) || opt.Component.IsSet(c) {
-			return nil, kit.Usagef("--for and --component require a LEVEL").WithHint("use debug, info, warn or error")
+			return nil, cmdenv.Usagef("--for and --component require a LEVEL").WithHint("use debug, info, warn or error")
 		}
 		return env.Local(c).LogLevels(c.Context)
 	}
@@ -83,17 +83,17 @@ func logLevels(env *kit.Env, c *cli.Context) (*fleet.LogLevels, error) {
 	known := []string{"debug", "info", "warn", "error"}
 	switch {
 	case req.Level == "default" && (d > 0 || req.Component != ""):
-		return nil, kit.Usagef("\"default\" resets every component and has no time limit").WithHint("omit --for and --component")
+		return nil, cmdenv.Usagef("\"default\" resets every component and has no time limit").WithHint("omit --for and --component")
 	case req.Level == "default":
 		req.Level = ""
 	case !slices.Contains(known, req.Level):
-		err := kit.Usagef("invalid log level %q", req.Level)
+		err := cmdenv.Usagef("invalid log level %q", req.Level)
 		if s := nodeset.Nearest(known, req.Level); s != "" {
 			return nil, err.WithHint("did you mean %s?", s)
 		}
 		return nil, err.WithHint("use debug, info, warn, error or default")
 	case d > 24*time.Hour:
-		return nil, kit.Usagef("--for %s exceeds the maximum of 24h", opt.For.Get(c))
+		return nil, cmdenv.Usagef("--for %s exceeds the maximum of 24h", opt.For.Get(c))
 	}
 
 	env.Sent = true
@@ -106,7 +106,7 @@ var profiles = map[string]string{
 	"mutex": "mutex", "block": "block", "threads": "threadcreate",
 }
 
-func debugProfile(env *kit.Env) *cli.Command {
+func debugProfile(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "profile", Usage: "profile the running agent", ArgsUsage: "cpu|heap|allocs|goroutine|mutex|block|threads|trace",
 		Description: `Write a profile for "go tool pprof" or "go tool trace". The agent serves profiles
@@ -116,16 +116,16 @@ Example:
   fleet debug profile cpu --for 30s --file cpu.pprof
 
 Exit codes: 0 success, 1 request failed, 4 not root, 64 usage error`,
-		Flags: kit.Flags([]cli.Flag{
+		Flags: cmdenv.Flags([]cli.Flag{
 			opt.For.Define("`DURATION` of a cpu profile or trace (default 10s)"),
 			opt.File.Define("write the profile to a new `FILE` (default: named after the profile, such as cpu.pprof)"),
-		}, kit.SocketFlag()),
-	}, 1, 1, func(env *kit.Env, c *cli.Context) (err error) {
+		}, cmdenv.SocketFlag()),
+	}, 1, 1, func(env *cmdenv.Env, c *cli.Context) (err error) {
 		kind := c.Args().First()
 		name, ok := profiles[kind]
 		if !ok {
 			known := slices.Sorted(maps.Keys(profiles))
-			return kit.Usagef("unknown profile %q", kind).WithHint("use one of %s", strings.Join(known, ", "))
+			return cmdenv.Usagef("unknown profile %q", kind).WithHint("use one of %s", strings.Join(known, ", "))
 		}
 
 		d, err := opt.For.Duration(c)
@@ -135,9 +135,9 @@ Exit codes: 0 success, 1 request failed, 4 not root, 64 usage error`,
 		timed := kind == "cpu" || kind == "trace"
 		switch {
 		case d > 0 && !timed:
-			return kit.Usagef("--for applies only to cpu and trace")
+			return cmdenv.Usagef("--for applies only to cpu and trace")
 		case d > 2*time.Minute:
-			return kit.Usagef("--for %s exceeds the maximum of 2m", opt.For.Get(c))
+			return cmdenv.Usagef("--for %s exceeds the maximum of 2m", opt.For.Get(c))
 		case d == 0:
 			d = 10 * time.Second
 		}
@@ -147,7 +147,7 @@ Exit codes: 0 success, 1 request failed, 4 not root, 64 usage error`,
 			query.Set("seconds", fmt.Sprint(max(1, int(d.Seconds()))))
 		}
 		env.Sent = true
-		return writeFile(env, kit.FirstOf(opt.File.Get(c), kind+".pprof"), func(w io.Writer) error {
+		return writeFile(env, cmdenv.FirstOf(opt.File.Get(c), kind+".pprof"), func(w io.Writer) error {
 			return env.Local(c).Profile(c.Context, name, query.Encode(), w)
 		})
 	})
@@ -155,7 +155,7 @@ Exit codes: 0 success, 1 request failed, 4 not root, 64 usage error`,
 
 // writeFile creates a file readable only by its owner and prints its path. It leaves no
 // partial file on error.
-func writeFile(env *kit.Env, path string, write func(io.Writer) error) (err error) {
+func writeFile(env *cmdenv.Env, path string, write func(io.Writer) error) (err error) {
 	f, err := private.Create(path)
 	if err != nil {
 		if errors.Is(err, os.ErrExist) {

@@ -11,9 +11,9 @@ import (
 	"filippo.io/age"
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
 	"fleet/node/cli/hostconfig"
-	"fleet/node/cli/kit"
 	"fleet/node/devfleet"
 	"fleet/node/lib/private"
 	"fleet/node/lib/rmtree"
@@ -28,9 +28,9 @@ var AdjustDev = func(*devfleet.Options) {}
 // many hosts in one process, their open files make forking slow.
 const forkerFrom = 50
 
-func DevCommand(env *kit.Env) *cli.Command {
+func DevCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
-		Name: "dev", Category: kit.CategoryHost, Usage: "run a local test fleet in this terminal",
+		Name: "dev", Category: cmdenv.CategoryHost, Usage: "run a local test fleet in this terminal",
 		Description: `Run real hosts, certificates and Raft in one process on loopback. When the fleet is
 ready, source DIR/env to use it from a shell. DIR/auditor.key is the key for
 "fleet session replay".
@@ -50,7 +50,7 @@ Exit codes: 0 stopped, 1 failed, 64 usage error`,
 	}, 0, 0, dev)
 }
 
-func dev(env *kit.Env, c *cli.Context) (err error) {
+func dev(env *cmdenv.Env, c *cli.Context) (err error) {
 	voters := opt.Quorum.Get(c)
 	if voters == 0 {
 		voters = 3
@@ -61,7 +61,7 @@ func dev(env *kit.Env, c *cli.Context) (err error) {
 
 	var level slog.Level
 	if err := level.UnmarshalText([]byte(hostconfig.Opt.LogLevel.Get(c))); err != nil {
-		return kit.UnknownValue("--log-level", hostconfig.Opt.LogLevel.Get(c), "debug", "info", "warn", "error")
+		return cmdenv.UnknownValue("--log-level", hostconfig.Opt.LogLevel.Get(c), "debug", "info", "warn", "error")
 	}
 
 	dir := opt.Dir.Get(c)

@@ -11,10 +11,10 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
 	"fleet/node/cli/flagdef"
 	"fleet/node/cli/hostconfig"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/operator/credentials"
@@ -24,9 +24,9 @@ import (
 	"fleet/node/system/config"
 )
 
-func DoctorCommand(env *kit.Env) *cli.Command {
+func DoctorCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
-		Name: "doctor", Category: kit.CategoryHost, Usage: "diagnose why this host cannot join or is unreachable",
+		Name: "doctor", Category: cmdenv.CategoryHost, Usage: "diagnose why this host cannot join or is unreachable",
 		ArgsUsage: "[ADDRESS...]",
 		Description: `Check this host's name, data directory, port, clock, firewall and installed binaries,
 and whether it is a clone. For each ADDRESS, check name resolution, TCP, UDP in both
@@ -44,11 +44,11 @@ Examples:
   fleet doctor 10.0.0.5:7790
 
 Exit codes: 0 no problems, 1 problem found, 64 usage error`,
-		Flags: kit.Flags(kit.OutputFlag(), hostconfig.Flags(), kit.ContextFlags()),
-	}, 0, -1, kit.FormChecked(runDoctor))
+		Flags: cmdenv.Flags(cmdenv.OutputFlag(), hostconfig.Flags(), cmdenv.ContextFlags()),
+	}, 0, -1, cmdenv.FormChecked(runDoctor))
 }
 
-func runDoctor(env *kit.Env, c *cli.Context) error {
+func runDoctor(env *cmdenv.Env, c *cli.Context) error {
 	cfg, err := hostconfig.Load(env, c)
 	if err != nil {
 		return err
@@ -77,25 +77,25 @@ func runDoctor(env *kit.Env, c *cli.Context) error {
 			names = append(names, strings.TrimSpace(f.Host+" "+f.Check))
 		}
 	}
-	err = env.Print(c, kit.Result{
+	err = env.Print(c, cmdenv.Result{
 		Value: struct{ Findings []doctor.Finding }{findings},
 		Names: names,
 		Table: func(w io.Writer) { writeFindings(env, w, findings) },
 	})
 	if err == nil && len(names) > 0 {
-		return kit.ExitError(kit.ExitFailed)
+		return cmdenv.ExitError(cmdenv.ExitFailed)
 	}
 	return err
 }
 
 // diagnosesClient reports whether doctor checks this machine as a client instead of as a host.
-func diagnosesClient(env *kit.Env, c *cli.Context) bool {
-	if flagdef.AnySet(c, kit.Opt.Credential, kit.Opt.Context) {
+func diagnosesClient(env *cmdenv.Env, c *cli.Context) bool {
+	if flagdef.AnySet(c, cmdenv.Opt.Credential, cmdenv.Opt.Context) {
 		return true
 	}
 
 	// An address or a host setting asks whether this machine could join.
-	if c.Args().Present() || flagdef.AnySet(c, hostconfig.Opt.Config, hostconfig.Opt.DataDir, hostconfig.Opt.Listen, hostconfig.Opt.Advertise, kit.Opt.Socket) {
+	if c.Args().Present() || flagdef.AnySet(c, hostconfig.Opt.Config, hostconfig.Opt.DataDir, hostconfig.Opt.Listen, hostconfig.Opt.Advertise, cmdenv.Opt.Socket) {
 		return false
 	}
 	if env.EnrolledHere(c.Context) {
@@ -106,12 +106,12 @@ func diagnosesClient(env *kit.Env, c *cli.Context) bool {
 	}
 
 	_, err := env.Choose(c)
-	return !kit.IsNoCredential(err)
+	return !cmdenv.IsNoCredential(err)
 }
 
 // examineClient checks the credential, the quorum and the connections to addresses, which
 // default to those that other commands would use.
-func examineClient(env *kit.Env, c *cli.Context, addresses []string) ([]doctor.Finding, error) {
+func examineClient(env *cmdenv.Env, c *cli.Context, addresses []string) ([]doctor.Finding, error) {
 	cred, path, options, err := env.ClientOptions(c)
 	if err != nil {
 		return nil, err
@@ -141,7 +141,7 @@ func examineClient(env *kit.Env, c *cli.Context, addresses []string) ([]doctor.F
 
 // examine checks this host and its connectivity to addresses, which default to the known
 // quorum members.
-func examine(ctx context.Context, env *kit.Env, cfg *config.Config, addresses []string) []doctor.Finding {
+func examine(ctx context.Context, env *cmdenv.Env, cfg *config.Config, addresses []string) []doctor.Finding {
 	o := doctor.Options{Config: cfg, Addresses: addresses, Getenv: env.Getenv, Now: env.Now, Dial: env.Dial}
 	o.Name, _ = setup.NodeName(cfg, env.Hostname) // an empty name is reported as a finding
 	o.ReadHost(ctx)
@@ -151,7 +151,7 @@ func examine(ctx context.Context, env *kit.Env, cfg *config.Config, addresses []
 }
 
 // writeFindings writes the findings, starting with those for this host.
-func writeFindings(env *kit.Env, w io.Writer, findings []doctor.Finding) {
+func writeFindings(env *cmdenv.Env, w io.Writer, findings []doctor.Finding) {
 	at := ""
 	problems, warnings := 0, 0
 	fmt.Fprintln(w, "this host")
@@ -161,14 +161,14 @@ func writeFindings(env *kit.Env, w io.Writer, findings []doctor.Finding) {
 			fmt.Fprintf(w, "%s\n", display.EscapeCell(at))
 		}
 
-		mark := env.Paint(env.OutTTY, kit.Green, "ok")
+		mark := env.Paint(env.OutTTY, cmdenv.Green, "ok")
 		switch f.State {
 		case doctor.Problem:
 			problems++
-			mark = env.Paint(env.OutTTY, kit.Red, "PROBLEM")
+			mark = env.Paint(env.OutTTY, cmdenv.Red, "PROBLEM")
 		case doctor.Warning:
 			warnings++
-			mark = env.Paint(env.OutTTY, kit.Yellow, "warning")
+			mark = env.Paint(env.OutTTY, cmdenv.Yellow, "warning")
 		case doctor.Skipped:
 			mark = "skipped"
 		}
@@ -183,7 +183,7 @@ func writeFindings(env *kit.Env, w io.Writer, findings []doctor.Finding) {
 }
 
 // explainJoin diagnoses connectivity to the token's addresses after a join that reached no host.
-func explainJoin(env *kit.Env, c *cli.Context, cfg *config.Config, token identity.JoinToken, err error) {
+func explainJoin(env *cmdenv.Env, c *cli.Context, cfg *config.Config, token identity.JoinToken, err error) {
 	if fleet.KindOf(err) != fleet.Unavailable || c.Context.Err() != nil {
 		return
 	}

@@ -3,7 +3,7 @@ package agentcmd
 import (
 	"context"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/feature/upgrade"
 	"fleet/node/fleet"
 	"fleet/node/lib/logging"
@@ -11,7 +11,7 @@ import (
 )
 
 // upgradeManager returns this host's service manager, if it supports managed upgrades.
-func upgradeManager(env *kit.Env) (service.UpgradeManager, error) {
+func upgradeManager(env *cmdenv.Env) (service.UpgradeManager, error) {
 	manager, err := env.Manager()
 	if err != nil {
 		return nil, err
@@ -26,7 +26,7 @@ func upgradeManager(env *kit.Env) (service.UpgradeManager, error) {
 
 // guardUpgrade runs the upgrade guard: the old binary watches the new one and rolls it back if it is
 // unhealthy. It is started by a service unit, not by users.
-func guardUpgrade(ctx context.Context, env *kit.Env, dir string) error {
+func guardUpgrade(ctx context.Context, env *cmdenv.Env, dir string) error {
 	keeper, err := upgradeManager(env)
 	if err != nil {
 		return err

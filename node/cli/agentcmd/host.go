@@ -8,9 +8,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
 	"fleet/node/cli/hostconfig"
-	"fleet/node/cli/kit"
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/operator/setup"
@@ -32,12 +32,12 @@ func enrolFlags() []cli.Flag {
 }
 
 // checkService plans the service installation. It returns nil with --foreground or --enroll-only.
-func checkService(env *kit.Env, c *cli.Context, cfg *config.Config) (*setup.Plan, error) {
+func checkService(env *cmdenv.Env, c *cli.Context, cfg *config.Config) (*setup.Plan, error) {
 	foreground := opt.Foreground.Get(c)
 	enrollOnly := opt.EnrollOnly.Get(c)
 	switch {
 	case foreground && enrollOnly:
-		return nil, kit.Usagef("--foreground cannot be used with --enroll-only")
+		return nil, cmdenv.Usagef("--foreground cannot be used with --enroll-only")
 	case foreground || enrollOnly:
 		return nil, nil
 	}
@@ -46,7 +46,7 @@ func checkService(env *kit.Env, c *cli.Context, cfg *config.Config) (*setup.Plan
 
 // resume completes init or join on a host that is already enrolled. An earlier run may have
 // been interrupted, or the same command may run at every start.
-func resume(env *kit.Env, c *cli.Context, cfg *config.Config, f *enrol.Fleet) error {
+func resume(env *cmdenv.Env, c *cli.Context, cfg *config.Config, f *enrol.Fleet) error {
 	name := hostconfig.Opt.NodeName.Get(c)
 	nameDiffers := name != "" && name != f.NodeName
 	if nameDiffers && enrol.Moved(cfg.DataDir, env.Now()) {
@@ -80,7 +80,7 @@ func resume(env *kit.Env, c *cli.Context, cfg *config.Config, f *enrol.Fleet) er
 }
 
 // serviceReady reports whether the service is running as host id and can reach the quorum.
-func serviceReady(ctx context.Context, env *kit.Env, cfg *config.Config, id fleet.NodeID) bool {
+func serviceReady(ctx context.Context, env *cmdenv.Env, cfg *config.Config, id fleet.NodeID) bool {
 	manager, err := env.Manager()
 	if err != nil {
 		return false
@@ -95,7 +95,7 @@ func serviceReady(ctx context.Context, env *kit.Env, cfg *config.Config, id flee
 }
 
 // printLocations prints where the host keeps its files.
-func printLocations(env *kit.Env, cfg *config.Config, p *setup.Plan) {
+func printLocations(env *cmdenv.Env, cfg *config.Config, p *setup.Plan) {
 	if p == nil {
 		fmt.Fprintf(env.Out, "data        %s\n", cfg.DataDir)
 		return
@@ -104,7 +104,7 @@ func printLocations(env *kit.Env, cfg *config.Config, p *setup.Plan) {
 	fmt.Fprintf(env.Out, "config      %s   data %s   logs %s\n", p.Spec.Config, cfg.DataDir, logs)
 }
 
-func startHint(env *kit.Env, c *cli.Context, cfg *config.Config) {
+func startHint(env *cmdenv.Env, c *cli.Context, cfg *config.Config) {
 	if opt.EnrollOnly.Get(c) {
 		fmt.Fprintf(env.Out, "start it    %s\n", hostconfig.AgentHint(c, cfg))
 	}
@@ -112,7 +112,7 @@ func startHint(env *kit.Env, c *cli.Context, cfg *config.Config) {
 
 // startAfterEnroll starts the service or runs the agent in the foreground, unless
 // --enroll-only is set.
-func startAfterEnroll(env *kit.Env, c *cli.Context, cfg *config.Config, p *setup.Plan) error {
+func startAfterEnroll(env *cmdenv.Env, c *cli.Context, cfg *config.Config, p *setup.Plan) error {
 	switch {
 	case p != nil:
 		defer warnOfHost(c.Context, env, cfg)

@@ -10,8 +10,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/hostconfig"
-	"fleet/node/cli/kit"
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -20,9 +20,9 @@ import (
 	"fleet/node/system/config"
 )
 
-func InitCommand(env *kit.Env) *cli.Command {
+func InitCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
-		Name: "init", Category: kit.CategoryHost, Usage: "create a new fleet with this host as its first voter",
+		Name: "init", Category: cmdenv.CategoryHost, Usage: "create a new fleet with this host as its first voter",
 		Description: `Create the root key and the first operator's credential, install and start the
 service, and wait until the agent is ready. Keep the root key on removable media: you
 need it to change the quorum, for "fleet quorum renew" and "fleet ca rotate", for
@@ -35,18 +35,18 @@ Example:
   fleet init --name acme --root-key /media/usb/acme.key
 
 Exit codes: 0 success, 1 failed, 3 no quorum, 64 usage error`,
-		Flags: kit.Flags([]cli.Flag{
+		Flags: cmdenv.Flags([]cli.Flag{
 			opt.Name.Define("`NAME` of the fleet"),
-			kit.Opt.RootKey.Define("write the root key to a new `FILE`, outside the data directory"),
+			cmdenv.Opt.RootKey.Define("write the root key to a new `FILE`, outside the data directory"),
 			opt.Passphrase.Define("encrypt the root key with a passphrase, prompted for or read from the file named by FLEET_ROOT_PASSPHRASE_FILE"),
 			hostconfig.Opt.NodeName.Define("`NAME` of this host (default: the system's host name)"),
 			opt.Operator.Define("`NAME` of the first operator (default: user@host)"),
-			kit.Opt.Credential.Define("write the operator's credential to a new `FILE` (default ~/.config/fleet/NAME)"),
+			cmdenv.Opt.Credential.Define("write the operator's credential to a new `FILE` (default ~/.config/fleet/NAME)"),
 		}, enrolFlags(), hostconfig.Flags()),
 	}, 0, 0, initFleet)
 }
 
-func initFleet(env *kit.Env, c *cli.Context) error {
+func initFleet(env *cmdenv.Env, c *cli.Context) error {
 	opts, err := initOptions(env, c)
 	if err != nil {
 		return err
@@ -71,7 +71,7 @@ func initFleet(env *kit.Env, c *cli.Context) error {
 		return err
 	}
 	if opts.Operator == "" {
-		opts.Operator = kit.OperatorName(opts.NodeName)
+		opts.Operator = cmdenv.OperatorName(opts.NodeName)
 	}
 	opts.DataDir = cfg.DataDir
 	if opts.Advertise, err = setup.Advertise(c.Context, cfg, setup.DefaultRoute...); err != nil {
@@ -86,8 +86,8 @@ func initFleet(env *kit.Env, c *cli.Context) error {
 		return err
 	}
 
-	if opt.Passphrase.Get(c) || env.Getenv(kit.PassphraseFile) != "" {
-		if opts.Passphrase, err = env.NewPassphraseOf("the root key", kit.PassphraseFile); err != nil {
+	if opt.Passphrase.Get(c) || env.Getenv(cmdenv.PassphraseFile) != "" {
+		if opts.Passphrase, err = env.NewPassphraseOf("the root key", cmdenv.PassphraseFile); err != nil {
 			return err
 		}
 	}
@@ -106,7 +106,7 @@ func initFleet(env *kit.Env, c *cli.Context) error {
 }
 
 // initAgain handles init on an enrolled host. It continues only if opts describe the same fleet.
-func initAgain(env *kit.Env, c *cli.Context, cfg *config.Config, opts *enrol.InitOptions, enrolled *enrol.Fleet) error {
+func initAgain(env *cmdenv.Env, c *cli.Context, cfg *config.Config, opts *enrol.InitOptions, enrolled *enrol.Fleet) error {
 	key, err := identity.ReadRootKeyFile(opts.RootKeyPath)
 	switch {
 	case enrolled.Name != opts.Name:
@@ -119,38 +119,38 @@ func initAgain(env *kit.Env, c *cli.Context, cfg *config.Config, opts *enrol.Ini
 	return resume(env, c, cfg, enrolled)
 }
 
-func initOptions(env *kit.Env, c *cli.Context) (*enrol.InitOptions, error) {
+func initOptions(env *cmdenv.Env, c *cli.Context) (*enrol.InitOptions, error) {
 	name := opt.Name.Get(c)
 	if name == "" {
-		return nil, kit.Usagef("--name is required").WithHint("name the fleet with --name NAME")
+		return nil, cmdenv.Usagef("--name is required").WithHint("name the fleet with --name NAME")
 	}
 	if err := fleet.CheckName(name); err != nil {
 		return nil, err
 	}
-	if kit.Opt.RootKey.Get(c) == "" {
-		return nil, kit.Usagef("--root-key is required").
+	if cmdenv.Opt.RootKey.Get(c) == "" {
+		return nil, cmdenv.Usagef("--root-key is required").
 			WithHint("use --root-key FILE, preferably on removable media; you need the key to add, remove or recover voters")
 	}
 
-	credential := kit.Opt.Credential.Get(c)
+	credential := cmdenv.Opt.Credential.Get(c)
 	if credential == "" {
 		dir := env.CredentialDir()
 		if dir == "" {
-			return nil, kit.Usagef("cannot determine the home directory").WithHint("use --credential FILE")
+			return nil, cmdenv.Usagef("cannot determine the home directory").WithHint("use --credential FILE")
 		}
 		credential = filepath.Join(dir, name)
 	}
 
 	return &enrol.InitOptions{
 		Name:           name,
-		RootKeyPath:    kit.Opt.RootKey.Get(c),
+		RootKeyPath:    cmdenv.Opt.RootKey.Get(c),
 		CredentialPath: credential,
 		Operator:       fleet.OperatorName(opt.Operator.Get(c)),
 		Now:            env.Now,
 	}, nil
 }
 
-func describeInit(env *kit.Env, c *cli.Context, cfg *config.Config, opts *enrol.InitOptions, r *enrol.InitResult, p *setup.Plan) {
+func describeInit(env *cmdenv.Env, c *cli.Context, cfg *config.Config, opts *enrol.InitOptions, r *enrol.InitResult, p *setup.Plan) {
 	fmt.Fprintf(env.Out, "fleet       %s  %s\n", r.Name, r.Fleet)
 	fmt.Fprintf(env.Out, "node        %s  %s  at %s\n", r.NodeName, r.Node, opts.Advertise)
 	otherAddresses(env, cfg, opts.Advertise, p)
@@ -171,7 +171,7 @@ func describeInit(env *kit.Env, c *cli.Context, cfg *config.Config, opts *enrol.
 
 // otherAddresses explains how to advertise another of this host's addresses. The detected one
 // is unreachable if NAT gives every machine the same address.
-func otherAddresses(env *kit.Env, cfg *config.Config, taken string, p *setup.Plan) {
+func otherAddresses(env *cmdenv.Env, cfg *config.Config, taken string, p *setup.Plan) {
 	others := setup.OtherAddresses(cfg, taken)
 	if len(others) == 0 {
 		return
@@ -186,7 +186,7 @@ func otherAddresses(env *kit.Env, cfg *config.Config, taken string, p *setup.Pla
 		"address     %s   other hosts must reach this address; to use %s instead: %s\n"), taken, strings.Join(others, ", "), other)
 }
 
-func warnOneVoter(env *kit.Env, name string) {
+func warnOneVoter(env *cmdenv.Env, name string) {
 	fmt.Fprintf(env.Err, "%s     only one voter: if %s stops, the fleet has no quorum. Next, join two more hosts (fleet activation create) and run fleet quorum add\n",
-		env.Paint(env.ErrTTY, kit.Yellow, "WARNING"), name)
+		env.Paint(env.ErrTTY, cmdenv.Yellow, "WARNING"), name)
 }

@@ -6,7 +6,7 @@ import (
 	"os/signal"
 	"syscall"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/feature/patch"
 	"fleet/node/feature/session"
 	"fleet/node/feature/upgrade"
@@ -15,7 +15,7 @@ import (
 
 // RunInternal runs a command that fleet starts itself, if name is one, and returns its exit
 // code. These commands are not in the command tree.
-func RunInternal(ctx context.Context, env *kit.Env, name, arg string) (code int, found bool) {
+func RunInternal(ctx context.Context, env *cmdenv.Env, name, arg string) (code int, found bool) {
 	switch name {
 	case upgrade.GuardCommand:
 		return env.Fail(guardUpgrade(ctx, env, arg)), true

@@ -14,9 +14,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
 	"fleet/node/cli/hostconfig"
-	"fleet/node/cli/kit"
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -33,9 +33,9 @@ const (
 	removalPoll    = 100 * time.Millisecond
 )
 
-func JoinCommand(env *kit.Env) *cli.Command {
+func JoinCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
-		Name: "join", Category: kit.CategoryHost, ArgsUsage: "[ADDRESS...]", Usage: "join this host to a fleet",
+		Name: "join", Category: cmdenv.CategoryHost, ArgsUsage: "[ADDRESS...]", Usage: "join this host to a fleet",
 		Description: `Enroll this host, install and start the service, and wait until the agent is ready. If
 join is interrupted, run it again to finish.
 
@@ -61,7 +61,7 @@ Examples:
   fleet join --rejoin 10.0.0.5:7790 10.0.0.6:7790
 
 Exit codes: 0 success, 1 failed, 3 no quorum, 4 permission denied, 64 usage error`,
-		Flags: kit.Flags([]cli.Flag{
+		Flags: cmdenv.Flags([]cli.Flag{
 			opt.TokenFile.Define("`FILE` with the join token from \"fleet activation create\"; - reads stdin"),
 			opt.ActivationID.Define("`ID` of an activation from the SSM API; the token is then its activation code"),
 			opt.Rejoin.Define("reconnect this previously enrolled host; arguments are addresses (HOST:PORT) of hosts in its fleet"),
@@ -70,7 +70,7 @@ Exit codes: 0 success, 1 failed, 3 no quorum, 4 permission denied, 64 usage erro
 	}, 0, -1, join)
 }
 
-func join(env *kit.Env, c *cli.Context) error {
+func join(env *cmdenv.Env, c *cli.Context) error {
 	if opt.Rejoin.Get(c) {
 		return rejoin(env, c)
 	}
@@ -122,16 +122,16 @@ func joinArgumentError(args cli.Args) error {
 	mayBeToken := len(arg) >= suspiciousLength || identity.IsJoinToken(arg) || identity.IsActivationCode(arg)
 	if args.Len() > 1 || mayBeToken {
 		// Do not print the argument: it may be a token.
-		return kit.Usagef("fleet join takes no arguments; do not pass a token on the command line, " +
+		return cmdenv.Usagef("fleet join takes no arguments; do not pass a token on the command line, " +
 			"where every user of this host can see it").
 			WithHint("use --token-file FILE or FLEET_TOKEN; if you typed a token here, create a new activation")
 	}
 
 	if _, err := os.Stat(arg); err == nil {
-		return kit.Usagef("fleet join takes no arguments").
-			WithHint("to read the token from that file, run: fleet join --token-file %s", kit.ShellWord(arg))
+		return cmdenv.Usagef("fleet join takes no arguments").
+			WithHint("to read the token from that file, run: fleet join --token-file %s", cmdenv.ShellWord(arg))
 	}
-	return kit.Usagef("fleet join takes no address or host name: the join token contains the addresses").
+	return cmdenv.Usagef("fleet join takes no address or host name: the join token contains the addresses").
 		WithHint("run fleet activation create on a host of the fleet, then run fleet join here and paste the token")
 }
 
@@ -140,7 +140,7 @@ type tokenReader func() (identity.JoinToken, error)
 
 // joinAgain handles a join with a token on an enrolled host. The host keeps its identity unless
 // it was removed from its fleet.
-func joinAgain(env *kit.Env, c *cli.Context, cfg *config.Config, enrolled *enrol.Fleet, readToken tokenReader) error {
+func joinAgain(env *cmdenv.Env, c *cli.Context, cfg *config.Config, enrolled *enrol.Fleet, readToken tokenReader) error {
 	token, err := readToken()
 	if errors.Is(err, fs.ErrNotExist) {
 		// The token file may have been deleted after the first run.
@@ -165,7 +165,7 @@ func joinAgain(env *kit.Env, c *cli.Context, cfg *config.Config, enrolled *enrol
 }
 
 // joinAsNew enrolls this machine as a new host and starts its agent.
-func joinAsNew(env *kit.Env, c *cli.Context, cfg *config.Config, readToken tokenReader) error {
+func joinAsNew(env *cmdenv.Env, c *cli.Context, cfg *config.Config, readToken tokenReader) error {
 	plan, err := checkService(env, c, cfg)
 	if err != nil {
 		return err
@@ -206,7 +206,7 @@ func joinAsNew(env *kit.Env, c *cli.Context, cfg *config.Config, readToken token
 	}
 	if err != nil {
 		explainJoin(env, c, cfg, token, err)
-		return kit.UnavailableAsNoQuorum(err)
+		return cmdenv.UnavailableAsNoQuorum(err)
 	}
 
 	fmt.Fprintf(env.Out, "fleet       %s  %s\n", display.EscapeCell(r.Name), r.Fleet)
@@ -231,7 +231,7 @@ func joinAsNew(env *kit.Env, c *cli.Context, cfg *config.Config, readToken token
 
 // wasRemoved asks the voters whether this enrolled host was removed from its fleet. If
 // so, the data directory records the removal when it returns.
-func wasRemoved(ctx context.Context, env *kit.Env, cfg *config.Config, token identity.JoinToken) (bool, error) {
+func wasRemoved(ctx context.Context, env *cmdenv.Env, cfg *config.Config, token identity.JoinToken) (bool, error) {
 	dir, info, err := enrol.OpenDir(cfg.DataDir)
 	if err != nil {
 		return false, err
@@ -275,13 +275,13 @@ func wasRemoved(ctx context.Context, env *kit.Env, cfg *config.Config, token ide
 
 // rejoin reconnects a host that lost contact with its fleet, because addresses changed or its
 // certificate expired while it was offline.
-func rejoin(env *kit.Env, c *cli.Context) error {
+func rejoin(env *cmdenv.Env, c *cli.Context) error {
 	if opt.TokenFile.IsSet(c) || hostconfig.Opt.NodeName.IsSet(c) {
-		return kit.Usagef("--token-file and --node-name cannot be used with --rejoin, which keeps the host's key and name").
+		return cmdenv.Usagef("--token-file and --node-name cannot be used with --rejoin, which keeps the host's key and name").
 			WithHint("to join as a new host, use an empty --data-dir and run: fleet join --token-file FILE")
 	}
 	if opt.ActivationID.IsSet(c) {
-		return kit.Usagef("--activation-id cannot be used with --rejoin, which needs no activation")
+		return cmdenv.Usagef("--activation-id cannot be used with --rejoin, which needs no activation")
 	}
 
 	addresses, err := credentials.ParseAddresses("ADDRESS", c.Args().Slice())

@@ -3,7 +3,7 @@ package agentcmd
 import (
 	"strings"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/savedtext"
@@ -11,11 +11,11 @@ import (
 
 // Token reads the join token: never from the command line. With an activation ID, it
 // reads the activation code instead.
-func Token(env *kit.Env, path, activationID string) (identity.JoinToken, error) {
+func Token(env *cmdenv.Env, path, activationID string) (identity.JoinToken, error) {
 	text := env.Getenv("FLEET_TOKEN")
 	switch {
 	case identity.IsJoinToken(path) && len(path) > 100:
-		return identity.JoinToken{}, kit.Usagef("--token-file takes the name of a file, not the token").
+		return identity.JoinToken{}, cmdenv.Usagef("--token-file takes the name of a file, not the token").
 			WithHint("run fleet join without it and paste the token at the prompt, or set FLEET_TOKEN")
 	case path != "":
 		b, err := env.ReadEncoded(path, identity.MaxJoinToken)
@@ -34,7 +34,7 @@ func Token(env *kit.Env, path, activationID string) (identity.JoinToken, error) 
 
 // promptToken prompts for a join token. If the pasted token spans several lines, it reads them
 // all, so that the shell does not run the rest as commands.
-func promptToken(env *kit.Env, activationID string) (identity.JoinToken, error) {
+func promptToken(env *cmdenv.Env, activationID string) (identity.JoinToken, error) {
 	text := ""
 	blanks := 0 // only two blank lines in a row end the input, because a pasted CRLF adds one
 	for prompt := "Token: "; ; prompt = "Rest of the token (Enter twice to stop): " {
@@ -69,7 +69,7 @@ func parseToken(text, activationID string) (identity.JoinToken, error) {
 	text = strings.Join(strings.Fields(text), "")
 	text = strings.Trim(text, "\"'`")
 	if text == "" {
-		return identity.JoinToken{}, kit.Usagef("no join token given").
+		return identity.JoinToken{}, cmdenv.Usagef("no join token given").
 			WithHint("use --token-file FILE or FLEET_TOKEN; an operator can create one with: fleet activation create")
 	}
 
@@ -77,7 +77,7 @@ func parseToken(text, activationID string) (identity.JoinToken, error) {
 		return identity.ParseActivationCode(activationID, text)
 	}
 	if identity.IsActivationCode(text) {
-		return identity.JoinToken{}, kit.Usagef("an activation code requires --activation-id")
+		return identity.JoinToken{}, cmdenv.Usagef("an activation code requires --activation-id")
 	}
 	return identity.ParseJoinToken(text)
 }

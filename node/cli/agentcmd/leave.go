@@ -10,8 +10,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/operator/setup"
@@ -20,9 +20,9 @@ import (
 	"fleet/raftfsm"
 )
 
-func LeaveCommand(env *kit.Env) *cli.Command {
+func LeaveCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
-		Name: "leave", Category: kit.CategoryHost, Usage: "permanently remove this host from its fleet",
+		Name: "leave", Category: cmdenv.CategoryHost, Usage: "permanently remove this host from its fleet",
 		Description: `Remove this host from the fleet, revoke its key, stop its agent and disable its
 service. It refuses while commands are running here; --force cancels them and reports
 their results first.
@@ -38,14 +38,14 @@ Example:
   fleet leave --force --yes
 
 Exit codes: 0 success, 1 request failed, 3 no quorum, 4 not root, 64 usage error`,
-		Flags: kit.Flags([]cli.Flag{
+		Flags: cmdenv.Flags([]cli.Flag{
 			opt.Force.Define("cancel fleet commands that are running on this host"),
-			kit.Opt.Yes.Define("skip the confirmation prompt", "y"),
-		}, kit.OutputFlag(), kit.SocketFlag()),
-	}, 0, 0, kit.FormChecked(leave))
+			cmdenv.Opt.Yes.Define("skip the confirmation prompt", "y"),
+		}, cmdenv.OutputFlag(), cmdenv.SocketFlag()),
+	}, 0, 0, cmdenv.FormChecked(leave))
 }
 
-func leave(env *kit.Env, c *cli.Context) error {
+func leave(env *cmdenv.Env, c *cli.Context) error {
 	local := env.Local(c)
 	status, err := local.Status(c.Context)
 	if err != nil {
@@ -61,7 +61,7 @@ func leave(env *kit.Env, c *cli.Context) error {
 		return raftfsm.VoterRemovalError(&fleet.Node{ID: status.InstanceId, Name: status.Name})
 	}
 
-	if !kit.Opt.Yes.Get(c) {
+	if !cmdenv.Opt.Yes.Get(c) {
 		running := ""
 		if n := status.OpenInvocations; n > 0 && opt.Force.Get(c) {
 			running = fmt.Sprintf(", cancelling %s running here", display.Count(n, "command"))
@@ -87,7 +87,7 @@ func leave(env *kit.Env, c *cli.Context) error {
 	}
 
 	disabled, serviceErr := disableService(env, c, left.DataDir)
-	printErr := env.Print(c, kit.Result{Value: left, Names: []string{string(left.InstanceId)}, Table: func(w io.Writer) {
+	printErr := env.Print(c, cmdenv.Result{Value: left, Names: []string{string(left.InstanceId)}, Table: func(w io.Writer) {
 		service := ""
 		if disabled && serviceErr == nil {
 			service = env.Wording("stopped, and not started at boot any more", "stopped and disabled")
@@ -116,7 +116,7 @@ func leave(env *kit.Env, c *cli.Context) error {
 }
 
 // disableService stops and disables the service that uses dataDir, if there is one.
-func disableService(env *kit.Env, c *cli.Context, dataDir string) (bool, error) {
+func disableService(env *cmdenv.Env, c *cli.Context, dataDir string) (bool, error) {
 	manager, err := env.Manager()
 	if err != nil {
 		return false, nil // no service manager, so no service
@@ -127,8 +127,8 @@ func disableService(env *kit.Env, c *cli.Context, dataDir string) (bool, error) 
 // leftHere returns this host's data directory and, if the host has left its fleet, an error
 // that describes that. The error is nil if the host has not left or the directory is
 // unreadable.
-func leftHere(env *kit.Env) (dir string, left error) {
-	cfg, err := config.Load(config.Sources{File: kit.FirstOf(env.Getenv("FLEET_CONFIG"), config.DefaultFile), Getenv: env.Getenv})
+func leftHere(env *cmdenv.Env) (dir string, left error) {
+	cfg, err := config.Load(config.Sources{File: cmdenv.FirstOf(env.Getenv("FLEET_CONFIG"), config.DefaultFile), Getenv: env.Getenv})
 	if err != nil {
 		return "", nil
 	}

@@ -7,7 +7,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/operator/doctor"
@@ -17,7 +17,7 @@ import (
 )
 
 // preflight checks this host before it is enrolled.
-func preflight(env *kit.Env, c *cli.Context, cfg *config.Config, plan *setup.Plan) error {
+func preflight(env *cmdenv.Env, c *cli.Context, cfg *config.Config, plan *setup.Plan) error {
 	o := doctor.Options{Config: cfg, Now: env.Now, Running: plan != nil && plan.Restarts()} // a restart frees the port
 	warnings, err := doctor.Preflight(o, !opt.EnrollOnly.Get(c))
 	env.WarningLines(warnings)
@@ -25,7 +25,7 @@ func preflight(env *kit.Env, c *cli.Context, cfg *config.Config, plan *setup.Pla
 }
 
 // checkCopy fails if the data directory is a copy of another host's.
-func checkCopy(ctx context.Context, env *kit.Env, cfg *config.Config) error {
+func checkCopy(ctx context.Context, env *cmdenv.Env, cfg *config.Config) error {
 	if _, err := client.OpenLocal(cfg.Socket).Status(ctx); err == nil {
 		return nil // a running agent has already made this check
 	}
@@ -34,7 +34,7 @@ func checkCopy(ctx context.Context, env *kit.Env, cfg *config.Config) error {
 
 // binaryWarnings warns if another installed fleet binary shadows the service's, or if this
 // binary is newer than the running agent. agent is nil if none is running.
-func binaryWarnings(ctx context.Context, env *kit.Env, agent *fleet.LocalStatus) (all []fleet.Warning) {
+func binaryWarnings(ctx context.Context, env *cmdenv.Env, agent *fleet.LocalStatus) (all []fleet.Warning) {
 	if manager, err := env.Manager(); err == nil {
 		all = service.Shadows(ctx, manager)
 	}
@@ -52,7 +52,7 @@ func binaryWarnings(ctx context.Context, env *kit.Env, agent *fleet.LocalStatus)
 
 // warnOfHost prints the version and identity warnings of a running agent, so that repeating
 // init or join does not report success without mentioning them.
-func warnOfHost(ctx context.Context, env *kit.Env, cfg *config.Config) {
+func warnOfHost(ctx context.Context, env *cmdenv.Env, cfg *config.Config) {
 	if agent, err := client.OpenLocal(cfg.Socket).Status(ctx); err == nil {
 		env.WarningLines(append(binaryWarnings(ctx, env, agent), doctor.IdentityWarnings(agent)...))
 	}

@@ -4,13 +4,13 @@ import (
 	"context"
 	"fmt"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/operator/setup"
 )
 
 // startService applies the plan and reports the result.
-func startService(ctx context.Context, env *kit.Env, p *setup.Plan) error {
+func startService(ctx context.Context, env *cmdenv.Env, p *setup.Plan) error {
 	took, log, err := p.Apply(ctx, env.ReadyTimeout)
 	if len(log) > 0 {
 		fmt.Fprintln(env.Err, "last lines of the agent's log:")

@@ -6,8 +6,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator/credentials"
 )
@@ -17,7 +17,7 @@ const signatureSuffix = ".sig"
 
 // signCommand and verifyCommand sign and verify files, mainly release checksums, with an
 // operator's key. They work offline.
-func signCommand(env *kit.Env) *cli.Command {
+func signCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "sign", Usage: "sign a file with an operator's key", ArgsUsage: "FILE",
 		Description: `Writes the signature FILE.sig, which contains the file's SHA-256 and the operator's
@@ -27,13 +27,13 @@ Example:
   fleet debug sign dist/SHA256SUMS
 
 Exit codes: 0 success, 1 signing failed, 64 usage error`,
-		Flags: kit.Flags([]cli.Flag{
+		Flags: cmdenv.Flags([]cli.Flag{
 			opt.Signature.Define("write the signature to `FILE` (default: the signed file's name plus .sig)"),
-		}, kit.ClientFlags()),
+		}, cmdenv.ClientFlags()),
 	}, 1, 1, sign)
 }
 
-func verifyCommand(env *kit.Env) *cli.Command {
+func verifyCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "verify", Usage: "verify an operator's signature on a file", ArgsUsage: "FILE",
 		Description: `Checks that FILE.sig is a valid signature of FILE, made with --key or, by default,
@@ -43,20 +43,20 @@ Example:
   fleet debug verify SHA256SUMS --key ed25519:zH0...
 
 Exit codes: 0 valid signature, 1 verification failed, 64 usage error`,
-		Flags: kit.Flags([]cli.Flag{
+		Flags: cmdenv.Flags([]cli.Flag{
 			opt.Signature.Define("read the signature from `FILE` (default: the signed file's name plus .sig)"),
 			opt.Key.Define("public `KEY` of the signer, as shown by \"fleet operator ls\" and \"fleet whoami\", or an OpenSSH public key or .pub file"),
-		}, kit.ClientFlags()),
+		}, cmdenv.ClientFlags()),
 	}, 1, 1, verify)
 }
 
-func sign(env *kit.Env, c *cli.Context) error {
+func sign(env *cmdenv.Env, c *cli.Context) error {
 	path := c.Args().First()
 	cred, _, err := env.UnlockedCredential(c)
 	if err != nil {
 		return err
 	}
-	to := kit.FirstOf(opt.Signature.Get(c), path+signatureSuffix)
+	to := cmdenv.FirstOf(opt.Signature.Get(c), path+signatureSuffix)
 	if err := credentials.SignFile(cred, path, to, env.Now()); err != nil {
 		return err
 	}
@@ -64,14 +64,14 @@ func sign(env *kit.Env, c *cli.Context) error {
 	return nil
 }
 
-func verify(env *kit.Env, c *cli.Context) error {
+func verify(env *cmdenv.Env, c *cli.Context) error {
 	path := c.Args().First()
 	want, err := signer(env, c)
 	if err != nil {
 		return err
 	}
 	env.Sent = true // later errors concern the files and are not usage errors
-	s, err := credentials.VerifyFile(want, path, kit.FirstOf(opt.Signature.Get(c), path+signatureSuffix))
+	s, err := credentials.VerifyFile(want, path, cmdenv.FirstOf(opt.Signature.Get(c), path+signatureSuffix))
 	if err != nil {
 		return err
 	}
@@ -80,13 +80,13 @@ func verify(env *kit.Env, c *cli.Context) error {
 }
 
 // signer returns the expected signer's key: --key, or else the key of the current credential.
-func signer(env *kit.Env, c *cli.Context) (fleet.PublicKey, error) {
+func signer(env *cmdenv.Env, c *cli.Context) (fleet.PublicKey, error) {
 	if text := opt.Key.Get(c); text != "" {
 		return credentials.ParsePublicKey(text)
 	}
 	cred, _, err := env.Credential(c)
 	if err != nil {
-		return fleet.PublicKey{}, kit.Usagef("no credential found, so the signer's key is unknown").WithHint("specify it with --key KEY")
+		return fleet.PublicKey{}, cmdenv.Usagef("no credential found, so the signer's key is unknown").WithHint("specify it with --key KEY")
 	}
 	return cred.Key.Public(), nil
 }

@@ -10,8 +10,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/operator/standing"
@@ -21,9 +21,9 @@ import (
 	"fleet/node/trust/ops"
 )
 
-func StatusCommand(env *kit.Env) *cli.Command {
+func StatusCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
-		Name: "status", Category: kit.CategoryDaily, Usage: "show the status of this host and the fleet",
+		Name: "status", Category: cmdenv.CategoryDaily, Usage: "show the status of this host and the fleet",
 		Description: `Show this host, if its agent is running, and the fleet, if you have a credential.
 Warnings and their remedies are printed to stderr.
 
@@ -34,12 +34,12 @@ With --strict, any warning that is not silenced also gives 1.
 
 Examples:
   fleet status
-  fleet status --check --strict` + kit.RequestExits,
-		Flags: kit.Flags([]cli.Flag{
+  fleet status --check --strict` + cmdenv.RequestExits,
+		Flags: cmdenv.Flags([]cli.Flag{
 			opt.Check.Define("print one line and use monitoring exit codes"),
 			opt.Strict.Define("with --check, fail on any warning"),
-		}, kit.OutputFlag(), kit.StaleFlag(), kit.SocketFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-	}, 0, 0, kit.FormChecked(status))
+		}, cmdenv.OutputFlag(), cmdenv.StaleFlag(), cmdenv.SocketFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
+	}, 0, 0, cmdenv.FormChecked(status))
 }
 
 // statusResult is the JSON output of status. Unavailable parts are null.
@@ -48,12 +48,12 @@ type statusResult struct {
 	Fleet *fleet.GetStatusResult `json:"Fleet"`
 }
 
-func status(env *kit.Env, c *cli.Context) error {
+func status(env *cmdenv.Env, c *cli.Context) error {
 	if opt.Check.Get(c) {
 		return check(env, c)
 	}
 	if opt.Strict.Get(c) {
-		return kit.Usagef("--strict requires --check")
+		return cmdenv.Usagef("--strict requires --check")
 	}
 
 	var s statusResult
@@ -81,7 +81,7 @@ func status(env *kit.Env, c *cli.Context) error {
 		env.NoteHidden(c, api)
 	}
 	switch {
-	case s.Host == nil && kit.IsNoCredential(err):
+	case s.Host == nil && cmdenv.IsNoCredential(err):
 		return localErr
 	case s.Host == nil && s.Fleet == nil && err != nil:
 		return err
@@ -102,7 +102,7 @@ func status(env *kit.Env, c *cli.Context) error {
 		s.Host.Warnings = append(s.Host.Warnings, warning.QuorumUnreachable.With())
 	}
 
-	printErr := env.Print(c, kit.Result{Value: s, Names: names, Table: func(w io.Writer) {
+	printErr := env.Print(c, cmdenv.Result{Value: s, Names: names, Table: func(w io.Writer) {
 		statusText(env, w, s)
 		if f := s.Fleet; f != nil && f.OnlyAdmin != "" && env.Store().FirstTime("only-admin-"+string(f.FleetId)) {
 			fmt.Fprintf(env.Err, "advice   %s is the only administrator; add another in case that key is lost: fleet operator add NAME --admin --key PUBLICKEY\n",
@@ -116,12 +116,12 @@ func status(env *kit.Env, c *cli.Context) error {
 	switch {
 	case printErr != nil:
 		return printErr
-	case err != nil && !kit.IsNoCredential(err):
+	case err != nil && !cmdenv.IsNoCredential(err):
 		return err
 	case agentDown: // the fleet is healthy, but this host's agent is down
 		return localErr
 	case quorumUnreachable:
-		return kit.ExitError(kit.ExitNoQuorum)
+		return cmdenv.ExitError(cmdenv.ExitNoQuorum)
 	}
 	return nil
 }
@@ -141,7 +141,7 @@ const (
 
 // check prints one line that reports whether the fleet has a quorum. It asks the local agent,
 // or else a voter from the credential.
-func check(env *kit.Env, c *cli.Context) error {
+func check(env *cmdenv.Env, c *cli.Context) error {
 	ctx, cancel := context.WithTimeout(c.Context, checkTimeout)
 	defer cancel()
 	c.Context = ctx
@@ -168,28 +168,28 @@ func check(env *kit.Env, c *cli.Context) error {
 	}
 
 	h.Message = strings.Join(strings.Fields(h.Message), " ") // errors can span several lines
-	err = env.Print(c, kit.Result{Value: h, Names: []string{h.Status}, Table: func(w io.Writer) {
+	err = env.Print(c, cmdenv.Result{Value: h, Names: []string{h.Status}, Table: func(w io.Writer) {
 		fmt.Fprintf(w, "%s: %s\n", h.Status, display.EscapeCell(env.ReasonText(h.Message)))
 	}})
 	if err != nil {
 		return err
 	}
 	if code := checkCodes[h.Status]; code != 0 {
-		return kit.ExitError(code)
+		return cmdenv.ExitError(code)
 	}
 	return nil
 }
 
 // allWarnings returns the warnings of this host, and those of the fleet if the host is a voter
 // or there is a credential.
-func allWarnings(env *kit.Env, c *cli.Context) ([]fleet.Warning, error) {
+func allWarnings(env *cmdenv.Env, c *cli.Context) ([]fleet.Warning, error) {
 	local, localErr := env.Local(c).Warnings(c.Context)
 	if local.FleetWide {
 		return local.Warnings, localErr
 	}
 
 	api, err := env.Connect(c)
-	if kit.IsNoCredential(err) {
+	if cmdenv.IsNoCredential(err) {
 		return local.Warnings, localErr
 	}
 	if err != nil {
@@ -206,9 +206,9 @@ func allWarnings(env *kit.Env, c *cli.Context) ([]fleet.Warning, error) {
 }
 
 // remoteHealth queries a voter. reason is why the local agent could not be queried.
-func remoteHealth(env *kit.Env, c *cli.Context, reason error) *fleet.Health {
+func remoteHealth(env *cmdenv.Env, c *cli.Context, reason error) *fleet.Health {
 	api, err := env.Connect(c)
-	if kit.IsNoCredential(err) {
+	if cmdenv.IsNoCredential(err) {
 		return &fleet.Health{Status: healthUnknown, Message: reason.Error() + ", and there is no credential to ask a voter with"}
 	}
 	if err != nil {
@@ -224,7 +224,7 @@ func remoteHealth(env *kit.Env, c *cli.Context, reason error) *fleet.Health {
 	return &h
 }
 
-func statusText(env *kit.Env, w io.Writer, s statusResult) {
+func statusText(env *cmdenv.Env, w io.Writer, s statusResult) {
 	if s.Host != nil {
 		writeHostStatus(env, w, s.Host)
 		env.WarningLines(s.Host.Warnings)
@@ -251,7 +251,7 @@ func statusText(env *kit.Env, w io.Writer, s statusResult) {
 	}
 }
 
-func writeHostStatus(env *kit.Env, w io.Writer, h *fleet.LocalStatus) {
+func writeHostStatus(env *cmdenv.Env, w io.Writer, h *fleet.LocalStatus) {
 	lastContact := "never"
 	if h.HeartbeatAge >= 0 {
 		lastContact = display.Short(time.Duration(h.HeartbeatAge*float64(time.Second))) + " ago"
@@ -276,7 +276,7 @@ func writeHostStatus(env *kit.Env, w io.Writer, h *fleet.LocalStatus) {
 		"fingerprint", h.Candidate)
 }
 
-func writeFleetStatus(env *kit.Env, w io.Writer, f *fleet.GetStatusResult) {
+func writeFleetStatus(env *cmdenv.Env, w io.Writer, f *fleet.GetStatusResult) {
 	var by []string
 	for _, state := range []string{fleet.PingOnline, fleet.PingConnectionLost, fleet.PingUnknown} {
 		if n := f.PingStatus[state]; n > 0 {
@@ -296,7 +296,7 @@ func writeFleetStatus(env *kit.Env, w io.Writer, f *fleet.GetStatusResult) {
 		"nodes", nodes,
 		"quorum", env.Wording(fmt.Sprintf("%d of %d voters answer, %d sign a ticket", f.Reachable, f.Voters, f.Threshold),
 			fmt.Sprintf("%d of %d voters reachable; commands need %s", f.Reachable, f.Voters, display.Count(f.Threshold, "signature"))),
-		"leader", kit.FirstOf(f.LeaderName, string(f.Leader), "none"),
+		"leader", cmdenv.FirstOf(f.LeaderName, string(f.Leader), "none"),
 		"commands", fmt.Sprintf("%d running", f.OpenCommands),
 		env.Wording("trust", "voters"), fmt.Sprintf(env.Wording("version %d", "revision %d of the signed list"), f.TrustVersion),
 		"features", fmt.Sprintf(env.Wording("level %d", "level %d; it rises once all voters support newer features"), f.FeatureLevel),
@@ -316,11 +316,11 @@ func diskText(d fleet.DiskState) string {
 }
 
 // lastBackups summarizes the latest backup of each schedule in one line.
-func lastBackups(env *kit.Env, all []fleet.BackupScheduleView) string {
+func lastBackups(env *cmdenv.Env, all []fleet.BackupScheduleView) string {
 	var text []string
 	for _, s := range all {
 		last, healthy := display.LastBackup(s)
-		when := kit.FirstOf(display.Date(last), "none yet")
+		when := cmdenv.FirstOf(display.Date(last), "none yet")
 		text = append(text, fmt.Sprintf(env.Wording("%s %s, well on %s", "%s %s, healthy on %s"), s.Name, when, healthy))
 	}
 	return strings.Join(text, "; ")

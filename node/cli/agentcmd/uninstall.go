@@ -5,18 +5,18 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
 	"fleet/node/cli/hostconfig"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/setup"
 	"fleet/node/system/config"
 )
 
-func UninstallCommand(env *kit.Env) *cli.Command {
+func UninstallCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
-		Name: "uninstall", Category: kit.CategoryHost, Usage: "remove the service from this host, and with --purge its data",
+		Name: "uninstall", Category: cmdenv.CategoryHost, Usage: "remove the service from this host, and with --purge its data",
 		Description: `List what will be removed, ask for confirmation, and remove it. Without --purge, the
 host keeps its identity and "fleet agent --service" restores the service. Files from
 a package are left to the package manager. Operator credentials and the binary you
@@ -34,14 +34,14 @@ Example:
 Exit codes: 0 success, 1 failed, 4 not root, 64 usage error`,
 		Flags: []cli.Flag{
 			opt.Purge.Define("also remove the configuration and fleet's files in the data directory, including this host's keys"),
-			kit.Opt.Yes.Define("skip the confirmation prompt", "y"),
+			cmdenv.Opt.Yes.Define("skip the confirmation prompt", "y"),
 			opt.Force.Define("uninstall even if this host is a voter, leaving one fewer reachable voter"),
 			hostconfig.Opt.Config.Define("host configuration `FILE` (default: the one the service uses)"),
 		},
 	}, 0, 0, uninstall)
 }
 
-func uninstall(env *kit.Env, c *cli.Context) error {
+func uninstall(env *cmdenv.Env, c *cli.Context) error {
 	manager, err := env.Manager()
 	if err != nil {
 		if !opt.Purge.Get(c) {
@@ -51,7 +51,7 @@ func uninstall(env *kit.Env, c *cli.Context) error {
 	}
 
 	sources := config.Sources{
-		File:         kit.FirstOf(hostconfig.Opt.Config.Get(c), env.Getenv("FLEET_CONFIG")),
+		File:         cmdenv.FirstOf(hostconfig.Opt.Config.Get(c), env.Getenv("FLEET_CONFIG")),
 		FileRequired: hostconfig.Opt.Config.Get(c) != "",
 		Getenv:       env.Getenv,
 	}
@@ -95,7 +95,7 @@ func uninstall(env *kit.Env, c *cli.Context) error {
 	return nil
 }
 
-func listRemoval(env *kit.Env, r *setup.Removal) {
+func listRemoval(env *cmdenv.Env, r *setup.Removal) {
 	if r.Status.Running {
 		fmt.Fprintf(env.Err, "stops    the service, %s; commands running on this host are killed\n", r.Status.State)
 	}
@@ -122,6 +122,6 @@ func listRemoval(env *kit.Env, r *setup.Removal) {
 	}
 	if r.Voter {
 		fmt.Fprintf(env.Err, "%s  %s is a voter: %d of %d voters will remain\n",
-			env.Paint(env.ErrTTY, kit.Yellow, "WARNING"), display.EscapeCell(r.Host.NodeName), r.Others, r.Others+1)
+			env.Paint(env.ErrTTY, cmdenv.Yellow, "WARNING"), display.EscapeCell(r.Host.NodeName), r.Others, r.Others+1)
 	}
 }

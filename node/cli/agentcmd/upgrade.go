@@ -16,9 +16,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
 	"fleet/node/cli/flagdef"
-	"fleet/node/cli/kit"
 	"fleet/node/cli/remoterun"
 	"fleet/node/feature/upgrade"
 	"fleet/node/fleet"
@@ -30,9 +30,9 @@ import (
 	"fleet/node/system/service"
 )
 
-func UpgradeCommand(env *kit.Env) *cli.Command {
+func UpgradeCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
-		Name: "upgrade", Category: kit.CategoryHost, Usage: "upgrade the fleet binary on all hosts", ArgsUsage: "--file FILE | upgrade ls",
+		Name: "upgrade", Category: cmdenv.CategoryHost, Usage: "upgrade the fleet binary on all hosts", ArgsUsage: "--file FILE | upgrade ls",
 		Description: `Checks the binary and uploads it to the voters; hosts then pass it on. Upgrades the
 canaries, then the other hosts --concurrency at a time, then the voters one at a
 time, leader last. The rollout stops when more than --max-errors hosts fail.
@@ -59,29 +59,29 @@ Examples:
 
 Exit codes: 0 success, 1 request failed, 2 some hosts were not upgraded, 3 no quorum,
 4 permission denied, 64 usage error`,
-		Flags: kit.Flags([]cli.Flag{
+		Flags: cmdenv.Flags([]cli.Flag{
 			opt.FileList.Define("`FILE` with the new binary; repeat for each platform"),
-			kit.Opt.Exclude.Define("do not upgrade the hosts in `SET`", "x"),
+			cmdenv.Opt.Exclude.Define("do not upgrade the hosts in `SET`", "x"),
 		}, remoterun.PhaseFlags("upgrade"), []cli.Flag{
 			opt.HealthyWithin.Define("roll back if the new agent does not reach the quorum within `DURATION`, 20s to 1h (default 3m)"),
 			opt.WaitForCommands.Define("wait at most `DURATION` for running commands on each host, up to 1h (default 10m)"),
 			opt.SignatureList.Define("`FILE` with a builder's signature; may be repeated (default: the binary's name plus .sig, if it exists)"),
-			kit.Opt.DryRun.Define("show the plan without upgrading"),
-			kit.Opt.Yes.Define("do not ask for confirmation", "y"),
-		}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-	}, 0, 1, func(env *kit.Env, c *cli.Context) error {
+			cmdenv.Opt.DryRun.Define("show the plan without upgrading"),
+			cmdenv.Opt.Yes.Define("do not ask for confirmation", "y"),
+		}, cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
+	}, 0, 1, func(env *cmdenv.Env, c *cli.Context) error {
 		switch c.Args().First() {
 		case "ls", "list", "status":
-			return kit.Connected(upgradeLs)(env, c)
+			return cmdenv.Connected(upgradeLs)(env, c)
 		case "":
 			return upgradeHosts(env, c)
 		}
-		return kit.Usagef("unexpected argument %q for fleet upgrade", c.Args().First()).WithHint("fleet upgrade --file FILE, or fleet upgrade ls")
+		return cmdenv.Usagef("unexpected argument %q for fleet upgrade", c.Args().First()).WithHint("fleet upgrade --file FILE, or fleet upgrade ls")
 	})
 }
 
-func upgradeHosts(env *kit.Env, c *cli.Context) error {
-	if err := kit.CheckForm(c); err != nil {
+func upgradeHosts(env *cmdenv.Env, c *cli.Context) error {
+	if err := cmdenv.CheckForm(c); err != nil {
 		return err
 	}
 	binaries, err := readBinaries(c)
@@ -92,7 +92,7 @@ func upgradeHosts(env *kit.Env, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	selector, err := kit.AllExceptExcluded(c)
+	selector, err := cmdenv.AllExceptExcluded(c)
 	if err != nil {
 		return err
 	}
@@ -110,7 +110,7 @@ func upgradeHosts(env *kit.Env, c *cli.Context) error {
 	env.Notes(u.Notes)
 	showUpgrade(env, binaries, u.Plan)
 	showSkipped(env, u.Skipped)
-	if kit.Opt.DryRun.Get(c) || u.Plan.Hosts() == 0 {
+	if cmdenv.Opt.DryRun.Get(c) || u.Plan.Hosts() == 0 {
 		return upgraded(env, c, u, binaries.Name(), nil)
 	}
 	question := fmt.Sprintf("Upgrade %s to %s?", display.Count(u.Plan.Hosts(), "host"), binaries.Name())
@@ -137,7 +137,7 @@ func upgradeHosts(env *kit.Env, c *cli.Context) error {
 func readBinaries(c *cli.Context) (*rollout.Binaries, error) {
 	paths := opt.FileList.Get(c)
 	if len(paths) == 0 {
-		return nil, kit.Usagef("specify the new binary with --file").WithHint("fleet upgrade --file FILE, or fleet upgrade ls")
+		return nil, cmdenv.Usagef("specify the new binary with --file").WithHint("fleet upgrade --file FILE, or fleet upgrade ls")
 	}
 
 	b := &rollout.Binaries{}
@@ -187,14 +187,14 @@ func durationBetween(c *cli.Context, flag flagdef.String, least, most time.Durat
 		return 0, err
 	}
 	if d != 0 && (d < least || d > most) {
-		return 0, kit.Usagef("invalid --%s %s: expected %s to %s", flag.Name, flag.Get(c), least, most)
+		return 0, cmdenv.Usagef("invalid --%s %s: expected %s to %s", flag.Name, flag.Get(c), least, most)
 	}
 	return d, nil
 }
 
 // showUpgrade prints the binaries and the plan.
-func showUpgrade(env *kit.Env, b *rollout.Binaries, p rollout.Plan) {
-	version := kit.FirstOf(b.Order.Version, "unknown version (built for another platform)")
+func showUpgrade(env *cmdenv.Env, b *rollout.Binaries, p rollout.Plan) {
+	version := cmdenv.FirstOf(b.Order.Version, "unknown version (built for another platform)")
 	for _, program := range b.Order.Programs {
 		fmt.Fprintf(env.Err, "%s: %s, %s, %.1f MiB, SHA-256 %s\n", display.EscapeCell(b.Paths[program.Digest]), version,
 			program.Platform, float64(program.Size)/(1<<20), program.Digest)
@@ -212,12 +212,12 @@ func showUpgrade(env *kit.Env, b *rollout.Binaries, p rollout.Plan) {
 	remoterun.Phases(env, p)
 	if len(newer) > 0 {
 		fmt.Fprintf(env.Err, "%s this is a downgrade for %s. A voter rolls back automatically if its log has entries that %s cannot read\n",
-			env.Paint(env.ErrTTY, kit.Red, "warning:"), display.EscapeCell(nodeset.Fold(newer)), b.Name())
+			env.Paint(env.ErrTTY, cmdenv.Red, "warning:"), display.EscapeCell(nodeset.Fold(newer)), b.Name())
 	}
 }
 
 // showSkipped prints the hosts that cannot install the binary, grouped by reason.
-func showSkipped(env *kit.Env, hosts []rollout.UpgradedHost) {
+func showSkipped(env *cmdenv.Env, hosts []rollout.UpgradedHost) {
 	byReason := map[string][]string{}
 	for _, h := range hosts {
 		byReason[h.Reason] = append(byReason[h.Reason], h.Name)
@@ -229,7 +229,7 @@ func showSkipped(env *kit.Env, hosts []rollout.UpgradedHost) {
 }
 
 // upgraded prints the result of an upgrade that ended with err.
-func upgraded(env *kit.Env, c *cli.Context, u *rollout.Upgrade, version string, err error) error {
+func upgraded(env *cmdenv.Env, c *cli.Context, u *rollout.Upgrade, version string, err error) error {
 	good := len(u.Done)
 	var bad, untouched int
 	var names []string
@@ -247,8 +247,8 @@ func upgraded(env *kit.Env, c *cli.Context, u *rollout.Upgrade, version string, 
 		}
 	}
 
-	printErr := env.Print(c, kit.Result{Value: u, Names: names, Table: func(w io.Writer) {
-		if kit.Opt.DryRun.Get(c) {
+	printErr := env.Print(c, cmdenv.Result{Value: u, Names: names, Table: func(w io.Writer) {
+		if cmdenv.Opt.DryRun.Get(c) {
 			fmt.Fprintf(w, "%s would be upgraded\n", display.Count(untouched, "host"))
 			return
 		}
@@ -265,9 +265,9 @@ func upgraded(env *kit.Env, c *cli.Context, u *rollout.Upgrade, version string, 
 		return printErr
 	case errors.As(err, &stopped):
 		fmt.Fprintf(env.Err, "%s\nfix the cause and run the command again to resume, or leave hosts out with --exclude SET\n", display.EscapeCell(err.Error()))
-		return kit.ExitError(kit.ExitSome)
-	case err == nil && !kit.Opt.DryRun.Get(c) && bad+len(u.Away)+len(u.Skipped) > 0:
-		return kit.ExitError(kit.ExitSome)
+		return cmdenv.ExitError(cmdenv.ExitSome)
+	case err == nil && !cmdenv.Opt.DryRun.Get(c) && bad+len(u.Away)+len(u.Skipped) > 0:
+		return cmdenv.ExitError(cmdenv.ExitSome)
 	}
 	return err
 }
@@ -280,7 +280,7 @@ type binaryView struct {
 }
 
 // upgradeLs shows which binaries the hosts run.
-func upgradeLs(env *kit.Env, c *cli.Context, api *client.Client) error {
+func upgradeLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	hosts, err := rollout.Hosts(c.Context, api)
 	if err != nil {
 		return err
@@ -307,17 +307,17 @@ func upgradeLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 			strings.Compare(a.Digest, b.Digest),
 		)
 	})
-	versions := operator.Map(views, func(v *binaryView) string { return kit.FirstOf(v.Version, "unknown") })
+	versions := operator.Map(views, func(v *binaryView) string { return cmdenv.FirstOf(v.Version, "unknown") })
 	result := struct {
 		Programs []*binaryView `json:"Programs"`
 	}{views}
 
-	return env.Print(c, kit.Result{Value: result, Names: versions, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: result, Names: versions, Table: func(w io.Writer) {
 		t := display.NewTable("VERSION", "PROGRAM", "COUNT", "HOSTS")
 		for _, v := range views {
 			names := operator.Map(v.Hosts, func(h rollout.UpgradedHost) string { return h.Name })
-			version := kit.FirstOf(v.Version, env.Wording("not heard of", "unknown"))
-			shortDigest := fmt.Sprintf("%.12s", kit.FirstOf(v.Digest, "-"))
+			version := cmdenv.FirstOf(v.Version, env.Wording("not heard of", "unknown"))
+			shortDigest := fmt.Sprintf("%.12s", cmdenv.FirstOf(v.Digest, "-"))
 			t.Add(version, shortDigest, strconv.Itoa(len(v.Hosts)), nodeset.Fold(names))
 		}
 		t.Write(w)

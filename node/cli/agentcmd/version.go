@@ -7,7 +7,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cluster/enrol"
 	"fleet/node/feature/upgrade"
 )
@@ -24,15 +24,15 @@ type versionResult struct {
 	Commit string `json:"Commit,omitempty"`
 }
 
-func VersionCommand(env *kit.Env) *cli.Command {
+func VersionCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
-		Name: "version", Category: kit.CategoryHost, Usage: "print the version",
+		Name: "version", Category: cmdenv.CategoryHost, Usage: "print the version",
 		Description: `Example:
   fleet version -o json
 
 Exit codes: 0 success, 64 usage error`,
-		Flags: kit.OutputFlag(),
-	}, 0, 0, func(env *kit.Env, c *cli.Context) error {
+		Flags: cmdenv.OutputFlag(),
+	}, 0, 0, func(env *cmdenv.Env, c *cli.Context) error {
 		v := versionResult{
 			Version:  env.Version,
 			Go:       runtime.Version(),
@@ -40,7 +40,7 @@ Exit codes: 0 success, 64 usage error`,
 			DataDirs: []string{enrol.Format},
 			Commit:   env.Commit,
 		}
-		return env.Print(c, kit.Result{
+		return env.Print(c, cmdenv.Result{
 			Value: v, Names: []string{v.Version},
 			Table: func(w io.Writer) {
 				fmt.Fprintf(w, "fleet %s (%s, %s)", v.Version, v.Go, v.Platform)

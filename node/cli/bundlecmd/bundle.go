@@ -12,9 +12,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
 	"fleet/node/cli/flagdef"
-	"fleet/node/cli/kit"
 	"fleet/node/feature/patch"
 	"fleet/node/identity"
 	"fleet/node/operator/bundles"
@@ -25,9 +25,9 @@ import (
 const localExits = "\n\nExit codes: 0 success, 1 failure, 64 usage error"
 
 // BundleCommand returns "fleet bundle".
-func BundleCommand(env *kit.Env) *cli.Command {
+func BundleCommand(env *cmdenv.Env) *cli.Command {
 	return &cli.Command{
-		Name: "bundle", Aliases: []string{"bundles"}, Category: kit.CategoryNouns, Usage: "move updates and evidence across an air gap",
+		Name: "bundle", Aliases: []string{"bundles"}, Category: cmdenv.CategoryNouns, Usage: "move updates and evidence across an air gap",
 		Subcommands: append([]*cli.Command{
 			env.Leaf(&cli.Command{
 				Name: "request", Usage: "describe what the hosts need, for \"fleet bundle create\"",
@@ -38,8 +38,8 @@ default, it covers all hosts.
 
 Example:
   fleet bundle request --all > room.req` + someExits,
-				Flags: kit.Flags(kit.SelectFlags(), kit.ClientFlags()),
-			}, 0, 0, kit.Connected(bundleRequest)),
+				Flags: cmdenv.Flags(cmdenv.SelectFlags(), cmdenv.ClientFlags()),
+			}, 0, 0, cmdenv.Connected(bundleRequest)),
 			env.Leaf(&cli.Command{
 				Name: "create", ArgsUsage: "DIR", Usage: "create a signed bundle on a connected machine",
 				Description: `Downloads the indexes and updates for a request from "fleet bundle request". It uses this
@@ -52,15 +52,15 @@ earlier bundle in DIR. To resume an interrupted download, repeat the command.
 Examples:
   fleet bundle create /media/disk --request room.req --key carrier.key --add nginx
   fleet bundle create /media/disk --key carrier.key --folder config --binary ./fleet` + localExits,
-				Flags: kit.Flags([]cli.Flag{
+				Flags: cmdenv.Flags([]cli.Flag{
 					opt.Request.Define("download the updates for the request in `FILE`"), keyFlag(),
 					opt.After.Define("omit the files of the bundle in `DIR`, which must be imported first; repeatable"),
 					opt.Full.Define("include the files that the fleet already has"),
 					opt.Folder.Define("include the definitions in `DIR`"),
 					opt.Binary.Define("include the fleet binary `FILE`; repeatable"),
 					opt.Advisories.Define("include the vulnerability data in `FILE`, a folder or a URL, as for fleet cve import; repeatable"),
-				}, exportFlags(), kit.OutputFlag()),
-			}, 1, 1, kit.FormChecked(bundleCreate)),
+				}, exportFlags(), cmdenv.OutputFlag()),
+			}, 1, 1, cmdenv.FormChecked(bundleCreate)),
 			env.Leaf(&cli.Command{
 				Name: "import", ArgsUsage: "DIR", Usage: "verify a bundle, and store it as a snapshot",
 				Description: `Checks the signer, every file and the free disk space, and then copies the files to the
@@ -71,12 +71,12 @@ The fleet must trust the bundle's key: see "fleet bundle signer put". By default
 and --max-age are those of the newest snapshot, or else the voters and 35d.
 
 Example:
-  fleet bundle import /media/disk --name dec` + kit.RequestExits,
-				Flags: kit.Flags([]cli.Flag{
+  fleet bundle import /media/disk --name dec` + cmdenv.RequestExits,
+				Flags: cmdenv.Flags([]cli.Flag{
 					opt.Name.Define("name the snapshot `NAME` (default: the bundle's date)"),
-					kit.Opt.DryRun.Define("verify and show what is new, but store nothing"),
-				}, storeFlags(), kit.OutputFlag(), kit.ClientFlags()),
-			}, 1, 1, kit.Connected(bundleImport)),
+					cmdenv.Opt.DryRun.Define("verify and show what is new, but store nothing"),
+				}, storeFlags(), cmdenv.OutputFlag(), cmdenv.ClientFlags()),
+			}, 1, 1, cmdenv.Connected(bundleImport)),
 			env.Leaf(&cli.Command{
 				Name: "extract", ArgsUsage: "DIR DIRECTORY", Usage: "verify and extract a bundle's definitions and binaries",
 				Description: `Copies them from the bundle in DIR to DIRECTORY, which must not contain other files. The
@@ -84,13 +84,13 @@ fleet must trust the bundle's key. Nothing is applied or installed.
 
 Example:
   fleet bundle extract /media/disk dec
-  fleet diff dec/definitions` + kit.RequestExits,
-				Flags: kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 2, 2, kit.Connected(bundleExtract)),
+  fleet diff dec/definitions` + cmdenv.RequestExits,
+				Flags: cmdenv.Flags(cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
+			}, 2, 2, cmdenv.Connected(bundleExtract)),
 			env.Leaf(&cli.Command{
 				Name: "key", ArgsUsage: "FILE", Usage: "create a signing key if needed, and print its public key",
 				Description: "FILE contains the private key. Do not store it on the same disk as a bundle.\n\nExample:\n  fleet bundle key carrier.key" + localExits,
-			}, 1, 1, func(env *kit.Env, c *cli.Context) error {
+			}, 1, 1, func(env *cmdenv.Env, c *cli.Context) error {
 				key, created, err := bundles.Key(c.Args().First(), true)
 				if err != nil {
 					return err
@@ -110,15 +110,15 @@ func keyFlag() cli.Flag { return opt.Key.Define("sign with the key in `FILE`; se
 
 func signingKey(c *cli.Context) (key identity.PrivateKey, err error) {
 	if opt.Key.Get(c) == "" {
-		return key, kit.Usagef("--key is required").WithHint("create one with: fleet bundle key FILE")
+		return key, cmdenv.Usagef("--key is required").WithHint("create one with: fleet bundle key FILE")
 	}
 	key, _, err = bundles.Key(opt.Key.Get(c), false)
 	return key, err
 }
 
-func bundleRequest(env *kit.Env, c *cli.Context, api *client.Client) error {
+func bundleRequest(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	if env.OutTTY {
-		return kit.Usagef("the request is a large file").WithHint("redirect it: fleet bundle request --all > room.req")
+		return cmdenv.Usagef("the request is a large file").WithHint("redirect it: fleet bundle request --all > room.req")
 	}
 	request, err := collect(env, c, api)
 	if err != nil {
@@ -145,7 +145,7 @@ func bundleRequest(env *kit.Env, c *cli.Context, api *client.Client) error {
 	return exitFor(request)
 }
 
-func bundleCreate(env *kit.Env, c *cli.Context) (err error) {
+func bundleCreate(env *cmdenv.Env, c *cli.Context) (err error) {
 	o := bundles.CreateOptions{
 		Request:    opt.Request.Get(c),
 		After:      opt.After.Get(c),
@@ -166,9 +166,9 @@ func bundleCreate(env *kit.Env, c *cli.Context) (err error) {
 	needsRequest := hasPackageFlags || !hasOtherFiles
 	switch {
 	case needsRequest && o.Request == "":
-		return kit.Usagef("--request is required").WithHint("in the air-gapped fleet, run: fleet bundle request --all > room.req")
+		return cmdenv.Usagef("--request is required").WithHint("in the air-gapped fleet, run: fleet bundle request --all > room.req")
 	case o.Full && len(o.After) > 0:
-		return kit.Usagef("--full cannot be used with --after")
+		return cmdenv.Usagef("--full cannot be used with --after")
 	}
 	if o.Key, err = signingKey(c); err != nil {
 		return err
@@ -191,9 +191,9 @@ func bundleCreate(env *kit.Env, c *cli.Context) (err error) {
 	return printBundle(env, c, f)
 }
 
-func printBundle(env *kit.Env, c *cli.Context, f *bundles.Folder) error {
+func printBundle(env *cmdenv.Env, c *cli.Context, f *bundles.Folder) error {
 	s := f.Summary()
-	return env.Print(c, kit.Result{Value: s, Names: []string{f.Dir}, Table: func(w io.Writer) { writeSummary(w, f.Dir, s) }})
+	return env.Print(c, cmdenv.Result{Value: s, Names: []string{f.Dir}, Table: func(w io.Writer) { writeSummary(w, f.Dir, s) }})
 }
 
 func writeSummary(w io.Writer, dir string, s bundles.Summary) {
@@ -220,7 +220,7 @@ func writeSummary(w io.Writer, dir string, s bundles.Summary) {
 // maxNew is how many new packages an import lists, unless it is a dry run.
 const maxNew = 20
 
-func bundleImport(env *kit.Env, c *cli.Context, api *client.Client) error {
+func bundleImport(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	o, done, err := storeOptions(env, c)
 	if err == nil && opt.Name.IsSet(c) {
 		err = checkNames(opt.Name.Get(c))
@@ -242,7 +242,7 @@ func bundleImport(env *kit.Env, c *cli.Context, api *client.Client) error {
 	}
 
 	value := map[string]any{"Bundle": f.Summary(), "Advisories": releases}
-	err = env.Print(c, kit.Result{Value: value, Table: func(w io.Writer) {
+	err = env.Print(c, cmdenv.Result{Value: value, Table: func(w io.Writer) {
 		writeSummary(w, f.Dir, f.Summary())
 		writeAdvisories(w, releases)
 	}})
@@ -250,8 +250,8 @@ func bundleImport(env *kit.Env, c *cli.Context, api *client.Client) error {
 }
 
 // importSnapshot imports a bundle's packages, and then any advisories.
-func importSnapshot(env *kit.Env, c *cli.Context, api *client.Client, o snapshots.Options, endProgress func()) error {
-	dryRun := kit.Opt.DryRun.Get(c)
+func importSnapshot(env *cmdenv.Env, c *cli.Context, api *client.Client, o snapshots.Options, endProgress func()) error {
+	dryRun := cmdenv.Opt.DryRun.Get(c)
 	changed := false
 	im, err := bundles.PlanImport(c.Context, api, c.Args().First(), opt.Name.Get(c), o)
 	if err == nil && !dryRun {
@@ -285,7 +285,7 @@ func importSnapshot(env *kit.Env, c *cli.Context, api *client.Client, o snapshot
 
 		Advisories []*cves.Data `json:"Advisories"`
 	}{im.View, im.Bundle.Summary(), im.New, changed, releases}
-	err = env.Print(c, kit.Result{Value: value, Names: []string{im.Name}, Table: func(w io.Writer) {
+	err = env.Print(c, cmdenv.Result{Value: value, Names: []string{im.Name}, Table: func(w io.Writer) {
 		writeSummary(w, im.Bundle.Dir, value.Bundle)
 		fmt.Fprintf(w, "\nnew packages: %d\n", len(im.New))
 		for i, line := range im.New {
@@ -309,8 +309,8 @@ func importSnapshot(env *kit.Env, c *cli.Context, api *client.Client, o snapshot
 	return cmp.Or(err, notImported)
 }
 
-func importAdvisories(env *kit.Env, c *cli.Context, api *client.Client, f *bundles.Folder, o snapshots.Options) (releases []*cves.Data, _ error) {
-	im := &cves.Import{Transfer: o.Transfer, MaxAgeDays: o.MaxAgeDays, DryRun: kit.Opt.DryRun.Get(c)}
+func importAdvisories(env *cmdenv.Env, c *cli.Context, api *client.Client, f *bundles.Folder, o snapshots.Options) (releases []*cves.Data, _ error) {
+	im := &cves.Import{Transfer: o.Transfer, MaxAgeDays: o.MaxAgeDays, DryRun: cmdenv.Opt.DryRun.Get(c)}
 	paths, err := f.Advisories()
 	if err == nil {
 		releases, err = im.Run(c.Context, api, paths)
@@ -331,7 +331,7 @@ func writeAdvisories(w io.Writer, releases []*cves.Data) {
 	}
 }
 
-func bundleExtract(env *kit.Env, c *cli.Context, api *client.Client) error {
+func bundleExtract(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	f, err := bundles.OpenTrusted(c.Context, api, c.Args().First())
 	if err != nil {
 		return err

@@ -8,9 +8,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
 	"fleet/node/cli/flagdef"
-	"fleet/node/cli/kit"
 	"fleet/node/feature/patch"
 	"fleet/node/operator/snapshots"
 	"fleet/node/operator/stores"
@@ -56,13 +56,13 @@ func exportOptions(c *cli.Context) (o patch.ExportOptions, err error) {
 
 	for _, url := range o.Allow {
 		if !strings.Contains(url, ":/") {
-			return o, kit.Usagef("invalid --allow %q: expected a URL, such as https://packages.example.org", url)
+			return o, cmdenv.Usagef("invalid --allow %q: expected a URL, such as https://packages.example.org", url)
 		}
 	}
 	for _, pair := range opt.Mirror.Get(c) {
 		from, to, _ := strings.Cut(pair, "=")
 		if from == "" || !strings.Contains(to, ":/") || strings.ContainsAny(to, "@ \t\r\n\"") {
-			return o, kit.Usagef("invalid --mirror: expected URL=OTHER_URL, without a user or password").
+			return o, cmdenv.Usagef("invalid --mirror: expected URL=OTHER_URL, without a user or password").
 				WithHint("configure credentials in apt or dnf on the machine that downloads")
 		}
 		o.Mirrors[from] = to
@@ -75,14 +75,14 @@ func exportOptions(c *cli.Context) (o patch.ExportOptions, err error) {
 		err = snapshot.CheckSkip(o.Skip)
 	}
 	if err != nil {
-		return o, kit.Usagef("%v", err)
+		return o, cmdenv.Usagef("%v", err)
 	}
 	return o, nil
 }
 
 // exportAfterAsking runs an export. On a terminal, it asks before the export reads a repository
 // that the downloading machine does not have. endProgress clears the progress display.
-func exportAfterAsking(env *kit.Env, o patch.ExportOptions, endProgress func(), export func(patch.ExportOptions) error) error {
+func exportAfterAsking(env *cmdenv.Env, o patch.ExportOptions, endProgress func(), export func(patch.ExportOptions) error) error {
 	if !env.InTTY || o.KnownOnly {
 		return export(o)
 	}
@@ -115,7 +115,7 @@ func storeFlags() []cli.Flag {
 }
 
 // storeOptions also returns a function that ends the progress display.
-func storeOptions(env *kit.Env, c *cli.Context) (o snapshots.Options, done func(), err error) {
+func storeOptions(env *cmdenv.Env, c *cli.Context) (o snapshots.Options, done func(), err error) {
 	o = snapshots.Options{Transfer: stores.Transfer{Dial: env.Dial, Now: env.Now}}
 	o.Progress, done = env.Progress()
 	o.MaxAgeDays, err = opt.MaxAge.Days(c, snapshot.MaxMaxAgeDays)
@@ -123,9 +123,9 @@ func storeOptions(env *kit.Env, c *cli.Context) (o snapshots.Options, done func(
 		return o, done, err
 	}
 
-	o.Stores, err = kit.HostSets(opt.Store.Get(c))
+	o.Stores, err = cmdenv.HostSets(opt.Store.Get(c))
 	if err == nil && strings.TrimSpace(strings.Join(o.Stores, "")) == "" {
-		err = kit.Usagef("--store is empty")
+		err = cmdenv.Usagef("--store is empty")
 	}
 	return o, done, err
 }
@@ -134,26 +134,26 @@ func storeOptions(env *kit.Env, c *cli.Context) (o snapshots.Options, done func(
 func checkNames(names ...string) error {
 	for _, name := range names {
 		if err := snapshot.CheckName(name); err != nil {
-			return kit.Usagef("%v", err)
+			return cmdenv.Usagef("%v", err)
 		}
 	}
 	return nil
 }
 
-func warn(env *kit.Env, texts []string) {
+func warn(env *cmdenv.Env, texts []string) {
 	for _, text := range texts {
 		env.Say("warning: " + text)
 	}
 }
 
 // collect describes the selected hosts, or all.
-func collect(env *kit.Env, c *cli.Context, api *client.Client) (*snapshots.Collected, error) {
-	if !kit.SelectsHosts(c) {
-		if err := c.Set(kit.Opt.All.Name, "true"); err != nil {
+func collect(env *cmdenv.Env, c *cli.Context, api *client.Client) (*snapshots.Collected, error) {
+	if !cmdenv.SelectsHosts(c) {
+		if err := c.Set(cmdenv.Opt.All.Name, "true"); err != nil {
 			return nil, err
 		}
 	}
-	selector, err := kit.ReadSelection(c)
+	selector, err := cmdenv.ReadSelection(c)
 	if err != nil {
 		return nil, err
 	}
@@ -186,7 +186,7 @@ func collect(env *kit.Env, c *cli.Context, api *client.Client) (*snapshots.Colle
 
 func exitFor(request *snapshots.Collected) error {
 	if len(request.LeftOut) > 0 {
-		return kit.ExitError(kit.ExitSome)
+		return cmdenv.ExitError(cmdenv.ExitSome)
 	}
 	return nil
 }

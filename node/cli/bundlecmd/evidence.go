@@ -12,8 +12,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/audit"
@@ -21,7 +21,7 @@ import (
 	"fleet/node/operator/patching"
 )
 
-func evidenceCommands(env *kit.Env) []*cli.Command {
+func evidenceCommands(env *cmdenv.Env) []*cli.Command {
 	signer := func() cli.Flag { return opt.Signer.Define("trust signatures by `PUBLICKEY`; repeatable") }
 	return []*cli.Command{
 		env.Leaf(&cli.Command{
@@ -31,12 +31,12 @@ contains the names of hosts and operators. It requires the Read permission for t
 fleet. To read it, use "fleet bundle report".
 
 Example:
-  fleet bundle evidence /media/disk --key room.key --since 30d` + kit.RequestExits,
-			Flags: kit.Flags([]cli.Flag{
+  fleet bundle evidence /media/disk --key room.key --since 30d` + cmdenv.RequestExits,
+			Flags: cmdenv.Flags([]cli.Flag{
 				keyFlag(), opt.Since.Define("include audit lines and package changes since `WHEN`: 2026-11-30 or 30d (default: all)"),
 				opt.MaxAge.Define("treat a patch scan that is older than `DURATION` as unknown"),
-			}, kit.ClientFlags()),
-		}, 1, 1, kit.Connected(bundleEvidence)),
+			}, cmdenv.ClientFlags()),
+		}, 1, 1, cmdenv.Connected(bundleEvidence)),
 		env.Leaf(&cli.Command{
 			Name: "verify", ArgsUsage: "DIR", Usage: "verify a bundle or evidence, without a fleet",
 			Description: "Checks the signature and every file of the bundle and of any evidence in DIR.\n\nExample:\n  fleet bundle verify /media/disk --signer \"$(cat carrier.pub)\"" + localExits,
@@ -55,13 +55,13 @@ Exit codes: 0 success, 1 evidence failed verification, 2 with --strict, some hos
 not compliant or unknown, 64 usage error`,
 			Flags: []cli.Flag{
 				signer(), opt.Strict.Define("exit with 2 unless all hosts are compliant"),
-				kit.Opt.Output.Default(kit.FormTable).Define("output `FORM`: table, csv, json, yaml or name (default table)", "o"),
+				cmdenv.Opt.Output.Default(cmdenv.FormTable).Define("output `FORM`: table, csv, json, yaml or name (default table)", "o"),
 			},
-		}, 1, -1, kit.FormChecked(bundleReport)),
+		}, 1, -1, cmdenv.FormChecked(bundleReport)),
 	}
 }
 
-func bundleEvidence(env *kit.Env, c *cli.Context, api *client.Client) (err error) {
+func bundleEvidence(env *cmdenv.Env, c *cli.Context, api *client.Client) (err error) {
 	o := bundles.EvidenceOptions{Now: env.Now(), MaxAge: patching.MaxAge{Text: opt.MaxAge.Get(c)}}
 	var errs [3]error
 	o.Period, errs[0] = audit.ParsePeriod(opt.Since.Get(c), "", o.Now)
@@ -91,7 +91,7 @@ func signers(c *cli.Context) (keys []string, _ error) {
 	return keys, nil
 }
 
-func bundleVerify(env *kit.Env, c *cli.Context) error {
+func bundleVerify(env *cmdenv.Env, c *cli.Context) error {
 	keys, err := signers(c)
 	if err != nil {
 		return err
@@ -124,7 +124,7 @@ func bundleVerify(env *kit.Env, c *cli.Context) error {
 	return nil
 }
 
-func bundleReport(env *kit.Env, c *cli.Context) error {
+func bundleReport(env *cmdenv.Env, c *cli.Context) error {
 	keys, err := signers(c)
 	if err != nil {
 		return err
@@ -151,12 +151,12 @@ func bundleReport(env *kit.Env, c *cli.Context) error {
 		warn(env, operator.Map(room.Notes, func(text string) string { return room.Name + ": " + text }))
 	}
 
-	if kit.Opt.Output.Get(c) == kit.FormCSV {
-		err = kit.WriteRows(env.Out, reportRows(rooms))
+	if cmdenv.Opt.Output.Get(c) == cmdenv.FormCSV {
+		err = cmdenv.WriteRows(env.Out, reportRows(rooms))
 	} else {
 		names := operator.Map(rooms, func(r *bundles.Room) string { return r.Name })
 		table := func(w io.Writer) { reportTables(w, rooms) }
-		err = env.Print(c, kit.Result{Value: map[string]any{"Rooms": rooms}, Names: names, Table: table})
+		err = env.Print(c, cmdenv.Result{Value: map[string]any{"Rooms": rooms}, Names: names, Table: table})
 	}
 	if err != nil {
 		return err
@@ -164,7 +164,7 @@ func bundleReport(env *kit.Env, c *cli.Context) error {
 
 	hasFindings := func(r *bundles.Room) bool { return r.Count(patching.Compliant) < len(r.Hosts) }
 	if opt.Strict.Get(c) && slices.ContainsFunc(rooms, hasFindings) {
-		return kit.ExitError(kit.ExitSome)
+		return cmdenv.ExitError(cmdenv.ExitSome)
 	}
 	return nil
 }

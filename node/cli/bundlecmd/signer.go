@@ -7,9 +7,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/definitions"
@@ -17,7 +17,7 @@ import (
 	"fleet/node/spec/snapshot"
 )
 
-func signerCommand(env *kit.Env) *cli.Command {
+func signerCommand(env *cmdenv.Env) *cli.Command {
 	return &cli.Command{
 		Name: "signer", Aliases: []string{"signers"}, Usage: "manage the keys that are trusted to sign bundles",
 		Subcommands: []*cli.Command{
@@ -27,18 +27,18 @@ func signerCommand(env *kit.Env) *cli.Command {
 separately from the bundle, so that someone who alters the disk cannot also replace it.
 
 Example:
-  fleet bundle signer put carrier "$(cat carrier.pub)"` + kit.RequestExits,
-				Flags: kit.Flags(kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+  fleet bundle signer put carrier "$(cat carrier.pub)"` + cmdenv.RequestExits,
+				Flags: cmdenv.Flags(cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 			}, 2, 2, signerPut),
 			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list the trusted keys",
-				Description: "Example:\n  fleet bundle signer ls" + kit.RequestExits, Flags: kit.ReadFlags(),
-			}, 0, 0, kit.Connected(signerLs)),
+				Description: "Example:\n  fleet bundle signer ls" + cmdenv.RequestExits, Flags: cmdenv.ReadFlags(),
+			}, 0, 0, cmdenv.Connected(signerLs)),
 			env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "stop trusting keys",
-				Description: "Snapshots that are already imported are kept.\n\nExample:\n  fleet bundle signer rm carrier" + kit.RequestExits,
-				Flags:       kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 1, -1, kit.Connected(func(env *kit.Env, c *cli.Context, api *client.Client) error {
+				Description: "Snapshots that are already imported are kept.\n\nExample:\n  fleet bundle signer rm carrier" + cmdenv.RequestExits,
+				Flags:       cmdenv.Flags(cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
+			}, 1, -1, cmdenv.Connected(func(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 				return defverbs.DefinitionRm(env, c, api, &defverbs.Noun{Type: fleet.BundleSignerType})
 			})),
 		},
@@ -49,12 +49,12 @@ Example:
 func publicKey(text string) (string, error) {
 	key, err := fleet.ParsePublicKey(strings.TrimSpace(strings.TrimPrefix(text, "\ufeff")))
 	if err != nil {
-		return "", kit.Usagef("invalid public key: expected ed25519: and 43 characters").WithHint("print it with: fleet bundle key FILE")
+		return "", cmdenv.Usagef("invalid public key: expected ed25519: and 43 characters").WithHint("print it with: fleet bundle key FILE")
 	}
 	return key.Text(), nil
 }
 
-func signerPut(env *kit.Env, c *cli.Context) error {
+func signerPut(env *cmdenv.Env, c *cli.Context) error {
 	key, err := publicKey(c.Args().Get(1))
 	if err != nil {
 		return err
@@ -79,14 +79,14 @@ func signerPut(env *kit.Env, c *cli.Context) error {
 	})
 }
 
-func signerLs(env *kit.Env, c *cli.Context, api *client.Client) error {
+func signerLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	all, err := snapshots.Stored(c.Context, api, fleet.BundleSignerType)
 	if err != nil {
 		return err
 	}
 
 	value := fleet.DescribeDefinitionsResult{Definitions: all}
-	return env.Print(c, kit.Result{Value: value, Names: definitions.Names(all), Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: value, Names: definitions.Names(all), Table: func(w io.Writer) {
 		t := display.NewTable("NAME", "KEY", "CHANGED", "BY")
 		for i := range all {
 			if s, err := snapshot.ParseSigner(all[i].Bytes()); err == nil {

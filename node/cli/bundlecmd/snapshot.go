@@ -12,10 +12,10 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
 	"fleet/node/cli/flagdef"
-	"fleet/node/cli/kit"
 	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/operator"
@@ -26,28 +26,28 @@ import (
 )
 
 // SnapshotCommand returns "fleet snapshot".
-func SnapshotCommand(env *kit.Env) *cli.Command {
+func SnapshotCommand(env *cmdenv.Env) *cli.Command {
 	env.Offer(namesAndLabels.Complete, "SNAPSHOT")
-	env.Offer(kit.StoredNames(fleet.SnapshotLabelType), "snapshot label LABEL")
-	env.Offer(kit.OneOf(), "snapshot create NAME")
-	env.Offer(func(c *kit.Completer, typed string) kit.Completion {
+	env.Offer(cmdenv.StoredNames(fleet.SnapshotLabelType), "snapshot label LABEL")
+	env.Offer(cmdenv.OneOf(), "snapshot create NAME")
+	env.Offer(func(c *cmdenv.Completer, typed string) cmdenv.Completion {
 		r := namesAndLabels.Complete(c, typed)
-		r.Values = append(r.Values, kit.Choices(snapshot.None).Values...)
+		r.Values = append(r.Values, cmdenv.Choices(snapshot.None).Values...)
 		return r
 	}, "--snapshot")
 
 	return &cli.Command{
-		Name: "snapshot", Aliases: []string{"snapshots"}, Category: kit.CategoryNouns, Usage: "manage point-in-time copies of package repositories",
+		Name: "snapshot", Aliases: []string{"snapshots"}, Category: cmdenv.CategoryNouns, Usage: "manage point-in-time copies of package repositories",
 		Subcommands: []*cli.Command{
 			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list snapshots with their labels, age and copies",
-				Description: "Example:\n  fleet snapshot ls" + kit.RequestExits, Flags: kit.ReadFlags(),
-			}, 0, 0, kit.Connected(snapshotLs)),
+				Description: "Example:\n  fleet snapshot ls" + cmdenv.RequestExits, Flags: cmdenv.ReadFlags(),
+			}, 0, 0, cmdenv.Connected(snapshotLs)),
 			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "SNAPSHOT", Usage: "show a snapshot, or its packages",
-				Description: "SNAPSHOT can also be a label.\n\nExamples:\n  fleet snapshot show production\n  fleet snapshot show dec --packages" + kit.RequestExits,
-				Flags:       kit.Flags([]cli.Flag{opt.Packages.Define("list the packages")}, kit.ReadFlags()),
-			}, 1, 1, kit.Connected(snapshotShow)),
+				Description: "SNAPSHOT can also be a label.\n\nExamples:\n  fleet snapshot show production\n  fleet snapshot show dec --packages" + cmdenv.RequestExits,
+				Flags:       cmdenv.Flags([]cli.Flag{opt.Packages.Define("list the packages")}, cmdenv.ReadFlags()),
+			}, 1, 1, cmdenv.Connected(snapshotShow)),
 			env.Leaf(&cli.Command{
 				Name: "create", ArgsUsage: "NAME", Usage: "create a snapshot on a host that can reach the repositories",
 				Description: `The --from host downloads the repository indexes and updates for the selected hosts, or
@@ -58,10 +58,10 @@ and 35d.
 
 Example:
   fleet snapshot create dec --from gateway1 --add nginx` + someExits,
-				Flags: kit.Flags([]cli.Flag{
+				Flags: cmdenv.Flags([]cli.Flag{
 					opt.From.Define("download on `HOST`"),
-				}, kit.SelectFlags(), exportFlags(), storeFlags(), kit.OutputFlag(), kit.ClientFlags()),
-			}, 1, 1, kit.Connected(snapshotCreate)),
+				}, cmdenv.SelectFlags(), exportFlags(), storeFlags(), cmdenv.OutputFlag(), cmdenv.ClientFlags()),
+			}, 1, 1, cmdenv.Connected(snapshotCreate)),
 			env.Leaf(&cli.Command{
 				Name: "label", ArgsUsage: "SNAPSHOT LABEL...", Usage: "add, move or remove snapshot labels",
 				Description: `SNAPSHOT is a name or a label. A label that is on another snapshot is moved, which does
@@ -70,9 +70,9 @@ hosts the label patch-snapshot=LABEL.
 
 Examples:
   fleet snapshot label dec staging
-  fleet snapshot label staging production` + kit.RequestExits,
-				Flags: kit.Flags([]cli.Flag{opt.Remove.Define("remove the labels")}, kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 2, -1, kit.Connected(snapshotLabel)),
+  fleet snapshot label staging production` + cmdenv.RequestExits,
+				Flags: cmdenv.Flags([]cli.Flag{opt.Remove.Define("remove the labels")}, cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
+			}, 2, -1, cmdenv.Connected(snapshotLabel)),
 			env.Leaf(&cli.Command{
 				Name: "set", ArgsUsage: "SNAPSHOT", Usage: "change the store hosts or the age limit of a snapshot",
 				Description: `The files are copied to the new store hosts before they are removed from the old ones.
@@ -80,9 +80,9 @@ A new age limit takes effect at each host's next scan.
 
 Examples:
   fleet snapshot set dec --store 'files[1-2]'
-  fleet snapshot set dec --max-age 60d` + kit.RequestExits,
-				Flags: kit.Flags(storeFlags(), kit.OutputFlag(), kit.ClientFlags()),
-			}, 1, 1, kit.Connected(snapshotSet)),
+  fleet snapshot set dec --max-age 60d` + cmdenv.RequestExits,
+				Flags: cmdenv.Flags(storeFlags(), cmdenv.OutputFlag(), cmdenv.ClientFlags()),
+			}, 1, 1, cmdenv.Connected(snapshotSet)),
 			env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete snapshots",
 				Description: `Within a few minutes, the store hosts delete the files that no other snapshot uses. You
@@ -90,9 +90,9 @@ cannot delete a snapshot that has a label, or that a host, window or association
 Keep a snapshot for as long as "fleet patch undo" may need its package versions.
 
 Example:
-  fleet snapshot rm oct` + kit.RequestExits,
-				Flags: kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 1, -1, kit.Connected(func(env *kit.Env, c *cli.Context, api *client.Client) error {
+  fleet snapshot rm oct` + cmdenv.RequestExits,
+				Flags: cmdenv.Flags(cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
+			}, 1, -1, cmdenv.Connected(func(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 				return defverbs.DefinitionRm(env, c, api, &defverbs.Noun{Type: fleet.SnapshotType})
 			})),
 		},
@@ -100,20 +100,20 @@ Example:
 }
 
 // namesAndLabels completes a reference to a snapshot.
-var namesAndLabels = kit.Source{Key: "snapshots", Valid: kit.ValidName, Ask: listNamesAndLabels}
+var namesAndLabels = cmdenv.Source{Key: "snapshots", Valid: cmdenv.ValidName, Ask: listNamesAndLabels}
 
 func listNamesAndLabels(ctx context.Context, api *client.Client) (values []string, _ error) {
 	all, err := snapshots.List(ctx, api)
 	for _, v := range all {
-		values = append(values, kit.Described(v.Name, v.Time().Format(time.DateOnly)))
+		values = append(values, cmdenv.Described(v.Name, v.Time().Format(time.DateOnly)))
 		for _, label := range v.Labels {
-			values = append(values, kit.Described(label, "label of "+v.Name))
+			values = append(values, cmdenv.Described(label, "label of "+v.Name))
 		}
 	}
 	return values, err
 }
 
-func snapshotAge(env *kit.Env, v *snapshots.View) string {
+func snapshotAge(env *cmdenv.Env, v *snapshots.View) string {
 	days := int(env.Now().Sub(v.Time()).Hours() / 24)
 	text := display.Count(max(0, days), "day")
 	if env.Now().After(v.Expires()) {
@@ -122,14 +122,14 @@ func snapshotAge(env *kit.Env, v *snapshots.View) string {
 	return text
 }
 
-func snapshotLs(env *kit.Env, c *cli.Context, api *client.Client) error {
+func snapshotLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	all, _, err := snapshots.WithCopies(c.Context, api)
 	if err != nil {
 		return err
 	}
 
 	names := operator.Map(all, func(v *snapshots.View) string { return v.Name })
-	return env.Print(c, kit.Result{Value: map[string]any{"Snapshots": all}, Names: names, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: map[string]any{"Snapshots": all}, Names: names, Table: func(w io.Writer) {
 		t := display.NewTable("NAME", "LABELS", "CREATED", "AGE", "SIZE", "COPIES")
 		for _, v := range all {
 			copies := fmt.Sprintf("%d of %d", len(v.Complete()), len(v.Copies))
@@ -139,7 +139,7 @@ func snapshotLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 	}})
 }
 
-func snapshotShow(env *kit.Env, c *cli.Context, api *client.Client) error {
+func snapshotShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	all, _, err := snapshots.WithCopies(c.Context, api)
 	if err != nil {
 		return err
@@ -152,7 +152,7 @@ func snapshotShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 		return printPackages(env, c, api, v)
 	}
 
-	return env.Print(c, kit.Result{Value: v, Names: []string{v.Name}, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: v, Names: []string{v.Name}, Table: func(w io.Writer) {
 		display.Properties(w,
 			"name", v.Name,
 			"labels", strings.Join(v.Labels, " "),
@@ -172,7 +172,7 @@ func snapshotShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 	}})
 }
 
-func printPackages(env *kit.Env, c *cli.Context, api *client.Client, v *snapshots.View) error {
+func printPackages(env *cmdenv.Env, c *cli.Context, api *client.Client, v *snapshots.View) error {
 	m, err := v.ReadManifest(c.Context, api)
 	if err != nil {
 		return err
@@ -195,10 +195,10 @@ func printPackages(env *kit.Env, c *cli.Context, api *client.Client, v *snapshot
 	}
 
 	names := operator.Map(rows, func(r row) string { return r.Name })
-	return env.Print(c, kit.Result{Value: map[string]any{"Packages": rows}, Names: names, Table: t.Write})
+	return env.Print(c, cmdenv.Result{Value: map[string]any{"Packages": rows}, Names: names, Table: t.Write})
 }
 
-func snapshotCreate(env *kit.Env, c *cli.Context, api *client.Client) error {
+func snapshotCreate(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	if err := checkNames(c.Args().First()); err != nil {
 		return err
 	}
@@ -211,7 +211,7 @@ func snapshotCreate(env *kit.Env, c *cli.Context, api *client.Client) error {
 		return err
 	}
 	if opt.From.Get(c) == "" {
-		return kit.Usagef("--from is required").WithHint("specify a host that can reach the repositories")
+		return cmdenv.Usagef("--from is required").WithHint("specify a host that can reach the repositories")
 	}
 
 	peer, err := targets.One(c.Context, api, opt.From.Get(c), true)
@@ -252,15 +252,15 @@ func storedText(s *snapshots.Storing, what string) string {
 	return display.EscapeCell(text)
 }
 
-func printStored(env *kit.Env, c *cli.Context, s *snapshots.Storing, what string) error {
+func printStored(env *cmdenv.Env, c *cli.Context, s *snapshots.Storing, what string) error {
 	table := func(w io.Writer) { fmt.Fprintln(w, storedText(s, what)) }
-	return env.Print(c, kit.Result{Value: s.View, Names: []string{s.Name}, Table: table})
+	return env.Print(c, cmdenv.Result{Value: s.View, Names: []string{s.Name}, Table: table})
 }
 
-func snapshotLabel(env *kit.Env, c *cli.Context, api *client.Client) error {
+func snapshotLabel(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	labels := slices.DeleteFunc(operator.SplitCommas(c.Args().Tail()), func(label string) bool { return label == "" })
 	if len(labels) == 0 {
-		return kit.Usagef("specify at least one label")
+		return cmdenv.Usagef("specify at least one label")
 	}
 	if err := checkNames(labels...); err != nil {
 		return err
@@ -277,13 +277,13 @@ func snapshotLabel(env *kit.Env, c *cli.Context, api *client.Client) error {
 	return defverbs.IfUnchanged(env, len(lines) > 0, nil)
 }
 
-func snapshotSet(env *kit.Env, c *cli.Context, api *client.Client) error {
+func snapshotSet(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	o, done, err := storeOptions(env, c)
 	if err != nil {
 		return err
 	}
 	if !flagdef.AnySet(c, opt.Store, opt.MaxAge) {
-		return kit.Usagef("specify --store or --max-age").WithHint("the default age limit is %dd", snapshot.DefaultMaxAgeDays)
+		return cmdenv.Usagef("specify --store or --max-age").WithHint("the default age limit is %dd", snapshot.DefaultMaxAgeDays)
 	}
 
 	s, changed, err := snapshots.Set(c.Context, api, c.Args().First(), o)

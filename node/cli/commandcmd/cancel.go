@@ -13,8 +13,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/cli/remoterun"
 	"fleet/node/fleet"
 	"fleet/node/operator"
@@ -23,7 +23,7 @@ import (
 	"fleet/node/ssm"
 )
 
-func commandCancelCommand(env *kit.Env) *cli.Command {
+func commandCancelCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name:      "cancel",
 		ArgsUsage: "COMMAND",
@@ -44,20 +44,20 @@ Examples:
 
 Exit codes: 0 finished on all hosts, 1 request failed,
 2 some hosts have not confirmed, 3 no quorum, 4 permission denied, 64 usage error`,
-		Flags: kit.Flags(kit.OutputFlag(), []cli.Flag{
-			kit.Opt.Node.Define("cancel only on the hosts in `SET`: names, IDs, web[01-20], web*; comma-separated or repeated (default: all)", "w"),
+		Flags: cmdenv.Flags(cmdenv.OutputFlag(), []cli.Flag{
+			cmdenv.Opt.Node.Define("cancel only on the hosts in `SET`: names, IDs, web[01-20], web*; comma-separated or repeated (default: all)", "w"),
 			remoterun.Opt.Detach.Define("do not wait for the hosts to confirm"),
-		}, kit.ClientFlags(), kit.WaitFlag()),
+		}, cmdenv.ClientFlags(), cmdenv.WaitFlag()),
 	}, 1, 1, commandCancel)
 }
 
-func commandCancel(env *kit.Env, c *cli.Context) error {
+func commandCancel(env *cmdenv.Env, c *cli.Context) error {
 	if err := run.CheckID(c.Args().First()); err != nil {
 		return err
 	}
-	for _, set := range kit.Opt.Node.Get(c) {
+	for _, set := range cmdenv.Opt.Node.Get(c) {
 		if strings.Trim(set, ", ") == "" {
-			return kit.Usagef("--node is empty") // an empty value must not select all hosts
+			return cmdenv.Usagef("--node is empty") // an empty value must not select all hosts
 		}
 	}
 
@@ -68,7 +68,7 @@ func commandCancel(env *kit.Env, c *cli.Context) error {
 	}
 	defer end()
 
-	named, err := kit.NodesOf(c, api, kit.Opt.Node.Get(c))
+	named, err := cmdenv.NodesOf(c, api, cmdenv.Opt.Node.Get(c))
 	if err != nil {
 		return err
 	}
@@ -96,7 +96,7 @@ func commandCancel(env *kit.Env, c *cli.Context) error {
 	if len(nodes) > 0 {
 		d.Keep(named)
 	}
-	err = env.Print(c, kit.Result{Value: d, Names: []string{string(id)}, Table: func(w io.Writer) { writeStates(env, w, d) }})
+	err = env.Print(c, cmdenv.Result{Value: d, Names: []string{string(id)}, Table: func(w io.Writer) { writeStates(env, w, d) }})
 	if err != nil {
 		return err
 	}
@@ -113,11 +113,11 @@ func commandCancel(env *kit.Env, c *cli.Context) error {
 	fmt.Fprintf(env.Err, "cancellation requested; %s not confirmed yet: fleet command show %s\n", hostsHave(len(open)), id)
 	switch {
 	case errors.Is(unbounded.Err(), context.Canceled):
-		return kit.ExitError(kit.ExitFailed)
+		return cmdenv.ExitError(cmdenv.ExitFailed)
 	case remoterun.Opt.Detach.Get(c):
 		return nil
 	}
-	return kit.ExitError(kit.ExitSome)
+	return cmdenv.ExitError(cmdenv.ExitSome)
 }
 
 func hostsHave(hosts int) string {
@@ -128,12 +128,12 @@ func hostsHave(hosts int) string {
 }
 
 // writeStates writes a command's results, grouping hosts by status and reason.
-func writeStates(env *kit.Env, w io.Writer, d *run.Detail) {
+func writeStates(env *cmdenv.Env, w io.Writer, d *run.Detail) {
 	type outcome struct{ state, why string }
 	hosts := map[outcome][]string{}
 	for _, i := range d.CommandInvocations {
 		f := outcome{display.StatusText(i.Status, i.StatusDetails), i.TraceOutput}
-		hosts[f] = append(hosts[f], kit.FirstOf(i.InstanceName, i.InstanceId))
+		hosts[f] = append(hosts[f], cmdenv.FirstOf(i.InstanceName, i.InstanceId))
 	}
 
 	outcomes := slices.SortedFunc(maps.Keys(hosts), func(a, b outcome) int {

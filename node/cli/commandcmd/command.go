@@ -10,8 +10,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/cli/remoterun"
 	"fleet/node/fleet"
 	"fleet/node/operator"
@@ -20,14 +20,14 @@ import (
 	"fleet/node/ssm"
 )
 
-func CommandCommand(env *kit.Env) *cli.Command {
+func CommandCommand(env *cmdenv.Env) *cli.Command {
 	env.Offer(remoterun.RecentCommands("commands", nil), "COMMAND")
-	env.Offer(kit.OneOf(run.Statuses...), "command --status")
+	env.Offer(cmdenv.OneOf(run.Statuses...), "command --status")
 
 	return &cli.Command{
 		Name:     "command",
 		Aliases:  []string{"commands"},
-		Category: kit.CategoryNouns,
+		Category: cmdenv.CategoryNouns,
 		Usage:    "inspect, cancel and rerun commands",
 		Subcommands: []*cli.Command{
 			env.Leaf(&cli.Command{
@@ -44,17 +44,17 @@ Examples:
   fleet command ls
   fleet command ls --limit 200 --status Failed --since 24h
   fleet command ls --since yesterday --until yesterday
-  fleet command ls --node web1 --operator ci` + kit.RequestExits,
-				Flags: kit.Flags(kit.OutputFlag(), []cli.Flag{
+  fleet command ls --node web1 --operator ci` + cmdenv.RequestExits,
+				Flags: cmdenv.Flags(cmdenv.OutputFlag(), []cli.Flag{
 					opt.Limit.Default(20).Define("list at most `N` commands (default 20)"),
-					kit.Opt.All.Define("include sessions and internal file transfers on a terminal", "a"),
+					cmdenv.Opt.All.Define("include sessions and internal file transfers on a terminal", "a"),
 					opt.Status.Define("only commands with this `STATUS`: " + strings.Join(run.Statuses, ", ")),
 					opt.NodeString.Define("only commands that target `NODE`, a name or an ID"),
 					opt.Operator.Define("only commands sent by the operator, person or lease `NAME`, or by their leases and runs"),
 					opt.Since.Define("only commands sent after `WHEN`, a duration or a time"),
-					kit.Opt.Until.Define("only commands sent before `WHEN`, a duration or a time; a date includes that day"),
+					cmdenv.Opt.Until.Define("only commands sent before `WHEN`, a duration or a time; a date includes that day"),
 					remoterun.Opt.Document.Define("only commands that ran the document `NAME`"),
-				}, kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+				}, cmdenv.StaleFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 			}, 0, 0, commandLs),
 			env.Leaf(&cli.Command{
 				Name:      "show",
@@ -65,10 +65,10 @@ Examples:
 
 Examples:
   fleet command show 6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b
-  fleet command show last --node 'web[01-03]'` + kit.RequestExits,
-				Flags: kit.Flags(kit.OutputFlag(), []cli.Flag{
-					kit.Opt.Node.Define("show only the hosts in `SET`", "w"),
-				}, kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+  fleet command show last --node 'web[01-03]'` + cmdenv.RequestExits,
+				Flags: cmdenv.Flags(cmdenv.OutputFlag(), []cli.Flag{
+					cmdenv.Opt.Node.Define("show only the hosts in `SET`", "w"),
+				}, cmdenv.StaleFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 			}, 1, 1, commandShow),
 			env.Leaf(&cli.Command{
 				Name:      "attach",
@@ -84,7 +84,7 @@ Examples:
 
 Exit codes: 0 success, 1 request failed or wait interrupted, 2 some hosts failed,
 3 no quorum, 4 permission denied, 5 output incomplete, 64 usage error`,
-				Flags: kit.Flags(remoterun.AnswerFlags(), kit.OutputFlag(), kit.ClientFlags(), kit.WaitFlag()),
+				Flags: cmdenv.Flags(remoterun.AnswerFlags(), cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.WaitFlag()),
 			}, 1, 1, commandOutput),
 			env.Leaf(&cli.Command{
 				Name:      "output",
@@ -106,10 +106,10 @@ Examples:
 
 Exit codes: 0 success, 1 request failed, 2 some hosts failed, 3 no quorum,
 4 permission denied, 5 output incomplete, 64 usage error`,
-				Flags: kit.Flags(kit.OutputFlag(), []cli.Flag{
+				Flags: cmdenv.Flags(cmdenv.OutputFlag(), []cli.Flag{
 					opt.Stderr.Define("show stderr instead of stdout; requires a NODE"),
 					opt.Step.Define("show the step `NAME` of a multi-step document; requires a NODE"),
-				}, remoterun.AnswerFlags(), kit.ClientFlags(), kit.WaitFlag()),
+				}, remoterun.AnswerFlags(), cmdenv.ClientFlags(), cmdenv.WaitFlag()),
 			}, 1, -1, commandOutput),
 			grepCommand(env),
 			exportCommand(env),
@@ -120,21 +120,21 @@ Exit codes: 0 success, 1 request failed, 2 some hosts failed, 3 no quorum,
 }
 
 // commandFilters converts the flags of "command ls" to SSM filters.
-func commandFilters(env *kit.Env, c *cli.Context) ([]ssm.CommandFilter, error) {
+func commandFilters(env *cmdenv.Env, c *cli.Context) ([]ssm.CommandFilter, error) {
 	filter := run.Filter{
 		Status:   opt.Status.Get(c),
 		Operator: opt.Operator.Get(c),
 		Document: remoterun.Opt.Document.Get(c),
 		Since:    opt.Since.Get(c),
-		Until:    kit.Opt.Until.Get(c),
+		Until:    cmdenv.Opt.Until.Get(c),
 	}
 	return filter.Parse(env.Now())
 }
 
-func commandLs(env *kit.Env, c *cli.Context) error {
+func commandLs(env *cmdenv.Env, c *cli.Context) error {
 	limit := opt.Limit.Get(c)
 	if limit < 1 || limit > 10000 {
-		return kit.Usagef("invalid --limit %d: expected 1 to 10000", limit)
+		return cmdenv.Usagef("invalid --limit %d: expected 1 to 10000", limit)
 	}
 	filters, err := commandFilters(env, c)
 	if err != nil {
@@ -148,12 +148,12 @@ func commandLs(env *kit.Env, c *cli.Context) error {
 	defer api.Close()
 
 	// Scripts get every row.
-	interactive := env.OutTTY && kit.Opt.Output.Get(c) == kit.FormTable
+	interactive := env.OutTTY && cmdenv.Opt.Output.Get(c) == cmdenv.FormTable
 	listing := run.Listing{
 		Filters:      filters,
 		Host:         opt.NodeString.Get(c),
 		Limit:        limit,
-		HideInternal: interactive && !kit.Opt.All.Get(c) && remoterun.Opt.Document.Get(c) == "",
+		HideInternal: interactive && !cmdenv.Opt.All.Get(c) && remoterun.Opt.Document.Get(c) == "",
 	}
 	all, hidden, err := listing.Read(c.Context, api)
 	if err != nil {
@@ -183,7 +183,7 @@ func commandLs(env *kit.Env, c *cli.Context) error {
 		t.Rows = operator.Map(t.Rows, func(row []string) []string { return row[:personColumn] })
 	}
 
-	err = env.Print(c, kit.Result{Value: all, Names: ids, Table: t.Write})
+	err = env.Print(c, cmdenv.Result{Value: all, Names: ids, Table: t.Write})
 	if hidden > 0 {
 		env.Notes([]string{display.Count(hidden, "row") + " of sessions and internal file transfers not shown; use --all to include them"})
 	}
@@ -193,7 +193,7 @@ func commandLs(env *kit.Env, c *cli.Context) error {
 	return err
 }
 
-func commandShow(env *kit.Env, c *cli.Context) error {
+func commandShow(env *cmdenv.Env, c *cli.Context) error {
 	if err := run.CheckID(c.Args().First()); err != nil {
 		return err
 	}
@@ -213,8 +213,8 @@ func commandShow(env *kit.Env, c *cli.Context) error {
 		return err
 	}
 
-	if sets := kit.Opt.Node.Get(c); len(sets) > 0 {
-		nodes, err := kit.NodesOf(c, api, sets)
+	if sets := cmdenv.Opt.Node.Get(c); len(sets) > 0 {
+		nodes, err := cmdenv.NodesOf(c, api, sets)
 		if err != nil {
 			return err
 		}
@@ -224,10 +224,10 @@ func commandShow(env *kit.Env, c *cli.Context) error {
 		}
 	}
 
-	return env.Print(c, kit.Result{Value: d, Names: []string{d.Command.CommandId}, Table: func(w io.Writer) { commandText(env, w, d) }})
+	return env.Print(c, cmdenv.Result{Value: d, Names: []string{d.Command.CommandId}, Table: func(w io.Writer) { commandText(env, w, d) }})
 }
 
-func commandText(env *kit.Env, w io.Writer, d *run.Detail) {
+func commandText(env *cmdenv.Env, w io.Writer, d *run.Detail) {
 	cmd := d.Command
 	countsFormat := env.Wording(
 		"%d, %d done, %d with errors, %d not heard of in time",
@@ -268,7 +268,7 @@ func commandText(env *kit.Env, w io.Writer, d *run.Detail) {
 	remoterun.WriteFailures(env, env.Err, d.Answers())
 }
 
-func commandOutput(env *kit.Env, c *cli.Context) error {
+func commandOutput(env *cmdenv.Env, c *cli.Context) error {
 	if err := remoterun.CheckAnswerFlags(c); err != nil {
 		return err
 	}
@@ -279,11 +279,11 @@ func commandOutput(env *kit.Env, c *cli.Context) error {
 	names := c.Args().Tail()
 	switch {
 	case len(names) == 0 && (opt.Stderr.Get(c) || opt.Step.Get(c) != ""):
-		return kit.Usagef("--stderr and --step require a NODE")
-	case len(names) > 0 && kit.Opt.Output.Get(c) != kit.FormTable:
-		return kit.Usagef("--output cannot be used with a NODE, whose output is written unformatted")
+		return cmdenv.Usagef("--stderr and --step require a NODE")
+	case len(names) > 0 && cmdenv.Opt.Output.Get(c) != cmdenv.FormTable:
+		return cmdenv.Usagef("--output cannot be used with a NODE, whose output is written unformatted")
 	case len(names) > 0 && (remoterun.Opt.Diff.Get(c) || remoterun.Opt.NoFold.Get(c)):
-		return kit.Usagef("--diff and --no-fold cannot be used with a NODE")
+		return cmdenv.Usagef("--diff and --no-fold cannot be used with a NODE")
 	}
 
 	api, id, end, err := resolveCommand(env, c)
@@ -304,7 +304,7 @@ most recent command.`
 
 // resolveCommand connects within --timeout and resolves the first argument to a command ID.
 // end closes the connection.
-func resolveCommand(env *kit.Env, c *cli.Context) (api *client.Client, id fleet.CommandID, end func(), err error) {
+func resolveCommand(env *cmdenv.Env, c *cli.Context) (api *client.Client, id fleet.CommandID, end func(), err error) {
 	if api, end, err = env.ConnectWithin(c); err != nil {
 		return nil, "", nil, err
 	}

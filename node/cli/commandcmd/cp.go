@@ -12,9 +12,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
 	"fleet/node/cli/flagdef"
-	"fleet/node/cli/kit"
 	"fleet/node/document"
 	"fleet/node/feature/transfer"
 	"fleet/node/fleet"
@@ -25,11 +25,11 @@ import (
 	"fleet/node/operator/targets"
 )
 
-func CpCommand(env *kit.Env) *cli.Command {
-	env.Offer(kit.CompleteCopyPath, "cp *")
+func CpCommand(env *cmdenv.Env) *cli.Command {
+	env.Offer(cmdenv.CompleteCopyPath, "cp *")
 	return env.Leaf(&cli.Command{
 		Name:      "cp",
-		Category:  kit.CategoryDaily,
+		Category:  cmdenv.CategoryDaily,
 		Usage:     "copy files and folders to hosts, or collect them",
 		ArgsUsage: "SRC... SET:PATH | SET:PATH... DIR",
 		Description: `Hosts pass the data to each other, so you send it once. Unchanged files are skipped,
@@ -50,25 +50,25 @@ Examples:
 
 Exit codes: 0 success, 1 request failed, 2 some hosts failed, 3 no quorum,
 4 permission denied, 64 usage error`,
-		Flags: kit.Flags(copySelectFlags(), []cli.Flag{
+		Flags: cmdenv.Flags(copySelectFlags(), []cli.Flag{
 			opt.Delete.Define("delete files that the source lacks from the copied folders, unless they are excluded"),
-			kit.Opt.DryRun.Define("list what would change on each host, and change nothing", "n"),
-			kit.Opt.Online.Define("skip offline hosts, which otherwise count as failed"),
-			kit.Opt.Owner.Define("set the `OWNER`: USER, USER:GROUP or :GROUP (default: that of the old file, or root)"),
+			cmdenv.Opt.DryRun.Define("list what would change on each host, and change nothing", "n"),
+			cmdenv.Opt.Online.Define("skip offline hosts, which otherwise count as failed"),
+			cmdenv.Opt.Owner.Define("set the `OWNER`: USER, USER:GROUP or :GROUP (default: that of the old file, or root)"),
 			opt.Mode.Define("set the mode of files to `OCTAL`, or to the source's with \"preserve\" (default: that of the old file, or the source's)"),
 			opt.Bwlimit.Define("limit each sender to `RATE` bytes per second, such as 500K or 10M; when collecting, all together"),
-			kit.Opt.Timeout.Define("stop a host after `DURATION`, up to 48h (default 24h)"),
+			cmdenv.Opt.Timeout.Define("stop a host after `DURATION`, up to 48h (default 24h)"),
 			opt.Comment.Define("`TEXT` for the command history and audit trail (default: the paths)"),
 			opt.Recursive.Define("has no effect: folders are always copied", "r"),
-			kit.Opt.Quiet.Define("print only failures and warnings", "q"),
-			kit.Opt.Yes.Define("do not ask for confirmation", "y"),
-		}, kit.OutputFlag(), kit.ClientFlags()),
+			cmdenv.Opt.Quiet.Define("print only failures and warnings", "q"),
+			cmdenv.Opt.Yes.Define("do not ask for confirmation", "y"),
+		}, cmdenv.OutputFlag(), cmdenv.ClientFlags()),
 	}, 2, -1, cp)
 }
 
-func cp(env *kit.Env, c *cli.Context) error {
+func cp(env *cmdenv.Env, c *cli.Context) error {
 	job := &copying.Copy{Options: copying.Options{Dial: env.Dial, Now: env.Now}}
-	if err := kit.CheckForm(c); err != nil {
+	if err := cmdenv.CheckForm(c); err != nil {
 		return err
 	}
 	if err := readCopyPaths(c, &job.Options); err != nil {
@@ -80,7 +80,7 @@ func cp(env *kit.Env, c *cli.Context) error {
 
 	// Explain how --exclude was read even if the selection is invalid, since that may be the cause.
 	sets, fileLike := splitExclude(c)
-	selector, selectionErr := kit.ReadSelectionExcept(c, slices.Concat(sets, opt.ExcludeHosts.Get(c)))
+	selector, selectionErr := cmdenv.ReadSelectionExcept(c, slices.Concat(sets, opt.ExcludeHosts.Get(c)))
 	if err := noteHostSets(env, c, sets...); err != nil {
 		return err
 	}
@@ -132,7 +132,7 @@ func cp(env *kit.Env, c *cli.Context) error {
 }
 
 // runCopy runs a copy and prints its outcome, even a partial one.
-func runCopy(env *kit.Env, c *cli.Context, api *client.Client, job *copying.Copy, nodes []fleet.NodeView) error {
+func runCopy(env *cmdenv.Env, c *cli.Context, api *client.Client, job *copying.Copy, nodes []fleet.NodeView) error {
 	env.IgnoreBrokenPipe()
 
 	stopProgress := showCopyProgress(env, c, job)
@@ -163,9 +163,9 @@ func cutRemote(arg string) (set, path string, remote bool) {
 }
 
 var (
-	nodeRange    = kit.OnFirstUse(`\[[0-9,/-]+\]`) // may have a step, as in web[1-9/2]
-	absolutePath = kit.OnFirstUse(`^(/|[A-Za-z]:[/\\])`)
-	byteRate     = kit.OnFirstUse(`^([0-9]*\.?[0-9]+) ?([KMGkmg])(?:i?B)?(?:/s)?$`)
+	nodeRange    = cmdenv.OnFirstUse(`\[[0-9,/-]+\]`) // may have a step, as in web[1-9/2]
+	absolutePath = cmdenv.OnFirstUse(`^(/|[A-Za-z]:[/\\])`)
+	byteRate     = cmdenv.OnFirstUse(`^([0-9]*\.?[0-9]+) ?([KMGkmg])(?:i?B)?(?:/s)?$`)
 )
 
 // readCopyPaths reads the arguments, and adds their hosts to --node.
@@ -186,22 +186,22 @@ func readCopyPaths(c *cli.Context, o *copying.Options) error {
 
 		switch {
 		case arg == "":
-			return kit.Usagef("argument %d is empty", i+1)
+			return cmdenv.Usagef("argument %d is empty", i+1)
 		case arg == "-":
-			return kit.Usagef("fleet cp does not read stdin or write stdout").WithHint("use a file, or: fleet exec HOST -- cat FILE")
+			return cmdenv.Usagef("fleet cp does not read stdin or write stdout").WithHint("use a file, or: fleet exec HOST -- cat FILE")
 		case remote != mustBeRemote:
-			return kit.Usagef("either the destination or all sources must be on hosts, but not both").WithHint(forms)
+			return cmdenv.Usagef("either the destination or all sources must be on hosts, but not both").WithHint(forms)
 		case !remote:
 			paths = append(paths, arg)
 			continue
 		case !absolutePath().MatchString(path):
-			return kit.Usagef("the path in %q must be absolute", arg).WithHint(forms)
+			return cmdenv.Usagef("the path in %q must be absolute", arg).WithHint(forms)
 		case isDestination && strings.Contains(path, "*"):
-			return kit.Usagef("the destination %q cannot be a pattern", path)
+			return cmdenv.Usagef("the destination %q cannot be a pattern", path)
 		case operator.CheckText(path) != nil || strings.ContainsAny(path, "\r\n"):
-			return kit.Usagef("the path in %q has a line break or is not UTF-8", arg)
+			return cmdenv.Usagef("the path in %q has a line break or is not UTF-8", arg)
 		case strings.Index(set, "@") > 0 && !strings.ContainsAny(set, ",!&^ "):
-			return kit.Usagef("%q names a user, but files are always copied as root", arg).
+			return cmdenv.Usagef("%q names a user, but files are always copied as root", arg).
 				WithHint("remove the user, and use --owner if needed")
 		}
 		sets = append(sets, set)
@@ -214,39 +214,39 @@ func readCopyPaths(c *cli.Context, o *copying.Options) error {
 
 	switch {
 	case len(slices.Compact(sets)) > 1:
-		return kit.Usagef("all sources must name the same hosts")
+		return cmdenv.Usagef("all sources must name the same hosts")
 	case sets[0] == "":
 		return nil
-	case kit.Opt.All.IsSet(c) || kit.Opt.Node.IsSet(c) || kit.Opt.Target.IsSet(c):
-		return kit.Usagef("the hosts are given both before the colon and with a flag").
+	case cmdenv.Opt.All.IsSet(c) || cmdenv.Opt.Node.IsSet(c) || cmdenv.Opt.Target.IsSet(c):
+		return cmdenv.Usagef("the hosts are given both before the colon and with a flag").
 			WithHint("with --all, --node or --target, write only :PATH")
 	}
-	return c.Set(kit.Opt.Node.Name, sets[0])
+	return c.Set(cmdenv.Opt.Node.Name, sets[0])
 }
 
 func readCopyFlags(c *cli.Context, o *copying.Options) (err error) {
-	o.Rules = transfer.Rules{Exclude: opt.ExcludeFiles.Get(c), Delete: opt.Delete.Get(c), DryRun: kit.Opt.DryRun.Get(c)}
-	o.Owner = strings.TrimSpace(kit.Opt.Owner.Get(c))
+	o.Rules = transfer.Rules{Exclude: opt.ExcludeFiles.Get(c), Delete: opt.Delete.Get(c), DryRun: cmdenv.Opt.DryRun.Get(c)}
+	o.Owner = strings.TrimSpace(cmdenv.Opt.Owner.Get(c))
 	o.Mode = strings.TrimSpace(opt.Mode.Get(c))
 
-	for _, flag := range flagdef.Names(kit.Opt.Owner, opt.Mode, opt.Bwlimit) {
+	for _, flag := range flagdef.Names(cmdenv.Opt.Owner, opt.Mode, opt.Bwlimit) {
 		if c.IsSet(flag) && strings.TrimSpace(c.String(flag)) == "" {
-			return kit.Usagef("--%s is empty", flag)
+			return cmdenv.Usagef("--%s is empty", flag)
 		}
 	}
 	if o.Collect && (o.Owner != "" || o.Mode != "") {
-		return kit.Usagef("--owner and --mode apply only to files that you copy to hosts")
+		return cmdenv.Usagef("--owner and --mode apply only to files that you copy to hosts")
 	}
 	if err := transfer.CheckPermissions(o.Owner, o.Mode); err != nil {
-		return kit.Usagef("%s", err)
+		return cmdenv.Usagef("%s", err)
 	}
 
 	o.Rate, err = parseByteRate(opt.Bwlimit.Get(c))
 	if err != nil {
 		return err
 	}
-	if kit.Opt.Timeout.IsSet(c) {
-		o.Timeout, err = run.ParseTimeout(kit.Opt.Timeout.Get(c))
+	if cmdenv.Opt.Timeout.IsSet(c) {
+		o.Timeout, err = run.ParseTimeout(cmdenv.Opt.Timeout.Get(c))
 		if err != nil {
 			return err
 		}
@@ -271,5 +271,5 @@ func parseByteRate(text string) (int64, error) {
 			return int64(rate), nil
 		}
 	}
-	return 0, kit.Usagef("invalid --bwlimit %.40q: expected bytes per second with a unit, from 1K to 1024G, such as 500K or 1.5M", text)
+	return 0, cmdenv.Usagef("invalid --bwlimit %.40q: expected bytes per second with a unit, from 1K to 1024G, such as 500K or 1.5M", text)
 }

@@ -8,14 +8,14 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/operator/copying"
 )
 
 func TestCopyWarnsOfAlteredData(t *testing.T) {
 	var stderr strings.Builder
-	env, set := &kit.Env{Out: io.Discard, Err: &stderr, Getenv: func(string) string { return "" }}, flag.NewFlagSet("cp", flag.ContinueOnError)
-	set.String("output", kit.FormTable, "")
+	env, set := &cmdenv.Env{Out: io.Discard, Err: &stderr, Getenv: func(string) string { return "" }}, flag.NewFlagSet("cp", flag.ContinueOnError)
+	set.String("output", cmdenv.FormTable, "")
 	set.Bool("quiet", true, "")
 	r := &copying.Result{Hosts: []*copying.Host{{Name: "web2", Status: copying.Copied, Corrupt: []string{"web1"}}}}
 	err := printCopy(env, cli.NewContext(nil, set, nil), &copying.Copy{}, r, 0)

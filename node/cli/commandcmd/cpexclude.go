@@ -11,25 +11,25 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/feature/transfer"
 	"fleet/node/operator/copying"
 	"fleet/node/operator/targets"
 )
 
 func copySelectFlags() []cli.Flag {
-	shared := slices.DeleteFunc(kit.SelectFlags(), func(f cli.Flag) bool { return f.Names()[0] == kit.Opt.Exclude.Name })
+	shared := slices.DeleteFunc(cmdenv.SelectFlags(), func(f cli.Flag) bool { return f.Names()[0] == cmdenv.Opt.Exclude.Name })
 	return append(shared,
 		opt.ExcludeHosts.Define("exclude the hosts in `SET` from the selection", "x"),
 		opt.ExcludeFiles.Define("neither copy nor delete files that match `PATTERN`, as in rsync; repeatable"),
-		kit.Opt.Exclude.Define("exclude the hosts in `SET`, or files if it is clearly a file pattern, such as '*.log', .git or tmp/"))
+		cmdenv.Opt.Exclude.Define("exclude the hosts in `SET`, or files if it is clearly a file pattern, such as '*.log', .git or tmp/"))
 }
 
-var fileSign = kit.OnFirstUse(`^\*?\.|[/_~]`)
+var fileSign = cmdenv.OnFirstUse(`^\*?\.|[/_~]`)
 
 // splitExclude separates the values of --exclude that look like file patterns from node sets.
 func splitExclude(c *cli.Context) (sets, fileLike []string) {
-	for _, value := range kit.Opt.Exclude.Get(c) {
+	for _, value := range cmdenv.Opt.Exclude.Get(c) {
 		// The slash in a range such as web[1-9/2] is not a path separator.
 		bare := nodeRange().ReplaceAllString(value, "0")
 		looksLikeHosts := strings.ContainsAny(bare, "@,\r\n\ufeff")
@@ -43,13 +43,13 @@ func splitExclude(c *cli.Context) (sets, fileLike []string) {
 }
 
 // noteHostSets reports the values of --exclude that are read as hosts.
-func noteHostSets(env *kit.Env, c *cli.Context, sets ...string) error {
+func noteHostSets(env *cmdenv.Env, c *cli.Context, sets ...string) error {
 	for _, set := range sets {
 		if opt.Delete.Get(c) { // if it was meant to protect files, they would be deleted
-			return kit.Usagef("--exclude %.80q could mean hosts or files, which is unsafe with --delete", set).
+			return cmdenv.Usagef("--exclude %.80q could mean hosts or files, which is unsafe with --delete", set).
 				WithHint("use --exclude-hosts or --exclude-files")
 		}
-		if !kit.Opt.Quiet.Get(c) {
+		if !cmdenv.Opt.Quiet.Get(c) {
 			env.Notes([]string{fmt.Sprintf("reading --exclude %.80q as --exclude-hosts; for files, use --exclude-files", set)})
 		}
 	}
@@ -58,7 +58,7 @@ func noteHostSets(env *kit.Env, c *cli.Context, sets ...string) error {
 
 // assignExclude adds each value to the excluded hosts if it resembles any, or else to the
 // excluded files. A mistyped host thus fails when the selector is resolved.
-func assignExclude(env *kit.Env, c *cli.Context, api *client.Client, values []string, s *targets.Selector, o *copying.Options) error {
+func assignExclude(env *cmdenv.Env, c *cli.Context, api *client.Client, values []string, s *targets.Selector, o *copying.Options) error {
 	if len(values) == 0 {
 		return nil
 	}
@@ -83,11 +83,11 @@ func assignExclude(env *kit.Env, c *cli.Context, api *client.Client, values []st
 
 func checkCopyRules(o *copying.Options) error {
 	if o.Collect && (o.Delete || o.DryRun || len(o.Exclude) > 0) {
-		return kit.Usagef("--delete, --dry-run and excluding files apply only when you copy to hosts").
+		return cmdenv.Usagef("--delete, --dry-run and excluding files apply only when you copy to hosts").
 			WithHint("to collect only some files, use a pattern such as 'web1:/var/log/*.log'")
 	}
 	if err := transfer.CheckExclude(o.Exclude); err != nil {
-		return kit.Usagef("%s", err)
+		return cmdenv.Usagef("%s", err)
 	}
 	if !o.Delete {
 		return nil
@@ -96,11 +96,11 @@ func checkCopyRules(o *copying.Options) error {
 	// rsync accepts these mistakes, and deletes the files.
 	for _, pattern := range o.Exclude {
 		if rest, absolute := strings.CutPrefix(pattern, path.Clean(o.Destination)+"/"); absolute {
-			return kit.Usagef("the pattern %.200q would protect nothing, because patterns are relative to the destination", pattern).
+			return cmdenv.Usagef("the pattern %.200q would protect nothing, because patterns are relative to the destination", pattern).
 				WithHint("use /%s", rest)
 		}
 		if strings.Contains(strings.ReplaceAll(pattern, "[,]", ""), ",") {
-			return kit.Usagef("%.200q is one pattern, not a list", pattern).
+			return cmdenv.Usagef("%.200q is one pattern, not a list", pattern).
 				WithHint("repeat --exclude-files for each pattern, or write a comma as [,]")
 		}
 	}

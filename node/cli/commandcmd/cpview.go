@@ -13,21 +13,21 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/lib/sleep"
 	"fleet/node/operator/copying"
 	"fleet/node/spec/nodeset"
 )
 
 // showCopyProgress keeps one line on the terminal current, until stop is called.
-func showCopyProgress(env *kit.Env, c *cli.Context, job *copying.Copy) (stop func()) {
+func showCopyProgress(env *cmdenv.Env, c *cli.Context, job *copying.Copy) (stop func()) {
 	const (
 		every     = 250 * time.Millisecond
 		samples   = 12 // the rate is averaged over this many intervals
 		clearLine = "\r\x1b[K"
 	)
-	if !env.ErrTTY || kit.Opt.Quiet.Get(c) {
+	if !env.ErrTTY || cmdenv.Opt.Quiet.Get(c) {
 		return func() {}
 	}
 
@@ -65,8 +65,8 @@ func showCopyProgress(env *kit.Env, c *cli.Context, job *copying.Copy) (stop fun
 }
 
 // printCopy prints the hosts grouped by outcome, and returns the exit code.
-func printCopy(env *kit.Env, c *cli.Context, job *copying.Copy, r *copying.Result, took time.Duration) error {
-	quiet := kit.Opt.Quiet.Get(c)
+func printCopy(env *cmdenv.Env, c *cli.Context, job *copying.Copy, r *copying.Result, took time.Duration) error {
+	quiet := cmdenv.Opt.Quiet.Get(c)
 	outcomes := map[string][]string{} // host names by printed outcome
 	rejected := map[string][]string{} // host names by the peer whose data they rejected
 	statuses := map[string]int{}
@@ -80,7 +80,7 @@ func printCopy(env *kit.Env, c *cli.Context, job *copying.Copy, r *copying.Resul
 		}
 		if h.Status != copying.Failed {
 			names = append(names, h.Name)
-		} else if kit.Opt.Output.Get(c) == kit.FormName {
+		} else if cmdenv.Opt.Output.Get(c) == cmdenv.FormName {
 			fmt.Fprintf(env.Err, "%s: %s\n", display.EscapeCell(h.Name), display.EscapeCell(outcome))
 		}
 
@@ -104,10 +104,10 @@ func printCopy(env *kit.Env, c *cli.Context, job *copying.Copy, r *copying.Resul
 	}
 	for _, peer := range slices.Sorted(maps.Keys(rejected)) {
 		fmt.Fprintf(env.Err, "%s %s had altered data, which %s rejected; check that host\n",
-			env.Paint(env.ErrTTY, kit.Red, "warning:"), display.EscapeCell(peer), display.EscapeCell(nodeset.Fold(rejected[peer])))
+			env.Paint(env.ErrTTY, cmdenv.Red, "warning:"), display.EscapeCell(peer), display.EscapeCell(nodeset.Fold(rejected[peer])))
 	}
 
-	err := env.Print(c, kit.Result{Value: r, Names: names, Table: func(w io.Writer) {
+	err := env.Print(c, cmdenv.Result{Value: r, Names: names, Table: func(w io.Writer) {
 		for _, outcome := range slices.Sorted(maps.Keys(outcomes)) {
 			fmt.Fprintf(w, "%s: %s\n", display.EscapeCell(nodeset.Fold(outcomes[outcome])), outcome)
 		}
@@ -131,13 +131,13 @@ func printCopy(env *kit.Env, c *cli.Context, job *copying.Copy, r *copying.Resul
 			display.Count(r.Files, "file"), display.Size(uint64(r.Size)), traffic, display.Short(took))
 	}})
 	if err == nil && statuses[copying.Failed] > 0 {
-		return kit.ExitError(kit.ExitSome)
+		return cmdenv.ExitError(cmdenv.ExitSome)
 	}
 	return err
 }
 
 // showSavedPaths reports where collected files are. Unlike scp, fleet always creates a folder for each host.
-func showSavedPaths(env *kit.Env, destination string, hosts []*copying.Host) {
+func showSavedPaths(env *cmdenv.Env, destination string, hosts []*copying.Host) {
 	var paths []string
 	for _, h := range hosts {
 		if h.Path != "" {

@@ -11,14 +11,14 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/cli/remoterun"
 	"fleet/node/fleet"
 	"fleet/node/operator/run"
 )
 
-func exportCommand(env *kit.Env) *cli.Command {
+func exportCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name:      "export",
 		ArgsUsage: "COMMAND FILE",
@@ -44,9 +44,9 @@ Examples:
 
 Exit codes: 0 success, 1 request failed, 2 output unreadable, or binary and altered,
 3 no quorum, 4 permission denied, 64 usage error`,
-		Flags: kit.Flags([]cli.Flag{
+		Flags: cmdenv.Flags([]cli.Flag{
 			opt.Format.Define("output `FORM`: json, csv or dir (default: from the extension of FILE, otherwise dir)", "o"),
-		}, kit.ClientFlags(), kit.WaitFlag()),
+		}, cmdenv.ClientFlags(), cmdenv.WaitFlag()),
 	}, 2, 2, export)
 }
 
@@ -54,14 +54,14 @@ Exit codes: 0 success, 1 request failed, 2 output unreadable, or binary and alte
 func formOfPath(path string) string {
 	switch filepath.Ext(path) {
 	case ".json":
-		return kit.FormJSON
+		return cmdenv.FormJSON
 	case ".csv":
-		return kit.FormCSV
+		return cmdenv.FormCSV
 	}
-	return kit.FormDir
+	return cmdenv.FormDir
 }
 
-func export(env *kit.Env, c *cli.Context) error {
+func export(env *cmdenv.Env, c *cli.Context) error {
 	if err := run.CheckID(c.Args().First()); err != nil {
 		return err
 	}
@@ -69,12 +69,12 @@ func export(env *kit.Env, c *cli.Context) error {
 	path := c.Args().Get(1)
 	form := cmp.Or(opt.Format.Get(c), formOfPath(path))
 	switch {
-	case !slices.Contains([]string{kit.FormJSON, kit.FormCSV, kit.FormDir}, form):
-		return kit.UnknownValue("--format", form, "json", "csv", "dir")
-	case form == kit.FormDir && path == "-":
-		return kit.Usagef("cannot write a directory to stdout").WithHint("use -o json or -o csv")
+	case !slices.Contains([]string{cmdenv.FormJSON, cmdenv.FormCSV, cmdenv.FormDir}, form):
+		return cmdenv.UnknownValue("--format", form, "json", "csv", "dir")
+	case form == cmdenv.FormDir && path == "-":
+		return cmdenv.Usagef("cannot write a directory to stdout").WithHint("use -o json or -o csv")
 	case path == "":
-		return kit.Usagef("the FILE argument is empty")
+		return cmdenv.Usagef("the FILE argument is empty")
 	}
 	if _, err := os.Lstat(path); path != "-" && !errors.Is(err, fs.ErrNotExist) {
 		return fleet.Errorf(fleet.Conflict, "%s already exists", path).WithHint("choose a new path; export never overwrites")
@@ -96,7 +96,7 @@ func export(env *kit.Env, c *cli.Context) error {
 	}
 
 	x := &remoterun.Exporter{Env: env, C: c, API: api, Detail: detail, Answers: answers}
-	if form == kit.FormDir {
+	if form == cmdenv.FormDir {
 		err = x.Directory(path)
 	} else {
 		err = x.File(path, form)
@@ -109,7 +109,7 @@ func export(env *kit.Env, c *cli.Context) error {
 		fmt.Fprintf(env.Err, "%s: %s of %d\n", path, display.Count(len(answers.Final), "host"), answers.Counts.TargetCount)
 	}
 	if x.Incomplete {
-		return kit.ExitError(kit.ExitSome)
+		return cmdenv.ExitError(cmdenv.ExitSome)
 	}
 	return nil
 }

@@ -8,8 +8,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/cli/remoterun"
 	"fleet/node/fleet"
 	"fleet/node/operator"
@@ -17,7 +17,7 @@ import (
 	"fleet/node/ssm"
 )
 
-func grepCommand(env *kit.Env) *cli.Command {
+func grepCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name:      "grep",
 		ArgsUsage: "PATTERN [COMMAND...]",
@@ -38,29 +38,29 @@ Examples:
 
 Exit codes: 0 a line matched, 1 no match or request failed,
 2 some output could not be searched, 3 no quorum, 4 permission denied, 64 usage error`,
-		Flags: kit.Flags(kit.OutputFlag(), []cli.Flag{
+		Flags: cmdenv.Flags(cmdenv.OutputFlag(), []cli.Flag{
 			opt.IgnoreCase.Define("match case-insensitively", "i"),
 			opt.InvertMatch.Define("select lines that do not match", "v"),
 			opt.Hosts.Define("print only the names of hosts with a matching line", "l"),
 			opt.Count.Define("print only the number of matching lines per host", "c"),
 			opt.Last.Default(1).Define("search the newest `N` commands if no COMMAND is given (default 1)"),
-		}, kit.ClientFlags(), kit.WaitFlag()),
+		}, cmdenv.ClientFlags(), cmdenv.WaitFlag()),
 	}, 1, -1, grep)
 }
 
-func grep(env *kit.Env, c *cli.Context) error {
+func grep(env *cmdenv.Env, c *cli.Context) error {
 	text := c.Args().First()
 	if opt.IgnoreCase.Get(c) {
 		text = "(?i)" + text
 	}
 	pattern, err := regexp.Compile(text)
 	if err != nil {
-		return kit.Usagef("invalid PATTERN: %s", strings.TrimPrefix(err.Error(), "error parsing regexp: ")).
+		return cmdenv.Usagef("invalid PATTERN: %s", strings.TrimPrefix(err.Error(), "error parsing regexp: ")).
 			WithHint("the syntax is RE2; escape special characters with a backslash: '\\[error\\]'")
 	}
 
 	if opt.Hosts.Get(c) && opt.Count.Get(c) {
-		return kit.Usagef("--hosts cannot be used with --count")
+		return cmdenv.Usagef("--hosts cannot be used with --count")
 	}
 	for _, text := range c.Args().Tail() {
 		if err := run.CheckID(text); err != nil {
@@ -70,9 +70,9 @@ func grep(env *kit.Env, c *cli.Context) error {
 	last := opt.Last.Get(c)
 	switch {
 	case last < 1 || last > 1000:
-		return kit.Usagef("invalid --last %d: expected 1 to 1000", last)
+		return cmdenv.Usagef("invalid --last %d: expected 1 to 1000", last)
 	case c.Args().Len() > 1 && opt.Last.IsSet(c):
-		return kit.Usagef("--last cannot be used with a COMMAND")
+		return cmdenv.Usagef("--last cannot be used with a COMMAND")
 	}
 
 	api, end, err := env.ConnectWithin(c)
@@ -89,7 +89,7 @@ func grep(env *kit.Env, c *cli.Context) error {
 }
 
 // commandsToSearch returns the commands in the arguments, or else up to last of the newest ones.
-func commandsToSearch(env *kit.Env, c *cli.Context, api *client.Client, last int) ([]fleet.CommandID, error) {
+func commandsToSearch(env *cmdenv.Env, c *cli.Context, api *client.Client, last int) ([]fleet.CommandID, error) {
 	var ids []fleet.CommandID
 	for _, text := range c.Args().Tail() {
 		id, err := findCommand(env, c, api, text)
@@ -118,8 +118,8 @@ func commandsToSearch(env *kit.Env, c *cli.Context, api *client.Client, last int
 }
 
 // search searches the output that the commands have so far, and prints the matches.
-func search(env *kit.Env, c *cli.Context, api *client.Client, ids []fleet.CommandID, s *run.Search) error {
-	table := kit.Opt.Output.Get(c) == kit.FormTable
+func search(env *cmdenv.Env, c *cli.Context, api *client.Client, ids []fleet.CommandID, s *run.Search) error {
+	table := cmdenv.Opt.Output.Get(c) == cmdenv.FormTable
 	onlyHosts := opt.Hosts.Get(c)
 	onlyCounts := opt.Count.Get(c)
 
@@ -177,16 +177,16 @@ func search(env *kit.Env, c *cli.Context, api *client.Client, ids []fleet.Comman
 		env.Notes([]string{"binary lines were escaped; for the exact bytes: fleet command output COMMAND NODE --raw > FILE"})
 	}
 	if !table {
-		if err := env.Print(c, kit.Result{Value: s.Matches, Names: found}); err != nil {
+		if err := env.Print(c, cmdenv.Result{Value: s.Matches, Names: found}); err != nil {
 			return err
 		}
 	}
 
 	switch {
 	case incomplete:
-		return kit.ExitError(kit.ExitSome)
+		return cmdenv.ExitError(cmdenv.ExitSome)
 	case len(found) == 0:
-		return kit.ExitError(kit.ExitFailed)
+		return cmdenv.ExitError(cmdenv.ExitFailed)
 	}
 	return nil
 }

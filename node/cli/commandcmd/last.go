@@ -6,8 +6,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator/run"
 	"fleet/node/ssm"
@@ -15,9 +15,9 @@ import (
 
 // findCommand resolves the argument COMMAND. It names the command that "last" selects, because
 // the user may have sent a newer one than they remember.
-func findCommand(env *kit.Env, c *cli.Context, api *client.Client, text string) (fleet.CommandID, error) {
+func findCommand(env *cmdenv.Env, c *cli.Context, api *client.Client, text string) (fleet.CommandID, error) {
 	id, err := run.Find(c.Context, api, text, run.Commands)
-	if err != nil || text != run.Last || kit.Opt.Quiet.Get(c) {
+	if err != nil || text != run.Last || cmdenv.Opt.Quiet.Get(c) {
 		return id, err
 	}
 
@@ -30,7 +30,7 @@ func findCommand(env *kit.Env, c *cli.Context, api *client.Client, text string) 
 }
 
 // commandLine identifies a command in a message. The caller must escape it.
-func commandLine(env *kit.Env, cmd ssm.Command) string {
+func commandLine(env *cmdenv.Env, cmd ssm.Command) string {
 	age := display.Ago(env.Now(), fleet.Instant(cmd.RequestedDateTime))
 	return fmt.Sprintf("%.8s (%s, %s, %s): %s", cmd.CommandId, cmd.Status, display.Count(cmd.TargetCount, "host"), age, display.Cut(run.Summary(cmd), 60))
 }
@@ -40,7 +40,7 @@ const maxRunningShown = 5
 
 // reportNothingCancelled explains a cancellation that came too late. After "last", it lists the
 // commands that the user may have meant.
-func reportNothingCancelled(env *kit.Env, c *cli.Context, api *client.Client, id fleet.CommandID) {
+func reportNothingCancelled(env *cmdenv.Env, c *cli.Context, api *client.Client, id fleet.CommandID) {
 	fmt.Fprintf(env.Err, "nothing to cancel: command %.8s has already finished on these hosts\n", id)
 	if c.Args().First() != run.Last {
 		return

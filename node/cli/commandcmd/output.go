@@ -11,8 +11,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/cli/remoterun"
 	"fleet/node/fleet"
 	"fleet/node/operator/run"
@@ -22,7 +22,7 @@ import (
 
 // An outputPrinter prints one stored stream of a command, for the hosts that the user named.
 type outputPrinter struct {
-	env     *kit.Env
+	env     *cmdenv.Env
 	api     *client.Client
 	request fleet.GetCommandOutputRequest // without a host
 
@@ -32,7 +32,7 @@ type outputPrinter struct {
 }
 
 // printStored implements "command output COMMAND NODE...".
-func printStored(env *kit.Env, c *cli.Context, api *client.Client, id fleet.CommandID, names []string) (err error) {
+func printStored(env *cmdenv.Env, c *cli.Context, api *client.Client, id fleet.CommandID, names []string) (err error) {
 	p := &outputPrinter{
 		env:      env,
 		api:      api,
@@ -52,7 +52,7 @@ func printStored(env *kit.Env, c *cli.Context, api *client.Client, id fleet.Comm
 
 	corrupted := remoterun.ReportAlterations(p.env, &p.altered, id)
 	if corrupted && err == nil {
-		return kit.ExitError(kit.ExitPart)
+		return cmdenv.ExitError(cmdenv.ExitPart)
 	}
 	return err
 }
@@ -73,7 +73,7 @@ func (p *outputPrinter) printNamed(ctx context.Context, name string) error {
 
 // printSets prints the output of several hosts, and continues after one that has none.
 func (p *outputPrinter) printSets(c *cli.Context, sets []string) error {
-	nodes, err := kit.ExpandSets(c, p.api, sets)
+	nodes, err := cmdenv.ExpandSets(c, p.api, sets)
 	if err != nil {
 		return err
 	}
@@ -85,8 +85,8 @@ func (p *outputPrinter) printSets(c *cli.Context, sets []string) error {
 		switch {
 		case unavailable, fleet.KindOf(err) == fleet.NotFound:
 			p.env.Say(nodes[i].Name + ": " + err.Error())
-			outcome = kit.ExitError(kit.ExitSome)
-		case errors.Is(err, kit.ExitError(kit.ExitPart)):
+			outcome = cmdenv.ExitError(cmdenv.ExitSome)
+		case errors.Is(err, cmdenv.ExitError(cmdenv.ExitPart)):
 			outcome = cmp.Or(outcome, err)
 		case err != nil:
 			return err
@@ -98,7 +98,7 @@ func (p *outputPrinter) printSets(c *cli.Context, sets []string) error {
 func (p *outputPrinter) printHost(ctx context.Context, n *fleet.NodeView) error {
 	req := p.request
 	req.InstanceId = n.InstanceId
-	name := display.EscapeCell(kit.FirstOf(n.Name, string(n.InstanceId)))
+	name := display.EscapeCell(cmdenv.FirstOf(n.Name, string(n.InstanceId)))
 
 	// Any byte can show that the output is binary, so read all of it first.
 	var output strings.Builder
@@ -113,7 +113,7 @@ func (p *outputPrinter) printHost(ctx context.Context, n *fleet.NodeView) error 
 		if end, err := run.EndOf(ctx, p.api, req); err == nil { // the exit code already reports missing output
 			remoterun.ShowEnd(p.env.Err, name, req.Stream, end)
 		}
-		return kit.ExitError(kit.ExitPart)
+		return cmdenv.ExitError(cmdenv.ExitPart)
 	}
 
 	if !remoterun.IsBinary(output.String()) {
@@ -122,7 +122,7 @@ func (p *outputPrinter) printHost(ctx context.Context, n *fleet.NodeView) error 
 	cut, err := run.WasCut(ctx, p.api, req.CommandId, n.InstanceId)
 	if cut {
 		fmt.Fprintf(p.env.Err, "%s: output may be truncated: a background process kept it open\n", name)
-		return kit.ExitError(kit.ExitPart)
+		return cmdenv.ExitError(cmdenv.ExitPart)
 	}
 	return err
 }

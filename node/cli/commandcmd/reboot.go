@@ -8,7 +8,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/remoterun"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -16,9 +16,9 @@ import (
 	"fleet/node/operator/targets"
 )
 
-func RebootCommand(env *kit.Env) *cli.Command {
+func RebootCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
-		Name: "reboot", Category: kit.CategoryDaily, ArgsUsage: "[SET...]", Usage: "reboot hosts and wait until they are back",
+		Name: "reboot", Category: cmdenv.CategoryDaily, ArgsUsage: "[SET...]", Usage: "reboot hosts and wait until they are back",
 		Description: `Reboots the selected hosts, a few at a time, and stops at the first failure.
 
 A host succeeds once it has booted and its agent is connected. With systemd, it fails
@@ -39,32 +39,32 @@ Examples:
 Exit codes: 0 all hosts are back, 1 request failed or wait interrupted,
 2 some hosts failed, 3 no quorum, 4 permission denied, 5 output incomplete,
 64 usage error`,
-		Flags: kit.Flags(kit.SelectFlags(), []cli.Flag{
-			kit.Opt.Where.Define("keep only the selected hosts that this inventory `SQL` query returns"),
+		Flags: cmdenv.Flags(cmdenv.SelectFlags(), []cli.Flag{
+			cmdenv.Opt.Where.Define("keep only the selected hosts that this inventory `SQL` query returns"),
 			remoterun.Opt.Concurrency.Define("reboot at most `N` or N% of the hosts at a time (default " + run.RebootConcurrency + ")"),
 			remoterun.Opt.MaxErrors.Define("start no more hosts once more than `N` or N% have failed (default " + run.RebootMaxErrors + ")"),
 		}, remoterun.RolloutFlags(), []cli.Flag{
-			kit.Opt.Timeout.Define("give each host at least `DURATION` to reboot and return (default 30m)"),
+			cmdenv.Opt.Timeout.Define("give each host at least `DURATION` to reboot and return (default 30m)"),
 			remoterun.Opt.DeliverWithin.Define("skip hosts that are not reached within `DURATION`; also how long a single host waits for its cluster (default 60s)"),
 			opt.Comment.Define("`TEXT` to store with the command"),
 			remoterun.Opt.Notify.Define("report the result to the notification `NAME`, even if you detach; repeatable"),
 			remoterun.Opt.Detach.Define("print the command ID and do not wait for the hosts"),
-			kit.Opt.DryRun.Define("list the target hosts without rebooting them"),
-			kit.Opt.Yes.Define("do not ask for confirmation", "y"),
-		}, kit.OutputFlag(), kit.ClientFlags()),
+			cmdenv.Opt.DryRun.Define("list the target hosts without rebooting them"),
+			cmdenv.Opt.Yes.Define("do not ask for confirmation", "y"),
+		}, cmdenv.OutputFlag(), cmdenv.ClientFlags()),
 	}, 0, -1, reboot)
 }
 
-func reboot(env *kit.Env, c *cli.Context) error {
-	if err := errors.Join(kit.CheckForm(c), remoterun.CheckCanary(env, c)); err != nil {
+func reboot(env *cmdenv.Env, c *cli.Context) error {
+	if err := errors.Join(cmdenv.CheckForm(c), remoterun.CheckCanary(env, c)); err != nil {
 		return err
 	}
 	for _, set := range c.Args().Slice() {
-		if err := c.Set(kit.Opt.Node.Name, set); err != nil {
+		if err := c.Set(cmdenv.Opt.Node.Name, set); err != nil {
 			return err
 		}
 	}
-	selector, err := kit.ReadSelection(c)
+	selector, err := cmdenv.ReadSelection(c)
 	if err != nil {
 		return err
 	}
@@ -100,14 +100,14 @@ func rebootToSend(c *cli.Context) (*run.Command, error) {
 	if err != nil {
 		return nil, err
 	}
-	timeout, err := run.ParseTimeout(kit.Opt.Timeout.Get(c))
+	timeout, err := run.ParseTimeout(cmdenv.Opt.Timeout.Get(c))
 	if err != nil {
 		return nil, err
 	}
 	return run.Reboot(timeout, options)
 }
 
-func hostsToReboot(env *kit.Env, c *cli.Context, api *client.Client, selector targets.Selector) (*targets.Selection, error) {
+func hostsToReboot(env *cmdenv.Env, c *cli.Context, api *client.Client, selector targets.Selector) (*targets.Selection, error) {
 	hosts, err := targets.Resolve(c.Context, api, selector)
 	if err != nil {
 		return nil, err
@@ -121,7 +121,7 @@ func hostsToReboot(env *kit.Env, c *cli.Context, api *client.Client, selector ta
 }
 
 // noteOwnReboot warns if the client runs on one of the hosts, and so cannot report the result.
-func noteOwnReboot(env *kit.Env, c *cli.Context, hosts []fleet.NodeView) {
+func noteOwnReboot(env *cmdenv.Env, c *cli.Context, hosts []fleet.NodeView) {
 	ctx, cancel := context.WithTimeout(c.Context, 2*time.Second)
 	defer cancel()
 	self, err := env.Local(c).Status(ctx)

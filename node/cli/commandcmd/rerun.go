@@ -6,14 +6,14 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/cli/remoterun"
 	"fleet/node/identity"
 	"fleet/node/operator/run"
 )
 
-func rerunCommand(env *kit.Env) *cli.Command {
+func rerunCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name:      "rerun",
 		ArgsUsage: "COMMAND",
@@ -33,15 +33,15 @@ Examples:
 
 Exit codes: 0 success, 1 request failed or wait interrupted, 2 some hosts failed,
 3 no quorum, 4 permission denied, 5 output incomplete, 64 usage error`,
-		Flags: kit.Flags([]cli.Flag{
+		Flags: cmdenv.Flags([]cli.Flag{
 			opt.Failed.Define("run only on hosts that finished without success"),
-			kit.Opt.Node.Define("run only on the original hosts that are in `SET`", "w"),
-			kit.Opt.Timeout.Define("kill the command on a host after `DURATION`, 5s to 48h (default: as before)"),
-		}, remoterun.RateControlFlags("as before"), sendFlags(), remoterun.AnswerFlags(), kit.OutputFlag(), kit.ClientFlags()),
+			cmdenv.Opt.Node.Define("run only on the original hosts that are in `SET`", "w"),
+			cmdenv.Opt.Timeout.Define("kill the command on a host after `DURATION`, 5s to 48h (default: as before)"),
+		}, remoterun.RateControlFlags("as before"), sendFlags(), remoterun.AnswerFlags(), cmdenv.OutputFlag(), cmdenv.ClientFlags()),
 	}, 1, 1, rerun)
 }
 
-func rerun(env *kit.Env, c *cli.Context) error {
+func rerun(env *cmdenv.Env, c *cli.Context) error {
 	if err := remoterun.CheckAnswerFlags(c); err != nil {
 		return err
 	}
@@ -55,7 +55,7 @@ func rerun(env *kit.Env, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	r.Timeout, err = run.ParseTimeout(kit.Opt.Timeout.Get(c))
+	r.Timeout, err = run.ParseTimeout(cmdenv.Opt.Timeout.Get(c))
 	if err != nil {
 		return err
 	}
@@ -75,7 +75,7 @@ func rerun(env *kit.Env, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	r.Sets, err = kit.HostSets(kit.Opt.Node.Get(c))
+	r.Sets, err = cmdenv.HostSets(cmdenv.Opt.Node.Get(c))
 	if err != nil {
 		return err
 	}
@@ -85,8 +85,8 @@ func rerun(env *kit.Env, c *cli.Context) error {
 		return err
 	}
 
-	if !kit.Opt.DryRun.Get(c) {
-		names := display.EscapeCell(kit.FoldViews(command.Nodes))
+	if !cmdenv.Opt.DryRun.Get(c) {
+		names := display.EscapeCell(cmdenv.FoldViews(command.Nodes))
 		summary := display.EscapeCell(display.Cut(run.Summary(d.Command), 100))
 		fmt.Fprintf(env.Err, "rerunning on %s (%d): %s\n", names, len(command.Nodes), summary)
 	}

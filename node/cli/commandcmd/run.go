@@ -6,21 +6,21 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/flagdef"
-	"fleet/node/cli/kit"
 	"fleet/node/cli/remoterun"
 	"fleet/node/operator/run"
 	"fleet/node/operator/targets"
 )
 
-func RunCommand(env *kit.Env) *cli.Command {
-	env.Offer(kit.OneOf(), "run *")
-	env.Offer(kit.OneOf(remoterun.Shells...), "SHELL")
-	env.Offer(kit.OneOf(kit.ArgsModes...), "MODE")
+func RunCommand(env *cmdenv.Env) *cli.Command {
+	env.Offer(cmdenv.OneOf(), "run *")
+	env.Offer(cmdenv.OneOf(remoterun.Shells...), "SHELL")
+	env.Offer(cmdenv.OneOf(cmdenv.ArgsModes...), "MODE")
 
 	return env.Leaf(&cli.Command{
 		Name:      "run",
-		Category:  kit.CategoryDaily,
+		Category:  cmdenv.CategoryDaily,
 		ArgsUsage: "SET [FLAGS] -- COMMAND...  |  run FLAGS [--] COMMAND...",
 		Usage:     "run a command on hosts and show the results",
 		Description: `Runs a command on the selected hosts, as root by default. Put the command after --.
@@ -80,8 +80,8 @@ Examples:
 
 Exit codes: 0 success, 1 request failed or wait interrupted, 2 some hosts failed,
 3 no quorum, 4 permission denied, 5 output incomplete, 64 usage error`,
-		Flags: kit.Flags(kit.SelectFlags(), []cli.Flag{
-			kit.Opt.Timeout.Define("kill the command on a host after `DURATION`, 5s to 48h (default 1h)"),
+		Flags: cmdenv.Flags(cmdenv.SelectFlags(), []cli.Flag{
+			cmdenv.Opt.Timeout.Define("kill the command on a host after `DURATION`, 5s to 48h (default 1h)"),
 			remoterun.Opt.Script.Define("run the script in `FILE` (- for stdin); the words after -- are its arguments"),
 			remoterun.Opt.Stdin.Define("send stdin, up to 96 KiB, to the command on every host", "i"),
 			remoterun.Opt.Shell.Default(run.Auto).Define("`SHELL` to use: auto, sh, bash or powershell; auto is the #! line, bash for bash syntax, or /bin/sh, and PowerShell on Windows"),
@@ -90,17 +90,17 @@ Exit codes: 0 success, 1 request failed or wait interrupted, 2 some hosts failed
 			remoterun.Opt.Workdir.Define("run in `DIRECTORY`, absolute or relative to the user's home (default: the home directory)"),
 			opt.Comment.Define("`TEXT` to store with the command"),
 			remoterun.Opt.Notify.Define("report the result to the notification `NAME` (\"fleet notify ls\"), even if you detach; repeatable"),
-			kit.Opt.Where.Define("keep only the selected hosts that this inventory `SQL` query returns: \"application WHERE name = 'nginx'\""),
+			cmdenv.Opt.Where.Define("keep only the selected hosts that this inventory `SQL` query returns: \"application WHERE name = 'nginx'\""),
 		},
-			kit.ArgsFlag(),
+			cmdenv.ArgsFlag(),
 			remoterun.DocumentFlags(),
 			remoterun.RateControlFlags("all"),
 			sendFlags(),
 			remoterun.RolloutFlags(),
 			remoterun.RequestRoleFlags(),
 			remoterun.AnswerFlags(),
-			kit.OutputFlag(),
-			kit.ClientFlags(),
+			cmdenv.OutputFlag(),
+			cmdenv.ClientFlags(),
 		),
 	}, 0, -1, runOnHosts)
 }
@@ -110,12 +110,12 @@ func sendFlags() []cli.Flag {
 	return []cli.Flag{
 		remoterun.Opt.DeliverWithin.Default("60s").Define("skip hosts that are not reached within `DURATION` (5s or more) of sending, or of getting a concurrency slot (default 60s)"),
 		remoterun.Opt.Detach.Define("print the command ID and do not wait for results"),
-		kit.Opt.DryRun.Define("list the target hosts without running anything"),
-		kit.Opt.Yes.Define("do not prompt; on a terminal, fleet prompts for 51 or more hosts (ask-from in the voters' fleet.yaml)", "y"),
+		cmdenv.Opt.DryRun.Define("list the target hosts without running anything"),
+		cmdenv.Opt.Yes.Define("do not prompt; on a terminal, fleet prompts for 51 or more hosts (ask-from in the voters' fleet.yaml)", "y"),
 	}
 }
 
-func runOnHosts(env *kit.Env, c *cli.Context) error {
+func runOnHosts(env *cmdenv.Env, c *cli.Context) error {
 	role, reason, err := remoterun.RequestedRole(c, "canary", "pause", "comment", "notify")
 	if err != nil {
 		return err
@@ -132,10 +132,10 @@ func runOnHosts(env *kit.Env, c *cli.Context) error {
 		}
 		build = documentToRun
 	} else if remoterun.Opt.ParamFrom.IsSet(c) {
-		return kit.Usagef("--param-from requires --document")
+		return cmdenv.Usagef("--param-from requires --document")
 	}
 
-	selector, err := kit.ReadSelection(c)
+	selector, err := cmdenv.ReadSelection(c)
 	if err != nil {
 		return err
 	}
@@ -163,16 +163,16 @@ func runOnHosts(env *kit.Env, c *cli.Context) error {
 		defer noteUnsentInput(env, c)
 	}
 
-	if role != "" && !kit.Opt.DryRun.Get(c) {
+	if role != "" && !cmdenv.Opt.DryRun.Get(c) {
 		return remoterun.RequestRun(env, c, api, command, role, reason)
 	}
 	return remoterun.Launch(env, c, api, command)
 }
 
 // noteUnsentInput tells the user if the hosts do not get the input, and reports whether it did.
-func noteUnsentInput(env *kit.Env, c *cli.Context) bool {
+func noteUnsentInput(env *cmdenv.Env, c *cli.Context) bool {
 	requested := remoterun.Opt.Stdin.Get(c)
-	unread := !requested && kit.HasPendingInput(env.In)
+	unread := !requested && cmdenv.HasPendingInput(env.In)
 	isDocument := remoterun.Opt.Document.Get(c) != ""
 
 	switch {
@@ -187,7 +187,7 @@ func noteUnsentInput(env *kit.Env, c *cli.Context) bool {
 }
 
 // bindCommand resolves a command's document and its hosts, and prints the notes about them.
-func bindCommand(env *kit.Env, c *cli.Context, api *client.Client, command *run.Command, selector targets.Selector) error {
+func bindCommand(env *cmdenv.Env, c *cli.Context, api *client.Client, command *run.Command, selector targets.Selector) error {
 	notes, err := command.BindDocument(c.Context, api)
 	env.Notes(notes)
 	if err != nil {
@@ -217,13 +217,13 @@ func bindCommand(env *kit.Env, c *cli.Context, api *client.Client, command *run.
 }
 
 // documentToRun returns the command for --document.
-func documentToRun(_ *kit.Env, c *cli.Context, options run.Options) (*run.Command, error) {
-	if kit.Opt.Args.IsSet(c) {
-		return nil, kit.Usagef("--args cannot be used with --document").WithHint("parameter values are always passed unchanged")
+func documentToRun(_ *cmdenv.Env, c *cli.Context, options run.Options) (*run.Command, error) {
+	if cmdenv.Opt.Args.IsSet(c) {
+		return nil, cmdenv.Usagef("--args cannot be used with --document").WithHint("parameter values are always passed unchanged")
 	}
-	for _, flag := range flagdef.Names(remoterun.Opt.Script, remoterun.Opt.Shell, remoterun.Opt.Env, remoterun.Opt.Workdir, kit.Opt.Timeout) {
+	for _, flag := range flagdef.Names(remoterun.Opt.Script, remoterun.Opt.Shell, remoterun.Opt.Env, remoterun.Opt.Workdir, cmdenv.Opt.Timeout) {
 		if c.IsSet(flag) {
-			return nil, kit.Usagef("--%s cannot be used with --document", flag).
+			return nil, cmdenv.Usagef("--%s cannot be used with --document", flag).
 				WithHint("list its parameters with: fleet document show %s", remoterun.Opt.Document.Get(c))
 		}
 	}
@@ -252,7 +252,7 @@ func runOptions(c *cli.Context) (o run.Options, err error) {
 		}
 	}
 	if o.DeliverWithin != 0 && o.DeliverWithin < run.MinDelivery {
-		return o, kit.Usagef("invalid --deliver-within %s: expected at least %s", o.DeliverWithin, run.MinDelivery).
+		return o, cmdenv.Usagef("invalid --deliver-within %s: expected at least %s", o.DeliverWithin, run.MinDelivery).
 			WithHint("to skip offline hosts, use --online")
 	}
 	return o, remoterun.CheckRateControl(c)

@@ -10,8 +10,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/lib/textdiff"
@@ -40,16 +40,16 @@ type Noun struct {
 
 	// LsFlags are extra filter flags for ls, which Only applies.
 	LsFlags []cli.Flag
-	Only    func(env *kit.Env, c *cli.Context, api *client.Client, all []fleet.DefinitionView) ([]fleet.DefinitionView, error)
+	Only    func(env *cmdenv.Env, c *cli.Context, api *client.Client, all []fleet.DefinitionView) ([]fleet.DefinitionView, error)
 }
 
 // DefinitionVerbs returns the subcommands that all definition types share.
-func DefinitionVerbs(env *kit.Env, n *Noun) []*cli.Command {
+func DefinitionVerbs(env *cmdenv.Env, n *Noun) []*cli.Command {
 	help := func(text string) string {
-		return strings.NewReplacer("NOUN", n.Name, "EXAMPLE", n.Example).Replace(text) + kit.RequestExits
+		return strings.NewReplacer("NOUN", n.Name, "EXAMPLE", n.Example).Replace(text) + cmdenv.RequestExits
 	}
-	ofNoun := func(verb func(*kit.Env, *cli.Context, *client.Client, *Noun) error) kit.Action {
-		return kit.Connected(func(env *kit.Env, c *cli.Context, api *client.Client) error { return verb(env, c, api, n) })
+	ofNoun := func(verb func(*cmdenv.Env, *cli.Context, *client.Client, *Noun) error) cmdenv.Action {
+		return cmdenv.Connected(func(env *cmdenv.Env, c *cli.Context, api *client.Client) error { return verb(env, c, api, n) })
 	}
 
 	ls := &cli.Command{
@@ -57,7 +57,7 @@ func DefinitionVerbs(env *kit.Env, n *Noun) []*cli.Command {
 		Aliases:     []string{"list"},
 		Usage:       "list " + n.Name + "s",
 		Description: help("Examples:\n  fleet NOUN ls\n  fleet NOUN ls -o name"),
-		Flags:       append(kit.ReadFlags(), n.LsFlags...),
+		Flags:       append(cmdenv.ReadFlags(), n.LsFlags...),
 	}
 	maxLsArgs := 0
 	if n.Paths {
@@ -70,7 +70,7 @@ func DefinitionVerbs(env *kit.Env, n *Noun) []*cli.Command {
 	}
 
 	return []*cli.Command{
-		env.Leaf(ls, 0, maxLsArgs, func(env *kit.Env, c *cli.Context) error {
+		env.Leaf(ls, 0, maxLsArgs, func(env *cmdenv.Env, c *cli.Context) error {
 			if Opt.BuiltIn.Get(c) {
 				return builtInLs(env, c, n)
 			}
@@ -87,15 +87,15 @@ labeled "default", or else the newest.
 Examples:
   fleet NOUN show EXAMPLE
   fleet NOUN show EXAMPLE:2 --content > old`),
-			Flags: append(kit.ReadFlags(), Opt.Content.Define("print only the content, byte for byte")),
-		}, 1, 1, func(env *kit.Env, c *cli.Context) error { return definitionShow(env, c, n) }),
+			Flags: append(cmdenv.ReadFlags(), Opt.Content.Define("print only the content, byte for byte")),
+		}, 1, 1, func(env *cmdenv.Env, c *cli.Context) error { return definitionShow(env, c, n) }),
 		env.Leaf(&cli.Command{
 			Name:        "versions",
 			Aliases:     []string{"history"},
 			ArgsUsage:   "NAME",
 			Usage:       "list the versions of a " + n.Name + " and their authors",
 			Description: help("Lists the stored versions: the newest 100, and any that have a label.\n\nExample:\n  fleet NOUN versions EXAMPLE"),
-			Flags:       kit.ReadFlags(),
+			Flags:       cmdenv.ReadFlags(),
 		}, 1, 1, ofNoun(definitionVersions)),
 		env.Leaf(&cli.Command{
 			Name:      "diff",
@@ -107,7 +107,7 @@ VERSIONs, compares those. A VERSION is a number or a label.
 Examples:
   fleet NOUN diff EXAMPLE
   fleet NOUN diff EXAMPLE prod`),
-			Flags: kit.ReadFlags(),
+			Flags: cmdenv.ReadFlags(),
 		}, 1, 3, ofNoun(definitionDiff)),
 		env.Leaf(&cli.Command{
 			Name:      "label",
@@ -120,7 +120,7 @@ Examples:
   fleet NOUN label EXAMPLE:3 default
   fleet NOUN label EXAMPLE prod
   fleet NOUN label EXAMPLE prod --remove`),
-			Flags: kit.Flags([]cli.Flag{Opt.Remove.Define("remove the labels")}, kit.ClientFlags(), kit.TimeoutFlag()),
+			Flags: cmdenv.Flags([]cli.Flag{Opt.Remove.Define("remove the labels")}, cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 		}, 2, -1, ofNoun(definitionLabel)),
 		env.Leaf(&cli.Command{
 			Name:        "rm",
@@ -128,16 +128,16 @@ Examples:
 			ArgsUsage:   "NAME...",
 			Usage:       "delete " + n.Name + "s and all their versions",
 			Description: help("Example:\n  fleet NOUN rm EXAMPLE"),
-			Flags:       kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
+			Flags:       cmdenv.Flags(cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 		}, 1, -1, ofNoun(DefinitionRm)),
 	}
 }
 
-func definitionLs(env *kit.Env, c *cli.Context, api *client.Client, n *Noun) error {
+func definitionLs(env *cmdenv.Env, c *cli.Context, api *client.Client, n *Noun) error {
 	all, err := api.Definitions(c.Context, fleet.DescribeDefinitionsRequest{
 		Type:     n.Type,
 		Path:     c.Args().First(),
-		Contents: n.Cells != nil && kit.Opt.Output.Get(c) == kit.FormTable,
+		Contents: n.Cells != nil && cmdenv.Opt.Output.Get(c) == cmdenv.FormTable,
 	})
 	if err != nil {
 		return err
@@ -154,7 +154,7 @@ func definitionLs(env *kit.Env, c *cli.Context, api *client.Client, n *Noun) err
 }
 
 // builtInLs lists the built-ins of this binary. It needs no connection.
-func builtInLs(env *kit.Env, c *cli.Context, n *Noun) error {
+func builtInLs(env *cmdenv.Env, c *cli.Context, n *Noun) error {
 	var all fleet.DescribeDefinitionsResult
 	for _, name := range n.BuiltInNames() {
 		v, err := n.BuiltIn(name)
@@ -166,8 +166,8 @@ func builtInLs(env *kit.Env, c *cli.Context, n *Noun) error {
 	return printDefinitions(env, c, n, &all)
 }
 
-func printDefinitions(env *kit.Env, c *cli.Context, n *Noun, all *fleet.DescribeDefinitionsResult) error {
-	return env.Print(c, kit.Result{Value: all, Names: definitions.Names(all.Definitions), Table: func(w io.Writer) {
+func printDefinitions(env *cmdenv.Env, c *cli.Context, n *Noun, all *fleet.DescribeDefinitionsResult) error {
+	return env.Print(c, cmdenv.Result{Value: all, Names: definitions.Names(all.Definitions), Table: func(w io.Writer) {
 		t := display.NewTable(slices.Concat([]string{"NAME", "VERSION", "LABELS"}, n.Columns, []string{"CHANGED", "BY"})...)
 		for i := range all.Definitions {
 			v := &all.Definitions[i]
@@ -189,7 +189,7 @@ func VersionText(v *fleet.DefinitionView) string {
 	return fmt.Sprintf("%d of %d", v.Version, v.Newest)
 }
 
-func definitionShow(env *kit.Env, c *cli.Context, n *Noun) (err error) {
+func definitionShow(env *cmdenv.Env, c *cli.Context, n *Noun) (err error) {
 	var v *fleet.DefinitionView
 	if name := c.Args().First(); n.BuiltIn != nil && definition.BuiltIn(name) {
 		v, err = n.BuiltIn(name)
@@ -211,7 +211,7 @@ func definitionShow(env *kit.Env, c *cli.Context, n *Noun) (err error) {
 		return err
 	}
 
-	return env.Print(c, kit.Result{Value: v, Names: []string{v.Name}, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: v, Names: []string{v.Name}, Table: func(w io.Writer) {
 		display.Properties(w,
 			"name", v.Name,
 			"version", VersionText(v),
@@ -227,7 +227,7 @@ func definitionShow(env *kit.Env, c *cli.Context, n *Noun) (err error) {
 	}})
 }
 
-func definitionVersions(env *kit.Env, c *cli.Context, api *client.Client, n *Noun) error {
+func definitionVersions(env *cmdenv.Env, c *cli.Context, api *client.Client, n *Noun) error {
 	all, err := definitions.Versions(c.Context, api, n.Type, c.Args().First())
 	if err != nil {
 		return err
@@ -235,7 +235,7 @@ func definitionVersions(env *kit.Env, c *cli.Context, api *client.Client, n *Nou
 
 	slices.Reverse(all)
 	names := operator.Map(all, func(v fleet.DefinitionView) string { return fmt.Sprintf("%s:%d", v.Name, v.Version) })
-	return env.Print(c, kit.Result{Value: fleet.DescribeDefinitionsResult{Definitions: all}, Names: names, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: fleet.DescribeDefinitionsResult{Definitions: all}, Names: names, Table: func(w io.Writer) {
 		t := display.NewTable(slices.Concat([]string{"VERSION", "LABELS"}, n.Columns, []string{"CHANGED", "BY", "SHA256"})...)
 		for i := range all {
 			v := &all[i]
@@ -254,7 +254,7 @@ func definitionVersions(env *kit.Env, c *cli.Context, api *client.Client, n *Nou
 	}})
 }
 
-func definitionDiff(env *kit.Env, c *cli.Context, api *client.Client, n *Noun) error {
+func definitionDiff(env *cmdenv.Env, c *cli.Context, api *client.Client, n *Noun) error {
 	from, to, err := definitions.Pair(c.Context, api, n.Type, c.Args().First(), c.Args().Tail())
 	if err != nil {
 		return err
@@ -267,7 +267,7 @@ func definitionDiff(env *kit.Env, c *cli.Context, api *client.Client, n *Noun) e
 		textdiff.Unified(before[1], after[1]),
 	)
 
-	return env.Print(c, kit.Result{Value: map[string]any{"From": from, "To": to}, Names: lines, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: map[string]any{"From": from, "To": to}, Names: lines, Table: func(w io.Writer) {
 		if len(lines) == 0 {
 			fmt.Fprintf(env.Err, "versions %d and %d are identical\n", from.Version, to.Version)
 			return
@@ -279,7 +279,7 @@ func definitionDiff(env *kit.Env, c *cli.Context, api *client.Client, n *Noun) e
 	}})
 }
 
-func definitionLabel(env *kit.Env, c *cli.Context, api *client.Client, n *Noun) error {
+func definitionLabel(env *cmdenv.Env, c *cli.Context, api *client.Client, n *Noun) error {
 	changed, err := definitions.Label(c.Context, api, n.Type, c.Args().First(), c.Args().Tail(), Opt.Remove.Get(c))
 	if changed && err == nil && n.Type == folder.Document {
 		name, _ := fleet.CutSelector(c.Args().First())
@@ -288,7 +288,7 @@ func definitionLabel(env *kit.Env, c *cli.Context, api *client.Client, n *Noun) 
 	return IfUnchanged(env, changed, err)
 }
 
-func DefinitionRm(env *kit.Env, c *cli.Context, api *client.Client, n *Noun) error {
+func DefinitionRm(env *cmdenv.Env, c *cli.Context, api *client.Client, n *Noun) error {
 	gone, err := definitions.Remove(c.Context, api, n.Type, c.Args().Slice())
 	for _, note := range gone {
 		_ = env.IgnoreNotFound(note) // prints the note
@@ -301,9 +301,9 @@ func DefinitionRm(env *kit.Env, c *cli.Context, api *client.Client, n *Noun) err
 
 // PutFiles stores the files named in the arguments as definitions of one type. check validates
 // a file and returns a one-line summary.
-func PutFiles(env *kit.Env, c *cli.Context, n *Noun, checkName func(string) error, check func(path string, content []byte) (string, error)) error {
+func PutFiles(env *cmdenv.Env, c *cli.Context, n *Noun, checkName func(string) error, check func(path string, content []byte) (string, error)) error {
 	if Opt.Name.IsSet(c) && c.NArg() > 1 {
-		return kit.Usagef("--name requires a single file, got %d", c.NArg())
+		return cmdenv.Usagef("--name requires a single file, got %d", c.NArg())
 	}
 
 	var items []client.Change
@@ -314,15 +314,15 @@ func PutFiles(env *kit.Env, c *cli.Context, n *Noun, checkName func(string) erro
 			return err
 		}
 
-		name = kit.FirstOf(Opt.Name.Get(c), name)
+		name = cmdenv.FirstOf(Opt.Name.Get(c), name)
 		if name == "" {
-			return kit.Usagef("--name is required to read a %s from stdin", n.Name).WithHint("fleet %s put --name NAME -", n.Name)
+			return cmdenv.Usagef("--name is required to read a %s from stdin", n.Name).WithHint("fleet %s put --name NAME -", n.Name)
 		}
 		if err := checkName(name); err != nil {
 			return err
 		}
 		if _, twice := summaries[name]; twice {
-			return kit.Usagef("two files define the %s %s", n.Name, name)
+			return cmdenv.Usagef("two files define the %s %s", n.Name, name)
 		}
 
 		summaries[name], err = check(path, content)
@@ -346,13 +346,13 @@ func PutFiles(env *kit.Env, c *cli.Context, n *Noun, checkName func(string) erro
 }
 
 // IfUnchanged reports that a successful request had nothing to change.
-func IfUnchanged(env *kit.Env, changed bool, err error) error {
+func IfUnchanged(env *cmdenv.Env, changed bool, err error) error {
 	if err == nil && !changed {
 		fmt.Fprintln(env.Err, "nothing to do: no change is needed")
 	}
 	return err
 }
 
-func WarnOfPinnedPuts(env *kit.Env, c *cli.Context, api *client.Client, typ string, done []definitions.PutResult) {
+func WarnOfPinnedPuts(env *cmdenv.Env, c *cli.Context, api *client.Client, typ string, done []definitions.PutResult) {
 	env.WarningLines(definitions.PinWarnings(c.Context, api, typ, done))
 }

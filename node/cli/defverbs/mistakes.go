@@ -1,8 +1,8 @@
 package defverbs
 
 import (
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator/compliance"
 	"fleet/node/operator/definitions"
@@ -12,7 +12,7 @@ import (
 const StrictUsage = "treat warnings about mistakes as errors"
 
 // ReportMistakes prints each distinct mistake as a warning. With strict, it fails if there are any.
-func ReportMistakes(env *kit.Env, mistakes []fleet.Warning, strict bool) error {
+func ReportMistakes(env *cmdenv.Env, mistakes []fleet.Warning, strict bool) error {
 	var distinct []fleet.Warning
 	seen := map[fleet.Warning]bool{}
 	for _, mistake := range mistakes {
@@ -31,7 +31,7 @@ func ReportMistakes(env *kit.Env, mistakes []fleet.Warning, strict bool) error {
 }
 
 // RuleWarnings prints a rule's problem and warnings to stderr.
-func RuleWarnings(env *kit.Env, s *compliance.Standing) {
+func RuleWarnings(env *cmdenv.Env, s *compliance.Standing) {
 	for _, text := range append([]string{s.Problem}, s.Warnings...) {
 		if text != "" {
 			env.QueryWarnings(s.Rule + ": " + text)
@@ -40,7 +40,7 @@ func RuleWarnings(env *kit.Env, s *compliance.Standing) {
 }
 
 // CheckBaseline validates a patch baseline, prints its warnings and returns a summary.
-func CheckBaseline(env *kit.Env, path string, content []byte) (string, error) {
+func CheckBaseline(env *cmdenv.Env, path string, content []byte) (string, error) {
 	summary, warnings, err := definitions.CheckBaseline(path, content)
 	env.QueryWarnings(warnings...)
 	return summary, err

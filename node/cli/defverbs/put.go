@@ -9,9 +9,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
 	"fleet/node/cli/flagdef"
-	"fleet/node/cli/kit"
 	"fleet/node/cli/remoterun"
 	"fleet/node/fleet"
 	"fleet/node/operator"
@@ -20,9 +20,9 @@ import (
 )
 
 // PrintPut prints the result of a put for each definition.
-func PrintPut(env *kit.Env, c *cli.Context, done []definitions.PutResult, about func(name string) string) error {
+func PrintPut(env *cmdenv.Env, c *cli.Context, done []definitions.PutResult, about func(name string) string) error {
 	names := operator.Map(done, func(d definitions.PutResult) string { return d.Name })
-	return env.Print(c, kit.Result{Value: done, Names: names, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: done, Names: names, Table: func(w io.Writer) {
 		for _, d := range done {
 			text := about(d.Name)
 			if d.Unchanged {
@@ -42,7 +42,7 @@ func ByFieldFlag(flagOf map[string]string, err error) error {
 	case !ok:
 		return err
 	case fleet.KindOf(err) == fleet.Invalid:
-		return kit.Usagef("--%s: %s", flagOf[field.Field], field.Err).WithHint("%s", kit.HintOf(err))
+		return cmdenv.Usagef("--%s: %s", flagOf[field.Field], field.Err).WithHint("%s", cmdenv.HintOf(err))
 	}
 	return window.In("--"+flagOf[field.Field], field.Err)
 }
@@ -69,7 +69,7 @@ type PutInput[T any] struct {
 
 // ReadPutFile reads and parses the file given to a "put" command. parse may leave
 // PutInput.Explain nil.
-func ReadPutFile[T any](env *kit.Env, l PutLine, parse func(content []byte) (PutInput[T], error)) (in PutInput[T], _ error) {
+func ReadPutFile[T any](env *cmdenv.Env, l PutLine, parse func(content []byte) (PutInput[T], error)) (in PutInput[T], _ error) {
 	base, content, err := env.ReadDefinition(l.Path)
 	if err != nil {
 		return in, err
@@ -87,9 +87,9 @@ func ReadPutFile[T any](env *kit.Env, l PutLine, parse func(content []byte) (Put
 		return fmt.Errorf("%s: %w", l.Path, err)
 	}
 
-	in.Name = kit.FirstOf(l.Name, in.Name, base)
+	in.Name = cmdenv.FirstOf(l.Name, in.Name, base)
 	if in.Name == "" {
-		return in, kit.Usagef("the %s on stdin has no name", l.Noun).WithHint("fleet %s put NAME --file -", l.Noun)
+		return in, cmdenv.Usagef("the %s on stdin has no name", l.Noun).WithHint("fleet %s put NAME --file -", l.Noun)
 	}
 	return in, nil
 }
@@ -105,14 +105,14 @@ type FlagGroup struct {
 func CheckTaskFlags(c *cli.Context, groups []FlagGroup) error {
 	for _, name := range flagdef.Names(Opt.Schedule, remoterun.Opt.Canary, remoterun.Opt.Document, remoterun.Opt.Script, Opt.Runbook, Opt.Each) {
 		if c.IsSet(name) && strings.TrimSpace(c.String(name)) == "" {
-			return kit.Usagef("--%s is empty", name)
+			return cmdenv.Usagef("--%s is empty", name)
 		}
 	}
 
 	for _, group := range groups {
 		for _, name := range group.flags {
 			if c.IsSet(name) && !group.met {
-				return kit.Usagef("--%s requires %s", name, group.requires)
+				return cmdenv.Usagef("--%s requires %s", name, group.requires)
 			}
 		}
 	}
@@ -121,14 +121,14 @@ func CheckTaskFlags(c *cli.Context, groups []FlagGroup) error {
 
 // ForNames is like Connected, for a command whose arguments are names of windows or
 // associations, or IDs of runs.
-func ForNames(action func(*kit.Env, *cli.Context, *client.Client) error) kit.Action {
-	return func(env *kit.Env, c *cli.Context) error {
+func ForNames(action func(*cmdenv.Env, *cli.Context, *client.Client) error) cmdenv.Action {
+	return func(env *cmdenv.Env, c *cli.Context) error {
 		for _, name := range c.Args().Slice() {
 			if err := window.CheckName(name); err != nil {
 				return err
 			}
 		}
-		return kit.Connected(action)(env, c)
+		return cmdenv.Connected(action)(env, c)
 	}
 }
 

@@ -92,7 +92,7 @@ func (t *Table) Write(w io.Writer) {
 func (t *Table) writeRows(w io.Writer, maxWidth int) {
 	width := t.columnWidths()
 	out := bufio.NewWriterSize(w, 32<<10)
-	defer out.Flush() //nolint:errcheck // kit.Results keeps the error
+	defer out.Flush() //nolint:errcheck // cmdenv.Results keeps the error
 
 	var b bytes.Buffer
 	for _, row := range t.Rows {

@@ -12,9 +12,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/cli/remoterun"
 	"fleet/node/document"
 	"fleet/node/fleet"
@@ -37,8 +37,8 @@ var documents = &defverbs.Noun{
 	Show: showDocument, BuiltInNames: document.BuiltinNames, BuiltIn: bind.BuiltInDocument,
 }
 
-func DocumentCommand(env *kit.Env) *cli.Command {
-	env.Offer(kit.StoredNames(documents.Type), "--document")
+func DocumentCommand(env *cmdenv.Env) *cli.Command {
+	env.Offer(cmdenv.StoredNames(documents.Type), "--document")
 	env.Offer(parameterAssignments, "--param")
 	env.Offer(parameterNames, "--each")
 
@@ -50,11 +50,11 @@ extension. Unchanged content does not create a new version.
 Examples:
   fleet document put rotate-logs.yaml
   fleet document put documents/*.json
-  fleet document put --name rotate-logs - < logs.json` + kit.RequestExits,
-		Flags: kit.Flags([]cli.Flag{
+  fleet document put --name rotate-logs - < logs.json` + cmdenv.RequestExits,
+		Flags: cmdenv.Flags([]cli.Flag{
 			defverbs.Opt.Name.Define("document `NAME`, instead of the file name (one file only)"),
-		}, strictFlag(), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-	}, 1, -1, func(env *kit.Env, c *cli.Context) error {
+		}, strictFlag(), cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
+	}, 1, -1, func(env *cmdenv.Env, c *cli.Context) error {
 		return defverbs.PutFiles(env, c, documents, definition.CheckDocumentName, func(path string, content []byte) (string, error) {
 			return checkDocument(env, c, path, content)
 		})
@@ -71,17 +71,17 @@ Exit codes: 0 all documents are valid, 1 some are invalid or --strict found a mi
 	}, 1, -1, documentValidate)
 
 	return &cli.Command{
-		Name: "document", Aliases: []string{"documents", "doc"}, Category: kit.CategoryNouns, Usage: "manage SSM documents",
+		Name: "document", Aliases: []string{"documents", "doc"}, Category: cmdenv.CategoryNouns, Usage: "manage SSM documents",
 		Subcommands: append([]*cli.Command{put, validate}, defverbs.DefinitionVerbs(env, documents)...),
 	}
 }
 
-func documentValidate(env *kit.Env, c *cli.Context) error {
+func documentValidate(env *cmdenv.Env, c *cli.Context) error {
 	bad := false
 	for _, path := range c.Args().Slice() {
 		name, content, err := env.ReadDocument(path)
-		if equivalent := document.Equivalent(kit.FirstOf(name, path)); equivalent != "" {
-			env.Notes([]string{fmt.Sprintf("fleet does not include %s; %s", kit.FirstOf(name, path), equivalent)})
+		if equivalent := document.Equivalent(cmdenv.FirstOf(name, path)); equivalent != "" {
+			env.Notes([]string{fmt.Sprintf("fleet does not include %s; %s", cmdenv.FirstOf(name, path), equivalent)})
 		}
 		if err != nil {
 			return err
@@ -97,7 +97,7 @@ func documentValidate(env *kit.Env, c *cli.Context) error {
 	}
 
 	if bad {
-		return kit.ExitError(kit.ExitFailed)
+		return cmdenv.ExitError(cmdenv.ExitFailed)
 	}
 	return nil
 }
@@ -132,7 +132,7 @@ func parametersOf(v *fleet.DefinitionView) (all []string) {
 	return all
 }
 
-func checkDocument(env *kit.Env, c *cli.Context, path string, content []byte) (string, error) {
+func checkDocument(env *cmdenv.Env, c *cli.Context, path string, content []byte) (string, error) {
 	summary, notes, err := definitions.CheckDocument(path, content)
 	mistakes := definitions.DocumentMistakes(path, content)
 
@@ -144,13 +144,13 @@ func checkDocument(env *kit.Env, c *cli.Context, path string, content []byte) (s
 }
 
 // parameterAssignments completes "NAME=" for the document or runbook that the line names.
-func parameterAssignments(c *kit.Completer, typed string) kit.Completion {
+func parameterAssignments(c *cmdenv.Completer, typed string) cmdenv.Completion {
 	typ, name := documents.Type, c.Given["document"]
 	if c.Given["runbook"] != "" {
 		typ, name = fleet.RunbookType, c.Given["runbook"]
 	}
 
-	s := kit.Source{Key: typ + " " + name, Valid: kit.ValidName, Ask: func(ctx context.Context, api *client.Client) ([]string, error) {
+	s := cmdenv.Source{Key: typ + " " + name, Valid: cmdenv.ValidName, Ask: func(ctx context.Context, api *client.Client) ([]string, error) {
 		found, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: typ, Names: []string{name}, Contents: true})
 		if err != nil || len(found.Definitions) == 0 {
 			return nil, err
@@ -159,13 +159,13 @@ func parameterAssignments(c *kit.Completer, typed string) kit.Completion {
 	}}
 
 	if v, err := bind.BuiltInDocument(name); err == nil && typ == documents.Type { // the fleet does not store it
-		return kit.Completion{Mode: kit.ModeNoSpace, Values: s.Filter(parametersOf(v), typed).Values}
+		return cmdenv.Completion{Mode: cmdenv.ModeNoSpace, Values: s.Filter(parametersOf(v), typed).Values}
 	}
-	return kit.Completion{Mode: kit.ModeNoSpace, Values: s.Complete(c, typed).Values}
+	return cmdenv.Completion{Mode: cmdenv.ModeNoSpace, Values: s.Complete(c, typed).Values}
 }
 
-func parameterNames(c *kit.Completer, typed string) kit.Completion {
-	r := kit.Completion{Mode: kit.ModeValues, Values: parameterAssignments(c, typed).Values}
+func parameterNames(c *cmdenv.Completer, typed string) cmdenv.Completion {
+	r := cmdenv.Completion{Mode: cmdenv.ModeValues, Values: parameterAssignments(c, typed).Values}
 	for i, v := range r.Values {
 		r.Values[i].Value = strings.TrimSuffix(v.Value, "=")
 	}

@@ -9,9 +9,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/cli/staterollout"
 	"fleet/node/fleet"
 	"fleet/node/lib/textdiff"
@@ -26,9 +26,9 @@ import (
 
 // This file has the commands that compare a folder with the fleet: apply, diff and export.
 
-func ApplyCommand(env *kit.Env) *cli.Command {
+func ApplyCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
-		Name: "apply", Category: kit.CategoryDaily, ArgsUsage: "DIR", Usage: "apply a folder of definitions to the fleet",
+		Name: "apply", Category: cmdenv.CategoryDaily, ArgsUsage: "DIR", Usage: "apply a folder of definitions to the fleet",
 		Description: `Applies the documents, parameters, grants, rules, baselines, roles, freezes, windows,
 runbooks, associations, notifications, recording policies and identity providers in DIR
 (see docs/configure/configuration-as-code.md). Only changed definitions get a new version, so it is safe to run
@@ -51,12 +51,12 @@ Examples:
 Exit codes: 0 success, 1 request failed, you declined or --strict found a mistake,
 2 hosts failed (with --wait), 3 no quorum, 4 permission denied,
 5 skipped definitions of a newer release, 64 usage error`,
-		Flags: kit.Flags(
+		Flags: cmdenv.Flags(
 			pruneFlags("delete definitions that are not in the folder, but only of types that the folder contains"),
 			confirmFlag(), strictFlag(),
 			[]cli.Flag{opt.Wait.Define("wait for the rollouts of associations, and show how they change files")},
-			kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-	}, 1, 1, func(env *kit.Env, c *cli.Context) error {
+			cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
+	}, 1, 1, func(env *cmdenv.Env, c *cli.Context) error {
 		if opt.Wait.Get(c) {
 			return applyAndWait(env, c)
 		}
@@ -64,11 +64,11 @@ Exit codes: 0 success, 1 request failed, you declined or --strict found a mistak
 	})
 }
 
-func applyAndWait(env *kit.Env, c *cli.Context) error {
-	if kit.Opt.Output.Get(c) != kit.FormTable {
-		return kit.Usagef("--wait cannot be used with --output").WithHint("afterward, get the results with: fleet state ls -o json")
+func applyAndWait(env *cmdenv.Env, c *cli.Context) error {
+	if cmdenv.Opt.Output.Get(c) != cmdenv.FormTable {
+		return cmdenv.Usagef("--wait cannot be used with --output").WithHint("afterward, get the results with: fleet state ls -o json")
 	}
-	return withPlan(env, c, false, func(env *kit.Env, c *cli.Context, api *client.Client, found *folders.Plan) error {
+	return withPlan(env, c, false, func(env *cmdenv.Env, c *cli.Context, api *client.Client, found *folders.Plan) error {
 		if err := apply(env, c, api, found); err != nil {
 			return err
 		}
@@ -76,9 +76,9 @@ func applyAndWait(env *kit.Env, c *cli.Context) error {
 	})
 }
 
-func DiffCommand(env *kit.Env) *cli.Command {
+func DiffCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
-		Name: "diff", Category: kit.CategoryDaily, ArgsUsage: "DIR", Usage: "show what \"fleet apply\" would change",
+		Name: "diff", Category: cmdenv.CategoryDaily, ArgsUsage: "DIR", Usage: "show what \"fleet apply\" would change",
 		Description: `Examples:
   fleet diff infra/
   fleet diff infra/ --prune-path /app -o name
@@ -86,16 +86,16 @@ func DiffCommand(env *kit.Env) *cli.Command {
 Exit codes: 0 no differences, 1 differences found, 2 request failed or --strict found a
 mistake, 3 no quorum, 4 permission denied, 5 skipped definitions of a newer release,
 64 usage error`,
-		Flags: kit.Flags(pruneFlags("include what apply --prune would delete"),
-			strictFlag(), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-	}, 1, 1, func(env *kit.Env, c *cli.Context) error {
+		Flags: cmdenv.Flags(pruneFlags("include what apply --prune would delete"),
+			strictFlag(), cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
+	}, 1, 1, func(env *cmdenv.Env, c *cli.Context) error {
 		return diffError(env, withPlan(env, c, true, diff))
 	})
 }
 
 // withPlan reads the named folder, compares it with the fleet and calls the action.
-func withPlan(env *kit.Env, c *cli.Context, diff bool, action func(*kit.Env, *cli.Context, *client.Client, *folders.Plan) error) error {
-	if err := kit.CheckForm(c); err != nil {
+func withPlan(env *cmdenv.Env, c *cli.Context, diff bool, action func(*cmdenv.Env, *cli.Context, *client.Client, *folders.Plan) error) error {
+	if err := cmdenv.CheckForm(c); err != nil {
 		return err
 	}
 	prune, err := folders.NewScope(opt.Prune.Get(c), opt.PrunePath.Get(c))
@@ -121,7 +121,7 @@ func withPlan(env *kit.Env, c *cli.Context, diff bool, action func(*kit.Env, *cl
 			if !diff {
 				return err
 			}
-			found.Mistakes = append(found.Mistakes, fleet.Warning{Message: "apply would fail: " + err.Error(), Remedy: kit.HintOf(err)})
+			found.Mistakes = append(found.Mistakes, fleet.Warning{Message: "apply would fail: " + err.Error(), Remedy: cmdenv.HintOf(err)})
 		}
 
 		switch {
@@ -139,7 +139,7 @@ func withPlan(env *kit.Env, c *cli.Context, diff bool, action func(*kit.Env, *cl
 }
 
 // readFolder reads the named folder. ignored are its files of types that only the fleet knows.
-func readFolder(env *kit.Env, c *cli.Context) (items []*folder.Item, ignored []definition.Unreadable, _ error) {
+func readFolder(env *cmdenv.Env, c *cli.Context) (items []*folder.Item, ignored []definition.Unreadable, _ error) {
 	dir := c.Args().First()
 	items, invalid := folders.Read(dir)
 	if !folders.MayBeNewer(invalid) {
@@ -159,7 +159,7 @@ func readFolder(env *kit.Env, c *cli.Context) (items []*folder.Item, ignored []d
 	return items, ignored, nil
 }
 
-func apply(env *kit.Env, c *cli.Context, api *client.Client, found *folders.Plan) error {
+func apply(env *cmdenv.Env, c *cli.Context, api *client.Client, found *folders.Plan) error {
 	var errs []error
 	var removals, changedDocuments []string
 	for _, f := range found.Changes {
@@ -186,7 +186,7 @@ func apply(env *kit.Env, c *cli.Context, api *client.Client, found *folders.Plan
 		env.Notes(platforms.OfFleet(c.Context, api))
 	}
 
-	if err := kit.Rehearse(c, api, found.Rehearsal(api)); err != nil {
+	if err := cmdenv.Rehearse(c, api, found.Rehearsal(api)); err != nil {
 		return err
 	}
 	if err := confirmPrune(env, c, removals, "from the fleet, including all versions"); err != nil {
@@ -218,10 +218,10 @@ func storesWork(f folders.Change) bool {
 	return f.Type == fleet.AssociationType || f.Type == fleet.WindowType || f.Type == fleet.RunbookType
 }
 
-func printChanges(env *kit.Env, c *cli.Context, found *folders.Plan, show func(w io.Writer, f *folders.Change)) error {
+func printChanges(env *cmdenv.Env, c *cli.Context, found *folders.Plan, show func(w io.Writer, f *folders.Change)) error {
 	changes := found.Changes
 	names := operator.Map(changes, func(f folders.Change) string { return f.Name })
-	err := env.Print(c, kit.Result{Value: found, Names: names, Table: func(w io.Writer) {
+	err := env.Print(c, cmdenv.Result{Value: found, Names: names, Table: func(w io.Writer) {
 		for i := range changes {
 			show(w, &changes[i])
 		}
@@ -249,7 +249,7 @@ func printChanges(env *kit.Env, c *cli.Context, found *folders.Plan, show func(w
 	return err
 }
 
-func diff(env *kit.Env, c *cli.Context, api *client.Client, found *folders.Plan) error {
+func diff(env *cmdenv.Env, c *cli.Context, api *client.Client, found *folders.Plan) error {
 	err := printChanges(env, c, found, func(w io.Writer, f *folders.Change) {
 		fmt.Fprintln(w, display.EscapeCell(f.String()))
 		if f.Change != folders.Update {
@@ -272,21 +272,21 @@ func diff(env *kit.Env, c *cli.Context, api *client.Client, found *folders.Plan)
 	}
 
 	if len(found.Skipped) > 0 {
-		return kit.ExitError(kit.ExitPart) // there may be more differences
+		return cmdenv.ExitError(cmdenv.ExitPart) // there may be more differences
 	}
-	return kit.ExitError(kit.ExitFailed) // like diff(1)
+	return cmdenv.ExitError(cmdenv.ExitFailed) // like diff(1)
 }
 
 // diffError reports err and changes exit code 1 to 2, because diff uses 1 for "differences found".
-func diffError(env *kit.Env, err error) error {
-	if err == nil || errors.As(err, new(kit.ExitError)) {
+func diffError(env *cmdenv.Env, err error) error {
+	if err == nil || errors.As(err, new(cmdenv.ExitError)) {
 		return err
 	}
 	code := env.Fail(err)
-	if code == kit.ExitFailed {
-		code = kit.ExitSome
+	if code == cmdenv.ExitFailed {
+		code = cmdenv.ExitSome
 	}
-	return kit.ExitError(code)
+	return cmdenv.ExitError(code)
 }
 
 func pruneFlags(usage string) []cli.Flag {
@@ -303,7 +303,7 @@ func confirmFlag() []cli.Flag {
 }
 
 // confirmPrune lists removals and asks about them, if --confirm is set.
-func confirmPrune(env *kit.Env, c *cli.Context, removals []string, where string) error {
+func confirmPrune(env *cmdenv.Env, c *cli.Context, removals []string, where string) error {
 	if !opt.Confirm.Get(c) || len(removals) == 0 {
 		return nil
 	}
@@ -312,15 +312,15 @@ func confirmPrune(env *kit.Env, c *cli.Context, removals []string, where string)
 	}
 
 	if !env.InTTY {
-		return kit.Usagef("--confirm requires a terminal to confirm deleting %s; nothing was changed", display.Count(len(removals), "definition")).
+		return cmdenv.Usagef("--confirm requires a terminal to confirm deleting %s; nothing was changed", display.Count(len(removals), "definition")).
 			WithHint("if the list is correct, run the command again without --confirm")
 	}
 	return env.Confirm(fmt.Sprintf("Delete %s %s?", display.Count(len(removals), "definition"), where))
 }
 
-func ExportFolderCommand(env *kit.Env) *cli.Command {
+func ExportFolderCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
-		Name: "export", Category: kit.CategoryDaily, ArgsUsage: "DIR", Usage: "export the fleet's definitions to a folder",
+		Name: "export", Category: cmdenv.CategoryDaily, ArgsUsage: "DIR", Usage: "export the fleet's definitions to a folder",
 		Description: `Writes the newest version of every definition except secrets to DIR. A definition
 stays in the file that already contains it. Files that match the fleet are not
 rewritten, so they keep their comments. Roles, runbooks, windows, freezes, associations,
@@ -333,12 +333,12 @@ Examples:
 
 Exit codes: 0 success, 1 request failed or you declined, 3 no quorum,
 4 permission denied, 5 skipped definitions of a newer release, 64 usage error`,
-		Flags: kit.Flags(pruneFlags("delete definitions from the folder that are not in the fleet"),
-			confirmFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-	}, 1, 1, kit.Connected(exportFolder))
+		Flags: cmdenv.Flags(pruneFlags("delete definitions from the folder that are not in the fleet"),
+			confirmFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
+	}, 1, 1, cmdenv.Connected(exportFolder))
 }
 
-func exportFolder(env *kit.Env, c *cli.Context, api *client.Client) error {
+func exportFolder(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	prune, err := folders.NewScope(opt.Prune.Get(c), opt.PrunePath.Get(c))
 	if err != nil {
 		return err
@@ -364,7 +364,7 @@ func exportFolder(env *kit.Env, c *cli.Context, api *client.Client) error {
 }
 
 // writeFolder applies x to its folder and reports the changed files.
-func writeFolder(env *kit.Env, x *folders.Edit) error {
+func writeFolder(env *cmdenv.Env, x *folders.Edit) error {
 	f := x.Folder
 	w, err := f.Write(x.Items, x.Remove)
 	// Files that were written before a failure are reported too.

@@ -7,10 +7,10 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
 	"fleet/node/cli/flagdef"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/definitions"
@@ -19,7 +19,7 @@ import (
 
 const GrantVerb = "grant"
 
-func grantCommand(env *kit.Env) *cli.Command {
+func grantCommand(env *cmdenv.Env) *cli.Command {
 	return &cli.Command{
 		Name: GrantVerb, Usage: "manage which hosts and accounts can read parameters",
 		Subcommands: []*cli.Command{
@@ -43,12 +43,12 @@ Examples:
   fleet param grant /app/ --label role=web
   fleet param grant put /app/ --label role=web --user app
   fleet param grant put db-password --label role=db
-  fleet param grant put /app/ --owner app-secrets` + kit.RequestExits,
-				Flags: kit.Flags([]cli.Flag{
-					kit.Opt.Label.Define("select hosts with the label `KEY=VALUE`; if repeated, all must match", "l"),
-					kit.Opt.All.Define("select all hosts", "a"),
+  fleet param grant put /app/ --owner app-secrets` + cmdenv.RequestExits,
+				Flags: cmdenv.Flags([]cli.Flag{
+					cmdenv.Opt.Label.Define("select hosts with the label `KEY=VALUE`; if repeated, all must match", "l"),
+					cmdenv.Opt.All.Define("select all hosts", "a"),
 					opt.User.Define("allow the account `NAME` in addition to root; may be repeated"),
-				}, kit.OwnerFlag(), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+				}, cmdenv.OwnerFlag(), cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 			}, 1, 1, grantPut),
 			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list grants",
@@ -56,8 +56,8 @@ Examples:
 currently covers, or why it has no effect. OWNER appears if a service account owns one.
 
 Example:
-  fleet param grant ls` + kit.RequestExits, Flags: kit.ReadFlags(),
-			}, 0, 0, kit.Connected(grantLs)),
+  fleet param grant ls` + cmdenv.RequestExits, Flags: cmdenv.ReadFlags(),
+			}, 0, 0, cmdenv.Connected(grantLs)),
 			env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "PATH|NAME...", Usage: "revoke grants",
 				Description: `Revokes grants. Hosts drop cached values when they next reach a voter, within
@@ -68,20 +68,20 @@ the owner of the remaining entries, unless a service account owns the grant.
 
 Examples:
   fleet param grant rm /app/
-  fleet param grant rm /app/ --label role=web` + kit.RequestExits,
-				Flags: kit.Flags([]cli.Flag{
-					kit.Opt.Label.Define("remove only the entry for the label `KEY=VALUE`; repeat for each of its labels", "l"),
-					kit.Opt.All.Define("remove only the entry for all hosts", "a"),
-				}, kit.ClientFlags(), kit.TimeoutFlag()),
+  fleet param grant rm /app/ --label role=web` + cmdenv.RequestExits,
+				Flags: cmdenv.Flags([]cli.Flag{
+					cmdenv.Opt.Label.Define("remove only the entry for the label `KEY=VALUE`; repeat for each of its labels", "l"),
+					cmdenv.Opt.All.Define("remove only the entry for all hosts", "a"),
+				}, cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 			}, 1, -1, grantRm),
 		},
 	}
 }
 
-func grantRm(env *kit.Env, c *cli.Context) error {
+func grantRm(env *cmdenv.Env, c *cli.Context) error {
 	var reader *fleet.Reader
-	if kit.Opt.Label.IsSet(c) || kit.Opt.All.IsSet(c) {
-		r, err := params.NewReader(kit.Opt.Label.Get(c), kit.Opt.All.Get(c), nil)
+	if cmdenv.Opt.Label.IsSet(c) || cmdenv.Opt.All.IsSet(c) {
+		r, err := params.NewReader(cmdenv.Opt.Label.Get(c), cmdenv.Opt.All.Get(c), nil)
 		if err != nil {
 			return err
 		}
@@ -94,7 +94,7 @@ func grantRm(env *kit.Env, c *cli.Context) error {
 	})
 }
 
-func grantLs(env *kit.Env, c *cli.Context, api *client.Client) error {
+func grantLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	all, access, err := params.Grants(c.Context, api, env.Now())
 	if err != nil {
 		return err
@@ -114,23 +114,23 @@ func grantLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 		}
 		t.Add(row[:len(head)]...)
 	}
-	return env.Print(c, kit.Result{Value: all, Names: definitions.Names(all.Definitions), Table: t.Write})
+	return env.Print(c, cmdenv.Result{Value: all, Names: definitions.Names(all.Definitions), Table: t.Write})
 }
 
-func grantPut(env *kit.Env, c *cli.Context) error {
+func grantPut(env *cmdenv.Env, c *cli.Context) error {
 	name, err := params.GrantName(c.Args().First())
 	if err != nil {
 		return err
 	}
-	owner, err := kit.OwnerOption(c)
+	owner, err := cmdenv.OwnerOption(c)
 	if err != nil {
 		return err
 	}
 
 	// With --owner alone there is no new reader, and only the owner changes.
 	var reader *fleet.Reader
-	if owner == "" || flagdef.AnySet(c, kit.Opt.Label, kit.Opt.All, opt.User) {
-		r, err := params.NewReader(kit.Opt.Label.Get(c), kit.Opt.All.Get(c), operator.SplitCommas(opt.User.Get(c)))
+	if owner == "" || flagdef.AnySet(c, cmdenv.Opt.Label, cmdenv.Opt.All, opt.User) {
+		r, err := params.NewReader(cmdenv.Opt.Label.Get(c), cmdenv.Opt.All.Get(c), operator.SplitCommas(opt.User.Get(c)))
 		if err != nil {
 			return err
 		}

@@ -7,9 +7,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator/folders"
 	"fleet/node/operator/params"
@@ -17,9 +17,9 @@ import (
 	"fleet/node/spec/folder"
 )
 
-func ImportCommand(env *kit.Env) *cli.Command {
+func ImportCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
-		Name: "import", Category: kit.CategoryDaily, ArgsUsage: "FILE...", Usage: "convert SSM exports and other files into a folder for \"fleet apply\"",
+		Name: "import", Category: cmdenv.CategoryDaily, ArgsUsage: "FILE...", Usage: "convert SSM exports and other files into a folder for \"fleet apply\"",
 		Description: `Reads the output of "aws ssm get-parameters-by-path", "describe-parameters",
 "get-document" and "describe-association", .env files, JSON, YAML, and CSV with the
 columns name and value. Use - for stdin. Anything that is not imported is listed on
@@ -36,19 +36,19 @@ Examples:
 
 Exit codes: 0 success, 1 file error or request failed, 3 no quorum,
 4 permission denied, 64 usage error`,
-		Flags: kit.Flags([]cli.Flag{
+		Flags: cmdenv.Flags([]cli.Flag{
 			opt.To.Define("write to the folder `DIR`, creating it if necessary"),
 			opt.Prefix.Define("prepend `PATH` to names without a path, such as those in .env files"),
 			opt.Secrets.Define("encrypt SecureStrings and store them in the fleet"),
 			opt.AsSecret.Define("treat parameters as SecureStrings if their name or its last part matches `GLOB`; may be repeated"),
-		}, kit.ClientFlags(), kit.TimeoutFlag()),
+		}, cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 	}, 1, -1, importFiles)
 }
 
-func importFiles(env *kit.Env, c *cli.Context) error {
+func importFiles(env *cmdenv.Env, c *cli.Context) error {
 	im := &folder.Import{Prefix: opt.Prefix.Get(c), AsSecret: opt.AsSecret.Get(c), WithSecrets: opt.Secrets.Get(c)}
 	if opt.To.Get(c) == "" && !im.WithSecrets {
-		return kit.Usagef("specify the destination folder with --to").
+		return cmdenv.Usagef("specify the destination folder with --to").
 			WithHint("fleet import %s --to infra", strings.Join(c.Args().Slice(), " "))
 	}
 
@@ -65,7 +65,7 @@ func importFiles(env *kit.Env, c *cli.Context) error {
 		return err
 	}
 	importNotes(env, "skipped:", im.Left)
-	importNotes(env, env.Paint(env.ErrTTY, kit.Yellow, "warning:"), im.Warnings)
+	importNotes(env, env.Paint(env.ErrTTY, cmdenv.Yellow, "warning:"), im.Warnings)
 	if len(x.Items)+len(im.Secrets) == 0 {
 		return fleet.Errorf(fleet.NotFound, "nothing to import in %s", strings.Join(c.Args().Slice(), ", "))
 	}
@@ -82,7 +82,7 @@ func importFiles(env *kit.Env, c *cli.Context) error {
 }
 
 // importNotes prints notes grouped by their next step.
-func importNotes(env *kit.Env, label string, notes []folder.Note) {
+func importNotes(env *cmdenv.Env, label string, notes []folder.Note) {
 	var steps []string
 	texts := map[string][]string{}
 	for _, n := range notes {
@@ -102,7 +102,7 @@ func importNotes(env *kit.Env, label string, notes []folder.Note) {
 	}
 }
 
-func importSecrets(env *kit.Env, c *cli.Context, api *client.Client, items []*folder.Item) error {
+func importSecrets(env *cmdenv.Env, c *cli.Context, api *client.Client, items []*folder.Item) error {
 	if len(items) > 100 { // this will be slow: each secret takes several requests
 		fmt.Fprintf(env.Err, "encrypting %d secrets\n", len(items))
 	}

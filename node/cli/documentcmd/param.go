@@ -12,9 +12,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/cli/remoterun"
 	"fleet/node/fleet"
 	"fleet/node/operator/definitions"
@@ -34,7 +34,7 @@ var parameters = &defverbs.Noun{
 		opt.Search.Define("list only parameters whose name or description contains each word of `TEXT`"),
 		opt.Exposed.Define("list only secrets that a former voter could have read, which you should rotate"),
 	},
-	Only: func(env *kit.Env, c *cli.Context, api *client.Client, all []fleet.DefinitionView) ([]fleet.DefinitionView, error) {
+	Only: func(env *cmdenv.Env, c *cli.Context, api *client.Client, all []fleet.DefinitionView) ([]fleet.DefinitionView, error) {
 		all = params.Search(all, opt.Search.Get(c))
 		if !opt.Exposed.Get(c) {
 			return all, nil
@@ -45,8 +45,8 @@ var parameters = &defverbs.Noun{
 	},
 }
 
-func ParamCommand(env *kit.Env) *cli.Command {
-	env.Offer(kit.StoredNames(definition.Parameter), "param grant NAME")
+func ParamCommand(env *cmdenv.Env) *cli.Command {
+	env.Offer(cmdenv.StoredNames(definition.Parameter), "param grant NAME")
 	own := []*cli.Command{
 		env.Leaf(&cli.Command{
 			Name: "put", ArgsUsage: "NAME [VALUE]  |  put NAME=VALUE...", Usage: "set parameters",
@@ -64,8 +64,8 @@ Examples:
   fleet param put /app/hosts web1,web2 --type StringList
   fleet param put /app/motd < motd
   fleet param put /app/db/password --secret
-  fleet param put /app/deploy-key --secret --file id_ed25519` + kit.RequestExits,
-			Flags: kit.Flags([]cli.Flag{
+  fleet param put /app/deploy-key --secret --file id_ed25519` + cmdenv.RequestExits,
+			Flags: cmdenv.Flags([]cli.Flag{
 				opt.Secret.Define("encrypt the value, which must come from a prompt, stdin or --file"),
 				opt.File.Define("read the value from `FILE`"),
 				remoterun.Opt.Raw.Define("store the exact bytes of the file or stdin, which must be UTF-8 text"),
@@ -73,7 +73,7 @@ Examples:
 				opt.Description.Define("set the description to `TEXT`"),
 				opt.Pattern.Define("require values to match the regular expression `PATTERN`"),
 				opt.IfVersion.Define("set the parameter only if its newest version is `N`; 0 means that it must not exist"),
-			}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+			}, cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 		}, 1, -1, paramPut),
 		env.Leaf(&cli.Command{
 			Name: "get", ArgsUsage: "NAME[:VERSION]...", Usage: "print parameter values",
@@ -85,13 +85,13 @@ A newline follows each value, unless it is a key file that already ends in one.
 Examples:
   fleet param get /app/db/url
   fleet param get /app/db/url:prod
-  fleet param get /app/license --raw > license.txt` + kit.RequestExits,
-			Flags: append(kit.ReadFlags(), remoterun.Opt.Raw.Define("print the exact bytes of one value, without adding a newline")),
+  fleet param get /app/license --raw > license.txt` + cmdenv.RequestExits,
+			Flags: append(cmdenv.ReadFlags(), remoterun.Opt.Raw.Define("print the exact bytes of one value, without adding a newline")),
 		}, 1, -1, paramGet),
 		env.Leaf(&cli.Command{
 			Name: "tree", ArgsUsage: "[PATH]", Usage: "show parameters as a tree",
-			Description: "Example:\n  fleet param tree /app" + kit.RequestExits,
-			Flags:       kit.ReadFlags(),
+			Description: "Example:\n  fleet param tree /app" + cmdenv.RequestExits,
+			Flags:       cmdenv.ReadFlags(),
 		}, 0, 1, paramTree),
 		env.Leaf(&cli.Command{
 			Name: "env", ArgsUsage: "PATH...", Usage: "print parameters as shell variables",
@@ -101,7 +101,7 @@ a warning. Variables such as PATH, HOME and LD_PRELOAD also cause a warning.
 
 Examples:
   fleet param env /app
-  eval "$(fleet param env /app)"` + kit.RequestExits, Flags: kit.Flags(kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+  eval "$(fleet param env /app)"` + cmdenv.RequestExits, Flags: cmdenv.Flags(cmdenv.StaleFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 		}, 1, -1, paramEnv),
 		env.Leaf(&cli.Command{
 			Name: "exec", ArgsUsage: "PATH... -- COMMAND...", Usage: "run a local command with parameters as environment variables",
@@ -114,12 +114,12 @@ executable file, it is treated as the command; add a trailing slash to prevent t
 
 Examples:
   fleet param exec /app -- ./server
-  fleet param exec /common /app -- ./server` + kit.RequestExits, Flags: kit.Flags(kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+  fleet param exec /common /app -- ./server` + cmdenv.RequestExits, Flags: cmdenv.Flags(cmdenv.StaleFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 		}, 2, -1, paramExec),
 	}
 	own = append(own, grantCommand(env))
 	return &cli.Command{
-		Name: "param", Aliases: []string{"params", "parameter", "parameters"}, Category: kit.CategoryNouns, Usage: "manage parameters and secrets",
+		Name: "param", Aliases: []string{"params", "parameter", "parameters"}, Category: cmdenv.CategoryNouns, Usage: "manage parameters and secrets",
 		Subcommands: append(own, defverbs.DefinitionVerbs(env, parameters)...),
 	}
 }
@@ -130,21 +130,21 @@ func valueInArguments(c *cli.Context) bool {
 }
 
 // assignments reads the arguments of param put.
-func assignments(env *kit.Env, c *cli.Context) ([]client.Change, error) {
+func assignments(env *cmdenv.Env, c *cli.Context) ([]client.Change, error) {
 	args := c.Args().Slice()
 	change := func(name, value string) client.Change { return definitions.NewVersion(name, []byte(value), nil) }
 
 	if opt.Secret.Get(c) && valueInArguments(c) {
-		return nil, kit.Usagef("cannot pass a secret as an argument: it would be visible to other local users and in the shell history").
+		return nil, cmdenv.Usagef("cannot pass a secret as an argument: it would be visible to other local users and in the shell history").
 			WithHint("use fleet param put NAME --secret, which prompts for the value or reads it from stdin or --file FILE")
 	}
 	if opt.File.IsSet(c) && valueInArguments(c) {
-		return nil, kit.Usagef("specify either a value argument or --file, not both")
+		return nil, cmdenv.Usagef("specify either a value argument or --file, not both")
 	}
 
 	if !strings.Contains(args[0], "=") {
 		if len(args) > 2 {
-			return nil, kit.Usagef("fleet param put takes one value, got %d", len(args)-1).
+			return nil, cmdenv.Usagef("fleet param put takes one value, got %d", len(args)-1).
 				WithHint("quote a value that contains spaces; to set several parameters, use NAME=VALUE NAME=VALUE")
 		}
 		if len(args) == 2 {
@@ -158,17 +158,17 @@ func assignments(env *kit.Env, c *cli.Context) ([]client.Change, error) {
 	for i, arg := range args { // arg may be a secret, so errors must not include it
 		name, value, ok := strings.Cut(arg, "=")
 		if !ok {
-			return nil, kit.Usagef("invalid argument %d: expected NAME=VALUE, like the first argument", i+1)
+			return nil, cmdenv.Usagef("invalid argument %d: expected NAME=VALUE, like the first argument", i+1)
 		}
 		if slices.ContainsFunc(all, func(c client.Change) bool { return c.Name == name }) {
-			return nil, kit.Usagef("%s is set twice", name)
+			return nil, cmdenv.Usagef("%s is set twice", name)
 		}
 		all = append(all, change(name, value))
 	}
 	return all, nil
 }
 
-func paramPut(env *kit.Env, c *cli.Context) error {
+func paramPut(env *cmdenv.Env, c *cli.Context) error {
 	items, err := assignments(env, c)
 	if err != nil {
 		return err
@@ -213,9 +213,9 @@ func paramPut(env *kit.Env, c *cli.Context) error {
 	})
 }
 
-func paramGet(env *kit.Env, c *cli.Context) error {
-	if remoterun.Opt.Raw.Get(c) && (c.NArg() > 1 || kit.Opt.Output.Get(c) != kit.FormTable) {
-		return kit.Usagef("--raw requires a single name and cannot be used with --output")
+func paramGet(env *cmdenv.Env, c *cli.Context) error {
+	if remoterun.Opt.Raw.Get(c) && (c.NArg() > 1 || cmdenv.Opt.Output.Get(c) != cmdenv.FormTable) {
+		return cmdenv.Usagef("--raw requires a single name and cannot be used with --output")
 	}
 	all, err := values(env, c, "", c.Args().Slice(), true)
 	if err != nil {
@@ -223,7 +223,7 @@ func paramGet(env *kit.Env, c *cli.Context) error {
 	}
 
 	value := &fleet.DescribeDefinitionsResult{Definitions: all}
-	return env.Print(c, kit.Result{Value: value, Names: definitions.Names(all), Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: value, Names: definitions.Names(all), Table: func(w io.Writer) {
 		for _, v := range all {
 			fmt.Fprint(w, v.Content) // unescaped, because scripts read it
 			if !remoterun.Opt.Raw.Get(c) && !params.IsKeyFile(v.Content) {
@@ -235,7 +235,7 @@ func paramGet(env *kit.Env, c *cli.Context) error {
 
 // values returns the parameters under path, or those in names. Secrets are decrypted if
 // decrypt is set.
-func values(env *kit.Env, c *cli.Context, path string, names []string, decrypt bool) ([]fleet.DefinitionView, error) {
+func values(env *cmdenv.Env, c *cli.Context, path string, names []string, decrypt bool) ([]fleet.DefinitionView, error) {
 	var all []fleet.DefinitionView
 	api, err := env.Connect(c)
 	if err == nil {
@@ -257,22 +257,22 @@ func values(env *kit.Env, c *cli.Context, path string, names []string, decrypt b
 }
 
 // valuesUnder returns the parameters under path, and path with a trailing slash.
-func valuesUnder(env *kit.Env, c *cli.Context, path string, decrypt bool) ([]fleet.DefinitionView, string, error) {
+func valuesUnder(env *cmdenv.Env, c *cli.Context, path string, decrypt bool) ([]fleet.DefinitionView, string, error) {
 	prefix := strings.TrimRight(path, "/") + "/"
 	if prefix[0] != '/' {
-		return nil, "", kit.Usagef("invalid path %q: must begin with /", path)
+		return nil, "", cmdenv.Usagef("invalid path %q: must begin with /", path)
 	}
 	all, err := values(env, c, prefix, nil, decrypt)
 	return all, prefix, err
 }
 
-func paramTree(env *kit.Env, c *cli.Context) error {
+func paramTree(env *cmdenv.Env, c *cli.Context) error {
 	all, path, err := valuesUnder(env, c, c.Args().First(), false)
 	if err != nil {
 		return err
 	}
 
-	return env.Print(c, kit.Result{Value: all, Names: definitions.Names(all), Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: all, Names: definitions.Names(all), Table: func(w io.Writer) {
 		fmt.Fprintln(w, path)
 		var last []string
 		for i := range all {
@@ -310,7 +310,7 @@ func shownValue(v *fleet.DefinitionView) string {
 }
 
 // readValue prompts for the value of a parameter, or reads it from a file or stdin.
-func readValue(env *kit.Env, c *cli.Context, name string) ([]byte, error) {
+func readValue(env *cmdenv.Env, c *cli.Context, name string) ([]byte, error) {
 	file := opt.File.Get(c)
 	if file == "" && env.InTTY {
 		first, err := env.Secret("Value of " + name + ": ")
@@ -328,7 +328,7 @@ func readValue(env *kit.Env, c *cli.Context, name string) ([]byte, error) {
 	if opt.Secret.Get(c) {
 		limit = secrets.MaxValue
 	}
-	b, err := env.ReadEncoded(kit.FirstOf(file, "-"), limit)
+	b, err := env.ReadEncoded(cmdenv.FirstOf(file, "-"), limit)
 	var named *fs.PathError
 	if errors.As(err, &named) && named.Op == "open" { // omit the path: the user may have passed the secret value by mistake
 		err = fmt.Errorf("cannot open --file: %w", named.Err)
@@ -345,9 +345,9 @@ func readValue(env *kit.Env, c *cli.Context, name string) ([]byte, error) {
 // shouldUseGrants reports whether a failed operator read should fall back to this host's
 // grants: either there is no credential, or it belongs to this host's fleet and there is no
 // quorum.
-func shouldUseGrants(env *kit.Env, c *cli.Context, err error) bool {
-	if kit.ExitCode(kit.UnavailableAsNoQuorum(err)) != kit.ExitNoQuorum {
-		return kit.IsNoCredential(err)
+func shouldUseGrants(env *cmdenv.Env, c *cli.Context, err error) bool {
+	if cmdenv.ExitCode(cmdenv.UnavailableAsNoQuorum(err)) != cmdenv.ExitNoQuorum {
+		return cmdenv.IsNoCredential(err)
 	}
 
 	cred, _, err := env.Credential(c)
@@ -360,18 +360,18 @@ func shouldUseGrants(env *kit.Env, c *cli.Context, err error) bool {
 
 // granted reads the parameters granted to this host and account. operatorErr is the error from
 // the attempt to read them as an operator.
-func granted(env *kit.Env, c *cli.Context, operatorErr error, path string, names []string) ([]fleet.DefinitionView, error) {
+func granted(env *cmdenv.Env, c *cli.Context, operatorErr error, path string, names []string) ([]fleet.DefinitionView, error) {
 	all, age, err := env.Local(c).Granted(c.Context, path, names)
 	switch fleet.KindOf(err) {
 	case fleet.Unavailable, fleet.Other:
 		if err != nil && env.EnrolledHere(c.Context) {
-			return nil, kit.ExitError(env.Fail(kit.UnavailableAsNoQuorum(err))) // print the error here, without the hint to use --stale
+			return nil, cmdenv.ExitError(env.Fail(cmdenv.UnavailableAsNoQuorum(err))) // print the error here, without the hint to use --stale
 		}
 		if err != nil { // this machine is not enrolled
 			return nil, operatorErr
 		}
 	case fleet.Denied:
-		if !kit.IsNoCredential(operatorErr) {
+		if !cmdenv.IsNoCredential(operatorErr) {
 			return nil, operatorErr
 		}
 		return nil, fleet.Errorf(fleet.Denied, "%w", err).

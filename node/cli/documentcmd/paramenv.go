@@ -8,7 +8,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/fleet"
 	"fleet/node/operator/params"
 	"fleet/node/operator/run"
@@ -21,7 +21,7 @@ import (
 // cannot occur in a command-line argument.
 const PathSeparator = "\x00"
 
-func paramEnv(env *kit.Env, c *cli.Context) error {
+func paramEnv(env *cmdenv.Env, c *cli.Context) error {
 	vars, err := variablesBelow(env, c, c.Args().Slice())
 	for _, v := range vars {
 		env.WarningLines(v.ShellWarnings())
@@ -30,7 +30,7 @@ func paramEnv(env *kit.Env, c *cli.Context) error {
 	return err
 }
 
-func paramExec(env *kit.Env, c *cli.Context) error {
+func paramExec(env *cmdenv.Env, c *cli.Context) error {
 	vars, err := variablesBelow(env, c, strings.Split(c.Args().First(), PathSeparator))
 	if err != nil {
 		return err
@@ -45,7 +45,7 @@ func paramExec(env *kit.Env, c *cli.Context) error {
 	return process.Exec(c.Args().Tail(), environ)
 }
 
-func variablesBelow(env *kit.Env, c *cli.Context, paths []string) ([]params.Variable, error) {
+func variablesBelow(env *cmdenv.Env, c *cli.Context, paths []string) ([]params.Variable, error) {
 	read := func(path string) ([]fleet.DefinitionView, string, error) { return valuesUnder(env, c, path, true) }
 	vars, warnings, err := params.Variables(paths, read)
 	env.WarningLines(warnings)

@@ -3,18 +3,18 @@ package eventcmd
 import (
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/flagdef"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator/audit"
 )
 
-func AuditCommand(env *kit.Env) *cli.Command {
-	env.Offer(kit.OneOf(audit.Kinds...), "KIND")
-	env.Offer(kit.OneOf(audit.Outcomes...), "OUTCOME")
-	env.Offer(kit.OneOf(audit.Actions()...), "ACTION")
+func AuditCommand(env *cmdenv.Env) *cli.Command {
+	env.Offer(cmdenv.OneOf(audit.Kinds...), "KIND")
+	env.Offer(cmdenv.OneOf(audit.Outcomes...), "OUTCOME")
+	env.Offer(cmdenv.OneOf(audit.Actions()...), "ACTION")
 	return &cli.Command{
-		Name: "audit", Category: kit.CategoryNouns, Usage: "search, export and verify the audit trail",
+		Name: "audit", Category: cmdenv.CategoryNouns, Usage: "search, export and verify the audit trail",
 		Subcommands: []*cli.Command{
 			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list who did what",
@@ -34,8 +34,8 @@ Examples:
 
 Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
 5 the voter has missing or damaged lines in this period, 64 usage error`,
-				Flags: kit.Flags(auditPeriodFlags(), auditFilterFlags(), kit.OutputFlag(), kit.StaleFlag(), kit.ClientFlags(), kit.WaitFlag()),
-			}, 0, 0, kit.FormChecked(auditLs)),
+				Flags: cmdenv.Flags(auditPeriodFlags(), auditFilterFlags(), cmdenv.OutputFlag(), cmdenv.StaleFlag(), cmdenv.ClientFlags(), cmdenv.WaitFlag()),
+			}, 0, 0, cmdenv.FormChecked(auditLs)),
 			env.Leaf(&cli.Command{
 				Name: "export", ArgsUsage: "[FILE]", Usage: "write a signed copy of the audit trail",
 				Description: `Write every line of a period to FILE, which must not exist, or to stdout. The first
@@ -51,7 +51,7 @@ Examples:
 
 Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
 5 exported, but with gaps that the checkpoint declares, 64 usage error`,
-				Flags: kit.Flags(auditPeriodFlags(), auditRejectedFlags(), kit.StaleFlag(), kit.ClientFlags(), kit.WaitFlag()),
+				Flags: cmdenv.Flags(auditPeriodFlags(), auditRejectedFlags(), cmdenv.StaleFlag(), cmdenv.ClientFlags(), cmdenv.WaitFlag()),
 			}, 0, 1, auditExport),
 			env.Leaf(&cli.Command{
 				Name: "verify", ArgsUsage: "[FILE]", Usage: "check the voters' audit trails, or an export",
@@ -72,11 +72,11 @@ Examples:
 Exit codes: 0 intact, 1 damaged or request failed, 2 a voter could not be checked,
 3 no quorum, 4 permission denied, 5 the export is intact but declares gaps,
 64 usage error`,
-				Flags: kit.Flags([]cli.Flag{
+				Flags: cmdenv.Flags([]cli.Flag{
 					opt.FleetID.Define("`ID` or root key fingerprint of the fleet that must have signed FILE"),
-					kit.TrustFloorFlag(),
-				}, kit.OutputFlag(), kit.StaleFlag(), kit.ClientFlags(), kit.WaitFlag()),
-			}, 0, 1, kit.FormChecked(auditVerify)),
+					cmdenv.TrustFloorFlag(),
+				}, cmdenv.OutputFlag(), cmdenv.StaleFlag(), cmdenv.ClientFlags(), cmdenv.WaitFlag()),
+			}, 0, 1, cmdenv.FormChecked(auditVerify)),
 		},
 	}
 }
@@ -84,7 +84,7 @@ Exit codes: 0 intact, 1 damaged or request failed, 2 a voter could not be checke
 func auditPeriodFlags() []cli.Flag {
 	return []cli.Flag{
 		opt.Since.Define("start at `WHEN`, such as 2h, yesterday or 2026-11-01"),
-		kit.Opt.Until.Define("end at `WHEN`; a date includes that whole day"),
+		cmdenv.Opt.Until.Define("end at `WHEN`; a date includes that whole day"),
 	}
 }
 
@@ -111,16 +111,16 @@ func auditFilterFlags() []cli.Flag {
 		list("address", "only requests from `IP`, or from a CIDR range"),
 		opt.Grep.Define("only lines in which a value contains `TEXT`"),
 		opt.Limit.Define("list the newest `N` lines; 0 is all (default 100, or all with --since)", "n"),
-		kit.Opt.All.Define("include results of single hosts and other events", "a"),
+		cmdenv.Opt.All.Define("include results of single hosts and other events", "a"),
 	}
 }
 
-func auditPeriod(env *kit.Env, c *cli.Context) (fleet.AuditPeriod, error) {
-	for _, flag := range flagdef.Names(opt.Since, kit.Opt.Until) {
+func auditPeriod(env *cmdenv.Env, c *cli.Context) (fleet.AuditPeriod, error) {
+	for _, flag := range flagdef.Names(opt.Since, cmdenv.Opt.Until) {
 		if c.IsSet(flag) && c.String(flag) == "" { // probably an unset shell variable
-			_, err := kit.ParseWhen(flag, "", env.Now(), false)
+			_, err := cmdenv.ParseWhen(flag, "", env.Now(), false)
 			return fleet.AuditPeriod{}, err
 		}
 	}
-	return audit.ParsePeriod(opt.Since.Get(c), kit.Opt.Until.Get(c), env.Now())
+	return audit.ParsePeriod(opt.Since.Get(c), cmdenv.Opt.Until.Get(c), env.Now())
 }

@@ -8,8 +8,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/audit"
@@ -20,12 +20,12 @@ const (
 	auditRows  = 1000 // rows aligned at a time; longer tables are streamed in batches
 )
 
-func auditRequest(env *kit.Env, c *cli.Context) (req fleet.ListAuditRequest, err error) {
-	f := audit.Filter{Text: opt.Grep.Get(c), All: kit.Opt.All.Get(c)}
+func auditRequest(env *cmdenv.Env, c *cli.Context) (req fleet.ListAuditRequest, err error) {
+	f := audit.Filter{Text: opt.Grep.Get(c), All: cmdenv.Opt.All.Get(c)}
 	for _, list := range f.Lists() {
 		*list.Values = c.StringSlice(list.Flag)
 		if c.IsSet(list.Flag) && len(operator.SplitCommas(*list.Values)) == 0 {
-			return req, kit.Usagef("--%s is empty", list.Flag)
+			return req, cmdenv.Usagef("--%s is empty", list.Flag)
 		}
 	}
 	if req, err = f.Request(); err != nil {
@@ -34,7 +34,7 @@ func auditRequest(env *kit.Env, c *cli.Context) (req fleet.ListAuditRequest, err
 
 	req.Limit = opt.Limit.Get(c)
 	if req.Limit < 0 {
-		return req, kit.Usagef("--limit must not be negative")
+		return req, cmdenv.Usagef("--limit must not be negative")
 	}
 	if !opt.Limit.IsSet(c) && !opt.Since.IsSet(c) {
 		req.Limit = auditLimit
@@ -44,7 +44,7 @@ func auditRequest(env *kit.Env, c *cli.Context) (req fleet.ListAuditRequest, err
 	return req, err
 }
 
-func auditLs(env *kit.Env, c *cli.Context) error {
+func auditLs(env *cmdenv.Env, c *cli.Context) error {
 	req, err := auditRequest(env, c)
 	if err != nil {
 		return err
@@ -55,20 +55,20 @@ func auditLs(env *kit.Env, c *cli.Context) error {
 	}
 	defer end()
 
-	form := kit.Opt.Output.Get(c)
+	form := cmdenv.Opt.Output.Get(c)
 	out := bufio.NewWriter(env.Out)
 	listed := 0
 	t := display.NewTable("TIME", "OPERATOR", "ACTION", "OUTCOME", "DETAILS")
 	found, err := audit.List(c.Context, api, req, func(r *fleet.AuditRecord, line []byte) (err error) {
 		listed++
 		switch form {
-		case kit.FormJSON:
+		case cmdenv.FormJSON:
 			_, err = fmt.Fprintln(out, display.EscapeJSON(string(line)))
-		case kit.FormName:
+		case cmdenv.FormName:
 			_, err = fmt.Fprintln(out, r.Seq)
-		case kit.FormYAML:
+		case cmdenv.FormYAML:
 			var text string
-			if text, err = kit.EncodeResult(json.RawMessage(line), form); err == nil {
+			if text, err = cmdenv.EncodeResult(json.RawMessage(line), form); err == nil {
 				_, err = fmt.Fprint(out, "---\n", text)
 			}
 		default:
@@ -82,7 +82,7 @@ func auditLs(env *kit.Env, c *cli.Context) error {
 	})
 
 	// Lines that arrived before a failure are printed too.
-	if form == kit.FormTable && listed > 0 {
+	if form == cmdenv.FormTable && listed > 0 {
 		t.Write(env.Out)
 	}
 	flushErr := out.Flush()
@@ -100,7 +100,7 @@ func auditLs(env *kit.Env, c *cli.Context) error {
 }
 
 // auditLsNotes reports what the list leaves out.
-func auditLsNotes(env *kit.Env, req *fleet.ListAuditRequest, found *fleet.ListAuditResult, listed int) error {
+func auditLsNotes(env *cmdenv.Env, req *fleet.ListAuditRequest, found *fleet.ListAuditResult, listed int) error {
 	switch {
 	case found.More:
 		env.Say(fmt.Sprintf("listed only the newest %d; for older lines, use --since or --limit", listed))
@@ -116,7 +116,7 @@ func auditLsNotes(env *kit.Env, req *fleet.ListAuditRequest, found *fleet.ListAu
 	warnings := audit.Gaps(found)
 	env.WarningLines(warnings)
 	if len(warnings) > 0 {
-		return kit.ExitError(kit.ExitPart)
+		return cmdenv.ExitError(cmdenv.ExitPart)
 	}
 	return nil
 }

@@ -9,18 +9,18 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/operator"
 	"fleet/node/operator/audit"
 )
 
-func auditExport(env *kit.Env, c *cli.Context) error {
+func auditExport(env *cmdenv.Env, c *cli.Context) error {
 	for _, f := range auditRejectedFlags() {
 		if name := f.Names()[0]; c.IsSet(name) {
-			return kit.Usagef("an export cannot be filtered with --%s: leaving out lines would break the hash chain", name).
+			return cmdenv.Usagef("an export cannot be filtered with --%s: leaving out lines would break the hash chain", name).
 				WithHint("limit it with --since and --until, or use: fleet audit ls -o json")
 		}
 	}
@@ -53,25 +53,25 @@ func auditExport(env *kit.Env, c *cli.Context) error {
 	return auditGaps(env, report)
 }
 
-func auditGaps(env *kit.Env, report *audit.Report) error {
+func auditGaps(env *cmdenv.Env, report *audit.Report) error {
 	if len(report.Gaps) == 0 {
 		return nil
 	}
 	env.WarningLines([]fleet.Warning{{
 		Message: "the export lacks Seq " + audit.Ranges(report.Gaps) + ", which the voter did not have; the checkpoint declares this",
 	}})
-	return kit.ExitError(kit.ExitPart)
+	return cmdenv.ExitError(cmdenv.ExitPart)
 }
 
-func auditVerify(env *kit.Env, c *cli.Context) error {
+func auditVerify(env *cmdenv.Env, c *cli.Context) error {
 	if c.Args().Present() {
 		return auditVerifyFile(env, c, c.Args().First())
 	}
 	if opt.FleetID.IsSet(c) {
-		return kit.Usagef("--fleet-id requires FILE")
+		return cmdenv.Usagef("--fleet-id requires FILE")
 	}
-	if kit.TrustFloorOption.IsSet(c) {
-		return kit.Usagef("--trust-floor requires FILE")
+	if cmdenv.TrustFloorOption.IsSet(c) {
+		return cmdenv.Usagef("--trust-floor requires FILE")
 	}
 
 	api, end, err := env.ConnectWithin(c)
@@ -92,7 +92,7 @@ func auditVerify(env *kit.Env, c *cli.Context) error {
 		}
 		t.Add(v.Name, v.Status, lines)
 	}
-	err = env.Print(c, kit.Result{Value: found, Names: audit.VotersWith(found, fleet.AuditIntact), Table: func(w io.Writer) {
+	err = env.Print(c, cmdenv.Result{Value: found, Names: audit.VotersWith(found, fleet.AuditIntact), Table: func(w io.Writer) {
 		t.Write(w)
 		for _, v := range found.Voters {
 			if v.Reason != "" {
@@ -108,7 +108,7 @@ func auditVerify(env *kit.Env, c *cli.Context) error {
 	unverified, err := audit.Verdict(found)
 	env.WarningLines(unverified)
 	if len(unverified) > 0 {
-		return kit.ExitError(kit.ExitSome)
+		return cmdenv.ExitError(cmdenv.ExitSome)
 	}
 	return err
 }
@@ -137,34 +137,34 @@ type auditAnchor struct {
 	credential identity.TrustFloor
 }
 
-func readAuditAnchor(env *kit.Env, c *cli.Context) (anchor auditAnchor, err error) {
-	if anchor.required, err = kit.TrustFloor(c); err != nil {
+func readAuditAnchor(env *cmdenv.Env, c *cli.Context) (anchor auditAnchor, err error) {
+	if anchor.required, err = cmdenv.TrustFloor(c); err != nil {
 		return anchor, err
 	}
 
 	if opt.FleetID.IsSet(c) {
 		if anchor.fleet, err = audit.ParseFleet(opt.FleetID.Get(c)); err != nil {
-			return anchor, kit.Usagef("--fleet-id: %s", err)
+			return anchor, cmdenv.Usagef("--fleet-id: %s", err)
 		}
 		anchor.source = "--fleet-id"
 		return anchor, nil
 	}
 
 	cred, _, err := env.Credential(c)
-	named := kit.Opt.Credential.IsSet(c) || kit.Opt.Context.IsSet(c)
+	named := cmdenv.Opt.Credential.IsSet(c) || cmdenv.Opt.Context.IsSet(c)
 	switch {
-	case !kit.IsNoCredential(err) || named:
+	case !cmdenv.IsNoCredential(err) || named:
 		anchor.fleet = cred.Fleet
 		anchor.source = "your credential"
 		anchor.credential = cred.TrustFloor
 		return anchor, err
 	case !anchor.required.IsZero():
-		return anchor, kit.Usagef("--trust-floor requires --fleet-id or a credential")
+		return anchor, cmdenv.Usagef("--trust-floor requires --fleet-id or a credential")
 	}
 	return anchor, nil
 }
 
-func auditVerifyFile(env *kit.Env, c *cli.Context, path string) error {
+func auditVerifyFile(env *cmdenv.Env, c *cli.Context, path string) error {
 	anchor, err := readAuditAnchor(env, c)
 	if err != nil {
 		return err
@@ -195,7 +195,7 @@ func auditVerifyFile(env *kit.Env, c *cli.Context, path string) error {
 		intact = []string{path}
 	}
 	table := func(w io.Writer) { writeAuditReport(w, report, anchor) }
-	if err := env.Print(c, kit.Result{Value: report, Names: intact, Table: table}); err != nil {
+	if err := env.Print(c, cmdenv.Result{Value: report, Names: intact, Table: table}); err != nil {
 		return err
 	}
 	return auditFileVerdict(env, path, report, anchor)
@@ -231,7 +231,7 @@ func writeAuditReport(w io.Writer, report *audit.Report, anchor auditAnchor) {
 }
 
 // auditFileVerdict fails if an export has problems. Otherwise it warns about what is not proven.
-func auditFileVerdict(env *kit.Env, path string, report *audit.Report, anchor auditAnchor) error {
+func auditFileVerdict(env *cmdenv.Env, path string, report *audit.Report, anchor auditAnchor) error {
 	if len(report.Problems) > 0 {
 		hint := "do not rely on it; export the period again, and compare the two files"
 		ofOtherFleet := anchor.fleet != "" && report.FleetId != "" && !report.Anchored

@@ -8,16 +8,16 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/standing"
 )
 
-func CoverageCommand(env *kit.Env) *cli.Command {
+func CoverageCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
-		Name: "coverage", Category: kit.CategoryDaily, ArgsUsage: "[NAME]", Usage: "show which hosts standing work covers, and what has stopped",
+		Name: "coverage", Category: cmdenv.CategoryDaily, ArgsUsage: "[NAME]", Usage: "show which hosts standing work covers, and what has stopped",
 		Description: `Standing work is whatever acts or grants access while nobody watches: windows,
 associations, runbooks with triggers, grants, notifications, recording policies, backup
 schedules, leases and more. For each, this shows how many hosts it covers, which hosts
@@ -25,12 +25,12 @@ match but are left out, and when it or its owner expires.
 
 Examples:
   fleet coverage
-  fleet coverage nightly -o json` + kit.RequestExits,
-		Flags: kit.ReadFlags(),
-	}, 0, 1, kit.Connected(coverage))
+  fleet coverage nightly -o json` + cmdenv.RequestExits,
+		Flags: cmdenv.ReadFlags(),
+	}, 0, 1, cmdenv.Connected(coverage))
 }
 
-func coverage(env *kit.Env, c *cli.Context, api *client.Client) error {
+func coverage(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	all, err := standing.Coverage(c.Context, api, "", c.Args().First())
 	if err != nil {
 		return err
@@ -65,5 +65,5 @@ func coverage(env *kit.Env, c *cli.Context, api *client.Client) error {
 
 	defer env.WarningLines(warnings)
 	names := operator.Map(all, func(w fleet.Coverage) string { return w.Name })
-	return env.Print(c, kit.Result{Value: fleet.DescribeCoverageResult{Coverage: all}, Names: names, Table: t.Write})
+	return env.Print(c, cmdenv.Result{Value: fleet.DescribeCoverageResult{Coverage: all}, Names: names, Table: t.Write})
 }

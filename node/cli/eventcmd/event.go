@@ -11,8 +11,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/targets"
@@ -25,18 +25,18 @@ const eventExits = `
 Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
 5 events may be missing, 64 usage error`
 
-func EventCommand(env *kit.Env) *cli.Command {
+func EventCommand(env *cmdenv.Env) *cli.Command {
 	filterFlags := func(own ...cli.Flag) []cli.Flag {
-		return kit.Flags(own, []cli.Flag{
+		return cmdenv.Flags(own, []cli.Flag{
 			opt.On.Define("only events of `PRESET`, such as failure, host or window; repeatable"),
 			opt.Pattern.Define("only events that match an EventBridge pattern: `JSON` or @FILE"),
 			opt.Host.Define("only events about `NODE`, or a node set"),
-		}, kit.ReadFlags())
+		}, cmdenv.ReadFlags())
 	}
 	return &cli.Command{
-		Name: "event", Aliases: []string{"events"}, Category: kit.CategoryNouns, Usage: "list and follow what happens in the fleet",
+		Name: "event", Aliases: []string{"events"}, Category: cmdenv.CategoryNouns, Usage: "list and follow what happens in the fleet",
 		Subcommands: []*cli.Command{
-			kit.Interruptible(env.Leaf(&cli.Command{
+			cmdenv.Interruptible(env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list events, newest first",
 				Description: `Lists the events that you may read. With both --on and --pattern, an event must match
 one of them, as in a notification. Audit records are listed only if one selects them.
@@ -48,11 +48,11 @@ Examples:
   fleet event ls --pattern '{"detail": {"labels": {"env": ["prod"]}}}' -o json` + eventExits,
 				Flags: filterFlags(
 					opt.Since.Define("only events since `WHEN`, such as 2h, yesterday or 2026-07-07"),
-					kit.Opt.Until.Define("only events before `WHEN`"),
+					cmdenv.Opt.Until.Define("only events before `WHEN`"),
 					opt.Limit.Default(50).Define("list at most `N` events; 0 lists all (default 50)"),
 				),
 			}, 0, 0, eventLs)),
-			kit.Interruptible(env.Leaf(&cli.Command{
+			cmdenv.Interruptible(env.Leaf(&cli.Command{
 				Name: "watch", Aliases: []string{"follow"}, Usage: "print events as they happen",
 				Description: `Runs until you interrupt it. If its voter fails, it continues on another without losing
 or repeating an event. With -o json, it prints one event per line.
@@ -70,9 +70,9 @@ Examples:
 }
 
 // eventLs prints tables and names as they arrive, because the list can be long.
-func eventLs(env *kit.Env, c *cli.Context) error {
-	form := kit.Opt.Output.Get(c)
-	whole := form == kit.FormJSON || form == kit.FormYAML // one document, printed at the end
+func eventLs(env *cmdenv.Env, c *cli.Context) error {
+	form := cmdenv.Opt.Output.Get(c)
+	whole := form == cmdenv.FormJSON || form == cmdenv.FormYAML // one document, printed at the end
 
 	n := 0
 	all := []fleet.Event{}
@@ -82,7 +82,7 @@ func eventLs(env *kit.Env, c *cli.Context) error {
 			all = append(all, *event)
 			return nil
 		}
-		if n == 1 && form == kit.FormTable {
+		if n == 1 && form == cmdenv.FormTable {
 			fmt.Fprintf(env.Out, eventRow, "TIME", "", "SUMMARY")
 		}
 		return printEvent(env, c, event)
@@ -98,16 +98,16 @@ func eventLs(env *kit.Env, c *cli.Context) error {
 	}
 
 	if whole {
-		err = env.Print(c, kit.Result{Value: fleet.ListEventsResult{Events: all}})
+		err = env.Print(c, cmdenv.Result{Value: fleet.ListEventsResult{Events: all}})
 	}
 	if err == nil && missing > 0 {
 		warnOfMissingLines(env, missing)
-		return kit.ExitError(kit.ExitPart)
+		return cmdenv.ExitError(cmdenv.ExitPart)
 	}
 	return err
 }
 
-func warnOfMissingLines(env *kit.Env, n uint64) {
+func warnOfMissingLines(env *cmdenv.Env, n uint64) {
 	env.WarningLines([]fleet.Warning{{
 		Message: "the voters that answered lack " + display.Count(int(n), "line") + " of the audit trail, so events may be missing",
 		Remedy:  "fleet audit verify",
@@ -117,7 +117,7 @@ func warnOfMissingLines(env *kit.Env, n uint64) {
 // eventRow is the format of one event. A table would truncate the summary to the terminal width.
 const eventRow = "%-19s  %1s %s\n"
 
-func printEvent(env *kit.Env, c *cli.Context, event *fleet.Event) error {
+func printEvent(env *cmdenv.Env, c *cli.Context, event *fleet.Event) error {
 	when := event.Time
 	if t, err := time.Parse(time.RFC3339, when); err == nil {
 		when = t.Local().Format(time.DateTime)
@@ -127,27 +127,27 @@ func printEvent(env *kit.Env, c *cli.Context, event *fleet.Event) error {
 		mark = "!"
 	}
 
-	return env.Print(c, kit.Result{Value: event, Names: []string{event.ID}, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: event, Names: []string{event.ID}, Table: func(w io.Writer) {
 		fmt.Fprintf(w, eventRow, display.EscapeCell(when), mark, display.EscapeCell(event.Summary()))
 	}})
 }
 
-func eventWatch(env *kit.Env, c *cli.Context) error {
+func eventWatch(env *cmdenv.Env, c *cli.Context) error {
 	missing, err := eachEvent(env, c, true, func(event *fleet.Event) error {
-		switch kit.Opt.Output.Get(c) {
-		case kit.FormJSON:
+		switch cmdenv.Opt.Output.Get(c) {
+		case cmdenv.FormJSON:
 			line, err := json.Marshal(event)
 			if err == nil {
 				_, err = fmt.Fprintln(env.Out, display.EscapeJSON(string(line)))
 			}
 			return err
-		case kit.FormYAML:
+		case cmdenv.FormYAML:
 			fmt.Fprintln(env.Out, "---")
 		}
 		return printEvent(env, c, event)
 	})
 	if err == nil && missing > 0 {
-		return kit.ExitError(kit.ExitPart)
+		return cmdenv.ExitError(cmdenv.ExitPart)
 	}
 	return err
 }
@@ -155,7 +155,7 @@ func eventWatch(env *kit.Env, c *cli.Context) error {
 var errEnoughEvents = errors.New("event limit reached")
 
 // eachEvent calls each for the events that the flags select, and counts the missing audit lines.
-func eachEvent(env *kit.Env, c *cli.Context, follow bool, each func(*fleet.Event) error) (missing uint64, _ error) {
+func eachEvent(env *cmdenv.Env, c *cli.Context, follow bool, each func(*fleet.Event) error) (missing uint64, _ error) {
 	req, err := eventRequest(env, c)
 	if err != nil {
 		return 0, err
@@ -167,7 +167,7 @@ func eachEvent(env *kit.Env, c *cli.Context, follow bool, each func(*fleet.Event
 	defer api.Close()
 
 	if opt.Host.IsSet(c) {
-		nodes, err := kit.NodesOf(c, api, opt.Host.Get(c))
+		nodes, err := cmdenv.NodesOf(c, api, opt.Host.Get(c))
 		if err != nil {
 			return 0, err
 		}
@@ -203,11 +203,11 @@ func eachEvent(env *kit.Env, c *cli.Context, follow bool, each func(*fleet.Event
 }
 
 // eventTime reads --since or --until. It returns 0 if the flag is not set.
-func eventTime(env *kit.Env, c *cli.Context, flag string) (fleet.Instant, error) {
+func eventTime(env *cmdenv.Env, c *cli.Context, flag string) (fleet.Instant, error) {
 	if !c.IsSet(flag) {
 		return 0, nil
 	}
-	t, err := kit.ParseWhen(flag, c.String(flag), env.Now(), flag == "until")
+	t, err := cmdenv.ParseWhen(flag, c.String(flag), env.Now(), flag == "until")
 	if err != nil {
 		return 0, err
 	}
@@ -221,27 +221,27 @@ func eventTime(env *kit.Env, c *cli.Context, flag string) (fleet.Instant, error)
 }
 
 // eventRequest reads and checks the flags that need no connection.
-func eventRequest(env *kit.Env, c *cli.Context) (req fleet.ListEventsRequest, err error) {
+func eventRequest(env *cmdenv.Env, c *cli.Context) (req fleet.ListEventsRequest, err error) {
 	if opt.Limit.Get(c) < 0 {
-		return req, kit.Usagef("invalid --limit %d: expected 0 or more", opt.Limit.Get(c))
+		return req, cmdenv.Usagef("invalid --limit %d: expected 0 or more", opt.Limit.Get(c))
 	}
 
 	req.Since, err = eventTime(env, c, opt.Since.Name)
 	if err != nil {
 		return req, err
 	}
-	req.Until, err = eventTime(env, c, kit.Opt.Until.Name)
+	req.Until, err = eventTime(env, c, cmdenv.Opt.Until.Name)
 	if err != nil {
 		return req, err
 	}
 	if req.Until != 0 && req.Until <= req.Since {
-		return req, kit.Usagef("--until must be later than --since")
+		return req, cmdenv.Usagef("--until must be later than --since")
 	}
 
 	filter := &fleet.Notification{On: opt.On.Get(c)}
 	notification.Normalize(filter)
 	if opt.On.IsSet(c) && len(filter.On) == 0 {
-		return req, kit.Usagef("--on is empty")
+		return req, cmdenv.Usagef("--on is empty")
 	}
 	if opt.Pattern.IsSet(c) {
 		text := []byte(opt.Pattern.Get(c))

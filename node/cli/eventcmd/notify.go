@@ -13,9 +13,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/definitions"
@@ -25,16 +25,16 @@ import (
 	"fleet/node/spec/notification"
 )
 
-func NotifyCommand(env *kit.Env) *cli.Command {
-	env.Offer(kit.StoredNames(fleet.NotificationType), "--notify")
-	env.Offer(kit.OneOf(fleet.FramingOctets, fleet.FramingNewline), "--syslog-framing")
-	env.Offer(kit.StoredNames(definition.Parameter), "notify SECRET")
-	env.Offer(kit.CommaList(kit.OneOf(notification.PresetNames()...)), "PRESET")
+func NotifyCommand(env *cmdenv.Env) *cli.Command {
+	env.Offer(cmdenv.StoredNames(fleet.NotificationType), "--notify")
+	env.Offer(cmdenv.OneOf(fleet.FramingOctets, fleet.FramingNewline), "--syslog-framing")
+	env.Offer(cmdenv.StoredNames(definition.Parameter), "notify SECRET")
+	env.Offer(cmdenv.CommaList(cmdenv.OneOf(notification.PresetNames()...)), "PRESET")
 
 	return &cli.Command{
-		Name: "notify", Aliases: []string{"notification", "notifications"}, Category: kit.CategoryNouns, Usage: "send events to webhooks, chat, mail, syslog and S3",
+		Name: "notify", Aliases: []string{"notification", "notifications"}, Category: cmdenv.CategoryNouns, Usage: "send events to webhooks, chat, mail, syslog and S3",
 		Subcommands: []*cli.Command{
-			kit.Interruptible(notifyPutCommand(env)),
+			cmdenv.Interruptible(notifyPutCommand(env)),
 			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list notifications and the status of their sinks",
 				Description: `  ok        the last delivery succeeded
@@ -44,8 +44,8 @@ func NotifyCommand(env *kit.Env) *cli.Command {
   blocked   nothing is sent, for example because a secret or the owner was removed
 
 Example:
-  fleet notify ls` + kit.RequestExits, Flags: kit.ReadFlags(),
-			}, 0, 0, kit.Connected(notifyLs)),
+  fleet notify ls` + cmdenv.RequestExits, Flags: cmdenv.ReadFlags(),
+			}, 0, 0, cmdenv.Connected(notifyLs)),
 			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME", Usage: "show a notification with its recent failures",
 				Description: `Lists the periods in which the sink failed, and the messages that were dropped, with the
@@ -53,8 +53,8 @@ lines of the audit trail that they concern.
 
 Examples:
   fleet notify show oncall
-  fleet notify show oncall --content > oncall.yaml` + kit.RequestExits,
-				Flags: append(kit.ReadFlags(), defverbs.Opt.Content.Define(`print the notification as a file for "fleet notify put"`)),
+  fleet notify show oncall --content > oncall.yaml` + cmdenv.RequestExits,
+				Flags: append(cmdenv.ReadFlags(), defverbs.Opt.Content.Define(`print the notification as a file for "fleet notify put"`)),
 			}, 1, 1, defverbs.ForNames(notifyShow)),
 			env.Leaf(&cli.Command{
 				Name: "test", ArgsUsage: "NAME", Usage: "send a test event to a notification's sink",
@@ -67,18 +67,18 @@ Example:
 
 Exit codes: 0 the sink accepted the event, 1 the sink or the request failed, 3 no quorum,
 4 permission denied, 64 usage error`,
-				Flags: kit.Flags(kit.OutputFlag(), kit.ClientFlags()),
+				Flags: cmdenv.Flags(cmdenv.OutputFlag(), cmdenv.ClientFlags()),
 			}, 1, 1, defverbs.ForNames(notifyTest)),
 			env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete notifications",
-				Description: "Events that are waiting are not sent.\n\nExample:\n  fleet notify rm oncall" + kit.RequestExits,
-				Flags:       kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
+				Description: "Events that are waiting are not sent.\n\nExample:\n  fleet notify rm oncall" + cmdenv.RequestExits,
+				Flags:       cmdenv.Flags(cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 			}, 1, -1, defverbs.ForNames(notifyRm)),
 		},
 	}
 }
 
-func notifyLs(env *kit.Env, c *cli.Context, api *client.Client) error {
+func notifyLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	all, err := api.Notifications(c.Context, "")
 	if err != nil {
 		return err
@@ -103,7 +103,7 @@ func notifyLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 
 	defer env.WarningLines(problems)
 	names := operator.Map(all, func(v fleet.NotificationView) string { return v.Name })
-	return env.Print(c, kit.Result{Value: fleet.DescribeNotificationsResult{Notifications: all}, Names: names, Table: t.Write})
+	return env.Print(c, cmdenv.Result{Value: fleet.DescribeNotificationsResult{Notifications: all}, Names: names, Table: t.Write})
 }
 
 // deliveryStatus returns the status of a sink, and the reason if it needs attention.
@@ -155,7 +155,7 @@ func sinkText(n *fleet.Notification) string {
 	return ""
 }
 
-func notifyShow(env *kit.Env, c *cli.Context, api *client.Client) error {
+func notifyShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	v, err := notifications.State(c.Context, api, c.Args().First())
 	if err != nil {
 		return err
@@ -171,7 +171,7 @@ func notifyShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 		_, err := env.Out.Write(file.Format())
 		return err
 	}
-	return env.Print(c, kit.Result{Value: v, Names: []string{v.Name}, Table: func(w io.Writer) { writeNotification(w, v) }})
+	return env.Print(c, cmdenv.Result{Value: v, Names: []string{v.Name}, Table: func(w io.Writer) { writeNotification(w, v) }})
 }
 
 func writeNotification(w io.Writer, v *fleet.NotificationView) {
@@ -244,19 +244,19 @@ func certificateText(chain string) string {
 	return ""
 }
 
-func notifyTest(env *kit.Env, c *cli.Context, api *client.Client) error {
+func notifyTest(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	name := c.Args().First()
 	sent, err := api.TestNotification(c.Context, name)
 	if err != nil {
 		return err
 	}
 	defer env.Notes(sent.Notes)
-	return env.Print(c, kit.Result{Value: sent, Names: []string{sent.EventId}, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: sent, Names: []string{sent.EventId}, Table: func(w io.Writer) {
 		fmt.Fprintln(w, display.EscapeCell(fmt.Sprintf("%s sent test event %s to %s", sent.Voter, sent.EventId, name)))
 	}})
 }
 
-func notifyRm(env *kit.Env, c *cli.Context, api *client.Client) error {
+func notifyRm(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	if _, err := api.Notifications(c.Context, ""); err != nil { // with an older voter, this error advises upgrading
 		return err
 	}

@@ -9,9 +9,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/defverbs"
 	"fleet/node/cli/flagdef"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/notifications"
@@ -20,7 +20,7 @@ import (
 	"fleet/node/spec/window"
 )
 
-func notifyPutCommand(env *kit.Env) *cli.Command {
+func notifyPutCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "put", ArgsUsage: "NAME", Usage: "create or replace a notification",
 		Description: `Sends new events to one sink if they match a preset or the pattern, and if the owner may
@@ -53,10 +53,10 @@ Examples:
   fleet notify put siem --on audit --syslog tls://logs.example.com:6514 --ca ca.pem
   fleet notify put db --pattern '{"detail": {"host-names": [{"prefix": "db"}]}}' --slack /alerts/slack-url
   fleet notify put archive --s3 s3://logs/fleet --s3-output --s3-access-key /s3/id --s3-secret-key /s3/key
-  fleet notify put --file oncall.yaml` + kit.RequestExits,
-		Flags: kit.Flags(notificationFlags(), []cli.Flag{
+  fleet notify put --file oncall.yaml` + cmdenv.RequestExits,
+		Flags: cmdenv.Flags(notificationFlags(), []cli.Flag{
 			opt.File.Define("read the notification from the YAML or JSON `FILE` (- for stdin); NAME is then optional", "f"),
-		}, kit.OwnerFlag(), kit.OutputFlag(), kit.ClientFlags()),
+		}, cmdenv.OwnerFlag(), cmdenv.OutputFlag(), cmdenv.ClientFlags()),
 	}, 0, -1, notifyPut)
 }
 
@@ -129,7 +129,7 @@ var flagOfNotificationField = map[string]string{
 // byNotificationFlag replaces the field that an error names with its flag.
 func byNotificationFlag(err error) error { return defverbs.ByFieldFlag(flagOfNotificationField, err) }
 
-func readNotification(env *kit.Env, c *cli.Context) (in defverbs.PutInput[fleet.Notification], err error) {
+func readNotification(env *cmdenv.Env, c *cli.Context) (in defverbs.PutInput[fleet.Notification], err error) {
 	line := defverbs.PutLine{Noun: "notification", Name: c.Args().First(), Path: opt.File.Get(c)}
 	if !opt.File.IsSet(c) && slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(line.Name)) {
 		line.Path, line.Name = line.Name, ""
@@ -140,9 +140,9 @@ func readNotification(env *kit.Env, c *cli.Context) (in defverbs.PutInput[fleet.
 	in.Explain = func(err error) error { return err }
 	switch {
 	case c.NArg() > 1: // do not print the extra argument: it may be part of an unquoted credential
-		err = kit.Usagef("fleet notify put takes only one NAME").WithHint("quote values that contain spaces, and separate presets with commas")
+		err = cmdenv.Usagef("fleet notify put takes only one NAME").WithHint("quote values that contain spaces, and separate presets with commas")
 	case line.Path != "" && defined:
-		err = kit.Usagef("%s defines the whole notification: only --owner can be added", line.Path)
+		err = cmdenv.Usagef("%s defines the whole notification: only --owner can be added", line.Path)
 	case line.Path != "":
 		return defverbs.ReadPutFile(env, line, func(content []byte) (in defverbs.PutInput[fleet.Notification], _ error) {
 			f, err := folder.ParseNotificationFile(content)
@@ -152,8 +152,8 @@ func readNotification(env *kit.Env, c *cli.Context) (in defverbs.PutInput[fleet.
 			return defverbs.PutInput[fleet.Notification]{Name: f.Name, Content: &f.Notification, Owner: fleet.OperatorName(f.Owner)}, nil
 		})
 	case line.Name == "":
-		err = kit.Usagef("fleet notify put requires a NAME or --file FILE").WithHint("fleet notify put --help")
-	case defined || !kit.Opt.Owner.IsSet(c):
+		err = cmdenv.Usagef("fleet notify put requires a NAME or --file FILE").WithHint("fleet notify put --help")
+	case defined || !cmdenv.Opt.Owner.IsSet(c):
 		in.Explain = byNotificationFlag
 		in.Content, err = notificationOfFlags(env, c)
 	}
@@ -167,7 +167,7 @@ func checkNotificationFlags(c *cli.Context) error {
 			continue
 		}
 		if c.IsSet(text.Name) && strings.TrimSpace(c.String(text.Name)) == "" {
-			return kit.Usagef("--%s is empty", text.Name)
+			return cmdenv.Usagef("--%s is empty", text.Name)
 		}
 	}
 
@@ -175,13 +175,13 @@ func checkNotificationFlags(c *cli.Context) error {
 	sinks = slices.DeleteFunc(sinks, func(name string) bool { return !c.IsSet(name) })
 	switch {
 	case len(sinks) == 0:
-		return kit.Usagef("specify a sink: --webhook, --slack, --teams, --mail-to, --syslog or --s3").
+		return cmdenv.Usagef("specify a sink: --webhook, --slack, --teams, --mail-to, --syslog or --s3").
 			WithHint("put replaces the whole notification")
 	case len(sinks) > 1:
-		return kit.Usagef("--%s cannot be used with --%s: a notification has one sink", sinks[0], sinks[1]).
+		return cmdenv.Usagef("--%s cannot be used with --%s: a notification has one sink", sinks[0], sinks[1]).
 			WithHint("create one notification for each sink")
 	case opt.Pattern.IsSet(c) && opt.PatternFile.IsSet(c):
-		return kit.Usagef("--pattern cannot be used with --pattern-file")
+		return cmdenv.Usagef("--pattern cannot be used with --pattern-file")
 	}
 
 	return defverbs.CheckTaskFlags(c, []defverbs.FlagGroup{
@@ -229,7 +229,7 @@ func setSink(c *cli.Context, n *fleet.Notification) {
 	}
 }
 
-func notificationOfFlags(env *kit.Env, c *cli.Context) (*fleet.Notification, error) {
+func notificationOfFlags(env *cmdenv.Env, c *cli.Context) (*fleet.Notification, error) {
 	if err := checkNotificationFlags(c); err != nil {
 		return nil, err
 	}
@@ -267,7 +267,7 @@ func notificationOfFlags(env *kit.Env, c *cli.Context) (*fleet.Notification, err
 	}
 	notification.Normalize(n)
 	if opt.On.IsSet(c) && len(n.On) == 0 {
-		return nil, kit.Usagef("--on is empty")
+		return nil, cmdenv.Usagef("--on is empty")
 	}
 	if patternErr != nil {
 		return n, byNotificationFlag(window.In("Pattern", patternErr))
@@ -275,12 +275,12 @@ func notificationOfFlags(env *kit.Env, c *cli.Context) (*fleet.Notification, err
 	return n, byNotificationFlag(notification.Check(n))
 }
 
-func notifyPut(env *kit.Env, c *cli.Context) error {
+func notifyPut(env *cmdenv.Env, c *cli.Context) error {
 	in, err := readNotification(env, c)
 	if err != nil {
 		return err
 	}
-	owner, err := kit.OwnerOption(c)
+	owner, err := cmdenv.OwnerOption(c)
 	if err != nil {
 		return err
 	}

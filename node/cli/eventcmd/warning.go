@@ -9,8 +9,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/standing"
@@ -18,16 +18,16 @@ import (
 	"fleet/node/trust/ops"
 )
 
-func WarningCommand(env *kit.Env) *cli.Command {
-	env.Offer(kit.OneOf(warning.Codes()...), "warning CODE")
+func WarningCommand(env *cmdenv.Env) *cli.Command {
+	env.Offer(cmdenv.OneOf(warning.Codes()...), "warning CODE")
 	return &cli.Command{
-		Name: "warning", Category: kit.CategoryNouns, Usage: "list and silence the warnings of \"fleet status\"",
+		Name: "warning", Category: cmdenv.CategoryNouns, Usage: "list and silence the warnings of \"fleet status\"",
 		Subcommands: []*cli.Command{
 			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list warnings and silences",
-				Description: "\"fleet status\" shows the remedies.\n\nExample:\n  fleet warning ls" + kit.RequestExits,
-				Flags:       kit.ReadFlags(),
-			}, 0, 0, kit.Connected(warningLs)),
+				Description: "\"fleet status\" shows the remedies.\n\nExample:\n  fleet warning ls" + cmdenv.RequestExits,
+				Flags:       cmdenv.ReadFlags(),
+			}, 0, 0, cmdenv.Connected(warningLs)),
 			env.Leaf(&cli.Command{
 				Name: "silence", ArgsUsage: "CODE [SUBJECT]", Usage: "hide a warning for some time",
 				Description: `Hides a warning from "fleet status", strict checks, metrics and events, even if it gets
@@ -35,27 +35,27 @@ worse. Without a SUBJECT, hides all warnings with the CODE, including new ones. 
 warning ls" shows both. The audit trail records who silenced what, and why.
 
 Example:
-  fleet warning silence PausedLong nightly --until 14d --reason "migration, ticket 4711"` + kit.RequestExits,
-				Flags: kit.Flags([]cli.Flag{
-					kit.Opt.Until.Define("end the silence at `DATE`, or after a duration such as 7d; at most a year"),
+  fleet warning silence PausedLong nightly --until 14d --reason "migration, ticket 4711"` + cmdenv.RequestExits,
+				Flags: cmdenv.Flags([]cli.Flag{
+					cmdenv.Opt.Until.Define("end the silence at `DATE`, or after a duration such as 7d; at most a year"),
 					opt.Reason.Define("`TEXT` that says why, up to 110 bytes"),
-				}, kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 1, 2, func(env *kit.Env, c *cli.Context) error {
-				if !kit.Opt.Until.IsSet(c) || !opt.Reason.IsSet(c) {
-					return kit.Usagef("fleet warning silence requires --until and --reason").WithHint(`for example: --until 7d --reason "ticket 4711"`)
+				}, cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
+			}, 1, 2, func(env *cmdenv.Env, c *cli.Context) error {
+				if !cmdenv.Opt.Until.IsSet(c) || !opt.Reason.IsSet(c) {
+					return cmdenv.Usagef("fleet warning silence requires --until and --reason").WithHint(`for example: --until 7d --reason "ticket 4711"`)
 				}
 				return silence(env, c)
 			}),
 			env.Leaf(&cli.Command{
 				Name: "unsilence", ArgsUsage: "CODE [SUBJECT]", Usage: "end a silence early",
-				Description: "Example:\n  fleet warning unsilence PausedLong nightly" + kit.RequestExits,
-				Flags:       kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
+				Description: "Example:\n  fleet warning unsilence PausedLong nightly" + cmdenv.RequestExits,
+				Flags:       cmdenv.Flags(cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 			}, 1, 2, silence),
 		},
 	}
 }
 
-func warningLs(env *kit.Env, c *cli.Context, api *client.Client) error {
+func warningLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	list, stale := standing.Warnings(c.Context, api)
 	if list == nil {
 		return stale
@@ -80,17 +80,17 @@ func warningLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 	}
 
 	codes := operator.Map(list.Warnings, func(w fleet.Warning) string { return w.Code })
-	err := env.Print(c, kit.Result{Value: list, Names: codes, Table: t.Write})
+	err := env.Print(c, cmdenv.Result{Value: list, Names: codes, Table: t.Write})
 	return cmp.Or(err, stale)
 }
 
 // silence starts a silence or, without --until, ends one.
-func silence(env *kit.Env, c *cli.Context) error {
+func silence(env *cmdenv.Env, c *cli.Context) error {
 	code, err := standing.ParseCode(c.Args().First())
 	if err != nil {
 		return err
 	}
-	until, err := kit.UntilFlag(c, env.Now())
+	until, err := cmdenv.UntilFlag(c, env.Now())
 	if err != nil {
 		return err
 	}
@@ -105,7 +105,7 @@ func silence(env *kit.Env, c *cli.Context) error {
 		return err
 	}
 	if c.NArg() > 1 && s.Subject == "" {
-		return kit.Usagef("SUBJECT is empty").WithHint("omit it to select all warnings with the code")
+		return cmdenv.Usagef("SUBJECT is empty").WithHint("omit it to select all warnings with the code")
 	}
 
 	return env.WithClient(c, func(api *client.Client) error {

@@ -10,8 +10,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/flagdef"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator/setup"
 	"fleet/node/system/config"
@@ -33,7 +33,7 @@ func Flags() []cli.Flag {
 		Opt.DataDir.Define("data directory `DIR` for keys, journal and replicated state (default " + config.DefaultDataDir + ")"),
 		Opt.Listen.Define("`ADDRESS:PORT` to listen on, TCP and UDP (default :7790)"),
 		Opt.Advertise.Define("`IP:PORT` at which other hosts reach this one (default: detected from the route)"),
-		kit.Opt.Socket.Define("`PATH` of the local socket (default " + config.DefaultSocket + ", or inside a non-default data directory)"),
+		cmdenv.Opt.Socket.Define("`PATH` of the local socket (default " + config.DefaultSocket + ", or inside a non-default data directory)"),
 		Opt.LogLevel.Define("debug, info, warn or error (default info)"),
 		Opt.LogFormat.Define("text or json (default text)"),
 		Opt.DiskBudget.Define("total `SIZE` of command output and history, journal, recordings and inventory, but not the Raft log (default 1GiB)"),
@@ -41,7 +41,7 @@ func Flags() []cli.Flag {
 }
 
 // Load reads the configuration of this host.
-func Load(env *kit.Env, c *cli.Context) (*config.Config, error) {
+func Load(env *cmdenv.Env, c *cli.Context) (*config.Config, error) {
 	sources, err := Sources(env, c)
 	if err != nil {
 		return nil, err
@@ -50,9 +50,9 @@ func Load(env *kit.Env, c *cli.Context) (*config.Config, error) {
 }
 
 // Sources returns the file, environment and flags that configure this host.
-func Sources(env *kit.Env, c *cli.Context) (config.Sources, error) {
+func Sources(env *cmdenv.Env, c *cli.Context) (config.Sources, error) {
 	given := map[string]string{}
-	overrides := flagdef.Names(Opt.NodeName, Opt.DataDir, Opt.Listen, Opt.Advertise, kit.Opt.Socket,
+	overrides := flagdef.Names(Opt.NodeName, Opt.DataDir, Opt.Listen, Opt.Advertise, cmdenv.Opt.Socket,
 		Opt.LogLevel, Opt.LogFormat, Opt.DiskBudget)
 	for _, name := range overrides {
 		if c.IsSet(name) {
@@ -72,7 +72,7 @@ func Sources(env *kit.Env, c *cli.Context) (config.Sources, error) {
 	}
 
 	return config.Sources{
-		File:         kit.FirstOf(Opt.Config.Get(c), env.Getenv("FLEET_CONFIG"), config.DefaultFile),
+		File:         cmdenv.FirstOf(Opt.Config.Get(c), env.Getenv("FLEET_CONFIG"), config.DefaultFile),
 		FileRequired: Opt.Config.Get(c) != "",
 		Getenv:       env.Getenv,
 		Flags:        given,
@@ -80,8 +80,8 @@ func Sources(env *kit.Env, c *cli.Context) (config.Sources, error) {
 }
 
 // File is the path of the configuration file.
-func File(env *kit.Env, c *cli.Context) (string, error) {
-	file, err := filepath.Abs(kit.FirstOf(Opt.Config.Get(c), env.Getenv("FLEET_CONFIG"), config.DefaultFile))
+func File(env *cmdenv.Env, c *cli.Context) (string, error) {
+	file, err := filepath.Abs(cmdenv.FirstOf(Opt.Config.Get(c), env.Getenv("FLEET_CONFIG"), config.DefaultFile))
 	if err != nil {
 		return "", fmt.Errorf("--config: %w", err)
 	}
@@ -109,7 +109,7 @@ func AgentHint(c *cli.Context, cfg *config.Config) string {
 
 // PlanService plans the installation of the service. It checks that the service can be
 // installed, and that it will use the same configuration as this command.
-func PlanService(env *kit.Env, c *cli.Context, cfg *config.Config) (*setup.Plan, error) {
+func PlanService(env *cmdenv.Env, c *cli.Context, cfg *config.Config) (*setup.Plan, error) {
 	manager, err := env.Manager()
 	if err != nil {
 		return nil, err

@@ -8,20 +8,20 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/operator/credentials"
 )
 
-func ContextCommand(env *kit.Env) *cli.Command {
-	env.Offer(func(*kit.Completer, string) kit.Completion {
+func ContextCommand(env *cmdenv.Env) *cli.Command {
+	env.Offer(func(*cmdenv.Completer, string) cmdenv.Completion {
 		names, _ := env.Store().Contexts() //nolint:errcheck // completion prints no errors
-		return kit.Choices(names...)
+		return cmdenv.Choices(names...)
 	}, "CONTEXT", "--context", "context NAME", "logout NAME")
 	return &cli.Command{
-		Name: "context", Aliases: []string{"contexts"}, Category: kit.CategoryMe, Usage: "manage the credentials stored on this machine",
+		Name: "context", Aliases: []string{"contexts"}, Category: cmdenv.CategoryMe, Usage: "manage the credentials stored on this machine",
 		Subcommands: []*cli.Command{
 			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list contexts; * marks the current one",
@@ -31,8 +31,8 @@ Example:
   fleet context ls
 
 Exit codes: 0 success, 1 failed, 64 usage error`,
-				Flags: kit.OutputFlag(),
-			}, 0, 0, kit.FormChecked(contextLs)),
+				Flags: cmdenv.OutputFlag(),
+			}, 0, 0, cmdenv.FormChecked(contextLs)),
 			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "[NAME]", Usage: "show a context, or the current one and why it is selected",
 				Description: `Show a context. The current one is selected by --credential or --context, then
@@ -43,8 +43,8 @@ Example:
   fleet context show
 
 Exit codes: 0 success, 1 failed, 4 no credential, 64 usage error`,
-				Flags: kit.Flags(kit.OutputFlag(), kit.ContextFlags()),
-			}, 0, 1, kit.FormChecked(contextShow)),
+				Flags: cmdenv.Flags(cmdenv.OutputFlag(), cmdenv.ContextFlags()),
+			}, 0, 1, cmdenv.FormChecked(contextShow)),
 			env.Leaf(&cli.Command{
 				Name: "use", ArgsUsage: "NAME", Usage: "set the current context",
 				Description: `Example:
@@ -62,8 +62,8 @@ Example:
   fleet context rm acme
 
 Exit codes: 0 success, 1 failed, 64 usage error`,
-				Flags: kit.YesFlag("skip the confirmation prompt"),
-			}, 1, -1, func(env *kit.Env, c *cli.Context) error {
+				Flags: cmdenv.YesFlag("skip the confirmation prompt"),
+			}, 1, -1, func(env *cmdenv.Env, c *cli.Context) error {
 				return forget(env, c, true, c.Args().Slice()...)
 			}),
 		},
@@ -74,7 +74,7 @@ type contextsResult struct {
 	Contexts []credentials.View `json:"Contexts"`
 }
 
-func contextLs(env *kit.Env, c *cli.Context) error {
+func contextLs(env *cmdenv.Env, c *cli.Context) error {
 	names, err := env.Store().Contexts()
 	if err != nil {
 		return err
@@ -92,14 +92,14 @@ func contextLs(env *kit.Env, c *cli.Context) error {
 	}
 
 	if len(names) == 0 {
-		dir := kit.FirstOf(env.Tilde(env.CredentialDir()), "~/.config/fleet")
+		dir := cmdenv.FirstOf(env.Tilde(env.CredentialDir()), "~/.config/fleet")
 		fmt.Fprintf(env.Err, "no credentials in %s; create one with: fleet login HOST\n", dir)
 	}
 	if chooseErr == nil && which.Name == "" {
-		fmt.Fprintf(env.Err, "using %s, selected by %s\n", display.EscapeCell(kit.FirstOf(which.Path, "an inline key")), which.Reason)
+		fmt.Fprintf(env.Err, "using %s, selected by %s\n", display.EscapeCell(cmdenv.FirstOf(which.Path, "an inline key")), which.Reason)
 	}
 
-	return env.Print(c, kit.Result{Value: r, Names: names, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: r, Names: names, Table: func(w io.Writer) {
 		t := display.NewTable("", "NAME", "FLEET", "OPERATOR", "KEY", "ADDRESSES")
 		for _, v := range r.Contexts {
 			mark := " "
@@ -116,7 +116,7 @@ func contextLs(env *kit.Env, c *cli.Context) error {
 	}})
 }
 
-func contextShow(env *kit.Env, c *cli.Context) error {
+func contextShow(env *cmdenv.Env, c *cli.Context) error {
 	which, err := env.Choose(c)
 	if name := c.Args().First(); name != "" {
 		if err := env.Store().Check(name); err != nil {
@@ -138,7 +138,7 @@ func contextShow(env *kit.Env, c *cli.Context) error {
 		return err
 	}
 
-	return env.Print(c, kit.Result{Value: v, Names: []string{kit.FirstOf(v.Name, v.File, v.FleetName)}, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: v, Names: []string{cmdenv.FirstOf(v.Name, v.File, v.FleetName)}, Table: func(w io.Writer) {
 		display.Properties(w,
 			"context", v.Name,
 			"used", v.Reason,
@@ -153,7 +153,7 @@ func contextShow(env *kit.Env, c *cli.Context) error {
 	}})
 }
 
-func contextUse(env *kit.Env, c *cli.Context) error {
+func contextUse(env *cmdenv.Env, c *cli.Context) error {
 	name := c.Args().First()
 	if err := env.Store().Use(name); err != nil {
 		return err
@@ -165,7 +165,7 @@ func contextUse(env *kit.Env, c *cli.Context) error {
 
 // forget deletes the credentials of the named contexts from this machine. If entirely is true,
 // it also deletes the fleet details that are saved for the next single sign-on.
-func forget(env *kit.Env, c *cli.Context, entirely bool, args ...string) error {
+func forget(env *cmdenv.Env, c *cli.Context, entirely bool, args ...string) error {
 	var names, logins []string
 	for _, name := range args {
 		switch err := env.Store().Check(name); {
@@ -200,7 +200,7 @@ func forget(env *kit.Env, c *cli.Context, entirely bool, args ...string) error {
 }
 
 // deleteKeys deletes contexts that cannot be restored by logging in again.
-func deleteKeys(env *kit.Env, c *cli.Context, names []string) error {
+func deleteKeys(env *cmdenv.Env, c *cli.Context, names []string) error {
 	if len(names) == 0 {
 		return nil
 	}
@@ -226,7 +226,7 @@ func deleteKeys(env *kit.Env, c *cli.Context, names []string) error {
 }
 
 // warnOverride warns about variables that take precedence over the current context.
-func warnOverride(env *kit.Env) {
+func warnOverride(env *cmdenv.Env) {
 	for _, variable := range []string{"FLEET_CREDENTIAL", "FLEET_CONTEXT"} {
 		if env.Getenv(variable) != "" {
 			env.WarningLines([]fleet.Warning{{Message: variable + " is set and takes precedence", Remedy: "unset " + variable}})

@@ -14,8 +14,8 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/cli/accessterms"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/operator/approvals"
@@ -32,9 +32,9 @@ const (
 // grantHint explains the permissions in the suggested "operator add" command.
 const grantHint = "this lets you run, cancel and read; use --admin instead of --may for all permissions"
 
-func LoginCommand(env *kit.Env) *cli.Command {
+func LoginCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
-		Name: "login", Category: kit.CategoryMe, ArgsUsage: "[HOST]", Usage: "log in to a fleet as an operator, or with single sign-on",
+		Name: "login", Category: cmdenv.CategoryMe, ArgsUsage: "[HOST]", Usage: "log in to a fleet as an operator, or with single sign-on",
 		Description: `Generate a key that never leaves this machine, print the command that an
 administrator must run to add it, and wait. After Ctrl-C, run login again to continue
 with the same key.
@@ -50,7 +50,7 @@ that "fleet init" wrote.
 
 --ssh-agent uses an Ed25519 key in ssh-agent, and stores only its public half.
 --passphrase encrypts the key instead. You are prompted for the passphrase, or it is read
-from the file named by ` + kit.CredentialPassphraseFile + `.
+from the file named by ` + cmdenv.CredentialPassphraseFile + `.
 
 --sso logs in with your company account instead, and needs no administrator. It opens a
 browser or asks for your password, and gets a lease that expires, by default after 8
@@ -72,27 +72,27 @@ Examples:
 
 Exit codes: 0 success, 1 failed or not added yet, 3 no quorum, 4 permission denied,
 64 usage error`,
-		Flags: kit.Flags(kit.OutputFlag(), []cli.Flag{
+		Flags: cmdenv.Flags(cmdenv.OutputFlag(), []cli.Flag{
 			opt.Operator.Define("your operator `NAME` (default: user@host)"),
 			opt.Fleet.Define("expected fleet `ID` (the root key's fingerprint); skips the prompt and rejects any other fleet", "root"),
-			kit.TrustFloorFlag(),
-			kit.Opt.Context.Define("save the context as `NAME` (default: the fleet's name)"),
+			cmdenv.TrustFloorFlag(),
+			cmdenv.Opt.Context.Define("save the context as `NAME` (default: the fleet's name)"),
 			opt.KeyFile.Define("use the credential or PEM Ed25519 key in `FILE` instead of a new key"),
 			opt.SSHAgent.Define("use the only Ed25519 key in ssh-agent instead of a new key"),
 			opt.SSHKey.Define("use the `KEY` in ssh-agent with this fingerprint, comment or .pub file; implies --ssh-agent"),
 			opt.Passphrase.Define("encrypt the key with a passphrase"),
 			opt.NoWait.Define("print the command for the administrator and exit; run login again to finish"),
-			kit.Opt.Timeout.Define("wait at most `DURATION` to be added, or for single sign-on (default 10m)"),
+			cmdenv.Opt.Timeout.Define("wait at most `DURATION` to be added, or for single sign-on (default 10m)"),
 			opt.SSO.Define("log in through the fleet's identity provider"),
 			opt.Provider.Define("use the identity `PROVIDER` (default: the last one used, or the only one)"),
-			kit.Opt.Until.Define("end the login at `DATE`, such as 1h or 18:00, if that is before the provider's limit"),
+			cmdenv.Opt.Until.Define("end the login at `DATE`, such as 1h or 18:00, if that is before the provider's limit"),
 			opt.User.Define("LDAP: log in as `USER`, USER@DOMAIN or DOMAIN\\USER"),
-		}, signOnFlags(), kit.SocketFlag()),
-	}, 0, 1, kit.FormChecked(login))
+		}, signOnFlags(), cmdenv.SocketFlag()),
+	}, 0, 1, cmdenv.FormChecked(login))
 }
 
-func login(env *kit.Env, c *cli.Context) error {
-	wait, err := kit.Opt.Timeout.Duration(c)
+func login(env *cmdenv.Env, c *cli.Context) error {
+	wait, err := cmdenv.Opt.Timeout.Duration(c)
 	if err != nil {
 		return err
 	}
@@ -100,19 +100,19 @@ func login(env *kit.Env, c *cli.Context) error {
 		return err
 	}
 	if wait > longestLogin {
-		return kit.Usagef("--timeout %s exceeds the maximum of 24h", kit.Opt.Timeout.Get(c))
+		return cmdenv.Usagef("--timeout %s exceeds the maximum of 24h", cmdenv.Opt.Timeout.Get(c))
 	}
-	if name := kit.Opt.Context.Get(c); name != "" {
+	if name := cmdenv.Opt.Context.Get(c); name != "" {
 		if err := credentials.CheckName(name); err != nil {
 			return err
 		}
 	}
 	if env.CredentialDir() == "" {
-		return kit.Usagef("cannot determine the home directory").WithHint("set HOME or XDG_CONFIG_HOME")
+		return cmdenv.Usagef("cannot determine the home directory").WithHint("set HOME or XDG_CONFIG_HOME")
 	}
 
-	l := credentials.Login{Dir: env.Store(), Context: kit.Opt.Context.Get(c), Dial: env.Dial, Now: env.Now, Agent: env.Local(c)}
-	if l.TrustFloor, err = kit.TrustFloor(c); err != nil {
+	l := credentials.Login{Dir: env.Store(), Context: cmdenv.Opt.Context.Get(c), Dial: env.Dial, Now: env.Now, Agent: env.Local(c)}
+	if l.TrustFloor, err = cmdenv.TrustFloor(c); err != nil {
 		return err
 	}
 	l.OnWeakTrust = func(weakness string) {
@@ -130,7 +130,7 @@ func login(env *kit.Env, c *cli.Context) error {
 }
 
 // loginWithKey logs in with an operator's key. wait limits the time for an administrator to add it.
-func loginWithKey(env *kit.Env, c *cli.Context, l credentials.Login, wait time.Duration) error {
+func loginWithKey(env *cmdenv.Env, c *cli.Context, l credentials.Login, wait time.Duration) error {
 	l.Prepare = func(cred *identity.Credential) error { return prepareKey(env, c, cred) }
 
 	var own *identity.PrivateKey // nil unless the user supplies the key
@@ -160,7 +160,7 @@ func loginWithKey(env *kit.Env, c *cli.Context, l credentials.Login, wait time.D
 	if err != nil {
 		host = "unknown"
 	}
-	cred, pending, err := l.Begin(t, opt.Operator.Get(c), string(kit.OperatorName(host)), own)
+	cred, pending, err := l.Begin(t, opt.Operator.Get(c), string(cmdenv.OperatorName(host)), own)
 	if err != nil {
 		return err
 	}
@@ -177,14 +177,14 @@ func loginWithKey(env *kit.Env, c *cli.Context, l credentials.Login, wait time.D
 			return err
 		}
 
-		again := fmt.Sprintf("fleet login %s --fleet %s", kit.FirstOf(c.Args().First(), t.Addresses[0]), t.Fleet)
+		again := fmt.Sprintf("fleet login %s --fleet %s", cmdenv.FirstOf(c.Args().First(), t.Addresses[0]), t.Fleet)
 		if l.Context != "" {
 			again += " --context " + l.Context
 		}
 		if !l.TrustFloor.IsZero() {
 			again += " --trust-floor " + l.TrustFloor.String()
 		}
-		return env.Print(c, kit.Result{Value: r, Names: []string{r.PublicKey}, Table: func(w io.Writer) {
+		return env.Print(c, cmdenv.Result{Value: r, Names: []string{r.PublicKey}, Table: func(w io.Writer) {
 			fmt.Fprintln(w, r.Command)
 			fmt.Fprintf(env.Err, "ask an administrator to run this command (%s), then run: %s\n", grantHint, again)
 		}})
@@ -199,7 +199,7 @@ func loginWithKey(env *kit.Env, c *cli.Context, l credentials.Login, wait time.D
 
 func usesAgent(c *cli.Context) bool { return opt.SSHAgent.Get(c) || opt.SSHKey.IsSet(c) }
 
-func loginTarget(env *kit.Env, c *cli.Context, l credentials.Login) (*credentials.Target, error) {
+func loginTarget(env *cmdenv.Env, c *cli.Context, l credentials.Login) (*credentials.Target, error) {
 	pinned, err := credentials.ParseFleetID(opt.Fleet.Get(c))
 	if err != nil {
 		return nil, err
@@ -207,19 +207,19 @@ func loginTarget(env *kit.Env, c *cli.Context, l credentials.Login) (*credential
 
 	t, err := l.Find(c.Context, env.Local(c), c.Args().First(), pinned, func(address string, seen transport.Seen) error {
 		id := fleet.IDOf(seen.Root)
-		fmt.Fprintf(env.Err, "%s belongs to fleet %s\n  root key  %s\n  fleet ID  %s\n", address, kit.FirstOf(seen.Name, "(unnamed)"),
+		fmt.Fprintf(env.Err, "%s belongs to fleet %s\n  root key  %s\n  fleet ID  %s\n", address, cmdenv.FirstOf(seen.Name, "(unnamed)"),
 			seen.Root.Fingerprint(), id)
 		if !env.InTTY {
-			return kit.Usagef("cannot confirm the fleet's identity without a terminal").
+			return cmdenv.Usagef("cannot confirm the fleet's identity without a terminal").
 				WithHint("if this is the right fleet, pass --fleet %s", id)
 		}
 		return env.Confirm("Compare the fleet ID with the one that another operator sees. Is this the right fleet?")
 	})
-	return t, kit.UnavailableAsNoQuorum(err)
+	return t, cmdenv.UnavailableAsNoQuorum(err)
 }
 
 // awaitAdmission waits until an administrator has added the key.
-func awaitAdmission(env *kit.Env, c *cli.Context, l credentials.Login, cred identity.Credential, t *credentials.Target, command string,
+func awaitAdmission(env *cmdenv.Env, c *cli.Context, l credentials.Login, cred identity.Credential, t *credentials.Target, command string,
 	wait time.Duration) (*credentials.Admission, error) {
 	ctx, cancel := context.WithTimeout(c.Context, wait)
 	defer cancel()
@@ -241,17 +241,17 @@ func awaitAdmission(env *kit.Env, c *cli.Context, l credentials.Login, cred iden
 	}
 	return nil, fleet.Errorf(fleet.Unknown, "%s", what).
 		WithHint("ask an administrator to run: %s; then run: fleet login %s --fleet %s",
-			command, kit.FirstOf(c.Args().First(), t.Addresses[0]), t.Fleet)
+			command, cmdenv.FirstOf(c.Args().First(), t.Addresses[0]), t.Fleet)
 }
 
 // finishLogin finishes a login and prints the result.
-func finishLogin(env *kit.Env, c *cli.Context, l credentials.Login, admitted *credentials.Admission, pending string) error {
+func finishLogin(env *cmdenv.Env, c *cli.Context, l credentials.Login, admitted *credentials.Admission, pending string) error {
 	r, err := l.Finish(admitted, pending)
 	if err != nil {
 		return err
 	}
 	warnOverride(env)
-	return env.Print(c, kit.Result{Value: r, Names: []string{r.Context}, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: r, Names: []string{r.Context}, Table: func(w io.Writer) {
 		permissions := "may " + mayText(r.May)
 		if len(r.Roles) > 0 {
 			permissions = accessterms.HeldText(nil, r.Roles)
@@ -271,9 +271,9 @@ func finishLogin(env *kit.Env, c *cli.Context, l credentials.Login, admitted *cr
 }
 
 // loginWithCredential imports an existing credential.
-func loginWithCredential(env *kit.Env, c *cli.Context, l credentials.Login, path string, cred identity.Credential) error {
+func loginWithCredential(env *cmdenv.Env, c *cli.Context, l credentials.Login, path string, cred identity.Credential) error {
 	if opt.Operator.Get(c) != "" {
-		return kit.Usagef("--operator cannot be used with a credential: %s already names the operator", path)
+		return cmdenv.Usagef("--operator cannot be used with a credential: %s already names the operator", path)
 	}
 	pinned, err := credentials.ParseFleetID(opt.Fleet.Get(c))
 	if err != nil {
@@ -310,9 +310,9 @@ func mayText(may []string) string {
 	return "read and " + strings.Join(may, ", ")
 }
 
-func LogoutCommand(env *kit.Env) *cli.Command {
+func LogoutCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
-		Name: "logout", Category: kit.CategoryMe, ArgsUsage: "[NAME]", Usage: "delete a credential from this machine",
+		Name: "logout", Category: cmdenv.CategoryMe, ArgsUsage: "[NAME]", Usage: "delete a credential from this machine",
 		Description: `Delete the credential of context NAME (see "fleet context ls"), by default the
 current one. The fleet accepts the key until you run "fleet operator rm".
 
@@ -325,17 +325,17 @@ Example:
   fleet logout acme
 
 Exit codes: 0 success, 1 failed, 4 no credential, 64 usage error`,
-		Flags: kit.Flags(kit.YesFlag("skip the confirmation prompt"), kit.ContextFlags()[1:]),
+		Flags: cmdenv.Flags(cmdenv.YesFlag("skip the confirmation prompt"), cmdenv.ContextFlags()[1:]),
 	}, 0, 1, logout)
 }
 
-func logout(env *kit.Env, c *cli.Context) error {
+func logout(env *cmdenv.Env, c *cli.Context) error {
 	if name := c.Args().First(); name != "" {
 		return forget(env, c, false, name)
 	}
 
 	which, err := env.Choose(c)
-	if kit.IsNoCredential(err) && env.Store().Deleted("*") { // a named context gives another error
+	if cmdenv.IsNoCredential(err) && env.Store().Deleted("*") { // a named context gives another error
 		env.Say("nothing to do: the credential was already deleted")
 		return nil
 	}
@@ -348,26 +348,26 @@ func logout(env *kit.Env, c *cli.Context) error {
 		if which.Path == "" {
 			selected = "an inline key"
 		}
-		return kit.Usagef("%s selects %s, but logout deletes only credentials in ~/.config/fleet", which.Reason, selected).
+		return cmdenv.Usagef("%s selects %s, but logout deletes only credentials in ~/.config/fleet", which.Reason, selected).
 			WithHint("run fleet logout NAME; list the names with: fleet context ls")
 	}
 	return forget(env, c, false, which.Name)
 }
 
-func WhoamiCommand(env *kit.Env) *cli.Command {
+func WhoamiCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
-		Name: "whoami", Category: kit.CategoryMe, Usage: "show your operator name and permissions",
+		Name: "whoami", Category: cmdenv.CategoryMe, Usage: "show your operator name and permissions",
 		Description: `Query the fleet, which confirms that it accepts your key. Each rule of your roles is
 shown on one line. For a lease, parent is the operator who issued it. After single
 sign-on, provider and subject identify you.
 
 Example:
-  fleet whoami` + kit.RequestExits,
-		Flags: kit.ReadFlags(),
-	}, 0, 0, kit.Connected(whoami))
+  fleet whoami` + cmdenv.RequestExits,
+		Flags: cmdenv.ReadFlags(),
+	}, 0, 0, cmdenv.Connected(whoami))
 }
 
-func whoami(env *kit.Env, c *cli.Context, api *client.Client) error {
+func whoami(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	var who fleet.GetCallerIdentityResult
 	if err := ops.GetCallerIdentity.Call(c.Context, api, fleet.GetCallerIdentityRequest{}, &who); err != nil {
 		return err
@@ -377,7 +377,7 @@ func whoami(env *kit.Env, c *cli.Context, api *client.Client) error {
 		return err
 	}
 
-	return env.Print(c, kit.Result{Value: who, Names: []string{string(who.Operator)}, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: who, Names: []string{string(who.Operator)}, Table: func(w io.Writer) {
 		pairs := []string{"operator", string(who.Operator), "key", who.KeyId, "fleet", who.FleetName + "  " + string(who.FleetId)}
 		if len(who.Roles) == 0 || len(who.May) > 0 {
 			pairs = append(pairs, "may", mayText(who.May))

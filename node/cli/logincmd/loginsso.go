@@ -16,10 +16,10 @@ import (
 	"golang.org/x/term"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
 	"fleet/node/cli/flagdef"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/bounded"
@@ -39,20 +39,20 @@ func signOnFlags() []cli.Flag {
 func checkLoginFlags(c *cli.Context) error {
 	for _, name := range flagdef.Names(opt.Operator, opt.KeyFile, opt.NoWait, opt.SSHAgent, opt.SSHKey, opt.Passphrase) {
 		if opt.SSO.Get(c) && c.IsSet(name) {
-			return kit.Usagef("--%s cannot be used with --sso", name)
+			return cmdenv.Usagef("--%s cannot be used with --sso", name)
 		}
 	}
 	if usesAgent(c) && (opt.KeyFile.IsSet(c) || opt.Passphrase.Get(c)) {
-		return kit.Usagef("--key-file and --passphrase cannot be used with a key in ssh-agent")
+		return cmdenv.Usagef("--key-file and --passphrase cannot be used with a key in ssh-agent")
 	}
 	return defverbs.CheckTaskFlags(c, []defverbs.FlagGroup{defverbs.Require("--sso", opt.SSO.Get(c),
-		opt.Provider, opt.User, opt.PasswordStdin, opt.NoBrowser, kit.Opt.Until)})
+		opt.Provider, opt.User, opt.PasswordStdin, opt.NoBrowser, cmdenv.Opt.Until)})
 }
 
 // loginSSO logs in through an identity provider. wait limits the time that the user has for it.
-func loginSSO(env *kit.Env, c *cli.Context, l credentials.Login, wait time.Duration) error {
+func loginSSO(env *cmdenv.Env, c *cli.Context, l credentials.Login, wait time.Duration) error {
 	now := env.Now()
-	until, err := kit.UntilFlag(c, now)
+	until, err := cmdenv.UntilFlag(c, now)
 	if err != nil {
 		return err
 	}
@@ -101,8 +101,8 @@ func loginSSO(env *kit.Env, c *cli.Context, l credentials.Login, wait time.Durat
 	cred.TrustFloor = guest.TrustFloor()
 
 	// Wait until the voters accept the new login, but no longer than its lifetime.
-	lifetime := cmp.Or(time.Duration(seconds)*time.Second, kit.LeaseVisible)
-	ctx, cancel = context.WithTimeout(c.Context, min(kit.LeaseVisible, lifetime))
+	lifetime := cmp.Or(time.Duration(seconds)*time.Second, cmdenv.LeaseVisible)
+	ctx, cancel = context.WithTimeout(c.Context, min(cmdenv.LeaseVisible, lifetime))
 	defer cancel()
 	admitted, err := l.Wait(ctx, cred, cred.Addresses, func(bool) {})
 	if errors.Is(err, context.DeadlineExceeded) { // try once more, to report the real error instead of a timeout
@@ -126,7 +126,7 @@ func withinLogin(ctx context.Context, wait time.Duration) (context.Context, cont
 }
 
 // ssoTarget finds the fleet: that of HOST, of a context, or of the local agent.
-func ssoTarget(env *kit.Env, c *cli.Context, l *credentials.Login) (*credentials.Target, error) {
+func ssoTarget(env *cmdenv.Env, c *cli.Context, l *credentials.Login) (*credentials.Target, error) {
 	if c.NArg() > 0 {
 		return loginTarget(env, c, *l)
 	}
@@ -158,10 +158,10 @@ func chooseProvider(c *cli.Context, guest *client.Guest, last string) (*fleet.Pr
 	return logins.Choose(offers, cmp.Or(named, last))
 }
 
-func browserLogin(env *kit.Env, c *cli.Context, provider string) (*providers.BrowserLogin, error) {
+func browserLogin(env *cmdenv.Env, c *cli.Context, provider string) (*providers.BrowserLogin, error) {
 	for _, name := range flagdef.Names(opt.User, opt.AskPassword, opt.PasswordStdin) {
 		if c.IsSet(name) {
-			return nil, kit.Usagef("--%s cannot be used with provider %s, which logs you in with a browser", name, provider)
+			return nil, cmdenv.Usagef("--%s cannot be used with provider %s, which logs you in with a browser", name, provider)
 		}
 	}
 	login := &providers.BrowserLogin{Pasted: env.In, Say: env.Say}
@@ -171,7 +171,7 @@ func browserLogin(env *kit.Env, c *cli.Context, provider string) (*providers.Bro
 	return login, nil
 }
 
-func loginInBrowser(ctx context.Context, env *kit.Env, c *cli.Context, guest *client.Guest, offer *fleet.ProviderOffer,
+func loginInBrowser(ctx context.Context, env *cmdenv.Env, c *cli.Context, guest *client.Guest, offer *fleet.ProviderOffer,
 	seconds int64) (_ *fleet.PlanLoginResult, key identity.PrivateKey, _ error) {
 	login, err := browserLogin(env, c, offer.Name)
 	if err != nil {
@@ -190,7 +190,7 @@ func loginInBrowser(ctx context.Context, env *kit.Env, c *cli.Context, guest *cl
 
 // loginWithPassword fills in and sends req. account supplies the default user name, and is
 // updated with the name that was used.
-func loginWithPassword(ctx context.Context, env *kit.Env, c *cli.Context, offer *fleet.ProviderOffer, account *credentials.Account,
+func loginWithPassword(ctx context.Context, env *cmdenv.Env, c *cli.Context, offer *fleet.ProviderOffer, account *credentials.Account,
 	req logins.PasswordRequest) (_ *fleet.PlanLoginResult, key identity.PrivateKey, err error) {
 	req.User = opt.User.Get(c)
 	canPrompt := env.InTTY && !opt.PasswordStdin.Get(c)
@@ -205,7 +205,7 @@ func loginWithPassword(ctx context.Context, env *kit.Env, c *cli.Context, offer 
 	}
 	req.User = cmp.Or(strings.TrimSpace(req.User), account.User)
 	if req.User == "" {
-		return nil, key, kit.Usagef("provider %s requires a user", offer.Name).WithHint("specify it with --user NAME")
+		return nil, key, cmdenv.Usagef("provider %s requires a user", offer.Name).WithHint("specify it with --user NAME")
 	}
 	account.User = req.User
 
@@ -228,33 +228,33 @@ func loginWithPassword(ctx context.Context, env *kit.Env, c *cli.Context, offer 
 }
 
 // directoryPassword reads a password from stdin, or asks for it without echo.
-func directoryPassword(ctx context.Context, env *kit.Env, c *cli.Context, whose string) (string, error) {
+func directoryPassword(ctx context.Context, env *cmdenv.Env, c *cli.Context, whose string) (string, error) {
 	read := readLine
 	switch {
 	case env.InTTY:
 		fmt.Fprintf(env.Err, "Password of %s: ", display.EscapeCell(whose))
 		defer fmt.Fprintln(env.Err)
-		read = func(env *kit.Env) (string, error) {
+		read = func(env *cmdenv.Env) (string, error) {
 			b, err := env.Password()
 			return string(b), err
 		}
 	case !opt.PasswordStdin.Get(c):
-		return "", kit.Usagef("cannot ask for the password: stdin is not a terminal").WithHint("pass it on stdin with --password-stdin")
+		return "", cmdenv.Usagef("cannot ask for the password: stdin is not a terminal").WithHint("pass it on stdin with --password-stdin")
 	}
 
 	password, err := awaitInput(ctx, env, read)
 	if err == nil && password == "" {
-		err = kit.Usagef("the password is empty")
+		err = cmdenv.Usagef("the password is empty")
 	}
 	return password, err
 }
 
 // readLine returns the next line of stdin without its line ending.
-func readLine(env *kit.Env) (string, error) {
-	line, err := bufio.NewReader(bounded.Reader(env.In, kit.MaxTypedLine)).ReadString('\n')
+func readLine(env *cmdenv.Env) (string, error) {
+	line, err := bufio.NewReader(bounded.Reader(env.In, cmdenv.MaxTypedLine)).ReadString('\n')
 	switch {
 	case fleet.KindOf(err) == fleet.TooLarge:
-		return "", kit.Usagef("the line on stdin exceeds %d bytes", kit.MaxTypedLine)
+		return "", cmdenv.Usagef("the line on stdin exceeds %d bytes", cmdenv.MaxTypedLine)
 	case err != nil && !errors.Is(err, io.EOF):
 		return "", fmt.Errorf("read stdin: %w", err)
 	}
@@ -262,7 +262,7 @@ func readLine(env *kit.Env) (string, error) {
 }
 
 // awaitInput abandons a read when ctx ends, and then turns the terminal's echo back on.
-func awaitInput(ctx context.Context, env *kit.Env, read func(*kit.Env) (string, error)) (string, error) {
+func awaitInput(ctx context.Context, env *cmdenv.Env, read func(*cmdenv.Env) (string, error)) (string, error) {
 	if f, ok := env.In.(*os.File); ok {
 		if state, err := term.GetState(int(f.Fd())); err == nil {
 			defer term.Restore(int(f.Fd()), state)
@@ -286,9 +286,9 @@ func awaitInput(ctx context.Context, env *kit.Env, read func(*kit.Env) (string, 
 }
 
 // endLogin revokes the logins of a context, if the fleet can be reached, and deletes its key.
-func endLogin(env *kit.Env, c *cli.Context, name string) error {
+func endLogin(env *cmdenv.Env, c *cli.Context, name string) error {
 	who := credentials.Choice{Path: env.Store().Path(name)}.View()
-	opts := client.Options{Dial: env.Dial, Now: env.Now, Command: kit.RunningCommand(c), Agent: env.Local(c)}
+	opts := client.Options{Dial: env.Dial, Now: env.Now, Command: cmdenv.RunningCommand(c), Agent: env.Local(c)}
 	var err error
 	if opts.Addresses, err = env.Addresses(c); err != nil {
 		return err

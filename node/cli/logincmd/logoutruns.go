@@ -8,7 +8,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/operator/access"
@@ -19,7 +19,7 @@ import (
 const runsTimeout = 3 * time.Second
 
 // confirmStoppingRuns warns about the runs that a logout can stop, and asks in a terminal.
-func confirmStoppingRuns(env *kit.Env, c *cli.Context, name string, opts client.Options) error {
+func confirmStoppingRuns(env *cmdenv.Env, c *cli.Context, name string, opts client.Options) error {
 	runs := unfinishedRuns(c.Context, env.Store().Path(name), opts)
 	for _, run := range runs {
 		env.WarningLines([]fleet.Warning{{

@@ -5,22 +5,22 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/flagdef"
-	"fleet/node/cli/kit"
 	"fleet/node/identity"
 )
 
 // newPassphraseFile is the variable that names a file with a credential's next passphrase.
 const newPassphraseFile = "FLEET_NEW_PASSPHRASE_FILE"
 
-func passphraseCommand(env *kit.Env) *cli.Command {
+func passphraseCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "passphrase", ArgsUsage: "[NAME]", Usage: "add, change or remove the passphrase of a credential",
 		Description: `Encrypt the key of context NAME, by default the current one, with a new passphrase.
 The key stays the same, and no host is contacted. Copies of the file are not changed.
 
 You are prompted for the current and the new passphrase, or they are read from the
-files named by ` + kit.CredentialPassphraseFile + ` and ` + newPassphraseFile + `.
+files named by ` + cmdenv.CredentialPassphraseFile + ` and ` + newPassphraseFile + `.
 Releases before 0.4.0 cannot read a credential that has a passphrase.
 
 Examples:
@@ -29,16 +29,16 @@ Examples:
   fleet context passphrase --credential /media/usb/ada.credential
 
 Exit codes: 0 success, 1 failed, 4 wrong passphrase or no credential, 64 usage error`,
-		Flags: kit.Flags([]cli.Flag{opt.Remove.Define("store the key unencrypted")}, kit.ContextFlags()),
+		Flags: cmdenv.Flags([]cli.Flag{opt.Remove.Define("store the key unencrypted")}, cmdenv.ContextFlags()),
 	}, 0, 1, changePassphrase)
 }
 
-func changePassphrase(env *kit.Env, c *cli.Context) error {
-	if c.Args().Present() && flagdef.AnySet(c, kit.Opt.Credential, kit.Opt.Context) {
-		return kit.Usagef("NAME cannot be used with --credential or --context: each selects a credential")
+func changePassphrase(env *cmdenv.Env, c *cli.Context) error {
+	if c.Args().Present() && flagdef.AnySet(c, cmdenv.Opt.Credential, cmdenv.Opt.Context) {
+		return cmdenv.Usagef("NAME cannot be used with --credential or --context: each selects a credential")
 	}
 
-	which, err := env.ChooseNamed(kit.Opt.Credential.Get(c), kit.FirstOf(c.Args().First(), kit.Opt.Context.Get(c)))
+	which, err := env.ChooseNamed(cmdenv.Opt.Credential.Get(c), cmdenv.FirstOf(c.Args().First(), cmdenv.Opt.Context.Get(c)))
 	if err != nil {
 		return err
 	}
@@ -72,9 +72,9 @@ func changePassphrase(env *kit.Env, c *cli.Context) error {
 }
 
 // setPassphrase asks for a new passphrase for an unlocked credential.
-func setPassphrase(ctx context.Context, env *kit.Env, cred *identity.Credential, variable string) error {
+func setPassphrase(ctx context.Context, env *cmdenv.Env, cred *identity.Credential, variable string) error {
 	what := "the key of " + string(cred.Operator) + " in " + cred.Name
-	passphrase, err := env.OnTerminal(ctx, (*kit.Env).NewPassphraseOf, what, variable)
+	passphrase, err := env.OnTerminal(ctx, (*cmdenv.Env).NewPassphraseOf, what, variable)
 	if err != nil {
 		return err
 	}
@@ -83,12 +83,12 @@ func setPassphrase(ctx context.Context, env *kit.Env, cred *identity.Credential,
 }
 
 // prepareKey unlocks the key of a login, and encrypts it if --passphrase requires that.
-func prepareKey(env *kit.Env, c *cli.Context, cred *identity.Credential) error {
+func prepareKey(env *cmdenv.Env, c *cli.Context, cred *identity.Credential) error {
 	switch protection := cred.Key.Protection(); {
 	case opt.Passphrase.Get(c) && protection == identity.Unprotected:
-		return setPassphrase(c.Context, env, cred, kit.CredentialPassphraseFile)
+		return setPassphrase(c.Context, env, cred, cmdenv.CredentialPassphraseFile)
 	case opt.Passphrase.Get(c) && protection == identity.BySSHAgent:
-		return kit.Usagef("--passphrase cannot be used: the key of %s is in ssh-agent", cred.Operator).
+		return cmdenv.Usagef("--passphrase cannot be used: the key of %s is in ssh-agent", cred.Operator).
 			WithHint("omit --passphrase, or start again with another name: --operator NAME")
 	}
 	return env.Unlock(c.Context, cred)

@@ -10,9 +10,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/definitions"
@@ -22,22 +22,22 @@ import (
 	"fleet/node/spec/sso"
 )
 
-func SSOCommand(env *kit.Env) *cli.Command {
-	env.Offer(kit.StoredNames(fleet.ProviderType), "PROVIDER")
-	env.Offer(kit.StoredNames(definition.Parameter), "sso SECRET")
+func SSOCommand(env *cmdenv.Env) *cli.Command {
+	env.Offer(cmdenv.StoredNames(fleet.ProviderType), "PROVIDER")
+	env.Offer(cmdenv.StoredNames(definition.Parameter), "sso SECRET")
 	return &cli.Command{
-		Name: "sso", Category: kit.CategoryNouns, Usage: "manage single sign-on with OIDC, LDAP and Active Directory",
+		Name: "sso", Category: cmdenv.CategoryNouns, Usage: "manage single sign-on with OIDC, LDAP and Active Directory",
 		Subcommands: []*cli.Command{
-			kit.Interruptible(ssoPutCommand(env)),
+			cmdenv.Interruptible(ssoPutCommand(env)),
 			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list identity providers",
-				Description: "LOGINS counts the active logins; \"fleet lease ls\" lists them.\n\nExample:\n  fleet sso ls" + kit.RequestExits,
-				Flags:       kit.ReadFlags(),
-			}, 0, 0, kit.Connected(ssoLs)),
+				Description: "LOGINS counts the active logins; \"fleet lease ls\" lists them.\n\nExample:\n  fleet sso ls" + cmdenv.RequestExits,
+				Flags:       cmdenv.ReadFlags(),
+			}, 0, 0, cmdenv.Connected(ssoLs)),
 			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME", Usage: "show an identity provider and the roles of its groups",
-				Description: "Examples:\n  fleet sso show corp\n  fleet sso show corp --content > corp.yaml" + kit.RequestExits,
-				Flags:       append(kit.ReadFlags(), defverbs.Opt.Content.Define(`print the provider as a file for "fleet sso put"`)),
+				Description: "Examples:\n  fleet sso show corp\n  fleet sso show corp --content > corp.yaml" + cmdenv.RequestExits,
+				Flags:       append(cmdenv.ReadFlags(), defverbs.Opt.Content.Define(`print the provider as a file for "fleet sso put"`)),
 			}, 1, 1, forProvider(ssoShow)),
 			ssoTestCommand(env),
 			env.Leaf(&cli.Command{
@@ -45,16 +45,16 @@ func SSOCommand(env *kit.Env) *cli.Command {
 				Description: `The provider's logins end at once, also if you put it back.
 
 Example:
-  fleet sso rm corp` + kit.RequestExits,
-				Flags: kit.Flags(kit.YesFlag("skip the confirmation prompt"), kit.ClientFlags(), kit.TimeoutFlag()),
+  fleet sso rm corp` + cmdenv.RequestExits,
+				Flags: cmdenv.Flags(cmdenv.YesFlag("skip the confirmation prompt"), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 			}, 1, -1, ssoRm),
 		},
 	}
 }
 
 // forProvider is an action on the provider that the first argument names.
-func forProvider(action func(*kit.Env, *cli.Context, *client.Client, *providers.View) error) kit.Action {
-	return func(env *kit.Env, c *cli.Context) error {
+func forProvider(action func(*cmdenv.Env, *cli.Context, *client.Client, *providers.View) error) cmdenv.Action {
+	return func(env *cmdenv.Env, c *cli.Context) error {
 		if err := sso.CheckName(c.Args().First()); err != nil {
 			return err
 		}
@@ -76,7 +76,7 @@ func providerText(p *fleet.IdentityProvider) string {
 	return "LDAP " + strings.Join(p.LDAP.Servers, " ")
 }
 
-func ssoLs(env *kit.Env, c *cli.Context, api *client.Client) error {
+func ssoLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	all, err := providers.List(c.Context, api)
 	if err != nil {
 		return err
@@ -93,10 +93,10 @@ func ssoLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 	defer env.WarningLines(warnings)
 
 	names := operator.Map(all, func(v providers.View) string { return v.Name })
-	return env.Print(c, kit.Result{Value: struct{ Providers []providers.View }{all}, Names: names, Table: t.Write})
+	return env.Print(c, cmdenv.Result{Value: struct{ Providers []providers.View }{all}, Names: names, Table: t.Write})
 }
 
-func ssoShow(env *kit.Env, c *cli.Context, _ *client.Client, v *providers.View) error {
+func ssoShow(env *cmdenv.Env, c *cli.Context, _ *client.Client, v *providers.View) error {
 	if defverbs.Opt.Content.Get(c) {
 		_, err := env.Out.Write(folder.FormatProvider(v.Name, &v.IdentityProvider))
 		return err
@@ -110,7 +110,7 @@ func ssoShow(env *kit.Env, c *cli.Context, _ *client.Client, v *providers.View) 
 		})
 	}
 	defer env.WarningLines(warnings)
-	return env.Print(c, kit.Result{Value: v, Names: []string{v.Name}, Table: func(w io.Writer) { writeProvider(w, v) }})
+	return env.Print(c, cmdenv.Result{Value: v, Names: []string{v.Name}, Table: func(w io.Writer) { writeProvider(w, v) }})
 }
 
 // writeProvider writes a provider's settings, labeled with their flags, and the roles of its groups.
@@ -146,7 +146,7 @@ func writeProvider(w io.Writer, v *providers.View) {
 	t.Write(w)
 }
 
-func ssoRm(env *kit.Env, c *cli.Context) error {
+func ssoRm(env *cmdenv.Env, c *cli.Context) error {
 	names := slices.Compact(slices.Sorted(slices.Values(c.Args().Slice())))
 	for _, name := range names {
 		if err := sso.CheckName(name); err != nil {
@@ -167,7 +167,7 @@ func ssoRm(env *kit.Env, c *cli.Context) error {
 		for _, unreadable := range omissions.All() {
 			what = append(what, unreadable.Name+" and end its active logins")
 		}
-		if len(what) > 0 && !kit.Opt.DryRun.Get(c) {
+		if len(what) > 0 && !cmdenv.Opt.DryRun.Get(c) {
 			if err := env.ConfirmUnlessYes(c, "Delete identity provider "+strings.Join(what, ", and ")+"?"); err != nil {
 				return err
 			}

@@ -10,9 +10,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/definitions"
@@ -22,7 +22,7 @@ import (
 	"fleet/node/spec/window"
 )
 
-func ssoPutCommand(env *kit.Env) *cli.Command {
+func ssoPutCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "put", ArgsUsage: "NAME", Usage: "create or replace an identity provider",
 		Description: `Lets the members of the mapped groups log in as USER@NAME, with the roles of their
@@ -43,10 +43,10 @@ Examples:
   fleet sso put ad --ldap dc1.corp.example.com --ldap dc2.corp.example.com --ca corp-ca.cer \
     --domain corp.example.com --console portal --console-url https://fleet.example.com \
     --group 'CN=Web Team,OU=Groups,DC=corp,DC=example,DC=com=web-ops,viewer'
-  fleet sso put --file corp.yaml` + kit.RequestExits,
-		Flags: kit.Flags(providerFlags(), []cli.Flag{
+  fleet sso put --file corp.yaml` + cmdenv.RequestExits,
+		Flags: cmdenv.Flags(providerFlags(), []cli.Flag{
 			opt.File.Define("read the provider from the YAML or JSON `FILE` (- for stdin); NAME is then optional", "f"),
-		}, kit.OutputFlag(), kit.ClientFlags()),
+		}, cmdenv.OutputFlag(), cmdenv.ClientFlags()),
 	}, 0, -1, ssoPut)
 }
 
@@ -110,7 +110,7 @@ var flagOfProviderField = map[string]string{
 	"ConsoleCA":     "console-ca",
 }
 
-func readProvider(env *kit.Env, c *cli.Context) (in defverbs.PutInput[fleet.IdentityProvider], err error) {
+func readProvider(env *cmdenv.Env, c *cli.Context) (in defverbs.PutInput[fleet.IdentityProvider], err error) {
 	line := defverbs.PutLine{Noun: "sso", Name: c.Args().First(), Path: opt.File.Get(c)}
 	defined := slices.ContainsFunc(providerFlags(), func(f cli.Flag) bool { return c.IsSet(f.Names()[0]) })
 	namesFile := slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(line.Name))
@@ -121,14 +121,14 @@ func readProvider(env *kit.Env, c *cli.Context) (in defverbs.PutInput[fleet.Iden
 
 	switch {
 	case c.NArg() > 1: // do not print the extra argument: it may be part of an unquoted password
-		return in, kit.Usagef("fleet sso put takes only one NAME").
+		return in, cmdenv.Usagef("fleet sso put takes only one NAME").
 			WithHint("quote values that contain spaces, and repeat --group and --ldap for each value")
 	case line.Path != "" && defined:
-		return in, kit.Usagef("%s defines the whole provider: it cannot be combined with flags that define one", line.Path)
+		return in, cmdenv.Usagef("%s defines the whole provider: it cannot be combined with flags that define one", line.Path)
 	case line.Path != "":
 		return defverbs.ReadPutFile(env, line, parseProviderFile)
 	case line.Name == "":
-		return in, kit.Usagef("fleet sso put requires a NAME or --file FILE").WithHint("fleet sso put --help")
+		return in, cmdenv.Usagef("fleet sso put requires a NAME or --file FILE").WithHint("fleet sso put --help")
 	}
 
 	in.Name = line.Name
@@ -157,12 +157,12 @@ func checkProviderFlags(c *cli.Context) error {
 			continue
 		}
 		if c.IsSet(text.Name) && strings.TrimSpace(c.String(text.Name)) == "" {
-			return kit.Usagef("--%s is empty", text.Name)
+			return cmdenv.Usagef("--%s is empty", text.Name)
 		}
 	}
 
 	if opt.Issuer.IsSet(c) == opt.LDAP.IsSet(c) {
-		return kit.Usagef("specify either --issuer or --ldap").
+		return cmdenv.Usagef("specify either --issuer or --ldap").
 			WithHint("put replaces the whole provider; to change a part, edit the output of: fleet sso show NAME --content")
 	}
 	return defverbs.CheckTaskFlags(c, []defverbs.FlagGroup{
@@ -174,7 +174,7 @@ func checkProviderFlags(c *cli.Context) error {
 	})
 }
 
-func providerOfFlags(env *kit.Env, c *cli.Context) (p *fleet.IdentityProvider, err error) {
+func providerOfFlags(env *cmdenv.Env, c *cli.Context) (p *fleet.IdentityProvider, err error) {
 	if err := checkProviderFlags(c); err != nil {
 		return nil, err
 	}
@@ -194,7 +194,7 @@ func providerOfFlags(env *kit.Env, c *cli.Context) (p *fleet.IdentityProvider, e
 		case strings.HasSuffix(f.Name, "CA"):
 			file, err := env.ReadBytes(c.String(name), 4*sso.MaxContent)
 			if err != nil {
-				return nil, kit.Usagef("--%s: %s", name, err)
+				return nil, cmdenv.Usagef("--%s: %s", name, err)
 			}
 			if *f.Text, err = sso.DecodeCA(file); err != nil {
 				return nil, window.In(f.Name, err)
@@ -218,7 +218,7 @@ func providerOfFlags(env *kit.Env, c *cli.Context) (p *fleet.IdentityProvider, e
 	return p, window.In("Lifetime", err)
 }
 
-func ssoPut(env *kit.Env, c *cli.Context) error {
+func ssoPut(env *cmdenv.Env, c *cli.Context) error {
 	in, err := readProvider(env, c)
 	if err != nil {
 		return err
@@ -251,7 +251,7 @@ func providerNotes(name string, old, p *fleet.IdentityProvider) (notes []string)
 	if old != nil {
 		fields, mappings := providers.Dropped(old, p)
 		dropped := slices.Concat(operator.Map(fields, func(field string) string { return "--" + flagOfProviderField[field] }),
-			operator.Map(mappings, func(mapping string) string { return "--group " + kit.ShellWord(mapping) }))
+			operator.Map(mappings, func(mapping string) string { return "--group " + cmdenv.ShellWord(mapping) }))
 		if len(dropped) > 0 {
 			notes = append(notes, "put replaces the whole provider; this dropped "+strings.Join(dropped, ", "))
 		}

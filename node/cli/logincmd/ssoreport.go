@@ -11,15 +11,15 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator/providers"
 	"fleet/node/spec/sso"
 	"fleet/node/system/browser"
 )
 
-func ssoTestCommand(env *kit.Env) *cli.Command {
+func ssoTestCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "test", ArgsUsage: "NAME [USER]", Usage: "show a user's groups and roles, or why their login fails",
 		Description: `No lease is issued.
@@ -36,20 +36,20 @@ Examples:
 
 Exit codes: 0 no problem found, 1 the login would fail or the request failed, 3 no quorum,
 4 permission denied, 64 usage error`,
-		Flags: kit.Flags(signOnFlags(), []cli.Flag{
+		Flags: cmdenv.Flags(signOnFlags(), []cli.Flag{
 			opt.AskPassword.Define("LDAP: ask for the user's password, and check it"),
-			kit.Opt.Timeout.Define("wait at most `DURATION` for the login (default 10m)"),
-		}, kit.OutputFlag(), kit.ClientFlags()),
-	}, 1, -1, func(env *kit.Env, c *cli.Context) error {
+			cmdenv.Opt.Timeout.Define("wait at most `DURATION` for the login (default 10m)"),
+		}, cmdenv.OutputFlag(), cmdenv.ClientFlags()),
+	}, 1, -1, func(env *cmdenv.Env, c *cli.Context) error {
 		if c.NArg() > 2 { // do not print the extra argument: it may be a password
-			return kit.Usagef("fleet sso test takes only NAME and USER").WithHint("--ask-password takes no value")
+			return cmdenv.Usagef("fleet sso test takes only NAME and USER").WithHint("--ask-password takes no value")
 		}
 		return forProvider(ssoTest)(env, c)
 	})
 }
 
-func ssoTest(env *kit.Env, c *cli.Context, api *client.Client, v *providers.View) error {
-	wait, err := kit.Opt.Timeout.Duration(c)
+func ssoTest(env *cmdenv.Env, c *cli.Context, api *client.Client, v *providers.View) error {
+	wait, err := cmdenv.Opt.Timeout.Duration(c)
 	if err != nil {
 		return err
 	}
@@ -73,7 +73,7 @@ func ssoTest(env *kit.Env, c *cli.Context, api *client.Client, v *providers.View
 		names = []string{string(r.Lease.Name)}
 	}
 	table := func(w io.Writer) { writeLoginReport(w, r, sso.Lifetime(&v.IdentityProvider)) }
-	if err := env.Print(c, kit.Result{Value: r, Names: names, Table: table}); err != nil {
+	if err := env.Print(c, cmdenv.Result{Value: r, Names: names, Table: table}); err != nil {
 		return err
 	}
 
@@ -88,7 +88,7 @@ func ssoTest(env *kit.Env, c *cli.Context, api *client.Client, v *providers.View
 	return nil
 }
 
-func testOIDC(ctx context.Context, env *kit.Env, c *cli.Context, api *client.Client, v *providers.View) (*providers.Report, error) {
+func testOIDC(ctx context.Context, env *cmdenv.Env, c *cli.Context, api *client.Client, v *providers.View) (*providers.Report, error) {
 	login, err := browserLogin(env, c, v.Name)
 	switch {
 	case err != nil:
@@ -105,11 +105,11 @@ func testOIDC(ctx context.Context, env *kit.Env, c *cli.Context, api *client.Cli
 	return providers.TestOIDC(ctx, api, v.Name, login)
 }
 
-func testLDAP(ctx context.Context, env *kit.Env, c *cli.Context, api *client.Client, v *providers.View) (*providers.Report, error) {
+func testLDAP(ctx context.Context, env *cmdenv.Env, c *cli.Context, api *client.Client, v *providers.View) (*providers.Report, error) {
 	user := strings.TrimSpace(c.Args().Get(1))
 	asked := opt.AskPassword.Get(c) || opt.PasswordStdin.Get(c)
 	if user == "" && asked {
-		return nil, kit.Usagef("a password requires a USER").WithHint("fleet sso test %s USER", v.Name)
+		return nil, cmdenv.Usagef("a password requires a USER").WithHint("fleet sso test %s USER", v.Name)
 	}
 
 	// Without a bind account, the search may have to run as the user.

@@ -11,8 +11,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/operator"
@@ -24,10 +24,10 @@ import (
 
 const maxExpires = 30 * 24 * time.Hour
 
-func ActivationCommand(env *kit.Env) *cli.Command {
+func ActivationCommand(env *cmdenv.Env) *cli.Command {
 	env.Offer(activationSource.Complete, "ACTIVATION")
 	return &cli.Command{
-		Name: "activation", Aliases: []string{"activations"}, Category: kit.CategoryNouns, Usage: "manage activations, which let hosts join",
+		Name: "activation", Aliases: []string{"activations"}, Category: cmdenv.CategoryNouns, Usage: "manage activations, which let hosts join",
 		Subcommands: []*cli.Command{
 			env.Leaf(&cli.Command{
 				Name: "create", Usage: "create an activation and print its join token",
@@ -42,44 +42,44 @@ DeregisterManagedInstance permission.
 Examples:
   fleet activation create --limit 2 --label env=prod --token-file t
   fleet activation create --expires 2h --name web3
-  fleet activation create --replaces web7 --token-file t` + kit.RequestExits,
-				Flags: kit.Flags([]cli.Flag{
+  fleet activation create --replaces web7 --token-file t` + cmdenv.RequestExits,
+				Flags: cmdenv.Flags([]cli.Flag{
 					opt.Limit.Default(1).Define("allow `N` hosts to join, 1 to 1000 (default 1)"),
 					opt.Expires.Default("24h").Define("expire after `DURATION`, at most 30d (default 24h)"),
-					kit.Opt.Label.Define("give each host the label `KEY=VALUE`; may be repeated", "l"),
+					cmdenv.Opt.Label.Define("give each host the label `KEY=VALUE`; may be repeated", "l"),
 					opt.Name.Define("default `NAME` for a host that joins without one"),
 					opt.Replaces.Define("replace `NODE` with the host that joins; NODE is then removed"),
 					opt.Description.Define("description `TEXT` for the activation"),
 					opt.Address.Define("`ADDRESS` (DNS name or IP, optional :PORT) for joining hosts to contact instead of the voters' addresses; may be repeated"),
 					opt.TokenFile.Define("write the token to a new `FILE` instead of stdout"),
-				}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 0, 0, kit.FormChecked(activationCreate)),
+				}, cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
+			}, 0, 0, cmdenv.FormChecked(activationCreate)),
 			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list activations",
 				Description: `Example:
-  fleet activation ls` + kit.RequestExits,
-				Flags: kit.ReadFlags(),
-			}, 0, 0, kit.Connected(activationLs)),
+  fleet activation ls` + cmdenv.RequestExits,
+				Flags: cmdenv.ReadFlags(),
+			}, 0, 0, cmdenv.Connected(activationLs)),
 			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "ACTIVATION", Usage: "show an activation",
 				Description: `Example:
-  fleet activation show 6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b` + kit.RequestExits,
-				Flags: kit.ReadFlags(),
+  fleet activation show 6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b` + cmdenv.RequestExits,
+				Flags: cmdenv.ReadFlags(),
 			}, 1, 1, activationShow),
 			env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "ACTIVATION...",
 				Usage: "revoke activations; hosts that already joined stay",
 				Description: `Example:
-  fleet activation rm 6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b` + kit.RequestExits,
-				Flags: kit.Flags(kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+  fleet activation rm 6d5f0c9e-2b1f-4d39-9f2e-6a1c4f6f1d0b` + cmdenv.RequestExits,
+				Flags: cmdenv.Flags(cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 			}, 1, -1, ActivationRm),
 		},
 	}
 }
 
-func activationCreate(env *kit.Env, c *cli.Context) error {
-	if kit.Opt.Output.Get(c) == kit.FormName && opt.TokenFile.Get(c) == "" {
-		return kit.Usagef("-o name requires --token-file: it prints only the activation ID, so the token would be lost").
+func activationCreate(env *cmdenv.Env, c *cli.Context) error {
+	if cmdenv.Opt.Output.Get(c) == cmdenv.FormName && opt.TokenFile.Get(c) == "" {
+		return cmdenv.Usagef("-o name requires --token-file: it prints only the activation ID, so the token would be lost").
 			WithHint("save the token with --token-file FILE, or print both with -o json")
 	}
 	o, err := activationOptions(c)
@@ -111,22 +111,22 @@ func activationOptions(c *cli.Context) (*access.ActivationOptions, error) {
 		return nil, err
 	}
 	if expires > maxExpires {
-		return nil, kit.Usagef("--expires %s exceeds the maximum of 30d", opt.Expires.Get(c))
+		return nil, cmdenv.Usagef("--expires %s exceeds the maximum of 30d", opt.Expires.Get(c))
 	}
 
 	limit := opt.Limit.Get(c)
 	if limit < 1 || limit > 1000 {
-		return nil, kit.Usagef("invalid --limit %d: expected 1 to 1000", limit)
+		return nil, cmdenv.Usagef("invalid --limit %d: expected 1 to 1000", limit)
 	}
 	if opt.Replaces.IsSet(c) {
 		if opt.Replaces.Get(c) == "" {
-			return nil, kit.Usagef("--replaces requires a host")
+			return nil, cmdenv.Usagef("--replaces requires a host")
 		}
 		if limit != 1 {
-			return nil, kit.Usagef("--limit %d cannot be used with --replaces: exactly one host can be the replacement", limit)
+			return nil, cmdenv.Usagef("--limit %d cannot be used with --replaces: exactly one host can be the replacement", limit)
 		}
-		if len(kit.Opt.Label.Get(c)) > 0 || opt.Name.Get(c) != "" {
-			return nil, kit.Usagef("--label and --name cannot be used with --replaces: the new host inherits the old host's name and labels")
+		if len(cmdenv.Opt.Label.Get(c)) > 0 || opt.Name.Get(c) != "" {
+			return nil, cmdenv.Usagef("--label and --name cannot be used with --replaces: the new host inherits the old host's name and labels")
 		}
 	}
 
@@ -138,13 +138,13 @@ func activationOptions(c *cli.Context) (*access.ActivationOptions, error) {
 		Replaces:    opt.Replaces.Get(c),
 		TokenFile:   opt.TokenFile.Get(c),
 	}
-	if o.Labels, err = access.ParseLabels(kit.Opt.Label.Get(c)); err != nil {
+	if o.Labels, err = access.ParseLabels(cmdenv.Opt.Label.Get(c)); err != nil {
 		return nil, err
 	}
 
 	addresses := operator.SplitCommas(opt.Address.Get(c))
 	if len(addresses) > access.MaxTokenAddresses {
-		return nil, kit.Usagef("too many addresses (%d): a join token holds at most %d", len(addresses), access.MaxTokenAddresses)
+		return nil, cmdenv.Usagef("too many addresses (%d): a join token holds at most %d", len(addresses), access.MaxTokenAddresses)
 	}
 	o.Addresses, err = credentials.ParseAddresses("--address", addresses)
 	return o, err
@@ -157,13 +157,13 @@ type activationResult struct {
 	TokenFile    string `json:"TokenFile,omitempty"`
 }
 
-func printActivation(env *kit.Env, c *cli.Context, token identity.JoinToken, path string) error {
+func printActivation(env *cmdenv.Env, c *cli.Context, token identity.JoinToken, path string) error {
 	r := activationResult{ActivationId: string(token.Activation), TokenFile: path}
 	if path == "" {
 		r.Token = token.Encode()
 	}
 
-	return env.Print(c, kit.Result{Value: r, Names: []string{r.ActivationId}, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: r, Names: []string{r.ActivationId}, Table: func(w io.Writer) {
 		if path == "" {
 			fmt.Fprintln(w, r.Token)
 			fmt.Fprintf(env.Err, "created activation %s; the token is not shown again. Run this on the host and enter the token:\n"+
@@ -175,7 +175,7 @@ func printActivation(env *kit.Env, c *cli.Context, token identity.JoinToken, pat
 	}})
 }
 
-func activationLs(env *kit.Env, c *cli.Context, api *client.Client) error {
+func activationLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	all, err := access.Activations(c.Context, api)
 	if err != nil {
 		return err
@@ -185,9 +185,9 @@ func activationLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 	t := display.NewTable("ACTIVATION", "USED", "EXPIRES", "BY", "NAME", "LABELS", "REPLACES", "DESCRIPTION")
 	for _, a := range all {
 		t.Add(a.ActivationId, usedText(a), expiry(env, a), a.Operator, a.DefaultInstanceName,
-			display.LabelText(labelsOf(a.Tags)), kit.FirstOf(a.ReplacesName, a.Replaces), a.Description)
+			display.LabelText(labelsOf(a.Tags)), cmdenv.FirstOf(a.ReplacesName, a.Replaces), a.Description)
 	}
-	return env.Print(c, kit.Result{Value: ssm.DescribeActivationsResult{ActivationList: all}, Names: ids, Table: t.Write})
+	return env.Print(c, cmdenv.Result{Value: ssm.DescribeActivationsResult{ActivationList: all}, Names: ids, Table: t.Write})
 }
 
 func usedText(a ssm.Activation) string {
@@ -202,14 +202,14 @@ func labelsOf(tags []ssm.Tag) map[string]string {
 	return labels
 }
 
-func activationShow(env *kit.Env, c *cli.Context) error {
+func activationShow(env *cmdenv.Env, c *cli.Context) error {
 	id, err := fleet.ParseActivationID(c.Args().First())
 	if err != nil {
 		return err
 	}
 
 	var page ssm.DescribeActivationsResult
-	err = kit.CallOnce(env, c, ops.DescribeActivations, ssm.DescribeActivationsRequest{
+	err = cmdenv.CallOnce(env, c, ops.DescribeActivations, ssm.DescribeActivationsRequest{
 		Filters: []ssm.DescribeActivationsFilter{{FilterKey: "ActivationIds", FilterValues: []string{string(id)}}},
 	}, &page)
 	if err != nil {
@@ -221,7 +221,7 @@ func activationShow(env *kit.Env, c *cli.Context) error {
 	}
 
 	a := page.ActivationList[0]
-	return env.Print(c, kit.Result{Value: a, Names: []string{a.ActivationId}, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: a, Names: []string{a.ActivationId}, Table: func(w io.Writer) {
 		replaces := a.Replaces
 		if a.ReplacesName != "" {
 			replaces = fmt.Sprintf("%s (%s)", a.ReplacesName, a.Replaces)
@@ -241,7 +241,7 @@ func activationShow(env *kit.Env, c *cli.Context) error {
 
 // expiry formats the time until an activation expires. The server's Expired flag overrides the
 // local clock.
-func expiry(env *kit.Env, a ssm.Activation) string {
+func expiry(env *cmdenv.Env, a ssm.Activation) string {
 	if a.Expired {
 		return "expired"
 	}
@@ -253,7 +253,7 @@ type revokedActivations struct {
 	ActivationIds []string `json:"ActivationIds"`
 }
 
-func ActivationRm(env *kit.Env, c *cli.Context) error {
+func ActivationRm(env *cmdenv.Env, c *cli.Context) error {
 	for _, id := range c.Args().Slice() {
 		if _, err := fleet.ParseActivationID(id); err != nil {
 			return err
@@ -272,7 +272,7 @@ func ActivationRm(env *kit.Env, c *cli.Context) error {
 		}
 		return err
 	}
-	if err := kit.Rehearse(c, api, revokeAll); err != nil {
+	if err := cmdenv.Rehearse(c, api, revokeAll); err != nil {
 		return err
 	}
 
@@ -294,16 +294,16 @@ func ActivationRm(env *kit.Env, c *cli.Context) error {
 		}
 		revoked.ActivationIds = append(revoked.ActivationIds, id)
 	}
-	return env.Print(c, kit.Result{Value: revoked, Names: revoked.ActivationIds, Table: list})
+	return env.Print(c, cmdenv.Result{Value: revoked, Names: revoked.ActivationIds, Table: list})
 }
 
-var activationSource = kit.Source{Key: "activations", Valid: kit.Parses(fleet.ParseActivationID), Ask: activationCompletions}
+var activationSource = cmdenv.Source{Key: "activations", Valid: cmdenv.Parses(fleet.ParseActivationID), Ask: activationCompletions}
 
 func activationCompletions(ctx context.Context, api *client.Client) (all []string, _ error) {
 	var r ssm.DescribeActivationsResult
 	err := ops.DescribeActivations.Call(ctx, api, ssm.DescribeActivationsRequest{}, &r)
 	for _, v := range r.ActivationList {
-		all = append(all, kit.Described(v.ActivationId, v.Description))
+		all = append(all, cmdenv.Described(v.ActivationId, v.Description))
 	}
 	return all, err
 }

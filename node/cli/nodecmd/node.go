@@ -11,8 +11,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/access"
@@ -24,10 +24,10 @@ import (
 	"fleet/node/ssm"
 )
 
-func NodeCommand(env *kit.Env) *cli.Command {
-	env.Offer(kit.OneOf(fleet.PingOnline, fleet.PingConnectionLost, fleet.PingUnknown), "STATUS")
+func NodeCommand(env *cmdenv.Env) *cli.Command {
+	env.Offer(cmdenv.OneOf(fleet.PingOnline, fleet.PingConnectionLost, fleet.PingUnknown), "STATUS")
 	return &cli.Command{
-		Name: "node", Aliases: []string{"nodes"}, Category: kit.CategoryNouns, Usage: "manage hosts",
+		Name: "node", Aliases: []string{"nodes"}, Category: cmdenv.CategoryNouns, Usage: "manage hosts",
 		Subcommands: []*cli.Command{
 			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, ArgsUsage: "[NODE...]", Usage: "list hosts",
@@ -37,12 +37,12 @@ operator credential, shows this host's local copy and its age.
 Examples:
   fleet node ls
   fleet node ls 'web[01-20]!web07' --label role!=db
-  fleet node ls --label env=prod,test --status ConnectionLost -o name` + kit.RequestExits,
-				Flags: kit.Flags(kit.OutputFlag(), labelFlag(), []cli.Flag{
+  fleet node ls --label env=prod,test --status ConnectionLost -o name` + cmdenv.RequestExits,
+				Flags: cmdenv.Flags(cmdenv.OutputFlag(), labelFlag(), []cli.Flag{
 					opt.Status.Define("only hosts with this `STATUS`: Online, ConnectionLost, Unknown; comma-separated"),
 					opt.Search.Define("only hosts that match every word of `TEXT`: a node set, KEY=VALUE, or part of a name, address or label value"),
 					opt.Removed.Define("list hosts that were removed or left the fleet"),
-				}, kit.StaleFlag(), kit.SocketFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+				}, cmdenv.StaleFlag(), cmdenv.SocketFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 			}, 0, -1, nodeLs),
 			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NODE", Usage: "show one host",
@@ -53,9 +53,9 @@ in the fleet changes only with "fleet node rename".
 older agent. For all hosts, query the table session_policy.
 
 Example:
-  fleet node show web1` + kit.RequestExits,
-				Flags: kit.ReadFlags(),
-			}, 1, 1, kit.Connected(nodeShow)),
+  fleet node show web1` + cmdenv.RequestExits,
+				Flags: cmdenv.ReadFlags(),
+			}, 1, 1, cmdenv.Connected(nodeShow)),
 			env.Leaf(&cli.Command{
 				Name: "label", ArgsUsage: "NODE KEY=VALUE... [KEY-...]", Usage: "set or remove host labels",
 				Description: `Sets a label with KEY=VALUE, or removes it with KEY-. Only operators can set labels,
@@ -64,8 +64,8 @@ because labels select hosts for commands. NODE may be a node set.
 Examples:
   fleet node label web1 env=prod rack=b7
   fleet node label 'web[02-04]' role=web
-  fleet node label web1 rack-` + kit.RequestExits,
-				Flags: kit.Flags(kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+  fleet node label web1 rack-` + cmdenv.RequestExits,
+				Flags: cmdenv.Flags(cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 			}, 2, -1, nodeLabel),
 			env.Leaf(&cli.Command{
 				Name: "rename", ArgsUsage: "NODE NAME", Usage: "rename a host",
@@ -73,8 +73,8 @@ Examples:
 unique; IDs are.
 
 Example:
-  fleet node rename mi-0123456789abcdef0 web1` + kit.RequestExits,
-				Flags: kit.Flags(kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+  fleet node rename mi-0123456789abcdef0 web1` + cmdenv.RequestExits,
+				Flags: cmdenv.Flags(cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 			}, 2, 2, nodeRename),
 			nodeRmCommand(env),
 		},
@@ -82,11 +82,11 @@ Example:
 }
 
 func labelFlag() []cli.Flag {
-	return []cli.Flag{kit.Opt.Label.Define("only hosts with the label `KEY=VALUE`; KEY=A,B matches either, KEY!=VALUE negates; if repeated, all must match", "l")}
+	return []cli.Flag{cmdenv.Opt.Label.Define("only hosts with the label `KEY=VALUE`; KEY=A,B matches either, KEY!=VALUE negates; if repeated, all must match", "l")}
 }
 
-func nodeLs(env *kit.Env, c *cli.Context) error {
-	labels, without, err := kit.LabelFilters(c)
+func nodeLs(env *cmdenv.Env, c *cli.Context) error {
+	labels, without, err := cmdenv.LabelFilters(c)
 	if err != nil {
 		return err
 	}
@@ -97,19 +97,19 @@ func nodeLs(env *kit.Env, c *cli.Context) error {
 		Removed:    opt.Removed.Get(c),
 	}
 	if req.Removed && len(req.PingStatus) > 0 {
-		return kit.Usagef("--removed cannot be used with --status")
+		return cmdenv.Usagef("--removed cannot be used with --status")
 	}
 	for _, s := range req.PingStatus {
 		if s != fleet.PingOnline && s != fleet.PingConnectionLost && s != fleet.PingUnknown {
-			return kit.UnknownValue("--status", s, fleet.PingOnline, fleet.PingConnectionLost, fleet.PingUnknown)
+			return cmdenv.UnknownValue("--status", s, fleet.PingOnline, fleet.PingConnectionLost, fleet.PingUnknown)
 		}
 	}
 
 	// The local copy is always listed in full, so it cannot stand in for a filtered list.
-	selectsHosts := len(req.Nodes) > 0 || len(kit.Opt.Label.Get(c)) > 0 || opt.Search.IsSet(c)
+	selectsHosts := len(req.Nodes) > 0 || len(cmdenv.Opt.Label.Get(c)) > 0 || opt.Search.IsSet(c)
 	selectsStatus := len(req.PingStatus) > 0 || req.Removed
 	api, err := env.Connect(c)
-	if kit.IsNoCredential(err) && !selectsHosts && !selectsStatus {
+	if cmdenv.IsNoCredential(err) && !selectsHosts && !selectsStatus {
 		return localNodes(env, c, err)
 	}
 	if err != nil {
@@ -121,7 +121,7 @@ func nodeLs(env *kit.Env, c *cli.Context) error {
 	var named map[fleet.NodeID]string
 	isNodeSet := func(arg string) bool { return nodeset.IsExpression(arg) || strings.Contains(arg, "\n") }
 	if slices.ContainsFunc(req.Nodes, isNodeSet) {
-		of, err := kit.NodesOf(c, api, req.Nodes)
+		of, err := cmdenv.NodesOf(c, api, req.Nodes)
 		if err != nil {
 			return err
 		}
@@ -151,7 +151,7 @@ func nodeLs(env *kit.Env, c *cli.Context) error {
 		env.NoteHidden(c, api)
 	}
 
-	return env.Print(c, kit.Result{
+	return env.Print(c, cmdenv.Result{
 		Value: fleet.DescribeNodesResult{Nodes: nodes}, Names: targets.IDs(nodes),
 		Table: func(w io.Writer) {
 			if req.Removed {
@@ -163,7 +163,7 @@ func nodeLs(env *kit.Env, c *cli.Context) error {
 	})
 }
 
-func nodeTable(env *kit.Env, w io.Writer, nodes []fleet.NodeView) {
+func nodeTable(env *cmdenv.Env, w io.Writer, nodes []fleet.NodeView) {
 	slices.SortFunc(nodes, targets.ByName)
 	t := display.NewTable("NAME", "ID", "ROLE", "STATUS", "HEARD", "REACH", "ADDRESS", "VERSION", "LABELS")
 	byID := targets.NamesByID(nodes)
@@ -188,8 +188,8 @@ func nodeTable(env *kit.Env, w io.Writer, nodes []fleet.NodeView) {
 }
 
 // localNodes lists the local agent's copy of the hosts, which needs no credential.
-func localNodes(env *kit.Env, c *cli.Context, noCredential error) error {
-	if err := kit.CheckForm(c); err != nil {
+func localNodes(env *cmdenv.Env, c *cli.Context, noCredential error) error {
+	if err := cmdenv.CheckForm(c); err != nil {
 		return err
 	}
 	local, err := env.Local(c).Nodes(c.Context)
@@ -199,7 +199,7 @@ func localNodes(env *kit.Env, c *cli.Context, noCredential error) error {
 
 	names := operator.Map(local.Nodes, func(n fleet.LocalNode) string { return string(n.InstanceId) })
 	fmt.Fprintf(env.Err, "showing this host's local copy, last confirmed %s (no operator credential)\n", display.Ago(env.Now(), local.AsOf))
-	return env.Print(c, kit.Result{Value: local, Names: names, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: local, Names: names, Table: func(w io.Writer) {
 		slices.SortFunc(local.Nodes, func(a, b fleet.LocalNode) int { return nodeset.Compare(a.Name, b.Name) })
 		t := display.NewTable("NAME", "ID", "ROLE", "GOSSIP", "ADDRESS", "LABELS")
 		for _, n := range local.Nodes {
@@ -209,7 +209,7 @@ func localNodes(env *kit.Env, c *cli.Context, noCredential error) error {
 	}})
 }
 
-func nodeShow(env *kit.Env, c *cli.Context, api *client.Client) error {
+func nodeShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	n, err := targets.OneOrRemoved(c.Context, api, c.Args().First(), false)
 	if err != nil {
 		return err
@@ -224,7 +224,7 @@ func nodeShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 		Hostname      string           `json:"Hostname,omitempty"` // absent if unknown
 	}{n, sessions.PolicyOf(c.Context, api, n.InstanceId), query.Hostname(c.Context, api, n.InstanceId)}
 
-	return env.Print(c, kit.Result{Value: shown, Names: []string{string(n.InstanceId)}, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: shown, Names: []string{string(n.InstanceId)}, Table: func(w io.Writer) {
 		display.Properties(w,
 			"name", n.Name,
 			"ID", string(n.InstanceId),
@@ -267,13 +267,13 @@ func parseLabelChanges(args []string) (set []ssm.Tag, remove []string, _ error) 
 			}
 			remove = append(remove, removed)
 		default:
-			return nil, nil, kit.Usagef("invalid label %q: expected KEY=VALUE or KEY-", arg)
+			return nil, nil, cmdenv.Usagef("invalid label %q: expected KEY=VALUE or KEY-", arg)
 		}
 	}
 	return set, remove, nil
 }
 
-func nodeLabel(env *kit.Env, c *cli.Context) error {
+func nodeLabel(env *cmdenv.Env, c *cli.Context) error {
 	set, remove, err := parseLabelChanges(c.Args().Tail())
 	if err != nil {
 		return err
@@ -297,7 +297,7 @@ func nodeLabel(env *kit.Env, c *cli.Context) error {
 	}
 
 	propose := func(ctx context.Context) error { return targets.ProposeLabels(ctx, api, nodes, set, remove) }
-	if err := kit.Rehearse(c, api, propose); err != nil {
+	if err := cmdenv.Rehearse(c, api, propose); err != nil {
 		return err
 	}
 
@@ -316,20 +316,20 @@ func nodeLabel(env *kit.Env, c *cli.Context) error {
 	if nodeset.IsExpression(c.Args().First()) {
 		value = fleet.DescribeNodesResult{Nodes: nodes}
 	}
-	return env.Print(c, kit.Result{Value: value, Names: targets.IDs(nodes), Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: value, Names: targets.IDs(nodes), Table: func(w io.Writer) {
 		for _, n := range nodes {
-			fmt.Fprintf(w, "%s  %s\n", display.EscapeCell(n.Name), kit.FirstOf(display.EscapeCell(display.LabelText(n.Labels)), "no labels"))
+			fmt.Fprintf(w, "%s  %s\n", display.EscapeCell(n.Name), cmdenv.FirstOf(display.EscapeCell(display.LabelText(n.Labels)), "no labels"))
 		}
 	}})
 }
 
-func nodeRename(env *kit.Env, c *cli.Context) error {
+func nodeRename(env *cmdenv.Env, c *cli.Context) error {
 	name := c.Args().Get(1)
 	if err := fleet.CheckNodeName(name); err != nil {
-		return kit.Usagef("%s", err)
+		return cmdenv.Usagef("%s", err)
 	}
 	if _, err := fleet.ParseNodeID(name); err == nil {
-		return kit.Usagef("invalid name %s: it looks like a node ID", name)
+		return cmdenv.Usagef("invalid name %s: it looks like a node ID", name)
 	}
 
 	api, err := env.Connect(c)
@@ -343,7 +343,7 @@ func nodeRename(env *kit.Env, c *cli.Context) error {
 	}
 	if was == name {
 		fmt.Fprintf(env.Err, "nothing to do: %s is already named %s\n", n.InstanceId, display.EscapeCell(name))
-		return env.Print(c, kit.Result{Value: n, Names: []string{string(n.InstanceId)}, Table: func(io.Writer) {}})
+		return env.Print(c, cmdenv.Result{Value: n, Names: []string{string(n.InstanceId)}, Table: func(io.Writer) {}})
 	}
 
 	// The rename succeeded, so ignore errors from this check for duplicate names.
@@ -351,7 +351,7 @@ func nodeRename(env *kit.Env, c *cli.Context) error {
 	if err == nil && len(same) > 1 {
 		env.WarningLines([]fleet.Warning{{Message: fmt.Sprintf("%d hosts are now named %s: refer to them by ID", len(same), name)}})
 	}
-	return env.Print(c, kit.Result{Value: n, Names: []string{string(n.InstanceId)}, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: n, Names: []string{string(n.InstanceId)}, Table: func(w io.Writer) {
 		fmt.Fprintf(w, "%s  %s  was %s\n", n.InstanceId, display.EscapeCell(name), display.EscapeCell(was))
 	}})
 }

@@ -9,15 +9,15 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator/access"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/policy"
 )
 
-func nodeRmCommand(env *kit.Env) *cli.Command {
+func nodeRmCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "rm", Aliases: []string{"delete", "remove"}, ArgsUsage: "NODE...", Usage: "permanently remove hosts from the fleet",
 		Description: `Remove hosts, revoke their keys and close their connections to the voters. Their
@@ -30,12 +30,12 @@ host with a new key. To pass a host's name and labels to another machine, use
 
 Examples:
   fleet node rm web7
-  fleet node rm mi-0123456789abcdef0 'web[08-12]' --yes` + kit.RequestExits,
-		Flags: kit.Flags(kit.YesFlag("skip the confirmation prompt"), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-	}, 1, -1, kit.Connected(NodeRm))
+  fleet node rm mi-0123456789abcdef0 'web[08-12]' --yes` + cmdenv.RequestExits,
+		Flags: cmdenv.Flags(cmdenv.YesFlag("skip the confirmation prompt"), cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
+	}, 1, -1, cmdenv.Connected(NodeRm))
 }
 
-func NodeRm(env *kit.Env, c *cli.Context, api *client.Client) error {
+func NodeRm(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	args := c.Args().Slice()
 	need := policy.Request{Operation: "DeregisterManagedInstance"}
 	nodes, err := env.NodesFor(c, api, args, need) // resolve all hosts before removing any
@@ -51,7 +51,7 @@ func NodeRm(env *kit.Env, c *cli.Context, api *client.Client) error {
 		return err
 	}
 
-	err = kit.Rehearse(c, api, func(ctx context.Context) error {
+	err = cmdenv.Rehearse(c, api, func(ctx context.Context) error {
 		_, err := access.RemoveNodes(ctx, api, nodes)
 		return err
 	})
@@ -72,7 +72,7 @@ func NodeRm(env *kit.Env, c *cli.Context, api *client.Client) error {
 		list(env.Err) // report those removed before the error
 		return err
 	}
-	return env.Print(c, kit.Result{Value: fleet.DescribeNodesResult{Nodes: removed}, Names: targets.IDs(removed), Table: list})
+	return env.Print(c, cmdenv.Result{Value: fleet.DescribeNodesResult{Nodes: removed}, Names: targets.IDs(removed), Table: list})
 }
 
 func removalQuestion(fleetName string, nodes []fleet.NodeView) string {
@@ -111,8 +111,8 @@ func removedBy(r *fleet.RemovedView) string {
 }
 
 // showRemoved prints a host that is no longer in the fleet.
-func showRemoved(env *kit.Env, c *cli.Context, n *fleet.NodeView) error {
-	return env.Print(c, kit.Result{Value: n, Names: []string{string(n.InstanceId)}, Table: func(w io.Writer) {
+func showRemoved(env *cmdenv.Env, c *cli.Context, n *fleet.NodeView) error {
+	return env.Print(c, cmdenv.Result{Value: n, Names: []string{string(n.InstanceId)}, Table: func(w io.Writer) {
 		display.Properties(w,
 			"name", n.Name,
 			"ID", string(n.InstanceId),

@@ -10,8 +10,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/targets"
@@ -19,25 +19,25 @@ import (
 	"fleet/node/trust/ops"
 )
 
-func TargetCommand(env *kit.Env) *cli.Command {
+func TargetCommand(env *cmdenv.Env) *cli.Command {
 	env.Offer(targetSource.Complete, "TARGET", "--target", "target NAME")
-	env.Offer(kit.CommaList(completeSet), "SET")
+	env.Offer(cmdenv.CommaList(completeSet), "SET")
 	return &cli.Command{
-		Name: "target", Aliases: []string{"targets"}, Category: kit.CategoryNouns, Usage: "manage saved targets",
+		Name: "target", Aliases: []string{"targets"}, Category: cmdenv.CategoryNouns, Usage: "manage saved targets",
 		Subcommands: []*cli.Command{
 			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list saved targets",
 				Description: `Examples:
   fleet target ls
-  fleet target ls -o name` + kit.RequestExits,
-				Flags: kit.ReadFlags(),
-			}, 0, 0, kit.Connected(targetLs)),
+  fleet target ls -o name` + cmdenv.RequestExits,
+				Flags: cmdenv.ReadFlags(),
+			}, 0, 0, cmdenv.Connected(targetLs)),
 			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME", Usage: "show a saved target and the hosts it currently selects",
 				Description: `Example:
-  fleet target show web` + kit.RequestExits,
-				Flags: kit.ReadFlags(),
-			}, 1, 1, kit.Connected(targetShow)),
+  fleet target show web` + cmdenv.RequestExits,
+				Flags: cmdenv.ReadFlags(),
+			}, 1, 1, cmdenv.Connected(targetShow)),
 			env.Leaf(&cli.Command{
 				Name: "put", ArgsUsage: "NAME [SET...]", Usage: "create or replace a saved target",
 				Description: `Saves a selection for use as --target NAME, or as @NAME in a node set. SET is a node
@@ -48,28 +48,28 @@ select hosts on their own. Hosts are resolved each time the target is used;
 Examples:
   fleet target put web 'web[01-20]' --description "the front row"
   fleet target put prod-db --label env=prod --label role=db
-  fleet target put canary '@web&*1'` + kit.RequestExits,
-				Flags: kit.Flags(kit.OutputFlag(), []cli.Flag{
-					kit.Opt.Node.Define("select the hosts in `SET`, like the argument", "w"),
-					kit.Opt.Label.Define("select hosts with the label `KEY=VALUE`; KEY=A,B matches either; if repeated, all must match", "l"),
+  fleet target put canary '@web&*1'` + cmdenv.RequestExits,
+				Flags: cmdenv.Flags(cmdenv.OutputFlag(), []cli.Flag{
+					cmdenv.Opt.Node.Define("select the hosts in `SET`, like the argument", "w"),
+					cmdenv.Opt.Label.Define("select hosts with the label `KEY=VALUE`; KEY=A,B matches either; if repeated, all must match", "l"),
 					opt.Description.Define("`TEXT` that describes the target"),
-				}, kit.ClientFlags(), kit.TimeoutFlag()),
+				}, cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 			}, 1, -1, targetPut),
 			env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete saved targets",
 				Description: `Deletes saved targets. Hosts and command history are not affected.
 
 Example:
-  fleet target rm web` + kit.RequestExits,
-				Flags: kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 1, -1, kit.RemoveEach(fleet.ParseTargetName, ops.DeleteTarget, func(name fleet.TargetName) fleet.DeleteTargetRequest {
+  fleet target rm web` + cmdenv.RequestExits,
+				Flags: cmdenv.Flags(cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
+			}, 1, -1, cmdenv.RemoveEach(fleet.ParseTargetName, ops.DeleteTarget, func(name fleet.TargetName) fleet.DeleteTargetRequest {
 				return fleet.DeleteTargetRequest{Name: name}
 			})),
 		},
 	}
 }
 
-func targetLs(env *kit.Env, c *cli.Context, api *client.Client) error {
+func targetLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	all, err := targets.ListSaved(c.Context, api)
 	if err != nil {
 		return err
@@ -80,7 +80,7 @@ func targetLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 	for _, s := range all {
 		t.Add(string(s.Name), display.Cut(s.NodeSet, 40), selectorText(s.Targets), display.Date(s.Modified), string(s.Operator), s.Description)
 	}
-	return env.Print(c, kit.Result{Value: fleet.DescribeTargetsResult{Targets: all}, Names: names, Table: t.Write})
+	return env.Print(c, cmdenv.Result{Value: fleet.DescribeTargetsResult{Targets: all}, Names: names, Table: t.Write})
 }
 
 // selectorText writes selectors as they are typed: "env=prod,test rack".
@@ -96,7 +96,7 @@ func selectorText(selectors []fleet.Target) string {
 	return strings.Join(all, " ")
 }
 
-func targetShow(env *kit.Env, c *cli.Context, api *client.Client) error {
+func targetShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	t, err := targets.FindSaved(c.Context, api, c.Args().First())
 	if err != nil {
 		return err
@@ -107,7 +107,7 @@ func targetShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 	}
 
 	env.Notes(d.Notes)
-	return env.Print(c, kit.Result{Value: d, Names: targets.IDs(d.Nodes), Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: d, Names: targets.IDs(d.Nodes), Table: func(w io.Writer) {
 		t := d.Target
 		display.Properties(w,
 			"name", string(t.Name),
@@ -125,21 +125,21 @@ func targetShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 	}})
 }
 
-func targetPut(env *kit.Env, c *cli.Context) error {
+func targetPut(env *cmdenv.Env, c *cli.Context) error {
 	name, err := fleet.ParseTargetName(c.Args().First())
 	if err != nil {
 		return err
 	}
-	labels, without, err := kit.LabelFilters(c)
+	labels, without, err := cmdenv.LabelFilters(c)
 	if err != nil {
 		return err
 	}
 	if len(without) > 0 {
-		return kit.Usagef("saved targets do not support --label KEY!=VALUE").
+		return cmdenv.Usagef("saved targets do not support --label KEY!=VALUE").
 			WithHint("save the hosts to exclude as another target, then subtract it: fleet target put %s '@*!@OTHER'", name)
 	}
 
-	sets, err := kit.HostSets(slices.Concat(kit.Opt.Node.Get(c), c.Args().Tail()))
+	sets, err := cmdenv.HostSets(slices.Concat(cmdenv.Opt.Node.Get(c), c.Args().Tail()))
 	if err != nil {
 		return err
 	}
@@ -149,7 +149,7 @@ func targetPut(env *kit.Env, c *cli.Context) error {
 		}
 	}
 	if len(sets) == 0 && len(labels) == 0 {
-		return kit.Usagef("no hosts specified for target %s", name).
+		return cmdenv.Usagef("no hosts specified for target %s", name).
 			WithHint("give a node set, as in fleet target put %s 'web[01-20]', or --label KEY=VALUE", name)
 	}
 
@@ -164,26 +164,26 @@ func targetPut(env *kit.Env, c *cli.Context) error {
 	}
 
 	env.Notes(m.Notes)
-	return env.Print(c, kit.Result{Value: m.Target, Names: []string{string(name)}, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: m.Target, Names: []string{string(name)}, Table: func(w io.Writer) {
 		hosts := display.Count(len(m.Nodes), "host") + "  " + nodeset.Fold(targets.Names(m.Nodes))
 		fmt.Fprintf(w, "%s  %s\n", name, display.EscapeCell(strings.TrimSpace(hosts)))
 	}})
 }
 
-var targetSource = kit.Source{Key: "targets", Valid: kit.Parses(fleet.ParseTargetName), Ask: targetCompletions}
+var targetSource = cmdenv.Source{Key: "targets", Valid: cmdenv.Parses(fleet.ParseTargetName), Ask: targetCompletions}
 
 func targetCompletions(ctx context.Context, api *client.Client) (all []string, _ error) {
 	var r fleet.DescribeTargetsResult
 	err := ops.DescribeTargets.Call(ctx, api, fleet.DescribeTargetsRequest{}, &r)
 	for _, v := range r.Targets {
-		all = append(all, kit.Described(string(v.Name), kit.FirstOf(v.Description, v.NodeSet)))
+		all = append(all, cmdenv.Described(string(v.Name), cmdenv.FirstOf(v.Description, v.NodeSet)))
 	}
 	return all, err
 }
 
-func completeSet(c *kit.Completer, typed string) kit.Completion {
+func completeSet(c *cmdenv.Completer, typed string) cmdenv.Completion {
 	if name, ok := strings.CutPrefix(typed, "@"); ok {
 		return targetSource.Complete(c, name).After("@")
 	}
-	return kit.HostSource.Complete(c, typed)
+	return cmdenv.HostSource.Complete(c, typed)
 }

@@ -10,9 +10,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/packages"
@@ -21,12 +21,12 @@ import (
 )
 
 // PackageCommand returns "fleet package".
-func PackageCommand(env *kit.Env) *cli.Command {
-	env.Offer(kit.StoredNames(fleet.PackageType), "package show NAME", "package default NAME", "package rm NAME")
+func PackageCommand(env *cmdenv.Env) *cli.Command {
+	env.Offer(cmdenv.StoredNames(fleet.PackageType), "package show NAME", "package default NAME", "package rm NAME")
 	return &cli.Command{
-		Name: "package", Category: kit.CategoryNouns, Usage: "store your own software for hosts to install, as in SSM Distributor",
+		Name: "package", Category: cmdenv.CategoryNouns, Usage: "store your own software for hosts to install, as in SSM Distributor",
 		Subcommands: []*cli.Command{
-			kit.Interruptible(env.Leaf(&cli.Command{
+			cmdenv.Interruptible(env.Leaf(&cli.Command{
 				Name: "put", ArgsUsage: "DIR", Usage: "store a version of a package",
 				Description: `DIR has a manifest.json in the format of SSM Distributor, and the zip archives that it
 lists. Only archives that the voters lack are uploaded. No host changes until it runs the
@@ -36,31 +36,31 @@ For packages from apt or dnf repositories, use the document Fleet-Package instea
 
 Examples:
   fleet package put ./my-agent
-  fleet run --all --document AWS-ConfigureAWSPackage action=Install name=my-agent` + kit.RequestExits,
-				Flags: kit.Flags([]cli.Flag{
+  fleet run --all --document AWS-ConfigureAWSPackage action=Install name=my-agent` + cmdenv.RequestExits,
+				Flags: cmdenv.Flags([]cli.Flag{
 					defverbs.Opt.Name.Define("the package's `NAME` (default: the name of DIR)"),
-				}, kit.OutputFlag(), kit.ClientFlags()),
-			}, 1, 1, kit.Connected(put))),
+				}, cmdenv.OutputFlag(), cmdenv.ClientFlags()),
+			}, 1, 1, cmdenv.Connected(put))),
 			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list the stored packages",
 				Description: `Shows the default version of each package.
 
 Examples:
   fleet package ls
-  fleet query 'SELECT node, Name, Version, Status FROM component'    what hosts have installed` + kit.RequestExits, Flags: kit.ReadFlags(),
-			}, 0, 0, kit.Connected(ls)),
+  fleet query 'SELECT node, Name, Version, Status FROM component'    what hosts have installed` + cmdenv.RequestExits, Flags: cmdenv.ReadFlags(),
+			}, 0, 0, cmdenv.Connected(ls)),
 			env.Leaf(&cli.Command{
 				Name: "show", ArgsUsage: "NAME", Usage: "list the versions of a package, and the platforms of each",
-				Description: "Example:\n  fleet package show my-agent" + kit.RequestExits, Flags: kit.ReadFlags(),
-			}, 1, 1, kit.Connected(show)),
+				Description: "Example:\n  fleet package show my-agent" + cmdenv.RequestExits, Flags: cmdenv.ReadFlags(),
+			}, 1, 1, cmdenv.Connected(show)),
 			env.Leaf(&cli.Command{
 				Name: "default", ArgsUsage: "NAME VERSION", Usage: "choose the version that hosts install if none is specified",
 				Description: `VERSION is the version in a manifest, or "latest" to always use the one stored last.
 
 Examples:
   fleet package default my-agent 1.0.1
-  fleet package default my-agent latest` + kit.RequestExits, Flags: kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 2, 2, kit.Connected(func(env *kit.Env, c *cli.Context, api *client.Client) error {
+  fleet package default my-agent latest` + cmdenv.RequestExits, Flags: cmdenv.Flags(cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
+			}, 2, 2, cmdenv.Connected(func(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 				changed, err := packages.SetDefault(c.Context, api, c.Args().Get(0), c.Args().Get(1))
 				return defverbs.IfUnchanged(env, changed, err)
 			})),
@@ -70,20 +70,20 @@ Examples:
 that install the package fail from now on.
 
 Example:
-  fleet package rm my-agent` + kit.RequestExits, Flags: kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 1, -1, kit.Connected(func(env *kit.Env, c *cli.Context, api *client.Client) error {
+  fleet package rm my-agent` + cmdenv.RequestExits, Flags: cmdenv.Flags(cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
+			}, 1, -1, cmdenv.Connected(func(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 				return defverbs.DefinitionRm(env, c, api, &defverbs.Noun{Type: fleet.PackageType})
 			})),
 		},
 	}
 }
 
-func put(env *kit.Env, c *cli.Context, api *client.Client) error {
+func put(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	source, err := packages.Folder(c.Args().First())
 	if err != nil {
 		return err
 	}
-	source.Name = kit.FirstOf(defverbs.Opt.Name.Get(c), source.Name)
+	source.Name = cmdenv.FirstOf(defverbs.Opt.Name.Get(c), source.Name)
 
 	progress, stop := env.Progress()
 	ctx := client.WithReviewer(c.Context, func(ctx context.Context, api *client.Client, changes []fleet.ProposedChange) error {
@@ -115,7 +115,7 @@ func put(env *kit.Env, c *cli.Context, api *client.Client) error {
 	return defverbs.IfUnchanged(env, !done.Unchanged || u.Restored, err)
 }
 
-func ls(env *kit.Env, c *cli.Context, api *client.Client) error {
+func ls(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	all, err := packages.List(c.Context, api)
 	if err != nil {
 		return err
@@ -123,16 +123,16 @@ func ls(env *kit.Env, c *cli.Context, api *client.Client) error {
 	return printVersions(env, c, all)
 }
 
-func printVersions(env *kit.Env, c *cli.Context, all []packages.Version) error {
+func printVersions(env *cmdenv.Env, c *cli.Context, all []packages.Version) error {
 	t := display.NewTable("NAME", "VERSION", "SIZE", "STATUS", "CHANGED", "BY")
 	for _, v := range all {
 		t.Add(v.Name, v.Version, operator.Size(uint64(v.Size)), v.Status, display.Date(v.Modified), string(v.Operator))
 	}
 	names := operator.Map(all, func(v packages.Version) string { return v.Name })
-	return env.Print(c, kit.Result{Value: map[string]any{"Packages": all}, Names: names, Table: t.Write})
+	return env.Print(c, cmdenv.Result{Value: map[string]any{"Packages": all}, Names: names, Table: t.Write})
 }
 
-func show(env *kit.Env, c *cli.Context, api *client.Client) error {
+func show(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	all, err := packages.Versions(c.Context, api, c.Args().First())
 	if err != nil {
 		return err
@@ -140,7 +140,7 @@ func show(env *kit.Env, c *cli.Context, api *client.Client) error {
 	slices.Reverse(all)
 
 	names := operator.Map(all, func(v packages.Version) string { return v.Version })
-	return env.Print(c, kit.Result{Value: map[string]any{"Versions": all}, Names: names, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: map[string]any{"Versions": all}, Names: names, Table: func(w io.Writer) {
 		t := display.NewTable("VERSION", "DEFAULT", "SIZE", "STATUS", "CHANGED", "BY", "PLATFORMS")
 		for _, v := range all {
 			var isDefault string

@@ -6,9 +6,9 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator/definitions"
 	"fleet/node/spec/bind"
@@ -32,7 +32,7 @@ var baselines = &defverbs.Noun{
 	Show: func(w io.Writer, v *fleet.DefinitionView) { fmt.Fprintf(w, "\n%s", display.Escape(v.Content)) },
 }
 
-func BaselineCommand(env *kit.Env) *cli.Command {
+func BaselineCommand(env *cmdenv.Env) *cli.Command {
 	put := env.Leaf(&cli.Command{
 		Name: "put", ArgsUsage: "FILE...", Usage: "create or update patch baselines",
 		Description: `Stores patch baselines, which define the patches that hosts must have. Use the JSON
@@ -52,18 +52,18 @@ baselines: fleet baseline show AWS-DebianDefaultPatchBaseline.
 
 Examples:
   fleet baseline put web.yaml
-  fleet baseline put --name web - < baseline.json` + kit.RequestExits,
-		Flags: kit.Flags([]cli.Flag{
+  fleet baseline put --name web - < baseline.json` + cmdenv.RequestExits,
+		Flags: cmdenv.Flags([]cli.Flag{
 			defverbs.Opt.Name.Define("baseline `NAME`, instead of the file name (one file only)"),
-		}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-	}, 1, -1, func(env *kit.Env, c *cli.Context) error {
+		}, cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
+	}, 1, -1, func(env *cmdenv.Env, c *cli.Context) error {
 		return defverbs.PutFiles(env, c, baselines, definition.CheckBaselineName, func(path string, content []byte) (string, error) {
 			return defverbs.CheckBaseline(env, path, content)
 		})
 	})
 
 	return &cli.Command{
-		Name: "baseline", Aliases: []string{"baselines"}, Category: kit.CategoryNouns, Usage: "manage patch baselines",
+		Name: "baseline", Aliases: []string{"baselines"}, Category: cmdenv.CategoryNouns, Usage: "manage patch baselines",
 		Subcommands: append([]*cli.Command{put}, defverbs.DefinitionVerbs(env, baselines)...),
 	}
 }

@@ -11,9 +11,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
 	"fleet/node/cli/flagdef"
-	"fleet/node/cli/kit"
 	"fleet/node/cli/patchflags"
 	"fleet/node/cli/remoterun"
 	"fleet/node/feature/patch"
@@ -33,7 +33,7 @@ func patchSourceFlags() []cli.Flag {
 	return []cli.Flag{
 		patchflags.Opt.Via.Define("get indexes and packages from the hosts in `SET` instead of the repositories"),
 		patchflags.SnapshotFlag(),
-		kit.Opt.Timeout.Define("time out on each host after `DURATION`, 1m to 48h (default 30m)"),
+		cmdenv.Opt.Timeout.Define("time out on each host after `DURATION`, 1m to 48h (default 30m)"),
 	}
 }
 
@@ -46,9 +46,9 @@ func installFlags() []cli.Flag {
 	}
 }
 
-func PatchCommand(env *kit.Env) *cli.Command {
+func PatchCommand(env *cmdenv.Env) *cli.Command {
 	with := func(groups ...[]cli.Flag) []cli.Flag {
-		return kit.Flags(kit.SelectFlags(), kit.Flags(groups...), kit.OutputFlag(), kit.ClientFlags())
+		return cmdenv.Flags(cmdenv.SelectFlags(), cmdenv.Flags(groups...), cmdenv.OutputFlag(), cmdenv.ClientFlags())
 	}
 	what := func() []cli.Flag {
 		return []cli.Flag{
@@ -61,7 +61,7 @@ func PatchCommand(env *kit.Env) *cli.Command {
 	}
 
 	return &cli.Command{
-		Name: "patch", Aliases: []string{"patches"}, Category: kit.CategoryNouns, Usage: "scan for and install operating system patches",
+		Name: "patch", Aliases: []string{"patches"}, Category: cmdenv.CategoryNouns, Usage: "scan for and install operating system patches",
 		Subcommands: []*cli.Command{
 			env.Leaf(&cli.Command{
 				Name: "status", Aliases: []string{"ls", "list"}, ArgsUsage: "[SET]", Usage: "show missing patches with their severity and age",
@@ -73,11 +73,11 @@ on the result; for that, use "fleet compliance --patches --strict".
 Examples:
   fleet patch status
   fleet patch status --label env=prod --max-age 7d
-  fleet patch status --at 2026-11-30 -o csv` + kit.RequestExits,
-				Flags: kit.Flags(kit.SelectFlags(), []cli.Flag{
-					kit.AtFlag(env),
-					kit.MaxAgeFlag(),
-				}, kit.RowsFlag(), kit.ClientFlags()),
+  fleet patch status --at 2026-11-30 -o csv` + cmdenv.RequestExits,
+				Flags: cmdenv.Flags(cmdenv.SelectFlags(), []cli.Flag{
+					cmdenv.AtFlag(env),
+					cmdenv.MaxAgeFlag(),
+				}, cmdenv.RowsFlag(), cmdenv.ClientFlags()),
 			}, 0, 1, patchStatus),
 			env.Leaf(&cli.Command{
 				Name: "scan", ArgsUsage: "[SET]", Usage: "scan hosts for missing patches",
@@ -90,7 +90,7 @@ Examples:
   fleet patch scan 'web[01-20]'
   fleet patch scan --label zone=isolated --via gateway1` + patchExits,
 				Flags: with(patchSourceFlags()),
-			}, 0, 1, func(env *kit.Env, c *cli.Context) error {
+			}, 0, 1, func(env *cmdenv.Env, c *cli.Context) error {
 				return patchScan(env, c, false)
 			}),
 			env.Leaf(&cli.Command{
@@ -104,7 +104,7 @@ Examples:
 				Flags: with(what(), remoterun.PhaseFlags("patch"), patchSourceFlags(), []cli.Flag{
 					opt.Strict.Define("exit with 2 if the installation would fail a patch, such as an unavailable version"),
 				}),
-			}, 0, 1, func(env *kit.Env, c *cli.Context) error {
+			}, 0, 1, func(env *cmdenv.Env, c *cli.Context) error {
 				return patchScan(env, c, true)
 			}),
 			env.Leaf(&cli.Command{
@@ -139,14 +139,14 @@ Examples:
   fleet patch install --label env=prod --detach` + patchExits,
 				Flags: with(what(), remoterun.PhaseFlags("patch"), installFlags(), []cli.Flag{
 					remoterun.Opt.Detach.Define("let the voters run the rollout; print its ID and exit"),
-					kit.Opt.Yes.Define("do not ask for confirmation", "y"),
+					cmdenv.Opt.Yes.Define("do not ask for confirmation", "y"),
 				}, remoterun.RequestRoleFlags(), patchSourceFlags()),
 			}, 0, 1, patchInstall),
 			patchReportCommand(env), patchUndoCommand(env), patchReleaseCommand(env),
 			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "HOST", Usage: "show the patches of one host",
-				Description: "Example:\n  fleet patch show web1" + kit.RequestExits, Flags: kit.Flags(kit.OutputFlag(), kit.ClientFlags()),
-			}, 1, 1, kit.Connected(patchShow)),
+				Description: "Example:\n  fleet patch show web1" + cmdenv.RequestExits, Flags: cmdenv.Flags(cmdenv.OutputFlag(), cmdenv.ClientFlags()),
+			}, 1, 1, cmdenv.Connected(patchShow)),
 			env.Leaf(&cli.Command{
 				Name: "history", ArgsUsage: "[SET]", Usage: "list installations and scans, newest first",
 				Description: `With --packages, lists the packages that installations changed in the last year.
@@ -154,20 +154,20 @@ Examples:
 Examples:
   fleet patch history
   fleet patch history web1 --packages
-  fleet patch history --packages --since 30d -o csv` + kit.RequestExits,
-				Flags: kit.Flags([]cli.Flag{
+  fleet patch history --packages --since 30d -o csv` + cmdenv.RequestExits,
+				Flags: cmdenv.Flags([]cli.Flag{
 					opt.Limit.Default(20).Define("print at most `N` rows (default 20 commands, or all packages)"),
 					opt.Packages.Define("list changed packages, with versions, operator and reboot"),
 					opt.Since.Define("with --packages, list only changes since `WHEN`: 2026-11-30, 12h or 30d (UTC)"),
-				}, kit.RowsFlag(), kit.ClientFlags()),
-			}, 0, 1, kit.Connected(patchHistory)),
+				}, cmdenv.RowsFlag(), cmdenv.ClientFlags()),
+			}, 0, 1, cmdenv.Connected(patchHistory)),
 		},
 	}
 }
 
 // patchView prints the patches of some hosts.
 type patchView struct {
-	env *kit.Env
+	env *cmdenv.Env
 	*patching.Set
 	c   *cli.Context
 	api *client.Client
@@ -175,30 +175,30 @@ type patchView struct {
 	notesToStderr bool // print host notes to stderr instead of stdout; see patchView.remarks
 }
 
-func viewPatches(env *kit.Env, c *cli.Context, api *client.Client, nodes []fleet.NodeView) *patchView {
+func viewPatches(env *cmdenv.Env, c *cli.Context, api *client.Client, nodes []fleet.NodeView) *patchView {
 	p := &patchView{env: env, Set: patching.NewSet(nodes, env.Now()), c: c, api: api}
-	p.At = kit.Opt.At.Get(c)
+	p.At = cmdenv.Opt.At.Get(c)
 	p.Delayed = func(host, why string) { env.Say("  " + host + "  " + why) }
 	return p
 }
 
 // newPatching resolves the selected hosts. If all is set, an empty selection means all hosts.
-func newPatching(env *kit.Env, c *cli.Context, all bool) (*patchView, error) {
-	if err := kit.CheckForm(c); err != nil {
+func newPatching(env *cmdenv.Env, c *cli.Context, all bool) (*patchView, error) {
+	if err := cmdenv.CheckForm(c); err != nil {
 		return nil, err
 	}
 
 	if set := c.Args().First(); set != "" {
-		if err := c.Set(kit.Opt.Node.Name, set); err != nil {
+		if err := c.Set(cmdenv.Opt.Node.Name, set); err != nil {
 			return nil, err
 		}
 	}
-	if all && !flagdef.AnySet(c, kit.Opt.All, kit.Opt.Node, kit.Opt.Target, kit.Opt.Exclude, kit.Opt.Label) {
-		if err := c.Set(kit.Opt.All.Name, "true"); err != nil {
+	if all && !flagdef.AnySet(c, cmdenv.Opt.All, cmdenv.Opt.Node, cmdenv.Opt.Target, cmdenv.Opt.Exclude, cmdenv.Opt.Label) {
+		if err := c.Set(cmdenv.Opt.All.Name, "true"); err != nil {
 			return nil, err
 		}
 	}
-	selector, err := kit.ReadSelection(c)
+	selector, err := cmdenv.ReadSelection(c)
 	if err != nil {
 		return nil, err
 	}
@@ -223,7 +223,7 @@ func newPatching(env *kit.Env, c *cli.Context, all bool) (*patchView, error) {
 	return p, nil
 }
 
-func patchScan(env *kit.Env, c *cli.Context, plan bool) error {
+func patchScan(env *cmdenv.Env, c *cli.Context, plan bool) error {
 	p, err := newPatching(env, c, true)
 	if err != nil {
 		return err
@@ -261,11 +261,11 @@ func patchScan(env *kit.Env, c *cli.Context, plan bool) error {
 
 	// wouldFail comes first, because it prints its warnings even without --strict.
 	if plan && p.wouldFail() && opt.Strict.Get(c) {
-		return kit.ExitError(kit.ExitSome)
+		return cmdenv.ExitError(cmdenv.ExitSome)
 	}
 	unsuccessful := func(h *patching.Host) bool { return h.Status != "Success" }
 	if p.matchedNothing() || slices.ContainsFunc(p.Sorted(), unsuccessful) {
-		return kit.ExitError(kit.ExitSome)
+		return cmdenv.ExitError(cmdenv.ExitSome)
 	}
 	return nil
 }
@@ -304,22 +304,22 @@ func (p *patchView) matchedNothing() bool {
 
 // load reads the stored results, and applies --max-age.
 func (p *patchView) load() error {
-	age, err := kit.Opt.MaxAge.Duration(p.c)
+	age, err := cmdenv.Opt.MaxAge.Duration(p.c)
 	if err != nil {
 		return err
 	}
-	return p.Load(p.c.Context, p.api, patching.MaxAge{Duration: age, Text: kit.Opt.MaxAge.Get(p.c)})
+	return p.Load(p.c.Context, p.api, patching.MaxAge{Duration: age, Text: cmdenv.Opt.MaxAge.Get(p.c)})
 }
 
-func patchStatus(env *kit.Env, c *cli.Context) error {
+func patchStatus(env *cmdenv.Env, c *cli.Context) error {
 	p, err := newPatching(env, c, true)
 	if err != nil {
 		return err
 	}
 	defer p.api.Close()
 
-	if kit.Opt.At.IsSet(c) {
-		allHosts := !flagdef.AnySet(c, kit.Opt.Node, kit.Opt.Target, kit.Opt.Exclude, kit.Opt.Label)
+	if cmdenv.Opt.At.IsSet(c) {
+		allHosts := !flagdef.AnySet(c, cmdenv.Opt.Node, cmdenv.Opt.Target, cmdenv.Opt.Exclude, cmdenv.Opt.Label)
 		if err := p.HostsOfTheDay(c.Context, p.api, allHosts); err != nil {
 			return err
 		}
@@ -351,7 +351,7 @@ func (p *patchView) writeCSV() error {
 		unknown := make([]string, len(header)-len(row))
 		rows = append(rows, append(row, unknown...))
 	}
-	return kit.WriteRows(p.env.Out, rows)
+	return cmdenv.WriteRows(p.env.Out, rows)
 }
 
 // reportCells returns the CSV cells from "system" on, as far as r has data for them.
@@ -359,7 +359,7 @@ func reportCells(r *patch.Report, asOf time.Time) []string {
 	var names []string
 	critical := 0
 	for _, one := range patching.Offending(r) {
-		names = append(names, one.Name+"="+kit.FirstOf(one.Offered, one.Version))
+		names = append(names, one.Name+"="+cmdenv.FirstOf(one.Offered, one.Version))
 		if one.Critical() {
 			critical++
 		}

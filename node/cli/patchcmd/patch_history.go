@@ -10,8 +10,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/patching"
@@ -19,7 +19,7 @@ import (
 	"fleet/node/ssm"
 )
 
-func patchHistory(env *kit.Env, c *cli.Context, api *client.Client) error {
+func patchHistory(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	ids, err := historyHosts(c, api)
 	if err != nil {
 		return err
@@ -27,8 +27,8 @@ func patchHistory(env *kit.Env, c *cli.Context, api *client.Client) error {
 	if opt.Packages.Get(c) {
 		return packageHistory(env, c, api, ids)
 	}
-	if opt.Since.IsSet(c) || kit.Opt.Output.Get(c) == kit.FormCSV {
-		return kit.Usagef("--since and -o csv require --packages")
+	if opt.Since.IsSet(c) || cmdenv.Opt.Output.Get(c) == cmdenv.FormCSV {
+		return cmdenv.Usagef("--since and -o csv require --packages")
 	}
 
 	list, err := patching.Commands(c.Context, api, ids, opt.Limit.Get(c))
@@ -52,16 +52,16 @@ func patchHistory(env *kit.Env, c *cli.Context, api *client.Client) error {
 	if !slices.ContainsFunc(list.Commands, hasSources) {
 		t.Rows = operator.Map(t.Rows, func(row []string) []string { return row[:len(row)-2] })
 	}
-	return env.Print(c, kit.Result{Value: list, Names: names, Table: t.Write})
+	return env.Print(c, cmdenv.Result{Value: list, Names: names, Table: t.Write})
 }
 
 // packageHistory lists the rows of patch_change, of some hosts or all.
-func packageHistory(env *kit.Env, c *cli.Context, api *client.Client, hosts []string) error {
+func packageHistory(env *cmdenv.Env, c *cli.Context, api *client.Client, hosts []string) error {
 	var since time.Time
 	var limit int
 	var err error
 	if opt.Since.IsSet(c) {
-		if since, err = kit.ParseWhen("since", opt.Since.Get(c), env.Now().UTC(), false); err != nil {
+		if since, err = cmdenv.ParseWhen("since", opt.Since.Get(c), env.Now().UTC(), false); err != nil {
 			return err
 		}
 	}
@@ -86,10 +86,10 @@ func packageHistory(env *kit.Env, c *cli.Context, api *client.Client, hosts []st
 		names = append(names, change["Package"])
 	}
 
-	if kit.Opt.Output.Get(c) == kit.FormCSV {
-		return kit.WriteRows(env.Out, rows)
+	if cmdenv.Opt.Output.Get(c) == cmdenv.FormCSV {
+		return cmdenv.WriteRows(env.Out, rows)
 	}
-	return env.Print(c, kit.Result{Value: h, Names: names, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: h, Names: names, Table: func(w io.Writer) {
 		header := []string{"TIME", "HOST", "PACKAGE", "ACTION", "OLD", "NEW", "RESULT", "REBOOT", "OPERATOR"}
 		t := display.NewTable(header...)
 		for _, row := range rows[1:] {

@@ -9,8 +9,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/patchreport"
@@ -19,7 +19,7 @@ import (
 	"fleet/node/spec/window"
 )
 
-func patchReportCommand(env *kit.Env) *cli.Command {
+func patchReportCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "report", ArgsUsage: "[RUN]", Usage: "show what a patch run did on each host, problems first",
 		Description: `Shows each host's outcome, cause, package changes and reboot, whether it is still drained,
@@ -31,26 +31,26 @@ To get the report by mail after each run, use "fleet notify put NAME --on patch-
 
 Examples:
   fleet patch report --window prod
-  fleet patch report --since 7d -o html > week.html` + kit.RequestExits,
-		Flags: kit.Flags([]cli.Flag{
+  fleet patch report --since 7d -o html > week.html` + cmdenv.RequestExits,
+		Flags: cmdenv.Flags([]cli.Flag{
 			opt.Window.Define("only runs of the maintenance window `NAME`"),
 			opt.Since.Define("all runs since `WHEN`: 2026-11-30, 12h or 7d (UTC)"),
-			kit.Opt.Output.Default(kit.FormTable).Define("output `FORM`: table, html, csv, json, yaml or name (default table)", "o"),
-		}, kit.ClientFlags()),
-	}, 0, 1, kit.Connected(patchReport))
+			cmdenv.Opt.Output.Default(cmdenv.FormTable).Define("output `FORM`: table, html, csv, json, yaml or name (default table)", "o"),
+		}, cmdenv.ClientFlags()),
+	}, 0, 1, cmdenv.Connected(patchReport))
 }
 
 // patchRunArgument returns the ID of a run as it was typed.
 func patchRunArgument(c *cli.Context) (string, error) {
 	id := strings.ToLower(strings.TrimSpace(c.Args().First()))
 	if c.NArg() > 0 && !run.IDPrefix.MatchString(id[:min(len(id), 35)]) {
-		return "", kit.Usagef("invalid RUN %.64q: expected an ID, or at least its first 4 characters", c.Args().First()).
+		return "", cmdenv.Usagef("invalid RUN %.64q: expected an ID, or at least its first 4 characters", c.Args().First()).
 			WithHint("find it with: fleet patch report --window NAME, or --since 7d")
 	}
 	return id, nil
 }
 
-func patchReport(env *kit.Env, c *cli.Context, api *client.Client) error {
+func patchReport(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	id, err := patchRunArgument(c)
 	if err != nil {
 		return err
@@ -58,10 +58,10 @@ func patchReport(env *kit.Env, c *cli.Context, api *client.Client) error {
 
 	req := fleet.DescribePatchRunsRequest{RunId: id, Window: opt.Window.Get(c)}
 	if id != "" && (opt.Since.IsSet(c) || opt.Window.IsSet(c)) {
-		return kit.Usagef("RUN cannot be used with --since or --window")
+		return cmdenv.Usagef("RUN cannot be used with --since or --window")
 	}
 	if opt.Since.IsSet(c) {
-		since, err := kit.ParseWhen("since", opt.Since.Get(c), env.Now().UTC(), false)
+		since, err := cmdenv.ParseWhen("since", opt.Since.Get(c), env.Now().UTC(), false)
 		if err != nil {
 			return err
 		}
@@ -90,17 +90,17 @@ func patchReport(env *kit.Env, c *cli.Context, api *client.Client) error {
 	return printPatchReport(env, c, report)
 }
 
-func printPatchReport(env *kit.Env, c *cli.Context, report *patchreport.Report) error {
-	switch kit.Opt.Output.Get(c) {
-	case kit.FormCSV:
-		return kit.WriteRows(env.Out, report.Records())
-	case kit.FormHTML:
+func printPatchReport(env *cmdenv.Env, c *cli.Context, report *patchreport.Report) error {
+	switch cmdenv.Opt.Output.Get(c) {
+	case cmdenv.FormCSV:
+		return cmdenv.WriteRows(env.Out, report.Records())
+	case cmdenv.FormHTML:
 		_, err := io.WriteString(env.Out, report.HTML())
 		return err
 	}
 
 	ids := operator.Map(report.Runs, func(r patchreport.Run) string { return r.RunId })
-	return env.Print(c, kit.Result{Value: report, Names: ids, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: report, Names: ids, Table: func(w io.Writer) {
 		for i, r := range report.Runs {
 			if i > 0 {
 				fmt.Fprintln(w)

@@ -11,8 +11,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/cli/patchflags"
 	"fleet/node/cli/remoterun"
 	"fleet/node/feature/patch"
@@ -22,7 +22,7 @@ import (
 	"fleet/node/spec/nodeset"
 )
 
-func patchUndoCommand(env *kit.Env) *cli.Command {
+func patchUndoCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "undo", ArgsUsage: "RUN [SET]", Usage: "return hosts to the package versions from before a run",
 		Description: `Shows a plan, asks for confirmation, and downgrades the packages that the run upgraded.
@@ -36,28 +36,28 @@ The run's --before, --after, --health, --via, --reboot and --timeout apply unles
 Examples:
   fleet patch undo 3f2a91c4 --dry-run
   fleet patch undo 3f2a91c4 web1` + patchExits,
-		Flags: kit.Flags(kit.SelectFlags(), remoterun.PhaseFlags("undo")[1:], installFlags(), []cli.Flag{
+		Flags: cmdenv.Flags(cmdenv.SelectFlags(), remoterun.PhaseFlags("undo")[1:], installFlags(), []cli.Flag{
 			patchflags.Opt.Reboot.Define("reboot hosts `WHEN`: if-needed or never"),
-			kit.Opt.DryRun.Define("only show the plan"),
-			kit.Opt.Yes.Define("do not ask for confirmation", "y"),
-		}, patchSourceFlags(), kit.OutputFlag(), kit.ClientFlags()),
-	}, 1, 2, kit.Connected(patchUndo))
+			cmdenv.Opt.DryRun.Define("only show the plan"),
+			cmdenv.Opt.Yes.Define("do not ask for confirmation", "y"),
+		}, patchSourceFlags(), cmdenv.OutputFlag(), cmdenv.ClientFlags()),
+	}, 1, 2, cmdenv.Connected(patchUndo))
 }
 
 // findUndo looks up the patch run to undo, limited to the hosts selected on the command line, if any.
-func findUndo(env *kit.Env, c *cli.Context, api *client.Client) (*patching.Undo, error) {
+func findUndo(env *cmdenv.Env, c *cli.Context, api *client.Client) (*patching.Undo, error) {
 	id, err := patchRunArgument(c)
 	if err == nil && c.NArg() > 1 {
-		err = c.Set(kit.Opt.Node.Name, c.Args().Get(1))
+		err = c.Set(cmdenv.Opt.Node.Name, c.Args().Get(1))
 	}
 	if err != nil {
 		return nil, err
 	}
-	if !kit.SelectsHosts(c) {
+	if !cmdenv.SelectsHosts(c) {
 		return patching.NewUndo(c.Context, api, id, nil, env.Now())
 	}
 
-	selector, err := kit.ReadSelection(c)
+	selector, err := cmdenv.ReadSelection(c)
 	if err != nil {
 		return nil, err
 	}
@@ -72,7 +72,7 @@ func findUndo(env *kit.Env, c *cli.Context, api *client.Client) (*patching.Undo,
 	return patching.NewUndo(c.Context, api, id, s.Nodes, env.Now())
 }
 
-func patchUndo(env *kit.Env, c *cli.Context, api *client.Client) error {
+func patchUndo(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	install, err := readInstallation(c)
 	if err != nil {
 		return err
@@ -83,7 +83,7 @@ func patchUndo(env *kit.Env, c *cli.Context, api *client.Client) error {
 	}
 
 	u, err := findUndo(env, c, api)
-	if err == nil && !kit.Opt.DryRun.Get(c) {
+	if err == nil && !cmdenv.Opt.DryRun.Get(c) {
 		err = u.CheckStopped()
 	}
 	if err != nil {
@@ -102,11 +102,11 @@ func patchUndo(env *kit.Env, c *cli.Context, api *client.Client) error {
 	incomplete := p.failures("cannot plan the undo")
 	for _, h := range p.Hosts {
 		if h.Report != nil && h.Report.Plan != nil && len(h.Report.Plan.Kept) > 0 {
-			incomplete = kit.ExitError(kit.ExitSome)
+			incomplete = cmdenv.ExitError(cmdenv.ExitSome)
 		}
 	}
 
-	if kit.Opt.DryRun.Get(c) || len(u.Changed.Hosts) == 0 {
+	if cmdenv.Opt.DryRun.Get(c) || len(u.Changed.Hosts) == 0 {
 		p.notesToStderr = true
 		err = p.show(func(w io.Writer) { p.writeUndoPlan(w, u) })
 	} else {
@@ -175,14 +175,14 @@ func (p *patchView) writeUndoPlan(w io.Writer, u *patching.Undo) {
 func (p *patchView) failures(what string) (err error) {
 	for _, h := range p.Sorted() {
 		if h.Status != "Success" && (h.Report == nil || h.Report.Error != "") { // a host that is only drained has not failed
-			p.env.Say(h.Name + ": " + what + ": " + kit.FirstOf(h.Reason, h.Status))
-			err = kit.ExitError(kit.ExitSome)
+			p.env.Say(h.Name + ": " + what + ": " + cmdenv.FirstOf(h.Reason, h.Status))
+			err = cmdenv.ExitError(cmdenv.ExitSome)
 		}
 	}
 	return err
 }
 
-func patchReleaseCommand(env *kit.Env) *cli.Command {
+func patchReleaseCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "release", ArgsUsage: "SET", Usage: "let hosts install undone versions again",
 		Description: `Ends the holds of "fleet patch undo", and scans the hosts. Nothing is installed.
@@ -190,13 +190,13 @@ func patchReleaseCommand(env *kit.Env) *cli.Command {
 Examples:
   fleet patch release --all
   fleet patch release web1 --only openssl` + patchExits,
-		Flags: kit.Flags(kit.SelectFlags(), []cli.Flag{
+		Flags: cmdenv.Flags(cmdenv.SelectFlags(), []cli.Flag{
 			patchflags.Opt.Only.Define("release only packages that match `PATTERN`; comma-separated"),
-		}, patchSourceFlags(), kit.OutputFlag(), kit.ClientFlags()),
+		}, patchSourceFlags(), cmdenv.OutputFlag(), cmdenv.ClientFlags()),
 	}, 0, 1, patchRelease)
 }
 
-func patchRelease(env *kit.Env, c *cli.Context) error {
+func patchRelease(env *cmdenv.Env, c *cli.Context) error {
 	options, err := patchflags.ReadOptions(c)
 	if err != nil {
 		return err

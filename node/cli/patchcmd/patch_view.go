@@ -12,8 +12,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/operator/patching"
@@ -27,7 +27,7 @@ func (p *patchView) show(table func(io.Writer)) error {
 		h.Compliance = h.Verdict()
 		h.Legacy = h.Report != nil && h.Report.Legacy()
 	}
-	if kit.Opt.Output.Get(p.c) == kit.FormCSV {
+	if cmdenv.Opt.Output.Get(p.c) == cmdenv.FormCSV {
 		return p.writeCSV()
 	}
 
@@ -35,7 +35,7 @@ func (p *patchView) show(table func(io.Writer)) error {
 		Hosts patching.Sums    `json:"Hosts"`
 		Nodes []*patching.Host `json:"Nodes"`
 	}{p.Sums(), p.Sorted()}
-	return p.env.Print(p.c, kit.Result{Value: value, Names: p.noncompliant(), Table: func(w io.Writer) {
+	return p.env.Print(p.c, cmdenv.Result{Value: value, Names: p.noncompliant(), Table: func(w io.Writer) {
 		table(w)
 		p.remarks(w)
 	}})
@@ -84,7 +84,7 @@ func (p *patchView) patchTable(w io.Writer, all []*patching.Missing) {
 		if !m.Since.IsZero() {
 			since = m.Since.Format(time.DateOnly)
 		}
-		version := strings.TrimSpace(m.Replacement + " " + kit.FirstOf(m.Offered, m.Version))
+		version := strings.TrimSpace(m.Replacement + " " + cmdenv.FirstOf(m.Offered, m.Version))
 		t.Add(m.Name, version, m.Classification, severity, since, state, strconv.Itoa(len(m.Hosts)), nodeset.Fold(m.Hosts))
 	}
 	t.Write(w)
@@ -139,7 +139,7 @@ func (p *patchView) hostLines(w io.Writer, lines func(*patching.Host) []string) 
 	}
 }
 
-func patchShow(env *kit.Env, c *cli.Context, api *client.Client) error {
+func patchShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	node, err := targets.One(c.Context, api, c.Args().First(), true)
 	if err != nil {
 		return err
@@ -155,7 +155,7 @@ func patchShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 		return fleet.Errorf(fleet.NotFound, "no patch data for %s", h.Name).WithHint("scan it with: fleet patch scan %s", h.Name)
 	}
 
-	return env.Print(c, kit.Result{Value: h, Names: []string{h.Name}, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: h, Names: []string{h.Name}, Table: func(w io.Writer) {
 		r := h.Report
 		display.Properties(w,
 			"host", h.Name,
@@ -174,7 +174,7 @@ func patchShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 func (p *patchView) age(r *patch.Report) string {
 	d := p.AsOf().Sub(r.Ended)
 	switch {
-	case kit.Opt.At.Get(p.c) != "":
+	case cmdenv.Opt.At.Get(p.c) != "":
 		return "on " + r.Ended.Format(time.DateOnly)
 	case d < time.Hour:
 		return "less than an hour ago"
@@ -194,7 +194,7 @@ func (p *patchView) hostTable(w io.Writer, header []string, rows func(*patch.Rep
 		}
 		for _, row := range rows(h.Report) {
 			for i := range row {
-				row[i] = kit.FirstOf(strings.ReplaceAll(row[i], "\n", " "), "-")
+				row[i] = cmdenv.FirstOf(strings.ReplaceAll(row[i], "\n", " "), "-")
 			}
 			key := strings.Join(row, "\n")
 			hosts[key] = append(hosts[key], h.Name)

@@ -12,8 +12,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/cli/patchflags"
 	"fleet/node/cli/remoterun"
 	"fleet/node/feature/patch"
@@ -76,7 +76,7 @@ func (p *patchView) printPlan() error {
 // each missing patch that the plan skips.
 func (p *patchView) planRows(r *patch.Report) [][]string {
 	return operator.Map(patching.Steps(r, r.Legacy() && patchflags.Opt.Reboot.Get(p.c) != "never"), func(s patch.Step) []string {
-		reason := kit.FirstOf(s.Reason, "patch")
+		reason := cmdenv.FirstOf(s.Reason, "patch")
 		if s.Action == patching.Repair || s.Action == patching.Skip {
 			reason = display.Cut(s.Reason, reasonWidth)
 		}
@@ -88,7 +88,7 @@ func (p *patchView) planRows(r *patch.Report) [][]string {
 func readInstallation(c *cli.Context) (install patching.Installation, _ error) {
 	watch, err := patchflags.Opt.Watch.Duration(c)
 	if err != nil || watch > 10*time.Minute {
-		return install, kit.Usagef("invalid --watch %s: expected a duration of at most 10m", patchflags.Opt.Watch.Get(c))
+		return install, cmdenv.Usagef("invalid --watch %s: expected a duration of at most 10m", patchflags.Opt.Watch.Get(c))
 	}
 	install.Watch = watch
 	install.CanaryWatch = watch
@@ -103,7 +103,7 @@ func readInstallation(c *cli.Context) (install patching.Installation, _ error) {
 	return install, cmp.Or(errs[:]...)
 }
 
-func patchInstall(env *kit.Env, c *cli.Context) error {
+func patchInstall(env *cmdenv.Env, c *cli.Context) error {
 	install, err := readInstallation(c)
 	if err != nil {
 		return err
@@ -189,7 +189,7 @@ func (p *patchView) detach(i *patching.Installation, plan rollout.Plan, limits r
 	}
 
 	fmt.Fprintf(p.env.Err, "the voters run the rollout\nfollow it with: fleet window show %s\nstop it with:   fleet window stop %[1]s\n", id)
-	return p.env.Print(p.c, kit.Result{
+	return p.env.Print(p.c, cmdenv.Result{
 		Value: fleet.SignalExecutionResult{ExecutionId: id},
 		Names: []string{id},
 		Table: func(w io.Writer) { fmt.Fprintln(w, id) },
@@ -262,7 +262,7 @@ func (p *patchView) finish(plan rollout.Plan, err error) error {
 	fmt.Fprintf(p.env.Err, "see this run again with: fleet patch report %.8s\n", p.RunID)
 	if p.matchedNothing() || bad+untouched+len(plan.Away) > 0 {
 		fmt.Fprintln(p.env.Err, "fix the cause and run the command again to resume")
-		return kit.ExitError(kit.ExitSome)
+		return cmdenv.ExitError(cmdenv.ExitSome)
 	}
 	return nil
 }

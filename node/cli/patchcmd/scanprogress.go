@@ -8,8 +8,8 @@ import (
 	"sync"
 	"time"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/lib/sleep"
 	"fleet/node/operator/patching"
 	"fleet/node/spec/nodeset"
@@ -20,7 +20,7 @@ const slowScan = 30 * time.Second
 
 // scanProgress tracks the hosts that a scan is waiting for.
 type scanProgress struct {
-	env *kit.Env
+	env *cmdenv.Env
 
 	mu         sync.Mutex
 	pending    map[*patching.Host]string // their names
@@ -29,7 +29,7 @@ type scanProgress struct {
 
 // showScanProgress keeps one line on the terminal current, until stop is called. Call it when
 // the scan starts.
-func showScanProgress(ctx context.Context, env *kit.Env, set *patching.Set) (stop func()) {
+func showScanProgress(ctx context.Context, env *cmdenv.Env, set *patching.Set) (stop func()) {
 	if !env.ErrTTY {
 		return func() {}
 	}

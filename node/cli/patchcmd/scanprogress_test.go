@@ -6,7 +6,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/fleet"
 	"fleet/node/operator/patching"
 )
@@ -14,7 +14,7 @@ import (
 func TestScanProgressNamesSlowHosts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var stderr strings.Builder
-		env := &kit.Env{Err: &stderr, ErrTTY: true, Now: time.Now}
+		env := &cmdenv.Env{Err: &stderr, ErrTTY: true, Now: time.Now}
 		set := &patching.Set{Hosts: map[fleet.NodeID]*patching.Host{
 			"fast": {Name: "web1"},
 			"slow": {Name: "web2"},

@@ -10,8 +10,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/flagdef"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/lib/bounded"
 	"fleet/node/lib/savedtext"
@@ -51,31 +51,31 @@ func ReadOptions(c *cli.Context) (o patching.Options, err error) {
 			continue
 		}
 		if slices.ContainsFunc(c.StringSlice(flag), func(set string) bool { return strings.TrimSpace(set) == "" }) {
-			return o, kit.Usagef("--%s is empty", flag)
+			return o, cmdenv.Usagef("--%s is empty", flag)
 		}
-		if *sets, err = kit.HostSets(c.StringSlice(flag)); err != nil {
+		if *sets, err = cmdenv.HostSets(c.StringSlice(flag)); err != nil {
 			return o, err
 		}
 	}
 
-	o.Timeout, err = kit.Opt.Timeout.Duration(c)
+	o.Timeout, err = cmdenv.Opt.Timeout.Duration(c)
 	if err != nil {
 		return o, err
 	}
 
 	switch {
 	case o.Timeout != 0 && (o.Timeout < time.Minute || o.Timeout > 48*time.Hour):
-		err = kit.Usagef("invalid --timeout %s: expected 1m to 48h", kit.Opt.Timeout.Get(c))
+		err = cmdenv.Usagef("invalid --timeout %s: expected 1m to 48h", cmdenv.Opt.Timeout.Get(c))
 	case Opt.Only.IsSet(c) && strings.Trim(o.Only, ", \t\r\n") == "":
-		err = kit.Usagef("--only requires at least one patch").WithHint("omit it to install everything that the baseline approves")
+		err = cmdenv.Usagef("--only requires at least one patch").WithHint("omit it to install everything that the baseline approves")
 	case Opt.Snapshot.IsSet(c) && o.Snapshot == "":
-		err = kit.Usagef("--snapshot is empty")
+		err = cmdenv.Usagef("--snapshot is empty")
 	case Opt.Snapshot.IsSet(c) && Opt.Via.IsSet(c):
-		err = kit.Usagef("--snapshot cannot be used with --via")
+		err = cmdenv.Usagef("--snapshot cannot be used with --via")
 	case Opt.Only.IsSet(c) && Opt.Like.IsSet(c):
-		err = kit.Usagef("--like cannot be used with --only")
+		err = cmdenv.Usagef("--like cannot be used with --only")
 	case Opt.Reboot.IsSet(c) && o.Reboot == "":
-		err = kit.Usagef("invalid --reboot %q: expected if-needed or never", Opt.Reboot.Get(c))
+		err = cmdenv.Usagef("invalid --reboot %q: expected if-needed or never", Opt.Reboot.Get(c))
 	}
 	return o, err
 }

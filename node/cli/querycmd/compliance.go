@@ -12,9 +12,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/feature/events"
 	"fleet/node/fleet"
 	"fleet/node/operator/compliance"
@@ -35,7 +35,7 @@ var rules = &defverbs.Noun{
 	Show: func(w io.Writer, v *fleet.DefinitionView) { fmt.Fprintln(w, "\n"+display.Escape(v.Content)) },
 }
 
-func RuleCommand(env *kit.Env) *cli.Command {
+func RuleCommand(env *cmdenv.Env) *cli.Command {
 	put := env.Leaf(&cli.Command{
 		Name: "put", ArgsUsage: "FILE...", Usage: "create or update rules from SQL files",
 		Description: `Runs each rule once, then stores it under the name of its file. The query must return
@@ -49,27 +49,27 @@ Severities are critical, high, medium, low, informational and unspecified.
 
 Examples:
   fleet rule put old-openssl.sql
-  fleet rule put - --name old-openssl < question.sql` + kit.RequestExits,
-		Flags: kit.Flags([]cli.Flag{
+  fleet rule put - --name old-openssl < question.sql` + cmdenv.RequestExits,
+		Flags: cmdenv.Flags([]cli.Flag{
 			defverbs.Opt.Name.Define("rule `NAME`, instead of the file name (one file only)"),
-		}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+		}, cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 	}, 1, -1, rulePut)
 
 	return &cli.Command{
-		Name: "rule", Aliases: []string{"rules"}, Category: kit.CategoryNouns, Usage: "manage compliance rules",
+		Name: "rule", Aliases: []string{"rules"}, Category: cmdenv.CategoryNouns, Usage: "manage compliance rules",
 		Subcommands: append([]*cli.Command{put}, defverbs.DefinitionVerbs(env, rules)...),
 	}
 }
 
-func rulePut(env *kit.Env, c *cli.Context) error {
+func rulePut(env *cmdenv.Env, c *cli.Context) error {
 	var items []client.Change
 	for _, path := range c.Args().Slice() {
 		name := defverbs.Opt.Name.Get(c)
 		switch {
 		case name != "" && c.Args().Len() > 1:
-			return kit.Usagef("--name requires a single file")
+			return cmdenv.Usagef("--name requires a single file")
 		case name == "" && path == "-":
-			return kit.Usagef("--name is required to read a rule from stdin")
+			return cmdenv.Usagef("--name is required to read a rule from stdin")
 		case name == "":
 			name = strings.TrimSuffix(filepath.Base(path), filepath.Ext(path))
 		}
@@ -109,9 +109,9 @@ func rulePut(env *kit.Env, c *cli.Context) error {
 	return defverbs.PrintPut(env, c, done, func(name string) string { return found[name] })
 }
 
-func ComplianceCommand(env *kit.Env) *cli.Command {
+func ComplianceCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
-		Name: "compliance", Category: kit.CategoryDaily, Usage: "check hosts against compliance rules",
+		Name: "compliance", Category: cmdenv.CategoryDaily, Usage: "check hosts against compliance rules",
 		Description: `Checks every host against the rules (see "fleet rule --help"). A host without current
 data is unknown, unless its last report already violates the rule. --at applies the
 current rules to the data of a past day.
@@ -129,14 +129,14 @@ Examples:
 Exit codes: 0 no violations, 1 request failed or no data for --at, 2 some hosts are
 non-compliant (or unknown, with --strict), 3 no quorum, 4 permission denied,
 64 usage error`,
-		Flags: kit.Flags([]cli.Flag{
-			kit.AtFlag(env),
+		Flags: cmdenv.Flags([]cli.Flag{
+			cmdenv.AtFlag(env),
 			opt.Evidence.Define("list every host for every rule, with capture times, reasons and offending rows"),
 			opt.Patches.Define("include each host's patch status as the rule fleet:patches"),
-			kit.MaxAgeFlag(),
+			cmdenv.MaxAgeFlag(),
 			opt.Strict.Define("exit with code 2 if any host is unknown"),
-		}, asffFlags(), kit.RowsFlag(), kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-	}, 0, 0, func(env *kit.Env, c *cli.Context) error {
+		}, asffFlags(), cmdenv.RowsFlag(), cmdenv.StaleFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
+	}, 0, 0, func(env *cmdenv.Env, c *cli.Context) error {
 		account, err := asffAccount(c)
 		if err != nil {
 			return err
@@ -145,7 +145,7 @@ non-compliant (or unknown, with --strict), 3 no quorum, 4 permission denied,
 	})
 }
 
-func showCompliance(env *kit.Env, c *cli.Context, api *client.Client, account events.Account) error {
+func showCompliance(env *cmdenv.Env, c *cli.Context, api *client.Client, account events.Account) error {
 	if err := compliance.RequireHosts(c.Context, api); err != nil {
 		return err
 	}
@@ -155,20 +155,20 @@ func showCompliance(env *kit.Env, c *cli.Context, api *client.Client, account ev
 
 	var list []*compliance.Standing
 	if opt.Patches.Get(c) {
-		age, err := kit.Opt.MaxAge.Duration(c)
+		age, err := cmdenv.Opt.MaxAge.Duration(c)
 		if err != nil {
 			return err
 		}
-		s, err := compliance.Patches(c.Context, api, kit.Opt.At.Get(c), env.Now(), patching.MaxAge{Duration: age, Text: kit.Opt.MaxAge.Get(c)})
+		s, err := compliance.Patches(c.Context, api, cmdenv.Opt.At.Get(c), env.Now(), patching.MaxAge{Duration: age, Text: cmdenv.Opt.MaxAge.Get(c)})
 		if err != nil {
 			return err
 		}
 		list = append(list, s)
-	} else if kit.Opt.MaxAge.IsSet(c) {
-		return kit.Usagef("--max-age requires --patches")
+	} else if cmdenv.Opt.MaxAge.IsSet(c) {
+		return cmdenv.Usagef("--max-age requires --patches")
 	}
 
-	stored, err := compliance.Evaluate(c.Context, api, kit.Opt.At.Get(c))
+	stored, err := compliance.Evaluate(c.Context, api, cmdenv.Opt.At.Get(c))
 	if err != nil {
 		return err
 	}
@@ -176,24 +176,24 @@ func showCompliance(env *kit.Env, c *cli.Context, api *client.Client, account ev
 }
 
 // printCompliance prints each rule's results and returns the exit status.
-func printCompliance(env *kit.Env, c *cli.Context, list []*compliance.Standing, account events.Account) (err error) {
+func printCompliance(env *cmdenv.Env, c *cli.Context, list []*compliance.Standing, account events.Account) (err error) {
 	for _, s := range list {
 		defverbs.RuleWarnings(env, s)
 	}
 
 	r := compliance.NewReport(list)
-	switch asCSV := kit.Opt.Output.Get(c) == kit.FormCSV; {
+	switch asCSV := cmdenv.Opt.Output.Get(c) == cmdenv.FormCSV; {
 	case opt.ASFF.Get(c):
 		err = printASFF(env, r, account)
 	case opt.Evidence.Get(c) && asCSV:
-		err = evidenceCSV(env.Out, r.Evidence(kit.Opt.At.Get(c), env.Now()))
+		err = evidenceCSV(env.Out, r.Evidence(cmdenv.Opt.At.Get(c), env.Now()))
 	case opt.Evidence.Get(c):
-		x := r.Evidence(kit.Opt.At.Get(c), env.Now())
-		err = env.Print(c, kit.Result{Value: x, Names: r.Hosts, Table: func(w io.Writer) { evidenceTable(w, x) }})
+		x := r.Evidence(cmdenv.Opt.At.Get(c), env.Now())
+		err = env.Print(c, cmdenv.Result{Value: x, Names: r.Hosts, Table: func(w io.Writer) { evidenceTable(w, x) }})
 	case asCSV:
 		err = complianceCSV(env.Out, r)
 	default:
-		err = env.Print(c, kit.Result{Value: r, Names: r.Hosts, Table: func(w io.Writer) { complianceTable(w, r) }})
+		err = env.Print(c, cmdenv.Result{Value: r, Names: r.Hosts, Table: func(w io.Writer) { complianceTable(w, r) }})
 	}
 	if err != nil {
 		return err
@@ -203,9 +203,9 @@ func printCompliance(env *kit.Env, c *cli.Context, list []*compliance.Standing, 
 	case len(list) == 0:
 		env.Notes([]string{"no rules are defined; to add one, see: fleet rule put --help"})
 	case r.Failed:
-		return kit.ExitError(kit.ExitFailed)
+		return cmdenv.ExitError(cmdenv.ExitFailed)
 	case len(r.Hosts) > 0, r.Unknown && opt.Strict.Get(c):
-		return kit.ExitError(kit.ExitSome)
+		return cmdenv.ExitError(cmdenv.ExitSome)
 	}
 	return nil
 }
@@ -221,7 +221,7 @@ func complianceCSV(w io.Writer, r *compliance.Report) error {
 			rows = append(rows, []string{host, s.Rule, s.Severity, s.Title, patching.Unknown})
 		}
 	}
-	return kit.WriteRows(w, rows)
+	return cmdenv.WriteRows(w, rows)
 }
 
 func complianceTable(w io.Writer, r *compliance.Report) {
@@ -284,7 +284,7 @@ func evidenceCSV(w io.Writer, x compliance.Evidence) error {
 			}
 		}
 	}
-	return kit.WriteRows(w, records)
+	return cmdenv.WriteRows(w, records)
 }
 
 func evidenceTable(w io.Writer, x compliance.Evidence) {

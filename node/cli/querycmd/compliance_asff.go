@@ -9,8 +9,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/feature/events"
 	"fleet/node/operator/compliance"
 )
@@ -30,27 +30,27 @@ func asffAccount(c *cli.Context) (events.Account, error) {
 		Region: strings.ToLower(strings.TrimSpace(opt.AwsRegion.Get(c))),
 	}
 	named := opt.AwsAccount.IsSet(c) || opt.AwsRegion.IsSet(c)
-	otherForm := kit.Opt.Output.IsSet(c) && kit.Opt.Output.Get(c) != kit.FormJSON
+	otherForm := cmdenv.Opt.Output.IsSet(c) && cmdenv.Opt.Output.Get(c) != cmdenv.FormJSON
 
 	switch {
 	case !opt.ASFF.Get(c) && named:
-		return a, kit.Usagef("--aws-account and --aws-region require --asff")
+		return a, cmdenv.Usagef("--aws-account and --aws-region require --asff")
 	case !opt.ASFF.Get(c):
 		return a, nil
-	case kit.Opt.At.IsSet(c):
-		return a, kit.Usagef("--asff cannot be combined with --at: past results would replace the current findings")
+	case cmdenv.Opt.At.IsSet(c):
+		return a, cmdenv.Usagef("--asff cannot be combined with --at: past results would replace the current findings")
 	case opt.Evidence.Get(c) || otherForm:
-		return a, kit.Usagef("--asff prints JSON, and cannot be combined with --evidence or another output form")
+		return a, cmdenv.Usagef("--asff prints JSON, and cannot be combined with --evidence or another output form")
 	case named && !regexp.MustCompile(`^\d{12}$`).MatchString(a.ID):
-		return a, kit.Usagef("--aws-account must be an account ID of 12 digits, got %.40q", opt.AwsAccount.Get(c))
+		return a, cmdenv.Usagef("--aws-account must be an account ID of 12 digits, got %.40q", opt.AwsAccount.Get(c))
 	case named && !regexp.MustCompile(`^[a-z]+(-[a-z]+)+-\d+$`).MatchString(a.Region):
-		return a, kit.Usagef("--aws-region must be a region such as eu-west-1, got %.40q", opt.AwsRegion.Get(c))
+		return a, cmdenv.Usagef("--aws-region must be a region such as eu-west-1, got %.40q", opt.AwsRegion.Get(c))
 	}
 	return a, nil
 }
 
 // printASFF prints one BatchImportFindings request per line.
-func printASFF(env *kit.Env, r *compliance.Report, account events.Account) error {
+func printASFF(env *cmdenv.Env, r *compliance.Report, account events.Account) error {
 	for batch := range slices.Chunk(r.ASFF(account, env.Now()), compliance.MaxImport) {
 		line, err := json.Marshal(map[string]any{"Findings": batch})
 		if err != nil {

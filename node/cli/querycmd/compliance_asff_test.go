@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/feature/events"
 	"fleet/node/operator/compliance"
 	"fleet/node/operator/patching"
@@ -20,7 +20,7 @@ func TestASFFRequestsHoldAHundredFindings(t *testing.T) {
 		s.Hosts = append(s.Hosts, compliance.Verdict{Name: fmt.Sprint("web", i), Status: patching.Unknown, Rows: []map[string]any{{"Path": "confidential"}}})
 	}
 	var out strings.Builder
-	env := &kit.Env{Out: &out, Now: time.Now}
+	env := &cmdenv.Env{Out: &out, Now: time.Now}
 	err := printASFF(env, compliance.NewReport([]*compliance.Standing{s}), events.Account{})
 	var sizes []int
 	for line := range strings.Lines(out.String()) {

@@ -11,8 +11,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator/query"
 	"fleet/node/operator/targets"
@@ -20,12 +20,12 @@ import (
 	"fleet/node/spec/policy"
 )
 
-func InventoryCommand(env *kit.Env) *cli.Command {
+func InventoryCommand(env *cmdenv.Env) *cli.Command {
 	read := func() []cli.Flag {
-		return kit.Flags(kit.RowsFlag(), kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag())
+		return cmdenv.Flags(cmdenv.RowsFlag(), cmdenv.StaleFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag())
 	}
 	return &cli.Command{
-		Name: "inventory", Aliases: []string{"inv"}, Category: kit.CategoryNouns, Usage: "view and compare host inventory",
+		Name: "inventory", Aliases: []string{"inv"}, Category: cmdenv.CategoryNouns, Usage: "view and compare host inventory",
 		Subcommands: []*cli.Command{
 			env.Leaf(&cli.Command{
 				Name: "package", Aliases: []string{"packages"}, ArgsUsage: "NAME...", Usage: "show which hosts have a package, and which version",
@@ -33,9 +33,9 @@ func InventoryCommand(env *kit.Env) *cli.Command {
 
 Examples:
   fleet inventory package openssl
-  fleet inventory package 'linux-image-*' -o csv` + kit.RequestExits,
-				Flags: kit.Flags([]cli.Flag{kit.AtFlag(env)}, read()),
-			}, 1, -1, func(env *kit.Env, c *cli.Context) error {
+  fleet inventory package 'linux-image-*' -o csv` + cmdenv.RequestExits,
+				Flags: cmdenv.Flags([]cli.Flag{cmdenv.AtFlag(env)}, read()),
+			}, 1, -1, func(env *cmdenv.Env, c *cli.Context) error {
 				return askAndPrint(env, c, query.PackageSQL(c.Args().Slice()))
 			}),
 			env.Leaf(&cli.Command{
@@ -45,9 +45,9 @@ are shown only if you select them, for example with --type session_policy.
 
 Examples:
   fleet inventory show web1
-  fleet inventory show web1 --type network --type port` + kit.RequestExits,
-				Flags: kit.Flags([]cli.Flag{typeFlag(), kit.AtFlag(env)}, kit.ReadFlags()),
-			}, 1, 1, kit.Connected(inventoryShow)),
+  fleet inventory show web1 --type network --type port` + cmdenv.RequestExits,
+				Flags: cmdenv.Flags([]cli.Flag{typeFlag(), cmdenv.AtFlag(env)}, cmdenv.ReadFlags()),
+			}, 1, 1, cmdenv.Connected(inventoryShow)),
 			env.Leaf(&cli.Command{
 				Name: "diff", ArgsUsage: "HOST [HOST]", Usage: "compare two hosts, or a host with its earlier state",
 				Description: `Compares inventories, ignoring values that always differ, such as times and sizes.
@@ -55,8 +55,8 @@ Examples:
 Examples:
   fleet inventory diff web1 web2
   fleet inventory diff web1 --since 7d
-  fleet inventory diff web1 --since 2026-11-30 --type application` + kit.RequestExits,
-				Flags: kit.Flags([]cli.Flag{
+  fleet inventory diff web1 --since 2026-11-30 --type application` + cmdenv.RequestExits,
+				Flags: cmdenv.Flags([]cli.Flag{
 					typeFlag(),
 					opt.Since.Define("compare with the end of `DATE` (2026-11-30, 7d, 2w), or with a time some hours ago (1h)"),
 				}, read()),
@@ -67,9 +67,9 @@ Examples:
 minority of them has, and those that a minority lacks.
 
 Example:
-  fleet inventory outliers --label role=web` + kit.RequestExits,
-				Flags: kit.Flags([]cli.Flag{
-					kit.Opt.Label.Define("compare hosts with the label `KEY=VALUE`; KEY=A,B matches either; if repeated, all must match", "l"),
+  fleet inventory outliers --label role=web` + cmdenv.RequestExits,
+				Flags: cmdenv.Flags([]cli.Flag{
+					cmdenv.Opt.Label.Define("compare hosts with the label `KEY=VALUE`; KEY=A,B matches either; if repeated, all must match", "l"),
 				}, read()),
 			}, 0, 0, inventoryOutliers),
 			env.Leaf(&cli.Command{
@@ -83,8 +83,8 @@ Examples:
 
 Exit codes: 0 success, 1 request failed, 2 some hosts reported incomplete inventory,
 3 no quorum, 4 permission denied, 64 usage error`,
-				Flags: kit.Flags(kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 0, -1, kit.Connected(inventoryCollect)),
+				Flags: cmdenv.Flags(cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
+			}, 0, -1, cmdenv.Connected(inventoryCollect)),
 			env.Leaf(&cli.Command{
 				Name: "ansible", Usage: "act as a dynamic inventory for Ansible",
 				Description: `Prints hosts as an Ansible dynamic inventory. Labels become groups: role=web is
@@ -95,11 +95,11 @@ and hosts need no SSH keys. Save this as an executable file and pass it with -i:
   exec fleet inventory ansible "$@"
 
 Example:
-  fleet inventory ansible --list` + kit.RequestExits,
-				Flags: kit.Flags([]cli.Flag{
+  fleet inventory ansible --list` + cmdenv.RequestExits,
+				Flags: cmdenv.Flags([]cli.Flag{
 					opt.List.Define("print all groups and hosts"),
 					opt.Host.Define("print the variables of the host `NAME`"),
-				}, kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+				}, cmdenv.StaleFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 			}, 0, 0, inventoryAnsible),
 		},
 	}
@@ -111,32 +111,32 @@ func typeFlag() cli.Flag {
 
 // findHost resolves a name or ID to exactly one host.
 func findHost(c *cli.Context, api *client.Client, word string) (*fleet.NodeView, error) {
-	nodes, err := kit.NodesOf(c, api, []string{word})
+	nodes, err := cmdenv.NodesOf(c, api, []string{word})
 	if err != nil {
 		return nil, err
 	}
 	if len(nodes) != 1 {
-		return nil, kit.Usagef("%s matches %s: specify exactly one", word, display.Count(len(nodes), "host"))
+		return nil, cmdenv.Usagef("%s matches %s: specify exactly one", word, display.Count(len(nodes), "host"))
 	}
 	return &nodes[0], nil
 }
 
-func inventoryShow(env *kit.Env, c *cli.Context, api *client.Client) error {
+func inventoryShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	host, err := findHost(c, api, c.Args().First())
 	if err != nil {
 		return err
 	}
-	h, err := query.OfHost(c.Context, api, host.InstanceId, opt.Type.Get(c), kit.Opt.At.Get(c))
+	h, err := query.OfHost(c.Context, api, host.InstanceId, opt.Type.Get(c), cmdenv.Opt.At.Get(c))
 	if err != nil {
 		return err
 	}
 
-	err = env.Print(c, kit.Result{Value: h.Parts, Names: []string{host.Name}, Table: func(w io.Writer) {
+	err = env.Print(c, cmdenv.Result{Value: h.Parts, Names: []string{host.Name}, Table: func(w io.Writer) {
 		for _, p := range h.Parts {
 			if len(p.Rows) == 0 {
 				continue
 			}
-			fmt.Fprintln(w, env.Paint(env.OutTTY, kit.Bold, p.Schema.Table))
+			fmt.Fprintln(w, env.Paint(env.OutTTY, cmdenv.Bold, p.Schema.Table))
 			var attributes []string
 			for _, a := range p.Schema.Attributes {
 				attributes = append(attributes, a.Name)
@@ -149,7 +149,7 @@ func inventoryShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 		return err
 	}
 
-	if !kit.Opt.At.IsSet(c) { // current problems do not apply to a past date
+	if !cmdenv.Opt.At.IsSet(c) { // current problems do not apply to a past date
 		notes, err := h.Problems(c.Context, api, host.Name)
 		env.Notes(notes)
 		if err != nil {
@@ -190,7 +190,7 @@ func writeInventoryRows(w io.Writer, attributes []string, rows []map[string]stri
 	t.Write(w)
 }
 
-func inventoryDiff(env *kit.Env, c *cli.Context) error {
+func inventoryDiff(env *cmdenv.Env, c *cli.Context) error {
 	since, err := query.ParseDay("since", opt.Since.Get(c), env.Now())
 	if err != nil {
 		return err
@@ -198,7 +198,7 @@ func inventoryDiff(env *kit.Env, c *cli.Context) error {
 	withPast := since != ""
 	withOtherHost := c.NArg() > 1
 	if withPast == withOtherHost {
-		return kit.Usagef("specify either a second host or --since").
+		return cmdenv.Usagef("specify either a second host or --since").
 			WithHint("to compare two hosts: fleet inventory diff web1 web2; to compare with an earlier state: fleet inventory diff web1 --since 7d")
 	}
 	tables, err := query.DiffTables(opt.Type.Get(c))
@@ -235,15 +235,15 @@ func inventoryDiff(env *kit.Env, c *cli.Context) error {
 	return printRows(env, c, out)
 }
 
-func inventoryOutliers(env *kit.Env, c *cli.Context) error {
-	labels, without, err := kit.LabelFilters(c)
+func inventoryOutliers(env *cmdenv.Env, c *cli.Context) error {
+	labels, without, err := cmdenv.LabelFilters(c)
 	if err != nil {
 		return err
 	}
 	return askAndPrint(env, c, query.OutliersSQL(labels, without))
 }
 
-func inventoryCollect(env *kit.Env, c *cli.Context, api *client.Client) (err error) {
+func inventoryCollect(env *cmdenv.Env, c *cli.Context, api *client.Client) (err error) {
 	var nodes []fleet.NodeView
 	need := policy.Request{Operation: policy.SendCommand, Partial: true}
 	switch {
@@ -273,7 +273,7 @@ func inventoryCollect(env *kit.Env, c *cli.Context, api *client.Client) (err err
 		hosts[outcome] = append(hosts[outcome], n.Name)
 	}
 
-	err = env.Print(c, kit.Result{Value: all, Names: collected, Table: func(w io.Writer) {
+	err = env.Print(c, cmdenv.Result{Value: all, Names: collected, Table: func(w io.Writer) {
 		t := display.NewTable("HOSTS", "INVENTORY")
 		for _, outcome := range slices.Sorted(maps.Keys(hosts)) {
 			t.Add(nodeset.Fold(hosts[outcome]), outcome)
@@ -281,14 +281,14 @@ func inventoryCollect(env *kit.Env, c *cli.Context, api *client.Client) (err err
 		t.Write(w)
 	}})
 	if err == nil && len(collected) < len(all.Nodes) {
-		return kit.ExitError(kit.ExitSome)
+		return cmdenv.ExitError(cmdenv.ExitSome)
 	}
 	return err
 }
 
-func inventoryAnsible(env *kit.Env, c *cli.Context) error {
+func inventoryAnsible(env *cmdenv.Env, c *cli.Context) error {
 	if opt.List.Get(c) == (opt.Host.Get(c) != "") {
-		return kit.Usagef("specify either --list or --host NAME").WithHint("Ansible passes these flags itself: ansible -i FILE all -m ping")
+		return cmdenv.Usagef("specify either --list or --host NAME").WithHint("Ansible passes these flags itself: ansible -i FILE all -m ping")
 	}
 
 	api, err := env.Connect(c)

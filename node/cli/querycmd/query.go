@@ -8,17 +8,17 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/query"
 )
 
-func QueryCommand(env *kit.Env) *cli.Command {
+func QueryCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
-		Name: "query", Category: kit.CategoryDaily, ArgsUsage: "SQL", Usage: "query the inventory with SQL",
+		Name: "query", Category: cmdenv.CategoryDaily, ArgsUsage: "SQL", Usage: "query the inventory with SQL",
 		Description: `Runs a read-only SQLite query on the inventory: packages, services, addresses, users
 and more. Every table has the columns node, node_id and labels; --schema lists the
 tables. For offline hosts, the last report is used. The number of hosts without
@@ -31,16 +31,16 @@ Examples:
   fleet query "SELECT node, name FROM service WHERE status = 'failed'"
   fleet query "SELECT node FROM kernel WHERE running AND labels->>'role' = 'web'" -o name
   fleet query --schema application
-  fleet query - < question.sql` + kit.RequestExits,
-		Flags: kit.Flags([]cli.Flag{
+  fleet query - < question.sql` + cmdenv.RequestExits,
+		Flags: cmdenv.Flags([]cli.Flag{
 			opt.Schema.Define("list the tables, or the columns of the given table"),
-			kit.AtFlag(env),
+			cmdenv.AtFlag(env),
 			opt.Limit.Define("print at most `N` rows (default 10000)"),
-		}, kit.RowsFlag(), kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-	}, 0, -1, kit.FormChecked(runQuery))
+		}, cmdenv.RowsFlag(), cmdenv.StaleFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
+	}, 0, -1, cmdenv.FormChecked(runQuery))
 }
 
-func runQuery(env *kit.Env, c *cli.Context) error {
+func runQuery(env *cmdenv.Env, c *cli.Context) error {
 	if opt.Schema.Get(c) {
 		return schema(env, c)
 	}
@@ -55,21 +55,21 @@ func runQuery(env *kit.Env, c *cli.Context) error {
 		sql = string(b)
 	}
 	if strings.TrimSpace(sql) == "" {
-		return kit.Usagef("fleet query requires an SQL query").
+		return cmdenv.Usagef("fleet query requires an SQL query").
 			WithHint(`fleet query "SELECT node, version FROM application WHERE name = 'bash'"`)
 	}
 	return askAndPrint(env, c, sql, query.Advice(sql)...)
 }
 
 // askAndPrint runs a query and prints its result, after the notes.
-func askAndPrint(env *kit.Env, c *cli.Context, sql string, notes ...string) error {
+func askAndPrint(env *cmdenv.Env, c *cli.Context, sql string, notes ...string) error {
 	api, err := env.Connect(c)
 	if err != nil {
 		return err
 	}
 	defer api.Close()
 
-	a, err := query.Ask(c.Context, api, fleet.QueryInventoryRequest{Query: sql, At: kit.Opt.At.Get(c), MaxRows: opt.Limit.Get(c)})
+	a, err := query.Ask(c.Context, api, fleet.QueryInventoryRequest{Query: sql, At: cmdenv.Opt.At.Get(c), MaxRows: opt.Limit.Get(c)})
 	if err != nil {
 		return err
 	}
@@ -78,8 +78,8 @@ func askAndPrint(env *kit.Env, c *cli.Context, sql string, notes ...string) erro
 }
 
 // writeRows prints the rows of a query result in the selected form. A row's name is its first cell.
-func writeRows(env *kit.Env, c *cli.Context, a *fleet.QueryInventoryResult) error {
-	if kit.Opt.Output.Get(c) == kit.FormCSV {
+func writeRows(env *cmdenv.Env, c *cli.Context, a *fleet.QueryInventoryResult) error {
+	if cmdenv.Opt.Output.Get(c) == cmdenv.FormCSV {
 		return query.WriteCSV(env.Out, a)
 	}
 
@@ -91,7 +91,7 @@ func writeRows(env *kit.Env, c *cli.Context, a *fleet.QueryInventoryResult) erro
 		}
 	}
 
-	return env.Print(c, kit.Result{Value: a, Names: slices.Compact(names), Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: a, Names: slices.Compact(names), Table: func(w io.Writer) {
 		t := &display.Table{}
 		t.Add(operator.Map(a.Columns, strings.ToUpper)...)
 		for _, row := range cells {
@@ -102,7 +102,7 @@ func writeRows(env *kit.Env, c *cli.Context, a *fleet.QueryInventoryResult) erro
 }
 
 // printRows prints a query result, and notes on stderr if it is incomplete.
-func printRows(env *kit.Env, c *cli.Context, a *fleet.QueryInventoryResult) error {
+func printRows(env *cmdenv.Env, c *cli.Context, a *fleet.QueryInventoryResult) error {
 	if err := writeRows(env, c, a); err != nil {
 		return err
 	}
@@ -111,7 +111,7 @@ func printRows(env *kit.Env, c *cli.Context, a *fleet.QueryInventoryResult) erro
 		env.Notes([]string{fmt.Sprintf("result truncated to %d rows: narrow the query or raise --limit", len(a.Rows))})
 	}
 	if a.NoData {
-		env.Notes([]string{"no data for " + kit.Opt.At.Get(c)})
+		env.Notes([]string{"no data for " + cmdenv.Opt.At.Get(c)})
 	}
 	env.QueryWarnings(a.Warnings...)
 	env.UnknownHosts(a)
@@ -120,7 +120,7 @@ func printRows(env *kit.Env, c *cli.Context, a *fleet.QueryInventoryResult) erro
 
 // schema prints the tables, or the columns of the given tables. It contacts the fleet only for
 // custom inventory tables.
-func schema(env *kit.Env, c *cli.Context) error {
+func schema(env *cmdenv.Env, c *cli.Context) error {
 	named := c.Args().Slice()
 	tables := slices.Concat(query.FleetTables, inventory.Types)
 	isCustom := func(name string) bool { return strings.HasPrefix(strings.ToLower(name), "custom") }
@@ -139,7 +139,7 @@ func schema(env *kit.Env, c *cli.Context) error {
 	}
 
 	if len(named) == 0 {
-		return env.Print(c, kit.Result{Value: tables, Names: query.TableNames(tables), Table: func(w io.Writer) {
+		return env.Print(c, cmdenv.Result{Value: tables, Names: query.TableNames(tables), Table: func(w io.Writer) {
 			t := display.NewTable("TABLE", "ROWS", "TYPE")
 			for _, typ := range tables {
 				t.Add(typ.Table, typ.Help, typ.Name)
@@ -160,7 +160,7 @@ func schema(env *kit.Env, c *cli.Context) error {
 		}
 	}
 
-	return env.Print(c, kit.Result{Value: types, Names: names, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: types, Names: names, Table: func(w io.Writer) {
 		t := display.NewTable("TABLE", "COLUMN", "TYPE", "WHAT IT IS")
 		for _, typ := range types {
 			for _, a := range query.Columns(typ) {

@@ -12,9 +12,9 @@ import (
 	"filippo.io/age"
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
 	"fleet/node/cli/hostconfig"
-	"fleet/node/cli/kit"
 	"fleet/node/cluster/backup"
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
@@ -24,9 +24,9 @@ import (
 	"fleet/node/system/config"
 )
 
-func BackupCommand(env *kit.Env) *cli.Command {
+func BackupCommand(env *cmdenv.Env) *cli.Command {
 	return &cli.Command{
-		Name: "backup", Aliases: []string{"backups"}, Category: kit.CategoryNouns, Usage: "back up and restore fleet state",
+		Name: "backup", Aliases: []string{"backups"}, Category: cmdenv.CategoryNouns, Usage: "back up and restore fleet state",
 		Subcommands: []*cli.Command{
 			env.Leaf(&cli.Command{
 				Name: "create", ArgsUsage: "FILE", Usage: "write a backup of the fleet state",
@@ -41,18 +41,18 @@ can impersonate the voter.
 
 A recipient is an age public key (see "fleet backup keygen"); its private key is not
 needed to create backups. Without one, you are prompted for a passphrase, or it is
-read from the file named by ` + kit.BackupPassphraseFile + `.
+read from the file named by ` + cmdenv.BackupPassphraseFile + `.
 Restoring a backup also requires the root key.
 
 Examples:
   fleet backup create acme-2026-11-26.backup --recipient age1qyqszq...
   fleet backup create voter1.backup --recipient age1qyqszq... --with-keys
-  fleet backup create /mnt/safe/acme.backup --recipients-file /etc/fleet/backup.pub` + kit.RequestExits,
-				Flags: kit.Flags(recipientFlags(), []cli.Flag{
+  fleet backup create /mnt/safe/acme.backup --recipients-file /etc/fleet/backup.pub` + cmdenv.RequestExits,
+				Flags: cmdenv.Flags(recipientFlags(), []cli.Flag{
 					opt.WithKeys.Define("include this voter's private keys; requires a recipient"),
 					withAuditFlag(),
-				}, dataDirFlags(), kit.OutputFlag(), kit.StaleFlag(), kit.ClientFlags(), kit.WaitFlag()),
-			}, 1, 1, kit.FormChecked(backupCreate)),
+				}, dataDirFlags(), cmdenv.OutputFlag(), cmdenv.StaleFlag(), cmdenv.ClientFlags(), cmdenv.WaitFlag()),
+			}, 1, 1, cmdenv.FormChecked(backupCreate)),
 			env.Leaf(&cli.Command{
 				Name: "keygen", ArgsUsage: "FILE", Usage: "generate a key for backups or recordings and print its public key",
 				Description: `Write an age private key to FILE, in "age-keygen" format, and print its public key
@@ -74,7 +74,7 @@ originate from the root key of the fleet shown, and an operator or voter of that
 fleet must have signed it. No host is contacted.
 
 Without --identity, you are prompted for the passphrase, or it is read from the file
-named by ` + kit.BackupPassphraseFile + `.
+named by ` + cmdenv.BackupPassphraseFile + `.
 
 Examples:
   fleet backup inspect acme.backup --identity backup.key
@@ -82,8 +82,8 @@ Examples:
 
 Exit codes: 0 valid, 1 damaged, missing or signed by an unknown key,
 4 wrong key or passphrase, 64 usage error`,
-				Flags: kit.Flags(identityFlag(), kit.OutputFlag()),
-			}, 1, 1, kit.FormChecked(backupInspect)),
+				Flags: cmdenv.Flags(identityFlag(), cmdenv.OutputFlag()),
+			}, 1, 1, cmdenv.FormChecked(backupInspect)),
 			backupRestoreCommand(env),
 			backupResumeCommand(env),
 			backupScheduleCommand(env),
@@ -92,7 +92,7 @@ Exit codes: 0 valid, 1 damaged, missing or signed by an unknown key,
 }
 
 // backupKeygen generates an age key and prints its recipient.
-func backupKeygen(env *kit.Env, c *cli.Context) error {
+func backupKeygen(env *cmdenv.Env, c *cli.Context) error {
 	path := c.Args().First()
 	env.Sent = true // later errors concern the file and are not usage errors
 	recipient, created, err := backups.GenerateKey(path, env.Now())
@@ -129,11 +129,11 @@ func withAuditFlag() cli.Flag {
 }
 
 func identityFlag() []cli.Flag {
-	return []cli.Flag{kit.Opt.Identity.Define("`FILE` with the age private key that decrypts the backup", "i")}
+	return []cli.Flag{cmdenv.Opt.Identity.Define("`FILE` with the age private key that decrypts the backup", "i")}
 }
 
-func backupPrint(env *kit.Env, c *cli.Context, info *backups.Info) error {
-	return env.Print(c, kit.Result{Value: info, Names: []string{info.File}, Table: func(w io.Writer) {
+func backupPrint(env *cmdenv.Env, c *cli.Context, info *backups.Info) error {
+	return env.Print(c, cmdenv.Result{Value: info, Names: []string{info.File}, Table: func(w io.Writer) {
 		by := string(info.Operator)
 		if info.Voter != "" {
 			by = fmt.Sprintf("%s, a voter, by a schedule of %s", info.Voter, by)
@@ -191,10 +191,10 @@ func backupContents(info *backups.Info) string {
 	return strings.Join(counts, ", ")
 }
 
-func backupCreate(env *kit.Env, c *cli.Context) error {
+func backupCreate(env *cmdenv.Env, c *cli.Context) error {
 	path := c.Args().First()
 	if opt.WithKeys.Get(c) && opt.RecipientsFile.Get(c) == "" && len(opt.Recipient.Get(c)) == 0 {
-		return kit.Usagef("--with-keys requires a recipient, because a passphrase can be guessed").WithHint("use --recipient KEY")
+		return cmdenv.Usagef("--with-keys requires a recipient, because a passphrase can be guessed").WithHint("use --recipient KEY")
 	}
 	recipients, err := backupRecipients(env, c)
 	if err != nil {
@@ -265,7 +265,7 @@ func namedRecipients(c *cli.Context) ([]age.Recipient, error) {
 }
 
 // backupRecipients returns the recipients given by flags, or else one derived from a passphrase.
-func backupRecipients(env *kit.Env, c *cli.Context) ([]age.Recipient, error) {
+func backupRecipients(env *cmdenv.Env, c *cli.Context) ([]age.Recipient, error) {
 	if all, err := namedRecipients(c); err != nil || len(all) > 0 {
 		return all, err
 	}
@@ -282,7 +282,7 @@ func backupRecipients(env *kit.Env, c *cli.Context) ([]age.Recipient, error) {
 }
 
 // openBackup reads and verifies a backup. It also returns the identities that decrypted it.
-func openBackup(env *kit.Env, c *cli.Context, path string) (b *backup.Backup, ids []age.Identity, err error) {
+func openBackup(env *cmdenv.Env, c *cli.Context, path string) (b *backup.Backup, ids []age.Identity, err error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, nil, fleet.Errorf(fleet.NotFound, "%w", err)
@@ -296,7 +296,7 @@ func openBackup(env *kit.Env, c *cli.Context, path string) (b *backup.Backup, id
 	return b, ids, err
 }
 
-func backupInspect(env *kit.Env, c *cli.Context) error {
+func backupInspect(env *cmdenv.Env, c *cli.Context) error {
 	path := c.Args().First()
 	b, _, err := openBackup(env, c, path)
 	if err != nil {

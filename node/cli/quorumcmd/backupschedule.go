@@ -9,9 +9,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
 	"fleet/node/cli/flagdef"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/backups"
@@ -19,7 +19,7 @@ import (
 	"fleet/node/trust/ops"
 )
 
-func backupScheduleCommand(env *kit.Env) *cli.Command {
+func backupScheduleCommand(env *cmdenv.Env) *cli.Command {
 	return &cli.Command{
 		Name: "schedule", Aliases: []string{"schedules"}, Usage: "manage scheduled backups",
 		Subcommands: []*cli.Command{
@@ -27,14 +27,14 @@ func backupScheduleCommand(env *kit.Env) *cli.Command {
 				Name: "ls", Aliases: []string{"list"}, Usage: "list backup schedules and their last successful backup",
 				Description: `Examples:
   fleet backup schedule ls
-  fleet backup schedule ls -o json` + kit.RequestExits,
-				Flags: kit.ReadFlags(),
+  fleet backup schedule ls -o json` + cmdenv.RequestExits,
+				Flags: cmdenv.ReadFlags(),
 			}, 0, 0, backupScheduleLs),
 			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME", Usage: "show a schedule and each voter's last successful backup",
 				Description: `Example:
-  fleet backup schedule show nightly` + kit.RequestExits,
-				Flags: kit.ReadFlags(),
+  fleet backup schedule show nightly` + cmdenv.RequestExits,
+				Flags: cmdenv.ReadFlags(),
 			}, 1, 1, backupScheduleShow),
 			env.Leaf(&cli.Command{
 				Name: "put", ArgsUsage: "NAME", Usage: "create or replace a backup schedule",
@@ -57,23 +57,23 @@ Examples:
   fleet backup schedule put nightly --directory /srv/backup --recipient age1qyqszq...
   fleet backup schedule put sundays --schedule 'cron(30 3 ? * SUN *)' --timezone Europe/Berlin \
     --keep 52 --directory /mnt/safe --recipients-file backup.pub
-  fleet backup schedule put nightly --owner backups` + kit.RequestExits,
-				Flags: kit.Flags(kit.OutputFlag(), []cli.Flag{
+  fleet backup schedule put nightly --owner backups` + cmdenv.RequestExits,
+				Flags: cmdenv.Flags(cmdenv.OutputFlag(), []cli.Flag{
 					opt.Schedule.Default("cron(0 2 * * ? *)").Define("`WHEN` to back up: cron(...) or rate(...) (default cron(0 2 * * ? *), daily at 02:00)"),
 					opt.Timezone.Define("time `ZONE` for cron, such as Europe/Berlin (default: UTC)"),
 					opt.Directory.Define("absolute path of the backup `DIR` on every voter"),
 					opt.Keep.Default(14).Define("keep `N` backups on each voter (default 14)"),
 					withAuditFlag(),
-				}, recipientFlags(), kit.OwnerFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+				}, recipientFlags(), cmdenv.OwnerFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 			}, 1, 1, backupSchedulePut),
 			env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete backup schedules",
 				Description: `Existing backups are kept.
 
 Example:
-  fleet backup schedule rm nightly` + kit.RequestExits,
-				Flags: kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 1, -1, kit.RemoveEach(fleet.ParseScheduleName, ops.ScheduleBackup, func(name fleet.ScheduleName) fleet.ScheduleBackupRequest {
+  fleet backup schedule rm nightly` + cmdenv.RequestExits,
+				Flags: cmdenv.Flags(cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
+			}, 1, -1, cmdenv.RemoveEach(fleet.ParseScheduleName, ops.ScheduleBackup, func(name fleet.ScheduleName) fleet.ScheduleBackupRequest {
 				return fleet.ScheduleBackupRequest{Name: name, Remove: true}
 			})),
 		},
@@ -81,7 +81,7 @@ Example:
 }
 
 // backupSchedules returns all schedules, or only the named ones.
-func backupSchedules(env *kit.Env, c *cli.Context, names ...fleet.ScheduleName) (*fleet.DescribeBackupSchedulesResult, error) {
+func backupSchedules(env *cmdenv.Env, c *cli.Context, names ...fleet.ScheduleName) (*fleet.DescribeBackupSchedulesResult, error) {
 	all := new(fleet.DescribeBackupSchedulesResult)
 	err := env.WithClient(c, func(api *client.Client) (err error) {
 		all.Schedules, err = backups.Schedules(c.Context, api, names...)
@@ -90,14 +90,14 @@ func backupSchedules(env *kit.Env, c *cli.Context, names ...fleet.ScheduleName) 
 	return all, err
 }
 
-func backupScheduleLs(env *kit.Env, c *cli.Context) error {
+func backupScheduleLs(env *cmdenv.Env, c *cli.Context) error {
 	all, err := backupSchedules(env, c)
 	if err != nil {
 		return err
 	}
 
 	names := operator.Map(all.Schedules, func(s fleet.BackupScheduleView) string { return string(s.Name) })
-	return env.Print(c, kit.Result{Value: all, Names: names, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: all, Names: names, Table: func(w io.Writer) {
 		head := []string{"NAME", "SCHEDULE", "LAST", "NEXT", "KEEP", "DIRECTORY", "WELL"}
 		showOwner := slices.ContainsFunc(all.Schedules, func(s fleet.BackupScheduleView) bool { return s.Owner != "" })
 		if showOwner {
@@ -126,7 +126,7 @@ func scheduleText(s fleet.BackupScheduleView) string {
 }
 
 // backupProblems prints a warning for each voter that has a problem with the schedule.
-func backupProblems(env *kit.Env, s fleet.BackupScheduleView) {
+func backupProblems(env *cmdenv.Env, s fleet.BackupScheduleView) {
 	for _, v := range s.Voters {
 		if v.Problem != "" {
 			env.WarningLines([]fleet.Warning{{Message: fmt.Sprintf("%s on %s: %s", s.Name, v.Name, v.Problem), Remedy: v.Remedy}})
@@ -134,7 +134,7 @@ func backupProblems(env *kit.Env, s fleet.BackupScheduleView) {
 	}
 }
 
-func backupScheduleShow(env *kit.Env, c *cli.Context) error {
+func backupScheduleShow(env *cmdenv.Env, c *cli.Context) error {
 	name, err := fleet.ParseScheduleName(c.Args().First())
 	if err != nil {
 		return err
@@ -148,7 +148,7 @@ func backupScheduleShow(env *kit.Env, c *cli.Context) error {
 	}
 
 	s := found.Schedules[0]
-	return env.Print(c, kit.Result{Value: s, Names: []string{string(s.Name)}, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: s, Names: []string{string(s.Name)}, Table: func(w io.Writer) {
 		audit := ""
 		if s.Audit {
 			audit = "included"
@@ -180,12 +180,12 @@ func backupScheduleShow(env *kit.Env, c *cli.Context) error {
 }
 
 // scheduleSettings reads the flags that describe a backup schedule.
-func scheduleSettings(env *kit.Env, c *cli.Context) (*fleet.ScheduleBackupRequest, error) {
+func scheduleSettings(env *cmdenv.Env, c *cli.Context) (*fleet.ScheduleBackupRequest, error) {
 	if _, err := schedule.Parse(opt.Schedule.Get(c), opt.Timezone.Get(c), env.Now()); err != nil {
 		return nil, err
 	}
 	if opt.Directory.Get(c) == "" {
-		return nil, kit.Usagef("--directory is required").WithHint("use --directory DIR with an absolute path that exists on every voter")
+		return nil, cmdenv.Usagef("--directory is required").WithHint("use --directory DIR with an absolute path that exists on every voter")
 	}
 
 	recipients, err := namedRecipients(c)
@@ -193,7 +193,7 @@ func scheduleSettings(env *kit.Env, c *cli.Context) (*fleet.ScheduleBackupReques
 		return nil, err
 	}
 	if len(recipients) == 0 {
-		return nil, kit.Usagef("a backup schedule requires a recipient").
+		return nil, cmdenv.Usagef("a backup schedule requires a recipient").
 			WithHint("use --recipient KEY (create one with: fleet backup keygen FILE); a passphrase would have to be stored on every voter")
 	}
 
@@ -210,12 +210,12 @@ func scheduleSettings(env *kit.Env, c *cli.Context) (*fleet.ScheduleBackupReques
 	return req, nil
 }
 
-func backupSchedulePut(env *kit.Env, c *cli.Context) error {
+func backupSchedulePut(env *cmdenv.Env, c *cli.Context) error {
 	name, err := fleet.ParseScheduleName(c.Args().First())
 	if err != nil {
 		return err
 	}
-	owner, err := kit.OwnerOption(c)
+	owner, err := cmdenv.OwnerOption(c)
 	if err != nil {
 		return err
 	}
@@ -243,7 +243,7 @@ func backupSchedulePut(env *kit.Env, c *cli.Context) error {
 	if settings == nil {
 		env.Notes([]string{"the backups are still encrypted to " + strings.Join(saved.Recipients, " ")})
 	}
-	return env.Print(c, kit.Result{Value: saved, Names: []string{string(saved.Name)}, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: saved, Names: []string{string(saved.Name)}, Table: func(w io.Writer) {
 		what := env.Wording("the first is being made; how it went", "the first backup has started; check it with")
 		if saved.Unchanged {
 			what = env.Wording("is so already; how it goes", "unchanged; check it with")

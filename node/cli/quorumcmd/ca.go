@@ -7,14 +7,14 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/operator/voters"
 )
 
-func CACommand(env *kit.Env) *cli.Command {
+func CACommand(env *cmdenv.Env) *cli.Command {
 	return &cli.Command{
-		Name: "ca", Category: kit.CategoryNouns, Usage: "manage the keys that sign host certificates",
+		Name: "ca", Category: cmdenv.CategoryNouns, Usage: "manage the keys that sign host certificates",
 		Subcommands: []*cli.Command{
 			env.Leaf(&cli.Command{
 				Name: "status", Aliases: []string{"ls", "list", "show"}, Usage: "list the trusted issuing keys",
@@ -22,9 +22,9 @@ func CACommand(env *kit.Env) *cli.Command {
 key stay valid until the date shown, so that hosts have time to renew.
 
 Example:
-  fleet ca status` + kit.RequestExits,
-				Flags: kit.ReadFlags(),
-			}, 0, 0, kit.Connected(caStatus)),
+  fleet ca status` + cmdenv.RequestExits,
+				Flags: cmdenv.ReadFlags(),
+			}, 0, 0, cmdenv.Connected(caStatus)),
 			env.Leaf(&cli.Command{
 				Name: "rotate", Usage: "rotate the voters' issuing keys",
 				Description: `Make each voter generate a new issuing key, which the root key certifies. No private
@@ -36,14 +36,14 @@ Example:
   fleet ca rotate --root-key /media/usb/acme.key
 
 ` + rootKeyHelp,
-				Flags: kit.Flags([]cli.Flag{kit.RootKeyFlag()}, kit.YesFlag("skip the confirmation prompt"),
-					kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+				Flags: cmdenv.Flags([]cli.Flag{cmdenv.RootKeyFlag()}, cmdenv.YesFlag("skip the confirmation prompt"),
+					cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 			}, 0, 0, withRootKey(caRotate)),
 		},
 	}
 }
 
-func caStatus(env *kit.Env, c *cli.Context, api *client.Client) error {
+func caStatus(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	keys, err := voters.Issuers(c.Context, api)
 	if err != nil {
 		return err
@@ -51,7 +51,7 @@ func caStatus(env *kit.Env, c *cli.Context, api *client.Client) error {
 	return printIssuers(env, c, keys)
 }
 
-func printIssuers(env *kit.Env, c *cli.Context, keys []voters.Issuer) error {
+func printIssuers(env *cmdenv.Env, c *cli.Context, keys []voters.Issuer) error {
 	ids := []string{}
 	t := display.NewTable("NAME", "ID", "KEY", env.Wording("COUNTS", "VALID"))
 	for _, k := range keys {
@@ -66,10 +66,10 @@ func printIssuers(env *kit.Env, c *cli.Context, keys []voters.Issuer) error {
 		ids = append(ids, k.Fingerprint)
 		t.Add(k.Name, string(k.InstanceId), k.Fingerprint, counts)
 	}
-	return env.Print(c, kit.Result{Value: keys, Names: ids, Table: t.Write})
+	return env.Print(c, cmdenv.Result{Value: keys, Names: ids, Table: t.Write})
 }
 
-func caRotate(env *kit.Env, c *cli.Context, r *voters.Change) error {
+func caRotate(env *cmdenv.Env, c *cli.Context, r *voters.Change) error {
 	keys, err := r.RotateIssuers(c.Context, func() error {
 		count := display.Count(len(r.Trust.Voters), "voter")
 		return env.ConfirmUnlessYes(c, fmt.Sprintf("Rotate the issuing keys of the %s of fleet %s?", count, r.API.FleetName()))

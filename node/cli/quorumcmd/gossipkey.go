@@ -8,15 +8,15 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator/voters"
 )
 
-func GossipKeyCommand(env *kit.Env) *cli.Command {
+func GossipKeyCommand(env *cmdenv.Env) *cli.Command {
 	return &cli.Command{
-		Name: "gossip-key", Category: kit.CategoryNouns, Usage: "manage the key that encrypts gossip",
+		Name: "gossip-key", Category: cmdenv.CategoryNouns, Usage: "manage the key that encrypts gossip",
 		Subcommands: []*cli.Command{
 			env.Leaf(&cli.Command{
 				Name: "status", Aliases: []string{"show"}, Usage: "show the gossip key's age and rotation progress",
@@ -25,9 +25,9 @@ Hosts receive it with their heartbeats and switch once all online hosts have it.
 old key is then retired. Offline hosts receive the new key when they return.
 
 Example:
-  fleet gossip-key status` + kit.RequestExits,
-				Flags: kit.ReadFlags(),
-			}, 0, 0, kit.Connected(gossipKeyStatus)),
+  fleet gossip-key status` + cmdenv.RequestExits,
+				Flags: cmdenv.ReadFlags(),
+			}, 0, 0, cmdenv.Connected(gossipKeyStatus)),
 			env.Leaf(&cli.Command{
 				Name: "rotate", Usage: "rotate the gossip key now",
 				Description: `Start a rotation. It takes a minute or two, or ten minutes per stage if an online
@@ -38,15 +38,15 @@ advisory.
 
 Examples:
   fleet gossip-key rotate
-  fleet gossip-key rotate --wait` + kit.RequestExits,
-				Flags: kit.Flags([]cli.Flag{opt.Wait.Define("wait until the old key is retired")},
-					kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 0, 0, kit.Connected(gossipKeyRotate)),
+  fleet gossip-key rotate --wait` + cmdenv.RequestExits,
+				Flags: cmdenv.Flags([]cli.Flag{opt.Wait.Define("wait until the old key is retired")},
+					cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
+			}, 0, 0, cmdenv.Connected(gossipKeyRotate)),
 		},
 	}
 }
 
-func gossipKeyStatus(env *kit.Env, c *cli.Context, api *client.Client) error {
+func gossipKeyStatus(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	key, err := voters.GossipKey(c.Context, api)
 	if err != nil {
 		return err
@@ -54,8 +54,8 @@ func gossipKeyStatus(env *kit.Env, c *cli.Context, api *client.Client) error {
 	return printGossipKey(env, c, key)
 }
 
-func printGossipKey(env *kit.Env, c *cli.Context, key *fleet.DescribeGossipKeyResult) error {
-	return env.Print(c, kit.Result{Value: key, Names: []string{fmt.Sprint(key.Number)}, Table: func(w io.Writer) {
+func printGossipKey(env *cmdenv.Env, c *cli.Context, key *fleet.DescribeGossipKeyResult) error {
+	return env.Print(c, cmdenv.Result{Value: key, Names: []string{fmt.Sprint(key.Number)}, Table: func(w io.Writer) {
 		fmt.Fprintf(w, env.Wording("key      %d, made %s, the next by itself %s\n",
 			"key      %d, created %s, next automatic rotation %s\n"), key.Number, display.Date(key.Made), display.Date(key.Next))
 		fmt.Fprintf(w, "stage    %s since %s\n", gossipStage(key), display.Date(key.Since))
@@ -80,7 +80,7 @@ func gossipStage(key *fleet.DescribeGossipKeyResult) string {
 	return key.Stage
 }
 
-func gossipKeyRotate(env *kit.Env, c *cli.Context, api *client.Client) error {
+func gossipKeyRotate(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	begun, underWay, err := voters.RotateGossipKey(c.Context, api)
 	if err != nil {
 		return err
@@ -90,7 +90,7 @@ func gossipKeyRotate(env *kit.Env, c *cli.Context, api *client.Client) error {
 	}
 
 	if !opt.Wait.Get(c) {
-		return env.Print(c, kit.Result{Value: begun, Names: []string{fmt.Sprint(begun.Number)}, Table: func(w io.Writer) {
+		return env.Print(c, cmdenv.Result{Value: begun, Names: []string{fmt.Sprint(begun.Number)}, Table: func(w io.Writer) {
 			if underWay == "" {
 				fmt.Fprintf(w, env.Wording("key %d is being spread; how far it is: fleet gossip-key status\n",
 					"distributing key %d; check the progress with: fleet gossip-key status\n"), begun.Number)

@@ -5,15 +5,15 @@ import (
 	"fmt"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator/access"
 )
 
 // warnOfOldTokens is for a change of voters. A join token keeps the trust floor that it was
 // created with, so the earlier voters can still deceive a host that uses it.
-func warnOfOldTokens(ctx context.Context, env *kit.Env, api *client.Client) {
+func warnOfOldTokens(ctx context.Context, env *cmdenv.Env, api *client.Client) {
 	all, err := access.Activations(ctx, api)
 	if err != nil {
 		env.Say("cannot check for join tokens that should be replaced: " + err.Error())

@@ -11,9 +11,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
 	"fleet/node/cli/hostconfig"
-	"fleet/node/cli/kit"
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/operator"
@@ -23,15 +23,15 @@ import (
 	"fleet/node/trust/ops"
 )
 
-func QuorumCommand(env *kit.Env) *cli.Command {
+func QuorumCommand(env *cmdenv.Env) *cli.Command {
 	return &cli.Command{
-		Name: "quorum", Category: kit.CategoryNouns, Usage: "manage the voters",
+		Name: "quorum", Category: cmdenv.CategoryNouns, Usage: "manage the voters",
 		Subcommands: []*cli.Command{
 			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list", "show"}, Usage: "list voters and eligible hosts",
 				Description: `Example:
-  fleet quorum ls --stale` + kit.RequestExits,
-				Flags: kit.ReadFlags(),
+  fleet quorum ls --stale` + cmdenv.RequestExits,
+				Flags: cmdenv.ReadFlags(),
 			}, 0, 0, quorumLs),
 			env.Leaf(&cli.Command{
 				Name: "add", ArgsUsage: "NODE...", Usage: "make hosts voters",
@@ -46,8 +46,8 @@ Example:
   fleet quorum add host2 host3 --root-key /media/usb/acme.key
 
 ` + rootKeyHelp,
-				Flags: kit.Flags([]cli.Flag{kit.RootKeyFlag()}, kit.YesFlag("skip the fingerprint confirmation"),
-					kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+				Flags: cmdenv.Flags([]cli.Flag{cmdenv.RootKeyFlag()}, cmdenv.YesFlag("skip the fingerprint confirmation"),
+					cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 			}, 1, -1, withRootKey(quorumAdd)),
 			env.Leaf(&cli.Command{
 				Name: "remove", Aliases: []string{"rm", "delete"}, ArgsUsage: "NODE...", Usage: "remove hosts from the quorum",
@@ -69,8 +69,8 @@ Examples:
   fleet quorum remove host4 host5 --compromised --root-key /media/usb/acme.key
 
 ` + rootKeyHelp,
-				Flags: kit.Flags([]cli.Flag{kit.RootKeyFlag(), compromisedFlag(), forceFlag()},
-					kit.YesFlag("skip the confirmation prompt"), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+				Flags: cmdenv.Flags([]cli.Flag{cmdenv.RootKeyFlag(), compromisedFlag(), forceFlag()},
+					cmdenv.YesFlag("skip the confirmation prompt"), cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 			}, 1, -1, quorumRemove),
 			env.Leaf(&cli.Command{
 				Name: "replace", ArgsUsage: "NODE NODE", Usage: "replace a voter with another host",
@@ -84,8 +84,8 @@ Example:
   fleet quorum replace host2 host4 --root-key /media/usb/acme.key
 
 ` + rootKeyHelp,
-				Flags: kit.Flags([]cli.Flag{kit.RootKeyFlag(), compromisedFlag(), forceFlag()},
-					kit.YesFlag("skip the fingerprint confirmation"), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+				Flags: cmdenv.Flags([]cli.Flag{cmdenv.RootKeyFlag(), compromisedFlag(), forceFlag()},
+					cmdenv.YesFlag("skip the fingerprint confirmation"), cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 			}, 2, 2, withRootKey(quorumReplace)),
 			env.Leaf(&cli.Command{
 				Name: "renew", ArgsUsage: "[NODE...]", Usage: "renew voter certificates",
@@ -101,12 +101,12 @@ Examples:
   fleet quorum renew --here --root-key /media/usb/acme.key
 
 ` + rootKeyHelp,
-				Flags: kit.Flags([]cli.Flag{
-					kit.RootKeyFlag(),
+				Flags: cmdenv.Flags([]cli.Flag{
+					cmdenv.RootKeyFlag(),
 					opt.Here.Define("renew the certificates in this host's data directory, without contacting the fleet"),
 					hostconfig.Opt.Config.Define("configuration `FILE` to use instead of " + config.DefaultFile + ", for --here"),
 					hostconfig.Opt.DataDir.Define("data directory `DIR`, for --here (default: from the configuration)"),
-				}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+				}, cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 			}, 0, -1, quorumRenew),
 			quorumRecoverCommand(env),
 		},
@@ -114,7 +114,7 @@ Examples:
 }
 
 const rootKeyHelp = `If the root key has a passphrase, you are prompted for it, or it is read from the
-file named by FLEET_ROOT_PASSPHRASE_FILE.` + kit.RequestExits
+file named by FLEET_ROOT_PASSPHRASE_FILE.` + cmdenv.RequestExits
 
 func compromisedFlag() cli.Flag {
 	return opt.Compromised.Define("treat the host as compromised: immediately revoke the certificates it issued")
@@ -124,9 +124,9 @@ func forceFlag() cli.Flag {
 	return opt.Force.Define("proceed even if no majority of voters would be reachable")
 }
 
-func quorumLs(env *kit.Env, c *cli.Context) error {
+func quorumLs(env *cmdenv.Env, c *cli.Context) error {
 	api, err := env.Connect(c)
-	if kit.Opt.Stale.Get(c) && fleet.KindOf(err) == fleet.NoQuorum {
+	if cmdenv.Opt.Stale.Get(c) && fleet.KindOf(err) == fleet.NoQuorum {
 		// A voter that started without a quorum has no state yet, so it cannot authenticate operators.
 		// The local agent can still list the voters.
 		if h, localErr := env.Local(c).Health(c.Context); localErr == nil && len(h.Members) > 0 {
@@ -141,7 +141,7 @@ func quorumLs(env *kit.Env, c *cli.Context) error {
 	return printQuorum(env, c, api)
 }
 
-func printQuorum(env *kit.Env, c *cli.Context, api *client.Client) error {
+func printQuorum(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	q, err := voters.ReadAnyway(c.Context, api, ops.DescribeQuorum, fleet.DescribeQuorumRequest{})
 	if q == nil {
 		return err
@@ -150,16 +150,16 @@ func printQuorum(env *kit.Env, c *cli.Context, api *client.Client) error {
 }
 
 // printCommitted shows the quorum after a change.
-func printCommitted(env *kit.Env, c *cli.Context, api *client.Client, done *fleet.ChangeQuorumResult) error {
+func printCommitted(env *cmdenv.Env, c *cli.Context, api *client.Client, done *fleet.ChangeQuorumResult) error {
 	if q := voters.Await(c.Context, api, done); q != nil {
 		return showQuorum(env, c, q)
 	}
 	return printQuorum(env, c, api)
 }
 
-func showQuorum(env *kit.Env, c *cli.Context, q *fleet.DescribeQuorumResult) error {
+func showQuorum(env *cmdenv.Env, c *cli.Context, q *fleet.DescribeQuorumResult) error {
 	ids := operator.Map(q.Members, func(m fleet.QuorumMember) string { return string(m.InstanceId) })
-	return env.Print(c, kit.Result{Value: q, Names: ids, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: q, Names: ids, Table: func(w io.Writer) {
 		slices.SortFunc(q.Members, func(a, b fleet.QuorumMember) int { return nodeset.Compare(a.Name, b.Name) })
 
 		// After a change, the key looks like a mismatch with the fingerprint that the user has
@@ -175,7 +175,7 @@ func showQuorum(env *kit.Env, c *cli.Context, q *fleet.DescribeQuorumResult) err
 }
 
 // writeMembers writes the table of quorum members. A brief one omits their logs and keys.
-func writeMembers(env *kit.Env, w io.Writer, members []fleet.QuorumMember, brief bool) {
+func writeMembers(env *cmdenv.Env, w io.Writer, members []fleet.QuorumMember, brief bool) {
 	var newest uint64
 	for _, m := range members {
 		newest = max(newest, m.AppliedIndex)
@@ -219,9 +219,9 @@ func lagText(m fleet.QuorumMember, newest uint64) string {
 }
 
 // withRootKey is an action that changes the quorum with the root key.
-func withRootKey(action func(*kit.Env, *cli.Context, *voters.Change) error) kit.Action {
-	return func(env *kit.Env, c *cli.Context) error {
-		if kit.Opt.RootKey.Get(c) == "" { // fail before connecting or prompting
+func withRootKey(action func(*cmdenv.Env, *cli.Context, *voters.Change) error) cmdenv.Action {
+	return func(env *cmdenv.Env, c *cli.Context) error {
+		if cmdenv.Opt.RootKey.Get(c) == "" { // fail before connecting or prompting
 			_, _, err := env.OpenRootKey(c)
 			return err
 		}
@@ -241,7 +241,7 @@ func withRootKey(action func(*kit.Env, *cli.Context, *voters.Change) error) kit.
 }
 
 // commitQuorum asks for confirmation, commits a plan, and shows the new quorum.
-func commitQuorum(env *kit.Env, c *cli.Context, r *voters.Change, plan *enrol.VoterPlan, question string) error {
+func commitQuorum(env *cmdenv.Env, c *cli.Context, r *voters.Change, plan *enrol.VoterPlan, question string) error {
 	votersChange := len(plan.Removed) > 0 || len(plan.Voters) != len(r.Trust.Voters)
 	if votersChange {
 		warnOfOldTokens(c.Context, env, r.API)
@@ -264,7 +264,7 @@ func commitQuorum(env *kit.Env, c *cli.Context, r *voters.Change, plan *enrol.Vo
 	return printCommitted(env, c, r.API, done)
 }
 
-func quorumAdd(env *kit.Env, c *cli.Context, r *voters.Change) error {
+func quorumAdd(env *cmdenv.Env, c *cli.Context, r *voters.Change) error {
 	plan, err := r.PlanAdd(c.Context, c.Args().Slice())
 	if err != nil {
 		return err
@@ -276,9 +276,11 @@ func quorumAdd(env *kit.Env, c *cli.Context, r *voters.Change) error {
 	return commitQuorum(env, c, r, plan, "Do these fingerprints match \"fleet status\" on those hosts?")
 }
 
-func quorumRemove(env *kit.Env, c *cli.Context) error {
-	signed := withRootKey(func(env *kit.Env, c *cli.Context, r *voters.Change) error { return demote(env, c, r, c.Args().Slice()) })
-	if kit.Opt.RootKey.Get(c) != "" {
+func quorumRemove(env *cmdenv.Env, c *cli.Context) error {
+	signed := withRootKey(func(env *cmdenv.Env, c *cli.Context, r *voters.Change) error {
+		return demote(env, c, r, c.Args().Slice())
+	})
+	if cmdenv.Opt.RootKey.Get(c) != "" {
 		return signed(env, c)
 	}
 
@@ -299,7 +301,7 @@ func quorumRemove(env *kit.Env, c *cli.Context) error {
 
 // demote removes the named hosts from the quorum if they are still in it. With --compromised,
 // it also revokes the certificates that they issued.
-func demote(env *kit.Env, c *cli.Context, r *voters.Change, names []string) error {
+func demote(env *cmdenv.Env, c *cli.Context, r *voters.Change, names []string) error {
 	plan, err := r.PlanRemove(c.Context, names, opt.Compromised.Get(c))
 	if err != nil {
 		return err
@@ -318,7 +320,7 @@ func demote(env *kit.Env, c *cli.Context, r *voters.Change, names []string) erro
 	return commitQuorum(env, c, r, plan, question)
 }
 
-func quorumReplace(env *kit.Env, c *cli.Context, r *voters.Change) error {
+func quorumReplace(env *cmdenv.Env, c *cli.Context, r *voters.Change) error {
 	plan, err := r.PlanReplace(c.Context, c.Args().Get(0), c.Args().Get(1), opt.Compromised.Get(c))
 	if err != nil {
 		return err
@@ -330,15 +332,15 @@ func quorumReplace(env *kit.Env, c *cli.Context, r *voters.Change) error {
 	return commitQuorum(env, c, r, plan, "Does this fingerprint match \"fleet status\" on that host?")
 }
 
-func quorumRenew(env *kit.Env, c *cli.Context) error {
+func quorumRenew(env *cmdenv.Env, c *cli.Context) error {
 	if opt.Here.Get(c) {
 		return renewHere(env, c)
 	}
 	if hostconfig.Opt.DataDir.IsSet(c) || hostconfig.Opt.Config.IsSet(c) {
-		return kit.Usagef("--data-dir and --config require --here")
+		return cmdenv.Usagef("--data-dir and --config require --here")
 	}
 
-	return withRootKey(func(env *kit.Env, c *cli.Context, r *voters.Change) error {
+	return withRootKey(func(env *cmdenv.Env, c *cli.Context, r *voters.Change) error {
 		done, err := r.Renew(c.Context, c.Args().Slice())
 		if err != nil {
 			return err
@@ -348,9 +350,9 @@ func quorumRenew(env *kit.Env, c *cli.Context) error {
 }
 
 // renewHere renews the certificates in a data directory.
-func renewHere(env *kit.Env, c *cli.Context) error {
+func renewHere(env *cmdenv.Env, c *cli.Context) error {
 	if c.Args().Present() {
-		return kit.Usagef("--here applies to this host and takes no NODE")
+		return cmdenv.Usagef("--here applies to this host and takes no NODE")
 	}
 	cfg, err := hostconfig.Load(env, c)
 	if err != nil {
@@ -370,7 +372,7 @@ func renewHere(env *kit.Env, c *cli.Context) error {
 	return nil
 }
 
-func showPlan(env *kit.Env, plan *enrol.VoterPlan, names map[fleet.NodeID]string) {
+func showPlan(env *cmdenv.Env, plan *enrol.VoterPlan, names map[fleet.NodeID]string) {
 	t := display.NewTable("NAME", "ID", "WILL BE", "FINGERPRINT")
 	for _, candidate := range plan.Candidates {
 		will := fleet.RoleNameVoter
@@ -384,7 +386,7 @@ func showPlan(env *kit.Env, plan *enrol.VoterPlan, names map[fleet.NodeID]string
 }
 
 func nameList(ids []fleet.NodeID, names map[fleet.NodeID]string) string {
-	all := operator.Map(ids, func(id fleet.NodeID) string { return kit.FirstOf(names[id], string(id)) })
+	all := operator.Map(ids, func(id fleet.NodeID) string { return cmdenv.FirstOf(names[id], string(id)) })
 	slices.SortFunc(all, nodeset.Compare)
 	return strings.Join(all, ", ")
 }

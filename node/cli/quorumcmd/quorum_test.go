@@ -7,7 +7,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 )
@@ -19,7 +19,7 @@ func TestQuorumTable(t *testing.T) {
 		{Name: "c", Fingerprint: "key-c"},
 	}}
 	flags := flag.NewFlagSet("", flag.ContinueOnError)
-	flags.String("output", kit.FormTable, "")
+	flags.String("output", cmdenv.FormTable, "")
 
 	for _, tt := range []struct {
 		command       string
@@ -33,7 +33,7 @@ func TestQuorumTable(t *testing.T) {
 		var out strings.Builder
 		c := cli.NewContext(nil, flags, nil)
 		c.Command = &cli.Command{Name: tt.command}
-		testcheck.NoError(t, showQuorum(&kit.Env{Out: &out, Err: &out, OutTTY: tt.terminal}, c, quorum))
+		testcheck.NoError(t, showQuorum(&cmdenv.Env{Out: &out, Err: &out, OutTTY: tt.terminal}, c, quorum))
 
 		for _, text := range tt.shown {
 			if !strings.Contains(out.String(), text) {

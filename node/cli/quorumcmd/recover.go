@@ -11,9 +11,9 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
 	"fleet/node/cli/hostconfig"
-	"fleet/node/cli/kit"
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -21,7 +21,7 @@ import (
 	"fleet/node/system/config"
 )
 
-func quorumRecoverCommand(env *kit.Env) *cli.Command {
+func quorumRecoverCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "recover", Usage: "recover a lost quorum from one surviving voter",
 		Description: `Make this host the only voter after a majority is permanently lost. Run it as root on
@@ -48,17 +48,17 @@ file named by FLEET_ROOT_PASSPHRASE_FILE.
 
 Exit codes: 0 success, 1 failed and nothing changed, 64 usage error`,
 		Flags: recoveryFlags("recover even if other voters are reachable or this host is behind"),
-	}, 0, 0, kit.FormChecked(quorumRecover))
+	}, 0, 0, cmdenv.FormChecked(quorumRecover))
 }
 
 func recoveryFlags(force string) []cli.Flag {
-	return kit.Flags([]cli.Flag{
-		kit.RootKeyFlag(),
-		kit.Opt.DryRun.Define("only show what the fleet would go back to"),
+	return cmdenv.Flags([]cli.Flag{
+		cmdenv.RootKeyFlag(),
+		cmdenv.Opt.DryRun.Define("only show what the fleet would go back to"),
 		opt.PauseAutomation.Define(`hold associations, windows, triggers and parameter updates until "fleet backup resume"`),
 		opt.WithoutSecrets.Define("continue even if the root key cannot decrypt the secrets; store them again afterwards"),
 		opt.Force.Define(force),
-	}, kit.YesFlag("skip the confirmation prompt"), dataDirFlags(), kit.OutputFlag())
+	}, cmdenv.YesFlag("skip the confirmation prompt"), dataDirFlags(), cmdenv.OutputFlag())
 }
 
 // errDryRun ends a command where it would ask for confirmation.
@@ -72,7 +72,7 @@ func unlessDryRun(err error) error {
 }
 
 // confirmRecovery asks whether to continue. One of the answers pauses automation.
-func confirmRecovery(env *kit.Env, c *cli.Context, file *identity.RootKeyFile, r *enrol.Recoverable, question string) error {
+func confirmRecovery(env *cmdenv.Env, c *cli.Context, file *identity.RootKeyFile, r *enrol.Recoverable, question string) error {
 	if file.Succession != nil {
 		env.WarningLines([]fleet.Warning{{
 			Message: "the root key has changed, so hosts that run a release before 0.4.0 cannot accept the new quorum and will receive no commands",
@@ -90,10 +90,10 @@ func confirmRecovery(env *kit.Env, c *cli.Context, file *identity.RootKeyFile, r
 	}
 
 	switch {
-	case kit.Opt.DryRun.Get(c):
+	case cmdenv.Opt.DryRun.Get(c):
 		env.Say("dry run: the checks passed; nothing was changed")
 		return errDryRun
-	case r.AutomationPaused || kit.Opt.Yes.Get(c) || !env.InTTY:
+	case r.AutomationPaused || cmdenv.Opt.Yes.Get(c) || !env.InTTY:
 		return env.ConfirmUnlessYes(c, question)
 	}
 
@@ -105,11 +105,11 @@ func confirmRecovery(env *kit.Env, c *cli.Context, file *identity.RootKeyFile, r
 	if err != nil || r.AutomationPaused {
 		return err
 	}
-	return kit.RequireYes(answer)
+	return cmdenv.RequireYes(answer)
 }
 
 // localAccount names the person at this host for the audit trail.
-func localAccount(env *kit.Env) string {
+func localAccount(env *cmdenv.Env) string {
 	name := "unknown"
 	if u, err := user.Current(); err == nil {
 		name = u.Username
@@ -117,7 +117,7 @@ func localAccount(env *kit.Env) string {
 	return cmp.Or(env.Getenv("SUDO_USER"), name)
 }
 
-func quorumRecover(env *kit.Env, c *cli.Context) error {
+func quorumRecover(env *cmdenv.Env, c *cli.Context) error {
 	cfg, err := hostconfig.Load(env, c)
 	if err != nil {
 		return err
@@ -148,7 +148,7 @@ func quorumRecover(env *kit.Env, c *cli.Context) error {
 }
 
 // printRecovered prints the result of a recovery and the next steps.
-func printRecovered(env *kit.Env, c *cli.Context, cfg *config.Config, file *identity.RootKeyFile, done *enrol.Recovered) error {
+func printRecovered(env *cmdenv.Env, c *cli.Context, cfg *config.Config, file *identity.RootKeyFile, done *enrol.Recovered) error {
 	env.WarningLines(voters.NoteTrust(file, done.TrustVersion))
 
 	// Suggest --service only if the agent is likely to run as a service.
@@ -157,7 +157,7 @@ func printRecovered(env *kit.Env, c *cli.Context, cfg *config.Config, file *iden
 		start += " --service"
 	}
 
-	return env.Print(c, kit.Result{Value: done, Names: []string{string(done.Node)}, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: done, Names: []string{string(done.Node)}, Table: func(w io.Writer) {
 		fmt.Fprintf(w, env.Wording("%s votes alone, in epoch %d, trust version %d\n",
 			"%s is now the only voter, in epoch %d, with revision %d of the voter list\n"),
 			display.EscapeCell(done.NodeName), done.Epoch, done.TrustVersion)
@@ -170,7 +170,7 @@ func printRecovered(env *kit.Env, c *cli.Context, cfg *config.Config, file *iden
 }
 
 // showRecoverable shows the state that a recovery keeps, and warns about what may be lost.
-func showRecoverable(env *kit.Env, r *enrol.Recoverable) {
+func showRecoverable(env *cmdenv.Env, r *enrol.Recoverable) {
 	written := "time unknown"
 	if !r.Written.IsZero() {
 		written = fmt.Sprintf("written at %s, %s ago", r.Written.UTC().Format(time.RFC3339), env.Now().Sub(r.Written).Round(time.Second))

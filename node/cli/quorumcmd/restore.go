@@ -10,9 +10,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
 	"fleet/node/cli/hostconfig"
-	"fleet/node/cli/kit"
 	"fleet/node/cluster/backup"
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
@@ -22,7 +22,7 @@ import (
 	"fleet/node/system/config"
 )
 
-func backupRestoreCommand(env *kit.Env) *cli.Command {
+func backupRestoreCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "restore", ArgsUsage: "FILE", Usage: "restore the fleet from a backup after losing every voter",
 		Description: `Restore a backup and make this host the only voter. If a voter survives with its log,
@@ -44,8 +44,8 @@ until you add voters. A lost voter that returns is fenced as soon as it reaches 
 or client that knows of the restore.
 
 You are prompted for the passphrases of the backup (without --identity) and the root
-key, or they are read from the files named by ` + kit.BackupPassphraseFile + ` and
-` + kit.PassphraseFile + `.
+key, or they are read from the files named by ` + cmdenv.BackupPassphraseFile + ` and
+` + cmdenv.PassphraseFile + `.
 
 Example:
   fleet backup restore acme.backup --identity backup.key --dry-run
@@ -57,11 +57,11 @@ Example:
 
 Exit codes: 0 success, 1 failed and the fleet is unchanged,
 4 wrong key or passphrase, 64 usage error`,
-		Flags: kit.Flags(identityFlag(), recoveryFlags("restore even if voters are reachable or an unknown key signed the backup")),
-	}, 1, 1, kit.FormChecked(backupRestore))
+		Flags: cmdenv.Flags(identityFlag(), recoveryFlags("restore even if voters are reachable or an unknown key signed the backup")),
+	}, 1, 1, cmdenv.FormChecked(backupRestore))
 }
 
-func backupRestore(env *kit.Env, c *cli.Context) error {
+func backupRestore(env *cmdenv.Env, c *cli.Context) error {
 	cfg, err := hostconfig.Load(env, c)
 	if err != nil {
 		return err
@@ -77,7 +77,7 @@ func backupRestore(env *kit.Env, c *cli.Context) error {
 	}
 
 	// The root key is optional for a dry run, which then shows only the preview.
-	if !kit.Opt.DryRun.Get(c) || kit.Opt.RootKey.IsSet(c) {
+	if !cmdenv.Opt.DryRun.Get(c) || cmdenv.Opt.RootKey.IsSet(c) {
 		o.File, o.Root, err = env.OpenRootKeyWith(c, env.RootPassphrase)
 		if err != nil {
 			return err
@@ -88,7 +88,7 @@ func backupRestore(env *kit.Env, c *cli.Context) error {
 		return err
 	}
 
-	if kit.Opt.DryRun.Get(c) {
+	if cmdenv.Opt.DryRun.Get(c) {
 		if err := previewRestore(env, c, cfg, b); err != nil {
 			return err
 		}
@@ -132,7 +132,7 @@ func backupRestore(env *kit.Env, c *cli.Context) error {
 	return err
 }
 
-func previewRestore(env *kit.Env, c *cli.Context, cfg *config.Config, b *backup.Backup) error {
+func previewRestore(env *cmdenv.Env, c *cli.Context, cfg *config.Config, b *backup.Backup) error {
 	var current []fleet.LocalNode
 	local := client.OpenLocal(cfg.Socket)
 	if status, err := local.Status(c.Context); err == nil && status.FleetId == b.State().Fleet().ID {
@@ -153,11 +153,11 @@ func previewRestore(env *kit.Env, c *cli.Context, cfg *config.Config, b *backup.
 		t.Add(item.Type, item.Name, item.State)
 	}
 	names := operator.Map(items, func(i backups.Item) string { return i.Name })
-	return env.Print(c, kit.Result{Value: items, Names: names, Table: t.Write})
+	return env.Print(c, cmdenv.Result{Value: items, Names: names, Table: t.Write})
 }
 
 // showRestorable summarizes a backup, and warns about what a restore loses.
-func showRestorable(env *kit.Env, r *enrol.Recoverable, b *backup.Backup) {
+func showRestorable(env *cmdenv.Env, r *enrol.Recoverable, b *backup.Backup) {
 	fmt.Fprintf(env.Err, "backup        %s, signed by %s at %s\n", display.Count(len(b.State().Nodes()), "host"), display.EscapeCell(b.Signer()),
 		time.Unix(b.Signature.Made, 0).UTC().Format(time.RFC3339))
 	fmt.Fprintf(env.Err, "last change   %s, %s ago\n", r.Written.UTC().Format(time.RFC3339), env.Now().Sub(r.Written).Round(time.Second))
@@ -175,7 +175,7 @@ func showRestorable(env *kit.Env, r *enrol.Recoverable, b *backup.Backup) {
 }
 
 // warnUnproven lists what one voter could have added to the state.
-func warnUnproven(env *kit.Env, unproven []string) {
+func warnUnproven(env *cmdenv.Env, unproven []string) {
 	if len(unproven) == 0 {
 		return
 	}
@@ -188,7 +188,7 @@ func warnUnproven(env *kit.Env, unproven []string) {
 	}})
 }
 
-func backupResumeCommand(env *kit.Env) *cli.Command {
+func backupResumeCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "resume", Usage: "resume automation after a restore or recovery",
 		Description: `Show what changes when associations, windows and triggers run again and hosts get the
@@ -199,13 +199,13 @@ Before you resume, repeat the changes that the restore lost, for example with
 
 Examples:
   fleet backup resume --dry-run
-  fleet backup resume` + kit.RequestExits,
-		Flags: kit.Flags([]cli.Flag{kit.Opt.DryRun.Define("only show what would change")},
-			kit.YesFlag("skip the confirmation prompt"), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-	}, 0, 0, kit.Connected(backupResume))
+  fleet backup resume` + cmdenv.RequestExits,
+		Flags: cmdenv.Flags([]cli.Flag{cmdenv.Opt.DryRun.Define("only show what would change")},
+			cmdenv.YesFlag("skip the confirmation prompt"), cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
+	}, 0, 0, cmdenv.Connected(backupResume))
 }
 
-func backupResume(env *kit.Env, c *cli.Context, api *client.Client) error {
+func backupResume(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	plan, err := backups.PlanResume(c.Context, api)
 	if err != nil {
 		return err
@@ -216,7 +216,7 @@ func backupResume(env *kit.Env, c *cli.Context, api *client.Client) error {
 		t.Add(change.Type, change.Name, change.Hosts, change.Change)
 	}
 	names := operator.Map(plan.Changes, func(change fleet.ResumeChange) string { return change.Name })
-	err = env.Print(c, kit.Result{Value: plan, Names: names, Table: func(w io.Writer) {
+	err = env.Print(c, cmdenv.Result{Value: plan, Names: names, Table: func(w io.Writer) {
 		switch {
 		case plan.PausedSince == 0:
 			fmt.Fprintln(w, "automation is not paused")
@@ -230,7 +230,7 @@ func backupResume(env *kit.Env, c *cli.Context, api *client.Client) error {
 		message := "unknown changes on " + nodeset.Fold(plan.Unknown) + ": these hosts are offline, or run a release before 0.4.0"
 		env.WarningLines([]fleet.Warning{{Message: message}})
 	}
-	if err != nil || plan.PausedSince == 0 || kit.Opt.DryRun.Get(c) {
+	if err != nil || plan.PausedSince == 0 || cmdenv.Opt.DryRun.Get(c) {
 		return err
 	}
 

@@ -11,9 +11,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
 	"fleet/node/cli/hostconfig"
-	"fleet/node/cli/kit"
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/operator/rootkeys"
@@ -24,15 +24,15 @@ import (
 // NewPassphraseFile is the variable that names a file with the passphrase of a new root key.
 const NewPassphraseFile = "FLEET_NEW_ROOT_PASSPHRASE_FILE"
 
-func RootKeyCommand(env *kit.Env) *cli.Command {
+func RootKeyCommand(env *cmdenv.Env) *cli.Command {
 	changeFlags := func(more ...cli.Flag) []cli.Flag {
-		return kit.Flags(more, []cli.Flag{
+		return cmdenv.Flags(more, []cli.Flag{
 			opt.NewRootKey.Define("write the new root key to `FILE`"),
 			opt.Passphrase.Define("encrypt the new key with a passphrase, prompted for or read from the file named by " + NewPassphraseFile),
-		}, kit.YesFlag("skip the confirmation prompt"), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag())
+		}, cmdenv.YesFlag("skip the confirmation prompt"), cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag())
 	}
 	return &cli.Command{
-		Name: "root-key", Category: kit.CategoryNouns, Usage: "rotate or export the root key, or replace a lost one",
+		Name: "root-key", Category: cmdenv.CategoryNouns, Usage: "rotate or export the root key, or replace a lost one",
 		Subcommands: []*cli.Command{
 			env.Leaf(&cli.Command{
 				Name: "status", Usage: "show the root key's fingerprint and any replacement in progress",
@@ -40,9 +40,9 @@ func RootKeyCommand(env *kit.Env) *cli.Command {
 confirmed the replacement of a lost key.
 
 Example:
-  fleet root-key status` + kit.RequestExits,
-				Flags: kit.ReadFlags(),
-			}, 0, 0, kit.Connected(rootKeyStatus)),
+  fleet root-key status` + cmdenv.RequestExits,
+				Flags: cmdenv.ReadFlags(),
+			}, 0, 0, cmdenv.Connected(rootKeyStatus)),
 			env.Leaf(&cli.Command{
 				Name: "rotate", Usage: "replace the root key with a new one, without downtime",
 				Description: `Generate a new root key, and have the current one appoint it. Online hosts follow
@@ -59,7 +59,7 @@ Examples:
   fleet root-key rotate --root-key acme.key --new-root-key acme-2.key
 
 ` + rootKeyHelp,
-				Flags: changeFlags(kit.RootKeyFlag(), kit.Opt.DryRun.Define("only show what the rotation affects")),
+				Flags: changeFlags(cmdenv.RootKeyFlag(), cmdenv.Opt.DryRun.Define("only show what the rotation affects")),
 			}, 0, 0, changingRootKey(rootKeyRotate)),
 			env.Leaf(&cli.Command{
 				Name: "replace", Usage: "replace a lost root key, with the approval of all voters",
@@ -73,7 +73,7 @@ During the waiting period every host warns, and the old key can stop the replace
 with "fleet root-key veto".
 
 Example:
-  fleet root-key replace --new-root-key /media/usb/acme-2.key` + kit.RequestExits,
+  fleet root-key replace --new-root-key /media/usb/acme-2.key` + cmdenv.RequestExits,
 				Flags: changeFlags(),
 			}, 0, 0, changingRootKey(rootKeyReplace)),
 			env.Leaf(&cli.Command{
@@ -87,8 +87,8 @@ Examples:
   fleet root-key confirm --withdraw
 
 Exit codes: 0 success, 1 failed, 4 not root, 64 usage error`,
-				Flags: kit.Flags([]cli.Flag{opt.Withdraw.Define("withdraw this voter's confirmation")}, kit.SocketFlag(), kit.OutputFlag()),
-			}, 0, 1, kit.FormChecked(rootKeyConfirm)),
+				Flags: cmdenv.Flags([]cli.Flag{opt.Withdraw.Define("withdraw this voter's confirmation")}, cmdenv.SocketFlag(), cmdenv.OutputFlag()),
+			}, 0, 1, cmdenv.FormChecked(rootKeyConfirm)),
 			env.Leaf(&cli.Command{
 				Name: "veto", Usage: "stop the replacement of a root key that is not lost",
 				Description: `Cancel the confirmations of all voters. Someone had root on the voters that confirmed:
@@ -98,21 +98,21 @@ Example:
   fleet root-key veto --root-key /media/usb/acme.key
 
 ` + rootKeyHelp,
-				Flags: kit.Flags([]cli.Flag{kit.RootKeyFlag()}, kit.ClientFlags(), kit.TimeoutFlag()),
+				Flags: cmdenv.Flags([]cli.Flag{cmdenv.RootKeyFlag()}, cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 			}, 0, 0, withRootKey(rootKeyVeto)),
 			rootKeyExportCommand(env),
 		},
 	}
 }
 
-func rootKeyStatus(env *kit.Env, c *cli.Context, api *client.Client) error {
+func rootKeyStatus(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	status, err := rootkeys.Describe(c.Context, api)
 	if err != nil {
 		return err
 	}
 
 	slices.SortFunc(status.Voters, func(a, b fleet.RootKeyVoter) int { return nodeset.Compare(a.Name, b.Name) })
-	return env.Print(c, kit.Result{Value: status, Names: []string{status.Fingerprint}, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: status, Names: []string{status.Fingerprint}, Table: func(w io.Writer) {
 		display.Properties(w, "root key", status.Fingerprint, "former keys", strings.Join(status.Former, ", "))
 		if !slices.ContainsFunc(status.Voters, func(v fleet.RootKeyVoter) bool { return v.Key != "" }) {
 			return
@@ -131,11 +131,11 @@ func rootKeyStatus(env *kit.Env, c *cli.Context, api *client.Client) error {
 }
 
 // changingRootKey is an action that makes --new-root-key the root key.
-func changingRootKey(action func(*kit.Env, *cli.Context, *rootkeys.Change) (changed bool, _ error)) kit.Action {
-	return func(env *kit.Env, c *cli.Context) error {
+func changingRootKey(action func(*cmdenv.Env, *cli.Context, *rootkeys.Change) (changed bool, _ error)) cmdenv.Action {
+	return func(env *cmdenv.Env, c *cli.Context) error {
 		path := opt.NewRootKey.Get(c)
 		if path == "" {
-			return kit.Usagef("--new-root-key is required").WithHint("name a new file, preferably on removable media")
+			return cmdenv.Usagef("--new-root-key is required").WithHint("name a new file, preferably on removable media")
 		}
 
 		// Skip this check if the user cannot read the host's configuration.
@@ -167,10 +167,10 @@ func changingRootKey(action func(*kit.Env, *cli.Context, *rootkeys.Change) (chan
 	}
 }
 
-func newRootPassphrase(env *kit.Env, wanted bool) func(create bool) ([]byte, error) {
+func newRootPassphrase(env *cmdenv.Env, wanted bool) func(create bool) ([]byte, error) {
 	variable := NewPassphraseFile
-	if env.Getenv(variable) == "" && env.Getenv(kit.PassphraseFile) != "" {
-		variable = kit.PassphraseFile
+	if env.Getenv(variable) == "" && env.Getenv(cmdenv.PassphraseFile) != "" {
+		variable = cmdenv.PassphraseFile
 	}
 
 	return func(create bool) ([]byte, error) {
@@ -184,7 +184,7 @@ func newRootPassphrase(env *kit.Env, wanted bool) func(create bool) ([]byte, err
 	}
 }
 
-func confirmRootChange(env *kit.Env, c *cli.Context, api *client.Client, impact *rootkeys.Impact) error {
+func confirmRootChange(env *cmdenv.Env, c *cli.Context, api *client.Client, impact *rootkeys.Impact) error {
 	if len(impact.TooOld) > 0 {
 		env.WarningLines([]fleet.Warning{{
 			Message: "too old to accept a new root key: " + nodeset.Fold(impact.TooOld) +
@@ -207,14 +207,14 @@ func confirmRootChange(env *kit.Env, c *cli.Context, api *client.Client, impact 
 	}
 	env.Say("clients older than 0.4.0 will not be able to add hosts, and will stop working when the voters next get new certificates")
 
-	if kit.Opt.DryRun.Get(c) {
+	if cmdenv.Opt.DryRun.Get(c) {
 		env.Say("dry run: the root key can be rotated; nothing was changed")
 		return errDryRun
 	}
 	return env.ConfirmUnlessYes(c, fmt.Sprintf("Replace the root key of fleet %s?", api.FleetName()))
 }
 
-func rootKeyRotate(env *kit.Env, c *cli.Context, change *rootkeys.Change) (bool, error) {
+func rootKeyRotate(env *cmdenv.Env, c *cli.Context, change *rootkeys.Change) (bool, error) {
 	file, root, err := env.OpenRootKeyWith(c, env.RootPassphrase)
 	if err != nil {
 		return false, err
@@ -223,7 +223,7 @@ func rootKeyRotate(env *kit.Env, c *cli.Context, change *rootkeys.Change) (bool,
 	return change.Rotate(c.Context, file, root)
 }
 
-func rootKeyReplace(env *kit.Env, c *cli.Context, change *rootkeys.Change) (bool, error) {
+func rootKeyReplace(env *cmdenv.Env, c *cli.Context, change *rootkeys.Change) (bool, error) {
 	changed, err := change.Replace(c.Context)
 	if !errors.Is(err, rootkeys.ErrNotApproved) {
 		return changed, err
@@ -231,7 +231,7 @@ func rootKeyReplace(env *kit.Env, c *cli.Context, change *rootkeys.Change) (bool
 
 	// The user needs the public key to run "fleet root-key confirm" on each voter.
 	key := change.Key().Text()
-	printErr := env.Print(c, kit.Result{
+	printErr := env.Print(c, cmdenv.Result{
 		Value: fleet.RootKeyConfirmation{Key: key},
 		Names: []string{key},
 		Table: func(w io.Writer) { fmt.Fprintln(w, key) },
@@ -239,20 +239,20 @@ func rootKeyReplace(env *kit.Env, c *cli.Context, change *rootkeys.Change) (bool
 	return changed, cmp.Or(printErr, err)
 }
 
-func rootKeyConfirm(env *kit.Env, c *cli.Context) error {
+func rootKeyConfirm(env *cmdenv.Env, c *cli.Context) error {
 	key := c.Args().First()
 	if opt.Withdraw.Get(c) == (key != "") {
-		return kit.Usagef("specify either a public key or --withdraw")
+		return cmdenv.Usagef("specify either a public key or --withdraw")
 	}
 	if _, err := fleet.ParsePublicKey(key); key != "" && err != nil {
-		return kit.Usagef("%s", err).WithHint("copy the entire key that \"fleet root-key replace\" printed")
+		return cmdenv.Usagef("%s", err).WithHint("copy the entire key that \"fleet root-key replace\" printed")
 	}
 
 	done, err := env.Local(c).ConfirmRootKey(c.Context, fleet.ConfirmRootKeyRequest{Key: key})
 	if err != nil {
 		return err
 	}
-	return env.Print(c, kit.Result{Value: done, Names: []string{done.Key}, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: done, Names: []string{done.Key}, Table: func(w io.Writer) {
 		if done.Key == "" {
 			fmt.Fprintln(w, "this voter has no confirmation")
 		} else {
@@ -261,7 +261,7 @@ func rootKeyConfirm(env *kit.Env, c *cli.Context) error {
 	}})
 }
 
-func rootKeyVeto(env *kit.Env, c *cli.Context, r *voters.Change) error {
+func rootKeyVeto(env *cmdenv.Env, c *cli.Context, r *voters.Change) error {
 	if err := rootkeys.Veto(c.Context, r); err != nil {
 		return err
 	}

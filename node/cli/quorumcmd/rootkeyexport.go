@@ -3,12 +3,12 @@ package quorumcmd
 import (
 	"github.com/urfave/cli/v2"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/identity"
 	"fleet/node/system/sshagent"
 )
 
-func rootKeyExportCommand(env *kit.Env) *cli.Command {
+func rootKeyExportCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "export", ArgsUsage: "FILE", Usage: "export the root key for ssh-agent",
 		Description: `Write the root key to FILE in OpenSSH's format, for ssh-add or a password manager. FILE
@@ -26,21 +26,21 @@ Examples:
   fleet root-key export acme-root --root-key acme.key --agent-file acme.agent
 
 If the root key has a passphrase, you are prompted for it, or it is read from the
-file named by ` + kit.PassphraseFile + `.
+file named by ` + cmdenv.PassphraseFile + `.
 
 Exit codes: 0 success, 1 failed, 4 wrong passphrase, 64 usage error`,
-		Flags: []cli.Flag{kit.RootKeyFlag(), opt.AgentFile.Define("write the agent file to `FILE`")},
+		Flags: []cli.Flag{cmdenv.RootKeyFlag(), opt.AgentFile.Define("write the agent file to `FILE`")},
 	}, 1, 1, rootKeyExport)
 }
 
-func rootKeyExport(env *kit.Env, c *cli.Context) error {
+func rootKeyExport(env *cmdenv.Env, c *cli.Context) error {
 	path := c.Args().First()
 	agentFile := opt.AgentFile.Get(c)
 	switch {
 	case agentFile == "" || agentFile == path:
-		return kit.Usagef("--agent-file is required, and must differ from FILE").WithHint("name a new file, which you then pass as --root-key")
+		return cmdenv.Usagef("--agent-file is required, and must differ from FILE").WithHint("name a new file, which you then pass as --root-key")
 	case path == "-" && env.OutTTY:
-		return kit.Usagef("the root key is not printed to a terminal").WithHint("pipe it to \"ssh-add -\", or name a file")
+		return cmdenv.Usagef("the root key is not printed to a terminal").WithHint("pipe it to \"ssh-add -\", or name a file")
 	}
 
 	// Remember the passphrase: an exported file gets the same one, but a pipe gets none.

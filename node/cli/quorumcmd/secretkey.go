@@ -8,17 +8,17 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/params"
 	"fleet/node/spec/definition"
 )
 
-func SecretKeyCommand(env *kit.Env) *cli.Command {
+func SecretKeyCommand(env *cmdenv.Env) *cli.Command {
 	return &cli.Command{
-		Name: "secret-key", Category: kit.CategoryNouns, Usage: "manage the key that encrypts secrets",
+		Name: "secret-key", Category: cmdenv.CategoryNouns, Usage: "manage the key that encrypts secrets",
 		Subcommands: []*cli.Command{
 			env.Leaf(&cli.Command{
 				Name: "status", Aliases: []string{"show"}, Usage: "show the current key, who can decrypt secrets, and how many to rotate",
@@ -27,23 +27,23 @@ key can recover it. It is rotated whenever the voters change. A former voter cou
 have read older secrets: change them where they are used, then store the new values.
 
 Example:
-  fleet secret-key status` + kit.RequestExits,
-				Flags: kit.ReadFlags(),
-			}, 0, 0, kit.Connected(secretKeyStatus)),
+  fleet secret-key status` + cmdenv.RequestExits,
+				Flags: cmdenv.ReadFlags(),
+			}, 0, 0, cmdenv.Connected(secretKeyStatus)),
 			env.Leaf(&cli.Command{
 				Name: "rotate", Usage: "rotate the secret key now",
 				Description: `Creates a new key, which encrypts all secrets stored from now on. The voters keep the
 old keys, so existing secrets remain readable.
 
 Example:
-  fleet secret-key rotate` + kit.RequestExits,
-				Flags: kit.Flags(kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 0, 0, kit.Connected(secretKeyRotate)),
+  fleet secret-key rotate` + cmdenv.RequestExits,
+				Flags: cmdenv.Flags(cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
+			}, 0, 0, cmdenv.Connected(secretKeyRotate)),
 		},
 	}
 }
 
-func secretKeyStatus(env *kit.Env, c *cli.Context, api *client.Client) error {
+func secretKeyStatus(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	all, err := api.Definitions(c.Context, fleet.DescribeDefinitionsRequest{Type: definition.Parameter})
 	if err != nil {
 		return err
@@ -63,7 +63,7 @@ func secretKeyStatus(env *kit.Env, c *cli.Context, api *client.Client) error {
 
 	key := exposure.Key
 	known := exposure.Versions
-	return env.Print(c, kit.Result{Value: key, Names: []string{fmt.Sprint(key.Number)}, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: key, Names: []string{fmt.Sprint(key.Number)}, Table: func(w io.Writer) {
 		display.Properties(w,
 			"key", fmt.Sprintf("%d, made %s", key.Number, display.Date(key.Made)),
 			"opened by", strings.Join(key.Voters, " "),
@@ -74,12 +74,12 @@ func secretKeyStatus(env *kit.Env, c *cli.Context, api *client.Client) error {
 	}})
 }
 
-func secretKeyRotate(env *kit.Env, c *cli.Context, api *client.Client) error {
+func secretKeyRotate(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	made, err := params.RotateSecretKey(c.Context, api)
 	if err != nil {
 		return err
 	}
-	return env.Print(c, kit.Result{Value: made, Names: []string{fmt.Sprint(made.Number)}, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: made, Names: []string{fmt.Sprint(made.Number)}, Table: func(w io.Writer) {
 		fmt.Fprintf(w, env.Wording("secrets are sealed to key %d\n", "new secrets are encrypted with key %d\n"), made.Number)
 	}})
 }

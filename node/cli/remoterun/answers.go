@@ -8,8 +8,8 @@ import (
 	"strings"
 	"time"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/lib/textdiff"
 	"fleet/node/operator/run"
@@ -41,13 +41,13 @@ func NewAnswers(command fleet.CommandID) *Answers {
 func (a *Answers) expectHosts(nodes []fleet.NodeView) {
 	a.Expected = map[fleet.NodeID]string{}
 	for _, n := range nodes {
-		a.Expected[n.InstanceId] = kit.FirstOf(n.Name, string(n.InstanceId))
+		a.Expected[n.InstanceId] = cmdenv.FirstOf(n.Name, string(n.InstanceId))
 	}
 }
 
 // WriteFolded writes all results, grouping identical ones. Output is indented, so that a host
 // cannot spoof another host's heading.
-func WriteFolded(env *kit.Env, w io.Writer, a *Answers, raw bool) {
+func WriteFolded(env *cmdenv.Env, w io.Writer, a *Answers, raw bool) {
 	for _, f := range a.Groups(a.written, a.fetchFull != nil) {
 		i := f.Example
 		noOutput := i.OutputError == "" && i.Stdout.Total == 0 && i.Stderr.Total == 0
@@ -59,16 +59,16 @@ func WriteFolded(env *kit.Env, w io.Writer, a *Answers, raw bool) {
 }
 
 // writeHead writes the heading of a group of results.
-func writeHead(env *kit.Env, w io.Writer, f run.Group, more string) {
+func writeHead(env *cmdenv.Env, w io.Writer, f run.Group, more string) {
 	head := fmt.Sprintf("%s (%d)", nodeset.Fold(f.Hosts), len(f.Hosts))
-	fmt.Fprint(w, env.Paint(env.OutTTY, kit.Bold, display.EscapeCell(head)))
+	fmt.Fprint(w, env.Paint(env.OutTTY, cmdenv.Bold, display.EscapeCell(head)))
 	if f.Example.Status != "Success" {
-		fmt.Fprintf(w, "  %s", env.Paint(env.OutTTY, kit.Red, display.EscapeCell(run.Outcome(f.Example))))
+		fmt.Fprintf(w, "  %s", env.Paint(env.OutTTY, cmdenv.Red, display.EscapeCell(run.Outcome(f.Example))))
 	}
 	fmt.Fprintln(w, display.EscapeCell(more))
 }
 
-func writeFold(env *kit.Env, w io.Writer, a *Answers, f run.Group, raw bool) {
+func writeFold(env *cmdenv.Env, w io.Writer, a *Answers, f run.Group, raw bool) {
 	i := a.full(f.Example)
 	writeHead(env, w, f, "")
 	if i.OutputError != "" {
@@ -93,7 +93,7 @@ func (a *Answers) full(i fleet.InvocationEvent) fleet.InvocationEvent {
 
 // writePlain writes the output of a single-host command without heading or indentation, for a
 // pipe or file. sole is false if another command's output goes there too.
-func writePlain(env *kit.Env, a *Answers, raw, sole bool) {
+func writePlain(env *cmdenv.Env, a *Answers, raw, sole bool) {
 	for _, i := range a.Final {
 		i = a.full(i)
 
@@ -116,7 +116,7 @@ func writePlain(env *kit.Env, a *Answers, raw, sole bool) {
 }
 
 // writeDiff writes the most common result, and a diff against it for each other group.
-func writeDiff(env *kit.Env, w io.Writer, a *Answers, raw bool) {
+func writeDiff(env *cmdenv.Env, w io.Writer, a *Answers, raw bool) {
 	folds := a.Groups(a.written, a.fetchFull != nil)
 	if len(folds) == 0 {
 		return
@@ -161,7 +161,7 @@ func writeDiff(env *kit.Env, w io.Writer, a *Answers, raw bool) {
 	}
 }
 
-func writeDiffLines(env *kit.Env, w io.Writer, altered *Alterations, lines []string, raw bool) {
+func writeDiffLines(env *cmdenv.Env, w io.Writer, altered *Alterations, lines []string, raw bool) {
 	for _, l := range lines {
 		text := l
 		if !raw {
@@ -170,16 +170,16 @@ func writeDiffLines(env *kit.Env, w io.Writer, altered *Alterations, lines []str
 		text = strings.ReplaceAll(text, "\n", "\n  ") // indent the "No newline at end of file" marker
 		switch l[0] {
 		case '-':
-			text = env.Paint(env.OutTTY, kit.Red, text)
+			text = env.Paint(env.OutTTY, cmdenv.Red, text)
 		case '+':
-			text = env.Paint(env.OutTTY, kit.Green, text)
+			text = env.Paint(env.OutTTY, cmdenv.Green, text)
 		}
 		fmt.Fprintf(w, "  %s\n", text)
 	}
 }
 
 // writeStream writes one output stream, indented, and reports any truncation.
-func writeStream(env *kit.Env, w io.Writer, indent string, a *Answers, i fleet.InvocationEvent, stream string, raw bool) {
+func writeStream(env *cmdenv.Env, w io.Writer, indent string, a *Answers, i fleet.InvocationEvent, stream string, raw bool) {
 	output := run.Text(*run.Stream(&i, stream))
 	fmt.Fprint(w, a.altered.Prefixed(nameOf(i), indent, output, raw))
 	noteTruncation(env, w, indent, a, i, stream)
@@ -187,7 +187,7 @@ func writeStream(env *kit.Env, w io.Writer, indent string, a *Answers, i fleet.I
 
 // noteTruncation reports that a stream is truncated: inline on a terminal, and otherwise on
 // stderr so that piped output stays intact.
-func noteTruncation(env *kit.Env, w io.Writer, indent string, a *Answers, i fleet.InvocationEvent, stream string) {
+func noteTruncation(env *cmdenv.Env, w io.Writer, indent string, a *Answers, i fleet.InvocationEvent, stream string) {
 	o := run.Stream(&i, stream)
 	if !o.Truncated {
 		return
@@ -237,12 +237,12 @@ func ShowEnd(w io.Writer, host, stream, end string) {
 }
 
 // WriteFailures lists the hosts that failed, and the warnings of those that succeeded.
-func WriteFailures(env *kit.Env, w io.Writer, a *run.Answers) {
+func WriteFailures(env *cmdenv.Env, w io.Writer, a *run.Answers) {
 	for n, f := range a.Failures() {
 		if n == 0 {
 			fmt.Fprintln(w, "\nnot successful:")
 		}
-		line := display.EscapeCell(nodeset.Fold(f.Hosts)) + "  " + env.Paint(env.ErrTTY, kit.Red, display.EscapeCell(f.Outcome))
+		line := display.EscapeCell(nodeset.Fold(f.Hosts)) + "  " + env.Paint(env.ErrTTY, cmdenv.Red, display.EscapeCell(f.Outcome))
 		if f.Reason != "" {
 			line += ": " + display.EscapeCell(fleet.PlainReason(f.Reason))
 		}

@@ -11,8 +11,8 @@ import (
 	"strings"
 	"unicode/utf8"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 )
 
@@ -109,7 +109,7 @@ func prefixLines(prefix, text string) string {
 
 // ReportAlterations explains on stderr how the output of a command was altered. If binary output
 // was, the caller must not exit with 0.
-func ReportAlterations(env *kit.Env, a *Alterations, id fleet.CommandID) (corrupted bool) {
+func ReportAlterations(env *cmdenv.Env, a *Alterations, id fleet.CommandID) (corrupted bool) {
 	unaltered := a.binaryHost == "" && !a.escapedText
 	if unaltered || discardsOutput(env) {
 		return false
@@ -123,7 +123,7 @@ func ReportAlterations(env *kit.Env, a *Alterations, id fleet.CommandID) (corrup
 	}
 
 	host := display.EscapeCell(a.binaryHost)
-	fmt.Fprintf(env.Err, "%s the output of %s is binary, and was altered for display\n", env.Paint(env.ErrTTY, kit.Red, "error:"), host)
+	fmt.Fprintf(env.Err, "%s the output of %s is binary, and was altered for display\n", env.Paint(env.ErrTTY, cmdenv.Red, "error:"), host)
 	fmt.Fprintf(env.Err, "  for the exact bytes, redirect one host's output with --raw: fleet command output %s %s --raw > FILE\n", id, host)
 	fmt.Fprintf(env.Err, "  or save stdout and stderr of all hosts: fleet command export %s DIR\n", id)
 	return true
@@ -131,7 +131,7 @@ func ReportAlterations(env *kit.Env, a *Alterations, id fleet.CommandID) (corrup
 
 // SavesExactly reports whether a single host's output goes to stdout unescaped even without --raw.
 // A pipe never qualifies, because it often ends at a terminal.
-func SavesExactly(env *kit.Env, output string) bool {
+func SavesExactly(env *cmdenv.Env, output string) bool {
 	stdout := fileInfo(env.Out)
 	if stdout == nil || !stdout.Mode().IsRegular() {
 		return false
@@ -146,7 +146,7 @@ func SavesExactly(env *kit.Env, output string) bool {
 	return !utf8.ValidString(output) || IsBinary(output)
 }
 
-func discardsOutput(env *kit.Env) bool {
+func discardsOutput(env *cmdenv.Env) bool {
 	stdout := fileInfo(env.Out)
 
 	// On Windows, os.SameFile cannot tell pipes, consoles and the null device apart.
@@ -159,7 +159,7 @@ func discardsOutput(env *kit.Env) bool {
 
 // fileInfo describes the open file behind a stream, or returns nil.
 func fileInfo(w io.Writer) fs.FileInfo {
-	if results, ok := w.(*kit.Results); ok {
+	if results, ok := w.(*cmdenv.Results); ok {
 		w = results.W
 	}
 	file, ok := w.(*os.File)
@@ -174,4 +174,4 @@ func fileInfo(w io.Writer) fs.FileInfo {
 }
 
 // nameOf returns the name of a result's host, or its ID if it has none.
-func nameOf(i fleet.InvocationEvent) string { return kit.FirstOf(i.Name, string(i.InstanceId)) }
+func nameOf(i fleet.InvocationEvent) string { return cmdenv.FirstOf(i.Name, string(i.InstanceId)) }

@@ -14,15 +14,15 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator/run"
 )
 
 // Exporter writes one command to files.
 type Exporter struct {
-	Env        *kit.Env
+	Env        *cmdenv.Env
 	C          *cli.Context
 	API        *client.Client
 	Detail     *run.Detail
@@ -77,7 +77,7 @@ func (x *Exporter) checkCells(i fleet.InvocationEvent) {
 // File writes JSON or CSV one host at a time, because the total output may not fit in memory.
 func (x *Exporter) File(path, form string) error {
 	write := x.json
-	if form == kit.FormCSV {
+	if form == cmdenv.FormCSV {
 		write = x.csv
 	}
 	if path == "-" {
@@ -138,12 +138,12 @@ func (x *Exporter) csv(w io.Writer) error {
 			string(x.Answers.Command), i.Name, string(i.InstanceId), i.Status, i.StatusDetails, strconv.Itoa(i.ResponseCode), i.Reason,
 			display.Date(i.Started), display.Date(i.Ended), run.Text(i.Stdout), run.Text(i.Stderr),
 		})
-		if err := kit.WriteRows(w, rows); err != nil {
+		if err := cmdenv.WriteRows(w, rows); err != nil {
 			return err
 		}
 		rows = rows[:0]
 	}
-	return kit.WriteRows(w, rows) // writes the header if there were no results
+	return cmdenv.WriteRows(w, rows) // writes the header if there were no results
 }
 
 // Directory writes one file for each stream of each host.
@@ -223,7 +223,7 @@ func writeNew(root *os.Root, name, text string) error {
 var reservedNames = []string{"con", "prn", "aux", "nul", "com1", "com2", "com3", "com4", "com5", "com6", "com7", "com8", "com9",
 	"lpt1", "lpt2", "lpt3", "lpt4", "lpt5", "lpt6", "lpt7", "lpt8", "lpt9"}
 
-var notInFileName = kit.OnFirstUse(`[^a-zA-Z0-9.-]`)
+var notInFileName = cmdenv.OnFirstUse(`[^a-zA-Z0-9.-]`)
 
 // FileName converts a host name to a safe file name, replacing everything but letters, digits,
 // dots and hyphens with a hyphen. Valid host names need no replacement, but the name is

@@ -15,8 +15,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/lib/bounded"
 	"fleet/node/lib/sleep"
@@ -27,14 +27,14 @@ import (
 )
 
 // send sends a command and follows it, unless --detach is given.
-func send(env *kit.Env, c *cli.Context, api *client.Client, command *run.Command) error {
+func send(env *cmdenv.Env, c *cli.Context, api *client.Client, command *run.Command) error {
 	sent, err := command.Send(c.Context, api)
 	if err != nil {
 		return err
 	}
 
 	if Opt.Detach.Get(c) {
-		return env.Print(c, kit.Result{
+		return env.Print(c, cmdenv.Result{
 			Value: ssm.SendCommandResult{Command: sent},
 			Names: []string{sent.CommandId},
 			Table: func(w io.Writer) {
@@ -49,14 +49,14 @@ func send(env *kit.Env, c *cli.Context, api *client.Client, command *run.Command
 	a.expectHosts(command.Nodes)
 
 	a.expectReboot(sent.DocumentName, command.Parameters())
-	if a.Reboot == run.ManagedReboot && !kit.Opt.Quiet.Get(c) {
+	if a.Reboot == run.ManagedReboot && !cmdenv.Opt.Quiet.Get(c) {
 		env.Say("rebooting; if you lose this terminal: fleet command attach " + sent.CommandId)
 	}
 	return Follow(env, c, api, a)
 }
 
 // Attach follows a command that was sent earlier.
-func Attach(env *kit.Env, c *cli.Context, api *client.Client, id fleet.CommandID) error {
+func Attach(env *cmdenv.Env, c *cli.Context, api *client.Client, id fleet.CommandID) error {
 	cmd, err := run.Get(c.Context, api, id)
 	if err != nil {
 		return err
@@ -84,7 +84,7 @@ const (
 
 // viewer displays the results of one command.
 type viewer struct {
-	env *kit.Env
+	env *cmdenv.Env
 	c   *cli.Context
 	api *client.Client
 	raw bool
@@ -108,16 +108,16 @@ type viewer struct {
 
 // Follow waits for a command's results and prints them. If the wait ends early, it prints the
 // results so far.
-func Follow(env *kit.Env, c *cli.Context, api *client.Client, a *Answers) error {
+func Follow(env *cmdenv.Env, c *cli.Context, api *client.Client, a *Answers) error {
 	v := &viewer{
 		env:    env,
 		c:      c,
 		api:    api,
 		a:      a,
 		raw:    Opt.Raw.Get(c) && !env.OutTTY,
-		table:  kit.Opt.Output.Get(c) == kit.FormTable,
+		table:  cmdenv.Opt.Output.Get(c) == cmdenv.FormTable,
 		stream: Opt.NoFold.Get(c),
-		quiet:  kit.Opt.Quiet.Get(c),
+		quiet:  cmdenv.Opt.Quiet.Get(c),
 	}
 	rebooting := a.Reboot == run.ManagedReboot
 	if rebooting && !Opt.Diff.Get(c) {
@@ -206,7 +206,7 @@ func (v *viewer) finish(began time.Time, err error) error {
 		}
 	}
 
-	printErr := v.env.Print(v.c, kit.Result{
+	printErr := v.env.Print(v.c, cmdenv.Result{
 		Value: RunResult{Command: a.Counts, Invocations: a.Sorted(), OutputCut: a.OutputCut()},
 		Names: []string{string(a.Command)},
 		Table: func(io.Writer) {
@@ -229,9 +229,9 @@ func (v *viewer) finish(began time.Time, err error) error {
 	case err != nil:
 		return reportDetached(v.env, a, err)
 	case a.Counts.SuccessCount < a.Counts.TargetCount:
-		return kit.ExitError(kit.ExitSome)
+		return cmdenv.ExitError(cmdenv.ExitSome)
 	case a.incomplete, corrupted:
-		return kit.ExitError(kit.ExitPart)
+		return cmdenv.ExitError(cmdenv.ExitPart)
 	}
 	return nil
 }
@@ -320,7 +320,7 @@ func (v *viewer) write() {
 func (v *viewer) fetchFull(i fleet.InvocationEvent) fleet.InvocationEvent {
 	// Results are also printed after Ctrl-C, which has canceled the command's context.
 	ctx := v.c.Context
-	if errors.As(context.Cause(ctx), new(kit.Interrupted)) {
+	if errors.As(context.Cause(ctx), new(cmdenv.Interrupted)) {
 		ctx = context.WithoutCancel(ctx)
 	}
 
@@ -476,7 +476,7 @@ func (v *viewer) reportOffline(lost map[fleet.NodeID]fleet.NodeView) {
 		if _, answered := v.a.Final[id]; answered {
 			return // the host reconnected
 		}
-		names = append(names, kit.FirstOf(n.Name, string(id)))
+		names = append(names, cmdenv.FirstOf(n.Name, string(id)))
 	}
 
 	text := nodeset.Fold(names)
@@ -495,7 +495,7 @@ func (v *viewer) reportOffline(lost map[fleet.NodeID]fleet.NodeView) {
 		v.write()
 	}
 	fmt.Fprintf(v.env.Err, "waiting until %s (%s) for offline hosts: %s\n",
-		until.Format("15:04:05"), display.Short(left), offlineAdvice(display.EscapeCell(text), kit.Opt.Online.Get(v.c)))
+		until.Format("15:04:05"), display.Short(left), offlineAdvice(display.EscapeCell(text), cmdenv.Opt.Online.Get(v.c)))
 }
 
 // offlineAdvice appends a hint about --online to a list of hosts, unless that flag is already set.
@@ -509,9 +509,9 @@ func offlineAdvice(hosts string, online bool) string {
 // PromptOnInterrupt asks the user whether to detach, cancel or keep waiting after Ctrl-C. It
 // returns a function that creates the context for further waiting, or nil to detach. After a
 // cancellation, the wait continues until all hosts have confirmed.
-func PromptOnInterrupt(env *kit.Env, a *Answers, cause error, p *Progress,
+func PromptOnInterrupt(env *cmdenv.Env, a *Answers, cause error, p *Progress,
 	cancel func(context.Context) error) func() (context.Context, context.CancelFunc) {
-	var interrupted kit.Interrupted
+	var interrupted cmdenv.Interrupted
 	ctrlC := errors.As(cause, &interrupted) && interrupted.Signal == os.Interrupt
 	canPrompt := env.InTTY && env.ErrTTY && env.NewSignalContext != nil
 	if !ctrlC || !canPrompt {
@@ -548,8 +548,8 @@ func PromptOnInterrupt(env *kit.Env, a *Answers, cause error, p *Progress,
 
 // readAnswer returns a typed line in lower case, unless the input or ctx ends first. A read from
 // a terminal cannot be interrupted, so it may continue until the process exits.
-func readAnswer(ctx context.Context, env *kit.Env) (answer string, answered bool) {
-	input := bufio.NewReader(bounded.Reader(env.In, kit.MaxTypedLine))
+func readAnswer(ctx context.Context, env *cmdenv.Env) (answer string, answered bool) {
+	input := bufio.NewReader(bounded.Reader(env.In, cmdenv.MaxTypedLine))
 	lines := make(chan string, 1)
 	go func() {
 		defer close(lines)
@@ -567,18 +567,18 @@ func readAnswer(ctx context.Context, env *kit.Env) (answer string, answered bool
 }
 
 // reportDetached explains a wait that ended before the command did.
-func reportDetached(env *kit.Env, a *Answers, err error) error {
+func reportDetached(env *cmdenv.Env, a *Answers, err error) error {
 	if a.sent || a.Counts.TargetCount > 0 {
 		fmt.Fprintf(env.Err, "the command continues on the hosts; reattach with: fleet command attach %s\n", a.Command)
 	}
 	if errors.Is(err, context.Canceled) {
-		return kit.ExitError(kit.ExitFailed)
+		return cmdenv.ExitError(cmdenv.ExitFailed)
 	}
 	return err
 }
 
 // writeStreamed writes one result, prefixing each line with the host name.
-func writeStreamed(env *kit.Env, a *Answers, i fleet.InvocationEvent, raw bool) {
+func writeStreamed(env *cmdenv.Env, a *Answers, i fleet.InvocationEvent, raw bool) {
 	i = a.full(i)
 	name := display.EscapeCell(nameOf(i))
 	writeStream(env, env.Out, name+": ", a, i, fleet.StreamStdout, raw)
@@ -601,7 +601,7 @@ type Progress struct {
 	rows  int       // number of rows on the screen
 }
 
-func newProgress(env *kit.Env, wanted bool, began time.Time) *Progress {
+func newProgress(env *cmdenv.Env, wanted bool, began time.Time) *Progress {
 	if !wanted || !env.ErrTTY || env.Getenv("TERM") == "dumb" {
 		return &Progress{}
 	}
@@ -698,7 +698,7 @@ func (v *viewer) explainWait(ctx context.Context) {
 
 		for id, i := range v.a.Open {
 			if !reported[id] && len(open) < maxChecked {
-				open[id] = kit.FirstOf(i.Name, string(id))
+				open[id] = cmdenv.FirstOf(i.Name, string(id))
 			}
 		}
 		if explainPause && len(open) > 0 && v.env.Now().Sub(v.lastEvent) >= explainAfter {

@@ -12,8 +12,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator/run"
 	"fleet/node/spec/nodeset"
@@ -25,24 +25,24 @@ func AnswerFlags() []cli.Flag {
 		Opt.Live.Define("stream output as it is written, each line prefixed with the host name", "follow"),
 		Opt.Diff.Define("show how results differ from the most common one"),
 		Opt.NoFold.Define("show each result when its host finishes, each line prefixed with the host name"),
-		kit.Opt.Quiet.Define("print nothing for hosts that succeed, and nothing at all if all do (for cron)", "q"),
+		cmdenv.Opt.Quiet.Define("print nothing for hosts that succeed, and nothing at all if all do (for cron)", "q"),
 		Opt.Raw.Define("do not escape output, for example to pipe binary data; ignored on a terminal"),
 	}
 }
 
 func CheckAnswerFlags(c *cli.Context) error {
-	if err := kit.CheckForm(c); err != nil {
+	if err := cmdenv.CheckForm(c); err != nil {
 		return err
 	}
 	switch {
 	case Opt.Diff.Get(c) && Opt.NoFold.Get(c):
-		return kit.Usagef("--diff cannot be used with --no-fold: it needs the results of all hosts")
+		return cmdenv.Usagef("--diff cannot be used with --no-fold: it needs the results of all hosts")
 	case Opt.Diff.Get(c) && Opt.Live.Get(c):
-		return kit.Usagef("--diff cannot be used with --live: it needs the results of all hosts")
-	case kit.Opt.Quiet.Get(c) && (Opt.Live.Get(c) || Opt.Diff.Get(c) || Opt.Detach.Get(c)):
-		return kit.Usagef("--quiet cannot be used with --live, --diff or --detach")
-	case Opt.Live.Get(c) && kit.Opt.Output.Get(c) != kit.FormTable:
-		return kit.Usagef("--live cannot be used with --output %s", kit.Opt.Output.Get(c))
+		return cmdenv.Usagef("--diff cannot be used with --live: it needs the results of all hosts")
+	case cmdenv.Opt.Quiet.Get(c) && (Opt.Live.Get(c) || Opt.Diff.Get(c) || Opt.Detach.Get(c)):
+		return cmdenv.Usagef("--quiet cannot be used with --live, --diff or --detach")
+	case Opt.Live.Get(c) && cmdenv.Opt.Output.Get(c) != cmdenv.FormTable:
+		return cmdenv.Usagef("--live cannot be used with --output %s", cmdenv.Opt.Output.Get(c))
 	}
 	return nil
 }
@@ -115,7 +115,7 @@ func (l *liveOutput) write(id fleet.NodeID, name, stream string, b []byte, end b
 	if !l.raw {
 		text = l.altered.escape(text)
 	}
-	prefix := display.EscapeCell(kit.FirstOf(name, string(id))) + StreamMarks[stream] + " "
+	prefix := display.EscapeCell(cmdenv.FirstOf(name, string(id))) + StreamMarks[stream] + " "
 	fmt.Fprint(l.out, prefixLines(prefix, text))
 }
 

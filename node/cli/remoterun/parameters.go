@@ -7,8 +7,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/document"
 	"fleet/node/operator/definitions"
 	"fleet/node/spec/window"
@@ -49,7 +49,7 @@ func DocumentFlags() []cli.Flag {
 func DocumentWords(c *cli.Context) error {
 	for _, word := range c.Args().Slice() {
 		if !strings.Contains(word, "=") && word != "--" {
-			if err := c.Set(kit.Opt.Node.Name, word); err != nil {
+			if err := c.Set(cmdenv.Opt.Node.Name, word); err != nil {
 				return err
 			}
 		}
@@ -63,7 +63,7 @@ func DocumentParameters(c *cli.Context) (map[string][]string, error) {
 	for _, pair := range Opt.ParamFrom.Get(c) {
 		word, err := definitions.ParameterFromFile(pair)
 		if err != nil {
-			return nil, kit.Usagef("--param-from %.200s: %s", pair, err)
+			return nil, cmdenv.Usagef("--param-from %.200s: %s", pair, err)
 		}
 		words = append(words, word)
 	}
@@ -76,7 +76,7 @@ func NotifyOption(c *cli.Context) (names []string, _ error) {
 		for name := range strings.SplitSeq(list, ",") {
 			name = strings.TrimSpace(name)
 			if err := window.CheckName(name); err != nil {
-				return nil, kit.Usagef("--notify: %s", err)
+				return nil, cmdenv.Usagef("--notify: %s", err)
 			}
 			names = append(names, name)
 		}
@@ -85,7 +85,7 @@ func NotifyOption(c *cli.Context) (names []string, _ error) {
 	slices.Sort(names)
 	names = slices.Compact(names)
 	if len(names) > entry.MaxNotify {
-		return nil, kit.Usagef("--notify takes at most %d notifications", entry.MaxNotify)
+		return nil, cmdenv.Usagef("--notify takes at most %d notifications", entry.MaxNotify)
 	}
 	return names, nil
 }

@@ -11,8 +11,8 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
 	"fleet/node/operator/run"
@@ -20,11 +20,11 @@ import (
 )
 
 // confirm prompts before every reboot, and before any other command on many hosts.
-func confirm(env *kit.Env, c *cli.Context, command *run.Command) error {
+func confirm(env *cmdenv.Env, c *cli.Context, command *run.Command) error {
 	if command.RebootKind() != run.ManagedReboot {
 		return env.ConfirmMany(c, len(command.Nodes))
 	}
-	names := display.Cut(kit.FoldViews(command.Nodes), 200)
+	names := display.Cut(cmdenv.FoldViews(command.Nodes), 200)
 	return env.ConfirmUnlessYes(c, fmt.Sprintf("Reboot %s (%s)?", display.Count(len(command.Nodes), "host"), names))
 }
 
@@ -114,7 +114,7 @@ func (v *viewer) explainReboot(ctx context.Context) {
 				continue
 			}
 			reported[i.InstanceId] = reason
-			hosts[reason] = append(hosts[reason], kit.FirstOf(i.InstanceName, i.InstanceId))
+			hosts[reason] = append(hosts[reason], cmdenv.FirstOf(i.InstanceName, i.InstanceId))
 		}
 		for _, reason := range slices.Sorted(maps.Keys(hosts)) {
 			v.notice(nodeset.Fold(hosts[reason]) + ": " + reason)

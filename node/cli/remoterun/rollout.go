@@ -12,8 +12,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
 	"fleet/node/operator/rollout"
@@ -26,28 +26,28 @@ import (
 // RolloutFlags returns the flags for canaries and for skipping offline hosts.
 func RolloutFlags() []cli.Flag {
 	return []cli.Flag{
-		kit.Opt.Online.Define("skip offline hosts and list them"),
+		cmdenv.Opt.Online.Define("skip offline hosts and list them"),
 		Opt.Canary.Define("run first on `N` hosts, or on named ones (web01,web02); continue if they succeed and you confirm"),
 		Opt.Pause.Define("wait `DURATION` after the canaries instead of prompting"),
 	}
 }
 
 // CheckCanary rejects flag combinations that a canary rollout cannot support.
-func CheckCanary(env *kit.Env, c *cli.Context) error {
+func CheckCanary(env *cmdenv.Env, c *cli.Context) error {
 	pause, err := Opt.Pause.Duration(c)
 	switch {
 	case err != nil:
 		return err
 	case Opt.Canary.Get(c) == "" && pause > 0:
-		return kit.Usagef("--pause requires --canary").WithHint("for example, add --canary 1")
+		return cmdenv.Usagef("--pause requires --canary").WithHint("for example, add --canary 1")
 	case Opt.Canary.Get(c) == "":
 		return nil
 	case Opt.Detach.Get(c):
-		return kit.Usagef("--canary cannot be used with --detach: the client must check the canaries' results")
-	case kit.Opt.Output.Get(c) != kit.FormTable:
-		return kit.Usagef("--canary cannot be used with --output %s: it sends two commands", kit.Opt.Output.Get(c))
-	case pause == 0 && !env.InTTY && !kit.Opt.Yes.Get(c) && !kit.Opt.DryRun.Get(c):
-		return kit.Usagef("cannot prompt after the canaries: stdin is not a terminal").
+		return cmdenv.Usagef("--canary cannot be used with --detach: the client must check the canaries' results")
+	case cmdenv.Opt.Output.Get(c) != cmdenv.FormTable:
+		return cmdenv.Usagef("--canary cannot be used with --output %s: it sends two commands", cmdenv.Opt.Output.Get(c))
+	case pause == 0 && !env.InTTY && !cmdenv.Opt.Yes.Get(c) && !cmdenv.Opt.DryRun.Get(c):
+		return cmdenv.Usagef("cannot prompt after the canaries: stdin is not a terminal").
 			WithHint("use --pause 10m to wait instead, or --yes to continue immediately")
 	}
 	return nil
@@ -60,18 +60,18 @@ func ReadCanary(c *cli.Context, o *rollout.Options, least, most int, allowed str
 	isNumber := err == nil
 
 	if isNumber && (o.Canary < least || o.Canary > most) {
-		return kit.Usagef("invalid --canary %s: expected a number %s, or host names", text, allowed)
+		return cmdenv.Usagef("invalid --canary %s: expected a number %s, or host names", text, allowed)
 	}
 	if !isNumber && text != "" {
-		o.CanarySets, err = kit.HostSets([]string{text})
+		o.CanarySets, err = cmdenv.HostSets([]string{text})
 		return err
 	}
 	return nil
 }
 
 // Launch sends a bound command and follows it, on the canaries first if there are any.
-func Launch(env *kit.Env, c *cli.Context, api *client.Client, command *run.Command) error {
-	if command.RebootKind() == run.ScriptedReboot && !kit.Opt.Quiet.Get(c) {
+func Launch(env *cmdenv.Env, c *cli.Context, api *client.Client, command *run.Command) error {
+	if command.RebootKind() == run.ScriptedReboot && !cmdenv.Opt.Quiet.Get(c) {
 		env.Notes([]string{`a reboot interrupts this command; "fleet reboot" waits until each host is back`})
 	}
 
@@ -99,7 +99,7 @@ func Launch(env *kit.Env, c *cli.Context, api *client.Client, command *run.Comma
 		fmt.Fprintf(env.Err, "first on %s, then on %s\n", display.EscapeCell(FoldHosts(plan.Phases[0].Hosts)), others)
 	}
 
-	if kit.Opt.DryRun.Get(c) {
+	if cmdenv.Opt.DryRun.Get(c) {
 		return dryRun(env, c, command)
 	}
 	if err := confirm(env, c, command); err != nil {
@@ -113,7 +113,7 @@ func Launch(env *kit.Env, c *cli.Context, api *client.Client, command *run.Comma
 
 // sendCanariesFirst sends the command once for each of the plan's two phases. others describes
 // the hosts of the second phase in messages.
-func sendCanariesFirst(env *kit.Env, c *cli.Context, api *client.Client, command *run.Command, plan rollout.Plan, others string) error {
+func sendCanariesFirst(env *cmdenv.Env, c *cli.Context, api *client.Client, command *run.Command, plan rollout.Plan, others string) error {
 	var incomplete error // the canaries succeeded, but some of their output is missing
 	return plan.Run(c.Context, api, func(phase rollout.Phase, hosts []rollout.Host) (int, error) {
 		part := command.On(rollout.Nodes(hosts, command.Nodes))
@@ -126,7 +126,7 @@ func sendCanariesFirst(env *kit.Env, c *cli.Context, api *client.Client, command
 		}
 
 		err := send(env, c, api, part)
-		if errors.Is(err, kit.ExitError(kit.ExitPart)) {
+		if errors.Is(err, cmdenv.ExitError(cmdenv.ExitPart)) {
 			incomplete = err
 			return 0, nil
 		}
@@ -152,13 +152,13 @@ func PhaseFlags(verb string) []cli.Flag {
 func RolloutOptions(c *cli.Context) (o rollout.Options, err error) {
 	o, err = rollout.ParseOptions(Opt.Canary.Get(c), Opt.Concurrency.Get(c), Opt.MaxErrors.Get(c))
 	if err == nil && o.CanarySets != nil {
-		o.CanarySets, err = kit.HostSets(o.CanarySets)
+		o.CanarySets, err = cmdenv.HostSets(o.CanarySets)
 	}
 	return o, err
 }
 
 // Phases prints the hosts of each rollout phase to stderr.
-func Phases(env *kit.Env, p rollout.Plan) {
+func Phases(env *cmdenv.Env, p rollout.Plan) {
 	for _, phase := range p.Phases {
 		fmt.Fprintf(env.Err, "%-9s %s, %d at a time: %s\n",
 			phase.Name, display.Count(len(phase.Hosts), "host"), phase.AtOnce, display.EscapeCell(planNames(phase)))
@@ -181,7 +181,7 @@ func planNames(p rollout.Phase) string {
 }
 
 // proceedAfterCanaries waits for --pause, or else asks for confirmation.
-func proceedAfterCanaries(env *kit.Env, c *cli.Context, others string) error {
+func proceedAfterCanaries(env *cmdenv.Env, c *cli.Context, others string) error {
 	pause, _ := Opt.Pause.Duration(c) // validated by CheckCanary
 	switch {
 	case pause > 0:
@@ -190,7 +190,7 @@ func proceedAfterCanaries(env *kit.Env, c *cli.Context, others string) error {
 			return fleet.Errorf(fleet.Invalid, "not started on %s", others)
 		}
 		return nil
-	case kit.Opt.Yes.Get(c):
+	case cmdenv.Opt.Yes.Get(c):
 		return nil
 	}
 	if err := env.Confirm("Continue with " + others + "?"); err != nil {
@@ -200,11 +200,11 @@ func proceedAfterCanaries(env *kit.Env, c *cli.Context, others string) error {
 }
 
 // HostMark is the result of one host in a rollout's progress.
-func HostMark(env *kit.Env, status, reason string) string {
+func HostMark(env *cmdenv.Env, status, reason string) string {
 	if status == "Success" {
 		return "ok"
 	}
-	return env.Paint(env.ErrTTY, kit.Red, status) + ": " + display.EscapeCell(kit.FirstOf(fleet.PlainReason(reason), "no reason was given"))
+	return env.Paint(env.ErrTTY, cmdenv.Red, status) + ": " + display.EscapeCell(cmdenv.FirstOf(fleet.PlainReason(reason), "no reason was given"))
 }
 
 // CountIfAny returns ", n text" for a summary line, or "" if n is 0.
@@ -216,7 +216,7 @@ func CountIfAny(n int, text string) string {
 }
 
 // dryRun lists the hosts that would run a command.
-func dryRun(env *kit.Env, c *cli.Context, command *run.Command) error {
+func dryRun(env *cmdenv.Env, c *cli.Context, command *run.Command) error {
 	nodes := command.Nodes
 	table := func(w io.Writer) {
 		slices.SortFunc(nodes, targets.ByName)
@@ -237,5 +237,5 @@ func dryRun(env *kit.Env, c *cli.Context, command *run.Command) error {
 		}
 		fmt.Fprintln(env.Err, text)
 	}
-	return env.Print(c, kit.Result{Value: fleet.DescribeNodesResult{Nodes: nodes}, Names: targets.IDs(nodes), Table: table})
+	return env.Print(c, cmdenv.Result{Value: fleet.DescribeNodesResult{Nodes: nodes}, Names: targets.IDs(nodes), Table: table})
 }

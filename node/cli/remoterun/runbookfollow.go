@@ -11,8 +11,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator/executions"
 	"fleet/node/operator/run"
@@ -23,7 +23,7 @@ import (
 )
 
 // FollowRunbook reports the steps of a run on stderr, then prints its outputs and returns its exit code.
-func FollowRunbook(env *kit.Env, c *cli.Context, api *client.Client, id string) error {
+func FollowRunbook(env *cmdenv.Env, c *cli.Context, api *client.Client, id string) error {
 	log := newStepLog(env, c, api)
 	r, err := executions.Wait(c.Context, api, id, log.progress)
 	if err != nil {
@@ -32,7 +32,7 @@ func FollowRunbook(env *kit.Env, c *cli.Context, api *client.Client, id string) 
 	}
 	log.progress(r, nil)
 
-	err = env.Print(c, kit.Result{Value: r, Names: []string{r.ExecutionId}, Table: func(w io.Writer) {
+	err = env.Print(c, cmdenv.Result{Value: r, Names: []string{r.ExecutionId}, Table: func(w io.Writer) {
 		if r.Run != nil {
 			display.Properties(w, valuePairs(r.Run, "", "", r.Run.Outputs)...)
 		}
@@ -54,7 +54,7 @@ func FollowRunbook(env *kit.Env, c *cli.Context, api *client.Client, id string) 
 	hostsFailed := r.Status != fleet.ExecutionCancelled && slices.ContainsFunc(r.Steps, failedOnHosts)
 	if r.Status == fleet.ExecutionIncomplete || hostsFailed {
 		env.Fail(err)
-		return kit.ExitError(kit.ExitSome)
+		return cmdenv.ExitError(cmdenv.ExitSome)
 	}
 	return err
 }
@@ -73,7 +73,7 @@ type stepLog struct {
 	ended    map[string]bool // the runs and steps whose end has been reported
 }
 
-func newStepLog(env *kit.Env, c *cli.Context, api *client.Client) *stepLog {
+func newStepLog(env *cmdenv.Env, c *cli.Context, api *client.Client) *stepLog {
 	return &stepLog{
 		ProgressLog: ProgressLog{Env: env, Last: map[string]string{}},
 		c:           c,
@@ -99,7 +99,7 @@ func HostNamer(c *cli.Context, api *client.Client) func(text string) string {
 		if err != nil {
 			return text
 		}
-		return kit.FirstOf(names()[id], text)
+		return cmdenv.FirstOf(names()[id], text)
 	}
 }
 
@@ -228,7 +228,7 @@ func stepProgress(r *fleet.ExecutionView, step int) string {
 	if s := &r.Steps[step]; s.Status.Final() {
 		return display.JoinSet(": ", string(s.Status), runbooks.StepSummary(r, step))
 	}
-	return display.JoinSet("; ", kit.FirstOf(runbooks.StepSummary(r, step), "running"), nextAction(r, step+1))
+	return display.JoinSet("; ", cmdenv.FirstOf(runbooks.StepSummary(r, step), "running"), nextAction(r, step+1))
 }
 
 // roleWaitText describes the wait for the approvers of a role, before any step.

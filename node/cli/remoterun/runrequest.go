@@ -9,7 +9,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/approvals"
@@ -29,14 +29,14 @@ func RequestRoleFlags() []cli.Flag {
 func RequestedRole(c *cli.Context, unsupported ...string) (role, reason string, err error) {
 	if !Opt.Request.IsSet(c) {
 		if Opt.Reason.IsSet(c) {
-			err = kit.Usagef("--reason requires --request ROLE")
+			err = cmdenv.Usagef("--reason requires --request ROLE")
 		}
 		return "", "", err
 	}
 
 	for _, flag := range unsupported {
 		if c.IsSet(flag) {
-			return "", "", kit.Usagef("--%s cannot be used with --request", flag).WithHint("ask for a lease instead: fleet access request ROLE")
+			return "", "", cmdenv.Usagef("--%s cannot be used with --request", flag).WithHint("ask for a lease instead: fleet access request ROLE")
 		}
 	}
 
@@ -48,7 +48,7 @@ func RequestedRole(c *cli.Context, unsupported ...string) (role, reason string, 
 }
 
 // RequestRun hands a bound command to the voters, and shows its results once it is approved.
-func RequestRun(env *kit.Env, c *cli.Context, api *client.Client, command *run.Command, role, reason string) error {
+func RequestRun(env *cmdenv.Env, c *cli.Context, api *client.Client, command *run.Command, role, reason string) error {
 	task, err := command.Task(c.Context, api)
 	if err != nil {
 		return err
@@ -88,15 +88,15 @@ func RequestRun(env *kit.Env, c *cli.Context, api *client.Client, command *run.C
 func RequestReason(c *cli.Context) (string, error) {
 	reason := strings.TrimSpace(Opt.Reason.Get(c))
 	if reason == "" {
-		return "", kit.Usagef("--reason is required").WithHint("tell the approvers why, for example --reason 'restore the orders table'")
+		return "", cmdenv.Usagef("--reason is required").WithHint("tell the approvers why, for example --reason 'restore the orders table'")
 	}
 	if err := operator.CheckText(reason); err != nil {
-		return "", kit.Usagef("invalid --reason: %s", err)
+		return "", cmdenv.Usagef("invalid --reason: %s", err)
 	}
 	return reason, nil
 }
 
-func PrintRequestID(env *kit.Env, c *cli.Context, id string) error {
+func PrintRequestID(env *cmdenv.Env, c *cli.Context, id string) error {
 	env.Say(fmt.Sprintf("approvers answer with: fleet approve %.8s", id))
 	return PrintStarted(env, c, id)
 }
@@ -104,7 +104,7 @@ func PrintRequestID(env *kit.Env, c *cli.Context, id string) error {
 // AwaitApproval waits for a request's approvers and shows the progress. If the request is
 // refused, it returns both the execution and an error. If the wait is interrupted, the
 // execution is nil.
-func AwaitApproval(env *kit.Env, c *cli.Context, api *client.Client, id string) (*fleet.ExecutionView, error) {
+func AwaitApproval(env *cmdenv.Env, c *cli.Context, api *client.Client, id string) (*fleet.ExecutionView, error) {
 	log := ProgressLog{Env: env, Last: map[string]string{}}
 	request := fmt.Sprintf("request %.8s", id)
 

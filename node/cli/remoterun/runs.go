@@ -8,16 +8,16 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator/executions"
 	"fleet/node/operator/windows"
 )
 
 // PrintStarted prints the ID of a run that the client does not wait for.
-func PrintStarted(env *kit.Env, c *cli.Context, id string) error {
-	return env.Print(c, kit.Result{
+func PrintStarted(env *cmdenv.Env, c *cli.Context, id string) error {
+	return env.Print(c, cmdenv.Result{
 		Value: fleet.SignalExecutionResult{ExecutionId: id},
 		Names: []string{id},
 		Table: func(w io.Writer) { fmt.Fprintln(w, display.EscapeCell(id)) },
@@ -26,7 +26,7 @@ func PrintStarted(env *kit.Env, c *cli.Context, id string) error {
 
 // ProgressLog writes a line to stderr whenever the state of a subject changes.
 type ProgressLog struct {
-	Env  *kit.Env
+	Env  *cmdenv.Env
 	Last map[string]string
 }
 
@@ -62,7 +62,7 @@ func (p ProgressLog) Run(r *fleet.ExecutionView, err error, name func(*fleet.Ste
 }
 
 // FollowRun reports the progress of a run on stderr, then prints it and returns its exit code.
-func FollowRun(env *kit.Env, c *cli.Context, api *client.Client, id string) error {
+func FollowRun(env *cmdenv.Env, c *cli.Context, api *client.Client, id string) error {
 	log := newStepLog(env, c, api)
 	run, err := executions.Wait(c.Context, api, id, func(r *fleet.ExecutionView, err error) {
 		log.Run(r, err, windows.StepName)
@@ -85,7 +85,7 @@ func FollowRun(env *kit.Env, c *cli.Context, api *client.Client, id string) erro
 
 	unsuccessful := run.Hosts.Failed + run.Hosts.Offline + run.Hosts.Partial + run.Hosts.NotStarted
 	if unsuccessful > 0 || run.Status == fleet.ExecutionIncomplete || fleet.PatchesUnmatched.In(run.Reason) {
-		return kit.ExitError(kit.ExitSome)
+		return cmdenv.ExitError(cmdenv.ExitSome)
 	}
 
 	failure := fleet.Errorf(fleet.Other, "the run ended as %s", strings.TrimSuffix(string(run.Status)+": "+run.Reason, ": "))

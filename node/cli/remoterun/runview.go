@@ -11,8 +11,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator/runbooks"
 	"fleet/node/operator/windows"
@@ -39,18 +39,18 @@ func valuePairs(run *fleet.RunView, label, prefix string, values map[string][]st
 			continue
 		}
 
-		text = kit.FirstOf(strings.TrimRight(text, "\r\n"), "(empty)")
+		text = cmdenv.FirstOf(strings.TrimRight(text, "\r\n"), "(empty)")
 		for line := range strings.SplitSeq(text, "\n") {
 			line = strings.TrimSuffix(line, "\r")
-			pairs = append(pairs, key, kit.FirstOf(line, " "))
+			pairs = append(pairs, key, cmdenv.FirstOf(line, " "))
 			key = " " // only the first line shows the key
 		}
 	}
 	return pairs
 }
 
-func PrintRunbookRun(env *kit.Env, c *cli.Context, api *client.Client, r *fleet.ExecutionView) error {
-	return env.Print(c, kit.Result{Value: r, Names: []string{r.ExecutionId}, Table: func(w io.Writer) {
+func PrintRunbookRun(env *cmdenv.Env, c *cli.Context, api *client.Client, r *fleet.ExecutionView) error {
+	return env.Print(c, cmdenv.Result{Value: r, Names: []string{r.ExecutionId}, Table: func(w io.Writer) {
 		details := r.Run
 		if details == nil {
 			details = new(fleet.RunView)
@@ -67,7 +67,7 @@ func PrintRunbookRun(env *kit.Env, c *cli.Context, api *client.Client, r *fleet.
 			"time", display.Date(r.Due),
 			"took", tookText(r.Started, r.Ended),
 			"status", string(r.Status),
-			"reason", kit.FirstOf(runbooks.Stopping(r), r.Reason, roleWaitText(r)),
+			"reason", cmdenv.FirstOf(runbooks.Stopping(r), r.Reason, roleWaitText(r)),
 			"person", string(r.Person),
 		}
 		pairs = append(pairs, valuePairs(details, "parameter ", "", details.Parameters)...)
@@ -97,7 +97,7 @@ func PrintRunbookRun(env *kit.Env, c *cli.Context, api *client.Client, r *fleet.
 }
 
 // childRuns lists the runs that the steps of a runbook or window have started.
-func childRuns(env *kit.Env, c *cli.Context, api *client.Client, r *fleet.ExecutionView) *display.Table {
+func childRuns(env *cmdenv.Env, c *cli.Context, api *client.Client, r *fleet.ExecutionView) *display.Table {
 	t := display.NewTable("CHILD RUN", "STEP", "RUNBOOK", "TARGET", "STATUS", "RESULT")
 	if !slices.ContainsFunc(r.Steps, func(s fleet.StepView) bool { return s.Runbook != "" }) {
 		return t
@@ -154,12 +154,12 @@ func RunZones(c *cli.Context, api *client.Client, name string) func(*fleet.Execu
 	}
 }
 
-func PrintRun(env *kit.Env, c *cli.Context, api *client.Client, r *fleet.ExecutionView) error {
+func PrintRun(env *cmdenv.Env, c *cli.Context, api *client.Client, r *fleet.ExecutionView) error {
 	if r.Type == fleet.RunbookType {
 		return PrintRunbookRun(env, c, api, r)
 	}
 
-	return env.Print(c, kit.Result{Value: r, Names: []string{r.ExecutionId}, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: r, Names: []string{r.ExecutionId}, Table: func(w io.Writer) {
 		zone := RunZones(c, api, r.Name)(r)
 		kind := strings.ToLower(r.Type)
 		source := r.Name
@@ -177,14 +177,14 @@ func PrintRun(env *kit.Env, c *cli.Context, api *client.Client, r *fleet.Executi
 			"run", r.ExecutionId,
 			kind, source,
 			"owner", string(r.Owner),
-			"started by", kit.FirstOf(string(r.StartedBy), trigger),
+			"started by", cmdenv.FirstOf(string(r.StartedBy), trigger),
 			"stopped by", string(r.StoppedBy),
 			"time", RunTime(r.Due, zone),
 			"cutoff", RunTime(r.StartBy, zone),
 			"took", tookText(r.Started, r.Ended),
 			"role", r.Role,
 			"status", string(r.Status),
-			"reason", kit.FirstOf(r.Reason, roleWaitText(r)),
+			"reason", cmdenv.FirstOf(r.Reason, roleWaitText(r)),
 			"hosts", windows.HostSummary(r),
 			"person", string(r.Person),
 		)
@@ -200,7 +200,7 @@ func PrintRun(env *kit.Env, c *cli.Context, api *client.Client, r *fleet.Executi
 }
 
 // noteOutput says how to see the output of the first step that failed, or else of the last.
-func noteOutput(env *kit.Env, r *fleet.ExecutionView) {
+func noteOutput(env *cmdenv.Env, r *fleet.ExecutionView) {
 	var example *fleet.StepView
 	for i := range r.Steps {
 		if r.Steps[i].CommandId == "" {

@@ -6,7 +6,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
 	"fleet/node/operator"
@@ -21,7 +21,7 @@ const (
 
 // script reads the text, shell, arguments and input of a script: from the words of the
 // command line, a file, or what is piped in.
-func script(env *kit.Env, c *cli.Context) (s run.Script, err error) {
+func script(env *cmdenv.Env, c *cli.Context) (s run.Script, err error) {
 	words := c.Args().Slice()
 	path := Opt.Script.Get(c)
 	what := "--script" // names the script's source in errors
@@ -33,8 +33,8 @@ func script(env *kit.Env, c *cli.Context) (s run.Script, err error) {
 
 	var text string
 	switch {
-	case path != "" && len(words) > 0 && kit.Opt.Args.Get(c) == kit.ArgsJoin:
-		return s, kit.Usagef("--args join cannot be used with --script").WithHint("a script's arguments are always passed unchanged")
+	case path != "" && len(words) > 0 && cmdenv.Opt.Args.Get(c) == cmdenv.ArgsJoin:
+		return s, cmdenv.Usagef("--args join cannot be used with --script").WithHint("a script's arguments are always passed unchanged")
 	case path == "" && len(words) == 1 && words[0] == "-":
 		path, what = "-", "stdin"
 		words = nil
@@ -47,13 +47,13 @@ func script(env *kit.Env, c *cli.Context) (s run.Script, err error) {
 		}
 		words = nil // they are the script, so it has no arguments
 	case path == "" && (env.InTTY || Opt.Stdin.Get(c)):
-		return s, kit.Usagef("no command specified").WithHint(run.SendHint)
+		return s, cmdenv.Usagef("no command specified").WithHint(run.SendHint)
 	case path == "":
 		path, what = "-", "stdin"
 	}
 
 	if path == "-" && Opt.Stdin.Get(c) {
-		return s, kit.Usagef("stdin cannot be both the script and its input").WithHint("use --script FILE --stdin")
+		return s, cmdenv.Usagef("stdin cannot be both the script and its input").WithHint("use --script FILE --stdin")
 	}
 	if path != "" {
 		if text, err = scriptFile(env, path, what); err != nil {
@@ -62,7 +62,7 @@ func script(env *kit.Env, c *cli.Context) (s run.Script, err error) {
 	}
 
 	if shell == run.PowerShell && (Opt.Stdin.Get(c) || len(words) > 0) {
-		return s, kit.Usagef("PowerShell scripts do not support --stdin or arguments").WithHint("pass values with --env NAME=VALUE")
+		return s, cmdenv.Usagef("PowerShell scripts do not support --stdin or arguments").WithHint("pass values with --env NAME=VALUE")
 	}
 	s = run.Script{Text: text, Shell: shell, Args: words}
 	if Opt.Stdin.Get(c) {
@@ -73,23 +73,23 @@ func script(env *kit.Env, c *cli.Context) (s run.Script, err error) {
 
 // checkUnsentInput rejects a command line that would get its redirected input with ssh, and do
 // harm or nothing without it. Other commands ignore stdin, which may feed the caller's own loop.
-func checkUnsentInput(env *kit.Env, c *cli.Context, line string) error {
-	offersStdin := kit.FlagOf(c.Command, "stdin") != nil // stored work has no input
-	mayHaveInput := kit.IsRedirected(env.In) && !kit.IsEmptyFile(env.In)
+func checkUnsentInput(env *cmdenv.Env, c *cli.Context, line string) error {
+	offersStdin := cmdenv.FlagOf(c.Command, "stdin") != nil // stored work has no input
+	mayHaveInput := cmdenv.IsRedirected(env.In) && !cmdenv.IsEmptyFile(env.In)
 	if !offersStdin || Opt.Stdin.Get(c) || !mayHaveInput {
 		return nil
 	}
 
-	program := kit.InputConsumer(line)
+	program := cmdenv.InputConsumer(line)
 	if program == "" {
 		return nil
 	}
-	return kit.Usagef("%s would get no input, because stdin is only sent with --stdin", program).
+	return cmdenv.Usagef("%s would get no input, because stdin is only sent with --stdin", program).
 		WithHint("add --stdin for up to 96 KiB, use fleet exec for more, or add </dev/null to run it without input")
 }
 
 // readScriptInput reads a script or its standard input.
-func readScriptInput(env *kit.Env, path, what string, limit int64) ([]byte, error) {
+func readScriptInput(env *cmdenv.Env, path, what string, limit int64) ([]byte, error) {
 	b, err := env.ReadBytes(path, limit)
 	switch {
 	case fleet.KindOf(err) == fleet.TooLarge:
@@ -100,7 +100,7 @@ func readScriptInput(env *kit.Env, path, what string, limit int64) ([]byte, erro
 	return b, nil
 }
 
-func scriptFile(env *kit.Env, path, what string) (string, error) {
+func scriptFile(env *cmdenv.Env, path, what string) (string, error) {
 	b, err := readScriptInput(env, path, what, MaxScript)
 	if err != nil {
 		return "", err
@@ -111,9 +111,9 @@ func scriptFile(env *kit.Env, path, what string) (string, error) {
 	case err != nil:
 		return "", err
 	case strings.TrimSpace(text) == "" && path == "-":
-		return "", kit.Usagef("no command specified, and stdin is empty").WithHint(run.SendHint)
+		return "", cmdenv.Usagef("no command specified, and stdin is empty").WithHint(run.SendHint)
 	case strings.TrimSpace(text) == "":
-		return "", kit.Usagef("%s: the file is empty", what)
+		return "", cmdenv.Usagef("%s: the file is empty", what)
 	}
 	return text, nil
 }
@@ -121,13 +121,13 @@ func scriptFile(env *kit.Env, path, what string) (string, error) {
 var Shells = []string{run.Auto, run.Sh, run.Bash, run.PowerShell}
 
 // ScriptToRun returns the command for a script and its flags.
-func ScriptToRun(env *kit.Env, c *cli.Context, options run.Options) (*run.Command, error) {
-	timeout, err := run.ParseTimeout(kit.Opt.Timeout.Get(c))
+func ScriptToRun(env *cmdenv.Env, c *cli.Context, options run.Options) (*run.Command, error) {
+	timeout, err := run.ParseTimeout(cmdenv.Opt.Timeout.Get(c))
 	if err != nil {
 		return nil, err
 	}
 	if s := Opt.Shell.Get(c); !slices.Contains(Shells, s) {
-		return nil, kit.Usagef("invalid --shell %q: expected one of %s", s, strings.Join(Shells, ", ")).
+		return nil, cmdenv.Usagef("invalid --shell %q: expected one of %s", s, strings.Join(Shells, ", ")).
 			WithHint("for another interpreter, use a --script that starts with a line such as #!/usr/bin/python3")
 	}
 
@@ -148,7 +148,7 @@ func ScriptToRun(env *kit.Env, c *cli.Context, options run.Options) (*run.Comman
 
 // readVariables reads --env and validates it as the hosts will. A bare NAME passes the local
 // value, which keeps it out of "ps".
-func readVariables(env *kit.Env, c *cli.Context) ([]string, error) {
+func readVariables(env *cmdenv.Env, c *cli.Context) ([]string, error) {
 	values := Opt.Env.Get(c)
 	all := slices.Clone(values)
 	for i, v := range all {
@@ -156,19 +156,19 @@ func readVariables(env *kit.Env, c *cli.Context) ([]string, error) {
 		if !ok {
 			value := env.Getenv(name)
 			if value == "" {
-				return nil, kit.Usagef("invalid --env %.64q: expected NAME=VALUE or the name of a variable that is set locally", name).
+				return nil, cmdenv.Usagef("invalid --env %.64q: expected NAME=VALUE or the name of a variable that is set locally", name).
 					WithHint("to set an empty value, use --env NAME=")
 			}
 			v = name + "=" + value
 			all[i] = v
 		}
 		if err := operator.CheckText(v); err != nil {
-			return nil, kit.Usagef("invalid --env %.64q: %s", name, err).WithHint("encode binary data, for example with base64")
+			return nil, cmdenv.Usagef("invalid --env %.64q: %s", name, err).WithHint("encode binary data, for example with base64")
 		}
 	}
 
 	if err := runcmd.CheckEnvironment(all); err != nil {
-		return nil, kit.Usagef("--env: %s", err)
+		return nil, cmdenv.Usagef("--env: %s", err)
 	}
 	return all, nil
 }

@@ -8,9 +8,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/definitions"
@@ -25,10 +25,10 @@ on some hosts or in child runs, 3 no quorum, 4 permission denied, 64 usage error
 
 var runbookNoun = &defverbs.Noun{Type: fleet.RunbookType, Name: "runbook", Example: "rolling-restart"}
 
-func RunbookCommand(env *kit.Env) *cli.Command {
-	env.Offer(kit.StoredNames(fleet.RunbookType), "--runbook")
+func RunbookCommand(env *cmdenv.Env) *cli.Command {
+	env.Offer(cmdenv.StoredNames(fleet.RunbookType), "--runbook")
 	env.Offer(completeRun, "runbook ID")
-	changeFlags := func() []cli.Flag { return kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()) }
+	changeFlags := func() []cli.Flag { return cmdenv.Flags(cmdenv.ClientFlags(), cmdenv.TimeoutFlag()) }
 
 	var versionVerbs []*cli.Command
 	for _, verb := range defverbs.DefinitionVerbs(env, runbookNoun) {
@@ -39,10 +39,10 @@ func RunbookCommand(env *kit.Env) *cli.Command {
 	}
 
 	return &cli.Command{
-		Name: "runbook", Aliases: []string{"runbooks"}, Category: kit.CategoryNouns, Usage: "automate multi-step procedures",
+		Name: "runbook", Aliases: []string{"runbooks"}, Category: cmdenv.CategoryNouns, Usage: "automate multi-step procedures",
 		Subcommands: append([]*cli.Command{
-			kit.Interruptible(runbookPutCommand(env)),
-			kit.Interruptible(env.Leaf(&cli.Command{
+			cmdenv.Interruptible(runbookPutCommand(env)),
+			cmdenv.Interruptible(env.Leaf(&cli.Command{
 				Name: "validate", ArgsUsage: "FILE...", Usage: "check runbooks for errors without contacting the fleet",
 				Description: `Reports all errors with their lines. Only "fleet runbook put" checks that the documents,
 child runbooks and host exist.
@@ -55,8 +55,8 @@ Exit codes: 0 all runbooks are valid, 1 some are invalid, 64 usage error`,
 			runbookRunCommand(env),
 			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list runbooks with their last runs",
-				Description: "Example:\n  fleet runbook ls" + kit.RequestExits, Flags: kit.ReadFlags(),
-			}, 0, 0, kit.Connected(runbookLs)),
+				Description: "Example:\n  fleet runbook ls" + cmdenv.RequestExits, Flags: cmdenv.ReadFlags(),
+			}, 0, 0, cmdenv.Connected(runbookLs)),
 			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME[:VERSION]|ID", Usage: "show a runbook, or one run with its steps",
 				Description: `For a runbook, shows its parameters, steps, triggers, owner and pinned versions. For a
@@ -67,11 +67,11 @@ runbook run".
 Examples:
   fleet runbook show rolling-restart
   fleet runbook show rolling-restart:2 --content > rolling-restart.yaml
-  fleet runbook show 5f0c1a2e --follow` + kit.RequestExits,
-				Flags: append(kit.ReadFlags(),
+  fleet runbook show 5f0c1a2e --follow` + cmdenv.RequestExits,
+				Flags: append(cmdenv.ReadFlags(),
 					defverbs.Opt.Content.Define("print only the runbook's text, byte for byte"),
 					opt.Follow.Define("follow the run until it ends", "f")),
-			}, 1, 1, kit.Connected(runbookShow)),
+			}, 1, 1, cmdenv.Connected(runbookShow)),
 			env.Leaf(&cli.Command{
 				Name: "history", ArgsUsage: "[NAME]", Usage: "list runs and their results, newest first",
 				Description: `Without a NAME, lists the runs of all runbooks, except for child runs.
@@ -84,8 +84,8 @@ Examples:
 
 Examples:
   fleet runbook history rolling-restart
-  fleet runbook history --limit 0 -o json` + kit.RequestExits,
-				Flags: append(kit.ReadFlags(), opt.Limit.Default(20).Define("list at most `N` runs; 0 lists all (default 20)")),
+  fleet runbook history --limit 0 -o json` + cmdenv.RequestExits,
+				Flags: append(cmdenv.ReadFlags(), opt.Limit.Default(20).Define("list at most `N` runs; 0 lists all (default 20)")),
 			}, 0, 1, defverbs.ForNames(runbookHistory)),
 			env.Leaf(&cli.Command{
 				Name: "stop", Aliases: []string{"cancel"}, ArgsUsage: "ID|NAME", Usage: "stop a run",
@@ -94,12 +94,12 @@ with isCleanup finish first. With a NAME, stops the runbook's run if there is on
 The command returns at once, and succeeds if nothing is running.
 
 Example:
-  fleet runbook stop 5f0c1a2e` + kit.RequestExits,
+  fleet runbook stop 5f0c1a2e` + cmdenv.RequestExits,
 				Flags: append(changeFlags(), opt.Force.Define("also cancel or skip onCancel and cleanup steps")),
 			}, 1, 1, defverbs.ForNames(runbookStop)),
 			env.Leaf(&cli.Command{
 				Name: "continue", ArgsUsage: "ID", Usage: "continue a run that waits at an aws:pause step",
-				Description: "The command returns at once.\n\nExample:\n  fleet runbook continue 5f0c1a2e" + kit.RequestExits, Flags: changeFlags(),
+				Description: "The command returns at once.\n\nExample:\n  fleet runbook continue 5f0c1a2e" + cmdenv.RequestExits, Flags: changeFlags(),
 			}, 1, 1, defverbs.ForNames(runbookContinue)),
 			env.Leaf(&cli.Command{
 				Name: "pause", ArgsUsage: "NAME...", Usage: "stop events from starting runbooks",
@@ -107,8 +107,8 @@ Example:
 still start it by hand. The runbook stays paused if you put it again.
 
 Example:
-  fleet runbook pause clean-disk` + kit.RequestExits, Flags: changeFlags(),
-			}, 1, -1, defverbs.ForNames(func(env *kit.Env, c *cli.Context, api *client.Client) error {
+  fleet runbook pause clean-disk` + cmdenv.RequestExits, Flags: changeFlags(),
+			}, 1, -1, defverbs.ForNames(func(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 				return runbookPause(env, c, api, true)
 			})),
 			env.Leaf(&cli.Command{
@@ -116,8 +116,8 @@ Example:
 				Description: `To end an aws:pause step, use "fleet runbook continue" instead.
 
 Example:
-  fleet runbook resume clean-disk` + kit.RequestExits, Flags: changeFlags(),
-			}, 1, -1, defverbs.ForNames(func(env *kit.Env, c *cli.Context, api *client.Client) error {
+  fleet runbook resume clean-disk` + cmdenv.RequestExits, Flags: changeFlags(),
+			}, 1, -1, defverbs.ForNames(func(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 				return runbookPause(env, c, api, false)
 			})),
 			env.Leaf(&cli.Command{
@@ -127,14 +127,14 @@ onCancel step; if it has steps with isCleanup, the runbook is not deleted.
 "fleet runbook history NAME" still lists the runs.
 
 Example:
-  fleet runbook rm --stop rolling-restart` + kit.RequestExits,
+  fleet runbook rm --stop rolling-restart` + cmdenv.RequestExits,
 				Flags: append(changeFlags(), opt.Stop.Define("first stop unfinished runs, and wait for their onCancel and cleanup steps")),
-			}, 1, -1, kit.Connected(runbookRm)),
+			}, 1, -1, cmdenv.Connected(runbookRm)),
 		}, versionVerbs...),
 	}
 }
 
-func runbookLs(env *kit.Env, c *cli.Context, api *client.Client) error {
+func runbookLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	all, err := runbooks.List(c.Context, api)
 	if err != nil {
 		return err
@@ -154,16 +154,16 @@ func runbookLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 
 	defer env.WarningLines(problems)
 	names := operator.Map(all, func(v fleet.RunbookView) string { return v.Name })
-	return env.Print(c, kit.Result{Value: fleet.DescribeRunbooksResult{Runbooks: all}, Names: names, Table: t.Write})
+	return env.Print(c, cmdenv.Result{Value: fleet.DescribeRunbooksResult{Runbooks: all}, Names: names, Table: t.Write})
 }
 
-func runbookPause(env *kit.Env, c *cli.Context, api *client.Client, paused bool) error {
+func runbookPause(env *cmdenv.Env, c *cli.Context, api *client.Client, paused bool) error {
 	changed := false
 	for _, name := range c.Args().Slice() {
 		before, err := runbooks.SetPaused(c.Context, api, name, paused)
 		if !paused && fleet.KindOf(err) == fleet.NotFound {
 			if run, _ := runbooks.Runs.FindRun(c.Context, api, name); run != nil { // otherwise return the original error
-				return kit.Usagef("%s is a run, not a runbook", name).WithHint("end its pause with: fleet runbook continue %s", name)
+				return cmdenv.Usagef("%s is a run, not a runbook", name).WithHint("end its pause with: fleet runbook continue %s", name)
 			}
 		}
 		if err != nil {
@@ -180,10 +180,10 @@ func runbookPause(env *kit.Env, c *cli.Context, api *client.Client, paused bool)
 	return defverbs.IfUnchanged(env, changed, nil)
 }
 
-func runbookRm(env *kit.Env, c *cli.Context, api *client.Client) error {
+func runbookRm(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	if opt.Stop.Get(c) {
-		if kit.Opt.DryRun.Get(c) {
-			return kit.Usagef("--stop cannot be used with --dry-run").
+		if cmdenv.Opt.DryRun.Get(c) {
+			return cmdenv.Usagef("--stop cannot be used with --dry-run").
 				WithHint("list the runs that it would stop with: fleet runbook history NAME")
 		}
 		report := func(r *fleet.ExecutionView) { reportStop(env, r) }
@@ -217,7 +217,7 @@ func abandonedRunWarning(r fleet.ExecutionView) fleet.Warning {
 	}
 }
 
-func reportStop(env *kit.Env, r *fleet.ExecutionView) {
+func reportStop(env *cmdenv.Env, r *fleet.ExecutionView) {
 	if r.Status.Final() {
 		env.Say(display.JoinSet(": ", "run "+display.ShortRunID(r), string(r.Status), r.Reason))
 	} else {
@@ -225,21 +225,21 @@ func reportStop(env *kit.Env, r *fleet.ExecutionView) {
 	}
 }
 
-var unfinishedRuns = kit.Source{Key: "runs", Valid: kit.ValidName, Ask: listUnfinishedRuns}
+var unfinishedRuns = cmdenv.Source{Key: "runs", Valid: cmdenv.ValidName, Ask: listUnfinishedRuns}
 
 func listUnfinishedRuns(ctx context.Context, api *client.Client) (all []string, _ error) {
 	runs, err := api.Executions(ctx, fleet.DescribeExecutionsRequest{Type: fleet.RunbookType}, 50)
 	for i := range runs {
 		if r := &runs[i]; !r.Status.Final() {
-			all = append(all, kit.Described(r.ExecutionId, string(r.Status)+" "+r.Name))
+			all = append(all, cmdenv.Described(r.ExecutionId, string(r.Status)+" "+r.Name))
 		}
 	}
 	return all, err
 }
 
-func completeRun(c *kit.Completer, typed string) kit.Completion {
+func completeRun(c *cmdenv.Completer, typed string) cmdenv.Completion {
 	if c.Argument > 0 {
-		return kit.Completion{}
+		return cmdenv.Completion{}
 	}
 	return unfinishedRuns.Complete(c, typed)
 }

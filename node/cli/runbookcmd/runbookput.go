@@ -11,9 +11,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator/access"
 	"fleet/node/operator/definitions"
@@ -21,7 +21,7 @@ import (
 	"fleet/node/spec/window"
 )
 
-func runbookPutCommand(env *kit.Env) *cli.Command {
+func runbookPutCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "put", ArgsUsage: "FILE", Usage: "create or update a runbook",
 		Description: `Stores an SSM Automation document (schema 0.3), in JSON or YAML, as the default version.
@@ -39,16 +39,16 @@ runbook's name instead of a file.
 Examples:
   fleet runbook put rolling-restart.yaml
   fleet runbook put clean-disk.yaml --owner janitor --host ops1
-  fleet runbook put clean-disk --host ops2` + kit.RequestExits,
-		Flags: kit.Flags([]cli.Flag{
+  fleet runbook put clean-disk --host ops2` + cmdenv.RequestExits,
+		Flags: cmdenv.Flags([]cli.Flag{
 			defverbs.Opt.Name.Define("runbook `NAME`, instead of the file name"),
 			opt.Host.Define("run scripts and webhooks on `HOST`, unless their step has an InstanceId"),
 			opt.Force.Define("create a version even if nothing has changed, to accept changes to documents that cannot be pinned"),
-		}, kit.OwnerFlag(), kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+		}, cmdenv.OwnerFlag(), cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 	}, 1, 1, runbookPut)
 }
 
-func runbookPut(env *kit.Env, c *cli.Context) error {
+func runbookPut(env *cmdenv.Env, c *cli.Context) error {
 	d, summary, err := readRunbook(env, c)
 	if err != nil {
 		return err
@@ -85,14 +85,14 @@ func isRunbookName(arg string) bool {
 }
 
 // readRunbook returns the draft that the command line describes, and a summary of its file.
-func readRunbook(env *kit.Env, c *cli.Context) (d runbooks.Draft, summary string, err error) {
+func readRunbook(env *cmdenv.Env, c *cli.Context) (d runbooks.Draft, summary string, err error) {
 	path := c.Args().First()
 	d = runbooks.Draft{Host: strings.TrimSpace(opt.Host.Get(c)), Force: opt.Force.Get(c)}
-	if d.Owner, err = kit.OwnerOption(c); err != nil {
+	if d.Owner, err = cmdenv.OwnerOption(c); err != nil {
 		return d, "", err
 	}
 	if opt.Host.IsSet(c) && d.Host == "" {
-		return d, "", kit.Usagef("--host is empty")
+		return d, "", cmdenv.Usagef("--host is empty")
 	}
 
 	// With a name instead of a file, only the owner or the host changes.
@@ -106,11 +106,11 @@ func readRunbook(env *kit.Env, c *cli.Context) (d runbooks.Draft, summary string
 	if err != nil {
 		return d, "", err
 	}
-	d.Name = kit.FirstOf(defverbs.Opt.Name.Get(c), name)
+	d.Name = cmdenv.FirstOf(defverbs.Opt.Name.Get(c), name)
 	d.Content = content
 	d.Path = path
 	if d.Name == "" {
-		return d, "", kit.Usagef("--name is required to read a runbook from stdin").WithHint("fleet runbook put --name NAME -")
+		return d, "", cmdenv.Usagef("--name is required to read a runbook from stdin").WithHint("fleet runbook put --name NAME -")
 	}
 
 	summary, err = checkRunbook(env, path, content)
@@ -121,7 +121,7 @@ func readRunbook(env *kit.Env, c *cli.Context) (d runbooks.Draft, summary string
 }
 
 // checkRunbook prints the warnings of a runbook and returns a summary.
-func checkRunbook(env *kit.Env, path string, content []byte) (string, error) {
+func checkRunbook(env *cmdenv.Env, path string, content []byte) (string, error) {
 	rb, warnings, err := runbooks.Check(path, content)
 	env.Notes(warnings)
 	if err != nil {
@@ -138,14 +138,14 @@ func checkRunbook(env *kit.Env, path string, content []byte) (string, error) {
 	return summary, nil
 }
 
-func runbookValidate(env *kit.Env, c *cli.Context) (failure error) {
+func runbookValidate(env *cmdenv.Env, c *cli.Context) (failure error) {
 	for _, path := range c.Args().Slice() {
 		_, content, err := env.ReadDocument(path)
 		if err != nil {
 			return err
 		}
 		if summary, err := checkRunbook(env, path, content); err != nil {
-			failure = kit.ExitError(kit.ExitFailed)
+			failure = cmdenv.ExitError(cmdenv.ExitFailed)
 			env.Fail(err)
 		} else {
 			fmt.Fprintln(env.Out, display.EscapeCell(path+": "+summary))

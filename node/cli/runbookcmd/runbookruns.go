@@ -11,9 +11,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/cli/remoterun"
 	"fleet/node/fleet"
 	"fleet/node/operator"
@@ -23,7 +23,7 @@ import (
 	"fleet/node/operator/targets"
 )
 
-func runbookRunCommand(env *kit.Env) *cli.Command {
+func runbookRunCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "run", ArgsUsage: "NAME[:VERSION] [KEY=VALUE...]", Usage: "start a runbook and follow its steps",
 		Description: `KEY=VALUE sets a parameter; repeat a key to pass a list. Progress is printed to stderr,
@@ -38,40 +38,40 @@ Examples:
   fleet runbook run restart-one --each InstanceId --label role=web --concurrency 2
   fleet runbook run vacuum --each Database --values orders,users --detach
   fleet runbook run failover --request db-admin --reason 'db1 is out of disk'` + runbookExits,
-		Flags: kit.Flags([]cli.Flag{
+		Flags: cmdenv.Flags([]cli.Flag{
 			remoterun.Opt.Detach.Define("print the ID of the run and do not wait"),
 			remoterun.Opt.Param.Define("set the parameter `KEY=VALUE`, like an argument"),
 			remoterun.Opt.ParamFile.Define("read parameters from `FILE`, in JSON or YAML"),
 			remoterun.Opt.ParamFrom.Define("set a parameter to the text of a local file, as `KEY=FILE`; repeatable"),
 			defverbs.Opt.Each.Define("start a child run for each host or value, and pass it as `PARAMETER`"),
 			opt.Values.Define("start a child run for the value `TEXT`, instead of for hosts; comma-separated or repeated"),
-		}, kit.SelectFlags(), []cli.Flag{
+		}, cmdenv.SelectFlags(), []cli.Flag{
 			remoterun.Opt.Concurrency.Define("run at most `N` or N% of the child runs at a time (default 10)"),
 			remoterun.Opt.MaxErrors.Define("start no more child runs once more than `N` or N% have failed (default 0)"),
 			remoterun.Opt.Request.Define("wait for the approvers of `ROLE`, and then run with its permissions"),
 			remoterun.Opt.Reason.Define("`TEXT` that tells the approvers why you need the role"),
-		}, kit.OutputFlag(), kit.ClientFlags()),
+		}, cmdenv.OutputFlag(), cmdenv.ClientFlags()),
 	}, 1, -1, runbookRun)
 }
 
 // readRunRequest reads the command line. hosts is nil unless the runbook runs for each host.
-func readRunRequest(env *kit.Env, c *cli.Context) (req runbooks.Request, hosts *targets.Selector, err error) {
+func readRunRequest(env *cmdenv.Env, c *cli.Context) (req runbooks.Request, hosts *targets.Selector, err error) {
 	words := slices.DeleteFunc(c.Args().Tail(), func(word string) bool { return word == "--" })
 	for _, word := range words {
 		if !strings.Contains(word, "=") {
-			return req, nil, kit.Usagef("unexpected argument %.80q: expected KEY=VALUE", word).
+			return req, nil, cmdenv.Usagef("unexpected argument %.80q: expected KEY=VALUE", word).
 				WithHint("to run it for some hosts: --each PARAMETER --node SET")
 		}
 	}
 
 	if remoterun.Opt.Request.IsSet(c) && strings.TrimSpace(remoterun.Opt.Request.Get(c)) == "" {
-		return req, nil, kit.Usagef("--request is empty")
+		return req, nil, cmdenv.Usagef("--request is empty")
 	}
 	err = defverbs.CheckTaskFlags(c, []defverbs.FlagGroup{
 		defverbs.Require("--each PARAMETER", defverbs.Opt.Each.IsSet(c),
-			kit.Opt.All, kit.Opt.Node, kit.Opt.Target, kit.Opt.Exclude, kit.Opt.Label,
+			cmdenv.Opt.All, cmdenv.Opt.Node, cmdenv.Opt.Target, cmdenv.Opt.Exclude, cmdenv.Opt.Label,
 			opt.Values, remoterun.Opt.Concurrency, remoterun.Opt.MaxErrors),
-		defverbs.Require("--values or hosts: "+kit.SelectTargetsHint, opt.Values.IsSet(c) || kit.SelectsHosts(c), defverbs.Opt.Each),
+		defverbs.Require("--values or hosts: "+cmdenv.SelectTargetsHint, opt.Values.IsSet(c) || cmdenv.SelectsHosts(c), defverbs.Opt.Each),
 		defverbs.Require("--request", remoterun.Opt.Request.IsSet(c), remoterun.Opt.Reason),
 		defverbs.Require("--reason", strings.TrimSpace(remoterun.Opt.Reason.Get(c)) != "", remoterun.Opt.Request),
 	})
@@ -89,20 +89,20 @@ func readRunRequest(env *kit.Env, c *cli.Context) (req runbooks.Request, hosts *
 			MaxErrors:           remoterun.Opt.MaxErrors.Get(c),
 		},
 	}
-	req.Input.Parameters, err = remoterun.DocumentParameters(kit.WithArgs(c, words))
+	req.Input.Parameters, err = remoterun.DocumentParameters(cmdenv.WithArgs(c, words))
 	if err != nil {
 		return req, nil, err
 	}
 
 	switch values := operator.SplitCommas(opt.Values.Get(c)); {
-	case opt.Values.IsSet(c) && kit.SelectsHosts(c):
-		return req, nil, kit.Usagef("--values cannot be used with flags that select hosts")
+	case opt.Values.IsSet(c) && cmdenv.SelectsHosts(c):
+		return req, nil, cmdenv.Usagef("--values cannot be used with flags that select hosts")
 	case opt.Values.IsSet(c) && len(values) == 0:
-		return req, nil, kit.Usagef("--values is empty")
+		return req, nil, cmdenv.Usagef("--values is empty")
 	case opt.Values.IsSet(c):
 		req.Input.Targets = []fleet.RunbookTarget{{Key: "ParameterValues", Values: withoutRepeats(env, values)}}
 	case defverbs.Opt.Each.IsSet(c):
-		selector, err := kit.ReadSelection(c)
+		selector, err := cmdenv.ReadSelection(c)
 		if err != nil {
 			return req, nil, err
 		}
@@ -111,7 +111,7 @@ func readRunRequest(env *kit.Env, c *cli.Context) (req runbooks.Request, hosts *
 	return req, hosts, remoterun.CheckRateControl(c)
 }
 
-func withoutRepeats(env *kit.Env, values []string) (unique []string) {
+func withoutRepeats(env *cmdenv.Env, values []string) (unique []string) {
 	seen := map[string]int{}
 	for _, value := range values {
 		seen[value]++
@@ -125,7 +125,7 @@ func withoutRepeats(env *kit.Env, values []string) (unique []string) {
 	return unique
 }
 
-func runbookRun(env *kit.Env, c *cli.Context) error {
+func runbookRun(env *cmdenv.Env, c *cli.Context) error {
 	req, hosts, err := readRunRequest(env, c)
 	if err != nil {
 		return err
@@ -160,7 +160,7 @@ func runbookRun(env *kit.Env, c *cli.Context) error {
 }
 
 // warnIfOutlived warns if a run needs the caller's permissions, and may take longer than they last.
-func warnIfOutlived(env *kit.Env, c *cli.Context, api *client.Client, reference string) {
+func warnIfOutlived(env *cmdenv.Env, c *cli.Context, api *client.Client, reference string) {
 	name, version := fleet.CutSelector(reference)
 	warnings := access.Outlives(c.Context, api, name, env.Now())
 	if len(warnings) == 0 {
@@ -177,10 +177,10 @@ func warnIfOutlived(env *kit.Env, c *cli.Context, api *client.Client, reference 
 	}
 }
 
-func runbookHistory(env *kit.Env, c *cli.Context, api *client.Client) error {
+func runbookHistory(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	limit := opt.Limit.Get(c)
 	if limit < 0 {
-		return kit.Usagef("invalid --limit %d: expected 0 or more", limit)
+		return cmdenv.Usagef("invalid --limit %d: expected 0 or more", limit)
 	}
 
 	runs, err := runbooks.Runs.History(c.Context, api, c.Args().First(), limit)
@@ -192,7 +192,7 @@ func runbookHistory(env *kit.Env, c *cli.Context, api *client.Client) error {
 	}
 
 	ids := operator.Map(runs, func(r fleet.ExecutionView) string { return r.ExecutionId })
-	return env.Print(c, kit.Result{Value: fleet.DescribeExecutionsResult{Executions: runs}, Names: ids, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: fleet.DescribeExecutionsResult{Executions: runs}, Names: ids, Table: func(w io.Writer) {
 		t := display.NewTable("RUN", "RUNBOOK", "TIME", "STARTED BY", "STATUS", "RESULT", "PERSON")
 		for i := range runs {
 			r := &runs[i]
@@ -203,7 +203,7 @@ func runbookHistory(env *kit.Env, c *cli.Context, api *client.Client) error {
 	}})
 }
 
-func runbookStop(env *kit.Env, c *cli.Context, api *client.Client) error {
+func runbookStop(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	run, err := runbooks.Current(c.Context, api, c.Args().First())
 	if run != nil && opt.Force.Get(c) {
 		run, err = runbooks.ForceStop(c.Context, api, run.ExecutionId)
@@ -225,7 +225,7 @@ func runbookStop(env *kit.Env, c *cli.Context, api *client.Client) error {
 	return nil
 }
 
-func runbookContinue(env *kit.Env, c *cli.Context, api *client.Client) error {
+func runbookContinue(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	run, err := runbooks.Resume(c.Context, api, c.Args().First())
 	if err == nil {
 		env.Say(fmt.Sprintf("run %[1]s continues; follow it with: fleet runbook show %[1]s --follow", display.ShortRunID(run)))

@@ -12,25 +12,25 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/cli/remoterun"
 	"fleet/node/fleet"
 	"fleet/node/operator/runbooks"
 	"fleet/node/spec/runbook"
 )
 
-func runbookShow(env *kit.Env, c *cli.Context, api *client.Client) error {
+func runbookShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	reference := c.Args().First()
 	run, err := runbooks.Runs.FindRun(c.Context, api, reference)
 	switch {
 	case err != nil:
 		return err
 	case run == nil && opt.Follow.Get(c):
-		return kit.Usagef("--follow requires the ID of a run").WithHint("list runs with: fleet runbook history")
+		return cmdenv.Usagef("--follow requires the ID of a run").WithHint("list runs with: fleet runbook history")
 	case run != nil && defverbs.Opt.Content.Get(c):
-		return kit.Usagef("--content requires the name of a runbook").WithHint("fleet runbook show %s:%d --content", run.Name, run.Version)
+		return cmdenv.Usagef("--content requires the name of a runbook").WithHint("fleet runbook show %s:%d --content", run.Name, run.Version)
 	case opt.Follow.Get(c):
 		return remoterun.FollowRunbook(env, c, api, run.ExecutionId)
 	case run != nil:
@@ -40,7 +40,7 @@ func runbookShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 }
 
 // showDefinition shows the runbook version that reference names.
-func showDefinition(env *kit.Env, c *cli.Context, api *client.Client, reference string) error {
+func showDefinition(env *cmdenv.Env, c *cli.Context, api *client.Client, reference string) error {
 	// --content needs only the stored text, so it works even if that cannot be parsed.
 	v, rb, err := runbooks.Content(c.Context, api, reference)
 	if v != nil && defverbs.Opt.Content.Get(c) {
@@ -65,7 +65,7 @@ func showDefinition(env *kit.Env, c *cli.Context, api *client.Client, reference 
 		fleet.RunbookView
 		Definition *fleet.DefinitionView `json:"Definition"` // the version that was asked for
 	}{*state, v}
-	return env.Print(c, kit.Result{Value: value, Names: []string{v.Name}, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: value, Names: []string{v.Name}, Table: func(w io.Writer) {
 		parameters, needed := remoterun.ParameterTable(rb.Parameters)
 		var last, runsAs string
 		if state.Last != nil {
@@ -82,8 +82,8 @@ func showDefinition(env *kit.Env, c *cli.Context, api *client.Client, reference 
 			"version", defverbs.VersionText(v),
 			"labels", strings.Join(v.Labels, " "),
 			"changed", display.Date(v.Modified),
-			"owner", kit.FirstOf(v.Attributes[fleet.OwnerAttribute], string(v.Operator)),
-			"permissions", kit.FirstOf(runsAs, "runs as whoever starts it"),
+			"owner", cmdenv.FirstOf(v.Attributes[fleet.OwnerAttribute], string(v.Operator)),
+			"permissions", cmdenv.FirstOf(runsAs, "runs as whoever starts it"),
 			"host", hostName(v.Attributes[runbook.HostAttribute]),
 			"outputs", strings.Join(rb.Outputs, " "),
 			"last run", last,

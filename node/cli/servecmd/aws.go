@@ -8,16 +8,16 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/fleet"
 	"fleet/node/gateway"
 	"fleet/node/operator/credentials"
 )
 
-func AWSCommand(env *kit.Env) *cli.Command {
-	env.Offer(kit.CompleteFiles, "aws *")
+func AWSCommand(env *cmdenv.Env) *cli.Command {
+	env.Offer(cmdenv.CompleteFiles, "aws *")
 	return env.Leaf(&cli.Command{
-		Name: "aws", ArgsUsage: "-- PROGRAM [ARGUMENT...]", Category: kit.CategoryDaily, Usage: "run the AWS CLI, an SDK script or Terraform against the fleet",
+		Name: "aws", ArgsUsage: "-- PROGRAM [ARGUMENT...]", Category: cmdenv.CategoryDaily, Usage: "run the AWS CLI, an SDK script or Terraform against the fleet",
 		Description: `Serves the API of AWS Systems Manager on 127.0.0.1 with your permissions, and runs
 PROGRAM with that endpoint, a region and temporary keys in its environment.
 
@@ -40,30 +40,30 @@ Examples:
 Exit codes: 0 or any other code of PROGRAM, 128+N it was killed by signal N, 126 it
 cannot be run, 127 it was not found, 1 failed, 3 no quorum, 4 permission denied,
 64 usage error`,
-		Flags: kit.Flags(gatewayOwnerFlag(), []cli.Flag{
+		Flags: cmdenv.Flags(gatewayOwnerFlag(), []cli.Flag{
 			requireDigestFlag(),
 			opt.Service.Define("send requests for other AWS services to an endpoint, as `NAME[,NAME...]=URL`; repeatable"),
 			opt.ServiceKeys.Define("give PROGRAM the keys in your AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, for those endpoints"),
-		}, kit.ClientFlags()),
+		}, cmdenv.ClientFlags()),
 	}, 1, -1, aws)
 }
 
 func gatewayOwnerFlag() []cli.Flag {
-	return []cli.Flag{kit.Opt.Owner.Define("make the service account `NAME` the owner of new windows, associations and runbooks")}
+	return []cli.Flag{cmdenv.Opt.Owner.Define("make the service account `NAME` the owner of new windows, associations and runbooks")}
 }
 
 func requireDigestFlag() cli.Flag {
 	return opt.RequireDigest.Define("reject approvals whose payload has no Digest")
 }
 
-func aws(env *kit.Env, c *cli.Context) error {
-	owner, err := kit.OwnerOption(c)
+func aws(env *cmdenv.Env, c *cli.Context) error {
+	owner, err := cmdenv.OwnerOption(c)
 	if err != nil {
 		return err
 	}
 	services, err := gateway.ParseServices(opt.Service.Get(c), os.Environ(), opt.ServiceKeys.Get(c))
 	if err != nil {
-		return kit.Usagef("%s", err)
+		return cmdenv.Usagef("%s", err)
 	}
 
 	cred, path, opts, err := env.ClientOptions(c)
@@ -75,7 +75,7 @@ func aws(env *kit.Env, c *cli.Context) error {
 	}}
 
 	cmd := gateway.Command{Args: c.Args().Slice(), Env: os.Environ(), Stdin: env.In, Stdout: env.Out, Stderr: env.Err}
-	if out, ok := env.Out.(*kit.Results); ok {
+	if out, ok := env.Out.(*cmdenv.Results); ok {
 		cmd.Stdout = out.W // unwrap stdout, so that the child can detect a terminal
 	}
 	code, err := gateway.RunCommand(c.Context, cmd, key, gateway.Config{
@@ -93,7 +93,7 @@ func aws(env *kit.Env, c *cli.Context) error {
 		err = fleet.Errorf(fleet.NotFound, "%w", err).WithHint("%s", AWSHint(cmd.Args[0]))
 	}
 	env.Fail(err)
-	return kit.ExitError(code)
+	return cmdenv.ExitError(code)
 }
 
 func isAWSService(word string) bool { return word == "ssm" || word == "sts" }

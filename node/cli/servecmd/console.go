@@ -12,17 +12,17 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/console"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/operator/credentials"
 )
 
-func ConsoleCommand(env *kit.Env) *cli.Command {
+func ConsoleCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
-		Name: "console", Category: kit.CategoryDaily, Usage: "open the web console in your browser, or serve it to a team",
+		Name: "console", Category: cmdenv.CategoryDaily, Usage: "open the web console in your browser, or serve it to a team",
 		Description: `Serves the web console on 127.0.0.1 with your permissions, and opens your browser
 (BROWSER selects one). It stops on Ctrl-C, or when nobody has used it for
 --idle-timeout.
@@ -49,16 +49,16 @@ Examples:
   fleet console --listen :443 --tls-cert fullchain.pem --tls-key privkey.pem --credential console.key --install
 
 Exit codes: 0 stopped, 1 failed, 4 permission denied, 64 usage error`,
-		Flags: kit.Flags([]cli.Flag{
+		Flags: cmdenv.Flags([]cli.Flag{
 			opt.Port.Define("listen on `PORT` (default: a free port)"),
 			opt.PrintLink.Define("print a one-time login link instead of opening a browser"),
 			opt.IdleTimeout.Define("log out after `DURATION` without keyboard or mouse input; a personal console also stops (default 30m)"),
-			kit.Opt.Identity.Define("`FILE` with an auditor's private key, to replay sessions", "i"),
-		}, sharedConsoleFlags(), kit.SocketFlag(), kit.ClientFlags()),
+			cmdenv.Opt.Identity.Define("`FILE` with an auditor's private key, to replay sessions", "i"),
+		}, sharedConsoleFlags(), cmdenv.SocketFlag(), cmdenv.ClientFlags()),
 	}, 0, 0, serveConsole)
 }
 
-func serveConsole(env *kit.Env, c *cli.Context) error {
+func serveConsole(env *cmdenv.Env, c *cli.Context) error {
 	if opt.Uninstall.Get(c) {
 		return uninstallConsole(env, c)
 	}
@@ -67,14 +67,14 @@ func serveConsole(env *kit.Env, c *cli.Context) error {
 	}
 	for _, flag := range sharedConsoleFlags() {
 		if name := flag.Names()[0]; c.IsSet(name) {
-			return kit.Usagef("--%s requires --listen", name).WithHint("for example --listen :8443")
+			return cmdenv.Usagef("--%s requires --listen", name).WithHint("for example --listen :8443")
 		}
 	}
 	return personalConsole(env, c)
 }
 
 // personalConsole serves the console on loopback with the user's own credential.
-func personalConsole(env *kit.Env, c *cli.Context) error {
+func personalConsole(env *cmdenv.Env, c *cli.Context) error {
 	cfg, err := consoleConfig(env, c)
 	if err != nil {
 		return err
@@ -129,10 +129,10 @@ func personalConsole(env *kit.Env, c *cli.Context) error {
 	return cmp.Or(unopened, err)
 }
 
-func consoleConfig(env *kit.Env, c *cli.Context) (cfg console.Config, err error) {
+func consoleConfig(env *cmdenv.Env, c *cli.Context) (cfg console.Config, err error) {
 	cfg = console.Config{Port: opt.Port.Get(c), Dial: env.Dial, ErrorLog: log.New(env.Err, "warning: ", 0), Directory: env.Store()}
 	if cfg.Port < 0 || cfg.Port > 65535 {
-		return cfg, kit.Usagef("invalid --port %d: expected 1 to 65535", cfg.Port)
+		return cfg, cmdenv.Usagef("invalid --port %d: expected 1 to 65535", cfg.Port)
 	}
 	idle, err := opt.IdleTimeout.Duration(c)
 	if err != nil {
@@ -143,7 +143,7 @@ func consoleConfig(env *kit.Env, c *cli.Context) (cfg console.Config, err error)
 	if cfg.Assets, err = console.Assets(); err != nil {
 		return cfg, err
 	}
-	if kit.Opt.Identity.IsSet(c) {
+	if cmdenv.Opt.Identity.IsSet(c) {
 		if cfg.Identities, err = env.Identities(c); err != nil {
 			return cfg, err
 		}

@@ -11,8 +11,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/flagdef"
-	"fleet/node/cli/kit"
 	"fleet/node/console"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -48,7 +48,7 @@ type consoleFleet struct {
 	path       string // credential file
 }
 
-func sharedConsole(env *kit.Env, c *cli.Context) error {
+func sharedConsole(env *cmdenv.Env, c *cli.Context) error {
 	warnings := log.New(env.Err, "warning: ", 0)
 	shared, err := sharedConsoleAddress(c)
 	if err != nil {
@@ -80,7 +80,7 @@ func sharedConsole(env *kit.Env, c *cli.Context) error {
 			return err
 		}
 		if found.credential.Key.Locked() && opt.Install.Get(c) {
-			return kit.Usagef("the key of %s is protected, and a service has no terminal or ssh-agent", found.path).
+			return cmdenv.Usagef("the key of %s is protected, and a service has no terminal or ssh-agent", found.path).
 				WithHint("create a credential for the console: fleet operator add NAME --new FILE")
 		}
 		if err := env.Unlock(c.Context, found.credential); err != nil {
@@ -101,7 +101,7 @@ func sharedConsole(env *kit.Env, c *cli.Context) error {
 		return installConsole(env, c, shared, found)
 	}
 
-	opts := client.Options{Addresses: found.addresses, Now: env.Now, Command: kit.RunningCommand(c), Agent: env.Local(c)}
+	opts := client.Options{Addresses: found.addresses, Now: env.Now, Command: cmdenv.RunningCommand(c), Agent: env.Local(c)}
 	if found.credential != nil {
 		opts.TrustFloor = found.credential.TrustFloor
 	}
@@ -127,13 +127,13 @@ func sharedConsole(env *kit.Env, c *cli.Context) error {
 
 // sharedConsoleAddress reads --listen and --url, and checks the flags that go with them.
 func sharedConsoleAddress(c *cli.Context) (shared console.Shared, err error) {
-	for _, name := range flagdef.Names(opt.Port, opt.PrintLink, kit.Opt.Identity) {
+	for _, name := range flagdef.Names(opt.Port, opt.PrintLink, cmdenv.Opt.Identity) {
 		if c.IsSet(name) {
-			return shared, kit.Usagef("--%s cannot be used with --listen: it is only for a personal console", name)
+			return shared, cmdenv.Usagef("--%s cannot be used with --listen: it is only for a personal console", name)
 		}
 	}
 	if opt.TLSCert.Get(c) == "" || opt.TLSKey.Get(c) == "" {
-		return shared, kit.Usagef("--listen requires --tls-cert and --tls-key, because the console carries passwords and terminals")
+		return shared, cmdenv.Usagef("--listen requires --tls-cert and --tls-key, because the console carries passwords and terminals")
 	}
 
 	shared.Address, err = gatewayAddress(c)
@@ -149,7 +149,7 @@ func sharedConsoleAddress(c *cli.Context) (shared console.Shared, err error) {
 // findConsoleFleet identifies the fleet without contacting a voter. Only a flag selects a
 // credential, because the environment and the default context belong to the user who starts
 // the console.
-func findConsoleFleet(env *kit.Env, c *cli.Context) (found consoleFleet, err error) {
+func findConsoleFleet(env *cmdenv.Env, c *cli.Context) (found consoleFleet, err error) {
 	if found.id, err = credentials.ParseFleetID(opt.Fleet.Get(c)); err != nil {
 		return found, err
 	}
@@ -157,13 +157,13 @@ func findConsoleFleet(env *kit.Env, c *cli.Context) (found consoleFleet, err err
 		return found, err
 	}
 
-	if kit.Opt.Credential.Get(c) != "" || kit.Opt.Context.Get(c) != "" {
+	if cmdenv.Opt.Credential.Get(c) != "" || cmdenv.Opt.Context.Get(c) != "" {
 		cred, path, err := consoleCredential(env, c)
 		if err != nil {
 			return found, err
 		}
 		if found.id != "" && found.id != cred.Fleet {
-			return found, kit.Usagef("%s belongs to fleet %s, not %s", path, cred.Fleet, found.id)
+			return found, cmdenv.Usagef("%s belongs to fleet %s, not %s", path, cred.Fleet, found.id)
 		}
 		found.id = cred.Fleet
 		found.credential = &cred
@@ -180,10 +180,10 @@ func findConsoleFleet(env *kit.Env, c *cli.Context) (found consoleFleet, err err
 	local := env.Local(c)
 	status, err := local.Status(c.Context)
 	if err != nil {
-		return found, kit.Usagef("cannot find the fleet: %s", err).WithHint(hint)
+		return found, cmdenv.Usagef("cannot find the fleet: %s", err).WithHint(hint)
 	}
 	if found.id != "" && found.id != status.FleetId {
-		return found, kit.Usagef("this host belongs to fleet %s, not %s", status.FleetId, found.id).WithHint(hint)
+		return found, cmdenv.Usagef("this host belongs to fleet %s, not %s", status.FleetId, found.id).WithHint(hint)
 	}
 
 	found.id = status.FleetId
@@ -191,15 +191,15 @@ func findConsoleFleet(env *kit.Env, c *cli.Context) (found consoleFleet, err err
 		found.addresses = credentials.LocalVoters(c.Context, local, "")
 	}
 	if len(found.addresses) == 0 && opt.Install.Get(c) { // otherwise, the console asks the agent again later
-		return found, kit.Usagef("this host's agent does not have the address of any voter yet").WithHint(hint)
+		return found, cmdenv.Usagef("this host's agent does not have the address of any voter yet").WithHint(hint)
 	}
 	return found, nil
 }
 
 // consoleCredential loads the console's credential. It skips the file permission check in
 // systemd's CREDENTIALS_DIRECTORY, where an ACL makes files appear group-readable.
-func consoleCredential(env *kit.Env, c *cli.Context) (identity.Credential, string, error) {
-	path := kit.Opt.Credential.Get(c)
+func consoleCredential(env *cmdenv.Env, c *cli.Context) (identity.Credential, string, error) {
+	path := cmdenv.Opt.Credential.Get(c)
 	if filepath.Dir(path) != env.Getenv("CREDENTIALS_DIRECTORY") {
 		return env.Credential(c)
 	}
@@ -212,7 +212,7 @@ func consoleCredential(env *kit.Env, c *cli.Context) (identity.Credential, strin
 }
 
 // passwordHostCheck returns a function that fails while this host is, or may be, a quorum member.
-func passwordHostCheck(env *kit.Env, c *cli.Context) func(context.Context) error {
+func passwordHostCheck(env *cmdenv.Env, c *cli.Context) func(context.Context) error {
 	allowed := opt.OnVoter.Get(c)
 	local := env.Local(c)
 
@@ -225,7 +225,7 @@ func passwordHostCheck(env *kit.Env, c *cli.Context) func(context.Context) error
 		}
 		switch status, err := local.Status(ctx); {
 		case err == nil && status.Role != fleet.RoleNameAgent:
-			return kit.Usagef("this host is a voter or eligible to vote, so it must not handle users' passwords").
+			return cmdenv.Usagef("this host is a voter or eligible to vote, so it must not handle users' passwords").
 				WithHint("run the console on another host, omit --credential if you use only OIDC, or accept the risk with --on-voter")
 		case fleet.KindOf(err) == fleet.Denied && !installed:
 			return fleet.Errorf(fleet.Denied, "cannot check that this host is not a voter: %s", err).
@@ -235,9 +235,9 @@ func passwordHostCheck(env *kit.Env, c *cli.Context) func(context.Context) error
 	}
 }
 
-func installConsole(env *kit.Env, c *cli.Context, shared console.Shared, found consoleFleet) (err error) {
+func installConsole(env *cmdenv.Env, c *cli.Context, shared console.Shared, found consoleFleet) (err error) {
 	if shared.Address.Port == 0 {
-		return kit.Usagef("--install requires a fixed port in --listen")
+		return cmdenv.Usagef("--install requires a fixed port in --listen")
 	}
 	url := shared.URL
 	if url == "" {
@@ -252,7 +252,7 @@ func installConsole(env *kit.Env, c *cli.Context, shared console.Shared, found c
 		Files:   map[string]string{"tls-cert": opt.TLSCert.Get(c), "tls-key": opt.TLSKey.Get(c)},
 		LowPort: shared.Address.Port < 1024,
 	}
-	if spec.Binary, err = kit.ProgramPath(); err != nil {
+	if spec.Binary, err = cmdenv.ProgramPath(); err != nil {
 		return err
 	}
 	if found.credential != nil {
@@ -275,9 +275,9 @@ func installConsole(env *kit.Env, c *cli.Context, shared console.Shared, found c
 	return nil
 }
 
-func uninstallConsole(env *kit.Env, c *cli.Context) error {
+func uninstallConsole(env *cmdenv.Env, c *cli.Context) error {
 	if opt.Install.Get(c) {
-		return kit.Usagef("--install cannot be used with --uninstall")
+		return cmdenv.Usagef("--install cannot be used with --uninstall")
 	}
 	removed, err := service.UninstallConsole(c.Context)
 	switch {

@@ -14,9 +14,9 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/cli/accessterms"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/gateway"
 	"fleet/node/inbound"
@@ -25,10 +25,10 @@ import (
 	"fleet/node/system/service"
 )
 
-func GatewayCommand(env *kit.Env) *cli.Command {
+func GatewayCommand(env *cmdenv.Env) *cli.Command {
 	env.Offer(gatewayKeyNames, "gateway NAME")
 	return &cli.Command{
-		Name: "gateway", Category: kit.CategoryNouns, Usage: "serve the SSM API to other machines, with TLS and access keys",
+		Name: "gateway", Category: cmdenv.CategoryNouns, Usage: "serve the SSM API to other machines, with TLS and access keys",
 		Subcommands: []*cli.Command{
 			env.Leaf(&cli.Command{
 				Name: "serve", Usage: "run the gateway",
@@ -45,12 +45,12 @@ Example:
   fleet gateway serve --listen :8443 --tls-cert fullchain.pem --tls-key privkey.pem
 
 Exit codes: 0 stopped, 1 failed, 64 usage error`,
-				Flags: kit.Flags([]cli.Flag{
+				Flags: cmdenv.Flags([]cli.Flag{
 					opt.Listen.Define("listen on `ADDRESS:PORT`, or on all addresses for :PORT (required)"),
 					opt.TLSCert.Define("`FILE` with the certificate chain in PEM"),
 					opt.TLSKey.Define("`FILE` with the certificate's private key in PEM"),
 					requireDigestFlag(),
-					kit.FlagOf(&cli.Command{Flags: kit.ClientFlags()}, "connect"),
+					cmdenv.FlagOf(&cli.Command{Flags: cmdenv.ClientFlags()}, "connect"),
 				}, gatewayDirFlag()),
 			}, 0, 0, gatewayServe),
 			{Name: "key", Aliases: []string{"keys"}, Usage: "manage the gateway's access keys", Subcommands: gatewayKeyCommands(env)},
@@ -58,7 +58,7 @@ Exit codes: 0 stopped, 1 failed, 64 usage error`,
 	}
 }
 
-func gatewayKeyCommands(env *kit.Env) []*cli.Command {
+func gatewayKeyCommands(env *cmdenv.Env) []*cli.Command {
 	return []*cli.Command{
 		env.Leaf(&cli.Command{
 			Name: "create", ArgsUsage: "NAME", Usage: "issue or renew an access key",
@@ -76,10 +76,10 @@ To create windows and associations, a key needs --owner and a role with ActAs.
 
 Examples:
   fleet gateway key create ci --role web-ops --until 30d >> ~/.aws/credentials
-  fleet gateway key create terraform --role infra --parent deploy --owner deploy --until 90d -o json` + kit.RequestExits,
-			Flags: kit.Flags(accessterms.LeaseFlags(), gatewayOwnerFlag(), gatewayDirFlag(), []cli.Flag{
-				kit.Opt.Output.Default(kit.FormTable).Define("output `FORM`: table, json or yaml (default table)", "o"),
-			}, kit.ClientFlags(), kit.TimeoutFlag()),
+  fleet gateway key create terraform --role infra --parent deploy --owner deploy --until 90d -o json` + cmdenv.RequestExits,
+			Flags: cmdenv.Flags(accessterms.LeaseFlags(), gatewayOwnerFlag(), gatewayDirFlag(), []cli.Flag{
+				cmdenv.Opt.Output.Default(cmdenv.FormTable).Define("output `FORM`: table, json or yaml (default table)", "o"),
+			}, cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 		}, 1, 1, gatewayKeyCreate),
 		env.Leaf(&cli.Command{
 			Name: "ls", Aliases: []string{"list"}, Usage: "list access keys",
@@ -88,9 +88,9 @@ unknown if the lease ended and was deleted, or if you cannot see it. It is incom
 "key create" or "key rm" did not finish; repeat that command.
 
 Example:
-  fleet gateway key ls` + kit.RequestExits,
-			Flags: kit.Flags(gatewayDirFlag(), kit.ReadFlags()),
-		}, 0, 0, kit.Connected(gatewayKeyLs)),
+  fleet gateway key ls` + cmdenv.RequestExits,
+			Flags: cmdenv.Flags(gatewayDirFlag(), cmdenv.ReadFlags()),
+		}, 0, 0, cmdenv.Connected(gatewayKeyLs)),
 		env.Leaf(&cli.Command{
 			Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "remove access keys and revoke their leases",
 			Description: `Remove keys from the gateway's folder and revoke their leases. The gateway rejects them
@@ -100,8 +100,8 @@ A name that is not found is an error, but the other keys are still removed.
 From any other machine, "fleet revoke NAME" ends a key's access too.
 
 Example:
-  fleet gateway key rm ci` + kit.RequestExits,
-			Flags: kit.Flags(gatewayDirFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+  fleet gateway key rm ci` + cmdenv.RequestExits,
+			Flags: cmdenv.Flags(gatewayDirFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 		}, 1, -1, gatewayKeyRm),
 	}
 }
@@ -112,18 +112,18 @@ func gatewayDirFlag() []cli.Flag {
 
 // gatewayDir returns the directory given by --dir. The default is ".gateway" in the credential
 // directory, a name that cannot collide with a context.
-func gatewayDir(env *kit.Env, flag string) (gateway.KeyDir, error) {
+func gatewayDir(env *cmdenv.Env, flag string) (gateway.KeyDir, error) {
 	if flag == "" && env.Store() == "" {
-		return "", kit.Usagef("--dir is required, because the home directory is unknown")
+		return "", cmdenv.Usagef("--dir is required, because the home directory is unknown")
 	}
-	return gateway.KeyDir(kit.FirstOf(flag, filepath.Join(env.CredentialDir(), ".gateway"))), nil
+	return gateway.KeyDir(cmdenv.FirstOf(flag, filepath.Join(env.CredentialDir(), ".gateway"))), nil
 }
 
 // gatewayAddress reads --listen, and checks it against the TLS flags.
 func gatewayAddress(c *cli.Context) (*net.TCPAddr, error) {
 	text := opt.Listen.Get(c)
 	if text == "" {
-		return nil, kit.Usagef("--listen is required").WithHint("for example --listen :8443")
+		return nil, cmdenv.Usagef("--listen is required").WithHint("for example --listen :8443")
 	}
 
 	hasCert := opt.TLSCert.Get(c) != ""
@@ -131,17 +131,17 @@ func gatewayAddress(c *cli.Context) (*net.TCPAddr, error) {
 	address, err := net.ResolveTCPAddr("tcp", text)
 	switch {
 	case err != nil:
-		return nil, kit.Usagef("invalid --listen: %s", err).WithHint("for example :8443 or 10.0.0.5:8443")
+		return nil, cmdenv.Usagef("invalid --listen: %s", err).WithHint("for example :8443 or 10.0.0.5:8443")
 	case hasCert != hasKey:
-		return nil, kit.Usagef("--tls-cert and --tls-key must be used together")
+		return nil, cmdenv.Usagef("--tls-cert and --tls-key must be used together")
 	case !hasCert && !address.IP.IsLoopback():
-		return nil, kit.Usagef("--listen %s requires TLS, because responses contain secrets", text).
+		return nil, cmdenv.Usagef("--listen %s requires TLS, because responses contain secrets", text).
 			WithHint("add --tls-cert and --tls-key, or listen on 127.0.0.1")
 	}
 	return address, nil
 }
 
-func gatewayServe(env *kit.Env, c *cli.Context) error {
+func gatewayServe(env *cmdenv.Env, c *cli.Context) error {
 	address, err := gatewayAddress(c)
 	if err != nil {
 		return err
@@ -150,7 +150,7 @@ func gatewayServe(env *kit.Env, c *cli.Context) error {
 	warnings := log.New(env.Err, "warning: ", 0)
 	keys := &gateway.KeyRing{
 		Log:     warnings,
-		Options: client.Options{Dial: env.Dial, Now: env.Now, Command: kit.RunningCommand(c), Agent: env.Local(c)},
+		Options: client.Options{Dial: env.Dial, Now: env.Now, Command: cmdenv.RunningCommand(c), Agent: env.Local(c)},
 	}
 	if keys.Options.Addresses, err = env.Addresses(c); err != nil {
 		return err
@@ -186,15 +186,15 @@ func gatewayServe(env *kit.Env, c *cli.Context) error {
 	})
 }
 
-func gatewayKeyCreate(env *kit.Env, c *cli.Context) error {
+func gatewayKeyCreate(env *cmdenv.Env, c *cli.Context) error {
 	req, err := accessterms.ReadLease(env, c)
 	if err != nil {
 		return err
 	}
-	if kit.Opt.Output.Get(c) == kit.FormName {
-		return kit.Usagef("--output name would discard the secret, which is printed only once")
+	if cmdenv.Opt.Output.Get(c) == cmdenv.FormName {
+		return cmdenv.Usagef("--output name would discard the secret, which is printed only once")
 	}
-	owner, err := kit.OwnerOption(c)
+	owner, err := cmdenv.OwnerOption(c)
 	if err != nil {
 		return err
 	}
@@ -224,7 +224,7 @@ func gatewayKeyCreate(env *kit.Env, c *cli.Context) error {
 		}
 	}
 
-	return env.Print(c, kit.Result{Value: key, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: key, Table: func(w io.Writer) {
 		held := accessterms.HeldText(key.Lease.May, key.Lease.Roles)
 		terms := fmt.Sprintf("access key %s %s, until %s", key.Name, held, display.Date(key.Lease.Until))
 		if key.SecretAccessKey == "" {
@@ -236,7 +236,7 @@ func gatewayKeyCreate(env *kit.Env, c *cli.Context) error {
 	}})
 }
 
-func gatewayKeyLs(env *kit.Env, c *cli.Context, api *client.Client) error {
+func gatewayKeyLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	dir, err := gatewayDir(env, opt.Dir.Get(c))
 	if err != nil {
 		return err
@@ -257,13 +257,13 @@ func gatewayKeyLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 		t.Add(key.Name, key.AccessKeyId, key.Status, until, key.Owner, roles, may)
 	}
 	names := operator.Map(keys, func(key gateway.AccessKey) string { return key.Name })
-	return env.Print(c, kit.Result{Value: map[string]any{"AccessKeys": keys}, Names: names, Table: t.Write})
+	return env.Print(c, cmdenv.Result{Value: map[string]any{"AccessKeys": keys}, Names: names, Table: t.Write})
 }
 
 // gatewayKeyRm removes the named access keys. It disables them all locally before it revokes
 // their leases, so that they stop working even if the fleet is unreachable.
-func gatewayKeyRm(env *kit.Env, c *cli.Context) error {
-	if kit.Opt.DryRun.Get(c) {
+func gatewayKeyRm(env *cmdenv.Env, c *cli.Context) error {
+	if cmdenv.Opt.DryRun.Get(c) {
 		return env.WithClient(c, func(api *client.Client) error { return defverbs.PreviewRevocations(c, api) })
 	}
 
@@ -274,7 +274,7 @@ func gatewayKeyRm(env *kit.Env, c *cli.Context) error {
 	names := slices.Compact(slices.Sorted(slices.Values(c.Args().Slice())))
 	for _, name := range names {
 		if _, err := fleet.ParseOperatorName(name); err != nil {
-			return kit.Usagef("%s", err)
+			return cmdenv.Usagef("%s", err)
 		}
 	}
 
@@ -309,11 +309,11 @@ func gatewayKeyRm(env *kit.Env, c *cli.Context) error {
 }
 
 // gatewayKeyNames completes the names of access keys.
-func gatewayKeyNames(c *kit.Completer, _ string) kit.Completion {
+func gatewayKeyNames(c *cmdenv.Completer, _ string) cmdenv.Completion {
 	dir, err := gatewayDir(c.Env, c.Given["dir"])
 	if err != nil {
-		return kit.Completion{}
+		return cmdenv.Completion{}
 	}
 	names, _ := dir.Names() // completion prints no errors
-	return kit.Choices(names...)
+	return cmdenv.Choices(names...)
 }

@@ -5,12 +5,12 @@ import (
 
 	"github.com/urfave/cli/v2"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 )
 
-func ShellCommand(env *kit.Env) *cli.Command {
+func ShellCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
-		Name: "shell", Category: kit.CategoryDaily, Usage: "open a shell on a host", ArgsUsage: "[USER@]HOST",
+		Name: "shell", Category: cmdenv.CategoryDaily, Usage: "open a shell on a host", ArgsUsage: "[USER@]HOST",
 		Description: `Opens an interactive shell. The host needs no SSH port or key, and its firewall may
 block all inbound connections. "fleet session ls" lists the session.
 
@@ -26,14 +26,14 @@ Examples:
 Exit codes: 0 success, otherwise the shell's exit code;
 255 connection failed or lost, 64 usage error`,
 		Flags: shellFlags(),
-	}, 1, 1, func(env *kit.Env, c *cli.Context) error {
+	}, 1, 1, func(env *cmdenv.Env, c *cli.Context) error {
 		return inSession(env, c, remoteProgram{terminal: env.InTTY && env.OutTTY})
 	})
 }
 
-func ExecCommand(env *kit.Env) *cli.Command {
+func ExecCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
-		Name: "exec", Category: kit.CategoryDaily, Usage: "run a program on one host, attached to this terminal or pipe",
+		Name: "exec", Category: cmdenv.CategoryDaily, Usage: "run a program on one host, attached to this terminal or pipe",
 		ArgsUsage: "[USER@]HOST -- PROGRAM [ARGUMENT...]",
 		Description: `Runs a program and passes its stdin, stdout, stderr and exit code through unchanged.
 The host needs no SSH port or key, and its firewall may block all inbound
@@ -60,23 +60,23 @@ Examples:
 
 Exit codes: 0 success, otherwise the program's exit code;
 255 connection failed or lost, 64 usage error`,
-		Flags: kit.Flags([]cli.Flag{
+		Flags: cmdenv.Flags([]cli.Flag{
 			opt.Tty.Define("run the program in a terminal, even if stdin is not one (like ssh -tt)", "t"),
-		}, kit.ArgsFlag(), shellFlags()),
+		}, cmdenv.ArgsFlag(), shellFlags()),
 	}, 2, -1, exec)
 }
 
-func exec(env *kit.Env, c *cli.Context) error {
+func exec(env *cmdenv.Env, c *cli.Context) error {
 	mode, err := env.ArgsMode(c)
 	if err != nil {
 		return err
 	}
-	command := kit.ExactLine(c.Args().Tail())
-	if mode == kit.ArgsJoin {
+	command := cmdenv.ExactLine(c.Args().Tail())
+	if mode == cmdenv.ArgsJoin {
 		command = strings.Join(c.Args().Tail(), " ")
 	}
 	if strings.TrimSpace(command) == "" { // an empty command would open a shell
-		return kit.Usagef("the command is empty").WithHint("for an interactive shell, use fleet shell")
+		return cmdenv.Usagef("the command is empty").WithHint("for an interactive shell, use fleet shell")
 	}
 	return inSession(env, c, remoteProgram{command: command, terminal: opt.Tty.Get(c)})
 }

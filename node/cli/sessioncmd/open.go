@@ -9,8 +9,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/operator/credentials"
@@ -26,7 +26,7 @@ func sessionFlags() []cli.Flag {
 }
 
 // sessionOptions reads the argument [USER@]HOST and the session flags.
-func sessionOptions(env *kit.Env, c *cli.Context) (host string, o sessions.Options, err error) {
+func sessionOptions(env *cmdenv.Env, c *cli.Context) (host string, o sessions.Options, err error) {
 	host, user, err := sessions.ParseTarget(c.Args().First(), opt.User.Get(c))
 	if err != nil {
 		return "", o, err
@@ -46,7 +46,7 @@ func sessionOptions(env *kit.Env, c *cli.Context) (host string, o sessions.Optio
 }
 
 // openSession connects to the quorum and opens a session on host.
-func openSession(env *kit.Env, c *cli.Context, host string, o sessions.Options) (*sessions.Session, error) {
+func openSession(env *cmdenv.Env, c *cli.Context, host string, o sessions.Options) (*sessions.Session, error) {
 	ctx, cancel := context.WithCancel(c.Context)
 	defer cancel()
 	api, err := env.ConnectWith(c, func(cred identity.Credential, opts *client.Options) {
@@ -61,9 +61,9 @@ func openSession(env *kit.Env, c *cli.Context, host string, o sessions.Options) 
 
 // shellFlags returns the flags that shell and exec share.
 func shellFlags() []cli.Flag {
-	return kit.Flags(sessionFlags(), []cli.Flag{
+	return cmdenv.Flags(sessionFlags(), []cli.Flag{
 		&cli.StringFlag{
-			Name:   kit.Opt.RootKey.Name,
+			Name:   cmdenv.Opt.RootKey.Name,
 			Action: checkEmergencyFlags,
 			Usage:  "emergency access without a quorum, using the root key in `FILE`; HOST is a name or ADDRESS[:PORT]",
 		},
@@ -72,26 +72,26 @@ func shellFlags() []cli.Flag {
 			Action: checkEmergencyFlags,
 			Usage:  "with --root-key, connect only if the host has this node `ID`",
 		},
-	}, kit.ClientFlags())
+	}, cmdenv.ClientFlags())
 }
 
 func checkEmergencyFlags(c *cli.Context, _ string) error {
 	_, err := fleet.ParseNodeID(opt.HostID.Get(c))
 	switch {
-	case kit.Opt.RootKey.Get(c) == "":
-		return kit.Usagef("emergency access requires --root-key FILE")
+	case cmdenv.Opt.RootKey.Get(c) == "":
+		return cmdenv.Usagef("emergency access requires --root-key FILE")
 	case opt.HostID.IsSet(c) && err != nil:
-		return kit.Usagef("--host-id: %s", err)
-	case kit.Opt.Connect.IsSet(c):
-		return kit.Usagef("--connect cannot be used with --root-key").WithHint("specify the host's address as HOST")
+		return cmdenv.Usagef("--host-id: %s", err)
+	case cmdenv.Opt.Connect.IsSet(c):
+		return cmdenv.Usagef("--connect cannot be used with --root-key").WithHint("specify the host's address as HOST")
 	case len(opt.Reason.Get(c)) > fleet.MaxSessionReason:
-		return kit.Usagef("--reason is longer than %d bytes", fleet.MaxSessionReason)
+		return cmdenv.Usagef("--reason is longer than %d bytes", fleet.MaxSessionReason)
 	}
 	return nil
 }
 
 // openEmergency opens a session with the root key.
-func openEmergency(env *kit.Env, c *cli.Context, host string, o sessions.Options) (*sessions.Session, error) {
+func openEmergency(env *cmdenv.Env, c *cli.Context, host string, o sessions.Options) (*sessions.Session, error) {
 	file, root, err := env.OpenRootKey(c)
 	if err != nil {
 		return nil, err

@@ -9,9 +9,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/backups"
@@ -23,7 +23,7 @@ import (
 // recordingWait is how long put waits for hosts to confirm a policy.
 const recordingWait = 5 * time.Second
 
-func recordingCommand(env *kit.Env) *cli.Command {
+func recordingCommand(env *cmdenv.Env) *cli.Command {
 	put := env.Leaf(&cli.Command{
 		Name: "put", ArgsUsage: "NAME", Usage: "create or replace a recording policy",
 		Description: `Records new sessions on the selected hosts, including hosts that join or get the
@@ -35,25 +35,25 @@ DefineRecordingPolicy permission.
 
 Examples:
   fleet session recording put everywhere --all --new-key auditor.key
-  fleet session recording put prod --label env=prod --auditor age1... --syslog` + kit.RequestExits,
-		Flags: kit.Flags([]cli.Flag{
-			kit.Opt.All.Define("record on all hosts"),
-			kit.Opt.Label.Define("record on hosts with the label `KEY=VALUE`; KEY=A,B matches either, KEY!=VALUE negates; if repeated, all must match", "l"),
+  fleet session recording put prod --label env=prod --auditor age1... --syslog` + cmdenv.RequestExits,
+		Flags: cmdenv.Flags([]cli.Flag{
+			cmdenv.Opt.All.Define("record on all hosts"),
+			cmdenv.Opt.Label.Define("record on hosts with the label `KEY=VALUE`; KEY=A,B matches either, KEY!=VALUE negates; if repeated, all must match", "l"),
 			opt.Auditor.Define("encrypt recordings to the age public `KEY`; comma-separated or repeated, up to 8"),
 			opt.NewKey.Define("add an auditor and write their private key to `FILE`; a key that is already there is reused"),
 			opt.Syslog.Define("also send unencrypted transcripts to each host's syslog"),
-		}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+		}, cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 	}, 1, 1, recordingPut)
 
 	ls := env.Leaf(&cli.Command{
 		Name: "ls", Aliases: []string{"list"}, Usage: "list recording policies",
-		Description: "Examples:\n  fleet session recording ls\n  fleet session recording ls -o json" + kit.RequestExits, Flags: kit.ReadFlags(),
-	}, 0, 0, kit.Connected(recordingLs))
+		Description: "Examples:\n  fleet session recording ls\n  fleet session recording ls -o json" + cmdenv.RequestExits, Flags: cmdenv.ReadFlags(),
+	}, 0, 0, cmdenv.Connected(recordingLs))
 
 	show := env.Leaf(&cli.Command{
 		Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME", Usage: "show a recording policy and how many hosts apply it",
-		Description: "Example:\n  fleet session recording show prod" + kit.RequestExits, Flags: kit.ReadFlags(),
-	}, 1, 1, kit.Connected(recordingShow))
+		Description: "Example:\n  fleet session recording show prod" + cmdenv.RequestExits, Flags: cmdenv.ReadFlags(),
+	}, 1, 1, cmdenv.Connected(recordingShow))
 
 	status := env.Leaf(&cli.Command{
 		Name: "status", ArgsUsage: "[NODE...]", Usage: "show which hosts record sessions, and why",
@@ -69,8 +69,8 @@ if the host's own fleet.yaml has auditors.
 
 Examples:
   fleet session recording status
-  fleet session recording status web1 -o json` + kit.RequestExits, Flags: kit.ReadFlags(),
-	}, 0, -1, kit.Connected(recordingStatus))
+  fleet session recording status web1 -o json` + cmdenv.RequestExits, Flags: cmdenv.ReadFlags(),
+	}, 0, -1, cmdenv.Connected(recordingStatus))
 
 	rm := env.Leaf(&cli.Command{
 		Name: "rm", Aliases: []string{"delete"}, ArgsUsage: "NAME...", Usage: "delete recording policies",
@@ -78,8 +78,8 @@ Examples:
 recordings and open sessions are not affected.
 
 Example:
-  fleet session recording rm prod` + kit.RequestExits, Flags: kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
-	}, 1, -1, kit.Connected(func(env *kit.Env, c *cli.Context, api *client.Client) error {
+  fleet session recording rm prod` + cmdenv.RequestExits, Flags: cmdenv.Flags(cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
+	}, 1, -1, cmdenv.Connected(func(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		return defverbs.DefinitionRm(env, c, api, &defverbs.Noun{Type: fleet.RecordingPolicyType})
 	}))
 
@@ -89,24 +89,24 @@ Example:
 	}
 }
 
-func recordingPut(env *kit.Env, c *cli.Context) (err error) {
+func recordingPut(env *cmdenv.Env, c *cli.Context) (err error) {
 	p := fleet.RecordingPolicy{
-		All:      kit.Opt.All.Get(c),
+		All:      cmdenv.Opt.All.Get(c),
 		Auditors: operator.SplitCommas(opt.Auditor.Get(c)),
 		Syslog:   opt.Syslog.Get(c),
 	}
-	p.Labels, p.Without, err = kit.LabelFilters(c)
+	p.Labels, p.Without, err = cmdenv.LabelFilters(c)
 	if err != nil {
 		return err
 	}
 
 	var newKey func() (string, error)
 	switch path := opt.NewKey.Get(c); {
-	case p.All == kit.Opt.Label.IsSet(c):
-		return kit.Usagef("specify either --all or --label KEY=VALUE")
+	case p.All == cmdenv.Opt.Label.IsSet(c):
+		return cmdenv.Usagef("specify either --all or --label KEY=VALUE")
 	case path == "" && len(p.Auditors) == 0:
-		return kit.Usagef("specify who can replay the recordings").WithHint("use --new-key FILE to create a key, or --auditor age1...")
-	case path != "" && kit.Opt.DryRun.Get(c):
+		return cmdenv.Usagef("specify who can replay the recordings").WithHint("use --new-key FILE to create a key, or --auditor age1...")
+	case path != "" && cmdenv.Opt.DryRun.Get(c):
 		newKey = backups.ThrowawayRecipient
 	case path != "":
 		newKey = func() (string, error) {
@@ -130,7 +130,7 @@ func recordingPut(env *kit.Env, c *cli.Context) (err error) {
 			Hosts []sessions.HostRecording `json:"Hosts"` // null if unknown
 		}{done, hosts}
 
-		return env.Print(c, kit.Result{Value: result, Names: []string{done.Name}, Table: func(w io.Writer) {
+		return env.Print(c, cmdenv.Result{Value: result, Names: []string{done.Name}, Table: func(w io.Writer) {
 			unchanged := ""
 			if done.Unchanged {
 				unchanged = ", unchanged"
@@ -184,9 +184,9 @@ func recordedHosts(p *fleet.RecordingPolicy) string {
 	}
 	for _, f := range p.Without {
 		values := strings.Join(f.Values, ",")
-		words = append(words, f.Key+"!="+kit.FirstOf(values, "*"))
+		words = append(words, f.Key+"!="+cmdenv.FirstOf(values, "*"))
 	}
-	return kit.FirstOf(strings.Join(words, " "), "all")
+	return cmdenv.FirstOf(strings.Join(words, " "), "all")
 }
 
 func onOrOff(on bool) string {
@@ -196,7 +196,7 @@ func onOrOff(on bool) string {
 	return "off"
 }
 
-func recordingLs(env *kit.Env, c *cli.Context, api *client.Client) error {
+func recordingLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	all, err := sessions.RecordingPolicies(c.Context, api)
 	if err != nil {
 		return err
@@ -208,15 +208,15 @@ func recordingLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 			onOrOff(p.Syslog), display.Date(p.Modified), string(p.Operator))
 	}
 	names := operator.Map(all, func(p *sessions.RecordingPolicy) string { return p.Name })
-	return env.Print(c, kit.Result{Value: map[string]any{"Policies": all}, Names: names, Table: t.Write})
+	return env.Print(c, cmdenv.Result{Value: map[string]any{"Policies": all}, Names: names, Table: t.Write})
 }
 
-func recordingShow(env *kit.Env, c *cli.Context, api *client.Client) error {
+func recordingShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	p, err := sessions.FindRecordingPolicy(c.Context, api, c.Args().First())
 	if err != nil {
 		return err
 	}
-	return env.Print(c, kit.Result{Value: p, Names: []string{p.Name}, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: p, Names: []string{p.Name}, Table: func(w io.Writer) {
 		hosts, unknown := sessions.RecordingStatus(c.Context, api, fleet.DescribeNodesRequest{}, p.Name)
 		display.Properties(w,
 			"name", p.Name,
@@ -230,14 +230,14 @@ func recordingShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 	}})
 }
 
-func recordingStatus(env *kit.Env, c *cli.Context, api *client.Client) error {
+func recordingStatus(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	hosts, err := sessions.RecordingStatus(c.Context, api, fleet.DescribeNodesRequest{Nodes: c.Args().Slice()}, "")
 	if err != nil {
 		return err
 	}
 
 	names := operator.Map(hosts, func(h sessions.HostRecording) string { return string(h.InstanceId) })
-	return env.Print(c, kit.Result{Value: map[string]any{"Hosts": hosts}, Names: names, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: map[string]any{"Hosts": hosts}, Names: names, Table: func(w io.Writer) {
 		t := display.NewTable("HOST", "STATUS", "SOURCE", "SYSLOG", "REASON")
 		for _, h := range hosts {
 			var sources []string

@@ -12,7 +12,7 @@ import (
 	"filippo.io/age"
 	"github.com/urfave/cli/v2"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/feature/recordings"
 	"fleet/node/feature/session"
 )
@@ -21,7 +21,7 @@ import (
 func isRecordingFile(arg string) bool { return strings.ContainsAny(arg, `./\`) }
 
 // replayFile plays a recording that was downloaded from a bucket. It needs no fleet.
-func replayFile(env *kit.Env, c *cli.Context, keys []age.Identity, pause time.Duration) error {
+func replayFile(env *cmdenv.Env, c *cli.Context, keys []age.Identity, pause time.Duration) error {
 	f, err := os.Open(c.Args().First())
 	if err != nil {
 		return err
@@ -40,7 +40,7 @@ func replayFile(env *kit.Env, c *cli.Context, keys []age.Identity, pause time.Du
 }
 
 // play replays a decrypted recording, or with --cast copies it to stdout.
-func play(env *kit.Env, c *cli.Context, plain io.Reader, pause time.Duration) error {
+func play(env *cmdenv.Env, c *cli.Context, plain io.Reader, pause time.Duration) error {
 	if opt.Cast.Get(c) {
 		_, err := io.Copy(env.Out, plain)
 		return err

@@ -8,8 +8,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/cli/remoterun"
 	"fleet/node/feature/recordings"
 	"fleet/node/operator"
@@ -17,10 +17,10 @@ import (
 	"fleet/node/operator/sessions"
 )
 
-func SessionCommand(env *kit.Env) *cli.Command {
+func SessionCommand(env *cmdenv.Env) *cli.Command {
 	env.Offer(remoterun.RecentCommands("sessions", run.Sessions.Filters), "SESSION")
 	return &cli.Command{
-		Name: "session", Aliases: []string{"sessions"}, Category: kit.CategoryNouns, Usage: "list, replay and kill sessions",
+		Name: "session", Aliases: []string{"sessions"}, Category: cmdenv.CategoryNouns, Usage: "list, replay and kill sessions",
 		Subcommands: []*cli.Command{
 			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list sessions, newest first",
@@ -33,16 +33,16 @@ shortens long values; JSON does not.
 Examples:
   fleet session ls
   fleet session ls --host web1 --operator kim --since 7d
-  fleet session ls --limit 200 -o json` + kit.RequestExits,
-				Flags: kit.Flags([]cli.Flag{
+  fleet session ls --limit 200 -o json` + cmdenv.RequestExits,
+				Flags: cmdenv.Flags([]cli.Flag{
 					opt.Limit.Default(50).Define("list at most `N` sessions (default 50)"),
 					opt.Host.Define("only sessions on `NODE`, a name or an ID", "node"),
 					opt.Operator.Define("only sessions opened by the operator, person or lease `NAME`, or by their leases"),
 					opt.User.Define("only sessions of the host account `NAME`"),
 					opt.Since.Define("only sessions opened after `WHEN`, a duration or a time"),
-					kit.Opt.Until.Define("only sessions opened before `WHEN`; a date includes that day"),
+					cmdenv.Opt.Until.Define("only sessions opened before `WHEN`; a date includes that day"),
 					opt.Emergency.Define("only sessions opened with the root key"),
-				}, kit.ReadFlags()),
+				}, cmdenv.ReadFlags()),
 			}, 0, 0, sessionLs),
 			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "SESSION", Usage: "show a session's commands, files and forwarded addresses",
@@ -50,8 +50,8 @@ Examples:
 
 Examples:
   fleet session show 6d5f
-  fleet session show last` + kit.RequestExits,
-				Flags: kit.ReadFlags(),
+  fleet session show last` + cmdenv.RequestExits,
+				Flags: cmdenv.ReadFlags(),
 			}, 1, 1, sessionShow),
 			env.Leaf(&cli.Command{
 				Name: "replay", ArgsUsage: "SESSION --identity FILE", Usage: "replay the recording of a session",
@@ -62,13 +62,13 @@ see "fleet session recording put".
 Examples:
   fleet session replay 6d5f --identity auditor.key
   fleet session replay 6d5f --identity auditor.key --speed 4 --pause 2s
-  fleet session replay 6d5f --identity auditor.key --cast > session.cast` + kit.RequestExits,
-				Flags: kit.Flags([]cli.Flag{
-					kit.Opt.Identity.Define("`FILE` with the age private key that decrypts the recording", "i"),
+  fleet session replay 6d5f --identity auditor.key --cast > session.cast` + cmdenv.RequestExits,
+				Flags: cmdenv.Flags([]cli.Flag{
+					cmdenv.Opt.Identity.Define("`FILE` with the age private key that decrypts the recording", "i"),
 					opt.Speed.Default(1).Define("play at `N` times the original speed; 0 prints everything at once (default 1)"),
 					opt.Pause.Define("limit pauses to `DURATION`, such as 2s"),
 					opt.Cast.Define("write the decrypted recording in asciinema format"),
-				}, kit.ClientFlags()),
+				}, cmdenv.ClientFlags()),
 			}, 1, 1, sessionReplay),
 			env.Leaf(&cli.Command{
 				Name: "kill", ArgsUsage: "SESSION", Usage: "kill a session and all its processes",
@@ -81,23 +81,23 @@ Examples:
 
 Exit codes: 0 killed or already ended, 1 request failed, 3 no quorum,
 4 permission denied, 64 usage error`,
-				Flags: kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
+				Flags: cmdenv.Flags(cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 			}, 1, 1, sessionKill),
 			recordingCommand(env),
 		},
 	}
 }
 
-func sessionLs(env *kit.Env, c *cli.Context) error {
+func sessionLs(env *cmdenv.Env, c *cli.Context) error {
 	if opt.Limit.Get(c) < 1 {
-		return kit.Usagef("invalid --limit %d: expected 1 or more", opt.Limit.Get(c))
+		return cmdenv.Usagef("invalid --limit %d: expected 1 or more", opt.Limit.Get(c))
 	}
 	filter := sessions.Filter{
 		Host:      opt.Host.Get(c),
 		User:      opt.User.Get(c),
 		Operator:  opt.Operator.Get(c),
 		Since:     opt.Since.Get(c),
-		Until:     kit.Opt.Until.Get(c),
+		Until:     cmdenv.Opt.Until.Get(c),
 		Emergency: opt.Emergency.Get(c),
 	}
 	q, filters, err := filter.Query(env.Now())
@@ -135,11 +135,11 @@ func sessionLs(env *kit.Env, c *cli.Context) error {
 	result := struct {
 		Sessions []sessions.View `json:"Sessions"`
 	}{all}
-	return env.Print(c, kit.Result{Value: result, Names: names, Table: t.Write})
+	return env.Print(c, cmdenv.Result{Value: result, Names: names, Table: t.Write})
 }
 
 // sessionArgument returns the argument SESSION. It replaces "last" with an ID, and names that session.
-func sessionArgument(env *kit.Env, c *cli.Context, api *client.Client) (string, error) {
+func sessionArgument(env *cmdenv.Env, c *cli.Context, api *client.Client) (string, error) {
 	text := c.Args().First()
 	if text != run.Last {
 		return text, nil
@@ -153,7 +153,7 @@ func sessionArgument(env *kit.Env, c *cli.Context, api *client.Client) (string, 
 	return s.CommandId, nil
 }
 
-func sessionShow(env *kit.Env, c *cli.Context) error {
+func sessionShow(env *cmdenv.Env, c *cli.Context) error {
 	api, end, err := env.ConnectWithin(c)
 	if err != nil {
 		return err
@@ -169,7 +169,7 @@ func sessionShow(env *kit.Env, c *cli.Context) error {
 		return err
 	}
 
-	return env.Print(c, kit.Result{Value: s, Names: []string{s.CommandId}, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: s, Names: []string{s.CommandId}, Table: func(w io.Writer) {
 		display.Properties(w,
 			"ID", s.CommandId,
 			"host", s.Name,
@@ -192,7 +192,7 @@ func sessionShow(env *kit.Env, c *cli.Context) error {
 	}})
 }
 
-func sessionKill(env *kit.Env, c *cli.Context) error {
+func sessionKill(env *cmdenv.Env, c *cli.Context) error {
 	api, end, err := env.ConnectWithin(c)
 	if err != nil {
 		return err
@@ -214,13 +214,13 @@ func sessionKill(env *kit.Env, c *cli.Context) error {
 	return remoterun.AwaitCancelled(c.Context, env, api, id, nil)
 }
 
-func sessionReplay(env *kit.Env, c *cli.Context) error {
+func sessionReplay(env *cmdenv.Env, c *cli.Context) error {
 	pause, err := opt.Pause.Duration(c)
 	if err != nil {
 		return err
 	}
-	if kit.Opt.Identity.Get(c) == "" {
-		return kit.Usagef("--identity is required to decrypt the recording").WithHint("use --identity FILE with an auditor's private key")
+	if cmdenv.Opt.Identity.Get(c) == "" {
+		return cmdenv.Usagef("--identity is required to decrypt the recording").WithHint("use --identity FILE with an auditor's private key")
 	}
 	keys, err := env.Identities(c)
 	if err != nil {
@@ -252,7 +252,7 @@ func sessionReplay(env *kit.Env, c *cli.Context) error {
 	return play(env, c, recordings.Open(encrypted, keys...), pause)
 }
 
-func sessionReader(env *kit.Env, api *client.Client) sessions.Reader {
+func sessionReader(env *cmdenv.Env, api *client.Client) sessions.Reader {
 	return sessions.Reader{API: api, Now: env.Now, Incomplete: func(voters []string) {
 		fmt.Fprintf(env.Err, "warning: session details may be incomplete; voters that are unreachable or need an upgrade: %s\n",
 			display.EscapeCell(strings.Join(voters, ", ")))

@@ -10,15 +10,15 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator/sessions"
 )
 
-func SSHConfigCommand(env *kit.Env) *cli.Command {
+func SSHConfigCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
-		Name: "ssh-config", Category: kit.CategoryDaily, Usage: "print an SSH configuration for ssh, scp, sftp, rsync and Ansible",
+		Name: "ssh-config", Category: cmdenv.CategoryDaily, Usage: "print an SSH configuration for ssh, scp, sftp, rsync and Ansible",
 		Description: `Prints lines for ~/.ssh/config that let any tool that uses ssh connect to HOST.FLEET.
 Hosts need no SSH server or authorized keys. ssh uses the first value that it finds for
 each setting, so the command warns if your ~/.ssh/config overrides these lines.
@@ -27,16 +27,16 @@ Examples:
   fleet ssh-config >> ~/.ssh/config
   ssh web1.acme
   rsync -a site/ web1.acme:/srv/site/
-  ansible all -i web1.acme,web2.acme -m setup` + kit.RequestExits,
-		Flags: kit.Flags([]cli.Flag{
+  ansible all -i web1.acme,web2.acme -m setup` + cmdenv.RequestExits,
+		Flags: cmdenv.Flags([]cli.Flag{
 			opt.User.Default("root").Define("log in as the user `NAME` unless another is given (default root)", "u"),
-		}, kit.ClientFlags(), kit.TimeoutFlag()),
+		}, cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 	}, 0, 0, sshConfig)
 }
 
-func SSHProxyCommand(env *kit.Env) *cli.Command {
+func SSHProxyCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
-		Name: "ssh-proxy", Category: kit.CategoryDaily, Hidden: true, Usage: "connect ssh to a host, as its ProxyCommand", ArgsUsage: "[USER@]HOST",
+		Name: "ssh-proxy", Category: cmdenv.CategoryDaily, Hidden: true, Usage: "connect ssh to a host, as its ProxyCommand", ArgsUsage: "[USER@]HOST",
 		Description: `Connects stdin and stdout to the SSH server in the host's agent, after saving that
 server's host key for ssh to verify. See "fleet ssh-config".
 
@@ -45,13 +45,13 @@ Examples:
   ssh -o ProxyCommand="fleet ssh-proxy %r@%h" web1.acme
 
 Exit codes: 0 session ended, 255 connection failed, 64 usage error`,
-		Flags: kit.Flags(sessionFlags(), kit.ClientFlags()),
+		Flags: cmdenv.Flags(sessionFlags(), cmdenv.ClientFlags()),
 	}, 1, 1, sshProxy)
 }
 
 // KnownHosts returns the path of fleet's known_hosts file. The leading dot keeps it from being
 // listed as a context.
-func KnownHosts(env *kit.Env) (string, error) {
+func KnownHosts(env *cmdenv.Env) (string, error) {
 	dir := env.CredentialDir()
 	if dir == "" {
 		return "", fleet.Errorf(fleet.Invalid, "cannot store SSH host keys: no home directory").WithHint("set HOME or XDG_CONFIG_HOME")
@@ -59,7 +59,7 @@ func KnownHosts(env *kit.Env) (string, error) {
 	return filepath.Join(dir, ".known_hosts"), nil
 }
 
-func sshConfig(env *kit.Env, c *cli.Context) error {
+func sshConfig(env *cmdenv.Env, c *cli.Context) error {
 	known, err := KnownHosts(env)
 	if err != nil {
 		return err
@@ -88,7 +88,7 @@ func sshConfig(env *kit.Env, c *cli.Context) error {
 	}
 
 	for i, w := range words {
-		words[i] = kit.ShellWord(strings.ReplaceAll(w, "%", "%%")) // ssh expands % tokens, then passes the line to a shell
+		words[i] = cmdenv.ShellWord(strings.ReplaceAll(w, "%", "%%")) // ssh expands % tokens, then passes the line to a shell
 	}
 
 	// The first line is empty, in case the output is appended to a file without a final newline.
@@ -115,7 +115,7 @@ Host *.%[1]s
 }
 
 // warnOfOverrides warns if the user's SSH configuration takes precedence over section.
-func warnOfOverrides(ctx context.Context, env *kit.Env, section, fleetName string) {
+func warnOfOverrides(ctx context.Context, env *cmdenv.Env, section, fleetName string) {
 	file := filepath.Join(env.Home, ".ssh", "config")
 	overrides, err := sshOverrides(ctx, file, section, "host."+fleetName)
 	if err != nil {
@@ -131,19 +131,19 @@ func warnOfOverrides(ctx context.Context, env *kit.Env, section, fleetName strin
 	}
 }
 
-func sshProxy(env *kit.Env, c *cli.Context) error {
+func sshProxy(env *cmdenv.Env, c *cli.Context) error {
 	typed, o, err := sessionOptions(env, c)
 	if err != nil {
 		return err
 	}
 	if err := proxy(env, c, typed, o); err != nil {
 		env.Fail(err)
-		return kit.ExitError(kit.ExitSession)
+		return cmdenv.ExitError(cmdenv.ExitSession)
 	}
 	return nil
 }
 
-func proxy(env *kit.Env, c *cli.Context, typed string, o sessions.Options) error {
+func proxy(env *cmdenv.Env, c *cli.Context, typed string, o sessions.Options) error {
 	known, err := KnownHosts(env)
 	if err != nil {
 		return err
@@ -183,7 +183,7 @@ func proxy(env *kit.Env, c *cli.Context, typed string, o sessions.Options) error
 }
 
 // explainHangup reports access that has ended. The host cannot say so to "ssh -N", which opens no channel.
-func explainHangup(env *kit.Env, c *cli.Context) {
+func explainHangup(env *cmdenv.Env, c *cli.Context) {
 	var cancel context.CancelFunc
 	c.Context, cancel = context.WithTimeout(c.Context, 3*time.Second)
 	defer cancel()

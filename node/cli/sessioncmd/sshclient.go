@@ -14,8 +14,8 @@ import (
 	"github.com/urfave/cli/v2"
 	"golang.org/x/crypto/ssh"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/feature/session"
 	"fleet/node/operator"
 	"fleet/node/operator/sessions"
@@ -30,7 +30,7 @@ type remoteProgram struct {
 
 // inSession runs a program on the host that the first argument names, and returns its
 // exit code as an exitError.
-func inSession(env *kit.Env, c *cli.Context, p remoteProgram) error {
+func inSession(env *cmdenv.Env, c *cli.Context, p remoteProgram) error {
 	host, o, err := sessionOptions(env, c)
 	if err != nil {
 		return err
@@ -38,12 +38,12 @@ func inSession(env *kit.Env, c *cli.Context, p remoteProgram) error {
 	o.OneProgram = true
 
 	open := openSession
-	if kit.Opt.RootKey.IsSet(c) {
+	if cmdenv.Opt.RootKey.IsSet(c) {
 		open = openEmergency
 	}
 	v, err := open(env, c, host, o)
 	// With --root-key, a usage error keeps its exit code. Any other failure to connect exits with 255.
-	if kit.Opt.RootKey.IsSet(c) && errors.As(err, new(*operator.UsageError)) {
+	if cmdenv.Opt.RootKey.IsSet(c) && errors.As(err, new(*operator.UsageError)) {
 		return err
 	}
 	if err == nil {
@@ -53,7 +53,7 @@ func inSession(env *kit.Env, c *cli.Context, p remoteProgram) error {
 }
 
 // sessionExit reports how a session ended and converts that to an exit code.
-func sessionExit(ctx context.Context, env *kit.Env, err error) error {
+func sessionExit(ctx context.Context, env *cmdenv.Env, err error) error {
 	var ended *ssh.ExitError
 	switch {
 	case err == nil:
@@ -63,20 +63,20 @@ func sessionExit(ctx context.Context, env *kit.Env, err error) error {
 			fmt.Fprintf(env.Err, "%s\n", display.Escape(ended.Msg()))
 		}
 		if ended.ExitStatus()%256 == 0 { // Unix would truncate a Windows exit code such as 256 to 0
-			return kit.ExitError(kit.ExitFailed)
+			return cmdenv.ExitError(cmdenv.ExitFailed)
 		}
-		return kit.ExitError(ended.ExitStatus())
+		return cmdenv.ExitError(ended.ExitStatus())
 	case ctx.Err() != nil:
-		return kit.ExitError(kit.ExitSession)
+		return cmdenv.ExitError(cmdenv.ExitSession)
 	}
 	env.Fail(sessions.Explain(err))
-	return kit.ExitError(kit.ExitSession)
+	return cmdenv.ExitError(cmdenv.ExitSession)
 }
 
 // runRemote runs the program and closes the connection. It never waits for the network
 // or for local I/O itself, so it can always restore the terminal and return. Goroutines
 // that are blocked on the standard streams end with the process.
-func runRemote(ctx context.Context, env *kit.Env, v *sessions.Session, p remoteProgram) error {
+func runRemote(ctx context.Context, env *cmdenv.Env, v *sessions.Session, p remoteProgram) error {
 	ctx, abort := context.WithCancelCause(ctx)
 	defer abort(nil)
 	defer v.Close()
@@ -102,7 +102,7 @@ func runRemote(ctx context.Context, env *kit.Env, v *sessions.Session, p remoteP
 	}
 }
 
-func speakSSH(ctx context.Context, env *kit.Env, abort func(error), v *sessions.Session, p remoteProgram, in io.Reader) error {
+func speakSSH(ctx context.Context, env *cmdenv.Env, abort func(error), v *sessions.Session, p remoteProgram, in io.Reader) error {
 	client, err := v.Client(ctx, abort)
 	if err != nil {
 		return err
@@ -187,7 +187,7 @@ type abortingWriter struct {
 func (w abortingWriter) Write(b []byte) (int, error) {
 	n, err := w.to.Write(b)
 	if err != nil {
-		w.abort(kit.ExitError(kit.ExitSession)) // kit.Results.Outcome reports stdout errors
+		w.abort(cmdenv.ExitError(cmdenv.ExitSession)) // cmdenv.Results.Outcome reports stdout errors
 	}
 	return n, err
 }

@@ -16,7 +16,7 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/operator/sessions"
 )
 
@@ -57,7 +57,7 @@ func runAgainst(t *testing.T, stdin io.Reader, serve func(ssh.NewChannel, *lossy
 		serve(<-channels, link)
 	}()
 	var out bytes.Buffer
-	env := &kit.Env{In: stdin, Out: io.Discard, Err: &out, Getenv: func(string) string { return "" }}
+	env := &cmdenv.Env{In: stdin, Out: io.Discard, Err: &out, Getenv: func(string) string { return "" }}
 	err = runRemote(t.Context(), env, &sessions.Session{Host: "web1", Conn: local, HostKey: signer.PublicKey()}, remoteProgram{})
 	return env.Fail(sessionExit(t.Context(), env, err)), out.String()
 }

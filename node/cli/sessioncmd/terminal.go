@@ -13,7 +13,7 @@ import (
 	"golang.org/x/crypto/ssh"
 	"golang.org/x/term"
 
-	"fleet/node/cli/kit"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/lib/sleep"
 )
 
@@ -21,9 +21,9 @@ import (
 const resizeEvery = 250 * time.Millisecond
 
 // requestTerminal allocates a remote terminal that follows the size of the local one.
-func requestTerminal(ctx context.Context, env *kit.Env, s *ssh.Session, modes ssh.TerminalModes) error {
+func requestTerminal(ctx context.Context, env *cmdenv.Env, s *ssh.Session, modes ssh.TerminalModes) error {
 	width, height := terminalSize()
-	if err := s.RequestPty(kit.FirstOf(env.Getenv("TERM"), "xterm"), height, width, modes); err != nil {
+	if err := s.RequestPty(cmdenv.FirstOf(env.Getenv("TERM"), "xterm"), height, width, modes); err != nil {
 		return fmt.Errorf("request a terminal: %w", err)
 	}
 
@@ -51,7 +51,7 @@ func terminalSize() (width, height int) {
 // would kill the process call abort instead. Main handles SIGINT and SIGTERM.
 func rawTerminal(ctx context.Context, abort func(error)) (restore func(), err error) {
 	signalled, stop := signal.NotifyContext(ctx, syscall.SIGHUP, syscall.SIGQUIT)
-	context.AfterFunc(signalled, func() { abort(kit.ExitError(kit.ExitSession)) })
+	context.AfterFunc(signalled, func() { abort(cmdenv.ExitError(cmdenv.ExitSession)) })
 
 	in := int(os.Stdin.Fd())
 	before, err := term.MakeRaw(in)

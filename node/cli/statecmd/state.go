@@ -9,9 +9,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/cli/remoterun"
 	"fleet/node/cli/staterollout"
 	"fleet/node/fleet"
@@ -37,17 +37,17 @@ Exit codes: 0 success, 1 request failed, 2 --strict found a problem, 3 no quorum
 4 permission denied, 64 usage error`
 )
 
-func StateCommand(env *kit.Env) *cli.Command {
-	env.Offer(kit.OneOf(operator.Map(association.Severities, strings.ToLower)...), "SEVERITY")
-	changeFlags := func() []cli.Flag { return kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()) }
+func StateCommand(env *cmdenv.Env) *cli.Command {
+	env.Offer(cmdenv.OneOf(operator.Map(association.Severities, strings.ToLower)...), "SEVERITY")
+	changeFlags := func() []cli.Flag { return cmdenv.Flags(cmdenv.ClientFlags(), cmdenv.TimeoutFlag()) }
 	strict := func() cli.Flag {
 		return opt.Strict.Define("exit with code 2 if a host is failed, drifted or unknown, or a rollout failed or cannot start")
 	}
 
 	return &cli.Command{
-		Name: "state", Aliases: []string{"association", "associations"}, Category: kit.CategoryNouns, Usage: "keep hosts in a desired state with associations",
+		Name: "state", Aliases: []string{"association", "associations"}, Category: cmdenv.CategoryNouns, Usage: "keep hosts in a desired state with associations",
 		Subcommands: []*cli.Command{
-			kit.Interruptible(statePutCommand(env)),
+			cmdenv.Interruptible(statePutCommand(env)),
 			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list associations and how many hosts are in sync",
 				Description: `Each host counts once, by its last run:
@@ -62,8 +62,8 @@ Examples:
   fleet state ls
   fleet state ls --host web1
   fleet state ls --strict -o json` + strictExits,
-				Flags: append(kit.ReadFlags(), opt.Host.Define("list the associations of `HOST`, with its status for each"), strict()),
-			}, 0, 0, kit.Connected(stateLs)),
+				Flags: append(cmdenv.ReadFlags(), opt.Host.Define("list the associations of `HOST`, with its status for each"), strict()),
+			}, 0, 0, cmdenv.Connected(stateLs)),
 			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME", Usage: "show an association and the status of its hosts",
 				Description: `Hosts are grouped by status, reason and changes. A host that needed three corrections
@@ -72,7 +72,7 @@ in seven days is listed under recurring drift.
 Examples:
   fleet state show no-telnet
   fleet state show no-telnet --content > no-telnet.yaml` + strictExits,
-				Flags: append(kit.ReadFlags(), defverbs.Opt.Content.Define(`print the association as a file for "fleet state put"`), strict()),
+				Flags: append(cmdenv.ReadFlags(), defverbs.Opt.Content.Define(`print the association as a file for "fleet state put"`), strict()),
 			}, 1, 1, defverbs.ForNames(stateShow)),
 			env.Leaf(&cli.Command{
 				Name: "run", ArgsUsage: "NAME", Usage: "roll out an association now and wait for the result",
@@ -82,7 +82,7 @@ you press Ctrl-C. To stop it, pause the association.
 
 Example:
   fleet state run no-telnet` + rolloutExits,
-				Flags: kit.Flags(followFlags(), kit.OutputFlag(), kit.ClientFlags()),
+				Flags: cmdenv.Flags(followFlags(), cmdenv.OutputFlag(), cmdenv.ClientFlags()),
 			}, 1, 1, defverbs.ForNames(stateRun)),
 			env.Leaf(&cli.Command{
 				Name: "history", ArgsUsage: "[NAME [HOST]]", Usage: "list rollouts, or the recent runs on one host",
@@ -93,17 +93,17 @@ its recent runs, the time of its next run, and the output of its last run.
 
 Examples:
   fleet state history no-telnet
-  fleet state history no-telnet web1` + kit.RequestExits,
-				Flags: append(kit.ReadFlags(), opt.Limit.Default(20).Define("list at most `N` rollouts or runs; 0 lists all (default 20)")),
-			}, 0, 2, kit.Connected(stateHistory)),
+  fleet state history no-telnet web1` + cmdenv.RequestExits,
+				Flags: append(cmdenv.ReadFlags(), opt.Limit.Default(20).Define("list at most `N` rollouts or runs; 0 lists all (default 20)")),
+			}, 0, 2, cmdenv.Connected(stateHistory)),
 			env.Leaf(&cli.Command{
 				Name: "pause", ArgsUsage: "NAME...", Usage: "stop applying associations",
 				Description: `Hosts stop applying the association, and a rollout in progress is stopped. Offline hosts
 continue until they reconnect. The association stays paused if you put it again.
 
 Example:
-  fleet state pause no-telnet` + kit.RequestExits, Flags: changeFlags(),
-			}, 1, -1, defverbs.ForNames(func(env *kit.Env, c *cli.Context, api *client.Client) error {
+  fleet state pause no-telnet` + cmdenv.RequestExits, Flags: changeFlags(),
+			}, 1, -1, defverbs.ForNames(func(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 				return statePause(env, c, api, true)
 			})),
 			env.Leaf(&cli.Command{
@@ -111,8 +111,8 @@ Example:
 				Description: `Changes that were made during the pause are rolled out now.
 
 Example:
-  fleet state resume no-telnet` + kit.RequestExits, Flags: changeFlags(),
-			}, 1, -1, defverbs.ForNames(func(env *kit.Env, c *cli.Context, api *client.Client) error {
+  fleet state resume no-telnet` + cmdenv.RequestExits, Flags: changeFlags(),
+			}, 1, -1, defverbs.ForNames(func(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 				return statePause(env, c, api, false)
 			})),
 			env.Leaf(&cli.Command{
@@ -121,7 +121,7 @@ Example:
 until they reconnect. To undo its effect, first put it with the opposite state.
 
 Example:
-  fleet state rm no-telnet` + kit.RequestExits, Flags: changeFlags(),
+  fleet state rm no-telnet` + cmdenv.RequestExits, Flags: changeFlags(),
 			}, 1, -1, defverbs.ForNames(stateRm)),
 		},
 	}
@@ -130,12 +130,12 @@ Example:
 // strictExit applies --strict to the exit code of a listing.
 func strictExit(c *cli.Context, healthy bool, err error) error {
 	if err == nil && !healthy && opt.Strict.Get(c) {
-		return kit.ExitError(kit.ExitSome)
+		return cmdenv.ExitError(cmdenv.ExitSome)
 	}
 	return err
 }
 
-func stateLs(env *kit.Env, c *cli.Context, api *client.Client) error {
+func stateLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	if opt.Host.IsSet(c) {
 		return stateOfHost(env, c, api)
 	}
@@ -155,7 +155,7 @@ func stateLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 	}
 
 	names := operator.Map(all, func(v fleet.AssociationView) string { return v.Name })
-	err = env.Print(c, kit.Result{Value: fleet.DescribeAssociationsResult{Associations: all}, Names: names, Table: t.Write})
+	err = env.Print(c, cmdenv.Result{Value: fleet.DescribeAssociationsResult{Associations: all}, Names: names, Table: t.Write})
 	for _, v := range all {
 		env.WarningLines(associations.ProblemWarnings(&v))
 	}
@@ -163,9 +163,9 @@ func stateLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 	return strictExit(c, healthy, err)
 }
 
-func stateOfHost(env *kit.Env, c *cli.Context, api *client.Client) error {
+func stateOfHost(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	if opt.Host.Get(c) == "" {
-		return kit.Usagef("--host is empty")
+		return cmdenv.Usagef("--host is empty")
 	}
 	host, err := targets.One(c.Context, api, opt.Host.Get(c), true)
 	if err != nil {
@@ -184,11 +184,11 @@ func stateOfHost(env *kit.Env, c *cli.Context, api *client.Client) error {
 	}
 
 	names := operator.Map(all, func(h fleet.AssociationHost) string { return h.Name })
-	err = env.Print(c, kit.Result{Value: fleet.DescribeAssociationHostsResult{Hosts: all}, Names: names, Table: t.Write})
+	err = env.Print(c, cmdenv.Result{Value: fleet.DescribeAssociationHostsResult{Hosts: all}, Names: names, Table: t.Write})
 	return strictExit(c, healthy, err)
 }
 
-func stateShow(env *kit.Env, c *cli.Context, api *client.Client) error {
+func stateShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	name := c.Args().First()
 	if defverbs.Opt.Content.Get(c) {
 		a, err := associations.Content(c.Context, api, name)
@@ -204,7 +204,7 @@ func stateShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	err = env.Print(c, kit.Result{Value: d, Names: []string{name}, Table: func(w io.Writer) {
+	err = env.Print(c, cmdenv.Result{Value: d, Names: []string{name}, Table: func(w io.Writer) {
 		writeAssociation(w, d, associations.Unapplied(c.Context, api, &d.AssociationView))
 		if r := d.Rollout; r != nil && !r.Activated {
 			if i := slices.IndexFunc(r.Steps, func(s fleet.StepView) bool { return s.Hosts.Failed > 0 }); i >= 0 {
@@ -223,11 +223,11 @@ func stateShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 	return strictExit(c, associations.Healthy(&d.AssociationView), err)
 }
 
-func stateHistory(env *kit.Env, c *cli.Context, api *client.Client) error {
+func stateHistory(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	name := c.Args().First()
 	limit := opt.Limit.Get(c)
 	if limit < 0 {
-		return kit.Usagef("invalid --limit %d: expected 0 or more", limit)
+		return cmdenv.Usagef("invalid --limit %d: expected 0 or more", limit)
 	}
 	if err := window.CheckName(name); err != nil && c.NArg() > 0 {
 		return err
@@ -255,10 +255,10 @@ func stateHistory(env *kit.Env, c *cli.Context, api *client.Client) error {
 
 	ids := operator.Map(all, func(r fleet.ExecutionView) string { return r.ExecutionId })
 	table := func(w io.Writer) { writeRollouts(w, known, len(all), name == "") }
-	return env.Print(c, kit.Result{Value: fleet.DescribeExecutionsResult{Executions: all}, Names: ids, Table: table})
+	return env.Print(c, cmdenv.Result{Value: fleet.DescribeExecutionsResult{Executions: all}, Names: ids, Table: table})
 }
 
-func stateRuns(env *kit.Env, c *cli.Context, api *client.Client, limit int) error {
+func stateRuns(env *cmdenv.Env, c *cli.Context, api *client.Client, limit int) error {
 	name := c.Args().First()
 	host, own, err := associations.HostRuns(c.Context, api, name, c.Args().Get(1))
 	if err != nil {
@@ -272,10 +272,10 @@ func stateRuns(env *kit.Env, c *cli.Context, api *client.Client, limit int) erro
 	}
 
 	ids := operator.Map(own.Runs, func(r fleet.AssociationRun) string { return string(r.CommandId) })
-	return env.Print(c, kit.Result{Value: own, Names: ids, Table: func(w io.Writer) { writeHostRuns(w, own.Runs, own.Next) }})
+	return env.Print(c, cmdenv.Result{Value: own, Names: ids, Table: func(w io.Writer) { writeHostRuns(w, own.Runs, own.Next) }})
 }
 
-func statePause(env *kit.Env, c *cli.Context, api *client.Client, paused bool) error {
+func statePause(env *cmdenv.Env, c *cli.Context, api *client.Client, paused bool) error {
 	changed := false
 	for _, name := range c.Args().Slice() {
 		before, err := associations.SetPaused(c.Context, api, name, paused)
@@ -302,7 +302,7 @@ func statePause(env *kit.Env, c *cli.Context, api *client.Client, paused bool) e
 
 // noteResumed explains whether an inactive version will be rolled out. A failed rollout does
 // not restart.
-func noteResumed(env *kit.Env, c *cli.Context, api *client.Client, name string) {
+func noteResumed(env *cmdenv.Env, c *cli.Context, api *client.Client, name string) {
 	v, err := associations.State(c.Context, api, name)
 	if err != nil {
 		return // the association is resumed, and the note is only advice
@@ -315,13 +315,13 @@ func noteResumed(env *kit.Env, c *cli.Context, api *client.Client, name string) 
 	}
 }
 
-func noteCancelled(env *kit.Env, v *fleet.AssociationView) {
+func noteCancelled(env *cmdenv.Env, v *fleet.AssociationView) {
 	if associations.Rolling(v) {
 		env.Notes([]string{fmt.Sprintf("stopping the rollout of %s: hosts that have started finish their run, and no others start", v.Name)})
 	}
 }
 
-func stateRm(env *kit.Env, c *cli.Context, api *client.Client) error {
+func stateRm(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	all, err := associations.List(c.Context, api)
 	if err != nil {
 		return err
@@ -344,10 +344,10 @@ func stateRm(env *kit.Env, c *cli.Context, api *client.Client) error {
 }
 
 func followFlags() []cli.Flag {
-	return kit.Flags([]cli.Flag{remoterun.Opt.Detach.Define("do not wait for the rollout")}, kit.YesFlag("do not ask for confirmation"))
+	return cmdenv.Flags([]cli.Flag{remoterun.Opt.Detach.Define("do not wait for the rollout")}, cmdenv.YesFlag("do not ask for confirmation"))
 }
 
-func stateRun(env *kit.Env, c *cli.Context, api *client.Client) error {
+func stateRun(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	v, err := associations.State(c.Context, api, c.Args().First())
 	if err != nil {
 		return err

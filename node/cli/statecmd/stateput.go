@@ -8,9 +8,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/cli/patchflags"
 	"fleet/node/cli/remoterun"
 	"fleet/node/cli/staterollout"
@@ -24,7 +24,7 @@ import (
 	"fleet/node/spec/window"
 )
 
-func statePutCommand(env *kit.Env) *cli.Command {
+func statePutCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "put", ArgsUsage: "NAME [-- PROGRAM [ARGUMENT...]]", Usage: "create or replace an association, and roll it out",
 		Description: `Stores an association: a document, command or patch scan that the selected hosts apply on
@@ -54,24 +54,24 @@ Examples:
   fleet state put patch --all --schedule 'cron(0 2 ? * SUN *)' --only-at-schedule --document AWS-RunPatchBaseline Operation=Install
   fleet state put warm-cache --label role=web --schedule boot -- /opt/app/warm-cache
   fleet state put --file no-telnet.yaml` + rolloutExits,
-		Flags: kit.Flags(stateFlags(), []cli.Flag{
+		Flags: cmdenv.Flags(stateFlags(), []cli.Flag{
 			taskflags.Opt.File.Define("read the association from the YAML or JSON `FILE` (- for stdin); NAME is then optional", "f"),
 			opt.Paused.Define("also pause the association, so that nothing is rolled out"),
 			opt.Strict.Define(defverbs.StrictUsage),
-		}, kit.OwnerFlag(), followFlags(), kit.OutputFlag(), kit.ClientFlags()),
+		}, cmdenv.OwnerFlag(), followFlags(), cmdenv.OutputFlag(), cmdenv.ClientFlags()),
 	}, 0, -1, statePut)
 }
 
 // stateFlags define the content of an association.
 func stateFlags() []cli.Flag {
-	return kit.Flags([]cli.Flag{
+	return cmdenv.Flags([]cli.Flag{
 		defverbs.Opt.Schedule.Define("`WHEN` hosts apply it: rate(...), cron(...), boot or once (default " + association.DefaultSchedule + ")"),
 		opt.Timezone.Define("IANA time `ZONE` of a cron() schedule, such as Europe/Berlin (default UTC)"),
 		opt.Offset.Define("run `N` days after each cron() date, 1 to 6"),
 		opt.OnlyAtSchedule.Define("run only at the cron() times: a change has no rollout or canary, and missed runs are skipped"),
 		opt.Severity.Define("compliance `SEVERITY`: critical, high, medium, low, informational or unspecified"),
 		opt.Description.Define("`TEXT` to store with the association"),
-	}, kit.SelectFlags(), []cli.Flag{
+	}, cmdenv.SelectFlags(), []cli.Flag{
 		remoterun.Opt.Document.Define("apply the document `NAME` or NAME:VERSION; KEY=VALUE arguments set its parameters"),
 	}, remoterun.DocumentFlags()[1:], []cli.Flag{
 		opt.Check.Define("report drift without correcting it; short for Check=True"),
@@ -80,14 +80,14 @@ func stateFlags() []cli.Flag {
 		patchflags.Opt.Baseline.Define("scan with the patch baseline `NAME` instead of each host's own"),
 	}, taskflags.ScriptFlags(), []cli.Flag{
 		taskflags.Opt.User.Define("run the document or command as `USER` instead of root", "u", "run-as"),
-		kit.Opt.Timeout.Define("time out on each host after `DURATION` (default 30m for a scan, 1h for a command)"),
+		cmdenv.Opt.Timeout.Define("time out on each host after `DURATION` (default 30m for a scan, 1h for a command)"),
 		remoterun.Opt.Canary.Define("roll out to `N` hosts first, or to named ones, and continue only if they succeed (default 1)"),
 		remoterun.Opt.Concurrency.Define("roll out to at most `N` or N% of the hosts at a time (default 10%)"),
 		remoterun.Opt.MaxErrors.Define("fail the rollout once more than `N` or N% of the hosts have failed (default 10%)"),
 	})
 }
 
-func readAssociation(env *kit.Env, c *cli.Context) (in defverbs.PutInput[fleet.Association], _ error) {
+func readAssociation(env *cmdenv.Env, c *cli.Context) (in defverbs.PutInput[fleet.Association], _ error) {
 	line, err := taskflags.ReadPutLine(c, "association", stateFlags())
 	in.Name = line.Name
 	in.Explain = func(err error) error { return err }
@@ -117,7 +117,7 @@ func readAssociation(env *kit.Env, c *cli.Context) (in defverbs.PutInput[fleet.A
 	return in, err
 }
 
-func associationOfFlags(env *kit.Env, c *cli.Context, line defverbs.PutLine) (*fleet.Association, error) {
+func associationOfFlags(env *cmdenv.Env, c *cli.Context, line defverbs.PutLine) (*fleet.Association, error) {
 	if err := checkStateFlags(c, len(line.Command) > 0 || remoterun.Opt.Script.IsSet(c)); err != nil {
 		return nil, err
 	}
@@ -141,7 +141,7 @@ func associationOfFlags(env *kit.Env, c *cli.Context, line defverbs.PutLine) (*f
 	if opt.Check.Get(c) {
 		for name := range a.Parameters {
 			if strings.EqualFold(name, "Check") {
-				return nil, kit.Usagef("--check and the parameter Check set the same value: remove one")
+				return nil, cmdenv.Usagef("--check and the parameter Check set the same value: remove one")
 			}
 		}
 		a.Parameters["Check"] = []string{"True"}
@@ -155,27 +155,27 @@ func checkStateFlags(c *cli.Context, command bool) error {
 	document := remoterun.Opt.Document.IsSet(c)
 	switch {
 	case !scan && !document && !command:
-		return kit.Usagef("the association has nothing to apply").WithHint("add --document NAME, --script FILE, --patch-scan or -- COMMAND; put replaces the whole association")
+		return cmdenv.Usagef("the association has nothing to apply").WithHint("add --document NAME, --script FILE, --patch-scan or -- COMMAND; put replaces the whole association")
 	case scan && document, scan && command, document && command:
-		return kit.Usagef("specify only one of --document, --patch-scan and a command").WithHint("to apply several steps, put them in a document")
+		return cmdenv.Usagef("specify only one of --document, --patch-scan and a command").WithHint("to apply several steps, put them in a document")
 	}
 
 	return defverbs.CheckTaskFlags(c, []defverbs.FlagGroup{
 		defverbs.Require("--patch-scan", scan, patchflags.Opt.Baseline),
 		defverbs.Require("--document", document,
 			remoterun.Opt.Param, remoterun.Opt.ParamFile, remoterun.Opt.ParamFrom, taskflags.Opt.FollowDocuments, opt.Check),
-		defverbs.Require("a command", command, remoterun.Opt.Shell, remoterun.Opt.Env, remoterun.Opt.Workdir, kit.Opt.Args),
+		defverbs.Require("a command", command, remoterun.Opt.Shell, remoterun.Opt.Env, remoterun.Opt.Workdir, cmdenv.Opt.Args),
 		defverbs.Require("--document or a command", document || command, taskflags.Opt.User),
-		defverbs.Require("--patch-scan or a command", scan || command, kit.Opt.Timeout),
+		defverbs.Require("--patch-scan or a command", scan || command, cmdenv.Opt.Timeout),
 	})
 }
 
-func statePut(env *kit.Env, c *cli.Context) error {
+func statePut(env *cmdenv.Env, c *cli.Context) error {
 	in, err := readAssociation(env, c)
 	if err != nil {
 		return err
 	}
-	owner, err := kit.OwnerOption(c)
+	owner, err := cmdenv.OwnerOption(c)
 	if err != nil {
 		return err
 	}
@@ -213,7 +213,7 @@ func statePut(env *kit.Env, c *cli.Context) error {
 }
 
 // confirmImpact reports what a put will do to hosts, and asks at most one question.
-func confirmImpact(env *kit.Env, c *cli.Context, name string, impact associations.Impact, pause bool) error {
+func confirmImpact(env *cmdenv.Env, c *cli.Context, name string, impact associations.Impact, pause bool) error {
 	env.Notes(impact.Notes)
 	if n := len(impact.Dropped); n > 0 {
 		dropped := display.Cut(nodeset.Fold(impact.Dropped), display.MaxHostList)
@@ -235,7 +235,7 @@ func confirmImpact(env *kit.Env, c *cli.Context, name string, impact association
 	return env.ConfirmMany(c, impact.Hosts)
 }
 
-func resolveAssociation(env *kit.Env, c *cli.Context, api *client.Client, in defverbs.PutInput[fleet.Association]) (*fleet.Association, error) {
+func resolveAssociation(env *cmdenv.Env, c *cli.Context, api *client.Client, in defverbs.PutInput[fleet.Association]) (*fleet.Association, error) {
 	if in.Content == nil {
 		return associations.Content(c.Context, api, in.Name)
 	}
@@ -253,12 +253,12 @@ func resolveAssociation(env *kit.Env, c *cli.Context, api *client.Client, in def
 }
 
 // afterPut reports a put, and follows or repeats its rollout.
-func afterPut(env *kit.Env, c *cli.Context, api *client.Client, a *fleet.Association, done definitions.PutResult) error {
+func afterPut(env *cmdenv.Env, c *cli.Context, api *client.Client, a *fleet.Association, done definitions.PutResult) error {
 	v, err := associations.State(c.Context, api, done.Name)
 	if err != nil {
 		return fmt.Errorf("version %d is stored, but cannot be read back: %w", done.Version, err)
 	}
-	if kit.Opt.Output.Get(c) == kit.FormTable {
+	if cmdenv.Opt.Output.Get(c) == cmdenv.FormTable {
 		runsAs := func(string) string { return "runs as " + string(v.Owner) }
 		if err := defverbs.PrintPut(env, c, []definitions.PutResult{done}, runsAs); err != nil {
 			return err

@@ -10,8 +10,8 @@ import (
 	"strings"
 	"time"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/cli/staterollout"
 	"fleet/node/fleet"
 	"fleet/node/operator"
@@ -57,7 +57,7 @@ func writeAssociation(w io.Writer, d *associations.Detail, unapplied []string) {
 		"name", d.Name,
 		"description", d.Description,
 		"version", fmt.Sprint(d.Version),
-		"active version", kit.FirstOf(versionNumber(d.ActiveVersion), "none"),
+		"active version", cmdenv.FirstOf(versionNumber(d.ActiveVersion), "none"),
 		"changed", display.Date(d.Modified),
 		"owner", string(d.Owner),
 		"action", windows.TaskAction(task, display.ScriptCell),

@@ -14,8 +14,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/cli/remoterun"
 	"fleet/node/fleet"
 	"fleet/node/operator/associations"
@@ -35,8 +35,8 @@ type Result struct {
 }
 
 // Print prints r. In table format, it prints the given lines instead.
-func Print(env *kit.Env, c *cli.Context, r Result, lines ...string) error {
-	return env.Print(c, kit.Result{Value: r, Names: []string{r.Name}, Table: func(w io.Writer) {
+func Print(env *cmdenv.Env, c *cli.Context, r Result, lines ...string) error {
+	return env.Print(c, cmdenv.Result{Value: r, Names: []string{r.Name}, Table: func(w io.Writer) {
 		for _, line := range lines {
 			if line != "" {
 				fmt.Fprintln(w, display.EscapeCell(line))
@@ -51,7 +51,7 @@ func ActiveText(v *fleet.AssociationView) string {
 }
 
 // Start starts a rollout and follows it.
-func Start(env *kit.Env, c *cli.Context, api *client.Client, put definitions.PutResult) error {
+func Start(env *cmdenv.Env, c *cli.Context, api *client.Client, put definitions.PutResult) error {
 	id, err := associations.Start(c.Context, api, put.Name)
 	if err != nil {
 		return err
@@ -61,7 +61,7 @@ func Start(env *kit.Env, c *cli.Context, api *client.Client, put definitions.Put
 
 // Follow reports the progress of a version's rollout on stderr, then prints the result
 // and returns its exit code.
-func Follow(env *kit.Env, c *cli.Context, api *client.Client, put definitions.PutResult, started string) error {
+func Follow(env *cmdenv.Env, c *cli.Context, api *client.Client, put definitions.PutResult, started string) error {
 	if remoterun.Opt.Detach.Get(c) {
 		v, err := associations.State(c.Context, api, put.Name)
 		if err != nil {
@@ -74,7 +74,7 @@ func Follow(env *kit.Env, c *cli.Context, api *client.Client, put definitions.Pu
 	p := remoterun.ProgressLog{Env: env, Last: map[string]string{}}
 	v, err := associations.Follow(c.Context, api, put.Name, put.Version, started, associations.Progress{
 		Pending: func(v *fleet.AssociationView) {
-			p.Report("waiting", kit.FirstOf(v.Problem, "the rollout has not started yet"))
+			p.Report("waiting", cmdenv.FirstOf(v.Problem, "the rollout has not started yet"))
 		},
 		Rollout: func(r *fleet.ExecutionView, err error) {
 			if err == nil && r.Version != 0 && r.Version < put.Version {
@@ -120,7 +120,7 @@ func inEffect(v *fleet.AssociationView) string {
 	return fmt.Sprintf("version %d stays active", v.ActiveVersion)
 }
 
-func notStarted(env *kit.Env, c *cli.Context, r Result) error {
+func notStarted(env *cmdenv.Env, c *cli.Context, r Result) error {
 	line := fmt.Sprintf("the rollout of version %d has not started; %s", r.Version, inEffect(r.AssociationView))
 	if err := Print(env, c, r, line); err != nil {
 		return err
@@ -128,12 +128,12 @@ func notStarted(env *kit.Env, c *cli.Context, r Result) error {
 
 	env.WarningLines(associations.ProblemWarnings(r.AssociationView))
 	if associations.WaitsForCanaries(r.AssociationView) {
-		return kit.ExitError(kit.ExitSome)
+		return cmdenv.ExitError(cmdenv.ExitSome)
 	}
-	return kit.ExitError(kit.ExitFailed)
+	return cmdenv.ExitError(cmdenv.ExitFailed)
 }
 
-func rolloutEnded(env *kit.Env, c *cli.Context, api *client.Client, r Result) (err error) {
+func rolloutEnded(env *cmdenv.Env, c *cli.Context, api *client.Client, r Result) (err error) {
 	rollout := r.Rollout
 	r.Failures, err = associations.Failures(c.Context, api, rollout)
 	if err != nil {
@@ -189,9 +189,9 @@ func rolloutExit(rollout *fleet.ExecutionView) error {
 	incomplete := n.Failed+n.Offline+n.Partial+n.NotStarted > 0 || rollout.HostsDropped
 	switch {
 	case incomplete && rollout.Status != fleet.ExecutionCancelled:
-		return kit.ExitError(kit.ExitSome)
+		return cmdenv.ExitError(cmdenv.ExitSome)
 	case !rollout.Activated:
-		return kit.ExitError(kit.ExitFailed)
+		return cmdenv.ExitError(cmdenv.ExitFailed)
 	}
 	return nil
 }
@@ -214,7 +214,7 @@ func fallbackText(c *cli.Context, api *client.Client, v *fleet.AssociationView) 
 }
 
 // printDiffs prints on stderr how a rollout changed files, or would change them.
-func printDiffs(env *kit.Env, c *cli.Context, api *client.Client, rollout *fleet.ExecutionView) {
+func printDiffs(env *cmdenv.Env, c *cli.Context, api *client.Client, rollout *fleet.ExecutionView) {
 	diffs, more, err := associations.Diffs(c.Context, api, rollout)
 	for _, d := range diffs {
 		env.Say(display.Cut(nodeset.Fold(d.Hosts), display.MaxHostList) + ":")
@@ -232,7 +232,7 @@ func printDiffs(env *kit.Env, c *cli.Context, api *client.Client, rollout *fleet
 
 // AwaitAll follows the rollouts of associations, and retries those whose last one failed.
 // before has their states from before they were stored. It returns the first failure.
-func AwaitAll(env *kit.Env, c *cli.Context, api *client.Client, names []string, before []fleet.AssociationView) (failure error) {
+func AwaitAll(env *cmdenv.Env, c *cli.Context, api *client.Client, names []string, before []fleet.AssociationView) (failure error) {
 	for _, name := range names {
 		v, err := associations.State(c.Context, api, name)
 		if err != nil {
@@ -248,7 +248,7 @@ func AwaitAll(env *kit.Env, c *cli.Context, api *client.Client, names []string, 
 		}
 		if settled && v.Problem != "" {
 			env.WarningLines(associations.ProblemWarnings(v))
-			failure = cmp.Or(failure, error(kit.ExitError(kit.ExitFailed)))
+			failure = cmp.Or(failure, error(cmdenv.ExitError(cmdenv.ExitFailed)))
 		}
 		if settled && associations.Passed(v) {
 			continue
@@ -270,7 +270,7 @@ func AwaitAll(env *kit.Env, c *cli.Context, api *client.Client, names []string, 
 		} else {
 			err = Follow(env, c, api, put, "")
 		}
-		if err != nil && !errors.As(err, new(kit.ExitError)) {
+		if err != nil && !errors.As(err, new(cmdenv.ExitError)) {
 			return err
 		}
 		failure = cmp.Or(failure, err)

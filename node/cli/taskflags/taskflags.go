@@ -11,9 +11,9 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/defverbs"
 	"fleet/node/cli/flagdef"
-	"fleet/node/cli/kit"
 	"fleet/node/cli/patchflags"
 	"fleet/node/cli/remoterun"
 	"fleet/node/fleet"
@@ -48,35 +48,35 @@ func ReadPutLine(c *cli.Context, noun string, content []cli.Flag) (defverbs.PutL
 	takesParameters := remoterun.Opt.Document.IsSet(c) || defverbs.Opt.Runbook.IsSet(c)
 	for _, word := range l.Parameters {
 		if !takesParameters || !strings.Contains(word, "=") {
-			return l, kit.Usagef("unexpected argument %.80q", word).
+			return l, cmdenv.Usagef("unexpected argument %.80q", word).
 				WithHint("put a command after --, and separate hosts with commas: --node web1,web2")
 		}
 	}
 
 	defined := len(l.Command) > 0 || slices.ContainsFunc(content, func(f cli.Flag) bool { return c.IsSet(f.Names()[0]) })
-	l.OwnerOnly = !defined && kit.Opt.Owner.IsSet(c)
+	l.OwnerOnly = !defined && cmdenv.Opt.Owner.IsSet(c)
 	switch {
 	case l.Path != "" && defined:
-		return l, kit.Usagef("%s defines the whole %s: only --owner and --paused can be added", l.Path, noun)
+		return l, cmdenv.Usagef("%s defines the whole %s: only --owner and --paused can be added", l.Path, noun)
 	case l.Path == "" && l.Name == "":
-		command := kit.CommandName(c)
-		return l, kit.Usagef("fleet %s requires a NAME or --file FILE", command).WithHint("fleet %s --help", command)
+		command := cmdenv.CommandName(c)
+		return l, cmdenv.Usagef("fleet %s requires a NAME or --file FILE", command).WithHint("fleet %s --help", command)
 	}
 	return l, nil
 }
 
 // ScriptFlags returns the flags of a task that runs a command or script.
 func ScriptFlags() []cli.Flag {
-	return kit.Flags([]cli.Flag{
+	return cmdenv.Flags([]cli.Flag{
 		remoterun.Opt.Script.Define("run the script in `FILE` (- for stdin); the words after -- are its arguments"),
 		remoterun.Opt.Shell.Default(run.Auto).Define("`SHELL` for the command: auto, sh, bash or powershell"),
 		remoterun.Opt.Env.Define("set the command's environment variable `NAME=VALUE`; repeatable; not for secrets", "e"),
 		remoterun.Opt.Workdir.Define("run the command in `DIRECTORY`"),
-	}, kit.ArgsFlag())
+	}, cmdenv.ArgsFlag())
 }
 
 // ReadTasks returns the hosts and the tasks that the flags define, with their rate control.
-func ReadTasks(env *kit.Env, c *cli.Context, l defverbs.PutLine) ([]fleet.WindowTarget, []fleet.WindowTask, error) {
+func ReadTasks(env *cmdenv.Env, c *cli.Context, l defverbs.PutLine) ([]fleet.WindowTarget, []fleet.WindowTask, error) {
 	patches := Opt.Patch.Get(c) || Opt.Scan.Get(c)
 	hasCommand := remoterun.Opt.Script.IsSet(c) || len(l.Command) > 0
 	onlyRunbook := defverbs.Opt.Runbook.IsSet(c) && !patches && !hasCommand
@@ -84,7 +84,7 @@ func ReadTasks(env *kit.Env, c *cli.Context, l defverbs.PutLine) ([]fleet.Window
 	// Without --each, a runbook runs once and needs no hosts.
 	var selected []fleet.WindowTarget
 	if !onlyRunbook || defverbs.Opt.Each.IsSet(c) {
-		hosts, err := kit.ReadSelection(c)
+		hosts, err := cmdenv.ReadSelection(c)
 		if err != nil {
 			return nil, nil, err
 		}
@@ -133,7 +133,7 @@ func ReadTasks(env *kit.Env, c *cli.Context, l defverbs.PutLine) ([]fleet.Window
 }
 
 // orderedTasks returns the tasks that the flags define, in the order in which they run.
-func orderedTasks(env *kit.Env, c *cli.Context, parameters, command []string) (tasks []fleet.WindowTask, _ error) {
+func orderedTasks(env *cmdenv.Env, c *cli.Context, parameters, command []string) (tasks []fleet.WindowTask, _ error) {
 	if Opt.Patch.Get(c) || Opt.Scan.Get(c) {
 		t, err := patchTask(c)
 		if err != nil {
@@ -143,7 +143,7 @@ func orderedTasks(env *kit.Env, c *cli.Context, parameters, command []string) (t
 	}
 
 	if remoterun.Opt.Document.IsSet(c) || defverbs.Opt.Runbook.IsSet(c) {
-		values, err := remoterun.DocumentParameters(kit.WithArgs(c, parameters))
+		values, err := remoterun.DocumentParameters(cmdenv.WithArgs(c, parameters))
 		if err != nil {
 			return nil, err
 		}
@@ -164,7 +164,7 @@ func orderedTasks(env *kit.Env, c *cli.Context, parameters, command []string) (t
 	}
 
 	if len(command) > 0 || remoterun.Opt.Script.IsSet(c) {
-		script, err := remoterun.ScriptToRun(env, kit.WithArgs(c, command), run.Options{})
+		script, err := remoterun.ScriptToRun(env, cmdenv.WithArgs(c, command), run.Options{})
 		if err != nil {
 			return nil, err
 		}
@@ -201,7 +201,7 @@ func patchTask(c *cli.Context) (t fleet.WindowTask, _ error) {
 
 	watch, err := patchflags.Opt.Watch.Duration(c)
 	if err != nil || watch > 10*time.Minute {
-		return t, kit.Usagef("invalid --watch %s: expected a duration of at most 10m", patchflags.Opt.Watch.Get(c))
+		return t, cmdenv.Usagef("invalid --watch %s: expected a duration of at most 10m", patchflags.Opt.Watch.Get(c))
 	}
 	if o.Timeout != 0 {
 		t.Parameters["executionTimeout"] = run.Seconds(o.Timeout)
@@ -273,9 +273,9 @@ func ByFlag(err error) error {
 		name := flagOfField[field]
 		switch {
 		case name != "" && fleet.KindOf(err) == fleet.Invalid:
-			return kit.Usagef("--%s: %s", name, strings.TrimPrefix(rest, "Nodes: ")).WithHint("%s", kit.HintOf(err))
+			return cmdenv.Usagef("--%s: %s", name, strings.TrimPrefix(rest, "Nodes: ")).WithHint("%s", cmdenv.HintOf(err))
 		case name != "":
-			return fleet.Errorf(fleet.KindOf(err), "--%s: %s", name, strings.TrimPrefix(rest, "Nodes: ")).WithHint("%s", kit.HintOf(err))
+			return fleet.Errorf(fleet.KindOf(err), "--%s: %s", name, strings.TrimPrefix(rest, "Nodes: ")).WithHint("%s", cmdenv.HintOf(err))
 		case field != "Targets" && !strings.HasPrefix(field, "task "):
 			return err
 		}

@@ -12,8 +12,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/cves"
@@ -23,12 +23,12 @@ import (
 )
 
 // CVECommand returns "fleet cve".
-func CVECommand(env *kit.Env) *cli.Command {
-	env.Offer(kit.OneOf(ratings...), "cve ls --severity")
-	env.Offer(kit.CompleteFiles, "cve import SOURCE")
+func CVECommand(env *cmdenv.Env) *cli.Command {
+	env.Offer(cmdenv.OneOf(ratings...), "cve ls --severity")
+	env.Offer(cmdenv.CompleteFiles, "cve import SOURCE")
 	strict := opt.Strict.Define("exit with code 2 if any host is affected or unknown")
 	return &cli.Command{
-		Name: "cve", Aliases: []string{"cves"}, Category: kit.CategoryNouns, Usage: "find the hosts that have a vulnerability",
+		Name: "cve", Aliases: []string{"cves"}, Category: cmdenv.CategoryNouns, Usage: "find the hosts that have a vulnerability",
 		Subcommands: []*cli.Command{
 			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list the vulnerabilities of the hosts, known exploited first",
@@ -43,7 +43,7 @@ Examples:
 					opt.Fixable.Define("list only those that an update, restart or reboot fixes"),
 					opt.Severity.Define("list only those rated `LEVEL` or higher, and unrated ones: critical, high, medium or low"),
 					opt.Accepted.Define("include those whose risk is accepted on all affected hosts"), strict),
-			}, 0, 0, kit.Connected(cveLs)),
+			}, 0, 0, cmdenv.Connected(cveLs)),
 			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "CVE", Usage: "show the affected hosts and packages, and the fix",
 				Description: `A host whose advisory data does not list the CVE is unknown. -o name prints the affected hosts.
@@ -51,7 +51,7 @@ Examples:
 Example:
   fleet cve show CVE-2024-6387` + strictExits,
 				Flags: readFlags(strict),
-			}, 1, 1, kit.Connected(cveShow)),
+			}, 1, 1, cmdenv.Connected(cveShow)),
 			importCommand(env), dataCommand(env), riskCommand(env),
 		},
 	}
@@ -59,7 +59,7 @@ Example:
 
 var ratings = advisory.Severities[:4]
 
-func exposure(env *kit.Env, c *cli.Context, api *client.Client, req fleet.DescribeExposureRequest) (r *fleet.DescribeExposureResult, err error) {
+func exposure(env *cmdenv.Env, c *cli.Context, api *client.Client, req fleet.DescribeExposureRequest) (r *fleet.DescribeExposureResult, err error) {
 	if req.Only, err = selectedHosts(env, c, api); err != nil {
 		return nil, err
 	}
@@ -80,7 +80,7 @@ func exposure(env *kit.Env, c *cli.Context, api *client.Client, req fleet.Descri
 }
 
 // noteUnknown groups the hosts by their reason.
-func noteUnknown(env *kit.Env, unknown []fleet.UnknownFacts) {
+func noteUnknown(env *cmdenv.Env, unknown []fleet.UnknownFacts) {
 	const maxReasons = 10
 	var reasons []string
 	hosts := map[string][]string{}
@@ -106,7 +106,7 @@ func noteUnknown(env *kit.Env, unknown []fleet.UnknownFacts) {
 func exitIfStrict(c *cli.Context, r *fleet.DescribeExposureResult) error {
 	affected := slices.ContainsFunc(r.Vulnerabilities, func(v fleet.Vulnerability) bool { return v.Hosts > 0 })
 	if opt.Strict.Get(c) && (affected || len(r.Unknown) > 0) {
-		return kit.ExitError(kit.ExitSome)
+		return cmdenv.ExitError(cmdenv.ExitSome)
 	}
 	return nil
 }
@@ -118,7 +118,7 @@ func yes(is bool) string {
 	return ""
 }
 
-func cveLs(env *kit.Env, c *cli.Context, api *client.Client) error {
+func cveLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	level := slices.Index(ratings, strings.ToLower(opt.Severity.Get(c)))
 	if opt.Severity.IsSet(c) && level < 0 {
 		return operator.UnknownValue("severity", opt.Severity.Get(c), ratings...)
@@ -164,7 +164,7 @@ func cveLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 	}
 
 	names := operator.Map(r.Vulnerabilities, func(v fleet.Vulnerability) string { return v.CVE })
-	err = printWithCSV(env, c, withUnknown, kit.Result{Value: r, Names: names, Table: func(w io.Writer) {
+	err = printWithCSV(env, c, withUnknown, cmdenv.Result{Value: r, Names: names, Table: func(w io.Writer) {
 		const packagesColumn, summaryColumn = 5, 6
 		for _, row := range t[1:] {
 			row[packagesColumn] = display.Cut(row[packagesColumn], 30)
@@ -180,7 +180,7 @@ func cveLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 	return cmp.Or(err, exitIfStrict(c, r))
 }
 
-func cveShow(env *kit.Env, c *cli.Context, api *client.Client) error {
+func cveShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	id, err := cves.ParseID(c.Args().First())
 	if err != nil {
 		return err
@@ -215,7 +215,7 @@ func cveShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 	}
 
 	slices.SortFunc(affected, nodeset.Compare)
-	err = printWithCSV(env, c, perHost, kit.Result{Value: r, Names: slices.Compact(affected), Table: func(w io.Writer) {
+	err = printWithCSV(env, c, perHost, cmdenv.Result{Value: r, Names: slices.Compact(affected), Table: func(w io.Writer) {
 		display.Properties(w,
 			"cve", v.CVE,
 			"summary", v.Summary,

@@ -11,9 +11,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/bundles"
@@ -23,8 +23,8 @@ import (
 	"fleet/node/spec/advisory"
 )
 
-func importCommand(env *kit.Env) *cli.Command {
-	return kit.Interruptible(env.Leaf(&cli.Command{
+func importCommand(env *cmdenv.Env) *cli.Command {
+	return cmdenv.Interruptible(env.Leaf(&cli.Command{
 		Name: "import", ArgsUsage: "SOURCE...", Usage: "import OSV advisories and CISA's catalog of exploited vulnerabilities",
 		Description: `A SOURCE is a JSON file, a zip or tar archive, a folder of them, an https URL or a bundle.
 fleet reads the OSV data of Debian, Ubuntu, AlmaLinux, Rocky Linux, Red Hat and SUSE, and
@@ -36,24 +36,24 @@ records. The others are still imported, and the exit code is 1.
 
 Examples:
   fleet cve import all.zip known_exploited_vulnerabilities.json
-  fleet cve import https://storage.googleapis.com/osv-vulnerabilities/Debian/all.zip` + kit.RequestExits,
-		Flags: kit.Flags([]cli.Flag{
+  fleet cve import https://storage.googleapis.com/osv-vulnerabilities/Debian/all.zip` + cmdenv.RequestExits,
+		Flags: cmdenv.Flags([]cli.Flag{
 			opt.Release.Define("also keep the data for `RELEASE`, such as debian-13; comma-separated"),
 			opt.MaxAge.Define("report hosts as unknown once the newest record is older than `DURATION` (default: unchanged, or 35d)"),
 			opt.Force.Define("replace data even with older or fewer records"),
-			kit.Opt.DryRun.Define("read and check the data, but store nothing"),
-		}, kit.OutputFlag(), kit.ClientFlags()),
-	}, 1, -1, kit.Connected(cveImport)))
+			cmdenv.Opt.DryRun.Define("read and check the data, but store nothing"),
+		}, cmdenv.OutputFlag(), cmdenv.ClientFlags()),
+	}, 1, -1, cmdenv.Connected(cveImport)))
 }
 
-func cveImport(env *kit.Env, c *cli.Context, api *client.Client) (err error) {
-	im := &cves.Import{Releases: opt.Release.Get(c), Force: opt.Force.Get(c), DryRun: kit.Opt.DryRun.Get(c)}
+func cveImport(env *cmdenv.Env, c *cli.Context, api *client.Client) (err error) {
+	im := &cves.Import{Releases: opt.Release.Get(c), Force: opt.Force.Get(c), DryRun: cmdenv.Opt.DryRun.Get(c)}
 	if im.MaxAgeDays, err = opt.MaxAge.Days(c, advisory.MaxMaxAgeDays); err != nil {
 		return err
 	}
 	for _, release := range im.Releases {
 		if err := advisory.CheckRelease(release); err != nil {
-			return kit.Usagef("%v", err)
+			return cmdenv.Usagef("%v", err)
 		}
 	}
 	sources, err := bundles.AdvisorySources(c.Context, api, c.Args().Slice())
@@ -75,13 +75,13 @@ func cveImport(env *kit.Env, c *cli.Context, api *client.Client) (err error) {
 	return cmp.Or(printErr, err)
 }
 
-func newTransfer(env *kit.Env) (t stores.Transfer, done func()) {
+func newTransfer(env *cmdenv.Env) (t stores.Transfer, done func()) {
 	t = stores.Transfer{Dial: env.Dial, Now: env.Now}
 	t.Progress, done = env.Progress()
 	return t, done
 }
 
-func printData(env *kit.Env, c *cli.Context, all []*cves.Data) error {
+func printData(env *cmdenv.Env, c *cli.Context, all []*cves.Data) error {
 	t := display.NewTable("RELEASE", "HOSTS", "RECORDS", "NEWEST", "MAX AGE", "STATUS")
 	for _, d := range all {
 		var hosts, records, newest, maxAge string
@@ -93,23 +93,23 @@ func printData(env *kit.Env, c *cli.Context, all []*cves.Data) error {
 			newest = d.Newest.UTC().Format(time.DateOnly)
 			maxAge = fmt.Sprintf("%dd", d.MaxAgeDays)
 		}
-		status := kit.FirstOf(display.JoinSet(", ", d.Result, d.Problem), "current")
+		status := cmdenv.FirstOf(display.JoinSet(", ", d.Result, d.Problem), "current")
 		t.Add(string(d.Release), hosts, records, newest, maxAge, status)
 	}
 
 	names := operator.Map(all, func(d *cves.Data) string { return string(d.Release) })
-	return env.Print(c, kit.Result{Value: map[string]any{"Releases": all}, Names: names, Table: t.Write})
+	return env.Print(c, cmdenv.Result{Value: map[string]any{"Releases": all}, Names: names, Table: t.Write})
 }
 
-func dataCommand(env *kit.Env) *cli.Command {
-	env.Offer(kit.StoredNames(fleet.AdvisoriesType), "cve data rm RELEASE")
+func dataCommand(env *cmdenv.Env) *cli.Command {
+	env.Offer(cmdenv.StoredNames(fleet.AdvisoriesType), "cve data rm RELEASE")
 	return &cli.Command{
 		Name: "data", Usage: "manage the imported advisory data",
 		Subcommands: []*cli.Command{
 			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list the releases of the hosts, and the age of their data",
-				Description: "Example:\n  fleet cve data ls" + kit.RequestExits, Flags: kit.ReadFlags(),
-			}, 0, 0, kit.Connected(func(env *kit.Env, c *cli.Context, api *client.Client) error {
+				Description: "Example:\n  fleet cve data ls" + cmdenv.RequestExits, Flags: cmdenv.ReadFlags(),
+			}, 0, 0, cmdenv.Connected(func(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 				all, err := cves.List(c.Context, api, env.Now())
 				if err != nil {
 					return err
@@ -122,8 +122,8 @@ func dataCommand(env *kit.Env) *cli.Command {
 	}
 }
 
-func riskCommand(env *kit.Env) *cli.Command {
-	env.Offer(kit.StoredNames(fleet.RiskAcceptanceType), "cve risk rm CVE")
+func riskCommand(env *cmdenv.Env) *cli.Command {
+	env.Offer(cmdenv.StoredNames(fleet.RiskAcceptanceType), "cve risk rm CVE")
 	return &cli.Command{
 		Name: "risk", Aliases: []string{"risks"}, Usage: "accept the risk of a vulnerability for a limited time",
 		Subcommands: []*cli.Command{
@@ -133,50 +133,50 @@ func riskCommand(env *kit.Env) *cli.Command {
 on any host. This replaces an earlier acceptance of the same CVE.
 
 Example:
-  fleet cve risk accept CVE-2024-6387 --label env=lab --until 2027-03-31 --reason "sshd is firewalled"` + kit.RequestExits,
-				Flags: kit.Flags([]cli.Flag{
+  fleet cve risk accept CVE-2024-6387 --label env=lab --until 2027-03-31 --reason "sshd is firewalled"` + cmdenv.RequestExits,
+				Flags: cmdenv.Flags([]cli.Flag{
 					opt.Reason.Define("record `TEXT` as the reason"),
-					kit.Opt.Until.Define("end the acceptance after `DATE`, or a duration such as 30d"),
-					kit.Opt.Label.Define("accept it only on hosts with the label `KEY=VALUE`; if repeated, all must match", "l"),
-				}, kit.ClientFlags(), kit.TimeoutFlag()),
-			}, 1, 1, kit.Connected(riskAccept)),
+					cmdenv.Opt.Until.Define("end the acceptance after `DATE`, or a duration such as 30d"),
+					cmdenv.Opt.Label.Define("accept it only on hosts with the label `KEY=VALUE`; if repeated, all must match", "l"),
+				}, cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
+			}, 1, 1, cmdenv.Connected(riskAccept)),
 			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list the accepted risks",
-				Description: "Example:\n  fleet cve risk ls" + kit.RequestExits,
-				Flags:       kit.ReadFlags(),
-			}, 0, 0, kit.Connected(riskLs)),
+				Description: "Example:\n  fleet cve risk ls" + cmdenv.RequestExits,
+				Flags:       cmdenv.ReadFlags(),
+			}, 0, 0, cmdenv.Connected(riskLs)),
 			rmCommand(env, fleet.RiskAcceptanceType, "CVE...", "end acceptances now", "Example:\n  fleet cve risk rm CVE-2024-6387"),
 		},
 	}
 }
 
-func riskAccept(env *kit.Env, c *cli.Context, api *client.Client) error {
+func riskAccept(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	id, err := cves.ParseID(c.Args().First())
 	if err != nil {
 		return err
 	}
-	until, err := kit.UntilFlag(c, env.Now())
+	until, err := cmdenv.UntilFlag(c, env.Now())
 	if err != nil {
 		return err
 	}
 	reason := strings.TrimSpace(opt.Reason.Get(c))
 	if until == 0 || reason == "" {
-		return kit.Usagef("--reason and --until are required")
+		return cmdenv.Usagef("--reason and --until are required")
 	}
 
 	a := &advisory.Acceptance{Reason: reason, Until: time.Unix(until, 0).UTC().Format(time.RFC3339)}
-	with, without, err := kit.LabelFilters(c)
+	with, without, err := cmdenv.LabelFilters(c)
 	if err != nil {
 		return err
 	}
 	// An empty --label would otherwise accept the risk on all hosts.
-	emptyFilter := kit.Opt.Label.IsSet(c) && len(with) == 0
+	emptyFilter := cmdenv.Opt.Label.IsSet(c) && len(with) == 0
 	if emptyFilter || len(without) > 0 {
-		return kit.Usagef("--label must name the labels that hosts have")
+		return cmdenv.Usagef("--label must name the labels that hosts have")
 	}
 	for _, l := range with {
 		if slices.Contains(l.Values, "") {
-			return kit.Usagef("--label %s has an empty value", l.Key)
+			return cmdenv.Usagef("--label %s has an empty value", l.Key)
 		}
 		a.Labels = append(a.Labels, display.JoinSet("=", l.Key, strings.Join(l.Values, ",")))
 	}
@@ -202,7 +202,7 @@ func riskAccept(env *kit.Env, c *cli.Context, api *client.Client) error {
 	return defverbs.IfUnchanged(env, changed, nil)
 }
 
-func riskLs(env *kit.Env, c *cli.Context, api *client.Client) error {
+func riskLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	stored, err := definitions.AllReadable(c.Context, api, fleet.RiskAcceptanceType)
 	if err != nil {
 		return err
@@ -232,5 +232,5 @@ func riskLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 	}
 
 	names := operator.Map(all, func(r risk) string { return r.CVE })
-	return env.Print(c, kit.Result{Value: map[string]any{"Risks": all}, Names: names, Table: t.Write})
+	return env.Print(c, cmdenv.Result{Value: map[string]any{"Risks": all}, Names: names, Table: t.Write})
 }

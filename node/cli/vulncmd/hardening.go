@@ -11,9 +11,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/hardening"
@@ -28,13 +28,13 @@ Exit codes: 0 success, even if rules fail, 1 request failed, 2 it failed on some
 3 no quorum, 4 permission denied, 64 usage error`
 
 // HardeningCommand returns "fleet hardening".
-func HardeningCommand(env *kit.Env) *cli.Command {
-	env.Offer(kit.StoredNames(fleet.HardeningContentType), "hardening content rm NAME")
+func HardeningCommand(env *cmdenv.Env) *cli.Command {
+	env.Offer(cmdenv.StoredNames(fleet.HardeningContentType), "hardening content rm NAME")
 	profile := opt.Profile.Define("show only the results of `PROFILE`")
 	return &cli.Command{
-		Name: "hardening", Category: kit.CategoryNouns, Usage: "check hosts against CIS, STIG and other SCAP profiles",
+		Name: "hardening", Category: cmdenv.CategoryNouns, Usage: "check hosts against CIS, STIG and other SCAP profiles",
 		Subcommands: []*cli.Command{
-			kit.Interruptible(env.Leaf(&cli.Command{
+			cmdenv.Interruptible(env.Leaf(&cli.Command{
 				Name: "scan", Usage: "scan hosts with their OpenSCAP",
 				Description: `Each host needs oscap, and gets the content from the voters. The scan changes no settings.
 If --content is a local file, it is stored under its name first. To scan on a schedule, use
@@ -42,30 +42,30 @@ the document Fleet-HardeningScan in an association or window.
 
 Example:
   fleet hardening scan --all --content ssg-debian12-ds.xml --profile cis_level1_server` + scanExits,
-				Flags: kit.Flags([]cli.Flag{
+				Flags: cmdenv.Flags([]cli.Flag{
 					opt.Content.Define("use the source data stream in `FILE`, or the stored one with this name"),
 					opt.Profile.Define("check the rules of `PROFILE`"),
 					opt.Memory.Define("stop a scan that uses more than `N` MiB of memory (default 1024)"),
 					opt.MaxAge.Define("report a host as unknown once its scan is older than `DURATION` (default 35d)"),
 					opt.Concurrency.Default("20").Define("scan at most `N` hosts, or N%, at a time (default 20)"),
-					kit.Opt.Timeout.Define("stop a scan after `DURATION` (default 1h)"),
-				}, kit.SelectFlags(), kit.RowsFlag(), kit.ClientFlags()),
-			}, 0, 0, kit.Connected(hardeningScan))),
+					cmdenv.Opt.Timeout.Define("stop a scan after `DURATION` (default 1h)"),
+				}, cmdenv.SelectFlags(), cmdenv.RowsFlag(), cmdenv.ClientFlags()),
+			}, 0, 0, cmdenv.Connected(hardeningScan))),
 			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list", "status"}, Usage: "list the last scan of each host and profile",
 				Description: "Example:\n  fleet hardening ls --label env=prod" + strings.Replace(strictExits, "are affected or\nunknown", "fail or are\nunknown", 1),
 				Flags:       readFlags(profile, opt.Strict.Define("exit with code 2 if any host fails a rule or is unknown")),
-			}, 0, 0, kit.Connected(hardeningLs)),
+			}, 0, 0, cmdenv.Connected(hardeningLs)),
 			env.Leaf(&cli.Command{
 				Name: "rules", Usage: "list the rules that did not pass, and on how many hosts",
-				Description: "The table scap_result of \"fleet query\" has a row for each rule and host.\n\nExamples:\n  fleet hardening rules\n  fleet hardening rules --node web1 --passed" + kit.RequestExits,
+				Description: "The table scap_result of \"fleet query\" has a row for each rule and host.\n\nExamples:\n  fleet hardening rules\n  fleet hardening rules --node web1 --passed" + cmdenv.RequestExits,
 				Flags:       readFlags(profile, opt.Passed.Define("include the rules that passed or do not apply")),
-			}, 0, 0, kit.Connected(hardeningRules)),
-			kit.Interruptible(env.Leaf(&cli.Command{
+			}, 0, 0, cmdenv.Connected(hardeningRules)),
+			cmdenv.Interruptible(env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, Usage: "delete the results of a profile from hosts",
 				Description: "The results of past days remain in the inventory.\n\nExample:\n  fleet hardening rm --all --profile standard" + strings.Replace(scanExits, ", even if rules fail", "", 1),
-				Flags:       kit.Flags([]cli.Flag{opt.Profile.Define("delete the results of `PROFILE`")}, kit.SelectFlags(), kit.ClientFlags()),
-			}, 0, 0, kit.Connected(func(env *kit.Env, c *cli.Context, api *client.Client) error {
+				Flags:       cmdenv.Flags([]cli.Flag{opt.Profile.Define("delete the results of `PROFILE`")}, cmdenv.SelectFlags(), cmdenv.ClientFlags()),
+			}, 0, 0, cmdenv.Connected(func(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 				return runScan(env, c, api, &hardening.Scan{Remove: true})
 			}))),
 			contentCommand(env),
@@ -73,7 +73,7 @@ Example:
 	}
 }
 
-func hardeningScan(env *kit.Env, c *cli.Context, api *client.Client) (err error) {
+func hardeningScan(env *cmdenv.Env, c *cli.Context, api *client.Client) (err error) {
 	s := &hardening.Scan{
 		Content:     strings.TrimSpace(opt.Content.Get(c)),
 		MemoryMiB:   opt.Memory.Get(c),
@@ -84,32 +84,32 @@ func hardeningScan(env *kit.Env, c *cli.Context, api *client.Client) (err error)
 	if err != nil {
 		return err
 	}
-	s.Timeout, err = kit.Opt.Timeout.Duration(c)
+	s.Timeout, err = cmdenv.Opt.Timeout.Duration(c)
 	if err != nil {
 		return err
 	}
 
 	switch {
 	case s.Timeout != 0 && (s.Timeout < 5*time.Second || s.Timeout > 48*time.Hour):
-		return kit.Usagef("invalid --timeout %s: expected 5s to 48h", kit.Opt.Timeout.Get(c))
+		return cmdenv.Usagef("invalid --timeout %s: expected 5s to 48h", cmdenv.Opt.Timeout.Get(c))
 	case s.Content == "":
-		return kit.Usagef("--content is required").WithHint("the package scap-security-guide or ssg-debian has files such as ssg-debian12-ds.xml")
+		return cmdenv.Usagef("--content is required").WithHint("the package scap-security-guide or ssg-debian has files such as ssg-debian12-ds.xml")
 	case opt.Memory.IsSet(c) && (s.MemoryMiB < 1 || s.MemoryMiB > 999_999):
-		return kit.Usagef("invalid --memory %d: expected a number of MiB, such as 2048", s.MemoryMiB)
+		return cmdenv.Usagef("invalid --memory %d: expected a number of MiB, such as 2048", s.MemoryMiB)
 	}
 	return runScan(env, c, api, s)
 }
 
-func runScan(env *kit.Env, c *cli.Context, api *client.Client, s *hardening.Scan) error {
+func runScan(env *cmdenv.Env, c *cli.Context, api *client.Client, s *hardening.Scan) error {
 	s.Profile = scap.ShortID(strings.TrimSpace(opt.Profile.Get(c)))
 	if s.Profile == "" {
-		return kit.Usagef("--profile is required").WithHint("list the profiles of stored content with: fleet hardening content ls")
+		return cmdenv.Usagef("--profile is required").WithHint("list the profiles of stored content with: fleet hardening content ls")
 	}
 	if err := scap.CheckName(s.Profile); err != nil {
-		return kit.Usagef("--profile: %v", err)
+		return cmdenv.Usagef("--profile: %v", err)
 	}
-	if !kit.SelectsHosts(c) {
-		return kit.Usagef("specify the hosts with --all, --node or --label")
+	if !cmdenv.SelectsHosts(c) {
+		return cmdenv.Usagef("specify the hosts with --all, --node or --label")
 	}
 
 	if !s.Remove {
@@ -142,12 +142,12 @@ func runScan(env *kit.Env, c *cli.Context, api *client.Client, s *hardening.Scan
 		env.Say("failed: " + text)
 	}
 	if err == nil && len(failures) > 0 {
-		return kit.ExitError(kit.ExitSome)
+		return cmdenv.ExitError(cmdenv.ExitSome)
 	}
 	return err
 }
 
-func printSummaries(env *kit.Env, c *cli.Context, all []hardening.Summary) error {
+func printSummaries(env *cmdenv.Env, c *cli.Context, all []hardening.Summary) error {
 	t := newTable("HOST", "PROFILE", "STATUS", "PASSED", "FAILED", "MANUAL", "N/A", "SCANNED", "REASON")
 	for _, s := range all {
 		cells := operator.Map([]int{s.Passed, s.Failed, s.Manual, s.NotApplicable}, strconv.Itoa)
@@ -163,10 +163,10 @@ func printSummaries(env *kit.Env, c *cli.Context, all []hardening.Summary) error
 
 	names := operator.Map(all, func(s hardening.Summary) string { return s.Name })
 	names = slices.Compact(names) // a host has one summary for each profile
-	return printWithCSV(env, c, t, kit.Result{Value: map[string]any{"Scans": all}, Names: names, Table: t.write})
+	return printWithCSV(env, c, t, cmdenv.Result{Value: map[string]any{"Scans": all}, Names: names, Table: t.write})
 }
 
-func hardeningLs(env *kit.Env, c *cli.Context, api *client.Client) error {
+func hardeningLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	hosts, err := selectedHosts(env, c, api)
 	if err != nil {
 		return err
@@ -181,12 +181,12 @@ func hardeningLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 
 	notCompliant := func(s hardening.Summary) bool { return s.Status != patching.Compliant }
 	if opt.Strict.Get(c) && slices.ContainsFunc(all, notCompliant) {
-		return kit.ExitError(kit.ExitSome)
+		return cmdenv.ExitError(cmdenv.ExitSome)
 	}
 	return nil
 }
 
-func hardeningRules(env *kit.Env, c *cli.Context, api *client.Client) error {
+func hardeningRules(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	hosts, err := selectedHosts(env, c, api)
 	if err != nil {
 		return err
@@ -200,7 +200,7 @@ func hardeningRules(env *kit.Env, c *cli.Context, api *client.Client) error {
 	t := newTable(operator.Map(r.Columns, strings.ToUpper)...)
 	t = append(t, rows...)
 	names := operator.Map(rows, func(row []string) string { return row[0] })
-	err = printWithCSV(env, c, t, kit.Result{Value: r, Names: names, Table: t.write})
+	err = printWithCSV(env, c, t, cmdenv.Result{Value: r, Names: names, Table: t.write})
 
 	noteUnknown(env, r.Unknown)
 	if r.More {
@@ -209,24 +209,24 @@ func hardeningRules(env *kit.Env, c *cli.Context, api *client.Client) error {
 	return err
 }
 
-func contentCommand(env *kit.Env) *cli.Command {
+func contentCommand(env *cmdenv.Env) *cli.Command {
 	return &cli.Command{
 		Name: "content", Usage: "manage the stored SCAP content",
 		Subcommands: []*cli.Command{
-			kit.Interruptible(env.Leaf(&cli.Command{
+			cmdenv.Interruptible(env.Leaf(&cli.Command{
 				Name: "put", ArgsUsage: "FILE", Usage: "store or replace a source data stream",
 				Description: `Stores FILE on the voters, under its name. Scheduled scans that name it use the new version
 from now on. Content can run scripts as root, so store only files that you trust.
 
 Example:
-  fleet hardening content put ssg-debian12-ds.xml` + kit.RequestExits,
-				Flags: kit.Flags(kit.OutputFlag(), kit.ClientFlags()),
-			}, 1, 1, kit.Connected(contentPut))),
+  fleet hardening content put ssg-debian12-ds.xml` + cmdenv.RequestExits,
+				Flags: cmdenv.Flags(cmdenv.OutputFlag(), cmdenv.ClientFlags()),
+			}, 1, 1, cmdenv.Connected(contentPut))),
 			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list the stored content and its profiles",
-				Description: "Example:\n  fleet hardening content ls" + kit.RequestExits,
-				Flags:       kit.ReadFlags(),
-			}, 0, 0, kit.Connected(func(env *kit.Env, c *cli.Context, api *client.Client) error {
+				Description: "Example:\n  fleet hardening content ls" + cmdenv.RequestExits,
+				Flags:       cmdenv.ReadFlags(),
+			}, 0, 0, cmdenv.Connected(func(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 				all, err := hardening.Contents(c.Context, api)
 				if err != nil {
 					return err
@@ -239,7 +239,7 @@ Example:
 	}
 }
 
-func contentPut(env *kit.Env, c *cli.Context, api *client.Client) error {
+func contentPut(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	content, err := hardening.ReadContent(c.Args().First())
 	if err != nil {
 		return err
@@ -258,11 +258,11 @@ func contentPut(env *kit.Env, c *cli.Context, api *client.Client) error {
 	return cmp.Or(printErr, err)
 }
 
-func printContents(env *kit.Env, c *cli.Context, all []hardening.Content) error {
+func printContents(env *cmdenv.Env, c *cli.Context, all []hardening.Content) error {
 	t := display.NewTable("NAME", "SHA256", "PROFILES")
 	for _, one := range all {
 		t.Add(one.Name, one.SHA256, strings.Join(one.Profiles, " "))
 	}
 	names := operator.Map(all, func(c hardening.Content) string { return c.Name })
-	return env.Print(c, kit.Result{Value: map[string]any{"Contents": all}, Names: names, Table: t.Write})
+	return env.Print(c, cmdenv.Result{Value: map[string]any{"Contents": all}, Names: names, Table: t.Write})
 }

@@ -7,10 +7,10 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
 	"fleet/node/cli/flagdef"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/compliance"
@@ -36,8 +36,8 @@ Exit codes: 0 success, 1 request failed, 2 with --strict, some hosts are affecte
 unknown, 3 no quorum, 4 permission denied, 64 usage error`
 
 // resolveHosts returns the selected hosts.
-func resolveHosts(env *kit.Env, c *cli.Context, api *client.Client, permission policy.Request) ([]fleet.NodeView, error) {
-	selector, err := kit.ReadSelection(c)
+func resolveHosts(env *cmdenv.Env, c *cli.Context, api *client.Client, permission policy.Request) ([]fleet.NodeView, error) {
+	selector, err := cmdenv.ReadSelection(c)
 	if err != nil {
 		return nil, err
 	}
@@ -51,8 +51,8 @@ func resolveHosts(env *kit.Env, c *cli.Context, api *client.Client, permission p
 }
 
 // selectedHosts returns the hosts that the flags of a read select, or nil for all.
-func selectedHosts(env *kit.Env, c *cli.Context, api *client.Client) ([]fleet.NodeID, error) {
-	if !kit.SelectsHosts(c) {
+func selectedHosts(env *cmdenv.Env, c *cli.Context, api *client.Client) ([]fleet.NodeID, error) {
+	if !cmdenv.SelectsHosts(c) {
 		if api.Limited() {
 			env.NoteHidden(c, api)
 		}
@@ -63,12 +63,12 @@ func selectedHosts(env *kit.Env, c *cli.Context, api *client.Client) ([]fleet.No
 }
 
 // rmCommand returns the command that removes definitions of a type.
-func rmCommand(env *kit.Env, typ, args, usage, description string) *cli.Command {
+func rmCommand(env *cmdenv.Env, typ, args, usage, description string) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "rm", Aliases: []string{"delete"}, ArgsUsage: args, Usage: usage,
-		Description: description + kit.RequestExits,
-		Flags:       kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()),
-	}, 1, -1, kit.Connected(func(env *kit.Env, c *cli.Context, api *client.Client) error {
+		Description: description + cmdenv.RequestExits,
+		Flags:       cmdenv.Flags(cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
+	}, 1, -1, cmdenv.Connected(func(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		names := c.Args().Slice()
 		if typ == fleet.RiskAcceptanceType {
 			for i, name := range names {
@@ -79,7 +79,7 @@ func rmCommand(env *kit.Env, typ, args, usage, description string) *cli.Command 
 				names[i] = id
 			}
 		}
-		return defverbs.DefinitionRm(env, kit.WithArgs(c, names), api, &defverbs.Noun{Type: typ})
+		return defverbs.DefinitionRm(env, cmdenv.WithArgs(c, names), api, &defverbs.Noun{Type: typ})
 	}))
 }
 
@@ -97,13 +97,13 @@ func (t table) write(w io.Writer) {
 }
 
 // printWithCSV adds CSV, with the cells of a table, to the forms of a result.
-func printWithCSV(env *kit.Env, c *cli.Context, t table, r kit.Result) error {
-	if kit.Opt.Output.Get(c) == kit.FormCSV {
-		return kit.WriteRows(env.Out, t)
+func printWithCSV(env *cmdenv.Env, c *cli.Context, t table, r cmdenv.Result) error {
+	if cmdenv.Opt.Output.Get(c) == cmdenv.FormCSV {
+		return cmdenv.WriteRows(env.Out, t)
 	}
 	return env.Print(c, r)
 }
 
 func readFlags(own ...cli.Flag) []cli.Flag {
-	return kit.Flags(own, kit.SelectFlags(), kit.RowsFlag(), kit.StaleFlag(), kit.ClientFlags(), kit.TimeoutFlag())
+	return cmdenv.Flags(own, cmdenv.SelectFlags(), cmdenv.RowsFlag(), cmdenv.StaleFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag())
 }

@@ -11,9 +11,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/definitions"
@@ -28,7 +28,7 @@ var freezeNoun = &defverbs.Noun{Type: fleet.FreezeType, Name: "freeze", Example:
 // periodsAfterPut is how many periods put prints; show prints all.
 const periodsAfterPut = 10
 
-func FreezeCommand(env *kit.Env) *cli.Command {
+func FreezeCommand(env *cmdenv.Env) *cli.Command {
 	put := env.Leaf(&cli.Command{
 		Name: "put", ArgsUsage: "NAME", Usage: "create or replace a change freeze",
 		Description: `During a freeze, maintenance windows and associations that install patches do not start,
@@ -47,16 +47,16 @@ own time zone (X-WR-TIMEZONE), or else in UTC.
 Examples:
   fleet freeze put year-end --from 2027-12-20 --until 2028-01-03
   fleet freeze put launch --from 2027-06-01T18:00 --until 2027-06-03 --timezone Europe/Berlin --window 'prod-*'
-  fleet freeze put holidays --calendar holidays.ics --timezone America/New_York` + kit.RequestExits,
-		Flags: kit.Flags([]cli.Flag{
+  fleet freeze put holidays --calendar holidays.ics --timezone America/New_York` + cmdenv.RequestExits,
+		Flags: cmdenv.Flags([]cli.Flag{
 			opt.From.Define("start at the date or time `WHEN` (default: today)"),
-			kit.Opt.Until.Define("end at the time `WHEN`; a date includes that whole day"),
+			cmdenv.Opt.Until.Define("end at the time `WHEN`; a date includes that whole day"),
 			opt.Calendar.Define("import the events of the iCalendar `FILE`; - is stdin"),
 			opt.Horizon.Define("expand recurring events up to the date `WHEN` (default: the end of the year after next)"),
 			opt.Timezone.Define("time `ZONE` of dates and times, such as Europe/Berlin (default: UTC)"),
 			opt.Window.Define("freeze only the windows and associations that match `PATTERN`, such as 'prod-*'; comma-separated or repeated (default: all)"),
 			opt.Description.Define("describe the freeze with `TEXT`"),
-		}, kit.OutputFlag(), kit.ClientFlags(), kit.TimeoutFlag()),
+		}, cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 	}, 1, 1, freezePut)
 
 	ls := env.Leaf(&cli.Command{
@@ -66,40 +66,40 @@ A period ends just before the time in ENDS.
 
 Examples:
   fleet freeze ls
-  fleet freeze ls -o name` + kit.RequestExits, Flags: kit.ReadFlags(),
-	}, 0, 0, kit.Connected(freezeLs))
+  fleet freeze ls -o name` + cmdenv.RequestExits, Flags: cmdenv.ReadFlags(),
+	}, 0, 0, cmdenv.Connected(freezeLs))
 
 	show := env.Leaf(&cli.Command{
 		Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME", Usage: "show a freeze's periods and the runs that it skips",
-		Description: "Examples:\n  fleet freeze show year-end\n  fleet freeze show year-end -o json" + kit.RequestExits,
-		Flags:       kit.ReadFlags(),
-	}, 1, 1, kit.Connected(freezeShow))
+		Description: "Examples:\n  fleet freeze show year-end\n  fleet freeze show year-end -o json" + cmdenv.RequestExits,
+		Flags:       cmdenv.ReadFlags(),
+	}, 1, 1, cmdenv.Connected(freezeShow))
 
-	rm := kit.Find(defverbs.DefinitionVerbs(env, freezeNoun), "rm")
+	rm := cmdenv.Find(defverbs.DefinitionVerbs(env, freezeNoun), "rm")
 	rm.Usage = "delete change freezes"
 	rm.Description = "Windows start again at their next scheduled time. Skipped runs are not repeated.\n\n" + rm.Description
 
 	return &cli.Command{
-		Name: "freeze", Aliases: []string{"freezes"}, Category: kit.CategoryNouns, Usage: "manage change freezes, during which windows do not start",
+		Name: "freeze", Aliases: []string{"freezes"}, Category: cmdenv.CategoryNouns, Usage: "manage change freezes, during which windows do not start",
 		Subcommands: []*cli.Command{put, ls, show, rm},
 	}
 }
 
 // freezeFromFlags returns the freeze that the flags describe, and notes about it.
-func freezeFromFlags(env *kit.Env, c *cli.Context) (f *fleet.Freeze, notes []string, err error) {
+func freezeFromFlags(env *cmdenv.Env, c *cli.Context) (f *fleet.Freeze, notes []string, err error) {
 	switch imported := opt.Calendar.IsSet(c); {
-	case imported && (opt.From.IsSet(c) || kit.Opt.Until.IsSet(c)):
-		return nil, nil, kit.Usagef("--calendar cannot be used with --from or --until").
+	case imported && (opt.From.IsSet(c) || cmdenv.Opt.Until.IsSet(c)):
+		return nil, nil, cmdenv.Usagef("--calendar cannot be used with --from or --until").
 			WithHint("to limit recurring events, use --horizon")
 	case !imported && opt.Horizon.IsSet(c):
-		return nil, nil, kit.Usagef("--horizon requires --calendar")
-	case !imported && !kit.Opt.Until.IsSet(c):
-		return nil, nil, kit.Usagef("specify the period with --until, or use --calendar").
+		return nil, nil, cmdenv.Usagef("--horizon requires --calendar")
+	case !imported && !cmdenv.Opt.Until.IsSet(c):
+		return nil, nil, cmdenv.Usagef("specify the period with --until, or use --calendar").
 			WithHint("for example: --from 2027-12-20 --until 2028-01-03")
 	}
 	zone, err := schedule.Zone(strings.TrimSpace(opt.Timezone.Get(c)))
 	if err != nil {
-		return nil, nil, kit.Usagef("--timezone: %v", err).WithHint("use a name such as Europe/Berlin or UTC")
+		return nil, nil, cmdenv.Usagef("--timezone: %v", err).WithHint("use a name such as Europe/Berlin or UTC")
 	}
 
 	f = &fleet.Freeze{Description: opt.Description.Get(c)}
@@ -119,7 +119,7 @@ func freezeFromFlags(env *kit.Env, c *cli.Context) (f *fleet.Freeze, notes []str
 			from = opt.From.Get(c)
 		}
 		f.Periods = make([]fleet.FreezePeriod, 1)
-		f.Periods[0], err = window.ParsePeriod(from, kit.Opt.Until.Get(c), zone)
+		f.Periods[0], err = window.ParsePeriod(from, cmdenv.Opt.Until.Get(c), zone)
 	}
 	if err == nil {
 		_, err = freezes.Check(c.Args().First(), f)
@@ -127,30 +127,30 @@ func freezeFromFlags(env *kit.Env, c *cli.Context) (f *fleet.Freeze, notes []str
 
 	if named, ok := errors.AsType[*window.FieldError](err); ok {
 		flag := strings.TrimSuffix(strings.ToLower(named.Field), "s") // --window sets the field Windows
-		return nil, nil, kit.Usagef("--%s: %v", flag, named.Err)
+		return nil, nil, cmdenv.Usagef("--%s: %v", flag, named.Err)
 	}
 	if fleet.KindOf(err) == fleet.TooLarge && opt.Calendar.IsSet(c) {
-		return nil, nil, kit.Usagef("the calendar is too large for one freeze: %v", err).
+		return nil, nil, cmdenv.Usagef("the calendar is too large for one freeze: %v", err).
 			WithHint("use an earlier --horizon, or export only the freeze events")
 	}
 	return f, notes, err
 }
 
 // importCalendar sets the periods of f.
-func importCalendar(env *kit.Env, c *cli.Context, f *fleet.Freeze, zone *time.Location) (notes []string, _ error) {
+func importCalendar(env *cmdenv.Env, c *cli.Context, f *fleet.Freeze, zone *time.Location) (notes []string, _ error) {
 	now := env.Now().In(zone)
-	horizon := kit.FirstOf(opt.Horizon.Get(c), fmt.Sprintf("%d-12-31", now.Year()+2))
+	horizon := cmdenv.FirstOf(opt.Horizon.Get(c), fmt.Sprintf("%d-12-31", now.Year()+2))
 	span, err := window.ParsePeriod("1970-01-01", horizon, zone) // only its end matters
 	if err != nil {
 		return nil, window.In("Horizon", errors.Unwrap(err))
 	}
 	if !span.Until.After(now) {
-		return nil, kit.Usagef("--horizon: %s is in the past", horizon)
+		return nil, cmdenv.Usagef("--horizon: %s is in the past", horizon)
 	}
 
 	path := opt.Calendar.Get(c)
 	if strings.Contains(path, "://") {
-		return nil, kit.Usagef("--calendar takes a file, not a URL").
+		return nil, cmdenv.Usagef("--calendar takes a file, not a URL").
 			WithHint("curl -fsS URL | fleet freeze put %s --calendar -", c.Args().First())
 	}
 	b, err := env.ReadBytes(path, icalendar.MaxFile)
@@ -195,7 +195,7 @@ func importCalendar(env *kit.Env, c *cli.Context, f *fleet.Freeze, zone *time.Lo
 	return append(notes, freezes.Fit(f, span.Until)...), nil
 }
 
-func freezePut(env *kit.Env, c *cli.Context) error {
+func freezePut(env *cmdenv.Env, c *cli.Context) error {
 	f, notes, err := freezeFromFlags(env, c)
 	if err != nil {
 		return err
@@ -223,7 +223,7 @@ func freezePut(env *kit.Env, c *cli.Context) error {
 		}
 
 		defer env.Notes(notes)
-		return env.Print(c, kit.Result{Value: []definitions.PutResult{done}, Names: []string{done.Name}, Table: func(w io.Writer) {
+		return env.Print(c, cmdenv.Result{Value: []definitions.PutResult{done}, Names: []string{done.Name}, Table: func(w io.Writer) {
 			unchanged := ""
 			if done.Unchanged {
 				unchanged = ", unchanged"
@@ -239,14 +239,14 @@ func freezePut(env *kit.Env, c *cli.Context) error {
 	})
 }
 
-func freezeLs(env *kit.Env, c *cli.Context, api *client.Client) error {
+func freezeLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	all, err := freezes.List(c.Context, api)
 	if err != nil {
 		return err
 	}
 
 	names := operator.Map(all, func(f *freezes.Freeze) string { return f.Name })
-	return env.Print(c, kit.Result{Value: map[string]any{"Freezes": all}, Names: names, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: map[string]any{"Freezes": all}, Names: names, Table: func(w io.Writer) {
 		t := display.NewTable("NAME", "STATE", "STARTS", "ENDS", "PERIODS", "WINDOWS", "DESCRIPTION")
 		now := env.Now()
 		for _, f := range all {
@@ -261,12 +261,12 @@ func freezeLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 	}})
 }
 
-func freezeShow(env *kit.Env, c *cli.Context, api *client.Client) error {
+func freezeShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	f, err := freezes.Find(c.Context, api, c.Args().First())
 	if err != nil {
 		return err
 	}
-	return env.Print(c, kit.Result{Value: f, Names: []string{f.Name}, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: f, Names: []string{f.Name}, Table: func(w io.Writer) {
 		display.Properties(w,
 			"name", f.Name,
 			"version", fmt.Sprint(f.Version),
@@ -281,7 +281,9 @@ func freezeShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 	}})
 }
 
-func frozenWindows(f *fleet.Freeze) string { return kit.FirstOf(strings.Join(f.Windows, ","), "all") }
+func frozenWindows(f *fleet.Freeze) string {
+	return cmdenv.FirstOf(strings.Join(f.Windows, ","), "all")
+}
 
 // periodTime formats a bound of a period. A freeze stores offsets, not zone names.
 func periodTime(t time.Time) string {

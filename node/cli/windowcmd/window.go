@@ -8,9 +8,9 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/cli/remoterun"
 	"fleet/node/fleet"
 	"fleet/node/operator"
@@ -29,16 +29,16 @@ interrupted, 2 hosts failed, were offline or were not started, 3 no quorum,
 	maxUpcoming = 1000
 )
 
-func WindowCommand(env *kit.Env) *cli.Command {
-	changeFlags := func() []cli.Flag { return kit.Flags(kit.ClientFlags(), kit.TimeoutFlag()) }
+func WindowCommand(env *cmdenv.Env) *cli.Command {
+	changeFlags := func() []cli.Flag { return cmdenv.Flags(cmdenv.ClientFlags(), cmdenv.TimeoutFlag()) }
 	return &cli.Command{
-		Name: "window", Aliases: []string{"windows"}, Category: kit.CategoryNouns, Usage: "schedule patching and commands in maintenance windows",
+		Name: "window", Aliases: []string{"windows"}, Category: cmdenv.CategoryNouns, Usage: "schedule patching and commands in maintenance windows",
 		Subcommands: []*cli.Command{
-			kit.Interruptible(windowPutCommand(env)),
+			cmdenv.Interruptible(windowPutCommand(env)),
 			env.Leaf(&cli.Command{
 				Name: "ls", Aliases: []string{"list"}, Usage: "list maintenance windows with their next and last runs",
-				Description: "Example:\n  fleet window ls" + kit.RequestExits, Flags: kit.ReadFlags(),
-			}, 0, 0, kit.Connected(windowLs)),
+				Description: "Example:\n  fleet window ls" + cmdenv.RequestExits, Flags: cmdenv.ReadFlags(),
+			}, 0, 0, cmdenv.Connected(windowLs)),
 			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "NAME|ID", Usage: "show a window, or one run with its steps",
 				Description: `For a window, shows its tasks, how many hosts match now, and its next runs. For a run,
@@ -48,8 +48,8 @@ ID are enough.
 Examples:
   fleet window show sunday
   fleet window show sunday --content > sunday.yaml
-  fleet window show 5f0c1a2e` + kit.RequestExits,
-				Flags: append(kit.ReadFlags(), defverbs.Opt.Content.Define(`print the window as a file for "fleet window put"`)),
+  fleet window show 5f0c1a2e` + cmdenv.RequestExits,
+				Flags: append(cmdenv.ReadFlags(), defverbs.Opt.Content.Define(`print the window as a file for "fleet window put"`)),
 			}, 1, 1, defverbs.ForNames(windowShow)),
 			env.Leaf(&cli.Command{
 				Name: "next", ArgsUsage: "[NAME]", Usage: "list the upcoming runs of one window or of all",
@@ -58,8 +58,8 @@ are marked.
 
 Examples:
   fleet window next
-  fleet window next sunday --limit 52` + kit.RequestExits,
-				Flags: append(kit.ReadFlags(), opt.Limit.Default(10).Define("list `N` runs, up to 1000 (default 10)")),
+  fleet window next sunday --limit 52` + cmdenv.RequestExits,
+				Flags: append(cmdenv.ReadFlags(), opt.Limit.Default(10).Define("list `N` runs, up to 1000 (default 10)")),
 			}, 0, 1, defverbs.ForNames(windowNext)),
 			env.Leaf(&cli.Command{
 				Name: "history", ArgsUsage: "[NAME]", Usage: "list runs and their results, newest first",
@@ -77,8 +77,8 @@ zone, or in yours for a rollout or a deleted window.
 
 Examples:
   fleet window history sunday
-  fleet window history --limit 0 -o json` + kit.RequestExits,
-				Flags: append(kit.ReadFlags(), opt.Limit.Default(20).Define("list at most `N` runs; 0 lists all (default 20)")),
+  fleet window history --limit 0 -o json` + cmdenv.RequestExits,
+				Flags: append(cmdenv.ReadFlags(), opt.Limit.Default(20).Define("list at most `N` runs; 0 lists all (default 20)")),
 			}, 0, 1, defverbs.ForNames(windowHistory)),
 			env.Leaf(&cli.Command{
 				Name: "run", ArgsUsage: "NAME", Usage: "start a window now and wait for its result",
@@ -90,10 +90,10 @@ The voters drive the run, so it continues if you press Ctrl-C or the client exit
 Examples:
   fleet window run sunday
   fleet window run sunday --detach --ignore-freeze` + runExits,
-				Flags: kit.Flags([]cli.Flag{
+				Flags: cmdenv.Flags([]cli.Flag{
 					remoterun.Opt.Detach.Define("print the ID of the run and do not wait"),
 					opt.IgnoreFreeze.Define("start even during a change freeze; requires DefineFreeze"),
-				}, kit.OutputFlag(), kit.ClientFlags()),
+				}, cmdenv.OutputFlag(), cmdenv.ClientFlags()),
 			}, 1, 1, defverbs.ForNames(windowRun)),
 			env.Leaf(&cli.Command{
 				Name: "attach", Aliases: []string{"wait"}, ArgsUsage: "NAME|ID", Usage: "wait for a run and show its result",
@@ -102,7 +102,7 @@ Examples:
 Examples:
   fleet window attach sunday
   fleet window attach 5f0c1a2e -o json` + runExits,
-				Flags: kit.Flags(kit.OutputFlag(), kit.ClientFlags()),
+				Flags: cmdenv.Flags(cmdenv.OutputFlag(), cmdenv.ClientFlags()),
 			}, 1, 1, defverbs.ForNames(windowAttach)),
 			env.Leaf(&cli.Command{
 				Name: "stop", Aliases: []string{"cancel"}, ArgsUsage: "NAME|ID", Usage: "stop a run of a window, or a rollout",
@@ -113,7 +113,7 @@ The command returns at once, and succeeds if nothing is running. Later runs star
 scheduled; to prevent that, pause the window.
 
 Example:
-  fleet window stop sunday` + kit.RequestExits, Flags: changeFlags(),
+  fleet window stop sunday` + cmdenv.RequestExits, Flags: changeFlags(),
 			}, 1, 1, defverbs.ForNames(windowStop)),
 			env.Leaf(&cli.Command{
 				Name: "pause", ArgsUsage: "NAME...", Usage: "skip the scheduled runs of windows",
@@ -121,14 +121,14 @@ Example:
 continues. The window stays paused if you put it again.
 
 Example:
-  fleet window pause sunday` + kit.RequestExits, Flags: changeFlags(),
-			}, 1, -1, defverbs.ForNames(func(env *kit.Env, c *cli.Context, api *client.Client) error {
+  fleet window pause sunday` + cmdenv.RequestExits, Flags: changeFlags(),
+			}, 1, -1, defverbs.ForNames(func(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 				return windowPause(env, c, api, true)
 			})),
 			env.Leaf(&cli.Command{
 				Name: "resume", ArgsUsage: "NAME...", Usage: "resume paused windows",
-				Description: "Skipped runs are not repeated.\n\nExample:\n  fleet window resume sunday" + kit.RequestExits, Flags: changeFlags(),
-			}, 1, -1, defverbs.ForNames(func(env *kit.Env, c *cli.Context, api *client.Client) error {
+				Description: "Skipped runs are not repeated.\n\nExample:\n  fleet window resume sunday" + cmdenv.RequestExits, Flags: changeFlags(),
+			}, 1, -1, defverbs.ForNames(func(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 				return windowPause(env, c, api, false)
 			})),
 			env.Leaf(&cli.Command{
@@ -137,13 +137,13 @@ Example:
 others start. "fleet window history NAME" still lists the runs of a deleted window.
 
 Example:
-  fleet window rm sunday` + kit.RequestExits, Flags: changeFlags(),
+  fleet window rm sunday` + cmdenv.RequestExits, Flags: changeFlags(),
 			}, 1, -1, defverbs.ForNames(windowRm)),
 		},
 	}
 }
 
-func windowLs(env *kit.Env, c *cli.Context, api *client.Client) error {
+func windowLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	all, err := windows.List(c.Context, api)
 	if err != nil {
 		return err
@@ -166,10 +166,10 @@ func windowLs(env *kit.Env, c *cli.Context, api *client.Client) error {
 
 	defer env.WarningLines(problems)
 	names := operator.Map(all, func(w fleet.WindowView) string { return w.Name })
-	return env.Print(c, kit.Result{Value: fleet.DescribeWindowsResult{Windows: all}, Names: names, Table: t.Write})
+	return env.Print(c, cmdenv.Result{Value: fleet.DescribeWindowsResult{Windows: all}, Names: names, Table: t.Write})
 }
 
-func windowShow(env *kit.Env, c *cli.Context, api *client.Client) error {
+func windowShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	name := c.Args().First()
 	if defverbs.Opt.Content.Get(c) {
 		w, err := windows.Content(c.Context, api, name)
@@ -192,13 +192,13 @@ func windowShow(env *kit.Env, c *cli.Context, api *client.Client) error {
 		return err
 	}
 	defer env.WarningLines(d.Warnings)
-	return env.Print(c, kit.Result{Value: d, Names: []string{name}, Table: func(w io.Writer) { writeWindow(w, d) }})
+	return env.Print(c, cmdenv.Result{Value: d, Names: []string{name}, Table: func(w io.Writer) { writeWindow(w, d) }})
 }
 
-func windowNext(env *kit.Env, c *cli.Context, api *client.Client) error {
+func windowNext(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	limit := opt.Limit.Get(c)
 	if limit < 1 || limit > maxUpcoming {
-		return kit.Usagef("invalid --limit %d: expected 1 to %d", limit, maxUpcoming)
+		return cmdenv.Usagef("invalid --limit %d: expected 1 to %d", limit, maxUpcoming)
 	}
 
 	all, err := windows.Next(c.Context, api, c.Args().First(), env.Now(), limit)
@@ -211,10 +211,10 @@ func windowNext(env *kit.Env, c *cli.Context, api *client.Client) error {
 
 	names := operator.Map(all, func(o windows.Occurrence) string { return o.Window })
 	table := func(w io.Writer) { writeUpcoming(w, all, c.NArg() == 0) }
-	return env.Print(c, kit.Result{Value: map[string]any{"Upcoming": all}, Names: names, Table: table})
+	return env.Print(c, cmdenv.Result{Value: map[string]any{"Upcoming": all}, Names: names, Table: table})
 }
 
-func windowPause(env *kit.Env, c *cli.Context, api *client.Client, paused bool) error {
+func windowPause(env *cmdenv.Env, c *cli.Context, api *client.Client, paused bool) error {
 	changed := false
 	for _, name := range c.Args().Slice() {
 		before, err := windows.SetPaused(c.Context, api, name, paused)
@@ -231,7 +231,7 @@ func windowPause(env *kit.Env, c *cli.Context, api *client.Client, paused bool) 
 	return defverbs.IfUnchanged(env, changed, nil)
 }
 
-func windowRm(env *kit.Env, c *cli.Context, api *client.Client) error {
+func windowRm(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	all, err := windows.List(c.Context, api)
 	if err != nil {
 		return err

@@ -7,8 +7,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/defverbs"
-	"fleet/node/cli/kit"
 	"fleet/node/cli/patchflags"
 	"fleet/node/cli/remoterun"
 	"fleet/node/cli/taskflags"
@@ -20,7 +20,7 @@ import (
 	"fleet/node/spec/window"
 )
 
-func windowPutCommand(env *kit.Env) *cli.Command {
+func windowPutCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "put", ArgsUsage: "NAME [-- PROGRAM [ARGUMENT...]]", Usage: "create or replace a maintenance window",
 		Description: `Stores a window, which the voters run on schedule with its owner's permissions. You
@@ -48,17 +48,17 @@ Examples:
   fleet window put logs --schedule 'rate(1 day)' --duration 1h --all --document rotate-logs Days=7
   fleet window put restart --duration 1h --label role=web --runbook restart-one --each InstanceId
   fleet window put --file sunday.yaml
-  fleet window put sunday --owner patcher` + kit.RequestExits,
-		Flags: kit.Flags(windowFlags(), []cli.Flag{
+  fleet window put sunday --owner patcher` + cmdenv.RequestExits,
+		Flags: cmdenv.Flags(windowFlags(), []cli.Flag{
 			taskflags.Opt.File.Define("read the window from the YAML or JSON `FILE` (- for stdin); NAME is then optional", "f"),
 			opt.Paused.Define("also pause the window"),
-		}, kit.OwnerFlag(), kit.OutputFlag(), kit.ClientFlags()),
+		}, cmdenv.OwnerFlag(), cmdenv.OutputFlag(), cmdenv.ClientFlags()),
 	}, 0, -1, windowPut)
 }
 
 // windowFlags define the content of a window.
 func windowFlags() []cli.Flag {
-	return kit.Flags([]cli.Flag{
+	return cmdenv.Flags([]cli.Flag{
 		defverbs.Opt.Schedule.Define("`WHEN` the window opens: cron(...), rate(...) or at(...)"),
 		opt.Timezone.Define("IANA time `ZONE` of the schedule, such as Europe/Berlin (default UTC)"),
 		opt.Duration.Define("keep the window open for `DURATION`, 1m to 24h (required)"),
@@ -67,7 +67,7 @@ func windowFlags() []cli.Flag {
 		opt.StartDate.Define("schedule no runs before `DATE`, in ISO 8601"),
 		opt.EndDate.Define("schedule no runs after `DATE`, in ISO 8601"),
 		opt.Description.Define("`TEXT` to store with the window"),
-	}, kit.SelectFlags(), []cli.Flag{
+	}, cmdenv.SelectFlags(), []cli.Flag{
 		taskflags.Opt.Patch.Define(`install missing patches, as "fleet patch install" does`),
 		taskflags.Opt.Scan.Define("scan for missing patches"),
 		patchflags.Opt.Baseline.Define("use the patch baseline `NAME` instead of each host's own"),
@@ -88,7 +88,7 @@ func windowFlags() []cli.Flag {
 		taskflags.Opt.FollowDocuments.Define("use the default version of each document at each run; its editors can then act as the owner"),
 	}, taskflags.ScriptFlags(), []cli.Flag{
 		taskflags.Opt.User.Define("run the document and the command as `USER` instead of root", "u"),
-		kit.Opt.Timeout.Define("time out on each host after `DURATION` (default 30m for patches, 1h for the command)"),
+		cmdenv.Opt.Timeout.Define("time out on each host after `DURATION` (default 30m for patches, 1h for the command)"),
 		remoterun.Opt.Concurrency.Define("run on at most `N` or N% of the hosts at a time (default 10% for --patch, 50 for --scan, otherwise all)"),
 		remoterun.Opt.MaxErrors.Define("start no more hosts once more than `N` or N% have failed (default 0 for --patch, otherwise no limit)"),
 		remoterun.Opt.Canary.Define("start with `N` hosts, or named ones, and continue only if they succeed (default 1 for --patch, otherwise 0)"),
@@ -97,7 +97,7 @@ func windowFlags() []cli.Flag {
 	})
 }
 
-func readWindow(env *kit.Env, c *cli.Context) (in defverbs.PutInput[fleet.Window], _ error) {
+func readWindow(env *cmdenv.Env, c *cli.Context) (in defverbs.PutInput[fleet.Window], _ error) {
 	line, err := taskflags.ReadPutLine(c, "window", windowFlags())
 	in.Name = line.Name
 	in.Explain = func(err error) error { return err }
@@ -126,7 +126,7 @@ func readWindow(env *kit.Env, c *cli.Context) (in defverbs.PutInput[fleet.Window
 	return in, err
 }
 
-func windowOfFlags(env *kit.Env, c *cli.Context, line defverbs.PutLine) (*fleet.Window, error) {
+func windowOfFlags(env *cmdenv.Env, c *cli.Context, line defverbs.PutLine) (*fleet.Window, error) {
 	if err := checkWindowFlags(c, len(line.Command) > 0 || remoterun.Opt.Script.IsSet(c)); err != nil {
 		return nil, err
 	}
@@ -159,13 +159,13 @@ func checkWindowFlags(c *cli.Context, command bool) error {
 
 	switch {
 	case document && runbook:
-		return kit.Usagef("--runbook cannot be used with --document").WithHint("define both tasks in a file, and put it with --file")
+		return cmdenv.Usagef("--runbook cannot be used with --document").WithHint("define both tasks in a file, and put it with --file")
 	case !onHosts && !runbook:
-		return kit.Usagef("the window has no task").WithHint("add --patch, --scan, --document NAME, --runbook NAME, --script FILE or -- COMMAND; put replaces the whole window")
+		return cmdenv.Usagef("the window has no task").WithHint("add --patch, --scan, --document NAME, --runbook NAME, --script FILE or -- COMMAND; put replaces the whole window")
 	case install && scan:
-		return kit.Usagef("--scan cannot be used with --patch, which also scans")
+		return cmdenv.Usagef("--scan cannot be used with --patch, which also scans")
 	case !opt.Duration.IsSet(c):
-		return kit.Usagef("--duration is required").WithHint("for example, --duration 3h")
+		return cmdenv.Usagef("--duration is required").WithHint("for example, --duration 3h")
 	}
 
 	return defverbs.CheckTaskFlags(c, []defverbs.FlagGroup{
@@ -177,20 +177,20 @@ func checkWindowFlags(c *cli.Context, command bool) error {
 			remoterun.Opt.Param, remoterun.Opt.ParamFile, remoterun.Opt.ParamFrom, taskflags.Opt.FollowDocuments),
 		defverbs.Require("--runbook", runbook, defverbs.Opt.Each),
 		defverbs.Require("--each with --runbook", onHosts || defverbs.Opt.Each.IsSet(c),
-			kit.Opt.All, kit.Opt.Node, kit.Opt.Target, kit.Opt.Exclude, kit.Opt.Label, remoterun.Opt.Concurrency, remoterun.Opt.MaxErrors),
+			cmdenv.Opt.All, cmdenv.Opt.Node, cmdenv.Opt.Target, cmdenv.Opt.Exclude, cmdenv.Opt.Label, remoterun.Opt.Concurrency, remoterun.Opt.MaxErrors),
 		defverbs.Require("--patch, --scan, --document or a command", onHosts, remoterun.Opt.Canary, remoterun.Opt.DeliverWithin),
-		defverbs.Require("a command", command, remoterun.Opt.Shell, remoterun.Opt.Env, remoterun.Opt.Workdir, kit.Opt.Args),
+		defverbs.Require("a command", command, remoterun.Opt.Shell, remoterun.Opt.Env, remoterun.Opt.Workdir, cmdenv.Opt.Args),
 		defverbs.Require("--document or a command", document || command, taskflags.Opt.User),
-		defverbs.Require("--patch, --scan or a command", install || scan || command, kit.Opt.Timeout),
+		defverbs.Require("--patch, --scan or a command", install || scan || command, cmdenv.Opt.Timeout),
 	})
 }
 
-func windowPut(env *kit.Env, c *cli.Context) error {
+func windowPut(env *cmdenv.Env, c *cli.Context) error {
 	in, err := readWindow(env, c)
 	if err != nil {
 		return err
 	}
-	owner, err := kit.OwnerOption(c)
+	owner, err := cmdenv.OwnerOption(c)
 	if err != nil {
 		return err
 	}
@@ -213,7 +213,7 @@ func windowPut(env *kit.Env, c *cli.Context) error {
 		if err := defverbs.PrintPut(env, c, []definitions.PutResult{done}, runsAs); err != nil {
 			return err
 		}
-		if kit.Opt.Output.Get(c) == kit.FormTable {
+		if cmdenv.Opt.Output.Get(c) == cmdenv.FormTable {
 			writePlan(env.Out, d)
 		}
 
@@ -230,7 +230,7 @@ func windowPut(env *kit.Env, c *cli.Context) error {
 	})
 }
 
-func storeWindow(env *kit.Env, c *cli.Context, api *client.Client, in defverbs.PutInput[fleet.Window], owner fleet.OperatorName) (none definitions.PutResult, err error) {
+func storeWindow(env *cmdenv.Env, c *cli.Context, api *client.Client, in defverbs.PutInput[fleet.Window], owner fleet.OperatorName) (none definitions.PutResult, err error) {
 	var notes []string
 	if in.Content == nil {
 		// Only the owner changes, so the current content is stored again.

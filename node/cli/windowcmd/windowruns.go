@@ -9,19 +9,19 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/cli/remoterun"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/windows"
 )
 
-func windowHistory(env *kit.Env, c *cli.Context, api *client.Client) error {
+func windowHistory(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	name := c.Args().First()
 	limit := opt.Limit.Get(c)
 	if limit < 0 {
-		return kit.Usagef("invalid --limit %d: expected 0 or more", limit)
+		return cmdenv.Usagef("invalid --limit %d: expected 0 or more", limit)
 	}
 
 	runs, err := windows.Runs.History(c.Context, api, name, limit)
@@ -33,7 +33,7 @@ func windowHistory(env *kit.Env, c *cli.Context, api *client.Client) error {
 	}
 
 	ids := operator.Map(runs, func(r fleet.ExecutionView) string { return r.ExecutionId })
-	return env.Print(c, kit.Result{Value: fleet.DescribeExecutionsResult{Executions: runs}, Names: ids, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: fleet.DescribeExecutionsResult{Executions: runs}, Names: ids, Table: func(w io.Writer) {
 		t := display.NewTable("WINDOW", "RUN", "TIME", "STATUS", "RESULT", "PERSON")
 		zone := remoterun.RunZones(c, api, name)
 		for _, r := range runs {
@@ -57,7 +57,7 @@ func runSource(r *fleet.ExecutionView) string {
 	return r.Name
 }
 
-func windowRun(env *kit.Env, c *cli.Context, api *client.Client) error {
+func windowRun(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	id, err := windows.Start(c.Context, api, c.Args().First(), opt.IgnoreFreeze.Get(c))
 	if err != nil {
 		return err
@@ -69,7 +69,7 @@ func windowRun(env *kit.Env, c *cli.Context, api *client.Client) error {
 	return remoterun.FollowRun(env, c, api, id)
 }
 
-func windowAttach(env *kit.Env, c *cli.Context, api *client.Client) error {
+func windowAttach(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	name := c.Args().First()
 	run, err := windows.Current(c.Context, api, name)
 	if err != nil {
@@ -85,7 +85,7 @@ func windowAttach(env *kit.Env, c *cli.Context, api *client.Client) error {
 	return remoterun.FollowRun(env, c, api, run.ExecutionId)
 }
 
-func windowStop(env *kit.Env, c *cli.Context, api *client.Client) error {
+func windowStop(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	id, err := windows.Stop(c.Context, api, c.Args().First())
 	if err != nil {
 		return err
@@ -99,6 +99,6 @@ func windowStop(env *kit.Env, c *cli.Context, api *client.Client) error {
 	return nil
 }
 
-func noteStopping(env *kit.Env, id string) {
+func noteStopping(env *cmdenv.Env, id string) {
 	fmt.Fprintf(env.Err, "stopping run %.8[1]s: hosts that have started finish their task, and no others start\nwait for it with: fleet window attach %.8[1]s\n", display.EscapeCell(id))
 }

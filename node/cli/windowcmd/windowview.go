@@ -7,8 +7,8 @@ import (
 	"io"
 	"strings"
 
+	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cli/kit"
 	"fleet/node/cli/remoterun"
 	"fleet/node/fleet"
 	"fleet/node/operator"
@@ -53,7 +53,7 @@ func writeWindow(w io.Writer, d *windows.Detail) {
 		"version", fmt.Sprint(d.Version),
 		"changed", display.Date(d.Modified),
 		"owner", string(d.Owner),
-		"schedule", kit.FirstOf(d.Schedule, "none"),
+		"schedule", cmdenv.FirstOf(d.Schedule, "none"),
 		"time zone", zone,
 		"offset", offset,
 		"start date", d.Content.StartDate,

@@ -1,0 +1,214 @@
+package cmdenv
+
+// This file turns the words after "--" into a line for the remote shell.
+
+import (
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/urfave/cli/v2"
+	"mvdan.cc/sh/v3/syntax"
+
+	"fleet/node/cli/display"
+	"fleet/node/operator"
+	"fleet/node/operator/run"
+	"fleet/node/spec/bashism"
+)
+
+// Values of --args and FLEET_ARGS.
+const (
+	ArgsAuto  = "auto"  // "fleet run" uses guessLine; "fleet exec" behaves as with ArgsExact
+	ArgsExact = "exact" // each word is one argument, unchanged
+	ArgsJoin  = "join"  // the words are joined with spaces, as ssh does
+)
+
+const argsVariable = "FLEET_ARGS"
+
+var ArgsModes = []string{ArgsExact, ArgsJoin, ArgsAuto}
+
+func ArgsFlag() []cli.Flag {
+	return []cli.Flag{Opt.Args.Define("`MODE` for the words after --: exact (pass each unchanged), join (join for the shell, like ssh) or auto (" + argsVariable + ")")}
+}
+
+// ArgsMode returns the value of --args, or else of FLEET_ARGS.
+func (e *Env) ArgsMode(c *cli.Context) (string, error) {
+	from, mode := "--args", Opt.Args.Get(c)
+	if !Opt.Args.IsSet(c) {
+		from, mode = argsVariable, FirstOf(e.Getenv(argsVariable), ArgsAuto)
+	}
+	if !slices.Contains(ArgsModes, mode) {
+		return "", UnknownValue(from, mode, ArgsModes...)
+	}
+	return mode, nil
+}
+
+// ExactLine quotes words so that a POSIX shell passes each on unchanged.
+func ExactLine(words []string) string {
+	return strings.Join(operator.Map(words, ShellWord), " ")
+}
+
+// CommandLine returns the script for the words of "fleet run", and the shell that
+// must run it.
+func (e *Env) CommandLine(words []string, mode, shell string) (line, useShell string, err error) {
+	line = strings.Join(words, " ")
+	if strings.TrimSpace(line) == "" {
+		return "", "", Usagef("the command is empty").WithHint(run.SendHint)
+	}
+
+	if mode == ArgsExact {
+		if shell == run.PowerShell {
+			return "", "", Usagef("exact arguments are not supported with PowerShell").
+				WithHint("use --args join and PowerShell's own quoting")
+		}
+		if err := operator.CheckText(line); err != nil {
+			return "", "", Usagef("invalid command: %s", err).WithHint("send binary data with --stdin")
+		}
+
+		exact := ExactLine(words)
+		if exact != line && shell == run.Auto {
+			return bashism.Switch(exact), run.Sh, nil // a Windows host must fail, not read these quotes as PowerShell
+		}
+		return exact, shell, nil
+	}
+
+	posixQuotes := false
+	if mode == ArgsAuto {
+		posix := shell != run.PowerShell && !strings.HasPrefix(line, "#!")
+		guess := guessLine(quoteCode(words, shell), posix)
+		posixQuotes = strings.Count(guess, escapedQuote) > strings.Count(line, escapedQuote)
+		line = guess
+	}
+	if line, err = run.ScriptText([]byte(line), "the command"); err != nil {
+		return "", "", err
+	}
+	if mode == ArgsAuto && Ambiguous(words) {
+		e.Notes([]string{
+			"the arguments are ambiguous; the hosts will run: " + display.WithoutSecrets(line),
+			fmt.Sprintf("use --args exact to pass each argument unchanged, or --args join to join them for the shell as ssh does (or set %s)", argsVariable),
+		})
+	}
+
+	if posixQuotes && shell == run.Auto { // as with exact arguments
+		return bashism.Switch(line), run.Sh, nil
+	}
+	return line, shell, nil
+}
+
+// escapedQuote is how run.Quote writes a single quote. PowerShell would end the string there.
+const escapedQuote = `'\''`
+
+// shellSpecial matches a word that sh or bash would split, drop, expand or interpret.
+var shellSpecial = OnFirstUse("^$|^[#~]|=(.*:)?~|[ \t\n|&;<>()$`\\\\\"'*?]|\\[.+\\]|\\{.*(,|\\.\\.).*\\}")
+
+// Ambiguous reports whether the exact and the joined form of words differ in meaning.
+// A single word is always a script.
+func Ambiguous(words []string) bool {
+	return len(words) > 1 && slices.ContainsFunc(words, shellSpecial().MatchString)
+}
+
+// guessLine joins words, and quotes each word after the first that is empty or has
+// whitespace, unless it also has shell syntax. Users depend on this rule: do not
+// refine it. If the line is for a POSIX shell and cannot work with these quotes, the
+// words responsible are left unquoted, as they were before the rule existed.
+func guessLine(words []string, posix bool) string {
+	parts := slices.Clone(words)
+	for i, w := range words {
+		needsQuotes := w == "" || strings.ContainsAny(w, " \t\n")
+		hasSyntax := strings.ContainsAny(w, "|&;<>$`\\\"'*?")
+		if i > 0 && needsQuotes && !hasSyntax {
+			parts[i] = run.Quote(w)
+		}
+	}
+
+	for posix && !slices.Equal(parts, words) {
+		script, err := parseShell(parts)
+		if err != nil {
+			if _, err := parseShell(words); err == nil { // the quotes hide a keyword such as "do"
+				parts = words
+			}
+			break
+		}
+		if !unquotePrograms(script, parts, words) {
+			break
+		}
+	}
+	return strings.Join(parts, " ")
+}
+
+func parseShell(parts []string) (*syntax.File, error) {
+	return syntax.NewParser().Parse(strings.NewReader(strings.Join(parts, " ")), "")
+}
+
+// unquotePrograms removes the added quotes from each part that is really a whole command line,
+// but that the shell would treat as a program name, as in: true && 'uname -s'. It reports
+// whether it changed any part.
+func unquotePrograms(script *syntax.File, parts, words []string) (changed bool) {
+	quotedAt := map[uint]int{} // the index of each quoted part, by its offset in the script
+	offset := 0
+	for i, part := range parts {
+		if part != words[i] {
+			quotedAt[uint(offset)] = i
+		}
+		offset += len(part) + 1
+	}
+
+	syntax.Walk(script, func(node syntax.Node) bool {
+		call, ok := node.(*syntax.CallExpr)
+		if !ok {
+			return true
+		}
+
+		// The program is the first word that is not a wrapper.
+		for n, arg := range call.Args {
+			if i, quoted := quotedAt[arg.Pos().Offset()]; quoted {
+				wrapperArgument := n > 0 && (strings.HasPrefix(words[i], "-") || strings.Contains(words[i], "=")) // as in: env 'A=b c'
+				if !wrapperArgument && !mayBeProgram(words[i]) {
+					parts[i] = words[i]
+					changed = true
+				}
+				break
+			}
+			if !slices.Contains(wrappers, path.Base(arg.Lit())) {
+				break
+			}
+		}
+		return true
+	})
+	return changed
+}
+
+// wrappers lists the commands that run their first argument as a program.
+var wrappers = []string{"command", "doas", "env", "exec", "nice", "nohup", "setsid", "sudo", "xargs"}
+
+// laterArgument matches an option or an absolute path after whitespace.
+var laterArgument = OnFirstUse(`\s(/|--?\w)`)
+
+// mayBeProgram reports whether a word with whitespace can be the path of a program,
+// such as "/opt/my app/run".
+func mayBeProgram(word string) bool {
+	return strings.Contains(word, "/") && !laterArgument().MatchString(word)
+}
+
+// reserved lists shell keywords.
+var reserved = strings.Fields("if then else elif fi for while until do done case esac select function time coproc in end switch foreach")
+
+// ShellWord is like run.Quote, but for readability quotes only words that need it.
+func ShellWord(w string) string {
+	special := func(r rune) bool {
+		switch {
+		case '0' <= r && r <= '9', 'a' <= r && r <= 'z', 'A' <= r && r <= 'Z':
+			return false
+		case r == '=':
+			// Outside a flag, the shell could read "=" as a variable assignment.
+			return w[0] != '-'
+		}
+		return !strings.ContainsRune("/.-_:%@,+", r)
+	}
+
+	if w == "" || strings.ContainsFunc(w, special) || slices.Contains(reserved, w) {
+		return run.Quote(w)
+	}
+	return w
+}

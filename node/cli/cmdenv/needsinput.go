@@ -1,0 +1,236 @@
+package cmdenv
+
+// This file recognizes commands that exist to consume their input. ssh forwards stdin and fleet run
+// does not, so "cat >file" would empty the file, and "bash -s" would succeed without doing anything.
+
+import (
+	"path"
+	"slices"
+	"strings"
+
+	"mvdan.cc/sh/v3/syntax"
+
+	"fleet/node/operator"
+)
+
+var (
+	stdinPath   = OnFirstUse(`(^|[=@])(/dev/stdin|/dev/fd/0|/proc/self/fd/0)$`)
+	shellEscape = OnFirstUse(`\\(["'$\\])`)
+
+	// shellRunner matches the programs whose -c takes shell code.
+	shellRunner = OnFirstUse(`^((a|ba|da|k|z)?sh|su|runuser)$`)
+
+	// tarFromStdin matches arguments such as "xzf -" and "-C /srv -xz".
+	tarFromStdin = OnFirstUse(`^(-C \S+ )?-?[jJpvz]*x[jJpvz]*(f ?-( |$)| -f -( |$)|( -C \S+)?$)`)
+
+	// stdinInterpreter matches the programs that run their input if they have no operand.
+	stdinInterpreter = OnFirstUse(`^((a|ba|da|k|z)?sh|python[0-9.]*|perl|ruby)$`)
+	shellMode        = OnFirstUse(`^-[elux]+$`)
+	shellStdinOption = OnFirstUse(`^-[elux]*s[elux]*$`)
+
+	// lineLoopOption matches the options with which perl and ruby apply their code to each line.
+	lineLoopOption = OnFirstUse(`^-[alw]*[np][alw]*[eE]$`)
+
+	// connectionOption matches the options of a database client that give it nothing to run.
+	connectionOption = OnFirstUse(`^(-[dDhpPuU]|--(database|dbname|host|password|port|user))`)
+)
+
+// InputConsumer returns the first program of a script that would store or run the script's own
+// stdin, or "". It leaves out programs that only print what they read, and any doubtful case.
+func InputConsumer(script string) string {
+	return scriptConsumer(script, false)
+}
+
+func scriptConsumer(script string, kept bool) string {
+	file, err := parseShell([]string{script})
+	if err != nil {
+		return ""
+	}
+	return firstConsumer(file, kept)
+}
+
+// firstConsumer searches the commands under root that inherit its stdin.
+// Here and below, kept is set if stdout is stored or run, rather than only printed.
+func firstConsumer(root syntax.Node, kept bool) (program string) {
+	inputReplaced := false
+	syntax.Walk(root, func(node syntax.Node) bool {
+		if program != "" || inputReplaced {
+			return false
+		}
+
+		switch node := node.(type) {
+		case *syntax.FuncDecl:
+		// Its input depends on the caller.
+		case *syntax.Stmt:
+			program = consumerIn(node, kept)
+			inputReplaced = isExec(node) && hasOtherInput(node)
+		case *syntax.CmdSubst:
+			program = firstConsumer(&syntax.Block{Stmts: node.Stmts}, true)
+		case *syntax.ProcSubst:
+			return node.Op == syntax.CmdIn
+		default:
+			return true
+		}
+		return false
+	})
+	return program
+}
+
+func consumerIn(statement *syntax.Stmt, kept bool) string {
+	if statement.Cmd == nil || hasOtherInput(statement) {
+		return ""
+	}
+	kept = keepsOutput(statement, kept)
+
+	switch command := statement.Cmd.(type) {
+	case *syntax.BinaryCmd:
+		if command.Op == syntax.Pipe || command.Op == syntax.PipeAll {
+			// Only the left side inherits stdin. The right side decides what becomes of it.
+			kept = keepsOutput(command.Y, kept) || consumerIn(command.Y, kept) != ""
+			return consumerIn(command.X, kept)
+		}
+	case *syntax.CallExpr:
+		if program := callConsumer(operator.Map(command.Args, argumentText), kept); program != "" {
+			return program
+		}
+	}
+	return firstConsumer(statement.Cmd, kept)
+}
+
+func isExec(statement *syntax.Stmt) bool {
+	call, ok := statement.Cmd.(*syntax.CallExpr)
+	return ok && len(call.Args) == 1 && call.Args[0].Lit() == "exec"
+}
+
+func hasOtherInput(statement *syntax.Stmt) bool {
+	return slices.ContainsFunc(statement.Redirs, func(redirect *syntax.Redirect) bool {
+		onStdin := redirect.N == nil || redirect.N.Value == "0"
+		isInput := strings.HasPrefix(redirect.Op.String(), "<")
+		return onStdin && isInput && !stdinPath().MatchString(argumentText(redirect.Word))
+	})
+}
+
+// keepsOutput applies a statement's redirections to kept.
+func keepsOutput(statement *syntax.Stmt, kept bool) bool {
+	for _, redirect := range statement.Redirs {
+		onStdout := redirect.N == nil || redirect.N.Value == "1"
+		isInput := strings.HasPrefix(redirect.Op.String(), "<")
+		if onStdout && !isInput {
+			kept = redirect.Op != syntax.DplOut && redirect.Word.Lit() != "/dev/null"
+		}
+	}
+	return kept
+}
+
+// argumentText returns a word without its quotes. It returns "" if the word starts with an
+// unquoted expansion, which may become any number of arguments.
+func argumentText(word *syntax.Word) string {
+	switch word.Parts[0].(type) {
+	case *syntax.ParamExp, *syntax.CmdSubst:
+		return ""
+	}
+	return unquotedText(word.Parts)
+}
+
+func unquotedText(parts []syntax.WordPart) string {
+	var text strings.Builder
+	for _, part := range parts {
+		switch part := part.(type) {
+		case *syntax.Lit:
+			text.WriteString(shellEscape().ReplaceAllString(part.Value, "$1"))
+		case *syntax.SglQuoted:
+			text.WriteString(part.Value)
+		case *syntax.DblQuoted:
+			text.WriteString(unquotedText(part.Parts))
+		default:
+			text.WriteString("${unknown}")
+		}
+	}
+	return text.String()
+}
+
+// callConsumer judges a simple command, including any command or shell code in its arguments.
+func callConsumer(words []string, kept bool) string {
+	if len(words) == 0 {
+		return ""
+	}
+	program := path.Base(words[0])
+	args := words[1:]
+
+	if wrapper, ok := inputWrappers[program]; ok {
+		return callConsumer(wrapper.wrappedCommand(args), kept)
+	}
+	if shellRunner().MatchString(program) {
+		if code, ok := shellCodeIn(args); ok {
+			return scriptConsumer(code, kept)
+		}
+	}
+	if consumesInput(program, args, kept) {
+		return words[0]
+	}
+	return ""
+}
+
+// shellCodeIn returns the argument of -c.
+func shellCodeIn(args []string) (string, bool) {
+	afterOption := false
+	for _, arg := range args {
+		if code, ok := strings.CutPrefix(arg, "--command="); ok {
+			return code, true
+		}
+		if afterOption && !otherOption().MatchString(arg) {
+			return arg, true
+		}
+		afterOption = afterOption || codeOption().MatchString(arg)
+	}
+	return "", false
+}
+
+// consumesInput judges one program.
+func consumesInput(program string, args []string, kept bool) bool {
+	hasPrefix := func(prefix string) bool {
+		return slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, prefix) })
+	}
+
+	if slices.ContainsFunc(args, stdinPath().MatchString) {
+		return !slices.Contains([]string{"echo", "printf", "ls", "readlink", "stat", "test", "["}, program)
+	}
+	if filter, ok := inputFilters[program]; ok {
+		return filter.consumes(args, kept)
+	}
+
+	switch program {
+	case "openssl":
+		return opensslReadsInput(args) && (kept || slices.Contains(args, "-out"))
+	case "tar":
+		return tarFromStdin().MatchString(strings.Join(args, " "))
+	case "read":
+		return !hasPrefix("-u") && !hasPrefix("-t")
+	case "xargs":
+		return !hasPrefix("-a") && !hasPrefix("--arg-file") && !hasPrefix("--version")
+	case "tee":
+		return len(args) > 0 && !hasPrefix("--version") && !hasPrefix("--help")
+	case "dd":
+		return (kept || hasPrefix("of=")) && !hasPrefix("if=") && !hasPrefix("count=0")
+	case "crontab":
+		return len(args) == 0 || args[len(args)-1] == "-"
+	case "perl", "ruby":
+		if len(args) == 2 && lineLoopOption().MatchString(args[0]) {
+			return kept
+		}
+	case "chpasswd", "iptables-restore":
+		return len(args) == 0
+	case "mysql", "mariadb", "psql":
+		isOtherOption := func(arg string) bool { return strings.HasPrefix(arg, "-") && !connectionOption().MatchString(arg) }
+		return !slices.ContainsFunc(args, isOtherOption) && !slices.Contains(args, "")
+	}
+
+	if !stdinInterpreter().MatchString(program) {
+		return false
+	}
+	args = slices.DeleteFunc(slices.Clone(args), shellMode().MatchString)
+	if len(args) == 0 || args[0] == "-" {
+		return true
+	}
+	return strings.HasSuffix(program, "sh") && shellStdinOption().MatchString(args[0])
+}

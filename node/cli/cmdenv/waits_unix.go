@@ -1,0 +1,29 @@
+//go:build unix
+
+package cmdenv
+
+import (
+	"io"
+	"os"
+
+	"golang.org/x/sys/unix"
+)
+
+// HasPendingInput reports whether in has unread data, without consuming any.
+func HasPendingInput(in io.Reader) bool {
+	f, ok := in.(*os.File)
+	if !ok {
+		return false
+	}
+	info, err := f.Stat()
+	switch {
+	case err != nil || info.Mode()&os.ModeCharDevice != 0: // a terminal, /dev/null
+		return false
+	case info.Mode().IsRegular():
+		at, err := f.Seek(0, io.SeekCurrent)
+		return err == nil && at < info.Size()
+	}
+	polled := []unix.PollFd{{Fd: int32(f.Fd()), Events: unix.POLLIN}}
+	n, err := unix.Poll(polled, 0)
+	return err == nil && n == 1 && polled[0].Revents&unix.POLLIN != 0
+}

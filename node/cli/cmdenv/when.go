@@ -1,0 +1,8 @@
+package cmdenv
+
+import "fleet/node/operator"
+
+var (
+	ParseWhen    = operator.ParseWhen
+	parseInstant = operator.ParseInstant
+)

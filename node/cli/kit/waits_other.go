@@ -1,8 +1,0 @@
-//go:build !unix
-
-package kit
-
-import "io"
-
-// HasPendingInput returns false: this platform cannot check without reading.
-func HasPendingInput(io.Reader) bool { return false }

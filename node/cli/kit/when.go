@@ -1,8 +1,0 @@
-package kit
-
-import "fleet/node/operator"
-
-var (
-	ParseWhen    = operator.ParseWhen
-	parseInstant = operator.ParseInstant
-)
