@@ -176,7 +176,8 @@ func accessRequest(env *cmdenv.Env, c *cli.Context) error {
 	}
 
 	return env.Print(c, cmdenv.Result{Value: fleet.CreateLeaseResult{Lease: *l}, Names: []string{string(l.Name)}, Table: func(w io.Writer) {
-		fmt.Fprintln(w, display.EscapeCell(fmt.Sprintf("lease %s %s, until %s", l.Name, accessterms.HeldText(l.May, l.Roles), display.Date(l.Until))))
+		fmt.Fprintln(w, display.EscapeCell(fmt.Sprintf("lease %s %s, until %s", l.Name,
+			accessterms.HeldText(l.May, l.Roles), display.Date(l.Until))))
 		fmt.Fprintln(w, display.EscapeCell("use it with "+flag))
 	}})
 }
@@ -198,7 +199,8 @@ func accessLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		if v.Approval != nil {
 			reason = visible(v.Approval.Message)
 		}
-		t.Add(display.ShortRunID(v), display.Date(v.Due), requestText(v), requestStatus(v, leases), approvalCount(v.Approval), v.Lease, reason)
+		t.Add(display.ShortRunID(v), display.Date(v.Due), requestText(v),
+			requestStatus(v, leases), approvalCount(v.Approval), v.Lease, reason)
 	}
 	return env.Print(c, cmdenv.Result{Value: fleet.DescribeExecutionsResult{Executions: all}, Names: requestIDs(all), Table: t.Write})
 }
@@ -231,7 +233,8 @@ func accessWithdraw(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 
 	v := &r.Execution
 	if v.Role == "" {
-		return fleet.Errorf(fleet.NotFound, "%s is not a request for a role", display.ShortRunID(v)).WithHint("list yours with: fleet access ls")
+		return fleet.Errorf(fleet.NotFound, "%s is not a request for a role", display.ShortRunID(v)).
+			WithHint("list yours with: fleet access ls")
 	}
 	if refusal := approvals.Refusal(v); refusal != nil {
 		env.Say("nothing to do: " + refusal.Error())

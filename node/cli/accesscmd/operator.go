@@ -141,7 +141,8 @@ Examples:
   fleet operator rm kim --dry-run
   fleet operator rm ada@laptop --yes` + cmdenv.RequestExits,
 				Flags: cmdenv.Flags(cmdenv.YesFlag("skip the confirmation prompt when removing yourself"),
-					[]cli.Flag{cmdenv.Opt.DryRun.Define("only list what would stop working")}, cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
+					[]cli.Flag{cmdenv.Opt.DryRun.Define("only list what would stop working")},
+					cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 			}, 1, -1, OperatorRm),
 		},
 	}
@@ -425,7 +426,8 @@ func warnOfDependents(env *cmdenv.Env, c *cli.Context, api *client.Client, names
 }
 
 // otherEffects returns the consequences of removing operators, apart from their dependents.
-func otherEffects(env *cmdenv.Env, c *cli.Context, api *client.Client, names []fleet.OperatorName, dependents []access.Dependent) []fleet.Consequence {
+func otherEffects(env *cmdenv.Env, c *cli.Context, api *client.Client, names []fleet.OperatorName,
+	dependents []access.Dependent) []fleet.Consequence {
 	listed := operator.Map(dependents, func(d access.Dependent) fleet.Dependent { return d.Dependent })
 	all, err := standing.IndirectEffects(c.Context, api, names, listed)
 	if err != nil {

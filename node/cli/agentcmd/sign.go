@@ -75,7 +75,8 @@ func verify(env *cmdenv.Env, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(env.Out, "%s  signed by %s at %s\n", display.EscapeCell(path), s.Operator, time.Unix(s.Made, 0).UTC().Format(time.RFC3339))
+	fmt.Fprintf(env.Out, "%s  signed by %s at %s\n", display.EscapeCell(path),
+		s.Operator, time.Unix(s.Made, 0).UTC().Format(time.RFC3339))
 	return nil
 }
 

@@ -309,7 +309,8 @@ func importSnapshot(env *cmdenv.Env, c *cli.Context, api *client.Client, o snaps
 	return cmp.Or(err, notImported)
 }
 
-func importAdvisories(env *cmdenv.Env, c *cli.Context, api *client.Client, f *bundles.Folder, o snapshots.Options) (releases []*cves.Data, _ error) {
+func importAdvisories(env *cmdenv.Env, c *cli.Context, api *client.Client,
+	f *bundles.Folder, o snapshots.Options) (releases []*cves.Data, _ error) {
 	im := &cves.Import{Transfer: o.Transfer, MaxAgeDays: o.MaxAgeDays, DryRun: cmdenv.Opt.DryRun.Get(c)}
 	paths, err := f.Advisories()
 	if err == nil {

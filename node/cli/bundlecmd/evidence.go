@@ -196,7 +196,8 @@ func reportRows(rooms []*bundles.Room) [][]string {
 }
 
 func reportTables(w io.Writer, rooms []*bundles.Room) {
-	sums := display.NewTable("ROOM", "COLLECTED", "HOSTS", "COMPLIANT", "NON-COMPLIANT", "UNKNOWN", "OLDEST SNAPSHOT", "CHANGES", "AUDIT LINES")
+	sums := display.NewTable("ROOM", "COLLECTED", "HOSTS", "COMPLIANT", "NON-COMPLIANT",
+		"UNKNOWN", "OLDEST SNAPSHOT", "CHANGES", "AUDIT LINES")
 	hosts := display.NewTable("ROOM", "HOST", "STATUS", "FINDINGS")
 	for _, r := range rooms {
 		oldest := ""

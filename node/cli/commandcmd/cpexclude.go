@@ -58,7 +58,8 @@ func noteHostSets(env *cmdenv.Env, c *cli.Context, sets ...string) error {
 
 // assignExclude adds each value to the excluded hosts if it resembles any, or else to the
 // excluded files. A mistyped host thus fails when the selector is resolved.
-func assignExclude(env *cmdenv.Env, c *cli.Context, api *client.Client, values []string, s *targets.Selector, o *copying.Options) error {
+func assignExclude(env *cmdenv.Env, c *cli.Context, api *client.Client,
+	values []string, s *targets.Selector, o *copying.Options) error {
 	if len(values) == 0 {
 		return nil
 	}

@@ -301,7 +301,8 @@ func DefinitionRm(env *cmdenv.Env, c *cli.Context, api *client.Client, n *Noun) 
 
 // PutFiles stores the files named in the arguments as definitions of one type. check validates
 // a file and returns a one-line summary.
-func PutFiles(env *cmdenv.Env, c *cli.Context, n *Noun, checkName func(string) error, check func(path string, content []byte) (string, error)) error {
+func PutFiles(env *cmdenv.Env, c *cli.Context, n *Noun, checkName func(string) error,
+	check func(path string, content []byte) (string, error)) error {
 	if Opt.Name.IsSet(c) && c.NArg() > 1 {
 		return cmdenv.Usagef("--name requires a single file, got %d", c.NArg())
 	}

@@ -94,7 +94,8 @@ mistake, 3 no quorum, 4 permission denied, 5 skipped definitions of a newer rele
 }
 
 // withPlan reads the named folder, compares it with the fleet and calls the action.
-func withPlan(env *cmdenv.Env, c *cli.Context, diff bool, action func(*cmdenv.Env, *cli.Context, *client.Client, *folders.Plan) error) error {
+func withPlan(env *cmdenv.Env, c *cli.Context, diff bool,
+	action func(*cmdenv.Env, *cli.Context, *client.Client, *folders.Plan) error) error {
 	if err := cmdenv.CheckForm(c); err != nil {
 		return err
 	}

@@ -101,7 +101,8 @@ a warning. Variables such as PATH, HOME and LD_PRELOAD also cause a warning.
 
 Examples:
   fleet param env /app
-  eval "$(fleet param env /app)"` + cmdenv.RequestExits, Flags: cmdenv.Flags(cmdenv.StaleFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
+  eval "$(fleet param env /app)"` + cmdenv.RequestExits,
+			Flags: cmdenv.Flags(cmdenv.StaleFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 		}, 1, -1, paramEnv),
 		env.Leaf(&cli.Command{
 			Name: "exec", ArgsUsage: "PATH... -- COMMAND...", Usage: "run a local command with parameters as environment variables",
@@ -114,7 +115,8 @@ executable file, it is treated as the command; add a trailing slash to prevent t
 
 Examples:
   fleet param exec /app -- ./server
-  fleet param exec /common /app -- ./server` + cmdenv.RequestExits, Flags: cmdenv.Flags(cmdenv.StaleFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
+  fleet param exec /common /app -- ./server` + cmdenv.RequestExits,
+			Flags: cmdenv.Flags(cmdenv.StaleFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 		}, 2, -1, paramExec),
 	}
 	own = append(own, grantCommand(env))

@@ -34,7 +34,8 @@ Examples:
 
 Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
 5 the voter has missing or damaged lines in this period, 64 usage error`,
-				Flags: cmdenv.Flags(auditPeriodFlags(), auditFilterFlags(), cmdenv.OutputFlag(), cmdenv.StaleFlag(), cmdenv.ClientFlags(), cmdenv.WaitFlag()),
+				Flags: cmdenv.Flags(auditPeriodFlags(), auditFilterFlags(), cmdenv.OutputFlag(),
+					cmdenv.StaleFlag(), cmdenv.ClientFlags(), cmdenv.WaitFlag()),
 			}, 0, 0, cmdenv.FormChecked(auditLs)),
 			env.Leaf(&cli.Command{
 				Name: "export", ArgsUsage: "[FILE]", Usage: "write a signed copy of the audit trail",

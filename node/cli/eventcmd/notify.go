@@ -92,7 +92,8 @@ func notifyLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	for i := range all {
 		v := &all[i]
 		status, reason := deliveryStatus(v)
-		t.Add(v.Name, status, fmt.Sprint(v.Sent), display.Ago(env.Now(), v.LastSent), selectedEvents(&v.Notification), sinkText(&v.Notification))
+		t.Add(v.Name, status, fmt.Sprint(v.Sent), display.Ago(env.Now(), v.LastSent),
+			selectedEvents(&v.Notification), sinkText(&v.Notification))
 		if reason != "" {
 			problems = append(problems, fleet.Warning{
 				Message: fmt.Sprintf("notification %s: %s", v.Name, reason),

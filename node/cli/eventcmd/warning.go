@@ -120,7 +120,8 @@ func silence(env *cmdenv.Env, c *cli.Context) error {
 		hidden := slices.DeleteFunc(list.Silenced, func(w fleet.Warning) bool { return !s.Hides(w) })
 		switch {
 		case s.Until != 0:
-			fmt.Fprintf(env.Out, "silenced %s until %s\n", display.EscapeCell(display.JoinSet(" for ", s.Code, s.Subject)), display.Date(s.Until))
+			fmt.Fprintf(env.Out, "silenced %s until %s\n",
+				display.EscapeCell(display.JoinSet(" for ", s.Code, s.Subject)), display.Date(s.Until))
 			if len(hidden) == 0 {
 				env.Notes([]string{"no warning has this code and subject now; compare them with: fleet warning ls"})
 			}

@@ -219,7 +219,8 @@ func loginTarget(env *cmdenv.Env, c *cli.Context, l credentials.Login) (*credent
 }
 
 // awaitAdmission waits until an administrator has added the key.
-func awaitAdmission(env *cmdenv.Env, c *cli.Context, l credentials.Login, cred identity.Credential, t *credentials.Target, command string,
+func awaitAdmission(env *cmdenv.Env, c *cli.Context, l credentials.Login,
+	cred identity.Credential, t *credentials.Target, command string,
 	wait time.Duration) (*credentials.Admission, error) {
 	ctx, cancel := context.WithTimeout(c.Context, wait)
 	defer cancel()

@@ -95,7 +95,8 @@ func removedTable(w io.Writer, nodes []fleet.NodeView) {
 		if n.Removed == nil {
 			continue
 		}
-		t.Add(n.Name, string(n.InstanceId), display.Date(n.Removed.At), removedBy(n.Removed), display.Date(n.Enrolled), display.LabelText(n.Labels))
+		t.Add(n.Name, string(n.InstanceId), display.Date(n.Removed.At), removedBy(n.Removed),
+			display.Date(n.Enrolled), display.LabelText(n.Labels))
 	}
 	t.Write(w)
 }

@@ -78,7 +78,8 @@ func targetLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	names := operator.Map(all, func(t fleet.TargetView) string { return string(t.Name) })
 	t := display.NewTable("NAME", "NODES", "LABELS", "CHANGED", "BY", "DESCRIPTION")
 	for _, s := range all {
-		t.Add(string(s.Name), display.Cut(s.NodeSet, 40), selectorText(s.Targets), display.Date(s.Modified), string(s.Operator), s.Description)
+		t.Add(string(s.Name), display.Cut(s.NodeSet, 40), selectorText(s.Targets),
+			display.Date(s.Modified), string(s.Operator), s.Description)
 	}
 	return env.Print(c, cmdenv.Result{Value: fleet.DescribeTargetsResult{Targets: all}, Names: names, Table: t.Write})
 }

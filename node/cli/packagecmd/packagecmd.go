@@ -47,7 +47,8 @@ Examples:
 
 Examples:
   fleet package ls
-  fleet query 'SELECT node, Name, Version, Status FROM component'    what hosts have installed` + cmdenv.RequestExits, Flags: cmdenv.ReadFlags(),
+  fleet query 'SELECT node, Name, Version, Status FROM component'    what hosts have installed` + cmdenv.RequestExits,
+				Flags: cmdenv.ReadFlags(),
 			}, 0, 0, cmdenv.Connected(ls)),
 			env.Leaf(&cli.Command{
 				Name: "show", ArgsUsage: "NAME", Usage: "list the versions of a package, and the platforms of each",

@@ -145,7 +145,8 @@ Examples:
 			patchReportCommand(env), patchUndoCommand(env), patchReleaseCommand(env),
 			env.Leaf(&cli.Command{
 				Name: "show", Aliases: []string{"get"}, ArgsUsage: "HOST", Usage: "show the patches of one host",
-				Description: "Example:\n  fleet patch show web1" + cmdenv.RequestExits, Flags: cmdenv.Flags(cmdenv.OutputFlag(), cmdenv.ClientFlags()),
+				Description: "Example:\n  fleet patch show web1" + cmdenv.RequestExits,
+				Flags:       cmdenv.Flags(cmdenv.OutputFlag(), cmdenv.ClientFlags()),
 			}, 1, 1, cmdenv.Connected(patchShow)),
 			env.Leaf(&cli.Command{
 				Name: "history", ArgsUsage: "[SET]", Usage: "list installations and scans, newest first",

@@ -159,7 +159,8 @@ func showCompliance(env *cmdenv.Env, c *cli.Context, api *client.Client, account
 		if err != nil {
 			return err
 		}
-		s, err := compliance.Patches(c.Context, api, cmdenv.Opt.At.Get(c), env.Now(), patching.MaxAge{Duration: age, Text: cmdenv.Opt.MaxAge.Get(c)})
+		s, err := compliance.Patches(c.Context, api, cmdenv.Opt.At.Get(c), env.Now(),
+			patching.MaxAge{Duration: age, Text: cmdenv.Opt.MaxAge.Get(c)})
 		if err != nil {
 			return err
 		}

@@ -181,7 +181,8 @@ func writeMembers(env *cmdenv.Env, w io.Writer, members []fleet.QuorumMember, br
 		newest = max(newest, m.AppliedIndex)
 	}
 
-	t := display.NewTable("NAME", "ID", "ROLE", env.Wording("ANSWERS", "ONLINE"), env.Wording("APPLIED", "DATA"), "ADDRESS", "EXPIRES", "QUORUM KEY")
+	t := display.NewTable("NAME", "ID", "ROLE", env.Wording("ANSWERS", "ONLINE"),
+		env.Wording("APPLIED", "DATA"), "ADDRESS", "EXPIRES", "QUORUM KEY")
 	if brief {
 		t = display.NewTable("NAME", "ID", "ROLE", "ONLINE", "ADDRESS", "EXPIRES")
 	}

@@ -87,7 +87,8 @@ Examples:
   fleet root-key confirm --withdraw
 
 Exit codes: 0 success, 1 failed, 4 not root, 64 usage error`,
-				Flags: cmdenv.Flags([]cli.Flag{opt.Withdraw.Define("withdraw this voter's confirmation")}, cmdenv.SocketFlag(), cmdenv.OutputFlag()),
+				Flags: cmdenv.Flags([]cli.Flag{opt.Withdraw.Define("withdraw this voter's confirmation")},
+					cmdenv.SocketFlag(), cmdenv.OutputFlag()),
 			}, 0, 1, cmdenv.FormChecked(rootKeyConfirm)),
 			env.Leaf(&cli.Command{
 				Name: "veto", Usage: "stop the replacement of a root key that is not lost",

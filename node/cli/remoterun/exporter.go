@@ -51,7 +51,8 @@ func (x *Exporter) exported(i fleet.InvocationEvent) (fleet.InvocationEvent, err
 		text := run.Text(*output)
 		switch {
 		case output.Truncated:
-			x.Env.Say(fmt.Sprintf("%s: %s is truncated: exported %s of %s", nameOf(i), stream, display.Size(uint64(len(text))), display.Size(output.Total)))
+			x.Env.Say(fmt.Sprintf("%s: %s is truncated: exported %s of %s", nameOf(i), stream,
+				display.Size(uint64(len(text))), display.Size(output.Total)))
 		case text != "" && fleet.OutputCut.In(i.Reason):
 			x.Env.Say(fmt.Sprintf("%s: %s may be truncated: a background process kept it open", nameOf(i), stream))
 		default:

@@ -113,7 +113,8 @@ func Launch(env *cmdenv.Env, c *cli.Context, api *client.Client, command *run.Co
 
 // sendCanariesFirst sends the command once for each of the plan's two phases. others describes
 // the hosts of the second phase in messages.
-func sendCanariesFirst(env *cmdenv.Env, c *cli.Context, api *client.Client, command *run.Command, plan rollout.Plan, others string) error {
+func sendCanariesFirst(env *cmdenv.Env, c *cli.Context, api *client.Client,
+	command *run.Command, plan rollout.Plan, others string) error {
 	var incomplete error // the canaries succeeded, but some of their output is missing
 	return plan.Run(c.Context, api, func(phase rollout.Phase, hosts []rollout.Host) (int, error) {
 		part := command.On(rollout.Nodes(hosts, command.Nodes))

@@ -344,7 +344,8 @@ func stateRm(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 }
 
 func followFlags() []cli.Flag {
-	return cmdenv.Flags([]cli.Flag{remoterun.Opt.Detach.Define("do not wait for the rollout")}, cmdenv.YesFlag("do not ask for confirmation"))
+	return cmdenv.Flags([]cli.Flag{remoterun.Opt.Detach.Define("do not wait for the rollout")},
+		cmdenv.YesFlag("do not ask for confirmation"))
 }
 
 func stateRun(env *cmdenv.Env, c *cli.Context, api *client.Client) error {

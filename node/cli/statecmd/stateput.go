@@ -235,7 +235,8 @@ func confirmImpact(env *cmdenv.Env, c *cli.Context, name string, impact associat
 	return env.ConfirmMany(c, impact.Hosts)
 }
 
-func resolveAssociation(env *cmdenv.Env, c *cli.Context, api *client.Client, in defverbs.PutInput[fleet.Association]) (*fleet.Association, error) {
+func resolveAssociation(env *cmdenv.Env, c *cli.Context, api *client.Client,
+	in defverbs.PutInput[fleet.Association]) (*fleet.Association, error) {
 	if in.Content == nil {
 		return associations.Content(c.Context, api, in.Name)
 	}

@@ -59,7 +59,8 @@ Example:
 
 var ratings = advisory.Severities[:4]
 
-func exposure(env *cmdenv.Env, c *cli.Context, api *client.Client, req fleet.DescribeExposureRequest) (r *fleet.DescribeExposureResult, err error) {
+func exposure(env *cmdenv.Env, c *cli.Context, api *client.Client,
+	req fleet.DescribeExposureRequest) (r *fleet.DescribeExposureResult, err error) {
 	if req.Only, err = selectedHosts(env, c, api); err != nil {
 		return nil, err
 	}

@@ -64,7 +64,8 @@ Example:
 			cmdenv.Interruptible(env.Leaf(&cli.Command{
 				Name: "rm", Aliases: []string{"delete"}, Usage: "delete the results of a profile from hosts",
 				Description: "The results of past days remain in the inventory.\n\nExample:\n  fleet hardening rm --all --profile standard" + strings.Replace(scanExits, ", even if rules fail", "", 1),
-				Flags:       cmdenv.Flags([]cli.Flag{opt.Profile.Define("delete the results of `PROFILE`")}, cmdenv.SelectFlags(), cmdenv.ClientFlags()),
+				Flags: cmdenv.Flags([]cli.Flag{opt.Profile.Define("delete the results of `PROFILE`")},
+					cmdenv.SelectFlags(), cmdenv.ClientFlags()),
 			}, 0, 0, cmdenv.Connected(func(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 				return runScan(env, c, api, &hardening.Scan{Remove: true})
 			}))),

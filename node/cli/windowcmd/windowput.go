@@ -171,13 +171,15 @@ func checkWindowFlags(c *cli.Context, command bool) error {
 	return defverbs.CheckTaskFlags(c, []defverbs.FlagGroup{
 		defverbs.Require("--schedule", defverbs.Opt.Schedule.IsSet(c), opt.Offset, opt.StartDate, opt.EndDate),
 		defverbs.Require("--patch", install,
-			patchflags.Opt.Reboot, patchflags.Opt.Only, patchflags.Opt.AllowRemove, patchflags.Opt.Before, patchflags.Opt.After, patchflags.Opt.Health, patchflags.Opt.Watch, patchflags.Opt.Like),
+			patchflags.Opt.Reboot, patchflags.Opt.Only, patchflags.Opt.AllowRemove, patchflags.Opt.Before,
+			patchflags.Opt.After, patchflags.Opt.Health, patchflags.Opt.Watch, patchflags.Opt.Like),
 		defverbs.Require("--patch or --scan", install || scan, patchflags.Opt.Baseline, patchflags.Opt.Via, patchflags.Opt.Snapshot),
 		defverbs.Require("--document or --runbook", document || runbook,
 			remoterun.Opt.Param, remoterun.Opt.ParamFile, remoterun.Opt.ParamFrom, taskflags.Opt.FollowDocuments),
 		defverbs.Require("--runbook", runbook, defverbs.Opt.Each),
 		defverbs.Require("--each with --runbook", onHosts || defverbs.Opt.Each.IsSet(c),
-			cmdenv.Opt.All, cmdenv.Opt.Node, cmdenv.Opt.Target, cmdenv.Opt.Exclude, cmdenv.Opt.Label, remoterun.Opt.Concurrency, remoterun.Opt.MaxErrors),
+			cmdenv.Opt.All, cmdenv.Opt.Node, cmdenv.Opt.Target, cmdenv.Opt.Exclude,
+			cmdenv.Opt.Label, remoterun.Opt.Concurrency, remoterun.Opt.MaxErrors),
 		defverbs.Require("--patch, --scan, --document or a command", onHosts, remoterun.Opt.Canary, remoterun.Opt.DeliverWithin),
 		defverbs.Require("a command", command, remoterun.Opt.Shell, remoterun.Opt.Env, remoterun.Opt.Workdir, cmdenv.Opt.Args),
 		defverbs.Require("--document or a command", document || command, taskflags.Opt.User),
@@ -230,7 +232,8 @@ func windowPut(env *cmdenv.Env, c *cli.Context) error {
 	})
 }
 
-func storeWindow(env *cmdenv.Env, c *cli.Context, api *client.Client, in defverbs.PutInput[fleet.Window], owner fleet.OperatorName) (none definitions.PutResult, err error) {
+func storeWindow(env *cmdenv.Env, c *cli.Context, api *client.Client, in defverbs.PutInput[fleet.Window],
+	owner fleet.OperatorName) (none definitions.PutResult, err error) {
 	var notes []string
 	if in.Content == nil {
 		// Only the owner changes, so the current content is stored again.
