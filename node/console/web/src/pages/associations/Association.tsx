@@ -43,7 +43,7 @@ export function AssociationPage({ name }: { name: string }) {
 function Actions({ association: a, onDone }: { association: AssociationDetail; onDone(): void }) {
   const { route } = useLocation();
   const { Name, Paused, Version } = a;
-  const hosts: ["associations.preview", string] = ["associations.preview", Name];
+  const hosts = { route: "associations.preview", name: Name } as const;
 
   return (
     <>
@@ -52,7 +52,7 @@ function Actions({ association: a, onDone }: { association: AssociationDetail; o
         title={`Roll out ${Name} now?`}
         disabled={a.Busy || Paused}
         route="associations.start"
-        needs="SignalExecution"
+        needs={["SignalExecution"]}
         request={{ Name, Version }}
         command={["state", "run", Name, "--detach"]}
         hosts={hosts}
@@ -64,7 +64,7 @@ function Actions({ association: a, onDone }: { association: AssociationDetail; o
         verb={Paused ? "Resume" : "Pause"}
         title={`${Paused ? "Resume" : "Pause"} ${Name}?`}
         route="associations.pause"
-        needs="DefineAssociation"
+        needs={["DefineAssociation"]}
         request={{ Name, Paused: !Paused }}
         command={["state", Paused ? "resume" : "pause", Name]}
         hosts={hosts}
@@ -80,7 +80,7 @@ function Actions({ association: a, onDone }: { association: AssociationDetail; o
         title={`Delete ${Name}?`}
         danger
         route="associations.delete"
-        needs="DefineAssociation"
+        needs={["DefineAssociation"]}
         request={{ Name }}
         command={["state", "rm", Name]}
         hosts={hosts}

@@ -11,19 +11,22 @@ import { type Column, Table } from "../../ui/Table";
 import { flag, operand } from "../../ui/text";
 import { href } from "../../ui/url";
 import { Time } from "../../ui/values";
-import { permissionWords } from "../../ui/words";
 import { ActionButton } from "../windows/ActionButton";
 import { PeoplePage } from "./frame";
+import { rolesOrPermissions } from "./Rules";
 
 export function Operators() {
   const may = useMay();
   const { request, box } = useSearch("Search by name or role");
   const query = useQuery("people.operators", request, { every: 10, keep: true });
+
   const [editing, setEditing] = useState<FleetOperatorView | "new">();
+  const close = () => setEditing(undefined);
   const done = () => {
-    setEditing(undefined);
+    close();
     query.reload();
   };
+
   const actions = (o: FleetOperatorView) => (
     <span class="row end">
       {may("PutOperator") && (
@@ -42,7 +45,8 @@ export function Operators() {
           request={{ Name: o.Name }}
           command={["operator", "rm", operand(o.Name)]}
           onDone={(outcome) => {
-            announce(`Revoked ${o.Name}.`, { ...outcome, Notes: outcome.Notes?.slice(1) ?? null });
+            const laterNotes = outcome.Notes?.slice(1) ?? null;
+            announce(`Revoked ${o.Name}.`, { ...outcome, Notes: laterNotes });
             done();
           }}
         >
@@ -51,18 +55,16 @@ export function Operators() {
       )}
     </span>
   );
+
   const columns: Column<FleetOperatorView>[] = [
     { title: "Name", cell: (o) => (may("ReadFleet") ? <a href={href(["audit"], { operator: o.Name })}>{o.Name}</a> : o.Name) },
     { title: "Kind", class: "wide", cell: (o) => (o.Service ? "Service account" : "Key") },
-    {
-      title: "Roles",
-      class: "wrap",
-      cell: (o) => o.Roles?.join(", ") ?? `May ${o.May?.map(permissionWords).join(", ") || "only read"}`,
-    },
+    { title: "Roles", class: "wrap", cell: rolesOrPermissions },
     { title: "Added", class: "wide", cell: (o) => <Time at={o.Created} /> },
     { title: "Expires", class: "wide", cell: (o) => (o.Until ? <Time at={o.Until} /> : "Never") },
     { title: "Actions", class: "actions", cell: actions },
   ];
+
   return (
     <PeoplePage
       tab=""
@@ -89,8 +91,8 @@ export function Operators() {
           />
         )}
       </Load>
-      {editing === "new" && <Add onDone={done} onClose={() => setEditing(undefined)} />}
-      {editing && editing !== "new" && <SetRoles operator={editing} onDone={done} onClose={() => setEditing(undefined)} />}
+      {editing === "new" && <Add onDone={done} onClose={close} />}
+      {editing && editing !== "new" && <SetRoles operator={editing} onDone={done} onClose={close} />}
     </PeoplePage>
   );
 }
@@ -102,14 +104,20 @@ interface DialogProps {
 
 function RolePicker(p: { values: string[]; onChange(roles: string[]): void }) {
   const query = useQuery("people.roles", {});
-  return <Load query={query}>{(all) => <Checks label="Roles" {...p} options={(all ?? []).map((r) => [r.Name, r.Name])} />}</Load>;
+  const options = (query.data ?? []).map((role) => [role.Name, role.Name] as const);
+  return <Load query={query}>{() => <Checks label="Roles" {...p} options={options} />}</Load>;
 }
 
 function Add({ onDone, onClose }: DialogProps) {
   const [form, setForm] = useState({ Name: "", PublicKey: "", Service: false, Roles: [] as string[] });
   const set = (changes: Partial<typeof form>) => setForm({ ...form, ...changes });
+
   const action = useAction("people.add");
-  const add = async () => (await action.run(form)) && onDone();
+  const add = async () => {
+    const added = await action.run(form);
+    if (added) onDone();
+  };
+
   return (
     <Confirm title="Add an operator" verb="Add" action={action} onConfirm={add} onClose={onClose}>
       <p class="muted">People who use single sign-on need no operator: their groups give them roles.</p>
@@ -138,11 +146,23 @@ function Add({ onDone, onClose }: DialogProps) {
   );
 }
 
-function SetRoles({ operator: { Name, ...o }, onDone, onClose }: DialogProps & { operator: FleetOperatorView }) {
-  const [Roles, setRoles] = useState(o.Roles ?? (o.May?.includes("*") ? ["admin"] : []));
+/** Returns an operator's roles. For one who has all permissions instead, it suggests admin. */
+function initialRoles(operator: FleetOperatorView): string[] {
+  if (operator.Roles) return operator.Roles;
+  return operator.May?.includes("*") ? ["admin"] : [];
+}
+
+function SetRoles({ operator, onDone, onClose }: DialogProps & { operator: FleetOperatorView }) {
+  const { Name } = operator;
+  const [Roles, setRoles] = useState(initialRoles(operator));
   const action = useAction("people.setRoles");
   const preview = useConsequences("people.setRoles", Roles.length ? { Name, Roles } : null);
-  const change = async () => (await action.run({ Name, Roles })) && onDone();
+
+  const change = async () => {
+    const changed = await action.run({ Name, Roles });
+    if (changed) onDone();
+  };
+
   return (
     <Confirm
       title={`Roles of ${Name}`}
@@ -151,7 +171,7 @@ function SetRoles({ operator: { Name, ...o }, onDone, onClose }: DialogProps & {
       onConfirm={change}
       onClose={onClose}
     >
-      {!o.Roles && <p class="muted">The roles replace this operator's list of permissions.</p>}
+      {!operator.Roles && <p class="muted">The roles replace this operator's list of permissions.</p>}
       <RolePicker values={Roles} onChange={setRoles} />
       <Consequences query={preview} />
       <Command words={["operator", "put", operand(Name), flag("--role", Roles)]} />

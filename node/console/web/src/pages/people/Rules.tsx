@@ -1,19 +1,44 @@
 import type { FleetAccessRule } from "../../../api.gen";
 import { capitalized, permissionWords } from "../../ui/words";
 
-function describe({ Operations, Labels, Voters, Accounts, Documents, Paths, Prefixes, Tunnels }: FleetAccessRule): string {
+/** Lists the roles of an operator or a lease, or its permissions if it has no roles. */
+export function rolesOrPermissions({ Roles, May }: { Roles?: string[] | null; May?: string[] | null }): string {
+  if (Roles) return Roles.join(", ");
+
+  const permissions = May?.map(permissionWords).join(", ");
+  return `May ${permissions || "only read"}`;
+}
+
+function allowedBy(rule: FleetAccessRule): string[] {
+  const operations = rule.Operations ?? [];
+
+  // Running any command also permits sessions.
+  const runsAnything = operations.includes("SendCommand") && !rule.Documents;
+  const listsSessions = operations.some((operation) => operation.startsWith("StartSession"));
+  return runsAnything && !listsSessions ? [...operations, "StartSession"] : operations;
+}
+
+function limitsOf({ Labels, Voters, Accounts, Documents, Paths, Prefixes, Tunnels }: FleetAccessRule): string[] {
+  const limits: string[] = [];
+
   const labels = Object.entries(Labels ?? {}).map(([key, value]) => `${key}=${value}`);
-  const limits = [
-    labels.length > 0 && `on hosts with ${labels.join(" and ")}${Voters ? ", including voters" : ""}`,
-    Accounts && `as ${Accounts.join(" or ")}`,
-    Documents && `only ${Documents.map((d) => d.Name).join(", ")}`,
-    Tunnels && `only tunnels to ${Tunnels.join(", ")}`,
-    Paths && `parameters below ${Paths.join(", ")}`,
-    Prefixes && `names that start with ${Prefixes.join(", ")}`,
-  ];
-  const shells = Operations?.includes("SendCommand") && !Documents && !Operations.some((o) => o.startsWith("StartSession"));
-  const allowed = [...(Operations ?? []), ...(shells ? ["StartSession"] : [])];
-  return capitalized([allowed.map(permissionWords).join(", "), ...limits].filter(Boolean).join("; "));
+  if (labels.length > 0) {
+    const voters = Voters ? ", including voters" : "";
+    limits.push(`on hosts with ${labels.join(" and ")}${voters}`);
+  }
+
+  if (Accounts) limits.push(`as ${Accounts.join(" or ")}`);
+  if (Documents) limits.push(`only ${Documents.map((d) => d.Name).join(", ")}`);
+  if (Tunnels) limits.push(`only tunnels to ${Tunnels.join(", ")}`);
+  if (Paths) limits.push(`parameters below ${Paths.join(", ")}`);
+  if (Prefixes) limits.push(`names that start with ${Prefixes.join(", ")}`);
+  return limits;
+}
+
+function describe(rule: FleetAccessRule): string {
+  const permissions = allowedBy(rule).map(permissionWords).join(", ");
+  const clauses = [permissions, ...limitsOf(rule)].filter(Boolean);
+  return capitalized(clauses.join("; "));
 }
 
 /** Describes each rule of a role in one line. */

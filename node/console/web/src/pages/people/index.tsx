@@ -8,24 +8,28 @@ import { type Column, Table } from "../../ui/Table";
 import { number, operand } from "../../ui/text";
 import { href, useParams } from "../../ui/url";
 import { Status, Time } from "../../ui/values";
-import { capitalized, permissionWords } from "../../ui/words";
+import { capitalized } from "../../ui/words";
 import { approvers } from "../approvals/parts";
 import { DeleteButton, EditButton, NewButton } from "../edit/kinds";
 import { ActionButton } from "../windows/ActionButton";
 import { PeoplePage } from "./frame";
 import { Operators } from "./Operators";
-import { Rules } from "./Rules";
+import { Rules, rolesOrPermissions } from "./Rules";
 
 export function People({ path: [tab] }: { path: string[] }) {
   if (tab === "logins") return <Logins />;
   if (tab === "roles") return <Roles />;
-  return tab === "providers" ? <Providers /> : <Operators />;
+  if (tab === "providers") return <Providers />;
+  return <Operators />;
 }
 
 function kindOf(l: FleetLeaseView) {
   if (l.Login) return `Login through ${l.Login.Provider}`;
-  return l.Request ? <a href={href(["approvals", l.Request])}>Approved for {l.Parent}</a> : `Issued by ${l.Parent}`;
+  if (l.Request) return <a href={href(["approvals", l.Request])}>Approved for {l.Parent}</a>;
+  return `Issued by ${l.Parent}`;
 }
+
+const isRevocable = (lease: FleetLeaseView) => lease.Status === "active" || lease.Status === "suspended";
 
 function Logins() {
   const may = useMay();
@@ -33,6 +37,7 @@ function Logins() {
   const { request, box } = useSearch("Search by name or role");
   const Ended = params.has("ended");
   const query = useQuery("people.leases", { ...request, Ended }, { every: 5, keep: true });
+
   const revoke = (l: FleetLeaseView) => (
     <ActionButton
       verb="Revoke"
@@ -53,14 +58,11 @@ function Logins() {
         : "Its key stops working, and its terminals are closed."}
     </ActionButton>
   );
+
   const columns: Column<FleetLeaseView>[] = [
     { title: "Name", class: "wrap", cell: (l) => l.Name },
     { title: "Kind", class: "wide", cell: kindOf },
-    {
-      title: "Roles",
-      class: "wide wrap",
-      cell: (l) => l.Roles?.join(", ") ?? `May ${l.May?.map(permissionWords).join(", ") || "only read"}`,
-    },
+    { title: "Roles", class: "wide wrap", cell: rolesOrPermissions },
     {
       title: "Status",
       cell: (l) => (
@@ -71,12 +73,9 @@ function Logins() {
     },
     { title: "Began", class: "wide", cell: (l) => <Time at={l.Created} /> },
     { title: "Ends", class: "wide", cell: (l) => <Time at={l.Until} /> },
-    {
-      title: "Actions",
-      class: "actions",
-      cell: (l) => may("RevokeLease") && ["active", "suspended"].includes(l.Status) && revoke(l),
-    },
+    { title: "Actions", class: "actions", cell: (l) => may("RevokeLease") && isRevocable(l) && revoke(l) },
   ];
+
   return (
     <PeoplePage tab="logins" command={["lease", "ls"]}>
       <div class="row">
@@ -99,17 +98,21 @@ function Logins() {
   );
 }
 
+/** Lists the holders of a role, and their number if the list is truncated. */
+function holdersOf(role: RoleRow): string {
+  const holders = [...(role.Holders ?? [])];
+  if (role.Held > holders.length) holders.push(`${number(role.Held)} in all`);
+  return holders.join(", ");
+}
+
 function Roles() {
   const query = useQuery("people.roles", {}, { every: 10 });
+
   const columns: Column<RoleRow>[] = [
     { title: "Name", cell: (r) => <b>{r.Name}</b> },
     { title: "Allows", class: "wrap", cell: (r) => (r.BuiltIn ? `${r.Description} (built in)` : <Rules rules={r.Rules} />) },
     { title: "Approval", class: "wide wrap", cell: (r) => (r.Approvers ? approvers(r.Approvers) : "None") },
-    {
-      title: "Held by",
-      class: "wide wrap",
-      cell: (r) => [...(r.Holders ?? []), ...(r.Held > (r.Holders?.length ?? 0) ? [`${number(r.Held)} in all`] : [])].join(", "),
-    },
+    { title: "Held by", class: "wide wrap", cell: holdersOf },
     {
       title: "Actions",
       class: "actions",
@@ -122,6 +125,7 @@ function Roles() {
         ),
     },
   ];
+
   return (
     <PeoplePage tab="roles" command={["role", "ls"]} actions={<NewButton kind="role" />}>
       <Load query={query}>
@@ -131,10 +135,15 @@ function Roles() {
   );
 }
 
+function groupRoles(provider: ProviderRow): string | undefined {
+  const lines = provider.Groups?.map(({ Group, Roles }) => `${Group}: ${Roles?.join(", ")}`);
+  return lines?.join("\n");
+}
+
 const providerColumns: Column<ProviderRow>[] = [
   { title: "Name", cell: (p) => <b>{p.Name}</b> },
   { title: "Description", class: "wide wrap", cell: (p) => p.Description },
-  { title: "Roles of groups", class: "wrap", cell: (p) => p.Groups?.map((g) => `${g.Group}: ${g.Roles?.join(", ")}`).join("\n") },
+  { title: "Roles of groups", class: "wrap", cell: groupRoles },
   { title: "Logins", class: "wide number", cell: (p) => number(p.ActiveLogins) },
   { title: "Actions", class: "actions", cell: (p) => <EditButton kind="provider" name={p.Name} /> },
 ];

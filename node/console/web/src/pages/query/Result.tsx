@@ -21,11 +21,29 @@ function Cell({ column, value }: { column: string; value: unknown }) {
       </>
     );
   }
-  return value && /^node(_id)?$/i.test(column) ? <HostLink name={value} /> : value;
+
+  const namesHost = value !== "" && /^node(_id)?$/i.test(column);
+  return namesHost ? <HostLink name={value} /> : value;
+}
+
+const maxUnwrappedLength = 60;
+
+function columnClass(result: QueryResult, index: number): string {
+  if (result.Numeric?.[index]) return "number";
+
+  const hasLongValue = result.Rows?.some((row) => String(row?.[index]).length > maxUnwrappedLength);
+  return hasLongValue ? "wrap" : "";
 }
 
 export function Result({ result, edited }: { result: QueryResult; edited: boolean }) {
   const rows = result.Rows ?? [];
+  const columns = (result.Columns ?? []).map((title, i) => ({
+    title,
+    class: columnClass(result, i),
+    cell: (row: unknown[] | null) => <Cell column={title} value={row?.[i]} />,
+  }));
+  const hasNonASCII = /\P{ASCII}/u.test(result.CSV);
+
   return (
     <>
       <div class="row query-count">
@@ -34,7 +52,7 @@ export function Result({ result, edited }: { result: QueryResult; edited: boolea
           {result.Day && ` as of the end of ${result.Day} (UTC)`}
           {edited && <span class="muted"> · from before your last edit</span>}
         </span>
-        {/\P{ASCII}/u.test(result.CSV) && (
+        {hasNonASCII && (
           <button
             type="button"
             title="Adds a byte order mark, without which Excel misreads UTF-8"
@@ -56,16 +74,7 @@ export function Result({ result, edited }: { result: QueryResult; edited: boolea
         </Notice>
       )}
       <Notes notes={result.Notes} />
-      <Table
-        label="Result"
-        rows={rows}
-        empty={<Empty title="The query returned no rows" />}
-        columns={(result.Columns ?? []).map((title, i) => ({
-          title,
-          class: result.Numeric?.[i] ? "number" : rows.some((row) => String(row?.[i]).length > 60) ? "wrap" : "",
-          cell: (row: unknown[] | null) => <Cell column={title} value={row?.[i]} />,
-        }))}
-      />
+      <Table label="Result" rows={rows} empty={<Empty title="The query returned no rows" />} columns={columns} />
     </>
   );
 }

@@ -1,4 +1,5 @@
 import { useState } from "preact/hooks";
+import type { Result } from "../../api/client";
 import { useQuery } from "../../api/hooks";
 import { SearchBox } from "../../ui/forms";
 import { Card } from "../../ui/Page";
@@ -7,40 +8,57 @@ import { Load, Notice } from "../../ui/states";
 export function Schema({ onTable }: { onTable(name: string): void }) {
   const query = useQuery("query.schema", {});
   const [search, setSearch] = useState("");
-  const matches = (item: { Name: string }) => item.Name.toLowerCase().includes(search.trim().toLowerCase());
+
+  const wanted = search.trim().toLowerCase();
+  const matches = (item: { Name: string }) => item.Name.toLowerCase().includes(wanted);
+  const tables = query.data?.Tables?.filter((table) => matches(table) || table.Columns?.some(matches)) ?? [];
+
   return (
     <Card title="Tables">
       <SearchBox label="Search tables and columns" value={search} onChange={setSearch} />
       <Load query={query}>
-        {({ Tables, Problem }) => {
-          const tables = Tables?.filter((t) => matches(t) || t.Columns?.some(matches)) ?? [];
-          return (
-            <div class="query-schema">
-              {Problem && <Notice>Custom tables are not shown: {Problem.Message}</Notice>}
-              {!tables.length && <p class="muted">No table or column matches.</p>}
-              {tables.map((t) => (
-                <details key={t.Name} open={!matches(t)}>
-                  <summary class="mono">{t.Name}</summary>
-                  <p class="muted">{t.Help}</p>
-                  <button type="button" class="link" onClick={() => onTable(t.Name)}>
-                    Insert {t.Name}
-                  </button>
-                  <dl>
-                    {t.Columns?.filter((c) => matches(t) || matches(c)).map((c) => (
-                      <div key={c.Name}>
-                        <dt>
-                          <code>{c.Name}</code> <span class="muted">{c.Kind}</span>
-                        </dt>
-                        <dd class="muted">{c.Help}</dd>
-                      </div>
-                    ))}
-                  </dl>
-                </details>
-              ))}
-            </div>
-          );
-        }}
+        {({ Problem }) => (
+          <div class="query-schema">
+            {Problem && <Notice>Custom tables are not shown: {Problem.Message}</Notice>}
+            {!tables.length && <p class="muted">No table or column matches.</p>}
+            {tables.map((table) => (
+              <TableEntry key={table.Name} table={table} matches={matches} onInsert={() => onTable(table.Name)} />
+            ))}
+          </div>
+        )}
       </Load>
     </Card>
+  );
+}
+
+interface EntryProps {
+  table: NonNullable<Result<"query.schema">["Tables"]>[number];
+  matches(item: { Name: string }): boolean;
+  onInsert(): void;
+}
+
+function TableEntry({ table, matches, onInsert }: EntryProps) {
+  // A table that was found only by its columns opens, and shows just those.
+  const foundByColumn = !matches(table);
+  const columns = foundByColumn ? table.Columns?.filter(matches) : table.Columns;
+
+  return (
+    <details open={foundByColumn}>
+      <summary class="mono">{table.Name}</summary>
+      <p class="muted">{table.Help}</p>
+      <button type="button" class="link" onClick={onInsert}>
+        Insert {table.Name}
+      </button>
+      <dl>
+        {columns?.map((c) => (
+          <div key={c.Name}>
+            <dt>
+              <code>{c.Name}</code> <span class="muted">{c.Kind}</span>
+            </dt>
+            <dd class="muted">{c.Help}</dd>
+          </div>
+        ))}
+      </dl>
+    </details>
   );
 }

@@ -10,6 +10,7 @@ import { defaultText, draft, edit, isList, parameterField } from "./draft";
 import { Input } from "./Input";
 
 const maxVersions = 100;
+const maxShownPattern = 60;
 
 const formats: Record<string, string> = {
   Integer: "A whole number.",
@@ -25,61 +26,44 @@ interface Props {
   problems: RunPlan["Fields"] | undefined;
 }
 
+/** Adds the current value to a list of options that lacks it. */
+const withCurrent = (options: string[], current: string) => [...new Set([...options, current])].filter(Boolean);
+
+/** Lists the latest versions, newest first, and the current one. */
+export function versionOptions(newest: number, current: string): string[] {
+  const length = Math.min(newest, maxVersions);
+  const versions = Array.from({ length }, (_, i) => String(newest - i));
+  return withCurrent(versions, current);
+}
+
 export function DocumentForm({ name, version, document, problems }: Props) {
-  const [, setParams] = useParams();
   const typed = useStore(draft);
-  const list = useQuery("run.documents", {});
-  const newest = document.data?.Newest ?? 0;
-  const versions = Array.from({ length: Math.min(newest, maxVersions) }, (_, i) => String(newest - i));
-  const choices = (names: string[], current: string) => [...new Set([...names, current])].filter(Boolean);
+
+  const inputFor = (parameter: RunParameter) => {
+    const field = parameterField(name, parameter);
+    const value = typed.get(field) ?? defaultText(parameter);
+    // A field shows no problem until the user has edited it.
+    const problem = typed.has(field) ? problems?.[`Parameters.${parameter.Name}`] : undefined;
+    return (
+      <Input
+        key={field}
+        {...control(parameter)}
+        label={parameter.Name}
+        value={value}
+        onChange={(text) => edit(field, text)}
+        problem={problem}
+      />
+    );
+  };
+
   return (
     <>
-      <Load query={list}>
-        {({ Stored, BuiltIn, Omitted }) =>
-          name || Stored?.length || BuiltIn?.length ? (
-            <div class="fields">
-              <Field
-                label="Document"
-                value={name}
-                options={[["", "Choose a document"], ...choices([...(Stored ?? []), ...(BuiltIn ?? [])], name)]}
-                help={Omitted > 0 && `${count(Omitted, "document")} not listed; open /run?document=NAME`}
-                onChange={(document) => setParams({ document, tab: !document && "document" })}
-              />
-              {name && (
-                <Field
-                  label="Version"
-                  value={version}
-                  options={[["", "Default"], ...choices(versions, version)]}
-                  onChange={(v) => setParams({ document: v ? `${name}:${v}` : name })}
-                />
-              )}
-            </div>
-          ) : (
-            <Empty title="Your roles allow no documents">
-              <Command words="whoami" />
-            </Empty>
-          )
-        }
-      </Load>
+      <DocumentPicker name={name} version={version} newest={document.data?.Newest ?? 0} />
       <Load query={document}>
-        {(d) => (
+        {({ Description, Parameters }) => (
           <>
-            {d.Description && <p class="muted">{d.Description}</p>}
-            <div class="fields run-parameters">
-              {d.Parameters?.map((p) => {
-                const field = parameterField(name, p);
-                return (
-                  <Input
-                    key={field}
-                    {...control(p)}
-                    label={p.Name}
-                    value={typed.get(field) ?? defaultText(p)}
-                    onChange={(text) => edit(field, text)}
-                    problem={typed.has(field) ? problems?.[`Parameters.${p.Name}`] : undefined}
-                  />
-                );
-              })}
-            </div>
+            {Description && <p class="muted">{Description}</p>}
+            <div class="fields run-parameters">{Parameters?.map(inputFor)}</div>
           </>
         )}
       </Load>
@@ -87,23 +71,88 @@ export function DocumentForm({ name, version, document, problems }: Props) {
   );
 }
 
+function DocumentPicker({ name, version, newest }: { name: string; version: string; newest: number }) {
+  const [, setParams] = useParams();
+  const list = useQuery("run.documents", {});
+  const names = [...(list.data?.Stored ?? []), ...(list.data?.BuiltIn ?? [])];
+
+  // Without a document in the URL, only the tab keeps the page from showing the script form.
+  const chooseDocument = (document: string) => setParams({ document, tab: document ? "" : "document" });
+  const chooseVersion = (chosen: string) => setParams({ document: chosen ? `${name}:${chosen}` : name });
+
+  return (
+    <Load query={list}>
+      {({ Omitted }) =>
+        name || names.length > 0 ? (
+          <div class="fields">
+            <Field
+              label="Document"
+              value={name}
+              options={[["", "Choose a document"], ...withCurrent(names, name)]}
+              help={Omitted > 0 && `${count(Omitted, "document")} not listed; open /run?document=NAME`}
+              onChange={chooseDocument}
+            />
+            {name && (
+              <Field
+                label="Version"
+                value={version}
+                options={[["", "Default"], ...versionOptions(newest, version)]}
+                onChange={chooseVersion}
+              />
+            )}
+          </div>
+        ) : (
+          <Empty title="Your roles allow no documents">
+            <Command words="whoami" />
+          </Empty>
+        )
+      }
+    </Load>
+  );
+}
+
+/** Returns the values to choose from, or undefined if the value is typed. */
+function optionsOf(p: RunParameter): string[] | undefined {
+  if (isList(p)) return undefined;
+
+  const ofType = p.Type === "Boolean" ? ["true", "false"] : undefined;
+  const allowed = p.Allowed ?? ofType;
+  if (!allowed) return undefined;
+
+  const initial = defaultText(p);
+  const options = allowed.includes(initial) ? allowed : [initial, ...allowed];
+  return [...new Set(options)];
+}
+
+/** Returns the height of a text area, or undefined if one line is enough. */
+function rowsOf(p: RunParameter): number | undefined {
+  if (p.Multiline) return 6;
+
+  const structured = isList(p) || p.Type === "StringMap";
+  if (structured || defaultText(p).includes("\n")) return 2;
+  return undefined;
+}
+
+function helpOf(p: RunParameter, hasOptions: boolean): string {
+  const sentences: string[] = [];
+  if (p.Required && !/required/i.test(p.Description)) sentences.push("Required.");
+  if (p.Description) sentences.push(p.Description);
+
+  const format = formats[p.Type];
+  if (format && !hasOptions) sentences.push(format);
+  if (isList(p) && p.Allowed) sentences.push(`Allowed: ${p.Allowed.join(", ")}.`);
+  if (p.Pattern && p.Pattern.length <= maxShownPattern) sentences.push(`Pattern: ${p.Pattern}`);
+  return sentences.join(" ");
+}
+
 /** Chooses a parameter's control and help text. */
 export function control(p: RunParameter) {
-  const initial = defaultText(p);
-  const allowed = isList(p) ? null : (p.Allowed ?? (p.Type === "Boolean" ? ["true", "false"] : null));
-  const tall = isList(p) || p.Type === "StringMap" || p.Multiline || initial.includes("\n");
-  const help = [
-    p.Required && !/required/i.test(p.Description) && "Required.",
-    p.Description,
-    !allowed && formats[p.Type],
-    isList(p) && p.Allowed && `Allowed: ${p.Allowed.join(", ")}.`,
-    p.Pattern && p.Pattern.length <= 60 && `Pattern: ${p.Pattern}`,
-  ];
+  const options = optionsOf(p);
   return {
     required: p.Required,
-    options: allowed ? [...new Set(allowed.includes(initial) ? allowed : [initial, ...allowed])] : undefined,
-    rows: tall && !allowed ? (p.Multiline ? 6 : 2) : undefined,
-    placeholder: p.Type === "String" ? undefined : initial,
-    help: help.filter(Boolean).join(" "),
+    options,
+    rows: options ? undefined : rowsOf(p),
+    placeholder: p.Type === "String" ? undefined : defaultText(p),
+    help: helpOf(p, !!options),
   };
 }

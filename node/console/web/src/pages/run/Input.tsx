@@ -6,9 +6,14 @@ import { Field } from "../../ui/forms";
 /** A field that shows the server's objection to its value. */
 export function Input({ problem, help, ...field }: ComponentProps<typeof Field> & { problem?: Problem | null }) {
   const ref = useRef<HTMLDivElement>(null);
-  useLayoutEffect(() => ref.current?.querySelector("input, select, textarea")?.setAttribute("aria-invalid", String(!!problem)));
+  useLayoutEffect(() => {
+    const control = ref.current?.querySelector("input, select, textarea");
+    control?.setAttribute("aria-invalid", String(!!problem));
+  });
+
+  const isTall = (field.rows ?? 0) > 2;
   return (
-    <div ref={ref} class={(field.rows ?? 0) > 2 ? "run-input wide" : "run-input"}>
+    <div ref={ref} class={isTall ? "run-input wide" : "run-input"}>
       <Field
         {...field}
         help={

@@ -12,29 +12,47 @@ export const draft = new Store<ReadonlyMap<string, string>>(new Map());
 /** The scripts and parameters that were edited and not sent. */
 const unsent = new Set<string>();
 
+interface SavedDraft {
+  typed: [field: string, text: string][];
+  fields: string[];
+}
+
 export function edit(field: string, text: string): void {
   draft.set(new Map(draft.value).set(field, text));
-  if (text.trim() && (field === "Script" || field.includes(" "))) unsent.add(field);
+
+  // Only the fields of parameters have a space in their names: see parameterField.
+  const isScriptOrParameter = field === "Script" || field.includes(" ");
+  if (isScriptOrParameter && text.trim()) unsent.add(field);
   else unsent.delete(field);
   keep();
 }
 
 /** Keeps the form in the tab for as long as something in it is unsent. */
-const keep = () => save("run", unsent.size ? { typed: [...draft.value], fields: [...unsent] } : null);
+function keep(): void {
+  const saved: SavedDraft = { typed: [...draft.value], fields: [...unsent] };
+  save("run", unsent.size ? saved : null);
+}
 
+// A saved draft belongs to an operator, so it can be restored only once the status names them.
 let restoredFor: string | undefined;
 fleetStatus.subscribe((status) => {
   if (!status || status.Operator === restoredFor) return;
   restoredFor = status.Operator;
-  const saved = readSaved<{ typed: [string, string][]; fields: string[] }>("run");
+
+  // What has been typed in the meantime takes precedence.
+  const saved = readSaved<SavedDraft>("run");
   if (!saved || unsent.size) return keep();
+
   draft.set(new Map(saved.typed));
   for (const field of saved.fields) unsent.add(field);
 });
 
 /** Records that the script, or else the parameters of a document, were sent. */
 export function markSent(document: string): void {
-  for (const field of unsent) if (document ? field.startsWith(`${document} `) : field === "Script") unsent.delete(field);
+  for (const field of unsent) {
+    const wasSent = document ? field.startsWith(`${document} `) : field === "Script";
+    if (wasSent) unsent.delete(field);
+  }
   keep();
 }
 
@@ -47,7 +65,9 @@ login.subscribe((state) => {
 });
 
 // The draft outlives its page, so the warning does too.
-addEventListener("beforeunload", (e) => unsent.size > 0 && e.preventDefault());
+addEventListener("beforeunload", (e) => {
+  if (unsent.size > 0) e.preventDefault();
+});
 
 /** Each document has its own values, so that none is passed to another by accident. */
 export const parameterField = (document: string, p: RunParameter) => `${document} ${p.Name}`;
@@ -56,14 +76,20 @@ export const isList = (p: RunParameter) => p.Type === "StringList" || p.Type ===
 
 export const defaultText = (p: RunParameter) => (p.Default ?? []).join("\n");
 
+/** Splits a parameter's text into its values. */
+function valuesOf(p: RunParameter, text: string): string[] {
+  if (p.Type === "String") return [text];
+  if (!text.trim()) return [];
+  if (!isList(p)) return [text.trim()];
+
+  // The blank lines of a script may be significant.
+  const lines = text.replace(/\n+$/, "").split("\n");
+  const isScript = p.Multiline && p.Type === "StringList";
+  return isScript ? lines : lines.filter((line) => line.trim());
+}
+
 /** Returns the KEY=VALUE arguments for a parameter's text; none if the default applies. */
 export function parameterWords(p: RunParameter, text = defaultText(p)): string[] {
-  if (text === defaultText(p) || (p.Type !== "String" && !text.trim())) return [];
-  let values = [p.Type === "String" ? text : text.trim()];
-  if (isList(p)) {
-    const lines = text.replace(/\n+$/, "").split("\n");
-    // The blank lines of a script may be significant.
-    values = p.Multiline && p.Type === "StringList" ? lines : lines.filter((line) => line.trim());
-  }
-  return values.map((value) => `${p.Name}=${value}`);
+  if (text === defaultText(p)) return [];
+  return valuesOf(p, text).map((value) => `${p.Name}=${value}`);
 }

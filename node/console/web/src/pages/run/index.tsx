@@ -1,96 +1,105 @@
 import "./run.css";
 import { Play } from "lucide-preact";
 import { useState } from "preact/hooks";
+import type { RunForm, RunPlan } from "../../../api.gen";
 import { access } from "../../api/access";
-import { useQuery } from "../../api/hooks";
+import { type Query, useQuery } from "../../api/hooks";
 import { useStore } from "../../store";
 import { Choice, Confirm } from "../../ui/forms";
 import { HostPicker, selectionFlags, useSelection } from "../../ui/HostPicker";
 import { Card, Page } from "../../ui/Page";
 import { Failure, Notice } from "../../ui/states";
-import { count, flag } from "../../ui/text";
+import { count, flag, type Word } from "../../ui/text";
 import { useParams } from "../../ui/url";
 import { DocumentForm } from "./DocumentForm";
 import { draft, edit, markSent, parameterField, parameterWords } from "./draft";
 import { Input } from "./Input";
 import { Preview, useSend } from "./send";
 
+const kinds = [
+  ["script", "Script"],
+  ["document", "Document"],
+] as const;
+
+function runCommand(form: Partial<RunForm>, isScript: boolean): Word {
+  const options = [
+    flag("--user", form.User),
+    flag("--timeout", form.Timeout),
+    flag("--concurrency", form.Concurrency),
+    flag("--max-errors", form.MaxErrors),
+    flag("--comment", form.Comment),
+  ];
+  const what = isScript
+    ? ["--args", "join", "--", form.Script || "SCRIPT"]
+    : ["--document", form.Document || "NAME", flag("--param", form.Parameters)];
+  return ["run", selectionFlags(form.Hosts ?? null), options, what];
+}
+
+/** Returns the label of a field that the server names in a problem. */
+const labelOf = (field: string) => field.replace("Parameters.", "").replace(/^MaxErrors$/, "Error limit");
+
 export function Run(_: { path: string[] }) {
   const [params, setParams] = useParams();
   const typed = useStore(draft);
   const [confirming, setConfirming] = useState(false);
   const hosts = useSelection();
+
   const reference = params.get("document")?.trim() ?? "";
   const [name = "", version = ""] = reference.split(":");
-  const scripts = useStore(access)?.May?.includes("RunScripts") ?? true;
-  const isScript = scripts && !reference && params.get("tab") !== "document";
+  const mayRunScripts = useStore(access)?.May?.includes("RunScripts") ?? true;
+  const isScript = mayRunScripts && !reference && params.get("tab") !== "document";
   const document = useQuery("run.document", reference ? { Reference: reference } : null);
 
+  const chooseKind = (kind: string) => {
+    if (kind === "script") setParams({ tab: "", document: "" });
+    else setParams({ tab: kind });
+  };
+
+  // The server ignores a byte order mark, but the command line would show it.
+  const script = (typed.get("Script") ?? "").replace(/^\ufeff/, "");
+  const parameters = (document.data?.Parameters ?? []).flatMap((parameter) => {
+    const text = typed.get(parameterField(name, parameter));
+    return parameterWords(parameter, text);
+  });
   const option = (field: string) => typed.get(field)?.trim() ?? "";
   const form = {
     Hosts: hosts,
-    // The server ignores a byte order mark, but the command line would show it.
-    Script: isScript ? (typed.get("Script") ?? "").replace(/^\ufeff/, "") : "",
+    Script: isScript ? script : "",
     Document: reference,
-    Parameters: document.data?.Parameters?.flatMap((p) => parameterWords(p, typed.get(parameterField(name, p)))) ?? [],
+    Parameters: parameters,
     User: option("User"),
     Timeout: isScript ? option("Timeout") : "",
     Concurrency: option("Concurrency"),
     MaxErrors: option("MaxErrors"),
     Comment: option("Comment"),
   };
-  const { preview, plan, ready, action, send } = useSend(isScript || document.data ? form : null, () => markSent(name));
+
+  const canPreview = isScript || !!document.data;
+  const { preview, plan, ready, action, send } = useSend(canPreview ? form : null, () => markSent(name));
+
   const input = (field: string) => ({
     value: typed.get(field) ?? "",
     onChange: (text: string) => edit(field, text),
     problem: option(field) ? plan?.Fields?.[field] : undefined,
   });
-  const invalid = Object.keys(plan?.Fields ?? {}).map((field) =>
-    field.replace("Parameters.", "").replace(/^MaxErrors$/, "Error limit"),
-  );
-  const accounts = plan?.Accounts ?? [];
-  const untouched = isScript && !form.Script && plan?.Problem?.Kind === "denied";
+  const scriptInput = input("Script");
+  if (preview.loading) scriptInput.problem = undefined; // the last preview may be of the empty script
+
+  const invalid = Object.keys(plan?.Fields ?? {}).map(labelOf);
   const verb = plan?.Targets ? `Run on ${count(plan.Targets.Count, "host")}` : "Run";
 
   return (
-    <Page
-      title="Run"
-      command={[
-        "run",
-        selectionFlags(hosts),
-        flag("--user", form.User),
-        flag("--timeout", form.Timeout),
-        flag("--concurrency", form.Concurrency),
-        flag("--max-errors", form.MaxErrors),
-        flag("--comment", form.Comment),
-        isScript
-          ? ["--args", "join", "--", form.Script || "SCRIPT"]
-          : ["--document", reference || "NAME", flag("--param", form.Parameters)],
-      ]}
-    >
+    <Page title="Run" command={runCommand(form, isScript)}>
       <Card
         title="What to run"
         actions={
-          scripts && (
-            <Choice
-              label="Kind"
-              value={isScript ? "script" : "document"}
-              options={[
-                ["script", "Script"],
-                ["document", "Document"],
-              ]}
-              onChange={(tab) => setParams(tab === "script" ? { tab: "", document: "" } : { tab })}
-            />
-          )
+          mayRunScripts && <Choice label="Kind" value={isScript ? "script" : "document"} options={kinds} onChange={chooseKind} />
         }
       >
         {isScript ? (
           <Input
             label="Script"
-            {...input("Script")}
-            {
-              ...(preview.loading && { problem: undefined }) /* the last preview may be of the empty script */
-            }
+            {...scriptInput}
             rows={7}
             placeholder="uname -r"
             help="Runs with /bin/sh, bash if it has bash syntax, the interpreter on its #! line, or PowerShell on Windows. Other operators can read it in the history."
@@ -101,22 +110,7 @@ export function Run(_: { path: string[] }) {
       </Card>
       <Card title="Targets">
         <HostPicker />
-        {accounts.length > 0 ? (
-          <Notice tone="info">
-            <p>Your roles do not allow this as {form.User || "root"}.</p>
-            <div class="row">
-              {accounts.map((account) => (
-                <button key={account} type="button" onClick={() => edit("User", account)}>
-                  Use the account {account}
-                </button>
-              ))}
-            </div>
-          </Notice>
-        ) : untouched ? (
-          <p class="muted">Enter a script, or choose Document, to see the hosts on which your roles allow it.</p>
-        ) : (
-          <Preview query={preview} />
-        )}
+        <TargetsPreview preview={preview} user={form.User} awaitsScript={isScript && !form.Script} />
       </Card>
       <Card title="Options">
         <div class="fields">
@@ -153,4 +147,28 @@ export function Run(_: { path: string[] }) {
       )}
     </Page>
   );
+}
+
+/** Shows the hosts that the command would reach, or what the user must change so that their roles allow it. */
+function TargetsPreview({ preview, user, awaitsScript }: { preview: Query<RunPlan>; user: string; awaitsScript: boolean }) {
+  const plan = preview.data;
+  if (plan?.Accounts?.length) {
+    return (
+      <Notice tone="info">
+        <p>Your roles do not allow this as {user || "root"}.</p>
+        <div class="row">
+          {plan.Accounts.map((account) => (
+            <button key={account} type="button" onClick={() => edit("User", account)}>
+              Use the account {account}
+            </button>
+          ))}
+        </div>
+      </Notice>
+    );
+  }
+
+  if (awaitsScript && plan?.Problem?.Kind === "denied") {
+    return <p class="muted">Enter a script, or choose Document, to see the hosts on which your roles allow it.</p>;
+  }
+  return <Preview query={preview} />;
 }

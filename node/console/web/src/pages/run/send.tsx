@@ -16,31 +16,30 @@ export function useSend(form: Partial<RunForm> | null, onSent?: () => void) {
   const action = useAction("run.send");
   const plan = preview.problem ? undefined : preview.data;
   const ready = !!plan?.Fingerprint && !preview.loading;
+
   const send = async () => {
     if (!ready) return;
     const id = await action.run({ ...form, Fingerprint: plan.Fingerprint });
     if (!id) return preview.reload();
+
     onSent?.();
     route(href(["commands", id]));
   };
+
   return { preview: { ...preview, data: plan }, plan, ready, action, send };
 }
 
 export function Preview({ query }: { query: Query<RunPlan> }) {
-  return (
-    <Load query={query}>
-      {(plan) =>
-        plan.Problem ? (
-          <Failure problem={Problem.of(plan.Problem)} retry={query.reload} />
-        ) : plan.Targets ? (
-          <>
-            {plan.Warning && <Notice>{plan.Warning}</Notice>}
-            <Targets preview={plan.Targets} />
-          </>
-        ) : (
-          <p class="muted">No hosts are selected.</p>
-        )
-      }
-    </Load>
-  );
+  const content = (plan: RunPlan) => {
+    if (plan.Problem) return <Failure problem={Problem.of(plan.Problem)} retry={query.reload} />;
+    if (!plan.Targets) return <p class="muted">No hosts are selected.</p>;
+    return (
+      <>
+        {plan.Warning && <Notice>{plan.Warning}</Notice>}
+        <Targets preview={plan.Targets} />
+      </>
+    );
+  };
+
+  return <Load query={query}>{content}</Load>;
 }

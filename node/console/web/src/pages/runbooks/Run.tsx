@@ -18,6 +18,7 @@ export function RunPage({ id }: { id: string }) {
   const query = useQuery("runbooks.run", { ID: id }, { every: ended ? 0 : 1 });
   const run = query.data;
   useEffect(() => setEnded(!!run && !isOpen(run.Status)), [run?.Status]);
+
   const isRunbook = !run || run.Type === "Runbook";
   return (
     <Page
@@ -47,7 +48,7 @@ function Actions({ run: { ID, Name, Status, StoppedBy, PausedAt, Steps }, onDone
         primary={PausedAt > 0}
         disabled={!PausedAt}
         route="runbooks.resume"
-        needs="SignalExecution DefineRunbook Request"
+        needs={["SignalExecution", "DefineRunbook", "Request"]}
         request={{ ID, Step: PausedAt }}
         command={["runbook", "continue", ID]}
         onDone={onDone}
@@ -60,7 +61,7 @@ function Actions({ run: { ID, Name, Status, StoppedBy, PausedAt, Steps }, onDone
         danger
         disabled={!isOpen(Status) || !!StoppedBy}
         route="runbooks.stop"
-        needs="SignalExecution DefineRunbook Request"
+        needs={["SignalExecution", "DefineRunbook", "Request"]}
         request={{ ID }}
         command={["runbook", "stop", ID]}
         onDone={onDone}
@@ -73,7 +74,9 @@ function Actions({ run: { ID, Name, Status, StoppedBy, PausedAt, Steps }, onDone
 
 function Details({ run }: { run: RunbookRun }) {
   const request = run.Approval;
-  const values = { Parameters: run.Parameters, Variables: run.Variables, Outputs: run.Outputs };
+  const open = isOpen(run.Status);
+  const startsChildren = run.Steps?.some((step) => step.Runbook);
+
   return (
     <>
       {request?.Approval.Waiting && (
@@ -104,21 +107,25 @@ function Details({ run }: { run: RunbookRun }) {
           rows={run.Steps}
           columns={columns}
           pageSize={500}
-          empty={<Empty title={isOpen(run.Status) ? "No step has started yet" : "No step ran"} />}
+          empty={<Empty title={open ? "No step has started yet" : "No step ran"} />}
         />
       </div>
-      {run.Steps?.some((s) => s.Runbook) && <ChildRuns id={run.ID} open={isOpen(run.Status)} />}
+      {startsChildren && <ChildRuns id={run.ID} open={open} />}
       <div class="grid">
-        {Object.entries(values).map(
-          ([title, all]) =>
-            Object.keys(all ?? {}).length > 0 && (
-              <Card key={title} title={title}>
-                <Values values={all} />
-              </Card>
-            ),
-        )}
+        <ValuesCard title="Parameters" values={run.Parameters} />
+        <ValuesCard title="Variables" values={run.Variables} />
+        <ValuesCard title="Outputs" values={run.Outputs} />
       </div>
     </>
+  );
+}
+
+function ValuesCard({ title, values }: { title: string; values: RunbookRun["Parameters"] }) {
+  if (Object.keys(values ?? {}).length === 0) return null;
+  return (
+    <Card title={title}>
+      <Values values={values} />
+    </Card>
   );
 }
 
@@ -144,14 +151,18 @@ const waits: Record<string, string> = {
   "aws:waitForAwsResourceProperty": "Waiting for its condition",
 };
 
+function childRuns(step: RunbookStep) {
+  if (step.Runs === 1) return <a href={runHref(step.Child)}>Run of {step.Runbook}</a>;
+  return `${count(step.Runs, "run")} of ${step.Runbook}`;
+}
+
 function StepDetails({ step: s }: { step: RunbookStep }) {
   const open = isOpen(s.Status);
   const summary = s.Summary || (open && waits[s.Action]);
+
   return (
     <div class="stack">
-      {s.Runbook && (
-        <div>{s.Runs === 1 ? <a href={runHref(s.Child)}>Run of {s.Runbook}</a> : `${count(s.Runs, "run")} of ${s.Runbook}`}</div>
-      )}
+      {s.Runbook && <div>{childRuns(s)}</div>}
       {summary && <div>{summary}</div>}
       {open && s.Deadline > 0 && (
         <div class="muted">

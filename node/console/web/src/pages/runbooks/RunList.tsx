@@ -25,6 +25,7 @@ export function RunbookHistory({ name = "" }: { name?: string }) {
   const limit = useRunLimit();
   const history = useQuery("runbooks.history", { Name: name, Limit: limit }, { every: 3, keep: true });
   if (name && history.problem?.kind === "not found") return null; // the page says so
+
   return (
     <Card title="Runs">
       <Load query={history}>
@@ -55,12 +56,17 @@ export function RunbookHistory({ name = "" }: { name?: string }) {
   );
 }
 
-const target = ({ Target }: RunbookRunRow) =>
-  /^mi-[0-9a-f]+$/.test(Target) ? <a href={href(["hosts", Target])}>{Target}</a> : Target;
+function target({ Target }: RunbookRunRow) {
+  const isHostID = /^mi-[0-9a-f]+$/.test(Target);
+  return isHostID ? <a href={href(["hosts", Target])}>{Target}</a> : Target;
+}
 
-/** open is whether the parent is. Its end causes one more call. */
+/** Lists the runs that a run has started. open is whether that run is still in progress. */
 export function ChildRuns({ id, open }: { id: string; open: boolean }) {
-  const children = useQuery("runbooks.children", { ID: id, Page: usePage() }, { every: open ? 2 : 30, keep: true });
+  const page = usePage();
+  // The interval changes when the parent ends, which also reloads the list at once.
+  const children = useQuery("runbooks.children", { ID: id, Page: page }, { every: open ? 2 : 30, keep: true });
+
   return (
     <Card title="Child runs">
       <Load query={children}>

@@ -1,6 +1,6 @@
 import { useState } from "preact/hooks";
 import { useLocation } from "preact-iso";
-import type { RunbookDetail } from "../../../api.gen";
+import type { RunbookDetail, RunParameter } from "../../../api.gen";
 import { useMay } from "../../api/access";
 import { useQuery } from "../../api/hooks";
 import { Field } from "../../ui/forms";
@@ -11,21 +11,21 @@ import { useParams } from "../../ui/url";
 import { Time } from "../../ui/values";
 import { approvers } from "../approvals/parts";
 import { EditButton } from "../edit/kinds";
-import { control } from "../run/DocumentForm";
+import { control, versionOptions } from "../run/DocumentForm";
 import { defaultText, parameterWords } from "../run/draft";
 import { Input } from "../run/Input";
 import { ActionButton } from "../windows/ActionButton";
 import { RunbookState, runHref } from "./parts";
 import { RunbookHistory } from "./RunList";
 
-const maxVersions = 100;
-
 export function RunbookPage({ name }: { name: string }) {
-  const version = useParams()[0].get("version")?.trim() ?? "";
+  const [params] = useParams();
+  const version = params.get("version")?.trim() ?? "";
   const reference = version ? `${name}:${version}` : name;
   const detail = useQuery("runbooks.describe", { Reference: reference }, { every: 5, keep: true });
   const d = detail.data;
   const may = useMay();
+
   return (
     <Page
       title={name}
@@ -65,15 +65,25 @@ function StartForm({ detail: d, version, loading }: { detail: RunbookDetail; ver
   const [role, setRole] = useState("");
   const [reason, setReason] = useState("");
   const roles = useQuery("runbooks.roles", {});
-  const asked = roles.data?.find((r) => r.Name === role)?.Approvers;
+  const roleApprovers = roles.data?.find((r) => r.Name === role)?.Approvers;
 
-  const { Name, Owner, Delegated, Version: usual } = d.State;
+  const { Name, Owner, Delegated, Version: defaultVersion } = d.State;
+  const runsAsOwner = Delegated && d.Version === defaultVersion;
+
   const parameters = d.Parameters ?? [];
-  const words = parameters.map((p) => parameterWords(p, typed.get(p.Name)));
-  const request = { Name, Version: d.Version, Parameters: words.flat(), Role: role, Reason: role && reason.trim() };
-  const missing = parameters.filter((p, i) => p.Required && !words[i]?.length).map((p) => p.Name);
+  const wordsOf = (parameter: RunParameter) => parameterWords(parameter, typed.get(parameter.Name));
+  const request = {
+    Name,
+    Version: d.Version,
+    Parameters: parameters.flatMap(wordsOf),
+    Role: role,
+    Reason: role ? reason.trim() : "",
+  };
+
+  const isMissing = (parameter: RunParameter) => parameter.Required && wordsOf(parameter).length === 0;
+  const missing = parameters.filter(isMissing).map((parameter) => parameter.Name);
   if (role && !request.Reason) missing.push("Reason");
-  const versions = Array.from({ length: Math.min(d.Newest, maxVersions) }, (_, i) => String(d.Newest - i));
+
   return (
     <Card title="Start">
       <div class="fields run-parameters">
@@ -92,7 +102,7 @@ function StartForm({ detail: d, version, loading }: { detail: RunbookDetail; ver
           <Field
             label="Version"
             value={version}
-            options={[["", `Default (${usual})`], ...new Set([...versions, version].filter(Boolean))]}
+            options={[["", `Default (${defaultVersion})`], ...versionOptions(d.Newest, version)]}
             onChange={(v) => setParams({ version: v })}
           />
         )}
@@ -101,7 +111,7 @@ function StartForm({ detail: d, version, loading }: { detail: RunbookDetail; ver
             label="Role to request"
             value={role}
             options={[["", "None"], ...roles.data.map((r) => r.Name)]}
-            help={asked ? `Approvers: ${approvers(asked)}` : "Its permissions apply once the run is approved."}
+            help={roleApprovers ? `Approvers: ${approvers(roleApprovers)}` : "Its permissions apply once the run is approved."}
             onChange={setRole}
           />
         )}
@@ -123,8 +133,8 @@ function StartForm({ detail: d, version, loading }: { detail: RunbookDetail; ver
           onDone={(id) => route(runHref(id))}
         >
           {role && `The run first waits for the approvers of role ${role}. `}
-          Its steps have {Delegated && d.Version === usual ? `the permissions of ${Owner}` : "your permissions"}. The voters run
-          them, so you can close the console.
+          Its steps have {runsAsOwner ? `the permissions of ${Owner}` : "your permissions"}. The voters run them, so you can close
+          the console.
         </ActionButton>
         {missing.length > 0 && <span class="muted">Missing: {missing.join(", ")}</span>}
       </div>

@@ -7,7 +7,9 @@ import { defaultLimit, noFilter } from "./SessionList";
 import { SessionTable } from "./SessionTable";
 
 export function HostSessions({ host }: { host: FleetNodeView }) {
-  const query = useQuery("sessions.list", { Filter: { ...noFilter, Host: host.InstanceId }, Limit: defaultLimit }, { every: 5 });
+  const filter = { ...noFilter, Host: host.InstanceId };
+  const query = useQuery("sessions.list", { Filter: filter, Limit: defaultLimit }, { every: 5 });
+
   return (
     <Load query={query}>
       {(list) => (

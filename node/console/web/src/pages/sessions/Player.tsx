@@ -8,23 +8,31 @@ import { Playback } from "./playback";
 
 const speeds = ["0.5", "1", "2", "4", "8"].map((s) => [s, `${s}×`] as const);
 const longestPause = 1; // seconds, while pauses are skipped
+const tickMs = 40;
 
-const clock = (seconds: number) => `${Math.floor(seconds / 60)}:${String(Math.floor(seconds % 60)).padStart(2, "0")}`;
+/** Formats seconds as "1:05". */
+function clock(time: number): string {
+  const minutes = Math.floor(time / 60);
+  const seconds = Math.floor(time % 60);
+  return `${minutes}:${String(seconds).padStart(2, "0")}`;
+}
 
-export function Player({ frames }: { frames: readonly SessionsFrame[] }) {
+/** Moves a time forward until the next frame is at most longestPause away. */
+function skipPause(frames: readonly SessionsFrame[], time: number, end: number): number {
+  const next = frames.find((frame) => frame.At > time)?.At ?? end;
+  return Math.max(time, next - longestPause);
+}
+
+/** Opens a read-only terminal for a recording, in the element that gets the ref screen. */
+function usePlayback(frames: readonly SessionsFrame[]) {
   const screen = useRef<HTMLDivElement>(null);
   const [playback, setPlayback] = useState<Playback>();
   const [problem, setProblem] = useState<Problem>();
-  const [time, setTime] = useState(0);
-  const [paused, setPaused] = useState(false);
-  const [speed, setSpeed] = useState("1");
-  const [skip, setSkip] = useState(true);
-  const end = Math.ceil((frames.at(-1)?.At ?? 0) * 10) / 10; // a step of the slider
-  const playing = !paused && time < end;
 
   useEffect(() => {
     let close = () => {};
     let closed = false;
+
     import("../terminals/xterm").then(
       ({ openTerminal }) => {
         if (closed || !screen.current) return;
@@ -35,23 +43,45 @@ export function Player({ frames }: { frames: readonly SessionsFrame[] }) {
       },
       () => setProblem(disconnected()),
     );
+
     return () => {
       closed = true;
       close();
     };
   }, [frames]);
-  useEffect(() => void playback?.show(time), [playback, time]);
+
+  return { screen, playback, problem };
+}
+
+export function Player({ frames }: { frames: readonly SessionsFrame[] }) {
+  const { screen, playback, problem } = usePlayback(frames);
+  const [time, setTime] = useState(0);
+  const [paused, setPaused] = useState(false);
+  const [speed, setSpeed] = useState("1");
+  const [skip, setSkip] = useState(true);
+
+  const lastFrameAt = frames.at(-1)?.At ?? 0;
+  const end = Math.ceil(lastFrameAt * 10) / 10; // rounded up to a step of the slider
+  const playing = !paused && time < end;
+
+  useEffect(() => {
+    void playback?.show(time);
+  }, [playback, time]);
+
   useEffect(() => {
     if (!playback || !playing) return;
+
     let last = performance.now();
     const timer = setInterval(() => {
-      const elapsed = (performance.now() - last) / 1000;
-      last += elapsed * 1000;
+      const now = performance.now();
+      const elapsed = (now - last) / 1000;
+      last = now;
+
       setTime((old) => {
-        const from = skip ? Math.max(old, (frames.find((f) => f.At > old)?.At ?? end) - longestPause) : old;
+        const from = skip ? skipPause(frames, old, end) : old;
         return Math.min(end, from + elapsed * Number(speed));
       });
-    }, 40);
+    }, tickMs);
     return () => clearInterval(timer);
   }, [playback, playing, frames, end, speed, skip]);
 
@@ -59,6 +89,7 @@ export function Player({ frames }: { frames: readonly SessionsFrame[] }) {
     if (time >= end) setTime(0);
     setPaused(playing);
   };
+
   return (
     <>
       <Failure problem={problem} />

@@ -8,15 +8,50 @@ import { Card, Command } from "../../ui/Page";
 import { Empty, Failure, Notes } from "../../ui/states";
 import { Player } from "./Player";
 
+interface Loaded {
+  replay: SessionsReplay;
+  /** The session had not ended when it was loaded. */
+  wasOpen: boolean;
+}
+
+/** Lists the reasons why a replay may not show the whole session. */
+function caveats(session: SessionsView, loaded?: Loaded): string[] {
+  const notes: string[] = [];
+  if (session.Recorded === "partial") {
+    notes.push("The host reports that some or all of this recording may be missing.");
+  }
+  if (!loaded) return notes;
+
+  const { replay, wasOpen } = loaded;
+  if (wasOpen) {
+    notes.push("The session was still open when this recording was loaded.");
+  }
+  if (session.Ending === "unknown") {
+    notes.push("The host has not reported how the session ended, so the end may be missing.");
+  }
+  if (replay.Cut) {
+    notes.push("This recording is too large for the console, which shows only its beginning.  The CLI plays all of it.");
+  }
+  if (replay.Damage) {
+    notes.push(`The recording is incomplete: ${replay.Damage}`);
+  }
+  if (replay.OtherTerminals) {
+    notes.push("Only the session's first terminal is shown. To export all, add --cast to the CLI command.");
+  }
+  return notes;
+}
+
 /** Offers the replay. Only a click fetches and decrypts the recording. */
 export function Recording({ session: s, hasIdentity }: { session: SessionsView; hasIdentity: boolean }) {
   const action = useAction("sessions.replay");
   const may = useMay();
-  const [loaded, setLoaded] = useState<{ replay: SessionsReplay; wasOpen: boolean }>();
+  const [loaded, setLoaded] = useState<Loaded>();
+
   const load = async () => {
     const replay = await action.run({ ID: s.CommandId });
     if (replay) setLoaded({ replay, wasOpen: !s.Ended });
   };
+
   if (s.Recorded === "no")
     return (
       <Card title="Recording">
@@ -26,6 +61,7 @@ export function Recording({ session: s, hasIdentity }: { session: SessionsView; 
         </Empty>
       </Card>
     );
+
   if (!may("ReplaySession")) return null;
   if (!hasIdentity)
     return (
@@ -41,28 +77,22 @@ export function Recording({ session: s, hasIdentity }: { session: SessionsView; 
     );
 
   const replay = loaded?.replay;
-  const notes = [
-    s.Recorded === "partial" && "The host reports that some or all of this recording may be missing.",
-    loaded?.wasOpen && "The session was still open when this recording was loaded.",
-    replay && s.Ending === "unknown" && "The host has not reported how the session ended, so the end may be missing.",
-    replay?.Cut && "This recording is too large for the console, which shows only its beginning.  The CLI plays all of it.",
-    replay?.Damage && `The recording is incomplete: ${replay.Damage}`,
-    replay?.OtherTerminals && "Only the session's first terminal is shown. To export all, add --cast to the CLI command.",
-  ];
+  const mayHaveMore = !loaded || loaded.wasOpen || replay?.Damage;
+  const verb = loaded ? "Reload" : "Replay";
   return (
     <Card
       title="Recording"
       actions={
-        (!loaded || loaded.wasOpen || replay?.Damage) && (
+        mayHaveMore && (
           <button type="button" class={loaded ? undefined : "primary"} aria-busy={action.busy} onClick={load}>
             {loaded ? <RotateCw /> : <Play />}
-            {action.busy ? "Loading" : loaded ? "Reload" : "Replay"}
+            {action.busy ? "Loading" : verb}
           </button>
         )
       }
     >
       <Failure problem={action.problem} />
-      <Notes notes={notes.filter((note): note is string => !!note)} />
+      <Notes notes={caveats(s, loaded)} />
       {replay?.Frames && <Player frames={replay.Frames} />}
       <Command words={["session", "replay", s.CommandId, "--identity", "FILE"]} />
     </Card>

@@ -17,14 +17,20 @@ export function Session({ name }: { name: string }) {
   const [every, setEvery] = useState(2);
   const query = useQuery("sessions.show", { ID: id }, { every, keep: true });
   const s = query.data?.Row.Session;
+
   useEffect(() => {
     if (!s) return;
     setId(s.CommandId);
-    if (s.Ended && s.Ending !== "unknown") setEvery(0);
+
+    // While the ending is unknown, the host may still report it.
+    const isFinal = s.Ended && s.Ending !== "unknown";
+    if (isFinal) setEvery(0);
   }, [s]);
+
   const [kill, setKill] = useState<"asking" | "sent">();
   const may = useMay();
   const open = s && !s.Ended;
+  const canKill = open && !s.Emergency && may("CancelCommand", "StartSession");
 
   return (
     <Page
@@ -33,9 +39,7 @@ export function Session({ name }: { name: string }) {
       command={["session", "show", operand(id)]}
       status={s && <Ending session={s} />}
       actions={
-        open &&
-        !s.Emergency &&
-        may("CancelCommand", "StartSession") && (
+        canKill && (
           <button type="button" onClick={() => setKill("asking")}>
             Kill session
           </button>
@@ -53,7 +57,11 @@ export function Session({ name }: { name: string }) {
 
 function Kill({ session: s, onClose, onSent }: { session: SessionsView; onClose(): void; onSent(): void }) {
   const action = useAction("sessions.kill");
-  const confirm = async () => (await action.run({ ID: s.CommandId })) && onSent();
+  const confirm = async () => {
+    const sent = await action.run({ ID: s.CommandId });
+    if (sent) onSent();
+  };
+
   return (
     <Confirm title={`Kill the session on ${s.Name}?`} verb="Kill" danger action={action} onConfirm={confirm} onClose={onClose}>
       <p>
@@ -68,6 +76,7 @@ function Kill({ session: s, onClose, onSent }: { session: SessionsView; onClose(
 function Details({ detail }: { detail: SessionDetail }) {
   const { Session: s, Took, Exit } = detail.Row;
   const events = s.Did ?? [];
+
   return (
     <>
       <Notes notes={detail.Notes} />

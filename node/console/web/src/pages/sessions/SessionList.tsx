@@ -22,17 +22,26 @@ const fields = [
 export function SessionList() {
   const [params, setParams] = useParams();
   const limit = Number.parseInt(params.get("limit") ?? "", 10) || defaultLimit;
+  const loadMore = () => setParams({ limit: Math.min(limit * 5, maxLimit) });
+
   const filter = { ...noFilter, Emergency: params.has("emergency") };
-  for (const f of fields) filter[f.key] = params.get(f.name)?.trim() ?? "";
-  const flags = [fields.map((f) => flag(`--${f.name}`, filter[f.key])), filter.Emergency && "--emergency"];
+  for (const { key, name } of fields) {
+    filter[key] = params.get(name)?.trim() ?? "";
+  }
   const filtered = Object.values(filter).some(Boolean);
   const { field, apply, submit } = useFilters();
-  const query = useQuery("sessions.list", { Filter: filter, Limit: limit }, { every: limit > defaultLimit ? 30 : 5 });
+
+  const every = limit > defaultLimit ? 30 : 5;
+  const query = useQuery("sessions.list", { Filter: filter, Limit: limit }, { every });
+
+  const flags = fields.map(({ key, name }) => flag(`--${name}`, filter[key]));
+  if (filter.Emergency) flags.push("--emergency");
+  if (limit !== defaultLimit) flags.push("--limit", String(limit));
 
   return (
     <Page
       title="Sessions"
-      command={["session", "ls", flags, limit !== defaultLimit && ["--limit", String(limit)]]}
+      command={["session", "ls", flags]}
       actions={
         <Choice
           label="Kind"
@@ -54,26 +63,12 @@ export function SessionList() {
       <Load query={query}>
         {(list) => (
           <>
-            <SessionTable
-              list={list}
-              empty={
-                filtered ? (
-                  <Empty title="No sessions match">
-                    <a href="/sessions">Show all sessions</a>
-                  </Empty>
-                ) : (
-                  <Empty title="No sessions yet">
-                    Shells, commands and file transfers that you may read are listed here.
-                    <Command words={["shell", "HOST"]} />
-                  </Empty>
-                )
-              }
-            />
+            <SessionTable list={list} empty={filtered ? <NoMatches /> : <NoSessions />} />
             {list.More && (
               <p class="row muted">
                 These are the newest {number(limit)}. To find older sessions, set Until.
                 {limit < maxLimit && (
-                  <button type="button" onClick={() => setParams({ limit: Math.min(limit * 5, maxLimit) })}>
+                  <button type="button" onClick={loadMore}>
                     Load more
                   </button>
                 )}
@@ -85,3 +80,16 @@ export function SessionList() {
     </Page>
   );
 }
+
+const NoMatches = () => (
+  <Empty title="No sessions match">
+    <a href="/sessions">Show all sessions</a>
+  </Empty>
+);
+
+const NoSessions = () => (
+  <Empty title="No sessions yet">
+    Shells, commands and file transfers that you may read are listed here.
+    <Command words={["shell", "HOST"]} />
+  </Empty>
+);

@@ -4,12 +4,16 @@ import { Notes } from "../../ui/states";
 import { type Column, Table } from "../../ui/Table";
 import { withPerson } from "../../ui/text";
 import { href } from "../../ui/url";
-import { HostLink, Status, sentence, Time } from "../../ui/values";
+import { HostLink, Status, sentence, Time, type Tone } from "../../ui/values";
 import { endings } from "./endings";
 
-export function Ending({ session: { Ending } }: { session: SessionsView }) {
-  const tone = Ending === "open" ? "info" : endings[Ending] ? "warn" : "none";
-  return <Status value={Ending.replaceAll("-", " ")} tone={tone} />;
+function endingTone(ending: string): Tone {
+  if (ending === "open") return "info";
+  return endings[ending] ? "warn" : "none";
+}
+
+export function Ending({ session }: { session: SessionsView }) {
+  return <Status value={session.Ending.replaceAll("-", " ")} tone={endingTone(session.Ending)} />;
 }
 
 const columns: Column<SessionRow>[] = [

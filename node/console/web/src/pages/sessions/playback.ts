@@ -17,13 +17,17 @@ export class Playback {
   /** The terminal parses asynchronously, so resets and resizes must wait for earlier output. */
   async show(time: number): Promise<void> {
     this.#time = time;
-    if (this.#busy) return;
+    if (this.#busy) return; // the running loop picks up the new time
+
     this.#busy = true;
     for (;;) {
-      if ((this.frames[this.#drawn - 1]?.At ?? 0) > this.#time) {
+      // Output cannot be undone, so seeking back replays from the start.
+      const drawnUntil = this.frames[this.#drawn - 1]?.At ?? 0;
+      if (drawnUntil > this.#time) {
         this.terminal.reset();
         this.#drawn = 0;
       }
+
       const text = this.#advance();
       if (!text) break;
       await new Promise<void>((parsed) => this.terminal.write(text, parsed));
@@ -34,11 +38,14 @@ export class Playback {
   /** Applies the sizes that are due, and returns the output up to the next one. */
   #advance(): string {
     let text = "";
-    for (; text.length < batchSize; this.#drawn++) {
+    while (text.length < batchSize) {
       const frame = this.frames[this.#drawn];
-      if (!frame || frame.At > this.#time || (frame.Columns && text)) break;
+      if (!frame || frame.At > this.#time) break;
+      if (frame.Columns && text) break; // the text so far must be drawn at the old size
+
       if (frame.Columns && frame.Rows) this.terminal.resize(frame.Columns, frame.Rows);
       text += frame.Text ?? "";
+      this.#drawn++;
     }
     return text;
   }

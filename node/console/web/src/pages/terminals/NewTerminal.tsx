@@ -11,17 +11,21 @@ export function NewTerminal(p: {
   onConnect(): void;
 }) {
   const { host, user, reason } = p.target;
-  const found = useQuery("hosts.search", { Text: host.slice(host.lastIndexOf("@") + 1) }, { delay: 100, keep: true });
+  const hostWithoutUser = host.slice(host.lastIndexOf("@") + 1);
+  const found = useQuery("hosts.search", { Text: hostWithoutUser }, { delay: 100, keep: true });
   const form = useRef<HTMLFormElement>(null);
+
   // A link can fill in the form, and then a stray Enter must not submit it.
   useLayoutEffect(() => {
     const input = form.current?.querySelector("input");
     if (!input?.value) input?.focus();
   }, []);
+
   const submit = (e: Event) => {
     e.preventDefault();
     p.onConnect();
   };
+
   return (
     <Card title="New terminal">
       <form class="stack" ref={form} onSubmit={submit}>

@@ -1,5 +1,6 @@
 import { RotateCw } from "lucide-preact";
 import { useLayoutEffect, useRef } from "preact/hooks";
+import type { ApprovalsLease } from "../../../api.gen";
 import { access } from "../../api/access";
 import { useStore } from "../../store";
 import { Failure, Notice } from "../../ui/states";
@@ -14,6 +15,7 @@ export function Pane({ tab, visible }: { tab: Tab; visible: boolean }) {
   useLayoutEffect(() => {
     if (visible) tab.focus();
   }, [tab, visible]);
+
   return (
     <section class="terminal-pane" aria-label={`Terminal ${tab.title}`} hidden={!visible}>
       {tab.state.phase === "ended" && <Ending tab={tab} />}
@@ -35,30 +37,43 @@ export function Pane({ tab, visible }: { tab: Tab; visible: boolean }) {
   );
 }
 
+function firstOfEachRole(leases: ApprovalsLease[]): ApprovalsLease[] {
+  const byRole = new Map<string, ApprovalsLease>();
+  for (const lease of leases) {
+    if (!byRole.has(lease.Role)) byRole.set(lease.Role, lease);
+  }
+  return [...byRole.values()];
+}
+
+function Cause({ tab }: { tab: Tab }) {
+  const { code, problem, report } = tab.state;
+  const reported = endings[report?.Ending ?? ""];
+
+  if (reported) return <Notice>{reported}</Notice>;
+  if (problem) return <Failure problem={problem} />;
+  return <Notice tone="info">The shell exited with code {code}.</Notice>;
+}
+
+/** Says why a session ended, and offers the ways to connect again. */
 function Ending({ tab }: { tab: Tab }) {
-  const { code, problem, report, session, accounts } = tab.state;
-  const leases = useStore(access)?.Leases?.filter(
-    (l, i, all) => all.findIndex((o) => o.Role === l.Role) === i && l.Name !== tab.target.lease,
-  );
-  const cause = endings[report?.Ending ?? ""];
-  const others = session ? [] : (accounts ?? []).filter((a) => a !== tab.user);
+  const { code, session, accounts = [] } = tab.state;
+  const leases = firstOfEachRole(useStore(access)?.Leases ?? []);
+
+  // Another role is offered unless the shell simply exited, and another account only if no session opened.
+  const exited = code !== undefined;
+  const otherLeases = exited ? [] : leases.filter((lease) => lease.Name !== tab.target.lease);
+  const otherAccounts = session ? [] : accounts.filter((account) => account !== tab.user);
+
   return (
     <>
-      {cause ? (
-        <Notice>{cause}</Notice>
-      ) : problem ? (
-        <Failure problem={problem} />
-      ) : (
-        <Notice tone="info">The shell exited with code {code}.</Notice>
-      )}
+      <Cause tab={tab} />
       <div class="row">
-        {code === undefined &&
-          leases?.map((l) => (
-            <button key={l.Name} type="button" class="primary" onClick={() => tab.connect(undefined, l.Name)}>
-              Connect with role {l.Role}
-            </button>
-          ))}
-        {others.map((account) => (
+        {otherLeases.map((l) => (
+          <button key={l.Name} type="button" class="primary" onClick={() => tab.connect(undefined, l.Name)}>
+            Connect with role {l.Role}
+          </button>
+        ))}
+        {otherAccounts.map((account) => (
           <button key={account} type="button" class="primary" onClick={() => tab.connect(account)}>
             Connect as {account}
           </button>

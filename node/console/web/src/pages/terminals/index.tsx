@@ -28,14 +28,19 @@ export function ConnectButton({
   primary?: boolean;
 }) {
   const { route } = useLocation();
-  const [id, name] = [host.InstanceId, host.Name || host.InstanceId];
+  const id = host.InstanceId;
+  const name = host.Name || id;
+
   const { Allowed, Role } = shells?.[id] ?? { Allowed: true, Role: "" };
   const lease = useStore(access)?.Leases?.find((l) => l.Role === Role)?.Name;
   const may = useMay();
+  const allowedWithoutLease = Allowed && may("StartSession");
+
   const connect = () => {
     route("/terminals");
     openTab({ host: name, id, lease });
   };
+
   return (
     <span class="row end">
       {Role && !lease && (
@@ -43,7 +48,7 @@ export function ConnectButton({
           Request access
         </a>
       )}
-      {(lease || (Allowed && may("StartSession"))) && (
+      {(lease || allowedWithoutLease) && (
         <button type="button" class={primary ? "primary" : undefined} aria-label={`Connect to ${name}`} onClick={connect}>
           {primary && <SquareTerminal />}
           Connect
@@ -63,10 +68,14 @@ export function TerminalCount() {
 export function Terminals() {
   const { path, route } = useLocation();
   const [params, setParams] = useParams();
-  const [all, current] = [useStore(tabs), useStore(currentTab)];
+  const all = useStore(tabs);
+  const current = useStore(currentTab);
   const root = useRef<HTMLDivElement>(null);
+
   useEffect(() => {
-    const warn = (e: Event) => tabs.value.some(isLive) && e.preventDefault();
+    const warn = (e: Event) => {
+      if (tabs.value.some(isLive)) e.preventDefault();
+    };
     addEventListener("beforeunload", warn);
     return () => {
       removeEventListener("beforeunload", warn);
@@ -75,24 +84,39 @@ export function Terminals() {
   }, []);
 
   const visible = path.split("/")[1] === "terminals";
-  const shown = visible && !params.has("host") && !params.has("new") ? current : undefined;
-  const draft = { host: params.get("host") ?? "", user: params.get("user") ?? "", reason: params.get("reason") ?? "" };
+  const wantsForm = params.has("host") || params.has("new");
+  const shown = visible && !wantsForm ? current : undefined;
+
+  const draft = {
+    host: params.get("host") ?? "",
+    user: params.get("user") ?? "",
+    reason: params.get("reason") ?? "",
+  };
   const target = shown ? { host: shown.host, user: shown.user, reason: shown.target.reason } : draft;
+
   const show = (tab?: Tab) => {
     currentTab.set(tab);
     route("/terminals", true);
     tab?.focus();
   };
+
   const connect = () => {
     route("/terminals", true);
     openTab({ host: draft.host.trim(), user: draft.user.trim(), reason: draft.reason.trim() });
   };
+
   const onKey = (e: KeyboardEvent) => {
     const move = moveOf(e);
     if (!move || !shown) return;
+
     e.preventDefault();
-    if (move === "leave") root.current?.querySelector<HTMLElement>("[aria-current]")?.focus();
-    else show(all.at((all.indexOf(shown) + move) % all.length));
+    if (move === "leave") {
+      root.current?.querySelector<HTMLElement>("[aria-current]")?.focus();
+    } else {
+      // This wraps around in both directions, since at(-1) is the last tab.
+      const index = (all.indexOf(shown) + move) % all.length;
+      show(all.at(index));
+    }
   };
 
   return (
@@ -139,30 +163,36 @@ export function Terminals() {
 
 const phases = { connecting: "info", open: "good", "not responding": "warn", reconnecting: "warn", ended: "none" } as const;
 
+/** Numbers a tab's title if earlier tabs have the same. */
+function uniqueTitle(tab: Tab, earlier: readonly Tab[]): string {
+  const namesakes = earlier.filter((other) => other.title === tab.title).length;
+  return namesakes ? `${tab.title} (${namesakes + 1})` : tab.title;
+}
+
 function TabBar({ all, shown, onShow }: { all: readonly Tab[]; shown?: Tab; onShow(tab: Tab): void }) {
   const [closing, setClosing] = useState<Tab>();
   const close = (tab: Tab) => {
     setClosing(undefined);
     closeTab(tab);
   };
+
+  const closeOrAsk = (tab: Tab) => {
+    const connected = isLive(tab) && tab.state.session;
+    if (connected) setClosing(tab);
+    else close(tab);
+  };
+
   return (
     <>
       <nav class="terminal-tabs" aria-label="Terminals">
         {all.map((tab, i) => {
-          const twins = all.slice(0, i).filter((t) => t.title === tab.title).length;
-          const title = twins ? `${tab.title} (${twins + 1})` : tab.title;
-          const connected = isLive(tab) && tab.state.session;
+          const title = uniqueTitle(tab, all.slice(0, i));
           return (
             <div key={tab.number} class={phases[tab.state.phase]}>
               <button type="button" aria-current={tab === shown || undefined} title={tab.state.phase} onClick={() => onShow(tab)}>
                 <span>{title}</span>
               </button>
-              <button
-                type="button"
-                class="icon"
-                aria-label={`Close ${title}`}
-                onClick={() => (connected ? setClosing(tab) : close(tab))}
-              >
+              <button type="button" class="icon" aria-label={`Close ${title}`} onClick={() => closeOrAsk(tab)}>
                 <X />
               </button>
             </div>
@@ -190,15 +220,14 @@ const recordings: Record<string, string> = { yes: "Recorded", partial: "Partly r
 function SessionStatus({ tab }: { tab: Tab }) {
   const { phase, session, report } = tab.state;
   const recorded = report?.Recorded ?? "";
+  const hasRecording = recorded === "yes" || recorded === "partial";
+
   return (
     <span class="row" role="status">
       <Status value={phase} tone={phases[phase]} />
       {session && (
         <>
-          <Status
-            value={recordings[recorded] ?? "Recording unknown"}
-            tone={["yes", "partial"].includes(recorded) ? "info" : "none"}
-          />
+          <Status value={recordings[recorded] ?? "Recording unknown"} tone={hasRecording ? "info" : "none"} />
           <a href={href(["sessions", session.ID])}>Session {session.ID.slice(0, 8)}</a>
         </>
       )}

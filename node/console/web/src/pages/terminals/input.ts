@@ -16,9 +16,13 @@ export class InputQueue {
 
   /** Takes all of the bytes, or none and returns false. */
   add(bytes: Uint8Array<ArrayBuffer>): boolean {
-    if (this.#bytes + bytes.length > maxBytes || this.#waiting.length >= maxMessages) return false;
+    if (this.#bytes + bytes.length > maxBytes) return false;
+    if (this.#waiting.length >= maxMessages) return false;
+
     this.#bytes += bytes.length;
-    for (let i = 0; i < bytes.length; i += messageSize) this.#waiting.push(bytes.subarray(i, i + messageSize));
+    for (let i = 0; i < bytes.length; i += messageSize) {
+      this.#waiting.push(bytes.subarray(i, i + messageSize));
+    }
     this.#flush();
     return true;
   }
@@ -29,7 +33,9 @@ export class InputQueue {
   }
 
   #flush(): void {
-    for (const message of this.#waiting.splice(0, inputWindow - this.#unconfirmed)) {
+    const room = inputWindow - this.#unconfirmed;
+    const messages = this.#waiting.splice(0, room);
+    for (const message of messages) {
       this.#unconfirmed++;
       this.#bytes -= message.length;
       this.send(message);

@@ -34,6 +34,15 @@ export const currentTab = new Store<Tab | undefined>(undefined);
 
 // Cancels an unfinished sequence, and turns off the modes and mouse reports of the last session.
 const resetModes = "\x18\x1b[!p\x1b[?1000l\x1b[?1006l";
+const leaveAlternateScreen = "\x1b[?1049l";
+
+/** Returns the output that prepares a used terminal for another session. */
+function resetSequence(terminal: Terminal): string {
+  const { type, cursorX } = terminal.buffer.active;
+  if (type === "alternate") return resetModes + leaveAlternateScreen;
+  if (cursorX > 0) return `${resetModes}\r\n`;
+  return resetModes;
+}
 
 let opened = 0;
 
@@ -78,24 +87,38 @@ export class Tab {
   /** Starts a new session below the output of the previous one. */
   async connect(account?: string, withLease?: string): Promise<void> {
     this.#stream?.close();
-    const lease = withLease ?? this.target.lease;
-    const held = access.value?.Leases?.some((l) => l.Name === lease);
-    this.target = { ...this.target, lease: held ? lease : undefined };
-    if (account) this.target = { ...this.target, host: this.target.host.replace(/.*@/, ""), user: account };
+    this.#retarget(account, withLease ?? this.target.lease);
     this.state = { phase: "connecting" };
     this.#update({});
+
     const xterm = await import("./xterm").catch(() => undefined);
-    if (!this.#element) return;
+    if (!this.#element) return; // the tab was closed meanwhile
     if (!xterm) return this.#update({ phase: "ended", problem: disconnected() });
+
     if (this.#terminal) {
-      const { type, cursorX } = this.#terminal.buffer.active;
-      this.#terminal.write(resetModes + (type === "alternate" ? "\x1b[?1049l" : cursorX ? "\r\n" : ""));
+      this.#terminal.write(resetSequence(this.#terminal));
     } else {
       this.#terminal = xterm.openTerminal(this.#element, {});
       xterm.fill(this.#terminal, this.#element);
       this.#listen(this.#terminal);
     }
-    const terminal = this.#terminal;
+
+    this.#openSession(this.#terminal);
+    if (currentTab.value === this) this.focus();
+  }
+
+  /** Sets the account and the lease of the next session. A lease that has ended is dropped. */
+  #retarget(account?: string, lease?: string): void {
+    const held = access.value?.Leases?.some((l) => l.Name === lease);
+    this.target = { ...this.target, lease: held ? lease : undefined };
+
+    if (account) {
+      const hostWithoutUser = this.target.host.replace(/.*@/, "");
+      this.target = { ...this.target, host: hostWithoutUser, user: account };
+    }
+  }
+
+  #openSession(terminal: Terminal): void {
     const { host, id, user, reason } = this.target;
     const stream = openStream(
       "terminal",
@@ -103,23 +126,26 @@ export class Tab {
       {
         bytes: (bytes) => terminal.write(bytes, () => stream.send({ Shown: true })),
         event: (event) => this.#handle(event),
-        interrupted: (lost) =>
-          this.state.phase !== "ended" &&
-          this.#update({ phase: lost ? "reconnecting" : this.state.session ? "open" : "connecting" }),
-        end: (problem) => this.state.phase !== "ended" && this.#update({ phase: "ended", problem }),
+        interrupted: (lost) => {
+          const resumed = this.state.session ? "open" : "connecting";
+          this.#updateUnlessEnded({ phase: lost ? "reconnecting" : resumed });
+        },
+        end: (problem) => this.#updateUnlessEnded({ phase: "ended", problem }),
       },
       this.target.lease,
     );
+
     this.#stream = stream;
     this.#input = new InputQueue(stream.send);
-    if (currentTab.value === this) terminal.focus();
   }
 
   #listen(terminal: Terminal): void {
     const type = (bytes: Uint8Array<ArrayBuffer>) => {
       if (this.state.phase === "ended") return;
-      if (!this.#input?.add(bytes) && !this.state.inputRejected) this.#update({ inputRejected: true });
+      const accepted = this.#input?.add(bytes);
+      if (!accepted && !this.state.inputRejected) this.#update({ inputRejected: true });
     };
+
     bindKeys(terminal);
     terminal.onData((text) => type(new TextEncoder().encode(text)));
     terminal.onBinary((text) => type(Uint8Array.from(text, (c) => c.charCodeAt(0))));
@@ -130,15 +156,23 @@ export class Tab {
     if (Typed) this.#input?.confirm();
     if (Accounts) this.#update({ accounts: Accounts });
     if (Opened) this.#update({ phase: "open", session: Opened });
-    if (Silent !== undefined && this.state.phase !== "ended") this.#update({ phase: Silent ? "not responding" : "open" });
+    if (Silent !== undefined) this.#updateUnlessEnded({ phase: Silent ? "not responding" : "open" });
     if (Report) this.#update({ report: Report });
-    if (Ended)
-      this.#update({ phase: "ended", ...(Ended.Problem ? { problem: Problem.of(Ended.Problem) } : { code: Ended.Code }) });
+
+    if (Ended?.Problem) {
+      this.#update({ phase: "ended", problem: Problem.of(Ended.Problem) });
+    } else if (Ended) {
+      this.#update({ phase: "ended", code: Ended.Code });
+    }
   }
 
   dismissWarning(): void {
     this.#update({ inputRejected: false });
     this.focus();
+  }
+
+  #updateUnlessEnded(change: Partial<State>): void {
+    if (this.state.phase !== "ended") this.#update(change);
   }
 
   #update(change: Partial<State>): void {
@@ -155,7 +189,10 @@ export function openTab(target: Target): void {
 
 export function closeTab(tab: Tab): void {
   const rest = tabs.value.filter((t) => t !== tab);
-  if (currentTab.value === tab) currentTab.set(rest[tabs.value.indexOf(tab)] ?? rest.at(-1));
+  if (currentTab.value === tab) {
+    const next = rest[tabs.value.indexOf(tab)];
+    currentTab.set(next ?? rest.at(-1));
+  }
   tabs.set(rest);
 }
 

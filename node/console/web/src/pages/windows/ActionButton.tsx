@@ -16,7 +16,7 @@ interface Props<N extends Call> {
   label?: string;
   title: string;
   /** The button is shown to those who have one of these abilities. The default is everyone. */
-  needs?: string;
+  needs?: string[];
   /** Previews what the action stops or narrows. */
   consequences?: N extends Previewed ? true : never;
   danger?: boolean;
@@ -26,7 +26,7 @@ interface Props<N extends Call> {
   request: Request<N>;
   command: Word;
   /** The window or association whose hosts are affected. */
-  hosts?: [route: "windows.preview" | "associations.preview", name: string];
+  hosts?: { route: "windows.preview" | "associations.preview"; name: string };
   /** A checkbox that adds to the request and to the command. */
   option?: { label: string; request: Request<N>; flag: string };
   onDone(result: Result<N>): void;
@@ -37,7 +37,8 @@ interface Props<N extends Call> {
 export function ActionButton<N extends Call>(props: Props<N>) {
   const [asked, setAsked] = useState<Props<N>>();
   const may = useMay();
-  if (props.needs && !may(...props.needs.split(" "))) return null;
+  if (props.needs && !may(...props.needs)) return null;
+
   return (
     <>
       <button
@@ -56,24 +57,23 @@ export function ActionButton<N extends Call>(props: Props<N>) {
 
 function ActionDialog<N extends Call>(p: Props<N> & { onClose(): void }) {
   const action = useAction(p.route);
-  const preview = useQuery(p.hosts?.[0] ?? "windows.preview", p.hosts ? { Name: p.hosts[1] } : null);
+  // Without hosts, the request is null and the route is never called.
+  const preview = useQuery(p.hosts?.route ?? "windows.preview", p.hosts ? { Name: p.hosts.name } : null);
   const consequences = useConsequences(p.route, p.consequences ? p.request : null);
+  const busy = action.busy || preview.loading || consequences.loading;
+
   const [checked, setChecked] = useState(false);
+  const chosenOption = checked ? p.option : undefined;
+
   const confirm = async () => {
-    const result = await action.run({ ...p.request, ...(checked && p.option?.request) });
+    const result = await action.run({ ...p.request, ...chosenOption?.request });
     if (!result) return;
     p.onClose();
     p.onDone(result);
   };
+
   return (
-    <Confirm
-      title={p.title}
-      verb={p.verb}
-      danger={p.danger}
-      action={{ ...action, busy: action.busy || preview.loading || consequences.loading }}
-      onConfirm={confirm}
-      onClose={p.onClose}
-    >
+    <Confirm title={p.title} verb={p.verb} danger={p.danger} action={{ ...action, busy }} onConfirm={confirm} onClose={p.onClose}>
       <p>{p.children}</p>
       <Load query={preview}>{(hosts) => <Targets preview={hosts} />}</Load>
       <Consequences query={consequences} />
@@ -83,7 +83,7 @@ function ActionDialog<N extends Call>(p: Props<N> & { onClose(): void }) {
           {p.option.label}
         </label>
       )}
-      <Command words={[p.command, checked && p.option?.flag]} />
+      <Command words={[p.command, chosenOption?.flag]} />
     </Confirm>
   );
 }

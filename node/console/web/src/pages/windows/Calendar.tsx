@@ -8,16 +8,27 @@ import { href, useParams } from "../../ui/url";
 
 const weekdays = ["Mon", "Tue", "Wed", "Thu", "Fri", "Sat", "Sun"];
 const utc = (day: string) => new Date(`${day}T00:00Z`);
+
+/** Counts from Monday, whereas getUTCDay counts from Sunday. */
 const weekdayOf = (day: string) => (utc(day).getUTCDay() + 6) % 7;
+
+const monthPattern = /^2\d{3}-(0[1-9]|1[0-2])$/;
+const monthOf = (day: string) => day.slice(0, "2006-01".length);
 
 export function Calendar() {
   const [params, setParams] = useParams();
   const today = wallTime(Date.now()).slice(0, 10);
-  const month = params.get("month")?.match(/^2\d{3}-(0[1-9]|1[0-2])$/)?.[0] ?? today.slice(0, 7);
+  const asked = params.get("month") ?? "";
+  const month = monthPattern.test(asked) ? asked : monthOf(today);
   const query = useQuery("windows.calendar", { Month: month }, { every: 30 });
+
   const first = utc(`${month}-01`);
-  const move = (by: number) =>
-    setParams({ month: new Date(Date.UTC(first.getUTCFullYear(), first.getUTCMonth() + by)).toJSON().slice(0, 7) });
+  const move = (months: number) => {
+    const other = new Date(first);
+    other.setUTCMonth(first.getUTCMonth() + months);
+    setParams({ month: monthOf(other.toJSON()) });
+  };
+
   return (
     <Card
       title={first.toLocaleDateString("en", { month: "long", year: "numeric", timeZone: "UTC" })}
@@ -46,7 +57,25 @@ export function Calendar() {
   );
 }
 
-const skipped = (run: CalendarRun) => (run.Problem ? "cannot run" : run.Paused ? "paused" : run.Frozen && "frozen");
+function whySkipped(run: CalendarRun): string | undefined {
+  if (run.Problem) return "cannot run";
+  if (run.Paused) return "paused";
+  if (run.Frozen) return "frozen";
+  return undefined;
+}
+
+function RunEntry({ run }: { run: CalendarRun }) {
+  const skipped = whySkipped(run);
+  const timeOfDay = wallTime(Date.parse(run.Start)).slice("2006-01-02T".length);
+
+  return (
+    <a class={skipped ? "entry none" : "entry info"} href={href(["windows", run.Window])}>
+      {timeOfDay} {run.Window}
+      {skipped && ` (${skipped})`}
+      {run.Repeats && ", and later"}
+    </a>
+  );
+}
 
 function Day({ day: { Date: date, Runs, More, Freezes }, today }: { day: CalendarDay; today: boolean }) {
   const weekday = weekdayOf(date);
@@ -61,11 +90,7 @@ function Day({ day: { Date: date, Runs, More, Freezes }, today }: { day: Calenda
         </span>
       ))}
       {Runs?.map((run) => (
-        <a key={run.Window} class={skipped(run) ? "entry none" : "entry info"} href={href(["windows", run.Window])}>
-          {wallTime(Date.parse(run.Start)).slice(11)} {run.Window}
-          {skipped(run) && ` (${skipped(run)})`}
-          {run.Repeats && ", and later"}
-        </a>
+        <RunEntry key={run.Window} run={run} />
       ))}
       {More > 0 && <small class="muted">and {More} more</small>}
     </li>

@@ -9,17 +9,25 @@ import { Status } from "../../ui/values";
 import { reportHref } from "../patching/Reports";
 import { runHref } from "../runbooks/parts";
 
-const [few, most] = [10, 200];
+const defaultLimit = 10;
+const maxLimit = 200;
 
 /** Returns how many runs the URL asks for. */
-export const useRunLimit = () => (useParams()[0].has("older") ? most : few);
+export function useRunLimit(): number {
+  const [params] = useParams();
+  return params.has("older") ? maxLimit : defaultLimit;
+}
 
 function Result({ run, report }: { run: ExecutionRow; report?: boolean }) {
+  const stopped = run.StoppedBy && `stopped by ${run.StoppedBy}`;
+  const summary = [run.Summary, stopped].filter(Boolean).join("; ");
+  const hasReport = report && run.Steps?.some((step) => step.Command);
+
   return (
     <>
-      <div>{[run.Summary, run.StoppedBy && `stopped by ${run.StoppedBy}`].filter(Boolean).join("; ")}</div>
+      <div>{summary}</div>
       <div class="row">
-        {report && run.Steps?.some((s) => s.Command) && <a href={reportHref(run.ID)}>Patch report</a>}
+        {hasReport && <a href={reportHref(run.ID)}>Patch report</a>}
         {run.Failed && <a href={href(["hosts"], { q: searchFor(run.Failed) })}>Failed hosts</a>}
         {run.Offline && <a href={href(["hosts"], { q: searchFor(run.Offline) })}>Offline hosts</a>}
       </div>
@@ -27,18 +35,22 @@ function Result({ run, report }: { run: ExecutionRow; report?: boolean }) {
   );
 }
 
+type Step = NonNullable<ExecutionRow["Steps"]>[number];
+
+/** Links a step to its command, to its only child run, or to the page that lists its child runs. */
+function stepLink(run: ExecutionRow, step: Step) {
+  if (step.Command) return <a href={href(["commands", step.Command])}>{step.Name}</a>;
+  if (step.Runs === 1) return <a href={runHref(step.Child)}>{step.Name}</a>;
+  if (step.Runs > 1) return <a href={runHref(run.ID)}>{step.Name}</a>;
+  return step.Name;
+}
+
 const Steps = ({ run }: { run: ExecutionRow }) => (
   <ul class="run-steps">
     {run.Steps?.map((s) => (
       <li key={s.Name} class="row">
         <Status value={s.Status} />
-        {s.Command ? (
-          <a href={href(["commands", s.Command])}>{s.Name}</a>
-        ) : s.Runs > 0 ? (
-          <a href={runHref(s.Runs === 1 ? s.Child : run.ID)}>{s.Name}</a>
-        ) : (
-          s.Name
-        )}
+        {stepLink(run, s)}
         <span class="muted">{s.Summary}</span>
       </li>
     ))}
@@ -57,6 +69,8 @@ interface Props {
 export function RunHistory({ title, query, command, reports }: Props) {
   const [, setParams] = useParams();
   const limit = useRunLimit();
+  const noun = title === "Runs" ? "run" : "rollout";
+
   const columns: Column<ExecutionRow>[] = [
     { title: "Time", cell: (r) => date(r.Due) },
     { title: "Status", cell: (r) => <Status value={r.Status} /> },
@@ -65,6 +79,7 @@ export function RunHistory({ title, query, command, reports }: Props) {
     { title: "Result", class: "wrap", cell: (r) => <Result run={r} report={reports} /> },
     { title: "Steps", class: "wrap", cell: (r) => <Steps run={r} /> },
   ];
+
   return (
     <Card title={title}>
       <Load query={query}>
@@ -79,8 +94,8 @@ export function RunHistory({ title, query, command, reports }: Props) {
             />
             {More && (
               <p class="muted">
-                Showing the newest {count(Runs?.length ?? 0, title.slice(0, -1).toLowerCase())}.{" "}
-                {limit < most && (
+                Showing the newest {count(Runs?.length ?? 0, noun)}.{" "}
+                {limit < maxLimit && (
                   <button type="button" class="link" onClick={() => setParams({ older: 1 })}>
                     Show older ones
                   </button>

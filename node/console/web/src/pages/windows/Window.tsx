@@ -1,6 +1,6 @@
 import { useEffect } from "preact/hooks";
 import { useLocation } from "preact-iso";
-import type { FleetWindowView, WindowDetail, WindowsOccurrence } from "../../../api.gen";
+import type { FleetWindowView, WindowDetail, WindowsOccurrence, WindowTask } from "../../../api.gen";
 import { useQuery } from "../../api/hooks";
 import { Card, Facts, Page } from "../../ui/Page";
 import { Empty, Load, Warnings } from "../../ui/states";
@@ -21,13 +21,18 @@ const revision = (w?: FleetWindowView | null) =>
 
 export function WindowPage({ name }: { name: string }) {
   const detail = useQuery("windows.describe", { Name: name });
-  const history = useQuery("windows.history", { Name: name, Limit: useRunLimit() }, { every: 3, keep: true });
+  const limit = useRunLimit();
+  const history = useQuery("windows.history", { Name: name, Limit: limit }, { every: 3, keep: true });
   const state = history.data?.State;
-  const outdated = history.data && !detail.loading && revision(state) !== revision(detail.data) && revision(state);
-  useEffect(() => {
-    if (outdated) detail.reload();
-  }, [outdated]);
 
+  // Only the history is polled. The details are read again once for each new revision that it reports.
+  const outdated = history.data && !detail.loading && revision(state) !== revision(detail.data);
+  const newRevision = outdated ? revision(state) : undefined;
+  useEffect(() => {
+    if (newRevision) detail.reload();
+  }, [newRevision]);
+
+  const installsPatches = detail.data?.Tasks?.some((task) => task.Action.startsWith("install patches"));
   return (
     <Page
       title={name}
@@ -38,12 +43,7 @@ export function WindowPage({ name }: { name: string }) {
     >
       <Load query={detail}>{(d) => <Details detail={d} />}</Load>
       {(detail.data || history.data) && (
-        <RunHistory
-          title="Runs"
-          query={history}
-          command={["window", "history", operand(name)]}
-          reports={detail.data?.Tasks?.some((t) => t.Action.startsWith("install patches"))}
-        />
+        <RunHistory title="Runs" query={history} command={["window", "history", operand(name)]} reports={installsPatches} />
       )}
     </Page>
   );
@@ -53,7 +53,8 @@ function Actions({ window: w, version, onDone }: { window: FleetWindowView; vers
   const { route } = useLocation();
   const { Name, Paused } = w;
   const run = w.Last?.ExecutionId;
-  const hosts: ["windows.preview", string] = ["windows.preview", Name];
+  const hosts = { route: "windows.preview", name: Name } as const;
+
   return (
     <>
       <ActionButton
@@ -61,7 +62,7 @@ function Actions({ window: w, version, onDone }: { window: FleetWindowView; vers
         title={`Run ${Name} now?`}
         disabled={isRunning(w)}
         route="windows.start"
-        needs="SignalExecution"
+        needs={["SignalExecution"]}
         request={{ Name, Version: version }}
         command={["window", "run", Name, "--detach"]}
         option={{ label: "Start even during a change freeze", request: { IgnoreFreeze: true }, flag: "--ignore-freeze" }}
@@ -77,7 +78,7 @@ function Actions({ window: w, version, onDone }: { window: FleetWindowView; vers
         danger
         disabled={!isRunning(w)}
         route="windows.stop"
-        needs="SignalExecution DefineWindow"
+        needs={["SignalExecution", "DefineWindow"]}
         request={{ Run: run }}
         command={["window", "stop", run]}
         hosts={hosts}
@@ -89,7 +90,7 @@ function Actions({ window: w, version, onDone }: { window: FleetWindowView; vers
         verb={Paused ? "Resume" : "Pause"}
         title={`${Paused ? "Resume" : "Pause"} ${Name}?`}
         route="windows.pause"
-        needs="DefineWindow"
+        needs={["DefineWindow"]}
         request={{ Name, Paused: !Paused }}
         command={["window", Paused ? "resume" : "pause", Name]}
         hosts={hosts}
@@ -105,7 +106,7 @@ function Actions({ window: w, version, onDone }: { window: FleetWindowView; vers
         title={`Delete ${Name}?`}
         danger
         route="windows.delete"
-        needs="DefineWindow"
+        needs={["DefineWindow"]}
         request={{ Name }}
         command={["window", "rm", Name]}
         hosts={hosts}
@@ -117,11 +118,19 @@ function Actions({ window: w, version, onDone }: { window: FleetWindowView; vers
   );
 }
 
+const upcoming: Column<WindowsOccurrence>[] = [
+  { title: "Start", cell: (o) => date(Date.parse(o.Start) / 1000, true) },
+  { title: "Skipped", cell: (o) => <Obstacle run={o} /> },
+];
+
+function targetsOf(task: WindowTask): string {
+  if (!task.Targets) return "";
+
+  const hosts = task.Hosts === null ? "number of hosts unknown" : count(task.Hosts, "host");
+  return `${task.Targets} (${hosts})`;
+}
+
 function Details({ detail: d }: { detail: WindowDetail }) {
-  const upcoming: Column<WindowsOccurrence>[] = [
-    { title: "Start", cell: (o) => date(Date.parse(o.Start) / 1000, true) },
-    { title: "Skipped", cell: (o) => <Obstacle run={o} /> },
-  ];
   return (
     <>
       <Warnings warnings={d.Warnings} />
@@ -159,7 +168,7 @@ function Details({ detail: d }: { detail: WindowDetail }) {
             <Facts
               facts={{
                 Action: t.Action,
-                Targets: t.Targets && `${t.Targets} (${t.Hosts === null ? "number of hosts unknown" : count(t.Hosts, "host")})`,
+                Targets: targetsOf(t),
                 "Rate control": t.Limits || "None",
                 Priority: t.Priority,
               }}

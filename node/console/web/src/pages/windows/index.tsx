@@ -14,11 +14,16 @@ import { WindowPage } from "./Window";
 
 export const Windows = ({ path: [name] }: { path: string[] }) => (name ? <WindowPage name={name} /> : <WindowList />);
 
+function nextRun({ Next, Paused, Problem }: FleetWindowView) {
+  const willRun = Next && !Paused && !Problem;
+  return willRun ? date(Next, true) : <Time />;
+}
+
 const columns: Column<FleetWindowView>[] = [
   { title: "Name", cell: (w) => <a href={href(["windows", w.Name])}>{w.Name}</a> },
   { title: "State", cell: (w) => <WindowState window={w} /> },
   { title: "Schedule", class: "wide wrap", cell: (w) => scheduleWords(w.Schedule, w.ScheduleTimezone, w.ScheduleOffset) },
-  { title: "Next run", class: "wide", cell: (w) => (w.Next && !w.Paused && !w.Problem ? date(w.Next, true) : <Time />) },
+  { title: "Next run", class: "wide", cell: nextRun },
   {
     title: "Last run",
     cell: (w) => (
@@ -56,15 +61,10 @@ const tabs = [
 ];
 
 function WindowList() {
-  const calendar = useParams()[0].get("view") === "calendar";
+  const [params] = useParams();
+  const calendar = params.get("view") === "calendar";
   const windows = useQuery("windows.list", calendar ? null : {}, { every: 5 });
-  const freezes = useQuery("windows.freezes", {}, { every: 30 });
-  const actions = (f: WindowFreeze) => (
-    <span class="row end">
-      <EditButton kind="freeze" name={f.Name} />
-      <DeleteButton kind="freeze" name={f.Name} onDone={freezes.reload} />
-    </span>
-  );
+
   return (
     <Page
       title="Maintenance"
@@ -97,27 +97,41 @@ function WindowList() {
           </>
         )}
       </Load>
-      <Card title="Change freezes">
-        <Load query={freezes}>
-          {({ Freezes, Total }) => (
-            <>
-              <Table
-                label="Change freezes"
-                rows={Freezes}
-                columns={[...freezeColumns, { title: "Actions", class: "actions", cell: actions }]}
-                rowKey={(f) => f.Name}
-                empty={
-                  <Empty title="No change freezes that you can read">
-                    <p>Windows do not start during a change freeze.</p>
-                  </Empty>
-                }
-              />
-              <Cut shown={Freezes} total={Total} noun="freezes" />
-              {Total > 0 && <Command words={["freeze", "ls"]} />}
-            </>
-          )}
-        </Load>
-      </Card>
+      <FreezeList />
     </Page>
+  );
+}
+
+function FreezeList() {
+  const freezes = useQuery("windows.freezes", {}, { every: 30 });
+  const actions = (freeze: WindowFreeze) => (
+    <span class="row end">
+      <EditButton kind="freeze" name={freeze.Name} />
+      <DeleteButton kind="freeze" name={freeze.Name} onDone={freezes.reload} />
+    </span>
+  );
+
+  return (
+    <Card title="Change freezes">
+      <Load query={freezes}>
+        {({ Freezes, Total }) => (
+          <>
+            <Table
+              label="Change freezes"
+              rows={Freezes}
+              columns={[...freezeColumns, { title: "Actions", class: "actions", cell: actions }]}
+              rowKey={(f) => f.Name}
+              empty={
+                <Empty title="No change freezes that you can read">
+                  <p>Windows do not start during a change freeze.</p>
+                </Empty>
+              }
+            />
+            <Cut shown={Freezes} total={Total} noun="freezes" />
+            {Total > 0 && <Command words={["freeze", "ls"]} />}
+          </>
+        )}
+      </Load>
+    </Card>
   );
 }

@@ -5,21 +5,14 @@ import "./windows.css";
 
 /** Shows what a task runs: its parameters and its script. */
 export function TaskInput({ task }: { task: WindowTask }) {
-  const values = Object.entries(task.Parameters ?? {});
+  const facts = Object.entries(task.Parameters ?? {}).map(([name, list]) => {
+    const value = <code class="task-value">{list?.join("\n")}</code>;
+    return [name, value];
+  });
+
   return (
     <>
-      {values.length > 0 && (
-        <Facts
-          facts={Object.fromEntries(
-            values.map(([name, list]) => [
-              name,
-              <code key={name} class="task-value">
-                {list?.join("\n")}
-              </code>,
-            ]),
-          )}
-        />
-      )}
+      {facts.length > 0 && <Facts facts={Object.fromEntries(facts)} />}
       {task.Script && <Output text={task.Script} />}
     </>
   );
