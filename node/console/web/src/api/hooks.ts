@@ -82,8 +82,11 @@ export function useQuery<N extends Call>(name: N, request: Request<N> | null, op
     };
 
     reload.current = load;
-    if (delay) timer = setTimeout(load, delay);
-    else void load();
+    if (delay) {
+      timer = setTimeout(load, delay);
+    } else {
+      void load();
+    }
     document.addEventListener("visibilitychange", resume);
 
     return () => {

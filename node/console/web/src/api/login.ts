@@ -98,8 +98,11 @@ export async function logIn(): Promise<void> {
   }
 
   applyLogout();
-  if (newestToken()) await adoptNewestToken();
-  else leave(link === null ? "none" : "bad link");
+  if (newestToken()) {
+    await adoptNewestToken();
+  } else {
+    leave(link === null ? "none" : "bad link");
+  }
 }
 
 async function adoptNewestToken(): Promise<void> {

@@ -94,8 +94,11 @@ class Link<Event> {
     const frame = message instanceof Uint8Array ? (message as Uint8Array<ArrayBuffer>) : JSON.stringify(message);
     this.#outbox.push(frame);
 
-    if (this.#socket?.readyState === WebSocket.OPEN) this.#socket.send(frame);
-    else if (this.#polling) void this.#push();
+    if (this.#socket?.readyState === WebSocket.OPEN) {
+      this.#socket.send(frame);
+    } else if (this.#polling) {
+      void this.#push();
+    }
   };
 
   close = (): void => {

@@ -107,24 +107,30 @@ export function CopyButton({ text, label }: { text: string; label: string }) {
   );
 }
 
-export function Card(p: { title: string; actions?: ComponentChildren; children: ComponentChildren }) {
+export function Card(props: { title: string; actions?: ComponentChildren; children: ComponentChildren }) {
   return (
     <section class="card">
       <header>
-        <h2>{p.title}</h2>
-        {p.actions && <div class="row">{p.actions}</div>}
+        <h2>{props.title}</h2>
+        {props.actions && <div class="row">{props.actions}</div>}
       </header>
-      {p.children}
+      {props.children}
     </section>
   );
 }
 
+interface TabsProps {
+  label: string;
+  current: string;
+  tabs: readonly { id: string; title: string; href: string }[];
+}
+
 /** Links to the views of one subject. */
-export function Tabs(p: { label: string; current: string; tabs: readonly { id: string; title: string; href: string }[] }) {
+export function Tabs(props: TabsProps) {
   return (
-    <nav class="tabs" aria-label={p.label}>
-      {p.tabs.map((t) => (
-        <a key={t.id} href={t.href} aria-current={t.id === p.current ? "page" : undefined}>
+    <nav class="tabs" aria-label={props.label}>
+      {props.tabs.map((t) => (
+        <a key={t.id} href={t.href} aria-current={t.id === props.current ? "page" : undefined}>
           {t.title}
         </a>
       ))}

@@ -40,19 +40,19 @@ export function Table<Row>({ label, rows, columns, rowKey, empty, paging, pageSi
         <table onKeyDown={moveBetweenRows}>
           <thead>
             <tr>
-              {columns.map((c, i) => (
-                <th key={i} scope="col" class={c.class}>
-                  {c.class?.includes("actions") ? <span class="sr-only">{c.title}</span> : c.title}
+              {columns.map((column, i) => (
+                <th key={i} scope="col" class={column.class}>
+                  {column.class?.includes("actions") ? <span class="sr-only">{column.title}</span> : column.title}
                 </th>
               ))}
             </tr>
           </thead>
           <tbody>
-            {rows.slice(first, first + pageSize).map((row, r) => (
-              <tr key={rowKey?.(row) ?? first + r}>
-                {columns.map((c, i) => (
-                  <td key={i} class={c.class}>
-                    {c.cell(row)}
+            {rows.slice(first, first + pageSize).map((row, index) => (
+              <tr key={rowKey?.(row) ?? first + index}>
+                {columns.map((column, i) => (
+                  <td key={i} class={column.class}>
+                    {column.cell(row)}
                   </td>
                 ))}
               </tr>

@@ -78,8 +78,15 @@ export function Field({ label, value, onChange, help, placeholder, required, typ
   );
 }
 
+interface SearchBoxProps {
+  label: string;
+  placeholder?: string;
+  value: string;
+  onChange(value: string): void;
+}
+
 /** The key / focuses it, and the down arrow moves to the first row of the results. */
-export function SearchBox(p: { label: string; placeholder?: string; value: string; onChange(value: string): void }) {
+export function SearchBox(props: SearchBoxProps) {
   const toResults = (e: KeyboardEvent) => {
     if (e.key !== "ArrowDown" && e.key !== "Enter") return;
     e.preventDefault();
@@ -92,10 +99,10 @@ export function SearchBox(p: { label: string; placeholder?: string; value: strin
       <input
         {...verbatim}
         type="search"
-        aria-label={p.label}
-        placeholder={p.placeholder ?? p.label}
-        value={p.value}
-        onInput={(e) => p.onChange(e.currentTarget.value)}
+        aria-label={props.label}
+        placeholder={props.placeholder ?? props.label}
+        value={props.value}
+        onInput={(e) => props.onChange(e.currentTarget.value)}
         onKeyDown={toResults}
       />
     </label>
@@ -112,49 +119,51 @@ export function useSearch(label: string) {
   };
 }
 
-export const Check = (p: { label: string; checked: boolean; onChange(checked: boolean): void }) => (
+export const Check = (props: { label: string; checked: boolean; onChange(checked: boolean): void }) => (
   <label class="check">
-    <input type="checkbox" checked={p.checked} onChange={(e) => p.onChange(e.currentTarget.checked)} />
-    {p.label}
+    <input type="checkbox" checked={props.checked} onChange={(e) => props.onChange(e.currentTarget.checked)} />
+    {props.label}
   </label>
 );
 
-/** Chooses any number of values, in the order of the options. */
-export function Checks(p: {
+interface ChecksProps {
   label: string;
   values: readonly string[];
   options: readonly TitledOption[];
   onChange(values: string[]): void;
-}) {
+}
+
+/** Chooses any number of values, in the order of the options. */
+export function Checks(props: ChecksProps) {
   const toggle = (toggled: string, on: boolean) => {
     // Values that are not among the options are kept, at the end.
-    const offered = p.options.map(([value]) => value);
-    const ordered = [...new Set([...offered, ...p.values])];
-    const isChosen = (value: string) => (value === toggled ? on : p.values.includes(value));
-    p.onChange(ordered.filter(isChosen));
+    const offered = props.options.map(([value]) => value);
+    const ordered = [...new Set([...offered, ...props.values])];
+    const isChosen = (value: string) => (value === toggled ? on : props.values.includes(value));
+    props.onChange(ordered.filter(isChosen));
   };
 
   return (
     <fieldset class="checks">
-      <legend>{p.label}</legend>
-      {p.options.map(([value, title]) => (
-        <Check key={value} label={title} checked={p.values.includes(value)} onChange={(on) => toggle(value, on)} />
+      <legend>{props.label}</legend>
+      {props.options.map(([value, title]) => (
+        <Check key={value} label={title} checked={props.values.includes(value)} onChange={(on) => toggle(value, on)} />
       ))}
     </fieldset>
   );
 }
 
 /** A row of buttons, of which one is pressed. */
-export function Choice<T extends string>(p: {
+export function Choice<T extends string>(props: {
   label: string;
   value: string;
   options: readonly (readonly [value: T, title: string])[];
   onChange(value: T): void;
 }) {
   return (
-    <fieldset class="choice" aria-label={p.label}>
-      {p.options.map(([value, title]) => (
-        <button key={value} type="button" aria-pressed={value === p.value} onClick={() => p.onChange(value)}>
+    <fieldset class="choice" aria-label={props.label}>
+      {props.options.map(([value, title]) => (
+        <button key={value} type="button" aria-pressed={value === props.value} onClick={() => props.onChange(value)}>
           {title}
         </button>
       ))}

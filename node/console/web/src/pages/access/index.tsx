@@ -91,50 +91,55 @@ function Lists({ own: { Roles, Requests, Total }, reload }: { own: OwnAccess; re
   );
 }
 
-function RequestStatus({ request: r }: { request: OwnRequest }) {
-  if (r.Granted && isActive(r))
+function RequestStatus({ request }: { request: OwnRequest }) {
+  if (request.Granted && isActive(request)) {
     return (
       <>
-        <Status value="Active" /> until {date(r.Granted.Until)}
-        {!r.HasKey && <div class="muted">Its key is in the CLI or in another console. To use it here, request it again.</div>}
+        <Status value="Active" /> until {date(request.Granted.Until)}
+        {!request.HasKey && (
+          <div class="muted">Its key is in the CLI or in another console. To use it here, request it again.</div>
+        )}
       </>
     );
+  }
 
-  if (r.Type === "Access" && r.Status === "Success")
+  if (request.Type === "Access" && request.Status === "Success") {
     return (
       <>
-        <Status value={r.Granted?.Status ?? "Ended"} tone="none" /> {r.Granted?.Reason}
+        <Status value={request.Granted?.Status ?? "Ended"} tone="none" /> {request.Granted?.Reason}
       </>
     );
+  }
 
-  const detail = r.Approval.Waiting ? `${progress(r)} approvals` : r.Reason?.replace(/^denied /, "");
+  const detail = request.Approval.Waiting ? `${progress(request)} approvals` : request.Reason?.replace(/^denied /, "");
   return (
     <>
-      <Outcome request={r} /> <span class="muted">{detail}</span>
+      <Outcome request={request} /> <span class="muted">{detail}</span>
     </>
   );
 }
 
-function Actions({ request: r, reload }: { request: OwnRequest; reload(): void }) {
+function Actions({ request, reload }: { request: OwnRequest; reload(): void }) {
   const [, setParams] = useParams();
-  const lease = useStore(access)?.Leases?.find((l) => l.Name === r.Lease);
-  const used = useStore(usedLease)?.Name === r.Lease;
+  const lease = useStore(access)?.Leases?.find((l) => l.Name === request.Lease);
+  const used = useStore(usedLease)?.Name === request.Lease;
 
-  if (r.Approval.Waiting)
+  if (request.Approval.Waiting) {
     return (
       <ActionButton
         verb="Withdraw"
         title="Withdraw this request?"
         route="access.withdraw"
-        request={{ ID: r.ID }}
-        command={["access", "withdraw", r.ID]}
+        request={{ ID: request.ID }}
+        command={["access", "withdraw", request.ID]}
         onDone={reload}
       >
         The approvers can then no longer answer it.
       </ActionButton>
     );
+  }
 
-  if (!isActive(r)) return null;
+  if (!isActive(request)) return null;
   return (
     <span class="row end">
       {lease && (
@@ -142,16 +147,16 @@ function Actions({ request: r, reload }: { request: OwnRequest; reload(): void }
           {used ? "Stop using" : "Use"}
         </button>
       )}
-      <button type="button" onClick={() => setParams({ role: r.Role })}>
+      <button type="button" onClick={() => setParams({ role: request.Role })}>
         Renew
       </button>
       <ActionButton
         verb="End"
-        title={`End your access to ${r.Role}?`}
+        title={`End your access to ${request.Role}?`}
         danger
         route="access.end"
-        request={{ Name: r.Lease }}
-        command={["lease", "rm", operand(r.Lease)]}
+        request={{ Name: request.Lease }}
+        command={["lease", "rm", operand(request.Lease)]}
         onDone={reload}
       >
         The terminals that use it are closed. To get it back, you need another approval.
@@ -166,20 +171,27 @@ function defaultDuration(limit = ""): string {
   return isShort ? limit : "1h";
 }
 
-function RequestForm(p: { role: FleetHeldRole; current?: OwnRequest; onSent(): void; onClose(): void }) {
-  const { Name: Role, MaxDuration, Approvers } = p.role;
-  const [Reason, setReason] = useState(p.current?.Approval.Message ?? "");
+interface RequestFormProps {
+  role: FleetHeldRole;
+  current?: OwnRequest;
+  onSent(): void;
+  onClose(): void;
+}
+
+function RequestForm(props: RequestFormProps) {
+  const { Name: Role, MaxDuration, Approvers } = props.role;
+  const [Reason, setReason] = useState(props.current?.Approval.Message ?? "");
   const [Duration, setDuration] = useState(defaultDuration(MaxDuration));
   const action = useAction("access.request");
 
   const send = async () => {
     const sent = await action.run({ Role, Reason, Duration });
-    if (sent) p.onSent();
+    if (sent) props.onSent();
   };
 
   return (
-    <Confirm title={`Request role ${Role}`} verb="Request" action={action} onConfirm={send} onClose={p.onClose}>
-      <Rules rules={p.role.Rules} />
+    <Confirm title={`Request role ${Role}`} verb="Request" action={action} onConfirm={send} onClose={props.onClose}>
+      <Rules rules={props.role.Rules} />
       <Field
         label="Reason"
         required
@@ -195,8 +207,8 @@ function RequestForm(p: { role: FleetHeldRole; current?: OwnRequest; onSent(): v
         suggestions={["30m", "1h", "4h"]}
         help={MaxDuration ? `From the approval, at most ${MaxDuration}` : "From the approval"}
       />
-      {p.current?.Granted && (
-        <p>Terminals that are open now still close at {date(p.current.Granted.Until)}. New ones use the renewed access.</p>
+      {props.current?.Granted && (
+        <p>Terminals that are open now still close at {date(props.current.Granted.Until)}. New ones use the renewed access.</p>
       )}
       <Command words={["access", "request", operand(Role), flag("--until", Duration), flag("--reason", Reason)]} />
     </Confirm>

@@ -15,7 +15,7 @@ import { differences, SubjectCards } from "./Subject";
 
 export function RequestPage({ id }: { id: string }) {
   const query = useQuery("approvals.show", { ID: id }, { every: 2 });
-  const r = query.data;
+  const request = query.data;
   const answered = () => {
     query.reload();
     recount();
@@ -23,10 +23,10 @@ export function RequestPage({ id }: { id: string }) {
 
   return (
     <Page
-      title={r ? purpose(r) : id}
+      title={request ? purpose(request) : id}
       parent={{ title: "Approvals", href: "/approvals" }}
       command={["approve", operand(id), "--show"]}
-      status={r && <Outcome request={r} />}
+      status={request && <Outcome request={request} />}
     >
       <Load query={query}>{(request) => <Request request={request} onAnswer={answered} />}</Load>
     </Page>
@@ -41,9 +41,9 @@ interface Shown {
   changes?: string[];
 }
 
-function Request({ request: r, onAnswer }: { request: ApprovalDetail; onAnswer(): void }) {
+function Request({ request, onAnswer }: { request: ApprovalDetail; onAnswer(): void }) {
   // Polling never replaces the subject, so that nobody approves one that they did not choose to see.
-  const current: Shown | null = r.Subject && { subject: r.Subject, digest: r.Digest };
+  const current: Shown | null = request.Subject && { subject: request.Subject, digest: request.Digest };
   const first = useRef(current);
   first.current ??= current;
   const [chosen, choose] = useState<Shown>();
@@ -56,26 +56,26 @@ function Request({ request: r, onAnswer }: { request: ApprovalDetail; onAnswer()
     <>
       {current && changes && <ChangedNotice changes={changes} onShow={() => choose({ ...current, changes })} />}
       {!changes && shown?.changes && <Notice>Review what has changed: {shown.changes.join(", ")}.</Notice>}
-      <Card title="Approvers" actions={r.Type !== "Access" && <a href={runHref(r.ID)}>Show the run</a>}>
+      <Card title="Approvers" actions={request.Type !== "Access" && <a href={runHref(request.ID)}>Show the run</a>}>
         <Facts
           facts={{
-            Required: approvers(r.Approval.Approvers),
-            Approvals: progress(r),
-            Expires: r.Approval.Waiting && <Time at={r.Approval.Expires} />,
-            Requester: !shown && r.Approval.Requester,
-            Message: !shown && r.Approval.Message,
-            Result: !shown && r.Reason,
+            Required: approvers(request.Approval.Approvers),
+            Approvals: progress(request),
+            Expires: request.Approval.Waiting && <Time at={request.Approval.Expires} />,
+            Requester: !shown && request.Approval.Requester,
+            Message: !shown && request.Approval.Message,
+            Result: !shown && request.Reason,
           }}
         />
-        <Table label="Answers" rows={r.Approval.Answers} columns={answerColumns} empty={null} />
+        <Table label="Answers" rows={request.Approval.Answers} columns={answerColumns} empty={null} />
       </Card>
       {shown && <SubjectCards subject={shown.subject} digest={shown.digest} />}
       {shown && (
         <Card title="Your answer">
-          {r.Approval.Obstacle ? (
-            <Notice tone="info">You cannot answer: {r.Approval.Obstacle}</Notice>
+          {request.Approval.Obstacle ? (
+            <Notice tone="info">You cannot answer: {request.Approval.Obstacle}</Notice>
           ) : (
-            <Answer shown={shown} outdated={!!changes} last={r.Missing === 1} onAnswer={onAnswer} />
+            <Answer shown={shown} outdated={!!changes} last={request.Missing === 1} onAnswer={onAnswer} />
           )}
         </Card>
       )}
@@ -124,7 +124,14 @@ const answerColumns: Column<FleetAnswerView>[] = [
   { title: "Time", class: "wide", cell: (a) => <Time at={a.Time} /> },
 ];
 
-function Answer({ shown, outdated, last, onAnswer }: { shown: Shown; outdated: boolean; last: boolean; onAnswer(): void }) {
+interface AnswerProps {
+  shown: Shown;
+  outdated: boolean;
+  last: boolean;
+  onAnswer(): void;
+}
+
+function Answer({ shown, outdated, last, onAnswer }: AnswerProps) {
   const [comment, setComment] = useState("");
   const { Execution: ID, Step, Requester } = shown.subject;
   const answer = { ID, Step, Comment: comment.trim() };

@@ -56,11 +56,11 @@ function exactDuration(total: number): string {
   return parts.join(" ");
 }
 
-export function SubjectCards({ subject: s, digest }: { subject: FleetSubject; digest: string }) {
-  const nameTitle = s.Type === "Runbook" ? "Runbook" : "Requested as";
+export function SubjectCards({ subject, digest }: { subject: FleetSubject; digest: string }) {
+  const nameTitle = subject.Type === "Runbook" ? "Runbook" : "Requested as";
 
   const values: Record<string, string[]> = {};
-  if (s.Message) values.Message = [s.Message];
+  if (subject.Message) values.Message = [subject.Message];
   values["SHA-256"] = [digest];
 
   return (
@@ -68,44 +68,44 @@ export function SubjectCards({ subject: s, digest }: { subject: FleetSubject; di
       <Card title="Request">
         <Facts
           facts={{
-            Requester: s.Requester,
-            [nameTitle]: s.Name,
-            "Permissions of": s.RunsAs,
-            "Approval at step": s.Step > 0 && s.Step,
+            Requester: subject.Requester,
+            [nameTitle]: subject.Name,
+            "Permissions of": subject.RunsAs,
+            "Approval at step": subject.Step > 0 && subject.Step,
           }}
         />
         <Values values={values} />
       </Card>
-      {s.Lease && (
+      {subject.Lease && (
         <Card title="Lease">
-          <Facts facts={{ Name: s.Lease.Name, "Lasts after the approval": exactDuration(s.Lease.Seconds) }} />
-          {s.EndsWithLogin && <p>The lease ends with the requester's login at the latest.</p>}
-          <Values values={{ "Public key": [s.Lease.PublicKey ?? ""] }} />
+          <Facts facts={{ Name: subject.Lease.Name, "Lasts after the approval": exactDuration(subject.Lease.Seconds) }} />
+          {subject.EndsWithLogin && <p>The lease ends with the requester's login at the latest.</p>}
+          <Values values={{ "Public key": [subject.Lease.PublicKey ?? ""] }} />
         </Card>
       )}
-      {s.Role && (
-        <Card title={`Permissions of role ${s.Role.Name}`}>
-          <Facts facts={{ Approvers: s.Role.Approvers && approvers(s.Role.Approvers) }} />
-          {s.Role.Rules?.map((rule, i) => (
+      {subject.Role && (
+        <Card title={`Permissions of role ${subject.Role.Name}`}>
+          <Facts facts={{ Approvers: subject.Role.Approvers && approvers(subject.Role.Approvers) }} />
+          {subject.Role.Rules?.map((rule, i) => (
             <Rule key={i} rule={rule} />
           ))}
         </Card>
       )}
-      {s.Commands && (
+      {subject.Commands && (
         <Card title="What will run">
-          {s.Commands.map((c, i) => (
+          {subject.Commands.map((c, i) => (
             <Planned key={i} command={c} />
           ))}
         </Card>
       )}
-      {s.Values && (
+      {subject.Values && (
         <Card title="Parameters, variables and outputs">
-          <Values values={s.Values} />
+          <Values values={subject.Values} />
         </Card>
       )}
-      {s.Definitions && (
+      {subject.Definitions && (
         <Card title="Definitions">
-          {s.Definitions.map((d, i) => (
+          {subject.Definitions.map((d, i) => (
             <div key={i} class="stack subject-part">
               <h3>
                 {titleOf(d)}
@@ -120,22 +120,22 @@ export function SubjectCards({ subject: s, digest }: { subject: FleetSubject; di
   );
 }
 
-function Planned({ command: c }: { command: FleetPlannedCommand }) {
+function Planned({ command }: { command: FleetPlannedCommand }) {
   return (
     <div class="stack subject-part">
-      <h3>{c.Step}</h3>
+      <h3>{command.Step}</h3>
       <Facts
         facts={{
-          Runs: c.Document,
-          Hosts: (c.Hosts || c.HostsDigest) && `${c.Hosts ?? ""} (${count(c.HostCount ?? 0, "host")})`,
-          Account: c.RunAs,
-          Canaries: c.Canaries,
-          "At a time": c.MaxConcurrency,
-          "Max errors": c.MaxErrors,
+          Runs: command.Document,
+          Hosts: (command.Hosts || command.HostsDigest) && `${command.Hosts ?? ""} (${count(command.HostCount ?? 0, "host")})`,
+          Account: command.RunAs,
+          Canaries: command.Canaries,
+          "At a time": command.MaxConcurrency,
+          "Max errors": command.MaxErrors,
         }}
       />
-      <Values values={c.Parameters} />
-      {c.Unknown && <Notice>Not known yet: {c.Unknown}</Notice>}
+      <Values values={command.Parameters} />
+      {command.Unknown && <Notice>Not known yet: {command.Unknown}</Notice>}
     </div>
   );
 }

@@ -13,10 +13,10 @@ export const approvers = ({ Required, From }: FleetApprovers) => `${Required} of
 export const progress = ({ Approval: { Approvers }, Missing }: ApprovalRow) =>
   `${Approvers.Required - Missing} of ${Approvers.Required}`;
 
-export function Outcome({ request: r }: { request: ApprovalRow }) {
-  if (r.Approval.Waiting) return <Status value="Waiting" />;
-  if (r.Approval.Answers?.some((a) => !a.Approved)) return <Status value="Denied" />;
-  if (r.Missing > 0) return <Status value="Not approved" tone="warn" />;
-  if (r.Type === "Access" && r.Status === "Failed") return <Status value="Failed" />;
+export function Outcome({ request }: { request: ApprovalRow }) {
+  if (request.Approval.Waiting) return <Status value="Waiting" />;
+  if (request.Approval.Answers?.some((a) => !a.Approved)) return <Status value="Denied" />;
+  if (request.Missing > 0) return <Status value="Not approved" tone="warn" />;
+  if (request.Type === "Access" && request.Status === "Failed") return <Status value="Failed" />;
   return <Status value="Approved" tone="good" />;
 }

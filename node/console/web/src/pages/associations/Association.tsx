@@ -40,9 +40,9 @@ export function AssociationPage({ name }: { name: string }) {
   );
 }
 
-function Actions({ association: a, onDone }: { association: AssociationDetail; onDone(): void }) {
+function Actions({ association, onDone }: { association: AssociationDetail; onDone(): void }) {
   const { route } = useLocation();
-  const { Name, Paused, Version } = a;
+  const { Name, Paused, Version } = association;
   const hosts = { route: "associations.preview", name: Name } as const;
 
   return (
@@ -50,7 +50,7 @@ function Actions({ association: a, onDone }: { association: AssociationDetail; o
       <ActionButton
         verb="Run now"
         title={`Roll out ${Name} now?`}
-        disabled={a.Busy || Paused}
+        disabled={association.Busy || Paused}
         route="associations.start"
         needs={["SignalExecution"]}
         request={{ Name, Version }}
@@ -58,7 +58,8 @@ function Actions({ association: a, onDone }: { association: AssociationDetail; o
         hosts={hosts}
         onDone={onDone}
       >
-        Version {Version} is applied with the permissions of {a.Owner}, on the online hosts below that those permissions cover.
+        Version {Version} is applied with the permissions of {association.Owner}, on the online hosts below that those permissions
+        cover.
       </ActionButton>
       <ActionButton
         verb={Paused ? "Resume" : "Pause"}
@@ -119,18 +120,18 @@ function describeSchedule(text: string): string {
   return text.replace(expressionAndZone, (_, expression, zone) => scheduleWords(expression, zone));
 }
 
-function Details({ detail: d }: { detail: AssociationDetail }) {
-  const notes = d.Notes && !d.Paused ? [capitalized(d.Notes)] : [];
+function Details({ detail }: { detail: AssociationDetail }) {
+  const notes = detail.Notes && !detail.Paused ? [capitalized(detail.Notes)] : [];
 
   const groups: Column<AssociationGroup>[] = [
     { title: "Status", cell: (g) => <Status value={g.Status} /> },
     { title: "Count", cell: (g) => number(g.All.Count) },
-    { title: "Hosts", cell: (g) => <GroupHosts association={d.Name} group={g} /> },
+    { title: "Hosts", cell: (g) => <GroupHosts association={detail.Name} group={g} /> },
     { title: "Details", class: "wrap", cell: (g) => [g.Reason, g.Changes].filter(Boolean).join("; ") },
   ];
 
   const drift: Column<FleetAssociationHost>[] = [
-    { title: "Host", cell: (h) => <RunsLink association={d.Name} host={h.Host || h.InstanceId} /> },
+    { title: "Host", cell: (h) => <RunsLink association={detail.Name} host={h.Host || h.InstanceId} /> },
     { title: "Corrections in 7 days", class: "number", cell: (h) => h.Corrections },
     { title: "Last", class: "wide", cell: (h) => <Time at={h.LastCorrected} /> },
     { title: "Changes", class: "wrap", cell: (h) => h.Changes },
@@ -139,40 +140,49 @@ function Details({ detail: d }: { detail: AssociationDetail }) {
   return (
     <>
       <Notes notes={notes} />
-      <Warnings warnings={d.Warnings} />
+      <Warnings warnings={detail.Warnings} />
       <Card title="Hosts">
         <Table
           label="Hosts by status"
-          rows={d.Groups}
+          rows={detail.Groups}
           columns={groups}
           pageSize={20}
-          empty={<Empty title={d.ActiveVersion ? "No hosts that you can read have this association" : "No version is active"} />}
+          empty={
+            <Empty title={detail.ActiveVersion ? "No hosts that you can read have this association" : "No version is active"} />
+          }
         />
-        <Cut shown={d.Groups} total={d.TotalGroups} noun="groups" />
+        <Cut shown={detail.Groups} total={detail.TotalGroups} noun="groups" />
       </Card>
-      {d.Drift && (
+      {detail.Drift && (
         <Card title="Recurring drift">
-          <Table label="Recurring drift" rows={d.Drift} columns={drift} rowKey={(h) => h.InstanceId} pageSize={10} empty={null} />
-          <Cut shown={d.Drift} total={d.Hosts.RecurringDrift} noun="hosts" />
+          <Table
+            label="Recurring drift"
+            rows={detail.Drift}
+            columns={drift}
+            rowKey={(h) => h.InstanceId}
+            pageSize={10}
+            empty={null}
+          />
+          <Cut shown={detail.Drift} total={detail.Hosts.RecurringDrift} noun="hosts" />
         </Card>
       )}
       <Card title="Definition">
-        {d.Description && <p>{d.Description}</p>}
+        {detail.Description && <p>{detail.Description}</p>}
         <Facts
           facts={{
-            Action: d.Task.Action,
-            Targets: d.Task.Targets,
-            Schedule: describeSchedule(d.ScheduleText),
-            "Rollout limits": d.Task.Limits,
-            Severity: sentence(d.Severity),
-            Owner: d.Owner,
-            Version: d.Version,
-            "Active version": d.ActiveVersion || "None",
-            Changed: <Time at={d.Modified} />,
+            Action: detail.Task.Action,
+            Targets: detail.Task.Targets,
+            Schedule: describeSchedule(detail.ScheduleText),
+            "Rollout limits": detail.Task.Limits,
+            Severity: sentence(detail.Severity),
+            Owner: detail.Owner,
+            Version: detail.Version,
+            "Active version": detail.ActiveVersion || "None",
+            Changed: <Time at={detail.Modified} />,
           }}
         />
-        {d.Task.Parameters && <h3>Parameters</h3>}
-        <TaskInput task={d.Task} />
+        {detail.Task.Parameters && <h3>Parameters</h3>}
+        <TaskInput task={detail.Task} />
       </Card>
     </>
   );

@@ -62,8 +62,11 @@ export function Filters({ value, onChange, onRepeat }: Props) {
     setEdits(undefined);
 
     const changed = Object.entries(changes).some(([name, text]) => text.trim() !== value(name));
-    if (changed) onChange(changes);
-    else onRepeat();
+    if (changed) {
+      onChange(changes);
+    } else {
+      onRepeat();
+    }
   };
 
   const submit = (e: Event) => {

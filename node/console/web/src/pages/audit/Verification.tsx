@@ -1,4 +1,4 @@
-import type { AuditVerdict } from "../../../api.gen";
+import type { AuditVerdict, FleetVoterAudit } from "../../../api.gen";
 import type { Problem } from "../../api/problem";
 import { Dialog } from "../../ui/forms";
 import { Command } from "../../ui/Page";
@@ -7,18 +7,16 @@ import { Table } from "../../ui/Table";
 import { count } from "../../ui/text";
 import { HostLink, Status, type Tone } from "../../ui/values";
 
-type Voter = NonNullable<AuditVerdict["Result"]["Voters"]>[number];
-
-export function Verification(p: { verdict?: AuditVerdict; problem?: Problem; onClose(): void }) {
+export function Verification(props: { verdict?: AuditVerdict; problem?: Problem; onClose(): void }) {
   let content = <Loading />;
-  if (p.verdict) {
-    content = <Verdict verdict={p.verdict} />;
-  } else if (p.problem) {
-    content = <Failure problem={p.problem} />;
+  if (props.verdict) {
+    content = <Verdict verdict={props.verdict} />;
+  } else if (props.problem) {
+    content = <Failure problem={props.problem} />;
   }
 
   return (
-    <Dialog title="Verify the audit trail" onClose={p.onClose}>
+    <Dialog title="Verify the audit trail" onClose={props.onClose}>
       <Command words={["audit", "verify"]} />
       {content}
     </Dialog>
@@ -26,7 +24,7 @@ export function Verification(p: { verdict?: AuditVerdict; problem?: Problem; onC
 }
 
 /** Lists what is wrong with one voter's trail. */
-function findingsOf(voter: Voter): string[] {
+function findingsOf(voter: FleetVoterAudit): string[] {
   const findings: string[] = [];
   if (voter.Reason) findings.push(voter.Reason);
 
@@ -39,7 +37,7 @@ function findingsOf(voter: Voter): string[] {
   return findings.map((text) => `${voter.Name}: ${text}`);
 }
 
-function voterTone(voter: Voter): Tone {
+function voterTone(voter: FleetVoterAudit): Tone {
   if (voter.Status === "intact") return "good";
   if (voter.Status === "unknown") return "none";
   return "bad";

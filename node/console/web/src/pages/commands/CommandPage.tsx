@@ -166,7 +166,7 @@ function AllOutput({ id, snapshot }: { id: string; snapshot: CommandSnapshot }) 
 }
 
 /** Shows what was sent. */
-function Request({ command: c }: { command: CommandRow }) {
+function Request({ command }: { command: CommandRow }) {
   const limit = (value?: string) => value !== "100%" && value;
   return (
     <section class="card commands-request" aria-label="Request">
@@ -174,17 +174,17 @@ function Request({ command: c }: { command: CommandRow }) {
         facts={{
           Sent: (
             <>
-              <Time at={c.RequestedDateTime} /> by {withPerson(c)}
+              <Time at={command.RequestedDateTime} /> by {withPerson(command)}
             </>
           ),
-          ...documentFacts(c),
-          Concurrency: limit(c.MaxConcurrency),
-          "Error limit": limit(c.MaxErrors),
-          Comment: c.Comment,
-          "Cancelled by": c.CancelledBy?.join(", "),
+          ...documentFacts(command),
+          Concurrency: limit(command.MaxConcurrency),
+          "Error limit": limit(command.MaxErrors),
+          Comment: command.Comment,
+          "Cancelled by": command.CancelledBy?.join(", "),
         }}
       />
-      <Content command={c} />
+      <Content command={command} />
     </section>
   );
 }

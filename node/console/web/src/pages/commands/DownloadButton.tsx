@@ -10,32 +10,33 @@ import { Failure } from "../../ui/states";
 import { count } from "../../ui/text";
 
 /** Saves one stream of one host or, without a host, the output of all that have finished. */
-export function DownloadButton(p: { request: Partial<CommandStreamRef>; file: string; disabled?: boolean }) {
+export function DownloadButton(props: { request: Partial<CommandStreamRef>; file: string; disabled?: boolean }) {
   const [state, setState] = useState<{ busy?: boolean; problem?: Problem }>({});
 
   const save = () => {
     const parts: BlobPart[] = [];
     setState({ busy: true });
-    openStream("commands.download", p.request, {
+    openStream("commands.download", props.request, {
       bytes: (b) => parts.push(b as Uint8Array<ArrayBuffer>),
       event({ Kept, Total }) {
-        if (Kept < Total)
+        if (Kept < Total) {
           announce(
             `The file is incomplete: fleet stored the first ${count(Kept, "byte")} of ${count(Total, "byte")}, and the end.`,
           );
+        }
       },
       end(problem) {
         setState({ problem });
-        if (!problem) download(p.file, "application/octet-stream", parts);
+        if (!problem) download(props.file, "application/octet-stream", parts);
       },
     });
   };
 
   return (
     <>
-      <button type="button" disabled={state.busy || p.disabled} onClick={save}>
+      <button type="button" disabled={state.busy || props.disabled} onClick={save}>
         <Download />
-        {p.request.Host ? "Download" : "Download all"}
+        {props.request.Host ? "Download" : "Download all"}
       </button>
       {state.problem && (
         <Dialog title="The download failed" onClose={() => setState({})}>

@@ -31,16 +31,22 @@ const columns: Column<CommandRow>[] = [
   { title: "Sent", class: "wide", cell: (c) => <Time at={c.RequestedDateTime} /> },
 ];
 
+interface HistoryProps {
+  query: Query<CommandHistory>;
+  empty: ComponentChildren;
+  more: ComponentChildren;
+}
+
 /** Lists commands. more is shown if the list is cut. */
-export function History(p: { query: Query<CommandHistory>; empty: ComponentChildren; more: ComponentChildren }) {
+export function History(props: HistoryProps) {
   return (
-    <Load query={p.query}>
+    <Load query={props.query}>
       {({ Commands, More }) => (
         <>
-          <Table label="Commands" rows={Commands} columns={columns} rowKey={(c) => c.CommandId} empty={p.empty} />
+          <Table label="Commands" rows={Commands} columns={columns} rowKey={(c) => c.CommandId} empty={props.empty} />
           {More && (
             <p class="muted">
-              These are the newest {Commands?.length}. {p.more}
+              These are the newest {Commands?.length}. {props.more}
             </p>
           )}
         </>

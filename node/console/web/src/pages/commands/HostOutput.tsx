@@ -1,6 +1,5 @@
 import { useEffect } from "preact/hooks";
-import type { CommandGroup, CommandSnapshot } from "../../../api.gen";
-import type { Result } from "../../api/client";
+import type { CommandGroup, CommandHostOutput, CommandSnapshot } from "../../../api.gen";
 import { useQuery } from "../../api/hooks";
 import { Choice } from "../../ui/forms";
 import { Card, Output } from "../../ui/Page";
@@ -75,7 +74,7 @@ function liveOutput(status: string, stream: string, running?: CommandGroup) {
   );
 }
 
-function storedOutput(output: Result<"commands.output">) {
+function storedOutput(output: CommandHostOutput) {
   return (
     <>
       {output.Cut && (

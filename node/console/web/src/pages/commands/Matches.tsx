@@ -26,9 +26,9 @@ function liveMatches(group: CommandGroup, search: string): Line[] {
 }
 
 /** Lists the lines that contain a text: in the stored output, and in the latest output of running hosts. */
-export function Matches({ id, text, snapshot: s }: { id: string; text: string; snapshot: CommandSnapshot }) {
-  const query = useQuery("commands.find", { ID: id, Text: text }, { delay: 300, every: s.Counts.Ended ? 0 : 5 });
-  const live = (s.Live ?? []).flatMap((group) => liveMatches(group, text));
+export function Matches({ id, text, snapshot }: { id: string; text: string; snapshot: CommandSnapshot }) {
+  const query = useQuery("commands.find", { ID: id, Text: text }, { delay: 300, every: snapshot.Counts.Ended ? 0 : 5 });
+  const live = (snapshot.Live ?? []).flatMap((group) => liveMatches(group, text));
 
   const outputHref = (line: Line) => href(["commands", id], { host: line.example, stream: line.stream === "stderr" && "stderr" });
   const columns: Column<Line>[] = [
@@ -58,7 +58,7 @@ export function Matches({ id, text, snapshot: s }: { id: string; text: string; s
                 empty={<Empty title="No line matches" />}
               />
               {More && <p class="muted">These are the first {count(stored.length, "line")}. Download the output to see all.</p>}
-              {!s.Counts.Ended && <p class="muted">Of running hosts, only the output that this page shows is searched.</p>}
+              {!snapshot.Counts.Ended && <p class="muted">Of running hosts, only the output that this page shows is searched.</p>}
             </>
           );
         }}

@@ -18,22 +18,22 @@ const states: Record<string, { title: string; tone: Tone }> = {
 
 const appearanceOf = (state: string) => states[state] ?? { title: sentence(state), tone: toneOf(state) };
 
-export function Progress({ snapshot: s }: { snapshot: CommandSnapshot }) {
-  const shares = (s.States ?? []).map(({ State, Count }) => [appearanceOf(State).tone, Count] as const);
+export function Progress({ snapshot }: { snapshot: CommandSnapshot }) {
+  const shares = (snapshot.States ?? []).map(({ State, Count }) => [appearanceOf(State).tone, Count] as const);
   return (
     <>
       <div
         class="commands-bar"
         role="progressbar"
         aria-label="Finished hosts"
-        aria-valuemax={s.Counts.TargetCount}
-        aria-valuenow={s.Counts.CompletedCount}
-        aria-valuetext={s.Totals}
+        aria-valuemax={snapshot.Counts.TargetCount}
+        aria-valuenow={snapshot.Counts.CompletedCount}
+        aria-valuetext={snapshot.Totals}
       >
         <Meter shares={shares} />
       </div>
       <ul class="commands-states" aria-label="Hosts by state">
-        {s.States?.map((state) => {
+        {snapshot.States?.map((state) => {
           const { title, tone } = appearanceOf(state.State);
           return (
             <li key={state.State}>
@@ -49,18 +49,18 @@ export function Progress({ snapshot: s }: { snapshot: CommandSnapshot }) {
   );
 }
 
-function Failures({ snapshot: s }: { snapshot: CommandSnapshot }) {
-  const omitted = s.FailureCount - (s.Failures?.length ?? 0);
+function Failures({ snapshot }: { snapshot: CommandSnapshot }) {
+  const omitted = snapshot.FailureCount - (snapshot.Failures?.length ?? 0);
   return (
     <section aria-label="Failures">
       <Notice tone="bad">
-        {s.Failures?.map((f) => (
-          <div key={f.Outcome + f.Reason} class="commands-failure">
+        {snapshot.Failures?.map((failure) => (
+          <div key={failure.Outcome + failure.Reason} class="commands-failure">
             <p>
-              <strong>{f.Set}</strong> {[f.Outcome, f.Reason].filter(Boolean).join(": ")}
+              <strong>{failure.Set}</strong> {[failure.Outcome, failure.Reason].filter(Boolean).join(": ")}
             </p>
             {/* The CLI prints failures after the output. */}
-            <p class="muted">{f.Remedy.replace("output above", "output below")}</p>
+            <p class="muted">{failure.Remedy.replace("output above", "output below")}</p>
           </div>
         ))}
         {omitted > 0 && <p>{count(omitted, "more reason")} not shown; the CLI lists all.</p>}
@@ -69,7 +69,7 @@ function Failures({ snapshot: s }: { snapshot: CommandSnapshot }) {
   );
 }
 
-export function Results({ snapshot: s }: { snapshot: CommandSnapshot }) {
+export function Results({ snapshot }: { snapshot: CommandSnapshot }) {
   const [, setParams] = useParams();
   const open = (group: CommandGroup, stream: string) => {
     setParams({ host: group.Example, stream: stream === "stderr" && stream });
@@ -77,25 +77,25 @@ export function Results({ snapshot: s }: { snapshot: CommandSnapshot }) {
 
   return (
     <>
-      {s.Failures && <Failures snapshot={s} />}
-      <Notes notes={s.Warnings?.map((w) => `${w.Set} succeeded with a warning: ${w.Reason}`)} />
-      {s.LiveProblem && <Notice>The output of running hosts cannot be read now: {s.LiveProblem.Message}</Notice>}
-      {s.Live && (
+      {snapshot.Failures && <Failures snapshot={snapshot} />}
+      <Notes notes={snapshot.Warnings?.map((w) => `${w.Set} succeeded with a warning: ${w.Reason}`)} />
+      {snapshot.LiveProblem && <Notice>The output of running hosts cannot be read now: {snapshot.LiveProblem.Message}</Notice>}
+      {snapshot.Live && (
         <section class="stack" aria-label="Live output">
-          {s.Live.map((g) => (
+          {snapshot.Live.map((g) => (
             <Group key={g.Example} group={g} live onOpen={(stream) => open(g, stream)} />
           ))}
-          {s.Unshown > 0 && (
+          {snapshot.Unshown > 0 && (
             <p class="muted">
-              No live output is shown for {count(s.Unshown, "other unfinished host")}. To watch one, enter its name above.
+              No live output is shown for {count(snapshot.Unshown, "other unfinished host")}. To watch one, enter its name above.
             </p>
           )}
         </section>
       )}
-      {s.Groups?.map((g) => (
+      {snapshot.Groups?.map((g) => (
         <Group key={g.Set} group={g} onOpen={(stream) => open(g, stream)} />
       ))}
-      <ServerPager paging={s.Paging} />
+      <ServerPager paging={snapshot.Paging} />
     </>
   );
 }
@@ -134,25 +134,25 @@ function StreamOutput({ name, output, live, onOpen }: StreamProps) {
   );
 }
 
-function Group({ group: g, live, onOpen }: { group: CommandGroup; live?: boolean; onOpen(stream: string): void }) {
-  const { title, tone } = appearanceOf(g.State);
-  const silent = !g.OutputError && g.Stdout.Total + g.Stderr.Total === 0;
+function Group({ group, live, onOpen }: { group: CommandGroup; live?: boolean; onOpen(stream: string): void }) {
+  const { title, tone } = appearanceOf(group.State);
+  const silent = !group.OutputError && group.Stdout.Total + group.Stderr.Total === 0;
 
   return (
     <section class="card commands-group">
       <header>
         <div class="row">
-          <h2 class="mono">{g.Set}</h2>
-          <span class="muted">{count(g.Count, "host")}</span>
+          <h2 class="mono">{group.Set}</h2>
+          <span class="muted">{count(group.Count, "host")}</span>
         </div>
-        <Status value={g.State} tone={tone}>
-          {g.Outcome === g.State ? title : g.Outcome}
+        <Status value={group.State} tone={tone}>
+          {group.Outcome === group.State ? title : group.Outcome}
         </Status>
       </header>
-      {g.OutputError && <Notice>{g.OutputError}</Notice>}
+      {group.OutputError && <Notice>{group.OutputError}</Notice>}
       {silent && <p class="muted">No output{live && " yet"}</p>}
-      {g.Stdout.Total > 0 && <StreamOutput name="stdout" output={g.Stdout} live={live} onOpen={onOpen} />}
-      {g.Stderr.Total > 0 && <StreamOutput name="stderr" output={g.Stderr} live={live} onOpen={onOpen} />}
+      {group.Stdout.Total > 0 && <StreamOutput name="stdout" output={group.Stdout} live={live} onOpen={onOpen} />}
+      {group.Stderr.Total > 0 && <StreamOutput name="stderr" output={group.Stderr} live={live} onOpen={onOpen} />}
     </section>
   );
 }

@@ -48,31 +48,31 @@ export function Rule({ name }: { name: string }) {
       actions={<DayPicker />}
     >
       <Load query={query}>
-        {(p) => (
+        {(result) => (
           <>
-            <Definition page={p} at={at} />
-            {p.Rule.Problem && (
+            <Definition page={result} at={at} />
+            {result.Rule.Problem && (
               <Notice tone="bad">
                 <strong>The rule cannot be evaluated</strong>
-                <p>{p.Rule.Problem}</p>
+                <p>{result.Rule.Problem}</p>
               </Notice>
             )}
-            <Notes notes={p.Rule.Warnings} />
+            <Notes notes={result.Rule.Warnings} />
             <div class="row">
               <SearchBox label="Search hosts by name" value={text} onChange={(q) => setParams({ q, page: "" })} />
               <Choice
                 label="Status"
                 value={status}
-                options={statusOptions(p.Rule)}
+                options={statusOptions(result.Rule)}
                 onChange={(status) => setParams({ status, page: "" })}
               />
             </div>
             <Table
               label="Hosts"
-              rows={p.Hosts}
+              rows={result.Hosts}
               columns={columns}
               rowKey={(v) => v.InstanceId || v.Name}
-              paging={p.Paging}
+              paging={result.Paging}
               empty={<Empty title={status || text ? "No hosts match" : "The rule has no result for any host"} />}
             />
           </>

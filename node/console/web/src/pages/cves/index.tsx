@@ -14,10 +14,10 @@ import { hostsColumn } from "../patching/shared";
 
 export const Vulnerabilities = ({ path: [id] }: { path: string[] }) => (id ? <Vulnerability id={id} /> : <List />);
 
-const Rating = ({ of: v }: { of: FleetVulnerability }) => (
+const Rating = ({ of: vulnerability }: { of: FleetVulnerability }) => (
   <span class="row">
-    {v.Exploited && <Status value="Exploited" tone="bad" />}
-    <Status value={v.Severity || "Unrated"} />
+    {vulnerability.Exploited && <Status value="Exploited" tone="bad" />}
+    <Status value={vulnerability.Severity || "Unrated"} />
   </span>
 );
 
@@ -42,15 +42,15 @@ const Refresh = ({ onClick }: { onClick(): void }) => (
 type BasisOf = Pick<VulnerabilityPage, "Hosts" | "DataUntil" | "Unknown" | "Unknowns" | "Warnings">;
 
 /** Says what the result rests on, and which hosts could not be assessed. */
-function Basis({ basis: b }: { basis: BasisOf }) {
+function Basis({ basis }: { basis: BasisOf }) {
   const dayOf = (instant: number) => date(instant).slice(0, 10);
-  const data = Object.entries(b.DataUntil ?? {}).map(([release, at]) => `${release} until ${dayOf(at)}`);
+  const data = Object.entries(basis.DataUntil ?? {}).map(([release, at]) => `${release} until ${dayOf(at)}`);
 
   return (
     <>
-      <Remarks title={`${count(b.Unknowns, "host")} not fully assessed`} column="Reason" remarks={b.Unknown} />
+      <Remarks title={`${count(basis.Unknowns, "host")} not fully assessed`} column="Reason" remarks={basis.Unknown} />
       <p class="muted">
-        {count(b.Hosts, "host")}. Advisory data: {data.join(", ") || "none"}. To update it, use <code>fleet cve import</code>.
+        {count(basis.Hosts, "host")}. Advisory data: {data.join(", ") || "none"}. To update it, use <code>fleet cve import</code>.
       </p>
     </>
   );
@@ -79,22 +79,22 @@ function List() {
         <Choice label="Show" value={only} options={filters} onChange={(only) => setParams({ only, page: "" })} />
       </div>
       <Load query={query}>
-        {(p) => (
+        {(page) => (
           <>
-            <Notes notes={p.Warnings} />
+            <Notes notes={page.Warnings} />
             <Table
               label="Vulnerabilities"
-              rows={p.Vulnerabilities}
+              rows={page.Vulnerabilities}
               columns={columns}
               rowKey={(v) => v.CVE}
-              paging={p.Paging}
+              paging={page.Paging}
               empty={
                 <Empty
-                  title={p.Unknowns ? "None found, but some hosts could not be assessed" : "None found in the advisory data"}
+                  title={page.Unknowns ? "None found, but some hosts could not be assessed" : "None found in the advisory data"}
                 />
               }
             />
-            <Basis basis={p} />
+            <Basis basis={page} />
           </>
         )}
       </Load>
@@ -131,10 +131,10 @@ function FixButton({ hosts, cve, exact }: { hosts: HostSet; cve?: string; exact:
 function Vulnerability({ id }: { id: string }) {
   const may = useMay();
   const query = useQuery("cves.show", { ID: id }, { every: 30 });
-  const d = query.data;
-  const cve = d?.Vulnerability.CVE;
+  const detail = query.data;
+  const cve = detail?.Vulnerability.CVE;
 
-  const canFix = !!d?.Fixable.Count && may("Patch");
+  const canFix = !!detail?.Fixable.Count && may("Patch");
   const exact = may("OverrideBaseline");
 
   return (
@@ -142,16 +142,16 @@ function Vulnerability({ id }: { id: string }) {
       title={cve || id}
       parent={{ title: "Vulnerabilities", href: "/cves" }}
       command={["cve", "show", operand(id)]}
-      status={d && <Rating of={d.Vulnerability} />}
+      status={detail && <Rating of={detail.Vulnerability} />}
       actions={
         <>
           <Refresh onClick={query.reload} />
-          {canFix && <FixButton hosts={d.Fixable} cve={cve} exact={exact} />}
+          {canFix && <FixButton hosts={detail.Fixable} cve={cve} exact={exact} />}
         </>
       }
     >
       <Load query={query}>
-        {({ Vulnerability: v, Findings, Total, ...basis }) => (
+        {({ Vulnerability: vulnerability, Findings, Total, ...basis }) => (
           <>
             <Notes notes={basis.Warnings} />
             {canFix && !exact && (
@@ -159,14 +159,20 @@ function Vulnerability({ id }: { id: string }) {
                 Your roles allow only the patches that a baseline approves. Check that the plan has this fix.
               </Notice>
             )}
-            {!!v.ByStatus?.["still running"] && (
+            {!!vulnerability.ByStatus?.["still running"] && (
               <Notice>
                 On some hosts the fix is installed, but the old code still runs. Restart the programs below, or reboot.
               </Notice>
             )}
             <Card title="Exposure">
-              {v.Summary && <p>{v.Summary}</p>}
-              <Facts facts={{ "Affected hosts": v.Hosts, Status: fixes(v), "Accepted risk": v.Acceptance }} />
+              {vulnerability.Summary && <p>{vulnerability.Summary}</p>}
+              <Facts
+                facts={{
+                  "Affected hosts": vulnerability.Hosts,
+                  Status: fixes(vulnerability),
+                  "Accepted risk": vulnerability.Acceptance,
+                }}
+              />
               <Table
                 label="Affected hosts"
                 rows={Findings}

@@ -207,26 +207,26 @@ export function Obstacle({ run }: { run: WindowsOccurrence }) {
   );
 }
 
-function Preview({ preview: p, type }: { preview: DraftPreview; type: string }) {
-  if (p.Problem) return <Failure problem={Problem.of(p.Problem)} />;
+function Preview({ preview, type }: { preview: DraftPreview; type: string }) {
+  if (preview.Problem) return <Failure problem={Problem.of(preview.Problem)} />;
 
   const freeze = type === "Freeze";
   const runsTitle = freeze ? "Skipped runs" : "Next runs";
-  const runs = p.Runs ?? [];
-  const diff = p.Diff ?? [];
+  const runs = preview.Runs ?? [];
+  const diff = preview.Diff ?? [];
   const hasRuns = runs.length > 0;
   const hasDiff = diff.length > 0;
-  const harmless = !p.Unchanged && !p.Warnings?.length;
+  const harmless = !preview.Unchanged && !preview.Warnings?.length;
 
   return (
     <>
-      {p.Unchanged && <p class="muted">Nothing has changed.</p>}
-      <Warnings warnings={p.Warnings} />
-      {p.Notes?.map((note) => (
+      {preview.Unchanged && <p class="muted">Nothing has changed.</p>}
+      <Warnings warnings={preview.Warnings} />
+      {preview.Notes?.map((note) => (
         <p key={note}>{capitalized(note)}.</p>
       ))}
-      {p.Hosts && <h3>Matching hosts</h3>}
-      {p.Hosts && <Targets preview={p.Hosts} />}
+      {preview.Hosts && <h3>Matching hosts</h3>}
+      {preview.Hosts && <Targets preview={preview.Hosts} />}
       {(hasRuns || freeze) && <h3>{runsTitle}</h3>}
       {freeze && !hasRuns && <p class="muted">None of the windows that you can read runs in these periods.</p>}
       {hasRuns && (

@@ -91,11 +91,11 @@ export function scheduleWords(expression = "", timeZone = "", offset = 0): strin
 }
 
 function expressionWords(expression: string, timeZone: string): string {
-  const p = pick(expression);
-  const names = days.filter(([code]) => p.days?.includes(code)).map(([, name]) => name);
+  const picked = pick(expression);
+  const names = days.filter(([code]) => picked.days?.includes(code)).map(([, name]) => name);
   const inZone = ` (${timeZone || "UTC"})`;
 
-  switch (p.kind) {
+  switch (picked.kind) {
     case "":
       return "On request";
     case "boot":
@@ -103,17 +103,17 @@ function expressionWords(expression: string, timeZone: string): string {
     case "once":
       return "Once for each change";
     case "daily":
-      return `Daily at ${p.time}${inZone}`;
+      return `Daily at ${picked.time}${inZone}`;
     case "weekly":
-      return `${names.join(", ")} at ${p.time}${inZone}`;
+      return `${names.join(", ")} at ${picked.time}${inZone}`;
     case "monthly": {
-      const [, ordinal] = weeks.find(([week]) => week === p.week) ?? [];
-      return `The ${ordinal} ${names[0]} of the month at ${p.time}${inZone}`;
+      const [, ordinal] = weeks.find(([week]) => week === picked.week) ?? [];
+      return `The ${ordinal} ${names[0]} of the month at ${picked.time}${inZone}`;
     }
     case "rate":
-      return p.every === "1" ? `Every ${p.unit}` : `Every ${p.every} ${p.unit}s`;
+      return picked.every === "1" ? `Every ${picked.unit}` : `Every ${picked.every} ${picked.unit}s`;
     case "at":
-      return `Once, on ${p.at?.replace("T", " at ")}${inZone}`;
+      return `Once, on ${picked.at?.replace("T", " at ")}${inZone}`;
     default:
       return /^rate/i.test(expression) ? expression : expression + inZone;
   }
@@ -128,10 +128,10 @@ const kinds = {
 export function SchedulePicker({ of, type }: { of: Part; type: keyof typeof kinds }) {
   const expression = String(of.value.Schedule ?? "");
   const [custom, setCustom] = useState(false);
-  const p = custom ? { kind: "custom" } : pick(expression);
+  const picked = custom ? { kind: "custom" } : pick(expression);
 
   const set = (change: Partial<Picked>) => {
-    const Schedule = expressionOf({ ...p, ...change });
+    const Schedule = expressionOf({ ...picked, ...change });
     const changes: Tree = { Schedule };
 
     // Remove the settings that do not apply to the new expression.
@@ -153,27 +153,29 @@ export function SchedulePicker({ of, type }: { of: Part; type: keyof typeof kind
   };
 
   // The last day cannot be unchecked.
-  const setDays = (chosen: string[]) => set({ days: chosen.length ? chosen : p.days });
+  const setDays = (chosen: string[]) => set({ days: chosen.length ? chosen : picked.days });
 
-  const showsZone = p.time || p.at || p.kind === "custom";
-  const showsOffset = p.week || !!of.value.ScheduleOffset;
+  const showsZone = picked.time || picked.at || picked.kind === "custom";
+  const showsOffset = picked.week || !!of.value.ScheduleOffset;
   return (
     <>
       <div class="fields">
-        <Field label="Repeat" value={p.kind} options={[...kinds[type], ["custom", "By an expression"]]} onChange={choose} />
-        {p.kind === "custom" && <Field label="Expression" {...text(of, "Schedule")} placeholder="cron(0 2 ? * SUN *)" />}
-        {p.week && <Field label="Week" value={p.week} options={weeks} onChange={(week) => set({ week })} />}
-        {p.week && <Field label="Day" value={p.days?.[0] ?? ""} options={days} onChange={(d) => set({ days: [d] })} />}
-        {p.time && <Field label="Time" type="time" value={p.time} onChange={(time) => time && set({ time })} />}
-        {p.at && <Field label="Date and time" type="datetime-local" value={p.at} onChange={(at) => at && set({ at })} />}
-        {p.unit && <Field label="Every" value={p.every ?? ""} onChange={(n) => set({ every: n.replace(/\D/g, "") })} />}
-        {p.unit && <Field label="Unit" value={p.unit} options={units} onChange={(unit) => set({ unit })} />}
+        <Field label="Repeat" value={picked.kind} options={[...kinds[type], ["custom", "By an expression"]]} onChange={choose} />
+        {picked.kind === "custom" && <Field label="Expression" {...text(of, "Schedule")} placeholder="cron(0 2 ? * SUN *)" />}
+        {picked.week && <Field label="Week" value={picked.week} options={weeks} onChange={(week) => set({ week })} />}
+        {picked.week && <Field label="Day" value={picked.days?.[0] ?? ""} options={days} onChange={(d) => set({ days: [d] })} />}
+        {picked.time && <Field label="Time" type="time" value={picked.time} onChange={(time) => time && set({ time })} />}
+        {picked.at && (
+          <Field label="Date and time" type="datetime-local" value={picked.at} onChange={(at) => at && set({ at })} />
+        )}
+        {picked.unit && <Field label="Every" value={picked.every ?? ""} onChange={(n) => set({ every: n.replace(/\D/g, "") })} />}
+        {picked.unit && <Field label="Unit" value={picked.unit} options={units} onChange={(unit) => set({ unit })} />}
         {showsZone && <Field label="Time zone" {...text(of, "ScheduleTimezone")} placeholder="UTC" suggestions={allZones()} />}
         {showsOffset && (
           <Field label="Days later" {...integer(of, "ScheduleOffset")} placeholder="0" help="Up to 6 days after that date" />
         )}
       </div>
-      {p.kind === "weekly" && <Checks label="Days" values={p.days ?? []} options={days} onChange={setDays} />}
+      {picked.kind === "weekly" && <Checks label="Days" values={picked.days ?? []} options={days} onChange={setDays} />}
     </>
   );
 }

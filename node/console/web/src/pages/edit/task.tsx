@@ -188,14 +188,14 @@ function namesWith(current: string, ...lists: (string[] | null | undefined)[]) {
   return [["", "Choose…"] as const, ...names];
 }
 
-function DocumentName(p: NameProps) {
+function DocumentName(props: NameProps) {
   const all = useQuery("run.documents", {}).data;
-  return <Field label="Document" {...p} options={namesWith(p.value, all?.Stored, all?.BuiltIn)} />;
+  return <Field label="Document" {...props} options={namesWith(props.value, all?.Stored, all?.BuiltIn)} />;
 }
 
-function RunbookName(p: NameProps) {
+function RunbookName(props: NameProps) {
   const names = useQuery("runbooks.list", {}).data?.Runbooks?.map((rb) => rb.Name);
-  return <Field label="Runbook" {...p} options={namesWith(p.value, names)} />;
+  return <Field label="Runbook" {...props} options={namesWith(props.value, names)} />;
 }
 
 function Parameters({ task }: { task: Part }) {

@@ -1,4 +1,4 @@
-import type { FleetNodeView, HostTable, QueryReport } from "../../../api.gen";
+import type { FleetNodeView, HostTable, QueryColumn, QueryReport } from "../../../api.gen";
 import { useQuery } from "../../api/hooks";
 import { Choice, SearchBox } from "../../ui/forms";
 import { Command, Facts, Tabs } from "../../ui/Page";
@@ -128,19 +128,18 @@ function NoRows({ id, report, unknown }: { id: string; report: QueryReport; unkn
   return <Empty title="The host has not reported this type">{collect}</Empty>;
 }
 
-type InventoryColumn = NonNullable<HostTable["Columns"]>[number];
 type Row = Map<string, string>;
 
 // Packages have more columns than fit, so these come first.
 const packageColumns = ["Name", "FullVersion", "Architecture", "InstalledTime", "Summary"];
 
-function packageRank(column: InventoryColumn): number {
+function packageRank(column: QueryColumn): number {
   const index = packageColumns.indexOf(column.Name);
   return index >= 0 ? index : packageColumns.length;
 }
 
 /** Returns a cell's value, with times converted from UTC to the user's zone. */
-function cellText(column: InventoryColumn, row?: Row): string | undefined {
+function cellText(column: QueryColumn, row?: Row): string | undefined {
   const value = row?.get(column.Name);
   if (column.Kind !== "time") return value;
 
@@ -150,7 +149,7 @@ function cellText(column: InventoryColumn, row?: Row): string | undefined {
 
 const maxUnwrappedLength = 120;
 
-function columnClass(column: InventoryColumn, rows: Row[]): string {
+function columnClass(column: QueryColumn, rows: Row[]): string {
   if (column.Kind === "number") return "number";
 
   const hasLongValue = rows.some((row) => (row.get(column.Name) ?? "").length > maxUnwrappedLength);
@@ -159,7 +158,7 @@ function columnClass(column: InventoryColumn, rows: Row[]): string {
 
 function Rows({ name, table, search }: { name: string; table: HostTable; search: string }) {
   const all = (table.Rows ?? []).map((row) => new Map(Object.entries(row ?? {})));
-  const hasValues = (column: InventoryColumn) => all.some((row) => row.has(column.Name));
+  const hasValues = (column: QueryColumn) => all.some((row) => row.has(column.Name));
   const columns = (table.Columns ?? []).filter(hasValues);
   if (name === "application") columns.sort((a, b) => packageRank(a) - packageRank(b));
 

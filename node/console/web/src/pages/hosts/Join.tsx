@@ -118,14 +118,14 @@ function Arrivals({ token, onAgain }: { token: JoinToken & { limit: number }; on
 
 function Tokens({ all, onRevoked }: { all: SsmActivation[] | null; onRevoked(): void }) {
   const may = useMay();
-  const revoke = (a: SsmActivation) => (
+  const revoke = (token: SsmActivation) => (
     <ActionButton
       verb="Revoke"
       title="Revoke this token?"
       danger
       route="activations.revoke"
-      request={{ ID: a.ActivationId }}
-      command={["activation", "rm", a.ActivationId]}
+      request={{ ID: token.ActivationId }}
+      command={["activation", "rm", token.ActivationId]}
       onDone={onRevoked}
     >
       New hosts can no longer join with this token. Hosts that have already joined are not affected.
@@ -133,12 +133,14 @@ function Tokens({ all, onRevoked }: { all: SsmActivation[] | null; onRevoked(): 
   );
 
   const columns: Column<SsmActivation>[] = [
-    { title: "Created by", cell: (a) => a.Operator },
-    { title: "Used", cell: (a) => `${a.RegistrationsCount} of ${a.RegistrationLimit}` },
-    { title: "Labels", class: "wide wrap", cell: (a) => a.Tags?.map((t) => `${t.Key}=${t.Value}`).join(" ") },
-    { title: "Expires", class: "wide", cell: (a) => <Time at={Number(a.ExpirationDate)} /> },
-    { title: "Actions", class: "actions", cell: (a) => may("DeleteActivation") && revoke(a) },
+    { title: "Created by", cell: (token) => token.Operator },
+    { title: "Used", cell: (token) => `${token.RegistrationsCount} of ${token.RegistrationLimit}` },
+    { title: "Labels", class: "wide wrap", cell: (token) => token.Tags?.map((t) => `${t.Key}=${t.Value}`).join(" ") },
+    { title: "Expires", class: "wide", cell: (token) => <Time at={Number(token.ExpirationDate)} /> },
+    { title: "Actions", class: "actions", cell: (token) => may("DeleteActivation") && revoke(token) },
   ];
 
-  return <Table label="Tokens" rows={all} columns={columns} rowKey={(a) => a.ActivationId} empty={<Empty title="None" />} />;
+  return (
+    <Table label="Tokens" rows={all} columns={columns} rowKey={(token) => token.ActivationId} empty={<Empty title="None" />} />
+  );
 }

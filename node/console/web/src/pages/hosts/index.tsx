@@ -1,7 +1,6 @@
 import { Play, Plus } from "lucide-preact";
-import type { FleetNodeView } from "../../../api.gen";
+import type { FleetNodeView, HostPage } from "../../../api.gen";
 import { useMay } from "../../api/access";
-import type { Result } from "../../api/client";
 import { useQuery } from "../../api/hooks";
 import { Choice, SearchBox } from "../../ui/forms";
 import { Page } from "../../ui/Page";
@@ -33,9 +32,7 @@ const columns: Column<FleetNodeView>[] = [
   { title: "Last seen", class: "wide", cell: (n) => <Time at={n.LastPing} /> },
 ];
 
-type Found = Result<"hosts.search">;
-
-function statusOptions(selected: string, found?: Found) {
+function statusOptions(selected: string, found?: HostPage) {
   const counts = found?.Statuses ?? {};
   const statuses = ["Online", "ConnectionLost"];
   if (counts.Unknown || selected === "Unknown") statuses.push("Unknown");
@@ -46,7 +43,7 @@ function statusOptions(selected: string, found?: Found) {
   });
 }
 
-function MatchCount({ found }: { found: Found }) {
+function MatchCount({ found }: { found: HostPage }) {
   const matching = found.Paging.Total;
   const text = matching === found.Total ? number(matching) : `${number(matching)} of ${number(found.Total)}`;
   return (
@@ -110,7 +107,7 @@ function HostList() {
   );
 }
 
-function HostTable({ found }: { found: Found }) {
+function HostTable({ found }: { found: HostPage }) {
   const actions: Column<FleetNodeView> = {
     title: "Actions",
     class: "actions",

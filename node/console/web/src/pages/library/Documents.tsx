@@ -40,13 +40,13 @@ function List() {
     <Page title="Documents" command={["document", "ls"]} actions={<NewButton kind="document" primary />}>
       {box}
       <Load query={query}>
-        {(p) => (
+        {(page) => (
           <Table
             label="Documents"
-            rows={p.Documents}
+            rows={page.Documents}
             columns={columns}
             rowKey={(d) => d.Name}
-            paging={p.Paging}
+            paging={page.Paging}
             empty={
               <Empty title={request.Text ? "No documents match" : "No documents that you can read"}>
                 <p>A document is a script with parameters, which roles can allow by name.</p>

@@ -11,10 +11,10 @@ import { destinations, eventTitles } from "../edit/forms";
 import { DeleteButton, EditButton, NewButton } from "../edit/kinds";
 import { ActionButton } from "../windows/ActionButton";
 
-function Delivery({ of: n }: { of: FleetNotificationView }) {
-  if (n.Problem) return <Status value="Cannot send" tone="bad" />;
-  if (n.FailingSince) return <Status value="Failing" tone="bad" />;
-  if (n.LastSent) return <Status value="Delivering" tone="good" />;
+function Delivery({ of: notification }: { of: FleetNotificationView }) {
+  if (notification.Problem) return <Status value="Cannot send" tone="bad" />;
+  if (notification.FailingSince) return <Status value="Failing" tone="bad" />;
+  if (notification.LastSent) return <Status value="Delivering" tone="good" />;
   return <Status value="Nothing sent yet" />;
 }
 

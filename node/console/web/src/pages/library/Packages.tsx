@@ -33,17 +33,17 @@ export function Packages({ path: [name = ""] }: { path: string[] }) {
   const may = useMay();
   const query = useQuery("packages.list", { Name: name }, { every: 15 });
 
-  const actions = (p: PackageRow) => (
+  const actions = (pkg: PackageRow) => (
     <span class="row end">
-      {!p.Default && may("DefinePackage") && (
+      {!pkg.Default && may("DefinePackage") && (
         <ActionButton
           verb="Make default"
-          label={`Make default: ${p.Version}`}
-          title={`Make ${p.Version} the default version of ${p.Name}?`}
+          label={`Make default: ${pkg.Version}`}
+          title={`Make ${pkg.Version} the default version of ${pkg.Name}?`}
           route="packages.setDefault"
           consequences
-          request={{ Name: p.Name, Version: p.Version }}
-          command={["package", "default", operand(p.Name), operand(p.Version)]}
+          request={{ Name: pkg.Name, Version: pkg.Version }}
+          command={["package", "default", operand(pkg.Name), operand(pkg.Version)]}
           onDone={query.reload}
         >
           Hosts that install this package without naming a version get this one at their next run, without a canary.
@@ -52,9 +52,9 @@ export function Packages({ path: [name = ""] }: { path: string[] }) {
       {may("InstallPackages") && (
         <a
           class="button"
-          aria-label={`Install ${p.Name} ${p.Version}`}
+          aria-label={`Install ${pkg.Name} ${pkg.Version}`}
           href={href(["run"], { document: installer })}
-          onClick={() => prepare(p)}
+          onClick={() => prepare(pkg)}
         >
           Install
         </a>
@@ -67,12 +67,12 @@ export function Packages({ path: [name = ""] }: { path: string[] }) {
     {
       title: "Status",
       class: "wide",
-      cell: (p) => <Status value={p.Status} tone={p.Status === "available" ? "good" : "warn"} />,
+      cell: (pkg) => <Status value={pkg.Status} tone={pkg.Status === "available" ? "good" : "warn"} />,
     },
-    { title: "Platforms", class: "wide wrap", cell: (p) => p.Platforms?.join(", ").replace("_any", "any") },
-    { title: "Size", class: "wide number", cell: (p) => size(p.Size) },
-    { title: "Stored", class: "wide", cell: (p) => <Time at={p.Modified} /> },
-    { title: "By", class: "wide", cell: (p) => p.Operator },
+    { title: "Platforms", class: "wide wrap", cell: (pkg) => pkg.Platforms?.join(", ").replace("_any", "any") },
+    { title: "Size", class: "wide number", cell: (pkg) => size(pkg.Size) },
+    { title: "Stored", class: "wide", cell: (pkg) => <Time at={pkg.Modified} /> },
+    { title: "By", class: "wide", cell: (pkg) => pkg.Operator },
     { title: "Actions", class: "actions", cell: actions },
   ];
 
@@ -88,7 +88,7 @@ export function Packages({ path: [name = ""] }: { path: string[] }) {
             label={name ? "Versions" : "Packages"}
             rows={all}
             columns={columns}
-            rowKey={(p) => `${p.Name} ${p.Version}`}
+            rowKey={(pkg) => `${pkg.Name} ${pkg.Version}`}
             empty={
               <Empty title="No software packages">
                 <p>

@@ -1,5 +1,5 @@
 import type { ComponentChildren } from "preact";
-import type { OverviewHosts, OverviewTally, Status } from "../../../api.gen";
+import type { FleetGetStatusResult, OverviewHosts, OverviewTally } from "../../../api.gen";
 import { count, counts, number } from "../../ui/text";
 import { Meter } from "../../ui/values";
 import type { Sources } from "./sources";
@@ -11,8 +11,15 @@ interface Value {
   meter?: ComponentChildren;
 }
 
+interface FigureProps {
+  title: string;
+  href: string;
+  value?: Value;
+  failure?: string;
+}
+
 /** Shows one number. With neither a value nor a failure (a problem's kind), it is loading. */
-function Figure({ title, href, value, failure }: { title: string; href: string; value?: Value; failure?: string }) {
+function Figure({ title, href, value, failure }: FigureProps) {
   const failureNote = failure === "denied" ? "Permission denied" : "Could not be read";
   const shown = failure ? { note: failureNote } : value;
 
@@ -58,7 +65,7 @@ function ofHosts(hosts: OverviewHosts): Value {
   return share(online, offline, unknown, counts({ offline, unknown }) || "None offline");
 }
 
-function ofVoters({ Reachable, Voters, Leader, LeaderName }: NonNullable<Status["Status"]>): Value {
+function ofVoters({ Reachable, Voters, Leader, LeaderName }: FleetGetStatusResult): Value {
   let note = "No leader";
   if (Leader) {
     const hasName = LeaderName && !LeaderName.startsWith("mi-"); // not just an ID

@@ -159,8 +159,11 @@ function arrange(props: GroupsProps) {
   return { groups, legend: [...legend], total: cells.length };
 }
 
-function Groups(p: GroupsProps) {
-  const { groups, legend, total } = useMemo(() => arrange(p), [p.hosts, p.color, p.states, p.failed, p.label]);
+function Groups(props: GroupsProps) {
+  const { groups, legend, total } = useMemo(
+    () => arrange(props),
+    [props.hosts, props.color, props.states, props.failed, props.label],
+  );
   return (
     <>
       <div class="map">

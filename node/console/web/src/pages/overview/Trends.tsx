@@ -87,11 +87,17 @@ function Bar({ day, index, step, most, stripes }: BarProps) {
   );
 }
 
-function Trend(p: { route: Parameters<typeof usePastDays>[0]; now: { Today: string; Tally: OverviewTally }; version: string }) {
-  const past = usePastDays(p.route, p.now.Today, p.version);
+interface TrendProps {
+  route: Parameters<typeof usePastDays>[0];
+  now: { Today: string; Tally: OverviewTally };
+  version: string;
+}
+
+function Trend(props: TrendProps) {
+  const past = usePastDays(props.route, props.now.Today, props.version);
   const stripes = useId();
 
-  const days = [...(past.data ?? []), { day: p.now.Today, tally: p.now.Tally }];
+  const days = [...(past.data ?? []), { day: props.now.Today, tally: props.now.Tally }];
   const most = Math.max(...days.map((d) => total(d.tally)));
   const step = 100 / days.length;
   const hasGaps = days.some((d) => !total(d.tally));

@@ -1,8 +1,7 @@
 // Turns what each source reports into the items that need attention.
 
 import type { ComponentChildren } from "preact";
-import type { ComplianceRule, HostSet } from "../../../api.gen";
-import type { Result } from "../../api/client";
+import type { ComplianceRule, HostSet, OverviewAssociation } from "../../../api.gen";
 import { commandLine, count, counts } from "../../ui/text";
 import { href, searchFor } from "../../ui/url";
 import { sentence, Time } from "../../ui/values";
@@ -41,15 +40,16 @@ function about(hosts: HostSet | undefined, concern: Concern): Concern[] {
 
 function ofStatus({ status, hosts }: Sources): Concern[] {
   const warnings = status?.Status?.Warnings ?? [];
-  const all = warnings.map((w): Concern => {
-    const level = w.Code === "NoQuorum" ? "outage" : "warn";
-    const fix = fixOf(w, hosts.data?.Names ?? []);
-    return { level, title: plain(w.Message), href: fix.href, remedy: plain(w.Remedy ?? ""), fix };
+  const all = warnings.map((warning): Concern => {
+    const level = warning.Code === "NoQuorum" ? "outage" : "warn";
+    const fix = fixOf(warning, hosts.data?.Names ?? []);
+    return { level, title: plain(warning.Message), href: fix.href, remedy: plain(warning.Remedy ?? ""), fix };
   });
 
   const reportsOutage = all.some((concern) => concern.level === "outage");
-  if (status?.NoQuorum && !reportsOutage)
+  if (status?.NoQuorum && !reportsOutage) {
     all.push({ level: "outage", title: "No quorum", href: "/hosts", remedy: run("Find the missing voters:", "quorum", "ls") });
+  }
   return all;
 }
 
@@ -124,46 +124,45 @@ function ofRules({ compliance: { data } }: Sources): Concern[] {
   return (data?.Rules ?? []).flatMap(ofRule);
 }
 
-function ofRule(r: ComplianceRule): Concern[] {
-  const link = (status?: string) => href(["compliance", r.Rule], { status });
-  if (r.Association) return []; // see ofAssociations
+function ofRule(rule: ComplianceRule): Concern[] {
+  const link = (status?: string) => href(["compliance", rule.Rule], { status });
+  if (rule.Association) return []; // see ofAssociations
 
-  if (r.Problem)
+  if (rule.Problem) {
     return [
       {
         level: "warn",
-        title: `Rule ${r.Rule} cannot be evaluated`,
+        title: `Rule ${rule.Rule} cannot be evaluated`,
         href: link(),
-        detail: r.Problem,
-        remedy: run("Correct its query:", "rule", "put", `${r.Rule}.sql`),
+        detail: rule.Problem,
+        remedy: run("Correct its query:", "rule", "put", `${rule.Rule}.sql`),
       },
     ];
+  }
 
-  if (r.NonCompliant.Count) {
+  if (rule.NonCompliant.Count) {
     const fix =
-      r.Rule === "fleet:exploited"
+      rule.Rule === "fleet:exploited"
         ? { text: "Fix the vulnerabilities", href: "/cves?only=exploited" }
         : { text: "See why each host fails", href: link("NON_COMPLIANT") };
-    return about(r.NonCompliant, {
-      level: ["CRITICAL", "HIGH"].includes(r.Severity) ? "bad" : "warn",
-      title: `${r.NonCompliant.Count === 1 ? "violates" : "violate"} ${r.Rule}`,
+    return about(rule.NonCompliant, {
+      level: ["CRITICAL", "HIGH"].includes(rule.Severity) ? "bad" : "warn",
+      title: `${rule.NonCompliant.Count === 1 ? "violates" : "violate"} ${rule.Rule}`,
       href: link("NON_COMPLIANT"),
       fix,
     });
   }
 
-  return about(r.Unknown, {
+  return about(rule.Unknown, {
     level: "none",
-    title: `without current data for ${r.Rule}`,
+    title: `without current data for ${rule.Rule}`,
     href: link("UNKNOWN"),
     fix: { text: "See the reasons", href: link("UNKNOWN") },
   });
 }
 
-type UnhealthyAssociation = NonNullable<Result<"overview.associations">["Unhealthy"]>[number];
-
 /** Returns the worst thing that is wrong with an association. */
-function worstOf({ Problem, Paused, Hosts }: UnhealthyAssociation): { level: Concern["level"]; what: string } {
+function worstOf({ Problem, Paused, Hosts }: OverviewAssociation): { level: Concern["level"]; what: string } {
   if (Hosts.Failed) return { level: "bad", what: `failed on ${count(Hosts.Failed, "host")}` };
   if (Hosts.Drifted) return { level: "warn", what: `drifted on ${count(Hosts.Drifted, "host")}` };
   if (Problem) return { level: "warn", what: "is blocked" };
@@ -187,13 +186,13 @@ function ofAssociations({ associations: { data } }: Sources): Concern[] {
 }
 
 function ofRuns({ runs: { data } }: Sources): Concern[] {
-  return (data ?? []).map(({ Window, Status, Reason, Due, Hosts: h }) => ({
+  return (data ?? []).map(({ Window, Status, Reason, Due, Hosts: hosts }) => ({
     level: Status === "Failed" || Status === "Missed" ? "bad" : "warn",
     title: `Last run of window ${Window}: ${sentence(Status).toLowerCase()}`,
     href: href(["windows", Window]),
     detail: (
       <>
-        <Time at={Due} />, {counts({ failed: h.Failed, offline: h.Offline, "not started": h.NotStarted }) || Reason}
+        <Time at={Due} />, {counts({ failed: hosts.Failed, offline: hosts.Offline, "not started": hosts.NotStarted }) || Reason}
       </>
     ),
     fix: { text: "See the cause, and run it again", href: href(["windows", Window]) },

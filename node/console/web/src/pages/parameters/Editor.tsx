@@ -47,8 +47,11 @@ export function Editor({ path, newest, onFailed, onSaved, onClose }: Props) {
     // The form never has a secret's current value, so an empty field keeps it.
     const keepsValue = old?.Secret && !form.Value;
     const result = await put.run({ ...form, Name: name, Value: keepsValue ? null : form.Value });
-    if (result) onSaved(result);
-    else onFailed?.();
+    if (result) {
+      onSaved(result);
+    } else {
+      onFailed?.();
+    }
   };
 
   const savedMeanwhile = newest && newest.Version > form.Version;

@@ -30,10 +30,15 @@ export function ChangeReport({ change }: { change?: Change }) {
   );
 }
 
-export const saved = (r: { Name: string; Version: number; Unchanged?: boolean; Warnings: FleetWarning[] | null }): Change => ({
-  url: href(["parameters"], { name: r.Name }),
-  text: r.Unchanged ? `Version ${r.Version} is unchanged.` : `Saved version ${r.Version}.`,
-  warnings: r.Warnings,
+export const saved = (result: {
+  Name: string;
+  Version: number;
+  Unchanged?: boolean;
+  Warnings: FleetWarning[] | null;
+}): Change => ({
+  url: href(["parameters"], { name: result.Name }),
+  text: result.Unchanged ? `Version ${result.Version} is unchanged.` : `Saved version ${result.Version}.`,
+  warnings: result.Warnings,
 });
 
 const versionColumns: Column<ParameterVersion>[] = [
@@ -44,8 +49,15 @@ const versionColumns: Column<ParameterVersion>[] = [
   ...valueColumns,
 ];
 
-export function Parameter(p: { name: string; version: string; change?: Change; onChange(change: Change): void }) {
-  const reference = p.version ? `${p.name}:${p.version}` : p.name;
+interface ParameterProps {
+  name: string;
+  version: string;
+  change?: Change;
+  onChange(change: Change): void;
+}
+
+export function Parameter(props: ParameterProps) {
+  const reference = props.version ? `${props.name}:${props.version}` : props.name;
   const query = useQuery("parameters.describe", { Name: reference }, { every: 10 });
   const [editing, setEditing] = useState(false);
   const [deleting, setDeleting] = useState<ParameterVersion>();
@@ -55,13 +67,13 @@ export function Parameter(p: { name: string; version: string; change?: Change; o
   const onSaved = (result: ParameterChanged) => {
     setEditing(false);
     query.reload();
-    p.onChange(saved(result));
+    props.onChange(saved(result));
   };
 
   return (
     <Page
-      title={p.name}
-      parent={{ title: "Parameters", href: parentOf(p.name) }}
+      title={props.name}
+      parent={{ title: "Parameters", href: parentOf(props.name) }}
       command={["param", "show", operand(reference)]}
       actions={
         newest &&
@@ -77,60 +89,70 @@ export function Parameter(p: { name: string; version: string; change?: Change; o
         )
       }
     >
-      <ChangeReport change={p.change} />
+      <ChangeReport change={props.change} />
       <Load query={query}>{({ Selected, Versions }) => <Details selected={Selected} versions={Versions} />}</Load>
       {editing && <Editor newest={newest} onFailed={query.reload} onClose={() => setEditing(false)} onSaved={onSaved} />}
       {deleting && (
-        <Delete newest={deleting} onFailed={query.reload} onDeleted={p.onChange} onClose={() => setDeleting(undefined)} />
+        <Delete newest={deleting} onFailed={query.reload} onDeleted={props.onChange} onClose={() => setDeleting(undefined)} />
       )}
     </Page>
   );
 }
 
-function Details({ selected: v, versions }: { selected: ParameterVersion; versions: ParameterVersion[] | null }) {
+function Details({ selected, versions }: { selected: ParameterVersion; versions: ParameterVersion[] | null }) {
   return (
     <>
-      {v.Version !== v.Newest && (
+      {selected.Version !== selected.Newest && (
         <Notice tone="info">
-          This is version {v.Version}
-          {v.Labels?.includes("default") && ", which is in use because it has the label default"}. Editing starts from the newest
-          version, {v.Newest}.
+          This is version {selected.Version}
+          {selected.Labels?.includes("default") && ", which is in use because it has the label default"}. Editing starts from the
+          newest version, {selected.Newest}.
         </Notice>
       )}
-      <Value version={v} />
+      <Value version={selected} />
       <Card title="Details">
         <Facts
           facts={{
-            Type: v.Type,
-            Version: versionText(v),
-            Labels: v.Labels?.join(", "),
-            Changed: <Time at={v.Modified} absolute />,
-            By: v.Operator,
-            Description: v.Description,
-            "Allowed pattern": v.Pattern && <code>{v.Pattern}</code>,
+            Type: selected.Type,
+            Version: versionText(selected),
+            Labels: selected.Labels?.join(", "),
+            Changed: <Time at={selected.Modified} absolute />,
+            By: selected.Operator,
+            Description: selected.Description,
+            "Allowed pattern": selected.Pattern && <code>{selected.Pattern}</code>,
           }}
         />
       </Card>
       <Card title="Versions">
         <Table label="Versions" rows={versions} columns={versionColumns} rowKey={(r) => r.Version} pageSize={20} empty={null} />
-        <Command words={["param", "versions", operand(v.Name)]} />
+        <Command words={["param", "versions", operand(selected.Name)]} />
       </Card>
     </>
   );
 }
 
-function Delete(p: { newest: ParameterVersion; onFailed(): void; onDeleted(change: Change): void; onClose(): void }) {
-  const { Name, Version } = p.newest;
+interface DeleteProps {
+  newest: ParameterVersion;
+  onFailed(): void;
+  onDeleted(change: Change): void;
+  onClose(): void;
+}
+
+function Delete(props: DeleteProps) {
+  const { Name, Version } = props.newest;
   const action = useAction("parameters.delete");
 
   const confirm = async () => {
     const result = await action.run({ Name, Version });
-    if (result) p.onDeleted({ url: parentOf(Name), text: `Deleted ${Name}.`, warnings: result.Warnings });
-    else p.onFailed();
+    if (result) {
+      props.onDeleted({ url: parentOf(Name), text: `Deleted ${Name}.`, warnings: result.Warnings });
+    } else {
+      props.onFailed();
+    }
   };
 
   return (
-    <Confirm title={`Delete ${Name}?`} verb="Delete" danger action={action} onConfirm={confirm} onClose={p.onClose}>
+    <Confirm title={`Delete ${Name}?`} verb="Delete" danger action={action} onConfirm={confirm} onClose={props.onClose}>
       <p>All its versions are deleted and cannot be restored. Applications, documents and associations that read it will fail.</p>
       <Command words={["param", "rm", operand(Name)]} />
     </Confirm>

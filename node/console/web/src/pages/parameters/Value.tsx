@@ -25,11 +25,11 @@ const Exact = ({ value }: { value: string }) => (
 );
 
 /** Shows a version's value. The key makes sure that a revealed secret is dropped with its version. */
-export function Value({ version: v }: { version: ParameterVersion }) {
-  if (v.Secret) return <Secret key={`${v.Name}:${v.Version}`} version={v} />;
+export function Value({ version }: { version: ParameterVersion }) {
+  if (version.Secret) return <Secret key={`${version.Name}:${version.Version}`} version={version} />;
   return (
-    <Card title="Value" actions={<CopyButton text={v.Value} label="Copy the value" />}>
-      <Exact value={v.Value} />
+    <Card title="Value" actions={<CopyButton text={version.Value} label="Copy the value" />}>
+      <Exact value={version.Value} />
     </Card>
   );
 }

@@ -12,8 +12,15 @@ const unassisted = {
   "data-gramm": "false",
 };
 
+interface ValueFieldProps {
+  value: string;
+  secret: boolean;
+  optional: boolean;
+  onChange(value: string): void;
+}
+
 /** Edits a value without changing its line endings. */
-export function ValueField(p: { value: string; secret: boolean; optional: boolean; onChange(value: string): void }) {
+export function ValueField(props: ValueFieldProps) {
   const id = useId();
   const [shown, setShown] = useState(false);
 
@@ -24,7 +31,7 @@ export function ValueField(p: { value: string; secret: boolean; optional: boolea
   };
 
   const input = ({ currentTarget: area }: { currentTarget: HTMLTextAreaElement }) => {
-    p.onChange(applyEdit(p.value, area.value, area.selectionEnd, pasted.current));
+    props.onChange(applyEdit(props.value, area.value, area.selectionEnd, pasted.current));
     pasted.current = "";
   };
 
@@ -36,23 +43,23 @@ export function ValueField(p: { value: string; secret: boolean; optional: boolea
         {...unassisted}
         id={id}
         rows={5}
-        class={p.secret && !shown ? "parameter-masked" : undefined}
-        required={!p.optional}
-        placeholder={p.optional ? "Leave empty to keep the current value" : undefined}
+        class={props.secret && !shown ? "parameter-masked" : undefined}
+        required={!props.optional}
+        placeholder={props.optional ? "Leave empty to keep the current value" : undefined}
         aria-describedby={`${id}-help`}
-        value={withLF(p.value)}
+        value={withLF(props.value)}
         onPaste={(e) => keepOriginal(e.clipboardData)}
         onDrop={(e) => keepOriginal(e.dataTransfer)}
         onInput={input}
       />
       <small class="row">
-        <span id={`${id}-help`}>{p.value ? describeValue(p.value) : "Stored exactly as you enter it"}</span>
-        {p.value.includes("\r") && (
-          <button type="button" class="link" onClick={() => p.onChange(withLF(p.value))}>
+        <span id={`${id}-help`}>{props.value ? describeValue(props.value) : "Stored exactly as you enter it"}</span>
+        {props.value.includes("\r") && (
+          <button type="button" class="link" onClick={() => props.onChange(withLF(props.value))}>
             Convert to LF
           </button>
         )}
-        {p.secret && (
+        {props.secret && (
           <button type="button" class="link" onClick={() => setShown(!shown)}>
             {shown ? "Hide what I type" : "Show what I type"}
           </button>

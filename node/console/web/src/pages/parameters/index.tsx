@@ -44,7 +44,7 @@ const columns: Column<ParameterVersion>[] = [
   ...valueColumns.slice(2),
 ];
 
-function ParameterList(p: { change?: Change; onChange(change: Change): void }) {
+function ParameterList(props: { change?: Change; onChange(change: Change): void }) {
   const [params, setParams] = useParams();
   const levels = (params.get("path") ?? "").trim().split("/").filter(Boolean);
   const pathOf = (depth: number) => (depth ? `/${levels.slice(0, depth).join("/")}/` : "");
@@ -80,7 +80,7 @@ function ParameterList(p: { change?: Change; onChange(change: Change): void }) {
         )
       }
     >
-      <ChangeReport change={p.change} />
+      <ChangeReport change={props.change} />
       <SearchBox
         label="Search parameters"
         placeholder="Search by name or description"
@@ -121,7 +121,7 @@ function ParameterList(p: { change?: Change; onChange(change: Change): void }) {
           </>
         )}
       </Load>
-      {creating && <Editor path={path} onSaved={(result) => p.onChange(saved(result))} onClose={() => setCreating(false)} />}
+      {creating && <Editor path={path} onSaved={(result) => props.onChange(saved(result))} onClose={() => setCreating(false)} />}
     </Page>
   );
 }

@@ -90,14 +90,14 @@ export const ChangeHistory = () => (
 );
 
 /** Writes counts as "3 succeeded, 1 failed". */
-export const outcomes = (n: FleetHostCounts) =>
+export const outcomes = (hosts: FleetHostCounts) =>
   counts({
-    succeeded: n.Succeeded,
-    failed: n.Failed,
-    offline: n.Offline,
-    "partly done": n.Partial,
-    "not started": n.NotStarted,
-    "running or waiting": n.Running,
+    succeeded: hosts.Succeeded,
+    failed: hosts.Failed,
+    offline: hosts.Offline,
+    "partly done": hosts.Partial,
+    "not started": hosts.NotStarted,
+    "running or waiting": hosts.Running,
   });
 
 const rolloutColumns: Column<FleetExecutionView>[] = [

@@ -1,4 +1,4 @@
-import type { FleetNodeView, PatchHost, PatchRow } from "../../../api.gen";
+import type { FleetNodeView, PatchEvidence, PatchRow } from "../../../api.gen";
 import { useQuery } from "../../api/hooks";
 import { Command, Facts } from "../../ui/Page";
 import { Empty, Load, Notes } from "../../ui/states";
@@ -12,7 +12,7 @@ import { PatchActions, patchColumns } from "./shared";
 const installed: Column<PatchRow> = { title: "Installed", class: "wide mono", cell: (p) => p.Installed };
 const columns = patchColumns.toSpliced(1, 0, installed);
 
-function ScanFacts({ scan }: { scan: NonNullable<PatchHost["Evidence"]> }) {
+function ScanFacts({ scan }: { scan: PatchEvidence }) {
   const byBaseline = scan.Counts?.Installed ?? 0;
   const others = scan.Counts?.InstalledOther ?? 0;
   return (

@@ -13,11 +13,11 @@ import { href } from "../../ui/url";
 /** The newest installation that this page started, for its notes. */
 export const started = new Store<PatchStarted | undefined>(undefined);
 
-export const optionFlags = (o: PatchOptions): Word => [
-  flag("--only", o.Only),
-  flag("--baseline", o.Baseline),
-  flag("--allow-remove", o.AllowRemove),
-  flag("--reboot", o.Reboot),
+export const optionFlags = (options: PatchOptions): Word => [
+  flag("--only", options.Only),
+  flag("--baseline", options.Baseline),
+  flag("--allow-remove", options.AllowRemove),
+  flag("--reboot", options.Reboot),
 ];
 
 const watchTimes = [

@@ -1,6 +1,5 @@
 import { Download } from "lucide-preact";
-import type { PatchReportHost, PatchRunRow } from "../../../api.gen";
-import type { Result } from "../../api/client";
+import type { PatchReport, PatchReportHost, PatchRunRow } from "../../../api.gen";
 import { useAction, useQuery } from "../../api/hooks";
 import { download } from "../../ui/download";
 import { Facts, Page } from "../../ui/Page";
@@ -66,7 +65,7 @@ const formats = [
   { extension: "csv", type: "text/csv;charset=utf-8" },
 ];
 
-function ReportStatus({ report }: { report: Result<"patch.report"> }) {
+function ReportStatus({ report }: { report: PatchReport }) {
   if (report.Problem) return <Status value="Needs attention" tone="warn" />;
   return <Status value={report.Run.Ended ? "Success" : "Running"} />;
 }

@@ -66,12 +66,13 @@ export function Rollout({ id }: { id: string }) {
 
 function Actions({ rollout, onStopped }: { rollout: PatchRollout; onStopped(): void }) {
   const may = useMay();
-  if (rollout.Final)
+  if (rollout.Final) {
     return (
       <a class="button" href={reportHref(rollout.Run.ExecutionId)}>
         Report
       </a>
     );
+  }
 
   const canStop = !rollout.Run.StoppedBy && may("Patch", "SignalExecution");
   return canStop ? <Stop rollout={rollout} onStopped={onStopped} /> : null;

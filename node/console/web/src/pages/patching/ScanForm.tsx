@@ -30,9 +30,9 @@ interface ScanState {
 }
 
 /** Scans on request and shows the progress. A change to the request discards the result. */
-export function ScanForm<N extends "patch.scan" | "patch.plan">(p: Props<N>) {
-  const preview = useQuery("selection.preview", p.selection, { delay: 200 });
-  const key = JSON.stringify(p.request);
+export function ScanForm<N extends "patch.scan" | "patch.plan">(props: Props<N>) {
+  const preview = useQuery("selection.preview", props.selection, { delay: 200 });
+  const key = JSON.stringify(props.request);
   const [state, setState] = useState<ScanState>();
   const stream = useRef<Stream>(undefined);
 
@@ -51,7 +51,7 @@ export function ScanForm<N extends "patch.scan" | "patch.plan">(p: Props<N>) {
     e.preventDefault();
     stream.current?.close();
     setState({ key, running: true });
-    stream.current = openStream(p.route, p.request, {
+    stream.current = openStream(props.route, props.request, {
       event: (event) => setState({ key, running: true, event }),
       end: (problem) => setState((old) => ({ key, event: old?.event, problem })),
     });
@@ -61,13 +61,13 @@ export function ScanForm<N extends "patch.scan" | "patch.plan">(p: Props<N>) {
     <>
       <form class="card" onSubmit={start}>
         <HostPicker />
-        {p.fields}
+        {props.fields}
         <Load query={preview}>{(hosts) => <Targets preview={hosts} />}</Load>
         <div class="row">
           <button type="submit" class={event?.Result ? undefined : "primary"} disabled={running || !preview.data}>
-            {p.verb}
+            {props.verb}
           </button>
-          <span class="muted">{p.help}</span>
+          <span class="muted">{props.help}</span>
         </div>
       </form>
       <Failure problem={problem} />
@@ -85,7 +85,7 @@ export function ScanForm<N extends "patch.scan" | "patch.plan">(p: Props<N>) {
       {event?.Result && (
         <>
           <Notes notes={event.Result.Notes} />
-          {p.children(event.Result)}
+          {props.children(event.Result)}
         </>
       )}
     </>

@@ -98,22 +98,22 @@ export function ByHost() {
         />
       </div>
       <Load query={query}>
-        {(p) => (
+        {(page) => (
           <>
-            <Notes notes={p.Notes} />
-            {filtered && p.Matches.Cut && (
+            <Notes notes={page.Notes} />
+            {filtered && page.Matches.Cut && (
               <Notice tone="info">Too many names match for a command line, so the CLI command shows all hosts.</Notice>
             )}
             <Table
               label="Patch status of hosts"
-              rows={p.Hosts}
+              rows={page.Hosts}
               columns={hostColumns}
               rowKey={(h) => h.ID}
-              paging={p.Paging}
+              paging={page.Paging}
               empty={
-                p.Readable ? (
+                page.Readable ? (
                   <Empty title="No hosts match">
-                    <a href="/patching">Show all {count(p.Readable, "host")}</a>
+                    <a href="/patching">Show all {count(page.Readable, "host")}</a>
                   </Empty>
                 ) : (
                   <NoHosts />
@@ -135,21 +135,21 @@ export function ByPatch() {
     <PatchPage tab="patches" command={["patch", "status", search.flags]}>
       <div class="row">{search.controls}</div>
       <Load query={query}>
-        {(p) => (
+        {(page) => (
           <>
-            <Sums sums={p.Sums} />
+            <Sums sums={page.Sums} />
             <Table
               label="Missing patches"
-              rows={p.Patches}
+              rows={page.Patches}
               columns={[...patchColumns, hostsColumn]}
-              paging={p.Paging}
+              paging={page.Paging}
               empty={
                 <Empty
                   title={search.request.Text.trim() ? "No known missing patch matches" : "No patches are known to be missing"}
                 >
-                  {p.Sums.Unknown > 0 && (
+                  {page.Sums.Unknown > 0 && (
                     <>
-                      <a href="/patching?status=UNKNOWN">{count(p.Sums.Unknown, "unknown host")} may be missing patches</a>
+                      <a href="/patching?status=UNKNOWN">{count(page.Sums.Unknown, "unknown host")} may be missing patches</a>
                       <Command words={["patch", "scan"]} />
                     </>
                   )}

@@ -20,12 +20,19 @@ const tabs = [
   { id: "snapshots", title: "Snapshots", href: "/patching/snapshots" },
 ];
 
+interface PatchPageProps {
+  tab: string;
+  command: Word;
+  node?: string;
+  children: ComponentChildren;
+}
+
 /** The frame of the tabs. node fills in the hosts of a scan or plan. */
-export function PatchPage(p: { tab: string; command: Word; node?: string; children: ComponentChildren }) {
+export function PatchPage(props: PatchPageProps) {
   return (
-    <Page title="Patching" command={p.command} actions={<PatchActions node={p.node ?? "@*"} />}>
-      <Tabs label="Patching" current={p.tab} tabs={tabs} />
-      {p.children}
+    <Page title="Patching" command={props.command} actions={<PatchActions node={props.node ?? "@*"} />}>
+      <Tabs label="Patching" current={props.tab} tabs={tabs} />
+      {props.children}
     </Page>
   );
 }

@@ -27,26 +27,27 @@ export function Operators() {
     query.reload();
   };
 
-  const actions = (o: FleetOperatorView) => (
+  const actions = (operator: FleetOperatorView) => (
     <span class="row end">
       {may("PutOperator") && (
-        <button type="button" aria-label={`Change roles of ${o.Name}`} onClick={() => setEditing(o)}>
+        <button type="button" aria-label={`Change roles of ${operator.Name}`} onClick={() => setEditing(operator)}>
           Change roles
         </button>
       )}
       {may("DeleteOperator") && (
         <ActionButton
           verb="Revoke"
-          label={`Revoke ${o.Name}`}
-          title={`Revoke ${o.Name}?`}
+          label={`Revoke ${operator.Name}`}
+          title={`Revoke ${operator.Name}?`}
           danger
           route="people.remove"
           consequences
-          request={{ Name: o.Name }}
-          command={["operator", "rm", operand(o.Name)]}
+          request={{ Name: operator.Name }}
+          command={["operator", "rm", operand(operator.Name)]}
           onDone={(outcome) => {
+            // The first note only says that the operator was revoked.
             const laterNotes = outcome.Notes?.slice(1) ?? null;
-            announce(`Revoked ${o.Name}.`, { ...outcome, Notes: laterNotes });
+            announce(`Revoked ${operator.Name}.`, { ...outcome, Notes: laterNotes });
             done();
           }}
         >
@@ -57,11 +58,15 @@ export function Operators() {
   );
 
   const columns: Column<FleetOperatorView>[] = [
-    { title: "Name", cell: (o) => (may("ReadFleet") ? <a href={href(["audit"], { operator: o.Name })}>{o.Name}</a> : o.Name) },
-    { title: "Kind", class: "wide", cell: (o) => (o.Service ? "Service account" : "Key") },
+    {
+      title: "Name",
+      cell: (operator) =>
+        may("ReadFleet") ? <a href={href(["audit"], { operator: operator.Name })}>{operator.Name}</a> : operator.Name,
+    },
+    { title: "Kind", class: "wide", cell: (operator) => (operator.Service ? "Service account" : "Key") },
     { title: "Roles", class: "wrap", cell: rolesOrPermissions },
-    { title: "Added", class: "wide", cell: (o) => <Time at={o.Created} /> },
-    { title: "Expires", class: "wide", cell: (o) => (o.Until ? <Time at={o.Until} /> : "Never") },
+    { title: "Added", class: "wide", cell: (operator) => <Time at={operator.Created} /> },
+    { title: "Expires", class: "wide", cell: (operator) => (operator.Until ? <Time at={operator.Until} /> : "Never") },
     { title: "Actions", class: "actions", cell: actions },
   ];
 
@@ -80,13 +85,13 @@ export function Operators() {
     >
       {box}
       <Load query={query}>
-        {(p) => (
+        {(page) => (
           <Table
             label="Operators"
-            rows={p.Operators}
+            rows={page.Operators}
             columns={columns}
-            rowKey={(o) => o.Name}
-            paging={p.Paging}
+            rowKey={(operator) => operator.Name}
+            paging={page.Paging}
             empty={<Empty title="No operators match" />}
           />
         )}
@@ -102,10 +107,10 @@ interface DialogProps {
   onClose(): void;
 }
 
-function RolePicker(p: { values: string[]; onChange(roles: string[]): void }) {
+function RolePicker(props: { values: string[]; onChange(roles: string[]): void }) {
   const query = useQuery("people.roles", {});
   const options = (query.data ?? []).map((role) => [role.Name, role.Name] as const);
-  return <Load query={query}>{() => <Checks label="Roles" {...p} options={options} />}</Load>;
+  return <Load query={query}>{() => <Checks label="Roles" {...props} options={options} />}</Load>;
 }
 
 function Add({ onDone, onClose }: DialogProps) {

@@ -10,20 +10,27 @@ const tabs = [
   { id: "providers", title: "Identity providers", href: "/people/providers" },
 ];
 
-export function PeoplePage(p: { tab: string; command: Word; actions?: ComponentChildren; children: ComponentChildren }) {
+interface PeoplePageProps {
+  tab: string;
+  command: Word;
+  actions?: ComponentChildren;
+  children: ComponentChildren;
+}
+
+export function PeoplePage(props: PeoplePageProps) {
   const may = useMay();
   const permittedTabs = tabs.filter((tab) => tab.id !== "providers" || may("ReadFleet"));
-  const readOnly = may("ReadFleet") && !may("Own") && p.tab !== "logins";
+  const readOnly = may("ReadFleet") && !may("Own") && props.tab !== "logins";
 
   return (
-    <Page title="People" command={p.command} actions={p.actions}>
-      <Tabs label="People" current={p.tab} tabs={permittedTabs} />
+    <Page title="People" command={props.command} actions={props.actions}>
+      <Tabs label="People" current={props.tab} tabs={permittedTabs} />
       {readOnly && (
         <p class="muted">
           A login cannot change operators, roles or providers. To do that, run <code>fleet console</code> with an operator's key.
         </p>
       )}
-      {p.children}
+      {props.children}
     </Page>
   );
 }

@@ -23,10 +23,10 @@ export function People({ path: [tab] }: { path: string[] }) {
   return <Operators />;
 }
 
-function kindOf(l: FleetLeaseView) {
-  if (l.Login) return `Login through ${l.Login.Provider}`;
-  if (l.Request) return <a href={href(["approvals", l.Request])}>Approved for {l.Parent}</a>;
-  return `Issued by ${l.Parent}`;
+function kindOf(lease: FleetLeaseView) {
+  if (lease.Login) return `Login through ${lease.Login.Provider}`;
+  if (lease.Request) return <a href={href(["approvals", lease.Request])}>Approved for {lease.Parent}</a>;
+  return `Issued by ${lease.Parent}`;
 }
 
 const isRevocable = (lease: FleetLeaseView) => lease.Status === "active" || lease.Status === "suspended";
@@ -38,42 +38,42 @@ function Logins() {
   const Ended = params.has("ended");
   const query = useQuery("people.leases", { ...request, Ended }, { every: 5, keep: true });
 
-  const revoke = (l: FleetLeaseView) => (
+  const revoke = (lease: FleetLeaseView) => (
     <ActionButton
       verb="Revoke"
-      label={`Revoke ${l.Name}`}
-      title={`Revoke ${l.Name}?`}
+      label={`Revoke ${lease.Name}`}
+      title={`Revoke ${lease.Name}?`}
       danger
       route="people.revoke"
       consequences
-      request={{ Name: l.Name }}
-      command={["lease", "rm", operand(l.Name)]}
+      request={{ Name: lease.Name }}
+      command={["lease", "rm", operand(lease.Name)]}
       onDone={(outcome) => {
         announce(`${capitalized(outcome.Notes?.join("; ") ?? "")}.`);
         query.reload();
       }}
     >
-      {l.Login
+      {lease.Login
         ? "All logins of this person end, with their terminals and approved access. They can log in again unless you disable their account at the provider."
         : "Its key stops working, and its terminals are closed."}
     </ActionButton>
   );
 
   const columns: Column<FleetLeaseView>[] = [
-    { title: "Name", class: "wrap", cell: (l) => l.Name },
+    { title: "Name", class: "wrap", cell: (lease) => lease.Name },
     { title: "Kind", class: "wide", cell: kindOf },
     { title: "Roles", class: "wide wrap", cell: rolesOrPermissions },
     {
       title: "Status",
-      cell: (l) => (
+      cell: (lease) => (
         <>
-          <Status value={l.Status} /> {l.Reason}
+          <Status value={lease.Status} /> {lease.Reason}
         </>
       ),
     },
-    { title: "Began", class: "wide", cell: (l) => <Time at={l.Created} /> },
-    { title: "Ends", class: "wide", cell: (l) => <Time at={l.Until} /> },
-    { title: "Actions", class: "actions", cell: (l) => may("RevokeLease") && isRevocable(l) && revoke(l) },
+    { title: "Began", class: "wide", cell: (lease) => <Time at={lease.Created} /> },
+    { title: "Ends", class: "wide", cell: (lease) => <Time at={lease.Until} /> },
+    { title: "Actions", class: "actions", cell: (lease) => may("RevokeLease") && isRevocable(lease) && revoke(lease) },
   ];
 
   return (
@@ -83,13 +83,13 @@ function Logins() {
         <Check label="Include ended ones" checked={Ended} onChange={(on) => setParams({ ended: on && 1, page: "" })} />
       </div>
       <Load query={query}>
-        {(p) => (
+        {(page) => (
           <Table
             label="Logins"
-            rows={p.Leases}
+            rows={page.Leases}
             columns={columns}
-            rowKey={(l) => l.Key}
-            paging={p.Paging}
+            rowKey={(lease) => lease.Key}
+            paging={page.Paging}
             empty={<Empty title="No logins or temporary credentials" />}
           />
         )}

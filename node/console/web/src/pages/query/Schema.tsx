@@ -1,5 +1,5 @@
 import { useState } from "preact/hooks";
-import type { Result } from "../../api/client";
+import type { QueryTable } from "../../../api.gen";
 import { useQuery } from "../../api/hooks";
 import { SearchBox } from "../../ui/forms";
 import { Card } from "../../ui/Page";
@@ -32,7 +32,7 @@ export function Schema({ onTable }: { onTable(name: string): void }) {
 }
 
 interface EntryProps {
-  table: NonNullable<Result<"query.schema">["Tables"]>[number];
+  table: QueryTable;
   matches(item: { Name: string }): boolean;
   onInsert(): void;
 }

@@ -112,47 +112,47 @@ function DocumentPicker({ name, version, newest }: { name: string; version: stri
 }
 
 /** Returns the values to choose from, or undefined if the value is typed. */
-function optionsOf(p: RunParameter): string[] | undefined {
-  if (isList(p)) return undefined;
+function optionsOf(parameter: RunParameter): string[] | undefined {
+  if (isList(parameter)) return undefined;
 
-  const ofType = p.Type === "Boolean" ? ["true", "false"] : undefined;
-  const allowed = p.Allowed ?? ofType;
+  const ofType = parameter.Type === "Boolean" ? ["true", "false"] : undefined;
+  const allowed = parameter.Allowed ?? ofType;
   if (!allowed) return undefined;
 
-  const initial = defaultText(p);
+  const initial = defaultText(parameter);
   const options = allowed.includes(initial) ? allowed : [initial, ...allowed];
   return [...new Set(options)];
 }
 
 /** Returns the height of a text area, or undefined if one line is enough. */
-function rowsOf(p: RunParameter): number | undefined {
-  if (p.Multiline) return 6;
+function rowsOf(parameter: RunParameter): number | undefined {
+  if (parameter.Multiline) return 6;
 
-  const structured = isList(p) || p.Type === "StringMap";
-  if (structured || defaultText(p).includes("\n")) return 2;
+  const structured = isList(parameter) || parameter.Type === "StringMap";
+  if (structured || defaultText(parameter).includes("\n")) return 2;
   return undefined;
 }
 
-function helpOf(p: RunParameter, hasOptions: boolean): string {
+function helpOf(parameter: RunParameter, hasOptions: boolean): string {
   const sentences: string[] = [];
-  if (p.Required && !/required/i.test(p.Description)) sentences.push("Required.");
-  if (p.Description) sentences.push(p.Description);
+  if (parameter.Required && !/required/i.test(parameter.Description)) sentences.push("Required.");
+  if (parameter.Description) sentences.push(parameter.Description);
 
-  const format = formats[p.Type];
+  const format = formats[parameter.Type];
   if (format && !hasOptions) sentences.push(format);
-  if (isList(p) && p.Allowed) sentences.push(`Allowed: ${p.Allowed.join(", ")}.`);
-  if (p.Pattern && p.Pattern.length <= maxShownPattern) sentences.push(`Pattern: ${p.Pattern}`);
+  if (isList(parameter) && parameter.Allowed) sentences.push(`Allowed: ${parameter.Allowed.join(", ")}.`);
+  if (parameter.Pattern && parameter.Pattern.length <= maxShownPattern) sentences.push(`Pattern: ${parameter.Pattern}`);
   return sentences.join(" ");
 }
 
 /** Chooses a parameter's control and help text. */
-export function control(p: RunParameter) {
-  const options = optionsOf(p);
+export function control(parameter: RunParameter) {
+  const options = optionsOf(parameter);
   return {
-    required: p.Required,
+    required: parameter.Required,
     options,
-    rows: options ? undefined : rowsOf(p),
-    placeholder: p.Type === "String" ? undefined : defaultText(p),
-    help: helpOf(p, !!options),
+    rows: options ? undefined : rowsOf(parameter),
+    placeholder: parameter.Type === "String" ? undefined : defaultText(parameter),
+    help: helpOf(parameter, !!options),
   };
 }

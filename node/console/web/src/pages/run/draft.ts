@@ -22,8 +22,11 @@ export function edit(field: string, text: string): void {
 
   // Only the fields of parameters have a space in their names: see parameterField.
   const isScriptOrParameter = field === "Script" || field.includes(" ");
-  if (isScriptOrParameter && text.trim()) unsent.add(field);
-  else unsent.delete(field);
+  if (isScriptOrParameter && text.trim()) {
+    unsent.add(field);
+  } else {
+    unsent.delete(field);
+  }
   keep();
 }
 
@@ -70,26 +73,26 @@ addEventListener("beforeunload", (e) => {
 });
 
 /** Each document has its own values, so that none is passed to another by accident. */
-export const parameterField = (document: string, p: RunParameter) => `${document} ${p.Name}`;
+export const parameterField = (document: string, parameter: RunParameter) => `${document} ${parameter.Name}`;
 
-export const isList = (p: RunParameter) => p.Type === "StringList" || p.Type === "MapList";
+export const isList = (parameter: RunParameter) => parameter.Type === "StringList" || parameter.Type === "MapList";
 
-export const defaultText = (p: RunParameter) => (p.Default ?? []).join("\n");
+export const defaultText = (parameter: RunParameter) => (parameter.Default ?? []).join("\n");
 
 /** Splits a parameter's text into its values. */
-function valuesOf(p: RunParameter, text: string): string[] {
-  if (p.Type === "String") return [text];
+function valuesOf(parameter: RunParameter, text: string): string[] {
+  if (parameter.Type === "String") return [text];
   if (!text.trim()) return [];
-  if (!isList(p)) return [text.trim()];
+  if (!isList(parameter)) return [text.trim()];
 
   // The blank lines of a script may be significant.
   const lines = text.replace(/\n+$/, "").split("\n");
-  const isScript = p.Multiline && p.Type === "StringList";
+  const isScript = parameter.Multiline && parameter.Type === "StringList";
   return isScript ? lines : lines.filter((line) => line.trim());
 }
 
 /** Returns the KEY=VALUE arguments for a parameter's text; none if the default applies. */
-export function parameterWords(p: RunParameter, text = defaultText(p)): string[] {
-  if (text === defaultText(p)) return [];
-  return valuesOf(p, text).map((value) => `${p.Name}=${value}`);
+export function parameterWords(parameter: RunParameter, text = defaultText(parameter)): string[] {
+  if (text === defaultText(parameter)) return [];
+  return valuesOf(parameter, text).map((value) => `${parameter.Name}=${value}`);
 }

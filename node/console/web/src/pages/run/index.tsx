@@ -51,8 +51,11 @@ export function Run(_: { path: string[] }) {
   const document = useQuery("run.document", reference ? { Reference: reference } : null);
 
   const chooseKind = (kind: string) => {
-    if (kind === "script") setParams({ tab: "", document: "" });
-    else setParams({ tab: kind });
+    if (kind === "script") {
+      setParams({ tab: "", document: "" });
+    } else {
+      setParams({ tab: kind });
+    }
   };
 
   // The server ignores a byte order mark, but the command line would show it.

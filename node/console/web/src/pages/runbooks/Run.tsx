@@ -156,22 +156,22 @@ function childRuns(step: RunbookStep) {
   return `${count(step.Runs, "run")} of ${step.Runbook}`;
 }
 
-function StepDetails({ step: s }: { step: RunbookStep }) {
-  const open = isOpen(s.Status);
-  const summary = s.Summary || (open && waits[s.Action]);
+function StepDetails({ step }: { step: RunbookStep }) {
+  const open = isOpen(step.Status);
+  const summary = step.Summary || (open && waits[step.Action]);
 
   return (
     <div class="stack">
-      {s.Runbook && <div>{childRuns(s)}</div>}
+      {step.Runbook && <div>{childRuns(step)}</div>}
       {summary && <div>{summary}</div>}
-      {open && s.Deadline > 0 && (
+      {open && step.Deadline > 0 && (
         <div class="muted">
-          {s.Action === "aws:sleep" ? "Ends" : "Times out"} <Time at={s.Deadline} />
+          {step.Action === "aws:sleep" ? "Ends" : "Times out"} <Time at={step.Deadline} />
         </div>
       )}
-      {s.Outputs && (
+      {step.Outputs && (
         <div class="step-outputs" tabIndex={0}>
-          <Values values={s.Outputs} />
+          <Values values={step.Outputs} />
         </div>
       )}
     </div>

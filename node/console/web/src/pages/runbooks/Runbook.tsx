@@ -22,8 +22,8 @@ export function RunbookPage({ name }: { name: string }) {
   const [params] = useParams();
   const version = params.get("version")?.trim() ?? "";
   const reference = version ? `${name}:${version}` : name;
-  const detail = useQuery("runbooks.describe", { Reference: reference }, { every: 5, keep: true });
-  const d = detail.data;
+  const query = useQuery("runbooks.describe", { Reference: reference }, { every: 5, keep: true });
+  const detail = query.data;
   const may = useMay();
 
   return (
@@ -31,26 +31,33 @@ export function RunbookPage({ name }: { name: string }) {
       title={name}
       parent={{ title: "Runbooks", href: "/runbooks" }}
       command={["runbook", "show", operand(reference)]}
-      status={d && <RunbookState runbook={d.State} />}
-      actions={d && <EditButton kind="runbook" name={name} />}
+      status={detail && <RunbookState runbook={detail.State} />}
+      actions={detail && <EditButton kind="runbook" name={name} />}
     >
-      <Load query={detail}>
-        {(d) => (
+      <Load query={query}>
+        {(detail) => (
           <>
-            <Notes notes={d.State.Problem ? [d.State.Problem] : null} />
-            {d.Description && <p class="runbook-description">{d.Description}</p>}
+            <Notes notes={detail.State.Problem ? [detail.State.Problem] : null} />
+            {detail.Description && <p class="runbook-description">{detail.Description}</p>}
             {may("SignalExecution", "DefineRunbook", "Request") && (
-              <StartForm detail={d} version={version} loading={detail.loading} />
+              <StartForm detail={detail} version={version} loading={query.loading} />
             )}
           </>
         )}
       </Load>
-      {detail.problem?.kind !== "denied" && <RunbookHistory name={name} />}
-      {d && (
-        <Card title={`Version ${d.Version}`}>
-          <Facts facts={{ "Stored by": d.Author, Stored: <Time at={d.Modified} />, Owner: d.State.Owner, Host: d.State.Host }} />
-          <Output text={d.Text} />
-          <Command words={["runbook", "show", `${d.State.Name}:${d.Version}`, "--content"]} />
+      {query.problem?.kind !== "denied" && <RunbookHistory name={name} />}
+      {detail && (
+        <Card title={`Version ${detail.Version}`}>
+          <Facts
+            facts={{
+              "Stored by": detail.Author,
+              Stored: <Time at={detail.Modified} />,
+              Owner: detail.State.Owner,
+              Host: detail.State.Host,
+            }}
+          />
+          <Output text={detail.Text} />
+          <Command words={["runbook", "show", `${detail.State.Name}:${detail.Version}`, "--content"]} />
         </Card>
       )}
     </Page>
@@ -58,7 +65,7 @@ export function RunbookPage({ name }: { name: string }) {
 }
 
 /** The values stay out of the URL, so that a link cannot fill them in. */
-function StartForm({ detail: d, version, loading }: { detail: RunbookDetail; version: string; loading: boolean }) {
+function StartForm({ detail, version, loading }: { detail: RunbookDetail; version: string; loading: boolean }) {
   const { route } = useLocation();
   const [, setParams] = useParams();
   const [typed, setTyped] = useState<ReadonlyMap<string, string>>(new Map());
@@ -67,14 +74,14 @@ function StartForm({ detail: d, version, loading }: { detail: RunbookDetail; ver
   const roles = useQuery("runbooks.roles", {});
   const roleApprovers = roles.data?.find((r) => r.Name === role)?.Approvers;
 
-  const { Name, Owner, Delegated, Version: defaultVersion } = d.State;
-  const runsAsOwner = Delegated && d.Version === defaultVersion;
+  const { Name, Owner, Delegated, Version: defaultVersion } = detail.State;
+  const runsAsOwner = Delegated && detail.Version === defaultVersion;
 
-  const parameters = d.Parameters ?? [];
+  const parameters = detail.Parameters ?? [];
   const wordsOf = (parameter: RunParameter) => parameterWords(parameter, typed.get(parameter.Name));
   const request = {
     Name,
-    Version: d.Version,
+    Version: detail.Version,
     Parameters: parameters.flatMap(wordsOf),
     Role: role,
     Reason: role ? reason.trim() : "",
@@ -87,22 +94,22 @@ function StartForm({ detail: d, version, loading }: { detail: RunbookDetail; ver
   return (
     <Card title="Start">
       <div class="fields run-parameters">
-        {parameters.map((p) => (
+        {parameters.map((parameter) => (
           <Input
-            key={p.Name}
-            {...control(p)}
-            label={p.Name}
-            value={typed.get(p.Name) ?? defaultText(p)}
-            onChange={(text) => setTyped((old) => new Map(old).set(p.Name, text))}
+            key={parameter.Name}
+            {...control(parameter)}
+            label={parameter.Name}
+            value={typed.get(parameter.Name) ?? defaultText(parameter)}
+            onChange={(text) => setTyped((old) => new Map(old).set(parameter.Name, text))}
           />
         ))}
       </div>
       <div class="fields run-parameters">
-        {d.Newest > 1 && (
+        {detail.Newest > 1 && (
           <Field
             label="Version"
             value={version}
-            options={[["", `Default (${defaultVersion})`], ...versionOptions(d.Newest, version)]}
+            options={[["", `Default (${defaultVersion})`], ...versionOptions(detail.Newest, version)]}
             onChange={(v) => setParams({ version: v })}
           />
         )}
@@ -121,13 +128,13 @@ function StartForm({ detail: d, version, loading }: { detail: RunbookDetail; ver
       <div class="row">
         <ActionButton
           verb="Start"
-          title={`Start version ${d.Version} of ${Name}?`}
+          title={`Start version ${detail.Version} of ${Name}?`}
           primary
           disabled={loading || missing.length > 0}
           route="runbooks.start"
           request={request}
           command={[
-            ["runbook", "run", `${Name}:${d.Version}`, request.Parameters],
+            ["runbook", "run", `${Name}:${detail.Version}`, request.Parameters],
             [flag("--request", role), flag("--reason", request.Reason), "--detach"],
           ]}
           onDone={(id) => route(runHref(id))}

@@ -34,9 +34,9 @@ function triggerStatus({ Paused, Triggers }: FleetRunbookView) {
 }
 
 /** Shows how a runbook starts, and what keeps it from starting. */
-export const RunbookState = ({ runbook: rb }: { runbook: FleetRunbookView }) => (
+export const RunbookState = ({ runbook }: { runbook: FleetRunbookView }) => (
   <span class="row">
-    {rb.Problem && <Status value="Problem" tone="bad" />}
-    {triggerStatus(rb)}
+    {runbook.Problem && <Status value="Problem" tone="bad" />}
+    {triggerStatus(runbook)}
   </span>
 );

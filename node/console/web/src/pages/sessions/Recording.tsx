@@ -42,17 +42,17 @@ function caveats(session: SessionsView, loaded?: Loaded): string[] {
 }
 
 /** Offers the replay. Only a click fetches and decrypts the recording. */
-export function Recording({ session: s, hasIdentity }: { session: SessionsView; hasIdentity: boolean }) {
+export function Recording({ session, hasIdentity }: { session: SessionsView; hasIdentity: boolean }) {
   const action = useAction("sessions.replay");
   const may = useMay();
   const [loaded, setLoaded] = useState<Loaded>();
 
   const load = async () => {
-    const replay = await action.run({ ID: s.CommandId });
-    if (replay) setLoaded({ replay, wasOpen: !s.Ended });
+    const replay = await action.run({ ID: session.CommandId });
+    if (replay) setLoaded({ replay, wasOpen: !session.Ended });
   };
 
-  if (s.Recorded === "no")
+  if (session.Recorded === "no") {
     return (
       <Card title="Recording">
         <Empty title="This session was not recorded">
@@ -61,9 +61,10 @@ export function Recording({ session: s, hasIdentity }: { session: SessionsView; 
         </Empty>
       </Card>
     );
+  }
 
   if (!may("ReplaySession")) return null;
-  if (!hasIdentity)
+  if (!hasIdentity) {
     return (
       <Card title="Recording">
         <Empty title="The console has no key to decrypt recordings">
@@ -71,10 +72,11 @@ export function Recording({ session: s, hasIdentity }: { session: SessionsView; 
             {shared ? "An administrator can start it" : "Restart it"} with an auditor's private key:{" "}
             <code>{shared ? "--replay-key" : "--identity"} FILE</code>
           </p>
-          <Command words={["session", "replay", s.CommandId, "--identity", "FILE"]} />
+          <Command words={["session", "replay", session.CommandId, "--identity", "FILE"]} />
         </Empty>
       </Card>
     );
+  }
 
   const replay = loaded?.replay;
   const mayHaveMore = !loaded || loaded.wasOpen || replay?.Damage;
@@ -92,9 +94,9 @@ export function Recording({ session: s, hasIdentity }: { session: SessionsView; 
       }
     >
       <Failure problem={action.problem} />
-      <Notes notes={caveats(s, loaded)} />
+      <Notes notes={caveats(session, loaded)} />
       {replay?.Frames && <Player frames={replay.Frames} />}
-      <Command words={["session", "replay", s.CommandId, "--identity", "FILE"]} />
+      <Command words={["session", "replay", session.CommandId, "--identity", "FILE"]} />
     </Card>
   );
 }

@@ -16,28 +16,28 @@ export function Session({ name }: { name: string }) {
   const [id, setId] = useState(name);
   const [every, setEvery] = useState(2);
   const query = useQuery("sessions.show", { ID: id }, { every, keep: true });
-  const s = query.data?.Row.Session;
+  const session = query.data?.Row.Session;
 
   useEffect(() => {
-    if (!s) return;
-    setId(s.CommandId);
+    if (!session) return;
+    setId(session.CommandId);
 
     // While the ending is unknown, the host may still report it.
-    const isFinal = s.Ended && s.Ending !== "unknown";
+    const isFinal = session.Ended && session.Ending !== "unknown";
     if (isFinal) setEvery(0);
-  }, [s]);
+  }, [session]);
 
   const [kill, setKill] = useState<"asking" | "sent">();
   const may = useMay();
-  const open = s && !s.Ended;
-  const canKill = open && !s.Emergency && may("CancelCommand", "StartSession");
+  const open = session && !session.Ended;
+  const canKill = open && !session.Emergency && may("CancelCommand", "StartSession");
 
   return (
     <Page
-      title={s?.CommandId.slice(0, 8) ?? name}
+      title={session?.CommandId.slice(0, 8) ?? name}
       parent={{ title: "Sessions", href: "/sessions" }}
       command={["session", "show", operand(id)]}
-      status={s && <Ending session={s} />}
+      status={session && <Ending session={session} />}
       actions={
         canKill && (
           <button type="button" onClick={() => setKill("asking")}>
@@ -47,28 +47,37 @@ export function Session({ name }: { name: string }) {
       }
     >
       {open && kill === "sent" && (
-        <Notice tone="info">Waiting for {s.Name} to confirm the kill. An offline host is notified when it reconnects.</Notice>
+        <Notice tone="info">
+          Waiting for {session.Name} to confirm the kill. An offline host is notified when it reconnects.
+        </Notice>
       )}
-      {open && kill === "asking" && <Kill session={s} onClose={() => setKill(undefined)} onSent={() => setKill("sent")} />}
+      {open && kill === "asking" && <Kill session={session} onClose={() => setKill(undefined)} onSent={() => setKill("sent")} />}
       <Load query={query}>{(detail) => <Details detail={detail} />}</Load>
     </Page>
   );
 }
 
-function Kill({ session: s, onClose, onSent }: { session: SessionsView; onClose(): void; onSent(): void }) {
+function Kill({ session, onClose, onSent }: { session: SessionsView; onClose(): void; onSent(): void }) {
   const action = useAction("sessions.kill");
   const confirm = async () => {
-    const sent = await action.run({ ID: s.CommandId });
+    const sent = await action.run({ ID: session.CommandId });
     if (sent) onSent();
   };
 
   return (
-    <Confirm title={`Kill the session on ${s.Name}?`} verb="Kill" danger action={action} onConfirm={confirm} onClose={onClose}>
+    <Confirm
+      title={`Kill the session on ${session.Name}?`}
+      verb="Kill"
+      danger
+      action={action}
+      onConfirm={confirm}
+      onClose={onClose}
+    >
       <p>
-        This disconnects {s.Operator} and kills every process that the session started as {s.User} on {s.Name}, including tmux and
-        other detached ones.
+        This disconnects {session.Operator} and kills every process that the session started as {session.User} on {session.Name},
+        including tmux and other detached ones.
       </p>
-      <Command words={["session", "kill", s.CommandId]} />
+      <Command words={["session", "kill", session.CommandId]} />
     </Confirm>
   );
 }

@@ -5,12 +5,14 @@ import { Card } from "../../ui/Page";
 import type { Params } from "../../ui/url";
 import type { Target } from "./tabs";
 
-export function NewTerminal(p: {
+interface NewTerminalProps {
   target: Required<Omit<Target, "id" | "lease">>;
   onChange(change: Params): void;
   onConnect(): void;
-}) {
-  const { host, user, reason } = p.target;
+}
+
+export function NewTerminal(props: NewTerminalProps) {
+  const { host, user, reason } = props.target;
   const hostWithoutUser = host.slice(host.lastIndexOf("@") + 1);
   const found = useQuery("hosts.search", { Text: hostWithoutUser }, { delay: 100, keep: true });
   const form = useRef<HTMLFormElement>(null);
@@ -23,7 +25,7 @@ export function NewTerminal(p: {
 
   const submit = (e: Event) => {
     e.preventDefault();
-    p.onConnect();
+    props.onConnect();
   };
 
   return (
@@ -36,19 +38,19 @@ export function NewTerminal(p: {
             value={host}
             suggestions={found.data?.Hosts?.map((n) => n.Name)}
             help="A name or an ID"
-            onChange={(host) => p.onChange({ host })}
+            onChange={(host) => props.onChange({ host })}
           />
           <Field
             label="Account"
             value={user}
             help="By default root, or the only one that you may use"
-            onChange={(user) => p.onChange({ user })}
+            onChange={(user) => props.onChange({ user })}
           />
           <Field
             label="Reason"
             value={reason}
             help="Shown in the session history"
-            onChange={(reason) => p.onChange({ reason })}
+            onChange={(reason) => props.onChange({ reason })}
           />
         </div>
         <div class="row">

@@ -68,9 +68,9 @@ function Ending({ tab }: { tab: Tab }) {
     <>
       <Cause tab={tab} />
       <div class="row">
-        {otherLeases.map((l) => (
-          <button key={l.Name} type="button" class="primary" onClick={() => tab.connect(undefined, l.Name)}>
-            Connect with role {l.Role}
+        {otherLeases.map((lease) => (
+          <button key={lease.Name} type="button" class="primary" onClick={() => tab.connect(undefined, lease.Name)}>
+            Connect with role {lease.Role}
           </button>
         ))}
         {otherAccounts.map((account) => (

@@ -178,8 +178,11 @@ function TabBar({ all, shown, onShow }: { all: readonly Tab[]; shown?: Tab; onSh
 
   const closeOrAsk = (tab: Tab) => {
     const connected = isLive(tab) && tab.state.session;
-    if (connected) setClosing(tab);
-    else close(tab);
+    if (connected) {
+      setClosing(tab);
+    } else {
+      close(tab);
+    }
   };
 
   return (

@@ -55,35 +55,42 @@ export function ActionButton<N extends Call>(props: Props<N>) {
   );
 }
 
-function ActionDialog<N extends Call>(p: Props<N> & { onClose(): void }) {
-  const action = useAction(p.route);
+function ActionDialog<N extends Call>(props: Props<N> & { onClose(): void }) {
+  const action = useAction(props.route);
   // Without hosts, the request is null and the route is never called.
-  const preview = useQuery(p.hosts?.route ?? "windows.preview", p.hosts ? { Name: p.hosts.name } : null);
-  const consequences = useConsequences(p.route, p.consequences ? p.request : null);
+  const preview = useQuery(props.hosts?.route ?? "windows.preview", props.hosts ? { Name: props.hosts.name } : null);
+  const consequences = useConsequences(props.route, props.consequences ? props.request : null);
   const busy = action.busy || preview.loading || consequences.loading;
 
   const [checked, setChecked] = useState(false);
-  const chosenOption = checked ? p.option : undefined;
+  const chosenOption = checked ? props.option : undefined;
 
   const confirm = async () => {
-    const result = await action.run({ ...p.request, ...chosenOption?.request });
+    const result = await action.run({ ...props.request, ...chosenOption?.request });
     if (!result) return;
-    p.onClose();
-    p.onDone(result);
+    props.onClose();
+    props.onDone(result);
   };
 
   return (
-    <Confirm title={p.title} verb={p.verb} danger={p.danger} action={{ ...action, busy }} onConfirm={confirm} onClose={p.onClose}>
-      <p>{p.children}</p>
+    <Confirm
+      title={props.title}
+      verb={props.verb}
+      danger={props.danger}
+      action={{ ...action, busy }}
+      onConfirm={confirm}
+      onClose={props.onClose}
+    >
+      <p>{props.children}</p>
       <Load query={preview}>{(hosts) => <Targets preview={hosts} />}</Load>
       <Consequences query={consequences} />
-      {p.option && (
+      {props.option && (
         <label class="row">
           <input type="checkbox" checked={checked} onChange={(e) => setChecked(e.currentTarget.checked)} />
-          {p.option.label}
+          {props.option.label}
         </label>
       )}
-      <Command words={[p.command, chosenOption?.flag]} />
+      <Command words={[props.command, chosenOption?.flag]} />
     </Confirm>
   );
 }

@@ -1,4 +1,4 @@
-import type { ExecutionList, ExecutionRow } from "../../../api.gen";
+import type { ExecutionList, ExecutionRow, ExecutionStep } from "../../../api.gen";
 import type { Query } from "../../api/hooks";
 import { Card, Command } from "../../ui/Page";
 import { Empty, Load } from "../../ui/states";
@@ -35,10 +35,8 @@ function Result({ run, report }: { run: ExecutionRow; report?: boolean }) {
   );
 }
 
-type Step = NonNullable<ExecutionRow["Steps"]>[number];
-
 /** Links a step to its command, to its only child run, or to the page that lists its child runs. */
-function stepLink(run: ExecutionRow, step: Step) {
+function stepLink(run: ExecutionRow, step: ExecutionStep) {
   if (step.Command) return <a href={href(["commands", step.Command])}>{step.Name}</a>;
   if (step.Runs === 1) return <a href={runHref(step.Child)}>{step.Name}</a>;
   if (step.Runs > 1) return <a href={runHref(run.ID)}>{step.Name}</a>;

@@ -49,10 +49,10 @@ export function WindowPage({ name }: { name: string }) {
   );
 }
 
-function Actions({ window: w, version, onDone }: { window: FleetWindowView; version: number; onDone(): void }) {
+function Actions({ window: state, version, onDone }: { window: FleetWindowView; version: number; onDone(): void }) {
   const { route } = useLocation();
-  const { Name, Paused } = w;
-  const run = w.Last?.ExecutionId;
+  const { Name, Paused } = state;
+  const run = state.Last?.ExecutionId;
   const hosts = { route: "windows.preview", name: Name } as const;
 
   return (
@@ -60,7 +60,7 @@ function Actions({ window: w, version, onDone }: { window: FleetWindowView; vers
       <ActionButton
         verb="Run now"
         title={`Run ${Name} now?`}
-        disabled={isRunning(w)}
+        disabled={isRunning(state)}
         route="windows.start"
         needs={["SignalExecution"]}
         request={{ Name, Version: version }}
@@ -69,14 +69,14 @@ function Actions({ window: w, version, onDone }: { window: FleetWindowView; vers
         hosts={hosts}
         onDone={onDone}
       >
-        The tasks run with the permissions of {w.Owner}, on the hosts below that those permissions cover. The schedule does not
-        change. During a change freeze, the run is skipped unless you choose otherwise.
+        The tasks run with the permissions of {state.Owner}, on the hosts below that those permissions cover. The schedule does
+        not change. During a change freeze, the run is skipped unless you choose otherwise.
       </ActionButton>
       <ActionButton
         verb="Stop"
         title={`Stop the run of ${Name}?`}
         danger
-        disabled={!isRunning(w)}
+        disabled={!isRunning(state)}
         route="windows.stop"
         needs={["SignalExecution", "DefineWindow"]}
         request={{ Run: run }}
@@ -130,30 +130,30 @@ function targetsOf(task: WindowTask): string {
   return `${task.Targets} (${hosts})`;
 }
 
-function Details({ detail: d }: { detail: WindowDetail }) {
+function Details({ detail }: { detail: WindowDetail }) {
   return (
     <>
-      <Warnings warnings={d.Warnings} />
+      <Warnings warnings={detail.Warnings} />
       <div class="grid">
         <Card title="Schedule">
-          {d.Description && <p>{d.Description}</p>}
+          {detail.Description && <p>{detail.Description}</p>}
           <Facts
             facts={{
-              Schedule: scheduleWords(d.Schedule, d.ScheduleTimezone, d.ScheduleOffset),
-              "Start date": d.StartDate,
-              "End date": d.EndDate,
-              Duration: d.Duration,
-              Cutoff: d.Cutoff && `${d.Cutoff} before the end`,
-              Owner: d.Owner,
-              Version: d.Version,
-              Changed: <Time at={d.Modified} />,
+              Schedule: scheduleWords(detail.Schedule, detail.ScheduleTimezone, detail.ScheduleOffset),
+              "Start date": detail.StartDate,
+              "End date": detail.EndDate,
+              Duration: detail.Duration,
+              Cutoff: detail.Cutoff && `${detail.Cutoff} before the end`,
+              Owner: detail.Owner,
+              Version: detail.Version,
+              Changed: <Time at={detail.Modified} />,
             }}
           />
         </Card>
         <Card title="Next runs">
           <Table
             label="Next runs"
-            rows={d.Upcoming}
+            rows={detail.Upcoming}
             columns={upcoming}
             rowKey={(o) => o.Start}
             empty={<Empty title="No runs are scheduled" />}
@@ -161,19 +161,19 @@ function Details({ detail: d }: { detail: WindowDetail }) {
         </Card>
       </div>
       <Card title="Tasks">
-        {!d.Tasks?.length && <Empty title="No tasks" />}
-        {d.Tasks?.map((t) => (
-          <div key={t.Name} class="stack window-task">
-            <h3>{t.Name}</h3>
+        {!detail.Tasks?.length && <Empty title="No tasks" />}
+        {detail.Tasks?.map((task) => (
+          <div key={task.Name} class="stack window-task">
+            <h3>{task.Name}</h3>
             <Facts
               facts={{
-                Action: t.Action,
-                Targets: targetsOf(t),
-                "Rate control": t.Limits || "None",
-                Priority: t.Priority,
+                Action: task.Action,
+                Targets: targetsOf(task),
+                "Rate control": task.Limits || "None",
+                Priority: task.Priority,
               }}
             />
-            <TaskInput task={t} />
+            <TaskInput task={task} />
           </div>
         ))}
       </Card>

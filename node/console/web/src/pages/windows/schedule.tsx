@@ -6,19 +6,19 @@ import { isOpen } from "../runbooks/parts";
 export const isRunning = (w: FleetWindowView) => !!w.Last && isOpen(w.Last.Status);
 
 /** Shows everything that keeps the next run from starting. */
-export function WindowState({ window: w }: { window: FleetWindowView }) {
-  const blocked = w.Problem || w.Paused || w.Frozen;
+export function WindowState({ window: state }: { window: FleetWindowView }) {
+  const blocked = state.Problem || state.Paused || state.Frozen;
   return (
     <span class="row">
-      {isRunning(w) && <Status value="Running" />}
-      {w.Problem && <Status value="Cannot run" tone="bad" />}
-      {w.Paused && <Status value="Paused" tone="warn" />}
-      {w.Frozen && (
+      {isRunning(state) && <Status value="Running" />}
+      {state.Problem && <Status value="Cannot run" tone="bad" />}
+      {state.Paused && <Status value="Paused" tone="warn" />}
+      {state.Frozen && (
         <Status value="" tone="warn">
-          Frozen by {w.Frozen}
+          Frozen by {state.Frozen}
         </Status>
       )}
-      {!blocked && !isRunning(w) && <Status value={w.Next ? "Scheduled" : "On request"} tone="none" />}
+      {!blocked && !isRunning(state) && <Status value={state.Next ? "Scheduled" : "On request"} tone="none" />}
     </span>
   );
 }
