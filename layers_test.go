@@ -287,6 +287,18 @@ var rules = []rule{
 		},
 	},
 	{
+		name:  "CLI command packages do not import each other",
+		check: checkCommandPackages,
+		bad: []example{
+			{"sibling", in("node/cli/statecmd/state.go", `import _ "fleet/node/cli/windowcmd"`), "imports node/cli/windowcmd"},
+			{"shared package", in("node/cli/display/text.go", `import _ "fleet/node/cli/nodecmd"`), "imports node/cli/nodecmd"},
+		},
+		good: []example{
+			{"the command tree", in("node/cli/commands.go", `import _ "fleet/node/cli/windowcmd"`), ""},
+			{"shared package", in("node/cli/statecmd/state.go", `import _ "fleet/node/cli/taskflags"`), ""},
+		},
+	},
+	{
 		name:  "nothing decides by the wording of a message",
 		check: checkWording,
 		bad:   []example{{"error", in("node/node.go", `import "strings"; var _ = strings.Contains(err.Error(), "denied")`), "use a fleet.Cause"}},
@@ -906,6 +918,21 @@ func checkProcesses(t tree) (findings []string) {
 				findings = append(findings, s.at(n)+": "+path.Base(p)+"."+name+where)
 			}
 		})
+	})
+	return findings
+}
+
+// checkCommandPackages allows only node/cli, which builds the command tree, to import a package
+// of commands.
+func checkCommandPackages(t tree) (findings []string) {
+	t.code(func(s *source) {
+		for _, p := range s.imports {
+			dir, _ := ours(p)
+			hasCommands := path.Dir(dir) == "node/cli" && strings.HasSuffix(dir, "cmd")
+			if hasCommands && s.dir != "node/cli" {
+				findings = append(findings, s.path+": imports "+dir+": move shared code to a package named for its job")
+			}
+		}
 	})
 	return findings
 }
