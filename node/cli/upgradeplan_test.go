@@ -29,10 +29,12 @@ func TestUpgradeSkipsHostsWithoutService(t *testing.T) {
 	file := filepath.Join(t.TempDir(), "fleet")
 	testcheck.NoError(t, os.WriteFile(file, program, 0o600))
 
-	w.check(t, cmdenv.ExitDone, `^0 hosts would be upgraded`, `skipped +node\[01-02\]: the agent is not a systemd service`,
+	w.check(t, cmdenv.ExitDone, `^2 hosts would be upgraded`, `node\[01-02\] will probably fail.*\n.*add --skip-unsupported`,
 		"upgrade", "--file", file, "--dry-run")
+	w.check(t, cmdenv.ExitDone, `^0 hosts would be upgraded`, `skipped +node\[01-02\]: the agent is not a systemd service`,
+		"upgrade", "--file", file, "--skip-unsupported", "--dry-run")
 	w.check(t, cmdenv.ExitSome, `, 1 skipped\n`, `skipped +node01: `,
-		"upgrade", "--file", file, "--exclude", "node02", "--yes")
-	w.check(t, cmdenv.ExitDone, `^1 host would be upgraded`, `the canary node02 will probably fail`,
-		"upgrade", "--file", file, "--canary", "node02", "--dry-run")
+		"upgrade", "--file", file, "--skip-unsupported", "--exclude", "node02", "--yes")
+	w.check(t, cmdenv.ExitDone, `^1 host would be upgraded`, `node02 will probably fail`,
+		"upgrade", "--file", file, "--skip-unsupported", "--canary", "node02", "--dry-run")
 }

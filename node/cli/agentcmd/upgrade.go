@@ -45,8 +45,8 @@ The upgrade runs the document Fleet-Upgrade and requires the SendCommand permiss
 To resume, run the command again; upgraded and offline hosts are skipped. To
 downgrade, pass an older binary.
 
-Hosts that cannot install the binary, such as containers, are skipped and give exit
-code 2. To leave them out on purpose, use --exclude.
+A host that cannot install the binary, such as a container, stops the rollout. The
+plan names such hosts. Leave them out with --exclude or --skip-unsupported.
 
 "fleet upgrade ls" shows which binaries the hosts run.
 
@@ -62,6 +62,7 @@ Exit codes: 0 success, 1 request failed, 2 some hosts were not upgraded, 3 no qu
 		Flags: cmdenv.Flags([]cli.Flag{
 			opt.FileList.Define("`FILE` with the new binary; repeat for each platform"),
 			cmdenv.Opt.Exclude.Define("do not upgrade the hosts in `SET`", "x"),
+			opt.SkipUnsupported.Define("skip the hosts that cannot install the binary, and exit with 2 if there are any"),
 		}, remoterun.PhaseFlags("upgrade"), []cli.Flag{
 			opt.HealthyWithin.Define("roll back if the new agent does not reach the quorum within `DURATION`, 20s to 1h (default 3m)"),
 			opt.WaitForCommands.Define("wait at most `DURATION` for running commands on each host, up to 1h (default 10m)"),
@@ -96,13 +97,15 @@ func upgradeHosts(env *cmdenv.Env, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	options.Selector = &selector
+	options.SkipUnsupported = opt.SkipUnsupported.Get(c)
 
 	api, err := env.Connect(c)
 	if err != nil {
 		return err
 	}
 	defer api.Close()
-	u, err := rollout.PlanUpgrade(c.Context, api, binaries, options, selector)
+	u, err := rollout.PlanUpgrade(c.Context, api, binaries, options)
 	if err != nil {
 		return err
 	}

@@ -2,6 +2,7 @@ package rollout
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"time"
 
@@ -61,26 +62,37 @@ func obstacle(order upgrade.Order, underSystemd bool, architecture string) strin
 // skips reports whether an upgrade leaves out a host that would fail and stop the rollout.
 // A named canary is always tried: the others must not start without it.
 func (o Options) skips(h Host) bool {
+	if !o.SkipUnsupported || slices.Contains(o.named, h.ID) {
+		return false
+	}
 	due := h.Online && !o.installed[h.Digest]
-	return due && o.obstacles[h.ID] != "" && !slices.Contains(o.named, h.ID)
+	return due && o.obstacles[h.ID] != ""
 }
 
 // reportObstacles lists the skipped hosts, and adds notes about the planned hosts that may fail.
-func (u *Upgrade) reportObstacles(obstacles map[fleet.NodeID]string) {
+func (u *Upgrade) reportObstacles(o Options) {
 	for _, h := range u.Plan.skipped {
-		u.Skipped = append(u.Skipped, UpgradedHost{InstanceId: h.ID, Name: h.Name, Was: h.Version, Reason: obstacles[h.ID]})
+		u.Skipped = append(u.Skipped, UpgradedHost{InstanceId: h.ID, Name: h.Name, Was: h.Version, Reason: o.obstacles[h.ID]})
 	}
 
 	var unknown []string
+	byReason := map[string][]string{}
 	for _, phase := range u.Plan.Phases {
 		for _, h := range phase.Hosts {
-			switch reason, known := obstacles[h.ID]; {
+			switch reason, known := o.obstacles[h.ID]; {
 			case !known:
 				unknown = append(unknown, h.Name)
 			case reason != "":
-				u.Notes = append(u.Notes, "the canary "+h.Name+" will probably fail: "+reason)
+				byReason[reason] = append(byReason[reason], h.Name)
 			}
 		}
+	}
+
+	for _, reason := range slices.Sorted(maps.Keys(byReason)) {
+		u.Notes = append(u.Notes, nodeset.Fold(byReason[reason])+" will probably fail and stop the rollout: "+reason)
+	}
+	if len(byReason) > 0 && !o.SkipUnsupported {
+		u.Notes = append(u.Notes, "to upgrade only the other hosts, add --skip-unsupported or --exclude SET")
 	}
 	if len(unknown) > 0 {
 		u.Notes = append(u.Notes, "without a current inventory, it is unknown whether these hosts can install the binary: "+nodeset.Fold(unknown))

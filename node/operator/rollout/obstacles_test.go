@@ -23,7 +23,13 @@ func TestPlanSkipsHostsThatCannotUpgrade(t *testing.T) {
 		},
 	}
 
-	plan := makePlan([]Host{container, arm, ordinary, unknown, upgraded}, o)
+	hosts := []Host{container, arm, ordinary, unknown, upgraded}
+	if got := makePlan(hosts, o).Hosts(); got != 4 {
+		t.Errorf("the default plan has %d hosts, want 4", got)
+	}
+
+	o.SkipUnsupported = true
+	plan := makePlan(hosts, o)
 	if got, want := describe(plan), "canaries/1/0: h3; hosts/1/0: h4; done: h5"; got != want {
 		t.Errorf("got %s, want %s", got, want)
 	}

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"fleet/node/fleet"
+	"fleet/node/operator/targets"
 	"fleet/node/spec/nodeset"
 	"fleet/node/spec/policy"
 )
@@ -119,6 +120,12 @@ type Options struct {
 	// For lists the permissions that the rollout needs on each host. The caller's roles must grant
 	// them on named canaries.
 	For []policy.Request
+
+	// Selector limits an upgrade to some hosts. nil selects all.
+	Selector *targets.Selector
+	// SkipUnsupported leaves out of an upgrade the hosts that cannot install the binary, according
+	// to their inventory. Otherwise they are tried, and the plan has a note about them.
+	SkipUnsupported bool
 
 	named     []fleet.NodeID          // CanarySets, resolved
 	installed map[fleet.Digest]bool   // hosts that run one of these binaries are done

@@ -28,7 +28,7 @@ type Upgrade struct {
 	Away     []UpgradedHost `json:"Away,omitempty"` // offline, and left out
 	Commands []PhaseCommand `json:"Commands,omitempty"`
 
-	// Skipped are the hosts that cannot install the binary, each with its Reason.
+	// Skipped are the hosts that Options.SkipUnsupported left out, each with its Reason.
 	Skipped []UpgradedHost `json:"Skipped,omitempty"`
 
 	Plan  Plan     `json:"-"`
@@ -63,7 +63,7 @@ type UpgradedHost struct {
 }
 
 // PlanUpgrade plans the upgrade of the selected hosts that do not run one of the binaries.
-func PlanUpgrade(ctx context.Context, api *client.Client, b *Binaries, o Options, selector targets.Selector) (*Upgrade, error) {
+func PlanUpgrade(ctx context.Context, api *client.Client, b *Binaries, o Options) (*Upgrade, error) {
 	u := &Upgrade{Version: b.Order.Version, binaries: b}
 	o.installed = map[fleet.Digest]bool{}
 	for _, p := range b.Order.Programs {
@@ -71,7 +71,7 @@ func PlanUpgrade(ctx context.Context, api *client.Client, b *Binaries, o Options
 		o.installed[p.Digest] = true
 	}
 
-	nodes, err := u.selected(ctx, api, &o, selector)
+	nodes, err := u.selected(ctx, api, &o)
 	if err != nil {
 		return nil, err
 	}
@@ -80,7 +80,7 @@ func PlanUpgrade(ctx context.Context, api *client.Client, b *Binaries, o Options
 	if err != nil {
 		return nil, err
 	}
-	u.reportObstacles(o.obstacles)
+	u.reportObstacles(o)
 	u.Plan.round = entry.MaxTargetNodes // voters are upgraded last, and their old release may reject more targets
 
 	results := func(hosts []Host) (all []UpgradedHost) {
@@ -98,8 +98,12 @@ func PlanUpgrade(ctx context.Context, api *client.Client, b *Binaries, o Options
 	return u, nil
 }
 
-// selected returns the hosts of a selector that the caller's roles allow upgrading, or nil for all.
-func (u *Upgrade) selected(ctx context.Context, api *client.Client, o *Options, selector targets.Selector) ([]fleet.NodeView, error) {
+// selected returns the hosts of o.Selector that the caller's roles allow upgrading, or nil for all.
+func (u *Upgrade) selected(ctx context.Context, api *client.Client, o *Options) ([]fleet.NodeView, error) {
+	selector := targets.Selector{All: true}
+	if o.Selector != nil {
+		selector = *o.Selector
+	}
 	if selector.All && len(selector.Exclude) == 0 && !api.Limited() {
 		return nil, nil
 	}
