@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"math"
 	"slices"
 	"strings"
 
@@ -197,8 +198,11 @@ func paramPut(env *cmdenv.Env, c *cli.Context) error {
 	return env.WithClient(c, func(api *client.Client) error {
 		opts := params.PutOptions{FromArguments: valueInArguments(c)}
 		if opt.IfVersion.IsSet(c) {
-			n := uint32(max(0, opt.IfVersion.Get(c)))
-			opts.IfVersion = &n
+			version := max(0, opt.IfVersion.Get(c))
+			if uint64(version) > math.MaxUint32 {
+				return cmdenv.Usagef("invalid --if-version %d: the number is too large", version)
+			}
+			opts.IfVersion = new(uint32(version))
 		}
 		done, err := params.Put(c.Context, api, items, opts)
 		if err != nil {
