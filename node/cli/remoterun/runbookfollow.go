@@ -199,8 +199,9 @@ func (l *stepLog) failures(s *fleet.StepView) {
 		return
 	}
 
-	env := l.Env
-	env.OutTTY = env.ErrTTY // all of this goes to stderr
+	// All of this goes to stderr. Work on a copy, so that piped results are not formatted for a terminal.
+	env := new(*l.Env)
+	env.OutTTY = env.ErrTTY
 	if present, err := run.Present(l.c.Context, l.api, s.CommandId); err == nil {
 		a := &Answers{Answers: present}
 		failed := slices.DeleteFunc(a.Groups(nil, false), func(g run.Group) bool { return g.Example.Status == "Success" })
