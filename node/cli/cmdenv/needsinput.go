@@ -4,6 +4,7 @@ package cmdenv
 // does not, so "cat >file" would empty the file, and "bash -s" would succeed without doing anything.
 
 import (
+	"cmp"
 	"path"
 	"slices"
 	"strings"
@@ -38,20 +39,54 @@ var (
 // InputConsumer returns the first program of a script that would store or run the script's own
 // stdin, or "". It leaves out programs that only print what they read, and any doubtful case.
 func InputConsumer(script string) string {
-	return scriptConsumer(script, false)
+	return newInputSearch().scriptConsumer(script, false)
 }
 
-func scriptConsumer(script string, kept bool) string {
+// InputConsumerExceptPrompts is like InputConsumer, but ignores "read" unless the output around it is stored.
+func InputConsumerExceptPrompts(script string) string {
+	s := newInputSearch()
+	s.ignorePrompts = true
+	return s.scriptConsumer(script, false)
+}
+
+// inputSearch is the state of one search through a script.
+type inputSearch struct {
+	functions map[string]*syntax.Stmt // the bodies of the functions that are defined so far
+	followed  map[functionCall]bool   // each is searched once, because functions can be recursive
+	depth     int                     // of code within code, as in eval or sh -c
+
+	ignorePrompts bool
+}
+
+func newInputSearch() *inputSearch {
+	return &inputSearch{functions: map[string]*syntax.Stmt{}, followed: map[functionCall]bool{}}
+}
+
+type functionCall struct {
+	body *syntax.Stmt
+	kept bool
+}
+
+// maxCodeDepth bounds the time spent on code within code, each level of which is parsed again.
+const maxCodeDepth = 8
+
+func (s *inputSearch) scriptConsumer(script string, kept bool) string {
+	if s.depth >= maxCodeDepth {
+		return ""
+	}
+	s.depth++
+	defer func() { s.depth-- }()
+
 	file, err := parseShell([]string{script})
 	if err != nil {
 		return ""
 	}
-	return firstConsumer(file, kept)
+	return s.firstConsumer(file, kept)
 }
 
 // firstConsumer searches the commands under root that inherit its stdin.
 // Here and below, kept is set if stdout is stored or run, rather than only printed.
-func firstConsumer(root syntax.Node, kept bool) (program string) {
+func (s *inputSearch) firstConsumer(root syntax.Node, kept bool) (program string) {
 	inputReplaced := false
 	syntax.Walk(root, func(node syntax.Node) bool {
 		if program != "" || inputReplaced {
@@ -60,12 +95,15 @@ func firstConsumer(root syntax.Node, kept bool) (program string) {
 
 		switch node := node.(type) {
 		case *syntax.FuncDecl:
-		// Its input depends on the caller.
+			// Its input depends on the caller, so it is searched where it is called.
+			if node.Name != nil {
+				s.functions[node.Name.Value] = node.Body
+			}
 		case *syntax.Stmt:
-			program = consumerIn(node, kept)
+			program = s.consumerIn(node, kept)
 			inputReplaced = isExec(node) && hasOtherInput(node)
 		case *syntax.CmdSubst:
-			program = firstConsumer(&syntax.Block{Stmts: node.Stmts}, true)
+			program = s.firstConsumer(&syntax.Block{Stmts: node.Stmts}, true)
 		case *syntax.ProcSubst:
 			return node.Op == syntax.CmdIn
 		default:
@@ -76,7 +114,7 @@ func firstConsumer(root syntax.Node, kept bool) (program string) {
 	return program
 }
 
-func consumerIn(statement *syntax.Stmt, kept bool) string {
+func (s *inputSearch) consumerIn(statement *syntax.Stmt, kept bool) string {
 	if statement.Cmd == nil || hasOtherInput(statement) {
 		return ""
 	}
@@ -86,15 +124,15 @@ func consumerIn(statement *syntax.Stmt, kept bool) string {
 	case *syntax.BinaryCmd:
 		if command.Op == syntax.Pipe || command.Op == syntax.PipeAll {
 			// Only the left side inherits stdin. The right side decides what becomes of it.
-			kept = keepsOutput(command.Y, kept) || consumerIn(command.Y, kept) != ""
-			return consumerIn(command.X, kept)
+			kept = keepsOutput(command.Y, kept) || s.consumerIn(command.Y, kept) != ""
+			return s.consumerIn(command.X, kept)
 		}
 	case *syntax.CallExpr:
-		if program := callConsumer(operator.Map(command.Args, argumentText), kept); program != "" {
+		if program := s.callConsumer(operator.Map(command.Args, argumentText), kept); program != "" {
 			return program
 		}
 	}
-	return firstConsumer(statement.Cmd, kept)
+	return s.firstConsumer(statement.Cmd, kept)
 }
 
 func isExec(statement *syntax.Stmt) bool {
@@ -150,20 +188,36 @@ func unquotedText(parts []syntax.WordPart) string {
 }
 
 // callConsumer judges a simple command, including any command or shell code in its arguments.
-func callConsumer(words []string, kept bool) string {
+func (s *inputSearch) callConsumer(words []string, kept bool) string {
 	if len(words) == 0 {
 		return ""
 	}
 	program := path.Base(words[0])
 	args := words[1:]
 
+	// A function may wrap the program of the same name, so a repeated call is judged as a program.
+	call := functionCall{body: s.functions[words[0]], kept: kept}
+	if call.body != nil && !s.followed[call] {
+		s.followed[call] = true
+		return s.consumerIn(call.body, kept)
+	}
+
+	if program == "eval" {
+		// An empty word stands for an expansion, which must not vanish from the code.
+		code := operator.Map(args, func(arg string) string { return cmp.Or(arg, "$unknown") })
+		return s.scriptConsumer(strings.Join(code, " "), kept)
+	}
 	if wrapper, ok := inputWrappers[program]; ok {
-		return callConsumer(wrapper.wrappedCommand(args), kept)
+		return s.callConsumer(wrapper.wrappedCommand(args), kept)
 	}
 	if shellRunner().MatchString(program) {
 		if code, ok := shellCodeIn(args); ok {
-			return scriptConsumer(code, kept)
+			return s.scriptConsumer(code, kept)
 		}
+	}
+
+	if program == "read" && s.ignorePrompts && !kept {
+		return ""
 	}
 	if consumesInput(program, args, kept) {
 		return words[0]
@@ -208,7 +262,7 @@ func consumesInput(program string, args []string, kept bool) bool {
 		return !hasPrefix("-u") && !hasPrefix("-t")
 	case "xargs":
 		return !hasPrefix("-a") && !hasPrefix("--arg-file") && !hasPrefix("--version")
-	case "tee":
+	case "sponge", "tee":
 		return len(args) > 0 && !hasPrefix("--version") && !hasPrefix("--help")
 	case "dd":
 		return (kept || hasPrefix("of=")) && !hasPrefix("if=") && !hasPrefix("count=0")

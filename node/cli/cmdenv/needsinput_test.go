@@ -69,6 +69,12 @@ func TestInputThatIsStoredOrRun(t *testing.T) {
 		`su - app -c "cat >$f"`,
 		`sudo -H -u app env A=b sh -ec 'sort' >f`,
 		`timeout 5 tee f`,
+		`sponge f`,
+		`save() { cat >"$1"; }; save f`,
+		`a() { b; }; b() { sort; }; a; a >f`,
+		`tee() { command tee "$@"; }; tee f`,
+		`eval 'cat >f'`,
+		`eval sort >f`,
 		`tar xzf - -C /srv`,
 	} {
 		if InputConsumer(script) == "" {
@@ -100,6 +106,10 @@ func TestInputThatIsNotNeeded(t *testing.T) {
 		`echo "$(sort a)" >f`,
 		`date > >(tee f)`,
 		`f() { sort >f; }; ps | f`,
+		`f() { cat >f; }; uptime`,
+		`f() { f; f; }; f >g`,
+		`f() { eval 'f() { f; }'; f; }; f`,
+		`eval sort $file >f`,
 		`exec <a; sort >b`,
 		`while read a; do cat >f; done <g`,
 		`su -c 'sort a >b'`,

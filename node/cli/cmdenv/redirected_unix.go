@@ -27,3 +27,22 @@ func HasPendingInput(in io.Reader) bool {
 	n, err := unix.Poll(polled, 0)
 	return err == nil && n == 1 && polled[0].Revents&unix.POLLIN != 0
 }
+
+// IsForegroundJob reports whether a shell on the terminal runs this process as a job of its own.
+// An interactive shell does that for a typed line, whereas a script shares its process group.
+func IsForegroundJob(terminal *os.File) bool {
+	group := unix.Getpgrp()
+	foreground, err := unix.IoctlGetInt(int(terminal.Fd()), unix.TIOCGPGRP)
+	if err != nil || foreground != group {
+		return false
+	}
+
+	// The first process of a session also has its own group, as with ssh -t or docker run -t.
+	session, err := unix.Getsid(0)
+	if err != nil || session == group {
+		return false
+	}
+
+	parentGroup, err := unix.Getpgid(os.Getppid())
+	return err == nil && parentGroup != group
+}

@@ -42,7 +42,7 @@ func script(env *cmdenv.Env, c *cli.Context) (s run.Script, err error) {
 		if text, shell, err = env.CommandLine(words, mode, shell); err != nil {
 			return s, err
 		}
-		if err := checkUnsentInput(env, c, text); err != nil {
+		if err := checkUnsentInput(env, c, cmdenv.InputConsumer(text)); err != nil {
 			return s, err
 		}
 		words = nil // they are the script, so it has no arguments
@@ -61,6 +61,12 @@ func script(env *cmdenv.Env, c *cli.Context) (s run.Script, err error) {
 		}
 	}
 
+	if path != "" && !namesStdin(path) {
+		if err := checkUnsentInput(env, c, scriptFileConsumer(env, text, shell)); err != nil {
+			return s, err
+		}
+	}
+
 	if shell == run.PowerShell && (Opt.Stdin.Get(c) || len(words) > 0) {
 		return s, cmdenv.Usagef("PowerShell scripts do not support --stdin or arguments").WithHint("pass values with --env NAME=VALUE")
 	}
@@ -71,21 +77,8 @@ func script(env *cmdenv.Env, c *cli.Context) (s run.Script, err error) {
 	return s, err
 }
 
-// checkUnsentInput rejects a command line that would get its redirected input with ssh, and do
-// harm or nothing without it. Other commands ignore stdin, which may feed the caller's own loop.
-func checkUnsentInput(env *cmdenv.Env, c *cli.Context, line string) error {
-	offersStdin := cmdenv.FlagOf(c.Command, "stdin") != nil // stored work has no input
-	mayHaveInput := cmdenv.IsRedirected(env.In) && !cmdenv.IsEmptyFile(env.In)
-	if !offersStdin || Opt.Stdin.Get(c) || !mayHaveInput {
-		return nil
-	}
-
-	program := cmdenv.InputConsumer(line)
-	if program == "" {
-		return nil
-	}
-	return cmdenv.Usagef("%s would get no input, because stdin is only sent with --stdin", program).
-		WithHint("add --stdin for up to 96 KiB, use fleet exec for more, or add </dev/null to run it without input")
+func namesStdin(path string) bool {
+	return path == "-" || path == "/dev/stdin" || path == "/dev/fd/0"
 }
 
 // readScriptInput reads a script or its standard input.
