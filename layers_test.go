@@ -1057,7 +1057,7 @@ func sortedKeys[V any](m map[string]V) []string {
 
 // lengthCheckers stream a known number of bytes, and report a different length themselves.
 var lengthCheckers = []string{
-	"node/lib/bounded/bounded.go", "node/api/programs.go", "node/command/copies/copies.go", "node/feature/pkgshare/file.go",
+	"node/lib/bounded/bounded.go", "node/api/programs.go", "node/command/copies/copies.go", "node/system/digestfile/digestfile.go",
 	"node/gateway/localguard.go", "node/system/outbound/outbound.go", "node/system/outbound/s3.go",
 	"node/cluster/audit/segment.go", // a wrong length breaks the hash chain, which triggers a repair
 }

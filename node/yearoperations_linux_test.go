@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/filestore"
 	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -33,6 +32,7 @@ import (
 	"fleet/node/operator/voters"
 	"fleet/node/operator/windows"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/fileset"
 	"fleet/node/ssm"
 )
 
@@ -174,7 +174,7 @@ func (y *year) snapshot([]string) error {
 	name := fmt.Sprint("level", y.mirror)
 	content := []byte(name)
 	path := filepath.Join(y.dir, fleet.Sum(content).String())
-	manifest := filestore.NewManifest([]filestore.Entry{{Name: "kernel", File: filestore.File{SHA256: filepath.Base(path), Size: int64(len(content))}}})
+	manifest := fileset.NewManifest([]fileset.Entry{{Name: "kernel", File: fileset.File{SHA256: filepath.Base(path), Size: int64(len(content))}}})
 	return y.as(admin, func(ctx context.Context, c *client.Client) error {
 		s, err := snapshots.Begin(ctx, c, name, snapshots.Options{MaxAgeDays: 999, Transfer: stores.Transfer{Dial: y.host.DialContext, Now: y.now, Progress: func(string) {}}})
 		if err != nil {

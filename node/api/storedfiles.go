@@ -10,6 +10,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/fileset"
 	"fleet/node/spec/snapshot"
 	"fleet/raftfsm/state"
 )
@@ -54,7 +55,7 @@ func getManifest(ctx context.Context, c *call, req *fleet.GetManifestRequest) er
 	}
 
 	set := sets[i]
-	b, err := c.cfg.Files.From(set.Stores, set.Former).Bytes(ctx, set.Manifest, filestore.MaxManifest)
+	b, err := c.cfg.Files.From(set.Stores, set.Former).Bytes(ctx, set.Manifest, fileset.MaxManifest)
 	if err != nil { // another voter would fail too, so the client must not retry
 		return fleet.Errorf(fleet.Conflict, "cannot get the list of files of %s %s: %v", definition.Of(req.Type).Noun, req.Name, err)
 	}

@@ -10,9 +10,10 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/fileset"
 )
 
-var emptyManifest = filestore.NewManifest(nil).Encode()
+var emptyManifest = fileset.NewManifest(nil).Encode()
 
 // storeHost implements the methods that the API's calls use.
 type storeHost struct {
@@ -30,7 +31,7 @@ func (h storeHost) File(name string) string { return filepath.Join(h.dir, name) 
 func addStoredFiles(t testing.TB, cfg *Config) {
 	h := storeHost{cfg: cfg, dir: t.TempDir()}
 	cfg.Files, cfg.Stores = filestore.New(h), filestore.NewRegistry(h, time.Hour)
-	_, err := cfg.Files.Keep(filestore.NewManifest(nil))
+	_, err := cfg.Files.Keep(fileset.NewManifest(nil))
 	testcheck.NoError(t, err)
 }
 

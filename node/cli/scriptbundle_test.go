@@ -8,11 +8,11 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
-	"fleet/node/feature/filestore"
 	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/operator/bundles"
+	"fleet/node/spec/fileset"
 )
 
 // scriptBundle writes a bundle with version 1 of each package, whose content is its name. It signs
@@ -31,9 +31,9 @@ func scriptBundle(ts *testscript.TestScript, neg bool, args []string) {
 	}
 	m := bundles.Manifest{Version: 1, Kind: bundles.KindBundle, Created: time.Now().UTC().Truncate(time.Second)}
 	for _, name := range args[1:] {
-		file := filestore.File{SHA256: fleet.Sum([]byte(name)).String(), Size: int64(len(name))}
+		file := fileset.File{SHA256: fleet.Sum([]byte(name)).String(), Size: int64(len(name))}
 		write(filepath.Join("fleet-files", file.SHA256[:2], file.SHA256), []byte(name))
-		m.Files = append(m.Files, bundles.Item{Entry: filestore.Entry{Name: patch.PackagePrefix + name + ".all 1", File: file}})
+		m.Files = append(m.Files, bundles.Item{Entry: fileset.Entry{Name: patch.PackagePrefix + name + ".all 1", File: file}})
 	}
 	manifest, err := json.Marshal(m)
 	ts.Check(err)

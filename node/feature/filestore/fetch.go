@@ -10,11 +10,12 @@ import (
 	"strings"
 	"time"
 
-	"fleet/node/feature/pkgshare"
 	"fleet/node/fleet"
 	"fleet/node/lib/bounded"
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/fileset"
+	"fleet/node/system/digestfile"
 )
 
 // stallTime is how long a store may send nothing before the next one is tried.
@@ -74,7 +75,7 @@ func (f *Fetcher) Fetch(ctx context.Context, digest fleet.Digest, read func(io.R
 			return nil
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
-		case remote == nil && !errors.Is(local, pkgshare.ErrAltered):
+		case remote == nil && !errors.Is(local, digestfile.ErrAltered):
 			// The failure is on this host, so another store would not help.
 			return fleet.Errorf(fleet.Conflict, "%v", local)
 		case remote != nil && fleet.KindOf(remote) != fleet.NotFound:
@@ -150,7 +151,7 @@ func (f *Fetcher) Bytes(ctx context.Context, digest fleet.Digest, limit int64) (
 	err = f.Fetch(ctx, digest, func(r io.Reader) error {
 		b, err = bounded.Read(r, limit)
 		if err != nil || fleet.Sum(b) != digest {
-			return pkgshare.ErrAltered
+			return digestfile.ErrAltered
 		}
 		return nil
 	})
@@ -158,36 +159,36 @@ func (f *Fetcher) Bytes(ctx context.Context, digest fleet.Digest, limit int64) (
 }
 
 // Manifest returns a list of files.
-func (f *Fetcher) Manifest(ctx context.Context, digest fleet.Digest) (*Manifest, error) {
-	b, err := f.Bytes(ctx, digest, MaxManifest)
+func (f *Fetcher) Manifest(ctx context.Context, digest fleet.Digest) (*fileset.Manifest, error) {
+	b, err := f.Bytes(ctx, digest, fileset.MaxManifest)
 	if err != nil {
 		return nil, fmt.Errorf("cannot get the list of files: %w", err)
 	}
-	return ParseManifest(b)
+	return fileset.ParseManifest(b)
 }
 
 // Single returns the file of a set that has only one.
-func (f *Fetcher) Single(ctx context.Context, manifest string) (File, error) {
+func (f *Fetcher) Single(ctx context.Context, manifest string) (fileset.File, error) {
 	digest, err := fleet.ParseDigest(manifest)
 	if err != nil {
-		return File{}, err
+		return fileset.File{}, err
 	}
 	m, err := f.Manifest(ctx, digest)
 	if err != nil {
-		return File{}, err
+		return fileset.File{}, err
 	}
 	if len(m.Files) != 1 {
-		return File{}, fleet.Errorf(fleet.Invalid, "expected one file, not %d", len(m.Files))
+		return fileset.File{}, fleet.Errorf(fleet.Invalid, "expected one file, not %d", len(m.Files))
 	}
 	return m.Files[0].File, nil
 }
 
 // Download stores a file at path.
-func (f *Fetcher) Download(ctx context.Context, file File, path string) error {
-	return f.file(ctx, file, func(r io.Reader) error { return file.Save(r, path) })
+func (f *Fetcher) Download(ctx context.Context, file fileset.File, path string) error {
+	return f.file(ctx, file, func(r io.Reader) error { return digestfile.Save(file, r, path) })
 }
 
-func (f *Fetcher) file(ctx context.Context, file File, read func(io.Reader) error) error {
+func (f *Fetcher) file(ctx context.Context, file fileset.File, read func(io.Reader) error) error {
 	digest, err := fleet.ParseDigest(file.SHA256)
 	if err != nil {
 		return err

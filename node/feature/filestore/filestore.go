@@ -22,11 +22,12 @@ import (
 	"slices"
 	"sync"
 
-	"fleet/node/feature/pkgshare"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/wire"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/fileset"
+	"fleet/node/system/digestfile"
 	"fleet/node/system/disk"
 )
 
@@ -65,13 +66,13 @@ func New(h Host) *Store {
 func (s *Store) path(name string) string { return filepath.Join(s.host.File(DirName), name) }
 
 // Has reports whether the store has a file, intact.
-func (s *Store) Has(f File) bool {
-	found, err := pkgshare.Identify(s.path(f.SHA256))
+func (s *Store) Has(f fileset.File) bool {
+	found, err := digestfile.Identify(s.path(f.SHA256))
 	return err == nil && found == f
 }
 
 // Save stores the content of r if it matches f.
-func (s *Store) Save(f File, r io.Reader) error {
+func (s *Store) Save(f fileset.File, r io.Reader) error {
 	if err := os.MkdirAll(s.path(""), 0o700); err != nil {
 		return err
 	}
@@ -79,7 +80,7 @@ func (s *Store) Save(f File, r io.Reader) error {
 		return fleet.Errorf(fleet.TooLarge,
 			"not enough disk space in %s; a store leaves 5%% of its disk and at least 256 MiB free", s.path(""))
 	}
-	return f.Save(r, s.path(f.SHA256))
+	return digestfile.Save(f, r, s.path(f.SHA256))
 }
 
 // spare returns how much the store can grow.

@@ -20,6 +20,7 @@ import (
 	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
 	"fleet/node/peer/rpc/rpctest"
+	"fleet/node/spec/fileset"
 )
 
 func nodeID(n byte) fleet.NodeID { return fleet.NodeIDOf(fleet.PublicKey{n}) }
@@ -59,12 +60,12 @@ func serveVoters(t *testing.T, net *rpctest.Net, answers ...*rpc.StoredSetsRespo
 
 // upload stores a set as an import does before it writes the definition.
 func (h *testHost) upload(contents ...string) fleet.Digest {
-	var entries []Entry
+	var entries []fileset.Entry
 	for _, c := range contents {
 		testcheck.NoError(h.t, h.Save(fileOf(c), strings.NewReader(c)))
-		entries = append(entries, Entry{Name: c, File: fileOf(c)})
+		entries = append(entries, fileset.Entry{Name: c, File: fileOf(c)})
 	}
-	digest, err := h.Keep(NewManifest(entries))
+	digest, err := h.Keep(fileset.NewManifest(entries))
 	testcheck.NoError(h.t, err)
 	return digest
 }
@@ -229,10 +230,14 @@ func TestFullDiskChangesNothing(t *testing.T) {
 	h.upload("a")
 	before, _ := filepath.Glob(h.path("*"))
 	for _, content := range []string{"a", "b"} {
-		testcheck.Error(t, h.Save(File{SHA256: fileOf(content).SHA256, Size: 1 << 60}, strings.NewReader(content)), fleet.TooLarge, "not enough disk space")
+		testcheck.Error(t, h.Save(fileset.File{SHA256: fileOf(content).SHA256, Size: 1 << 60}, strings.NewReader(content)), fleet.TooLarge, "not enough disk space")
 	}
 	h.expect("a")
 	if after, _ := filepath.Glob(h.path("*")); !slices.Equal(after, before) {
 		t.Errorf("the files changed from %q to %q", before, after)
 	}
+}
+
+func fileOf(content string) fileset.File {
+	return fileset.File{SHA256: fleet.Sum([]byte(content)).String(), Size: int64(len(content))}
 }

@@ -12,6 +12,7 @@ import (
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/lib/private"
+	"fleet/node/spec/fileset"
 )
 
 // Plugins returns the action that completes and verifies a set before a definition names it.
@@ -41,9 +42,9 @@ func (s *Store) keepStep(ctx context.Context, t *runcmd.Task) error {
 
 // Keep stores a manifest whose files were saved on this host, and keeps them for the time that
 // a client needs to write a definition.
-func (s *Store) Keep(m *Manifest) (fleet.Digest, error) {
+func (s *Store) Keep(m *fileset.Manifest) (fleet.Digest, error) {
 	b := m.Encode()
-	if _, err := ParseManifest(b); err != nil {
+	if _, err := fileset.ParseManifest(b); err != nil {
 		return fleet.Digest{}, err
 	}
 
@@ -54,7 +55,7 @@ func (s *Store) Keep(m *Manifest) (fleet.Digest, error) {
 }
 
 func (s *Store) saveBytes(b []byte) error {
-	f := File{SHA256: fleet.Sum(b).String(), Size: int64(len(b))}
+	f := fileset.File{SHA256: fleet.Sum(b).String(), Size: int64(len(b))}
 	if s.Has(f) {
 		return nil
 	}
@@ -76,17 +77,17 @@ func (s *Store) mark(manifest fleet.Digest, content string) error {
 }
 
 // complete fetches the files of a set for which has is false, and records how many remain missing.
-func (s *Store) complete(ctx context.Context, digest fleet.Digest, from *Fetcher, has func(File) bool) error {
+func (s *Store) complete(ctx context.Context, digest fleet.Digest, from *Fetcher, has func(fileset.File) bool) error {
 	record := func(missing int) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		s.missing[digest] = missing
 	}
 
-	b, err := from.Bytes(ctx, digest, MaxManifest)
-	var m *Manifest
+	b, err := from.Bytes(ctx, digest, fileset.MaxManifest)
+	var m *fileset.Manifest
 	if err == nil {
-		m, err = ParseManifest(b)
+		m, err = fileset.ParseManifest(b)
 	}
 	if err == nil {
 		err = s.saveBytes(b)
@@ -96,8 +97,8 @@ func (s *Store) complete(ctx context.Context, digest fleet.Digest, from *Fetcher
 		return fmt.Errorf("the list of files: %w", err)
 	}
 
-	var absent []Entry
-	seen := map[File]bool{}
+	var absent []fileset.Entry
+	seen := map[fileset.File]bool{}
 	for _, e := range m.Files {
 		if ctx.Err() != nil {
 			return context.Cause(ctx)

@@ -15,6 +15,7 @@ import (
 	"fleet/node/lib/sleep"
 	"fleet/node/lib/wire"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/fileset"
 )
 
 const (
@@ -111,14 +112,14 @@ func (r *reconciler) reconcile(ctx context.Context) error {
 // repair completes the sets that this host is a store of.
 func (r *reconciler) repair(ctx context.Context, all *rpc.StoredSetsResponse) (failure error) {
 	// Most passes compare only sizes, because verifying reads every file.
-	has := func(f File) bool {
+	has := func(f fileset.File) bool {
 		info, err := os.Stat(r.path(f.SHA256))
 		return err == nil && info.Size() == f.Size
 	}
 	if time.Since(r.verified) > verifyEvery {
-		intact := map[File]bool{} // sets share files
+		intact := map[fileset.File]bool{} // sets share files
 		r.verified = time.Now()
-		has = func(f File) bool {
+		has = func(f fileset.File) bool {
 			intact[f] = intact[f] || r.Has(f)
 			if !intact[f] {
 				_ = os.Remove(r.path(f.SHA256)) //nolint:errcheck // if it exists, later passes must not count it
@@ -197,8 +198,8 @@ func (r *reconciler) sweep(ctx context.Context, all *rpc.StoredSetsResponse) (un
 			continue // it was renamed
 		}
 		name, isMarker := strings.CutPrefix(entry.Name(), markerPrefix)
-		if !isMarker || !IsDigest(name) {
-			isContent := IsDigest(strings.TrimSuffix(entry.Name(), ".partial"))
+		if !isMarker || !fileset.IsDigest(name) {
+			isContent := fileset.IsDigest(strings.TrimSuffix(entry.Name(), ".partial"))
 			if isContent && time.Since(info.ModTime()) > keepPending {
 				drop[entry.Name()] = true
 			}
@@ -265,7 +266,7 @@ func fileSizes(entries []os.DirEntry) map[string]int64 {
 }
 
 // fileNames lists the files of a set, including its manifest. m is nil if the manifest cannot be read.
-func fileNames(manifest string, m *Manifest) []string {
+func fileNames(manifest string, m *fileset.Manifest) []string {
 	names := []string{manifest}
 	if m != nil {
 		for _, e := range m.Files {

@@ -24,6 +24,7 @@ import (
 	"fleet/node/feature/inventory"
 	"fleet/node/lib/private"
 	"fleet/node/lib/rmtree"
+	"fleet/node/spec/fileset"
 )
 
 // DirName is the folder in the data directory. For each profile, it has PROFILE.json with a state,
@@ -144,7 +145,7 @@ func (p *Part) prune() error {
 
 	entries, _ := os.ReadDir(p.path("")) //nolint:errcheck // states has reported it
 	for _, e := range entries {
-		if filestore.IsDigest(strings.TrimSuffix(e.Name(), ".partial")) && !used[e.Name()] {
+		if fileset.IsDigest(strings.TrimSuffix(e.Name(), ".partial")) && !used[e.Name()] {
 			err = errors.Join(err, rmtree.All(p.path(e.Name())))
 		}
 	}

@@ -22,6 +22,7 @@ import (
 	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
 	"fleet/node/peer/rpc/rpctest"
+	"fleet/node/spec/fileset"
 	"fleet/node/spec/scap"
 )
 
@@ -55,9 +56,9 @@ func newHost(t *testing.T) *testHost {
 	testcheck.NoError(t, err)
 	content := strings.ReplaceAll(string(b), "@DIR@", h.dir)
 	h.sha256 = fleet.Sum([]byte(content)).String()
-	file := filestore.File{SHA256: h.sha256, Size: int64(len(content))}
+	file := fileset.File{SHA256: h.sha256, Size: int64(len(content))}
 	testcheck.NoError(t, h.files.Save(file, strings.NewReader(content)))
-	manifest, err := h.files.Keep(filestore.NewManifest([]filestore.Entry{{Name: "ds", File: file}}))
+	manifest, err := h.files.Keep(fileset.NewManifest([]fileset.Entry{{Name: "ds", File: file}}))
 	testcheck.NoError(t, err)
 	net.Serve(t, h.ID(), func(s *rpc.Server) {
 		rpc.MethodStoredSets.Handle(s, func(context.Context, identity.Peer, *rpc.Empty) (*rpc.StoredSetsResponse, error) {

@@ -15,11 +15,11 @@ import (
 	"fleet/node/command/runcmd"
 	"fleet/node/feature/filestore"
 	"fleet/node/feature/inventory"
-	"fleet/node/feature/pkgshare"
 	"fleet/node/fleet"
 	"fleet/node/lib/rmtree"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/scap"
+	"fleet/node/system/digestfile"
 )
 
 // order is the inputs of a step.
@@ -161,7 +161,7 @@ func (p *Part) scan(ctx context.Context, o order, s *state, dir string) (err err
 		return fmt.Errorf("cannot read the results of oscap: %w", err)
 	}
 
-	file, err := pkgshare.Identify(results)
+	file, err := digestfile.Identify(results)
 	kept := p.path(o.profile + ".xml")
 	chmodErr := os.Chmod(results, 0o600)
 	renameErr := os.Rename(results, kept)
@@ -233,7 +233,7 @@ func (p *Part) fetch(ctx context.Context, o order) (_ string, err error) {
 		return "", fmt.Errorf("%s has the SHA-256 %s, not %s", o.content, file.SHA256, o.sha256)
 	}
 
-	cached, _ := pkgshare.Identify(p.path(file.SHA256)) //nolint:errcheck // then it is not cached
+	cached, _ := digestfile.Identify(p.path(file.SHA256)) //nolint:errcheck // then it is not cached
 	if err == nil && cached != file {
 		err = from.Download(ctx, file, p.path(file.SHA256))
 	}

@@ -19,6 +19,7 @@ import (
 	"fleet/node/lib/rmtree"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/distributor"
+	"fleet/node/spec/fileset"
 	"fleet/node/system/disk"
 )
 
@@ -71,14 +72,14 @@ func (s *step) fetch(ctx context.Context) (*version, error) {
 	if err := cmp.Or(pruneErr, mkdirErr); err != nil {
 		return nil, err
 	}
-	if err := s.download(ctx, v, filestore.File{SHA256: v.SHA256, Size: p.Sizes[name]}); err != nil {
+	if err := s.download(ctx, v, fileset.File{SHA256: v.SHA256, Size: p.Sizes[name]}); err != nil {
 		return nil, errors.Join(fmt.Errorf("cannot install %s of %s %s: %w", name, s.name, v.Version, err), s.prune())
 	}
 	return v, nil
 }
 
 // download fetches the archive of a version from the voters, and unpacks it to the version's folder.
-func (s *step) download(ctx context.Context, v *version, file filestore.File) error {
+func (s *step) download(ctx context.Context, v *version, file fileset.File) error {
 	archive := s.folder(v) + ".zip"
 	err := s.files.From(s.host.Voters()).Download(ctx, file, archive)
 	if fleet.KindOf(err) == fleet.NotFound {

@@ -28,6 +28,7 @@ import (
 	"fleet/node/peer/rpc/rpctest"
 	"fleet/node/spec/distributor"
 	"fleet/node/spec/distributor/distributortest"
+	"fleet/node/spec/fileset"
 	"fleet/node/system/process"
 )
 
@@ -87,7 +88,7 @@ func (h *testHost) store(version string, bodies map[string]string) (digest strin
 		files[name] = fmt.Sprintf("printf '%s-%s ' >>%s\n%s\n", strings.TrimSuffix(name, ".sh"), version, h.File("log"), body)
 	}
 	manifest, archive := distributortest.Build(version, files)
-	file := filestore.File{SHA256: fleet.Sum(archive).String(), Size: int64(len(archive))}
+	file := fileset.File{SHA256: fleet.Sum(archive).String(), Size: int64(len(archive))}
 	testcheck.NoError(h.t, h.part.files.Save(file, bytes.NewReader(archive)))
 	p := distributor.Package{FileSet: fleet.FileSet{Manifest: file.SHA256}, Source: manifest, Sizes: map[string]int64{distributortest.Archive: file.Size}}
 	h.mu.Lock()

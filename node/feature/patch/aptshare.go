@@ -16,10 +16,10 @@ import (
 	"strings"
 	"time"
 
-	"fleet/node/feature/pkgshare"
 	"fleet/node/fleet"
 	"fleet/node/lib/lazyregexp"
 	"fleet/node/lib/rmtree"
+	"fleet/node/spec/fileset"
 )
 
 // aptSharer has apt verify a peer's files as local copies of the host's sources. The lists
@@ -370,7 +370,7 @@ func parsePackages(r io.Reader, wanted map[target]bool, each func(l location, st
 			if sizeErr != nil || nameErr != nil {
 				return unparsed("a package list", string(stanza))
 			}
-			file := pkgshare.File{SHA256: v["SHA256"], Size: size}
+			file := fileset.File{SHA256: v["SHA256"], Size: size}
 			each(location{target: t, file: file, path: debFile(t)}, string(stanza))
 		}
 		stanza = stanza[:0]

@@ -10,8 +10,8 @@ import (
 	"os"
 
 	"fleet/node/command/runcmd"
-	"fleet/node/feature/filestore"
 	"fleet/node/fleet"
+	"fleet/node/spec/fileset"
 )
 
 // SnapshotOrder is the stored file that the action reads.
@@ -57,7 +57,7 @@ func (p *Part) createSnapshot(ctx context.Context, t *runcmd.Task) error {
 		ExportOptions: order.ExportOptions,
 		Request:       request,
 		Progress:      func(text string) { fmt.Fprintln(t.Stderr, text) },
-		Has:           func(f filestore.File) bool { return held[f] != "" || p.files.Has(f) },
+		Has:           func(f fileset.File) bool { return held[f] != "" || p.files.Has(f) },
 		Save:          p.storeFile,
 		root:          p.root,
 	}
@@ -72,7 +72,7 @@ func (p *Part) createSnapshot(ctx context.Context, t *runcmd.Task) error {
 		return err
 	}
 
-	manifest := filestore.NewManifest(files)
+	manifest := fileset.NewManifest(files)
 	kept, err := p.files.Keep(manifest)
 	if err != nil {
 		return err
@@ -82,7 +82,7 @@ func (p *Part) createSnapshot(ctx context.Context, t *runcmd.Task) error {
 }
 
 // storeFile copies the file at path into this host's store.
-func (p *Part) storeFile(f filestore.File, path string) error {
+func (p *Part) storeFile(f fileset.File, path string) error {
 	file, err := os.Open(path)
 	if err != nil {
 		return err

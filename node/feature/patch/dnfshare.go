@@ -13,9 +13,9 @@ import (
 	"strings"
 	"time"
 
-	"fleet/node/feature/pkgshare"
 	"fleet/node/lib/lazyregexp"
 	"fleet/node/lib/rmtree"
+	"fleet/node/spec/fileset"
 )
 
 // dnfSharer points the host's repositories at local copies of a peer's files. Metadata is
@@ -323,7 +323,7 @@ func locateRPMs(ctx context.Context, dir, repomd string, wanted map[target]bool)
 		if pathTaken || len(all) > maxEntries*len(wanted) {
 			return fmt.Errorf("the metadata has conflicting entries for %s", t.line())
 		}
-		file := pkgshare.File{SHA256: e.Checksum, Size: e.Size.Package}
+		file := fileset.File{SHA256: e.Checksum, Size: e.Size.Package}
 		all = append(all, location{target: t, file: file, path: path})
 		return nil
 	})

@@ -17,10 +17,10 @@ import (
 	"strings"
 	"time"
 
-	"fleet/node/feature/filestore"
 	"fleet/node/fleet"
 	"fleet/node/lib/rmtree"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/fileset"
 	"fleet/node/spec/snapshot"
 )
 
@@ -44,8 +44,8 @@ type Export struct {
 	Request *Request
 
 	// Has reports whether a file need not be saved. Save takes a file from a temporary path.
-	Has  func(filestore.File) bool
-	Save func(f filestore.File, path string) error
+	Has  func(fileset.File) bool
+	Save func(f fileset.File, path string) error
 
 	Progress func(text string)
 	Notes    []string // warnings for the user
@@ -53,9 +53,9 @@ type Export struct {
 	root    string // of this machine's configuration; empty for "/"
 	own     *ownRepositories
 	dir     string
-	entries map[filestore.File][]filestore.Entry
-	indexes map[string]filestore.File // the content of each index, by name
-	added   map[Named]error           // nil once some host can install the package
+	entries map[fileset.File][]fileset.Entry
+	indexes map[string]fileset.File // the content of each index, by name
+	added   map[Named]error         // nil once some host can install the package
 }
 
 // imitation is this machine's package manager, set up as that of a HostSystem.
@@ -71,9 +71,9 @@ type imitation interface {
 }
 
 // Run returns the files of the snapshot.
-func (x *Export) Run(ctx context.Context) (files []filestore.Entry, err error) {
-	x.entries = map[filestore.File][]filestore.Entry{}
-	x.indexes = map[string]filestore.File{}
+func (x *Export) Run(ctx context.Context) (files []fileset.Entry, err error) {
+	x.entries = map[fileset.File][]fileset.Entry{}
+	x.indexes = map[string]fileset.File{}
 	x.added = map[Named]error{}
 	if err := x.readOptions(); err != nil {
 		return nil, err

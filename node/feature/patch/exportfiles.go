@@ -12,9 +12,9 @@ import (
 	"slices"
 	"strings"
 
-	"fleet/node/feature/filestore"
-	"fleet/node/feature/pkgshare"
 	"fleet/node/lib/rmtree"
+	"fleet/node/spec/fileset"
+	"fleet/node/system/digestfile"
 )
 
 // A download of this many files or bytes is saved before the next one starts.
@@ -25,9 +25,9 @@ const (
 
 // downloads tracks the packages of one system during an export.
 type downloads struct {
-	listed map[filestore.File]target // the files that the indexes list
-	absent map[target]int64          // the sizes of the versions to download
-	done   map[target]bool           // the versions that are in the snapshot
+	listed map[fileset.File]target // the files that the indexes list
+	absent map[target]int64        // the sizes of the versions to download
+	done   map[target]bool         // the versions that are in the snapshot
 }
 
 // fetch saves the wanted versions, and the optional ones that the indexes list. It also adds the
@@ -35,7 +35,7 @@ type downloads struct {
 func (x *Export) fetch(ctx context.Context, im imitation, product string, wanted, optional map[target]bool) error {
 	all := maps.Clone(optional)
 	maps.Copy(all, wanted)
-	held := map[filestore.File]bool{}
+	held := map[fileset.File]bool{}
 	for _, h := range x.Request.Have {
 		for _, e := range h.Files {
 			if t, err := parseTarget(strings.TrimPrefix(e.Name, PackagePrefix)); err == nil {
@@ -49,7 +49,7 @@ func (x *Export) fetch(ctx context.Context, im imitation, product string, wanted
 		return err
 	}
 
-	d := &downloads{listed: map[filestore.File]target{}, absent: map[target]int64{}, done: map[target]bool{}}
+	d := &downloads{listed: map[fileset.File]target{}, absent: map[target]int64{}, done: map[target]bool{}}
 	for _, l := range locations {
 		d.listed[l.file] = l.target
 		needed := wanted[l.target] || optional[l.target]
@@ -59,7 +59,7 @@ func (x *Export) fetch(ctx context.Context, im imitation, product string, wanted
 		}
 
 		if available {
-			x.record(filestore.Entry{Name: PackagePrefix + l.line(), File: l.file})
+			x.record(fileset.Entry{Name: PackagePrefix + l.line(), File: l.file})
 			d.done[l.target] = true
 		} else if needed {
 			d.absent[l.target] = l.file.Size
@@ -133,12 +133,12 @@ func (x *Export) download(ctx context.Context, im imitation, versions []target, 
 
 	failure := im.download(ctx, versions, dir)
 	for _, path := range matchingFiles(dir + "/*") { // keep what is complete, also after an error
-		file, err := pkgshare.Identify(path)
+		file, err := digestfile.Identify(path)
 		if t, ok := d.listed[file]; err == nil && ok {
 			if err := x.Save(file, path); err != nil {
 				return err
 			}
-			x.record(filestore.Entry{Name: PackagePrefix + t.line(), File: file})
+			x.record(fileset.Entry{Name: PackagePrefix + t.line(), File: file})
 			d.done[t] = true
 		}
 	}
@@ -149,15 +149,15 @@ func (x *Export) download(ctx context.Context, im imitation, versions []target, 
 	return nil
 }
 
-func (x *Export) record(e filestore.Entry) {
-	if !slices.ContainsFunc(x.entries[e.File], func(other filestore.Entry) bool { return other.Name == e.Name }) {
+func (x *Export) record(e fileset.Entry) {
+	if !slices.ContainsFunc(x.entries[e.File], func(other fileset.Entry) bool { return other.Name == e.Name }) {
 		x.entries[e.File] = append(x.entries[e.File], e)
 	}
 }
 
 // addIndex saves an index file under the name by which hosts ask for it.
 func (x *Export) addIndex(name, path string, compress bool) error {
-	plain, err := pkgshare.Identify(path)
+	plain, err := digestfile.Identify(path)
 	if err != nil {
 		return err
 	}
@@ -169,23 +169,23 @@ func (x *Export) addIndex(name, path string, compress bool) error {
 	}
 	x.indexes[name] = plain
 
-	e := filestore.Entry{Name: IndexPrefix + pkgshare.Key(name), File: plain}
+	e := fileset.Entry{Name: IndexPrefix + fileset.IndexKey(name), File: plain}
 
 	// Reuse a compressed copy that the room already has.
 	for _, held := range x.Request.Have {
-		i := slices.IndexFunc(held.Files, func(h filestore.Entry) bool { return h.Plain != nil && *h.Plain == plain })
+		i := slices.IndexFunc(held.Files, func(h fileset.Entry) bool { return h.Plain != nil && *h.Plain == plain })
 		if i >= 0 && x.Has(held.Files[i].File) {
-			x.record(filestore.Entry{Name: e.Name, File: held.Files[i].File, Plain: &plain})
+			x.record(fileset.Entry{Name: e.Name, File: held.Files[i].File, Plain: &plain})
 			return nil
 		}
 	}
 
 	if compress {
 		packed := filepath.Join(x.dir, "compressed")
-		if err := filestore.Compress(path, packed); err != nil {
+		if err := fileset.Compress(path, packed); err != nil {
 			return err
 		}
-		e.File, err = pkgshare.Identify(packed)
+		e.File, err = digestfile.Identify(packed)
 		if err != nil {
 			return err
 		}

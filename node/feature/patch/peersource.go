@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"fleet/node/feature/pkgshare"
+	"fleet/node/spec/fileset"
 )
 
 const (
@@ -50,7 +51,7 @@ type indexGetter func(name, path string) (bool, error)
 // location is a package, and the path at which the package manager expects it.
 type location struct {
 	target
-	file pkgshare.File
+	file fileset.File
 	path string
 }
 

@@ -15,6 +15,7 @@ import (
 	"fleet/node/feature/pkgshare"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/fileset"
 )
 
 // indexesIn serves the files in some directories, whichever repository the host asks for.
@@ -124,7 +125,7 @@ func TestFailedDownloadRemovesLeftoverPackage(t *testing.T) {
 		return nil, errors.New("withheld")
 	}
 
-	app := location{target{"app", noarch, "2-1"}, pkgshare.File{SHA256: fleet.Sum([]byte("newer")).String(), Size: 5}, h.path("/repo/app.rpm")}
+	app := location{target{"app", noarch, "2-1"}, fileset.File{SHA256: fleet.Sum([]byte("newer")).String(), Size: 5}, h.path("/repo/app.rpm")}
 	v := &viaPeers{sharer: oneLocation{at: app}, w: &worker{tools: h.tools}, peers: viaGateway, failed: map[target]error{}}
 	contains(t, fmt.Sprint(v.obtain(t.Context(), []Step{{Name: app.id(), To: app.version}}, false)), "withheld")
 

@@ -14,10 +14,10 @@ import (
 	"strings"
 	"time"
 
-	"fleet/node/feature/filestore"
 	"fleet/node/fleet"
 	"fleet/node/lib/lazyregexp"
 	"fleet/node/lib/savedtext"
+	"fleet/node/spec/fileset"
 )
 
 // MaxRequest is the size limit of a request, in bytes.
@@ -37,8 +37,8 @@ type Request struct {
 
 // Held is files that the room already has.
 type Held struct {
-	In    string            `json:"In"` // names a snapshot or bundle in messages
-	Files []filestore.Entry `json:"Files"`
+	In    string          `json:"In"` // names a snapshot or bundle in messages
+	Files []fileset.Entry `json:"Files"`
 }
 
 // HostSystem is the hosts that have the same sources.
@@ -136,8 +136,8 @@ func (r *Request) Add(d *Description) {
 }
 
 // Held returns where the room has each of its files.
-func (r *Request) Held() map[filestore.File]string {
-	held := map[filestore.File]string{}
+func (r *Request) Held() map[fileset.File]string {
+	held := map[fileset.File]string{}
 	for _, h := range r.Have {
 		for _, e := range h.Files {
 			held[e.File] = cmp.Or(held[e.File], h.In, "an earlier bundle")
@@ -211,7 +211,7 @@ func ParseRequest(b []byte) (*Request, error) {
 		}
 	}
 	for _, held := range r.Have {
-		if err := filestore.CheckEntries(held.Files); err != nil {
+		if err := fileset.CheckEntries(held.Files); err != nil {
 			return r, err
 		}
 	}

@@ -14,9 +14,9 @@ import (
 	"time"
 	"unicode/utf16"
 
-	"fleet/node/feature/filestore"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/fileset"
 )
 
 func debianDescription(packages ...string) *Description {
@@ -35,7 +35,7 @@ func sampleRequest() *Request {
 		Release: map[string]string{"ID": "rocky", "VERSION_ID": "9.4"}, Architectures: []string{"x86_64"}, Variables: map[string]string{"releasever": "9"},
 		Repositories: []RPMRepository{{"base", "name", map[string]string{"baseurl": "https://repo.example/9"}}}, Modules: map[string]string{"php.module": "[php]\n"},
 	}})
-	r.Have = []Held{{"snapshot nov", []filestore.Entry{{Name: "package/a", File: filestore.File{SHA256: fleet.Sum(nil).String(), Size: 7}}}}}
+	r.Have = []Held{{"snapshot nov", []fileset.Entry{{Name: "package/a", File: fileset.File{SHA256: fleet.Sum(nil).String(), Size: 7}}}}}
 	return r
 }
 

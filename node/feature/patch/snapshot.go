@@ -23,6 +23,7 @@ import (
 	"fleet/node/lib/rmtree"
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/fileset"
 	"fleet/node/spec/snapshot"
 )
 
@@ -174,9 +175,9 @@ type snapshotServer struct {
 
 type loadedSet struct {
 	from     *filestore.Fetcher
-	index    map[string]pkgshare.File
+	index    map[string]fileset.File
 	packages map[string]bool
-	entries  map[string]filestore.Entry // by the digest of their content
+	entries  map[string]fileset.Entry // by the digest of their content
 }
 
 // find returns the first set that matches, or nil. It skips other sets that cannot be read.
@@ -185,9 +186,9 @@ func (s *snapshotServer) find(ctx context.Context, match func(*loadedSet) bool) 
 		if i == len(s.loaded) { // manifests are loaded on first use
 			l := &loadedSet{
 				from:     s.files.From(set.Stores, set.Former),
-				index:    map[string]pkgshare.File{},
+				index:    map[string]fileset.File{},
 				packages: map[string]bool{},
-				entries:  map[string]filestore.Entry{},
+				entries:  map[string]fileset.Entry{},
 			}
 			m, err := l.from.Manifest(ctx, set.Manifest)
 			if err == nil {
@@ -204,7 +205,7 @@ func (s *snapshotServer) find(ctx context.Context, match func(*loadedSet) bool) 
 	return nil, nil
 }
 
-func (l *loadedSet) add(entries []filestore.Entry) {
+func (l *loadedSet) add(entries []fileset.Entry) {
 	for _, e := range entries {
 		content := e.File
 		if e.Plain != nil {

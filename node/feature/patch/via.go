@@ -16,6 +16,8 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/private"
 	"fleet/node/lib/rmtree"
+	"fleet/node/spec/fileset"
+	"fleet/node/system/digestfile"
 )
 
 // viaPeers is a manager that gets indexes and packages from peers instead of repositories.
@@ -90,7 +92,7 @@ func (v *viaPeers) anyPeer(try func(pkgshare.Peer) error) error {
 			return nil
 		}
 
-		if errors.Is(err, pkgshare.ErrUnreachable) || errors.Is(err, pkgshare.ErrAltered) {
+		if errors.Is(err, pkgshare.ErrUnreachable) || errors.Is(err, digestfile.ErrAltered) {
 			v.down[peer] = err // do not ask it again
 		}
 		if !errors.Is(err, errNoOldIndex) {
@@ -261,8 +263,8 @@ func link(from, to string) error {
 }
 
 // receive stores a file at path, unless it is there already.
-func (v *viaPeers) receive(ctx context.Context, peer pkgshare.Peer, pkg string, file pkgshare.File, path string) error {
-	if have, err := pkgshare.Identify(path); err == nil && have == file {
+func (v *viaPeers) receive(ctx context.Context, peer pkgshare.Peer, pkg string, file fileset.File, path string) error {
+	if have, err := digestfile.Identify(path); err == nil && have == file {
 		return nil
 	}
 

@@ -12,6 +12,8 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/private"
+	"fleet/node/spec/fileset"
+	"fleet/node/system/digestfile"
 	"fleet/node/system/disk"
 )
 
@@ -29,7 +31,7 @@ var errNotCached = fleet.Errorf(fleet.NotFound, "the file is not in the package 
 // open returns a file if it is intact.
 func (c cache) open(digest string) (*os.File, error) {
 	path := filepath.Join(c.dir, digest)
-	if f, err := Identify(path); err != nil || f.SHA256 != digest {
+	if f, err := digestfile.Identify(path); err != nil || f.SHA256 != digest {
 		return nil, errNotCached
 	}
 	c.touch(digest)
@@ -41,8 +43,8 @@ func (c cache) touch(name string) {
 }
 
 // add copies a file into the cache.
-func (c cache) add(path string) (File, error) {
-	file, err := Identify(path)
+func (c cache) add(path string) (fileset.File, error) {
+	file, err := digestfile.Identify(path)
 	if err != nil {
 		return file, err
 	}
@@ -57,7 +59,7 @@ func (c cache) add(path string) (File, error) {
 	if err != nil {
 		return file, err
 	}
-	return file, errors.Join(file.Save(f, filepath.Join(c.dir, file.SHA256)), f.Close())
+	return file, errors.Join(digestfile.Save(file, f, filepath.Join(c.dir, file.SHA256)), f.Close())
 }
 
 // evict removes the least recently used files until size more bytes fit. The cache takes at
@@ -103,7 +105,7 @@ func (c cache) evict(size int64) error {
 	return nil
 }
 
-func indexName(pkg string) string { return Key(pkg) + ".json" }
+func indexName(pkg string) string { return fileset.IndexKey(pkg) + ".json" }
 
 func (c cache) setIndex(pkg string, index []byte) error {
 	if err := c.evict(int64(len(index))); err != nil {

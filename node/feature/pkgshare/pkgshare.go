@@ -22,6 +22,7 @@ import (
 	"fleet/node/lib/bounded"
 	"fleet/node/lib/lazyregexp"
 	"fleet/node/lib/rmtree"
+	"fleet/node/spec/fileset"
 )
 
 // Source is the package manager of a peer. Calls do not overlap.
@@ -40,16 +41,10 @@ type Request struct {
 	Digest  fleet.Digest
 }
 
-// File identifies the content of an index file or a package.
-type File struct {
-	SHA256 string `json:"SHA256"`
-	Size   int64  `json:"Size"`
-}
-
 // Index lists the index files of a peer at one time.
 type Index struct {
-	Version int             `json:"Version"`
-	Files   map[string]File `json:"Files"` // by the digest of the name, which may contain an access token
+	Version int                     `json:"Version"`
+	Files   map[string]fileset.File `json:"Files"` // by the digest of the name, which may contain an access token
 }
 
 const (
@@ -60,17 +55,14 @@ const (
 	maxCommands = 1024
 )
 
-// Key returns the key of an index file in Index.Files.
-func Key(name string) string { return fleet.Sum([]byte(name)).String() }
-
 // Find looks up an index file by its name.
-func (x *Index) Find(name string) (File, bool) {
-	f, ok := x.Files[Key(name)]
+func (x *Index) Find(name string) (fileset.File, bool) {
+	f, ok := x.Files[fileset.IndexKey(name)]
 	return f, ok
 }
 
 // WriteIndex encodes an Index.
-func WriteIndex(w io.Writer, files map[string]File) error {
+func WriteIndex(w io.Writer, files map[string]fileset.File) error {
 	return json.NewEncoder(w).Encode(Index{indexVersion, files})
 }
 
@@ -195,13 +187,13 @@ func (s *Server) readSource(ctx context.Context) ([]byte, error) {
 		return nil, err
 	}
 
-	x := Index{Version: indexVersion, Files: map[string]File{}}
+	x := Index{Version: indexVersion, Files: map[string]fileset.File{}}
 	for name, path := range paths {
 		file, err := s.cache.add(path)
 		if err != nil {
 			return nil, err
 		}
-		x.Files[Key(name)] = file
+		x.Files[fileset.IndexKey(name)] = file
 	}
 	return json.Marshal(x)
 }

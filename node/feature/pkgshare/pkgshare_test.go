@@ -14,6 +14,8 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/fileset"
+	"fleet/node/system/digestfile"
 )
 
 // countingSource has every package; the content is its name.
@@ -48,7 +50,7 @@ func TestDownloadsOnce(t *testing.T) {
 		if wg.Wait(); source.downloads != want {
 			t.Errorf("%d downloads, want %d", source.downloads, want)
 		}
-		testcheck.NoError(t, os.WriteFile(filepath.Join(s.cache.dir, Key("a")), []byte("damaged"), 0o600))
+		testcheck.NoError(t, os.WriteFile(filepath.Join(s.cache.dir, fileset.IndexKey("a")), []byte("damaged"), 0o600))
 	}
 }
 
@@ -83,35 +85,35 @@ func TestCacheLimit(t *testing.T) {
 		return err
 	}
 	for i, content := range []string{"a", "b"} {
-		testcheck.NoError(t, errors.Join(add(content), os.Chtimes(filepath.Join(c.dir, Key(content)), time.Time{}, time.Unix(int64(i+1), 0))))
+		testcheck.NoError(t, errors.Join(add(content), os.Chtimes(filepath.Join(c.dir, fileset.IndexKey(content)), time.Time{}, time.Unix(int64(i+1), 0))))
 	}
 	testcheck.NoError(t, errors.Join(add("a"), add("c")))
 	if err := add("large"); !strings.Contains(fmt.Sprint(err), "no space") {
 		t.Errorf("a file over the limit: %v", err)
 	}
 	for content, want := range map[string]bool{"a": true, "b": false, "c": true, "large": false} {
-		if _, err := os.Stat(filepath.Join(c.dir, Key(content))); (err == nil) != want {
+		if _, err := os.Stat(filepath.Join(c.dir, fileset.IndexKey(content))); (err == nil) != want {
 			t.Errorf("%s: %v, want cached = %v", content, err, want)
 		}
 	}
 }
 
 func TestSaveRejects(t *testing.T) {
-	for file, want := range map[File]string{{Key("b"), 2}: "altered", {Key("a"), 1}: "altered", {Key("ab"), 1 << 62}: "no space"} {
+	for file, want := range map[fileset.File]string{{fileset.IndexKey("b"), 2}: "altered", {fileset.IndexKey("a"), 1}: "altered", {fileset.IndexKey("ab"), 1 << 62}: "no space"} {
 		dir := t.TempDir()
-		err := file.Save(strings.NewReader("ab"), filepath.Join(dir, "file"))
+		err := digestfile.Save(file, strings.NewReader("ab"), filepath.Join(dir, "file"))
 		if left, _ := os.ReadDir(dir); !strings.Contains(fmt.Sprint(err), want) || len(left) > 0 {
 			t.Errorf("%v: got %v and the files %v, want %s", file, err, left, want)
 		}
 	}
 }
 
-var goldenIndex = `{"Version":1,"Files":{"` + Key("name") + `":{"SHA256":"` + Key("a") + `","Size":1}}}`
+var goldenIndex = `{"Version":1,"Files":{"` + fileset.IndexKey("name") + `":{"SHA256":"` + fileset.IndexKey("a") + `","Size":1}}}`
 
 func TestIndexFormat(t *testing.T) {
 	x, err := ReadIndex(strings.NewReader(goldenIndex))
 	testcheck.NoError(t, err)
-	if f, _ := x.Find("name"); f != (File{Key("a"), 1}) {
+	if f, _ := x.Find("name"); f != (fileset.File{fileset.IndexKey("a"), 1}) {
 		t.Errorf("found %v", f)
 	}
 	for _, text := range []string{`{"Version":2}`, goldenIndex[:50], strings.Repeat(" ", maxIndex) + goldenIndex} {

@@ -116,7 +116,7 @@ func verifyEmergency(
 	report := &rpc.SessionReport{Binding: bound, Signature: req.Signature, Summary: fleet.SessionSummary{
 		CommandId: grant.ID(),
 		User:      req.Account,
-		Operator:  recordings.RootOperator,
+		Operator:  fleet.RootOperator,
 		Reason:    strings.ToValidUTF8(req.Reason, "?"),
 		Emergency: true,
 	}}

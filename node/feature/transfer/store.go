@@ -14,6 +14,7 @@ import (
 	"fleet/node/command/runcmd"
 	"fleet/node/feature/filestore"
 	"fleet/node/fleet"
+	"fleet/node/spec/fileset"
 )
 
 func (p *Part) store(ctx context.Context, t *runcmd.Task, o *Order) error {
@@ -27,7 +28,7 @@ func (p *Part) store(ctx context.Context, t *runcmd.Task, o *Order) error {
 }
 
 func (m *Manifest) isStorable() bool {
-	return !slices.ContainsFunc(m.entries, func(e entry) bool { return e.Kind != kindFile || !filestore.IsDigest(e.Path) })
+	return !slices.ContainsFunc(m.entries, func(e entry) bool { return e.Kind != kindFile || !fileset.IsDigest(e.Path) })
 }
 
 // checkName keeps a sender from replacing a stored file with other content.

@@ -19,14 +19,14 @@ import (
 	"strings"
 	"time"
 
-	"fleet/node/feature/filestore"
-	"fleet/node/feature/pkgshare"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/bounded"
 	"fleet/node/lib/private"
 	"fleet/node/lib/savedtext"
+	"fleet/node/spec/fileset"
 	"fleet/node/spec/snapshot"
+	"fleet/node/system/digestfile"
 )
 
 // Kinds of folders. The manifest is in fleet-KIND.json.
@@ -37,7 +37,7 @@ const (
 
 const (
 	manifestVersion = 1
-	maxManifest     = 2 * filestore.MaxManifest
+	maxManifest     = 2 * fileset.MaxManifest
 	filesDir        = "fleet-files"
 
 	// Prefixes of the files that are not part of the snapshot.
@@ -62,7 +62,7 @@ type Manifest struct {
 
 // Item is a file of a manifest.
 type Item struct {
-	filestore.Entry
+	fileset.Entry
 	In string `json:"In,omitempty"` // if set, the folder omits the file, because the room has it from there
 }
 
@@ -85,7 +85,7 @@ type Folder struct {
 
 func manifestPath(dir, kind string) string { return filepath.Join(dir, "fleet-"+kind+".json") }
 
-func (f *Folder) path(e *filestore.Entry) string {
+func (f *Folder) path(e *fileset.Entry) string {
 	if f.Kind == KindEvidence {
 		return filepath.Join(f.Dir, e.Name)
 	}
@@ -117,8 +117,8 @@ func (f *Folder) sign(key identity.PrivateKey) error {
 
 // saveFile writes atomically, without the change of mode that FAT32 can refuse.
 func saveFile(path string, b []byte) error {
-	file := filestore.File{SHA256: fleet.Sum(b).String(), Size: int64(len(b))}
-	if err := file.Save(bytes.NewReader(b), path); err != nil {
+	file := fileset.File{SHA256: fleet.Sum(b).String(), Size: int64(len(b))}
+	if err := digestfile.Save(file, bytes.NewReader(b), path); err != nil {
 		return err
 	}
 	return private.SyncDir(filepath.Dir(path))
@@ -159,7 +159,7 @@ func parse(b []byte) (*Folder, error) {
 			WithHint("use the release of fleet that wrote it")
 	}
 
-	entries := make([]filestore.Entry, len(f.Files))
+	entries := make([]fileset.Entry, len(f.Files))
 	for i, item := range f.Files {
 		entries[i] = item.Entry
 
@@ -170,7 +170,7 @@ func parse(b []byte) (*Folder, error) {
 			return nil, fleet.Errorf(fleet.Invalid, "the manifest has the invalid file name %.100q", item.Name)
 		}
 	}
-	return f, errors.Join(filestore.CheckEntries(entries), snapshot.CheckSkip(f.Skip))
+	return f, errors.Join(fileset.CheckEntries(entries), snapshot.CheckSkip(f.Skip))
 }
 
 // Open reads the manifest of a folder. path can also be the manifest itself.
@@ -219,7 +219,7 @@ func (f *Folder) CheckSigner(keys []string, hint string) error {
 }
 
 // carried returns the files that are in the folder, each content once.
-func (f *Folder) carried() (entries []filestore.Entry, size int64) {
+func (f *Folder) carried() (entries []fileset.Entry, size int64) {
 	seen := map[string]bool{}
 	for i := range f.Files {
 		e := &f.Files[i].Entry
@@ -246,7 +246,7 @@ func (f *Folder) Verify(ctx context.Context, progress func(string)) error {
 			name += " (" + e.Name + ")"
 		}
 
-		switch found, err := pkgshare.Identify(f.path(e)); {
+		switch found, err := digestfile.Identify(f.path(e)); {
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
 		case errors.Is(err, fs.ErrNotExist):
@@ -272,7 +272,7 @@ func (f *Folder) Verify(ctx context.Context, progress func(string)) error {
 }
 
 // copyFile stores a file at a new path, if it has the expected content.
-func copyFile(file filestore.File, from, to string) error {
+func copyFile(file fileset.File, from, to string) error {
 	r, err := os.Open(from)
 	if err != nil {
 		return err
@@ -282,7 +282,7 @@ func copyFile(file filestore.File, from, to string) error {
 	if err := os.MkdirAll(filepath.Dir(to), 0o755); err != nil {
 		return err
 	}
-	saveErr := file.Save(r, to)
+	saveErr := digestfile.Save(file, r, to)
 	syncErr := private.SyncDir(filepath.Dir(to))
 	return errors.Join(saveErr, syncErr)
 }

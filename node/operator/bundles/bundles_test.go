@@ -10,10 +10,10 @@ import (
 	"testing"
 	"time"
 
-	"fleet/node/feature/filestore"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/fileset"
 )
 
 var (
@@ -23,7 +23,7 @@ var (
 
 // itemOf returns a file whose content is its name.
 func itemOf(name string) Item {
-	return Item{Entry: filestore.Entry{Name: name, File: filestore.File{SHA256: fleet.Sum([]byte(name)).String(), Size: int64(len(name))}}}
+	return Item{Entry: fileset.Entry{Name: name, File: fileset.File{SHA256: fleet.Sum([]byte(name)).String(), Size: int64(len(name))}}}
 }
 
 func writeBundle(t testing.TB, items ...Item) *Folder {
@@ -91,7 +91,7 @@ func TestInvalidManifest(t *testing.T) {
 		"evidence outside":   {1, KindEvidence, itemOf("../a"), "invalid file name"},
 		"absolute path":      {1, KindEvidence, itemOf("/a"), "invalid file name"},
 		"omitted evidence":   {1, KindEvidence, Item{itemOf(patchesFile).Entry, "a"}, "invalid file name"},
-		"path as digest":     {1, KindBundle, Item{Entry: filestore.Entry{Name: "package/a", File: filestore.File{SHA256: "../a"}}}, "invalid name or digest"},
+		"path as digest":     {1, KindBundle, Item{Entry: fileset.Entry{Name: "package/a", File: fileset.File{SHA256: "../a"}}}, "invalid name or digest"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			payload, _ := json.Marshal(Manifest{Version: tt.version, Kind: tt.kind, Files: []Item{tt.item}})

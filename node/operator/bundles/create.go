@@ -13,9 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"fleet/node/feature/filestore"
 	"fleet/node/feature/patch"
-	"fleet/node/feature/pkgshare"
 	"fleet/node/feature/upgrade"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -23,6 +21,8 @@ import (
 	"fleet/node/operator/cves"
 	"fleet/node/operator/folders"
 	"fleet/node/spec/advisory"
+	"fleet/node/spec/fileset"
+	"fleet/node/system/digestfile"
 )
 
 // CreateOptions describe a new bundle.
@@ -142,7 +142,7 @@ func Create(ctx context.Context, dir string, o CreateOptions) (f *Folder, notes 
 
 // addExtra lists a file that is not part of the snapshot, and copies it unless the folder has it.
 func (f *Folder) addExtra(name, source string) error {
-	file, err := pkgshare.Identify(source)
+	file, err := digestfile.Identify(source)
 	if err != nil {
 		return err
 	}
@@ -151,7 +151,7 @@ func (f *Folder) addExtra(name, source string) error {
 			return err
 		}
 	}
-	f.Files = append(f.Files, Item{Entry: filestore.Entry{Name: name, File: file}})
+	f.Files = append(f.Files, Item{Entry: fileset.Entry{Name: name, File: file}})
 	return nil
 }
 
@@ -231,7 +231,7 @@ func listFolder(dir, prefix string, paths map[string]string) error {
 		return err
 	}
 	const maxDepth = 32
-	if strings.Count(prefix, "/") > maxDepth || len(paths) > filestore.MaxFiles {
+	if strings.Count(prefix, "/") > maxDepth || len(paths) > fileset.MaxFiles {
 		return fleet.Errorf(fleet.TooLarge, "%s has too many files or levels; check for a loop of links", dir)
 	}
 
@@ -257,22 +257,22 @@ func listFolder(dir, prefix string, paths map[string]string) error {
 	return nil
 }
 
-func (f *Folder) has(file filestore.File) bool {
-	if !filestore.IsDigest(file.SHA256) {
+func (f *Folder) has(file fileset.File) bool {
+	if !fileset.IsDigest(file.SHA256) {
 		return false
 	}
-	found, err := pkgshare.Identify(f.path(&filestore.Entry{File: file}))
+	found, err := digestfile.Identify(f.path(&fileset.Entry{File: file}))
 	return err == nil && found == file
 }
 
-func (f *Folder) save(file filestore.File, from string) error {
-	return copyFile(file, from, f.path(&filestore.Entry{File: file}))
+func (f *Folder) save(file fileset.File, from string) error {
+	return copyFile(file, from, f.path(&fileset.Entry{File: file}))
 }
 
 func (f *Folder) addPackages(ctx context.Context, r *patch.Request, o *CreateOptions) (notes []string, _ error) {
 	held := r.Held()
 	x := &patch.Export{ExportOptions: o.ExportOptions, Request: r, Save: f.save, Progress: o.Progress}
-	x.Has = func(file filestore.File) bool { return held[file] != "" || f.has(file) }
+	x.Has = func(file fileset.File) bool { return held[file] != "" || f.has(file) }
 	entries, err := x.Run(ctx)
 	for _, e := range entries {
 		f.Files = append(f.Files, Item{e, held[e.File]})
@@ -296,7 +296,7 @@ func (f *Folder) prune() error {
 		if err != nil || d.IsDir() {
 			return err
 		}
-		ours := filestore.IsDigest(strings.TrimSuffix(d.Name(), ".partial"))
+		ours := fileset.IsDigest(strings.TrimSuffix(d.Name(), ".partial"))
 		if ours && !needed[path] {
 			return os.Remove(path)
 		}

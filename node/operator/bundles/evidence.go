@@ -11,8 +11,6 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/filestore"
-	"fleet/node/feature/pkgshare"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/rmtree"
@@ -20,7 +18,9 @@ import (
 	"fleet/node/operator/compliance"
 	"fleet/node/operator/patching"
 	"fleet/node/operator/targets"
+	"fleet/node/spec/fileset"
 	"fleet/node/spec/nodeset"
+	"fleet/node/system/digestfile"
 )
 
 // The files of evidence.
@@ -126,11 +126,11 @@ func (f *Folder) addRecords(ctx context.Context, api *client.Client, o *Evidence
 	}
 
 	for _, name := range []string{auditFile, complianceFile, changesFile, patchesFile} {
-		file, err := pkgshare.Identify(filepath.Join(f.Dir, name))
+		file, err := digestfile.Identify(filepath.Join(f.Dir, name))
 		if err != nil {
 			return nil, err
 		}
-		f.Files = append(f.Files, Item{Entry: filestore.Entry{Name: name, File: file}})
+		f.Files = append(f.Files, Item{Entry: fileset.Entry{Name: name, File: file}})
 	}
 	return slices.Concat(notes, hosts.Notes, changes.Notes()), nil
 }

@@ -13,14 +13,14 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/filestore"
 	"fleet/node/feature/patch"
-	"fleet/node/feature/pkgshare"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/snapshots"
+	"fleet/node/spec/fileset"
 	"fleet/node/spec/snapshot"
+	"fleet/node/system/digestfile"
 )
 
 // OpenTrusted reads the manifest of a bundle, and checks that the fleet trusts its signer.
@@ -60,7 +60,7 @@ type Import struct {
 	Bundle *Folder
 	New    []string // the packages that no earlier snapshot has, as "name.arch version"
 
-	manifest *filestore.Manifest
+	manifest *fileset.Manifest
 }
 
 // maxClockError is how far ahead of the room's clock a bundle's date can be.
@@ -73,7 +73,7 @@ func PlanImport(ctx context.Context, api *client.Client, dir, name string, o sna
 		return nil, err
 	}
 
-	var entries []filestore.Entry
+	var entries []fileset.Entry
 	for _, item := range f.Files {
 		if !item.isExtra() {
 			entries = append(entries, item.Entry)
@@ -88,7 +88,7 @@ func PlanImport(ctx context.Context, api *client.Client, dir, name string, o sna
 			WithHint("correct the clocks of the room or of the connected machine; apt rejects indexes from the future")
 	}
 
-	im := &Import{Bundle: f, manifest: filestore.NewManifest(entries), New: []string{}}
+	im := &Import{Bundle: f, manifest: fileset.NewManifest(entries), New: []string{}}
 	im.Storing, err = snapshots.Begin(ctx, api, cmp.Or(name, f.Created.Format(time.DateOnly)), o)
 	if err != nil {
 		return nil, err
@@ -121,7 +121,7 @@ func PlanImport(ctx context.Context, api *client.Client, dir, name string, o sna
 }
 
 // compare finds the new packages, and fails if the bundle omits files that the fleet lacks.
-func (im *Import) compare(held map[filestore.File]string) error {
+func (im *Import) compare(held map[fileset.File]string) error {
 	lacking := map[string]bool{}
 	count := 0
 	for _, item := range im.Bundle.Files {
@@ -165,7 +165,7 @@ func (im *Import) Run(ctx context.Context) (changed bool, _ error) {
 
 // Extract writes the definitions and binaries of a bundle to a folder that has no other files.
 func (f *Folder) Extract(dir string) (paths []string, _ error) {
-	wanted := map[string]*filestore.Entry{}
+	wanted := map[string]*fileset.Entry{}
 	for i := range f.Files {
 		if e := &f.Files[i].Entry; f.Files[i].isExtra() && !strings.HasPrefix(e.Name, advisoryPrefix) {
 			if !f.has(e.File) {
@@ -187,7 +187,7 @@ func (f *Folder) Extract(dir string) (paths []string, _ error) {
 		if partial && d.Type().IsRegular() {
 			return nil
 		}
-		if found, err := pkgshare.Identify(path); err != nil || wanted[path] == nil || found != wanted[path].File {
+		if found, err := digestfile.Identify(path); err != nil || wanted[path] == nil || found != wanted[path].File {
 			return fleet.Errorf(fleet.Conflict, "%s is not from this bundle", path).WithHint("extract to a new folder")
 		}
 		return nil

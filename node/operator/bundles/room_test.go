@@ -15,7 +15,6 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/devfleet"
-	"fleet/node/feature/pkgshare"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
@@ -26,6 +25,7 @@ import (
 	"fleet/node/operator/snapshots"
 	"fleet/node/operator/stores"
 	"fleet/node/spec/snapshot"
+	"fleet/node/system/digestfile"
 )
 
 func startRoom(t *testing.T, name string, hosts int) *client.Client {
@@ -110,7 +110,7 @@ func TestEvidence(t *testing.T) {
 	// The signer of evidence cannot replace the audit trail with another fleet's.
 	trail := filepath.Join(f.Dir, auditFile)
 	testcheck.NoError(t, os.Rename(filepath.Join(rooms[1].Folder, auditFile), trail))
-	f.Files[0].File, _ = pkgshare.Identify(trail)
+	f.Files[0].File, _ = digestfile.Identify(trail)
 	testcheck.NoError(t, f.sign(testKey))
 	testcheck.Error(t, read(), fleet.Corrupt, "wrong fleet")
 }

@@ -12,13 +12,13 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/filestore"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/query"
 	"fleet/node/operator/stores"
 	"fleet/node/spec/advisory"
+	"fleet/node/spec/fileset"
 )
 
 // Data is the advisory data of a release, or a release of the fleet that has none.
@@ -148,7 +148,7 @@ func (im *Import) Run(ctx context.Context, api *client.Client, sources []string)
 			Records:    one.Records,
 			MaxAgeDays: cmp.Or(im.MaxAgeDays, d.MaxAgeDays, advisory.DefaultMaxAgeDays),
 		}
-		content := func(files fleet.FileSet, _ filestore.File) []byte {
+		content := func(files fleet.FileSet, _ fileset.File) []byte {
 			set.FileSet = files
 			return advisory.Encode(set)
 		}

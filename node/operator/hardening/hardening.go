@@ -13,9 +13,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/document"
-	"fleet/node/feature/filestore"
 	"fleet/node/feature/patch"
-	"fleet/node/feature/pkgshare"
 	"fleet/node/fleet"
 	"fleet/node/lib/bounded"
 	"fleet/node/lib/rmtree"
@@ -26,9 +24,11 @@ import (
 	"fleet/node/operator/query"
 	"fleet/node/operator/run"
 	"fleet/node/operator/stores"
+	"fleet/node/spec/fileset"
 	"fleet/node/spec/nodeset"
 	"fleet/node/spec/policy"
 	"fleet/node/spec/scap"
+	"fleet/node/system/digestfile"
 )
 
 // Content is a stored file.
@@ -64,7 +64,7 @@ func ReadContent(path string) (*Content, error) {
 		return nil, fmt.Errorf("%s: %w", path, err)
 	}
 
-	file, err := pkgshare.Identify(path)
+	file, err := digestfile.Identify(path)
 	c.SHA256 = file.SHA256
 	c.Profiles = operator.Map(ids, scap.ShortID)
 	return c, err
@@ -93,7 +93,7 @@ func (c *Content) Put(ctx context.Context, api *client.Client, path string, t st
 		return false, nil, err
 	}
 
-	encode := func(set fleet.FileSet, file filestore.File) []byte {
+	encode := func(set fleet.FileSet, file fileset.File) []byte {
 		c.FileSet = set
 		c.SHA256 = file.SHA256
 		return c.Encode()

@@ -14,8 +14,6 @@ import (
 	"slices"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/filestore"
-	"fleet/node/feature/pkgshare"
 	"fleet/node/fleet"
 	"fleet/node/lib/bounded"
 	"fleet/node/lib/rmtree"
@@ -23,6 +21,8 @@ import (
 	"fleet/node/operator/stores"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/distributor"
+	"fleet/node/spec/fileset"
+	"fleet/node/system/digestfile"
 )
 
 // Source is a version of a package to store.
@@ -107,7 +107,7 @@ func Upload(ctx context.Context, api *client.Client, s Source, t stores.Transfer
 	defer rmtree.All(dir) //nolint:errcheck // it is temporary
 
 	p := &distributor.Package{Source: s.Manifest, Sizes: map[string]int64{}}
-	var entries []filestore.Entry
+	var entries []fileset.Entry
 	var paths []string
 	for _, name := range m.FileNames() {
 		digest := m.Files[name].Checksums.SHA256
@@ -126,10 +126,10 @@ func Upload(ctx context.Context, api *client.Client, s Source, t stores.Transfer
 			}
 		}
 		p.Sizes[name] = size
-		entries = append(entries, filestore.Entry{Name: name, File: filestore.File{SHA256: digest, Size: size}})
+		entries = append(entries, fileset.Entry{Name: name, File: fileset.File{SHA256: digest, Size: size}})
 	}
 
-	list := filestore.NewManifest(entries).Encode()
+	list := fileset.NewManifest(entries).Encode()
 	p.Manifest = fleet.Sum(list).String()
 	u.Content = p.Encode()
 	return u, voters.Store(ctx, [][]byte{list}, slices.Compact(slices.Sorted(slices.Values(paths))))
@@ -170,7 +170,7 @@ func (s Source) save(ctx context.Context, name, path string) (size int64, _ erro
 		return 0, fmt.Errorf("cannot copy %s: %w", name, err)
 	}
 
-	file, err := pkgshare.Identify(path)
+	file, err := digestfile.Identify(path)
 	if err == nil && file.SHA256 != filepath.Base(path) {
 		err = fleet.CodeErrorf(fleet.Invalid, "InvalidDocumentContent",
 			"%s has the SHA-256 %s, but the manifest specifies %s", name, file.SHA256, filepath.Base(path)).

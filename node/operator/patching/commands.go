@@ -104,7 +104,7 @@ func (p *Set) parameters(ctx context.Context, api *client.Client, operation stri
 	if err != nil {
 		return nil, err
 	}
-	params["Baselines"] = []string{patch.Carry(fmt.Sprintf("%s:%d", v.Name, v.Version), nil, v.Bytes())}
+	params["Baselines"] = []string{definition.Carry(fmt.Sprintf("%s:%d", v.Name, v.Version), nil, v.Bytes())}
 	return params, nil
 }
 

@@ -5,7 +5,6 @@ import (
 	"math"
 	"slices"
 
-	"fleet/node/feature/recordings"
 	"fleet/node/fleet"
 	"fleet/node/ssm"
 )
@@ -22,11 +21,11 @@ func (r Reader) Active(ctx context.Context, q fleet.ListSessionSummariesRequest,
 		return nil, err
 	}
 
-	if q.Operator == "" || q.Operator == recordings.RootOperator {
+	if q.Operator == "" || q.Operator == fleet.RootOperator {
 		// No session lasts longer than a day. Search two days to allow for clock skew.
 		twoDaysAgo := fleet.InstantOf(r.Now().AddDate(0, 0, -2).UnixNano())
 		q.Since = max(q.Since, twoDaysAgo)
-		q.Operator = recordings.RootOperator
+		q.Operator = fleet.RootOperator
 
 		emergencies, err := r.summaries(ctx, q, math.MaxInt)
 		if err != nil {

@@ -3,7 +3,6 @@ package sessions
 import (
 	"time"
 
-	"fleet/node/feature/recordings"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/ssm"
@@ -23,7 +22,7 @@ func (f Filter) Query(now time.Time) (q fleet.ListSessionSummariesRequest, filte
 		if f.Operator != "" {
 			return q, nil, operator.Usagef("--emergency cannot be used with --operator")
 		}
-		q.Operator = recordings.RootOperator
+		q.Operator = fleet.RootOperator
 	}
 
 	bounds := []struct {

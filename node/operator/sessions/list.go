@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/recordings"
 	"fleet/node/feature/session"
 	"fleet/node/fleet"
 	"fleet/node/lib/clientaddr"
@@ -275,7 +274,7 @@ func (r Reader) List(ctx context.Context, q fleet.ListSessionSummariesRequest, f
 	}
 
 	// The root key opens only emergency sessions, which have no commands.
-	if noHost == nil && q.Operator != recordings.RootOperator {
+	if noHost == nil && q.Operator != fleet.RootOperator {
 		all, err = r.commands(ctx, ssm.ListCommandsRequest{InstanceId: q.Host, Filters: filters}, q.User, limit)
 		if err != nil {
 			return nil, err

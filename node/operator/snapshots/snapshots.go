@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/filestore"
 	"fleet/node/fleet"
 	"fleet/node/lib/bounded"
 	"fleet/node/operator/definitions"
+	"fleet/node/spec/fileset"
 	"fleet/node/spec/nodeset"
 	"fleet/node/spec/snapshot"
 	"fleet/node/trust/ops"
@@ -126,12 +126,12 @@ func Find(all []*View, name string) (*View, error) {
 }
 
 // ReadManifest returns the files of a snapshot.
-func (v *View) ReadManifest(ctx context.Context, api *client.Client) (*filestore.Manifest, error) {
+func (v *View) ReadManifest(ctx context.Context, api *client.Client) (*fileset.Manifest, error) {
 	r, err := api.Manifest(ctx, fleet.GetManifestRequest{Type: fleet.SnapshotType, Name: v.Name})
 	if err != nil {
 		return nil, err
 	}
-	b, err := bounded.Read(r, filestore.MaxManifest)
+	b, err := bounded.Read(r, fileset.MaxManifest)
 	if err = errors.Join(err, r.Close()); err != nil {
 		return nil, err
 	}
@@ -139,7 +139,7 @@ func (v *View) ReadManifest(ctx context.Context, api *client.Client) (*filestore
 	if fleet.Sum(b).String() != v.Manifest {
 		return nil, fleet.Errorf(fleet.Corrupt, "the list of files of snapshot %s does not match its definition", v.Name)
 	}
-	return filestore.ParseManifest(b)
+	return fileset.ParseManifest(b)
 }
 
 // Label moves labels to a snapshot, or removes them from it. It returns a line for each change.

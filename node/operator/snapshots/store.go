@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/filestore"
 	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/operator"
@@ -17,6 +16,7 @@ import (
 	"fleet/node/operator/stores"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/fileset"
 	"fleet/node/spec/policy"
 	"fleet/node/spec/snapshot"
 )
@@ -44,7 +44,7 @@ type Storing struct {
 	may       *policy.Permissions
 	existing  *View
 	stores    []fleet.StoreView // those that answer
-	manifests map[*View]*filestore.Manifest
+	manifests map[*View]*fileset.Manifest
 }
 
 // Begin checks that the caller may store a snapshot, and that enough store hosts answer.
@@ -185,9 +185,9 @@ func (s *Storing) Held(ctx context.Context) (held []patch.Held) {
 // heldBy lists each file under the first snapshot that has it. It also returns the manifests,
 // and notes with an added entry for each manifest that it cannot read.
 func heldBy(ctx context.Context, api *client.Client, all []*View,
-	notes []string) (held []patch.Held, _ map[*View]*filestore.Manifest, _ []string) {
-	manifests := map[*View]*filestore.Manifest{}
-	seen := map[filestore.File]bool{}
+	notes []string) (held []patch.Held, _ map[*View]*fileset.Manifest, _ []string) {
+	manifests := map[*View]*fileset.Manifest{}
+	seen := map[fileset.File]bool{}
 	for _, v := range all {
 		m, err := v.ReadManifest(ctx, api)
 		if err != nil {
@@ -211,9 +211,9 @@ func heldBy(ctx context.Context, api *client.Client, all []*View,
 }
 
 // CheckSpace fails if a store cannot take the files that it lacks. Call Held first.
-func (s *Storing) CheckSpace(m *filestore.Manifest) error {
+func (s *Storing) CheckSpace(m *fileset.Manifest) error {
 	for _, store := range s.stores {
-		has := map[filestore.File]bool{}
+		has := map[fileset.File]bool{}
 		for v, earlier := range s.manifests {
 			if _, stores := store.Missing[v.Name]; stores {
 				for _, e := range earlier.Files {
@@ -243,7 +243,7 @@ func (s *Storing) storeHosts(ctx context.Context) ([]fleet.NodeView, error) {
 }
 
 // Upload sends a manifest, and files that are named by their digest, to the stores.
-func (s *Storing) Upload(ctx context.Context, m *filestore.Manifest, paths []string) error {
+func (s *Storing) Upload(ctx context.Context, m *fileset.Manifest, paths []string) error {
 	hosts, err := s.storeHosts(ctx)
 	if err != nil {
 		return err

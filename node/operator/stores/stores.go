@@ -13,8 +13,6 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/document"
-	"fleet/node/feature/filestore"
-	"fleet/node/feature/pkgshare"
 	"fleet/node/fleet"
 	"fleet/node/lib/rmtree"
 	"fleet/node/lib/sleep"
@@ -24,7 +22,9 @@ import (
 	"fleet/node/operator/run"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/fileset"
 	"fleet/node/spec/policy"
+	"fleet/node/system/digestfile"
 	"fleet/node/transport"
 	"fleet/node/trust/ops"
 )
@@ -223,8 +223,8 @@ func (s *OnVoters) Store(ctx context.Context, manifests [][]byte, paths []string
 // Item is a definition and its file.
 type Item struct {
 	Name    string
-	Path    string                                     // in a temporary folder; Put renames the file
-	Content func(fleet.FileSet, filestore.File) []byte // returns the definition
+	Path    string                                   // in a temporary folder; Put renames the file
+	Content func(fleet.FileSet, fileset.File) []byte // returns the definition
 }
 
 // Put uploads the files, and then writes the definitions. It reports for each whether it was new or
@@ -234,11 +234,11 @@ func (s *OnVoters) Put(ctx context.Context, items []Item) (changed []bool, _ err
 	var paths []string
 	var changes []client.Change
 	for _, item := range items {
-		file, err := pkgshare.Identify(item.Path)
+		file, err := digestfile.Identify(item.Path)
 		if err != nil {
 			return nil, err
 		}
-		manifest := filestore.NewManifest([]filestore.Entry{{Name: item.Name, File: file}}).Encode()
+		manifest := fileset.NewManifest([]fileset.Entry{{Name: item.Name, File: file}}).Encode()
 		content := item.Content(fleet.FileSet{Manifest: fleet.Sum(manifest).String()}, file)
 		if err := definitions.Check(s.typ, item.Name, content, nil); err != nil {
 			return nil, err

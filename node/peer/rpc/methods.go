@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/spec/fileset"
 )
 
 // Method describes an RPC method: its permitted callers and its limits.
@@ -98,7 +99,7 @@ var (
 	// Stored files. A store asks voters which to keep, a host fetches them from stores, and
 	// voters and former stores ask a store what it has.
 	MethodStoredSets  = unary[Empty, StoredSetsResponse]("StoredSets", fromAgents, generalQuota, 1<<10, 1<<20, 2, 5*time.Second)
-	MethodFetchStored = streaming[BlobHead]("FetchStored", fromAgents, transferQuota, 0, MaxStoredFile, 8, 6*time.Hour)
+	MethodFetchStored = streaming[BlobHead]("FetchStored", fromAgents, transferQuota, 0, fileset.MaxStoredFile, 8, 6*time.Hour)
 	MethodStoreState  = unary[StoreStateRequest, StoreStateResponse]("StoreState", fromHosts, resultQuota, 64<<10, 16<<10, 8, 5*time.Second)
 
 	// A host asks voters for a version of a software package.

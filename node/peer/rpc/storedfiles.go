@@ -2,9 +2,6 @@ package rpc
 
 import "fleet/node/fleet"
 
-// MaxStoredFile is the size of the largest stored file. It is also the limit of FAT32.
-const MaxStoredFile = 4<<30 - 1
-
 // StoredSet is the stored files of one definition.
 type StoredSet struct {
 	Type     string         `msgpack:"t"`

@@ -1,4 +1,6 @@
-package pkgshare
+// Package digestfile hashes files, and saves content from an untrusted source only if it has the
+// expected digest.
+package digestfile
 
 import (
 	"crypto/sha256"
@@ -9,30 +11,31 @@ import (
 	"os"
 	"path/filepath"
 
+	"fleet/node/spec/fileset"
 	"fleet/node/system/disk"
 )
 
 // ErrAltered reports content that does not match its File.
 var ErrAltered = errors.New("the data was altered: its SHA-256 differs from the index")
 
-func identify(r io.Reader) (File, error) {
+func identify(r io.Reader) (fileset.File, error) {
 	sum := sha256.New()
 	n, err := io.Copy(sum, r)
-	return File{SHA256: hex.EncodeToString(sum.Sum(nil)), Size: n}, err
+	return fileset.File{SHA256: hex.EncodeToString(sum.Sum(nil)), Size: n}, err
 }
 
 // Identify hashes a file.
-func Identify(path string) (File, error) {
+func Identify(path string) (fileset.File, error) {
 	f, err := os.Open(path)
 	if err != nil {
-		return File{}, err
+		return fileset.File{}, err
 	}
 	defer f.Close() //nolint:errcheck // only read
 	return identify(f)
 }
 
 // Save stores the content of r at path, but only if it matches f.
-func (f File) Save(r io.Reader, path string) error {
+func Save(f fileset.File, r io.Reader, path string) error {
 	space, err := disk.Free(filepath.Dir(path))
 	if err != nil {
 		return err

@@ -1,4 +1,4 @@
-package filestore
+package fileset
 
 import (
 	"bytes"

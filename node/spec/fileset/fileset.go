@@ -1,4 +1,6 @@
-package filestore
+// Package fileset describes files by their SHA-256, and sets of such files by a Manifest. Clients
+// write manifests for snapshots, bundles and software packages, and node/feature/filestore stores them.
+package fileset
 
 import (
 	"encoding/json"
@@ -11,10 +13,8 @@ import (
 
 	"github.com/klauspost/compress/zstd"
 
-	"fleet/node/feature/pkgshare"
 	"fleet/node/fleet"
 	"fleet/node/lib/bounded"
-	"fleet/node/peer/rpc"
 )
 
 // Limits of a manifest.
@@ -26,8 +26,14 @@ const (
 	maxName         = 1024
 )
 
+// MaxStoredFile is the size of the largest stored file. It is also the limit of FAT32.
+const MaxStoredFile = 4<<30 - 1
+
 // File identifies content by its digest and size.
-type File = pkgshare.File
+type File struct {
+	SHA256 string `json:"SHA256"`
+	Size   int64  `json:"Size"`
+}
 
 // Entry is a named file.
 type Entry struct {
@@ -101,7 +107,7 @@ func CheckEntries(files []Entry) error {
 		if f == nil { // Plain is optional
 			return true
 		}
-		return IsDigest(f.SHA256) && f.Size >= 0 && f.Size <= rpc.MaxStoredFile
+		return IsDigest(f.SHA256) && f.Size >= 0 && f.Size <= MaxStoredFile
 	}
 	for _, e := range files {
 		validName := e.Name != "" && len(e.Name) <= maxName
@@ -157,3 +163,6 @@ func (e *Entry) Unpack(w io.Writer, stored io.Reader) error {
 	}
 	return nil
 }
+
+// IndexKey returns the key under which a package index is listed. Its own name may contain an access token.
+func IndexKey(name string) string { return fleet.Sum([]byte(name)).String() }
