@@ -16,6 +16,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/inventoryspec"
 	"fleet/node/spec/policy"
 	"fleet/node/ssm"
 )
@@ -27,7 +28,7 @@ type findingsFleet struct {
 }
 
 // report gives all voters a host's signed report.
-func (f *findingsFleet) report(host string, parts map[string]inventory.Content) {
+func (f *findingsFleet) report(host string, parts map[string]inventoryspec.Content) {
 	f.t.Helper()
 	n := f.nodes[host]
 	r, contents := inventory.Report{Fleet: n.Fleet(), Node: n.ID(), Made: f.now().UnixNano()}, map[fleet.Digest][]byte{}
@@ -35,7 +36,7 @@ func (f *findingsFleet) report(host string, parts map[string]inventory.Content) 
 		packed, err := parts[typ].Pack()
 		testcheck.NoError(f.t, err)
 		contents[fleet.Sum(packed)] = packed
-		r.Parts = append(r.Parts, inventory.Part{Type: typ, Digest: fleet.Sum(packed), Size: uint32(len(packed)), Captured: r.Made})
+		r.Parts = append(r.Parts, inventoryspec.Part{Type: typ, Digest: fleet.Sum(packed), Size: uint32(len(packed)), Captured: r.Made})
 	}
 	list, err := inventory.ParseReport(r.Sign(n.Key()))
 	testcheck.NoError(f.t, err)
@@ -48,7 +49,7 @@ func (f *findingsFleet) report(host string, parts map[string]inventory.Content) 
 
 func (f *findingsFleet) reportPackage(host, name string) {
 	f.t.Helper()
-	f.report(host, map[string]inventory.Content{"AWS:Application": inventory.Rows([]inventory.Application{{Name: name}})})
+	f.report(host, map[string]inventoryspec.Content{"AWS:Application": inventoryspec.Rows([]inventoryspec.Application{{Name: name}})})
 }
 
 // events describes the compliance events after an audit line, as a principal sees them.
@@ -182,12 +183,12 @@ func TestFindingsOfAssociationsAndPatches(t *testing.T) {
 			for i := range rows {
 				rows[i].Status, rows[i].Reason = string(status), "confidential"
 			}
-			f.report(host, map[string]inventory.Content{
-				inventory.AssociationType: inventory.Rows(rows),
-				"AWS:PatchCompliance":     inventory.Rows([]inventory.Patch{}),
-				"AWS:PatchSummary": inventory.Rows([]inventory.PatchSummary{{
+			f.report(host, map[string]inventoryspec.Content{
+				inventoryspec.AssociationType: inventoryspec.Rows(rows),
+				"AWS:PatchCompliance":         inventoryspec.Rows([]inventoryspec.Patch{}),
+				"AWS:PatchSummary": inventoryspec.Rows([]inventoryspec.PatchSummary{{
 					BaselineId: "AWS-DebianDefaultPatchBaseline", Product: "Debian12", OperationType: "Scan", OperationEndTime: f.now(),
-					ScanFormat: inventory.N(2), MissingCount: inventory.N(missing),
+					ScanFormat: inventoryspec.N(2), MissingCount: inventoryspec.N(missing),
 				}}),
 			})
 		}

@@ -12,6 +12,7 @@ import (
 
 	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
+	"fleet/node/spec/inventoryspec"
 )
 
 // memoryIndex is an in-memory inventory index.
@@ -52,7 +53,7 @@ func (s *memoryIndex) rows(node fleet.NodeID, typ string) [][]string {
 	defer s.mu.Unlock()
 	if list := s.lists[node]; list != nil {
 		for _, p := range list.Parts {
-			if c, err := inventory.Unpack(s.contents[p.Digest]); p.Type == typ && err == nil {
+			if c, err := inventoryspec.Unpack(s.contents[p.Digest]); p.Type == typ && err == nil {
 				return c.Rows
 			}
 		}

@@ -29,6 +29,7 @@ import (
 	"fleet/node/lib/sleep"
 	"fleet/node/lib/testcheck"
 	"fleet/node/peer/presence"
+	"fleet/node/spec/inventoryspec"
 	"fleet/node/ssm"
 )
 
@@ -209,9 +210,9 @@ func (p *reportPacker) pack(id fleet.ID, h *simulatedHost) (*inventory.Report, m
 			return nil, nil, err
 		}
 		contents[fleet.Sum(b)] = b
-		report.Parts = append(report.Parts, inventory.Part{Type: name, Digest: fleet.Sum(b), Size: uint32(len(b)), Captured: report.Made})
+		report.Parts = append(report.Parts, inventoryspec.Part{Type: name, Digest: fleet.Sum(b), Size: uint32(len(b)), Captured: report.Made})
 	}
-	slices.SortFunc(report.Parts, func(a, b inventory.Part) int { return cmp.Compare(a.Type, b.Type) })
+	slices.SortFunc(report.Parts, func(a, b inventoryspec.Part) int { return cmp.Compare(a.Type, b.Type) })
 	return report, contents, nil
 }
 
@@ -223,28 +224,28 @@ func leaderAndFollowers(f *devfleet.Fleet) (*node.Node, []*node.Node) {
 
 // inventory returns the host's system, five packages and a patch scan. One host in seven
 // lacks a security update, and one in 31 was never scanned.
-func (h *simulatedHost) inventory(now time.Time) map[string]inventory.Content {
-	var packages []inventory.Application
+func (h *simulatedHost) inventory(now time.Time) map[string]inventoryspec.Content {
+	var packages []inventoryspec.Application
 	for _, name := range []string{"bash", "curl", "openssh-server", "openssl", "systemd"} {
-		packages = append(packages, inventory.Application{Name: name, Version: "3.0.17", FullVersion: "3.0.17-1", Architecture: "amd64", Manager: "dpkg"})
+		packages = append(packages, inventoryspec.Application{Name: name, Version: "3.0.17", FullVersion: "3.0.17-1", Architecture: "amd64", Manager: "dpkg"})
 	}
-	var missing []inventory.Patch
+	var missing []inventoryspec.Patch
 	if h.n%7 == 0 {
-		missing = append(missing, inventory.Patch{
+		missing = append(missing, inventoryspec.Patch{
 			Title: "openssl", KBId: "openssl.amd64:3.0.18-1", Classification: "Security", Severity: "Important", State: "Missing",
 			Version: "3.0.17-1", Since: now.Add(-240 * time.Hour), Level: "HIGH",
 		})
 	}
-	parts := map[string]inventory.Content{
-		"AWS:Application": inventory.Rows(packages),
-		"AWS:InstanceInformation": inventory.Rows([]inventory.Instance{{
+	parts := map[string]inventoryspec.Content{
+		"AWS:Application": inventoryspec.Rows(packages),
+		"AWS:InstanceInformation": inventoryspec.Rows([]inventoryspec.Instance{{
 			AgentType: "fleet", AgentVersion: "dev", ComputerName: h.name, InstanceId: string(h.id), PlatformName: "Debian GNU/Linux",
 			PlatformType: "Linux", PlatformVersion: "12", PlatformId: "debian", Architecture: "x86_64",
 		}}),
 	}
-	if n := inventory.N(len(missing)); h.n%31 != 30 {
-		parts["AWS:PatchCompliance"] = inventory.Rows(missing)
-		parts["AWS:PatchSummary"] = inventory.Rows([]inventory.PatchSummary{{
+	if n := inventoryspec.N(len(missing)); h.n%31 != 30 {
+		parts["AWS:PatchCompliance"] = inventoryspec.Rows(missing)
+		parts["AWS:PatchSummary"] = inventoryspec.Rows([]inventoryspec.PatchSummary{{
 			BaselineId: "AWS-DebianDefaultPatchBaseline", Product: "Debian12", ScanFormat: "2", OperationType: "Scan",
 			OperationStartTime: now.Add(-time.Minute), OperationEndTime: now, InstalledCount: "4", FailedCount: "0",
 			MissingCount: n, SecurityNonCompliantCount: n, PendingCount: n,

@@ -17,10 +17,10 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/cluster/enrol"
 	"fleet/node/command/orders"
-	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/inventoryspec"
 	"fleet/node/ssm"
 	"fleet/node/system/process"
 	"fleet/raftfsm/state"
@@ -178,13 +178,13 @@ func (f *stateFleet) pause(name string, paused bool) {
 }
 
 // row returns what a host reports about an association, or the zero value.
-func (f *stateFleet) row(host, name string) inventory.Association {
+func (f *stateFleet) row(host, name string) inventoryspec.Association {
 	for _, row := range f.nodes[host].assignments.Status() {
 		if row.Name == name {
 			return row
 		}
 	}
-	return inventory.Association{}
+	return inventoryspec.Association{}
 }
 
 // expectRows requires a version and status on some hosts, by default on all that run.
@@ -194,7 +194,7 @@ func (f *stateFleet) expectRows(name string, version int, status fleet.SyncStatu
 		hosts = f.names()
 	}
 	for _, host := range hosts {
-		if row := f.row(host, name); row.Version != inventory.N(version) || row.Status != string(status) {
+		if row := f.row(host, name); row.Version != inventoryspec.N(version) || row.Status != string(status) {
 			f.t.Errorf("%s reports %+v, want version %d and status %s", host, row, version, status)
 		}
 	}

@@ -13,7 +13,6 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/operator/access"
@@ -28,6 +27,7 @@ import (
 	"fleet/node/operator/targets"
 	"fleet/node/operator/voters"
 	"fleet/node/operator/windows"
+	"fleet/node/spec/inventoryspec"
 	"fleet/node/ssm"
 )
 
@@ -380,7 +380,7 @@ func (i *inspection) checkPatches() error {
 		if len(m.summary) > 0 && !i.healthy && v.Captured.Before(m.summary[0].OperationEndTime) {
 			continue // the verdict has the date of an earlier scan, and the newer one cannot arrive
 		}
-		if v.Status == patching.Compliant && (len(m.summary) == 0 || m.summary[0].MissingCount != inventory.N(0)) {
+		if v.Status == patching.Compliant && (len(m.summary) == 0 || m.summary[0].MissingCount != inventoryspec.N(0)) {
 			i.complain("untrue", "%s is compliant as of %s, but its last scan is %+v", v.Name, v.Captured, m.summary)
 		}
 	}

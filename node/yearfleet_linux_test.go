@@ -18,11 +18,11 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/cluster/backup"
-	"fleet/node/feature/inventory"
 	"fleet/node/feature/pkgshare"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/inventoryspec"
 	"fleet/raftfsm/entry"
 )
 
@@ -153,7 +153,7 @@ func (y *year) configure(name string, c *Config) {
 // detach replaces the parts that would use the real machine.
 func (y *year) detach(n *Node) []namedPart {
 	n.patches.Listen = func(string, pkgshare.Serve) (func() error, error) { return func() error { return nil }, nil }
-	n.inventory.Keep(inventory.AssociationType)
+	n.inventory.Keep(inventoryspec.AssociationType)
 	n.inventory.Add(y.machine(n.cfg.Settings["machine"]))
 	return nil
 }

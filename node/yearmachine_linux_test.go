@@ -16,12 +16,12 @@ import (
 	"time"
 
 	"fleet/node/command/orders"
-	"fleet/node/feature/inventory"
 	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
 	"fleet/node/lib/wire"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/inventoryspec"
 	"fleet/node/system/process"
 )
 
@@ -46,7 +46,7 @@ type simulatedMachine struct {
 	drifted map[string]time.Time // when a person changed such a file
 	runs    []*jobRun
 	level   int // the installed patch level
-	summary []inventory.PatchSummary
+	summary []inventoryspec.PatchSummary
 }
 
 // A jobRun is one run of a job, which can span a reboot.
@@ -73,10 +73,10 @@ func (m *simulatedMachine) BootID() (string, error) {
 	return fmt.Sprint(m.name, " ", m.boot), nil
 }
 
-func (m *simulatedMachine) Collect(context.Context) (inventory.Content, error) {
+func (m *simulatedMachine) Collect(context.Context) (inventoryspec.Content, error) {
 	m.y.world.Lock()
 	defer m.y.world.Unlock()
-	return inventory.Rows(slices.Clone(m.summary)), nil
+	return inventoryspec.Rows(slices.Clone(m.summary)), nil
 }
 
 func (m *simulatedMachine) newBoot() {
@@ -274,9 +274,9 @@ func (m *simulatedMachine) patch(ctx context.Context, spec process.Spec, order [
 		return process.Exit{Code: 1}, nil //nolint:nilerr // the disk is full
 	}
 	now := m.y.now().UTC().Truncate(time.Second)
-	m.summary = []inventory.PatchSummary{{
-		Product: "Debian12", ScanFormat: inventory.N(2), OperationType: o.Operation, ExecutionId: o.Command, OperationStartTime: now, OperationEndTime: now,
-		MissingCount: inventory.N(max(0, offered-m.level)),
+	m.summary = []inventoryspec.PatchSummary{{
+		Product: "Debian12", ScanFormat: inventoryspec.N(2), OperationType: o.Operation, ExecutionId: o.Command, OperationStartTime: now, OperationEndTime: now,
+		MissingCount: inventoryspec.N(max(0, offered-m.level)),
 	}}
 	if ctx.Err() != nil {
 		return killed, nil

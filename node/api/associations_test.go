@@ -18,6 +18,7 @@ import (
 	"fleet/node/operator/query"
 	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/inventoryspec"
 	"fleet/raftfsm/state"
 )
 
@@ -30,7 +31,7 @@ const (
 func (w *teams) seedAssociations() {
 	w.putRole("state", fleet.AccessRule{Prefixes: []string{"web-"}, Operations: []string{"DefineAssociation"}})
 	w.stateAdmin = w.addOperator("kim", "web", "state")
-	var rows []inventory.Association
+	var rows []inventoryspec.Association
 	for _, name := range []string{"hush-state", "web-state"} {
 		w.define(fleet.AssociationType, name, []byte(everywhere))
 		w.rollOut(name, true)
@@ -62,16 +63,16 @@ func (w *teams) rollOut(name string, passed bool, uses ...fleet.ExecutionUse) {
 	})
 }
 
-func reported(name string, status fleet.SyncStatus) inventory.Association {
-	return inventory.Association{Name: name, Version: "1", Revision: "r1", Status: string(status), Since: epoch}
+func reported(name string, status fleet.SyncStatus) inventoryspec.Association {
+	return inventoryspec.Association{Name: name, Version: "1", Revision: "r1", Status: string(status), Since: epoch}
 }
 
 // report indexes a host's report.
-func (w *teams) report(i int, made time.Time, rows ...inventory.Association) {
-	b, err := inventory.Rows(rows).Pack()
+func (w *teams) report(i int, made time.Time, rows ...inventoryspec.Association) {
+	b, err := inventoryspec.Rows(rows).Pack()
 	testcheck.NoError(w.t, err)
-	list, err := inventory.ParseReport(inventory.Report{Fleet: w.cred.Fleet, Node: nodeID(i), Made: made.UnixNano(), Parts: []inventory.Part{
-		{Type: inventory.AssociationType, Digest: fleet.Sum(b), Size: uint32(len(b)), Captured: made.UnixNano()},
+	list, err := inventory.ParseReport(inventory.Report{Fleet: w.cred.Fleet, Node: nodeID(i), Made: made.UnixNano(), Parts: []inventoryspec.Part{
+		{Type: inventoryspec.AssociationType, Digest: fleet.Sum(b), Size: uint32(len(b)), Captured: made.UnixNano()},
 	}}.Sign(w.cred.Key))
 	testcheck.NoError(w.t, err)
 	testcheck.NoError(w.t, w.facts.Take(w.t.Context(), list, map[fleet.Digest][]byte{fleet.Sum(b): b}))
@@ -110,21 +111,21 @@ func TestAssociationEvidence(t *testing.T) {
 		name            string
 		seen            presence.Seen
 		age             time.Duration
-		change          func(*inventory.Association)
+		change          func(*inventoryspec.Association)
 		status          fleet.SyncStatus
 		verdict, reason string
 	}{
-		{"in sync", online, 0, func(*inventory.Association) {}, fleet.SyncInSync, "COMPLIANT", ""},
-		{"corrected", online, 0, func(r *inventory.Association) { r.Status, r.Corrections = "Corrected", "3" }, fleet.SyncCorrected, "COMPLIANT", "recurring drift: 3 corrections"},
-		{"drifted", online, 0, func(r *inventory.Association) { r.Status, r.Changes = "Drifted", "mode" }, fleet.SyncDrifted, "NON_COMPLIANT", "would change: mode"},
-		{"failed", online, 0, func(r *inventory.Association) { r.Status, r.Reason = "Failed", "exit 1" }, fleet.SyncFailed, "NON_COMPLIANT", "exit 1"},
-		{"offline", presence.Seen{LastSeen: epoch.Add(-time.Hour), Associations: true}, 0, func(*inventory.Association) {}, fleet.SyncUnknown, "UNKNOWN", "offline; last reported InSync"},
-		{"old agent", presence.Seen{LastSeen: epoch}, 0, func(*inventory.Association) {}, fleet.SyncUnknown, "UNKNOWN", "needs an upgrade"},
-		{"stale", online, 2 * time.Hour, func(*inventory.Association) {}, fleet.SyncUnknown, "UNKNOWN", "out of date"},
-		{"no row", online, 0, func(r *inventory.Association) { r.Name = "WEB-STATE" }, fleet.SyncUnknown, "UNKNOWN", "not reported"},
-		{"other version", online, 0, func(r *inventory.Association) { r.Version = "7" }, fleet.SyncUnknown, "UNKNOWN", "reports version 7"},
-		{"other revision", online, 0, func(r *inventory.Association) { r.Revision = "r0" }, fleet.SyncUnknown, "UNKNOWN", "other parameter values"},
-		{"invalid status", online, 0, func(r *inventory.Association) { r.Status = "Fine" }, fleet.SyncUnknown, "UNKNOWN", "no result"},
+		{"in sync", online, 0, func(*inventoryspec.Association) {}, fleet.SyncInSync, "COMPLIANT", ""},
+		{"corrected", online, 0, func(r *inventoryspec.Association) { r.Status, r.Corrections = "Corrected", "3" }, fleet.SyncCorrected, "COMPLIANT", "recurring drift: 3 corrections"},
+		{"drifted", online, 0, func(r *inventoryspec.Association) { r.Status, r.Changes = "Drifted", "mode" }, fleet.SyncDrifted, "NON_COMPLIANT", "would change: mode"},
+		{"failed", online, 0, func(r *inventoryspec.Association) { r.Status, r.Reason = "Failed", "exit 1" }, fleet.SyncFailed, "NON_COMPLIANT", "exit 1"},
+		{"offline", presence.Seen{LastSeen: epoch.Add(-time.Hour), Associations: true}, 0, func(*inventoryspec.Association) {}, fleet.SyncUnknown, "UNKNOWN", "offline; last reported InSync"},
+		{"old agent", presence.Seen{LastSeen: epoch}, 0, func(*inventoryspec.Association) {}, fleet.SyncUnknown, "UNKNOWN", "needs an upgrade"},
+		{"stale", online, 2 * time.Hour, func(*inventoryspec.Association) {}, fleet.SyncUnknown, "UNKNOWN", "out of date"},
+		{"no row", online, 0, func(r *inventoryspec.Association) { r.Name = "WEB-STATE" }, fleet.SyncUnknown, "UNKNOWN", "not reported"},
+		{"other version", online, 0, func(r *inventoryspec.Association) { r.Version = "7" }, fleet.SyncUnknown, "UNKNOWN", "reports version 7"},
+		{"other revision", online, 0, func(r *inventoryspec.Association) { r.Revision = "r0" }, fleet.SyncUnknown, "UNKNOWN", "other parameter values"},
+		{"invalid status", online, 0, func(r *inventoryspec.Association) { r.Status = "Fine" }, fleet.SyncUnknown, "UNKNOWN", "no result"},
 	} {
 		t.Run(test.name, func(t *testing.T) {
 			row := reported("web-state", fleet.SyncInSync)
@@ -299,7 +300,7 @@ func BenchmarkAssociations(b *testing.B) {
 // manyAssociations adds associations a0, a1 and so on, and new hosts that they target.
 func manyAssociations(t testing.TB, hosts, associations int, text string, change ...func(*Config)) *teams {
 	w := newTeams(t, change...)
-	var rows []inventory.Association
+	var rows []inventoryspec.Association
 	for i := range associations {
 		name := fmt.Sprint("a", i)
 		w.define(fleet.AssociationType, name, []byte(strings.Replace(onWebHosts, "web", "many", 1)))

@@ -23,6 +23,7 @@ import (
 	"fleet/node/operator/targets"
 	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/inventoryspec"
 	"fleet/node/system/disk"
 	"fleet/raftfsm/state"
 )
@@ -72,10 +73,10 @@ func newInventoryFixture(t *testing.T) *inventoryFixture {
 			{"Custom:" + role, "Room", "B12"},
 			{"Fleet:PatchChange", "Name ExecutionId", role + "-server " + name},
 		} {
-			b, err := inventory.Content{Attributes: strings.Fields(part[1]), Rows: [][]string{strings.Fields(part[2])}}.Pack()
+			b, err := inventoryspec.Content{Attributes: strings.Fields(part[1]), Rows: [][]string{strings.Fields(part[2])}}.Pack()
 			testcheck.NoError(t, err)
 			contents[fleet.Sum(b)] = b
-			report.Parts = append(report.Parts, inventory.Part{Type: part[0], Digest: fleet.Sum(b), Size: uint32(len(b)), Captured: epoch.UnixNano()})
+			report.Parts = append(report.Parts, inventoryspec.Part{Type: part[0], Digest: fleet.Sum(b), Size: uint32(len(b)), Captured: epoch.UnixNano()})
 		}
 		list, err := inventory.ParseReport(report.Sign(key))
 		testcheck.NoError(t, err)

@@ -19,6 +19,7 @@ import (
 	"fleet/node/operator/patching"
 	"fleet/node/peer/presence"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/inventoryspec"
 	"fleet/raftfsm/state"
 )
 
@@ -44,10 +45,10 @@ func TestTrendsOverSeveralDays(t *testing.T) {
 		f.write(func(txn *state.Txn) { txn.PutNode(n) })
 		nodes, seen[n.ID] = append(nodes, fleet.NodeView{InstanceId: n.ID, Name: name}), presence.Seen{LastSeen: epoch}
 		reporters[name] = func(scan string) {
-			summary, patches := inventory.PatchSummary{Product: "Debian13", BaselineId: "AWS-DebianDefaultPatchBaseline", ScanFormat: "2"}, []inventory.Patch{}
+			summary, patches := inventoryspec.PatchSummary{Product: "Debian13", BaselineId: "AWS-DebianDefaultPatchBaseline", ScanFormat: "2"}, []inventoryspec.Patch{}
 			switch scan {
 			case "critical":
-				summary.MissingCount, patches = "1", append(patches, inventory.Patch{Title: "openssl", State: "Missing", Severity: "Critical"})
+				summary.MissingCount, patches = "1", append(patches, inventoryspec.Patch{Title: "openssl", State: "Missing", Severity: "Critical"})
 			case "reboot":
 				summary.NeedsReboot = "kernel"
 			case "stale":
@@ -55,14 +56,14 @@ func TestTrendsOverSeveralDays(t *testing.T) {
 			}
 			now := f.clock().UnixNano()
 			report, contents := inventory.Report{Fleet: f.cred.Fleet, Node: n.ID, Made: now}, map[fleet.Digest][]byte{}
-			parts := map[string]inventory.Content{
-				"AWS:PatchCompliance": inventory.Rows(patches), "AWS:PatchSummary": inventory.Rows([]inventory.PatchSummary{summary}),
+			parts := map[string]inventoryspec.Content{
+				"AWS:PatchCompliance": inventoryspec.Rows(patches), "AWS:PatchSummary": inventoryspec.Rows([]inventoryspec.PatchSummary{summary}),
 			}
 			for _, typ := range slices.Sorted(maps.Keys(parts)) {
 				b, err := parts[typ].Pack()
 				testcheck.NoError(t, err)
 				contents[fleet.Sum(b)] = b
-				report.Parts = append(report.Parts, inventory.Part{Type: typ, Digest: fleet.Sum(b), Size: uint32(len(b)), Captured: now})
+				report.Parts = append(report.Parts, inventoryspec.Part{Type: typ, Digest: fleet.Sum(b), Size: uint32(len(b)), Captured: now})
 			}
 			list, err := inventory.ParseReport(report.Sign(key))
 			testcheck.NoError(t, err)

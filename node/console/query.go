@@ -6,10 +6,10 @@ import (
 	"strings"
 	"time"
 
-	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/query"
+	"fleet/node/spec/inventoryspec"
 	"fleet/node/spec/policy"
 )
 
@@ -17,8 +17,8 @@ var queryRoutes = []Route{read("query.schema", getQuerySchema), read("query.run"
 
 type queryColumn struct{ Name, Kind, Help string }
 
-func queryColumnsOf(all []inventory.Attribute) []queryColumn {
-	return operator.Map(all, func(a inventory.Attribute) queryColumn { return queryColumn{a.Name, a.Kind.String(), a.Help} })
+func queryColumnsOf(all []inventoryspec.Attribute) []queryColumn {
+	return operator.Map(all, func(a inventoryspec.Attribute) queryColumn { return queryColumn{a.Name, a.Kind.String(), a.Help} })
 }
 
 type queryTable struct {
@@ -37,7 +37,7 @@ func getQuerySchema(ctx context.Context, c *caller, _ none) (querySchema, error)
 	}
 
 	tables, err := query.Tables(ctx, c.api)
-	described := operator.Map(tables, func(t inventory.Type) queryTable {
+	described := operator.Map(tables, func(t inventoryspec.Type) queryTable {
 		return queryTable{Name: t.Table, Help: t.Help, Columns: queryColumnsOf(query.Columns(t))}
 	})
 	return querySchema{Tables: described, Problem: problemOf(err)}, nil

@@ -6,12 +6,12 @@ import (
 	"maps"
 	"slices"
 
-	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/gateway/model"
 	"fleet/node/lib/awsjson"
 	"fleet/node/operator/patching"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/inventoryspec"
 	"fleet/node/ssm"
 )
 
@@ -58,7 +58,7 @@ func (c *call) putComplianceItems(ctx context.Context, req *model.PutComplianceI
 		return nil, unsupported("the upload type PARTIAL: send all items of the compliance type")
 	}
 
-	items := []inventory.Item{{TypeName: complianceInventory, Content: customComplianceRows(req)}}
+	items := []inventoryspec.Item{{TypeName: complianceInventory, Content: customComplianceRows(req)}}
 	where := "ComplianceType=" + req.ComplianceType
 	err := c.storeInventory(ctx, req.ResourceId, items, where, ssm.InvalidResourceId, "ComplianceTypeCountLimitExceededException")
 	return &model.PutComplianceItemsResult{}, err

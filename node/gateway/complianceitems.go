@@ -12,7 +12,6 @@ import (
 	"strings"
 	"time"
 
-	"fleet/node/feature/inventory"
 	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/gateway/model"
@@ -21,6 +20,7 @@ import (
 	"fleet/node/operator/patching"
 	"fleet/node/operator/query"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/inventoryspec"
 	"fleet/node/ssm"
 )
 
@@ -83,9 +83,9 @@ func (c *call) eachCompliance(ctx context.Context, f *complianceFilters, from fl
 	if err != nil {
 		return err
 	}
-	var custom []inventory.Type
+	var custom []inventoryspec.Type
 	if f.mayWantCustom() {
-		custom, err = survey(c, "custom", func() ([]inventory.Type, error) { return query.CustomTables(ctx, c.api, f.host) })
+		custom, err = survey(c, "custom", func() ([]inventoryspec.Type, error) { return query.CustomTables(ctx, c.api, f.host) })
 		if err != nil {
 			return err
 		}
@@ -114,7 +114,7 @@ func (c *call) eachCompliance(ctx context.Context, f *complianceFilters, from fl
 				all.addPatches(h)
 			}
 		}
-		if i := slices.IndexFunc(custom, func(t inventory.Type) bool { return t.Name == complianceInventory }); i >= 0 {
+		if i := slices.IndexFunc(custom, func(t inventoryspec.Type) bool { return t.Name == complianceInventory }); i >= 0 {
 			if err := c.addCustomCompliance(ctx, custom[i].Table, ids, all); err != nil {
 				return err
 			}

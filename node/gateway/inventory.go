@@ -7,12 +7,12 @@ import (
 	"slices"
 	"strings"
 
-	"fleet/node/feature/inventory"
 	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/gateway/model"
 	"fleet/node/lib/awsjson"
 	"fleet/node/operator/query"
+	"fleet/node/spec/inventoryspec"
 	"fleet/node/ssm"
 )
 
@@ -37,7 +37,7 @@ func inventoryOperations() []operation {
 		{
 			Name: "PutInventory", Serve: handle((*call).putInventory), Uses: "InstanceId Items", Rejects: "Items.ContentHash Items.Context",
 			Note: "Stores up to 128 KiB of `Custom:` types with schema version 1.0 on the host itself. " +
-				"The host must be online, and you need `SendCommand` for the document `" + inventory.StoreDocument + "`.",
+				"The host must be online, and you need `SendCommand` for the document `" + inventoryspec.StoreDocument + "`.",
 		},
 		{
 			Name: "DeleteInventory", Serve: handle((*call).deleteInventory), Uses: "TypeName SchemaDeleteOption DryRun ClientToken",
@@ -66,11 +66,11 @@ func (c *call) getInventorySchema(ctx context.Context, req *model.GetInventorySc
 		}
 		types = inventoryTypes{*t}
 	} else { // hide the Fleet: types, because SSM's model rejects that prefix in requests
-		types = slices.DeleteFunc(types, func(t inventory.Type) bool { return strings.HasPrefix(t.Name, "Fleet:") })
+		types = slices.DeleteFunc(types, func(t inventoryspec.Type) bool { return strings.HasPrefix(t.Name, "Fleet:") })
 	}
 
 	result := new(model.GetInventorySchemaResult)
-	types, result.NextToken, err = page(c, types, func(t *inventory.Type) string { return t.Name })
+	types, result.NextToken, err = page(c, types, func(t *inventoryspec.Type) string { return t.Name })
 	for _, t := range types {
 		schema := model.InventoryItemSchema{
 			TypeName:   t.Name,
@@ -79,7 +79,7 @@ func (c *call) getInventorySchema(ctx context.Context, req *model.GetInventorySc
 		}
 		for _, a := range t.Attributes {
 			attribute := model.InventoryItemAttribute{Name: a.Name, DataType: "string"}
-			if a.Kind == inventory.Digits {
+			if a.Kind == inventoryspec.Digits {
 				attribute.DataType = "number"
 			}
 			schema.Attributes = append(schema.Attributes, attribute)
@@ -98,7 +98,7 @@ type hostInventory struct {
 // readInventory returns the entries of type t, grouped by host, in one request. The hosts
 // argument is an SQL query that selects the hosts, and rows is an SQL condition on the
 // entries.
-func (c *call) readInventory(ctx context.Context, t *inventory.Type, hosts, rows string, only ...fleet.NodeID) (all []hostInventory, _ error) {
+func (c *call) readInventory(ctx context.Context, t *inventoryspec.Type, hosts, rows string, only ...fleet.NodeID) (all []hostInventory, _ error) {
 	const firstAttributeColumn = 4 // after node_id, kind and captured
 	var blanks, columns, order strings.Builder
 	for i, a := range t.Attributes {
@@ -190,7 +190,7 @@ func (c *call) getInventory(ctx context.Context, req *model.GetInventoryRequest)
 
 // inventoryPage reads the hosts that meet an SQL condition and follow a host ID. It returns more
 // than a page of them, except on the last page.
-func (c *call) inventoryPage(ctx context.Context, t *inventory.Type, where string, after fleet.NodeID) (hosts []hostInventory, _ error) {
+func (c *call) inventoryPage(ctx context.Context, t *inventoryspec.Type, where string, after fleet.NodeID) (hosts []hostInventory, _ error) {
 	size := c.pageSize() + 1
 	if after == "" { // one request is enough, and its warnings cover the whole fleet
 		return c.readInventory(ctx, t, fmt.Sprintf("SELECT node_id FROM node WHERE %s ORDER BY 1 LIMIT %d", where, size), "1")

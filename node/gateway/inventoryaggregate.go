@@ -5,11 +5,11 @@ import (
 	"slices"
 	"strings"
 
-	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/gateway/model"
 	"fleet/node/lib/awsjson"
 	"fleet/node/operator/query"
+	"fleet/node/spec/inventoryspec"
 )
 
 const (
@@ -88,7 +88,7 @@ func (c *call) aggregateInventory(ctx context.Context, s *inventorySelection, ag
 }
 
 func (c *call) countInventory(ctx context.Context, sql string) ([][]string, error) {
-	answer, err := query.Ask(ctx, c.api, fleet.QueryInventoryRequest{Query: sql, MaxRows: inventory.MaxRows})
+	answer, err := query.Ask(ctx, c.api, fleet.QueryInventoryRequest{Query: sql, MaxRows: inventoryspec.MaxRows})
 	if err != nil {
 		return nil, err
 	}

@@ -10,12 +10,12 @@ import (
 	"strings"
 	"time"
 
-	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/gateway/model"
 	"fleet/node/lib/awsjson"
 	"fleet/node/operator"
 	"fleet/node/operator/query"
+	"fleet/node/spec/inventoryspec"
 )
 
 const (
@@ -26,7 +26,7 @@ const (
 )
 
 // inventoryTypes is the types that a request can name.
-type inventoryTypes []inventory.Type
+type inventoryTypes []inventoryspec.Type
 
 // inventoryTypes returns the built-in inventory types. If always is true or the request
 // mentions a custom type, it adds the custom types of host, or of all hosts if host is empty.
@@ -35,23 +35,23 @@ func (c *call) inventoryTypes(ctx context.Context, host fleet.NodeID, always boo
 	if err != nil {
 		return nil, err
 	}
-	builtIn, err := c.withInstanceStatus(ctx, inventory.Types)
+	builtIn, err := c.withInstanceStatus(ctx, inventoryspec.Types)
 	if err != nil {
 		return nil, err
 	}
-	var custom []inventory.Type
+	var custom []inventoryspec.Type
 	if always || c.mentions(`"`+inventoryCustom) {
 		custom, err = query.CustomTables(ctx, c.api, host)
 	}
-	return slices.Concat(builtIn, []inventory.Type{tags}, custom), err
+	return slices.Concat(builtIn, []inventoryspec.Type{tags}, custom), err
 }
 
 func (all inventoryTypes) has(name string) bool {
-	return slices.ContainsFunc(all, func(t inventory.Type) bool { return t.Name == name })
+	return slices.ContainsFunc(all, func(t inventoryspec.Type) bool { return t.Name == name })
 }
 
-func (all inventoryTypes) find(name string) (*inventory.Type, error) {
-	i := slices.IndexFunc(all, func(t inventory.Type) bool { return t.Name == name })
+func (all inventoryTypes) find(name string) (*inventoryspec.Type, error) {
+	i := slices.IndexFunc(all, func(t inventoryspec.Type) bool { return t.Name == name })
 	switch {
 	case i < 0 && strings.HasPrefix(name, inventoryCustom):
 		return nil, awsjson.Errorf(inventoryBadType, "no host has the inventory type %.100q", name)
@@ -65,8 +65,8 @@ func (all inventoryTypes) find(name string) (*inventory.Type, error) {
 	return &all[i], nil
 }
 
-func inventoryAttribute(t *inventory.Type, name string) *inventory.Attribute {
-	if i := slices.IndexFunc(t.Attributes, func(a inventory.Attribute) bool { return strings.EqualFold(a.Name, name) }); i >= 0 {
+func inventoryAttribute(t *inventoryspec.Type, name string) *inventoryspec.Attribute {
+	if i := slices.IndexFunc(t.Attributes, func(a inventoryspec.Attribute) bool { return strings.EqualFold(a.Name, name) }); i >= 0 {
 		return &t.Attributes[i]
 	}
 	return nil
@@ -74,8 +74,8 @@ func inventoryAttribute(t *inventory.Type, name string) *inventory.Attribute {
 
 // An inventoryField is one attribute of a type.
 type inventoryField struct {
-	typ *inventory.Type
-	inventory.Attribute
+	typ *inventoryspec.Type
+	inventoryspec.Attribute
 }
 
 // field resolves TYPE.ATTRIBUTE. An unknown attribute is an error with code.
@@ -104,8 +104,8 @@ func (all inventoryTypes) field(key, code string) (inventoryField, error) {
 
 // sql returns the field's value. table is an alias with its dot, or empty.
 func (f inventoryField) sql(table string) string {
-	column := table + `"` + strings.ReplaceAll(inventory.ColumnName(f.Name), `"`, `""`) + `"`
-	if f.Kind == inventory.Moment {
+	column := table + `"` + strings.ReplaceAll(inventoryspec.ColumnName(f.Name), `"`, `""`) + `"`
+	if f.Kind == inventoryspec.Moment {
 		return inventoryTime(column)
 	}
 	return column
@@ -144,11 +144,11 @@ func (f inventoryField) condition(table string, filter model.InventoryFilter) (_
 		case value == "" && comparison == " = ":
 			options = append(options, column+" IS NULL")
 			continue
-		case f.Kind == inventory.Moment:
+		case f.Kind == inventoryspec.Moment:
 			if value, err = inventoryFilterTime(f.Name, value); err != nil {
 				return "", err
 			}
-		case f.Kind == inventory.Digits:
+		case f.Kind == inventoryspec.Digits:
 			if _, err := strconv.ParseInt(value, 10, 64); err != nil {
 				return "", awsjson.Errorf(badFilter, "invalid value %.100q for %s: expected a whole number", value, f.Name)
 			}
@@ -166,17 +166,17 @@ func (f inventoryField) condition(table string, filter model.InventoryFilter) (_
 
 // An inventorySelection is a list of filters. Those on one type apply to the same row.
 type inventorySelection struct {
-	hosts []string                     // conditions on node_id
-	rows  map[*inventory.Type][]string // conditions on the table with the type's alias
+	hosts []string                         // conditions on node_id
+	rows  map[*inventoryspec.Type][]string // conditions on the table with the type's alias
 	types inventoryTypes
 }
 
-func (all inventoryTypes) alias(t *inventory.Type) string {
-	return "t" + strconv.Itoa(slices.IndexFunc(all, func(other inventory.Type) bool { return other.Name == t.Name }))
+func (all inventoryTypes) alias(t *inventoryspec.Type) string {
+	return "t" + strconv.Itoa(slices.IndexFunc(all, func(other inventoryspec.Type) bool { return other.Name == t.Name }))
 }
 
 func (all inventoryTypes) selection(filters []model.InventoryFilter) (*inventorySelection, error) {
-	s := &inventorySelection{rows: map[*inventory.Type][]string{}, types: all}
+	s := &inventorySelection{rows: map[*inventoryspec.Type][]string{}, types: all}
 	for _, filter := range filters {
 		if err := s.add(filter); err != nil {
 			return nil, err
@@ -212,10 +212,12 @@ func (s *inventorySelection) add(filter model.InventoryFilter) error {
 }
 
 // from returns a type's table with its alias.
-func (s *inventorySelection) from(t *inventory.Type) string { return t.Table + " " + s.types.alias(t) }
+func (s *inventorySelection) from(t *inventoryspec.Type) string {
+	return t.Table + " " + s.types.alias(t)
+}
 
 // ofRows returns the condition on the rows of one type.
-func (s *inventorySelection) ofRows(t *inventory.Type) string { return inventoryAnd(s.rows[t]) }
+func (s *inventorySelection) ofRows(t *inventoryspec.Type) string { return inventoryAnd(s.rows[t]) }
 
 // ofHosts returns the SQL condition on the "node" table.
 func (s *inventorySelection) ofHosts() string {

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/inventory"
 	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/gateway/model"
@@ -20,6 +19,7 @@ import (
 	"fleet/node/operator/query"
 	"fleet/node/operator/run"
 	"fleet/node/operator/targets"
+	"fleet/node/spec/inventoryspec"
 	"fleet/node/ssm"
 )
 
@@ -38,7 +38,7 @@ var inventoryCollectorProblem = lazyregexp.New(`^(AWS|Fleet|Custom):`)
 // changeInventory runs inventory.StoreDocument on hosts, and returns the unsuccessful results.
 // When it returns, the changes on the successful hosts are visible to queries.
 func (c *call) changeInventory(ctx context.Context, requestID string, ids []string, parameters map[string][]string) (command string, failed []fleet.InvocationEvent, _ error) {
-	cmd, err := run.BuiltIn(inventory.StoreDocument, parameters, run.Options{Comment: c.op.Name, DeliverWithin: run.MinDelivery})
+	cmd, err := run.BuiltIn(inventoryspec.StoreDocument, parameters, run.Options{Comment: c.op.Name, DeliverWithin: run.MinDelivery})
 	if err != nil {
 		return "", nil, err
 	}
@@ -88,7 +88,7 @@ func inventoryFailure(command string, i fleet.InvocationEvent) string {
 
 // storeInventory stores items on a host. where is as in inventory.StoreDocument. badHost and
 // tooMany are the operation's error codes.
-func (c *call) storeInventory(ctx context.Context, id string, items []inventory.Item, where, badHost, tooMany string) error {
+func (c *call) storeInventory(ctx context.Context, id string, items []inventoryspec.Item, where, badHost, tooMany string) error {
 	for _, item := range items {
 		if _, err := item.Encode(); fleet.KindOf(err) == fleet.TooLarge {
 			return awsjson.Errorf(inventoryTooLarge, "%v", err)
@@ -118,9 +118,9 @@ func (c *call) storeInventory(ctx context.Context, id string, items []inventory.
 	if len(failed) > 0 {
 		code := badHost
 		switch failed[0].ResponseCode {
-		case inventory.ExitTooLarge:
+		case inventoryspec.ExitTooLarge:
 			code = inventoryTooLarge
-		case inventory.ExitTooManyTypes:
+		case inventoryspec.ExitTooManyTypes:
 			code = tooMany
 		}
 		return awsjson.Errorf(code, "cannot store the items on %s", inventoryFailure(command, failed[0]))
@@ -131,14 +131,14 @@ func (c *call) storeInventory(ctx context.Context, id string, items []inventory.
 // checkInventoryTables fails if a type or attribute that a host stored has no table or column
 // on the voters. That happens when a fleet-wide limit on custom types or attributes is
 // reached.
-func (c *call) checkInventoryTables(ctx context.Context, id fleet.NodeID, items []inventory.Item, tooMany string) error {
+func (c *call) checkInventoryTables(ctx context.Context, id fleet.NodeID, items []inventoryspec.Item, tooMany string) error {
 	tables, err := query.CustomTables(ctx, c.api, id)
 	if err != nil {
 		return err
 	}
 
 	for _, item := range items {
-		i := slices.IndexFunc(tables, func(t inventory.Type) bool { return t.Name == item.TypeName })
+		i := slices.IndexFunc(tables, func(t inventoryspec.Type) bool { return t.Name == item.TypeName })
 		if i < 0 {
 			return awsjson.Errorf(tooMany, "the host has stored %s, but it cannot be read: the fleet has too many custom types", item.TypeName)
 		}
@@ -147,7 +147,7 @@ func (c *call) checkInventoryTables(ctx context.Context, id fleet.NodeID, items 
 				if value != "" && inventoryAttribute(&tables[i], name) == nil {
 					return awsjson.Errorf(inventoryBadContent,
 						"the host has stored %s, but its attribute %q cannot be read: the type has reached the limit of %d attributes",
-						item.TypeName, name, inventory.MaxAttributes)
+						item.TypeName, name, inventoryspec.MaxAttributes)
 				}
 			}
 		}
@@ -156,15 +156,15 @@ func (c *call) checkInventoryTables(ctx context.Context, id fleet.NodeID, items 
 }
 
 func (c *call) putInventory(ctx context.Context, req *model.PutInventoryRequest) (*model.PutInventoryResult, error) {
-	var items []inventory.Item
+	var items []inventoryspec.Item
 	for _, item := range req.Items {
 		captured, badTime := time.Parse(time.RFC3339, item.CaptureTime)
-		switch err := inventory.CheckCustomName(item.TypeName); {
+		switch err := inventoryspec.CheckCustomName(item.TypeName); {
 		case err != nil:
 			return nil, awsjson.Errorf(inventoryBadType, "%v", err)
 		case strings.EqualFold(item.TypeName, complianceInventory):
 			return nil, awsjson.Errorf(inventoryBadType, "%s is reserved: use PutComplianceItems", complianceInventory)
-		case slices.ContainsFunc(items, func(other inventory.Item) bool { return strings.EqualFold(other.TypeName, item.TypeName) }):
+		case slices.ContainsFunc(items, func(other inventoryspec.Item) bool { return strings.EqualFold(other.TypeName, item.TypeName) }):
 			return nil, awsjson.Errorf(inventoryBadType, "more than one item has the type %s", item.TypeName)
 		case item.SchemaVersion != inventoryVersion:
 			return nil, awsjson.Errorf("UnsupportedInventorySchemaVersionException",
@@ -174,7 +174,7 @@ func (c *call) putInventory(ctx context.Context, req *model.PutInventoryRequest)
 		case item.Content == nil:
 			return nil, awsjson.Errorf(inventoryBadContent, "%s has no Content: send an empty list to remove its entries", item.TypeName)
 		}
-		items = append(items, inventory.Item{TypeName: item.TypeName, Captured: captured, Content: item.Content})
+		items = append(items, inventoryspec.Item{TypeName: item.TypeName, Captured: captured, Content: item.Content})
 	}
 
 	err := c.storeInventory(ctx, req.InstanceId, items, "", ssm.InvalidInstanceId, "CustomSchemaCountLimitExceededException")
@@ -182,7 +182,7 @@ func (c *call) putInventory(ctx context.Context, req *model.PutInventoryRequest)
 }
 
 func (c *call) deleteInventory(ctx context.Context, req *model.DeleteInventoryRequest) (*model.DeleteInventoryResult, error) {
-	if err := inventory.CheckCustomName(req.TypeName); err != nil {
+	if err := inventoryspec.CheckCustomName(req.TypeName); err != nil {
 		return nil, awsjson.Errorf(inventoryBadType, "%v", err)
 	}
 	if req.SchemaDeleteOption == "DisableSchema" {

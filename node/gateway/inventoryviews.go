@@ -7,12 +7,12 @@ import (
 	"slices"
 	"strings"
 
-	"fleet/node/feature/inventory"
 	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/operator/query"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/inventoryspec"
 	"fleet/node/spec/tagkey"
 )
 
@@ -22,8 +22,8 @@ func (c *call) mentions(text string) bool {
 }
 
 // inventoryTags presents the labels of hosts as a table.
-func (c *call) inventoryTags(ctx context.Context) (t inventory.Type, err error) {
-	t = inventory.Type{Name: "AWS:Tag", Attributes: []inventory.Attribute{{Name: "Key"}, {Name: "Value"}}}
+func (c *call) inventoryTags(ctx context.Context) (t inventoryspec.Type, err error) {
+	t = inventoryspec.Type{Name: "AWS:Tag", Attributes: []inventoryspec.Attribute{{Name: "Key"}, {Name: "Value"}}}
 	var cases strings.Builder
 	rename := func(label string) {
 		cases.WriteString(" WHEN " + query.Literal(label) + " THEN " + query.Literal(tagKey(label)))
@@ -42,7 +42,7 @@ func (c *call) inventoryTags(ctx context.Context) (t inventory.Type, err error) 
 
 // withInstanceStatus adds that attribute to inventoryInstance, if the request mentions it. It is
 // Active or ConnectionLost, also for a host without inventory. A removed host is not listed.
-func (c *call) withInstanceStatus(ctx context.Context, types []inventory.Type) ([]inventory.Type, error) {
+func (c *call) withInstanceStatus(ctx context.Context, types []inventoryspec.Type) ([]inventoryspec.Type, error) {
 	const name = "InstanceStatus"
 	if !c.mentions(name) {
 		return types, nil
@@ -63,8 +63,8 @@ func (c *call) withInstanceStatus(ctx context.Context, types []inventory.Type) (
 	}
 
 	types = slices.Clone(types)
-	t := &types[slices.IndexFunc(types, func(t inventory.Type) bool { return t.Name == inventoryInstance })]
-	t.Attributes = append(slices.Clip(t.Attributes), inventory.Attribute{Name: name})
+	t := &types[slices.IndexFunc(types, func(t inventoryspec.Type) bool { return t.Name == inventoryInstance })]
+	t.Attributes = append(slices.Clip(t.Attributes), inventoryspec.Attribute{Name: name})
 	statuses := "SELECT node_id, iif(" + online + ", 'Active', 'ConnectionLost') COLLATE NOCASE AS " + name + " FROM node"
 	t.Table = "(SELECT * FROM (" + statuses + ") LEFT JOIN " + t.Table + " USING (node_id))"
 	return types, nil

@@ -10,10 +10,10 @@ import (
 
 	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/query"
+	"fleet/node/spec/inventoryspec"
 )
 
 func QueryCommand(env *cmdenv.Env) *cli.Command {
@@ -122,7 +122,7 @@ func printRows(env *cmdenv.Env, c *cli.Context, a *fleet.QueryInventoryResult) e
 // custom inventory tables.
 func schema(env *cmdenv.Env, c *cli.Context) error {
 	named := c.Args().Slice()
-	tables := slices.Concat(query.FleetTables, inventory.Types)
+	tables := slices.Concat(query.FleetTables, inventoryspec.Types)
 	isCustom := func(name string) bool { return strings.HasPrefix(strings.ToLower(name), "custom") }
 	if len(named) == 0 || slices.ContainsFunc(named, isCustom) {
 		api, err := env.Connect(c)

@@ -14,11 +14,11 @@ import (
 	"slices"
 	"time"
 
-	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/association"
+	"fleet/node/spec/inventoryspec"
 	"fleet/node/spec/warning"
 )
 
@@ -216,7 +216,7 @@ func (k *Reconciler) adopt(list, held *association.List) {
 	}
 	if !sameRecordings(list.Recordings, held.Recordings) {
 		k.log.Info("recording policies updated", "policies", fmt.Sprint(list.Recordings))
-		k.inventory.Refresh(inventory.SessionPolicyType)
+		k.inventory.Refresh(inventoryspec.SessionPolicyType)
 	}
 	if !slices.Equal(list.Assignments, held.Assignments) {
 		k.log.Info("associations updated", "count", len(list.Assignments))

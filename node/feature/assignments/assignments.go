@@ -23,6 +23,7 @@ import (
 	"fleet/node/identity"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/association"
+	"fleet/node/spec/inventoryspec"
 	"fleet/node/system/process"
 )
 
@@ -82,7 +83,7 @@ type Reconciler struct {
 	records    map[string]*record
 	busy       map[string]*activity
 	waiting    []string // due associations, in the order in which they start
-	reported   []inventory.Association
+	reported   []inventoryspec.Association
 	nextRound  *confirmation // the next check of the recording policies; nil if no session is waiting
 
 	answered  map[fleet.NodeID]time.Time // when each voter last answered a heartbeat

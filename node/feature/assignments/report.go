@@ -8,29 +8,29 @@ import (
 	"strings"
 	"time"
 
-	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/inventoryspec"
 )
 
 const maxReportedChanges = 500 // bytes
 
 type collector struct{ reconciler *Reconciler }
 
-func (collector) Type() string { return inventory.AssociationType }
+func (collector) Type() string { return inventoryspec.AssociationType }
 
-func (c collector) Collect(context.Context) (inventory.Content, error) {
-	return inventory.Rows(c.reconciler.Status()), nil
+func (c collector) Collect(context.Context) (inventoryspec.Content, error) {
+	return inventoryspec.Rows(c.reconciler.Status()), nil
 }
 
 // Status returns a row for each association of this host.
-func (k *Reconciler) Status() []inventory.Association {
+func (k *Reconciler) Status() []inventoryspec.Association {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return k.statusLocked()
 }
 
-func (k *Reconciler) statusLocked() (rows []inventory.Association) {
+func (k *Reconciler) statusLocked() (rows []inventoryspec.Association) {
 	for i := range k.list.Assignments {
 		rows = append(rows, k.situationLocked(&k.list.Assignments[i]).row())
 	}
@@ -41,14 +41,14 @@ func (k *Reconciler) statusLocked() (rows []inventory.Association) {
 func (k *Reconciler) reportLocked() {
 	if rows := k.statusLocked(); !slices.Equal(rows, k.reported) {
 		k.reported = rows
-		k.inventory.Refresh(inventory.AssociationType)
+		k.inventory.Refresh(inventoryspec.AssociationType)
 	}
 }
 
-func (s *situation) row() inventory.Association {
-	row := inventory.Association{
+func (s *situation) row() inventoryspec.Association {
+	row := inventoryspec.Association{
 		Name:           s.Name,
-		Version:        inventory.N(s.Version),
+		Version:        inventoryspec.N(s.Version),
 		Revision:       s.Revision,
 		Severity:       s.Severity,
 		Status:         string(fleet.SyncUnknown),
@@ -64,8 +64,8 @@ func (s *situation) row() inventory.Association {
 	changes := own.Changes
 	if corrections := own.corrections(s.now); len(corrections) > 0 {
 		row.LastCorrected = time.Unix(0, corrections[len(corrections)-1].Nanos())
-		row.Corrections = inventory.N(len(corrections))
-		row.RecurringDrift = inventory.Yes(len(corrections) >= fleet.RecurringDrift)
+		row.Corrections = inventoryspec.N(len(corrections))
+		row.RecurringDrift = inventoryspec.Yes(len(corrections) >= fleet.RecurringDrift)
 		if own.Status == fleet.SyncInSync {
 			changes = own.Corrected
 		}

@@ -10,8 +10,8 @@ import (
 
 	"github.com/ncruces/go-sqlite3"
 
-	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
+	"fleet/node/spec/inventoryspec"
 )
 
 // maxAssociationText bounds each text that a host reports, in bytes.
@@ -39,7 +39,7 @@ func (f *Facts) AssociationGaps(ctx context.Context) (map[fleet.NodeID]string, e
 			gap = "the host's last report is out of date"
 		}
 		gaps[fleet.NodeID(s.ColumnText(0))] = gap
-	}, inventory.AssociationType)
+	}, inventoryspec.AssociationType)
 }
 
 // AssociationReports returns the reports on one association. It reads no rows of the others.

@@ -5,14 +5,14 @@ import (
 	"testing"
 	"time"
 
-	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/inventoryspec"
 )
 
-func (h *quorumHost) associations(t *testing.T, f *Facts, host string, rows ...inventory.Association) {
+func (h *quorumHost) associations(t *testing.T, f *Facts, host string, rows ...inventoryspec.Association) {
 	t.Helper()
-	list, packed := h.report(t, host, map[string]inventory.Content{inventory.AssociationType: inventory.Rows(rows)})
+	list, packed := h.report(t, host, map[string]inventoryspec.Content{inventoryspec.AssociationType: inventoryspec.Rows(rows)})
 	testcheck.NoError(t, f.Take(t.Context(), list, packed))
 }
 
@@ -22,10 +22,10 @@ func TestAssociationHistory(t *testing.T) {
 	h.enrol(t, "web1", nil)
 	h.enrol(t, "old", nil)
 	h.packages(t, f, "old", "bash=1")
-	h.associations(t, f, "web1", inventory.Association{Name: "ntp", Status: "Failed", Since: h.now},
-		inventory.Association{Name: "hidden", Status: "Failed", Since: h.now.Add(-time.Hour)})
+	h.associations(t, f, "web1", inventoryspec.Association{Name: "ntp", Status: "Failed", Since: h.now},
+		inventoryspec.Association{Name: "hidden", Status: "Failed", Since: h.now.Add(-time.Hour)})
 	h.now = h.now.AddDate(0, 0, 1)
-	h.associations(t, f, "web1", inventory.Association{Name: "ntp", Status: "InSync"})
+	h.associations(t, f, "web1", inventoryspec.Association{Name: "ntp", Status: "InSync"})
 
 	const day = "2026-12-20"
 	h.want(t, f, "SELECT name, status FROM association ORDER BY 1", day, "hidden Failed; ntp Failed ?old")
@@ -42,7 +42,7 @@ func TestAssociationsAfterUpgrade(t *testing.T) {
 	h := newQuorumHost(t)
 	f, stop := h.start(t)
 	h.enrol(t, "web1", nil)
-	h.associations(t, f, "web1", inventory.Association{Name: "ntp", Status: "Failed", Corrections: "-5", Reason: strings.Repeat("é", 400)})
+	h.associations(t, f, "web1", inventoryspec.Association{Name: "ntp", Status: "Failed", Corrections: "-5", Reason: strings.Repeat("é", 400)})
 	testcheck.NoError(t, f.use(t.Context(), func() error {
 		return f.index.db.Exec(`DROP TABLE row_association; DROP TABLE has_association; DELETE FROM type WHERE "table" = 'association'`)
 	}))

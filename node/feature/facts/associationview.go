@@ -9,8 +9,8 @@ import (
 	"strings"
 	"time"
 
-	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
+	"fleet/node/spec/inventoryspec"
 )
 
 const (
@@ -39,7 +39,7 @@ func (a *queryRun) assesses(t *table) bool {
 func (a *queryRun) createAssessed(t *table) error {
 	var declared, selected strings.Builder
 	for _, attribute := range t.Attributes {
-		if attribute.Kind == inventory.Moment {
+		if attribute.Kind == inventoryspec.Moment {
 			fmt.Fprintf(&declared, ", %s INTEGER", attribute.Name)
 			fmt.Fprintf(&selected, ", datetime(r.%[1]s, 'unixepoch') AS %[1]s", attribute.Name)
 		} else {

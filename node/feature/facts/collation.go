@@ -11,10 +11,10 @@ import (
 
 	"github.com/ncruces/go-sqlite3"
 
-	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/lib/lazyregexp"
 	"fleet/node/lib/pkgversion"
+	"fleet/node/spec/inventoryspec"
 )
 
 // Package versions have the collation PACKAGE. With one package format in the fleet,
@@ -150,7 +150,7 @@ func (a *queryRun) addCollations() error {
 
 	err := a.db.CreateFunction("kernel_flavour", 1, sqlite3.DETERMINISTIC|sqlite3.INNOCUOUS, func(ctx sqlite3.Context, args ...sqlite3.Value) {
 		release := args[0].RawText()
-		flavour, _ := pkgversion.Kernel(string(release[:min(len(release), inventory.MaxText)]))
+		flavour, _ := pkgversion.Kernel(string(release[:min(len(release), inventoryspec.MaxText)]))
 		ctx.ResultText(flavour)
 	})
 	collations := map[string]func(a, b string) int{
@@ -162,7 +162,7 @@ func (a *queryRun) addCollations() error {
 	for name, compare := range collations {
 		err = errors.Join(err, a.db.CreateCollation(name, func(a, b []byte) int {
 			// A collation cannot be interrupted, and the libraries allocate per segment.
-			return compare(string(a[:min(len(a), inventory.MaxText)]), string(b[:min(len(b), inventory.MaxText)]))
+			return compare(string(a[:min(len(a), inventoryspec.MaxText)]), string(b[:min(len(b), inventoryspec.MaxText)]))
 		}))
 	}
 	if err != nil {

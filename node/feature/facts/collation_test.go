@@ -4,8 +4,8 @@ import (
 	"strings"
 	"testing"
 
-	"fleet/node/feature/inventory"
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/inventoryspec"
 )
 
 // formats starts a fleet with a host per package manager. All have the same versions.
@@ -14,14 +14,14 @@ func formats(t testing.TB, managers ...string) (*quorumHost, *Facts) {
 	f, _ := h.start(t)
 	for _, m := range managers {
 		h.enrol(t, m, nil)
-		var apps []inventory.Application
+		var apps []inventoryspec.Application
 		for p := range strings.FieldsSeq("z=1.3.dfsg-1 bare=1.0 pre=1.2_rc1-r0 ssh=1:9.2p1-2+deb12u3 two=2.a two=2.1 k=9.1 k=10.1") {
 			name, v, _ := strings.Cut(p, "=")
-			apps = append(apps, inventory.Application{Name: name, Version: v, FullVersion: v, Manager: m})
+			apps = append(apps, inventoryspec.Application{Name: name, Version: v, FullVersion: v, Manager: m})
 		}
 		h.send(t, f, m, parts{
-			"AWS:Application": inventory.Rows(apps), summaryType: one(goodScan), patchType: one(inventory.Patch{Version: "1.3.dfsg-1"}),
-			changeType: one(inventory.PatchChange{OldVersion: "1.3.dfsg-1"}),
+			"AWS:Application": inventoryspec.Rows(apps), summaryType: one(goodScan), patchType: one(inventoryspec.Patch{Version: "1.3.dfsg-1"}),
+			changeType: one(inventoryspec.PatchChange{OldVersion: "1.3.dfsg-1"}),
 		})
 	}
 	return h, f

@@ -11,6 +11,7 @@ import (
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc/rpctest"
+	"fleet/node/spec/inventoryspec"
 )
 
 const versions = "SELECT node, version FROM application"
@@ -57,7 +58,7 @@ func TestUnreadableContent(t *testing.T) {
 	h.packages(t, f, "web1", "bash=1")
 	junk := []byte("no table")
 	r := inventory.Report{Fleet: testFleet, Node: fleet.NodeIDOf(h.keys["odd"].Public()), Made: h.now.UnixNano(),
-		Parts: []inventory.Part{{Type: "AWS:Application", Digest: fleet.Sum(junk), Size: uint32(len(junk)), Captured: h.now.UnixNano()}}}
+		Parts: []inventoryspec.Part{{Type: "AWS:Application", Digest: fleet.Sum(junk), Size: uint32(len(junk)), Captured: h.now.UnixNano()}}}
 	list, err := inventory.ParseReport(r.Sign(h.keys["odd"]))
 	testcheck.NoError(t, err)
 	if f.Take(t.Context(), list, map[fleet.Digest][]byte{fleet.Sum(junk): junk}) == nil {

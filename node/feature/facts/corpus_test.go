@@ -9,10 +9,10 @@ import (
 	"testing"
 	"time"
 
-	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/inventoryspec"
 )
 
 // corpusHost is a voter whose fleet has the same two hosts in every run.
@@ -40,16 +40,16 @@ func writeCorpus(t *testing.T, dir string) {
 			if version == "3.0.17" {
 				state, missing = "Installed", 0
 			}
-			list, packed := h.report(t, name, map[string]inventory.Content{
-				"AWS:Application": inventory.Rows([]inventory.Application{
+			list, packed := h.report(t, name, map[string]inventoryspec.Content{
+				"AWS:Application": inventoryspec.Rows([]inventoryspec.Application{
 					{Name: "bash", Version: "5.2", Release: "1", FullVersion: "5.2-1", Manager: "dpkg"},
 					{Name: "openssl", Version: version, Release: "1", FullVersion: version + "-1", Manager: "dpkg"},
 				}),
-				"AWS:PatchCompliance": inventory.Rows([]inventory.Patch{
+				"AWS:PatchCompliance": inventoryspec.Rows([]inventoryspec.Patch{
 					{Title: "openssl.amd64", KBId: "openssl.amd64:3.0.17-1", Version: version + "-1", Classification: "Security", State: state},
 				}),
-				"AWS:PatchSummary": inventory.Rows([]inventory.PatchSummary{
-					{BaselineId: "web:3", OperationType: "Scan", OperationStartTime: h.now, OperationEndTime: h.now, MissingCount: inventory.N(missing)},
+				"AWS:PatchSummary": inventoryspec.Rows([]inventoryspec.PatchSummary{
+					{BaselineId: "web:3", OperationType: "Scan", OperationStartTime: h.now, OperationEndTime: h.now, MissingCount: inventoryspec.N(missing)},
 				}),
 			})
 			testcheck.NoError(t, f.Take(t.Context(), list, packed))

@@ -13,6 +13,7 @@ import (
 
 	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
+	"fleet/node/spec/inventoryspec"
 )
 
 // A host that is absent from a query's result has passed the check only if it reported the
@@ -29,7 +30,7 @@ CREATE INDEX IF NOT EXISTS seen_day ON seen(day);`
 // recordsNewTypes is a key of gaps since release 0.4.0. Earlier ones did not record newTypes as missing.
 const recordsNewTypes = "0.4.0"
 
-var newTypes = []string{inventory.RepositoryType, inventory.ReplacedType, inventory.ScapSummaryType, inventory.ScapResultType, inventory.ComponentType}
+var newTypes = []string{inventoryspec.RepositoryType, inventoryspec.ReplacedType, inventoryspec.ScapSummaryType, inventoryspec.ScapResultType, inventoryspec.ComponentType}
 
 // partState is the outcome of one collector. The zero value means "not reported".
 type partState struct {
@@ -51,7 +52,7 @@ func (x intake) recordDay(list *inventory.Signed) error {
 	}
 
 	gaps := map[string]partState{}
-	for _, t := range inventory.Types {
+	for _, t := range inventoryspec.Types {
 		gaps[t.Name] = partState{}
 	}
 	err := x.db.run("SELECT type, captured, problem FROM part WHERE host = ?", func(s *sqlite3.Stmt) error {
@@ -112,7 +113,7 @@ func (a *queryRun) assess(r *fleet.QueryInventoryResult, now time.Time) (err err
 			r.Warnings = append(r.Warnings, "an older release recorded this day: hosts that were offline or had a failed collector count with their previous data")
 		}
 	}
-	if a.at != nil && a.asked[inventory.AssociationType] && !r.NoData {
+	if a.at != nil && a.asked[inventoryspec.AssociationType] && !r.NoData {
 		r.Warnings = append(r.Warnings, pastAssociations)
 	}
 
@@ -164,12 +165,12 @@ func (a *queryRun) assess(r *fleet.QueryInventoryResult, now time.Time) (err err
 // applyDoubts marks a host with a current report as unknown if its associations, exposure or
 // hardening could not be assessed.
 func (a *queryRun) applyDoubts(u *fleet.UnknownFacts) {
-	if why := a.unassessed[u.InstanceId]; why != "" && a.asked[inventory.AssociationType] && u.Problem == "" {
+	if why := a.unassessed[u.InstanceId]; why != "" && a.asked[inventoryspec.AssociationType] && u.Problem == "" {
 		u.Problem = why
 		u.Current = true
 	}
 
-	replaceable := u.Problem == "" || strings.HasPrefix(u.Problem, inventory.ErrUnsupported.Error())
+	replaceable := u.Problem == "" || strings.HasPrefix(u.Problem, inventoryspec.ErrUnsupported.Error())
 	if why := a.doubts[u.InstanceId]; why != "" && replaceable {
 		u.Problem = why
 		u.Current = true
@@ -192,8 +193,8 @@ func (h hostState) combine(types []string) partState {
 			if slices.Contains(newTypes, typ) {
 				p.Problem = "the agent is older than 0.4.0: upgrade it"
 			}
-			if typ == inventory.WindowsUpdateType {
-				p.Problem = inventory.ErrUnsupported.Error() + ": " + typ + " requires Windows and a current agent"
+			if typ == inventoryspec.WindowsUpdateType {
+				p.Problem = inventoryspec.ErrUnsupported.Error() + ": " + typ + " requires Windows and a current agent"
 			}
 		}
 		all.Captured = min(all.Captured, p.Captured)
@@ -254,9 +255,9 @@ WHERE first <= ?1 AND `+a.requested(), func(s *sqlite3.Stmt) error {
 			// that has no data now is assumed to have had none then.
 			text = s.ColumnText(5)
 			gaps[changeType] = partState{}
-			gaps[inventory.SessionPolicyType] = partState{}
-			gaps[inventory.AssociationType] = partState{}
-			gaps[inventory.WindowsUpdateType] = partState{}
+			gaps[inventoryspec.SessionPolicyType] = partState{}
+			gaps[inventoryspec.AssociationType] = partState{}
+			gaps[inventoryspec.WindowsUpdateType] = partState{}
 			if last := s.ColumnInt64(1); dayOf(time.Unix(0, last)) < *a.at {
 				h.made = last
 			} else {

@@ -11,13 +11,14 @@ import (
 	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/inventoryspec"
 )
 
-type parts = map[string]inventory.Content
+type parts = map[string]inventoryspec.Content
 
-func one[T any](row T) inventory.Content { return inventory.Rows([]T{row}) }
+func one[T any](row T) inventoryspec.Content { return inventoryspec.Rows([]T{row}) }
 
-var goodScan = inventory.PatchSummary{Product: "Debian12", ScanFormat: "2"}
+var goodScan = inventoryspec.PatchSummary{Product: "Debian12", ScanFormat: "2"}
 
 const missingPatches = "SELECT node FROM patch WHERE State = 'Missing'"
 
@@ -39,18 +40,18 @@ func TestPatchEvidence(t *testing.T) {
 	h := newQuorumHost(t)
 	f, _ := h.start(t)
 	cases := map[string]struct {
-		scan inventory.Content
+		scan inventoryspec.Content
 		want string
 	}{
 		"good":     {one(goodScan), ""},
-		"old":      {one(inventory.PatchSummary{Product: "p"}), ""},
-		"new-note": {one(inventory.PatchSummary{Product: "p", ScanFormat: "2", Notes: note}), ""},
-		"old-note": {one(inventory.PatchSummary{Product: "p", Notes: "x; " + note}), note},
+		"old":      {one(inventoryspec.PatchSummary{Product: "p"}), ""},
+		"new-note": {one(inventoryspec.PatchSummary{Product: "p", ScanFormat: "2", Notes: note}), ""},
+		"old-note": {one(inventoryspec.PatchSummary{Product: "p", Notes: "x; " + note}), note},
 		"never":    {want: "never scanned"},
 		"off":      {want: "never scanned"},
-		"failed":   {one(inventory.PatchSummary{Problem: "locked"}), "failed: locked"},
-		"unknown":  {one(inventory.PatchSummary{Product: "p", Unknown: "mirror down"}), "mirror down"},
-		"stale":    {one(inventory.PatchSummary{Product: "p", Stale: "downgraded"}), "downgraded"},
+		"failed":   {one(inventoryspec.PatchSummary{Problem: "locked"}), "failed: locked"},
+		"unknown":  {one(inventoryspec.PatchSummary{Product: "p", Unknown: "mirror down"}), "mirror down"},
+		"stale":    {one(inventoryspec.PatchSummary{Product: "p", Stale: "downgraded"}), "downgraded"},
 	}
 	for name, c := range cases {
 		h.enrol(t, name, nil)
@@ -83,7 +84,7 @@ func TestOutagesInThePast(t *testing.T) {
 	h.now = h.now.AddDate(0, 0, 2)
 	h.want(t, f, "SELECT node FROM report WHERE problem <> ''", "", " ?web1")
 	list, _ := h.report(t, "web1", nil)
-	list.Parts = []inventory.Part{{Type: "AWS:Application", Problem: "damaged"}}
+	list.Parts = []inventoryspec.Part{{Type: "AWS:Application", Problem: "damaged"}}
 	list, err := inventory.ParseReport(list.Sign(h.keys["web1"]))
 	if err = errors.Join(err, f.Take(t.Context(), list, nil)); err != nil {
 		t.Fatal(err)
@@ -114,7 +115,7 @@ func TestVoterUpgradedAfterItsHosts(t *testing.T) {
 	f, stop := h.start(t)
 	h.send(t, f, "web1", parts{summaryType: one(goodScan), patchType: {}})
 	h.now = h.now.AddDate(0, 0, 1)
-	h.send(t, f, "web1", parts{summaryType: one(inventory.PatchSummary{Product: "p", Stale: "x"}), patchType: {}, changeType: one(inventory.PatchChange{Name: "bash"})})
+	h.send(t, f, "web1", parts{summaryType: one(inventoryspec.PatchSummary{Product: "p", Stale: "x"}), patchType: {}, changeType: one(inventoryspec.PatchChange{Name: "bash"})})
 	if err := f.index.db.Exec(`DROP TABLE seen; DROP TABLE undo; DELETE FROM type WHERE name = 'Fleet:PatchChange';
 UPDATE type SET attributes = replace(attributes, 'Stale', '')`); err != nil {
 		t.Fatal(err)
@@ -138,7 +139,7 @@ func TestRowWhoseTimeChanges(t *testing.T) {
 	f, _ := h.start(t)
 	for range 2 {
 		h.now = h.now.Add(time.Minute)
-		h.send(t, f, "web1", parts{summaryType: one(goodScan), patchType: one(inventory.Patch{State: "Missing", Since: h.now})})
+		h.send(t, f, "web1", parts{summaryType: one(goodScan), patchType: one(inventoryspec.Patch{State: "Missing", Since: h.now})})
 		h.want(t, f, missingPatches, "", "web1")
 	}
 }

@@ -16,14 +16,14 @@ import (
 
 	"github.com/ncruces/go-sqlite3"
 
-	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/spec/advisory"
+	"fleet/node/spec/inventoryspec"
 )
 
 // exposureTypes are the inventory types that exposure depends on.
 var exposureTypes = []string{
-	"AWS:InstanceInformation", "AWS:Application", "Fleet:Kernel", inventory.RepositoryType, inventory.ReplacedType,
+	"AWS:InstanceInformation", "AWS:Application", "Fleet:Kernel", inventoryspec.RepositoryType, inventoryspec.ReplacedType,
 }
 
 // containers run their host's kernel. The names are those of systemd-detect-virt.

@@ -9,10 +9,10 @@ import (
 	"testing"
 	"time"
 
-	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/spec/advisory"
+	"fleet/node/spec/inventoryspec"
 	"fleet/raftfsm/state"
 )
 
@@ -53,28 +53,28 @@ func (a *advisories) load(t testing.TB, release advisory.Release, lines ...strin
 type debian struct {
 	release, kernel string
 	packages        []string
-	replaced        []inventory.Replaced
+	replaced        []inventoryspec.Replaced
 	container, old  bool
 }
 
 func (h *quorumHost) debian(t testing.TB, f *Facts, name string, d debian) {
 	t.Helper()
-	var rows []inventory.Application
+	var rows []inventoryspec.Application
 	for _, p := range d.packages {
 		words := strings.Fields(p)
-		rows = append(rows, inventory.Application{Name: words[0], Source: words[1], FullVersion: words[2], Manager: "dpkg"})
+		rows = append(rows, inventoryspec.Application{Name: words[0], Source: words[1], FullVersion: words[2], Manager: "dpkg"})
 		if !d.old {
 			rows[len(rows)-1].SourceVersion = words[2]
 		}
 	}
-	contents := map[string]inventory.Content{
-		"AWS:Application":                 inventory.Rows(rows),
-		"AWS:InstanceInformation":         inventory.Rows([]inventory.Instance{{PlatformId: "debian", PlatformVersion: d.release}}),
-		"AWS:InstanceDetailedInformation": inventory.Rows([]inventory.System{{Virtualization: map[bool]string{true: "lxc", false: "kvm"}[d.container]}}),
-		"Fleet:Kernel":                    inventory.Rows([]inventory.Kernel{{Release: d.kernel, Running: "1"}}),
+	contents := map[string]inventoryspec.Content{
+		"AWS:Application":                 inventoryspec.Rows(rows),
+		"AWS:InstanceInformation":         inventoryspec.Rows([]inventoryspec.Instance{{PlatformId: "debian", PlatformVersion: d.release}}),
+		"AWS:InstanceDetailedInformation": inventoryspec.Rows([]inventoryspec.System{{Virtualization: map[bool]string{true: "lxc", false: "kvm"}[d.container]}}),
+		"Fleet:Kernel":                    inventoryspec.Rows([]inventoryspec.Kernel{{Release: d.kernel, Running: "1"}}),
 	}
 	if !d.old {
-		contents[inventory.RepositoryType], contents[inventory.ReplacedType] = inventory.Rows([]inventory.Repository{}), inventory.Rows(d.replaced)
+		contents[inventoryspec.RepositoryType], contents[inventoryspec.ReplacedType] = inventoryspec.Rows([]inventoryspec.Repository{}), inventoryspec.Rows(d.replaced)
 	}
 	if _, known := h.keys[name]; !known {
 		h.enrol(t, name, map[string]string{"role": strings.TrimRight(name, "0123456789")})
@@ -130,7 +130,7 @@ func TestPatchingClearsFindings(t *testing.T) {
 	h.wantExposure(t, f, fleet.DescribeExposureRequest{}, kernelCVE+" [fix available:1]; "+sshCVE+" [fix available:1]")
 
 	h.now = h.now.Add(24 * time.Hour)
-	host.replaced = []inventory.Replaced{{Name: "sshd", FullVersion: "0.9", Source: "openssh", SourceVersion: "0.9", Programs: "ssh.service"}}
+	host.replaced = []inventoryspec.Replaced{{Name: "sshd", FullVersion: "0.9", Source: "openssh", SourceVersion: "0.9", Programs: "ssh.service"}}
 	h.debian(t, f, "web1", host)
 	h.want(t, f, "SELECT Version, Status FROM cve WHERE Package = 'sshd'", "", "1 fix available")
 
@@ -157,9 +157,9 @@ func TestUnknownExposure(t *testing.T) {
 		"other":     func(d *debian) { d.release = "13.1" },
 		"testing":   func(d *debian) { d.release = "" },
 		"replaced": func(d *debian) {
-			d.replaced = []inventory.Replaced{{Name: "sshd", Source: "openssh", Programs: "sshd"}}
+			d.replaced = []inventoryspec.Replaced{{Name: "sshd", Source: "openssh", Programs: "sshd"}}
 		},
-		"unlisted": func(d *debian) { d.replaced = []inventory.Replaced{{Name: "own", Source: "own", Programs: "own"}} },
+		"unlisted": func(d *debian) { d.replaced = []inventoryspec.Replaced{{Name: "own", Source: "own", Programs: "own"}} },
 	} {
 		d := clean
 		change(&d)
@@ -179,7 +179,7 @@ func TestUnknownExposure(t *testing.T) {
 	h.want(t, f, "SELECT node FROM cve WHERE CVE IN ('"+sshCVE+"', 'CVE-2026-9999')", "", all)
 	h.want(t, f, "SELECT node FROM cve WHERE CVE = 'cve-2026-0001' AND CVE NOT IN ('CVE-2026-9999')", "", most)
 
-	h.debian(t, f, "replaced", debian{release: "12", container: true, packages: clean.packages, replaced: []inventory.Replaced{{Name: "half"}}})
+	h.debian(t, f, "replaced", debian{release: "12", container: true, packages: clean.packages, replaced: []inventoryspec.Replaced{{Name: "half"}}})
 	h.want(t, f, cveRows, "", most)
 
 	delete(h.advisories.data, advisory.KEV)
@@ -242,12 +242,12 @@ func TestReleasedColumnsKeepTheirPositions(t *testing.T) {
 
 func TestUnknownHardening(t *testing.T) {
 	h, f := exposedFleet(t)
-	for name, scans := range map[string][]inventory.ScapSummary{
+	for name, scans := range map[string][]inventoryspec.ScapSummary{
 		"both": {{Profile: "cis"}, {Profile: "stig", Unknown: "crashed"}}, "never": {}, "stale": {{Profile: "cis", Stale: "old"}}, "stig": {{Profile: "stig"}},
 	} {
 		h.enrol(t, name, nil)
-		list, packed := h.report(t, name, map[string]inventory.Content{
-			inventory.ScapSummaryType: inventory.Rows(scans), inventory.ScapResultType: inventory.Rows([]inventory.ScapResult{{Profile: "stig", Rule: name, Result: "pass"}}),
+		list, packed := h.report(t, name, map[string]inventoryspec.Content{
+			inventoryspec.ScapSummaryType: inventoryspec.Rows(scans), inventoryspec.ScapResultType: inventoryspec.Rows([]inventoryspec.ScapResult{{Profile: "stig", Rule: name, Result: "pass"}}),
 		})
 		testcheck.NoError(t, f.Take(t.Context(), list, packed))
 	}

@@ -5,10 +5,10 @@ import (
 	"strings"
 	"testing"
 
-	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/spec/advisory"
+	"fleet/node/spec/inventoryspec"
 )
 
 func numbered(format string, n int) (all []string) {
@@ -22,9 +22,9 @@ func numbered(format string, n int) (all []string) {
 func TestInventedPackages(t *testing.T) {
 	const cves = 2000
 	const tooMany = maxHostFindings/cves + 10
-	var replaced []inventory.Replaced
+	var replaced []inventoryspec.Replaced
 	for _, programs := range numbered("program%d", tooMany) {
-		replaced = append(replaced, inventory.Replaced{Name: "old", FullVersion: "1", Source: "tar", SourceVersion: "1", Programs: programs})
+		replaced = append(replaced, inventoryspec.Replaced{Name: "old", FullVersion: "1", Source: "tar", SourceVersion: "1", Programs: programs})
 	}
 
 	for name, liar := range map[string]debian{
@@ -87,7 +87,7 @@ func TestHostCannotChooseTheClassOfAnother(t *testing.T) {
 func TestStillRunningOnSomeHosts(t *testing.T) {
 	h, f := exposedFleet(t)
 	h.advisories.load(t, "debian-12", "CVE-2026-1002 openssh 2", "CVE-2026-1003 openssh 3")
-	replaced := []inventory.Replaced{{Name: "sshd", FullVersion: "0.9", Source: "openssh", SourceVersion: "0.9", Programs: "sshd"}}
+	replaced := []inventoryspec.Replaced{{Name: "sshd", FullVersion: "0.9", Source: "openssh", SourceVersion: "0.9", Programs: "sshd"}}
 	for _, version := range []string{"1", "2", "3"} {
 		h.debian(t, f, "web"+version, debian{release: "12", container: true, packages: []string{"sshd openssh " + version}, replaced: replaced})
 	}

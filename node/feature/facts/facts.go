@@ -24,6 +24,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/quota"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/inventoryspec"
 	"fleet/node/system/disk"
 	"fleet/raftfsm/state"
 )
@@ -272,7 +273,7 @@ func (f *Facts) Has(content fleet.Digest) bool {
 // Take stores a verified report. contents supplies the parts that are not stored yet.
 func (f *Facts) Take(ctx context.Context, list *inventory.Signed, contents map[fleet.Digest][]byte) error {
 	for _, packed := range contents { // unreadable content would make every index rebuild fail
-		if _, err := inventory.Unpack(packed); err != nil {
+		if _, err := inventoryspec.Unpack(packed); err != nil {
 			return err
 		}
 	}

@@ -18,6 +18,7 @@ import (
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/inventoryspec"
 	"fleet/node/system/disk"
 	"fleet/raftfsm/state"
 )
@@ -66,7 +67,7 @@ func (h *quorumHost) enrol(t testing.TB, name string, labels map[string]string) 
 }
 
 // report builds a host's signed report, as the Puller would deliver it.
-func (h *quorumHost) report(t testing.TB, name string, contents map[string]inventory.Content) (*inventory.Signed, map[fleet.Digest][]byte) {
+func (h *quorumHost) report(t testing.TB, name string, contents map[string]inventoryspec.Content) (*inventory.Signed, map[fleet.Digest][]byte) {
 	t.Helper()
 	key := h.keys[name]
 	r := inventory.Report{Fleet: testFleet, Node: fleet.NodeIDOf(key.Public()), Made: h.now.UnixNano()}
@@ -75,7 +76,7 @@ func (h *quorumHost) report(t testing.TB, name string, contents map[string]inven
 		b, err := contents[typ].Pack()
 		testcheck.NoError(t, err)
 		packed[fleet.Sum(b)] = b
-		r.Parts = append(r.Parts, inventory.Part{Type: typ, Digest: fleet.Sum(b), Size: uint32(len(b)), Captured: h.now.UnixNano()})
+		r.Parts = append(r.Parts, inventoryspec.Part{Type: typ, Digest: fleet.Sum(b), Size: uint32(len(b)), Captured: h.now.UnixNano()})
 	}
 	list, err := inventory.ParseReport(r.Sign(key))
 	testcheck.NoError(t, err)
@@ -84,13 +85,13 @@ func (h *quorumHost) report(t testing.TB, name string, contents map[string]inven
 
 func (h *quorumHost) packages(t testing.TB, f *Facts, name string, packages ...string) {
 	t.Helper()
-	var rows []inventory.Application
+	var rows []inventoryspec.Application
 	for _, p := range packages {
 		name, version, _ := strings.Cut(p, "=")
 		upstream, release, _ := strings.Cut(version, "-")
-		rows = append(rows, inventory.Application{Name: name, Version: upstream, Release: release, FullVersion: version, Manager: "dpkg", InstalledTime: h.now})
+		rows = append(rows, inventoryspec.Application{Name: name, Version: upstream, Release: release, FullVersion: version, Manager: "dpkg", InstalledTime: h.now})
 	}
-	list, packed := h.report(t, name, map[string]inventory.Content{"AWS:Application": inventory.Rows(rows)})
+	list, packed := h.report(t, name, map[string]inventoryspec.Content{"AWS:Application": inventoryspec.Rows(rows)})
 	testcheck.NoError(t, f.Take(t.Context(), list, packed))
 }
 
@@ -236,11 +237,11 @@ func TestReportTable(t *testing.T) {
 	f, _ := h.start(t)
 	h.enrol(t, "web1", nil)
 	h.enrol(t, "web2", nil)
-	rack := inventory.Content{Attributes: []string{"Room", "Unit"}, Rows: [][]string{{"B12", "7"}}}
-	list, packed := h.report(t, "web1", map[string]inventory.Content{"Custom:Rack": rack})
+	rack := inventoryspec.Content{Attributes: []string{"Room", "Unit"}, Rows: [][]string{{"B12", "7"}}}
+	list, packed := h.report(t, "web1", map[string]inventoryspec.Content{"Custom:Rack": rack})
 	testcheck.NoError(t, f.Take(t.Context(), list, packed))
 	key := h.keys["web2"]
-	broken := inventory.Report{Fleet: testFleet, Node: fleet.NodeIDOf(key.Public()), Made: h.now.UnixNano(), Parts: []inventory.Part{
+	broken := inventory.Report{Fleet: testFleet, Node: fleet.NodeIDOf(key.Public()), Made: h.now.UnixNano(), Parts: []inventoryspec.Part{
 		{Type: "Custom:rack", Problem: "rack.json: line 3", Captured: h.now.UnixNano()},
 	}}
 	list, err := inventory.ParseReport(broken.Sign(key))
@@ -256,7 +257,7 @@ func TestUnreportedCustomTypeIsUnknown(t *testing.T) {
 	h := newQuorumHost(t)
 	f, _ := h.start(t)
 	room := []string{"Room"}
-	for name, contents := range map[string]map[string]inventory.Content{
+	for name, contents := range map[string]map[string]inventoryspec.Content{
 		"full":  {"Custom:Rack": {Attributes: room, Rows: [][]string{{"B12"}}}},
 		"empty": {"Custom:Rack": {Attributes: room}},
 		"never": {},
@@ -274,8 +275,8 @@ func TestCustomAttributesCannotNameAnotherHost(t *testing.T) {
 	h := newQuorumHost(t)
 	f, _ := h.start(t)
 	h.enrol(t, "web1", map[string]string{"role": "web"})
-	rack := inventory.Content{Attributes: []string{"Labels", "NODE_ID", "node"}, Rows: [][]string{{`{"role":"db"}`, "mi-other", "db1"}}}
-	list, packed := h.report(t, "web1", map[string]inventory.Content{"Custom:Rack": rack})
+	rack := inventoryspec.Content{Attributes: []string{"Labels", "NODE_ID", "node"}, Rows: [][]string{{`{"role":"db"}`, "mi-other", "db1"}}}
+	list, packed := h.report(t, "web1", map[string]inventoryspec.Content{"Custom:Rack": rack})
 	testcheck.NoError(t, f.Take(t.Context(), list, packed))
 	h.want(t, f, `SELECT node, node_id, labels->>'role', "node:1", "node_id:1" FROM custom_rack`, "", "web1 "+string(list.Node)+" web db1 mi-other")
 }
@@ -285,7 +286,7 @@ func TestContentIsGone(t *testing.T) {
 	h := newQuorumHost(t)
 	f, _ := h.start(t)
 	h.enrol(t, "web1", nil)
-	list, packed := h.report(t, "web1", map[string]inventory.Content{"AWS:Service": inventory.Rows([]inventory.Service{{Name: "ssh.service"}})})
+	list, packed := h.report(t, "web1", map[string]inventoryspec.Content{"AWS:Service": inventoryspec.Rows([]inventoryspec.Service{{Name: "ssh.service"}})})
 	if err := f.Take(t.Context(), list, nil); fleet.KindOf(err) != fleet.Unavailable || !f.Holds(list.Node).IsZero() {
 		t.Errorf("a list without its content: %v, held: %s", err, f.Holds(list.Node))
 	}

@@ -10,17 +10,17 @@ import (
 
 	"github.com/ncruces/go-sqlite3"
 
-	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
+	"fleet/node/spec/inventoryspec"
 )
 
 // assessHardening makes hosts unknown that lack a usable scan, if the query reads scans. A query
 // that names profiles needs those, and any other query needs all that the host has.
 func (a *queryRun) assessHardening(nodes []*fleet.Node) error {
-	if !a.asked[inventory.ScapSummaryType] && !a.asked[inventory.ScapResultType] {
+	if !a.asked[inventoryspec.ScapSummaryType] && !a.asked[inventoryspec.ScapResultType] {
 		return nil
 	}
-	a.asked[inventory.ScapSummaryType] = true
+	a.asked[inventoryspec.ScapSummaryType] = true
 
 	named := a.named("profile")
 	for i := range named {
@@ -59,7 +59,7 @@ JOIN main.row_scap_summary USING ("row id") WHERE `+a.when(), func(s *sqlite3.St
 
 	// A misspelled result matches no rows, which would look like a pass.
 	for _, result := range a.named("result") {
-		if !a.asked[inventory.ScapResultType] || slices.Contains(scapResults, strings.ToLower(result)) {
+		if !a.asked[inventoryspec.ScapResultType] || slices.Contains(scapResults, strings.ToLower(result)) {
 			continue
 		}
 		for _, n := range nodes {

@@ -10,9 +10,9 @@ import (
 
 	"github.com/ncruces/go-sqlite3"
 
-	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/inventoryspec"
 )
 
 // Reports do not contain the history from before this host became a quorum member or lost its
@@ -178,7 +178,7 @@ INSERT INTO main.part SELECT host, type, digest, captured, problem FROM other.pa
 INSERT INTO main.seen SELECT day, host, made, gaps FROM other.seen;
 INSERT INTO main.undo SELECT type, host, row, at, had FROM other.undo`)
 
-		for _, t := range inventory.Types {
+		for _, t := range inventoryspec.Types {
 			theirs := other.tables[t.Name]
 			sameColumns := theirs != nil && attributesOf(theirs.Type) == attributesOf(t)
 			if err == nil && !sameColumns {

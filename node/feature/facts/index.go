@@ -16,6 +16,7 @@ import (
 	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/lib/lazyregexp"
+	"fleet/node/spec/inventoryspec"
 	"fleet/raftfsm/state"
 )
 
@@ -35,7 +36,7 @@ type index struct {
 
 // table describes the two tables of one type.
 type table struct {
-	inventory.Type
+	inventoryspec.Type
 
 	columns map[string]column // by name in lower case
 	shared  []string          // columns of the row_ table, in order
@@ -43,7 +44,7 @@ type table struct {
 }
 
 type column struct {
-	kind inventory.Kind
+	kind inventoryspec.Kind
 	at   int // position in shared or own
 }
 
@@ -73,7 +74,7 @@ func createIndex(name string) (*index, error) {
 		if err := db.Exec(indexSchema + addedSchema + fmt.Sprintf("PRAGMA user_version = %d;", indexVersion)); err != nil {
 			return err
 		}
-		for _, t := range inventory.Types {
+		for _, t := range inventoryspec.Types {
 			if err := x.addTable(t); err != nil {
 				return err
 			}
@@ -95,7 +96,7 @@ func openIndex(name string) (*index, error) {
 	if err != nil {
 		return nil, err
 	}
-	for _, t := range inventory.Types {
+	for _, t := range inventoryspec.Types {
 		if has := x.tables[t.Name]; has == nil || attributesOf(has.Type) != attributesOf(t) || x.foreign {
 			return nil, errors.Join(errOtherColumns, x.close())
 		}
@@ -142,12 +143,12 @@ func (x *index) load() error {
 		return err
 	}
 	return x.db.run(`SELECT name, "table", attributes FROM type`, func(s *sqlite3.Stmt) error {
-		t := inventory.Type{Name: s.ColumnText(0), Table: s.ColumnText(1)}
-		known, ours := inventory.TypeNamed(t.Name)
+		t := inventoryspec.Type{Name: s.ColumnText(0), Table: s.ColumnText(1)}
+		known, ours := inventoryspec.TypeNamed(t.Name)
 		for name := range strings.FieldsFuncSeq(s.ColumnText(2), func(r rune) bool { return r == '\n' }) {
-			a := inventory.Attribute{Name: name}
+			a := inventoryspec.Attribute{Name: name}
 			if ours {
-				i := slices.IndexFunc(known.Attributes, func(k inventory.Attribute) bool { return k.Name == name })
+				i := slices.IndexFunc(known.Attributes, func(k inventoryspec.Attribute) bool { return k.Name == name })
 				if i < 0 {
 					x.foreign = true
 					continue
@@ -171,14 +172,14 @@ func (x *index) load() error {
 }
 
 // isValidCustom checks a custom type from an index file, which can come from another host.
-func isValidCustom(t inventory.Type) bool {
+func isValidCustom(t inventoryspec.Type) bool {
 	safeName := notInTable.ReplaceAllString(t.Table, "_") == t.Table
-	return strings.HasPrefix(t.Name, customPrefix) && safeName && len(t.Attributes) <= inventory.MaxAttributes
+	return strings.HasPrefix(t.Name, customPrefix) && safeName && len(t.Attributes) <= inventoryspec.MaxAttributes
 }
 
 func (x *index) close() error { return x.db.close() }
 
-func attributesOf(t inventory.Type) string {
+func attributesOf(t inventoryspec.Type) string {
 	var names []string
 	for _, a := range t.Attributes {
 		names = append(names, a.Name)
@@ -186,11 +187,11 @@ func attributesOf(t inventory.Type) string {
 	return strings.Join(names, "\n")
 }
 
-func (x *index) remember(t inventory.Type) *table {
+func (x *index) remember(t inventoryspec.Type) *table {
 	n := &table{Type: t, columns: map[string]column{}}
 	for _, a := range t.Attributes {
 		list := &n.shared
-		if a.Kind == inventory.Moment {
+		if a.Kind == inventoryspec.Moment {
 			list = &n.own
 		}
 		n.columns[strings.ToLower(a.Name)] = column{a.Kind, len(*list)}
@@ -206,11 +207,11 @@ var notInTable = lazyregexp.New(`[^a-z0-9]+`)
 func customTable(typ string) string { return notInTable.ReplaceAllString(strings.ToLower(typ), "_") }
 
 // addTable creates the tables of a type.
-func (x *index) addTable(t inventory.Type) error {
+func (x *index) addTable(t inventoryspec.Type) error {
 	n := x.remember(t)
 	var shared, own strings.Builder
 	for _, a := range n.Attributes {
-		if a.Kind == inventory.Moment {
+		if a.Kind == inventoryspec.Moment {
 			fmt.Fprintf(&own, "%s INTEGER, ", sqlite3.QuoteIdentifier(a.Name))
 		} else {
 			fmt.Fprintf(&shared, ", %s %s", sqlite3.QuoteIdentifier(a.Name), declare(a))
@@ -222,7 +223,7 @@ CREATE TABLE "row_%[1]s"("row id" INTEGER PRIMARY KEY, "row hash" BLOB NOT NULL 
 CREATE TABLE "has_%[1]s"("host id" INTEGER NOT NULL, "row id" INTEGER NOT NULL, "from day" INTEGER NOT NULL, "end day" INTEGER, %[3]s
 	PRIMARY KEY("host id", "row id", "from day")) WITHOUT ROWID;
 CREATE INDEX "has_%[1]s_row" ON "has_%[1]s"("row id", "end day");`, n.Table, shared.String(), own.String())
-	if c, ok := n.columns["name"]; ok && c.kind == inventory.Text {
+	if c, ok := n.columns["name"]; ok && c.kind == inventoryspec.Text {
 		sql += fmt.Sprintf(`CREATE INDEX "row_%[1]s_name" ON "row_%[1]s"("Name");`, n.Table)
 	}
 	if err := x.db.Exec(sql); err != nil {
@@ -234,9 +235,9 @@ CREATE INDEX "has_%[1]s_row" ON "has_%[1]s"("row id", "end day");`, n.Table, sha
 
 // declare returns the SQL type of a column. Text is case-insensitive, and versions use version
 // ordering.
-func declare(a inventory.Attribute) string {
+func declare(a inventoryspec.Attribute) string {
 	switch {
-	case a.Kind == inventory.Digits:
+	case a.Kind == inventoryspec.Digits:
 		return "INTEGER"
 	case strings.HasSuffix(a.Name, "Version") || a.Name == "Release":
 		return "TEXT COLLATE VERSION"
@@ -252,7 +253,7 @@ func (x *index) ingest(list *inventory.Signed, content func(fleet.Digest) ([]byt
 	}
 
 	// The changed parts are unpacked first, because the schema cannot grow inside the transaction.
-	contents := map[fleet.Digest]inventory.Content{}
+	contents := map[fleet.Digest]inventoryspec.Content{}
 	for _, p := range list.Parts {
 		if p.Digest.IsZero() {
 			continue
@@ -268,7 +269,7 @@ func (x *index) ingest(list *inventory.Signed, content func(fleet.Digest) ([]byt
 		if err != nil {
 			return err
 		}
-		c, err := inventory.Unpack(packed)
+		c, err := inventoryspec.Unpack(packed)
 		if err != nil {
 			return err
 		}
@@ -315,7 +316,7 @@ func (x *index) ingest(list *inventory.Signed, content func(fleet.Digest) ([]byt
 
 		// The remaining types are no longer in the report.
 		for typ := range old {
-			if err := in.update(typ, inventory.Content{}); err != nil {
+			if err := in.update(typ, inventoryspec.Content{}); err != nil {
 				return err
 			}
 			if err := x.db.run("DELETE FROM part WHERE host = ? AND type = ?", nil, host, typ); err != nil {
@@ -337,7 +338,7 @@ type intake struct {
 }
 
 // update stores the new content of one type.
-func (x intake) update(typ string, c inventory.Content) (err error) {
+func (x intake) update(typ string, c inventoryspec.Content) (err error) {
 	switch typ {
 	case changeType:
 		return x.appendChanges(c)
@@ -359,7 +360,7 @@ func (x *index) host(list *inventory.Signed, today day) (id int64, err error) {
 }
 
 // hasPart reports whether this version of a report part is already indexed.
-func (x *index) hasPart(node fleet.NodeID, p inventory.Part) (same bool, err error) {
+func (x *index) hasPart(node fleet.NodeID, p inventoryspec.Part) (same bool, err error) {
 	err = x.db.run("SELECT 1 FROM part JOIN host ON id = host WHERE node = ? AND type = ? AND digest = ?", func(*sqlite3.Stmt) error {
 		same = true
 		return nil
@@ -368,7 +369,7 @@ func (x *index) hasPart(node fleet.NodeID, p inventory.Part) (same bool, err err
 }
 
 // replace replaces the host's rows of one type with those in c.
-func (x intake) replace(typ string, c inventory.Content) error {
+func (x intake) replace(typ string, c inventoryspec.Content) error {
 	host := x.hostID
 	today := dayOf(x.now)
 	t := x.tables[typ]
@@ -430,17 +431,17 @@ func (x intake) replace(typ string, c inventory.Content) error {
 
 // extendSchema adds the tables and columns that a custom type needs. It must be called outside
 // a transaction, so that the in-memory schema matches the file.
-func (x *index) extendSchema(p inventory.Part, c inventory.Content) error {
+func (x *index) extendSchema(p inventoryspec.Part, c inventoryspec.Content) error {
 	if !strings.HasPrefix(p.Type, customPrefix) {
 		return nil
 	}
 
 	t := x.tables[p.Type]
 	if t == nil {
-		if len(x.tables) >= len(inventory.Types)+maxCustom {
+		if len(x.tables) >= len(inventoryspec.Types)+maxCustom {
 			return nil
 		}
-		n := inventory.Type{Name: p.Type, Table: customTable(p.Type), Help: "custom table, from a file in the hosts' inventory directory"}
+		n := inventoryspec.Type{Name: p.Type, Table: customTable(p.Type), Help: "custom table, from a file in the hosts' inventory directory"}
 		for x.taken(n.Table) {
 			n.Table += "_"
 		}
@@ -453,12 +454,12 @@ func (x *index) extendSchema(p inventory.Part, c inventory.Content) error {
 	for _, name := range c.Attributes {
 		_, exists := t.columns[strings.ToLower(name)]
 		reserved := strings.HasPrefix(strings.ToLower(name), "row ") // for "row id" and "row hash"
-		if exists || reserved || len(t.Attributes) >= inventory.MaxAttributes {
+		if exists || reserved || len(t.Attributes) >= inventoryspec.MaxAttributes {
 			continue
 		}
 
 		grown := t.Type
-		grown.Attributes = append(slices.Clip(grown.Attributes), inventory.Attribute{Name: name})
+		grown.Attributes = append(slices.Clip(grown.Attributes), inventoryspec.Attribute{Name: name})
 		err := x.db.atomically(func() error {
 			err := x.db.Exec(fmt.Sprintf(`ALTER TABLE "row_%s" ADD COLUMN %s TEXT COLLATE NOCASE`, t.Table, sqlite3.QuoteIdentifier(name)))
 			if err != nil {
@@ -537,7 +538,7 @@ func (t *table) split(attributes, row []string) (shared, own []any) {
 		if !ok || row[i] == "" {
 			continue
 		}
-		if c.kind != inventory.Moment {
+		if c.kind != inventoryspec.Moment {
 			shared[c.at] = row[i]
 		} else if at, err := time.Parse(time.RFC3339, row[i]); err == nil {
 			own[c.at] = at.Unix()

@@ -10,9 +10,9 @@ import (
 
 	"github.com/ncruces/go-sqlite3"
 
-	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/inventoryspec"
 	"fleet/raftfsm/state"
 )
 
@@ -30,7 +30,7 @@ const (
 )
 
 // cell returns the value that table.split stores for an attribute.
-func cell(c inventory.Content, row []string, attribute string) (value string) {
+func cell(c inventoryspec.Content, row []string, attribute string) (value string) {
 	for i, name := range c.Attributes {
 		if strings.EqualFold(name, attribute) {
 			value = cmp.Or(row[i], value)
@@ -40,8 +40,8 @@ func cell(c inventory.Content, row []string, attribute string) (value string) {
 }
 
 // overwrite returns a copy of c in which value supplies one attribute.
-func overwrite(c inventory.Content, attribute string, value func(row []string) string) inventory.Content {
-	out := inventory.Content{Attributes: append(slices.Clone(c.Attributes), attribute)}
+func overwrite(c inventoryspec.Content, attribute string, value func(row []string) string) inventoryspec.Content {
+	out := inventoryspec.Content{Attributes: append(slices.Clone(c.Attributes), attribute)}
 	for i, name := range c.Attributes {
 		if strings.EqualFold(name, attribute) {
 			out.Attributes[i] = "" // matches no column
@@ -55,7 +55,7 @@ func overwrite(c inventory.Content, attribute string, value func(row []string) s
 
 // withPatchGroup fills in the host's label. A scan that is reported again, for example
 // because it became stale, keeps its group.
-func (x intake) withPatchGroup(c inventory.Content) (inventory.Content, error) {
+func (x intake) withPatchGroup(c inventoryspec.Content) (inventoryspec.Content, error) {
 	known := map[[2]string]string{}
 	err := x.db.run(`SELECT ExecutionId, strftime('%Y-%m-%dT%H:%M:%SZ', OperationStartTime, 'unixepoch'), PatchGroup
 FROM has_patch_summary JOIN row_patch_summary USING ("row id") WHERE "host id" = ? AND "end day" IS NULL`, func(s *sqlite3.Stmt) error {
@@ -113,7 +113,7 @@ type changeKey struct {
 // appendChanges merges a host's newest patch changes into its change log. Each entry in
 // has_patch_change starts on the day of the change and has no end day; tidy deletes it after a
 // year.
-func (x intake) appendChanges(c inventory.Content) error {
+func (x intake) appendChanges(c inventoryspec.Content) error {
 	logged := map[changeKey]rowRef{}
 	operators := map[string]string{} // by command ID
 	err := x.db.run(`SELECT "row id", "from day", Time, Operator`+names(changeIdentity[:])+`

@@ -4,11 +4,11 @@ import (
 	"slices"
 	"testing"
 
-	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc/rpctest"
+	"fleet/node/spec/inventoryspec"
 	"fleet/node/spec/warning"
 	"fleet/raftfsm/state"
 )
@@ -25,7 +25,7 @@ func TestPatchGroup(t *testing.T) {
 	f, _ := h.start(t)
 	scan := func(command, notes, want string) {
 		t.Helper()
-		h.send(t, f, "web1", parts{summaryType: one(inventory.PatchSummary{Product: "p", PatchGroup: "claimed", ExecutionId: command, Notes: notes, OperationStartTime: h.now})})
+		h.send(t, f, "web1", parts{summaryType: one(inventoryspec.PatchSummary{Product: "p", PatchGroup: "claimed", ExecutionId: command, Notes: notes, OperationStartTime: h.now})})
 		h.want(t, f, "SELECT PatchGroup FROM patch_summary", "", want)
 	}
 	scan("c1", "", "web")
@@ -42,13 +42,15 @@ func TestChangeLog(t *testing.T) {
 	h.enrol(t, "old", nil)
 	f, stop := h.start(t)
 	web1 := h.store.NodesByName("web1")[0]
-	report := func(rows ...inventory.PatchChange) { h.send(t, f, "web1", parts{changeType: inventory.Rows(rows)}) }
+	report := func(rows ...inventoryspec.PatchChange) {
+		h.send(t, f, "web1", parts{changeType: inventoryspec.Rows(rows)})
+	}
 	days := func(n int) {
 		h.now = h.now.AddDate(0, 0, n)
 		h.packages(t, f, "old", "bash=1")
 	}
 	const log = "SELECT node, name, operator, reboot FROM patch_change ORDER BY 2"
-	a := inventory.PatchChange{Time: h.now, Name: "a", ExecutionId: "c1", Operator: "claimed", Reboot: "deferred"}
+	a := inventoryspec.PatchChange{Time: h.now, Name: "a", ExecutionId: "c1", Operator: "claimed", Reboot: "deferred"}
 	report(a, a)
 	h.want(t, f, log, "", "web1 a <nil> deferred ?old")
 
@@ -64,7 +66,7 @@ func TestChangeLog(t *testing.T) {
 	h.commit(func(tx *state.Txn) { tx.DeleteCommand(command) })
 	days(10)
 	a.Reboot = "rebooted"
-	b := inventory.PatchChange{Time: h.now, Name: "b", ExecutionId: "c2", Reboot: "no"}
+	b := inventoryspec.PatchChange{Time: h.now, Name: "b", ExecutionId: "c2", Reboot: "no"}
 	report(a, b)
 	days(1)
 	report(b)
@@ -98,7 +100,7 @@ func TestOldScanWarning(t *testing.T) {
 	h.enrol(t, "web1", nil)
 	f, _ := h.start(t)
 	scan := func(command string) {
-		h.send(t, f, "web1", parts{summaryType: one(inventory.PatchSummary{Product: "p", ExecutionId: command, OperationStartTime: h.now, OperationEndTime: h.now})})
+		h.send(t, f, "web1", parts{summaryType: one(inventoryspec.PatchSummary{Product: "p", ExecutionId: command, OperationStartTime: h.now, OperationEndTime: h.now})})
 	}
 	after := func(days int, want ...fleet.Warning) {
 		t.Helper()

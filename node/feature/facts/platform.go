@@ -7,6 +7,7 @@ import (
 	"fleet/node/document"
 	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
+	"fleet/node/spec/inventoryspec"
 )
 
 // OtherPlatform returns Windows or MacOS if a host last reported that platform, and otherwise
@@ -34,7 +35,7 @@ func (f *Facts) heldPlatform(node fleet.NodeID) string {
 
 // platform reads the result of Platform from a stored report.
 func (r *reports) platform(list *inventory.Signed) string {
-	i := slices.IndexFunc(list.Parts, func(p inventory.Part) bool { return p.Type == "AWS:InstanceInformation" })
+	i := slices.IndexFunc(list.Parts, func(p inventoryspec.Part) bool { return p.Type == "AWS:InstanceInformation" })
 	if i < 0 {
 		return ""
 	}
@@ -43,7 +44,7 @@ func (r *reports) platform(list *inventory.Signed) string {
 	if err != nil {
 		return ""
 	}
-	c, err := inventory.Unpack(packed)
+	c, err := inventoryspec.Unpack(packed)
 	column := slices.Index(c.Attributes, "PlatformType")
 	if err != nil || column < 0 || len(c.Rows) == 0 {
 		return ""

@@ -3,9 +3,9 @@ package facts
 import (
 	"testing"
 
-	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/inventoryspec"
 )
 
 func TestOtherPlatformSurvivesARestart(t *testing.T) {
@@ -14,7 +14,7 @@ func TestOtherPlatformSurvivesARestart(t *testing.T) {
 	want := map[string]string{"Windows": "Windows", "MacOS": "MacOS", "Linux": "", "anything": ""}
 	for platform := range want {
 		h.enrol(t, platform, nil)
-		list, packed := h.report(t, platform, map[string]inventory.Content{"AWS:InstanceInformation": inventory.Rows([]inventory.Instance{{PlatformType: platform}})})
+		list, packed := h.report(t, platform, map[string]inventoryspec.Content{"AWS:InstanceInformation": inventoryspec.Rows([]inventoryspec.Instance{{PlatformType: platform}})})
 		testcheck.NoError(t, f.Take(t.Context(), list, packed))
 	}
 	for range 2 {

@@ -4,18 +4,18 @@ import (
 	"strings"
 	"testing"
 
-	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
+	"fleet/node/spec/inventoryspec"
 )
 
 func TestMixedPlatforms(t *testing.T) {
 	h, f := formats(t, "dpkg", "app", "pkg")
 	h.enrol(t, "win", nil)
 	h.send(t, f, "win", parts{
-		"AWS:Application":           one(inventory.Application{Name: "Edge", Version: "99.0.1150.55", Manager: "windows"}),
-		"AWS:Service":               one(inventory.Service{Name: "W32Time", Status: "Failed"}),
-		"Fleet:Kernel":              one(inventory.Kernel{Release: "10.0.22631.999"}),
-		inventory.WindowsUpdateType: one(inventory.WindowsUpdate{HotFixId: "KB1"}),
+		"AWS:Application":               one(inventoryspec.Application{Name: "Edge", Version: "99.0.1150.55", Manager: "windows"}),
+		"AWS:Service":                   one(inventoryspec.Service{Name: "W32Time", Status: "Failed"}),
+		"Fleet:Kernel":                  one(inventoryspec.Kernel{Release: "10.0.22631.999"}),
+		inventoryspec.WindowsUpdateType: one(inventoryspec.WindowsUpdate{HotFixId: "KB1"}),
 	})
 	const others = " ?app ?dpkg ?pkg"
 	for from, want := range map[string]string{

@@ -15,9 +15,9 @@ import (
 
 	"github.com/ncruces/go-sqlite3"
 
-	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/spec/advisory"
+	"fleet/node/spec/inventoryspec"
 	"fleet/raftfsm/state"
 )
 
@@ -184,7 +184,7 @@ func (f *Facts) evaluate(ctx context.Context, db *database, q Question, at *day,
 	}
 
 	// The authorizer also records which types the query reads, for assess.
-	a.types = map[string]string{assessedTable: inventory.AssociationType}
+	a.types = map[string]string{assessedTable: inventoryspec.AssociationType}
 	for _, t := range tables {
 		a.types["has_"+t.Table] = t.Name
 	}
@@ -343,10 +343,10 @@ func (a *queryRun) view(t *table) string {
 		if attribute.Trailing {
 			columns = &trailing
 		}
-		if attribute.Kind == inventory.Moment {
+		if attribute.Kind == inventoryspec.Moment {
 			fmt.Fprintf(columns, ", %s AS %s", a.masked(t, attribute, "datetime(h."+name+", 'unixepoch')"), name)
 		} else {
-			alias := sqlite3.QuoteIdentifier(inventory.ColumnName(attribute.Name))
+			alias := sqlite3.QuoteIdentifier(inventoryspec.ColumnName(attribute.Name))
 			fmt.Fprintf(columns, ", %s%s AS %s", a.masked(t, attribute, "r."+name), collation(t.Table, attribute.Name), alias)
 		}
 	}

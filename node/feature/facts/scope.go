@@ -10,9 +10,9 @@ import (
 
 	"github.com/ncruces/go-sqlite3"
 
-	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/lib/lazyregexp"
+	"fleet/node/spec/inventoryspec"
 )
 
 // A scoped query is confined in two ways.
@@ -166,7 +166,7 @@ func (a *queryRun) visiblePart(t *table) (visible *table, err error) {
 		if !s.ColumnBool(0) {
 			return nil
 		}
-		visible = &table{Type: inventory.Type{Name: t.Name, Table: t.Table}}
+		visible = &table{Type: inventoryspec.Type{Name: t.Name, Table: t.Table}}
 		for i, attribute := range t.Attributes {
 			if s.ColumnBool(i + 1) {
 				visible.Attributes = append(visible.Attributes, attribute)
@@ -178,12 +178,12 @@ func (a *queryRun) visiblePart(t *table) (visible *table, err error) {
 }
 
 // masked returns the expression for a view's column, which is NULL where the scope hides it.
-func (a *queryRun) masked(t *table, attribute inventory.Attribute, value string) string {
+func (a *queryRun) masked(t *table, attribute inventoryspec.Attribute, value string) string {
 	switch {
 	case a.q.Scope == nil:
-	case attribute.Kind == inventory.Moment && t.Table == AssociationTable:
+	case attribute.Kind == inventoryspec.Moment && t.Table == AssociationTable:
 		return `CASE WHEN +h."host id" IN ` + visibleHosts + ` AND +h."row id" IN (SELECT "row id" FROM temp.row_association) THEN ` + value + " END"
-	case attribute.Kind == inventory.Moment:
+	case attribute.Kind == inventoryspec.Moment:
 		return `CASE WHEN +h."host id" IN ` + visibleHosts + " THEN " + value + " END"
 	case t.Table == changeTable && attribute.Name == "Operator":
 		return `CAST(CASE WHEN r."row id" = h."row id" AND n.host = h."host id" AND may_read_command(n.node_id, r.ExecutionId) THEN ` +

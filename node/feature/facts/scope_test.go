@@ -12,9 +12,9 @@ import (
 
 	"github.com/ncruces/go-sqlite3"
 
-	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/inventoryspec"
 )
 
 // scopeOf returns a scope of the hosts whose names have a prefix.
@@ -42,16 +42,16 @@ func (h *quorumHost) outcome(f *Facts, scope *Scope, req fleet.QueryInventoryReq
 
 // fill has a host report a row of every type. Its text values contain word.
 func (h *quorumHost) fill(t *testing.T, f *Facts, name, word, manager string, at time.Time) {
-	contents := map[string]inventory.Content{
+	contents := map[string]inventoryspec.Content{
 		"Custom:Rack":    {Attributes: []string{"Room", word + "Column"}, Rows: [][]string{{word, word}}},
 		"Custom:" + word: {Attributes: []string{"Name"}, Rows: [][]string{{word}}},
 	}
-	for _, typ := range inventory.Types {
-		c := inventory.Content{Rows: [][]string{nil}}
+	for _, typ := range inventoryspec.Types {
+		c := inventoryspec.Content{Rows: [][]string{nil}}
 		for _, a := range typ.Attributes {
 			value := word + h.now.Format("0102T15")
 			switch {
-			case a.Kind == inventory.Moment:
+			case a.Kind == inventoryspec.Moment:
 				value = at.Format(time.RFC3339)
 			case a.Name == "Manager":
 				value = manager
@@ -101,7 +101,7 @@ func TestScopedViews(t *testing.T) {
 		views := []string{"application", "custom_rack"}
 		if hidden == 1 {
 			views = []string{"node", "report", "custom_rack", "custom_open"}
-			for _, typ := range inventory.Types {
+			for _, typ := range inventoryspec.Types {
 				views = append(views, typ.Table)
 			}
 		}

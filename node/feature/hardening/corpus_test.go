@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"fleet/node/feature/filestore"
-	"fleet/node/feature/inventory"
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/inventoryspec"
 )
 
 // corpusHost has only a data directory.
@@ -26,7 +26,7 @@ func TestCorpus(t *testing.T) {
 	want := state{
 		Version:    1,
 		MaxAgeDays: 30,
-		Summary: inventory.ScapSummary{
+		Summary: inventoryspec.ScapSummary{
 			Profile:            "base",
 			Content:            "debian12",
 			ContentSHA256:      "aa",
@@ -43,7 +43,7 @@ func TestCorpus(t *testing.T) {
 			ResultSHA256:       "bb",
 			ExecutionId:        "6d5f1bb4-0000-4000-8000-000000000001",
 		},
-		Results: []inventory.ScapResult{
+		Results: []inventoryspec.ScapResult{
 			{Profile: "base", Rule: "sshd_disable_root_login", Result: "fail", Severity: "high", Title: "Disable SSH root login"},
 		},
 	}

@@ -25,6 +25,7 @@ import (
 	"fleet/node/lib/private"
 	"fleet/node/lib/rmtree"
 	"fleet/node/spec/fileset"
+	"fleet/node/spec/inventoryspec"
 )
 
 // DirName is the folder in the data directory. For each profile, it has PROFILE.json with a state,
@@ -42,8 +43,8 @@ const (
 type state struct {
 	Version    int
 	MaxAgeDays int
-	Summary    inventory.ScapSummary
-	Results    []inventory.ScapResult
+	Summary    inventoryspec.ScapSummary
+	Results    []inventoryspec.ScapResult
 }
 
 // Part runs the scans of a host.
@@ -59,8 +60,8 @@ type Part struct {
 // New returns the Part for h.
 func New(h filestore.Host, i *inventory.Inventory, files *filestore.Store) *Part {
 	p := &Part{host: h, inventory: i, files: files, turn: make(chan struct{}, 1)}
-	i.Add(collector{p, inventory.ScapSummaryType})
-	i.Add(collector{p, inventory.ScapResultType})
+	i.Add(collector{p, inventoryspec.ScapSummaryType})
+	i.Add(collector{p, inventoryspec.ScapResultType})
 	return p
 }
 
@@ -160,21 +161,21 @@ type collector struct {
 
 func (c collector) Type() string { return c.typ }
 
-func (c collector) Collect(context.Context) (inventory.Content, error) {
+func (c collector) Collect(context.Context) (inventoryspec.Content, error) {
 	if runtime.GOOS != "linux" {
-		return inventory.Content{}, inventory.ErrUnsupported
+		return inventoryspec.Content{}, inventoryspec.ErrUnsupported
 	}
 
 	all, err := c.states(time.Now())
-	var summaries []inventory.ScapSummary
-	var results []inventory.ScapResult
+	var summaries []inventoryspec.ScapSummary
+	var results []inventoryspec.ScapResult
 	for _, s := range all {
 		summaries = append(summaries, s.Summary)
 		results = append(results, s.Results...)
 	}
 
-	if c.typ == inventory.ScapSummaryType {
-		return inventory.Rows(summaries), err
+	if c.typ == inventoryspec.ScapSummaryType {
+		return inventoryspec.Rows(summaries), err
 	}
-	return inventory.Rows(results), err
+	return inventoryspec.Rows(results), err
 }

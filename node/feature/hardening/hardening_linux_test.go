@@ -23,6 +23,7 @@ import (
 	"fleet/node/peer/rpc"
 	"fleet/node/peer/rpc/rpctest"
 	"fleet/node/spec/fileset"
+	"fleet/node/spec/inventoryspec"
 	"fleet/node/spec/scap"
 )
 
@@ -83,7 +84,7 @@ func (h *testHost) run(ctx context.Context, in inputs, want string) {
 }
 
 // expect compares the only state, as "passed/failed/manual/not applicable, results, reason".
-func (h *testHost) expect(now time.Time, want string) inventory.ScapSummary {
+func (h *testHost) expect(now time.Time, want string) inventoryspec.ScapSummary {
 	h.t.Helper()
 	all, err := h.states(now)
 	if err != nil || len(all) != 1 {
@@ -124,8 +125,8 @@ func TestScan(t *testing.T) {
 	if err != nil || fleet.Sum(xml).String() != s.ResultSHA256 || s.ContentSHA256 != h.sha256 || s.ContentVersion != "1.5" {
 		t.Errorf("got %+v, %v", s, err)
 	}
-	for result, count := range map[string]inventory.Number{"pass": s.PassedCount, "fail": s.FailedCount, "notchecked": s.ManualCount} {
-		if n := strings.Count(string(xml), "<result>"+result+"<"); inventory.N(n) != count {
+	for result, count := range map[string]inventoryspec.Number{"pass": s.PassedCount, "fail": s.FailedCount, "notchecked": s.ManualCount} {
+		if n := strings.Count(string(xml), "<result>"+result+"<"); inventoryspec.N(n) != count {
 			t.Errorf("%s: oscap has %d, the summary has %s", result, n, count)
 		}
 	}

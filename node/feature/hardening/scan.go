@@ -14,10 +14,10 @@ import (
 
 	"fleet/node/command/runcmd"
 	"fleet/node/feature/filestore"
-	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/lib/rmtree"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/inventoryspec"
 	"fleet/node/spec/scap"
 	"fleet/node/system/digestfile"
 )
@@ -65,7 +65,7 @@ func (p *Part) step(ctx context.Context, t *runcmd.Task) error {
 	case <-ctx.Done():
 		return context.Cause(ctx)
 	}
-	defer p.inventory.Refresh(inventory.ScapSummaryType, inventory.ScapResultType)
+	defer p.inventory.Refresh(inventoryspec.ScapSummaryType, inventoryspec.ScapResultType)
 
 	marker := p.path(o.profile + ".running")
 	if o.remove {
@@ -90,7 +90,7 @@ func (p *Part) step(ctx context.Context, t *runcmd.Task) error {
 	}
 
 	s := &state{Version: stateVersion, MaxAgeDays: o.maxAgeDays}
-	s.Summary = inventory.ScapSummary{
+	s.Summary = inventoryspec.ScapSummary{
 		Profile:     o.profile,
 		Content:     o.content,
 		StartTime:   time.Now(),
@@ -181,7 +181,7 @@ func (s *state) count(rules []scap.Result) {
 	counts := map[string]int{}
 	for _, r := range rules {
 		counts[r.Result]++
-		s.Results = append(s.Results, inventory.ScapResult{
+		s.Results = append(s.Results, inventoryspec.ScapResult{
 			Profile:  s.Summary.Profile,
 			Rule:     r.Rule,
 			Result:   r.Result,
@@ -193,11 +193,11 @@ func (s *state) count(rules []scap.Result) {
 	skipped := counts[scap.NotApplicable]
 	broken := len(rules) - counts[scap.Pass] - counts[scap.Fail] - counts[scap.Manual] - skipped - counts["informational"]
 	sum := &s.Summary
-	sum.PassedCount = inventory.N(counts[scap.Pass])
-	sum.FailedCount = inventory.N(counts[scap.Fail])
-	sum.ManualCount = inventory.N(counts[scap.Manual])
-	sum.NotApplicableCount = inventory.N(skipped)
-	sum.ErrorCount = inventory.N(broken)
+	sum.PassedCount = inventoryspec.N(counts[scap.Pass])
+	sum.FailedCount = inventoryspec.N(counts[scap.Fail])
+	sum.ManualCount = inventoryspec.N(counts[scap.Manual])
+	sum.NotApplicableCount = inventoryspec.N(skipped)
+	sum.ErrorCount = inventoryspec.N(broken)
 
 	// A scan that checked little or nothing must not look like a pass.
 	switch {

@@ -20,6 +20,7 @@ import (
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/distributor"
 	"fleet/node/spec/fileset"
+	"fleet/node/spec/inventoryspec"
 	"fleet/node/system/disk"
 )
 
@@ -119,7 +120,7 @@ func (s *step) checkUnattended(v *version, m *distributor.Manifest) error {
 }
 
 // platformOf returns SSM's names for a host.
-func platformOf(i inventory.Instance, goos, goarch string) distributor.Platform {
+func platformOf(i inventoryspec.Instance, goos, goarch string) distributor.Platform {
 	names := map[string]string{"rhel": "redhat", "ol": "oracle", "amzn": "amazon", "sles": "suse", "opensuse-leap": "opensuseleap"}
 	p := distributor.Platform{
 		Name:         cmp.Or(names[i.PlatformId], i.PlatformId, goos),

@@ -27,6 +27,7 @@ import (
 	"fleet/node/lib/bounded"
 	"fleet/node/lib/private"
 	"fleet/node/lib/rmtree"
+	"fleet/node/spec/inventoryspec"
 )
 
 // DirName is the folder in the data directory. It has a folder for each package, with stateFile and
@@ -160,27 +161,27 @@ func (p *Part) dir(name string) string {
 }
 
 // Type implements inventory.Collector.
-func (p *Part) Type() string { return inventory.ComponentType }
+func (p *Part) Type() string { return inventoryspec.ComponentType }
 
 // Collect implements inventory.Collector.
-func (p *Part) Collect(context.Context) (inventory.Content, error) {
+func (p *Part) Collect(context.Context) (inventoryspec.Content, error) {
 	entries, err := os.ReadDir(p.host.File(DirName))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return inventory.Content{}, err
+		return inventoryspec.Content{}, err
 	}
 
-	var rows []inventory.Component
+	var rows []inventoryspec.Component
 	for _, e := range entries {
 		if !e.IsDir() {
 			continue
 		}
 		r, err := load(filepath.Join(p.host.File(DirName), e.Name()))
 		if err != nil {
-			return inventory.Content{}, err
+			return inventoryspec.Content{}, err
 		}
 
 		if v := r.installed(); v != nil {
-			rows = append(rows, inventory.Component{
+			rows = append(rows, inventoryspec.Component{
 				Name:          r.Name,
 				Publisher:     v.Publisher,
 				Version:       v.Version,
@@ -189,8 +190,8 @@ func (p *Part) Collect(context.Context) (inventory.Content, error) {
 				Status:        "installed",
 			})
 		} else if r.Partial != nil {
-			rows = append(rows, inventory.Component{Name: r.Name, Status: "incomplete"})
+			rows = append(rows, inventoryspec.Component{Name: r.Name, Status: "incomplete"})
 		}
 	}
-	return inventory.Rows(rows), nil
+	return inventoryspec.Rows(rows), nil
 }

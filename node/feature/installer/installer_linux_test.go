@@ -29,6 +29,7 @@ import (
 	"fleet/node/spec/distributor"
 	"fleet/node/spec/distributor/distributortest"
 	"fleet/node/spec/fileset"
+	"fleet/node/spec/inventoryspec"
 	"fleet/node/system/process"
 )
 
@@ -321,7 +322,7 @@ func TestPlatformOf(t *testing.T) {
 		"redhat/9.4/x86_64": {"rhel", "9.4", "linux", "amd64"}, "debian/12/arm64": {"debian", "12.11", "linux", "arm64"}, "ubuntu/24.04/x86_64": {"ubuntu", "24.04", "linux", "amd64"},
 		"windows/10.0.20348/x86_64": {"windows", "10.0.20348", "windows", "amd64"}, "mac_os_x/15.1/arm64": {"macos", "15.1", "darwin", "arm64"},
 	} {
-		if got := platformOf(inventory.Instance{PlatformId: c[0], PlatformVersion: c[1]}, c[2], c[3]); got.String() != want {
+		if got := platformOf(inventoryspec.Instance{PlatformId: c[0], PlatformVersion: c[1]}, c[2], c[3]); got.String() != want {
 			t.Errorf("got %s, want %s", got, want)
 		}
 	}

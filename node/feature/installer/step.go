@@ -13,8 +13,8 @@ import (
 
 	"fleet/node/command/runcmd"
 	"fleet/node/document"
-	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
+	"fleet/node/spec/inventoryspec"
 )
 
 // rollbackTime is how long each script of a rollback can run after the step has timed out.
@@ -37,7 +37,7 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 	hasTurn := false
 	defer func() {
 		if hasTurn {
-			p.inventory.Refresh(inventory.ComponentType)
+			p.inventory.Refresh(inventoryspec.ComponentType)
 			<-p.turn
 		}
 	}()
@@ -166,7 +166,7 @@ func (s *step) apply(ctx context.Context) (runcmd.Outcome, error) {
 		if err := s.save(); err != nil {
 			return runcmd.Outcome{}, err
 		}
-		s.inventory.Refresh(inventory.ComponentType)
+		s.inventory.Refresh(inventoryspec.ComponentType)
 
 		o := s.run(ctx, next)
 		if o.State == fleet.Cancelled || o.State == fleet.Interrupted {

@@ -15,6 +15,7 @@ import (
 	"strings"
 
 	"fleet/node/fleet"
+	"fleet/node/spec/inventoryspec"
 )
 
 // Directories to search for service certificates, and subdirectories to skip because they hold
@@ -33,8 +34,8 @@ const (
 )
 
 // certificates finds the certificates that services of this host use.
-func (h host) certificates(ctx context.Context) ([]Certificate, error) {
-	var list []Certificate
+func (h host) certificates(ctx context.Context) ([]inventoryspec.Certificate, error) {
+	var list []inventoryspec.Certificate
 	seen := map[string]bool{}
 	folders := 0
 	for _, dir := range certificateDirs {
@@ -87,7 +88,7 @@ func (h host) certificates(ctx context.Context) ([]Certificate, error) {
 
 // parseCertificates parses a PEM or DER file. It ignores private keys, and returns nil for a
 // CA bundle.
-func parseCertificates(b []byte) []Certificate {
+func parseCertificates(b []byte) []inventoryspec.Certificate {
 	const asn1Sequence = 0x30 // the first byte of a DER certificate
 
 	var ders [][]byte
@@ -108,7 +109,7 @@ func parseCertificates(b []byte) []Certificate {
 		return nil
 	}
 
-	var list []Certificate
+	var list []inventoryspec.Certificate
 	for _, der := range ders {
 		c, err := x509.ParseCertificate(der)
 		if err != nil {
@@ -119,7 +120,7 @@ func parseCertificates(b []byte) []Certificate {
 		for _, ip := range c.IPAddresses {
 			names = append(names, ip.String())
 		}
-		list = append(list, Certificate{
+		list = append(list, inventoryspec.Certificate{
 			Subject:     c.Subject.String(),
 			Names:       strings.Join(names, ","),
 			Issuer:      c.Issuer.String(),

@@ -11,12 +11,14 @@ import (
 	"slices"
 	"sync/atomic"
 	"time"
+
+	"fleet/node/spec/inventoryspec"
 )
 
 // collector gathers the rows of one type.
 type collector struct {
 	typ      string
-	collect  func(ctx context.Context) (Content, error)
+	collect  func(ctx context.Context) (inventoryspec.Content, error)
 	packages bool // run again whenever packages change
 
 	busy atomic.Bool // a call of collect is still running
@@ -26,14 +28,16 @@ type collector struct {
 var errUnchanged = errors.New("unchanged since the last collection")
 
 // nativeCollectors maps types to the collectors of Windows or macOS.
-type nativeCollectors map[string]func(context.Context) (Content, error)
+type nativeCollectors map[string]func(context.Context) (inventoryspec.Content, error)
 
 // collectors returns the built-in collectors. Most work only on Linux; other systems replace
 // them with native ones.
 func (i *Inventory) collectors(h host) []*collector {
 	linux := func(c *collector) *collector {
 		if runtime.GOOS != "linux" {
-			c.collect = func(context.Context) (Content, error) { return Content{}, ErrUnsupported }
+			c.collect = func(context.Context) (inventoryspec.Content, error) {
+				return inventoryspec.Content{}, inventoryspec.ErrUnsupported
+			}
 		}
 		return c
 	}
@@ -42,10 +46,10 @@ func (i *Inventory) collectors(h host) []*collector {
 	all := []*collector{
 		{typ: "AWS:InstanceInformation", collect: of(i.instanceSource(h))},
 		{typ: "AWS:Network", collect: of(withContext(h.network))},
-		{typ: "AWS:File", collect: of(func(ctx context.Context) ([]File, error) { return h.files(ctx, i.folder) })},
+		{typ: "AWS:File", collect: of(func(ctx context.Context) ([]inventoryspec.File, error) { return h.files(ctx, i.folder) })},
 		linux(&collector{typ: "AWS:Application", packages: true, collect: of(h.applicationSource())}),
-		linux(&collector{typ: ReplacedType, packages: true, collect: sorted(i.replaced.collect)}), // after the packages: see replaced.go
-		linux(&collector{typ: RepositoryType, collect: sorted(withContext(h.repositories))}),
+		linux(&collector{typ: inventoryspec.ReplacedType, packages: true, collect: sorted(i.replaced.collect)}), // after the packages: see replaced.go
+		linux(&collector{typ: inventoryspec.RepositoryType, collect: sorted(withContext(h.repositories))}),
 		linux(&collector{typ: "AWS:InstanceDetailedInformation", collect: of(withContext(h.system))}),
 		linux(&collector{typ: "AWS:Service", collect: of(h.services)}),
 		linux(&collector{typ: "Fleet:Kernel", packages: true, collect: of(withContext(h.kernels))}),
@@ -65,9 +69,9 @@ func (i *Inventory) collectors(h host) []*collector {
 }
 
 // instanceSource returns a function that describes the host and its agent.
-func (i *Inventory) instanceSource(h host) func(context.Context) ([]Instance, error) {
+func (i *Inventory) instanceSource(h host) func(context.Context) ([]inventoryspec.Instance, error) {
 	var started time.Time // the boot time that was last reported
-	return func(ctx context.Context) ([]Instance, error) {
+	return func(ctx context.Context) ([]inventoryspec.Instance, error) {
 		row := h.instance()
 		if err := describePlatform(ctx, &row); err != nil {
 			return nil, err
@@ -83,15 +87,15 @@ func (i *Inventory) instanceSource(h host) func(context.Context) ([]Instance, er
 			row.StartTime = started
 		}
 		started = row.StartTime
-		return []Instance{row}, nil
+		return []inventoryspec.Instance{row}, nil
 	}
 }
 
 // applicationSource returns a function that lists the packages, or returns errUnchanged if no
 // package database has changed since its last call.
-func (h host) applicationSource() func(context.Context) ([]Application, error) {
+func (h host) applicationSource() func(context.Context) ([]inventoryspec.Application, error) {
 	lastStamp := ""
-	return func(ctx context.Context) ([]Application, error) {
+	return func(ctx context.Context) ([]inventoryspec.Application, error) {
 		stamp := h.packagesStamp()
 		if stamp == lastStamp && stamp != "" {
 			return nil, errUnchanged
@@ -112,20 +116,20 @@ func withContext[T any](f func() ([]T, error)) func(context.Context) ([]T, error
 }
 
 // of adapts a function that returns structs to a collect function.
-func of[T any](f func(context.Context) ([]T, error)) func(context.Context) (Content, error) {
-	return func(ctx context.Context) (Content, error) {
+func of[T any](f func(context.Context) ([]T, error)) func(context.Context) (inventoryspec.Content, error) {
+	return func(ctx context.Context) (inventoryspec.Content, error) {
 		list, err := f(ctx)
 		if err != nil {
-			return Content{}, err
+			return inventoryspec.Content{}, err
 		}
-		return Rows(list), nil
+		return inventoryspec.Rows(list), nil
 	}
 }
 
 // sorted is like of, for sources that have no stable order or repeat rows. Equal
 // inventories must have equal digests, or the host would send them again.
-func sorted[T any](f func(context.Context) ([]T, error)) func(context.Context) (Content, error) {
-	return func(ctx context.Context) (Content, error) {
+func sorted[T any](f func(context.Context) ([]T, error)) func(context.Context) (inventoryspec.Content, error) {
+	return func(ctx context.Context) (inventoryspec.Content, error) {
 		c, err := of(f)(ctx)
 		slices.SortFunc(c.Rows, slices.Compare)
 		c.Rows = slices.CompactFunc(c.Rows, slices.Equal)

@@ -17,6 +17,7 @@ import (
 
 	"fleet/node/lib/bounded"
 	"fleet/node/lib/savedtext"
+	"fleet/node/spec/inventoryspec"
 )
 
 const (
@@ -30,7 +31,7 @@ const (
 const patternFile = "files"
 
 // files lists the files that match the patterns in patternFile.
-func (h host) files(ctx context.Context, folder string) ([]File, error) {
+func (h host) files(ctx context.Context, folder string) ([]inventoryspec.File, error) {
 	patterns, err := readPatterns(filepath.Join(folder, patternFile))
 	if err != nil {
 		return nil, err
@@ -40,7 +41,7 @@ func (h host) files(ctx context.Context, folder string) ([]File, error) {
 	}
 
 	owners, groups := h.names("/etc/passwd"), h.names("/etc/group")
-	var list []File
+	var list []inventoryspec.File
 	seen := map[string]bool{}
 	folders := 0
 	hashBudget := int64(maxHashing)
@@ -81,11 +82,11 @@ func (h host) files(ctx context.Context, folder string) ([]File, error) {
 				return fmt.Errorf("more than %d files match (limit reached at pattern %s)", maxFiles, p)
 			}
 
-			f := File{
+			f := inventoryspec.File{
 				Name:             path.Base(name),
 				InstalledDir:     path.Dir(name),
 				Path:             name,
-				Size:             N(info.Size()),
+				Size:             inventoryspec.N(info.Size()),
 				ModificationTime: info.ModTime(),
 				Mode:             fmt.Sprintf("%04o", info.Mode().Perm()|special(info.Mode())),
 			}

@@ -11,6 +11,7 @@ import (
 	"path/filepath"
 
 	"fleet/node/lib/bounded"
+	"fleet/node/spec/inventoryspec"
 )
 
 // host is the file system that collectors read: the real one, or a test fixture.
@@ -19,7 +20,7 @@ type host struct {
 }
 
 // maxFile is the default size limit for reading a file.
-const maxFile = 1 << 20
+const maxFile = inventoryspec.MaxFile
 
 func (h host) path(name string) string { return filepath.Join(h.root, name) }
 
@@ -52,7 +53,7 @@ func (h host) line(name string) string {
 		return ""
 	}
 	first, _, _ := bytes.Cut(bytes.Trim(b, " \t\r\n\x00"), []byte("\n"))
-	return text(first)
+	return inventoryspec.Sanitize(first)
 }
 
 // has reports whether a path exists.

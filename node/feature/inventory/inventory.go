@@ -21,6 +21,7 @@ import (
 	"fleet/node/identity"
 	"fleet/node/lib/heap"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/inventoryspec"
 )
 
 // Collection intervals.
@@ -75,7 +76,7 @@ type Inventory struct {
 
 // storedPart is a report part with its packed content.
 type storedPart struct {
-	Part
+	inventoryspec.Part
 	packed []byte
 }
 
@@ -236,7 +237,7 @@ func (i *Inventory) collect(ctx context.Context) {
 
 	all := wanted[everything]
 	// Replaced files must be identified while the previous package list is still known.
-	wanted[ReplacedType] = wanted[ReplacedType] || wanted["AWS:Application"]
+	wanted[inventoryspec.ReplacedType] = wanted[inventoryspec.ReplacedType] || wanted["AWS:Application"]
 	var results []found
 	for _, c := range i.own {
 		if all || wanted[c.typ] {
@@ -313,8 +314,8 @@ func (i *Inventory) nextPart(old storedPart, f found, now time.Time) storedPart 
 	switch {
 	case err == errUnchanged: //nolint:errorlint // never wrapped
 		part.Captured = now.UnixNano()
-	case errors.Is(err, ErrUnsupported):
-		part = storedPart{Part: Part{Type: f.typ, Problem: problem(err)}}
+	case errors.Is(err, inventoryspec.ErrUnsupported):
+		part = storedPart{Part: inventoryspec.Part{Type: f.typ, Problem: problem(err)}}
 	case err != nil:
 		// The last good content stays in the report, with its original capture time.
 		part.Type = f.typ
@@ -323,11 +324,11 @@ func (i *Inventory) nextPart(old storedPart, f found, now time.Time) storedPart 
 			i.host.Log("inventory").Warn("failed to collect inventory", "type", f.typ, "err", err)
 		}
 	default:
-		part.Part = Part{Type: f.typ, Digest: fleet.Sum(packed), Size: uint32(len(packed)), Captured: now.UnixNano()}
+		part.Part = inventoryspec.Part{Type: f.typ, Digest: fleet.Sum(packed), Size: uint32(len(packed)), Captured: now.UnixNano()}
 		part.packed = packed
 
 		// The file of a custom type can specify an earlier capture time.
-		if at := f.content.captured; at.Unix() > 0 && at.Before(now) {
+		if at := f.content.Captured(); at.Unix() > 0 && at.Before(now) {
 			part.Captured = at.UnixNano()
 		}
 	}
@@ -335,7 +336,7 @@ func (i *Inventory) nextPart(old storedPart, f found, now time.Time) storedPart 
 }
 
 func problem(err error) string {
-	msg := text(err.Error())
+	msg := inventoryspec.Sanitize(err.Error())
 	if len(msg) > maxProblem {
 		msg = strings.ToValidUTF8(msg[:maxProblem], "")
 	}

@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"fleet/node/spec/inventoryspec"
 )
 
 // mac collects the inventory of macOS from the output of its tools.
@@ -70,7 +72,7 @@ func (m mac) profile(ctx context.Context, dataType string) ([]profileItem, error
 	return report[dataType], nil
 }
 
-func (m mac) describe(ctx context.Context, i *Instance) error {
+func (m mac) describe(ctx context.Context, i *inventoryspec.Instance) error {
 	version, err := m.fields(ctx, "ProductVersion", "/usr/bin/sw_vers")
 	if err != nil {
 		return err
@@ -87,7 +89,7 @@ func (m mac) describe(ctx context.Context, i *Instance) error {
 	return err
 }
 
-func (m mac) system(ctx context.Context) ([]System, error) {
+func (m mac) system(ctx context.Context) ([]inventoryspec.System, error) {
 	hardware, err := m.profile(ctx, "SPHardwareDataType")
 	if err != nil {
 		return nil, err
@@ -100,10 +102,10 @@ func (m mac) system(ctx context.Context) ([]System, error) {
 		return nil, err
 	}
 
-	s := System{
+	s := inventoryspec.System{
 		CPUModel:       f["machdep.cpu.brand_string"],
-		CPUSockets:     Number(f["hw.packages"]),
-		Memory:         Number(f["hw.memsize"]),
+		CPUSockets:     inventoryspec.Number(f["hw.packages"]),
+		Memory:         inventoryspec.Number(f["hw.memsize"]),
 		Vendor:         "Apple Inc.",
 		Product:        hardware[0].Model,
 		SerialNumber:   hardware[0].Serial,
@@ -118,15 +120,15 @@ func (m mac) system(ctx context.Context) ([]System, error) {
 		}
 	}
 
-	s.setCores(decimal(f["hw.physicalcpu"]), decimal(f["hw.logicalcpu"]))
+	setCores(&s, decimal(f["hw.physicalcpu"]), decimal(f["hw.logicalcpu"]))
 	if hertz := decimal(f["hw.cpufrequency_max"]); hertz > 0 {
-		s.CPUSpeedMHz = N(hertz / 1e6)
+		s.CPUSpeedMHz = inventoryspec.N(hertz / 1e6)
 	}
-	return []System{s}, nil
+	return []inventoryspec.System{s}, nil
 }
 
 // applications lists application bundles and the receipts of installer packages.
-func (m mac) applications(ctx context.Context) ([]Application, error) {
+func (m mac) applications(ctx context.Context) ([]inventoryspec.Application, error) {
 	bundles, err := m.profile(ctx, "SPApplicationsDataType")
 	if errors.Is(err, errEmptyProfile) { // every Mac has applications
 		return nil, fmt.Errorf("%w: check that Spotlight indexing is enabled", err)
@@ -135,9 +137,9 @@ func (m mac) applications(ctx context.Context) ([]Application, error) {
 	}
 
 	architectures := map[string]string{"arch_arm": "arm64", "arch_i64": "x86_64", "arch_arm_i64": "universal"}
-	var list []Application
+	var list []inventoryspec.Application
 	for _, b := range bundles {
-		list = append(list, Application{
+		list = append(list, inventoryspec.Application{
 			Name:         b.Name,
 			Version:      b.Version,
 			FullVersion:  b.Version,
@@ -156,7 +158,7 @@ func (m mac) applications(ctx context.Context) ([]Application, error) {
 		if err != nil {
 			return nil, err
 		}
-		a := Application{Name: id, Version: f["version"], FullVersion: f["version"], Manager: "pkg"}
+		a := inventoryspec.Application{Name: id, Version: f["version"], FullVersion: f["version"], Manager: "pkg"}
 		if at := decimal(f["install-time"]); at > 0 {
 			a.InstalledTime = time.Unix(at, 0)
 		}

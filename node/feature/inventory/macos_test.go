@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/inventoryspec"
 )
 
 // macOutput maps the last argument of a command to its output.
@@ -51,9 +52,9 @@ func collectAll(t *testing.T, all nativeCollectors) (rows []string, errs error) 
 
 func TestMacRows(t *testing.T) {
 	m := fakeMac(t, macOutput)
-	var i Instance
+	var i inventoryspec.Instance
 	testcheck.NoError(t, m.describe(t.Context(), &i))
-	equal(t, []Instance{i}, []Instance{{PlatformId: "macos", PlatformName: "macOS", PlatformVersion: "15.1.1", StartTime: time.Unix(1700000040, 0)}})
+	equal(t, []inventoryspec.Instance{i}, []inventoryspec.Instance{{PlatformId: "macos", PlatformName: "macOS", PlatformVersion: "15.1.1", StartTime: time.Unix(1700000040, 0)}})
 	rows, err := collectAll(t, m.collectors())
 	testcheck.NoError(t, err)
 	equal(t, rows, []string{
@@ -75,7 +76,7 @@ func TestMacToolFailures(t *testing.T) {
 				delete(output, command)
 			}
 			m := fakeMac(t, output)
-			if _, err := collectAll(t, m.collectors()); err == nil && m.describe(t.Context(), &Instance{}) == nil {
+			if _, err := collectAll(t, m.collectors()); err == nil && m.describe(t.Context(), &inventoryspec.Instance{}) == nil {
 				t.Errorf("%s, %q: no error", command, out)
 			}
 		}
@@ -90,7 +91,7 @@ func FuzzMacOutput(f *testing.F) {
 		output := maps.Clone(macOutput)
 		m := fakeMac(t, output)
 		output[command] = out
-		m.describe(t.Context(), &Instance{})
+		m.describe(t.Context(), &inventoryspec.Instance{})
 		for typ, collect := range m.collectors() {
 			if c, err := collect(t.Context()); err == nil && len(c.Rows) == 0 {
 				t.Errorf("%s has neither rows nor an error", typ)

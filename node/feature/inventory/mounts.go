@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strings"
 
+	"fleet/node/spec/inventoryspec"
 	"fleet/node/system/sysfile"
 )
 
@@ -16,7 +17,7 @@ func remote(m sysfile.Mount) bool {
 
 // mounts lists the persistent file systems. Like df, it lists each only once, even if it has
 // bind mounts.
-func (h host) mounts() ([]Mount, error) {
+func (h host) mounts() ([]inventoryspec.Mount, error) {
 	lines, err := h.lines("/proc/self/mountinfo")
 	if err != nil {
 		return nil, err
@@ -48,9 +49,9 @@ func (h host) mounts() ([]Mount, error) {
 		}
 	}
 
-	var list []Mount
+	var list []inventoryspec.Mount
 	for _, m := range kept {
-		row := Mount{Path: m.Path, Device: m.Source, FileSystem: m.Type, Options: m.Options}
+		row := inventoryspec.Mount{Path: m.Path, Device: m.Source, FileSystem: m.Type, Options: m.Options}
 		if !remote(m) {
 			h.measure(&row)
 		}
@@ -77,9 +78,9 @@ func (h host) virtualTypes() map[string]bool {
 }
 
 // percent returns the percentage used, rounded up as in df.
-func percent(used, free uint64) Number {
+func percent(used, free uint64) inventoryspec.Number {
 	if used+free == 0 {
 		return ""
 	}
-	return N((used*100 + used + free - 1) / (used + free))
+	return inventoryspec.N((used*100 + used + free - 1) / (used + free))
 }

@@ -2,4 +2,6 @@
 
 package inventory
 
-func (h host) measure(*Mount) {}
+import "fleet/node/spec/inventoryspec"
+
+func (h host) measure(*inventoryspec.Mount) {}

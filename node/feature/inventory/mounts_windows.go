@@ -5,10 +5,12 @@ import (
 	"fmt"
 
 	"golang.org/x/sys/windows"
+
+	"fleet/node/spec/inventoryspec"
 )
 
 // windowsMounts lists the fixed drives. One that is locked or not formatted has only a path.
-func windowsMounts(context.Context) (list []Mount, _ error) {
+func windowsMounts(context.Context) (list []inventoryspec.Mount, _ error) {
 	drives, err := windows.GetLogicalDrives()
 	if err != nil {
 		return nil, fmt.Errorf("list drives: %w", err)
@@ -20,7 +22,7 @@ func windowsMounts(context.Context) (list []Mount, _ error) {
 			continue
 		}
 
-		m := Mount{Path: windows.UTF16ToString(root)}
+		m := inventoryspec.Mount{Path: windows.UTF16ToString(root)}
 		var name [windows.MAX_PATH + 1]uint16
 		if windows.GetVolumeInformation(&root[0], nil, 0, nil, nil, nil, &name[0], uint32(len(name))) == nil {
 			m.FileSystem = windows.UTF16ToString(name[:])
@@ -28,7 +30,7 @@ func windowsMounts(context.Context) (list []Mount, _ error) {
 
 		var free, size uint64
 		if windows.GetDiskFreeSpaceEx(&root[0], &free, &size, nil) == nil {
-			m.Size = N(size)
+			m.Size = inventoryspec.N(size)
 			m.UsedPercent = percent(size-free, free)
 		}
 		list = append(list, m)

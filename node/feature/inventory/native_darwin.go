@@ -1,7 +1,13 @@
 package inventory
 
-import "context"
+import (
+	"context"
+
+	"fleet/node/spec/inventoryspec"
+)
 
 func (h host) native() nativeCollectors { return mac{h, run}.collectors() }
 
-func describePlatform(ctx context.Context, i *Instance) error { return mac{run: run}.describe(ctx, i) }
+func describePlatform(ctx context.Context, i *inventoryspec.Instance) error {
+	return mac{run: run}.describe(ctx, i)
+}

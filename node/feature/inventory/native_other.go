@@ -2,8 +2,12 @@
 
 package inventory
 
-import "context"
+import (
+	"context"
+
+	"fleet/node/spec/inventoryspec"
+)
 
 func (host) native() nativeCollectors { return nil }
 
-func describePlatform(context.Context, *Instance) error { return nil }
+func describePlatform(context.Context, *inventoryspec.Instance) error { return nil }

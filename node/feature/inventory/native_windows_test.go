@@ -14,6 +14,7 @@ import (
 
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/inventoryspec"
 )
 
 // systemTool runs a Windows tool and returns its output. It strips NUL bytes, which is enough
@@ -134,7 +135,7 @@ func TestWindowsWMI(t *testing.T) {
 	if list, err := queryWMI("Win32_Processor WHERE", "Name"); err == nil {
 		t.Errorf("an invalid query returned %v", list)
 	}
-	system, disk, update := collected(t, "AWS:InstanceDetailedInformation", nil), collected(t, "Fleet:Disk", nil), collected(t, WindowsUpdateType, nil)
+	system, disk, update := collected(t, "AWS:InstanceDetailedInformation", nil), collected(t, "Fleet:Disk", nil), collected(t, inventoryspec.WindowsUpdateType, nil)
 	if _, err := exec.LookPath("wmic"); err != nil {
 		t.Skip("no wmic to compare with")
 	}
@@ -151,7 +152,7 @@ func TestWindowsInventoryDirectory(t *testing.T) {
 		testcheck.NoError(t, os.WriteFile(filepath.Join(dir, patternFile), []byte(pattern), 0o600))
 		list, err := host{"/"}.files(t.Context(), dir)
 		testcheck.NoError(t, err)
-		equal(t, lines(list, func(f File) string { return f.Path }), []string{filepath.ToSlash(dir) + "/app/Web.CONFIG"})
+		equal(t, lines(list, func(f inventoryspec.File) string { return f.Path }), []string{filepath.ToSlash(dir) + "/app/Web.CONFIG"})
 	}
 	equal(t, host{"/"}.custom(dir)[0].content.Rows, [][]string{{"7"}})
 }

@@ -8,11 +8,12 @@ import (
 	"slices"
 	"strings"
 
+	"fleet/node/spec/inventoryspec"
 	"fleet/node/system/sysfile"
 )
 
 // network lists the network interfaces. It works on every operating system.
-func (h host) network() ([]Network, error) {
+func (h host) network() ([]inventoryspec.Network, error) {
 	interfaces, err := net.Interfaces()
 	if err != nil {
 		return nil, err
@@ -20,18 +21,18 @@ func (h host) network() ([]Network, error) {
 	gateways := h.gateways()
 	servers := strings.Join(h.nameServers(), ",")
 
-	var list []Network
+	var list []inventoryspec.Network
 	for _, i := range interfaces {
 		addrs, err := i.Addrs()
 		if err != nil {
 			return nil, fmt.Errorf("addresses of %s: %w", i.Name, err)
 		}
 
-		n := Network{
+		n := inventoryspec.Network{
 			Name:       i.Name,
 			MacAddress: i.HardwareAddr.String(),
 			State:      "down",
-			MTU:        N(i.MTU),
+			MTU:        inventoryspec.N(i.MTU),
 			Gateway:    gateways[i.Name],
 			DNSServer:  servers,
 		}
@@ -47,9 +48,9 @@ func (h host) network() ([]Network, error) {
 }
 
 // spread expands an interface into rows with at most one IPv4 and one IPv6 address each.
-func spread(n Network, addrs []net.Addr) []Network {
-	rows := []Network{n}
-	row := func(at int) *Network {
+func spread(n inventoryspec.Network, addrs []net.Addr) []inventoryspec.Network {
+	rows := []inventoryspec.Network{n}
+	row := func(at int) *inventoryspec.Network {
 		if at == len(rows) {
 			rows = append(rows, n)
 		}

@@ -9,9 +9,11 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/windows"
+
+	"fleet/node/spec/inventoryspec"
 )
 
-func windowsNetwork(context.Context) (list []Network, _ error) {
+func windowsNetwork(context.Context) (list []inventoryspec.Network, _ error) {
 	var first *windows.IpAdapterAddresses
 	_, err := withBuffer(func(buffer *byte, size *uint32) error {
 		first = (*windows.IpAdapterAddresses)(unsafe.Pointer(buffer))
@@ -22,7 +24,7 @@ func windowsNetwork(context.Context) (list []Network, _ error) {
 	}
 
 	for a := first; a != nil; a = a.Next {
-		n := Network{
+		n := inventoryspec.Network{
 			Name:       windows.UTF16PtrToString(a.FriendlyName),
 			MacAddress: net.HardwareAddr(a.PhysicalAddress[:a.PhysicalAddressLength]).String(),
 			State:      "down",
@@ -31,7 +33,7 @@ func windowsNetwork(context.Context) (list []Network, _ error) {
 			n.State = "up"
 		}
 		if a.Mtu != math.MaxUint32 { // loopback has none
-			n.MTU = N(a.Mtu)
+			n.MTU = inventoryspec.N(a.Mtu)
 		}
 		if ip := a.Dhcpv4Server.IP(); ip != nil {
 			n.DHCPServer = ip.String()

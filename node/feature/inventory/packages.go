@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"fleet/node/lib/lazyregexp"
+	"fleet/node/spec/inventoryspec"
 	"fleet/node/system/process"
 )
 
@@ -45,10 +46,10 @@ func (h host) packagesStamp() string {
 }
 
 // applications lists the packages of every package manager that this host uses.
-func (h host) applications(ctx context.Context) ([]Application, error) {
-	var all []Application
+func (h host) applications(ctx context.Context) ([]inventoryspec.Application, error) {
+	var all []inventoryspec.Application
 	used := false
-	for _, read := range []func(context.Context) ([]Application, error){h.dpkg, h.apk, h.rpm} {
+	for _, read := range []func(context.Context) ([]inventoryspec.Application, error){h.dpkg, h.apk, h.rpm} {
 		list, err := read(ctx)
 		if errors.Is(err, fs.ErrNotExist) {
 			continue
@@ -60,16 +61,18 @@ func (h host) applications(ctx context.Context) ([]Application, error) {
 		all = append(all, list...)
 	}
 	if !used {
-		return nil, ErrUnsupported
+		return nil, inventoryspec.ErrUnsupported
 	}
 
-	sortKey := func(a Application) string { return a.Name + "\x00" + a.Architecture + "\x00" + a.FullVersion }
-	slices.SortStableFunc(all, func(a, b Application) int { return strings.Compare(sortKey(a), sortKey(b)) })
+	sortKey := func(a inventoryspec.Application) string {
+		return a.Name + "\x00" + a.Architecture + "\x00" + a.FullVersion
+	}
+	slices.SortStableFunc(all, func(a, b inventoryspec.Application) int { return strings.Compare(sortKey(a), sortKey(b)) })
 	return all, nil
 }
 
 // database reads a package manager's database.
-func (h host) database(dbPath string, parse func(io.Reader) ([]Application, error)) ([]Application, error) {
+func (h host) database(dbPath string, parse func(io.Reader) ([]inventoryspec.Application, error)) ([]inventoryspec.Application, error) {
 	f, err := h.open(dbPath)
 	if err != nil {
 		return nil, err
@@ -83,9 +86,11 @@ func (h host) database(dbPath string, parse func(io.Reader) ([]Application, erro
 }
 
 // Debs lists the packages that dpkg has installed below root.
-func Debs(root string) ([]Application, error) { return host{root}.database(dpkgStatus, parseDpkg) }
+func Debs(root string) ([]inventoryspec.Application, error) {
+	return host{root}.database(dpkgStatus, parseDpkg)
+}
 
-func (h host) dpkg(context.Context) ([]Application, error) {
+func (h host) dpkg(context.Context) ([]inventoryspec.Application, error) {
 	list, err := h.database(dpkgStatus, parseDpkg)
 	// dpkg rewrites a package's file list on unpacking, so its mtime is the installation time.
 	for i := range list {
@@ -101,55 +106,55 @@ func (h host) dpkg(context.Context) ([]Application, error) {
 }
 
 // parseDpkg parses dpkg's status file. It skips removed packages that left only configuration files.
-func parseDpkg(r io.Reader) ([]Application, error) {
-	var list []Application
-	var a Application
+func parseDpkg(r io.Reader) ([]inventoryspec.Application, error) {
+	var list []inventoryspec.Application
+	var a inventoryspec.Application
 	installed := false
 
 	err := stanzas(r, func(name string, value []byte) {
 		switch name {
 		case "Package":
-			a.Name = text(value)
+			a.Name = inventoryspec.Sanitize(value)
 		case "Status": // "install ok installed": wanted, error, state
 			words := bytes.Fields(value)
 			absent := []string{"not-installed", "config-files", "half-installed"}
 			installed = len(words) == 3 && !slices.Contains(absent, string(words[2]))
 		case "Version":
-			a.FullVersion = text(value)
+			a.FullVersion = inventoryspec.Sanitize(value)
 		case "Architecture":
-			a.Architecture = text(value)
+			a.Architecture = inventoryspec.Sanitize(value)
 		case "Section":
-			a.ApplicationType = text(value)
+			a.ApplicationType = inventoryspec.Sanitize(value)
 		case "Maintainer":
-			a.Publisher = text(value)
+			a.Publisher = inventoryspec.Sanitize(value)
 		case "Homepage":
-			a.URL = text(value)
+			a.URL = inventoryspec.Sanitize(value)
 		case "Description":
-			a.Summary = text(value)
+			a.Summary = inventoryspec.Sanitize(value)
 		case "Source":
-			source, version, _ := strings.Cut(text(value), " ")
+			source, version, _ := strings.Cut(inventoryspec.Sanitize(value), " ")
 			a.Source, a.SourceVersion = source, strings.Trim(version, "() ")
 		case "Built-Using":
-			a.BuiltUsing = text(value)
+			a.BuiltUsing = inventoryspec.Sanitize(value)
 		}
 	}, func() {
-		if installed && a.Name != "" && len(list) <= MaxRows {
+		if installed && a.Name != "" && len(list) <= inventoryspec.MaxRows {
 			a.Manager = "dpkg"
 			a.Source = cmp.Or(a.Source, a.Name)
 			a.SourceVersion = cmp.Or(a.SourceVersion, a.FullVersion)
 			if !strings.Contains(a.Source, "-signed") { // others list hundreds of libraries
 				a.BuiltUsing = ""
 			}
-			a.split("-")
+			splitVersion(&a, "-")
 			list = append(list, a)
 		}
-		a, installed = Application{}, false
+		a, installed = inventoryspec.Application{}, false
 	})
 	return list, err
 }
 
-// split cuts FullVersion into epoch, version and release.
-func (a *Application) split(release string) {
+// splitVersion cuts FullVersion into epoch, version and release.
+func splitVersion(a *inventoryspec.Application, release string) {
 	a.Version = a.FullVersion
 	if epoch, rest, ok := strings.Cut(a.Version, ":"); ok {
 		a.Epoch, a.Version = epoch, rest
@@ -183,7 +188,7 @@ func stanzas(r io.Reader, field func(name string, value []byte), end func()) err
 	return err
 }
 
-func (h host) apk(context.Context) ([]Application, error) {
+func (h host) apk(context.Context) ([]inventoryspec.Application, error) {
 	for _, dbPath := range apkPaths {
 		if list, err := h.database(dbPath, parseApk); !errors.Is(err, fs.ErrNotExist) {
 			return list, err
@@ -193,34 +198,34 @@ func (h host) apk(context.Context) ([]Application, error) {
 }
 
 // parseApk parses apk's database, whose field names are single, case-sensitive letters.
-func parseApk(r io.Reader) ([]Application, error) {
-	var list []Application
-	var a Application
+func parseApk(r io.Reader) ([]inventoryspec.Application, error) {
+	var list []inventoryspec.Application
+	var a inventoryspec.Application
 
 	err := stanzas(r, func(name string, value []byte) {
 		switch name {
 		case "P":
-			a.Name = text(value)
+			a.Name = inventoryspec.Sanitize(value)
 		case "V":
-			a.FullVersion = text(value)
+			a.FullVersion = inventoryspec.Sanitize(value)
 		case "A":
-			a.Architecture = text(value)
+			a.Architecture = inventoryspec.Sanitize(value)
 		case "T":
-			a.Summary = text(value)
+			a.Summary = inventoryspec.Sanitize(value)
 		case "U":
-			a.URL = text(value)
+			a.URL = inventoryspec.Sanitize(value)
 		case "o":
-			a.Source = text(value)
+			a.Source = inventoryspec.Sanitize(value)
 		case "m":
-			a.Publisher = text(value)
+			a.Publisher = inventoryspec.Sanitize(value)
 		}
 	}, func() {
-		if a.Name != "" && len(list) <= MaxRows {
+		if a.Name != "" && len(list) <= inventoryspec.MaxRows {
 			a.Manager = "apk"
-			a.split("-")
+			splitVersion(&a, "-")
 			list = append(list, a)
 		}
-		a = Application{}
+		a = inventoryspec.Application{}
 	})
 	return list, err
 }
@@ -228,7 +233,7 @@ func parseApk(r io.Reader) ([]Application, error) {
 // rpm lists packages by running rpm. The database has three formats, two of which have no
 // reliable reader, and every host with a database has the binary. It runs only when the
 // database has changed.
-func (h host) rpm(ctx context.Context) ([]Application, error) {
+func (h host) rpm(ctx context.Context) ([]inventoryspec.Application, error) {
 	out, err := h.queryRPM(ctx, "-qa", "--queryformat", rpmFormat)
 	if errors.Is(err, errUnknownTag) { // rpm 4.11 has no modules
 		out, err = h.queryRPM(ctx, "-qa", "--queryformat", strings.Replace(rpmFormat, "%{MODULARITYLABEL}", "", 1))
@@ -264,21 +269,21 @@ var (
 )
 
 // parseRpm parses output in rpmFormat. rpm prints "(none)" for a missing field.
-func parseRpm(out []byte) []Application {
-	var list []Application
+func parseRpm(out []byte) []inventoryspec.Application {
+	var list []inventoryspec.Application
 	for row := range bytes.SplitSeq(out, []byte(rowEnd)) {
 		var f [12]string
 		fields := bytes.Split(row, []byte(fieldEnd))
-		if len(fields) != len(f) || len(list) > MaxRows {
+		if len(fields) != len(f) || len(list) > inventoryspec.MaxRows {
 			continue // for example, the empty text after the last row
 		}
 		for i, b := range fields {
-			if value := text(b); value != "(none)" {
+			if value := inventoryspec.Sanitize(b); value != "(none)" {
 				f[i] = value
 			}
 		}
 
-		a := Application{
+		a := inventoryspec.Application{
 			Name:            f[0],
 			Epoch:           f[1],
 			Version:         f[2],
@@ -334,13 +339,13 @@ func run(ctx context.Context, args []string) ([]byte, error) {
 	case bytes.Contains(stderr.Bytes, []byte("unknown tag")):
 		return nil, errUnknownTag
 	case bytes.Contains(stderr.Bytes, []byte("error:")): // rpm exits 0 after reading part of a damaged database
-		return nil, fmt.Errorf("%s: %s", name, text(stderr.Bytes))
+		return nil, fmt.Errorf("%s: %s", name, inventoryspec.Sanitize(stderr.Bytes))
 	case out.Truncated:
 		return nil, fmt.Errorf("%s: stdout exceeds %d bytes", name, out.Limit)
 	case stderr.Truncated:
 		return nil, fmt.Errorf("%s: stderr exceeds %d bytes", name, stderr.Limit)
 	case exit.Code != 0:
-		return nil, fmt.Errorf("%s: exit code %d: %s", name, exit.Code, text(stderr.Bytes))
+		return nil, fmt.Errorf("%s: exit code %d: %s", name, exit.Code, inventoryspec.Sanitize(stderr.Bytes))
 	}
 	return out.Bytes, nil
 }

@@ -14,6 +14,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/inventoryspec"
 	"fleet/node/system/service"
 )
 
@@ -81,7 +82,7 @@ Version: 1+2
 `
 
 func TestDpkgStatus(t *testing.T) {
-	want := []Application{
+	want := []inventoryspec.Application{
 		{Name: "openssl", ApplicationType: "utils", Publisher: "Someone <someone@example.org>", Version: "3.0.17", Release: "1~deb12u2", Epoch: "1",
 			Architecture: "amd64", URL: "https://example.org/", Summary: "Secure Sockets Layer toolkit", FullVersion: "1:3.0.17-1~deb12u2", Source: "openssl", Manager: "dpkg",
 			SourceVersion: "1:3.0.17-1~deb12u2"},
@@ -104,7 +105,7 @@ func TestRepositories(t *testing.T) {
 		repo + ".save": "[saved]",
 	}).repositories()
 	testcheck.NoError(t, err)
-	equal(t, got, []Repository{{"one", list}, {"two", list}, {"three", sources}, {"four", sources}, {"five", repo}, {"six", repo}})
+	equal(t, got, []inventoryspec.Repository{{"one", list}, {"two", list}, {"three", sources}, {"four", sources}, {"five", repo}, {"six", repo}})
 }
 
 func TestApk(t *testing.T) {
@@ -112,7 +113,7 @@ func TestApk(t *testing.T) {
 		"m:Someone <s@example.org>\nt:1718000000\nD:so:libc.musl-x86_64.so.1\nF:bin\nR:busybox\na:0:0:755\n\nP:musl\nV:1.2.5-r0\nA:x86_64\n\n"})
 	got, err := h.applications(t.Context())
 	testcheck.NoError(t, err)
-	equal(t, got, []Application{
+	equal(t, got, []inventoryspec.Application{
 		{Name: "busybox", Publisher: "Someone <s@example.org>", Version: "1.36.1", Release: "r29", Architecture: "x86_64", URL: "https://example.org/",
 			Summary: "Size optimized toolbox", FullVersion: "1.36.1-r29", Source: "busybox", Manager: "apk"},
 		{Name: "musl", Version: "1.2.5", Release: "r0", Architecture: "x86_64", FullVersion: "1.2.5-r0", Manager: "apk"},
@@ -129,7 +130,7 @@ func TestUnits(t *testing.T) {
 	}, []service.UnitFile{
 		{Path: "/lib/systemd/system/ssh.service", State: "enabled"}, {Path: "/lib/systemd/system/getty@.service", State: "enabled"},
 		{Path: "/lib/systemd/system/setup.service", State: "static"}, {Path: "/etc/systemd/system/cups.service", State: "masked"},
-	}), []Service{
+	}), []inventoryspec.Service{
 		{Name: "cups.service", Status: "Stopped", StartType: "Disabled"},
 		{Name: "getty@tty1.service", Status: "Running", StartType: "Automatic"},
 		{Name: "removed.service", Status: "Failed"},
@@ -145,7 +146,7 @@ func TestOpenRC(t *testing.T) {
 	})
 	got, err := h.services(t.Context())
 	testcheck.NoError(t, err)
-	equal(t, got, []Service{
+	equal(t, got, []inventoryspec.Service{
 		{Name: "crond", Status: "Stopped", StartType: "Manual"}, {Name: "nginx", Status: "Failed", StartType: "Automatic"},
 		{Name: "sshd", Status: "Running", StartType: "Automatic"},
 	})
@@ -163,7 +164,7 @@ func TestTimers(t *testing.T) {
 	})
 	got, err := h.timers()
 	testcheck.NoError(t, err)
-	equal(t, got, []Timer{
+	equal(t, got, []inventoryspec.Timer{
 		{Name: "/etc/crontab 2", Manager: "cron", Schedule: "17 * * * *", Owner: "root", Command: "cd / && run-parts /etc/cron.hourly", Enabled: "1"},
 		{Name: "/etc/cron.d/backup 1", Manager: "cron", Schedule: "@daily", Owner: "backup", Command: "/usr/bin/backup --password *** --to https://me:***@example.org/", Enabled: "1"},
 		{Name: "/var/spool/cron/crontabs/alice 1", Manager: "cron", Schedule: "*/5 * * * *", Owner: "alice", Command: `echo "a  b"`, Enabled: "1"},
@@ -180,7 +181,7 @@ func TestUsers(t *testing.T) {
 	})
 	got, err := h.users()
 	testcheck.NoError(t, err)
-	equal(t, got[1:3], []User{
+	equal(t, got[1:3], []inventoryspec.User{
 		{Name: "alice", UID: "1000", GID: "1000", FullName: "Alice", Home: "/home/alice", Shell: "/bin/sh", Groups: "sudo", Password: "set",
 			PasswordChanged: time.Unix(20000*86400, 0), Expires: time.Unix(20500*86400, 0)},
 		{Name: "open", UID: "1001", GID: "1001", Home: "/", Shell: "/bin/sh", Password: "none"},
@@ -198,7 +199,7 @@ func TestMounts(t *testing.T) {
 	})
 	got, err := h.mounts()
 	testcheck.NoError(t, err)
-	if p := lines(got, func(m Mount) string { return m.Path + " " + m.Device }); !slices.Equal(p, []string{"/ /dev/sda1", "/my disk /dev/sda2", "/home nas:/home"}) {
+	if p := lines(got, func(m inventoryspec.Mount) string { return m.Path + " " + m.Device }); !slices.Equal(p, []string{"/ /dev/sda1", "/my disk /dev/sda2", "/home nas:/home"}) {
 		t.Errorf("mounts are %q", p)
 	}
 	if got[2].Size != "" {
@@ -221,7 +222,7 @@ func TestFiles(t *testing.T) {
 	} {
 		testcheck.NoError(t, os.WriteFile(filepath.Join(folder, patternFile), []byte(c.patterns), 0o600))
 		list, err := h.files(t.Context(), folder)
-		got := strings.Join(lines(list, func(f File) string { return f.Path }), " ")
+		got := strings.Join(lines(list, func(f inventoryspec.File) string { return f.Path }), " ")
 		if err != nil {
 			got = strings.TrimPrefix(err.Error(), filepath.Join(folder, patternFile)+": ")
 		}
@@ -274,7 +275,7 @@ func utf16le(s string) []byte {
 // A report is valid only for the host that signed it.
 func TestReport(t *testing.T) {
 	key, other := identity.KeyFromSeed([32]byte{1}), identity.KeyFromSeed([32]byte{2})
-	r := Report{Fleet: fleet.IDOf(key.Public()), Node: fleet.NodeIDOf(key.Public()), Made: 7, Parts: []Part{
+	r := Report{Fleet: fleet.IDOf(key.Public()), Node: fleet.NodeIDOf(key.Public()), Made: 7, Parts: []inventoryspec.Part{
 		{Type: "AWS:Application", Digest: fleet.Sum([]byte("x")), Size: 1, Captured: 7}, {Type: "AWS:Service", Problem: "not supported on this host"},
 	}}
 	s, err := ParseReport(r.Sign(key))
@@ -297,18 +298,18 @@ func TestReport(t *testing.T) {
 }
 
 func TestContent(t *testing.T) {
-	c := Rows([]Kernel{{Release: "6.1", Running: "1"}})
+	c := inventoryspec.Rows([]inventoryspec.Kernel{{Release: "6.1", Running: "1"}})
 	packed, err := c.Pack()
 	testcheck.NoError(t, err)
 	again, err := c.Pack()
 	if err != nil || !bytes.Equal(packed, again) {
 		t.Error("equal contents packed to different bytes", err)
 	}
-	if got, err := Unpack(packed); err != nil || !reflect.DeepEqual(got, c) {
+	if got, err := inventoryspec.Unpack(packed); err != nil || !reflect.DeepEqual(got, c) {
 		t.Errorf("unpacked %+v, %v", got, err)
 	}
-	for name, bad := range map[string]Content{
-		"too many rows": {Attributes: []string{"A"}, Rows: make([][]string, MaxRows+1)}, "a long value": {Attributes: []string{"A"}, Rows: [][]string{{strings.Repeat("x", MaxText+1)}}},
+	for name, bad := range map[string]inventoryspec.Content{
+		"too many rows": {Attributes: []string{"A"}, Rows: make([][]string, inventoryspec.MaxRows+1)}, "a long value": {Attributes: []string{"A"}, Rows: [][]string{{strings.Repeat("x", inventoryspec.MaxText+1)}}},
 		"a short row": {Attributes: []string{"A", "B"}, Rows: [][]string{{"x"}}},
 	} {
 		if _, err := bad.Pack(); err == nil {
@@ -323,13 +324,15 @@ func TestBrokenCollector(t *testing.T) {
 	i := New(h, t.TempDir())
 	fails := false
 	i.own = []*collector{
-		{typ: "A", collect: func(context.Context) (Content, error) {
+		{typ: "A", collect: func(context.Context) (inventoryspec.Content, error) {
 			if fails {
 				panic("a file of a form that nobody has seen")
 			}
-			return Rows([]Kernel{{Release: "6.1"}}), nil
+			return inventoryspec.Rows([]inventoryspec.Kernel{{Release: "6.1"}}), nil
 		}},
-		{typ: "B", collect: func(context.Context) (Content, error) { return Content{}, ErrUnsupported }},
+		{typ: "B", collect: func(context.Context) (inventoryspec.Content, error) {
+			return inventoryspec.Content{}, inventoryspec.ErrUnsupported
+		}},
 	}
 	for _, fails = range []bool{false, true} {
 		i.Refresh()
@@ -346,11 +349,11 @@ func TestBrokenCollector(t *testing.T) {
 }
 
 func FuzzUnpack(f *testing.F) {
-	packed, err := Rows([]Kernel{{Release: "6.1"}}).Pack()
+	packed, err := inventoryspec.Rows([]inventoryspec.Kernel{{Release: "6.1"}}).Pack()
 	testcheck.NoError(f, err)
 	f.Add(packed)
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if c, err := Unpack(b); err == nil {
+		if c, err := inventoryspec.Unpack(b); err == nil {
 			if _, err := c.Pack(); err != nil {
 				t.Error("cannot pack the unpacked content:", err)
 			}
@@ -371,27 +374,27 @@ func FuzzParsers(f *testing.F) {
 	f.Add([]byte("*/5 * * * * root echo --password x"))
 	f.Add([]byte(`{"TypeName": "Custom:Rack", "Content": {"Room": "B12"}}`))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		packs := func(c Content) {
+		packs := func(c inventoryspec.Content) {
 			if _, err := c.Pack(); err != nil && fleet.KindOf(err) != fleet.TooLarge {
 				t.Error(err)
 			}
 		}
-		for _, parse := range []func() ([]Application, error){
-			func() ([]Application, error) { return parseDpkg(bytes.NewReader(b)) }, func() ([]Application, error) { return parseApk(bytes.NewReader(b)) },
-			func() ([]Application, error) { return parseRpm(b), nil },
+		for _, parse := range []func() ([]inventoryspec.Application, error){
+			func() ([]inventoryspec.Application, error) { return parseDpkg(bytes.NewReader(b)) }, func() ([]inventoryspec.Application, error) { return parseApk(bytes.NewReader(b)) },
+			func() ([]inventoryspec.Application, error) { return parseRpm(b), nil },
 		} {
 			if list, err := parse(); err == nil {
-				packs(Rows(list))
+				packs(inventoryspec.Rows(list))
 			}
 		}
 		line := string(b)
 		timer, _ := parseCron(line, "")
-		packs(Rows([]Timer{timer, parseTimer("a.timer", strings.Split(line, "\n"))}))
-		packs(Rows(parseCertificates(b)))
+		packs(inventoryspec.Rows([]inventoryspec.Timer{timer, parseTimer("a.timer", strings.Split(line, "\n"))}))
+		packs(inventoryspec.Rows(parseCertificates(b)))
 		if p, err := parsePattern(line); err == nil {
 			p.match("/etc/passwd")
 		}
-		if _, c, err := parseCustom(b); err == nil {
+		if _, c, err := inventoryspec.ParseCustom(b); err == nil {
 			packs(c)
 		}
 	})
@@ -400,7 +403,7 @@ func FuzzParsers(f *testing.F) {
 // Type, table and column names are unique and documented.
 func TestTypes(t *testing.T) {
 	seen := map[string]bool{}
-	for _, typ := range Types {
+	for _, typ := range inventoryspec.Types {
 		for _, name := range []string{typ.Name, typ.Table} {
 			if seen[strings.ToLower(name)] || name == "" {
 				t.Errorf("%q is duplicated or empty", name)
@@ -414,7 +417,7 @@ func TestTypes(t *testing.T) {
 			}
 			columns[strings.ToLower(a.Name)] = true
 		}
-		if got, ok := TypeNamed(strings.ToUpper(typ.Table)); !ok || got.Name != typ.Name {
+		if got, ok := inventoryspec.TypeNamed(strings.ToUpper(typ.Table)); !ok || got.Name != typ.Name {
 			t.Errorf("%s is not found", typ.Table)
 		}
 	}

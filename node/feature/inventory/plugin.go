@@ -11,6 +11,7 @@ import (
 	"fleet/node/command/runcmd"
 	"fleet/node/document"
 	"fleet/node/fleet"
+	"fleet/node/spec/inventoryspec"
 )
 
 // Plugins returns the plugins of aws:softwareInventory and fleet:customInventory.
@@ -27,7 +28,7 @@ var switches = map[string]string{
 	"AWS:Network":                     "networkconfig",
 	"AWS:Service":                     "services",
 	"AWS:InstanceDetailedInformation": "instancedetailedinformation",
-	WindowsUpdateType:                 "windowsupdates",
+	inventoryspec.WindowsUpdateType:   "windowsupdates",
 }
 
 // Run collects the whole inventory and prints the result for each type.

@@ -13,15 +13,16 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/inventoryspec"
 )
 
 func TestGatherSoftwareInventory(t *testing.T) {
 	folder := t.TempDir()
 	i := New(&fakeHost{key: identity.KeyFromSeed([32]byte{1})}, folder)
 	runs := 0
-	i.own = []*collector{{typ: "AWS:Application", collect: of(func(context.Context) ([]Application, error) {
+	i.own = []*collector{{typ: "AWS:Application", collect: of(func(context.Context) ([]inventoryspec.Application, error) {
 		runs++
-		return []Application{{Name: strings.Repeat("x", runs)}}, nil
+		return []inventoryspec.Application{{Name: strings.Repeat("x", runs)}}, nil
 	})}}
 	ctx, cancel := context.WithCancel(t.Context())
 	ended := make(chan error)

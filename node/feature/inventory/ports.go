@@ -11,11 +11,12 @@ import (
 	"strconv"
 	"strings"
 
+	"fleet/node/spec/inventoryspec"
 	"fleet/node/system/sysfile"
 )
 
 // ports lists the listening sockets, and finds their programs through open file descriptors.
-func (h host) ports(ctx context.Context) ([]Port, error) {
+func (h host) ports(ctx context.Context) ([]inventoryspec.Port, error) {
 	var sockets []sysfile.Socket
 	for _, table := range []string{"tcp", "tcp6", "udp", "udp6"} {
 		f, err := h.open("/proc/net/" + table)
@@ -23,7 +24,7 @@ func (h host) ports(ctx context.Context) ([]Port, error) {
 			continue // a kernel without IPv6
 		}
 		err = eachLine(f, func(line []byte) {
-			if s, ok := sysfile.ParseSocket(table, string(line)); ok && s.Listening && len(sockets) <= MaxRows {
+			if s, ok := sysfile.ParseSocket(table, string(line)); ok && s.Listening && len(sockets) <= inventoryspec.MaxRows {
 				sockets = append(sockets, s)
 			}
 		})
@@ -39,10 +40,10 @@ func (h host) ports(ctx context.Context) ([]Port, error) {
 	}
 
 	names := h.names("/etc/passwd")
-	var list []Port
-	byProcess := map[string]Port{}
+	var list []inventoryspec.Port
+	byProcess := map[string]inventoryspec.Port{}
 	for _, s := range sockets {
-		p := Port{Protocol: s.Protocol, Address: s.Address, Port: N(s.Port), Owner: cmp.Or(names[s.UID], s.UID)}
+		p := inventoryspec.Port{Protocol: s.Protocol, Address: s.Address, Port: inventoryspec.N(s.Port), Owner: cmp.Or(names[s.UID], s.UID)}
 		pid := holders[s.Inode]
 		if same, ok := byProcess[pid]; ok {
 			p.Program, p.Service = same.Program, same.Service
@@ -55,8 +56,10 @@ func (h host) ports(ctx context.Context) ([]Port, error) {
 	}
 
 	// The padding makes port numbers sort numerically.
-	sortKey := func(p Port) string { return fmt.Sprintf("%5s %s %s %s", p.Port, p.Protocol, p.Address, p.Program) }
-	slices.SortFunc(list, func(a, b Port) int { return strings.Compare(sortKey(a), sortKey(b)) })
+	sortKey := func(p inventoryspec.Port) string {
+		return fmt.Sprintf("%5s %s %s %s", p.Port, p.Protocol, p.Address, p.Program)
+	}
+	slices.SortFunc(list, func(a, b inventoryspec.Port) int { return strings.Compare(sortKey(a), sortKey(b)) })
 	return slices.Compact(list), nil // several sockets can share a port
 }
 

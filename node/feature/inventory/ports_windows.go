@@ -8,6 +8,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/windows"
+
+	"fleet/node/spec/inventoryspec"
 )
 
 var (
@@ -16,12 +18,12 @@ var (
 	getExtendedUdpTable = iphlpapi.NewProc("GetExtendedUdpTable")
 )
 
-func windowsPorts(context.Context) (list []Port, _ error) {
-	byProcess := map[uint32][]Port{}
+func windowsPorts(context.Context) (list []inventoryspec.Port, _ error) {
+	byProcess := map[uint32][]inventoryspec.Port{}
 	for _, t := range socketTables {
 		b, err := withBuffer(t.read)
 		if err == nil {
-			err = t.parse(b, func(p Port, pid uint32) { byProcess[pid] = append(byProcess[pid], p) })
+			err = t.parse(b, func(p inventoryspec.Port, pid uint32) { byProcess[pid] = append(byProcess[pid], p) })
 		}
 		if err != nil {
 			return nil, fmt.Errorf("list %s ports: %w", t.protocol, err)
@@ -29,7 +31,7 @@ func windowsPorts(context.Context) (list []Port, _ error) {
 	}
 
 	services := map[uint32][]string{}
-	if err := eachService(func(s Service, pid uint32) { services[pid] = append(services[pid], s.Name) }); err != nil {
+	if err := eachService(func(s inventoryspec.Service, pid uint32) { services[pid] = append(services[pid], s.Name) }); err != nil {
 		return nil, err
 	}
 	delete(services, 0) // stopped services have PID 0

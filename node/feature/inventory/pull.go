@@ -8,6 +8,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/inventoryspec"
 	"fleet/raftfsm/state"
 )
 
@@ -186,8 +187,8 @@ func (p *Puller) Pull(ctx context.Context, node fleet.NodeID, collect bool) (*Si
 // fill the voter's memory.
 func dropUnlisted(contents map[fleet.Digest][]byte, list *Signed) {
 	for digest, content := range contents {
-		listed := slices.ContainsFunc(list.Parts, func(part Part) bool { return part.Digest == digest })
-		if !listed || len(content) > MaxPacked {
+		listed := slices.ContainsFunc(list.Parts, func(part inventoryspec.Part) bool { return part.Digest == digest })
+		if !listed || len(content) > inventoryspec.MaxPacked {
 			delete(contents, digest)
 		}
 	}

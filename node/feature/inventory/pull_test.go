@@ -12,6 +12,7 @@ import (
 	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
 	"fleet/node/peer/rpc/rpctest"
+	"fleet/node/spec/inventoryspec"
 	"fleet/raftfsm/state"
 )
 
@@ -45,8 +46,8 @@ func pullFrom(t *testing.T, respond func(*rpc.InventoryRequest) (listed []byte, 
 	net.Serve(t, h.ID(), func(s *rpc.Server) {
 		rpc.MethodInventory.Handle(s, rpc.IgnorePeer(func(_ context.Context, req *rpc.InventoryRequest) (*rpc.InventoryResponse, error) {
 			listed, sent := respond(req)
-			part := Part{Type: ComponentType, Digest: fleet.Sum(listed), Size: uint32(len(listed)), Captured: 1}
-			report := Report{Fleet: h.Fleet(), Node: h.ID(), Made: 1, Parts: []Part{part}}
+			part := inventoryspec.Part{Type: inventoryspec.ComponentType, Digest: fleet.Sum(listed), Size: uint32(len(listed)), Captured: 1}
+			report := Report{Fleet: h.Fleet(), Node: h.ID(), Made: 1, Parts: []inventoryspec.Part{part}}
 			return &rpc.InventoryResponse{Signed: report.Sign(key), Contents: sent}, nil
 		}))
 	})

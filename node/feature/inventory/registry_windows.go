@@ -12,6 +12,8 @@ import (
 
 	"golang.org/x/sys/windows"
 	"golang.org/x/sys/windows/registry"
+
+	"fleet/node/spec/inventoryspec"
 )
 
 const (
@@ -47,7 +49,7 @@ func windowsVersion() string {
 	return fmt.Sprintf("%d.%d.%d", v.MajorVersion, v.MinorVersion, v.BuildNumber)
 }
 
-func describePlatform(_ context.Context, i *Instance) error {
+func describePlatform(_ context.Context, i *inventoryspec.Instance) error {
 	key, err := readKey(versionKey, registry.WOW64_64KEY, "ProductName")
 	if err != nil {
 		return err
@@ -64,17 +66,17 @@ func describePlatform(_ context.Context, i *Instance) error {
 }
 
 // windowsKernel reports the build with its revision, which identifies the cumulative update.
-func windowsKernel(context.Context) ([]Kernel, error) {
+func windowsKernel(context.Context) ([]inventoryspec.Kernel, error) {
 	key, err := readKey(versionKey, registry.WOW64_64KEY, "UBR", "DisplayVersion")
-	return []Kernel{{
+	return []inventoryspec.Kernel{{
 		Release:   windowsVersion() + "." + cmp.Or(key["UBR"], "0"),
 		Build:     key["DisplayVersion"],
-		Running:   Yes(true),
-		Installed: Yes(true),
+		Running:   inventoryspec.Yes(true),
+		Installed: inventoryspec.Yes(true),
 	}}, err
 }
 
-func windowsApplications(context.Context) ([]Application, error) {
+func windowsApplications(context.Context) ([]inventoryspec.Application, error) {
 	// On Arm, the 64-bit view has programs of two architectures.
 	architecture := ""
 	if runtime.GOARCH == "amd64" {
@@ -89,7 +91,7 @@ func windowsApplications(context.Context) ([]Application, error) {
 	return append(list, list32...), err
 }
 
-func installedPrograms(view uint32, architecture string) (list []Application, _ error) {
+func installedPrograms(view uint32, architecture string) (list []inventoryspec.Application, _ error) {
 	root, err := registry.OpenKey(registry.LOCAL_MACHINE, uninstallKey, registry.READ|view)
 	if errors.Is(err, registry.ErrNotExist) {
 		return nil, nil // nothing was ever installed

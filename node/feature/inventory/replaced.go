@@ -19,36 +19,11 @@ import (
 
 	"fleet/node/lib/lazyregexp"
 	"fleet/node/lib/private"
-	"fleet/node/spec/advisory"
+	"fleet/node/spec/inventoryspec"
 )
-
-// ReplacedType is the type of Replaced.
-const ReplacedType = "Fleet:ReplacedPackage"
 
 // ReplacedFile is the file in the data directory that keeps the versions across restarts of the agent.
 const ReplacedFile = "replaced.json"
-
-// Replaced is a row of the inventory type Fleet:ReplacedPackage.
-type Replaced struct {
-	Name          string `help:"package name; the file, if no package has it any longer"`
-	FullVersion   string `help:"the version that still runs; empty if it was replaced while the agent was not running"`
-	Source        string `help:"source package"`
-	SourceVersion string `help:"version of the source package"`
-	Module        string `help:"module stream"`
-	Programs      string `help:"services and programs to restart, comma-separated; empty for a half-installed package"`
-}
-
-// Package returns what advisories are matched against.
-func (a *Application) Package() advisory.Package {
-	return advisory.Package{
-		Name:          a.Name,
-		Version:       a.FullVersion,
-		Source:        a.Source,
-		SourceVersion: a.SourceVersion,
-		Module:        a.Module,
-		BuiltUsing:    a.BuiltUsing,
-	}
-}
 
 // Code is an executable or library that a process has mapped.
 type Code struct {
@@ -110,21 +85,21 @@ func RunningCode(root string) (all []Code) {
 // replacedWatch is the state of the collector.
 type replacedWatch struct {
 	host
-	file     string              // "" keeps the state only in memory
-	previous func() []Replaced   // the packages of the last report; nil before the first
-	known    map[string]Replaced // by inode and path; zero for a file that is not the system's
+	file     string                            // "" keeps the state only in memory
+	previous func() []inventoryspec.Replaced   // the packages of the last report; nil before the first
+	known    map[string]inventoryspec.Replaced // by inode and path; zero for a file that is not the system's
 
-	before []Replaced // the result of previous, which is kept after a failure: the next report has the new versions
+	before []inventoryspec.Replaced // the result of previous, which is kept after a failure: the next report has the new versions
 	failed bool
 }
 
-func (w *replacedWatch) collect(ctx context.Context) (rows []Replaced, _ error) {
+func (w *replacedWatch) collect(ctx context.Context) (rows []inventoryspec.Replaced, _ error) {
 	if b, err := os.ReadFile(w.file); w.known == nil && err == nil {
 		_ = json.Unmarshal(b, &w.known) //nolint:errcheck // then the versions are unknown
 	}
 
 	// These have the same keys as w.known.
-	next := map[string]Replaced{}
+	next := map[string]inventoryspec.Replaced{}
 	programs := map[string][]string{}
 	unseen := map[string]string{} // the paths of files that are not identified yet
 	for _, c := range RunningCode(w.root) {
@@ -150,7 +125,7 @@ func (w *replacedWatch) collect(ctx context.Context) (rows []Replaced, _ error) 
 	}
 	w.known = next
 
-	users := map[Replaced][]string{}
+	users := map[inventoryspec.Replaced][]string{}
 	for key, p := range next {
 		if p.Name != "" {
 			users[p] = append(users[p], programs[key]...)
@@ -165,12 +140,12 @@ func (w *replacedWatch) collect(ctx context.Context) (rows []Replaced, _ error) 
 
 // halfInstalled returns the debs whose unpacking was interrupted. The package list omits them, but
 // their old files can remain.
-func (h host) halfInstalled() (rows []Replaced) {
+func (h host) halfInstalled() (rows []inventoryspec.Replaced) {
 	status, _ := os.ReadFile(h.path(dpkgStatus)) //nolint:errcheck // the package list reports it
 	for stanza := range bytes.SplitSeq(status, []byte("\n\n")) {
 		if bytes.Contains(stanza, []byte(" half-installed\n")) {
 			first, _, _ := bytes.Cut(bytes.TrimSpace(stanza), []byte("\n"))
-			rows = append(rows, Replaced{Name: text(bytes.TrimPrefix(first, []byte("Package: ")))})
+			rows = append(rows, inventoryspec.Replaced{Name: inventoryspec.Sanitize(bytes.TrimPrefix(first, []byte("Package: ")))})
 		}
 	}
 	return rows
@@ -187,7 +162,7 @@ func stem(file string) string {
 }
 
 // identify adds the packages of some files to known.
-func (w *replacedWatch) identify(ctx context.Context, files map[string]string, known map[string]Replaced) error {
+func (w *replacedWatch) identify(ctx context.Context, files map[string]string, known map[string]inventoryspec.Replaced) error {
 	if len(files) == 0 {
 		w.before, w.failed = nil, false
 		return nil
@@ -200,23 +175,23 @@ func (w *replacedWatch) identify(ctx context.Context, files map[string]string, k
 	owners, err := w.owners(ctx, slices.Collect(maps.Values(files)))
 	if err == nil && packages == nil {
 		// Without an earlier report, only the names are known: the installed versions are the new ones.
-		var installed []Application
+		var installed []inventoryspec.Application
 		installed, err = w.applications(ctx)
 		for _, a := range installed {
-			packages = append(packages, Replaced{Name: a.Name, Source: a.Source})
+			packages = append(packages, inventoryspec.Replaced{Name: a.Name, Source: a.Source})
 		}
 	}
-	w.failed = err != nil && !errors.Is(err, ErrUnsupported)
+	w.failed = err != nil && !errors.Is(err, inventoryspec.ErrUnsupported)
 	if w.failed {
 		return err
 	}
 	w.before = nil
 
 	for key, file := range files {
-		var p Replaced
+		var p inventoryspec.Replaced
 		exactOwner := owners["="+strings.TrimPrefix(file, "/usr")]
 		for _, name := range []string{exactOwner, owners[stem(file)]} {
-			if i := slices.IndexFunc(packages, func(p Replaced) bool { return p.Name == name }); i >= 0 && p.Name == "" {
+			if i := slices.IndexFunc(packages, func(p inventoryspec.Replaced) bool { return p.Name == name }); i >= 0 && p.Name == "" {
 				p = packages[i]
 			}
 		}
@@ -287,15 +262,15 @@ func (h host) addRPMOwners(ctx context.Context, dir string, wanted map[string]bo
 }
 
 // previousPackages returns the packages of the last report.
-func (i *Inventory) previousPackages() (all []Replaced) {
+func (i *Inventory) previousPackages() (all []inventoryspec.Replaced) {
 	i.mu.Lock()
 	packed := i.parts["AWS:Application"].packed
 	i.mu.Unlock()
 
-	c, _ := Unpack(packed) //nolint:errcheck // there is no report yet
+	c, _ := inventoryspec.Unpack(packed) //nolint:errcheck // there is no report yet
 	for _, row := range c.Rows {
 		cell := func(name string) string { return row[slices.Index(c.Attributes, name)] }
-		all = append(all, Replaced{
+		all = append(all, inventoryspec.Replaced{
 			Name:          cell("Name"),
 			FullVersion:   cell("FullVersion"),
 			Source:        cell("Source"),

@@ -8,6 +8,7 @@ import (
 
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/inventoryspec"
 )
 
 func (h host) put(t *testing.T, name, content string) {
@@ -32,7 +33,7 @@ func replacedAgent(t *testing.T, h host) func(want ...string) {
 		t.Helper()
 		var results []found
 		for _, c := range all {
-			if c.typ == "AWS:Application" || c.typ == ReplacedType {
+			if c.typ == "AWS:Application" || c.typ == inventoryspec.ReplacedType {
 				content, err := c.collect(t.Context())
 				results = append(results, found{typ: c.typ, content: content, err: err})
 			}
@@ -117,7 +118,7 @@ install -D /dev/null %{buildroot}/lib64/libsample.so.1
 	tool(t, append([]string{"rpm", "--dbpath", h.path("/var/lib/rpm"), "-i", "--justdb", "--nodeps", "--force-debian"}, packages...)...)
 	list, err := h.applications(t.Context())
 	testcheck.NoError(t, err)
-	equal(t, lines(list, func(a Application) string { return fmt.Sprint(a.Package()) }), []string{"{sample 2:1.0-3 sample 2:1.0-3 sample:1 }", "{sample-libs 2:7-3 sample 1.0-3 sample:1 }"})
+	equal(t, lines(list, func(a inventoryspec.Application) string { return fmt.Sprint(a.Package()) }), []string{"{sample 2:1.0-3 sample 2:1.0-3 sample:1 }", "{sample-libs 2:7-3 sample 1.0-3 sample:1 }"})
 
 	h.start(t, "self", "host", "fleet", "")
 	collect := replacedAgent(t, h)

@@ -2,42 +2,25 @@ package inventory
 
 import (
 	"context"
-	"errors"
-	"strings"
 	"unicode/utf8"
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/wire"
+	"fleet/node/spec/inventoryspec"
 )
 
 // Collector gathers the rows of one type from files and the kernel, without running programs.
 // Its errors are shown to users who query that type.
 type Collector interface {
 	Type() string // "AWS:Application"
-	Collect(ctx context.Context) (Content, error)
+	Collect(ctx context.Context) (inventoryspec.Content, error)
 }
 
-// ErrUnsupported is returned by a collector that does not work on this kind of host. It
-// distinguishes "unknown" from an empty result.
-var ErrUnsupported = errors.New("not supported on this host")
-
-// Part is a report's entry for one type.
-type Part struct {
-	Type     string       `msgpack:"t"`
-	Digest   fleet.Digest `msgpack:"d"` // digest of the packed content; zero if never collected
-	Size     uint32       `msgpack:"z"` // size of the packed content in bytes
-	Captured int64        `msgpack:"c"` // when the content was last collected
-	Problem  string       `msgpack:"p"` // why the content is stale or missing; "" on success
-}
-
-// Unsupported reports whether this kind of host cannot collect the type.
-func (p Part) Unsupported() bool { return strings.HasPrefix(p.Problem, ErrUnsupported.Error()) }
-
-func (p Part) wellFormed() bool {
-	validType := len(p.Type) <= maxTypeName && p.Type == text(p.Type)
+func wellFormed(p inventoryspec.Part) bool {
+	validType := len(p.Type) <= inventoryspec.MaxTypeName && p.Type == inventoryspec.Sanitize(p.Type)
 	validProblem := len(p.Problem) <= maxProblem && utf8.ValidString(p.Problem)
-	return validType && validProblem && p.Captured >= 0 && p.Size <= MaxPacked
+	return validType && validProblem && p.Captured >= 0 && p.Size <= inventoryspec.MaxPacked
 }
 
 // Limits of a report.
@@ -49,10 +32,10 @@ const (
 
 // Report is the list of parts that a host signs. Its timestamps use fleet time if the host has it.
 type Report struct {
-	Fleet fleet.ID     `msgpack:"f"`
-	Node  fleet.NodeID `msgpack:"n"`
-	Made  int64        `msgpack:"m"`
-	Parts []Part       `msgpack:"r"` // in order of type, each once
+	Fleet fleet.ID             `msgpack:"f"`
+	Node  fleet.NodeID         `msgpack:"n"`
+	Made  int64                `msgpack:"m"`
+	Parts []inventoryspec.Part `msgpack:"r"` // in order of type, each once
 }
 
 type report struct {
@@ -104,7 +87,7 @@ func ParseReport(b []byte) (*Signed, error) {
 	last := ""
 	for _, p := range r.Parts {
 		inOrder := p.Type > last // also rules out duplicates and an empty type
-		if !inOrder || !p.wellFormed() {
+		if !inOrder || !wellFormed(p) {
 			return nil, bad("the part %.100q is not well formed", p.Type)
 		}
 		last = p.Type

@@ -5,19 +5,12 @@ import (
 	"path"
 	"slices"
 	"strings"
+
+	"fleet/node/spec/inventoryspec"
 )
 
-// RepositoryType is reported since release 0.4.0, together with Application.SourceVersion.
-const RepositoryType = "Fleet:Repository"
-
-// Repository is a row of the inventory type Fleet:Repository. It has no URL, which can contain a token.
-type Repository struct {
-	Name string `help:"apt's suite, or the ID of an rpm repository"`
-	File string `help:"file that enables it"`
-}
-
 // repositories lists the enabled package repositories.
-func (h host) repositories() (all []Repository, _ error) {
+func (h host) repositories() (all []inventoryspec.Repository, _ error) {
 	files := []string{"/etc/apt/sources.list"}
 	for _, dir := range []string{"/etc/apt/sources.list.d", "/etc/yum.repos.d", "/etc/zypp/repos.d"} {
 		entries, err := h.list(dir)
@@ -39,7 +32,7 @@ func (h host) repositories() (all []Repository, _ error) {
 			return nil, err
 		}
 		for _, name := range parse(string(b)) {
-			all = append(all, Repository{name, file})
+			all = append(all, inventoryspec.Repository{name, file})
 		}
 	}
 	return all, nil

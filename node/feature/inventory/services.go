@@ -8,11 +8,12 @@ import (
 	"slices"
 	"strings"
 
+	"fleet/node/spec/inventoryspec"
 	"fleet/node/system/service"
 )
 
 // services lists the services of systemd or OpenRC.
-func (h host) services(ctx context.Context) ([]Service, error) {
+func (h host) services(ctx context.Context) ([]inventoryspec.Service, error) {
 	switch {
 	case h.has("/run/systemd/system"): // the same check as sd_booted
 		units, files, err := service.ListUnits(ctx, h.path(service.SystemdSocket))
@@ -23,18 +24,18 @@ func (h host) services(ctx context.Context) ([]Service, error) {
 	case h.has("/run/openrc/softlevel"):
 		return h.openrc()
 	}
-	return nil, fmt.Errorf("%w: neither systemd nor OpenRC is running", ErrUnsupported)
+	return nil, fmt.Errorf("%w: neither systemd nor OpenRC is running", inventoryspec.ErrUnsupported)
 }
 
 // systemdServices selects the services among units, and resolves their aliases.
-func (h host) systemdServices(units []service.LoadedUnit, files []service.UnitFile) []Service {
-	services := slices.DeleteFunc(joinUnits(units, files), func(s Service) bool { return !strings.HasSuffix(s.Name, ".service") })
+func (h host) systemdServices(units []service.LoadedUnit, files []service.UnitFile) []inventoryspec.Service {
+	services := slices.DeleteFunc(joinUnits(units, files), func(s inventoryspec.Service) bool { return !strings.HasSuffix(s.Name, ".service") })
 
 	// systemd lists a unit under its main name only. An alias is a symbolic link to the
 	// unit's file, and has the unit's state.
 	find := func(file string) int {
 		name := filepath.Base(file)
-		return slices.IndexFunc(services, func(s Service) bool { return s.Name == name })
+		return slices.IndexFunc(services, func(s inventoryspec.Service) bool { return s.Name == name })
 	}
 	for _, f := range files {
 		target, err := filepath.EvalSymlinks(h.path(f.Path))
@@ -51,13 +52,13 @@ func (h host) systemdServices(units []service.LoadedUnit, files []service.UnitFi
 }
 
 // joinUnits merges the loaded units with the installed unit files.
-func joinUnits(units []service.LoadedUnit, files []service.UnitFile) []Service {
+func joinUnits(units []service.LoadedUnit, files []service.UnitFile) []inventoryspec.Service {
 	starts := map[string]string{}
 	for _, f := range files {
 		starts[path.Base(f.Path)] = startType(f.State)
 	}
 
-	var list []Service
+	var list []inventoryspec.Service
 	for _, u := range units {
 		start, ok := starts[u.Name]
 		if !ok { // an instance inherits its template's start type
@@ -69,17 +70,17 @@ func joinUnits(units []service.LoadedUnit, files []service.UnitFile) []Service {
 		if u.Load == "not-found" && u.Active != "failed" {
 			continue // referenced by another unit, but not installed
 		}
-		list = append(list, Service{Name: u.Name, DisplayName: u.Description, Status: unitStatus(u.Active, u.Sub), StartType: start})
+		list = append(list, inventoryspec.Service{Name: u.Name, DisplayName: u.Description, Status: unitStatus(u.Active, u.Sub), StartType: start})
 	}
 
 	// The remaining unit files are not loaded.
 	for name, start := range starts {
 		if !strings.HasSuffix(name, "@.service") { // a template is not a service
-			list = append(list, Service{Name: name, Status: "Stopped", StartType: start})
+			list = append(list, inventoryspec.Service{Name: name, Status: "Stopped", StartType: start})
 		}
 	}
 
-	slices.SortFunc(list, func(a, b Service) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortFunc(list, func(a, b inventoryspec.Service) int { return strings.Compare(a.Name, b.Name) })
 	return list
 }
 
@@ -120,7 +121,7 @@ var openrcStates = []struct{ folder, status string }{
 }
 
 // openrc reads OpenRC's state directories, which have a symlink for each service.
-func (h host) openrc() ([]Service, error) {
+func (h host) openrc() ([]inventoryspec.Service, error) {
 	scripts, err := h.list("/etc/init.d")
 	if err != nil {
 		return nil, err
@@ -130,14 +131,14 @@ func (h host) openrc() ([]Service, error) {
 		return nil, err
 	}
 
-	var list []Service
+	var list []inventoryspec.Service
 	for _, s := range scripts {
 		name := s.Name()
 		if s.IsDir() || strings.HasSuffix(name, ".sh") {
 			continue
 		}
 
-		row := Service{Name: name, Status: "Stopped", StartType: "Manual"}
+		row := inventoryspec.Service{Name: name, Status: "Stopped", StartType: "Manual"}
 		for _, state := range openrcStates {
 			if h.linked("/run/openrc/" + state.folder + "/" + name) {
 				row.Status = state.status

@@ -7,6 +7,7 @@ import (
 	"github.com/godbus/dbus/v5"
 
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/inventoryspec"
 	"fleet/node/system/service"
 )
 
@@ -26,5 +27,5 @@ func TestAliasOnOldSystemd(t *testing.T) {
 		return nil
 	})
 	testcheck.NoError(t, err)
-	equal(t, h.systemdServices(units, files), []Service{{"ssh.service", "SSH", "Running", "Automatic"}, {"sshd.service", "SSH", "Running", "Automatic"}})
+	equal(t, h.systemdServices(units, files), []inventoryspec.Service{{"ssh.service", "SSH", "Running", "Automatic"}, {"sshd.service", "SSH", "Running", "Automatic"}})
 }

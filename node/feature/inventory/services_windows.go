@@ -7,15 +7,17 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/windows"
+
+	"fleet/node/spec/inventoryspec"
 )
 
-func windowsServices(context.Context) (list []Service, _ error) {
+func windowsServices(context.Context) (list []inventoryspec.Service, _ error) {
 	startTypes := map[int64]string{
 		windows.SERVICE_AUTO_START:   "Automatic",
 		windows.SERVICE_DEMAND_START: "Manual",
 		windows.SERVICE_DISABLED:     "Disabled",
 	}
-	err := eachService(func(s Service, _ uint32) {
+	err := eachService(func(s inventoryspec.Service, _ uint32) {
 		// Read the start type from the registry, because QueryServiceConfig fails for some built-in
 		// services. If the read fails too, the start type stays empty.
 		key, _ := readKey(`SYSTEM\CurrentControlSet\Services\`+s.Name, 0, "Start")
@@ -26,7 +28,7 @@ func windowsServices(context.Context) (list []Service, _ error) {
 }
 
 // eachService visits all services except drivers.
-func eachService(visit func(s Service, pid uint32)) error {
+func eachService(visit func(s inventoryspec.Service, pid uint32)) error {
 	manager, err := windows.OpenSCManager(nil, nil, windows.SC_MANAGER_ENUMERATE_SERVICE)
 	if err != nil {
 		return fmt.Errorf("open the service control manager: %w", err)
@@ -45,7 +47,7 @@ func eachService(visit func(s Service, pid uint32)) error {
 
 		for _, s := range unsafe.Slice((*windows.ENUM_SERVICE_STATUS_PROCESS)(unsafe.Pointer(&b[0])), count) {
 			p := s.ServiceStatusProcess
-			visit(Service{
+			visit(inventoryspec.Service{
 				Name:        windows.UTF16PtrToString(s.ServiceName),
 				DisplayName: windows.UTF16PtrToString(s.DisplayName),
 				Status:      serviceStatus(p.CurrentState, p.Win32ExitCode),

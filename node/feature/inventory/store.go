@@ -4,7 +4,6 @@ package inventory
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -12,71 +11,15 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"time"
 
 	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
 	"fleet/node/lib/private"
 	"fleet/node/lib/wire"
-)
-
-// StoreDocument is the built-in document that stores and removes custom types.
-const StoreDocument = "Fleet-CustomInventory"
-
-// Exit codes of StoreDocument, in addition to 1.
-const (
-	ExitTooLarge     = 2
-	ExitTooManyTypes = 3
+	"fleet/node/spec/inventoryspec"
 )
 
 var errTooManyTypes = fmt.Errorf("a host can have at most %d custom inventory types", maxCustom)
-
-// An Item is the file of a custom type.
-type Item struct {
-	TypeName string              `json:"TypeName"`
-	Captured time.Time           `json:"Captured,omitzero"` // defaults to the time at which the host reads the file
-	Content  []map[string]string `json:"Content"`
-}
-
-// CheckCustomName returns an error unless name is a valid custom type name.
-func CheckCustomName(name string) error {
-	if len(name) > maxTypeName || !customName.MatchString(name) {
-		return fleet.Errorf(fleet.Invalid, `invalid type name %.100q: expected "Custom:" and a name of letters, digits, _, . and -`, name)
-	}
-	return nil
-}
-
-// ColumnName returns an attribute's name in queries. A custom attribute must not replace the
-// columns that identify a row's host, so it gets a suffix.
-func ColumnName(attribute string) string {
-	if slices.Contains([]string{"node", "node_id", "labels"}, strings.ToLower(attribute)) {
-		return attribute + ":1"
-	}
-	return attribute
-}
-
-// Encode returns the content of an item's file, or an error if it cannot become a table.
-func (item Item) Encode() ([]byte, error) {
-	b, err := json.Marshal(item)
-	if err != nil {
-		return nil, err
-	}
-	if len(b) > maxFile {
-		return nil, fleet.Errorf(fleet.TooLarge, "%s has %d bytes; the limit is %d", item.TypeName, len(b), maxFile)
-	}
-
-	_, c, err := parseCustom(b)
-	if err != nil {
-		return nil, fmt.Errorf("%s: %w", item.TypeName, err)
-	}
-	for _, name := range c.Attributes {
-		reserved := ColumnName(name) != name || strings.HasPrefix(strings.ToLower(name), "row ")
-		if reserved || name != text(name) {
-			return nil, fleet.Errorf(fleet.Invalid, "%s: the attribute name %q is reserved or contains control characters", item.TypeName, name)
-		}
-	}
-	return b, nil
-}
 
 // storePlugin is the plugin of fleet:customInventory.
 type storePlugin struct{ inventory *Inventory }
@@ -90,9 +33,9 @@ func (p storePlugin) Run(_ context.Context, t *runcmd.Task) runcmd.Outcome {
 
 	failed := runcmd.Outcome{State: fleet.Failed, Code: 1, Reason: err.Error()}
 	if errors.Is(err, errTooManyTypes) {
-		failed.Code = ExitTooManyTypes
+		failed.Code = inventoryspec.ExitTooManyTypes
 	} else if fleet.KindOf(err) == fleet.TooLarge {
-		failed.Code = ExitTooLarge
+		failed.Code = inventoryspec.ExitTooLarge
 	}
 	return failed
 }
@@ -128,7 +71,7 @@ func (p storePlugin) apply(t *runcmd.Task) error {
 		return err
 	}
 
-	var list []Item
+	var list []inventoryspec.Item
 	if err := wire.StrictJSON([]byte(items), &list); err != nil {
 		return fmt.Errorf("invalid items: %w", err)
 	}
@@ -138,7 +81,7 @@ func (p storePlugin) apply(t *runcmd.Task) error {
 // A customFile is a JSON file of the inventory directory. If it is damaged, its name gives the type.
 type customFile struct {
 	path, typ string
-	content   Content
+	content   inventoryspec.Content
 	err       error
 }
 
@@ -165,10 +108,10 @@ func customFiles(folder string) (files []customFile, _ error) {
 }
 
 // storeItems replaces the file that has each item's type, or adds one. It writes nothing unless all are valid.
-func storeItems(folder string, files []customFile, items []Item, where string) (err error) {
+func storeItems(folder string, files []customFile, items []inventoryspec.Item, where string) (err error) {
 	contents := map[string][]byte{} // by path
 	for _, item := range items {
-		if err := CheckCustomName(item.TypeName); err != nil {
+		if err := inventoryspec.CheckCustomName(item.TypeName); err != nil {
 			return err
 		}
 		i := slices.IndexFunc(files, func(f customFile) bool { return strings.EqualFold(f.typ, item.TypeName) })
@@ -213,7 +156,7 @@ func freePath(folder string, files []customFile, typ string) string {
 }
 
 // otherRows returns the rows that do not match ATTRIBUTE=VALUE.
-func otherRows(c Content, where string) (rows []map[string]string) {
+func otherRows(c inventoryspec.Content, where string) (rows []map[string]string) {
 	attribute, value, _ := strings.Cut(where, "=")
 	for _, values := range c.Rows {
 		row := map[string]string{}

@@ -11,14 +11,15 @@ import (
 	"strings"
 	"time"
 
+	"fleet/node/spec/inventoryspec"
 	"fleet/node/system/sysfile"
 )
 
 // instance describes the host's platform. The caller fills in the fleet-specific fields.
-func (h host) instance() Instance {
+func (h host) instance() inventoryspec.Instance {
 	release := h.osRelease()
-	i := Instance{
-		AgentType: "fleet", ResourceType: "ManagedInstance", Architecture: machine(),
+	i := inventoryspec.Instance{
+		AgentType: "fleet", ResourceType: "ManagedInstance", Architecture: inventoryspec.ThisArchitecture(),
 		PlatformName: release["NAME"], PlatformId: release["ID"], PlatformVersion: release["VERSION_ID"],
 		PlatformType: map[string]string{"linux": "Linux", "windows": "Windows", "darwin": "MacOS"}[runtime.GOOS],
 		TimeZone:     h.timeZone(), StartTime: h.started(),
@@ -39,27 +40,6 @@ func (h host) osRelease() map[string]string {
 		}
 	}
 	return nil
-}
-
-// linuxMachines maps GOARCH to the kernel's name, where they differ.
-var linuxMachines = map[string]string{"amd64": "x86_64", "arm64": "aarch64", "386": "i686", "arm": "armv7l"}
-
-// GoArchitecture returns the GOARCH of an agent that reports this Instance.Architecture.
-func GoArchitecture(reported string) string {
-	for goarch, name := range linuxMachines {
-		if name == reported {
-			return goarch
-		}
-	}
-	return reported
-}
-
-// machine returns the kernel's name for the architecture, which can differ from GOARCH.
-func machine() string {
-	if name := linuxMachines[runtime.GOARCH]; name != "" && runtime.GOOS == "linux" {
-		return name
-	}
-	return runtime.GOARCH
 }
 
 func (h host) timeZone() string {
@@ -88,12 +68,12 @@ func (h host) started() time.Time {
 }
 
 // system describes the hardware.
-func (h host) system() ([]System, error) {
+func (h host) system() ([]inventoryspec.System, error) {
 	info, err := h.read("/proc/cpuinfo")
 	if err != nil {
 		return nil, err
 	}
-	s := System{
+	s := inventoryspec.System{
 		Vendor: h.dmi("sys_vendor"), Product: h.dmi("product_name"), SerialNumber: h.dmi("product_serial"), Virtualization: h.virtualization(info),
 	}
 	if s.Product == "" { // boards without DMI
@@ -114,12 +94,12 @@ func (h host) system() ([]System, error) {
 		switch {
 		case err != nil:
 		case string(f[0]) == "MemTotal:":
-			s.Memory = N(kib << 10)
+			s.Memory = inventoryspec.N(kib << 10)
 		case string(f[0]) == "SwapTotal:":
-			s.Swap = N(kib << 10)
+			s.Swap = inventoryspec.N(kib << 10)
 		}
 	}
-	return []System{s}, nil
+	return []inventoryspec.System{s}, nil
 }
 
 // dmi returns a DMI field, or "" if it holds a vendor placeholder.
@@ -138,7 +118,7 @@ func cpuModel(info []byte) string {
 	for _, name := range []string{"model name", "cpu model", "Model", "Processor", "cpu"} { // the keys on x86, MIPS, ARM and POWER
 		for line := range bytes.Lines(info) {
 			if key, value, ok := bytes.Cut(line, []byte(":")); ok && string(bytes.TrimSpace(key)) == name {
-				return text(bytes.TrimSpace(value))
+				return inventoryspec.Sanitize(bytes.TrimSpace(value))
 			}
 		}
 	}
@@ -146,7 +126,7 @@ func cpuModel(info []byte) string {
 }
 
 // processors counts processors, cores and sockets as lscpu does.
-func (h host) processors(s *System) {
+func (h host) processors(s *inventoryspec.System) {
 	entries, err := h.list("/sys/devices/system/cpu")
 	if err != nil {
 		return // leave the counts unknown
@@ -165,11 +145,11 @@ func (h host) processors(s *System) {
 		cpus++
 		sockets[socket], cores[socket+" "+core] = true, true
 		if khz, err := strconv.Atoi(h.line(at + "/cpufreq/cpuinfo_max_freq")); err == nil && s.CPUSpeedMHz == "" {
-			s.CPUSpeedMHz = N(khz / 1000)
+			s.CPUSpeedMHz = inventoryspec.N(khz / 1000)
 		}
 	}
 	if cpus > 0 {
-		s.CPUs, s.CPUCores, s.CPUSockets = N(cpus), N(len(cores)), N(len(sockets))
+		s.CPUs, s.CPUCores, s.CPUSockets = inventoryspec.N(cpus), inventoryspec.N(len(cores)), inventoryspec.N(len(sockets))
 		s.CPUHyperThreadEnabled = strconv.FormatBool(cpus > len(cores))
 	}
 }
@@ -216,12 +196,12 @@ func hypervisor(value string) string {
 }
 
 // kernels lists the running kernel and the installed ones.
-func (h host) kernels() ([]Kernel, error) {
-	running := Kernel{
-		Release: h.line("/proc/sys/kernel/osrelease"), Running: Yes(true), Installed: Yes(false), Build: h.line("/proc/sys/kernel/version"),
+func (h host) kernels() ([]inventoryspec.Kernel, error) {
+	running := inventoryspec.Kernel{
+		Release: h.line("/proc/sys/kernel/osrelease"), Running: inventoryspec.Yes(true), Installed: inventoryspec.Yes(false), Build: h.line("/proc/sys/kernel/version"),
 		Arguments: hideSecrets(h.line("/proc/cmdline")),
 	}
-	list := []Kernel{running}
+	list := []inventoryspec.Kernel{running}
 	for _, folder := range []string{"/lib/modules", "/usr/lib/modules"} {
 		entries, err := h.list(folder)
 		if err != nil {
@@ -232,24 +212,24 @@ func (h host) kernels() ([]Kernel, error) {
 			if !h.has(folder + "/" + e.Name() + "/modules.order") {
 				continue
 			}
-			at := slices.IndexFunc(list, func(k Kernel) bool { return k.Release == e.Name() })
+			at := slices.IndexFunc(list, func(k inventoryspec.Kernel) bool { return k.Release == e.Name() })
 			if at < 0 {
 				at = len(list)
-				list = append(list, Kernel{Release: e.Name(), Running: Yes(false)})
+				list = append(list, inventoryspec.Kernel{Release: e.Name(), Running: inventoryspec.Yes(false)})
 			}
-			list[at].Installed = Yes(true)
+			list[at].Installed = inventoryspec.Yes(true)
 		}
 	}
 	return list, nil
 }
 
 // disks lists the physical disks. It skips virtual block devices, and optical and floppy drives.
-func (h host) disks() ([]Disk, error) {
+func (h host) disks() ([]inventoryspec.Disk, error) {
 	entries, err := h.list("/sys/block")
 	if err != nil {
 		return nil, err
 	}
-	var list []Disk
+	var list []inventoryspec.Disk
 	for _, e := range entries {
 		at := "/sys/block/" + e.Name()
 		sectors, err := strconv.ParseInt(h.line(at+"/size"), 10, 64) // always in 512-byte sectors
@@ -257,10 +237,10 @@ func (h host) disks() ([]Disk, error) {
 			strings.HasPrefix(e.Name(), "sr") || strings.HasPrefix(e.Name(), "fd") {
 			continue
 		}
-		list = append(list, Disk{
-			Name: e.Name(), Size: N(sectors * 512), Model: h.line(at + "/device/model"),
+		list = append(list, inventoryspec.Disk{
+			Name: e.Name(), Size: inventoryspec.N(sectors * 512), Model: h.line(at + "/device/model"),
 			SerialNumber: cmp.Or(h.line(at+"/device/serial"), h.line(at+"/serial")),
-			Rotates:      Number(h.line(at + "/queue/rotational")), Removable: Number(h.line(at + "/removable")),
+			Rotates:      inventoryspec.Number(h.line(at + "/queue/rotational")), Removable: inventoryspec.Number(h.line(at + "/removable")),
 		})
 	}
 	return list, nil
@@ -282,9 +262,9 @@ func (h host) lines(name string) ([]string, error) {
 }
 
 // setCores records the processor counts, unless one is unknown.
-func (s *System) setCores(cores, threads int64) {
+func setCores(s *inventoryspec.System, cores, threads int64) {
 	if cores > 0 && threads > 0 {
-		s.CPUCores, s.CPUs, s.CPUHyperThreadEnabled = N(cores), N(threads), strconv.FormatBool(threads > cores)
+		s.CPUCores, s.CPUs, s.CPUHyperThreadEnabled = inventoryspec.N(cores), inventoryspec.N(threads), strconv.FormatBool(threads > cores)
 	}
 }
 

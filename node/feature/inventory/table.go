@@ -3,6 +3,8 @@ package inventory
 import (
 	"context"
 	"fmt"
+
+	"fleet/node/spec/inventoryspec"
 )
 
 // Table returns this host's rows of a table, such as "network" or "Custom:Rack", by attribute.
@@ -14,7 +16,7 @@ func (i *Inventory) Table(ctx context.Context, name string) (rows []map[string]s
 		}
 	}
 
-	for _, t := range Types {
+	for _, t := range inventoryspec.Types {
 		if t.Table == name {
 			name = t.Name
 		}
@@ -30,7 +32,7 @@ func (i *Inventory) Table(ctx context.Context, name string) (rows []map[string]s
 		return nil, fmt.Errorf("inventory %s: %s", name, part.Problem)
 	}
 
-	content, err := Unpack(part.packed)
+	content, err := inventoryspec.Unpack(part.packed)
 	for _, cells := range content.Rows {
 		row := map[string]string{}
 		for j, attribute := range content.Attributes {

@@ -7,18 +7,19 @@ import (
 	"strings"
 
 	"fleet/node/lib/lazyregexp"
+	"fleet/node/spec/inventoryspec"
 )
 
 // timers lists cron jobs and systemd timers.
-func (h host) timers() ([]Timer, error) {
-	var list []Timer
+func (h host) timers() ([]inventoryspec.Timer, error) {
+	var list []inventoryspec.Timer
 	crontab := func(file, owner string) error {
 		lines, err := h.lines(file)
 		if err != nil {
 			return fmt.Errorf("crontab: %w", err)
 		}
 		for i, line := range lines {
-			if t, ok := parseCron(line, owner); ok && len(list) <= MaxRows {
+			if t, ok := parseCron(line, owner); ok && len(list) <= inventoryspec.MaxRows {
 				t.Name = fmt.Sprintf("%s %d", file, i+1)
 				list = append(list, t)
 			}
@@ -54,13 +55,13 @@ func (h host) timers() ([]Timer, error) {
 		err := h.eachFile("/etc/cron."+period, func(name string) error {
 			if !strings.HasPrefix(name, ".") {
 				script := "/etc/cron." + period + "/" + name
-				list = append(list, Timer{
+				list = append(list, inventoryspec.Timer{
 					Name:     script,
 					Manager:  "cron",
 					Schedule: "@" + period,
 					Owner:    "root",
 					Command:  script,
-					Enabled:  Yes(true),
+					Enabled:  inventoryspec.Yes(true),
 				})
 			}
 			return nil
@@ -91,12 +92,12 @@ func (h host) eachFile(folder string, f func(name string) error) error {
 
 // parseCron parses a crontab line. owner is "" for a system crontab, whose lines name the
 // account before the command.
-func parseCron(line, owner string) (Timer, bool) {
+func parseCron(line, owner string) (inventoryspec.Timer, bool) {
 	fields := 5
 	if strings.HasPrefix(line, "@") {
 		fields = 1
 	} else if line == "" || !strings.ContainsRune("0123456789*", rune(line[0])) {
-		return Timer{}, false // not a job, for example a variable assignment
+		return inventoryspec.Timer{}, false // not a job, for example a variable assignment
 	}
 
 	var schedule []string
@@ -118,14 +119,14 @@ func parseCron(line, owner string) (Timer, bool) {
 		owner = take()
 	}
 	if rest == "" {
-		return Timer{}, false
+		return inventoryspec.Timer{}, false
 	}
-	return Timer{
+	return inventoryspec.Timer{
 		Manager:  "cron",
 		Schedule: strings.Join(schedule, " "),
 		Owner:    owner,
 		Command:  hideSecrets(rest),
-		Enabled:  Yes(true),
+		Enabled:  inventoryspec.Yes(true),
 	}, true
 }
 
@@ -135,8 +136,8 @@ var unitFolders = []string{
 	"/etc/systemd/system", "/run/systemd/system", "/usr/local/lib/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system",
 }
 
-func (h host) unitTimers() ([]Timer, error) {
-	var list []Timer
+func (h host) unitTimers() ([]inventoryspec.Timer, error) {
+	var list []inventoryspec.Timer
 	enabled, seen := map[string]bool{}, map[string]bool{}
 	for _, folder := range unitFolders {
 		entries, err := h.list(folder)
@@ -168,14 +169,14 @@ func (h host) unitTimers() ([]Timer, error) {
 	}
 
 	for i := range list {
-		list[i].Enabled = Yes(enabled[list[i].Name])
+		list[i].Enabled = inventoryspec.Yes(enabled[list[i].Name])
 	}
 	return list, nil
 }
 
 // parseTimer parses a timer unit.
-func parseTimer(name string, lines []string) Timer {
-	t := Timer{Name: name, Manager: "systemd", Owner: "root", Command: strings.TrimSuffix(name, path.Ext(name)) + ".service"}
+func parseTimer(name string, lines []string) inventoryspec.Timer {
+	t := inventoryspec.Timer{Name: name, Manager: "systemd", Owner: "root", Command: strings.TrimSuffix(name, path.Ext(name)) + ".service"}
 	var when []string
 	for _, line := range lines {
 		key, value, _ := strings.Cut(line, "=")

@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/inventoryspec"
 )
 
 // These tests compare the collectors with standard tools on this machine. A test is skipped if
@@ -62,7 +63,7 @@ func TestAgainstDpkg(t *testing.T) {
 	}
 	list, err := host{"/"}.dpkg(t.Context())
 	testcheck.NoError(t, err)
-	same(t, "dpkg-query", lines(list, func(a Application) string {
+	same(t, "dpkg-query", lines(list, func(a inventoryspec.Application) string {
 		return fmt.Sprintf("%s %s %s %s", a.Name, a.FullVersion, a.Architecture, a.Source)
 	}), want)
 }
@@ -80,10 +81,10 @@ func TestAgainstRpm(t *testing.T) {
 	want := tool(t, "rpm", "--dbpath", db, "-qa", "--qf", "%{NAME} %|EPOCH?{%{EPOCH}:}|%{VERSION}-%{RELEASE} %{ARCH} %{SUMMARY}\n")
 	list, err := host{root}.applications(t.Context())
 	testcheck.NoError(t, err)
-	same(t, "rpm", lines(list, func(a Application) string {
+	same(t, "rpm", lines(list, func(a inventoryspec.Application) string {
 		return fmt.Sprintf("%s %s %s %s", a.Name, a.FullVersion, a.Architecture, a.Summary)
 	}), want)
-	if i := slices.IndexFunc(list, func(a Application) bool { return a.Name == "sample-tool" }); i < 0 {
+	if i := slices.IndexFunc(list, func(a inventoryspec.Application) bool { return a.Name == "sample-tool" }); i < 0 {
 		t.Error("sample-tool is absent")
 	} else if a := list[i]; a.Epoch != "2" || a.Version != "1.4~rc1" || a.Release != "3.el9" || a.Source != "sample-tool" || a.Publisher != "Example Org" || a.InstalledTime.IsZero() {
 		t.Errorf("sample-tool is %+v", a)
@@ -175,7 +176,9 @@ func TestAgainstSS(t *testing.T) {
 	list, err := host{"/"}.ports(t.Context())
 	testcheck.NoError(t, err)
 	after := ask()
-	got := lines(list, func(p Port) string { return p.Protocol + " " + strings.Trim(p.Address, "[]") + " " + string(p.Port) })
+	got := lines(list, func(p inventoryspec.Port) string {
+		return p.Protocol + " " + strings.Trim(p.Address, "[]") + " " + string(p.Port)
+	})
 	for _, s := range before {
 		if slices.Contains(after, s) && !slices.Contains(got, s) {
 			t.Errorf("ss has %q, the inventory does not", s)
@@ -192,7 +195,9 @@ func TestAgainstGetent(t *testing.T) {
 	want := tool(t, "getent", "-s", "files", "passwd")
 	list, err := host{"/"}.users()
 	testcheck.NoError(t, err)
-	same(t, "getent", lines(list, func(u User) string { return fmt.Sprintf("%s:%s:%s:%s:%s", u.Name, u.UID, u.GID, u.Home, u.Shell) }),
+	same(t, "getent", lines(list, func(u inventoryspec.User) string {
+		return fmt.Sprintf("%s:%s:%s:%s:%s", u.Name, u.UID, u.GID, u.Home, u.Shell)
+	}),
 		lines(want, func(s string) string {
 			f := strings.Split(s, ":")
 			return strings.Join([]string{f[0], f[2], f[3], f[5], f[6]}, ":")
@@ -208,7 +213,7 @@ func TestAgainstLsblk(t *testing.T) {
 	}
 	list, err := host{"/"}.disks()
 	testcheck.NoError(t, err)
-	same(t, "lsblk", lines(list, func(d Disk) string { return d.Name + " " + string(d.Size) }), want)
+	same(t, "lsblk", lines(list, func(d inventoryspec.Disk) string { return d.Name + " " + string(d.Size) }), want)
 }
 
 func TestAgainstDf(t *testing.T) {
@@ -218,7 +223,7 @@ func TestAgainstDf(t *testing.T) {
 	}
 	list, err := host{"/"}.mounts()
 	testcheck.NoError(t, err)
-	same(t, "df", lines(list, func(m Mount) string { return m.Path + " " + m.FileSystem + " " + string(m.Size) }), want)
+	same(t, "df", lines(list, func(m inventoryspec.Mount) string { return m.Path + " " + m.FileSystem + " " + string(m.Size) }), want)
 }
 
 func TestAgainstLscpu(t *testing.T) {
@@ -251,7 +256,7 @@ func TestAgainstSystemctl(t *testing.T) {
 	}
 	list, err := host{"/"}.services(t.Context())
 	testcheck.NoError(t, err)
-	got := lines(list, func(s Service) string { return s.Name + " " + s.Status })
+	got := lines(list, func(s inventoryspec.Service) string { return s.Name + " " + s.Status })
 	known := map[string]bool{}
 	for _, s := range want {
 		name, _, _ := strings.Cut(s, " ")
@@ -272,7 +277,7 @@ func TestAgainstSystemctl(t *testing.T) {
 				t.Errorf("systemctl reports the alias %q, the inventory does not", s)
 			}
 		}
-		if f[1] != "alias" && !slices.ContainsFunc(list, func(s Service) bool { return s.Name == f[0] && s.StartType == startType(f[1]) }) {
+		if f[1] != "alias" && !slices.ContainsFunc(list, func(s inventoryspec.Service) bool { return s.Name == f[0] && s.StartType == startType(f[1]) }) {
 			t.Errorf("systemctl has the file %s, %s; the inventory does not", f[0], f[1])
 		}
 	}
@@ -296,8 +301,8 @@ func TestAgainstSystemctlTimers(t *testing.T) {
 	}
 	list, err := host{"/"}.timers()
 	testcheck.NoError(t, err)
-	list = slices.DeleteFunc(list, func(t Timer) bool { return t.Manager != "systemd" })
-	same(t, "systemctl", lines(list, func(t Timer) string { return fmt.Sprintf("%s %t", t.Name, t.Enabled == "1") }), want)
+	list = slices.DeleteFunc(list, func(t inventoryspec.Timer) bool { return t.Manager != "systemd" })
+	same(t, "systemctl", lines(list, func(t inventoryspec.Timer) string { return fmt.Sprintf("%s %t", t.Name, t.Enabled == "1") }), want)
 }
 
 func TestAgainstOpenssl(t *testing.T) {

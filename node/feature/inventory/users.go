@@ -4,11 +4,13 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"fleet/node/spec/inventoryspec"
 )
 
 // users lists the local accounts. It omits those from a directory service, which are the same
 // on all hosts and can be very numerous.
-func (h host) users() ([]User, error) {
+func (h host) users() ([]inventoryspec.User, error) {
 	lines, err := h.lines("/etc/passwd")
 	if err != nil {
 		return nil, err
@@ -34,17 +36,17 @@ func (h host) users() ([]User, error) {
 		}
 	}
 
-	var list []User
+	var list []inventoryspec.User
 	for _, line := range lines { // name:password:uid:gid:full name:home:shell
 		f := strings.Split(line, ":")
 		if len(f) < 7 {
 			continue // a "+" entry for NIS
 		}
 		fullName, _, _ := strings.Cut(f[4], ",") // the other GECOS fields are room and phone numbers
-		u := User{
+		u := inventoryspec.User{
 			Name:     f[0],
-			UID:      Number(f[2]),
-			GID:      Number(f[3]),
+			UID:      inventoryspec.Number(f[2]),
+			GID:      inventoryspec.Number(f[3]),
 			FullName: fullName,
 			Home:     f[5],
 			Shell:    f[6],

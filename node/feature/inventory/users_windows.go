@@ -11,6 +11,8 @@ import (
 	"unsafe"
 
 	"golang.org/x/sys/windows"
+
+	"fleet/node/spec/inventoryspec"
 )
 
 var netUserGetLocalGroups = windows.NewLazySystemDLL("netapi32.dll").NewProc("NetUserGetLocalGroups")
@@ -40,10 +42,10 @@ type userInfo3 struct {
 }
 
 // windowsUsers lists the local accounts.
-func windowsUsers(context.Context) (list []User, _ error) {
+func windowsUsers(context.Context) (list []inventoryspec.User, _ error) {
 	const domainController, filterNormalAccount = 2, 2
 	if windows.RtlGetVersion().ProductType == domainController { // it would list the whole domain
-		return nil, fmt.Errorf("%w: a domain controller has no local accounts", ErrUnsupported)
+		return nil, fmt.Errorf("%w: a domain controller has no local accounts", inventoryspec.ErrUnsupported)
 	}
 
 	names, err := netNames(func(buffer **byte, count, total *uint32) error {
@@ -63,7 +65,7 @@ func windowsUsers(context.Context) (list []User, _ error) {
 	return list, nil
 }
 
-func localUser(name string) (User, error) {
+func localUser(name string) (inventoryspec.User, error) {
 	var buffer *byte
 	err := windows.NetUserGetInfo(nil, windows.StringToUTF16Ptr(name), 3, &buffer)
 	// Level 3 is documented only for servers. Wine lacks it, and returns NERR_InternalError.
@@ -72,7 +74,7 @@ func localUser(name string) (User, error) {
 		err = windows.NetUserGetInfo(nil, windows.StringToUTF16Ptr(name), 1, &buffer)
 	}
 	if err != nil {
-		return User{}, err
+		return inventoryspec.User{}, err
 	}
 	defer windows.NetApiBufferFree(buffer)
 
@@ -82,7 +84,7 @@ func localUser(name string) (User, error) {
 			uintptr(unsafe.Pointer(buffer)), maxPreferredLength, uintptr(unsafe.Pointer(count)), uintptr(unsafe.Pointer(total))))
 	})
 
-	u := User{
+	u := inventoryspec.User{
 		Name:     name,
 		Home:     windows.UTF16PtrToString(info.HomeDir),
 		Groups:   strings.Join(groups, ","),
@@ -96,8 +98,8 @@ func localUser(name string) (User, error) {
 	}
 
 	more := (*userInfo3)(unsafe.Pointer(buffer))
-	u.UID = N(more.UserID)
-	u.GID = N(more.PrimaryGroupID)
+	u.UID = inventoryspec.N(more.UserID)
+	u.GID = inventoryspec.N(more.PrimaryGroupID)
 	u.FullName = windows.UTF16PtrToString(more.FullName)
 	if more.Expires != 0 && more.Expires != math.MaxUint32 { // TIMEQ_FOREVER
 		u.Expires = time.Unix(int64(more.Expires), 0)

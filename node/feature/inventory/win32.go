@@ -10,6 +10,8 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"fleet/node/spec/inventoryspec"
 )
 
 // windowsName returns the name that SSM reports, given the registry's ProductName. That is
@@ -23,14 +25,14 @@ func windowsName(product string, build uint32) string {
 }
 
 // installedProgram converts a subkey of Uninstall. Like SSM, it skips updates and hidden components.
-func installedProgram(key record, architecture string) (Application, bool) {
+func installedProgram(key record, architecture string) (inventoryspec.Application, bool) {
 	name, version := key["DisplayName"], key["DisplayVersion"]
 	namedAsUpdate := len(name) >= 8 && strings.TrimRight(name[:8], "0123456789") == "KB"
 	typedAsUpdate := slices.Contains([]string{"Security Update", "Update Rollup", "Hotfix"}, key["ReleaseType"])
 	update := key["ParentKeyName"] != "" || typedAsUpdate || namedAsUpdate
 	hidden := decimal(key["SystemComponent"]) != 0
 
-	a := Application{
+	a := inventoryspec.Application{
 		Name:         name,
 		Version:      version,
 		FullVersion:  version,
@@ -95,7 +97,7 @@ var socketTables = []socketTable{
 }
 
 // parse calls add for each row of a table, which starts with their number.
-func (t socketTable) parse(b []byte, add func(p Port, pid uint32)) error {
+func (t socketTable) parse(b []byte, add func(p inventoryspec.Port, pid uint32)) error {
 	if len(b) < 4 || int64(binary.LittleEndian.Uint32(b)) > int64((len(b)-4)/t.rowSize) {
 		return errors.New("the socket table is truncated")
 	}
@@ -103,7 +105,7 @@ func (t socketTable) parse(b []byte, add func(p Port, pid uint32)) error {
 	for i := range int(binary.LittleEndian.Uint32(b)) {
 		row := b[4+i*t.rowSize:]
 		address, _ := netip.AddrFromSlice(row[t.addressAt:][:t.addressSize])
-		p := Port{Protocol: t.protocol, Address: address.String(), Port: N(binary.BigEndian.Uint16(row[t.portAt:]))}
+		p := inventoryspec.Port{Protocol: t.protocol, Address: address.String(), Port: inventoryspec.N(binary.BigEndian.Uint16(row[t.portAt:]))}
 		add(p, binary.LittleEndian.Uint32(row[t.rowSize-4:]))
 	}
 	return nil

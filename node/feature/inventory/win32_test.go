@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/inventoryspec"
 )
 
 func TestWin32Values(t *testing.T) {
@@ -74,7 +75,9 @@ func TestTCPTables(t *testing.T) {
 	var got []string
 	for i, row := range []string{listen + "7f000001" + port + zero + zero + pid, strings.Repeat(zero, 5) + port + strings.Repeat(zero, 6) + listen + pid} {
 		b, _ := hex.DecodeString(one + row)
-		testcheck.NoError(t, socketTables[i].parse(b, func(p Port, pid uint32) { got = append(got, fmt.Sprintf("%s %s %d", p.Address, p.Port, pid)) }))
+		testcheck.NoError(t, socketTables[i].parse(b, func(p inventoryspec.Port, pid uint32) {
+			got = append(got, fmt.Sprintf("%s %s %d", p.Address, p.Port, pid))
+		}))
 	}
 	equal(t, got, []string{"127.0.0.1 3389 1000", ":: 3389 1000"})
 }
@@ -87,7 +90,7 @@ func FuzzWin32(f *testing.F) {
 		installedProgram(record{"DisplayName": s, "InstallDate": s}, "")
 		for _, table := range socketTables {
 			rows := 0
-			if err := table.parse([]byte(s), func(Port, uint32) { rows++ }); err == nil && 4+rows*table.rowSize > len(s) {
+			if err := table.parse([]byte(s), func(inventoryspec.Port, uint32) { rows++ }); err == nil && 4+rows*table.rowSize > len(s) {
 				t.Errorf("%v: %d rows in %d bytes", table, rows, len(s))
 			}
 		}

@@ -7,6 +7,8 @@ import (
 	"strconv"
 	"strings"
 	"time"
+
+	"fleet/node/spec/inventoryspec"
 )
 
 // A record holds the properties of a WMI object or the values of a registry key, as text.
@@ -24,7 +26,7 @@ func (query wmi) required(class string, properties ...string) ([]record, error) 
 	return list, err
 }
 
-func (query wmi) system(context.Context) ([]System, error) {
+func (query wmi) system(context.Context) ([]inventoryspec.System, error) {
 	cpus, err := query.required("Win32_Processor", "Name", "MaxClockSpeed", "NumberOfCores", "NumberOfLogicalProcessors")
 	if err != nil {
 		return nil, err
@@ -39,11 +41,11 @@ func (query wmi) system(context.Context) ([]System, error) {
 	}
 
 	c := computers[0]
-	s := System{
+	s := inventoryspec.System{
 		CPUModel:       cpus[0]["Name"],
-		CPUSpeedMHz:    Number(cpus[0]["MaxClockSpeed"]),
-		CPUSockets:     N(len(cpus)),
-		Memory:         Number(c["TotalPhysicalMemory"]),
+		CPUSpeedMHz:    inventoryspec.Number(cpus[0]["MaxClockSpeed"]),
+		CPUSockets:     inventoryspec.N(len(cpus)),
+		Memory:         inventoryspec.Number(c["TotalPhysicalMemory"]),
 		Vendor:         firmwareText(c["Manufacturer"]),
 		Product:        firmwareText(c["Model"]),
 		Virtualization: cmp.Or(hypervisor(c["Model"]), hypervisor(c["Manufacturer"])),
@@ -57,23 +59,23 @@ func (query wmi) system(context.Context) ([]System, error) {
 		cores += decimal(cpu["NumberOfCores"])
 		threads += decimal(cpu["NumberOfLogicalProcessors"])
 	}
-	s.setCores(cores, threads)
-	return []System{s}, nil
+	setCores(&s, cores, threads)
+	return []inventoryspec.System{s}, nil
 }
 
 // removableMedia gives Disk.Removable for the first word of a drive's MediaType.
-var removableMedia = map[string]Number{"Fixed": "0", "Removable": "1", "External": "1"}
+var removableMedia = map[string]inventoryspec.Number{"Fixed": "0", "Removable": "1", "External": "1"}
 
-func (query wmi) disks(context.Context) (list []Disk, _ error) {
+func (query wmi) disks(context.Context) (list []inventoryspec.Disk, _ error) {
 	drives, err := query.required("Win32_DiskDrive", "DeviceID", "Size", "Model", "SerialNumber", "MediaType")
 	for _, d := range drives {
 		if decimal(d["Size"]) == 0 {
 			continue // a card reader without a card
 		}
 		kind, _, _ := strings.Cut(d["MediaType"], " ")
-		list = append(list, Disk{
+		list = append(list, inventoryspec.Disk{
 			Name:         strings.TrimLeft(d["DeviceID"], `\.`),
-			Size:         Number(d["Size"]),
+			Size:         inventoryspec.Number(d["Size"]),
 			Model:        d["Model"],
 			SerialNumber: d["SerialNumber"],
 			Removable:    removableMedia[kind],
@@ -82,10 +84,10 @@ func (query wmi) disks(context.Context) (list []Disk, _ error) {
 	return list, err
 }
 
-func (query wmi) updates(context.Context) (list []WindowsUpdate, _ error) {
+func (query wmi) updates(context.Context) (list []inventoryspec.WindowsUpdate, _ error) {
 	fixes, err := query("Win32_QuickFixEngineering", "HotFixID", "Description", "InstalledOn", "InstalledBy")
 	for _, f := range fixes {
-		list = append(list, WindowsUpdate{f["HotFixID"], f["Description"], installDate(f["InstalledOn"]), f["InstalledBy"]})
+		list = append(list, inventoryspec.WindowsUpdate{f["HotFixID"], f["Description"], installDate(f["InstalledOn"]), f["InstalledBy"]})
 	}
 	return list, err
 }

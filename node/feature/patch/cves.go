@@ -22,6 +22,7 @@ import (
 	"fleet/node/peer/rpc"
 	osv "fleet/node/spec/advisory"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/inventoryspec"
 )
 
 // A question to the voters is repeated for long enough to outlast a leader election.
@@ -80,7 +81,7 @@ func (w *worker) addCVEFixes(f *found) error {
 	}
 
 	installed, err := inventory.Debs(w.path("/"))
-	bySource := map[string][]inventory.Application{}
+	bySource := map[string][]inventoryspec.Application{}
 	kernels := map[string]string{} // the newest installed version, by source package
 	for _, a := range installed {
 		source, version := a.Package().Upstream()
@@ -124,7 +125,7 @@ func (w *worker) addCVEFixes(f *found) error {
 }
 
 // binaryVersion returns the first version of a package that is built from the fixed source.
-func (f *found) binaryVersion(a *inventory.Application, fixed string) string {
+func (f *found) binaryVersion(a *inventoryspec.Application, fixed string) string {
 	_, source := a.Package().Upstream()
 	version := rebuildSuffix.ReplaceAllString(a.FullVersion, "")
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"fleet/node/feature/inventory"
+	"fleet/node/spec/inventoryspec"
 )
 
 // This file reports the result of the last scan or installation in the host's inventory.
@@ -132,21 +133,21 @@ func (p *Part) last() (*Saved, error) {
 	return s, nil
 }
 
-func (p summary) Collect(ctx context.Context) (inventory.Content, error) {
+func (p summary) Collect(ctx context.Context) (inventoryspec.Content, error) {
 	s, err := p.last()
 	if err != nil || s == nil {
-		return inventory.Rows([]inventory.PatchSummary{}), err
+		return inventoryspec.Rows([]inventoryspec.PatchSummary{}), err
 	}
 
 	p.watch.windows = thisWindows()
 	s.Last.Stale = p.watch.stale(ctx, s, inventory.PackagesStamp(p.watch.path("/")), time.Now())
-	return inventory.Rows([]inventory.PatchSummary{s.summary()}), nil
+	return inventoryspec.Rows([]inventoryspec.PatchSummary{s.summary()}), nil
 }
 
-func (s *Saved) summary() inventory.PatchSummary {
+func (s *Saved) summary() inventoryspec.PatchSummary {
 	r := s.Last
-	count := func(state State) inventory.Number { return inventory.N(r.Counts[state]) }
-	row := inventory.PatchSummary{
+	count := func(state State) inventoryspec.Number { return inventoryspec.N(r.Counts[state]) }
+	row := inventoryspec.PatchSummary{
 		Product:             r.Product,
 		BaselineId:          r.Baseline,
 		OperationType:       r.Operation,
@@ -181,12 +182,12 @@ func (s *Saved) summary() inventory.PatchSummary {
 
 	// An older report lacks these counts, which must not appear as zero.
 	if !r.Legacy() {
-		row.ScanFormat = inventory.N(r.Format)
-		row.PendingCount = inventory.N(r.Pending)
-		row.SecurityWaitingCount = inventory.N(r.Security.Waiting)
-		row.SecurityRejectedCount = inventory.N(r.Security.Rejected)
-		row.SecurityPinnedCount = inventory.N(r.Security.Pinned)
-		row.SecurityUnapprovedCount = inventory.N(r.Security.Unapproved)
+		row.ScanFormat = inventoryspec.N(r.Format)
+		row.PendingCount = inventoryspec.N(r.Pending)
+		row.SecurityWaitingCount = inventoryspec.N(r.Security.Waiting)
+		row.SecurityRejectedCount = inventoryspec.N(r.Security.Rejected)
+		row.SecurityPinnedCount = inventoryspec.N(r.Security.Pinned)
+		row.SecurityUnapprovedCount = inventoryspec.N(r.Security.Unapproved)
 	}
 	if r.Snapshot != nil {
 		row.Snapshot = r.Snapshot.Name
@@ -197,7 +198,7 @@ func (s *Saved) summary() inventory.PatchSummary {
 }
 
 // countNonCompliant fills in the row's NonCompliant columns. A patch can count as both critical and security.
-func (r *Report) countNonCompliant(row *inventory.PatchSummary) {
+func (r *Report) countNonCompliant(row *inventoryspec.PatchSummary) {
 	var critical, secure, other int
 	for _, p := range r.Patches {
 		if p.State.Compliant() {
@@ -214,20 +215,20 @@ func (r *Report) countNonCompliant(row *inventory.PatchSummary) {
 		}
 	}
 
-	row.CriticalNonCompliantCount = inventory.N(critical)
-	row.SecurityNonCompliantCount = inventory.N(secure)
-	row.OtherNonCompliantCount = inventory.N(other)
+	row.CriticalNonCompliantCount = inventoryspec.N(critical)
+	row.SecurityNonCompliantCount = inventoryspec.N(secure)
+	row.OtherNonCompliantCount = inventoryspec.N(other)
 }
 
-func (p compliance) Collect(context.Context) (inventory.Content, error) {
+func (p compliance) Collect(context.Context) (inventoryspec.Content, error) {
 	s, err := p.last()
 	if err != nil || s == nil {
-		return inventory.Rows([]inventory.Patch{}), err
+		return inventoryspec.Rows([]inventoryspec.Patch{}), err
 	}
 
-	rows := []inventory.Patch{}
+	rows := []inventoryspec.Patch{}
 	for _, one := range s.Last.Patches {
-		rows = append(rows, inventory.Patch{
+		rows = append(rows, inventoryspec.Patch{
 			Title:          one.Name,
 			KBId:           one.Name + ":" + cmp.Or(one.Offered, one.Version),
 			Classification: one.Classification,
@@ -243,16 +244,16 @@ func (p compliance) Collect(context.Context) (inventory.Content, error) {
 			Replacement:    one.Replacement,
 		})
 	}
-	return inventory.Rows(rows), nil
+	return inventoryspec.Rows(rows), nil
 }
 
-func (p changes) Collect(context.Context) (inventory.Content, error) {
+func (p changes) Collect(context.Context) (inventoryspec.Content, error) {
 	s, err := Load(p.dir())
 	if err != nil {
-		return inventory.Content{}, err
+		return inventoryspec.Content{}, err
 	}
 
-	rows := []inventory.PatchChange{}
+	rows := []inventoryspec.PatchChange{}
 	for _, c := range s.Changes {
 		if c.incomplete() {
 			continue
@@ -262,7 +263,7 @@ func (p changes) Collect(context.Context) (inventory.Content, error) {
 		}
 
 		name, arch := splitID(c.Name)
-		rows = append(rows, inventory.PatchChange{
+		rows = append(rows, inventoryspec.PatchChange{
 			Time:         c.At,
 			Name:         name,
 			Architecture: arch,
@@ -276,7 +277,7 @@ func (p changes) Collect(context.Context) (inventory.Content, error) {
 			IDs:          strings.Join(c.IDs, ","),
 		})
 	}
-	return inventory.Rows(rows), nil
+	return inventoryspec.Rows(rows), nil
 }
 
 // Result is Success or Failed.

@@ -11,10 +11,10 @@ import (
 
 	"filippo.io/age"
 
-	"fleet/node/feature/inventory"
 	"fleet/node/feature/session"
 	"fleet/node/fleet"
 	"fleet/node/spec/association"
+	"fleet/node/spec/inventoryspec"
 	"fleet/node/spec/recording"
 	"fleet/node/spec/warning"
 )
@@ -51,9 +51,9 @@ func (p Policy) with(policies []association.Recording) Policy {
 // collector reports the policy in effect.
 type collector struct{ *Part }
 
-func (collector) Type() string { return inventory.SessionPolicyType }
+func (collector) Type() string { return inventoryspec.SessionPolicyType }
 
-func (c collector) Collect(ctx context.Context) (inventory.Content, error) {
+func (c collector) Collect(ctx context.Context) (inventoryspec.Content, error) {
 	policies := c.host.RecordingPolicies()
 	var names []string
 	for _, r := range policies {
@@ -61,13 +61,13 @@ func (c collector) Collect(ctx context.Context) (inventory.Content, error) {
 	}
 
 	p := c.policy.with(policies)
-	return inventory.SessionPolicy{
-		Recording:         inventory.Yes(len(p.Auditors) > 0),
-		RecordingRequired: inventory.Yes(p.Required),
-		RemoteForwarding:  inventory.Yes(p.RemoteForwarding),
-		AgentForwarding:   inventory.Yes(p.AgentForwarding),
-		Syslog:            inventory.Yes(p.Syslog),
-		HostAuditors:      inventory.N(len(c.policy.Auditors)),
+	return inventoryspec.SessionPolicy{
+		Recording:         inventoryspec.Yes(len(p.Auditors) > 0),
+		RecordingRequired: inventoryspec.Yes(p.Required),
+		RemoteForwarding:  inventoryspec.Yes(p.RemoteForwarding),
+		AgentForwarding:   inventoryspec.Yes(p.AgentForwarding),
+		Syslog:            inventoryspec.Yes(p.Syslog),
+		HostAuditors:      inventoryspec.N(len(c.policy.Auditors)),
 		Policies:          strings.Join(names, ","),
 	}.Collect(ctx)
 }

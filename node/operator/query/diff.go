@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/operator"
+	"fleet/node/spec/inventoryspec"
 	"fleet/node/spec/nodeset"
 )
 
@@ -34,8 +34,8 @@ var diffColumns = map[string][2][]string{
 }
 
 // DiffTables returns the named tables, or those that Diff compares by default.
-func DiffTables(names []string) ([]inventory.Type, error) {
-	return tablesOf(inventory.Types, names, func(name string) bool {
+func DiffTables(names []string) ([]inventoryspec.Type, error) {
+	return tablesOf(inventoryspec.Types, names, func(name string) bool {
 		_, ok := diffColumns[name]
 		return ok && name != "file" && name != "patch" && name != "windows_update"
 	})
@@ -60,7 +60,7 @@ func PastAt(ctx context.Context, api *client.Client, at time.Time) (past Past, n
 }
 
 // Diff returns the rows in which host a, as of past, differs from host b as it is now.
-func Diff(ctx context.Context, api *client.Client, tables []inventory.Type, a, b *fleet.NodeView,
+func Diff(ctx context.Context, api *client.Client, tables []inventoryspec.Type, a, b *fleet.NodeView,
 	past Past) (*fleet.QueryInventoryResult, error) {
 	out := &fleet.QueryInventoryResult{
 		Columns: []string{"table", "what", cmp.Or(past.Day, a.Name), b.Name},

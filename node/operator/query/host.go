@@ -6,9 +6,9 @@ import (
 	"slices"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/operator"
+	"fleet/node/spec/inventoryspec"
 	"fleet/node/trust/ops"
 )
 
@@ -25,7 +25,7 @@ type Host struct {
 type Part struct {
 	Type    string              `json:"Type"`
 	Rows    []map[string]string `json:"Rows"`
-	Schema  inventory.Type      `json:"-"`
+	Schema  inventoryspec.Type  `json:"-"`
 	More    bool                `json:"-"` // the rows are truncated
 	Unknown string              `json:"-"` // why the rows are not current, such as a missing patch scan
 }
@@ -44,7 +44,7 @@ func OfHost(ctx context.Context, api *client.Client, id fleet.NodeID, types []st
 	if err != nil {
 		return nil, err
 	}
-	tables, err := tablesOf(slices.Concat(inventory.Types, custom), types, func(name string) bool {
+	tables, err := tablesOf(slices.Concat(inventoryspec.Types, custom), types, func(name string) bool {
 		return !slices.Contains(onlyByName, name)
 	})
 	if err != nil {

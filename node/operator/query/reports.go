@@ -6,9 +6,9 @@ import (
 	"strconv"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/operator"
+	"fleet/node/spec/inventoryspec"
 )
 
 // A Report describes a host's last report of one type.
@@ -31,7 +31,7 @@ func Reports(ctx context.Context, api *client.Client, id fleet.NodeID) ([]Report
 		return nil, err
 	}
 
-	all := operator.Map(inventory.Types, func(t inventory.Type) Report { return Report{Type: t.Name, Table: t.Table, Help: t.Help} })
+	all := operator.Map(inventoryspec.Types, func(t inventoryspec.Type) Report { return Report{Type: t.Name, Table: t.Table, Help: t.Help} })
 	for _, row := range Texts(a) {
 		i := slices.IndexFunc(all, func(r Report) bool { return r.Type == row[0] })
 		if i < 0 {
@@ -45,6 +45,6 @@ func Reports(ctx context.Context, api *client.Client, id fleet.NodeID) ([]Report
 
 	// Only Windows hosts have this type.
 	return slices.DeleteFunc(all, func(r Report) bool {
-		return r.Type == inventory.WindowsUpdateType && r.Captured == 0 && r.Problem == ""
+		return r.Type == inventoryspec.WindowsUpdateType && r.Captured == 0 && r.Problem == ""
 	}), nil
 }

@@ -6,25 +6,25 @@ import (
 	"strings"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/operator"
+	"fleet/node/spec/inventoryspec"
 	"fleet/node/spec/nodeset"
 )
 
 // FleetTables describe the hosts themselves, in addition to inventory.Types.
-var FleetTables = []inventory.Type{
-	{Table: "node", Help: "hosts, with their labels", Attributes: []inventory.Attribute{
-		{Name: "reported", Kind: inventory.Moment, Help: "time of the host's last report"},
+var FleetTables = []inventoryspec.Type{
+	{Table: "node", Help: "hosts, with their labels", Attributes: []inventoryspec.Attribute{
+		{Name: "reported", Kind: inventoryspec.Moment, Help: "time of the host's last report"},
 	}},
-	{Table: "report", Help: "each host's last report of each type, and any collection error", Attributes: []inventory.Attribute{
+	{Table: "report", Help: "each host's last report of each type, and any collection error", Attributes: []inventoryspec.Attribute{
 		{Name: "type", Help: "AWS:Application"},
 		{Name: "table", Help: "table name; quote this column as \"table\""},
 		{Name: "columns", Help: "column names, one per line"},
-		{Name: "captured", Kind: inventory.Moment, Help: "when the host last collected this data"},
+		{Name: "captured", Kind: inventoryspec.Moment, Help: "when the host last collected this data"},
 		{Name: "problem", Help: "why the data is stale or missing"},
 	}},
-	{Table: "cve", Help: "vulnerabilities of installed and running packages; see fleet cve import", Attributes: []inventory.Attribute{
+	{Table: "cve", Help: "vulnerabilities of installed and running packages; see fleet cve import", Attributes: []inventoryspec.Attribute{
 		{Name: "CVE", Help: "CVE-2024-6387, or the ID of an advisory that names no CVE"},
 		{Name: "Package", Help: "package name"},
 		{Name: "Source", Help: "source package"},
@@ -32,15 +32,15 @@ var FleetTables = []inventory.Type{
 		{Name: "Status", Help: "fix available, needs subscription, no fix yet, still running or unknown"},
 		{Name: "FixedVersion", Help: "the first version with the fix, as the advisory states it"},
 		{Name: "Severity", Help: "critical, high, medium, low or negligible; empty if not rated"},
-		{Name: "Exploited", Kind: inventory.Digits, Help: "1 if CISA lists it as exploited; empty if the catalog is not imported"},
+		{Name: "Exploited", Kind: inventoryspec.Digits, Help: "1 if CISA lists it as exploited; empty if the catalog is not imported"},
 		{Name: "Advisory", Help: "ID of the vendor's record"},
 		{Name: "Running", Help: "kernel, or the programs that run a replaced version"},
-		{Name: "AcceptedUntil", Kind: inventory.Moment, Help: "end of the risk acceptance; empty if there is none"},
+		{Name: "AcceptedUntil", Kind: inventoryspec.Moment, Help: "end of the risk acceptance; empty if there is none"},
 	}},
 }
 
 // CustomTables returns the custom inventory types of one host, or of all if host is empty.
-func CustomTables(ctx context.Context, api *client.Client, host fleet.NodeID) ([]inventory.Type, error) {
+func CustomTables(ctx context.Context, api *client.Client, host fleet.NodeID) ([]inventoryspec.Type, error) {
 	var where string
 	var only []fleet.NodeID
 	if host != "" {
@@ -52,11 +52,11 @@ func CustomTables(ctx context.Context, api *client.Client, host fleet.NodeID) ([
 		Only:  only,
 	})
 
-	var all []inventory.Type
+	var all []inventoryspec.Type
 	for _, row := range Texts(a) {
-		t := inventory.Type{Name: row[0], Table: row[1], Help: "custom table, from a file in the hosts' inventory directory"}
+		t := inventoryspec.Type{Name: row[0], Table: row[1], Help: "custom table, from a file in the hosts' inventory directory"}
 		for name := range strings.FieldsFuncSeq(row[2], func(r rune) bool { return r == '\n' }) {
-			t.Attributes = append(t.Attributes, inventory.Attribute{Name: name})
+			t.Attributes = append(t.Attributes, inventoryspec.Attribute{Name: name})
 		}
 		all = append(all, t)
 	}
@@ -64,7 +64,7 @@ func CustomTables(ctx context.Context, api *client.Client, host fleet.NodeID) ([
 }
 
 // Columns returns the attributes of a type together with the columns that every table has.
-func Columns(t inventory.Type) []inventory.Attribute {
+func Columns(t inventoryspec.Type) []inventoryspec.Attribute {
 	leading := 0
 	for _, a := range t.Attributes {
 		if !a.Trailing {
@@ -72,30 +72,30 @@ func Columns(t inventory.Type) []inventory.Attribute {
 		}
 	}
 
-	columns := []inventory.Attribute{{Name: "node", Help: "host name"}}
+	columns := []inventoryspec.Attribute{{Name: "node", Help: "host name"}}
 	columns = append(columns, t.Attributes[:leading]...)
 	columns = append(columns,
-		inventory.Attribute{Name: "node_id", Help: "host ID"},
-		inventory.Attribute{Name: "labels", Help: "host labels: labels->>'role' = 'web'"},
+		inventoryspec.Attribute{Name: "node_id", Help: "host ID"},
+		inventoryspec.Attribute{Name: "labels", Help: "host labels: labels->>'role' = 'web'"},
 	)
 	return append(columns, t.Attributes[leading:]...)
 }
 
 // Tables returns the built-in tables and the custom ones. With an error, it still returns the former.
-func Tables(ctx context.Context, api *client.Client) ([]inventory.Type, error) {
+func Tables(ctx context.Context, api *client.Client) ([]inventoryspec.Type, error) {
 	custom, err := CustomTables(ctx, api, "")
-	return slices.Concat(FleetTables, inventory.Types, custom), err
+	return slices.Concat(FleetTables, inventoryspec.Types, custom), err
 }
 
 // TableNames returns the SQL names of tables.
-func TableNames(tables []inventory.Type) []string {
-	return operator.Map(tables, func(t inventory.Type) string { return t.Table })
+func TableNames(tables []inventoryspec.Type) []string {
+	return operator.Map(tables, func(t inventoryspec.Type) string { return t.Table })
 }
 
 // FindTables returns the tables with these type or table names.
-func FindTables(tables []inventory.Type, names []string) (found []inventory.Type, err error) {
+func FindTables(tables []inventoryspec.Type, names []string) (found []inventoryspec.Type, err error) {
 	for _, name := range names {
-		i := slices.IndexFunc(tables, func(t inventory.Type) bool {
+		i := slices.IndexFunc(tables, func(t inventoryspec.Type) bool {
 			return strings.EqualFold(t.Name, name) || strings.EqualFold(t.Table, name)
 		})
 		if i < 0 {
@@ -111,9 +111,9 @@ func FindTables(tables []inventory.Type, names []string) (found []inventory.Type
 }
 
 // tablesOf returns the named tables or, without names, the usual ones.
-func tablesOf(tables []inventory.Type, names []string, usual func(table string) bool) ([]inventory.Type, error) {
+func tablesOf(tables []inventoryspec.Type, names []string, usual func(table string) bool) ([]inventoryspec.Type, error) {
 	if len(names) > 0 {
 		return FindTables(tables, names)
 	}
-	return slices.DeleteFunc(slices.Clone(tables), func(t inventory.Type) bool { return !usual(t.Table) }), nil
+	return slices.DeleteFunc(slices.Clone(tables), func(t inventoryspec.Type) bool { return !usual(t.Table) }), nil
 }

@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/inventory"
 	"fleet/node/feature/patch"
 	"fleet/node/feature/upgrade"
 	"fleet/node/fleet"
 	"fleet/node/operator/query"
+	"fleet/node/spec/inventoryspec"
 	"fleet/node/spec/nodeset"
 )
 
@@ -38,7 +38,7 @@ func readObstacles(ctx context.Context, api *client.Client, order upgrade.Order)
 
 	for _, host := range result.Unknown {
 		// A container cannot list its services, which is itself the evidence.
-		noServiceManager := inventory.Part{Problem: host.Problem}.Unsupported()
+		noServiceManager := inventoryspec.Part{Problem: host.Problem}.Unsupported()
 		if !noServiceManager {
 			delete(obstacles, host.InstanceId)
 		}
@@ -52,7 +52,7 @@ func obstacle(order upgrade.Order, underSystemd bool, architecture string) strin
 		return notUnderSystemd
 	}
 
-	platform := "linux/" + inventory.GoArchitecture(architecture)
+	platform := "linux/" + inventoryspec.GoArchitecture(architecture)
 	if _, ok := order.For(platform); !ok {
 		return "the upgrade has no binary for " + platform
 	}

@@ -1,9 +1,10 @@
-package inventory
+package inventoryspec
 
 import (
 	"bytes"
 	"cmp"
 	"compress/flate"
+	"errors"
 	"fmt"
 	"io"
 	"reflect"
@@ -36,6 +37,9 @@ type Content struct {
 	captured time.Time // if a custom type's file states it; not packed
 }
 
+// Captured returns the time that a custom type's file states, or zero.
+func (c Content) Captured() time.Time { return c.captured }
+
 // Rows converts a list of one of the structs in Types to a Content.
 func Rows[T any](list []T) Content {
 	t := reflect.TypeFor[T]()
@@ -49,7 +53,7 @@ func Rows[T any](list []T) Content {
 		row := make([]string, t.NumField())
 		for f := range row {
 			if at, ok := v.Field(f).Interface().(time.Time); !ok {
-				row[f] = text(v.Field(f).String())
+				row[f] = Sanitize(v.Field(f).String())
 			} else if !at.IsZero() {
 				row[f] = at.UTC().Format(time.RFC3339)
 			}
@@ -154,8 +158,8 @@ func (c Content) check() error {
 	return nil
 }
 
-// text sanitizes untrusted input to one line of valid UTF-8, of at most MaxText bytes.
-func text[T ~string | ~[]byte](b T) string {
+// Sanitize reduces untrusted input to one line of valid UTF-8, of at most MaxText bytes.
+func Sanitize[T ~string | ~[]byte](b T) string {
 	if len(b) > MaxText {
 		b = b[:MaxText]
 	}
@@ -183,3 +187,19 @@ func text[T ~string | ~[]byte](b T) string {
 	}
 	return strings.TrimSpace(s)
 }
+
+// ErrUnsupported is returned by a collector that does not work on this kind of host. It
+// distinguishes "unknown" from an empty result.
+var ErrUnsupported = errors.New("not supported on this host")
+
+// Part is a report's entry for one type.
+type Part struct {
+	Type     string       `msgpack:"t"`
+	Digest   fleet.Digest `msgpack:"d"` // digest of the packed content; zero if never collected
+	Size     uint32       `msgpack:"z"` // size of the packed content in bytes
+	Captured int64        `msgpack:"c"` // when the content was last collected
+	Problem  string       `msgpack:"p"` // why the content is stale or missing; "" on success
+}
+
+// Unsupported reports whether this kind of host cannot collect the type.
+func (p Part) Unsupported() bool { return strings.HasPrefix(p.Problem, ErrUnsupported.Error()) }

@@ -1,4 +1,4 @@
-package inventory
+package inventoryspec
 
 import "context"
 
@@ -17,10 +17,10 @@ type SessionPolicy struct {
 	Policies          string `help:"recording policies in effect, as NAME:VERSION, comma-separated"`
 }
 
-// Type implements Collector.
+// Type implements inventory.Collector.
 func (SessionPolicy) Type() string { return SessionPolicyType }
 
-// Collect implements Collector.
+// Collect implements inventory.Collector.
 func (p SessionPolicy) Collect(context.Context) (Content, error) {
 	return Rows([]SessionPolicy{p}), nil
 }

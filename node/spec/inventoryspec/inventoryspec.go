@@ -1,4 +1,6 @@
-package inventory
+// Package inventoryspec defines the inventory types, the encoding of their rows, and the files of
+// custom types. Hosts fill them in node/feature/inventory, and clients use them to build queries.
+package inventoryspec
 
 import (
 	"fmt"
