@@ -43,6 +43,7 @@ var groups = []group{
 	{"system", []string{"node/system/"}},
 	{"state", []string{"raftfsm/", "gossip"}},
 	{"peer", []string{"node/peer/", "node/transport"}},
+	{"protocol", []string{"node/protocol/"}},
 	{"command", []string{"node/command/"}},
 	{"cluster", []string{"node/cluster/"}},
 	{"feature", []string{"node/feature/"}},

@@ -1,8 +1,8 @@
 package node
 
 import (
-	"fleet/node/cluster/metrics"
 	"fleet/node/operator/compliance"
+	"fleet/node/spec/findingspec"
 )
 
 func (h quorumHalf) findingParts() []namedPart {
@@ -22,7 +22,7 @@ func (h quorumHalf) newMonitor() *compliance.Monitor {
 }
 
 // Compliance returns the last evaluation of compliance, on the leader.
-func (h *hostServices) Compliance() *metrics.Compliance {
+func (h *hostServices) Compliance() *findingspec.Evaluation {
 	if m := h.member.Load(); m != nil {
 		for _, p := range m.parts {
 			if monitor, ok := p.part.(*compliance.Monitor); ok {

@@ -10,12 +10,12 @@ import (
 
 	"fleet/node/api"
 	"fleet/node/api/client"
-	"fleet/node/cluster/metrics"
 	rendered "fleet/node/feature/events"
 	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/findingspec"
 	"fleet/node/spec/inventoryspec"
 	"fleet/node/spec/policy"
 	"fleet/node/ssm"
@@ -102,9 +102,9 @@ func (f *findingsFleet) expectEvents(when string, wait time.Duration, want ...st
 }
 
 // expectCounts requires that exactly one voter has metrics of compliance.
-func (f *findingsFleet) expectCounts(when string, want ...metrics.RuleCount) {
+func (f *findingsFleet) expectCounts(when string, want ...findingspec.RuleCount) {
 	f.t.Helper()
-	var got []*metrics.Compliance
+	var got []*findingspec.Evaluation
 	for _, n := range f.nodes {
 		if c := n.Compliance(); c != nil {
 			got = append(got, c)
@@ -125,8 +125,8 @@ func TestFindingsOfRules(t *testing.T) {
 	withState(t, 3, 2, simulationOptions{}, func(s *stateFleet) {
 		f := &findingsFleet{stateFleet: s}
 		const soon, aged = 30 * time.Second, 330 * time.Second
-		count := func(compliant, not, unknown int) metrics.RuleCount {
-			return metrics.RuleCount{Rule: "agent", Type: "rule", Severity: "HIGH", Compliant: compliant, NonCompliant: not, Unknown: unknown}
+		count := func(compliant, not, unknown int) findingspec.RuleCount {
+			return findingspec.RuleCount{Rule: "agent", Type: "rule", Severity: "HIGH", Compliant: compliant, NonCompliant: not, Unknown: unknown}
 		}
 		f.expectEvents("without rules", soon)
 		f.expectCounts("without rules")
@@ -231,7 +231,7 @@ func TestFindingsOfAssociationsAndPatches(t *testing.T) {
 		f.pause("web-ntp", true)
 		f.remove(fleet.AssociationType, "other")
 		f.expectEvents("paused and removed", soon, "n1 fleet/state:other FAILED ARCHIVED", "n2 fleet/state:other PASSED ARCHIVED")
-		f.expectCounts("paused and removed", metrics.RuleCount{Rule: "fleet:patches", Type: "patch", Severity: "HIGH", Compliant: 2},
-			metrics.RuleCount{Rule: "state:web-ntp", Type: "association", Severity: "UNSPECIFIED", Unknown: 2})
+		f.expectCounts("paused and removed", findingspec.RuleCount{Rule: "fleet:patches", Type: "patch", Severity: "HIGH", Compliant: 2},
+			findingspec.RuleCount{Rule: "state:web-ntp", Type: "association", Severity: "UNSPECIFIED", Unknown: 2})
 	})
 }

@@ -11,11 +11,11 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/document"
-	rendered "fleet/node/feature/events"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/findingspec"
 	"fleet/node/spec/policy"
 	"fleet/node/spec/runbook"
 	"fleet/node/spec/warning"
@@ -265,15 +265,15 @@ func TestVotersConfirmEvents(t *testing.T) {
 			t.Helper()
 			f.expectRefusal(rpc.EventKey{Runbook: name, Line: line}, reason)
 		}
-		finding := func(status, previous rendered.Status, severity string) fleet.Activity {
-			return (&rendered.Finding{Rule: "agent", Version: 1, Title: "No other packages", Severity: severity, Status: status}).Activity(previous)
+		finding := func(status, previous findingspec.Status, severity string) fleet.Activity {
+			return (&findingspec.Finding{Rule: "agent", Version: 1, Title: "No other packages", Severity: severity, Status: status}).Activity(previous)
 		}
 
 		const unseen = "has not seen that change on n4"
 		refused("presence", f.forgeNote(fleet.Activity{Action: fleet.ActionHostLost}, "n4"), unseen)
 		refused("presence", f.forgeNote(fleet.Activity{Action: fleet.ActionHostBack}, "n4"), unseen)
-		refused("finding", f.forgeNote(finding(rendered.Compliant, rendered.NonCompliant, "HIGH"), "n4"), unseen)
-		refused("finding", f.forgeNote(finding(rendered.NonCompliant, "", "HIGH"), "n4"), unseen)
+		refused("finding", f.forgeNote(finding(findingspec.Compliant, findingspec.NonCompliant, "HIGH"), "n4"), unseen)
+		refused("finding", f.forgeNote(finding(findingspec.NonCompliant, "", "HIGH"), "n4"), unseen)
 		refused("warning", f.forgeNote(fleet.Activity{Action: fleet.ActionWarning, Target: "DiskFull"}, "n4"), "only one voter reports it")
 		refused("parameter", f.forgeNote(fleet.Activity{Action: "DefineParameter", Target: "/p"}, "n4"), "matches no trigger")
 
@@ -316,8 +316,8 @@ func TestVotersConfirmEvents(t *testing.T) {
 		f.expectRuns("real changes", "presence", "Success Lost")
 		f.expectRuns("real changes", "finding", "Success non_compliant")
 		refused("presence", f.forgeNote(fleet.Activity{Action: fleet.ActionHostLost}, "n5"), "already reported")
-		refused("finding", f.forgeNote(finding(rendered.NonCompliant, "", "HIGH"), "n4"), "already reported")
-		refused("finding", f.forgeNote(finding(rendered.NonCompliant, "", "CRITICAL"), "n4"), "a different finding")
+		refused("finding", f.forgeNote(finding(findingspec.NonCompliant, "", "HIGH"), "n4"), "already reported")
+		refused("finding", f.forgeNote(finding(findingspec.NonCompliant, "", "CRITICAL"), "n4"), "a different finding")
 
 		f.start("n5")
 		f.reportPackage("n4", "agent")

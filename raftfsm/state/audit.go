@@ -2,6 +2,7 @@ package state
 
 import (
 	"cmp"
+	"iter"
 	"slices"
 	"strings"
 
@@ -63,6 +64,17 @@ func (v View) Conditions(prefix string) []*Condition {
 		found = append(found, c)
 	}
 	return found
+}
+
+// ConditionValues yields the key and the value of each of Conditions.
+func (v View) ConditionValues(prefix string) iter.Seq2[string, string] {
+	return func(yield func(key, value string) bool) {
+		for _, c := range v.Conditions(prefix) {
+			if !yield(c.Key, c.Value) {
+				return
+			}
+		}
+	}
 }
 
 // PutCondition adds or replaces a condition.

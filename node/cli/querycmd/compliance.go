@@ -15,12 +15,12 @@ import (
 	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
-	"fleet/node/feature/events"
 	"fleet/node/fleet"
 	"fleet/node/operator/compliance"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/patching"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/findingspec"
 	"fleet/node/spec/nodeset"
 	"fleet/raftfsm/entry"
 )
@@ -145,7 +145,7 @@ non-compliant (or unknown, with --strict), 3 no quorum, 4 permission denied,
 	})
 }
 
-func showCompliance(env *cmdenv.Env, c *cli.Context, api *client.Client, account events.Account) error {
+func showCompliance(env *cmdenv.Env, c *cli.Context, api *client.Client, account findingspec.Account) error {
 	if err := compliance.RequireHosts(c.Context, api); err != nil {
 		return err
 	}
@@ -177,7 +177,7 @@ func showCompliance(env *cmdenv.Env, c *cli.Context, api *client.Client, account
 }
 
 // printCompliance prints each rule's results and returns the exit status.
-func printCompliance(env *cmdenv.Env, c *cli.Context, list []*compliance.Standing, account events.Account) (err error) {
+func printCompliance(env *cmdenv.Env, c *cli.Context, list []*compliance.Standing, account findingspec.Account) (err error) {
 	for _, s := range list {
 		defverbs.RuleWarnings(env, s)
 	}

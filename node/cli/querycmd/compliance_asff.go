@@ -11,8 +11,8 @@ import (
 
 	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/feature/events"
 	"fleet/node/operator/compliance"
+	"fleet/node/spec/findingspec"
 )
 
 func asffFlags() []cli.Flag {
@@ -24,8 +24,8 @@ func asffFlags() []cli.Flag {
 }
 
 // asffAccount checks the flags of --asff, and returns the account that they name.
-func asffAccount(c *cli.Context) (events.Account, error) {
-	a := events.Account{
+func asffAccount(c *cli.Context) (findingspec.Account, error) {
+	a := findingspec.Account{
 		ID:     strings.ReplaceAll(strings.TrimSpace(opt.AwsAccount.Get(c)), "-", ""), // the AWS console groups the digits
 		Region: strings.ToLower(strings.TrimSpace(opt.AwsRegion.Get(c))),
 	}
@@ -50,7 +50,7 @@ func asffAccount(c *cli.Context) (events.Account, error) {
 }
 
 // printASFF prints one BatchImportFindings request per line.
-func printASFF(env *cmdenv.Env, r *compliance.Report, account events.Account) error {
+func printASFF(env *cmdenv.Env, r *compliance.Report, account findingspec.Account) error {
 	for batch := range slices.Chunk(r.ASFF(account, env.Now()), compliance.MaxImport) {
 		line, err := json.Marshal(map[string]any{"Findings": batch})
 		if err != nil {

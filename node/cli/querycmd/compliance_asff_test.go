@@ -9,9 +9,9 @@ import (
 	"time"
 
 	"fleet/node/cli/cmdenv"
-	"fleet/node/feature/events"
 	"fleet/node/operator/compliance"
 	"fleet/node/operator/patching"
+	"fleet/node/spec/findingspec"
 )
 
 func TestASFFRequestsHoldAHundredFindings(t *testing.T) {
@@ -21,7 +21,7 @@ func TestASFFRequestsHoldAHundredFindings(t *testing.T) {
 	}
 	var out strings.Builder
 	env := &cmdenv.Env{Out: &out, Now: time.Now}
-	err := printASFF(env, compliance.NewReport([]*compliance.Standing{s}), events.Account{})
+	err := printASFF(env, compliance.NewReport([]*compliance.Standing{s}), findingspec.Account{})
 	var sizes []int
 	for line := range strings.Lines(out.String()) {
 		var request struct{ Findings []any }

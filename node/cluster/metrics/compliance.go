@@ -2,24 +2,12 @@ package metrics
 
 import (
 	"strings"
-	"time"
+
+	"fleet/node/spec/findingspec"
 )
 
-// Compliance is the result of one evaluation of all rules.
-type Compliance struct {
-	Time  time.Time
-	Rules []RuleCount
-}
-
-// RuleCount is the number of hosts with each status for one rule.
-type RuleCount struct {
-	Rule, Type, Severity             string
-	Compliant, NonCompliant, Unknown int
-	Failed                           bool // the rule could not be evaluated
-}
-
-// gauges returns four series per rule. There are no per-host series.
-func (c *Compliance) gauges() []Gauge {
+// complianceGauges returns four series per rule. There are no per-host series.
+func complianceGauges(c *findingspec.Evaluation) []Gauge {
 	if c == nil {
 		return nil
 	}

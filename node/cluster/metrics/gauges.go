@@ -127,5 +127,5 @@ func (s *Server) leaderGauges(store *state.Store) (all gaugeList) {
 			Counter: true,
 		})
 	}
-	return append(all, s.Compliance().gauges()...)
+	return append(all, complianceGauges(s.Compliance())...)
 }

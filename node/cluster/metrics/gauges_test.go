@@ -13,6 +13,7 @@ import (
 	"fleet/node/cluster/backup"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/findingspec"
 	"fleet/raftfsm/state"
 )
 
@@ -37,8 +38,8 @@ func (voter) LocalWarnings(context.Context) fleet.WarningList {
 	return fleet.WarningList{Warnings: []fleet.Warning{{Code: "DormantGrants"}}}
 }
 
-func (voter) Compliance() *Compliance {
-	return &Compliance{Time: time.Unix(1800000000, 0), Rules: []RuleCount{
+func (voter) Compliance() *findingspec.Evaluation {
+	return &findingspec.Evaluation{Time: time.Unix(1800000000, 0), Rules: []findingspec.RuleCount{
 		{Rule: "state:ntp", Type: "association", Severity: "HIGH", Compliant: 5, NonCompliant: 2},
 		{Rule: "broken", Type: "rule", Severity: "LOW", Unknown: 7, Failed: true},
 	}}

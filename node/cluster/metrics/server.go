@@ -14,6 +14,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/presence"
+	"fleet/node/spec/findingspec"
 	"fleet/node/spec/warning"
 	"fleet/raftfsm/state"
 )
@@ -29,7 +30,7 @@ type Host interface {
 	Backups() []backup.Status              // this voter's scheduled backups
 	Heard(node fleet.NodeID) presence.Seen // the last heartbeat that this voter received
 	Live(seen presence.Seen) bool          // whether the last heartbeat is recent
-	Compliance() *Compliance               // nil unless this voter leads and has evaluated it
+	Compliance() *findingspec.Evaluation   // nil unless this voter leads and has evaluated it
 	Log(component string) *slog.Logger
 }
 

@@ -9,6 +9,7 @@ import (
 
 	"fleet/node/command/ssmview"
 	"fleet/node/fleet"
+	"fleet/node/lib/shorten"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
 )
@@ -106,7 +107,7 @@ func (l Line) storedParameters() map[string][]string {
 	room := entry.MaxLineText
 	for _, name := range slices.Sorted(maps.Keys(stored)) {
 		redacted := raftfsm.HidePassword(name, strings.Join(stored[name], "\n"))
-		items := cutAt(redacted, max(room, minShown))
+		items := shorten.Text(redacted, max(room, minShown))
 		parameters[name] = strings.Split(items, "\n")
 		room -= len(items)
 	}

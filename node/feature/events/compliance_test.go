@@ -12,6 +12,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/findingspec"
 	"fleet/node/ssm"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
@@ -19,7 +20,7 @@ import (
 
 var findingHost = fleet.AuditHost{ID: "mi-0123456789abcdef0", Name: "web1"}
 
-func findingEvents(t *testing.T, f Finding, previous Status) map[string]fleet.Event {
+func findingEvents(t *testing.T, f findingspec.Finding, previous findingspec.Status) map[string]fleet.Event {
 	t.Helper()
 	r := &fleet.AuditRecord{Seq: 1, Time: "2026-11-30T02:00:00.000Z", Activity: f.Activity(previous), Voter: findingHost.ID}
 	r.Hosts = []fleet.AuditHost{findingHost}
@@ -38,8 +39,8 @@ func findingEvents(t *testing.T, f Finding, previous Status) map[string]fleet.Ev
 }
 
 func TestComplianceEventsHaveSSMKeys(t *testing.T) {
-	patches := findingEvents(t, Finding{Rule: PatchRule, Severity: "HIGH", Status: NonCompliant, Patches: &PatchSummary{Baseline: "prod:3", Missing: 2}}, "")
-	association := findingEvents(t, Finding{Rule: "state:ntp", Version: 4, Document: "Fleet-RunShellScript", Status: Failed}, Compliant)
+	patches := findingEvents(t, findingspec.Finding{Rule: findingspec.PatchRule, Severity: "HIGH", Status: findingspec.NonCompliant, Patches: &findingspec.PatchSummary{Baseline: "prod:3", Missing: 2}}, "")
+	association := findingEvents(t, findingspec.Finding{Rule: "state:ntp", Version: 4, Document: "Fleet-RunShellScript", Status: findingspec.Failed}, findingspec.Compliant)
 	for _, c := range []struct {
 		event fleet.Event
 		want  detail
@@ -60,7 +61,7 @@ func TestComplianceEventsHaveSSMKeys(t *testing.T) {
 			}
 		}
 	}
-	if again := findingEvents(t, Finding{Rule: "state:ntp", Title: "new title", Status: Failed}, Failed); len(again) != 1 || again[TypeFindings].Source != "aws.securityhub" {
+	if again := findingEvents(t, findingspec.Finding{Rule: "state:ntp", Title: "new title", Status: findingspec.Failed}, findingspec.Failed); len(again) != 1 || again[TypeFindings].Source != "aws.securityhub" {
 		t.Errorf("an update without a new status gave %+v", again)
 	}
 }
@@ -96,17 +97,17 @@ func TestFindingsMatchSecurityHubModel(t *testing.T) {
 	}
 	now, long := time.Now(), strings.Repeat("é", 2000)
 	var findings []any
-	for _, f := range []Finding{
-		{Rule: "ssl", Severity: "UNSPECIFIED", Status: NonCompliant},
-		{Rule: strings.Repeat("r", 128), Title: long, Severity: "CRITICAL", Status: Unknown},
-		{Rule: "state:ntp", Title: " ", Severity: "LOW", Status: Drifted, Archived: true},
-		{Rule: PatchRule, Severity: "HIGH", Status: Compliant, Patches: &PatchSummary{Baseline: "prod:3", Operation: "SCAN", RebootOption: "NoReboot", Started: now, Ended: now}},
-		{Rule: PatchRule, Severity: "HIGH", Status: NonCompliant, Patches: &PatchSummary{Baseline: long, Operation: " ", Missing: 1 << 30}},
+	for _, f := range []findingspec.Finding{
+		{Rule: "ssl", Severity: "UNSPECIFIED", Status: findingspec.NonCompliant},
+		{Rule: strings.Repeat("r", 128), Title: long, Severity: "CRITICAL", Status: findingspec.Unknown},
+		{Rule: "state:ntp", Title: " ", Severity: "LOW", Status: findingspec.Drifted, Archived: true},
+		{Rule: findingspec.PatchRule, Severity: "HIGH", Status: findingspec.Compliant, Patches: &findingspec.PatchSummary{Baseline: "prod:3", Operation: "SCAN", RebootOption: "NoReboot", Started: now, Ended: now}},
+		{Rule: findingspec.PatchRule, Severity: "HIGH", Status: findingspec.NonCompliant, Patches: &findingspec.PatchSummary{Baseline: long, Operation: " ", Missing: 1 << 30}},
 	} {
 		for _, h := range []fleet.AuditHost{findingHost, {Name: long}, {}} {
-			findings = append(findings, f.ASFF(h, Account{"111122223333", "eu-west-1"}, now))
+			findings = append(findings, f.ASFF(h, findingspec.Account{"111122223333", "eu-west-1"}, now))
 		}
-		findings = append(findings, findingEvents(t, f, Failed)[TypeFindings].Detail["findings"].([]any)...)
+		findings = append(findings, findingEvents(t, f, findingspec.Failed)[TypeFindings].Detail["findings"].([]any)...)
 	}
 	request, err := json.Marshal(detail{"Findings": findings})
 	testcheck.NoError(t, err)
@@ -118,8 +119,8 @@ func TestFindingsMatchSecurityHubModel(t *testing.T) {
 }
 
 func TestFindingKeepsItsID(t *testing.T) {
-	exported := (&Finding{Rule: "state:ntp", Version: 1, Status: Unknown}).ASFF(fleet.AuditHost{ID: findingHost.ID, Name: "renamed"}, Account{"111122223333", "cn-north-1"}, time.Now())
-	sent := findingEvents(t, Finding{Rule: "state:ntp", Archived: true}, Failed)[TypeFindings].Detail["findings"].([]any)[0].(detail)
+	exported := (&findingspec.Finding{Rule: "state:ntp", Version: 1, Status: findingspec.Unknown}).ASFF(fleet.AuditHost{ID: findingHost.ID, Name: "renamed"}, findingspec.Account{"111122223333", "cn-north-1"}, time.Now())
+	sent := findingEvents(t, findingspec.Finding{Rule: "state:ntp", Archived: true}, findingspec.Failed)[TypeFindings].Detail["findings"].([]any)[0].(detail)
 	if want := "fleet/mi-0123456789abcdef0/state:ntp"; exported["Id"] != want || sent["Id"] != want {
 		t.Errorf("IDs %v and %v, want %s", exported["Id"], sent["Id"], want)
 	}

@@ -11,6 +11,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/findingspec"
 	"fleet/node/spec/notification"
 	"fleet/raftfsm/entry"
 )
@@ -51,8 +52,8 @@ func TestCIDRMatchesOperators(t *testing.T) {
 func TestKnownKeysAreThoseOfEvents(t *testing.T) {
 	all := append(sampleEvents(t), Event{Event: Test("f-1", sampleRun, "oncall", time.Unix(0, 0))})
 	all = append(all, eventsOf(t, "", fleet.Activity{Kind: fleet.AuditRead, Address: "10.1.2.3:1"})...)
-	for _, f := range []Finding{{Rule: PatchRule, Status: NonCompliant, Patches: &PatchSummary{Baseline: "b"}}, {Rule: AssociationPrefix + "a", Status: Failed}} {
-		a := f.Activity(Compliant)
+	for _, f := range []findingspec.Finding{{Rule: findingspec.PatchRule, Status: findingspec.NonCompliant, Patches: &findingspec.PatchSummary{Baseline: "b"}}, {Rule: findingspec.AssociationPrefix + "a", Status: findingspec.Failed}} {
+		a := f.Activity(findingspec.Compliant)
 		a.Hosts = webHosts(1)
 		all = append(all, eventsOf(t, webID(1), a)...)
 	}

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/shorten"
 )
 
 // Detail types of runbooks and approvals. SSM has only the first two.
@@ -111,15 +112,15 @@ func (l Line) approval() []Event {
 	case fleet.RolloutType:
 		requested = "a command"
 	default:
-		requested = "runbook " + cutAt(r.Target, 64)
+		requested = "runbook " + shorten.Text(r.Target, 64)
 	}
 	what := fmt.Sprintf("Approval needed: %s requests %s%s", requester, requested, prefixed(" with role ", r.Detail["Role"]))
 
 	if message != "" { // quote the requester's text, so that it cannot spoof the rest of the summary
-		message = cutAt(fmt.Sprintf("%q", message), 150)
+		message = shorten.Text(fmt.Sprintf("%q", message), 150)
 		message = strings.TrimSuffix(message, `"`) + `"`
 	}
-	from := cutAt(strings.ReplaceAll(r.Detail["Approvers"], ",", ", "), 80)
+	from := shorten.Text(strings.ReplaceAll(r.Detail["Approvers"], ",", ", "), 80)
 	summary := sentence(what, join("; ", message, fmt.Sprintf("%d of %s must approve", l.number("Required"), from)), command)
 	return []Event{l.event(SourceFleet, TypeApproval, summary, false, nil, d)}
 }

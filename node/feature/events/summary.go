@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/shorten"
 	"fleet/node/spec/nodeset"
 )
 
@@ -29,16 +30,7 @@ func prefixed(prefix, text string) string {
 	return prefix + text
 }
 
-func cut(text string) string { return cutAt(text, maxPhrase) }
-
-// cutAt shortens text to at most limit bytes.
-func cutAt(text string, limit int) string {
-	const more = "…"
-	if len(text) <= limit {
-		return text
-	}
-	return strings.ToValidUTF8(text[:limit-len(more)], "") + more
-}
+func cut(text string) string { return shorten.Text(text, maxPhrase) }
 
 // folded returns the names of hosts as a node set. It skips those without an ID, which are hidden.
 func folded(hosts []fleet.AuditHost) (set string, named int) {

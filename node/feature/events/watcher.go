@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/shorten"
 	"fleet/node/lib/sleep"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/warning"
@@ -44,7 +45,7 @@ type Warning struct {
 // message change. Fleet-wide warnings with the same code are told apart by their remedy, which
 // names the voter, window or association.
 func (w *Warning) key() string {
-	code := cutAt(strings.ReplaceAll(w.Code, "/", "_"), 64)
+	code := shorten.Text(strings.ReplaceAll(w.Code, "/", "_"), 64)
 	subject := cmp.Or(string(w.Host), fleet.Sum([]byte(w.Remedy)).String()[:20])
 	return warningPrefix + code + "/" + subject
 }
@@ -302,7 +303,7 @@ func (t *term) raise(v state.View, key string, w *Warning) entry.Note {
 		delete(a.Detail, "Flapping") // it returns only when someone changes the fleet
 		a.Detail["Owner"] = string(w.Owner)
 		a.Detail["Subject"] = w.Subject
-		note.Value = cutAt(w.standingMark()+w.Message, entry.MaxConditionValue)
+		note.Value = shorten.Text(w.standingMark()+w.Message, entry.MaxConditionValue)
 	}
 	return note
 }
@@ -340,7 +341,7 @@ func (t *term) begin(key string, a fleet.Activity) entry.Note {
 		a.Detail["Flapping"] = "true"
 	}
 	a.Kind = fleet.AuditEvent
-	return entry.Note{Activity: a, Condition: key, Value: cutAt(mark+a.Detail["Message"], entry.MaxConditionValue)}
+	return entry.Note{Activity: a, Condition: key, Value: shorten.Text(mark+a.Detail["Message"], entry.MaxConditionValue)}
 }
 
 func (t *term) end(c *state.Condition, a fleet.Activity) entry.Note {

@@ -13,6 +13,7 @@ import (
 	"fleet/node/command/derive"
 	"fleet/node/feature/events"
 	"fleet/node/fleet"
+	"fleet/node/spec/findingspec"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
@@ -173,7 +174,7 @@ func (t *Triggers) confirmNote(ctx context.Context, v state.View, e *events.Even
 		seen = t.findings.get(topic{e.Host, r.Target})
 		status = r.Outcome
 	case fleet.ActionAssociation:
-		seen = t.findings.get(topic{e.Host, events.AssociationPrefix + r.Target})
+		seen = t.findings.get(topic{e.Host, findingspec.AssociationPrefix + r.Target})
 		status = r.Outcome
 	}
 	if status == "" || r.Kind != fleet.AuditEvent || v.Node(e.Host) == nil {
@@ -218,9 +219,9 @@ func (t *Triggers) confirmNote(ctx context.Context, v state.View, e *events.Even
 
 // describes reports whether an audit record exactly matches the one that this voter would
 // write for a finding.
-func describes(r *fleet.AuditRecord, f *events.Finding) bool {
+func describes(r *fleet.AuditRecord, f *findingspec.Finding) bool {
 	own := *r
-	own.Activity = f.Activity(events.Status(r.Detail["Previous"]))
+	own.Activity = f.Activity(findingspec.Status(r.Detail["Previous"]))
 	own.Hosts = r.Hosts
 	return bytes.Equal(entry.EncodeLine(&own), entry.EncodeLine(r))
 }

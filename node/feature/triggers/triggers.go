@@ -22,6 +22,7 @@ import (
 	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/eventpattern"
+	"fleet/node/spec/findingspec"
 	"fleet/node/spec/runbook"
 	"fleet/raftfsm/state"
 )
@@ -51,7 +52,7 @@ type Config struct {
 	Visible func(store *state.Store, owner *fleet.Operator) func(line []byte) ([]events.Event, error)
 
 	// Findings evaluates compliance from this voter's reports. Reports is closed when one arrives.
-	Findings func(ctx context.Context, each func(fleet.NodeID, *events.Finding)) error
+	Findings func(ctx context.Context, each func(fleet.NodeID, *findingspec.Finding)) error
 	Reports  func() <-chan struct{}
 
 	// Starter returns the function with which a leader has an event's run signed and committed.

@@ -14,6 +14,7 @@ import (
 	"fleet/node/feature/events"
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
+	"fleet/node/spec/findingspec"
 )
 
 // Statuses of hosts.
@@ -39,7 +40,7 @@ type topic struct {
 // change is the last change of a topic. Its times are fleet times.
 type change struct {
 	status  string
-	finding *events.Finding
+	finding *findingspec.Finding
 	since   time.Time // when this voter first saw the status
 	before  time.Time // when it first saw the previous status; zero if there was none
 }
@@ -56,7 +57,7 @@ func (w *witness) get(about topic) change {
 	return w.changes[about]
 }
 
-func (w *witness) see(about topic, status string, healthy bool, f *events.Finding, now time.Time) {
+func (w *witness) see(about topic, status string, healthy bool, f *findingspec.Finding, now time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
@@ -209,9 +210,9 @@ func (t *Triggers) watchFindings(ctx context.Context) {
 func (t *Triggers) evaluate(ctx context.Context) error {
 	applies := map[topic]bool{}
 	stamp := t.host.Stamp()
-	err := t.cfg.Findings(ctx, func(host fleet.NodeID, f *events.Finding) {
+	err := t.cfg.Findings(ctx, func(host fleet.NodeID, f *findingspec.Finding) {
 		about := topic{host, f.Rule}
-		if f.Status != events.Unknown {
+		if f.Status != findingspec.Unknown {
 			t.findings.see(about, string(f.Status), !f.Status.Violated(), f, stamp)
 		}
 		if t.findings.get(about).status != "" {

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/events"
 	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/operator/associations"
@@ -20,6 +19,7 @@ import (
 	"fleet/node/operator/query"
 	"fleet/node/spec/association"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/findingspec"
 	"fleet/node/spec/nodeset"
 )
 
@@ -99,7 +99,7 @@ func associationStanding(v *fleet.AssociationView, hosts []fleet.AssociationHost
 	for i := range hosts {
 		verdicts = append(verdicts, associationVerdict(&hosts[i]))
 	}
-	s := newStanding(events.AssociationPrefix+v.Name, cmp.Or(v.Description, "Hosts apply "+v.Document), v.Severity, verdicts)
+	s := newStanding(findingspec.AssociationPrefix+v.Name, cmp.Or(v.Description, "Hosts apply "+v.Document), v.Severity, verdicts)
 	s.Version = v.ActiveVersion
 	s.Document = v.Document
 

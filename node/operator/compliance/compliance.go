@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/events"
 	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/lib/lazyregexp"
@@ -18,6 +17,7 @@ import (
 	"fleet/node/operator/patching"
 	"fleet/node/operator/query"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/findingspec"
 	"fleet/node/spec/nodeset"
 	"fleet/node/trust/ops"
 )
@@ -31,8 +31,8 @@ type Verdict struct {
 	Captured time.Time        `json:"Captured,omitzero"`
 	Rows     []map[string]any `json:"Rows,omitempty"` // the offending rows
 
-	Sync fleet.SyncStatus     `json:"-"` // set for an association
-	Scan *events.PatchSummary `json:"-"` // set for the patch rule, if the host was scanned
+	Sync fleet.SyncStatus          `json:"-"` // set for an association
+	Scan *findingspec.PatchSummary `json:"-"` // set for the patch rule, if the host was scanned
 }
 
 // Standing is the result of one rule for the fleet.
@@ -381,7 +381,7 @@ func PatchVerdict(h *patching.Host) Verdict {
 	v.Captured = r.Ended
 	if r.Baseline != "" {
 		v.Reason = strings.TrimPrefix(v.Reason+"; baseline "+r.Baseline, "; ")
-		v.Scan = &events.PatchSummary{
+		v.Scan = &findingspec.PatchSummary{
 			Baseline:          r.Baseline,
 			Operation:         strings.ToUpper(r.Operation),
 			RebootOption:      r.RebootOption,

@@ -8,17 +8,17 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/events"
 	"fleet/node/fleet"
 	"fleet/node/operator/patching"
 	"fleet/node/operator/query"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/findingspec"
 )
 
 // The rule that Patches returns.
 const (
-	PatchRule     = events.PatchRule
+	PatchRule     = findingspec.PatchRule
 	PatchTitle    = "Hosts have the patches that their baseline approves"
 	PatchSeverity = "HIGH"
 )
@@ -70,7 +70,7 @@ func EvaluateOne(ctx context.Context, api *client.Client, at, name string, now t
 	switch {
 	case name == PatchRule:
 		return Patches(ctx, api, at, now, patching.MaxAge{})
-	case strings.HasPrefix(name, events.AssociationPrefix):
+	case strings.HasPrefix(name, findingspec.AssociationPrefix):
 		list, err = Associations(ctx, api, at)
 	default:
 		var rules []fleet.DefinitionView
@@ -93,7 +93,7 @@ func EvaluateOne(ctx context.Context, api *client.Client, at, name string, now t
 
 // Association returns the name of the association that the standing is for, or "".
 func (s *Standing) Association() string {
-	if name, ok := strings.CutPrefix(s.Rule, events.AssociationPrefix); ok {
+	if name, ok := strings.CutPrefix(s.Rule, findingspec.AssociationPrefix); ok {
 		return name
 	}
 	return ""

@@ -5,37 +5,37 @@ package compliance
 import (
 	"time"
 
-	"fleet/node/feature/events"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/patching"
+	"fleet/node/spec/findingspec"
 )
 
 // MaxImport is the number of findings that Security Hub accepts in one request.
 const MaxImport = 100
 
-func (s *Standing) finding(v *Verdict) *events.Finding {
-	f := &events.Finding{Rule: s.Rule, Version: s.Version, Title: s.Title, Severity: s.Severity, Document: s.Document, Patches: v.Scan}
+func (s *Standing) finding(v *Verdict) *findingspec.Finding {
+	f := &findingspec.Finding{Rule: s.Rule, Version: s.Version, Title: s.Title, Severity: s.Severity, Document: s.Document, Patches: v.Scan}
 	if s.Rule == ExploitedRule && len(v.Rows) > 0 {
 		f.CVEs = operator.CellText(v.Rows[0]["CVEs"])
 	}
 	switch {
 	case v.Status == patching.Compliant:
-		f.Status = events.Compliant
+		f.Status = findingspec.Compliant
 	case v.Status != patching.NonCompliant:
-		f.Status = events.Unknown
+		f.Status = findingspec.Unknown
 	case v.Sync == fleet.SyncFailed:
-		f.Status = events.Failed
+		f.Status = findingspec.Failed
 	case v.Sync == fleet.SyncDrifted:
-		f.Status = events.Drifted
+		f.Status = findingspec.Drifted
 	default:
-		f.Status = events.NonCompliant
+		f.Status = findingspec.NonCompliant
 	}
 	return f
 }
 
 // ASFF returns a finding for every rule and host, in the AWS Security Finding Format.
-func (r *Report) ASFF(account events.Account, now time.Time) (all []map[string]any) {
+func (r *Report) ASFF(account findingspec.Account, now time.Time) (all []map[string]any) {
 	for _, s := range r.Rules {
 		for i := range s.Hosts {
 			v := &s.Hosts[i]

@@ -2,6 +2,7 @@ package compliance
 
 import (
 	"context"
+	"iter"
 	"log/slog"
 	"maps"
 	"slices"
@@ -9,15 +10,13 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/cluster/metrics"
-	"fleet/node/feature/events"
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
 	"fleet/node/operator/patching"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/findingspec"
 	"fleet/node/spec/warning"
 	"fleet/raftfsm/entry"
-	"fleet/raftfsm/state"
 )
 
 const (
@@ -44,11 +43,29 @@ type Reports interface {
 	HasHardeningScans(ctx context.Context) (bool, error)
 }
 
+// View is a consistent view of the committed state; see state.View.
+type View interface {
+	Definitions(typ, prefix, after string, limit int) []*fleet.Definition
+	Nodes() []*fleet.Node
+	Node(id fleet.NodeID) *fleet.Node
+	NodeName(id fleet.NodeID) string
+	Removal(id fleet.NodeID) *fleet.Removal
+	ConditionValues(prefix string) iter.Seq2[string, string]
+}
+
+// Store reports changes of the committed state; see state.Store.
+type Store interface {
+	WatchDefinitions() <-chan struct{}
+	WatchNodes() <-chan struct{}
+	Abandoned() <-chan struct{}
+}
+
 // Monitor is the part of the leader that evaluates compliance and commits changes of findings.
 type Monitor struct {
 	API     *client.Client
 	Reports Reports
-	Store   func() *state.Store
+	Store   func() Store
+	View    func() View
 	Commit  func(context.Context, []entry.Note) error // audit.Notes.SetConditions
 	Now     func() time.Time
 	Log     *slog.Logger
@@ -57,12 +74,12 @@ type Monitor struct {
 	// shortest pause between evaluations.
 	Settle time.Duration
 
-	last    atomic.Pointer[metrics.Compliance]
+	last    atomic.Pointer[findingspec.Evaluation]
 	warning atomic.Pointer[fleet.Warning]
 }
 
 // Last returns the last evaluation. It is nil if that failed, or if this voter does not lead.
-func (m *Monitor) Last() *metrics.Compliance { return m.last.Load() }
+func (m *Monitor) Last() *findingspec.Evaluation { return m.last.Load() }
 
 // Warnings reports that findings are out of date or incomplete.
 func (m *Monitor) Warnings() []fleet.Warning {
@@ -123,7 +140,7 @@ func (m *Monitor) Lead(ctx context.Context) {
 
 // standings passes the standing of each rule to take, one at a time to bound memory. It runs no
 // query in a fleet without rules, associations, advisories and scans.
-func (m *Monitor) standings(ctx context.Context, v state.View, hadPatches bool, take func(*Standing) error) error {
+func (m *Monitor) standings(ctx context.Context, v View, hadPatches bool, take func(*Standing) error) error {
 	defined := func(typ string) bool {
 		return slices.ContainsFunc(v.Definitions(typ, "", "", 0), func(d *fleet.Definition) bool { return !d.Newest().Removed })
 	}
@@ -176,14 +193,14 @@ func (m *Monitor) standings(ctx context.Context, v state.View, hadPatches bool, 
 // round is one evaluation.
 type round struct {
 	*Monitor
-	view     state.View
+	view     View
 	reported map[fleet.NodeID]int64               // report time of each enrolled host, read before any query
 	recorded map[string]map[fleet.NodeID]recorded // committed findings of the rules not yet compared
 	room     int                                  // capacity left for new findings; negative if some were dropped
 }
 
 func (m *Monitor) newRound() *round {
-	r := &round{Monitor: m, view: m.Store().Snapshot().View, reported: map[fleet.NodeID]int64{}}
+	r := &round{Monitor: m, view: m.View(), reported: map[fleet.NodeID]int64{}}
 	for _, n := range r.view.Nodes() {
 		r.reported[n.ID] = m.Reports.Reported(n.ID)
 	}
@@ -195,8 +212,8 @@ func (m *Monitor) newRound() *round {
 
 func (m *Monitor) evaluate(ctx context.Context) error {
 	r := m.newRound()
-	result := &metrics.Compliance{Time: m.Now()}
-	hadPatches := len(r.recorded[events.PatchRule]) > 0
+	result := &findingspec.Evaluation{Time: m.Now()}
+	hadPatches := len(r.recorded[findingspec.PatchRule]) > 0
 	err := m.standings(ctx, r.view, hadPatches, func(s *Standing) error {
 		count, changes := r.compare(s)
 		result.Rules = append(result.Rules, count)
@@ -235,8 +252,8 @@ func (m *Monitor) commit(ctx context.Context, t *transitions) error {
 
 // compare counts a rule's hosts by status and collects those whose finding has changed. A host
 // with an unknown status keeps its previous finding.
-func (r *round) compare(s *Standing) (metrics.RuleCount, *transitions) {
-	count := metrics.RuleCount{Rule: s.Rule, Type: events.RuleType(s.Rule), Severity: s.Severity, Failed: s.Problem != ""}
+func (r *round) compare(s *Standing) (findingspec.RuleCount, *transitions) {
+	count := findingspec.RuleCount{Rule: s.Rule, Type: findingspec.RuleType(s.Rule), Severity: s.Severity, Failed: s.Problem != ""}
 	changes := &transitions{}
 	unseen := r.recorded[s.Rule]
 	delete(r.recorded, s.Rule)
@@ -250,11 +267,11 @@ func (r *round) compare(s *Standing) (metrics.RuleCount, *transitions) {
 			delete(unseen, v.ID)
 		}
 		if enrolled && reported < old.reported { // an earlier leader had a newer report
-			f.Status = events.Unknown
+			f.Status = findingspec.Unknown
 		}
 
 		switch {
-		case f.Status == events.Compliant:
+		case f.Status == findingspec.Compliant:
 			count.Compliant++
 		case f.Status.Violated():
 			count.NonCompliant++
@@ -275,7 +292,7 @@ func (r *round) compare(s *Standing) (metrics.RuleCount, *transitions) {
 		switch {
 		case !enrolled: // the query returned a name that matches no host
 		case reported == 0 && v.Reason != "": // no inventory yet, so a rule that requires a package would flag the host wrongly
-		case f.Status == events.Compliant && !old.status.Violated(): // there is no violation to resolve
+		case f.Status == findingspec.Compliant && !old.status.Violated(): // there is no violation to resolve
 		case f.Status == old.status && digest(f) == old.digest: // unchanged
 		default:
 			if !exists {

@@ -8,10 +8,10 @@ import (
 	"testing/synctest"
 	"time"
 
-	"fleet/node/feature/events"
 	"fleet/node/fleet"
 	"fleet/node/lib/wire"
 	"fleet/node/operator/patching"
+	"fleet/node/spec/findingspec"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
@@ -41,7 +41,14 @@ func newMonitor(hosts int, x *index) *Monitor {
 		txn.PutNode(&fleet.Node{ID: fleet.NodeID(fmt.Sprintf("mi-%017x", i)), Name: fmt.Sprint("web", i), Key: fleet.PublicKey{byte(i), byte(i >> 8), 1}})
 	}
 	txn.Commit()
-	return &Monitor{Reports: x, Store: func() *state.Store { return store }, Now: time.Now, Log: slog.New(slog.DiscardHandler), Settle: 45 * time.Second}
+	return &Monitor{
+		Reports: x,
+		Store:   func() Store { return store },
+		View:    func() View { return store.Snapshot().View },
+		Now:     time.Now,
+		Log:     slog.New(slog.DiscardHandler),
+		Settle:  45 * time.Second,
+	}
 }
 
 // judgeAll gives all hosts one verdict, commits the changes, and counts their lines and hosts.
@@ -52,7 +59,7 @@ func judgeAll(t *testing.T, r *round, status string) (lines, hosts, unknown int)
 		verdicts = append(verdicts, Verdict{ID: n.ID, Name: n.Name, Status: status})
 	}
 	count, changes := r.compare(&Standing{Rule: "ssl", Severity: "HIGH", Hosts: verdicts})
-	txn := r.Store().Write()
+	txn := r.Store().(*state.Store).Write()
 	defer txn.Commit()
 	for _, notes := range changes.entries() {
 		named := 0
@@ -112,7 +119,7 @@ func TestExploitedCVEsAreReportedAgain(t *testing.T) {
 			v.Status, v.Rows = patching.NonCompliant, []map[string]any{{"CVEs": step[0]}}
 		}
 		_, changes := m.newRound().compare(&Standing{Rule: ExploitedRule, Severity: "CRITICAL", Hosts: []Verdict{v}})
-		txn, reported := m.Store().Write(), ""
+		txn, reported := m.Store().(*state.Store).Write(), ""
 		for _, notes := range changes.entries() {
 			if err := (&entry.Notes{Stamp: 1, Voter: v.ID, Notes: notes}).Check(); err != nil {
 				t.Error(err)
@@ -132,7 +139,7 @@ func TestLimitOfFindings(t *testing.T) {
 	if _, hosts, _ := judgeAll(t, r, patching.NonCompliant); hosts != 3 || r.room >= 0 {
 		t.Errorf("%d hosts were reported, and the room is %d", hosts, r.room)
 	}
-	if all, _ := recordedFindings(r.Store().View); len(all["ssl"]) != 3 || all["ssl"]["mi-00000000000000000"].status != events.NonCompliant {
+	if all, _ := recordedFindings(r.View()); len(all["ssl"]) != 3 || all["ssl"]["mi-00000000000000000"].status != findingspec.NonCompliant {
 		t.Errorf("recorded: %+v", all)
 	}
 }

@@ -11,11 +11,10 @@ import (
 	"slices"
 	"strings"
 
-	"fleet/node/feature/events"
 	"fleet/node/fleet"
 	"fleet/node/lib/wire"
+	"fleet/node/spec/findingspec"
 	"fleet/raftfsm/entry"
-	"fleet/raftfsm/state"
 )
 
 const (
@@ -32,7 +31,7 @@ const (
 
 // recorded is a committed finding, which is stored as the value of a condition.
 type recorded struct {
-	status   events.Status
+	status   findingspec.Status
 	severity string
 	digest   string // hash of the details whose change triggers a new report
 	reported int64  // time of the host report that the finding is based on, or of a later one
@@ -43,12 +42,12 @@ func (r recorded) String() string {
 }
 
 // recordedFindings returns the conditions by rule and host.
-func recordedFindings(v state.View) (all map[string]map[fleet.NodeID]recorded, count int) {
+func recordedFindings(v View) (all map[string]map[fleet.NodeID]recorded, count int) {
 	all = map[string]map[fleet.NodeID]recorded{}
-	for _, c := range v.Conditions(conditionPrefix) {
-		host, rule, _ := strings.Cut(strings.TrimPrefix(c.Key, conditionPrefix), "/")
+	for key, value := range v.ConditionValues(conditionPrefix) {
+		host, rule, _ := strings.Cut(strings.TrimPrefix(key, conditionPrefix), "/")
 		var r recorded
-		_, _ = fmt.Sscan(c.Value, &r.status, &r.severity, &r.digest, &r.reported) // a missing field counts as a change
+		_, _ = fmt.Sscan(value, &r.status, &r.severity, &r.digest, &r.reported) // a missing field counts as a change
 		if all[rule] == nil {
 			all[rule] = map[fleet.NodeID]recorded{}
 		}
@@ -59,7 +58,7 @@ func recordedFindings(v state.View) (all map[string]map[fleet.NodeID]recorded, c
 }
 
 // digest hashes a finding, excluding the fields that change with every scan or installation.
-func digest(f *events.Finding) string {
+func digest(f *findingspec.Finding) string {
 	var patches []any
 	if p := f.Patches; p != nil {
 		patches = []any{p.Baseline, p.Missing, p.Failed, p.InstalledRejected, p.PendingReboot}
@@ -74,7 +73,7 @@ type transitions struct {
 }
 
 // add records a change. An empty value ends the condition.
-func (t *transitions) add(h fleet.AuditHost, f *events.Finding, previous events.Status, value string) {
+func (t *transitions) add(h fleet.AuditHost, f *findingspec.Finding, previous findingspec.Status, value string) {
 	line := f.Activity(previous)
 	key, _ := json.Marshal(line) // cannot fail: the line has only strings
 	note := entry.Note{Condition: conditionPrefix + string(h.ID) + "/" + f.Rule, Value: value}
@@ -95,7 +94,7 @@ func (t *transitions) add(h fleet.AuditHost, f *events.Finding, previous events.
 }
 
 // archive ends the findings of a rule on some hosts.
-func (t *transitions) archive(v state.View, rule, title string, hosts map[fleet.NodeID]recorded) {
+func (t *transitions) archive(v View, rule, title string, hosts map[fleet.NodeID]recorded) {
 	for _, id := range slices.Sorted(maps.Keys(hosts)) {
 		h := fleet.AuditHost{ID: id, Name: v.NodeName(id)}
 		if r := v.Removal(id); r != nil {
@@ -103,7 +102,7 @@ func (t *transitions) archive(v state.View, rule, title string, hosts map[fleet.
 		}
 
 		old := hosts[id]
-		finding := &events.Finding{Rule: rule, Title: title, Severity: old.severity, Status: old.status, Archived: true}
+		finding := &findingspec.Finding{Rule: rule, Title: title, Severity: old.severity, Status: old.status, Archived: true}
 		t.add(h, finding, old.status, "")
 	}
 }

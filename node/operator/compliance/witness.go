@@ -3,14 +3,14 @@ package compliance
 import (
 	"context"
 
-	"fleet/node/feature/events"
 	"fleet/node/fleet"
+	"fleet/node/spec/findingspec"
 )
 
 // Findings evaluates every rule from this voter's own reports, and commits nothing. Any voter
 // can call it to check what the leader reports.
-func (m *Monitor) Findings(ctx context.Context, each func(fleet.NodeID, *events.Finding)) error {
-	v := m.Store().Snapshot().View
+func (m *Monitor) Findings(ctx context.Context, each func(fleet.NodeID, *findingspec.Finding)) error {
+	v := m.View()
 	return m.standings(ctx, v, false, func(s *Standing) error {
 		for i := range s.Hosts {
 			h := &s.Hosts[i]

@@ -10,6 +10,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/shorten"
 )
 
 // This file implements the Carry stream between a parent and a child in the relay tree
@@ -151,7 +152,7 @@ func (u *CarryUp) Validate() error {
 		if s.State != CarryUnreached && (s.State < DeliverAccepted || s.State > DeliverNotHere) {
 			return fleet.Errorf(fleet.Invalid, "unknown delivery state %d", s.State)
 		}
-		s.Reason = clean(s.Reason, MaxWarningText)
+		s.Reason = shorten.Printable(s.Reason, MaxWarningText)
 		err := checkSizes(
 			size{"receipt", len(s.Receipt), 256},
 			size{"result", len(s.Result), 1 << 10},

@@ -5,13 +5,10 @@ import (
 	"context"
 	"errors"
 	"os"
-	"strconv"
-	"strings"
 	"time"
-	"unicode"
-	"unicode/utf8"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/shorten"
 )
 
 // errorBody is an error as it crosses the wire.
@@ -46,10 +43,10 @@ func toBody(err error) errorBody {
 
 	b := errorBody{
 		Kind:    uint8(e.Kind),
-		Code:    clean(e.Code, maxErrorCode),
-		Message: clean(e.Message, maxErrorText),
-		Hint:    clean(fleet.HintOf(err), maxErrorText),
-		Cause:   clean(string(fleet.CauseOf(err)), maxErrorText),
+		Code:    shorten.Printable(e.Code, maxErrorCode),
+		Message: shorten.Printable(e.Message, maxErrorText),
+		Hint:    shorten.Printable(fleet.HintOf(err), maxErrorText),
+		Cause:   shorten.Printable(string(fleet.CauseOf(err)), maxErrorText),
 	}
 	if e.RetryAfter > 0 {
 		b.After = uint32(min(max(e.RetryAfter.Milliseconds(), 1), maxAfter))
@@ -68,34 +65,14 @@ func (b errorBody) toError() *fleet.Error {
 
 	e := &fleet.Error{
 		Kind:       kind,
-		Code:       clean(b.Code, maxErrorCode),
-		Message:    clean(b.Message, maxErrorText),
-		Hint:       clean(b.Hint, maxErrorText),
+		Code:       shorten.Printable(b.Code, maxErrorCode),
+		Message:    shorten.Printable(b.Message, maxErrorText),
+		Hint:       shorten.Printable(b.Hint, maxErrorText),
 		RetryAfter: time.Duration(min(b.After, maxAfter)) * time.Millisecond,
 	}
 	e.Message = cmp.Or(e.Message, kind.String())
-	return e.Because(fleet.Cause(clean(b.Cause, maxErrorText)))
+	return e.Because(fleet.Cause(shorten.Printable(b.Cause, maxErrorText)))
 }
 
 // Printable escapes and truncates s so that it is valid in an RPC message.
-func Printable(s string) string { return clean(s, maxErrorText) }
-
-// clean escapes non-printable characters, including newlines and bidirectional controls, and
-// truncates s to max bytes.
-func clean(s string, max int) string {
-	var b strings.Builder
-	for i, r := range s {
-		piece := string(r)
-		if r == utf8.RuneError || !unicode.IsPrint(r) {
-			_, size := utf8.DecodeRuneInString(s[i:])
-			quoted := strconv.QuoteToASCII(s[i : i+size])
-			piece = quoted[1 : len(quoted)-1]
-		}
-		if b.Len()+len(piece) > max-len("…") {
-			b.WriteString("…")
-			break
-		}
-		b.WriteString(piece)
-	}
-	return b.String()
-}
+func Printable(s string) string { return shorten.Printable(s, maxErrorText) }

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/shorten"
 	"fleet/node/lib/wire"
 )
 
@@ -519,7 +520,7 @@ func (r *DeliverResponse) Validate() error {
 	if r.State < DeliverAccepted || r.State > DeliverNotHere {
 		return fleet.Errorf(fleet.Invalid, "unknown delivery state %d", r.State)
 	}
-	r.Reason = clean(r.Reason, MaxWarningText)
+	r.Reason = shorten.Printable(r.Reason, MaxWarningText)
 	return checkSizes(size{"result", len(r.Result), 8 << 10}, size{"detail", len(r.Detail), 64 << 10})
 }
 
@@ -952,7 +953,7 @@ func checkText(what, s string, max int) error {
 	if len(s) > max {
 		return fleet.Errorf(fleet.Invalid, "%s has %d bytes, expected at most %d", what, len(s), max)
 	}
-	if clean(s, len(s)+len("…")) != s {
+	if shorten.Printable(s, len(s)+len("…")) != s {
 		return fleet.Errorf(fleet.Invalid, "%s %.80q contains non-printable characters", what, s)
 	}
 	return nil

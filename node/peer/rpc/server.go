@@ -17,6 +17,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/logging"
+	"fleet/node/lib/shorten"
 	"fleet/node/lib/wire"
 )
 
@@ -403,7 +404,7 @@ func (s *Server) call(ctx context.Context, peer identity.Peer, name string, body
 // logError logs an error returned to a caller. Errors that a caller can trigger at will are
 // logged at debug level or rate limited; internal errors are logged as errors.
 func (s *Server) logError(name string, peer identity.Peer, err error) {
-	attrs := []any{"method", clean(name, maxErrorCode), "peer", peer.Node, "role", peer.Role.String(), "err", err}
+	attrs := []any{"method", shorten.Printable(name, maxErrorCode), "peer", peer.Node, "role", peer.Role.String(), "err", err}
 	level := slog.LevelDebug
 	switch fleet.Kind(toBody(err).Kind) {
 	case fleet.Denied, fleet.Throttled:

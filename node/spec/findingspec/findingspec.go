@@ -1,6 +1,6 @@
-package events
-
-// Findings in the AWS Security Finding Format (ASFF).
+// Package findingspec describes the result of a compliance rule on a host. It encodes that as a line
+// of the audit trail, and in the AWS Security Finding Format (ASFF).
+package findingspec
 
 import (
 	"cmp"
@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/lib/shorten"
+	"fleet/node/ssm"
 )
 
 // Names of the built-in rules. They cannot collide with user-defined rules, whose names cannot
@@ -116,14 +118,17 @@ func (f *Finding) Summary(host string) string {
 	return fmt.Sprintf("Host %s does not comply with %s.", host, subject)
 }
 
+// object is a JSON object.
+type object = map[string]any
+
 // ASFF returns a host's finding in ASFF, using the types that encoding/json decodes into. The
 // finding's Id depends only on the host and the rule. h.ID is empty if the rule's query
 // returned a name that is not a known host.
 func (f *Finding) ASFF(h fleet.AuditHost, a Account, now time.Time) map[string]any {
-	a = Account{cmp.Or(a.ID, account), cmp.Or(a.Region, region)}
+	a = Account{cmp.Or(a.ID, ssm.Account), cmp.Or(a.Region, ssm.Region)}
 	host := cmp.Or(string(h.ID), "name:"+h.Name)
-	name := cutAt(cmp.Or(strings.TrimSpace(h.Name), host), 256)
-	host = cutAt(host, 256)
+	name := shorten.Text(cmp.Or(strings.TrimSpace(h.Name), host), 256)
+	host = shorten.Text(host, 256)
 
 	status := "WARNING" // in ASFF, WARNING means "some information is missing"
 	severity := f.Severity
@@ -146,7 +151,7 @@ func (f *Finding) ASFF(h fleet.AuditHost, a Account, now time.Time) map[string]a
 	}
 
 	stamp := now.UTC().Format(fleet.AuditTimeLayout)
-	finding := detail{
+	finding := object{
 		"SchemaVersion": "2018-10-08",
 		"Id":            "fleet/" + host + "/" + f.Rule,
 		"GeneratorId":   "fleet/" + f.Rule,
@@ -156,16 +161,16 @@ func (f *Finding) ASFF(h fleet.AuditHost, a Account, now time.Time) map[string]a
 		"Types":         []any{"Software and Configuration Checks/" + category},
 		"CreatedAt":     stamp,
 		"UpdatedAt":     stamp,
-		"Title":         cutAt(cmp.Or(strings.TrimSpace(f.Title), f.Rule), 256),
+		"Title":         shorten.Text(cmp.Or(strings.TrimSpace(f.Title), f.Rule), 256),
 		"Description":   f.Summary(name),
-		"Severity":      detail{"Label": severity},
-		"Compliance":    detail{"Status": status},
+		"Severity":      object{"Label": severity},
+		"Compliance":    object{"Status": status},
 		"RecordState":   recordState,
-		"ProductFields": detail{"fleet/Rule": f.Rule, "fleet/RuleType": RuleType(f.Rule), "fleet/Status": string(f.Status)},
-		"Resources": []any{detail{
+		"ProductFields": object{"fleet/Rule": f.Rule, "fleet/RuleType": RuleType(f.Rule), "fleet/Status": string(f.Status)},
+		"Resources": []any{object{
 			"Type":    "Other",
-			"Id":      hostARN(fleet.NodeID(host)),
-			"Details": detail{"Other": detail{"InstanceId": host, "Name": name}},
+			"Id":      ssm.ARN("managed-instance/" + host),
+			"Details": object{"Other": object{"InstanceId": host, "Name": name}},
 		}},
 	}
 	if f.Patches != nil {
@@ -174,9 +179,9 @@ func (f *Finding) ASFF(h fleet.AuditHost, a Account, now time.Time) map[string]a
 	return finding
 }
 
-func (p *PatchSummary) asff() detail {
+func (p *PatchSummary) asff() object {
 	count := func(n int) float64 { return float64(min(max(n, 0), 100_000)) }
-	summary := detail{
+	summary := object{
 		"Id":                     "unknown",
 		"InstalledCount":         count(p.Installed),
 		"MissingCount":           count(p.Missing),
@@ -188,7 +193,7 @@ func (p *PatchSummary) asff() detail {
 
 	for key, text := range map[string]string{"Id": p.Baseline, "Operation": p.Operation, "RebootOption": p.RebootOption} {
 		if text = strings.TrimSpace(text); text != "" { // ASFF rejects blank strings
-			summary[key] = cutAt(text, 256)
+			summary[key] = shorten.Text(text, 256)
 		}
 	}
 	for key, t := range map[string]time.Time{"OperationStartTime": p.Started, "OperationEndTime": p.Ended} {
@@ -197,4 +202,17 @@ func (p *PatchSummary) asff() detail {
 		}
 	}
 	return summary
+}
+
+// Evaluation is the result of evaluating all rules.
+type Evaluation struct {
+	Time  time.Time
+	Rules []RuleCount
+}
+
+// RuleCount is the number of hosts with each status for one rule.
+type RuleCount struct {
+	Rule, Type, Severity             string
+	Compliant, NonCompliant, Unknown int
+	Failed                           bool // the rule could not be evaluated
 }
