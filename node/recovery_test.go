@@ -16,7 +16,6 @@ import (
 	"github.com/hashicorp/raft"
 
 	"fleet/node/api/client"
-	"fleet/node/cluster/audit"
 	"fleet/node/cluster/backup"
 	"fleet/node/cluster/crosscheck"
 	"fleet/node/cluster/enrol"
@@ -25,6 +24,7 @@ import (
 	"fleet/node/lib/testcheck"
 	"fleet/node/operator/backups"
 	"fleet/node/operator/rootkeys"
+	"fleet/node/protocol/auditformat"
 	"fleet/node/spec/warning"
 	"fleet/raftfsm/entry"
 )
@@ -126,7 +126,7 @@ func TestRestoredTrail(t *testing.T) {
 			f.define(fleet.NotificationType, client.Change{
 				DefineItem: fleet.DefineItem{Name: "ops"}, Content: []byte(`{"On":["audit"],"Webhook":{"URL":"` + busy.URL + `"}}`),
 			})
-			f.growTrail(2*audit.SegmentLines + 10)
+			f.growTrail(2*auditformat.SegmentLines + 10)
 			dir := filepath.Join(f.dir, "backups")
 			testcheck.NoError(f.t, os.Mkdir(dir, 0o700))
 			f.call("ScheduleBackup", fleet.ScheduleBackupRequest{

@@ -16,6 +16,7 @@ import (
 	"fleet/node/cluster/audit"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/protocol/auditformat"
 	"fleet/raftfsm/entry"
 )
 
@@ -39,7 +40,7 @@ func (b *simulation) awaitSameTrail(first uint64, names ...string) (records []fl
 		head := b.nodes[b.awaitLeader("")].StateMachine().Store().Audit()
 		text = b.trailFiles(names[0])
 		lines := bytes.Split(bytes.TrimSpace(text), []byte("\n"))
-		return audit.SeqOf(text) == first && fleet.Sum(lines[len(lines)-1]) == head.Hash &&
+		return auditformat.SeqOf(text) == first && fleet.Sum(lines[len(lines)-1]) == head.Hash &&
 			!slices.ContainsFunc(names[1:], func(name string) bool { return !bytes.Equal(b.trailFiles(name), text) })
 	})
 	var prev fleet.Digest
@@ -197,7 +198,7 @@ func TestReplacedVoterHandsOverItsFiles(t *testing.T) {
 		id := f.mustSend(c)
 		c.Close()
 		f.await(id)
-		f.growTrail(audit.SegmentLines + 10)
+		f.growTrail(auditformat.SegmentLines + 10)
 		f.advanceClocks(entry.SealedAfter)
 		f.wait(3*time.Minute, "the command is archived", func() bool { return f.nodes["n1"].CommittedState().Command(id).History != nil })
 		f.cred.Addresses = append(f.cred.Addresses, f.addr("n2"))

@@ -11,12 +11,12 @@ import (
 	"testing"
 	"time"
 
-	"fleet/node/cluster/audit"
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/life"
 	"fleet/node/lib/testcheck"
+	"fleet/node/protocol/auditformat"
 	"fleet/raftfsm/entry"
 )
 
@@ -40,7 +40,7 @@ func TestAuditCost(t *testing.T) {
 	// Alternate between the two fleets in short turns, so that varying machine load affects both
 	// equally. Each round uses new fleets, to keep the heap small enough that a garbage collection
 	// is shorter than a turn.
-	const turns = audit.SegmentLines / turnSize
+	const turns = auditformat.SegmentLines / turnSize
 	for range rounds {
 		t.Run("round", func(t *testing.T) {
 			fleets := [2]*simulation{newFleetAt(t, 4), newFleetAt(t, entry.AuditLevel)}

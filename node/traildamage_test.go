@@ -13,6 +13,7 @@ import (
 	"fleet/node/cluster/audit"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/protocol/auditformat"
 	"fleet/node/spec/warning"
 	"fleet/raftfsm/entry"
 )
@@ -60,7 +61,7 @@ func TestEventsFromADamagedVoter(t *testing.T) {
 		// One extra line counts as missing: the deleted file held the hash that verifies the last line
 		// of the previous file.
 		testcheck.NoError(t, os.Remove(file+".zst"))
-		if _, missing := list("n1"); missing != audit.SegmentLines+1 {
+		if _, missing := list("n1"); missing != auditformat.SegmentLines+1 {
 			t.Errorf("%d lines are missing on the voter", missing)
 		}
 		if events, missing := list("n1", "n1", "n2"); events != total || missing != 0 {

@@ -10,10 +10,10 @@ import (
 	"strings"
 	"sync"
 
-	"fleet/node/cluster/audit"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/peer/rpc"
+	"fleet/node/protocol/auditformat"
 	"fleet/node/trust/ops"
 	"fleet/raftfsm/state"
 )
@@ -61,7 +61,7 @@ func exportAudit(ctx context.Context, c *call, store *state.Store, req *fleet.Ex
 	if err != nil {
 		return nil, err
 	}
-	signed := audit.SignedCheckpoint{
+	signed := auditformat.SignedCheckpoint{
 		Checkpoint: point.Encode(),
 		Trust:      store.Trust().Raw(),
 		RootKey:    store.Fleet().Root.Text(),

@@ -16,6 +16,7 @@ import (
 	"fleet/node/lib/testcheck"
 	operatoraudit "fleet/node/operator/audit"
 	"fleet/node/peer/rpc"
+	"fleet/node/protocol/auditformat"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
@@ -35,7 +36,7 @@ func (f *fixture) fillAudit(trail *audit.Store, n uint64) (head state.Audit) {
 			},
 		})
 		head.Hash = fleet.Sum(line)
-		if trail.Append(head.Seq, line); head.Seq%audit.SegmentLines == 0 {
+		if trail.Append(head.Seq, line); head.Seq%auditformat.SegmentLines == 0 {
 			testcheck.NoError(f.t, trail.Flush())
 		}
 	}

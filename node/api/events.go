@@ -12,6 +12,7 @@ import (
 	"fleet/node/cluster/audit"
 	"fleet/node/feature/events"
 	"fleet/node/fleet"
+	"fleet/node/protocol/auditformat"
 	"fleet/node/spec/notification"
 	"fleet/node/trust/ops"
 	"fleet/raftfsm/entry"
@@ -151,7 +152,7 @@ func (s *eventStream) list(ctx context.Context, req *fleet.ListEventsRequest) er
 
 // segment returns the number of the segment that has the next line.
 func (s *eventStream) segment() uint64 {
-	return (s.next - 1) / audit.SegmentLines
+	return (s.next - 1) / auditformat.SegmentLines
 }
 
 // skipLaterLines moves the position back to the first line written at or after until. It skips
@@ -159,7 +160,7 @@ func (s *eventStream) segment() uint64 {
 func (s *eventStream) skipLaterLines(ctx context.Context, until fleet.Instant) error {
 	found := errors.New("found") // stops the read
 	err := s.cfg.Trail.ReadConfirmed(ctx, s.oldest(until), s.next, s.scope.store.Audit(), func(seq uint64, line []byte) error {
-		if audit.TimeOf(line) < s.until {
+		if auditformat.TimeOf(line) < s.until {
 			return nil
 		}
 		s.next = seq
@@ -274,7 +275,7 @@ func (s *eventStream) nextBatch(lines [][]byte) (_ client.EventBatch, taken int)
 
 // matching returns the events of an audit line that the caller asked for and may read.
 func (s *eventStream) matching(line []byte) (matching []fleet.Event, _ error) {
-	if at := audit.TimeOf(line); at != "" && !s.inPeriod(at) {
+	if at := auditformat.TimeOf(line); at != "" && !s.inPeriod(at) {
 		return nil, nil
 	}
 

@@ -14,6 +14,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/peer/presence"
+	"fleet/node/protocol/auditformat"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
@@ -149,7 +150,7 @@ func TestScopedEvents(t *testing.T) {
 
 func TestListEventsAcrossSegments(t *testing.T) {
 	w := newEventTeams(t)
-	const lines = 2*audit.SegmentLines + 100
+	const lines = 2*auditformat.SegmentLines + 100
 	for seq := 1; seq <= lines; seq++ {
 		if seq == 1500 || seq == 1501 {
 			w.line(fleet.AuditRecord{})
@@ -220,7 +221,7 @@ func TestFollowEventsChecksPermissions(t *testing.T) {
 
 func TestListEventsUntilReportsMissingSegments(t *testing.T) {
 	w := newEventTeams(t)
-	const lacking = 3 * audit.SegmentLines // as on a new voter
+	const lacking = 3 * auditformat.SegmentLines // as on a new voter
 	for range lacking {
 		w.line(fleet.AuditRecord{})
 	}

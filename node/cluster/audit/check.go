@@ -12,6 +12,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/peer/rpc"
+	"fleet/node/protocol/auditformat"
 	"fleet/raftfsm/state"
 )
 
@@ -133,10 +134,10 @@ func (s *Store) checkFiles(ctx context.Context, compared uint64, head state.Audi
 			continue
 		}
 
-		expected := span{hash: lastHash, known: known}
+		expected := auditformat.Span{Hash: lastHash, Known: known}
 		expected.Last = min(head.Seq, FirstLine(k+1)-1)
 		expected.First = min(max(FirstLine(k), s.Start()), expected.Last)
-		result := checked.check([]span{expected}, nil)
+		result := checked.check([]auditformat.Span{expected}, nil)
 		lines := parseSegment(k, checked.text)
 
 		repairable := false
@@ -152,8 +153,8 @@ func (s *Store) checkFiles(ctx context.Context, compared uint64, head state.Audi
 		}
 		lastHash, known = result.before, result.known
 
-		verified := lines != nil && expected.known
-		if verified && expected.contains(compared) {
+		verified := lines != nil && expected.Known
+		if verified && expected.Contains(compared) {
 			resp.Hash = fleet.Sum(lines.line(compared))
 		}
 
@@ -212,7 +213,7 @@ func addProblems(resp *rpc.CheckAuditResponse, path string, problems []fleet.Aud
 	for _, p := range problems {
 		p.File = path
 		p.Repairable = repairable
-		if len(resp.Problems) < maxProblems {
+		if len(resp.Problems) < auditformat.MaxProblems {
 			resp.Problems = append(resp.Problems, p)
 		} else {
 			resp.More++
@@ -240,11 +241,11 @@ func (s *Store) readForCheck(k, head uint64, current func() state.Audit, allowTo
 	applied := current().Seq
 
 	// Drop lines from the end. Anything unexpected stays, so that the check reports it.
-	following := applied + SegmentLines
+	following := applied + auditformat.SegmentLines
 	for bytes.HasSuffix(f.text, []byte("\n")) {
 		start := bytes.LastIndexByte(f.text[:len(f.text)-1], '\n') + 1
 		line := f.text[start : len(f.text)-1]
-		seq := SeqOf(line)
+		seq := auditformat.SeqOf(line)
 		in, at := locate(seq)
 		if seq <= head || seq >= following || in != k {
 			break // not new, out of order, or in the wrong file
@@ -278,11 +279,11 @@ type fileCheck struct {
 }
 
 // check verifies that the file holds exactly the expected lines. original may be nil.
-func (f checkedFile) check(expected []span, original *segment) (result fileCheck) {
-	c := chain{spans: expected}
+func (f checkedFile) check(expected []auditformat.Span, original *segment) (result fileCheck) {
+	c := auditformat.Chain{Spans: expected}
 	if original != nil {
-		c.original = func(seq uint64, hash fleet.Digest) (same, known bool) {
-			if !expected[0].contains(seq) {
+		c.Original = func(seq uint64, hash fleet.Digest) (same, known bool) {
+			if !expected[0].Contains(seq) {
 				return false, false
 			}
 			return hash == fleet.Sum(original.line(seq)), true
@@ -290,19 +291,19 @@ func (f checkedFile) check(expected []span, original *segment) (result fileCheck
 	}
 
 	for line := range bytes.Lines(f.text) {
-		c.add(bytes.CutSuffix(line, []byte("\n")))
+		c.Add(bytes.CutSuffix(line, []byte("\n")))
 	}
-	result.before, result.known = c.finish()
-	result.problems = c.problems
+	result.before, result.known = c.Finish()
+	result.problems = c.Problems
 	return result
 }
 
 // diagnose refines the result for a damaged file. The original lines, if not nil, show where the
 // damage starts, and prove the hash of the line before the file.
-func (f checkedFile) diagnose(result fileCheck, expected span, original *segment) fileCheck {
+func (f checkedFile) diagnose(result fileCheck, expected auditformat.Span, original *segment) fileCheck {
 	if original != nil {
-		result = f.check([]span{expected}, original)
-		result.before, result.known = PrevOf(original.line(expected.First))
+		result = f.check([]auditformat.Span{expected}, original)
+		result.before, result.known = auditformat.PrevOf(original.line(expected.First))
 	}
 	if f.err != nil && !errors.Is(f.err, fs.ErrNotExist) {
 		message := fmt.Sprintf("unreadable: %.200s", errors.Unwrap(f.err))
@@ -313,9 +314,9 @@ func (f checkedFile) diagnose(result fileCheck, expected span, original *segment
 
 // original returns the lines that a damaged file should hold, or nil. repairable is true if
 // they all came from memory or from other voters, and none from the damaged file.
-func (s *Store) original(ctx context.Context, k uint64, expected span, own *segment,
+func (s *Store) original(ctx context.Context, k uint64, expected auditformat.Span, own *segment,
 	copies copySource) (_ *segment, repairable bool) {
-	if !expected.known {
+	if !expected.Known {
 		return nil, false // there is no trusted hash to verify copies against
 	}
 
@@ -324,8 +325,8 @@ func (s *Store) original(ctx context.Context, k uint64, expected span, own *segm
 	first := int(expected.First - FirstLine(k))
 	last := int(expected.Last - FirstLine(k))
 	intactWith := func(more *segment) bool {
-		lines.merge(more, last, expected.hash, true)
-		return lines.chained(first, last+1) && fleet.Sum(lines[last]) == expected.hash
+		lines.merge(more, last, expected.Hash, true)
+		return lines.chained(first, last+1) && fleet.Sum(lines[last]) == expected.Hash
 	}
 
 	repairable = intactWith(s.inMemory(k))

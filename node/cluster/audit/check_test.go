@@ -19,6 +19,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
+	"fleet/node/protocol/auditformat"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
@@ -64,7 +65,7 @@ func sampleExport(t testing.TB, store *Store, head state.Audit, r fleet.AuditRan
 	testcheck.NoError(t, err)
 	p, err := store.Checkpoint(t.Context(), fleet.IDOf(root.Public()), head, r, gaps)
 	testcheck.NoError(t, err)
-	signed := SignedCheckpoint{Checkpoint: p.Encode(), Signatures: map[fleet.NodeID][]byte{}, RootKey: root.Public().Text()}
+	signed := auditformat.SignedCheckpoint{Checkpoint: p.Encode(), Signatures: map[fleet.NodeID][]byte{}, RootKey: root.Public().Text()}
 	trust := identity.Trust{Fleet: p.FleetId, Version: 2, K: 2}
 	for i := range 3 {
 		key := identity.KeyFromSeed([32]byte{byte(i)})
@@ -93,7 +94,7 @@ func editLine(lines []string, i int, old, replacement string) []string {
 // rechain recomputes the hashes after line i.
 func rechain(lines []string, i int) []string {
 	for i++; i < len(lines); i++ {
-		prev, _ := PrevOf([]byte(strings.TrimSpace(lines[i])))
+		prev, _ := auditformat.PrevOf([]byte(strings.TrimSpace(lines[i])))
 		editLine(lines, i, prev.String(), fleet.Sum([]byte(strings.TrimSpace(lines[i-1]))).String())
 	}
 	return lines
@@ -110,9 +111,9 @@ func wantProblems(t *testing.T, got []fleet.AuditProblem, offset int, want ...st
 	}
 }
 
-func verifyText(t testing.TB, text ...string) *ExportReport {
+func verifyText(t testing.TB, text ...string) *auditformat.ExportReport {
 	t.Helper()
-	report, err := VerifyExport(strings.NewReader(strings.Join(text, "")))
+	report, err := auditformat.VerifyExport(strings.NewReader(strings.Join(text, "")))
 	testcheck.NoError(t, err)
 	return report
 }
@@ -182,7 +183,7 @@ func TestVerifyNamesTheDamagedLine(t *testing.T) {
 }
 
 func TestCheckFilesAcrossSegments(t *testing.T) {
-	trail := newSampleTrail(3*SegmentLines + 10)
+	trail := newSampleTrail(3*auditformat.SegmentLines + 10)
 	check := func(damage func(s *Store) error, want ...string) {
 		t.Helper()
 		s := trail.store(t)
@@ -205,7 +206,7 @@ func TestCheckFilesAcrossSegments(t *testing.T) {
 		return nil
 	}, "1: 000000003073.jsonl edited: the first change is at Seq 3073", "53: 000000002049.jsonl.zst edited: the first change is at Seq 2101,")
 
-	grown := newSampleTrail(4*SegmentLines + 1)
+	grown := newSampleTrail(4*auditformat.SegmentLines + 1)
 	s := trail.store(t)
 	check(func(store *Store) error { // lines arrive during the check, before the state has them
 		store.dir = s.dir
@@ -218,7 +219,7 @@ func TestCheckFilesAcrossSegments(t *testing.T) {
 }
 
 func TestExportCheckpoint(t *testing.T) {
-	trail := newSampleTrail(3*SegmentLines + 10)
+	trail := newSampleTrail(3*auditformat.SegmentLines + 10)
 	store, all := trail.store(t), fleet.AuditRange{First: 1, Last: trail.head.Seq}
 	export := sampleExport(t, store, trail.head, all, 2)
 	wantProblems(t, verifyText(t, export[1:]...).Problems, 0, "1: no checkpoint: the first line was removed")
@@ -229,7 +230,7 @@ func TestExportCheckpoint(t *testing.T) {
 	wantProblems(t, verifyText(t, editLine(slices.Clone(export), 0, `"Format":1`, `"Format":2`)...).Problems, 0, "1: the checkpoint has format 2")
 	wantProblems(t, verifyText(t, rechain(editLine(slices.Clone(export), 1001, "alice", "bob"), 1001)...).Problems, 1, "1000: edited: the first change is at Seq 1000-1001,")
 	wantProblems(t, verifyText(t, editLine(slices.Clone(export), 1000, "alice", "bob")...).Problems, 1, "1000: edited: Seq 1000 ")
-	wantProblems(t, verifyText(t, editLine(slices.Clone(export), 9, "alice", strings.Repeat("x", 3*maxExportLine))...).Problems, 1, "9: edited")
+	wantProblems(t, verifyText(t, editLine(slices.Clone(export), 9, "alice", strings.Repeat("x", 3*auditformat.MaxExportLine))...).Problems, 1, "9: edited")
 	reversed := slices.Clone(export)
 	slices.Reverse(reversed[1:])
 	wantProblems(t, verifyText(t, reversed...).Problems, 1, "2: damaged throughout")
@@ -294,7 +295,7 @@ func TestExportAsSaved(t *testing.T) {
 			t.Errorf("%s: %+v", name, r)
 		}
 	}
-	if _, err := VerifyExport(bytes.NewReader(saved["gzip"][:300])); err == nil || !strings.Contains(err.Error(), "damaged gzip file") {
+	if _, err := auditformat.VerifyExport(bytes.NewReader(saved["gzip"][:300])); err == nil || !strings.Contains(err.Error(), "damaged gzip file") {
 		t.Errorf("half a gzip file: %v", err)
 	}
 	wantProblems(t, verifyText(t, string(compress([]byte(text)))).Problems, 0, "1: no checkpoint: this is not an audit export")
@@ -308,7 +309,7 @@ func FuzzVerifyExport(f *testing.F) {
 	}
 	f.Add([]byte(lines))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		if r, err := VerifyExport(bytes.NewReader(b)); err == nil && len(r.Problems) == 0 && r.Lines != 3 {
+		if r, err := auditformat.VerifyExport(bytes.NewReader(b)); err == nil && len(r.Problems) == 0 && r.Lines != 3 {
 			t.Errorf("accepted: %+v", r)
 		}
 		var got string

@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"fleet/node/fleet"
+	"fleet/node/protocol/auditformat"
 	"fleet/raftfsm/state"
 )
 
@@ -24,15 +25,15 @@ func (s *Store) confirmed(k uint64, head state.Audit) *segment {
 	headSegment, last := locate(head.Seq)
 	want, known := head.Hash, true
 	if k < headSegment {
-		last = SegmentLines - 1
-		want, known = PrevOf(s.segment(k + 1)[0])
+		last = auditformat.SegmentLines - 1
+		want, known = auditformat.PrevOf(s.segment(k + 1)[0])
 	}
 
 	broken := false
 	for at := last; at >= 0; at-- {
 		switch line := stored[at]; {
 		case lines[at] != nil:
-			want, known = PrevOf(lines[at])
+			want, known = auditformat.PrevOf(lines[at])
 		case line == nil:
 			known = false
 			if s.file(k).compressed { // only complete segments are compressed
@@ -40,11 +41,11 @@ func (s *Store) confirmed(k uint64, head state.Audit) *segment {
 			}
 		case !known:
 			// This line stays unconfirmed, but it can confirm the one before it.
-			want, known = PrevOf(line)
+			want, known = auditformat.PrevOf(line)
 			known = known && !broken
 		case fleet.Sum(line) == want:
 			lines[at] = line
-			want, known = PrevOf(line)
+			want, known = auditformat.PrevOf(line)
 		default:
 			known = false
 			broken = true

@@ -15,6 +15,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/bounded"
 	"fleet/node/lib/private"
+	"fleet/node/protocol/auditformat"
 )
 
 const (
@@ -26,7 +27,12 @@ const (
 // overwritten returns the damage that replacing a file's text with lines would hide. logged
 // has the lines that came from the Raft log. A torn write at the end does not count as damage.
 func overwritten(k uint64, text []byte, lines, logged *segment) []fleet.AuditProblem {
-	var c chain
+	var problems []fleet.AuditProblem
+	number := 0
+	report := func(format string, args ...any) {
+		problems = append(problems, fleet.AuditProblem{Line: number, Message: fmt.Sprintf(format, args...)})
+	}
+
 	next := 0
 	for line := range bytes.Lines(text) {
 		line, complete := bytes.CutSuffix(line, []byte("\n"))
@@ -34,23 +40,23 @@ func overwritten(k uint64, text []byte, lines, logged *segment) []fleet.AuditPro
 			break
 		}
 
-		c.line++
-		seq := SeqOf(line)
+		number++
+		seq := auditformat.SeqOf(line)
 		in, at := locate(seq)
 		if in != k || at < next {
-			c.report(c.line, "inserted: this line does not belong here")
+			report("inserted: this line does not belong here")
 			continue
 		}
 		if i := slices.IndexFunc(logged[next:at], func(line []byte) bool { return line != nil }); i >= 0 {
 			missing := fleet.AuditRange{First: FirstLine(k) + uint64(next+i), Last: seq - 1}
-			c.report(c.line, fleet.ReasonLinesRemoved+"Seq %s is missing before this line", missing)
+			report(fleet.ReasonLinesRemoved+"Seq %s is missing before this line", missing)
 		}
 		next = at + 1
 		if !bytes.Equal(line, lines[at]) {
-			c.report(c.line, "edited: Seq %d does not match its hash", seq)
+			report("edited: Seq %d does not match its hash", seq)
 		}
 	}
-	return c.problems
+	return problems
 }
 
 // keepEvidence copies a damaged file that is about to be replaced. The caller holds s.disk.
@@ -73,11 +79,11 @@ func (s *Store) keepEvidence(path string, problems []fleet.AuditProblem) error {
 		return err
 	}
 
-	report, err := json.Marshal(problems[:min(len(problems), maxProblems)])
+	report, err := json.Marshal(problems[:min(len(problems), auditformat.MaxProblems)])
 	if err != nil {
 		return err
 	}
-	kept := filepath.Join(dir, markOf(fleet.Sum(text))+"-"+filepath.Base(path))
+	kept := filepath.Join(dir, auditformat.MarkOf(fleet.Sum(text))+"-"+filepath.Base(path))
 	defer s.scanEvidence()
 	reportErr := private.Replace(kept+reportSuffix, report, 0o600)
 	copyErr := private.Replace(kept, text, 0o600)

@@ -9,6 +9,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
+	"fleet/node/protocol/auditformat"
 	"fleet/raftfsm"
 	"fleet/raftfsm/state"
 )
@@ -147,12 +148,12 @@ func (s *Store) has(k uint64, last int) bool {
 
 // fillSegment fetches a segment from one voter after another until it is complete.
 func (m *Maintainer) fillSegment(ctx context.Context, pass *fillPass, n uint64) (whole bool, err error) {
-	last := SegmentLines - 1
+	last := auditformat.SegmentLines - 1
 	want := pass.head.Hash
 	if newest, at := locate(pass.head.Seq); n == newest {
 		last = at
 	} else {
-		want, _ = PrevOf(m.segment(n + 1)[0])
+		want, _ = auditformat.PrevOf(m.segment(n + 1)[0])
 	}
 
 	// Merging an empty copy shows whether this voter's own lines are enough.
@@ -196,7 +197,7 @@ func (s *Store) merge(k uint64, theirs *segment, last int, want fleet.Digest) (t
 
 	// Without new lines, a whole segment is saved only to compress it, or because it has no file.
 	if taken == 0 {
-		compressible := last >= SegmentLines-1 && lines[0] != nil
+		compressible := last >= auditformat.SegmentLines-1 && lines[0] != nil
 		needsSave := compressible || s.file(k).size == 0
 		if !whole || !needsSave {
 			return 0, whole, nil

@@ -8,13 +8,11 @@ import (
 	"strings"
 
 	"fleet/node/fleet"
+	"fleet/node/protocol/auditformat"
 )
 
 // maxFilterValues bounds the work for each line.
 const maxFilterValues = 1000
-
-// minCommandPrefix is the shortest abbreviation of a command ID that matches.
-const minCommandPrefix = 8
 
 // A filter matches lines. It is not safe for concurrent use.
 type filter struct {
@@ -68,7 +66,7 @@ func matchesOperator(r *fleet.AuditRecord, name string) bool {
 }
 
 func matchesTarget(r *fleet.AuditRecord, target string) bool {
-	if HasTarget(r.Target, target) {
+	if auditformat.HasTarget(r.Target, target) {
 		return true
 	}
 
@@ -85,7 +83,7 @@ func matchesHost(r *fleet.AuditRecord, host string) bool {
 	}
 
 	// A denied request has its hosts in Target, as they were typed.
-	return r.Kind == fleet.AuditDenial && HasTarget(r.Target, host)
+	return r.Kind == fleet.AuditDenial && auditformat.HasTarget(r.Target, host)
 }
 
 // anyOf adds the condition that at least one of the values matches. Only lines that contain a
@@ -116,26 +114,10 @@ func needleOf(value string) (needle []byte) {
 	return needle
 }
 
-// ParseAddress reads an IP address or a CIDR range. It ignores a port.
-func ParseAddress(text string) (netip.Prefix, error) {
-	if p, err := netip.ParsePrefix(text); err == nil {
-		return p, nil
-	}
-
-	ip, err := netip.ParseAddr(strings.Trim(text, "[]"))
-	if withPort, portErr := netip.ParseAddrPort(text); portErr == nil {
-		ip, err = withPort.Addr(), nil
-	}
-	if err != nil {
-		return netip.Prefix{}, fleet.Errorf(fleet.Invalid, "invalid address %.80q: expected an IP address or a CIDR range", text)
-	}
-	return netip.PrefixFrom(ip.Unmap(), ip.Unmap().BitLen()), nil
-}
-
 func (f *filter) addAddresses(texts []string) (err error) {
 	ranges := make([]netip.Prefix, len(texts))
 	for i, text := range texts {
-		ranges[i], err = ParseAddress(text)
+		ranges[i], err = auditformat.ParseAddress(text)
 		if err != nil {
 			return err
 		}
@@ -145,7 +127,7 @@ func (f *filter) addAddresses(texts []string) (err error) {
 	}
 
 	inRanges := func(address string) bool {
-		from, err := ParseAddress(address)
+		from, err := auditformat.ParseAddress(address)
 		if err != nil {
 			return false
 		}
@@ -156,26 +138,6 @@ func (f *filter) addAddresses(texts []string) (err error) {
 		return inRanges(r.Address) || inRanges(r.Detail[fleet.DetailClaimedAddress])
 	})
 	return nil
-}
-
-// HasTarget reports whether a target, or one of a list of targets, is want or is below that path.
-func HasTarget(target, want string) bool {
-	target, want = strings.ToLower(target), strings.ToLower(want)
-	if target == want {
-		return true
-	}
-
-	_, err := fleet.ParseCommandID(target)
-	if err == nil && len(want) >= minCommandPrefix && strings.HasPrefix(target, want) {
-		return true
-	}
-
-	for name := range strings.FieldsFuncSeq(target, func(r rune) bool { return r == ' ' || r == ',' || r == '\n' }) {
-		if name == want || strings.HasPrefix(name, strings.TrimSuffix(want, "/")+"/") {
-			return true
-		}
-	}
-	return false
 }
 
 func hasText(r *fleet.AuditRecord, lower string) bool {

@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"fleet/node/fleet"
+	"fleet/node/protocol/auditformat"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
@@ -31,7 +32,7 @@ func (s *Store) Import(head state.Audit, write func(io.Writer) error) error {
 	lines := bufio.NewScanner(from)
 	lines.Buffer(nil, entry.MaxLine+1)
 	for lines.Scan() {
-		seq := SeqOf(lines.Bytes())
+		seq := auditformat.SeqOf(lines.Bytes())
 		if seq <= last {
 			// A read error can truncate the last line, and is then the real cause.
 			if err := lines.Err(); err != nil {
@@ -41,7 +42,7 @@ func (s *Store) Import(head state.Audit, write func(io.Writer) error) error {
 		}
 
 		// Flush after each segment, because Append drops lines when too many wait in memory.
-		if (seq-1)/SegmentLines != (last-1)/SegmentLines {
+		if (seq-1)/auditformat.SegmentLines != (last-1)/auditformat.SegmentLines {
 			if err := s.Flush(); err != nil {
 				return err
 			}

@@ -20,6 +20,7 @@ import (
 	"fleet/node/lib/memnet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
+	"fleet/node/protocol/auditformat"
 	"fleet/node/spec/warning"
 	"fleet/node/system/disk"
 	"fleet/raftfsm"
@@ -65,7 +66,7 @@ func wantFiles(t *testing.T, dir string, lines [][]byte) {
 		want = append(append(want, line...), '\n')
 	}
 	if !bytes.Equal(got, want) {
-		t.Fatalf("the files have %d lines from %d, which differ from the %d expected", bytes.Count(got, []byte("\n")), SeqOf(got), len(lines))
+		t.Fatalf("the files have %d lines from %d, which differ from the %d expected", bytes.Count(got, []byte("\n")), auditformat.SeqOf(got), len(lines))
 	}
 }
 
@@ -218,7 +219,7 @@ func TestLinesThatNobodyHasAreRarelyRequested(t *testing.T) {
 }
 
 func TestTrimming(t *testing.T) {
-	lines, full := hourlyLines(5*SegmentLines+10, "ada"), Open(t.TempDir())
+	lines, full := hourlyLines(5*auditformat.SegmentLines+10, "ada"), Open(t.TempDir())
 	appendLines(t, full, lines, 1, len(lines))
 	for _, tc := range []struct {
 		name      string
@@ -237,7 +238,7 @@ func TestTrimming(t *testing.T) {
 					h.budget = 8 * tc.room
 					h.addPeer(lines)
 					k, stop := h.startMaintainer(dir, tc.retention)
-					wantFiles(t, dir, lines[3*SegmentLines:])
+					wantFiles(t, dir, lines[3*auditformat.SegmentLines:])
 					if got := k.Warnings(); (len(got) == 1 && got[0].Code == warning.AuditBudget.Code) != tc.warns {
 						t.Errorf("warnings: %v", got)
 					}

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/protocol/auditformat"
 )
 
 // Read calls each for the lines from first to last that this voter has, in order, until each
@@ -88,7 +89,7 @@ func (s *Store) Seek(t time.Time) uint64 {
 func (s *Store) startTime(k uint64) string {
 	for _, line := range s.segment(k) {
 		if line != nil {
-			return TimeOf(line)
+			return auditformat.TimeOf(line)
 		}
 	}
 	return ""

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/protocol/auditformat"
 	"fleet/raftfsm/state"
 )
 
@@ -36,7 +37,7 @@ func (s *Store) around(ctx context.Context, t time.Time, head uint64) (before, f
 	want := t.UTC().Format(fleet.AuditTimeLayout)
 	from = head + 1
 	err = s.Read(ctx, s.Seek(t), head, func(seq uint64, line []byte) error {
-		switch at := TimeOf(line); {
+		switch at := auditformat.TimeOf(line); {
 		case at >= want:
 			from = seq
 			return errStopRead
@@ -76,7 +77,7 @@ type linkCheck struct {
 }
 
 func (l *linkCheck) add(seq uint64, line []byte) {
-	if prev, ok := PrevOf(line); !ok {
+	if prev, ok := auditformat.PrevOf(line); !ok {
 		l.fail(seq)
 	} else if l.seq != 0 && l.seq == seq-1 && prev != l.hash {
 		l.fail(l.seq)

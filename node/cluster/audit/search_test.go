@@ -9,6 +9,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/protocol/auditformat"
 )
 
 func searchSample(t *testing.T, s *Store, trail *sampleTrail, req fleet.ListAuditRequest) ([]uint64, *fleet.ListAuditResult) {
@@ -16,7 +17,7 @@ func searchSample(t *testing.T, s *Store, trail *sampleTrail, req fleet.ListAudi
 	var found []uint64
 	renamed := func(name string) []fleet.NodeID { return map[string][]fleet.NodeID{"new-name": {"mi-1"}}[name] }
 	result, err := s.Search(t.Context(), &req, trail.head, renamed, func(line []byte) error {
-		found = append(found, SeqOf(line))
+		found = append(found, auditformat.SeqOf(line))
 		return nil
 	})
 	testcheck.NoError(t, err)
@@ -66,7 +67,7 @@ func TestSearchFilters(t *testing.T) {
 }
 
 func TestSearchReportsWhatItLacks(t *testing.T) {
-	trail := newSampleTrail(3*SegmentLines + 10)
+	trail := newSampleTrail(3*auditformat.SegmentLines + 10)
 	store := trail.store(t)
 	from := func(minutes time.Duration) fleet.ListAuditRequest {
 		return fleet.ListAuditRequest{Period: fleet.AuditPeriod{Since: sampleStart.Add(minutes * time.Minute)}}
@@ -81,7 +82,7 @@ func TestSearchReportsWhatItLacks(t *testing.T) {
 		}
 	}
 	testcheck.NoError(t, store.StartAt(FirstLine(2)))
-	if _, result := searchSample(t, store, trail, from(0)); result.MissingLines != 0 || result.Oldest != TimeOf([]byte(trail.lines[2048])) {
+	if _, result := searchSample(t, store, trail, from(0)); result.MissingLines != 0 || result.Oldest != auditformat.TimeOf([]byte(trail.lines[2048])) {
 		t.Errorf("after expiry: %+v", result)
 	}
 	for _, i := range []int{3075, 3081} { // an edit that hides a line from the filter

@@ -3,79 +3,37 @@ package audit
 import (
 	"bytes"
 	"io"
-	"strconv"
 	"sync"
 
 	"github.com/klauspost/compress/zstd"
 
 	"fleet/node/fleet"
+	"fleet/node/protocol/auditformat"
 	"fleet/raftfsm/entry"
 )
 
-// SegmentLines is the number of lines in a segment. All voters split the trail at the same
-// lines, so they can exchange whole files.
-const SegmentLines = 1024
-
 const (
-	maxSegment = SegmentLines * (entry.MaxLine + 1)
+	maxSegment = auditformat.SegmentLines * (entry.MaxLine + 1)
 	window     = 1 << 20 // compression window; spans several commands, which repeat host names
 )
 
 // segment holds lines by position. A missing line is nil.
-type segment [SegmentLines][]byte
+type segment [auditformat.SegmentLines][]byte
 
 // locate returns the segment of a line, and its position there.
 func locate(seq uint64) (k uint64, at int) {
-	return (seq - 1) / SegmentLines, int((seq - 1) % SegmentLines)
+	return (seq - 1) / auditformat.SegmentLines, int((seq - 1) % auditformat.SegmentLines)
 }
 
 // FirstLine returns the number of a segment's first line.
-func FirstLine(k uint64) uint64 { return k*SegmentLines + 1 }
-
-// SeqOf returns the number that a line starts with, or 0.
-func SeqOf(line []byte) uint64 {
-	rest, ok := bytes.CutPrefix(line, []byte(`{"Seq":`))
-	digits, _, found := bytes.Cut(rest, []byte(","))
-	if !ok || !found {
-		return 0
-	}
-	seq, err := strconv.ParseUint(string(digits), 10, 63)
-	if err != nil {
-		return 0
-	}
-	return seq
-}
-
-// PrevOf returns the hash that a line ends with: that of the line before it.
-func PrevOf(line []byte) (fleet.Digest, bool) {
-	const (
-		opening = `,"Prev":"`
-		closing = `"}`
-		digits  = 64
-	)
-	start := len(line) - len(closing) - digits
-	if start < 0 || !bytes.HasSuffix(line, []byte(closing)) || !bytes.HasSuffix(line[:start], []byte(opening)) {
-		return fleet.Digest{}, false
-	}
-	d, err := fleet.ParseDigest(string(line[start : start+digits]))
-	return d, err == nil
-}
-
-// TimeOf returns the time of a line in fleet.AuditTimeLayout, or "".
-func TimeOf(line []byte) string {
-	_, rest, _ := bytes.Cut(line, []byte(`,"Time":"`))
-	if len(rest) < len(fleet.AuditTimeLayout) {
-		return ""
-	}
-	return string(rest[:len(fleet.AuditTimeLayout)])
-}
+func FirstLine(k uint64) uint64 { return k*auditformat.SegmentLines + 1 }
 
 // parseSegment parses the text of segment k, skipping incomplete lines and those of other segments.
 func parseSegment(k uint64, text []byte) *segment {
 	lines := new(segment)
 	for line := range bytes.Lines(text) {
 		line, complete := bytes.CutSuffix(line, []byte("\n"))
-		seq := SeqOf(line)
+		seq := auditformat.SeqOf(line)
 		if !complete || seq == 0 || len(line) > entry.MaxLine {
 			continue
 		}
@@ -113,7 +71,7 @@ func (s *segment) whole(n int) bool { return s.chained(0, n) }
 // chained reports whether the lines in [from, to) are present and linked by their hashes.
 func (s *segment) chained(from, to int) bool {
 	for at := from; at < to; at++ {
-		prev, ok := PrevOf(s[at])
+		prev, ok := auditformat.PrevOf(s[at])
 		if !ok {
 			return false
 		}
@@ -141,7 +99,7 @@ func (s *segment) merge(theirs *segment, last int, want fleet.Digest, known bool
 			known = false
 			continue
 		}
-		want, known = PrevOf(s[at])
+		want, known = auditformat.PrevOf(s[at])
 	}
 	return taken
 }

@@ -22,6 +22,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/private"
+	"fleet/node/protocol/auditformat"
 )
 
 // Dir is the trail's path in the data directory. It is inside the quorum store, so that it is
@@ -164,7 +165,7 @@ func (s *Store) flush(k uint64, newest bool) error {
 
 		// The last lines of a segment are not appended: it is saved compressed instead.
 		appended := false
-		if appendable && next != SegmentLines {
+		if appendable && next != auditformat.SegmentLines {
 			appended = s.appendFile(k, text) == nil
 		}
 		if !appended {
@@ -228,7 +229,7 @@ func (s *Store) replace(k uint64, lines *segment, old string, problems []fleet.A
 	}
 
 	text := lines.text()
-	compressed := lines.whole(SegmentLines)
+	compressed := lines.whole(auditformat.SegmentLines)
 	if compressed {
 		text = compress(text)
 	}

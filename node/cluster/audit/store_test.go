@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"fleet/node/lib/testcheck"
+	"fleet/node/protocol/auditformat"
 	"fleet/raftfsm/entry"
 )
 
@@ -72,12 +73,12 @@ func FuzzParseSegment(f *testing.F) {
 	for _, seed := range [][]byte{text, text[:len(text)-9], compress(text), []byte("{\"Seq\":0,\n{\"Seq\":1025,\n{\"Seq\":99999999999999999999,\n")} {
 		f.Add(seed)
 	}
-	want, _ := PrevOf(hourlyLines(4, "ada")[3])
+	want, _ := auditformat.PrevOf(hourlyLines(4, "ada")[3])
 	f.Fuzz(func(t *testing.T, text []byte) {
 		_, _ = readAll(bytes.NewReader(text), int64(len(text)), true)
 		parsed := parseSegment(0, text)
 		for at, line := range parsed {
-			if TimeOf(line); line != nil && (SeqOf(line) != uint64(at+1) || len(line) > entry.MaxLine) {
+			if auditformat.TimeOf(line); line != nil && (auditformat.SeqOf(line) != uint64(at+1) || len(line) > entry.MaxLine) {
 				t.Fatalf("position %d has %q", at, line)
 			}
 		}

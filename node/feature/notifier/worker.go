@@ -11,10 +11,10 @@ import (
 	"time"
 	"unicode"
 
-	"fleet/node/cluster/audit"
 	"fleet/node/feature/sinks"
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
+	"fleet/node/protocol/auditformat"
 	"fleet/raftfsm/entry"
 )
 
@@ -431,7 +431,7 @@ func (w *worker) commit(ctx context.Context) time.Duration {
 	switch {
 	case (now.Error == "") != (old.Error == ""): // it has begun or stopped failing
 		every = 0
-	case now.Sent != old.Sent, !slices.Equal(now.Failures, old.Failures), now.Seq >= old.Seq+audit.SegmentLines:
+	case now.Sent != old.Sent, !slices.Equal(now.Failures, old.Failures), now.Seq >= old.Seq+auditformat.SegmentLines:
 		// Progress is committed at the normal interval.
 	case now.Error != old.Error:
 		every = time.Minute

@@ -8,12 +8,12 @@ import (
 	"slices"
 	"time"
 
-	"fleet/node/cluster/audit"
 	"fleet/node/command/derive"
 	"fleet/node/feature/events"
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/rpc"
+	"fleet/node/protocol/auditformat"
 	"fleet/raftfsm/state"
 )
 
@@ -106,7 +106,7 @@ func (f *follower) readNew(ctx context.Context, store *state.Store) error {
 	relabelled, failure := f.relabelled(ctx, head, first) // safe to continue after an error: Observe repeats this check
 	readers := f.readers(store)
 	readErr := f.host.Trail().ReadConfirmed(ctx, first, head.Seq, head, func(seq uint64, line []byte) error {
-		if audit.TimeOf(line) < oldest {
+		if auditformat.TimeOf(line) < oldest {
 			return nil
 		}
 		for _, r := range readers {

@@ -13,9 +13,9 @@ import (
 	"strings"
 
 	"fleet/node/api/client"
-	trail "fleet/node/cluster/audit"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/protocol/auditformat"
 )
 
 // List calls each with the matching lines, oldest first. line is valid only during the call.
@@ -93,7 +93,7 @@ func ExportFile(ctx context.Context, api *client.Client, period fleet.AuditPerio
 
 // A Report is the result of verifying an export.
 type Report struct {
-	trail.ExportReport
+	auditformat.ExportReport
 
 	// Anchored is set if the export is from the fleet that the caller expected. Without it,
 	// the export is only consistent with itself.
@@ -136,7 +136,7 @@ func (r *Report) Weakness(known identity.TrustFloor) string {
 // Verify checks an export without contacting a host. expected is the fleet that must have
 // signed it, or empty if that is not known.
 func Verify(r io.Reader, expected fleet.ID) (*Report, error) {
-	report, err := trail.VerifyExport(r)
+	report, err := auditformat.VerifyExport(r)
 	if err != nil {
 		return nil, err
 	}
@@ -163,6 +163,6 @@ func ParseFleet(text string) (fleet.ID, error) {
 
 // CheckAddress reports whether text is a valid value of the address filter.
 func CheckAddress(text string) error {
-	_, err := trail.ParseAddress(text)
+	_, err := auditformat.ParseAddress(text)
 	return err
 }

@@ -9,11 +9,11 @@ import (
 	"strings"
 	"time"
 
-	"fleet/node/cluster/audit"
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/lib/lazyregexp"
 	"fleet/node/operator"
+	"fleet/node/protocol/auditformat"
 	"fleet/node/spec/bashism"
 	"fleet/node/spec/nodeset"
 	"fleet/node/trust/ops"
@@ -147,7 +147,7 @@ var namePattern = lazyregexp.New(`\S+( \(v[v\d,]+\))?`)
 // matchingNames returns the names in a line's target that match a search, and counts the others.
 func matchingNames(target string, wanted []string) (found []string, others int) {
 	for _, name := range namePattern.FindAllString(target, -1) {
-		if slices.ContainsFunc(wanted, func(want string) bool { return audit.HasTarget(name, want) }) {
+		if slices.ContainsFunc(wanted, func(want string) bool { return auditformat.HasTarget(name, want) }) {
 			found = append(found, name)
 		} else {
 			others++

@@ -1,4 +1,4 @@
-package audit
+package auditformat
 
 import (
 	"bufio"
@@ -17,8 +17,8 @@ import (
 	"fleet/node/identity"
 )
 
-// maxExportLine is the size of the longest line of an export, which is the checkpoint.
-const maxExportLine = 256 << 10
+// MaxExportLine is the size of the longest line of an export, which is the checkpoint.
+const MaxExportLine = 256 << 10
 
 // The first bytes of the encodings that VerifyExport accepts.
 const (
@@ -57,7 +57,7 @@ func VerifyExport(r io.Reader) (*ExportReport, error) {
 		return nil, err
 	}
 
-	var c chain
+	var c Chain
 	var last []byte
 	for more := true; more; {
 		line, err := readExportLine(in)
@@ -75,13 +75,13 @@ func VerifyExport(r io.Reader) (*ExportReport, error) {
 		case len(text) == 0:
 			// A blank line only counts toward line numbers.
 			c.line++
-		case c.spans == nil:
+		case c.Spans == nil:
 			c.line++
 			if !report.begin(&c, text) {
 				return report, nil
 			}
 		default:
-			c.add(text, true)
+			c.Add(text, true)
 			last = append(last[:0], text...)
 			report.Lines++
 			report.To = TimeOf(text)
@@ -91,18 +91,18 @@ func VerifyExport(r io.Reader) (*ExportReport, error) {
 		}
 	}
 
-	if c.spans == nil {
+	if c.Spans == nil {
 		c.report(1, "no checkpoint: the file is empty")
 	}
-	c.finish()
+	c.Finish()
 
 	var record fleet.AuditRecord
 	if json.Unmarshal(last, &record) == nil { // the chain check has already reported an unparsable line
 		report.Epoch = record.Epoch
 	}
-	listed := min(len(c.problems), maxProblems)
-	report.Problems = c.problems[:listed]
-	report.MoreProblems = len(c.problems) - listed
+	listed := min(len(c.Problems), MaxProblems)
+	report.Problems = c.Problems[:listed]
+	report.MoreProblems = len(c.Problems) - listed
 	return report, nil
 }
 
@@ -118,7 +118,7 @@ func readExportLine(in *bufio.Reader) ([]byte, error) {
 }
 
 // begin reads the checkpoint, and reports whether it is valid.
-func (report *ExportReport) begin(c *chain, line []byte) bool {
+func (report *ExportReport) begin(c *Chain, line []byte) bool {
 	const opening = `{"Checkpoint":`
 	p, err := parseCheckpoint(line)
 	switch {
@@ -138,11 +138,11 @@ func (report *ExportReport) begin(c *chain, line []byte) bool {
 	report.Gaps = p.Gaps
 	report.Trust = p.trust
 
-	c.spans = p.spans
-	c.original = func(seq uint64, hash fleet.Digest) (same, known bool) {
-		at := p.mark(seq)
+	c.Spans = p.spans
+	c.Original = func(seq uint64, hash fleet.Digest) (same, known bool) {
+		at := p.Mark(seq)
 		known = at >= 0 && at < len(p.Marks) && p.Marks[at] != '-'
-		return known && strings.HasPrefix(p.Marks[at:], markOf(hash)), known
+		return known && strings.HasPrefix(p.Marks[at:], MarkOf(hash)), known
 	}
 	return true
 }
@@ -173,7 +173,7 @@ func decodeExport(r io.Reader, report *ExportReport) (*bufio.Reader, error) {
 	default:
 		r = in
 	}
-	return bufio.NewReaderSize(r, maxExportLine), nil
+	return bufio.NewReaderSize(r, MaxExportLine), nil
 }
 
 // utf16Reader converts UTF-16 to UTF-8.

@@ -1,4 +1,4 @@
-package audit
+package auditformat
 
 import (
 	"bytes"
@@ -9,34 +9,37 @@ import (
 	"fleet/node/fleet"
 )
 
-const (
-	maxPieces   = 2 * SegmentLines // bounds the memory for a file that is damaged throughout
-	maxProblems = 100              // limit on problems reported per voter or export
-)
+// MaxProblems limits the problems that are reported per voter or export.
+const MaxProblems = 100
 
-// A span is a range of lines that a file must hold.
-type span struct {
+// maxPieces bounds the memory for a file that is damaged throughout.
+const maxPieces = 2 * SegmentLines
+
+// A Span is a range of lines that a file must hold.
+type Span struct {
 	fleet.AuditRange
-	hash  fleet.Digest // of the last line
-	known bool         // hash is set
+	Hash  fleet.Digest // of the last line
+	Known bool         // Hash is set
 }
 
-func (s span) contains(seq uint64) bool { return s.First <= seq && seq <= s.Last }
+// Contains reports whether line seq is in the span.
+func (s Span) Contains(seq uint64) bool { return s.First <= seq && seq <= s.Last }
 
-// A chain locates damage in one file. It collapses each run of lines with an unbroken hash
+// A Chain locates damage in one file. It collapses each run of lines with an unbroken hash
 // chain into one piece, so an intact file of any size needs only one piece per span.
-type chain struct {
-	spans []span // ascending
+type Chain struct {
+	Spans []Span // ascending
 
-	// original reports whether a line still has its original hash, if that hash is known. The span
+	// Original reports whether a line still has its original hash, if that hash is known. The span
 	// hashes detect a forged, recomputed chain; this function only finds the line at which the
 	// forgery starts.
-	original func(seq uint64, hash fleet.Digest) (same, known bool)
+	Original func(seq uint64, hash fleet.Digest) (same, known bool)
+
+	Problems []fleet.AuditProblem // complete after Finish
 
 	line     int // the number of the last line that was added
 	pieces   []piece
 	overflow bool
-	problems []fleet.AuditProblem
 }
 
 // A piece is a run of chained audit lines, or a run of other text.
@@ -59,8 +62,8 @@ func (p *piece) isStray() bool {
 	return p.First == 0 || p.lines == 1
 }
 
-// add takes the next line of the file, without its line feed.
-func (c *chain) add(line []byte, complete bool) {
+// Add takes the next line of the file, without its line feed.
+func (c *Chain) Add(line []byte, complete bool) {
 	c.line++
 	seq := SeqOf(line)
 	prev, ok := PrevOf(line)
@@ -88,10 +91,10 @@ func (c *chain) add(line []byte, complete bool) {
 	p.hash = fleet.Sum(line)
 
 	// Only the first altered line matters, because it changes the hashes of all later ones.
-	if seq == 0 || p.bad != 0 || c.original == nil {
+	if seq == 0 || p.bad != 0 || c.Original == nil {
 		return
 	}
-	if same, known := c.original(seq, p.hash); same {
+	if same, known := c.Original(seq, p.hash); same {
 		p.good = seq
 	} else if known {
 		p.bad = seq
@@ -99,7 +102,7 @@ func (c *chain) add(line []byte, complete bool) {
 }
 
 // openPiece returns the piece that ends right before the current line, or nil.
-func (c *chain) openPiece() *piece {
+func (c *Chain) openPiece() *piece {
 	if len(c.pieces) == 0 {
 		return nil
 	}
@@ -111,14 +114,14 @@ func (c *chain) openPiece() *piece {
 }
 
 // continues reports whether a line extends p. seq is 0 for text that is not an audit line.
-func (c *chain) continues(p *piece, seq uint64, prev fleet.Digest) bool {
+func (c *Chain) continues(p *piece, seq uint64, prev fleet.Digest) bool {
 	if seq == 0 || p.First == 0 {
 		// Other text never shares a piece with audit lines.
 		return seq == 0 && p.First == 0
 	}
 
 	// Spans are verified separately, so no piece crosses the edge of one.
-	atEdge := slices.ContainsFunc(c.spans, func(s span) bool { return seq == s.First || seq == s.Last+1 })
+	atEdge := slices.ContainsFunc(c.Spans, func(s Span) bool { return seq == s.First || seq == s.Last+1 })
 	return !atEdge && seq == p.Last+1 && prev == p.hash
 }
 
@@ -132,20 +135,20 @@ func isTruncated(line []byte, complete bool) bool {
 	return !complete || !bytes.HasSuffix(line, []byte(`"}`))
 }
 
-func (c *chain) report(line int, format string, args ...any) {
-	c.problems = append(c.problems, fleet.AuditProblem{Line: line, Message: fmt.Sprintf(format, args...)})
+func (c *Chain) report(line int, format string, args ...any) {
+	c.Problems = append(c.Problems, fleet.AuditProblem{Line: line, Message: fmt.Sprintf(format, args...)})
 }
 
-// finish fills in problems. It returns the hash of the line before the first span, if the file
+// Finish fills in Problems. It returns the hash of the line before the first span, if the file
 // proves it.
-func (c *chain) finish() (before fleet.Digest, known bool) {
+func (c *Chain) Finish() (before fleet.Digest, known bool) {
 	if c.overflow {
 		c.report(c.pieces[1].line, "damaged throughout: the chain breaks here and in over %d other places", maxPieces-2)
 		return before, false
 	}
 
 	after := len(c.pieces)
-	for _, s := range slices.Backward(c.spans) {
+	for _, s := range slices.Backward(c.Spans) {
 		before, known, after = c.follow(s, after)
 	}
 
@@ -159,14 +162,14 @@ func (c *chain) finish() (before fleet.Digest, known bool) {
 		}
 	}
 
-	slices.SortStableFunc(c.problems, func(a, b fleet.AuditProblem) int { return cmp.Compare(a.Line, b.Line) })
+	slices.SortStableFunc(c.Problems, func(a, b fleet.AuditProblem) int { return cmp.Compare(a.Line, b.Line) })
 	return before, known
 }
 
 // follow verifies a span backward, because each line contains the hash of the previous one.
 // The argument after is the index of the piece that follows the span.
-func (c *chain) follow(s span, after int) (_ fleet.Digest, proven bool, first int) {
-	want, known := s.hash, s.known // the expected hash of line seq
+func (c *Chain) follow(s Span, after int) (_ fleet.Digest, proven bool, first int) {
+	want, known := s.Hash, s.Known // the expected hash of line seq
 	proven = true                  // want does not come from an edited line
 	for seq := s.Last; seq >= s.First; {
 		i := c.find(s.First, seq, want, after)
@@ -217,7 +220,7 @@ func (c *chain) follow(s span, after int) (_ fleet.Digest, proven bool, first in
 }
 
 // find returns the unused piece that holds line seq or else ends closest before it, or -1.
-func (c *chain) find(first, seq uint64, want fleet.Digest, after int) int {
+func (c *Chain) find(first, seq uint64, want fleet.Digest, after int) int {
 	best := -1
 	for i := range c.pieces {
 		p := &c.pieces[i]
@@ -239,7 +242,7 @@ func (c *chain) find(first, seq uint64, want fleet.Digest, after int) int {
 
 // reportLost reports a range of missing lines that belongs between the pieces at the indexes
 // before and after.
-func (c *chain) reportLost(lost fleet.AuditRange, before, after int) {
+func (c *Chain) reportLost(lost fleet.AuditRange, before, after int) {
 	// Stray text in the place of the missing lines is reported as what is left of them.
 	if i := after - 1; i >= 0 && i != before && c.pieces[i].isStray() {
 		p := &c.pieces[i]

@@ -1,0 +1,147 @@
+package auditformat
+
+import (
+	"encoding/hex"
+	"encoding/json"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/wire"
+)
+
+// MaxGaps limits the gaps of an export, which must fit in a CheckAuditRequest.
+const MaxGaps = 32
+
+const (
+	maxMarks   = 2048
+	markDigits = 8
+)
+
+// A Checkpoint identifies the lines of an export. Each voter that signs it derives it from its
+// own trail.
+type Checkpoint struct {
+	Format  int                `json:"Format"`
+	FleetId fleet.ID           `json:"FleetId"`
+	Seq     fleet.AuditRange   `json:"Seq"`
+	Gaps    []fleet.AuditRange `json:"Gaps,omitempty"` // lines that the export lacks, ascending
+	Hashes  []string           `json:"Hashes"`         // hashes of the line before each gap and of the last line, in order
+
+	// Marks joins the first digits of the hashes of up to 2,048 evenly spaced lines. They show
+	// where a recomputed chain starts.
+	Marks string `json:"Marks"`
+}
+
+// Encode returns the bytes that voters sign.
+func (p *Checkpoint) Encode() []byte {
+	text, err := json.Marshal(p)
+	if err != nil {
+		panic(err) // it has only strings and numbers
+	}
+	return text
+}
+
+// Spans returns the ranges between the gaps, or nil if the checkpoint is invalid or has no lines.
+func (p *Checkpoint) Spans() (all []Span) {
+	validRange := p.Seq.First != 0 && p.Seq.First <= p.Seq.Last && p.Seq.Last < 1<<63
+	if !validRange || len(p.Gaps) > MaxGaps {
+		return nil
+	}
+
+	next := p.Seq.First
+	for _, gap := range p.Gaps {
+		if gap.First < next || gap.Last < gap.First || gap.Last > p.Seq.Last {
+			return nil
+		}
+		if gap.First > next {
+			all = append(all, Span{AuditRange: fleet.AuditRange{First: next, Last: gap.First - 1}})
+		}
+		next = gap.Last + 1
+	}
+	if next <= p.Seq.Last {
+		all = append(all, Span{AuditRange: fleet.AuditRange{First: next, Last: p.Seq.Last}})
+	}
+	return all
+}
+
+// Mark returns the position of a line's digits in Marks, or -1.
+func (p *Checkpoint) Mark(seq uint64) int {
+	step := (p.Seq.Last-p.Seq.First)/maxMarks + 1
+	if seq < p.Seq.First || seq > p.Seq.Last || (seq-p.Seq.First)%step != 0 {
+		return -1
+	}
+	return int((seq-p.Seq.First)/step) * markDigits
+}
+
+// MarkOf returns the digits that stand for a line's hash in Marks.
+func MarkOf(hash fleet.Digest) string { return hex.EncodeToString(hash[:markDigits/2]) }
+
+// A SignedCheckpoint is the first line of an export.
+type SignedCheckpoint struct {
+	Checkpoint json.RawMessage         `json:"Checkpoint"`
+	Signatures map[fleet.NodeID][]byte `json:"Signatures"`
+	Trust      []byte                  `json:"Trust"`   // trust.json, which names the voters' keys
+	RootKey    string                  `json:"RootKey"` // the key that signed Trust; its hash is the fleet ID
+}
+
+// A verifiedCheckpoint is a checkpoint that enough voters of its own trust.json have signed.
+type verifiedCheckpoint struct {
+	Checkpoint
+	spans   []Span
+	signers []fleet.NodeID
+	trust   *identity.Trust
+}
+
+// parseCheckpoint verifies the first line of an export.
+func parseCheckpoint(line []byte) (*verifiedCheckpoint, error) {
+	fail := func(format string, args ...any) (*verifiedCheckpoint, error) {
+		return nil, fleet.Errorf(fleet.Invalid, format, args...)
+	}
+
+	// Read the format leniently first, so that the fields of a later format are not reported as an edit.
+	var version struct{ Checkpoint struct{ Format int } }
+	if err := json.Unmarshal(line, &version); err != nil {
+		return fail("the checkpoint is truncated or was edited: %v", err)
+	}
+	if format := version.Checkpoint.Format; format != 1 {
+		return fail("the checkpoint has format %d; this release supports format 1", format)
+	}
+
+	var signed SignedCheckpoint
+	if err := wire.StrictJSON(line, &signed); err != nil {
+		return fail("the checkpoint was edited: %v", err)
+	}
+	root, err := fleet.ParsePublicKey(signed.RootKey)
+	if err != nil {
+		return fail("the checkpoint was edited: %v", err)
+	}
+	trust, err := identity.ParseTrust(signed.Trust, root)
+	if err != nil {
+		return fail("the checkpoint was edited: %v", err)
+	}
+
+	var signers []fleet.NodeID
+	for _, v := range trust.Voters {
+		if identity.Verify(v.Key, identity.UseAudit, signed.Checkpoint, signed.Signatures[v.Node]) {
+			signers = append(signers, v.Node)
+		}
+	}
+	if len(signers) < trust.K || len(signers) < len(signed.Signatures) {
+		return fail("the checkpoint was edited: %d of its %d signatures are valid, and it needs %d",
+			len(signers), len(signed.Signatures), trust.K)
+	}
+
+	var p Checkpoint
+	err = wire.StrictJSON(signed.Checkpoint, &p)
+	spans := p.Spans()
+	if err != nil || p.FleetId != trust.Fleet || spans == nil || len(spans) != len(p.Hashes) {
+		return fail("the checkpoint is signed, but invalid")
+	}
+	for i := range spans {
+		spans[i].Hash, err = fleet.ParseDigest(p.Hashes[i])
+		if err != nil {
+			return fail("the checkpoint is signed, but invalid")
+		}
+		spans[i].Known = true
+	}
+	return &verifiedCheckpoint{Checkpoint: p, spans: spans, signers: signers, trust: trust}, nil
+}
