@@ -9,12 +9,12 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/sessions"
+	"fleet/node/protocol/voterplan"
 	"fleet/node/spec/policy"
 	"fleet/node/ssm"
 	"fleet/node/system/process"
@@ -170,7 +170,7 @@ func TestRoleExcludesEligibleHost(t *testing.T) {
 		}
 		wantTargets("n2", "n3")
 
-		b.mustChange(admin, b.sign(enrol.PlanVoters(b.trust(admin), [][]byte{b.candidate(admin, "n2", false)}, b.keyOf)))
+		b.mustChange(admin, b.sign(voterplan.Addition(b.trust(admin), [][]byte{b.candidate(admin, "n2", false)}, b.keyOf)))
 		if role := b.nodes["n2"].role(); role != fleet.RoleNameEligible {
 			t.Fatalf("n2 is %s", role)
 		}

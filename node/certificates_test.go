@@ -18,6 +18,7 @@ import (
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
+	"fleet/node/protocol/voterplan"
 	"fleet/node/ssm"
 	"fleet/node/transport"
 )
@@ -75,7 +76,7 @@ func TestQuorumRenew(t *testing.T) {
 		for _, name := range []string{"n1", "n2", "n3"} {
 			candidates = append(candidates, b.candidate(c, name, false))
 		}
-		plan, err := enrol.PlanRenewal(b.trust(c), candidates, b.keyOf)
+		plan, err := voterplan.Renewal(b.trust(c), candidates, b.keyOf)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -122,7 +123,7 @@ func TestCARotate(t *testing.T) {
 		for _, name := range []string{"n1", "n2", "n3"} {
 			candidates = append(candidates, b.candidate(c, name, true))
 		}
-		b.mustChange(c, b.sign(enrol.PlanRotation(b.trust(c), candidates, b.keyOf, time.Now())))
+		b.mustChange(c, b.sign(voterplan.Rotation(b.trust(c), candidates, b.keyOf, time.Now())))
 		trust := b.trust(c)
 		current := map[fleet.PublicKey]bool{}
 		for _, i := range trust.Issuers {
@@ -168,7 +169,7 @@ func TestIssuerDue(t *testing.T) {
 	trust := func(until int64) *identity.Trust {
 		return &identity.Trust{Issuers: []identity.TrustIssuer{{Key: issuer, Until: until}}}
 	}
-	end := now.Add(enrol.IssuerOverlap)
+	end := now.Add(voterplan.IssuerOverlap)
 	if issuerDue("mi-1", trust(0), issuer, now) {
 		t.Error("due under a key that is in use")
 	}
@@ -179,7 +180,7 @@ func TestIssuerDue(t *testing.T) {
 	for n := range 200 {
 		id := fleet.NodeIDOf(identity.KeyFromSeed([32]byte{2, byte(n)}).Public())
 		at := time.Duration(0)
-		for at < enrol.IssuerOverlap && !issuerDue(id, trust(end.UnixNano()), issuer, now.Add(at)) {
+		for at < voterplan.IssuerOverlap && !issuerDue(id, trust(end.UnixNano()), issuer, now.Add(at)) {
 			at += time.Hour
 		}
 		if n == 0 || at < first {

@@ -12,22 +12,22 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/document"
-	"fleet/node/feature/upgrade"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
+	"fleet/node/protocol/upgradeorder"
 	"fleet/node/ssm"
 )
 
 // uploadBinary uploads a binary to n1.
-func (b *simulation) uploadBinary(content []byte) (upgrade.Program, error) {
+func (b *simulation) uploadBinary(content []byte) (upgradeorder.Program, error) {
 	n1 := netip.AddrPortFrom(b.hosts["n1"].Addr(), simulationPort).String()
 	c, err := client.Open(b.t.Context(), b.cred, client.Options{Dial: b.host.DialContext, Addresses: []string{n1}})
 	if err != nil {
 		b.t.Fatal(err)
 	}
 	defer c.Close()
-	p := upgrade.Program{Platform: upgrade.ThisPlatform(), Digest: fleet.Sum(content), Size: int64(len(content))}
+	p := upgradeorder.Program{Platform: upgradeorder.ThisPlatform(), Digest: fleet.Sum(content), Size: int64(len(content))}
 	return p, c.PutProgram(b.t.Context(), p.Digest, p.Size, func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(content)), nil })
 }
 
@@ -56,10 +56,10 @@ func TestLargeBinary(t *testing.T) {
 		}
 		c := b.client()
 		defer c.Close()
-		builtin, _, _ := document.Builtin(upgrade.Document)
+		builtin, _, _ := document.Builtin(upgradeorder.Document)
 		b.mustCall(c, "SendCommand", ssm.SendCommandRequest{
-			DocumentName: upgrade.Document, DocumentHash: fleet.Sum(builtin).String(), DocumentHashType: "Sha256", InstanceIds: []string{string(host.ID())},
-			Parameters: upgrade.Order{Programs: []upgrade.Program{p}, Healthy: 20 * time.Second}.Parameters(),
+			DocumentName: upgradeorder.Document, DocumentHash: fleet.Sum(builtin).String(), DocumentHashType: "Sha256", InstanceIds: []string{string(host.ID())},
+			Parameters: upgradeorder.Order{Programs: []upgradeorder.Program{p}, Healthy: 20 * time.Second}.Parameters(),
 		}, &ssm.SendCommandResult{})
 		select {
 		case <-host.Restart():

@@ -14,6 +14,7 @@ import (
 	"fleet/node/identity"
 	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
+	"fleet/node/protocol/voterplan"
 	"fleet/node/system/blob"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
@@ -34,7 +35,7 @@ func issuerDue(node fleet.NodeID, trust *identity.Trust, issuer fleet.PublicKey,
 			return false
 		}
 
-		rotatedAt := time.Unix(0, listed.Until).Add(-enrol.IssuerOverlap)
+		rotatedAt := time.Unix(0, listed.Until).Add(-voterplan.IssuerOverlap)
 		spread := hostJitter(node, jitterRetiringIssuer, 3*day)
 		return now.After(rotatedAt.Add(day + spread))
 	}

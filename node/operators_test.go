@@ -10,11 +10,11 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/memnet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/protocol/voterplan"
 )
 
 // machine is an operator's machine, with the newest trust.json that it has seen.
@@ -170,7 +170,7 @@ func TestEligibleHostProxiesOperators(t *testing.T) {
 		defer b.stopAll()
 		c := b.client()
 		defer c.Close()
-		b.mustChange(c, b.sign(enrol.PlanVoters(b.trust(c), [][]byte{b.candidate(c, "n2", false)}, b.keyOf)))
+		b.mustChange(c, b.sign(voterplan.Addition(b.trust(c), [][]byte{b.candidate(c, "n2", false)}, b.keyOf)))
 		if role := b.nodes["n2"].role(); role != fleet.RoleNameEligible {
 			t.Fatalf("n2 is %s", role)
 		}

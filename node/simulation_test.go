@@ -28,6 +28,7 @@ import (
 	"fleet/node/lib/life"
 	"fleet/node/lib/memnet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/protocol/voterplan"
 	"fleet/node/spec/warning"
 	"fleet/node/ssm"
 	"fleet/node/system/process"
@@ -358,7 +359,7 @@ func (b *simulation) votersRequest(c *client.Client, voters int) *fleet.ChangeQu
 		candidates = append(candidates, got.Candidate)
 		b.cred.Addresses = append(b.cred.Addresses, n.Address())
 	}
-	plan, err := enrol.PlanVoters(trust, candidates, func(id fleet.NodeID) (fleet.PublicKey, error) { return keys[id], nil })
+	plan, err := voterplan.Addition(trust, candidates, func(id fleet.NodeID) (fleet.PublicKey, error) { return keys[id], nil })
 	if err != nil {
 		b.t.Fatal(err)
 	}

@@ -21,6 +21,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
+	"fleet/node/protocol/upgradeorder"
 	"fleet/node/spec/warning"
 	"fleet/node/ssm"
 	"fleet/node/system/service"
@@ -50,7 +51,7 @@ func (k *fakeServiceManager) Unguard(context.Context) error               { retu
 func (k *fakeServiceManager) Logs(context.Context, int) ([]string, error) { return nil, nil }
 func (k *fakeServiceManager) Output(_ context.Context, args ...string) ([]byte, error) {
 	b, err := os.ReadFile(args[0])
-	return fmt.Appendf(nil, `{"Version":%q,"Platform":%q,"DataDirs":["1"]}`, strings.TrimSpace(string(b)), upgrade.ThisPlatform()), err
+	return fmt.Appendf(nil, `{"Version":%q,"Platform":%q,"DataDirs":["1"]}`, strings.TrimSpace(string(b)), upgradeorder.ThisPlatform()), err
 }
 
 func (k *fakeServiceManager) Status(context.Context) (service.Status, error) {
@@ -192,16 +193,16 @@ func TestSimulatedUpgrade(t *testing.T) {
 		for name, n := range b.nodes {
 			ids[name] = n.ID()
 		}
-		put := func(text string) upgrade.Program {
+		put := func(text string) upgradeorder.Program {
 			t.Helper()
-			p := upgrade.Program{Platform: upgrade.ThisPlatform(), Digest: fleet.Sum([]byte(text)), Size: int64(len(text))}
+			p := upgradeorder.Program{Platform: upgradeorder.ThisPlatform(), Digest: fleet.Sum([]byte(text)), Size: int64(len(text))}
 			open := func() (io.ReadCloser, error) { return io.NopCloser(strings.NewReader(text)), nil }
 			if err := c.PutProgram(t.Context(), p.Digest, p.Size, open); err != nil {
 				t.Fatal(err)
 			}
 			return p
 		}
-		copies := func(p upgrade.Program) (n int) {
+		copies := func(p upgradeorder.Program) (n int) {
 			for _, node := range b.nodes {
 				if node.member.Load() != nil && node.blobs.Has(p.Digest) {
 					n++
@@ -210,13 +211,13 @@ func TestSimulatedUpgrade(t *testing.T) {
 			return n
 		}
 		// send upgrades one host and returns the final state and reason.
-		send := func(name string, p upgrade.Program, sources ...fleet.NodeID) (state, reason string) {
+		send := func(name string, p upgradeorder.Program, sources ...fleet.NodeID) (state, reason string) {
 			t.Helper()
-			content, _, _ := document.Builtin(upgrade.Document)
-			o := upgrade.Order{Programs: []upgrade.Program{p}, Sources: sources, Healthy: time.Minute}
+			content, _, _ := document.Builtin(upgradeorder.Document)
+			o := upgradeorder.Order{Programs: []upgradeorder.Program{p}, Sources: sources, Healthy: time.Minute}
 			var sent ssm.SendCommandResult
 			if err := c.Call(t.Context(), "SendCommand", ssm.SendCommandRequest{
-				DocumentName: upgrade.Document, DocumentHash: fleet.Sum(content).String(), DocumentHashType: "Sha256",
+				DocumentName: upgradeorder.Document, DocumentHash: fleet.Sum(content).String(), DocumentHashType: "Sha256",
 				InstanceIds: []string{string(ids[name])}, Parameters: o.Parameters(), MaxConcurrency: "100%", MaxErrors: "100%", TimeoutSeconds: 1800,
 			}, &sent); err != nil {
 				t.Fatal(err)

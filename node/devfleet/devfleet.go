@@ -30,6 +30,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/sleep"
+	"fleet/node/protocol/voterplan"
 	"fleet/node/ssm"
 	"fleet/node/system/process"
 	"fleet/node/transport"
@@ -424,7 +425,7 @@ func (f *Fleet) addVoters(ctx context.Context, c *client.Client) error {
 		candidates = append(candidates, cand.Candidate)
 	}
 
-	plan, err := enrol.PlanVoters(trust, candidates, func(id fleet.NodeID) (fleet.PublicKey, error) { return keys[id], nil })
+	plan, err := voterplan.Addition(trust, candidates, func(id fleet.NodeID) (fleet.PublicKey, error) { return keys[id], nil })
 	if err != nil {
 		return err
 	}

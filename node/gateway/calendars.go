@@ -4,7 +4,6 @@ import (
 	"context"
 	"time"
 
-	"fleet/node/command/derive"
 	"fleet/node/fleet"
 	"fleet/node/gateway/model"
 	"fleet/node/lib/awsjson"
@@ -54,7 +53,7 @@ func (c *call) getCalendarState(ctx context.Context, req *model.GetCalendarState
 	}
 
 	result := &model.GetCalendarStateResponse{State: "OPEN", AtTime: at.UTC().Format(time.RFC3339)}
-	closed, next := derive.NextTransition(periods, at)
+	closed, next := window.NextTransition(periods, at)
 	if closed {
 		result.State = "CLOSED"
 	} else if req.AtTime != "" && at.Unix() < int64(newest.Modified) {

@@ -20,12 +20,12 @@ import (
 	"fleet/node/cli/display"
 	"fleet/node/cli/flagdef"
 	"fleet/node/cli/remoterun"
-	"fleet/node/feature/upgrade"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/bounded"
 	"fleet/node/operator"
 	"fleet/node/operator/rollout"
+	"fleet/node/protocol/upgradeorder"
 	"fleet/node/spec/nodeset"
 	"fleet/node/system/service"
 )
@@ -179,7 +179,7 @@ func readBinaries(c *cli.Context) (*rollout.Binaries, error) {
 		return nil, err
 	}
 
-	_, err = upgrade.ParseOrder(b.Order.Parameters()) // validate it the way the hosts will
+	_, err = upgradeorder.ParseOrder(b.Order.Parameters()) // validate it the way the hosts will
 	return b, err
 }
 

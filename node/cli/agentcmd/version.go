@@ -9,7 +9,7 @@ import (
 
 	"fleet/node/cli/cmdenv"
 	"fleet/node/cluster/enrol"
-	"fleet/node/feature/upgrade"
+	"fleet/node/protocol/upgradeorder"
 )
 
 type versionResult struct {
@@ -36,7 +36,7 @@ Exit codes: 0 success, 64 usage error`,
 		v := versionResult{
 			Version:  env.Version,
 			Go:       runtime.Version(),
-			Platform: upgrade.ThisPlatform(),
+			Platform: upgradeorder.ThisPlatform(),
 			DataDirs: []string{enrol.Format},
 			Commit:   env.Commit,
 		}

@@ -18,6 +18,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/voters"
+	"fleet/node/protocol/voterplan"
 	"fleet/node/spec/nodeset"
 	"fleet/node/system/config"
 	"fleet/node/trust/ops"
@@ -242,7 +243,7 @@ func withRootKey(action func(*cmdenv.Env, *cli.Context, *voters.Change) error) c
 }
 
 // commitQuorum asks for confirmation, commits a plan, and shows the new quorum.
-func commitQuorum(env *cmdenv.Env, c *cli.Context, r *voters.Change, plan *enrol.VoterPlan, question string) error {
+func commitQuorum(env *cmdenv.Env, c *cli.Context, r *voters.Change, plan *voterplan.Plan, question string) error {
 	votersChange := len(plan.Removed) > 0 || len(plan.Voters) != len(r.Trust.Voters)
 	if votersChange {
 		warnOfOldTokens(c.Context, env, r.API)
@@ -373,7 +374,7 @@ func renewHere(env *cmdenv.Env, c *cli.Context) error {
 	return nil
 }
 
-func showPlan(env *cmdenv.Env, plan *enrol.VoterPlan, names map[fleet.NodeID]string) {
+func showPlan(env *cmdenv.Env, plan *voterplan.Plan, names map[fleet.NodeID]string) {
 	t := display.NewTable("NAME", "ID", "WILL BE", "FINGERPRINT")
 	for _, candidate := range plan.Candidates {
 		will := fleet.RoleNameVoter

@@ -7,10 +7,10 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/cli/cmdenv"
-	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/run"
+	"fleet/node/system/process"
 )
 
 // Size limits for the script and stdin sent with a command. Encoding makes the input a third larger.
@@ -160,7 +160,7 @@ func readVariables(env *cmdenv.Env, c *cli.Context) ([]string, error) {
 		}
 	}
 
-	if err := runcmd.CheckEnvironment(all); err != nil {
+	if err := process.CheckCommandEnv(all); err != nil {
 		return nil, cmdenv.Usagef("--env: %s", err)
 	}
 	return all, nil

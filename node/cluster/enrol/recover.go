@@ -12,6 +12,7 @@ import (
 	"fleet/node/cluster/audit"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/protocol/voterplan"
 	"fleet/node/transport"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
@@ -129,14 +130,14 @@ func RecoverFleet(ctx context.Context, o RecoverOptions) (_ *Recovered, err erro
 		return nil, err
 	}
 
-	var plan *VoterPlan
+	var plan *voterplan.Plan
 	if trust.IsVoter(info.Node, keys[Quorum].Public()) {
-		plan, err = PlanRecovery(trust, info.Node, keys[Issuer].Public(), o.Now())
+		plan, err = voterplan.Recovery(trust, info.Node, keys[Issuer].Public(), o.Now())
 		if err != nil {
 			return nil, err
 		}
 	} else { // only with Force
-		plan = planRestore(trust, info.Node, keys[Quorum].Public(), keys[Issuer].Public(), o.Now())
+		plan = voterplan.Restore(trust, info.Node, keys[Quorum].Public(), keys[Issuer].Public(), o.Now())
 	}
 	req, err := plan.Sign(o.Root, o.File, o.Now())
 	if err != nil {

@@ -16,6 +16,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/rmtree"
+	"fleet/node/protocol/voterplan"
 	"fleet/node/transport"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
@@ -164,7 +165,7 @@ func (o *RestoreOptions) restore(target *restoreTarget, node *fleet.Node, trust 
 		return nil, err
 	}
 
-	plan := planRestore(trust, info.Node, keys[Quorum].Public(), keys[Issuer].Public(), o.Now())
+	plan := voterplan.Restore(trust, info.Node, keys[Quorum].Public(), keys[Issuer].Public(), o.Now())
 	req, err := plan.Sign(o.Root, o.File, o.Now())
 	if err != nil {
 		return nil, err
@@ -371,21 +372,4 @@ func (o *RestoreOptions) targetFromBackup() (*restoreTarget, error) {
 		return restoreHost(o.DataDir, info, o.Backup.Parts, origin)
 	}
 	return &restoreTarget{info: info, held: held, open: open}, nil
-}
-
-// planRestore plans the next epoch with self as the only voter, whether or not it was a voter before.
-func planRestore(trust *identity.Trust, self fleet.NodeID, quorumKey, issuerKey fleet.PublicKey, now time.Time) *VoterPlan {
-	plan := &VoterPlan{Voters: []fleet.NodeID{self}}
-	plan.startFrom(trust)
-	plan.next.Epoch++
-	for _, v := range trust.Voters {
-		plan.removeVoter(v.Node, false, now)
-	}
-
-	c := &identity.SignedCandidate{}
-	c.Node = self
-	c.Quorum = quorumKey
-	c.Issuer = issuerKey
-	plan.addVoter(c)
-	return plan
 }

@@ -49,7 +49,7 @@ func (r *run) getCalendarState(req *calendarRequest) (any, error) {
 	}
 
 	result := calendarState{State: "OPEN", AtTime: at.UTC().Format(time.RFC3339)}
-	closed, next := NextTransition(periods, at)
+	closed, next := window.NextTransition(periods, at)
 	if closed {
 		result.State = "CLOSED"
 	}
@@ -69,26 +69,4 @@ func (r *run) readableFreeze(name string) (*fleet.Freeze, error) {
 		return nil, fleet.Errorf(fleet.NotFound, "CalendarNames: change freeze %.140q not found: list them with: fleet freeze ls", name)
 	}
 	return window.ParseFreeze(r.DefinedContent(version.Content))
-}
-
-// NextTransition reports whether a period covers a time, and when that changes; zero is never.
-func NextTransition(periods []fleet.FreezePeriod, at time.Time) (closed bool, next time.Time) {
-	slices.SortFunc(periods, func(a, b fleet.FreezePeriod) int { return a.From.Compare(b.From) })
-	for _, p := range periods {
-		switch {
-		case !p.Until.After(at):
-		// The period is over.
-		case !p.From.After(at):
-			// Continue from its end, because another period may overlap or adjoin it.
-			closed = true
-			at = p.Until
-		case !closed:
-			return false, p.From
-		}
-	}
-
-	if closed {
-		return true, at
-	}
-	return false, time.Time{}
 }

@@ -102,7 +102,7 @@ func parseScriptInputs(s *document.Step) (scriptInputs, error) {
 		if !ok {
 			return in, errors.New("environment must be a list of strings")
 		}
-		if err := CheckEnvironment(in.env); err != nil {
+		if err := process.CheckCommandEnv(in.env); err != nil {
 			return in, err
 		}
 	}
@@ -117,27 +117,6 @@ func parseScriptInputs(s *document.Step) (scriptInputs, error) {
 	var err error
 	in.timeout, err = s.Timeout()
 	return in, err
-}
-
-// reserved lists the prefixes of variables that identify the command and host. Scripts rely on
-// them, so commands cannot set them.
-var reserved = []string{"FLEET_", "SSM_", "AWS_SSM_"}
-
-// CheckEnvironment rejects variables that fail process.CheckEnv or have a reserved name. The
-// error never includes a value.
-func CheckEnvironment(env []string) error {
-	if err := process.CheckEnv(env); err != nil {
-		return err
-	}
-	for _, s := range env {
-		name, _, _ := strings.Cut(s, "=")
-		for _, r := range reserved {
-			if strings.HasPrefix(strings.ToUpper(name), r) {
-				return fleet.Errorf(fleet.Invalid, "environment: %.64s may not be set: names that begin with %s are reserved", name, r)
-			}
-		}
-	}
-	return nil
 }
 
 // mergeEnv merges a command's own variables into the base environment. The command's take precedence.

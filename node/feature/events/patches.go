@@ -5,8 +5,8 @@ import (
 	"slices"
 
 	"fleet/node/command/derive"
-	"fleet/node/feature/patchrun"
 	"fleet/node/fleet"
+	"fleet/node/protocol/patchwire"
 	"fleet/node/spec/window"
 	"fleet/raftfsm/state"
 )
@@ -23,7 +23,7 @@ func (l Line) patchReport() []Event {
 		title = "Patch undo report"
 	}
 	what := join(" of window ", title, r.Detail["Window"])
-	outcome := join("; ", patchrun.Tally(l.number), r.Detail["Reason"])
+	outcome := join("; ", patchwire.Tally(l.number), r.Detail["Reason"])
 	summary := sentence(what, outcome, fmt.Sprintf("fleet patch report %.8s", r.Target))
 	return []Event{l.event(SourceFleet, TypePatchReport, summary, false, nil, d)} // the run's own event reports any failure
 }

@@ -8,9 +8,9 @@ import (
 	"time"
 
 	"fleet/node/document"
-	"fleet/node/feature/pkgshare"
 	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
+	"fleet/node/protocol/patchwire"
 	"fleet/node/spec/definition"
 )
 
@@ -30,8 +30,8 @@ type Order struct {
 	Preview   bool     `json:"Preview,omitempty"`   // a scan that stores nothing
 	Removable []string `json:"Removable,omitempty"` // packages that may be removed to resolve a conflict
 
-	Like []string        `json:"Like,omitempty"` // see CarryVersions
-	Via  []pkgshare.Peer `json:"Via,omitempty"`  // peers to use instead of the host's repositories
+	Like []string         `json:"Like,omitempty"` // see CarryVersions
+	Via  []patchwire.Peer `json:"Via,omitempty"`  // peers to use instead of the host's repositories
 
 	Snapshot *Snapshot `json:"Snapshot,omitempty"` // likewise
 
@@ -142,7 +142,7 @@ func parseOrder(s *document.Step) (o Order, err error) {
 	}
 
 	for _, entry := range list("via") {
-		peer := pkgshare.Peer(entry)
+		peer := patchwire.Peer(entry)
 		if _, err := fleet.ParseNodeID(string(peer.ID())); err != nil {
 			return o, fleet.Errorf(fleet.Invalid, "Via: %w", err)
 		}

@@ -15,6 +15,7 @@ import (
 	"fleet/node/feature/pkgshare"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/protocol/patchwire"
 	"fleet/node/spec/fileset"
 )
 
@@ -121,7 +122,7 @@ func (s oneLocation) locate(context.Context, map[target]bool) ([]location, error
 func TestFailedDownloadRemovesLeftoverPackage(t *testing.T) {
 	h := newTestHost(t, rockyLinux)
 	h.write("/repo/app.rpm", "older")
-	h.peers = func(context.Context, pkgshare.Peer, pkgshare.Request) (io.ReadCloser, error) {
+	h.peers = func(context.Context, patchwire.Peer, pkgshare.Request) (io.ReadCloser, error) {
 		return nil, errors.New("withheld")
 	}
 

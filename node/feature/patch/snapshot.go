@@ -23,6 +23,7 @@ import (
 	"fleet/node/lib/rmtree"
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/rpc"
+	"fleet/node/protocol/patchwire"
 	"fleet/node/spec/fileset"
 	"fleet/node/spec/snapshot"
 )
@@ -221,7 +222,7 @@ func (l *loadedSet) add(entries []fileset.Entry) {
 	}
 }
 
-func (s *snapshotServer) serve(ctx context.Context, _ pkgshare.Peer, req pkgshare.Request, w io.Writer) error {
+func (s *snapshotServer) serve(ctx context.Context, _ patchwire.Peer, req pkgshare.Request, w io.Writer) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
@@ -257,7 +258,7 @@ func (s *snapshotServer) serve(ctx context.Context, _ pkgshare.Peer, req pkgshar
 }
 
 // snapshotPeer stands for the snapshot among peers.
-func snapshotPeer(s *Snapshot) pkgshare.Peer { return pkgshare.Peer("snapshot " + s.Name + "=") }
+func snapshotPeer(s *Snapshot) patchwire.Peer { return patchwire.Peer("snapshot " + s.Name + "=") }
 
 // resolve also rejects a transaction that needs a package that no snapshot has, so that the
 // plan shows it.

@@ -16,6 +16,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/private"
 	"fleet/node/lib/rmtree"
+	"fleet/node/protocol/patchwire"
 	"fleet/node/spec/fileset"
 	"fleet/node/system/digestfile"
 )
@@ -26,8 +27,8 @@ type viaPeers struct {
 	manager
 	sharer  sharer
 	w       *worker
-	peers   []pkgshare.Peer
-	down    map[pkgshare.Peer]error
+	peers   []patchwire.Peer
+	down    map[patchwire.Peer]error
 	used    map[string]bool     // digests of the index files in the view
 	stored  map[target][]string // paths of the packages that were received
 	failed  map[target]error    // peers are not asked twice: a failing download can take minutes
@@ -45,7 +46,7 @@ func (w *worker) usePeers() (cleanup func(), err error) {
 	peers := w.o.Via
 	w.snapshot = w.o.Snapshot
 	if w.snapshot != nil {
-		peers = []pkgshare.Peer{snapshotPeer(w.snapshot)}
+		peers = []patchwire.Peer{snapshotPeer(w.snapshot)}
 	}
 	if len(peers) == 0 {
 		return func() {}, nil
@@ -60,7 +61,7 @@ func (w *worker) usePeers() (cleanup func(), err error) {
 		sharer:  s,
 		w:       w,
 		peers:   peers,
-		down:    map[pkgshare.Peer]error{},
+		down:    map[patchwire.Peer]error{},
 		used:    map[string]bool{},
 		stored:  map[target][]string{},
 		failed:  map[target]error{},
@@ -78,7 +79,7 @@ func (w *worker) usePeers() (cleanup func(), err error) {
 }
 
 // anyPeer tries the peers in order. Each failure is reported with the peer's name.
-func (v *viaPeers) anyPeer(try func(pkgshare.Peer) error) error {
+func (v *viaPeers) anyPeer(try func(patchwire.Peer) error) error {
 	var failures []string
 	for _, peer := range v.peers {
 		err := v.down[peer]
@@ -113,7 +114,7 @@ func (v *viaPeers) refresh(ctx context.Context) error {
 		return errors.Join(errors.New(s.Problem), v.removeView())
 	}
 
-	err := v.anyPeer(func(peer pkgshare.Peer) error { return v.importFrom(ctx, peer) })
+	err := v.anyPeer(func(peer patchwire.Peer) error { return v.importFrom(ctx, peer) })
 	needsOldVersions := v.w.like != nil || len(v.w.o.Undo) > 0
 	if err == nil && needsOldVersions {
 		err = v.addOldVersions(ctx)
@@ -132,7 +133,7 @@ func (v *viaPeers) removeView() error { return rmtree.All(v.w.path(peerView)) }
 
 // importFrom replaces the view with a peer's current indexes. A failure leaves no view, so that
 // a scan cannot use outdated or rejected indexes.
-func (v *viaPeers) importFrom(ctx context.Context, peer pkgshare.Peer) error {
+func (v *viaPeers) importFrom(ctx context.Context, peer patchwire.Peer) error {
 	index, err := v.index(ctx, peer, "")
 	if err := errors.Join(err, v.removeView()); err != nil {
 		return err
@@ -209,7 +210,7 @@ func (v *viaPeers) addOldVersions(ctx context.Context) error {
 		if !missing[t] || len(imported) >= maxOldIndexes {
 			continue
 		}
-		err := v.anyPeer(func(peer pkgshare.Peer) error {
+		err := v.anyPeer(func(peer patchwire.Peer) error {
 			index, err := v.index(ctx, peer, t.line())
 			if err != nil {
 				return err
@@ -230,7 +231,7 @@ func (v *viaPeers) addOldVersions(ctx context.Context) error {
 }
 
 // index asks a peer for the index files that list a version, or for its current ones if pkg is empty.
-func (v *viaPeers) index(ctx context.Context, peer pkgshare.Peer, pkg string) (*pkgshare.Index, error) {
+func (v *viaPeers) index(ctx context.Context, peer patchwire.Peer, pkg string) (*pkgshare.Index, error) {
 	r, err := v.w.peers(ctx, peer, pkgshare.Request{Package: pkg})
 	if err != nil {
 		return nil, err
@@ -239,7 +240,7 @@ func (v *viaPeers) index(ctx context.Context, peer pkgshare.Peer, pkg string) (*
 	return pkgshare.ReadIndex(r)
 }
 
-func (v *viaPeers) getter(ctx context.Context, peer pkgshare.Peer, index *pkgshare.Index) indexGetter {
+func (v *viaPeers) getter(ctx context.Context, peer patchwire.Peer, index *pkgshare.Index) indexGetter {
 	return func(name, path string) (bool, error) {
 		file, ok := index.Find(name)
 		if !ok {
@@ -263,7 +264,7 @@ func link(from, to string) error {
 }
 
 // receive stores a file at path, unless it is there already.
-func (v *viaPeers) receive(ctx context.Context, peer pkgshare.Peer, pkg string, file fileset.File, path string) error {
+func (v *viaPeers) receive(ctx context.Context, peer patchwire.Peer, pkg string, file fileset.File, path string) error {
 	if have, err := digestfile.Identify(path); err == nil && have == file {
 		return nil
 	}
@@ -343,7 +344,7 @@ func (v *viaPeers) obtain(ctx context.Context, steps []Step, downgrade bool) err
 
 	failures := map[target]error{}
 	for _, l := range locations { // several repositories can have a version
-		failures[l.target] = v.anyPeer(func(peer pkgshare.Peer) error {
+		failures[l.target] = v.anyPeer(func(peer patchwire.Peer) error {
 			err := v.receive(ctx, peer, l.line(), l.file, l.path)
 			if err == nil {
 				err = v.sharer.check(ctx, l)

@@ -16,16 +16,17 @@ import (
 	"fleet/node/feature/pkgshare"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
+	"fleet/node/protocol/patchwire"
 )
 
-var viaGateway = []pkgshare.Peer{"gateway"}
+var viaGateway = []patchwire.Peer{"gateway"}
 
 // usePeer lets h ask another host's server. The peer "corrupt" alters packages, and "replay"
 // repeats the first list of indexes.
 func (h *testHost) usePeer(peer *testHost) {
 	server := newShareServer(*peer.tools)
 	var first []byte
-	h.peers = func(ctx context.Context, name pkgshare.Peer, req pkgshare.Request) (io.ReadCloser, error) {
+	h.peers = func(ctx context.Context, name patchwire.Peer, req pkgshare.Request) (io.ReadCloser, error) {
 		var b bytes.Buffer
 		err := server.Serve(ctx, fleet.CommandID(fmt.Sprint(h.commands)), req, &b)
 		answer := b.Bytes()
@@ -79,7 +80,7 @@ func TestViaApt(t *testing.T) {
 	sources := func(suite, key string) {
 		h.write("/etc/apt/sources.list.d/a.sources", fmt.Sprintf("Types: deb\nURIs: http://%s\nSuites: %s\nComponents: main\nArchitectures: amd64\nTrusted: yes\nSigned-By: %s\n", location, suite, key))
 	}
-	run := func(operation string, peers ...pkgshare.Peer) *Report {
+	run := func(operation string, peers ...patchwire.Peer) *Report {
 		r, _ := h.run(Order{Operation: operation, Via: peers}, "")
 		return r
 	}

@@ -13,8 +13,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"fleet/node/feature/pkgshare"
 	"fleet/node/lib/testcheck"
+	"fleet/node/protocol/patchwire"
 	"fleet/node/spec/definition"
 	"fleet/node/system/com"
 	"fleet/node/system/wua"
@@ -172,7 +172,7 @@ func TestUpdateEvidence(t *testing.T) {
 		"Linux value":    {updates: current, rules: "ApprovalRules: [{Classification: Security}]", unknown: "can never match"},
 		"CVE":            {updates: current, rules: "ApprovedPatches: [CVE-1999-1]", unknown: "name the KB"},
 		"like":           {order: Order{Like: []string{"x"}}, unknown: "--like is not supported on Windows"},
-		"via":            {order: Order{Via: []pkgshare.Peer{"x"}}, unknown: "--via is not supported on Windows"},
+		"via":            {order: Order{Via: []patchwire.Peer{"x"}}, unknown: "--via is not supported on Windows"},
 	} {
 		onWSUS(t, name, c.updates, func(t *testing.T, h *wsusHost) {
 			if c.setup != nil {

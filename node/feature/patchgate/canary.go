@@ -11,6 +11,7 @@ import (
 	"fleet/node/feature/patchrun"
 	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
+	"fleet/node/protocol/patchwire"
 	"fleet/raftfsm/state"
 )
 
@@ -59,7 +60,7 @@ func canaries(v state.View, c *fleet.Command) (run string, watch int, chosen boo
 				chosen = step.Canaries
 			}
 		}
-	} else if first := patchrun.First(v, c); patchrun.PositionOf(first).Canaries {
+	} else if first := patchrun.First(v, c); patchwire.PositionOf(first).Canaries {
 		run = string(first.ID)
 		seconds = derive.Parameter(first, "WatchServices")
 		chosen = first.ID == c.ID

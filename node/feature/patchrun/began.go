@@ -4,7 +4,9 @@ import (
 	"slices"
 	"time"
 
+	"fleet/node/command/derive"
 	"fleet/node/fleet"
+	"fleet/node/protocol/patchwire"
 	"fleet/raftfsm/state"
 )
 
@@ -26,7 +28,7 @@ func Began(v state.View, c *fleet.Command, host fleet.NodeID) int64 {
 		return first.Created
 	}
 
-	announced := slices.Contains(othersOf(first).Later, host)
+	announced := slices.Contains(patchwire.OthersOf(first, derive.Parameter).Later, host)
 	if !announced || reachedEarlier(v, first, c, host) {
 		return c.Created
 	}
@@ -40,7 +42,7 @@ func reachedEarlier(v state.View, first, c *fleet.Command, host fleet.NodeID) bo
 			break // the commands are sorted, newest first
 		}
 
-		inRun := earlier.ID == first.ID || PositionOf(earlier).Run == first.ID
+		inRun := earlier.ID == first.ID || patchwire.PositionOf(earlier).Run == first.ID
 		if inRun && earlier.Operator == first.Operator && slices.Contains(earlier.Targets, host) {
 			return true
 		}

@@ -4,12 +4,14 @@ import (
 	"slices"
 	"testing"
 
+	"fleet/node/command/derive"
 	"fleet/node/fleet"
+	"fleet/node/protocol/patchwire"
 )
 
 // The texts are those that release 0.4.0 writes and reads.
 func TestEncodingIsFrozen(t *testing.T) {
-	for text, position := range map[string]Position{
+	for text, position := range map[string]patchwire.Position{
 		"reworded":                                  {},
 		"reworded (run 1)":                          {Run: "1"},
 		"install missing patches: canaries":         {Canaries: true},
@@ -18,13 +20,13 @@ func TestEncodingIsFrozen(t *testing.T) {
 		if got := position.Comment("reworded"); got != text {
 			t.Errorf("%+v is encoded as %q, want %q", position, got, text)
 		}
-		if got := PositionOf(&fleet.Command{Comment: text}); got != position {
+		if got := patchwire.PositionOf(&fleet.Command{Comment: text}); got != position {
 			t.Errorf("%q is decoded as %+v, want %+v", text, got, position)
 		}
 	}
 
 	parameters := map[string][]string{}
-	Others{Later: []fleet.NodeID{"a", "b"}}.AddTo(parameters)
+	patchwire.Others{Later: []fleet.NodeID{"a", "b"}}.AddTo(parameters)
 	if want := []string{"later-hosts a b", "offline-hosts "}; !slices.Equal(parameters["FirstSeen"], want) {
 		t.Errorf("the other hosts are encoded as %q, want %q", parameters, want)
 	}
@@ -39,10 +41,10 @@ func TestFieldOverridesText(t *testing.T) {
 	c := installation("id", 10, "install missing patches: canaries (run text)", "later-hosts a", "offline-hosts b")
 	c.PatchRun = &fleet.PatchRunPart{Run: "typed", Later: []fleet.NodeID{"c"}}
 
-	if got, want := PositionOf(c), (Position{Run: "typed"}); got != want {
+	if got, want := patchwire.PositionOf(c), (patchwire.Position{Run: "typed"}); got != want {
 		t.Errorf("got the position %+v, want %+v", got, want)
 	}
-	if got := othersOf(c); !slices.Equal(got.Later, c.PatchRun.Later) || got.Offline != nil {
+	if got := patchwire.OthersOf(c, derive.Parameter); !slices.Equal(got.Later, c.PatchRun.Later) || got.Offline != nil {
 		t.Errorf("got the hosts %+v, want only c", got)
 	}
 }

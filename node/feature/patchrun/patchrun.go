@@ -4,7 +4,6 @@ package patchrun
 
 import (
 	"cmp"
-	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -12,19 +11,20 @@ import (
 	"fleet/node/command/derive"
 	"fleet/node/fleet"
 	"fleet/node/lib/lazyregexp"
+	"fleet/node/protocol/patchwire"
 	"fleet/raftfsm/state"
 )
 
 // First returns the first command of the run of an operator's command. A command that claims a
 // run which it cannot continue is a run of its own.
 func First(v state.View, c *fleet.Command) *fleet.Command {
-	first := v.Command(PositionOf(c).Run)
+	first := v.Command(patchwire.PositionOf(c).Run)
 	switch {
 	case first == nil:
 		return c
 	case first.Operator != c.Operator || first.Execution != "":
 		return c // the run is not the sender's
-	case first.Created > c.Created || PositionOf(first).Run != "":
+	case first.Created > c.Created || patchwire.PositionOf(first).Run != "":
 		return c // the run does not begin there
 	case first.PatchRun != nil && c.PatchRun == nil:
 		return c // the comment is a copy, as in a rerun by an older client
@@ -59,7 +59,7 @@ func (r *Run) unsent(v state.View, outcome string) (all []fleet.PatchRunHost) {
 		}
 	}
 
-	others := othersOf(first)
+	others := patchwire.OthersOf(first, derive.Parameter)
 	add(others.Later, outcome)
 	add(others.Offline, fleet.PatchOffline)
 	return all
@@ -227,7 +227,7 @@ func hostOf(v state.View, c *fleet.Command, row *fleet.Invocation) fleet.PatchRu
 	if h.Outcome == fleet.PatchFailed {
 		e := v.Execution(c.Execution)
 		inCanaryStep := e != nil && e.Step(c.ID) != nil && e.Step(c.ID).Canaries
-		h.Canary = PositionOf(c).Canaries || inCanaryStep
+		h.Canary = patchwire.PositionOf(c).Canaries || inCanaryStep
 	}
 
 	if row.State == fleet.Success {
@@ -271,33 +271,4 @@ func WithNames(v state.View, text string, sees func(fleet.NodeID) bool) string {
 		text = strings.ReplaceAll(text, id, v.NodeName(fleet.NodeID(id)))
 	}
 	return text
-}
-
-// Outcomes lists the outcomes of hosts, the worst first.
-var Outcomes = []string{
-	fleet.PatchFailed,
-	fleet.PatchUnknown,
-	fleet.PatchOffline,
-	fleet.PatchNotStarted,
-	fleet.PatchIncomplete,
-	fleet.PatchWaiting,
-	fleet.PatchRunning,
-	fleet.PatchSuccess,
-}
-
-// Tally returns a text such as "1 failed, 4 succeeded".
-func Tally(count func(outcome string) int) string {
-	words := map[string]string{
-		fleet.PatchNotStarted: "not started",
-		fleet.PatchIncomplete: "not fully patched",
-		fleet.PatchSuccess:    "succeeded",
-	}
-
-	var parts []string
-	for _, outcome := range Outcomes {
-		if n := count(outcome); n > 0 {
-			parts = append(parts, fmt.Sprint(n, " ", cmp.Or(words[outcome], strings.ToLower(outcome))))
-		}
-	}
-	return strings.Join(parts, ", ")
 }

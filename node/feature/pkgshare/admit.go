@@ -5,7 +5,6 @@ package pkgshare
 import (
 	"context"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -14,30 +13,11 @@ import (
 	"fleet/node/identity"
 	"fleet/node/lib/wire"
 	"fleet/node/peer/rpc"
+	"fleet/node/protocol/patchwire"
 	"fleet/node/spec/definition"
 	"fleet/node/trust/ticket"
 	"fleet/raftfsm/state"
 )
-
-// Peer is an entry of the parameter Via: "NAME=ID", or an ID. The name is only for messages.
-type Peer string
-
-// MaxPeers limits the parameter Via.
-const MaxPeers = 8
-
-// ID returns the peer's node ID.
-func (p Peer) ID() fleet.NodeID {
-	if _, id, named := strings.Cut(string(p), "="); named {
-		return fleet.NodeID(id)
-	}
-	return fleet.NodeID(p)
-}
-
-// String returns the peer's name.
-func (p Peer) String() string {
-	name, _, _ := strings.Cut(string(p), "=")
-	return name
-}
 
 const (
 	admissionAge  = time.Minute
@@ -128,7 +108,7 @@ func (a *Agent) patchTarget(_ context.Context, peer identity.Peer, req *rpc.Patc
 	if err := wire.Unmarshal(c.Parameters, &parameters); err != nil {
 		return nil, errNotAdmitted
 	}
-	namesPeer := slices.ContainsFunc(parameters["Via"], func(p string) bool { return Peer(p).ID() == peer.Node })
+	namesPeer := slices.ContainsFunc(parameters["Via"], func(p string) bool { return patchwire.Peer(p).ID() == peer.Node })
 	if !namesPeer {
 		return nil, errNotAdmitted
 	}

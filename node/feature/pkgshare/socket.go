@@ -16,16 +16,17 @@ import (
 	"fleet/node/lib/rmtree"
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/rpc"
+	"fleet/node/protocol/patchwire"
 )
 
 // Fetch sends a request to a peer. The caller closes the answer.
-type Fetch func(ctx context.Context, peer Peer, req Request) (io.ReadCloser, error)
+type Fetch func(ctx context.Context, peer patchwire.Peer, req Request) (io.ReadCloser, error)
 
 // ErrUnreachable reports that a peer did not answer within the time for retries.
 var ErrUnreachable = errors.New("no answer")
 
 type socketRequest struct {
-	Peer    Peer
+	Peer    patchwire.Peer
 	Request Request
 }
 
@@ -37,13 +38,13 @@ const (
 // Listen forwards the requests of one command's patch process, until stop is called.
 // The socket's directory must be private.
 func (a *Agent) Listen(socket string, ticket []byte) (stop func() error, err error) {
-	return Listen(socket, func(ctx context.Context, peer Peer, req Request, w io.Writer) error {
+	return Listen(socket, func(ctx context.Context, peer patchwire.Peer, req Request, w io.Writer) error {
 		return a.fetch(ctx, peer.ID(), rpc.PackageHead{Ticket: ticket, Package: req.Package, Digest: req.Digest}, w)
 	})
 }
 
 // Serve writes the answer to a request.
-type Serve func(context.Context, Peer, Request, io.Writer) error
+type Serve func(context.Context, patchwire.Peer, Request, io.Writer) error
 
 // Listen is like Agent.Listen, with a function that writes the answers.
 func Listen(socket string, serve Serve) (stop func() error, err error) {
@@ -100,7 +101,7 @@ func Dial(socket string) Fetch {
 	}
 	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: dial}}
 
-	return func(ctx context.Context, peer Peer, req Request) (io.ReadCloser, error) {
+	return func(ctx context.Context, peer patchwire.Peer, req Request) (io.ReadCloser, error) {
 		deadline := time.Now().Add(retryTime)
 		for {
 			answer, temporary, err := post(ctx, client, socketRequest{Peer: peer, Request: req})

@@ -27,6 +27,7 @@ import (
 	"fleet/node/lib/sleep"
 	"fleet/node/lib/wire"
 	"fleet/node/peer/rpc"
+	"fleet/node/protocol/upgradeorder"
 	"fleet/node/spec/warning"
 	"fleet/node/system/blob"
 	"fleet/node/system/service"
@@ -220,7 +221,7 @@ func (p *Program) Run(ctx context.Context) error {
 }
 
 // Plugins returns the plugin for the upgrade action.
-func (p *Program) Plugins() runcmd.Plugins { return runcmd.Plugins{upgrade.Action: plugin{p}} }
+func (p *Program) Plugins() runcmd.Plugins { return runcmd.Plugins{upgradeorder.Action: plugin{p}} }
 
 type plugin struct{ *Program }
 
@@ -237,7 +238,7 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 	if !t.Account.Own {
 		return fail(fleet.Errorf(fleet.Invalid, "an upgrade must run as the agent's own account, not as another user"))
 	}
-	o, err := upgrade.ParseInputs(t.Step.Inputs)
+	o, err := upgradeorder.ParseInputs(t.Step.Inputs)
 	if err != nil {
 		return fail(err)
 	}
@@ -259,7 +260,7 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 		Fleet:    p.host.Fleet(),
 		Self:     self,
 		Version:  p.cfg.Version,
-		Platform: upgrade.ThisPlatform(),
+		Platform: upgradeorder.ThisPlatform(),
 		PID:      os.Getpid(),
 		DataDir:  p.cfg.DataDir,
 		Format:   enrol.Format,
@@ -298,7 +299,7 @@ const maxPause = 20 * time.Second
 // fetch downloads a binary from hosts that may already run it, or else from the voters. It
 // retries with backoff: in a large fleet all sources are busy at first, but each upgraded host
 // becomes a source.
-func (p *Program) fetch(ctx context.Context, o upgrade.Order, want upgrade.Program, consume func(io.Reader) error) error {
+func (p *Program) fetch(ctx context.Context, o upgradeorder.Order, want upgradeorder.Program, consume func(io.Reader) error) error {
 	ctx, cancel := context.WithTimeout(ctx, fetchTime+fleet.BinaryTime(want.Size))
 	defer cancel()
 
@@ -336,7 +337,7 @@ func (p *Program) fetch(ctx context.Context, o upgrade.Order, want upgrade.Progr
 
 // sources returns the hosts to try in one round: two that the order names, one at random, and
 // the voters.
-func (p *Program) sources(o upgrade.Order) []rpc.Target {
+func (p *Program) sources(o upgradeorder.Order) []rpc.Target {
 	self := func(id fleet.NodeID) bool { return id == p.host.ID() }
 	named := slices.DeleteFunc(slices.Clone(o.Sources), self)
 	rand.Shuffle(len(named), func(i, j int) { named[i], named[j] = named[j], named[i] })
@@ -366,7 +367,7 @@ func (p *Program) sources(o upgrade.Order) []rpc.Target {
 	return all
 }
 
-func (p *Program) fetchFrom(ctx context.Context, from rpc.Target, want upgrade.Program, consume func(io.Reader) error) (err error) {
+func (p *Program) fetchFrom(ctx context.Context, from rpc.Target, want upgradeorder.Program, consume func(io.Reader) error) (err error) {
 	if from.Node == p.host.ID() {
 		r, err := p.host.Blobs().Get(want.Digest)
 		if err != nil {
@@ -454,14 +455,14 @@ func (p *Program) open(store *state.Store, peer fleet.NodeID, d fleet.Digest) (i
 // ordered reports whether an open command tells host to fetch the binary with digest d.
 func ordered(store *state.Store, host fleet.NodeID, d fleet.Digest) bool {
 	for _, c := range store.OpenCommands() {
-		if c.DocumentName != upgrade.Document || !slices.Contains(c.Targets, host) {
+		if c.DocumentName != upgradeorder.Document || !slices.Contains(c.Targets, host) {
 			continue
 		}
 		var params wire.StringMap
 		if err := wire.Unmarshal(c.Parameters, &params); err != nil {
 			continue
 		}
-		if _, named := upgrade.Names(params, d); named {
+		if _, named := upgradeorder.Names(params, d); named {
 			return true
 		}
 	}

@@ -17,6 +17,7 @@ import (
 	"fleet/node/lib/testcheck"
 	"fleet/node/lib/wire"
 	"fleet/node/peer/rpc"
+	"fleet/node/protocol/upgradeorder"
 	"fleet/raftfsm/state"
 )
 
@@ -96,7 +97,7 @@ func TestVoterServesOnlyTargetsOfAnOpenUpgrade(t *testing.T) {
 		"other host":     func(c *fleet.Command) { c.Targets[0] = "b" },
 		"other document": func(c *fleet.Command) { c.DocumentName = "other" },
 	} {
-		c, store := &fleet.Command{ID: "c", DocumentName: upgrade.Document, Targets: []fleet.NodeID{"a"}}, state.New()
+		c, store := &fleet.Command{ID: "c", DocumentName: upgradeorder.Document, Targets: []fleet.NodeID{"a"}}, state.New()
 		c.Parameters = wire.MustMarshal(wire.StringMap{"programs": {"linux/amd64 " + digest.String() + " 3"}})
 		change(c)
 		txn := store.Write()

@@ -14,6 +14,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/errno"
 	"fleet/node/lib/private"
+	"fleet/node/protocol/upgradeorder"
 	"fleet/node/system/service"
 )
 
@@ -65,7 +66,7 @@ func (p installation) explain(what string, err error) error {
 }
 
 // write stores the new binary next to the old one, and removes it if its size or digest is wrong.
-func (p installation) write(want Program, from io.Reader) (err error) {
+func (p installation) write(want upgradeorder.Program, from io.Reader) (err error) {
 	f, err := os.OpenFile(p.next(), os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
 	if err != nil {
 		return p.wrapDiskError("create the new binary", err)

@@ -17,6 +17,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
+	"fleet/node/protocol/upgradeorder"
 	"fleet/node/system/service"
 )
 
@@ -25,13 +26,6 @@ const GuardCommand = "__upgrade-guard"
 
 // versionTimeout is how long a new binary may take to print its version.
 const versionTimeout = 30 * time.Second
-
-// Facts is the output of "fleet version -o json".
-type Facts struct {
-	Version  string   `json:"Version"`
-	Platform string   `json:"Platform"`
-	DataDirs []string `json:"DataDirs"` // formats of the data directory that it reads
-}
 
 // Step is the upgrade of one host by one command.
 type Step struct {
@@ -54,7 +48,7 @@ type Step struct {
 
 	// Fetch downloads the binary from one source after another and passes it to consume, until
 	// that succeeds or returns a disk error (see IsDiskError).
-	Fetch func(ctx context.Context, o Order, p Program, consume func(io.Reader) error) error
+	Fetch func(ctx context.Context, o upgradeorder.Order, p upgradeorder.Program, consume func(io.Reader) error) error
 
 	// Turn allows one upgrade at a time. Two would write to the same file, and wait for each other.
 	Turn *sync.Mutex
@@ -77,7 +71,7 @@ var ErrRestarting = errors.New("the agent is restarting to run the new binary")
 
 // Run upgrades the host to the binary in the order. It returns nil once that binary is running
 // and healthy.
-func (s *Step) Run(ctx context.Context, o Order) error {
+func (s *Step) Run(ctx context.Context, o upgradeorder.Order) error {
 	want, ok := o.For(s.Platform)
 	if !ok {
 		var have []string
@@ -116,14 +110,14 @@ func (s *Step) printf(format string, args ...any) {
 	fmt.Fprintf(s.Out, format+"\n", args...)
 }
 
-func (s *Step) replace(ctx context.Context, o Order, want Program) error {
+func (s *Step) replace(ctx context.Context, o upgradeorder.Order, want upgradeorder.Program) error {
 	if !s.Turn.TryLock() {
 		return fleet.Errorf(fleet.Conflict, "another upgrade of this host is in progress").
 			WithHint("check its status with: fleet command ls")
 	}
 	defer s.Turn.Unlock()
 
-	if err := CheckSigned(want, s.Fleet, o.Signatures, s.Signers); err != nil {
+	if err := upgradeorder.CheckSigned(want, s.Fleet, o.Signatures, s.Signers); err != nil {
 		return err
 	}
 	mgr, err := s.Manager()
@@ -168,17 +162,17 @@ func (s *Step) replace(ctx context.Context, o Order, want Program) error {
 
 // check runs the new binary's version command. It rejects a binary that does not start, hangs,
 // is for another platform, or cannot read this host's data.
-func (s *Step) check(ctx context.Context, mgr service.UpgradeManager, p installation, o Order) (Facts, error) {
+func (s *Step) check(ctx context.Context, mgr service.UpgradeManager, p installation, o upgradeorder.Order) (upgradeorder.Facts, error) {
 	if err := mgr.Relabel(ctx, p.next()); err != nil {
-		return Facts{}, err
+		return upgradeorder.Facts{}, err
 	}
 
 	asking, cancel := context.WithTimeout(ctx, versionTimeout)
 	defer cancel()
 	out, err := versionOutput(asking, mgr, p.next())
 
-	bad := func(format string, args ...any) (Facts, error) {
-		return Facts{}, fleet.Errorf(fleet.Invalid, "rejected the new binary: "+format, args...)
+	bad := func(format string, args ...any) (upgradeorder.Facts, error) {
+		return upgradeorder.Facts{}, fleet.Errorf(fleet.Invalid, "rejected the new binary: "+format, args...)
 	}
 	switch {
 	case asking.Err() != nil && ctx.Err() == nil:
@@ -189,8 +183,8 @@ func (s *Step) check(ctx context.Context, mgr service.UpgradeManager, p installa
 		return bad("it does not start: %w", err)
 	}
 
-	var f Facts
-	if err := json.Unmarshal(out, &f); err != nil || f.Version == "" || len(f.Version) > maxVersion {
+	var f upgradeorder.Facts
+	if err := json.Unmarshal(out, &f); err != nil || f.Version == "" || len(f.Version) > upgradeorder.MaxVersion {
 		return bad("its version output is not that of fleet")
 	}
 	switch {
@@ -230,7 +224,7 @@ func failedWith(err error, errno syscall.Errno) bool {
 
 // exchange installs the new binary. The order matters: first the guard must be running, and
 // set to start again after a power failure.
-func (s *Step) exchange(ctx context.Context, mgr service.UpgradeManager, p installation, o Order, want Program, facts Facts) error {
+func (s *Step) exchange(ctx context.Context, mgr service.UpgradeManager, p installation, o upgradeorder.Order, want upgradeorder.Program, facts upgradeorder.Facts) error {
 	if err := p.backUp(); err != nil {
 		return errors.Join(err, p.discard())
 	}

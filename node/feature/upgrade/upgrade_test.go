@@ -20,6 +20,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
+	"fleet/node/protocol/upgradeorder"
 	"fleet/node/system/service"
 )
 
@@ -115,29 +116,29 @@ type host struct {
 func newHost(t *testing.T) *host {
 	t.Helper()
 	h := &host{t: t, manager: &manager{dir: t.TempDir()}, data: t.TempDir(), self: fleet.Sum(oldText), send: newText}
-	h.facts = fmt.Sprintf(`{"Version":"2.0.0","Platform":%q,"DataDirs":["1"]}`, ThisPlatform())
+	h.facts = fmt.Sprintf(`{"Version":"2.0.0","Platform":%q,"DataDirs":["1"]}`, upgradeorder.ThisPlatform())
 	h.alone = func(context.Context) (func(), error) { return func() { h.released++ }, nil }
 	testcheck.NoError(t, os.WriteFile(h.Program(), oldText, 0o755))
 	return h
 }
 
-func order() Order {
-	return Order{
-		Programs: []Program{{ThisPlatform(), fleet.Sum(newText), int64(len(newText))}},
+func order() upgradeorder.Order {
+	return upgradeorder.Order{
+		Programs: []upgradeorder.Program{{upgradeorder.ThisPlatform(), fleet.Sum(newText), int64(len(newText))}},
 		Version:  "2.0.0", Healthy: time.Minute, Patience: time.Minute,
 	}
 }
 
 // run runs the step until it ends or asks for a restart.
-func (h *host) run(o Order, n int) error {
+func (h *host) run(o upgradeorder.Order, n int) error {
 	h.t.Helper()
 	ctx, cancel := context.WithCancel(h.t.Context())
 	defer cancel()
 	s := Step{
 		Command: fleet.CommandID(fmt.Sprintf("00000000-0000-4000-8000-%012d", n)), Attempt: 1,
-		Fleet: "f", Self: h.self, Version: "1.0.0", Platform: ThisPlatform(), DataDir: h.data, Format: "1", Signers: h.signers,
+		Fleet: "f", Self: h.self, Version: "1.0.0", Platform: upgradeorder.ThisPlatform(), DataDir: h.data, Format: "1", Signers: h.signers,
 		Manager: func() (service.UpgradeManager, error) { return h.manager, nil },
-		Fetch: func(_ context.Context, _ Order, _ Program, take func(io.Reader) error) error {
+		Fetch: func(_ context.Context, _ upgradeorder.Order, _ upgradeorder.Program, take func(io.Reader) error) error {
 			h.fetched++
 			return take(bytes.NewReader(h.send))
 		},
@@ -204,28 +205,36 @@ func TestRefusals(t *testing.T) {
 	big := bytes.Repeat([]byte("x"), len(newText))
 	tests := []struct {
 		name string
-		do   func(h *host, o *Order)
+		do   func(h *host, o *upgradeorder.Order)
 		want string
 	}{
-		{"no binary for this platform", func(_ *host, o *Order) { o.Programs[0].Platform = "plan9/mips" }, "no binary for " + ThisPlatform()},
-		{"not run by the manager", func(h *host, _ *Order) { h.runsErr = fleet.Errorf(fleet.Unavailable, "not started by systemd") }, "not started by systemd"},
-		{"installed binary was replaced", func(h *host, _ *Order) { testcheck.NoError(h.t, os.WriteFile(h.Program(), []byte("other"), 0o755)) }, "is not the running binary"},
-		{"other bytes", func(h *host, _ *Order) { h.send = big }, "does not match the requested binary"},
-		{"too short", func(h *host, _ *Order) { h.send = newText[:3] }, "bytes short"},
-		{"too long", func(h *host, _ *Order) { h.send = append(bytes.Clone(newText), 'x') }, "larger than the requested binary"},
-		{"another platform in the file", func(h *host, _ *Order) { h.facts = `{"Version":"2.0.0","Platform":"plan9/mips","DataDirs":["1"]}` }, "it is for"},
-		{"another version", func(h *host, _ *Order) {
+		{"no binary for this platform", func(_ *host, o *upgradeorder.Order) { o.Programs[0].Platform = "plan9/mips" }, "no binary for " + upgradeorder.ThisPlatform()},
+		{"not run by the manager", func(h *host, _ *upgradeorder.Order) {
+			h.runsErr = fleet.Errorf(fleet.Unavailable, "not started by systemd")
+		}, "not started by systemd"},
+		{"installed binary was replaced", func(h *host, _ *upgradeorder.Order) {
+			testcheck.NoError(h.t, os.WriteFile(h.Program(), []byte("other"), 0o755))
+		}, "is not the running binary"},
+		{"other bytes", func(h *host, _ *upgradeorder.Order) { h.send = big }, "does not match the requested binary"},
+		{"too short", func(h *host, _ *upgradeorder.Order) { h.send = newText[:3] }, "bytes short"},
+		{"too long", func(h *host, _ *upgradeorder.Order) { h.send = append(bytes.Clone(newText), 'x') }, "larger than the requested binary"},
+		{"another platform in the file", func(h *host, _ *upgradeorder.Order) {
+			h.facts = `{"Version":"2.0.0","Platform":"plan9/mips","DataDirs":["1"]}`
+		}, "it is for"},
+		{"another version", func(h *host, _ *upgradeorder.Order) {
 			h.facts = strings.Replace(h.facts, "2.0.0", "2.0.1", 1)
 		}, "expected 2.0.0"},
-		{"no fleet", func(h *host, _ *Order) { h.facts = "hello" }, "version output is not that of fleet"},
-		{"another data directory", func(h *host, _ *Order) { h.facts = strings.Replace(h.facts, `["1"]`, `["2","3"]`, 1) }, "reads data directories of format 2, 3"},
-		{"exits at once", func(h *host, _ *Order) { h.askErr = errors.New("exit code 1") }, "does not start"},
-		{"noexec", func(h *host, _ *Order) { h.askErr = errors.New("permission denied") }, "noexec"},
-		{"hangs", func(h *host, _ *Order) { h.hang = true }, "did not print its version within"},
-		{"never alone", func(h *host, _ *Order) {
+		{"no fleet", func(h *host, _ *upgradeorder.Order) { h.facts = "hello" }, "version output is not that of fleet"},
+		{"another data directory", func(h *host, _ *upgradeorder.Order) { h.facts = strings.Replace(h.facts, `["1"]`, `["2","3"]`, 1) }, "reads data directories of format 2, 3"},
+		{"exits at once", func(h *host, _ *upgradeorder.Order) { h.askErr = errors.New("exit code 1") }, "does not start"},
+		{"noexec", func(h *host, _ *upgradeorder.Order) { h.askErr = errors.New("permission denied") }, "noexec"},
+		{"hangs", func(h *host, _ *upgradeorder.Order) { h.hang = true }, "did not print its version within"},
+		{"never alone", func(h *host, _ *upgradeorder.Order) {
 			h.alone = func(ctx context.Context) (func(), error) { <-ctx.Done(); return nil, context.Cause(ctx) }
 		}, "other commands were still running"},
-		{"not signed", func(h *host, _ *Order) { h.signers = []fleet.PublicKey{identity.KeyFromSeed([32]byte{1}).Public()} }, "not signed by"},
+		{"not signed", func(h *host, _ *upgradeorder.Order) {
+			h.signers = []fleet.PublicKey{identity.KeyFromSeed([32]byte{1}).Public()}
+		}, "not signed by"},
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
@@ -511,7 +520,7 @@ func TestPowerCut(t *testing.T) {
 func TestSigned(t *testing.T) {
 	a, b := identity.KeyFromSeed([32]byte{1}), identity.KeyFromSeed([32]byte{2})
 	id := fleet.IDOf(a.Public())
-	p := Program{ThisPlatform(), fleet.Sum(newText), int64(len(newText))}
+	p := upgradeorder.Program{upgradeorder.ThisPlatform(), fleet.Sum(newText), int64(len(newText))}
 	sign := func(k identity.PrivateKey, of fleet.ID, d fleet.Digest, size int64) []byte {
 		s, err := identity.SignFile(k, identity.FileSignature{Fleet: of, Operator: "builder", Digest: d, Size: size})
 		testcheck.NoError(t, err)
@@ -535,7 +544,7 @@ func TestSigned(t *testing.T) {
 		{"damaged", [][]byte{append(bytes.Clone(good), '!')}, []fleet.PublicKey{a.Public()}, false},
 	}
 	for _, tt := range tests {
-		if err := CheckSigned(p, id, tt.signatures, tt.signers); (err == nil) != tt.ok {
+		if err := upgradeorder.CheckSigned(p, id, tt.signatures, tt.signers); (err == nil) != tt.ok {
 			t.Errorf("%s: %v", tt.name, err)
 		}
 	}
@@ -545,14 +554,14 @@ func TestOrder(t *testing.T) {
 	o := order()
 	o.Sources = []fleet.NodeID{"mi-0123456789abcdef0"}
 	o.Signatures = [][]byte{[]byte(`{"a":1}`)}
-	back, err := ParseOrder(o.Parameters())
+	back, err := upgradeorder.ParseOrder(o.Parameters())
 	if err != nil || fmt.Sprint(back) != fmt.Sprint(o) {
 		t.Errorf("got %+v, %v, want %+v", back, err, o)
 	}
-	if size, named := Names(o.Parameters(), fleet.Sum(newText)); !named || size != int64(len(newText)) {
+	if size, named := upgradeorder.Names(o.Parameters(), fleet.Sum(newText)); !named || size != int64(len(newText)) {
 		t.Error("the order does not name its binary")
 	}
-	if _, named := Names(o.Parameters(), fleet.Sum(oldText)); named {
+	if _, named := upgradeorder.Names(o.Parameters(), fleet.Sum(oldText)); named {
 		t.Error("the order names another binary")
 	}
 	digest := fleet.Sum(newText).String()
@@ -568,11 +577,11 @@ func TestOrder(t *testing.T) {
 		{"programs": {"linux/amd64 " + digest + " 7"}, "healthyWithin": {"1"}},
 		{"programs": {"linux/amd64 " + digest + " 7"}, "waitForCommands": {"-1"}},
 	} {
-		if o, err := ParseOrder(bad); err == nil {
+		if o, err := upgradeorder.ParseOrder(bad); err == nil {
 			t.Errorf("%q: read as %+v", bad, o)
 		}
 	}
-	if _, err := ParseInputs(map[string]any{"programs": []any{"linux/amd64 " + digest + " 7"}, "more": "x"}); err == nil {
+	if _, err := upgradeorder.ParseInputs(map[string]any{"programs": []any{"linux/amd64 " + digest + " 7"}, "more": "x"}); err == nil {
 		t.Error("an unknown input was accepted")
 	}
 }
@@ -662,7 +671,7 @@ func FuzzParseRecord(f *testing.F) {
 func FuzzParseProgram(f *testing.F) {
 	f.Add("linux/amd64 " + fleet.Sum(newText).String() + " 27574858")
 	f.Fuzz(func(t *testing.T, s string) {
-		if p, err := ParseProgram(s); err == nil && p.String() != s {
+		if p, err := upgradeorder.ParseProgram(s); err == nil && p.String() != s {
 			t.Errorf("%q became %q", s, p)
 		}
 	})
@@ -674,12 +683,12 @@ func TestInspect(t *testing.T) {
 	testcheck.NoError(t, err)
 	digest, err := DigestOf(self)
 	testcheck.NoError(t, err)
-	if p, err := Inspect(self); err != nil || p.Platform != ThisPlatform() || p.Digest != digest {
+	if p, err := upgradeorder.Inspect(self); err != nil || p.Platform != upgradeorder.ThisPlatform() || p.Digest != digest {
 		t.Errorf("this test: %+v, %v", p, err)
 	}
 	goTool, err := exec.LookPath("go")
 	if err == nil { // a Go binary that is not fleet
-		if p, err := Inspect(goTool); err == nil || !strings.Contains(err.Error(), "not fleet") {
+		if p, err := upgradeorder.Inspect(goTool); err == nil || !strings.Contains(err.Error(), "not fleet") {
 			t.Errorf("%s: %+v, %v", goTool, p, err)
 		}
 	}
@@ -689,11 +698,11 @@ func TestInspect(t *testing.T) {
 	} {
 		p := filepath.Join(dir, name)
 		testcheck.NoError(t, os.WriteFile(p, []byte(content), 0o755))
-		if got, err := Inspect(p); fleet.KindOf(err) != fleet.Invalid {
+		if got, err := upgradeorder.Inspect(p); fleet.KindOf(err) != fleet.Invalid {
 			t.Errorf("%s: %+v, %v", name, got, err)
 		}
 	}
-	if _, err := Inspect(dir); err == nil {
+	if _, err := upgradeorder.Inspect(dir); err == nil {
 		t.Error("a directory was accepted as a binary")
 	}
 }

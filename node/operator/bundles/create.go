@@ -14,12 +14,12 @@ import (
 	"time"
 
 	"fleet/node/feature/patch"
-	"fleet/node/feature/upgrade"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/bounded"
 	"fleet/node/operator/cves"
 	"fleet/node/operator/folders"
+	"fleet/node/protocol/upgradeorder"
 	"fleet/node/spec/advisory"
 	"fleet/node/spec/fileset"
 	"fleet/node/system/digestfile"
@@ -206,7 +206,7 @@ func (o *CreateOptions) extras() (map[string]string, error) {
 	paths := map[string]string{}
 	for _, binary := range o.Binaries {
 		name := binaryPrefix + filepath.Base(binary)
-		if _, err := upgrade.Inspect(binary); err != nil {
+		if _, err := upgradeorder.Inspect(binary); err != nil {
 			return nil, err
 		}
 		if paths[name] != "" {

@@ -12,7 +12,6 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/feature/patch"
-	"fleet/node/feature/patchrun"
 	"fleet/node/fleet"
 	"fleet/node/lib/bounded"
 	"fleet/node/operator/definitions"
@@ -20,6 +19,7 @@ import (
 	"fleet/node/operator/rollout"
 	"fleet/node/operator/run"
 	"fleet/node/operator/targets"
+	"fleet/node/protocol/patchwire"
 	"fleet/node/spec/bashism"
 	"fleet/node/spec/bind"
 	"fleet/node/spec/definition"
@@ -334,14 +334,14 @@ const maxRollout = 24 * time.Hour
 type runPart struct {
 	typed    bool // send the field PatchRun
 	canaries bool
-	others   patchrun.Others
+	others   patchwire.Others
 }
 
 // run sends one command, or several in the order of nodes, and records the reports as they arrive.
 func (p *Set) run(ctx context.Context, api *client.Client, nodes []fleet.NodeView, params map[string][]string,
 	o run.Options, part runPart, sent func(id string, to []fleet.NodeView), done func(*Host)) error {
 	// The comment is the same in both forms, because "patch history" prints it.
-	position := patchrun.Position{Run: fleet.CommandID(p.RunID), Canaries: part.canaries}
+	position := patchwire.Position{Run: fleet.CommandID(p.RunID), Canaries: part.canaries}
 	linked := o
 	linked.Comment = position.Comment(o.Comment)
 	if part.typed {

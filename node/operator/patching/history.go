@@ -10,11 +10,11 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/feature/patch"
-	"fleet/node/feature/pkgshare"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/query"
 	"fleet/node/operator/run"
+	"fleet/node/protocol/patchwire"
 	"fleet/node/spec/nodeset"
 	"fleet/node/ssm"
 )
@@ -57,7 +57,7 @@ func Sources(c *ssm.Command) (like, via string) {
 		}
 		return lines[2]
 	}
-	peer := func(entry string) string { return pkgshare.Peer(entry).String() }
+	peer := func(entry string) string { return patchwire.Peer(entry).String() }
 
 	like = strings.Join(operator.Map(c.Parameters["Like"], hosts), ",")
 	via = strings.Join(operator.Map(c.Parameters["Via"], peer), ",")

@@ -10,11 +10,11 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/patchrun"
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
 	"fleet/node/operator/rollout"
 	"fleet/node/operator/targets"
+	"fleet/node/protocol/patchwire"
 	"fleet/raftfsm/entry"
 )
 
@@ -74,8 +74,8 @@ func (p *Set) followDelays(ctx context.Context, api *client.Client, command stri
 // parameters. Unless typed is set, those list the hosts. If the rollout stops early, the voters then
 // know which hosts it did not reach.
 func (i *Installation) listOthers(ctx context.Context, api *client.Client, plan rollout.Plan,
-	typed bool) (patchrun.Others, map[string][]string) {
-	others := patchrun.Others{Offline: hostIDs(plan.Away)}
+	typed bool) (patchwire.Others, map[string][]string) {
+	others := patchwire.Others{Offline: hostIDs(plan.Away)}
 	for _, phase := range plan.Phases[1:] {
 		others.Later = append(others.Later, hostIDs(phase.Hosts)...)
 	}
@@ -101,7 +101,7 @@ func (i *Installation) listOthers(ctx context.Context, api *client.Client, plan 
 	}
 	if count > entry.MaxPatchRunHosts || !permitted() {
 		i.set.Notes = append(i.set.Notes, "hosts that this rollout does not reach keep the status of their last scan, and are not in its report")
-		return patchrun.Others{}, i.params
+		return patchwire.Others{}, i.params
 	}
 	return others, params
 }

@@ -4,9 +4,9 @@ import (
 	"context"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/pkgshare"
 	"fleet/node/fleet"
 	"fleet/node/operator"
+	"fleet/node/protocol/patchwire"
 )
 
 // via returns the value of the patch document's Via parameter for the peers in sets. All hosts
@@ -16,8 +16,8 @@ func (p *Set) via(ctx context.Context, api *client.Client, sets []string) ([]str
 	if err != nil {
 		return nil, err
 	}
-	if len(nodes) > pkgshare.MaxPeers {
-		return nil, fleet.Errorf(fleet.Invalid, "%d peers are selected; the limit is %d", len(nodes), pkgshare.MaxPeers)
+	if len(nodes) > patchwire.MaxPeers {
+		return nil, fleet.Errorf(fleet.Invalid, "%d peers are selected; the limit is %d", len(nodes), patchwire.MaxPeers)
 	}
 	return operator.Map(NewSet(nodes, p.Now).Sorted(), func(h *Host) string { return h.Name + "=" + string(h.InstanceId) }), nil
 }

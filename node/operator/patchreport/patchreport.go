@@ -12,12 +12,12 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/feature/patch"
-	"fleet/node/feature/patchrun"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/patching"
 	"fleet/node/operator/query"
+	"fleet/node/protocol/patchwire"
 	"fleet/node/spec/nodeset"
 )
 
@@ -61,7 +61,7 @@ type Change struct {
 // Problem reports whether the host needs attention.
 func (h *Host) Problem() bool {
 	// Outcomes lists the worst first.
-	badOutcome := slices.Index(patchrun.Outcomes, h.Outcome) <= slices.Index(patchrun.Outcomes, fleet.PatchIncomplete)
+	badOutcome := slices.Index(patchwire.Outcomes, h.Outcome) <= slices.Index(patchwire.Outcomes, fleet.PatchIncomplete)
 	return h.Drained || h.Warning != "" || badOutcome
 }
 
@@ -194,12 +194,12 @@ func newRun(run fleet.PatchRun, changes map[[2]string][]patch.Row, present *patc
 		r.Hosts = append(r.Hosts, h)
 	}
 
-	r.Summary = cmp.Or(patchrun.Tally(func(outcome string) int { return counts[outcome] }), "no hosts")
+	r.Summary = cmp.Or(patchwire.Tally(func(outcome string) int { return counts[outcome] }), "no hosts")
 	slices.SortStableFunc(r.Hosts, func(a, b Host) int {
 		return cmp.Or(
 			trueFirst(a.Drained, b.Drained),
 			trueFirst(a.Problem(), b.Problem()),
-			slices.Index(patchrun.Outcomes, a.Outcome)-slices.Index(patchrun.Outcomes, b.Outcome),
+			slices.Index(patchwire.Outcomes, a.Outcome)-slices.Index(patchwire.Outcomes, b.Outcome),
 			nodeset.Compare(a.Name, b.Name),
 		)
 	})

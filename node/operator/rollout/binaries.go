@@ -7,21 +7,21 @@ import (
 	"path/filepath"
 	"time"
 
-	"fleet/node/feature/upgrade"
 	"fleet/node/fleet"
 	"fleet/node/operator"
+	"fleet/node/protocol/upgradeorder"
 	"fleet/node/system/service"
 )
 
 // Binaries are the files of an upgrade, one for each platform.
 type Binaries struct {
-	Order upgrade.Order           // sent to the hosts; set Healthy and Patience before the rollout
+	Order upgradeorder.Order      // sent to the hosts; set Healthy and Patience before the rollout
 	Paths map[fleet.Digest]string // local path of each binary in Order.Programs
 }
 
 // Add checks a binary and adds it. A binary for this platform is run to read its version.
 func (b *Binaries) Add(ctx context.Context, path string) error {
-	p, err := upgrade.Inspect(path)
+	p, err := upgradeorder.Inspect(path)
 	if err != nil {
 		return err
 	}
@@ -35,7 +35,7 @@ func (b *Binaries) Add(ctx context.Context, path string) error {
 	b.Paths[p.Digest] = path
 	b.Order.Programs = append(b.Order.Programs, p)
 
-	if p.Platform == upgrade.ThisPlatform() {
+	if p.Platform == upgradeorder.ThisPlatform() {
 		b.Order.Version, err = queryVersion(ctx, path)
 	}
 	return err
@@ -70,7 +70,7 @@ func queryVersion(ctx context.Context, path string) (string, error) {
 			WithHint("check that it is executable (chmod +x)")
 	}
 
-	var f upgrade.Facts
+	var f upgradeorder.Facts
 	if err := json.Unmarshal(out, &f); err != nil || f.Version == "" || len(f.DataDirs) == 0 {
 		return "", fleet.Errorf(fleet.Invalid, "%s is not a release that supports upgrades: unexpected version output", path)
 	}

@@ -8,9 +8,9 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/feature/patch"
-	"fleet/node/feature/upgrade"
 	"fleet/node/fleet"
 	"fleet/node/operator/query"
+	"fleet/node/protocol/upgradeorder"
 	"fleet/node/spec/inventoryspec"
 	"fleet/node/spec/nodeset"
 )
@@ -24,7 +24,7 @@ const notUnderSystemd = "the agent is not a systemd service; replace its binary 
 
 // readObstacles returns why each host cannot carry out an order, or "" if its inventory shows
 // no reason. Hosts without a current inventory are absent.
-func readObstacles(ctx context.Context, api *client.Client, order upgrade.Order) map[fleet.NodeID]string {
+func readObstacles(ctx context.Context, api *client.Client, order upgradeorder.Order) map[fleet.NodeID]string {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 
@@ -47,7 +47,7 @@ func readObstacles(ctx context.Context, api *client.Client, order upgrade.Order)
 }
 
 // obstacle returns why a host cannot carry out an order, or "".
-func obstacle(order upgrade.Order, underSystemd bool, architecture string) string {
+func obstacle(order upgradeorder.Order, underSystemd bool, architecture string) string {
 	if !underSystemd {
 		return notUnderSystemd
 	}

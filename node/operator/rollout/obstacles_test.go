@@ -4,12 +4,12 @@ import (
 	"strings"
 	"testing"
 
-	"fleet/node/feature/upgrade"
 	"fleet/node/fleet"
+	"fleet/node/protocol/upgradeorder"
 )
 
 func TestPlanSkipsHostsThatCannotUpgrade(t *testing.T) {
-	order := upgrade.Order{Programs: []upgrade.Program{{Platform: "linux/amd64"}}}
+	order := upgradeorder.Order{Programs: []upgradeorder.Program{{Platform: "linux/amd64"}}}
 	container, arm, ordinary, unknown, upgraded := hostN(1), hostN(2), hostN(3), hostN(4), hostN(5)
 	upgraded.Digest = fleet.Sum([]byte("new"))
 	o := Options{

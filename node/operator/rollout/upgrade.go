@@ -11,11 +11,11 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/upgrade"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/run"
 	"fleet/node/operator/targets"
+	"fleet/node/protocol/upgradeorder"
 	"fleet/raftfsm/entry"
 )
 
@@ -108,7 +108,7 @@ func (u *Upgrade) selected(ctx context.Context, api *client.Client, o *Options) 
 		return nil, nil
 	}
 
-	command, err := run.BuiltIn(upgrade.Document, u.binaries.Order.Parameters(), run.Options{})
+	command, err := run.BuiltIn(upgradeorder.Document, u.binaries.Order.Parameters(), run.Options{})
 	if err != nil {
 		return nil, err
 	}
@@ -194,7 +194,7 @@ func (u *Upgrade) deliverTime() time.Duration {
 	for _, p := range o.Programs {
 		download = max(download, fleet.BinaryTime(p.Size))
 	}
-	return download + cmp.Or(o.Healthy, upgrade.DefaultHealthy) + cmp.Or(o.Patience, upgrade.DefaultPatience) + 20*time.Minute
+	return download + cmp.Or(o.Healthy, upgradeorder.DefaultHealthy) + cmp.Or(o.Patience, upgradeorder.DefaultPatience) + 20*time.Minute
 }
 
 // send uploads the binaries and sends the command that upgrades some hosts.
@@ -214,7 +214,7 @@ func (u *Upgrade) send(ctx context.Context, api *client.Client, phase Phase, hos
 	order.Sources = downloadSources(u.sources)
 	o := run.Options{DeliverWithin: u.deliverTime(), Comment: "upgrade to " + u.binaries.Name() + ": " + phase.Name}
 	o.Concurrency, o.MaxErrors = phase.RateControl(len(hosts))
-	command, err := run.BuiltIn(upgrade.Document, order.Parameters(), o)
+	command, err := run.BuiltIn(upgradeorder.Document, order.Parameters(), o)
 	if err != nil {
 		return "", err
 	}
@@ -232,7 +232,7 @@ func (u *Upgrade) send(ctx context.Context, api *client.Client, phase Phase, hos
 func downloadSources(have []Host) []fleet.NodeID {
 	var ids []fleet.NodeID
 	for _, h := range slices.Backward(have) {
-		if len(ids) < upgrade.MaxSources && !slices.Contains(ids, h.ID) {
+		if len(ids) < upgradeorder.MaxSources && !slices.Contains(ids, h.ID) {
 			ids = append(ids, h.ID)
 		}
 	}

@@ -12,12 +12,12 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/operator/access"
 	"fleet/node/operator/targets"
 	"fleet/node/operator/voters"
+	"fleet/node/protocol/voterplan"
 	"fleet/node/secrets"
 	"fleet/node/ssm"
 	"fleet/node/trust/ops"
@@ -160,7 +160,7 @@ func (c *Change) commit(ctx context.Context, by identity.Approvals, inherited []
 	}
 
 	change := &voters.Change{API: c.API, File: c.file, Root: c.key, Now: c.Now, Warn: c.Warn}
-	if _, err := change.Commit(ctx, enrol.PlanUnchanged(c.trust), false); err != nil {
+	if _, err := change.Commit(ctx, voterplan.Unchanged(c.trust), false); err != nil {
 		return fleet.Errorf(fleet.KindOf(err), "%w", err).
 			WithHint("keep %s, and repeat this command: the change may have been committed", c.Path)
 	}
@@ -291,6 +291,6 @@ func (c *Change) inheritSecrets(ctx context.Context, s *identity.Succession) err
 
 // Veto cancels all confirmations of a replacement, by signing the next trust.json.
 func Veto(ctx context.Context, r *voters.Change) error {
-	_, err := r.Commit(ctx, enrol.PlanUnchanged(r.Trust), false)
+	_, err := r.Commit(ctx, voterplan.Unchanged(r.Trust), false)
 	return err
 }

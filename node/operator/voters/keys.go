@@ -7,11 +7,11 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/sleep"
 	"fleet/node/operator/targets"
+	"fleet/node/protocol/voterplan"
 	"fleet/node/trust/ops"
 )
 
@@ -61,7 +61,7 @@ func (r *Change) RotateIssuers(ctx context.Context, confirm func() error) ([]Iss
 	if err != nil {
 		return nil, err
 	}
-	plan, err := enrol.PlanRotation(r.Trust, candidates, r.keys(r.voters()), r.Now())
+	plan, err := voterplan.Rotation(r.Trust, candidates, r.keys(r.voters()), r.Now())
 	if err != nil {
 		return nil, err
 	}

@@ -11,13 +11,13 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/sleep"
 	"fleet/node/operator"
 	"fleet/node/operator/platforms"
 	"fleet/node/operator/targets"
+	"fleet/node/protocol/voterplan"
 	"fleet/node/spec/nodeset"
 	"fleet/node/trust/ops"
 )
@@ -104,7 +104,7 @@ func (r *Change) candidates(ctx context.Context, ids []fleet.NodeID, newIssuer b
 
 // keys returns a lookup for the agent keys of the requested hosts. A node ID is a hash of its
 // key, so the fleet cannot substitute another host's key.
-func (r *Change) keys(asked []fleet.NodeID) enrol.KeyOf {
+func (r *Change) keys(asked []fleet.NodeID) voterplan.KeyOf {
 	return func(id fleet.NodeID) (fleet.PublicKey, error) {
 		for _, n := range r.nodes {
 			if n.InstanceId != id || !slices.Contains(asked, id) {
@@ -122,7 +122,7 @@ func (r *Change) keys(asked []fleet.NodeID) enrol.KeyOf {
 }
 
 // PlanAdd plans to make hosts voters. The plan is nil if all of them vote already.
-func (r *Change) PlanAdd(ctx context.Context, names []string) (*enrol.VoterPlan, error) {
+func (r *Change) PlanAdd(ctx context.Context, names []string) (*voterplan.Plan, error) {
 	ids := slices.Clone(r.eligible) // hosts left eligible by an earlier call
 	for _, id := range ids {
 		if _, err := r.candidates(ctx, []fleet.NodeID{id}, false); fleet.KindOf(err) == fleet.Unavailable {
@@ -156,12 +156,12 @@ func (r *Change) PlanAdd(ctx context.Context, names []string) (*enrol.VoterPlan,
 	if err != nil {
 		return nil, err
 	}
-	return enrol.PlanVoters(r.Trust, candidates, r.keys(ids))
+	return voterplan.Addition(r.Trust, candidates, r.keys(ids))
 }
 
 // PlanRemove plans to remove voters and, if they are compromised, to revoke what
 // they certified. The plan is nil if there is nothing to do.
-func (r *Change) PlanRemove(ctx context.Context, names []string, compromised bool) (*enrol.VoterPlan, error) {
+func (r *Change) PlanRemove(ctx context.Context, names []string, compromised bool) (*voterplan.Plan, error) {
 	var ids []fleet.NodeID
 	for _, name := range names {
 		n, err := targets.OneOrRemoved(ctx, r.API, name, true)
@@ -178,7 +178,7 @@ func (r *Change) PlanRemove(ctx context.Context, names []string, compromised boo
 			r.Note(name + " is not in the quorum")
 
 			// A former voter stays in the plan if its certificates must be revoked.
-			if !compromised || !enrol.Certifies(r.Trust, id) {
+			if !compromised || !voterplan.Certifies(r.Trust, id) {
 				continue
 			}
 		}
@@ -188,12 +188,12 @@ func (r *Change) PlanRemove(ctx context.Context, names []string, compromised boo
 	if len(ids) == 0 {
 		return nil, nil
 	}
-	return enrol.PlanRemoval(r.Trust, ids, compromised, r.Now())
+	return voterplan.Removal(r.Trust, ids, compromised, r.Now())
 }
 
 // PlanReplace plans to replace one voter with another host. The plan is nil if that
 // has happened already; call PlanRemove then, in case the old one is compromised.
-func (r *Change) PlanReplace(ctx context.Context, oldName, newName string, compromised bool) (*enrol.VoterPlan, error) {
+func (r *Change) PlanReplace(ctx context.Context, oldName, newName string, compromised bool) (*voterplan.Plan, error) {
 	old, err := targets.OneOrRemoved(ctx, r.API, oldName, true)
 	if err != nil {
 		return nil, err
@@ -212,12 +212,12 @@ func (r *Change) PlanReplace(ctx context.Context, oldName, newName string, compr
 	if err != nil {
 		return nil, err
 	}
-	return enrol.PlanReplacement(r.Trust, old.InstanceId, candidates[0], r.keys(ids), compromised, r.Now())
+	return voterplan.Replacement(r.Trust, old.InstanceId, candidates[0], r.keys(ids), compromised, r.Now())
 }
 
 // Commit signs a plan with the root key and submits it. force allows a change
 // after which fewer than a majority of the voters would be reachable.
-func (r *Change) Commit(ctx context.Context, plan *enrol.VoterPlan, force bool) (*fleet.ChangeQuorumResult, error) {
+func (r *Change) Commit(ctx context.Context, plan *voterplan.Plan, force bool) (*fleet.ChangeQuorumResult, error) {
 	var outdated []string
 	for _, n := range r.nodes {
 		if slices.Contains(n.Warnings, fleet.WarnRootKeyOutdated) {
@@ -280,7 +280,7 @@ func (r *Change) Renew(ctx context.Context, names []string) (*fleet.ChangeQuorum
 	if err != nil {
 		return nil, err
 	}
-	plan, err := enrol.PlanRenewal(r.Trust, candidates, r.keys(ids))
+	plan, err := voterplan.Renewal(r.Trust, candidates, r.keys(ids))
 	if err != nil {
 		return nil, err
 	}

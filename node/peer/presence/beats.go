@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/spec/heartbeat"
 )
 
 // BeatsConfig configures a host's heartbeat loop.
@@ -32,9 +33,6 @@ type BeatsConfig struct {
 	Logger *slog.Logger
 }
 
-// DefaultInterval is the time between two heartbeats of a host.
-const DefaultInterval = 15 * time.Second
-
 // Wanted is how many voters a host sends heartbeats to.
 const Wanted = 2
 
@@ -49,7 +47,7 @@ type Beats struct {
 
 // NewBeats makes the loop; Run starts it.
 func NewBeats(cfg BeatsConfig) *Beats {
-	cfg.Interval = cmp.Or(cfg.Interval, DefaultInterval)
+	cfg.Interval = cmp.Or(cfg.Interval, heartbeat.DefaultInterval)
 	return &Beats{cfg: cfg, kick: make(chan struct{}, 1)}
 }
 

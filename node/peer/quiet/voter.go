@@ -12,6 +12,7 @@ import (
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/heartbeat"
 	"fleet/node/transport"
 )
 
@@ -88,14 +89,14 @@ func (v *Voter) Begin(host fleet.NodeID, req *rpc.HeartbeatRequest) (finish func
 			return
 		}
 
-		period := min(time.Duration(intervals)*presence.DefaultInterval, rpc.MaxQuiet)
+		period := min(time.Duration(intervals)*heartbeat.DefaultInterval, rpc.MaxQuiet)
 		v.mu.Lock()
 		defer v.mu.Unlock()
 		resp.Quiet = uint32(period / time.Second)
 		// If the era has changed since Begin, the response may lack the latest news.
 		resp.Excused = upToDate && link.Quiet() && era == v.era
 		if resp.Excused {
-			v.excused[host] = &excuseRecord{link: link, until: time.Now().Add(period + presence.DefaultInterval)}
+			v.excused[host] = &excuseRecord{link: link, until: time.Now().Add(period + heartbeat.DefaultInterval)}
 		}
 	}
 }
@@ -137,7 +138,7 @@ func (v *Voter) recall() (links []rpc.Link) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.era++
-	due := time.Now().Add(presence.DefaultInterval)
+	due := time.Now().Add(heartbeat.DefaultInterval)
 	for _, a := range v.excused {
 		if !a.woken {
 			a.woken = true

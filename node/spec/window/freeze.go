@@ -58,3 +58,25 @@ func Frozen(f *fleet.Freeze, window string, t time.Time) *fleet.FreezePeriod {
 	}
 	return &f.Periods[i]
 }
+
+// NextTransition reports whether a period covers a time, and when that changes; zero is never.
+func NextTransition(periods []fleet.FreezePeriod, at time.Time) (closed bool, next time.Time) {
+	slices.SortFunc(periods, func(a, b fleet.FreezePeriod) int { return a.From.Compare(b.From) })
+	for _, p := range periods {
+		switch {
+		case !p.Until.After(at):
+		// The period is over.
+		case !p.From.After(at):
+			// Continue from its end, because another period may overlap or adjoin it.
+			closed = true
+			at = p.Until
+		case !closed:
+			return false, p.From
+		}
+	}
+
+	if closed {
+		return true, at
+	}
+	return false, time.Time{}
+}

@@ -74,3 +74,24 @@ func matches(patterns []string, name string) bool {
 func validMark(s string) bool { return len(s) <= 128 && markPattern.MatchString(s) }
 
 func hasNUL(s string) bool { return strings.IndexByte(s, 0) >= 0 }
+
+// reservedPrefixes lists the prefixes of variables that identify the command and host. Scripts rely on
+// them, so commands cannot set them.
+var reservedPrefixes = []string{"FLEET_", "SSM_", "AWS_SSM_"}
+
+// CheckCommandEnv rejects variables that fail CheckEnv or have a reserved name. The
+// error never includes a value.
+func CheckCommandEnv(env []string) error {
+	if err := CheckEnv(env); err != nil {
+		return err
+	}
+	for _, s := range env {
+		name, _, _ := strings.Cut(s, "=")
+		for _, r := range reservedPrefixes {
+			if strings.HasPrefix(strings.ToUpper(name), r) {
+				return fleet.Errorf(fleet.Invalid, "environment: %.64s may not be set: names that begin with %s are reserved", name, r)
+			}
+		}
+	}
+	return nil
+}

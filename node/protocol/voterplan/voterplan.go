@@ -1,4 +1,6 @@
-package enrol
+// Package voterplan drafts and signs the next trust.json for a change of the voters. It runs where
+// the root key is: on a client, or on a host that is being recovered.
+package voterplan
 
 import (
 	"slices"
@@ -8,9 +10,9 @@ import (
 	"fleet/node/identity"
 )
 
-// VoterPlan is a quorum change to be signed with the root key. It is shown to the operator
+// Plan is a quorum change to be signed with the root key. It is shown to the operator
 // first, and then sent as a request.
-type VoterPlan struct {
+type Plan struct {
 	Candidates []*identity.SignedCandidate // verified, in the order specified
 	Voters     []fleet.NodeID              // voters after the change
 	Eligible   []fleet.NodeID              // eligible non-voters after the change
@@ -28,11 +30,11 @@ const IssuerOverlap = 7 * 24 * time.Hour
 // KeyOf returns a node's agent key, for verifying its request.
 type KeyOf func(fleet.NodeID) (fleet.PublicKey, error)
 
-// PlanVoters plans the addition of candidates to the quorum. A fleet has 1, 3 or 5 voters, so
+// Addition plans the addition of candidates to the quorum. A fleet has 1, 3 or 5 voters, so
 // if the total is even, the last candidate stays an eligible non-voter. Hosts that an earlier
 // call left eligible are passed as candidates again, with fresh requests.
-func PlanVoters(trust *identity.Trust, candidates [][]byte, keys KeyOf) (*VoterPlan, error) {
-	plan := &VoterPlan{}
+func Addition(trust *identity.Trust, candidates [][]byte, keys KeyOf) (*Plan, error) {
+	plan := &Plan{}
 	for _, b := range candidates {
 		c, err := plan.addCandidate(trust, b, keys)
 		if err != nil {
@@ -70,15 +72,15 @@ func PlanVoters(trust *identity.Trust, candidates [][]byte, keys KeyOf) (*VoterP
 	return plan, nil
 }
 
-// PlanRemoval plans the removal of voters. Certificates that they issued remain valid for
+// Removal plans the removal of voters. Certificates that they issued remain valid for
 // IssuerOverlap, or are revoked immediately if compromised is set, in which case remove may
 // also list former voters.
 //
 // Exactly 1, 3 or 5 voters must remain. An even number adds no fault tolerance, and shrinking
 // to one voter lowers tickets to a single signature, so the count is never adjusted
 // automatically.
-func PlanRemoval(trust *identity.Trust, remove []fleet.NodeID, compromised bool, now time.Time) (*VoterPlan, error) {
-	plan := &VoterPlan{}
+func Removal(trust *identity.Trust, remove []fleet.NodeID, compromised bool, now time.Time) (*Plan, error) {
+	plan := &Plan{}
 	plan.startFrom(trust)
 	for _, id := range remove {
 		revokesIssuer := compromised && Certifies(trust, id)
@@ -110,10 +112,10 @@ func Certifies(trust *identity.Trust, id fleet.NodeID) bool {
 	return slices.ContainsFunc(trust.Issuers, func(i identity.TrustIssuer) bool { return i.Node == id })
 }
 
-// PlanReplacement plans replacing a voter with a candidate, in a single version of trust.json.
-func PlanReplacement(trust *identity.Trust, old fleet.NodeID, candidate []byte, keys KeyOf, compromised bool,
-	now time.Time) (*VoterPlan, error) {
-	plan := &VoterPlan{}
+// Replacement plans replacing a voter with a candidate, in a single version of trust.json.
+func Replacement(trust *identity.Trust, old fleet.NodeID, candidate []byte, keys KeyOf, compromised bool,
+	now time.Time) (*Plan, error) {
+	plan := &Plan{}
 	c, err := plan.addCandidate(trust, candidate, keys)
 	if err != nil {
 		return nil, err
@@ -133,9 +135,9 @@ func PlanReplacement(trust *identity.Trust, old fleet.NodeID, candidate []byte, 
 	return plan, nil
 }
 
-// PlanRenewal plans new certificates for the voters' existing keys.
-func PlanRenewal(trust *identity.Trust, candidates [][]byte, keys KeyOf) (*VoterPlan, error) {
-	plan := &VoterPlan{}
+// Renewal plans new certificates for the voters' existing keys.
+func Renewal(trust *identity.Trust, candidates [][]byte, keys KeyOf) (*Plan, error) {
+	plan := &Plan{}
 	for _, b := range candidates {
 		c, err := plan.addCandidate(trust, b, keys)
 		if err != nil {
@@ -152,10 +154,10 @@ func PlanRenewal(trust *identity.Trust, candidates [][]byte, keys KeyOf) (*Voter
 	return plan, nil
 }
 
-// PlanRotation plans new issuing keys for voters. Signatures by the old keys remain valid for
+// Rotation plans new issuing keys for voters. Signatures by the old keys remain valid for
 // IssuerOverlap.
-func PlanRotation(trust *identity.Trust, candidates [][]byte, keys KeyOf, now time.Time) (*VoterPlan, error) {
-	plan := &VoterPlan{}
+func Rotation(trust *identity.Trust, candidates [][]byte, keys KeyOf, now time.Time) (*Plan, error) {
+	plan := &Plan{}
 	plan.startFrom(trust)
 	for _, b := range candidates {
 		c, err := plan.addCandidate(trust, b, keys)
@@ -176,15 +178,15 @@ func PlanRotation(trust *identity.Trust, candidates [][]byte, keys KeyOf, now ti
 	return plan, nil
 }
 
-// PlanRecovery plans the next epoch with self as the only voter. Anything that the former
+// Recovery plans the next epoch with self as the only voter. Anything that the former
 // voters commit or sign afterward is invalid.
-func PlanRecovery(trust *identity.Trust, self fleet.NodeID, issuer fleet.PublicKey, now time.Time) (*VoterPlan, error) {
+func Recovery(trust *identity.Trust, self fleet.NodeID, issuer fleet.PublicKey, now time.Time) (*Plan, error) {
 	if !trust.HasVoter(self) {
 		return nil, fleet.Errorf(fleet.Conflict, "%s is not a voter: only voters have the complete log", self).
 			WithHint("run this on a voter")
 	}
 
-	plan := &VoterPlan{Voters: []fleet.NodeID{self}}
+	plan := &Plan{Voters: []fleet.NodeID{self}}
 	plan.startFrom(trust)
 	plan.next.Epoch++
 	for _, v := range trust.Voters {
@@ -202,15 +204,15 @@ func PlanRecovery(trust *identity.Trust, self fleet.NodeID, issuer fleet.PublicK
 	return plan, nil
 }
 
-// PlanUnchanged signs the same voters again, as the next version.
-func PlanUnchanged(trust *identity.Trust) *VoterPlan {
-	plan := &VoterPlan{Voters: trust.VoterIDs()}
+// Unchanged signs the same voters again, as the next version.
+func Unchanged(trust *identity.Trust) *Plan {
+	plan := &Plan{Voters: trust.VoterIDs()}
 	plan.startFrom(trust)
 	return plan
 }
 
 // addCandidate verifies a candidate's request and adds it to the plan.
-func (p *VoterPlan) addCandidate(trust *identity.Trust, b []byte, keys KeyOf) (*identity.SignedCandidate, error) {
+func (p *Plan) addCandidate(trust *identity.Trust, b []byte, keys KeyOf) (*identity.SignedCandidate, error) {
 	c, err := identity.ParseCandidate(b)
 	if err != nil {
 		return nil, err
@@ -235,7 +237,7 @@ func (p *VoterPlan) addCandidate(trust *identity.Trust, b []byte, keys KeyOf) (*
 }
 
 // startFrom initializes the next trust.json as a copy of the current one.
-func (p *VoterPlan) startFrom(trust *identity.Trust) {
+func (p *Plan) startFrom(trust *identity.Trust) {
 	next := *trust
 	next.FirstOperator = nil
 	next.Voters = slices.Clone(trust.Voters)
@@ -243,7 +245,7 @@ func (p *VoterPlan) startFrom(trust *identity.Trust) {
 	p.next = &next
 }
 
-func (p *VoterPlan) addVoter(c *identity.SignedCandidate) {
+func (p *Plan) addVoter(c *identity.SignedCandidate) {
 	// A former voter may return with an issuing key that is still listed.
 	p.next.Issuers = slices.DeleteFunc(p.next.Issuers, func(i identity.TrustIssuer) bool { return i.Key == c.Issuer })
 	p.next.Voters = append(p.next.Voters, identity.TrustVoter{Node: c.Node, Key: c.Quorum})
@@ -251,7 +253,7 @@ func (p *VoterPlan) addVoter(c *identity.SignedCandidate) {
 	p.next.K = identity.ThresholdFor(len(p.next.Voters))
 }
 
-func (p *VoterPlan) removeVoter(id fleet.NodeID, compromised bool, now time.Time) {
+func (p *Plan) removeVoter(id fleet.NodeID, compromised bool, now time.Time) {
 	p.next.Voters = slices.DeleteFunc(p.next.Voters, func(v identity.TrustVoter) bool { return v.Node == id })
 	p.next.K = identity.ThresholdFor(len(p.next.Voters))
 	p.retireIssuers(id, compromised, now)
@@ -262,7 +264,7 @@ func (p *VoterPlan) removeVoter(id fleet.NodeID, compromised bool, now time.Time
 
 // retireIssuers expires a host's issuing keys after IssuerOverlap, or immediately if
 // compromised. It never extends an existing expiry.
-func (p *VoterPlan) retireIssuers(id fleet.NodeID, compromised bool, now time.Time) {
+func (p *Plan) retireIssuers(id fleet.NodeID, compromised bool, now time.Time) {
 	var left []identity.TrustIssuer
 	for _, i := range p.next.Issuers {
 		if i.Node == id && compromised {
@@ -278,12 +280,12 @@ func (p *VoterPlan) retireIssuers(id fleet.NodeID, compromised bool, now time.Ti
 
 // Changes reports whether trust.json changes, and so whether the root key has
 // more to sign than certificates.
-func (p *VoterPlan) Changes() bool { return p.next != nil }
+func (p *Plan) Changes() bool { return p.next != nil }
 
 // Sign builds the request, with the candidates' certificates and, if it changes, the next
 // trust.json. The root key file records that version before it is returned (see
 // identity.RootKeyFile.SignTrust).
-func (p *VoterPlan) Sign(root identity.PrivateKey, file *identity.RootKeyFile, now time.Time) (*fleet.ChangeQuorumRequest, error) {
+func (p *Plan) Sign(root identity.PrivateKey, file *identity.RootKeyFile, now time.Time) (*fleet.ChangeQuorumRequest, error) {
 	req := &fleet.ChangeQuorumRequest{}
 	for _, c := range p.Candidates {
 		quorum, err := identity.IssueQuorum(root, file.Certificate, c.Node, c.Quorum, now)
@@ -338,4 +340,21 @@ func pruneIssuers(issuers []identity.TrustIssuer, now time.Time) []identity.Trus
 		issuers = slices.Delete(issuers, first, first+1)
 	}
 	return issuers
+}
+
+// Restore plans the next epoch with self as the only voter, whether or not it was a voter before.
+func Restore(trust *identity.Trust, self fleet.NodeID, quorumKey, issuerKey fleet.PublicKey, now time.Time) *Plan {
+	plan := &Plan{Voters: []fleet.NodeID{self}}
+	plan.startFrom(trust)
+	plan.next.Epoch++
+	for _, v := range trust.Voters {
+		plan.removeVoter(v.Node, false, now)
+	}
+
+	c := &identity.SignedCandidate{}
+	c.Node = self
+	c.Quorum = quorumKey
+	c.Issuer = issuerKey
+	plan.addVoter(c)
+	return plan
 }

@@ -1,16 +1,15 @@
-package patchrun
+package patchwire
 
 // A client that drives a rollout tells the voters how its commands belong together. From feature
 // level 7, it uses the field PatchRun. Below that level, and in release 0.4.0, it encodes the same
 // values in the comment and the parameters. Only this file knows that encoding, and it ignores the
 // text of a command that has the field.
 //
-// Apply checks only the field. First and Run.unsent check both forms.
+// Apply checks only the field. Package patchrun checks both forms.
 
 import (
 	"strings"
 
-	"fleet/node/command/derive"
 	"fleet/node/fleet"
 	"fleet/node/ssm"
 )
@@ -44,7 +43,7 @@ func (p Position) Comment(description string) string {
 	return comment
 }
 
-// PositionOf decodes a command's position. Use First to find the run that it really belongs to.
+// PositionOf decodes a command's position. Use patchrun.First to find the run that it really belongs to.
 func PositionOf(c *fleet.Command) Position {
 	if part := c.PatchRun; part != nil {
 		return Position{Run: part.Run, Canaries: part.Canaries}
@@ -68,12 +67,13 @@ func (o Others) AddTo(parameters map[string][]string) {
 	parameters[othersParameter] = []string{encode(laterToken, o.Later), encode(offlineToken, o.Offline)}
 }
 
-func othersOf(c *fleet.Command) (o Others) {
+// OthersOf decodes the other hosts of a first command. parameter returns the values of a parameter.
+func OthersOf(c *fleet.Command, parameter func(c *fleet.Command, name string) []string) (o Others) {
 	if part := c.PatchRun; part != nil {
 		return Others{Later: part.Later, Offline: part.Offline}
 	}
 
-	for _, value := range derive.Parameter(c, othersParameter) {
+	for _, value := range parameter(c, othersParameter) {
 		token, ids, _ := strings.Cut(value, " ")
 		for id := range strings.FieldsSeq(ids) {
 			switch token {

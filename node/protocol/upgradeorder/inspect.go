@@ -1,4 +1,4 @@
-package upgrade
+package upgradeorder
 
 import (
 	"bytes"
@@ -124,4 +124,11 @@ func platformOf(f io.ReaderAt) (string, error) {
 		return "", errors.New("unsupported CPU architecture")
 	}
 	return system + "/" + arch, nil
+}
+
+// Facts is the output of "fleet version -o json".
+type Facts struct {
+	Version  string   `json:"Version"`
+	Platform string   `json:"Platform"`
+	DataDirs []string `json:"DataDirs"` // formats of the data directory that it reads
 }
