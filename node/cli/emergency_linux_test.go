@@ -6,9 +6,9 @@ import (
 	"testing"
 
 	"fleet/node/cli/cmdenv"
-	"fleet/node/feature/rendezvous"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/protocol/sessionwire"
 	"fleet/node/transport"
 )
 
@@ -29,7 +29,7 @@ func TestEmergencyWithoutVoters(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if _, _, err := rendezvous.EnterEmergency(conn, key, nil, "root", ""); fleet.KindOf(err) != fleet.Denied {
+		if _, _, err := sessionwire.EnterEmergency(conn, key, nil, "root", ""); fleet.KindOf(err) != fleet.Denied {
 			t.Errorf("%s's key: %v, want a denial", name, err)
 		}
 		_ = conn.Close()

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"testing"
 
-	"fleet/node/feature/recordings"
 	"fleet/node/lib/testcheck"
+	"fleet/node/protocol/sessioncast"
 )
 
 func TestReplayFile(t *testing.T) {
@@ -18,7 +18,7 @@ func TestReplayFile(t *testing.T) {
 	text, err := os.ReadFile(chunks)
 	testcheck.NoError(t, err)
 	whole, recording := bytes.NewBuffer(text), filepath.Join(t.TempDir(), "session.rec")
-	testcheck.NoError(t, recordings.WriteEnd(whole))
+	testcheck.NoError(t, sessioncast.WriteEnd(whole))
 	testcheck.NoError(t, os.WriteFile(recording, whole.Bytes(), 0o600))
 	for _, flag := range []string{"--speed=0", "--cast"} {
 		if code := w.run(t, "session", "replay", chunks, "--identity", key, flag); code != 1 || strings.Count(w.stdout.String(), "y") != 16000 ||

@@ -26,12 +26,12 @@ import (
 	"fleet/node"
 	"fleet/node/api/client"
 	"fleet/node/cluster/enrol"
-	"fleet/node/feature/rendezvous"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
 	"fleet/node/lib/wire"
 	"fleet/node/peer/rpc"
+	"fleet/node/protocol/sessionwire"
 	"fleet/node/ssm"
 	"fleet/node/transport"
 	"fleet/node/trust/ticket"
@@ -590,7 +590,7 @@ func (r *raid) emergencyPort(ctx context.Context, at endpoint, addr string) erro
 		return err
 	}
 	defer conn.Close() //nolint:errcheck // the test is over
-	if _, _, err := rendezvous.EnterEmergency(conn, r.key, nil, "root", ""); fleet.KindOf(err) != fleet.Denied {
+	if _, _, err := sessionwire.EnterEmergency(conn, r.key, nil, "root", ""); fleet.KindOf(err) != fleet.Denied {
 		return errors.Join(errors.New("emergency access was not denied"), err)
 	}
 	return nil
@@ -606,7 +606,7 @@ func (r *raid) sessionPort(ctx context.Context, at endpoint, addr string) error 
 		return err
 	}
 	defer conn.Close() //nolint:errcheck // it is the thief's
-	if err := (&rendezvous.Handshake{Key: r.key}).SendHello(conn); err != nil {
+	if err := (&sessionwire.Handshake{Key: r.key}).SendHello(conn); err != nil {
 		return err
 	}
 	return expectNoData(conn, 100*time.Millisecond)

@@ -13,8 +13,8 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/cli/cmdenv"
-	"fleet/node/feature/recordings"
-	"fleet/node/feature/session"
+	"fleet/node/operator/playback"
+	"fleet/node/protocol/sessioncast"
 )
 
 // isRecordingFile tells a path from a session ID, which has no dot or slash.
@@ -28,7 +28,7 @@ func replayFile(env *cmdenv.Env, c *cli.Context, keys []age.Identity, pause time
 	}
 	defer f.Close()
 
-	plain := bufio.NewReader(recordings.OpenFile(f, keys...))
+	plain := bufio.NewReader(sessioncast.OpenFile(f, keys...))
 	_, err = plain.Peek(1)
 	if errors.As(err, new(*age.NoIdentityMatchError)) {
 		return err
@@ -46,9 +46,9 @@ func play(env *cmdenv.Env, c *cli.Context, plain io.Reader, pause time.Duration)
 		return err
 	}
 
-	r, err := session.OpenRecording(plain)
+	r, err := sessioncast.OpenRecording(plain)
 	if err != nil {
 		return err
 	}
-	return session.Player{Speed: opt.Speed.Get(c), Pause: pause}.Play(c.Context, env.Out, r)
+	return playback.Player{Speed: opt.Speed.Get(c), Pause: pause}.Play(c.Context, env.Out, r)
 }

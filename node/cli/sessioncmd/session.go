@@ -11,10 +11,10 @@ import (
 	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
 	"fleet/node/cli/remoterun"
-	"fleet/node/feature/recordings"
 	"fleet/node/operator"
 	"fleet/node/operator/run"
 	"fleet/node/operator/sessions"
+	"fleet/node/protocol/sessioncast"
 )
 
 func SessionCommand(env *cmdenv.Env) *cli.Command {
@@ -249,7 +249,7 @@ func sessionReplay(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 	defer encrypted.Close() //nolint:errcheck // only read
-	return play(env, c, recordings.Open(encrypted, keys...), pause)
+	return play(env, c, sessioncast.Open(encrypted, keys...), pause)
 }
 
 func sessionReader(env *cmdenv.Env, api *client.Client) sessions.Reader {

@@ -16,9 +16,9 @@ import (
 
 	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/feature/session"
 	"fleet/node/operator"
 	"fleet/node/operator/sessions"
+	"fleet/node/protocol/termmodes"
 )
 
 // remoteProgram is what shell or exec runs.
@@ -83,7 +83,7 @@ func runRemote(ctx context.Context, env *cmdenv.Env, v *sessions.Session, p remo
 
 	in := env.In
 	if p.terminal && env.InTTY {
-		p.modes = session.TerminalModes(os.Stdin)
+		p.modes = termmodes.Get(os.Stdin)
 		restore, err := rawTerminal(ctx, abort)
 		if err != nil {
 			return err

@@ -14,6 +14,7 @@ import (
 	"filippo.io/age"
 
 	"fleet/node/peer/rpc"
+	"fleet/node/protocol/sessioncast"
 	"fleet/node/system/disk"
 )
 
@@ -46,7 +47,7 @@ func TestCorpus(t *testing.T) {
 		if err := NewStore(voter{dir: dir}).Read(t.Context(), session, &stored); err != nil {
 			t.Fatalf("%s: %v", dir, err)
 		}
-		if got, err := io.ReadAll(Open(&stored, auditor)); err != nil || string(got) != want {
+		if got, err := io.ReadAll(sessioncast.Open(&stored, auditor)); err != nil || string(got) != want {
 			t.Errorf("%s: %d bytes %.60q, %v; want %d bytes %.60q", dir, len(got), got, err, len(want), want)
 		}
 	}

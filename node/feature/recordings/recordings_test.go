@@ -19,6 +19,7 @@ import (
 	"fleet/node/lib/wire"
 	"fleet/node/peer/rpc"
 	"fleet/node/peer/rpc/rpctest"
+	"fleet/node/protocol/sessioncast"
 	"fleet/node/system/disk"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
@@ -33,7 +34,7 @@ func TestRecording(t *testing.T) {
 	var kept []byte
 	w := NewWriter(t.Context(), []age.Recipient{auditor.Recipient()}, func(_ context.Context, n uint32, sealed []byte) error {
 		var b bytes.Buffer
-		if err := wire.WriteFrame(&b, frame(n, sealed)); err != nil {
+		if err := wire.WriteFrame(&b, sessioncast.Frame(n, sealed)); err != nil {
 			return err
 		}
 		if bytes.Contains(sealed, []byte("secret")) {
@@ -47,14 +48,14 @@ func TestRecording(t *testing.T) {
 		t.Fatal(err)
 	}
 	testcheck.NoError(t, w.Close())
-	if got, err := io.ReadAll(Open(bytes.NewReader(kept), auditor)); err != nil || string(got) != text {
+	if got, err := io.ReadAll(sessioncast.Open(bytes.NewReader(kept), auditor)); err != nil || string(got) != text {
 		t.Errorf("%d bytes of %d came back: %v", len(got), len(text), err)
 	}
-	_, first, err := next(bytes.NewReader(kept))
+	_, first, err := sessioncast.ReadFrame(bytes.NewReader(kept))
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := io.ReadAll(Open(bytes.NewReader(kept[8+len(first):]), auditor)); fleet.KindOf(err) != fleet.Corrupt {
+	if _, err := io.ReadAll(sessioncast.Open(bytes.NewReader(kept[8+len(first):]), auditor)); fleet.KindOf(err) != fleet.Corrupt {
 		t.Errorf("without its first chunk: %v", err)
 	}
 }
@@ -156,7 +157,7 @@ func TestDiskBudget(t *testing.T) {
 		t.Errorf("beyond half of the budget: %v", err)
 	}
 	again := NewStore(v)
-	if err := again.sweep(); err != nil || again.Used() != k.Used() || k.Used() != 2*(2000+frameHead) {
+	if err := again.sweep(); err != nil || again.Used() != k.Used() || k.Used() != 2*(2000+sessioncast.FrameHead) {
 		t.Errorf("%d bytes, and %d after a restart: %v", k.Used(), again.Used(), err)
 	}
 }

@@ -24,6 +24,7 @@ import (
 	"fleet/node/lib/sleep"
 	"fleet/node/lib/wire"
 	"fleet/node/peer/rpc"
+	"fleet/node/protocol/sessioncast"
 	"fleet/node/spec/warning"
 )
 
@@ -235,7 +236,7 @@ func (s *Spool) Put(report rpc.SessionReport) {
 // not append to that recording again.
 func (s *Spool) Append(id fleet.CommandID, n uint32, sealed []byte) error {
 	var b bytes.Buffer
-	if err := wire.WriteFrame(&b, frame(n, sealed)); err != nil {
+	if err := wire.WriteFrame(&b, sessioncast.Frame(n, sealed)); err != nil {
 		return err
 	}
 
@@ -371,7 +372,7 @@ func (s *Spool) deliverRecording(ctx context.Context, e *spooled) error {
 	for {
 		piece := e.Report
 		piece.Summary.Events = ""
-		piece.N, piece.Sealed, err = next(rest)
+		piece.N, piece.Sealed, err = sessioncast.ReadFrame(rest)
 		if errors.As(err, new(*os.PathError)) {
 			return err
 		}
@@ -382,7 +383,7 @@ func (s *Spool) deliverRecording(ctx context.Context, e *spooled) error {
 		if err := s.send(ctx, &piece); err != nil {
 			return err
 		}
-		e.offset += frameHead + int64(len(piece.Sealed))
+		e.offset += sessioncast.FrameHead + int64(len(piece.Sealed))
 	}
 }
 

@@ -21,6 +21,7 @@ import (
 	"fleet/node/lib/sleep"
 	"fleet/node/lib/wire"
 	"fleet/node/peer/rpc"
+	"fleet/node/protocol/sessioncast"
 	"fleet/node/spec/warning"
 	"fleet/node/system/disk"
 	"fleet/raftfsm/state"
@@ -262,7 +263,7 @@ func (k *Store) appendChunk(req *rpc.RecordRequest) error {
 		return errors.Join(fleet.Errorf(fleet.TooLarge, "the recording is over %d MiB", maxLength>>20), f.Close())
 	}
 	if err == nil {
-		if err = wire.WriteFrame(f, frame(req.N, req.Sealed)); err != nil {
+		if err = wire.WriteFrame(f, sessioncast.Frame(req.N, req.Sealed)); err != nil {
 			err = errors.Join(err, f.Truncate(info.Size())) // a partial chunk would hide all later ones
 		}
 	}
@@ -271,7 +272,7 @@ func (k *Store) appendChunk(req *rpc.RecordRequest) error {
 	}
 
 	k.last[req.Command] = req.N + 1
-	k.used.Add(int64(len(req.Sealed)) + frameHead)
+	k.used.Add(int64(len(req.Sealed)) + sessioncast.FrameHead)
 	return nil
 }
 
@@ -290,12 +291,12 @@ func count(path string) (uint32, error) {
 	var have uint32
 	var whole int64 // the length of the complete chunks
 	for {
-		n, sealed, err := next(f)
+		n, sealed, err := sessioncast.ReadFrame(f)
 		if err != nil {
 			return have, f.Truncate(whole) // usually a no-op
 		}
 		have = n + 1
-		whole += frameHead + int64(len(sealed))
+		whole += sessioncast.FrameHead + int64(len(sealed))
 	}
 }
 
@@ -402,7 +403,7 @@ func (k *Store) merge(ctx context.Context, id fleet.CommandID, to io.Writer) (m 
 			m.gap = true
 		}
 		n = first.n
-		if err := wire.WriteFrame(to, frame(n, first.sealed)); err != nil {
+		if err := wire.WriteFrame(to, sessioncast.Frame(n, first.sealed)); err != nil {
 			return m, err
 		}
 	}
@@ -416,4 +417,4 @@ type part struct {
 	err    error
 }
 
-func (p *part) advance() { p.n, p.sealed, p.err = next(p.r) }
+func (p *part) advance() { p.n, p.sealed, p.err = sessioncast.ReadFrame(p.r) }

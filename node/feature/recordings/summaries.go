@@ -19,10 +19,6 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// RootOperator is shown as the operator of emergency sessions. It is not a valid
-// operator name.
-const RootOperator = fleet.RootOperator
-
 // listTimeout is how long List waits for the other voters.
 const listTimeout = 2 * time.Second
 
@@ -92,7 +88,7 @@ func (k *Store) authorize(req *rpc.SessionReport) error {
 	}
 
 	s.Name = k.host.NameOf(s.InstanceId)
-	s.Operator = RootOperator
+	s.Operator = fleet.RootOperator
 	s.Person = ""
 	s.ClaimedAddress = ""
 

@@ -21,6 +21,7 @@ import (
 	"fleet/node/lib/clientaddr"
 	"fleet/node/lib/wire"
 	"fleet/node/peer/rpc"
+	"fleet/node/protocol/sessioncast"
 	"fleet/node/system/disk"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
@@ -173,7 +174,7 @@ func TestSpoolSurvivesCrashAndOutage(t *testing.T) {
 		s := OpenSpool(dir, nil, time.Now, discard)
 		s.Put(report)
 		for n, text := range []string{"one ", "two"} {
-			check(s.Append(id, uint32(n), must(seal([]age.Recipient{auditorKey.Recipient()}, []byte(text)))))
+			check(s.Append(id, uint32(n), must(sessioncast.Seal([]age.Recipient{auditorKey.Recipient()}, []byte(text)))))
 		}
 		must(appendFile(s.path(id), []byte{0, 0, 1, 0, 9}, false)) // a torn chunk
 
@@ -186,13 +187,13 @@ func TestSpoolSurvivesCrashAndOutage(t *testing.T) {
 		}, time.Now, discard)
 		go s.Run(t.Context())
 		time.Sleep(2 * time.Hour)
-		got := listAll(t, k, query{Operator: RootOperator})
+		got := listAll(t, k, query{Operator: fleet.RootOperator})
 		if len(got) != 1 || got[0].Ending != AgentCrashed || got[0].Recorded != fleet.RecordedPartial || got[0].Seconds != 0 || got[0].ExitCode != nil {
 			t.Errorf("got %+v, want one crashed session", got)
 		}
 		var stored bytes.Buffer
 		check(k.Read(t.Context(), id, &stored))
-		if text := string(must(io.ReadAll(Open(&stored, auditorKey)))); text != "one two" || s.used.Load() != 0 || len(s.Warnings()) != 1 {
+		if text := string(must(io.ReadAll(sessioncast.Open(&stored, auditorKey)))); text != "one two" || s.used.Load() != 0 || len(s.Warnings()) != 1 {
 			t.Errorf("recording %q, %d bytes left, warnings %v", text, s.used.Load(), s.Warnings())
 		}
 		time.Sleep(warnFor)
@@ -299,20 +300,20 @@ func FuzzSummaries(f *testing.F) {
 func FuzzOpen(f *testing.F) {
 	piece := func(sealed []byte) *bytes.Buffer {
 		var b bytes.Buffer
-		check(wire.WriteFrame(&b, frame(0, sealed)))
+		check(wire.WriteFrame(&b, sessioncast.Frame(0, sealed)))
 		return &b
 	}
-	sealed := must(seal([]age.Recipient{auditorKey.Recipient()}, make([]byte, 2*maxPlain)))
+	sealed := must(sessioncast.Seal([]age.Recipient{auditorKey.Recipient()}, make([]byte, 2*sessioncast.MaxPlain)))
 	f.Add(piece(sealed).Bytes())
 	f.Add(must(io.ReadAll(must(age.Decrypt(bytes.NewReader(sealed), auditorKey)))))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		_, _ = io.Copy(io.Discard, Open(bytes.NewReader(b), auditorKey)) // must not panic
+		_, _ = io.Copy(io.Discard, sessioncast.Open(bytes.NewReader(b), auditorKey)) // must not panic
 		// Anyone can encrypt to an auditor, so the compressed content is untrusted too.
 		var encrypted bytes.Buffer
 		w := must(age.Encrypt(&encrypted, auditorKey.Recipient()))
 		must(w.Write(b))
 		check(w.Close())
-		if n, _ := io.Copy(io.Discard, Open(piece(encrypted.Bytes()), auditorKey)); n > maxPlain+1 {
+		if n, _ := io.Copy(io.Discard, sessioncast.Open(piece(encrypted.Bytes()), auditorKey)); n > sessioncast.MaxPlain+1 {
 			t.Errorf("one piece expanded to %d bytes", n)
 		}
 	})
@@ -343,7 +344,7 @@ func TestSummariesKeepThePersonAndClient(t *testing.T) {
 		{Operator: "kim-db", OrPerson: true}: "kim 192.0.2.8",
 		{Operator: "kim"}:                    "",
 		{Operator: "forged", OrPerson: true}: "",
-		{Operator: RootOperator}:             " ",
+		{Operator: fleet.RootOperator}:       " ",
 	} {
 		got := ""
 		for _, s := range listAll(t, k, q) {

@@ -9,6 +9,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
+	"fleet/node/protocol/sessioncast"
 )
 
 const (
@@ -64,7 +65,7 @@ func (w *Writer) Write(b []byte) (int, error) {
 	}
 
 	w.buf = append(w.buf, b...)
-	if len(w.buf) >= maxPlain {
+	if len(w.buf) >= sessioncast.MaxPlain {
 		w.nudge()
 	}
 	return len(b), nil
@@ -115,7 +116,7 @@ func (w *Writer) run() {
 
 	for n := uint32(0); ; {
 		w.mu.Lock()
-		plain := w.buf[:min(len(w.buf), maxPlain)]
+		plain := w.buf[:min(len(w.buf), sessioncast.MaxPlain)]
 		last := w.last
 		w.mu.Unlock()
 		if len(plain) == 0 {
@@ -126,7 +127,7 @@ func (w *Writer) run() {
 			continue
 		}
 
-		sealed, err := seal(w.to, plain)
+		sealed, err := sessioncast.Seal(w.to, plain)
 		if err == nil {
 			err = w.deliver(ctx, n, sealed)
 		}
@@ -140,7 +141,7 @@ func (w *Writer) run() {
 		w.mu.Lock()
 		w.buf = append([]byte(nil), w.buf[len(plain):]...)
 		w.room.Broadcast()
-		full := len(w.buf) >= maxPlain || w.last
+		full := len(w.buf) >= sessioncast.MaxPlain || w.last
 		w.mu.Unlock()
 		if !full {
 			w.pause()

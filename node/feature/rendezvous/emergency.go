@@ -16,6 +16,7 @@ import (
 	"fleet/node/lib/sleep"
 	"fleet/node/lib/wire"
 	"fleet/node/peer/rpc"
+	"fleet/node/protocol/sessionwire"
 	"fleet/node/system/process"
 	"fleet/node/transport"
 )
@@ -24,83 +25,20 @@ import (
 // on no voter, no clock and no free disk space.
 
 const (
-	emergencyVersion  = 1
-	maxEmergencyFrame = 8<<10 + identity.MaxSuccession
-
 	emergencyIdle        = time.Hour
 	emergencyMaxDuration = 24 * time.Hour
 )
-
-// emergencyRequest is the client's only frame before SSH.
-type emergencyRequest struct {
-	Version   int    `msgpack:"v"`
-	Account   string `msgpack:"a"`
-	Reason    string `msgpack:"r,omitempty"`
-	Signature []byte `msgpack:"s"` // over identity.Emergency
-
-	// Root is the certificate of the signing root key, if the root key has been rotated. The host
-	// may not know the new key yet.
-	Root []byte `msgpack:"c,omitempty"`
-}
-
-// EmergencyReply is the host's only frame before SSH.
-type EmergencyReply struct {
-	Refusal string `msgpack:"e,omitempty"`
-	Name    string `msgpack:"n,omitempty"` // as the host reports it; certificates hold only the ID
-	HostKey []byte `msgpack:"h,omitempty"`
-}
-
-// EnterEmergency requests a session on a connection from transport.DialEmergency.
-func EnterEmergency(
-	conn *transport.Conn, root identity.PrivateKey, s *identity.Succession, account, reason string,
-) (fleet.CommandID, *EmergencyReply, error) {
-	bound, err := binding(conn.ConnectionState())
-	if err != nil {
-		return "", nil, err
-	}
-	if err := conn.SetDeadline(time.Now().Add(matchTimeout)); err != nil {
-		return "", nil, err
-	}
-
-	grant := identity.Emergency{Binding: [32]byte(bound), Node: conn.Peer.Node, Account: account}
-	ctx, cancel := context.WithTimeout(context.Background(), helloTime) // the host waits no longer
-	defer cancel()
-	signature, err := grant.SignContext(ctx, root)
-	if err != nil {
-		return "", nil, err
-	}
-
-	req := emergencyRequest{
-		Version:   emergencyVersion,
-		Account:   account,
-		Reason:    reason,
-		Signature: signature,
-		Root:      s.CertificateOr(nil),
-	}
-	if err := wire.WriteFrame(conn, wire.MustMarshal(req)); err != nil {
-		return "", nil, err
-	}
-
-	var reply EmergencyReply
-	if err := wire.ReadMessage(conn, maxEmergencyFrame, &reply); err != nil {
-		return "", nil, fleet.Errorf(fleet.Unavailable, "the host did not answer the emergency request: %w", err)
-	}
-	if reply.Refusal != "" {
-		return "", nil, fleet.Errorf(fleet.Denied, "the host refused emergency access: %s", rpc.Printable(reply.Refusal))
-	}
-	return grant.ID(), &reply, conn.SetDeadline(time.Time{})
-}
 
 // verifyEmergency reads a request and checks that the root key signed it for this host
 // and this connection.
 func verifyEmergency(
 	r io.Reader, rootFor func(certificate []byte) (fleet.PublicKey, error), node fleet.NodeID, bound [32]byte,
 ) (*rpc.SessionReport, error) {
-	var req emergencyRequest
-	if err := wire.ReadMessage(r, maxEmergencyFrame, &req); err != nil {
+	var req sessionwire.EmergencyRequest
+	if err := wire.ReadMessage(r, sessionwire.MaxEmergencyFrame, &req); err != nil {
 		return nil, err
 	}
-	if req.Version != emergencyVersion {
+	if req.Version != sessionwire.EmergencyVersion {
 		return nil, fleet.Errorf(fleet.Invalid, "unsupported request version %d", req.Version)
 	}
 
@@ -125,9 +63,9 @@ func verifyEmergency(
 
 // admitEmergency reads and answers the request.
 func (p *Part) admitEmergency(conn *transport.Conn) (report *rpc.SessionReport, account process.Account, root []byte, err error) {
-	bound, err := binding(conn.ConnectionState())
-	deadlineErr := conn.SetDeadline(time.Now().Add(matchTimeout))
-	readDeadlineErr := conn.SetReadDeadline(time.Now().Add(helloTime))
+	bound, err := sessionwire.Binding(conn.ConnectionState())
+	deadlineErr := conn.SetDeadline(time.Now().Add(sessionwire.MatchTimeout))
+	readDeadlineErr := conn.SetReadDeadline(time.Now().Add(sessionwire.HelloTimeout))
 	if err := errors.Join(err, deadlineErr, readDeadlineErr); err != nil {
 		return nil, account, nil, err
 	}
@@ -146,9 +84,9 @@ func (p *Part) admitEmergency(conn *transport.Conn) (report *rpc.SessionReport, 
 		account, err = process.LookupUser(report.Summary.User)
 	}
 
-	reply := EmergencyReply{Name: p.host.Name(), HostKey: p.key().PublicKey().Marshal()}
+	reply := sessionwire.EmergencyReply{Name: p.host.Name(), HostKey: p.key().PublicKey().Marshal()}
 	if err != nil {
-		reply = EmergencyReply{Refusal: rpc.Printable(err.Error())}
+		reply = sessionwire.EmergencyReply{Refusal: rpc.Printable(err.Error())}
 	}
 	writeErr := wire.WriteFrame(conn, wire.MustMarshal(reply))
 	deadlineErr = conn.SetDeadline(time.Time{})

@@ -21,6 +21,7 @@ import (
 	"fleet/node/lib/wire"
 	"fleet/node/peer/rpc"
 	"fleet/node/peer/rpc/rpctest"
+	"fleet/node/protocol/sessionwire"
 	"fleet/node/spec/association"
 	"fleet/node/system/process"
 	"fleet/node/transport"
@@ -86,10 +87,10 @@ func TestEmergencyAuthorization(t *testing.T) {
 		try := func(name, refusal string, sign func(identity.Emergency) []byte) (signature []byte) {
 			conn := must(dial(w.fleet, ""))
 			defer conn.Close() //nolint:errcheck // the test is over
-			signature = sign(identity.Emergency{Binding: [32]byte(must(binding(conn.ConnectionState()))), Node: w.host, Account: "root"})
-			must(conn.Write(framed(emergencyRequest{Version: 1, Account: "root", Signature: signature})))
-			var reply EmergencyReply
-			if err := wire.ReadMessage(conn, maxEmergencyFrame, &reply); err != nil {
+			signature = sign(identity.Emergency{Binding: [32]byte(must(sessionwire.Binding(conn.ConnectionState()))), Node: w.host, Account: "root"})
+			must(conn.Write(framed(sessionwire.EmergencyRequest{Version: 1, Account: "root", Signature: signature})))
+			var reply sessionwire.EmergencyReply
+			if err := wire.ReadMessage(conn, sessionwire.MaxEmergencyFrame, &reply); err != nil {
 				t.Fatalf("%s: %v", name, err)
 			}
 			_, err := conn.Read(make([]byte, 1)) // the SSH banner
@@ -191,20 +192,20 @@ func TestSourceAndEventLimit(t *testing.T) {
 var (
 	goldenRoot    = identity.KeyFromSeed([32]byte{7})
 	goldenGrant   = identity.Emergency{Binding: [32]byte{1}, Node: "mi-00000000000000001", Account: "root"}
-	goldenRequest = framed(emergencyRequest{Version: 1, Account: "root", Reason: "outage", Signature: goldenGrant.Sign(goldenRoot)})
+	goldenRequest = framed(sessionwire.EmergencyRequest{Version: 1, Account: "root", Reason: "outage", Signature: goldenGrant.Sign(goldenRoot)})
 )
 
 func TestEmergencyFormat(t *testing.T) {
 	const want = "05ed66d6-27c4-8e9e-8476-8c11dd266150 0000005884a17601a161a4726f6f74a172a66f7574616765a173c4407eb9a2725d7e302cdc7778f484c84544b51f71c91c101ef9428fe8ca8824f44b0fe4bd54aa006ae860b7a8d7e10bba77b4394bb85060bf333f3f8147f3109c05 0000001283a165a26e6fa16ea477656231a168c40101"
-	got := string(goldenGrant.ID()) + " " + hex.EncodeToString(goldenRequest) + " " + hex.EncodeToString(framed(EmergencyReply{"no", "web1", []byte{1}}))
+	got := string(goldenGrant.ID()) + " " + hex.EncodeToString(goldenRequest) + " " + hex.EncodeToString(framed(sessionwire.EmergencyReply{"no", "web1", []byte{1}}))
 	if got != want {
 		t.Errorf("got %s\nwant %s", got, want)
 	}
 	signature := goldenGrant.Sign(goldenRoot)
 	for name, b := range map[string][]byte{
 		"truncated":   goldenRequest[:20],
-		"version 2":   framed(emergencyRequest{2, "root", "", signature, nil}),
-		"long reason": framed(emergencyRequest{1, "root", strings.Repeat("x", fleet.MaxSessionReason+1), signature, nil}),
+		"version 2":   framed(sessionwire.EmergencyRequest{2, "root", "", signature, nil}),
+		"long reason": framed(sessionwire.EmergencyRequest{1, "root", strings.Repeat("x", fleet.MaxSessionReason+1), signature, nil}),
 	} {
 		if _, err := verifyEmergency(bytes.NewReader(b), (&testHost{world: &world{root: goldenRoot}}).RootKey, goldenGrant.Node, goldenGrant.Binding); err == nil {
 			t.Errorf("%s: accepted", name)
@@ -214,11 +215,11 @@ func TestEmergencyFormat(t *testing.T) {
 
 func FuzzHandshake(f *testing.F) {
 	f.Add(goldenRequest)
-	f.Add(framed(hello{Key: goldenRoot.Public(), Signature: []byte{1}}))
-	f.Add(framed(Welcome{Ticket: []byte{1}, HostKey: []byte{2}}))
+	f.Add(framed(sessionwire.Hello{Key: goldenRoot.Public(), Signature: []byte{1}}))
+	f.Add(framed(sessionwire.Welcome{Ticket: []byte{1}, HostKey: []byte{2}}))
 	f.Fuzz(func(t *testing.T, b []byte) {
-		for _, v := range []any{new(hello), new(Welcome), new(EmergencyReply)} {
-			_ = wire.ReadMessage(bytes.NewReader(b), maxWelcome, v) // must not panic
+		for _, v := range []any{new(sessionwire.Hello), new(sessionwire.Welcome), new(sessionwire.EmergencyReply)} {
+			_ = wire.ReadMessage(bytes.NewReader(b), sessionwire.MaxWelcome, v) // must not panic
 		}
 		report, err := verifyEmergency(bytes.NewReader(b), (&testHost{world: &world{root: goldenRoot}}).RootKey, goldenGrant.Node, goldenGrant.Binding)
 		if err == nil && report.Summary.CommandId != goldenGrant.ID() {

@@ -11,6 +11,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/wire"
+	"fleet/node/protocol/sessionwire"
 	"fleet/node/transport"
 )
 
@@ -82,15 +83,15 @@ func (d *matcher) receive(ctx context.Context, conn *transport.Conn) error {
 		d.mu.Unlock()
 	}()
 
-	if err := conn.SetDeadline(time.Now().Add(helloTime)); err != nil {
+	if err := conn.SetDeadline(time.Now().Add(sessionwire.HelloTimeout)); err != nil {
 		return err
 	}
-	var h hello
-	if err := wire.ReadMessage(conn, maxHello, &h); err != nil {
+	var h sessionwire.Hello
+	if err := wire.ReadMessage(conn, sessionwire.MaxHello, &h); err != nil {
 		return err
 	}
 
-	bound, err := binding(conn.ConnectionState())
+	bound, err := sessionwire.Binding(conn.ConnectionState())
 	if err != nil {
 		return err
 	}
@@ -99,7 +100,7 @@ func (d *matcher) receive(ctx context.Context, conn *transport.Conn) error {
 	}
 
 	// The ticket may arrive later, because the client connects while its command is being committed.
-	if err := conn.SetDeadline(time.Now().Add(matchTimeout + helloTime)); err != nil {
+	if err := conn.SetDeadline(time.Now().Add(sessionwire.MatchTimeout + sessionwire.HelloTimeout)); err != nil {
 		return err
 	}
 	m, release := d.acquire(h.Key)
@@ -107,7 +108,7 @@ func (d *matcher) receive(ctx context.Context, conn *transport.Conn) error {
 	select {
 	case m.conn <- arrival{conn, h.Framed}:
 		return nil
-	case <-time.After(matchTimeout):
+	case <-time.After(sessionwire.MatchTimeout):
 		return fleet.Errorf(fleet.Expired, "no ticket for the client's key arrived in time")
 	case <-ctx.Done():
 		return context.Cause(ctx)
@@ -116,7 +117,7 @@ func (d *matcher) receive(ctx context.Context, conn *transport.Conn) error {
 
 // admit waits for the connection that authenticates with key, sends the welcome, and returns
 // the connection. All further data belongs to the session. It is framed if both sides set Framed.
-func (d *matcher) admit(ctx context.Context, key fleet.PublicKey, w Welcome) (arrival, error) {
+func (d *matcher) admit(ctx context.Context, key fleet.PublicKey, w sessionwire.Welcome) (arrival, error) {
 	m, release := d.acquire(key)
 	defer release()
 
@@ -133,8 +134,8 @@ func (d *matcher) admit(ctx context.Context, key fleet.PublicKey, w Welcome) (ar
 			return arrival{}, fmt.Errorf("send the session greeting to the client: %w", err)
 		}
 		return conn, nil
-	case <-time.After(matchTimeout):
-		return arrival{}, fleet.Errorf(fleet.Expired, "the client did not connect within %s", matchTimeout)
+	case <-time.After(sessionwire.MatchTimeout):
+		return arrival{}, fleet.Errorf(fleet.Expired, "the client did not connect within %s", sessionwire.MatchTimeout)
 	case <-ctx.Done():
 		return arrival{}, context.Cause(ctx)
 	}

@@ -24,6 +24,7 @@ import (
 	"fleet/node/identity"
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/rpc"
+	"fleet/node/protocol/sessionwire"
 	"fleet/node/spec/association"
 	"fleet/node/system/process"
 	"fleet/node/transport"
@@ -114,7 +115,7 @@ func (p *Part) Run(ctx context.Context) error {
 // Admit waits for the client that holds key to connect, and presents the ticket to it. It
 // serves steps other than sessions that need a client connection.
 func (p *Part) Admit(ctx context.Context, key fleet.PublicKey, ticket []byte) (net.Conn, error) {
-	conn, err := p.matcher.admit(ctx, key, Welcome{Ticket: ticket})
+	conn, err := p.matcher.admit(ctx, key, sessionwire.Welcome{Ticket: ticket})
 	if err != nil {
 		return nil, err
 	}
@@ -122,7 +123,7 @@ func (p *Part) Admit(ctx context.Context, key fleet.PublicKey, ticket []byte) (n
 }
 
 // Plugins returns the plugin for the session action.
-func (p *Part) Plugins() runcmd.Plugins { return runcmd.Plugins{Action: plugin{p}} }
+func (p *Part) Plugins() runcmd.Plugins { return runcmd.Plugins{sessionwire.Action: plugin{p}} }
 
 type plugin struct{ *Part }
 
@@ -157,7 +158,7 @@ func (p plugin) serve(ctx context.Context, t *runcmd.Task, o order) (err error) 
 			WithHint("set sessions.auditors in the host's fleet.yaml, or use: fleet session recording put")
 	}
 
-	conn, err := p.matcher.admit(ctx, o.Key, Welcome{Ticket: t.Ticket, HostKey: p.key().PublicKey().Marshal(), Framed: true})
+	conn, err := p.matcher.admit(ctx, o.Key, sessionwire.Welcome{Ticket: t.Ticket, HostKey: p.key().PublicKey().Marshal(), Framed: true})
 	if err != nil {
 		return err
 	}

@@ -12,6 +12,7 @@ import (
 	"fleet/node/feature/session"
 	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
+	"fleet/node/protocol/sessionwire"
 )
 
 // Endings in addition to those of package session.
@@ -123,7 +124,7 @@ func (r *record) finish(wasRevoked bool, recorded string) {
 	switch {
 	case s.Ending == "":
 		s.Ending = unknownEnding
-	case s.Ending == string(session.Killed) && wasRevoked:
+	case s.Ending == string(sessionwire.Killed) && wasRevoked:
 		s.Ending = revoked
 	}
 

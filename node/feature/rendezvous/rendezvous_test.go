@@ -20,6 +20,7 @@ import (
 	"fleet/node/lib/memnet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/lib/wire"
+	"fleet/node/protocol/sessionwire"
 	"fleet/node/transport"
 	"fleet/node/trust/ticket"
 )
@@ -92,14 +93,14 @@ func (w *world) dial() (*transport.Conn, error) {
 }
 
 // handshake returns a client's Handshake and the matching command.
-func (w *world) handshake() (*Handshake, *fleet.Command) {
+func (w *world) handshake() (*sessionwire.Handshake, *fleet.Command) {
 	c := &fleet.Command{
-		ID: "01234567-89ab-cdef-0123-456789abcdef", Attempt: 1, DocumentName: Document, DocumentVersion: "1",
+		ID: "01234567-89ab-cdef-0123-456789abcdef", Attempt: 1, DocumentName: sessionwire.Document, DocumentVersion: "1",
 		Document: fleet.Sum([]byte("document")), ParametersDigest: fleet.Sum([]byte("parameters")), RunAs: "deploy",
 		Targets: []fleet.NodeID{w.host}, Created: 1, NotAfter: 3, Expires: 4, Mint: fleet.Mint{N: 1, NotBefore: 2},
 		MaxConcurrency: fleet.Unlimited, MaxErrors: fleet.Unlimited,
 	}
-	return &Handshake{
+	return &sessionwire.Handshake{
 		Key: must(identity.GenerateKey()), Node: w.host, Document: c.Document, Parameters: c.ParametersDigest, Account: c.RunAs, Trust: w.trust,
 	}, c
 }
@@ -154,7 +155,9 @@ func TestClientVerifiesTicket(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			v, command := w.handshake()
 			c.change(command)
-			go func() { _, _ = d.admit(t.Context(), v.Key.Public(), Welcome{Ticket: w.order(command, c.voters...)}) }() // the client side checks the result
+			go func() {
+				_, _ = d.admit(t.Context(), v.Key.Public(), sessionwire.Welcome{Ticket: w.order(command, c.voters...)})
+			}() // the client side checks the result
 			conn, err := w.dial()
 			if err != nil {
 				t.Fatal(err)
@@ -181,7 +184,7 @@ func TestOnlyTicketedClientIsAdmitted(t *testing.T) {
 	}
 	in := make(chan entered, 1)
 	go func() {
-		conn, err := d.admit(t.Context(), v.Key.Public(), Welcome{Ticket: w.order(command, w.voters...)})
+		conn, err := d.admit(t.Context(), v.Key.Public(), sessionwire.Welcome{Ticket: w.order(command, w.voters...)})
 		in <- entered{conn.Conn, err}
 	}()
 
@@ -250,7 +253,7 @@ func TestRelayCannotReadSession(t *testing.T) {
 	order := w.order(command, w.voters...)
 	const asked, answer = "what is the password?", "it is correct horse"
 	go func() { // ends with the connection
-		conn, err := d.admit(t.Context(), v.Key.Public(), Welcome{Ticket: order})
+		conn, err := d.admit(t.Context(), v.Key.Public(), sessionwire.Welcome{Ticket: order})
 		if err != nil {
 			return // the client side reports the failure
 		}
@@ -295,11 +298,11 @@ func TestRelayCannotReadSession(t *testing.T) {
 
 // claim sends a hello that names one key but is signed with another.
 func claim(conn *transport.Conn, key fleet.PublicKey, signer identity.PrivateKey) error {
-	bound, err := binding(conn.ConnectionState())
+	bound, err := sessionwire.Binding(conn.ConnectionState())
 	if err != nil {
 		return err
 	}
-	return wire.WriteFrame(conn, wire.MustMarshal(hello{Key: key, Signature: signer.Sign(identity.UseSession, bound)}))
+	return wire.WriteFrame(conn, wire.MustMarshal(sessionwire.Hello{Key: key, Signature: signer.Sign(identity.UseSession, bound)}))
 }
 
 // A side that runs 0.3.0 never sets Framed.
@@ -311,7 +314,7 @@ func TestFramedNeedsBothSides(t *testing.T) {
 		v.Framed = c.client
 		conn := must(w.dial())
 		testcheck.NoError(t, v.SendHello(conn))
-		admitted, err := d.admit(t.Context(), v.Key.Public(), Welcome{Ticket: w.order(command, w.voters...), Framed: c.host})
+		admitted, err := d.admit(t.Context(), v.Key.Public(), sessionwire.Welcome{Ticket: w.order(command, w.voters...), Framed: c.host})
 		testcheck.NoError(t, err)
 		welcome, err := v.AwaitWelcome(conn)
 		testcheck.NoError(t, err)

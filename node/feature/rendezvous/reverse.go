@@ -16,6 +16,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/peer/rpc"
+	"fleet/node/protocol/sessionwire"
 	"fleet/node/transport"
 )
 
@@ -61,7 +62,7 @@ func (w *ReverseDialer) Run(ctx context.Context) error {
 }
 
 func (w *ReverseDialer) receive(conn *transport.Conn) error {
-	if err := conn.SetDeadline(time.Now().Add(helloTime)); err != nil {
+	if err := conn.SetDeadline(time.Now().Add(sessionwire.HelloTimeout)); err != nil {
 		return err
 	}
 	want := dialKey{node: conn.Peer.Node}

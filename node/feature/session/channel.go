@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
+	"fleet/node/protocol/sessionwire"
 	"fleet/node/system/login"
 )
 
@@ -162,7 +163,7 @@ func (c *channel) request(r *ssh.Request) bool {
 		}
 		return c.s.record.write(c.terminal.resize, s.String()) == nil
 
-	case PlainShellRequest:
+	case sessionwire.PlainShellRequest:
 		c.plain = true
 		return true
 
@@ -322,7 +323,7 @@ func (c *channel) warn(text string) {
 // notifyEnd reports why the session ends, once.
 func (c *channel) notifyEnd(cause error) {
 	c.endOnce.Do(func() {
-		if endingOf(cause) == Killed {
+		if endingOf(cause) == sessionwire.Killed {
 			c.notify("this session was ended: " + cause.Error())
 			return
 		}

@@ -11,6 +11,8 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
+	"fleet/node/protocol/sessionwire"
+	"fleet/node/protocol/sshframes"
 	"fleet/node/system/login"
 )
 
@@ -63,7 +65,7 @@ func (c *channel) start() {
 
 // abandon closes a channel whose command cannot start.
 func (c *channel) abandon() {
-	c.s.setResult(Result{Ending: Closed, Code: exitSession})
+	c.s.setResult(Result{Ending: sessionwire.Closed, Code: exitSession})
 	c.sendExit(login.Exit{Code: exitSession})
 	_ = c.Close() // the client may have left
 }
@@ -147,8 +149,8 @@ func (c *channel) feed() {
 
 // isOpen tells the end of the client's input from a disconnect, because both read as io.EOF.
 func (c *channel) isOpen() bool {
-	if framed, ok := c.Channel.(framedChannel); ok {
-		return !framed.conn.isClosed()
+	if open, framed := sshframes.IsOpen(c.Channel); framed {
+		return open
 	}
 	_, err := c.SendRequest("keepalive@openssh.com", true, nil)
 	return err == nil
@@ -170,9 +172,9 @@ func (c *channel) await() {
 	exit, err := cmd.process.Wait()
 	if err != nil {
 		<-c.closed // by the client, or by Serve after it has reported the lost login
-		c.s.setResult(Result{Ending: Disconnected, Code: -1})
+		c.s.setResult(Result{Ending: sessionwire.Disconnected, Code: -1})
 	} else {
-		c.s.setResult(Result{Closed, exit.Code, exit.Signal})
+		c.s.setResult(Result{sessionwire.Closed, exit.Code, exit.Signal})
 		c.limitOutput(drained)
 	}
 
@@ -187,7 +189,7 @@ func (c *channel) await() {
 
 	// If the session failed, output may have been withheld because it could not be recorded. The
 	// client must not see a successful exit.
-	if cause := context.Cause(c.s.over); cause != nil && endingOf(cause) != Killed {
+	if cause := context.Cause(c.s.over); cause != nil && endingOf(cause) != sessionwire.Killed {
 		c.notifyEnd(cause)
 	} else if err == nil {
 		if cause != nil && exit.Code == 0 { // the command caught the kill's signal

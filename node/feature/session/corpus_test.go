@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"fleet/node/lib/testcheck"
+	"fleet/node/protocol/sessioncast"
 )
 
 // writeCorpus records one event of each kind. It runs in virtual time.
@@ -26,7 +27,7 @@ func writeCorpus(t *testing.T, dir string) {
 	for _, code := range []string{"stdin.3", "stdout.3", "stderr.3"} {
 		testcheck.NoError(t, (&stream{r: r, code: code}).write([]byte("\x00\xff")))
 	}
-	testcheck.NoError(t, errors.Join(r.write(codeMark, "exit 0"), os.WriteFile(filepath.Join(dir, "session.cast"), b.Bytes(), 0o644)))
+	testcheck.NoError(t, errors.Join(r.write(sessioncast.CodeMark, "exit 0"), os.WriteFile(filepath.Join(dir, "session.cast"), b.Bytes(), 0o644)))
 }
 
 // The recordings of every release are read with all of their events.
@@ -34,10 +35,16 @@ func TestCorpus(t *testing.T) {
 	if dir := os.Getenv("FLEET_CORPUS"); dir != "" {
 		synctest.Test(t, func(t *testing.T) { writeCorpus(t, dir) })
 	}
-	want := []Event{
-		{1.5, "shown", 0, "\x1b[1mé\r\n"}, {1.5, "resize", 0, "120x40"},
-		{1.5, "resize", 2, "100x30"}, {3, "shown", 2, "\x1b[1mé\r\n"}, {3, "resize", 2, "120x40"},
-		{3, "stdin", 3, "\x00\xff"}, {3, "stdout", 3, "\x00\xff"}, {3, "stderr", 3, "\x00\xff"}, {3, "note", 0, "exit 0"},
+	want := []sessioncast.Event{
+		{At: 1.5, Kind: "shown", Channel: 0, Text: "\x1b[1mé\r\n"},
+		{At: 1.5, Kind: "resize", Channel: 0, Text: "120x40"},
+		{At: 1.5, Kind: "resize", Channel: 2, Text: "100x30"},
+		{At: 3, Kind: "shown", Channel: 2, Text: "\x1b[1mé\r\n"},
+		{At: 3, Kind: "resize", Channel: 2, Text: "120x40"},
+		{At: 3, Kind: "stdin", Channel: 3, Text: "\x00\xff"},
+		{At: 3, Kind: "stdout", Channel: 3, Text: "\x00\xff"},
+		{At: 3, Kind: "stderr", Channel: 3, Text: "\x00\xff"},
+		{At: 3, Kind: "note", Channel: 0, Text: "exit 0"},
 	}
 	files, _ := filepath.Glob("testdata/corpus/*/session.cast")
 	if len(files) == 0 {
@@ -48,14 +55,14 @@ func TestCorpus(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		r, err := OpenRecording(bytes.NewReader(b))
+		r, err := sessioncast.OpenRecording(bytes.NewReader(b))
 		if err != nil {
 			t.Fatalf("%s: %v", file, err)
 		}
 		if got, want := r.Title+" "+r.Size+" "+r.Began.UTC().Format(time.RFC3339), "kim on web1 100x30 2000-01-01T00:00:00Z"; got != want {
 			t.Errorf("%s: header %q, want %q", file, got, want)
 		}
-		var got []Event
+		var got []sessioncast.Event
 		e, err := r.Next()
 		for ; err == nil; e, err = r.Next() {
 			got = append(got, e)

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"fleet/node/lib/testcheck"
+	"fleet/node/protocol/sessionwire"
 )
 
 func running(pid int) bool {
@@ -30,23 +31,23 @@ func eventually(t *testing.T, what string, ok func() bool) {
 // Every ending stops the shell and is reported. Only a kill ends a detached process,
 // even one with no parent, session or environment to identify it by.
 func TestEndings(t *testing.T) {
-	for ending, message := range map[Ending]string{
-		Killed:          "this session was ended: revoked",
-		AgentStopped:    "this session has ended: stopping",
-		RecordingFailed: "this session has ended: over",
-		IdleTimeout:     "this session has ended: the idle timeout is 2s",
-		TimeLimit:       "this session has ended: the time limit is 3s",
-		LoginLost:       "this session has ended: its login process was killed on the host",
-		Disconnected:    "",
-		Closed:          "",
+	for ending, message := range map[sessionwire.Ending]string{
+		sessionwire.Killed:          "this session was ended: revoked",
+		sessionwire.AgentStopped:    "this session has ended: stopping",
+		sessionwire.RecordingFailed: "this session has ended: over",
+		sessionwire.IdleTimeout:     "this session has ended: the idle timeout is 2s",
+		sessionwire.TimeLimit:       "this session has ended: the time limit is 3s",
+		sessionwire.LoginLost:       "this session has ended: its login process was killed on the host",
+		sessionwire.Disconnected:    "",
+		sessionwire.Closed:          "",
 	} {
 		t.Run(string(ending), func(t *testing.T) {
 			t.Parallel()
 			var recording recordingOver
 			h := serve(t, func(c *Config) {
 				c.Record = &recording
-				c.Idle = map[Ending]time.Duration{IdleTimeout: 2 * time.Second}[ending]
-				c.MaxDuration = map[Ending]time.Duration{TimeLimit: 3 * time.Second}[ending]
+				c.Idle = map[sessionwire.Ending]time.Duration{sessionwire.IdleTimeout: 2 * time.Second}[ending]
+				c.MaxDuration = map[sessionwire.Ending]time.Duration{sessionwire.TimeLimit: 3 * time.Second}[ending]
 			})
 			_, in, out := h.shell(t)
 			fmt.Fprintln(in, `(env -i setsid sh -c 'echo; echo pids $0 $$; exec sleep 60' $$ &) | head -2`)
@@ -59,25 +60,25 @@ func TestEndings(t *testing.T) {
 				fmt.Sscanf(line, "pids %d %d", &shell, &detached)
 			}
 			switch ending {
-			case Killed:
+			case sessionwire.Killed:
 				h.kill(Kill(errors.New("revoked")))
-			case AgentStopped:
+			case sessionwire.AgentStopped:
 				h.kill(errors.New("stopping"))
-			case RecordingFailed:
+			case sessionwire.RecordingFailed:
 				recording.Store(true)
 				fmt.Fprintln(in, "echo unrecorded")
-			case LoginLost:
+			case sessionwire.LoginLost:
 				fmt.Fprintln(in, "kill -9 $PPID")
-			case Disconnected:
+			case sessionwire.Disconnected:
 				h.client.Close()
-			case Closed:
+			case sessionwire.Closed:
 				fmt.Fprintln(in, "exit 3")
 			}
 			shown, _ := io.ReadAll(out)
 			if message != "" && strings.Count(string(shown), "fleet: "+message+"\r\n") != 1 || strings.Contains(string(shown), "unrecorded") {
 				t.Errorf("the user saw %q", shown)
 			}
-			if err := h.end(); (err != nil) != (message != "") || h.result.Ending != ending || (h.result.Code == 3) != (ending == Closed) {
+			if err := h.end(); (err != nil) != (message != "") || h.result.Ending != ending || (h.result.Code == 3) != (ending == sessionwire.Closed) {
 				t.Errorf("result %+v, error %v", h.result, err)
 			}
 			eventually(t, "the shell to exit", func() bool { return !running(shell) })
@@ -85,7 +86,7 @@ func TestEndings(t *testing.T) {
 			if survived {
 				syscall.Kill(detached, syscall.SIGKILL)
 			}
-			if survived == (ending == Killed) {
+			if survived == (ending == sessionwire.Killed) {
 				t.Errorf("the detached process survived: %t", survived)
 			}
 		})

@@ -14,10 +14,6 @@ import (
 // maxClientEnv is how many environment variables a client may set.
 const maxClientEnv = 32
 
-// PlainShellRequest is a channel request that turns off bash's bracketed paste. Programs that type
-// into a session, such as Ansible, fail on its escape codes.
-const PlainShellRequest = "plain-shell@fleet"
-
 // acceptEnv reports whether a client may set a variable. Like sshd on most systems, it allows
 // only locale variables.
 func acceptEnv(name string) bool {

@@ -9,12 +9,13 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet/node/lib/testcheck"
+	"fleet/node/protocol/sshframes"
 )
 
 func TestFramedCommand(t *testing.T) {
 	var recording, stdout, stderr bytes.Buffer
 	h := serve(t, func(c *Config) { c.Framed, c.Record = true, &recording })
-	input := strings.Repeat("0123456789", frameWindow/4)
+	input := strings.Repeat("0123456789", sshframes.Window/4)
 	s := h.session(t)
 	s.Stdin, s.Stdout, s.Stderr = strings.NewReader(input), &stdout, &stderr
 	testcheck.NoError(t, s.Setenv("LANG", "xx"))

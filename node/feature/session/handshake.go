@@ -10,22 +10,16 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet/node/fleet"
+	"fleet/node/protocol/sessionwire"
+	"fleet/node/protocol/sshframes"
 	"fleet/node/system/login"
 )
-
-// serverVersion must start with "OpenSSH". Otherwise ssh does not report that its
-// output was closed, and "ssh HOST yes | head -1" never returns.
-const serverVersion = "SSH-2.0-OpenSSH_compatible_fleet"
-
-// ClientVersion identifies fleet's client, for which the host limits the wait for output after
-// a command exits.
-const ClientVersion = "SSH-2.0-fleet"
 
 // isFleetClient recognizes fleet exec and fleet shell. Earlier releases send the SSH
 // library's default version.
 func isFleetClient(c ssh.ConnMetadata) bool {
 	version := string(c.ClientVersion())
-	return version == ClientVersion || version == "SSH-2.0-Go"
+	return version == sessionwire.ClientVersion || version == "SSH-2.0-Go"
 }
 
 // handshake sets s.conn and s.login. The login runs during the key exchange.
@@ -52,7 +46,7 @@ func (s *session) handshake(
 	var rejected error // loginErr, if the handshake got as far as waiting for the login
 	server := &ssh.ServerConfig{
 		Config:        ssh.Config{Ciphers: ciphers},
-		ServerVersion: serverVersion,
+		ServerVersion: sessionwire.ServerVersion,
 		NoClientAuth:  true, // the connection is already authenticated
 		NoClientAuthCallback: func(c ssh.ConnMetadata) (*ssh.Permissions, error) {
 			conn.SetDeadline(time.Time{}) // the login has its own timeout
@@ -67,7 +61,7 @@ func (s *session) handshake(
 	server.AddHostKey(s.HostKey)
 
 	if s.Framed {
-		s.conn, channels, requests = startFramed(conn, true)
+		s.conn, channels, requests = sshframes.NewServer(conn)
 		opened.Wait()
 		rejected = loginErr
 	} else {
@@ -97,9 +91,9 @@ func (s *session) handshake(
 	case ctx.Err() != nil:
 		return nil, nil, context.Cause(ctx)
 	case fleet.KindOf(rejected) == fleet.Denied:
-		return nil, nil, endError{rejected, Denied}
+		return nil, nil, endError{rejected, sessionwire.Denied}
 	case rejected != nil:
-		return nil, nil, endError{rejected, LoginLost}
+		return nil, nil, endError{rejected, sessionwire.LoginLost}
 	}
-	return nil, nil, endError{fmt.Errorf("SSH handshake: %w", err), Disconnected}
+	return nil, nil, endError{fmt.Errorf("SSH handshake: %w", err), sessionwire.Disconnected}
 }

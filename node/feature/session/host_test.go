@@ -15,6 +15,7 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
+	"fleet/node/protocol/sshframes"
 	"fleet/node/system/process"
 )
 
@@ -109,7 +110,7 @@ func serveClient(t *testing.T, version string, change func(*Config)) *host {
 	if c.Framed {
 		var conn net.Conn
 		if conn, err = net.Dial("tcp", l.Addr().String()); err == nil {
-			h.client = ssh.NewClient(NewFramedClient(conn))
+			h.client = ssh.NewClient(sshframes.NewClient(conn))
 		}
 	} else {
 		h.client, err = ssh.Dial("tcp", l.Addr().String(), &ssh.ClientConfig{User: "anybody", ClientVersion: version, HostKeyCallback: ssh.FixedHostKey(signer.PublicKey())})

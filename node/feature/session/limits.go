@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"strings"
 	"time"
+
+	"fleet/node/protocol/sessionwire"
 )
 
 const (
@@ -38,7 +40,7 @@ func (s *session) watch(ctx context.Context, ended <-chan struct{}) error {
 		case <-ended:
 			return nil
 		case <-s.login.Done():
-			return endError{errors.New("its login process was killed on the host"), LoginLost}
+			return endError{errors.New("its login process was killed on the host"), sessionwire.LoginLost}
 		case <-dismissed:
 			dismissed = nil // a closed channel would be selected again
 			s.dismissedAt = time.Now()
@@ -78,19 +80,19 @@ func (s *session) end() (end time.Time, before time.Duration, why error) {
 		}
 		end = last.Add(s.Idle)
 		before = min(warning, s.Idle/4)
-		why = endError{errors.New("the idle timeout is " + short(s.Idle)), IdleTimeout}
+		why = endError{errors.New("the idle timeout is " + short(s.Idle)), sessionwire.IdleTimeout}
 	}
 
 	if limit := s.began.Add(s.MaxDuration); s.MaxDuration > 0 && isEarliest(limit) {
 		end = limit
 		before = min(warning, s.MaxDuration/4)
-		why = endError{errors.New("the time limit is " + short(s.MaxDuration)), TimeLimit}
+		why = endError{errors.New("the time limit is " + short(s.MaxDuration)), sessionwire.TimeLimit}
 	}
 
 	if limit := s.dismissedAt.Add(dismissGrace); !s.dismissedAt.IsZero() && isEarliest(limit) {
 		end = limit
 		before = dismissGrace
-		why = endError{errors.New("the agent on this host is restarting"), AgentStopped}
+		why = endError{errors.New("the agent on this host is restarting"), sessionwire.AgentStopped}
 	}
 	return end, before, why
 }
@@ -132,7 +134,7 @@ func (s *session) keepAlive() {
 		}
 
 		late := time.AfterFunc(keepaliveTimeout, func() {
-			s.setResult(Result{Ending: Disconnected, Code: -1})
+			s.setResult(Result{Ending: sessionwire.Disconnected, Code: -1})
 			_ = s.conn.Close()
 		})
 		_, _, err := s.conn.SendRequest("keepalive@openssh.com", true, nil)

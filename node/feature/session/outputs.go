@@ -7,6 +7,8 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"fleet/node/protocol/sshframes"
 )
 
 // Limits on how long fleet exec waits for background processes that keep the output open after
@@ -51,8 +53,8 @@ func (o *outputs) copy(to io.Writer, from *os.File) {
 				return
 			}
 
-			if n == len(buf) && n < maxFrame { // bulk output
-				buf = make([]byte, maxFrame)
+			if n == len(buf) && n < sshframes.MaxFrame { // bulk output
+				buf = make([]byte, sshframes.MaxFrame)
 				enlargePipe(from)
 			}
 		}

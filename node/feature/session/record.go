@@ -11,39 +11,9 @@ import (
 	"sync"
 	"time"
 	"unicode/utf8"
+
+	"fleet/node/protocol/sessioncast"
 )
-
-// A recording is an asciicast v2 file, so asciinema players show the session's first terminal.
-// Other data uses custom event codes, which players ignore:
-//
-//	o, r           output and resizes of the first terminal
-//	m              an audit event, as passed to Config.Event; players show a marker
-//	terminal.N     output of an additional terminal, on channel N
-//	resize.N       a resize of that terminal
-//	stdin.N        base64: the start of the input of channel N, without a terminal
-//	stdout.N       base64: the start of its stdout
-//	stderr.N       base64: the start of its stderr
-//
-// Keystrokes in a terminal are not recorded: echoed input appears in the output, and the rest
-// may be passwords.
-const (
-	codeShown  = "o"
-	codeResize = "r"
-	codeMark   = "m"
-)
-
-// maxStreamBytes is how much of each stream is recorded for a channel without a terminal.
-const maxStreamBytes = 1 << 20
-
-// castHeader is the first line of an asciicast.
-type castHeader struct {
-	Version   int               `json:"version"`
-	Width     uint32            `json:"width"`
-	Height    uint32            `json:"height"`
-	Timestamp int64             `json:"timestamp"`
-	Title     string            `json:"title,omitempty"`
-	Env       map[string]string `json:"env,omitempty"`
-}
 
 // recorder writes a session's recording. It records nothing if w is nil.
 type recorder struct {
@@ -59,7 +29,7 @@ type recorder struct {
 
 // write records an event, and blocks until the writer accepts it.
 func (r *recorder) write(code, data string) error {
-	if code == codeMark {
+	if code == sessioncast.CodeMark {
 		r.transcript.event(data)
 	}
 	r.mu.Lock()
@@ -72,14 +42,14 @@ func (r *recorder) writeLocked(code, data string) error {
 		return nil
 	}
 	if r.began.IsZero() {
-		r.headLocked(castHeader{Width: 80, Height: 24})
+		r.headLocked(sessioncast.Header{Width: 80, Height: 24})
 	}
 	at := json.RawMessage(strconv.FormatFloat(time.Since(r.began).Seconds(), 'f', 6, 64))
 	r.lineLocked([]any{at, code, data})
 	return r.err
 }
 
-func (r *recorder) headLocked(h castHeader) {
+func (r *recorder) headLocked(h sessioncast.Header) {
 	r.began = time.Now()
 	h.Version = 2
 	h.Timestamp = r.began.Unix()
@@ -106,7 +76,7 @@ func (r *recorder) terminal(channel int, term string, s size) (shown, resize str
 	r.mu.Lock()
 	defer r.mu.Unlock()
 
-	shown, resize = codeShown, codeResize
+	shown, resize = sessioncast.CodeShown, sessioncast.CodeResize
 	if r.shown {
 		shown = fmt.Sprintf("terminal.%d", channel)
 		resize = fmt.Sprintf("resize.%d", channel)
@@ -115,7 +85,7 @@ func (r *recorder) terminal(channel int, term string, s size) (shown, resize str
 
 	// The size goes into the header, unless that has been written already.
 	if r.w != nil && r.began.IsZero() {
-		r.headLocked(castHeader{Width: s.Columns, Height: s.Rows, Env: map[string]string{"TERM": term}})
+		r.headLocked(sessioncast.Header{Width: s.Columns, Height: s.Rows, Env: map[string]string{"TERM": term}})
 		return shown, resize, r.err
 	}
 	return shown, resize, r.writeLocked(resize, s.String())
@@ -160,7 +130,7 @@ func (s *stream) writeText(b []byte) error {
 
 // writeBinary records the first maxStreamBytes of a stream, in base64.
 func (s *stream) writeBinary(b []byte) error {
-	room := maxStreamBytes - s.kept
+	room := sessioncast.MaxStreamBytes - s.kept
 	if room < 0 || len(b) == 0 {
 		return nil
 	}
@@ -171,7 +141,7 @@ func (s *stream) writeBinary(b []byte) error {
 	err := s.r.write(s.code, base64.StdEncoding.EncodeToString(fitting))
 	if err == nil && len(b) > room {
 		name, _, _ := strings.Cut(s.code, ".")
-		err = s.r.write(codeMark, "only the first MiB of "+name+" is recorded")
+		err = s.r.write(sessioncast.CodeMark, "only the first MiB of "+name+" is recorded")
 	}
 	return err
 }
@@ -179,7 +149,7 @@ func (s *stream) writeBinary(b []byte) error {
 // transcribe omits stdin: syslog is not encrypted, and input may be typed or secret.
 func (s *stream) transcribe(b []byte) {
 	switch {
-	case s.code == codeShown:
+	case s.code == sessioncast.CodeShown:
 		s.r.transcript.output("terminal", b)
 	case !strings.HasPrefix(s.code, "stdin."):
 		s.r.transcript.output(s.code, b)

@@ -2,7 +2,7 @@
 //
 // The agent runs an SSH server over a connection that is already authenticated as the
 // session's operator, with a fixed account. Any SSH client works, and the host needs neither
-// sshd nor authorized keys. fleet exec and fleet shell use a lighter protocol; see frames.go.
+// sshd nor authorized keys. fleet exec and fleet shell use a lighter protocol; see package sshframes.
 //
 // The agent only relays and records data. Shells, commands, files and forwarded connections
 // belong to a login of the account (package login), so a session can do only what the account
@@ -30,6 +30,8 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet/node/fleet"
+	"fleet/node/protocol/sessioncast"
+	"fleet/node/protocol/sessionwire"
 	"fleet/node/system/login"
 	"fleet/node/system/process"
 )
@@ -137,7 +139,7 @@ func Serve(ctx context.Context, conn net.Conn, c Config) error {
 		to:        conn.LocalAddr(),
 		began:     time.Now(),
 		record:    recorder{title: c.Title, w: c.Record, transcript: c.Transcript},
-		result:    Result{Ending: Closed, Code: -1},
+		result:    Result{Ending: sessionwire.Closed, Code: -1},
 	}
 
 	channels, requests, err := s.handshake(ctx, conn)
@@ -185,7 +187,7 @@ func (s *session) serve(ctx context.Context, channels <-chan ssh.NewChannel, req
 	if cause != nil {
 		s.broadcast(func(c *channel) { c.notifyEnd(cause) })
 	}
-	if endingOf(cause) == Killed {
+	if endingOf(cause) == sessionwire.Killed {
 		s.kill()
 	}
 
@@ -194,7 +196,7 @@ func (s *session) serve(ctx context.Context, channels <-chan ssh.NewChannel, req
 	waitAtMost(&s.busy, flushTimeout) // hangups go through the login process, which may be stuck
 
 	// A kill that arrives during the hangup must still end the detached processes.
-	if late := context.Cause(ctx); endingOf(late) == Killed {
+	if late := context.Cause(ctx); endingOf(late) == sessionwire.Killed {
 		cause = late
 		s.login.Kill()
 	}
@@ -270,7 +272,7 @@ var ciphers = []string{"aes128-gcm@openssh.com", "aes256-gcm@openssh.com", "aes1
 // event writes an audit event to the recording and to Config.Event.
 func (s *session) event(line string) error {
 	line = oneLine.Replace(line)
-	if err := s.record.write(codeMark, line); err != nil {
+	if err := s.record.write(sessioncast.CodeMark, line); err != nil {
 		s.unrecorded(err)
 		return err
 	}
@@ -285,7 +287,7 @@ func (s *session) event(line string) error {
 var oneLine = strings.NewReplacer("\n", `\n`, "\r", `\r`)
 
 // unrecorded ends the session because its recording has failed.
-func (s *session) unrecorded(err error) { s.fail(endError{err, RecordingFailed}) }
+func (s *session) unrecorded(err error) { s.fail(endError{err, sessionwire.RecordingFailed}) }
 
 // accept starts serving a new channel.
 func (s *session) accept(n ssh.NewChannel) {

@@ -21,6 +21,7 @@ import (
 	"golang.org/x/term"
 
 	"fleet/node/lib/testcheck"
+	"fleet/node/protocol/sessionwire"
 	"fleet/node/system/process"
 )
 
@@ -164,7 +165,7 @@ func TestWindowsTerminal(t *testing.T) {
 	io.WriteString(r.in, "exit 5\r")
 	r.wantExit(t, 5)
 	testcheck.NoError(t, h.end())
-	if h.result != (Result{Ending: Closed, Code: 5}) || !strings.Contains(cast.String(), "xterm-session-1") {
+	if h.result != (Result{Ending: sessionwire.Closed, Code: 5}) || !strings.Contains(cast.String(), "xterm-session-1") {
 		t.Errorf("result %+v, recording:\n%s", h.result, &cast)
 	}
 }
@@ -209,7 +210,7 @@ func TestWindowsHangupDuringOutput(t *testing.T) {
 }
 
 func TestWindowsProcessTree(t *testing.T) {
-	for _, ending := range []Ending{Closed, Disconnected, Killed} {
+	for _, ending := range []sessionwire.Ending{sessionwire.Closed, sessionwire.Disconnected, sessionwire.Killed} {
 		for _, terminal := range []bool{false, true} {
 			t.Run(fmt.Sprint(ending, "-", terminal), func(t *testing.T) {
 				h := serve(t, nil)
@@ -220,10 +221,10 @@ func TestWindowsProcessTree(t *testing.T) {
 				testcheck.NoError(t, err)
 				defer windows.CloseHandle(child)
 				switch ending {
-				case Closed:
+				case sessionwire.Closed:
 					io.WriteString(r.in, "\r")
 					testcheck.NoError(t, r.Wait())
-				case Killed:
+				case sessionwire.Killed:
 					h.kill(Kill(errors.New("killed")))
 					if r.Wait() == nil {
 						t.Error("a killed command succeeded")
@@ -243,7 +244,7 @@ func TestWindowsProcessTree(t *testing.T) {
 func TestWindowsOtherAccount(t *testing.T) {
 	h := serve(t, func(c *Config) { c.Account.Name, c.Account.Own = "deploy", false })
 	_, err := h.client.NewSession()
-	if h.end(); err == nil || !strings.Contains(err.Error(), "agent's account") || h.result.Ending != Denied {
+	if h.end(); err == nil || !strings.Contains(err.Error(), "agent's account") || h.result.Ending != sessionwire.Denied {
 		t.Errorf("got %v, %+v", err, h.result)
 	}
 }

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/crypto/ssh/agent"
 
 	"fleet/node/lib/testcheck"
+	"fleet/node/protocol/sessionwire"
 )
 
 const openSSH = "SSH-2.0-OpenSSH_9.2"
@@ -81,7 +82,7 @@ func TestClosedStdoutSignalsTheCommand(t *testing.T) {
 	if exit, ok := errors.AsType[*ssh.ExitError](s.Wait()); !ok || exit.Signal() != "PIPE" {
 		t.Errorf("ended with %v", exit)
 	}
-	if err := h.end(); err != nil || h.result != (Result{Closed, 141, "PIPE"}) {
+	if err := h.end(); err != nil || h.result != (Result{sessionwire.Closed, 141, "PIPE"}) {
 		t.Errorf("result %+v, %v", h.result, err)
 	}
 }

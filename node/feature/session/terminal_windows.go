@@ -5,8 +5,6 @@ import (
 	"errors"
 	"os"
 
-	"golang.org/x/crypto/ssh"
-
 	"fleet/node/system/login"
 	"fleet/node/system/process"
 )
@@ -49,6 +47,3 @@ func (d device) drain(o *outputs, drained <-chan struct{}) {
 func own(*os.File, process.Account) error { return errors.ErrUnsupported }
 
 func readBuffered(*os.File, []byte) (int, error) { return 0, errors.ErrUnsupported }
-
-// TerminalModes returns no modes: a Windows console has none that SSH can express.
-func TerminalModes(*os.File) ssh.TerminalModes { return nil }

@@ -5,8 +5,8 @@ import (
 	"fmt"
 	"io"
 
-	"fleet/node/feature/recordings"
 	"fleet/node/fleet"
+	"fleet/node/protocol/sessioncast"
 	"fleet/node/system/outbound"
 )
 
@@ -43,7 +43,7 @@ func (u *Uploader) Recording(ctx context.Context, r *fleet.AuditRecord) error {
 			if !complete {
 				return nil // without the end marker, readers report that the end may be missing
 			}
-			return recordings.WriteEnd(w)
+			return sessioncast.WriteEnd(w)
 		},
 	})
 	switch {

@@ -14,12 +14,12 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/rendezvous"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/operator"
 	"fleet/node/operator/credentials"
 	"fleet/node/operator/run"
+	"fleet/node/protocol/sessionwire"
 	"fleet/node/spec/policy"
 	"fleet/node/ssm"
 	"fleet/node/trust/authz"
@@ -334,7 +334,7 @@ func OpenCommands(ctx context.Context, api *client.Client, name fleet.OperatorNa
 	}
 
 	for _, cmd := range newest.Commands {
-		if cmd.DocumentName == rendezvous.Document {
+		if cmd.DocumentName == sessionwire.Document {
 			continue // the host closes the session of a revoked operator
 		}
 		if cmd.Status == "Pending" || cmd.Status == "InProgress" {

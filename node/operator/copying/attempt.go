@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"fleet/node/document"
-	"fleet/node/feature/rendezvous"
 	"fleet/node/feature/transfer"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -22,6 +21,7 @@ import (
 	"fleet/node/operator/run"
 	"fleet/node/operator/sessions"
 	"fleet/node/operator/targets"
+	"fleet/node/protocol/sessionwire"
 	"fleet/node/trust/ticket"
 )
 
@@ -104,7 +104,7 @@ func (a *attempt) run(ctx context.Context) error {
 	return err
 }
 
-func (a *attempt) send(ctx context.Context) (v rendezvous.Handshake, err error) {
+func (a *attempt) send(ctx context.Context) (v sessionwire.Handshake, err error) {
 	if a.api.Trust() == nil {
 		return v, errors.New("a copy needs a client with Options.KeepTrust, to verify the hosts' tickets")
 	}
@@ -144,7 +144,7 @@ func (a *attempt) send(ctx context.Context) (v rendezvous.Handshake, err error) 
 }
 
 // connect connects to h. It retries until ctx is done, because a busy host may start the command late.
-func (a *attempt) connect(ctx context.Context, v rendezvous.Handshake, h *Host) net.Conn {
+func (a *attempt) connect(ctx context.Context, v sessionwire.Handshake, h *Host) net.Conn {
 	v.Node = h.InstanceId
 	dialer := &sessions.Options{Dial: a.Dial, Now: a.Now}
 	for {

@@ -7,10 +7,10 @@ import (
 	"strings"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/rendezvous"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/targets"
+	"fleet/node/protocol/sessionwire"
 	"fleet/node/ssm"
 	"fleet/node/trust/ops"
 	"fleet/raftfsm/entry"
@@ -54,7 +54,7 @@ var (
 		noun:    "session",
 		verb:    "opened",
 		hint:    "fleet shell HOST",
-		Filters: []ssm.CommandFilter{{Key: "DocumentName", Value: rendezvous.Document}},
+		Filters: []ssm.CommandFilter{{Key: "DocumentName", Value: sessionwire.Document}},
 	}
 )
 
@@ -113,7 +113,7 @@ func ownNewest(ctx context.Context, api *client.Client, of Kind) (fleet.CommandI
 			return "", err
 		}
 		for _, cmd := range page.Commands {
-			if cmd.DocumentName != rendezvous.Document || of.noun == Sessions.noun {
+			if cmd.DocumentName != sessionwire.Document || of.noun == Sessions.noun {
 				return fleet.CommandID(cmd.CommandId), nil
 			}
 		}

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/rendezvous"
+	"fleet/node/protocol/sessionwire"
 	"fleet/node/ssm"
 )
 
@@ -28,6 +28,6 @@ func FailedSince(ctx context.Context, api *client.Client, since time.Time) (fail
 	}
 
 	slices.SortStableFunc(failed, func(a, b ssm.Command) int { return cmp.Compare(b.RequestedDateTime, a.RequestedDateTime) })
-	failed = slices.DeleteFunc(failed, func(c ssm.Command) bool { return c.DocumentName == rendezvous.Document })
+	failed = slices.DeleteFunc(failed, func(c ssm.Command) bool { return c.DocumentName == sessionwire.Document })
 	return failed, more, nil
 }

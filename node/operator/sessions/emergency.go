@@ -12,9 +12,9 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/rendezvous"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/protocol/sessionwire"
 	"fleet/node/transport"
 )
 
@@ -45,7 +45,7 @@ func OpenEmergency(ctx context.Context, file *identity.RootKeyFile, root identit
 	}()
 
 	s := &Session{User: cmp.Or(o.User, "root"), Conn: conn}
-	opened, reply, err := rendezvous.EnterEmergency(conn, root, file.Succession, s.User, o.Reason)
+	opened, reply, err := sessionwire.EnterEmergency(conn, root, file.Succession, s.User, o.Reason)
 	if err != nil {
 		return nil, nil, err
 	}

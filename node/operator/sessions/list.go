@@ -10,12 +10,12 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/session"
 	"fleet/node/fleet"
 	"fleet/node/lib/clientaddr"
 	"fleet/node/operator"
 	"fleet/node/operator/run"
 	"fleet/node/operator/targets"
+	"fleet/node/protocol/sessionwire"
 	"fleet/node/ssm"
 	"fleet/node/trust/ops"
 )
@@ -61,8 +61,8 @@ type View struct {
 // Failed reports whether a session never started, or ended because of a fault. The exit
 // codes of its programs do not matter.
 func (s *View) Failed() bool {
-	switch session.Ending(s.Ending) {
-	case session.Denied, session.RecordingFailed, session.LoginLost:
+	switch sessionwire.Ending(s.Ending) {
+	case sessionwire.Denied, sessionwire.RecordingFailed, sessionwire.LoginLost:
 		return true
 	case Unknown, "":
 		return s.Ended != 0 && !slices.Contains([]string{"Success", "Cancelled", sessionArchived, sessionEmergency}, s.Status)

@@ -10,9 +10,9 @@ import (
 	"filippo.io/age"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/recordings"
-	"fleet/node/feature/session"
 	"fleet/node/fleet"
+	"fleet/node/operator/playback"
+	"fleet/node/protocol/sessioncast"
 )
 
 const (
@@ -47,18 +47,18 @@ func LoadReplay(ctx context.Context, api *client.Client, id fleet.CommandID, key
 		return nil, err
 	}
 	defer encrypted.Close()
-	return readReplay(recordings.Open(encrypted, keys...), limit)
+	return readReplay(sessioncast.Open(encrypted, keys...), limit)
 }
 
 func readReplay(from io.Reader, limit int) (*Replay, error) {
-	recording, err := session.OpenRecording(from)
+	recording, err := sessioncast.OpenRecording(from)
 	if err != nil {
 		return nil, err
 	}
 
 	r := &Replay{Frames: []Frame{sizeFrame(0, recording.Size)}}
 	var text strings.Builder
-	screen := session.NewScreen(&text, 0)
+	screen := playback.NewScreen(&text, 0)
 	at := 0.0
 	for {
 		text.Reset()

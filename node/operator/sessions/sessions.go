@@ -17,7 +17,6 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/rendezvous"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/clientaddr"
@@ -27,6 +26,7 @@ import (
 	"fleet/node/operator"
 	"fleet/node/operator/platforms"
 	"fleet/node/operator/targets"
+	"fleet/node/protocol/sessionwire"
 	"fleet/node/spec/bind"
 	"fleet/node/spec/policy"
 	"fleet/node/ssm"
@@ -94,7 +94,7 @@ func Open(ctx context.Context, api *client.Client, host string, o Options) (*Ses
 		return nil, err
 	}
 	if o.Notes != nil {
-		o.Notes(platforms.OfAction([]fleet.NodeView{*node}, rendezvous.Action))
+		o.Notes(platforms.OfAction([]fleet.NodeView{*node}, sessionwire.Action))
 	}
 
 	access, err := targets.AccessOf(ctx, api)
@@ -155,7 +155,7 @@ func sessionDenied(err error, who fleet.OperatorName, user string) error {
 
 // request builds the command that starts a session, and the matching handshake for the host.
 func (o *Options) request(ctx context.Context, api *client.Client, node *fleet.NodeView,
-	tunnels []string) (*ssm.SendCommandRequest, *rendezvous.Handshake, error) {
+	tunnels []string) (*ssm.SendCommandRequest, *sessionwire.Handshake, error) {
 	key, err := identity.GenerateKey()
 	if err != nil {
 		return nil, nil, err
@@ -177,7 +177,7 @@ func (o *Options) request(ctx context.Context, api *client.Client, node *fleet.N
 	}
 
 	req := &ssm.SendCommandRequest{
-		DocumentName:   rendezvous.Document,
+		DocumentName:   sessionwire.Document,
 		InstanceIds:    []string{string(node.InstanceId)},
 		InstanceName:   node.Name,
 		Parameters:     parameters,
@@ -196,7 +196,7 @@ func (o *Options) request(ctx context.Context, api *client.Client, node *fleet.N
 	if err != nil {
 		return nil, nil, err
 	}
-	return req, &rendezvous.Handshake{
+	return req, &sessionwire.Handshake{
 		Key:        key,
 		Node:       node.InstanceId,
 		Document:   document,
@@ -357,8 +357,8 @@ func dialAnyRoute[T any](ctx context.Context, routes int, dial func(ctx context.
 
 // enter waits for the host's welcome message. If that is delayed, it watches the session's
 // command to find out whether it failed.
-func enter(ctx context.Context, api *client.Client, id fleet.CommandID, v *rendezvous.Handshake,
-	conn *transport.Conn) (*rendezvous.Welcome, error) {
+func enter(ctx context.Context, api *client.Client, id fleet.CommandID, v *sessionwire.Handshake,
+	conn *transport.Conn) (*sessionwire.Welcome, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var listening sync.WaitGroup
 	defer listening.Wait()

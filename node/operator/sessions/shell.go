@@ -14,11 +14,11 @@ import (
 	"golang.org/x/crypto/ssh"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/session"
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
 	"fleet/node/operator"
 	"fleet/node/operator/targets"
+	"fleet/node/protocol/sessionwire"
 )
 
 // ParseTarget splits [USER@]HOST. user is an account that was given separately, or empty.
@@ -102,7 +102,7 @@ func (p Program) Start(conn *ssh.Client, screen io.Writer) (*Shell, error) {
 		}
 	}
 	if p.Plain {
-		_, _ = remote.SendRequest(session.PlainShellRequest, false, nil) // if the connection is lost, starting fails too
+		_, _ = remote.SendRequest(sessionwire.PlainShellRequest, false, nil) // if the connection is lost, starting fails too
 	}
 
 	if p.Command == "" {

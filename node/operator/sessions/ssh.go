@@ -14,9 +14,10 @@ import (
 
 	"golang.org/x/crypto/ssh"
 
-	"fleet/node/feature/session"
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
+	"fleet/node/protocol/sessionwire"
+	"fleet/node/protocol/sshframes"
 )
 
 // The client tolerates an outage for as long as the host does.
@@ -62,14 +63,14 @@ func (s *Session) Client(ctx context.Context, abort func(error)) (*ssh.Client, e
 
 func (s *Session) handshake(conn net.Conn) (ssh.Conn, <-chan ssh.NewChannel, <-chan *ssh.Request, error) {
 	if s.framed {
-		c, channels, requests := session.NewFramedClient(conn)
+		c, channels, requests := sshframes.NewClient(conn)
 		return c, channels, requests, nil
 	}
 
 	return ssh.NewClientConn(conn, s.Host, &ssh.ClientConfig{
 		User:            s.User,
 		HostKeyCallback: ssh.FixedHostKey(s.HostKey),
-		ClientVersion:   session.ClientVersion,
+		ClientVersion:   sessionwire.ClientVersion,
 		Config: ssh.Config{ // SSH runs inside TLS
 			KeyExchanges: []string{ssh.KeyExchangeCurve25519},
 			Ciphers:      []string{ssh.CipherAES128GCM},

@@ -1,4 +1,4 @@
-package session
+package termmodes
 
 import "golang.org/x/sys/unix"
 

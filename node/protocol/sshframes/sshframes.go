@@ -1,9 +1,8 @@
-package session
-
-// The framed protocol carries one SSH session channel directly on the TLS connection, for
+// Package sshframes carries one SSH session channel directly on the TLS connection, for
 // fleet exec and fleet shell. It omits SSH's handshake and second layer of encryption, and
 // its channel requests have no replies. Both ends implement the SSH library's interfaces,
 // so all other code is shared with SSH.
+package sshframes
 
 import (
 	"bytes"
@@ -16,6 +15,8 @@ import (
 	"sync"
 
 	"golang.org/x/crypto/ssh"
+
+	"fleet/node/protocol/sessionwire"
 )
 
 // A frame is a kind byte, a 24-bit length and a payload.
@@ -29,9 +30,12 @@ const (
 	frameOpen           // the host's first frame: empty, or the reason for a rejection
 	framePing
 	framePong
+)
 
-	maxFrame    = 256 << 10
-	frameWindow = 2 << 20 // limits unconsumed data, so that it never blocks other frames
+// Limits, in bytes.
+const (
+	MaxFrame = 256 << 10
+	Window   = 2 << 20 // limits unconsumed data, so that it never blocks other frames
 )
 
 type requestFrame struct{ Type, Payload string }
@@ -55,9 +59,20 @@ type framedConn struct {
 	eof, closed bool
 }
 
-// NewFramedClient is like ssh.NewClientConn, for a host that has agreed to the framed protocol.
-func NewFramedClient(conn net.Conn) (ssh.Conn, <-chan ssh.NewChannel, <-chan *ssh.Request) {
+// NewClient is like ssh.NewClientConn, for a host that has agreed to the framed protocol.
+func NewClient(conn net.Conn) (ssh.Conn, <-chan ssh.NewChannel, <-chan *ssh.Request) {
 	return startFramed(conn, false)
+}
+
+// NewServer is like ssh.NewServerConn, for a client that has offered the framed protocol.
+func NewServer(conn net.Conn) (ssh.Conn, <-chan ssh.NewChannel, <-chan *ssh.Request) {
+	return startFramed(conn, true)
+}
+
+// IsOpen reports whether ch is a framed channel, and if so, whether it is still open.
+func IsOpen(ch ssh.Channel) (open, framed bool) {
+	c, framed := ch.(framedChannel)
+	return framed && !c.conn.isClosed(), framed
 }
 
 func startFramed(conn net.Conn, host bool) (ssh.Conn, <-chan ssh.NewChannel, <-chan *ssh.Request) {
@@ -95,8 +110,8 @@ func startFramed(conn net.Conn, host bool) (ssh.Conn, <-chan ssh.NewChannel, <-c
 }
 
 func (c *framedConn) send(kind byte, payload []byte) error {
-	if len(payload) > maxFrame {
-		return fmt.Errorf("the request is longer than %d bytes", maxFrame)
+	if len(payload) > MaxFrame {
+		return fmt.Errorf("the request is longer than %d bytes", MaxFrame)
 	}
 
 	c.writing.Lock()
@@ -120,7 +135,7 @@ func (c *framedConn) receive() error {
 		}
 		kind := header[0]
 		n := int(binary.BigEndian.Uint32(header) & (1<<24 - 1))
-		if n > maxFrame {
+		if n > MaxFrame {
 			return errFrame
 		}
 		b = slices.Grow(b[:0], n)[:n]
@@ -167,7 +182,7 @@ func (c *framedConn) receiveData(kind byte, b []byte) bool {
 	defer c.mu.Unlock()
 
 	switch {
-	case kind <= frameStderr && c.received+len(b) <= frameWindow:
+	case kind <= frameStderr && c.received+len(b) <= Window:
 		c.received += len(b)
 		c.in[kind].Write(b)
 	case kind == frameCredit && len(b) == 4 && binary.BigEndian.Uint32(b) <= uint32(c.sent):
@@ -199,8 +214,8 @@ func (c *framedConn) isClosed() bool {
 
 func (*framedConn) User() string          { return "" }
 func (*framedConn) SessionID() []byte     { return nil }
-func (*framedConn) ClientVersion() []byte { return []byte(ClientVersion) }
-func (*framedConn) ServerVersion() []byte { return []byte(serverVersion) }
+func (*framedConn) ClientVersion() []byte { return []byte(sessionwire.ClientVersion) }
+func (*framedConn) ServerVersion() []byte { return []byte(sessionwire.ServerVersion) }
 
 func (c *framedConn) Wait() error {
 	<-c.done
@@ -279,7 +294,7 @@ func (ch framedChannel) Read(b []byte) (int, error) {
 
 	// Credit is returned in batches, so that small reads do not cost a frame each.
 	consumed := c.received - c.in[frameData].Len() - c.in[frameStderr].Len()
-	if consumed < frameWindow/8 {
+	if consumed < Window/8 {
 		c.mu.Unlock()
 		return n, err
 	}
@@ -292,18 +307,18 @@ func (ch framedChannel) Read(b []byte) (int, error) {
 
 // WriteTo makes io.Copy use a buffer that holds a whole frame.
 func (ch framedChannel) WriteTo(w io.Writer) (int64, error) {
-	return io.CopyBuffer(w, struct{ io.Reader }{ch}, make([]byte, maxFrame))
+	return io.CopyBuffer(w, struct{ io.Reader }{ch}, make([]byte, MaxFrame))
 }
 
 func (ch framedChannel) Write(b []byte) (written int, _ error) {
 	c := ch.conn
 	for written < len(b) {
 		c.mu.Lock()
-		for c.sent == frameWindow && !c.closed {
+		for c.sent == Window && !c.closed {
 			c.changed.Wait()
 		}
 		closed := c.closed
-		n := min(len(b)-written, frameWindow-c.sent, maxFrame)
+		n := min(len(b)-written, Window-c.sent, MaxFrame)
 		c.sent += n
 		c.mu.Unlock()
 

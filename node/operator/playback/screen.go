@@ -1,4 +1,4 @@
-package session
+package playback
 
 import (
 	"io"
@@ -31,9 +31,9 @@ const (
 // maxSequence limits the length of a sequence's parameters; longer sequences are dropped.
 const maxSequence = 64
 
-// resetTerminal undoes what a truncated recording may have changed: colors, character set,
+// ResetTerminal undoes what a truncated recording may have changed: colors, character set,
 // scroll region, cursor and alternate screen.
-const resetTerminal = "\x0f\x1b(B\x1b[0m\x1b[4l\x1b[?5l\x1b[?6l\x1b[?7h\x1b[?25h\x1b[?47l\x1b7\x1b[r\x1b8\n"
+const ResetTerminal = "\x0f\x1b(B\x1b[0m\x1b[4l\x1b[?5l\x1b[?6l\x1b[?7h\x1b[?25h\x1b[?47l\x1b7\x1b[r\x1b8\n"
 
 func (s *safeScreen) write(text string) error {
 	var out strings.Builder
@@ -62,7 +62,7 @@ var keepPrintable = strings.NewReplacer(`\\`, `\`, `\"`, `"`, `\t`, "\t")
 
 func (s *safeScreen) close() {
 	if s.used {
-		_, _ = io.WriteString(s.to, resetTerminal) // the viewer may have left
+		_, _ = io.WriteString(s.to, ResetTerminal) // the viewer may have left
 	}
 }
 

@@ -1,20 +1,50 @@
-package session
+// Package sessioncast is the format of session recordings: an asciicast, cut into chunks that are
+// encrypted for the auditors. Hosts write it, voters store the chunks, and clients read it.
+package sessioncast
 
 import (
 	"bufio"
-	"context"
 	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
-	"math"
 	"strconv"
 	"strings"
 	"time"
-
-	"fleet/node/lib/sleep"
 )
+
+// A recording is an asciicast v2 file, so asciinema players show the session's first terminal.
+// Other data uses custom event codes, which players ignore:
+//
+//	o, r           output and resizes of the first terminal
+//	m              an audit event, as passed to session.Config.Event; players show a marker
+//	terminal.N     output of an additional terminal, on channel N
+//	resize.N       a resize of that terminal
+//	stdin.N        base64: the start of the input of channel N, without a terminal
+//	stdout.N       base64: the start of its stdout
+//	stderr.N       base64: the start of its stderr
+//
+// Keystrokes in a terminal are not recorded: echoed input appears in the output, and the rest
+// may be passwords.
+const (
+	CodeShown  = "o"
+	CodeResize = "r"
+	CodeMark   = "m"
+)
+
+// MaxStreamBytes is how much of each stream is recorded for a channel without a terminal.
+const MaxStreamBytes = 1 << 20
+
+// Header is the first line of an asciicast.
+type Header struct {
+	Version   int               `json:"version"`
+	Width     uint32            `json:"width"`
+	Height    uint32            `json:"height"`
+	Timestamp int64             `json:"timestamp"`
+	Title     string            `json:"title,omitempty"`
+	Env       map[string]string `json:"env,omitempty"`
+}
 
 // maxLine limits a line of a recording. It fits maxStreamBytes in base64, or one terminal read
 // with every byte escaped.
@@ -28,9 +58,9 @@ type Event struct {
 	Text    string  `json:"text"`
 }
 
-// kinds maps event codes to Event.Kind; see record.go.
+// kinds maps event codes to Event.Kind.
 var kinds = map[string]string{
-	codeShown: "shown", codeResize: "resize", codeMark: "note", "terminal": "shown", "resize": "resize",
+	CodeShown: "shown", CodeResize: "resize", CodeMark: "note", "terminal": "shown", "resize": "resize",
 	"stdin": "stdin", "stdout": "stdout", "stderr": "stderr",
 }
 
@@ -49,7 +79,7 @@ func OpenRecording(from io.Reader) (*Recording, error) {
 	r := &Recording{lines: bufio.NewScanner(from)}
 	r.lines.Buffer(nil, maxLine)
 
-	var h castHeader
+	var h Header
 	if err := r.read(&h); err != nil {
 		if errors.Is(err, io.EOF) {
 			err = errors.New("nothing was recorded")
@@ -62,7 +92,7 @@ func OpenRecording(from io.Reader) (*Recording, error) {
 
 	r.Began = time.Unix(h.Timestamp, 0)
 	r.Title = h.Title
-	r.Size = size{Columns: h.Width, Rows: h.Height}.String()
+	r.Size = fmt.Sprintf("%dx%d", h.Width, h.Height)
 	return r, nil
 }
 
@@ -117,84 +147,4 @@ func (r *Recording) Next() (Event, error) {
 		e.Text = string(b)
 	}
 	return e, nil
-}
-
-// Player shows a recording in a terminal.
-type Player struct {
-	Speed    float64       // 2 is twice as fast; 0 plays without delays
-	Pause    time.Duration // longest pause between events; 0 means no limit
-	Terminal int           // the channel whose terminal is played; 0 is the first terminal
-}
-
-// Play plays a recording until it ends or ctx is done. It removes escape sequences that do
-// more than draw. For a session without a terminal, it shows the commands' input and output.
-func (p Player) Play(ctx context.Context, to io.Writer, r *Recording) error {
-	screen := NewScreen(to, p.Terminal)
-	defer screen.safe.close()
-
-	var last float64
-	for {
-		e, err := r.Next()
-		if errors.Is(err, io.EOF) {
-			return nil
-		}
-		if err != nil {
-			return err
-		}
-
-		if err := p.wait(ctx, e.At-last); err != nil {
-			return err
-		}
-		last = e.At
-		if err := screen.Show(e); err != nil {
-			return err
-		}
-	}
-}
-
-// A Screen converts recorded events to terminal output, keeping only the escape sequences that
-// draw on the screen.
-type Screen struct {
-	safe     safeScreen
-	channel  int
-	terminal bool
-}
-
-// NewScreen returns a screen for the terminal of a channel; 0 is the first terminal.
-func NewScreen(to io.Writer, channel int) *Screen {
-	return &Screen{safe: safeScreen{to: to}, channel: channel}
-}
-
-// Show writes what an event displays, if anything.
-func (s *Screen) Show(e Event) error {
-	switch {
-	case e.Kind == "shown" && e.Channel == s.channel:
-		s.terminal = true
-		return s.safe.write(e.Text)
-	case s.terminal: // other events would garble the terminal's screen
-	case e.Kind == "note":
-		return s.safe.annotate("[" + visible(e.Text) + "]\n")
-	case e.Kind == "stdin":
-		var lines strings.Builder
-		for line := range strings.Lines(e.Text) {
-			lines.WriteString("[stdin] " + visible(strings.TrimSuffix(line, "\n")) + "\n")
-		}
-		return s.safe.annotate(lines.String())
-	case e.Kind == "stdout" || e.Kind == "stderr":
-		return s.safe.write(e.Text)
-	}
-	return nil
-}
-
-// wait waits for the time between two events.
-func (p Player) wait(ctx context.Context, seconds float64) error {
-	if p.Speed <= 0 || !(seconds > 0) { // also catches NaN
-		return ctx.Err()
-	}
-	d := time.Duration(min(seconds*float64(time.Second), math.MaxInt64/2))
-	if p.Pause > 0 {
-		d = min(d, p.Pause)
-	}
-	sleep.For(ctx, time.Duration(float64(d)/p.Speed))
-	return ctx.Err()
 }

@@ -1,4 +1,4 @@
-package session
+package sshframes
 
 import (
 	"bytes"
@@ -19,7 +19,7 @@ import (
 // framedPair returns a client's connection, and both ends of its channel.
 func framedPair(t *testing.T) (conn ssh.Conn, client, host ssh.Channel, requests <-chan *ssh.Request) {
 	a, b := net.Pipe()
-	conn, _, _ = NewFramedClient(a)
+	conn, _, _ = NewClient(a)
 	t.Cleanup(func() { _ = conn.Close() })
 	_, channels, _ := startFramed(b, true)
 	host, requests, err := (<-channels).Accept()
@@ -34,7 +34,7 @@ func framedPair(t *testing.T) (conn ssh.Conn, client, host ssh.Channel, requests
 func TestFramedFlowControl(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		conn, client, host, requests := framedPair(t)
-		data := make([]byte, 3*frameWindow+1)
+		data := make([]byte, 3*Window+1)
 		_, _ = rand.NewChaCha8([32]byte{}).Read(data)
 		written := make(chan error, 1)
 		go func() {
@@ -63,7 +63,7 @@ func TestFramedFlowControl(t *testing.T) {
 
 func TestFramedRejection(t *testing.T) {
 	a, b := net.Pipe()
-	conn, _, _ := NewFramedClient(a)
+	conn, _, _ := NewClient(a)
 	host, channels, _ := startFramed(b, true)
 	testcheck.NoError(t, errors.Join((<-channels).Reject(ssh.Prohibited, "expired"), host.Close()))
 	_ = conn.Wait() // the reason must survive the disconnect
@@ -115,8 +115,8 @@ func receiveAll(input string) []byte {
 
 func TestInvalidFramesDisconnect(t *testing.T) {
 	for name, input := range map[string]string{
-		"too long":          frame(frameData, strings.Repeat("x", maxFrame+1)),
-		"beyond the window": strings.Repeat(frame(frameStderr, strings.Repeat("x", maxFrame)), frameWindow/maxFrame),
+		"too long":          frame(frameData, strings.Repeat("x", MaxFrame+1)),
+		"beyond the window": strings.Repeat(frame(frameStderr, strings.Repeat("x", MaxFrame)), Window/MaxFrame),
 		"unearned credit":   frame(frameCredit, "\x00\x00\x00\x01"),
 		"short credit":      frame(frameCredit, ""),
 		"empty request":     frame(frameRequest, ""),
@@ -133,7 +133,7 @@ func FuzzFrames(f *testing.F) {
 	f.Add(request + frame(frameData, "x") + frame(framePing, "") + frame(frameEOF, ""))
 	f.Add(frame(frameClose, "") + frame(frameClose, "") + request + frame(frameOpen, "") + frame(frameOpen, "x"))
 	f.Fuzz(func(t *testing.T, input string) {
-		if got := receiveAll(input); len(got) > min(len(input), frameWindow) {
+		if got := receiveAll(input); len(got) > min(len(input), Window) {
 			t.Errorf("%d bytes of data from %d of input", len(got), len(input))
 		}
 	})
