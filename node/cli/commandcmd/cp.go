@@ -16,13 +16,13 @@ import (
 	"fleet/node/cli/display"
 	"fleet/node/cli/flagdef"
 	"fleet/node/document"
-	"fleet/node/feature/transfer"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/copying"
 	"fleet/node/operator/platforms"
 	"fleet/node/operator/run"
 	"fleet/node/operator/targets"
+	"fleet/node/protocol/filecopy"
 )
 
 func CpCommand(env *cmdenv.Env) *cli.Command {
@@ -225,7 +225,7 @@ func readCopyPaths(c *cli.Context, o *copying.Options) error {
 }
 
 func readCopyFlags(c *cli.Context, o *copying.Options) (err error) {
-	o.Rules = transfer.Rules{Exclude: opt.ExcludeFiles.Get(c), Delete: opt.Delete.Get(c), DryRun: cmdenv.Opt.DryRun.Get(c)}
+	o.Rules = filecopy.Rules{Exclude: opt.ExcludeFiles.Get(c), Delete: opt.Delete.Get(c), DryRun: cmdenv.Opt.DryRun.Get(c)}
 	o.Owner = strings.TrimSpace(cmdenv.Opt.Owner.Get(c))
 	o.Mode = strings.TrimSpace(opt.Mode.Get(c))
 
@@ -237,7 +237,7 @@ func readCopyFlags(c *cli.Context, o *copying.Options) (err error) {
 	if o.Collect && (o.Owner != "" || o.Mode != "") {
 		return cmdenv.Usagef("--owner and --mode apply only to files that you copy to hosts")
 	}
-	if err := transfer.CheckPermissions(o.Owner, o.Mode); err != nil {
+	if err := filecopy.CheckPermissions(o.Owner, o.Mode); err != nil {
 		return cmdenv.Usagef("%s", err)
 	}
 

@@ -12,9 +12,9 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/cli/cmdenv"
-	"fleet/node/feature/transfer"
 	"fleet/node/operator/copying"
 	"fleet/node/operator/targets"
+	"fleet/node/protocol/filecopy"
 )
 
 func copySelectFlags() []cli.Flag {
@@ -87,7 +87,7 @@ func checkCopyRules(o *copying.Options) error {
 		return cmdenv.Usagef("--delete, --dry-run and excluding files apply only when you copy to hosts").
 			WithHint("to collect only some files, use a pattern such as 'web1:/var/log/*.log'")
 	}
-	if err := transfer.CheckExclude(o.Exclude); err != nil {
+	if err := filecopy.CheckExclude(o.Exclude); err != nil {
 		return cmdenv.Usagef("%s", err)
 	}
 	if !o.Delete {

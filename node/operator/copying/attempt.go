@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"fleet/node/document"
-	"fleet/node/feature/transfer"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/sleep"
@@ -21,6 +20,7 @@ import (
 	"fleet/node/operator/run"
 	"fleet/node/operator/sessions"
 	"fleet/node/operator/targets"
+	"fleet/node/protocol/filecopy"
 	"fleet/node/protocol/sessionwire"
 	"fleet/node/trust/ticket"
 )
@@ -35,7 +35,7 @@ const (
 // attempt is one try at a copy. Each attempt sends one command to the hosts.
 type attempt struct {
 	*Copy
-	order           *transfer.Order
+	order           *filecopy.Order
 	hosts, attached []*Host
 
 	// connected is called with the connection to each attached host, and must close it.
@@ -237,8 +237,8 @@ func (h *Host) failure(result *fleet.InvocationEvent) (reason string, retry bool
 	if strings.HasPrefix(reason, document.ActionCopyV2+" is ") {
 		reason += "; --delete and --dry-run need release 0.4.0"
 	}
-	if result.ResponseCode == transfer.CodeRetry && h.dialErr != nil {
+	if result.ResponseCode == filecopy.CodeRetry && h.dialErr != nil {
 		reason += " (" + h.dialErr.Error() + ")"
 	}
-	return reason, result.ResponseCode == transfer.CodeRetry || result.StatusDetails == fleet.Interrupted.Details()
+	return reason, result.ResponseCode == filecopy.CodeRetry || result.StatusDetails == fleet.Interrupted.Details()
 }

@@ -8,8 +8,8 @@ import (
 	"path/filepath"
 	"strings"
 
-	"fleet/node/feature/transfer"
 	"fleet/node/fleet"
+	"fleet/node/protocol/filecopy"
 )
 
 // collect copies files from the hosts into one local folder per host.
@@ -37,7 +37,7 @@ func (c *Copy) collect(ctx context.Context, nodes []fleet.NodeView) error {
 		a.order.Rate = (c.Rate + int64(len(batch)) - 1) / int64(len(batch))
 		a.finished = func(h *Host, result *fleet.InvocationEvent) { results[h] = result }
 		a.connected = func(ctx context.Context, h *Host, conn net.Conn) {
-			got, err := transfer.Collect(ctx, conn, dir, folders[h], func(present, total int64) {
+			got, err := filecopy.Collect(ctx, conn, dir, folders[h], func(present, total int64) {
 				c.locked(func() { h.present, h.total = present, total })
 			})
 
@@ -50,7 +50,7 @@ func (c *Copy) collect(ctx context.Context, nodes []fleet.NodeView) error {
 				h.Path = filepath.Join(c.Destination, folders[h], filepath.FromSlash(got.OnlyFile))
 				h.succeed()
 			}
-			if !transfer.Retryable(err) {
+			if !filecopy.Retryable(err) {
 				c.result.Files += got.Files
 				c.result.Size += got.Size
 				for _, note := range got.Notes {
@@ -79,7 +79,7 @@ func (h *Host) settleCollection(result *fleet.InvocationEvent, local error) {
 	switch {
 	case errors.Is(local, context.Canceled):
 		h.fail(reason, false)
-	case local != nil && (!transfer.Retryable(local) || errors.As(local, new(transfer.Refusal))):
+	case local != nil && (!filecopy.Retryable(local) || errors.As(local, new(filecopy.Refusal))):
 		h.fail(local.Error(), false)
 	case local != nil && result.ResponseCode > 0: // the host only saw the connection close
 		h.fail(local.Error(), true)

@@ -10,10 +10,10 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/transfer"
 	"fleet/node/fleet"
 	"fleet/node/operator/run"
 	"fleet/node/operator/targets"
+	"fleet/node/protocol/filecopy"
 	"fleet/node/spec/policy"
 	"fleet/node/transport"
 )
@@ -35,7 +35,7 @@ type Options struct {
 	// Store says that Sources are named by their SHA-256, and go to the hosts' stores.
 	Store bool
 
-	transfer.Rules // not for Collect
+	filecopy.Rules // not for Collect
 
 	Owner, Mode string        // not for Collect
 	Rate        int64         // bytes per second: per sender, or in total for Collect; 0 is unlimited
@@ -121,11 +121,11 @@ type Copy struct {
 	reading Progress
 }
 
-func (o *Options) order() *transfer.Order {
+func (o *Options) order() *filecopy.Order {
 	if o.Collect {
-		return &transfer.Order{Sources: o.Sources, Rate: o.Rate, Timeout: o.Timeout}
+		return &filecopy.Order{Sources: o.Sources, Rate: o.Rate, Timeout: o.Timeout}
 	}
-	return &transfer.Order{
+	return &filecopy.Order{
 		Store:       o.Store,
 		Destination: o.Destination,
 		Owner:       o.Owner,

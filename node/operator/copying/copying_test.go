@@ -12,11 +12,11 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/devfleet"
-	"fleet/node/feature/transfer"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
 	"fleet/node/operator/targets"
+	"fleet/node/protocol/filecopy"
 )
 
 // The hosts share one file system, and the client reaches them only through the voter.
@@ -58,7 +58,7 @@ func TestMoreHostsThanConnections(t *testing.T) {
 	// The voter must accept a route of the maximum size, and a host must be able to parse it.
 	var reason string
 	route, _, _ := plan(testHosts(maxHosts, maxHosts), binary)
-	a := &attempt{Copy: c, hosts: c.result.Hosts[:1], order: &transfer.Order{Destination: dir, Manifest: fleet.Sum(nil), Route: route},
+	a := &attempt{Copy: c, hosts: c.result.Hosts[:1], order: &filecopy.Order{Destination: dir, Manifest: fleet.Sum(nil), Route: route},
 		finished: func(_ *Host, result *fleet.InvocationEvent) { reason = result.Reason }}
 	if err := a.run(ctx); err != nil || !strings.Contains(reason, "not on the route") {
 		t.Errorf("got %v and %q, want the host to find that it is not on the route", err, reason)

@@ -7,15 +7,15 @@ import (
 	"slices"
 	"strings"
 
-	"fleet/node/feature/transfer"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/run"
+	"fleet/node/protocol/filecopy"
 )
 
 // distribute copies local files to the hosts.
 func (c *Copy) distribute(ctx context.Context, nodes []fleet.NodeView) error {
-	source, err := transfer.Scan(ctx, c.Sources, c.Rules, func(read, total int64) {
+	source, err := filecopy.Scan(ctx, c.Sources, c.Rules, func(read, total int64) {
 		c.locked(func() { c.reading = Progress{Reading: true, Present: read, Total: total} })
 	})
 	if err != nil {
@@ -29,7 +29,7 @@ func (c *Copy) distribute(ctx context.Context, nodes []fleet.NodeView) error {
 		return err
 	}
 
-	uplink := &transfer.Uplink{Rate: c.Rate}
+	uplink := &filecopy.Uplink{Rate: c.Rate}
 	return c.repeat(func([]*Host) ([]*Host, error) {
 		var unreadable error
 		serve := func(ctx context.Context, h *Host, conn net.Conn) {
@@ -64,7 +64,7 @@ func (c *Copy) record(h *Host, result *fleet.InvocationEvent) {
 		return
 	}
 
-	report, changes, unreadable := transfer.ParseReport(run.Text(result.Stdout))
+	report, changes, unreadable := filecopy.ParseReport(run.Text(result.Stdout))
 	if unreadable != nil && !c.DryRun {
 		h.unreported = true
 	}

@@ -5,11 +5,11 @@ import (
 	"slices"
 	"testing"
 
-	"fleet/node/feature/transfer"
 	"fleet/node/fleet"
+	"fleet/node/protocol/filecopy"
 )
 
-func success(report transfer.Report) *fleet.InvocationEvent {
+func success(report filecopy.Report) *fleet.InvocationEvent {
 	b, _ := json.Marshal(report)
 	return &fleet.InvocationEvent{StatusDetails: fleet.Success.Details(), Stdout: fleet.OutputText{Text: string(b)}}
 }
@@ -18,7 +18,7 @@ func success(report transfer.Report) *fleet.InvocationEvent {
 func TestInterruptedHostIsNotUnchanged(t *testing.T) {
 	c, h := &Copy{}, &Host{}
 	c.record(h, &fleet.InvocationEvent{StatusDetails: fleet.Interrupted.Details()})
-	if c.record(h, success(transfer.Report{})); h.Status != Copied {
+	if c.record(h, success(filecopy.Report{})); h.Status != Copied {
 		t.Errorf("got %q, want %q", h.Status, Copied)
 	}
 }
@@ -26,7 +26,7 @@ func TestInterruptedHostIsNotUnchanged(t *testing.T) {
 func TestResultNamesAnAlteringPeer(t *testing.T) {
 	h, peer := &Host{}, &Host{Name: "web1"}
 	c := &Copy{byID: map[fleet.NodeID]*Host{"mi-00000000000000001": peer}}
-	c.record(h, success(transfer.Report{Corrupt: []fleet.NodeID{"mi-00000000000000001"}}))
+	c.record(h, success(filecopy.Report{Corrupt: []fleet.NodeID{"mi-00000000000000001"}}))
 	if !slices.Equal(h.Corrupt, []string{"web1"}) || !peer.suspect {
 		t.Errorf("got %v and suspect=%v, want web1 named and avoided", h.Corrupt, peer.suspect)
 	}
@@ -34,7 +34,7 @@ func TestResultNamesAnAlteringPeer(t *testing.T) {
 
 func TestDryRunNeverReportsACopy(t *testing.T) {
 	for output, want := range map[string]string{"": Failed, "{}\n": Unchanged, "{\"Changed\":2}\ndelete a\ndelete trunc": WouldChange} {
-		c, h := &Copy{Options: Options{Rules: transfer.Rules{DryRun: true}}}, &Host{}
+		c, h := &Copy{Options: Options{Rules: filecopy.Rules{DryRun: true}}}, &Host{}
 		c.record(h, &fleet.InvocationEvent{StatusDetails: fleet.Interrupted.Details()})
 		c.record(h, &fleet.InvocationEvent{StatusDetails: fleet.Success.Details(), Stdout: fleet.OutputText{Text: output}})
 		if h.Status != want || want == WouldChange && !slices.Equal(h.Changes, []string{"delete a"}) {

@@ -5,8 +5,8 @@ import (
 	"maps"
 	"slices"
 
-	"fleet/node/feature/transfer"
 	"fleet/node/fleet"
+	"fleet/node/protocol/filecopy"
 )
 
 // siteLabel groups the hosts that have fast links between them.
@@ -80,7 +80,7 @@ func compareSites(a, b []*Host) int {
 // plan returns the route of the next attempt. Besides the pending hosts, the route includes
 // one finished host from each of their sites as a local source, so that the data need not be
 // sent to that site again.
-func plan(all []*Host, fanout func(hosts int) int) (route transfer.Route, hosts, attached []*Host) {
+func plan(all []*Host, fanout func(hosts int) int) (route filecopy.Route, hosts, attached []*Host) {
 	sites := slices.SortedFunc(maps.Values(groupBySite(all)), compareSites)
 	if sites[0][0].outbound() { // only outbound-only hosts remain, and only the client can serve them
 		outbound := slices.Concat(sites...)
@@ -89,9 +89,9 @@ func plan(all []*Host, fanout func(hosts int) int) (route transfer.Route, hosts,
 
 	attached = attach(sites)
 	for _, members := range sites {
-		site := transfer.Site{Fanout: fanout(len(members))}
+		site := filecopy.Site{Fanout: fanout(len(members))}
 		for _, h := range members {
-			stop := transfer.Stop{ID: h.InstanceId, Outbound: h.outbound(), Attached: slices.Contains(attached, h)}
+			stop := filecopy.Stop{ID: h.InstanceId, Outbound: h.outbound(), Attached: slices.Contains(attached, h)}
 			site.Stops = append(site.Stops, stop)
 		}
 		route = append(route, site)

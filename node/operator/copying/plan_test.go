@@ -6,9 +6,9 @@ import (
 	"slices"
 	"testing"
 
-	"fleet/node/feature/transfer"
 	"fleet/node/fleet"
 	"fleet/node/operator"
+	"fleet/node/protocol/filecopy"
 	"fleet/raftfsm/entry"
 )
 
@@ -36,7 +36,7 @@ func TestPlanOfARetry(t *testing.T) {
 
 func TestLargestPlanFitsARequest(t *testing.T) {
 	route, hosts, attached := plan(testHosts(10_000, 10_000), binary)
-	_, parameters := (&transfer.Order{Route: route}).Command()
+	_, parameters := (&filecopy.Order{Route: route}).Command()
 	b, _ := json.Marshal([]any{parameters, operator.Map(hosts, func(h *Host) fleet.NodeID { return h.InstanceId })})
 	if len(hosts) != maxHosts || len(attached) != maxAttached || len(b) > entry.MaxRequest-16<<10 {
 		t.Errorf("got %d hosts, %d attached and %d bytes", len(hosts), len(attached), len(b))
@@ -50,11 +50,11 @@ func TestModel(t *testing.T) {
 	const lan, wan, lanTrip, wanTrip = 125e6, 12.5e6, 0.001, 0.05 // bytes per second, and seconds
 	for _, sites := range []int{1, 10} {
 		route, hosts, _ := plan(testHosts(3000, sites), binary)
-		parent, siteOf := map[fleet.NodeID]fleet.NodeID{}, map[fleet.NodeID]int{transfer.Client: 0}
+		parent, siteOf := map[fleet.NodeID]fleet.NodeID{}, map[fleet.NodeID]int{filecopy.Client: 0}
 		receivers, exits, entries := map[fleet.NodeID]float64{}, map[int]float64{}, 0
 		for site := range route {
 			for i, stop := range route[site].Stops {
-				from := append(route.Sources(site, i), transfer.Client)[0]
+				from := append(route.Sources(site, i), filecopy.Client)[0]
 				parent[stop.ID], siteOf[stop.ID] = from, site
 				if receivers[from]++; siteOf[from] != site {
 					exits[siteOf[from]]++
@@ -65,7 +65,7 @@ func TestModel(t *testing.T) {
 		longest, busiest, deepest := 0.0, 0.0, 0
 		for _, h := range hosts {
 			delay, slowest, hops := 0.0, float64(lan), 0
-			for id := h.InstanceId; id != transfer.Client; id = parent[id] {
+			for id := h.InstanceId; id != filecopy.Client; id = parent[id] {
 				rate, trip := lan/receivers[parent[id]], lanTrip
 				if from := siteOf[parent[id]]; from != siteOf[id] {
 					rate, trip = wan/exits[from], wanTrip
@@ -74,8 +74,8 @@ func TestModel(t *testing.T) {
 			}
 			longest, busiest, deepest = max(longest, delay+size/slowest), max(busiest, receivers[h.InstanceId]), max(deepest, hops)
 		}
-		if len(hosts) != 3000 || receivers[transfer.Client] != 1 || busiest > 2 || entries != sites-1 {
-			t.Errorf("%d sites: %d hosts, %v receivers of the client, %v of a host, %d links between sites", sites, len(hosts), receivers[transfer.Client], busiest, entries)
+		if len(hosts) != 3000 || receivers[filecopy.Client] != 1 || busiest > 2 || entries != sites-1 {
+			t.Errorf("%d sites: %d hosts, %v receivers of the client, %v of a host, %d links between sites", sites, len(hosts), receivers[filecopy.Client], busiest, entries)
 		}
 		remote := float64(len(hosts) - len(route[0].Stops))
 		t.Logf("%d sites: %d hops, %.0f s; from one source: %.1f h", sites, deepest, longest, max(3000*size/lan, remote*size/wan)/3600)

@@ -1,6 +1,6 @@
 //go:build unix
 
-package transfer
+package filecopy
 
 import (
 	"bytes"
@@ -19,7 +19,6 @@ import (
 	"testing"
 	"time"
 
-	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/transport"
@@ -72,24 +71,23 @@ type testHost struct {
 	net       *network
 	id        fleet.NodeID
 	dir, data string
-	part      *Part
+	part      *Peer
 	tap       tap
 	report    Report
 	changes   []string
 	err       error
 }
 
-func (h *testHost) ID() fleet.NodeID                      { return h.id }
-func (h *testHost) Listener(transport.Proto) net.Listener { return nil }
-func (h *testHost) File(name string) string               { return filepath.Join(h.data, name) }
-func (h *testHost) Life() context.Context                 { return h.net.Context() }
-func (h *testHost) Log(string) *slog.Logger               { return slog.New(slog.DiscardHandler) }
+func (h *testHost) ID() fleet.NodeID        { return h.id }
+func (h *testHost) File(name string) string { return filepath.Join(h.data, name) }
+func (h *testHost) Life() context.Context   { return h.net.Context() }
+func (h *testHost) Log(string) *slog.Logger { return slog.New(slog.DiscardHandler) }
 
 func (h *testHost) Dial(_ context.Context, _ transport.Proto, _ fleet.Role, node fleet.NodeID, _ fleet.Role) (net.Conn, error) {
 	for _, peer := range h.net.hosts {
 		if peer.id == node {
 			here, there := net.Pipe()
-			go peer.part.servePeer(h.Life(), &tapped{Conn: there, tap: peer.tap}, h.id)
+			go peer.part.Serve(h.Life(), &tapped{Conn: there, tap: peer.tap}, h.id)
 			return here, nil
 		}
 	}
@@ -106,7 +104,7 @@ func newNetwork(t *testing.T, fanout int, sites ...int) *network {
 		site := Site{Fanout: fanout}
 		for range size {
 			h := &testHost{net: n, id: nodeID(len(n.hosts)), dir: t.TempDir(), data: t.TempDir()}
-			h.part = New(h, nil)
+			h.part = NewPeer(h, nil)
 			n.hosts, site.Stops = append(n.hosts, h), append(site.Stops, Stop{ID: h.id, Attached: true})
 		}
 		n.order.Route = append(n.order.Route, site)
@@ -140,7 +138,7 @@ func (n *network) copy(sources ...string) {
 			var out bytes.Buffer
 			o := n.order
 			o.Destination, o.Manifest, h.report = h.dir+"/"+o.Destination, s.Digest(), Report{}
-			h.err = h.part.receive(ctx, &runcmd.Task{Command: fleet.CommandID(fmt.Sprint(n.command)), Stdout: &out}, &o)
+			h.err = h.part.Receive(ctx, &Task{Command: fleet.CommandID(fmt.Sprint(n.command)), Stdout: &out}, &o)
 			var err error
 			if h.report, h.changes, err = ParseReport(out.String()); err != nil {
 				n.Errorf("report of %s: %v", h.id, err)

@@ -1,9 +1,8 @@
-package transfer
+package filecopy
 
 // The action fleet:storeFiles is a copy that can write only to the host's store.
 
 import (
-	"context"
 	"crypto/sha256"
 	"errors"
 	"io"
@@ -11,21 +10,9 @@ import (
 	"os"
 	"slices"
 
-	"fleet/node/command/runcmd"
-	"fleet/node/feature/filestore"
 	"fleet/node/fleet"
 	"fleet/node/spec/fileset"
 )
-
-func (p *Part) store(ctx context.Context, t *runcmd.Task, o *Order) error {
-	o.Destination = p.host.File(filestore.DirName)
-	o.Owner = ""
-	o.Mode = "600"
-	if err := os.MkdirAll(o.Destination, 0o700); err != nil {
-		return err
-	}
-	return p.receive(ctx, t, o)
-}
 
 func (m *Manifest) isStorable() bool {
 	return !slices.ContainsFunc(m.entries, func(e entry) bool { return e.Kind != kindFile || !fileset.IsDigest(e.Path) })

@@ -1,4 +1,4 @@
-package transfer
+package filecopy
 
 // Both sides of the action fleet:collect.
 
@@ -14,12 +14,11 @@ import (
 	"strings"
 	"sync"
 
-	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
 )
 
-// collect sends a host's files to the client.
-func (p *Part) collect(ctx context.Context, t *runcmd.Task, o *Order) error {
+// SendCollected sends a host's files to the client.
+func (p *Peer) SendCollected(ctx context.Context, t *Task, o *Order) error {
 	conn, err := p.admit(ctx, o.ClientKey, t.Ticket)
 	if err != nil {
 		return fmt.Errorf("the client did not connect: %w", err)

@@ -1,6 +1,6 @@
 //go:build unix
 
-package transfer
+package filecopy
 
 import (
 	"errors"
@@ -108,7 +108,7 @@ func interrupt(t *testing.T) *network {
 
 func TestResumeAfterRestart(t *testing.T) {
 	n := interrupt(t)
-	n.hosts[0].part = New(n.hosts[0], nil)
+	n.hosts[0].part = NewPeer(n.hosts[0], nil)
 	n.copy("f")
 	n.wantCopied(n.hosts...)
 	n.wantSent(2)

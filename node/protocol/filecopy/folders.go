@@ -1,4 +1,4 @@
-package transfer
+package filecopy
 
 // The agent works as root in folders that other users control. To prevent symlink races, each
 // operation is relative to an open folder, and verifies that the file it opened is the one it

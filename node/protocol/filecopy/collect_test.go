@@ -1,6 +1,6 @@
 //go:build unix
 
-package transfer
+package filecopy
 
 import (
 	"context"
@@ -9,7 +9,6 @@ import (
 	"os"
 	"testing"
 
-	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 )
@@ -27,8 +26,8 @@ func collectFrom(t *testing.T, dir string, serve func(conn net.Conn)) (Collected
 func honestHost(t *testing.T, source string, tap tap) func(net.Conn) {
 	return func(conn net.Conn) {
 		conn = &tapped{Conn: conn, tap: tap}
-		p := New(nil, func(context.Context, fleet.PublicKey, []byte) (net.Conn, error) { return conn, nil })
-		p.collect(t.Context(), &runcmd.Task{Stdout: io.Discard}, &Order{Sources: []string{source}})
+		p := NewPeer(nil, func(context.Context, fleet.PublicKey, []byte) (net.Conn, error) { return conn, nil })
+		p.SendCollected(t.Context(), &Task{Stdout: io.Discard}, &Order{Sources: []string{source}})
 	}
 }
 

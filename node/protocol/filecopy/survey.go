@@ -1,4 +1,4 @@
-package transfer
+package filecopy
 
 // Comparing a destination with a manifest, without writing to it.
 

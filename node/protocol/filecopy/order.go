@@ -1,4 +1,4 @@
-package transfer
+package filecopy
 
 import (
 	"errors"
@@ -81,7 +81,8 @@ func (o *Order) Command() (name string, parameters map[string][]string) {
 	return name, parameters
 }
 
-func parseOrder(step *document.Step) (*Order, error) {
+// ParseOrder reads the inputs of a step. It is the inverse of Order.Command.
+func ParseOrder(step *document.Step) (*Order, error) {
 	text := func(name string) string {
 		s, _ := step.Inputs[name].(string)
 		return s

@@ -1,4 +1,4 @@
-package transfer
+package filecopy
 
 // A receiver sends requests as msgpack frames. The sender answers with records: a kind, a length
 // of four bytes, and the body. It sends the manifest as one record, and chunks in order, one each.

@@ -1,4 +1,4 @@
-package transfer
+package filecopy
 
 // The actions fleet:copy and fleet:copyV2.
 
@@ -16,7 +16,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
 	"fleet/node/transport"
@@ -26,7 +25,7 @@ const progressEvery = 500 * time.Millisecond
 
 // receiver is one copy on one host.
 type receiver struct {
-	*Part
+	*Peer
 	*Order
 	command fleet.CommandID
 	offer   *offer
@@ -37,14 +36,15 @@ type receiver struct {
 	client  func() (net.Conn, error)
 }
 
-func (p *Part) receive(ctx context.Context, t *runcmd.Task, o *Order) error {
+// Receive gets the files of a copy from peers or the client, installs them, and writes a Report.
+func (p *Peer) Receive(ctx context.Context, t *Task, o *Order) error {
 	site, stop, ok := o.Route.find(p.host.ID())
 	if !ok {
 		return errors.New("this host is not on the route of the copy")
 	}
 
 	r := &receiver{
-		Part:    p,
+		Peer:    p,
 		Order:   o,
 		command: t.Command,
 		offer:   &offer{uplink: &Uplink{Rate: o.Rate}},
