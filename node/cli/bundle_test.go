@@ -13,7 +13,7 @@ import (
 	"testing"
 
 	"fleet/node/lib/testcheck"
-	"fleet/node/operator/doctor"
+	"fleet/node/operator"
 )
 
 // unpack reads a bundle.
@@ -125,7 +125,7 @@ func TestBundleHoldsNoSecret(t *testing.T) {
 			t.Errorf("%s has no %q:\n%.600s", name, want, files[name])
 		}
 	}
-	if !strings.Contains(files["fleet/log.txt"], doctor.Redacted) {
+	if !strings.Contains(files["fleet/log.txt"], operator.Redacted) {
 		t.Error("nothing was redacted: the canaries did not reach the bundle")
 	}
 	if !strings.Contains(w.stderr.String(), "not included: status.json: no agent runs") {

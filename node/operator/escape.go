@@ -72,3 +72,6 @@ func IsHostile(r rune) bool {
 	}
 	return false
 }
+
+// Redacted replaces a secret in text.
+const Redacted = "[redacted]"

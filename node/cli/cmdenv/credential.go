@@ -14,7 +14,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/operator/backups"
+	"fleet/node/operator/agekeys"
 	"fleet/node/operator/credentials"
 	"fleet/node/system/config"
 )
@@ -44,13 +44,13 @@ func (e *Env) BackupPassphrase(fresh bool) ([]byte, error) {
 // Identities returns the age identities that decrypt a backup.
 func (e *Env) Identities(c *cli.Context) ([]age.Identity, error) {
 	if path := Opt.Identity.Get(c); path != "" {
-		return backups.Identities(path)
+		return agekeys.Identities(path)
 	}
 	phrase, err := e.BackupPassphrase(false)
 	if err != nil {
 		return nil, err
 	}
-	return backups.PassphraseIdentity(phrase)
+	return agekeys.PassphraseIdentity(phrase)
 }
 
 // Choose selects the operator's credential. The order of precedence is flags, environment,

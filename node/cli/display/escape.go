@@ -7,7 +7,6 @@ import (
 	"unicode/utf8"
 
 	"fleet/node/operator"
-	"fleet/node/operator/doctor"
 )
 
 var (
@@ -28,7 +27,7 @@ var keyForms = sync.OnceValue(func() *regexp.Regexp {
 })
 
 // WithoutSecrets redacts keys and tokens from text that may end up in logs.
-func WithoutSecrets(s string) string { return keyForms().ReplaceAllString(s, doctor.Redacted) }
+func WithoutSecrets(s string) string { return keyForms().ReplaceAllString(s, operator.Redacted) }
 
 // EscapeJSON escapes JSON text for a terminal without changing its meaning. After
 // encoding/json, only multibyte characters need escaping, and those occur only in strings.

@@ -19,6 +19,7 @@ import (
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/lib/passphrase"
+	"fleet/node/operator/agekeys"
 	"fleet/node/operator/backups"
 	"fleet/node/spec/nodeset"
 	"fleet/node/system/config"
@@ -95,7 +96,7 @@ Exit codes: 0 valid, 1 damaged, missing or signed by an unknown key,
 func backupKeygen(env *cmdenv.Env, c *cli.Context) error {
 	path := c.Args().First()
 	env.Sent = true // later errors concern the file and are not usage errors
-	recipient, created, err := backups.GenerateKey(path, env.Now())
+	recipient, created, err := agekeys.GenerateKey(path, env.Now())
 	if err != nil {
 		return err
 	}

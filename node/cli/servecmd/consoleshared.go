@@ -18,7 +18,7 @@ import (
 	"fleet/node/identity"
 	"fleet/node/inbound"
 	"fleet/node/lib/bounded"
-	"fleet/node/operator/backups"
+	"fleet/node/operator/agekeys"
 	"fleet/node/operator/credentials"
 	"fleet/node/operator/logins"
 	"fleet/node/system/service"
@@ -93,7 +93,7 @@ func sharedConsole(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 	if opt.ReplayKey.IsSet(c) {
-		if cfg.Identities, err = backups.Identities(opt.ReplayKey.Get(c)); err != nil {
+		if cfg.Identities, err = agekeys.Identities(opt.ReplayKey.Get(c)); err != nil {
 			return err
 		}
 	}

@@ -14,7 +14,7 @@ import (
 	"fleet/node/cli/display"
 	"fleet/node/fleet"
 	"fleet/node/operator"
-	"fleet/node/operator/backups"
+	"fleet/node/operator/agekeys"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/sessions"
 	"fleet/node/spec/nodeset"
@@ -107,10 +107,10 @@ func recordingPut(env *cmdenv.Env, c *cli.Context) (err error) {
 	case path == "" && len(p.Auditors) == 0:
 		return cmdenv.Usagef("specify who can replay the recordings").WithHint("use --new-key FILE to create a key, or --auditor age1...")
 	case path != "" && cmdenv.Opt.DryRun.Get(c):
-		newKey = backups.ThrowawayRecipient
+		newKey = agekeys.ThrowawayRecipient
 	case path != "":
 		newKey = func() (string, error) {
-			key, created, err := backups.GenerateKey(path, env.Now())
+			key, created, err := agekeys.GenerateKey(path, env.Now())
 			if created {
 				env.Say(path + " decrypts the recordings: store it safely, not on a fleet host")
 			}

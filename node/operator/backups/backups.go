@@ -8,13 +8,11 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"io/fs"
 	"maps"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"filippo.io/age"
@@ -25,76 +23,18 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/bounded"
-	"fleet/node/lib/private"
 	"fleet/node/lib/savedtext"
 	"fleet/node/operator"
+	"fleet/node/operator/agekeys"
 	"fleet/node/spec/definition"
 	"fleet/raftfsm/state"
 )
-
-// maxWorkFactor caps the scrypt work factor (log2) at 1 GiB of memory. Without a cap, the
-// backup file would control the cost.
-const maxWorkFactor = 20
-
-// maxKeyFile bounds the files that name recipients and identities, in bytes.
-const maxKeyFile = 64 << 10
-
-// ThrowawayRecipient returns the recipient of a key that is not kept. It is only for dry runs.
-func ThrowawayRecipient() (string, error) {
-	key, err := age.GenerateX25519Identity()
-	if err != nil {
-		return "", err
-	}
-	return key.Recipient().String(), nil
-}
-
-// GenerateKey writes a new age key to path and returns its recipient. If the file
-// already holds a key, it returns that key's recipient.
-func GenerateKey(path string, now time.Time) (recipient string, created bool, _ error) {
-	if _, err := os.Lstat(path); err == nil {
-		recipient, err = recipientOf(path)
-		return recipient, false, err
-	}
-
-	key, err := age.GenerateX25519Identity()
-	if err != nil {
-		return "", false, err
-	}
-	content := fmt.Appendf(nil, "# created: %s\n# public key: %s\n%s\n", now.Format(time.RFC3339), key.Recipient(), key)
-
-	// An interruption must not leave an empty key file, which a second attempt would refuse.
-	tmpPath, err := private.WriteTemp(path, content, 0o600)
-	if err != nil {
-		return "", false, fleet.Errorf(fleet.Invalid, "write the key: %w", err)
-	}
-	if err := renameNoReplace(tmpPath, path); err != nil {
-		return "", false, errors.Join(err, os.Remove(tmpPath))
-	}
-	return key.Recipient().String(), true, nil
-}
-
-// recipientOf returns the public key for an existing key file.
-func recipientOf(path string) (string, error) {
-	b, err := bounded.ReadFile(path, maxKeyFile)
-	if err != nil {
-		return "", err
-	}
-
-	all, err := age.ParseIdentities(bytes.NewReader(b))
-	if err == nil && len(all) == 1 {
-		if key, ok := all[0].(*age.X25519Identity); ok {
-			return key.Recipient().String(), nil
-		}
-	}
-	return "", fleet.Errorf(fleet.Conflict, "%s already exists and does not contain a single age X25519 key", path).
-		WithHint("choose a new file name; existing files are never overwritten")
-}
 
 // Recipients parses age public keys, and those in the file at path unless that is empty.
 func Recipients(keys []string, path string) ([]age.Recipient, error) {
 	lines := strings.Join(keys, "\n")
 	if path != "" {
-		b, err := bounded.ReadFile(path, maxKeyFile)
+		b, err := bounded.ReadFile(path, agekeys.MaxKeyFile)
 		if err != nil {
 			return nil, err
 		}
@@ -108,30 +48,6 @@ func Recipients(keys []string, path string) ([]age.Recipient, error) {
 		return nil, nil
 	}
 	return backup.ParseRecipients(lines)
-}
-
-// Identities reads the age private keys in a file.
-func Identities(path string) ([]age.Identity, error) {
-	b, err := bounded.ReadFile(path, maxKeyFile)
-	if err != nil {
-		return nil, err
-	}
-	all, err := age.ParseIdentities(strings.NewReader(string(b)))
-	if err != nil {
-		return nil, fleet.Errorf(fleet.Invalid, "%s does not contain an age private key", path).
-			WithHint("specify a file written by fleet backup keygen or age-keygen")
-	}
-	return all, nil
-}
-
-// PassphraseIdentity returns the identity for a passphrase, with a limit on the work that a backup can demand.
-func PassphraseIdentity(phrase []byte) ([]age.Identity, error) {
-	i, err := age.NewScryptIdentity(string(phrase))
-	if err != nil {
-		return nil, fmt.Errorf("passphrase: %w", err)
-	}
-	i.SetMaxWorkFactor(maxWorkFactor)
-	return []age.Identity{i}, nil
 }
 
 // Info describes a backup file.
@@ -322,7 +238,7 @@ func write(path string, cred identity.Credential, state io.Reader, keys map[stri
 	if err = errors.Join(err, f.Close()); err != nil {
 		return nil, fmt.Errorf("write the backup: %w", err)
 	}
-	return b, renameNoReplace(f.Name(), path)
+	return b, agekeys.RenameNoReplace(f.Name(), path)
 }
 
 // writeContents encrypts the state and the parts of b to f, and signs them. It sets b.FSM.
@@ -344,25 +260,4 @@ func writeContents(f *os.File, b *backup.Backup, cred identity.Credential, state
 		}
 	}
 	return w.Close(cred.Key, b.Signature)
-}
-
-// renameNoReplace durably moves a file to path, which must not exist. It uses a hard link,
-// which fails if path has been created meanwhile. On file systems without hard links, as on
-// USB drives, it falls back to a rename.
-func renameNoReplace(tmpPath, path string) error {
-	err := os.Link(tmpPath, path)
-	if err == nil {
-		err = os.Remove(tmpPath)
-	} else if _, statErr := os.Lstat(path); errors.Is(statErr, fs.ErrNotExist) {
-		err = os.Rename(tmpPath, path)
-	}
-	if err != nil {
-		return fmt.Errorf("write the backup: %w", err)
-	}
-
-	// Some file systems cannot fsync a directory.
-	if err := private.SyncDir(filepath.Dir(path)); err != nil && !errors.Is(err, syscall.EINVAL) {
-		return fmt.Errorf("write the backup: %w", err)
-	}
-	return nil
 }

@@ -25,6 +25,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/bounded"
 	"fleet/node/lib/lazyregexp"
+	"fleet/node/operator"
 	"fleet/node/system/config"
 	"fleet/node/system/service"
 )
@@ -279,7 +280,7 @@ func collectSystem(b *Bundle) {
 type redactor struct{ words []string }
 
 // Redacted replaces a secret in text.
-const Redacted = "[redacted]"
+const Redacted = operator.Redacted
 
 // secretWord matches key material in a key file. Shorter strings are part of the file format.
 var secretWord = lazyregexp.New(`[A-Za-z0-9+/_=-]{16,}`)
