@@ -30,7 +30,13 @@ CREATE INDEX IF NOT EXISTS seen_day ON seen(day);`
 // recordsNewTypes is a key of gaps since release 0.4.0. Earlier ones did not record newTypes as missing.
 const recordsNewTypes = "0.4.0"
 
-var newTypes = []string{inventoryspec.RepositoryType, inventoryspec.ReplacedType, inventoryspec.ScapSummaryType, inventoryspec.ScapResultType, inventoryspec.ComponentType}
+var newTypes = []string{
+	inventoryspec.RepositoryType,
+	inventoryspec.ReplacedType,
+	inventoryspec.ScapSummaryType,
+	inventoryspec.ScapResultType,
+	inventoryspec.ComponentType,
+}
 
 // partState is the outcome of one collector. The zero value means "not reported".
 type partState struct {

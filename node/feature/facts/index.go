@@ -441,7 +441,11 @@ func (x *index) extendSchema(p inventoryspec.Part, c inventoryspec.Content) erro
 		if len(x.tables) >= len(inventoryspec.Types)+maxCustom {
 			return nil
 		}
-		n := inventoryspec.Type{Name: p.Type, Table: customTable(p.Type), Help: "custom table, from a file in the hosts' inventory directory"}
+		n := inventoryspec.Type{
+			Name:  p.Type,
+			Table: customTable(p.Type),
+			Help:  "custom table, from a file in the hosts' inventory directory",
+		}
 		for x.taken(n.Table) {
 			n.Table += "_"
 		}

@@ -48,7 +48,8 @@ func (i *Inventory) collectors(h host) []*collector {
 		{typ: "AWS:Network", collect: of(withContext(h.network))},
 		{typ: "AWS:File", collect: of(func(ctx context.Context) ([]inventoryspec.File, error) { return h.files(ctx, i.folder) })},
 		linux(&collector{typ: "AWS:Application", packages: true, collect: of(h.applicationSource())}),
-		linux(&collector{typ: inventoryspec.ReplacedType, packages: true, collect: sorted(i.replaced.collect)}), // after the packages: see replaced.go
+		// After the packages: see replaced.go.
+		linux(&collector{typ: inventoryspec.ReplacedType, packages: true, collect: sorted(i.replaced.collect)}),
 		linux(&collector{typ: inventoryspec.RepositoryType, collect: sorted(withContext(h.repositories))}),
 		linux(&collector{typ: "AWS:InstanceDetailedInformation", collect: of(withContext(h.system))}),
 		linux(&collector{typ: "AWS:Service", collect: of(h.services)}),

@@ -4,6 +4,8 @@ import (
 	"errors"
 
 	"golang.org/x/sys/windows"
+
+	"fleet/node/spec/inventoryspec"
 )
 
 func (host) native() nativeCollectors {
@@ -13,7 +15,7 @@ func (host) native() nativeCollectors {
 		"AWS:InstanceDetailedInformation": of(query.system),
 		"AWS:Network":                     sorted(windowsNetwork),
 		"AWS:Service":                     sorted(windowsServices),
-		WindowsUpdateType:                 sorted(query.updates),
+		inventoryspec.WindowsUpdateType:   sorted(query.updates),
 		"Fleet:Disk":                      sorted(query.disks),
 		"Fleet:Kernel":                    of(windowsKernel),
 		"Fleet:Mount":                     of(windowsMounts),

@@ -43,7 +43,12 @@ func (h host) ports(ctx context.Context) ([]inventoryspec.Port, error) {
 	var list []inventoryspec.Port
 	byProcess := map[string]inventoryspec.Port{}
 	for _, s := range sockets {
-		p := inventoryspec.Port{Protocol: s.Protocol, Address: s.Address, Port: inventoryspec.N(s.Port), Owner: cmp.Or(names[s.UID], s.UID)}
+		p := inventoryspec.Port{
+			Protocol: s.Protocol,
+			Address:  s.Address,
+			Port:     inventoryspec.N(s.Port),
+			Owner:    cmp.Or(names[s.UID], s.UID),
+		}
 		pid := holders[s.Inode]
 		if same, ok := byProcess[pid]; ok {
 			p.Program, p.Service = same.Program, same.Service

@@ -29,7 +29,9 @@ func (h host) services(ctx context.Context) ([]inventoryspec.Service, error) {
 
 // systemdServices selects the services among units, and resolves their aliases.
 func (h host) systemdServices(units []service.LoadedUnit, files []service.UnitFile) []inventoryspec.Service {
-	services := slices.DeleteFunc(joinUnits(units, files), func(s inventoryspec.Service) bool { return !strings.HasSuffix(s.Name, ".service") })
+	services := slices.DeleteFunc(joinUnits(units, files), func(s inventoryspec.Service) bool {
+		return !strings.HasSuffix(s.Name, ".service")
+	})
 
 	// systemd lists a unit under its main name only. An alias is a symbolic link to the
 	// unit's file, and has the unit's state.
@@ -70,7 +72,12 @@ func joinUnits(units []service.LoadedUnit, files []service.UnitFile) []inventory
 		if u.Load == "not-found" && u.Active != "failed" {
 			continue // referenced by another unit, but not installed
 		}
-		list = append(list, inventoryspec.Service{Name: u.Name, DisplayName: u.Description, Status: unitStatus(u.Active, u.Sub), StartType: start})
+		list = append(list, inventoryspec.Service{
+			Name:        u.Name,
+			DisplayName: u.Description,
+			Status:      unitStatus(u.Active, u.Sub),
+			StartType:   start,
+		})
 	}
 
 	// The remaining unit files are not loaded.

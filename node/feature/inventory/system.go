@@ -198,7 +198,10 @@ func hypervisor(value string) string {
 // kernels lists the running kernel and the installed ones.
 func (h host) kernels() ([]inventoryspec.Kernel, error) {
 	running := inventoryspec.Kernel{
-		Release: h.line("/proc/sys/kernel/osrelease"), Running: inventoryspec.Yes(true), Installed: inventoryspec.Yes(false), Build: h.line("/proc/sys/kernel/version"),
+		Release:   h.line("/proc/sys/kernel/osrelease"),
+		Running:   inventoryspec.Yes(true),
+		Installed: inventoryspec.Yes(false),
+		Build:     h.line("/proc/sys/kernel/version"),
 		Arguments: hideSecrets(h.line("/proc/cmdline")),
 	}
 	list := []inventoryspec.Kernel{running}
@@ -240,7 +243,8 @@ func (h host) disks() ([]inventoryspec.Disk, error) {
 		list = append(list, inventoryspec.Disk{
 			Name: e.Name(), Size: inventoryspec.N(sectors * 512), Model: h.line(at + "/device/model"),
 			SerialNumber: cmp.Or(h.line(at+"/device/serial"), h.line(at+"/serial")),
-			Rotates:      inventoryspec.Number(h.line(at + "/queue/rotational")), Removable: inventoryspec.Number(h.line(at + "/removable")),
+			Rotates:      inventoryspec.Number(h.line(at + "/queue/rotational")),
+			Removable:    inventoryspec.Number(h.line(at + "/removable")),
 		})
 	}
 	return list, nil

@@ -105,7 +105,11 @@ func (t socketTable) parse(b []byte, add func(p inventoryspec.Port, pid uint32))
 	for i := range int(binary.LittleEndian.Uint32(b)) {
 		row := b[4+i*t.rowSize:]
 		address, _ := netip.AddrFromSlice(row[t.addressAt:][:t.addressSize])
-		p := inventoryspec.Port{Protocol: t.protocol, Address: address.String(), Port: inventoryspec.N(binary.BigEndian.Uint16(row[t.portAt:]))}
+		p := inventoryspec.Port{
+			Protocol: t.protocol,
+			Address:  address.String(),
+			Port:     inventoryspec.N(binary.BigEndian.Uint16(row[t.portAt:])),
+		}
 		add(p, binary.LittleEndian.Uint32(row[t.rowSize-4:]))
 	}
 	return nil

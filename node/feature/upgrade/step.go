@@ -224,7 +224,8 @@ func failedWith(err error, errno syscall.Errno) bool {
 
 // exchange installs the new binary. The order matters: first the guard must be running, and
 // set to start again after a power failure.
-func (s *Step) exchange(ctx context.Context, mgr service.UpgradeManager, p installation, o upgradeorder.Order, want upgradeorder.Program, facts upgradeorder.Facts) error {
+func (s *Step) exchange(ctx context.Context, mgr service.UpgradeManager, p installation,
+	o upgradeorder.Order, want upgradeorder.Program, facts upgradeorder.Facts) error {
 	if err := p.backUp(); err != nil {
 		return errors.Join(err, p.discard())
 	}

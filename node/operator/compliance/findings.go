@@ -15,7 +15,14 @@ import (
 const MaxImport = 100
 
 func (s *Standing) finding(v *Verdict) *findingspec.Finding {
-	f := &findingspec.Finding{Rule: s.Rule, Version: s.Version, Title: s.Title, Severity: s.Severity, Document: s.Document, Patches: v.Scan}
+	f := &findingspec.Finding{
+		Rule:     s.Rule,
+		Version:  s.Version,
+		Title:    s.Title,
+		Severity: s.Severity,
+		Document: s.Document,
+		Patches:  v.Scan,
+	}
 	if s.Rule == ExploitedRule && len(v.Rows) > 0 {
 		f.CVEs = operator.CellText(v.Rows[0]["CVEs"])
 	}

@@ -31,7 +31,9 @@ func Reports(ctx context.Context, api *client.Client, id fleet.NodeID) ([]Report
 		return nil, err
 	}
 
-	all := operator.Map(inventoryspec.Types, func(t inventoryspec.Type) Report { return Report{Type: t.Name, Table: t.Table, Help: t.Help} })
+	all := operator.Map(inventoryspec.Types, func(t inventoryspec.Type) Report {
+		return Report{Type: t.Name, Table: t.Table, Help: t.Help}
+	})
 	for _, row := range Texts(a) {
 		i := slices.IndexFunc(all, func(r Report) bool { return r.Type == row[0] })
 		if i < 0 {

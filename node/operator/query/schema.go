@@ -12,7 +12,7 @@ import (
 	"fleet/node/spec/nodeset"
 )
 
-// FleetTables describe the hosts themselves, in addition to inventory.Types.
+// FleetTables describe the hosts themselves, in addition to inventoryspec.Types.
 var FleetTables = []inventoryspec.Type{
 	{Table: "node", Help: "hosts, with their labels", Attributes: []inventoryspec.Attribute{
 		{Name: "reported", Kind: inventoryspec.Moment, Help: "time of the host's last report"},
