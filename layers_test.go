@@ -62,6 +62,25 @@ var (
 	}
 	deciders = []string{"node/cluster/control", "raftfsm/quorum"}
 
+	// clients run on an operator's machine. They must not link hostCode, even indirectly: what both
+	// sides need belongs in node/spec or node/protocol. A package in both lists is a client.
+	clients  = []string{"node/api/client", "node/operator/", "node/console", "node/gateway/", "node/cli/"}
+	hostCode = []string{
+		"node", "node/agent/", "node/api/", "node/feature/", "node/cluster/", "node/command/", "node/peer/",
+		"gossip", "raftfsm", "raftfsm/quorum", "raftfsm/state",
+	}
+
+	// hostTools are the clients that may link host code. Other clients must not reach it through them.
+	hostTools = []string{
+		"node/operator/setup",   // installs and removes this host's agent and data directory
+		"node/operator/doctor",  // examines this host's data directory, and probes its peers
+		"node/operator/backups", // loads the state in a backup
+		"node/cli",              // assembles all commands, and is the entry point of the agent's child processes
+		"node/cli/agentcmd",     // enrolls this host, and runs its agent
+		"node/cli/hostconfig",   // sets up this host for agentcmd and quorumcmd
+		"node/cli/quorumcmd",    // recovers and restores a fleet in this host's data directory
+	}
+
 	// replicated packages give the same result for the same input on every voter.
 	replicated = []string{"raftfsm", "raftfsm/entry", "raftfsm/state", "node/spec/bind", "node/spec/policy", "node/command/derive", "node/command/ssmview"}
 
@@ -349,6 +368,28 @@ var rules = []rule{
 		},
 	},
 	{
+		name:  "clients do not import host code",
+		check: checkClients,
+		bad: []example{
+			{"directly", in("node/operator/run/run.go", `import _ "fleet/raftfsm"`), "node/operator/run -> raftfsm:"},
+			{"the API's server", in("node/api/client/client.go", `import _ "fleet/node/api"`), "node/api/client -> node/api:"},
+			{"through a shared package", map[string]string{
+				"node/console/console.go": `package console; import _ "fleet/raftfsm/entry"`,
+				"raftfsm/entry/entry.go":  `package entry; import _ "fleet/raftfsm/state"`,
+			}, "node/console -> raftfsm/entry -> raftfsm/state:"},
+			{"through a host tool", map[string]string{
+				"node/cli/querycmd/query.go":     `package querycmd; import _ "fleet/node/operator/doctor"`,
+				"node/operator/doctor/doctor.go": `package doctor; import _ "fleet/gossip"`,
+			}, "node/cli/querycmd -> node/operator/doctor -> gossip:"},
+		},
+		good: []example{
+			{"the API's client", in("node/operator/run/run.go", `import _ "fleet/node/api/client"`), ""},
+			{"a wire format", in("node/operator/run/run.go", `import _ "fleet/raftfsm/entry"`), ""},
+			{"a host tool", in("node/operator/doctor/doctor.go", `import _ "fleet/gossip"`), ""},
+			{"test", in("node/console/console_test.go", `import _ "fleet/node"`), ""},
+		},
+	},
+	{
 		name:  "replicated code is deterministic",
 		check: checkReplicated,
 		bad: []example{
@@ -565,12 +606,16 @@ func TestArchitectureRulesCanFail(t *testing.T) {
 
 // groupOf returns the index of a package's group.
 func groupOf(dir string) (int, bool) {
-	i := slices.IndexFunc(groups, func(g group) bool {
-		return slices.ContainsFunc(g.packages, func(p string) bool {
-			return p == dir || strings.HasSuffix(p, "/") && strings.HasPrefix(dir+"/", p)
-		})
-	})
+	i := slices.IndexFunc(groups, func(g group) bool { return listed(g.packages, dir) })
 	return i, i >= 0
+}
+
+// listed reports whether dir is among packages, where a trailing / includes everything below.
+func listed(packages []string, dir string) bool {
+	return slices.ContainsFunc(packages, func(p string) bool {
+		below := strings.HasSuffix(p, "/") && strings.HasPrefix(dir+"/", p)
+		return p == dir || below
+	})
 }
 
 // in calls f for each file of the program that belongs to a group.
@@ -698,29 +743,59 @@ func checkLayers(t tree) (findings []string) {
 	return findings
 }
 
-func checkDoers(t tree) (findings []string) {
-	imports := map[string][]string{}
+// An importGraph has the packages of this module that each package imports.
+type importGraph map[string][]string
+
+func (t tree) importGraph() importGraph {
+	imports := importGraph{}
 	t.code(func(s *source) {
-		for _, p := range s.imports {
-			if dir, ok := ours(p); ok {
+		for _, name := range sortedKeys(s.imports) {
+			if dir, ok := ours(s.imports[name]); ok {
 				imports[s.dir] = append(imports[s.dir], dir)
 			}
 		}
 	})
-	for _, doer := range doers {
-		reached := map[string]bool{doer: true}
-		for queue := []string{doer}; len(queue) > 0; {
-			next := queue[0]
-			queue = queue[1:]
-			for _, dir := range imports[next] {
-				if !reached[dir] {
-					reached[dir] = true
-					queue = append(queue, dir)
-				}
+	return imports
+}
+
+// chain returns a shortest chain of imports from a package to a wanted one, or nil.
+func (g importGraph) chain(from string, wanted func(dir string) bool) []string {
+	chains := map[string][]string{from: {from}}
+	for queue := []string{from}; len(queue) > 0; queue = queue[1:] {
+		next := queue[0]
+		if wanted(next) {
+			return chains[next]
+		}
+		for _, dir := range g[next] {
+			if chains[dir] == nil {
+				chains[dir] = append(slices.Clone(chains[next]), dir)
+				queue = append(queue, dir)
 			}
 		}
+	}
+	return nil
+}
+
+func checkClients(t tree) (findings []string) {
+	isHostCode := func(dir string) bool { return listed(hostCode, dir) && !listed(clients, dir) }
+
+	imports := t.importGraph()
+	for _, dir := range sortedKeys(imports) {
+		if !listed(clients, dir) || listed(hostTools, dir) {
+			continue
+		}
+		if chain := imports.chain(dir, isHostCode); chain != nil {
+			findings = append(findings, strings.Join(chain, " -> ")+": move what the client needs to node/spec or node/protocol")
+		}
+	}
+	return findings
+}
+
+func checkDoers(t tree) (findings []string) {
+	imports := t.importGraph()
+	for _, doer := range doers {
 		for _, decider := range deciders {
-			if reached[decider] {
+			if imports.chain(doer, func(dir string) bool { return dir == decider }) != nil {
 				findings = append(findings, doer+" reaches "+decider+": who carries out does not decide")
 			}
 		}
