@@ -77,7 +77,7 @@ var (
 		"node/operator/backups", // loads the state in a backup
 		"node/cli",              // assembles all commands, and is the entry point of the agent's child processes
 		"node/cli/agentcmd",     // enrolls this host, and runs its agent
-		"node/cli/hostconfig",   // sets up this host for agentcmd and quorumcmd
+		"node/cli/hostconfig",   // reads this host's configuration, for agentcmd and quorumcmd
 		"node/cli/quorumcmd",    // recovers and restores a fleet in this host's data directory
 	}
 

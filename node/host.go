@@ -22,6 +22,7 @@ import (
 	"fleet/node/lib/logging"
 	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/liveness"
 	"fleet/node/system/blob"
 	"fleet/node/system/disk"
 	"fleet/node/system/process"
@@ -318,7 +319,7 @@ func (sys *system) isRemoved(id fleet.NodeID) bool {
 }
 
 func (sys *system) heartbeatInterval() time.Duration {
-	return cmp.Or(sys.cfg.Timing.Heartbeat, presence.DefaultInterval)
+	return cmp.Or(sys.cfg.Timing.Heartbeat, liveness.HeartbeatInterval)
 }
 
 // nameOf returns a host's name if it is known, and otherwise its ID.

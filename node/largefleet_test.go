@@ -28,8 +28,8 @@ import (
 	"fleet/node/identity"
 	"fleet/node/lib/sleep"
 	"fleet/node/lib/testcheck"
-	"fleet/node/peer/presence"
 	"fleet/node/spec/inventoryspec"
+	"fleet/node/spec/liveness"
 	"fleet/node/ssm"
 )
 
@@ -81,7 +81,7 @@ func TestServeLargeFleet(t *testing.T) {
 	defer stop()
 	recordHeartbeats(f, hosts)
 	heartbeats.Go(func() {
-		for sleep.For(ctx, presence.DefaultInterval) {
+		for sleep.For(ctx, liveness.HeartbeatInterval) {
 			recordHeartbeats(f, hosts)
 		}
 	})

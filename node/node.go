@@ -32,6 +32,7 @@ import (
 	"fleet/node/peer/reverse"
 	"fleet/node/peer/rpc"
 	"fleet/node/peer/splice"
+	"fleet/node/spec/liveness"
 	"fleet/node/system/process"
 	"fleet/node/transport"
 	"fleet/raftfsm/entry"
@@ -74,7 +75,7 @@ func New(cfg Config) (_ *Node, err error) {
 		info:    info,
 		log:     cfg.Logger,
 		started: cfg.Now(),
-		seen:    presence.NewTable(cloneBeats * cmp.Or(cfg.Timing.Heartbeat, presence.DefaultInterval)),
+		seen:    presence.NewTable(cloneBeats * cmp.Or(cfg.Timing.Heartbeat, liveness.HeartbeatInterval)),
 		life:    life.New(cfg.Logger),
 	}
 	n := &Node{&membership{hostServices: newServices(sys)}}

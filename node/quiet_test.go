@@ -10,12 +10,13 @@ import (
 	"fleet/node/lib/testcheck"
 	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/liveness"
 	"fleet/node/ssm"
 	"fleet/raftfsm/entry"
 )
 
 // beat is the longest time between two scheduled heartbeats, and their delivery.
-const beat = presence.DefaultInterval*6/5 + 2*time.Second
+const beat = liveness.HeartbeatInterval*6/5 + 2*time.Second
 
 // newQuietFleet returns three voters and three agents that behave like a fleet of 6,000 hosts.
 func newQuietFleet(t *testing.T, levels map[string]uint32) *simulation {

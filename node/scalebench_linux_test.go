@@ -17,8 +17,8 @@ import (
 
 	"fleet/node/lib/sleep"
 	"fleet/node/lib/testcheck"
-	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/liveness"
 )
 
 var (
@@ -96,7 +96,7 @@ func (m *scaleRun) measure() {
 	m.record("enrolment, s", wall)
 	m.record("enrolment, leader CPU, s", cpu)
 	// Wait for the newest hosts to download the host list, at 1,000 rows per heartbeat.
-	settled := time.Now().Add(time.Duration(m.hosts/1000+3) * presence.DefaultInterval)
+	settled := time.Now().Add(time.Duration(m.hosts/1000+3) * liveness.HeartbeatInterval)
 	m.collectGarbage()
 	sleep.For(m.ctx, time.Until(settled))
 	var idle float64
@@ -135,7 +135,7 @@ func (m *scaleRun) measure() {
 
 func (m *scaleRun) idle(leader, agent *agentProcess) (cores float64) {
 	written, agentCPU := leader.proc("io", "wchar"), agent.cpu()
-	wall, cpu := timed(leader, func() { sleep.For(m.ctx, rpc.MaxQuiet+presence.DefaultInterval) })
+	wall, cpu := timed(leader, func() { sleep.For(m.ctx, rpc.MaxQuiet+liveness.HeartbeatInterval) })
 	m.record("idle leader, % of a core", 100*cpu/wall)
 	m.record("idle leader, written to sockets and files, kB/s", (leader.proc("io", "wchar")-written)/1000/wall)
 	m.record("idle leader, memory, MB", leader.proc("status", "VmRSS")*1024/1e6)

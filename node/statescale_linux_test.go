@@ -21,8 +21,8 @@ import (
 	"fleet/node/identity"
 	"fleet/node/lib/sleep"
 	"fleet/node/lib/testcheck"
-	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/liveness"
 	"fleet/node/ssm"
 	"fleet/raftfsm/entry"
 )
@@ -127,7 +127,7 @@ func (f *stateFleet) startCrowd(ids []fleet.NodeID) (c *crowd, hosts []*lightHos
 		wg.Go(func() { _ = h.keeper.Run(ctx) })
 		wg.Go(func() {
 			defer h.client.Close()
-			for wait := presence.DefaultInterval * time.Duration(i) / time.Duration(len(hosts)); sleep.For(ctx, wait); wait = presence.DefaultInterval {
+			for wait := liveness.HeartbeatInterval * time.Duration(i) / time.Duration(len(hosts)); sleep.For(ctx, wait); wait = liveness.HeartbeatInterval {
 				h.beat(ctx, c.voters[i%3])
 				h.beat(ctx, c.voters[(i+1)%3])
 			}

@@ -9,6 +9,7 @@ import (
 	"fleet/node/peer/presence"
 	"fleet/node/peer/quiet"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/liveness"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/quorum"
@@ -128,7 +129,7 @@ func (m quorumHalf) newExcuses() *quiet.Voter {
 		HostsPerBeat: m.cfg.hostsPerBeat,
 		News:         m.heartbeatNews,
 		Hosts: func() int {
-			if store := m.Store(); store.Features() >= entry.QuietLevel && m.heartbeatInterval() == presence.DefaultInterval {
+			if store := m.Store(); store.Features() >= entry.QuietLevel && m.heartbeatInterval() == liveness.HeartbeatInterval {
 				return store.NodeCount()
 			}
 			return 0

@@ -45,6 +45,7 @@ import (
 	"fleet/node/lib/quota"
 	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/liveness"
 	"fleet/node/transport"
 	"fleet/node/trust/ops"
 	"fleet/raftfsm/state"
@@ -233,7 +234,7 @@ type Server struct {
 
 // NewServer returns a Server. Call Serve to start it.
 func NewServer(cfg Config) *Server {
-	cfg.Lost = cmp.Or(cfg.Lost, 3*presence.DefaultInterval)
+	cfg.Lost = cmp.Or(cfg.Lost, 3*liveness.HeartbeatInterval)
 	cfg.MaxConns = cmp.Or(cfg.MaxConns, defaultMaxConns)
 	cfg.hostsPage = cmp.Or(cfg.hostsPage, associationHostsPage)
 	cfg.slotWait = cmp.Or(cfg.slotWait, maxSlotWait)

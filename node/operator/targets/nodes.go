@@ -11,7 +11,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/operator"
-	"fleet/node/spec/heartbeat"
+	"fleet/node/spec/liveness"
 	"fleet/node/spec/nodeset"
 	"fleet/node/spec/policy"
 	"fleet/node/ssm"
@@ -196,7 +196,7 @@ const heartbeatGrace = 5 * time.Second
 
 // MissedHeartbeat reports whether a host's heartbeat was overdue at the time its view was requested.
 func MissedHeartbeat(n fleet.NodeView, asked time.Time) bool {
-	return asked.Sub(time.Unix(0, n.LastPing.Nanos())) > heartbeat.DefaultInterval+heartbeatGrace
+	return asked.Sub(time.Unix(0, n.LastPing.Nanos())) > liveness.HeartbeatInterval+heartbeatGrace
 }
 
 // maxLookups is how many hosts one request can name. Each request makes the voters exchange all

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
-	"fleet/node/spec/heartbeat"
+	"fleet/node/spec/liveness"
 )
 
 // BeatsConfig configures a host's heartbeat loop.
@@ -47,7 +47,7 @@ type Beats struct {
 
 // NewBeats makes the loop; Run starts it.
 func NewBeats(cfg BeatsConfig) *Beats {
-	cfg.Interval = cmp.Or(cfg.Interval, heartbeat.DefaultInterval)
+	cfg.Interval = cmp.Or(cfg.Interval, liveness.HeartbeatInterval)
 	return &Beats{cfg: cfg, kick: make(chan struct{}, 1)}
 }
 

@@ -12,7 +12,7 @@ import (
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
-	"fleet/node/spec/heartbeat"
+	"fleet/node/spec/liveness"
 	"fleet/node/transport"
 )
 
@@ -89,14 +89,14 @@ func (v *Voter) Begin(host fleet.NodeID, req *rpc.HeartbeatRequest) (finish func
 			return
 		}
 
-		period := min(time.Duration(intervals)*heartbeat.DefaultInterval, rpc.MaxQuiet)
+		period := min(time.Duration(intervals)*liveness.HeartbeatInterval, rpc.MaxQuiet)
 		v.mu.Lock()
 		defer v.mu.Unlock()
 		resp.Quiet = uint32(period / time.Second)
 		// If the era has changed since Begin, the response may lack the latest news.
 		resp.Excused = upToDate && link.Quiet() && era == v.era
 		if resp.Excused {
-			v.excused[host] = &excuseRecord{link: link, until: time.Now().Add(period + heartbeat.DefaultInterval)}
+			v.excused[host] = &excuseRecord{link: link, until: time.Now().Add(period + liveness.HeartbeatInterval)}
 		}
 	}
 }
@@ -138,7 +138,7 @@ func (v *Voter) recall() (links []rpc.Link) {
 	v.mu.Lock()
 	defer v.mu.Unlock()
 	v.era++
-	due := time.Now().Add(heartbeat.DefaultInterval)
+	due := time.Now().Add(liveness.HeartbeatInterval)
 	for _, a := range v.excused {
 		if !a.woken {
 			a.woken = true
