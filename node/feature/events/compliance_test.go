@@ -105,7 +105,7 @@ func TestFindingsMatchSecurityHubModel(t *testing.T) {
 		{Rule: findingspec.PatchRule, Severity: "HIGH", Status: findingspec.NonCompliant, Patches: &findingspec.PatchSummary{Baseline: long, Operation: " ", Missing: 1 << 30}},
 	} {
 		for _, h := range []fleet.AuditHost{findingHost, {Name: long}, {}} {
-			findings = append(findings, f.ASFF(h, findingspec.Account{"111122223333", "eu-west-1"}, now))
+			findings = append(findings, f.ASFF(h, findingspec.Account{ID: "111122223333", Region: "eu-west-1"}, now))
 		}
 		findings = append(findings, findingEvents(t, f, findingspec.Failed)[TypeFindings].Detail["findings"].([]any)...)
 	}
@@ -119,7 +119,7 @@ func TestFindingsMatchSecurityHubModel(t *testing.T) {
 }
 
 func TestFindingKeepsItsID(t *testing.T) {
-	exported := (&findingspec.Finding{Rule: "state:ntp", Version: 1, Status: findingspec.Unknown}).ASFF(fleet.AuditHost{ID: findingHost.ID, Name: "renamed"}, findingspec.Account{"111122223333", "cn-north-1"}, time.Now())
+	exported := (&findingspec.Finding{Rule: "state:ntp", Version: 1, Status: findingspec.Unknown}).ASFF(fleet.AuditHost{ID: findingHost.ID, Name: "renamed"}, findingspec.Account{ID: "111122223333", Region: "cn-north-1"}, time.Now())
 	sent := findingEvents(t, findingspec.Finding{Rule: "state:ntp", Archived: true}, findingspec.Failed)[TypeFindings].Detail["findings"].([]any)[0].(detail)
 	if want := "fleet/mi-0123456789abcdef0/state:ntp"; exported["Id"] != want || sent["Id"] != want {
 		t.Errorf("IDs %v and %v, want %s", exported["Id"], sent["Id"], want)

@@ -105,7 +105,7 @@ func TestRepositories(t *testing.T) {
 		repo + ".save": "[saved]",
 	}).repositories()
 	testcheck.NoError(t, err)
-	equal(t, got, []inventoryspec.Repository{{"one", list}, {"two", list}, {"three", sources}, {"four", sources}, {"five", repo}, {"six", repo}})
+	equal(t, got, []inventoryspec.Repository{{Name: "one", File: list}, {Name: "two", File: list}, {Name: "three", File: sources}, {Name: "four", File: sources}, {Name: "five", File: repo}, {Name: "six", File: repo}})
 }
 
 func TestApk(t *testing.T) {

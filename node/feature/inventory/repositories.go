@@ -32,7 +32,7 @@ func (h host) repositories() (all []inventoryspec.Repository, _ error) {
 			return nil, err
 		}
 		for _, name := range parse(string(b)) {
-			all = append(all, inventoryspec.Repository{name, file})
+			all = append(all, inventoryspec.Repository{Name: name, File: file})
 		}
 	}
 	return all, nil

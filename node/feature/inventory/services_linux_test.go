@@ -27,5 +27,5 @@ func TestAliasOnOldSystemd(t *testing.T) {
 		return nil
 	})
 	testcheck.NoError(t, err)
-	equal(t, h.systemdServices(units, files), []inventoryspec.Service{{"ssh.service", "SSH", "Running", "Automatic"}, {"sshd.service", "SSH", "Running", "Automatic"}})
+	equal(t, h.systemdServices(units, files), []inventoryspec.Service{{Name: "ssh.service", DisplayName: "SSH", Status: "Running", StartType: "Automatic"}, {Name: "sshd.service", DisplayName: "SSH", Status: "Running", StartType: "Automatic"}})
 }

@@ -87,7 +87,12 @@ func (query wmi) disks(context.Context) (list []inventoryspec.Disk, _ error) {
 func (query wmi) updates(context.Context) (list []inventoryspec.WindowsUpdate, _ error) {
 	fixes, err := query("Win32_QuickFixEngineering", "HotFixID", "Description", "InstalledOn", "InstalledBy")
 	for _, f := range fixes {
-		list = append(list, inventoryspec.WindowsUpdate{f["HotFixID"], f["Description"], installDate(f["InstalledOn"]), f["InstalledBy"]})
+		list = append(list, inventoryspec.WindowsUpdate{
+			HotFixId:      f["HotFixID"],
+			Description:   f["Description"],
+			InstalledTime: installDate(f["InstalledOn"]),
+			InstalledBy:   f["InstalledBy"],
+		})
 	}
 	return list, err
 }

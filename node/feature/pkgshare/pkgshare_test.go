@@ -113,7 +113,7 @@ var goldenIndex = `{"Version":1,"Files":{"` + fileset.IndexKey("name") + `":{"SH
 func TestIndexFormat(t *testing.T) {
 	x, err := ReadIndex(strings.NewReader(goldenIndex))
 	testcheck.NoError(t, err)
-	if f, _ := x.Find("name"); f != (fileset.File{fileset.IndexKey("a"), 1}) {
+	if f, _ := x.Find("name"); f != (fileset.File{SHA256: fileset.IndexKey("a"), Size: 1}) {
 		t.Errorf("found %v", f)
 	}
 	for _, text := range []string{`{"Version":2}`, goldenIndex[:50], strings.Repeat(" ", maxIndex) + goldenIndex} {

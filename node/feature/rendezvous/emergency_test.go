@@ -197,15 +197,15 @@ var (
 
 func TestEmergencyFormat(t *testing.T) {
 	const want = "05ed66d6-27c4-8e9e-8476-8c11dd266150 0000005884a17601a161a4726f6f74a172a66f7574616765a173c4407eb9a2725d7e302cdc7778f484c84544b51f71c91c101ef9428fe8ca8824f44b0fe4bd54aa006ae860b7a8d7e10bba77b4394bb85060bf333f3f8147f3109c05 0000001283a165a26e6fa16ea477656231a168c40101"
-	got := string(goldenGrant.ID()) + " " + hex.EncodeToString(goldenRequest) + " " + hex.EncodeToString(framed(sessionwire.EmergencyReply{"no", "web1", []byte{1}}))
+	got := string(goldenGrant.ID()) + " " + hex.EncodeToString(goldenRequest) + " " + hex.EncodeToString(framed(sessionwire.EmergencyReply{Refusal: "no", Name: "web1", HostKey: []byte{1}}))
 	if got != want {
 		t.Errorf("got %s\nwant %s", got, want)
 	}
 	signature := goldenGrant.Sign(goldenRoot)
 	for name, b := range map[string][]byte{
 		"truncated":   goldenRequest[:20],
-		"version 2":   framed(sessionwire.EmergencyRequest{2, "root", "", signature, nil}),
-		"long reason": framed(sessionwire.EmergencyRequest{1, "root", strings.Repeat("x", fleet.MaxSessionReason+1), signature, nil}),
+		"version 2":   framed(sessionwire.EmergencyRequest{Version: 2, Account: "root", Reason: "", Signature: signature, Root: nil}),
+		"long reason": framed(sessionwire.EmergencyRequest{Version: 1, Account: "root", Reason: strings.Repeat("x", fleet.MaxSessionReason+1), Signature: signature, Root: nil}),
 	} {
 		if _, err := verifyEmergency(bytes.NewReader(b), (&testHost{world: &world{root: goldenRoot}}).RootKey, goldenGrant.Node, goldenGrant.Binding); err == nil {
 			t.Errorf("%s: accepted", name)

@@ -124,7 +124,7 @@ func newHost(t *testing.T) *host {
 
 func order() upgradeorder.Order {
 	return upgradeorder.Order{
-		Programs: []upgradeorder.Program{{upgradeorder.ThisPlatform(), fleet.Sum(newText), int64(len(newText))}},
+		Programs: []upgradeorder.Program{{Platform: upgradeorder.ThisPlatform(), Digest: fleet.Sum(newText), Size: int64(len(newText))}},
 		Version:  "2.0.0", Healthy: time.Minute, Patience: time.Minute,
 	}
 }
@@ -520,7 +520,7 @@ func TestPowerCut(t *testing.T) {
 func TestSigned(t *testing.T) {
 	a, b := identity.KeyFromSeed([32]byte{1}), identity.KeyFromSeed([32]byte{2})
 	id := fleet.IDOf(a.Public())
-	p := upgradeorder.Program{upgradeorder.ThisPlatform(), fleet.Sum(newText), int64(len(newText))}
+	p := upgradeorder.Program{Platform: upgradeorder.ThisPlatform(), Digest: fleet.Sum(newText), Size: int64(len(newText))}
 	sign := func(k identity.PrivateKey, of fleet.ID, d fleet.Digest, size int64) []byte {
 		s, err := identity.SignFile(k, identity.FileSignature{Fleet: of, Operator: "builder", Digest: d, Size: size})
 		testcheck.NoError(t, err)
