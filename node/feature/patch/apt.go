@@ -14,7 +14,7 @@ import (
 
 // apt is the package manager of Debian and its derivatives.
 type apt struct {
-	*tools
+	*Tools
 	codename string // the host's release, such as bookworm
 }
 
@@ -25,10 +25,10 @@ var aptLocked = []string{
 	"locked by another process",
 }
 
-// refresh fails if any package list could not be read, even where apt only warns.
-func (a *apt) refresh(ctx context.Context) error {
-	_, warnings, err := a.readBoth(ctx, "apt-get", "update", "-q", "-o", "APT::Update::Error-Mode=any")
-	if failedWith(err, "changed its '") {
+// UpdateLists fails if any package list could not be read, even where apt only warns.
+func (a *apt) UpdateLists(ctx context.Context) error {
+	_, warnings, err := a.ReadBoth(ctx, "apt-get", "update", "-q", "-o", "APT::Update::Error-Mode=any")
+	if FailedWith(err, "changed its '") {
 		return fmt.Errorf("%w (to accept this: apt-get update --allow-releaseinfo-change)", err)
 	}
 	if err != nil {
@@ -46,8 +46,8 @@ func (a *apt) refresh(ctx context.Context) error {
 
 const dpkgFormat = `${db:Status-Abbrev}\t${Package}\t${Architecture}\t${Version}\t${Section}\t${Priority}\n`
 
-func (a *apt) installed(ctx context.Context) ([]pkg, error) {
-	out, err := a.read(ctx, "dpkg-query", "-W", "-f", dpkgFormat)
+func (a *apt) Installed(ctx context.Context) ([]Package, error) {
+	out, err := a.Read(ctx, "dpkg-query", "-W", "-f", dpkgFormat)
 	if err != nil {
 		return nil, err
 	}
@@ -55,48 +55,48 @@ func (a *apt) installed(ctx context.Context) ([]pkg, error) {
 }
 
 // info is the path of a file that dpkg keeps for a package.
-func (a *apt) info(t target, extension string) string {
-	base := a.path("/var/lib/dpkg/info/" + t.name)
-	if _, err := os.Stat(base + ":" + t.arch + ".list"); err == nil {
-		base += ":" + t.arch
+func (a *apt) info(t Target, extension string) string {
+	base := a.Path("/var/lib/dpkg/info/" + t.Name)
+	if _, err := os.Stat(base + ":" + t.Arch + ".list"); err == nil {
+		base += ":" + t.Arch
 	}
 	return base + extension
 }
 
-func (a *apt) files(_ context.Context, packages []target) (paths []string, err error) {
+func (a *apt) Files(_ context.Context, packages []Target) (paths []string, err error) {
 	for _, t := range packages {
-		list := string(readSmall(a.info(t, ".list")))
+		list := string(ReadSmall(a.info(t, ".list")))
 		paths = append(paths, strings.Split(list, "\n")...)
 
 		// The package does not own this file. Listing it tells expectReboot that a script may create it.
-		if strings.Contains(string(readSmall(a.info(t, ".postinst"))), "reboot-required") {
-			paths = append(paths, rebootRequired)
+		if strings.Contains(string(ReadSmall(a.info(t, ".postinst"))), "reboot-required") {
+			paths = append(paths, RebootRequired)
 		}
 	}
 	return paths, nil
 }
 
-func (a *apt) inspect(ctx context.Context) (*found, error) {
-	packages, err := a.installed(ctx)
+func (a *apt) Inspect(ctx context.Context) (*Found, error) {
+	packages, err := a.Installed(ctx)
 	if err != nil {
 		return nil, err
 	}
-	f := &found{
-		packages: packages,
-		compare:  pkgversion.Deb,
-		plain:    "Bugfix",
-		updates:  map[string][]update{},
-		fixes:    map[string][]fix{},
+	f := &Found{
+		Packages: packages,
+		Compare:  pkgversion.Deb,
+		Plain:    "Bugfix",
+		Updates:  map[string][]Update{},
+		Fixes:    map[string][]Fix{},
 	}
 
 	// dpkg records no installation time, but rewrites a package's file list when it unpacks it.
 	for i := range packages {
-		if info, err := os.Stat(a.info(packages[i].target, ".list")); err == nil {
-			packages[i].installed = info.ModTime().UTC().Truncate(time.Second)
+		if info, err := os.Stat(a.info(packages[i].Target, ".list")); err == nil {
+			packages[i].InstalledTime = info.ModTime().UTC().Truncate(time.Second)
 		}
 	}
 
-	out, err := a.read(ctx, "apt-get", "indextargets", "Created-By: Packages")
+	out, err := a.Read(ctx, "apt-get", "indextargets", "Created-By: Packages")
 	if err != nil {
 		return nil, err
 	}
@@ -119,27 +119,27 @@ func (a *apt) inspect(ctx context.Context) (*found, error) {
 		}
 	}
 
-	if len(f.deferred) > 0 {
-		f.notes = append(f.notes, "phased updates that have not reached this host yet: "+abbreviate(slices.Compact(f.deferred)))
+	if len(f.Deferred) > 0 {
+		f.Notes = append(f.Notes, "phased updates that have not reached this host yet: "+Abbreviate(slices.Compact(f.Deferred)))
 	}
 	return f, a.addSources(ctx, f, all)
 }
 
 // policies returns the policy of each package, in the same order.
-func (a *apt) policies(ctx context.Context, packages []pkg, options ...string) ([]policy, error) {
+func (a *apt) policies(ctx context.Context, packages []Package, options ...string) ([]policy, error) {
 	args := slices.Concat([]string{"apt-cache"}, options, []string{"policy"})
 	for _, p := range packages {
-		args = append(args, p.name+":"+p.arch)
+		args = append(args, p.Name+":"+p.Arch)
 	}
-	out, err := a.read(ctx, args...)
+	out, err := a.Read(ctx, args...)
 	if err != nil {
 		return nil, err
 	}
 
 	answers := parsePolicy(out)
 	for i, p := range packages {
-		if i >= len(answers) || answers[i].name != p.name || len(answers[i].versions) == 0 {
-			return nil, fmt.Errorf("apt-cache policy: no readable answer for %s", p.id())
+		if i >= len(answers) || answers[i].name != p.Name || len(answers[i].versions) == 0 {
+			return nil, fmt.Errorf("apt-cache policy: no readable answer for %s", p.ID())
 		}
 	}
 	return answers[:len(packages)], nil
@@ -147,7 +147,7 @@ func (a *apt) policies(ctx context.Context, packages []pkg, options ...string) (
 
 // markDeferred marks the phased versions that apt-get upgrade would keep back. They remain
 // candidates unless Phase-Policy is set, which lowers their priority to 1.
-func (a *apt) markDeferred(ctx context.Context, packages []pkg, answers []policy) error {
+func (a *apt) markDeferred(ctx context.Context, packages []Package, answers []policy) error {
 	hasPhased := func(p policy) bool {
 		return slices.ContainsFunc(p.versions, func(v policyVersion) bool { return v.phased })
 	}
@@ -169,11 +169,11 @@ func (a *apt) markDeferred(ctx context.Context, packages []pkg, answers []policy
 	return nil
 }
 
-// cutOff describes a package whose unpacking was interrupted.
-const cutOff = "the package is partly installed and must be reinstalled"
+// CutOff describes a package whose unpacking was interrupted.
+const CutOff = "the package is partly installed and must be reinstalled"
 
 // parseDpkg reads the installed packages.
-func parseDpkg(out string) (all []pkg, err error) {
+func parseDpkg(out string) (all []Package, err error) {
 	for line := range strings.Lines(out) {
 		columns := strings.Split(strings.TrimSuffix(line, "\n"), "\t") // see dpkgFormat
 		if len(columns) != 6 || len(columns[0]) < 2 {
@@ -187,27 +187,27 @@ func parseDpkg(out string) (all []pkg, err error) {
 			continue // not installed, or only its configuration is left
 		}
 
-		p := pkg{
-			target:   target{name: columns[1], arch: columns[2], version: columns[3]},
-			section:  columns[4],
-			priority: columns[5],
-			held:     desired == 'h',
+		p := Package{
+			Target:   Target{Name: columns[1], Arch: columns[2], Version: columns[3]},
+			Section:  columns[4],
+			Priority: columns[5],
+			Held:     desired == 'h',
 		}
-		if !slices.Contains(definition.Priorities, strings.ToLower(p.priority)) {
-			p.priority = "optional" // Debian's default
+		if !slices.Contains(definition.Priorities, strings.ToLower(p.Priority)) {
+			p.Priority = "optional" // Debian's default
 		}
 
 		switch status {
 		case 'i', 't', 'W': // pending triggers count as installed: dpkg runs them with the next package
 		case 'F':
-			p.broken = "the package is not configured because its installation failed"
+			p.Broken = "the package is not configured because its installation failed"
 		case 'U':
-			p.broken = "the package is unpacked but not configured"
+			p.Broken = "the package is unpacked but not configured"
 		default:
-			p.broken = "the package is partly installed"
+			p.Broken = "the package is partly installed"
 		}
 		if strings.Contains(letters, "R") {
-			p.broken = cutOff
+			p.Broken = CutOff
 		}
 		all = append(all, p)
 	}

@@ -40,7 +40,7 @@ func TestAptUnusableSources(t *testing.T) {
 			same(t, "compliant before", h.scan("").Compliant(), true)
 			c.spoil(h)
 			wantUnknown(t, h.scan(""), c.want)
-			h.write(rebootRequired, "")
+			h.write(RebootRequired, "")
 			r, restart := h.run(Order{Operation: Install, Reboot: true, Restarts: true}, "")
 			wantUnknown(t, r, c.want)
 			same(t, "reboot", restart, false)
@@ -61,12 +61,12 @@ func TestAptFixInUnreadSource(t *testing.T) {
 
 func TestDaemonOfAPackageKeepsItsOutput(t *testing.T) {
 	t.Parallel()
-	tools := &tools{log: io.Discard, workdir: t.TempDir()}
+	tools := &Tools{Log: io.Discard, WorkDir: t.TempDir()}
 	const daemon = `for i in $(seq 200); do test -e go && break; sleep 0.1; done; echo 1; sleep 0.2; echo 2; echo 3 >&2; touch alive`
-	testcheck.NoError(t, tools.once(t.Context(), "/bin/sh", "-c", "("+daemon+") &"))
-	testcheck.NoError(t, os.WriteFile(filepath.Join(tools.workdir, "go"), nil, 0o600))
+	testcheck.NoError(t, tools.Once(t.Context(), "/bin/sh", "-c", "("+daemon+") &"))
+	testcheck.NoError(t, os.WriteFile(filepath.Join(tools.WorkDir, "go"), nil, 0o600))
 	for deadline := time.Now().Add(time.Minute); ; time.Sleep(50 * time.Millisecond) {
-		if _, err := os.Stat(filepath.Join(tools.workdir, "alive")); err == nil {
+		if _, err := os.Stat(filepath.Join(tools.WorkDir, "alive")); err == nil {
 			break
 		} else if time.Now().After(deadline) {
 			t.Fatal("the daemon died")
@@ -84,8 +84,8 @@ func TestAptExpiredRelease(t *testing.T) {
 	// from the stored lists, whatever apt reports.
 	h.sh("apt-get update -o Acquire::Check-Valid-Until=false")
 	wantUnknown(t, h.scan(""), "expired")
-	f, err := (&apt{tools: h.tools}).inspect(t.Context())
-	if err != nil || len(f.problems) != 1 {
+	f, err := (&apt{Tools: h.Tools}).Inspect(t.Context())
+	if err != nil || len(f.Problems) != 1 {
 		t.Errorf("look: %+v, %v", f, err)
 	}
 
@@ -192,7 +192,7 @@ func TestInstallKeepsToThePlan(t *testing.T) {
 	t.Parallel()
 	h := newAptHost(t, "app 1.0", "lib 1.0", "web 1.0")
 	h.security("app 1.1; Depends: lib", "web 1.1")
-	r, _ := h.run(Order{Operation: Install, Before: []string{h.find("dpkg") + " -P lib"}}, "")
+	r, _ := h.run(Order{Operation: Install, Before: []string{h.Find("dpkg") + " -P lib"}}, "")
 	same(t, "problem", r.Problem(), "app.all: it would install lib.all 1.0, which is not in the plan")
 	same(t, "packages", h.sh(debList), "app.all 1.0\nweb.all 1.1")
 	if len(r.Changes) != 2 || r.Changes[0].Result() != "Failed" || r.Changes[1].Result() != "Success" {
@@ -204,7 +204,7 @@ func TestOnlyThatMatchesNothing(t *testing.T) {
 	t.Parallel()
 	h := newAptHost(t, "openssl 1.0", "current 1.0")
 	h.security("openssl 1.1")
-	h.write(rebootRequired, "")
+	h.write(RebootRequired, "")
 	h.sh("dpkg --unpack mirror/pool/current_*")
 	for _, name := range []string{"opnessl", "CVE-2026-1"} {
 		r, restart := h.run(Order{Operation: Install, Only: []string{name}, Reboot: true, Restarts: true}, "")
@@ -236,11 +236,11 @@ func FuzzApt(f *testing.F) {
 		}
 		host := offering("ssl")
 		for _, p := range parsePolicy(text) {
-			p.offer(host, &host.packages[0], lists)
+			p.offer(host, &host.Packages[0], lists)
 		}
-		for _, u := range host.updates["ssl.all"] {
-			if host.compare(u.version, "1.0") <= 0 {
-				t.Errorf("%q is no update", u.version)
+		for _, u := range host.Updates["ssl.all"] {
+			if host.Compare(u.Version, "1.0") <= 0 {
+				t.Errorf("%q is no update", u.Version)
 			}
 		}
 	})

@@ -24,14 +24,14 @@ const debList = `dpkg-query -W -f '${Package}.${Architecture} ${Version}\n'`
 func newAptHost(t *testing.T, packages ...string) *aptHost {
 	t.Helper()
 	h := &aptHost{testHost: newTestHost(t, "ID=debian\nVERSION_ID=12\nVERSION_CODENAME=bookworm\n", "apt-get", "dpkg")}
-	h.env = []string{"APT_CONFIG=" + h.path("/apt.conf")}
+	h.Env = []string{"APT_CONFIG=" + h.Path("/apt.conf")}
 	h.write("/apt.conf", fmt.Sprintf(`Dir "%[1]s/"; Dir::State::status "%[1]s/var/lib/dpkg/status"; Dir::Bin::dpkg "%[1]s/usr/local/bin/dpkg";
-APT::Sandbox::User "root"; APT::Architecture "amd64"; APT::Architectures { "amd64"; "i386"; }; Acquire::Languages "none";`, h.root))
+APT::Sandbox::User "root"; APT::Architecture "amd64"; APT::Architectures { "amd64"; "i386"; }; Acquire::Languages "none";`, h.Root))
 	for _, name := range []string{"apt-get", "apt-cache", "apt-config", "apt-mark"} {
 		h.program(name, "")
 	}
-	h.program("dpkg", "--root="+h.root+" --log=/dev/null --force-not-root,script-chrootless,unsafe-io,architecture")
-	h.program("dpkg-query", "--admindir="+h.path("/var/lib/dpkg"))
+	h.program("dpkg", "--root="+h.Root+" --log=/dev/null --force-not-root,script-chrootless,unsafe-io,architecture")
+	h.program("dpkg-query", "--admindir="+h.Path("/var/lib/dpkg"))
 	h.write("/var/lib/dpkg/status", "")
 	h.sh("mkdir -p etc/apt/preferences.d etc/apt/apt.conf.d var/lib/dpkg/info var/lib/dpkg/updates var/lib/apt/lists/partial var/cache/apt/archives/partial var/log/apt run")
 	h.publish("main", "", packages...)
@@ -44,7 +44,7 @@ APT::Sandbox::User "root"; APT::Architecture "amd64"; APT::Architectures { "amd6
 func (h *aptHost) deb(spec string) string {
 	lines := strings.Split(spec, "; ")
 	name, version, _ := strings.Cut(lines[0], " ")
-	more := fields(strings.Join(lines[1:], "\n"))
+	more := ParseFields(strings.Join(lines[1:], "\n"))
 	control := fmt.Sprintf("Package: %s\nVersion: %s\nMaintainer: Test <test@example.org>\nDescription: test\n", name, version)
 	if more["Architecture"] == "" {
 		control += "Architecture: all\n"
@@ -95,9 +95,9 @@ func (h *aptHost) publish(suite, release string, packages ...string) {
 	h.write("/mirror/dists/"+suite+"/Release", fmt.Sprintf("%sSuite: %s\nDate: %s\nComponents: main\nArchitectures: amd64\nSHA256:\n %x %d main/binary-amd64/Packages\n",
 		release, suite, date.UTC().Format(time.RFC1123), sha256.Sum256([]byte(index)), len(index)))
 	for _, file := range []string{"/Release", "/main/binary-amd64/Packages"} { // apt compares whole seconds
-		os.Chtimes(h.path("/mirror/dists/"+suite+file), date, date)
+		os.Chtimes(h.Path("/mirror/dists/"+suite+file), date, date)
 	}
-	h.write("/etc/apt/sources.list.d/"+suite+".list", fmt.Sprintf("deb [trusted=yes arch=amd64] copy:%s %s main\n", h.path("/mirror"), suite))
+	h.write("/etc/apt/sources.list.d/"+suite+".list", fmt.Sprintf("deb [trusted=yes arch=amd64] copy:%s %s main\n", h.Path("/mirror"), suite))
 }
 
 func (h *aptHost) security(packages ...string) { h.publish("main-security", "", packages...) }

@@ -27,21 +27,21 @@ var aptInstall = []string{
 	"-o", "APT::Solver::RemoveManual=true",
 }
 
-func aptName(t target) string { return strings.TrimSuffix(t.name+":"+t.arch, ":all") }
+func aptName(t Target) string { return strings.TrimSuffix(t.Name+":"+t.Arch, ":all") }
 
 // get builds the apt-get command line for req and calls the run function with it. Excluded and
 // preferred versions become pins in a temporary preferences file, ahead of the host's own
 // pins.
-func (a *apt) get(ctx context.Context, req request, run func(context.Context, ...string) error, options ...string) error {
+func (a *apt) get(ctx context.Context, req InstallRequest, run func(context.Context, ...string) error, options ...string) error {
 	const pin = "Package: %s\nPin: version %s\nPin-Priority: %d\n\n"
 	const never = -1
 	const preferred = 999 // the highest priority that causes no downgrade
 	var pins []byte
-	for _, t := range req.exclude {
-		pins = fmt.Appendf(pins, pin, aptName(t), t.version, never)
+	for _, t := range req.Exclude {
+		pins = fmt.Appendf(pins, pin, aptName(t), t.Version, never)
 	}
-	for _, t := range req.prefer {
-		pins = fmt.Appendf(pins, pin, aptName(t), t.version, preferred)
+	for _, t := range req.Prefer {
+		pins = fmt.Appendf(pins, pin, aptName(t), t.Version, preferred)
 	}
 
 	own, err := a.config(ctx, "Dir::Etc::preferences/f")
@@ -53,22 +53,22 @@ func (a *apt) get(ctx context.Context, req request, run func(context.Context, ..
 		return err
 	}
 	defer os.Remove(file.Name())
-	_, err = file.Write(append(pins, readSmall(own)...))
+	_, err = file.Write(append(pins, ReadSmall(own)...))
 	if err = errors.Join(err, file.Close()); err != nil {
 		return err
 	}
 
 	args := slices.Concat(aptInstall, options, []string{"-o", "Dir::Etc::preferences=" + file.Name()})
-	if !req.remove {
+	if !req.Remove {
 		args = append(args, "--no-remove")
 	}
-	if req.downgrade {
+	if req.Downgrade {
 		args = append(args, "--allow-downgrades")
 	}
 	args = append(args, "install", "--")
-	for _, t := range req.install {
-		spec := aptName(t) + "=" + t.version
-		if req.downgrade {
+	for _, t := range req.Install {
+		spec := aptName(t) + "=" + t.Version
+		if req.Downgrade {
 			spec = cmp.Or(a.cachedFile(t), spec)
 		}
 		args = append(args, spec)
@@ -76,12 +76,14 @@ func (a *apt) get(ctx context.Context, req request, run func(context.Context, ..
 	return run(ctx, args...)
 }
 
-func (a *apt) resolve(ctx context.Context, req request) ([]Step, error) { return a.simulate(ctx, req) }
+func (a *apt) Resolve(ctx context.Context, req InstallRequest) ([]Step, error) {
+	return a.simulate(ctx, req)
+}
 
-func (a *apt) simulate(ctx context.Context, req request, options ...string) ([]Step, error) {
+func (a *apt) simulate(ctx context.Context, req InstallRequest, options ...string) ([]Step, error) {
 	var out string
 	read := func(ctx context.Context, args ...string) (err error) {
-		out, err = a.read(ctx, args...)
+		out, err = a.Read(ctx, args...)
 		return err
 	}
 	if err := a.get(ctx, req, read, append(options, "-s")...); err != nil {
@@ -91,7 +93,7 @@ func (a *apt) simulate(ctx context.Context, req request, options ...string) ([]S
 		return nil, err
 	}
 
-	packages, err := a.installed(ctx)
+	packages, err := a.Installed(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -106,7 +108,7 @@ func (a *apt) simulate(ctx context.Context, req request, options ...string) ([]S
 var aptStep = lazyregexp.New(`^(?:Inst|Remv|Purg) ([^ :]+)(?::(\S+))?(?: \[(\S+)\])?(?: \((\S+) .*?\[(\S+)\]\))?`)
 
 // parseSimulation reads the output of "apt-get -s".
-func parseSimulation(out, native string, packages []pkg) (steps []Step, err error) {
+func parseSimulation(out, native string, packages []Package) (steps []Step, err error) {
 	for line := range strings.Lines(out) {
 		m := aptStep.FindStringSubmatch(strings.TrimSpace(line))
 		if m == nil {
@@ -124,7 +126,7 @@ func parseSimulation(out, native string, packages []pkg) (steps []Step, err erro
 		// A removal names the architecture only if it is a foreign one.
 		if !installs {
 			arch = cmp.Or(qualifier, native)
-			if slices.ContainsFunc(packages, func(p pkg) bool { return p.name == name && p.arch == "all" }) {
+			if slices.ContainsFunc(packages, func(p Package) bool { return p.Name == name && p.Arch == "all" }) {
 				arch = "all"
 			}
 		}
@@ -132,19 +134,19 @@ func parseSimulation(out, native string, packages []pkg) (steps []Step, err erro
 		// apt removes some packages temporarily; the last line about each counts.
 		id := name + "." + arch
 		steps = slices.DeleteFunc(steps, func(s Step) bool { return s.Name == id })
-		steps = append(steps, newStep(id, from, to, pkgversion.Deb))
+		steps = append(steps, NewStep(id, from, to, pkgversion.Deb))
 	}
 	return steps, nil
 }
 
-// unsatisfiable starts the explanation that apt's solver 3.0 prints on stderr.
-const unsatisfiable = "Unable to satisfy dependencies"
+// AptUnsatisfiable starts the explanation that apt's solver 3.0 prints on stderr.
+const AptUnsatisfiable = "Unable to satisfy dependencies"
 
 // unmet extracts the unmet dependencies from the output of a failed apt-get. It returns "" if err
 // has the explanation of solver 3.0, whose output also lists dependencies that could be met.
 func unmet(out string, err error) string {
 	_, text, ok := strings.Cut(out, "The following packages have unmet dependencies:\n")
-	if !ok || failedWith(err, unsatisfiable) {
+	if !ok || FailedWith(err, AptUnsatisfiable) {
 		return ""
 	}
 
@@ -153,33 +155,35 @@ func unmet(out string, err error) string {
 		if line[0] != ' ' {
 			break
 		}
-		all = append(all, oneSpace(line))
+		all = append(all, OneSpace(line))
 	}
 	return strings.Join(all, "; ")
 }
 
-func (a *apt) fetch(ctx context.Context, req request) error { return a.get(ctx, req, a.do, "-d") }
+func (a *apt) Fetch(ctx context.Context, req InstallRequest) error {
+	return a.get(ctx, req, a.Do, "-d")
+}
 
-func (a *apt) install(ctx context.Context, req request) error {
-	err := a.get(ctx, req, a.once)
-	if failedWith(err, "dpkg was interrupted") { // a package that fails to configure can leave dpkg in this state
+func (a *apt) Install(ctx context.Context, req InstallRequest) error {
+	err := a.get(ctx, req, a.Once)
+	if FailedWith(err, "dpkg was interrupted") { // a package that fails to configure can leave dpkg in this state
 		_ = a.configure(ctx) //nolint:errcheck // the next apt call reports any remaining problem
-		err = a.get(ctx, req, a.once)
+		err = a.get(ctx, req, a.Once)
 	}
 	return err
 }
 
-func (a *apt) repairDatabase(ctx context.Context, allow func([]Step) error) error {
+func (a *apt) RepairDatabase(ctx context.Context, allow func([]Step) error) error {
 	consistent := func() bool {
-		out, err := a.read(ctx, "dpkg", "--audit")
+		out, err := a.Read(ctx, "dpkg", "--audit")
 		return err == nil && strings.TrimSpace(out) == ""
 	}
-	journal, _ := os.ReadDir(a.path("/var/lib/dpkg/updates")) //nolint:errcheck // dpkg reports it if it is missing
+	journal, _ := os.ReadDir(a.Path("/var/lib/dpkg/updates")) //nolint:errcheck // dpkg reports it if it is missing
 	if len(journal) == 0 && consistent() {
 		return nil
 	}
 
-	repair := func(req request, option string) error {
+	repair := func(req InstallRequest, option string) error {
 		steps, err := a.simulate(ctx, req, option)
 		if err == nil {
 			err = allow(steps)
@@ -187,19 +191,19 @@ func (a *apt) repairDatabase(ctx context.Context, allow func([]Step) error) erro
 		if err != nil {
 			return fmt.Errorf("%w (see: apt-get --fix-broken install)", err)
 		}
-		return a.get(ctx, req, a.do, option)
+		return a.get(ctx, req, a.Do, option)
 	}
 
 	// Try the least invasive repairs first. Their errors matter only if the last one fails too.
 	configureErr := a.configure(ctx)
-	packages, reinstallErr := a.installed(ctx)
-	var again request
+	packages, reinstallErr := a.Installed(ctx)
+	var again InstallRequest
 	for _, p := range packages {
-		if p.broken == cutOff {
-			again.install = append(again.install, p.target)
+		if p.Broken == CutOff {
+			again.Install = append(again.Install, p.Target)
 		}
 	}
-	if len(again.install) > 0 {
+	if len(again.Install) > 0 {
 		reinstallErr = repair(again, "--reinstall")
 	}
 	if consistent() {
@@ -207,12 +211,12 @@ func (a *apt) repairDatabase(ctx context.Context, allow func([]Step) error) erro
 	}
 
 	// This replaces a version that the mirrors no longer have.
-	if err := repair(request{}, "-f"); err != nil {
+	if err := repair(InstallRequest{}, "-f"); err != nil {
 		return errors.Join(configureErr, reinstallErr, err)
 	}
 	return nil
 }
 
 func (a *apt) configure(ctx context.Context) error {
-	return a.do(ctx, "dpkg", "--configure", "-a", "--force-confdef", "--force-confold")
+	return a.Do(ctx, "dpkg", "--configure", "-a", "--force-confdef", "--force-confold")
 }

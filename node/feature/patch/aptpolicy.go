@@ -52,13 +52,13 @@ func parsePolicy(out string) (all []policy) {
 			v := &p.versions[len(p.versions)-1]
 			priority, _ := strconv.Atoi(m[1]) //nolint:errcheck // the pattern admits only numbers
 			v.general = max(v.general, priority)
-			v.lists = append(v.lists, oneSpace(m[2]))
+			v.lists = append(v.lists, OneSpace(m[2]))
 		}
 	}
 	return all
 }
 
-func oneSpace(s string) string { return strings.Join(strings.Fields(s), " ") }
+func OneSpace(s string) string { return strings.Join(strings.Fields(s), " ") }
 
 // aptDefault is the priority of a list without pins.
 const aptDefault = 500
@@ -69,15 +69,15 @@ const aptTargetRelease = 990
 // dropped reports whether the repositories no longer list a version, so that it is known only
 // from an old index that a peer kept.
 func (v policyVersion) dropped() bool {
-	return len(v.lists) == 1 && strings.Contains(v.lists[0], peerView+aptOld)
+	return len(v.lists) == 1 && strings.Contains(v.lists[0], PeerView+aptOld)
 }
 
 // excludesUpdates reports whether the host's pins exclude the package's updates in the current
 // indexes. The answer is also used for dropped versions, to which apt cannot apply pins by
 // origin or release.
-func (p *policy) excludesUpdates(f *found, installed *pkg) (excluded bool) {
+func (p *policy) excludesUpdates(f *Found, installed *Package) (excluded bool) {
 	for _, v := range p.versions {
-		if v.dropped() || v.phased || f.compare(v.version, installed.version) <= 0 {
+		if v.dropped() || v.phased || f.Compare(v.version, installed.Version) <= 0 {
 			continue
 		}
 		if v.priority >= aptDefault {
@@ -93,18 +93,18 @@ func (p *policy) excludesUpdates(f *found, installed *pkg) (excluded bool) {
 // offer adds the updates and fixes of a package. Versions that apt would not take are
 // listed as pinned, except those of lists that the host uses only on request, such as
 // backports. Like apt-get upgrade, it leaves out a deferred version unless that has a security fix.
-func (p *policy) offer(f *found, installed *pkg, lists map[string]*aptList) {
-	id := installed.id()
+func (p *policy) offer(f *Found, installed *Package, lists map[string]*aptList) {
+	id := installed.ID()
 	var candidate policyVersion
 	if i := slices.IndexFunc(p.versions, func(v policyVersion) bool { return v.version == p.candidate }); i >= 0 {
 		candidate = p.versions[i]
 	}
 
 	for _, v := range p.versions {
-		u := update{target: target{installed.name, installed.arch, v.version}}
+		u := Update{Target: Target{installed.Name, installed.Arch, v.version}}
 		pinned := p.pinnedOut(f, installed, v, candidate)
 		if pinned {
-			u.hold = pinnedReason
+			u.Hold = PinnedReason
 		}
 
 		var secure *aptList
@@ -113,7 +113,7 @@ func (p *policy) offer(f *found, installed *pkg, lists map[string]*aptList) {
 			if list == nil {
 				continue
 			}
-			u.sources = append(u.sources, &list.source)
+			u.Sources = append(u.Sources, &list.Source)
 			list.packages[id] = true
 
 			// The security suite of another release counts only if apt would install from it.
@@ -123,32 +123,32 @@ func (p *policy) offer(f *found, installed *pkg, lists map[string]*aptList) {
 			}
 		}
 		if secure != nil {
-			x := fix{name: installed.name, version: v.version, classification: security, origin: secure.origin}
-			f.fixes[id] = append(f.fixes[id], x)
+			x := Fix{Name: installed.Name, Version: v.version, Classification: SecurityClass, Origin: secure.Origin}
+			f.Fixes[id] = append(f.Fixes[id], x)
 		}
 
-		if f.compare(v.version, installed.version) <= 0 {
+		if f.Compare(v.version, installed.Version) <= 0 {
 			continue
 		}
 		inRegularList := !v.phased && v.general >= max(candidate.general, aptDefault)
 		switch {
-		case v.deferred && !pinned && !p.hasSecurityFix(f, installed.version, v.version, lists):
-			f.onRequest = append(f.onRequest, u)
-			f.deferred = append(f.deferred, id)
+		case v.deferred && !pinned && !p.hasSecurityFix(f, installed.Version, v.version, lists):
+			f.OnRequest = append(f.OnRequest, u)
+			f.Deferred = append(f.Deferred, id)
 		case !pinned || secure != nil || inRegularList:
-			f.updates[id] = append(f.updates[id], u)
+			f.Updates[id] = append(f.Updates[id], u)
 		default:
 			if v.requestable(candidate) {
-				u.hold = ""
+				u.Hold = ""
 			}
-			f.onRequest = append(f.onRequest, u)
+			f.OnRequest = append(f.OnRequest, u)
 		}
 	}
 }
 
 // pinnedOut reports whether the host's priorities keep apt from taking a version.
-func (p *policy) pinnedOut(f *found, installed *pkg, v, candidate policyVersion) bool {
-	if candidate.version == "" || f.compare(v.version, candidate.version) > 0 {
+func (p *policy) pinnedOut(f *Found, installed *Package, v, candidate policyVersion) bool {
+	if candidate.version == "" || f.Compare(v.version, candidate.version) > 0 {
 		return true
 	}
 	if v.priority < min(candidate.priority, aptDefault) {
@@ -169,9 +169,9 @@ func (v policyVersion) requestable(candidate policyVersion) bool {
 }
 
 // hasSecurityFix reports whether a security list has a version in the range (after, upTo].
-func (p *policy) hasSecurityFix(f *found, after, upTo string, lists map[string]*aptList) bool {
+func (p *policy) hasSecurityFix(f *Found, after, upTo string, lists map[string]*aptList) bool {
 	for _, v := range p.versions {
-		if f.compare(v.version, after) <= 0 || f.compare(v.version, upTo) > 0 {
+		if f.Compare(v.version, after) <= 0 || f.Compare(v.version, upTo) > 0 {
 			continue
 		}
 		for _, name := range v.lists {

@@ -52,7 +52,7 @@ func (h *aptHost) reportsSecurityUpdates(r *Report) (n int) {
 		}
 		n++
 		if !slices.ContainsFunc(r.Patches, func(p Patch) bool {
-			return p.Name == name+".all" && p.Classification == security && !p.State.Compliant()
+			return p.Name == name+".all" && p.Classification == SecurityClass && !p.State.Compliant()
 		}) {
 			h.t.Errorf("not reported:\n%s\n%s", block, states(r))
 		}

@@ -40,11 +40,11 @@ func newAptSharer(a *apt, dir string) *aptSharer {
 		"-o", "Dir::Cache=" + dir,
 		"-o", "Dir::Cache::archives=" + dir + "/archives",
 	}
-	a.options = map[string][]string{"apt-get": options, "apt-cache": options}
+	a.Options = map[string][]string{"apt-get": options, "apt-cache": options}
 	return &aptSharer{a, dir}
 }
 
-func (s *aptSharer) view() manager {
+func (s *aptSharer) View() Manager {
 	if _, err := os.Stat(s.dir + aptOld); err == nil {
 		s.addOptions("-o", "APT::Sources::With::fleet="+s.dir+aptOld)
 	}
@@ -52,8 +52,8 @@ func (s *aptSharer) view() manager {
 }
 
 func (s *aptSharer) addOptions(options ...string) {
-	for program, have := range s.options {
-		s.options[program] = slices.Concat(have, options)
+	for program, have := range s.Options {
+		s.Options[program] = slices.Concat(have, options)
 	}
 }
 
@@ -73,7 +73,7 @@ func (s *aptSharer) targets(ctx context.Context) (lists []aptTarget, err error) 
 	if err != nil {
 		return nil, err
 	}
-	out, err := s.read(ctx, "apt-get", "indextargets", "--no-release-info")
+	out, err := s.Read(ctx, "apt-get", "indextargets", "--no-release-info")
 	if err != nil {
 		return nil, err
 	}
@@ -82,10 +82,10 @@ func (s *aptSharer) targets(ctx context.Context) (lists []aptTarget, err error) 
 Acquire { GzipIndexes false; IndexTargets::deb::Packages::KeepCompressed false; AllowInsecureRepositories false; AllowWeakRepositories false; };
 `
 	for stanza := range strings.SplitSeq(out, "\n\n") {
-		switch t := fields(stanza); t["Created-By"] {
+		switch t := ParseFields(stanza); t["Created-By"] {
 		case "":
 		case "Packages":
-			if !s.snapshot.skips("", withoutUser(t["Repo-URI"])) {
+			if !s.Snapshot.skips("", WithoutUser(t["Repo-URI"])) {
 				lists = append(lists, t)
 			}
 		default:
@@ -98,7 +98,7 @@ Acquire { GzipIndexes false; IndexTargets::deb::Packages::KeepCompressed false; 
 // update must be called after targets.
 func (s *aptSharer) update(ctx context.Context) error {
 	s.addOptions("-c", s.dir+"/apt.conf")
-	return s.refresh(ctx)
+	return s.UpdateLists(ctx)
 }
 
 func (s *aptSharer) Refresh(ctx context.Context) (map[string]string, error) {
@@ -106,27 +106,27 @@ func (s *aptSharer) Refresh(ctx context.Context) (map[string]string, error) {
 		return nil, err
 	}
 	err := s.update(ctx)
-	if failedWith(err, "changed its '") { // apt's usual fix would update only the host's own lists
-		return nil, fmt.Errorf("to accept this change, remove %s: %w", sharedIndexes, errors.Unwrap(err))
+	if FailedWith(err, "changed its '") { // apt's usual fix would update only the host's own lists
+		return nil, fmt.Errorf("to accept this change, remove %s: %w", SharedIndexes, errors.Unwrap(err))
 	}
 	if err != nil {
 		return nil, err
 	}
 
 	paths := map[string]string{}
-	for _, path := range matchingFiles(s.dir + "/lists/*_*") {
+	for _, path := range MatchingFiles(s.dir + "/lists/*_*") {
 		paths[filepath.Base(path)] = path
 	}
 	return paths, nil
 }
 
 func (s *aptSharer) Download(ctx context.Context, pkg, dir string) error {
-	t, err := parseTarget(pkg)
+	t, err := ParseTarget(pkg)
 	if err != nil {
 		return err
 	}
-	s.workdir = dir
-	return s.do(ctx, "apt-get", "-q", "-o", "APT::Cmd::Pattern-Only=true", "download", "--", aptName(t)+"="+t.version)
+	s.WorkDir = dir
+	return s.Do(ctx, "apt-get", "-q", "-o", "APT::Cmd::Pattern-Only=true", "download", "--", aptName(t)+"="+t.Version)
 }
 
 var (
@@ -146,8 +146,8 @@ func (s *aptSharer) withoutSkipped(file string) string {
 	skipped := func(entry string) bool {
 		entry = commentLine.ReplaceAllString(entry+"\n", "")
 		for word := range strings.FieldsSeq(entry) {
-			uri := strings.Replace(withoutUser(word), "file:///", "file:/", 1)
-			if s.snapshot.skips("", uri) {
+			uri := strings.Replace(WithoutUser(word), "file:///", "file:/", 1)
+			if s.Snapshot.skips("", uri) {
 				return true
 			}
 		}
@@ -155,14 +155,14 @@ func (s *aptSharer) withoutSkipped(file string) string {
 	}
 
 	separator := entrySeparator(file)
-	entries := strings.Split(string(readSmall(file)), separator)
+	entries := strings.Split(string(ReadSmall(file)), separator)
 	return strings.Join(slices.DeleteFunc(entries, skipped), separator)
 }
 
 // verifier returns an apt whose sources are local copies of those of some targets.
 func (s *aptSharer) verifier(targets []aptTarget) (*aptSharer, error) {
-	t := *s.tools
-	v := newAptSharer(&apt{tools: &t}, s.dir+"/verify")
+	t := *s.Tools
+	v := newAptSharer(&apt{Tools: &t}, s.dir+"/verify")
 	v.addOptions(
 		"-o", "Dir::Etc::sourcelist=/dev/null",
 		"-o", "Dir::Etc::sourceparts="+v.dir+"/sources",
@@ -184,7 +184,7 @@ func (s *aptSharer) verifier(targets []aptTarget) (*aptSharer, error) {
 // verify has apt verify a peer's index files, and calls keep for each accepted file with its
 // name in the host's lists directory. If old is set, the indexes may have expired, and may
 // lack sources that were added since.
-func (s *aptSharer) verify(ctx context.Context, get indexGetter, old bool, keep func(name, path string) error) error {
+func (s *aptSharer) verify(ctx context.Context, get IndexGetter, old bool, keep func(name, path string) error) error {
 	own, err := s.targets(ctx)
 	if err != nil {
 		return err
@@ -219,7 +219,7 @@ func (s *aptSharer) verify(ctx context.Context, get indexGetter, old bool, keep 
 
 	if old {
 		v.addOptions("-o", "Acquire::Check-Valid-Until=false")
-	} else if s.snapshot != nil { // checkAge compares the expiry with the time of the snapshot, which has its own limit
+	} else if s.Snapshot != nil { // checkAge compares the expiry with the time of the snapshot, which has its own limit
 		const twentyYears = 20 * 365 * 24 * 60 * 60
 		v.addOptions("-o", fmt.Sprint("Acquire::Min-ValidTime=", twentyYears))
 	}
@@ -242,7 +242,7 @@ func (s *aptSharer) verify(ctx context.Context, get indexGetter, old bool, keep 
 
 // placeList puts the files of a target where its local copy reads them, and adds to paths
 // where apt will store them. It reports whether the peer has the target's Release.
-func placeList(get indexGetter, own, local aptTarget, paths map[string]string) (found bool, err error) {
+func placeList(get IndexGetter, own, local aptTarget, paths map[string]string) (found bool, err error) {
 	list, err := url.PathUnescape(strings.TrimPrefix(local["URI"], "copy:"))
 	if err != nil {
 		return false, err
@@ -264,14 +264,14 @@ func placeList(get indexGetter, own, local aptTarget, paths map[string]string) (
 	return found, err
 }
 
-func (s *aptSharer) importCurrent(ctx context.Context, get indexGetter) (map[string]time.Time, error) {
+func (s *aptSharer) ImportCurrent(ctx context.Context, get IndexGetter) (map[string]time.Time, error) {
 	newAptSharer(s.apt, s.dir) // reset apt's options, to drop the old versions of the previous import
 	dates := map[string]time.Time{}
 	err := s.verify(ctx, get, false, func(name, path string) error {
 		if suite, ok := strings.CutSuffix(name, "Release"); ok {
-			dates[strings.TrimSuffix(suite, "In")] = releaseDate(string(readSmall(path)))
+			dates[strings.TrimSuffix(suite, "In")] = releaseDate(string(ReadSmall(path)))
 		}
-		return link(path, s.dir+"/lists/"+name)
+		return Link(path, s.dir+"/lists/"+name)
 	})
 	return dates, err
 }
@@ -292,7 +292,7 @@ func releaseFields(text string) map[string]string {
 		}
 		signed.WriteString(strings.TrimPrefix(line, "- "))
 	}
-	return fields(signed.String())
+	return ParseFields(signed.String())
 }
 
 // releaseDate reads the date in the signed part of a Release file; it is zero if there is none.
@@ -301,29 +301,29 @@ func releaseDate(text string) time.Time {
 	return date
 }
 
-func (s *aptSharer) importOld(ctx context.Context, get indexGetter, wanted map[target]bool) error {
-	list := readSmall(s.dir + aptOld)
+func (s *aptSharer) ImportOld(ctx context.Context, get IndexGetter, wanted map[Target]bool) error {
+	list := ReadSmall(s.dir + aptOld)
 	err := s.verify(ctx, get, true, func(name, path string) error {
 		if !strings.HasSuffix(name, "_Packages") {
 			return nil
 		}
-		return readPackages(path, wanted, func(_ location, stanza string) { list = append(list, stanza+"\n"...) })
+		return readPackages(path, wanted, func(_ Location, stanza string) { list = append(list, stanza+"\n"...) })
 	})
 
 	// Keep the versions from the accepted lists, even if apt rejected others.
 	mkdirErr := os.MkdirAll(filepath.Dir(s.dir+aptOld), 0o755)
 	writeErr := os.WriteFile(s.dir+aptOld, list, 0o644)
-	s.view() // adds the file to apt's options
+	s.View() // adds the file to apt's options
 	return errors.Join(err, mkdirErr, writeErr)
 }
 
-// locate returns paths in apt's archive. apt compares only the size of what it finds there,
+// Locate returns paths in apt's archive. apt compares only the size of what it finds there,
 // so nothing may be stored at them before its digest is checked.
-func (s *aptSharer) locate(_ context.Context, wanted map[target]bool) (all []location, err error) {
-	lists := slices.Concat(matchingFiles(s.dir+"/lists/*_Packages"), matchingFiles(s.dir+aptOld))
+func (s *aptSharer) Locate(_ context.Context, wanted map[Target]bool) (all []Location, err error) {
+	lists := slices.Concat(MatchingFiles(s.dir+"/lists/*_Packages"), MatchingFiles(s.dir+aptOld))
 	for _, path := range lists {
-		readErr := readPackages(path, wanted, func(l location, _ string) {
-			l.path = s.dir + "/archives/" + l.path
+		readErr := readPackages(path, wanted, func(l Location, _ string) {
+			l.Path = s.dir + "/archives/" + l.Path
 			all = append(all, l)
 		})
 		err = cmp.Or(err, readErr)
@@ -331,10 +331,10 @@ func (s *aptSharer) locate(_ context.Context, wanted map[target]bool) (all []loc
 	return all, err
 }
 
-// check is a no-op for apt, because the package's digest comes from a signed index.
-func (*aptSharer) check(context.Context, location) error { return nil }
+// Check is a no-op for apt, because the package's digest comes from a signed index.
+func (*aptSharer) Check(context.Context, Location) error { return nil }
 
-func readPackages(path string, wanted map[target]bool, each func(l location, stanza string)) error {
+func readPackages(path string, wanted map[Target]bool, each func(l Location, stanza string)) error {
 	if len(wanted) == 0 {
 		return nil
 	}
@@ -346,7 +346,7 @@ func readPackages(path string, wanted map[target]bool, each func(l location, sta
 }
 
 // parsePackages finds versions in a Packages file. The paths are apt's names for the files.
-func parsePackages(r io.Reader, wanted map[target]bool, each func(l location, stanza string)) error {
+func parsePackages(r io.Reader, wanted map[Target]bool, each func(l Location, stanza string)) error {
 	// The extra blank line ends the last stanza.
 	lines := bufio.NewScanner(io.MultiReader(r, strings.NewReader("\n\n")))
 	lines.Buffer(nil, maxElement)
@@ -362,16 +362,16 @@ func parsePackages(r io.Reader, wanted map[target]bool, each func(l location, st
 			continue
 		}
 
-		v := fields(string(stanza))
-		t := target{v["Package"], v["Architecture"], v["Version"]}
+		v := ParseFields(string(stanza))
+		t := Target{v["Package"], v["Architecture"], v["Version"]}
 		if wanted[t] {
 			size, sizeErr := strconv.ParseInt(v["Size"], 10, 64)
-			_, nameErr := parseTarget(t.line()) // it becomes a file name
+			_, nameErr := ParseTarget(t.Line()) // it becomes a file name
 			if sizeErr != nil || nameErr != nil {
 				return unparsed("a package list", string(stanza))
 			}
 			file := fileset.File{SHA256: v["SHA256"], Size: size}
-			each(location{target: t, file: file, path: debFile(t)}, string(stanza))
+			each(Location{Target: t, File: file, Path: debFile(t)}, string(stanza))
 		}
 		stanza = stanza[:0]
 	}

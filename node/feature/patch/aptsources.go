@@ -13,7 +13,7 @@ import (
 
 // aptList is one downloaded package list.
 type aptList struct {
-	source
+	Source
 	description string          // as "apt-cache policy" prints it
 	security    bool            // it has only security fixes
 	foreign     bool            // it is for another release of the distribution
@@ -25,13 +25,13 @@ type aptList struct {
 
 // config reads one setting of apt.
 func (a *apt) config(ctx context.Context, key string) (string, error) {
-	out, err := a.read(ctx, "apt-config", "shell", "V", key)
+	out, err := a.Read(ctx, "apt-config", "shell", "V", key)
 	quoted := strings.TrimPrefix(strings.TrimSpace(out), "V=")
 	return strings.Trim(quoted, "'"), err
 }
 
 // addSources adds the host's package lists to f, once their packages are known.
-func (a *apt) addSources(ctx context.Context, f *found, all []*aptList) error {
+func (a *apt) addSources(ctx context.Context, f *Found, all []*aptList) error {
 	check, err := a.config(ctx, "Acquire::Check-Valid-Until/b")
 	if err != nil || len(all) == 0 {
 		return err
@@ -44,15 +44,15 @@ func (a *apt) addSources(ctx context.Context, f *found, all []*aptList) error {
 
 	// A snapshot has an age limit of its own, so its Release files are judged as of its creation.
 	at := time.Now()
-	if a.snapshot != nil {
-		at = a.snapshot.Created
+	if a.Snapshot != nil {
+		at = a.Snapshot.Created
 	}
 
 	expires := check != "false"
 	checked := map[string]bool{} // the lists of a suite share one Release file
 	for _, l := range all {
-		l.classifies = secure
-		f.sources = append(f.sources, &l.source)
+		l.Classifies = secure
+		f.Sources = append(f.Sources, &l.Source)
 		if !checked[l.prefix] {
 			checked[l.prefix] = true
 			hasFixes := l.security || !secure
@@ -77,7 +77,7 @@ func (l *aptList) securedBy(other *aptList) bool {
 		}
 	}
 
-	sameOrigin := l.origin != "" && l.origin == other.origin
+	sameOrigin := l.Origin != "" && l.Origin == other.Origin
 	mostlyShared := 2*shared > len(other.packages)
 	return sameOrigin || mostlyShared || other.suite == l.suite+"-security"
 }
@@ -87,19 +87,19 @@ const oldSource = 30 * 24 * time.Hour
 
 // checkAge reports an expired Release. apt checks that only when the file has changed,
 // which on an abandoned mirror it never does.
-func (l *aptList) checkAge(f *found, at time.Time, expires, hasFixes bool) {
-	content := readSmall(l.prefix + "InRelease")
+func (l *aptList) checkAge(f *Found, at time.Time, expires, hasFixes bool) {
+	content := ReadSmall(l.prefix + "InRelease")
 	if len(content) == 0 {
-		content = readSmall(l.prefix + "Release")
+		content = ReadSmall(l.prefix + "Release")
 	}
 	release := releaseFields(string(content))
 
 	if until, err := mail.ParseDate(release["Valid-Until"]); err == nil && at.After(until) {
-		text := fmt.Sprintf("the Release file of %s expired on %s", l.names[0], until.UTC().Format(time.DateOnly))
+		text := fmt.Sprintf("the Release file of %s expired on %s", l.Names[0], until.UTC().Format(time.DateOnly))
 		if expires && !l.snapshot() {
-			f.problems = append(f.problems, text+"; update the mirror, or set check-valid-until=no on the source if it is a snapshot")
+			f.Problems = append(f.Problems, text+"; update the mirror, or set check-valid-until=no on the source if it is a snapshot")
 		} else {
-			f.notes = append(f.notes, text+"; the host is configured to accept that")
+			f.Notes = append(f.Notes, text+"; the host is configured to accept that")
 		}
 		return
 	}
@@ -107,7 +107,7 @@ func (l *aptList) checkAge(f *found, at time.Time, expires, hasFixes bool) {
 	date, err := mail.ParseDate(release["Date"])
 	if err == nil && hasFixes && at.Sub(date) > oldSource {
 		day := date.UTC().Format(time.DateOnly)
-		f.notes = append(f.notes, fmt.Sprintf("%s was last published on %s; later fixes are not known", l.names[0], day))
+		f.Notes = append(f.Notes, fmt.Sprintf("%s was last published on %s; later fixes are not known", l.Names[0], day))
 	}
 }
 
@@ -116,10 +116,10 @@ var ownExpiry = lazyregexp.New(`(?im)^[^#\n]*(check-valid-until[=:] *(no|false)|
 // snapshot reports whether the list's entry overrides the expiry of its Release.
 func (l *aptList) snapshot() bool {
 	file, _, _ := strings.Cut(l.entry, ":")
-	uri := l.names[len(l.names)-1]
+	uri := l.Names[len(l.Names)-1]
 	_, location, _ := strings.Cut(uri, ":")
 
-	entries := strings.Split(string(readSmall(file)), entrySeparator(file))
+	entries := strings.Split(string(ReadSmall(file)), entrySeparator(file))
 	return slices.ContainsFunc(entries, func(entry string) bool {
 		return strings.Contains(entry, strings.Trim(location, "/")) && ownExpiry.MatchString(entry)
 	})
@@ -132,8 +132,8 @@ func entrySeparator(sourcesFile string) string {
 	return "\n"
 }
 
-// fields reads the "Key: value" lines of a text.
-func fields(text string) map[string]string {
+// ParseFields reads the "Key: value" lines of a text.
+func ParseFields(text string) map[string]string {
 	all := map[string]string{}
 	for line := range strings.Lines(text) {
 		if k, v, ok := strings.Cut(line, ":"); ok {
@@ -146,7 +146,7 @@ func fields(text string) map[string]string {
 // parseLists reads the output of "apt-get indextargets".
 func parseLists(out, codename string) (all []*aptList) {
 	for stanza := range strings.SplitSeq(out, "\n\n") {
-		v := fields(stanza)
+		v := ParseFields(stanza)
 		words := strings.Fields(v["Description"]) // URI without credentials, suite/component, ...
 		if len(words) < 2 {
 			continue
@@ -154,14 +154,14 @@ func parseLists(out, codename string) (all []*aptList) {
 		uri, component := words[0], words[1]
 
 		l := &aptList{
-			source:      source{origin: v["Origin"], names: []string{component, v["Release"], uri}},
+			Source:      Source{Origin: v["Origin"], Names: []string{component, v["Release"], uri}},
 			description: strings.Join(words, " "),
 			entry:       v["Sourcesentry"],
 			suite:       v["Release"],
 			packages:    map[string]bool{},
 		}
 		if v["Component"] == "" { // a flat repository is just "./"
-			l.names = slices.Insert(l.names, 0, uri)
+			l.Names = slices.Insert(l.Names, 0, uri)
 		}
 		if i := strings.LastIndex(v["Filename"], strings.ReplaceAll(v["MetaKey"], "/", "_")); i >= 0 {
 			l.prefix = v["Filename"][:i]
@@ -173,7 +173,7 @@ func parseLists(out, codename string) (all []*aptList) {
 			}
 		}
 
-		official := l.origin == "Debian" || l.origin == "Ubuntu"
+		official := l.Origin == "Debian" || l.Origin == "Ubuntu"
 		codenamesKnown := codename != "" && v["Codename"] != ""
 		l.foreign = official && codenamesKnown && !strings.HasPrefix(v["Codename"], codename)
 		all = append(all, l)

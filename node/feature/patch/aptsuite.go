@@ -23,7 +23,7 @@ func (s *aptSharer) checkSuites(ctx context.Context, targets []aptTarget) error 
 
 		suite := t["Release"]
 		for _, file := range []string{"InRelease", "Release"} {
-			release := releaseFields(string(readSmall(t.prefix() + file)))
+			release := releaseFields(string(ReadSmall(t.prefix() + file)))
 			if isReleaseOf(release, suite) {
 				continue
 			}

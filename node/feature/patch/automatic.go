@@ -20,7 +20,7 @@ const zyppAutomatic = "/var/lib/zypp/AutoInstalled"
 
 // automatic returns the named packages that are marked as automatically installed, and the
 // change that each needs.
-func (e *ensurer) automatic(ctx context.Context, packages []pkg) (found []target, texts []string, err error) {
+func (e *Ensurer) automatic(ctx context.Context, packages []Package) (found []Target, texts []string, err error) {
 	if e.State == Absent {
 		return nil, nil, nil
 	}
@@ -32,33 +32,33 @@ func (e *ensurer) automatic(ctx context.Context, packages []pkg) (found []target
 	for _, n := range e.Packages {
 		for _, p := range e.matching(n, packages) {
 			// apt records "all" as the native architecture, and zypper records none.
-			same := func(t target) bool {
-				sameArch := t.arch == p.arch || t.arch == "" || p.arch == "all"
-				return t.name == p.name && sameArch
+			same := func(t Target) bool {
+				sameArch := t.Arch == p.Arch || t.Arch == "" || p.Arch == "all"
+				return t.Name == p.Name && sameArch
 			}
-			if slices.ContainsFunc(marked, same) && !slices.ContainsFunc(found, p.samePackage) {
-				found = append(found, p.target)
-				texts = append(texts, "mark "+p.id()+" as manually installed")
+			if slices.ContainsFunc(marked, same) && !slices.ContainsFunc(found, p.SamePackage) {
+				found = append(found, p.Target)
+				texts = append(texts, "mark "+p.ID()+" as manually installed")
 			}
 		}
 	}
 	return found, texts, nil
 }
 
-func (e *ensurer) automaticMarks(ctx context.Context) (marked []target, err error) {
+func (e *Ensurer) automaticMarks(ctx context.Context) (marked []Target, err error) {
 	var text []byte
 	switch f := e.frontend().(type) {
 	case nil: // apt
-		text, err = os.ReadFile(e.path("/var/lib/apt/extended_states"))
+		text, err = os.ReadFile(e.Path("/var/lib/apt/extended_states"))
 		for stanza := range strings.SplitSeq(string(text), "\n\n") {
-			if f := fields(stanza); f["Auto-Installed"] == "1" {
-				marked = append(marked, target{name: f["Package"], arch: f["Architecture"]})
+			if f := ParseFields(stanza); f["Auto-Installed"] == "1" {
+				marked = append(marked, Target{Name: f["Package"], Arch: f["Architecture"]})
 			}
 		}
 	case *zypper:
-		text, err = os.ReadFile(e.path(zyppAutomatic))
+		text, err = os.ReadFile(e.Path(zyppAutomatic))
 		for name := range strings.SplitSeq(string(text), "\n") {
-			marked = append(marked, target{name: name})
+			marked = append(marked, Target{Name: name})
 		}
 	case *dnf:
 		text, err = e.dnfReasons(ctx, f)
@@ -69,7 +69,7 @@ func (e *ensurer) automaticMarks(ctx context.Context) (marked []target, err erro
 			}
 			switch strings.ToLower(words[2]) {
 			case "dependency", "weak-dependency", "weak", "clean":
-				marked = append(marked, target{name: words[0], arch: words[1]})
+				marked = append(marked, Target{Name: words[0], Arch: words[1]})
 			}
 		}
 	}
@@ -77,7 +77,7 @@ func (e *ensurer) automaticMarks(ctx context.Context) (marked []target, err erro
 }
 
 // dnfReasons lists why each package is installed. The list is cached until dnf's records change.
-func (e *ensurer) dnfReasons(ctx context.Context, d *dnf) ([]byte, error) {
+func (e *Ensurer) dnfReasons(ctx context.Context, d *dnf) ([]byte, error) {
 	cache := d.cacheDir() + "/reasons"
 	text, _ := os.ReadFile(cache) // absent at first
 	if stamp := e.dnfRecordsStamp(); stamp != "" {
@@ -100,14 +100,14 @@ func (e *ensurer) dnfReasons(ctx context.Context, d *dnf) ([]byte, error) {
 }
 
 // dnfRecordsStamp identifies the state of dnf's records. It is empty if none are found.
-func (e *ensurer) dnfRecordsStamp() (stamp string) {
+func (e *Ensurer) dnfRecordsStamp() (stamp string) {
 	records := []string{
 		"/var/lib/dnf/history.sqlite",
 		"/var/lib/dnf/history.sqlite-wal",
 		"/usr/lib/sysimage/libdnf5/packages.toml",
 	}
 	for _, name := range records {
-		if info, err := os.Stat(e.path(name)); err == nil && info.Size() > 0 {
+		if info, err := os.Stat(e.Path(name)); err == nil && info.Size() > 0 {
 			stamp += fmt.Sprintf("%d:%d,", info.Size(), info.ModTime().UnixNano())
 		}
 	}
@@ -121,9 +121,9 @@ func (d *dnf) noExcludes() string {
 	return "--disableexcludes=all"
 }
 
-// markManual protects the named packages from autoremove, and returns the changes.
-func (e *ensurer) markManual(ctx context.Context) ([]string, error) {
-	packages, err := e.query(ctx)
+// MarkManual protects the named packages from autoremove, and returns the changes.
+func (e *Ensurer) MarkManual(ctx context.Context) ([]string, error) {
+	packages, err := e.Query(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -140,26 +140,26 @@ func (e *ensurer) markManual(ctx context.Context) ([]string, error) {
 
 	_, left, err := e.automatic(ctx, packages)
 	if len(left) > 0 {
-		return nil, fmt.Errorf("the package manager reported success but did not %s", abbreviate(left))
+		return nil, fmt.Errorf("the package manager reported success but did not %s", Abbreviate(left))
 	}
 	return texts, err
 }
 
-func (e *ensurer) mark(ctx context.Context, t target) error {
+func (e *Ensurer) mark(ctx context.Context, t Target) error {
 	switch f := e.frontend().(type) {
 	case *dnf:
 		reason := "install"
 		if f.five {
 			reason = "user"
 		}
-		return e.do(ctx, f.command("-y", "--disablerepo=*", f.noExcludes(), "mark", reason, t.id())...)
+		return e.Do(ctx, f.command("-y", "--disablerepo=*", f.noExcludes(), "mark", reason, t.ID())...)
 	case *zypper: // it has no command for this
-		text, err := os.ReadFile(e.path(zyppAutomatic))
+		text, err := os.ReadFile(e.Path(zyppAutomatic))
 		if err != nil {
 			return err
 		}
-		lines := slices.DeleteFunc(strings.Split(string(text), "\n"), func(line string) bool { return line == t.name })
-		return private.Replace(e.path(zyppAutomatic), []byte(strings.Join(lines, "\n")), 0o644)
+		lines := slices.DeleteFunc(strings.Split(string(text), "\n"), func(line string) bool { return line == t.Name })
+		return private.Replace(e.Path(zyppAutomatic), []byte(strings.Join(lines, "\n")), 0o644)
 	}
-	return e.do(ctx, "apt-mark", "manual", "--", aptName(t))
+	return e.Do(ctx, "apt-mark", "manual", "--", aptName(t))
 }

@@ -23,10 +23,10 @@ func bootCritical(name string) bool {
 	return bootPackage.MatchString(name) || bootSupport.MatchString(name)
 }
 
-func checkBootable(packages []pkg) error {
+func checkBootable(packages []Package) error {
 	for _, p := range packages {
-		if p.broken != "" && bootCritical(p.name) {
-			return fmt.Errorf("the boot package %s is not completely installed", p.name)
+		if p.Broken != "" && bootCritical(p.Name) {
+			return fmt.Errorf("the boot package %s is not completely installed", p.Name)
 		}
 	}
 	return nil
@@ -34,10 +34,10 @@ func checkBootable(packages []pkg) error {
 
 // CheckBootable returns an error if a boot package is known to be partly installed.
 func (p *Part) CheckBootable(ctx context.Context) error {
-	var packages []pkg
-	m, _, err := managerOf(&tools{log: io.Discard})
+	var packages []Package
+	m, _, err := Open(&Tools{Log: io.Discard})
 	if err == nil {
-		packages, err = m.installed(ctx)
+		packages, err = m.Installed(ctx)
 	}
 	if err != nil {
 		return nil //nolint:nilerr // a host without a supported package database can still be rebooted
@@ -56,22 +56,22 @@ func (w *worker) unbootable() error {
 	}
 	if open := w.saved.Open; open != nil && w.wu == nil {
 		for _, p := range open.Tried {
-			if t := p.target(); bootCritical(t.name) && !has(w.found.packages, t) {
-				return fmt.Errorf("the boot package %s failed to install", t.name)
+			if t := p.Target(); bootCritical(t.Name) && !HasInstalled(w.found.Packages, t) {
+				return fmt.Errorf("the boot package %s failed to install", t.Name)
 			}
 		}
 	}
-	return checkBootable(w.found.packages)
+	return checkBootable(w.found.Packages)
 }
 
 // Inhibitors names the programs that block a shutdown through systemd-logind.
 func Inhibitors(ctx context.Context) string {
-	out, err := new(tools).read(ctx, "busctl", "--auto-start=no", "--timeout=10", "call",
+	out, err := new(Tools).Read(ctx, "busctl", "--auto-start=no", "--timeout=10", "call",
 		"org.freedesktop.login1", "/org/freedesktop/login1", "org.freedesktop.login1.Manager", "ListInhibitors")
 	if err != nil {
 		return "" // without logind there are none
 	}
-	return abbreviate(parseInhibitors(out))
+	return Abbreviate(parseInhibitors(out))
 }
 
 // inhibitor matches what, who, why, mode, user and process.

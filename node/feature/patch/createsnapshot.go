@@ -59,7 +59,7 @@ func (p *Part) createSnapshot(ctx context.Context, t *runcmd.Task) error {
 		Progress:      func(text string) { fmt.Fprintln(t.Stderr, text) },
 		Has:           func(f fileset.File) bool { return held[f] != "" || p.files.Has(f) },
 		Save:          p.storeFile,
-		root:          p.root,
+		Root:          p.root,
 	}
 	files, err := x.Run(ctx)
 	if unfamiliar, ok := errors.AsType[*UnfamiliarError](err); ok {

@@ -33,7 +33,7 @@ const (
 
 // askFixes returns nil unless the order names advisories on a host with apt.
 func (p *Part) askFixes(ctx context.Context, t *runcmd.Task, only []string) (resp *rpc.FixesResponse, _ error) {
-	r := readRelease("/etc/os-release")
+	r := ReadRelease("/etc/os-release")
 	release := osv.ReleaseOf(r["ID"], r["VERSION_ID"])
 	advisories := slices.DeleteFunc(slices.Clone(only), func(name string) bool { return !definition.NamesAdvisory(name) })
 	if len(advisories) == 0 || release.Manager() != "dpkg" {
@@ -72,7 +72,7 @@ var (
 )
 
 // addCVEFixes adds the fixes of Order.Fixes to the installed packages, and finds those that cannot be fixed.
-func (w *worker) addCVEFixes(f *found) error {
+func (w *worker) addCVEFixes(f *Found) error {
 	if w.o.Fixes == nil || len(w.o.Fixes.Fixes) == 0 {
 		return nil
 	}
@@ -80,13 +80,13 @@ func (w *worker) addCVEFixes(f *found) error {
 		w.note("%s", w.o.Fixes.Problem)
 	}
 
-	installed, err := inventory.Debs(w.path("/"))
+	installed, err := inventory.Debs(w.Path("/"))
 	bySource := map[string][]inventoryspec.Application{}
 	kernels := map[string]string{} // the newest installed version, by source package
 	for _, a := range installed {
 		source, version := a.Package().Upstream()
 		if osv.IsImage(a.Name) {
-			if newest := kernels[source]; newest == "" || f.compare(version, newest) > 0 {
+			if newest := kernels[source]; newest == "" || f.Compare(version, newest) > 0 {
 				kernels[source] = version
 			}
 		}
@@ -107,16 +107,16 @@ func (w *worker) addCVEFixes(f *found) error {
 		switch {
 		case present && x.Fixed == "":
 			w.unfixable[x.ID] = fmt.Sprintf("%s has no fix for %s yet", x.Source, x.ID)
-		case bareKernel && f.compare(kernel, x.Fixed) < 0:
+		case bareKernel && f.Compare(kernel, x.Fixed) < 0:
 			w.unfixable[x.ID] = x.ID + " needs a newer kernel: install a metapackage such as linux-image-amd64 or linux-image-generic"
 		default:
 			for _, a := range packages {
-				id := target{name: a.Name, arch: a.Architecture}.id()
-				f.fixes[id] = append(f.fixes[id], fix{
-					name:           a.Name,
-					version:        f.binaryVersion(&a, x.Fixed),
-					classification: security,
-					ids:            []string{x.ID},
+				id := Target{Name: a.Name, Arch: a.Architecture}.ID()
+				f.Fixes[id] = append(f.Fixes[id], Fix{
+					Name:           a.Name,
+					Version:        f.binaryVersion(&a, x.Fixed),
+					Classification: SecurityClass,
+					IDs:            []string{x.ID},
 				})
 			}
 		}
@@ -125,7 +125,7 @@ func (w *worker) addCVEFixes(f *found) error {
 }
 
 // binaryVersion returns the first version of a package that is built from the fixed source.
-func (f *found) binaryVersion(a *inventoryspec.Application, fixed string) string {
+func (f *Found) binaryVersion(a *inventoryspec.Application, fixed string) string {
 	_, source := a.Package().Upstream()
 	version := rebuildSuffix.ReplaceAllString(a.FullVersion, "")
 
@@ -137,12 +137,12 @@ func (f *found) binaryVersion(a *inventoryspec.Application, fixed string) string
 	}
 
 	switch {
-	case f.compare(source, fixed) >= 0:
+	case f.Compare(source, fixed) >= 0:
 		return a.FullVersion
 	case version == source:
 		return fixed
-	case strings.Contains(version, withoutEpoch(source)):
-		return strings.Replace(version, withoutEpoch(source), withoutEpoch(fixed), 1)
+	case strings.Contains(version, WithoutEpoch(source)):
+		return strings.Replace(version, WithoutEpoch(source), WithoutEpoch(fixed), 1)
 	}
 	// The versions are unrelated, so any update counts. "A" sorts before "ubuntu1" and "+deb12u1".
 	return a.FullVersion + "A"
@@ -163,7 +163,7 @@ func (w *worker) checkAdvisory(name string) error {
 		}
 		return fmt.Errorf("%s %s; %s", name, noIDs, cmp.Or(fixes.Problem, "the imported advisory data does not list it"))
 	}
-	if definition.UsesApt(w.baseline.OperatingSystem) || !slices.ContainsFunc(w.found.sources, classifies) {
+	if definition.UsesApt(w.baseline.OperatingSystem) || !slices.ContainsFunc(w.found.Sources, classifies) {
 		return fmt.Errorf("%s %s", name, noIDs)
 	}
 	return nil

@@ -52,12 +52,12 @@ func TestAptCVEWithoutUpdate(t *testing.T) {
 		{"absent", ""},
 	} {
 		r, _ := h.run(cveOrder(c[0]), "")
-		same(t, c[0], r.Problem()+r.remark(false).Left, c[1])
+		same(t, c[0], r.Problem()+r.Remark(false).Left, c[1])
 	}
 }
 
 func TestBinaryVersion(t *testing.T) {
-	f := &found{compare: pkgversion.Deb}
+	f := &Found{Compare: pkgversion.Deb}
 	for _, c := range [][6]string{ // name, version, source, source version, fixed, result
 		{"lib", "1.0-1+b2", "a", "1.0-1", "1.0-2", "1.0-2"},
 		{"lib", "1.0-2+b2", "a", "1.0-2", "1.0-2", "1.0-2+b2"},

@@ -10,14 +10,14 @@ import (
 	"fleet/node/spec/definition"
 )
 
-// security is the classification of security updates.
-const security = "Security"
+// SecurityClass is the classification of security updates.
+const SecurityClass = "Security"
 
-// times is when the host first saw each version, by "name.arch version".
-type times map[string]time.Time
+// FirstSeen is when the host first saw each version, by "name.arch version".
+type FirstSeen map[string]time.Time
 
-// learn merges earlier first-seen times from other hosts. seen holds rows of the AskFirstSeen query.
-func (t times) learn(seen []string) {
+// Learn merges earlier first-seen times from other hosts. seen holds rows of the AskFirstSeen query.
+func (t FirstSeen) Learn(seen []string) {
 	for _, line := range seen {
 		i := strings.LastIndexByte(line, ' ')
 		at, err := time.Parse(time.RFC3339, line[i+1:])
@@ -32,39 +32,39 @@ func (t times) learn(seen []string) {
 	}
 }
 
-// knownFix is a version that a security source once offered.
-type knownFix struct {
+// KnownFix is a version that a security source once offered.
+type KnownFix struct {
 	Version string `json:"Version"`
 	Origin  string `json:"Origin,omitempty"`
 }
 
-// recall adds the security fixes of earlier scans, and returns those to remember. A fix
+// Recall adds the security fixes of earlier scans, and returns those to remember. A fix
 // without an advisory is known only by its source, and point releases move it elsewhere.
 // The installed fix is remembered too, in case the package is downgraded.
 //
 // With a snapshot, a fix that it does not offer is only remembered: it is from a later date.
-func (f *found) recall(known map[string][]knownFix, snapshot bool) map[string][]knownFix {
-	next := map[string][]knownFix{}
-	for _, p := range f.newest() {
-		id := p.id()
+func (f *Found) Recall(known map[string][]KnownFix, snapshot bool) map[string][]KnownFix {
+	next := map[string][]KnownFix{}
+	for _, p := range f.Newest() {
+		id := p.ID()
 		for _, old := range known[id] {
-			if slices.ContainsFunc(f.fixes[id], func(x fix) bool { return x.version == old.Version }) {
+			if slices.ContainsFunc(f.Fixes[id], func(x Fix) bool { return x.Version == old.Version }) {
 				continue // a source still has it
 			}
 
-			offered := slices.ContainsFunc(f.updates[id], func(u update) bool { return f.compare(u.version, old.Version) >= 0 })
-			installed := f.compare(old.Version, p.version) <= 0
+			offered := slices.ContainsFunc(f.Updates[id], func(u Update) bool { return f.Compare(u.Version, old.Version) >= 0 })
+			installed := f.Compare(old.Version, p.Version) <= 0
 			if snapshot && !offered && !installed {
 				next[id] = append(next[id], old)
 				continue
 			}
-			f.fixes[id] = append(f.fixes[id], fix{name: p.name, version: old.Version, origin: old.Origin, classification: security})
+			f.Fixes[id] = append(f.Fixes[id], Fix{Name: p.Name, Version: old.Version, Origin: old.Origin, Classification: SecurityClass})
 		}
 
-		for _, x := range f.fixes[id] {
-			knownBySource := len(x.ids) == 0 && x.classification == security
-			if knownBySource && f.compare(x.version, p.version) >= 0 {
-				next[id] = append(next[id], knownFix{Version: x.version, Origin: x.origin})
+		for _, x := range f.Fixes[id] {
+			knownBySource := len(x.IDs) == 0 && x.Classification == SecurityClass
+			if knownBySource && f.Compare(x.Version, p.Version) >= 0 {
+				next[id] = append(next[id], KnownFix{Version: x.Version, Origin: x.Origin})
 			}
 		}
 	}
@@ -73,14 +73,14 @@ func (f *found) recall(known map[string][]knownFix, snapshot bool) map[string][]
 
 // Reasons why an update is not installed.
 const (
-	heldReason         = "held on this host"
-	pinnedReason       = "pinned on this host"
-	unavailable        = "no source offers the fixed version"
-	sourcesUnread      = "the sources could not be read"
-	rejected           = "rejected"
-	unapproved         = "not approved"
-	Unlisted           = "not in the list of this installation"
-	approvedFromPrefix = "approved from " // followed by a date
+	HeldReason          = "held on this host"
+	PinnedReason        = "pinned on this host"
+	UnavailableReason   = "no source offers the fixed version"
+	SourcesUnreadReason = "the sources could not be read"
+	RejectedReason      = "rejected"
+	UnapprovedReason    = "not approved"
+	Unlisted            = "not in the list of this installation"
+	ApprovedFromPrefix  = "approved from " // followed by a date
 )
 
 // verdict is a baseline's decision on an offer.
@@ -95,13 +95,13 @@ type verdict struct {
 func (v verdict) approved() bool { return v.level != "" }
 
 // installable reports whether nothing on the host prevents installing the offer.
-func (v verdict) installable() bool { return v.hold == "" }
+func (v verdict) installable() bool { return v.Hold == "" }
 
 // approve judges an offer by a baseline. Its list of rejected patches takes precedence over its
 // list of approved ones, and both take precedence over its rules.
-func (f *found) approve(b *definition.Baseline, p *pkg, o *offer, now time.Time) verdict {
+func (f *Found) approve(b *definition.Baseline, p *Package, o *offer, now time.Time) verdict {
 	if o.named(b.Rejected, p) {
-		return verdict{offer: o, reason: rejected}
+		return verdict{offer: o, reason: RejectedReason}
 	}
 	if o.chosen(b.Approved, p) {
 		return verdict{offer: o, level: cmp.Or(b.Level, "UNSPECIFIED")}
@@ -109,20 +109,20 @@ func (f *found) approve(b *definition.Baseline, p *pkg, o *offer, now time.Time)
 
 	var level string
 	var due time.Time
-	reason := unapproved
+	reason := UnapprovedReason
 	for _, x := range o.grounds {
 		for _, rule := range b.Rules {
-			if !ruleAdmits(&rule, &x) || !f.matches(slices.Concat(b.Global, rule.Filters), p, &o.update, &x) {
+			if !ruleAdmits(&rule, &x) || !f.matches(slices.Concat(b.Global, rule.Filters), p, &o.Update, &x) {
 				continue
 			}
 
-			from := x.released.AddDate(0, 0, rule.AfterDays)
+			from := x.Released.AddDate(0, 0, rule.AfterDays)
 			if rule.AfterDays > 0 && now.Before(from) {
 				due = earlier(due, from)
-				reason = approvedFromPrefix + due.Format(time.DateOnly) + " on"
+				reason = ApprovedFromPrefix + due.Format(time.DateOnly) + " on"
 				continue
 			}
-			level = higherLevel(level, cmp.Or(rule.Level, "UNSPECIFIED"))
+			level = HigherLevel(level, cmp.Or(rule.Level, "UNSPECIFIED"))
 		}
 	}
 
@@ -134,13 +134,13 @@ func (f *found) approve(b *definition.Baseline, p *pkg, o *offer, now time.Time)
 }
 
 // ruleAdmits reports whether a fix passes a rule's EnableNonSecurity and ApproveUntilDate.
-func ruleAdmits(rule *definition.Rule, x *fix) bool {
+func ruleAdmits(rule *definition.Rule, x *Fix) bool {
 	// A rule that names a classification needs no EnableNonSecurity.
 	securityOnly := !rule.NonSecurity && len(withKeys(rule.Filters, "CLASSIFICATION")) == 0
-	if securityOnly && x.classification != security {
+	if securityOnly && x.Classification != SecurityClass {
 		return false
 	}
-	return rule.Until.IsZero() || x.released.Before(rule.Until)
+	return rule.Until.IsZero() || x.Released.Before(rule.Until)
 }
 
 // earlier returns the earlier of two times, ignoring a zero time.
@@ -154,8 +154,8 @@ func earlier(a, b time.Time) time.Time {
 	return a
 }
 
-// higherLevel returns the higher of two compliance levels, ignoring "".
-func higherLevel(a, b string) string {
+// HigherLevel returns the higher of two compliance levels, ignoring "".
+func HigherLevel(a, b string) string {
 	if a == "" {
 		return b
 	}
@@ -165,18 +165,18 @@ func higherLevel(a, b string) string {
 	return a
 }
 
-// decide gives each package its state in r and brings seen up to date. It returns when
+// Decide gives each package its state in r and brings seen up to date. It returns when
 // the next waiting update of an otherwise compliant package is approved.
-func (f *found) decide(r *Report, b *definition.Baseline, only []string, seen times, now time.Time) (due time.Time) {
+func (f *Found) Decide(r *Report, b *definition.Baseline, only []string, seen FirstSeen, now time.Time) (due time.Time) {
 	r.Patches = nil
 	r.Counts = map[State]int{}
 	r.Pending = 0
 	r.Security = Withheld{}
 
-	offered := times{}
-	for _, p := range f.newest() {
+	offered := FirstSeen{}
+	for _, p := range f.Newest() {
 		firstSeen := func(version string) time.Time {
-			key := p.id() + " " + version
+			key := p.ID() + " " + version
 			offered[key] = cmp.Or(seen[key], now)
 			return offered[key]
 		}
@@ -185,9 +185,9 @@ func (f *found) decide(r *Report, b *definition.Baseline, only []string, seen ti
 			all = append(all, f.approve(b, p, o, now))
 		}
 
-		patch := Patch{Name: p.id(), Version: p.version, State: Installed, InstalledTime: p.installed}
+		patch := Patch{Name: p.ID(), Version: p.Version, State: Installed, InstalledTime: p.InstalledTime}
 		if len(all) > 0 {
-			patch.choose(p, all, only, f.like)
+			patch.choose(p, all, only, f.Like)
 			r.Pending++
 			r.Security.count(all)
 		} else if !f.covers(b, p) {
@@ -198,14 +198,14 @@ func (f *found) decide(r *Report, b *definition.Baseline, only []string, seen ti
 			for _, v := range all {
 				due = earlier(due, v.due)
 			}
-			if b.Block && named(b.Rejected, p.target, nil) {
+			if b.Block && MatchesList(b.Rejected, p.Target, nil) {
 				patch.State = InstalledRejects
 				patch.Reason = "rejected, and installed"
 			}
 		}
-		if p.broken != "" {
+		if p.Broken != "" {
 			patch.State = Failed
-			patch.Reason = p.broken
+			patch.Reason = p.Broken
 		}
 
 		r.Counts[patch.State]++
@@ -214,7 +214,7 @@ func (f *found) decide(r *Report, b *definition.Baseline, only []string, seen ti
 		}
 	}
 
-	for _, name := range f.unmatched(b.Approved) {
+	for _, name := range f.Unmatched(b.Approved) {
 		r.Counts[NotApplicable]++
 		r.Patches = append(r.Patches, Patch{Name: name, State: NotApplicable, Reason: "nothing on this host has this name"})
 	}
@@ -258,7 +258,7 @@ func (v verdict) rank(listed bool) int {
 // choose picks the offer to install or, if there is none, the most relevant one to report. As
 // in SSM, a non-empty override list (only) determines what is installed, and other approved
 // patches stay missing.
-func (patch *Patch) choose(p *pkg, all []verdict, only []string, like *reference) {
+func (patch *Patch) choose(p *Package, all []verdict, only []string, like *Reference) {
 	isListed := func(v verdict) bool {
 		if like != nil && like.selects(p, v) {
 			return true
@@ -271,7 +271,7 @@ func (patch *Patch) choose(p *pkg, all []verdict, only []string, like *reference
 		return cmp.Compare(a.rank(isListed(a)), b.rank(isListed(b)))
 	})
 	patch.setOffer(p, best.offer)
-	if like != nil && len(best.sources) == 0 && patch.Classification != security {
+	if like != nil && len(best.Sources) == 0 && patch.Classification != SecurityClass {
 		patch.Classification = "" // no current index classifies this version
 	}
 
@@ -285,36 +285,36 @@ func (patch *Patch) choose(p *pkg, all []verdict, only []string, like *reference
 	patch.State = Missing
 	patch.Level = "UNSPECIFIED"
 	for _, v := range all {
-		patch.Level = higherLevel(patch.Level, v.level)
+		patch.Level = HigherLevel(patch.Level, v.level)
 	}
 
 	overridden := len(only) > 0 || like != nil
-	patch.selected = listed || !overridden
+	patch.Selected = listed || !overridden
 	switch {
-	case !patch.selected:
-		patch.Reason = cmp.Or(best.hold, Unlisted)
-	case like != nil && best.reason == rejected:
+	case !patch.Selected:
+		patch.Reason = cmp.Or(best.Hold, Unlisted)
+	case like != nil && best.reason == RejectedReason:
 		// Unlike the override list, reference hosts do not overrule a rejection.
-		patch.Reason = rejected
+		patch.Reason = RejectedReason
 	default:
-		patch.Reason = best.hold
+		patch.Reason = best.Hold
 	}
-	patch.wanted = patch.Reason == "" // even if the current version is only partly installed
+	patch.Wanted = patch.Reason == "" // even if the current version is only partly installed
 }
 
 // setOffer fills in the fields that describe the update of p.
-func (patch *Patch) setOffer(p *pkg, o *offer) {
-	patch.Offered = o.version
-	patch.Classification = o.sum.classification
-	patch.Severity = o.sum.severity
-	patch.IDs = o.sum.ids
-	patch.Since = o.sum.released
+func (patch *Patch) setOffer(p *Package, o *offer) {
+	patch.Offered = o.Version
+	patch.Classification = o.sum.Classification
+	patch.Severity = o.sum.Severity
+	patch.IDs = o.sum.IDs
+	patch.Since = o.sum.Released
 
-	if o.id() != p.id() {
-		patch.Replacement = o.id()
+	if o.ID() != p.ID() {
+		patch.Replacement = o.ID()
 	}
-	if len(o.sources) > 0 {
-		patch.Repository = o.sources[0].names[0]
+	if len(o.Sources) > 0 {
+		patch.Repository = o.Sources[0].Names[0]
 	}
 }
 
@@ -331,9 +331,9 @@ func (w *Withheld) count(all []verdict) {
 	}
 
 	switch v := all[i]; {
-	case v.reason == rejected:
+	case v.reason == RejectedReason:
 		w.Rejected++
-	case v.hold != "" && v.hold != unavailable:
+	case v.Hold != "" && v.Hold != UnavailableReason:
 		w.Pinned++
 	case !v.due.IsZero():
 		w.Waiting++
@@ -343,23 +343,23 @@ func (w *Withheld) count(all []verdict) {
 }
 
 // covers reports whether patches of a package would be approved, if there were any.
-func (f *found) covers(b *definition.Baseline, p *pkg) bool {
-	if named(b.Rejected, p.target, nil) {
+func (f *Found) covers(b *definition.Baseline, p *Package) bool {
+	if MatchesList(b.Rejected, p.Target, nil) {
 		return false
 	}
-	if named(b.Approved, p.target, nil) {
+	if MatchesList(b.Approved, p.Target, nil) {
 		return true
 	}
 
 	return slices.ContainsFunc(b.Rules, func(r definition.Rule) bool {
 		// Without an update, only the filters on the package itself can be evaluated.
 		own := withKeys(slices.Concat(b.Global, r.Filters), "PRODUCT", "PRIORITY", "SECTION", "NAME", "ARCH")
-		return f.matches(own, p, &update{target: p.target}, &fix{})
+		return f.matches(own, p, &Update{Target: p.Target}, &Fix{})
 	})
 }
 
-// target is the version that a patch installs.
-func (patch *Patch) target() target {
-	name, arch := splitID(cmp.Or(patch.Replacement, patch.Name))
-	return target{name, arch, patch.Offered}
+// Target is the version that a patch installs.
+func (patch *Patch) Target() Target {
+	name, arch := SplitID(cmp.Or(patch.Replacement, patch.Name))
+	return Target{name, arch, patch.Offered}
 }

@@ -13,17 +13,17 @@ import (
 
 // offering makes a host with version 1.0 of some packages. Each is followed by its updates;
 // "!" marks a security fix.
-func offering(packages ...string) *found {
-	f := &found{product: "Debian12", compare: pkgversion.Deb, plain: "Bugfix", updates: map[string][]update{}, fixes: map[string][]fix{}}
+func offering(packages ...string) *Found {
+	f := &Found{Product: "Debian12", Compare: pkgversion.Deb, Plain: "Bugfix", Updates: map[string][]Update{}, Fixes: map[string][]Fix{}}
 	for _, line := range packages {
 		words := strings.Fields(line)
-		p := pkg{target: target{words[0], "all", "1.0"}, priority: "optional", held: words[0] == "held"}
-		f.packages = append(f.packages, p)
+		p := Package{Target: Target{words[0], "all", "1.0"}, Priority: "optional", Held: words[0] == "held"}
+		f.Packages = append(f.Packages, p)
 		for _, word := range words[1:] {
 			version, secure := strings.CutSuffix(word, "!")
-			f.updates[p.id()] = append(f.updates[p.id()], update{target: target{p.name, p.arch, version}})
+			f.Updates[p.ID()] = append(f.Updates[p.ID()], Update{Target: Target{p.Name, p.Arch, version}})
 			if secure {
-				f.fixes[p.id()] = append(f.fixes[p.id()], fix{name: p.name, version: version, classification: security, ids: []string{"CVE-2026-1"}})
+				f.Fixes[p.ID()] = append(f.Fixes[p.ID()], Fix{Name: p.Name, Version: version, Classification: SecurityClass, IDs: []string{"CVE-2026-1"}})
 			}
 		}
 	}
@@ -59,15 +59,15 @@ func TestDecide(t *testing.T) {
 			if err != nil {
 				t.Fatal(err)
 			}
-			seen, r := times{}, new(Report)
-			f.decide(r, b, nil, seen, now.AddDate(0, 0, -c.days))
+			seen, r := FirstSeen{}, new(Report)
+			f.Decide(r, b, nil, seen, now.AddDate(0, 0, -c.days))
 			if len(seen) != 4 {
 				t.Errorf("seen: %v", seen)
 			}
-			f.decide(r, b, nil, seen, now)
+			f.Decide(r, b, nil, seen, now)
 			var got []string
 			for _, p := range r.Patches {
-				name := p.target().name
+				name := p.Target().Name
 				got = append(got, fmt.Sprintf("%s %s %s", name, p.State, p.Offered))
 			}
 			slices.Sort(got)
@@ -86,17 +86,17 @@ func TestWanted(t *testing.T) {
 		t.Fatal(err)
 	}
 	f := offering("half 2!", "ssl 2!", "tool 2")
-	f.packages[0].broken = cutOff
+	f.Packages[0].Broken = CutOff
 	for only, want := range map[string]string{
 		"":       "half.all Failed true, ssl.all Missing true, tool.all InstalledOther false",
 		"tool":   "half.all Failed false, ssl.all Missing false, tool.all Missing true",
 		"absent": "half.all Failed false, ssl.all Missing false, tool.all InstalledOther false",
 	} {
 		r := new(Report)
-		f.decide(r, b, strings.Fields(only), times{}, time.Now())
+		f.Decide(r, b, strings.Fields(only), FirstSeen{}, time.Now())
 		var got []string
 		for _, p := range r.Patches {
-			got = append(got, fmt.Sprint(p.Name, " ", p.State, " ", p.wanted))
+			got = append(got, fmt.Sprint(p.Name, " ", p.State, " ", p.Wanted))
 		}
 		if text := strings.Join(got, ", "); text != want {
 			t.Errorf("only %q:\ngot  %s\nwant %s", only, text, want)

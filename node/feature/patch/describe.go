@@ -22,7 +22,7 @@ import (
 )
 
 func (p *Part) describeStep(ctx context.Context, t *runcmd.Task) error {
-	d, err := describe(ctx, &tools{log: io.Discard, root: p.root})
+	d, err := Describe(ctx, &Tools{Log: io.Discard, Root: p.root})
 	if err != nil {
 		return err
 	}
@@ -42,28 +42,28 @@ func ReadDescription(r io.Reader) (*Description, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the host's description: %w", err)
 	}
-	return d, d.check()
+	return d, d.Check()
 }
 
-func describe(ctx context.Context, t *tools) (*Description, error) {
-	s, err := sharerOf(t, peerView)
+func Describe(ctx context.Context, t *Tools) (*Description, error) {
+	s, err := OpenSharer(t, PeerView)
 	if err != nil {
 		return nil, err
 	}
 
-	osRelease := readRelease(t.path("/etc/os-release"))
-	d := &Description{Sources: Sources{Release: pick(osRelease, releaseKeys)}}
+	osRelease := ReadRelease(t.Path("/etc/os-release"))
+	d := &Description{Sources: Sources{Release: Pick(osRelease, ReleaseKeys)}}
 	if err := s.describe(ctx, d); err != nil {
 		return nil, err
 	}
 	if len(d.URLs()) == 0 {
 		return nil, errors.New("no package source is enabled; configure the vendor's sources, although the host cannot reach them")
 	}
-	return d, d.check()
+	return d, d.Check()
 }
 
-// pick returns the values of some keys, except empty ones.
-func pick(values map[string]string, keys []string) map[string]string {
+// Pick returns the values of some keys, except empty ones.
+func Pick(values map[string]string, keys []string) map[string]string {
 	some := map[string]string{}
 	for _, key := range keys {
 		if values[key] != "" {
@@ -75,8 +75,8 @@ func pick(values map[string]string, keys []string) map[string]string {
 
 var armoredKey = lazyregexp.New(`(?s)-----BEGIN PGP PUBLIC KEY BLOCK-----.*?-----END PGP PUBLIC KEY BLOCK-----`)
 
-// addKeys adds the public keys in a file, and nothing else that it may contain.
-func (s *Sources) addKeys(content []byte) {
+// AddKeys adds the public keys in a file, and nothing else that it may contain.
+func (s *Sources) AddKeys(content []byte) {
 	// A key in a field of a .sources file is indented, and has a dot for an empty line.
 	unindent := strings.NewReplacer("\n .\n", "\n\n", "\n ", "\n")
 	var keys [][]byte
@@ -106,7 +106,7 @@ var statusFields = []string{
 // reduceStatus returns the statusFields of each installed package in dpkg's status file.
 func reduceStatus(status string) (stanzas []string) {
 	for stanza := range strings.SplitSeq(status, "\n\n") {
-		values := fields(stanza)
+		values := ParseFields(stanza)
 		state := strings.Fields(values["Status"]) // desired action, error flag and status
 		if len(state) != 3 || state[2] == "config-files" || state[2] == "not-installed" {
 			continue
@@ -130,11 +130,11 @@ var (
 	commentLine = lazyregexp.New(`(?m)^(#|Explanation:).*\n`)
 )
 
-func withoutUser(url string) string { return urlUser.ReplaceAllString(url, "://") }
+func WithoutUser(url string) string { return urlUser.ReplaceAllString(url, "://") }
 
 func (s *aptSharer) describe(ctx context.Context, d *Description) error {
-	s.options = nil // the host's own configuration
-	out, err := s.read(ctx, "apt-get", "indextargets", "--no-release-info", "Created-By: Packages")
+	s.Options = nil // the host's own configuration
+	out, err := s.Read(ctx, "apt-get", "indextargets", "--no-release-info", "Created-By: Packages")
 	if err != nil {
 		return err
 	}
@@ -147,20 +147,20 @@ func (s *aptSharer) describe(ctx context.Context, d *Description) error {
 	}
 	// configFiles lists the file of a setting, and the files in its parts directory.
 	configFiles := func(key string) []string {
-		return append([]string{config(key + "/f")}, matchingFiles(config(key+"parts/d")+"*")...)
+		return append([]string{config(key + "/f")}, MatchingFiles(config(key+"parts/d")+"*")...)
 	}
 
 	d.Architectures = []string{config("APT::Architecture")}
 	d.Settings = map[string]string{}
-	for _, key := range aptSettings {
+	for _, key := range AptSettings {
 		if value := config(key); value != "" {
 			d.Settings[key] = value
 		}
 	}
 
 	sourceKeys := d.addAptLists(out)
-	for _, path := range union(configFiles("Dir::Etc::trusted"), sourceKeys) {
-		d.addKeys(readSmall(path))
+	for _, path := range Union(configFiles("Dir::Etc::trusted"), sourceKeys) {
+		d.AddKeys(ReadSmall(path))
 	}
 
 	for _, path := range configFiles("Dir::Etc::preferences") {
@@ -175,7 +175,7 @@ func (s *aptSharer) describe(ctx context.Context, d *Description) error {
 	status, statusErr := bounded.ReadFile(config("Dir::State::status/f"), maxRead)
 	d.Packages = reduceStatus(string(status))
 	for _, stanza := range d.Packages {
-		if arch := fields(stanza)["Architecture"]; arch != "all" && !slices.Contains(d.Architectures, arch) {
+		if arch := ParseFields(stanza)["Architecture"]; arch != "all" && !slices.Contains(d.Architectures, arch) {
 			d.Architectures = append(d.Architectures, arch)
 		}
 	}
@@ -186,7 +186,7 @@ func (s *aptSharer) describe(ctx context.Context, d *Description) error {
 // may contain their keys.
 func (s *Sources) addAptLists(out string) (keyFiles []string) {
 	for stanza := range strings.SplitSeq(out, "\n\n") {
-		t := aptTarget(fields(stanza))
+		t := aptTarget(ParseFields(stanza))
 		if t["Filename"] == "" {
 			continue
 		}
@@ -194,7 +194,7 @@ func (s *Sources) addAptLists(out string) (keyFiles []string) {
 
 		// Signed-By can name files, or hold the key itself.
 		file, _, _ := strings.Cut(t["Sourcesentry"], ":")
-		entries := string(readSmall(file))
+		entries := string(ReadSmall(file))
 		keyFiles = append(keyFiles, file)
 		signedByLines := strings.Join(signedBy.FindAllString(entries, -1), " ")
 		for _, m := range keyPath.FindAllStringSubmatch(signedByLines, -1) {
@@ -202,7 +202,7 @@ func (s *Sources) addAptLists(out string) (keyFiles []string) {
 		}
 
 		if ownExpiry.MatchString(entries) {
-			s.Settings[aptValidity] = "false"
+			s.Settings[AptValidity] = "false"
 		}
 	}
 	return keyFiles
@@ -212,7 +212,7 @@ func (s *Sources) addAptLists(out string) (keyFiles []string) {
 func (t aptTarget) list() AptList {
 	l := AptList{
 		Name:         filepath.Base(t["Filename"]),
-		URL:          withoutUser(t["Repo-URI"]),
+		URL:          WithoutUser(t["Repo-URI"]),
 		Suite:        t["Release"],
 		Component:    t["Component"],
 		Architecture: t["Architecture"],
@@ -222,20 +222,20 @@ func (t aptTarget) list() AptList {
 		l.Architecture = ""
 	}
 	if path, ok := strings.CutPrefix(l.URL, "mirror+file:"); ok {
-		if mirrors := readMirrorList(path); len(mirrors) > 0 {
+		if mirrors := ReadMirrorList(path); len(mirrors) > 0 {
 			l.Mirror = mirrors[0]
 		}
 	}
 	return l
 }
 
-// readMirrorList returns the words of apt's list of mirrors, without credentials. An unreadable file has none.
-func readMirrorList(path string) []string {
-	return strings.Fields(withoutUser(readWithoutComments(filepath.Clean(path))))
+// ReadMirrorList returns the words of apt's list of mirrors, without credentials. An unreadable file has none.
+func ReadMirrorList(path string) []string {
+	return strings.Fields(WithoutUser(readWithoutComments(filepath.Clean(path))))
 }
 
 func readWithoutComments(path string) string {
-	return commentLine.ReplaceAllString(string(readSmall(path)), "")
+	return commentLine.ReplaceAllString(string(ReadSmall(path)), "")
 }
 
 var (
@@ -244,7 +244,7 @@ var (
 )
 
 func (s *dnfSharer) describe(ctx context.Context, d *Description) error {
-	packages, err := s.manager.installed(ctx)
+	packages, err := s.manager.Installed(ctx)
 	if err != nil {
 		return err
 	}
@@ -254,49 +254,49 @@ func (s *dnfSharer) describe(ctx context.Context, d *Description) error {
 	}
 
 	for _, p := range packages {
-		d.Packages = append(d.Packages, fmt.Sprintf("%s\t%s\t%s\t\t\n", p.name, p.arch, p.version))
+		d.Packages = append(d.Packages, fmt.Sprintf("%s\t%s\t%s\t\t\n", p.Name, p.Arch, p.Version))
 	}
 	slices.Sort(d.Packages)
 
-	arch, err := s.read(ctx, "rpm", "--eval", "%_target_cpu")
+	arch, err := s.Read(ctx, "rpm", "--eval", "%_target_cpu")
 	if err != nil {
 		return err
 	}
 	d.Architectures = []string{strings.TrimSpace(arch)}
 
 	//nolint:errcheck // few releases have it
-	provides, _ := s.read(ctx, "rpm", "-q", "--provides", "--whatprovides", "system-release(releasever)")
+	provides, _ := s.Read(ctx, "rpm", "-q", "--provides", "--whatprovides", "system-release(releasever)")
 	releasever, _, _ := strings.Cut(d.Release["VERSION_ID"], ".")
 	if m := ownReleasever.FindStringSubmatch(provides); m != nil {
 		releasever = m[1]
 	}
 	d.Variables = map[string]string{"releasever": releasever}
 
-	d.Settings = section(readSections(s.path("/etc/dnf/dnf.conf")), "main", dnfSettings)
+	d.Settings = Section(ReadSections(s.Path("/etc/dnf/dnf.conf")), "main", DnfSettings)
 	s.describeRepositories(d, names)
 
 	d.Modules = map[string]string{}
-	for _, path := range matchingFiles(s.path("/etc/dnf/modules.d/*.module")) {
-		d.Modules[filepath.Base(path)] = string(readSmall(path))
+	for _, path := range MatchingFiles(s.Path("/etc/dnf/modules.d/*.module")) {
+		d.Modules[filepath.Base(path)] = string(ReadSmall(path))
 	}
 	return nil
 }
 
 // describeRepositories adds the enabled repositories, their keys, and the variables that they use.
 func (s *dnfSharer) describeRepositories(d *Description, names map[string]string) {
-	config := readSections(s.path("/etc/yum.repos.d/*.repo"))
+	config := ReadSections(s.Path("/etc/yum.repos.d/*.repo"))
 	used := "$releasever"
 	for _, id := range slices.Sorted(slices.Values(s.ids)) {
-		settings := section(config, id, repoSettings)
+		settings := Section(config, id, RepoSettings)
 		for key, value := range settings {
-			settings[key] = withoutUser(value)
+			settings[key] = WithoutUser(value)
 			used += " " + settings[key] // a variable before the @ is a credential
 		}
 
 		for _, url := range strings.FieldsFunc(settings["gpgkey"], func(r rune) bool { return r == ' ' || r == ',' }) {
 			pattern := dnfVariable.ReplaceAllString(strings.TrimPrefix(url, "file://"), "*")
-			for _, path := range matchingFiles(pattern) {
-				d.addKeys(readSmall(path))
+			for _, path := range MatchingFiles(pattern) {
+				d.AddKeys(ReadSmall(path))
 			}
 		}
 		d.Repositories = append(d.Repositories, RPMRepository{ID: id, Name: names[id], Settings: settings})
@@ -309,11 +309,11 @@ func (s *dnfSharer) describeRepositories(d *Description, names map[string]string
 	}
 }
 
-// section returns some values of a section that readSections has read.
-func section(config map[[2]string]string, name string, keys []string) map[string]string {
+// Section returns some values of a section that readSections has read.
+func Section(config map[[2]string]string, name string, keys []string) map[string]string {
 	values := map[string]string{}
 	for _, key := range keys {
 		values[key] = config[[2]string{name, key}]
 	}
-	return pick(values, keys)
+	return Pick(values, keys)
 }

@@ -17,7 +17,7 @@ import (
 
 // dnf drives dnf 4 and dnf5.
 type dnf struct {
-	*tools
+	*Tools
 	five   bool
 	amazon bool     // repositories are locked to the installed release by default
 	ids    []string // IDs of the enabled repositories, once known
@@ -39,14 +39,14 @@ const (
 	dnfExitUpdates     = 100 // exit code of check-update if there are updates
 )
 
-func (d *dnf) cacheDir() string { return d.path(cmp.Or(d.cache, dnfCache)) }
+func (d *dnf) cacheDir() string { return d.Path(cmp.Or(d.cache, dnfCache)) }
 
 // variable returns the value that the host has configured for a dnf variable, or "".
 func (d *dnf) variable(name string) string {
-	if value := readLine(d.path("/etc/dnf/vars/" + name)); value != "" {
+	if value := ReadLine(d.Path("/etc/dnf/vars/" + name)); value != "" {
 		return value
 	}
-	return readLine(d.path("/etc/yum/vars/" + name))
+	return ReadLine(d.Path("/etc/yum/vars/" + name))
 }
 
 // ownRelease returns why an Amazon Linux host is not compared with the latest release, or "".
@@ -54,7 +54,7 @@ func (d *dnf) ownRelease() string {
 	if pin := d.variable("releasever"); pin != "" && pin != "latest" {
 		return "releasever is pinned to " + pin
 	}
-	return readLine(d.cacheDir() + noLatest)
+	return ReadLine(d.cacheDir() + noLatest)
 }
 
 func (d *dnf) command(args ...string) []string {
@@ -71,7 +71,7 @@ func (d *dnf) command(args ...string) []string {
 
 // query runs dnf without downloading anything.
 func (d *dnf) query(ctx context.Context, args ...string) (string, error) {
-	return d.read(ctx, d.command(append([]string{"-q", "-C"}, args...)...)...)
+	return d.Read(ctx, d.command(append([]string{"-q", "-C"}, args...)...)...)
 }
 
 // repoquery lists builds. excludes is whether the host's excludes apply.
@@ -94,7 +94,7 @@ func (d *dnf) repoquery(ctx context.Context, excludes bool, args ...string) ([]b
 
 // cached lists the repomd.xml files of a repository: one for every URL that it has had.
 func (d *dnf) cached(id string) []string {
-	return matchingFiles(d.cacheDir() + "/" + id + "-" + strings.Repeat("[0-9a-f]", 16) + "/repodata/repomd.xml")
+	return MatchingFiles(d.cacheDir() + "/" + id + "-" + strings.Repeat("[0-9a-f]", 16) + "/repodata/repomd.xml")
 }
 
 func (d *dnf) listRepos(ctx context.Context) error {
@@ -109,8 +109,8 @@ func (d *dnf) listRepos(ctx context.Context) error {
 	return err
 }
 
-func (d *dnf) refresh(ctx context.Context) error {
-	download := func() error { return d.do(ctx, d.command("-y", "--refresh", "makecache")...) }
+func (d *dnf) UpdateLists(ctx context.Context) error {
+	download := func() error { return d.Do(ctx, d.command("-y", "--refresh", "makecache")...) }
 	d.ids = nil
 	removeErr := rmtree.All(d.cacheDir() + noLatest)
 	if err := errors.Join(removeErr, d.listRepos(ctx)); err != nil {
@@ -123,7 +123,7 @@ func (d *dnf) refresh(ctx context.Context) error {
 	// Fall back to the installed release only if the mirror definitely has no release "latest".
 	// Doing so during an outage would hide the updates of later releases.
 	err := download()
-	notFound := failedWith(err, "Status code: 404", "Status code: 403", "Curl error (37)")
+	notFound := FailedWith(err, "Status code: 404", "Status code: 403", "Curl error (37)")
 	if notFound && d.amazon && d.ownRelease() == "" {
 		err = os.WriteFile(d.cacheDir()+noLatest, []byte(`the mirror has no release "latest"`), 0o600)
 		if err == nil {
@@ -160,7 +160,7 @@ func (d *dnf) catalog(ctx context.Context) (c *catalog, err error) {
 		c.notes = append(c.notes, "later Amazon Linux releases are not assessed, because "+why)
 	}
 
-	config := readSections(d.path("/etc/yum.repos.d/*.repo"))
+	config := ReadSections(d.Path("/etc/yum.repos.d/*.repo"))
 	for _, id := range d.ids {
 		paths := d.cached(id)
 		if len(paths) != 1 {
@@ -170,7 +170,7 @@ func (d *dnf) catalog(ctx context.Context) (c *catalog, err error) {
 		if err != nil {
 			priority = dnfDefaultPriority
 		}
-		c.repos[id] = &rpmRepo{source: source{names: []string{id}}, repomd: paths[0], priority: priority}
+		c.repos[id] = &rpmRepo{Source: Source{Names: []string{id}}, repomd: paths[0], priority: priority}
 	}
 
 	c.builds, err = d.repoquery(ctx, false)
@@ -180,7 +180,7 @@ func (d *dnf) catalog(ctx context.Context) (c *catalog, err error) {
 // holds implements frontend by combining two dnf queries. repoquery applies excludes to every
 // version, but ignores version locks and priorities. check-update applies all three, but lists
 // only the newest version.
-func (d *dnf) holds(ctx context.Context, c *catalog) (func(*pkg, *build) string, error) {
+func (d *dnf) holds(ctx context.Context, c *catalog) (func(*Package, *build) string, error) {
 	builds, err := d.repoquery(ctx, true)
 	if err != nil {
 		return nil, err
@@ -192,26 +192,26 @@ func (d *dnf) holds(ctx context.Context, c *catalog) (func(*pkg, *build) string,
 		return nil, err
 	}
 
-	return func(_ *pkg, b *build) string {
+	return func(_ *Package, b *build) string {
 		if !included(b) {
-			return heldReason
+			return HeldReason
 		}
-		if c.outranked(b, included) && !slices.Contains(newest[b.name], b.target) {
-			return pinnedReason
+		if c.outranked(b, included) && !slices.Contains(newest[b.Name], b.Target) {
+			return PinnedReason
 		}
 
 		// Unless a version lock applies, dnf proposes this version or a later one.
-		reaches := func(t target) bool { return t.samePackage(b.target) && pkgversion.RPM(t.version, b.version) >= 0 }
-		if d.foreign || slices.ContainsFunc(newest[b.name], reaches) {
+		reaches := func(t Target) bool { return t.SamePackage(b.Target) && pkgversion.RPM(t.Version, b.Version) >= 0 }
+		if d.Foreign || slices.ContainsFunc(newest[b.Name], reaches) {
 			return ""
 		}
-		return heldReason
+		return HeldReason
 	}, nil
 }
 
 // proposedUpdates returns the versions that dnf itself would upgrade to, by name.
-func (d *dnf) proposedUpdates(ctx context.Context) (map[string][]target, error) {
-	if d.foreign {
+func (d *dnf) proposedUpdates(ctx context.Context) (map[string][]Target, error) {
+	if d.Foreign {
 		return nil, nil // its database is empty
 	}
 	queries := [][]string{{"check-update"}}
@@ -219,10 +219,10 @@ func (d *dnf) proposedUpdates(ctx context.Context) (map[string][]target, error) 
 		queries = [][]string{{"check-upgrade"}, {"list", "--obsoletes"}}
 	}
 
-	newest := map[string][]target{}
+	newest := map[string][]Target{}
 	for _, args := range queries {
 		out, err := d.query(ctx, args...)
-		if err != nil && !exitedWith(err, dnfExitUpdates) {
+		if err != nil && !ExitedWith(err, dnfExitUpdates) {
 			return nil, err
 		}
 		builds, err := parseListing(out)
@@ -230,7 +230,7 @@ func (d *dnf) proposedUpdates(ctx context.Context) (map[string][]target, error) 
 			return nil, err
 		}
 		for _, b := range builds {
-			newest[b.name] = append(newest[b.name], b.target)
+			newest[b.Name] = append(newest[b.Name], b.Target)
 		}
 	}
 	return newest, nil
@@ -238,17 +238,17 @@ func (d *dnf) proposedUpdates(ctx context.Context) (map[string][]target, error) 
 
 // buildSet returns a test for membership in builds.
 func buildSet(builds []build) func(*build) bool {
-	set := map[target][]string{}
+	set := map[Target][]string{}
 	for _, b := range builds {
-		set[b.target] = append(set[b.target], b.repo)
+		set[b.Target] = append(set[b.Target], b.repo)
 	}
-	return func(b *build) bool { return slices.Contains(set[b.target], b.repo) }
+	return func(b *build) bool { return slices.Contains(set[b.Target], b.repo) }
 }
 
 // upgrade returns the dnf command line for req. "dnf upgrade" also installs kernels and
 // obsoleting packages and, unlike "dnf install", preserves each package's install reason.
-func (d *dnf) upgrade(req request, options ...string) []string {
-	args := slices.Concat(options, nevras("--exclude=", req.exclude))
+func (d *dnf) upgrade(req InstallRequest, options ...string) []string {
+	args := slices.Concat(options, nevras("--exclude=", req.Exclude))
 	args = append(args, "--best", "--setopt=clean_requirements_on_remove=False")
 	if d.five {
 		args = append(args, "--setopt=cacheonly=metadata")
@@ -257,59 +257,59 @@ func (d *dnf) upgrade(req request, options ...string) []string {
 	}
 
 	verb := "upgrade"
-	specs := nevras("", req.install)
-	if req.downgrade {
+	specs := nevras("", req.Install)
+	if req.Downgrade {
 		verb = "downgrade"
 
 		// Apply the host's gpgcheck setting to cached files too, because dnf caches a package before
 		// it checks the signature.
-		config := readSections(d.path("/etc/dnf/dnf.conf"))
+		config := ReadSections(d.Path("/etc/dnf/dnf.conf"))
 		gpgcheck := cmp.Or(config[[2]string{"main", "gpgcheck"}], "1")
 		args = append(args, "--setopt=localpkg_gpgcheck="+gpgcheck)
-		for i, t := range req.install {
+		for i, t := range req.Install {
 			specs[i] = cmp.Or(d.cachedFile(t), specs[i])
 		}
 	}
 
 	args = append(args, verb)
-	if req.remove {
+	if req.Remove {
 		args = append(args, "--allowerasing")
 	}
 	return d.command(append(args, specs...)...)
 }
 
-func (d *dnf) simulate(ctx context.Context, req request, installed []pkg) ([]Step, error) {
-	out, stderr, err := d.readBoth(ctx, d.upgrade(req, "-C", "--assumeno")...)
-	if req.downgrade && failedWith(err, "No packages marked for downgrade") {
+func (d *dnf) simulate(ctx context.Context, req InstallRequest, installed []Package) ([]Step, error) {
+	out, stderr, err := d.ReadBoth(ctx, d.upgrade(req, "-C", "--assumeno")...)
+	if req.Downgrade && FailedWith(err, "No packages marked for downgrade") {
 		return nil, nil
 	}
-	declined := exitedWith(err, 1) && strings.Contains(stderr, "Operation aborted") // by --assumeno
+	declined := ExitedWith(err, 1) && strings.Contains(stderr, "Operation aborted") // by --assumeno
 	if err != nil && !declined {
 		return nil, err
 	}
 	return parseTransaction(out, installed)
 }
 
-func (d *dnf) apply(ctx context.Context, req request, downloadOnly bool) error {
+func (d *dnf) apply(ctx context.Context, req InstallRequest, downloadOnly bool) error {
 	args := d.upgrade(req, "-y")
 	if downloadOnly {
 		args = append(args, "--downloadonly")
 	}
-	return d.once(ctx, args...)
+	return d.Once(ctx, args...)
 }
 
 // leftBehind returns the old versions that an interrupted upgrade, or a failed %preun script,
 // left beside the new ones.
-func (d *dnf) leftBehind(ctx context.Context, installed []pkg) (old []target, _ error) {
+func (d *dnf) leftBehind(ctx context.Context, installed []Package) (old []Target, _ error) {
 	for _, p := range installed {
-		supersedes := func(q pkg) bool {
-			if q.name != p.name || q.arch != p.arch {
+		supersedes := func(q Package) bool {
+			if q.Name != p.Name || q.Arch != p.Arch {
 				return false
 			}
-			return pkgversion.RPM(q.version, p.version) > 0 && !q.installed.Before(p.installed)
+			return pkgversion.RPM(q.Version, p.Version) > 0 && !q.InstalledTime.Before(p.InstalledTime)
 		}
 		if slices.ContainsFunc(installed, supersedes) {
-			old = append(old, p.target)
+			old = append(old, p.Target)
 		}
 	}
 	if len(old) == 0 {
@@ -317,20 +317,20 @@ func (d *dnf) leftBehind(ctx context.Context, installed []pkg) (old []target, _ 
 	}
 
 	duplicates, err := d.repoquery(ctx, false, "--duplicates", "--disablerepo=*") // omits kernels
-	old = slices.DeleteFunc(old, func(t target) bool {
-		return !slices.ContainsFunc(duplicates, func(b build) bool { return b.target == t })
+	old = slices.DeleteFunc(old, func(t Target) bool {
+		return !slices.ContainsFunc(duplicates, func(b build) bool { return b.Target == t })
 	})
 	return old, err
 }
 
 // markDuplicates marks the packages whose upgrade has left the old version installed.
-func (d *dnf) markDuplicates(ctx context.Context, installed []pkg) error {
+func (d *dnf) markDuplicates(ctx context.Context, installed []Package) error {
 	old, err := d.leftBehind(ctx, installed)
 	for _, t := range old {
 		for i, p := range installed {
-			if p.samePackage(t) {
-				installed[i].broken = "its earlier version is still installed; " +
-					"if an installation cannot remove it, run: rpm -e --nopreun " + rpmLabel(t)
+			if p.SamePackage(t) {
+				installed[i].Broken = "its earlier version is still installed; " +
+					"if an installation cannot remove it, run: rpm -e --nopreun " + RPMLabel(t)
 			}
 		}
 	}
@@ -339,15 +339,15 @@ func (d *dnf) markDuplicates(ctx context.Context, installed []pkg) error {
 
 // repair removes what leftBehind returns. rpm does it, because "dnf remove --duplicates" may
 // also change other packages.
-func (d *dnf) repair(ctx context.Context, installed []pkg) error {
+func (d *dnf) repair(ctx context.Context, installed []Package) error {
 	old, err := d.leftBehind(ctx, installed)
 	if err != nil || len(old) == 0 {
 		return err
 	}
 
 	labels := rpmLabels(old)
-	if err := d.do(ctx, append([]string{"rpm", "-e", "--"}, labels...)...); err != nil {
-		return fmt.Errorf("cannot remove the duplicates %s: %w", abbreviate(labels), err)
+	if err := d.Do(ctx, append([]string{"rpm", "-e", "--"}, labels...)...); err != nil {
+		return fmt.Errorf("cannot remove the duplicates %s: %w", Abbreviate(labels), err)
 	}
 	return nil
 }

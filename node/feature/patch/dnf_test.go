@@ -37,11 +37,11 @@ func TestDnfEnterpriseHost(t *testing.T) {
 		streams node 1.2-1.module
 		streams node 2.2-1.module`)
 	h.write("/plugins/versionlock.py", lockPlugin)
-	modules, advisories := "", advisoryXML(target{"release", "sparc", "10-1"}, "Critical", "CVE-2020-4", "")
+	modules, advisories := "", advisoryXML(Target{"release", "sparc", "10-1"}, "Critical", "CVE-2020-4", "")
 	for _, stream := range []string{"1", "2"} {
 		modules += fmt.Sprintf("---\ndocument: modulemd\nversion: 2\ndata: {name: node, stream: %q, version: 1, context: c, arch: noarch, summary: s, description: d,\n"+
 			"  license: {module: [MIT]}, artifacts: {rpms: ['node-0:%[1]s.2-1.module.noarch']}}\n...\n", stream)
-		advisories += advisoryXML(target{"node", noarch, stream + ".1-1.module"}, "Critical", "CVE-2021-"+stream,
+		advisories += advisoryXML(Target{"node", NoArch, stream + ".1-1.module"}, "Critical", "CVE-2021-"+stream,
 			`<module name="node" stream="`+stream+`" version="1" context="c" arch="noarch"/>`)
 	}
 	h.write("/modules.yaml", modules)
@@ -52,9 +52,9 @@ func TestDnfEnterpriseHost(t *testing.T) {
 	const lockFile = "/var/lib/dnf/rpmdb_lock.pid"
 	h.write(lockFile, fmt.Sprint(os.Getpid()))
 	waited := false
-	h.log = writerFunc(func(b []byte) (int, error) {
+	h.Log = WriterFunc(func(b []byte) (int, error) {
 		if strings.Contains(string(b), "already locked") {
-			waited = os.Remove(h.path(lockFile)) == nil
+			waited = os.Remove(h.Path(lockFile)) == nil
 		}
 		return len(b), nil
 	})

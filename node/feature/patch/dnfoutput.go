@@ -42,7 +42,7 @@ func parseRepoquery(out string) (all []build, err error) {
 			if len(words) != 4 || !rpmVersion.MatchString(words[2]) {
 				return nil, unparsed("the output of repoquery", line)
 			}
-			all = append(all, build{target: rpmTarget(words[0], words[1], words[2]), repo: words[3]})
+			all = append(all, build{Target: rpmTarget(words[0], words[1], words[2]), repo: words[3]})
 			continue
 		}
 		if len(words) == 0 {
@@ -77,7 +77,7 @@ func parseListing(out string) (all []build, err error) {
 			continue // the row continues on the next line
 		}
 
-		name, arch := splitID(words[0])
+		name, arch := SplitID(words[0])
 		version, repo := words[1], words[2]
 		malformed := len(words) > 3 || arch == "" || !rpmVersion.MatchString(version)
 		indented := row[0] == ' '
@@ -88,7 +88,7 @@ func parseListing(out string) (all []build, err error) {
 			b := &all[len(all)-1]
 			b.obsoletes = append(b.obsoletes, name+" = "+version)
 		default:
-			all = append(all, build{target: rpmTarget(name, arch, version), repo: repo})
+			all = append(all, build{Target: rpmTarget(name, arch, version), repo: repo})
 		}
 		row = ""
 	}
@@ -118,13 +118,13 @@ var (
 
 // tableRow is a package in a transaction table.
 type tableRow struct {
-	target
+	Target
 	action   string
-	replaces []target
+	replaces []Target
 }
 
 // parseTransaction reads a transaction table and checks it against its summary.
-func parseTransaction(out string, installed []pkg) ([]Step, error) {
+func parseTransaction(out string, installed []Package) ([]Step, error) {
 	table, summary, ok := strings.Cut(out, "\nTransaction Summary")
 	header := tableHeader.FindStringIndex(table)
 	if !ok && emptyTable.MatchString(out) {
@@ -196,7 +196,7 @@ func parseTable(table string) (rows []tableRow, err error) {
 
 		kind := words[0]
 		if kind == "replacing" && len(words) == 3 { // only dnf5 has a column for the architecture
-			name, arch := splitID(words[1])
+			name, arch := SplitID(words[1])
 			words = []string{kind, name, arch, words[2]}
 		}
 
@@ -205,7 +205,7 @@ func parseTable(table string) (rows []tableRow, err error) {
 		valid := hasColumns && tableActions[heading] != ""
 		switch {
 		case valid && kind == "":
-			rows = append(rows, tableRow{target: rpmTarget(words[1], words[2], words[3]), action: tableActions[heading]})
+			rows = append(rows, tableRow{Target: rpmTarget(words[1], words[2], words[3]), action: tableActions[heading]})
 		case valid && kind == "replacing" && len(rows) > 0:
 			r := &rows[len(rows)-1]
 			r.replaces = append(r.replaces, rpmTarget(words[1], words[2], words[3]))
@@ -217,48 +217,48 @@ func parseTable(table string) (rows []tableRow, err error) {
 }
 
 // replaceInstalled adds the installed versions of the row's package to r.replaces, and returns the newest.
-func (r *tableRow) replaceInstalled(installed []pkg) (newest target) {
+func (r *tableRow) replaceInstalled(installed []Package) (newest Target) {
 	for _, p := range installed {
-		if !p.samePackage(r.target) {
+		if !p.SamePackage(r.Target) {
 			continue
 		}
-		r.replaces = append(r.replaces, p.target)
-		if newest.name == "" || pkgversion.RPM(p.version, newest.version) > 0 {
-			newest = p.target
+		r.replaces = append(r.replaces, p.Target)
+		if newest.Name == "" || pkgversion.RPM(p.Version, newest.Version) > 0 {
+			newest = p.Target
 		}
 	}
 	return newest
 }
 
 // tableSteps adds the old versions, and a step for every package that is replaced.
-func tableSteps(rows []tableRow, installed []pkg) (steps []Step, err error) {
-	gone := map[target]bool{} // the old versions that already have a step
+func tableSteps(rows []tableRow, installed []Package) (steps []Step, err error) {
+	gone := map[Target]bool{} // the old versions that already have a step
 	for i := range rows {
 		r := &rows[i]
-		var from target
+		var from Target
 		if r.action == Upgrade || r.action == Downgrade {
 			from = r.replaceInstalled(installed)
-			if from.name == "" {
-				return nil, fmt.Errorf("the transaction would %s %s, which is not installed", r.action, r.id())
+			if from.Name == "" {
+				return nil, fmt.Errorf("the transaction would %s %s, which is not installed", r.action, r.ID())
 			}
 			gone[from] = true
 		}
 		if r.action != Remove {
-			steps = append(steps, newStep(r.id(), from.version, r.version, pkgversion.RPM))
+			steps = append(steps, NewStep(r.ID(), from.Version, r.Version, pkgversion.RPM))
 		}
 	}
 
-	remove := func(t target, reason string) {
+	remove := func(t Target, reason string) {
 		if !gone[t] {
 			gone[t] = true
-			steps = append(steps, Step{Action: Remove, Name: t.id(), From: t.version, Reason: reason})
+			steps = append(steps, Step{Action: Remove, Name: t.ID(), From: t.Version, Reason: reason})
 		}
 	}
 
 	// Replacements come first, because a removal without a reason needs the operator's consent.
 	for _, r := range rows {
 		for _, t := range r.replaces {
-			remove(t, "replaced by "+r.name)
+			remove(t, "replaced by "+r.Name)
 		}
 	}
 	for _, r := range rows {
@@ -266,12 +266,12 @@ func tableSteps(rows []tableRow, installed []pkg) (steps []Step, err error) {
 			continue
 		}
 		addsNewer := slices.ContainsFunc(rows, func(other tableRow) bool {
-			return other.action == Add && other.samePackage(r.target) && pkgversion.RPM(other.version, r.version) > 0
+			return other.action == Add && other.SamePackage(r.Target) && pkgversion.RPM(other.Version, r.Version) > 0
 		})
 		if addsNewer {
-			remove(r.target, "old version beyond installonly_limit")
+			remove(r.Target, "old version beyond installonly_limit")
 		} else {
-			remove(r.target, "")
+			remove(r.Target, "")
 		}
 	}
 	return steps, nil

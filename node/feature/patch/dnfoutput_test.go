@@ -75,12 +75,12 @@ func TestDnf5AndYumScripted(t *testing.T) {
 		t.Run(c.program, func(t *testing.T) {
 			h := newTestHost(t, c.osRelease, "sh")
 			h.write("/rpm", "#!/bin/sh\ntest $1 != -qa || printf '"+sampleDatabase+"'\n")
-			h.write("/tool", "#!/bin/sh\ncd "+h.root+"\ncase \"$*\" in $(cat garbled)) echo what is this thing;;\n"+
+			h.write("/tool", "#!/bin/sh\ncd "+h.Root+"\ncase \"$*\" in $(cat garbled)) echo what is this thing;;\n"+
 				"*makecache*) mkdir -p ."+c.cache+"; cp mirror/* ."+c.cache+" || test -e ."+yumCache+"/updates/repomd.xml;;"+c.cases+"\n*) exit 2;; esac\n")
 			h.sh("mkdir bin; touch garbled; cp rpm bin; cp tool bin/" + c.program)
 			h.write("/mirror/repomd.xml", `<repomd><data type="updateinfo"><location href="repodata/u.xml.gz"/></data></repomd>`)
 			advisories := ""
-			for _, p := range []target{{"app", "x86_64", "1:2-1"}, {"new", noarch, "2-1"}, {"held", noarch, "2-1"}} {
+			for _, p := range []Target{{"app", "x86_64", "1:2-1"}, {"new", NoArch, "2-1"}, {"held", NoArch, "2-1"}} {
 				advisories += advisoryXML(p, "important", "CVE-2020-1", "")
 			}
 			h.write("/mirror/u.xml.gz", "<updates>"+advisories+"</updates>")
@@ -91,7 +91,7 @@ func TestDnf5AndYumScripted(t *testing.T) {
 				h.write("/garbled", pattern)
 				wantUnknown(t, h.scan(""), "cannot parse")
 			}
-			same(t, "remove", os.RemoveAll(h.path("/mirror")), nil)
+			same(t, "remove", os.RemoveAll(h.Path("/mirror")), nil)
 			wantUnknown(t, h.scan(""), "cannot refresh")
 		})
 	}
@@ -125,7 +125,7 @@ func FuzzRPMOutput(f *testing.F) {
 		_, _ = parseRepolist(out)
 		_, _ = parseListing(out)
 		_, _ = parseZypperLocks(out)
-		satisfies(installed[0].target, "app "+out)
+		satisfies(installed[0].Target, "app "+out)
 		if builds, err := parseRepoquery(out); err == nil && len(builds) == 0 && strings.TrimSpace(out) != "" {
 			t.Error("text was read as an empty list")
 		}

@@ -31,19 +31,19 @@ const (
 	oldRepo    = "-fleet-old-" // separates a repository's ID from the number of an earlier copy
 )
 
-func (s *dnfSharer) view() manager {
-	config := readSections(s.path("/etc/yum.repos.d/*.repo"))
+func (s *dnfSharer) View() Manager {
+	config := ReadSections(s.Path("/etc/yum.repos.d/*.repo"))
 	var options []string
 	for key := range config {
 		id := key[0]
-		repo := RPMRepository{Settings: section(config, id, rpmURLKeys)}
+		repo := RPMRepository{Settings: Section(config, id, RPMURLKeys)}
 		option := "--setopt=" + id + ".enabled=0"
-		if s.snapshot.skips(id, withoutUser(repo.url())) && !slices.Contains(options, option) {
+		if s.Snapshot.skips(id, WithoutUser(repo.URL())) && !slices.Contains(options, option) {
 			options = append(options, option)
 		}
 	}
 
-	for _, dir := range matchingFiles(s.dir + "/repos/*") {
+	for _, dir := range MatchingFiles(s.dir + "/repos/*") {
 		id := filepath.Base(dir)
 		settings := []string{"baseurl=file://" + dir, "metalink=", "mirrorlist="}
 		if original, _, old := strings.Cut(id, oldRepo); old {
@@ -55,14 +55,14 @@ func (s *dnfSharer) view() manager {
 		}
 	}
 
-	s.options = map[string][]string{"dnf": options, "dnf5": options}
+	s.Options = map[string][]string{"dnf": options, "dnf5": options}
 	s.ids = nil // the options change which repositories are enabled
 	return s.manager
 }
 
 // inheritedSettings returns the settings that an earlier copy takes from its repository.
 func (s *dnfSharer) inheritedSettings(id string) (settings []string) {
-	values := section(s.allSections(), id, repoOptions)
+	values := Section(s.allSections(), id, RepoOptions)
 
 	// Plugins and dnf5's overrides can also turn the check on. dnf stores the signature of the
 	// current index only if it has checked it.
@@ -83,12 +83,12 @@ const defaultReposDirs = "/etc/yum.repos.d /etc/yum/repos.d /etc/distro.repos.d 
 
 // allSections reads dnf.conf, which can define repositories too, and the files in its reposdir.
 func (s *dnfSharer) allSections() map[[2]string]string {
-	main := readSections(s.path("/etc/dnf/dnf.conf"))
-	dirs := splitURLs(cmp.Or(main[[2]string{"main", "reposdir"}], defaultReposDirs))
+	main := ReadSections(s.Path("/etc/dnf/dnf.conf"))
+	dirs := SplitURLs(cmp.Or(main[[2]string{"main", "reposdir"}], defaultReposDirs))
 
 	all := map[[2]string]string{}
 	for _, dir := range slices.Backward(dirs) { // the first definition wins
-		maps.Copy(all, readSections(s.path(dir+"/*.repo")))
+		maps.Copy(all, ReadSections(s.Path(dir+"/*.repo")))
 	}
 	maps.Copy(all, main)
 	return all
@@ -99,7 +99,7 @@ var urlUser = lazyregexp.New(`://[^\s/]*@`)
 // names identifies the enabled repositories across hosts. The same ID and URL template mean
 // another repository on another platform.
 func (s *dnfSharer) names(ctx context.Context) (map[string]string, error) {
-	packages, err := s.manager.installed(ctx)
+	packages, err := s.manager.Installed(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -107,18 +107,18 @@ func (s *dnfSharer) names(ctx context.Context) (map[string]string, error) {
 		return nil, err
 	}
 
-	platform := PlatformOf(s.product, packageLines(packages))
-	config := readSections(s.path("/etc/yum.repos.d/*.repo"))
+	platform := PlatformOf(s.product, PackageLines(packages))
+	config := ReadSections(s.Path("/etc/yum.repos.d/*.repo"))
 	names := map[string]string{}
 	for _, id := range s.ids {
 		url := cmp.Or(config[[2]string{id, "baseurl"}], config[[2]string{id, "metalink"}], config[[2]string{id, "mirrorlist"}])
-		names[id] = fmt.Sprintf("%s %s %s ", platform, id, withoutUser(url))
+		names[id] = fmt.Sprintf("%s %s %s ", platform, id, WithoutUser(url))
 	}
 	return names, nil
 }
 
 func (s *dnfSharer) Refresh(ctx context.Context) (map[string]string, error) {
-	if err := s.refresh(ctx); err != nil {
+	if err := s.UpdateLists(ctx); err != nil {
 		return nil, err
 	}
 
@@ -126,7 +126,7 @@ func (s *dnfSharer) Refresh(ctx context.Context) (map[string]string, error) {
 	paths := map[string]string{}
 	for id, name := range names {
 		for _, repomd := range s.cached(id) {
-			for _, path := range matchingFiles(filepath.Dir(repomd) + "/*") {
+			for _, path := range MatchingFiles(filepath.Dir(repomd) + "/*") {
 				paths[name+filepath.Base(path)] = path
 			}
 		}
@@ -135,12 +135,12 @@ func (s *dnfSharer) Refresh(ctx context.Context) (map[string]string, error) {
 }
 
 func (s *dnfSharer) Download(ctx context.Context, pkg, dir string) error {
-	t, err := parseTarget(pkg)
+	t, err := ParseTarget(pkg)
 	if err != nil {
 		return err
 	}
-	err = s.do(ctx, s.command("-y", "download", "--destdir="+dir, nevras("", []target{t})[0])...)
-	if failedWith(err, "No such command") {
+	err = s.Do(ctx, s.command("-y", "download", "--destdir="+dir, nevras("", []Target{t})[0])...)
+	if FailedWith(err, "No such command") {
 		return errors.New("dnf has no download command; install dnf-plugins-core on the peer")
 	}
 	return err
@@ -184,7 +184,7 @@ func (l *rpmLocation) UnmarshalXML(d *xml.Decoder, start xml.StartElement) error
 func (l rpmLocation) below(dir string) (string, error) {
 	if l.Base != "" {
 		return "", fmt.Errorf("the metadata names a file outside the repository: %.100q, with the xml:base %.100q",
-			l.Href, withoutUser(l.Base))
+			l.Href, WithoutUser(l.Base))
 	}
 	if !filepath.IsLocal(l.Href) || strings.ContainsAny(l.Href, ":%") {
 		return "", fmt.Errorf("the metadata names a file outside the repository: %.100q", l.Href)
@@ -193,7 +193,7 @@ func (l rpmLocation) below(dir string) (string, error) {
 }
 
 // placeRepo copies the metadata of a repository into dir, and returns its date.
-func placeRepo(ctx context.Context, get indexGetter, name, dir string) (date time.Time, found bool, err error) {
+func placeRepo(ctx context.Context, get IndexGetter, name, dir string) (date time.Time, found bool, err error) {
 	found, err = get(name+"repomd.xml", dir+repomdPath)
 	if err != nil || !found {
 		return date, false, err
@@ -219,8 +219,8 @@ func placeRepo(ctx context.Context, get indexGetter, name, dir string) (date tim
 	return time.Unix(int64(newest), 0), true, err
 }
 
-func (s *dnfSharer) importCurrent(ctx context.Context, get indexGetter) (map[string]time.Time, error) {
-	s.view() // reset dnf's options, to drop the repositories of the previous import
+func (s *dnfSharer) ImportCurrent(ctx context.Context, get IndexGetter) (map[string]time.Time, error) {
+	s.View() // reset dnf's options, to drop the repositories of the previous import
 	names, err := s.names(ctx)
 	if err != nil {
 		return nil, err
@@ -241,13 +241,13 @@ func (s *dnfSharer) importCurrent(ctx context.Context, get indexGetter) (map[str
 }
 
 func (s *dnfSharer) verify(ctx context.Context) error {
-	if err := s.view().refresh(ctx); err != nil {
+	if err := s.View().UpdateLists(ctx); err != nil {
 		return fmt.Errorf("its indexes failed verification: %w", err)
 	}
 	return nil
 }
 
-func (s *dnfSharer) importOld(ctx context.Context, get indexGetter, wanted map[target]bool) error {
+func (s *dnfSharer) ImportOld(ctx context.Context, get IndexGetter, wanted map[Target]bool) error {
 	names, err := s.names(ctx)
 	if err != nil {
 		return err
@@ -255,9 +255,9 @@ func (s *dnfSharer) importOld(ctx context.Context, get indexGetter, wanted map[t
 
 	var failures []error
 	for id, name := range names {
-		number := len(matchingFiles(s.dir + "/repos/*"))
+		number := len(MatchingFiles(s.dir + "/repos/*"))
 		dir := fmt.Sprint(s.dir, "/repos/", id, oldRepo, number)
-		var versions []location
+		var versions []Location
 		_, found, err := placeRepo(ctx, get, name, dir)
 		if found && err == nil {
 			versions, err = locateRPMs(ctx, dir, dir+repomdPath, wanted)
@@ -269,15 +269,15 @@ func (s *dnfSharer) importOld(ctx context.Context, get indexGetter, wanted map[t
 		// Every directory is a repository of the view, so remove a copy that is useless or rejected.
 		if len(versions) == 0 || err != nil {
 			failures = append(failures, err, rmtree.All(dir))
-			s.view()
+			s.View()
 		}
 	}
 	return errors.Join(failures...)
 }
 
-// locate reads dnf's own copy of the metadata, which it has verified.
-func (s *dnfSharer) locate(ctx context.Context, wanted map[target]bool) (all []location, err error) {
-	for _, dir := range matchingFiles(s.dir + "/repos/*") {
+// Locate reads dnf's own copy of the metadata, which it has verified.
+func (s *dnfSharer) Locate(ctx context.Context, wanted map[Target]bool) (all []Location, err error) {
+	for _, dir := range MatchingFiles(s.dir + "/repos/*") {
 		for _, repomd := range s.cached(filepath.Base(dir)) {
 			some, err := locateRPMs(ctx, dir, repomd, wanted)
 			if err != nil {
@@ -289,7 +289,7 @@ func (s *dnfSharer) locate(ctx context.Context, wanted map[target]bool) (all []l
 	return all, nil
 }
 
-func locateRPMs(ctx context.Context, dir, repomd string, wanted map[target]bool) (all []location, err error) {
+func locateRPMs(ctx context.Context, dir, repomd string, wanted map[Target]bool) (all []Location, err error) {
 	type entry struct {
 		Name    string `xml:"name"`
 		Arch    string `xml:"arch"`
@@ -309,7 +309,7 @@ func locateRPMs(ctx context.Context, dir, repomd string, wanted map[target]bool)
 	}
 
 	err = readMetadata(ctx, repomd, "primary", "package", func(e *entry) error {
-		t := target{e.Name, e.Arch, joinEVR(e.Version.Epoch, e.Version.Version, e.Version.Release)}
+		t := Target{e.Name, e.Arch, joinEVR(e.Version.Epoch, e.Version.Version, e.Version.Release)}
 		if !wanted[t] {
 			return nil
 		}
@@ -319,26 +319,26 @@ func locateRPMs(ctx context.Context, dir, repomd string, wanted map[target]bool)
 		}
 
 		const maxEntries = 4 // for each wanted version, on average
-		pathTaken := slices.ContainsFunc(all, func(l location) bool { return l.path == path && l.target != t })
+		pathTaken := slices.ContainsFunc(all, func(l Location) bool { return l.Path == path && l.Target != t })
 		if pathTaken || len(all) > maxEntries*len(wanted) {
-			return fmt.Errorf("the metadata has conflicting entries for %s", t.line())
+			return fmt.Errorf("the metadata has conflicting entries for %s", t.Line())
 		}
 		file := fileset.File{SHA256: e.Checksum, Size: e.Size.Package}
-		all = append(all, location{target: t, file: file, path: path})
+		all = append(all, Location{Target: t, File: file, Path: path})
 		return nil
 	})
 	return all, err
 }
 
-// check verifies that the file contains the requested package, so that a peer cannot
+// Check verifies that the file contains the requested package, so that a peer cannot
 // substitute another validly signed one, such as an older version.
-func (s *dnfSharer) check(ctx context.Context, l location) error {
-	out, err := s.read(ctx, "rpm", "-qp", "--nomanifest", "--qf", rpmFormat, "--", l.path)
+func (s *dnfSharer) Check(ctx context.Context, l Location) error {
+	out, err := s.Read(ctx, "rpm", "-qp", "--nomanifest", "--qf", rpmFormat, "--", l.Path)
 	if err != nil {
 		return err
 	}
 	packages, _, err := parseRPM(out)
-	if err != nil || len(packages) != 1 || packages[0].target != l.target {
+	if err != nil || len(packages) != 1 || packages[0].Target != l.Target {
 		return errors.New("the data was altered: the file contains another package")
 	}
 	return nil

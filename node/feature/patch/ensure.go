@@ -29,7 +29,7 @@ const (
 	Latest  = "latest"
 )
 
-const ownPackage = "fleet"
+const OwnPackage = "fleet"
 
 // Desired is the state that some packages should have.
 type Desired struct {
@@ -65,8 +65,8 @@ func ParseNames(state string, texts []string) (all []Named, err error) {
 		switch {
 		case n.Version != "" && state != Present:
 			return nil, fmt.Errorf("%s: a version requires the state present", n)
-		case n.Name == ownPackage && state == Absent:
-			return nil, errOwnPackage
+		case n.Name == OwnPackage && state == Absent:
+			return nil, ErrOwnPackage
 		case i < 0:
 			all = append(all, n)
 		case all[i] != n:
@@ -80,7 +80,7 @@ func ParseNames(state string, texts []string) (all []Named, err error) {
 	return all, nil
 }
 
-var errOwnPackage = errors.New("refusing to remove the package fleet, which manages this host")
+var ErrOwnPackage = errors.New("refusing to remove the package fleet, which manages this host")
 
 // Ensured is what Ensure prints. There can be changes despite an error.
 type Ensured struct {
@@ -88,24 +88,24 @@ type Ensured struct {
 	Error   string
 }
 
-// ensurer brings a host to a desired state.
-type ensurer struct {
-	*tools
+// Ensurer brings a host to a desired state.
+type Ensurer struct {
+	*Tools
 	Desired
-	m      manager
+	m      Manager
 	apt    *apt   // the same manager as m, or nil on an rpm host
 	native string // dpkg's architecture, once known
 
 	via *viaPeers // nil without a snapshot
 }
 
-func newEnsurer(t *tools, d Desired) (*ensurer, error) {
-	m, _, err := managerOf(t)
+func NewEnsurer(t *Tools, d Desired) (*Ensurer, error) {
+	m, _, err := Open(t)
 	if err != nil {
 		return nil, errors.New("no supported package manager on this system: expected apt, dnf, yum or zypper")
 	}
 
-	e := &ensurer{tools: t, Desired: d, m: m}
+	e := &Ensurer{Tools: t, Desired: d, m: m}
 	e.apt, _ = m.(*apt)
 	e.Packages = slices.Clone(d.Packages)
 	if e.apt != nil { // Debian's names are lower-case
@@ -119,30 +119,30 @@ func newEnsurer(t *tools, d Desired) (*ensurer, error) {
 // Differences compares d with the package database, in one query and without the network.
 // It cannot tell whether a package is the latest.
 func (d Desired) Differences(ctx context.Context) ([]string, error) {
-	return differences(ctx, &tools{log: io.Discard}, d)
+	return Differences(ctx, &Tools{Log: io.Discard}, d)
 }
 
-func differences(ctx context.Context, t *tools, d Desired) ([]string, error) {
-	e, err := newEnsurer(t, d)
+func Differences(ctx context.Context, t *Tools, d Desired) ([]string, error) {
+	e, err := NewEnsurer(t, d)
 	if err != nil {
 		return nil, err
 	}
-	packages, err := e.query(ctx)
+	packages, err := e.Query(ctx)
 	if err != nil {
 		return nil, err
 	}
 
-	_, texts := e.unmet(packages)
+	_, texts := e.Unmet(packages)
 	_, marks, err := e.automatic(ctx, packages)
 	return append(texts, marks...), err
 }
 
-// query lists at least the named packages. Listing all is slow with rpm.
-func (e *ensurer) query(ctx context.Context) ([]pkg, error) {
+// Query lists at least the named packages. Listing all is slow with rpm.
+func (e *Ensurer) Query(ctx context.Context) ([]Package, error) {
 	if e.apt != nil {
-		packages, err := e.m.installed(ctx)
-		if i := slices.IndexFunc(packages, func(p pkg) bool { return p.name == "dpkg" }); i >= 0 {
-			e.native = packages[i].arch
+		packages, err := e.m.Installed(ctx)
+		if i := slices.IndexFunc(packages, func(p Package) bool { return p.Name == "dpkg" }); i >= 0 {
+			e.native = packages[i].Arch
 		}
 		return packages, err
 	}
@@ -151,9 +151,9 @@ func (e *ensurer) query(ctx context.Context) ([]pkg, error) {
 	for _, n := range e.Packages {
 		args = append(args, n.Name)
 	}
-	out, stderr, err := e.readBoth(ctx, args...)
+	out, stderr, err := e.ReadBoth(ctx, args...)
 	if strings.Contains("\n"+stderr, "\nerror:") {
-		return nil, fmt.Errorf("cannot read the rpm database: %s", errorSummary(stderr))
+		return nil, fmt.Errorf("cannot read the rpm database: %s", ErrorSummary(stderr))
 	}
 	// rpm also fails if one of the packages is not installed.
 	notInstalled := ctx.Err() == nil && rpmNotInstalled.MatchString(out)
@@ -168,71 +168,71 @@ func (e *ensurer) query(ctx context.Context) ([]pkg, error) {
 var rpmNotInstalled = lazyregexp.New(`(?m)^package \S+ is not installed\n`)
 
 // names reports whether n names a package, in any version.
-func (e *ensurer) names(n Named, t target) bool {
+func (e *Ensurer) names(n Named, t Target) bool {
 	if e.apt == nil {
-		return n.Name == t.name || n.Name == t.id()
+		return n.Name == t.Name || n.Name == t.ID()
 	}
 
 	switch n.Name {
-	case t.name:
+	case t.Name:
 		// A bare name means the native architecture, but a removal covers all of them.
-		native := e.native == "" || t.arch == e.native || t.arch == "all"
+		native := e.native == "" || t.Arch == e.native || t.Arch == "all"
 		return native || e.State == Absent
-	case t.name + ":" + t.arch:
+	case t.Name + ":" + t.Arch:
 		return true
-	case t.name + ":" + e.native:
-		return t.arch == "all"
+	case t.Name + ":" + e.native:
+		return t.Arch == "all"
 	}
 	return false
 }
 
 // satisfies also compares the version. An rpm's epoch and release are optional.
-func (e *ensurer) satisfies(n Named, t target) bool {
+func (e *Ensurer) satisfies(n Named, t Target) bool {
 	switch {
 	case !e.names(n, t):
 		return false
 	case n.Version == "":
 		return true
 	case e.apt != nil:
-		return pkgversion.Deb(n.Version, t.version) == 0
+		return pkgversion.Deb(n.Version, t.Version) == 0
 	case !strings.Contains(n.Version, ":"):
-		t.version = withoutEpoch(t.version)
+		t.Version = WithoutEpoch(t.Version)
 	}
 	// With the dashes, 1.2 matches 1.2-3 but not 1.20-3.
-	return strings.HasPrefix(t.version+"-", strings.TrimPrefix(n.Version, "0:")+"-")
+	return strings.HasPrefix(t.Version+"-", strings.TrimPrefix(n.Version, "0:")+"-")
 }
 
-func withoutEpoch(version string) string {
+func WithoutEpoch(version string) string {
 	if _, rest, ok := strings.Cut(version, ":"); ok {
 		return rest
 	}
 	return version
 }
 
-func (e *ensurer) matching(n Named, packages []pkg) (all []pkg) {
+func (e *Ensurer) matching(n Named, packages []Package) (all []Package) {
 	for _, p := range packages {
-		if e.names(n, p.target) {
+		if e.names(n, p.Target) {
 			all = append(all, p)
 		}
 	}
 	return all
 }
 
-// unmet returns the packages that are not in the desired state, and what each needs.
-func (e *ensurer) unmet(packages []pkg) (unmet []Named, texts []string) {
+// Unmet returns the packages that are not in the desired state, and what each needs.
+func (e *Ensurer) Unmet(packages []Package) (unmet []Named, texts []string) {
 	for _, n := range e.Packages {
 		var text string
 		have := e.matching(n, packages)
-		i := slices.IndexFunc(have, func(p pkg) bool { return e.satisfies(n, p.target) })
+		i := slices.IndexFunc(have, func(p Package) bool { return e.satisfies(n, p.Target) })
 		switch {
 		case e.State == Absent && i >= 0:
-			text = fmt.Sprintf("remove %s %s", have[i].id(), have[i].version)
-		case e.State == Absent, i >= 0 && have[i].broken == "":
+			text = fmt.Sprintf("remove %s %s", have[i].ID(), have[i].Version)
+		case e.State == Absent, i >= 0 && have[i].Broken == "":
 			continue
 		case i >= 0:
-			text = fmt.Sprintf("configure %s %s", have[i].id(), have[i].version)
+			text = fmt.Sprintf("configure %s %s", have[i].ID(), have[i].Version)
 		case len(have) > 0:
-			text = newStep(have[0].id(), have[0].version, n.Version, e.compare).String()
+			text = NewStep(have[0].ID(), have[0].Version, n.Version, e.compare).String()
 		default:
 			text = strings.TrimSpace("install " + n.Name + " " + n.Version)
 		}
@@ -242,7 +242,7 @@ func (e *ensurer) unmet(packages []pkg) (unmet []Named, texts []string) {
 	return unmet, texts
 }
 
-func (e *ensurer) compare(a, b string) int {
+func (e *Ensurer) compare(a, b string) int {
 	if e.apt != nil {
 		return pkgversion.Deb(a, b)
 	}
@@ -262,7 +262,7 @@ func Ensure(ctx context.Context, path string, stdout, stderr io.Writer) error {
 	}
 
 	socket := filepath.Join(filepath.Dir(path), socketFile)
-	changes, err := ensure(ctx, &tools{log: stderr, peers: pkgshare.Dial(socket)}, d)
+	changes, err := ensure(ctx, &Tools{Log: stderr, peers: pkgshare.Dial(socket)}, d)
 	result := Ensured{Changes: changes}
 	if err != nil {
 		result.Error = err.Error()
@@ -271,8 +271,8 @@ func Ensure(ctx context.Context, path string, stdout, stderr io.Writer) error {
 }
 
 // ensure returns the changes that the package database shows, or with Check the planned ones.
-func ensure(ctx context.Context, t *tools, d Desired) (changes []string, err error) {
-	e, err := newEnsurer(t, d)
+func ensure(ctx context.Context, t *Tools, d Desired) (changes []string, err error) {
+	e, err := NewEnsurer(t, d)
 	if err != nil {
 		return nil, err
 	}
@@ -280,7 +280,7 @@ func ensure(ctx context.Context, t *tools, d Desired) (changes []string, err err
 	if err := os.MkdirAll(d.Dir, 0o700); err != nil {
 		return nil, err
 	}
-	release, err := awaitLock(ctx, d.Dir, d.Command, lockTime)
+	release, err := awaitLock(ctx, d.Dir, d.Command, LockTime)
 	if err != nil {
 		return nil, err
 	}
@@ -290,31 +290,31 @@ func ensure(ctx context.Context, t *tools, d Desired) (changes []string, err err
 	if err != nil || ctx.Err() != nil {
 		return changes, err
 	}
-	marks, err := e.markManual(ctx)
+	marks, err := e.MarkManual(ctx)
 	return append(changes, marks...), err
 }
 
 // converge runs the transactions that the desired state needs. It uses the network only if it has to.
-func (e *ensurer) converge(ctx context.Context) (changes []string, err error) {
-	packages, err := e.query(ctx)
+func (e *Ensurer) converge(ctx context.Context) (changes []string, err error) {
+	packages, err := e.Query(ctx)
 	if err != nil {
 		return nil, err
 	}
-	unmet, _ := e.unmet(packages)
+	unmet, _ := e.Unmet(packages)
 	if len(unmet) == 0 && e.State != Latest {
 		return nil, nil
 	}
-	if e.Snapshot != nil && e.State == Latest {
-		if why := e.Snapshot.expired(now()); why != "" {
+	if e.Desired.Snapshot != nil && e.State == Latest {
+		if why := e.Desired.Snapshot.Expired(now()); why != "" {
 			return nil, errors.New(why)
 		}
 	}
 	if e.State == Absent {
-		return e.change(ctx, Remove, unmet)
+		return e.Change(ctx, Remove, unmet)
 	}
 
 	// A worker knows how to refresh the package lists, from the repositories or a snapshot.
-	w := &worker{tools: e.tools, m: e.m, o: Order{Snapshot: e.Snapshot}, r: new(Report)}
+	w := &worker{Tools: e.Tools, m: e.m, o: Order{Snapshot: e.Desired.Snapshot}, r: new(Report)}
 	cleanup, err := w.usePeers()
 	if err != nil {
 		return nil, err
@@ -327,20 +327,20 @@ func (e *ensurer) converge(ctx context.Context) (changes []string, err error) {
 	case e.via != nil && refreshErr != nil:
 		return nil, fmt.Errorf("cannot read the snapshot: %w", refreshErr)
 	case e.via != nil:
-		e.tools = e.via.sharer.toolbox()
-		e.m = e.via.manager
+		e.Tools = e.via.sharer.toolbox()
+		e.m = e.via.Manager
 		e.apt, _ = e.m.(*apt)
-		fmt.Fprintln(e.log, "source:", e.Snapshot.Describe(now()))
+		fmt.Fprintln(e.Log, "source:", e.Desired.Snapshot.Describe(now()))
 	case refreshErr != nil:
 		refreshErr = fmt.Errorf("cannot refresh the package sources: %w", refreshErr)
 		if e.State == Latest {
 			return nil, refreshErr
 		}
 		// One failing source need not prevent an installation from another.
-		fmt.Fprintln(e.log, "warning:", refreshErr)
+		fmt.Fprintln(e.Log, "warning:", refreshErr)
 	}
 
-	changes, err = e.change(ctx, Add, unmet)
+	changes, err = e.Change(ctx, Add, unmet)
 	if err != nil && refreshErr != nil {
 		return changes, fmt.Errorf("%w; %w", err, refreshErr)
 	}
@@ -348,12 +348,12 @@ func (e *ensurer) converge(ctx context.Context) (changes []string, err error) {
 		return changes, err
 	}
 
-	upgrades, err := e.upgrade(ctx, packages)
+	upgrades, err := e.Upgrade(ctx, packages)
 	return append(changes, upgrades...), err
 }
 
-// upgrade upgrades those of the named packages that are among packages.
-func (e *ensurer) upgrade(ctx context.Context, packages []pkg) (changes []string, err error) {
+// Upgrade upgrades those of the named packages that are among packages.
+func (e *Ensurer) Upgrade(ctx context.Context, packages []Package) (changes []string, err error) {
 	installed := slices.DeleteFunc(slices.Clone(e.Packages), func(n Named) bool { return len(e.matching(n, packages)) == 0 })
 	if e.apt == nil && len(installed) > 0 {
 		installed, err = e.outdated(ctx, installed)
@@ -361,52 +361,52 @@ func (e *ensurer) upgrade(ctx context.Context, packages []pkg) (changes []string
 			return nil, err
 		}
 	}
-	return e.change(ctx, Upgrade, installed)
+	return e.Change(ctx, Upgrade, installed)
 }
 
 // outdated returns the named rpm packages that have an update. It fails if the update is held,
 // because the package manager would skip it silently.
-func (e *ensurer) outdated(ctx context.Context, names []Named) (outdated []Named, err error) {
-	f, err := e.m.inspect(ctx)
+func (e *Ensurer) outdated(ctx context.Context, names []Named) (outdated []Named, err error) {
+	f, err := e.m.Inspect(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if len(f.problems) > 0 {
-		return nil, errors.New(strings.Join(f.problems, "; "))
+	if len(f.Problems) > 0 {
+		return nil, errors.New(strings.Join(f.Problems, "; "))
 	}
 
 	for _, n := range names {
 		holds := map[string]bool{}
-		for _, p := range e.matching(n, f.packages) {
-			for _, u := range f.updates[p.id()] {
-				holds[u.hold] = true
+		for _, p := range e.matching(n, f.Packages) {
+			for _, u := range f.Updates[p.ID()] {
+				holds[u.Hold] = true
 			}
 		}
 		if holds[""] { // at least one update is installable
 			outdated = append(outdated, n)
-		} else if holds[heldReason] {
+		} else if holds[HeldReason] {
 			return nil, fmt.Errorf("cannot upgrade %s: the package is held, locked or excluded on this host", n)
 		}
 	}
 	return outdated, nil
 }
 
-// change plans, runs and verifies one transaction.
-func (e *ensurer) change(ctx context.Context, action string, names []Named) (changes []string, err error) {
+// Change plans, runs and verifies one transaction.
+func (e *Ensurer) Change(ctx context.Context, action string, names []Named) (changes []string, err error) {
 	if len(names) == 0 {
 		return nil, nil
 	}
 
-	var before []pkg
+	var before []Package
 	var plan []Step
 	started := false
 	// Plan before every attempt: the previous lock holder may have changed the packages.
-	err = retryWhileLocked(ctx, func() (err error) {
-		before, err = e.m.installed(ctx)
+	err = RetryWhileLocked(ctx, func() (err error) {
+		before, err = e.m.Installed(ctx)
 		if err != nil {
 			return err
 		}
-		tx := &transaction{ensurer: e, action: action, named: names, installed: before}
+		tx := &transaction{Ensurer: e, action: action, named: names, installed: before}
 		plan, err = tx.plan(ctx)
 		if err != nil || e.Check {
 			return err
@@ -427,7 +427,7 @@ func (e *ensurer) change(ctx context.Context, action string, names []Named) (cha
 	}
 
 	// A failed or canceled transaction may have changed packages too.
-	after, unread := e.m.installed(context.WithoutCancel(ctx))
+	after, unread := e.m.Installed(context.WithoutCancel(ctx))
 	if unread != nil {
 		return nil, errors.Join(err, unread)
 	}
@@ -438,13 +438,13 @@ func (e *ensurer) change(ctx context.Context, action string, names []Named) (cha
 }
 
 // verify checks the installed packages against the desired state and the plan.
-func (e *ensurer) verify(plan []Step, installed []pkg) error {
-	if unmet, texts := e.unmet(installed); len(unmet) > 0 {
-		return fmt.Errorf("the package manager reported success but did not %s", abbreviate(texts))
+func (e *Ensurer) verify(plan []Step, installed []Package) error {
+	if unmet, texts := e.Unmet(installed); len(unmet) > 0 {
+		return fmt.Errorf("the package manager reported success but did not %s", Abbreviate(texts))
 	}
 	for _, s := range plan {
 		shouldHave := s.To != ""
-		if has(installed, s.target()) != shouldHave {
+		if HasInstalled(installed, s.Target()) != shouldHave {
 			return fmt.Errorf("the package manager reported success but did not %s", s)
 		}
 	}
@@ -452,23 +452,23 @@ func (e *ensurer) verify(plan []Step, installed []pkg) error {
 }
 
 // changes describes the difference between two states of the package database.
-func (e *ensurer) changes(before, after []pkg) (texts []string) {
-	var gone, added []target
+func (e *Ensurer) changes(before, after []Package) (texts []string) {
+	var gone, added []Target
 	for _, p := range before {
-		if !slices.ContainsFunc(after, func(q pkg) bool { return q.target == p.target }) {
-			gone = append(gone, p.target)
+		if !slices.ContainsFunc(after, func(q Package) bool { return q.Target == p.Target }) {
+			gone = append(gone, p.Target)
 		}
 	}
 	for _, p := range after {
-		i := slices.IndexFunc(before, func(q pkg) bool { return q.target == p.target })
+		i := slices.IndexFunc(before, func(q Package) bool { return q.Target == p.Target })
 		if i < 0 {
-			added = append(added, p.target)
-		} else if before[i].broken != "" && p.broken == "" {
-			texts = append(texts, fmt.Sprintf("configure %s %s", p.id(), p.version))
+			added = append(added, p.Target)
+		} else if before[i].Broken != "" && p.Broken == "" {
+			texts = append(texts, fmt.Sprintf("configure %s %s", p.ID(), p.Version))
 		}
 	}
 
-	for _, s := range stepsBetween(gone, added, e.compare) {
+	for _, s := range StepsBetween(gone, added, e.compare) {
 		texts = append(texts, s.String())
 	}
 	slices.Sort(texts)

@@ -22,7 +22,7 @@ func (h *testHost) desired(text string) Desired {
 	}
 	return Desired{
 		Packages: packages, State: words[0], Check: slices.Contains(words, "check"), AllowRemovals: slices.Contains(words, "removals"),
-		Dir: h.path("/state"), Command: "ensure",
+		Dir: h.Path("/state"), Command: "ensure",
 	}
 }
 
@@ -31,7 +31,7 @@ func (h *testHost) ensures(text, want string) {
 	h.t.Helper()
 	d := h.desired(text)
 	for range 2 {
-		changes, err := ensure(h.t.Context(), h.tools, d)
+		changes, err := ensure(h.t.Context(), h.Tools, d)
 		if err != nil {
 			h.t.Errorf("%s: %v", text, err)
 			return
@@ -47,7 +47,7 @@ func (h *testHost) ensures(text, want string) {
 // refuses requires an error with some text, and no change.
 func (h *testHost) refuses(text, cause string) {
 	h.t.Helper()
-	changes, err := ensure(h.t.Context(), h.tools, h.desired(text))
+	changes, err := ensure(h.t.Context(), h.Tools, h.desired(text))
 	if len(changes) > 0 || err == nil || !strings.Contains(err.Error(), cause) {
 		h.t.Errorf("%s: changes %q, error %v; want only an error with %q", text, changes, err, cause)
 	}
@@ -59,7 +59,7 @@ func TestEnsureApt(t *testing.T) {
 	h.publish("more", "", "old 2", "held 2", "new 1; Depends: dep", "dep 1", "g++ 1", "postfix 1; Provides: mta", "rival 1; Conflicts: new", "needs 1; Depends: nowhere")
 	h.sh("echo held hold | dpkg --set-selections; rm var/lib/apt/lists/*Packages*")
 
-	texts, err := differences(t.Context(), h.tools, h.desired("present old=2 new lib"))
+	texts, err := Differences(t.Context(), h.Tools, h.desired("present old=2 new lib"))
 	if same(t, "differences", strings.Join(texts, ", "), "upgrade old.all 1 -> 2, install new"); err != nil {
 		t.Error(err)
 	}
@@ -90,7 +90,7 @@ func TestEnsureApt(t *testing.T) {
 	h.ensures("absent+removals lib nothing mta", "remove app 1, remove lib 1")
 	h.ensures("absent g++", "remove g++ 1")
 
-	h.write("/etc/apt/sources.list.d/gone.list", "deb [trusted=yes arch=amd64] copy:"+h.path("/gone")+" gone main\n")
+	h.write("/etc/apt/sources.list.d/gone.list", "deb [trusted=yes arch=amd64] copy:"+h.Path("/gone")+" gone main\n")
 	h.refuses("latest rival", "cannot refresh")
 	h.refuses("present nothing", "cannot refresh")
 	h.ensures("present postfix", "install postfix 1")
@@ -100,11 +100,11 @@ func TestEnsureRepairsDpkg(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
 	h := newAptHost(t, "kept 1")
-	h.publish("more", "", "half 1; Postinst: test -e "+h.path("/works"), "bad 1; Postinst: false")
+	h.publish("more", "", "half 1; Postinst: test -e "+h.Path("/works"), "bad 1; Postinst: false")
 	fails := func(name string) {
 		t.Helper()
 		for range 2 {
-			if _, err := ensure(t.Context(), h.tools, h.desired("present "+name)); err == nil {
+			if _, err := ensure(t.Context(), h.Tools, h.desired("present "+name)); err == nil {
 				t.Errorf("%s counts as present although its script fails", name)
 			}
 		}
@@ -124,14 +124,14 @@ func TestEnsureRepairsDpkg(t *testing.T) {
 func TestEnsureWaitsForPatchingAndFinishesItsTransaction(t *testing.T) {
 	t.Parallel()
 	h := newAptHost(t, "kept 1")
-	h.publish("more", "", "slow 1; Postinst: cd "+h.root+" && touch began && until test -e cancelled;do sleep 0.1;done")
-	release, err := awaitLock(t.Context(), h.path("/state"), "patching", lockTime)
+	h.publish("more", "", "slow 1; Postinst: cd "+h.Root+" && touch began && until test -e cancelled;do sleep 0.1;done")
+	release, err := awaitLock(t.Context(), h.Path("/state"), "patching", LockTime)
 	if err != nil {
 		t.Fatal(err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
-	if _, err := ensure(ctx, h.tools, h.desired("present slow")); err == nil || !strings.Contains(err.Error(), "another command") {
+	if _, err := ensure(ctx, h.Tools, h.desired("present slow")); err == nil || !strings.Contains(err.Error(), "another command") {
 		t.Errorf("beside a patch installation: %v", err)
 	}
 	release()
@@ -140,15 +140,15 @@ func TestEnsureWaitsForPatchingAndFinishesItsTransaction(t *testing.T) {
 	defer cancel()
 	busy := make(chan bool, 1)
 	go func() {
-		for _, err := os.Stat(h.path("/began")); err != nil && ctx.Err() == nil; _, err = os.Stat(h.path("/began")) {
+		for _, err := os.Stat(h.Path("/began")); err != nil && ctx.Err() == nil; _, err = os.Stat(h.Path("/began")) {
 			time.Sleep(20 * time.Millisecond)
 		}
 		cancel()
 		time.Sleep(200 * time.Millisecond)
-		busy <- holdsLock(h.path("/state"), "ensure")
-		os.WriteFile(h.path("/cancelled"), nil, 0o600)
+		busy <- holdsLock(h.Path("/state"), "ensure")
+		os.WriteFile(h.Path("/cancelled"), nil, 0o600)
 	}()
-	changes, err := ensure(ctx, h.tools, h.desired("present slow"))
+	changes, err := ensure(ctx, h.Tools, h.desired("present slow"))
 	if cancel(); err != nil || !slices.Equal(changes, []string{"install slow.all 1"}) || !<-busy {
 		t.Errorf("cancelled transaction: %q, %v", changes, err)
 	}
@@ -178,7 +178,7 @@ func TestEnsureRPM(t *testing.T) {
 		h.refuses("present nothing", "nothing")
 		h.refuses("absent held", "held")
 		h.refuses("latest new held", "upgrade held")
-		if _, err := ensure(t.Context(), h.tools, h.desired("present script")); err == nil {
+		if _, err := ensure(t.Context(), h.Tools, h.desired("present script")); err == nil {
 			t.Error("a failed script was not reported")
 		}
 		h.mirror.Close()
@@ -196,7 +196,7 @@ func TestEnsureKeepsRPMDependency(t *testing.T) {
 			updates lib3.1 1-1
 			updates unused 1-1`)
 		h.ensures("present app", "install app 1-1, install lib3.1 1-1, install unused 1-1")
-		texts, err := differences(t.Context(), h.tools, h.desired("present app lib3.1.noarch"))
+		texts, err := Differences(t.Context(), h.Tools, h.desired("present app lib3.1.noarch"))
 		testcheck.NoError(t, err)
 		same(t, "differences", strings.Join(texts, ", "), "mark lib3.1.noarch as manually installed")
 		h.ensures("present lib3.1", "mark lib3.1 as manually installed")
@@ -207,7 +207,7 @@ func TestEnsureKeepsRPMDependency(t *testing.T) {
 		if h.suse {
 			remove = []string{"zypper", "-n", "remove", "--clean-deps", "app"}
 		}
-		testcheck.NoError(t, h.tools.do(t.Context(), remove...))
+		testcheck.NoError(t, h.Tools.Do(t.Context(), remove...))
 		same(t, "installed", h.sh(`rpm -qa --qf '%{NAME}\n' | sort`), "lib3.1\nrelease")
 	})
 }

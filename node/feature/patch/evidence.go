@@ -9,21 +9,21 @@ import (
 	"fleet/node/spec/definition"
 )
 
-// doubts lists the reasons why the sources cannot establish compliance with a baseline, each
+// Doubts lists the reasons why the sources cannot establish compliance with a baseline, each
 // with its remedy. Lesser limitations are passed to note.
-func (f *found) doubts(b *definition.Baseline, note func(format string, args ...any)) []string {
-	for _, text := range f.notes {
+func (f *Found) Doubts(b *definition.Baseline, note func(format string, args ...any)) []string {
+	for _, text := range f.Notes {
 		note("%s", text)
 	}
 
-	doubts := slices.Clone(f.problems)
+	doubts := slices.Clone(f.Problems)
 	if flaws := b.Flaws(); len(flaws) > 0 {
 		return append(doubts, "part of the baseline can never match; correct it and scan again: "+strings.Join(flaws, "; "))
 	}
 	switch {
-	case len(f.packages) == 0:
+	case len(f.Packages) == 0:
 		return append(doubts, "the package database lists no packages; repair it and scan again")
-	case len(f.sources) == 0:
+	case len(f.Sources) == 0:
 		return append(doubts, "no package source is enabled, or all are empty; configure one and scan again")
 	}
 
@@ -39,8 +39,8 @@ func (f *found) doubts(b *definition.Baseline, note func(format string, args ...
 		switch {
 		case !f.matches(withKeys(filters, "PRODUCT"), nil, nil, nil):
 			// The rule is for another release.
-		case !f.matches(withKeys(filters, "REPOSITORY"), nil, &update{sources: f.sources}, nil):
-			note("rule %d of the baseline matches no repository of this host: %s", i+1, sourceNames(f.sources))
+		case !f.matches(withKeys(filters, "REPOSITORY"), nil, &Update{Sources: f.Sources}, nil):
+			note("rule %d of the baseline matches no repository of this host: %s", i+1, sourceNames(f.Sources))
 		case anyClass && len(withKeys(filters, advisoryKeys...)) == 0:
 			plain = append(plain, filters)
 		default:
@@ -49,7 +49,7 @@ func (f *found) doubts(b *definition.Baseline, note func(format string, args ...
 	}
 	if len(b.Rules) > 0 && len(classed)+len(plain) == 0 {
 		return append(doubts, fmt.Sprintf("no rule of the baseline applies to Product %s with Repository %s; add one",
-			f.product, sourceNames(f.sources)))
+			f.Product, sourceNames(f.Sources)))
 	}
 
 	// Approving an advisory by name needs the same data as a classed rule without filters.
@@ -64,19 +64,19 @@ func (f *found) doubts(b *definition.Baseline, note func(format string, args ...
 
 var advisoryKeys = []string{"CLASSIFICATION", "SEVERITY", "ADVISORY_ID", "CVE_ID"}
 
-func classifies(s *source) bool { return s.classifies }
+func classifies(s *Source) bool { return s.Classifies }
 
 // evidenceGaps describes the updates whose approval depends on data that their source lacks.
 type evidenceGaps struct {
 	blind      bool      // no source of the host classifies its updates
 	packages   int       // how many packages have an update in sources
-	sources    []*source // they offer updates without classifying them
-	thirdParty []*source // likewise, for packages of other vendors
+	sources    []*Source // they offer updates without classifying them
+	thirdParty []*Source // likewise, for packages of other vendors
 	unrated    []string  // security advisories without a severity
 }
 
 // unclassified returns the doubts that arise from missing advisory data.
-func (f *found) unclassified(b *definition.Baseline, classed, plain [][]definition.Filter, note func(string, ...any)) []string {
+func (f *Found) unclassified(b *definition.Baseline, classed, plain [][]definition.Filter, note func(string, ...any)) []string {
 	gaps := f.findGaps(b, classed, plain)
 	if len(gaps.thirdParty) > 0 {
 		note("updates of third-party packages are not assessed, because these repositories have no advisories: %s",
@@ -86,7 +86,7 @@ func (f *found) unclassified(b *definition.Baseline, classed, plain [][]definiti
 	var doubts []string
 	if len(gaps.unrated) > 0 {
 		const text = "the baseline filters by Severity, but %s has none; add None to the filter, or approve or reject the advisory"
-		doubts = append(doubts, fmt.Sprintf(text, abbreviate(gaps.unrated)))
+		doubts = append(doubts, fmt.Sprintf(text, Abbreviate(gaps.unrated)))
 	}
 
 	// Even without pending updates, a host may lack its security source altogether. Only a rule
@@ -99,7 +99,7 @@ func (f *found) unclassified(b *definition.Baseline, classed, plain [][]definiti
 		if !gaps.blind || approvesRepositories {
 			return doubts
 		}
-		sources = f.sources
+		sources = f.Sources
 	}
 
 	const text = "no source identifies security updates in %[1]s (pending updates: %[2]d); " +
@@ -108,37 +108,37 @@ func (f *found) unclassified(b *definition.Baseline, classed, plain [][]definiti
 	return append(doubts, fmt.Sprintf(text, sourceNames(sources), gaps.packages))
 }
 
-func (f *found) findGaps(b *definition.Baseline, classed, plain [][]definition.Filter) evidenceGaps {
-	gaps := evidenceGaps{blind: !slices.ContainsFunc(f.sources, classifies)}
+func (f *Found) findGaps(b *definition.Baseline, classed, plain [][]definition.Filter) evidenceGaps {
+	gaps := evidenceGaps{blind: !slices.ContainsFunc(f.Sources, classifies)}
 	undated := func(string) time.Time { return time.Time{} }
 
-	for _, p := range f.newest() {
-		var sources []*source
+	for _, p := range f.Newest() {
+		var sources []*Source
 		for _, o := range f.offers(p, undated) {
 			if o.named(b.Rejected, p) {
 				continue
 			}
-			approvedFix := func(x fix) bool { return x.classification == security && f.matchesAny(classed, p, o, x) }
-			if o.chosen(b.Approved, p) || f.matchesAny(plain, p, o, fix{}) || slices.ContainsFunc(o.grounds, approvedFix) {
+			approvedFix := func(x Fix) bool { return x.Classification == SecurityClass && f.matchesAny(classed, p, o, x) }
+			if o.chosen(b.Approved, p) || f.matchesAny(plain, p, o, Fix{}) || slices.ContainsFunc(o.grounds, approvedFix) {
 				break // this offer is or will be approved, and supersedes the older ones
 			}
 
 			for _, x := range o.grounds {
-				unrated := x.classification == security && severityRank(x.severity) == 0 && len(x.ids) > 0
+				unrated := x.Classification == SecurityClass && SeverityRank(x.Severity) == 0 && len(x.IDs) > 0
 				if unrated && f.matchesAny(classed, p, o, x, "SEVERITY") {
-					gaps.unrated = append(gaps.unrated, x.ids[0])
+					gaps.unrated = append(gaps.unrated, x.IDs[0])
 				}
 			}
 
 			switch {
-			case slices.ContainsFunc(o.sources, classifies):
+			case slices.ContainsFunc(o.Sources, classifies):
 				// The source would have marked a security update.
-			case !f.matchesAny(classed, p, o, fix{}, advisoryKeys...):
+			case !f.matchesAny(classed, p, o, Fix{}, advisoryKeys...):
 				// No advisory could get this update approved.
-			case p.thirdParty && !gaps.blind:
-				gaps.thirdParty = append(gaps.thirdParty, o.sources...)
+			case p.ThirdParty && !gaps.blind:
+				gaps.thirdParty = append(gaps.thirdParty, o.Sources...)
 			default:
-				sources = append(sources, o.sources...)
+				sources = append(sources, o.Sources...)
 			}
 		}
 
@@ -151,11 +151,11 @@ func (f *found) findGaps(b *definition.Baseline, classed, plain [][]definition.F
 }
 
 // matchesAny reports whether an offer passes the filters of some rule, except those with an ignored key.
-func (f *found) matchesAny(rules [][]definition.Filter, p *pkg, o *offer, x fix, ignore ...string) bool {
+func (f *Found) matchesAny(rules [][]definition.Filter, p *Package, o *offer, x Fix, ignore ...string) bool {
 	ignored := func(filter definition.Filter) bool { return slices.Contains(ignore, filter.Key) }
 	for _, filters := range rules {
 		filters = slices.DeleteFunc(slices.Clone(filters), ignored)
-		if f.matches(filters, p, &o.update, &x) {
+		if f.matches(filters, p, &o.Update, &x) {
 			return true
 		}
 	}
@@ -163,17 +163,17 @@ func (f *found) matchesAny(rules [][]definition.Filter, p *pkg, o *offer, x fix,
 }
 
 // sourceNames is a YAML list for a Repository filter.
-func sourceNames(sources []*source) string {
+func sourceNames(sources []*Source) string {
 	var names []string
 	for _, s := range sources {
-		names = append(names, fmt.Sprintf("%q", s.names[0]))
+		names = append(names, fmt.Sprintf("%q", s.Names[0]))
 	}
 	slices.Sort(names)
 	return "[" + strings.Join(slices.Compact(names), ", ") + "]"
 }
 
-// abbreviate lists up to five distinct names.
-func abbreviate(names []string) string {
+// Abbreviate lists up to five distinct names.
+func Abbreviate(names []string) string {
 	const shown = 5
 	names = slices.Compact(slices.Sorted(slices.Values(names)))
 	if len(names) > shown {

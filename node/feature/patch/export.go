@@ -50,7 +50,7 @@ type Export struct {
 	Progress func(text string)
 	Notes    []string // warnings for the user
 
-	root    string // of this machine's configuration; empty for "/"
+	Root    string // of this machine's configuration; empty for "/"
 	own     *ownRepositories
 	dir     string
 	entries map[fileset.File][]fileset.Entry
@@ -60,14 +60,14 @@ type Export struct {
 
 // imitation is this machine's package manager, set up as that of a HostSystem.
 type imitation interface {
-	// become takes on the installed packages of one host.
-	become(packages []string) (manager, error)
+	// Become takes on the installed packages of one host.
+	Become(packages []string) (Manager, error)
 
-	// closure returns what installing some versions and some named packages would install.
-	closure(ctx context.Context, installed []pkg, versions []target, names []Named) ([]Step, error)
+	// Closure returns what installing some versions and some named packages would install.
+	Closure(ctx context.Context, installed []Package, versions []Target, names []Named) ([]Step, error)
 
-	locate(ctx context.Context, wanted map[target]bool) ([]location, error)
-	download(ctx context.Context, versions []target, dir string) error
+	Locate(ctx context.Context, wanted map[Target]bool) ([]Location, error)
+	Download(ctx context.Context, versions []Target, dir string) error
 }
 
 // Run returns the files of the snapshot.
@@ -79,7 +79,7 @@ func (x *Export) Run(ctx context.Context) (files []fileset.Entry, err error) {
 		return nil, err
 	}
 
-	x.own = readOwnRepositories(ctx, x.root)
+	x.own = readOwnRepositories(ctx, x.Root)
 	if err := x.checkOrigins(); err != nil {
 		return nil, err
 	}
@@ -131,8 +131,8 @@ func (x *Export) readOptions() error {
 	for _, entry := range slices.Concat(x.Skip, slices.Collect(maps.Keys(x.Mirrors))) {
 		matchesURL := slices.ContainsFunc(urls, func(url string) bool { return snapshot.HasURLPrefix(url, entry) })
 		if !matchesURL && !slices.Contains(ids, entry) {
-			return fleet.Errorf(fleet.Invalid, "no host has the repository %.200s", withoutUser(entry)).
-				WithHint("they have: %s", strings.Join(union(urls, ids), ", "))
+			return fleet.Errorf(fleet.Invalid, "no host has the repository %.200s", WithoutUser(entry)).
+				WithHint("they have: %s", strings.Join(Union(urls, ids), ", "))
 		}
 	}
 
@@ -168,10 +168,10 @@ func (x *Export) note(format string, args ...any) {
 
 // unreachable adds the remedies to an error about a repository.
 func unreachable(err error) error {
-	if failedWith(err, "401  Unauthorized") {
+	if FailedWith(err, "401  Unauthorized") {
 		err = fmt.Errorf("%w; put the password in /etc/apt/auth.conf.d on this machine, because one in a source's URL is not used", err)
 	}
-	return fleet.Errorf(fleet.Conflict, "cannot download the indexes: %s", withoutUser(err.Error())).
+	return fleet.Errorf(fleet.Conflict, "cannot download the indexes: %s", WithoutUser(err.Error())).
 		WithHint("for a repository that this machine cannot use, add --mirror URL=OTHER_URL, or leave it out with --skip URL")
 }
 
@@ -182,19 +182,19 @@ var networkVariables = []string{
 }
 
 // imitate returns tools whose root has the release of a system, and some more files.
-func imitate(s *Sources, root string, files map[string]string) (*tools, error) {
-	t := &tools{log: io.Discard, root: root, foreign: true}
+func imitate(s *Sources, root string, files map[string]string) (*Tools, error) {
+	t := &Tools{Log: io.Discard, Root: root, Foreign: true}
 	for _, name := range networkVariables {
 		if value, ok := os.LookupEnv(name); ok {
-			t.env = append(t.env, name+"="+value)
+			t.Env = append(t.Env, name+"="+value)
 		}
 	}
 
-	for _, key := range releaseKeys {
+	for _, key := range ReleaseKeys {
 		files["/etc/os-release"] += fmt.Sprintf("%s=%q\n", key, s.Release[key])
 	}
 	for name, content := range files {
-		path := t.path(name)
+		path := t.Path(name)
 		mkdirErr := os.MkdirAll(filepath.Dir(path), 0o755)
 		if err := errors.Join(mkdirErr, os.WriteFile(path, []byte(content), 0o600)); err != nil {
 			return nil, err
@@ -207,7 +207,7 @@ func imitate(s *Sources, root string, files map[string]string) (*tools, error) {
 type choice struct {
 	imitation
 	product          string
-	wanted, optional map[target]bool
+	wanted, optional map[Target]bool
 }
 
 // chooseFor scans each kind of host of a system, in an imitation below root.
@@ -226,26 +226,26 @@ func (x *Export) chooseFor(ctx context.Context, s *HostSystem, root string) (_ *
 		return nil, err
 	}
 
-	wanted := map[target]bool{}
-	optional := map[target]bool{} // the installed versions that an undo would restore
+	wanted := map[Target]bool{}
+	optional := map[Target]bool{} // the installed versions that an undo would restore
 	for i, bitmap := range s.Hosts {
 		x.Progress(fmt.Sprintf("%s: choosing packages for %d of %d kinds of hosts", s.Product(), i+1, len(s.Hosts)))
-		m, err := im.become(s.packagesOf(bitmap))
+		m, err := im.Become(s.PackagesOf(bitmap))
 		if err != nil {
 			return nil, err
 		}
-		f, err := m.inspect(ctx)
+		f, err := m.Inspect(ctx)
 		if err != nil {
 			return nil, err
 		}
 
-		f.product = s.Product()
+		f.Product = s.Product()
 		if err := x.choose(ctx, im, f, baselines, wanted); err != nil {
 			return nil, err
 		}
-		for _, p := range f.packages {
-			if x.Undo && len(f.updates[p.id()]) > 0 {
-				optional[p.target] = true
+		for _, p := range f.Packages {
+			if x.Undo && len(f.Updates[p.ID()]) > 0 {
+				optional[p.Target] = true
 			}
 		}
 	}
@@ -254,7 +254,7 @@ func (x *Export) chooseFor(ctx context.Context, s *HostSystem, root string) (_ *
 
 // baselines returns those that the hosts of a system may use.
 func (x *Export) baselines(s *Sources) (all []*definition.Baseline, _ error) {
-	system, _ := release(s.Release).system()
+	system, _ := OSRelease(s.Release).System()
 	contents := slices.Clone(x.Request.Baselines)
 	for _, name := range definition.PredefinedBaselines() {
 		content, _ := definition.PredefinedBaseline(name)
@@ -278,30 +278,30 @@ const lookAhead = 100
 
 // choices returns the sets of versions that a host may install: the newest, and those that each
 // baseline approves today and on later days.
-func (f *found) choices(baselines []*definition.Baseline, today time.Time) (all [][]target) {
-	add := func(b *definition.Baseline, only []string, seen times, day int) {
+func (f *Found) choices(baselines []*definition.Baseline, today time.Time) (all [][]Target) {
+	add := func(b *definition.Baseline, only []string, seen FirstSeen, day int) {
 		var r Report
-		f.decide(&r, b, only, seen, today.AddDate(0, 0, day))
+		f.Decide(&r, b, only, seen, today.AddDate(0, 0, day))
 
-		var versions []target
+		var versions []Target
 		for _, p := range r.Patches {
-			if p.wanted {
-				versions = append(versions, p.target())
+			if p.Wanted {
+				versions = append(versions, p.Target())
 			}
 		}
-		known := slices.ContainsFunc(all, func(other []target) bool { return slices.Equal(other, versions) })
+		known := slices.ContainsFunc(all, func(other []Target) bool { return slices.Equal(other, versions) })
 		if len(versions) > 0 && !known {
 			all = append(all, versions)
 		}
 	}
 
-	add(new(definition.Baseline), []string{"*"}, times{}, 0)
+	add(new(definition.Baseline), []string{"*"}, FirstSeen{}, 0)
 	for _, b := range baselines {
 		delay := 0
 		for _, r := range b.Rules {
 			delay = max(delay, r.AfterDays)
 		}
-		seen := times{} // shared by all days, so that versions without a date age too
+		seen := FirstSeen{} // shared by all days, so that versions without a date age too
 		for day := range min(delay, lookAhead) + 1 {
 			add(b, nil, seen, day)
 		}
@@ -310,33 +310,33 @@ func (f *found) choices(baselines []*definition.Baseline, today time.Time) (all 
 }
 
 // choose adds to wanted what one host may install.
-func (x *Export) choose(ctx context.Context, im imitation, f *found, baselines []*definition.Baseline, wanted map[target]bool) error {
-	try := func(versions []target, names ...Named) error {
-		steps, err := im.closure(ctx, f.packages, versions, names)
+func (x *Export) choose(ctx context.Context, im imitation, f *Found, baselines []*definition.Baseline, wanted map[Target]bool) error {
+	try := func(versions []Target, names ...Named) error {
+		steps, err := im.Closure(ctx, f.Packages, versions, names)
 		for _, s := range steps {
 			if s.To != "" {
-				wanted[s.target()] = true
+				wanted[s.Target()] = true
 			}
 		}
 		return err
 	}
 
 	// Bisect after a failure, so that one conflict does not hide the dependencies of the rest.
-	var resolve func(versions []target)
-	resolve = func(versions []target) {
+	var resolve func(versions []Target)
+	resolve = func(versions []Target) {
 		switch err := try(versions); {
 		case err == nil || ctx.Err() != nil:
 		case len(versions) == 1:
-			x.note("%s: some hosts cannot install %s: %v", f.product, versions[0].line(), err)
+			x.note("%s: some hosts cannot install %s: %v", f.Product, versions[0].Line(), err)
 		default:
 			resolve(versions[:len(versions)/2])
 			resolve(versions[len(versions)/2:])
 		}
 	}
 
-	resolved := map[target]bool{}
+	resolved := map[Target]bool{}
 	for _, versions := range f.choices(baselines, now()) {
-		if slices.ContainsFunc(versions, func(t target) bool { return !resolved[t] }) {
+		if slices.ContainsFunc(versions, func(t Target) bool { return !resolved[t] }) {
 			resolve(versions)
 		}
 		for _, t := range versions {
@@ -351,7 +351,7 @@ func (x *Export) choose(ctx context.Context, im imitation, f *found, baselines [
 		if err := try(nil, n); err == nil || !installableElsewhere {
 			x.added[n] = err
 		} else {
-			x.note("%s: some hosts cannot install %s: %v", f.product, n, err)
+			x.note("%s: some hosts cannot install %s: %v", f.Product, n, err)
 		}
 	}
 	return context.Cause(ctx)

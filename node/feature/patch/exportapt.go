@@ -16,9 +16,9 @@ import (
 	"fleet/node/spec/snapshot"
 )
 
-// aptImitation reads the lists that all systems of an export share. This machine's proxies and
+// AptImitation reads the lists that all systems of an export share. This machine's proxies and
 // credentials apply.
-type aptImitation struct{ *aptSharer }
+type AptImitation struct{ *aptSharer }
 
 const dpkgStatus = "/var/lib/dpkg/status"
 
@@ -100,13 +100,13 @@ APT::Sandbox::User "root"; Debug::NoLocking "true";
 	config += fmt.Sprintf("Dir::State::lists %q;\n", x.dir+"/lists")
 
 	// The hosts' settings come last, and so override the defaults above.
-	for key, value := range pick(s.Settings, aptSettings) {
+	for key, value := range Pick(s.Settings, AptSettings) {
 		config += fmt.Sprintf("%s %q;\n", key, value)
 	}
 	return config
 }
 
-func (x *Export) newAptImitation(s *Sources, root string) (*aptImitation, error) {
+func (x *Export) newAptImitation(s *Sources, root string) (*AptImitation, error) {
 	sources, err := x.aptSourcesList(s)
 	if err != nil {
 		return nil, err
@@ -133,20 +133,20 @@ func (x *Export) newAptImitation(s *Sources, root string) (*aptImitation, error)
 	if err != nil {
 		return nil, err
 	}
-	m, _, _ := managerOf(t) //nolint:errcheck // then it is nil
+	m, _, _ := Open(t) //nolint:errcheck // then it is nil
 	a, ok := m.(*apt)
 	if !ok {
 		return nil, errors.New("this machine needs apt to download for " + s.Product())
 	}
 
 	options := []string{"-c", root + "/apt.conf"}
-	t.options = map[string][]string{
+	t.Options = map[string][]string{
 		"apt-get":    options,
 		"apt-cache":  options,
 		"apt-config": options,
 		"dpkg-query": {"--admindir=" + filepath.Dir(root+dpkgStatus)},
 	}
-	return &aptImitation{&aptSharer{apt: a, dir: x.dir}}, os.MkdirAll(x.dir+"/lists/partial", 0o755)
+	return &AptImitation{&aptSharer{apt: a, dir: x.dir}}, os.MkdirAll(x.dir+"/lists/partial", 0o755)
 }
 
 // updateAptLists downloads the lists of all systems at once, so that they agree on each.
@@ -158,10 +158,10 @@ func (x *Export) updateAptLists(ctx context.Context) error {
 		}
 		all.Release = s.Release
 		all.Lists = append(all.Lists, s.Lists...)
-		all.Architectures = union(all.Architectures, s.Architectures)
-		all.Settings[aptValidity] = cmp.Or(all.Settings[aptValidity], s.Settings[aptValidity])
+		all.Architectures = Union(all.Architectures, s.Architectures)
+		all.Settings[AptValidity] = cmp.Or(all.Settings[AptValidity], s.Settings[AptValidity])
 		for _, key := range s.Keys {
-			all.addKeys(key)
+			all.AddKeys(key)
 		}
 	}
 	if len(all.Lists) == 0 {
@@ -174,9 +174,9 @@ func (x *Export) updateAptLists(ctx context.Context) error {
 	}
 
 	x.Progress("downloading apt's indexes")
-	if err := im.refresh(ctx); err != nil {
+	if err := im.UpdateLists(ctx); err != nil {
 		for _, l := range all.Lists {
-			if l.Mirror != "" && failedWith(err, strings.TrimRight(l.Mirror, "/")) {
+			if l.Mirror != "" && FailedWith(err, strings.TrimRight(l.Mirror, "/")) {
 				return unreachable(fmt.Errorf("%w; that is the first mirror of the repository %s", err, l.URL))
 			}
 		}
@@ -189,7 +189,7 @@ func (x *Export) updateAptLists(ctx context.Context) error {
 func (x *Export) noteExpired() error {
 	paths, err := filepath.Glob(x.dir + "/lists/*Release")
 	for _, path := range paths {
-		release := fields(string(readSmall(path)))
+		release := ParseFields(string(ReadSmall(path)))
 		if until, err := mail.ParseDate(release["Valid-Until"]); err == nil && now().After(until) {
 			name := strings.ReplaceAll(filepath.Base(path), "_", "/")
 			x.note("%s expired on %s; hosts that check Valid-Until will be unknown", name, until.UTC().Format(time.DateOnly))
@@ -204,7 +204,7 @@ func (x *Export) imitateApt(ctx context.Context, s *Sources, root string) (imita
 	if err != nil {
 		return nil, err
 	}
-	out, err := im.read(ctx, "apt-get", "indextargets", "--no-release-info", "Created-By: Packages")
+	out, err := im.Read(ctx, "apt-get", "indextargets", "--no-release-info", "Created-By: Packages")
 	if err != nil {
 		return nil, err
 	}
@@ -212,7 +212,7 @@ func (x *Export) imitateApt(ctx context.Context, s *Sources, root string) (imita
 	x.Progress(s.Product() + ": compressing the indexes")
 	var targets []aptTarget
 	for stanza := range strings.SplitSeq(out, "\n\n") {
-		targets = append(targets, fields(stanza))
+		targets = append(targets, ParseFields(stanza))
 	}
 	for _, l := range x.aptLists(s) {
 		url := x.aptURL(l)
@@ -243,7 +243,7 @@ func (x *Export) imitateApt(ctx context.Context, s *Sources, root string) (imita
 // isList reports whether t is the download of a host's list from url.
 func (t aptTarget) isList(l AptList, url string) bool {
 	samePath := func(a, b string) bool { return strings.Trim(a, "/") == strings.Trim(b, "/") }
-	if !samePath(withoutUser(t["Repo-URI"]), withoutUser(url)) {
+	if !samePath(WithoutUser(t["Repo-URI"]), WithoutUser(url)) {
 		return false
 	}
 	if !samePath(t["Release"], l.Suite) || t["Component"] != l.Component {
@@ -254,27 +254,27 @@ func (t aptTarget) isList(l AptList, url string) bool {
 	return flat || t["Architecture"] == l.Architecture
 }
 
-func (im *aptImitation) become(packages []string) (manager, error) {
-	if err := os.WriteFile(im.path(dpkgStatus), []byte(strings.Join(packages, "\n")), 0o600); err != nil {
+func (im *AptImitation) Become(packages []string) (Manager, error) {
+	if err := os.WriteFile(im.Path(dpkgStatus), []byte(strings.Join(packages, "\n")), 0o600); err != nil {
 		return nil, err
 	}
-	return im.apt, removeIfExists(im.path("/cache/pkgcache.bin")) // apt notices a change only by size and second
+	return im.apt, RemoveIfExists(im.Path("/cache/pkgcache.bin")) // apt notices a change only by size and second
 }
 
-func removeIfExists(path string) error {
+func RemoveIfExists(path string) error {
 	if err := os.Remove(path); !errors.Is(err, os.ErrNotExist) {
 		return err
 	}
 	return nil
 }
 
-func (im *aptImitation) closure(ctx context.Context, _ []pkg, versions []target, names []Named) ([]Step, error) {
+func (im *AptImitation) Closure(ctx context.Context, _ []Package, versions []Target, names []Named) ([]Step, error) {
 	if len(names) == 0 {
-		return im.resolve(ctx, request{install: versions, remove: true})
+		return im.Resolve(ctx, InstallRequest{Install: versions, Remove: true})
 	}
 
-	e := &ensurer{tools: im.tools, m: im.apt, apt: im.apt}
-	tx := &transaction{ensurer: e, action: Add, removes: true}
+	e := &Ensurer{Tools: im.Tools, m: im.apt, apt: im.apt}
+	tx := &transaction{Ensurer: e, action: Add, removes: true}
 	for _, n := range names {
 		specs, err := tx.aptVersion(ctx, Named{strings.ToLower(n.Name), n.Version}, nil)
 		if err != nil {
@@ -285,27 +285,27 @@ func (im *aptImitation) closure(ctx context.Context, _ []pkg, versions []target,
 	return tx.simulate(ctx)
 }
 
-// locate reads only the lists of this system.
-func (im *aptImitation) locate(ctx context.Context, wanted map[target]bool) (all []location, err error) {
-	out, err := im.read(ctx, "apt-get", "indextargets", "--format", "$(FILENAME)", "Created-By: Packages")
+// Locate reads only the lists of this system.
+func (im *AptImitation) Locate(ctx context.Context, wanted map[Target]bool) (all []Location, err error) {
+	out, err := im.Read(ctx, "apt-get", "indextargets", "--format", "$(FILENAME)", "Created-By: Packages")
 	for _, path := range slices.Compact(slices.Sorted(strings.Lines(out))) {
-		readErr := readPackages(strings.TrimSpace(path), wanted, func(l location, _ string) { all = append(all, l) })
+		readErr := readPackages(strings.TrimSpace(path), wanted, func(l Location, _ string) { all = append(all, l) })
 		err = cmp.Or(err, readErr)
 	}
 	return all, err
 }
 
-func (im *aptImitation) download(ctx context.Context, versions []target, dir string) error {
-	if _, err := im.become(nil); err != nil { // an installed build of a version would hide the repository's
+func (im *AptImitation) Download(ctx context.Context, versions []Target, dir string) error {
+	if _, err := im.Become(nil); err != nil { // an installed build of a version would hide the repository's
 		return err
 	}
 
 	args := []string{"apt-get", "-q", "-o", "APT::Cmd::Pattern-Only=true", "download", "--"}
 	for _, t := range versions {
-		args = append(args, aptName(t)+"="+t.version)
+		args = append(args, aptName(t)+"="+t.Version)
 	}
 
-	t := *im.tools
-	t.workdir = dir
-	return t.do(ctx, args...)
+	t := *im.Tools
+	t.WorkDir = dir
+	return t.Do(ctx, args...)
 }

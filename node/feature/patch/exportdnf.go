@@ -16,10 +16,10 @@ import (
 	"fleet/node/spec/snapshot"
 )
 
-// dnfImitation resolves in an empty root, because a request has no rpm database: it installs the
+// DnfImitation resolves in an empty root, because a request has no rpm database: it installs the
 // host's packages again, together with the new versions. That can find a few dependencies too
 // many, such as weak ones that the host has removed.
-type dnfImitation struct {
+type DnfImitation struct {
 	*dnf
 	manager *rpm
 }
@@ -47,12 +47,12 @@ func iniSection(name string, values map[string]string) string {
 // rpmRepositories returns the repositories to download, with the mirrors that the user chose.
 func (x *Export) rpmRepositories(s *Sources) (all []RPMRepository) {
 	for _, repo := range s.Repositories {
-		if snapshot.Skips(x.Skip, repo.ID, repo.url()) {
+		if snapshot.Skips(x.Skip, repo.ID, repo.URL()) {
 			continue
 		}
 
 		repo.Settings = maps.Clone(repo.Settings)
-		if mirror, chosen := x.mirrored(repo.ID, repo.url()); chosen {
+		if mirror, chosen := x.mirrored(repo.ID, repo.URL()); chosen {
 			repo.Settings["baseurl"] = mirror
 			delete(repo.Settings, "metalink")
 			delete(repo.Settings, "mirrorlist")
@@ -66,13 +66,13 @@ func (x *Export) rpmRepositories(s *Sources) (all []RPMRepository) {
 func (x *Export) repoFile(s *Sources, keys []string) (text string) {
 	for _, repo := range x.rpmRepositories(s) {
 		// The host's own key files are in keys.
-		remoteKeys := slices.DeleteFunc(splitURLs(repo.Settings["gpgkey"]), func(url string) bool {
+		remoteKeys := slices.DeleteFunc(SplitURLs(repo.Settings["gpgkey"]), func(url string) bool {
 			return strings.HasPrefix(url, "file:")
 		})
 
 		settings := map[string]string{}
 		maps.Copy(settings, repo.Settings)
-		if access := section(x.own.dnf, repo.ID, accessSettings); len(access) > 0 && x.sendsCredentials(repo, s) {
+		if access := Section(x.own.dnf, repo.ID, accessSettings); len(access) > 0 && x.sendsCredentials(repo, s) {
 			maps.Copy(settings, access)
 			remoteKeys = x.withoutForeignKeys(repo.ID, remoteKeys, s)
 		}
@@ -81,8 +81,8 @@ func (x *Export) repoFile(s *Sources, keys []string) (text string) {
 		settings["gpgkey"] = strings.Join(slices.Concat(keys, remoteKeys), " ")
 
 		// dnf must read the URLs that were checked. It has its own values for some variables.
-		for _, key := range append([]string{"gpgkey"}, rpmURLKeys...) {
-			settings[key] = expandVariables(settings[key], s.Variables)
+		for _, key := range append([]string{"gpgkey"}, RPMURLKeys...) {
+			settings[key] = ExpandVariables(settings[key], s.Variables)
 		}
 		text += iniSection(repo.ID, settings)
 	}
@@ -105,8 +105,8 @@ func (x *Export) withoutForeignKeys(id string, urls []string, s *Sources) (kept 
 
 // dnfFiles returns the configuration files of an imitation, by their paths below root.
 func (x *Export) dnfFiles(s *Sources, root string) map[string]string {
-	main := pick(s.Settings, dnfSettings)
-	maps.Copy(main, section(readSections("/etc/dnf/dnf.conf"), "main", proxySettings))
+	main := Pick(s.Settings, DnfSettings)
+	maps.Copy(main, Section(ReadSections("/etc/dnf/dnf.conf"), "main", proxySettings))
 	main["module_platform_id"] = cmp.Or(main["module_platform_id"], s.Release["PLATFORM_ID"])
 	main["reposdir"] = root + "/etc/yum.repos.d"
 	main["varsdir"] = root + "/etc/dnf/vars"
@@ -132,7 +132,7 @@ func (x *Export) dnfFiles(s *Sources, root string) map[string]string {
 	return files
 }
 
-func (x *Export) newDnfImitation(ctx context.Context, s *Sources, root string) (*dnfImitation, error) {
+func (x *Export) newDnfImitation(ctx context.Context, s *Sources, root string) (*DnfImitation, error) {
 	t, err := imitate(s, root, x.dnfFiles(s, root))
 	if err != nil {
 		return nil, err
@@ -144,8 +144,8 @@ func (x *Export) newDnfImitation(ctx context.Context, s *Sources, root string) (
 		return nil, err
 	}
 
-	m, _, _ := managerOf(t) //nolint:errcheck // then it is nil
-	im := new(dnfImitation)
+	m, _, _ := Open(t) //nolint:errcheck // then it is nil
+	im := new(DnfImitation)
 	if manager, ok := m.(*rpm); ok {
 		im.manager = manager
 		im.dnf, _ = manager.frontend.(*dnf)
@@ -160,14 +160,14 @@ func (x *Export) newDnfImitation(ctx context.Context, s *Sources, root string) (
 	}
 
 	options := []string{"--installroot=" + root, "--config=" + root + "/etc/dnf/dnf.conf", "--releasever=" + releasever}
-	arch, err := t.read(ctx, "rpm", "--eval", "%_target_cpu")
+	arch, err := t.Read(ctx, "rpm", "--eval", "%_target_cpu")
 	if err != nil {
 		return nil, err
 	}
 	if strings.TrimSpace(arch) != s.Architectures[0] {
 		options = append(options, "--forcearch="+s.Architectures[0])
 	}
-	t.options = map[string][]string{"dnf": options, "dnf5": options}
+	t.Options = map[string][]string{"dnf": options, "dnf5": options}
 	return im, nil
 }
 
@@ -179,13 +179,13 @@ func (x *Export) imitateDnf(ctx context.Context, s *Sources, root string) (imita
 	}
 
 	x.Progress(s.Product() + ": downloading dnf's indexes")
-	if err := im.refresh(ctx); err != nil {
+	if err := im.UpdateLists(ctx); err != nil {
 		return nil, unreachable(err)
 	}
 
 	for _, repo := range s.Repositories {
 		for _, repomd := range im.cached(repo.ID) {
-			for _, path := range matchingFiles(filepath.Dir(repomd) + "/*") {
+			for _, path := range MatchingFiles(filepath.Dir(repomd) + "/*") {
 				addErr := x.addIndex(repo.Name+filepath.Base(path), path, false)
 				err = cmp.Or(err, addErr)
 			}
@@ -194,12 +194,12 @@ func (x *Export) imitateDnf(ctx context.Context, s *Sources, root string) (imita
 	return im, err
 }
 
-func (im *dnfImitation) become(packages []string) (manager, error) {
+func (im *DnfImitation) Become(packages []string) (Manager, error) {
 	im.manager.described = strings.Join(packages, "")
 	return im.manager, nil
 }
 
-func (im *dnfImitation) closure(ctx context.Context, installed []pkg, versions []target, names []Named) ([]Step, error) {
+func (im *DnfImitation) Closure(ctx context.Context, installed []Package, versions []Target, names []Named) ([]Step, error) {
 	builds, err := im.repoquery(ctx, true)
 	if err != nil {
 		return nil, err
@@ -207,7 +207,7 @@ func (im *dnfImitation) closure(ctx context.Context, installed []pkg, versions [
 
 	asked := nevras("", versions)
 	for _, n := range names {
-		if !slices.ContainsFunc(builds, func(b build) bool { return new(ensurer).satisfies(n, b.target) }) {
+		if !slices.ContainsFunc(builds, func(b build) bool { return new(Ensurer).satisfies(n, b.Target) }) {
 			return nil, fmt.Errorf("no repository has a package %s", n)
 		}
 		asked = append(asked, strings.Replace(n.String(), "=", "-", 1))
@@ -215,16 +215,16 @@ func (im *dnfImitation) closure(ctx context.Context, installed []pkg, versions [
 
 	available := map[string]bool{}
 	for _, b := range builds {
-		available[b.id()] = true
+		available[b.ID()] = true
 	}
 	newest := map[string]string{} // the installed version, by ID
 	var others []string
 	for _, p := range installed {
-		if pkgversion.RPM(p.version, newest[p.id()]) > 0 {
-			newest[p.id()] = p.version
+		if pkgversion.RPM(p.Version, newest[p.ID()]) > 0 {
+			newest[p.ID()] = p.Version
 		}
-		if available[p.id()] && !slices.ContainsFunc(versions, p.samePackage) {
-			others = append(others, p.id())
+		if available[p.ID()] && !slices.ContainsFunc(versions, p.SamePackage) {
+			others = append(others, p.ID())
 		}
 	}
 
@@ -243,14 +243,14 @@ func (im *dnfImitation) closure(ctx context.Context, installed []pkg, versions [
 }
 
 // installsAll reports whether there is a step for each of the versions and named packages.
-func installsAll(steps []Step, versions []target, names []Named) bool {
+func installsAll(steps []Step, versions []Target, names []Named) bool {
 	for _, t := range versions {
-		if !slices.ContainsFunc(steps, func(s Step) bool { return s.target().is(t) }) {
+		if !slices.ContainsFunc(steps, func(s Step) bool { return s.Target().SameVersion(t) }) {
 			return false
 		}
 	}
 	for _, n := range names {
-		if !slices.ContainsFunc(steps, func(s Step) bool { return new(ensurer).satisfies(n, s.target()) }) {
+		if !slices.ContainsFunc(steps, func(s Step) bool { return new(Ensurer).satisfies(n, s.Target()) }) {
 			return false
 		}
 	}
@@ -258,25 +258,25 @@ func installsAll(steps []Step, versions []target, names []Named) bool {
 }
 
 // install returns the steps of a "dnf install", without running them.
-func (im *dnfImitation) install(ctx context.Context, specs []string, options ...string) ([]Step, error) {
+func (im *DnfImitation) install(ctx context.Context, specs []string, options ...string) ([]Step, error) {
 	args := []string{"-C", "--assumeno", "--setopt=best=False"}
 	if !im.five {
 		args = append(args, "--setopt=debuglevel=2") // lower levels omit the table
 	}
 	args = slices.Concat(args, []string{"install"}, options, specs)
 
-	out, stderr, err := im.readBoth(ctx, im.command(args...)...)
-	declined := exitedWith(err, 1) && strings.Contains(stderr, "Operation aborted") // by --assumeno
+	out, stderr, err := im.ReadBoth(ctx, im.command(args...)...)
+	declined := ExitedWith(err, 1) && strings.Contains(stderr, "Operation aborted") // by --assumeno
 	if err != nil && !declined {
 		return nil, err
 	}
 	return parseTransaction(out, nil)
 }
 
-func (im *dnfImitation) locate(ctx context.Context, wanted map[target]bool) (all []location, err error) {
+func (im *DnfImitation) Locate(ctx context.Context, wanted map[Target]bool) (all []Location, err error) {
 	for _, id := range im.ids {
 		for _, repomd := range im.cached(id) {
-			some, err := locateRPMs(ctx, im.root, repomd, wanted)
+			some, err := locateRPMs(ctx, im.Root, repomd, wanted)
 			if err != nil {
 				return nil, fmt.Errorf("repository %s: %w; copy it with dnf reposync and createrepo_c, "+
 					"and add --mirror %[1]s=URL, or leave it out with --skip %[1]s", id, err)
@@ -290,13 +290,13 @@ func (im *dnfImitation) locate(ctx context.Context, wanted map[target]bool) (all
 // failedDownload matches the cause that dnf prints, on stdout only.
 var failedDownload = lazyregexp.New(`(?m)^\[(MIRROR|FAILED)\] .*\S`)
 
-func (im *dnfImitation) download(ctx context.Context, versions []target, dir string) error {
+func (im *DnfImitation) Download(ctx context.Context, versions []Target, dir string) error {
 	args := append([]string{"-y", "download", "--destdir=" + dir}, nevras("", versions)...)
-	output, err := im.capture(func() error { return im.do(ctx, im.command(args...)...) })
+	output, err := im.Capture(func() error { return im.Do(ctx, im.command(args...)...) })
 	if cause := failedDownload.FindString(output); err != nil && cause != "" {
 		return errors.New(cause)
 	}
-	if failedWith(err, "No such command") {
+	if FailedWith(err, "No such command") {
 		return errors.New("dnf has no download command; install dnf-plugins-core")
 	}
 	return err

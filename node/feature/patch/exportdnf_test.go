@@ -43,7 +43,7 @@ func TestDnfSendsCredentialsOnlyToOwnServer(t *testing.T) {
 	own, other := newWatchedServer(t), newWatchedServer(t)
 	h.write("/etc/dnf/vars/server", own.address+"\n")
 	h.write("/etc/yum.repos.d/own.repo", "[base]\nbaseurl="+url+"\nusername=builder\npassword=hunter2\n")
-	x := &Export{own: readOwnRepositories(t.Context(), h.root), Progress: func(string) {}}
+	x := &Export{own: readOwnRepositories(t.Context(), h.Root), Progress: func(string) {}}
 
 	download := func(server, directory string) {
 		s := rpmSources("base", texts{"baseurl": url}, texts{"releasever": "9", "server": server, "directory": directory})

@@ -25,56 +25,56 @@ const (
 
 // downloads tracks the packages of one system during an export.
 type downloads struct {
-	listed map[fileset.File]target // the files that the indexes list
-	absent map[target]int64        // the sizes of the versions to download
-	done   map[target]bool         // the versions that are in the snapshot
+	listed map[fileset.File]Target // the files that the indexes list
+	absent map[Target]int64        // the sizes of the versions to download
+	done   map[Target]bool         // the versions that are in the snapshot
 }
 
 // fetch saves the wanted versions, and the optional ones that the indexes list. It also adds the
 // room's packages that they still list, for hosts that the request does not describe.
-func (x *Export) fetch(ctx context.Context, im imitation, product string, wanted, optional map[target]bool) error {
+func (x *Export) fetch(ctx context.Context, im imitation, product string, wanted, optional map[Target]bool) error {
 	all := maps.Clone(optional)
 	maps.Copy(all, wanted)
 	held := map[fileset.File]bool{}
 	for _, h := range x.Request.Have {
 		for _, e := range h.Files {
-			if t, err := parseTarget(strings.TrimPrefix(e.Name, PackagePrefix)); err == nil {
+			if t, err := ParseTarget(strings.TrimPrefix(e.Name, PackagePrefix)); err == nil {
 				held[e.File] = true
 				all[t] = true
 			}
 		}
 	}
-	locations, err := im.locate(ctx, all)
+	locations, err := im.Locate(ctx, all)
 	if err != nil {
 		return err
 	}
 
-	d := &downloads{listed: map[fileset.File]target{}, absent: map[target]int64{}, done: map[target]bool{}}
+	d := &downloads{listed: map[fileset.File]Target{}, absent: map[Target]int64{}, done: map[Target]bool{}}
 	for _, l := range locations {
-		d.listed[l.file] = l.target
-		needed := wanted[l.target] || optional[l.target]
-		available := held[l.file]
+		d.listed[l.File] = l.Target
+		needed := wanted[l.Target] || optional[l.Target]
+		available := held[l.File]
 		if needed {
-			available = x.entries[l.file] != nil || x.Has(l.file)
+			available = x.entries[l.File] != nil || x.Has(l.File)
 		}
 
 		if available {
-			x.record(fileset.Entry{Name: PackagePrefix + l.line(), File: l.file})
-			d.done[l.target] = true
+			x.record(fileset.Entry{Name: PackagePrefix + l.Line(), File: l.File})
+			d.done[l.Target] = true
 		} else if needed {
-			d.absent[l.target] = l.file.Size
+			d.absent[l.Target] = l.File.Size
 		}
 	}
 
 	// Several repositories can have a version, and one of their files is enough.
-	maps.DeleteFunc(d.absent, func(t target, _ int64) bool { return d.done[t] })
+	maps.DeleteFunc(d.absent, func(t Target, _ int64) bool { return d.done[t] })
 	if err := x.downloadAll(ctx, im, product, d); err != nil {
 		return err
 	}
 
 	for t := range wanted {
 		if !d.done[t] {
-			return fmt.Errorf("cannot get %s with the SHA-256 that its index lists", t.line())
+			return fmt.Errorf("cannot get %s with the SHA-256 that its index lists", t.Line())
 		}
 	}
 	dropped := 0
@@ -97,7 +97,7 @@ func (x *Export) downloadAll(ctx context.Context, im imitation, product string, 
 		total += size
 	}
 
-	versions := slices.SortedFunc(maps.Keys(d.absent), func(a, b target) int { return strings.Compare(a.line(), b.line()) })
+	versions := slices.SortedFunc(maps.Keys(d.absent), func(a, b Target) int { return strings.Compare(a.Line(), b.Line()) })
 	for count := 0; count < len(versions); {
 		x.Progress(fmt.Sprintf("%s: downloaded %d of %d packages, %d of %d MiB",
 			product, count, len(versions), received>>20, total>>20))
@@ -113,7 +113,7 @@ func (x *Export) downloadAll(ctx context.Context, im imitation, product string, 
 }
 
 // nextBatch returns the first of versions, until they reach batchFiles or batchBytes.
-func (d *downloads) nextBatch(versions []target) (batch []target, size int64) {
+func (d *downloads) nextBatch(versions []Target) (batch []Target, size int64) {
 	for _, t := range versions {
 		batch = append(batch, t)
 		size += d.absent[t]
@@ -125,26 +125,26 @@ func (d *downloads) nextBatch(versions []target) (batch []target, size int64) {
 }
 
 // download gets one batch. It identifies the files by their digests, and ignores any that no index lists.
-func (x *Export) download(ctx context.Context, im imitation, versions []target, d *downloads) error {
+func (x *Export) download(ctx context.Context, im imitation, versions []Target, d *downloads) error {
 	dir := filepath.Join(x.dir, "download")
 	if err := errors.Join(rmtree.All(dir), os.Mkdir(dir, 0o755)); err != nil {
 		return err
 	}
 
-	failure := im.download(ctx, versions, dir)
-	for _, path := range matchingFiles(dir + "/*") { // keep what is complete, also after an error
+	failure := im.Download(ctx, versions, dir)
+	for _, path := range MatchingFiles(dir + "/*") { // keep what is complete, also after an error
 		file, err := digestfile.Identify(path)
 		if t, ok := d.listed[file]; err == nil && ok {
 			if err := x.Save(file, path); err != nil {
 				return err
 			}
-			x.record(fileset.Entry{Name: PackagePrefix + t.line(), File: file})
+			x.record(fileset.Entry{Name: PackagePrefix + t.Line(), File: file})
 			d.done[t] = true
 		}
 	}
 
 	if failure != nil {
-		return fmt.Errorf("cannot download packages: %s", withoutUser(failure.Error()))
+		return fmt.Errorf("cannot download packages: %s", WithoutUser(failure.Error()))
 	}
 	return nil
 }

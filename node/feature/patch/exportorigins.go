@@ -25,21 +25,21 @@ type ownRepositories struct {
 
 // readOwnRepositories reads the configuration below root, which is empty for "/".
 func readOwnRepositories(ctx context.Context, root string) *ownRepositories {
-	t := &tools{log: io.Discard, root: root}
-	own := &ownRepositories{dnf: readSections(t.path("/etc/yum.repos.d/*.repo")), variables: map[string]string{}}
+	t := &Tools{Log: io.Discard, Root: root}
+	own := &ownRepositories{dnf: ReadSections(t.Path("/etc/yum.repos.d/*.repo")), variables: map[string]string{}}
 
 	for _, dir := range []string{"/etc/yum/vars", "/etc/dnf/vars"} { // the later one wins
-		for _, path := range matchingFiles(t.path(dir + "/*")) {
-			own.variables[filepath.Base(path)] = readLine(path)
+		for _, path := range MatchingFiles(t.Path(dir + "/*")) {
+			own.variables[filepath.Base(path)] = ReadLine(path)
 		}
 	}
 
 	// A machine without apt has no such sources.
-	urls, _ := t.read(ctx, "apt-get", "indextargets", "--no-release-info", "--format", "$(REPO_URI)") //nolint:errcheck // as above
+	urls, _ := t.Read(ctx, "apt-get", "indextargets", "--no-release-info", "--format", "$(REPO_URI)") //nolint:errcheck // as above
 	for _, url := range slices.Compact(slices.Sorted(strings.FieldsSeq(urls))) {
-		own.apt = append(own.apt, withoutUser(url))
+		own.apt = append(own.apt, WithoutUser(url))
 		if list, ok := strings.CutPrefix(url, "mirror+file:"); ok {
-			own.apt = append(own.apt, readMirrorList(list)...)
+			own.apt = append(own.apt, ReadMirrorList(list)...)
 		}
 	}
 	return own
@@ -55,8 +55,8 @@ var (
 	serverOfURL     = lazyregexp.New(`^[a-z]+://[^/$]+/`)
 )
 
-// expandVariables replaces the dnf variables that have a value, and leaves the others.
-func expandVariables(text string, variables map[string]string) string {
+// ExpandVariables replaces the dnf variables that have a value, and leaves the others.
+func ExpandVariables(text string, variables map[string]string) string {
 	return simpleVariable.ReplaceAllStringFunc(text, func(reference string) string {
 		if value, ok := variables[strings.Trim(reference, "${}")]; ok {
 			return value
@@ -78,21 +78,21 @@ func harmlessVariables(variables map[string]string) bool {
 // onOwnServer reports whether a host's URL leads to the server of this machine's repository with
 // the same ID, whatever dnf makes of the host's variables.
 func (o *ownRepositories) onOwnServer(id, url string, variables map[string]string) bool {
-	local := RPMRepository{Settings: section(o.dnf, id, rpmURLKeys)}
-	server := serverOfURL.FindString(expandVariables(local.url(), o.variables) + "/")
+	local := RPMRepository{Settings: Section(o.dnf, id, RPMURLKeys)}
+	server := serverOfURL.FindString(ExpandVariables(local.URL(), o.variables) + "/")
 	if server == "" || !singleURL.MatchString(url) || parentDirectory.MatchString(url) || !harmlessVariables(variables) {
 		return false
 	}
 
 	// The server must be spelled out in full. Any variable that remains is then in the path.
-	return strings.HasPrefix(expandVariables(url, variables)+"/", server)
+	return strings.HasPrefix(ExpandVariables(url, variables)+"/", server)
 }
 
 // mayUseCredentials reports whether this machine's credentials for a repository may be sent to
 // the location in a host's settings.
 func (o *ownRepositories) mayUseCredentials(repo RPMRepository, variables map[string]string) bool {
-	locations := pick(repo.Settings, rpmURLKeys)
-	if len(locations) != 1 || !o.onOwnServer(repo.ID, repo.url(), variables) {
+	locations := Pick(repo.Settings, RPMURLKeys)
+	if len(locations) != 1 || !o.onOwnServer(repo.ID, repo.URL(), variables) {
 		return false
 	}
 	if locations["baseurl"] != "" {
@@ -100,23 +100,23 @@ func (o *ownRepositories) mayUseCredentials(repo RPMRepository, variables map[st
 	}
 
 	// dnf sends the credentials to every mirror in a list, so the host must not choose the list.
-	own := section(o.dnf, repo.ID, slices.Collect(maps.Keys(locations)))
+	own := Section(o.dnf, repo.ID, slices.Collect(maps.Keys(locations)))
 	return maps.Equal(locations, own)
 }
 
 // mayFetchKey reports whether a key's URL may be in a repository that has this machine's credentials.
 func (o *ownRepositories) mayFetchKey(id, url string, variables map[string]string) bool {
-	configuredHere := slices.Contains(splitURLs(o.dnf[[2]string{id, "gpgkey"}]), url) && !strings.Contains(url, "$")
+	configuredHere := slices.Contains(SplitURLs(o.dnf[[2]string{id, "gpgkey"}]), url) && !strings.Contains(url, "$")
 	return configuredHere || o.onOwnServer(id, url, variables)
 }
 
-// splitURLs splits a list in dnf's configuration.
-func splitURLs(list string) []string { return strings.Fields(strings.ReplaceAll(list, ",", " ")) }
+// SplitURLs splits a list in dnf's configuration.
+func SplitURLs(list string) []string { return strings.Fields(strings.ReplaceAll(list, ",", " ")) }
 
 // hasRPMRepository reports whether this machine has a host's repository, under any ID.
 func (o *ownRepositories) hasRPMRepository(url string, variables map[string]string) bool {
 	for key, configured := range o.dnf {
-		if !slices.Contains(rpmURLKeys, key[1]) || !sameURL(configured, url) {
+		if !slices.Contains(RPMURLKeys, key[1]) || !sameURL(configured, url) {
 			continue
 		}
 		isLocalPath := strings.HasPrefix(url, "file:") && harmlessVariables(variables)
@@ -149,11 +149,11 @@ func (x *Export) unfamiliar() (urls []string) {
 		}
 
 		for _, repo := range x.rpmRepositories(&s.Sources) {
-			for _, location := range pick(repo.Settings, rpmURLKeys) {
+			for _, location := range Pick(repo.Settings, RPMURLKeys) {
 				if x.own.hasRPMRepository(location, s.Variables) {
 					continue
 				}
-				for _, url := range splitURLs(expandVariables(location, s.Variables)) {
+				for _, url := range SplitURLs(ExpandVariables(location, s.Variables)) {
 					if !isAllowed(url) || !harmlessVariables(s.Variables) {
 						urls = append(urls, url)
 					}

@@ -39,6 +39,6 @@ func FuzzParseOrder(f *testing.F) {
 		if o.Operation != Scan && (o.Operation != Install || o.Preview) {
 			t.Errorf("accepted %+v", o)
 		}
-		times{}.learn(o.FirstSeen) // must not panic
+		FirstSeen{}.Learn(o.FirstSeen) // must not panic
 	})
 }

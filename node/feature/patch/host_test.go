@@ -14,7 +14,7 @@ import (
 
 // testHost is a folder in which a real package manager works as if it were a host.
 type testHost struct {
-	*tools
+	*Tools
 	t        *testing.T
 	commands int
 }
@@ -30,7 +30,7 @@ func newTestHost(t *testing.T, osRelease string, needs ...string) *testHost {
 			t.Skipf("%s is not installed", name)
 		}
 	}
-	h := &testHost{tools: &tools{log: io.Discard, root: t.TempDir()}, t: t}
+	h := &testHost{Tools: &Tools{Log: io.Discard, Root: t.TempDir()}, t: t}
 	h.write("/etc/os-release", osRelease)
 	h.write("/state/lock", "")
 	return h
@@ -38,10 +38,10 @@ func newTestHost(t *testing.T, osRelease string, needs ...string) *testHost {
 
 func (h *testHost) write(name, text string) {
 	h.t.Helper()
-	if err := os.MkdirAll(filepath.Dir(h.path(name)), 0o755); err != nil {
+	if err := os.MkdirAll(filepath.Dir(h.Path(name)), 0o755); err != nil {
 		h.t.Fatal(err)
 	}
-	if err := os.WriteFile(h.path(name), []byte(text), 0o755); err != nil {
+	if err := os.WriteFile(h.Path(name), []byte(text), 0o755); err != nil {
 		h.t.Fatal(err)
 	}
 }
@@ -62,7 +62,7 @@ func (h *testHost) program(name, options string) {
 // sh runs a script in the folder, with the host's programs first on the PATH.
 func (h *testHost) sh(script string) string {
 	h.t.Helper()
-	out, err := h.read(h.t.Context(), "/bin/sh", "-ec", `cd "$0"; PATH="$0/usr/local/bin:$PATH"; `+script, h.root)
+	out, err := h.Read(h.t.Context(), "/bin/sh", "-ec", `cd "$0"; PATH="$0/usr/local/bin:$PATH"; `+script, h.Root)
 	if err != nil {
 		h.t.Fatalf("%s: %v\n%s", script, err, out)
 	}
@@ -72,14 +72,14 @@ func (h *testHost) sh(script string) string {
 // run executes an order, with the given baseline rules or the default baseline.
 func (h *testHost) run(o Order, rules string) (r *Report, restart bool) {
 	h.commands++
-	if o.Dir = h.path("/state"); o.Command == "" {
+	if o.Dir = h.Path("/state"); o.Command == "" {
 		o.Command = fmt.Sprint("command-", h.commands)
 	}
 	if rules != "" {
-		system, _ := readRelease(h.path("/etc/os-release")).system()
+		system, _ := ReadRelease(h.Path("/etc/os-release")).System()
 		o.Baselines = []string{Carry("test", nil, []byte("OperatingSystem: "+system+"\n"+rules))}
 	}
-	return work(h.t.Context(), h.tools, o)
+	return work(h.t.Context(), h.Tools, o)
 }
 
 func (h *testHost) scan(rules string) *Report {
@@ -98,7 +98,7 @@ func (h *testHost) patch(list string, o Order, rules string) (plan, done *Report
 	}
 	for _, s := range plan.Plan.Steps {
 		want = slices.DeleteFunc(want, func(line string) bool {
-			return without([]string{line}, nil)[0].is(target{s.target().name, s.target().arch, s.From})
+			return TargetsWithout([]string{line}, nil)[0].SameVersion(Target{s.Target().Name, s.Target().Arch, s.From})
 		})
 		if s.To != "" {
 			want = append(want, s.Name+" "+s.To)
@@ -109,7 +109,7 @@ func (h *testHost) patch(list string, o Order, rules string) (plan, done *Report
 	got := strings.Split(h.sh(list), "\n")
 	slices.Sort(got)
 	if slices.Sort(want); !slices.Equal(got, want) {
-		h.t.Errorf("plan: %s\nunplanned: %v\nnot done: %v\n%s", planned(plan), without(got, want), without(want, got), done.Problem())
+		h.t.Errorf("plan: %s\nunplanned: %v\nnot done: %v\n%s", planned(plan), TargetsWithout(got, want), TargetsWithout(want, got), done.Problem())
 	}
 	var recorded []string
 	for _, c := range done.Changes {
@@ -137,7 +137,7 @@ func planned(r *Report) string {
 func states(r *Report) string {
 	var all []string
 	for _, p := range slices.SortedFunc(slices.Values(r.Patches), func(a, b Patch) int { return strings.Compare(a.Name, b.Name) }) {
-		all = append(all, oneSpace(p.String()))
+		all = append(all, OneSpace(p.String()))
 	}
 	return strings.Join(all, " | ")
 }

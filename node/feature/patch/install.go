@@ -29,7 +29,7 @@ func (w *worker) begin(ctx context.Context) (*Run, error) {
 		return nil, err
 	}
 	if w.wu != nil && w.wu.offline() {
-		return nil, fmt.Errorf("%w; to install from the host's update server, delete %s", errScanOnly, w.wu.source.Catalogue)
+		return nil, fmt.Errorf("%w; to install from the host's update server, delete %s", ErrScanOnly, w.wu.Source.Catalogue)
 	}
 
 	patches = w.fetchPatches(ctx, patches)
@@ -99,13 +99,13 @@ func (w *worker) fetchPatches(ctx context.Context, patches []Patch) []Patch {
 		if err != nil {
 			// After a failed download, patches that need each other are tried separately and do not
 			// resolve. Report the download as the cause.
-			if fetchErr != nil && !locked(err) {
+			if fetchErr != nil && !Locked(err) {
 				return fetchErr
 			}
 			return err
 		}
 
-		err = w.m.fetch(ctx, req)
+		err = w.m.Fetch(ctx, req)
 		if err != nil {
 			fetchErr = err
 		}
@@ -215,11 +215,11 @@ func (w *worker) change(ctx context.Context, open *Run) error {
 
 	// Save the package list first, so that the changes can be recorded even after a crash.
 	if open.Before == nil {
-		packages, err := w.m.installed(ctx)
+		packages, err := w.m.Installed(ctx)
 		if err != nil {
 			return err
 		}
-		open.Before = packageLines(packages)
+		open.Before = PackageLines(packages)
 	}
 	open.Ready = true
 	if err := w.saved.save(w.o.Dir); err != nil {
@@ -232,7 +232,7 @@ func (w *worker) change(ctx context.Context, open *Run) error {
 		if err := w.scan(ctx); err != nil {
 			return err
 		}
-		patches = remaining(patches, w.found.packages)
+		patches = remaining(patches, w.found.Packages)
 	}
 
 	w.installAll(ctx, patches)
@@ -249,7 +249,7 @@ func (w *worker) repairDatabase(ctx context.Context) {
 
 	ctx = context.WithoutCancel(ctx)
 	w.interrupted(ctx)
-	if err := w.track(func() error { return w.m.repairDatabase(ctx, w.repairs) }); err != nil {
+	if err := w.track(func() error { return w.m.RepairDatabase(ctx, w.repairs) }); err != nil {
 		w.note("the package database needs repair: %v", err)
 	}
 }
@@ -257,9 +257,9 @@ func (w *worker) repairDatabase(ctx context.Context) {
 // repairs rejects the steps of a repair that the open run did not plan. Without one, it rejects all.
 func (w *worker) repairs(steps []Step) error {
 	if w.saved.Open == nil {
-		return new(Plan).allows(steps)
+		return new(Plan).Allows(steps)
 	}
-	return w.saved.Open.Plan.allows(steps)
+	return w.saved.Open.Plan.Allows(steps)
 }
 
 // installAll installs patches. If that fails, it installs as many of them as it can.
@@ -274,7 +274,7 @@ func (w *worker) installAll(ctx context.Context, patches []Patch) {
 
 	// Resolve before every attempt: the previous lock holder may have changed the packages.
 	resolved := false
-	err := retryWhileLocked(ctx, func() error {
+	err := RetryWhileLocked(ctx, func() error {
 		req, _, err := w.resolve(ctx, patches)
 		resolved = err == nil
 		if err != nil {
@@ -287,16 +287,16 @@ func (w *worker) installAll(ctx context.Context, patches []Patch) {
 	}
 
 	var repairErr error
-	if err != nil && !locked(err) {
-		repairErr = w.track(func() error { return w.m.repairDatabase(context.WithoutCancel(ctx), w.repairs) })
+	if err != nil && !Locked(err) {
+		repairErr = w.track(func() error { return w.m.RepairDatabase(context.WithoutCancel(ctx), w.repairs) })
 	}
 
 	// The package database decides what was installed, not the exit code.
-	packages, listErr := w.m.installed(ctx)
-	unresolvable := err != nil && !resolved && !locked(err)
+	packages, listErr := w.m.Installed(ctx)
+	unresolvable := err != nil && !resolved && !Locked(err)
 	for _, p := range patches {
 		switch {
-		case has(packages, p.target()):
+		case HasInstalled(packages, p.Target()):
 			delete(w.failures, p.Name)
 		case unresolvable && w.failures[p.Name] != "":
 			// It needs the other patches, so keep the reason why they failed together.
@@ -312,7 +312,7 @@ func (w *worker) installAll(ctx context.Context, patches []Patch) {
 	if err == nil || len(patches) == 1 {
 		return
 	}
-	if listErr != nil || locked(err) {
+	if listErr != nil || Locked(err) {
 		return // a smaller transaction would not help
 	}
 
@@ -326,16 +326,16 @@ func (w *worker) installAll(ctx context.Context, patches []Patch) {
 	w.installAll(ctx, rest[len(rest)/2:])
 }
 
-// has reports whether a version is completely installed.
-func has(packages []pkg, t target) bool {
-	return slices.ContainsFunc(packages, func(p pkg) bool { return p.is(t) && p.broken == "" })
+// HasInstalled reports whether a version is completely installed.
+func HasInstalled(packages []Package, t Target) bool {
+	return slices.ContainsFunc(packages, func(p Package) bool { return p.SameVersion(t) && p.Broken == "" })
 }
 
 // remaining returns the patches that are not installed. One that failed during configuration
 // is not retried.
-func remaining(patches []Patch, packages []pkg) []Patch {
+func remaining(patches []Patch, packages []Package) []Patch {
 	return slices.DeleteFunc(slices.Clone(patches), func(p Patch) bool {
-		return slices.ContainsFunc(packages, func(q pkg) bool { return q.is(p.target()) && q.broken != cutOff })
+		return slices.ContainsFunc(packages, func(q Package) bool { return q.SameVersion(p.Target()) && q.Broken != CutOff })
 	})
 }
 
@@ -385,7 +385,7 @@ func (w *worker) finish(ctx context.Context, cause error) error {
 		w.saved.keepHealth(&open.Order)
 		if open.Problem != "" {
 			w.saved.Trouble = open.Problem
-			w.saved.Unchecked = union(w.saved.Unchecked, open.Services)
+			w.saved.Unchecked = Union(w.saved.Unchecked, open.Services)
 		}
 	}
 

@@ -16,26 +16,26 @@ func (w *worker) loadReference(ctx context.Context) error {
 		return nil
 	}
 
-	w.like = new(reference)
-	packages, err := w.m.installed(ctx)
+	w.like = new(Reference)
+	packages, err := w.m.Installed(ctx)
 	if err != nil {
 		return err
 	}
 
-	like, err := parseReference(w.o.Like, PlatformOf(w.product, packageLines(packages)))
+	like, err := ParseReference(w.o.Like, PlatformOf(w.product, PackageLines(packages)))
 	if err != nil {
 		return err
 	}
 	w.like = like
-	w.r.Like = like.hosts
+	w.r.Like = like.Hosts
 	return nil
 }
 
-// absent lists the reference's versions that are not installed.
-func (r *reference) absent(packages []pkg) (all []target) {
-	for _, name := range slices.Sorted(maps.Keys(r.versions)) {
-		for _, t := range r.versions[name] {
-			if !has(packages, t) {
+// Absent lists the reference's versions that are not installed.
+func (r *Reference) Absent(packages []Package) (all []Target) {
+	for _, name := range slices.Sorted(maps.Keys(r.Versions)) {
+		for _, t := range r.Versions[name] {
+			if !HasInstalled(packages, t) {
 				all = append(all, t)
 			}
 		}
@@ -44,52 +44,52 @@ func (r *reference) absent(packages []pkg) (all []target) {
 }
 
 // selects reports whether an offer makes a package the same as on the reference hosts.
-func (r *reference) selects(p *pkg, v verdict) bool {
-	want, ok := r.of(v.target)
-	if !ok || want.version != v.version {
+func (r *Reference) selects(p *Package, v verdict) bool {
+	want, ok := r.Of(v.Target)
+	if !ok || want.Version != v.Version {
 		return false
 	}
 
 	// A replacement is selected only if the reference hosts no longer have the original.
-	_, kept := r.of(p.target)
-	return v.name == p.name || !kept
+	_, kept := r.Of(p.Target)
+	return v.Name == p.Name || !kept
 }
 
 // compareWithReference makes a version that cannot be installed a failure, and notes the
 // packages that stay different.
-func (w *worker) compareWithReference(f *found) {
-	f.like = w.like
-	if w.like == nil || len(w.like.versions) == 0 {
+func (w *worker) compareWithReference(f *Found) {
+	f.Like = w.like
+	if w.like == nil || len(w.like.Versions) == 0 {
 		return
 	}
 
 	// A version that the reference hosts have counts as requested.
-	for _, u := range f.onRequest {
-		if want, ok := w.like.of(u.target); ok && u.is(want) {
-			f.updates[u.id()] = append(f.updates[u.id()], u)
+	for _, u := range f.OnRequest {
+		if want, ok := w.like.Of(u.Target); ok && u.SameVersion(want) {
+			f.Updates[u.ID()] = append(f.Updates[u.ID()], u)
 		}
 	}
 
 	var newer, unknown, gone []string
-	for _, p := range f.newest() {
-		id := p.id()
-		want, ok := w.like.of(p.target)
+	for _, p := range f.Newest() {
+		id := p.ID()
+		want, ok := w.like.Of(p.Target)
 		if !ok {
-			if len(f.updates[id]) > 0 {
+			if len(f.Updates[id]) > 0 {
 				unknown = append(unknown, id)
 			}
 			continue
 		}
 
-		offered := slices.ContainsFunc(f.updates[id], func(u update) bool { return u.is(want) })
-		switch order := f.compare(want.version, p.version); {
+		offered := slices.ContainsFunc(f.Updates[id], func(u Update) bool { return u.SameVersion(want) })
+		switch order := f.Compare(want.Version, p.Version); {
 		case order < 0:
 			newer = append(newer, id)
 		case order > 0 && !offered:
-			f.updates[id] = append(f.updates[id], update{target: want, hold: unavailable})
-			if !p.held {
+			f.Updates[id] = append(f.Updates[id], Update{Target: want, Hold: UnavailableReason})
+			if !p.Held {
 				gone = append(gone, id)
-				w.failures[id] = fmt.Sprintf("no source or peer offers %s, the version on %s", want.version, w.like.hosts)
+				w.failures[id] = fmt.Sprintf("no source or peer offers %s, the version on %s", want.Version, w.like.Hosts)
 			}
 		}
 	}
@@ -99,28 +99,28 @@ func (w *worker) compareWithReference(f *found) {
 	}
 	if len(gone) > 0 {
 		w.note("the installation fails for versions that are no longer offered; patch %s again, with --via so that a peer keeps them: %s",
-			w.like.hosts, abbreviate(gone))
+			w.like.Hosts, Abbreviate(gone))
 	}
 	if len(newer) > 0 {
-		w.note("newer than on %s, and not downgraded: %s", w.like.hosts, abbreviate(newer))
+		w.note("newer than on %s, and not downgraded: %s", w.like.Hosts, Abbreviate(newer))
 	}
 	if len(unknown) > 0 {
-		w.note("not installed on %s, so not selected for an update: %s", w.like.hosts, abbreviate(unknown))
+		w.note("not installed on %s, so not selected for an update: %s", w.like.Hosts, Abbreviate(unknown))
 	}
 }
 
-// permits returns an error if a step installs a dependency at a different version than the
+// Permits returns an error if a step installs a dependency at a different version than the
 // reference hosts have.
-func (r *reference) permits(s *Step) error {
+func (r *Reference) Permits(s *Step) error {
 	if r == nil || s.To == "" {
 		return nil
 	}
 
-	want, ok := r.of(s.target())
+	want, ok := r.Of(s.Target())
 	if !ok {
-		s.Reason += " (not on " + r.hosts + ")"
-	} else if want.version != s.To {
-		return fmt.Errorf("it would %s, but the version on %s is %s", s, r.hosts, want.version)
+		s.Reason += " (not on " + r.Hosts + ")"
+	} else if want.Version != s.To {
+		return fmt.Errorf("it would %s, but the version on %s is %s", s, r.Hosts, want.Version)
 	}
 	return nil
 }

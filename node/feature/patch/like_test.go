@@ -68,12 +68,12 @@ func TestReferenceSize(t *testing.T) {
 	if size := len(like(t, "Debian12", packages...)[0]); size > 32<<10 {
 		t.Errorf("2,000 packages take %d bytes", size)
 	}
-	_, err := parseReference(like(t, "Debian12", strings.Repeat("a", maxReference)+".all 1"), "Debian12/noarch")
+	_, err := ParseReference(like(t, "Debian12", strings.Repeat("a", maxReference)+".all 1"), "Debian12/noarch")
 	contains(t, fmt.Sprint(err), "exceeds the limit of 2 MiB")
 }
 
 func TestReferenceFormat(t *testing.T) {
-	r, err := parseReference([]string{"1\nDebian12/amd64\nweb1\nH4sIAAAAAAAAA0vUS8xNMTNRMLQy0jXmStJL1kvMyVEwAQDn1K0YFwAAAA=="}, "Debian12/amd64")
+	r, err := ParseReference([]string{"1\nDebian12/amd64\nweb1\nH4sIAAAAAAAAA0vUS8xNMTNRMLQy0jXmStJL1kvMyVEwAQDn1K0YFwAAAA=="}, "Debian12/amd64")
 	testcheck.NoError(t, err)
 	same(t, "reference", fmt.Sprint(*r), "{web1 map[a:[{a amd64 1:2-3}] b.c:[{b.c all 4}]]}")
 }
@@ -83,9 +83,9 @@ func FuzzParseReference(f *testing.F) {
 		f.Add(like(f, "Debian12", line)[0])
 	}
 	f.Fuzz(func(t *testing.T, entry string) {
-		if r, err := parseReference([]string{entry}, "Debian12/noarch"); err == nil {
-			for _, v := range r.absent(nil) {
-				if v.name[0] == '-' || strings.ContainsAny(v.line(), "/*\n") {
+		if r, err := ParseReference([]string{entry}, "Debian12/noarch"); err == nil {
+			for _, v := range r.Absent(nil) {
+				if v.Name[0] == '-' || strings.ContainsAny(v.Line(), "/*\n") {
 					t.Errorf("accepted %q", v)
 				}
 			}

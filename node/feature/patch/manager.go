@@ -6,64 +6,66 @@ import (
 	"time"
 )
 
-// manager is a host's package manager. It reports facts and runs requests, and knows nothing
+// Manager is a host's package manager. It reports facts and runs requests, and knows nothing
 // about baselines. Unparsable output is an error, never an empty list.
-type manager interface {
-	// refresh downloads the package lists. Any source that cannot be read is an error.
+type Manager interface {
+	// UpdateLists downloads the package lists. Any source that cannot be read is an error.
 	// No other method may download lists, or an installation could differ from its plan.
-	refresh(ctx context.Context) error
+	UpdateLists(ctx context.Context) error
 
-	// installed lists every installed version of every package.
-	installed(ctx context.Context) ([]pkg, error)
+	// Installed lists every installed version of every package.
+	Installed(ctx context.Context) ([]Package, error)
 
-	// inspect returns the installed packages and the available updates.
-	inspect(ctx context.Context) (*found, error)
+	// Inspect returns the installed packages and the available updates.
+	Inspect(ctx context.Context) (*Found, error)
 
-	// files lists the paths that installed packages own.
-	files(ctx context.Context, packages []target) ([]string, error)
+	// Files lists the paths that installed packages own.
+	Files(ctx context.Context, packages []Target) ([]string, error)
 
-	// resolve returns every change that install would make, or why it cannot run.
-	resolve(ctx context.Context, req request) ([]Step, error)
+	// Resolve returns every change that install would make, or why it cannot run.
+	Resolve(ctx context.Context, req InstallRequest) ([]Step, error)
 
-	// fetch downloads what install needs.
-	fetch(ctx context.Context, req request) error
+	// Fetch downloads what install needs.
+	Fetch(ctx context.Context, req InstallRequest) error
 
-	// install runs a request and keeps "automatically installed" marks. It must not wait
+	// Install runs a request and keeps "automatically installed" marks. It must not wait
 	// for a lock (see tools.once and locked): the caller resolves again before it retries.
-	install(ctx context.Context, req request) error
+	Install(ctx context.Context, req InstallRequest) error
 
-	// repairDatabase finishes an interrupted transaction. It calls allow before it adds a package
+	// RepairDatabase finishes an interrupted transaction. It calls allow before it adds a package
 	// version, or removes anything but the older half of a duplicate.
-	repairDatabase(ctx context.Context, allow func([]Step) error) error
+	RepairDatabase(ctx context.Context, allow func([]Step) error) error
 }
 
-// target is one version of a package. An rpm's epoch 0 is left out.
-type target struct{ name, arch, version string }
+// Target is one version of a package. An rpm's epoch 0 is left out.
+type Target struct{ Name, Arch, Version string }
 
-func (t target) id() string {
-	if t.arch == "" && !strings.Contains(t.name, ".") { // a Windows update
-		return t.name
+func (t Target) ID() string {
+	if t.Arch == "" && !strings.Contains(t.Name, ".") { // a Windows update
+		return t.Name
 	}
-	return t.name + "." + t.arch
+	return t.Name + "." + t.Arch
 }
 
-// is reports whether two targets are the same version of the same package.
-func (t target) is(other target) bool { return t.samePackage(other) && t.version == other.version }
+// SameVersion reports whether two targets are the same version of the same package.
+func (t Target) SameVersion(other Target) bool {
+	return t.SamePackage(other) && t.Version == other.Version
+}
 
-// samePackage allows for packages that change to or from being architecture-independent.
-func (t target) samePackage(other target) bool {
-	if t.name != other.name {
+// SamePackage allows for packages that change to or from being architecture-independent.
+func (t Target) SamePackage(other Target) bool {
+	if t.Name != other.Name {
 		return false
 	}
-	return t.arch == other.arch || t.archIndependent() || other.archIndependent()
+	return t.Arch == other.Arch || t.archIndependent() || other.archIndependent()
 }
 
-func (t target) archIndependent() bool {
-	return t.arch == "all" || t.arch == "noarch"
+func (t Target) archIndependent() bool {
+	return t.Arch == "all" || t.Arch == "noarch"
 }
 
-// splitID splits "name.arch".
-func splitID(id string) (name, arch string) {
+// SplitID splits "name.arch".
+func SplitID(id string) (name, arch string) {
 	i := strings.LastIndexByte(id, '.')
 	if i < 0 {
 		return id, ""
@@ -71,85 +73,85 @@ func splitID(id string) (name, arch string) {
 	return id[:i], id[i+1:]
 }
 
-// request is one transaction for a package manager.
-type request struct {
-	install []target // exactly these versions; some may be installed already
-	exclude []target // must not be installed, not even as weak dependencies
-	prefer  []target // a hint: versions to take if a dependency needs these packages
-	remove  bool     // conflicts may be resolved by removing packages
+// InstallRequest is one transaction for a package manager.
+type InstallRequest struct {
+	Install []Target // exactly these versions; some may be installed already
+	Exclude []Target // must not be installed, not even as weak dependencies
+	Prefer  []Target // a hint: versions to take if a dependency needs these packages
+	Remove  bool     // conflicts may be resolved by removing packages
 
-	downgrade bool // the versions to install are older, and may exist only in the cache
+	Downgrade bool // the versions to install are older, and may exist only in the cache
 }
 
-// pkg is an installed package.
-type pkg struct {
-	target
-	section, priority string
-	held              bool      // the host forbids any change to it
-	thirdParty        bool      // its vendor is known not to be the distribution
-	broken            string    // why it is not completely installed
-	installed         time.Time // zero if unknown
+// Package is an installed package.
+type Package struct {
+	Target
+	Section, Priority string
+	Held              bool      // the host forbids any change to it
+	ThirdParty        bool      // its vendor is known not to be the distribution
+	Broken            string    // why it is not completely installed
+	InstalledTime     time.Time // zero if unknown
 }
 
-// source is a package repository.
-type source struct {
-	names      []string // for the Repository filter; the first one is displayed
-	origin     string   // publisher, where fixes are known only by their source
-	classifies bool     // the repository marks its security updates
+// Source is a package repository.
+type Source struct {
+	Names      []string // for the Repository filter; the first one is displayed
+	Origin     string   // publisher, where fixes are known only by their source
+	Classifies bool     // the repository marks its security updates
 }
 
-// update is an available version that would replace an installed package: a newer one,
+// Update is an available version that would replace an installed package: a newer one,
 // or another package that obsoletes it.
-type update struct {
-	target
-	sources []*source
-	hold    string // why the host's configuration forbids it: heldReason or pinnedReason
+type Update struct {
+	Target
+	Sources []*Source
+	Hold    string // why the host's configuration forbids it: heldReason or pinnedReason
 }
 
-// fix records that a package version, and every later one, corrects an issue.
-type fix struct {
-	name, version  string
-	classification string    // Security, Bugfix, Enhancement, ...
-	severity       string    // Critical, Important, Moderate or Medium, Low; empty if not published
-	origin         string    // if set, only later versions from this origin are known to have it
-	ids            []string  // the advisory, then its CVEs
-	released       time.Time // zero if not published
+// Fix records that a package version, and every later one, corrects an issue.
+type Fix struct {
+	Name, Version  string
+	Classification string    // Security, Bugfix, Enhancement, ...
+	Severity       string    // Critical, Important, Moderate or Medium, Low; empty if not published
+	Origin         string    // if set, only later versions from this origin are known to have it
+	IDs            []string  // the advisory, then its CVEs
+	Released       time.Time // zero if not published
 
 	properties map[string][]string // Windows updates only, by filter key
 }
 
-// found holds a host's installed packages and available updates. The lists need not be sorted.
-type found struct {
-	product  string // Debian12; set by the caller
-	compare  func(a, b string) int
-	plain    string    // classification of updates without a fix, if any
-	packages []pkg     // as manager.installed lists them
-	sources  []*source // all enabled ones
-	problems []string  // why sources are unreliable despite a successful refresh, with the remedy
-	notes    []string
-	like     *reference // selects the updates, if set; set by the caller
+// Found holds a host's installed packages and available updates. The lists need not be sorted.
+type Found struct {
+	Product  string // Debian12; set by the caller
+	Compare  func(a, b string) int
+	Plain    string    // classification of updates without a fix, if any
+	Packages []Package // as manager.installed lists them
+	Sources  []*Source // all enabled ones
+	Problems []string  // why sources are unreliable despite a successful refresh, with the remedy
+	Notes    []string
+	Like     *Reference // selects the updates, if set; set by the caller
 
-	updates map[string][]update // by pkg.id, including those that the host forbids
+	Updates map[string][]Update // by pkg.id, including those that the host forbids
 
-	// fixes maps pkg.id to the fixes of that package, whether or not they are installed or
+	// Fixes maps pkg.id to the fixes of that package, whether or not they are installed or
 	// available, and of packages that obsolete it. Fixes of packages that are not installed may be
 	// listed under their own ID, so that rejected advisories apply to new dependencies.
-	fixes map[string][]fix
+	Fixes map[string][]Fix
 
-	onRequest  []update // newer versions that are installed only on request, such as backports
-	deferred   []string // by pkg.id, the packages whose phased update is among onRequest
+	OnRequest  []Update // newer versions that are installed only on request, such as backports
+	Deferred   []string // by pkg.id, the packages whose phased update is among onRequest
 	standalone []*offer // Windows updates, installed or not; they belong to no package
 }
 
-// newest lists each package once. Kernels, for example, are installed several times.
-func (f *found) newest() (all []*pkg) {
+// Newest lists each package once. Kernels, for example, are installed several times.
+func (f *Found) Newest() (all []*Package) {
 	at := map[string]int{}
-	for i := range f.packages {
-		p := &f.packages[i]
-		if j, twice := at[p.id()]; !twice {
-			at[p.id()] = len(all)
+	for i := range f.Packages {
+		p := &f.Packages[i]
+		if j, twice := at[p.ID()]; !twice {
+			at[p.ID()] = len(all)
 			all = append(all, p)
-		} else if f.compare(p.version, all[j].version) > 0 {
+		} else if f.Compare(p.Version, all[j].Version) > 0 {
 			all[j] = p
 		}
 	}

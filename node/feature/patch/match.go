@@ -9,51 +9,51 @@ import (
 )
 
 // values returns the values that a baseline filter with the given key is matched against.
-func (f *found) values(p *pkg, u *update, x *fix, key string) []string {
+func (f *Found) values(p *Package, u *Update, x *Fix, key string) []string {
 	if x != nil && x.properties != nil {
 		return x.properties[key]
 	}
 
 	switch key {
 	case "PRODUCT":
-		return []string{f.product}
+		return []string{f.Product}
 	case "CLASSIFICATION":
-		return []string{x.classification}
+		return []string{x.Classification}
 	case "SEVERITY":
-		if severityRank(x.severity) == severityRank("Moderate") {
+		if SeverityRank(x.Severity) == SeverityRank("Moderate") {
 			return []string{"Moderate", "Medium"}
 		}
-		return []string{cmp.Or(x.severity, "None")}
+		return []string{cmp.Or(x.Severity, "None")}
 	case "PRIORITY":
-		return []string{p.priority}
+		return []string{p.Priority}
 	case "SECTION":
-		return []string{p.section}
+		return []string{p.Section}
 	case "NAME":
-		return []string{p.name, u.name}
+		return []string{p.Name, u.Name}
 	case "ARCH":
-		return []string{p.arch}
+		return []string{p.Arch}
 	case "VERSION":
-		return []string{u.version}
+		return []string{u.Version}
 	case "REPOSITORY":
 		var names []string
-		for _, s := range u.sources {
-			names = append(names, s.names...)
+		for _, s := range u.Sources {
+			names = append(names, s.Names...)
 		}
 		return names
 	case "ADVISORY_ID", "CVE_ID":
-		return x.ids
+		return x.IDs
 	}
 	return nil
 }
 
-// named reports whether a baseline's list matches a package version, either by name in one of
+// MatchesList reports whether a baseline's list matches a package version, either by name in one of
 // SSM's formats, or by advisory or CVE.
-func named(list []string, p target, ids []string) bool {
+func MatchesList(list []string, p Target, ids []string) bool {
 	if len(list) == 0 {
 		return false
 	}
 
-	version := p.version
+	version := p.Version
 	epoch, plain, ok := strings.Cut(version, ":")
 	if !ok {
 		epoch, plain = "0", version
@@ -61,25 +61,25 @@ func named(list []string, p target, ids []string) bool {
 	upstream, _, _ := strings.Cut(plain, "-")
 
 	forms := []string{
-		p.name,
-		p.id(),
-		p.name + "-" + upstream,
-		p.name + "-" + plain,
-		p.name + "-" + plain + "." + p.arch,
-		p.name + "-" + epoch + ":" + plain,
-		p.name + "-" + epoch + ":" + plain + "." + p.arch,
-		epoch + ":" + p.name + "-" + plain + "." + p.arch,
-		p.name + "=" + version,
-		p.name + "=" + plain,
-		p.name + ":" + p.arch,
-		p.id() + ":" + version,
+		p.Name,
+		p.ID(),
+		p.Name + "-" + upstream,
+		p.Name + "-" + plain,
+		p.Name + "-" + plain + "." + p.Arch,
+		p.Name + "-" + epoch + ":" + plain,
+		p.Name + "-" + epoch + ":" + plain + "." + p.Arch,
+		epoch + ":" + p.Name + "-" + plain + "." + p.Arch,
+		p.Name + "=" + version,
+		p.Name + "=" + plain,
+		p.Name + ":" + p.Arch,
+		p.ID() + ":" + version,
 	}
 	forms = append(forms, ids...)
 	return slices.ContainsFunc(list, func(pattern string) bool { return definition.Fits(pattern, forms) })
 }
 
 // matches reports whether an update and its fix pass all of the filters.
-func (f *found) matches(filters []definition.Filter, p *pkg, u *update, x *fix) bool {
+func (f *Found) matches(filters []definition.Filter, p *Package, u *Update, x *Fix) bool {
 	for _, filter := range filters {
 		values := f.values(p, u, x, filter.Key)
 		if !slices.ContainsFunc(filter.Values, func(pattern string) bool { return definition.Fits(pattern, values) }) {
@@ -94,28 +94,28 @@ func withKeys(filters []definition.Filter, keys ...string) []definition.Filter {
 	return slices.DeleteFunc(slices.Clone(filters), func(f definition.Filter) bool { return !slices.Contains(keys, f.Key) })
 }
 
-// unmatched returns the patterns that match no installed package, update or advisory.
+// Unmatched returns the patterns that match no installed package, update or advisory.
 // Installed packages match, so that repeating a command is not an error.
-func (f *found) unmatched(patterns []string) []string {
+func (f *Found) Unmatched(patterns []string) []string {
 	return slices.DeleteFunc(slices.Clone(patterns), f.hasMatch)
 }
 
-func (f *found) hasMatch(pattern string) bool {
+func (f *Found) hasMatch(pattern string) bool {
 	list := []string{pattern}
 	for _, o := range f.standalone {
-		if named(list, o.target, o.sum.ids) {
+		if MatchesList(list, o.Target, o.sum.IDs) {
 			return true
 		}
 	}
 
-	for _, p := range f.packages {
-		if named(list, p.target, nil) {
+	for _, p := range f.Packages {
+		if MatchesList(list, p.Target, nil) {
 			return true
 		}
-		if slices.ContainsFunc(f.updates[p.id()], func(u update) bool { return named(list, u.target, nil) }) {
+		if slices.ContainsFunc(f.Updates[p.ID()], func(u Update) bool { return MatchesList(list, u.Target, nil) }) {
 			return true
 		}
-		if slices.ContainsFunc(f.fixes[p.id()], func(x fix) bool { return definition.Fits(pattern, x.ids) }) {
+		if slices.ContainsFunc(f.Fixes[p.ID()], func(x Fix) bool { return definition.Fits(pattern, x.IDs) }) {
 			return true
 		}
 	}

@@ -9,52 +9,52 @@ import (
 
 // offer is an update together with the fixes that it brings.
 type offer struct {
-	update
-	grounds []fix // a rule approves the offer if it approves one of these
-	sum     fix   // all of its fixes merged, for display and for matching name lists
+	Update
+	grounds []Fix // a rule approves the offer if it approves one of these
+	sum     Fix   // all of its fixes merged, for display and for matching name lists
 	secures bool  // this is the oldest offer that contains one of the security fixes
 }
 
 // named reports whether a baseline's list names the offer, or the package that it obsoletes.
-func (o *offer) named(list []string, p *pkg) bool {
-	if named(list, o.target, o.sum.ids) {
+func (o *offer) named(list []string, p *Package) bool {
+	if MatchesList(list, o.Target, o.sum.IDs) {
 		return true
 	}
-	return o.name != p.name && named(list, target{name: p.name, arch: p.arch}, nil)
+	return o.Name != p.Name && MatchesList(list, Target{Name: p.Name, Arch: p.Arch}, nil)
 }
 
 // chosen is like named, but for approval lists. An advisory selects only the offers that have
 // it in grounds, not a vendor's later version.
-func (o *offer) chosen(list []string, p *pkg) bool {
-	own := offer{update: o.update}
+func (o *offer) chosen(list []string, p *Package) bool {
+	own := offer{Update: o.Update}
 	for _, x := range o.grounds {
-		own.sum.ids = append(own.sum.ids, x.ids...)
+		own.sum.IDs = append(own.sum.IDs, x.IDs...)
 	}
 	return own.named(list, p)
 }
 
 // has reports whether an update is known to contain a fix.
-func (f *found) has(u *update, x *fix) bool {
-	if u.name != x.name {
+func (f *Found) has(u *Update, x *Fix) bool {
+	if u.Name != x.Name {
 		return false
 	}
 
-	switch order := f.compare(u.version, x.version); {
+	switch order := f.Compare(u.Version, x.Version); {
 	case order < 0:
 		return false
-	case order == 0, x.origin == "":
+	case order == 0, x.Origin == "":
 		return true
 	}
 	// A later version from another publisher may lack the fix.
-	return slices.ContainsFunc(u.sources, func(s *source) bool { return s.origin == x.origin })
+	return slices.ContainsFunc(u.Sources, func(s *Source) bool { return s.Origin == x.Origin })
 }
 
 // missingFixes are the fixes that an installed package lacks, the newest first.
-func (f *found) missingFixes(p *pkg) []fix {
-	fixes := slices.DeleteFunc(slices.Clone(f.fixes[p.id()]), func(x fix) bool {
-		return x.name == p.name && f.compare(x.version, p.version) <= 0
+func (f *Found) missingFixes(p *Package) []Fix {
+	fixes := slices.DeleteFunc(slices.Clone(f.Fixes[p.ID()]), func(x Fix) bool {
+		return x.Name == p.Name && f.Compare(x.Version, p.Version) <= 0
 	})
-	slices.SortStableFunc(fixes, func(a, b fix) int { return f.compare(b.version, a.version) })
+	slices.SortStableFunc(fixes, func(a, b Fix) int { return f.Compare(b.Version, a.Version) })
 	return fixes
 }
 
@@ -64,32 +64,32 @@ func (f *found) missingFixes(p *pkg) []fix {
 // a mirror that prunes versions does not delay approval. It also justifies later versions in
 // the same repository, from their own dates. A fix that no source has gets an offer that
 // cannot be installed.
-func (f *found) offers(p *pkg, firstSeen func(version string) time.Time) (all []*offer) {
-	for _, u := range f.updates[p.id()] {
-		if u.name != p.name || f.compare(u.version, p.version) > 0 {
-			if p.held {
-				u.hold = heldReason
+func (f *Found) offers(p *Package, firstSeen func(version string) time.Time) (all []*offer) {
+	for _, u := range f.Updates[p.ID()] {
+		if u.Name != p.Name || f.Compare(u.Version, p.Version) > 0 {
+			if p.Held {
+				u.Hold = HeldReason
 			}
-			all = append(all, &offer{update: u})
+			all = append(all, &offer{Update: u})
 		}
 	}
 
 	fixes := f.missingFixes(p)
 	for _, x := range fixes {
-		if x.name == p.name && !slices.ContainsFunc(all, func(o *offer) bool { return f.has(&o.update, &x) }) {
-			all = append(all, &offer{update: update{target: target{p.name, p.arch, x.version}, hold: unavailable}})
+		if x.Name == p.Name && !slices.ContainsFunc(all, func(o *offer) bool { return f.has(&o.Update, &x) }) {
+			all = append(all, &offer{Update: Update{Target: Target{p.Name, p.Arch, x.Version}, Hold: UnavailableReason}})
 		}
 	}
 
 	// The key is empty for p's own versions, which therefore come last.
 	nameKey := func(o *offer) string {
-		if o.name == p.name {
+		if o.Name == p.Name {
 			return ""
 		}
-		return o.name
+		return o.Name
 	}
 	slices.SortStableFunc(all, func(a, b *offer) int {
-		return cmp.Or(strings.Compare(nameKey(b), nameKey(a)), f.compare(b.version, a.version))
+		return cmp.Or(strings.Compare(nameKey(b), nameKey(a)), f.Compare(b.Version, a.Version))
 	})
 
 	f.attachFixes(all, fixes, firstSeen)
@@ -97,20 +97,20 @@ func (f *found) offers(p *pkg, firstSeen func(version string) time.Time) (all []
 }
 
 // attachFixes fills in the fixes and grounds of a package's offers. Both lists are newest first.
-func (f *found) attachFixes(all []*offer, fixes []fix, firstSeen func(version string) time.Time) {
+func (f *Found) attachFixes(all []*offer, fixes []Fix, firstSeen func(version string) time.Time) {
 	carriers := make([]*offer, len(fixes)) // the oldest offer that contains each fix
 	for _, o := range slices.Backward(all) {
-		date := firstSeen(o.version)
-		if i := slices.IndexFunc(fixes, func(x fix) bool { return x.name == o.name && x.version == o.version }); i >= 0 {
-			date = cmp.Or(fixes[i].released, date)
-		} else if o.hold != unavailable {
+		date := firstSeen(o.Version)
+		if i := slices.IndexFunc(fixes, func(x Fix) bool { return x.Name == o.Name && x.Version == o.Version }); i >= 0 {
+			date = cmp.Or(fixes[i].Released, date)
+		} else if o.Hold != UnavailableReason {
 			// A version without a fix of its own can be approved as a plain update.
-			o.grounds = []fix{{classification: f.plain, released: date}}
+			o.grounds = []Fix{{Classification: f.Plain, Released: date}}
 		}
-		o.sum = fix{classification: f.plain, released: date}
+		o.sum = Fix{Classification: f.Plain, Released: date}
 
 		for i, x := range slices.Backward(fixes) {
-			if !f.has(&o.update, &x) {
+			if !f.has(&o.Update, &x) {
 				continue
 			}
 			o.sum.add(&x)
@@ -118,14 +118,14 @@ func (f *found) attachFixes(all []*offer, fixes []fix, firstSeen func(version st
 			switch first := carriers[i]; {
 			case first == nil:
 				carriers[i] = o
-				if x.classification == security {
+				if x.Classification == SecurityClass {
 					o.secures = true
 				}
-				if x.released.IsZero() {
-					x.released = firstSeen(x.version)
+				if x.Released.IsZero() {
+					x.Released = firstSeen(x.Version)
 				}
-			case slices.ContainsFunc(o.sources, func(s *source) bool { return slices.Contains(first.sources, s) }):
-				x.released = date
+			case slices.ContainsFunc(o.Sources, func(s *Source) bool { return slices.Contains(first.Sources, s) }):
+				x.Released = date
 			default:
 				continue // another repository: the offer has the fix, but is not approved for it
 			}
@@ -135,22 +135,22 @@ func (f *found) attachFixes(all []*offer, fixes []fix, firstSeen func(version st
 }
 
 // add merges another fix into a sum.
-func (sum *fix) add(x *fix) {
-	if sum.classification != security {
-		sum.classification = x.classification
+func (sum *Fix) add(x *Fix) {
+	if sum.Classification != SecurityClass {
+		sum.Classification = x.Classification
 	}
-	if sum.severity == "" || severityRank(x.severity) > severityRank(sum.severity) {
-		sum.severity = x.severity
+	if sum.Severity == "" || SeverityRank(x.Severity) > SeverityRank(sum.Severity) {
+		sum.Severity = x.Severity
 	}
-	for _, id := range x.ids {
-		if !slices.Contains(sum.ids, id) {
-			sum.ids = append(sum.ids, id)
+	for _, id := range x.IDs {
+		if !slices.Contains(sum.IDs, id) {
+			sum.IDs = append(sum.IDs, id)
 		}
 	}
 }
 
-// severityRank orders severities; 0 is unrated. Amazon says Medium for Moderate.
-func severityRank(severity string) int {
+// SeverityRank orders severities; 0 is unrated. Amazon says Medium for Moderate.
+func SeverityRank(severity string) int {
 	switch strings.ToLower(severity) {
 	case "low":
 		return 1

@@ -133,7 +133,7 @@ func parseOrder(s *document.Step) (o Order, err error) {
 	}
 
 	for _, line := range o.Hold {
-		if _, err := parseTarget(line); err != nil {
+		if _, err := ParseTarget(line); err != nil {
 			return o, fleet.Errorf(fleet.Invalid, "Hold: %w", err)
 		}
 	}

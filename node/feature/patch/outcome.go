@@ -11,7 +11,7 @@ import (
 
 // The result of a scan or installation in one line, which the host signs.
 
-const servicesDown = "services that ran before do not run: "
+const ServicesDown = "services that ran before do not run: "
 
 // Problem is why an operation did not succeed, or "". Missing patches do not fail a scan.
 func (r *Report) Problem() string {
@@ -22,7 +22,7 @@ func (r *Report) Problem() string {
 	case r.Drained != "":
 		return r.Drained
 	case r.Operation == Install && len(r.Stopped) > 0:
-		return servicesDown + strings.Join(r.Stopped, ", ")
+		return ServicesDown + strings.Join(r.Stopped, ", ")
 	case r.Operation == Install && len(failed) > 0:
 		return fmt.Sprintf("%s: %s%s", failed[0].Name, failed[0].Reason, andMore(len(failed)-1))
 	}
@@ -36,12 +36,12 @@ func andMore(n int) string {
 	return fmt.Sprintf(", and %d more", n)
 }
 
-// remark is what a successful installation has left undone.
-func (r *Report) remark(undo bool) fleet.PatchRemark {
+// Remark is what a successful installation has left undone.
+func (r *Report) Remark(undo bool) fleet.PatchRemark {
 	remark := fleet.PatchRemark{Canary: r.Canary, Rebooted: r.Rebooted, Unmatched: r.Unmatched}
 
 	var left []string
-	missing := slices.DeleteFunc(r.Of(Missing), func(p Patch) bool { return !p.selected })
+	missing := slices.DeleteFunc(r.Of(Missing), func(p Patch) bool { return !p.Selected })
 	if len(missing) > 0 && !undo {
 		why := cmp.Or(missing[0].Reason, "not installed")
 		left = append(left, fmt.Sprintf("%s is missing (%s)%s", missing[0].Name, why, andMore(len(missing)-1)))
@@ -53,7 +53,7 @@ func (r *Report) remark(undo bool) fleet.PatchRemark {
 		left = append(left, fleet.ReasonNeedsReboot+" ("+r.Reboot[0]+")")
 	}
 	if len(r.Restart) > 0 {
-		left = append(left, abbreviate(r.Restart)+" must be restarted")
+		left = append(left, Abbreviate(r.Restart)+" must be restarted")
 	}
 
 	remark.Left = strings.Join(left, ", ")

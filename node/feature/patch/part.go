@@ -49,9 +49,9 @@ type Part struct {
 // tests, where it is a directory with the host's package manager and its files.
 func New(h Host, i *inventory.Inventory, files *filestore.Store, restarts bool, root string) *Part {
 	p := &Part{Listen: pkgshare.Listen, host: h, restarts: restarts, root: root, inventory: i, files: files}
-	p.share = pkgshare.NewAgent(h, newShareServer(tools{root: root}))
+	p.share = pkgshare.NewAgent(h, newShareServer(Tools{Root: root}))
 
-	i.Add(summary{p, &packageWatch{tools: &tools{log: io.Discard, root: root}}})
+	i.Add(summary{p, &packageWatch{Tools: &Tools{Log: io.Discard, Root: root}}})
 	i.Add(compliance{p})
 	i.Add(changes{p})
 	return p

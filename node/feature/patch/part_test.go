@@ -59,15 +59,15 @@ func TestRecoveryDoesNotQueueForTheLock(t *testing.T) {
 	h := newAptHost(t, "ssl 1.0")
 	h.write("/service", "drained")
 	synctest.Test(t, func(t *testing.T) {
-		open := &Run{Order: Order{Command: "slow", After: []string{"echo serving >" + h.path("/service")}}, Drained: true, Restarts: true}
-		o := Order{Operation: Finish, Dir: h.path("/state")}
+		open := &Run{Order: Order{Command: "slow", After: []string{"echo serving >" + h.Path("/service")}}, Drained: true, Restarts: true}
+		o := Order{Operation: Finish, Dir: h.Path("/state")}
 		same(t, "save", (&Saved{Open: open}).save(o.Dir), nil)
-		release, _ := awaitLock(t.Context(), o.Dir, "slow", lockTime)
+		release, _ := awaitLock(t.Context(), o.Dir, "slow", LockTime)
 		time.AfterFunc(time.Minute, release) // the worker exits for the reboot
-		work(t.Context(), h.tools, o)
-		same(t, "before the reboot", readLine(h.path("/service")), "drained")
+		work(t.Context(), h.Tools, o)
+		same(t, "before the reboot", ReadLine(h.Path("/service")), "drained")
 		time.Sleep(ownTime)
-		work(t.Context(), h.tools, o)
-		same(t, "when the command does not continue", readLine(h.path("/service")), "serving")
+		work(t.Context(), h.Tools, o)
+		same(t, "when the command does not continue", ReadLine(h.Path("/service")), "serving")
 	})
 }

@@ -76,8 +76,8 @@ type Patch struct {
 	Repository     string    `json:"Repository,omitempty"`  // the source of Offered
 	Replacement    string    `json:"Replacement,omitempty"` // name.arch of the offered package, if it differs from Name
 
-	selected bool // the baseline or the order selects this patch
-	wanted   bool // an installation should install the offered version
+	Selected bool `json:"-"` // the baseline or the order selects this patch
+	Wanted   bool `json:"-"` // an installation should install the offered version
 }
 
 // Critical reports whether the patch's compliance level or severity is critical.
@@ -87,7 +87,7 @@ func (p *Patch) Critical() bool {
 
 // Security reports whether the patch is classified as a security fix.
 func (p *Patch) Security() bool {
-	return p.Classification == security || p.Classification == securityUpdates
+	return p.Classification == SecurityClass || p.Classification == WindowsSecurityClass
 }
 
 // Report is the result of a scan or installation on one host.
@@ -130,7 +130,7 @@ type Report struct {
 	Snapshot *SnapshotUsed `json:"Snapshot,omitempty"`
 }
 
-const scanFormat = 2
+const ScanFormat = 2
 
 // Withheld counts the packages with a security fix that an installation leaves out.
 type Withheld struct {
@@ -141,7 +141,7 @@ type Withheld struct {
 }
 
 // Legacy reports whether the agent verified neither its sources nor the whole transaction.
-func (r *Report) Legacy() bool { return r.Format < scanFormat }
+func (r *Report) Legacy() bool { return r.Format < ScanFormat }
 
 // Doubt returns why the report does not establish whether the host is compliant, or "".
 func (r *Report) Doubt() string {
@@ -184,8 +184,8 @@ func (r *Report) Compliant() bool {
 	return r.Error == "" && r.Doubt() == "" && !runsOldCode
 }
 
-// sort puts the patches that need attention first.
-func (r *Report) sort() {
+// Sort puts the patches that need attention first.
+func (r *Report) Sort() {
 	states := []State{Failed, Missing, InstalledRejects, PendingReboot, InstalledOther, Installed, NotApplicable}
 	rank := func(p *Patch) int {
 		switch {

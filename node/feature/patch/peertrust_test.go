@@ -20,12 +20,12 @@ import (
 )
 
 // indexesIn serves the files in some directories, whichever repository the host asks for.
-func indexesIn(dirs ...string) indexGetter {
+func indexesIn(dirs ...string) IndexGetter {
 	return func(name, path string) (bool, error) {
 		base := name[strings.LastIndexAny(name, "_ ")+1:]
 		for _, dir := range dirs {
-			if found := matchingFiles(dir + "/" + base); len(found) > 0 {
-				return true, link(found[0], path)
+			if found := MatchingFiles(dir + "/" + base); len(found) > 0 {
+				return true, Link(found[0], path)
 			}
 		}
 		return false, nil
@@ -59,24 +59,24 @@ func TestAptRejectsAnotherSuite(t *testing.T) {
 	h.signingKey()
 	h.publish("proposed", "", "app 2")
 	h.sh("rm etc/apt/sources.list.d/*; cd mirror/dists/proposed; gpg --clearsign -o InRelease Release")
-	h.write("/etc/apt/sources.list", fmt.Sprintf("deb [arch=amd64 signed-by=%s] copy:%s main main\n", h.path("/key.asc"), h.path("/mirror")))
+	h.write("/etc/apt/sources.list", fmt.Sprintf("deb [arch=amd64 signed-by=%s] copy:%s main main\n", h.Path("/key.asc"), h.Path("/mirror")))
 
-	s, err := sharerOf(h.tools, peerView)
+	s, err := OpenSharer(h.Tools, PeerView)
 	testcheck.NoError(t, err)
-	proposed := indexesIn(h.path("/mirror/dists/proposed"), h.path("/mirror/dists/proposed/main/binary-amd64"))
-	wanted := map[target]bool{{"app", "all", "2"}: true}
+	proposed := indexesIn(h.Path("/mirror/dists/proposed"), h.Path("/mirror/dists/proposed/main/binary-amd64"))
+	wanted := map[Target]bool{{"app", "all", "2"}: true}
 
 	const rejection = `its index for the suite main is that of "proposed"`
-	_, err = s.importCurrent(t.Context(), proposed)
+	_, err = s.ImportCurrent(t.Context(), proposed)
 	contains(t, fmt.Sprint(err), rejection)
-	contains(t, fmt.Sprint(s.importOld(t.Context(), proposed, wanted)), rejection)
+	contains(t, fmt.Sprint(s.ImportOld(t.Context(), proposed, wanted)), rejection)
 
-	found, err := s.locate(t.Context(), wanted)
+	found, err := s.Locate(t.Context(), wanted)
 	testcheck.NoError(t, err)
 	same(t, "versions from the other suite", len(found), 0)
 
 	h.write("/etc/apt/apt.conf.d/suite", `Fleet::Suite::main "proposed";`+"\n")
-	_, err = s.importCurrent(t.Context(), proposed)
+	_, err = s.ImportCurrent(t.Context(), proposed)
 	testcheck.NoError(t, err)
 }
 
@@ -86,36 +86,36 @@ func TestEarlierDnfIndexesKeepSignatureCheck(t *testing.T) {
 	newTestHost(t, "", "gpg")
 	h := newRPMHost(t, rockyLinux, "updates app 3-1\nearlier app 2-1")
 	h.signingKey()
-	h.repo("updates", "updates", "repo_gpgcheck=1\ngpgkey=file://"+h.path("/key.asc"))
+	h.repo("updates", "updates", "repo_gpgcheck=1\ngpgkey=file://"+h.Path("/key.asc"))
 	h.sh(`cat etc/yum.repos.d/updates.repo >>etc/dnf/dnf.conf; rm etc/yum.repos.d/*
 		gpg -a --detach-sign srv/updates/repodata/repomd.xml`)
 
-	s, err := sharerOf(h.tools, peerView)
+	s, err := OpenSharer(h.Tools, PeerView)
 	testcheck.NoError(t, err)
-	_, err = s.importCurrent(t.Context(), indexesIn(h.path("/srv/updates/repodata")))
+	_, err = s.ImportCurrent(t.Context(), indexesIn(h.Path("/srv/updates/repodata")))
 	testcheck.NoError(t, err)
 
-	earlier := indexesIn(h.path("/srv/earlier/repodata"))
-	wanted := map[target]bool{{"app", noarch, "2-1"}: true}
-	contains(t, fmt.Sprint(s.importOld(t.Context(), earlier, wanted)), "failed verification")
+	earlier := indexesIn(h.Path("/srv/earlier/repodata"))
+	wanted := map[Target]bool{{"app", NoArch, "2-1"}: true}
+	contains(t, fmt.Sprint(s.ImportOld(t.Context(), earlier, wanted)), "failed verification")
 
 	h.sh("gpg -a --detach-sign srv/earlier/repodata/repomd.xml")
-	testcheck.NoError(t, s.importOld(t.Context(), earlier, wanted))
+	testcheck.NoError(t, s.ImportOld(t.Context(), earlier, wanted))
 
 	// The check also stays on if dnf has it from a file that fleet does not read.
 	h.write("/etc/dnf/dnf.conf", "")
-	s.view()
-	contains(t, fmt.Sprint(s.toolbox().options["dnf"]), oldRepo+"1.repo_gpgcheck=1")
+	s.View()
+	contains(t, fmt.Sprint(s.toolbox().Options["dnf"]), oldRepo+"1.repo_gpgcheck=1")
 }
 
 // oneLocation is a sharer whose indexes have one package.
 type oneLocation struct {
-	sharer
-	at location
+	Sharer
+	at Location
 }
 
-func (s oneLocation) locate(context.Context, map[target]bool) ([]location, error) {
-	return []location{s.at}, nil
+func (s oneLocation) Locate(context.Context, map[Target]bool) ([]Location, error) {
+	return []Location{s.at}, nil
 }
 
 // A peer can send an older rpm as a part of the metadata, and then withhold the requested one.
@@ -126,11 +126,11 @@ func TestFailedDownloadRemovesLeftoverPackage(t *testing.T) {
 		return nil, errors.New("withheld")
 	}
 
-	app := location{target{"app", noarch, "2-1"}, fileset.File{SHA256: fleet.Sum([]byte("newer")).String(), Size: 5}, h.path("/repo/app.rpm")}
-	v := &viaPeers{sharer: oneLocation{at: app}, w: &worker{tools: h.tools}, peers: viaGateway, failed: map[target]error{}}
-	contains(t, fmt.Sprint(v.obtain(t.Context(), []Step{{Name: app.id(), To: app.version}}, false)), "withheld")
+	app := Location{Target{"app", NoArch, "2-1"}, fileset.File{SHA256: fleet.Sum([]byte("newer")).String(), Size: 5}, h.Path("/repo/app.rpm")}
+	v := &viaPeers{sharer: oneLocation{at: app}, w: &worker{Tools: h.Tools}, peers: viaGateway, failed: map[Target]error{}}
+	contains(t, fmt.Sprint(v.Obtain(t.Context(), []Step{{Name: app.ID(), To: app.Version}}, false)), "withheld")
 
-	if _, err := os.Stat(app.path); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := os.Stat(app.Path); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("dnf would still find the peer's file: %v", err)
 	}
 }

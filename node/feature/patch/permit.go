@@ -40,7 +40,7 @@ func permitter(dir string) func(context.Context, rpc.PatchBeginRequest) (rpc.Pat
 		}
 
 		for sleep.For(ctx, permitPoll) {
-			if b := readSmall(answer); len(b) > 0 {
+			if b := ReadSmall(answer); len(b) > 0 {
 				return resp, wire.Unmarshal(b, &resp)
 			}
 		}
@@ -58,7 +58,7 @@ func (w *worker) awaitPermit(ctx context.Context, drains bool) (watch int, _ err
 	req := rpc.PatchBeginRequest{Command: fleet.CommandID(w.o.Command), Drains: drains}
 	for _, s := range w.r.Plan.Steps {
 		if s.To != "" {
-			req.Packages = append(req.Packages, s.target().line())
+			req.Packages = append(req.Packages, s.Target().Line())
 		}
 	}
 
@@ -77,7 +77,7 @@ func (w *worker) awaitPermit(ctx context.Context, drains bool) (watch int, _ err
 			return 0, fmt.Errorf("half of the timeout passed while waiting for %s", resp.Wait)
 		case resp.Wait != lastWait:
 			lastWait = resp.Wait
-			fmt.Fprintln(w.log, "waiting for", lastWait)
+			fmt.Fprintln(w.Log, "waiting for", lastWait)
 		}
 
 		if !sleep.For(ctx, permitRetry) {
@@ -93,11 +93,11 @@ func (p *Part) relayPermits(ctx context.Context, dir string) {
 	question := filepath.Join(dir, questionFile)
 	answer := filepath.Join(dir, answerFile)
 	for sleep.For(ctx, permitPoll) {
-		if len(readSmall(answer)) > 0 {
+		if len(ReadSmall(answer)) > 0 {
 			continue // the worker removes it to ask again
 		}
 		var req rpc.PatchBeginRequest
-		if err := wire.Unmarshal(readSmall(question), &req); err != nil {
+		if err := wire.Unmarshal(ReadSmall(question), &req); err != nil {
 			continue // the worker has not asked yet
 		}
 

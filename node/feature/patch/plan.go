@@ -44,7 +44,7 @@ const (
 	Keep      = "keep"   // only in Plan.Kept and Plan.Added
 )
 
-func newStep(id, from, to string, compare func(a, b string) int) Step {
+func NewStep(id, from, to string, compare func(a, b string) int) Step {
 	s := Step{Action: Upgrade, Name: id, From: from, To: to}
 	switch {
 	case from == "":
@@ -57,10 +57,10 @@ func newStep(id, from, to string, compare func(a, b string) int) Step {
 	return s
 }
 
-// target is the version that a step installs or removes.
-func (s Step) target() target {
-	name, arch := splitID(s.Name)
-	return target{name, arch, cmp.Or(s.To, s.From)}
+// Target is the version that a step installs or removes.
+func (s Step) Target() Target {
+	name, arch := SplitID(s.Name)
+	return Target{name, arch, cmp.Or(s.To, s.From)}
 }
 
 func (s Step) String() string {
@@ -70,13 +70,13 @@ func (s Step) String() string {
 	return fmt.Sprintf("%s %s %s", s.Action, s.Name, s.From+s.To)
 }
 
-// allows rejects steps that are outside the plan. A nil plan allows all.
-func (p *Plan) allows(steps []Step) error {
+// Allows rejects steps that are outside the plan. A nil plan allows all.
+func (p *Plan) Allows(steps []Step) error {
 	if p == nil {
 		return nil
 	}
 	for _, s := range steps {
-		planned := slices.ContainsFunc(p.Steps, func(t Step) bool { return t.Action == s.Action && t.target().is(s.target()) })
+		planned := slices.ContainsFunc(p.Steps, func(t Step) bool { return t.Action == s.Action && t.Target().SameVersion(s.Target()) })
 		if !planned {
 			return fmt.Errorf("it would %s, which is not in the plan", s)
 		}
@@ -113,7 +113,7 @@ func (w *worker) prepare(ctx context.Context) ([]Patch, error) {
 	slices.SortFunc(plan.Steps, func(a, b Step) int { return strings.Compare(a.Name, b.Name) })
 	for _, s := range plan.Steps {
 		if s.Reason != "" && s.To != "" {
-			w.r.With = append(w.r.With, s.target().name+" "+s.To)
+			w.r.With = append(w.r.With, s.Target().Name+" "+s.To)
 		}
 	}
 	if definition.UsesApt(w.baseline.OperatingSystem) && !w.matchesNothing() {
@@ -140,7 +140,7 @@ func (w *worker) prepare(ctx context.Context) ([]Patch, error) {
 // checkOverrideList reports the patterns of Order.Only that match nothing. It returns an error if
 // one is an advisory or CVE that may affect the host nevertheless.
 func (w *worker) checkOverrideList() error {
-	w.r.Unmatched = w.found.unmatched(w.o.Only)
+	w.r.Unmatched = w.found.Unmatched(w.o.Only)
 	for _, name := range w.r.Unmatched {
 		if err := w.checkAdvisory(name); err != nil && definition.NamesAdvisory(name) {
 			if w.unfixable[strings.ToUpper(name)] != "" { // it does match a package, which has no fix
@@ -160,12 +160,12 @@ func (w *worker) checkOverrideList() error {
 // planPatches plans the wanted patches.
 func (w *worker) planPatches(ctx context.Context) (*Plan, []Patch) {
 	plan := &Plan{Steps: []Step{}}
-	wanted := slices.DeleteFunc(slices.Clone(w.r.Patches), func(p Patch) bool { return !p.wanted })
+	wanted := slices.DeleteFunc(slices.Clone(w.r.Patches), func(p Patch) bool { return !p.Wanted })
 	patches := w.feasible(ctx, wanted, w.planner(ctx, plan))
 
 	for i := range w.r.Patches {
 		p := &w.r.Patches[i]
-		withheld := p.selected && !p.wanted
+		withheld := p.Selected && !p.Wanted
 		if withheld && w.o.Fixes != nil && len(p.IDs) > 0 { // the host would keep a CVE that the order names
 			w.failures[p.Name] = p.Reason
 		}
@@ -188,32 +188,32 @@ func (w *worker) planner(ctx context.Context, plan *Plan) func([]Patch) error {
 	}
 }
 
-// absentError is a version that cannot be obtained.
-type absentError struct {
-	target
+// AbsentError is a version that cannot be obtained.
+type AbsentError struct {
+	Target
 	error
 }
 
-// absent returns an explanation if err means that version t is unavailable, and otherwise "".
-func absent(err error, t target) string {
-	if e, ok := errors.AsType[absentError](err); ok && e.is(t) {
+// WhyAbsent returns an explanation if err means that version t is unavailable, and otherwise "".
+func WhyAbsent(err error, t Target) string {
+	if e, ok := errors.AsType[AbsentError](err); ok && e.SameVersion(t) {
 		return err.Error()
 	}
 
 	const aptNotFound = "Version '%s' for '%s' was not found"
-	if failedWith(err, fmt.Sprintf(aptNotFound, t.version, t.name), fmt.Sprintf(aptNotFound, t.version, aptName(t))) {
-		return notOffered(t).Error()
+	if FailedWith(err, fmt.Sprintf(aptNotFound, t.Version, t.Name), fmt.Sprintf(aptNotFound, t.Version, aptName(t))) {
+		return NotOffered(t).Error()
 	}
 	return ""
 }
 
-func notOffered(t target) error {
-	return absentError{t, fmt.Errorf("no cache, peer or repository has version %s", t.version)}
+func NotOffered(t Target) error {
+	return AbsentError{t, fmt.Errorf("no cache, peer or repository has version %s", t.Version)}
 }
 
 // matchesNothing reports whether the order names patches, and the host has none of them.
 func (w *worker) matchesNothing() bool {
-	return len(w.o.Only) > 0 && len(w.found.unmatched(w.o.Only)) == len(w.o.Only)
+	return len(w.o.Only) > 0 && len(w.found.Unmatched(w.o.Only)) == len(w.o.Only)
 }
 
 // feasible returns as many patches as try accepts together, and records why the others
@@ -233,7 +233,7 @@ func (w *worker) feasible(ctx context.Context, patches []Patch, try func([]Patch
 		// If the error names an unavailable version, there is no need to bisect to find it.
 		var rest []Patch
 		for _, p := range some {
-			if why := absent(err, p.target()); why != "" {
+			if why := WhyAbsent(err, p.Target()); why != "" {
 				w.failures[p.Name] = why
 			} else {
 				rest = append(rest, p)
@@ -243,7 +243,7 @@ func (w *worker) feasible(ctx context.Context, patches []Patch, try func([]Patch
 		switch {
 		case len(rest) < len(some):
 			add(rest)
-		case len(some) == 1 || locked(err):
+		case len(some) == 1 || Locked(err):
 			for _, p := range some {
 				w.failures[p.Name] = err.Error()
 			}
@@ -264,25 +264,25 @@ const maxExclusions = 20
 // the plan (once there is one) permit. If the package manager chooses a version that is
 // not permitted, it is asked again without it: there may be an alternative, or the
 // dependency may be a weak one.
-func (w *worker) resolve(ctx context.Context, patches []Patch) (req request, steps []Step, err error) {
+func (w *worker) resolve(ctx context.Context, patches []Patch) (req InstallRequest, steps []Step, err error) {
 	req = w.requestFor(patches)
 
 	// The reason for the first exclusion explains a failure better than the errors that follow from it.
 	var refusal error
 	for range maxExclusions {
-		steps, err = w.m.resolve(ctx, req)
+		steps, err = w.m.Resolve(ctx, req)
 		if err != nil {
-			if !req.remove && !locked(err) {
-				req.remove = true // retry with removals allowed, to find out which package conflicts
+			if !req.Remove && !Locked(err) {
+				req.Remove = true // retry with removals allowed, to find out which package conflicts
 				continue
 			}
 			return req, nil, cmp.Or(refusal, err)
 		}
 
-		excluded := len(req.exclude)
+		excluded := len(req.Exclude)
 		for i := range steps {
 			s := &steps[i]
-			asked := s.To != "" && slices.ContainsFunc(req.install, s.target().is)
+			asked := s.To != "" && slices.ContainsFunc(req.Install, s.Target().SameVersion)
 			why := w.checkStep(s, asked)
 			if why == nil {
 				continue
@@ -290,7 +290,7 @@ func (w *worker) resolve(ctx context.Context, patches []Patch) (req request, ste
 
 			err = cmp.Or(err, why)
 			if s.To != "" && !asked { // only a dependency can be excluded
-				req.exclude = append(req.exclude, s.target())
+				req.Exclude = append(req.Exclude, s.Target())
 				refusal = cmp.Or(refusal, why)
 			}
 		}
@@ -298,7 +298,7 @@ func (w *worker) resolve(ctx context.Context, patches []Patch) (req request, ste
 		if err == nil {
 			return req, steps, w.complete(ctx, req, steps)
 		}
-		if len(req.exclude) == excluded {
+		if len(req.Exclude) == excluded {
 			break // the same request would get the same solution
 		}
 	}
@@ -306,20 +306,20 @@ func (w *worker) resolve(ctx context.Context, patches []Patch) (req request, ste
 }
 
 // requestFor returns the initial request for installing patches.
-func (w *worker) requestFor(patches []Patch) (req request) {
+func (w *worker) requestFor(patches []Patch) (req InstallRequest) {
 	for i := range patches {
-		req.install = append(req.install, patches[i].target())
+		req.Install = append(req.Install, patches[i].Target())
 	}
 
 	switch {
 	case len(w.o.Undo) > 0:
-		req.downgrade = true
+		req.Downgrade = true
 	case w.like != nil:
-		req.prefer = w.like.absent(w.found.packages)
+		req.Prefer = w.like.Absent(w.found.Packages)
 	default:
 		for _, p := range w.r.Patches {
-			if p.wanted || p.Reason == Unlisted {
-				req.prefer = append(req.prefer, p.target())
+			if p.Wanted || p.Reason == Unlisted {
+				req.Prefer = append(req.Prefer, p.Target())
 			}
 		}
 	}
@@ -331,28 +331,28 @@ func (w *worker) checkStep(s *Step, asked bool) error {
 	if err := w.permit(s, asked); err != nil {
 		return err
 	}
-	if err := w.like.permits(s); err != nil {
+	if err := w.like.Permits(s); err != nil {
 		return err
 	}
-	return w.r.Plan.allows([]Step{*s})
+	return w.r.Plan.Allows([]Step{*s})
 }
 
 // complete checks that the package manager has not skipped a requested version.
-func (w *worker) complete(ctx context.Context, req request, steps []Step) error {
-	skipped := slices.DeleteFunc(slices.Clone(req.install), func(t target) bool {
-		return slices.ContainsFunc(steps, func(s Step) bool { return s.To != "" && s.target().is(t) })
+func (w *worker) complete(ctx context.Context, req InstallRequest, steps []Step) error {
+	skipped := slices.DeleteFunc(slices.Clone(req.Install), func(t Target) bool {
+		return slices.ContainsFunc(steps, func(s Step) bool { return s.To != "" && s.Target().SameVersion(t) })
 	})
 	if len(skipped) == 0 {
 		return nil
 	}
 
-	packages, err := w.m.installed(ctx)
+	packages, err := w.m.Installed(ctx)
 	for _, t := range skipped {
-		if !slices.ContainsFunc(packages, func(p pkg) bool { return p.is(t) }) {
-			if req.downgrade && err == nil { // dnf skips what it cannot find
-				return notOffered(t)
+		if !slices.ContainsFunc(packages, func(p Package) bool { return p.SameVersion(t) }) {
+			if req.Downgrade && err == nil { // dnf skips what it cannot find
+				return NotOffered(t)
 			}
-			return errors.Join(err, fmt.Errorf("the package manager would not install %s %s", t.id(), t.version))
+			return errors.Join(err, fmt.Errorf("the package manager would not install %s %s", t.ID(), t.Version))
 		}
 	}
 	return nil
@@ -364,21 +364,21 @@ func (w *worker) permit(s *Step, asked bool) error {
 		return nil
 	}
 
-	t := s.target()
+	t := s.Target()
 	listed := w.rejects(s)
 	if listed && w.baseline.Block {
 		return fmt.Errorf("it would %s, which is rejected", s)
 	}
-	if isHeld(w.found.packages, t) {
-		return fmt.Errorf("it would %s, which is %s", s, heldReason)
+	if IsHeld(w.found.Packages, t) {
+		return fmt.Errorf("it would %s, which is %s", s, HeldReason)
 	}
 
 	switch {
-	case s.Action == Downgrade && slices.ContainsFunc(w.earlierVersions(), t.is):
+	case s.Action == Downgrade && slices.ContainsFunc(w.earlierVersions(), t.SameVersion):
 		s.Reason = "dependency"
 	case s.Action == Downgrade:
 		return fmt.Errorf("it would %s, and patching never downgrades", s)
-	case s.To != "" && w.saved.onHold(t, w.found.compare):
+	case s.To != "" && w.saved.onHold(t, w.found.Compare):
 		return fmt.Errorf("it would %s, which was %s", s, UndoneReason)
 	case s.Action == Remove:
 		return w.permitRemoval(s)
@@ -392,61 +392,61 @@ func (w *worker) permit(s *Step, asked bool) error {
 
 // permitRemoval is the part of permit for a step that removes a package.
 func (w *worker) permitRemoval(s *Step) error {
-	t := s.target()
+	t := s.Target()
 	addedByUndoneRun := slices.ContainsFunc(w.undone(), func(c Change) bool { return c.From == "" && c.Name == s.Name })
 	switch {
-	case addedByUndoneRun && !bootCritical(t.name):
+	case addedByUndoneRun && !bootCritical(t.Name):
 		s.Reason = "the run added it"
 		return nil
 	case s.Reason != "":
 		return nil // part of any upgrade; see Step.Reason
-	case named(w.o.Removable, t, nil):
+	case MatchesList(w.o.Removable, t, nil):
 		s.Reason = "conflict"
 		return nil
 	}
 
-	for _, u := range w.found.updates[t.id()] {
-		if u.hold == heldReason || u.hold == pinnedReason {
+	for _, u := range w.found.Updates[t.ID()] {
+		if u.Hold == HeldReason || u.Hold == PinnedReason {
 			return fmt.Errorf("it would %s, whose own update is locked or pinned on this host; release that, or add --allow-remove %s",
-				s, t.name)
+				s, t.Name)
 		}
 	}
-	return fmt.Errorf("it would %s; to allow that, add --allow-remove %s", s, t.name)
+	return fmt.Errorf("it would %s; to allow that, add --allow-remove %s", s, t.Name)
 }
 
 // rejects reports whether the baseline's list of rejected patches covers a step.
 func (w *worker) rejects(s *Step) bool {
-	t := s.target()
+	t := s.Target()
 	if s.Action != Remove {
-		return named(w.baseline.Rejected, t, w.found.fixedBy(s))
+		return MatchesList(w.baseline.Rejected, t, w.found.FixedBy(s))
 	}
 
-	if named(w.o.Removable, t, nil) || named(w.o.Only, t, nil) {
+	if MatchesList(w.o.Removable, t, nil) || MatchesList(w.o.Only, t, nil) {
 		return false
 	}
 	// Only rejecting the whole package, not one version, protects it from removal.
-	return named(w.baseline.Rejected, target{name: t.name, arch: t.arch}, nil)
+	return MatchesList(w.baseline.Rejected, Target{Name: t.Name, Arch: t.Arch}, nil)
 }
 
-// fixedBy returns the advisories and CVEs that a step fixes.
-func (f *found) fixedBy(s *Step) (ids []string) {
+// FixedBy returns the advisories and CVEs that a step fixes.
+func (f *Found) FixedBy(s *Step) (ids []string) {
 	if s.To == "" {
 		return nil
 	}
-	for _, x := range f.fixes[s.Name] {
-		if x.name != s.target().name {
+	for _, x := range f.Fixes[s.Name] {
+		if x.Name != s.Target().Name {
 			continue
 		}
-		fixedBefore := s.From != "" && f.compare(x.version, s.From) <= 0
-		fixedAfter := f.compare(x.version, s.To) <= 0
+		fixedBefore := s.From != "" && f.Compare(x.Version, s.From) <= 0
+		fixedAfter := f.Compare(x.Version, s.To) <= 0
 		if fixedAfter && !fixedBefore {
-			ids = append(ids, x.ids...)
+			ids = append(ids, x.IDs...)
 		}
 	}
 	return ids
 }
 
-// isHeld reports whether the host forbids any change to the package of t.
-func isHeld(packages []pkg, t target) bool {
-	return slices.ContainsFunc(packages, func(p pkg) bool { return p.held && p.samePackage(t) })
+// IsHeld reports whether the host forbids any change to the package of t.
+func IsHeld(packages []Package, t Target) bool {
+	return slices.ContainsFunc(packages, func(p Package) bool { return p.Held && p.SamePackage(t) })
 }

@@ -8,5 +8,5 @@ func Platform(id, version string) (system, product string) {
 	if id == "debian" { // the inventory adds the point release
 		version, _, _ = strings.Cut(version, ".")
 	}
-	return release{"ID": id, "VERSION_ID": version}.system()
+	return OSRelease{"ID": id, "VERSION_ID": version}.System()
 }

@@ -16,28 +16,28 @@ import (
 	"fleet/node/lib/pkgversion"
 )
 
-// rebootRequired is the file by which a deb asks for a reboot.
-const rebootRequired = "/run/reboot-required"
+// RebootRequired is the file by which a deb asks for a reboot.
+const RebootRequired = "/run/reboot-required"
 
 // oldKernelRuns is the suffix of the reboot reason for a newer installed kernel.
 const oldKernelRuns = " runs"
 
 // rebootReasons returns why the host must reboot to run the installed code, and which services
 // and programs need only a restart.
-func rebootReasons(root string, f *found) (why, restart []string) {
+func rebootReasons(root string, f *Found) (why, restart []string) {
 	// The kernel comes first, because rebootProblem looks for it there.
 	if reason := kernelRebootReason(root, f); reason != "" {
 		why = append(why, reason)
 	}
 
-	for _, flag := range []string{rebootRequired, "/run/reboot-needed"} { // the second is zypper's
+	for _, flag := range []string{RebootRequired, "/run/reboot-needed"} { // the second is zypper's
 		if _, err := os.Stat(filepath.Join(root, flag)); err == nil {
-			requesters := strings.Fields(readLine(filepath.Join(root, flag+".pkgs")))
-			why = append(why, "requested by "+cmp.Or(abbreviate(requesters), flag))
+			requesters := strings.Fields(ReadLine(filepath.Join(root, flag+".pkgs")))
+			why = append(why, "requested by "+cmp.Or(Abbreviate(requesters), flag))
 		}
 	}
-	for _, p := range f.packages {
-		if p.name == "microcode_ctl" && p.installed.After(bootTime(root)) { // elsewhere, microcode sets one of the flags
+	for _, p := range f.Packages {
+		if p.Name == "microcode_ctl" && p.InstalledTime.After(BootTime(root)) { // elsewhere, microcode sets one of the flags
 			why = append(why, "new microcode is installed")
 		}
 	}
@@ -53,7 +53,7 @@ func rebootReasons(root string, f *found) (why, restart []string) {
 		}
 	}
 	if len(programs) > 0 {
-		why = append(why, "libraries were replaced that are in use by "+abbreviate(programs))
+		why = append(why, "libraries were replaced that are in use by "+Abbreviate(programs))
 	}
 
 	slices.Sort(restart)
@@ -61,14 +61,14 @@ func rebootReasons(root string, f *found) (why, restart []string) {
 }
 
 // kernelRebootReason returns why the running kernel is out of date, or "".
-func kernelRebootReason(root string, f *found) string {
-	running := readLine(filepath.Join(root, "proc/sys/kernel/osrelease"))
+func kernelRebootReason(root string, f *Found) string {
+	running := ReadLine(filepath.Join(root, "proc/sys/kernel/osrelease"))
 	runningFlavor, newestVersion := pkgversion.Kernel(running)
 	newest := running
-	for _, path := range matchingFiles(filepath.Join(root, "lib/modules/*/modules.dep")) {
+	for _, path := range MatchingFiles(filepath.Join(root, "lib/modules/*/modules.dep")) {
 		name := filepath.Base(filepath.Dir(path))
 		flavor, version := pkgversion.Kernel(name)
-		if flavor == runningFlavor && f.compare(version, newestVersion) > 0 {
+		if flavor == runningFlavor && f.Compare(version, newestVersion) > 0 {
 			newest, newestVersion = name, version
 		}
 	}
@@ -77,8 +77,8 @@ func kernelRebootReason(root string, f *found) string {
 	}
 
 	// A deb can replace the kernel without changing its release name.
-	for _, p := range f.packages {
-		if p.name == "linux-image-"+running && p.installed.After(bootTime(root)) {
+	for _, p := range f.Packages {
+		if p.Name == "linux-image-"+running && p.InstalledTime.After(BootTime(root)) {
 			return fmt.Sprintf("kernel %s was replaced since it was started", running)
 		}
 	}
@@ -93,35 +93,35 @@ var (
 // expectReboot predicts what rebootReasons will find after some steps.
 func (w *worker) expectReboot(ctx context.Context, steps []Step) (why []string, err error) {
 	if w.wu != nil {
-		return w.wu.expectReboot(steps), nil
+		return w.wu.ExpectReboot(steps), nil
 	}
 
-	var replaced []target
+	var replaced []Target
 	var boot []string
 	for _, s := range steps {
-		t := s.target()
-		if s.To != "" && bootPackage.MatchString(t.name) && !toolPackage.MatchString(t.name) {
-			boot = append(boot, t.name)
+		t := s.Target()
+		if s.To != "" && bootPackage.MatchString(t.Name) && !toolPackage.MatchString(t.Name) {
+			boot = append(boot, t.Name)
 		}
-		old := target{t.name, t.arch, s.From}
-		if i := slices.IndexFunc(w.found.packages, func(p pkg) bool { return p.is(old) }); i >= 0 {
-			replaced = append(replaced, w.found.packages[i].target)
+		old := Target{t.Name, t.Arch, s.From}
+		if i := slices.IndexFunc(w.found.Packages, func(p Package) bool { return p.SameVersion(old) }); i >= 0 {
+			replaced = append(replaced, w.found.Packages[i].Target)
 		}
 	}
 	if len(boot) > 0 {
-		why = append(why, "new kernel or firmware: "+abbreviate(boot))
+		why = append(why, "new kernel or firmware: "+Abbreviate(boot))
 	}
 	if len(replaced) == 0 {
 		return why, nil
 	}
 
-	files, err := w.m.files(ctx, replaced)
-	if slices.Contains(files, rebootRequired) {
+	files, err := w.m.Files(ctx, replaced)
+	if slices.Contains(files, RebootRequired) {
 		why = append(why, "a package's installation script may request it")
 	}
 
 	if programs := w.programsUsing(files); len(programs) > 0 {
-		why = append(why, "replaces libraries that are in use by "+abbreviate(programs))
+		why = append(why, "replaces libraries that are in use by "+Abbreviate(programs))
 	}
 	return why, err
 }
@@ -135,7 +135,7 @@ func (w *worker) programsUsing(files []string) (programs []string) {
 		}
 	}
 
-	for _, c := range inventory.RunningCode(w.path("/")) {
+	for _, c := range inventory.RunningCode(w.Path("/")) {
 		if libraries[strings.TrimPrefix(c.Path, "/usr")] {
 			programs = append(programs, c.Program)
 		}
@@ -147,15 +147,15 @@ func systemLibrary(path string) bool {
 	return strings.Contains(path, ".so") && (strings.HasPrefix(path, "/usr/") || strings.HasPrefix(path, "/lib"))
 }
 
-func readSmall(path string) []byte {
+func ReadSmall(path string) []byte {
 	b, _ := os.ReadFile(path) //nolint:errcheck // a missing file reads as empty
 	return b
 }
 
-func readLine(path string) string { return strings.TrimSpace(string(readSmall(path))) }
+func ReadLine(path string) string { return strings.TrimSpace(string(ReadSmall(path))) }
 
-func bootTime(root string) time.Time {
-	for line := range strings.Lines(string(readSmall(filepath.Join(root, "proc/stat")))) {
+func BootTime(root string) time.Time {
+	for line := range strings.Lines(string(ReadSmall(filepath.Join(root, "proc/stat")))) {
 		if text, ok := strings.CutPrefix(line, "btime "); ok {
 			seconds, _ := strconv.ParseInt(strings.TrimSpace(text), 10, 64) //nolint:errcheck // the kernel wrote it
 			return time.Unix(seconds, 0)

@@ -10,29 +10,29 @@ import (
 	"fleet/node/fleet"
 )
 
-func (t target) line() string { return t.id() + " " + t.version }
+func (t Target) Line() string { return t.ID() + " " + t.Version }
 
-// packageLines lists packages as sorted lines of "name.arch version".
-func packageLines(packages []pkg) []string {
+// PackageLines lists packages as sorted lines of "name.arch version".
+func PackageLines(packages []Package) []string {
 	lines := make([]string, len(packages))
 	for i, p := range packages {
-		lines[i] = p.line()
+		lines[i] = p.Line()
 	}
 	slices.Sort(lines)
 	return lines
 }
 
-func digest(packages []pkg) string {
-	return fleet.Sum([]byte(strings.Join(packageLines(packages), "\n"))).String()
+func digest(packages []Package) string {
+	return fleet.Sum([]byte(strings.Join(PackageLines(packages), "\n"))).String()
 }
 
-// without returns the packages of one result of packageLines that another lacks.
-func without(lines, other []string) (all []target) {
+// TargetsWithout returns the packages of one result of packageLines that another lacks.
+func TargetsWithout(lines, other []string) (all []Target) {
 	for _, line := range lines {
 		if _, both := slices.BinarySearch(other, line); !both {
 			id, version, _ := strings.Cut(line, " ")
-			name, arch := splitID(id)
-			all = append(all, target{name, arch, version})
+			name, arch := SplitID(id)
+			all = append(all, Target{name, arch, version})
 		}
 	}
 	return all
@@ -45,16 +45,16 @@ func (w *worker) record(ctx context.Context, open *Run) {
 	if open.Before == nil {
 		return
 	}
-	packages, err := w.m.installed(ctx)
+	packages, err := w.m.Installed(ctx)
 	if err != nil {
 		w.note("cannot record the changes: %v", err)
 		return
 	}
 	w.saved.markUnfinished(packages)
 
-	after := packageLines(packages)
-	gone := without(open.Before, after)
-	added := without(after, open.Before)
+	after := PackageLines(packages)
+	gone := TargetsWithout(open.Before, after)
+	added := TargetsWithout(after, open.Before)
 	open.Before = nil // so that the changes are recorded only once
 	if w.wu != nil {
 		gone = nil // sources stop listing superseded updates, but that is not a removal
@@ -63,14 +63,14 @@ func (w *worker) record(ctx context.Context, open *Run) {
 	at := now()
 	if open.Plan != nil {
 		for _, s := range open.Plan.Steps {
-			t := s.target()
+			t := s.Target()
 			shouldHave := s.Action != Remove
-			done := has(packages, t) == shouldHave
-			changed := slices.ContainsFunc(added, t.is) || slices.ContainsFunc(gone, t.is)
+			done := HasInstalled(packages, t) == shouldHave
+			changed := slices.ContainsFunc(added, t.SameVersion) || slices.ContainsFunc(gone, t.SameVersion)
 			if changed {
-				old := target{t.name, t.arch, s.From}
-				added = slices.DeleteFunc(added, t.is)
-				gone = slices.DeleteFunc(gone, old.is)
+				old := Target{t.Name, t.Arch, s.From}
+				added = slices.DeleteFunc(added, t.SameVersion)
+				gone = slices.DeleteFunc(gone, old.SameVersion)
 			} else if done {
 				continue // the step was applied before this run, or is already recorded
 			}
@@ -79,7 +79,7 @@ func (w *worker) record(ctx context.Context, open *Run) {
 	}
 
 	// The plan does not explain the remaining differences. A run of an older release has no plan.
-	for _, s := range stepsBetween(gone, added, w.compare()) {
+	for _, s := range StepsBetween(gone, added, w.compare()) {
 		if open.Plan != nil {
 			s.Reason = "not in the plan"
 			w.note("changed during the installation, but not in the plan: %s", s)
@@ -100,30 +100,30 @@ func (w *worker) recordStep(open *Run, s Step, at time.Time, done bool) {
 		Reason:  s.Reason,
 		State:   Installed,
 	}
-	if i := slices.IndexFunc(open.Tried, func(p Patch) bool { return p.target().is(s.target()) }); i >= 0 {
+	if i := slices.IndexFunc(open.Tried, func(p Patch) bool { return p.Target().SameVersion(s.Target()) }); i >= 0 {
 		c.IDs = open.Tried[i].IDs
 	}
 	if !done {
 		c.State = Failed
-		c.Reason = cmp.Or(w.saved.Unfinished[s.target().line()].Reason, open.Failures[s.Name], "not completed")
+		c.Reason = cmp.Or(w.saved.Unfinished[s.Target().Line()].Reason, open.Failures[s.Name], "not completed")
 	}
 	w.saved.Changes = append(w.saved.Changes, c)
 }
 
-// stepsBetween turns removed and added versions into steps. Two versions of one package become
+// StepsBetween turns removed and added versions into steps. Two versions of one package become
 // an upgrade or a downgrade.
-func stepsBetween(gone, added []target, compare func(a, b string) int) (steps []Step) {
+func StepsBetween(gone, added []Target, compare func(a, b string) int) (steps []Step) {
 	gone = slices.Clone(gone)
 	for _, t := range added {
 		from := ""
-		if i := slices.IndexFunc(gone, t.samePackage); i >= 0 {
-			from = gone[i].version
+		if i := slices.IndexFunc(gone, t.SamePackage); i >= 0 {
+			from = gone[i].Version
 			gone = slices.Delete(gone, i, i+1)
 		}
-		steps = append(steps, newStep(t.id(), from, t.version, compare))
+		steps = append(steps, NewStep(t.ID(), from, t.Version, compare))
 	}
 	for _, t := range gone {
-		steps = append(steps, newStep(t.id(), t.version, "", compare))
+		steps = append(steps, NewStep(t.ID(), t.Version, "", compare))
 	}
 	return steps
 }
@@ -131,12 +131,12 @@ func stepsBetween(gone, added []target, compare func(a, b string) int) (steps []
 // recordReboot completes the changes of a run that is ending. Until then they are not
 // reported, so that each is reported in one form only.
 func (w *worker) recordReboot(open *Run) {
-	rebooted := open.Restarts && !w.booted().Before(open.Began)
+	rebooted := open.Restarts && !w.Booted().Before(open.Began)
 	w.r.Rebooted = rebooted && open.Order.Command == w.o.Command
 
 	for i := range w.saved.Changes {
 		c := &w.saved.Changes[i]
-		if !c.incomplete() {
+		if !c.Incomplete() {
 			continue
 		}
 		switch {
@@ -150,8 +150,8 @@ func (w *worker) recordReboot(open *Run) {
 	}
 }
 
-// incomplete reports whether recordReboot is still to come. Older agents set neither field.
-func (c *Change) incomplete() bool { return c.Action != "" && c.Reboot == "" }
+// Incomplete reports whether recordReboot is still to come. Older agents set neither field.
+func (c *Change) Incomplete() bool { return c.Action != "" && c.Reboot == "" }
 
 // recordRepairs adds a change for each package that failed in an earlier command and has been
 // completed since.
@@ -164,8 +164,8 @@ func (w *worker) recordRepairs() {
 		seen[c.Name] = true
 
 		failedEarlier := c.State == Failed && c.Command != w.o.Command
-		version := Step{Name: c.Name, To: c.To}.target()
-		if !failedEarlier || !has(w.found.packages, version) {
+		version := Step{Name: c.Name, To: c.To}.Target()
+		if !failedEarlier || !HasInstalled(w.found.Packages, version) {
 			continue
 		}
 		w.saved.Changes = append(w.saved.Changes, Change{

@@ -25,13 +25,13 @@ const (
 // packageLine admits nothing that a package manager would read as an option, a glob or a path.
 var packageLine = lazyregexp.New(`^(\w[\w+.-]{0,199})\.([\w-]{1,32}) (\w[\w+.:~^-]{0,199})$`)
 
-// parseTarget is the inverse of target.line, for untrusted input.
-func parseTarget(line string) (target, error) {
+// ParseTarget is the inverse of target.line, for untrusted input.
+func ParseTarget(line string) (Target, error) {
 	m := packageLine.FindStringSubmatch(line)
 	if m == nil {
-		return target{}, fmt.Errorf("invalid package version %.100q", line)
+		return Target{}, fmt.Errorf("invalid package version %.100q", line)
 	}
-	return target{m[1], m[2], m[3]}, nil
+	return Target{m[1], m[2], m[3]}, nil
 }
 
 // PlatformOf names the release and main architecture of a host with these packages
@@ -43,15 +43,15 @@ func PlatformOf(product string, packages []string) string {
 	}
 
 	// Sort the packages, so that the client and the host break a tie in the same way.
-	native := noarch
+	native := NoArch
 	count := map[string]int{}
-	for _, t := range without(slices.Sorted(slices.Values(packages)), nil) {
+	for _, t := range TargetsWithout(slices.Sorted(slices.Values(packages)), nil) {
 		if t.archIndependent() {
 			continue
 		}
-		count[t.arch]++
-		if count[t.arch] > count[native] {
-			native = t.arch
+		count[t.Arch]++
+		if count[t.Arch] > count[native] {
+			native = t.Arch
 		}
 	}
 	return product + "/" + native
@@ -71,14 +71,14 @@ func CarryVersions(platform, hosts string, packages []string) (string, error) {
 	return strings.Join([]string{referenceVersion, platform, hosts, encoded}, "\n"), nil
 }
 
-// reference is one entry of Like.
-type reference struct {
-	hosts    string
-	versions map[string][]target // by name
+// Reference is one entry of Like.
+type Reference struct {
+	Hosts    string
+	Versions map[string][]Target // by name
 }
 
-// parseReference reads the entry for a platform.
-func parseReference(entries []string, platform string) (*reference, error) {
+// ParseReference reads the entry for a platform.
+func ParseReference(entries []string, platform string) (*Reference, error) {
 	var others []string
 	for _, entry := range entries {
 		parts := strings.SplitN(entry, "\n", 4)
@@ -95,13 +95,13 @@ func parseReference(entries []string, platform string) (*reference, error) {
 		if err != nil {
 			return nil, fmt.Errorf("invalid parameter Like: %w", err)
 		}
-		return &reference{hosts: hosts, versions: versions}, nil
+		return &Reference{Hosts: hosts, Versions: versions}, nil
 	}
 	return nil, fmt.Errorf("this host runs %s, but the reference hosts run %s; add a matching host to --like",
-		platform, abbreviate(others))
+		platform, Abbreviate(others))
 }
 
-func parseVersions(text string) (map[string][]target, error) {
+func parseVersions(text string) (map[string][]Target, error) {
 	z, err := gzip.NewReader(base64.NewDecoder(base64.StdEncoding, strings.NewReader(text)))
 	if err != nil {
 		return nil, err
@@ -111,21 +111,21 @@ func parseVersions(text string) (map[string][]target, error) {
 		return nil, err
 	}
 
-	versions := map[string][]target{}
+	versions := map[string][]Target{}
 	for line := range strings.SplitSeq(string(b), "\n") {
-		t, err := parseTarget(line)
+		t, err := ParseTarget(line)
 		if err != nil {
 			return nil, err
 		}
-		versions[t.name] = append(versions[t.name], t)
+		versions[t.Name] = append(versions[t.Name], t)
 	}
 	return versions, nil
 }
 
-// of returns the reference's version of a package.
-func (r *reference) of(t target) (target, bool) {
-	if i := slices.IndexFunc(r.versions[t.name], t.samePackage); i >= 0 {
-		return r.versions[t.name][i], true
+// Of returns the reference's version of a package.
+func (r *Reference) Of(t Target) (Target, bool) {
+	if i := slices.IndexFunc(r.Versions[t.Name], t.SamePackage); i >= 0 {
+		return r.Versions[t.Name][i], true
 	}
-	return target{}, false
+	return Target{}, false
 }

@@ -26,14 +26,14 @@ func (summary) Type() string    { return "AWS:PatchSummary" }
 func (changes) Type() string    { return "Fleet:PatchChange" }
 func (compliance) Type() string { return "AWS:PatchCompliance" }
 
-// listSeparator joins the items of a report's list into one inventory value.
-const listSeparator = "; "
+// ListSeparator joins the items of a report's list into one inventory value.
+const ListSeparator = "; "
 
 // AskFirstSeen is a query about the packages that await their approval date on some host. For
 // each version, it returns when any host was first offered it or installed it.
 //
 // A Title is "name.arch", and the nested rtrim calls cut off the architecture. A KBId is "Title:version".
-const AskFirstSeen = `WITH waits AS (SELECT DISTINCT Title, rtrim(rtrim(Title, replace(Title, '.', '')), '.') AS Name FROM patch WHERE Reason LIKE '` + approvedFromPrefix + `%')
+const AskFirstSeen = `WITH waits AS (SELECT DISTINCT Title, rtrim(rtrim(Title, replace(Title, '.', '')), '.') AS Name FROM patch WHERE Reason LIKE '` + ApprovedFromPrefix + `%')
 SELECT Title || ' ' || Version || ' ' || strftime('%Y-%m-%dT%H:%M:%SZ', min(Seen)) FROM (
 SELECT Title, substr(KBId, length(Title) + 2) AS Version, Since AS Seen FROM patch WHERE Title IN (SELECT Title FROM waits) AND Since IS NOT NULL
 UNION ALL SELECT Title, FullVersion, InstalledTime FROM waits JOIN application USING (Name) WHERE Title = Name || '.' || Architecture AND InstalledTime IS NOT NULL
@@ -70,10 +70,10 @@ func (row Row) Report() *Report {
 		Started:      row.time("OperationStartTime"),
 		Ended:        row.time("OperationEndTime"),
 		Counts:       map[State]int{},
-		Reboot:       row.list("NeedsReboot", listSeparator),
-		Restart:      row.list("NeedsRestart", listSeparator),
-		Merge:        row.list("ToMerge", listSeparator),
-		Stopped:      row.list("Stopped", listSeparator),
+		Reboot:       row.list("NeedsReboot", ListSeparator),
+		Restart:      row.list("NeedsRestart", ListSeparator),
+		Merge:        row.list("ToMerge", ListSeparator),
+		Stopped:      row.list("Stopped", ListSeparator),
 		Notes:        row.list("Notes", "\n"), // not split at listSeparator, which a note may contain
 		Drained:      row["Drained"],
 		Error:        row["Problem"],
@@ -139,8 +139,8 @@ func (p summary) Collect(ctx context.Context) (inventoryspec.Content, error) {
 		return inventoryspec.Rows([]inventoryspec.PatchSummary{}), err
 	}
 
-	p.watch.windows = thisWindows()
-	s.Last.Stale = p.watch.stale(ctx, s, inventory.PackagesStamp(p.watch.path("/")), time.Now())
+	p.watch.Windows = ThisWindows()
+	s.Last.Stale = p.watch.stale(ctx, s, inventory.PackagesStamp(p.watch.Path("/")), time.Now())
 	return inventoryspec.Rows([]inventoryspec.PatchSummary{s.summary()}), nil
 }
 
@@ -173,11 +173,11 @@ func (s *Saved) summary() inventoryspec.PatchSummary {
 		Stale:   r.Stale,
 		Drained: r.Drained,
 
-		NeedsReboot:  strings.Join(r.Reboot, listSeparator),
-		NeedsRestart: strings.Join(r.Restart, listSeparator),
-		Stopped:      strings.Join(r.Stopped, listSeparator),
-		ToMerge:      strings.Join(r.Merge, listSeparator),
-		Notes:        strings.Join(r.Notes, listSeparator),
+		NeedsReboot:  strings.Join(r.Reboot, ListSeparator),
+		NeedsRestart: strings.Join(r.Restart, ListSeparator),
+		Stopped:      strings.Join(r.Stopped, ListSeparator),
+		ToMerge:      strings.Join(r.Merge, ListSeparator),
+		Notes:        strings.Join(r.Notes, ListSeparator),
 	}
 
 	// An older report lacks these counts, which must not appear as zero.
@@ -204,7 +204,7 @@ func (r *Report) countNonCompliant(row *inventoryspec.PatchSummary) {
 		if p.State.Compliant() {
 			continue
 		}
-		row.NonCompliantSeverity = higherLevel(row.NonCompliantSeverity, cmp.Or(p.Level, "UNSPECIFIED"))
+		row.NonCompliantSeverity = HigherLevel(row.NonCompliantSeverity, cmp.Or(p.Level, "UNSPECIFIED"))
 		if p.Critical() {
 			critical++
 		}
@@ -255,14 +255,14 @@ func (p changes) Collect(context.Context) (inventoryspec.Content, error) {
 
 	rows := []inventoryspec.PatchChange{}
 	for _, c := range s.Changes {
-		if c.incomplete() {
+		if c.Incomplete() {
 			continue
 		}
 		if c.Action == "" {
 			c.Reason = cmp.Or(c.Reason, "recorded by an older release, which omitted dependencies and removals")
 		}
 
-		name, arch := splitID(c.Name)
+		name, arch := SplitID(c.Name)
 		rows = append(rows, inventoryspec.PatchChange{
 			Time:         c.At,
 			Name:         name,

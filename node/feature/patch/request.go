@@ -88,15 +88,15 @@ type RPMRepository struct {
 
 // The settings that a request can have.
 var (
-	releaseKeys  = []string{"ID", "ID_LIKE", "VERSION_ID", "VERSION_CODENAME", "UBUNTU_CODENAME", "PLATFORM_ID"}
-	aptSettings  = []string{"APT::Default-Release", "APT::Install-Recommends", "APT::Install-Suggests", aptValidity}
-	dnfSettings  = []string{"exclude", "excludepkgs", "install_weak_deps", "repo_gpgcheck", "module_platform_id"}
-	rpmURLKeys   = []string{"baseurl", "metalink", "mirrorlist"}
-	repoSettings = slices.Concat(repoOptions, rpmURLKeys)
-	repoOptions  = []string{"gpgkey", "repo_gpgcheck", "exclude", "excludepkgs", "includepkgs", "priority", "module_hotfixes"}
+	ReleaseKeys  = []string{"ID", "ID_LIKE", "VERSION_ID", "VERSION_CODENAME", "UBUNTU_CODENAME", "PLATFORM_ID"}
+	AptSettings  = []string{"APT::Default-Release", "APT::Install-Recommends", "APT::Install-Suggests", AptValidity}
+	DnfSettings  = []string{"exclude", "excludepkgs", "install_weak_deps", "repo_gpgcheck", "module_platform_id"}
+	RPMURLKeys   = []string{"baseurl", "metalink", "mirrorlist"}
+	RepoSettings = slices.Concat(RepoOptions, RPMURLKeys)
+	RepoOptions  = []string{"gpgkey", "repo_gpgcheck", "exclude", "excludepkgs", "includepkgs", "priority", "module_hotfixes"}
 )
 
-const aptValidity = "Acquire::Check-Valid-Until"
+const AptValidity = "Acquire::Check-Valid-Until"
 
 // NewRequest returns a request without hosts.
 func NewRequest(now time.Time) *Request {
@@ -146,8 +146,8 @@ func (r *Request) Held() map[fileset.File]string {
 	return held
 }
 
-// packagesOf returns the packages of one of s.Hosts.
-func (s *HostSystem) packagesOf(bitmap []byte) (all []string) {
+// PackagesOf returns the packages of one of s.Hosts.
+func (s *HostSystem) PackagesOf(bitmap []byte) (all []string) {
 	for n, text := range s.Packages {
 		if n/8 < len(bitmap) && bitmap[n/8]&(1<<(n%8)) != 0 {
 			all = append(all, text)
@@ -158,7 +158,7 @@ func (s *HostSystem) packagesOf(bitmap []byte) (all []string) {
 
 // Product names the system, as in Debian12.
 func (s *Sources) Product() string {
-	_, product := release(s.Release).system()
+	_, product := OSRelease(s.Release).System()
 	return product
 }
 
@@ -168,12 +168,12 @@ func (s *Sources) URLs() (all []string) {
 		all = append(all, l.URL)
 	}
 	for _, repo := range s.Repositories {
-		all = append(all, repo.url())
+		all = append(all, repo.URL())
 	}
 	return slices.Compact(slices.Sorted(slices.Values(all)))
 }
 
-func (r *RPMRepository) url() string {
+func (r *RPMRepository) URL() string {
 	return cmp.Or(r.Settings["baseurl"], r.Settings["metalink"], r.Settings["mirrorlist"])
 }
 
@@ -206,7 +206,7 @@ func ParseRequest(b []byte) (*Request, error) {
 	}
 
 	for _, s := range r.Systems {
-		if err := s.check(); err != nil {
+		if err := s.Check(); err != nil {
 			return r, err
 		}
 	}
@@ -224,8 +224,8 @@ var (
 	plainLine  = lazyregexp.New(`^[^\x00-\x1f"\\]*$`)
 )
 
-// check rejects values that would change the meaning of the configuration files made from them.
-func (s *Sources) check() (err error) {
+// Check rejects values that would change the meaning of the configuration files made from them.
+func (s *Sources) Check() (err error) {
 	expect := func(ok bool, what, value string) {
 		if !ok && err == nil {
 			err = fleet.Errorf(fleet.Invalid, "invalid %s %.100q", what, value)
@@ -238,14 +238,14 @@ func (s *Sources) check() (err error) {
 	}
 
 	expect(s.Product() != "" && len(s.Architectures) > 0, "system", fmt.Sprint(s.Release))
-	settings(s.Release, releaseKeys)
-	settings(s.Settings, slices.Concat(aptSettings, dnfSettings))
+	settings(s.Release, ReleaseKeys)
+	settings(s.Settings, slices.Concat(AptSettings, DnfSettings))
 	settings(s.Variables, slices.Collect(maps.Keys(s.Variables)))
 
 	// These become file names, section names or command-line options.
 	names := slices.Concat(s.Architectures, slices.Collect(maps.Keys(s.Variables)), slices.Collect(maps.Keys(s.Modules)))
 	for _, repo := range s.Repositories {
-		settings(repo.Settings, repoSettings)
+		settings(repo.Settings, RepoSettings)
 		expect(repo.ID != "main", "repository", repo.ID) // that section has dnf's global settings
 		names = append(names, repo.ID)
 	}

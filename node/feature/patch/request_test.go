@@ -21,7 +21,7 @@ import (
 
 func debianDescription(packages ...string) *Description {
 	return &Description{Packages: packages, Sources: Sources{
-		Release: map[string]string{"ID": "debian", "VERSION_ID": "12"}, Architectures: []string{"amd64"}, Settings: map[string]string{aptValidity: "false"},
+		Release: map[string]string{"ID": "debian", "VERSION_ID": "12"}, Architectures: []string{"amd64"}, Settings: map[string]string{AptValidity: "false"},
 		Lists: []AptList{{Name: "list", URL: "https://repo.example/debian", Suite: "bookworm", Component: "main"}}, Preferences: "Pin: origin é\n",
 	}}
 }
@@ -42,7 +42,7 @@ func sampleRequest() *Request {
 func TestRequestRoundTrip(t *testing.T) {
 	r := sampleRequest()
 	testcheck.Golden(t, "request.json", r.Encode())
-	if s := r.Systems[0]; len(r.Systems) != 2 || len(s.Hosts) != 2 || len(s.packagesOf(s.Hosts[0])) != 9 || !slices.Equal(s.packagesOf(s.Hosts[1]), []string{"b", "j"}) {
+	if s := r.Systems[0]; len(r.Systems) != 2 || len(s.Hosts) != 2 || len(s.PackagesOf(s.Hosts[0])) != 9 || !slices.Equal(s.PackagesOf(s.Hosts[1]), []string{"b", "j"}) {
 		t.Errorf("got %d systems, the first with the hosts %08b", len(r.Systems), s.Hosts)
 	}
 	saved := "\ufeff" + strings.ReplaceAll(string(r.Encode()), "\n", "\r\n")
@@ -62,7 +62,7 @@ func TestInvalidRequest(t *testing.T) {
 		"null system":        {`"Systems": [`, `"Systems": [null,`, "describes no host"},
 		"no architecture":    {`"amd64"`, "", "invalid system"},
 		"long name":          {"amd64", strings.Repeat("a", 201), "invalid name"},
-		"other apt setting":  {aptValidity, "APT::Update::Pre-Invoke", "invalid setting"},
+		"other apt setting":  {AptValidity, "APT::Update::Pre-Invoke", "invalid setting"},
 		"quote in a setting": {`"false"`, `"a\";"`, "invalid setting"},
 		"option in a source": {"https://repo.example/debian", "[trusted=yes]", "invalid source"},
 		"other dnf setting":  {"baseurl", "sslclientkey", "invalid setting"},
@@ -82,7 +82,7 @@ func TestInvalidRequest(t *testing.T) {
 // A request leaves the room, so it must not have credentials, comments or the host's name.
 func TestRequestHasNoSecrets(t *testing.T) {
 	check := func(t *testing.T, h *testHost, want ...string) {
-		d, err := describe(t.Context(), h.tools)
+		d, err := Describe(t.Context(), h.Tools)
 		testcheck.NoError(t, err)
 		r := NewRequest(time.Now())
 		r.Add(d)
@@ -98,7 +98,7 @@ func TestRequestHasNoSecrets(t *testing.T) {
 		h := newAptHost(t, "a 1; Homepage: hush") // describing a host contacts no source
 		h.write("/etc/hostname", "hush-host")
 		h.write("/etc/vendor.asc", keys)
-		h.write("/etc/apt/sources.list.d/paid.list", "# hush\ndeb [signed-by="+h.path("/etc/vendor.asc")+"] https://hush-user:hush-password@repo.invalid/paid stable main\n")
+		h.write("/etc/apt/sources.list.d/paid.list", "# hush\ndeb [signed-by="+h.Path("/etc/vendor.asc")+"] https://hush-user:hush-password@repo.invalid/paid stable main\n")
 		h.write("/etc/apt/auth.conf", "machine repo.invalid login hush password hush\n")
 		h.write("/etc/apt/apt.conf.d/proxy", `Acquire::https::Proxy "http://hush.invalid";`)
 		h.write("/etc/apt/preferences.d/a.pref", "# hush\nExplanation: hush\nPackage: a\nPin: version 1\nPin-Priority: 900\n")
@@ -109,7 +109,7 @@ func TestRequestHasNoSecrets(t *testing.T) {
 		h := newRPMHost(t, rockyLinux, "host,updates a 1-1")
 		h.write("/etc/vendor.asc", keys)
 		h.write("/etc/dnf/vars/token", "hush")
-		h.write("/etc/yum.repos.d/paid.repo", "[paid]\nname=hush\nbaseurl="+strings.Replace(h.mirror.URL, "://", "://hush:$token@", 1)+"/updates\nusername=hush\npassword=hush\ngpgkey=file://"+h.path("/etc/vendor.asc")+"\n")
+		h.write("/etc/yum.repos.d/paid.repo", "[paid]\nname=hush\nbaseurl="+strings.Replace(h.mirror.URL, "://", "://hush:$token@", 1)+"/updates\nusername=hush\npassword=hush\ngpgkey=file://"+h.Path("/etc/vendor.asc")+"\n")
 		check(t, h.testHost, `"paid"`, "\nvendor\n", `a\tnoarch`)
 	})
 }
@@ -123,7 +123,7 @@ func FuzzParseRequest(f *testing.F) {
 		}
 		for _, s := range r.Systems {
 			for _, host := range s.Hosts {
-				s.packagesOf(host)
+				s.PackagesOf(host)
 			}
 		}
 		if again, err := ParseRequest(r.Encode()); err != nil || !bytes.Equal(again.Encode(), r.Encode()) {
@@ -150,7 +150,7 @@ func TestReadDescription(t *testing.T) {
 	}
 	for name, output := range map[string]string{
 		"empty": "", "truncated": good[:len(good)/2],
-		"other setting": packDescription(bytes.Replace(text, []byte(aptValidity), []byte("Dir"), 1)),
+		"other setting": packDescription(bytes.Replace(text, []byte(AptValidity), []byte("Dir"), 1)),
 		"too large":     packDescription(append(bytes.Repeat([]byte(" "), maxRead), text...)),
 	} {
 		if _, err := ReadDescription(strings.NewReader(output)); err == nil {

@@ -21,7 +21,7 @@ var (
 func (r *Request) ServersWithTokens() (servers []string) {
 	for _, s := range r.Systems {
 		for _, url := range s.everyURL() {
-			parts := serverAndRest.FindStringSubmatch(withoutUser(expandVariables(url, s.Variables)))
+			parts := serverAndRest.FindStringSubmatch(WithoutUser(ExpandVariables(url, s.Variables)))
 			if parts != nil && (namedToken.MatchString(url) || looksRandom(parts[2])) {
 				servers = append(servers, parts[1])
 			}
@@ -38,8 +38,8 @@ func (s *Sources) everyURL() (urls []string) {
 		urls = append(urls, list.URL, list.Mirror)
 	}
 	for _, repo := range s.Repositories {
-		for _, key := range append([]string{"gpgkey"}, rpmURLKeys...) {
-			urls = append(urls, splitURLs(repo.Settings[key])...)
+		for _, key := range append([]string{"gpgkey"}, RPMURLKeys...) {
+			urls = append(urls, SplitURLs(repo.Settings[key])...)
 		}
 	}
 	return urls

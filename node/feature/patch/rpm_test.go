@@ -147,7 +147,7 @@ func TestRPMEvidence(t *testing.T) {
 		wantUnknown(t, h.scan("ApprovalRules: [{Repository: updates, EnableNonSecurity: true}]"), "cannot refresh", "updates")
 
 		h.sh("dd if=/dev/zero of=var/lib/rpm/rpmdb.sqlite bs=4096 seek=1 count=1 conv=notrunc; rpm -qa")
-		_, err := (&rpm{tools: h.tools}).installed(t.Context())
+		_, err := (&rpm{Tools: h.Tools}).Installed(t.Context())
 		wantPart(t, fmt.Sprint(err), "cannot read the rpm database")
 	})
 }
@@ -176,13 +176,13 @@ func TestRPMDifferential(t *testing.T) {
 					t.Error("nothing to compare")
 				}
 				for _, name := range before {
-					if !slices.ContainsFunc(plan.Of(Missing), func(p Patch) bool { return p.Name == name+".noarch" && p.Classification == security }) {
+					if !slices.ContainsFunc(plan.Of(Missing), func(p Patch) bool { return p.Name == name+".noarch" && p.Classification == SecurityClass }) {
 						t.Errorf("the security update of %s is unreported", name)
 					}
 				}
 				for _, name := range h.insecure() {
 					if !slices.ContainsFunc(done.Of(Missing), func(p Patch) bool {
-						return p.Name == name+".noarch" && (p.Reason == unavailable || p.Reason == heldReason && slices.Contains(held, name))
+						return p.Name == name+".noarch" && (p.Reason == UnavailableReason || p.Reason == HeldReason && slices.Contains(held, name))
 					}) {
 						t.Errorf("%s still has a security update", name)
 					}

@@ -12,14 +12,14 @@ import (
 
 // rpmRepo is an enabled repository.
 type rpmRepo struct {
-	source
+	Source
 	repomd   string // path of its cached repomd.xml
 	priority int    // the lowest number wins
 }
 
 // build is a package version in one repository.
 type build struct {
-	target
+	Target
 	repo      string
 	vendor    string   // zypper only
 	obsoletes []string // "name" or "name <= version"
@@ -33,13 +33,13 @@ type catalog struct {
 
 	// Set by inspect.
 	byName  map[string][]*build
-	vendors map[target]string // vendors of the installed packages
+	vendors map[Target]string // vendors of the installed packages
 	native  string            // the host's main architecture
 }
 
-const noarch = "noarch"
+const NoArch = "noarch"
 
-func (m *rpm) inspect(ctx context.Context) (*found, error) {
+func (m *rpm) Inspect(ctx context.Context) (*Found, error) {
 	packages, vendors, err := m.database(ctx)
 	if err != nil {
 		return nil, err
@@ -62,17 +62,17 @@ func (m *rpm) inspect(ctx context.Context) (*found, error) {
 		return nil, err
 	}
 
-	f := &found{
-		compare:  pkgversion.RPM,
-		packages: packages,
-		problems: c.problems,
-		notes:    c.notes,
-		updates:  map[string][]update{},
-		fixes:    map[string][]fix{},
+	f := &Found{
+		Compare:  pkgversion.RPM,
+		Packages: packages,
+		Problems: c.problems,
+		Notes:    c.notes,
+		Updates:  map[string][]Update{},
+		Fixes:    map[string][]Fix{},
 	}
-	installed := map[string][]*pkg{}
-	for _, p := range f.newest() {
-		installed[p.name] = append(installed[p.name], p)
+	installed := map[string][]*Package{}
+	for _, p := range f.Newest() {
+		installed[p.Name] = append(installed[p.Name], p)
 	}
 
 	errata, err := c.readErrata(ctx, installed)
@@ -80,8 +80,8 @@ func (m *rpm) inspect(ctx context.Context) (*found, error) {
 		return nil, err
 	}
 	for _, r := range c.repos {
-		if len(c.builds) > 0 || r.classifies {
-			f.sources = append(f.sources, &r.source)
+		if len(c.builds) > 0 || r.Classifies {
+			f.Sources = append(f.Sources, &r.Source)
 		}
 	}
 
@@ -89,13 +89,13 @@ func (m *rpm) inspect(ctx context.Context) (*found, error) {
 	if err := m.addUpdates(ctx, f, c, installed, errata.retracted); err != nil {
 		return nil, err
 	}
-	errata.assign(f, c, installed, readSections(m.path("/etc/dnf/modules.d/*.module")))
+	errata.assign(f, c, installed, ReadSections(m.Path("/etc/dnf/modules.d/*.module")))
 	return f, nil
 }
 
 // addUpdates fills f.updates with the builds that replace an installed package.
-func (m *rpm) addUpdates(ctx context.Context, f *found, c *catalog, installed map[string][]*pkg, retracted map[target]bool) error {
-	var hold func(*pkg, *build) string
+func (m *rpm) addUpdates(ctx context.Context, f *Found, c *catalog, installed map[string][]*Package, retracted map[Target]bool) error {
+	var hold func(*Package, *build) string
 	for i := range c.builds {
 		b := &c.builds[i]
 		for _, p := range c.replaced(b, installed) {
@@ -107,9 +107,9 @@ func (m *rpm) addUpdates(ctx context.Context, f *found, c *catalog, installed ma
 				}
 			}
 
-			if !retracted[b.target] {
-				u := update{target: b.target, sources: []*source{&c.repos[b.repo].source}, hold: hold(p, b)}
-				f.updates[p.id()] = mergeUpdate(f.updates[p.id()], u)
+			if !retracted[b.Target] {
+				u := Update{Target: b.Target, Sources: []*Source{&c.repos[b.repo].Source}, Hold: hold(p, b)}
+				f.Updates[p.ID()] = mergeUpdate(f.Updates[p.ID()], u)
 			}
 		}
 	}
@@ -117,22 +117,22 @@ func (m *rpm) addUpdates(ctx context.Context, f *found, c *catalog, installed ma
 }
 
 // index drops source packages, and sets byName and native.
-func (c *catalog) index(packages []pkg) error {
-	c.builds = slices.DeleteFunc(c.builds, func(b build) bool { return b.arch == "src" || b.arch == "nosrc" })
+func (c *catalog) index(packages []Package) error {
+	c.builds = slices.DeleteFunc(c.builds, func(b build) bool { return b.Arch == "src" || b.Arch == "nosrc" })
 	c.byName = map[string][]*build{}
 	for i := range c.builds {
 		b := &c.builds[i]
 		if c.repos[b.repo] == nil {
-			return fmt.Errorf("%s is offered by %q, which is not an enabled repository", b.id(), b.repo)
+			return fmt.Errorf("%s is offered by %q, which is not an enabled repository", b.ID(), b.repo)
 		}
-		c.byName[b.name] = append(c.byName[b.name], b)
+		c.byName[b.Name] = append(c.byName[b.Name], b)
 	}
 
 	count := map[string]int{}
 	for _, p := range packages {
-		count[p.arch]++
-		if p.arch != noarch && count[p.arch] > count[c.native] {
-			c.native = p.arch
+		count[p.Arch]++
+		if p.Arch != NoArch && count[p.Arch] > count[c.native] {
+			c.native = p.Arch
 		}
 	}
 	return nil
@@ -140,35 +140,35 @@ func (c *catalog) index(packages []pkg) error {
 
 // mergeUpdate adds u, listing each version once. A version is not held if any of its
 // repositories permits it.
-func mergeUpdate(all []update, u update) []update {
-	i := slices.IndexFunc(all, func(v update) bool { return v.target == u.target })
+func mergeUpdate(all []Update, u Update) []Update {
+	i := slices.IndexFunc(all, func(v Update) bool { return v.Target == u.Target })
 	switch {
 	case i < 0:
 		return append(all, u)
-	case u.hold == "" && all[i].hold != "":
+	case u.Hold == "" && all[i].Hold != "":
 		// The report names the first source, which should be one that permits the update.
-		all[i].hold = ""
-		all[i].sources = append(u.sources, all[i].sources...)
-	case !slices.Contains(all[i].sources, u.sources[0]):
-		all[i].sources = append(all[i].sources, u.sources...)
+		all[i].Hold = ""
+		all[i].Sources = append(u.Sources, all[i].Sources...)
+	case !slices.Contains(all[i].Sources, u.Sources[0]):
+		all[i].Sources = append(all[i].Sources, u.Sources...)
 	}
 	return all
 }
 
 // succeeds reports whether a package of one architecture can be upgraded to another.
 func (c *catalog) succeeds(from, to string) bool {
-	if from == to || to == noarch {
+	if from == to || to == NoArch {
 		return true
 	}
 	native := c.native == "" || to == c.native
-	return from == noarch && native
+	return from == NoArch && native
 }
 
 // replaced lists the installed packages that a build upgrades or obsoletes.
-func (c *catalog) replaced(b *build, installed map[string][]*pkg) (all []*pkg) {
-	for _, p := range installed[b.name] {
-		if c.succeeds(p.arch, b.arch) {
-			if pkgversion.RPM(b.version, p.version) <= 0 {
+func (c *catalog) replaced(b *build, installed map[string][]*Package) (all []*Package) {
+	for _, p := range installed[b.Name] {
+		if c.succeeds(p.Arch, b.Arch) {
+			if pkgversion.RPM(b.Version, p.Version) <= 0 {
 				return nil // this build, or a later one, is installed
 			}
 			all = append(all, p)
@@ -178,14 +178,14 @@ func (c *catalog) replaced(b *build, installed map[string][]*pkg) (all []*pkg) {
 	for _, relation := range b.obsoletes {
 		name, _, _ := strings.Cut(relation, " ")
 		for _, p := range installed[name] {
-			if name == b.name || !satisfies(p.target, relation) {
+			if name == b.Name || !satisfies(p.Target, relation) {
 				continue
 			}
 
 			// Use the native build if the successor has none for p's architecture.
-			sameArch := func(other *build) bool { return other.arch == p.arch }
-			standsIn := b.arch == c.native && !slices.ContainsFunc(c.byName[b.name], sameArch)
-			if standsIn || c.succeeds(p.arch, b.arch) {
+			sameArch := func(other *build) bool { return other.Arch == p.Arch }
+			standsIn := b.Arch == c.native && !slices.ContainsFunc(c.byName[b.Name], sameArch)
+			if standsIn || c.succeeds(p.Arch, b.Arch) {
 				all = append(all, p)
 			}
 		}
@@ -195,17 +195,17 @@ func (c *catalog) replaced(b *build, installed map[string][]*pkg) (all []*pkg) {
 
 // satisfies evaluates "name" or "name <= version". A version without a release stands for
 // all its releases.
-func satisfies(t target, relation string) bool {
+func satisfies(t Target, relation string) bool {
 	words := strings.Fields(relation)
-	if len(words) != 3 || words[0] != t.name {
-		return relation == t.name
+	if len(words) != 3 || words[0] != t.Name {
+		return relation == t.Name
 	}
 
 	operator, version := words[1], words[2]
 	if !strings.Contains(version, "-") {
-		t.version, _, _ = strings.Cut(t.version, "-")
+		t.Version, _, _ = strings.Cut(t.Version, "-")
 	}
-	return operatorAccepts(operator, pkgversion.RPM(t.version, version))
+	return operatorAccepts(operator, pkgversion.RPM(t.Version, version))
 }
 
 // operatorAccepts reports whether the result of a comparison satisfies an operator such as "<=".
@@ -222,17 +222,17 @@ func operatorAccepts(operator string, order int) bool {
 // outranked reports whether a higher-priority repository has a build of the same package. It
 // considers only builds for which counts returns true.
 func (c *catalog) outranked(b *build, counts func(*build) bool) bool {
-	return slices.ContainsFunc(c.byName[b.name], func(other *build) bool {
-		return other.samePackage(b.target) && c.repos[other.repo].priority < c.repos[b.repo].priority && counts(other)
+	return slices.ContainsFunc(c.byName[b.Name], func(other *build) bool {
+		return other.SamePackage(b.Target) && c.repos[other.repo].priority < c.repos[b.repo].priority && counts(other)
 	})
 }
 
-// readSections reads the values of INI files, by section and key.
-func readSections(pattern string) map[[2]string]string {
+// ReadSections reads the values of INI files, by section and key.
+func ReadSections(pattern string) map[[2]string]string {
 	values := map[[2]string]string{}
-	for _, path := range matchingFiles(pattern) {
+	for _, path := range MatchingFiles(pattern) {
 		section := ""
-		for line := range strings.Lines(string(readSmall(path))) {
+		for line := range strings.Lines(string(ReadSmall(path))) {
 			if name, ok := strings.CutPrefix(line, "["); ok {
 				section, _, _ = strings.Cut(name, "]")
 			} else if key, value, ok := strings.Cut(line, "="); ok {
@@ -243,7 +243,7 @@ func readSections(pattern string) map[[2]string]string {
 	return values
 }
 
-func matchingFiles(pattern string) []string {
+func MatchingFiles(pattern string) []string {
 	paths, _ := filepath.Glob(pattern) //nolint:errcheck // a malformed pattern matches nothing
 	return paths
 }

@@ -44,17 +44,17 @@ func newRPMHost(t *testing.T, osRelease, packages string) *rpmHost {
 		if r.URL.Path == "/updates/repodata/repomd.xml" {
 			h.indexes.Add(1)
 		}
-		http.FileServer(http.Dir(h.path("/srv"))).ServeHTTP(w, r)
+		http.FileServer(http.Dir(h.Path("/srv"))).ServeHTTP(w, r)
 	}))
 	t.Cleanup(h.mirror.Close)
-	h.env = []string{"ZYPP_LOGFILE=/dev/null", "ZYPP_LOCKFILE_ROOT=" + h.root}
+	h.Env = []string{"ZYPP_LOGFILE=/dev/null", "ZYPP_LOCKFILE_ROOT=" + h.Root}
 	h.write("/.rpmmacros", "%_dbpath /var/lib/rpm\n")
-	h.write("/etc/dnf/dnf.conf", "[main]\ngpgcheck=0\ninstallonly_limit=2\nmetadata_expire=0\nmodule_platform_id=platform:el9\npluginpath="+h.path("/plugins")+"\n")
-	h.program("rpm", "--force-debian --root "+h.root)
+	h.write("/etc/dnf/dnf.conf", "[main]\ngpgcheck=0\ninstallonly_limit=2\nmetadata_expire=0\nmodule_platform_id=platform:el9\npluginpath="+h.Path("/plugins")+"\n")
+	h.program("rpm", "--force-debian --root "+h.Root)
 	if h.suse {
-		h.program(tool, "--root "+h.root)
+		h.program(tool, "--root "+h.Root)
 	} else {
-		h.program(tool, "--releasever=9 --installroot "+h.root)
+		h.program(tool, "--releasever=9 --installroot "+h.Root)
 	}
 	h.sh(`sed -i "1a export HOME=$PWD" usr/local/bin/*`) // for .rpmmacros
 	h.arch = h.sh("rpm -E %_arch")
@@ -65,34 +65,34 @@ func newRPMHost(t *testing.T, osRelease, packages string) *rpmHost {
 	for line := range strings.Lines("host release 9-1; native; Provides: system-release\n" + strings.TrimSpace(packages)) {
 		tags := strings.Split(strings.TrimSpace(line), "; ")
 		w := strings.Fields(tags[0])
-		p, text, post, fixed := target{w[1], noarch, w[2]}, "", "", []string{}
+		p, text, post, fixed := Target{w[1], NoArch, w[2]}, "", "", []string{}
 		for _, tag := range tags[1:] {
 			if rest, ok := strings.CutPrefix(tag, "fix "); ok {
 				fixed = strings.Fields(rest)
 			} else if lua, ok := strings.CutPrefix(tag, "post "); ok {
-				post = "%post -n " + p.name + " -p <lua>\n" + lua + "\n"
+				post = "%post -n " + p.Name + " -p <lua>\n" + lua + "\n"
 			} else if lua, ok := strings.CutPrefix(tag, "preun "); ok {
-				post = "%preun -n " + p.name + " -p <lua>\n" + lua + "\n"
+				post = "%preun -n " + p.Name + " -p <lua>\n" + lua + "\n"
 			} else if tag == "native" {
-				p.arch = h.arch
+				p.Arch = h.arch
 			} else {
 				text += tag + "\n"
 			}
 		}
-		epoch, version, release := splitEVR(p.version)
+		epoch, version, release := splitEVR(p.Version)
 		if epoch != "" {
 			text += "Epoch: " + epoch + "\n"
 		}
-		if p.arch == noarch {
+		if p.Arch == NoArch {
 			text += "BuildArch: noarch\n"
 		}
-		if versions[p.name] == len(specs) {
+		if versions[p.Name] == len(specs) {
 			specs = append(specs, "Name: all\nVersion: 1\nRelease: 1\nSummary: s\nLicense: none\nVendor: Distribution\n%description\n")
 		}
-		specs[versions[p.name]] += fmt.Sprintf("%%package -n %s\nSummary: s\nVersion: %s\nRelease: %s\n%s%%description -n %[1]s\n%%files -n %[1]s\n", p.name, version, release, text) + post
-		versions[p.name]++
+		specs[versions[p.Name]] += fmt.Sprintf("%%package -n %s\nSummary: s\nVersion: %s\nRelease: %s\n%s%%description -n %[1]s\n%%files -n %[1]s\n", p.Name, version, release, text) + post
+		versions[p.Name]++
 		for place := range strings.SplitSeq(w[0], ",") {
-			files[place] += " built/" + p.arch + "/" + rpmLabels([]target{p})[0] + ".rpm"
+			files[place] += " built/" + p.Arch + "/" + rpmLabels([]Target{p})[0] + ".rpm"
 			if len(fixed) > 0 {
 				advisories[strings.Replace(place, "pruned", "updates", 1)] += advisoryXML(p, fixed[0], fixed[1], "")
 			}
@@ -124,11 +124,11 @@ func splitEVR(text string) (epoch, version, release string) {
 	return epoch, version, release
 }
 
-func advisoryXML(p target, severity, cve, module string) string {
-	epoch, version, release := splitEVR(p.version)
+func advisoryXML(p Target, severity, cve, module string) string {
+	epoch, version, release := splitEVR(p.Version)
 	return fmt.Sprintf(`<update type="security" status="stable" version="1"><id>SA-%s</id><title>t</title><severity>%s</severity><issued date="1600000000"/>
 <references><reference type="cve" id=%[1]q href=""/></references><pkglist><collection>%[3]s
-<package name=%q arch=%q epoch=%q version=%q release=%q/></collection></pkglist></update>`, cve, severity, module, p.name, p.arch, cmp.Or(epoch, "0"), version, release)
+<package name=%q arch=%q epoch=%q version=%q release=%q/></collection></pkglist></update>`, cve, severity, module, p.Name, p.Arch, cmp.Or(epoch, "0"), version, release)
 }
 
 func (h *rpmHost) repo(id, folder, options string) {

@@ -23,20 +23,20 @@ type unfinished struct {
 
 // markUnfinished marks the packages listed in s.Unfinished as broken, and drops the entries
 // for packages that have since been reinstalled, upgraded or removed.
-func (s *Saved) markUnfinished(packages []pkg) {
+func (s *Saved) markUnfinished(packages []Package) {
 	for line, u := range s.Unfinished {
-		i := slices.IndexFunc(packages, func(p pkg) bool { return p.line() == line && p.installed.Equal(u.Installed) })
+		i := slices.IndexFunc(packages, func(p Package) bool { return p.Line() == line && p.InstalledTime.Equal(u.Installed) })
 		if i < 0 {
 			delete(s.Unfinished, line)
 			continue
 		}
-		packages[i].broken = u.Reason + "; reinstall the package"
+		packages[i].Broken = u.Reason + "; reinstall the package"
 	}
 }
 
 // distrust records in Saved.Unfinished each package that the open run installed and for which
 // match returns true.
-func (w *worker) distrust(ctx context.Context, reason string, match func(target) bool) {
+func (w *worker) distrust(ctx context.Context, reason string, match func(Target) bool) {
 	open := w.saved.Open
 	if open == nil || open.Before == nil {
 		return
@@ -45,7 +45,7 @@ func (w *worker) distrust(ctx context.Context, reason string, match func(target)
 		return // only rpm needs this
 	}
 
-	packages, err := w.m.installed(ctx)
+	packages, err := w.m.Installed(ctx)
 	if err != nil {
 		w.note("%s, and the packages cannot be listed: %v", reason, err)
 	}
@@ -53,16 +53,16 @@ func (w *worker) distrust(ctx context.Context, reason string, match func(target)
 		w.saved.Unfinished = map[string]unfinished{}
 	}
 	for _, p := range packages {
-		_, old := slices.BinarySearch(open.Before, p.line())
-		if !old && match(p.target) {
-			w.saved.Unfinished[p.line()] = unfinished{Installed: p.installed, Reason: reason}
+		_, old := slices.BinarySearch(open.Before, p.Line())
+		if !old && match(p.Target) {
+			w.saved.Unfinished[p.Line()] = unfinished{Installed: p.InstalledTime, Reason: reason}
 		}
 	}
 }
 
 // interrupted marks as unfinished all packages that the open run has installed and not yet recorded.
 func (w *worker) interrupted(ctx context.Context) {
-	w.distrust(ctx, "the transaction was interrupted, so its scripts may not have run", func(target) bool { return true })
+	w.distrust(ctx, "the transaction was interrupted, so its scripts may not have run", func(Target) bool { return true })
 }
 
 var (
@@ -75,9 +75,9 @@ var (
 	epochInLabel = lazyregexp.New(`-\d+:|-\d+$`) // at the end, a number may be an epoch that lost its colon
 )
 
-// failedScriptlets returns the start of the label, without the epoch, of each package whose
+// FailedScriptlets returns the start of the label, without the epoch, of each package whose
 // script failed. If a package is named several times, the longest form counts.
-func failedScriptlets(output string) (labels []string) {
+func FailedScriptlets(output string) (labels []string) {
 	var all []string
 	for _, m := range failedScriptlet.FindAllStringSubmatch(output, -1) {
 		label := strings.TrimRight(m[1]+m[2], ".)")
@@ -85,7 +85,7 @@ func failedScriptlets(output string) (labels []string) {
 	}
 
 	// After sorting, a truncated label comes directly before a longer form of it.
-	all = union(all, nil)
+	all = Union(all, nil)
 	for i, label := range all {
 		if i == len(all)-1 || !strings.HasPrefix(all[i+1], label) {
 			labels = append(labels, label)
@@ -96,29 +96,29 @@ func failedScriptlets(output string) (labels []string) {
 
 // transact runs a request and watches its output for failed scripts. Once it has started,
 // nothing stops it: a killed package manager can leave a host that does not boot.
-func (w *worker) transact(ctx context.Context, req request) error {
+func (w *worker) transact(ctx context.Context, req InstallRequest) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
 
 	ctx = context.WithoutCancel(ctx)
-	output, err := w.capture(func() error { return w.m.install(ctx, req) })
-	if t, ok := errors.AsType[*toolError](err); ok && (t.code < 0 || t.code > 128) { // killed
+	output, err := w.Capture(func() error { return w.m.Install(ctx, req) })
+	if t, ok := errors.AsType[*ExitError](err); ok && (t.Code < 0 || t.Code > 128) { // killed
 		w.interrupted(ctx)
 	}
-	for _, label := range failedScriptlets(output) {
-		hasLabel := func(t target) bool { return strings.HasPrefix(rpmLabel(t), label) }
+	for _, label := range FailedScriptlets(output) {
+		hasLabel := func(t Target) bool { return strings.HasPrefix(RPMLabel(t), label) }
 		w.distrust(ctx, "its installation script failed", hasLabel)
 	}
 	return err
 }
 
-// capture returns what programs log while f runs.
-func (t *tools) capture(f func() error) (string, error) {
+// Capture returns what programs log while f runs.
+func (t *Tools) Capture(f func() error) (string, error) {
 	var mu sync.Mutex // stdout and stderr arrive concurrently
 	var output []byte
-	log := t.log
-	t.log = writerFunc(func(b []byte) (int, error) {
+	log := t.Log
+	t.Log = WriterFunc(func(b []byte) (int, error) {
 		mu.Lock()
 		defer mu.Unlock()
 		if len(output) < maxRead {
@@ -128,6 +128,6 @@ func (t *tools) capture(f func() error) (string, error) {
 	})
 
 	err := f()
-	t.log = log
+	t.Log = log
 	return string(output), err
 }

@@ -16,7 +16,7 @@ func TestRPMFailedScript(t *testing.T) {
 			updates my-app 1:2-1; post error("no"); fix Low CVE-2020-1
 			host web 1-1
 			updates web 2-1; fix Low CVE-2020-2`)
-		h.write(rebootRequired, "")
+		h.write(RebootRequired, "")
 		r, restart := h.run(Order{Operation: Install, Reboot: true, Restarts: true}, anySecurity)
 		same(t, "problem", r.Problem(), "my-app.noarch: its installation script failed; reinstall the package")
 		if restart || len(r.Changes) != 2 || r.Changes[0].Result() != "Failed" || r.Changes[1].Result() != "Success" {
@@ -33,7 +33,7 @@ func TestRPMInterrupted(t *testing.T) {
 	r := h.scan(anySecurity)
 	o := Order{Operation: Install, Command: "cut"}
 	s := Saved{Open: &Run{Order: o, Ready: true, Tried: r.Patches, Plan: r.Plan, Before: []string{"app.noarch 1-1", "release." + h.arch + " 9-1"}}}
-	if err := s.save(h.path("/state")); err != nil {
+	if err := s.save(h.Path("/state")); err != nil {
 		t.Fatal(err)
 	}
 	h.sh("rpm -U --noscripts srv/updates/app*.rpm")
@@ -66,7 +66,7 @@ func TestFailedScriptletsOfDnf5(t *testing.T) {
 			for _, line := range reports {
 				output += fmt.Sprintf(">>> %-76.76s\n", strings.Replace(line, "NAME", name, 1))
 			}
-			if got := failedScriptlets(output); len(got) != 1 || got[0] == "" || !strings.HasPrefix(name+"-2-1.noarch", got[0]) {
+			if got := FailedScriptlets(output); len(got) != 1 || got[0] == "" || !strings.HasPrefix(name+"-2-1.noarch", got[0]) {
 				t.Errorf("got %q from\n%s", got, output)
 			}
 		}
@@ -76,7 +76,7 @@ func TestFailedScriptletsOfDnf5(t *testing.T) {
 func FuzzFailedScriptlets(f *testing.F) {
 	f.Add(">>> [RPM] %posttrans(a-1:2-1.noarch) scriptlet fa\nwarning: %post(b-1-1.noarch) scriptlet failed, exit status 1\n")
 	f.Fuzz(func(t *testing.T, output string) {
-		if labels := failedScriptlets(output); len(labels) > 0 && !strings.Contains(output, "post") {
+		if labels := FailedScriptlets(output); len(labels) > 0 && !strings.Contains(output, "post") {
 			t.Errorf("%q from %q", labels, output)
 		}
 	})

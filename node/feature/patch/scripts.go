@@ -31,10 +31,10 @@ func (w *worker) script(ctx context.Context, name string, lines []string, env ..
 	defer cancel()
 
 	text := strings.Join(lines, "\n") + "\n"
-	shell := *w.tools // a copy, so that env does not reach other programs
-	shell.env = slices.Concat(shell.env, env)
-	if w.windows != nil {
-		return shell.runPowerShell(ctx, filepath.Join(w.o.Dir, name+".ps1"), text)
+	shell := *w.Tools // a copy, so that env does not reach other programs
+	shell.Env = slices.Concat(shell.Env, env)
+	if w.Windows != nil {
+		return shell.RunPowerShell(ctx, filepath.Join(w.o.Dir, name+".ps1"), text)
 	}
 
 	path := filepath.Join(w.o.Dir, name+".sh")
@@ -44,9 +44,9 @@ func (w *worker) script(ctx context.Context, name string, lines []string, env ..
 	defer os.Remove(path) //nolint:errcheck // the next one overwrites it
 
 	if strings.HasPrefix(text, "#!") {
-		return shell.once(ctx, path)
+		return shell.Once(ctx, path)
 	}
-	return shell.once(ctx, "/bin/sh", path)
+	return shell.Once(ctx, "/bin/sh", path)
 }
 
 // resultVariables tell the after script how the installation went.

@@ -11,19 +11,19 @@ import (
 	"fleet/node/system/service"
 )
 
-func (t *tools) services() service.Client {
+func (t *Tools) services() service.Client {
 	return func(ctx context.Context, program string, args ...string) (string, error) {
-		return t.read(ctx, append([]string{program}, args...)...)
+		return t.Read(ctx, append([]string{program}, args...)...)
 	}
 }
 
 // runningServices returns the running services, or nil on a host without systemd.
-func (t *tools) runningServices(ctx context.Context) ([]string, error) {
-	if t.find("systemctl") == "" {
+func (t *Tools) runningServices(ctx context.Context) ([]string, error) {
+	if t.Find("systemctl") == "" {
 		return nil, nil
 	}
 	all, err := t.services().RunningServices(ctx)
-	if failedWith(err, "not been booted with systemd", "Failed to connect to bus") {
+	if FailedWith(err, "not been booted with systemd", "Failed to connect to bus") {
 		return nil, nil
 	}
 	// A user's service manager comes and goes with their sessions.
@@ -37,7 +37,7 @@ const (
 
 // awaitServices waits until the named services have all run for stableFor without a restart,
 // and returns those that do not.
-func (t *tools) awaitServices(ctx context.Context, names []string, stableFor time.Duration) (stopped []string, err error) {
+func (t *Tools) awaitServices(ctx context.Context, names []string, stableFor time.Duration) (stopped []string, err error) {
 	if len(names) == 0 {
 		return nil, nil
 	}
@@ -81,14 +81,14 @@ func (t *tools) awaitServices(ctx context.Context, names []string, stableFor tim
 	}
 }
 
-func (t *tools) showUnits(ctx context.Context, names []string) (map[string]service.Unit, error) {
+func (t *Tools) showUnits(ctx context.Context, names []string) (map[string]service.Unit, error) {
 	const properties = "Id,ActiveState,SubState,BusName,TriggeredBy,Transient,LoadState,NRestarts,Type,BindsTo,UnitFileState,Restart,ExecMainCode"
 	return t.services().ShowAll(ctx, properties, names)
 }
 
 // stoppedServices returns the named services that are down, as "NAME (STATE)", and how often
 // each has restarted.
-func (t *tools) stoppedServices(ctx context.Context, names []string) (stopped []string, restarts map[string]string, _ error) {
+func (t *Tools) stoppedServices(ctx context.Context, names []string) (stopped []string, restarts map[string]string, _ error) {
 	units, err := t.showUnits(ctx, names)
 	if err != nil {
 		return nil, nil, err
@@ -156,7 +156,7 @@ func serviceNames(stopped []string) (names []string) {
 
 // stillFailing returns the services of a report that are still down, unless an operator has
 // reset, stopped or disabled them.
-func (t *tools) stillFailing(ctx context.Context, stopped []string) []string {
+func (t *Tools) stillFailing(ctx context.Context, stopped []string) []string {
 	still, _, err := t.stoppedServices(ctx, serviceNames(stopped))
 	units, unread := t.showUnits(ctx, serviceNames(still))
 	if err != nil || unread != nil {

@@ -30,7 +30,7 @@ func TestServiceDown(t *testing.T) {
 const listedInhibitors = `a(ssssuu) 3 "sleep:shutdown" "backup --password x" "a \"reason\"" "block" 0 41 "shutdown" "upgrades" "" "delay" 0 42 "idle" "player" "" "block" 0 43`
 
 func TestInhibitors(t *testing.T) {
-	same(t, "holders", abbreviate(parseInhibitors(listedInhibitors)), "backup (PID 41)")
+	same(t, "holders", Abbreviate(parseInhibitors(listedInhibitors)), "backup (PID 41)")
 }
 
 func FuzzSystemdOutput(f *testing.F) {

@@ -51,8 +51,8 @@ func (s *SnapshotUsed) Describe(now time.Time) string {
 	return fmt.Sprintf("snapshot %s of %s, %s old", s.Name, s.Created.UTC().Format(time.DateOnly), age)
 }
 
-// expired returns why the snapshot no longer establishes compliance, or "".
-func (s *SnapshotUsed) expired(now time.Time) string {
+// Expired returns why the snapshot no longer establishes compliance, or "".
+func (s *SnapshotUsed) Expired(now time.Time) string {
 	if s == nil || s.Expires.IsZero() || !now.After(s.Expires) {
 		return ""
 	}
@@ -260,24 +260,24 @@ func (s *snapshotServer) serve(ctx context.Context, _ patchwire.Peer, req pkgsha
 // snapshotPeer stands for the snapshot among peers.
 func snapshotPeer(s *Snapshot) patchwire.Peer { return patchwire.Peer("snapshot " + s.Name + "=") }
 
-// resolve also rejects a transaction that needs a package that no snapshot has, so that the
+// Resolve also rejects a transaction that needs a package that no snapshot has, so that the
 // plan shows it.
-func (v *viaPeers) resolve(ctx context.Context, req request) ([]Step, error) {
-	steps, err := v.manager.resolve(ctx, req)
+func (v *viaPeers) Resolve(ctx context.Context, req InstallRequest) ([]Step, error) {
+	steps, err := v.Manager.Resolve(ctx, req)
 	if err != nil {
 		return nil, err
 	}
-	return steps, v.checkCarried(ctx, steps, req.downgrade)
+	return steps, v.CheckCarried(ctx, steps, req.Downgrade)
 }
 
-// checkCarried returns an absentError if a step needs a package that the snapshot lacks.
-func (v *viaPeers) checkCarried(ctx context.Context, steps []Step, downgrade bool) error {
-	if v.w.snapshot == nil {
+// CheckCarried returns an absentError if a step needs a package that the snapshot lacks.
+func (v *viaPeers) CheckCarried(ctx context.Context, steps []Step, downgrade bool) error {
+	if v.w.Snapshot == nil {
 		return nil
 	}
 
 	for _, s := range steps {
-		t := s.target()
+		t := s.Target()
 		if s.To == "" || v.carried[t] {
 			continue
 		}
@@ -285,13 +285,13 @@ func (v *viaPeers) checkCarried(ctx context.Context, steps []Step, downgrade boo
 			continue
 		}
 
-		index, err := v.index(ctx, v.peers[0], t.line())
+		index, err := v.index(ctx, v.peers[0], t.Line())
 		if err != nil {
 			return fmt.Errorf("via %s: %w", v.peers[0], err)
 		}
 		if len(index.Files) == 0 {
 			const remedy = "include this host or --add the package in the next bundle or snapshot"
-			return absentError{t, fmt.Errorf("%s does not have %s; %s", v.peers[0], t.line(), remedy)}
+			return AbsentError{t, fmt.Errorf("%s does not have %s; %s", v.peers[0], t.Line(), remedy)}
 		}
 		v.carried[t] = true
 	}

@@ -20,7 +20,7 @@ func snapshotFrom(content string) *Snapshot {
 func TestSnapshotAgeLimit(t *testing.T) {
 	limit := time.Date(2026, 12, 11, 9, 0, 0, 0, time.UTC)
 	saved := &Saved{Last: &Report{Product: "Debian12", Format: 99, Snapshot: &snapshotFrom(snapshotContent).SnapshotUsed}}
-	if why := saved.Last.Snapshot.expired(limit); why != "" {
+	if why := saved.Last.Snapshot.Expired(limit); why != "" {
 		t.Errorf("at the limit: %s", why)
 	}
 	if why := new(packageWatch).stale(t.Context(), saved, "", limit.Add(time.Second)); !strings.Contains(why, "snapshot dec passed its age limit on 2026-12-11") {
@@ -35,7 +35,7 @@ func FuzzSnapshotOf(f *testing.F) {
 	f.Add(strings.Replace(snapshotContent, "Skip", "Later", 1))
 	f.Fuzz(func(t *testing.T, content string) {
 		s := snapshotFrom(content)
-		if s == nil || s.Problem == "" && (s.expired(s.Created) != "" || s.expired(s.Created.AddDate(11, 0, 0)) == "") {
+		if s == nil || s.Problem == "" && (s.Expired(s.Created) != "" || s.Expired(s.Created.AddDate(11, 0, 0)) == "") {
 			t.Fatalf("got %+v", s)
 		}
 		var again Snapshot

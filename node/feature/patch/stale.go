@@ -10,7 +10,7 @@ import (
 // packageWatch tells whether a stored report still describes the host. Only the
 // inventory's collector uses it, one call at a time.
 type packageWatch struct {
-	*tools
+	*Tools
 	stamp, digest string // identify the package database when it was last read
 }
 
@@ -27,21 +27,21 @@ func (p *packageWatch) stale(ctx context.Context, s *Saved, stamp string, now ti
 	switch {
 	case s.Last.Product == "" || s.Last.Legacy():
 		return ""
-	case s.Last.Snapshot.expired(now) != "":
-		return s.Last.Snapshot.expired(now)
-	case ranOldCode && p.booted().After(s.Last.Ended):
+	case s.Last.Snapshot.Expired(now) != "":
+		return s.Last.Snapshot.Expired(now)
+	case ranOldCode && p.Booted().After(s.Last.Ended):
 		return "the host has rebooted since the scan" + remedy
-	case p.windows != nil && p.windows.build != s.Packages:
+	case p.Windows != nil && p.Windows.Build != s.Packages:
 		return "the Windows build has changed since the scan" + remedy
-	case p.windows != nil: // on Windows, listing the installed updates would require a full scan
+	case p.Windows != nil: // on Windows, listing the installed updates would require a full scan
 		return approved
 	}
 
 	if stamp != p.stamp || stamp == "" {
-		m, _, err := managerOf(p.tools)
-		var packages []pkg
+		m, _, err := Open(p.Tools)
+		var packages []Package
 		if err == nil {
-			packages, err = m.installed(ctx)
+			packages, err = m.Installed(ctx)
 		}
 		if err != nil {
 			return "cannot list the installed packages: " + err.Error()

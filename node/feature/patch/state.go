@@ -15,14 +15,14 @@ import (
 // Saved is a host's local patch state, stored in patch/state.json in the data directory. Only
 // root can read the file, because it can contain scripts.
 type Saved struct {
-	Seen    times    `json:"Seen,omitempty"`    // first-seen times, for versions without a release date
-	Open    *Run     `json:"Open,omitempty"`    // the unfinished installation, if any
-	Changes []Change `json:"Changes,omitempty"` // oldest first
-	Last    *Report  `json:"Last,omitempty"`
+	Seen    FirstSeen `json:"Seen,omitempty"`    // first-seen times, for versions without a release date
+	Open    *Run      `json:"Open,omitempty"`    // the unfinished installation, if any
+	Changes []Change  `json:"Changes,omitempty"` // oldest first
+	Last    *Report   `json:"Last,omitempty"`
 
 	LastNoReboot time.Time `json:"LastNoReboot,omitzero"` // last installation that deferred a needed reboot
 
-	Fixes    map[string][]knownFix `json:"Fixes,omitempty"`    // by name.arch
+	Fixes    map[string][]KnownFix `json:"Fixes,omitempty"`    // by name.arch
 	Refresh  string                `json:"Refresh,omitempty"`  // why the last refresh of the sources failed
 	Packages string                `json:"Packages,omitempty"` // digest of the installed packages that Last describes, or the Windows build
 	Due      time.Time             `json:"Due,omitzero"`       // when the next waiting update of Last is approved
@@ -85,7 +85,7 @@ func statePath(dir string) string { return filepath.Join(dir, "state.json") }
 
 // Load reads the patch state in dir. The state is empty if the host has never been scanned.
 func Load(dir string) (*Saved, error) {
-	s := &Saved{Seen: times{}}
+	s := &Saved{Seen: FirstSeen{}}
 	b, err := os.ReadFile(statePath(dir))
 	if errors.Is(err, fs.ErrNotExist) {
 		return s, nil
@@ -98,7 +98,7 @@ func Load(dir string) (*Saved, error) {
 	}
 
 	if s.Seen == nil {
-		s.Seen = times{}
+		s.Seen = FirstSeen{}
 	}
 	return s, nil
 }

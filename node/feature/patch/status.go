@@ -34,10 +34,10 @@ var packageProgress = lazyregexp.New(`(?m)^\s*(?:(?:\( *\d+/\d+\)|\[ *\d+/\d+\])
 	`(?:>>> )?((?:Preparing to unpack|Unpacking|Setting up|Processing triggers for|Removing|` +
 	`Running[^:\n]*scriptlet:|(?:Installing|Upgrading|Updating|Downgrading|Cleanup|Erasing) *:) +\S+))`)
 
-// lastStep returns what a package manager last did to a package, or "".
-func lastStep(output string) string {
+// LastStep returns what a package manager last did to a package, or "".
+func LastStep(output string) string {
 	for _, m := range slices.Backward(packageProgress.FindAllStringSubmatch(output, -1)) {
-		if step := oneSpace(m[1] + m[2]); step != "Removing obsolete" { // that line is about a configuration file, not a package
+		if step := OneSpace(m[1] + m[2]); step != "Removing obsolete" { // that line is about a configuration file, not a package
 			return step
 		}
 	}
@@ -55,18 +55,18 @@ func (w *worker) track(f func() error) error {
 		mu.Lock()
 		defer mu.Unlock()
 		_, _ = tail.Write(b) // never fails
-		step = cmp.Or(lastStep(tail.String()), step)
+		step = cmp.Or(LastStep(tail.String()), step)
 		_ = os.WriteFile(path, []byte(step), 0o600) // a full disk must not stop the transaction
 	}
 	update(nil)
 
-	log := w.log
-	w.log = writerFunc(func(b []byte) (int, error) {
+	log := w.Log
+	w.Log = WriterFunc(func(b []byte) (int, error) {
 		update(b)
 		return log.Write(b)
 	})
 	defer func() {
-		w.log = log
+		w.Log = log
 		_ = os.Remove(path) // a leftover file is ignored once the lock is released
 	}()
 	return f()
@@ -82,7 +82,7 @@ func stalled(dir string, limit time.Duration) string {
 	if !lockHeld(dir) {
 		return "" // a crash left the file
 	}
-	return readLine(path)
+	return ReadLine(path)
 }
 
 // answerState tells the leader whether this host is fit for service.
@@ -95,7 +95,7 @@ func (p *Part) answerState(ctx context.Context, req *rpc.PatchStateRequest) (*rp
 	resp := &rpc.PatchStateResponse{Trouble: s.Trouble}
 	resp.Waiting, _ = p.host.Pending(req.Command)
 	if s.Last != nil && s.Trouble != "" {
-		stopped, _, err := new(tools).stoppedServices(ctx, serviceNames(s.Last.Stopped))
+		stopped, _, err := new(Tools).stoppedServices(ctx, serviceNames(s.Last.Stopped))
 		resp.ServiceDown = err != nil || len(stopped) > 0
 	}
 
@@ -126,11 +126,11 @@ func (s *Saved) onlyServicesDown() bool {
 	if s.Last == nil || s.Last.Counts[Failed] != 0 {
 		return false
 	}
-	return s.Health == nil && s.Unchecked == nil && strings.HasPrefix(s.Trouble, servicesDown)
+	return s.Health == nil && s.Unchecked == nil && strings.HasPrefix(s.Trouble, ServicesDown)
 }
 
-// union returns the distinct elements of a and b, sorted.
-func union(a, b []string) []string {
+// Union returns the distinct elements of a and b, sorted.
+func Union(a, b []string) []string {
 	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(a, b))))
 }
 
@@ -144,7 +144,7 @@ func (w *worker) servicesLeftDown(ctx context.Context) ([]string, error) {
 	known := serviceNames(slices.Concat(reported, w.r.Stopped))
 	unchecked := slices.DeleteFunc(slices.Clone(w.saved.Unchecked), func(name string) bool { return slices.Contains(known, name) })
 	down, _, err := w.stoppedServices(ctx, unchecked)
-	return union(down, w.stillFailing(ctx, reported)), err
+	return Union(down, w.stillFailing(ctx, reported)), err
 }
 
 // settleServices adds the services that earlier installations left down to the report.
@@ -154,7 +154,7 @@ func (w *worker) settleServices(ctx context.Context) {
 	defer cancel()
 
 	down, err := w.servicesLeftDown(last)
-	w.r.Stopped = union(w.r.Stopped, down)
+	w.r.Stopped = Union(w.r.Stopped, down)
 	if err != nil {
 		w.r.Error = cmp.Or(w.r.Error, "cannot check the services: "+err.Error())
 	}
@@ -183,8 +183,8 @@ func (w *worker) settleTrouble(ctx context.Context) {
 	case s.Trouble == "" || w.found == nil || checksPending:
 		// There is nothing to clear, or no evidence of recovery.
 	case len(w.r.Stopped) > 0:
-		s.Trouble = servicesDown + strings.Join(w.r.Stopped, ", ")
-	case !slices.ContainsFunc(w.found.packages, func(p pkg) bool { return p.broken != "" }):
+		s.Trouble = ServicesDown + strings.Join(w.r.Stopped, ", ")
+	case !slices.ContainsFunc(w.found.Packages, func(p Package) bool { return p.Broken != "" }):
 		s.Trouble = ""
 	}
 }

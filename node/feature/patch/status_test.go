@@ -18,7 +18,7 @@ func TestLastStep(t *testing.T) {
 		"( 1/12) Installing: db-2-1.noarch [..\n":    "Installing: db-2-1.noarch",
 		"Reading package lists...\n":                 "",
 	} {
-		same(t, output, lastStep(output), want)
+		same(t, output, LastStep(output), want)
 	}
 }
 
@@ -29,33 +29,33 @@ func TestChecksOutlastCancellation(t *testing.T) {
 	h := newAptHost(t, "db 1")
 	h.security("db 2")
 	h.write("/systemctl", `cat "${0%/*}/unit-$1"`)
-	h.program("sh", h.path("/systemctl"))
+	h.program("sh", h.Path("/systemctl"))
 	h.sh("mv usr/local/bin/sh usr/local/bin/systemctl; echo db.service >unit-list-units")
 	service := func(state string) {
 		h.write("/unit-show", fmt.Sprintf("Id=db.service\nActiveState=%s\nSubState=%[1]s\n", state))
 	}
 	trouble := func() string {
 		h.scan("")
-		s, err := Load(h.path("/state"))
+		s, err := Load(h.Path("/state"))
 		testcheck.NoError(t, err)
 		return s.Trouble
 	}
 	service("active")
 	ctx, cancel := context.WithCancelCause(t.Context())
-	h.log = writerFunc(func(b []byte) (int, error) {
+	h.Log = WriterFunc(func(b []byte) (int, error) {
 		if strings.Contains(string(b), "Setting up") {
 			cancel(errStopped)
 		}
 		return len(b), nil
 	})
-	r, _ := work(ctx, h.tools, Order{Operation: Install, Command: "c", Dir: h.path("/state"), Health: []string{"test ! -e " + h.path("/sick")}})
+	r, _ := work(ctx, h.Tools, Order{Operation: Install, Command: "c", Dir: h.Path("/state"), Health: []string{"test ! -e " + h.Path("/sick")}})
 	same(t, "result", r.Problem(), errStopped.Error())
 
 	service("failed")
 	h.write("/sick", "")
 	same(t, "unhealthy", trouble(), "the health check of the last installation still fails: sh: exit code 1")
 	h.sh("rm sick")
-	same(t, "dead service", trouble(), servicesDown+"db.service (failed)")
+	same(t, "dead service", trouble(), ServicesDown+"db.service (failed)")
 	service("active")
 	same(t, "repaired", trouble(), "")
 }

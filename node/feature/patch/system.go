@@ -9,12 +9,12 @@ import (
 	"fleet/node/system/sysfile"
 )
 
-// managerOf finds the package manager of this host.
-func managerOf(t *tools) (manager, release, error) {
-	r := readRelease(t.path("/etc/os-release"))
-	system, _ := r.system()
+// Open finds the package manager of this host.
+func Open(t *Tools) (Manager, OSRelease, error) {
+	r := ReadRelease(t.Path("/etc/os-release"))
+	system, _ := r.System()
 
-	var m manager
+	var m Manager
 	if system != "" && definition.Patchable(system) {
 		if definition.UsesApt(system) {
 			m = aptManager(t, r)
@@ -30,21 +30,21 @@ func managerOf(t *tools) (manager, release, error) {
 }
 
 // aptManager returns nil if apt is not installed.
-func aptManager(t *tools, r release) manager {
-	if t.find("apt-get") == "" {
+func aptManager(t *Tools, r OSRelease) Manager {
+	if t.Find("apt-get") == "" {
 		return nil
 	}
 	if r["ID"] != "debian" && r["ID"] != "ubuntu" { // a derivative has codenames of its own
-		return &apt{tools: t, codename: r["UBUNTU_CODENAME"]}
+		return &apt{Tools: t, codename: r["UBUNTU_CODENAME"]}
 	}
-	return &apt{tools: t, codename: r["VERSION_CODENAME"]}
+	return &apt{Tools: t, codename: r["VERSION_CODENAME"]}
 }
 
-// release holds the fields of os-release.
-type release map[string]string
+// OSRelease holds the fields of os-release.
+type OSRelease map[string]string
 
-func readRelease(path string) release {
-	return sysfile.OSRelease(string(readSmall(path))) // a missing file is reported later as an unsupported system
+func ReadRelease(path string) OSRelease {
+	return sysfile.OSRelease(string(ReadSmall(path))) // a missing file is reported later as an unsupported system
 }
 
 // systems maps the IDs of os-release to SSM's names.
@@ -63,9 +63,9 @@ var systems = map[string]struct{ system, product string }{
 	"fedora":    {"FEDORA", "Fedora"},
 }
 
-// system returns the SSM operating system and product for the release's ID or, failing that,
+// System returns the SSM operating system and product for the release's ID or, failing that,
 // its ID_LIKE.
-func (r release) system() (system, product string) {
+func (r OSRelease) System() (system, product string) {
 	for _, id := range append([]string{r["ID"]}, strings.Fields(r["ID_LIKE"])...) {
 		if s, ok := systems[id]; ok {
 			if id == "amzn" && r["VERSION_ID"] == "2" {
@@ -86,7 +86,7 @@ func (r *Report) System() string {
 	}
 	for id, s := range systems {
 		if version, ok := strings.CutPrefix(r.Product, s.product); ok {
-			system, _ := release{"ID": id, "VERSION_ID": version}.system()
+			system, _ := OSRelease{"ID": id, "VERSION_ID": version}.System()
 			return system
 		}
 	}

@@ -16,7 +16,7 @@ Running transaction
 Transaction failed: Rpm transaction failed.
 `
 	const want = ">>> Error in %pre scriptlet: app-0:2-1.noarch; Transaction failed: Rpm transaction failed."
-	if got := errorSummary(stderr); got != want {
+	if got := ErrorSummary(stderr); got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }

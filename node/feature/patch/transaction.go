@@ -11,10 +11,10 @@ import (
 
 // transaction installs, upgrades or removes named packages.
 type transaction struct {
-	*ensurer
+	*Ensurer
 	action    string // Add, Upgrade or Remove
 	named     []Named
-	installed []pkg
+	installed []Package
 
 	specs   []string // the packages as the manager's arguments; set by plan
 	removes bool     // the manager may resolve conflicts by removing packages
@@ -44,7 +44,7 @@ func (tx *transaction) plan(ctx context.Context) (steps []Step, err error) {
 
 	tx.removes = tx.AllowRemovals || tx.apt != nil // apt identifies conflicting packages only by proposing to remove them
 	steps, err = tx.simulate(ctx)
-	if failedWith(err, "Problem: conflicting requests") {
+	if FailedWith(err, "Problem: conflicting requests") {
 		return nil, fmt.Errorf("%w; a package may be held (see zypper locks)", err)
 	}
 	if err != nil {
@@ -55,7 +55,7 @@ func (tx *transaction) plan(ctx context.Context) (steps []Step, err error) {
 		return nil, err
 	}
 	if tx.via != nil {
-		if err := tx.via.checkCarried(ctx, steps, false); err != nil {
+		if err := tx.via.CheckCarried(ctx, steps, false); err != nil {
 			return nil, err
 		}
 	}
@@ -73,7 +73,7 @@ func (tx *transaction) plan(ctx context.Context) (steps []Step, err error) {
 func (tx *transaction) checkPlanned(ctx context.Context, n Named, steps []Step) error {
 	for _, s := range steps {
 		sameDirection := (s.Action == Remove) == (tx.action == Remove)
-		if sameDirection && tx.satisfies(n, s.target()) {
+		if sameDirection && tx.satisfies(n, s.Target()) {
 			return nil
 		}
 	}
@@ -84,7 +84,7 @@ func (tx *transaction) checkPlanned(ctx context.Context, n Named, steps []Step) 
 		return fmt.Errorf("the package manager would not %s %s: it may be held or excluded on this host", tx.action, n)
 	}
 
-	if tx.action == Add && !slices.ContainsFunc(tx.installed, func(p pkg) bool { return tx.satisfies(n, p.target) }) {
+	if tx.action == Add && !slices.ContainsFunc(tx.installed, func(p Package) bool { return tx.satisfies(n, p.Target) }) {
 		hint := tx.providers(ctx, n, steps)
 		return fmt.Errorf("no package %s can be installed; if it is a virtual package, name its provider%s", n, hint)
 	}
@@ -93,18 +93,18 @@ func (tx *transaction) checkPlanned(ctx context.Context, n Named, steps []Step) 
 
 // providers returns a hint that names the packages to which an rpm manager resolved a name.
 func (tx *transaction) providers(ctx context.Context, n Named, steps []Step) string {
-	out, err := tx.read(ctx, "rpm", "-q", "--qf", `%{NAME}\n`, "--whatprovides", "--", n.Name)
+	out, err := tx.Read(ctx, "rpm", "-q", "--qf", `%{NAME}\n`, "--whatprovides", "--", n.Name)
 	names := strings.Fields(out)
 	if err != nil {
 		names = nil
 		for _, s := range steps {
-			names = append(names, s.target().name)
+			names = append(names, s.Target().Name)
 		}
 	}
 	if len(names) == 0 {
 		return ""
 	}
-	return " (the package manager chose " + abbreviate(names) + ")"
+	return " (the package manager chose " + Abbreviate(names) + ")"
 }
 
 // allows rejects changes to held packages, and removals that were not requested.
@@ -116,16 +116,16 @@ func (tx *transaction) allows(steps []Step) error {
 
 	var others []string
 	for _, s := range steps {
-		t := s.target()
+		t := s.Target()
 		switch {
-		case isHeld(tx.installed, t):
+		case IsHeld(tx.installed, t):
 			return fmt.Errorf("cannot %s: the package is held (see apt-mark unhold)", s)
 		case s.Action == Upgrade && saved.Undone[s.Name] == s.To:
 			return fmt.Errorf("cannot %s: that was %s", s, UndoneReason)
 		case s.Action != Remove:
 			continue
-		case t.name == ownPackage:
-			return errOwnPackage
+		case t.Name == OwnPackage:
+			return ErrOwnPackage
 		}
 
 		named := slices.ContainsFunc(tx.Packages, func(n Named) bool { return tx.names(n, t) })
@@ -133,14 +133,14 @@ func (tx *transaction) allows(steps []Step) error {
 			continue
 		}
 		if s.Reason == "" {
-			others = append(others, t.name)
+			others = append(others, t.Name)
 			continue
 		}
 
 		// The removal is part of an upgrade. That is acceptable unless a named package disappears.
-		stays := slices.ContainsFunc(steps, func(other Step) bool { return other.To != "" && other.target().name == t.name })
+		stays := slices.ContainsFunc(steps, func(other Step) bool { return other.To != "" && other.Target().Name == t.Name })
 		if named && !stays {
-			return fmt.Errorf("%s would be %s; name that package instead", t.name, s.Reason)
+			return fmt.Errorf("%s would be %s; name that package instead", t.Name, s.Reason)
 		}
 	}
 
@@ -158,9 +158,9 @@ func (tx *transaction) spell(ctx context.Context, n Named) (specs []string, err 
 	case tx.action == Remove:
 		for _, p := range have {
 			if tx.apt != nil {
-				specs = append(specs, aptName(p.target))
+				specs = append(specs, aptName(p.Target))
 			} else {
-				specs = append(specs, p.id())
+				specs = append(specs, p.ID())
 			}
 		}
 		return specs, nil
@@ -174,8 +174,8 @@ func (tx *transaction) spell(ctx context.Context, n Named) (specs []string, err 
 
 // aptVersion looks a name up exactly. apt-get would read an unknown one as a regular
 // expression, or its last character as "install" or "remove".
-func (tx *transaction) aptVersion(ctx context.Context, n Named, have []pkg) ([]string, error) {
-	out, err := tx.read(ctx, "apt-cache", "-o", "APT::Cmd::Pattern-Only=true", "policy", "--", n.Name)
+func (tx *transaction) aptVersion(ctx context.Context, n Named, have []Package) ([]string, error) {
+	out, err := tx.Read(ctx, "apt-cache", "-o", "APT::Cmd::Pattern-Only=true", "policy", "--", n.Name)
 	if err != nil {
 		return nil, err
 	}
@@ -198,7 +198,7 @@ func (tx *transaction) aptVersion(ctx context.Context, n Named, have []pkg) ([]s
 		version = answers[i].candidate
 	}
 
-	if len(have) > 0 && have[0].version == version {
+	if len(have) > 0 && have[0].Version == version {
 		return nil, nil
 	}
 	return []string{n.Name + "=" + version}, nil
@@ -206,7 +206,7 @@ func (tx *transaction) aptVersion(ctx context.Context, n Named, have []pkg) ([]s
 
 // noCandidate explains why apt knows a package name but cannot install it.
 func (tx *transaction) noCandidate(ctx context.Context, name string) error {
-	out, _ := tx.read(ctx, "apt-cache", "showpkg", "--", name) //nolint:errcheck // only for the hint
+	out, _ := tx.Read(ctx, "apt-cache", "showpkg", "--", name) //nolint:errcheck // only for the hint
 	_, list, _ := strings.Cut(out, "\nReverse Provides: \n")
 	var providers []string
 	for line := range strings.Lines(list) {
@@ -218,10 +218,10 @@ func (tx *transaction) noCandidate(ctx context.Context, name string) error {
 	}
 
 	slices.Sort(providers)
-	return fmt.Errorf("%s is a virtual package; name its provider: %s", name, abbreviate(slices.Compact(providers)))
+	return fmt.Errorf("%s is a virtual package; name its provider: %s", name, Abbreviate(slices.Compact(providers)))
 }
 
-func (e *ensurer) frontend() frontend {
+func (e *Ensurer) frontend() frontend {
 	if m, ok := e.m.(*rpm); ok {
 		return m.frontend
 	}
@@ -344,10 +344,10 @@ func (tx *transaction) simulate(ctx context.Context) ([]Step, error) {
 		return tableSteps(rows, tx.installed)
 	}
 
-	out, stderr, err := tx.readBoth(ctx, tx.command(dryRun)...)
+	out, stderr, err := tx.ReadBoth(ctx, tx.command(dryRun)...)
 	// With --assumeno, dnf and yum print the transaction and then fail.
 	aborted := strings.Contains(stderr, "Operation aborted") || strings.Contains(out, "Exiting on user command")
-	declined := aborted && exitedWith(err, 1)
+	declined := aborted && ExitedWith(err, 1)
 	switch {
 	case err != nil && unmet(out, err) != "":
 		return nil, fmt.Errorf("unmet dependencies: %s", unmet(out, err))
@@ -371,11 +371,11 @@ func (tx *transaction) repairs(plan []Step) bool {
 		return false
 	}
 	for _, p := range tx.installed {
-		if p.broken == "" {
+		if p.Broken == "" {
 			continue
 		}
-		named := slices.ContainsFunc(tx.named, func(n Named) bool { return tx.satisfies(n, p.target) })
-		replaced := slices.ContainsFunc(plan, func(s Step) bool { return s.target().samePackage(p.target) })
+		named := slices.ContainsFunc(tx.named, func(n Named) bool { return tx.satisfies(n, p.Target) })
+		replaced := slices.ContainsFunc(plan, func(s Step) bool { return s.Target().SamePackage(p.Target) })
 		if named && !replaced {
 			return true
 		}
@@ -394,7 +394,7 @@ func (tx *transaction) commit(ctx context.Context, plan []Step) error {
 	if tx.via != nil {
 		m = tx.via
 		if len(plan) > 0 {
-			if err := tx.via.obtain(ctx, plan, false); err != nil {
+			if err := tx.via.Obtain(ctx, plan, false); err != nil {
 				return err
 			}
 		}
@@ -410,7 +410,7 @@ func (tx *transaction) commit(ctx context.Context, plan []Step) error {
 	}
 	ctx = context.WithoutCancel(ctx)
 	if tx.repairs(plan) {
-		if err := m.repairDatabase(ctx, tx.allows); err != nil {
+		if err := m.RepairDatabase(ctx, tx.allows); err != nil {
 			return err
 		}
 	}
@@ -427,11 +427,11 @@ func (tx *transaction) run(ctx context.Context, m mode) error {
 		args = z.command(args...)
 	}
 
-	output, err := tx.capture(func() error {
-		err := tx.once(ctx, args...)
-		if failedWith(err, "dpkg was interrupted") {
+	output, err := tx.Capture(func() error {
+		err := tx.Once(ctx, args...)
+		if FailedWith(err, "dpkg was interrupted") {
 			_ = tx.apt.configure(context.WithoutCancel(ctx)) //nolint:errcheck // apt reports what is still wrong
-			err = tx.once(ctx, args...)
+			err = tx.Once(ctx, args...)
 		}
 		return err
 	})
@@ -439,7 +439,7 @@ func (tx *transaction) run(ctx context.Context, m mode) error {
 	if zypp {
 		err = zypperError(err)
 	}
-	if failed := failedScriptlets(output); len(failed) > 0 {
+	if failed := FailedScriptlets(output); len(failed) > 0 {
 		return fmt.Errorf("the installation script of %s failed; reinstall the package", failed[0])
 	}
 	return err

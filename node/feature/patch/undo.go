@@ -21,43 +21,43 @@ const UndoneReason = "undone; see fleet patch release"
 // releaseHolds ends the holds that the order names.
 func (w *worker) releaseHolds() {
 	for _, id := range slices.Sorted(maps.Keys(w.saved.Undone)) {
-		name, arch := splitID(id)
-		t := target{name, arch, w.saved.Undone[id]}
-		if named(w.o.Release, t, nil) {
+		name, arch := SplitID(id)
+		t := Target{name, arch, w.saved.Undone[id]}
+		if MatchesList(w.o.Release, t, nil) {
 			delete(w.saved.Undone, id)
-			w.r.Released = append(w.r.Released, t.line())
+			w.r.Released = append(w.r.Released, t.Line())
 		}
 	}
 }
 
-func (w *worker) hold(t target) {
+func (w *worker) hold(t Target) {
 	if w.saved.Undone == nil {
 		w.saved.Undone = map[string]string{}
 	}
 	if !w.saved.onHold(t, w.compare()) {
-		w.saved.Undone[t.id()] = t.version
+		w.saved.Undone[t.ID()] = t.Version
 	}
 }
 
 // onHold reports whether a version, or a later one, was undone.
-func (s *Saved) onHold(t target, compare func(a, b string) int) bool {
-	undone := s.Undone[t.id()]
-	return undone != "" && compare(t.version, undone) <= 0
+func (s *Saved) onHold(t Target, compare func(a, b string) int) bool {
+	undone := s.Undone[t.ID()]
+	return undone != "" && compare(t.Version, undone) <= 0
 }
 
 // markHolds marks the updates that are on hold. Order.Hold can list versions for other
 // distributions, so entries that are not available to this host are ignored.
-func (w *worker) markHolds(f *found) {
-	for _, t := range without(w.o.Hold, nil) {
-		if slices.ContainsFunc(f.updates[t.id()], func(u update) bool { return u.is(t) }) {
+func (w *worker) markHolds(f *Found) {
+	for _, t := range TargetsWithout(w.o.Hold, nil) {
+		if slices.ContainsFunc(f.Updates[t.ID()], func(u Update) bool { return u.SameVersion(t) }) {
 			w.hold(t)
 		}
 	}
 
-	for _, updates := range f.updates {
+	for _, updates := range f.Updates {
 		for i := range updates {
-			if w.saved.onHold(updates[i].target, f.compare) {
-				updates[i].hold = UndoneReason
+			if w.saved.onHold(updates[i].Target, f.Compare) {
+				updates[i].Hold = UndoneReason
 			}
 		}
 	}
@@ -71,10 +71,10 @@ func (w *worker) undone() []Change {
 }
 
 // earlierVersions lists the versions that an undo may install.
-func (w *worker) earlierVersions() (all []target) {
+func (w *worker) earlierVersions() (all []Target) {
 	for _, c := range w.undone() {
 		if c.From != "" && c.To != "" {
-			all = append(all, Step{Name: c.Name, To: c.From}.target())
+			all = append(all, Step{Name: c.Name, To: c.From}.Target())
 		}
 	}
 	return all
@@ -92,20 +92,20 @@ func (w *worker) planUndo(ctx context.Context) (*Plan, []Patch) {
 
 	var wanted []Patch
 	for _, c := range w.undone() {
-		old := Step{Name: c.Name, To: c.From}.target()
-		added := Step{Name: c.Name, To: c.To}.target()
+		old := Step{Name: c.Name, To: c.From}.Target()
+		added := Step{Name: c.Name, To: c.To}.Target()
 		if c.To != "" {
 			w.hold(added)
-			w.r.Held = append(w.r.Held, added.line())
+			w.r.Held = append(w.r.Held, added.Line())
 		}
 
-		present := slices.ContainsFunc(w.found.packages, func(p pkg) bool { return p.is(added) })
+		present := slices.ContainsFunc(w.found.Packages, func(p Package) bool { return p.SameVersion(added) })
 		switch {
-		case has(w.found.packages, old), c.From == "" && !present:
+		case HasInstalled(w.found.Packages, old), c.From == "" && !present:
 			// The package is already as it was before the run.
 		case c.To == "":
 			keep(c.Name, "", c.From, "the run removed it; install it again by hand")
-		case c.From == "" && bootCritical(added.name):
+		case c.From == "" && bootCritical(added.Name):
 			keep(c.Name, c.To, "", "a new kernel or boot package is not removed; boot the earlier one")
 		case c.From == "":
 			plan.Added = append(plan.Added, Step{Action: Keep, Name: c.Name, From: c.To, Reason: "the run added it"})
@@ -131,7 +131,7 @@ func (w *worker) planUndo(ctx context.Context) (*Plan, []Patch) {
 			delete(w.failures, p.Name)
 		}
 	}
-	plan.Added = slices.DeleteFunc(plan.Added, func(added Step) bool { return plan.changes(added.Name) })
+	plan.Added = slices.DeleteFunc(plan.Added, func(added Step) bool { return plan.Changes(added.Name) })
 	return plan, patches
 }
 
@@ -144,8 +144,8 @@ func (w *worker) mayHaveForgottenChanges() bool {
 	return len(w.undone()) == 0 || slices.Contains(w.o.Undo, w.saved.Changes[0].Command)
 }
 
-// changes reports whether the plan has a step for the package with the given ID.
-func (p *Plan) changes(id string) bool {
+// Changes reports whether the plan has a step for the package with the given ID.
+func (p *Plan) Changes(id string) bool {
 	return slices.ContainsFunc(p.Steps, func(s Step) bool { return s.Name == id })
 }
 
@@ -161,16 +161,16 @@ func (w *worker) takenOver(ctx context.Context, plan *Plan) map[string]string {
 	}
 
 	for _, added := range plan.Added {
-		if plan.changes(added.Name) {
+		if plan.Changes(added.Name) {
 			continue
 		}
 
-		replaces, err := w.read(ctx, "dpkg-query", "-Wf", "${Replaces}", aptName(added.target()))
+		replaces, err := w.Read(ctx, "dpkg-query", "-Wf", "${Replaces}", aptName(added.Target()))
 		for _, s := range plan.Steps {
 			if s.Action != Downgrade {
 				continue
 			}
-			if w.found.inRelations(replaces, s.target()) {
+			if w.found.inRelations(replaces, s.Target()) {
 				taken[s.Name] = added.Name + ", which the run added, has taken over some of its files; downgrade and remove them by hand"
 			} else if err != nil {
 				taken[s.Name] = fmt.Sprintf("cannot check whether %s has taken over its files: %v", added.Name, err)
@@ -181,13 +181,13 @@ func (w *worker) takenOver(ctx context.Context, plan *Plan) map[string]string {
 }
 
 // inRelations reports whether t satisfies one of the relations in a deb's control field.
-func (f *found) inRelations(field string, t target) bool {
+func (f *Found) inRelations(field string, t Target) bool {
 	for _, m := range debRelation.FindAllStringSubmatch(field, -1) {
 		name, operator, version := m[1], m[2], m[3]
-		if name != t.name {
+		if name != t.Name {
 			continue
 		}
-		if operator == "" || operatorAccepts(operator, f.compare(t.version, version)) {
+		if operator == "" || operatorAccepts(operator, f.Compare(t.Version, version)) {
 			return true
 		}
 	}
@@ -200,10 +200,10 @@ func (w *worker) undoProblem() error {
 		return nil
 	}
 	for _, s := range w.r.Plan.Steps {
-		if s.Action == Downgrade && !has(w.found.packages, s.target()) {
+		if s.Action == Downgrade && !HasInstalled(w.found.Packages, s.Target()) {
 			why := cmp.Or(w.failures[s.Name], "not completed")
 			for _, added := range w.r.Plan.Added {
-				if strings.Contains(why, "also in package "+added.target().name+" ") {
+				if strings.Contains(why, "also in package "+added.Target().Name+" ") {
 					why += "; the run added that package, so remove it and undo again"
 				}
 			}
@@ -214,12 +214,12 @@ func (w *worker) undoProblem() error {
 }
 
 // cachedFile returns the file of a version in the cache of apt or dnf, or "".
-func (t *tools) cachedFile(v target) string {
-	if v.arch == "" {
+func (t *Tools) cachedFile(v Target) string {
+	if v.Arch == "" {
 		return ""
 	}
 
-	rpm := "/*/packages/" + rpmLabel(v) + ".rpm"
+	rpm := "/*/packages/" + RPMLabel(v) + ".rpm"
 	patterns := []string{
 		"/var/cache/apt/archives/" + debFile(v),
 		dnfCache + rpm,
@@ -227,7 +227,7 @@ func (t *tools) cachedFile(v target) string {
 		"/var/cache/libdnf5" + rpm,
 	}
 	for _, pattern := range patterns {
-		if paths := matchingFiles(t.path(pattern)); len(paths) > 0 {
+		if paths := MatchingFiles(t.Path(pattern)); len(paths) > 0 {
 			return paths[0]
 		}
 	}
@@ -235,7 +235,7 @@ func (t *tools) cachedFile(v target) string {
 }
 
 // debFile is apt's name for a downloaded package.
-func debFile(t target) string {
+func debFile(t Target) string {
 	quote := strings.NewReplacer("_", "%5f", ":", "%3a").Replace
-	return quote(t.name) + "_" + quote(t.version) + "_" + quote(t.arch) + ".deb"
+	return quote(t.Name) + "_" + quote(t.Version) + "_" + quote(t.Arch) + ".deb"
 }

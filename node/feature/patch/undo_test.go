@@ -22,7 +22,7 @@ func TestUndoApt(t *testing.T) {
 	plan, done := h.patch(debList, Order{Undo: []string{"bad"}}, "")
 	same(t, "plan", planned(plan), "downgrade app.all 2 -> 1, downgrade broken.all 2 -> 1, downgrade cached.all 1:2 -> 1:1, downgrade lib.all 2 -> 1")
 	same(t, "kept", fmt.Sprint(plan.Plan.Kept, plan.Plan.Added), "[keep gone.all 2 -> 1] [keep extra.all 2]")
-	same(t, "result", done.Problem()+done.remark(true).Left, "gone.all was not undone")
+	same(t, "result", done.Problem()+done.Remark(true).Left, "gone.all was not undone")
 	plan, _ = h.patch(debList, Order{Undo: []string{"bad"}}, "")
 	same(t, "second undo", planned(plan), "")
 
@@ -48,7 +48,7 @@ func TestUndoRPM(t *testing.T) {
 		}
 		plan, done := h.patch(rpmList, Order{Undo: []string{"bad"}}, anySecurity)
 		same(t, "plan", planned(plan), "downgrade app.noarch 2-1 -> 1-1, downgrade lib.noarch 2-1 -> 1-1")
-		same(t, "result", done.Problem()+done.remark(true).Left, "gone.noarch was not undone")
+		same(t, "result", done.Problem()+done.Remark(true).Left, "gone.noarch was not undone")
 		same(t, "on hold", planned(h.scan(anySecurity)), "")
 	})
 }
@@ -61,7 +61,7 @@ func TestAbsentVersionIsNotBisected(t *testing.T) {
 	}
 	accepted := w.feasible(t.Context(), patches, func(some []Patch) error {
 		if tries++; slices.ContainsFunc(some, func(p Patch) bool { return p.Name == "p7.all" }) {
-			return notOffered(patches[7].target())
+			return NotOffered(patches[7].Target())
 		}
 		return nil
 	})
@@ -95,6 +95,6 @@ func TestUndoOfMovedFiles(t *testing.T) {
 	h.run(Order{Operation: Install, Command: "bad"}, "")
 	plan, done := h.patch(debList, Order{Undo: []string{"bad"}}, "")
 	same(t, "plan", planned(plan), "downgrade plain.all 2 -> 1, remove split-bin.all 2, downgrade split.all 2 -> 1")
-	same(t, "result", done.Problem()+done.remark(true).Left, "tool.all was not undone")
+	same(t, "result", done.Problem()+done.Remark(true).Left, "tool.all was not undone")
 	wantPart(t, plan.Plan.Kept[0].Reason, "tool-bin.all, which the run added, has taken over")
 }

@@ -61,7 +61,7 @@ func (d advisoryDate) time() time.Time {
 }
 
 // fix is what the advisory says about each of its packages.
-func (a *advisory) fix() *fix {
+func (a *advisory) fix() *Fix {
 	capitalize := func(s string) string {
 		s = strings.ToLower(strings.TrimSpace(s))
 		if s == "" || s == "none" {
@@ -70,22 +70,22 @@ func (a *advisory) fix() *fix {
 		return strings.ToUpper(s[:1]) + s[1:]
 	}
 
-	x := &fix{
-		classification: capitalize(a.Type),
-		severity:       capitalize(a.Severity),
-		ids:            []string{strings.TrimSpace(a.ID)},
-		released:       a.Issued.time(),
+	x := &Fix{
+		Classification: capitalize(a.Type),
+		Severity:       capitalize(a.Severity),
+		IDs:            []string{strings.TrimSpace(a.ID)},
+		Released:       a.Issued.time(),
 	}
-	if severityRank(x.severity) == 0 {
-		x.severity = "" // Unspecified, Unknown, N/A
+	if SeverityRank(x.Severity) == 0 {
+		x.Severity = "" // Unspecified, Unknown, N/A
 	}
-	if updated := a.Updated.time(); updated.After(x.released) {
-		x.released = updated
+	if updated := a.Updated.time(); updated.After(x.Released) {
+		x.Released = updated
 	}
 
 	for _, r := range a.References {
 		if strings.EqualFold(r.Type, "cve") && r.ID != "" {
-			x.ids = append(x.ids, r.ID)
+			x.IDs = append(x.IDs, r.ID)
 		}
 	}
 	return x
@@ -93,27 +93,27 @@ func (a *advisory) fix() *fix {
 
 // erratum is one package of an advisory.
 type erratum struct {
-	target
-	fix     *fix
+	Target
+	fix     *Fix
 	module  *moduleStream
 	visible bool // this very version is installed or offered
 }
 
 type errata struct {
 	all       []erratum
-	retracted map[target]bool
+	retracted map[Target]bool
 	contexts  map[moduleStream]bool // with a visible package
 }
 
 const maxErrata = 4 << 20
 
 // readErrata reads the advisories of all repositories, and marks those that have any.
-func (c *catalog) readErrata(ctx context.Context, installed map[string][]*pkg) (*errata, error) {
-	e := &errata{retracted: map[target]bool{}, contexts: map[moduleStream]bool{}}
+func (c *catalog) readErrata(ctx context.Context, installed map[string][]*Package) (*errata, error) {
+	e := &errata{retracted: map[Target]bool{}, contexts: map[moduleStream]bool{}}
 	for _, id := range slices.Sorted(maps.Keys(c.repos)) {
 		err := readMetadata(ctx, c.repos[id].repomd, "updateinfo", "update", func(a *advisory) error {
 			if len(a.Collections) > 0 {
-				c.repos[id].classifies = true
+				c.repos[id].Classifies = true
 			}
 			e.add(a, c, installed)
 			if len(e.all) > maxErrata {
@@ -129,14 +129,14 @@ func (c *catalog) readErrata(ctx context.Context, installed map[string][]*pkg) (
 }
 
 // add keeps the binary packages of an advisory whose names are installed or offered.
-func (e *errata) add(a *advisory, c *catalog, installed map[string][]*pkg) {
+func (e *errata) add(a *advisory, c *catalog, installed map[string][]*Package) {
 	x := a.fix()
 	for _, list := range a.Collections {
 		module := list.Module
 		for _, p := range list.Packages {
-			t := target{p.Name, cmp.Or(p.Arch, noarch), joinEVR(p.Epoch, p.Version, p.Release)}
-			isSource := t.arch == "src" || t.arch == "nosrc"
-			knownName := len(installed[t.name]) > 0 || len(c.byName[t.name]) > 0
+			t := Target{p.Name, cmp.Or(p.Arch, NoArch), joinEVR(p.Epoch, p.Version, p.Release)}
+			isSource := t.Arch == "src" || t.Arch == "nosrc"
+			knownName := len(installed[t.Name]) > 0 || len(c.byName[t.Name]) > 0
 			if isSource || !knownName {
 				continue
 			}
@@ -146,8 +146,8 @@ func (e *errata) add(a *advisory, c *catalog, installed map[string][]*pkg) {
 			}
 
 			_, isInstalled := c.vendors[t]
-			visible := isInstalled || slices.ContainsFunc(c.byName[t.name], func(b *build) bool { return b.target == t })
-			e.all = append(e.all, erratum{target: t, fix: x, module: &module, visible: visible})
+			visible := isInstalled || slices.ContainsFunc(c.byName[t.Name], func(b *build) bool { return b.Target == t })
+			e.all = append(e.all, erratum{Target: t, fix: x, module: &module, visible: visible})
 			if visible {
 				e.contexts[module] = true
 			}
@@ -156,30 +156,30 @@ func (e *errata) add(a *advisory, c *catalog, installed map[string][]*pkg) {
 }
 
 // assign fills f.fixes. modules is the content of dnf's module state files.
-func (e *errata) assign(f *found, c *catalog, installed map[string][]*pkg, modules map[[2]string]string) {
+func (e *errata) assign(f *Found, c *catalog, installed map[string][]*Package, modules map[[2]string]string) {
 	for _, r := range e.all {
 		if r.module.Name != "" && !r.visible && !r.module.enabled(modules) {
 			continue
 		}
 
 		x := *r.fix
-		x.name = r.name
-		x.version = r.version
+		x.Name = r.Name
+		x.Version = r.Version
 		isInstalled := false
-		for _, p := range installed[r.name] {
-			if p.arch == r.arch {
+		for _, p := range installed[r.Name] {
+			if p.Arch == r.Arch {
 				isInstalled = true
 			}
-			if c.succeeds(p.arch, r.arch) && e.applies(&r, p, f) {
-				f.fixes[p.id()] = append(f.fixes[p.id()], x)
+			if c.succeeds(p.Arch, r.Arch) && e.applies(&r, p, f) {
+				f.Fixes[p.ID()] = append(f.Fixes[p.ID()], x)
 			}
 		}
 		if !isInstalled { // it may become a dependency or a replacement; see found.fixes
-			f.fixes[r.id()] = append(f.fixes[r.id()], x)
+			f.Fixes[r.ID()] = append(f.Fixes[r.ID()], x)
 		}
 	}
 
-	f.addReplacementFixes(installed)
+	f.AddReplacementFixes(installed)
 }
 
 // enabled reports whether dnf's module state files select this stream.
@@ -187,20 +187,20 @@ func (m *moduleStream) enabled(modules map[[2]string]string) bool {
 	return modules[[2]string{m.Name, "state"}] == "enabled" && modules[[2]string{m.Name, "stream"}] == m.Stream
 }
 
-// addReplacementFixes gives each package the missing fixes of the packages that obsolete it.
-func (f *found) addReplacementFixes(installed map[string][]*pkg) {
-	for _, p := range f.newest() {
+// AddReplacementFixes gives each package the missing fixes of the packages that obsolete it.
+func (f *Found) AddReplacementFixes(installed map[string][]*Package) {
+	for _, p := range f.Newest() {
 		done := map[string]bool{}
-		for _, u := range f.updates[p.id()] {
-			if u.name == p.name || done[u.id()] {
+		for _, u := range f.Updates[p.ID()] {
+			if u.Name == p.Name || done[u.ID()] {
 				continue
 			}
-			done[u.id()] = true
+			done[u.ID()] = true
 
-			for _, x := range f.fixes[u.id()] {
-				hasFix := func(q *pkg) bool { return f.compare(q.version, x.version) >= 0 }
-				if x.name == u.name && !slices.ContainsFunc(installed[u.name], hasFix) {
-					f.fixes[p.id()] = append(f.fixes[p.id()], x)
+			for _, x := range f.Fixes[u.ID()] {
+				hasFix := func(q *Package) bool { return f.Compare(q.Version, x.Version) >= 0 }
+				if x.Name == u.Name && !slices.ContainsFunc(installed[u.Name], hasFix) {
+					f.Fixes[p.ID()] = append(f.Fixes[p.ID()], x)
 				}
 			}
 		}
@@ -213,17 +213,17 @@ func (f *found) addReplacementFixes(installed map[string][]*pkg) {
 // per context, with different versions, and some distributions do not name the module in their
 // advisories. When in doubt, the fix counts only if the installed version or an available
 // update contains it.
-func (e *errata) applies(r *erratum, p *pkg, f *found) bool {
+func (e *errata) applies(r *erratum, p *Package, f *Found) bool {
 	ownContext := r.module.Name != "" && e.contexts[*r.module]
-	nonModular := r.module.Name == "" && !strings.Contains(r.version+p.version, ".module")
+	nonModular := r.module.Name == "" && !strings.Contains(r.Version+p.Version, ".module")
 	if ownContext || nonModular {
 		return true
 	}
 
-	if f.compare(r.version, p.version) <= 0 {
+	if f.Compare(r.Version, p.Version) <= 0 {
 		return true
 	}
-	return slices.ContainsFunc(f.updates[p.id()], func(u update) bool {
-		return u.name == r.name && f.compare(u.version, r.version) >= 0
+	return slices.ContainsFunc(f.Updates[p.ID()], func(u Update) bool {
+		return u.Name == r.Name && f.Compare(u.Version, r.Version) >= 0
 	})
 }

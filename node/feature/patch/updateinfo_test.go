@@ -15,7 +15,7 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-var sampleUpdateinfo = "<updates>" + advisoryXML(target{"app", noarch, "2-1"}, "low", "CVE-2020-1", "") + "</updates>"
+var sampleUpdateinfo = "<updates>" + advisoryXML(Target{"app", NoArch, "2-1"}, "low", "CVE-2020-1", "") + "</updates>"
 
 func TestUpdateinfoFiles(t *testing.T) {
 	testcheck.Long(t)
@@ -27,12 +27,12 @@ func TestUpdateinfoFiles(t *testing.T) {
 	h.write("/u.zst", string(z.EncodeAll([]byte(sampleUpdateinfo), nil)))
 	read := func(content string) (ids string, err error) {
 		h.write("/file", content)
-		err = readElements(t.Context(), h.path("/file"), "update", func(a *advisory) error { ids += a.ID; return nil })
+		err = readElements(t.Context(), h.Path("/file"), "update", func(a *advisory) error { ids += a.ID; return nil })
 		return ids, err
 	}
 	damaged := []string{"", "plain text", "\x00ZCK1", "<updates><update>" + strings.Repeat(" ", maxElement) + "</update></updates>"}
 	for _, name := range []string{"u", "u.gz", "u.bz2", "u.xz", "u.zst"} {
-		content := string(readSmall(h.path(name)))
+		content := string(ReadSmall(h.Path(name)))
 		ids, err := read(content)
 		same(t, name, fmt.Sprint(ids, err), "SA-CVE-2020-1<nil>")
 		damaged = append(damaged, content[:len(content)/2])
@@ -47,27 +47,27 @@ func TestUpdateinfoFiles(t *testing.T) {
 func TestUpdateinfoDates(t *testing.T) {
 	for _, text := range []string{"1577923200", "2020-01-02", "2020-01-02 00:00", "2020-01-02 00:00:00", "2020-01-02 00:00:00 UTC", "2020-01-02T01:00:00+01:00"} {
 		a := advisory{Issued: advisoryDate{"2019-01-01"}, Updated: advisoryDate{text}}
-		same(t, text, a.fix().released.Format(time.DateTime), "2020-01-02 00:00:00")
+		same(t, text, a.fix().Released.Format(time.DateTime), "2020-01-02 00:00:00")
 	}
 }
 
 // The host has app 1 of stream "on", context "ours", and is offered app 3.
 func TestUpdateinfoModules(t *testing.T) {
-	version := func(v string) target { return target{"app", noarch, v + "-1.module"} }
+	version := func(v string) Target { return Target{"app", NoArch, v + "-1.module"} }
 	entry := func(v, id, stream, context string) string {
 		return advisoryXML(version(v), "low", id, fmt.Sprintf(`<module name="m" stream=%q context=%q/>`, stream, context))
 	}
 	text := entry("1", "installed", "on", "ours") + entry("2", "pruned", "on", "new") + entry("4", "absent", "on", "ours") +
 		entry("2", "inactive", "off", "ours") + entry("4", "other-context", "on", "theirs") + advisoryXML(version("9"), "low", "untagged", "") +
 		strings.Replace(entry("3", "retracted", "on", "ours"), "stable", "retracted", 1)
-	f := &found{compare: pkgversion.RPM, packages: []pkg{{target: version("1")}}, updates: map[string][]update{"app.noarch": {{target: version("3")}}}, fixes: map[string][]fix{}}
-	c, installed := &catalog{vendors: map[target]string{version("1"): ""}}, map[string][]*pkg{"app": f.newest()}
-	e := &errata{retracted: map[target]bool{}, contexts: map[moduleStream]bool{}}
+	f := &Found{Compare: pkgversion.RPM, Packages: []Package{{Target: version("1")}}, Updates: map[string][]Update{"app.noarch": {{Target: version("3")}}}, Fixes: map[string][]Fix{}}
+	c, installed := &catalog{vendors: map[Target]string{version("1"): ""}}, map[string][]*Package{"app": f.Newest()}
+	e := &errata{retracted: map[Target]bool{}, contexts: map[moduleStream]bool{}}
 	same(t, "error", decodeElements(t.Context(), strings.NewReader(text), "update", func(a *advisory) error { e.add(a, c, installed); return nil }), nil)
 	e.assign(f, c, installed, map[[2]string]string{{"m", "state"}: "enabled", {"m", "stream"}: "on"})
 	var ids []string
-	for _, x := range f.fixes["app.noarch"] {
-		ids = append(ids, x.ids[1])
+	for _, x := range f.Fixes["app.noarch"] {
+		ids = append(ids, x.IDs[1])
 	}
 	same(t, "fixes", strings.Join(ids, " "), "installed pruned absent")
 }

@@ -24,19 +24,19 @@ import (
 // viaPeers is a manager that gets indexes and packages from peers instead of repositories.
 // Its view is on disk, so an installation can continue after a reboot.
 type viaPeers struct {
-	manager
-	sharer  sharer
+	Manager
+	sharer  Sharer
 	w       *worker
 	peers   []patchwire.Peer
 	down    map[patchwire.Peer]error
 	used    map[string]bool     // digests of the index files in the view
-	stored  map[target][]string // paths of the packages that were received
-	failed  map[target]error    // peers are not asked twice: a failing download can take minutes
-	carried map[target]bool     // whether a snapshot has a version
+	stored  map[Target][]string // paths of the packages that were received
+	failed  map[Target]error    // peers are not asked twice: a failing download can take minutes
+	carried map[Target]bool     // whether a snapshot has a version
 }
 
 const (
-	peerIndexes   = peerView + "-indexes" // by digest, so that only changed files are sent again
+	peerIndexes   = PeerView + "-indexes" // by digest, so that only changed files are sent again
 	publishedFile = "published.json"      // the newest verified date of each index
 	maxOldIndexes = 32
 )
@@ -44,28 +44,28 @@ const (
 // usePeers replaces the worker's manager if the order names peers or a snapshot.
 func (w *worker) usePeers() (cleanup func(), err error) {
 	peers := w.o.Via
-	w.snapshot = w.o.Snapshot
-	if w.snapshot != nil {
-		peers = []patchwire.Peer{snapshotPeer(w.snapshot)}
+	w.Snapshot = w.o.Snapshot
+	if w.Snapshot != nil {
+		peers = []patchwire.Peer{snapshotPeer(w.Snapshot)}
 	}
 	if len(peers) == 0 {
 		return func() {}, nil
 	}
 
-	s, err := sharerOf(w.tools, peerView)
+	s, err := OpenSharer(w.Tools, PeerView)
 	if err != nil {
 		return nil, err
 	}
 	v := &viaPeers{
-		manager: s.view(),
+		Manager: s.View(),
 		sharer:  s,
 		w:       w,
 		peers:   peers,
 		down:    map[patchwire.Peer]error{},
 		used:    map[string]bool{},
-		stored:  map[target][]string{},
-		failed:  map[target]error{},
-		carried: map[target]bool{},
+		stored:  map[Target][]string{},
+		failed:  map[Target]error{},
+		carried: map[Target]bool{},
 	}
 	w.m = v
 
@@ -109,8 +109,8 @@ func (v *viaPeers) anyPeer(try func(patchwire.Peer) error) error {
 
 var errNoOldIndex = errors.New("no peer has downloaded this version")
 
-func (v *viaPeers) refresh(ctx context.Context) error {
-	if s := v.w.snapshot; s != nil && s.Problem != "" {
+func (v *viaPeers) UpdateLists(ctx context.Context) error {
+	if s := v.w.Snapshot; s != nil && s.Problem != "" {
 		return errors.Join(errors.New(s.Problem), v.removeView())
 	}
 
@@ -121,7 +121,7 @@ func (v *viaPeers) refresh(ctx context.Context) error {
 	}
 
 	// Remove outdated index files. If no peer listed any, keep them all for the next attempt.
-	for _, path := range matchingFiles(v.w.path(peerIndexes + "/*")) {
+	for _, path := range MatchingFiles(v.w.Path(peerIndexes + "/*")) {
 		if len(v.used) > 0 && !v.used[filepath.Base(path)] {
 			err = errors.Join(err, os.Remove(path))
 		}
@@ -129,7 +129,7 @@ func (v *viaPeers) refresh(ctx context.Context) error {
 	return err
 }
 
-func (v *viaPeers) removeView() error { return rmtree.All(v.w.path(peerView)) }
+func (v *viaPeers) removeView() error { return rmtree.All(v.w.Path(PeerView)) }
 
 // importFrom replaces the view with a peer's current indexes. A failure leaves no view, so that
 // a scan cannot use outdated or rejected indexes.
@@ -138,12 +138,12 @@ func (v *viaPeers) importFrom(ctx context.Context, peer patchwire.Peer) error {
 	if err := errors.Join(err, v.removeView()); err != nil {
 		return err
 	}
-	dates, err := v.sharer.importCurrent(ctx, v.getter(ctx, peer, index))
+	dates, err := v.sharer.ImportCurrent(ctx, v.getter(ctx, peer, index))
 	if err != nil {
 		return errors.Join(err, v.removeView())
 	}
 
-	if v.w.snapshot != nil {
+	if v.w.Snapshot != nil {
 		return nil // an operator has chosen the snapshot, however old
 	}
 	if err := v.checkDates(dates); err != nil {
@@ -157,7 +157,7 @@ func (v *viaPeers) importFrom(ctx context.Context, peer patchwire.Peer) error {
 func (v *viaPeers) checkDates(dates map[string]time.Time) error {
 	path := filepath.Join(v.w.o.Dir, publishedFile)
 	newest := map[string]time.Time{}
-	if b := readSmall(path); len(b) > 0 {
+	if b := ReadSmall(path); len(b) > 0 {
 		if err := json.Unmarshal(b, &newest); err != nil {
 			return fmt.Errorf("%s: %w", path, err)
 		}
@@ -179,24 +179,24 @@ func (v *viaPeers) checkDates(dates map[string]time.Time) error {
 
 // addOldVersions adds the versions of the reference or the undo that the repositories have dropped.
 func (v *viaPeers) addOldVersions(ctx context.Context) error {
-	packages, err := v.installed(ctx)
+	packages, err := v.Installed(ctx)
 	if err != nil {
 		return err
 	}
 
 	absent := v.w.earlierVersions()
 	if v.w.like != nil {
-		absent = v.w.like.absent(packages)
+		absent = v.w.like.Absent(packages)
 	}
-	missing := map[target]bool{}
+	missing := map[Target]bool{}
 	for _, t := range absent {
 		missing[t] = true
 	}
 
 	dropFound := func() error {
-		found, err := v.sharer.locate(ctx, missing)
+		found, err := v.sharer.Locate(ctx, missing)
 		for _, l := range found {
-			delete(missing, l.target)
+			delete(missing, l.Target)
 		}
 		return err
 	}
@@ -211,7 +211,7 @@ func (v *viaPeers) addOldVersions(ctx context.Context) error {
 			continue
 		}
 		err := v.anyPeer(func(peer patchwire.Peer) error {
-			index, err := v.index(ctx, peer, t.line())
+			index, err := v.index(ctx, peer, t.Line())
 			if err != nil {
 				return err
 			}
@@ -220,7 +220,7 @@ func (v *viaPeers) addOldVersions(ctx context.Context) error {
 				return errNoOldIndex
 			}
 			imported[id] = true
-			importErr := v.sharer.importOld(ctx, v.getter(ctx, peer, index), missing)
+			importErr := v.sharer.ImportOld(ctx, v.getter(ctx, peer, index), missing)
 			return errors.Join(importErr, dropFound())
 		})
 		if err != nil && missing[t] && !errors.Is(err, errNoOldIndex) { // the patches that need it fail
@@ -240,23 +240,23 @@ func (v *viaPeers) index(ctx context.Context, peer patchwire.Peer, pkg string) (
 	return pkgshare.ReadIndex(r)
 }
 
-func (v *viaPeers) getter(ctx context.Context, peer patchwire.Peer, index *pkgshare.Index) indexGetter {
+func (v *viaPeers) getter(ctx context.Context, peer patchwire.Peer, index *pkgshare.Index) IndexGetter {
 	return func(name, path string) (bool, error) {
 		file, ok := index.Find(name)
 		if !ok {
 			return false, nil
 		}
 
-		kept := v.w.path(peerIndexes + "/" + file.SHA256)
+		kept := v.w.Path(peerIndexes + "/" + file.SHA256)
 		v.used[file.SHA256] = true
 		if err := v.receive(ctx, peer, "", file, kept); err != nil {
 			return false, err
 		}
-		return true, link(kept, path)
+		return true, Link(kept, path)
 	}
 }
 
-func link(from, to string) error {
+func Link(from, to string) error {
 	if err := errors.Join(os.MkdirAll(filepath.Dir(to), 0o755), rmtree.All(to)); err != nil {
 		return err
 	}
@@ -284,26 +284,26 @@ func (v *viaPeers) receive(ctx context.Context, peer patchwire.Peer, pkg string,
 	return errors.Join(file.Save(r, path), r.Close())
 }
 
-// fetch puts the packages of a request where the package manager finds them.
-func (v *viaPeers) fetch(ctx context.Context, req request) error {
-	steps, err := v.resolve(ctx, req)
+// Fetch puts the packages of a request where the package manager finds them.
+func (v *viaPeers) Fetch(ctx context.Context, req InstallRequest) error {
+	steps, err := v.Resolve(ctx, req)
 	if err != nil {
 		return err
 	}
-	if err := v.obtain(ctx, steps, req.downgrade); err != nil {
+	if err := v.Obtain(ctx, steps, req.Downgrade); err != nil {
 		return err
 	}
 
-	if err := v.manager.fetch(ctx, req); err != nil { // dnf checks the signatures here
+	if err := v.Manager.Fetch(ctx, req); err != nil { // dnf checks the signatures here
 		return fmt.Errorf("via %s: %w", cmp.Or(v.w.r.Via, v.peers[0].String()), err)
 	}
 	return nil
 }
 
-// repairDatabase gets the packages that the repair installs.
-func (v *viaPeers) repairDatabase(ctx context.Context, allow func([]Step) error) error {
-	return v.manager.repairDatabase(ctx, func(steps []Step) error {
-		packages, err := v.installed(ctx)
+// RepairDatabase gets the packages that the repair installs.
+func (v *viaPeers) RepairDatabase(ctx context.Context, allow func([]Step) error) error {
+	return v.Manager.RepairDatabase(ctx, func(steps []Step) error {
+		packages, err := v.Installed(ctx)
 		if err != nil {
 			return err
 		}
@@ -312,20 +312,20 @@ func (v *viaPeers) repairDatabase(ctx context.Context, allow func([]Step) error)
 		}
 
 		for _, p := range packages {
-			if p.broken == cutOff { // reinstalling is not a step
-				reinstall := []Step{{Name: p.id(), To: p.version}}
-				_ = v.obtain(ctx, reinstall, false) //nolint:errcheck // the repair may use another version
+			if p.Broken == CutOff { // reinstalling is not a step
+				reinstall := []Step{{Name: p.ID(), To: p.Version}}
+				_ = v.Obtain(ctx, reinstall, false) //nolint:errcheck // the repair may use another version
 			}
 		}
-		return v.obtain(ctx, steps, false)
+		return v.Obtain(ctx, steps, false)
 	})
 }
 
-// obtain receives the packages of some steps.
-func (v *viaPeers) obtain(ctx context.Context, steps []Step, downgrade bool) error {
-	wanted := map[target]bool{}
+// Obtain receives the packages of some steps.
+func (v *viaPeers) Obtain(ctx context.Context, steps []Step, downgrade bool) error {
+	wanted := map[Target]bool{}
 	for _, s := range steps {
-		t := s.target()
+		t := s.Target()
 		if err := v.failed[t]; err != nil {
 			return err
 		}
@@ -337,37 +337,37 @@ func (v *viaPeers) obtain(ctx context.Context, steps []Step, downgrade bool) err
 		}
 		wanted[t] = true
 	}
-	locations, err := v.sharer.locate(ctx, wanted)
+	locations, err := v.sharer.Locate(ctx, wanted)
 	if err != nil {
 		return err
 	}
 
-	failures := map[target]error{}
+	failures := map[Target]error{}
 	for _, l := range locations { // several repositories can have a version
-		failures[l.target] = v.anyPeer(func(peer patchwire.Peer) error {
-			err := v.receive(ctx, peer, l.line(), l.file, l.path)
+		failures[l.Target] = v.anyPeer(func(peer patchwire.Peer) error {
+			err := v.receive(ctx, peer, l.Line(), l.File, l.Path)
 			if err == nil {
-				err = v.sharer.check(ctx, l)
+				err = v.sharer.Check(ctx, l)
 			}
 
 			// The package manager would use any file at this path, and the peer can have put one
 			// there as a part of the metadata.
-			if err != nil && !slices.Contains(v.stored[l.target], l.path) {
-				err = errors.Join(err, removeIfExists(l.path))
+			if err != nil && !slices.Contains(v.stored[l.Target], l.Path) {
+				err = errors.Join(err, RemoveIfExists(l.Path))
 			}
 			return err
 		})
-		if failures[l.target] == nil {
-			v.stored[l.target] = append(v.stored[l.target], l.path)
+		if failures[l.Target] == nil {
+			v.stored[l.Target] = append(v.stored[l.Target], l.Path)
 		}
 	}
 
 	for _, s := range steps {
-		if t := s.target(); wanted[t] && v.stored[t] == nil {
+		if t := s.Target(); wanted[t] && v.stored[t] == nil {
 			cause := cmp.Or(failures[t], errors.New("from the peer's indexes"))
-			err = absentError{t, fmt.Errorf("cannot get %s %w", t.line(), cause)}
+			err = AbsentError{t, fmt.Errorf("cannot get %s %w", t.Line(), cause)}
 			v.failed[t] = err
-			fmt.Fprintln(v.w.log, err)
+			fmt.Fprintln(v.w.Log, err)
 		}
 	}
 	return err

@@ -24,7 +24,7 @@ var viaGateway = []patchwire.Peer{"gateway"}
 // usePeer lets h ask another host's server. The peer "corrupt" alters packages, and "replay"
 // repeats the first list of indexes.
 func (h *testHost) usePeer(peer *testHost) {
-	server := newShareServer(*peer.tools)
+	server := newShareServer(*peer.Tools)
 	var first []byte
 	h.peers = func(ctx context.Context, name patchwire.Peer, req pkgshare.Request) (io.ReadCloser, error) {
 		var b bytes.Buffer
@@ -52,7 +52,7 @@ func (h *testHost) signingKey() {
 		exec.Command("gpgconf", "--homedir", home, "--kill", "gpg-agent").Run()
 		os.RemoveAll(home)
 	})
-	h.env = append(h.env, "GNUPGHOME="+home)
+	h.Env = append(h.Env, "GNUPGHOME="+home)
 	h.sh("gpg --batch --passphrase '' --quick-gen-key test@example.org ed25519 sign never; gpg -a --export >key.asc")
 }
 
@@ -68,7 +68,7 @@ func TestViaApt(t *testing.T) {
 			w.WriteHeader(http.StatusUnauthorized)
 			return
 		}
-		http.StripPrefix("/secret_path", http.FileServer(http.Dir(peer.path("/mirror")))).ServeHTTP(w, r)
+		http.StripPrefix("/secret_path", http.FileServer(http.Dir(peer.Path("/mirror")))).ServeHTTP(w, r)
 	}))
 	defer mirror.Close()
 	location := mirror.Listener.Addr().String() + "/secret_path"
@@ -84,10 +84,10 @@ func TestViaApt(t *testing.T) {
 		r, _ := h.run(Order{Operation: operation, Via: peers}, "")
 		return r
 	}
-	peer.write("/etc/apt/sources.list", fmt.Sprintf("deb [arch=amd64 signed-by=%s] http://user:secret@%s main-security main\n", peer.path("/key.asc"), location))
+	peer.write("/etc/apt/sources.list", fmt.Sprintf("deb [arch=amd64 signed-by=%s] http://user:secret@%s main-security main\n", peer.Path("/key.asc"), location))
 	h.sh("mv mirror/pool/app* app.deb; rm etc/apt/sources.list.d/*")
 	h.write("/etc/apt/preferences", "Package: pinned\nPin: origin 127.0.0.1\nPin-Priority: -1\n")
-	sources("main-security", peer.path("/key.asc"))
+	sources("main-security", peer.Path("/key.asc"))
 	publish("app 1:2+b~1; Depends: lib", "lib 1", "pinned 2")
 
 	contains(t, run(Install, "corrupt").Problem(), "via corrupt: the data was altered")
@@ -105,20 +105,20 @@ func TestViaApt(t *testing.T) {
 	contains(t, states(r), "Missing app.all 1:2+b~1 -> 1:3") // by the current index
 
 	wantUnknown(t, run(Scan, "replay"), "via replay: it sent an index of")
-	sources("other", peer.path("/key.asc"))
+	sources("other", peer.Path("/key.asc"))
 	wantUnknown(t, run(Scan, "gateway"), "via gateway: it does not have the repository")
 
 	h.signingKey()
-	sources("main-security", h.path("/key.asc"))
+	sources("main-security", h.Path("/key.asc"))
 	wantUnknown(t, run(Install, "gateway"), "via gateway: its indexes failed verification", "not signed")
 	same(t, "with another key", h.sh(debList), patched)
 	same(t, "old versions with another key", importUnverified(h), 0)
 
 	peer.publish("main-security", "Label: New\n", "app 1:3")
 	peer.sh(sign)
-	wantUnknown(t, run(Scan, "gateway"), "to accept this change, remove "+sharedIndexes, "Label")
-	peer.sh("rm -r ." + sharedIndexes)
-	sources("main-security", peer.path("/key.asc"))
+	wantUnknown(t, run(Scan, "gateway"), "to accept this change, remove "+SharedIndexes, "Label")
+	peer.sh("rm -r ." + SharedIndexes)
+	sources("main-security", peer.Path("/key.asc"))
 	same(t, "the peer after accepting it", run(Scan, "gateway").Via, "gateway")
 
 	peer.sh("rm -r mirror")
@@ -130,14 +130,14 @@ func TestViaApt(t *testing.T) {
 
 // importUnverified counts the versions that an old index adds although it fails verification.
 func importUnverified(h *aptHost) int {
-	ctx, w := h.t.Context(), &worker{tools: h.tools, o: Order{Via: viaGateway}}
+	ctx, w := h.t.Context(), &worker{Tools: h.Tools, o: Order{Via: viaGateway}}
 	_, err := w.usePeers()
 	testcheck.NoError(h.t, err)
-	v, wanted := w.m.(*viaPeers), map[target]bool{{"lib", "all", "1"}: true}
+	v, wanted := w.m.(*viaPeers), map[Target]bool{{"lib", "all", "1"}: true}
 	index, err := v.index(ctx, "gateway", "lib.all 1")
 	testcheck.NoError(h.t, err)
-	contains(h.t, fmt.Sprint(v.sharer.importOld(ctx, v.getter(ctx, "gateway", index), wanted)), "not signed")
-	found, err := v.sharer.locate(ctx, wanted)
+	contains(h.t, fmt.Sprint(v.sharer.ImportOld(ctx, v.getter(ctx, "gateway", index), wanted)), "not signed")
+	found, err := v.sharer.Locate(ctx, wanted)
 	testcheck.NoError(h.t, err)
 	return len(found)
 }
@@ -146,7 +146,7 @@ func TestViaDnf(t *testing.T) {
 	testcheck.Longest(t)
 	t.Parallel()
 	newTestHost(t, "", "gpg", "rpmsign")
-	plugins := matchingFiles(os.Getenv("DNF_PLUGINS_ROOT") + "/usr/lib/python3*/*-packages/dnf-plugins/download.py")
+	plugins := MatchingFiles(os.Getenv("DNF_PLUGINS_ROOT") + "/usr/lib/python3*/*-packages/dnf-plugins/download.py")
 	if len(plugins) == 0 {
 		t.Skip("set DNF_PLUGINS_ROOT to an unpacked dnf-plugins-core; on Debian, installing it removes zypper")
 	}
@@ -154,20 +154,20 @@ func TestViaDnf(t *testing.T) {
 		updates lib 1-1
 		next app 3-1; fix Important CVE-2026-1
 		next lib 2-1`)
-	peer.env = append(peer.env, "PYTHONPATH="+filepath.Dir(filepath.Dir(plugins[0])))
+	peer.Env = append(peer.Env, "PYTHONPATH="+filepath.Dir(filepath.Dir(plugins[0])))
 	h := newRPMHost(t, rockyLinux, "host app 1-1")
 	h.usePeer(peer.testHost)
 	peer.signingKey()
-	peer.repo("updates", "updates", "repo_gpgcheck=1\ngpgkey=file://"+peer.path("/key.asc"))
-	peer.sh(`mkdir plugins; cp ` + plugins[0] + ` plugins; rm etc/yum.repos.d/next.repo; cp -r etc/yum.repos.d ` + h.path("/etc") + `
+	peer.repo("updates", "updates", "repo_gpgcheck=1\ngpgkey=file://"+peer.Path("/key.asc"))
+	peer.sh(`mkdir plugins; cp ` + plugins[0] + ` plugins; rm etc/yum.repos.d/next.repo; cp -r etc/yum.repos.d ` + h.Path("/etc") + `
 		rpmsign -D '_gpg_name test@example.org' -D "__gpg $(command -v gpg)" --addsign srv/updates/*.rpm; createrepo_c -q srv/updates
 		for file in srv/*/repodata/repomd.xml; do gpg -a --detach-sign $file; done`)
 	h.sh("echo proxy=http://127.0.0.1:1 >>etc/dnf/dnf.conf") // h cannot reach the mirror
 
 	// The peer downloads two packages for another host, and then the repository drops them.
-	for _, pkg := range []target{{"app", noarch, "2-1"}, {"lib", noarch, "1-1"}} {
-		digest := fleet.Sum(readSmall(peer.path("/srv/updates/" + rpmLabels([]target{pkg})[0] + ".rpm")))
-		_, err := h.peers(t.Context(), "gateway", pkgshare.Request{Package: pkg.line(), Digest: digest})
+	for _, pkg := range []Target{{"app", NoArch, "2-1"}, {"lib", NoArch, "1-1"}} {
+		digest := fleet.Sum(ReadSmall(peer.Path("/srv/updates/" + rpmLabels([]Target{pkg})[0] + ".rpm")))
+		_, err := h.peers(t.Context(), "gateway", pkgshare.Request{Package: pkg.Line(), Digest: digest})
 		testcheck.NoError(t, err)
 	}
 	peer.sh("rm -r srv/updates; mv srv/next srv/updates")
@@ -180,9 +180,9 @@ func TestViaDnf(t *testing.T) {
 	contains(t, r.Problem(), "via gateway", "GPG check FAILED")
 	same(t, "after an unsigned package", h.sh(list), patched)
 
-	s, err := sharerOf(h.tools, peerView)
+	s, err := OpenSharer(h.Tools, PeerView)
 	testcheck.NoError(t, err)
-	err = s.check(t.Context(), location{target: target{"app", noarch, "3-1"}, path: peer.path("/built/noarch/app-2-1.noarch.rpm")})
+	err = s.Check(t.Context(), Location{Target: Target{"app", NoArch, "3-1"}, Path: peer.Path("/built/noarch/app-2-1.noarch.rpm")})
 	contains(t, fmt.Sprint(err), "contains another package")
 }
 
@@ -201,8 +201,8 @@ func FuzzParsePackages(f *testing.F) {
 	f.Add("Package: a\nArchitecture: all\nVersion: 1/../..\nSize: 3\n", "1/../..")
 	f.Fuzz(func(t *testing.T, text, version string) {
 		releaseDate(text)
-		parsePackages(strings.NewReader(text), map[target]bool{{"a", "all", version}: true}, func(l location, _ string) {
-			same(t, "path", l.path, filepath.Base(l.path))
+		parsePackages(strings.NewReader(text), map[Target]bool{{"a", "all", version}: true}, func(l Location, _ string) {
+			same(t, "path", l.Path, filepath.Base(l.Path))
 		})
 	})
 }
@@ -214,16 +214,16 @@ func FuzzPeerRepo(f *testing.F) {
 		f.Add(fmt.Sprintf(repomd, hrefs[0]), fmt.Sprintf(primary, hrefs[1]))
 	}
 	f.Fuzz(func(t *testing.T, repomd, primary string) {
-		h := &testHost{tools: &tools{root: t.TempDir()}, t: t}
+		h := &testHost{Tools: &Tools{Root: t.TempDir()}, t: t}
 		h.write(repomdPath, repomd)
 		h.write("/repodata/p", primary)
 		placeRepo(t.Context(), func(_, path string) (bool, error) {
-			contains(t, path, h.root)
+			contains(t, path, h.Root)
 			return true, nil
-		}, "", h.root)
-		found, _ := locateRPMs(t.Context(), h.root, h.path(repomdPath), map[target]bool{{"a", noarch, "1"}: true})
+		}, "", h.Root)
+		found, _ := locateRPMs(t.Context(), h.Root, h.Path(repomdPath), map[Target]bool{{"a", NoArch, "1"}: true})
 		for _, l := range found {
-			contains(t, l.path, h.root)
+			contains(t, l.Path, h.Root)
 		}
 	})
 }

@@ -11,17 +11,17 @@ import (
 )
 
 const (
-	securityUpdates = "SecurityUpdates" // the Windows name of the security classification
+	WindowsSecurityClass = "SecurityUpdates" // the Windows name of the security classification
 
-	hiddenReason  = "hidden on this host"
-	upgradeReason = "fleet does not install feature upgrades"
+	HiddenReason  = "hidden on this host"
+	UpgradeReason = "fleet does not install feature upgrades"
 )
 
-// windowsScan compares one search with a baseline. Approval works as for packages, but
+// WindowsScan compares one search with a baseline. Approval works as for packages, but
 // updates are related by supersedence instead of by version.
-type windowsScan struct {
-	*found
-	wu       *windowsUpdate
+type WindowsScan struct {
+	*Found
+	wu       *WindowsUpdate
 	baseline *definition.Baseline
 	now      time.Time
 	all      []*assessed
@@ -36,10 +36,10 @@ type assessed struct {
 	redundant  bool        // superseded by another update
 }
 
-func newWindowsScan(f *found, wu *windowsUpdate, b *definition.Baseline, now time.Time) *windowsScan {
-	s := &windowsScan{found: f, wu: wu, baseline: withWindowsDefaults(*b), now: now}
+func NewWindowsScan(f *Found, wu *WindowsUpdate, b *definition.Baseline, now time.Time) *WindowsScan {
+	s := &WindowsScan{Found: f, wu: wu, baseline: withWindowsDefaults(*b), now: now}
 	byID := map[string]*assessed{}
-	for _, u := range wu.last.Updates {
+	for _, u := range wu.Last.Updates {
 		a := &assessed{Update: u, verdict: s.judge(u)}
 		byID[u.ID] = a
 		s.all = append(s.all, a)
@@ -82,7 +82,7 @@ func withWindowsDefaults(b definition.Baseline) *definition.Baseline {
 }
 
 // describe returns what a baseline's filters and lists see of an update.
-func (s *windowsScan) describe(u *wua.Update) fix {
+func (s *WindowsScan) describe(u *wua.Update) Fix {
 	ids := slices.Concat([]string{u.ID}, u.KBs, u.Bulletins, u.CVEs)
 	for _, kb := range u.KBs {
 		ids = append(ids, "KB"+kb)
@@ -96,15 +96,15 @@ func (s *windowsScan) describe(u *wua.Update) fix {
 	}
 	if !u.Application { // Microsoft's name for WindowsServer2022 is "Microsoft Server operating system-21H2"
 		set = "OS"
-		products = append(products, s.product)
+		products = append(products, s.Product)
 		families = append(families, "Windows")
 	}
 
-	return fix{
-		classification: u.Classification,
-		severity:       u.Severity,
-		ids:            ids,
-		released:       u.Published,
+	return Fix{
+		Classification: u.Classification,
+		Severity:       u.Severity,
+		IDs:            ids,
+		Released:       u.Published,
 		properties: map[string][]string{
 			"PATCH_SET":      {set},
 			"PRODUCT":        products,
@@ -116,25 +116,25 @@ func (s *windowsScan) describe(u *wua.Update) fix {
 	}
 }
 
-func (s *windowsScan) judge(u *wua.Update) verdict {
+func (s *WindowsScan) judge(u *wua.Update) verdict {
 	x := s.describe(u)
 	o := &offer{
-		update:  update{target: updateTarget(u), sources: []*source{{names: []string{s.wu.sourceName()}}}},
-		grounds: []fix{x},
+		Update:  Update{Target: UpdateTarget(u), Sources: []*Source{{Names: []string{s.wu.sourceName()}}}},
+		grounds: []Fix{x},
 		sum:     x,
-		secures: u.Classification == securityUpdates,
+		secures: u.Classification == WindowsSecurityClass,
 	}
 	switch {
 	case u.Hidden:
-		o.hold = hiddenReason
+		o.Hold = HiddenReason
 	case u.Classification == "Upgrades": // they need IUpdateInstaller4::Commit and several reboots
-		o.hold = upgradeReason
+		o.Hold = UpgradeReason
 	}
-	return s.approve(s.baseline, &pkg{target: o.target}, o, s.now)
+	return s.approve(s.baseline, &Package{Target: o.Target}, o, s.now)
 }
 
-// decide is found.decide for Windows.
-func (s *windowsScan) decide(r *Report, only []string) (due time.Time) {
+// Decide is found.decide for Windows.
+func (s *WindowsScan) Decide(r *Report, only []string) (due time.Time) {
 	r.Patches = nil
 	r.Counts = map[State]int{}
 	r.Pending = 0
@@ -149,7 +149,7 @@ func (s *windowsScan) decide(r *Report, only []string) (due time.Time) {
 		for _, next := range a.successors {
 			if next.replaces(a) {
 				a.redundant = true
-				next.patch.Level = higherLevel(next.patch.Level, a.level)
+				next.patch.Level = HigherLevel(next.patch.Level, a.level)
 			}
 		}
 	}
@@ -158,7 +158,7 @@ func (s *windowsScan) decide(r *Report, only []string) (due time.Time) {
 		if a.redundant {
 			continue
 		}
-		if !present(a.Update) {
+		if !UpdatePresent(a.Update) {
 			r.Pending++
 			r.Security.count([]verdict{a.verdict})
 			due = earlier(due, a.due)
@@ -169,7 +169,7 @@ func (s *windowsScan) decide(r *Report, only []string) (due time.Time) {
 		}
 	}
 
-	for _, name := range s.unmatched(s.baseline.Approved) {
+	for _, name := range s.Unmatched(s.baseline.Approved) {
 		r.Counts[NotApplicable]++
 		reason := s.wu.sourceName() + " does not offer it to this host"
 		r.Patches = append(r.Patches, Patch{Name: name, State: NotApplicable, Reason: reason})
@@ -179,8 +179,8 @@ func (s *windowsScan) decide(r *Report, only []string) (due time.Time) {
 
 func (a *assessed) setState(only []string, block bool) {
 	a.patch = Patch{
-		Name:           a.name,
-		Version:        a.version,
+		Name:           a.Name,
+		Version:        a.Version,
 		State:          InstalledOther,
 		Classification: a.Classification,
 		Severity:       a.Severity,
@@ -189,10 +189,10 @@ func (a *assessed) setState(only []string, block bool) {
 
 	p := &a.patch
 	switch {
-	case !present(a.Update):
+	case !UpdatePresent(a.Update):
 		p.Version = ""
-		p.choose(&pkg{target: a.target}, []verdict{a.verdict}, only, nil)
-	case a.reason == rejected && block:
+		p.choose(&Package{Target: a.Target}, []verdict{a.verdict}, only, nil)
+	case a.reason == RejectedReason && block:
 		p.State = InstalledRejects
 		p.Reason = "rejected, and installed"
 	case a.PendingReboot:
@@ -207,12 +207,12 @@ func (a *assessed) setState(only []string, block bool) {
 // that will not be installed never displaces one that is or will be approved.
 func (a *assessed) replaces(old *assessed) bool {
 	switch {
-	case present(old.Update) || slices.Contains(a.successors, old): // if two updates supersede each other, keep both
+	case UpdatePresent(old.Update) || slices.Contains(a.successors, old): // if two updates supersede each other, keep both
 		return false
-	case present(a.Update) || a.patch.wanted:
+	case UpdatePresent(a.Update) || a.patch.Wanted:
 		return true
 	case a.patch.Reason == Unlisted:
-		return !old.patch.wanted
+		return !old.patch.Wanted
 	}
 	return false
 }

@@ -14,9 +14,9 @@ import (
 // maxSecurityAge is the longest gap between two monthly releases, plus ten days to distribute one.
 const maxSecurityAge = 45 * 24 * time.Hour
 
-// doubts is the Windows counterpart of found.doubts. It must be called after decide.
-func (s *windowsScan) doubts(note func(format string, args ...any)) (doubts []string) {
-	if err := s.wu.last.Incomplete; err != nil {
+// Doubts is the Windows counterpart of found.doubts. It must be called after decide.
+func (s *WindowsScan) Doubts(note func(format string, args ...any)) (doubts []string) {
+	if err := s.wu.Last.Incomplete; err != nil {
 		doubts = append(doubts, fmt.Sprintf("the search of %s is incomplete: %v", s.wu.sourceName(), err))
 	}
 	if flaws := s.baseline.Flaws(); len(flaws) > 0 {
@@ -25,13 +25,13 @@ func (s *windowsScan) doubts(note func(format string, args ...any)) (doubts []st
 
 	var licensed []string
 	for _, a := range s.all {
-		installs := a.patch.wanted && !a.redundant && !s.wu.offline()
+		installs := a.patch.Wanted && !a.redundant && !s.wu.offline()
 		if installs && a.NeedsEULA {
-			licensed = append(licensed, a.name)
+			licensed = append(licensed, a.Name)
 		}
 	}
 	if len(licensed) > 0 {
-		note("installing accepts the licence terms of %s", abbreviate(licensed))
+		note("installing accepts the licence terms of %s", Abbreviate(licensed))
 	}
 
 	return slices.Concat(doubts, s.sourceDoubts(note), s.ruleDoubts(note), s.metadataDoubts())
@@ -40,7 +40,7 @@ func (s *windowsScan) doubts(note func(format string, args ...any)) (doubts []st
 // sourceDoubts checks whether the update source is stale, based on the date of its newest
 // security update for this Windows release. The catalog file's modification time would not
 // work: copying changes it, and it does not reveal that a release is out of support.
-func (s *windowsScan) sourceDoubts(note func(string, ...any)) []string {
+func (s *WindowsScan) sourceDoubts(note func(string, ...any)) []string {
 	var newest time.Time
 	for _, a := range s.all {
 		if a.secures && !a.Application && a.Published.After(newest) {
@@ -52,18 +52,18 @@ func (s *windowsScan) sourceDoubts(note func(string, ...any)) []string {
 	remedy := "check that this release of Windows is still supported"
 	switch {
 	case s.wu.offline():
-		remedy = "replace " + s.wu.source.Catalogue + ", and " + remedy
-	case s.wu.source.WSUS:
+		remedy = "replace " + s.wu.Source.Catalogue + ", and " + remedy
+	case s.wu.Source.WSUS:
 		remedy = "synchronize the product in WSUS and approve its updates for this host"
 	case newest.IsZero() && len(s.all) > 0:
 		return nil // Microsoft's own service withholds nothing, but need not list what is installed
 	}
 
-	age := fmt.Sprintf("the newest security update for %s in %s is from %s", s.product, name, newest.Format(time.DateOnly))
+	age := fmt.Sprintf("the newest security update for %s in %s is from %s", s.Product, name, newest.Format(time.DateOnly))
 	old := s.now.Sub(newest) > maxSecurityAge
 	switch {
 	case newest.IsZero():
-		return []string{fmt.Sprintf("%s lists no security update for %s, installed or not; %s", name, s.product, remedy)}
+		return []string{fmt.Sprintf("%s lists no security update for %s, installed or not; %s", name, s.Product, remedy)}
 	case old && s.wu.offline():
 		return []string{age + "; " + remedy}
 	case old || s.wu.offline():
@@ -73,7 +73,7 @@ func (s *windowsScan) sourceDoubts(note func(string, ...any)) []string {
 }
 
 // ruleDoubts finds rules that do not fit the host or its source.
-func (s *windowsScan) ruleDoubts(note func(string, ...any)) (doubts []string) {
+func (s *WindowsScan) ruleDoubts(note func(string, ...any)) (doubts []string) {
 	applies := len(s.baseline.Rules) == 0
 	for i, r := range s.baseline.Rules {
 		fits := func(u *wua.Update, keys ...string) bool {
@@ -81,37 +81,37 @@ func (s *windowsScan) ruleDoubts(note func(string, ...any)) (doubts []string) {
 		}
 		covers := func(u *wua.Update) bool { return fits(u, "PATCH_SET", "PRODUCT", "PRODUCT_FAMILY") }
 		coversOS := covers(&wua.Update{}) // describe gives it this host's product
-		if !coversOS && !slices.ContainsFunc(s.wu.last.Updates, covers) {
+		if !coversOS && !slices.ContainsFunc(s.wu.Last.Updates, covers) {
 			note("rule %d of the baseline matches no product that %s lists for this host", i+1, s.wu.sourceName())
 			continue
 		}
 		applies = true
 
 		approvesNonSecurity := func(class string) bool {
-			return class != securityUpdates && fits(&wua.Update{Classification: class}, "CLASSIFICATION", "MSRC_SEVERITY")
+			return class != WindowsSecurityClass && fits(&wua.Update{Classification: class}, "CLASSIFICATION", "MSRC_SEVERITY")
 		}
 		if s.wu.offline() && slices.ContainsFunc(definition.WindowsClassifications, approvesNonSecurity) {
 			const text = "rule %d approves non-security updates, which %s does not list; limit it to %s, or use WSUS"
-			doubts = append(doubts, fmt.Sprintf(text, i+1, catalogueFile, securityUpdates))
+			doubts = append(doubts, fmt.Sprintf(text, i+1, CatalogueFile, WindowsSecurityClass))
 		}
 	}
 
 	if !applies {
-		doubts = append(doubts, fmt.Sprintf("no rule of the baseline applies to Product %s; add one", s.product))
+		doubts = append(doubts, fmt.Sprintf("no rule of the baseline applies to Product %s; add one", s.Product))
 	}
 	return doubts
 }
 
 // metadataDoubts finds updates that may be unapproved only for lack of a rating or classification.
-func (s *windowsScan) metadataDoubts() []string {
+func (s *WindowsScan) metadataDoubts() []string {
 	var unrated []string
 	for _, a := range s.all {
-		if present(a.Update) || a.redundant || a.reason != unapproved {
+		if UpdatePresent(a.Update) || a.redundant || a.reason != UnapprovedReason {
 			continue
 		}
 		mayBeSecurity := a.secures || a.Classification == ""
 		if mayBeSecurity && s.approvedIfRated(a.Update) {
-			unrated = append(unrated, a.name)
+			unrated = append(unrated, a.Name)
 		}
 	}
 
@@ -119,16 +119,16 @@ func (s *windowsScan) metadataDoubts() []string {
 		return nil
 	}
 	const remedy = "add Unspecified to the severity filter, or approve or reject the update"
-	return []string{fmt.Sprintf("%s has no MSRC severity or no classification; %s", abbreviate(unrated), remedy)}
+	return []string{fmt.Sprintf("%s has no MSRC severity or no classification; %s", Abbreviate(unrated), remedy)}
 }
 
 // approvedIfRated reports whether a rule would match u as a security update with some severity.
-func (s *windowsScan) approvedIfRated(u *wua.Update) bool {
+func (s *WindowsScan) approvedIfRated(u *wua.Update) bool {
 	for _, severity := range []string{"Critical", "Important", "Moderate", "Low"} {
 		rated := *u
-		rated.Classification = securityUpdates
+		rated.Classification = WindowsSecurityClass
 		rated.Severity = cmp.Or(u.Severity, severity)
-		if s.judge(&rated).reason != unapproved {
+		if s.judge(&rated).reason != UnapprovedReason {
 			return true
 		}
 	}

@@ -12,14 +12,14 @@ import (
 	"fleet/node/system/com"
 )
 
-// windowsHost is what patching needs of Windows itself.
-type windowsHost struct {
-	product    string // WindowsServer2022
-	build      string // changes with each cumulative update, at the reboot
-	wsus       bool   // Group Policy names an update server
-	boot       time.Time
-	powerShell string
-	connect    func() (com.Apartment, error)
+// WindowsHost is what patching needs of Windows itself.
+type WindowsHost struct {
+	Product    string // WindowsServer2022
+	Build      string // changes with each cumulative update, at the reboot
+	WSUS       bool   // Group Policy names an update server
+	Boot       time.Time
+	PowerShell string
+	Connect    func() (com.Apartment, error)
 }
 
 // serverReleases names the releases of Windows Server by their build numbers.
@@ -27,8 +27,8 @@ var serverReleases = map[uint32]string{14393: "2016", 17763: "2019", 20348: "202
 
 const firstWindows11Build = 22000
 
-// windowsProduct is SSM's name for a release. The registry calls Windows 11 "Windows 10".
-func windowsProduct(build uint32, server bool) string {
+// WindowsProduct is SSM's name for a release. The registry calls Windows 11 "Windows 10".
+func WindowsProduct(build uint32, server bool) string {
 	switch {
 	case server:
 		return "WindowsServer" + serverReleases[build]
@@ -38,17 +38,17 @@ func windowsProduct(build uint32, server bool) string {
 	return "Windows10"
 }
 
-// booted is when the host started.
-func (t *tools) booted() time.Time {
-	if t.windows != nil {
-		return t.windows.boot
+// Booted is when the host started.
+func (t *Tools) Booted() time.Time {
+	if t.Windows != nil {
+		return t.Windows.Boot
 	}
-	return bootTime(t.path("/"))
+	return BootTime(t.Path("/"))
 }
 
-// runPowerShell runs a script. It avoids -File, with which PowerShell exits with 0 after most
+// RunPowerShell runs a script. It avoids -File, with which PowerShell exits with 0 after most
 // errors, so that a host would be patched even though draining it failed.
-func (t *tools) runPowerShell(ctx context.Context, path, text string) error {
+func (t *Tools) RunPowerShell(ctx context.Context, path, text string) error {
 	if first, _, _ := strings.Cut(text, "\n"); strings.HasPrefix(first, "#!") && !strings.Contains(first, "pwsh") {
 		return errors.New("it starts with #!, but Windows hosts need a PowerShell script")
 	}
@@ -59,8 +59,8 @@ func (t *tools) runPowerShell(ctx context.Context, path, text string) error {
 
 	// The path goes through the environment, so that it needs no quoting.
 	shell := *t
-	shell.env = append(slices.Clip(t.env), "FLEET_SCRIPT="+path)
-	return shell.once(ctx, t.windows.powerShell, "-NoLogo", "-NoProfile", "-NonInteractive", "-ExecutionPolicy", "Bypass",
+	shell.Env = append(slices.Clip(t.Env), "FLEET_SCRIPT="+path)
+	return shell.Once(ctx, t.Windows.PowerShell, "-NoLogo", "-NoProfile", "-NonInteractive", "-ExecutionPolicy", "Bypass",
 		"-Command", "$ErrorActionPreference = 'Stop'; & $env:FLEET_SCRIPT; exit $LASTEXITCODE")
 }
 
@@ -78,7 +78,7 @@ func markKilled(o *Order) error {
 		return err
 	}
 	if s.Last == nil {
-		s.Last = &Report{Format: scanFormat, Operation: o.Operation, Command: o.Command, Started: now(), Ended: now()}
+		s.Last = &Report{Format: ScanFormat, Operation: o.Operation, Command: o.Command, Started: now(), Ended: now()}
 	}
 	s.Last.Unknown = "command " + o.Command + " timed out or was cancelled; run it again, with a longer --timeout if needed"
 	return s.save(o.Dir)

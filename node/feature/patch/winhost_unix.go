@@ -2,4 +2,4 @@
 
 package patch
 
-func thisWindows() *windowsHost { return nil }
+func ThisWindows() *WindowsHost { return nil }

@@ -12,16 +12,16 @@ import (
 	"fleet/node/system/com"
 )
 
-func thisWindows() *windowsHost {
+func ThisWindows() *WindowsHost {
 	const workstation = 1 // VER_NT_WORKSTATION
 	v := windows.RtlGetVersion()
-	return &windowsHost{
-		product:    windowsProduct(v.BuildNumber, v.ProductType != workstation),
-		build:      fmt.Sprintf("%d.%d", v.BuildNumber, machineSetting(`SOFTWARE\Microsoft\Windows NT\CurrentVersion`, "UBR")),
-		wsus:       machineSetting(`SOFTWARE\Policies\Microsoft\Windows\WindowsUpdate\AU`, "UseWUServer") == 1,
-		boot:       time.Now().Add(-windows.DurationSinceBoot()),
-		powerShell: filepath.Join(os.Getenv("SystemRoot"), `System32\WindowsPowerShell\v1.0\powershell.exe`),
-		connect:    com.Connect,
+	return &WindowsHost{
+		Product:    WindowsProduct(v.BuildNumber, v.ProductType != workstation),
+		Build:      fmt.Sprintf("%d.%d", v.BuildNumber, machineSetting(`SOFTWARE\Microsoft\Windows NT\CurrentVersion`, "UBR")),
+		WSUS:       machineSetting(`SOFTWARE\Policies\Microsoft\Windows\WindowsUpdate\AU`, "UseWUServer") == 1,
+		Boot:       time.Now().Add(-windows.DurationSinceBoot()),
+		PowerShell: filepath.Join(os.Getenv("SystemRoot"), `System32\WindowsPowerShell\v1.0\powershell.exe`),
+		Connect:    com.Connect,
 	}
 }
 

@@ -33,7 +33,7 @@ func wantUnknownScan(t *testing.T, dir string, texts ...string) {
 
 func TestWindowsDamagedCatalogue(t *testing.T) {
 	dir := t.TempDir()
-	os.WriteFile(filepath.Join(dir, catalogueFile), []byte("not a cabinet"), 0o600)
+	os.WriteFile(filepath.Join(dir, CatalogueFile), []byte("not a cabinet"), 0o600)
 	wantUnknownScan(t, dir, "cannot search wsusscn2.cab", "(0x8")
 }
 
@@ -45,8 +45,8 @@ func TestWindowsScanUnderWine(t *testing.T) {
 }
 
 func TestWindowsHost(t *testing.T) {
-	h := thisWindows()
-	if (&Report{Product: h.product}).System() != definition.Windows || h.build[0] == '0' || h.boot.After(time.Now()) || !filepath.IsAbs(h.powerShell) {
+	h := ThisWindows()
+	if (&Report{Product: h.Product}).System() != definition.Windows || h.Build[0] == '0' || h.Boot.After(time.Now()) || !filepath.IsAbs(h.PowerShell) {
 		t.Errorf("%+v", h)
 	}
 }
@@ -64,7 +64,7 @@ func TestWindowsSaveWaitsForAReader(t *testing.T) {
 
 func TestWindowsLock(t *testing.T) {
 	dir := t.TempDir()
-	release, err := awaitLock(t.Context(), dir, "one", lockTime)
+	release, err := awaitLock(t.Context(), dir, "one", LockTime)
 	if err != nil {
 		t.Fatal(err)
 	}

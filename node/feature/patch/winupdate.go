@@ -15,19 +15,19 @@ import (
 	"fleet/node/system/wua"
 )
 
-// catalogueFile, if it is in Order.Dir, replaces the host's update server.
-const catalogueFile = "wsusscn2.cab"
+// CatalogueFile, if it is in Order.Dir, replaces the host's update server.
+const CatalogueFile = "wsusscn2.cab"
 
-var errScanOnly = errors.New("the offline catalogue has no update files")
+var ErrScanOnly = errors.New("the offline catalogue has no update files")
 
-// windowsUpdate is the Windows Update Agent as a manager. Each update is a package that
+// WindowsUpdate is the Windows Update Agent as a manager. Each update is a package that
 // is either installed or not; see updateTarget.
-type windowsUpdate struct {
+type WindowsUpdate struct {
 	com    com.Apartment
-	source wua.Source
+	Source wua.Source
 	agent  *wua.Agent // nil before the first search
 
-	last     *wua.Result // result of the last successful search
+	Last     *wua.Result // result of the last successful search
 	searched bool        // a search has run since the last change; one takes minutes
 	failure  error       // error of the latest search
 
@@ -35,7 +35,7 @@ type windowsUpdate struct {
 	added     []*wua.Update    // installed by this process, according to the agent
 }
 
-func openWindowsUpdate(h *windowsHost, o *Order) (*windowsUpdate, error) {
+func OpenWindowsUpdate(h *WindowsHost, o *Order) (*WindowsUpdate, error) {
 	switch {
 	case len(o.Like) > 0:
 		return nil, fleet.Errorf(fleet.Invalid, "--like is not supported on Windows; name the updates with --only, or use ApproveUntilDate")
@@ -45,50 +45,50 @@ func openWindowsUpdate(h *windowsHost, o *Order) (*windowsUpdate, error) {
 		return nil, fleet.Errorf(fleet.Invalid, "--via is not supported on Windows; use a WSUS server or an offline catalogue")
 	}
 
-	m := &windowsUpdate{source: wua.Source{WSUS: h.wsus}, downloads: map[string]error{}}
-	path, err := filepath.Abs(filepath.Join(o.Dir, catalogueFile))
+	m := &WindowsUpdate{Source: wua.Source{WSUS: h.WSUS}, downloads: map[string]error{}}
+	path, err := filepath.Abs(filepath.Join(o.Dir, CatalogueFile))
 	if err != nil {
 		return nil, err
 	}
 	if _, err := os.Stat(path); !errors.Is(err, fs.ErrNotExist) {
-		m.source.Catalogue = path
+		m.Source.Catalogue = path
 	}
 
-	m.com, err = h.connect()
+	m.com, err = h.Connect()
 	return m, err
 }
 
-func (m *windowsUpdate) offline() bool { return m.source.Catalogue != "" }
+func (m *WindowsUpdate) offline() bool { return m.Source.Catalogue != "" }
 
-func (m *windowsUpdate) sourceName() string {
+func (m *WindowsUpdate) sourceName() string {
 	switch {
 	case m.offline():
-		return catalogueFile
-	case m.source.WSUS:
+		return CatalogueFile
+	case m.Source.WSUS:
 		return "WSUS"
 	}
 	return "Windows Update"
 }
 
-// updateTarget names an update by its KB. Updates have no version, so the title takes its
+// UpdateTarget names an update by its KB. Updates have no version, so the title takes its
 // place, with the start of the ID because a reissue keeps both KB and title.
-func updateTarget(u *wua.Update) target {
+func UpdateTarget(u *wua.Update) Target {
 	name := u.ID
 	if len(u.KBs) > 0 {
 		name = "KB" + u.KBs[0]
 	}
-	title := oneSpace(strings.Replace(u.Title, "("+name+")", "", 1))
-	return target{name: name, version: fmt.Sprintf("%s [%.8s]", title, u.ID)}
+	title := OneSpace(strings.Replace(u.Title, "("+name+")", "", 1))
+	return Target{Name: name, Version: fmt.Sprintf("%s [%.8s]", title, u.ID)}
 }
 
-func present(u *wua.Update) bool { return u.Installed || u.PendingReboot }
+func UpdatePresent(u *wua.Update) bool { return u.Installed || u.PendingReboot }
 
-// refresh has nothing to do: every search contacts the source. That includes the search
+// UpdateLists has nothing to do: every search contacts the source. That includes the search
 // after an installation, which can make further updates applicable.
-func (m *windowsUpdate) refresh(context.Context) error { return nil }
+func (m *WindowsUpdate) UpdateLists(context.Context) error { return nil }
 
 // search updates m.last, unless nothing was installed since the last search.
-func (m *windowsUpdate) search() error {
+func (m *WindowsUpdate) search() error {
 	if m.searched {
 		return m.failure
 	}
@@ -101,9 +101,9 @@ func (m *windowsUpdate) search() error {
 	return m.failure
 }
 
-func (m *windowsUpdate) searchAgain() error {
+func (m *WindowsUpdate) searchAgain() error {
 	if m.agent == nil {
-		agent, err := wua.New(m.com, m.source)
+		agent, err := wua.New(m.com, m.Source)
 		if err != nil {
 			return err
 		}
@@ -114,11 +114,11 @@ func (m *windowsUpdate) searchAgain() error {
 	if err != nil {
 		return err
 	}
-	m.last = result
+	m.Last = result
 
 	// A source may stop listing an update once it is installed, or list it as missing until the reboot.
 	for _, added := range m.added {
-		if u := m.find(updateTarget(added)); u == nil {
+		if u := m.Find(UpdateTarget(added)); u == nil {
 			result.Updates = append(result.Updates, added)
 		} else if added.PendingReboot {
 			u.PendingReboot = true
@@ -127,43 +127,43 @@ func (m *windowsUpdate) searchAgain() error {
 	return nil
 }
 
-func (m *windowsUpdate) find(t target) *wua.Update {
-	if i := slices.IndexFunc(m.last.Updates, func(u *wua.Update) bool { return updateTarget(u) == t }); i >= 0 {
-		return m.last.Updates[i]
+func (m *WindowsUpdate) Find(t Target) *wua.Update {
+	if i := slices.IndexFunc(m.Last.Updates, func(u *wua.Update) bool { return UpdateTarget(u) == t }); i >= 0 {
+		return m.Last.Updates[i]
 	}
 	return nil
 }
 
-// installed falls back on the agent's results if the search after an installation fails,
+// Installed falls back on the agent's results if the search after an installation fails,
 // so that the changes are still recorded. The host is unknown then.
-func (m *windowsUpdate) installed(context.Context) (all []pkg, err error) {
+func (m *WindowsUpdate) Installed(context.Context) (all []Package, err error) {
 	err = m.search()
-	if m.last == nil {
+	if m.Last == nil {
 		return nil, err
 	}
-	for _, u := range m.last.Updates {
-		if present(u) {
-			all = append(all, pkg{target: updateTarget(u)})
+	for _, u := range m.Last.Updates {
+		if UpdatePresent(u) {
+			all = append(all, Package{Target: UpdateTarget(u)})
 		}
 	}
 	return all, nil
 }
 
-func (m *windowsUpdate) inspect(ctx context.Context) (*found, error) {
+func (m *WindowsUpdate) Inspect(ctx context.Context) (*Found, error) {
 	if err := m.search(); err != nil {
 		return nil, err
 	}
-	packages, err := m.installed(ctx)
-	return &found{packages: packages}, err
+	packages, err := m.Installed(ctx)
+	return &Found{Packages: packages}, err
 }
 
 // each calls f for the updates of a request, until one fails.
-func (m *windowsUpdate) each(req request, f func(*wua.Update) error) error {
+func (m *WindowsUpdate) each(req InstallRequest, f func(*wua.Update) error) error {
 	if m.offline() {
-		return errScanOnly
+		return ErrScanOnly
 	}
-	for _, t := range req.install {
-		u := m.find(t)
+	for _, t := range req.Install {
+		u := m.Find(t)
 		if u == nil {
 			return fmt.Errorf("%s no longer offers it", m.sourceName())
 		}
@@ -174,16 +174,16 @@ func (m *windowsUpdate) each(req request, f func(*wua.Update) error) error {
 	return nil
 }
 
-func (m *windowsUpdate) resolve(_ context.Context, req request) (steps []Step, err error) {
+func (m *WindowsUpdate) Resolve(_ context.Context, req InstallRequest) (steps []Step, err error) {
 	err = m.each(req, func(u *wua.Update) error {
-		t := updateTarget(u)
-		steps = append(steps, Step{Action: Add, Name: t.id(), To: t.version})
+		t := UpdateTarget(u)
+		steps = append(steps, Step{Action: Add, Name: t.ID(), To: t.Version})
 		return nil
 	})
 	return steps, err
 }
 
-func (m *windowsUpdate) fetch(_ context.Context, req request) error {
+func (m *WindowsUpdate) Fetch(_ context.Context, req InstallRequest) error {
 	return m.each(req, func(u *wua.Update) error {
 		// After a failure, the worker calls fetch again with subsets of the request.
 		if _, tried := m.downloads[u.ID]; !tried {
@@ -193,7 +193,7 @@ func (m *windowsUpdate) fetch(_ context.Context, req request) error {
 	})
 }
 
-func (m *windowsUpdate) install(_ context.Context, req request) error {
+func (m *WindowsUpdate) Install(_ context.Context, req InstallRequest) error {
 	return m.each(req, func(u *wua.Update) error {
 		m.searched = false
 		reboot, err := m.agent.Install(u)
@@ -209,5 +209,5 @@ func (m *windowsUpdate) install(_ context.Context, req request) error {
 }
 
 // Windows tracks files in use, and completes or rolls back interrupted updates, by itself.
-func (m *windowsUpdate) files(context.Context, []target) ([]string, error)        { return nil, nil }
-func (m *windowsUpdate) repairDatabase(context.Context, func([]Step) error) error { return nil }
+func (m *WindowsUpdate) Files(context.Context, []Target) ([]string, error)        { return nil, nil }
+func (m *WindowsUpdate) RepairDatabase(context.Context, func([]Step) error) error { return nil }

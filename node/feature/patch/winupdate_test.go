@@ -26,7 +26,7 @@ type kb = wuatest.Update
 // wsusHost is a simulated Windows host. Its tests run in a synctest bubble, on 2000-01-01.
 type wsusHost struct {
 	*wuatest.Host
-	*tools
+	*Tools
 	t   *testing.T
 	dir string
 }
@@ -39,8 +39,8 @@ func onWSUS(t *testing.T, name string, updates []kb, test func(*testing.T, *wsus
 	t.Run(name, func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			h := &wsusHost{Host: new(wuatest.Host), t: t, dir: t.TempDir()}
-			h.tools = &tools{log: io.Discard, root: h.dir, windows: &windowsHost{
-				product: windowsProduct(20348, true), build: "20348.1", wsus: true, boot: daysAgo(1), connect: func() (com.Apartment, error) { return h.Host, nil },
+			h.Tools = &Tools{Log: io.Discard, Root: h.dir, Windows: &WindowsHost{
+				Product: WindowsProduct(20348, true), Build: "20348.1", WSUS: true, Boot: daysAgo(1), Connect: func() (com.Apartment, error) { return h.Host, nil },
 			}}
 			or := func(value, fallback string) string { return strings.Trim(cmp.Or(value, fallback), "-") }
 			for i, u := range updates {
@@ -61,15 +61,15 @@ func (h *wsusHost) run(o Order, rules string) (*Report, bool) {
 	} else if rules != "" {
 		o.Baselines = []string{Carry("test", nil, []byte("OperatingSystem: WINDOWS\n"+rules))}
 	}
-	return work(h.t.Context(), h.tools, o)
+	return work(h.t.Context(), h.Tools, o)
 }
 
-func (h *wsusHost) useCatalogue() { os.WriteFile(filepath.Join(h.dir, catalogueFile), nil, 0o600) }
+func (h *wsusHost) useCatalogue() { os.WriteFile(filepath.Join(h.dir, CatalogueFile), nil, 0o600) }
 
 func (h *wsusHost) reboot() {
 	time.Sleep(time.Minute)
 	h.Reboot()
-	h.windows.boot = time.Now()
+	h.Windows.Boot = time.Now()
 }
 
 // attempts lists the updates that were given to an installer.
@@ -86,10 +86,10 @@ func (h *wsusHost) attempts() (ids string) {
 func updateStates(r *Report) string {
 	var all []string
 	for _, p := range r.Patches {
-		if r.Operation == Scan && slices.ContainsFunc(r.Plan.Steps, func(s Step) bool { return s.target() == p.target() }) {
+		if r.Operation == Scan && slices.ContainsFunc(r.Plan.Steps, func(s Step) bool { return s.Target() == p.Target() }) {
 			p.Name += "+"
 		}
-		all = append(all, oneSpace(fmt.Sprintln(p.Name, p.State, strings.TrimPrefix(p.Level, "UNSPECIFIED"), p.Reason)))
+		all = append(all, OneSpace(fmt.Sprintln(p.Name, p.State, strings.TrimPrefix(p.Level, "UNSPECIFIED"), p.Reason)))
 	}
 	slices.Sort(all)
 	return strings.Join(all, ", ")
@@ -98,7 +98,7 @@ func updateStates(r *Report) string {
 func updateChanges(r *Report) string {
 	var all []string
 	for _, c := range r.Changes {
-		all = append(all, oneSpace(fmt.Sprintln(c.Action, c.Name, c.Result(), c.Reboot)))
+		all = append(all, OneSpace(fmt.Sprintln(c.Action, c.Name, c.Result(), c.Reboot)))
 	}
 	return strings.Join(all, ", ")
 }
@@ -124,12 +124,12 @@ func TestUpdateDecisions(t *testing.T) {
 		"blocked":        {[]kb{{Installed: true}}, "RejectedPatches: [KB1]\nRejectedPatchesAction: BLOCK", "", "KB1 InstalledRejected rejected, and installed"},
 		"not blocked":    {[]kb{{Installed: true}}, "RejectedPatches: [KB1]", "", ""},
 		"shared, no KB":  {[]kb{{}, {KB: "1"}, {KB: "-"}}, "", "", "KB1+ Missing, KB1+ Missing, u3+ Missing"},
-		"upgrade":        {[]kb{{Installed: true}, {Class: wuatest.Upgrades}}, "ApprovalRules: [{}]", "", "KB2 Missing " + upgradeReason},
+		"upgrade":        {[]kb{{Installed: true}, {Class: wuatest.Upgrades}}, "ApprovalRules: [{}]", "", "KB2 Missing " + UpgradeReason},
 		"chain":          {[]kb{{}, {Supersedes: first, Severity: "Low"}, {Supersedes: second}}, "", "", "KB3+ Missing"},
 		"level passes":   {[]kb{{}, {Supersedes: first}}, "ApprovalRules: [{}, {PatchId: KB1, ComplianceLevel: HIGH}]", "", "KB2+ Missing HIGH"},
 		"newer present":  {[]kb{{}, {Supersedes: first, Installed: true}}, "", "", ""},
 		"newer waits":    {[]kb{{}, {Supersedes: first, Published: daysAgo(6)}}, "", "", "KB1+ Missing, KB2 InstalledOther approved from 2000-01-02 on"},
-		"newer hidden":   {[]kb{{}, {Supersedes: first, Hidden: true}}, "", "", "KB1+ Missing, KB2 Missing " + hiddenReason},
+		"newer hidden":   {[]kb{{}, {Supersedes: first, Hidden: true}}, "", "", "KB1+ Missing, KB2 Missing " + HiddenReason},
 		"newer rejected": {[]kb{{}, {Supersedes: first}}, "ApprovalRules: [{}]\nRejectedPatches: [KB2]", "", "KB1+ Missing, KB2 InstalledOther rejected"},
 		"cycle":          {[]kb{{Supersedes: second}, {Supersedes: first}}, "", "", "KB1+ Missing, KB2+ Missing"},
 		"only the older": {[]kb{{Severity: "Low"}, {Supersedes: first}}, "", "KB1", "KB1+ Missing, KB2 Missing " + Unlisted},
@@ -160,7 +160,7 @@ func TestUpdateEvidence(t *testing.T) {
 		"partial":        {updates: current, setup: func(h *wsusHost) { h.SearchCode = 3 }, order: Order{Only: []string{"KB1"}}, unknown: "incomplete: orcSucceededWithErrors"},
 		"warning":        {updates: current, setup: func(h *wsusHost) { h.Warnings = []wua.HRESULT{0x80240029} }, unknown: "incomplete: WU_E_INVALID_PRODUCT_LICENSE"},
 		"only Office":    {updates: old[1:], unknown: "WSUS lists no security update for WindowsServer2022"},
-		"empty service":  {setup: func(h *wsusHost) { h.windows.wsus = false }, unknown: "Windows Update lists no security update"},
+		"empty service":  {setup: func(h *wsusHost) { h.Windows.WSUS = false }, unknown: "Windows Update lists no security update"},
 		"old WSUS":       {updates: old, note: "in WSUS is from 1999-11-16"},
 		"old catalogue":  {updates: old, setup: (*wsusHost).useCatalogue, unknown: "in wsusscn2.cab is from 1999-11-16; replace"},
 		"catalogue":      {updates: current, setup: (*wsusHost).useCatalogue, note: "in wsusscn2.cab is from 1999-12-12"},
@@ -235,7 +235,7 @@ func TestUpdateInstallation(t *testing.T) {
 		h.Busy = true
 		r, _ := h.run(install, "")
 		same(t, "failures", strings.Count(updateStates(r), "Failed WU_E_OPERATIONINPROGRESS"), 2)
-		same(t, "wait", r.Ended.Sub(r.Started).Round(time.Minute), lockTime)
+		same(t, "wait", r.Ended.Sub(r.Started).Round(time.Minute), LockTime)
 	})
 	onWSUS(t, "server lost", []kb{{Reboots: true}}, func(t *testing.T, h *wsusHost) {
 		h.AfterInstall = func() { h.SearchCode = 4 }
@@ -256,7 +256,7 @@ func TestUpdateInstallation(t *testing.T) {
 		h.useCatalogue()
 		h.PendingReboot = true
 		r, restart := h.run(install, "")
-		same(t, r.Problem(), strings.HasPrefix(r.Problem(), errScanOnly.Error()) && !restart && h.attempts() == "", true)
+		same(t, r.Problem(), strings.HasPrefix(r.Problem(), ErrScanOnly.Error()) && !restart && h.attempts() == "", true)
 		same(t, "reboot", fmt.Sprint(r.Reboot, r.Plan.Reboot), "[requested by Windows Update] []")
 	})
 	onWSUS(t, "shell script", []kb{{}}, func(t *testing.T, h *wsusHost) {
@@ -266,9 +266,9 @@ func TestUpdateInstallation(t *testing.T) {
 	onWSUS(t, "stale or killed", []kb{{Installed: true}}, func(t *testing.T, h *wsusHost) {
 		h.run(Order{}, "")
 		s, _ := Load(h.dir)
-		watch := packageWatch{tools: h.tools}
+		watch := packageWatch{Tools: h.Tools}
 		same(t, "fresh", watch.stale(t.Context(), s, "", now()), "")
-		h.windows.build = "20348.2"
+		h.Windows.Build = "20348.2"
 		same(t, "stale", watch.stale(t.Context(), s, "", now()), "the Windows build has changed since the scan; run fleet patch scan")
 		for _, preview := range []bool{true, false} {
 			same(t, "error", markKilled(&Order{Dir: h.dir, Preview: preview}), nil)
@@ -283,13 +283,13 @@ func TestDrainScriptInPowerShell(t *testing.T) {
 	t.Parallel()
 	h := newTestHost(t, "", "pwsh")
 	pwsh, _ := exec.LookPath("pwsh")
-	h.windows = &windowsHost{powerShell: pwsh}
+	h.Windows = &WindowsHost{PowerShell: pwsh}
 	for script, want := range map[string]string{
 		"param($x = 'ö')\nif ($x.Length -ne 1) { exit 1 }": "<nil>",
 		"exit 7":                 "exit code 7",
 		"No-SuchCommand\n'next'": "No-SuchCommand",
 	} {
-		if err := h.runPowerShell(t.Context(), h.path("it's $a.ps1"), script); !strings.Contains(fmt.Sprint(err), want) {
+		if err := h.RunPowerShell(t.Context(), h.Path("it's $a.ps1"), script); !strings.Contains(fmt.Sprint(err), want) {
 			t.Errorf("%q: %v, want %s", script, err, want)
 		}
 	}

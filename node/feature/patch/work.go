@@ -40,11 +40,11 @@ var errStopped = errors.New("the command was cancelled or timed out")
 
 // worker executes one order.
 type worker struct {
-	*tools
+	*Tools
 	afterErr error // result of the last run of the after script
 	o        Order
-	m        manager
-	wu       *windowsUpdate // the same manager as m on Windows, otherwise nil
+	m        Manager
+	wu       *WindowsUpdate // the same manager as m on Windows, otherwise nil
 	product  string
 	saved    *Saved
 	resumed  bool // this command is continuing after an interruption or reboot
@@ -53,11 +53,11 @@ type worker struct {
 	name     string // the baseline's name
 	baseline *definition.Baseline
 	r        *Report
-	found    *found            // result of the last scan
+	found    *Found            // result of the last scan
 	due      time.Time         // see Saved.Due
 	failures map[string]string // why a package could not be installed
 
-	like   *reference // nil without Order.Like
+	like   *Reference // nil without Order.Like
 	unlike error      // why Order.Like does not apply to this host
 
 	unfixable map[string]string // by CVE of Order.Fixes, why a package stays affected
@@ -82,11 +82,11 @@ func Work(ctx context.Context, path string, stdout, stderr io.Writer) (int, erro
 		log = stderr
 	}
 	dir := filepath.Dir(path)
-	t := &tools{
-		log:     log,
-		root:    o.Root,
+	t := &Tools{
+		Log:     log,
+		Root:    o.Root,
 		peers:   pkgshare.Dial(filepath.Join(dir, socketFile)),
-		windows: thisWindows(),
+		Windows: ThisWindows(),
 	}
 	if o.Timeout != 0 { // an older agent does not relay permit requests
 		t.permitted = permitter(dir)
@@ -97,7 +97,7 @@ func Work(ctx context.Context, path string, stdout, stderr io.Writer) (int, erro
 	defer unregister()
 
 	r, restart := work(working, t, o)
-	if restart && t.windows != nil {
+	if restart && t.Windows != nil {
 		return exitRestartWindows, nil
 	}
 	if restart {
@@ -120,7 +120,7 @@ func writeReason(dir string, o *Order, r *Report) (code int, err error) {
 	if why != "" {
 		code = 1
 	} else if o.Operation == Install {
-		why = r.remark(len(o.Undo) > 0).String()
+		why = r.Remark(len(o.Undo) > 0).String()
 	}
 
 	reason := filepath.Join(dir, reasonFile)
@@ -132,9 +132,9 @@ func writeReason(dir string, o *Order, r *Report) (code int, err error) {
 
 // work runs an order and stores its report, all under the host's patch lock. restart
 // asks for a reboot, after which the same order continues.
-func work(ctx context.Context, t *tools, o Order) (r *Report, restart bool) {
+func work(ctx context.Context, t *Tools, o Order) (r *Report, restart bool) {
 	r = &Report{
-		Format:       scanFormat,
+		Format:       ScanFormat,
 		Operation:    o.Operation,
 		Command:      o.Command,
 		Started:      now(),
@@ -145,9 +145,9 @@ func work(ctx context.Context, t *tools, o Order) (r *Report, restart bool) {
 	if o.Reboot {
 		r.RebootOption = "RebootIfNeeded"
 	}
-	w := &worker{tools: t, o: o, r: r, failures: map[string]string{}}
+	w := &worker{Tools: t, o: o, r: r, failures: map[string]string{}}
 
-	wait := lockTime
+	wait := LockTime
 	if o.Operation == Finish {
 		wait = 0 // do not wait: the lock holder may exit to reboot, and the "after" script must follow the reboot
 	}
@@ -164,7 +164,7 @@ func work(ctx context.Context, t *tools, o Order) (r *Report, restart bool) {
 		r.Error = err.Error()
 	}
 	r.Ended = now()
-	r.sort()
+	r.Sort()
 	if w.saved == nil {
 		return r, false // the lock or the state was unavailable, so nothing can be stored
 	}
@@ -196,9 +196,9 @@ func (w *worker) saveReport() error {
 	w.saved.Last = w.r
 	if w.found != nil {
 		w.saved.Due = w.due
-		w.saved.Packages = digest(w.found.packages)
-		if w.windows != nil {
-			w.saved.Packages = w.windows.build
+		w.saved.Packages = digest(w.found.Packages)
+		if w.Windows != nil {
+			w.saved.Packages = w.Windows.Build
 		}
 	}
 	return w.saved.save(w.o.Dir)
@@ -216,7 +216,7 @@ func (w *worker) needsEvidence() bool {
 		return true
 	}
 
-	searchIncomplete := w.wu != nil && w.wu.last.Incomplete != nil
+	searchIncomplete := w.wu != nil && w.wu.Last.Incomplete != nil
 	return w.saved.Refresh != "" || searchIncomplete
 }
 
@@ -236,7 +236,7 @@ const (
 )
 
 func holdsLock(dir, command string) bool {
-	return string(readSmall(filepath.Join(dir, holderFile))) == command && lockHeld(dir)
+	return string(ReadSmall(filepath.Join(dir, holderFile))) == command && lockHeld(dir)
 }
 
 func lockHeld(dir string) bool {
@@ -330,19 +330,19 @@ func (w *worker) run(ctx context.Context) (restart bool, err error) {
 
 // openManager sets the host's manager and product, and returns its OperatingSystem.
 func (w *worker) openManager() (system string, err error) {
-	if w.windows == nil {
-		var host release
-		w.m, host, err = managerOf(w.tools)
-		system, w.product = host.system()
+	if w.Windows == nil {
+		var host OSRelease
+		w.m, host, err = Open(w.Tools)
+		system, w.product = host.System()
 		return system, err
 	}
 
-	w.wu, err = openWindowsUpdate(w.windows, &w.o)
+	w.wu, err = OpenWindowsUpdate(w.Windows, &w.o)
 	if err != nil {
 		return "", err
 	}
 	w.m = w.wu
-	w.product = w.windows.product
+	w.product = w.Windows.Product
 	w.o.Reboot = w.o.Reboot && !w.wu.offline() // nothing is installed, so no reboot is planned
 	return definition.Windows, nil
 }
@@ -359,7 +359,7 @@ func (w *worker) refresh(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, refreshTime, fmt.Errorf("timed out after %s", refreshTime))
 	defer cancel()
-	return w.m.refresh(ctx)
+	return w.m.UpdateLists(ctx)
 }
 
 func checkDiskSpace() error {
@@ -380,7 +380,7 @@ func (w *worker) scan(ctx context.Context) error {
 		return w.scanWindows(ctx)
 	}
 
-	if s := w.snapshot; s != nil && s.Problem == "" {
+	if s := w.Snapshot; s != nil && s.Problem == "" {
 		w.r.Snapshot = &s.SnapshotUsed
 		for _, repository := range s.Skip {
 			w.note("the snapshot leaves out %s, so any updates from there are not assessed", repository)
@@ -388,13 +388,13 @@ func (w *worker) scan(ctx context.Context) error {
 	}
 
 	var doubts []string
-	if w.saved.Refresh != "" && w.snapshot != nil {
+	if w.saved.Refresh != "" && w.Snapshot != nil {
 		doubts = append(doubts, "cannot read the snapshot: "+w.saved.Refresh)
 	} else if w.saved.Refresh != "" {
 		doubts = append(doubts, "cannot refresh the package sources; fix or disable the failing source, then scan again: "+w.saved.Refresh)
 	}
 
-	f, err := w.m.inspect(ctx)
+	f, err := w.m.Inspect(ctx)
 	if err != nil {
 		w.r.Unknown = err.Error()
 		if len(doubts) > 0 {
@@ -403,36 +403,36 @@ func (w *worker) scan(ctx context.Context) error {
 		return errors.New(w.r.Unknown)
 	}
 	w.compareWithReference(f)
-	f.product = w.product
+	f.Product = w.product
 	w.r.Product = w.product
 	w.found = f
 
 	// Add what the package manager does not know, from the saved state and the order.
-	w.saved.markUnfinished(f.packages)
+	w.saved.markUnfinished(f.Packages)
 	w.markHolds(f)
-	w.saved.Seen.learn(w.o.FirstSeen)
-	w.saved.Fixes = f.recall(w.saved.Fixes, w.snapshot != nil)
+	w.saved.Seen.Learn(w.o.FirstSeen)
+	w.saved.Fixes = f.Recall(w.saved.Fixes, w.Snapshot != nil)
 	if err := w.addCVEFixes(f); err != nil {
 		return err
 	}
-	w.due = f.decide(w.r, w.baseline, w.o.Only, w.saved.Seen, now())
+	w.due = f.Decide(w.r, w.baseline, w.o.Only, w.saved.Seen, now())
 
 	if len(doubts) == 0 { // after a failed refresh, further doubts would only be symptoms of that failure
-		doubts = f.doubts(w.baseline, w.note)
+		doubts = f.Doubts(w.baseline, w.note)
 	}
 	for i, p := range w.r.Patches {
-		if p.Reason == unavailable && w.saved.Refresh != "" {
-			w.r.Patches[i].Reason = sourcesUnread
+		if p.Reason == UnavailableReason && w.saved.Refresh != "" {
+			w.r.Patches[i].Reason = SourcesUnreadReason
 		}
 	}
-	if why := w.r.Snapshot.expired(now()); why != "" {
+	if why := w.r.Snapshot.Expired(now()); why != "" {
 		doubts = append(doubts, why)
 	}
 	w.r.Unknown = strings.Join(doubts, "; ")
 
-	w.r.Reboot, w.r.Restart = rebootReasons(w.path("/"), f)
+	w.r.Reboot, w.r.Restart = rebootReasons(w.Path("/"), f)
 	w.markPending()
-	w.r.Merge = toMerge(w.path("/etc"))
+	w.r.Merge = toMerge(w.Path("/etc"))
 	w.markDrained()
 	return nil
 }
@@ -452,7 +452,7 @@ func (w *worker) markPending() {
 		return
 	}
 
-	boot := bootTime(w.path("/"))
+	boot := BootTime(w.Path("/"))
 	for _, c := range slices.Backward(w.saved.Changes) {
 		installedSinceBoot := c.State == Installed && c.Action != Remove && !c.At.Before(boot)
 		if !installedSinceBoot {

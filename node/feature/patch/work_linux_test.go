@@ -18,14 +18,14 @@ func TestAptWaitsForLocks(t *testing.T) {
 	h := newAptHost(t, "ssl 1.0")
 	for i, name := range []string{"/var/cache/apt/archives/lock", "/var/lib/dpkg/lock-frontend"} {
 		h.security(fmt.Sprint("ssl 2.", i))
-		file, err := os.Create(h.path(name))
+		file, err := os.Create(h.Path(name))
 		if err == nil {
 			err = syscall.FcntlFlock(file.Fd(), syscall.F_SETLK, &syscall.Flock_t{Type: syscall.F_WRLCK})
 		}
 		if err != nil {
 			t.Fatal(err)
 		}
-		h.log = writerFunc(func(b []byte) (int, error) {
+		h.Log = WriterFunc(func(b []byte) (int, error) {
 			if strings.Contains(string(b), "Could not get lock") {
 				file.Close()
 			}
@@ -43,7 +43,7 @@ func TestReportIsStoredUnderTheLock(t *testing.T) {
 	t.Parallel()
 	h := newTestHost(t, "ID=other\n", "flock")
 	h.write("/state/state.json", `{"Last": {"Stopped": ["a.service (failed)"]}}`)
-	h.write("/probe", fmt.Sprintf("#!/bin/sh\nflock -n %s/state/lock true; echo $? >%[1]s/held\n", h.root))
+	h.write("/probe", fmt.Sprintf("#!/bin/sh\nflock -n %s/state/lock true; echo $? >%[1]s/held\n", h.Root))
 	h.sh("mkdir bin; cp probe bin/systemctl")
 	h.scan("")
 	same(t, "exit code of flock", h.sh("cat held"), "1")
@@ -60,11 +60,11 @@ func TestPreviewAndStaleness(t *testing.T) {
 	same(t, "preview", planned(r), "upgrade web.all 1.0 -> 1.1")
 	same(t, "state after a preview", h.sh("cat state/state.json"), before)
 
-	s, err := Load(h.path("/state"))
+	s, err := Load(h.Path("/state"))
 	if err != nil {
 		t.Fatal(err)
 	}
-	watch, due := &packageWatch{tools: h.tools}, s.Seen["web.all 1.1"].AddDate(0, 0, 3)
+	watch, due := &packageWatch{Tools: h.Tools}, s.Seen["web.all 1.1"].AddDate(0, 0, 3)
 	same(t, "unchanged", watch.stale(t.Context(), s, "a", time.Now()), "")
 	same(t, "later", watch.stale(t.Context(), s, "a", due.Add(time.Minute)), "a waiting update became approved on "+due.Format(time.DateOnly)+"; run fleet patch scan")
 	h.sh("apt-get install -y --allow-downgrades ssl=1.0")
@@ -112,9 +112,9 @@ func TestReplacedCode(t *testing.T) {
 	h.process(2, "nginx", "/usr/lib/libssl.so.3 (deleted)")
 	h.process(3, "java", "/tmp/native.so (deleted)")
 	h.process(4, "cron", "/usr/sbin/cron")
-	h.write(rebootRequired, "")
-	h.write(rebootRequired+".pkgs", "dbus\ndbus\n")
-	why, restart := rebootReasons(h.root, offering())
+	h.write(RebootRequired, "")
+	h.write(RebootRequired+".pkgs", "dbus\ndbus\n")
+	why, restart := rebootReasons(h.Root, offering())
 	same(t, "reboot", strings.Join(why, "; "), "requested by dbus; libraries were replaced that are in use by nginx")
 	same(t, "restart", strings.Join(restart, "; "), "sshd.service")
 	same(t, "compliant", (&Report{Product: "Debian12", Restart: restart}).Compliant(), false)
@@ -124,17 +124,17 @@ func TestReplacedCode(t *testing.T) {
 func (h *testHost) cancelAt(text, rules string) {
 	ctx, cancel := context.WithCancel(h.t.Context())
 	defer cancel()
-	o := Order{Operation: Install, Command: "cancelled", Dir: h.path("/state"), After: []string{"echo served >" + h.path("/after")}}
-	system, _ := readRelease(h.path("/etc/os-release")).system()
+	o := Order{Operation: Install, Command: "cancelled", Dir: h.Path("/state"), After: []string{"echo served >" + h.Path("/after")}}
+	system, _ := ReadRelease(h.Path("/etc/os-release")).System()
 	o.Baselines = []string{Carry("test", nil, []byte("OperatingSystem: "+system+"\n"+rules))}
-	h.log = writerFunc(func(b []byte) (int, error) {
+	h.Log = WriterFunc(func(b []byte) (int, error) {
 		if strings.Contains(string(b), text) {
 			same(h.t, "busy", holdsLock(o.Dir, o.Command) && !holdsLock(o.Dir, "other"), true)
 			cancel()
 		}
 		return len(b), nil
 	})
-	r, _ := work(ctx, h.tools, o)
+	r, _ := work(ctx, h.Tools, o)
 	same(h.t, "busy afterwards", holdsLock(o.Dir, o.Command), false)
 	same(h.t, "error", r.Error, context.Canceled.Error())
 	same(h.t, "after", h.sh("cat after"), "served")

@@ -11,7 +11,7 @@ import (
 )
 
 // yum drives yum 3, on Amazon Linux 2 and Enterprise Linux 7.
-type yum struct{ *tools }
+type yum struct{ *Tools }
 
 // yumCache is separate from the host's cache, which yum-cron refreshes at any time.
 const yumCache = "/var/cache/fleet/yum"
@@ -28,24 +28,24 @@ func (*yum) command(args ...string) []string {
 	}, args...)
 }
 
-// refresh deletes the cached indexes first, because if a mirror is down, yum falls back on
+// UpdateLists deletes the cached indexes first, because if a mirror is down, yum falls back on
 // them and exits with 0. Without the old indexes yum cannot clean up outdated metadata files,
 // so refresh deletes those afterwards.
-func (y *yum) refresh(ctx context.Context) error {
+func (y *yum) UpdateLists(ctx context.Context) error {
 	for _, name := range []string{"repomd.xml", "cachecookie", "mirrorlist.txt"} {
-		for _, path := range matchingFiles(y.path(yumCache + "/*/" + name)) {
+		for _, path := range MatchingFiles(y.Path(yumCache + "/*/" + name)) {
 			if err := os.Remove(path); err != nil {
 				return err
 			}
 		}
 	}
 
-	if err := y.do(ctx, y.command("-y", "makecache", "fast")...); err != nil {
+	if err := y.Do(ctx, y.command("-y", "makecache", "fast")...); err != nil {
 		return err
 	}
 
-	for _, path := range matchingFiles(y.path(yumCache + "/*/*.[bgx]z*")) {
-		index := readSmall(filepath.Join(filepath.Dir(path), "repomd.xml"))
+	for _, path := range MatchingFiles(y.Path(yumCache + "/*/*.[bgx]z*")) {
+		index := ReadSmall(filepath.Join(filepath.Dir(path), "repomd.xml"))
 		if !bytes.Contains(index, []byte(filepath.Base(path))) {
 			if err := os.Remove(path); err != nil {
 				return err
@@ -56,7 +56,7 @@ func (y *yum) refresh(ctx context.Context) error {
 }
 
 func (y *yum) catalog(ctx context.Context) (*catalog, error) {
-	out, err := y.read(ctx, y.command("-q", "-C", "repolist")...)
+	out, err := y.Read(ctx, y.command("-q", "-C", "repolist")...)
 	if err != nil {
 		return nil, err
 	}
@@ -67,7 +67,7 @@ func (y *yum) catalog(ctx context.Context) (*catalog, error) {
 		return c, err
 	}
 	for _, id := range ids {
-		c.repos[id] = &rpmRepo{source: source{names: []string{id}}, repomd: y.path(yumCache + "/" + id + "/repomd.xml")}
+		c.repos[id] = &rpmRepo{Source: Source{Names: []string{id}}, repomd: y.Path(yumCache + "/" + id + "/repomd.xml")}
 	}
 
 	for _, what := range []string{"available", "obsoletes"} {
@@ -81,7 +81,7 @@ func (y *yum) catalog(ctx context.Context) (*catalog, error) {
 }
 
 func (y *yum) list(ctx context.Context, what string, options ...string) ([]build, error) {
-	out, err := y.read(ctx, y.command(append(options, "-q", "-C", "--showduplicates", "list", what)...)...)
+	out, err := y.Read(ctx, y.command(append(options, "-q", "-C", "--showduplicates", "list", what)...)...)
 	if err != nil {
 		return nil, err
 	}
@@ -90,50 +90,50 @@ func (y *yum) list(ctx context.Context, what string, options ...string) ([]build
 
 // holds implements frontend. One query is enough, because yum's locks and priorities work by
 // excluding packages.
-func (y *yum) holds(ctx context.Context, _ *catalog) (func(*pkg, *build) string, error) {
+func (y *yum) holds(ctx context.Context, _ *catalog) (func(*Package, *build) string, error) {
 	builds, err := y.list(ctx, "available")
 	included := buildSet(builds)
-	return func(_ *pkg, b *build) string {
+	return func(_ *Package, b *build) string {
 		if included(b) {
 			return ""
 		}
-		return heldReason
+		return HeldReason
 	}, err
 }
 
 // update ignores req.remove: yum never resolves a conflict by removing a package.
-func (y *yum) update(req request, options ...string) []string {
+func (y *yum) update(req InstallRequest, options ...string) []string {
 	verb := "update-to"
-	if req.downgrade {
+	if req.Downgrade {
 		verb = "downgrade"
 	}
 
-	args := slices.Concat(options, nevras("--exclude=", req.exclude))
+	args := slices.Concat(options, nevras("--exclude=", req.Exclude))
 	args = append(args, "--debuglevel=2", "--setopt=autosavets=0", "--setopt=skip_broken=0")
 	args = append(args, "--setopt=clean_requirements_on_remove=0", verb)
-	args = append(args, nevras("", req.install)...)
+	args = append(args, nevras("", req.Install)...)
 	return y.command(args...)
 }
 
-func (y *yum) simulate(ctx context.Context, req request, installed []pkg) ([]Step, error) {
-	out, err := y.read(ctx, y.update(req, "--assumeno")...)
-	declined := exitedWith(err, 1) && strings.Contains(out, "Exiting on user command") // by --assumeno
+func (y *yum) simulate(ctx context.Context, req InstallRequest, installed []Package) ([]Step, error) {
+	out, err := y.Read(ctx, y.update(req, "--assumeno")...)
+	declined := ExitedWith(err, 1) && strings.Contains(out, "Exiting on user command") // by --assumeno
 	if err != nil && !declined {
 		return nil, err
 	}
 	return parseTransaction(out, installed)
 }
 
-func (y *yum) apply(ctx context.Context, req request, downloadOnly bool) error {
+func (y *yum) apply(ctx context.Context, req InstallRequest, downloadOnly bool) error {
 	if downloadOnly {
-		return y.once(ctx, y.update(req, "-y", "--downloadonly")...)
+		return y.Once(ctx, y.update(req, "-y", "--downloadonly")...)
 	}
-	return y.once(ctx, y.update(req, "-y")...)
+	return y.Once(ctx, y.update(req, "-y")...)
 }
 
 // repair leaves the work to an operator, because it may change packages outside the plan.
-func (y *yum) repair(context.Context, []pkg) error {
-	if len(matchingFiles(y.path("/var/lib/yum/transaction-all.*[0-9]"))) > 0 {
+func (y *yum) repair(context.Context, []Package) error {
+	if len(MatchingFiles(y.Path("/var/lib/yum/transaction-all.*[0-9]"))) > 0 {
 		return errors.New("yum has an unfinished transaction; run yum-complete-transaction")
 	}
 	return nil

@@ -14,7 +14,7 @@ import (
 // zypper drives SUSE's package manager. Its patches are the advisories of updateinfo.xml;
 // they are applied by installing their packages.
 type zypper struct {
-	*tools
+	*Tools
 	primary map[string]zypperPackages // by repository; slow to read, and needed again after an installation
 }
 
@@ -31,7 +31,7 @@ func (*zypper) command(args ...string) []string {
 // new zypper (103). An unknown package (104), a signal (105), a skipped repository (106)
 // and a failed script (107) are errors.
 func zypperError(err error) error {
-	if exitedWith(err, 100, 101, 102, 103) {
+	if ExitedWith(err, 100, 101, 102, 103) {
 		return nil
 	}
 	return err
@@ -40,14 +40,14 @@ func zypperError(err error) error {
 // query runs zypper with XML output, which also contains its error messages.
 func (z *zypper) query(ctx context.Context, args ...string) (o *zypperOutput, err error) {
 	command := z.command(append([]string{"--xmlout"}, args...)...)
-	err = retryWhileLocked(ctx, func() error {
-		out, err := z.read(ctx, command...)
+	err = RetryWhileLocked(ctx, func() error {
+		out, err := z.Read(ctx, command...)
 		err = zypperError(err)
 
 		o = &zypperOutput{}
 		malformed := xml.Unmarshal([]byte(out), o)
-		if failure, ok := errors.AsType[*toolError](err); ok {
-			failure.message = cmp.Or(errorSummary(o.errors()), failure.message)
+		if failure, ok := errors.AsType[*ExitError](err); ok {
+			failure.Message = cmp.Or(ErrorSummary(o.errors()), failure.Message)
 		} else if err == nil && malformed != nil {
 			err = fmt.Errorf("cannot parse zypper's output: %w", malformed)
 		}
@@ -56,14 +56,14 @@ func (z *zypper) query(ctx context.Context, args ...string) (o *zypperOutput, er
 	return o, err
 }
 
-func (z *zypper) refresh(ctx context.Context) error {
-	return z.do(ctx, "zypper", "--non-interactive", "--no-color", "refresh")
+func (z *zypper) UpdateLists(ctx context.Context) error {
+	return z.Do(ctx, "zypper", "--non-interactive", "--no-color", "refresh")
 }
 
 // catalog reads primary.xml, because zypper lists neither vendors nor obsoletes in bulk.
 func (z *zypper) catalog(ctx context.Context) (*catalog, error) {
 	o, err := z.query(ctx, "repos")
-	if err != nil && !exitedWith(err, 6) { // no repositories
+	if err != nil && !ExitedWith(err, 6) { // no repositories
 		return nil, err
 	}
 
@@ -73,12 +73,12 @@ func (z *zypper) catalog(ctx context.Context) (*catalog, error) {
 		if !r.Enabled {
 			continue
 		}
-		dir := z.path("/var/cache/zypp/raw/" + strings.ReplaceAll(r.Alias, "/", "_"))
+		dir := z.Path("/var/cache/zypp/raw/" + strings.ReplaceAll(r.Alias, "/", "_"))
 		path := dir + "/repodata/repomd.xml"
-		if products := matchingFiles(dir + "/*/repodata/repomd.xml"); len(products) > 0 {
+		if products := MatchingFiles(dir + "/*/repodata/repomd.xml"); len(products) > 0 {
 			path = products[0] // media have a folder per product
 		}
-		index := readLine(path)
+		index := ReadLine(path)
 		if index == "" {
 			const text = "repository %s has no rpm-md metadata in /var/cache/zypp; index it with createrepo_c or disable it"
 			c.problems = append(c.problems, fmt.Sprintf(text, r.Alias))
@@ -99,7 +99,7 @@ func (z *zypper) catalog(ctx context.Context) (*catalog, error) {
 
 		read[r.Alias] = packages
 		c.builds = append(c.builds, packages.builds...)
-		c.repos[r.Alias] = &rpmRepo{source: source{names: []string{r.Alias, r.Name}}, repomd: path, priority: r.Priority}
+		c.repos[r.Alias] = &rpmRepo{Source: Source{Names: []string{r.Alias, r.Name}}, repomd: path, priority: r.Priority}
 	}
 
 	z.primary = read
@@ -108,10 +108,10 @@ func (z *zypper) catalog(ctx context.Context) (*catalog, error) {
 
 // holds applies locks, priorities and vendor stickiness. zypper itself ignores the last two
 // when it is asked for an exact version.
-func (z *zypper) holds(ctx context.Context, c *catalog) (func(*pkg, *build) string, error) {
+func (z *zypper) holds(ctx context.Context, c *catalog) (func(*Package, *build) string, error) {
 	// Read the table, because the XML output omits locks.
 	search := z.command("--quiet", "--no-abbrev", "--table-style", "0", "search", "--details", "--type", "package")
-	out, err := z.read(ctx, search...)
+	out, err := z.Read(ctx, search...)
 	if err != nil {
 		return nil, err
 	}
@@ -124,29 +124,29 @@ func (z *zypper) holds(ctx context.Context, c *catalog) (func(*pkg, *build) stri
 	if err != nil {
 		return nil, err
 	}
-	proposed := map[target]bool{}
+	proposed := map[Target]bool{}
 	for _, u := range o.Updates {
 		proposed[u.target()] = true
 	}
 
-	return func(p *pkg, b *build) string {
+	return func(p *Package, b *build) string {
 		accepted := func(b *build) bool {
-			if sameVendor(c.vendors[p.target], b.vendor) {
+			if sameVendor(c.vendors[p.Target], b.vendor) {
 				return true
 			}
 			// If zypper proposes an update from a vendor, the host permits that vendor.
-			return slices.ContainsFunc(c.byName[b.name], func(other *build) bool {
-				return proposed[other.target] && other.vendor == b.vendor
+			return slices.ContainsFunc(c.byName[b.Name], func(other *build) bool {
+				return proposed[other.Target] && other.vendor == b.vendor
 			})
 		}
 
 		switch {
-		case locks[p.target] || locks[b.target]:
-			return heldReason
+		case locks[p.Target] || locks[b.Target]:
+			return HeldReason
 		case !accepted(b):
-			return pinnedReason
-		case !proposed[b.target] && c.outranked(b, accepted):
-			return pinnedReason
+			return PinnedReason
+		case !proposed[b.Target] && c.outranked(b, accepted):
+			return PinnedReason
 		}
 		return ""
 	}, nil
@@ -159,27 +159,27 @@ func sameVendor(a, b string) bool {
 	return a == b || bothSUSE
 }
 
-func (*zypper) installArgs(req request, options ...string) []string {
+func (*zypper) installArgs(req InstallRequest, options ...string) []string {
 	resolution := "--no-force-resolution"
-	if req.remove {
+	if req.Remove {
 		resolution = "--force-resolution"
 	}
 	args := append([]string{"install", resolution, "--name"}, options...)
-	if len(req.exclude) > 0 { // zypper can exclude a package only by a permanent lock
+	if len(req.Exclude) > 0 { // zypper can exclude a package only by a permanent lock
 		args = append(args, "--no-recommends")
 	}
-	if req.downgrade {
+	if req.Downgrade {
 		args = append(args, "--oldpackage")
 	}
 
 	args = append(args, "--")
-	for _, t := range req.install {
-		args = append(args, t.id()+"="+t.version)
+	for _, t := range req.Install {
+		args = append(args, t.ID()+"="+t.Version)
 	}
 	return args
 }
 
-func (z *zypper) simulate(ctx context.Context, req request, installed []pkg) ([]Step, error) {
+func (z *zypper) simulate(ctx context.Context, req InstallRequest, installed []Package) ([]Step, error) {
 	// In the default download mode, even a dry run downloads the packages.
 	o, err := z.query(ctx, z.installArgs(req, "--dry-run", "--download", "as-needed")...)
 	if err != nil {
@@ -190,23 +190,23 @@ func (z *zypper) simulate(ctx context.Context, req request, installed []pkg) ([]
 		return nil, err
 	}
 
-	added := map[target]*tableRow{}
-	var removed []target
+	added := map[Target]*tableRow{}
+	var removed []Target
 	for i, r := range rows {
 		switch {
 		case r.action == Remove:
-			removed = append(removed, r.target)
-		case slices.Contains(req.exclude, r.target):
-			return nil, fmt.Errorf("the transaction requires %s %s", r.id(), r.version)
+			removed = append(removed, r.Target)
+		case slices.Contains(req.Exclude, r.Target):
+			return nil, fmt.Errorf("the transaction requires %s %s", r.ID(), r.Version)
 		default:
-			added[r.target] = &rows[i]
+			added[r.Target] = &rows[i]
 		}
 	}
 
 	// zypper does not report why it removes a package, so look for a new one that obsoletes it.
 	for _, packages := range z.primary {
 		for _, b := range packages.builds {
-			row := added[b.target]
+			row := added[b.Target]
 			if row == nil {
 				continue
 			}
@@ -221,20 +221,20 @@ func (z *zypper) simulate(ctx context.Context, req request, installed []pkg) ([]
 }
 
 // apply restores the "automatically installed" marks that zypper takes from named packages.
-func (z *zypper) apply(ctx context.Context, req request, downloadOnly bool) error {
+func (z *zypper) apply(ctx context.Context, req InstallRequest, downloadOnly bool) error {
 	if downloadOnly {
-		return zypperError(z.once(ctx, z.command(z.installArgs(req, "--download-only")...)...))
+		return zypperError(z.Once(ctx, z.command(z.installArgs(req, "--download-only")...)...))
 	}
 
-	path := z.path(zyppAutomatic)
-	before := strings.Split(readLine(path), "\n")
-	err := zypperError(z.once(ctx, z.command(z.installArgs(req)...)...))
-	after := strings.Split(readLine(path), "\n")
+	path := z.Path(zyppAutomatic)
+	before := strings.Split(ReadLine(path), "\n")
+	err := zypperError(z.Once(ctx, z.command(z.installArgs(req)...)...))
+	after := strings.Split(ReadLine(path), "\n")
 
 	kept := len(after)
-	for _, t := range req.install {
-		if slices.Contains(before, t.name) && !slices.Contains(after, t.name) {
-			after = append(after, t.name)
+	for _, t := range req.Install {
+		if slices.Contains(before, t.Name) && !slices.Contains(after, t.Name) {
+			after = append(after, t.Name)
 		}
 	}
 	if len(after) == kept {
@@ -250,4 +250,4 @@ func (z *zypper) apply(ctx context.Context, req request, downloadOnly bool) erro
 }
 
 // repair is a no-op: zypper runs one rpm transaction per package, so it has no journal to replay.
-func (*zypper) repair(context.Context, []pkg) error { return nil }
+func (*zypper) repair(context.Context, []Package) error { return nil }

@@ -20,7 +20,7 @@ func TestZypperHost(t *testing.T) {
 		host broken 1-1
 		updates broken 2-1; Requires: nowhere; fix critical CVE-2020-3`)
 	h.write("/etc/zypp/zypp.conf", "[main]\nmultiversion = provides:multiversion(kernel)\n")
-	h.env = append(h.env, "ZYPP_CONF="+h.path("/etc/zypp/zypp.conf"))
+	h.Env = append(h.Env, "ZYPP_CONF="+h.Path("/etc/zypp/zypp.conf"))
 	r, _ := h.run(Order{Operation: Install}, "")
 	h.lines(planned(r), ", ", "install kernel-default 2-1")
 	h.lines(h.sh(rpmList+" | sort"), "\n", "broken 1-1\nkernel-default 1-1\nkernel-default 2-1\nrelease.native 9-1\nsticky 1-1")
@@ -29,14 +29,14 @@ func TestZypperHost(t *testing.T) {
 
 	h.sh("mkdir -p run; rm -rf var/run; ln -s ../run var/run")
 	h.write("/run/zypp.pid", fmt.Sprint(os.Getpid()))
-	release := time.AfterFunc(time.Second, func() { _ = os.Remove(h.path("/run/zypp.pid")) })
-	_, err := (&zypper{tools: h.tools}).query(t.Context(), "install", "--dry-run", "sticky")
+	release := time.AfterFunc(time.Second, func() { _ = os.Remove(h.Path("/run/zypp.pid")) })
+	_, err := (&zypper{Tools: h.Tools}).query(t.Context(), "install", "--dry-run", "sticky")
 	same(t, "error", err, nil)
 	same(t, "returned while locked", release.Stop(), false)
 }
 
 func TestZypperExitCodes(t *testing.T) {
 	for code := 100; code <= 107; code++ {
-		same(t, fmt.Sprint("failure of ", code), zypperError(&toolError{code: code}) != nil, code >= 104)
+		same(t, fmt.Sprint("failure of ", code), zypperError(&ExitError{Code: code}) != nil, code >= 104)
 	}
 }

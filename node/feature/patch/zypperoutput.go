@@ -39,7 +39,7 @@ type solvable struct {
 	Edition string `xml:"edition,attr"`
 }
 
-func (s solvable) target() target { return rpmTarget(s.Name, s.Arch, s.Edition) }
+func (s solvable) target() Target { return rpmTarget(s.Name, s.Arch, s.Edition) }
 
 func (o *zypperOutput) errors() string {
 	var lines []string
@@ -61,7 +61,7 @@ func (o *zypperOutput) transaction() (rows []tableRow, err error) {
 		return nil, errors.New("zypper printed no transaction")
 	}
 
-	seen := map[target]bool{} // changes of architecture or vendor are listed a second time
+	seen := map[Target]bool{} // changes of architecture or vendor are listed a second time
 	actions := map[string]string{"to-install": Add, "to-upgrade": Upgrade, "to-downgrade": Downgrade, "to-remove": Remove}
 	for _, group := range o.Summary.Groups {
 		action := actions[strings.TrimSuffix(group.XMLName.Local, "-change-arch")]
@@ -75,7 +75,7 @@ func (o *zypperOutput) transaction() (rows []tableRow, err error) {
 				return nil, unparsed("zypper's transaction", group.XMLName.Local+" "+s.Name+" "+s.Edition)
 			}
 			seen[s.target()] = true
-			rows = append(rows, tableRow{target: s.target(), action: action})
+			rows = append(rows, tableRow{Target: s.target(), action: action})
 		}
 	}
 
@@ -86,13 +86,13 @@ func (o *zypperOutput) transaction() (rows []tableRow, err error) {
 }
 
 // parseZypperLocks finds the locked versions in the table of "zypper search --details".
-func parseZypperLocks(out string) (map[target]bool, error) {
+func parseZypperLocks(out string) (map[Target]bool, error) {
 	_, table, ok := strings.Cut(out, "--\n")
 	if !ok {
 		return nil, unparsed("zypper's package list", out)
 	}
 
-	locks := map[target]bool{}
+	locks := map[Target]bool{}
 	for line := range strings.Lines(strings.TrimRight(table, "\n")) {
 		columns := strings.Split(strings.ReplaceAll(line, " ", ""), "|")
 		if len(columns) < 6 || !rpmVersion.MatchString(columns[3]) {
@@ -127,7 +127,7 @@ var primaryOperators = map[string]string{"LT": " < ", "LE": " <= ", "EQ": " = ",
 
 func (p *primaryPackage) build(repo string) build {
 	version := joinEVR(p.Version.Epoch, p.Version.Version, p.Version.Release)
-	b := build{target: target{p.Name, p.Arch, version}, repo: repo, vendor: p.Vendor}
+	b := build{Target: Target{p.Name, p.Arch, version}, repo: repo, vendor: p.Vendor}
 	for _, e := range p.Obsoletes {
 		b.obsoletes = append(b.obsoletes, e.Name+primaryOperators[e.Flags]+joinEVR(e.Epoch, e.Version, e.Release))
 	}
