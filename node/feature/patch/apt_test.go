@@ -84,7 +84,9 @@ func TestAptExpiredRelease(t *testing.T) {
 	// from the stored lists, whatever apt reports.
 	h.sh("apt-get update -o Acquire::Check-Valid-Until=false")
 	wantUnknown(t, h.scan(""), "expired")
-	f, err := (&apt{Tools: h.Tools}).Inspect(t.Context())
+	m, _, err := Open(h.Tools)
+	testcheck.NoError(t, err)
+	f, err := m.Inspect(t.Context())
 	if err != nil || len(f.Problems) != 1 {
 		t.Errorf("look: %+v, %v", f, err)
 	}

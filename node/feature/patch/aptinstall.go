@@ -69,7 +69,7 @@ func (a *apt) get(ctx context.Context, req InstallRequest, run func(context.Cont
 	for _, t := range req.Install {
 		spec := aptName(t) + "=" + t.Version
 		if req.Downgrade {
-			spec = cmp.Or(a.cachedFile(t), spec)
+			spec = cmp.Or(CachedFile(a.Tools, t), spec)
 		}
 		args = append(args, spec)
 	}

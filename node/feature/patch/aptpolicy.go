@@ -101,7 +101,7 @@ func (p *policy) offer(f *Found, installed *Package, lists map[string]*aptList) 
 	}
 
 	for _, v := range p.versions {
-		u := Update{Target: Target{installed.Name, installed.Arch, v.version}}
+		u := Update{Target: Target{Name: installed.Name, Arch: installed.Arch, Version: v.version}}
 		pinned := p.pinnedOut(f, installed, v, candidate)
 		if pinned {
 			u.Hold = PinnedReason

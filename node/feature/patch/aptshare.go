@@ -51,6 +51,8 @@ func (s *aptSharer) View() Manager {
 	return s.apt
 }
 
+func (s *aptSharer) ViewTools() *Tools { return s.Tools }
+
 func (s *aptSharer) addOptions(options ...string) {
 	for program, have := range s.Options {
 		s.Options[program] = slices.Concat(have, options)
@@ -85,7 +87,7 @@ Acquire { GzipIndexes false; IndexTargets::deb::Packages::KeepCompressed false; 
 		switch t := ParseFields(stanza); t["Created-By"] {
 		case "":
 		case "Packages":
-			if !s.Snapshot.skips("", WithoutUser(t["Repo-URI"])) {
+			if !s.Snapshot.Skips("", WithoutUser(t["Repo-URI"])) {
 				lists = append(lists, t)
 			}
 		default:
@@ -147,7 +149,7 @@ func (s *aptSharer) withoutSkipped(file string) string {
 		entry = commentLine.ReplaceAllString(entry+"\n", "")
 		for word := range strings.FieldsSeq(entry) {
 			uri := strings.Replace(WithoutUser(word), "file:///", "file:/", 1)
-			if s.Snapshot.skips("", uri) {
+			if s.Snapshot.Skips("", uri) {
 				return true
 			}
 		}
@@ -213,7 +215,7 @@ func (s *aptSharer) verify(ctx context.Context, get IndexGetter, old bool, keep 
 			return err
 		}
 		if !found && !old {
-			return s.notOnPeer("at " + t["Sourcesentry"])
+			return notOnPeer(s.Tools, "at "+t["Sourcesentry"])
 		}
 	}
 
@@ -363,7 +365,7 @@ func parsePackages(r io.Reader, wanted map[Target]bool, each func(l Location, st
 		}
 
 		v := ParseFields(string(stanza))
-		t := Target{v["Package"], v["Architecture"], v["Version"]}
+		t := Target{Name: v["Package"], Arch: v["Architecture"], Version: v["Version"]}
 		if wanted[t] {
 			size, sizeErr := strconv.ParseInt(v["Size"], 10, 64)
 			_, nameErr := ParseTarget(t.Line()) // it becomes a file name

@@ -80,7 +80,7 @@ func (w *worker) addCVEFixes(f *Found) error {
 		w.note("%s", w.o.Fixes.Problem)
 	}
 
-	installed, err := inventory.Debs(w.Path("/"))
+	installed, err := inventory.Debs(w.tools.Path("/"))
 	bySource := map[string][]inventoryspec.Application{}
 	kernels := map[string]string{} // the newest installed version, by source package
 	for _, a := range installed {
@@ -114,7 +114,7 @@ func (w *worker) addCVEFixes(f *Found) error {
 				id := Target{Name: a.Name, Arch: a.Architecture}.ID()
 				f.Fixes[id] = append(f.Fixes[id], Fix{
 					Name:           a.Name,
-					Version:        f.binaryVersion(&a, x.Fixed),
+					Version:        binaryVersion(f, &a, x.Fixed),
 					Classification: SecurityClass,
 					IDs:            []string{x.ID},
 				})
@@ -125,7 +125,7 @@ func (w *worker) addCVEFixes(f *Found) error {
 }
 
 // binaryVersion returns the first version of a package that is built from the fixed source.
-func (f *Found) binaryVersion(a *inventoryspec.Application, fixed string) string {
+func binaryVersion(f *Found, a *inventoryspec.Application, fixed string) string {
 	_, source := a.Package().Upstream()
 	version := rebuildSuffix.ReplaceAllString(a.FullVersion, "")
 
@@ -163,7 +163,7 @@ func (w *worker) checkAdvisory(name string) error {
 		}
 		return fmt.Errorf("%s %s; %s", name, noIDs, cmp.Or(fixes.Problem, "the imported advisory data does not list it"))
 	}
-	if definition.UsesApt(w.baseline.OperatingSystem) || !slices.ContainsFunc(w.found.Sources, classifies) {
+	if definition.UsesApt(w.baseline.OperatingSystem) || !w.found.Classifies() {
 		return fmt.Errorf("%s %s", name, noIDs)
 	}
 	return nil

@@ -66,6 +66,6 @@ func TestBinaryVersion(t *testing.T) {
 		{"linux-image-generic", "5.15.0.89.86", "linux-meta", "5.15.0.89.86", "5.15.0-91.101", "5.15.0.91"},
 		{"linux-image-generic", "6.8.0-40.40", "linux-meta", "6.8.0-40.40", "6.8.0-45.45", "6.8.0-45.45"},
 	} {
-		same(t, c[1], f.binaryVersion(&inventoryspec.Application{Name: c[0], FullVersion: c[1], Source: c[2], SourceVersion: c[3]}, c[4]), c[5])
+		same(t, c[1], binaryVersion(f, &inventoryspec.Application{Name: c[0], FullVersion: c[1], Source: c[2], SourceVersion: c[3]}, c[4]), c[5])
 	}
 }

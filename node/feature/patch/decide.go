@@ -187,9 +187,9 @@ func (f *Found) Decide(r *Report, b *definition.Baseline, only []string, seen Fi
 
 		patch := Patch{Name: p.ID(), Version: p.Version, State: Installed, InstalledTime: p.InstalledTime}
 		if len(all) > 0 {
-			patch.choose(p, all, only, f.Like)
+			choose(&patch, p, all, only, f.Like)
 			r.Pending++
-			r.Security.count(all)
+			countWithheld(&r.Security, all)
 		} else if !f.covers(b, p) {
 			patch.State = InstalledOther
 		}
@@ -258,9 +258,9 @@ func (v verdict) rank(listed bool) int {
 // choose picks the offer to install or, if there is none, the most relevant one to report. As
 // in SSM, a non-empty override list (only) determines what is installed, and other approved
 // patches stay missing.
-func (patch *Patch) choose(p *Package, all []verdict, only []string, like *Reference) {
+func choose(patch *Patch, p *Package, all []verdict, only []string, like *Reference) {
 	isListed := func(v verdict) bool {
-		if like != nil && like.selects(p, v) {
+		if like != nil && referenceSelects(like, p, v) {
 			return true
 		}
 		return v.chosen(only, p)
@@ -270,7 +270,7 @@ func (patch *Patch) choose(p *Package, all []verdict, only []string, like *Refer
 	best := slices.MinFunc(all, func(a, b verdict) int {
 		return cmp.Compare(a.rank(isListed(a)), b.rank(isListed(b)))
 	})
-	patch.setOffer(p, best.offer)
+	setOffer(patch, p, best.offer)
 	if like != nil && len(best.Sources) == 0 && patch.Classification != SecurityClass {
 		patch.Classification = "" // no current index classifies this version
 	}
@@ -303,7 +303,7 @@ func (patch *Patch) choose(p *Package, all []verdict, only []string, like *Refer
 }
 
 // setOffer fills in the fields that describe the update of p.
-func (patch *Patch) setOffer(p *Package, o *offer) {
+func setOffer(patch *Patch, p *Package, o *offer) {
 	patch.Offered = o.Version
 	patch.Classification = o.sum.Classification
 	patch.Severity = o.sum.Severity
@@ -318,9 +318,9 @@ func (patch *Patch) setOffer(p *Package, o *offer) {
 	}
 }
 
-// count counts a package as withheld, by reason, if its newest security fix is in no offer
+// countWithheld counts a package as withheld, by reason, if its newest security fix is in no offer
 // that is both approved and installable.
-func (w *Withheld) count(all []verdict) {
+func countWithheld(w *Withheld, all []verdict) {
 	// If a usable offer comes first, it includes the fix, and none of the cases below applies.
 	i := slices.IndexFunc(all, func(v verdict) bool {
 		usable := v.approved() && v.installable()
@@ -361,5 +361,5 @@ func (f *Found) covers(b *definition.Baseline, p *Package) bool {
 // Target is the version that a patch installs.
 func (patch *Patch) Target() Target {
 	name, arch := SplitID(cmp.Or(patch.Replacement, patch.Name))
-	return Target{name, arch, patch.Offered}
+	return Target{Name: name, Arch: arch, Version: patch.Offered}
 }

@@ -17,11 +17,11 @@ func offering(packages ...string) *Found {
 	f := &Found{Product: "Debian12", Compare: pkgversion.Deb, Plain: "Bugfix", Updates: map[string][]Update{}, Fixes: map[string][]Fix{}}
 	for _, line := range packages {
 		words := strings.Fields(line)
-		p := Package{Target: Target{words[0], "all", "1.0"}, Priority: "optional", Held: words[0] == "held"}
+		p := Package{Target: Target{Name: words[0], Arch: "all", Version: "1.0"}, Priority: "optional", Held: words[0] == "held"}
 		f.Packages = append(f.Packages, p)
 		for _, word := range words[1:] {
 			version, secure := strings.CutSuffix(word, "!")
-			f.Updates[p.ID()] = append(f.Updates[p.ID()], Update{Target: Target{p.Name, p.Arch, version}})
+			f.Updates[p.ID()] = append(f.Updates[p.ID()], Update{Target: Target{Name: p.Name, Arch: p.Arch, Version: version}})
 			if secure {
 				f.Fixes[p.ID()] = append(f.Fixes[p.ID()], Fix{Name: p.Name, Version: version, Classification: SecurityClass, IDs: []string{"CVE-2026-1"}})
 			}

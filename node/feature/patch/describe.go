@@ -32,12 +32,15 @@ func (p *Part) describeStep(ctx context.Context, t *runcmd.Task) error {
 	return errors.Join(json.NewEncoder(z).Encode(d), z.Close(), text.Close())
 }
 
+// maxDescription is the size limit of a decompressed description, in bytes.
+const maxDescription = 64 << 20
+
 // ReadDescription reads the output of fleet:describePackages.
 func ReadDescription(r io.Reader) (*Description, error) {
 	d := new(Description)
 	z, err := gzip.NewReader(base64.NewDecoder(base64.StdEncoding, r))
 	if err == nil {
-		err = json.NewDecoder(bounded.Reader(z, maxRead)).Decode(d)
+		err = json.NewDecoder(bounded.Reader(z, maxDescription)).Decode(d)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the host's description: %w", err)
@@ -74,6 +77,9 @@ func Pick(values map[string]string, keys []string) map[string]string {
 }
 
 var armoredKey = lazyregexp.New(`(?s)-----BEGIN PGP PUBLIC KEY BLOCK-----.*?-----END PGP PUBLIC KEY BLOCK-----`)
+
+// IsArmoredKey reports whether one of Sources.Keys is text, as opposed to a binary keyring.
+func IsArmoredKey(key []byte) bool { return armoredKey.MatchString(string(key)) }
 
 // AddKeys adds the public keys in a file, and nothing else that it may contain.
 func (s *Sources) AddKeys(content []byte) {
@@ -158,7 +164,7 @@ func (s *aptSharer) describe(ctx context.Context, d *Description) error {
 		}
 	}
 
-	sourceKeys := d.addAptLists(out)
+	sourceKeys := addAptLists(&d.Sources, out)
 	for _, path := range Union(configFiles("Dir::Etc::trusted"), sourceKeys) {
 		d.AddKeys(ReadSmall(path))
 	}
@@ -172,7 +178,7 @@ func (s *aptSharer) describe(ctx context.Context, d *Description) error {
 		}
 	}
 
-	status, statusErr := bounded.ReadFile(config("Dir::State::status/f"), maxRead)
+	status, statusErr := bounded.ReadFile(config("Dir::State::status/f"), MaxRead)
 	d.Packages = reduceStatus(string(status))
 	for _, stanza := range d.Packages {
 		if arch := ParseFields(stanza)["Architecture"]; arch != "all" && !slices.Contains(d.Architectures, arch) {
@@ -184,7 +190,7 @@ func (s *aptSharer) describe(ctx context.Context, d *Description) error {
 
 // addAptLists adds the lists in the output of "apt-get indextargets", and returns the files that
 // may contain their keys.
-func (s *Sources) addAptLists(out string) (keyFiles []string) {
+func addAptLists(s *Sources, out string) (keyFiles []string) {
 	for stanza := range strings.SplitSeq(out, "\n\n") {
 		t := aptTarget(ParseFields(stanza))
 		if t["Filename"] == "" {

@@ -267,7 +267,7 @@ func (d *dnf) upgrade(req InstallRequest, options ...string) []string {
 		gpgcheck := cmp.Or(config[[2]string{"main", "gpgcheck"}], "1")
 		args = append(args, "--setopt=localpkg_gpgcheck="+gpgcheck)
 		for i, t := range req.Install {
-			specs[i] = cmp.Or(d.cachedFile(t), specs[i])
+			specs[i] = cmp.Or(CachedFile(d.Tools, t), specs[i])
 		}
 	}
 

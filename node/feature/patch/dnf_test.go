@@ -37,11 +37,11 @@ func TestDnfEnterpriseHost(t *testing.T) {
 		streams node 1.2-1.module
 		streams node 2.2-1.module`)
 	h.write("/plugins/versionlock.py", lockPlugin)
-	modules, advisories := "", advisoryXML(Target{"release", "sparc", "10-1"}, "Critical", "CVE-2020-4", "")
+	modules, advisories := "", advisoryXML(Target{Name: "release", Arch: "sparc", Version: "10-1"}, "Critical", "CVE-2020-4", "")
 	for _, stream := range []string{"1", "2"} {
 		modules += fmt.Sprintf("---\ndocument: modulemd\nversion: 2\ndata: {name: node, stream: %q, version: 1, context: c, arch: noarch, summary: s, description: d,\n"+
 			"  license: {module: [MIT]}, artifacts: {rpms: ['node-0:%[1]s.2-1.module.noarch']}}\n...\n", stream)
-		advisories += advisoryXML(Target{"node", NoArch, stream + ".1-1.module"}, "Critical", "CVE-2021-"+stream,
+		advisories += advisoryXML(Target{Name: "node", Arch: NoArch, Version: stream + ".1-1.module"}, "Critical", "CVE-2021-"+stream,
 			`<module name="node" stream="`+stream+`" version="1" context="c" arch="noarch"/>`)
 	}
 	h.write("/modules.yaml", modules)

@@ -56,9 +56,10 @@ Exiting on user command
 )
 
 func TestDnf5AndYumScripted(t *testing.T) {
+	const yumCache = "/var/cache/fleet/yum"
 	const specs = " app-1:2-1.x86_64 new-0:2-1.noarch"
 	for _, c := range []struct{ program, osRelease, cache, cases string }{
-		{"dnf5", "ID=fedora\nVERSION_ID=42\n", dnfCache + "/updates-0123456789abcdef/repodata", `
+		{"dnf5", "ID=fedora\nVERSION_ID=42\n", "/var/cache/fleet/dnf/updates-0123456789abcdef/repodata", `
 			*--disableexcludes*) exit 2;;
 			*repolist) printf 'repo id repo name\nupdates Updates\n';;
 			*repoquery*) echo '` + sampleQuery + `';;
@@ -80,7 +81,7 @@ func TestDnf5AndYumScripted(t *testing.T) {
 			h.sh("mkdir bin; touch garbled; cp rpm bin; cp tool bin/" + c.program)
 			h.write("/mirror/repomd.xml", `<repomd><data type="updateinfo"><location href="repodata/u.xml.gz"/></data></repomd>`)
 			advisories := ""
-			for _, p := range []Target{{"app", "x86_64", "1:2-1"}, {"new", NoArch, "2-1"}, {"held", NoArch, "2-1"}} {
+			for _, p := range []Target{{Name: "app", Arch: "x86_64", Version: "1:2-1"}, {Name: "new", Arch: NoArch, Version: "2-1"}, {Name: "held", Arch: NoArch, Version: "2-1"}} {
 				advisories += advisoryXML(p, "important", "CVE-2020-1", "")
 			}
 			h.write("/mirror/u.xml.gz", "<updates>"+advisories+"</updates>")

@@ -38,7 +38,7 @@ func (s *dnfSharer) View() Manager {
 		id := key[0]
 		repo := RPMRepository{Settings: Section(config, id, RPMURLKeys)}
 		option := "--setopt=" + id + ".enabled=0"
-		if s.Snapshot.skips(id, WithoutUser(repo.URL())) && !slices.Contains(options, option) {
+		if s.Snapshot.Skips(id, WithoutUser(repo.URL())) && !slices.Contains(options, option) {
 			options = append(options, option)
 		}
 	}
@@ -59,6 +59,8 @@ func (s *dnfSharer) View() Manager {
 	s.ids = nil // the options change which repositories are enabled
 	return s.manager
 }
+
+func (s *dnfSharer) ViewTools() *Tools { return s.Tools }
 
 // inheritedSettings returns the settings that an earlier copy takes from its repository.
 func (s *dnfSharer) inheritedSettings(id string) (settings []string) {
@@ -233,7 +235,7 @@ func (s *dnfSharer) ImportCurrent(ctx context.Context, get IndexGetter) (map[str
 			return nil, err
 		}
 		if !found {
-			return nil, s.notOnPeer(id)
+			return nil, notOnPeer(s.Tools, id)
 		}
 		dates[name] = date
 	}
@@ -309,7 +311,7 @@ func locateRPMs(ctx context.Context, dir, repomd string, wanted map[Target]bool)
 	}
 
 	err = readMetadata(ctx, repomd, "primary", "package", func(e *entry) error {
-		t := Target{e.Name, e.Arch, joinEVR(e.Version.Epoch, e.Version.Version, e.Version.Release)}
+		t := Target{Name: e.Name, Arch: e.Arch, Version: joinEVR(e.Version.Epoch, e.Version.Version, e.Version.Release)}
 		if !wanted[t] {
 			return nil
 		}

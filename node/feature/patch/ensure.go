@@ -88,26 +88,49 @@ type Ensured struct {
 	Error   string
 }
 
+// Goal is the state that an Ensurer brings some packages to.
+type Goal struct {
+	Packages      []Named
+	State         string // Present, Absent or Latest
+	AllowRemovals bool   // allow removing packages that depend on these or conflict with them
+	Check         bool   // only report the changes
+
+	// Undone returns the versions that an undo has put on hold, by name.arch.
+	Undone func() (map[string]string, error)
+}
+
+// Supplier gets packages from a snapshot instead of the host's repositories.
+type Supplier interface {
+	// CheckCarried returns an error if a step needs a package that the snapshot lacks.
+	CheckCarried(ctx context.Context, steps []Step, downgrade bool) error
+
+	// Obtain puts the packages of some steps where the package manager finds them.
+	Obtain(ctx context.Context, steps []Step, downgrade bool) error
+
+	// RepairDatabase is like that of Manager, but obtains the packages that it needs.
+	RepairDatabase(ctx context.Context, allow func([]Step) error) error
+}
+
 // Ensurer brings a host to a desired state.
 type Ensurer struct {
 	*Tools
-	Desired
+	Goal
 	m      Manager
 	apt    *apt   // the same manager as m, or nil on an rpm host
 	native string // dpkg's architecture, once known
 
-	via *viaPeers // nil without a snapshot
+	via Supplier // nil without a snapshot
 }
 
-func NewEnsurer(t *Tools, d Desired) (*Ensurer, error) {
+func NewEnsurer(t *Tools, goal Goal) (*Ensurer, error) {
 	m, _, err := Open(t)
 	if err != nil {
 		return nil, errors.New("no supported package manager on this system: expected apt, dnf, yum or zypper")
 	}
 
-	e := &Ensurer{Tools: t, Desired: d, m: m}
+	e := &Ensurer{Tools: t, Goal: goal, m: m}
 	e.apt, _ = m.(*apt)
-	e.Packages = slices.Clone(d.Packages)
+	e.Packages = slices.Clone(goal.Packages)
 	if e.apt != nil { // Debian's names are lower-case
 		for i, n := range e.Packages {
 			e.Packages[i].Name = strings.ToLower(n.Name)
@@ -116,14 +139,36 @@ func NewEnsurer(t *Tools, d Desired) (*Ensurer, error) {
 	return e, nil
 }
 
+// Manager returns the package manager that e uses.
+func (e *Ensurer) Manager() Manager { return e.m }
+
+// UseSnapshot makes e use a snapshot's indexes and packages. t and view are those of its Sharer.
+func (e *Ensurer) UseSnapshot(t *Tools, view Manager, packages Supplier) {
+	e.Tools = t
+	e.m = view
+	e.apt, _ = view.(*apt)
+	e.via = packages
+}
+
+func (d Desired) goal() Goal {
+	undone := func() (map[string]string, error) {
+		saved, err := Load(d.Dir)
+		if err != nil {
+			return nil, err
+		}
+		return saved.Undone, nil
+	}
+	return Goal{Packages: d.Packages, State: d.State, AllowRemovals: d.AllowRemovals, Check: d.Check, Undone: undone}
+}
+
 // Differences compares d with the package database, in one query and without the network.
 // It cannot tell whether a package is the latest.
 func (d Desired) Differences(ctx context.Context) ([]string, error) {
-	return Differences(ctx, &Tools{Log: io.Discard}, d)
+	return Differences(ctx, &Tools{Log: io.Discard}, d.goal())
 }
 
-func Differences(ctx context.Context, t *Tools, d Desired) ([]string, error) {
-	e, err := NewEnsurer(t, d)
+func Differences(ctx context.Context, t *Tools, goal Goal) ([]string, error) {
+	e, err := NewEnsurer(t, goal)
 	if err != nil {
 		return nil, err
 	}
@@ -262,7 +307,7 @@ func Ensure(ctx context.Context, path string, stdout, stderr io.Writer) error {
 	}
 
 	socket := filepath.Join(filepath.Dir(path), socketFile)
-	changes, err := ensure(ctx, &Tools{Log: stderr, peers: pkgshare.Dial(socket)}, d)
+	changes, err := ensure(ctx, &Tools{Log: stderr}, agentLink{peers: pkgshare.Dial(socket)}, d)
 	result := Ensured{Changes: changes}
 	if err != nil {
 		result.Error = err.Error()
@@ -271,8 +316,8 @@ func Ensure(ctx context.Context, path string, stdout, stderr io.Writer) error {
 }
 
 // ensure returns the changes that the package database shows, or with Check the planned ones.
-func ensure(ctx context.Context, t *Tools, d Desired) (changes []string, err error) {
-	e, err := NewEnsurer(t, d)
+func ensure(ctx context.Context, t *Tools, agent agentLink, d Desired) (changes []string, err error) {
+	e, err := NewEnsurer(t, d.goal())
 	if err != nil {
 		return nil, err
 	}
@@ -286,7 +331,9 @@ func ensure(ctx context.Context, t *Tools, d Desired) (changes []string, err err
 	}
 	defer release()
 
-	changes, err = e.converge(ctx)
+	// A worker knows how to refresh the package lists, from the repositories or a snapshot.
+	w := &worker{tools: t, agent: agent, m: e.Manager(), o: Order{Snapshot: d.Snapshot}, r: new(Report)}
+	changes, err = w.converge(ctx, e)
 	if err != nil || ctx.Err() != nil {
 		return changes, err
 	}
@@ -295,7 +342,7 @@ func ensure(ctx context.Context, t *Tools, d Desired) (changes []string, err err
 }
 
 // converge runs the transactions that the desired state needs. It uses the network only if it has to.
-func (e *Ensurer) converge(ctx context.Context) (changes []string, err error) {
+func (w *worker) converge(ctx context.Context, e *Ensurer) (changes []string, err error) {
 	packages, err := e.Query(ctx)
 	if err != nil {
 		return nil, err
@@ -304,8 +351,8 @@ func (e *Ensurer) converge(ctx context.Context) (changes []string, err error) {
 	if len(unmet) == 0 && e.State != Latest {
 		return nil, nil
 	}
-	if e.Desired.Snapshot != nil && e.State == Latest {
-		if why := e.Desired.Snapshot.Expired(now()); why != "" {
+	if w.o.Snapshot != nil && e.State == Latest {
+		if why := w.o.Snapshot.Expired(now()); why != "" {
 			return nil, errors.New(why)
 		}
 	}
@@ -313,31 +360,27 @@ func (e *Ensurer) converge(ctx context.Context) (changes []string, err error) {
 		return e.Change(ctx, Remove, unmet)
 	}
 
-	// A worker knows how to refresh the package lists, from the repositories or a snapshot.
-	w := &worker{Tools: e.Tools, m: e.m, o: Order{Snapshot: e.Desired.Snapshot}, r: new(Report)}
 	cleanup, err := w.usePeers()
 	if err != nil {
 		return nil, err
 	}
 	defer cleanup()
 
-	e.via, _ = w.m.(*viaPeers)
+	via, _ := w.m.(*viaPeers)
 	refreshErr := w.refresh(ctx)
 	switch {
-	case e.via != nil && refreshErr != nil:
+	case via != nil && refreshErr != nil:
 		return nil, fmt.Errorf("cannot read the snapshot: %w", refreshErr)
-	case e.via != nil:
-		e.Tools = e.via.sharer.toolbox()
-		e.m = e.via.Manager
-		e.apt, _ = e.m.(*apt)
-		fmt.Fprintln(e.Log, "source:", e.Desired.Snapshot.Describe(now()))
+	case via != nil:
+		e.UseSnapshot(via.sharer.ViewTools(), via.Manager, via)
+		fmt.Fprintln(w.tools.Log, "source:", w.o.Snapshot.Describe(now()))
 	case refreshErr != nil:
 		refreshErr = fmt.Errorf("cannot refresh the package sources: %w", refreshErr)
 		if e.State == Latest {
 			return nil, refreshErr
 		}
 		// One failing source need not prevent an installation from another.
-		fmt.Fprintln(e.Log, "warning:", refreshErr)
+		fmt.Fprintln(w.tools.Log, "warning:", refreshErr)
 	}
 
 	changes, err = e.Change(ctx, Add, unmet)

@@ -31,7 +31,7 @@ func (h *testHost) ensures(text, want string) {
 	h.t.Helper()
 	d := h.desired(text)
 	for range 2 {
-		changes, err := ensure(h.t.Context(), h.Tools, d)
+		changes, err := ensure(h.t.Context(), h.Tools, h.agent, d)
 		if err != nil {
 			h.t.Errorf("%s: %v", text, err)
 			return
@@ -47,7 +47,7 @@ func (h *testHost) ensures(text, want string) {
 // refuses requires an error with some text, and no change.
 func (h *testHost) refuses(text, cause string) {
 	h.t.Helper()
-	changes, err := ensure(h.t.Context(), h.Tools, h.desired(text))
+	changes, err := ensure(h.t.Context(), h.Tools, h.agent, h.desired(text))
 	if len(changes) > 0 || err == nil || !strings.Contains(err.Error(), cause) {
 		h.t.Errorf("%s: changes %q, error %v; want only an error with %q", text, changes, err, cause)
 	}
@@ -59,7 +59,7 @@ func TestEnsureApt(t *testing.T) {
 	h.publish("more", "", "old 2", "held 2", "new 1; Depends: dep", "dep 1", "g++ 1", "postfix 1; Provides: mta", "rival 1; Conflicts: new", "needs 1; Depends: nowhere")
 	h.sh("echo held hold | dpkg --set-selections; rm var/lib/apt/lists/*Packages*")
 
-	texts, err := Differences(t.Context(), h.Tools, h.desired("present old=2 new lib"))
+	texts, err := Differences(t.Context(), h.Tools, h.desired("present old=2 new lib").goal())
 	if same(t, "differences", strings.Join(texts, ", "), "upgrade old.all 1 -> 2, install new"); err != nil {
 		t.Error(err)
 	}
@@ -104,7 +104,7 @@ func TestEnsureRepairsDpkg(t *testing.T) {
 	fails := func(name string) {
 		t.Helper()
 		for range 2 {
-			if _, err := ensure(t.Context(), h.Tools, h.desired("present "+name)); err == nil {
+			if _, err := ensure(t.Context(), h.Tools, h.agent, h.desired("present "+name)); err == nil {
 				t.Errorf("%s counts as present although its script fails", name)
 			}
 		}
@@ -131,7 +131,7 @@ func TestEnsureWaitsForPatchingAndFinishesItsTransaction(t *testing.T) {
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 	defer cancel()
-	if _, err := ensure(ctx, h.Tools, h.desired("present slow")); err == nil || !strings.Contains(err.Error(), "another command") {
+	if _, err := ensure(ctx, h.Tools, h.agent, h.desired("present slow")); err == nil || !strings.Contains(err.Error(), "another command") {
 		t.Errorf("beside a patch installation: %v", err)
 	}
 	release()
@@ -148,7 +148,7 @@ func TestEnsureWaitsForPatchingAndFinishesItsTransaction(t *testing.T) {
 		busy <- holdsLock(h.Path("/state"), "ensure")
 		os.WriteFile(h.Path("/cancelled"), nil, 0o600)
 	}()
-	changes, err := ensure(ctx, h.Tools, h.desired("present slow"))
+	changes, err := ensure(ctx, h.Tools, h.agent, h.desired("present slow"))
 	if cancel(); err != nil || !slices.Equal(changes, []string{"install slow.all 1"}) || !<-busy {
 		t.Errorf("cancelled transaction: %q, %v", changes, err)
 	}
@@ -178,7 +178,7 @@ func TestEnsureRPM(t *testing.T) {
 		h.refuses("present nothing", "nothing")
 		h.refuses("absent held", "held")
 		h.refuses("latest new held", "upgrade held")
-		if _, err := ensure(t.Context(), h.Tools, h.desired("present script")); err == nil {
+		if _, err := ensure(t.Context(), h.Tools, h.agent, h.desired("present script")); err == nil {
 			t.Error("a failed script was not reported")
 		}
 		h.mirror.Close()
@@ -196,7 +196,7 @@ func TestEnsureKeepsRPMDependency(t *testing.T) {
 			updates lib3.1 1-1
 			updates unused 1-1`)
 		h.ensures("present app", "install app 1-1, install lib3.1 1-1, install unused 1-1")
-		texts, err := Differences(t.Context(), h.Tools, h.desired("present app lib3.1.noarch"))
+		texts, err := Differences(t.Context(), h.Tools, h.desired("present app lib3.1.noarch").goal())
 		testcheck.NoError(t, err)
 		same(t, "differences", strings.Join(texts, ", "), "mark lib3.1.noarch as manually installed")
 		h.ensures("present lib3.1", "mark lib3.1 as manually installed")

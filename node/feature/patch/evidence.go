@@ -64,6 +64,9 @@ func (f *Found) Doubts(b *definition.Baseline, note func(format string, args ...
 
 var advisoryKeys = []string{"CLASSIFICATION", "SEVERITY", "ADVISORY_ID", "CVE_ID"}
 
+// Classifies reports whether any source of the host marks its security updates.
+func (f *Found) Classifies() bool { return slices.ContainsFunc(f.Sources, classifies) }
+
 func classifies(s *Source) bool { return s.Classifies }
 
 // evidenceGaps describes the updates whose approval depends on data that their source lacks.
@@ -109,7 +112,7 @@ func (f *Found) unclassified(b *definition.Baseline, classed, plain [][]definiti
 }
 
 func (f *Found) findGaps(b *definition.Baseline, classed, plain [][]definition.Filter) evidenceGaps {
-	gaps := evidenceGaps{blind: !slices.ContainsFunc(f.Sources, classifies)}
+	gaps := evidenceGaps{blind: !f.Classifies()}
 	undated := func(string) time.Time { return time.Time{} }
 
 	for _, p := range f.Newest() {

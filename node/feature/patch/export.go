@@ -50,7 +50,8 @@ type Export struct {
 	Progress func(text string)
 	Notes    []string // warnings for the user
 
-	Root    string // of this machine's configuration; empty for "/"
+	Root string // of this machine's configuration; empty for "/"
+
 	own     *ownRepositories
 	dir     string
 	entries map[fileset.File][]fileset.Entry
@@ -278,7 +279,7 @@ const lookAhead = 100
 
 // choices returns the sets of versions that a host may install: the newest, and those that each
 // baseline approves today and on later days.
-func (f *Found) choices(baselines []*definition.Baseline, today time.Time) (all [][]Target) {
+func choices(f *Found, baselines []*definition.Baseline, today time.Time) (all [][]Target) {
 	add := func(b *definition.Baseline, only []string, seen FirstSeen, day int) {
 		var r Report
 		f.Decide(&r, b, only, seen, today.AddDate(0, 0, day))
@@ -335,7 +336,7 @@ func (x *Export) choose(ctx context.Context, im imitation, f *Found, baselines [
 	}
 
 	resolved := map[Target]bool{}
-	for _, versions := range f.choices(baselines, now()) {
+	for _, versions := range choices(f, baselines, now()) {
 		if slices.ContainsFunc(versions, func(t Target) bool { return !resolved[t] }) {
 			resolve(versions)
 		}

@@ -18,7 +18,7 @@ import (
 
 // AptImitation reads the lists that all systems of an export share. This machine's proxies and
 // credentials apply.
-type AptImitation struct{ *aptSharer }
+type AptImitation struct{ *apt }
 
 const dpkgStatus = "/var/lib/dpkg/status"
 
@@ -83,7 +83,7 @@ var aptImitationPaths = map[string]string{
 }
 
 // aptConfig returns the apt.conf of an imitation.
-func (x *Export) aptConfig(s *Sources, root string) string {
+func aptConfig(s *Sources, root, listsDir string) string {
 	// With delayed retries, apt 2.6 can hang if one of two ports of a server refuses connections.
 	config := fmt.Sprintf(`#clear APT::Architectures;
 #clear APT::Update;
@@ -97,7 +97,7 @@ APT::Sandbox::User "root"; Debug::NoLocking "true";
 	for key, path := range aptImitationPaths {
 		config += fmt.Sprintf("Dir::%s %q;\n", key, root+path)
 	}
-	config += fmt.Sprintf("Dir::State::lists %q;\n", x.dir+"/lists")
+	config += fmt.Sprintf("Dir::State::lists %q;\n", listsDir)
 
 	// The hosts' settings come last, and so override the defaults above.
 	for key, value := range Pick(s.Settings, AptSettings) {
@@ -111,8 +111,14 @@ func (x *Export) newAptImitation(s *Sources, root string) (*AptImitation, error)
 	if err != nil {
 		return nil, err
 	}
+	return NewAptImitation(s, root, x.dir+"/lists", sources)
+}
+
+// NewAptImitation sets up apt below root. sources is its sources.list, and listsDir is where it
+// stores the package lists.
+func NewAptImitation(s *Sources, root, listsDir, sources string) (*AptImitation, error) {
 	files := map[string]string{
-		"/apt.conf":            x.aptConfig(s, root),
+		"/apt.conf":            aptConfig(s, root, listsDir),
 		"/sources.list":        sources,
 		"/preferences":         s.Preferences,
 		dpkgStatus:             "",
@@ -123,7 +129,7 @@ func (x *Export) newAptImitation(s *Sources, root string) (*AptImitation, error)
 	for i, key := range s.Keys {
 		// apt determines a key's format by its extension.
 		extension := ".gpg"
-		if armoredKey.MatchString(string(key)) {
+		if IsArmoredKey(key) {
 			extension = ".asc"
 		}
 		files[fmt.Sprint("/keys/", i, extension)] = string(key)
@@ -146,7 +152,7 @@ func (x *Export) newAptImitation(s *Sources, root string) (*AptImitation, error)
 		"apt-config": options,
 		"dpkg-query": {"--admindir=" + filepath.Dir(root+dpkgStatus)},
 	}
-	return &AptImitation{&aptSharer{apt: a, dir: x.dir}}, os.MkdirAll(x.dir+"/lists/partial", 0o755)
+	return &AptImitation{a}, os.MkdirAll(listsDir+"/partial", 0o755)
 }
 
 // updateAptLists downloads the lists of all systems at once, so that they agree on each.
@@ -204,28 +210,17 @@ func (x *Export) imitateApt(ctx context.Context, s *Sources, root string) (imita
 	if err != nil {
 		return nil, err
 	}
-	out, err := im.Read(ctx, "apt-get", "indextargets", "--no-release-info", "Created-By: Packages")
+	lists, err := im.Lists(ctx)
 	if err != nil {
 		return nil, err
 	}
 
 	x.Progress(s.Product() + ": compressing the indexes")
-	var targets []aptTarget
-	for stanza := range strings.SplitSeq(out, "\n\n") {
-		targets = append(targets, ParseFields(stanza))
-	}
 	for _, l := range x.aptLists(s) {
 		url := x.aptURL(l)
-		i := slices.IndexFunc(targets, func(t aptTarget) bool { return t.isList(l, url) })
-		if i < 0 {
+		paths, ok := lists.Files(l, url)
+		if !ok {
 			return nil, unreachable(fmt.Errorf("apt does not accept the source %s %s", url, l.Suite))
-		}
-
-		local := targets[i]
-		onHost := aptTarget{"Filename": l.Name, "MetaKey": local["MetaKey"]}
-		paths := map[string]string{l.Name: local["Filename"]}
-		for _, release := range aptReleaseFiles {
-			paths[onHost.prefix()+release] = local.prefix() + release
 		}
 
 		for name, path := range paths {
@@ -276,7 +271,7 @@ func (im *AptImitation) Closure(ctx context.Context, _ []Package, versions []Tar
 	e := &Ensurer{Tools: im.Tools, m: im.apt, apt: im.apt}
 	tx := &transaction{Ensurer: e, action: Add, removes: true}
 	for _, n := range names {
-		specs, err := tx.aptVersion(ctx, Named{strings.ToLower(n.Name), n.Version}, nil)
+		specs, err := tx.aptVersion(ctx, Named{Name: strings.ToLower(n.Name), Version: n.Version}, nil)
 		if err != nil {
 			return nil, err
 		}
@@ -308,4 +303,38 @@ func (im *AptImitation) Download(ctx context.Context, versions []Target, dir str
 	t := *im.Tools
 	t.WorkDir = dir
 	return t.Do(ctx, args...)
+}
+
+// ImitatedLists is the package lists of an AptImitation.
+type ImitatedLists struct{ targets []aptTarget }
+
+// Lists returns the package lists that apt reads for the imitation's sources.
+func (im *AptImitation) Lists(ctx context.Context) (*ImitatedLists, error) {
+	out, err := im.Read(ctx, "apt-get", "indextargets", "--no-release-info", "Created-By: Packages")
+	if err != nil {
+		return nil, err
+	}
+
+	var targets []aptTarget
+	for stanza := range strings.SplitSeq(out, "\n\n") {
+		targets = append(targets, ParseFields(stanza))
+	}
+	return &ImitatedLists{targets}, nil
+}
+
+// Files returns the paths of a list from url and of its Release files, by their names on the
+// hosts. It reports false if apt has no such list.
+func (all *ImitatedLists) Files(l AptList, url string) (map[string]string, bool) {
+	i := slices.IndexFunc(all.targets, func(t aptTarget) bool { return t.isList(l, url) })
+	if i < 0 {
+		return nil, false
+	}
+
+	local := all.targets[i]
+	onHost := aptTarget{"Filename": l.Name, "MetaKey": local["MetaKey"]}
+	paths := map[string]string{l.Name: local["Filename"]}
+	for _, release := range aptReleaseFiles {
+		paths[onHost.prefix()+release] = local.prefix() + release
+	}
+	return paths, true
 }

@@ -132,8 +132,9 @@ func (x *Export) dnfFiles(s *Sources, root string) map[string]string {
 	return files
 }
 
-func (x *Export) newDnfImitation(ctx context.Context, s *Sources, root string) (*DnfImitation, error) {
-	t, err := imitate(s, root, x.dnfFiles(s, root))
+// NewDnfImitation sets up dnf below root. files has its configuration, by path.
+func NewDnfImitation(ctx context.Context, s *Sources, root string, files map[string]string) (*DnfImitation, error) {
+	t, err := imitate(s, root, files)
 	if err != nil {
 		return nil, err
 	}
@@ -173,7 +174,7 @@ func (x *Export) newDnfImitation(ctx context.Context, s *Sources, root string) (
 
 // imitateDnf also downloads and saves the system's metadata.
 func (x *Export) imitateDnf(ctx context.Context, s *Sources, root string) (imitation, error) {
-	im, err := x.newDnfImitation(ctx, s, root)
+	im, err := NewDnfImitation(ctx, s, root, x.dnfFiles(s, root))
 	if err != nil {
 		return nil, err
 	}
@@ -184,11 +185,9 @@ func (x *Export) imitateDnf(ctx context.Context, s *Sources, root string) (imita
 	}
 
 	for _, repo := range s.Repositories {
-		for _, repomd := range im.cached(repo.ID) {
-			for _, path := range MatchingFiles(filepath.Dir(repomd) + "/*") {
-				addErr := x.addIndex(repo.Name+filepath.Base(path), path, false)
-				err = cmp.Or(err, addErr)
-			}
+		for _, path := range im.IndexFiles(repo.ID) {
+			addErr := x.addIndex(repo.Name+filepath.Base(path), path, false)
+			err = cmp.Or(err, addErr)
 		}
 	}
 	return im, err
@@ -300,4 +299,12 @@ func (im *DnfImitation) Download(ctx context.Context, versions []Target, dir str
 		return errors.New("dnf has no download command; install dnf-plugins-core")
 	}
 	return err
+}
+
+// IndexFiles returns the paths of a repository's downloaded metadata.
+func (im *DnfImitation) IndexFiles(id string) (paths []string) {
+	for _, repomd := range im.cached(id) {
+		paths = append(paths, MatchingFiles(filepath.Dir(repomd)+"/*")...)
+	}
+	return paths
 }

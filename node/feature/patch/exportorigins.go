@@ -51,9 +51,10 @@ var (
 	singleURL = lazyregexp.New(`^[!-+\--\[\]-~]*$`)
 
 	parentDirectory = lazyregexp.New(`(?i)\.\.|%2e`)
-	simpleVariable  = lazyregexp.New(`\$(\w+)|\$\{(\w+)\}`)
 	serverOfURL     = lazyregexp.New(`^[a-z]+://[^/$]+/`)
 )
+
+var simpleVariable = lazyregexp.New(`\$(\w+)|\$\{(\w+)\}`)
 
 // ExpandVariables replaces the dnf variables that have a value, and leaves the others.
 func ExpandVariables(text string, variables map[string]string) string {

@@ -10,11 +10,14 @@ import (
 	"slices"
 	"strings"
 	"testing"
+
+	"fleet/node/spec/definition"
 )
 
 // testHost is a folder in which a real package manager works as if it were a host.
 type testHost struct {
 	*Tools
+	agent    agentLink
 	t        *testing.T
 	commands int
 }
@@ -77,9 +80,9 @@ func (h *testHost) run(o Order, rules string) (r *Report, restart bool) {
 	}
 	if rules != "" {
 		system, _ := ReadRelease(h.Path("/etc/os-release")).System()
-		o.Baselines = []string{Carry("test", nil, []byte("OperatingSystem: "+system+"\n"+rules))}
+		o.Baselines = []string{definition.Carry("test", nil, []byte("OperatingSystem: "+system+"\n"+rules))}
 	}
-	return work(h.t.Context(), h.Tools, o)
+	return work(h.t.Context(), h.Tools, h.agent, o)
 }
 
 func (h *testHost) scan(rules string) *Report {
@@ -98,7 +101,7 @@ func (h *testHost) patch(list string, o Order, rules string) (plan, done *Report
 	}
 	for _, s := range plan.Plan.Steps {
 		want = slices.DeleteFunc(want, func(line string) bool {
-			return TargetsWithout([]string{line}, nil)[0].SameVersion(Target{s.Target().Name, s.Target().Arch, s.From})
+			return TargetsWithout([]string{line}, nil)[0].SameVersion(Target{Name: s.Target().Name, Arch: s.Target().Arch, Version: s.From})
 		})
 		if s.To != "" {
 			want = append(want, s.Name+" "+s.To)

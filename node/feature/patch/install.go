@@ -28,7 +28,7 @@ func (w *worker) begin(ctx context.Context) (*Run, error) {
 	if err != nil {
 		return nil, err
 	}
-	if w.wu != nil && w.wu.offline() {
+	if w.wu != nil && w.wu.Source.Offline() {
 		return nil, fmt.Errorf("%w; to install from the host's update server, delete %s", ErrScanOnly, w.wu.Source.Catalogue)
 	}
 
@@ -64,7 +64,7 @@ func (w *worker) begin(ctx context.Context) (*Run, error) {
 	if err != nil {
 		return nil, fmt.Errorf("nothing was installed: %w", err)
 	}
-	open.Services, err = w.runningServices(ctx)
+	open.Services, err = runningServices(ctx, w.tools)
 	if err != nil {
 		return nil, err
 	}
@@ -176,7 +176,7 @@ func (w *worker) install(ctx context.Context) (restart bool, err error) {
 func (w *worker) verifyAndFinish(ctx context.Context, open *Run) error {
 	w.applyFailures()
 	watch := time.Duration(max(w.o.Watch, open.Watch)) * time.Second
-	stopped, watchErr := w.awaitServices(ctx, open.Services, watch)
+	stopped, watchErr := awaitServices(ctx, w.tools, open.Services, watch)
 	w.r.Stopped = stopped
 
 	cause := errors.Join(watchErr, w.rebootProblem(open), w.undoProblem())
@@ -423,7 +423,7 @@ func (w *worker) finishOpen(ctx context.Context) error {
 
 	open := w.saved.Open
 	if !open.Failed {
-		if _, err := w.awaitServices(ctx, open.Services, 0); err != nil { // they may be starting; settleServices checks them
+		if _, err := awaitServices(ctx, w.tools, open.Services, 0); err != nil { // they may be starting; settleServices checks them
 			w.note("%v", err)
 		}
 		return w.finish(ctx, fmt.Errorf("command %s was interrupted on this host, and has now been cleaned up", open.Order.Command))

@@ -43,8 +43,8 @@ func (r *Reference) Absent(packages []Package) (all []Target) {
 	return all
 }
 
-// selects reports whether an offer makes a package the same as on the reference hosts.
-func (r *Reference) selects(p *Package, v verdict) bool {
+// referenceSelects reports whether an offer makes a package the same as on the reference hosts.
+func referenceSelects(r *Reference, p *Package, v verdict) bool {
 	want, ok := r.Of(v.Target)
 	if !ok || want.Version != v.Version {
 		return false

@@ -77,7 +77,7 @@ func (f *Found) offers(p *Package, firstSeen func(version string) time.Time) (al
 	fixes := f.missingFixes(p)
 	for _, x := range fixes {
 		if x.Name == p.Name && !slices.ContainsFunc(all, func(o *offer) bool { return f.has(&o.Update, &x) }) {
-			all = append(all, &offer{Update: Update{Target: Target{p.Name, p.Arch, x.Version}, Hold: UnavailableReason}})
+			all = append(all, &offer{Update: Update{Target: Target{Name: p.Name, Arch: p.Arch, Version: x.Version}, Hold: UnavailableReason}})
 		}
 	}
 

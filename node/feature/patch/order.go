@@ -21,7 +21,7 @@ type Order struct {
 	Operation string   `json:"Operation"`           // Scan or Install
 	Reboot    bool     `json:"Reboot,omitempty"`    // reboot if needed
 	Only      []string `json:"Only,omitempty"`      // install these, regardless of the baseline
-	Baselines []string `json:"Baselines,omitempty"` // see Carry; the first that applies to this host is used
+	Baselines []string `json:"Baselines,omitempty"` // see definition.Carry; the first that applies to this host is used
 	FirstSeen []string `json:"FirstSeen,omitempty"` // see AskFirstSeen
 	Before    []string `json:"Before,omitempty"`    // lines of a script that takes the host out of service
 	After     []string `json:"After,omitempty"`     // lines of a script that returns it to service
@@ -66,11 +66,6 @@ const maxWatch = 600 // seconds, as in the document
 
 // mayReboot reports whether both the command and the agent allow a reboot.
 func (o *Order) mayReboot() bool { return o.Reboot && o.Restarts }
-
-// Carry makes an entry of Order.Baselines; see definition.Carry.
-func Carry(name string, hosts []fleet.NodeID, content []byte) string {
-	return definition.Carry(name, hosts, content)
-}
 
 // baseline returns the first baseline in the order that applies to this host and its operating
 // system, or else SSM's predefined one.
@@ -155,7 +150,7 @@ func parseOrder(s *document.Step) (o Order, err error) {
 		return o, fleet.Errorf(fleet.Invalid, "Like cannot be used with InstallOverrideList")
 	}
 	if override := text("baselineOverride"); override != "" {
-		o.Baselines = []string{Carry("BaselineOverride", nil, []byte(override))}
+		o.Baselines = []string{definition.Carry("BaselineOverride", nil, []byte(override))}
 	}
 
 	if o.Operation != Scan && o.Operation != Install {

@@ -51,7 +51,7 @@ func New(h Host, i *inventory.Inventory, files *filestore.Store, restarts bool, 
 	p := &Part{Listen: pkgshare.Listen, host: h, restarts: restarts, root: root, inventory: i, files: files}
 	p.share = pkgshare.NewAgent(h, newShareServer(Tools{Root: root}))
 
-	i.Add(summary{p, &packageWatch{Tools: &Tools{Log: io.Discard, Root: root}}})
+	i.Add(summary{p, &packageWatch{tools: &Tools{Log: io.Discard, Root: root}}})
 	i.Add(compliance{p})
 	i.Add(changes{p})
 	return p

@@ -64,10 +64,10 @@ func TestRecoveryDoesNotQueueForTheLock(t *testing.T) {
 		same(t, "save", (&Saved{Open: open}).save(o.Dir), nil)
 		release, _ := awaitLock(t.Context(), o.Dir, "slow", LockTime)
 		time.AfterFunc(time.Minute, release) // the worker exits for the reboot
-		work(t.Context(), h.Tools, o)
+		work(t.Context(), h.Tools, h.agent, o)
 		same(t, "before the reboot", ReadLine(h.Path("/service")), "drained")
 		time.Sleep(ownTime)
-		work(t.Context(), h.Tools, o)
+		work(t.Context(), h.Tools, h.agent, o)
 		same(t, "when the command does not continue", ReadLine(h.Path("/service")), "serving")
 	})
 }

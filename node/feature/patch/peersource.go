@@ -11,8 +11,11 @@ import (
 	"fleet/node/spec/fileset"
 )
 
+// sharedCache has the files that a peer serves.
+const sharedCache = "/var/cache/fleet/shared/files"
+
+// Directories of a Sharer.
 const (
-	sharedCache   = "/var/cache/fleet/shared/files"   // what a peer serves
 	SharedIndexes = "/var/cache/fleet/shared/indexes" // the peer's package manager indexes
 	PeerView      = "/var/cache/fleet/via"            // what a host received from peers
 )
@@ -20,7 +23,12 @@ const (
 // Sharer is the half of package sharing that depends on the package manager. It works in a
 // directory of its own, and leaves the host's lists and configuration alone.
 type Sharer interface {
-	pkgshare.Source
+	// Refresh downloads the indexes on a peer, and returns their paths by names that all hosts
+	// with the same repository agree on.
+	Refresh(ctx context.Context) (map[string]string, error)
+
+	// Download stores the package "name.arch version" in an empty directory on a peer.
+	Download(ctx context.Context, pkg, dir string) error
 
 	// View returns the manager that uses the imported indexes.
 	View() Manager
@@ -41,8 +49,8 @@ type Sharer interface {
 	// describe adds the host's sources and packages to its part of a request.
 	describe(ctx context.Context, d *Description) error
 
-	// toolbox returns the tools whose options select the view.
-	toolbox() *Tools
+	// ViewTools returns the tools whose options select the view.
+	ViewTools() *Tools
 }
 
 // IndexGetter stores a peer's index file at path. It reports false if the peer has none.
@@ -80,7 +88,7 @@ func OpenSharer(host *Tools, dir string) (Sharer, error) {
 }
 
 // peerSource is this host's package manager, when the host is a peer.
-type peerSource struct{ *Tools }
+type peerSource struct{ tools *Tools }
 
 func newShareServer(t Tools) *pkgshare.Server {
 	t.Log = io.Discard
@@ -88,7 +96,7 @@ func newShareServer(t Tools) *pkgshare.Server {
 }
 
 func (p peerSource) Refresh(ctx context.Context) (map[string]string, error) {
-	s, err := OpenSharer(p.Tools, SharedIndexes)
+	s, err := OpenSharer(p.tools, SharedIndexes)
 	if err := errors.Join(err, checkDiskSpace()); err != nil {
 		return nil, err
 	}
@@ -96,14 +104,14 @@ func (p peerSource) Refresh(ctx context.Context) (map[string]string, error) {
 }
 
 func (p peerSource) Download(ctx context.Context, pkg, dir string) error {
-	s, err := OpenSharer(p.Tools, SharedIndexes)
+	s, err := OpenSharer(p.tools, SharedIndexes)
 	if err := errors.Join(err, checkDiskSpace()); err != nil {
 		return err
 	}
 	return s.Download(ctx, pkg, dir)
 }
 
-func (t *Tools) notOnPeer(repository string) error {
+func notOnPeer(t *Tools, repository string) error {
 	if t.Snapshot != nil {
 		return fmt.Errorf("it does not have the repository %s; include this host in the next bundle or snapshot", repository)
 	}

@@ -64,7 +64,7 @@ func TestAptRejectsAnotherSuite(t *testing.T) {
 	s, err := OpenSharer(h.Tools, PeerView)
 	testcheck.NoError(t, err)
 	proposed := indexesIn(h.Path("/mirror/dists/proposed"), h.Path("/mirror/dists/proposed/main/binary-amd64"))
-	wanted := map[Target]bool{{"app", "all", "2"}: true}
+	wanted := map[Target]bool{{Name: "app", Arch: "all", Version: "2"}: true}
 
 	const rejection = `its index for the suite main is that of "proposed"`
 	_, err = s.ImportCurrent(t.Context(), proposed)
@@ -96,7 +96,7 @@ func TestEarlierDnfIndexesKeepSignatureCheck(t *testing.T) {
 	testcheck.NoError(t, err)
 
 	earlier := indexesIn(h.Path("/srv/earlier/repodata"))
-	wanted := map[Target]bool{{"app", NoArch, "2-1"}: true}
+	wanted := map[Target]bool{{Name: "app", Arch: NoArch, Version: "2-1"}: true}
 	contains(t, fmt.Sprint(s.ImportOld(t.Context(), earlier, wanted)), "failed verification")
 
 	h.sh("gpg -a --detach-sign srv/earlier/repodata/repomd.xml")
@@ -105,7 +105,7 @@ func TestEarlierDnfIndexesKeepSignatureCheck(t *testing.T) {
 	// The check also stays on if dnf has it from a file that fleet does not read.
 	h.write("/etc/dnf/dnf.conf", "")
 	s.View()
-	contains(t, fmt.Sprint(s.toolbox().Options["dnf"]), oldRepo+"1.repo_gpgcheck=1")
+	contains(t, fmt.Sprint(s.ViewTools().Options["dnf"]), "-fleet-old-1.repo_gpgcheck=1")
 }
 
 // oneLocation is a sharer whose indexes have one package.
@@ -122,12 +122,16 @@ func (s oneLocation) Locate(context.Context, map[Target]bool) ([]Location, error
 func TestFailedDownloadRemovesLeftoverPackage(t *testing.T) {
 	h := newTestHost(t, rockyLinux)
 	h.write("/repo/app.rpm", "older")
-	h.peers = func(context.Context, patchwire.Peer, pkgshare.Request) (io.ReadCloser, error) {
+	h.agent.peers = func(context.Context, patchwire.Peer, pkgshare.Request) (io.ReadCloser, error) {
 		return nil, errors.New("withheld")
 	}
 
-	app := Location{Target{"app", NoArch, "2-1"}, fileset.File{SHA256: fleet.Sum([]byte("newer")).String(), Size: 5}, h.Path("/repo/app.rpm")}
-	v := &viaPeers{sharer: oneLocation{at: app}, w: &worker{Tools: h.Tools}, peers: viaGateway, failed: map[Target]error{}}
+	app := Location{
+		Target: Target{Name: "app", Arch: NoArch, Version: "2-1"},
+		File:   fileset.File{SHA256: fleet.Sum([]byte("newer")).String(), Size: 5},
+		Path:   h.Path("/repo/app.rpm"),
+	}
+	v := &viaPeers{sharer: oneLocation{at: app}, w: &worker{tools: h.Tools, agent: h.agent}, peers: viaGateway, failed: map[Target]error{}}
 	contains(t, fmt.Sprint(v.Obtain(t.Context(), []Step{{Name: app.ID(), To: app.Version}}, false)), "withheld")
 
 	if _, err := os.Stat(app.Path); !errors.Is(err, fs.ErrNotExist) {

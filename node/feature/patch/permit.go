@@ -51,7 +51,7 @@ func permitter(dir string) func(context.Context, rpc.PatchBeginRequest) (rpc.Pat
 // awaitPermit returns the seconds for which the leader wants the services watched. It leaves half
 // of the timeout for the installation.
 func (w *worker) awaitPermit(ctx context.Context, drains bool) (watch int, _ error) {
-	if w.permitted == nil {
+	if w.agent.permitted == nil {
 		return 0, nil
 	}
 
@@ -65,7 +65,7 @@ func (w *worker) awaitPermit(ctx context.Context, drains bool) (watch int, _ err
 	began := time.Now()
 	lastWait := ""
 	for {
-		resp, err := w.permitted(ctx, req)
+		resp, err := w.agent.permitted(ctx, req)
 		switch {
 		case err != nil:
 			return 0, err
@@ -77,7 +77,7 @@ func (w *worker) awaitPermit(ctx context.Context, drains bool) (watch int, _ err
 			return 0, fmt.Errorf("half of the timeout passed while waiting for %s", resp.Wait)
 		case resp.Wait != lastWait:
 			lastWait = resp.Wait
-			fmt.Fprintln(w.Log, "waiting for", lastWait)
+			fmt.Fprintln(w.tools.Log, "waiting for", lastWait)
 		}
 
 		if !sleep.For(ctx, permitRetry) {

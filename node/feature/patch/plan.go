@@ -60,7 +60,7 @@ func NewStep(id, from, to string, compare func(a, b string) int) Step {
 // Target is the version that a step installs or removes.
 func (s Step) Target() Target {
 	name, arch := SplitID(s.Name)
-	return Target{name, arch, cmp.Or(s.To, s.From)}
+	return Target{Name: name, Arch: arch, Version: cmp.Or(s.To, s.From)}
 }
 
 func (s Step) String() string {
@@ -190,13 +190,15 @@ func (w *worker) planner(ctx context.Context, plan *Plan) func([]Patch) error {
 
 // AbsentError is a version that cannot be obtained.
 type AbsentError struct {
-	Target
-	error
+	Target Target
+	Err    error
 }
+
+func (e AbsentError) Error() string { return e.Err.Error() }
 
 // WhyAbsent returns an explanation if err means that version t is unavailable, and otherwise "".
 func WhyAbsent(err error, t Target) string {
-	if e, ok := errors.AsType[AbsentError](err); ok && e.SameVersion(t) {
+	if e, ok := errors.AsType[AbsentError](err); ok && e.Target.SameVersion(t) {
 		return err.Error()
 	}
 
@@ -208,7 +210,7 @@ func WhyAbsent(err error, t Target) string {
 }
 
 func NotOffered(t Target) error {
-	return AbsentError{t, fmt.Errorf("no cache, peer or repository has version %s", t.Version)}
+	return AbsentError{Target: t, Err: fmt.Errorf("no cache, peer or repository has version %s", t.Version)}
 }
 
 // matchesNothing reports whether the order names patches, and the host has none of them.

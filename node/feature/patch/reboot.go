@@ -103,7 +103,7 @@ func (w *worker) expectReboot(ctx context.Context, steps []Step) (why []string, 
 		if s.To != "" && bootPackage.MatchString(t.Name) && !toolPackage.MatchString(t.Name) {
 			boot = append(boot, t.Name)
 		}
-		old := Target{t.Name, t.Arch, s.From}
+		old := Target{Name: t.Name, Arch: t.Arch, Version: s.From}
 		if i := slices.IndexFunc(w.found.Packages, func(p Package) bool { return p.SameVersion(old) }); i >= 0 {
 			replaced = append(replaced, w.found.Packages[i].Target)
 		}
@@ -135,7 +135,7 @@ func (w *worker) programsUsing(files []string) (programs []string) {
 		}
 	}
 
-	for _, c := range inventory.RunningCode(w.Path("/")) {
+	for _, c := range inventory.RunningCode(w.tools.Path("/")) {
 		if libraries[strings.TrimPrefix(c.Path, "/usr")] {
 			programs = append(programs, c.Program)
 		}

@@ -32,7 +32,7 @@ func TargetsWithout(lines, other []string) (all []Target) {
 		if _, both := slices.BinarySearch(other, line); !both {
 			id, version, _ := strings.Cut(line, " ")
 			name, arch := SplitID(id)
-			all = append(all, Target{name, arch, version})
+			all = append(all, Target{Name: name, Arch: arch, Version: version})
 		}
 	}
 	return all
@@ -68,7 +68,7 @@ func (w *worker) record(ctx context.Context, open *Run) {
 			done := HasInstalled(packages, t) == shouldHave
 			changed := slices.ContainsFunc(added, t.SameVersion) || slices.ContainsFunc(gone, t.SameVersion)
 			if changed {
-				old := Target{t.Name, t.Arch, s.From}
+				old := Target{Name: t.Name, Arch: t.Arch, Version: s.From}
 				added = slices.DeleteFunc(added, t.SameVersion)
 				gone = slices.DeleteFunc(gone, old.SameVersion)
 			} else if done {
@@ -131,7 +131,7 @@ func StepsBetween(gone, added []Target, compare func(a, b string) int) (steps []
 // recordReboot completes the changes of a run that is ending. Until then they are not
 // reported, so that each is reported in one form only.
 func (w *worker) recordReboot(open *Run) {
-	rebooted := open.Restarts && !w.Booted().Before(open.Began)
+	rebooted := open.Restarts && !w.tools.Booted().Before(open.Began)
 	w.r.Rebooted = rebooted && open.Order.Command == w.o.Command
 
 	for i := range w.saved.Changes {

@@ -31,7 +31,7 @@ func ParseTarget(line string) (Target, error) {
 	if m == nil {
 		return Target{}, fmt.Errorf("invalid package version %.100q", line)
 	}
-	return Target{m[1], m[2], m[3]}, nil
+	return Target{Name: m[1], Arch: m[2], Version: m[3]}, nil
 }
 
 // PlatformOf names the release and main architecture of a host with these packages

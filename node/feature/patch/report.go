@@ -139,8 +139,8 @@ func (p summary) Collect(ctx context.Context) (inventoryspec.Content, error) {
 		return inventoryspec.Rows([]inventoryspec.PatchSummary{}), err
 	}
 
-	p.watch.Windows = ThisWindows()
-	s.Last.Stale = p.watch.stale(ctx, s, inventory.PackagesStamp(p.watch.Path("/")), time.Now())
+	p.watch.tools.Windows = ThisWindows()
+	s.Last.Stale = p.watch.stale(ctx, s, inventory.PackagesStamp(p.watch.tools.Path("/")), time.Now())
 	return inventoryspec.Rows([]inventoryspec.PatchSummary{s.summary()}), nil
 }
 
@@ -193,12 +193,12 @@ func (s *Saved) summary() inventoryspec.PatchSummary {
 		row.Snapshot = r.Snapshot.Name
 		row.SnapshotTime = r.Snapshot.Created
 	}
-	r.countNonCompliant(&row)
+	countNonCompliant(r, &row)
 	return row
 }
 
 // countNonCompliant fills in the row's NonCompliant columns. A patch can count as both critical and security.
-func (r *Report) countNonCompliant(row *inventoryspec.PatchSummary) {
+func countNonCompliant(r *Report, row *inventoryspec.PatchSummary) {
 	var critical, secure, other int
 	for _, p := range r.Patches {
 		if p.State.Compliant() {

@@ -151,7 +151,7 @@ func TestReadDescription(t *testing.T) {
 	for name, output := range map[string]string{
 		"empty": "", "truncated": good[:len(good)/2],
 		"other setting": packDescription(bytes.Replace(text, []byte(AptValidity), []byte("Dir"), 1)),
-		"too large":     packDescription(append(bytes.Repeat([]byte(" "), maxRead), text...)),
+		"too large":     packDescription(append(bytes.Repeat([]byte(" "), maxDescription), text...)),
 	} {
 		if _, err := ReadDescription(strings.NewReader(output)); err == nil {
 			t.Errorf("%s: accepted", name)

@@ -66,7 +66,7 @@ func rpmManager(t *Tools, r OSRelease) Manager {
 const rpmFormat = `%{NAME}\t%{ARCH}\t%|EPOCH?{%{EPOCH}:}|%{VERSION}-%{RELEASE}\t%{INSTALLTIME}\t%{VENDOR}\n`
 
 func rpmTarget(name, arch, version string) Target {
-	return Target{name, arch, strings.TrimPrefix(version, "0:")}
+	return Target{Name: name, Arch: arch, Version: strings.TrimPrefix(version, "0:")}
 }
 
 // nevras formats targets as full NEVRA package specs, so that each matches exactly one version.

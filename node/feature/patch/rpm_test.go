@@ -147,7 +147,9 @@ func TestRPMEvidence(t *testing.T) {
 		wantUnknown(t, h.scan("ApprovalRules: [{Repository: updates, EnableNonSecurity: true}]"), "cannot refresh", "updates")
 
 		h.sh("dd if=/dev/zero of=var/lib/rpm/rpmdb.sqlite bs=4096 seek=1 count=1 conv=notrunc; rpm -qa")
-		_, err := (&rpm{Tools: h.Tools}).Installed(t.Context())
+		m, _, err := Open(h.Tools)
+		testcheck.NoError(t, err)
+		_, err = m.Installed(t.Context())
 		wantPart(t, fmt.Sprint(err), "cannot read the rpm database")
 	})
 }

@@ -65,7 +65,7 @@ func newRPMHost(t *testing.T, osRelease, packages string) *rpmHost {
 	for line := range strings.Lines("host release 9-1; native; Provides: system-release\n" + strings.TrimSpace(packages)) {
 		tags := strings.Split(strings.TrimSpace(line), "; ")
 		w := strings.Fields(tags[0])
-		p, text, post, fixed := Target{w[1], NoArch, w[2]}, "", "", []string{}
+		p, text, post, fixed := Target{Name: w[1], Arch: NoArch, Version: w[2]}, "", "", []string{}
 		for _, tag := range tags[1:] {
 			if rest, ok := strings.CutPrefix(tag, "fix "); ok {
 				fixed = strings.Fields(rest)
@@ -92,7 +92,7 @@ func newRPMHost(t *testing.T, osRelease, packages string) *rpmHost {
 		specs[versions[p.Name]] += fmt.Sprintf("%%package -n %s\nSummary: s\nVersion: %s\nRelease: %s\n%s%%description -n %[1]s\n%%files -n %[1]s\n", p.Name, version, release, text) + post
 		versions[p.Name]++
 		for place := range strings.SplitSeq(w[0], ",") {
-			files[place] += " built/" + p.Arch + "/" + rpmLabels([]Target{p})[0] + ".rpm"
+			files[place] += " built/" + p.Arch + "/" + RPMLabel(p) + ".rpm"
 			if len(fixed) > 0 {
 				advisories[strings.Replace(place, "pruned", "updates", 1)] += advisoryXML(p, fixed[0], fixed[1], "")
 			}

@@ -102,7 +102,7 @@ func (w *worker) transact(ctx context.Context, req InstallRequest) error {
 	}
 
 	ctx = context.WithoutCancel(ctx)
-	output, err := w.Capture(func() error { return w.m.Install(ctx, req) })
+	output, err := w.tools.Capture(func() error { return w.m.Install(ctx, req) })
 	if t, ok := errors.AsType[*ExitError](err); ok && (t.Code < 0 || t.Code > 128) { // killed
 		w.interrupted(ctx)
 	}
@@ -121,7 +121,7 @@ func (t *Tools) Capture(f func() error) (string, error) {
 	t.Log = WriterFunc(func(b []byte) (int, error) {
 		mu.Lock()
 		defer mu.Unlock()
-		if len(output) < maxRead {
+		if len(output) < MaxRead {
 			output = append(output, b...)
 		}
 		return log.Write(b)

@@ -31,9 +31,9 @@ func (w *worker) script(ctx context.Context, name string, lines []string, env ..
 	defer cancel()
 
 	text := strings.Join(lines, "\n") + "\n"
-	shell := *w.Tools // a copy, so that env does not reach other programs
+	shell := *w.tools // a copy, so that env does not reach other programs
 	shell.Env = slices.Concat(shell.Env, env)
-	if w.Windows != nil {
+	if w.tools.Windows != nil {
 		return shell.RunPowerShell(ctx, filepath.Join(w.o.Dir, name+".ps1"), text)
 	}
 

@@ -11,18 +11,18 @@ import (
 	"fleet/node/system/service"
 )
 
-func (t *Tools) services() service.Client {
+func serviceClient(t *Tools) service.Client {
 	return func(ctx context.Context, program string, args ...string) (string, error) {
 		return t.Read(ctx, append([]string{program}, args...)...)
 	}
 }
 
 // runningServices returns the running services, or nil on a host without systemd.
-func (t *Tools) runningServices(ctx context.Context) ([]string, error) {
+func runningServices(ctx context.Context, t *Tools) ([]string, error) {
 	if t.Find("systemctl") == "" {
 		return nil, nil
 	}
-	all, err := t.services().RunningServices(ctx)
+	all, err := serviceClient(t).RunningServices(ctx)
 	if FailedWith(err, "not been booted with systemd", "Failed to connect to bus") {
 		return nil, nil
 	}
@@ -37,7 +37,7 @@ const (
 
 // awaitServices waits until the named services have all run for stableFor without a restart,
 // and returns those that do not.
-func (t *Tools) awaitServices(ctx context.Context, names []string, stableFor time.Duration) (stopped []string, err error) {
+func awaitServices(ctx context.Context, t *Tools, names []string, stableFor time.Duration) (stopped []string, err error) {
 	if len(names) == 0 {
 		return nil, nil
 	}
@@ -47,7 +47,7 @@ func (t *Tools) awaitServices(ctx context.Context, names []string, stableFor tim
 	before := map[string]string{}
 	for {
 		var restarts map[string]string
-		stopped, restarts, err = t.stoppedServices(ctx, names)
+		stopped, restarts, err = stoppedServices(ctx, t, names)
 		if err != nil {
 			return nil, err
 		}
@@ -81,15 +81,15 @@ func (t *Tools) awaitServices(ctx context.Context, names []string, stableFor tim
 	}
 }
 
-func (t *Tools) showUnits(ctx context.Context, names []string) (map[string]service.Unit, error) {
+func showUnits(ctx context.Context, t *Tools, names []string) (map[string]service.Unit, error) {
 	const properties = "Id,ActiveState,SubState,BusName,TriggeredBy,Transient,LoadState,NRestarts,Type,BindsTo,UnitFileState,Restart,ExecMainCode"
-	return t.services().ShowAll(ctx, properties, names)
+	return serviceClient(t).ShowAll(ctx, properties, names)
 }
 
 // stoppedServices returns the named services that are down, as "NAME (STATE)", and how often
 // each has restarted.
-func (t *Tools) stoppedServices(ctx context.Context, names []string) (stopped []string, restarts map[string]string, _ error) {
-	units, err := t.showUnits(ctx, names)
+func stoppedServices(ctx context.Context, t *Tools, names []string) (stopped []string, restarts map[string]string, _ error) {
+	units, err := showUnits(ctx, t, names)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -100,7 +100,7 @@ func (t *Tools) stoppedServices(ctx context.Context, names []string) (stopped []
 			sockets = append(sockets, strings.Fields(u["TriggeredBy"])...)
 		}
 	}
-	triggers, err := t.showUnits(ctx, sockets)
+	triggers, err := showUnits(ctx, t, sockets)
 
 	restarts = map[string]string{}
 	for name, u := range units {
@@ -156,9 +156,9 @@ func serviceNames(stopped []string) (names []string) {
 
 // stillFailing returns the services of a report that are still down, unless an operator has
 // reset, stopped or disabled them.
-func (t *Tools) stillFailing(ctx context.Context, stopped []string) []string {
-	still, _, err := t.stoppedServices(ctx, serviceNames(stopped))
-	units, unread := t.showUnits(ctx, serviceNames(still))
+func stillFailing(ctx context.Context, t *Tools, stopped []string) []string {
+	still, _, err := stoppedServices(ctx, t, serviceNames(stopped))
+	units, unread := showUnits(ctx, t, serviceNames(still))
 	if err != nil || unread != nil {
 		return stopped // nothing better is known
 	}

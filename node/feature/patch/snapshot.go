@@ -68,8 +68,6 @@ type Snapshot struct {
 	Problem string          `json:"Problem,omitempty"` // why the step has no snapshot, although it must use one
 }
 
-func (s *Snapshot) skips(id, url string) bool { return s != nil && snapshot.Skips(s.Skip, id, url) }
-
 // UseSnapshot returns the snapshot that a step names, or else the host's default. It is nil if
 // the step uses the host's repositories. Until stop is called, a worker in the step's directory
 // can read it.
@@ -272,7 +270,7 @@ func (v *viaPeers) Resolve(ctx context.Context, req InstallRequest) ([]Step, err
 
 // CheckCarried returns an absentError if a step needs a package that the snapshot lacks.
 func (v *viaPeers) CheckCarried(ctx context.Context, steps []Step, downgrade bool) error {
-	if v.w.Snapshot == nil {
+	if v.w.o.Snapshot == nil {
 		return nil
 	}
 
@@ -281,7 +279,7 @@ func (v *viaPeers) CheckCarried(ctx context.Context, steps []Step, downgrade boo
 		if s.To == "" || v.carried[t] {
 			continue
 		}
-		if downgrade && v.w.cachedFile(t) != "" {
+		if downgrade && CachedFile(v.w.tools, t) != "" {
 			continue
 		}
 
@@ -291,7 +289,7 @@ func (v *viaPeers) CheckCarried(ctx context.Context, steps []Step, downgrade boo
 		}
 		if len(index.Files) == 0 {
 			const remedy = "include this host or --add the package in the next bundle or snapshot"
-			return AbsentError{t, fmt.Errorf("%s does not have %s; %s", v.peers[0], t.Line(), remedy)}
+			return AbsentError{Target: t, Err: fmt.Errorf("%s does not have %s; %s", v.peers[0], t.Line(), remedy)}
 		}
 		v.carried[t] = true
 	}

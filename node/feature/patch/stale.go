@@ -10,7 +10,7 @@ import (
 // packageWatch tells whether a stored report still describes the host. Only the
 // inventory's collector uses it, one call at a time.
 type packageWatch struct {
-	*Tools
+	tools         *Tools
 	stamp, digest string // identify the package database when it was last read
 }
 
@@ -29,16 +29,16 @@ func (p *packageWatch) stale(ctx context.Context, s *Saved, stamp string, now ti
 		return ""
 	case s.Last.Snapshot.Expired(now) != "":
 		return s.Last.Snapshot.Expired(now)
-	case ranOldCode && p.Booted().After(s.Last.Ended):
+	case ranOldCode && p.tools.Booted().After(s.Last.Ended):
 		return "the host has rebooted since the scan" + remedy
-	case p.Windows != nil && p.Windows.Build != s.Packages:
+	case p.tools.Windows != nil && p.tools.Windows.Build != s.Packages:
 		return "the Windows build has changed since the scan" + remedy
-	case p.Windows != nil: // on Windows, listing the installed updates would require a full scan
+	case p.tools.Windows != nil: // on Windows, listing the installed updates would require a full scan
 		return approved
 	}
 
 	if stamp != p.stamp || stamp == "" {
-		m, _, err := Open(p.Tools)
+		m, _, err := Open(p.tools)
 		var packages []Package
 		if err == nil {
 			packages, err = m.Installed(ctx)

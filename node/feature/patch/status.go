@@ -27,6 +27,9 @@ const stallTime = 5 * time.Minute
 // and is rewritten for any output.
 const progressFile = "progress"
 
+// progressTail is how many bytes from the end of the output are searched for that line.
+const progressTail = 4 << 10
+
 // packageProgress matches a package manager's progress lines. rpm's verbs, such as
 // "Installing", match only with a counter or a colon, because the scripts of Debian packages
 // print the same words.
@@ -47,7 +50,7 @@ func LastStep(output string) string {
 // track runs a transaction and keeps progressFile up to date.
 func (w *worker) track(f func() error) error {
 	path := filepath.Join(w.o.Dir, progressFile)
-	tail := &process.Buffer{Limit: maxError, Tail: true}
+	tail := &process.Buffer{Limit: progressTail, Tail: true}
 	step := "the start of the transaction"
 
 	var mu sync.Mutex // stdout and stderr arrive concurrently
@@ -60,13 +63,13 @@ func (w *worker) track(f func() error) error {
 	}
 	update(nil)
 
-	log := w.Log
-	w.Log = WriterFunc(func(b []byte) (int, error) {
+	log := w.tools.Log
+	w.tools.Log = WriterFunc(func(b []byte) (int, error) {
 		update(b)
 		return log.Write(b)
 	})
 	defer func() {
-		w.Log = log
+		w.tools.Log = log
 		_ = os.Remove(path) // a leftover file is ignored once the lock is released
 	}()
 	return f()
@@ -95,7 +98,7 @@ func (p *Part) answerState(ctx context.Context, req *rpc.PatchStateRequest) (*rp
 	resp := &rpc.PatchStateResponse{Trouble: s.Trouble}
 	resp.Waiting, _ = p.host.Pending(req.Command)
 	if s.Last != nil && s.Trouble != "" {
-		stopped, _, err := new(Tools).stoppedServices(ctx, serviceNames(s.Last.Stopped))
+		stopped, _, err := stoppedServices(ctx, new(Tools), serviceNames(s.Last.Stopped))
 		resp.ServiceDown = err != nil || len(stopped) > 0
 	}
 
@@ -143,8 +146,8 @@ func (w *worker) servicesLeftDown(ctx context.Context) ([]string, error) {
 
 	known := serviceNames(slices.Concat(reported, w.r.Stopped))
 	unchecked := slices.DeleteFunc(slices.Clone(w.saved.Unchecked), func(name string) bool { return slices.Contains(known, name) })
-	down, _, err := w.stoppedServices(ctx, unchecked)
-	return Union(down, w.stillFailing(ctx, reported)), err
+	down, _, err := stoppedServices(ctx, w.tools, unchecked)
+	return Union(down, stillFailing(ctx, w.tools, reported)), err
 }
 
 // settleServices adds the services that earlier installations left down to the report.

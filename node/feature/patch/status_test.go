@@ -48,7 +48,7 @@ func TestChecksOutlastCancellation(t *testing.T) {
 		}
 		return len(b), nil
 	})
-	r, _ := work(ctx, h.Tools, Order{Operation: Install, Command: "c", Dir: h.Path("/state"), Health: []string{"test ! -e " + h.Path("/sick")}})
+	r, _ := work(ctx, h.Tools, h.agent, Order{Operation: Install, Command: "c", Dir: h.Path("/state"), Health: []string{"test ! -e " + h.Path("/sick")}})
 	same(t, "result", r.Problem(), errStopped.Error())
 
 	service("failed")

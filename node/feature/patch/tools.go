@@ -12,11 +12,10 @@ import (
 	"strings"
 	"time"
 
-	"fleet/node/feature/pkgshare"
 	"fleet/node/fleet"
 	"fleet/node/lib/lazyregexp"
 	"fleet/node/lib/sleep"
-	"fleet/node/peer/rpc"
+	"fleet/node/spec/snapshot"
 	"fleet/node/system/process"
 	"fleet/node/system/wua"
 )
@@ -27,22 +26,27 @@ type Tools struct {
 	Env  []string
 	Root string // file system root; empty except in tests and exports
 
-	Foreign  bool      // root imitates another host, and the programs are this machine's
-	Snapshot *Snapshot // replaces the repositories; may be nil
+	Foreign  bool           // Root imitates another host, and the programs are this machine's
+	Snapshot *SnapshotScope // nil unless a snapshot replaces the repositories
 
 	Options map[string][]string // first arguments, by program
 	WorkDir string
-	peers   pkgshare.Fetch
 	Windows *WindowsHost // nil on other systems
+}
 
-	// permitted asks the leader for permission to install. It may be nil.
-	permitted func(context.Context, rpc.PatchBeginRequest) (rpc.PatchBeginResponse, error)
+// SnapshotScope is the date and the repositories that a snapshot covers.
+type SnapshotScope struct {
+	Created time.Time
+	Skip    []string // see snapshot.Skips
+}
+
+// Skips reports whether the snapshot leaves out a repository. s may be nil.
+func (s *SnapshotScope) Skips(id, url string) bool {
+	return s != nil && snapshot.Skips(s.Skip, id, url)
 }
 
 // Path locates a file of the host.
 func (t *Tools) Path(name string) string { return filepath.Join(t.Root, name) }
-
-func (t *Tools) toolbox() *Tools { return t }
 
 // programs is the search path for system programs.
 var programs = []string{"/usr/local/sbin", "/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"}
@@ -81,7 +85,7 @@ var batchEnv = []string{
 }
 
 const (
-	maxRead    = 64 << 20 // bytes of a program's output that are read
+	MaxRead    = 64 << 20 // bytes of a program's output that are read
 	maxError   = 4 << 10  // bytes from the end of stderr that go into an error
 	maxSummary = 600      // bytes of an errorSummary
 )
@@ -115,7 +119,7 @@ func (t *Tools) Read(ctx context.Context, args ...string) (string, error) {
 // and still exit with 0.
 func (t *Tools) ReadBoth(ctx context.Context, args ...string) (stdout, stderr string, err error) {
 	err = RetryWhileLocked(ctx, func() error {
-		stdout, stderr, err = t.start(ctx, maxRead, nil, args...)
+		stdout, stderr, err = t.start(ctx, MaxRead, nil, args...)
 		return err
 	})
 	return stdout, stderr, err

@@ -109,7 +109,7 @@ func (tx *transaction) providers(ctx context.Context, n Named, steps []Step) str
 
 // allows rejects changes to held packages, and removals that were not requested.
 func (tx *transaction) allows(steps []Step) error {
-	saved, err := Load(tx.Dir)
+	undone, err := tx.Undone()
 	if err != nil {
 		return err
 	}
@@ -120,7 +120,7 @@ func (tx *transaction) allows(steps []Step) error {
 		switch {
 		case IsHeld(tx.installed, t):
 			return fmt.Errorf("cannot %s: the package is held (see apt-mark unhold)", s)
-		case s.Action == Upgrade && saved.Undone[s.Name] == s.To:
+		case s.Action == Upgrade && undone[s.Name] == s.To:
 			return fmt.Errorf("cannot %s: that was %s", s, UndoneReason)
 		case s.Action != Remove:
 			continue
@@ -390,9 +390,9 @@ func (tx *transaction) commit(ctx context.Context, plan []Step) error {
 		tx.removes = false
 	}
 
-	m := tx.m
+	repair := tx.m.RepairDatabase
 	if tx.via != nil {
-		m = tx.via
+		repair = tx.via.RepairDatabase
 		if len(plan) > 0 {
 			if err := tx.via.Obtain(ctx, plan, false); err != nil {
 				return err
@@ -410,7 +410,7 @@ func (tx *transaction) commit(ctx context.Context, plan []Step) error {
 	}
 	ctx = context.WithoutCancel(ctx)
 	if tx.repairs(plan) {
-		if err := m.RepairDatabase(ctx, tx.allows); err != nil {
+		if err := repair(ctx, tx.allows); err != nil {
 			return err
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"fleet/node/lib/lazyregexp"
+	"fleet/node/lib/pkgversion"
 	"fleet/node/spec/definition"
 )
 
@@ -22,7 +23,7 @@ const UndoneReason = "undone; see fleet patch release"
 func (w *worker) releaseHolds() {
 	for _, id := range slices.Sorted(maps.Keys(w.saved.Undone)) {
 		name, arch := SplitID(id)
-		t := Target{name, arch, w.saved.Undone[id]}
+		t := Target{Name: name, Arch: arch, Version: w.saved.Undone[id]}
 		if MatchesList(w.o.Release, t, nil) {
 			delete(w.saved.Undone, id)
 			w.r.Released = append(w.r.Released, t.Line())
@@ -165,12 +166,12 @@ func (w *worker) takenOver(ctx context.Context, plan *Plan) map[string]string {
 			continue
 		}
 
-		replaces, err := w.Read(ctx, "dpkg-query", "-Wf", "${Replaces}", aptName(added.Target()))
+		replaces, err := DebReplaces(ctx, w.tools, added.Target())
 		for _, s := range plan.Steps {
 			if s.Action != Downgrade {
 				continue
 			}
-			if w.found.inRelations(replaces, s.Target()) {
+			if InDebRelations(replaces, s.Target()) {
 				taken[s.Name] = added.Name + ", which the run added, has taken over some of its files; downgrade and remove them by hand"
 			} else if err != nil {
 				taken[s.Name] = fmt.Sprintf("cannot check whether %s has taken over its files: %v", added.Name, err)
@@ -180,14 +181,14 @@ func (w *worker) takenOver(ctx context.Context, plan *Plan) map[string]string {
 	return taken
 }
 
-// inRelations reports whether t satisfies one of the relations in a deb's control field.
-func (f *Found) inRelations(field string, t Target) bool {
+// InDebRelations reports whether t satisfies one of the relations in a deb's control field.
+func InDebRelations(field string, t Target) bool {
 	for _, m := range debRelation.FindAllStringSubmatch(field, -1) {
 		name, operator, version := m[1], m[2], m[3]
 		if name != t.Name {
 			continue
 		}
-		if operator == "" || operatorAccepts(operator, f.Compare(t.Version, version)) {
+		if operator == "" || operatorAccepts(operator, pkgversion.Deb(t.Version, version)) {
 			return true
 		}
 	}
@@ -213,8 +214,8 @@ func (w *worker) undoProblem() error {
 	return nil
 }
 
-// cachedFile returns the file of a version in the cache of apt or dnf, or "".
-func (t *Tools) cachedFile(v Target) string {
+// CachedFile returns the file of a version in the cache of apt or dnf, or "".
+func CachedFile(t *Tools, v Target) string {
 	if v.Arch == "" {
 		return ""
 	}
@@ -238,4 +239,9 @@ func (t *Tools) cachedFile(v Target) string {
 func debFile(t Target) string {
 	quote := strings.NewReplacer("_", "%5f", ":", "%3a").Replace
 	return quote(t.Name) + "_" + quote(t.Version) + "_" + quote(t.Arch) + ".deb"
+}
+
+// DebReplaces returns the Replaces field of an installed deb.
+func DebReplaces(ctx context.Context, t *Tools, deb Target) (string, error) {
+	return t.Read(ctx, "dpkg-query", "-Wf", "${Replaces}", aptName(deb))
 }

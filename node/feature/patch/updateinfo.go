@@ -134,7 +134,7 @@ func (e *errata) add(a *advisory, c *catalog, installed map[string][]*Package) {
 	for _, list := range a.Collections {
 		module := list.Module
 		for _, p := range list.Packages {
-			t := Target{p.Name, cmp.Or(p.Arch, NoArch), joinEVR(p.Epoch, p.Version, p.Release)}
+			t := Target{Name: p.Name, Arch: cmp.Or(p.Arch, NoArch), Version: joinEVR(p.Epoch, p.Version, p.Release)}
 			isSource := t.Arch == "src" || t.Arch == "nosrc"
 			knownName := len(installed[t.Name]) > 0 || len(c.byName[t.Name]) > 0
 			if isSource || !knownName {

@@ -15,7 +15,7 @@ import (
 	"fleet/node/lib/testcheck"
 )
 
-var sampleUpdateinfo = "<updates>" + advisoryXML(Target{"app", NoArch, "2-1"}, "low", "CVE-2020-1", "") + "</updates>"
+var sampleUpdateinfo = "<updates>" + advisoryXML(Target{Name: "app", Arch: NoArch, Version: "2-1"}, "low", "CVE-2020-1", "") + "</updates>"
 
 func TestUpdateinfoFiles(t *testing.T) {
 	testcheck.Long(t)
@@ -53,7 +53,7 @@ func TestUpdateinfoDates(t *testing.T) {
 
 // The host has app 1 of stream "on", context "ours", and is offered app 3.
 func TestUpdateinfoModules(t *testing.T) {
-	version := func(v string) Target { return Target{"app", NoArch, v + "-1.module"} }
+	version := func(v string) Target { return Target{Name: "app", Arch: NoArch, Version: v + "-1.module"} }
 	entry := func(v, id, stream, context string) string {
 		return advisoryXML(version(v), "low", id, fmt.Sprintf(`<module name="m" stream=%q context=%q/>`, stream, context))
 	}

@@ -44,15 +44,15 @@ const (
 // usePeers replaces the worker's manager if the order names peers or a snapshot.
 func (w *worker) usePeers() (cleanup func(), err error) {
 	peers := w.o.Via
-	w.Snapshot = w.o.Snapshot
-	if w.Snapshot != nil {
-		peers = []patchwire.Peer{snapshotPeer(w.Snapshot)}
+	if snapshot := w.o.Snapshot; snapshot != nil {
+		w.tools.Snapshot = &SnapshotScope{Created: snapshot.Created, Skip: snapshot.Skip}
+		peers = []patchwire.Peer{snapshotPeer(snapshot)}
 	}
 	if len(peers) == 0 {
 		return func() {}, nil
 	}
 
-	s, err := OpenSharer(w.Tools, PeerView)
+	s, err := OpenSharer(w.tools, PeerView)
 	if err != nil {
 		return nil, err
 	}
@@ -110,7 +110,7 @@ func (v *viaPeers) anyPeer(try func(patchwire.Peer) error) error {
 var errNoOldIndex = errors.New("no peer has downloaded this version")
 
 func (v *viaPeers) UpdateLists(ctx context.Context) error {
-	if s := v.w.Snapshot; s != nil && s.Problem != "" {
+	if s := v.w.o.Snapshot; s != nil && s.Problem != "" {
 		return errors.Join(errors.New(s.Problem), v.removeView())
 	}
 
@@ -121,7 +121,7 @@ func (v *viaPeers) UpdateLists(ctx context.Context) error {
 	}
 
 	// Remove outdated index files. If no peer listed any, keep them all for the next attempt.
-	for _, path := range MatchingFiles(v.w.Path(peerIndexes + "/*")) {
+	for _, path := range MatchingFiles(v.w.tools.Path(peerIndexes + "/*")) {
 		if len(v.used) > 0 && !v.used[filepath.Base(path)] {
 			err = errors.Join(err, os.Remove(path))
 		}
@@ -129,7 +129,7 @@ func (v *viaPeers) UpdateLists(ctx context.Context) error {
 	return err
 }
 
-func (v *viaPeers) removeView() error { return rmtree.All(v.w.Path(PeerView)) }
+func (v *viaPeers) removeView() error { return rmtree.All(v.w.tools.Path(PeerView)) }
 
 // importFrom replaces the view with a peer's current indexes. A failure leaves no view, so that
 // a scan cannot use outdated or rejected indexes.
@@ -143,7 +143,7 @@ func (v *viaPeers) importFrom(ctx context.Context, peer patchwire.Peer) error {
 		return errors.Join(err, v.removeView())
 	}
 
-	if v.w.Snapshot != nil {
+	if v.w.o.Snapshot != nil {
 		return nil // an operator has chosen the snapshot, however old
 	}
 	if err := v.checkDates(dates); err != nil {
@@ -232,7 +232,7 @@ func (v *viaPeers) addOldVersions(ctx context.Context) error {
 
 // index asks a peer for the index files that list a version, or for its current ones if pkg is empty.
 func (v *viaPeers) index(ctx context.Context, peer patchwire.Peer, pkg string) (*pkgshare.Index, error) {
-	r, err := v.w.peers(ctx, peer, pkgshare.Request{Package: pkg})
+	r, err := v.w.agent.peers(ctx, peer, pkgshare.Request{Package: pkg})
 	if err != nil {
 		return nil, err
 	}
@@ -247,7 +247,7 @@ func (v *viaPeers) getter(ctx context.Context, peer patchwire.Peer, index *pkgsh
 			return false, nil
 		}
 
-		kept := v.w.Path(peerIndexes + "/" + file.SHA256)
+		kept := v.w.tools.Path(peerIndexes + "/" + file.SHA256)
 		v.used[file.SHA256] = true
 		if err := v.receive(ctx, peer, "", file, kept); err != nil {
 			return false, err
@@ -277,7 +277,7 @@ func (v *viaPeers) receive(ctx context.Context, peer patchwire.Peer, pkg string,
 		return err
 	}
 
-	r, err := v.w.peers(ctx, peer, pkgshare.Request{Package: pkg, Digest: digest})
+	r, err := v.w.agent.peers(ctx, peer, pkgshare.Request{Package: pkg, Digest: digest})
 	if err != nil {
 		return err
 	}
@@ -332,7 +332,7 @@ func (v *viaPeers) Obtain(ctx context.Context, steps []Step, downgrade bool) err
 		if s.To == "" || v.stored[t] != nil {
 			continue
 		}
-		if downgrade && v.w.cachedFile(t) != "" {
+		if downgrade && CachedFile(v.w.tools, t) != "" {
 			continue
 		}
 		wanted[t] = true
@@ -365,9 +365,9 @@ func (v *viaPeers) Obtain(ctx context.Context, steps []Step, downgrade bool) err
 	for _, s := range steps {
 		if t := s.Target(); wanted[t] && v.stored[t] == nil {
 			cause := cmp.Or(failures[t], errors.New("from the peer's indexes"))
-			err = AbsentError{t, fmt.Errorf("cannot get %s %w", t.Line(), cause)}
+			err = AbsentError{Target: t, Err: fmt.Errorf("cannot get %s %w", t.Line(), cause)}
 			v.failed[t] = err
-			fmt.Fprintln(v.w.Log, err)
+			fmt.Fprintln(v.w.tools.Log, err)
 		}
 	}
 	return err

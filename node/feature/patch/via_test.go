@@ -26,7 +26,7 @@ var viaGateway = []patchwire.Peer{"gateway"}
 func (h *testHost) usePeer(peer *testHost) {
 	server := newShareServer(*peer.Tools)
 	var first []byte
-	h.peers = func(ctx context.Context, name patchwire.Peer, req pkgshare.Request) (io.ReadCloser, error) {
+	h.agent.peers = func(ctx context.Context, name patchwire.Peer, req pkgshare.Request) (io.ReadCloser, error) {
 		var b bytes.Buffer
 		err := server.Serve(ctx, fleet.CommandID(fmt.Sprint(h.commands)), req, &b)
 		answer := b.Bytes()
@@ -130,10 +130,10 @@ func TestViaApt(t *testing.T) {
 
 // importUnverified counts the versions that an old index adds although it fails verification.
 func importUnverified(h *aptHost) int {
-	ctx, w := h.t.Context(), &worker{Tools: h.Tools, o: Order{Via: viaGateway}}
+	ctx, w := h.t.Context(), &worker{tools: h.Tools, agent: h.agent, o: Order{Via: viaGateway}}
 	_, err := w.usePeers()
 	testcheck.NoError(h.t, err)
-	v, wanted := w.m.(*viaPeers), map[Target]bool{{"lib", "all", "1"}: true}
+	v, wanted := w.m.(*viaPeers), map[Target]bool{{Name: "lib", Arch: "all", Version: "1"}: true}
 	index, err := v.index(ctx, "gateway", "lib.all 1")
 	testcheck.NoError(h.t, err)
 	contains(h.t, fmt.Sprint(v.sharer.ImportOld(ctx, v.getter(ctx, "gateway", index), wanted)), "not signed")
@@ -165,9 +165,9 @@ func TestViaDnf(t *testing.T) {
 	h.sh("echo proxy=http://127.0.0.1:1 >>etc/dnf/dnf.conf") // h cannot reach the mirror
 
 	// The peer downloads two packages for another host, and then the repository drops them.
-	for _, pkg := range []Target{{"app", NoArch, "2-1"}, {"lib", NoArch, "1-1"}} {
-		digest := fleet.Sum(ReadSmall(peer.Path("/srv/updates/" + rpmLabels([]Target{pkg})[0] + ".rpm")))
-		_, err := h.peers(t.Context(), "gateway", pkgshare.Request{Package: pkg.Line(), Digest: digest})
+	for _, pkg := range []Target{{Name: "app", Arch: NoArch, Version: "2-1"}, {Name: "lib", Arch: NoArch, Version: "1-1"}} {
+		digest := fleet.Sum(ReadSmall(peer.Path("/srv/updates/" + RPMLabel(pkg) + ".rpm")))
+		_, err := h.agent.peers(t.Context(), "gateway", pkgshare.Request{Package: pkg.Line(), Digest: digest})
 		testcheck.NoError(t, err)
 	}
 	peer.sh("rm -r srv/updates; mv srv/next srv/updates")
@@ -182,7 +182,7 @@ func TestViaDnf(t *testing.T) {
 
 	s, err := OpenSharer(h.Tools, PeerView)
 	testcheck.NoError(t, err)
-	err = s.Check(t.Context(), Location{Target: Target{"app", NoArch, "3-1"}, Path: peer.Path("/built/noarch/app-2-1.noarch.rpm")})
+	err = s.Check(t.Context(), Location{Target: Target{Name: "app", Arch: NoArch, Version: "3-1"}, Path: peer.Path("/built/noarch/app-2-1.noarch.rpm")})
 	contains(t, fmt.Sprint(err), "contains another package")
 }
 
@@ -201,7 +201,7 @@ func FuzzParsePackages(f *testing.F) {
 	f.Add("Package: a\nArchitecture: all\nVersion: 1/../..\nSize: 3\n", "1/../..")
 	f.Fuzz(func(t *testing.T, text, version string) {
 		releaseDate(text)
-		parsePackages(strings.NewReader(text), map[Target]bool{{"a", "all", version}: true}, func(l Location, _ string) {
+		parsePackages(strings.NewReader(text), map[Target]bool{{Name: "a", Arch: "all", Version: version}: true}, func(l Location, _ string) {
 			same(t, "path", l.Path, filepath.Base(l.Path))
 		})
 	})
@@ -214,16 +214,17 @@ func FuzzPeerRepo(f *testing.F) {
 		f.Add(fmt.Sprintf(repomd, hrefs[0]), fmt.Sprintf(primary, hrefs[1]))
 	}
 	f.Fuzz(func(t *testing.T, repomd, primary string) {
-		h := &testHost{Tools: &Tools{Root: t.TempDir()}, t: t}
-		h.write(repomdPath, repomd)
-		h.write("/repodata/p", primary)
+		root := t.TempDir()
+		testcheck.NoError(t, os.Mkdir(root+"/repodata", 0o755))
+		testcheck.NoError(t, os.WriteFile(root+repomdPath, []byte(repomd), 0o600))
+		testcheck.NoError(t, os.WriteFile(root+"/repodata/p", []byte(primary), 0o600))
 		placeRepo(t.Context(), func(_, path string) (bool, error) {
-			contains(t, path, h.Root)
+			contains(t, path, root)
 			return true, nil
-		}, "", h.Root)
-		found, _ := locateRPMs(t.Context(), h.Root, h.Path(repomdPath), map[Target]bool{{"a", NoArch, "1"}: true})
+		}, "", root)
+		found, _ := locateRPMs(t.Context(), root, filepath.Join(root, repomdPath), map[Target]bool{{Name: "a", Arch: NoArch, Version: "1"}: true})
 		for _, l := range found {
-			contains(t, l.Path, h.Root)
+			contains(t, l.Path, root)
 		}
 	})
 }

@@ -21,7 +21,8 @@ const (
 // updates are related by supersedence instead of by version.
 type WindowsScan struct {
 	*Found
-	wu       *WindowsUpdate
+	source   WindowsSource
+	search   *wua.Result
 	baseline *definition.Baseline
 	now      time.Time
 	all      []*assessed
@@ -36,10 +37,10 @@ type assessed struct {
 	redundant  bool        // superseded by another update
 }
 
-func NewWindowsScan(f *Found, wu *WindowsUpdate, b *definition.Baseline, now time.Time) *WindowsScan {
-	s := &WindowsScan{Found: f, wu: wu, baseline: withWindowsDefaults(*b), now: now}
+func NewWindowsScan(f *Found, source WindowsSource, search *wua.Result, b *definition.Baseline, now time.Time) *WindowsScan {
+	s := &WindowsScan{Found: f, source: source, search: search, baseline: withWindowsDefaults(*b), now: now}
 	byID := map[string]*assessed{}
-	for _, u := range wu.Last.Updates {
+	for _, u := range search.Updates {
 		a := &assessed{Update: u, verdict: s.judge(u)}
 		byID[u.ID] = a
 		s.all = append(s.all, a)
@@ -119,7 +120,7 @@ func (s *WindowsScan) describe(u *wua.Update) Fix {
 func (s *WindowsScan) judge(u *wua.Update) verdict {
 	x := s.describe(u)
 	o := &offer{
-		Update:  Update{Target: UpdateTarget(u), Sources: []*Source{{Names: []string{s.wu.sourceName()}}}},
+		Update:  Update{Target: UpdateTarget(u), Sources: []*Source{{Names: []string{s.source.Name()}}}},
 		grounds: []Fix{x},
 		sum:     x,
 		secures: u.Classification == WindowsSecurityClass,
@@ -160,7 +161,7 @@ func (s *WindowsScan) Decide(r *Report, only []string) (due time.Time) {
 		}
 		if !UpdatePresent(a.Update) {
 			r.Pending++
-			r.Security.count([]verdict{a.verdict})
+			countWithheld(&r.Security, []verdict{a.verdict})
 			due = earlier(due, a.due)
 		}
 		r.Counts[a.patch.State]++
@@ -171,7 +172,7 @@ func (s *WindowsScan) Decide(r *Report, only []string) (due time.Time) {
 
 	for _, name := range s.Unmatched(s.baseline.Approved) {
 		r.Counts[NotApplicable]++
-		reason := s.wu.sourceName() + " does not offer it to this host"
+		reason := s.source.Name() + " does not offer it to this host"
 		r.Patches = append(r.Patches, Patch{Name: name, State: NotApplicable, Reason: reason})
 	}
 	return due
@@ -191,7 +192,7 @@ func (a *assessed) setState(only []string, block bool) {
 	switch {
 	case !UpdatePresent(a.Update):
 		p.Version = ""
-		p.choose(&Package{Target: a.Target}, []verdict{a.verdict}, only, nil)
+		choose(p, &Package{Target: a.Target}, []verdict{a.verdict}, only, nil)
 	case a.reason == RejectedReason && block:
 		p.State = InstalledRejects
 		p.Reason = "rejected, and installed"

@@ -16,8 +16,8 @@ const maxSecurityAge = 45 * 24 * time.Hour
 
 // Doubts is the Windows counterpart of found.doubts. It must be called after decide.
 func (s *WindowsScan) Doubts(note func(format string, args ...any)) (doubts []string) {
-	if err := s.wu.Last.Incomplete; err != nil {
-		doubts = append(doubts, fmt.Sprintf("the search of %s is incomplete: %v", s.wu.sourceName(), err))
+	if err := s.search.Incomplete; err != nil {
+		doubts = append(doubts, fmt.Sprintf("the search of %s is incomplete: %v", s.source.Name(), err))
 	}
 	if flaws := s.baseline.Flaws(); len(flaws) > 0 {
 		return append(doubts, "part of the baseline can never match; correct it and scan again: "+strings.Join(flaws, "; "))
@@ -25,7 +25,7 @@ func (s *WindowsScan) Doubts(note func(format string, args ...any)) (doubts []st
 
 	var licensed []string
 	for _, a := range s.all {
-		installs := a.patch.Wanted && !a.redundant && !s.wu.offline()
+		installs := a.patch.Wanted && !a.redundant && !s.source.Offline()
 		if installs && a.NeedsEULA {
 			licensed = append(licensed, a.Name)
 		}
@@ -48,12 +48,12 @@ func (s *WindowsScan) sourceDoubts(note func(string, ...any)) []string {
 		}
 	}
 
-	name := s.wu.sourceName()
+	name := s.source.Name()
 	remedy := "check that this release of Windows is still supported"
 	switch {
-	case s.wu.offline():
-		remedy = "replace " + s.wu.Source.Catalogue + ", and " + remedy
-	case s.wu.Source.WSUS:
+	case s.source.Offline():
+		remedy = "replace " + s.source.Catalogue + ", and " + remedy
+	case s.source.WSUS:
 		remedy = "synchronize the product in WSUS and approve its updates for this host"
 	case newest.IsZero() && len(s.all) > 0:
 		return nil // Microsoft's own service withholds nothing, but need not list what is installed
@@ -64,9 +64,9 @@ func (s *WindowsScan) sourceDoubts(note func(string, ...any)) []string {
 	switch {
 	case newest.IsZero():
 		return []string{fmt.Sprintf("%s lists no security update for %s, installed or not; %s", name, s.Product, remedy)}
-	case old && s.wu.offline():
+	case old && s.source.Offline():
 		return []string{age + "; " + remedy}
-	case old || s.wu.offline():
+	case old || s.source.Offline():
 		note("%s", age)
 	}
 	return nil
@@ -81,8 +81,8 @@ func (s *WindowsScan) ruleDoubts(note func(string, ...any)) (doubts []string) {
 		}
 		covers := func(u *wua.Update) bool { return fits(u, "PATCH_SET", "PRODUCT", "PRODUCT_FAMILY") }
 		coversOS := covers(&wua.Update{}) // describe gives it this host's product
-		if !coversOS && !slices.ContainsFunc(s.wu.Last.Updates, covers) {
-			note("rule %d of the baseline matches no product that %s lists for this host", i+1, s.wu.sourceName())
+		if !coversOS && !slices.ContainsFunc(s.search.Updates, covers) {
+			note("rule %d of the baseline matches no product that %s lists for this host", i+1, s.source.Name())
 			continue
 		}
 		applies = true
@@ -90,7 +90,7 @@ func (s *WindowsScan) ruleDoubts(note func(string, ...any)) (doubts []string) {
 		approvesNonSecurity := func(class string) bool {
 			return class != WindowsSecurityClass && fits(&wua.Update{Classification: class}, "CLASSIFICATION", "MSRC_SEVERITY")
 		}
-		if s.wu.offline() && slices.ContainsFunc(definition.WindowsClassifications, approvesNonSecurity) {
+		if s.source.Offline() && slices.ContainsFunc(definition.WindowsClassifications, approvesNonSecurity) {
 			const text = "rule %d approves non-security updates, which %s does not list; limit it to %s, or use WSUS"
 			doubts = append(doubts, fmt.Sprintf(text, i+1, CatalogueFile, WindowsSecurityClass))
 		}

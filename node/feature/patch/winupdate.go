@@ -10,7 +10,6 @@ import (
 	"slices"
 	"strings"
 
-	"fleet/node/fleet"
 	"fleet/node/system/com"
 	"fleet/node/system/wua"
 )
@@ -24,7 +23,7 @@ var ErrScanOnly = errors.New("the offline catalogue has no update files")
 // is either installed or not; see updateTarget.
 type WindowsUpdate struct {
 	com    com.Apartment
-	Source wua.Source
+	Source WindowsSource
 	agent  *wua.Agent // nil before the first search
 
 	Last     *wua.Result // result of the last successful search
@@ -35,18 +34,9 @@ type WindowsUpdate struct {
 	added     []*wua.Update    // installed by this process, according to the agent
 }
 
-func OpenWindowsUpdate(h *WindowsHost, o *Order) (*WindowsUpdate, error) {
-	switch {
-	case len(o.Like) > 0:
-		return nil, fleet.Errorf(fleet.Invalid, "--like is not supported on Windows; name the updates with --only, or use ApproveUntilDate")
-	case o.Snapshot != nil:
-		return nil, errors.New("snapshots are not supported on Windows")
-	case len(o.Via) > 0:
-		return nil, fleet.Errorf(fleet.Invalid, "--via is not supported on Windows; use a WSUS server or an offline catalogue")
-	}
-
-	m := &WindowsUpdate{Source: wua.Source{WSUS: h.WSUS}, downloads: map[string]error{}}
-	path, err := filepath.Abs(filepath.Join(o.Dir, CatalogueFile))
+func OpenWindowsUpdate(h *WindowsHost, dir string) (*WindowsUpdate, error) {
+	m := &WindowsUpdate{Source: WindowsSource{WSUS: h.WSUS}, downloads: map[string]error{}}
+	path, err := filepath.Abs(filepath.Join(dir, CatalogueFile))
 	if err != nil {
 		return nil, err
 	}
@@ -58,13 +48,24 @@ func OpenWindowsUpdate(h *WindowsHost, o *Order) (*WindowsUpdate, error) {
 	return m, err
 }
 
-func (m *WindowsUpdate) offline() bool { return m.Source.Catalogue != "" }
+// Close releases the connection to the Windows Update Agent.
+func (m *WindowsUpdate) Close() { m.com.Close() }
 
-func (m *WindowsUpdate) sourceName() string {
+// RebootRequired returns the Windows Update Agent's own flag.
+func (m *WindowsUpdate) RebootRequired() (bool, error) { return wua.RebootRequired(m.com) }
+
+// WindowsSource is where a Windows host searches for updates.
+type WindowsSource wua.Source
+
+// Offline reports whether the source is a CatalogueFile, which has no update files.
+func (s WindowsSource) Offline() bool { return s.Catalogue != "" }
+
+// Name identifies the source in messages.
+func (s WindowsSource) Name() string {
 	switch {
-	case m.offline():
+	case s.Offline():
 		return CatalogueFile
-	case m.Source.WSUS:
+	case s.WSUS:
 		return "WSUS"
 	}
 	return "Windows Update"
@@ -96,14 +97,14 @@ func (m *WindowsUpdate) search() error {
 	m.searched = true
 	m.failure = nil
 	if err := m.searchAgain(); err != nil {
-		m.failure = fmt.Errorf("cannot search %s: %w", m.sourceName(), err)
+		m.failure = fmt.Errorf("cannot search %s: %w", m.Source.Name(), err)
 	}
 	return m.failure
 }
 
 func (m *WindowsUpdate) searchAgain() error {
 	if m.agent == nil {
-		agent, err := wua.New(m.com, m.Source)
+		agent, err := wua.New(m.com, wua.Source(m.Source))
 		if err != nil {
 			return err
 		}
@@ -159,13 +160,13 @@ func (m *WindowsUpdate) Inspect(ctx context.Context) (*Found, error) {
 
 // each calls f for the updates of a request, until one fails.
 func (m *WindowsUpdate) each(req InstallRequest, f func(*wua.Update) error) error {
-	if m.offline() {
+	if m.Source.Offline() {
 		return ErrScanOnly
 	}
 	for _, t := range req.Install {
 		u := m.Find(t)
 		if u == nil {
-			return fmt.Errorf("%s no longer offers it", m.sourceName())
+			return fmt.Errorf("%s no longer offers it", m.Source.Name())
 		}
 		if err := f(u); err != nil {
 			return err

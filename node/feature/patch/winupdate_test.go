@@ -57,11 +57,11 @@ func (h *wsusHost) run(o Order, rules string) (*Report, bool) {
 	o.Dir, o.Operation, o.Restarts = h.dir, cmp.Or(o.Operation, Scan), true
 	o.Command = cmp.Or(o.Command, o.Operation)
 	if content, ok := definition.PredefinedBaseline(rules); ok {
-		o.Baselines = []string{Carry(rules, nil, content)}
+		o.Baselines = []string{definition.Carry(rules, nil, content)}
 	} else if rules != "" {
-		o.Baselines = []string{Carry("test", nil, []byte("OperatingSystem: WINDOWS\n"+rules))}
+		o.Baselines = []string{definition.Carry("test", nil, []byte("OperatingSystem: WINDOWS\n"+rules))}
 	}
-	return work(h.t.Context(), h.Tools, o)
+	return work(h.t.Context(), h.Tools, agentLink{}, o)
 }
 
 func (h *wsusHost) useCatalogue() { os.WriteFile(filepath.Join(h.dir, CatalogueFile), nil, 0o600) }
@@ -266,7 +266,7 @@ func TestUpdateInstallation(t *testing.T) {
 	onWSUS(t, "stale or killed", []kb{{Installed: true}}, func(t *testing.T, h *wsusHost) {
 		h.run(Order{}, "")
 		s, _ := Load(h.dir)
-		watch := packageWatch{Tools: h.Tools}
+		watch := packageWatch{tools: h.Tools}
 		same(t, "fresh", watch.stale(t.Context(), s, "", now()), "")
 		h.Windows.Build = "20348.2"
 		same(t, "stale", watch.stale(t.Context(), s, "", now()), "the Windows build has changed since the scan; run fleet patch scan")

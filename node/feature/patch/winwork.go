@@ -5,18 +5,32 @@ package patch
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
 
-	"fleet/node/system/wua"
+	"fleet/node/fleet"
 )
+
+// checkForWindows rejects the options that Windows Update cannot serve.
+func (o *Order) checkForWindows() error {
+	switch {
+	case len(o.Like) > 0:
+		return fleet.Errorf(fleet.Invalid, "--like is not supported on Windows; name the updates with --only, or use ApproveUntilDate")
+	case o.Snapshot != nil:
+		return errors.New("snapshots are not supported on Windows")
+	case len(o.Via) > 0:
+		return fleet.Errorf(fleet.Invalid, "--via is not supported on Windows; use a WSUS server or an offline catalogue")
+	}
+	return nil
+}
 
 func (w *worker) scanWindows(ctx context.Context) error {
 	f, err := w.wu.Inspect(ctx)
 	reboot := false
 	if err == nil {
-		reboot, err = wua.RebootRequired(w.wu.com)
+		reboot, err = w.wu.RebootRequired()
 	}
 	w.r.Reboot = w.wu.RebootReasons(reboot)
 	if err != nil {
@@ -27,7 +41,7 @@ func (w *worker) scanWindows(ctx context.Context) error {
 	w.r.Product = w.product
 	w.found = f
 
-	s := NewWindowsScan(f, w.wu, w.baseline, now())
+	s := NewWindowsScan(f, w.wu.Source, w.wu.Last, w.baseline, now())
 	w.due = s.Decide(w.r, w.o.Only)
 	for i := range w.r.Patches {
 		w.r.Patches[i].Selected = w.r.Patches[i].Reason != Unlisted
@@ -88,7 +102,7 @@ func (w *worker) installUpdates(ctx context.Context, patches []Patch) {
 	var err error
 	for _, p := range patches {
 		if !Locked(err) { // wait for another installer only once
-			fmt.Fprintln(w.Log, "installing", p.Name, p.Offered)
+			fmt.Fprintln(w.tools.Log, "installing", p.Name, p.Offered)
 			req := InstallRequest{Install: []Target{p.Target()}}
 			err = RetryWhileLocked(ctx, func() error { return w.transact(ctx, req) })
 		}

@@ -20,6 +20,7 @@ import (
 	"fleet/node/lib/pkgversion"
 	"fleet/node/lib/rmtree"
 	"fleet/node/lib/sleep"
+	"fleet/node/peer/rpc"
 	"fleet/node/spec/definition"
 	"fleet/node/system/disk"
 )
@@ -38,9 +39,18 @@ const (
 // errStopped is reported instead of the signal that stopped the worker.
 var errStopped = errors.New("the command was cancelled or timed out")
 
+// agentLink is how a worker process reaches other hosts, through the agent.
+type agentLink struct {
+	peers pkgshare.Fetch
+
+	// permitted asks the leader for permission to install. It may be nil.
+	permitted func(context.Context, rpc.PatchBeginRequest) (rpc.PatchBeginResponse, error)
+}
+
 // worker executes one order.
 type worker struct {
-	*Tools
+	tools    *Tools
+	agent    agentLink
 	afterErr error // result of the last run of the after script
 	o        Order
 	m        Manager
@@ -82,21 +92,17 @@ func Work(ctx context.Context, path string, stdout, stderr io.Writer) (int, erro
 		log = stderr
 	}
 	dir := filepath.Dir(path)
-	t := &Tools{
-		Log:     log,
-		Root:    o.Root,
-		peers:   pkgshare.Dial(filepath.Join(dir, socketFile)),
-		Windows: ThisWindows(),
-	}
+	t := &Tools{Log: log, Root: o.Root, Windows: ThisWindows()}
+	agent := agentLink{peers: pkgshare.Dial(filepath.Join(dir, socketFile))}
 	if o.Timeout != 0 { // an older agent does not relay permit requests
-		t.permitted = permitter(dir)
+		agent.permitted = permitter(dir)
 	}
 
 	working, stop := context.WithCancelCause(context.WithoutCancel(ctx))
 	unregister := context.AfterFunc(ctx, func() { stop(errStopped) })
 	defer unregister()
 
-	r, restart := work(working, t, o)
+	r, restart := work(working, t, agent, o)
 	if restart && t.Windows != nil {
 		return exitRestartWindows, nil
 	}
@@ -132,7 +138,7 @@ func writeReason(dir string, o *Order, r *Report) (code int, err error) {
 
 // work runs an order and stores its report, all under the host's patch lock. restart
 // asks for a reboot, after which the same order continues.
-func work(ctx context.Context, t *Tools, o Order) (r *Report, restart bool) {
+func work(ctx context.Context, t *Tools, agent agentLink, o Order) (r *Report, restart bool) {
 	r = &Report{
 		Format:       ScanFormat,
 		Operation:    o.Operation,
@@ -145,7 +151,7 @@ func work(ctx context.Context, t *Tools, o Order) (r *Report, restart bool) {
 	if o.Reboot {
 		r.RebootOption = "RebootIfNeeded"
 	}
-	w := &worker{Tools: t, o: o, r: r, failures: map[string]string{}}
+	w := &worker{tools: t, agent: agent, o: o, r: r, failures: map[string]string{}}
 
 	wait := LockTime
 	if o.Operation == Finish {
@@ -197,8 +203,8 @@ func (w *worker) saveReport() error {
 	if w.found != nil {
 		w.saved.Due = w.due
 		w.saved.Packages = digest(w.found.Packages)
-		if w.Windows != nil {
-			w.saved.Packages = w.Windows.Build
+		if w.tools.Windows != nil {
+			w.saved.Packages = w.tools.Windows.Build
 		}
 	}
 	return w.saved.save(w.o.Dir)
@@ -282,7 +288,7 @@ func (w *worker) run(ctx context.Context) (restart bool, err error) {
 		return false, err
 	}
 	if w.wu != nil {
-		defer w.wu.com.Close()
+		defer w.wu.Close()
 	}
 
 	// A Finish order comes from the agent, so it uses the baseline and sources of the open run.
@@ -330,20 +336,23 @@ func (w *worker) run(ctx context.Context) (restart bool, err error) {
 
 // openManager sets the host's manager and product, and returns its OperatingSystem.
 func (w *worker) openManager() (system string, err error) {
-	if w.Windows == nil {
+	if w.tools.Windows == nil {
 		var host OSRelease
-		w.m, host, err = Open(w.Tools)
+		w.m, host, err = Open(w.tools)
 		system, w.product = host.System()
 		return system, err
 	}
 
-	w.wu, err = OpenWindowsUpdate(w.Windows, &w.o)
+	if err := w.o.checkForWindows(); err != nil {
+		return "", err
+	}
+	w.wu, err = OpenWindowsUpdate(w.tools.Windows, w.o.Dir)
 	if err != nil {
 		return "", err
 	}
 	w.m = w.wu
-	w.product = w.Windows.Product
-	w.o.Reboot = w.o.Reboot && !w.wu.offline() // nothing is installed, so no reboot is planned
+	w.product = w.tools.Windows.Product
+	w.o.Reboot = w.o.Reboot && !w.wu.Source.Offline() // nothing is installed, so no reboot is planned
 	return definition.Windows, nil
 }
 
@@ -380,7 +389,7 @@ func (w *worker) scan(ctx context.Context) error {
 		return w.scanWindows(ctx)
 	}
 
-	if s := w.Snapshot; s != nil && s.Problem == "" {
+	if s := w.o.Snapshot; s != nil && s.Problem == "" {
 		w.r.Snapshot = &s.SnapshotUsed
 		for _, repository := range s.Skip {
 			w.note("the snapshot leaves out %s, so any updates from there are not assessed", repository)
@@ -388,7 +397,7 @@ func (w *worker) scan(ctx context.Context) error {
 	}
 
 	var doubts []string
-	if w.saved.Refresh != "" && w.Snapshot != nil {
+	if w.saved.Refresh != "" && w.o.Snapshot != nil {
 		doubts = append(doubts, "cannot read the snapshot: "+w.saved.Refresh)
 	} else if w.saved.Refresh != "" {
 		doubts = append(doubts, "cannot refresh the package sources; fix or disable the failing source, then scan again: "+w.saved.Refresh)
@@ -411,7 +420,7 @@ func (w *worker) scan(ctx context.Context) error {
 	w.saved.markUnfinished(f.Packages)
 	w.markHolds(f)
 	w.saved.Seen.Learn(w.o.FirstSeen)
-	w.saved.Fixes = f.Recall(w.saved.Fixes, w.Snapshot != nil)
+	w.saved.Fixes = f.Recall(w.saved.Fixes, w.o.Snapshot != nil)
 	if err := w.addCVEFixes(f); err != nil {
 		return err
 	}
@@ -430,9 +439,9 @@ func (w *worker) scan(ctx context.Context) error {
 	}
 	w.r.Unknown = strings.Join(doubts, "; ")
 
-	w.r.Reboot, w.r.Restart = rebootReasons(w.Path("/"), f)
+	w.r.Reboot, w.r.Restart = rebootReasons(w.tools.Path("/"), f)
 	w.markPending()
-	w.r.Merge = toMerge(w.Path("/etc"))
+	w.r.Merge = toMerge(w.tools.Path("/etc"))
 	w.markDrained()
 	return nil
 }
@@ -452,7 +461,7 @@ func (w *worker) markPending() {
 		return
 	}
 
-	boot := BootTime(w.Path("/"))
+	boot := BootTime(w.tools.Path("/"))
 	for _, c := range slices.Backward(w.saved.Changes) {
 		installedSinceBoot := c.State == Installed && c.Action != Remove && !c.At.Before(boot)
 		if !installedSinceBoot {

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/definition"
 )
 
 func TestAptWaitsForLocks(t *testing.T) {
@@ -64,7 +65,7 @@ func TestPreviewAndStaleness(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	watch, due := &packageWatch{Tools: h.Tools}, s.Seen["web.all 1.1"].AddDate(0, 0, 3)
+	watch, due := &packageWatch{tools: h.Tools}, s.Seen["web.all 1.1"].AddDate(0, 0, 3)
 	same(t, "unchanged", watch.stale(t.Context(), s, "a", time.Now()), "")
 	same(t, "later", watch.stale(t.Context(), s, "a", due.Add(time.Minute)), "a waiting update became approved on "+due.Format(time.DateOnly)+"; run fleet patch scan")
 	h.sh("apt-get install -y --allow-downgrades ssl=1.0")
@@ -126,7 +127,7 @@ func (h *testHost) cancelAt(text, rules string) {
 	defer cancel()
 	o := Order{Operation: Install, Command: "cancelled", Dir: h.Path("/state"), After: []string{"echo served >" + h.Path("/after")}}
 	system, _ := ReadRelease(h.Path("/etc/os-release")).System()
-	o.Baselines = []string{Carry("test", nil, []byte("OperatingSystem: "+system+"\n"+rules))}
+	o.Baselines = []string{definition.Carry("test", nil, []byte("OperatingSystem: "+system+"\n"+rules))}
 	h.Log = WriterFunc(func(b []byte) (int, error) {
 		if strings.Contains(string(b), text) {
 			same(h.t, "busy", holdsLock(o.Dir, o.Command) && !holdsLock(o.Dir, "other"), true)
@@ -134,7 +135,7 @@ func (h *testHost) cancelAt(text, rules string) {
 		}
 		return len(b), nil
 	})
-	r, _ := work(ctx, h.Tools, o)
+	r, _ := work(ctx, h.Tools, h.agent, o)
 	same(h.t, "busy afterwards", holdsLock(o.Dir, o.Command), false)
 	same(h.t, "error", r.Error, context.Canceled.Error())
 	same(h.t, "after", h.sh("cat after"), "served")

@@ -17,6 +17,7 @@ func TestZypperHost(t *testing.T) {
 		updates kernel-default 2-1; Provides: multiversion(kernel); fix important CVE-2020-1
 		host sticky 1-1
 		updates sticky 2-1; Vendor: Other; fix critical CVE-2020-2
+		updates spare 1-1
 		host broken 1-1
 		updates broken 2-1; Requires: nowhere; fix critical CVE-2020-3`)
 	h.write("/etc/zypp/zypp.conf", "[main]\nmultiversion = provides:multiversion(kernel)\n")
@@ -27,10 +28,12 @@ func TestZypperHost(t *testing.T) {
 	wantPart(t, states(r), "Missing sticky.noarch 1-1 -> 2-1 Security Critical: pinned on this host")
 	wantPart(t, r.Problem(), "nothing provides")
 
+	m, _, err := Open(h.Tools)
+	testcheck.NoError(t, err)
 	h.sh("mkdir -p run; rm -rf var/run; ln -s ../run var/run")
 	h.write("/run/zypp.pid", fmt.Sprint(os.Getpid()))
 	release := time.AfterFunc(time.Second, func() { _ = os.Remove(h.Path("/run/zypp.pid")) })
-	_, err := (&zypper{Tools: h.Tools}).query(t.Context(), "install", "--dry-run", "sticky")
+	_, err = m.Resolve(t.Context(), InstallRequest{Install: []Target{{Name: "spare", Arch: NoArch, Version: "1-1"}}})
 	same(t, "error", err, nil)
 	same(t, "returned while locked", release.Stop(), false)
 }

@@ -127,7 +127,7 @@ var primaryOperators = map[string]string{"LT": " < ", "LE": " <= ", "EQ": " = ",
 
 func (p *primaryPackage) build(repo string) build {
 	version := joinEVR(p.Version.Epoch, p.Version.Version, p.Version.Release)
-	b := build{Target: Target{p.Name, p.Arch, version}, repo: repo, vendor: p.Vendor}
+	b := build{Target: Target{Name: p.Name, Arch: p.Arch, Version: version}, repo: repo, vendor: p.Vendor}
 	for _, e := range p.Obsoletes {
 		b.obsoletes = append(b.obsoletes, e.Name+primaryOperators[e.Flags]+joinEVR(e.Epoch, e.Version, e.Release))
 	}
