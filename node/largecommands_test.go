@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/operator/executions"
@@ -20,6 +19,7 @@ import (
 	"fleet/node/operator/targets"
 	"fleet/node/operator/windows"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/patchspec"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
@@ -98,7 +98,7 @@ func TestCommandsListAFullFleet(t *testing.T) {
 		_, err = script.Bind(ctx, api, hosts)
 		testcheck.NoError(t, err)
 
-		_, err = run.Document(patch.Document, map[string][]string{"Operation": {patch.Scan}}, run.Options{}).Bind(ctx, api, hosts)
+		_, err = run.Document(patchspec.Document, map[string][]string{"Operation": {patchspec.Scan}}, run.Options{}).Bind(ctx, api, hosts)
 		testcheck.Error(t, err, fleet.TooLarge, "the limit is")
 		set := patching.NewSet(hosts.Nodes, time.Now())
 		limits := rollout.Options{Plain: true, AtOnce: rollout.Portion{N: 10, Percent: true}} // Plain keeps offline hosts

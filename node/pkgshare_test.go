@@ -5,12 +5,12 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/bind"
+	"fleet/node/spec/patchspec"
 	"fleet/node/ssm"
 	"fleet/node/trust/ticket"
 )
@@ -24,8 +24,8 @@ func TestPackagePeerAdmission(t *testing.T) {
 		b.await(shell)
 		b.nodes[target].program.Unconfirmed.Store(true) // keeps the target from starting commands, so the scan stays pending
 		req := ssm.SendCommandRequest{
-			DocumentName: patch.Document, InstanceIds: []string{string(b.id(target))},
-			Parameters: map[string][]string{"Operation": {patch.Scan}, "Via": {"gateway=" + string(b.id(peer))}},
+			DocumentName: patchspec.Document, InstanceIds: []string{string(b.id(target))},
+			Parameters: map[string][]string{"Operation": {patchspec.Scan}, "Via": {"gateway=" + string(b.id(peer))}},
 		}
 		testcheck.NoError(t, bind.BuiltIn(&req))
 		var sent ssm.SendCommandResult

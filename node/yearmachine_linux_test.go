@@ -22,6 +22,7 @@ import (
 	"fleet/node/lib/wire"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/inventoryspec"
+	"fleet/node/spec/patchspec"
 	"fleet/node/system/process"
 )
 
@@ -246,7 +247,7 @@ func (m *simulatedMachine) patch(ctx context.Context, spec process.Spec, order [
 		return cmp.Or(err, os.WriteFile(filepath.Join(o.Dir, "state.next"), b, 0o600), os.Rename(filepath.Join(o.Dir, "state.next"), filepath.Join(o.Dir, "state.json")))
 	}
 	var r *jobRun
-	if o.Operation == patch.Install {
+	if o.Operation == patchspec.Install {
 		r = m.begin(o.Before[0], o.Command)
 		if r.job.mode == "prod" && (o.Snapshot == nil || !m.y.model.may("snapshot", o.Snapshot.Name, r.job.sent)) {
 			m.y.violated("selection", "%s installs from the snapshot %+v", m.name, o.Snapshot)

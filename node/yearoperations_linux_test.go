@@ -14,7 +14,6 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/operator/access"
@@ -33,6 +32,7 @@ import (
 	"fleet/node/operator/windows"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/fileset"
+	"fleet/node/spec/patchspec"
 	"fleet/node/ssm"
 )
 
@@ -151,15 +151,15 @@ func (y *year) cancelLast([]string) error {
 
 func (y *year) install(args []string) error {
 	j := y.newJob(patchJob, "", args...)
-	parameters := map[string][]string{"Operation": {patch.Install}, "Before": {j.token}}
+	parameters := map[string][]string{"Operation": {patchspec.Install}, "Before": {j.token}}
 	if j.mode != "mirror" {
 		parameters["Snapshot"] = []string{j.mode}
 	}
-	return y.sendCommand(j, run.Document(patch.Document, parameters, run.Options{MaxErrors: fleet.Unlimited, DeliverWithin: run.PatchDelivery}))
+	return y.sendCommand(j, run.Document(patchspec.Document, parameters, run.Options{MaxErrors: fleet.Unlimited, DeliverWithin: run.PatchDelivery}))
 }
 
 func (y *year) scan([]string) error {
-	return y.sendCommand(&job{who: admin, zone: "all"}, run.Document(patch.Document, map[string][]string{"Operation": {patch.Scan}}, run.Options{}))
+	return y.sendCommand(&job{who: admin, zone: "all"}, run.Document(patchspec.Document, map[string][]string{"Operation": {patchspec.Scan}}, run.Options{}))
 }
 
 func (y *year) publish([]string) error {

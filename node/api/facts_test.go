@@ -13,7 +13,6 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/feature/facts"
 	"fleet/node/feature/inventory"
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
@@ -24,6 +23,7 @@ import (
 	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/inventoryspec"
+	"fleet/node/spec/patchspec"
 	"fleet/node/system/disk"
 	"fleet/raftfsm/state"
 )
@@ -118,7 +118,7 @@ func TestQueryInventoryScope(t *testing.T) {
 		{web, "SELECT node FROM node", "[[web1]] of 1"},
 		{web, changes, "[[web-old alice] [web1 alice]] of 1"},
 		{f.holder("renamer", inventoryRule("web", "RenameNode"), inventoryRule("db", "Read")), changes, "[[db-old alice] [db1 alice] [web-old ] [web1 ]] of 2"},
-		{web, patch.AskFirstSeen, "[] of 1"},
+		{web, patchspec.AskFirstSeen, "[] of 1"},
 		{web, query.PackageSQL([]string{"*-server"}), "[[web1 web-server 1.0 ]] of 1"},
 		{web, query.OutliersSQL([]fleet.LabelFilter{{Key: "role"}}, nil), "[] of 1"},
 	} {

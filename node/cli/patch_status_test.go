@@ -13,6 +13,7 @@ import (
 	"fleet/node/feature/patch"
 	"fleet/node/lib/testcheck"
 	"fleet/node/operator/patching"
+	"fleet/node/spec/patchspec"
 )
 
 // The hosts have results in the form of 0.2.0, which needs no package manager to read.
@@ -37,13 +38,13 @@ func TestPatchStatus(t *testing.T) {
 		return name
 	}
 	at := time.Now().Add(-73 * time.Hour)
-	for host, r := range map[string]*patch.Report{
+	for host, r := range map[string]*patchspec.Report{
 		"node01": {},
-		"node02": {Counts: map[patch.State]int{patch.Missing: 1}, Patches: []patch.Patch{{Name: "=ssl.all", Version: "1", Offered: "2", State: patch.Missing}}},
+		"node02": {Counts: map[patchspec.State]int{patchspec.Missing: 1}, Patches: []patchspec.Patch{{Name: "=ssl.all", Version: "1", Offered: "2", State: patchspec.Missing}}},
 		"node03": {Notes: []string{"the lists of the mirrors are not all fresh: refused"}},
 	} {
-		r.Operation, r.Product, r.Baseline, r.Ended = patch.Scan, "Debian12", "AWS-DebianDefaultPatchBaseline", at
-		write(host+"/patch/state.json", patch.Saved{Last: r, Changes: []patch.Change{{At: at, Command: "c", Name: "bash.amd64", From: "1", To: "2", State: patch.Installed}}})
+		r.Operation, r.Product, r.Baseline, r.Ended = patchspec.Scan, "Debian12", "AWS-DebianDefaultPatchBaseline", at
+		write(host+"/patch/state.json", patch.Saved{Last: r, Changes: []patchspec.Change{{At: at, Command: "c", Name: "bash.amd64", From: "1", To: "2", State: patchspec.Installed}}})
 	}
 	run(cmdenv.ExitDone, "", "inventory", "collect")
 

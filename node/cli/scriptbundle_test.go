@@ -8,10 +8,10 @@ import (
 
 	"github.com/rogpeppe/go-internal/testscript"
 
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/operator/bundles"
+	"fleet/node/spec/exportspec"
 	"fleet/node/spec/fileset"
 )
 
@@ -33,7 +33,7 @@ func scriptBundle(ts *testscript.TestScript, neg bool, args []string) {
 	for _, name := range args[1:] {
 		file := fileset.File{SHA256: fleet.Sum([]byte(name)).String(), Size: int64(len(name))}
 		write(filepath.Join("fleet-files", file.SHA256[:2], file.SHA256), []byte(name))
-		m.Files = append(m.Files, bundles.Item{Entry: fileset.Entry{Name: patch.PackagePrefix + name + ".all 1", File: file}})
+		m.Files = append(m.Files, bundles.Item{Entry: fileset.Entry{Name: exportspec.PackagePrefix + name + ".all 1", File: file}})
 	}
 	manifest, err := json.Marshal(m)
 	ts.Check(err)

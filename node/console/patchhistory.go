@@ -9,13 +9,13 @@ import (
 	"strings"
 	"time"
 
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/patching"
 	"fleet/node/operator/run"
 	"fleet/node/operator/windows"
 	"fleet/node/spec/nodeset"
+	"fleet/node/spec/patchspec"
 	"fleet/node/ssm"
 )
 
@@ -62,7 +62,7 @@ type patchChangesRequest struct {
 }
 
 type patchChangeList struct {
-	Changes []patch.Row
+	Changes []patchspec.Row
 	Limit   int
 	Notes   []string
 }

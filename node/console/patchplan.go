@@ -11,13 +11,13 @@ import (
 	"strings"
 	"time"
 
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/patching"
 	"fleet/node/operator/rollout"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/nodeset"
+	"fleet/node/spec/patchspec"
 	"fleet/node/spec/policy"
 )
 
@@ -85,7 +85,7 @@ type patchPhase struct {
 }
 
 type patchStep struct {
-	patch.Step
+	patchspec.Step
 	Hosts hostSet
 }
 
@@ -211,9 +211,9 @@ func (plan *patchPlan) setOrder(p *patching.Set, order rollout.Plan) {
 
 func (plan *patchPlan) setSteps(p *patching.Set, mayReboot bool) {
 	var reboots []string
-	by := groupPatchHosts(p, func(h *patching.Host) []patch.Step {
+	by := groupPatchHosts(p, func(h *patching.Host) []patchspec.Step {
 		steps := patching.Steps(h.Report, mayReboot)
-		if slices.ContainsFunc(steps, func(s patch.Step) bool { return s.Action == patching.Reboot }) {
+		if slices.ContainsFunc(steps, func(s patchspec.Step) bool { return s.Action == patching.Reboot }) {
 			reboots = append(reboots, h.Name)
 		}
 		return steps
@@ -223,7 +223,7 @@ func (plan *patchPlan) setSteps(p *patching.Set, mayReboot bool) {
 	}
 
 	// List the most disruptive changes first, so that truncation does not hide them.
-	order := []string{patching.Reboot, patch.Remove, patch.Downgrade, patching.Repair, patching.Skip, patch.Add, patch.Upgrade}
+	order := []string{patching.Reboot, patchspec.Remove, patchspec.Downgrade, patching.Repair, patching.Skip, patchspec.Add, patchspec.Upgrade}
 	slices.SortFunc(plan.Steps, func(a, b patchStep) int {
 		return cmp.Or(
 			slices.Index(order, a.Action)-slices.Index(order, b.Action),

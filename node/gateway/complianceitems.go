@@ -12,7 +12,6 @@ import (
 	"strings"
 	"time"
 
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/gateway/model"
 	"fleet/node/operator"
@@ -21,6 +20,7 @@ import (
 	"fleet/node/operator/query"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/inventoryspec"
+	"fleet/node/spec/patchspec"
 	"fleet/node/ssm"
 )
 
@@ -148,7 +148,7 @@ func (c *call) complianceCandidates(ctx context.Context, f *complianceFilters, f
 func (c *call) complianceHosts(ctx context.Context, f *complianceFilters, ids []fleet.NodeID) (hosts []fleet.NodeView, _ error) {
 	sql := "SELECT node_id, node, labels->>" + query.Literal(definition.PatchGroup) + " AS patch_group FROM node WHERE " +
 		inventoryIDs(ids) + " AND " + f.hosts + " ORDER BY 1"
-	_, err := query.EachRow(ctx, c.api, sql, "", func(row patch.Row) {
+	_, err := query.EachRow(ctx, c.api, sql, "", func(row patchspec.Row) {
 		hosts = append(hosts, fleet.NodeView{
 			InstanceId: fleet.NodeID(row["node_id"]),
 			Name:       row["node"],
@@ -235,7 +235,7 @@ func (all complianceByHost) addPatches(h *patching.Host) {
 			status = patching.Compliant
 		}
 		unproven := unknown && status == patching.Compliant
-		if p.State == patch.NotApplicable || unproven {
+		if p.State == patchspec.NotApplicable || unproven {
 			continue
 		}
 
@@ -273,9 +273,9 @@ func (all complianceByHost) addPatches(h *patching.Host) {
 
 // addCustomCompliance adds what hosts have in complianceInventory. Root on a host can write anything there.
 func (c *call) addCustomCompliance(ctx context.Context, table string, ids []fleet.NodeID, all complianceByHost) error {
-	var rows []patch.Row
+	var rows []patchspec.Row
 	sql := "SELECT * FROM " + table + " ORDER BY node_id" // name no columns, because empty ones are hidden from callers limited by a role
-	answer, err := query.EachRow(ctx, c.api, sql, "", func(row patch.Row) { rows = append(rows, row) }, ids...)
+	answer, err := query.EachRow(ctx, c.api, sql, "", func(row patchspec.Row) { rows = append(rows, row) }, ids...)
 	if err != nil {
 		return err
 	}

@@ -4,18 +4,18 @@ import (
 	"strings"
 	"testing"
 
-	"fleet/node/feature/patch"
 	"fleet/node/gateway/model"
 	"fleet/node/operator"
 	"fleet/node/operator/compliance"
 	"fleet/node/operator/patching"
+	"fleet/node/spec/patchspec"
 )
 
 func TestComplianceOfPatches(t *testing.T) {
-	installed := patch.Patch{Name: "bash", Version: "5", State: patch.Installed, Level: "CRITICAL"}
-	missing := patch.Patch{Name: "ssl", Version: "1", Offered: "2", State: patch.Missing, Level: "LOW"}
-	scan := func(patches ...patch.Patch) *patch.Report {
-		r := &patch.Report{Format: 2, Product: "Debian12", Baseline: "web:3", Patches: patches, Counts: map[patch.State]int{}}
+	installed := patchspec.Patch{Name: "bash", Version: "5", State: patchspec.Installed, Level: "CRITICAL"}
+	missing := patchspec.Patch{Name: "ssl", Version: "1", Offered: "2", State: patchspec.Missing, Level: "LOW"}
+	scan := func(patches ...patchspec.Patch) *patchspec.Report {
+		r := &patchspec.Report{Format: 2, Product: "Debian12", Baseline: "web:3", Patches: patches, Counts: map[patchspec.State]int{}}
 		for _, p := range patches {
 			r.Counts[p.State]++
 		}

@@ -7,12 +7,12 @@ import (
 	"slices"
 	"strings"
 
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/gateway/model"
 	"fleet/node/lib/awsjson"
 	"fleet/node/operator/query"
 	"fleet/node/spec/inventoryspec"
+	"fleet/node/spec/patchspec"
 	"fleet/node/ssm"
 )
 
@@ -113,7 +113,7 @@ SELECT node_id, 'host' AS kind, (SELECT %s FROM report r WHERE r.node_id = chose
 UNION ALL SELECT node_id, 'row', NULL%s FROM %s WHERE node_id IN (SELECT node_id FROM chosen) AND %s ORDER BY 1, 2%s`,
 		hosts, inventoryTime("captured"), query.Literal(t.Name), &blanks, &columns, t.Table, rows, &order)
 
-	answer, err := query.EachRow(ctx, c.api, sql, "", func(row patch.Row) {
+	answer, err := query.EachRow(ctx, c.api, sql, "", func(row patchspec.Row) {
 		if len(all) == 0 || all[len(all)-1].id != row["node_id"] {
 			all = append(all, hostInventory{row["node_id"], model.InventoryResultItem{
 				TypeName:      t.Name,
@@ -218,7 +218,7 @@ func (c *call) inventoryPage(ctx context.Context, t *inventoryspec.Type, where s
 // surveyHosts returns the sorted IDs of the hosts that meet an SQL condition.
 func (c *call) surveyHosts(ctx context.Context, where string) ([]fleet.NodeID, error) {
 	return survey(c, "hosts", func() (ids []fleet.NodeID, err error) {
-		_, err = query.EachRow(ctx, c.api, "SELECT node_id FROM node WHERE "+where+" ORDER BY 1", "", func(row patch.Row) {
+		_, err = query.EachRow(ctx, c.api, "SELECT node_id FROM node WHERE "+where+" ORDER BY 1", "", func(row patchspec.Row) {
 			ids = append(ids, fleet.NodeID(row["node_id"]))
 		})
 		return ids, err

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/gateway/model"
 	"fleet/node/lib/awsjson"
@@ -20,6 +19,7 @@ import (
 	"fleet/node/operator/run"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/inventoryspec"
+	"fleet/node/spec/patchspec"
 	"fleet/node/ssm"
 )
 
@@ -191,7 +191,7 @@ func (c *call) deleteInventory(ctx context.Context, req *model.DeleteInventoryRe
 
 	var ids []string
 	sql := "SELECT node_id FROM report WHERE type = " + query.Literal(req.TypeName) + " COLLATE BINARY ORDER BY 1"
-	answer, err := query.EachRow(ctx, c.api, sql, "", func(row patch.Row) { ids = append(ids, row["node_id"]) })
+	answer, err := query.EachRow(ctx, c.api, sql, "", func(row patchspec.Row) { ids = append(ids, row["node_id"]) })
 	if err != nil {
 		return nil, err
 	}

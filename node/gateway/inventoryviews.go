@@ -7,12 +7,12 @@ import (
 	"slices"
 	"strings"
 
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/operator/query"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/inventoryspec"
+	"fleet/node/spec/patchspec"
 	"fleet/node/spec/tagkey"
 )
 
@@ -33,7 +33,7 @@ func (c *call) inventoryTags(ctx context.Context) (t inventoryspec.Type, err err
 	if c.mentions(t.Name) {
 		escaped := query.Literal(tagkey.EscapedPrefix + "*")
 		sql := "SELECT DISTINCT key FROM node, json_each(labels) WHERE key GLOB " + escaped + " ORDER BY 1"
-		_, err = query.EachRow(ctx, c.api, sql, "", func(row patch.Row) { rename(row["key"]) })
+		_, err = query.EachRow(ctx, c.api, sql, "", func(row patchspec.Row) { rename(row["key"]) })
 	}
 
 	t.Table = "(SELECT node_id, CASE key" + cases.String() + " ELSE key END AS Key, value AS Value FROM node, json_each(labels))"

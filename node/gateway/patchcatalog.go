@@ -9,17 +9,17 @@ import (
 	"slices"
 	"strings"
 
-	"fleet/node/feature/patch"
 	"fleet/node/gateway/model"
 	"fleet/node/lib/awsjson"
 	"fleet/node/operator"
 	"fleet/node/operator/query"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/patchspec"
 )
 
 // A reportedPatch is an update that at least one host is offered.
 type reportedPatch struct {
-	patch.Patch
+	patchspec.Patch
 	shown model.Patch
 }
 
@@ -34,7 +34,7 @@ func (c *call) reportedPatches(ctx context.Context, scans string) (all []reporte
 		" ORDER BY Level IS NULL, " + columns
 
 	seen := map[string]bool{}
-	last, err := query.EachRow(ctx, c.api, sql, "", func(row patch.Row) {
+	last, err := query.EachRow(ctx, c.api, sql, "", func(row patchspec.Row) {
 		p := reportedPatch{Patch: row.Patch()}
 		p.shown = catalogPatchOf(row["Product"], &p.Patch)
 		if p.Offered != "" && !seen[p.key()] {
@@ -48,7 +48,7 @@ func (c *call) reportedPatches(ctx context.Context, scans string) (all []reporte
 	return all, err
 }
 
-func catalogPatchOf(product string, p *patch.Patch) model.Patch {
+func catalogPatchOf(product string, p *patchspec.Patch) model.Patch {
 	if strings.HasPrefix(product, "Windows") {
 		d := model.Patch{Product: product, Title: p.Offered, KbNumber: p.Name, Classification: p.Classification, MsrcSeverity: p.Severity}
 		if len(p.IDs) > 0 {

@@ -12,12 +12,12 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/gateway/model"
 	"fleet/node/lib/awsjson"
 	"fleet/node/operator/query"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/patchspec"
 )
 
 func (c *call) registerPatchGroup(ctx context.Context, req *model.RegisterPatchBaselineForPatchGroupRequest) (*model.RegisterPatchBaselineForPatchGroupResult, error) {
@@ -179,14 +179,14 @@ func (c *call) getPatchSnapshot(ctx context.Context, req *model.GetDeployablePat
 		return nil, recode(err, fleet.NotFound, awsjson.Validation)
 	}
 
-	var host patch.Row
+	var host patchspec.Row
 	sql := "SELECT PlatformId, PlatformVersion, PlatformName, Product FROM instance LEFT JOIN patch_summary USING (node_id)" +
 		" WHERE node_id = " + query.Literal(req.InstanceId)
-	if _, err := query.EachRow(ctx, c.api, sql, "", func(row patch.Row) { host = row }, n.InstanceId); err != nil {
+	if _, err := query.EachRow(ctx, c.api, sql, "", func(row patchspec.Row) { host = row }, n.InstanceId); err != nil {
 		return nil, err
 	}
 
-	system, product := patch.Platform(host["PlatformId"], host["PlatformVersion"])
+	system, product := patchspec.Platform(host["PlatformId"], host["PlatformVersion"])
 	if system == "" {
 		system, product = host.Report().System(), host["Product"]
 	}

@@ -14,7 +14,6 @@ import (
 	"strings"
 	"time"
 
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/gateway/model"
 	"fleet/node/lib/awsjson"
@@ -22,18 +21,19 @@ import (
 	"fleet/node/operator/patching"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/patchspec"
 	"fleet/node/ssm"
 	"fleet/node/trust/ops"
 )
 
-var patchStateNames = map[patch.State]string{
-	patch.Installed:        "INSTALLED",
-	patch.InstalledOther:   "INSTALLED_OTHER",
-	patch.PendingReboot:    "INSTALLED_PENDING_REBOOT",
-	patch.InstalledRejects: "INSTALLED_REJECTED",
-	patch.Missing:          "MISSING",
-	patch.Failed:           "FAILED",
-	patch.NotApplicable:    "NOT_APPLICABLE",
+var patchStateNames = map[patchspec.State]string{
+	patchspec.Installed:        "INSTALLED",
+	patchspec.InstalledOther:   "INSTALLED_OTHER",
+	patchspec.PendingReboot:    "INSTALLED_PENDING_REBOOT",
+	patchspec.InstalledRejects: "INSTALLED_REJECTED",
+	patchspec.Missing:          "MISSING",
+	patchspec.Failed:           "FAILED",
+	patchspec.NotApplicable:    "NOT_APPLICABLE",
 }
 
 // patchCounts are the keys of an InstancePatchStateFilter.
@@ -56,7 +56,7 @@ func patchNumber(n int) int          { return min(max(n, 0), math.MaxInt32) }
 // patchStateOf converts the state of a host that has a report.
 func patchStateOf(h *patching.Host) model.InstancePatchState {
 	r := h.Report
-	count := func(state patch.State) int { return patchNumber(r.Counts[state]) }
+	count := func(state patchspec.State) int { return patchNumber(r.Counts[state]) }
 	reported := func(column string) *int {
 		if n, err := strconv.Atoi(h.Summary[column]); err == nil {
 			return new(patchNumber(n))
@@ -67,25 +67,25 @@ func patchStateOf(h *patching.Host) model.InstancePatchState {
 	s := model.InstancePatchState{
 		InstanceId:         string(h.InstanceId),
 		PatchGroup:         h.PatchGroup,
-		Operation:          patch.Scan,
+		Operation:          patchspec.Scan,
 		OperationStartTime: patchTime(r.Started),
 		OperationEndTime:   patchTime(r.Ended),
 		RebootOption:       r.RebootOption,
 
-		InstalledCount:               count(patch.Installed),
-		InstalledOtherCount:          count(patch.InstalledOther),
-		InstalledPendingRebootCount:  new(count(patch.PendingReboot)),
-		InstalledRejectedCount:       new(count(patch.InstalledRejects)),
-		MissingCount:                 count(patch.Missing),
-		FailedCount:                  count(patch.Failed),
-		NotApplicableCount:           count(patch.NotApplicable),
+		InstalledCount:               count(patchspec.Installed),
+		InstalledOtherCount:          count(patchspec.InstalledOther),
+		InstalledPendingRebootCount:  new(count(patchspec.PendingReboot)),
+		InstalledRejectedCount:       new(count(patchspec.InstalledRejects)),
+		MissingCount:                 count(patchspec.Missing),
+		FailedCount:                  count(patchspec.Failed),
+		NotApplicableCount:           count(patchspec.NotApplicable),
 		UnreportedNotApplicableCount: new(0),
 		CriticalNonCompliantCount:    reported("CriticalNonCompliantCount"),
 		SecurityNonCompliantCount:    reported("SecurityNonCompliantCount"),
 		OtherNonCompliantCount:       reported("OtherNonCompliantCount"),
 	}
-	if r.Operation != patch.Scan {
-		s.Operation = patch.Install
+	if r.Operation != patchspec.Scan {
+		s.Operation = patchspec.Install
 	}
 	if name, version := fleet.CutSelector(r.Baseline); version != "" || definition.BuiltIn(name) { // a BaselineOverride has no ID
 		s.BaselineId = definition.BaselineID(name)
@@ -279,12 +279,12 @@ func (c *call) describePatchGroupState(ctx context.Context, req *model.DescribeP
 	return g, err
 }
 
-func patchCVEs(p *patch.Patch) string {
+func patchCVEs(p *patchspec.Patch) string {
 	cves := slices.DeleteFunc(slices.Clone(p.IDs), func(id string) bool { return !strings.HasPrefix(id, "CVE-") })
 	return strings.Join(cves, ",")
 }
 
-func patchDataOf(p patch.Patch) model.PatchComplianceData {
+func patchDataOf(p patchspec.Patch) model.PatchComplianceData {
 	d := model.PatchComplianceData{
 		KBId:           p.Name,
 		Title:          strings.TrimSuffix(p.Name+":"+cmp.Or(p.Offered, p.Version), ":"),
@@ -292,7 +292,7 @@ func patchDataOf(p patch.Patch) model.PatchComplianceData {
 		Severity:       p.Severity,
 		State:          patchStateNames[p.State],
 	}
-	if p.State == patch.Missing || p.State == patch.Failed {
+	if p.State == patchspec.Missing || p.State == patchspec.Failed {
 		d.CVEIds = patchCVEs(&p)
 	} else if p.Version != "" { // report the installed version, not an available but unapproved update
 		d.Title = p.Name + ":" + p.Version
@@ -304,7 +304,7 @@ func patchDataOf(p patch.Patch) model.PatchComplianceData {
 // checkPatchStateValue rejects a value of the filter State that no listed patch can have.
 func checkPatchStateValue(value string) error {
 	for state, name := range patchStateNames {
-		if state != patch.Installed && (value == name || value == string(state)) {
+		if state != patchspec.Installed && (value == name || value == string(state)) {
 			return nil
 		}
 	}
@@ -342,13 +342,15 @@ func (c *call) describeInstancePatches(ctx context.Context, req *model.DescribeI
 		c.warn(doubt)
 	}
 
-	fields := filterFields[patch.Patch]{
-		"Classification": func(p *patch.Patch) []string { return []string{p.Classification} },
-		"KBId":           func(p *patch.Patch) []string { return []string{p.Name} },
-		"Severity":       func(p *patch.Patch) []string { return []string{p.Severity} },
-		"State":          func(p *patch.Patch) []string { return []string{string(p.State), patchStateNames[p.State]} },
+	fields := filterFields[patchspec.Patch]{
+		"Classification": func(p *patchspec.Patch) []string { return []string{p.Classification} },
+		"KBId":           func(p *patchspec.Patch) []string { return []string{p.Name} },
+		"Severity":       func(p *patchspec.Patch) []string { return []string{p.Severity} },
+		"State":          func(p *patchspec.Patch) []string { return []string{string(p.State), patchStateNames[p.State]} },
 	}
-	sortKey := func(p *patch.Patch) string { return p.Name + "\x00" + string(p.State) + "\x00" + p.Version + p.Offered }
+	sortKey := func(p *patchspec.Patch) string {
+		return p.Name + "\x00" + string(p.State) + "\x00" + p.Version + p.Offered
+	}
 	found, next, err := filteredPage(c, h.Report.Patches, fields, req.Filters, badFilter, sortKey)
 	return &model.DescribeInstancePatchesResult{Patches: operator.Map(found, patchDataOf), NextToken: next}, err
 }

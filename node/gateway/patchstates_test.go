@@ -5,19 +5,19 @@ import (
 	"testing"
 	"time"
 
-	"fleet/node/feature/patch"
 	"fleet/node/operator/patching"
+	"fleet/node/spec/patchspec"
 )
 
 func TestPatchStateOfOfflineHost(t *testing.T) {
 	for name, tt := range map[string]struct {
-		report          patch.Report
+		report          patchspec.Report
 		online, offline [3]int // missing, pending a reboot, failed
 	}{
-		"clean":          {patch.Report{}, [3]int{0, 0, 0}, [3]int{0, 0, 1}},
-		"missing":        {patch.Report{Counts: map[patch.State]int{patch.Missing: 3}}, [3]int{3, 0, 0}, [3]int{3, 0, 0}},
-		"needs a reboot": {patch.Report{Reboot: []string{"kernel"}}, [3]int{0, 1, 0}, [3]int{0, 1, 1}},
-		"error":          {patch.Report{Error: "a script failed"}, [3]int{0, 0, 1}, [3]int{0, 0, 1}},
+		"clean":          {patchspec.Report{}, [3]int{0, 0, 0}, [3]int{0, 0, 1}},
+		"missing":        {patchspec.Report{Counts: map[patchspec.State]int{patchspec.Missing: 3}}, [3]int{3, 0, 0}, [3]int{3, 0, 0}},
+		"needs a reboot": {patchspec.Report{Reboot: []string{"kernel"}}, [3]int{0, 1, 0}, [3]int{0, 1, 1}},
+		"error":          {patchspec.Report{Error: "a script failed"}, [3]int{0, 0, 1}, [3]int{0, 0, 1}},
 	} {
 		tt.report.Product = "Debian12"
 		for offline, want := range map[bool][3]int{false: tt.online, true: tt.offline} {
@@ -31,15 +31,15 @@ func TestPatchStateOfOfflineHost(t *testing.T) {
 
 func TestHostsCannotReportValuesOutOfRange(t *testing.T) {
 	s := patchStateOf(&patching.Host{
-		Report: &patch.Report{
+		Report: &patchspec.Report{
 			Ended:  time.Date(9999, 12, 31, 23, 59, 59, 0, time.UTC),
-			Counts: map[patch.State]int{patch.Missing: math.MaxInt, patch.Failed: -1},
+			Counts: map[patchspec.State]int{patchspec.Missing: math.MaxInt, patchspec.Failed: -1},
 		},
 	})
 	if s.OperationEndTime != math.MaxUint32 || s.MissingCount != math.MaxInt32 || s.FailedCount != 0 {
 		t.Errorf("got the time %v, %d missing and %d failed", s.OperationEndTime, s.MissingCount, s.FailedCount)
 	}
-	if p := catalogPatchOf("Debian12", &patch.Patch{Name: "a", Offered: "99999999999:1-1"}); p.Epoch > math.MaxInt32 {
+	if p := catalogPatchOf("Debian12", &patchspec.Patch{Name: "a", Offered: "99999999999:1-1"}); p.Epoch > math.MaxInt32 {
 		t.Errorf("got the epoch %d", p.Epoch)
 	}
 }

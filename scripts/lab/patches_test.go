@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet/node/feature/patch"
+	"fleet/node/spec/patchspec"
 	"fleet/scripts/lab"
 )
 
@@ -29,7 +29,7 @@ type patched struct {
 	Hosts struct{ Compliant, Missing, Critical, Unknown int }
 	Nodes []struct {
 		Name, Status, Reason string
-		Report               *patch.Report
+		Report               *patchspec.Report
 	}
 }
 
@@ -152,7 +152,7 @@ func (p *patches) compareUpdates(h *lab.Host, command string) {
 			if n.Report == nil {
 				return false
 			}
-			for _, one := range n.Report.Of(patch.Missing, patch.InstalledOther) {
+			for _, one := range n.Report.Of(patchspec.Missing, patchspec.InstalledOther) {
 				offered = append(offered, one.Name[:strings.LastIndexByte(one.Name, '.')]+" "+one.Offered)
 			}
 		}
@@ -291,7 +291,7 @@ func TestPatchRollout(t *testing.T) {
 	var other *lab.Proc
 	asking.Go(func() {
 		p.lab.Wait("host5 to begin", 5*time.Minute, func() bool { return p.hosts[4].Sh("test -e /root/times").Code == 0 })
-		other = p.desk.Start("fleet", "run", "host6", "--deliver-within", "10m", "--document", patch.Document,
+		other = p.desk.Start("fleet", "run", "host6", "--deliver-within", "10m", "--document", patchspec.Document,
 			"Operation=Install", "RebootOption=NoReboot", "InstallOverrideList=lab-plain",
 			"Before=echo begin $(date +%s.%N) >>/root/times; sleep 5", "After=echo end $(date +%s.%N) >>/root/times")
 	})

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet/node/feature/patch"
+	"fleet/node/spec/patchspec"
 	"fleet/scripts/lab"
 )
 
@@ -160,7 +160,7 @@ func (s *system) patch() {
 	}
 	p := &patches{t: s.t, lab: s.lab, desk: s.desk}
 	var got []string
-	for _, one := range p.do(0, "scan", s.name).Nodes[0].Report.Of(patch.Missing) {
+	for _, one := range p.do(0, "scan", s.name).Nodes[0].Report.Of(patchspec.Missing) {
 		got = append(got, one.Name[:strings.LastIndexByte(one.Name, '.')]+" "+one.Offered)
 	}
 	want := strings.Split(strings.TrimSpace(s.sh(s.updates).OK().Stdout), "\n")

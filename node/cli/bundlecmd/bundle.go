@@ -15,11 +15,11 @@ import (
 	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
 	"fleet/node/cli/flagdef"
-	"fleet/node/feature/patch"
 	"fleet/node/identity"
 	"fleet/node/operator/bundles"
 	"fleet/node/operator/cves"
 	"fleet/node/operator/snapshots"
+	"fleet/node/spec/exportspec"
 )
 
 const localExits = "\n\nExit codes: 0 success, 1 failure, 64 usage error"
@@ -178,7 +178,7 @@ func bundleCreate(env *cmdenv.Env, c *cli.Context) (err error) {
 	o.Progress, done = env.Progress()
 	var f *bundles.Folder
 	var notes []string
-	err = exportAfterAsking(env, o.ExportOptions, done, func(export patch.ExportOptions) (err error) {
+	err = exportAfterAsking(env, o.ExportOptions, done, func(export exportspec.ExportOptions) (err error) {
 		o.ExportOptions = export
 		f, notes, err = bundles.Create(c.Context, c.Args().First(), o)
 		return err

@@ -11,10 +11,11 @@ import (
 	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
 	"fleet/node/cli/flagdef"
-	"fleet/node/feature/patch"
 	"fleet/node/operator/snapshots"
 	"fleet/node/operator/stores"
 	"fleet/node/operator/targets"
+	"fleet/node/spec/exportspec"
+	"fleet/node/spec/patchspec"
 	"fleet/node/spec/snapshot"
 )
 
@@ -44,8 +45,8 @@ func exportFlags() []cli.Flag {
 	}
 }
 
-func exportOptions(c *cli.Context) (o patch.ExportOptions, err error) {
-	o = patch.ExportOptions{
+func exportOptions(c *cli.Context) (o exportspec.ExportOptions, err error) {
+	o = exportspec.ExportOptions{
 		Add:       opt.Add.Get(c),
 		Skip:      opt.Skip.Get(c),
 		Undo:      opt.WithUndo.Get(c),
@@ -69,7 +70,7 @@ func exportOptions(c *cli.Context) (o patch.ExportOptions, err error) {
 	}
 
 	if len(o.Add) > 0 {
-		_, err = patch.ParseNames(patch.Present, o.Add)
+		_, err = patchspec.ParseNames(patchspec.Present, o.Add)
 	}
 	if err == nil {
 		err = snapshot.CheckSkip(o.Skip)
@@ -82,14 +83,14 @@ func exportOptions(c *cli.Context) (o patch.ExportOptions, err error) {
 
 // exportAfterAsking runs an export. On a terminal, it asks before the export reads a repository
 // that the downloading machine does not have. endProgress clears the progress display.
-func exportAfterAsking(env *cmdenv.Env, o patch.ExportOptions, endProgress func(), export func(patch.ExportOptions) error) error {
+func exportAfterAsking(env *cmdenv.Env, o exportspec.ExportOptions, endProgress func(), export func(exportspec.ExportOptions) error) error {
 	if !env.InTTY || o.KnownOnly {
 		return export(o)
 	}
 
 	o.KnownOnly = true
 	err := export(o)
-	unfamiliar, ok := errors.AsType[*patch.UnfamiliarError](err)
+	unfamiliar, ok := errors.AsType[*exportspec.UnfamiliarError](err)
 	if !ok {
 		return err
 	}

@@ -16,11 +16,11 @@ import (
 	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
 	"fleet/node/cli/flagdef"
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/snapshots"
 	"fleet/node/operator/targets"
+	"fleet/node/spec/exportspec"
 	"fleet/node/spec/nodeset"
 	"fleet/node/spec/snapshot"
 )
@@ -187,7 +187,7 @@ func printPackages(env *cmdenv.Env, c *cli.Context, api *client.Client, v *snaps
 	rows := []row{}
 	t := display.NewTable("PACKAGE", "VERSION", "SIZE")
 	for _, file := range m.Files {
-		if line, ok := strings.CutPrefix(file.Name, patch.PackagePrefix); ok {
+		if line, ok := strings.CutPrefix(file.Name, exportspec.PackagePrefix); ok {
 			name, version, _ := strings.Cut(line, " ")
 			rows = append(rows, row{name, version, file.SHA256, file.Size})
 			t.Add(name, version, size(file.Size))
@@ -230,7 +230,7 @@ func snapshotCreate(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	err = exportAfterAsking(env, export, done, func(export patch.ExportOptions) error {
+	err = exportAfterAsking(env, export, done, func(export exportspec.ExportOptions) error {
 		return s.Create(c.Context, *peer, request.Request, export)
 	})
 	done()

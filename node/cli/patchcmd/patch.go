@@ -16,12 +16,12 @@ import (
 	"fleet/node/cli/flagdef"
 	"fleet/node/cli/patchflags"
 	"fleet/node/cli/remoterun"
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/operator/patching"
 	"fleet/node/operator/rollout"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/patchspec"
 )
 
 const patchExits = `
@@ -356,7 +356,7 @@ func (p *patchView) writeCSV() error {
 }
 
 // reportCells returns the CSV cells from "system" on, as far as r has data for them.
-func reportCells(r *patch.Report, asOf time.Time) []string {
+func reportCells(r *patchspec.Report, asOf time.Time) []string {
 	var names []string
 	critical := 0
 	for _, one := range patching.Offending(r) {
@@ -373,7 +373,7 @@ func reportCells(r *patch.Report, asOf time.Time) []string {
 		}
 	}
 	ageHours := max(0, int(asOf.Sub(r.Ended).Hours()))
-	addNumbers(ageHours, r.Counts[patch.Missing], r.Counts[patch.Failed], critical)
+	addNumbers(ageHours, r.Counts[patchspec.Missing], r.Counts[patchspec.Failed], critical)
 	cells = append(cells, strings.Join(names, " "))
 	if r.Legacy() {
 		return cells

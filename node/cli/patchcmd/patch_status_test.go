@@ -4,13 +4,13 @@ import (
 	"fmt"
 	"testing"
 
-	"fleet/node/feature/patch"
+	"fleet/node/spec/patchspec"
 )
 
 func TestPlanOfBrokenPackage(t *testing.T) {
-	r := &patch.Report{
-		Format: 2, Patches: []patch.Patch{{Name: "a.all", Version: "2", Offered: "3", State: patch.Failed, Reason: "not configured"}},
-		Plan: &patch.Plan{Repair: []string{"a.all"}, Steps: []patch.Step{{Action: patch.Upgrade, Name: "a.all", From: "2", To: "3"}}},
+	r := &patchspec.Report{
+		Format: 2, Patches: []patchspec.Patch{{Name: "a.all", Version: "2", Offered: "3", State: patchspec.Failed, Reason: "not configured"}},
+		Plan: &patchspec.Plan{Repair: []string{"a.all"}, Steps: []patchspec.Step{{Action: patchspec.Upgrade, Name: "a.all", From: "2", To: "3"}}},
 	}
 	if got, want := fmt.Sprint(new(patchView).planRows(r)), "[[upgrade a.all 2 3 patch] [repair a.all 2  not configured]]"; got != want {
 		t.Errorf("got %s, want %s", got, want)

@@ -15,11 +15,11 @@ import (
 	"fleet/node/cli/display"
 	"fleet/node/cli/patchflags"
 	"fleet/node/cli/remoterun"
-	"fleet/node/feature/patch"
 	"fleet/node/operator"
 	"fleet/node/operator/patching"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/nodeset"
+	"fleet/node/spec/patchspec"
 )
 
 func patchUndoCommand(env *cmdenv.Env) *cli.Command {
@@ -149,8 +149,8 @@ func (p *patchView) writeUndoPlan(w io.Writer, u *patching.Undo) {
 	fmt.Fprintf(w, "run %.8s changed packages on %d of the %s that answered\n",
 		u.Run.RunId, len(u.Changed.Hosts), display.Count(len(answered), "host"))
 
-	p.hostTable(w, []string{"ACTION", "PACKAGE", "NOW", "EARLIER", "REASON"}, func(r *patch.Report) (rows [][]string) {
-		plan := cmp.Or(r.Plan, new(patch.Plan))
+	p.hostTable(w, []string{"ACTION", "PACKAGE", "NOW", "EARLIER", "REASON"}, func(r *patchspec.Report) (rows [][]string) {
+		plan := cmp.Or(r.Plan, new(patchspec.Plan))
 		for _, s := range slices.Concat(plan.Steps, plan.Kept, plan.Added) {
 			rows = append(rows, []string{s.Action, s.Name, s.From, s.To, s.Reason})
 		}
@@ -219,7 +219,7 @@ func patchRelease(env *cmdenv.Env, c *cli.Context) error {
 			return h.Report == nil || len(h.Report.Released) == 0
 		})
 		fmt.Fprintln(w, "ended holds on", display.Count(len(released), "host"))
-		p.hostTable(w, []string{"RELEASED"}, func(r *patch.Report) [][]string {
+		p.hostTable(w, []string{"RELEASED"}, func(r *patchspec.Report) [][]string {
 			return operator.Map(r.Released, func(version string) []string { return []string{version} })
 		})
 	})

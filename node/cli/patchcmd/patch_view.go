@@ -14,11 +14,11 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/operator/patching"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/nodeset"
+	"fleet/node/spec/patchspec"
 )
 
 // show prints the hosts in the selected output format. table renders the default format.
@@ -114,7 +114,7 @@ func (p *patchView) hostNotes(h *patching.Host) []string {
 	if h.Report.Snapshot != nil {
 		all = append(all, h.Report.Snapshot.Describe(p.AsOf()))
 	}
-	for _, one := range h.Report.Of(patch.Missing, patch.Failed) {
+	for _, one := range h.Report.Of(patchspec.Missing, patchspec.Failed) {
 		if len(one.Reason) > reasonWidth {
 			all = append(all, one.Name+": "+one.Reason)
 		}
@@ -163,7 +163,7 @@ func patchShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 			"baseline", r.Baseline,
 			"state", r.Summary(),
 			"seen", display.Date(fleet.InstantOf(r.Ended.UnixNano())),
-			"installed", fmt.Sprintf("%d by the baseline, %d others", r.Counts[patch.Installed], r.Counts[patch.InstalledOther]))
+			"installed", fmt.Sprintf("%d by the baseline, %d others", r.Counts[patchspec.Installed], r.Counts[patchspec.InstalledOther]))
 		p.patchTable(w, p.Listed())
 		p.remarks(w)
 	}})
@@ -171,7 +171,7 @@ func patchShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 
 // age formats the age of a report. It rounds coarsely, so that hosts scanned at similar times
 // are grouped on one line.
-func (p *patchView) age(r *patch.Report) string {
+func (p *patchView) age(r *patchspec.Report) string {
 	d := p.AsOf().Sub(r.Ended)
 	switch {
 	case cmdenv.Opt.At.Get(p.c) != "":
@@ -185,7 +185,7 @@ func (p *patchView) age(r *patch.Report) string {
 }
 
 // hostTable prints the rows of all hosts, each distinct row once with its hosts.
-func (p *patchView) hostTable(w io.Writer, header []string, rows func(*patch.Report) [][]string) {
+func (p *patchView) hostTable(w io.Writer, header []string, rows func(*patchspec.Report) [][]string) {
 	// A row's key is its cells joined by newlines, so no cell may contain one.
 	hosts := map[string][]string{}
 	for _, h := range p.Sorted() {
@@ -214,7 +214,7 @@ func (p *patchView) hostTable(w io.Writer, header []string, rows func(*patch.Rep
 
 // changeTable prints what an installation changed.
 func (p *patchView) changeTable(w io.Writer) {
-	p.hostTable(w, []string{"PACKAGE", "ACTION", "OLD", "NEW", "RESULT", "REBOOT"}, func(r *patch.Report) (rows [][]string) {
+	p.hostTable(w, []string{"PACKAGE", "ACTION", "OLD", "NEW", "RESULT", "REBOOT"}, func(r *patchspec.Report) (rows [][]string) {
 		for _, c := range r.Changes {
 			rows = append(rows, []string{c.Name, c.Action, c.From, c.To, c.Result(), c.Reboot})
 		}

@@ -16,13 +16,13 @@ import (
 	"fleet/node/cli/display"
 	"fleet/node/cli/patchflags"
 	"fleet/node/cli/remoterun"
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/access"
 	"fleet/node/operator/patching"
 	"fleet/node/operator/rollout"
 	"fleet/node/spec/nodeset"
+	"fleet/node/spec/patchspec"
 )
 
 // order plans the phases and prints them.
@@ -74,8 +74,8 @@ func (p *patchView) printPlan() error {
 
 // planRows returns a table row for each step of a host's planned package transaction, and for
 // each missing patch that the plan skips.
-func (p *patchView) planRows(r *patch.Report) [][]string {
-	return operator.Map(patching.Steps(r, r.Legacy() && patchflags.Opt.Reboot.Get(p.c) != "never"), func(s patch.Step) []string {
+func (p *patchView) planRows(r *patchspec.Report) [][]string {
+	return operator.Map(patching.Steps(r, r.Legacy() && patchflags.Opt.Reboot.Get(p.c) != "never"), func(s patchspec.Step) []string {
 		reason := cmdenv.FirstOf(s.Reason, "patch")
 		if s.Action == patching.Repair || s.Action == patching.Skip {
 			reason = display.Cut(s.Reason, reasonWidth)

@@ -1,14 +1,13 @@
 package patch
 
 import (
-	"io"
-	"os"
-	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/patchspec"
+	"fleet/node/system/pkgmanager"
 )
 
 func TestAptUnusableSources(t *testing.T) {
@@ -40,11 +39,11 @@ func TestAptUnusableSources(t *testing.T) {
 			same(t, "compliant before", h.scan("").Compliant(), true)
 			c.spoil(h)
 			wantUnknown(t, h.scan(""), c.want)
-			h.write(RebootRequired, "")
-			r, restart := h.run(Order{Operation: Install, Reboot: true, Restarts: true}, "")
+			h.write(pkgmanager.RebootRequired, "")
+			r, restart := h.run(Order{Operation: patchspec.Install, Reboot: true, Restarts: true}, "")
 			wantUnknown(t, r, c.want)
 			same(t, "reboot", restart, false)
-			r, _ = h.run(Order{Operation: Finish}, "") // Finish does not refresh the package lists
+			r, _ = h.run(Order{Operation: patchspec.Finish}, "") // Finish does not refresh the package lists
 			wantUnknown(t, r, c.want)
 		})
 	}
@@ -59,21 +58,6 @@ func TestAptFixInUnreadSource(t *testing.T) {
 	same(t, "states", states(h.scan("")), "Missing ssl.all 1.0 -> 1.1 Security: the sources could not be read")
 }
 
-func TestDaemonOfAPackageKeepsItsOutput(t *testing.T) {
-	t.Parallel()
-	tools := &Tools{Log: io.Discard, WorkDir: t.TempDir()}
-	const daemon = `for i in $(seq 200); do test -e go && break; sleep 0.1; done; echo 1; sleep 0.2; echo 2; echo 3 >&2; touch alive`
-	testcheck.NoError(t, tools.Once(t.Context(), "/bin/sh", "-c", "("+daemon+") &"))
-	testcheck.NoError(t, os.WriteFile(filepath.Join(tools.WorkDir, "go"), nil, 0o600))
-	for deadline := time.Now().Add(time.Minute); ; time.Sleep(50 * time.Millisecond) {
-		if _, err := os.Stat(filepath.Join(tools.WorkDir, "alive")); err == nil {
-			break
-		} else if time.Now().After(deadline) {
-			t.Fatal("the daemon died")
-		}
-	}
-}
-
 func TestAptExpiredRelease(t *testing.T) {
 	t.Parallel()
 	h := newAptHost(t, "ssl 1.0")
@@ -84,7 +68,7 @@ func TestAptExpiredRelease(t *testing.T) {
 	// from the stored lists, whatever apt reports.
 	h.sh("apt-get update -o Acquire::Check-Valid-Until=false")
 	wantUnknown(t, h.scan(""), "expired")
-	m, _, err := Open(h.Tools)
+	m, _, err := pkgmanager.Open(h.Tools)
 	testcheck.NoError(t, err)
 	f, err := m.Inspect(t.Context())
 	if err != nil || len(f.Problems) != 1 {
@@ -146,7 +130,7 @@ func TestAptSecurityVersions(t *testing.T) {
 	h.security(append(stay, "moved 1.1", "pruned 1.1", "gone 1.1")...)
 	h.publish("vendor", "Origin: Vendor\n", "vendor 3.0-1", "gone 3.0")
 	h.publish("backports", "NotAutomatic: yes\nButAutomaticUpgrades: yes\n", "backport 2.0")
-	same(t, "left out", h.scan("ApprovalRules: [{ApproveAfterDays: 2}]\nRejectedPatches: ['no']").Security, Withheld{Waiting: 4, Rejected: 1, Pinned: 2})
+	same(t, "left out", h.scan("ApprovalRules: [{ApproveAfterDays: 2}]\nRejectedPatches: ['no']").Security, patchspec.Withheld{Waiting: 4, Rejected: 1, Pinned: 2})
 
 	h.security(stay...) // a point release
 	h.publish("main", "", "moved 1.1", "pruned 1.2", "backport 1.0")
@@ -194,7 +178,7 @@ func TestInstallKeepsToThePlan(t *testing.T) {
 	t.Parallel()
 	h := newAptHost(t, "app 1.0", "lib 1.0", "web 1.0")
 	h.security("app 1.1; Depends: lib", "web 1.1")
-	r, _ := h.run(Order{Operation: Install, Before: []string{h.Find("dpkg") + " -P lib"}}, "")
+	r, _ := h.run(Order{Operation: patchspec.Install, Before: []string{h.Find("dpkg") + " -P lib"}}, "")
 	same(t, "problem", r.Problem(), "app.all: it would install lib.all 1.0, which is not in the plan")
 	same(t, "packages", h.sh(debList), "app.all 1.0\nweb.all 1.1")
 	if len(r.Changes) != 2 || r.Changes[0].Result() != "Failed" || r.Changes[1].Result() != "Success" {
@@ -206,46 +190,17 @@ func TestOnlyThatMatchesNothing(t *testing.T) {
 	t.Parallel()
 	h := newAptHost(t, "openssl 1.0", "current 1.0")
 	h.security("openssl 1.1")
-	h.write(RebootRequired, "")
+	h.write(pkgmanager.RebootRequired, "")
 	h.sh("dpkg --unpack mirror/pool/current_*")
 	for _, name := range []string{"opnessl", "CVE-2026-1"} {
-		r, restart := h.run(Order{Operation: Install, Only: []string{name}, Reboot: true, Restarts: true}, "")
+		r, restart := h.run(Order{Operation: patchspec.Install, Only: []string{name}, Reboot: true, Restarts: true}, "")
 		if restart || len(r.Changes) > 0 || strings.Join(r.Unmatched, ",") != name {
 			t.Errorf("%s: reboot %v, report %+v", name, restart, r)
 		}
 	}
 	same(t, "still to repair", strings.Join(h.scan("").Plan.Repair, ","), "current.all")
-	r, _ := h.run(Order{Operation: Install, Only: []string{"current"}}, "")
+	r, _ := h.run(Order{Operation: patchspec.Install, Only: []string{"current"}}, "")
 	same(t, "an up-to-date package", r.Problem()+strings.Join(r.Unmatched, ","), "")
-}
-
-func FuzzApt(f *testing.F) {
-	f.Add("ii \tbash\tamd64\t5.2\tshells\trequired\nrc \tgone\tall\t1\t\t\n")
-	f.Add("ssl:\n  Candidate: 2\n  Version table:\n     2 500\n        500 copy:/m s/main amd64 Packages\n *** 1 100\n")
-	f.Add("Inst a [1] (2 Test:s [all]) []\nRemv b:i386 [1]\nInst c\n")
-	f.Add("MetaKey: Packages\nDescription: copy:/m ./ Packages\nFilename: /l/_m_._Packages\nSuite: s-security\n")
-	f.Fuzz(func(t *testing.T, text string) {
-		packages, _ := parseDpkg(text)
-		steps, _ := parseSimulation(text, "amd64", packages)
-		for _, s := range steps {
-			if s.From == s.To {
-				t.Errorf("a step without a change: %+v", s)
-			}
-		}
-		lists := map[string]*aptList{}
-		for _, l := range parseLists(text, "bookworm") {
-			lists[l.description] = l
-		}
-		host := offering("ssl")
-		for _, p := range parsePolicy(text) {
-			p.offer(host, &host.Packages[0], lists)
-		}
-		for _, u := range host.Updates["ssl.all"] {
-			if host.Compare(u.Version, "1.0") <= 0 {
-				t.Errorf("%q is no update", u.Version)
-			}
-		}
-	})
 }
 
 // The plan has the same phased updates as apt-get upgrade.

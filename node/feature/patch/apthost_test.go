@@ -10,6 +10,8 @@ import (
 	"strings"
 	"testing"
 	"time"
+
+	"fleet/node/system/pkgtool"
 )
 
 // aptHost is a Debian 12 host with real apt and dpkg, and its mirror.
@@ -44,7 +46,7 @@ APT::Sandbox::User "root"; APT::Architecture "amd64"; APT::Architectures { "amd6
 func (h *aptHost) deb(spec string) string {
 	lines := strings.Split(spec, "; ")
 	name, version, _ := strings.Cut(lines[0], " ")
-	more := ParseFields(strings.Join(lines[1:], "\n"))
+	more := pkgtool.ParseFields(strings.Join(lines[1:], "\n"))
 	control := fmt.Sprintf("Package: %s\nVersion: %s\nMaintainer: Test <test@example.org>\nDescription: test\n", name, version)
 	if more["Architecture"] == "" {
 		control += "Architecture: all\n"

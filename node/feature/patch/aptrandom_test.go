@@ -11,6 +11,7 @@ import (
 	"testing"
 
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/patchspec"
 )
 
 // TestAptDifferential generates repositories and compares fleet with apt: every security
@@ -43,7 +44,7 @@ func TestAptDifferential(t *testing.T) {
 
 // reportsSecurityUpdates checks a report against "apt list", which prints the versions of
 // a package from the newest down, and returns the number of packages with a security update.
-func (h *aptHost) reportsSecurityUpdates(r *Report) (n int) {
+func (h *aptHost) reportsSecurityUpdates(r *patchspec.Report) (n int) {
 	for block := range strings.SplitSeq(strings.TrimPrefix(h.sh("apt list --installed --all-versions"), "Listing...\n"), "\n\n") {
 		name, _, _ := strings.Cut(block, "/")
 		newer, _, _ := strings.Cut(block, "[installed")
@@ -51,8 +52,8 @@ func (h *aptHost) reportsSecurityUpdates(r *Report) (n int) {
 			continue
 		}
 		n++
-		if !slices.ContainsFunc(r.Patches, func(p Patch) bool {
-			return p.Name == name+".all" && p.Classification == SecurityClass && !p.State.Compliant()
+		if !slices.ContainsFunc(r.Patches, func(p patchspec.Patch) bool {
+			return p.Name == name+".all" && p.Classification == patchspec.SecurityClass && !p.State.Compliant()
 		}) {
 			h.t.Errorf("not reported:\n%s\n%s", block, states(r))
 		}

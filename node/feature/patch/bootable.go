@@ -9,6 +9,10 @@ import (
 	"strings"
 
 	"fleet/node/lib/lazyregexp"
+	"fleet/node/lib/textlist"
+	"fleet/node/spec/patchspec"
+	"fleet/node/system/pkgmanager"
+	"fleet/node/system/pkgtool"
 )
 
 // This file checks for conditions that delay or prevent a reboot.
@@ -23,7 +27,7 @@ func bootCritical(name string) bool {
 	return bootPackage.MatchString(name) || bootSupport.MatchString(name)
 }
 
-func checkBootable(packages []Package) error {
+func checkBootable(packages []patchspec.Package) error {
 	for _, p := range packages {
 		if p.Broken != "" && bootCritical(p.Name) {
 			return fmt.Errorf("the boot package %s is not completely installed", p.Name)
@@ -34,8 +38,8 @@ func checkBootable(packages []Package) error {
 
 // CheckBootable returns an error if a boot package is known to be partly installed.
 func (p *Part) CheckBootable(ctx context.Context) error {
-	var packages []Package
-	m, _, err := Open(&Tools{Log: io.Discard})
+	var packages []patchspec.Package
+	m, _, err := pkgmanager.Open(&pkgtool.Tools{Log: io.Discard})
 	if err == nil {
 		packages, err = m.Installed(ctx)
 	}
@@ -56,7 +60,7 @@ func (w *worker) unbootable() error {
 	}
 	if open := w.saved.Open; open != nil && w.wu == nil {
 		for _, p := range open.Tried {
-			if t := p.Target(); bootCritical(t.Name) && !HasInstalled(w.found.Packages, t) {
+			if t := p.Target(); bootCritical(t.Name) && !patchspec.HasInstalled(w.found.Packages, t) {
 				return fmt.Errorf("the boot package %s failed to install", t.Name)
 			}
 		}
@@ -66,12 +70,12 @@ func (w *worker) unbootable() error {
 
 // Inhibitors names the programs that block a shutdown through systemd-logind.
 func Inhibitors(ctx context.Context) string {
-	out, err := new(Tools).Read(ctx, "busctl", "--auto-start=no", "--timeout=10", "call",
+	out, err := new(pkgtool.Tools).Read(ctx, "busctl", "--auto-start=no", "--timeout=10", "call",
 		"org.freedesktop.login1", "/org/freedesktop/login1", "org.freedesktop.login1.Manager", "ListInhibitors")
 	if err != nil {
 		return "" // without logind there are none
 	}
-	return Abbreviate(parseInhibitors(out))
+	return textlist.Abbreviate(parseInhibitors(out))
 }
 
 // inhibitor matches what, who, why, mode, user and process.

@@ -11,34 +11,35 @@ import (
 	"time"
 
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/patchspec"
 )
 
 // The state.json of every release loads with all of its values.
 func TestCorpus(t *testing.T) {
 	at := time.Date(2026, 12, 20, 12, 0, 0, 0, time.UTC)
 	const first, second = "6d5f1bb4-0000-4000-8000-000000000001", "6d5f1bb4-0000-4000-8000-000000000002"
-	openssl := Patch{
-		Name: "openssl.amd64", Version: "3.0.9-1", Offered: "3.0.17-1", State: Missing, Classification: "Security", Severity: "Important",
+	openssl := patchspec.Patch{
+		Name: "openssl.amd64", Version: "3.0.9-1", Offered: "3.0.17-1", State: patchspec.Missing, Classification: "Security", Severity: "Important",
 		Level: "HIGH", Since: at.Add(-72 * time.Hour), InstalledTime: at.Add(-900 * time.Hour), IDs: []string{"CVE-2026-0001"}, Reason: "held",
 	}
 	want := &Saved{
 		Seen: map[string]time.Time{"openssl.amd64 3.0.17-1": openssl.Since},
 		Open: &Run{
 			Order: Order{
-				Command: second, Operation: Install, Reboot: true, Only: []string{"openssl"}, Baselines: []string{"web:3\n*\nOperatingSystem: DEBIAN\n"},
+				Command: second, Operation: patchspec.Install, Reboot: true, Only: []string{"openssl"}, Baselines: []string{"web:3\n*\nOperatingSystem: DEBIAN\n"},
 				FirstSeen: []string{"openssl.amd64 3.0.17-1 2026-12-17T12:00:00Z"}, Before: []string{"drain"}, After: []string{"undrain"},
 				Watch: 10, JSON: true, Self: "mi-00000000000000001", Dir: "/var/lib/fleet/patch", Restarts: true,
 			},
-			Began: at.Add(time.Hour), Services: []string{"nginx.service"}, Tried: []Patch{openssl},
+			Began: at.Add(time.Hour), Services: []string{"nginx.service"}, Tried: []patchspec.Patch{openssl},
 			Drained: true, Ready: true, Failed: true, Restarts: true, Failures: map[string]string{"curl.amd64": "no space left"},
 		},
-		Changes: []Change{
-			{At: at, Command: first, Name: "bash.amd64", From: "5.2-1", To: "5.2-2", State: Installed},
-			{At: at, Command: first, Name: "curl.amd64", From: "7.88-1", To: "7.88-2", State: Failed, Reason: "no space left"},
+		Changes: []patchspec.Change{
+			{At: at, Command: first, Name: "bash.amd64", From: "5.2-1", To: "5.2-2", State: patchspec.Installed},
+			{At: at, Command: first, Name: "curl.amd64", From: "7.88-1", To: "7.88-2", State: patchspec.Failed, Reason: "no space left"},
 		},
-		Last: &Report{
-			Operation: Install, Command: first, Product: "Debian12", Baseline: "web:3", Started: at, Ended: at.Add(time.Minute),
-			Counts: map[State]int{Installed: 310, Missing: 1}, Patches: []Patch{openssl}, With: []string{"libssl3"}, Reboot: []string{"new kernel"},
+		Last: &patchspec.Report{
+			Operation: patchspec.Install, Command: first, Product: "Debian12", Baseline: "web:3", Started: at, Ended: at.Add(time.Minute),
+			Counts: map[patchspec.State]int{patchspec.Installed: 310, patchspec.Missing: 1}, Patches: []patchspec.Patch{openssl}, With: []string{"libssl3"}, Reboot: []string{"new kernel"},
 			Merge: []string{"/etc/bash.bashrc.dpkg-dist"}, Stopped: []string{"cron.service"}, Drained: "undrain failed",
 			Notes: []string{"a mirror was slow"}, Error: "curl was not installed",
 		},

@@ -3,35 +3,23 @@ package patch
 // The action fleet:createSnapshot runs an export on a peer, into its store.
 
 import (
+	"compress/gzip"
 	"context"
+	"encoding/base64"
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 
 	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
+	"fleet/node/spec/exportspec"
 	"fleet/node/spec/fileset"
+	"fleet/node/system/pkgexport"
+	"fleet/node/system/pkgmanager"
+	"fleet/node/system/pkgtool"
 )
-
-// SnapshotOrder is the stored file that the action reads.
-type SnapshotOrder struct {
-	ExportOptions
-	Request json.RawMessage `json:"Request"`
-}
-
-// SnapshotCreated is what the action prints.
-type SnapshotCreated struct {
-	Manifest string   `json:"Manifest"`
-	Size     int64    `json:"Size"`
-	Notes    []string `json:"Notes,omitempty"`
-
-	// OriginsChecked is false on a peer before release 0.5.0, which ignores KnownOnly.
-	OriginsChecked bool `json:"OriginsChecked,omitempty"`
-
-	// Unfamiliar is set instead of Manifest if KnownOnly stopped the export.
-	Unfamiliar []string `json:"Unfamiliar,omitempty"`
-}
 
 func (p *Part) createSnapshot(ctx context.Context, t *runcmd.Task) error {
 	text, _ := t.Step.Inputs["order"].(string) //nolint:errcheck // absent is invalid
@@ -39,21 +27,21 @@ func (p *Part) createSnapshot(ctx context.Context, t *runcmd.Task) error {
 	if err != nil {
 		return err
 	}
-	b, err := p.files.From().Bytes(ctx, digest, MaxRequest)
-	var order SnapshotOrder
+	b, err := p.files.From().Bytes(ctx, digest, exportspec.MaxRequest)
+	var order exportspec.SnapshotOrder
 	if err == nil {
 		err = json.Unmarshal(b, &order)
 	}
 	if err != nil {
 		return fmt.Errorf("cannot read the order: %w", err)
 	}
-	request, err := ParseRequest(order.Request)
+	request, err := exportspec.ParseRequest(order.Request)
 	if err != nil {
 		return err
 	}
 
 	held := request.Held()
-	x := &Export{
+	x := &pkgexport.Export{
 		ExportOptions: order.ExportOptions,
 		Request:       request,
 		Progress:      func(text string) { fmt.Fprintln(t.Stderr, text) },
@@ -62,8 +50,8 @@ func (p *Part) createSnapshot(ctx context.Context, t *runcmd.Task) error {
 		Root:          p.root,
 	}
 	files, err := x.Run(ctx)
-	if unfamiliar, ok := errors.AsType[*UnfamiliarError](err); ok {
-		return json.NewEncoder(t.Stdout).Encode(SnapshotCreated{OriginsChecked: true, Unfamiliar: unfamiliar.URLs})
+	if unfamiliar, ok := errors.AsType[*exportspec.UnfamiliarError](err); ok {
+		return json.NewEncoder(t.Stdout).Encode(exportspec.SnapshotCreated{OriginsChecked: true, Unfamiliar: unfamiliar.URLs})
 	}
 	if hint := fleet.HintOf(err); hint != "" {
 		return fmt.Errorf("%w; %s", err, hint)
@@ -77,7 +65,7 @@ func (p *Part) createSnapshot(ctx context.Context, t *runcmd.Task) error {
 	if err != nil {
 		return err
 	}
-	created := SnapshotCreated{Manifest: kept.String(), Size: manifest.Size(), Notes: x.Notes, OriginsChecked: true}
+	created := exportspec.SnapshotCreated{Manifest: kept.String(), Size: manifest.Size(), Notes: x.Notes, OriginsChecked: true}
 	return json.NewEncoder(t.Stdout).Encode(created)
 }
 
@@ -88,4 +76,16 @@ func (p *Part) storeFile(f fileset.File, path string) error {
 		return err
 	}
 	return errors.Join(p.files.Save(f, file), file.Close())
+}
+
+// describeStep runs fleet:describePackages, which prints the host's part of a request.
+func (p *Part) describeStep(ctx context.Context, t *runcmd.Task) error {
+	d, err := pkgmanager.Describe(ctx, &pkgtool.Tools{Log: io.Discard, Root: p.root})
+	if err != nil {
+		return err
+	}
+
+	text := base64.NewEncoder(base64.StdEncoding, t.Stdout)
+	z := gzip.NewWriter(text)
+	return errors.Join(json.NewEncoder(z).Encode(d), z.Close(), text.Close())
 }

@@ -23,6 +23,9 @@ import (
 	osv "fleet/node/spec/advisory"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/inventoryspec"
+	"fleet/node/spec/patchspec"
+	"fleet/node/system/patchscan"
+	"fleet/node/system/pkgtool"
 )
 
 // A question to the voters is repeated for long enough to outlast a leader election.
@@ -33,7 +36,7 @@ const (
 
 // askFixes returns nil unless the order names advisories on a host with apt.
 func (p *Part) askFixes(ctx context.Context, t *runcmd.Task, only []string) (resp *rpc.FixesResponse, _ error) {
-	r := ReadRelease("/etc/os-release")
+	r := pkgtool.ReadRelease("/etc/os-release")
 	release := osv.ReleaseOf(r["ID"], r["VERSION_ID"])
 	advisories := slices.DeleteFunc(slices.Clone(only), func(name string) bool { return !definition.NamesAdvisory(name) })
 	if len(advisories) == 0 || release.Manager() != "dpkg" {
@@ -72,7 +75,7 @@ var (
 )
 
 // addCVEFixes adds the fixes of Order.Fixes to the installed packages, and finds those that cannot be fixed.
-func (w *worker) addCVEFixes(f *Found) error {
+func (w *worker) addCVEFixes(f *patchscan.Found) error {
 	if w.o.Fixes == nil || len(w.o.Fixes.Fixes) == 0 {
 		return nil
 	}
@@ -111,11 +114,11 @@ func (w *worker) addCVEFixes(f *Found) error {
 			w.unfixable[x.ID] = x.ID + " needs a newer kernel: install a metapackage such as linux-image-amd64 or linux-image-generic"
 		default:
 			for _, a := range packages {
-				id := Target{Name: a.Name, Arch: a.Architecture}.ID()
-				f.Fixes[id] = append(f.Fixes[id], Fix{
+				id := patchspec.Target{Name: a.Name, Arch: a.Architecture}.ID()
+				f.Fixes[id] = append(f.Fixes[id], patchscan.Fix{
 					Name:           a.Name,
 					Version:        binaryVersion(f, &a, x.Fixed),
-					Classification: SecurityClass,
+					Classification: patchspec.SecurityClass,
 					IDs:            []string{x.ID},
 				})
 			}
@@ -125,7 +128,7 @@ func (w *worker) addCVEFixes(f *Found) error {
 }
 
 // binaryVersion returns the first version of a package that is built from the fixed source.
-func binaryVersion(f *Found, a *inventoryspec.Application, fixed string) string {
+func binaryVersion(f *patchscan.Found, a *inventoryspec.Application, fixed string) string {
 	_, source := a.Package().Upstream()
 	version := rebuildSuffix.ReplaceAllString(a.FullVersion, "")
 
@@ -141,8 +144,8 @@ func binaryVersion(f *Found, a *inventoryspec.Application, fixed string) string 
 		return a.FullVersion
 	case version == source:
 		return fixed
-	case strings.Contains(version, WithoutEpoch(source)):
-		return strings.Replace(version, WithoutEpoch(source), WithoutEpoch(fixed), 1)
+	case strings.Contains(version, patchspec.WithoutEpoch(source)):
+		return strings.Replace(version, patchspec.WithoutEpoch(source), patchspec.WithoutEpoch(fixed), 1)
 	}
 	// The versions are unrelated, so any update counts. "A" sorts before "ubuntu1" and "+deb12u1".
 	return a.FullVersion + "A"

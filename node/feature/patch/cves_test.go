@@ -8,13 +8,15 @@ import (
 	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/inventoryspec"
+	"fleet/node/spec/patchspec"
+	"fleet/node/system/patchscan"
 )
 
 const testCVE = "CVE-2026-0001"
 
 // cveOrder names testCVE. fixes has the form "SOURCE [VERSION],...".
 func cveOrder(fixes string) Order {
-	o := Order{Operation: Install, Only: []string{testCVE}, Fixes: &rpc.FixesResponse{}}
+	o := Order{Operation: patchspec.Install, Only: []string{testCVE}, Fixes: &rpc.FixesResponse{}}
 	for text := range strings.FieldsFuncSeq(fixes, func(r rune) bool { return r == ',' }) {
 		source, fixed, _ := strings.Cut(text, " ")
 		o.Fixes.Fixes = append(o.Fixes.Fixes, rpc.Fix{ID: testCVE, Source: source, Fixed: fixed})
@@ -57,7 +59,7 @@ func TestAptCVEWithoutUpdate(t *testing.T) {
 }
 
 func TestBinaryVersion(t *testing.T) {
-	f := &Found{Compare: pkgversion.Deb}
+	f := &patchscan.Found{Compare: pkgversion.Deb}
 	for _, c := range [][6]string{ // name, version, source, source version, fixed, result
 		{"lib", "1.0-1+b2", "a", "1.0-1", "1.0-2", "1.0-2"},
 		{"lib", "1.0-2+b2", "a", "1.0-2", "1.0-2", "1.0-2+b2"},

@@ -9,6 +9,9 @@ import (
 	"time"
 
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/patchspec"
+	"fleet/node/system/pkgmanager"
+	"fleet/node/system/pkgtool"
 )
 
 // desired reads "STATE[+check][+removals] NAME...".
@@ -16,7 +19,7 @@ func (h *testHost) desired(text string) Desired {
 	h.t.Helper()
 	head, names, _ := strings.Cut(text, " ")
 	words := strings.Split(head, "+")
-	packages, err := ParseNames(words[0], []string{names})
+	packages, err := patchspec.ParseNames(words[0], []string{names})
 	if err != nil {
 		h.t.Fatal(err)
 	}
@@ -59,7 +62,7 @@ func TestEnsureApt(t *testing.T) {
 	h.publish("more", "", "old 2", "held 2", "new 1; Depends: dep", "dep 1", "g++ 1", "postfix 1; Provides: mta", "rival 1; Conflicts: new", "needs 1; Depends: nowhere")
 	h.sh("echo held hold | dpkg --set-selections; rm var/lib/apt/lists/*Packages*")
 
-	texts, err := Differences(t.Context(), h.Tools, h.desired("present old=2 new lib").goal())
+	texts, err := pkgmanager.Differences(t.Context(), h.Tools, h.desired("present old=2 new lib").goal())
 	if same(t, "differences", strings.Join(texts, ", "), "upgrade old.all 1 -> 2, install new"); err != nil {
 		t.Error(err)
 	}
@@ -125,7 +128,7 @@ func TestEnsureWaitsForPatchingAndFinishesItsTransaction(t *testing.T) {
 	t.Parallel()
 	h := newAptHost(t, "kept 1")
 	h.publish("more", "", "slow 1; Postinst: cd "+h.Root+" && touch began && until test -e cancelled;do sleep 0.1;done")
-	release, err := awaitLock(t.Context(), h.Path("/state"), "patching", LockTime)
+	release, err := awaitLock(t.Context(), h.Path("/state"), "patching", pkgtool.LockTime)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -196,7 +199,7 @@ func TestEnsureKeepsRPMDependency(t *testing.T) {
 			updates lib3.1 1-1
 			updates unused 1-1`)
 		h.ensures("present app", "install app 1-1, install lib3.1 1-1, install unused 1-1")
-		texts, err := Differences(t.Context(), h.Tools, h.desired("present app lib3.1.noarch").goal())
+		texts, err := pkgmanager.Differences(t.Context(), h.Tools, h.desired("present app lib3.1.noarch").goal())
 		testcheck.NoError(t, err)
 		same(t, "differences", strings.Join(texts, ", "), "mark lib3.1.noarch as manually installed")
 		h.ensures("present lib3.1", "mark lib3.1 as manually installed")
@@ -209,32 +212,5 @@ func TestEnsureKeepsRPMDependency(t *testing.T) {
 		}
 		testcheck.NoError(t, h.Tools.Do(t.Context(), remove...))
 		same(t, "installed", h.sh(`rpm -qa --qf '%{NAME}\n' | sort`), "lib3.1\nrelease")
-	})
-}
-
-func TestParseNames(t *testing.T) {
-	for text, cause := range map[string]string{
-		"present -y": "invalid", "present lib*": "invalid", "present ./x.deb": "invalid", "present @core": "invalid", "present ~i": "invalid",
-		"present a=": "invalid", "present a=1*": "invalid", "present a/sid": "invalid", "present ,": "at least one",
-		"present a=1 a=2": "conflicts", "latest a=1": "requires the state present", "absent fleet": "refusing",
-	} {
-		state, names, _ := strings.Cut(text, " ")
-		if _, err := ParseNames(state, []string{names}); err == nil || !strings.Contains(err.Error(), cause) {
-			t.Errorf("%s: %v, want %q", text, err, cause)
-		}
-	}
-}
-
-func FuzzParseNames(f *testing.F) {
-	f.Add("g++, libc6:i386=2.36-9+deb12u1\n-y")
-	f.Add("a b=1:2~3")
-	f.Fuzz(func(t *testing.T, text string) {
-		names, _ := ParseNames(Present, []string{text})
-		for _, n := range names {
-			again, err := ParseNames(Present, []string{n.String()})
-			if err != nil || !slices.Equal(again, []Named{n}) || n.Name[0] == '-' || strings.ContainsAny(n.String(), "*?[/ ") {
-				t.Fatalf("%q: %v, %v", n, again, err)
-			}
-		}
 	})
 }

@@ -5,6 +5,8 @@ import (
 	"testing"
 
 	"fleet/node/document"
+	"fleet/node/spec/patchspec"
+	"fleet/node/system/patchscan"
 )
 
 func FuzzLoad(f *testing.F) {
@@ -26,9 +28,9 @@ func FuzzLoad(f *testing.F) {
 }
 
 func FuzzParseOrder(f *testing.F) {
-	f.Add(Install, "openssl, CVE-2026-*", "false", "10", "openssl.amd64 3.0.17-1 2026-12-17T12:00:00Z")
-	f.Add(Install, "", "true", "", "")
-	f.Add(Scan, ",", "true", "x", " ")
+	f.Add(patchspec.Install, "openssl, CVE-2026-*", "false", "10", "openssl.amd64 3.0.17-1 2026-12-17T12:00:00Z")
+	f.Add(patchspec.Install, "", "true", "", "")
+	f.Add(patchspec.Scan, ",", "true", "x", " ")
 	f.Fuzz(func(t *testing.T, operation, only, preview, watch, seen string) {
 		o, err := parseOrder(&document.Step{Inputs: map[string]any{
 			"operation": operation, "installOverrideList": only, "preview": preview, "watchServices": watch, "firstSeen": []any{seen},
@@ -36,9 +38,9 @@ func FuzzParseOrder(f *testing.F) {
 		if err != nil {
 			return
 		}
-		if o.Operation != Scan && (o.Operation != Install || o.Preview) {
+		if o.Operation != patchspec.Scan && (o.Operation != patchspec.Install || o.Preview) {
 			t.Errorf("accepted %+v", o)
 		}
-		FirstSeen{}.Learn(o.FirstSeen) // must not panic
+		patchscan.FirstSeen{}.Learn(o.FirstSeen) // must not panic
 	})
 }

@@ -3,37 +3,31 @@ package patch
 import (
 	"fmt"
 	"io"
-	"os"
 	"os/exec"
-	"path/filepath"
-	"runtime"
 	"slices"
 	"strings"
 	"testing"
 
+	"fleet/node/lib/textlist"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/patchspec"
+	"fleet/node/system/pkgmanager/pkgtest"
+	"fleet/node/system/pkgtool"
 )
 
 // testHost is a folder in which a real package manager works as if it were a host.
 type testHost struct {
-	*Tools
+	*pkgtool.Tools
 	agent    agentLink
 	t        *testing.T
 	commands int
 }
 
-// newTestHost skips the test if a program is missing, unless FLEET_REQUIRE_TOOLS is set.
+// newTestHost returns a host on which the programs in needs exist.
 func newTestHost(t *testing.T, osRelease string, needs ...string) *testHost {
 	t.Helper()
-	for _, name := range needs {
-		if _, err := exec.LookPath(name); err != nil || runtime.GOOS != "linux" {
-			if os.Getenv("FLEET_REQUIRE_TOOLS") != "" {
-				t.Fatalf("%s is not installed", name)
-			}
-			t.Skipf("%s is not installed", name)
-		}
-	}
-	h := &testHost{Tools: &Tools{Log: io.Discard, Root: t.TempDir()}, t: t}
+	pkgtest.NeedPrograms(t, needs...)
+	h := &testHost{Tools: &pkgtool.Tools{Log: io.Discard, Root: t.TempDir()}, t: t}
 	h.write("/etc/os-release", osRelease)
 	h.write("/state/lock", "")
 	return h
@@ -41,12 +35,7 @@ func newTestHost(t *testing.T, osRelease string, needs ...string) *testHost {
 
 func (h *testHost) write(name, text string) {
 	h.t.Helper()
-	if err := os.MkdirAll(filepath.Dir(h.Path(name)), 0o755); err != nil {
-		h.t.Fatal(err)
-	}
-	if err := os.WriteFile(h.Path(name), []byte(text), 0o755); err != nil {
-		h.t.Fatal(err)
-	}
+	pkgtest.WriteFile(h.t, h.Path(name), text)
 }
 
 // program gives the host a real program, with options that confine it to the folder.
@@ -73,51 +62,51 @@ func (h *testHost) sh(script string) string {
 }
 
 // run executes an order, with the given baseline rules or the default baseline.
-func (h *testHost) run(o Order, rules string) (r *Report, restart bool) {
+func (h *testHost) run(o Order, rules string) (r *patchspec.Report, restart bool) {
 	h.commands++
 	if o.Dir = h.Path("/state"); o.Command == "" {
 		o.Command = fmt.Sprint("command-", h.commands)
 	}
 	if rules != "" {
-		system, _ := ReadRelease(h.Path("/etc/os-release")).System()
+		system, _ := pkgtool.ReadRelease(h.Path("/etc/os-release")).System()
 		o.Baselines = []string{definition.Carry("test", nil, []byte("OperatingSystem: "+system+"\n"+rules))}
 	}
 	return work(h.t.Context(), h.Tools, h.agent, o)
 }
 
-func (h *testHost) scan(rules string) *Report {
-	r, _ := h.run(Order{Operation: Scan}, rules)
+func (h *testHost) scan(rules string) *patchspec.Report {
+	r, _ := h.run(Order{Operation: patchspec.Scan}, rules)
 	return r
 }
 
 // patch plans and installs. It requires that the package database changes by exactly the
 // plan, and that the record says so. list prints a line "name.arch version" per package.
-func (h *testHost) patch(list string, o Order, rules string) (plan, done *Report) {
+func (h *testHost) patch(list string, o Order, rules string) (plan, done *patchspec.Report) {
 	h.t.Helper()
 	want := strings.Split(h.sh(list), "\n")
-	o.Operation, o.Preview = Scan, true
+	o.Operation, o.Preview = patchspec.Scan, true
 	if plan, _ = h.run(o, rules); plan.Plan == nil {
 		h.t.Fatalf("no plan: %s", plan.Error)
 	}
 	for _, s := range plan.Plan.Steps {
 		want = slices.DeleteFunc(want, func(line string) bool {
-			return TargetsWithout([]string{line}, nil)[0].SameVersion(Target{Name: s.Target().Name, Arch: s.Target().Arch, Version: s.From})
+			return patchspec.TargetsWithout([]string{line}, nil)[0].SameVersion(patchspec.Target{Name: s.Target().Name, Arch: s.Target().Arch, Version: s.From})
 		})
 		if s.To != "" {
 			want = append(want, s.Name+" "+s.To)
 		}
 	}
-	o.Operation, o.Preview = Install, false
+	o.Operation, o.Preview = patchspec.Install, false
 	done, _ = h.run(o, rules)
 	got := strings.Split(h.sh(list), "\n")
 	slices.Sort(got)
 	if slices.Sort(want); !slices.Equal(got, want) {
-		h.t.Errorf("plan: %s\nunplanned: %v\nnot done: %v\n%s", planned(plan), TargetsWithout(got, want), TargetsWithout(want, got), done.Problem())
+		h.t.Errorf("plan: %s\nunplanned: %v\nnot done: %v\n%s", planned(plan), patchspec.TargetsWithout(got, want), patchspec.TargetsWithout(want, got), done.Problem())
 	}
 	var recorded []string
 	for _, c := range done.Changes {
-		if c.State == Installed {
-			recorded = append(recorded, Step{Action: c.Action, Name: c.Name, From: c.From, To: c.To}.String())
+		if c.State == patchspec.Installed {
+			recorded = append(recorded, patchspec.Step{Action: c.Action, Name: c.Name, From: c.From, To: c.To}.String())
 		}
 	}
 	same(h.t, "record", strings.Join(recorded, ", "), planned(plan))
@@ -125,7 +114,7 @@ func (h *testHost) patch(list string, o Order, rules string) (plan, done *Report
 }
 
 // planned is the plan of a report on one line.
-func planned(r *Report) string {
+func planned(r *patchspec.Report) string {
 	if r.Plan == nil {
 		return "no plan: " + r.Error
 	}
@@ -137,10 +126,10 @@ func planned(r *Report) string {
 }
 
 // states are the patches of a report on one line, by name.
-func states(r *Report) string {
+func states(r *patchspec.Report) string {
 	var all []string
-	for _, p := range slices.SortedFunc(slices.Values(r.Patches), func(a, b Patch) int { return strings.Compare(a.Name, b.Name) }) {
-		all = append(all, OneSpace(p.String()))
+	for _, p := range slices.SortedFunc(slices.Values(r.Patches), func(a, b patchspec.Patch) int { return strings.Compare(a.Name, b.Name) }) {
+		all = append(all, textlist.OneSpace(p.String()))
 	}
 	return strings.Join(all, " | ")
 }
@@ -153,7 +142,7 @@ func same[T comparable](t *testing.T, what string, got, want T) {
 }
 
 // wantUnknown requires a failed, unknown result whose cause has all of some texts.
-func wantUnknown(t *testing.T, r *Report, texts ...string) {
+func wantUnknown(t *testing.T, r *patchspec.Report, texts ...string) {
 	t.Helper()
 	for _, text := range texts {
 		if r.Compliant() || r.Problem() == "" || !strings.Contains(r.Doubt(), text) {

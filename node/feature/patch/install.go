@@ -8,6 +8,11 @@ import (
 	"slices"
 	"strings"
 	"time"
+
+	"fleet/node/lib/textlist"
+	"fleet/node/spec/patchspec"
+	"fleet/node/system/pkgmanager"
+	"fleet/node/system/pkgtool"
 )
 
 // begin plans an installation, downloads its packages while the host is still in service,
@@ -29,7 +34,7 @@ func (w *worker) begin(ctx context.Context) (*Run, error) {
 		return nil, err
 	}
 	if w.wu != nil && w.wu.Source.Offline() {
-		return nil, fmt.Errorf("%w; to install from the host's update server, delete %s", ErrScanOnly, w.wu.Source.Catalogue)
+		return nil, fmt.Errorf("%w; to install from the host's update server, delete %s", pkgmanager.ErrScanOnly, w.wu.Source.Catalogue)
 	}
 
 	patches = w.fetchPatches(ctx, patches)
@@ -92,14 +97,14 @@ func (w *worker) checkAndRepair(ctx context.Context) error {
 }
 
 // fetchPatches downloads as many of the patches as it can, and returns those.
-func (w *worker) fetchPatches(ctx context.Context, patches []Patch) []Patch {
+func (w *worker) fetchPatches(ctx context.Context, patches []patchspec.Patch) []patchspec.Patch {
 	var fetchErr error
-	return w.feasible(ctx, patches, func(subset []Patch) error {
+	return w.feasible(ctx, patches, func(subset []patchspec.Patch) error {
 		req, _, err := w.resolve(ctx, subset)
 		if err != nil {
 			// After a failed download, patches that need each other are tried separately and do not
 			// resolve. Report the download as the cause.
-			if fetchErr != nil && !Locked(err) {
+			if fetchErr != nil && !pkgtool.Locked(err) {
 				return fetchErr
 			}
 			return err
@@ -219,7 +224,7 @@ func (w *worker) change(ctx context.Context, open *Run) error {
 		if err != nil {
 			return err
 		}
-		open.Before = PackageLines(packages)
+		open.Before = patchspec.PackageLines(packages)
 	}
 	open.Ready = true
 	if err := w.saved.save(w.o.Dir); err != nil {
@@ -255,15 +260,15 @@ func (w *worker) repairDatabase(ctx context.Context) {
 }
 
 // repairs rejects the steps of a repair that the open run did not plan. Without one, it rejects all.
-func (w *worker) repairs(steps []Step) error {
+func (w *worker) repairs(steps []patchspec.Step) error {
 	if w.saved.Open == nil {
-		return new(Plan).Allows(steps)
+		return new(patchspec.Plan).Allows(steps)
 	}
 	return w.saved.Open.Plan.Allows(steps)
 }
 
 // installAll installs patches. If that fails, it installs as many of them as it can.
-func (w *worker) installAll(ctx context.Context, patches []Patch) {
+func (w *worker) installAll(ctx context.Context, patches []patchspec.Patch) {
 	if len(patches) == 0 || ctx.Err() != nil {
 		return
 	}
@@ -274,7 +279,7 @@ func (w *worker) installAll(ctx context.Context, patches []Patch) {
 
 	// Resolve before every attempt: the previous lock holder may have changed the packages.
 	resolved := false
-	err := RetryWhileLocked(ctx, func() error {
+	err := pkgtool.RetryWhileLocked(ctx, func() error {
 		req, _, err := w.resolve(ctx, patches)
 		resolved = err == nil
 		if err != nil {
@@ -287,16 +292,16 @@ func (w *worker) installAll(ctx context.Context, patches []Patch) {
 	}
 
 	var repairErr error
-	if err != nil && !Locked(err) {
+	if err != nil && !pkgtool.Locked(err) {
 		repairErr = w.track(func() error { return w.m.RepairDatabase(context.WithoutCancel(ctx), w.repairs) })
 	}
 
 	// The package database decides what was installed, not the exit code.
 	packages, listErr := w.m.Installed(ctx)
-	unresolvable := err != nil && !resolved && !Locked(err)
+	unresolvable := err != nil && !resolved && !pkgtool.Locked(err)
 	for _, p := range patches {
 		switch {
-		case HasInstalled(packages, p.Target()):
+		case patchspec.HasInstalled(packages, p.Target()):
 			delete(w.failures, p.Name)
 		case unresolvable && w.failures[p.Name] != "":
 			// It needs the other patches, so keep the reason why they failed together.
@@ -312,7 +317,7 @@ func (w *worker) installAll(ctx context.Context, patches []Patch) {
 	if err == nil || len(patches) == 1 {
 		return
 	}
-	if listErr != nil || Locked(err) {
+	if listErr != nil || pkgtool.Locked(err) {
 		return // a smaller transaction would not help
 	}
 
@@ -326,16 +331,12 @@ func (w *worker) installAll(ctx context.Context, patches []Patch) {
 	w.installAll(ctx, rest[len(rest)/2:])
 }
 
-// HasInstalled reports whether a version is completely installed.
-func HasInstalled(packages []Package, t Target) bool {
-	return slices.ContainsFunc(packages, func(p Package) bool { return p.SameVersion(t) && p.Broken == "" })
-}
-
 // remaining returns the patches that are not installed. One that failed during configuration
 // is not retried.
-func remaining(patches []Patch, packages []Package) []Patch {
-	return slices.DeleteFunc(slices.Clone(patches), func(p Patch) bool {
-		return slices.ContainsFunc(packages, func(q Package) bool { return q.SameVersion(p.Target()) && q.Broken != CutOff })
+func remaining(patches []patchspec.Patch, packages []patchspec.Package) []patchspec.Patch {
+	return slices.DeleteFunc(slices.Clone(patches), func(p patchspec.Patch) bool {
+		unpacked := func(q patchspec.Package) bool { return q.SameVersion(p.Target()) && q.Broken != patchspec.CutOff }
+		return slices.ContainsFunc(packages, unpacked)
 	})
 }
 
@@ -344,14 +345,14 @@ func (w *worker) applyFailures() {
 	for i := range w.r.Patches {
 		p := &w.r.Patches[i]
 		why := w.failures[p.Name]
-		outstanding := p.State == Missing || p.State == Failed
+		outstanding := p.State == patchspec.Missing || p.State == patchspec.Failed
 		if why == "" || !outstanding {
 			continue
 		}
 
 		w.r.Counts[p.State]--
-		w.r.Counts[Failed]++
-		p.State = Failed
+		w.r.Counts[patchspec.Failed]++
+		p.State = patchspec.Failed
 		p.Reason = why
 	}
 }
@@ -385,7 +386,7 @@ func (w *worker) finish(ctx context.Context, cause error) error {
 		w.saved.keepHealth(&open.Order)
 		if open.Problem != "" {
 			w.saved.Trouble = open.Problem
-			w.saved.Unchecked = Union(w.saved.Unchecked, open.Services)
+			w.saved.Unchecked = textlist.Union(w.saved.Unchecked, open.Services)
 		}
 	}
 
@@ -431,7 +432,7 @@ func (w *worker) finishOpen(ctx context.Context) error {
 
 	// A corrected after script replaces the one that failed, but only if the before script is the
 	// same. Otherwise it would not undo this drain.
-	if w.o.Operation == Install && len(w.o.After) > 0 && slices.Equal(w.o.Before, open.Order.Before) {
+	if w.o.Operation == patchspec.Install && len(w.o.After) > 0 && slices.Equal(w.o.Before, open.Order.Before) {
 		open.Order.After = w.o.After
 		open.AfterFrom = w.o.Command
 	}
@@ -440,9 +441,25 @@ func (w *worker) finishOpen(ctx context.Context) error {
 	// clear the problem once the host is repaired.
 	down, err := w.servicesLeftDown(ctx)
 	servicesUp := err == nil && len(down) == 0
-	packagesIntact := w.found != nil && w.r.Counts[Failed] == 0
+	packagesIntact := w.found != nil && w.r.Counts[patchspec.Failed] == 0
 	if servicesUp && packagesIntact {
 		open.Problem = ""
 	}
 	return w.finish(ctx, nil)
+}
+
+// packageError returns the part of errs that mentions a package, or else the first error.
+func packageError(name string, errs ...error) string {
+	name, _ = patchspec.SplitID(name)
+	for _, err := range errs {
+		if err == nil {
+			continue
+		}
+		for part := range strings.FieldsFuncSeq(err.Error(), func(r rune) bool { return r == ';' || r == '\n' }) {
+			if strings.Contains(part+" ", " "+name+" ") {
+				return strings.TrimSpace(part)
+			}
+		}
+	}
+	return errs[0].Error()
 }

@@ -6,8 +6,11 @@ package patch
 import (
 	"context"
 	"fmt"
-	"maps"
 	"slices"
+
+	"fleet/node/lib/textlist"
+	"fleet/node/spec/patchspec"
+	"fleet/node/system/patchscan"
 )
 
 // loadReference selects the entry of Like for this host. If that fails, nothing is selected.
@@ -16,13 +19,13 @@ func (w *worker) loadReference(ctx context.Context) error {
 		return nil
 	}
 
-	w.like = new(Reference)
+	w.like = new(patchspec.Reference)
 	packages, err := w.m.Installed(ctx)
 	if err != nil {
 		return err
 	}
 
-	like, err := ParseReference(w.o.Like, PlatformOf(w.product, PackageLines(packages)))
+	like, err := patchspec.ParseReference(w.o.Like, patchspec.PlatformOf(w.product, patchspec.PackageLines(packages)))
 	if err != nil {
 		return err
 	}
@@ -31,33 +34,9 @@ func (w *worker) loadReference(ctx context.Context) error {
 	return nil
 }
 
-// Absent lists the reference's versions that are not installed.
-func (r *Reference) Absent(packages []Package) (all []Target) {
-	for _, name := range slices.Sorted(maps.Keys(r.Versions)) {
-		for _, t := range r.Versions[name] {
-			if !HasInstalled(packages, t) {
-				all = append(all, t)
-			}
-		}
-	}
-	return all
-}
-
-// referenceSelects reports whether an offer makes a package the same as on the reference hosts.
-func referenceSelects(r *Reference, p *Package, v verdict) bool {
-	want, ok := r.Of(v.Target)
-	if !ok || want.Version != v.Version {
-		return false
-	}
-
-	// A replacement is selected only if the reference hosts no longer have the original.
-	_, kept := r.Of(p.Target)
-	return v.Name == p.Name || !kept
-}
-
 // compareWithReference makes a version that cannot be installed a failure, and notes the
 // packages that stay different.
-func (w *worker) compareWithReference(f *Found) {
+func (w *worker) compareWithReference(f *patchscan.Found) {
 	f.Like = w.like
 	if w.like == nil || len(w.like.Versions) == 0 {
 		return
@@ -81,12 +60,12 @@ func (w *worker) compareWithReference(f *Found) {
 			continue
 		}
 
-		offered := slices.ContainsFunc(f.Updates[id], func(u Update) bool { return u.SameVersion(want) })
+		offered := slices.ContainsFunc(f.Updates[id], func(u patchscan.Update) bool { return u.SameVersion(want) })
 		switch order := f.Compare(want.Version, p.Version); {
 		case order < 0:
 			newer = append(newer, id)
 		case order > 0 && !offered:
-			f.Updates[id] = append(f.Updates[id], Update{Target: want, Hold: UnavailableReason})
+			f.Updates[id] = append(f.Updates[id], patchscan.Update{Target: want, Hold: patchspec.UnavailableReason})
 			if !p.Held {
 				gone = append(gone, id)
 				w.failures[id] = fmt.Sprintf("no source or peer offers %s, the version on %s", want.Version, w.like.Hosts)
@@ -99,28 +78,12 @@ func (w *worker) compareWithReference(f *Found) {
 	}
 	if len(gone) > 0 {
 		w.note("the installation fails for versions that are no longer offered; patch %s again, with --via so that a peer keeps them: %s",
-			w.like.Hosts, Abbreviate(gone))
+			w.like.Hosts, textlist.Abbreviate(gone))
 	}
 	if len(newer) > 0 {
-		w.note("newer than on %s, and not downgraded: %s", w.like.Hosts, Abbreviate(newer))
+		w.note("newer than on %s, and not downgraded: %s", w.like.Hosts, textlist.Abbreviate(newer))
 	}
 	if len(unknown) > 0 {
-		w.note("not installed on %s, so not selected for an update: %s", w.like.Hosts, Abbreviate(unknown))
+		w.note("not installed on %s, so not selected for an update: %s", w.like.Hosts, textlist.Abbreviate(unknown))
 	}
-}
-
-// Permits returns an error if a step installs a dependency at a different version than the
-// reference hosts have.
-func (r *Reference) Permits(s *Step) error {
-	if r == nil || s.To == "" {
-		return nil
-	}
-
-	want, ok := r.Of(s.Target())
-	if !ok {
-		s.Reason += " (not on " + r.Hosts + ")"
-	} else if want.Version != s.To {
-		return fmt.Errorf("it would %s, but the version on %s is %s", s, r.Hosts, want.Version)
-	}
-	return nil
 }

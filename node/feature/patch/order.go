@@ -12,6 +12,7 @@ import (
 	"fleet/node/peer/rpc"
 	"fleet/node/protocol/patchwire"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/patchspec"
 )
 
 // Order is the patch operation that a command requests. It comes from the parameters of
@@ -54,13 +55,6 @@ type Order struct {
 	Timeout  time.Duration `json:"Timeout,omitempty"`
 	NoReboot string        `json:"NoReboot,omitempty"` // why the agent did not reboot when the worker asked for it
 }
-
-// Operations of an order.
-const (
-	Scan    = "Scan"
-	Install = "Install"
-	Finish  = "Finish" // started by the agent, to complete an interrupted installation
-)
 
 const maxWatch = 600 // seconds, as in the document
 
@@ -128,7 +122,7 @@ func parseOrder(s *document.Step) (o Order, err error) {
 	}
 
 	for _, line := range o.Hold {
-		if _, err := ParseTarget(line); err != nil {
+		if _, err := patchspec.ParseTarget(line); err != nil {
 			return o, fleet.Errorf(fleet.Invalid, "Hold: %w", err)
 		}
 	}
@@ -153,11 +147,11 @@ func parseOrder(s *document.Step) (o Order, err error) {
 		o.Baselines = []string{definition.Carry("BaselineOverride", nil, []byte(override))}
 	}
 
-	if o.Operation != Scan && o.Operation != Install {
-		return o, fleet.Errorf(fleet.Invalid, "operation must be %s or %s", Scan, Install)
+	if o.Operation != patchspec.Scan && o.Operation != patchspec.Install {
+		return o, fleet.Errorf(fleet.Invalid, "operation must be %s or %s", patchspec.Scan, patchspec.Install)
 	}
-	if o.Preview && o.Operation != Scan {
-		return o, fleet.Errorf(fleet.Invalid, "Preview requires Operation=%s", Scan)
+	if o.Preview && o.Operation != patchspec.Scan {
+		return o, fleet.Errorf(fleet.Invalid, "Preview requires Operation=%s", patchspec.Scan)
 	}
 	if len(o.Only) == 0 && text("installOverrideList") != "" {
 		return o, fleet.Errorf(fleet.Invalid, "InstallOverrideList names no patch")

@@ -20,6 +20,8 @@ import (
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/patchspec"
+	"fleet/node/system/pkgtool"
 	"fleet/node/system/process"
 )
 
@@ -39,7 +41,7 @@ type Part struct {
 
 	host      Host
 	restarts  bool
-	root      string // see tools.root
+	root      string // see pkgtool.Tools.Root
 	inventory *inventory.Inventory
 	share     *pkgshare.Agent
 	files     *filestore.Store
@@ -49,9 +51,9 @@ type Part struct {
 // tests, where it is a directory with the host's package manager and its files.
 func New(h Host, i *inventory.Inventory, files *filestore.Store, restarts bool, root string) *Part {
 	p := &Part{Listen: pkgshare.Listen, host: h, restarts: restarts, root: root, inventory: i, files: files}
-	p.share = pkgshare.NewAgent(h, newShareServer(Tools{Root: root}))
+	p.share = pkgshare.NewAgent(h, newShareServer(pkgtool.Tools{Root: root}))
 
-	i.Add(summary{p, &packageWatch{tools: &Tools{Log: io.Discard, Root: root}}})
+	i.Add(summary{p, &packageWatch{tools: &pkgtool.Tools{Log: io.Discard, Root: root}}})
 	i.Add(compliance{p})
 	i.Add(changes{p})
 	return p
@@ -65,7 +67,7 @@ func (p *Part) dir() string { return p.host.File(DirName) }
 // Plugins returns the plugins for the patch actions.
 func (p *Part) Plugins() runcmd.Plugins {
 	return runcmd.Plugins{
-		Action:                          plugin{p},
+		patchspec.Action:                plugin{p},
 		definition.PatchActionV2:        plugin{p},
 		definition.PatchActionV3:        plugin{p},
 		document.ActionDescribePackages: runcmd.RootAction(p.describeStep),
@@ -141,7 +143,7 @@ func (p *Part) Run(ctx context.Context) error {
 // finish completes the open installation in a separate process.
 func (p *Part) finish(ctx context.Context) error {
 	path := filepath.Join(p.dir(), "finish.json")
-	b, err := json.Marshal(Order{Operation: Finish, Self: p.host.ID(), Dir: p.dir(), Root: p.root})
+	b, err := json.Marshal(Order{Operation: patchspec.Finish, Self: p.host.ID(), Dir: p.dir(), Root: p.root})
 	if err != nil {
 		return err
 	}

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/spec/patchspec"
+	"fleet/node/system/pkgtool"
 )
 
 type recoveringHost struct {
@@ -60,14 +62,14 @@ func TestRecoveryDoesNotQueueForTheLock(t *testing.T) {
 	h.write("/service", "drained")
 	synctest.Test(t, func(t *testing.T) {
 		open := &Run{Order: Order{Command: "slow", After: []string{"echo serving >" + h.Path("/service")}}, Drained: true, Restarts: true}
-		o := Order{Operation: Finish, Dir: h.Path("/state")}
+		o := Order{Operation: patchspec.Finish, Dir: h.Path("/state")}
 		same(t, "save", (&Saved{Open: open}).save(o.Dir), nil)
-		release, _ := awaitLock(t.Context(), o.Dir, "slow", LockTime)
+		release, _ := awaitLock(t.Context(), o.Dir, "slow", pkgtool.LockTime)
 		time.AfterFunc(time.Minute, release) // the worker exits for the reboot
 		work(t.Context(), h.Tools, h.agent, o)
-		same(t, "before the reboot", ReadLine(h.Path("/service")), "drained")
+		same(t, "before the reboot", pkgtool.ReadLine(h.Path("/service")), "drained")
 		time.Sleep(ownTime)
 		work(t.Context(), h.Tools, h.agent, o)
-		same(t, "when the command does not continue", ReadLine(h.Path("/service")), "serving")
+		same(t, "when the command does not continue", pkgtool.ReadLine(h.Path("/service")), "serving")
 	})
 }

@@ -17,37 +17,21 @@ import (
 	"fleet/node/lib/testcheck"
 	"fleet/node/protocol/patchwire"
 	"fleet/node/spec/fileset"
+	"fleet/node/spec/patchspec"
+	"fleet/node/system/pkgmanager"
+	"fleet/node/system/pkgtool"
 )
 
 // indexesIn serves the files in some directories, whichever repository the host asks for.
-func indexesIn(dirs ...string) IndexGetter {
+func indexesIn(dirs ...string) pkgmanager.IndexGetter {
 	return func(name, path string) (bool, error) {
 		base := name[strings.LastIndexAny(name, "_ ")+1:]
 		for _, dir := range dirs {
-			if found := MatchingFiles(dir + "/" + base); len(found) > 0 {
-				return true, Link(found[0], path)
+			if found := pkgtool.MatchingFiles(dir + "/" + base); len(found) > 0 {
+				return true, pkgtool.Link(found[0], path)
 			}
 		}
 		return false, nil
-	}
-}
-
-func TestIsReleaseOf(t *testing.T) {
-	for _, c := range []struct {
-		source, suite, codename string
-		want                    bool
-	}{
-		{"bookworm", "stable", "bookworm", true},
-		{"stable-security", "stable-security", "bookworm-security", true},
-		{"noble-security", "noble-security", "noble", true},
-		{"buster/updates", "oldstable", "buster", true},
-		{"any", "", "", true},
-
-		{"bookworm", "unstable", "sid", false},
-		{"bookworm-security", "stable", "bookworm", false},
-		{"noble", "noble-proposed", "noble", false},
-	} {
-		same(t, fmt.Sprint(c), isReleaseOf(texts{"Suite": c.suite, "Codename": c.codename}, c.source), c.want)
 	}
 }
 
@@ -61,10 +45,10 @@ func TestAptRejectsAnotherSuite(t *testing.T) {
 	h.sh("rm etc/apt/sources.list.d/*; cd mirror/dists/proposed; gpg --clearsign -o InRelease Release")
 	h.write("/etc/apt/sources.list", fmt.Sprintf("deb [arch=amd64 signed-by=%s] copy:%s main main\n", h.Path("/key.asc"), h.Path("/mirror")))
 
-	s, err := OpenSharer(h.Tools, PeerView)
+	s, err := pkgmanager.OpenSharer(h.Tools, pkgmanager.PeerView)
 	testcheck.NoError(t, err)
 	proposed := indexesIn(h.Path("/mirror/dists/proposed"), h.Path("/mirror/dists/proposed/main/binary-amd64"))
-	wanted := map[Target]bool{{Name: "app", Arch: "all", Version: "2"}: true}
+	wanted := map[patchspec.Target]bool{{Name: "app", Arch: "all", Version: "2"}: true}
 
 	const rejection = `its index for the suite main is that of "proposed"`
 	_, err = s.ImportCurrent(t.Context(), proposed)
@@ -90,13 +74,13 @@ func TestEarlierDnfIndexesKeepSignatureCheck(t *testing.T) {
 	h.sh(`cat etc/yum.repos.d/updates.repo >>etc/dnf/dnf.conf; rm etc/yum.repos.d/*
 		gpg -a --detach-sign srv/updates/repodata/repomd.xml`)
 
-	s, err := OpenSharer(h.Tools, PeerView)
+	s, err := pkgmanager.OpenSharer(h.Tools, pkgmanager.PeerView)
 	testcheck.NoError(t, err)
 	_, err = s.ImportCurrent(t.Context(), indexesIn(h.Path("/srv/updates/repodata")))
 	testcheck.NoError(t, err)
 
 	earlier := indexesIn(h.Path("/srv/earlier/repodata"))
-	wanted := map[Target]bool{{Name: "app", Arch: NoArch, Version: "2-1"}: true}
+	wanted := map[patchspec.Target]bool{{Name: "app", Arch: patchspec.NoArch, Version: "2-1"}: true}
 	contains(t, fmt.Sprint(s.ImportOld(t.Context(), earlier, wanted)), "failed verification")
 
 	h.sh("gpg -a --detach-sign srv/earlier/repodata/repomd.xml")
@@ -110,12 +94,12 @@ func TestEarlierDnfIndexesKeepSignatureCheck(t *testing.T) {
 
 // oneLocation is a sharer whose indexes have one package.
 type oneLocation struct {
-	Sharer
-	at Location
+	pkgmanager.Sharer
+	at pkgmanager.Location
 }
 
-func (s oneLocation) Locate(context.Context, map[Target]bool) ([]Location, error) {
-	return []Location{s.at}, nil
+func (s oneLocation) Locate(context.Context, map[patchspec.Target]bool) ([]pkgmanager.Location, error) {
+	return []pkgmanager.Location{s.at}, nil
 }
 
 // A peer can send an older rpm as a part of the metadata, and then withhold the requested one.
@@ -126,13 +110,13 @@ func TestFailedDownloadRemovesLeftoverPackage(t *testing.T) {
 		return nil, errors.New("withheld")
 	}
 
-	app := Location{
-		Target: Target{Name: "app", Arch: NoArch, Version: "2-1"},
+	app := pkgmanager.Location{
+		Target: patchspec.Target{Name: "app", Arch: patchspec.NoArch, Version: "2-1"},
 		File:   fileset.File{SHA256: fleet.Sum([]byte("newer")).String(), Size: 5},
 		Path:   h.Path("/repo/app.rpm"),
 	}
-	v := &viaPeers{sharer: oneLocation{at: app}, w: &worker{tools: h.Tools, agent: h.agent}, peers: viaGateway, failed: map[Target]error{}}
-	contains(t, fmt.Sprint(v.Obtain(t.Context(), []Step{{Name: app.ID(), To: app.Version}}, false)), "withheld")
+	v := &viaPeers{sharer: oneLocation{at: app}, w: &worker{tools: h.Tools, agent: h.agent}, peers: viaGateway, failed: map[patchspec.Target]error{}}
+	contains(t, fmt.Sprint(v.Obtain(t.Context(), []patchspec.Step{{Name: app.ID(), To: app.Version}}, false)), "withheld")
 
 	if _, err := os.Stat(app.Path); !errors.Is(err, fs.ErrNotExist) {
 		t.Errorf("dnf would still find the peer's file: %v", err)

@@ -13,6 +13,7 @@ import (
 	"fleet/node/lib/sleep"
 	"fleet/node/lib/wire"
 	"fleet/node/peer/rpc"
+	"fleet/node/system/pkgtool"
 )
 
 // Before a host leaves service, it asks the leader; see package patchgate. The worker has no
@@ -40,7 +41,7 @@ func permitter(dir string) func(context.Context, rpc.PatchBeginRequest) (rpc.Pat
 		}
 
 		for sleep.For(ctx, permitPoll) {
-			if b := ReadSmall(answer); len(b) > 0 {
+			if b := pkgtool.ReadSmall(answer); len(b) > 0 {
 				return resp, wire.Unmarshal(b, &resp)
 			}
 		}
@@ -93,11 +94,11 @@ func (p *Part) relayPermits(ctx context.Context, dir string) {
 	question := filepath.Join(dir, questionFile)
 	answer := filepath.Join(dir, answerFile)
 	for sleep.For(ctx, permitPoll) {
-		if len(ReadSmall(answer)) > 0 {
+		if len(pkgtool.ReadSmall(answer)) > 0 {
 			continue // the worker removes it to ask again
 		}
 		var req rpc.PatchBeginRequest
-		if err := wire.Unmarshal(ReadSmall(question), &req); err != nil {
+		if err := wire.Unmarshal(pkgtool.ReadSmall(question), &req); err != nil {
 			continue // the worker has not asked yet
 		}
 

@@ -10,83 +10,14 @@ import (
 	"strings"
 
 	"fleet/node/spec/definition"
+	"fleet/node/spec/patchspec"
+	"fleet/node/system/pkgmanager"
+	"fleet/node/system/pkgtool"
 )
-
-// Plan is everything that an installation may do on a host.
-type Plan struct {
-	Steps  []Step   `json:"Steps"`
-	Reboot []string `json:"Reboot,omitempty"` // why a reboot is expected; if empty, the host is not rebooted
-	Repair []string `json:"Repair,omitempty"` // partly installed debs that are configured first
-	Fails  []string `json:"Fails,omitempty"`  // patches that the installation would fail
-	Kept   []Step   `json:"Kept,omitempty"`   // changes that an undo cannot take back
-	Added  []Step   `json:"Added,omitempty"`  // new dependencies that an undo leaves installed
-}
-
-// Step is one change to the package database.
-type Step struct {
-	Action string `json:"Action"`
-	Name   string `json:"Name"`           // openssl.amd64
-	From   string `json:"From,omitempty"` // empty for Add
-	To     string `json:"To,omitempty"`   // empty for Remove
-
-	// Reason explains a step that is not itself a patch. A manager sets it only on removals
-	// that are part of any upgrade: "replaced by NAME", or an old kernel.
-	Reason string `json:"Reason,omitempty"`
-}
-
-// Actions of a step.
-const (
-	Upgrade   = "upgrade"
-	Downgrade = "downgrade"
-	Add       = "install"
-	Remove    = "remove"
-	Repair    = "repair" // only in a Change
-	Keep      = "keep"   // only in Plan.Kept and Plan.Added
-)
-
-func NewStep(id, from, to string, compare func(a, b string) int) Step {
-	s := Step{Action: Upgrade, Name: id, From: from, To: to}
-	switch {
-	case from == "":
-		s.Action = Add
-	case to == "":
-		s.Action = Remove
-	case compare(to, from) < 0:
-		s.Action = Downgrade
-	}
-	return s
-}
-
-// Target is the version that a step installs or removes.
-func (s Step) Target() Target {
-	name, arch := SplitID(s.Name)
-	return Target{Name: name, Arch: arch, Version: cmp.Or(s.To, s.From)}
-}
-
-func (s Step) String() string {
-	if s.From != "" && s.To != "" {
-		return fmt.Sprintf("%s %s %s -> %s", s.Action, s.Name, s.From, s.To)
-	}
-	return fmt.Sprintf("%s %s %s", s.Action, s.Name, s.From+s.To)
-}
-
-// Allows rejects steps that are outside the plan. A nil plan allows all.
-func (p *Plan) Allows(steps []Step) error {
-	if p == nil {
-		return nil
-	}
-	for _, s := range steps {
-		planned := slices.ContainsFunc(p.Steps, func(t Step) bool { return t.Action == s.Action && t.Target().SameVersion(s.Target()) })
-		if !planned {
-			return fmt.Errorf("it would %s, which is not in the plan", s)
-		}
-	}
-	return nil
-}
 
 // prepare refreshes the sources, scans and plans. It is all that a scan does and the first
 // thing that an installation does. It returns the patches in the plan.
-func (w *worker) prepare(ctx context.Context) ([]Patch, error) {
+func (w *worker) prepare(ctx context.Context) ([]patchspec.Patch, error) {
 	// A failed refresh does not stop the scan, which reports it as a reason for an unknown result.
 	w.saved.Refresh = ""
 	if err := w.refresh(ctx); err != nil {
@@ -110,14 +41,14 @@ func (w *worker) prepare(ctx context.Context) ([]Patch, error) {
 		choose = w.planUndo
 	}
 	plan, patches := choose(ctx)
-	slices.SortFunc(plan.Steps, func(a, b Step) int { return strings.Compare(a.Name, b.Name) })
+	slices.SortFunc(plan.Steps, func(a, b patchspec.Step) int { return strings.Compare(a.Name, b.Name) })
 	for _, s := range plan.Steps {
 		if s.Reason != "" && s.To != "" {
 			w.r.With = append(w.r.With, s.Target().Name+" "+s.To)
 		}
 	}
 	if definition.UsesApt(w.baseline.OperatingSystem) && !w.matchesNothing() {
-		for _, p := range w.r.Of(Failed) {
+		for _, p := range w.r.Of(patchspec.Failed) {
 			plan.Repair = append(plan.Repair, p.Name)
 		}
 	}
@@ -158,9 +89,9 @@ func (w *worker) checkOverrideList() error {
 }
 
 // planPatches plans the wanted patches.
-func (w *worker) planPatches(ctx context.Context) (*Plan, []Patch) {
-	plan := &Plan{Steps: []Step{}}
-	wanted := slices.DeleteFunc(slices.Clone(w.r.Patches), func(p Patch) bool { return !p.Wanted })
+func (w *worker) planPatches(ctx context.Context) (*patchspec.Plan, []patchspec.Patch) {
+	plan := &patchspec.Plan{Steps: []patchspec.Step{}}
+	wanted := slices.DeleteFunc(slices.Clone(w.r.Patches), func(p patchspec.Patch) bool { return !p.Wanted })
 	patches := w.feasible(ctx, wanted, w.planner(ctx, plan))
 
 	for i := range w.r.Patches {
@@ -178,39 +109,14 @@ func (w *worker) planPatches(ctx context.Context) (*Plan, []Patch) {
 }
 
 // planner returns a function for feasible that keeps the last transaction that it resolved.
-func (w *worker) planner(ctx context.Context, plan *Plan) func([]Patch) error {
-	return func(some []Patch) error {
+func (w *worker) planner(ctx context.Context, plan *patchspec.Plan) func([]patchspec.Patch) error {
+	return func(some []patchspec.Patch) error {
 		_, steps, err := w.resolve(ctx, some)
 		if err == nil {
 			plan.Steps = steps
 		}
 		return err
 	}
-}
-
-// AbsentError is a version that cannot be obtained.
-type AbsentError struct {
-	Target Target
-	Err    error
-}
-
-func (e AbsentError) Error() string { return e.Err.Error() }
-
-// WhyAbsent returns an explanation if err means that version t is unavailable, and otherwise "".
-func WhyAbsent(err error, t Target) string {
-	if e, ok := errors.AsType[AbsentError](err); ok && e.Target.SameVersion(t) {
-		return err.Error()
-	}
-
-	const aptNotFound = "Version '%s' for '%s' was not found"
-	if FailedWith(err, fmt.Sprintf(aptNotFound, t.Version, t.Name), fmt.Sprintf(aptNotFound, t.Version, aptName(t))) {
-		return NotOffered(t).Error()
-	}
-	return ""
-}
-
-func NotOffered(t Target) error {
-	return AbsentError{Target: t, Err: fmt.Errorf("no cache, peer or repository has version %s", t.Version)}
 }
 
 // matchesNothing reports whether the order names patches, and the host has none of them.
@@ -220,9 +126,11 @@ func (w *worker) matchesNothing() bool {
 
 // feasible returns as many patches as try accepts together, and records why the others
 // fail. The last successful call of try is for exactly the returned patches.
-func (w *worker) feasible(ctx context.Context, patches []Patch, try func([]Patch) error) (accepted []Patch) {
-	var add func([]Patch)
-	add = func(some []Patch) {
+func (w *worker) feasible(
+	ctx context.Context, patches []patchspec.Patch, try func([]patchspec.Patch) error,
+) (accepted []patchspec.Patch) {
+	var add func([]patchspec.Patch)
+	add = func(some []patchspec.Patch) {
 		if len(some) == 0 || ctx.Err() != nil {
 			return
 		}
@@ -233,9 +141,9 @@ func (w *worker) feasible(ctx context.Context, patches []Patch, try func([]Patch
 		}
 
 		// If the error names an unavailable version, there is no need to bisect to find it.
-		var rest []Patch
+		var rest []patchspec.Patch
 		for _, p := range some {
-			if why := WhyAbsent(err, p.Target()); why != "" {
+			if why := pkgmanager.WhyAbsent(err, p.Target()); why != "" {
 				w.failures[p.Name] = why
 			} else {
 				rest = append(rest, p)
@@ -245,7 +153,7 @@ func (w *worker) feasible(ctx context.Context, patches []Patch, try func([]Patch
 		switch {
 		case len(rest) < len(some):
 			add(rest)
-		case len(some) == 1 || Locked(err):
+		case len(some) == 1 || pkgtool.Locked(err):
 			for _, p := range some {
 				w.failures[p.Name] = err.Error()
 			}
@@ -266,7 +174,9 @@ const maxExclusions = 20
 // the plan (once there is one) permit. If the package manager chooses a version that is
 // not permitted, it is asked again without it: there may be an alternative, or the
 // dependency may be a weak one.
-func (w *worker) resolve(ctx context.Context, patches []Patch) (req InstallRequest, steps []Step, err error) {
+func (w *worker) resolve(
+	ctx context.Context, patches []patchspec.Patch,
+) (req pkgmanager.InstallRequest, steps []patchspec.Step, err error) {
 	req = w.requestFor(patches)
 
 	// The reason for the first exclusion explains a failure better than the errors that follow from it.
@@ -274,7 +184,7 @@ func (w *worker) resolve(ctx context.Context, patches []Patch) (req InstallReque
 	for range maxExclusions {
 		steps, err = w.m.Resolve(ctx, req)
 		if err != nil {
-			if !req.Remove && !Locked(err) {
+			if !req.Remove && !pkgtool.Locked(err) {
 				req.Remove = true // retry with removals allowed, to find out which package conflicts
 				continue
 			}
@@ -308,7 +218,7 @@ func (w *worker) resolve(ctx context.Context, patches []Patch) (req InstallReque
 }
 
 // requestFor returns the initial request for installing patches.
-func (w *worker) requestFor(patches []Patch) (req InstallRequest) {
+func (w *worker) requestFor(patches []patchspec.Patch) (req pkgmanager.InstallRequest) {
 	for i := range patches {
 		req.Install = append(req.Install, patches[i].Target())
 	}
@@ -320,7 +230,7 @@ func (w *worker) requestFor(patches []Patch) (req InstallRequest) {
 		req.Prefer = w.like.Absent(w.found.Packages)
 	default:
 		for _, p := range w.r.Patches {
-			if p.Wanted || p.Reason == Unlisted {
+			if p.Wanted || p.Reason == patchspec.Unlisted {
 				req.Prefer = append(req.Prefer, p.Target())
 			}
 		}
@@ -329,20 +239,20 @@ func (w *worker) requestFor(patches []Patch) (req InstallRequest) {
 }
 
 // checkStep checks one step against the baseline, the order, the reference hosts and the plan.
-func (w *worker) checkStep(s *Step, asked bool) error {
+func (w *worker) checkStep(s *patchspec.Step, asked bool) error {
 	if err := w.permit(s, asked); err != nil {
 		return err
 	}
 	if err := w.like.Permits(s); err != nil {
 		return err
 	}
-	return w.r.Plan.Allows([]Step{*s})
+	return w.r.Plan.Allows([]patchspec.Step{*s})
 }
 
 // complete checks that the package manager has not skipped a requested version.
-func (w *worker) complete(ctx context.Context, req InstallRequest, steps []Step) error {
-	skipped := slices.DeleteFunc(slices.Clone(req.Install), func(t Target) bool {
-		return slices.ContainsFunc(steps, func(s Step) bool { return s.To != "" && s.Target().SameVersion(t) })
+func (w *worker) complete(ctx context.Context, req pkgmanager.InstallRequest, steps []patchspec.Step) error {
+	skipped := slices.DeleteFunc(slices.Clone(req.Install), func(t patchspec.Target) bool {
+		return slices.ContainsFunc(steps, func(s patchspec.Step) bool { return s.To != "" && s.Target().SameVersion(t) })
 	})
 	if len(skipped) == 0 {
 		return nil
@@ -350,9 +260,9 @@ func (w *worker) complete(ctx context.Context, req InstallRequest, steps []Step)
 
 	packages, err := w.m.Installed(ctx)
 	for _, t := range skipped {
-		if !slices.ContainsFunc(packages, func(p Package) bool { return p.SameVersion(t) }) {
+		if !slices.ContainsFunc(packages, func(p patchspec.Package) bool { return p.SameVersion(t) }) {
 			if req.Downgrade && err == nil { // dnf skips what it cannot find
-				return NotOffered(t)
+				return pkgmanager.NotOffered(t)
 			}
 			return errors.Join(err, fmt.Errorf("the package manager would not install %s %s", t.ID(), t.Version))
 		}
@@ -361,7 +271,7 @@ func (w *worker) complete(ctx context.Context, req InstallRequest, steps []Step)
 }
 
 // permit checks one step against the baseline and the order, and explains it in Reason.
-func (w *worker) permit(s *Step, asked bool) error {
+func (w *worker) permit(s *patchspec.Step, asked bool) error {
 	if asked {
 		return nil
 	}
@@ -371,18 +281,18 @@ func (w *worker) permit(s *Step, asked bool) error {
 	if listed && w.baseline.Block {
 		return fmt.Errorf("it would %s, which is rejected", s)
 	}
-	if IsHeld(w.found.Packages, t) {
-		return fmt.Errorf("it would %s, which is %s", s, HeldReason)
+	if patchspec.IsHeld(w.found.Packages, t) {
+		return fmt.Errorf("it would %s, which is %s", s, patchspec.HeldReason)
 	}
 
 	switch {
-	case s.Action == Downgrade && slices.ContainsFunc(w.earlierVersions(), t.SameVersion):
+	case s.Action == patchspec.Downgrade && slices.ContainsFunc(w.earlierVersions(), t.SameVersion):
 		s.Reason = "dependency"
-	case s.Action == Downgrade:
+	case s.Action == patchspec.Downgrade:
 		return fmt.Errorf("it would %s, and patching never downgrades", s)
 	case s.To != "" && w.saved.onHold(t, w.found.Compare):
-		return fmt.Errorf("it would %s, which was %s", s, UndoneReason)
-	case s.Action == Remove:
+		return fmt.Errorf("it would %s, which was %s", s, patchspec.UndoneReason)
+	case s.Action == patchspec.Remove:
 		return w.permitRemoval(s)
 	case listed:
 		s.Reason = "dependency (rejected, but not blocked)"
@@ -393,22 +303,22 @@ func (w *worker) permit(s *Step, asked bool) error {
 }
 
 // permitRemoval is the part of permit for a step that removes a package.
-func (w *worker) permitRemoval(s *Step) error {
+func (w *worker) permitRemoval(s *patchspec.Step) error {
 	t := s.Target()
-	addedByUndoneRun := slices.ContainsFunc(w.undone(), func(c Change) bool { return c.From == "" && c.Name == s.Name })
+	addedByUndoneRun := slices.ContainsFunc(w.undone(), func(c patchspec.Change) bool { return c.From == "" && c.Name == s.Name })
 	switch {
 	case addedByUndoneRun && !bootCritical(t.Name):
 		s.Reason = "the run added it"
 		return nil
 	case s.Reason != "":
 		return nil // part of any upgrade; see Step.Reason
-	case MatchesList(w.o.Removable, t, nil):
+	case patchspec.MatchesList(w.o.Removable, t, nil):
 		s.Reason = "conflict"
 		return nil
 	}
 
 	for _, u := range w.found.Updates[t.ID()] {
-		if u.Hold == HeldReason || u.Hold == PinnedReason {
+		if u.Hold == patchspec.HeldReason || u.Hold == patchspec.PinnedReason {
 			return fmt.Errorf("it would %s, whose own update is locked or pinned on this host; release that, or add --allow-remove %s",
 				s, t.Name)
 		}
@@ -417,38 +327,15 @@ func (w *worker) permitRemoval(s *Step) error {
 }
 
 // rejects reports whether the baseline's list of rejected patches covers a step.
-func (w *worker) rejects(s *Step) bool {
+func (w *worker) rejects(s *patchspec.Step) bool {
 	t := s.Target()
-	if s.Action != Remove {
-		return MatchesList(w.baseline.Rejected, t, w.found.FixedBy(s))
+	if s.Action != patchspec.Remove {
+		return patchspec.MatchesList(w.baseline.Rejected, t, w.found.FixedBy(s))
 	}
 
-	if MatchesList(w.o.Removable, t, nil) || MatchesList(w.o.Only, t, nil) {
+	if patchspec.MatchesList(w.o.Removable, t, nil) || patchspec.MatchesList(w.o.Only, t, nil) {
 		return false
 	}
 	// Only rejecting the whole package, not one version, protects it from removal.
-	return MatchesList(w.baseline.Rejected, Target{Name: t.Name, Arch: t.Arch}, nil)
-}
-
-// FixedBy returns the advisories and CVEs that a step fixes.
-func (f *Found) FixedBy(s *Step) (ids []string) {
-	if s.To == "" {
-		return nil
-	}
-	for _, x := range f.Fixes[s.Name] {
-		if x.Name != s.Target().Name {
-			continue
-		}
-		fixedBefore := s.From != "" && f.Compare(x.Version, s.From) <= 0
-		fixedAfter := f.Compare(x.Version, s.To) <= 0
-		if fixedAfter && !fixedBefore {
-			ids = append(ids, x.IDs...)
-		}
-	}
-	return ids
-}
-
-// IsHeld reports whether the host forbids any change to the package of t.
-func IsHeld(packages []Package, t Target) bool {
-	return slices.ContainsFunc(packages, func(p Package) bool { return p.Held && p.SamePackage(t) })
+	return patchspec.MatchesList(w.baseline.Rejected, patchspec.Target{Name: t.Name, Arch: t.Arch}, nil)
 }

@@ -7,37 +7,37 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
-	"strconv"
 	"strings"
-	"time"
 
 	"fleet/node/feature/inventory"
 	"fleet/node/lib/lazyregexp"
 	"fleet/node/lib/pkgversion"
+	"fleet/node/lib/textlist"
+	"fleet/node/spec/patchspec"
+	"fleet/node/system/patchscan"
+	"fleet/node/system/pkgmanager"
+	"fleet/node/system/pkgtool"
 )
-
-// RebootRequired is the file by which a deb asks for a reboot.
-const RebootRequired = "/run/reboot-required"
 
 // oldKernelRuns is the suffix of the reboot reason for a newer installed kernel.
 const oldKernelRuns = " runs"
 
 // rebootReasons returns why the host must reboot to run the installed code, and which services
 // and programs need only a restart.
-func rebootReasons(root string, f *Found) (why, restart []string) {
+func rebootReasons(root string, f *patchscan.Found) (why, restart []string) {
 	// The kernel comes first, because rebootProblem looks for it there.
 	if reason := kernelRebootReason(root, f); reason != "" {
 		why = append(why, reason)
 	}
 
-	for _, flag := range []string{RebootRequired, "/run/reboot-needed"} { // the second is zypper's
+	for _, flag := range []string{pkgmanager.RebootRequired, "/run/reboot-needed"} { // the second is zypper's
 		if _, err := os.Stat(filepath.Join(root, flag)); err == nil {
-			requesters := strings.Fields(ReadLine(filepath.Join(root, flag+".pkgs")))
-			why = append(why, "requested by "+cmp.Or(Abbreviate(requesters), flag))
+			requesters := strings.Fields(pkgtool.ReadLine(filepath.Join(root, flag+".pkgs")))
+			why = append(why, "requested by "+cmp.Or(textlist.Abbreviate(requesters), flag))
 		}
 	}
 	for _, p := range f.Packages {
-		if p.Name == "microcode_ctl" && p.InstalledTime.After(BootTime(root)) { // elsewhere, microcode sets one of the flags
+		if p.Name == "microcode_ctl" && p.InstalledTime.After(pkgtool.BootTime(root)) { // elsewhere, microcode sets one of the flags
 			why = append(why, "new microcode is installed")
 		}
 	}
@@ -53,7 +53,7 @@ func rebootReasons(root string, f *Found) (why, restart []string) {
 		}
 	}
 	if len(programs) > 0 {
-		why = append(why, "libraries were replaced that are in use by "+Abbreviate(programs))
+		why = append(why, "libraries were replaced that are in use by "+textlist.Abbreviate(programs))
 	}
 
 	slices.Sort(restart)
@@ -61,11 +61,11 @@ func rebootReasons(root string, f *Found) (why, restart []string) {
 }
 
 // kernelRebootReason returns why the running kernel is out of date, or "".
-func kernelRebootReason(root string, f *Found) string {
-	running := ReadLine(filepath.Join(root, "proc/sys/kernel/osrelease"))
+func kernelRebootReason(root string, f *patchscan.Found) string {
+	running := pkgtool.ReadLine(filepath.Join(root, "proc/sys/kernel/osrelease"))
 	runningFlavor, newestVersion := pkgversion.Kernel(running)
 	newest := running
-	for _, path := range MatchingFiles(filepath.Join(root, "lib/modules/*/modules.dep")) {
+	for _, path := range pkgtool.MatchingFiles(filepath.Join(root, "lib/modules/*/modules.dep")) {
 		name := filepath.Base(filepath.Dir(path))
 		flavor, version := pkgversion.Kernel(name)
 		if flavor == runningFlavor && f.Compare(version, newestVersion) > 0 {
@@ -78,7 +78,7 @@ func kernelRebootReason(root string, f *Found) string {
 
 	// A deb can replace the kernel without changing its release name.
 	for _, p := range f.Packages {
-		if p.Name == "linux-image-"+running && p.InstalledTime.After(BootTime(root)) {
+		if p.Name == "linux-image-"+running && p.InstalledTime.After(pkgtool.BootTime(root)) {
 			return fmt.Sprintf("kernel %s was replaced since it was started", running)
 		}
 	}
@@ -91,37 +91,37 @@ var (
 )
 
 // expectReboot predicts what rebootReasons will find after some steps.
-func (w *worker) expectReboot(ctx context.Context, steps []Step) (why []string, err error) {
+func (w *worker) expectReboot(ctx context.Context, steps []patchspec.Step) (why []string, err error) {
 	if w.wu != nil {
 		return w.wu.ExpectReboot(steps), nil
 	}
 
-	var replaced []Target
+	var replaced []patchspec.Target
 	var boot []string
 	for _, s := range steps {
 		t := s.Target()
 		if s.To != "" && bootPackage.MatchString(t.Name) && !toolPackage.MatchString(t.Name) {
 			boot = append(boot, t.Name)
 		}
-		old := Target{Name: t.Name, Arch: t.Arch, Version: s.From}
-		if i := slices.IndexFunc(w.found.Packages, func(p Package) bool { return p.SameVersion(old) }); i >= 0 {
+		old := patchspec.Target{Name: t.Name, Arch: t.Arch, Version: s.From}
+		if i := slices.IndexFunc(w.found.Packages, func(p patchspec.Package) bool { return p.SameVersion(old) }); i >= 0 {
 			replaced = append(replaced, w.found.Packages[i].Target)
 		}
 	}
 	if len(boot) > 0 {
-		why = append(why, "new kernel or firmware: "+Abbreviate(boot))
+		why = append(why, "new kernel or firmware: "+textlist.Abbreviate(boot))
 	}
 	if len(replaced) == 0 {
 		return why, nil
 	}
 
 	files, err := w.m.Files(ctx, replaced)
-	if slices.Contains(files, RebootRequired) {
+	if slices.Contains(files, pkgmanager.RebootRequired) {
 		why = append(why, "a package's installation script may request it")
 	}
 
 	if programs := w.programsUsing(files); len(programs) > 0 {
-		why = append(why, "replaces libraries that are in use by "+Abbreviate(programs))
+		why = append(why, "replaces libraries that are in use by "+textlist.Abbreviate(programs))
 	}
 	return why, err
 }
@@ -145,21 +145,4 @@ func (w *worker) programsUsing(files []string) (programs []string) {
 
 func systemLibrary(path string) bool {
 	return strings.Contains(path, ".so") && (strings.HasPrefix(path, "/usr/") || strings.HasPrefix(path, "/lib"))
-}
-
-func ReadSmall(path string) []byte {
-	b, _ := os.ReadFile(path) //nolint:errcheck // a missing file reads as empty
-	return b
-}
-
-func ReadLine(path string) string { return strings.TrimSpace(string(ReadSmall(path))) }
-
-func BootTime(root string) time.Time {
-	for line := range strings.Lines(string(ReadSmall(filepath.Join(root, "proc/stat")))) {
-		if text, ok := strings.CutPrefix(line, "btime "); ok {
-			seconds, _ := strconv.ParseInt(strings.TrimSpace(text), 10, 64) //nolint:errcheck // the kernel wrote it
-			return time.Unix(seconds, 0)
-		}
-	}
-	return time.Time{}
 }

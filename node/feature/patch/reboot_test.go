@@ -9,6 +9,8 @@ import (
 
 	"fleet/node/lib/pkgversion"
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/patchspec"
+	"fleet/node/system/patchscan"
 )
 
 // A host needs a reboot for a newer kernel of its flavor, or if the running one was replaced.
@@ -30,7 +32,7 @@ func TestRebootForKernel(t *testing.T) {
 			testcheck.NoError(t, os.MkdirAll(filepath.Dir(path), 0o755))
 			testcheck.NoError(t, os.WriteFile(path, []byte(text), 0o600))
 		}
-		why, _ := rebootReasons(root, &Found{Compare: pkgversion.Deb, Packages: []Package{{Target: Target{Name: c.replaced}, InstalledTime: time.Unix(2000, 0)}}})
+		why, _ := rebootReasons(root, &patchscan.Found{Compare: pkgversion.Deb, Packages: []patchspec.Package{{Target: patchspec.Target{Name: c.replaced}, InstalledTime: time.Unix(2000, 0)}}})
 		if got := strings.Join(why, "; "); got != c.want {
 			t.Errorf("%s: %q, want %q", name, got, c.want)
 		}
@@ -45,7 +47,7 @@ func TestRebootForRpmKernel(t *testing.T) {
 	}
 	for running, want := range map[string]string{old: "kernel " + fixed + " is installed, " + old + " runs", fixed: "", uek: ""} {
 		h.write("/proc/sys/kernel/osrelease", running)
-		why, _ := rebootReasons(h.Root, &Found{Compare: pkgversion.RPM})
+		why, _ := rebootReasons(h.Root, &patchscan.Found{Compare: pkgversion.RPM})
 		same(t, running, strings.Join(why, "; "), want)
 	}
 }

@@ -8,34 +8,11 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/spec/patchspec"
 )
 
-func (t Target) Line() string { return t.ID() + " " + t.Version }
-
-// PackageLines lists packages as sorted lines of "name.arch version".
-func PackageLines(packages []Package) []string {
-	lines := make([]string, len(packages))
-	for i, p := range packages {
-		lines[i] = p.Line()
-	}
-	slices.Sort(lines)
-	return lines
-}
-
-func digest(packages []Package) string {
-	return fleet.Sum([]byte(strings.Join(PackageLines(packages), "\n"))).String()
-}
-
-// TargetsWithout returns the packages of one result of packageLines that another lacks.
-func TargetsWithout(lines, other []string) (all []Target) {
-	for _, line := range lines {
-		if _, both := slices.BinarySearch(other, line); !both {
-			id, version, _ := strings.Cut(line, " ")
-			name, arch := SplitID(id)
-			all = append(all, Target{Name: name, Arch: arch, Version: version})
-		}
-	}
-	return all
+func digest(packages []patchspec.Package) string {
+	return fleet.Sum([]byte(strings.Join(patchspec.PackageLines(packages), "\n"))).String()
 }
 
 // record stores what a run changed, by comparing the package database with its state
@@ -52,9 +29,9 @@ func (w *worker) record(ctx context.Context, open *Run) {
 	}
 	w.saved.markUnfinished(packages)
 
-	after := PackageLines(packages)
-	gone := TargetsWithout(open.Before, after)
-	added := TargetsWithout(after, open.Before)
+	after := patchspec.PackageLines(packages)
+	gone := patchspec.TargetsWithout(open.Before, after)
+	added := patchspec.TargetsWithout(after, open.Before)
 	open.Before = nil // so that the changes are recorded only once
 	if w.wu != nil {
 		gone = nil // sources stop listing superseded updates, but that is not a removal
@@ -64,11 +41,11 @@ func (w *worker) record(ctx context.Context, open *Run) {
 	if open.Plan != nil {
 		for _, s := range open.Plan.Steps {
 			t := s.Target()
-			shouldHave := s.Action != Remove
-			done := HasInstalled(packages, t) == shouldHave
+			shouldHave := s.Action != patchspec.Remove
+			done := patchspec.HasInstalled(packages, t) == shouldHave
 			changed := slices.ContainsFunc(added, t.SameVersion) || slices.ContainsFunc(gone, t.SameVersion)
 			if changed {
-				old := Target{Name: t.Name, Arch: t.Arch, Version: s.From}
+				old := patchspec.Target{Name: t.Name, Arch: t.Arch, Version: s.From}
 				added = slices.DeleteFunc(added, t.SameVersion)
 				gone = slices.DeleteFunc(gone, old.SameVersion)
 			} else if done {
@@ -79,7 +56,7 @@ func (w *worker) record(ctx context.Context, open *Run) {
 	}
 
 	// The plan does not explain the remaining differences. A run of an older release has no plan.
-	for _, s := range StepsBetween(gone, added, w.compare()) {
+	for _, s := range patchspec.StepsBetween(gone, added, w.compare()) {
 		if open.Plan != nil {
 			s.Reason = "not in the plan"
 			w.note("changed during the installation, but not in the plan: %s", s)
@@ -89,8 +66,8 @@ func (w *worker) record(ctx context.Context, open *Run) {
 }
 
 // recordStep adds one step of a run to the host's history.
-func (w *worker) recordStep(open *Run, s Step, at time.Time, done bool) {
-	c := Change{
+func (w *worker) recordStep(open *Run, s patchspec.Step, at time.Time, done bool) {
+	c := patchspec.Change{
 		At:      at,
 		Command: open.Order.Command,
 		Action:  s.Action,
@@ -98,34 +75,16 @@ func (w *worker) recordStep(open *Run, s Step, at time.Time, done bool) {
 		From:    s.From,
 		To:      s.To,
 		Reason:  s.Reason,
-		State:   Installed,
+		State:   patchspec.Installed,
 	}
-	if i := slices.IndexFunc(open.Tried, func(p Patch) bool { return p.Target().SameVersion(s.Target()) }); i >= 0 {
+	if i := slices.IndexFunc(open.Tried, func(p patchspec.Patch) bool { return p.Target().SameVersion(s.Target()) }); i >= 0 {
 		c.IDs = open.Tried[i].IDs
 	}
 	if !done {
-		c.State = Failed
+		c.State = patchspec.Failed
 		c.Reason = cmp.Or(w.saved.Unfinished[s.Target().Line()].Reason, open.Failures[s.Name], "not completed")
 	}
 	w.saved.Changes = append(w.saved.Changes, c)
-}
-
-// StepsBetween turns removed and added versions into steps. Two versions of one package become
-// an upgrade or a downgrade.
-func StepsBetween(gone, added []Target, compare func(a, b string) int) (steps []Step) {
-	gone = slices.Clone(gone)
-	for _, t := range added {
-		from := ""
-		if i := slices.IndexFunc(gone, t.SamePackage); i >= 0 {
-			from = gone[i].Version
-			gone = slices.Delete(gone, i, i+1)
-		}
-		steps = append(steps, NewStep(t.ID(), from, t.Version, compare))
-	}
-	for _, t := range gone {
-		steps = append(steps, NewStep(t.ID(), t.Version, "", compare))
-	}
-	return steps
 }
 
 // recordReboot completes the changes of a run that is ending. Until then they are not
@@ -150,9 +109,6 @@ func (w *worker) recordReboot(open *Run) {
 	}
 }
 
-// Incomplete reports whether recordReboot is still to come. Older agents set neither field.
-func (c *Change) Incomplete() bool { return c.Action != "" && c.Reboot == "" }
-
 // recordRepairs adds a change for each package that failed in an earlier command and has been
 // completed since.
 func (w *worker) recordRepairs() {
@@ -163,19 +119,19 @@ func (w *worker) recordRepairs() {
 		}
 		seen[c.Name] = true
 
-		failedEarlier := c.State == Failed && c.Command != w.o.Command
-		version := Step{Name: c.Name, To: c.To}.Target()
-		if !failedEarlier || !HasInstalled(w.found.Packages, version) {
+		failedEarlier := c.State == patchspec.Failed && c.Command != w.o.Command
+		version := patchspec.Step{Name: c.Name, To: c.To}.Target()
+		if !failedEarlier || !patchspec.HasInstalled(w.found.Packages, version) {
 			continue
 		}
-		w.saved.Changes = append(w.saved.Changes, Change{
+		w.saved.Changes = append(w.saved.Changes, patchspec.Change{
 			At:      now(),
 			Command: w.o.Command,
-			Action:  Repair,
+			Action:  patchspec.Repair,
 			Name:    c.Name,
 			From:    c.From,
 			To:      c.To,
-			State:   Installed,
+			State:   patchspec.Installed,
 			IDs:     c.IDs,
 			Reason:  "it had failed in command " + c.Command,
 			Reboot:  "no",

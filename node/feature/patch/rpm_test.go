@@ -11,6 +11,8 @@ import (
 	"testing"
 
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/patchspec"
+	"fleet/node/system/pkgmanager"
 )
 
 func TestRPMTransaction(t *testing.T) {
@@ -102,7 +104,7 @@ func TestRPMBlock(t *testing.T) {
 			updates byname 1-1
 			updates bynevra 3:1-1
 			updates bycve 1-1; fix Low CVE-2020-3`)
-		r, _ := h.run(Order{Operation: Install}, anySecurity+"RejectedPatchesAction: BLOCK\nRejectedPatches: [db-2-1.noarch, byname, 'bynevra-3:1-1.noarch', CVE-2020-3]\n")
+		r, _ := h.run(Order{Operation: patchspec.Install}, anySecurity+"RejectedPatchesAction: BLOCK\nRejectedPatches: [db-2-1.noarch, byname, 'bynevra-3:1-1.noarch', CVE-2020-3]\n")
 		h.lines(h.sh(rpmList+" | sort"), "\n", "app 1-1\ndb 1-1\nrelease.native 9-1\nweb 2-1")
 		same(t, "problem", r.Problem(), "app.noarch: it would upgrade db.noarch 1-1 -> 2-1, which is rejected")
 	})
@@ -121,7 +123,7 @@ func TestRPMOnlyWithConflict(t *testing.T) {
 			updates db 3-1`)
 		h.sh(`find etc -name updates.repo | xargs sed -i "s|http://.*/|file://$PWD/srv/|"`)
 		const rules = "ApprovedPatches: [db-2-1]\n"
-		o := Order{Operation: Install, Only: []string{"CVE-2020-1"}}
+		o := Order{Operation: patchspec.Install, Only: []string{"CVE-2020-1"}}
 		r, _ := h.run(o, rules)
 		wantPart(t, r.Problem(), "--allow-remove rival")
 		o.Removable = []string{"rival"}
@@ -147,7 +149,7 @@ func TestRPMEvidence(t *testing.T) {
 		wantUnknown(t, h.scan("ApprovalRules: [{Repository: updates, EnableNonSecurity: true}]"), "cannot refresh", "updates")
 
 		h.sh("dd if=/dev/zero of=var/lib/rpm/rpmdb.sqlite bs=4096 seek=1 count=1 conv=notrunc; rpm -qa")
-		m, _, err := Open(h.Tools)
+		m, _, err := pkgmanager.Open(h.Tools)
 		testcheck.NoError(t, err)
 		_, err = m.Installed(t.Context())
 		wantPart(t, fmt.Sprint(err), "cannot read the rpm database")
@@ -178,13 +180,15 @@ func TestRPMDifferential(t *testing.T) {
 					t.Error("nothing to compare")
 				}
 				for _, name := range before {
-					if !slices.ContainsFunc(plan.Of(Missing), func(p Patch) bool { return p.Name == name+".noarch" && p.Classification == SecurityClass }) {
+					if !slices.ContainsFunc(plan.Of(patchspec.Missing), func(p patchspec.Patch) bool {
+						return p.Name == name+".noarch" && p.Classification == patchspec.SecurityClass
+					}) {
 						t.Errorf("the security update of %s is unreported", name)
 					}
 				}
 				for _, name := range h.insecure() {
-					if !slices.ContainsFunc(done.Of(Missing), func(p Patch) bool {
-						return p.Name == name+".noarch" && (p.Reason == UnavailableReason || p.Reason == HeldReason && slices.Contains(held, name))
+					if !slices.ContainsFunc(done.Of(patchspec.Missing), func(p patchspec.Patch) bool {
+						return p.Name == name+".noarch" && (p.Reason == patchspec.UnavailableReason || p.Reason == patchspec.HeldReason && slices.Contains(held, name))
 					}) {
 						t.Errorf("%s still has a security update", name)
 					}

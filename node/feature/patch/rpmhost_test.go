@@ -1,7 +1,6 @@
 package patch
 
 import (
-	"cmp"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
@@ -9,6 +8,10 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+
+	"fleet/node/spec/patchspec"
+	"fleet/node/system/pkgmanager"
+	"fleet/node/system/pkgmanager/pkgtest"
 )
 
 const (
@@ -65,7 +68,7 @@ func newRPMHost(t *testing.T, osRelease, packages string) *rpmHost {
 	for line := range strings.Lines("host release 9-1; native; Provides: system-release\n" + strings.TrimSpace(packages)) {
 		tags := strings.Split(strings.TrimSpace(line), "; ")
 		w := strings.Fields(tags[0])
-		p, text, post, fixed := Target{Name: w[1], Arch: NoArch, Version: w[2]}, "", "", []string{}
+		p, text, post, fixed := patchspec.Target{Name: w[1], Arch: patchspec.NoArch, Version: w[2]}, "", "", []string{}
 		for _, tag := range tags[1:] {
 			if rest, ok := strings.CutPrefix(tag, "fix "); ok {
 				fixed = strings.Fields(rest)
@@ -79,11 +82,11 @@ func newRPMHost(t *testing.T, osRelease, packages string) *rpmHost {
 				text += tag + "\n"
 			}
 		}
-		epoch, version, release := splitEVR(p.Version)
+		epoch, version, release := pkgtest.SplitEVR(p.Version)
 		if epoch != "" {
 			text += "Epoch: " + epoch + "\n"
 		}
-		if p.Arch == NoArch {
+		if p.Arch == patchspec.NoArch {
 			text += "BuildArch: noarch\n"
 		}
 		if versions[p.Name] == len(specs) {
@@ -92,9 +95,9 @@ func newRPMHost(t *testing.T, osRelease, packages string) *rpmHost {
 		specs[versions[p.Name]] += fmt.Sprintf("%%package -n %s\nSummary: s\nVersion: %s\nRelease: %s\n%s%%description -n %[1]s\n%%files -n %[1]s\n", p.Name, version, release, text) + post
 		versions[p.Name]++
 		for place := range strings.SplitSeq(w[0], ",") {
-			files[place] += " built/" + p.Arch + "/" + RPMLabel(p) + ".rpm"
+			files[place] += " built/" + p.Arch + "/" + pkgmanager.RPMLabel(p) + ".rpm"
 			if len(fixed) > 0 {
-				advisories[strings.Replace(place, "pruned", "updates", 1)] += advisoryXML(p, fixed[0], fixed[1], "")
+				advisories[strings.Replace(place, "pruned", "updates", 1)] += pkgtest.AdvisoryXML(p, fixed[0], fixed[1], "")
 			}
 		}
 	}
@@ -114,21 +117,6 @@ func newRPMHost(t *testing.T, osRelease, packages string) *rpmHost {
 	}
 	h.sh(`HOME=$PWD rpmbuild -bb --quiet --nodeps -D "_dbpath $PWD/builddb" -D "_rpmdir $PWD/built" *.spec; rpm -i --nodeps ` + files["host"] + "\n" + script)
 	return h
-}
-
-func splitEVR(text string) (epoch, version, release string) {
-	if e, rest, ok := strings.Cut(text, ":"); ok {
-		epoch, text = e, rest
-	}
-	version, release, _ = strings.Cut(text, "-")
-	return epoch, version, release
-}
-
-func advisoryXML(p Target, severity, cve, module string) string {
-	epoch, version, release := splitEVR(p.Version)
-	return fmt.Sprintf(`<update type="security" status="stable" version="1"><id>SA-%s</id><title>t</title><severity>%s</severity><issued date="1600000000"/>
-<references><reference type="cve" id=%[1]q href=""/></references><pkglist><collection>%[3]s
-<package name=%q arch=%q epoch=%q version=%q release=%q/></collection></pkglist></update>`, cve, severity, module, p.Name, p.Arch, cmp.Or(epoch, "0"), version, release)
 }
 
 func (h *rpmHost) repo(id, folder, options string) {

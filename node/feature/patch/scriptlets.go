@@ -5,11 +5,12 @@ import (
 	"errors"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
-	"fleet/node/lib/lazyregexp"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/patchspec"
+	"fleet/node/system/pkgmanager"
+	"fleet/node/system/pkgtool"
 )
 
 // Unlike dpkg, rpm lists a package as installed even if its scripts failed or never ran.
@@ -23,9 +24,10 @@ type unfinished struct {
 
 // markUnfinished marks the packages listed in s.Unfinished as broken, and drops the entries
 // for packages that have since been reinstalled, upgraded or removed.
-func (s *Saved) markUnfinished(packages []Package) {
+func (s *Saved) markUnfinished(packages []patchspec.Package) {
 	for line, u := range s.Unfinished {
-		i := slices.IndexFunc(packages, func(p Package) bool { return p.Line() == line && p.InstalledTime.Equal(u.Installed) })
+		unchanged := func(p patchspec.Package) bool { return p.Line() == line && p.InstalledTime.Equal(u.Installed) }
+		i := slices.IndexFunc(packages, unchanged)
 		if i < 0 {
 			delete(s.Unfinished, line)
 			continue
@@ -36,7 +38,7 @@ func (s *Saved) markUnfinished(packages []Package) {
 
 // distrust records in Saved.Unfinished each package that the open run installed and for which
 // match returns true.
-func (w *worker) distrust(ctx context.Context, reason string, match func(Target) bool) {
+func (w *worker) distrust(ctx context.Context, reason string, match func(patchspec.Target) bool) {
 	open := w.saved.Open
 	if open == nil || open.Before == nil {
 		return
@@ -62,72 +64,24 @@ func (w *worker) distrust(ctx context.Context, reason string, match func(Target)
 
 // interrupted marks as unfinished all packages that the open run has installed and not yet recorded.
 func (w *worker) interrupted(ctx context.Context) {
-	w.distrust(ctx, "the transaction was interrupted, so its scripts may not have run", func(Target) bool { return true })
-}
-
-var (
-	// failedScriptlet matches rpm's warning about a shell or Lua script, and dnf5's messages. One of
-	// its groups is the package, or the start of it: Lua cuts long names, and dnf5 before 5.3 cuts
-	// lines at 80 columns.
-	failedScriptlet = lazyregexp.New(`(?m)%post(?:trans)?\(([^\s"]+)(?:\) scriptlet failed|"\]:\d+:)|` +
-		`^>>> (?:\[RPM\] (?:lua script failed: \[string ")?%post(?:trans)?\(|` +
-		`(?:Non-critical e|E)rror in (?:%post|%posttrans|post-install|post-transaction) scriptlet: )([^\s"]+)`)
-	epochInLabel = lazyregexp.New(`-\d+:|-\d+$`) // at the end, a number may be an epoch that lost its colon
-)
-
-// FailedScriptlets returns the start of the label, without the epoch, of each package whose
-// script failed. If a package is named several times, the longest form counts.
-func FailedScriptlets(output string) (labels []string) {
-	var all []string
-	for _, m := range failedScriptlet.FindAllStringSubmatch(output, -1) {
-		label := strings.TrimRight(m[1]+m[2], ".)")
-		all = append(all, epochInLabel.ReplaceAllString(label, "-"))
-	}
-
-	// After sorting, a truncated label comes directly before a longer form of it.
-	all = Union(all, nil)
-	for i, label := range all {
-		if i == len(all)-1 || !strings.HasPrefix(all[i+1], label) {
-			labels = append(labels, label)
-		}
-	}
-	return labels
+	w.distrust(ctx, "the transaction was interrupted, so its scripts may not have run", func(patchspec.Target) bool { return true })
 }
 
 // transact runs a request and watches its output for failed scripts. Once it has started,
 // nothing stops it: a killed package manager can leave a host that does not boot.
-func (w *worker) transact(ctx context.Context, req InstallRequest) error {
+func (w *worker) transact(ctx context.Context, req pkgmanager.InstallRequest) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
 	}
 
 	ctx = context.WithoutCancel(ctx)
 	output, err := w.tools.Capture(func() error { return w.m.Install(ctx, req) })
-	if t, ok := errors.AsType[*ExitError](err); ok && (t.Code < 0 || t.Code > 128) { // killed
+	if t, ok := errors.AsType[*pkgtool.ExitError](err); ok && (t.Code < 0 || t.Code > 128) { // killed
 		w.interrupted(ctx)
 	}
-	for _, label := range FailedScriptlets(output) {
-		hasLabel := func(t Target) bool { return strings.HasPrefix(RPMLabel(t), label) }
+	for _, label := range pkgmanager.FailedScriptlets(output) {
+		hasLabel := func(t patchspec.Target) bool { return strings.HasPrefix(pkgmanager.RPMLabel(t), label) }
 		w.distrust(ctx, "its installation script failed", hasLabel)
 	}
 	return err
-}
-
-// Capture returns what programs log while f runs.
-func (t *Tools) Capture(f func() error) (string, error) {
-	var mu sync.Mutex // stdout and stderr arrive concurrently
-	var output []byte
-	log := t.Log
-	t.Log = WriterFunc(func(b []byte) (int, error) {
-		mu.Lock()
-		defer mu.Unlock()
-		if len(output) < MaxRead {
-			output = append(output, b...)
-		}
-		return log.Write(b)
-	})
-
-	err := f()
-	t.Log = log
-	return string(output), err
 }

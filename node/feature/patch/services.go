@@ -8,22 +8,23 @@ import (
 	"time"
 
 	"fleet/node/lib/sleep"
+	"fleet/node/system/pkgtool"
 	"fleet/node/system/service"
 )
 
-func serviceClient(t *Tools) service.Client {
+func serviceClient(t *pkgtool.Tools) service.Client {
 	return func(ctx context.Context, program string, args ...string) (string, error) {
 		return t.Read(ctx, append([]string{program}, args...)...)
 	}
 }
 
 // runningServices returns the running services, or nil on a host without systemd.
-func runningServices(ctx context.Context, t *Tools) ([]string, error) {
+func runningServices(ctx context.Context, t *pkgtool.Tools) ([]string, error) {
 	if t.Find("systemctl") == "" {
 		return nil, nil
 	}
 	all, err := serviceClient(t).RunningServices(ctx)
-	if FailedWith(err, "not been booted with systemd", "Failed to connect to bus") {
+	if pkgtool.FailedWith(err, "not been booted with systemd", "Failed to connect to bus") {
 		return nil, nil
 	}
 	// A user's service manager comes and goes with their sessions.
@@ -37,7 +38,7 @@ const (
 
 // awaitServices waits until the named services have all run for stableFor without a restart,
 // and returns those that do not.
-func awaitServices(ctx context.Context, t *Tools, names []string, stableFor time.Duration) (stopped []string, err error) {
+func awaitServices(ctx context.Context, t *pkgtool.Tools, names []string, stableFor time.Duration) (stopped []string, err error) {
 	if len(names) == 0 {
 		return nil, nil
 	}
@@ -81,14 +82,16 @@ func awaitServices(ctx context.Context, t *Tools, names []string, stableFor time
 	}
 }
 
-func showUnits(ctx context.Context, t *Tools, names []string) (map[string]service.Unit, error) {
+func showUnits(ctx context.Context, t *pkgtool.Tools, names []string) (map[string]service.Unit, error) {
 	const properties = "Id,ActiveState,SubState,BusName,TriggeredBy,Transient,LoadState,NRestarts,Type,BindsTo,UnitFileState,Restart,ExecMainCode"
 	return serviceClient(t).ShowAll(ctx, properties, names)
 }
 
 // stoppedServices returns the named services that are down, as "NAME (STATE)", and how often
 // each has restarted.
-func stoppedServices(ctx context.Context, t *Tools, names []string) (stopped []string, restarts map[string]string, _ error) {
+func stoppedServices(
+	ctx context.Context, t *pkgtool.Tools, names []string,
+) (stopped []string, restarts map[string]string, _ error) {
 	units, err := showUnits(ctx, t, names)
 	if err != nil {
 		return nil, nil, err
@@ -156,7 +159,7 @@ func serviceNames(stopped []string) (names []string) {
 
 // stillFailing returns the services of a report that are still down, unless an operator has
 // reset, stopped or disabled them.
-func stillFailing(ctx context.Context, t *Tools, stopped []string) []string {
+func stillFailing(ctx context.Context, t *pkgtool.Tools, stopped []string) []string {
 	still, _, err := stoppedServices(ctx, t, serviceNames(stopped))
 	units, unread := showUnits(ctx, t, serviceNames(still))
 	if err != nil || unread != nil {

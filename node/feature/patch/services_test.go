@@ -4,6 +4,7 @@ import (
 	"strings"
 	"testing"
 
+	"fleet/node/lib/textlist"
 	"fleet/node/system/service"
 )
 
@@ -30,7 +31,7 @@ func TestServiceDown(t *testing.T) {
 const listedInhibitors = `a(ssssuu) 3 "sleep:shutdown" "backup --password x" "a \"reason\"" "block" 0 41 "shutdown" "upgrades" "" "delay" 0 42 "idle" "player" "" "block" 0 43`
 
 func TestInhibitors(t *testing.T) {
-	same(t, "holders", Abbreviate(parseInhibitors(listedInhibitors)), "backup (PID 41)")
+	same(t, "holders", textlist.Abbreviate(parseInhibitors(listedInhibitors)), "backup (PID 41)")
 }
 
 func FuzzSystemdOutput(f *testing.F) {

@@ -14,7 +14,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	"fleet/node/command/runcmd"
 	"fleet/node/feature/filestore"
@@ -24,45 +23,16 @@ import (
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/rpc"
 	"fleet/node/protocol/patchwire"
+	"fleet/node/spec/exportspec"
 	"fleet/node/spec/fileset"
+	"fleet/node/spec/patchspec"
 	"fleet/node/spec/snapshot"
+	"fleet/node/system/pkgmanager"
 )
-
-// Prefixes of the names in a snapshot's manifest.
-const (
-	IndexPrefix   = "index/"   // followed by pkgshare.Key of the index's name
-	PackagePrefix = "package/" // followed by "name.arch version"
-)
-
-// SnapshotUsed is the snapshot that a report is based on.
-type SnapshotUsed struct {
-	Name    string    `json:"Name"`
-	Created time.Time `json:"Created"`
-	Expires time.Time `json:"Expires,omitzero"`
-}
-
-// Describe returns the snapshot's name and age.
-func (s *SnapshotUsed) Describe(now time.Time) string {
-	days := max(0, int(now.Sub(s.Created).Hours()/24))
-	age := fmt.Sprintf("%d days", days)
-	if days == 1 {
-		age = "1 day"
-	}
-	return fmt.Sprintf("snapshot %s of %s, %s old", s.Name, s.Created.UTC().Format(time.DateOnly), age)
-}
-
-// Expired returns why the snapshot no longer establishes compliance, or "".
-func (s *SnapshotUsed) Expired(now time.Time) string {
-	if s == nil || s.Expires.IsZero() || !now.After(s.Expires) {
-		return ""
-	}
-	return fmt.Sprintf("snapshot %s passed its age limit on %s, so later fixes are not known: use a newer snapshot, or raise its --max-age and scan again",
-		s.Name, s.Expires.UTC().Format(time.DateOnly))
-}
 
 // Snapshot is the snapshot that a step uses.
 type Snapshot struct {
-	SnapshotUsed
+	patchspec.SnapshotUsed
 	Skip    []string        `json:"Skip,omitempty"`
 	Sets    []rpc.StoredSet `json:"Sets,omitempty"`    // see rpc.SnapshotResponse
 	Problem string          `json:"Problem,omitempty"` // why the step has no snapshot, although it must use one
@@ -158,7 +128,7 @@ func snapshotOf(resp *rpc.SnapshotResponse) *Snapshot {
 	if err != nil {
 		return &Snapshot{Problem: "cannot read the snapshot's definition; upgrade this agent: " + err.Error()}
 	}
-	used := SnapshotUsed{Name: resp.Sets[0].Name, Created: s.Time(), Expires: s.Expires()}
+	used := patchspec.SnapshotUsed{Name: resp.Sets[0].Name, Created: s.Time(), Expires: s.Expires()}
 	return &Snapshot{SnapshotUsed: used, Skip: s.Skip, Sets: resp.Sets}
 }
 
@@ -212,9 +182,9 @@ func (l *loadedSet) add(entries []fileset.Entry) {
 		}
 		l.entries[content.SHA256] = e
 
-		if key, ok := strings.CutPrefix(e.Name, IndexPrefix); ok {
+		if key, ok := strings.CutPrefix(e.Name, exportspec.IndexPrefix); ok {
 			l.index[key] = content
-		} else if line, ok := strings.CutPrefix(e.Name, PackagePrefix); ok {
+		} else if line, ok := strings.CutPrefix(e.Name, exportspec.PackagePrefix); ok {
 			l.packages[line] = true
 		}
 	}
@@ -260,7 +230,7 @@ func snapshotPeer(s *Snapshot) patchwire.Peer { return patchwire.Peer("snapshot 
 
 // Resolve also rejects a transaction that needs a package that no snapshot has, so that the
 // plan shows it.
-func (v *viaPeers) Resolve(ctx context.Context, req InstallRequest) ([]Step, error) {
+func (v *viaPeers) Resolve(ctx context.Context, req pkgmanager.InstallRequest) ([]patchspec.Step, error) {
 	steps, err := v.Manager.Resolve(ctx, req)
 	if err != nil {
 		return nil, err
@@ -268,8 +238,8 @@ func (v *viaPeers) Resolve(ctx context.Context, req InstallRequest) ([]Step, err
 	return steps, v.CheckCarried(ctx, steps, req.Downgrade)
 }
 
-// CheckCarried returns an absentError if a step needs a package that the snapshot lacks.
-func (v *viaPeers) CheckCarried(ctx context.Context, steps []Step, downgrade bool) error {
+// CheckCarried returns an AbsentError if a step needs a package that the snapshot lacks.
+func (v *viaPeers) CheckCarried(ctx context.Context, steps []patchspec.Step, downgrade bool) error {
 	if v.w.o.Snapshot == nil {
 		return nil
 	}
@@ -279,7 +249,7 @@ func (v *viaPeers) CheckCarried(ctx context.Context, steps []Step, downgrade boo
 		if s.To == "" || v.carried[t] {
 			continue
 		}
-		if downgrade && CachedFile(v.w.tools, t) != "" {
+		if downgrade && pkgmanager.CachedFile(v.w.tools, t) != "" {
 			continue
 		}
 
@@ -289,7 +259,7 @@ func (v *viaPeers) CheckCarried(ctx context.Context, steps []Step, downgrade boo
 		}
 		if len(index.Files) == 0 {
 			const remedy = "include this host or --add the package in the next bundle or snapshot"
-			return AbsentError{Target: t, Err: fmt.Errorf("%s does not have %s; %s", v.peers[0], t.Line(), remedy)}
+			return pkgmanager.AbsentError{Target: t, Err: fmt.Errorf("%s does not have %s; %s", v.peers[0], t.Line(), remedy)}
 		}
 		v.carried[t] = true
 	}

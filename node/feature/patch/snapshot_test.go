@@ -9,6 +9,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/patchspec"
 )
 
 var snapshotContent = `{"Manifest":"` + fleet.Sum(nil).String() + `","Created":"2026-12-01T09:00:00Z","MaxAgeDays":10,"Skip":["epel"]}`
@@ -19,7 +20,7 @@ func snapshotFrom(content string) *Snapshot {
 
 func TestSnapshotAgeLimit(t *testing.T) {
 	limit := time.Date(2026, 12, 11, 9, 0, 0, 0, time.UTC)
-	saved := &Saved{Last: &Report{Product: "Debian12", Format: 99, Snapshot: &snapshotFrom(snapshotContent).SnapshotUsed}}
+	saved := &Saved{Last: &patchspec.Report{Product: "Debian12", Format: 99, Snapshot: &snapshotFrom(snapshotContent).SnapshotUsed}}
 	if why := saved.Last.Snapshot.Expired(limit); why != "" {
 		t.Errorf("at the limit: %s", why)
 	}

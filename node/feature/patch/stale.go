@@ -5,12 +5,15 @@ import (
 	"time"
 
 	"fleet/node/fleet"
+	"fleet/node/spec/patchspec"
+	"fleet/node/system/pkgmanager"
+	"fleet/node/system/pkgtool"
 )
 
 // packageWatch tells whether a stored report still describes the host. Only the
 // inventory's collector uses it, one call at a time.
 type packageWatch struct {
-	tools         *Tools
+	tools         *pkgtool.Tools
 	stamp, digest string // identify the package database when it was last read
 }
 
@@ -38,8 +41,8 @@ func (p *packageWatch) stale(ctx context.Context, s *Saved, stamp string, now ti
 	}
 
 	if stamp != p.stamp || stamp == "" {
-		m, _, err := Open(p.tools)
-		var packages []Package
+		m, _, err := pkgmanager.Open(p.tools)
+		var packages []patchspec.Package
 		if err == nil {
 			packages, err = m.Installed(ctx)
 		}

@@ -10,22 +10,24 @@ import (
 	"time"
 
 	"fleet/node/lib/private"
+	"fleet/node/spec/patchspec"
+	"fleet/node/system/patchscan"
 )
 
 // Saved is a host's local patch state, stored in patch/state.json in the data directory. Only
 // root can read the file, because it can contain scripts.
 type Saved struct {
-	Seen    FirstSeen `json:"Seen,omitempty"`    // first-seen times, for versions without a release date
-	Open    *Run      `json:"Open,omitempty"`    // the unfinished installation, if any
-	Changes []Change  `json:"Changes,omitempty"` // oldest first
-	Last    *Report   `json:"Last,omitempty"`
+	Seen    patchscan.FirstSeen `json:"Seen,omitempty"`    // first-seen times, for versions without a release date
+	Open    *Run                `json:"Open,omitempty"`    // the unfinished installation, if any
+	Changes []patchspec.Change  `json:"Changes,omitempty"` // oldest first
+	Last    *patchspec.Report   `json:"Last,omitempty"`
 
 	LastNoReboot time.Time `json:"LastNoReboot,omitzero"` // last installation that deferred a needed reboot
 
-	Fixes    map[string][]KnownFix `json:"Fixes,omitempty"`    // by name.arch
-	Refresh  string                `json:"Refresh,omitempty"`  // why the last refresh of the sources failed
-	Packages string                `json:"Packages,omitempty"` // digest of the installed packages that Last describes, or the Windows build
-	Due      time.Time             `json:"Due,omitzero"`       // when the next waiting update of Last is approved
+	Fixes    map[string][]patchscan.KnownFix `json:"Fixes,omitempty"`    // by name.arch
+	Refresh  string                          `json:"Refresh,omitempty"`  // why the last refresh of the sources failed
+	Packages string                          `json:"Packages,omitempty"` // digest of the installed packages that Last describes, or the Windows build
+	Due      time.Time                       `json:"Due,omitzero"`       // when the next waiting update of Last is approved
 
 	Unfinished map[string]unfinished `json:"Unfinished,omitempty"` // by "name.arch version"
 
@@ -42,39 +44,25 @@ type Saved struct {
 
 // Run is an installation in progress.
 type Run struct {
-	Order    Order     `json:"Order"`
-	Began    time.Time `json:"Began"`
-	Services []string  `json:"Services,omitempty"` // services that were running beforehand
-	Tried    []Patch   `json:"Tried,omitempty"`    // the patches to install
-	Drained  bool      `json:"Drained,omitempty"`  // the before script has started, and the after script has not succeeded
-	Ready    bool      `json:"Ready,omitempty"`    // the before script succeeded
-	Failed   bool      `json:"Failed,omitempty"`   // the after script failed
-	Restarts bool      `json:"Restarts,omitempty"` // the packages are installed, and the host is rebooting
+	Order    Order             `json:"Order"`
+	Began    time.Time         `json:"Began"`
+	Services []string          `json:"Services,omitempty"` // services that were running beforehand
+	Tried    []patchspec.Patch `json:"Tried,omitempty"`    // the patches to install
+	Drained  bool              `json:"Drained,omitempty"`  // the before script has started, and the after script has not succeeded
+	Ready    bool              `json:"Ready,omitempty"`    // the before script succeeded
+	Failed   bool              `json:"Failed,omitempty"`   // the after script failed
+	Restarts bool              `json:"Restarts,omitempty"` // the packages are installed, and the host is rebooting
 
 	Failures map[string]string `json:"Failures,omitempty"` // why packages were not installed; saved across a reboot
 
-	Plan      *Plan    `json:"Plan,omitempty"`
-	Unmatched []string `json:"Unmatched,omitempty"`
-	Before    []string `json:"Before,omitzero"` // the installed packages, until the changes are recorded
+	Plan      *patchspec.Plan `json:"Plan,omitempty"`
+	Unmatched []string        `json:"Unmatched,omitempty"`
+	Before    []string        `json:"Before,omitzero"` // the installed packages, until the changes are recorded
 
 	Watch   int    `json:"Watch,omitempty"`   // seconds, if the leader made this host a canary
 	Problem string `json:"Problem,omitempty"` // why the installation failed, once Failed is set
 
 	AfterFrom string `json:"AfterFrom,omitempty"` // the command that brought Order.After, if not Order.Command
-}
-
-// Change is a package that an installation changed, or failed to change.
-type Change struct {
-	At      time.Time `json:"At"`
-	Command string    `json:"Command"`
-	Name    string    `json:"Name"`
-	From    string    `json:"From"`
-	To      string    `json:"To"`
-	State   State     `json:"State"`
-	Reason  string    `json:"Reason,omitempty"`
-	Action  string    `json:"Action,omitempty"` // as in Step; absent means Upgrade
-	Reboot  string    `json:"Reboot,omitempty"` // rebooted, deferred or no
-	IDs     []string  `json:"IDs,omitempty"`
 }
 
 // maxChanges is how many changes a host keeps, unless its last installation made more.
@@ -85,7 +73,7 @@ func statePath(dir string) string { return filepath.Join(dir, "state.json") }
 
 // Load reads the patch state in dir. The state is empty if the host has never been scanned.
 func Load(dir string) (*Saved, error) {
-	s := &Saved{Seen: FirstSeen{}}
+	s := &Saved{Seen: patchscan.FirstSeen{}}
 	b, err := os.ReadFile(statePath(dir))
 	if errors.Is(err, fs.ErrNotExist) {
 		return s, nil
@@ -98,7 +86,7 @@ func Load(dir string) (*Saved, error) {
 	}
 
 	if s.Seen == nil {
-		s.Seen = FirstSeen{}
+		s.Seen = patchscan.FirstSeen{}
 	}
 	return s, nil
 }

@@ -12,8 +12,11 @@ import (
 	"sync"
 	"time"
 
-	"fleet/node/lib/lazyregexp"
+	"fleet/node/lib/textlist"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/patchspec"
+	"fleet/node/system/pkgmanager"
+	"fleet/node/system/pkgtool"
 	"fleet/node/system/process"
 )
 
@@ -30,23 +33,6 @@ const progressFile = "progress"
 // progressTail is how many bytes from the end of the output are searched for that line.
 const progressTail = 4 << 10
 
-// packageProgress matches a package manager's progress lines. rpm's verbs, such as
-// "Installing", match only with a counter or a colon, because the scripts of Debian packages
-// print the same words.
-var packageProgress = lazyregexp.New(`(?m)^\s*(?:(?:\( *\d+/\d+\)|\[ *\d+/\d+\]) (\w+:? +\S+)|` +
-	`(?:>>> )?((?:Preparing to unpack|Unpacking|Setting up|Processing triggers for|Removing|` +
-	`Running[^:\n]*scriptlet:|(?:Installing|Upgrading|Updating|Downgrading|Cleanup|Erasing) *:) +\S+))`)
-
-// LastStep returns what a package manager last did to a package, or "".
-func LastStep(output string) string {
-	for _, m := range slices.Backward(packageProgress.FindAllStringSubmatch(output, -1)) {
-		if step := OneSpace(m[1] + m[2]); step != "Removing obsolete" { // that line is about a configuration file, not a package
-			return step
-		}
-	}
-	return ""
-}
-
 // track runs a transaction and keeps progressFile up to date.
 func (w *worker) track(f func() error) error {
 	path := filepath.Join(w.o.Dir, progressFile)
@@ -58,13 +44,13 @@ func (w *worker) track(f func() error) error {
 		mu.Lock()
 		defer mu.Unlock()
 		_, _ = tail.Write(b) // never fails
-		step = cmp.Or(LastStep(tail.String()), step)
+		step = cmp.Or(pkgmanager.LastStep(tail.String()), step)
 		_ = os.WriteFile(path, []byte(step), 0o600) // a full disk must not stop the transaction
 	}
 	update(nil)
 
 	log := w.tools.Log
-	w.tools.Log = WriterFunc(func(b []byte) (int, error) {
+	w.tools.Log = pkgtool.WriterFunc(func(b []byte) (int, error) {
 		update(b)
 		return log.Write(b)
 	})
@@ -85,7 +71,7 @@ func stalled(dir string, limit time.Duration) string {
 	if !lockHeld(dir) {
 		return "" // a crash left the file
 	}
-	return ReadLine(path)
+	return pkgtool.ReadLine(path)
 }
 
 // answerState tells the leader whether this host is fit for service.
@@ -98,7 +84,7 @@ func (p *Part) answerState(ctx context.Context, req *rpc.PatchStateRequest) (*rp
 	resp := &rpc.PatchStateResponse{Trouble: s.Trouble}
 	resp.Waiting, _ = p.host.Pending(req.Command)
 	if s.Last != nil && s.Trouble != "" {
-		stopped, _, err := stoppedServices(ctx, new(Tools), serviceNames(s.Last.Stopped))
+		stopped, _, err := stoppedServices(ctx, new(pkgtool.Tools), serviceNames(s.Last.Stopped))
 		resp.ServiceDown = err != nil || len(stopped) > 0
 	}
 
@@ -126,15 +112,10 @@ func (p *Part) answerState(ctx context.Context, req *rpc.PatchStateRequest) (*rp
 
 // onlyServicesDown reports whether the stopped services of the last report are the host's only trouble.
 func (s *Saved) onlyServicesDown() bool {
-	if s.Last == nil || s.Last.Counts[Failed] != 0 {
+	if s.Last == nil || s.Last.Counts[patchspec.Failed] != 0 {
 		return false
 	}
-	return s.Health == nil && s.Unchecked == nil && strings.HasPrefix(s.Trouble, ServicesDown)
-}
-
-// Union returns the distinct elements of a and b, sorted.
-func Union(a, b []string) []string {
-	return slices.Compact(slices.Sorted(slices.Values(slices.Concat(a, b))))
+	return s.Health == nil && s.Unchecked == nil && strings.HasPrefix(s.Trouble, patchspec.ServicesDown)
 }
 
 // servicesLeftDown returns the services that are down since an installation that has ended.
@@ -147,7 +128,7 @@ func (w *worker) servicesLeftDown(ctx context.Context) ([]string, error) {
 	known := serviceNames(slices.Concat(reported, w.r.Stopped))
 	unchecked := slices.DeleteFunc(slices.Clone(w.saved.Unchecked), func(name string) bool { return slices.Contains(known, name) })
 	down, _, err := stoppedServices(ctx, w.tools, unchecked)
-	return Union(down, stillFailing(ctx, w.tools, reported)), err
+	return textlist.Union(down, stillFailing(ctx, w.tools, reported)), err
 }
 
 // settleServices adds the services that earlier installations left down to the report.
@@ -157,7 +138,7 @@ func (w *worker) settleServices(ctx context.Context) {
 	defer cancel()
 
 	down, err := w.servicesLeftDown(last)
-	w.r.Stopped = Union(w.r.Stopped, down)
+	w.r.Stopped = textlist.Union(w.r.Stopped, down)
 	if err != nil {
 		w.r.Error = cmp.Or(w.r.Error, "cannot check the services: "+err.Error())
 	}
@@ -170,7 +151,7 @@ func (w *worker) settleServices(ctx context.Context) {
 // installation sets that state. A later scan or installation clears it if the host is healthy.
 func (w *worker) settleTrouble(ctx context.Context) {
 	s := w.saved
-	if w.o.Operation == Scan && s.Health != nil {
+	if w.o.Operation == patchspec.Scan && s.Health != nil {
 		if trouble := w.repeatHealthCheck(ctx); trouble != "" {
 			s.Trouble = trouble
 			w.r.Error = cmp.Or(w.r.Error, trouble)
@@ -186,8 +167,8 @@ func (w *worker) settleTrouble(ctx context.Context) {
 	case s.Trouble == "" || w.found == nil || checksPending:
 		// There is nothing to clear, or no evidence of recovery.
 	case len(w.r.Stopped) > 0:
-		s.Trouble = ServicesDown + strings.Join(w.r.Stopped, ", ")
-	case !slices.ContainsFunc(w.found.Packages, func(p Package) bool { return p.Broken != "" }):
+		s.Trouble = patchspec.ServicesDown + strings.Join(w.r.Stopped, ", ")
+	case !slices.ContainsFunc(w.found.Packages, func(p patchspec.Package) bool { return p.Broken != "" }):
 		s.Trouble = ""
 	}
 }

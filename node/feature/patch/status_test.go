@@ -7,20 +7,9 @@ import (
 	"testing"
 
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/patchspec"
+	"fleet/node/system/pkgtool"
 )
-
-func TestLastStep(t *testing.T) {
-	for output, want := range map[string]string{
-		"Setting up db (2) ...\nInstalling new version of config file /etc/db ...\nRemoving obsolete conffile /etc/x ...\nUpdating certificates\n": "Setting up db",
-		"  Upgrading        : db-2-1.noarch   1/2\n": "Upgrading : db-2-1.noarch",
-		"  Running scriptlet: db-2-1.noarch   1/2\n": "Running scriptlet: db-2-1.noarch",
-		"[3/4] Upgrading db-0:2-1.noarch 100%\n":     "Upgrading db-0:2-1.noarch",
-		"( 1/12) Installing: db-2-1.noarch [..\n":    "Installing: db-2-1.noarch",
-		"Reading package lists...\n":                 "",
-	} {
-		same(t, output, LastStep(output), want)
-	}
-}
 
 // The checks that a cancelled installation skipped stay due.
 func TestChecksOutlastCancellation(t *testing.T) {
@@ -42,20 +31,20 @@ func TestChecksOutlastCancellation(t *testing.T) {
 	}
 	service("active")
 	ctx, cancel := context.WithCancelCause(t.Context())
-	h.Log = WriterFunc(func(b []byte) (int, error) {
+	h.Log = pkgtool.WriterFunc(func(b []byte) (int, error) {
 		if strings.Contains(string(b), "Setting up") {
 			cancel(errStopped)
 		}
 		return len(b), nil
 	})
-	r, _ := work(ctx, h.Tools, h.agent, Order{Operation: Install, Command: "c", Dir: h.Path("/state"), Health: []string{"test ! -e " + h.Path("/sick")}})
+	r, _ := work(ctx, h.Tools, h.agent, Order{Operation: patchspec.Install, Command: "c", Dir: h.Path("/state"), Health: []string{"test ! -e " + h.Path("/sick")}})
 	same(t, "result", r.Problem(), errStopped.Error())
 
 	service("failed")
 	h.write("/sick", "")
 	same(t, "unhealthy", trouble(), "the health check of the last installation still fails: sh: exit code 1")
 	h.sh("rm sick")
-	same(t, "dead service", trouble(), ServicesDown+"db.service (failed)")
+	same(t, "dead service", trouble(), patchspec.ServicesDown+"db.service (failed)")
 	service("active")
 	same(t, "repaired", trouble(), "")
 }

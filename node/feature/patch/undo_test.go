@@ -7,6 +7,8 @@ import (
 	"testing"
 
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/patchspec"
+	"fleet/node/system/pkgmanager"
 )
 
 func TestUndoApt(t *testing.T) {
@@ -17,7 +19,7 @@ func TestUndoApt(t *testing.T) {
 	h.publish("main", "", "app 1; Depends: lib (= 1)", "lib 1", "broken 1")
 	updates := []string{"app 2; Depends: lib (= 2), extra", "lib 2", "extra 2", "cached 1:2", "gone 2", "broken 2; Postinst: exit 1"}
 	h.security(updates...)
-	h.run(Order{Operation: Install, Command: "bad"}, "")
+	h.run(Order{Operation: patchspec.Install, Command: "bad"}, "")
 
 	plan, done := h.patch(debList, Order{Undo: []string{"bad"}}, "")
 	same(t, "plan", planned(plan), "downgrade app.all 2 -> 1, downgrade broken.all 2 -> 1, downgrade cached.all 1:2 -> 1:1, downgrade lib.all 2 -> 1")
@@ -28,7 +30,7 @@ func TestUndoApt(t *testing.T) {
 
 	h.security(append(updates, "broken 3", "gone 3; Depends: lib (>= 2)")...)
 	same(t, "on hold, also as a dependency", planned(h.scan("")), "upgrade broken.all 1 -> 3")
-	released, _ := h.run(Order{Operation: Scan, Release: []string{"cached"}, Hold: []string{"broken.all 9"}}, "")
+	released, _ := h.run(Order{Operation: patchspec.Scan, Release: []string{"cached"}, Hold: []string{"broken.all 9"}}, "")
 	same(t, "released", planned(released), "upgrade broken.all 1 -> 3, upgrade cached.all 1:1 -> 1:2")
 }
 
@@ -42,7 +44,7 @@ func TestUndoRPM(t *testing.T) {
 			updates app 2-1; Requires: lib = 2; fix Low CVE-2020-1
 			updates lib 2-1
 			updates gone 2-1; fix Low CVE-2020-2`)
-		h.run(Order{Operation: Install, Command: "bad"}, anySecurity)
+		h.run(Order{Operation: patchspec.Install, Command: "bad"}, anySecurity)
 		if !h.suse { // only dnf's cache has this one
 			h.sh("mkdir -p var/cache/dnf/x/packages; mv srv/updates/lib-1*.rpm var/cache/dnf/x/packages/lib-1-1.noarch.rpm")
 		}
@@ -55,13 +57,13 @@ func TestUndoRPM(t *testing.T) {
 
 func TestAbsentVersionIsNotBisected(t *testing.T) {
 	w, tries := &worker{failures: map[string]string{}}, 0
-	var patches []Patch
+	var patches []patchspec.Patch
 	for i := range 100 {
-		patches = append(patches, Patch{Name: fmt.Sprintf("p%d.all", i), Offered: "2"})
+		patches = append(patches, patchspec.Patch{Name: fmt.Sprintf("p%d.all", i), Offered: "2"})
 	}
-	accepted := w.feasible(t.Context(), patches, func(some []Patch) error {
-		if tries++; slices.ContainsFunc(some, func(p Patch) bool { return p.Name == "p7.all" }) {
-			return NotOffered(patches[7].Target())
+	accepted := w.feasible(t.Context(), patches, func(some []patchspec.Patch) error {
+		if tries++; slices.ContainsFunc(some, func(p patchspec.Patch) bool { return p.Name == "p7.all" }) {
+			return pkgmanager.NotOffered(patches[7].Target())
 		}
 		return nil
 	})
@@ -76,8 +78,8 @@ func TestUndoWithMissingFiles(t *testing.T) {
 	h.publish("main", "", "app 1; Depends: lib (= 1)", "lib 1")
 	h.sh("rm mirror/pool/*")
 	h.security("app 2; Depends: lib (= 2)", "lib 2")
-	h.run(Order{Operation: Install, Command: "bad"}, "")
-	done, _ := h.run(Order{Operation: Install, Undo: []string{"bad"}}, "")
+	h.run(Order{Operation: patchspec.Install, Command: "bad"}, "")
+	done, _ := h.run(Order{Operation: patchspec.Install, Undo: []string{"bad"}}, "")
 	if report := done.Problem(); !strings.Contains(report, "Failed to fetch") || strings.Contains(report, "Depends") || strings.Contains(report, "allow-remove") {
 		t.Errorf("the cause is wrong: %s", report)
 	}
@@ -92,7 +94,7 @@ func TestUndoOfMovedFiles(t *testing.T) {
 	h.security("tool 2; Depends: tool-bin", "tool-bin 2; File: /usr/bin/tool; Replaces: other, tool (<< 2)",
 		"split 2; Depends: split-bin", "split-bin 2; File: /usr/bin/split; Replaces: split (<< 2); Breaks: split (<< 2)",
 		"plain 2; Depends: plain-bin", "plain-bin 2; Replaces: plain (<< 1)")
-	h.run(Order{Operation: Install, Command: "bad"}, "")
+	h.run(Order{Operation: patchspec.Install, Command: "bad"}, "")
 	plan, done := h.patch(debList, Order{Undo: []string{"bad"}}, "")
 	same(t, "plan", planned(plan), "downgrade plain.all 2 -> 1, remove split-bin.all 2, downgrade split.all 2 -> 1")
 	same(t, "result", done.Problem()+done.Remark(true).Left, "tool.all was not undone")

@@ -18,26 +18,29 @@ import (
 	"fleet/node/lib/rmtree"
 	"fleet/node/protocol/patchwire"
 	"fleet/node/spec/fileset"
+	"fleet/node/spec/patchspec"
 	"fleet/node/system/digestfile"
+	"fleet/node/system/pkgmanager"
+	"fleet/node/system/pkgtool"
 )
 
 // viaPeers is a manager that gets indexes and packages from peers instead of repositories.
 // Its view is on disk, so an installation can continue after a reboot.
 type viaPeers struct {
-	Manager
-	sharer  Sharer
+	pkgmanager.Manager
+	sharer  pkgmanager.Sharer
 	w       *worker
 	peers   []patchwire.Peer
 	down    map[patchwire.Peer]error
-	used    map[string]bool     // digests of the index files in the view
-	stored  map[Target][]string // paths of the packages that were received
-	failed  map[Target]error    // peers are not asked twice: a failing download can take minutes
-	carried map[Target]bool     // whether a snapshot has a version
+	used    map[string]bool               // digests of the index files in the view
+	stored  map[patchspec.Target][]string // paths of the packages that were received
+	failed  map[patchspec.Target]error    // peers are not asked twice: a failing download can take minutes
+	carried map[patchspec.Target]bool     // whether a snapshot has a version
 }
 
 const (
-	peerIndexes   = PeerView + "-indexes" // by digest, so that only changed files are sent again
-	publishedFile = "published.json"      // the newest verified date of each index
+	peerIndexes   = pkgmanager.PeerView + "-indexes" // by digest, so that only changed files are sent again
+	publishedFile = "published.json"                 // the newest verified date of each index
 	maxOldIndexes = 32
 )
 
@@ -45,14 +48,14 @@ const (
 func (w *worker) usePeers() (cleanup func(), err error) {
 	peers := w.o.Via
 	if snapshot := w.o.Snapshot; snapshot != nil {
-		w.tools.Snapshot = &SnapshotScope{Created: snapshot.Created, Skip: snapshot.Skip}
+		w.tools.Snapshot = &pkgtool.SnapshotScope{Created: snapshot.Created, Skip: snapshot.Skip}
 		peers = []patchwire.Peer{snapshotPeer(snapshot)}
 	}
 	if len(peers) == 0 {
 		return func() {}, nil
 	}
 
-	s, err := OpenSharer(w.tools, PeerView)
+	s, err := pkgmanager.OpenSharer(w.tools, pkgmanager.PeerView)
 	if err != nil {
 		return nil, err
 	}
@@ -63,9 +66,9 @@ func (w *worker) usePeers() (cleanup func(), err error) {
 		peers:   peers,
 		down:    map[patchwire.Peer]error{},
 		used:    map[string]bool{},
-		stored:  map[Target][]string{},
-		failed:  map[Target]error{},
-		carried: map[Target]bool{},
+		stored:  map[patchspec.Target][]string{},
+		failed:  map[patchspec.Target]error{},
+		carried: map[patchspec.Target]bool{},
 	}
 	w.m = v
 
@@ -121,7 +124,7 @@ func (v *viaPeers) UpdateLists(ctx context.Context) error {
 	}
 
 	// Remove outdated index files. If no peer listed any, keep them all for the next attempt.
-	for _, path := range MatchingFiles(v.w.tools.Path(peerIndexes + "/*")) {
+	for _, path := range pkgtool.MatchingFiles(v.w.tools.Path(peerIndexes + "/*")) {
 		if len(v.used) > 0 && !v.used[filepath.Base(path)] {
 			err = errors.Join(err, os.Remove(path))
 		}
@@ -129,7 +132,7 @@ func (v *viaPeers) UpdateLists(ctx context.Context) error {
 	return err
 }
 
-func (v *viaPeers) removeView() error { return rmtree.All(v.w.tools.Path(PeerView)) }
+func (v *viaPeers) removeView() error { return rmtree.All(v.w.tools.Path(pkgmanager.PeerView)) }
 
 // importFrom replaces the view with a peer's current indexes. A failure leaves no view, so that
 // a scan cannot use outdated or rejected indexes.
@@ -157,7 +160,7 @@ func (v *viaPeers) importFrom(ctx context.Context, peer patchwire.Peer) error {
 func (v *viaPeers) checkDates(dates map[string]time.Time) error {
 	path := filepath.Join(v.w.o.Dir, publishedFile)
 	newest := map[string]time.Time{}
-	if b := ReadSmall(path); len(b) > 0 {
+	if b := pkgtool.ReadSmall(path); len(b) > 0 {
 		if err := json.Unmarshal(b, &newest); err != nil {
 			return fmt.Errorf("%s: %w", path, err)
 		}
@@ -188,7 +191,7 @@ func (v *viaPeers) addOldVersions(ctx context.Context) error {
 	if v.w.like != nil {
 		absent = v.w.like.Absent(packages)
 	}
-	missing := map[Target]bool{}
+	missing := map[patchspec.Target]bool{}
 	for _, t := range absent {
 		missing[t] = true
 	}
@@ -240,7 +243,7 @@ func (v *viaPeers) index(ctx context.Context, peer patchwire.Peer, pkg string) (
 	return pkgshare.ReadIndex(r)
 }
 
-func (v *viaPeers) getter(ctx context.Context, peer patchwire.Peer, index *pkgshare.Index) IndexGetter {
+func (v *viaPeers) getter(ctx context.Context, peer patchwire.Peer, index *pkgshare.Index) pkgmanager.IndexGetter {
 	return func(name, path string) (bool, error) {
 		file, ok := index.Find(name)
 		if !ok {
@@ -252,15 +255,8 @@ func (v *viaPeers) getter(ctx context.Context, peer patchwire.Peer, index *pkgsh
 		if err := v.receive(ctx, peer, "", file, kept); err != nil {
 			return false, err
 		}
-		return true, Link(kept, path)
+		return true, pkgtool.Link(kept, path)
 	}
-}
-
-func Link(from, to string) error {
-	if err := errors.Join(os.MkdirAll(filepath.Dir(to), 0o755), rmtree.All(to)); err != nil {
-		return err
-	}
-	return os.Link(from, to)
 }
 
 // receive stores a file at path, unless it is there already.
@@ -285,7 +281,7 @@ func (v *viaPeers) receive(ctx context.Context, peer patchwire.Peer, pkg string,
 }
 
 // Fetch puts the packages of a request where the package manager finds them.
-func (v *viaPeers) Fetch(ctx context.Context, req InstallRequest) error {
+func (v *viaPeers) Fetch(ctx context.Context, req pkgmanager.InstallRequest) error {
 	steps, err := v.Resolve(ctx, req)
 	if err != nil {
 		return err
@@ -301,8 +297,8 @@ func (v *viaPeers) Fetch(ctx context.Context, req InstallRequest) error {
 }
 
 // RepairDatabase gets the packages that the repair installs.
-func (v *viaPeers) RepairDatabase(ctx context.Context, allow func([]Step) error) error {
-	return v.Manager.RepairDatabase(ctx, func(steps []Step) error {
+func (v *viaPeers) RepairDatabase(ctx context.Context, allow func([]patchspec.Step) error) error {
+	return v.Manager.RepairDatabase(ctx, func(steps []patchspec.Step) error {
 		packages, err := v.Installed(ctx)
 		if err != nil {
 			return err
@@ -312,8 +308,8 @@ func (v *viaPeers) RepairDatabase(ctx context.Context, allow func([]Step) error)
 		}
 
 		for _, p := range packages {
-			if p.Broken == CutOff { // reinstalling is not a step
-				reinstall := []Step{{Name: p.ID(), To: p.Version}}
+			if p.Broken == patchspec.CutOff { // reinstalling is not a step
+				reinstall := []patchspec.Step{{Name: p.ID(), To: p.Version}}
 				_ = v.Obtain(ctx, reinstall, false) //nolint:errcheck // the repair may use another version
 			}
 		}
@@ -322,8 +318,8 @@ func (v *viaPeers) RepairDatabase(ctx context.Context, allow func([]Step) error)
 }
 
 // Obtain receives the packages of some steps.
-func (v *viaPeers) Obtain(ctx context.Context, steps []Step, downgrade bool) error {
-	wanted := map[Target]bool{}
+func (v *viaPeers) Obtain(ctx context.Context, steps []patchspec.Step, downgrade bool) error {
+	wanted := map[patchspec.Target]bool{}
 	for _, s := range steps {
 		t := s.Target()
 		if err := v.failed[t]; err != nil {
@@ -332,7 +328,7 @@ func (v *viaPeers) Obtain(ctx context.Context, steps []Step, downgrade bool) err
 		if s.To == "" || v.stored[t] != nil {
 			continue
 		}
-		if downgrade && CachedFile(v.w.tools, t) != "" {
+		if downgrade && pkgmanager.CachedFile(v.w.tools, t) != "" {
 			continue
 		}
 		wanted[t] = true
@@ -342,7 +338,7 @@ func (v *viaPeers) Obtain(ctx context.Context, steps []Step, downgrade bool) err
 		return err
 	}
 
-	failures := map[Target]error{}
+	failures := map[patchspec.Target]error{}
 	for _, l := range locations { // several repositories can have a version
 		failures[l.Target] = v.anyPeer(func(peer patchwire.Peer) error {
 			err := v.receive(ctx, peer, l.Line(), l.File, l.Path)
@@ -353,7 +349,7 @@ func (v *viaPeers) Obtain(ctx context.Context, steps []Step, downgrade bool) err
 			// The package manager would use any file at this path, and the peer can have put one
 			// there as a part of the metadata.
 			if err != nil && !slices.Contains(v.stored[l.Target], l.Path) {
-				err = errors.Join(err, RemoveIfExists(l.Path))
+				err = errors.Join(err, pkgtool.RemoveIfExists(l.Path))
 			}
 			return err
 		})
@@ -365,7 +361,7 @@ func (v *viaPeers) Obtain(ctx context.Context, steps []Step, downgrade bool) err
 	for _, s := range steps {
 		if t := s.Target(); wanted[t] && v.stored[t] == nil {
 			cause := cmp.Or(failures[t], errors.New("from the peer's indexes"))
-			err = AbsentError{Target: t, Err: fmt.Errorf("cannot get %s %w", t.Line(), cause)}
+			err = pkgmanager.AbsentError{Target: t, Err: fmt.Errorf("cannot get %s %w", t.Line(), cause)}
 			v.failed[t] = err
 			fmt.Fprintln(v.w.tools.Log, err)
 		}

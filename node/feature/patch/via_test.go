@@ -17,6 +17,9 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/protocol/patchwire"
+	"fleet/node/spec/patchspec"
+	"fleet/node/system/pkgmanager"
+	"fleet/node/system/pkgtool"
 )
 
 var viaGateway = []patchwire.Peer{"gateway"}
@@ -80,7 +83,7 @@ func TestViaApt(t *testing.T) {
 	sources := func(suite, key string) {
 		h.write("/etc/apt/sources.list.d/a.sources", fmt.Sprintf("Types: deb\nURIs: http://%s\nSuites: %s\nComponents: main\nArchitectures: amd64\nTrusted: yes\nSigned-By: %s\n", location, suite, key))
 	}
-	run := func(operation string, peers ...patchwire.Peer) *Report {
+	run := func(operation string, peers ...patchwire.Peer) *patchspec.Report {
 		r, _ := h.run(Order{Operation: operation, Via: peers}, "")
 		return r
 	}
@@ -90,9 +93,9 @@ func TestViaApt(t *testing.T) {
 	sources("main-security", peer.Path("/key.asc"))
 	publish("app 1:2+b~1; Depends: lib", "lib 1", "pinned 2")
 
-	contains(t, run(Install, "corrupt").Problem(), "via corrupt: the data was altered")
+	contains(t, run(patchspec.Install, "corrupt").Problem(), "via corrupt: the data was altered")
 	same(t, "after altered data", h.sh(debList), "app.all 1\npinned.all 1")
-	r := run(Install, "corrupt", "gateway")
+	r := run(patchspec.Install, "corrupt", "gateway")
 	contains(t, r.Problem()+fmt.Sprint(r.Notes), "[via corrupt: the data was altered")
 	const patched = "app.all 1:2+b~1\nlib.all 1\npinned.all 1"
 	same(t, "with a second peer", h.sh(debList), patched)
@@ -100,29 +103,29 @@ func TestViaApt(t *testing.T) {
 	h.sh("dpkg -i app.deb; dpkg -P lib")
 	peer.sh("rm mirror/pool/*")
 	publish("app 1:3", "lib 2", "pinned 3")
-	r, _ = h.run(Order{Operation: Install, Via: viaGateway, Like: like(t, "Debian12", "app.all 1:2+b~1", "lib.all 1", "pinned.all 2")}, "")
+	r, _ = h.run(Order{Operation: patchspec.Install, Via: viaGateway, Like: like(t, "Debian12", "app.all 1:2+b~1", "lib.all 1", "pinned.all 2")}, "")
 	same(t, "dropped versions", r.Problem()+h.sh(debList), patched)
 	contains(t, states(r), "Missing app.all 1:2+b~1 -> 1:3") // by the current index
 
-	wantUnknown(t, run(Scan, "replay"), "via replay: it sent an index of")
+	wantUnknown(t, run(patchspec.Scan, "replay"), "via replay: it sent an index of")
 	sources("other", peer.Path("/key.asc"))
-	wantUnknown(t, run(Scan, "gateway"), "via gateway: it does not have the repository")
+	wantUnknown(t, run(patchspec.Scan, "gateway"), "via gateway: it does not have the repository")
 
 	h.signingKey()
 	sources("main-security", h.Path("/key.asc"))
-	wantUnknown(t, run(Install, "gateway"), "via gateway: its indexes failed verification", "not signed")
+	wantUnknown(t, run(patchspec.Install, "gateway"), "via gateway: its indexes failed verification", "not signed")
 	same(t, "with another key", h.sh(debList), patched)
 	same(t, "old versions with another key", importUnverified(h), 0)
 
 	peer.publish("main-security", "Label: New\n", "app 1:3")
 	peer.sh(sign)
-	wantUnknown(t, run(Scan, "gateway"), "to accept this change, remove "+SharedIndexes, "Label")
-	peer.sh("rm -r ." + SharedIndexes)
+	wantUnknown(t, run(patchspec.Scan, "gateway"), "to accept this change, remove "+pkgmanager.SharedIndexes, "Label")
+	peer.sh("rm -r ." + pkgmanager.SharedIndexes)
 	sources("main-security", peer.Path("/key.asc"))
-	same(t, "the peer after accepting it", run(Scan, "gateway").Via, "gateway")
+	same(t, "the peer after accepting it", run(patchspec.Scan, "gateway").Via, "gateway")
 
 	peer.sh("rm -r mirror")
-	r = run(Scan, "gateway")
+	r = run(patchspec.Scan, "gateway")
 	if wantUnknown(t, r, "via gateway: on the peer: apt-get:"); strings.Contains(r.Doubt(), "secret") {
 		t.Errorf("the peer revealed credentials: %s", r.Doubt())
 	}
@@ -133,7 +136,7 @@ func importUnverified(h *aptHost) int {
 	ctx, w := h.t.Context(), &worker{tools: h.Tools, agent: h.agent, o: Order{Via: viaGateway}}
 	_, err := w.usePeers()
 	testcheck.NoError(h.t, err)
-	v, wanted := w.m.(*viaPeers), map[Target]bool{{Name: "lib", Arch: "all", Version: "1"}: true}
+	v, wanted := w.m.(*viaPeers), map[patchspec.Target]bool{{Name: "lib", Arch: "all", Version: "1"}: true}
 	index, err := v.index(ctx, "gateway", "lib.all 1")
 	testcheck.NoError(h.t, err)
 	contains(h.t, fmt.Sprint(v.sharer.ImportOld(ctx, v.getter(ctx, "gateway", index), wanted)), "not signed")
@@ -146,7 +149,7 @@ func TestViaDnf(t *testing.T) {
 	testcheck.Longest(t)
 	t.Parallel()
 	newTestHost(t, "", "gpg", "rpmsign")
-	plugins := MatchingFiles(os.Getenv("DNF_PLUGINS_ROOT") + "/usr/lib/python3*/*-packages/dnf-plugins/download.py")
+	plugins := pkgtool.MatchingFiles(os.Getenv("DNF_PLUGINS_ROOT") + "/usr/lib/python3*/*-packages/dnf-plugins/download.py")
 	if len(plugins) == 0 {
 		t.Skip("set DNF_PLUGINS_ROOT to an unpacked dnf-plugins-core; on Debian, installing it removes zypper")
 	}
@@ -165,66 +168,23 @@ func TestViaDnf(t *testing.T) {
 	h.sh("echo proxy=http://127.0.0.1:1 >>etc/dnf/dnf.conf") // h cannot reach the mirror
 
 	// The peer downloads two packages for another host, and then the repository drops them.
-	for _, pkg := range []Target{{Name: "app", Arch: NoArch, Version: "2-1"}, {Name: "lib", Arch: NoArch, Version: "1-1"}} {
-		digest := fleet.Sum(ReadSmall(peer.Path("/srv/updates/" + RPMLabel(pkg) + ".rpm")))
+	for _, pkg := range []patchspec.Target{{Name: "app", Arch: patchspec.NoArch, Version: "2-1"}, {Name: "lib", Arch: patchspec.NoArch, Version: "1-1"}} {
+		digest := fleet.Sum(pkgtool.ReadSmall(peer.Path("/srv/updates/" + pkgmanager.RPMLabel(pkg) + ".rpm")))
 		_, err := h.agent.peers(t.Context(), "gateway", pkgshare.Request{Package: pkg.Line(), Digest: digest})
 		testcheck.NoError(t, err)
 	}
 	peer.sh("rm -r srv/updates; mv srv/next srv/updates")
 	const list, patched = "rpm -q app lib || true", "app-2-1.noarch\nlib-1-1.noarch"
-	r, _ := h.run(Order{Operation: Install, Via: viaGateway, Like: like(t, "RockyLinux9.5", "app.noarch 2-1", "lib.noarch 1-1", "release."+h.arch+" 9-1")}, anySecurity)
+	r, _ := h.run(Order{Operation: patchspec.Install, Via: viaGateway, Like: like(t, "RockyLinux9.5", "app.noarch 2-1", "lib.noarch 1-1", "release."+h.arch+" 9-1")}, anySecurity)
 	same(t, "dropped versions", r.Problem()+strings.Join(r.Notes, "")+h.sh(list), patched)
 	contains(t, states(r), "Missing app.noarch 2-1 -> 3-1")
 
-	r, _ = h.run(Order{Operation: Install, Via: viaGateway}, anySecurity) // despite gpgcheck=0
+	r, _ = h.run(Order{Operation: patchspec.Install, Via: viaGateway}, anySecurity) // despite gpgcheck=0
 	contains(t, r.Problem(), "via gateway", "GPG check FAILED")
 	same(t, "after an unsigned package", h.sh(list), patched)
 
-	s, err := OpenSharer(h.Tools, PeerView)
+	s, err := pkgmanager.OpenSharer(h.Tools, pkgmanager.PeerView)
 	testcheck.NoError(t, err)
-	err = s.Check(t.Context(), Location{Target: Target{Name: "app", Arch: NoArch, Version: "3-1"}, Path: peer.Path("/built/noarch/app-2-1.noarch.rpm")})
+	err = s.Check(t.Context(), pkgmanager.Location{Target: patchspec.Target{Name: "app", Arch: patchspec.NoArch, Version: "3-1"}, Path: peer.Path("/built/noarch/app-2-1.noarch.rpm")})
 	contains(t, fmt.Sprint(err), "contains another package")
-}
-
-func TestLocalSources(t *testing.T) {
-	for text, want := range map[string]string{
-		"deb [trusted=yes signed-by=/etc/apt/trusted.gpg] https://u:p@a:8/b c d": "deb [ignored-trusted=yes signed-by=/etc/apt/trusted.gpg] copy:/m/a:8/b c d",
-		"URIs:http://a mirror+file:///etc/b file:/c\nSigned-By:/k":               "URIs:copy:/m/a copy:/m/etc/b copy:/m/c\nSigned-By:/k",
-		"Allow-Insecure: yes": "ignored-Allow-Insecure: yes",
-	} {
-		same(t, text, localSources(text, "/m"), want)
-	}
-}
-
-func FuzzParsePackages(f *testing.F) {
-	f.Add("Package: a\nArchitecture: all\nVersion: 1:2\nSize: 3\n", "1:2")
-	f.Add("Package: a\nArchitecture: all\nVersion: 1/../..\nSize: 3\n", "1/../..")
-	f.Fuzz(func(t *testing.T, text, version string) {
-		releaseDate(text)
-		parsePackages(strings.NewReader(text), map[Target]bool{{Name: "a", Arch: "all", Version: version}: true}, func(l Location, _ string) {
-			same(t, "path", l.Path, filepath.Base(l.Path))
-		})
-	})
-}
-
-func FuzzPeerRepo(f *testing.F) {
-	const repomd = `<repomd><data type="primary"><location href="%s"/></data></repomd>`
-	const primary = `<metadata><package><name>a</name><arch>noarch</arch><version ver="1"/><location href="%s"/></package></metadata>`
-	for _, hrefs := range [][2]string{{"repodata/p", "a.rpm"}, {"../p", "a.rpm"}, {"repodata/p", "../a.rpm"}} {
-		f.Add(fmt.Sprintf(repomd, hrefs[0]), fmt.Sprintf(primary, hrefs[1]))
-	}
-	f.Fuzz(func(t *testing.T, repomd, primary string) {
-		root := t.TempDir()
-		testcheck.NoError(t, os.Mkdir(root+"/repodata", 0o755))
-		testcheck.NoError(t, os.WriteFile(root+repomdPath, []byte(repomd), 0o600))
-		testcheck.NoError(t, os.WriteFile(root+"/repodata/p", []byte(primary), 0o600))
-		placeRepo(t.Context(), func(_, path string) (bool, error) {
-			contains(t, path, root)
-			return true, nil
-		}, "", root)
-		found, _ := locateRPMs(t.Context(), root, filepath.Join(root, repomdPath), map[Target]bool{{Name: "a", Arch: NoArch, Version: "1"}: true})
-		for _, l := range found {
-			contains(t, l.Path, root)
-		}
-	})
 }

@@ -13,11 +13,14 @@ import (
 	"golang.org/x/sys/windows"
 
 	"fleet/node/spec/definition"
+	"fleet/node/spec/patchspec"
+	"fleet/node/system/patchscan"
+	"fleet/node/system/pkgtool"
 )
 
 // wantUnknownScan runs the worker against the host's own Windows Update Agent.
 func wantUnknownScan(t *testing.T, dir string, texts ...string) {
-	order, _ := json.Marshal(Order{Operation: Scan, Dir: dir})
+	order, _ := json.Marshal(Order{Operation: patchspec.Scan, Dir: dir})
 	os.WriteFile(filepath.Join(dir, orderFile), order, 0o600)
 	var out bytes.Buffer
 	if code, err := Work(t.Context(), filepath.Join(dir, orderFile), &out, io.Discard); code != 1 || err != nil {
@@ -33,7 +36,7 @@ func wantUnknownScan(t *testing.T, dir string, texts ...string) {
 
 func TestWindowsDamagedCatalogue(t *testing.T) {
 	dir := t.TempDir()
-	os.WriteFile(filepath.Join(dir, CatalogueFile), []byte("not a cabinet"), 0o600)
+	os.WriteFile(filepath.Join(dir, patchscan.CatalogueFile), []byte("not a cabinet"), 0o600)
 	wantUnknownScan(t, dir, "cannot search wsusscn2.cab", "(0x8")
 }
 
@@ -45,8 +48,8 @@ func TestWindowsScanUnderWine(t *testing.T) {
 }
 
 func TestWindowsHost(t *testing.T) {
-	h := ThisWindows()
-	if (&Report{Product: h.Product}).System() != definition.Windows || h.Build[0] == '0' || h.Boot.After(time.Now()) || !filepath.IsAbs(h.PowerShell) {
+	h := pkgtool.ThisWindows()
+	if (&patchspec.Report{Product: h.Product}).System() != definition.Windows || h.Build[0] == '0' || h.Boot.After(time.Now()) || !filepath.IsAbs(h.PowerShell) {
 		t.Errorf("%+v", h)
 	}
 }
@@ -64,7 +67,7 @@ func TestWindowsSaveWaitsForAReader(t *testing.T) {
 
 func TestWindowsLock(t *testing.T) {
 	dir := t.TempDir()
-	release, err := awaitLock(t.Context(), dir, "one", LockTime)
+	release, err := awaitLock(t.Context(), dir, "one", pkgtool.LockTime)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -14,9 +14,14 @@ import (
 	"time"
 
 	"fleet/node/lib/testcheck"
+	"fleet/node/lib/textlist"
 	"fleet/node/protocol/patchwire"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/patchspec"
 	"fleet/node/system/com"
+	"fleet/node/system/patchscan"
+	"fleet/node/system/pkgmanager"
+	"fleet/node/system/pkgtool"
 	"fleet/node/system/wua"
 	"fleet/node/system/wua/wuatest"
 )
@@ -26,7 +31,7 @@ type kb = wuatest.Update
 // wsusHost is a simulated Windows host. Its tests run in a synctest bubble, on 2000-01-01.
 type wsusHost struct {
 	*wuatest.Host
-	*Tools
+	*pkgtool.Tools
 	t   *testing.T
 	dir string
 }
@@ -39,8 +44,8 @@ func onWSUS(t *testing.T, name string, updates []kb, test func(*testing.T, *wsus
 	t.Run(name, func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			h := &wsusHost{Host: new(wuatest.Host), t: t, dir: t.TempDir()}
-			h.Tools = &Tools{Log: io.Discard, Root: h.dir, Windows: &WindowsHost{
-				Product: WindowsProduct(20348, true), Build: "20348.1", WSUS: true, Boot: daysAgo(1), Connect: func() (com.Apartment, error) { return h.Host, nil },
+			h.Tools = &pkgtool.Tools{Log: io.Discard, Root: h.dir, Windows: &pkgtool.WindowsHost{
+				Product: pkgtool.WindowsProduct(20348, true), Build: "20348.1", WSUS: true, Boot: daysAgo(1), Connect: func() (com.Apartment, error) { return h.Host, nil },
 			}}
 			or := func(value, fallback string) string { return strings.Trim(cmp.Or(value, fallback), "-") }
 			for i, u := range updates {
@@ -53,8 +58,8 @@ func onWSUS(t *testing.T, name string, updates []kb, test func(*testing.T, *wsus
 	})
 }
 
-func (h *wsusHost) run(o Order, rules string) (*Report, bool) {
-	o.Dir, o.Operation, o.Restarts = h.dir, cmp.Or(o.Operation, Scan), true
+func (h *wsusHost) run(o Order, rules string) (*patchspec.Report, bool) {
+	o.Dir, o.Operation, o.Restarts = h.dir, cmp.Or(o.Operation, patchspec.Scan), true
 	o.Command = cmp.Or(o.Command, o.Operation)
 	if content, ok := definition.PredefinedBaseline(rules); ok {
 		o.Baselines = []string{definition.Carry(rules, nil, content)}
@@ -64,7 +69,9 @@ func (h *wsusHost) run(o Order, rules string) (*Report, bool) {
 	return work(h.t.Context(), h.Tools, agentLink{}, o)
 }
 
-func (h *wsusHost) useCatalogue() { os.WriteFile(filepath.Join(h.dir, CatalogueFile), nil, 0o600) }
+func (h *wsusHost) useCatalogue() {
+	os.WriteFile(filepath.Join(h.dir, patchscan.CatalogueFile), nil, 0o600)
+}
 
 func (h *wsusHost) reboot() {
 	time.Sleep(time.Minute)
@@ -83,22 +90,22 @@ func (h *wsusHost) attempts() (ids string) {
 }
 
 // updateStates is a report's patches, with "+" for those in the plan.
-func updateStates(r *Report) string {
+func updateStates(r *patchspec.Report) string {
 	var all []string
 	for _, p := range r.Patches {
-		if r.Operation == Scan && slices.ContainsFunc(r.Plan.Steps, func(s Step) bool { return s.Target() == p.Target() }) {
+		if r.Operation == patchspec.Scan && slices.ContainsFunc(r.Plan.Steps, func(s patchspec.Step) bool { return s.Target() == p.Target() }) {
 			p.Name += "+"
 		}
-		all = append(all, OneSpace(fmt.Sprintln(p.Name, p.State, strings.TrimPrefix(p.Level, "UNSPECIFIED"), p.Reason)))
+		all = append(all, textlist.OneSpace(fmt.Sprintln(p.Name, p.State, strings.TrimPrefix(p.Level, "UNSPECIFIED"), p.Reason)))
 	}
 	slices.Sort(all)
 	return strings.Join(all, ", ")
 }
 
-func updateChanges(r *Report) string {
+func updateChanges(r *patchspec.Report) string {
 	var all []string
 	for _, c := range r.Changes {
-		all = append(all, OneSpace(fmt.Sprintln(c.Action, c.Name, c.Result(), c.Reboot)))
+		all = append(all, textlist.OneSpace(fmt.Sprintln(c.Action, c.Name, c.Result(), c.Reboot)))
 	}
 	return strings.Join(all, ", ")
 }
@@ -124,15 +131,15 @@ func TestUpdateDecisions(t *testing.T) {
 		"blocked":        {[]kb{{Installed: true}}, "RejectedPatches: [KB1]\nRejectedPatchesAction: BLOCK", "", "KB1 InstalledRejected rejected, and installed"},
 		"not blocked":    {[]kb{{Installed: true}}, "RejectedPatches: [KB1]", "", ""},
 		"shared, no KB":  {[]kb{{}, {KB: "1"}, {KB: "-"}}, "", "", "KB1+ Missing, KB1+ Missing, u3+ Missing"},
-		"upgrade":        {[]kb{{Installed: true}, {Class: wuatest.Upgrades}}, "ApprovalRules: [{}]", "", "KB2 Missing " + UpgradeReason},
+		"upgrade":        {[]kb{{Installed: true}, {Class: wuatest.Upgrades}}, "ApprovalRules: [{}]", "", "KB2 Missing " + patchspec.UpgradeReason},
 		"chain":          {[]kb{{}, {Supersedes: first, Severity: "Low"}, {Supersedes: second}}, "", "", "KB3+ Missing"},
 		"level passes":   {[]kb{{}, {Supersedes: first}}, "ApprovalRules: [{}, {PatchId: KB1, ComplianceLevel: HIGH}]", "", "KB2+ Missing HIGH"},
 		"newer present":  {[]kb{{}, {Supersedes: first, Installed: true}}, "", "", ""},
 		"newer waits":    {[]kb{{}, {Supersedes: first, Published: daysAgo(6)}}, "", "", "KB1+ Missing, KB2 InstalledOther approved from 2000-01-02 on"},
-		"newer hidden":   {[]kb{{}, {Supersedes: first, Hidden: true}}, "", "", "KB1+ Missing, KB2 Missing " + HiddenReason},
+		"newer hidden":   {[]kb{{}, {Supersedes: first, Hidden: true}}, "", "", "KB1+ Missing, KB2 Missing " + patchspec.HiddenReason},
 		"newer rejected": {[]kb{{}, {Supersedes: first}}, "ApprovalRules: [{}]\nRejectedPatches: [KB2]", "", "KB1+ Missing, KB2 InstalledOther rejected"},
 		"cycle":          {[]kb{{Supersedes: second}, {Supersedes: first}}, "", "", "KB1+ Missing, KB2+ Missing"},
-		"only the older": {[]kb{{Severity: "Low"}, {Supersedes: first}}, "", "KB1", "KB1+ Missing, KB2 Missing " + Unlisted},
+		"only the older": {[]kb{{Severity: "Low"}, {Supersedes: first}}, "", "KB1", "KB1+ Missing, KB2 Missing " + patchspec.Unlisted},
 	} {
 		onWSUS(t, name, c.updates, func(t *testing.T, h *wsusHost) {
 			r, _ := h.run(Order{Only: strings.Fields(c.only)}, c.rules)
@@ -188,7 +195,7 @@ func TestUpdateEvidence(t *testing.T) {
 }
 
 func TestUpdateInstallation(t *testing.T) {
-	install := Order{Operation: Install, Reboot: true}
+	install := Order{Operation: patchspec.Install, Reboot: true}
 	onWSUS(t, "reboot", []kb{{Reboots: true, EULA: true}, {Exclusive: true, Vanishes: true}, {Severity: "Low", EULA: true}}, func(t *testing.T, h *wsusHost) {
 		plan, _ := h.run(Order{Reboot: true}, "")
 		same(t, "plan", fmt.Sprint(planned(plan), plan.Plan.Reboot, plan.Notes),
@@ -212,7 +219,7 @@ func TestUpdateInstallation(t *testing.T) {
 		same(t, "changes", updateChanges(r), "install KB1 Failed rebooted")
 	})
 	onWSUS(t, "no reboot", []kb{{Reboots: true}}, func(t *testing.T, h *wsusHost) {
-		r, restart := h.run(Order{Operation: Install, Command: "first"}, "")
+		r, restart := h.run(Order{Operation: patchspec.Install, Command: "first"}, "")
 		same(t, "restart or compliant", restart || r.Compliant(), false)
 		same(t, "result", updateStates(r)+"; "+updateChanges(r), "KB1 InstalledPendingReboot; install KB1 Success deferred")
 		_, restart = h.run(install, "")
@@ -235,7 +242,7 @@ func TestUpdateInstallation(t *testing.T) {
 		h.Busy = true
 		r, _ := h.run(install, "")
 		same(t, "failures", strings.Count(updateStates(r), "Failed WU_E_OPERATIONINPROGRESS"), 2)
-		same(t, "wait", r.Ended.Sub(r.Started).Round(time.Minute), LockTime)
+		same(t, "wait", r.Ended.Sub(r.Started).Round(time.Minute), pkgtool.LockTime)
 	})
 	onWSUS(t, "server lost", []kb{{Reboots: true}}, func(t *testing.T, h *wsusHost) {
 		h.AfterInstall = func() { h.SearchCode = 4 }
@@ -256,11 +263,11 @@ func TestUpdateInstallation(t *testing.T) {
 		h.useCatalogue()
 		h.PendingReboot = true
 		r, restart := h.run(install, "")
-		same(t, r.Problem(), strings.HasPrefix(r.Problem(), ErrScanOnly.Error()) && !restart && h.attempts() == "", true)
+		same(t, r.Problem(), strings.HasPrefix(r.Problem(), pkgmanager.ErrScanOnly.Error()) && !restart && h.attempts() == "", true)
 		same(t, "reboot", fmt.Sprint(r.Reboot, r.Plan.Reboot), "[requested by Windows Update] []")
 	})
 	onWSUS(t, "shell script", []kb{{}}, func(t *testing.T, h *wsusHost) {
-		r, _ := h.run(Order{Operation: Install, Before: []string{"#!/bin/sh"}}, "")
+		r, _ := h.run(Order{Operation: patchspec.Install, Before: []string{"#!/bin/sh"}}, "")
 		same(t, r.Problem(), strings.Contains(r.Problem(), "need a PowerShell script") && h.attempts() == "", true)
 	})
 	onWSUS(t, "stale or killed", []kb{{Installed: true}}, func(t *testing.T, h *wsusHost) {
@@ -283,7 +290,7 @@ func TestDrainScriptInPowerShell(t *testing.T) {
 	t.Parallel()
 	h := newTestHost(t, "", "pwsh")
 	pwsh, _ := exec.LookPath("pwsh")
-	h.Windows = &WindowsHost{PowerShell: pwsh}
+	h.Windows = &pkgtool.WindowsHost{PowerShell: pwsh}
 	for script, want := range map[string]string{
 		"param($x = 'ö')\nif ($x.Length -ne 1) { exit 1 }": "<nil>",
 		"exit 7":                 "exit code 7",

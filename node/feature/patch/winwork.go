@@ -7,10 +7,15 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"path/filepath"
 	"slices"
 	"strings"
 
 	"fleet/node/fleet"
+	"fleet/node/spec/patchspec"
+	"fleet/node/system/patchscan"
+	"fleet/node/system/pkgmanager"
+	"fleet/node/system/pkgtool"
 )
 
 // checkForWindows rejects the options that Windows Update cannot serve.
@@ -41,10 +46,10 @@ func (w *worker) scanWindows(ctx context.Context) error {
 	w.r.Product = w.product
 	w.found = f
 
-	s := NewWindowsScan(f, w.wu.Source, w.wu.Last, w.baseline, now())
+	s := patchscan.NewWindowsScan(f, w.wu.Source, w.wu.Last, w.baseline, now())
 	w.due = s.Decide(w.r, w.o.Only)
 	for i := range w.r.Patches {
-		w.r.Patches[i].Selected = w.r.Patches[i].Reason != Unlisted
+		w.r.Patches[i].Selected = w.r.Patches[i].Reason != patchspec.Unlisted
 	}
 
 	w.r.Unknown = strings.Join(s.Doubts(w.note), "; ")
@@ -53,58 +58,28 @@ func (w *worker) scanWindows(ctx context.Context) error {
 	return nil
 }
 
-// RebootReasons names the updates that wait for a reboot. required is the agent's own flag.
-func (m *WindowsUpdate) RebootReasons(required bool) []string {
-	var pending []string
-	if m.Last != nil {
-		for _, u := range m.Last.Updates {
-			if u.PendingReboot {
-				pending = append(pending, UpdateTarget(u).Name)
-			}
-		}
-	}
-	if !required && len(pending) == 0 {
-		return nil
-	}
-	return []string{"requested by " + cmp.Or(Abbreviate(pending), "Windows Update")}
-}
-
-// ExpectReboot predicts a reboot from the updates' metadata.
-func (m *WindowsUpdate) ExpectReboot(steps []Step) []string {
-	var names []string
-	for _, s := range steps {
-		if m.Find(s.Target()).MayReboot {
-			names = append(names, s.Name)
-		}
-	}
-	if len(names) == 0 {
-		return nil
-	}
-	return []string{"may be requested by " + Abbreviate(names)}
-}
-
 // installUpdates tries each update once: exclusive ones first, since the others may need
 // the new servicing stack, and then the oldest.
-func (w *worker) installUpdates(ctx context.Context, patches []Patch) {
+func (w *worker) installUpdates(ctx context.Context, patches []patchspec.Patch) {
 	w.note("services are not watched on Windows; check them in the --after script")
 
-	rank := func(p Patch) int {
+	rank := func(p patchspec.Patch) int {
 		if u := w.wu.Find(p.Target()); u != nil && u.Exclusive {
 			return 0
 		}
 		return 1
 	}
 	patches = slices.Clone(patches)
-	slices.SortStableFunc(patches, func(a, b Patch) int {
+	slices.SortStableFunc(patches, func(a, b patchspec.Patch) int {
 		return cmp.Or(cmp.Compare(rank(a), rank(b)), a.Since.Compare(b.Since))
 	})
 
 	var err error
 	for _, p := range patches {
-		if !Locked(err) { // wait for another installer only once
+		if !pkgtool.Locked(err) { // wait for another installer only once
 			fmt.Fprintln(w.tools.Log, "installing", p.Name, p.Offered)
-			req := InstallRequest{Install: []Target{p.Target()}}
-			err = RetryWhileLocked(ctx, func() error { return w.transact(ctx, req) })
+			req := pkgmanager.InstallRequest{Install: []patchspec.Target{p.Target()}}
+			err = pkgtool.RetryWhileLocked(ctx, func() error { return w.transact(ctx, req) })
 		}
 		if err != nil {
 			w.failures[p.Name] = err.Error()
@@ -116,7 +91,7 @@ func (w *worker) installUpdates(ctx context.Context, patches []Patch) {
 // Most of an update is applied during the reboot, which rolls it back on failure.
 func (w *worker) verifyUpdates(open *Run) {
 	for _, p := range open.Tried {
-		if u := w.wu.Find(p.Target()); u == nil || UpdatePresent(u) {
+		if u := w.wu.Find(p.Target()); u == nil || patchscan.UpdatePresent(u) {
 			continue
 		}
 		if w.failures[p.Name] == "" {
@@ -127,9 +102,35 @@ func (w *worker) verifyUpdates(open *Run) {
 		for i := range w.saved.Changes {
 			c := &w.saved.Changes[i]
 			if c.Incomplete() && c.Name == p.Name && c.To == p.Offered {
-				c.State = Failed
+				c.State = patchspec.Failed
 				c.Reason = w.failures[p.Name]
 			}
 		}
 	}
+}
+
+// markKilled records the host's patch state as unknown after a timeout or cancellation.
+// Windows has no SIGTERM, so the worker is killed before it can record that itself.
+func markKilled(o *Order) error {
+	release, free, err := lock(filepath.Join(o.Dir, lockFile))
+	if !free {
+		return err // the lock holder stores a newer result
+	}
+	defer release()
+
+	s, err := Load(o.Dir)
+	if err != nil || o.Preview {
+		return err
+	}
+	if s.Last == nil {
+		s.Last = &patchspec.Report{
+			Format:    patchspec.ScanFormat,
+			Operation: o.Operation,
+			Command:   o.Command,
+			Started:   now(),
+			Ended:     now(),
+		}
+	}
+	s.Last.Unknown = "command " + o.Command + " timed out or was cancelled; run it again, with a longer --timeout if needed"
+	return s.save(o.Dir)
 }

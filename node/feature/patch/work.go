@@ -22,7 +22,11 @@ import (
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/patchspec"
 	"fleet/node/system/disk"
+	"fleet/node/system/patchscan"
+	"fleet/node/system/pkgmanager"
+	"fleet/node/system/pkgtool"
 )
 
 // These exit codes ask the agent to reboot the host and then run the step again.
@@ -49,12 +53,12 @@ type agentLink struct {
 
 // worker executes one order.
 type worker struct {
-	tools    *Tools
+	tools    *pkgtool.Tools
 	agent    agentLink
 	afterErr error // result of the last run of the after script
 	o        Order
-	m        Manager
-	wu       *WindowsUpdate // the same manager as m on Windows, otherwise nil
+	m        pkgmanager.Manager
+	wu       *pkgmanager.WindowsUpdate // the same manager as m on Windows, otherwise nil
 	product  string
 	saved    *Saved
 	resumed  bool // this command is continuing after an interruption or reboot
@@ -62,13 +66,13 @@ type worker struct {
 
 	name     string // the baseline's name
 	baseline *definition.Baseline
-	r        *Report
-	found    *Found            // result of the last scan
+	r        *patchspec.Report
+	found    *patchscan.Found  // result of the last scan
 	due      time.Time         // see Saved.Due
 	failures map[string]string // why a package could not be installed
 
-	like   *Reference // nil without Order.Like
-	unlike error      // why Order.Like does not apply to this host
+	like   *patchspec.Reference // nil without Order.Like
+	unlike error                // why Order.Like does not apply to this host
 
 	unfixable map[string]string // by CVE of Order.Fixes, why a package stays affected
 }
@@ -86,13 +90,13 @@ func Work(ctx context.Context, path string, stdout, stderr io.Writer) (int, erro
 
 	log := stdout
 	switch {
-	case o.Operation == Scan:
+	case o.Operation == patchspec.Scan:
 		log = io.Discard // errors include the relevant output
 	case o.JSON:
 		log = stderr
 	}
 	dir := filepath.Dir(path)
-	t := &Tools{Log: log, Root: o.Root, Windows: ThisWindows()}
+	t := &pkgtool.Tools{Log: log, Root: o.Root, Windows: pkgtool.ThisWindows()}
 	agent := agentLink{peers: pkgshare.Dial(filepath.Join(dir, socketFile))}
 	if o.Timeout != 0 { // an older agent does not relay permit requests
 		agent.permitted = permitter(dir)
@@ -121,16 +125,16 @@ func Work(ctx context.Context, path string, stdout, stderr io.Writer) (int, erro
 }
 
 // writeReason leaves the one-line result in dir for the agent, and returns the worker's exit code.
-func writeReason(dir string, o *Order, r *Report) (code int, err error) {
+func writeReason(dir string, o *Order, r *patchspec.Report) (code int, err error) {
 	why := r.Problem()
 	if why != "" {
 		code = 1
-	} else if o.Operation == Install {
+	} else if o.Operation == patchspec.Install {
 		why = r.Remark(len(o.Undo) > 0).String()
 	}
 
 	reason := filepath.Join(dir, reasonFile)
-	if why == "" || o.Operation == Finish {
+	if why == "" || o.Operation == patchspec.Finish {
 		return code, rmtree.All(reason) // an earlier step may have left one
 	}
 	return code, os.WriteFile(reason, []byte(why), 0o600)
@@ -138,13 +142,13 @@ func writeReason(dir string, o *Order, r *Report) (code int, err error) {
 
 // work runs an order and stores its report, all under the host's patch lock. restart
 // asks for a reboot, after which the same order continues.
-func work(ctx context.Context, t *Tools, agent agentLink, o Order) (r *Report, restart bool) {
-	r = &Report{
-		Format:       ScanFormat,
+func work(ctx context.Context, t *pkgtool.Tools, agent agentLink, o Order) (r *patchspec.Report, restart bool) {
+	r = &patchspec.Report{
+		Format:       patchspec.ScanFormat,
 		Operation:    o.Operation,
 		Command:      o.Command,
 		Started:      now(),
-		Counts:       map[State]int{},
+		Counts:       map[patchspec.State]int{},
 		Only:         o.Only,
 		RebootOption: "NoReboot",
 	}
@@ -153,8 +157,8 @@ func work(ctx context.Context, t *Tools, agent agentLink, o Order) (r *Report, r
 	}
 	w := &worker{tools: t, agent: agent, o: o, r: r, failures: map[string]string{}}
 
-	wait := LockTime
-	if o.Operation == Finish {
+	wait := pkgtool.LockTime
+	if o.Operation == patchspec.Finish {
 		wait = 0 // do not wait: the lock holder may exit to reboot, and the "after" script must follow the reboot
 	}
 	release, err := awaitLock(ctx, o.Dir, o.Command, wait)
@@ -242,7 +246,7 @@ const (
 )
 
 func holdsLock(dir, command string) bool {
-	return string(ReadSmall(filepath.Join(dir, holderFile))) == command && lockHeld(dir)
+	return string(pkgtool.ReadSmall(filepath.Join(dir, holderFile))) == command && lockHeld(dir)
 }
 
 func lockHeld(dir string) bool {
@@ -292,7 +296,7 @@ func (w *worker) run(ctx context.Context) (restart bool, err error) {
 	}
 
 	// A Finish order comes from the agent, so it uses the baseline and sources of the open run.
-	if open := w.saved.Open; open != nil && w.o.Operation == Finish {
+	if open := w.saved.Open; open != nil && w.o.Operation == patchspec.Finish {
 		w.o.Baselines = open.Order.Baselines
 		w.o.Via = open.Order.Via
 		w.o.Snapshot = open.Order.Snapshot
@@ -316,7 +320,7 @@ func (w *worker) run(ctx context.Context) (restart bool, err error) {
 
 	// An open run is either this command's own, or must be cleaned up before anything else starts.
 	if open := w.saved.Open; open != nil && !w.o.Preview {
-		if open.Order.Command == w.o.Command && w.o.Operation == Install {
+		if open.Order.Command == w.o.Command && w.o.Operation == patchspec.Install {
 			w.resumed = true
 			maps.Copy(w.failures, open.Failures)
 		} else if err := w.finishOpen(ctx); err != nil {
@@ -324,10 +328,10 @@ func (w *worker) run(ctx context.Context) (restart bool, err error) {
 		}
 	}
 
-	if w.o.Operation == Install {
+	if w.o.Operation == patchspec.Install {
 		return w.install(ctx)
 	}
-	if w.o.Operation == Finish {
+	if w.o.Operation == patchspec.Finish {
 		return false, w.scan(ctx)
 	}
 	_, err = w.prepare(ctx)
@@ -337,8 +341,8 @@ func (w *worker) run(ctx context.Context) (restart bool, err error) {
 // openManager sets the host's manager and product, and returns its OperatingSystem.
 func (w *worker) openManager() (system string, err error) {
 	if w.tools.Windows == nil {
-		var host OSRelease
-		w.m, host, err = Open(w.tools)
+		var host patchspec.OSRelease
+		w.m, host, err = pkgmanager.Open(w.tools)
 		system, w.product = host.System()
 		return system, err
 	}
@@ -346,7 +350,7 @@ func (w *worker) openManager() (system string, err error) {
 	if err := w.o.checkForWindows(); err != nil {
 		return "", err
 	}
-	w.wu, err = OpenWindowsUpdate(w.tools.Windows, w.o.Dir)
+	w.wu, err = pkgmanager.OpenWindowsUpdate(w.tools.Windows, w.o.Dir)
 	if err != nil {
 		return "", err
 	}
@@ -430,8 +434,8 @@ func (w *worker) scan(ctx context.Context) error {
 		doubts = f.Doubts(w.baseline, w.note)
 	}
 	for i, p := range w.r.Patches {
-		if p.Reason == UnavailableReason && w.saved.Refresh != "" {
-			w.r.Patches[i].Reason = SourcesUnreadReason
+		if p.Reason == patchspec.UnavailableReason && w.saved.Refresh != "" {
+			w.r.Patches[i].Reason = patchspec.SourcesUnreadReason
 		}
 	}
 	if why := w.r.Snapshot.Expired(now()); why != "" {
@@ -461,24 +465,29 @@ func (w *worker) markPending() {
 		return
 	}
 
-	boot := BootTime(w.tools.Path("/"))
+	boot := pkgtool.BootTime(w.tools.Path("/"))
 	for _, c := range slices.Backward(w.saved.Changes) {
-		installedSinceBoot := c.State == Installed && c.Action != Remove && !c.At.Before(boot)
+		installedSinceBoot := c.State == patchspec.Installed && c.Action != patchspec.Remove && !c.At.Before(boot)
 		if !installedSinceBoot {
 			continue
 		}
-		if slices.ContainsFunc(w.r.Patches, func(p Patch) bool { return p.Name == c.Name }) {
+		if slices.ContainsFunc(w.r.Patches, func(p patchspec.Patch) bool { return p.Name == c.Name }) {
 			continue
 		}
 
-		w.r.Patches = append(w.r.Patches, Patch{Name: c.Name, Version: c.To, State: PendingReboot, InstalledTime: c.At})
-		w.r.Counts[PendingReboot]++
+		w.r.Patches = append(w.r.Patches, patchspec.Patch{
+			Name:          c.Name,
+			Version:       c.To,
+			State:         patchspec.PendingReboot,
+			InstalledTime: c.At,
+		})
+		w.r.Counts[patchspec.PendingReboot]++
 
 		// The report does not list this package, so it is unknown which of the two counts has it.
-		if w.r.Counts[Installed] > 0 {
-			w.r.Counts[Installed]--
+		if w.r.Counts[patchspec.Installed] > 0 {
+			w.r.Counts[patchspec.Installed]--
 		} else {
-			w.r.Counts[InstalledOther]--
+			w.r.Counts[patchspec.InstalledOther]--
 		}
 	}
 }

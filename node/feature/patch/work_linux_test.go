@@ -9,8 +9,13 @@ import (
 	"testing"
 	"time"
 
+	"fleet/node/lib/pkgversion"
 	"fleet/node/lib/testcheck"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/patchspec"
+	"fleet/node/system/patchscan"
+	"fleet/node/system/pkgmanager"
+	"fleet/node/system/pkgtool"
 )
 
 func TestAptWaitsForLocks(t *testing.T) {
@@ -26,13 +31,13 @@ func TestAptWaitsForLocks(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		h.Log = WriterFunc(func(b []byte) (int, error) {
+		h.Log = pkgtool.WriterFunc(func(b []byte) (int, error) {
 			if strings.Contains(string(b), "Could not get lock") {
 				file.Close()
 			}
 			return len(b), nil
 		})
-		r, _ := h.run(Order{Operation: Install}, "")
+		r, _ := h.run(Order{Operation: patchspec.Install}, "")
 		if file.Close() == nil || !r.Compliant() {
 			t.Errorf("%s: apt never met the lock, or failed: %+v", name, r)
 		}
@@ -57,7 +62,7 @@ func TestPreviewAndStaleness(t *testing.T) {
 	h.security("ssl 1.1", "web 1.1")
 	same(t, "compliant", h.scan("ApprovalRules: [{ApproveAfterDays: 3}]").Compliant(), true)
 	before := h.sh("cat state/state.json")
-	r, _ := h.run(Order{Operation: Scan, Preview: true}, "ApprovedPatches: [web]")
+	r, _ := h.run(Order{Operation: patchspec.Scan, Preview: true}, "ApprovedPatches: [web]")
 	same(t, "preview", planned(r), "upgrade web.all 1.0 -> 1.1")
 	same(t, "state after a preview", h.sh("cat state/state.json"), before)
 
@@ -87,7 +92,7 @@ func TestRebootsOnlyAsPlanned(t *testing.T) {
 	h.sh("rm run/reboot-required")
 	h.process(7, "nginx", "/lib/libssl.so.3")
 	h.security("bus 1.2"+asks, "ssl 1.1; Depends: linux-image-6.1"+library, "linux-image-6.1 1")
-	o.Operation, o.Command = Install, "rebooting"
+	o.Operation, o.Command = patchspec.Install, "rebooting"
 	r, restart := h.run(o, "")
 	same(t, "reboot", restart, true)
 	same(t, "reasons", strings.Join(r.Plan.Reboot, "; "),
@@ -113,22 +118,22 @@ func TestReplacedCode(t *testing.T) {
 	h.process(2, "nginx", "/usr/lib/libssl.so.3 (deleted)")
 	h.process(3, "java", "/tmp/native.so (deleted)")
 	h.process(4, "cron", "/usr/sbin/cron")
-	h.write(RebootRequired, "")
-	h.write(RebootRequired+".pkgs", "dbus\ndbus\n")
-	why, restart := rebootReasons(h.Root, offering())
+	h.write(pkgmanager.RebootRequired, "")
+	h.write(pkgmanager.RebootRequired+".pkgs", "dbus\ndbus\n")
+	why, restart := rebootReasons(h.Root, &patchscan.Found{Compare: pkgversion.Deb})
 	same(t, "reboot", strings.Join(why, "; "), "requested by dbus; libraries were replaced that are in use by nginx")
 	same(t, "restart", strings.Join(restart, "; "), "sshd.service")
-	same(t, "compliant", (&Report{Product: "Debian12", Restart: restart}).Compliant(), false)
+	same(t, "compliant", (&patchspec.Report{Product: "Debian12", Restart: restart}).Compliant(), false)
 }
 
 // cancelAt installs, and cancels when the package manager prints a text.
 func (h *testHost) cancelAt(text, rules string) {
 	ctx, cancel := context.WithCancel(h.t.Context())
 	defer cancel()
-	o := Order{Operation: Install, Command: "cancelled", Dir: h.Path("/state"), After: []string{"echo served >" + h.Path("/after")}}
-	system, _ := ReadRelease(h.Path("/etc/os-release")).System()
+	o := Order{Operation: patchspec.Install, Command: "cancelled", Dir: h.Path("/state"), After: []string{"echo served >" + h.Path("/after")}}
+	system, _ := pkgtool.ReadRelease(h.Path("/etc/os-release")).System()
 	o.Baselines = []string{definition.Carry("test", nil, []byte("OperatingSystem: "+system+"\n"+rules))}
-	h.Log = WriterFunc(func(b []byte) (int, error) {
+	h.Log = pkgtool.WriterFunc(func(b []byte) (int, error) {
 		if strings.Contains(string(b), text) {
 			same(h.t, "busy", holdsLock(o.Dir, o.Command) && !holdsLock(o.Dir, "other"), true)
 			cancel()

@@ -7,6 +7,8 @@ import (
 	"time"
 
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/patchspec"
+	"fleet/node/system/pkgmanager"
 )
 
 func TestZypperHost(t *testing.T) {
@@ -22,24 +24,18 @@ func TestZypperHost(t *testing.T) {
 		updates broken 2-1; Requires: nowhere; fix critical CVE-2020-3`)
 	h.write("/etc/zypp/zypp.conf", "[main]\nmultiversion = provides:multiversion(kernel)\n")
 	h.Env = append(h.Env, "ZYPP_CONF="+h.Path("/etc/zypp/zypp.conf"))
-	r, _ := h.run(Order{Operation: Install}, "")
+	r, _ := h.run(Order{Operation: patchspec.Install}, "")
 	h.lines(planned(r), ", ", "install kernel-default 2-1")
 	h.lines(h.sh(rpmList+" | sort"), "\n", "broken 1-1\nkernel-default 1-1\nkernel-default 2-1\nrelease.native 9-1\nsticky 1-1")
 	wantPart(t, states(r), "Missing sticky.noarch 1-1 -> 2-1 Security Critical: pinned on this host")
 	wantPart(t, r.Problem(), "nothing provides")
 
-	m, _, err := Open(h.Tools)
+	m, _, err := pkgmanager.Open(h.Tools)
 	testcheck.NoError(t, err)
 	h.sh("mkdir -p run; rm -rf var/run; ln -s ../run var/run")
 	h.write("/run/zypp.pid", fmt.Sprint(os.Getpid()))
 	release := time.AfterFunc(time.Second, func() { _ = os.Remove(h.Path("/run/zypp.pid")) })
-	_, err = m.Resolve(t.Context(), InstallRequest{Install: []Target{{Name: "spare", Arch: NoArch, Version: "1-1"}}})
+	_, err = m.Resolve(t.Context(), pkgmanager.InstallRequest{Install: []patchspec.Target{{Name: "spare", Arch: patchspec.NoArch, Version: "1-1"}}})
 	same(t, "error", err, nil)
 	same(t, "returned while locked", release.Stop(), false)
-}
-
-func TestZypperExitCodes(t *testing.T) {
-	for code := 100; code <= 107; code++ {
-		same(t, fmt.Sprint("failure of ", code), zypperError(&ExitError{Code: code}) != nil, code >= 104)
-	}
 }

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"fleet/node/feature/patch"
+	"fleet/node/spec/patchspec"
 	"fleet/node/system/process"
 )
 
@@ -34,7 +35,7 @@ func ensurePackage(ctx context.Context, s *step) error {
 	// This file exists if a worker was started before an agent restart. That worker's result must
 	// still be reported.
 	order := fmt.Sprintf("package-%d.json", s.Number)
-	if _, err := s.Dir.Stat(order); err != nil && d.State != patch.Latest {
+	if _, err := s.Dir.Stat(order); err != nil && d.State != patchspec.Latest {
 		differences, err := d.Differences(ctx)
 		if err != nil {
 			return fmt.Errorf("%s: %w", s.subject, err)
@@ -44,7 +45,7 @@ func ensurePackage(ctx context.Context, s *step) error {
 		}
 	}
 
-	if s.snapshots != nil && d.State != patch.Absent {
+	if s.snapshots != nil && d.State != patchspec.Absent {
 		name, err := s.text("snapshot")
 		if err != nil {
 			return fmt.Errorf("%s: %w", s.subject, err)
@@ -72,7 +73,7 @@ func ensurePackage(ctx context.Context, s *step) error {
 
 func desiredPackages(s *step) (d patch.Desired, err error) {
 	names, nameErr := s.texts("name")
-	state, stateErr := s.choice("state", patch.Present)
+	state, stateErr := s.choice("state", patchspec.Present)
 	removals, removalsErr := s.flag("allowRemovals", false)
 	if err := errors.Join(s.checkInputs(), nameErr, stateErr, removalsErr); err != nil {
 		return d, err
@@ -85,7 +86,7 @@ func desiredPackages(s *step) (d patch.Desired, err error) {
 		Dir:           s.guard.host.File(patch.DirName),
 		Command:       string(s.Command),
 	}
-	if d.Packages, err = patch.ParseNames(state, names); err != nil {
+	if d.Packages, err = patchspec.ParseNames(state, names); err != nil {
 		return d, fmt.Errorf("input name: %w", err)
 	}
 

@@ -13,7 +13,6 @@ import (
 	"strings"
 	"time"
 
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/bounded"
@@ -21,13 +20,15 @@ import (
 	"fleet/node/operator/folders"
 	"fleet/node/protocol/upgradeorder"
 	"fleet/node/spec/advisory"
+	"fleet/node/spec/exportspec"
 	"fleet/node/spec/fileset"
 	"fleet/node/system/digestfile"
+	"fleet/node/system/pkgexport"
 )
 
 // CreateOptions describe a new bundle.
 type CreateOptions struct {
-	patch.ExportOptions
+	exportspec.ExportOptions
 	Request  string   // path; may be empty if there are other files
 	After    []string // bundles that the room imports before this one
 	Full     bool     // also carry the files that the room has
@@ -64,7 +65,7 @@ func (f *Folder) Summary() Summary {
 	s := Summary{Created: f.Created, Signer: f.Signer.Text(), Needs: []string{}, Extras: []string{}, Advisories: []string{}}
 	_, s.Size = f.carried()
 	for _, item := range f.Files {
-		if strings.HasPrefix(item.Name, patch.PackagePrefix) {
+		if strings.HasPrefix(item.Name, exportspec.PackagePrefix) {
 			s.Packages++
 			if item.In == "" {
 				s.Carried++
@@ -156,15 +157,15 @@ func (f *Folder) addExtra(name, source string) error {
 }
 
 // readRequest reads the room's request, if there is one, and applies o.After and o.Full to it.
-func (o *CreateOptions) readRequest(dir string) (*patch.Request, error) {
+func (o *CreateOptions) readRequest(dir string) (*exportspec.Request, error) {
 	if o.Request == "" {
 		return nil, nil
 	}
-	b, err := bounded.ReadFile(o.Request, patch.MaxRequest)
+	b, err := bounded.ReadFile(o.Request, exportspec.MaxRequest)
 	if err != nil {
 		return nil, err
 	}
-	r, err := patch.ParseRequest(b)
+	r, err := exportspec.ParseRequest(b)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", o.Request, err)
 	}
@@ -187,7 +188,7 @@ func (o *CreateOptions) readRequest(dir string) (*patch.Request, error) {
 			}
 		}
 
-		held := patch.Held{In: "the bundle of " + earlier.Created.Format("2006-01-02 15:04 MST")}
+		held := exportspec.Held{In: "the bundle of " + earlier.Created.Format("2006-01-02 15:04 MST")}
 		for _, item := range earlier.Files {
 			if item.In == "" && !item.isExtra() {
 				held.Files = append(held.Files, item.Entry)
@@ -269,9 +270,9 @@ func (f *Folder) save(file fileset.File, from string) error {
 	return copyFile(file, from, f.path(&fileset.Entry{File: file}))
 }
 
-func (f *Folder) addPackages(ctx context.Context, r *patch.Request, o *CreateOptions) (notes []string, _ error) {
+func (f *Folder) addPackages(ctx context.Context, r *exportspec.Request, o *CreateOptions) (notes []string, _ error) {
 	held := r.Held()
-	x := &patch.Export{ExportOptions: o.ExportOptions, Request: r, Save: f.save, Progress: o.Progress}
+	x := &pkgexport.Export{ExportOptions: o.ExportOptions, Request: r, Save: f.save, Progress: o.Progress}
 	x.Has = func(file fileset.File) bool { return held[file] != "" || f.has(file) }
 	entries, err := x.Run(ctx)
 	for _, e := range entries {

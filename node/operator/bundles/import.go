@@ -13,11 +13,11 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/snapshots"
+	"fleet/node/spec/exportspec"
 	"fleet/node/spec/fileset"
 	"fleet/node/spec/snapshot"
 	"fleet/node/system/digestfile"
@@ -101,7 +101,7 @@ func PlanImport(ctx context.Context, api *client.Client, dir, name string, o sna
 		return nil, err
 	}
 
-	inFleet := &patch.Request{Have: im.Held(ctx)}
+	inFleet := &exportspec.Request{Have: im.Held(ctx)}
 	missingErr := im.compare(inFleet.Held())
 	spaceErr := im.CheckSpace(im.manifest)
 	if err := cmp.Or(missingErr, spaceErr); err != nil {
@@ -131,7 +131,7 @@ func (im *Import) compare(held map[fileset.File]string) error {
 		if item.In != "" {
 			lacking[item.In] = true
 			count++
-		} else if line, ok := strings.CutPrefix(item.Name, patch.PackagePrefix); ok {
+		} else if line, ok := strings.CutPrefix(item.Name, exportspec.PackagePrefix); ok {
 			im.New = append(im.New, line)
 		}
 	}

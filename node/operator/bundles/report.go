@@ -12,11 +12,11 @@ import (
 	"strings"
 	"time"
 
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/operator/audit"
 	"fleet/node/operator/compliance"
 	"fleet/node/operator/patching"
+	"fleet/node/spec/patchspec"
 )
 
 // Room is the verified evidence of one fleet.
@@ -34,15 +34,15 @@ type Room struct {
 
 // RoomHost is the state of one host when the evidence was collected.
 type RoomHost struct {
-	InstanceId fleet.NodeID        `json:"InstanceId"`
-	Name       string              `json:"Name"`
-	Status     string              `json:"Status"`  // of its patches and all rules together
-	Patches    string              `json:"Patches"` // see patching.Host.Verdict
-	Missing    int                 `json:"Missing"` // patches that make it non-compliant
-	Snapshot   *patch.SnapshotUsed `json:"Snapshot,omitempty"`
-	Broken     []string            `json:"Broken,omitempty"`  // rules
-	Unknown    []string            `json:"Unknown,omitempty"` // rules
-	Reason     string              `json:"Reason,omitempty"`
+	InstanceId fleet.NodeID            `json:"InstanceId"`
+	Name       string                  `json:"Name"`
+	Status     string                  `json:"Status"`  // of its patches and all rules together
+	Patches    string                  `json:"Patches"` // see patching.Host.Verdict
+	Missing    int                     `json:"Missing"` // patches that make it non-compliant
+	Snapshot   *patchspec.SnapshotUsed `json:"Snapshot,omitempty"`
+	Broken     []string                `json:"Broken,omitempty"`  // rules
+	Unknown    []string                `json:"Unknown,omitempty"` // rules
+	Reason     string                  `json:"Reason,omitempty"`
 }
 
 // Count returns the number of hosts with a status.

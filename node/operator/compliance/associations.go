@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/operator/associations"
 	"fleet/node/operator/patching"
@@ -21,6 +20,7 @@ import (
 	"fleet/node/spec/definition"
 	"fleet/node/spec/findingspec"
 	"fleet/node/spec/nodeset"
+	"fleet/node/spec/patchspec"
 )
 
 // Associations returns a Standing for each association that the caller may read, now or on the
@@ -188,7 +188,7 @@ func pastHosts(ctx context.Context, api *client.Client, at string, present []fle
 		host        fleet.NodeID
 	}
 	reported := map[pair]bool{}
-	_, err = query.EachRow(ctx, api, sql+" ORDER BY Name, node_id", at, func(row patch.Row) {
+	_, err = query.EachRow(ctx, api, sql+" ORDER BY Name, node_id", at, func(row patchspec.Row) {
 		id := fleet.NodeID(row["node_id"])
 		status := fleet.SyncStatus(row["Status"])
 		version, _ := strconv.ParseUint(row["Version"], 10, 32) // 0 if there is none

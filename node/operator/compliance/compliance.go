@@ -10,7 +10,6 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/lib/lazyregexp"
 	"fleet/node/operator"
@@ -19,6 +18,7 @@ import (
 	"fleet/node/spec/definition"
 	"fleet/node/spec/findingspec"
 	"fleet/node/spec/nodeset"
+	"fleet/node/spec/patchspec"
 	"fleet/node/trust/ops"
 )
 
@@ -387,12 +387,12 @@ func PatchVerdict(h *patching.Host) Verdict {
 			RebootOption:      r.RebootOption,
 			Started:           r.Started,
 			Ended:             r.Ended,
-			Installed:         r.Counts[patch.Installed],
-			Missing:           r.Counts[patch.Missing],
-			Failed:            r.Counts[patch.Failed],
-			InstalledOther:    r.Counts[patch.InstalledOther],
-			InstalledRejected: r.Counts[patch.InstalledRejects],
-			PendingReboot:     r.Counts[patch.PendingReboot],
+			Installed:         r.Counts[patchspec.Installed],
+			Missing:           r.Counts[patchspec.Missing],
+			Failed:            r.Counts[patchspec.Failed],
+			InstalledOther:    r.Counts[patchspec.InstalledOther],
+			InstalledRejected: r.Counts[patchspec.InstalledRejects],
+			PendingReboot:     r.Counts[patchspec.PendingReboot],
 		}
 	}
 

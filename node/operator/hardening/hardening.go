@@ -13,7 +13,6 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/document"
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/lib/bounded"
 	"fleet/node/lib/rmtree"
@@ -26,6 +25,7 @@ import (
 	"fleet/node/operator/stores"
 	"fleet/node/spec/fileset"
 	"fleet/node/spec/nodeset"
+	"fleet/node/spec/patchspec"
 	"fleet/node/spec/policy"
 	"fleet/node/spec/scap"
 	"fleet/node/system/digestfile"
@@ -277,7 +277,7 @@ func where(profile string) string {
 }
 
 // summaryOf converts a row of the query in Summaries. It does not set Status.
-func summaryOf(row patch.Row) Summary {
+func summaryOf(row patchspec.Row) Summary {
 	number := func(name string) int {
 		n, _ := strconv.ParseFloat(row[name], 64) //nolint:errcheck // empty is 0
 		return int(n)
@@ -313,7 +313,7 @@ func Summaries(ctx context.Context, api *client.Client, profile string, hosts []
 	all := []Summary{}
 	scanned := map[fleet.NodeID]bool{}
 	sql := "SELECT *, unixepoch(EndTime) AS ended FROM scap_summary WHERE " + where(profile) + " ORDER BY node_id, Profile"
-	last, err := query.EachRow(ctx, api, sql, "", func(row patch.Row) {
+	last, err := query.EachRow(ctx, api, sql, "", func(row patchspec.Row) {
 		s := summaryOf(row)
 		all = append(all, s)
 		scanned[s.InstanceId] = true

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/lib/bounded"
 	"fleet/node/operator/definitions"
@@ -23,6 +22,7 @@ import (
 	"fleet/node/spec/bashism"
 	"fleet/node/spec/bind"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/patchspec"
 	"fleet/node/spec/policy"
 )
 
@@ -114,7 +114,7 @@ func (p *Set) restrict(ctx context.Context, api *client.Client, params map[strin
 	if s == nil || !api.Limited() {
 		return nil
 	}
-	command, err := run.BuiltIn(patch.Document, params, run.Options{})
+	command, err := run.BuiltIn(patchspec.Document, params, run.Options{})
 	if err != nil {
 		return err
 	}
@@ -139,7 +139,7 @@ func (p *Set) restrict(ctx context.Context, api *client.Client, params map[strin
 // Scan scans the online hosts. A preview leaves their stored status as it is. started
 // receives the number of hosts.
 func (p *Set) Scan(ctx context.Context, api *client.Client, o Options, preview bool, started func(hosts int)) error {
-	params, err := p.parameters(ctx, api, patch.Scan, o)
+	params, err := p.parameters(ctx, api, patchspec.Scan, o)
 	if err != nil {
 		return err
 	}
@@ -225,7 +225,7 @@ type Installation struct {
 
 // Prepare resolves the options of an installation.
 func (p *Set) Prepare(ctx context.Context, api *client.Client, o Options, i Installation) (*Installation, error) {
-	params, err := p.parameters(ctx, api, patch.Install, o)
+	params, err := p.parameters(ctx, api, patchspec.Install, o)
 	if err != nil {
 		return nil, err
 	}
@@ -247,7 +247,7 @@ func (p *Set) Prepare(ctx context.Context, api *client.Client, o Options, i Inst
 	i.set = p
 	i.params = params
 	err = p.restrict(ctx, api, params)
-	p.Notes = append(p.Notes, platforms.OfAction(p.nodes, patch.Action)...)
+	p.Notes = append(p.Notes, platforms.OfAction(p.nodes, patchspec.Action)...)
 	return &i, err
 }
 
@@ -348,7 +348,7 @@ func (p *Set) run(ctx context.Context, api *client.Client, nodes []fleet.NodeVie
 		linked.PatchRun = position.Field(part.others)
 	}
 
-	command, err := run.BuiltIn(patch.Document, params, linked)
+	command, err := run.BuiltIn(patchspec.Document, params, linked)
 	if err != nil {
 		return err
 	}
@@ -407,7 +407,7 @@ func (p *Set) run(ctx context.Context, api *client.Client, nodes []fleet.NodeVie
 const maxPatchReport = 4 << 20
 
 // readReport parses a host's output as a patch report. It returns nil if the output is not a report.
-func readReport(ctx context.Context, api *client.Client, command string, i *fleet.InvocationEvent) (*patch.Report, error) {
+func readReport(ctx context.Context, api *client.Client, command string, i *fleet.InvocationEvent) (*patchspec.Report, error) {
 	text := []byte(i.Stdout.Text)
 	if i.Stdout.Truncated {
 		out, err := api.Output(ctx, fleet.GetCommandOutputRequest{CommandId: fleet.CommandID(command), InstanceId: i.InstanceId})
@@ -421,7 +421,7 @@ func readReport(ctx context.Context, api *client.Client, command string, i *flee
 		}
 	}
 
-	r := new(patch.Report)
+	r := new(patchspec.Report)
 	if json.Unmarshal(text, r) != nil || r.Operation == "" {
 		return nil, nil // the command was run with text output, or never started
 	}

@@ -9,12 +9,12 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/document"
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/rollout"
 	"fleet/node/operator/run"
 	"fleet/node/operator/targets"
+	"fleet/node/spec/patchspec"
 	"fleet/node/spec/window"
 	"fleet/raftfsm/entry"
 )
@@ -104,7 +104,7 @@ func IsDetached(r fleet.ExecutionView) bool {
 // must supply them, because they come from the inventory, which voters cannot use when they
 // derive a command.
 func (i *Installation) addFirstSeen(ctx context.Context, api *client.Client, task *fleet.WindowTask) error {
-	command, err := run.BuiltIn(patch.Document, maps.Clone(i.params), run.Options{})
+	command, err := run.BuiltIn(patchspec.Document, maps.Clone(i.params), run.Options{})
 	if err != nil {
 		return err
 	}

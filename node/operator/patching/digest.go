@@ -10,10 +10,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/query"
+	"fleet/node/spec/patchspec"
 )
 
 // HostDigest is a host's patch state in brief.
@@ -41,7 +41,7 @@ func Digests(ctx context.Context, api *client.Client, hosts func(context.Context
 	var (
 		nodes    []fleet.NodeView
 		summary  *fleet.QueryInventoryResult
-		reports  = map[fleet.NodeID]*patch.Report{}
+		reports  = map[fleet.NodeID]*patchspec.Report{}
 		critical = map[fleet.NodeID]bool{}
 	)
 
@@ -51,7 +51,7 @@ func Digests(ctx context.Context, api *client.Client, hosts func(context.Context
 		return err
 	})
 	reads.Go(func() (err error) {
-		take := func(row patch.Row) {
+		take := func(row patchspec.Row) {
 			// Each host gets its own copy, because reports are later marked as stale individually.
 			shared := row.Report()
 			for id := range strings.SplitSeq(row["node_id"], ",") {
@@ -87,7 +87,7 @@ func Digests(ctx context.Context, api *client.Client, hosts func(context.Context
 		d := HostDigest{ID: h.InstanceId, Name: h.Name, Verdict: h.Verdict()}
 		if d.Verdict == NonCompliant {
 			d.Critical = critical[d.ID]
-			d.Reboot = len(h.Report.Reboot)+h.Report.Counts[patch.PendingReboot] > 0
+			d.Reboot = len(h.Report.Reboot)+h.Report.Counts[patchspec.PendingReboot] > 0
 		}
 		return d
 	})
@@ -102,7 +102,7 @@ func VerdictsOn(ctx context.Context, api *client.Client, day string) (map[fleet.
 		return nil, err
 	}
 
-	a, err := query.EachRow(ctx, api, "SELECT * FROM patch_summary ORDER BY node_id", day, func(row patch.Row) {
+	a, err := query.EachRow(ctx, api, "SELECT * FROM patch_summary ORDER BY node_id", day, func(row patchspec.Row) {
 		if h := p.Hosts[fleet.NodeID(row["node_id"])]; h != nil {
 			h.Report = row.Report()
 		}

@@ -9,19 +9,19 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/query"
 	"fleet/node/operator/run"
 	"fleet/node/protocol/patchwire"
 	"fleet/node/spec/nodeset"
+	"fleet/node/spec/patchspec"
 	"fleet/node/ssm"
 )
 
 // Commands returns the newest scans and installations of the hosts with some IDs, or of all hosts.
 func Commands(ctx context.Context, api *client.Client, hosts []string, limit int) (*ssm.ListCommandsResult, error) {
-	req := ssm.ListCommandsRequest{Filters: []ssm.CommandFilter{{Key: "DocumentName", Value: patch.Document}}}
+	req := ssm.ListCommandsRequest{Filters: []ssm.CommandFilter{{Key: "DocumentName", Value: patchspec.Document}}}
 	if len(hosts) == 0 {
 		return run.Newest(ctx, api, req, limit)
 	}
@@ -66,9 +66,9 @@ func Sources(c *ssm.Command) (like, via string) {
 
 // History is the packages that installations changed, newest first.
 type History struct {
-	Changes []patch.Row `json:"Changes"`
-	Columns []string    `json:"-"` // the keys of a row, in order
-	Unknown []string    `json:"-"` // hosts whose changes may be missing
+	Changes []patchspec.Row `json:"Changes"`
+	Columns []string        `json:"-"` // the keys of a row, in order
+	Unknown []string        `json:"-"` // hosts whose changes may be missing
 }
 
 // Notes returns warnings about the history.
@@ -98,8 +98,8 @@ Result, Reboot, Operator, ExecutionId AS CommandId, node_id AS InstanceId, IDs, 
 		sql = fmt.Sprintf("SELECT * FROM (%s LIMIT %d)", sql, limit)
 	}
 
-	h := &History{Changes: []patch.Row{}}
-	a, err := query.EachRow(ctx, api, sql, "", func(row patch.Row) { h.Changes = append(h.Changes, row) })
+	h := &History{Changes: []patchspec.Row{}}
+	a, err := query.EachRow(ctx, api, sql, "", func(row patchspec.Row) { h.Changes = append(h.Changes, row) })
 	if query.Rejected(err) {
 		return nil, fleet.Errorf(fleet.Invalid, "%w", err).
 			WithHint("package history requires upgraded voters; if they are already upgraded, narrow the request with a SET or --since")

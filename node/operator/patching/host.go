@@ -6,9 +6,9 @@ import (
 	"slices"
 	"strings"
 
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/patchspec"
 )
 
 // Values of Host.Verdict.
@@ -23,20 +23,20 @@ const LegacyResult = "older release (0.2.0) on the host or voter: sources, depen
 
 // Host is the patch state of one host.
 type Host struct {
-	InstanceId fleet.NodeID  `json:"InstanceId"`
-	Name       string        `json:"Name"`
-	CommandId  string        `json:"CommandId,omitempty"`
-	Status     string        `json:"Status,omitempty"` // status of the command on this host
-	Reason     string        `json:"Reason,omitempty"`
-	Report     *patch.Report `json:"Report,omitempty"` // nil if the state is unknown
-	Silent     bool          `json:"Silent,omitempty"` // the host has stopped reporting; Report is its last report
+	InstanceId fleet.NodeID      `json:"InstanceId"`
+	Name       string            `json:"Name"`
+	CommandId  string            `json:"CommandId,omitempty"`
+	Status     string            `json:"Status,omitempty"` // status of the command on this host
+	Reason     string            `json:"Reason,omitempty"`
+	Report     *patchspec.Report `json:"Report,omitempty"` // nil if the state is unknown
+	Silent     bool              `json:"Silent,omitempty"` // the host has stopped reporting; Report is its last report
 
 	Compliance string   `json:"Compliance"` // COMPLIANT, NON_COMPLIANT or UNKNOWN
 	PatchGroup string   `json:"PatchGroup,omitempty"`
 	Legacy     bool     `json:"Legacy,omitempty"` // see patch.Report.Legacy
 	Warnings   []string `json:"Warnings,omitempty"`
 
-	Summary patch.Row `json:"-"` // the row of patch_summary that Load made Report from
+	Summary patchspec.Row `json:"-"` // the row of patch_summary that Load made Report from
 }
 
 func newHost(n fleet.NodeView) *Host {
@@ -97,13 +97,13 @@ func (h *Host) Explain() string {
 }
 
 // Offending returns the patches that make a host non-compliant.
-func Offending(r *patch.Report) []patch.Patch {
-	return r.Of(patch.Missing, patch.Failed, patch.InstalledRejects, patch.PendingReboot)
+func Offending(r *patchspec.Report) []patchspec.Patch {
+	return r.Of(patchspec.Missing, patchspec.Failed, patchspec.InstalledRejects, patchspec.PendingReboot)
 }
 
 // Withheld describes the security fixes that an installation leaves out, if there are any.
-func Withheld(s patch.Withheld) string {
-	if s == (patch.Withheld{}) {
+func Withheld(s patchspec.Withheld) string {
+	if s == (patchspec.Withheld{}) {
 		return ""
 	}
 	return fmt.Sprintf("security fixes left out: %d waiting, %d rejected, %d pinned, %d not approved",

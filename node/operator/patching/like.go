@@ -11,7 +11,6 @@ import (
 	"strings"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/lib/pkgversion"
 	"fleet/node/operator"
@@ -19,6 +18,7 @@ import (
 	"fleet/node/operator/targets"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/nodeset"
+	"fleet/node/spec/patchspec"
 )
 
 // referenceHost is a host with the newest installed version of each package, by name.arch.
@@ -86,11 +86,11 @@ func installedVersions(ctx context.Context, api *client.Client, h *Host) (map[st
 		return nil, fleet.Errorf(fleet.Invalid, "--like is not supported on Windows, which reference host %s runs", h.Name).
 			WithHint("name the updates with --only, or use ApproveUntilDate")
 	}
-	if h.Report.Counts[patch.Failed]+len(h.Report.Stopped) > 0 {
+	if h.Report.Counts[patchspec.Failed]+len(h.Report.Stopped) > 0 {
 		return nil, unusable("has failed patches or services")
 	}
 	problem := cmp.Or(h.Report.Drained, h.Report.Error)
-	if h.Report.Operation == patch.Install && problem != "" && !fleet.NewlyApproved.In(problem) {
+	if h.Report.Operation == patchspec.Install && problem != "" && !fleet.NewlyApproved.In(problem) {
 		return nil, unusable("failed its last installation: " + problem)
 	}
 
@@ -101,7 +101,7 @@ func installedVersions(ctx context.Context, api *client.Client, h *Host) (map[st
 	versions := map[string]string{}
 	sql := fmt.Sprintf("SELECT Name, Architecture, FullVersion FROM application WHERE node_id = %s AND Manager = '%s' AND Name != 'gpg-pubkey' ORDER BY 1, 2, 3",
 		query.Literal(string(h.InstanceId)), manager)
-	a, err := query.EachRow(ctx, api, sql, "", func(row patch.Row) {
+	a, err := query.EachRow(ctx, api, sql, "", func(row patchspec.Row) {
 		id := row["Name"] + "." + row["Architecture"]
 		version := strings.TrimPrefix(row["FullVersion"], "0:") // 0 is the default epoch
 		if versions[id] == "" || compare(version, versions[id]) > 0 {
@@ -131,7 +131,7 @@ func versionLines(versions map[string]string) []string {
 func carryVersions(hosts []referenceHost) (entries []string, err error) {
 	platforms := map[string][]referenceHost{}
 	for _, h := range hosts {
-		platform := patch.PlatformOf(h.product, versionLines(h.versions))
+		platform := patchspec.PlatformOf(h.product, versionLines(h.versions))
 		platforms[platform] = append(platforms[platform], h)
 	}
 
@@ -151,7 +151,7 @@ func carryVersions(hosts []referenceHost) (entries []string, err error) {
 		}
 
 		names := nodeset.Fold(operator.Map(platforms[platform], func(h referenceHost) string { return h.name }))
-		entry, err := patch.CarryVersions(platform, names, versionLines(versions))
+		entry, err := patchspec.CarryVersions(platform, names, versionLines(versions))
 		if err != nil {
 			return nil, err
 		}

@@ -6,7 +6,7 @@ import (
 	"strings"
 	"testing"
 
-	"fleet/node/feature/patch"
+	"fleet/node/spec/patchspec"
 )
 
 func TestCarryVersions(t *testing.T) {
@@ -16,7 +16,7 @@ func TestCarryVersions(t *testing.T) {
 		{"arm", "Debian12", map[string]string{"libc6.arm64": "2", "tzdata.all": "2"}},
 		{"next", "Debian13", map[string]string{"libc6.amd64": "3"}},
 	}
-	merged, _ := patch.CarryVersions("Debian12/amd64", "web[1-2]", []string{"libc6.amd64 1", "nginx.amd64 1", "tzdata.all 1"})
+	merged, _ := patchspec.CarryVersions("Debian12/amd64", "web[1-2]", []string{"libc6.amd64 1", "nginx.amd64 1", "tzdata.all 1"})
 	if entries, err := carryVersions(hosts); err != nil || len(entries) != 3 || !slices.Contains(entries, merged) {
 		t.Errorf("got %q, %v; want three platforms, including %q", entries, err, merged)
 	}

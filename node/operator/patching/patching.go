@@ -10,10 +10,10 @@ import (
 	"strings"
 	"time"
 
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/nodeset"
+	"fleet/node/spec/patchspec"
 	"fleet/node/spec/policy"
 )
 
@@ -62,19 +62,19 @@ func (p *Set) Sorted() []*Host {
 
 // Missing is a patch and the hosts that are missing it.
 type Missing struct {
-	patch.Patch
+	patchspec.Patch
 	Hosts []string
 }
 
 // Patches groups hosts by missing patch. Critical patches come first, then those missing the longest.
-func (p *Set) Patches(states ...patch.State) []*Missing {
+func (p *Set) Patches(states ...patchspec.State) []*Missing {
 	by := map[string]*Missing{}
 	for _, h := range p.Sorted() {
 		if h.Report == nil {
 			continue
 		}
 		for _, one := range h.Report.Of(states...) {
-			if one.State == patch.InstalledRejects {
+			if one.State == patchspec.InstalledRejects {
 				one.Offered = "" // the state is that of the installed version
 			}
 
@@ -140,11 +140,11 @@ func (p *Set) Sums() (s Sums) {
 		default:
 			s.Missing++
 			counts := h.Report.Counts
-			outstanding := counts[patch.Missing] + counts[patch.Failed] + counts[patch.InstalledRejects]
+			outstanding := counts[patchspec.Missing] + counts[patchspec.Failed] + counts[patchspec.InstalledRejects]
 			if h.Report.Error == "" && outstanding == 0 {
 				s.PendingReboot++
 			}
-			if slices.ContainsFunc(h.Report.Of(patch.Missing, patch.Failed), func(p patch.Patch) bool { return p.Critical() }) {
+			if slices.ContainsFunc(h.Report.Of(patchspec.Missing, patchspec.Failed), func(p patchspec.Patch) bool { return p.Critical() }) {
 				s.Critical++
 			}
 		}

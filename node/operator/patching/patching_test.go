@@ -3,13 +3,13 @@ package patching
 import (
 	"testing"
 
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
+	"fleet/node/spec/patchspec"
 )
 
 func TestOnlyMustMatchSomewhere(t *testing.T) {
 	host := func(unmatched ...string) *Host {
-		return &Host{Report: &patch.Report{Product: "Debian12", Unmatched: unmatched}}
+		return &Host{Report: &patchspec.Report{Product: "Debian12", Unmatched: unmatched}}
 	}
 	for want, other := range map[bool]*Host{false: host(), true: host("nginx")} {
 		p := &Set{Hosts: map[fleet.NodeID]*Host{"a": host("nginx"), "b": other, "offline": {}}}
@@ -20,7 +20,7 @@ func TestOnlyMustMatchSomewhere(t *testing.T) {
 }
 
 func TestEvidenceNamesWithheldFixes(t *testing.T) {
-	h := Host{Report: &patch.Report{Format: 2, Product: "Debian12", Security: patch.Withheld{Unapproved: 8}}}
+	h := Host{Report: &patchspec.Report{Format: 2, Product: "Debian12", Security: patchspec.Withheld{Unapproved: 8}}}
 	if got, want := h.Explain(), "security fixes left out: 0 waiting, 0 rejected, 0 pinned, 8 not approved"; got != want {
 		t.Errorf("got %q, want %q", got, want)
 	}
@@ -28,23 +28,23 @@ func TestEvidenceNamesWithheldFixes(t *testing.T) {
 
 // Only a scanned host can be compliant.
 func TestPatchSums(t *testing.T) {
-	missing := func(p patch.Patch) *patch.Report {
-		p.State = patch.Missing
-		return &patch.Report{Product: "Debian12", Counts: map[patch.State]int{patch.Missing: 1}, Patches: []patch.Patch{p}}
+	missing := func(p patchspec.Patch) *patchspec.Report {
+		p.State = patchspec.Missing
+		return &patchspec.Report{Product: "Debian12", Counts: map[patchspec.State]int{patchspec.Missing: 1}, Patches: []patchspec.Patch{p}}
 	}
 	for name, c := range map[string]struct {
 		host Host
 		want Sums
 	}{
-		"all is installed":        {Host{Report: &patch.Report{Product: "Debian12"}}, Sums{Compliant: 1}},
-		"it must restart":         {Host{Report: &patch.Report{Product: "Debian12", Reboot: []string{"kernel"}}}, Sums{Missing: 1, PendingReboot: 1}},
-		"something is missing":    {Host{Report: missing(patch.Patch{Severity: "Important"})}, Sums{Missing: 1}},
-		"something critical":      {Host{Report: missing(patch.Patch{Severity: "Critical"})}, Sums{Missing: 1, Critical: 1}},
-		"critical by baseline":    {Host{Report: missing(patch.Patch{Level: "CRITICAL"})}, Sums{Missing: 1, Critical: 1}},
+		"all is installed":        {Host{Report: &patchspec.Report{Product: "Debian12"}}, Sums{Compliant: 1}},
+		"it must restart":         {Host{Report: &patchspec.Report{Product: "Debian12", Reboot: []string{"kernel"}}}, Sums{Missing: 1, PendingReboot: 1}},
+		"something is missing":    {Host{Report: missing(patchspec.Patch{Severity: "Important"})}, Sums{Missing: 1}},
+		"something critical":      {Host{Report: missing(patchspec.Patch{Severity: "Critical"})}, Sums{Missing: 1, Critical: 1}},
+		"critical by baseline":    {Host{Report: missing(patchspec.Patch{Level: "CRITICAL"})}, Sums{Missing: 1, Critical: 1}},
 		"never scanned":           {Host{}, Sums{Unknown: 1}},
 		"Windows":                 {Host{Status: "Failed", Reason: "patches of windows are not supported"}, Sums{Unknown: 1}},
-		"another package manager": {Host{Report: &patch.Report{Error: "patches of Alpine are not supported"}}, Sums{Unknown: 1}},
-		"silent since":            {Host{Report: &patch.Report{Product: "Debian12"}, Silent: true}, Sums{Unknown: 1}},
+		"another package manager": {Host{Report: &patchspec.Report{Error: "patches of Alpine are not supported"}}, Sums{Unknown: 1}},
+		"silent since":            {Host{Report: &patchspec.Report{Product: "Debian12"}, Silent: true}, Sums{Unknown: 1}},
 	} {
 		p := &Set{Hosts: map[fleet.NodeID]*Host{"a": &c.host}}
 		if got := p.Sums(); got != c.want {

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"fleet/node/feature/patch"
+	"fleet/node/spec/patchspec"
 )
 
 // Actions that Steps adds to those of a host's transaction.
@@ -16,9 +16,9 @@ const (
 
 // Steps returns a host's whole transaction, its reboots, and the missing patches that it
 // leaves out. mayReboot is whether the installation is allowed to reboot the host.
-func Steps(r *patch.Report, mayReboot bool) []patch.Step {
+func Steps(r *patchspec.Report, mayReboot bool) []patchspec.Step {
 	if r.Legacy() && mayReboot {
-		return []patch.Step{{Action: Reboot, Reason: "possible: this older release does not plan reboots"}}
+		return []patchspec.Step{{Action: Reboot, Reason: "possible: this older release does not plan reboots"}}
 	}
 	if r.Plan == nil {
 		return nil
@@ -26,33 +26,33 @@ func Steps(r *patch.Report, mayReboot bool) []patch.Step {
 
 	steps := slices.Clone(r.Plan.Steps)
 	for _, why := range r.Plan.Reboot {
-		steps = append(steps, patch.Step{Action: Reboot, Reason: why})
+		steps = append(steps, patchspec.Step{Action: Reboot, Reason: why})
 	}
-	for _, one := range r.Of(patch.Missing, patch.Failed) {
+	for _, one := range r.Of(patchspec.Missing, patchspec.Failed) {
 		if slices.Contains(r.Plan.Repair, one.Name) {
-			steps = append(steps, patch.Step{Action: Repair, Name: one.Name, From: one.Version, Reason: one.Reason})
-		} else if one.Reason != "" && one.Reason != patch.Unlisted && !planned(r, one) {
-			steps = append(steps, patch.Step{Action: Skip, Name: one.Name, From: one.Version, To: one.Offered, Reason: one.Reason})
+			steps = append(steps, patchspec.Step{Action: Repair, Name: one.Name, From: one.Version, Reason: one.Reason})
+		} else if one.Reason != "" && one.Reason != patchspec.Unlisted && !planned(r, one) {
+			steps = append(steps, patchspec.Step{Action: Skip, Name: one.Name, From: one.Version, To: one.Offered, Reason: one.Reason})
 		}
 	}
 	return steps
 }
 
 // planned reports whether a host's plan installs a patch.
-func planned(r *patch.Report, one patch.Patch) bool {
+func planned(r *patchspec.Report, one patchspec.Patch) bool {
 	if r == nil || r.Plan == nil {
 		return false
 	}
-	return slices.ContainsFunc(r.Plan.Steps, func(s patch.Step) bool { return s.Name == one.Name && s.To == one.Offered })
+	return slices.ContainsFunc(r.Plan.Steps, func(s patchspec.Step) bool { return s.Name == one.Name && s.To == one.Offered })
 }
 
 // Wanted returns the patches that an installation would install.
 func (p *Set) Wanted() []*Missing {
-	wanted := slices.DeleteFunc(p.Patches(patch.Missing), func(m *Missing) bool { return m.Reason != "" })
+	wanted := slices.DeleteFunc(p.Patches(patchspec.Missing), func(m *Missing) bool { return m.Reason != "" })
 
 	// Include a partly installed package if the plan upgrades it to a newer version.
 	hosts := p.Sorted()
-	for _, m := range p.Patches(patch.Failed) {
+	for _, m := range p.Patches(patchspec.Failed) {
 		if slices.ContainsFunc(hosts, func(h *Host) bool { return h.Name == m.Hosts[0] && planned(h.Report, m.Patch) }) {
 			wanted = append(wanted, m)
 		}
@@ -62,17 +62,17 @@ func (p *Set) Wanted() []*Missing {
 
 // Outstanding returns the patches that are shown in the patch status.
 func (p *Set) Outstanding() []*Missing {
-	return p.Patches(patch.Failed, patch.Missing, patch.InstalledRejects)
+	return p.Patches(patchspec.Failed, patchspec.Missing, patchspec.InstalledRejects)
 }
 
 // Listed returns every patch that the reports name, also those that are not approved.
 func (p *Set) Listed() []*Missing {
-	return p.Patches(patch.Failed, patch.Missing, patch.InstalledRejects, patch.PendingReboot, patch.InstalledOther, patch.NotApplicable)
+	return p.Patches(patchspec.Failed, patchspec.Missing, patchspec.InstalledRejects, patchspec.PendingReboot, patchspec.InstalledOther, patchspec.NotApplicable)
 }
 
 // CountCritical counts the critical patches that make a host non-compliant.
-func CountCritical(r *patch.Report) int {
-	return len(slices.DeleteFunc(Offending(r), func(p patch.Patch) bool { return !p.Critical() }))
+func CountCritical(r *patchspec.Report) int {
+	return len(slices.DeleteFunc(Offending(r), func(p patchspec.Patch) bool { return !p.Critical() }))
 }
 
 // Remarks returns the host's Findings and Advice.

@@ -4,9 +4,9 @@ import (
 	"context"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/operator/definitions"
+	"fleet/node/spec/patchspec"
 	"fleet/node/spec/snapshot"
 )
 
@@ -22,7 +22,7 @@ func (p *Set) checkSnapshot(ctx context.Context, api *client.Client, operation s
 			old = append(old, n.Name)
 		}
 	}
-	if len(old) == 0 || len(o.Via) > 0 || operation != patch.Install {
+	if len(old) == 0 || len(o.Via) > 0 || operation != patchspec.Install {
 		return nil
 	}
 	return fleet.Errorf(fleet.Conflict, "%s would ignore the label %s, and install from the repositories", fleet.FewOf(old), snapshot.HostLabel).

@@ -12,13 +12,13 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
 	"fleet/node/operator"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/query"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/patchspec"
 )
 
 const baselineType = "Baseline"
@@ -50,7 +50,7 @@ func (p *Set) Load(ctx context.Context, api *client.Client, maxAge MaxAge) error
 
 	past := p.At != "" && p.At < p.Now.UTC().Format(time.DateOnly)
 	ids := slices.Sorted(maps.Keys(p.Hosts))
-	var patches map[fleet.NodeID][]patch.Patch
+	var patches map[fleet.NodeID][]patchspec.Patch
 	reads, reading := errgroup.WithContext(ctx)
 	if !p.Brief {
 		reads.Go(func() (err error) {
@@ -64,7 +64,7 @@ func (p *Set) Load(ctx context.Context, api *client.Client, maxAge MaxAge) error
 			At:    p.At,
 			Own:   []string{"OperationStartTime", "OperationEndTime", "LastNoRebootInstallOperationTime", "ExecutionId"},
 		}
-		a, err := summaries.Each(reading, api, ids, func(id fleet.NodeID, row patch.Row) {
+		a, err := summaries.Each(reading, api, ids, func(id fleet.NodeID, row patchspec.Row) {
 			h := p.Hosts[id]
 			h.Report = row.Report()
 			h.Summary = row
@@ -120,10 +120,10 @@ func (p *Set) markUnknown(hosts []fleet.UnknownFacts) {
 }
 
 // PatchLists returns the stored lists of patches of some hosts, which must be sorted.
-func (p *Set) PatchLists(ctx context.Context, api *client.Client, hosts []fleet.NodeID) (map[fleet.NodeID][]patch.Patch, error) {
-	lists := map[fleet.NodeID][]patch.Patch{}
+func (p *Set) PatchLists(ctx context.Context, api *client.Client, hosts []fleet.NodeID) (map[fleet.NodeID][]patchspec.Patch, error) {
+	lists := map[fleet.NodeID][]patchspec.Patch{}
 	rows := query.HostRows{Table: "patch", OrderBy: "Title", At: p.At, Own: []string{"Since", "InstalledTime"}, RowsOnly: true}
-	add := func(id fleet.NodeID, row patch.Row) { lists[id] = append(lists[id], row.Patch()) }
+	add := func(id fleet.NodeID, row patchspec.Row) { lists[id] = append(lists[id], row.Patch()) }
 	for some := range slices.Chunk(hosts, patchListHosts) {
 		if _, err := rows.Each(ctx, api, some, add); err != nil {
 			return nil, err
@@ -223,7 +223,7 @@ func (p *Set) awaitIndex(ctx context.Context, api *client.Client) {
 	const sql = "SELECT node_id, ExecutionId, OperationEndTime FROM patch_summary ORDER BY 1"
 	deadline := time.Now().Add(indexWait)
 	for len(waiting) > 0 {
-		_, err := query.EachRow(ctx, api, sql, p.At, func(row patch.Row) {
+		_, err := query.EachRow(ctx, api, sql, p.At, func(row patchspec.Row) {
 			id := row["node_id"]
 			ended, ok := waiting[id]
 			if !ok {
@@ -252,7 +252,7 @@ func (p *Set) HostsOfTheDay(ctx context.Context, api *client.Client, all bool) e
 	selected := p.Hosts
 	p.Hosts = map[fleet.NodeID]*Host{}
 	const sql = "SELECT node_id, node, labels->>'PatchGroup' AS PatchGroup FROM node ORDER BY 1"
-	_, err := query.EachRow(ctx, api, sql, p.At, func(row patch.Row) {
+	_, err := query.EachRow(ctx, api, sql, p.At, func(row patchspec.Row) {
 		if id := fleet.NodeID(row["node_id"]); all || selected[id] != nil {
 			p.Hosts[id] = &Host{InstanceId: id, Name: cmp.Or(row["node"], string(id)), PatchGroup: row["PatchGroup"]}
 		}

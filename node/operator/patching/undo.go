@@ -8,11 +8,11 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/run"
 	"fleet/node/operator/targets"
+	"fleet/node/spec/patchspec"
 	"fleet/node/ssm"
 )
 
@@ -117,7 +117,7 @@ func (u *Undo) inherit(ctx context.Context, api *client.Client, commands []fleet
 func (u *Undo) inheritFrom(tasks []*ssm.Command) error {
 	hasInherited := false
 	for _, c := range tasks {
-		if c.DocumentName != patch.Document {
+		if c.DocumentName != patchspec.Document {
 			u.Changed.Notes = append(u.Changed.Notes, "the other steps of "+c.DocumentName+" do not run; drain the hosts with --before and --after")
 			continue
 		}

@@ -4,13 +4,13 @@ import (
 	"slices"
 	"testing"
 
-	"fleet/node/feature/patch"
+	"fleet/node/spec/patchspec"
 	"fleet/node/ssm"
 )
 
 func TestUndoInheritsInAnyOrder(t *testing.T) {
-	drained := &ssm.Command{DocumentName: patch.Document, Parameters: map[string][]string{"Before": {"drain"}}}
-	plain := &ssm.Command{DocumentName: patch.Document}
+	drained := &ssm.Command{DocumentName: patchspec.Document, Parameters: map[string][]string{"Before": {"drain"}}}
+	plain := &ssm.Command{DocumentName: patchspec.Document}
 	custom := &ssm.Command{DocumentName: "Custom"}
 
 	for _, tt := range []struct {

@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/definitions"
@@ -19,6 +18,7 @@ import (
 	"fleet/node/operator/query"
 	"fleet/node/protocol/patchwire"
 	"fleet/node/spec/nodeset"
+	"fleet/node/spec/patchspec"
 )
 
 // Report describes some runs: those with problems first, and then the newest.
@@ -150,8 +150,8 @@ func trueFirst(a, b bool) int {
 }
 
 // changesOf returns the package history of some commands, by command and host ID.
-func changesOf(ctx context.Context, api *client.Client, commands []fleet.CommandID) (map[[2]string][]patch.Row, error) {
-	changes := map[[2]string][]patch.Row{}
+func changesOf(ctx context.Context, api *client.Client, commands []fleet.CommandID) (map[[2]string][]patchspec.Row, error) {
+	changes := map[[2]string][]patchspec.Row{}
 	if len(commands) == 0 {
 		return changes, nil
 	}
@@ -168,7 +168,7 @@ func changesOf(ctx context.Context, api *client.Client, commands []fleet.Command
 	return changes, nil
 }
 
-func newRun(run fleet.PatchRun, changes map[[2]string][]patch.Row, present *patching.Set) Run {
+func newRun(run fleet.PatchRun, changes map[[2]string][]patchspec.Row, present *patching.Set) Run {
 	r := Run{PatchRun: run, Hosts: []Host{}}
 	counts := map[string]int{}
 	for _, outcome := range run.Hosts {
@@ -209,7 +209,7 @@ func newRun(run fleet.PatchRun, changes map[[2]string][]patch.Row, present *patc
 func (h *Host) addState(state *patching.Host) {
 	h.Unknown = state.Doubt()
 	if r := state.Report; r != nil {
-		for _, p := range r.Of(patch.Missing, patch.Failed) {
+		for _, p := range r.Of(patchspec.Missing, patchspec.Failed) {
 			h.Missing = append(h.Missing, p.Name)
 		}
 		h.NeedsReboot = len(r.Reboot) > 0

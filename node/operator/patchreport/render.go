@@ -10,10 +10,10 @@ import (
 	"strings"
 	"time"
 
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/spec/nodeset"
+	"fleet/node/spec/patchspec"
 )
 
 // Title names a run and sums it up.
@@ -59,11 +59,11 @@ func counted(what string, items []string, limit int) string {
 func (c Change) String() string { return c.Package + " " + join(" -> ", c.OldVersion, c.NewVersion) }
 
 var participles = map[string]string{
-	patch.Upgrade:   "upgraded",
-	patch.Downgrade: "downgraded",
-	patch.Add:       "installed",
-	patch.Remove:    "removed",
-	patch.Repair:    "repaired",
+	patchspec.Upgrade:   "upgraded",
+	patchspec.Downgrade: "downgraded",
+	patchspec.Add:       "installed",
+	patchspec.Remove:    "removed",
+	patchspec.Repair:    "repaired",
 }
 
 func (h *Host) changeText(limit int) string {

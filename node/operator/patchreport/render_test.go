@@ -6,22 +6,22 @@ import (
 	"testing"
 	"time"
 
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/operator/patching"
+	"fleet/node/spec/patchspec"
 )
 
 func TestRender(t *testing.T) {
 	present := patching.NewSet([]fleet.NodeView{{InstanceId: "a"}, {InstanceId: "b"}}, time.Now())
 	for _, h := range present.Hosts {
-		h.Report = &patch.Report{Product: "Debian12", Merge: []string{"/etc/a.dpkg-dist"}}
+		h.Report = &patchspec.Report{Product: "Debian12", Merge: []string{"/etc/a.dpkg-dist"}}
 	}
-	upgrade := []patch.Row{{"Package": "ssl", "Action": patch.Upgrade, "OldVersion": "1", "NewVersion": "2", "Reboot": "rebooted"}}
+	upgrade := []patchspec.Row{{"Package": "ssl", "Action": patchspec.Upgrade, "OldVersion": "1", "NewVersion": "2", "Reboot": "rebooted"}}
 	r := Report{Runs: []Run{newRun(fleet.PatchRun{RunId: "12345678-9", Window: "prod", Hosts: []fleet.PatchRunHost{
 		{InstanceId: "a", Name: "web1", Outcome: fleet.PatchSuccess},
 		{InstanceId: "b", Name: "web2", Outcome: fleet.PatchSuccess},
 		{InstanceId: "c", Name: "zdb", Outcome: fleet.PatchFailed, Drained: true, Cause: "<script>\nweb3: Success"},
-	}}, map[[2]string][]patch.Row{{"", "a"}: upgrade, {"", "b"}: upgrade}, present)}}
+	}}, map[[2]string][]patchspec.Row{{"", "a"}: upgrade, {"", "b"}: upgrade}, present)}}
 
 	const want = `Patch run 12345678 of window prod, started 1970-01-01 00:00 UTC: 1 failed, 2 succeeded
 

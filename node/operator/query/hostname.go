@@ -5,8 +5,8 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
+	"fleet/node/spec/patchspec"
 )
 
 // Hostname returns the system hostname that a host last reported, or "" if it is unknown.
@@ -16,7 +16,7 @@ func Hostname(ctx context.Context, api *client.Client, id fleet.NodeID) string {
 
 	var name string
 	sql := "SELECT ComputerName FROM instance WHERE node_id = " + Literal(string(id))
-	if _, err := EachRow(ctx, api, sql, "", func(row patch.Row) { name = row["ComputerName"] }, id); err != nil {
+	if _, err := EachRow(ctx, api, sql, "", func(row patchspec.Row) { name = row["ComputerName"] }, id); err != nil {
 		return ""
 	}
 	return name

@@ -9,9 +9,9 @@ import (
 	"strings"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/operator"
+	"fleet/node/spec/patchspec"
 )
 
 const (
@@ -36,14 +36,14 @@ type HostRows struct {
 // Each passes the rows of hosts to take, and returns the last page of the result. hosts must be
 // sorted and not empty. For many hosts, the voter sends rows that differ only in Own once.
 func (q HostRows) Each(ctx context.Context, api *client.Client, hosts []fleet.NodeID,
-	take func(fleet.NodeID, patch.Row)) (*fleet.QueryInventoryResult, error) {
+	take func(fleet.NodeID, patchspec.Row)) (*fleet.QueryInventoryResult, error) {
 	literal := func(id fleet.NodeID) string { return Literal(string(id)) }
 	req := fleet.QueryInventoryRequest{At: q.At, RowsOnly: q.RowsOnly}
 	if len(hosts) <= maxOnly {
 		req.Only = hosts
 	}
 
-	takeWanted := func(row patch.Row) {
+	takeWanted := func(row patchspec.Row) {
 		id := fleet.NodeID(row["node_id"])
 		if _, wanted := slices.BinarySearch(hosts, id); wanted {
 			take(id, row)
@@ -78,7 +78,7 @@ func (q HostRows) Each(ctx context.Context, api *client.Client, hosts []fleet.No
 	// Grouping by JSON text ignores the columns' collations, under which different values are equal.
 	req.Query = fmt.Sprintf(`SELECT json_group_array(json_array(%s)) AS hosts, %s FROM %s WHERE +node_id BETWEEN %s AND %s GROUP BY json_array(%[2]s) ORDER BY %[6]sjson_array(%[2]s)`,
 		identifiers(own), identifiers(shared), q.Table, literal(hosts[0]), literal(hosts[len(hosts)-1]), order)
-	return eachRow(ctx, api, req, func(group patch.Row) error {
+	return eachRow(ctx, api, req, func(group patchspec.Row) error {
 		var members [][]string
 		if err := json.Unmarshal([]byte(group["hosts"]), &members); err != nil {
 			return fmt.Errorf("read the hosts of a row of %s: %w", q.Table, err)

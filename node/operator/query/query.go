@@ -11,9 +11,9 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/operator"
+	"fleet/node/spec/patchspec"
 	"fleet/node/trust/ops"
 )
 
@@ -43,20 +43,20 @@ func WriteCSV(w io.Writer, a *fleet.QueryInventoryResult) error {
 
 // EachRow passes every row of an ordered query to take, page by page, and returns the last page.
 // at is a past day, or empty for now. only is as for Ask.
-func EachRow(ctx context.Context, api *client.Client, sql, at string, take func(patch.Row),
+func EachRow(ctx context.Context, api *client.Client, sql, at string, take func(patchspec.Row),
 	only ...fleet.NodeID) (*fleet.QueryInventoryResult, error) {
 	return eachRow(ctx, api, fleet.QueryInventoryRequest{Query: sql, At: at, Only: only}, infallible(take))
 }
 
-func infallible(take func(patch.Row)) func(patch.Row) error {
-	return func(row patch.Row) error {
+func infallible(take func(patchspec.Row)) func(patchspec.Row) error {
+	return func(row patchspec.Row) error {
 		take(row)
 		return nil
 	}
 }
 
 func eachRow(ctx context.Context, api *client.Client, req fleet.QueryInventoryRequest,
-	take func(patch.Row) error) (*fleet.QueryInventoryResult, error) {
+	take func(patchspec.Row) error) (*fleet.QueryInventoryResult, error) {
 	req.MaxRows = 10_000
 	sql := req.Query
 	offset := 0
@@ -69,7 +69,7 @@ func eachRow(ctx context.Context, api *client.Client, req fleet.QueryInventoryRe
 		}
 
 		for _, cells := range a.Rows {
-			row := make(patch.Row, len(a.Columns))
+			row := make(patchspec.Row, len(a.Columns))
 			for i, column := range a.Columns {
 				row[column] = operator.CellText(cells[i])
 			}

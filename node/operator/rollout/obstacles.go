@@ -7,12 +7,12 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/operator/query"
 	"fleet/node/protocol/upgradeorder"
 	"fleet/node/spec/inventoryspec"
 	"fleet/node/spec/nodeset"
+	"fleet/node/spec/patchspec"
 )
 
 // An agent can collect its inventory while its own service is starting or stopping.
@@ -29,7 +29,7 @@ func readObstacles(ctx context.Context, api *client.Client, order upgradeorder.O
 	defer cancel()
 
 	obstacles := map[fleet.NodeID]string{}
-	result, err := query.EachRow(ctx, api, obstaclesSQL, "", func(row patch.Row) {
+	result, err := query.EachRow(ctx, api, obstaclesSQL, "", func(row patchspec.Row) {
 		obstacles[fleet.NodeID(row["node_id"])] = obstacle(order, row["systemd"] == "1", row["Architecture"])
 	})
 	if err != nil {

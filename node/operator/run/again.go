@@ -10,12 +10,12 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/document"
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/nodeset"
+	"fleet/node/spec/patchspec"
 	"fleet/node/spec/policy"
 	"fleet/node/ssm"
 	"fleet/raftfsm/entry"
@@ -50,14 +50,14 @@ func Again(ctx context.Context, api *client.Client, old ssm.Command, invocations
 	if r.Timeout != 0 {
 		parameters["executionTimeout"] = Seconds(r.Timeout)
 	}
-	patches := old.DocumentName == patch.Document
+	patches := old.DocumentName == patchspec.Document
 	if patches {
 		// Drop what was looked up for the original command, so that Bind adds the current values.
 		if definition.IsBound(parameters["Baselines"]) {
 			delete(parameters, "Baselines")
 		}
 		delete(parameters, "FirstSeen")
-		if slices.Contains(parameters["Operation"], patch.Install) {
+		if slices.Contains(parameters["Operation"], patchspec.Install) {
 			r.DeliverWithin = cmp.Or(r.DeliverWithin, PatchDelivery)
 		}
 	}

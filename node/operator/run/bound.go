@@ -7,10 +7,10 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/document"
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/operator/platforms"
 	"fleet/node/operator/targets"
+	"fleet/node/spec/patchspec"
 	"fleet/node/ssm"
 )
 
@@ -49,7 +49,7 @@ func (c *Command) platformNotes() []string {
 
 	d := c.parsed
 	if d == nil {
-		if c.request.DocumentName == patch.Document {
+		if c.request.DocumentName == patchspec.Document {
 			return nil // package patching warns earlier
 		}
 		content, _, _ := document.BuiltinByDigest(c.request.DocumentName, c.request.DocumentHash)
@@ -66,7 +66,7 @@ func OwnParameters(cmd *ssm.Command) map[string][]string {
 	own := map[string][]string{}
 	maps.Copy(own, cmd.Parameters)
 	maps.DeleteFunc(own, func(name string, _ []string) bool { return document.IsCarried(name) })
-	if cmd.DocumentName == patch.Document {
+	if cmd.DocumentName == patchspec.Document {
 		delete(own, "Baselines")
 		delete(own, "FirstSeen")
 	}

@@ -8,11 +8,11 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/spec/bind"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/patchspec"
 	"fleet/node/trust/ops"
 )
 
@@ -41,7 +41,7 @@ func (c *Command) bindPatches(ctx context.Context, api *client.Client) (notes []
 		return nil, nil
 	}
 	var a fleet.QueryInventoryResult
-	if err := ops.QueryInventory.Call(ctx, api, fleet.QueryInventoryRequest{Query: patch.AskFirstSeen}, &a); err != nil {
+	if err := ops.QueryInventory.Call(ctx, api, fleet.QueryInventoryRequest{Query: patchspec.AskFirstSeen}, &a); err != nil {
 		return []string{"approval delays count from when each host first saw an update, because the inventory query failed: " + err.Error()}, nil
 	}
 	for _, row := range a.Rows {
@@ -56,7 +56,7 @@ func (c *Command) Parameters() map[string][]string { return c.request.Parameters
 // PatchWarning returns a warning if a bound command installs patches, and otherwise "".
 func (c *Command) PatchWarning() string {
 	switch req := &c.request; {
-	case req.DocumentName != patch.Document || slices.Contains(req.Parameters["Operation"], patch.Scan):
+	case req.DocumentName != patchspec.Document || slices.Contains(req.Parameters["Operation"], patchspec.Scan):
 		return ""
 	case slices.Contains(req.Parameters["RebootOption"], "NoReboot"):
 		return "This command installs patches. It does not reboot the hosts."

@@ -11,13 +11,13 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/document"
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
 	"fleet/node/operator"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/bind"
+	"fleet/node/spec/patchspec"
 	"fleet/node/spec/policy"
 	"fleet/node/ssm"
 	"fleet/node/trust/ops"
@@ -168,7 +168,7 @@ func (c *Command) Bind(ctx context.Context, api *client.Client, hosts *targets.S
 		return notes, err
 	}
 
-	if req.DocumentName == patch.Document {
+	if req.DocumentName == patchspec.Document {
 		more, err := c.bindPatches(ctx, api)
 		notes = append(notes, more...)
 		if err != nil {
@@ -191,7 +191,7 @@ func (c *Command) CheckSize() error {
 	}
 
 	hint := "send large files with fleet cp, or select the hosts with --label"
-	if c.request.DocumentName == patch.Document {
+	if c.request.DocumentName == patchspec.Document {
 		hint = "select fewer hosts; only fleet patch scan and install, without --detach, split them into rounds"
 	}
 	return fleet.Errorf(fleet.TooLarge, "the command, its input and the IDs of its %d hosts total %s; the limit is %s",

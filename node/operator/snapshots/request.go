@@ -10,19 +10,19 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/document"
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/run"
 	"fleet/node/operator/stores"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/exportspec"
 	"fleet/node/spec/policy"
 	"fleet/node/spec/snapshot"
 )
 
 // Collected is a request, and how complete it is.
 type Collected struct {
-	*patch.Request
+	*exportspec.Request
 	Hosts    int      // how many it describes
 	LeftOut  []string // hosts, with the reason
 	Warnings []string
@@ -40,7 +40,7 @@ func Permission() (policy.Request, error) {
 // Collect asks hosts for their sources and packages, and adds the fleet's baselines, signers and
 // stored files.
 func Collect(ctx context.Context, api *client.Client, nodes []fleet.NodeView, now time.Time) (*Collected, error) {
-	c := &Collected{Request: patch.NewRequest(now)}
+	c := &Collected{Request: exportspec.NewRequest(now)}
 	if err := c.addDefinitions(ctx, api); err != nil {
 		return nil, err
 	}
@@ -54,7 +54,7 @@ func Collect(ctx context.Context, api *client.Client, nodes []fleet.NodeView, no
 		if err != nil {
 			return err
 		}
-		d, err := patch.ReadDescription(text)
+		d, err := exportspec.ReadDescription(text)
 		if err != nil {
 			return err
 		}
@@ -128,8 +128,8 @@ func (c *Collected) addDefinitions(ctx context.Context, api *client.Client) erro
 }
 
 // Create has a peer download what a request needs, and stores that as the snapshot.
-func (s *Storing) Create(ctx context.Context, peer fleet.NodeView, request *patch.Request, o patch.ExportOptions) error {
-	order, err := json.Marshal(patch.SnapshotOrder{ExportOptions: o, Request: request.Encode()})
+func (s *Storing) Create(ctx context.Context, peer fleet.NodeView, request *exportspec.Request, o exportspec.ExportOptions) error {
+	order, err := json.Marshal(exportspec.SnapshotOrder{ExportOptions: o, Request: request.Encode()})
 	if err != nil {
 		return err
 	}
@@ -140,7 +140,7 @@ func (s *Storing) Create(ctx context.Context, peer fleet.NodeView, request *patc
 	}
 
 	s.Progress("downloading on " + peer.Name + "; to watch it, run: fleet command attach last")
-	var created patch.SnapshotCreated
+	var created exportspec.SnapshotCreated
 	readResult := func(id fleet.CommandID, i *fleet.InvocationEvent) error {
 		text, err := stdout(ctx, s.api, id, i)
 		if err != nil {
@@ -156,7 +156,7 @@ func (s *Storing) Create(ctx context.Context, peer fleet.NodeView, request *patc
 	}
 
 	if len(created.Unfamiliar) > 0 {
-		return patch.NewUnfamiliarError(created.Unfamiliar)
+		return exportspec.NewUnfamiliarError(created.Unfamiliar)
 	}
 	if !created.OriginsChecked {
 		s.Notes = append(s.Notes, peer.Name+" has read every repository that the hosts named, without comparing them with its own; upgrade it")

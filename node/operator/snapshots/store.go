@@ -9,13 +9,13 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/stores"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/exportspec"
 	"fleet/node/spec/fileset"
 	"fleet/node/spec/policy"
 	"fleet/node/spec/snapshot"
@@ -177,7 +177,7 @@ func (s *Storing) Describe(manifest string, size int64, created time.Time, skip 
 }
 
 // Held returns the files of the earlier snapshots.
-func (s *Storing) Held(ctx context.Context) (held []patch.Held) {
+func (s *Storing) Held(ctx context.Context) (held []exportspec.Held) {
 	held, s.manifests, s.Notes = heldBy(ctx, s.api, s.Earlier, s.Notes)
 	return held
 }
@@ -185,7 +185,7 @@ func (s *Storing) Held(ctx context.Context) (held []patch.Held) {
 // heldBy lists each file under the first snapshot that has it. It also returns the manifests,
 // and notes with an added entry for each manifest that it cannot read.
 func heldBy(ctx context.Context, api *client.Client, all []*View,
-	notes []string) (held []patch.Held, _ map[*View]*fileset.Manifest, _ []string) {
+	notes []string) (held []exportspec.Held, _ map[*View]*fileset.Manifest, _ []string) {
 	manifests := map[*View]*fileset.Manifest{}
 	seen := map[fileset.File]bool{}
 	for _, v := range all {
@@ -196,7 +196,7 @@ func heldBy(ctx context.Context, api *client.Client, all []*View,
 		}
 		manifests[v] = m
 
-		h := patch.Held{In: "snapshot " + v.Name}
+		h := exportspec.Held{In: "snapshot " + v.Name}
 		for _, e := range m.Files {
 			if !seen[e.File] {
 				seen[e.File] = true

@@ -7,7 +7,6 @@ import (
 	"strings"
 	"time"
 
-	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/lib/lazyregexp"
 	"fleet/node/operator"
@@ -16,6 +15,7 @@ import (
 	"fleet/node/operator/query"
 	"fleet/node/operator/targets"
 	"fleet/node/spec/definition"
+	"fleet/node/spec/patchspec"
 	"fleet/node/spec/window"
 )
 
@@ -81,7 +81,7 @@ func (r *resolver) checkPatching(ctx context.Context, w *fleet.Window, t *fleet.
 func (r *resolver) checkReferences(ctx context.Context, t *fleet.WindowTask, hosts, references []fleet.NodeView) error {
 	systems := map[fleet.NodeID]string{}
 	const sql = "SELECT node_id, PlatformId, PlatformVersion, Architecture FROM instance ORDER BY 1"
-	_, err := query.EachRow(ctx, r.api, sql, "", func(row patch.Row) {
+	_, err := query.EachRow(ctx, r.api, sql, "", func(row patchspec.Row) {
 		major, _, _ := strings.Cut(row["PlatformVersion"], ".")
 		systems[fleet.NodeID(row["node_id"])] = row["PlatformId"] + " " + major + " on " + row["Architecture"]
 	})

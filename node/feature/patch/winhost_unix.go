@@ -1,5 +1,0 @@
-//go:build unix
-
-package patch
-
-func ThisWindows() *WindowsHost { return nil }

@@ -1,0 +1,65 @@
+// Package exportspec defines the input and result of a package export for a bundle or snapshot.
+//
+// Each host prints a Description of its sources and packages. A client merges those into a
+// Request, and node/system/pkgexport downloads what it needs. A host may be compromised, so both
+// formats are validated when they are read.
+package exportspec
+
+import (
+	"encoding/json"
+	"strings"
+
+	"fleet/node/fleet"
+)
+
+// ExportOptions change what an export downloads.
+type ExportOptions struct {
+	Add     []string          `json:"Add,omitempty"`     // packages to install, as NAME or NAME=VERSION
+	Skip    []string          `json:"Skip,omitempty"`    // see snapshot.Skips
+	Mirrors map[string]string `json:"Mirrors,omitempty"` // where to download instead, by the start of a URL
+	Undo    bool              `json:"Undo,omitempty"`    // also get the installed versions that updates replace
+
+	// An export warns of a repository that this machine does not have, unless its URL is below one
+	// in Allow, or AllowAll is set. With KnownOnly, it fails with an UnfamiliarError instead.
+	Allow     []string `json:"Allow,omitempty"`
+	AllowAll  bool     `json:"AllowAll,omitempty"`
+	KnownOnly bool     `json:"KnownOnly,omitempty"`
+}
+
+// SnapshotOrder is the stored file that fleet:createSnapshot reads.
+type SnapshotOrder struct {
+	ExportOptions
+	Request json.RawMessage `json:"Request"`
+}
+
+// SnapshotCreated is what fleet:createSnapshot prints.
+type SnapshotCreated struct {
+	Manifest string   `json:"Manifest"`
+	Size     int64    `json:"Size"`
+	Notes    []string `json:"Notes,omitempty"`
+
+	// OriginsChecked is false on a peer before release 0.5.0, which ignores KnownOnly.
+	OriginsChecked bool `json:"OriginsChecked,omitempty"`
+
+	// Unfamiliar is set instead of Manifest if KnownOnly stopped the export.
+	Unfamiliar []string `json:"Unfamiliar,omitempty"`
+}
+
+// UnfamiliarError lists the repositories that kept an export with KnownOnly from starting.
+type UnfamiliarError struct{ URLs []string }
+
+func (e *UnfamiliarError) Error() string {
+	return "hosts name repositories that the downloading machine does not have: " + strings.Join(e.URLs, " ")
+}
+
+// NewUnfamiliarError returns an error that wraps an UnfamiliarError.
+func NewUnfamiliarError(urls []string) error {
+	return fleet.Errorf(fleet.Conflict, "%w", &UnfamiliarError{URLs: urls}).
+		WithHint("approve a repository with --allow URL, or leave it out with --skip URL")
+}
+
+// Prefixes of the names in a snapshot's manifest.
+const (
+	IndexPrefix   = "index/"   // followed by pkgshare.Key of the index's name
+	PackagePrefix = "package/" // followed by "name.arch version"
+)

@@ -1,0 +1,148 @@
+package patchspec
+
+// The parameter Like: the package versions of reference hosts.
+
+import (
+	"bytes"
+	"compress/gzip"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+
+	"fleet/node/lib/bounded"
+	"fleet/node/lib/textlist"
+	"fleet/node/spec/definition"
+)
+
+const (
+	referenceVersion = "1"
+	maxReference     = 2 << 20 // bytes of one decompressed list
+)
+
+// PlatformOf names the release and main architecture of a host with these packages
+// ("name.arch version"). It omits a minor release that patching itself changes.
+func PlatformOf(product string, packages []string) string {
+	report := Report{Product: product}
+	if system := report.System(); !definition.UsesApt(system) && system != "SUSE" {
+		product, _, _ = strings.Cut(product, ".")
+	}
+
+	// Sort the packages, so that the client and the host break a tie in the same way.
+	native := NoArch
+	count := map[string]int{}
+	for _, t := range TargetsWithout(slices.Sorted(slices.Values(packages)), nil) {
+		if t.archIndependent() {
+			continue
+		}
+		count[t.Arch]++
+		if count[t.Arch] > count[native] {
+			native = t.Arch
+		}
+	}
+	return product + "/" + native
+}
+
+// CarryVersions makes an entry of Like: a line each for the format version, the platform, the
+// names of the hosts, and their packages, which are compressed to fit into a request.
+func CarryVersions(platform, hosts string, packages []string) (string, error) {
+	var b bytes.Buffer
+	z := gzip.NewWriter(&b)
+	_, err := io.WriteString(z, strings.Join(slices.Sorted(slices.Values(packages)), "\n"))
+	if err := errors.Join(err, z.Close()); err != nil {
+		return "", err
+	}
+
+	encoded := base64.StdEncoding.EncodeToString(b.Bytes())
+	return strings.Join([]string{referenceVersion, platform, hosts, encoded}, "\n"), nil
+}
+
+// Reference is one entry of Like.
+type Reference struct {
+	Hosts    string
+	Versions map[string][]Target // by name
+}
+
+// ParseReference reads the entry for a platform.
+func ParseReference(entries []string, platform string) (*Reference, error) {
+	var others []string
+	for _, entry := range entries {
+		parts := strings.SplitN(entry, "\n", 4)
+		if len(parts) != 4 || parts[0] != referenceVersion {
+			return nil, errors.New("the parameter Like has an unknown format or version")
+		}
+		entryPlatform, hosts, encoded := parts[1], parts[2], parts[3]
+		if entryPlatform != platform {
+			others = append(others, entryPlatform)
+			continue
+		}
+
+		versions, err := parseVersions(encoded)
+		if err != nil {
+			return nil, fmt.Errorf("invalid parameter Like: %w", err)
+		}
+		return &Reference{Hosts: hosts, Versions: versions}, nil
+	}
+	return nil, fmt.Errorf("this host runs %s, but the reference hosts run %s; add a matching host to --like",
+		platform, textlist.Abbreviate(others))
+}
+
+func parseVersions(text string) (map[string][]Target, error) {
+	z, err := gzip.NewReader(base64.NewDecoder(base64.StdEncoding, strings.NewReader(text)))
+	if err != nil {
+		return nil, err
+	}
+	b, err := bounded.Read(z, maxReference)
+	if err != nil {
+		return nil, err
+	}
+
+	versions := map[string][]Target{}
+	for line := range strings.SplitSeq(string(b), "\n") {
+		t, err := ParseTarget(line)
+		if err != nil {
+			return nil, err
+		}
+		versions[t.Name] = append(versions[t.Name], t)
+	}
+	return versions, nil
+}
+
+// Of returns the reference's version of a package.
+func (r *Reference) Of(t Target) (Target, bool) {
+	if i := slices.IndexFunc(r.Versions[t.Name], t.SamePackage); i >= 0 {
+		return r.Versions[t.Name][i], true
+	}
+	return Target{}, false
+}
+
+// Absent lists the reference's versions that are not installed.
+func (r *Reference) Absent(packages []Package) (all []Target) {
+	for _, name := range slices.Sorted(maps.Keys(r.Versions)) {
+		for _, t := range r.Versions[name] {
+			if !HasInstalled(packages, t) {
+				all = append(all, t)
+			}
+		}
+	}
+	return all
+}
+
+// Permits returns an error if a step installs a dependency at a different version than the
+// reference hosts have.
+func (r *Reference) Permits(s *Step) error {
+	if r == nil || s.To == "" {
+		return nil
+	}
+
+	want, ok := r.Of(s.Target())
+	if !ok {
+		s.Reason += " (not on " + r.Hosts + ")"
+	} else if want.Version != s.To {
+		return fmt.Errorf("it would %s, but the version on %s is %s", s, r.Hosts, want.Version)
+	}
+	return nil
+}

@@ -1,0 +1,111 @@
+package patchscan
+
+import (
+	"slices"
+	"time"
+
+	"fleet/node/spec/patchspec"
+)
+
+// Source is a package repository.
+type Source struct {
+	Names      []string // for the Repository filter; the first one is displayed
+	Origin     string   // publisher, where fixes are known only by their source
+	Classifies bool     // the repository marks its security updates
+}
+
+// Update is an available version that would replace an installed package: a newer one,
+// or another package that obsoletes it.
+type Update struct {
+	patchspec.Target
+	Sources []*Source
+	Hold    string // why the host's configuration forbids it: patchspec.HeldReason or PinnedReason
+}
+
+// Fix records that a package version, and every later one, corrects an issue.
+type Fix struct {
+	Name, Version  string
+	Classification string    // Security, Bugfix, Enhancement, ...
+	Severity       string    // Critical, Important, Moderate or Medium, Low; empty if not published
+	Origin         string    // if set, only later versions from this origin are known to have it
+	IDs            []string  // the advisory, then its CVEs
+	Released       time.Time // zero if not published
+
+	properties map[string][]string // Windows updates only, by filter key
+}
+
+// Found holds a host's installed packages and available updates. The lists need not be sorted.
+type Found struct {
+	Product  string // Debian12; set by the caller
+	Compare  func(a, b string) int
+	Plain    string              // classification of updates without a fix, if any
+	Packages []patchspec.Package // as the package manager lists them
+	Sources  []*Source           // all enabled ones
+	Problems []string            // why sources are unreliable despite a successful refresh, with the remedy
+	Notes    []string
+	Like     *patchspec.Reference // selects the updates, if set; set by the caller
+
+	Updates map[string][]Update // by package ID, including those that the host forbids
+
+	// Fixes maps package ID to the fixes of that package, whether or not they are installed or
+	// available, and of packages that obsolete it. Fixes of packages that are not installed may be
+	// listed under their own ID, so that rejected advisories apply to new dependencies.
+	Fixes map[string][]Fix
+
+	OnRequest  []Update // newer versions that are installed only on request, such as backports
+	Deferred   []string // by package ID, the packages whose phased update is among OnRequest
+	standalone []*offer // Windows updates, installed or not; they belong to no package
+}
+
+// Newest lists each package once. Kernels, for example, are installed several times.
+func (f *Found) Newest() (all []*patchspec.Package) {
+	at := map[string]int{}
+	for i := range f.Packages {
+		p := &f.Packages[i]
+		if j, twice := at[p.ID()]; !twice {
+			at[p.ID()] = len(all)
+			all = append(all, p)
+		} else if f.Compare(p.Version, all[j].Version) > 0 {
+			all[j] = p
+		}
+	}
+	return all
+}
+
+// FixedBy returns the advisories and CVEs that a step fixes.
+func (f *Found) FixedBy(s *patchspec.Step) (ids []string) {
+	if s.To == "" {
+		return nil
+	}
+	for _, x := range f.Fixes[s.Name] {
+		if x.Name != s.Target().Name {
+			continue
+		}
+		fixedBefore := s.From != "" && f.Compare(x.Version, s.From) <= 0
+		fixedAfter := f.Compare(x.Version, s.To) <= 0
+		if fixedAfter && !fixedBefore {
+			ids = append(ids, x.IDs...)
+		}
+	}
+	return ids
+}
+
+// AddReplacementFixes gives each package the missing fixes of the packages that obsolete it.
+func (f *Found) AddReplacementFixes(installed map[string][]*patchspec.Package) {
+	for _, p := range f.Newest() {
+		done := map[string]bool{}
+		for _, u := range f.Updates[p.ID()] {
+			if u.Name == p.Name || done[u.ID()] {
+				continue
+			}
+			done[u.ID()] = true
+
+			for _, x := range f.Fixes[u.ID()] {
+				hasFix := func(q *patchspec.Package) bool { return f.Compare(q.Version, x.Version) >= 0 }
+				if x.Name == u.Name && !slices.ContainsFunc(installed[u.Name], hasFix) {
+					f.Fixes[p.ID()] = append(f.Fixes[p.ID()], x)
+				}
+			}
+		}
+	}
+}

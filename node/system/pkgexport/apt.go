@@ -1,0 +1,151 @@
+package pkgexport
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"net/mail"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/lib/lazyregexp"
+	"fleet/node/lib/textlist"
+	"fleet/node/spec/exportspec"
+	"fleet/node/spec/snapshot"
+	"fleet/node/system/pkgmanager"
+	"fleet/node/system/pkgtool"
+)
+
+var downloadable = lazyregexp.New(`^(https?://|ftp://|file:/)\S+$`)
+
+// aptURL returns where to download a list.
+func (x *Export) aptURL(l exportspec.AptList) string {
+	url, chosen := x.mirrored("", l.URL)
+	if !chosen {
+		url = cmp.Or(l.Mirror, url)
+	}
+	return strings.TrimRight(url, "/") + "/"
+}
+
+func (x *Export) aptLists(s *exportspec.Sources) []exportspec.AptList {
+	return slices.DeleteFunc(slices.Clone(s.Lists), func(l exportspec.AptList) bool { return snapshot.Skips(x.Skip, "", l.URL) })
+}
+
+// aptSourcesList returns the sources.list of an imitation.
+func (x *Export) aptSourcesList(s *exportspec.Sources) (string, error) {
+	var entries []string
+	lists := x.aptLists(s)
+	for _, l := range lists {
+		implies := func(other exportspec.AptList) bool {
+			sameSource := other.URL == l.URL && other.Suite == l.Suite && other.Component == l.Component
+			return sameSource && other.Architecture != "all"
+		}
+		if l.Architecture == "all" && slices.ContainsFunc(lists, implies) {
+			continue // apt adds it if the repository has it, and fails if it is named but absent
+		}
+
+		url := x.aptURL(l)
+		if !downloadable.MatchString(url) {
+			return "", unreachable(fmt.Errorf("%s is not an HTTP, FTP or file URL", url))
+		}
+		option := "[arch=" + l.Architecture + " target=Packages]"
+		if l.Architecture == "" {
+			option = "[target=Packages]"
+		}
+		entries = append(entries, fmt.Sprintln("deb", option, url, l.Suite, l.Component))
+	}
+
+	slices.Sort(entries)
+	return strings.Join(slices.Compact(entries), ""), nil
+}
+
+func (x *Export) newAptImitation(s *exportspec.Sources, root string) (*pkgmanager.AptImitation, error) {
+	sources, err := x.aptSourcesList(s)
+	if err != nil {
+		return nil, err
+	}
+	return pkgmanager.NewAptImitation(s, root, x.dir+"/lists", sources)
+}
+
+// updateAptLists downloads the lists of all systems at once, so that they agree on each.
+func (x *Export) updateAptLists(ctx context.Context) error {
+	all := exportspec.Sources{Settings: map[string]string{}}
+	for _, s := range x.Request.Systems {
+		if len(s.Lists) == 0 {
+			continue
+		}
+		all.Release = s.Release
+		all.Lists = append(all.Lists, s.Lists...)
+		all.Architectures = textlist.Union(all.Architectures, s.Architectures)
+		all.Settings[exportspec.AptValidity] = cmp.Or(all.Settings[exportspec.AptValidity], s.Settings[exportspec.AptValidity])
+		for _, key := range s.Keys {
+			all.AddKeys(key)
+		}
+	}
+	if len(all.Lists) == 0 {
+		return nil
+	}
+
+	im, err := x.newAptImitation(&all, x.dir+"/apt")
+	if err != nil {
+		return err
+	}
+
+	x.Progress("downloading apt's indexes")
+	if err := im.UpdateLists(ctx); err != nil {
+		for _, l := range all.Lists {
+			if l.Mirror != "" && pkgtool.FailedWith(err, strings.TrimRight(l.Mirror, "/")) {
+				return unreachable(fmt.Errorf("%w; that is the first mirror of the repository %s", err, l.URL))
+			}
+		}
+		return unreachable(err)
+	}
+	return x.noteExpired()
+}
+
+// noteExpired reports expired indexes, which apt accepts if any of the hosts has turned its check off.
+func (x *Export) noteExpired() error {
+	paths, err := filepath.Glob(x.dir + "/lists/*Release")
+	for _, path := range paths {
+		release := pkgtool.ParseFields(string(pkgtool.ReadSmall(path)))
+		if until, err := mail.ParseDate(release["Valid-Until"]); err == nil && now().After(until) {
+			name := strings.ReplaceAll(filepath.Base(path), "_", "/")
+			x.note("%s expired on %s; hosts that check Valid-Until will be unknown", name, until.UTC().Format(time.DateOnly))
+		}
+	}
+	return err
+}
+
+// imitateApt also saves the system's lists, under the names that they have on its hosts.
+func (x *Export) imitateApt(ctx context.Context, s *exportspec.Sources, root string) (imitation, error) {
+	im, err := x.newAptImitation(s, root)
+	if err != nil {
+		return nil, err
+	}
+	lists, err := im.Lists(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	x.Progress(s.Product() + ": compressing the indexes")
+	for _, l := range x.aptLists(s) {
+		url := x.aptURL(l)
+		paths, ok := lists.Files(l, url)
+		if !ok {
+			return nil, unreachable(fmt.Errorf("apt does not accept the source %s %s", url, l.Suite))
+		}
+
+		for name, path := range paths {
+			if _, statErr := os.Stat(path); statErr != nil {
+				continue // apt stores either InRelease, or Release and its signature
+			}
+			compress := name == l.Name
+			addErr := x.addIndex(name, path, compress)
+			err = cmp.Or(err, addErr)
+		}
+	}
+	return im, err
+}

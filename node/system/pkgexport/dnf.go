@@ -1,0 +1,145 @@
+package pkgexport
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"fleet/node/spec/exportspec"
+	"fleet/node/spec/snapshot"
+	"fleet/node/system/pkgmanager"
+	"fleet/node/system/pkgtool"
+)
+
+// These settings are taken from this machine's configuration. They never leave it.
+var (
+	// proxySettings come from the main section, and apply to all repositories.
+	proxySettings = []string{"proxy", "proxy_username", "proxy_password", "sslcacert"}
+
+	// accessSettings come from the section of one repository.
+	accessSettings = slices.Concat(proxySettings, []string{"sslclientcert", "sslclientkey", "username", "password"})
+)
+
+// iniSection formats the values that are not empty.
+func iniSection(name string, values map[string]string) string {
+	text := "[" + name + "]\n"
+	for _, key := range slices.Sorted(maps.Keys(values)) {
+		if values[key] != "" {
+			text += key + "=" + values[key] + "\n"
+		}
+	}
+	return text
+}
+
+// rpmRepositories returns the repositories to download, with the mirrors that the user chose.
+func (x *Export) rpmRepositories(s *exportspec.Sources) (all []exportspec.RPMRepository) {
+	for _, repo := range s.Repositories {
+		if snapshot.Skips(x.Skip, repo.ID, repo.URL()) {
+			continue
+		}
+
+		repo.Settings = maps.Clone(repo.Settings)
+		if mirror, chosen := x.mirrored(repo.ID, repo.URL()); chosen {
+			repo.Settings["baseurl"] = mirror
+			delete(repo.Settings, "metalink")
+			delete(repo.Settings, "mirrorlist")
+		}
+		all = append(all, repo)
+	}
+	return all
+}
+
+// repoFile returns the definitions of a system's repositories. keys are the URLs of its key files.
+func (x *Export) repoFile(s *exportspec.Sources, keys []string) (text string) {
+	for _, repo := range x.rpmRepositories(s) {
+		// The host's own key files are in keys.
+		remoteKeys := slices.DeleteFunc(exportspec.SplitURLs(repo.Settings["gpgkey"]), func(url string) bool {
+			return strings.HasPrefix(url, "file:")
+		})
+
+		settings := map[string]string{}
+		maps.Copy(settings, repo.Settings)
+		if access := pkgtool.Section(x.own.dnf, repo.ID, accessSettings); len(access) > 0 && x.sendsCredentials(repo, s) {
+			maps.Copy(settings, access)
+			remoteKeys = x.withoutForeignKeys(repo.ID, remoteKeys, s)
+		}
+
+		settings["name"] = repo.ID
+		settings["gpgkey"] = strings.Join(slices.Concat(keys, remoteKeys), " ")
+
+		// dnf must read the URLs that were checked. It has its own values for some variables.
+		for _, key := range append([]string{"gpgkey"}, exportspec.RPMURLKeys...) {
+			settings[key] = exportspec.ExpandVariables(settings[key], s.Variables)
+		}
+		text += iniSection(repo.ID, settings)
+	}
+	return text
+}
+
+// withoutForeignKeys removes the keys on other servers, because dnf would send the repository's
+// credentials to those too.
+func (x *Export) withoutForeignKeys(id string, urls []string, s *exportspec.Sources) (kept []string) {
+	for _, url := range urls {
+		if x.own.mayFetchKey(id, url, s.Variables) {
+			kept = append(kept, url)
+			continue
+		}
+		x.note("repository %s: not fetching the key %s, whose server would get this machine's credentials; "+
+			"if you trust it, add it to gpgkey of that repository on this machine", id, url)
+	}
+	return kept
+}
+
+// dnfFiles returns the configuration files of an imitation, by their paths below root.
+func (x *Export) dnfFiles(s *exportspec.Sources, root string) map[string]string {
+	main := exportspec.Pick(s.Settings, exportspec.DnfSettings)
+	maps.Copy(main, pkgtool.Section(pkgtool.ReadSections("/etc/dnf/dnf.conf"), "main", proxySettings))
+	main["module_platform_id"] = cmp.Or(main["module_platform_id"], s.Release["PLATFORM_ID"])
+	main["reposdir"] = root + "/etc/yum.repos.d"
+	main["varsdir"] = root + "/etc/dnf/vars"
+	main["optional_metadata_types"] = "comps,filelists,presto,updateinfo"
+	files := map[string]string{"/etc/dnf/dnf.conf": iniSection("main", main)}
+
+	var keyURLs []string
+	for i, key := range s.Keys {
+		path := fmt.Sprint("/keys/", i)
+		files[path] = string(key)
+		keyURLs = append(keyURLs, "file://"+root+path)
+	}
+	files["/etc/yum.repos.d/fleet.repo"] = x.repoFile(s, keyURLs)
+
+	for name, value := range s.Variables {
+		if name != "releasever" { // that one is a command-line option
+			files["/etc/dnf/vars/"+name] = value + "\n"
+		}
+	}
+	for name, content := range s.Modules {
+		files["/etc/dnf/modules.d/"+name] = content
+	}
+	return files
+}
+
+// imitateDnf also downloads and saves the system's metadata.
+func (x *Export) imitateDnf(ctx context.Context, s *exportspec.Sources, root string) (imitation, error) {
+	im, err := pkgmanager.NewDnfImitation(ctx, s, root, x.dnfFiles(s, root))
+	if err != nil {
+		return nil, err
+	}
+
+	x.Progress(s.Product() + ": downloading dnf's indexes")
+	if err := im.UpdateLists(ctx); err != nil {
+		return nil, unreachable(err)
+	}
+
+	for _, repo := range s.Repositories {
+		for _, path := range im.IndexFiles(repo.ID) {
+			addErr := x.addIndex(repo.Name+filepath.Base(path), path, false)
+			err = cmp.Or(err, addErr)
+		}
+	}
+	return im, err
+}

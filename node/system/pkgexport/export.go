@@ -1,0 +1,324 @@
+package pkgexport
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/rmtree"
+	"fleet/node/lib/textlist"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/exportspec"
+	"fleet/node/spec/fileset"
+	"fleet/node/spec/patchspec"
+	"fleet/node/spec/snapshot"
+	"fleet/node/system/patchscan"
+	"fleet/node/system/pkgmanager"
+	"fleet/node/system/pkgtool"
+)
+
+// Export is one run of an export.
+type Export struct {
+	exportspec.ExportOptions
+	Request *exportspec.Request
+
+	// Has reports whether a file need not be saved. Save takes a file from a temporary path.
+	Has  func(fileset.File) bool
+	Save func(f fileset.File, path string) error
+
+	Progress func(text string)
+	Notes    []string // warnings for the user
+
+	Root string // of this machine's configuration; empty for "/"
+
+	own     *ownRepositories
+	dir     string
+	entries map[fileset.File][]fileset.Entry
+	indexes map[string]fileset.File   // the content of each index, by name
+	added   map[patchspec.Named]error // nil once some host can install the package
+}
+
+// imitation is this machine's package manager, set up as that of a HostSystem.
+type imitation interface {
+	// Become takes on the installed packages of one host.
+	Become(packages []string) (pkgmanager.Manager, error)
+
+	// Closure returns what installing some versions and some named packages would install.
+	Closure(
+		ctx context.Context, installed []patchspec.Package, versions []patchspec.Target, names []patchspec.Named,
+	) ([]patchspec.Step, error)
+
+	Locate(ctx context.Context, wanted map[patchspec.Target]bool) ([]pkgmanager.Location, error)
+	Download(ctx context.Context, versions []patchspec.Target, dir string) error
+}
+
+// Run returns the files of the snapshot.
+func (x *Export) Run(ctx context.Context) (files []fileset.Entry, err error) {
+	x.entries = map[fileset.File][]fileset.Entry{}
+	x.indexes = map[string]fileset.File{}
+	x.added = map[patchspec.Named]error{}
+	if err := x.readOptions(); err != nil {
+		return nil, err
+	}
+
+	x.own = readOwnRepositories(ctx, x.Root)
+	if err := x.checkOrigins(); err != nil {
+		return nil, err
+	}
+
+	x.dir, err = os.MkdirTemp(cmp.Or(os.Getenv("TMPDIR"), "/var/tmp"), "fleet-export-")
+	if err != nil {
+		return nil, err
+	}
+	defer rmtree.All(x.dir) //nolint:errcheck // it is temporary
+	if err := x.updateAptLists(ctx); err != nil {
+		return nil, err
+	}
+
+	// Choose for all systems first, so that a bad request fails before any package is downloaded.
+	chosen := make([]*choice, len(x.Request.Systems))
+	for i, s := range x.Request.Systems {
+		chosen[i], err = x.chooseFor(ctx, s, filepath.Join(x.dir, fmt.Sprint(i)))
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", s.Product(), err)
+		}
+	}
+	for n, err := range x.added {
+		if err != nil {
+			return nil, fleet.Errorf(fleet.NotFound, "cannot add %s for any host: %v", n, err)
+		}
+	}
+
+	for _, c := range chosen {
+		if err := x.fetch(ctx, c.imitation, c.product, c.wanted, c.optional); err != nil {
+			return nil, fmt.Errorf("%s: %w", c.product, err)
+		}
+	}
+	for _, entries := range x.entries {
+		files = append(files, entries...)
+	}
+	return files, nil
+}
+
+// readOptions rejects options that would have no effect.
+func (x *Export) readOptions() error {
+	var urls, ids []string
+	for _, s := range x.Request.Systems {
+		urls = append(urls, s.URLs()...)
+		for _, repo := range s.Repositories {
+			ids = append(ids, repo.ID)
+		}
+	}
+
+	for _, entry := range slices.Concat(x.Skip, slices.Collect(maps.Keys(x.Mirrors))) {
+		matchesURL := slices.ContainsFunc(urls, func(url string) bool { return snapshot.HasURLPrefix(url, entry) })
+		if !matchesURL && !slices.Contains(ids, entry) {
+			return fleet.Errorf(fleet.Invalid, "no host has the repository %.200s", exportspec.WithoutUser(entry)).
+				WithHint("they have: %s", strings.Join(textlist.Union(urls, ids), ", "))
+		}
+	}
+
+	if len(x.Add) == 0 {
+		return nil
+	}
+	names, err := patchspec.ParseNames(patchspec.Present, x.Add)
+	for _, n := range names {
+		x.added[n] = errors.New("no system has it")
+	}
+	return err
+}
+
+// mirrored returns where to download a repository, and whether the user chose that.
+func (x *Export) mirrored(id, url string) (string, bool) {
+	if to := x.Mirrors[id]; to != "" {
+		return to, true
+	}
+	for _, from := range slices.Backward(slices.Sorted(maps.Keys(x.Mirrors))) { // longer prefixes first
+		if snapshot.HasURLPrefix(url, from) {
+			rest := url[len(strings.TrimRight(from, "/")):]
+			return strings.TrimRight(x.Mirrors[from], "/") + rest, true
+		}
+	}
+	return url, false
+}
+
+func (x *Export) note(format string, args ...any) {
+	if text := fmt.Sprintf(format, args...); !slices.Contains(x.Notes, text) {
+		x.Notes = append(x.Notes, text)
+	}
+}
+
+// unreachable adds the remedies to an error about a repository.
+func unreachable(err error) error {
+	if pkgtool.FailedWith(err, "401  Unauthorized") {
+		err = fmt.Errorf("%w; put the password in /etc/apt/auth.conf.d on this machine, because one in a source's URL is not used", err)
+	}
+	return fleet.Errorf(fleet.Conflict, "cannot download the indexes: %s", exportspec.WithoutUser(err.Error())).
+		WithHint("for a repository that this machine cannot use, add --mirror URL=OTHER_URL, or leave it out with --skip URL")
+}
+
+// choice is the versions to download for a system.
+type choice struct {
+	imitation
+	product          string
+	wanted, optional map[patchspec.Target]bool
+}
+
+// chooseFor scans each kind of host of a system, in an imitation below root.
+func (x *Export) chooseFor(ctx context.Context, s *exportspec.HostSystem, root string) (_ *choice, err error) {
+	var im imitation
+	if len(s.Lists) > 0 {
+		im, err = x.imitateApt(ctx, &s.Sources, root)
+	} else {
+		im, err = x.imitateDnf(ctx, &s.Sources, root)
+	}
+	if err != nil {
+		return nil, err
+	}
+	baselines, err := x.baselines(&s.Sources)
+	if err != nil {
+		return nil, err
+	}
+
+	wanted := map[patchspec.Target]bool{}
+	optional := map[patchspec.Target]bool{} // the installed versions that an undo would restore
+	for i, bitmap := range s.Hosts {
+		x.Progress(fmt.Sprintf("%s: choosing packages for %d of %d kinds of hosts", s.Product(), i+1, len(s.Hosts)))
+		m, err := im.Become(s.PackagesOf(bitmap))
+		if err != nil {
+			return nil, err
+		}
+		f, err := m.Inspect(ctx)
+		if err != nil {
+			return nil, err
+		}
+
+		f.Product = s.Product()
+		if err := x.choose(ctx, im, f, baselines, wanted); err != nil {
+			return nil, err
+		}
+		for _, p := range f.Packages {
+			if x.Undo && len(f.Updates[p.ID()]) > 0 {
+				optional[p.Target] = true
+			}
+		}
+	}
+	return &choice{imitation: im, product: s.Product(), wanted: wanted, optional: optional}, nil
+}
+
+// baselines returns those that the hosts of a system may use.
+func (x *Export) baselines(s *exportspec.Sources) (all []*definition.Baseline, _ error) {
+	system, _ := patchspec.OSRelease(s.Release).System()
+	contents := slices.Clone(x.Request.Baselines)
+	for _, name := range definition.PredefinedBaselines() {
+		content, _ := definition.PredefinedBaseline(name)
+		contents = append(contents, content)
+	}
+
+	for _, content := range contents {
+		b, err := definition.ParseBaseline(content)
+		if err != nil {
+			return nil, fmt.Errorf("a baseline of the request: %w", err)
+		}
+		if b.OperatingSystem == system {
+			all = append(all, b)
+		}
+	}
+	return all, nil
+}
+
+// lookAhead is for how many days an export predicts the choices of a baseline with a delay.
+const lookAhead = 100
+
+// choices returns the sets of versions that a host may install: the newest, and those that each
+// baseline approves today and on later days.
+func choices(f *patchscan.Found, baselines []*definition.Baseline, today time.Time) (all [][]patchspec.Target) {
+	add := func(b *definition.Baseline, only []string, seen patchscan.FirstSeen, day int) {
+		var r patchspec.Report
+		f.Decide(&r, b, only, seen, today.AddDate(0, 0, day))
+
+		var versions []patchspec.Target
+		for _, p := range r.Patches {
+			if p.Wanted {
+				versions = append(versions, p.Target())
+			}
+		}
+		known := slices.ContainsFunc(all, func(other []patchspec.Target) bool { return slices.Equal(other, versions) })
+		if len(versions) > 0 && !known {
+			all = append(all, versions)
+		}
+	}
+
+	add(new(definition.Baseline), []string{"*"}, patchscan.FirstSeen{}, 0)
+	for _, b := range baselines {
+		delay := 0
+		for _, r := range b.Rules {
+			delay = max(delay, r.AfterDays)
+		}
+		seen := patchscan.FirstSeen{} // shared by all days, so that versions without a date age too
+		for day := range min(delay, lookAhead) + 1 {
+			add(b, nil, seen, day)
+		}
+	}
+	return all
+}
+
+// choose adds to wanted what one host may install.
+func (x *Export) choose(
+	ctx context.Context, im imitation, f *patchscan.Found, baselines []*definition.Baseline, wanted map[patchspec.Target]bool,
+) error {
+	try := func(versions []patchspec.Target, names ...patchspec.Named) error {
+		steps, err := im.Closure(ctx, f.Packages, versions, names)
+		for _, s := range steps {
+			if s.To != "" {
+				wanted[s.Target()] = true
+			}
+		}
+		return err
+	}
+
+	// Bisect after a failure, so that one conflict does not hide the dependencies of the rest.
+	var resolve func(versions []patchspec.Target)
+	resolve = func(versions []patchspec.Target) {
+		switch err := try(versions); {
+		case err == nil || ctx.Err() != nil:
+		case len(versions) == 1:
+			x.note("%s: some hosts cannot install %s: %v", f.Product, versions[0].Line(), err)
+		default:
+			resolve(versions[:len(versions)/2])
+			resolve(versions[len(versions)/2:])
+		}
+	}
+
+	resolved := map[patchspec.Target]bool{}
+	for _, versions := range choices(f, baselines, now()) {
+		if slices.ContainsFunc(versions, func(t patchspec.Target) bool { return !resolved[t] }) {
+			resolve(versions)
+		}
+		for _, t := range versions {
+			wanted[t] = true
+			resolved[t] = true
+		}
+	}
+
+	// An added package is an error only if no host can install it.
+	for n, failure := range x.added {
+		installableElsewhere := failure == nil
+		if err := try(nil, n); err == nil || !installableElsewhere {
+			x.added[n] = err
+		} else {
+			x.note("%s: some hosts cannot install %s: %v", f.Product, n, err)
+		}
+	}
+	return context.Cause(ctx)
+}
+
+func now() time.Time { return time.Now().UTC().Truncate(time.Second) }

@@ -1,0 +1,208 @@
+package pkgexport
+
+// Saving the files of an export.
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"fleet/node/lib/rmtree"
+	"fleet/node/spec/exportspec"
+	"fleet/node/spec/fileset"
+	"fleet/node/spec/patchspec"
+	"fleet/node/system/digestfile"
+	"fleet/node/system/pkgtool"
+)
+
+// A download of this many files or bytes is saved before the next one starts.
+const (
+	batchFiles = 25
+	batchBytes = 64 << 20
+)
+
+// downloads tracks the packages of one system during an export.
+type downloads struct {
+	listed map[fileset.File]patchspec.Target // the files that the indexes list
+	absent map[patchspec.Target]int64        // the sizes of the versions to download
+	done   map[patchspec.Target]bool         // the versions that are in the snapshot
+}
+
+// fetch saves the wanted versions, and the optional ones that the indexes list. It also adds the
+// room's packages that they still list, for hosts that the request does not describe.
+func (x *Export) fetch(ctx context.Context, im imitation, product string, wanted, optional map[patchspec.Target]bool) error {
+	all := maps.Clone(optional)
+	maps.Copy(all, wanted)
+	held := map[fileset.File]bool{}
+	for _, h := range x.Request.Have {
+		for _, e := range h.Files {
+			if t, err := patchspec.ParseTarget(strings.TrimPrefix(e.Name, exportspec.PackagePrefix)); err == nil {
+				held[e.File] = true
+				all[t] = true
+			}
+		}
+	}
+	locations, err := im.Locate(ctx, all)
+	if err != nil {
+		return err
+	}
+
+	d := &downloads{
+		listed: map[fileset.File]patchspec.Target{},
+		absent: map[patchspec.Target]int64{},
+		done:   map[patchspec.Target]bool{},
+	}
+	for _, l := range locations {
+		d.listed[l.File] = l.Target
+		needed := wanted[l.Target] || optional[l.Target]
+		available := held[l.File]
+		if needed {
+			available = x.entries[l.File] != nil || x.Has(l.File)
+		}
+
+		if available {
+			x.record(fileset.Entry{Name: exportspec.PackagePrefix + l.Line(), File: l.File})
+			d.done[l.Target] = true
+		} else if needed {
+			d.absent[l.Target] = l.File.Size
+		}
+	}
+
+	// Several repositories can have a version, and one of their files is enough.
+	maps.DeleteFunc(d.absent, func(t patchspec.Target, _ int64) bool { return d.done[t] })
+	if err := x.downloadAll(ctx, im, product, d); err != nil {
+		return err
+	}
+
+	for t := range wanted {
+		if !d.done[t] {
+			return fmt.Errorf("cannot get %s with the SHA-256 that its index lists", t.Line())
+		}
+	}
+	dropped := 0
+	for t := range optional {
+		if !d.done[t] {
+			dropped++
+		}
+	}
+	if dropped > 0 {
+		x.note("%s: the repositories no longer have %d of the installed versions; an undo needs them from an earlier snapshot",
+			product, dropped)
+	}
+	return nil
+}
+
+// downloadAll downloads the absent versions in batches.
+func (x *Export) downloadAll(ctx context.Context, im imitation, product string, d *downloads) error {
+	var total, received int64
+	for _, size := range d.absent {
+		total += size
+	}
+
+	versions := slices.SortedFunc(maps.Keys(d.absent), func(a, b patchspec.Target) int { return strings.Compare(a.Line(), b.Line()) })
+	for count := 0; count < len(versions); {
+		x.Progress(fmt.Sprintf("%s: downloaded %d of %d packages, %d of %d MiB",
+			product, count, len(versions), received>>20, total>>20))
+
+		batch, size := d.nextBatch(versions[count:])
+		if err := x.download(ctx, im, batch, d); err != nil {
+			return err
+		}
+		count += len(batch)
+		received += size
+	}
+	return nil
+}
+
+// nextBatch returns the first of versions, until they reach batchFiles or batchBytes.
+func (d *downloads) nextBatch(versions []patchspec.Target) (batch []patchspec.Target, size int64) {
+	for _, t := range versions {
+		batch = append(batch, t)
+		size += d.absent[t]
+		if len(batch) >= batchFiles || size >= batchBytes {
+			break
+		}
+	}
+	return batch, size
+}
+
+// download gets one batch. It identifies the files by their digests, and ignores any that no index lists.
+func (x *Export) download(ctx context.Context, im imitation, versions []patchspec.Target, d *downloads) error {
+	dir := filepath.Join(x.dir, "download")
+	if err := errors.Join(rmtree.All(dir), os.Mkdir(dir, 0o755)); err != nil {
+		return err
+	}
+
+	failure := im.Download(ctx, versions, dir)
+	for _, path := range pkgtool.MatchingFiles(dir + "/*") { // keep what is complete, also after an error
+		file, err := digestfile.Identify(path)
+		if t, ok := d.listed[file]; err == nil && ok {
+			if err := x.Save(file, path); err != nil {
+				return err
+			}
+			x.record(fileset.Entry{Name: exportspec.PackagePrefix + t.Line(), File: file})
+			d.done[t] = true
+		}
+	}
+
+	if failure != nil {
+		return fmt.Errorf("cannot download packages: %s", exportspec.WithoutUser(failure.Error()))
+	}
+	return nil
+}
+
+func (x *Export) record(e fileset.Entry) {
+	if !slices.ContainsFunc(x.entries[e.File], func(other fileset.Entry) bool { return other.Name == e.Name }) {
+		x.entries[e.File] = append(x.entries[e.File], e)
+	}
+}
+
+// addIndex saves an index file under the name by which hosts ask for it.
+func (x *Export) addIndex(name, path string, compress bool) error {
+	plain, err := digestfile.Identify(path)
+	if err != nil {
+		return err
+	}
+	if earlier, ok := x.indexes[name]; ok {
+		if earlier != plain {
+			return fmt.Errorf("the index %s changed during the download; try again", name)
+		}
+		return nil
+	}
+	x.indexes[name] = plain
+
+	e := fileset.Entry{Name: exportspec.IndexPrefix + fileset.IndexKey(name), File: plain}
+
+	// Reuse a compressed copy that the room already has.
+	for _, held := range x.Request.Have {
+		i := slices.IndexFunc(held.Files, func(h fileset.Entry) bool { return h.Plain != nil && *h.Plain == plain })
+		if i >= 0 && x.Has(held.Files[i].File) {
+			x.record(fileset.Entry{Name: e.Name, File: held.Files[i].File, Plain: &plain})
+			return nil
+		}
+	}
+
+	if compress {
+		packed := filepath.Join(x.dir, "compressed")
+		if err := fileset.Compress(path, packed); err != nil {
+			return err
+		}
+		e.File, err = digestfile.Identify(packed)
+		if err != nil {
+			return err
+		}
+		e.Plain = &plain
+		path = packed
+	}
+
+	x.record(e)
+	if x.Has(e.File) {
+		return nil
+	}
+	return x.Save(e.File, path)
+}

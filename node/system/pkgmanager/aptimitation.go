@@ -1,0 +1,206 @@
+package pkgmanager
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"fleet/node/spec/exportspec"
+	"fleet/node/spec/patchspec"
+	"fleet/node/system/pkgtool"
+)
+
+// AptImitation reads the lists that all systems of an export share. This machine's proxies and
+// credentials apply.
+type AptImitation struct{ *apt }
+
+const dpkgStatus = "/var/lib/dpkg/status"
+
+// aptImitationPaths has the settings below Dir that point into the root of an imitation.
+var aptImitationPaths = map[string]string{
+	"Etc::sourcelist":        "/sources.list",
+	"Etc::sourceparts":       "/empty",
+	"Etc::preferences":       "/preferences",
+	"Etc::preferencesparts":  "/empty",
+	"Etc::trusted":           "/absent.gpg",
+	"Etc::trustedparts":      "/keys",
+	"State::status":          dpkgStatus,
+	"State::extended_states": "/extended_states",
+	"Cache":                  "/cache",
+	"Cache::archives":        "/cache",
+	"Cache::pkgcache":        "/cache/pkgcache.bin",
+	"Cache::srcpkgcache":     "/cache/srcpkgcache.bin",
+	"Log":                    "/cache",
+}
+
+// aptConfig returns the apt.conf of an imitation.
+func aptConfig(s *exportspec.Sources, root, listsDir string) string {
+	// With delayed retries, apt 2.6 can hang if one of two ports of a server refuses connections.
+	config := fmt.Sprintf(`#clear APT::Architectures;
+#clear APT::Update;
+#clear APT::Default-Release;
+APT { Architecture %q; Architectures { "%s"; }; Install-Recommends "true"; Install-Suggests "false"; Get::Always-Include-Phased-Updates "true"; };
+Acquire { GzipIndexes "false"; IndexTargets::deb::Packages::KeepCompressed "false"; Retries "3"; Retries::Delay "false"; Check-Valid-Until "true"; };
+Acquire { AllowInsecureRepositories "false"; AllowWeakRepositories "false"; };
+APT::Sandbox::User "root"; Debug::NoLocking "true";
+`, s.Architectures[0], strings.Join(s.Architectures, `"; "`))
+
+	for key, path := range aptImitationPaths {
+		config += fmt.Sprintf("Dir::%s %q;\n", key, root+path)
+	}
+	config += fmt.Sprintf("Dir::State::lists %q;\n", listsDir)
+
+	// The hosts' settings come last, and so override the defaults above.
+	for key, value := range exportspec.Pick(s.Settings, exportspec.AptSettings) {
+		config += fmt.Sprintf("%s %q;\n", key, value)
+	}
+	return config
+}
+
+// NewAptImitation sets up apt below root. sources is its sources.list, and listsDir is where it
+// stores the package lists.
+func NewAptImitation(s *exportspec.Sources, root, listsDir, sources string) (*AptImitation, error) {
+	files := map[string]string{
+		"/apt.conf":            aptConfig(s, root, listsDir),
+		"/sources.list":        sources,
+		"/preferences":         s.Preferences,
+		dpkgStatus:             "",
+		"/empty/.keep":         "",
+		"/keys/.keep":          "",
+		"/cache/partial/.keep": "",
+	}
+	for i, key := range s.Keys {
+		// apt determines a key's format by its extension.
+		extension := ".gpg"
+		if exportspec.IsArmoredKey(key) {
+			extension = ".asc"
+		}
+		files[fmt.Sprint("/keys/", i, extension)] = string(key)
+	}
+
+	t, err := imitate(s, root, files)
+	if err != nil {
+		return nil, err
+	}
+	m, _, _ := Open(t) //nolint:errcheck // then it is nil
+	a, ok := m.(*apt)
+	if !ok {
+		return nil, errors.New("this machine needs apt to download for " + s.Product())
+	}
+
+	options := []string{"-c", root + "/apt.conf"}
+	t.Options = map[string][]string{
+		"apt-get":    options,
+		"apt-cache":  options,
+		"apt-config": options,
+		"dpkg-query": {"--admindir=" + filepath.Dir(root+dpkgStatus)},
+	}
+	return &AptImitation{a}, os.MkdirAll(listsDir+"/partial", 0o755)
+}
+
+// Become takes on the installed packages of one host.
+func (im *AptImitation) Become(packages []string) (Manager, error) {
+	if err := os.WriteFile(im.Path(dpkgStatus), []byte(strings.Join(packages, "\n")), 0o600); err != nil {
+		return nil, err
+	}
+	return im.apt, pkgtool.RemoveIfExists(im.Path("/cache/pkgcache.bin")) // apt notices a change only by size and second
+}
+
+// Closure returns what installing some versions and some named packages would install.
+func (im *AptImitation) Closure(
+	ctx context.Context, _ []patchspec.Package, versions []patchspec.Target, names []patchspec.Named,
+) ([]patchspec.Step, error) {
+	if len(names) == 0 {
+		return im.Resolve(ctx, InstallRequest{Install: versions, Remove: true})
+	}
+
+	e := &Ensurer{Tools: im.Tools, m: im.apt, apt: im.apt}
+	tx := &transaction{Ensurer: e, action: patchspec.Add, removes: true}
+	for _, n := range names {
+		specs, err := tx.aptVersion(ctx, patchspec.Named{Name: strings.ToLower(n.Name), Version: n.Version}, nil)
+		if err != nil {
+			return nil, err
+		}
+		tx.specs = append(tx.specs, specs...)
+	}
+	return tx.simulate(ctx)
+}
+
+// Locate reads only the lists of this system.
+func (im *AptImitation) Locate(ctx context.Context, wanted map[patchspec.Target]bool) (all []Location, err error) {
+	out, err := im.Read(ctx, "apt-get", "indextargets", "--format", "$(FILENAME)", "Created-By: Packages")
+	for _, path := range slices.Compact(slices.Sorted(strings.Lines(out))) {
+		readErr := readPackages(strings.TrimSpace(path), wanted, func(l Location, _ string) { all = append(all, l) })
+		err = cmp.Or(err, readErr)
+	}
+	return all, err
+}
+
+// Download stores the files of some versions in dir.
+func (im *AptImitation) Download(ctx context.Context, versions []patchspec.Target, dir string) error {
+	if _, err := im.Become(nil); err != nil { // an installed build of a version would hide the repository's
+		return err
+	}
+
+	args := []string{"apt-get", "-q", "-o", "APT::Cmd::Pattern-Only=true", "download", "--"}
+	for _, t := range versions {
+		args = append(args, aptName(t)+"="+t.Version)
+	}
+
+	t := *im.Tools
+	t.WorkDir = dir
+	return t.Do(ctx, args...)
+}
+
+// ImitatedLists is the package lists of an AptImitation.
+type ImitatedLists struct{ targets []aptTarget }
+
+// Lists returns the package lists that apt reads for the imitation's sources.
+func (im *AptImitation) Lists(ctx context.Context) (*ImitatedLists, error) {
+	out, err := im.Read(ctx, "apt-get", "indextargets", "--no-release-info", "Created-By: Packages")
+	if err != nil {
+		return nil, err
+	}
+
+	var targets []aptTarget
+	for stanza := range strings.SplitSeq(out, "\n\n") {
+		targets = append(targets, pkgtool.ParseFields(stanza))
+	}
+	return &ImitatedLists{targets}, nil
+}
+
+// Files returns the paths of a list from url and of its Release files, by their names on the
+// hosts. It reports false if apt has no such list.
+func (all *ImitatedLists) Files(l exportspec.AptList, url string) (map[string]string, bool) {
+	i := slices.IndexFunc(all.targets, func(t aptTarget) bool { return t.isList(l, url) })
+	if i < 0 {
+		return nil, false
+	}
+
+	local := all.targets[i]
+	onHost := aptTarget{"Filename": l.Name, "MetaKey": local["MetaKey"]}
+	paths := map[string]string{l.Name: local["Filename"]}
+	for _, release := range aptReleaseFiles {
+		paths[onHost.prefix()+release] = local.prefix() + release
+	}
+	return paths, true
+}
+
+// isList reports whether t is the download of a host's list from url.
+func (t aptTarget) isList(l exportspec.AptList, url string) bool {
+	samePath := func(a, b string) bool { return strings.Trim(a, "/") == strings.Trim(b, "/") }
+	if !samePath(exportspec.WithoutUser(t["Repo-URI"]), exportspec.WithoutUser(url)) {
+		return false
+	}
+	if !samePath(t["Release"], l.Suite) || t["Component"] != l.Component {
+		return false
+	}
+
+	flat := l.Component == "" // such a repository has one list for all architectures
+	return flat || t["Architecture"] == l.Architecture
+}

@@ -1,0 +1,222 @@
+package pkgmanager
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+
+	"fleet/node/lib/lazyregexp"
+	"fleet/node/lib/pkgversion"
+	"fleet/node/lib/textlist"
+	"fleet/node/spec/patchspec"
+	"fleet/node/system/pkgtool"
+)
+
+// aptInstall keeps configuration files, "automatically installed" marks and unused
+// packages, and fails at once on a lock. It lets solver 3.0 propose to remove manually installed
+// packages, as the classic solver does: the caller decides which removals are allowed.
+var aptInstall = []string{
+	"apt-get", "-y", "-q",
+	"-o", "APT::Get::Mark-Auto=true",
+	"-o", "APT::Get::AutomaticRemove=false",
+	"-o", "DPkg::Lock::Timeout=0",
+	"-o", "Dpkg::Options::=--force-confdef",
+	"-o", "Dpkg::Options::=--force-confold",
+	"-o", "Dpkg::Use-Pty=0",
+	"-o", "APT::Solver::RemoveManual=true",
+}
+
+func aptName(t patchspec.Target) string { return strings.TrimSuffix(t.Name+":"+t.Arch, ":all") }
+
+// get builds the apt-get command line for req and calls the run function with it. Excluded and
+// preferred versions become pins in a temporary preferences file, ahead of the host's own
+// pins.
+func (a *apt) get(ctx context.Context, req InstallRequest, run func(context.Context, ...string) error, options ...string) error {
+	const pin = "Package: %s\nPin: version %s\nPin-Priority: %d\n\n"
+	const never = -1
+	const preferred = 999 // the highest priority that causes no downgrade
+	var pins []byte
+	for _, t := range req.Exclude {
+		pins = fmt.Appendf(pins, pin, aptName(t), t.Version, never)
+	}
+	for _, t := range req.Prefer {
+		pins = fmt.Appendf(pins, pin, aptName(t), t.Version, preferred)
+	}
+
+	own, err := a.config(ctx, "Dir::Etc::preferences/f")
+	if err != nil {
+		return err
+	}
+	file, err := os.CreateTemp("", "fleet-apt-preferences-")
+	if err != nil {
+		return err
+	}
+	defer os.Remove(file.Name())
+	_, err = file.Write(append(pins, pkgtool.ReadSmall(own)...))
+	if err = errors.Join(err, file.Close()); err != nil {
+		return err
+	}
+
+	args := slices.Concat(aptInstall, options, []string{"-o", "Dir::Etc::preferences=" + file.Name()})
+	if !req.Remove {
+		args = append(args, "--no-remove")
+	}
+	if req.Downgrade {
+		args = append(args, "--allow-downgrades")
+	}
+	args = append(args, "install", "--")
+	for _, t := range req.Install {
+		spec := aptName(t) + "=" + t.Version
+		if req.Downgrade {
+			spec = cmp.Or(CachedFile(a.Tools, t), spec)
+		}
+		args = append(args, spec)
+	}
+	return run(ctx, args...)
+}
+
+func (a *apt) Resolve(ctx context.Context, req InstallRequest) ([]patchspec.Step, error) {
+	return a.simulate(ctx, req)
+}
+
+func (a *apt) simulate(ctx context.Context, req InstallRequest, options ...string) ([]patchspec.Step, error) {
+	var out string
+	read := func(ctx context.Context, args ...string) (err error) {
+		out, err = a.Read(ctx, args...)
+		return err
+	}
+	if err := a.get(ctx, req, read, append(options, "-s")...); err != nil {
+		if why := unmet(out, err); why != "" {
+			err = errors.New(why)
+		}
+		return nil, err
+	}
+
+	packages, err := a.Installed(ctx)
+	if err != nil {
+		return nil, err
+	}
+	native, err := a.config(ctx, "APT::Architecture")
+	if err != nil {
+		return nil, err
+	}
+	return parseSimulation(out, native, packages)
+}
+
+// aptStep matches "Inst name:arch [old] (new sources [arch])" and "Remv name:arch [old]".
+var aptStep = lazyregexp.New(`^(?:Inst|Remv|Purg) ([^ :]+)(?::(\S+))?(?: \[(\S+)\])?(?: \((\S+) .*?\[(\S+)\]\))?`)
+
+// parseSimulation reads the output of "apt-get -s".
+func parseSimulation(out, native string, packages []patchspec.Package) (steps []patchspec.Step, err error) {
+	for line := range strings.Lines(out) {
+		m := aptStep.FindStringSubmatch(strings.TrimSpace(line))
+		if m == nil {
+			continue
+		}
+		name, qualifier, from, to, arch := m[1], m[2], m[3], m[4], m[5]
+		installs := strings.HasPrefix(line, "Inst")
+		if installs != (to != "") {
+			return nil, fmt.Errorf("apt-get: unexpected output %.100q", line)
+		}
+		if from == to {
+			continue // a reinstallation changes no version
+		}
+
+		// A removal names the architecture only if it is a foreign one.
+		if !installs {
+			arch = cmp.Or(qualifier, native)
+			if slices.ContainsFunc(packages, func(p patchspec.Package) bool { return p.Name == name && p.Arch == "all" }) {
+				arch = "all"
+			}
+		}
+
+		// apt removes some packages temporarily; the last line about each counts.
+		id := name + "." + arch
+		steps = slices.DeleteFunc(steps, func(s patchspec.Step) bool { return s.Name == id })
+		steps = append(steps, patchspec.NewStep(id, from, to, pkgversion.Deb))
+	}
+	return steps, nil
+}
+
+// unmet extracts the unmet dependencies from the output of a failed apt-get. It returns "" if err
+// has the explanation of solver 3.0, whose output also lists dependencies that could be met.
+func unmet(out string, err error) string {
+	_, text, ok := strings.Cut(out, "The following packages have unmet dependencies:\n")
+	if !ok || pkgtool.FailedWith(err, pkgtool.AptUnsatisfiable) {
+		return ""
+	}
+
+	var all []string
+	for line := range strings.Lines(text) {
+		if line[0] != ' ' {
+			break
+		}
+		all = append(all, textlist.OneSpace(line))
+	}
+	return strings.Join(all, "; ")
+}
+
+func (a *apt) Fetch(ctx context.Context, req InstallRequest) error {
+	return a.get(ctx, req, a.Do, "-d")
+}
+
+func (a *apt) Install(ctx context.Context, req InstallRequest) error {
+	err := a.get(ctx, req, a.Once)
+	if pkgtool.FailedWith(err, "dpkg was interrupted") { // a package that fails to configure can leave dpkg in this state
+		_ = a.configure(ctx) //nolint:errcheck // the next apt call reports any remaining problem
+		err = a.get(ctx, req, a.Once)
+	}
+	return err
+}
+
+func (a *apt) RepairDatabase(ctx context.Context, allow func([]patchspec.Step) error) error {
+	consistent := func() bool {
+		out, err := a.Read(ctx, "dpkg", "--audit")
+		return err == nil && strings.TrimSpace(out) == ""
+	}
+	journal, _ := os.ReadDir(a.Path("/var/lib/dpkg/updates")) //nolint:errcheck // dpkg reports it if it is missing
+	if len(journal) == 0 && consistent() {
+		return nil
+	}
+
+	repair := func(req InstallRequest, option string) error {
+		steps, err := a.simulate(ctx, req, option)
+		if err == nil {
+			err = allow(steps)
+		}
+		if err != nil {
+			return fmt.Errorf("%w (see: apt-get --fix-broken install)", err)
+		}
+		return a.get(ctx, req, a.Do, option)
+	}
+
+	// Try the least invasive repairs first. Their errors matter only if the last one fails too.
+	configureErr := a.configure(ctx)
+	packages, reinstallErr := a.Installed(ctx)
+	var again InstallRequest
+	for _, p := range packages {
+		if p.Broken == patchspec.CutOff {
+			again.Install = append(again.Install, p.Target)
+		}
+	}
+	if len(again.Install) > 0 {
+		reinstallErr = repair(again, "--reinstall")
+	}
+	if consistent() {
+		return nil
+	}
+
+	// This replaces a version that the mirrors no longer have.
+	if err := repair(InstallRequest{}, "-f"); err != nil {
+		return errors.Join(configureErr, reinstallErr, err)
+	}
+	return nil
+}
+
+func (a *apt) configure(ctx context.Context) error {
+	return a.Do(ctx, "dpkg", "--configure", "-a", "--force-confdef", "--force-confold")
+}

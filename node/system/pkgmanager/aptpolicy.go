@@ -1,0 +1,190 @@
+package pkgmanager
+
+import (
+	"cmp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"fleet/node/lib/lazyregexp"
+	"fleet/node/lib/textlist"
+	"fleet/node/spec/patchspec"
+	"fleet/node/system/patchscan"
+)
+
+// policy is what "apt-cache policy" prints for one package.
+type policy struct {
+	name, candidate string
+	versions        []policyVersion
+}
+
+type policyVersion struct {
+	version  string
+	priority int      // after the pins of this package
+	general  int      // the highest priority of its lists
+	phased   bool     // Ubuntu is still rolling it out
+	deferred bool     // phased, and not yet for this host
+	lists    []string // as aptList.description
+}
+
+var (
+	policyVersionLine = lazyregexp.New(`^ (?:\*\*\*|   ) (\S+) (-?\d{1,9})(?: |$)`)
+	policyListLine    = lazyregexp.New(`^ {6,}(-?\d{1,9}) (.+)`)
+)
+
+// parsePolicy reads the output of "apt-cache policy". A line without indentation starts a package.
+func parsePolicy(out string) (all []policy) {
+	for line := range strings.Lines(out) {
+		line = strings.TrimSuffix(line, "\n")
+		if line != "" && line[0] != ' ' {
+			name, _, _ := strings.Cut(line, ":")
+			all = append(all, policy{name: name})
+		}
+		if len(all) == 0 {
+			continue
+		}
+
+		p := &all[len(all)-1]
+		if candidate, ok := strings.CutPrefix(line, "  Candidate: "); ok {
+			p.candidate = candidate
+		} else if m := policyVersionLine.FindStringSubmatch(line); m != nil {
+			priority, _ := strconv.Atoi(m[2]) //nolint:errcheck // the pattern admits only numbers
+			phased := strings.Contains(line, "(phased")
+			p.versions = append(p.versions, policyVersion{version: m[1], priority: priority, phased: phased})
+		} else if m := policyListLine.FindStringSubmatch(line); m != nil && len(p.versions) > 0 {
+			v := &p.versions[len(p.versions)-1]
+			priority, _ := strconv.Atoi(m[1]) //nolint:errcheck // the pattern admits only numbers
+			v.general = max(v.general, priority)
+			v.lists = append(v.lists, textlist.OneSpace(m[2]))
+		}
+	}
+	return all
+}
+
+// aptDefault is the priority of a list without pins.
+const aptDefault = 500
+
+// aptTargetRelease is the highest priority that is not a pin.
+const aptTargetRelease = 990
+
+// dropped reports whether the repositories no longer list a version, so that it is known only
+// from an old index that a peer kept.
+func (v policyVersion) dropped() bool {
+	return len(v.lists) == 1 && strings.Contains(v.lists[0], PeerView+aptOld)
+}
+
+// excludesUpdates reports whether the host's pins exclude the package's updates in the current
+// indexes. The answer is also used for dropped versions, to which apt cannot apply pins by
+// origin or release.
+func (p *policy) excludesUpdates(f *patchscan.Found, installed *patchspec.Package) (excluded bool) {
+	for _, v := range p.versions {
+		if v.dropped() || v.phased || f.Compare(v.version, installed.Version) <= 0 {
+			continue
+		}
+		if v.priority >= aptDefault {
+			return false
+		}
+		if v.priority < v.general {
+			excluded = true
+		}
+	}
+	return excluded
+}
+
+// offer adds the updates and fixes of a package. Versions that apt would not take are
+// listed as pinned, except those of lists that the host uses only on request, such as
+// backports. Like apt-get upgrade, it leaves out a deferred version unless that has a security fix.
+func (p *policy) offer(f *patchscan.Found, installed *patchspec.Package, lists map[string]*aptList) {
+	id := installed.ID()
+	var candidate policyVersion
+	if i := slices.IndexFunc(p.versions, func(v policyVersion) bool { return v.version == p.candidate }); i >= 0 {
+		candidate = p.versions[i]
+	}
+
+	for _, v := range p.versions {
+		u := patchscan.Update{Target: patchspec.Target{Name: installed.Name, Arch: installed.Arch, Version: v.version}}
+		pinned := p.pinnedOut(f, installed, v, candidate)
+		if pinned {
+			u.Hold = patchspec.PinnedReason
+		}
+
+		var secure *aptList
+		for _, name := range v.lists {
+			list := lists[name]
+			if list == nil {
+				continue
+			}
+			u.Sources = append(u.Sources, &list.Source)
+			list.packages[id] = true
+
+			// The security suite of another release counts only if apt would install from it.
+			applies := !list.foreign || !pinned
+			if list.security && applies {
+				secure = cmp.Or(secure, list)
+			}
+		}
+		if secure != nil {
+			x := patchscan.Fix{
+				Name:           installed.Name,
+				Version:        v.version,
+				Classification: patchspec.SecurityClass,
+				Origin:         secure.Origin,
+			}
+			f.Fixes[id] = append(f.Fixes[id], x)
+		}
+
+		if f.Compare(v.version, installed.Version) <= 0 {
+			continue
+		}
+		inRegularList := !v.phased && v.general >= max(candidate.general, aptDefault)
+		switch {
+		case v.deferred && !pinned && !p.hasSecurityFix(f, installed.Version, v.version, lists):
+			f.OnRequest = append(f.OnRequest, u)
+			f.Deferred = append(f.Deferred, id)
+		case !pinned || secure != nil || inRegularList:
+			f.Updates[id] = append(f.Updates[id], u)
+		default:
+			if v.requestable(candidate) {
+				u.Hold = ""
+			}
+			f.OnRequest = append(f.OnRequest, u)
+		}
+	}
+}
+
+// pinnedOut reports whether the host's priorities keep apt from taking a version.
+func (p *policy) pinnedOut(f *patchscan.Found, installed *patchspec.Package, v, candidate policyVersion) bool {
+	if candidate.version == "" || f.Compare(v.version, candidate.version) > 0 {
+		return true
+	}
+	if v.priority < min(candidate.priority, aptDefault) {
+		return true
+	}
+	return v.dropped() && p.excludesUpdates(f, installed)
+}
+
+// requestable reports whether installing v instead of the candidate overrides no pin.
+func (v policyVersion) requestable(candidate policyVersion) bool {
+	if candidate.priority > min(candidate.general, aptTargetRelease) {
+		return false // a pin selects the candidate
+	}
+	if v.phased && v.priority > 0 {
+		return true // phasing can lower the priority without a pin
+	}
+	return v.priority >= v.general
+}
+
+// hasSecurityFix reports whether a security list has a version in the range (after, upTo].
+func (p *policy) hasSecurityFix(f *patchscan.Found, after, upTo string, lists map[string]*aptList) bool {
+	for _, v := range p.versions {
+		if f.Compare(v.version, after) <= 0 || f.Compare(v.version, upTo) > 0 {
+			continue
+		}
+		for _, name := range v.lists {
+			if list := lists[name]; list != nil && list.security {
+				return true
+			}
+		}
+	}
+	return false
+}

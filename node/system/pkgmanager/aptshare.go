@@ -1,0 +1,384 @@
+package pkgmanager
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/mail"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
+	"fleet/node/lib/rmtree"
+	"fleet/node/spec/exportspec"
+	"fleet/node/spec/fileset"
+	"fleet/node/spec/patchspec"
+	"fleet/node/system/pkgtool"
+)
+
+// aptSharer has apt verify a peer's files as local copies of the host's sources. The lists
+// that apt accepts then get their original names, so that pins and filters apply as usual.
+type aptSharer struct {
+	*apt
+	dir string
+}
+
+// aptOld lists the versions that were taken from earlier indexes.
+const aptOld = "/old/Packages"
+
+var aptReleaseFiles = []string{"InRelease", "Release", "Release.gpg"}
+
+func newAptSharer(a *apt, dir string) *aptSharer {
+	options := []string{
+		"-o", "Dir::State::lists=" + dir + "/lists",
+		"-o", "Dir::Cache=" + dir,
+		"-o", "Dir::Cache::archives=" + dir + "/archives",
+	}
+	a.Options = map[string][]string{"apt-get": options, "apt-cache": options}
+	return &aptSharer{a, dir}
+}
+
+func (s *aptSharer) View() Manager {
+	if _, err := os.Stat(s.dir + aptOld); err == nil {
+		s.addOptions("-o", "APT::Sources::With::fleet="+s.dir+aptOld)
+	}
+	return s.apt
+}
+
+func (s *aptSharer) ViewTools() *pkgtool.Tools { return s.Tools }
+
+func (s *aptSharer) addOptions(options ...string) {
+	for program, have := range s.Options {
+		s.Options[program] = slices.Concat(have, options)
+	}
+}
+
+// aptTarget is a stanza of "apt-get indextargets".
+type aptTarget map[string]string
+
+// prefix is the path of the target's Release files, without their names.
+func (t aptTarget) prefix() string {
+	name := strings.NewReplacer("_", "%5f", "/", "_").Replace(t["MetaKey"])
+	return strings.TrimSuffix(t["Filename"], name)
+}
+
+// targets lists the package lists of the sources. It configures apt to download nothing
+// else, to store them uncompressed, to insist on signatures and to run no update hooks.
+func (s *aptSharer) targets(ctx context.Context) (lists []aptTarget, err error) {
+	err = errors.Join(os.MkdirAll(s.dir+"/lists/partial", 0o755), os.MkdirAll(s.dir+"/archives/partial", 0o755))
+	if err != nil {
+		return nil, err
+	}
+	out, err := s.Read(ctx, "apt-get", "indextargets", "--no-release-info")
+	if err != nil {
+		return nil, err
+	}
+
+	config := `#clear APT::Update;
+Acquire { GzipIndexes false; IndexTargets::deb::Packages::KeepCompressed false; AllowInsecureRepositories false; AllowWeakRepositories false; };
+`
+	for stanza := range strings.SplitSeq(out, "\n\n") {
+		switch t := pkgtool.ParseFields(stanza); t["Created-By"] {
+		case "":
+		case "Packages":
+			if !s.Snapshot.Skips("", exportspec.WithoutUser(t["Repo-URI"])) {
+				lists = append(lists, t)
+			}
+		default:
+			config += fmt.Sprintf("Acquire::IndexTargets::%s::%s::DefaultEnabled false;\n", t["Target-Of"], t["Created-By"])
+		}
+	}
+	return lists, os.WriteFile(s.dir+"/apt.conf", []byte(config), 0o644)
+}
+
+// update must be called after targets.
+func (s *aptSharer) update(ctx context.Context) error {
+	s.addOptions("-c", s.dir+"/apt.conf")
+	return s.UpdateLists(ctx)
+}
+
+func (s *aptSharer) Refresh(ctx context.Context) (map[string]string, error) {
+	if _, err := s.targets(ctx); err != nil {
+		return nil, err
+	}
+	err := s.update(ctx)
+	if pkgtool.FailedWith(err, "changed its '") { // apt's usual fix would update only the host's own lists
+		return nil, fmt.Errorf("to accept this change, remove %s: %w", SharedIndexes, errors.Unwrap(err))
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	paths := map[string]string{}
+	for _, path := range pkgtool.MatchingFiles(s.dir + "/lists/*_*") {
+		paths[filepath.Base(path)] = path
+	}
+	return paths, nil
+}
+
+func (s *aptSharer) Download(ctx context.Context, pkg, dir string) error {
+	t, err := patchspec.ParseTarget(pkg)
+	if err != nil {
+		return err
+	}
+	s.WorkDir = dir
+	return s.Do(ctx, "apt-get", "-q", "-o", "APT::Cmd::Pattern-Only=true", "download", "--", aptName(t)+"="+t.Version)
+}
+
+var (
+	aptScheme   = lazyregexp.New(`(?m)([\s\]"]|^(?i:URIs):)(?:[a-z]+\+)?(?:[a-z0-9]+:/{2,}|(?:file|copy):/)(?:[^\s/]*@)?`)
+	aptInsecure = lazyregexp.New(`(?i)\b(?:trusted|allow-insecure|allow-weak|allow-downgrade-to-insecure|by-hash)\s*[=:]`)
+)
+
+// localSources points the entries of a sources file into a directory, and disables the
+// options that would accept an unsigned index.
+func localSources(text, dir string) string {
+	text = aptScheme.ReplaceAllString(text, "${1}copy:"+dir+"/")
+	return aptInsecure.ReplaceAllString(text, "ignored-$0")
+}
+
+// withoutSkipped returns the entries of a sources file, except those that the snapshot leaves out.
+func (s *aptSharer) withoutSkipped(file string) string {
+	skipped := func(entry string) bool {
+		entry = commentLine.ReplaceAllString(entry+"\n", "")
+		for word := range strings.FieldsSeq(entry) {
+			uri := strings.Replace(exportspec.WithoutUser(word), "file:///", "file:/", 1)
+			if s.Snapshot.Skips("", uri) {
+				return true
+			}
+		}
+		return false
+	}
+
+	separator := entrySeparator(file)
+	entries := strings.Split(string(pkgtool.ReadSmall(file)), separator)
+	return strings.Join(slices.DeleteFunc(entries, skipped), separator)
+}
+
+// verifier returns an apt whose sources are local copies of those of some targets.
+func (s *aptSharer) verifier(targets []aptTarget) (*aptSharer, error) {
+	t := *s.Tools
+	v := newAptSharer(&apt{Tools: &t}, s.dir+"/verify")
+	v.addOptions(
+		"-o", "Dir::Etc::sourcelist=/dev/null",
+		"-o", "Dir::Etc::sourceparts="+v.dir+"/sources",
+		"-o", "Acquire::By-Hash=no",
+		"-o", "Dir::Cache::pkgcache=",
+		"-o", "Dir::Cache::srcpkgcache=",
+	)
+
+	err := errors.Join(rmtree.All(v.dir), os.MkdirAll(v.dir+"/sources", 0o755))
+	for _, target := range targets {
+		file, _, _ := strings.Cut(target["Sourcesentry"], ":")
+		name := v.dir + "/sources/" + fleet.Sum([]byte(file)).String() + filepath.Ext(file)
+		sources := localSources(s.withoutSkipped(file), v.dir+"/mirror")
+		err = errors.Join(err, os.WriteFile(name, []byte(sources), 0o600))
+	}
+	return v, err
+}
+
+// verify has apt verify a peer's index files, and calls keep for each accepted file with its
+// name in the host's lists directory. If old is set, the indexes may have expired, and may
+// lack sources that were added since.
+func (s *aptSharer) verify(ctx context.Context, get IndexGetter, old bool, keep func(name, path string) error) error {
+	own, err := s.targets(ctx)
+	if err != nil {
+		return err
+	}
+	v, err := s.verifier(own)
+	if err != nil {
+		return err
+	}
+	defer rmtree.All(v.dir) //nolint:errcheck // the next refresh removes it
+	copies, err := v.targets(ctx)
+	if err != nil {
+		return err
+	}
+
+	paths := map[string]string{}
+	for _, t := range own {
+		// apt names a list after its URL, so the copy's name ends with the original's.
+		suffix := "_verify_mirror_" + strings.TrimPrefix(filepath.Base(t["Filename"]), "_")
+		i := slices.IndexFunc(copies, func(c aptTarget) bool { return strings.HasSuffix(c["Filename"], suffix) })
+		if i < 0 {
+			return fmt.Errorf("the source at %s cannot be read from a peer", t["Sourcesentry"])
+		}
+
+		found, err := placeList(get, t, copies[i], paths)
+		if err != nil {
+			return err
+		}
+		if !found && !old {
+			return notOnPeer(s.Tools, "at "+t["Sourcesentry"])
+		}
+	}
+
+	if old {
+		v.addOptions("-o", "Acquire::Check-Valid-Until=false")
+	} else if s.Snapshot != nil { // checkAge compares the expiry with the time of the snapshot, which has its own limit
+		const twentyYears = 20 * 365 * 24 * 60 * 60
+		v.addOptions("-o", fmt.Sprint("Acquire::Min-ValidTime=", twentyYears))
+	}
+	if err = v.update(ctx); err != nil {
+		err = fmt.Errorf("its indexes failed verification: %s", strings.ReplaceAll(err.Error(), "copy:"+v.dir+"/mirror/", ""))
+	}
+
+	// This also follows a failed update, because the lists that apt did accept are kept.
+	if wrongSuite := s.checkSuites(ctx, copies); wrongSuite != nil {
+		return errors.Join(err, wrongSuite)
+	}
+
+	for name, path := range paths {
+		if _, statErr := os.Stat(path); statErr == nil {
+			err = errors.Join(err, keep(name, path))
+		}
+	}
+	return err
+}
+
+// placeList puts the files of a target where its local copy reads them, and adds to paths
+// where apt will store them. It reports whether the peer has the target's Release.
+func placeList(get IndexGetter, own, local aptTarget, paths map[string]string) (found bool, err error) {
+	list, err := url.PathUnescape(strings.TrimPrefix(local["URI"], "copy:"))
+	if err != nil {
+		return false, err
+	}
+
+	for _, release := range aptReleaseFiles {
+		name := filepath.Base(own.prefix() + release)
+		ok, err := get(name, strings.TrimSuffix(list, local["MetaKey"])+release)
+		if err != nil {
+			return false, err
+		}
+		found = found || ok
+		paths[name] = local.prefix() + release
+	}
+
+	name := filepath.Base(own["Filename"])
+	paths[name] = local["Filename"]
+	_, err = get(name, list) // leave it to apt to decide whether a missing list is an error
+	return found, err
+}
+
+func (s *aptSharer) ImportCurrent(ctx context.Context, get IndexGetter) (map[string]time.Time, error) {
+	newAptSharer(s.apt, s.dir) // reset apt's options, to drop the old versions of the previous import
+	dates := map[string]time.Time{}
+	err := s.verify(ctx, get, false, func(name, path string) error {
+		if suite, ok := strings.CutSuffix(name, "Release"); ok {
+			dates[strings.TrimSuffix(suite, "In")] = releaseDate(string(pkgtool.ReadSmall(path)))
+		}
+		return pkgtool.Link(path, s.dir+"/lists/"+name)
+	})
+	return dates, err
+}
+
+// releaseFields returns the fields in the signed part of a Release file. Anyone can add more as
+// headers of the signature's armor.
+func releaseFields(text string) map[string]string {
+	text, _, _ = strings.Cut(text, "\n-----BEGIN PGP SIGNATURE")
+
+	// The headers of the message's own armor end at a blank line. The signature covers neither
+	// the white space in that line, nor a "- " before any later one.
+	inHeaders := strings.Contains(text, "-----BEGIN PGP SIGNED MESSAGE")
+	var signed strings.Builder
+	for line := range strings.Lines(text) {
+		if inHeaders {
+			inHeaders = strings.TrimSpace(line) != ""
+			continue
+		}
+		signed.WriteString(strings.TrimPrefix(line, "- "))
+	}
+	return pkgtool.ParseFields(signed.String())
+}
+
+// releaseDate reads the date in the signed part of a Release file; it is zero if there is none.
+func releaseDate(text string) time.Time {
+	date, _ := mail.ParseDate(releaseFields(text)["Date"]) //nolint:errcheck // zero is older than any known date
+	return date
+}
+
+func (s *aptSharer) ImportOld(ctx context.Context, get IndexGetter, wanted map[patchspec.Target]bool) error {
+	list := pkgtool.ReadSmall(s.dir + aptOld)
+	err := s.verify(ctx, get, true, func(name, path string) error {
+		if !strings.HasSuffix(name, "_Packages") {
+			return nil
+		}
+		return readPackages(path, wanted, func(_ Location, stanza string) { list = append(list, stanza+"\n"...) })
+	})
+
+	// Keep the versions from the accepted lists, even if apt rejected others.
+	mkdirErr := os.MkdirAll(filepath.Dir(s.dir+aptOld), 0o755)
+	writeErr := os.WriteFile(s.dir+aptOld, list, 0o644)
+	s.View() // adds the file to apt's options
+	return errors.Join(err, mkdirErr, writeErr)
+}
+
+// Locate returns paths in apt's archive. apt compares only the size of what it finds there,
+// so nothing may be stored at them before its digest is checked.
+func (s *aptSharer) Locate(_ context.Context, wanted map[patchspec.Target]bool) (all []Location, err error) {
+	lists := slices.Concat(pkgtool.MatchingFiles(s.dir+"/lists/*_Packages"), pkgtool.MatchingFiles(s.dir+aptOld))
+	for _, path := range lists {
+		readErr := readPackages(path, wanted, func(l Location, _ string) {
+			l.Path = s.dir + "/archives/" + l.Path
+			all = append(all, l)
+		})
+		err = cmp.Or(err, readErr)
+	}
+	return all, err
+}
+
+// Check is a no-op for apt, because the package's digest comes from a signed index.
+func (*aptSharer) Check(context.Context, Location) error { return nil }
+
+func readPackages(path string, wanted map[patchspec.Target]bool, each func(l Location, stanza string)) error {
+	if len(wanted) == 0 {
+		return nil
+	}
+	file, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	return errors.Join(parsePackages(file, wanted, each), file.Close())
+}
+
+// parsePackages finds versions in a Packages file. The paths are apt's names for the files.
+func parsePackages(r io.Reader, wanted map[patchspec.Target]bool, each func(l Location, stanza string)) error {
+	// The extra blank line ends the last stanza.
+	lines := bufio.NewScanner(io.MultiReader(r, strings.NewReader("\n\n")))
+	lines.Buffer(nil, maxElement)
+
+	var stanza []byte
+	for lines.Scan() {
+		if len(lines.Bytes()) > 0 {
+			stanza = append(stanza, lines.Bytes()...)
+			stanza = append(stanza, '\n')
+			if len(stanza) > maxElement {
+				return bufio.ErrTooLong
+			}
+			continue
+		}
+
+		v := pkgtool.ParseFields(string(stanza))
+		t := patchspec.Target{Name: v["Package"], Arch: v["Architecture"], Version: v["Version"]}
+		if wanted[t] {
+			size, sizeErr := strconv.ParseInt(v["Size"], 10, 64)
+			_, nameErr := patchspec.ParseTarget(t.Line()) // it becomes a file name
+			if sizeErr != nil || nameErr != nil {
+				return unparsed("a package list", string(stanza))
+			}
+			file := fileset.File{SHA256: v["SHA256"], Size: size}
+			each(Location{Target: t, File: file, Path: debFile(t)}, string(stanza))
+		}
+		stanza = stanza[:0]
+	}
+	return lines.Err()
+}

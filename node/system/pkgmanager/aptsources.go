@@ -1,0 +1,173 @@
+package pkgmanager
+
+import (
+	"context"
+	"fmt"
+	"net/mail"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/lib/lazyregexp"
+	"fleet/node/system/patchscan"
+	"fleet/node/system/pkgtool"
+)
+
+// aptList is one downloaded package list.
+type aptList struct {
+	patchscan.Source
+	description string          // as "apt-cache policy" prints it
+	security    bool            // it has only security fixes
+	foreign     bool            // it is for another release of the distribution
+	prefix      string          // path of its Release file, without "Release" or "InRelease"
+	entry       string          // "file:number" that configures it
+	suite       string          // as in the source entry
+	packages    map[string]bool // installed packages of which this list has any version
+}
+
+// config reads one setting of apt.
+func (a *apt) config(ctx context.Context, key string) (string, error) {
+	out, err := a.Read(ctx, "apt-config", "shell", "V", key)
+	quoted := strings.TrimPrefix(strings.TrimSpace(out), "V=")
+	return strings.Trim(quoted, "'"), err
+}
+
+// addSources adds the host's package lists to f, once their packages are known.
+func (a *apt) addSources(ctx context.Context, f *patchscan.Found, all []*aptList) error {
+	check, err := a.config(ctx, "Acquire::Check-Valid-Until/b")
+	if err != nil || len(all) == 0 {
+		return err
+	}
+
+	// If the distribution's security suite is configured, updates from other suites can be
+	// classified as non-security. Assume that the largest list is the distribution's.
+	distribution := slices.MaxFunc(all, func(a, b *aptList) int { return len(a.packages) - len(b.packages) })
+	secure := slices.ContainsFunc(all, distribution.securedBy)
+
+	// A snapshot has an age limit of its own, so its Release files are judged as of its creation.
+	at := time.Now()
+	if a.Snapshot != nil {
+		at = a.Snapshot.Created
+	}
+
+	expires := check != "false"
+	checked := map[string]bool{} // the lists of a suite share one Release file
+	for _, l := range all {
+		l.Classifies = secure
+		f.Sources = append(f.Sources, &l.Source)
+		if !checked[l.prefix] {
+			checked[l.prefix] = true
+			hasFixes := l.security || !secure
+			l.checkAge(f, at, expires, hasFixes)
+		}
+	}
+	return nil
+}
+
+// securedBy reports whether other is the security suite for l, as opposed to that of a
+// third-party vendor. Mirrors rename suites and origins, so any one of the heuristics is
+// enough.
+func (l *aptList) securedBy(other *aptList) bool {
+	if !other.security || other.foreign {
+		return false
+	}
+
+	shared := 0
+	for id := range other.packages {
+		if l.packages[id] {
+			shared++
+		}
+	}
+
+	sameOrigin := l.Origin != "" && l.Origin == other.Origin
+	mostlyShared := 2*shared > len(other.packages)
+	return sameOrigin || mostlyShared || other.suite == l.suite+"-security"
+}
+
+// oldSource is the age at which a source of security fixes is reported as outdated.
+const oldSource = 30 * 24 * time.Hour
+
+// checkAge reports an expired Release. apt checks that only when the file has changed,
+// which on an abandoned mirror it never does.
+func (l *aptList) checkAge(f *patchscan.Found, at time.Time, expires, hasFixes bool) {
+	content := pkgtool.ReadSmall(l.prefix + "InRelease")
+	if len(content) == 0 {
+		content = pkgtool.ReadSmall(l.prefix + "Release")
+	}
+	release := releaseFields(string(content))
+
+	if until, err := mail.ParseDate(release["Valid-Until"]); err == nil && at.After(until) {
+		text := fmt.Sprintf("the Release file of %s expired on %s", l.Names[0], until.UTC().Format(time.DateOnly))
+		if expires && !l.snapshot() {
+			f.Problems = append(f.Problems, text+"; update the mirror, or set check-valid-until=no on the source if it is a snapshot")
+		} else {
+			f.Notes = append(f.Notes, text+"; the host is configured to accept that")
+		}
+		return
+	}
+
+	date, err := mail.ParseDate(release["Date"])
+	if err == nil && hasFixes && at.Sub(date) > oldSource {
+		day := date.UTC().Format(time.DateOnly)
+		f.Notes = append(f.Notes, fmt.Sprintf("%s was last published on %s; later fixes are not known", l.Names[0], day))
+	}
+}
+
+var ownExpiry = lazyregexp.New(`(?im)^[^#\n]*(check-valid-until[=:] *(no|false)|valid-until-min)`)
+
+// snapshot reports whether the list's entry overrides the expiry of its Release.
+func (l *aptList) snapshot() bool {
+	file, _, _ := strings.Cut(l.entry, ":")
+	uri := l.Names[len(l.Names)-1]
+	_, location, _ := strings.Cut(uri, ":")
+
+	entries := strings.Split(string(pkgtool.ReadSmall(file)), entrySeparator(file))
+	return slices.ContainsFunc(entries, func(entry string) bool {
+		return strings.Contains(entry, strings.Trim(location, "/")) && ownExpiry.MatchString(entry)
+	})
+}
+
+func entrySeparator(sourcesFile string) string {
+	if strings.HasSuffix(sourcesFile, ".sources") {
+		return "\n\n"
+	}
+	return "\n"
+}
+
+// parseLists reads the output of "apt-get indextargets".
+func parseLists(out, codename string) (all []*aptList) {
+	for stanza := range strings.SplitSeq(out, "\n\n") {
+		v := pkgtool.ParseFields(stanza)
+		words := strings.Fields(v["Description"]) // URI without credentials, suite/component, ...
+		if len(words) < 2 {
+			continue
+		}
+		uri, component := words[0], words[1]
+
+		l := &aptList{
+			Source:      patchscan.Source{Origin: v["Origin"], Names: []string{component, v["Release"], uri}},
+			description: strings.Join(words, " "),
+			entry:       v["Sourcesentry"],
+			suite:       v["Release"],
+			packages:    map[string]bool{},
+		}
+		if v["Component"] == "" { // a flat repository is just "./"
+			l.Names = slices.Insert(l.Names, 0, uri)
+		}
+		if i := strings.LastIndex(v["Filename"], strings.ReplaceAll(v["MetaKey"], "/", "_")); i >= 0 {
+			l.prefix = v["Filename"][:i]
+		}
+
+		for _, key := range []string{"Suite", "Codename", "Label"} {
+			if strings.HasSuffix(strings.ToLower(v[key]), "-security") {
+				l.security = true
+			}
+		}
+
+		official := l.Origin == "Debian" || l.Origin == "Ubuntu"
+		codenamesKnown := codename != "" && v["Codename"] != ""
+		l.foreign = official && codenamesKnown && !strings.HasPrefix(v["Codename"], codename)
+		all = append(all, l)
+	}
+	return all
+}

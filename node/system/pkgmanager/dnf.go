@@ -1,0 +1,359 @@
+package pkgmanager
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+
+	"fleet/node/lib/pkgversion"
+	"fleet/node/lib/rmtree"
+	"fleet/node/lib/textlist"
+	"fleet/node/spec/patchspec"
+	"fleet/node/system/patchscan"
+	"fleet/node/system/pkgtool"
+)
+
+// dnf drives dnf 4 and dnf5.
+type dnf struct {
+	*pkgtool.Tools
+	five   bool
+	amazon bool     // repositories are locked to the installed release by default
+	ids    []string // IDs of the enabled repositories, once known
+	cache  string   // replaces dnfCache
+}
+
+const (
+	// dnfCache is separate from the host's cache, which a timer refreshes at any time,
+	// possibly for another release, and which may be in zchunk format.
+	dnfCache = "/var/cache/fleet/dnf"
+
+	// noLatest exists in the cache if the last refresh found no release "latest" on the mirror.
+	noLatest = "/no-latest"
+
+	// dnfFormat starts each package with "|", because its obsoletes take several lines.
+	dnfFormat = "|%{name} %{arch} %{epoch}:%{version}-%{release} %{repoid}\n%{obsoletes}\n"
+
+	dnfDefaultPriority = 99
+	dnfExitUpdates     = 100 // exit code of check-update if there are updates
+)
+
+func (d *dnf) cacheDir() string { return d.Path(cmp.Or(d.cache, dnfCache)) }
+
+// variable returns the value that the host has configured for a dnf variable, or "".
+func (d *dnf) variable(name string) string {
+	if value := pkgtool.ReadLine(d.Path("/etc/dnf/vars/" + name)); value != "" {
+		return value
+	}
+	return pkgtool.ReadLine(d.Path("/etc/yum/vars/" + name))
+}
+
+// ownRelease returns why an Amazon Linux host is not compared with the latest release, or "".
+func (d *dnf) ownRelease() string {
+	if pin := d.variable("releasever"); pin != "" && pin != "latest" {
+		return "releasever is pinned to " + pin
+	}
+	return pkgtool.ReadLine(d.cacheDir() + noLatest)
+}
+
+func (d *dnf) command(args ...string) []string {
+	base := []string{"dnf", "--color=never", "--setopt=exit_on_lock=True", "--setopt=*.metadata_expire=-1"}
+	if d.five {
+		base = []string{"dnf5", "--setopt=system_cachedir=" + d.cacheDir(), "--setopt=optional_metadata_types=updateinfo"}
+	}
+	if d.amazon && d.ownRelease() == "" {
+		base = append(base, "--releasever=latest")
+	}
+	base = append(base, "--setopt=cachedir="+d.cacheDir(), "--setopt=zchunk=False", "--setopt=*.skip_if_unavailable=False")
+	return slices.Concat(base, args)
+}
+
+// query runs dnf without downloading anything.
+func (d *dnf) query(ctx context.Context, args ...string) (string, error) {
+	return d.Read(ctx, d.command(append([]string{"-q", "-C"}, args...)...)...)
+}
+
+// repoquery lists builds. excludes is whether the host's excludes apply.
+func (d *dnf) repoquery(ctx context.Context, excludes bool, args ...string) ([]build, error) {
+	args = append([]string{"repoquery", "--queryformat=" + dnfFormat}, args...)
+	switch {
+	case excludes:
+	case d.five:
+		args = slices.Insert(args, 0, "--setopt=disable_excludes=*")
+	default:
+		args = slices.Insert(args, 0, "--disableexcludes=all", "--disableplugin=versionlock")
+	}
+
+	out, err := d.query(ctx, args...)
+	if err != nil {
+		return nil, err
+	}
+	return parseRepoquery(out)
+}
+
+// cached lists the repomd.xml files of a repository: one for every URL that it has had.
+func (d *dnf) cached(id string) []string {
+	return pkgtool.MatchingFiles(d.cacheDir() + "/" + id + "-" + strings.Repeat("[0-9a-f]", 16) + "/repodata/repomd.xml")
+}
+
+func (d *dnf) listRepos(ctx context.Context) error {
+	if d.ids != nil {
+		return nil
+	}
+	out, err := d.query(ctx, "repolist")
+	if err != nil {
+		return err
+	}
+	d.ids, err = parseRepolist(out)
+	return err
+}
+
+func (d *dnf) UpdateLists(ctx context.Context) error {
+	download := func() error { return d.Do(ctx, d.command("-y", "--refresh", "makecache")...) }
+	d.ids = nil
+	removeErr := rmtree.All(d.cacheDir() + noLatest)
+	if err := errors.Join(removeErr, d.listRepos(ctx)); err != nil {
+		return err
+	}
+	if len(d.ids) == 0 {
+		return nil
+	}
+
+	// Fall back to the installed release only if the mirror definitely has no release "latest".
+	// Doing so during an outage would hide the updates of later releases.
+	err := download()
+	notFound := pkgtool.FailedWith(err, "Status code: 404", "Status code: 403", "Curl error (37)")
+	if notFound && d.amazon && d.ownRelease() == "" {
+		err = os.WriteFile(d.cacheDir()+noLatest, []byte(`the mirror has no release "latest"`), 0o600)
+		if err == nil {
+			err = download()
+		}
+	}
+	if err != nil {
+		return err
+	}
+
+	// If a repository has several cache directories, delete all: dnf does not show which is current.
+	moved := false
+	for _, id := range d.ids {
+		if paths := d.cached(id); len(paths) > 1 {
+			moved = true
+			for _, path := range paths {
+				dir := filepath.Dir(filepath.Dir(path))
+				err = errors.Join(err, rmtree.All(dir))
+			}
+		}
+	}
+	if err != nil || !moved {
+		return err
+	}
+	return download()
+}
+
+func (d *dnf) catalog(ctx context.Context) (c *catalog, err error) {
+	c = &catalog{repos: map[string]*rpmRepo{}}
+	if err := d.listRepos(ctx); err != nil || len(d.ids) == 0 {
+		return c, err
+	}
+	if why := d.ownRelease(); d.amazon && why != "" {
+		c.notes = append(c.notes, "later Amazon Linux releases are not assessed, because "+why)
+	}
+
+	config := pkgtool.ReadSections(d.Path("/etc/yum.repos.d/*.repo"))
+	for _, id := range d.ids {
+		paths := d.cached(id)
+		if len(paths) != 1 {
+			return nil, fmt.Errorf("repository %s has no current metadata; scan again, and if that does not help, repair or disable it", id)
+		}
+		priority, err := strconv.Atoi(config[[2]string{id, "priority"}])
+		if err != nil {
+			priority = dnfDefaultPriority
+		}
+		c.repos[id] = &rpmRepo{Source: patchscan.Source{Names: []string{id}}, repomd: paths[0], priority: priority}
+	}
+
+	c.builds, err = d.repoquery(ctx, false)
+	return c, err
+}
+
+// holds implements frontend by combining two dnf queries. repoquery applies excludes to every
+// version, but ignores version locks and priorities. check-update applies all three, but lists
+// only the newest version.
+func (d *dnf) holds(ctx context.Context, c *catalog) (func(*patchspec.Package, *build) string, error) {
+	builds, err := d.repoquery(ctx, true)
+	if err != nil {
+		return nil, err
+	}
+	included := buildSet(builds)
+
+	newest, err := d.proposedUpdates(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	return func(_ *patchspec.Package, b *build) string {
+		if !included(b) {
+			return patchspec.HeldReason
+		}
+		if c.outranked(b, included) && !slices.Contains(newest[b.Name], b.Target) {
+			return patchspec.PinnedReason
+		}
+
+		// Unless a version lock applies, dnf proposes this version or a later one.
+		reaches := func(t patchspec.Target) bool {
+			return t.SamePackage(b.Target) && pkgversion.RPM(t.Version, b.Version) >= 0
+		}
+		if d.Foreign || slices.ContainsFunc(newest[b.Name], reaches) {
+			return ""
+		}
+		return patchspec.HeldReason
+	}, nil
+}
+
+// proposedUpdates returns the versions that dnf itself would upgrade to, by name.
+func (d *dnf) proposedUpdates(ctx context.Context) (map[string][]patchspec.Target, error) {
+	if d.Foreign {
+		return nil, nil // its database is empty
+	}
+	queries := [][]string{{"check-update"}}
+	if d.five {
+		queries = [][]string{{"check-upgrade"}, {"list", "--obsoletes"}}
+	}
+
+	newest := map[string][]patchspec.Target{}
+	for _, args := range queries {
+		out, err := d.query(ctx, args...)
+		if err != nil && !pkgtool.ExitedWith(err, dnfExitUpdates) {
+			return nil, err
+		}
+		builds, err := parseListing(out)
+		if err != nil {
+			return nil, err
+		}
+		for _, b := range builds {
+			newest[b.Name] = append(newest[b.Name], b.Target)
+		}
+	}
+	return newest, nil
+}
+
+// buildSet returns a test for membership in builds.
+func buildSet(builds []build) func(*build) bool {
+	set := map[patchspec.Target][]string{}
+	for _, b := range builds {
+		set[b.Target] = append(set[b.Target], b.repo)
+	}
+	return func(b *build) bool { return slices.Contains(set[b.Target], b.repo) }
+}
+
+// upgrade returns the dnf command line for req. "dnf upgrade" also installs kernels and
+// obsoleting packages and, unlike "dnf install", preserves each package's install reason.
+func (d *dnf) upgrade(req InstallRequest, options ...string) []string {
+	args := slices.Concat(options, nevras("--exclude=", req.Exclude))
+	args = append(args, "--best", "--setopt=clean_requirements_on_remove=False")
+	if d.five {
+		args = append(args, "--setopt=cacheonly=metadata")
+	} else {
+		args = append(args, "--setopt=debuglevel=2") // lower levels omit the table
+	}
+
+	verb := "upgrade"
+	specs := nevras("", req.Install)
+	if req.Downgrade {
+		verb = "downgrade"
+
+		// Apply the host's gpgcheck setting to cached files too, because dnf caches a package before
+		// it checks the signature.
+		config := pkgtool.ReadSections(d.Path("/etc/dnf/dnf.conf"))
+		gpgcheck := cmp.Or(config[[2]string{"main", "gpgcheck"}], "1")
+		args = append(args, "--setopt=localpkg_gpgcheck="+gpgcheck)
+		for i, t := range req.Install {
+			specs[i] = cmp.Or(CachedFile(d.Tools, t), specs[i])
+		}
+	}
+
+	args = append(args, verb)
+	if req.Remove {
+		args = append(args, "--allowerasing")
+	}
+	return d.command(append(args, specs...)...)
+}
+
+func (d *dnf) simulate(ctx context.Context, req InstallRequest, installed []patchspec.Package) ([]patchspec.Step, error) {
+	out, stderr, err := d.ReadBoth(ctx, d.upgrade(req, "-C", "--assumeno")...)
+	if req.Downgrade && pkgtool.FailedWith(err, "No packages marked for downgrade") {
+		return nil, nil
+	}
+	declined := pkgtool.ExitedWith(err, 1) && strings.Contains(stderr, "Operation aborted") // by --assumeno
+	if err != nil && !declined {
+		return nil, err
+	}
+	return parseTransaction(out, installed)
+}
+
+func (d *dnf) apply(ctx context.Context, req InstallRequest, downloadOnly bool) error {
+	args := d.upgrade(req, "-y")
+	if downloadOnly {
+		args = append(args, "--downloadonly")
+	}
+	return d.Once(ctx, args...)
+}
+
+// leftBehind returns the old versions that an interrupted upgrade, or a failed %preun script,
+// left beside the new ones.
+func (d *dnf) leftBehind(ctx context.Context, installed []patchspec.Package) (old []patchspec.Target, _ error) {
+	for _, p := range installed {
+		supersedes := func(q patchspec.Package) bool {
+			if q.Name != p.Name || q.Arch != p.Arch {
+				return false
+			}
+			return pkgversion.RPM(q.Version, p.Version) > 0 && !q.InstalledTime.Before(p.InstalledTime)
+		}
+		if slices.ContainsFunc(installed, supersedes) {
+			old = append(old, p.Target)
+		}
+	}
+	if len(old) == 0 {
+		return nil, nil
+	}
+
+	duplicates, err := d.repoquery(ctx, false, "--duplicates", "--disablerepo=*") // omits kernels
+	old = slices.DeleteFunc(old, func(t patchspec.Target) bool {
+		return !slices.ContainsFunc(duplicates, func(b build) bool { return b.Target == t })
+	})
+	return old, err
+}
+
+// markDuplicates marks the packages whose upgrade has left the old version installed.
+func (d *dnf) markDuplicates(ctx context.Context, installed []patchspec.Package) error {
+	old, err := d.leftBehind(ctx, installed)
+	for _, t := range old {
+		for i, p := range installed {
+			if p.SamePackage(t) {
+				installed[i].Broken = "its earlier version is still installed; " +
+					"if an installation cannot remove it, run: rpm -e --nopreun " + RPMLabel(t)
+			}
+		}
+	}
+	return err
+}
+
+// repair removes what leftBehind returns. rpm does it, because "dnf remove --duplicates" may
+// also change other packages.
+func (d *dnf) repair(ctx context.Context, installed []patchspec.Package) error {
+	old, err := d.leftBehind(ctx, installed)
+	if err != nil || len(old) == 0 {
+		return err
+	}
+
+	labels := rpmLabels(old)
+	if err := d.Do(ctx, append([]string{"rpm", "-e", "--"}, labels...)...); err != nil {
+		return fmt.Errorf("cannot remove the duplicates %s: %w", textlist.Abbreviate(labels), err)
+	}
+	return nil
+}

@@ -1,0 +1,279 @@
+package pkgmanager
+
+import (
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"fleet/node/lib/lazyregexp"
+	"fleet/node/lib/pkgversion"
+	"fleet/node/spec/patchspec"
+)
+
+// This file parses the output of dnf 4, dnf5 and yum 3.
+
+var rpmVersion = lazyregexp.New(`^([0-9]+:)?[^-:\s]+-[^-:\s]+$`)
+
+// parseRepolist returns the repository IDs. yum decorates them: "!base/7/x86_64".
+func parseRepolist(out string) (ids []string, err error) {
+	_, table, ok := strings.Cut("\n"+out, "\nrepo id ")
+	if !ok && strings.TrimSpace(out) != "" {
+		return nil, unparsed("the repository list", out)
+	}
+
+	_, rows, _ := strings.Cut(table, "\n") // skip the rest of the header
+	for line := range strings.Lines(rows) {
+		if words := strings.Fields(line); len(words) > 0 && words[0] != "repolist:" {
+			id, _, _ := strings.Cut(strings.TrimLeft(words[0], "!*"), "/")
+			ids = append(ids, id)
+		}
+	}
+	return ids, nil
+}
+
+// parseRepoquery reads dnfFormat.
+func parseRepoquery(out string) (all []build, err error) {
+	for line := range strings.Lines(out) {
+		rest, startsPackage := strings.CutPrefix(line, "|")
+		words := strings.Fields(rest)
+		if startsPackage {
+			if len(words) != 4 || !rpmVersion.MatchString(words[2]) {
+				return nil, unparsed("the output of repoquery", line)
+			}
+			all = append(all, build{Target: rpmTarget(words[0], words[1], words[2]), repo: words[3]})
+			continue
+		}
+		if len(words) == 0 {
+			continue
+		}
+
+		// Any other line is what the package above obsoletes: "name" or "name <= version".
+		versioned := len(words) == 3 && strings.Trim(words[1], "<=>") == ""
+		isRelation := len(words) == 1 || versioned
+		if !isRelation || len(all) == 0 {
+			return nil, unparsed("the output of repoquery", line)
+		}
+		b := &all[len(all)-1]
+		b.obsoletes = append(b.obsoletes, strings.Join(words, " "))
+	}
+	return all, nil
+}
+
+var listingText = lazyregexp.New(`^((Available|Obsoleting) [Pp]ackages|Upgrades|Security: .*|)\s*$`)
+
+// parseListing reads rows of "name.arch version repository", which may be wrapped. An
+// indented row is an installed package that the row above obsoletes.
+func parseListing(out string) (all []build, err error) {
+	var row string
+	for line := range strings.Lines(out) {
+		if row == "" && listingText.MatchString(line) {
+			continue
+		}
+		row += line
+		words := strings.Fields(row)
+		if len(words) < 3 {
+			continue // the row continues on the next line
+		}
+
+		name, arch := patchspec.SplitID(words[0])
+		version, repo := words[1], words[2]
+		malformed := len(words) > 3 || arch == "" || !rpmVersion.MatchString(version)
+		indented := row[0] == ' '
+		switch {
+		case malformed, indented && len(all) == 0:
+			return nil, unparsed("the package list", row)
+		case indented:
+			b := &all[len(all)-1]
+			b.obsoletes = append(b.obsoletes, name+" = "+version)
+		default:
+			all = append(all, build{Target: rpmTarget(name, arch, version), repo: repo})
+		}
+		row = ""
+	}
+
+	if row != "" {
+		return nil, unparsed("the package list", row)
+	}
+	return all, nil
+}
+
+var (
+	tableHeader  = regexp.MustCompile(`(?m)^ ?Package\s+Arch(itecture)?\s+Version\s+Repo(sitory)?\s+Size *\n(=+\n)?`)
+	emptyTable   = lazyregexp.New(`(?m)^(Nothing to do\.|No packages marked for update)$`)
+	summaryLine  = lazyregexp.New(`(?m)^ ?([A-Z][a-z]+):? +(?:([0-9]+) [Pp]ackages? *)?(?:\([+ ] *([0-9]+) Dependent packages?\))?$`)
+	tableActions = map[string]string{
+		"Install":     patchspec.Add,
+		"Installing":  patchspec.Add,
+		"Upgrade":     patchspec.Upgrade,
+		"Upgrading":   patchspec.Upgrade,
+		"Updating":    patchspec.Upgrade,
+		"Remove":      patchspec.Remove,
+		"Removing":    patchspec.Remove,
+		"Downgrade":   patchspec.Downgrade,
+		"Downgrading": patchspec.Downgrade,
+	}
+)
+
+// tableRow is a package in a transaction table.
+type tableRow struct {
+	patchspec.Target
+	action   string
+	replaces []patchspec.Target
+}
+
+// parseTransaction reads a transaction table and checks it against its summary.
+func parseTransaction(out string, installed []patchspec.Package) ([]patchspec.Step, error) {
+	table, summary, ok := strings.Cut(out, "\nTransaction Summary")
+	header := tableHeader.FindStringIndex(table)
+	if !ok && emptyTable.MatchString(out) {
+		return nil, nil
+	}
+	if !ok || header == nil {
+		return nil, unparsed("the transaction", out)
+	}
+	rows, err := parseTable(table[header[1]:])
+	if err != nil {
+		return nil, err
+	}
+
+	// A row that the parser missed would be a change outside the plan.
+	listed := map[string]int{}
+	for _, r := range rows {
+		listed[r.action]++
+	}
+	counted := map[string]int{}
+	for _, m := range summaryLine.FindAllStringSubmatch(summary, -1) {
+		action := tableActions[m[1]]
+		for _, number := range m[2:] { // yum counts dependencies separately
+			if n, err := strconv.Atoi(number); err == nil && action != "" {
+				counted[action] += n
+			}
+		}
+	}
+	if !maps.Equal(listed, counted) {
+		return nil, unparsed("the transaction, whose table differs from its summary", summary)
+	}
+	return tableSteps(rows, installed)
+}
+
+// tableLines splits a transaction table into the words of its lines, and joins wrapped rows.
+// A heading is one word. A row starts with "" or "replacing".
+func tableLines(table string) (lines [][]string) {
+	for line := range strings.Lines(table) {
+		words := strings.Fields(line)
+		if len(words) == 0 {
+			continue
+		}
+
+		nested := strings.HasPrefix(line, "  ") // rows are indented by one space
+		switch {
+		case line[0] != ' ':
+			lines = append(lines, []string{strings.TrimSuffix(words[0], ":")})
+		case nested && words[0] == "replacing":
+			lines = append(lines, words)
+		case nested && len(lines) > 0:
+			lines[len(lines)-1] = append(lines[len(lines)-1], words...)
+		default:
+			lines = append(lines, append([]string{""}, words...))
+		}
+	}
+	return lines
+}
+
+func parseTable(table string) (rows []tableRow, err error) {
+	heading := ""
+	for _, words := range tableLines(table) {
+		if len(words) == 1 {
+			heading = words[0]
+			continue
+		}
+		switch heading {
+		case "Enabling", "Skipping", "Skipped", "(add":
+			continue // no package changes
+		}
+
+		kind := words[0]
+		if kind == "replacing" && len(words) == 3 { // only dnf5 has a column for the architecture
+			name, arch := patchspec.SplitID(words[1])
+			words = []string{kind, name, arch, words[2]}
+		}
+
+		// The name, architecture and version may be followed by the repository, the size and its unit.
+		hasColumns := len(words) >= 4 && len(words) <= 7 && rpmVersion.MatchString(words[3])
+		valid := hasColumns && tableActions[heading] != ""
+		switch {
+		case valid && kind == "":
+			rows = append(rows, tableRow{Target: rpmTarget(words[1], words[2], words[3]), action: tableActions[heading]})
+		case valid && kind == "replacing" && len(rows) > 0:
+			r := &rows[len(rows)-1]
+			r.replaces = append(r.replaces, rpmTarget(words[1], words[2], words[3]))
+		default:
+			return nil, unparsed("the transaction", heading+":"+strings.Join(words, " "))
+		}
+	}
+	return rows, nil
+}
+
+// replaceInstalled adds the installed versions of the row's package to r.replaces, and returns the newest.
+func (r *tableRow) replaceInstalled(installed []patchspec.Package) (newest patchspec.Target) {
+	for _, p := range installed {
+		if !p.SamePackage(r.Target) {
+			continue
+		}
+		r.replaces = append(r.replaces, p.Target)
+		if newest.Name == "" || pkgversion.RPM(p.Version, newest.Version) > 0 {
+			newest = p.Target
+		}
+	}
+	return newest
+}
+
+// tableSteps adds the old versions, and a step for every package that is replaced.
+func tableSteps(rows []tableRow, installed []patchspec.Package) (steps []patchspec.Step, err error) {
+	gone := map[patchspec.Target]bool{} // the old versions that already have a step
+	for i := range rows {
+		r := &rows[i]
+		var from patchspec.Target
+		if r.action == patchspec.Upgrade || r.action == patchspec.Downgrade {
+			from = r.replaceInstalled(installed)
+			if from.Name == "" {
+				return nil, fmt.Errorf("the transaction would %s %s, which is not installed", r.action, r.ID())
+			}
+			gone[from] = true
+		}
+		if r.action != patchspec.Remove {
+			steps = append(steps, patchspec.NewStep(r.ID(), from.Version, r.Version, pkgversion.RPM))
+		}
+	}
+
+	remove := func(t patchspec.Target, reason string) {
+		if !gone[t] {
+			gone[t] = true
+			steps = append(steps, patchspec.Step{Action: patchspec.Remove, Name: t.ID(), From: t.Version, Reason: reason})
+		}
+	}
+
+	// Replacements come first, because a removal without a reason needs the operator's consent.
+	for _, r := range rows {
+		for _, t := range r.replaces {
+			remove(t, "replaced by "+r.Name)
+		}
+	}
+	for _, r := range rows {
+		if r.action != patchspec.Remove {
+			continue
+		}
+		addsNewer := slices.ContainsFunc(rows, func(other tableRow) bool {
+			return other.action == patchspec.Add && other.SamePackage(r.Target) && pkgversion.RPM(other.Version, r.Version) > 0
+		})
+		if addsNewer {
+			remove(r.Target, "old version beyond installonly_limit")
+		} else {
+			remove(r.Target, "")
+		}
+	}
+	return steps, nil
+}

@@ -1,0 +1,347 @@
+package pkgmanager
+
+import (
+	"cmp"
+	"context"
+	"encoding/xml"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/lib/rmtree"
+	"fleet/node/spec/exportspec"
+	"fleet/node/spec/fileset"
+	"fleet/node/spec/patchspec"
+	"fleet/node/system/pkgtool"
+)
+
+// dnfSharer points the host's repositories at local copies of a peer's files. Metadata is
+// often unsigned, so it is untrusted input here, and package signatures are always checked.
+type dnfSharer struct {
+	*dnf
+	manager      *rpm
+	dir, product string
+}
+
+const (
+	repomdPath = "/repodata/repomd.xml"
+	oldRepo    = "-fleet-old-" // separates a repository's ID from the number of an earlier copy
+)
+
+func (s *dnfSharer) View() Manager {
+	config := pkgtool.ReadSections(s.Path("/etc/yum.repos.d/*.repo"))
+	var options []string
+	for key := range config {
+		id := key[0]
+		repo := exportspec.RPMRepository{Settings: pkgtool.Section(config, id, exportspec.RPMURLKeys)}
+		option := "--setopt=" + id + ".enabled=0"
+		if s.Snapshot.Skips(id, exportspec.WithoutUser(repo.URL())) && !slices.Contains(options, option) {
+			options = append(options, option)
+		}
+	}
+
+	for _, dir := range pkgtool.MatchingFiles(s.dir + "/repos/*") {
+		id := filepath.Base(dir)
+		settings := []string{"baseurl=file://" + dir, "metalink=", "mirrorlist="}
+		if original, _, old := strings.Cut(id, oldRepo); old {
+			options = append(options, "--repofrompath="+id+","+dir)
+			settings = s.inheritedSettings(original)
+		}
+		for _, setting := range append(settings, "gpgcheck=1") {
+			options = append(options, "--setopt="+id+"."+setting)
+		}
+	}
+
+	s.Options = map[string][]string{"dnf": options, "dnf5": options}
+	s.ids = nil // the options change which repositories are enabled
+	return s.manager
+}
+
+func (s *dnfSharer) ViewTools() *pkgtool.Tools { return s.Tools }
+
+// inheritedSettings returns the settings that an earlier copy takes from its repository.
+func (s *dnfSharer) inheritedSettings(id string) (settings []string) {
+	values := pkgtool.Section(s.allSections(), id, exportspec.RepoOptions)
+
+	// Plugins and dnf5's overrides can also turn the check on. dnf stores the signature of the
+	// current index only if it has checked it.
+	for _, repomd := range s.cached(id) {
+		if _, err := os.Stat(repomd + ".asc"); err == nil {
+			values["repo_gpgcheck"] = "1"
+		}
+	}
+
+	for _, key := range slices.Sorted(maps.Keys(values)) {
+		settings = append(settings, key+"="+values[key])
+	}
+	return settings
+}
+
+// defaultReposDirs are those of dnf 4 and 5.
+const defaultReposDirs = "/etc/yum.repos.d /etc/yum/repos.d /etc/distro.repos.d /usr/share/dnf5/repos.d"
+
+// allSections reads dnf.conf, which can define repositories too, and the files in its reposdir.
+func (s *dnfSharer) allSections() map[[2]string]string {
+	main := pkgtool.ReadSections(s.Path("/etc/dnf/dnf.conf"))
+	dirs := exportspec.SplitURLs(cmp.Or(main[[2]string{"main", "reposdir"}], defaultReposDirs))
+
+	all := map[[2]string]string{}
+	for _, dir := range slices.Backward(dirs) { // the first definition wins
+		maps.Copy(all, pkgtool.ReadSections(s.Path(dir+"/*.repo")))
+	}
+	maps.Copy(all, main)
+	return all
+}
+
+// names identifies the enabled repositories across hosts. The same ID and URL template mean
+// another repository on another platform.
+func (s *dnfSharer) names(ctx context.Context) (map[string]string, error) {
+	packages, err := s.manager.Installed(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if err := s.listRepos(ctx); err != nil {
+		return nil, err
+	}
+
+	platform := patchspec.PlatformOf(s.product, patchspec.PackageLines(packages))
+	config := pkgtool.ReadSections(s.Path("/etc/yum.repos.d/*.repo"))
+	names := map[string]string{}
+	for _, id := range s.ids {
+		url := cmp.Or(config[[2]string{id, "baseurl"}], config[[2]string{id, "metalink"}], config[[2]string{id, "mirrorlist"}])
+		names[id] = fmt.Sprintf("%s %s %s ", platform, id, exportspec.WithoutUser(url))
+	}
+	return names, nil
+}
+
+func (s *dnfSharer) Refresh(ctx context.Context) (map[string]string, error) {
+	if err := s.UpdateLists(ctx); err != nil {
+		return nil, err
+	}
+
+	names, err := s.names(ctx)
+	paths := map[string]string{}
+	for id, name := range names {
+		for _, repomd := range s.cached(id) {
+			for _, path := range pkgtool.MatchingFiles(filepath.Dir(repomd) + "/*") {
+				paths[name+filepath.Base(path)] = path
+			}
+		}
+	}
+	return paths, err
+}
+
+func (s *dnfSharer) Download(ctx context.Context, pkg, dir string) error {
+	t, err := patchspec.ParseTarget(pkg)
+	if err != nil {
+		return err
+	}
+	err = s.Do(ctx, s.command("-y", "download", "--destdir="+dir, nevras("", []patchspec.Target{t})[0])...)
+	if pkgtool.FailedWith(err, "No such command") {
+		return errors.New("dnf has no download command; install dnf-plugins-core on the peer")
+	}
+	return err
+}
+
+// rpmLocation is where metadata says that a file is.
+type rpmLocation struct {
+	Href string
+	Base string
+
+	read bool
+}
+
+// UnmarshalXML rejects a location that is stated twice, because dnf might use the other one.
+func (l *rpmLocation) UnmarshalXML(d *xml.Decoder, start xml.StartElement) error {
+	if l.read {
+		return errors.New("an entry of the metadata has two locations")
+	}
+	l.read = true
+
+	seen := map[string]bool{}
+	for _, attribute := range start.Attr {
+		// Namespaces are ignored, so that href and x:href count as the same.
+		name := attribute.Name.Local
+		if seen[name] {
+			return fmt.Errorf("a location in the metadata has the attribute %.40q twice", name)
+		}
+		seen[name] = true
+
+		switch name {
+		case "href":
+			l.Href = attribute.Value
+		case "base":
+			l.Base = attribute.Value
+		}
+	}
+	return d.Skip()
+}
+
+// below returns the file's path, and rejects a location that could lead out of dir.
+func (l rpmLocation) below(dir string) (string, error) {
+	if l.Base != "" {
+		return "", fmt.Errorf("the metadata names a file outside the repository: %.100q, with the xml:base %.100q",
+			l.Href, exportspec.WithoutUser(l.Base))
+	}
+	if !filepath.IsLocal(l.Href) || strings.ContainsAny(l.Href, ":%") {
+		return "", fmt.Errorf("the metadata names a file outside the repository: %.100q", l.Href)
+	}
+	return filepath.Join(dir, l.Href), nil
+}
+
+// placeRepo copies the metadata of a repository into dir, and returns its date.
+func placeRepo(ctx context.Context, get IndexGetter, name, dir string) (date time.Time, found bool, err error) {
+	found, err = get(name+"repomd.xml", dir+repomdPath)
+	if err != nil || !found {
+		return date, false, err
+	}
+	if _, err := get(name+"repomd.xml.asc", dir+repomdPath+".asc"); err != nil {
+		return date, false, err
+	}
+
+	type data struct {
+		Location  rpmLocation `xml:"location"`
+		Timestamp float64     `xml:"timestamp"`
+	}
+	newest := 0.0
+	err = readElements(ctx, dir+repomdPath, "data", func(d *data) error {
+		newest = max(newest, d.Timestamp)
+		path, err := d.Location.below(dir)
+		if err != nil {
+			return err
+		}
+		_, err = get(name+filepath.Base(path), path) // leave it to dnf to decide whether a missing file is an error
+		return err
+	})
+	return time.Unix(int64(newest), 0), true, err
+}
+
+func (s *dnfSharer) ImportCurrent(ctx context.Context, get IndexGetter) (map[string]time.Time, error) {
+	s.View() // reset dnf's options, to drop the repositories of the previous import
+	names, err := s.names(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	dates := map[string]time.Time{}
+	for id, name := range names {
+		date, found, err := placeRepo(ctx, get, name, s.dir+"/repos/"+id)
+		if err != nil {
+			return nil, err
+		}
+		if !found {
+			return nil, notOnPeer(s.Tools, id)
+		}
+		dates[name] = date
+	}
+	return dates, s.verify(ctx)
+}
+
+func (s *dnfSharer) verify(ctx context.Context) error {
+	if err := s.View().UpdateLists(ctx); err != nil {
+		return fmt.Errorf("its indexes failed verification: %w", err)
+	}
+	return nil
+}
+
+func (s *dnfSharer) ImportOld(ctx context.Context, get IndexGetter, wanted map[patchspec.Target]bool) error {
+	names, err := s.names(ctx)
+	if err != nil {
+		return err
+	}
+
+	var failures []error
+	for id, name := range names {
+		number := len(pkgtool.MatchingFiles(s.dir + "/repos/*"))
+		dir := fmt.Sprint(s.dir, "/repos/", id, oldRepo, number)
+		var versions []Location
+		_, found, err := placeRepo(ctx, get, name, dir)
+		if found && err == nil {
+			versions, err = locateRPMs(ctx, dir, dir+repomdPath, wanted)
+		}
+		if len(versions) > 0 && err == nil {
+			err = s.verify(ctx)
+		}
+
+		// Every directory is a repository of the view, so remove a copy that is useless or rejected.
+		if len(versions) == 0 || err != nil {
+			failures = append(failures, err, rmtree.All(dir))
+			s.View()
+		}
+	}
+	return errors.Join(failures...)
+}
+
+// Locate reads dnf's own copy of the metadata, which it has verified.
+func (s *dnfSharer) Locate(ctx context.Context, wanted map[patchspec.Target]bool) (all []Location, err error) {
+	for _, dir := range pkgtool.MatchingFiles(s.dir + "/repos/*") {
+		for _, repomd := range s.cached(filepath.Base(dir)) {
+			some, err := locateRPMs(ctx, dir, repomd, wanted)
+			if err != nil {
+				return nil, err
+			}
+			all = append(all, some...)
+		}
+	}
+	return all, nil
+}
+
+func locateRPMs(ctx context.Context, dir, repomd string, wanted map[patchspec.Target]bool) (all []Location, err error) {
+	type entry struct {
+		Name    string `xml:"name"`
+		Arch    string `xml:"arch"`
+		Version struct {
+			Epoch   string `xml:"epoch,attr"`
+			Version string `xml:"ver,attr"`
+			Release string `xml:"rel,attr"`
+		} `xml:"version"`
+		Checksum string `xml:"checksum"`
+		Size     struct {
+			Package int64 `xml:"package,attr"`
+		} `xml:"size"`
+		Location rpmLocation `xml:"location"`
+	}
+	if len(wanted) == 0 {
+		return nil, nil
+	}
+
+	err = readMetadata(ctx, repomd, "primary", "package", func(e *entry) error {
+		t := patchspec.Target{Name: e.Name, Arch: e.Arch, Version: joinEVR(e.Version.Epoch, e.Version.Version, e.Version.Release)}
+		if !wanted[t] {
+			return nil
+		}
+		path, err := e.Location.below(dir)
+		if err != nil {
+			return err
+		}
+
+		const maxEntries = 4 // for each wanted version, on average
+		pathTaken := slices.ContainsFunc(all, func(l Location) bool { return l.Path == path && l.Target != t })
+		if pathTaken || len(all) > maxEntries*len(wanted) {
+			return fmt.Errorf("the metadata has conflicting entries for %s", t.Line())
+		}
+		file := fileset.File{SHA256: e.Checksum, Size: e.Size.Package}
+		all = append(all, Location{Target: t, File: file, Path: path})
+		return nil
+	})
+	return all, err
+}
+
+// Check verifies that the file contains the requested package, so that a peer cannot
+// substitute another validly signed one, such as an older version.
+func (s *dnfSharer) Check(ctx context.Context, l Location) error {
+	out, err := s.Read(ctx, "rpm", "-qp", "--nomanifest", "--qf", rpmFormat, "--", l.Path)
+	if err != nil {
+		return err
+	}
+	packages, _, err := parseRPM(out)
+	if err != nil || len(packages) != 1 || packages[0].Target != l.Target {
+		return errors.New("the data was altered: the file contains another package")
+	}
+	return nil
+}

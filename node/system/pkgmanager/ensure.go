@@ -1,0 +1,322 @@
+package pkgmanager
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"fleet/node/lib/lazyregexp"
+	"fleet/node/lib/pkgversion"
+	"fleet/node/lib/textlist"
+	"fleet/node/spec/patchspec"
+	"fleet/node/system/pkgtool"
+)
+
+// Goal is the state that an Ensurer brings some packages to.
+type Goal struct {
+	Packages      []patchspec.Named
+	State         string // Present, Absent or Latest
+	AllowRemovals bool   // allow removing packages that depend on these or conflict with them
+	Check         bool   // only report the changes
+
+	// Undone returns the versions that an undo has put on hold, by name.arch.
+	Undone func() (map[string]string, error)
+}
+
+// Supplier gets packages from a snapshot instead of the host's repositories.
+type Supplier interface {
+	// CheckCarried returns an error if a step needs a package that the snapshot lacks.
+	CheckCarried(ctx context.Context, steps []patchspec.Step, downgrade bool) error
+
+	// Obtain puts the packages of some steps where the package manager finds them.
+	Obtain(ctx context.Context, steps []patchspec.Step, downgrade bool) error
+
+	// RepairDatabase is like that of Manager, but obtains the packages that it needs.
+	RepairDatabase(ctx context.Context, allow func([]patchspec.Step) error) error
+}
+
+// Ensurer brings a host to a desired state.
+type Ensurer struct {
+	*pkgtool.Tools
+	Goal
+	m      Manager
+	apt    *apt   // the same manager as m, or nil on an rpm host
+	native string // dpkg's architecture, once known
+
+	via Supplier // nil without a snapshot
+}
+
+// NewEnsurer returns an Ensurer that uses the host's package manager and repositories.
+func NewEnsurer(t *pkgtool.Tools, goal Goal) (*Ensurer, error) {
+	m, _, err := Open(t)
+	if err != nil {
+		return nil, errors.New("no supported package manager on this system: expected apt, dnf, yum or zypper")
+	}
+
+	e := &Ensurer{Tools: t, Goal: goal, m: m}
+	e.apt, _ = m.(*apt)
+	e.Packages = slices.Clone(goal.Packages)
+	if e.apt != nil { // Debian's names are lower-case
+		for i, n := range e.Packages {
+			e.Packages[i].Name = strings.ToLower(n.Name)
+		}
+	}
+	return e, nil
+}
+
+// Manager returns the package manager that e uses.
+func (e *Ensurer) Manager() Manager { return e.m }
+
+// UseSnapshot makes e use a snapshot's indexes and packages. t and view are those of its Sharer.
+func (e *Ensurer) UseSnapshot(t *pkgtool.Tools, view Manager, packages Supplier) {
+	e.Tools = t
+	e.m = view
+	e.apt, _ = view.(*apt)
+	e.via = packages
+}
+
+// Differences lists the changes that a goal needs, judging by the package database alone.
+func Differences(ctx context.Context, t *pkgtool.Tools, goal Goal) ([]string, error) {
+	e, err := NewEnsurer(t, goal)
+	if err != nil {
+		return nil, err
+	}
+	packages, err := e.Query(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	_, texts := e.Unmet(packages)
+	_, marks, err := e.automatic(ctx, packages)
+	return append(texts, marks...), err
+}
+
+// Query lists at least the named packages. Listing all is slow with rpm.
+func (e *Ensurer) Query(ctx context.Context) ([]patchspec.Package, error) {
+	if e.apt != nil {
+		packages, err := e.m.Installed(ctx)
+		if i := slices.IndexFunc(packages, func(p patchspec.Package) bool { return p.Name == "dpkg" }); i >= 0 {
+			e.native = packages[i].Arch
+		}
+		return packages, err
+	}
+
+	args := []string{"rpm", "-q", "--qf", rpmFormat, "--"}
+	for _, n := range e.Packages {
+		args = append(args, n.Name)
+	}
+	out, stderr, err := e.ReadBoth(ctx, args...)
+	if strings.Contains("\n"+stderr, "\nerror:") {
+		return nil, fmt.Errorf("cannot read the rpm database: %s", pkgtool.ErrorSummary(stderr))
+	}
+	// rpm also fails if one of the packages is not installed.
+	notInstalled := ctx.Err() == nil && rpmNotInstalled.MatchString(out)
+	if err != nil && !notInstalled {
+		return nil, err
+	}
+
+	packages, _, err := parseRPM(rpmNotInstalled.ReplaceAllString(out, ""))
+	return packages, err
+}
+
+var rpmNotInstalled = lazyregexp.New(`(?m)^package \S+ is not installed\n`)
+
+// names reports whether n names a package, in any version.
+func (e *Ensurer) names(n patchspec.Named, t patchspec.Target) bool {
+	if e.apt == nil {
+		return n.Name == t.Name || n.Name == t.ID()
+	}
+
+	switch n.Name {
+	case t.Name:
+		// A bare name means the native architecture, but a removal covers all of them.
+		native := e.native == "" || t.Arch == e.native || t.Arch == "all"
+		return native || e.State == patchspec.Absent
+	case t.Name + ":" + t.Arch:
+		return true
+	case t.Name + ":" + e.native:
+		return t.Arch == "all"
+	}
+	return false
+}
+
+// satisfies also compares the version. An rpm's epoch and release are optional.
+func (e *Ensurer) satisfies(n patchspec.Named, t patchspec.Target) bool {
+	switch {
+	case !e.names(n, t):
+		return false
+	case n.Version == "":
+		return true
+	case e.apt != nil:
+		return pkgversion.Deb(n.Version, t.Version) == 0
+	case !strings.Contains(n.Version, ":"):
+		t.Version = patchspec.WithoutEpoch(t.Version)
+	}
+	// With the dashes, 1.2 matches 1.2-3 but not 1.20-3.
+	return strings.HasPrefix(t.Version+"-", strings.TrimPrefix(n.Version, "0:")+"-")
+}
+
+func (e *Ensurer) matching(n patchspec.Named, packages []patchspec.Package) (all []patchspec.Package) {
+	for _, p := range packages {
+		if e.names(n, p.Target) {
+			all = append(all, p)
+		}
+	}
+	return all
+}
+
+// Unmet returns the packages that are not in the desired state, and what each needs.
+func (e *Ensurer) Unmet(packages []patchspec.Package) (unmet []patchspec.Named, texts []string) {
+	for _, n := range e.Packages {
+		var text string
+		have := e.matching(n, packages)
+		i := slices.IndexFunc(have, func(p patchspec.Package) bool { return e.satisfies(n, p.Target) })
+		switch {
+		case e.State == patchspec.Absent && i >= 0:
+			text = fmt.Sprintf("remove %s %s", have[i].ID(), have[i].Version)
+		case e.State == patchspec.Absent, i >= 0 && have[i].Broken == "":
+			continue
+		case i >= 0:
+			text = fmt.Sprintf("configure %s %s", have[i].ID(), have[i].Version)
+		case len(have) > 0:
+			text = patchspec.NewStep(have[0].ID(), have[0].Version, n.Version, e.compare).String()
+		default:
+			text = strings.TrimSpace("install " + n.Name + " " + n.Version)
+		}
+		unmet = append(unmet, n)
+		texts = append(texts, text)
+	}
+	return unmet, texts
+}
+
+func (e *Ensurer) compare(a, b string) int {
+	if e.apt != nil {
+		return pkgversion.Deb(a, b)
+	}
+	return pkgversion.RPM(a, b)
+}
+
+// Upgrade upgrades those of the named packages that are among packages.
+func (e *Ensurer) Upgrade(ctx context.Context, packages []patchspec.Package) (changes []string, err error) {
+	installed := slices.DeleteFunc(slices.Clone(e.Packages), func(n patchspec.Named) bool { return len(e.matching(n, packages)) == 0 })
+	if e.apt == nil && len(installed) > 0 {
+		installed, err = e.outdated(ctx, installed)
+		if err != nil {
+			return nil, err
+		}
+	}
+	return e.Change(ctx, patchspec.Upgrade, installed)
+}
+
+// outdated returns the named rpm packages that have an update. It fails if the update is held,
+// because the package manager would skip it silently.
+func (e *Ensurer) outdated(ctx context.Context, names []patchspec.Named) (outdated []patchspec.Named, err error) {
+	f, err := e.m.Inspect(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if len(f.Problems) > 0 {
+		return nil, errors.New(strings.Join(f.Problems, "; "))
+	}
+
+	for _, n := range names {
+		holds := map[string]bool{}
+		for _, p := range e.matching(n, f.Packages) {
+			for _, u := range f.Updates[p.ID()] {
+				holds[u.Hold] = true
+			}
+		}
+		if holds[""] { // at least one update is installable
+			outdated = append(outdated, n)
+		} else if holds[patchspec.HeldReason] {
+			return nil, fmt.Errorf("cannot upgrade %s: the package is held, locked or excluded on this host", n)
+		}
+	}
+	return outdated, nil
+}
+
+// Change plans, runs and verifies one transaction.
+func (e *Ensurer) Change(ctx context.Context, action string, names []patchspec.Named) (changes []string, err error) {
+	if len(names) == 0 {
+		return nil, nil
+	}
+
+	var before []patchspec.Package
+	var plan []patchspec.Step
+	started := false
+	// Plan before every attempt: the previous lock holder may have changed the packages.
+	err = pkgtool.RetryWhileLocked(ctx, func() (err error) {
+		before, err = e.m.Installed(ctx)
+		if err != nil {
+			return err
+		}
+		tx := &transaction{Ensurer: e, action: action, named: names, installed: before}
+		plan, err = tx.plan(ctx)
+		if err != nil || e.Check {
+			return err
+		}
+		if len(plan) == 0 && !tx.repairs(plan) {
+			return nil
+		}
+		started = true
+		return tx.commit(ctx, plan)
+	})
+	if !started {
+		if e.Check && err == nil {
+			for _, s := range plan {
+				changes = append(changes, s.String())
+			}
+		}
+		return changes, err
+	}
+
+	// A failed or canceled transaction may have changed packages too.
+	after, unread := e.m.Installed(context.WithoutCancel(ctx))
+	if unread != nil {
+		return nil, errors.Join(err, unread)
+	}
+	if err == nil {
+		err = e.verify(plan, after)
+	}
+	return e.changes(before, after), err
+}
+
+// verify checks the installed packages against the desired state and the plan.
+func (e *Ensurer) verify(plan []patchspec.Step, installed []patchspec.Package) error {
+	if unmet, texts := e.Unmet(installed); len(unmet) > 0 {
+		return fmt.Errorf("the package manager reported success but did not %s", textlist.Abbreviate(texts))
+	}
+	for _, s := range plan {
+		shouldHave := s.To != ""
+		if patchspec.HasInstalled(installed, s.Target()) != shouldHave {
+			return fmt.Errorf("the package manager reported success but did not %s", s)
+		}
+	}
+	return nil
+}
+
+// changes describes the difference between two states of the package database.
+func (e *Ensurer) changes(before, after []patchspec.Package) (texts []string) {
+	var gone, added []patchspec.Target
+	for _, p := range before {
+		if !slices.ContainsFunc(after, func(q patchspec.Package) bool { return q.Target == p.Target }) {
+			gone = append(gone, p.Target)
+		}
+	}
+	for _, p := range after {
+		i := slices.IndexFunc(before, func(q patchspec.Package) bool { return q.Target == p.Target })
+		if i < 0 {
+			added = append(added, p.Target)
+		} else if before[i].Broken != "" && p.Broken == "" {
+			texts = append(texts, fmt.Sprintf("configure %s %s", p.ID(), p.Version))
+		}
+	}
+
+	for _, s := range patchspec.StepsBetween(gone, added, e.compare) {
+		texts = append(texts, s.String())
+	}
+	slices.Sort(texts)
+	return texts
+}

@@ -1,0 +1,230 @@
+package pkgmanager
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"fleet/node/lib/pkgversion"
+	"fleet/node/spec/patchspec"
+	"fleet/node/system/patchscan"
+	"fleet/node/system/pkgtool"
+)
+
+// rpmRepo is an enabled repository.
+type rpmRepo struct {
+	patchscan.Source
+	repomd   string // path of its cached repomd.xml
+	priority int    // the lowest number wins
+}
+
+// build is a package version in one repository.
+type build struct {
+	patchspec.Target
+	repo      string
+	vendor    string   // zypper only
+	obsoletes []string // "name" or "name <= version"
+}
+
+// catalog is what the repositories of an rpm host contain.
+type catalog struct {
+	repos           map[string]*rpmRepo
+	builds          []build
+	problems, notes []string
+
+	// Set by Inspect.
+	byName  map[string][]*build
+	vendors map[patchspec.Target]string // vendors of the installed packages
+	native  string                      // the host's main architecture
+}
+
+func (m *rpm) Inspect(ctx context.Context) (*patchscan.Found, error) {
+	packages, vendors, err := m.database(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if err := m.markThirdParty(ctx, packages, vendors); err != nil {
+		return nil, err
+	}
+
+	c, err := m.catalog(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if d, isDnf := m.frontend.(*dnf); isDnf && m.described == "" {
+		if err := d.markDuplicates(ctx, packages); err != nil {
+			return nil, err
+		}
+	}
+	c.vendors = vendors
+	if err := c.index(packages); err != nil {
+		return nil, err
+	}
+
+	f := &patchscan.Found{
+		Compare:  pkgversion.RPM,
+		Packages: packages,
+		Problems: c.problems,
+		Notes:    c.notes,
+		Updates:  map[string][]patchscan.Update{},
+		Fixes:    map[string][]patchscan.Fix{},
+	}
+	installed := map[string][]*patchspec.Package{}
+	for _, p := range f.Newest() {
+		installed[p.Name] = append(installed[p.Name], p)
+	}
+
+	errata, err := c.readErrata(ctx, installed)
+	if err != nil {
+		return nil, err
+	}
+	for _, r := range c.repos {
+		if len(c.builds) > 0 || r.Classifies {
+			f.Sources = append(f.Sources, &r.Source)
+		}
+	}
+
+	// Updates come before fixes, because they decide which fixes apply.
+	if err := m.addUpdates(ctx, f, c, installed, errata.retracted); err != nil {
+		return nil, err
+	}
+	errata.assign(f, c, installed, pkgtool.ReadSections(m.Path("/etc/dnf/modules.d/*.module")))
+	return f, nil
+}
+
+// addUpdates fills f.Updates with the builds that replace an installed package.
+func (m *rpm) addUpdates(
+	ctx context.Context, f *patchscan.Found, c *catalog, installed map[string][]*patchspec.Package, retracted map[patchspec.Target]bool,
+) error {
+	var hold func(*patchspec.Package, *build) string
+	for i := range c.builds {
+		b := &c.builds[i]
+		for _, p := range c.replaced(b, installed) {
+			if hold == nil { // an up-to-date host needs no more queries
+				var err error
+				hold, err = m.holds(ctx, c)
+				if err != nil {
+					return err
+				}
+			}
+
+			if !retracted[b.Target] {
+				u := patchscan.Update{Target: b.Target, Sources: []*patchscan.Source{&c.repos[b.repo].Source}, Hold: hold(p, b)}
+				f.Updates[p.ID()] = mergeUpdate(f.Updates[p.ID()], u)
+			}
+		}
+	}
+	return nil
+}
+
+// index drops source packages, and sets byName and native.
+func (c *catalog) index(packages []patchspec.Package) error {
+	c.builds = slices.DeleteFunc(c.builds, func(b build) bool { return b.Arch == "src" || b.Arch == "nosrc" })
+	c.byName = map[string][]*build{}
+	for i := range c.builds {
+		b := &c.builds[i]
+		if c.repos[b.repo] == nil {
+			return fmt.Errorf("%s is offered by %q, which is not an enabled repository", b.ID(), b.repo)
+		}
+		c.byName[b.Name] = append(c.byName[b.Name], b)
+	}
+
+	count := map[string]int{}
+	for _, p := range packages {
+		count[p.Arch]++
+		if p.Arch != patchspec.NoArch && count[p.Arch] > count[c.native] {
+			c.native = p.Arch
+		}
+	}
+	return nil
+}
+
+// mergeUpdate adds u, listing each version once. A version is not held if any of its
+// repositories permits it.
+func mergeUpdate(all []patchscan.Update, u patchscan.Update) []patchscan.Update {
+	i := slices.IndexFunc(all, func(v patchscan.Update) bool { return v.Target == u.Target })
+	switch {
+	case i < 0:
+		return append(all, u)
+	case u.Hold == "" && all[i].Hold != "":
+		// The report names the first source, which should be one that permits the update.
+		all[i].Hold = ""
+		all[i].Sources = append(u.Sources, all[i].Sources...)
+	case !slices.Contains(all[i].Sources, u.Sources[0]):
+		all[i].Sources = append(all[i].Sources, u.Sources...)
+	}
+	return all
+}
+
+// succeeds reports whether a package of one architecture can be upgraded to another.
+func (c *catalog) succeeds(from, to string) bool {
+	if from == to || to == patchspec.NoArch {
+		return true
+	}
+	native := c.native == "" || to == c.native
+	return from == patchspec.NoArch && native
+}
+
+// replaced lists the installed packages that a build upgrades or obsoletes.
+func (c *catalog) replaced(b *build, installed map[string][]*patchspec.Package) (all []*patchspec.Package) {
+	for _, p := range installed[b.Name] {
+		if c.succeeds(p.Arch, b.Arch) {
+			if pkgversion.RPM(b.Version, p.Version) <= 0 {
+				return nil // this build, or a later one, is installed
+			}
+			all = append(all, p)
+		}
+	}
+
+	for _, relation := range b.obsoletes {
+		name, _, _ := strings.Cut(relation, " ")
+		for _, p := range installed[name] {
+			if name == b.Name || !satisfies(p.Target, relation) {
+				continue
+			}
+
+			// Use the native build if the successor has none for p's architecture.
+			sameArch := func(other *build) bool { return other.Arch == p.Arch }
+			standsIn := b.Arch == c.native && !slices.ContainsFunc(c.byName[b.Name], sameArch)
+			if standsIn || c.succeeds(p.Arch, b.Arch) {
+				all = append(all, p)
+			}
+		}
+	}
+	return all
+}
+
+// satisfies evaluates "name" or "name <= version". A version without a release stands for
+// all its releases.
+func satisfies(t patchspec.Target, relation string) bool {
+	words := strings.Fields(relation)
+	if len(words) != 3 || words[0] != t.Name {
+		return relation == t.Name
+	}
+
+	operator, version := words[1], words[2]
+	if !strings.Contains(version, "-") {
+		t.Version, _, _ = strings.Cut(t.Version, "-")
+	}
+	return operatorAccepts(operator, pkgversion.RPM(t.Version, version))
+}
+
+// operatorAccepts reports whether the result of a comparison satisfies an operator such as "<=".
+func operatorAccepts(operator string, order int) bool {
+	switch {
+	case order < 0:
+		return strings.Contains(operator, "<")
+	case order > 0:
+		return strings.Contains(operator, ">")
+	}
+	return strings.Contains(operator, "=")
+}
+
+// outranked reports whether a higher-priority repository has a build of the same package. It
+// considers only builds for which counts returns true.
+func (c *catalog) outranked(b *build, counts func(*build) bool) bool {
+	return slices.ContainsFunc(c.byName[b.Name], func(other *build) bool {
+		return other.SamePackage(b.Target) && c.repos[other.repo].priority < c.repos[b.repo].priority && counts(other)
+	})
+}

@@ -1,0 +1,451 @@
+package pkgmanager
+
+// One transaction of the fleet:package action, for each package manager.
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"fleet/node/lib/textlist"
+	"fleet/node/spec/patchspec"
+	"fleet/node/system/pkgtool"
+)
+
+// transaction installs, upgrades or removes named packages.
+type transaction struct {
+	*Ensurer
+	action    string // Add, Upgrade or Remove
+	named     []patchspec.Named
+	installed []patchspec.Package
+
+	specs   []string // the packages as the manager's arguments; set by plan
+	removes bool     // the manager may resolve conflicts by removing packages
+}
+
+// mode is how far a transaction goes.
+type mode int
+
+const (
+	dryRun mode = iota
+	downloadOnly
+	forReal
+)
+
+// plan returns the steps, or why they are not acceptable.
+func (tx *transaction) plan(ctx context.Context) (steps []patchspec.Step, err error) {
+	for _, n := range tx.named {
+		specs, err := tx.spell(ctx, n)
+		if err != nil {
+			return nil, err
+		}
+		tx.specs = append(tx.specs, specs...)
+	}
+	if len(tx.specs) == 0 {
+		return nil, nil
+	}
+
+	tx.removes = tx.AllowRemovals || tx.apt != nil // apt identifies conflicting packages only by proposing to remove them
+	steps, err = tx.simulate(ctx)
+	if pkgtool.FailedWith(err, "Problem: conflicting requests") {
+		return nil, fmt.Errorf("%w; a package may be held (see zypper locks)", err)
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	if err := tx.allows(steps); err != nil {
+		return nil, err
+	}
+	if tx.via != nil {
+		if err := tx.via.CheckCarried(ctx, steps, false); err != nil {
+			return nil, err
+		}
+	}
+	for _, n := range tx.named {
+		if err := tx.checkPlanned(ctx, n, steps); err != nil {
+			return nil, err
+		}
+	}
+	return steps, nil
+}
+
+// checkPlanned returns an error if a named package needs a change that is not among the steps.
+// Managers skip excluded packages. They also accept virtual packages and NAME-VERSION,
+// which a later query would not find.
+func (tx *transaction) checkPlanned(ctx context.Context, n patchspec.Named, steps []patchspec.Step) error {
+	for _, s := range steps {
+		sameDirection := (s.Action == patchspec.Remove) == (tx.action == patchspec.Remove)
+		if sameDirection && tx.satisfies(n, s.Target()) {
+			return nil
+		}
+	}
+
+	skippedRemoval := tx.action == patchspec.Remove && len(tx.matching(n, tx.installed)) > 0
+	skippedUpgrade := tx.action == patchspec.Upgrade && tx.apt == nil
+	if skippedRemoval || skippedUpgrade {
+		return fmt.Errorf("the package manager would not %s %s: it may be held or excluded on this host", tx.action, n)
+	}
+
+	satisfies := func(p patchspec.Package) bool { return tx.satisfies(n, p.Target) }
+	if tx.action == patchspec.Add && !slices.ContainsFunc(tx.installed, satisfies) {
+		hint := tx.providers(ctx, n, steps)
+		return fmt.Errorf("no package %s can be installed; if it is a virtual package, name its provider%s", n, hint)
+	}
+	return nil
+}
+
+// providers returns a hint that names the packages to which an rpm manager resolved a name.
+func (tx *transaction) providers(ctx context.Context, n patchspec.Named, steps []patchspec.Step) string {
+	out, err := tx.Read(ctx, "rpm", "-q", "--qf", `%{NAME}\n`, "--whatprovides", "--", n.Name)
+	names := strings.Fields(out)
+	if err != nil {
+		names = nil
+		for _, s := range steps {
+			names = append(names, s.Target().Name)
+		}
+	}
+	if len(names) == 0 {
+		return ""
+	}
+	return " (the package manager chose " + textlist.Abbreviate(names) + ")"
+}
+
+// allows rejects changes to held packages, and removals that were not requested.
+func (tx *transaction) allows(steps []patchspec.Step) error {
+	undone, err := tx.Undone()
+	if err != nil {
+		return err
+	}
+
+	var others []string
+	for _, s := range steps {
+		t := s.Target()
+		switch {
+		case patchspec.IsHeld(tx.installed, t):
+			return fmt.Errorf("cannot %s: the package is held (see apt-mark unhold)", s)
+		case s.Action == patchspec.Upgrade && undone[s.Name] == s.To:
+			return fmt.Errorf("cannot %s: that was %s", s, patchspec.UndoneReason)
+		case s.Action != patchspec.Remove:
+			continue
+		case t.Name == patchspec.OwnPackage:
+			return patchspec.ErrOwnPackage
+		}
+
+		named := slices.ContainsFunc(tx.Packages, func(n patchspec.Named) bool { return tx.names(n, t) })
+		if named && tx.action == patchspec.Remove {
+			continue
+		}
+		if s.Reason == "" {
+			others = append(others, t.Name)
+			continue
+		}
+
+		// The removal is part of an upgrade. That is acceptable unless a named package disappears.
+		stays := slices.ContainsFunc(steps, func(other patchspec.Step) bool { return other.To != "" && other.Target().Name == t.Name })
+		if named && !stays {
+			return fmt.Errorf("%s would be %s; name that package instead", t.Name, s.Reason)
+		}
+	}
+
+	if len(others) > 0 && !tx.AllowRemovals {
+		return fmt.Errorf("this would also remove %s; set AllowRemovals to permit that", strings.Join(others, ", "))
+	}
+	return nil
+}
+
+// spell returns the arguments for a package, or none if it needs no change.
+func (tx *transaction) spell(ctx context.Context, n patchspec.Named) (specs []string, err error) {
+	have := tx.matching(n, tx.installed)
+	_, zypp := tx.frontend().(*zypper)
+	switch {
+	case tx.action == patchspec.Remove:
+		for _, p := range have {
+			if tx.apt != nil {
+				specs = append(specs, aptName(p.Target))
+			} else {
+				specs = append(specs, p.ID())
+			}
+		}
+		return specs, nil
+	case tx.apt != nil:
+		return tx.aptVersion(ctx, n, have)
+	case zypp || n.Version == "":
+		return []string{n.String()}, nil
+	}
+	return []string{n.Name + "-" + n.Version}, nil
+}
+
+// aptVersion looks a name up exactly. apt-get would read an unknown one as a regular
+// expression, or its last character as "install" or "remove".
+func (tx *transaction) aptVersion(ctx context.Context, n patchspec.Named, have []patchspec.Package) ([]string, error) {
+	out, err := tx.Read(ctx, "apt-cache", "-o", "APT::Cmd::Pattern-Only=true", "policy", "--", n.Name)
+	if err != nil {
+		return nil, err
+	}
+
+	name, _, _ := strings.Cut(n.Name, ":")
+	answers := parsePolicy(out)
+	i := slices.IndexFunc(answers, func(p policy) bool { return p.name == name })
+	if i < 0 {
+		return nil, fmt.Errorf("no source has a package %s", n.Name)
+	}
+
+	version := n.Version
+	switch {
+	case version != "":
+	case tx.State == patchspec.Present && len(have) > 0: // it only needs a repair
+		return nil, nil
+	case answers[i].candidate == "(none)":
+		return nil, tx.noCandidate(ctx, n.Name)
+	default:
+		version = answers[i].candidate
+	}
+
+	if len(have) > 0 && have[0].Version == version {
+		return nil, nil
+	}
+	return []string{n.Name + "=" + version}, nil
+}
+
+// noCandidate explains why apt knows a package name but cannot install it.
+func (tx *transaction) noCandidate(ctx context.Context, name string) error {
+	out, _ := tx.Read(ctx, "apt-cache", "showpkg", "--", name) //nolint:errcheck // only for the hint
+	_, list, _ := strings.Cut(out, "\nReverse Provides: \n")
+	var providers []string
+	for line := range strings.Lines(list) {
+		provider, _, _ := strings.Cut(line, " ")
+		providers = append(providers, provider)
+	}
+	if len(providers) == 0 {
+		return fmt.Errorf("no source has an installable version of %s", name)
+	}
+
+	slices.Sort(providers)
+	return fmt.Errorf("%s is a virtual package; name its provider: %s", name, textlist.Abbreviate(slices.Compact(providers)))
+}
+
+func (e *Ensurer) frontend() frontend {
+	if m, ok := e.m.(*rpm); ok {
+		return m.frontend
+	}
+	return nil
+}
+
+// command is the command line. Unused dependencies stay installed.
+func (tx *transaction) command(m mode) []string {
+	switch f := tx.frontend().(type) {
+	case *dnf:
+		return f.command(tx.dnfArgs(f, m)...)
+	case *yum:
+		return f.command(tx.yumArgs(m)...)
+	case *zypper:
+		return tx.zypperArgs(m) // the caller adds the global options
+	}
+	return tx.aptCommand(m)
+}
+
+// rpmOptions returns the options that dnf and yum share.
+func (tx *transaction) rpmOptions(m mode) []string {
+	args := []string{"-y"}
+	if m == dryRun {
+		args = []string{"--assumeno"}
+	}
+	if tx.action == patchspec.Remove {
+		args = append(args, "--disablerepo=*")
+	}
+	return append(args, "--setopt=clean_requirements_on_remove=0")
+}
+
+func (tx *transaction) dnfArgs(d *dnf, m mode) []string {
+	args := tx.rpmOptions(m)
+	if d.five {
+		args = append(args, "--setopt=cacheonly=metadata")
+	} else {
+		args = append(args, "--setopt=debuglevel=2", "--setopt=strict=1")
+	}
+
+	args = append(args, "--best", tx.action)
+	if tx.removes && tx.action != patchspec.Remove {
+		args = append(args, "--allowerasing")
+	}
+	if m == downloadOnly {
+		args = append(args, "--downloadonly")
+	}
+	return append(args, tx.specs...)
+}
+
+func (tx *transaction) yumArgs(m mode) []string {
+	args := tx.rpmOptions(m)
+	if m == downloadOnly {
+		args = append(args, "--downloadonly")
+	}
+	args = append(args, "--debuglevel=2", "--setopt=autosavets=0", "--setopt=skip_broken=0", tx.action)
+	return append(args, tx.specs...)
+}
+
+func (tx *transaction) zypperArgs(m mode) (args []string) {
+	switch tx.action {
+	case patchspec.Remove:
+		args = []string{"--disable-repositories", "remove", "--no-clean-deps"}
+	case patchspec.Add:
+		args = []string{"install", "--oldpackage"}
+	case patchspec.Upgrade:
+		args = []string{"update"}
+	}
+
+	if tx.removes || tx.action == patchspec.Remove {
+		args = append(args, "--force-resolution")
+	} else {
+		args = append(args, "--no-force-resolution")
+	}
+
+	if m == dryRun {
+		args = append(args, "--dry-run")
+		if tx.action != patchspec.Remove {
+			args = append(args, "--download", "as-needed")
+		}
+	}
+	if m == downloadOnly {
+		args = append(args, "--download-only")
+	}
+	return slices.Concat(args, []string{"--"}, tx.specs)
+}
+
+func (tx *transaction) aptCommand(m mode) []string {
+	args := slices.Concat(aptInstall, []string{"-o", "APT::Get::Mark-Auto=false", "--allow-downgrades"})
+	if m == dryRun {
+		// Held packages must appear in the steps, so that allows can name them.
+		args = append(args, "-s", "--allow-change-held-packages")
+	}
+	if m == downloadOnly {
+		args = append(args, "-d")
+	}
+	if !tx.removes {
+		args = append(args, "--no-remove")
+	}
+
+	verb := "install"
+	if tx.action == patchspec.Remove {
+		verb = "remove"
+	}
+	return slices.Concat(args, []string{verb, "--"}, tx.specs)
+}
+
+func (tx *transaction) simulate(ctx context.Context) ([]patchspec.Step, error) {
+	if z, ok := tx.frontend().(*zypper); ok {
+		o, err := z.query(ctx, tx.command(dryRun)...)
+		if err != nil {
+			return nil, err
+		}
+		if o.Summary == nil { // nothing to do
+			return nil, nil
+		}
+		rows, err := o.transaction()
+		if err != nil {
+			return nil, err
+		}
+		return tableSteps(rows, tx.installed)
+	}
+
+	out, stderr, err := tx.ReadBoth(ctx, tx.command(dryRun)...)
+	// With --assumeno, dnf and yum print the transaction and then fail.
+	aborted := strings.Contains(stderr, "Operation aborted") || strings.Contains(out, "Exiting on user command")
+	declined := aborted && pkgtool.ExitedWith(err, 1)
+	switch {
+	case err != nil && unmet(out, err) != "":
+		return nil, fmt.Errorf("unmet dependencies: %s", unmet(out, err))
+	case err != nil && !declined:
+		return nil, err
+	case tx.apt == nil:
+		return parseTransaction(out, tx.installed)
+	}
+
+	native, err := tx.apt.config(ctx, "APT::Architecture")
+	if err != nil {
+		return nil, err
+	}
+	return parseSimulation(out, native, tx.installed)
+}
+
+// repairs reports whether dpkg has to finish installing a named package that the plan
+// does not replace.
+func (tx *transaction) repairs(plan []patchspec.Step) bool {
+	if tx.action != patchspec.Add {
+		return false
+	}
+	for _, p := range tx.installed {
+		if p.Broken == "" {
+			continue
+		}
+		named := slices.ContainsFunc(tx.named, func(n patchspec.Named) bool { return tx.satisfies(n, p.Target) })
+		replaced := slices.ContainsFunc(plan, func(s patchspec.Step) bool { return s.Target().SamePackage(p.Target) })
+		if named && !replaced {
+			return true
+		}
+	}
+	return false
+}
+
+// commit downloads the packages and runs the transaction. Only the download can be stopped:
+// a killed package manager can leave a host that does not boot.
+func (tx *transaction) commit(ctx context.Context, plan []patchspec.Step) error {
+	if !slices.ContainsFunc(plan, func(s patchspec.Step) bool { return s.Action == patchspec.Remove }) {
+		tx.removes = false
+	}
+
+	repair := tx.m.RepairDatabase
+	if tx.via != nil {
+		repair = tx.via.RepairDatabase
+		if len(plan) > 0 {
+			if err := tx.via.Obtain(ctx, plan, false); err != nil {
+				return err
+			}
+		}
+	}
+	if tx.action != patchspec.Remove && len(plan) > 0 {
+		if err := tx.run(ctx, downloadOnly); err != nil {
+			return err
+		}
+	}
+
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	ctx = context.WithoutCancel(ctx)
+	if tx.repairs(plan) {
+		if err := repair(ctx, tx.allows); err != nil {
+			return err
+		}
+	}
+	if len(plan) == 0 {
+		return nil
+	}
+	return tx.run(ctx, forReal)
+}
+
+func (tx *transaction) run(ctx context.Context, m mode) error {
+	args := tx.command(m)
+	z, zypp := tx.frontend().(*zypper)
+	if zypp {
+		args = z.command(args...)
+	}
+
+	output, err := tx.Capture(func() error {
+		err := tx.Once(ctx, args...)
+		if pkgtool.FailedWith(err, "dpkg was interrupted") {
+			_ = tx.apt.configure(context.WithoutCancel(ctx)) //nolint:errcheck // apt reports what is still wrong
+			err = tx.Once(ctx, args...)
+		}
+		return err
+	})
+
+	if zypp {
+		err = zypperError(err)
+	}
+	if failed := FailedScriptlets(output); len(failed) > 0 {
+		return fmt.Errorf("the installation script of %s failed; reinstall the package", failed[0])
+	}
+	return err
+}

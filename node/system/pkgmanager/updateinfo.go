@@ -1,0 +1,216 @@
+package pkgmanager
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"fleet/node/spec/patchspec"
+	"fleet/node/system/patchscan"
+)
+
+// advisory is an entry of updateinfo.xml. The package managers' own listings omit its
+// repository, and the packages that are not installed or not available.
+type advisory struct {
+	ID         string       `xml:"id"`
+	Type       string       `xml:"type,attr"`
+	Status     string       `xml:"status,attr"`
+	Severity   string       `xml:"severity"`
+	Issued     advisoryDate `xml:"issued"`
+	Updated    advisoryDate `xml:"updated"`
+	References []struct {
+		Type string `xml:"type,attr"`
+		ID   string `xml:"id,attr"`
+	} `xml:"references>reference"`
+	Collections []struct {
+		Module   moduleStream `xml:"module"`
+		Packages []struct {
+			Name    string `xml:"name,attr"`
+			Arch    string `xml:"arch,attr"`
+			Epoch   string `xml:"epoch,attr"`
+			Version string `xml:"version,attr"`
+			Release string `xml:"release,attr"`
+		} `xml:"package"`
+	} `xml:"pkglist>collection"`
+}
+
+type moduleStream struct {
+	Name    string `xml:"name,attr"`
+	Stream  string `xml:"stream,attr"`
+	Context string `xml:"context,attr"`
+}
+
+type advisoryDate struct {
+	Date string `xml:"date,attr"`
+}
+
+// time is zero if the format is unknown; the fix then counts from when it was first seen.
+func (d advisoryDate) time() time.Time {
+	if seconds, err := strconv.ParseUint(d.Date, 10, 33); err == nil {
+		return time.Unix(int64(seconds), 0).UTC()
+	}
+	for _, layout := range []string{time.DateTime, "2006-01-02 15:04", time.DateOnly, time.RFC3339} {
+		if t, err := time.Parse(layout, strings.TrimSuffix(d.Date, " UTC")); err == nil {
+			return t.UTC()
+		}
+	}
+	return time.Time{}
+}
+
+// fix is what the advisory says about each of its packages.
+func (a *advisory) fix() *patchscan.Fix {
+	capitalize := func(s string) string {
+		s = strings.ToLower(strings.TrimSpace(s))
+		if s == "" || s == "none" {
+			return ""
+		}
+		return strings.ToUpper(s[:1]) + s[1:]
+	}
+
+	x := &patchscan.Fix{
+		Classification: capitalize(a.Type),
+		Severity:       capitalize(a.Severity),
+		IDs:            []string{strings.TrimSpace(a.ID)},
+		Released:       a.Issued.time(),
+	}
+	if patchscan.SeverityRank(x.Severity) == 0 {
+		x.Severity = "" // Unspecified, Unknown, N/A
+	}
+	if updated := a.Updated.time(); updated.After(x.Released) {
+		x.Released = updated
+	}
+
+	for _, r := range a.References {
+		if strings.EqualFold(r.Type, "cve") && r.ID != "" {
+			x.IDs = append(x.IDs, r.ID)
+		}
+	}
+	return x
+}
+
+// erratum is one package of an advisory.
+type erratum struct {
+	patchspec.Target
+	fix     *patchscan.Fix
+	module  *moduleStream
+	visible bool // this very version is installed or offered
+}
+
+type errata struct {
+	all       []erratum
+	retracted map[patchspec.Target]bool
+	contexts  map[moduleStream]bool // with a visible package
+}
+
+const maxErrata = 4 << 20
+
+// readErrata reads the advisories of all repositories, and marks those that have any.
+func (c *catalog) readErrata(ctx context.Context, installed map[string][]*patchspec.Package) (*errata, error) {
+	e := &errata{retracted: map[patchspec.Target]bool{}, contexts: map[moduleStream]bool{}}
+	for _, id := range slices.Sorted(maps.Keys(c.repos)) {
+		err := readMetadata(ctx, c.repos[id].repomd, "updateinfo", "update", func(a *advisory) error {
+			if len(a.Collections) > 0 {
+				c.repos[id].Classifies = true
+			}
+			e.add(a, c, installed)
+			if len(e.all) > maxErrata {
+				return errors.New("too many advisories")
+			}
+			return nil
+		})
+		if err != nil {
+			return nil, fmt.Errorf("cannot read the advisories of repository %s: %w", id, err)
+		}
+	}
+	return e, nil
+}
+
+// add keeps the binary packages of an advisory whose names are installed or offered.
+func (e *errata) add(a *advisory, c *catalog, installed map[string][]*patchspec.Package) {
+	x := a.fix()
+	for _, list := range a.Collections {
+		module := list.Module
+		for _, p := range list.Packages {
+			t := patchspec.Target{
+				Name:    p.Name,
+				Arch:    cmp.Or(p.Arch, patchspec.NoArch),
+				Version: joinEVR(p.Epoch, p.Version, p.Release),
+			}
+			isSource := t.Arch == "src" || t.Arch == "nosrc"
+			knownName := len(installed[t.Name]) > 0 || len(c.byName[t.Name]) > 0
+			if isSource || !knownName {
+				continue
+			}
+			if a.Status == "retracted" {
+				e.retracted[t] = true
+				continue
+			}
+
+			_, isInstalled := c.vendors[t]
+			visible := isInstalled || slices.ContainsFunc(c.byName[t.Name], func(b *build) bool { return b.Target == t })
+			e.all = append(e.all, erratum{Target: t, fix: x, module: &module, visible: visible})
+			if visible {
+				e.contexts[module] = true
+			}
+		}
+	}
+}
+
+// assign fills f.Fixes. modules is the content of dnf's module state files.
+func (e *errata) assign(f *patchscan.Found, c *catalog, installed map[string][]*patchspec.Package, modules map[[2]string]string) {
+	for _, r := range e.all {
+		if r.module.Name != "" && !r.visible && !r.module.enabled(modules) {
+			continue
+		}
+
+		x := *r.fix
+		x.Name = r.Name
+		x.Version = r.Version
+		isInstalled := false
+		for _, p := range installed[r.Name] {
+			if p.Arch == r.Arch {
+				isInstalled = true
+			}
+			if c.succeeds(p.Arch, r.Arch) && e.applies(&r, p, f) {
+				f.Fixes[p.ID()] = append(f.Fixes[p.ID()], x)
+			}
+		}
+		if !isInstalled { // it may become a dependency or a replacement; see Found.Fixes
+			f.Fixes[r.ID()] = append(f.Fixes[r.ID()], x)
+		}
+	}
+
+	f.AddReplacementFixes(installed)
+}
+
+// enabled reports whether dnf's module state files select this stream.
+func (m *moduleStream) enabled(modules map[[2]string]string) bool {
+	return modules[[2]string{m.Name, "state"}] == "enabled" && modules[[2]string{m.Name, "stream"}] == m.Stream
+}
+
+// applies reports whether an advisory's fix is relevant to the installed package p.
+//
+// A fix for a modular package may be meant for another variant: a module stream is built once
+// per context, with different versions, and some distributions do not name the module in their
+// advisories. When in doubt, the fix counts only if the installed version or an available
+// update contains it.
+func (e *errata) applies(r *erratum, p *patchspec.Package, f *patchscan.Found) bool {
+	ownContext := r.module.Name != "" && e.contexts[*r.module]
+	nonModular := r.module.Name == "" && !strings.Contains(r.Version+p.Version, ".module")
+	if ownContext || nonModular {
+		return true
+	}
+
+	if f.Compare(r.Version, p.Version) <= 0 {
+		return true
+	}
+	return slices.ContainsFunc(f.Updates[p.ID()], func(u patchscan.Update) bool {
+		return u.Name == r.Name && f.Compare(u.Version, r.Version) >= 0
+	})
+}

@@ -1,0 +1,257 @@
+package pkgmanager
+
+import (
+	"cmp"
+	"context"
+	"encoding/xml"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+
+	"fleet/node/spec/patchspec"
+	"fleet/node/system/patchscan"
+	"fleet/node/system/pkgtool"
+)
+
+// zypper drives SUSE's package manager. Its patches are the advisories of updateinfo.xml;
+// they are applied by installing their packages.
+type zypper struct {
+	*pkgtool.Tools
+	primary map[string]zypperPackages // by repository; slow to read, and needed again after an installation
+}
+
+type zypperPackages struct {
+	repomd string // content of the index that they belong to
+	builds []build
+}
+
+func (*zypper) command(args ...string) []string {
+	return append([]string{"zypper", "--non-interactive", "--no-color", "--no-refresh"}, args...)
+}
+
+// zypperError accepts the exit codes that announce patches (100, 101), a reboot (102) or a
+// new zypper (103). An unknown package (104), a signal (105), a skipped repository (106)
+// and a failed script (107) are errors.
+func zypperError(err error) error {
+	if pkgtool.ExitedWith(err, 100, 101, 102, 103) {
+		return nil
+	}
+	return err
+}
+
+// query runs zypper with XML output, which also contains its error messages.
+func (z *zypper) query(ctx context.Context, args ...string) (o *zypperOutput, err error) {
+	command := z.command(append([]string{"--xmlout"}, args...)...)
+	err = pkgtool.RetryWhileLocked(ctx, func() error {
+		out, err := z.Read(ctx, command...)
+		err = zypperError(err)
+
+		o = &zypperOutput{}
+		malformed := xml.Unmarshal([]byte(out), o)
+		if failure, ok := errors.AsType[*pkgtool.ExitError](err); ok {
+			failure.Message = cmp.Or(pkgtool.ErrorSummary(o.errors()), failure.Message)
+		} else if err == nil && malformed != nil {
+			err = fmt.Errorf("cannot parse zypper's output: %w", malformed)
+		}
+		return err
+	})
+	return o, err
+}
+
+func (z *zypper) UpdateLists(ctx context.Context) error {
+	return z.Do(ctx, "zypper", "--non-interactive", "--no-color", "refresh")
+}
+
+// catalog reads primary.xml, because zypper lists neither vendors nor obsoletes in bulk.
+func (z *zypper) catalog(ctx context.Context) (*catalog, error) {
+	o, err := z.query(ctx, "repos")
+	if err != nil && !pkgtool.ExitedWith(err, 6) { // no repositories
+		return nil, err
+	}
+
+	c := &catalog{repos: map[string]*rpmRepo{}}
+	read := map[string]zypperPackages{}
+	for _, r := range o.Repos {
+		if !r.Enabled {
+			continue
+		}
+		dir := z.Path("/var/cache/zypp/raw/" + strings.ReplaceAll(r.Alias, "/", "_"))
+		path := dir + "/repodata/repomd.xml"
+		if products := pkgtool.MatchingFiles(dir + "/*/repodata/repomd.xml"); len(products) > 0 {
+			path = products[0] // media have a folder per product
+		}
+		index := pkgtool.ReadLine(path)
+		if index == "" {
+			const text = "repository %s has no rpm-md metadata in /var/cache/zypp; index it with createrepo_c or disable it"
+			c.problems = append(c.problems, fmt.Sprintf(text, r.Alias))
+			continue
+		}
+
+		packages := z.primary[r.Alias]
+		if packages.repomd != index {
+			packages = zypperPackages{repomd: index}
+			err := readMetadata(ctx, path, "primary", "package", func(p *primaryPackage) error {
+				packages.builds = append(packages.builds, p.build(r.Alias))
+				return nil
+			})
+			if err != nil {
+				return nil, fmt.Errorf("cannot read the packages of repository %s: %w", r.Alias, err)
+			}
+		}
+
+		read[r.Alias] = packages
+		c.builds = append(c.builds, packages.builds...)
+		c.repos[r.Alias] = &rpmRepo{Source: patchscan.Source{Names: []string{r.Alias, r.Name}}, repomd: path, priority: r.Priority}
+	}
+
+	z.primary = read
+	return c, nil
+}
+
+// holds applies locks, priorities and vendor stickiness. zypper itself ignores the last two
+// when it is asked for an exact version.
+func (z *zypper) holds(ctx context.Context, c *catalog) (func(*patchspec.Package, *build) string, error) {
+	// Read the table, because the XML output omits locks.
+	search := z.command("--quiet", "--no-abbrev", "--table-style", "0", "search", "--details", "--type", "package")
+	out, err := z.Read(ctx, search...)
+	if err != nil {
+		return nil, err
+	}
+	locks, err := parseZypperLocks(out)
+	if err != nil {
+		return nil, err
+	}
+
+	o, err := z.query(ctx, "list-updates")
+	if err != nil {
+		return nil, err
+	}
+	proposed := map[patchspec.Target]bool{}
+	for _, u := range o.Updates {
+		proposed[u.target()] = true
+	}
+
+	return func(p *patchspec.Package, b *build) string {
+		accepted := func(b *build) bool {
+			if sameVendor(c.vendors[p.Target], b.vendor) {
+				return true
+			}
+			// If zypper proposes an update from a vendor, the host permits that vendor.
+			return slices.ContainsFunc(c.byName[b.Name], func(other *build) bool {
+				return proposed[other.Target] && other.vendor == b.vendor
+			})
+		}
+
+		switch {
+		case locks[p.Target] || locks[b.Target]:
+			return patchspec.HeldReason
+		case !accepted(b):
+			return patchspec.PinnedReason
+		case !proposed[b.Target] && c.outranked(b, accepted):
+			return patchspec.PinnedReason
+		}
+		return ""
+	}, nil
+}
+
+// sameVendor is libzypp's built-in rule.
+func sameVendor(a, b string) bool {
+	a, b = strings.ToLower(a), strings.ToLower(b)
+	bothSUSE := strings.HasPrefix(a, "suse") && strings.HasPrefix(b, "suse")
+	return a == b || bothSUSE
+}
+
+func (*zypper) installArgs(req InstallRequest, options ...string) []string {
+	resolution := "--no-force-resolution"
+	if req.Remove {
+		resolution = "--force-resolution"
+	}
+	args := append([]string{"install", resolution, "--name"}, options...)
+	if len(req.Exclude) > 0 { // zypper can exclude a package only by a permanent lock
+		args = append(args, "--no-recommends")
+	}
+	if req.Downgrade {
+		args = append(args, "--oldpackage")
+	}
+
+	args = append(args, "--")
+	for _, t := range req.Install {
+		args = append(args, t.ID()+"="+t.Version)
+	}
+	return args
+}
+
+func (z *zypper) simulate(ctx context.Context, req InstallRequest, installed []patchspec.Package) ([]patchspec.Step, error) {
+	// In the default download mode, even a dry run downloads the packages.
+	o, err := z.query(ctx, z.installArgs(req, "--dry-run", "--download", "as-needed")...)
+	if err != nil {
+		return nil, err
+	}
+	rows, err := o.transaction()
+	if err != nil {
+		return nil, err
+	}
+
+	added := map[patchspec.Target]*tableRow{}
+	var removed []patchspec.Target
+	for i, r := range rows {
+		switch {
+		case r.action == patchspec.Remove:
+			removed = append(removed, r.Target)
+		case slices.Contains(req.Exclude, r.Target):
+			return nil, fmt.Errorf("the transaction requires %s %s", r.ID(), r.Version)
+		default:
+			added[r.Target] = &rows[i]
+		}
+	}
+
+	// zypper does not report why it removes a package, so look for a new one that obsoletes it.
+	for _, packages := range z.primary {
+		for _, b := range packages.builds {
+			row := added[b.Target]
+			if row == nil {
+				continue
+			}
+			for _, t := range removed {
+				if slices.ContainsFunc(b.obsoletes, func(relation string) bool { return satisfies(t, relation) }) {
+					row.replaces = append(row.replaces, t)
+				}
+			}
+		}
+	}
+	return tableSteps(rows, installed)
+}
+
+// apply restores the "automatically installed" marks that zypper takes from named packages.
+func (z *zypper) apply(ctx context.Context, req InstallRequest, downloadOnly bool) error {
+	if downloadOnly {
+		return zypperError(z.Once(ctx, z.command(z.installArgs(req, "--download-only")...)...))
+	}
+
+	path := z.Path(zyppAutomatic)
+	before := strings.Split(pkgtool.ReadLine(path), "\n")
+	err := zypperError(z.Once(ctx, z.command(z.installArgs(req)...)...))
+	after := strings.Split(pkgtool.ReadLine(path), "\n")
+
+	kept := len(after)
+	for _, t := range req.Install {
+		if slices.Contains(before, t.Name) && !slices.Contains(after, t.Name) {
+			after = append(after, t.Name)
+		}
+	}
+	if len(after) == kept {
+		return err
+	}
+
+	temporary := path + ".fleet"
+	content := strings.Join(after, "\n") + "\n"
+	if writeErr := os.WriteFile(temporary, []byte(content), 0o644); writeErr != nil {
+		return errors.Join(err, writeErr)
+	}
+	return errors.Join(err, os.Rename(temporary, path))
+}
+
+// repair is a no-op: zypper runs one rpm transaction per package, so it has no journal to replay.
+func (*zypper) repair(context.Context, []patchspec.Package) error { return nil }
