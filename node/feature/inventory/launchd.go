@@ -8,6 +8,8 @@ import (
 	"maps"
 	"slices"
 	"strings"
+
+	"fleet/node/system/service"
 )
 
 // launchDaemons holds the daemons that are not part of macOS.
@@ -28,9 +30,9 @@ func (m mac) services(ctx context.Context) ([]Service, error) {
 	if out, err = m.run(ctx, []string{"/bin/launchctl", "print-disabled", "system"}); err != nil {
 		return nil, err
 	}
-	overrides, err := parseLaunchdOverrides(string(out))
-	if err != nil {
-		return nil, err
+	overrides, ok := service.ParseLaunchdOverrides(string(out))
+	if !ok {
+		return nil, errors.New("launchctl print-disabled printed no list of services")
 	}
 
 	files, err := m.files.list(launchDaemons)
@@ -49,7 +51,7 @@ func (m mac) services(ctx context.Context) ([]Service, error) {
 
 	list := slices.Collect(maps.Values(jobs))
 	for i, s := range list {
-		if overrides[s.Name] {
+		if overrides[s.Name] == service.OverrideDisabled {
 			list[i].StartType = "Disabled"
 		}
 	}
@@ -58,7 +60,7 @@ func (m mac) services(ctx context.Context) ([]Service, error) {
 
 // daemon reads a job's definition. If that fails, the start type is unknown and the label is
 // the file's name, as it is by convention.
-func (m mac) daemon(ctx context.Context, file string, overrides map[string]bool) Service {
+func (m mac) daemon(ctx context.Context, file string, overrides map[string]service.LaunchdOverride) Service {
 	var job struct {
 		Label               string
 		Disabled, RunAtLoad bool
@@ -72,8 +74,7 @@ func (m mac) daemon(ctx context.Context, file string, overrides map[string]bool)
 	s := Service{Name: job.Label, Status: "Stopped", StartType: "Manual"}
 	always, _ := job.KeepAlive.(bool)
 	conditions, _ := job.KeepAlive.(map[string]any)
-	_, overridden := overrides[job.Label] // launchctl takes precedence over the file
-	if job.Disabled && !overridden {
+	if job.Disabled && overrides[job.Label] != service.OverrideEnabled { // launchctl takes precedence over the file
 		s.StartType = "Disabled"
 	} else if job.RunAtLoad || always || len(conditions) > 0 { // KeepAlive implies RunAtLoad
 		s.StartType = "Automatic"
@@ -81,49 +82,31 @@ func (m mac) daemon(ctx context.Context, file string, overrides map[string]bool)
 	return s
 }
 
-// parseLaunchdJobs parses the columns of "launchctl list": PID, last exit status and label.
+// parseLaunchdJobs returns the services in the output of "launchctl list", by name.
 func parseLaunchdJobs(out string) (map[string]Service, error) {
 	jobs := map[string]Service{}
 	for line := range strings.Lines(out) {
-		f := strings.SplitN(strings.TrimSpace(line), "\t", 3)
-		status := "Failed"
-		switch {
-		case len(f) != 3:
+		row := strings.TrimSpace(line)
+		job, ok := service.ParseLaunchdJob(row)
+		if !ok {
 			return nil, fmt.Errorf("launchctl list printed an unexpected line: %.80q", line)
-		case f[0] == "PID":
-			continue
-		case decimal(f[0]) > 0:
-			status = "Running"
-		case slices.Contains([]string{"0", "-", "-9", "-15"}, f[1]): // launchd stops idle jobs with these signals
-			status = "Stopped"
 		}
-		jobs[f[2]] = Service{Name: f[2], Status: status}
+		if strings.HasPrefix(row, "PID\t") { // the header
+			continue
+		}
+
+		idle := job.Status == "-9" || job.Status == "-15" // launchd stops idle jobs with these signals
+		status := "Stopped"
+		if job.Running() {
+			status = "Running"
+		} else if job.Failed() && !idle {
+			status = "Failed"
+		}
+		jobs[job.Label] = Service{Name: job.Label, Status: status}
 	}
 
 	if len(jobs) == 0 {
 		return nil, errors.New("launchctl listed no jobs")
 	}
 	return jobs, nil
-}
-
-// parseLaunchdOverrides returns true for the jobs that were disabled with launchctl, and false
-// for those that were enabled. Older releases of macOS print Booleans.
-func parseLaunchdOverrides(out string) (map[string]bool, error) {
-	_, out, ok := strings.Cut(out, "disabled services = ")
-	if !ok {
-		return nil, errors.New("launchctl print-disabled printed no list of services")
-	}
-
-	overrides := map[string]bool{}
-	for line := range strings.Lines(out) {
-		label, value, _ := strings.Cut(strings.TrimSpace(line), " => ")
-		label = strings.Trim(label, `"`)
-		switch value {
-		case "disabled", "true":
-			overrides[label] = true
-		case "enabled", "false":
-			overrides[label] = false
-		}
-	}
-	return overrides, nil
 }

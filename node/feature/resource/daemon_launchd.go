@@ -9,8 +9,9 @@ import (
 	"errors"
 	"os"
 	"path/filepath"
-	"strconv"
 	"strings"
+
+	"fleet/node/system/service"
 )
 
 type launchdJob struct {
@@ -35,8 +36,7 @@ func (j launchdJob) launchctl(ctx context.Context, args ...string) error {
 	return err
 }
 
-// parseLaunchdList finds a job in the output of launchctl list, whose columns are documented,
-// unlike the output of launchctl print.
+// parseLaunchdList finds a job in the output of launchctl list.
 func parseLaunchdList(output, label string) (daemonStatus, error) {
 	rows, ok := strings.CutPrefix(output, "PID\tStatus\tLabel\n")
 	if !ok {
@@ -44,15 +44,16 @@ func parseLaunchdList(output, label string) (daemonStatus, error) {
 	}
 
 	for line := range strings.Lines(rows) {
-		columns := strings.Split(strings.TrimSuffix(line, "\n"), "\t")
-		if len(columns) != 3 || columns[2] != label {
+		job, ok := service.ParseLaunchdJob(strings.TrimSuffix(line, "\n"))
+		if !ok || job.Label != label {
 			continue
 		}
 
 		st := daemonStatus{state: "loaded", active: true}
-		if pid, err := strconv.Atoi(columns[0]); err == nil && pid > 0 {
-			st.state, st.pid = daemonRunning, pid
-		} else if columns[1] != "0" && columns[1] != "-" {
+		if job.Running() {
+			st.state = daemonRunning
+			st.pid = job.PID
+		} else if job.Failed() {
 			st.state = daemonFailed
 		}
 		return st, nil
@@ -62,19 +63,12 @@ func parseLaunchdList(output, label string) (daemonStatus, error) {
 
 // parseLaunchdOverride finds a job in the output of launchctl print-disabled.
 func parseLaunchdOverride(output, label string) (disabled, found bool, err error) {
-	_, rest, ok := strings.Cut(output, "disabled services = ")
-	rest, _, _ = strings.Cut(rest, "login item associations")
-	_, rest, found = strings.Cut(rest, `"`+label+`" => `)
-
-	switch value, _, _ := strings.Cut(rest, "\n"); {
-	case value == "disabled" || value == "true":
-		return true, true, nil
-	case value == "enabled" || value == "false":
-		return false, true, nil
-	case ok && !found:
-		return false, false, nil
+	overrides, ok := service.ParseLaunchdOverrides(output)
+	override := overrides[label]
+	if !ok || override == service.OverrideUnknown {
+		return false, false, errors.New("cannot read the output of launchctl print-disabled")
 	}
-	return false, false, errors.New("cannot read the output of launchctl print-disabled")
+	return override == service.OverrideDisabled, override != service.OverrideNone, nil
 }
 
 func (j launchdJob) disabled(ctx context.Context) (bool, error) {
