@@ -22,6 +22,7 @@ import (
 	"fleet/node/feature/patch"
 	"fleet/node/feature/rendezvous"
 	"fleet/node/feature/resource"
+	"fleet/node/feature/resource/files"
 	"fleet/node/feature/snapshots"
 	"fleet/node/feature/transfer"
 	"fleet/node/feature/triggers"
@@ -45,7 +46,7 @@ func (h *hostServices) hostParts() []namedPart {
 	sessions := rendezvous.NewPart(h, h.cfg.Sessions)
 	h.files = filestore.New(h)
 	h.patches = patch.New(h, h.inventory, h.files, h.cfg.Restart, h.cfg.PatchRoot)
-	values := resource.Values{Record: h.assignments.OwnRecord, Table: h.inventory.Table, Parameter: h.apps.Parameter}
+	values := files.Values{Record: h.assignments.OwnRecord, Table: h.inventory.Table, Parameter: h.apps.Parameter}
 
 	parts := []namedPart{
 		{"upgrade", h.program},

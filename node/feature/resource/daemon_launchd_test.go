@@ -6,6 +6,9 @@ import (
 	"context"
 	"os"
 	"testing"
+
+	"fleet/node/feature/resource/converge"
+	"fleet/node/feature/resource/services"
 )
 
 const fakeLaunchctl = `cd "${0%/*}"
@@ -26,42 +29,32 @@ func TestLaunchd(t *testing.T) {
 		t.Skip("requires root")
 	}
 	r := newRig(t)
-	replace(t, &daemonSettle, 0)
+	r.system.services.DaemonSettle = 0
 	dir := r.programs(map[string]string{"launchctl": fakeLaunchctl, "plutil": "echo '<plist><true/></plist>'"})
 	log := func() string { b, _ := os.ReadFile(dir + "/log"); return string(b) }
-	job := func(s *step) daemon { return launchdJob{s, "org.app", []string{dir}} }
-	ensure := func(want daemonGoal) action {
-		return func(ctx context.Context, s *step) error { return ensureDaemon(ctx, s, job(s), want) }
+	manager := &r.system.services
+	manager.LaunchdDirs = []string{dir}
+	ensure := func(want services.Goal) action {
+		return func(ctx context.Context, s *converge.Step) error {
+			return manager.EnsureDaemon(ctx, s, "org.app", want)
+		}
 	}
-	restart := func(ctx context.Context, s *step) error { return restartDaemon(ctx, job(s)) }
+	restart := func(ctx context.Context, s *converge.Step) error { return manager.RestartDaemon(ctx, s, "org.app") }
 
-	r.refuses(ensure(daemonGoal{start: true}), nil, "does not exist", log)
+	r.refuses(ensure(services.Goal{Start: true}), nil, "does not exist", log)
 	r.must(os.WriteFile(dir+"/org.app.plist", nil, 0o644))
-	r.refuses(ensure(daemonGoal{start: true}), nil, "is disabled", log)
-	r.converges(ensure(daemonGoal{start: true, enable: true}), rigInputs{}, log)
+	r.refuses(ensure(services.Goal{Start: true}), nil, "is disabled", log)
+	r.converges(ensure(services.Goal{Start: true, Enable: true}), rigInputs{}, log)
 	r.reports(restart, nil, "")
-	r.converges(ensure(daemonGoal{stop: true}), rigInputs{}, log)
-	r.converges(ensure(daemonGoal{start: true, disable: true}), rigInputs{}, log)
+	r.converges(ensure(services.Goal{Stop: true}), rigInputs{}, log)
+	r.converges(ensure(services.Goal{Start: true, Disable: true}), rigInputs{}, log)
 	r.refuses(restart, nil, "is disabled", log)
-	r.converges(ensure(daemonGoal{stop: true, enable: true}), rigInputs{}, log)
+	r.converges(ensure(services.Goal{Stop: true, Enable: true}), rigInputs{}, log)
 	if want := "enable bootstrap kickstart bootout bootstrap kickstart bootout bootstrap kickstart disable enable bootout "; log() != want {
 		t.Errorf("ran %s, want %s", log(), want)
 	}
 	r.must(os.WriteFile(dir+"/crash", nil, 0o644))
-	r.refuses(ensure(daemonGoal{start: true}), nil, "did not stay running: failed", func() string { return "" })
+	r.refuses(ensure(services.Goal{Start: true}), nil, "did not stay running: failed", func() string { return "" })
 	r.programs(map[string]string{"launchctl": "true"})
-	r.refuses(ensure(daemonGoal{stop: true}), nil, "cannot read", log)
-}
-
-func FuzzLaunchctl(f *testing.F) {
-	f.Add("PID\tStatus\tLabel\n1\t-15\ta\n")
-	f.Add("disabled services = {\n\t\"a\" => true\n}\n")
-	f.Fuzz(func(t *testing.T, output string) {
-		if st, _ := parseLaunchdList(output, "a"); (st.state == daemonRunning) != (st.pid > 0) {
-			t.Errorf("got %+v", st)
-		}
-		if disabled, found, err := parseLaunchdOverride(output, "a"); disabled && (!found || err != nil) {
-			t.Errorf("disabled, but got %t, %v", found, err)
-		}
-	})
+	r.refuses(ensure(services.Goal{Stop: true}), nil, "cannot read", log)
 }

@@ -10,8 +10,9 @@ import (
 	"golang.org/x/sys/windows/svc"
 	"golang.org/x/sys/windows/svc/mgr"
 
-	"fleet/node/command/runcmd"
 	"fleet/node/document"
+	"fleet/node/feature/resource/domainjoin"
+	"fleet/node/feature/resource/ports"
 	"fleet/node/fleet"
 )
 
@@ -47,7 +48,7 @@ func TestWindowsService(t *testing.T) {
 	r, name, config := newRig(t), "fleet test$"+fleet.RandomID(), filepath.Join(t.TempDir(), "config")
 	r.must(err)
 	defer m.Disconnect()
-	replace(t, &daemonSettle, 0)
+	r.system.services.DaemonSettle = 0
 	program, _ := os.Executable()
 	s, err := m.CreateService(name, program, mgr.Config{StartType: mgr.StartDisabled, DisplayName: "The " + name}, "service", config)
 	r.must(err)
@@ -96,24 +97,24 @@ func TestWindowsService(t *testing.T) {
 func TestWindowsUnsupported(t *testing.T) {
 	r := newRig(t)
 	for _, action := range []string{document.ActionPackage, document.ActionUser} {
-		if got := r.run(t.Context(), nil, nil, func(task *runcmd.Task) { task.Step.Action = action }); got.Reason != action+" is not supported on windows" {
+		if got := r.run(t.Context(), action, nil); got.Reason != action+" is not supported on windows" {
 			t.Errorf("%s: %+v", action, got)
 		}
 	}
-	r.refuses(ensurePort, rigInputs{"port": "23", "backend": "ufw", "check": true}, "not available on Windows", func() string { return "" })
+	r.refuses(document.ActionPort, rigInputs{"port": "23", "backend": "ufw", "check": true}, "not available on Windows", func() string { return "" })
 }
 
 // Wine implements the firewall API only as stubs, which must not be mistaken for an empty policy.
 func TestWindowsFirewallRead(t *testing.T) {
-	p, err := systemFirewall.read()
-	if (err != nil) != underWine() || err == nil && p.profiles == 0 {
+	p, err := ports.SystemFirewall().Read()
+	if (err != nil) != underWine() || err == nil && p.Profiles == 0 {
 		t.Errorf("got %+v, %v", p, err)
 	}
 	t.Log(err)
 }
 
 func TestWindowsMembership(t *testing.T) {
-	if domain, _, err := systemNetSetup.membership(); err != nil || underWine() && domain != "" {
+	if domain, _, err := domainjoin.SystemAction().NetSetup.Membership(); err != nil || underWine() && domain != "" {
 		t.Errorf("got %q, %v", domain, err)
 	}
 }

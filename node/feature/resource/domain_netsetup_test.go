@@ -8,6 +8,8 @@ import (
 	"testing"
 
 	"fleet/node/document"
+	"fleet/node/feature/resource/converge"
+	"fleet/node/feature/resource/domainjoin"
 )
 
 type fakeNetSetup struct {
@@ -16,17 +18,20 @@ type fakeNetSetup struct {
 	err           error
 }
 
-func (n *fakeNetSetup) membership() (string, bool, error) { return n.domain, n.controller, nil }
-func (n *fakeNetSetup) verify(string) error               { return n.err }
+func (n *fakeNetSetup) Membership() (string, bool, error) { return n.domain, n.controller, nil }
+func (n *fakeNetSetup) Verify(string) error               { return n.err }
 
-func (n *fakeNetSetup) join(domain, ou, user, password string) error {
+func (n *fakeNetSetup) Join(domain, ou, user, password string) error {
 	n.joins += strings.Join([]string{domain, ou, user, password}, "|")
 	return n.err
 }
 
 func TestNetSetup(t *testing.T) {
-	replace(t, &replicationWait, 0)
-	replace(t, &systemHostName, func() (string, error) { return "web1", nil })
+	const (
+		errNoLogonServers syscall.Errno = 1311
+		errNoSuchDomain   syscall.Errno = 1355
+		errNoTrustAccount syscall.Errno = 1787
+	)
 	const plain = "corp.test||joiner@corp.test|s3cret"
 	for _, c := range []struct {
 		host        fakeNetSetup
@@ -52,10 +57,10 @@ func TestNetSetup(t *testing.T) {
 		r, inputs := newRig(t), rigInputs{"directoryName": "corp.test", "user": "joiner", "password": document.SecretMark("/ad", 1)}
 		r.secrets["/ad"] = "s3cret"
 		maps.Copy(inputs, c.inputs)
-		got := r.run(t.Context(), func(ctx context.Context, s *step) error {
-			d, err := readDomain(s)
-			r.must(err)
-			return d.ensureWindowsMember(ctx, &c.host)
+		join := domainjoin.Action{NetSetup: &c.host, HostName: func() (string, error) { return "web1", nil }}
+		got := r.run(t.Context(), func(ctx context.Context, s *converge.Step) error {
+			s.Step.Action = document.ActionDomainJoin // only now, because macOS would not admit it
+			return join.Ensure(ctx, s)
 		}, inputs)
 		if got.Code != c.code || !strings.Contains(got.stdout+got.Reason, c.want) || c.host.joins != c.joins {
 			t.Errorf("%+v: got %+v", c, got)

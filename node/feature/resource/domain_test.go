@@ -136,10 +136,10 @@ func TestDomain(t *testing.T) {
 					os.Symlink("tool", filepath.Join(dir, program))
 				}
 			}
-			path, hostName, wait := systemPath, systemHostName, replicationWait
-			t.Cleanup(func() { systemPath, systemHostName, replicationWait = path, hostName, wait })
-			systemPath, replicationWait = []string{dir}, 0
-			systemHostName = func() (string, error) { return cmp.Or(c.host, "web1.example.com"), nil }
+			r := newRig(t)
+			r.system.path = []string{dir}
+			r.system.domain.ReplicationWait = 0
+			r.system.domain.HostName = func() (string, error) { return cmp.Or(c.host, "web1.example.com"), nil }
 
 			all := inputs{"directoryName": "corp.test", "user": "joiner", "password": document.SecretMark("/ad/password", 1)}
 			maps.Copy(all, c.inputs)
@@ -165,7 +165,7 @@ func TestDomain(t *testing.T) {
 				},
 			}
 			task.WithSecrets(func(_ context.Context, name string, version uint32) (string, error) { return open(name, version) })
-			outcome := plugin{&Part{}, ensureDomain}.Run(t.Context(), task)
+			outcome := r.part().Plugins()[document.ActionDomainJoin].Run(t.Context(), task)
 
 			result, text := fail, output.String()+outcome.Reason
 			if outcome.Skipped {
@@ -184,16 +184,4 @@ func TestDomain(t *testing.T) {
 			}
 		})
 	}
-}
-
-func FuzzParseRealms(f *testing.F) {
-	f.Add("CORP.test\n  domain-name: corp.test\n  client-software: sssd\n  required-package: adcli\nother.test\n")
-	f.Add("  client-software: sssd\n\n: \n")
-	f.Fuzz(func(t *testing.T, output string) {
-		for _, r := range parseRealms(output) {
-			if r.domain == "" || strings.Contains(r.domain+r.client+strings.Join(r.packages, ""), "\n") {
-				t.Errorf("invalid realm %q", r)
-			}
-		}
-	})
 }

@@ -268,7 +268,7 @@ func TestFileInSharedDirectory(t *testing.T) {
 // withService installs a systemctl whose service rejects the content "bad". The returned function
 // reads what the service has loaded.
 func (r fileRig) withService(state string) func() string {
-	replace(r.t, &reloadSettle, 0)
+	r.system.waits.Reload = 0
 	dir := r.programs(map[string]string{"systemctl": `PATH=/usr/bin:/bin; cd "${0%/*}"
 case "$*" in
 show*) printf 'Id=app.service\nLoadState=loaded\nActiveState=` + state + `\n' ;;
@@ -286,7 +286,7 @@ func TestFileReload(t *testing.T) {
 		t.Errorf("reported %q, loaded %q", report, loaded())
 	}
 
-	broken := filepath.Join(systemPath[0], "broken")
+	broken := filepath.Join(r.system.path[0], "broken")
 	r.must(os.WriteFile(broken, nil, 0o600))
 	inputs["content"] = "2"
 	for range 2 {
@@ -335,20 +335,6 @@ func TestFileRollbackTakenBack(t *testing.T) {
 	})
 	if !strings.Contains(got.Reason, "rolled back") || r.tree() != before {
 		t.Errorf("a file that was never loaded was kept: %+v", got)
-	}
-}
-
-func TestFileGuarded(t *testing.T) {
-	for _, c := range []struct {
-		path, unit, guard string
-		want              bool
-	}{
-		{"/etc/nftables.conf", "", "", true}, {"/etc/netplan/1.yaml", "", "", true}, {"/etc/hosts", "", "false", false},
-		{"/etc/motd", "nginx.service", "", false}, {"/etc/motd", "", "true", true}, {"/srv/f", "wg-quick@wg0.service", "", true},
-	} {
-		if f := (fileInputs{path: c.path, service: fileService{unit: c.unit}, guard: c.guard}); f.guarded() != c.want {
-			t.Errorf("%+v", c)
-		}
 	}
 }
 

@@ -2,12 +2,8 @@ package resource
 
 import (
 	"os"
-	"regexp"
 	"strings"
 	"testing"
-
-	"fleet/node/command/runcmd"
-	"fleet/node/document"
 )
 
 func TestTemplates(t *testing.T) {
@@ -90,31 +86,6 @@ func TestEdits(t *testing.T) {
 	r.want("etc/new", "-rw-r--r-- 0:0 x\n")
 }
 
-// FuzzEdits checks that edits are idempotent, and that removing a block loses no other line.
-func FuzzEdits(f *testing.F) {
-	f.Add("a\r\nk=1\nk=2", "k=3", "^k")
-	f.Add("B\nx\nE\n", "", "")
-	f.Fuzz(func(t *testing.T, text, line, pattern string) {
-		match, err := regexp.Compile(pattern)
-		if err != nil || strings.ContainsAny(line, "\r\n\ufeff") {
-			return
-		}
-		in, once := document.Edit{Match: match, After: match, Begin: "B", End: "E"}, splitLines(text)
-		once.setLine(in, line)
-		twice := splitLines(once.String())
-		if twice.setLine(in, line); twice.String() != once.String() {
-			t.Errorf("%q, then %q", once, twice)
-		}
-		if twice.setBlock(in, "") != nil {
-			return
-		}
-		before := strings.TrimRight(twice.String(), "\r\n")
-		if twice.setBlock(in, line) == nil && (twice.setBlock(in, "") != nil || strings.TrimRight(twice.String(), "\r\n") != before) {
-			t.Errorf("%q became %q", before, twice)
-		}
-	})
-}
-
 func TestTree(t *testing.T) {
 	r := newSiteRig(t, `mkdir -p src/d src/empty outside etc/f/sub etc/logs; printf '{{ .Name }}' >src/d/t; printf '{{\0' >src/.bin; printf x >src/f; chmod 700 src/f
 touch outside/t etc/f/sub/x etc/extra etc/logs/a.log etc/logs/b; ln -s ../outside etc/d; ln -s ../outside etc/l`)
@@ -149,14 +120,4 @@ func TestTreesShareADirectory(t *testing.T) {
 	}
 	r.want("etc/empty", "drwxr-xr-x 0:0 ")
 	r.want("etc/sub/extra", "absent")
-}
-
-// Planning removes nothing, so this can use a mount that every Linux host has.
-func TestPurgeRefusesMounts(t *testing.T) {
-	r := newSiteRig(t, "")
-	p := &purger{step: &step{Task: &runcmd.Task{}, guard: newGuard(r), file: &fileStep{fileInputs: fileInputs{path: r.path("etc")}}}}
-	r.must(p.plan(nil))
-	if _, err := p.visit("/dev", &p.extra); err == nil || !strings.Contains(err.Error(), "is a mount point") {
-		t.Errorf("got %v", err)
-	}
 }

@@ -14,6 +14,7 @@ import (
 
 	"fleet/node/command/runcmd"
 	"fleet/node/document"
+	"fleet/node/feature/resource/files"
 	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/folder"
@@ -30,8 +31,8 @@ type siteRig struct {
 
 func newSiteRig(t *testing.T, before string) *siteRig {
 	r := &siteRig{fileRig: newFileRig(t)}
-	replace(t, &reloadSettle, 0)
-	replace(t, &healthWait, 0)
+	r.system.waits.Reload = 0
+	r.system.waits.Health = 0
 	r.programs(map[string]string{"systemctl": `PATH=/usr/bin:/bin
 case "$*" in
 show*ngnix*) printf 'Id=ngnix.service\nLoadState=not-found\nActiveState=inactive\n' ;;
@@ -66,7 +67,7 @@ func (r *siteRig) apply(steps ...string) (got rigResult) {
 	r.must(err)
 	resolved, _, err := document.Resolve(d, r.parameters, func(_, name string) ([]byte, error) { return []byte(document.SecretMark(name, 1)), nil })
 	r.must(err)
-	plugins := New(r).WithValues(Values{
+	plugins := r.part().WithValues(files.Values{
 		Record: func(context.Context, bool) (*rpc.OwnRecord, error) { return &rpc.OwnRecord{Name: "web1"}, nil },
 		Parameter: func(_ context.Context, name, _ string) (*paramstore.Version, error) {
 			if value, plain := r.plainParameters[name]; plain {
@@ -249,7 +250,7 @@ func TestRollbackAfterCrash(t *testing.T) {
 		r.succeeds(slices.Concat(everyChange, []string{fmt.Sprintf("file path: @/last, reload: app, %s: cp %s %s", moment, r.File(guardFile), r.File("crash"))})...)
 		r.must(os.Rename(r.File("crash"), r.File(guardFile)))
 		r.calls()
-		if newGuard(r).recover(t.Context()); r.tree() != before {
+		if r.part().guard.Recover(t.Context()); r.tree() != before {
 			t.Errorf("%s: got\n%s\nwant\n%s", moment, r.tree(), before)
 		}
 		r.wantCalls("reload")

@@ -15,10 +15,16 @@ import (
 	"time"
 
 	"fleet/node/command/runcmd"
+	"fleet/node/feature/resource/converge"
+	"fleet/node/feature/resource/guard"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/peer/links"
 )
+
+const guardFile = "guard.json"
+
+func newGuard(host Host) *guard.Guard { return New(host).guard }
 
 var allLinks = links.Set{true, true, true, true}
 
@@ -29,7 +35,7 @@ type linkedHost struct {
 	alone bool
 	voter bool
 	links func(rules string, witness fleet.NodeID) links.Set
-	guard *guard
+	guard *guard.Guard
 }
 
 func newLinkedHost(t *testing.T) *linkedHost {
@@ -58,17 +64,17 @@ func (h *linkedHost) Witnesses() links.Witnesses {
 		Probe: func(_ context.Context, id fleet.NodeID) links.Set { return h.links(h.rules(), id) }}
 }
 
-func (h *linkedHost) change(rules string) guarded {
-	return guarded{ID: rules, Undo: undo{Files: []savedFile{
+func (h *linkedHost) change(rules string) guard.Change {
+	return guard.Change{ID: rules, Undo: guard.Undo{Files: []guard.SavedFile{
 		{Path: h.File("rules"), Content: []byte(h.rules()), UID: os.Getuid(), GID: os.Getgid(), Mode: 0o600},
 	}}}
 }
 
 // apply makes a guarded change that writes c.ID to the rules file and runs the callback.
 // ticket is "" for a scheduled run.
-func (h *linkedHost) apply(ctx context.Context, ticket string, c guarded, then func() error) error {
-	s := &step{Task: &runcmd.Task{Ticket: []byte(ticket), Stderr: io.Discard}}
-	return h.guard.protect(ctx, s, c, func() error {
+func (h *linkedHost) apply(ctx context.Context, ticket string, c guard.Change, then func() error) error {
+	s := &converge.Step{Task: &runcmd.Task{Ticket: []byte(ticket), Stderr: io.Discard}}
+	return h.guard.Protect(ctx, s, c, func() error {
 		testcheck.NoError(h.t, os.WriteFile(h.File("rules"), []byte(c.ID), 0o600))
 		if then == nil {
 			return nil
@@ -113,7 +119,7 @@ func TestGuardComparesLinks(t *testing.T) {
 					rules = "old"
 				}
 				h.want(h.apply(t.Context(), "", h.change("new"), nil), test.want, rules)
-				newGuard(h).recover(t.Context())
+				newGuard(h).Recover(t.Context())
 				h.want(nil, "", rules)
 			})
 		})
@@ -153,7 +159,7 @@ func TestGuardInterrupted(t *testing.T) {
 		h.want(h.apply(ctx, "", h.change("new"), func() error { cancel(); return nil }), "rolled back: the step was stopped", "old")
 
 		h.want(h.apply(t.Context(), "", h.change("new"), func() error {
-			newGuard(h).recover(t.Context()) // simulates an agent restart
+			newGuard(h).Recover(t.Context()) // simulates an agent restart
 			h.want(nil, "", "old")
 			return nil
 		}), "", "old")
@@ -202,7 +208,7 @@ func TestGuardFormat(t *testing.T) {
 	testcheck.NoError(t, os.WriteFile(h.File(guardFile), []byte(strings.ReplaceAll(`{"version":1,"pending":{"change":"c","subject":"s","undo":{
 		"files":[{"path":"DIR/rules","absent":true},{"path":"DIR/saved","content":"eA==","uid":-1,"gid":-1,"mode":416}],
 		"commands":[["cp","-p","DIR/saved","DIR/rules"]]}}}`, "DIR", h.dir)), 0o600))
-	h.guard.recover(t.Context())
+	h.guard.Recover(t.Context())
 	h.want(nil, "", "x")
 	if info, err := os.Stat(h.File("rules")); err != nil || info.Mode() != 0o640 {
 		t.Errorf("restored file: %v, %v", info, err)

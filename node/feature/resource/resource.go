@@ -5,39 +5,133 @@
 // the agent, so a run that changes nothing is cheap. Programs that change the host are started
 // like those of any step. After a change the action compares again, and fails unless the host
 // has reached the state.
+//
+// This package only connects the actions to a host. They are in the packages files, ospackages,
+// services, accounts, sysctl, ports and domainjoin below it. They share converge, which runs a step,
+// guard, which rolls changes back, and safefile, which opens paths that other users control.
 package resource
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"runtime"
-	"strings"
-	"time"
 
 	"fleet/node/command/runcmd"
 	"fleet/node/document"
 	"fleet/node/feature/patch"
-	"fleet/node/fleet"
+	"fleet/node/feature/resource/accounts"
+	"fleet/node/feature/resource/converge"
+	"fleet/node/feature/resource/domainjoin"
+	"fleet/node/feature/resource/files"
+	"fleet/node/feature/resource/guard"
+	"fleet/node/feature/resource/ospackages"
+	"fleet/node/feature/resource/ports"
+	"fleet/node/feature/resource/services"
+	"fleet/node/feature/resource/sysctl"
 	"fleet/node/spec/actions"
 )
 
-// An action makes one pass over its resource. It calls step.change for each difference.
-type action func(ctx context.Context, s *step) error
+// Host is the host that the actions change.
+type Host interface {
+	File(name string) string
+}
+
+// Member is a Host that belongs to a fleet. The guard verifies connectivity only on such hosts.
+type Member interface {
+	Host
+	guard.Member
+	Address() string
+}
+
+// system is how the actions reach the operating system.
+type system struct {
+	path     []string // where programs are looked up
+	services services.Manager
+	accounts accounts.Database
+	sysctl   sysctl.Paths
+	firewall ports.WindowsFirewall
+	domain   domainjoin.Action
+	waits    files.Waits
+}
+
+func localSystem() system {
+	return system{
+		path:     converge.SystemPath(),
+		services: services.SystemManager(),
+		accounts: accounts.SystemDatabase(),
+		sysctl:   sysctl.SystemPaths(),
+		firewall: ports.SystemFirewall(),
+		domain:   domainjoin.SystemAction(),
+		waits:    files.DefaultWaits(),
+	}
+}
 
 // Part provides the resource actions as command plugins. They share one rollback guard.
 type Part struct {
-	guard     *guard
-	values    Values
-	snapshots *patch.Part // may be nil
+	host  converge.Host
+	guard *guard.Guard
+
+	files    files.Actions
+	packages ospackages.Action
+	services services.Manager
+	accounts accounts.Database
+	sysctl   sysctl.Action
+	ports    ports.Action
+	domain   domainjoin.Action
 }
 
 // New returns the Part for host.
-func New(host Host) *Part { return &Part{guard: newGuard(host)} }
+func New(host Host) *Part { return newPart(host, localSystem()) }
+
+func newPart(host Host, sys system) *Part {
+	address := func() string { return "" }
+	member, inFleet := host.(Member)
+	if inFleet {
+		address = member.Address
+	}
+
+	p := &Part{
+		host:     converge.Host{File: host.File, Address: address, Path: sys.path},
+		services: sys.services,
+		accounts: sys.accounts,
+		ports:    ports.Action{Windows: sys.firewall},
+		domain:   sys.domain,
+	}
+
+	// The guard reverts a change through the action that made it.
+	p.guard = guard.New(p.host, member, guard.Restorers{
+		File:     files.Restore,
+		Firewall: p.ports.SetWindowsRules,
+		Daemon:   p.services.RestartDaemon,
+		Table:    ports.RestoreTable,
+	})
+
+	p.ports.Guard = p.guard
+	p.sysctl = sysctl.Action{Guard: p.guard, Paths: sys.sysctl, SystemdRuns: p.services.SystemdRuns}
+	p.files = files.Actions{
+		Host:     p.host,
+		Guard:    p.guard,
+		Services: &p.services,
+		Accounts: p.accounts,
+		Waits:    sys.waits,
+	}
+	return p
+}
+
+// WithValues sets the sources of template values, and returns p.
+func (p *Part) WithValues(v files.Values) *Part {
+	p.files.Values = v
+	return p
+}
+
+// WithSnapshots lets fleet:package use package snapshots, and returns p.
+func (p *Part) WithSnapshots(snapshots *patch.Part) *Part {
+	p.packages.Snapshots = snapshots
+	return p
+}
 
 // Run recovers from a change that a crash interrupted, and then waits until ctx is done.
 func (p *Part) Run(ctx context.Context) error {
-	p.guard.recover(ctx)
+	p.guard.Recover(ctx)
 	<-ctx.Done()
 	return nil
 }
@@ -45,40 +139,24 @@ func (p *Part) Run(ctx context.Context) error {
 // Plugins returns the actions.
 func (p *Part) Plugins() runcmd.Plugins {
 	return runcmd.Plugins{
-		document.ActionPackage:    plugin{p, ensurePackage},
-		document.ActionService:    plugin{p, ensureService},
-		document.ActionFile:       plugin{p, ensureFile},
-		document.ActionLine:       plugin{p, ensureLine},
-		document.ActionBlock:      plugin{p, ensureBlock},
-		document.ActionTree:       plugin{p, ensureTree},
-		document.ActionUser:       plugin{p, ensureUser},
-		document.ActionPort:       plugin{p, ensurePort},
-		document.ActionDomainJoin: plugin{p, ensureDomain},
-		"fleet:group":             plugin{p, ensureGroup},
-		"fleet:sysctl":            plugin{p, ensureSysctl},
+		document.ActionPackage:    plugin{p, p.packages.Ensure},
+		document.ActionService:    plugin{p, p.services.Ensure},
+		document.ActionFile:       plugin{part: p},
+		document.ActionLine:       plugin{part: p},
+		document.ActionBlock:      plugin{part: p},
+		document.ActionTree:       plugin{part: p},
+		document.ActionUser:       plugin{p, p.accounts.EnsureUser},
+		document.ActionPort:       plugin{p, p.ports.Ensure},
+		document.ActionDomainJoin: plugin{p, p.domain.Ensure},
+		"fleet:group":             plugin{p, p.accounts.EnsureGroup},
+		"fleet:sysctl":            plugin{p, p.sysctl.Ensure},
 	}
 }
 
 type plugin struct {
 	part   *Part
-	ensure action
+	ensure converge.Action // nil for the file actions, which run in transactions
 }
-
-// skip is the error of a step that does not apply to this host.
-type skip string
-
-func (s skip) Error() string { return string(s) }
-
-// maxPasses allows one pass to collect a process started before an agent restart, one to
-// change the host, and one to verify.
-const maxPasses = 3
-
-var errTimedOut = errors.New("the step timed out")
-
-// errReboot ends a step with exitReboot, so that the runner reboots the host and runs it again.
-var errReboot = errors.New("the host must reboot")
-
-const exitReboot = 3010
 
 // Run implements runcmd.Plugin.
 func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
@@ -89,90 +167,15 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 	}
 
 	if actions.All[t.Step.Action].ChangesFiles() {
-		return p.part.runFileSteps(ctx, t)
+		return p.part.files.Run(ctx, t)
 	}
-	return runLimited(ctx, t, []*document.Step{t.Step}, func(ctx context.Context) error {
-		return p.converge(ctx, &step{Task: t, guard: p.part.guard, snapshots: p.part.snapshots})
+	return converge.RunLimited(ctx, t, []*document.Step{t.Step}, func(ctx context.Context) error {
+		s := &converge.Step{Task: t, Host: p.part.host}
+		if t.Step.Action == document.ActionDomainJoin {
+			if err := domainjoin.SkipUnsupported(s); err != nil {
+				return err
+			}
+		}
+		return s.Converge(ctx, p.ensure)
 	})
-}
-
-// runLimited calls run with the sum of the steps' timeouts, and converts its error.
-func runLimited(ctx context.Context, t *runcmd.Task, steps []*document.Step, run func(context.Context) error) runcmd.Outcome {
-	var timeout time.Duration
-	for _, s := range steps {
-		own, err := s.Timeout()
-		if err != nil {
-			return runcmd.Outcome{State: fleet.Failed, Code: -1, Reason: err.Error()}
-		}
-		timeout += own
-	}
-
-	limited, cancel := context.WithTimeoutCause(ctx, timeout, errTimedOut)
-	defer cancel()
-	err := run(limited)
-
-	reason, skipped := errors.AsType[skip](err)
-	switch {
-	case err == nil:
-		return runcmd.Outcome{State: fleet.Success}
-	case skipped:
-		return runcmd.Outcome{State: fleet.Success, Skipped: true, Reason: fleet.ReasonSkipped + string(reason)}
-	case ctx.Err() != nil:
-		return runcmd.StoppedOutcome(ctx, -1)
-	case errors.Is(err, errReboot):
-		return runcmd.Outcome{State: fleet.Failed, Code: exitReboot}
-	case limited.Err() != nil:
-		return runcmd.Outcome{State: fleet.ExecutionTimedOut, Code: -1, Reason: fmt.Sprintf("timed out after %s", timeout)}
-	}
-
-	fmt.Fprintln(t.Stderr, err) // the reason is cut after 256 bytes
-	return runcmd.Outcome{State: fleet.Failed, Code: 1, Reason: err.Error()}
-}
-
-// admit checks that a step can run on this host, and reads its input check.
-func (s *step) admit() (err error) {
-	if s.check, err = s.flag("check", false); err != nil {
-		return err
-	}
-
-	canJoin := runtime.GOOS == "windows" || (runtime.GOOS == "linux" && s.Account.Own)
-	unsupportedJoin := s.Step.Action == document.ActionDomainJoin && !canJoin
-	switch {
-	case unsupportedJoin && writtenForAWS(s) && !s.Step.Old:
-		return skip("aws:domainJoin runs only on Linux, as root") // as in release 0.2.0
-	case actions.Implemented(s.Step.Action) && !actions.All[s.Step.Action].On(runtime.GOOS).Runs():
-		return fmt.Errorf("%s is not supported on %s", s.Step.Action, runtime.GOOS)
-	case !s.Account.Own: // the agent would read and write files with its own permissions
-		return fmt.Errorf("%s cannot run as another user", s.Step.Action)
-	}
-	return nil
-}
-
-// converge repeats an action until a pass finds nothing to change.
-func (p plugin) converge(ctx context.Context, s *step) error {
-	if err := s.admit(); err != nil {
-		return err
-	}
-
-	for pass := 1; ; pass++ {
-		s.differences = nil
-		s.verifying = pass == maxPasses
-		if err := p.ensure(ctx, s); err != nil {
-			return err
-		}
-
-		converged := len(s.differences) == 0
-		unchanged := converged && pass == 1
-		switch {
-		case unchanged && s.Resumed && !s.check:
-			return s.change("finished while the agent restarted", func() error { return nil })
-		case unchanged:
-			fmt.Fprintf(s.Stdout, "unchanged: %s\n", s.subject)
-			return nil
-		case converged || s.check:
-			return nil
-		case s.verifying:
-			return fmt.Errorf("%s: the change did not take effect: %s", s.subject, strings.Join(s.differences, "; "))
-		}
-	}
 }

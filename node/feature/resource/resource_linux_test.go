@@ -11,19 +11,19 @@ import (
 
 	"fleet/node/command/runcmd"
 	"fleet/node/document"
+	"fleet/node/feature/resource/converge"
 	"fleet/node/fleet"
 	"fleet/node/system/process"
 )
 
 // programs puts shell scripts in place of the system's programs, and returns their directory.
 func (r *rig) programs(scripts map[string]string) string {
-	dir, old := r.t.TempDir(), systemPath
+	dir := r.t.TempDir()
 	for name, script := range scripts {
 		r.must(os.WriteFile(filepath.Join(dir, name), []byte("#!/bin/sh\n"+script+"\n"), 0o755))
 	}
 	r.must(os.Symlink("/bin/sh", filepath.Join(dir, "sh")))
-	systemPath = []string{dir}
-	r.t.Cleanup(func() { systemPath = old })
+	r.system.path = []string{dir}
 	return dir
 }
 
@@ -42,11 +42,11 @@ func TestConverge(t *testing.T) {
 		{name: "invalid check", check: "ture", needed: 1, reason: `input check: invalid value "ture": expected true, false, yes, no`},
 	} {
 		done := 0
-		got := newRig(t).run(t.Context(), func(_ context.Context, s *step) error {
-			if s.subject = "x"; done == c.needed {
+		got := newRig(t).run(t.Context(), func(_ context.Context, s *converge.Step) error {
+			if s.Subject = "x"; done == c.needed {
 				return nil
 			}
-			return s.change("fix", func() error { done++; return nil })
+			return s.Change("fix", func() error { done++; return nil })
 		}, rigInputs{"check": c.check})
 		if got.stdout != c.stdout || got.Reason != c.reason || done != c.done || (got.State == fleet.Success) != (c.reason == "") {
 			t.Errorf("%s: %+v after %d changes", c.name, got, done)
@@ -56,14 +56,16 @@ func TestConverge(t *testing.T) {
 
 // After a boot, a step can come before Part.Run. A damaged guard file must not leave ports open.
 func TestPortsRestoredFirst(t *testing.T) {
+	const portsFile = "ports.nft"
+	const portsHeader = "# fleet ports 1: written by fleet:port, and loaded when the agent starts\n"
 	for _, state := range []string{`{"version":1}`, "{"} {
 		r := newRig(t)
 		calls := filepath.Join(r.programs(map[string]string{"nft": `echo "$@" >>"${0%/*}/calls"`}), "calls")
 		r.must(os.WriteFile(r.File(portsFile), []byte(portsHeader), 0o600))
 		r.must(os.WriteFile(r.File(guardFile), []byte(state), 0o600))
-		g := newGuard(r)
+		g := r.part().guard
 		for range 2 {
-			if release, err := g.hold(t.Context(), &step{}); err == nil {
+			if release, err := g.Hold(t.Context(), &converge.Step{}); err == nil {
 				release()
 			}
 		}
@@ -75,8 +77,8 @@ func TestPortsRestoredFirst(t *testing.T) {
 
 func TestOutcomes(t *testing.T) {
 	r := newRig(t)
-	failing := func(_ context.Context, s *step) error {
-		return s.change("fix", func() error { return errors.New("broken") })
+	failing := func(_ context.Context, s *converge.Step) error {
+		return s.Change("fix", func() error { return errors.New("broken") })
 	}
 	if got := r.run(t.Context(), failing, nil); got.State != fleet.Failed || got.stdout != "" || !strings.Contains(got.stderr, "broken") {
 		t.Errorf("a failed change: %+v", got)
@@ -84,13 +86,13 @@ func TestOutcomes(t *testing.T) {
 	if got := r.run(t.Context(), failing, nil, func(t *runcmd.Task) { t.Account.Own = false }); !strings.Contains(got.Reason, "another user") {
 		t.Errorf("as another user: %+v", got)
 	}
-	if got := r.run(t.Context(), func(context.Context, *step) error { return skip("n/a") }, nil); !got.Skipped || got.State != fleet.Success {
+	if got := r.run(t.Context(), func(context.Context, *converge.Step) error { return converge.Skip("n/a") }, nil); !got.Skipped || got.State != fleet.Success {
 		t.Errorf("skipped: %+v", got)
 	}
 	ctx, stop := context.WithCancel(t.Context())
-	got := r.run(ctx, func(ctx context.Context, s *step) error {
+	got := r.run(ctx, func(ctx context.Context, s *converge.Step) error {
 		stop()
-		_, err := s.read(ctx, "sleep", "600")
+		_, err := s.Read(ctx, "sleep", "600")
 		return err
 	}, nil)
 	if got.State != fleet.Interrupted {
@@ -103,18 +105,18 @@ func TestStepInputs(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	s := &step{Task: &runcmd.Task{Step: &document.Step{Action: document.ActionPort, Inputs: tree.(map[string]any)}}}
+	s := &converge.Step{Task: &runcmd.Task{Step: &document.Step{Action: document.ActionPort, Inputs: tree.(map[string]any)}}}
 	for name, want := range map[string][]string{"version": {"1.10"}, "ports": {"22", "80"}, "absent": nil} {
-		if got, err := s.texts(name); err != nil || !slices.Equal(got, want) {
+		if got, err := s.Texts(name); err != nil || !slices.Equal(got, want) {
 			t.Errorf("%s: %q, %v", name, got, err)
 		}
 	}
 	for _, name := range []string{"ports", "map"} {
-		if got, err := s.text(name); err == nil {
+		if got, err := s.Text(name); err == nil {
 			t.Errorf("%s as one value: %q", name, got)
 		}
 	}
-	if err := s.checkInputs(); err == nil || !strings.Contains(err.Error(), `"map"`) {
+	if err := s.CheckInputs(); err == nil || !strings.Contains(err.Error(), `"map"`) {
 		t.Errorf("an unknown input: %v", err)
 	}
 }
@@ -122,14 +124,14 @@ func TestStepInputs(t *testing.T) {
 func TestStepPrograms(t *testing.T) {
 	r := newRig(t)
 	r.programs(map[string]string{"show": `cat; echo "$LC_ALL/$SSM_Content/$1"; printf 'first\nlast\n' >&2; exit 3`})
-	got := r.run(t.Context(), func(ctx context.Context, s *step) error {
-		if out, err := s.feed(ctx, "in ", "show", "a $b"); out != "in C//a $b\n" || exitCode(err) != 3 {
+	got := r.run(t.Context(), func(ctx context.Context, s *converge.Step) error {
+		if out, err := s.Feed(ctx, "in ", "show", "a $b"); out != "in C//a $b\n" || converge.ExitCode(err) != 3 {
 			t.Errorf("feed: %q, %v", out, err)
 		}
-		if _, err := s.read(ctx, "missing"); exitCode(err) != -1 {
+		if _, err := s.Read(ctx, "missing"); converge.ExitCode(err) != -1 {
 			t.Errorf("a missing program: %v", err)
 		}
-		return s.run(ctx, process.Spec{Args: []string{"show"}})
+		return s.Run(ctx, process.Spec{Args: []string{"show"}})
 	}, nil)
 	if got.Reason != "show exited with code 3: last" || got.stdout != "" || !strings.Contains(got.stderr, "C//\n") {
 		t.Errorf("run: %+v", got)
@@ -138,9 +140,8 @@ func TestStepPrograms(t *testing.T) {
 
 // In check mode, the earlier steps of a document have not created what a step needs.
 func TestCheckBeforeEarlierSteps(t *testing.T) {
-	r, old := newRig(t), systemdDir
-	systemdDir = r.programs(map[string]string{"systemctl": `[ "$1" = show ] && printf 'Id=app.service\nLoadState=not-found\nActiveState=inactive\n'`})
-	t.Cleanup(func() { systemdDir = old })
+	r := newRig(t)
+	r.system.services.SystemdDir = r.programs(map[string]string{"systemctl": `[ "$1" = show ] && printf 'Id=app.service\nLoadState=not-found\nActiveState=inactive\n'`})
 	for _, c := range []struct {
 		ensure action
 		inputs rigInputs

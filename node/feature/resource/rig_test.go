@@ -6,7 +6,6 @@ import (
 	"errors"
 	"io"
 	"path/filepath"
-	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -14,6 +13,7 @@ import (
 
 	"fleet/node/command/runcmd"
 	"fleet/node/document"
+	"fleet/node/feature/resource/converge"
 	"fleet/node/fleet"
 	"fleet/node/system/process"
 )
@@ -22,13 +22,27 @@ import (
 type rig struct {
 	t       *testing.T
 	data    string
+	system  system
 	secrets map[string]string
 	started [][]string // arguments of the step's processes
 }
 
 type rigInputs = map[string]any
 
-func newRig(t *testing.T) *rig { return &rig{t: t, data: t.TempDir(), secrets: map[string]string{}} }
+// An action is the name of one of the Part's actions, or a function like a converge.Action.
+type action any
+
+const (
+	ensureFile    = document.ActionFile
+	ensureService = document.ActionService
+)
+
+func newRig(t *testing.T) *rig {
+	return &rig{t: t, data: t.TempDir(), system: localSystem(), secrets: map[string]string{}}
+}
+
+// part returns a new Part, as after an agent restart.
+func (r *rig) part() *Part { return newPart(r, r.system) }
 
 func (r *rig) File(name string) string { return filepath.Join(r.data, name) }
 
@@ -64,15 +78,17 @@ func (r *rig) run(ctx context.Context, ensure action, inputs rigInputs, edit ...
 		}
 		return "", errors.New("no grant for " + name)
 	})
-	for name, p := range new(Part).Plugins() {
-		if reflect.ValueOf(p.(plugin).ensure).Pointer() == reflect.ValueOf(ensure).Pointer() {
-			task.Step.Action = name // selects the descriptor
-		}
+	var p runcmd.Plugin
+	if name, ok := ensure.(string); ok {
+		task.Step.Action = name
+		p = r.part().Plugins()[name]
+	} else {
+		p = plugin{r.part(), ensure.(func(context.Context, *converge.Step) error)}
 	}
 	for _, f := range edit {
 		f(task)
 	}
-	o := plugin{New(r), ensure}.Run(ctx, task)
+	o := p.Run(ctx, task)
 	for _, secret := range r.secrets {
 		if all := o.Reason + stdout.String() + stderr.String() + strings.Join(slices.Concat(r.started...), " "); strings.Contains(all, strings.TrimSpace(secret)) {
 			r.t.Errorf("a secret was revealed: %s", all)
@@ -120,13 +136,6 @@ func (r *rig) must(err error) {
 	if err != nil {
 		r.t.Fatal(err)
 	}
-}
-
-// replace sets a variable until the test ends.
-func replace[T any](t *testing.T, variable *T, value T) {
-	old := *variable
-	*variable = value
-	t.Cleanup(func() { *variable = old })
 }
 
 // reports requires that a run succeeds and prints a text.

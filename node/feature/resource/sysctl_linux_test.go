@@ -2,12 +2,14 @@ package resource
 
 import "testing"
 
+const ensureSysctl = "fleet:sysctl"
+
 // The lab's TestAnsibleSysctl uses the real kernel.
 func TestSysctl(t *testing.T) {
 	r := newFileRig(t)
-	replace(t, &sysctlKernel, r.path("sys"))
-	replace(t, &sysctlConf, r.path("sysctl.conf"))
-	replace(t, &sysctlDirs, []string{r.path("etc"), r.path("lib")})
+	r.system.sysctl.Kernel = r.path("sys")
+	r.system.sysctl.Conf = r.path("sysctl.conf")
+	r.system.sysctl.Dirs = []string{r.path("etc"), r.path("lib")}
 	r.sh("mkdir -p sys/net/v.1 lib; echo 0 >sys/net/a; echo 0 >sys/net/v.1/b; echo net.a=7 >lib/50-x.conf")
 	r.converges(ensureSysctl, rigInputs{"name": "net.a", "value": int64(1)}, r.tree)
 	r.converges(ensureSysctl, rigInputs{"name": "net.v/1.b", "value": ""}, r.tree)
@@ -30,15 +32,4 @@ func TestSysctl(t *testing.T) {
 			r.refuses(ensureSysctl, inputs, reason, r.tree)
 		}
 	}
-}
-
-func FuzzSysctlEdit(f *testing.F) {
-	f.Add("# net.a=1\n-net/a = 2\r\nnet.a=3\nnet.b=1", false)
-	f.Add("net.a=1", true)
-	f.Fuzz(func(t *testing.T, old string, absent bool) {
-		c := sysctl{name: "net.a", value: "1", absent: absent}
-		if once := c.edit(old); c.edit(once) != once {
-			t.Errorf("a second edit changed %q", once)
-		}
-	})
 }

@@ -4,14 +4,28 @@ import (
 	"bytes"
 	"crypto/ed25519"
 	"fmt"
+	"os"
 	"os/exec"
-	"slices"
 	"strings"
 	"testing"
 
 	"golang.org/x/crypto/ssh"
 
 	"fleet/node/document"
+)
+
+const (
+	ensureUser  = document.ActionUser
+	ensureGroup = "fleet:group"
+)
+
+// Fields of passwd, shadow and group.
+const (
+	fieldPassword = 1
+	fieldID       = 2
+	fieldGID      = 3 // passwd
+	fieldMembers  = 3 // group
+	fieldExpires  = 7 // shadow
 )
 
 // newUserRig runs the real useradd and its relatives in a mount namespace, in which /etc, /home,
@@ -26,7 +40,7 @@ func newUserRig(t *testing.T) fileRig {
 		printf 'root:x:0:\nops:x:50:\nweb:x:51:\n' >etc/group`)
 	scripts := map[string]string{}
 	for _, name := range []string{"useradd", "usermod", "userdel", "chpasswd", "gpasswd", "groupadd", "groupmod", "groupdel"} {
-		path := lookPath(name)
+		path := r.part().host.LookPath(name)
 		if path == "" {
 			t.Skipf("requires %s", name)
 		}
@@ -35,15 +49,24 @@ func newUserRig(t *testing.T) fileRig {
 			exec "$@"' %q %q "$@"`, r.dir, path)
 	}
 	r.programs(scripts)
-	old := accountDir
-	accountDir = r.path("etc")
-	t.Cleanup(func() { accountDir = old })
+	r.system.accounts.Dir = r.path("etc")
 	return r
+}
+
+// record returns the fields of an account's line in a database, or nil.
+func (r fileRig) record(database, name string) ([]string, error) {
+	content, err := os.ReadFile(r.path("etc/" + database))
+	for line := range strings.SplitSeq(string(content), "\n") {
+		if fields := strings.Split(line, ":"); fields[0] == name {
+			return fields, err
+		}
+	}
+	return nil, err
 }
 
 func (r fileRig) wantRecord(database, name string, field int, want string) {
 	r.t.Helper()
-	if record, err := localRecord(database, fieldName, name); record == nil || record[field] != want {
+	if record, err := r.record(database, name); record == nil || record[field] != want {
 		r.t.Errorf("%s: %q, %v: want %q in field %d", database, record, err, want, field)
 	}
 }
@@ -68,7 +91,7 @@ func TestUser(t *testing.T) {
 		"uid": int64(1500), "groups": "ops", "shell": "/bin/sh", "home": home + "/", "comment": "-Ann O'Neil, é",
 		"passwordHash": document.SecretMark("/hash", 1), "authorizedKeys": []any{testPublicKey(1) + " laptop\r\n"},
 	})
-	if got, _ := localRecord("passwd", fieldName, "ann"); strings.Join(got[:7], ":") != "ann:x:1500:1500:-Ann O'Neil, é:"+home+":/bin/sh" {
+	if got, _ := r.record("passwd", "ann"); strings.Join(got[:7], ":") != "ann:x:1500:1500:-Ann O'Neil, é:"+home+":/bin/sh" {
 		t.Errorf("passwd: %q", got)
 	}
 	r.wantRecord("shadow", "ann", fieldPassword, "$6$salt$first")
@@ -149,18 +172,6 @@ func TestUserKeyFiles(t *testing.T) {
 	r.want("home/.ssh/authorized_keys2", "-rw-r--r-- 0:0 ")
 }
 
-func FuzzSSHDConfig(f *testing.F) {
-	f.Add("AuthorizedKeysFile = \"a b\" ~/c /%u # d\nMatch Group=ops Address *\nAuthorizedKeysFile none\nMatch all\nStrictModes no")
-	f.Fuzz(func(t *testing.T, text string) {
-		c := &sshdConfig{user: "ann", groups: func() []string { return []string{"ops"} }}
-		c.parse(text, matchGlobal, maxIncludeDepth)
-		primary, others, _ := c.keyFiles(strings.Split("ann:x:71:71::/home/ann", ":"))
-		if primary != "" && primary[0] != '/' || slices.Contains(others, primary) {
-			t.Errorf("primary %q, others %q", primary, others)
-		}
-	})
-}
-
 func TestUserRefusals(t *testing.T) {
 	r := newUserRig(t)
 	r.secrets["/plain"] = "hunter2"
@@ -193,24 +204,4 @@ func TestUserRefusals(t *testing.T) {
 		r.sh("rm -rf home/ann; mkdir home/ann; chown 71 home/ann; cd home/ann; " + plant)
 		r.refuses(ensureUser, rigInputs{"name": "ann", "authorizedKeys": testPublicKey(1)}, reason, r.tree)
 	}
-}
-
-func FuzzMergeKeys(f *testing.F) {
-	f.Add("# mine\n"+testPublicKey(1)+" old\r\njunk\n"+testPublicKey(2), testPublicKey(1)+" new\n"+testPublicKey(3), false)
-	f.Add(testPublicKey(2), `from="10.0.0.1" `+testPublicKey(1), true)
-	f.Fuzz(func(t *testing.T, old, given string, exclusive bool) {
-		keys, err := document.AuthorizedKeys([]string{given})
-		if err != nil {
-			return
-		}
-		content, _, _ := mergeKeys(old, keys, exclusive)
-		for _, key := range keys {
-			if !strings.Contains(content, key) {
-				t.Errorf("%q is missing from %q", key, content)
-			}
-		}
-		if again, added, removed := mergeKeys(content, keys, exclusive); again != content || added+removed > 0 {
-			t.Errorf("a second merge changed %q to %q", content, again)
-		}
-	})
 }

@@ -1,0 +1,270 @@
+package accounts
+
+// A user's SSH authorized keys.
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"golang.org/x/crypto/ssh"
+	"golang.org/x/sys/unix"
+
+	"fleet/node/feature/resource/converge"
+	"fleet/node/feature/resource/safefile"
+)
+
+const maxKeysFile = 4 << 20 // bytes
+
+// keyOf returns the fingerprint of the key in a line of authorized_keys; "" if it has none.
+func keyOf(line string) string {
+	key, _, _, _, err := ssh.ParseAuthorizedKey([]byte(line))
+	if err != nil {
+		return ""
+	}
+	return ssh.FingerprintSHA256(key)
+}
+
+func isComment(line string) bool {
+	line = strings.TrimSpace(line)
+	return line == "" || line[0] == '#'
+}
+
+// mergeKeys returns the new content of authorized_keys. A line that has a wanted key with other
+// options is replaced.
+func mergeKeys(old string, keys []string, exclusive bool) (content string, added, removed int) {
+	wanted := map[string]bool{} // by fingerprint
+	for _, key := range keys {
+		wanted[keyOf(key)] = true
+	}
+
+	found := map[string]bool{} // by line
+	var b strings.Builder
+	for line := range strings.Lines(old) {
+		text := strings.TrimSpace(line)
+		if slices.Contains(keys, text) {
+			found[text] = true
+		} else if !isComment(text) && (exclusive || wanted[keyOf(text)]) {
+			removed++
+			continue
+		}
+		b.WriteString(strings.TrimSuffix(line, "\n") + "\n")
+	}
+
+	for _, key := range keys {
+		if !found[key] {
+			added++
+			b.WriteString(key + "\n")
+		}
+	}
+	return b.String(), added, removed
+}
+
+// openUserEntry opens a user's file or directory of a kind. It must be theirs or readable by
+// everyone, because sshd reads it as the user.
+func openUserEntry(path string, kind uint32, uid int) (*safefile.Entry, error) {
+	e, err := safefile.Open(path, false)
+	switch {
+	case err != nil || e.Kind() == 0:
+		return e, err
+	case e.Kind() != kind:
+		err = fmt.Errorf("%s is %s, not %s", path, safefile.KindName(e.Kind()), safefile.KindName(kind))
+	case int(e.Stat.Uid) != uid && e.Stat.Mode&0o004 == 0:
+		err = fmt.Errorf("%s belongs to user ID %d, so sshd cannot read it", path, e.Stat.Uid)
+	default:
+		err = e.CheckLinks()
+	}
+	if err != nil {
+		e.Close()
+		return nil, err
+	}
+	return e, nil
+}
+
+func (u *userSpec) ensureKeys(ctx context.Context, s *converge.Step, account []string) error {
+	if len(u.keys) == 0 && !u.exclusive {
+		return nil
+	}
+
+	uid, validUser := parseID(account[fieldID])
+	gid, validGroup := parseID(account[fieldGID])
+	home := filepath.Clean(account[fieldHome])
+	if !validUser || !validGroup || !filepath.IsAbs(home) {
+		return fmt.Errorf("%s has an invalid ID or home directory", s.Subject)
+	}
+
+	sshd, err := u.db.readSSHDConfig(ctx, s, u.name)
+	if err != nil {
+		return err
+	}
+	primary, others, shared := sshd.keyFiles(account)
+	switch {
+	case primary != "" && len(u.keys) > 0:
+		err = u.addKeys(s, primary, home, uid, gid)
+	case primary != "":
+		err = u.removeKeys(s, primary, uid, false)
+	case len(u.keys) > 0:
+		err = fmt.Errorf("%s: sshd's AuthorizedKeysFile names no file for this user alone", s.Subject)
+	}
+	if err != nil {
+		return err
+	}
+
+	if err := u.cleanOtherKeyFiles(s, primary, others, shared, uid); err != nil {
+		return err
+	}
+
+	if len(u.keys) == 0 || len(s.Differences) > 0 { // the next pass checks the result
+		return nil
+	}
+	if err := sshd.checkAccess(primary, home, uid); err != nil {
+		return fmt.Errorf("%s: sshd would refuse the keys: %w", s.Subject, err)
+	}
+	return nil
+}
+
+// cleanOtherKeyFiles applies removeKeys to the files that sshd reads besides primary.
+func (u *userSpec) cleanOtherKeyFiles(s *converge.Step, primary string, others, shared []string, uid int) error {
+	var err error
+	for i, path := range slices.Concat(others, shared) {
+		if safefile.FollowLinks(path) == safefile.FollowLinks(primary) {
+			continue
+		}
+		isShared := i >= len(others)
+		if isShared && !u.exclusive {
+			continue
+		}
+		err = errors.Join(err, u.removeKeys(s, path, uid, isShared))
+	}
+	return err
+}
+
+// readKeys opens a file of keys, which need not exist.
+func readKeys(path string, uid int) (*safefile.Entry, string, error) {
+	e, err := openUserEntry(path, unix.S_IFREG, uid)
+	if err != nil || e.Kind() == 0 {
+		return e, "", err
+	}
+
+	content, err := e.Content(maxKeysFile + 1)
+	if len(content) > maxKeysFile {
+		err = fmt.Errorf("%s exceeds %d bytes", path, maxKeysFile)
+	}
+	if err != nil {
+		e.Close()
+	}
+	return e, string(content), err
+}
+
+// ensureKeyDir creates a directory in the user's home, or corrects its mode.
+func ensureKeyDir(s *converge.Step, path string, uid, gid int) (exists bool, err error) {
+	dir, err := openUserEntry(path, unix.S_IFDIR, uid)
+	if errors.Is(err, fs.ErrNotExist) {
+		// The error is part of a change, so that check mode reports drift instead of failing.
+		return false, s.Change("add SSH keys", func() error {
+			return fmt.Errorf("the home directory %s does not exist", filepath.Dir(path))
+		})
+	}
+	if err != nil {
+		return false, err
+	}
+	defer dir.Close()
+
+	mode := dir.Permissions().Mode
+	safeMode := (mode &^ 0o022) | 0o100 // the owner can enter, and no other user can write
+	if dir.Kind() == 0 {
+		err = s.Change("create "+path, func() error {
+			return dir.Mkdir(safefile.Permissions{UID: uid, GID: gid, Mode: 0o700})
+		})
+	} else if mode != safeMode {
+		err = s.Change("correct the mode of "+path, func() error {
+			return safefile.Permissions{UID: -1, GID: -1, Mode: safeMode}.Apply(dir.File)
+		})
+	}
+	return dir.Kind() != 0, err
+}
+
+// ensureKeyDirs calls ensureKeyDir for each directory in the path of file, which is relative to home.
+func ensureKeyDirs(s *converge.Step, home, file string, uid, gid int) (exist bool, err error) {
+	for i, c := range file {
+		if c != '/' || i == 0 {
+			continue
+		}
+		if exists, err := ensureKeyDir(s, filepath.Join(home, file[:i]), uid, gid); err != nil || !exists {
+			return false, err
+		}
+	}
+	return true, nil
+}
+
+// addKeys merges the wanted keys into the file at path.
+func (u *userSpec) addKeys(s *converge.Step, path, home string, uid, gid int) error {
+	perms := safefile.Permissions{UID: 0, GID: 0, Mode: 0o644} // keys outside the home directory are not for the user to edit
+	relative, inHome := strings.CutPrefix(path, home+"/")
+	if inHome || filepath.Dir(path) == "/.ssh" { // the prefix does not match if home is "/"
+		perms = safefile.Permissions{UID: uid, GID: gid, Mode: 0o600}
+		if exist, err := ensureKeyDirs(s, home, relative, uid, gid); err != nil || !exist {
+			return err
+		}
+	}
+
+	e, old, err := readKeys(path, uid)
+	if errors.Is(err, fs.ErrNotExist) {
+		return s.Change("add SSH keys", func() error { return fmt.Errorf("sshd reads %s; create its directory first", path) })
+	}
+	if err != nil {
+		return err
+	}
+	defer e.Close()
+
+	if e.Kind() != 0 {
+		perms = e.Permissions()
+		perms.Mode = (perms.Mode & 0o644) | 0o400 // sshd ignores a file that others can write to
+	}
+
+	content, added, removed := mergeKeys(old, u.keys, u.exclusive)
+	what := fmt.Sprintf("SSH keys: add %d, remove %d", added, removed)
+	if added+removed == 0 {
+		ownerReads := e.Stat.Mode&0o400 != 0
+		othersWrite := e.Stat.Mode&0o022 != 0
+		if ownerReads && !othersWrite {
+			return nil
+		}
+		what = "restrict the mode of " + path
+	}
+	return s.Change(what, func() error { return e.Write([]byte(content), perms, nil) })
+}
+
+// removeKeys removes the lines that addKeys would, and adds none.
+func (u *userSpec) removeKeys(s *converge.Step, path string, uid int, shared bool) error {
+	e, old, err := readKeys(path, uid)
+	if err != nil {
+		if errors.Is(err, fs.ErrNotExist) || !u.exclusive {
+			return nil
+		}
+		return err
+	}
+	defer e.Close()
+
+	content, added, removed := mergeKeys(old, u.keys, u.exclusive)
+	if removed == 0 {
+		return nil
+	}
+	if shared {
+		return fmt.Errorf("%s: sshd also accepts other keys from %s, which fleet does not edit because accounts share it", s.Subject, path)
+	}
+
+	// Drop the missing keys, which mergeKeys has appended.
+	lines := slices.Collect(strings.Lines(content))
+	content = strings.Join(lines[:len(lines)-added], "")
+
+	what := fmt.Sprintf("SSH keys: add 0, remove %d", removed)
+	if !strings.HasSuffix(path, "/.ssh/authorized_keys") {
+		what += " in " + path
+	}
+	return s.Change(what, func() error { return e.Write([]byte(content), e.Permissions(), nil) })
+}

@@ -1,0 +1,422 @@
+package accounts
+
+// The action fleet:user.
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"unicode"
+
+	"fleet/node/document"
+	"fleet/node/feature/resource/converge"
+	"fleet/node/spec/actions"
+	"fleet/node/system/process"
+)
+
+// userSpec is the wanted state of a local account. Empty fields are left as they are.
+type userSpec struct {
+	db Database
+
+	name, uid, group, shell, home, comment, hash string
+	groups, removeGroups, keys                   []string
+	absent, system, exclusive, lock, unlock      bool
+}
+
+var userName = sync.OnceValue(func() *regexp.Regexp {
+	return regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_.-]{0,30}[A-Za-z0-9_.$-]?$`)
+})
+
+// lockedSince is the expiry day of a locked account. A locked password alone still allows SSH keys.
+const lockedSince = "1"
+
+func (db Database) readUserSpec(ctx context.Context, s *converge.Step) (*userSpec, error) {
+	in := s.InputReader()
+	in.Note(s.CheckInputs())
+	u := &userSpec{
+		db:        db,
+		name:      in.Line("name"),
+		uid:       in.Line("uid"),
+		group:     in.Line("group"),
+		comment:   in.Line("comment"),
+		shell:     in.Path("shell"),
+		home:      in.Path("home"),
+		absent:    in.Choice("state", "present") == "absent",
+		system:    in.Flag("system", false),
+		exclusive: in.Flag("exclusiveKeys", false),
+
+		// Both are false if the input is not set.
+		lock:   in.Flag("locked", false),
+		unlock: !in.Flag("locked", true),
+
+		groups:       groupNames(in, "groups"),
+		removeGroups: groupNames(in, "removeGroups"),
+	}
+	keys, err := document.AuthorizedKeys(in.Texts("authorizedKeys"))
+	u.keys = keys
+	hash := strings.Join(in.Texts("passwordHash"), " ")
+	if err := cmp.Or(in.Err(), err); err != nil {
+		return nil, err
+	}
+
+	if !u.absent {
+		if hash, _, err = s.OpenSecrets(ctx, hash); err != nil {
+			return nil, err
+		}
+		u.hash = strings.TrimSpace(hash)
+	}
+
+	uid, validID := parseID(u.uid)
+	_, numeric := parseID(u.name)
+	switch {
+	case !userName().MatchString(u.name) || numeric:
+		return nil, fmt.Errorf("input name: invalid user name %.64q", u.name)
+	case u.uid != "" && !validID:
+		return nil, fmt.Errorf("input uid: invalid value %.40q: expected a number", u.uid)
+	case strings.Contains(u.comment+u.home+u.shell, ":"):
+		return nil, errors.New("the inputs comment, home and shell cannot contain a colon")
+	case validID:
+		u.uid = strconv.Itoa(uid)
+	}
+	return u, document.CheckPasswordHash(u.hash)
+}
+
+func groupNames(in *converge.InputReader, input string) (names []string) {
+	for name := range strings.SplitSeq(strings.Join(in.Texts(input), ","), ",") {
+		name = strings.TrimSpace(name)
+		if strings.ContainsFunc(name, unicode.IsControl) {
+			in.Note(fmt.Errorf("input %s: a name contains a control character", input))
+		} else if name != "" && !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+	return names
+}
+
+// EnsureUser makes one pass of fleet:user.
+func (db Database) EnsureUser(ctx context.Context, s *converge.Step) error {
+	u, err := db.readUserSpec(ctx, s)
+	if err != nil {
+		return err
+	}
+	s.Subject = "user " + u.name
+
+	release, err := converge.Lock(ctx, "users")
+	if err != nil {
+		return err
+	}
+	defer release()
+
+	account, err := db.localRecord("passwd", fieldName, u.name)
+	if err != nil {
+		return err
+	}
+
+	superuser := u.name == "root" || (account != nil && account[fieldID] == "0")
+	unprivilegedID := u.uid != "" && u.uid != "0"
+	switch {
+	case superuser && (u.absent || u.lock || unprivilegedID):
+		return fmt.Errorf("refusing to remove, lock or renumber %s, which is the superuser", u.name)
+	case u.absent && account == nil:
+		return nil
+	case u.absent:
+		return u.remove(ctx, s)
+	}
+
+	if err := u.checkShell(s); err != nil {
+		return err
+	}
+	if err := u.checkNewHome(s, account); err != nil {
+		return err
+	}
+
+	if err := u.leaveGroups(ctx, s, account); err != nil {
+		return err
+	}
+	if err := u.createOrModify(ctx, s, account); err != nil {
+		return err
+	}
+
+	// The account may have changed. In check mode, it may still not exist.
+	account, err = db.localRecord("passwd", fieldName, u.name)
+	if account == nil {
+		return err
+	}
+	if err := u.ensurePassword(ctx, s); err != nil {
+		return err
+	}
+	return u.ensureKeys(ctx, s, account)
+}
+
+// createOrModify runs useradd if account is nil, and usermod if it differs from u.
+func (u *userSpec) createOrModify(ctx context.Context, s *converge.Step, account []string) error {
+	what, args, err := u.differences(ctx, s, account)
+	if err != nil {
+		return err
+	}
+
+	if account == nil {
+		args, err = u.creationOptions(s, args)
+		if err != nil {
+			return err
+		}
+		return u.change(ctx, s, "create", "useradd", args...)
+	}
+
+	if len(args) == 0 {
+		return nil
+	}
+	if u.uid != "" && u.uid != account[fieldID] {
+		fmt.Fprintf(s.Stderr,
+			"warning: the files of %s outside its home directory keep the user ID %s; find them with: find / -xdev -uid %[2]s\n",
+			u.name, account[fieldID])
+	}
+	return u.change(ctx, s, "set "+strings.Join(what, ", "), "usermod", args...)
+}
+
+// checkShell fails if the account is to have SSH keys, but its shell does not exist.
+func (u *userSpec) checkShell(s *converge.Step) error {
+	if len(u.keys) == 0 || u.shell == "" {
+		return nil
+	}
+	if s.Check || mayInstallLater(s) {
+		return nil
+	}
+	if _, err := os.Stat(u.shell); err != nil {
+		return fmt.Errorf("%s: sshd would refuse the keys, because the shell %s does not exist", s.Subject, u.shell)
+	}
+	return nil
+}
+
+// checkNewHome guards against a change to a home directory that is missing, which would lock out
+// the account's SSH keys. In check mode, an earlier step may be about to create it.
+func (u *userSpec) checkNewHome(s *converge.Step, account []string) error {
+	if account == nil || u.home == "" || u.home == filepath.Clean(account[fieldHome]) {
+		return nil
+	}
+	if _, err := os.Stat(u.home); !errors.Is(err, os.ErrNotExist) {
+		return nil
+	}
+
+	_, err := os.Stat(filepath.Join(account[fieldHome], ".ssh/authorized_keys"))
+	hasKeys := len(u.keys) > 0 || err == nil
+	if hasKeys && !s.Check {
+		return fmt.Errorf("%s: not changed, because its SSH keys would stop working: the new home directory %s does not exist; create or move it first", s.Subject, u.home)
+	}
+	fmt.Fprintf(s.Stderr, "warning: the new home directory %s does not exist\n", u.home)
+	return nil
+}
+
+func (u *userSpec) change(ctx context.Context, s *converge.Step, what, program string, args ...string) error {
+	return s.Change(what, func() error {
+		return s.Run(ctx, process.Spec{Args: slices.Concat([]string{program}, args, []string{"--", u.name})})
+	})
+}
+
+// differences compares an account, which may be nil. It returns options for useradd or usermod.
+func (u *userSpec) differences(ctx context.Context, s *converge.Step, account []string) (what, args []string, err error) {
+	exists := account != nil
+	if !exists {
+		account = make([]string, accountFields)
+	}
+
+	gid := ""
+	if u.group != "" {
+		id, err := u.db.LookUpID(ctx, s, "group", u.group)
+		if err != nil {
+			return nil, nil, err
+		}
+		gid = strconv.Itoa(id)
+	}
+
+	fields := []struct{ name, option, has, want, shown string }{
+		{"uid", "-u", account[fieldID], u.uid, u.uid},
+		{"group", "-g", account[fieldGID], gid, u.group},
+		{"comment", "-c", account[fieldComment], u.comment, strconv.Quote(u.comment)},
+		{"home", "-d", filepath.Clean(account[fieldHome]), u.home, u.home},
+		{"shell", "-s", account[fieldShell], u.shell, u.shell},
+	}
+	for _, f := range fields {
+		if f.want != "" && f.want != f.has {
+			what = append(what, f.name+" "+f.shown)
+			args = append(args, f.option, f.want)
+		}
+	}
+
+	var missing []string
+	for _, name := range u.groups {
+		switch group, err := u.db.localGroup(name); {
+		case err != nil:
+			return nil, nil, err
+		case group == nil && !s.Check:
+			return nil, nil, fmt.Errorf("local group %.64q does not exist", name)
+		case group == nil || !slices.Contains(strings.Split(group[fieldMembers], ","), u.name):
+			missing = append(missing, name)
+		}
+	}
+	if len(missing) > 0 {
+		list := strings.Join(missing, ",")
+		what = append(what, "member of "+list)
+		args = append(args, "-G", list)
+		if exists {
+			args = append(args, "-a") // otherwise usermod removes the user from all other groups
+		}
+	}
+	return what, args, nil
+}
+
+// leaveGroups applies removeGroups to an account, which may be nil.
+func (u *userSpec) leaveGroups(ctx context.Context, s *converge.Step, account []string) error {
+	primary := u.group
+	if account != nil {
+		primary = cmp.Or(primary, account[fieldGID])
+	}
+
+	for _, name := range u.removeGroups {
+		group, err := u.db.localGroup(name)
+		if err != nil {
+			return err
+		}
+
+		isGroup := func(other string) bool { return other == group[fieldName] || other == group[fieldID] }
+		switch {
+		case group == nil:
+			fmt.Fprintf(s.Stderr, "%s: input removeGroups: there is no local group %.64q\n", s.Subject, name)
+		case isGroup(primary):
+			err = fmt.Errorf("input removeGroups: %s is the primary group of %s; set the input group to another one", name, u.name)
+		case slices.ContainsFunc(u.groups, isGroup):
+			err = fmt.Errorf("the group %s is in both groups and removeGroups", name)
+		case slices.Contains(strings.Split(group[fieldMembers], ","), u.name):
+			err = s.Change("remove from group "+name, func() error {
+				return s.Run(ctx, process.Spec{Args: []string{"gpasswd", "-d", u.name, "--", group[fieldName]}})
+			})
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (u *userSpec) creationOptions(s *converge.Step, args []string) ([]string, error) {
+	if u.system {
+		args = append(args, "-r")
+	}
+	if !u.system || u.home != "" || len(u.keys) > 0 {
+		args = append(args, "-m")
+	}
+
+	group, err := u.db.localRecord("group", fieldName, u.name)
+	if u.group == "" && group != nil { // reuse the group named after the user; useradd would fail because it exists
+		args = append(args, "-g", group[fieldID])
+		fmt.Fprintf(s.Stderr, "warning: %s gets the existing group of that name, and whatever access it gives; set group to choose another\n", u.name)
+	}
+
+	if err != nil || s.Check {
+		return args, err
+	}
+
+	// Record whether the group predates the user, so that remove can restore it.
+	if group == nil {
+		return args, noteAccount(s, earlierGroup, u.name, "")
+	}
+	return args, noteAccount(s, earlierGroup, u.name, group[fieldID])
+}
+
+// remove restores a group of the user's name that existed before the user. userdel deletes it.
+func (u *userSpec) remove(ctx context.Context, s *converge.Step) error {
+	if err := u.change(ctx, s, "remove", "userdel"); err != nil || s.Check {
+		return err
+	}
+
+	group, err := u.db.localRecord("group", fieldName, u.name)
+	gid := accountNote(s, earlierGroup, u.name)
+	if err == nil && group == nil && gid != "" {
+		_, err = s.Read(ctx, "groupadd", "-o", "-g", gid, "--", u.name)
+	}
+
+	groupNoteErr := noteAccount(s, earlierGroup, u.name, "")
+	expiryNoteErr := noteAccount(s, earlierExpiry, u.name, "")
+	return cmp.Or(err, groupNoteErr, expiryNoteErr)
+}
+
+// ensurePassword sets the password hash and the lock.
+func (u *userSpec) ensurePassword(ctx context.Context, s *converge.Step) error {
+	if u.hash == "" && !u.lock && !u.unlock {
+		return nil
+	}
+
+	shadow, err := u.db.localRecord("shadow", fieldName, u.name)
+	if shadow == nil {
+		return cmp.Or(err, fmt.Errorf("%s has no entry in /etc/shadow", s.Subject))
+	}
+
+	// A lock has two parts: a "!" mark before the hash, and an expiry date in the past.
+	hash := strings.TrimLeft(shadow[fieldPassword], "!")
+	marked := hash != shadow[fieldPassword]
+	expired := shadow[fieldExpires] == lockedSince
+
+	if u.hash != "" && u.hash != hash {
+		// chpasswd replaces the mark too, so a new password would otherwise unlock the account.
+		hasPassword := hash != "" && hash != "*" // a new account has "!" without a hash
+		wasLocked := marked && (hasPassword || expired)
+		marked = u.lock || (wasLocked && !u.unlock)
+		if err := u.setPassword(ctx, s, marked); err != nil {
+			return err
+		}
+	}
+
+	var args []string
+	if u.unlock && marked && hash != "" { // without a hash, the password would become empty
+		args = append(args, "-U")
+	}
+	if u.unlock && expired {
+		args = append(args, "-e", accountNote(s, earlierExpiry, u.name))
+	}
+
+	switch {
+	case len(args) > 0:
+		return u.change(ctx, s, "unlock", "usermod", args...)
+	case u.lock && !(marked && expired):
+		if !expired && !s.Check {
+			if err := noteAccount(s, earlierExpiry, u.name, shadow[fieldExpires]); err != nil {
+				return fmt.Errorf("%s: record the expiry date: %w", s.Subject, err)
+			}
+		}
+		return u.change(ctx, s, "lock", "usermod", "-L", "-e", "1970-01-02")
+	}
+	return nil
+}
+
+// setPassword stores u.hash. It is passed on stdin, because every user can read a command line.
+func (u *userSpec) setPassword(ctx context.Context, s *converge.Step, locked bool) error {
+	line := u.name + ":" + u.hash + "\n"
+	if locked {
+		line = u.name + ":!" + u.hash + "\n"
+	}
+	return s.Change("set the password", func() error {
+		_, err := s.Feed(ctx, line, "chpasswd", "-e")
+		if e, ok := errors.AsType[*converge.ExitError](err); ok {
+			e.Stderr = strings.ReplaceAll(e.Stderr, u.hash, "***")
+		}
+		return err
+	})
+}
+
+// mayInstallLater reports whether a later step of the document could install the shell.
+func mayInstallLater(s *converge.Step) bool {
+	shell := fmt.Sprint(s.Step.Inputs["shell"])
+	next := slices.Index(s.Siblings.Steps, s.Step) + 1
+	return slices.ContainsFunc(s.Siblings.Steps[next:], func(later *document.Step) bool {
+		mayInstallAnything := later.Action == document.ActionPackage || !actions.All[later.Action].Resource
+		return mayInstallAnything || later.Inputs["path"] == any(shell)
+	})
+}

@@ -1,0 +1,5 @@
+//go:build unix
+
+package domainjoin
+
+func systemNetSetup() NetSetup { return nil }

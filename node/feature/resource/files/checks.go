@@ -1,0 +1,202 @@
+package files
+
+// The checks of a transaction: systemd's units, and the inputs verify and health.
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/feature/resource/converge"
+	"fleet/node/feature/resource/services"
+	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
+	"fleet/node/lib/sleep"
+)
+
+const healthTimeout = 30 * time.Second // of one attempt
+
+func (tx *transaction) checkHealth(ctx context.Context) error {
+	began := time.Now()
+	for {
+		limited, cancel := context.WithTimeout(ctx, healthTimeout)
+		err := tx.runChecks(limited, "health", func(f *fileStep) string { return f.health })
+		cancel()
+
+		if err == nil || time.Since(began) >= tx.actions.Waits.Health {
+			return err
+		}
+		if !sleep.For(ctx, 2*time.Second) {
+			return err
+		}
+	}
+}
+
+// runChecks runs each distinct command that the steps have in an input.
+func (tx *transaction) runChecks(ctx context.Context, input string, commandOf func(*fileStep) string) error {
+	done := map[string]bool{"": true}
+	for _, s := range tx.steps {
+		command := commandOf(s)
+		if done[command] {
+			continue
+		}
+		done[command] = true
+
+		stdout, err := s.step.Read(ctx, "sh", "-ec", command)
+		if e, ok := errors.AsType[*converge.ExitError](err); ok {
+			return s.rejection(ctx, input, e.Code, stdout+e.Stderr)
+		} else if err != nil {
+			return fmt.Errorf("the %s command did not finish: %w", input, err)
+		}
+	}
+	return nil
+}
+
+var (
+	complaint = lazyregexp.New(`(?i)error|emerg|fatal|fail|invalid|unknown|unexpected|\bbad\b|cannot|missing`)
+	word      = lazyregexp.New(`[\pL\pN]{4,}`)
+)
+
+// rejection prints the output of a check that failed, and returns an error with its most
+// informative line.
+func (s *fileStep) rejection(ctx context.Context, input string, code int, output string) error {
+	output = s.tx.mask(ctx, strings.TrimSpace(output))
+	if output != "" {
+		fmt.Fprintln(s.step.Stderr, output)
+	}
+
+	summary := output
+	for line := range strings.Lines(output) {
+		if word.MatchString(line) {
+			summary = line
+		}
+		if complaint.MatchString(line) {
+			break
+		}
+	}
+	return &converge.ExitError{Program: "the " + input + " command", Code: code, Stderr: summary}
+}
+
+var (
+	daemonReload = []string{"systemctl", "daemon-reload"}
+
+	unitDir = lazyregexp.New(`^/(?:etc|run|lib|usr/lib|usr/local/lib)/systemd/system(?:/([^/]+)|$)`)
+
+	// ignoredSetting matches systemd's messages about a line that has no effect.
+	ignoredSetting = lazyregexp.New(`(?i)failed to|invalid|unknown|missing|outside of section|not absolute`)
+	unknownKey     = lazyregexp.New(`Unknown (?:key|key name|lvalue) '(\w+)'`)
+	startProgram   = lazyregexp.New(`(?m)^\s*ExecStart\w*\s*=\s*[+!@:]*(/[\w./+-]+)(?:\s|$)`)
+)
+
+// isUnitPath reports whether a running systemd reads units from a path.
+func (tx *transaction) isUnitPath(file string) bool {
+	return unitDir.MatchString(file) && tx.actions.Services.SystemdRuns()
+}
+
+// loadUnitFiles makes systemd read changed units and drop-ins. Its property NeedDaemonReload
+// misses a new drop-in directory.
+func (tx *transaction) loadUnitFiles(ctx context.Context) error {
+	if !slices.ContainsFunc(tx.changed, tx.isUnitPath) {
+		return nil
+	}
+	for _, file := range tx.changed {
+		if err := tx.checkUnitFile(ctx, file); err != nil {
+			return err
+		}
+	}
+	return tx.actions.Host.RunDetached(ctx, daemonReload)
+}
+
+// checkUnitFile rejects a drop-in with a setting that systemd would ignore. For a whole unit,
+// such settings are only printed, because vendors write one unit for many versions of systemd.
+func (tx *transaction) checkUnitFile(ctx context.Context, file string) error {
+	s := tx.steps[0]
+	m := unitDir.FindStringSubmatch(file)
+	if m == nil || s.step.Host.LookPath("systemd-analyze") == "" {
+		return nil
+	}
+	if info, err := os.Lstat(file); err != nil || !info.Mode().IsRegular() {
+		return nil //nolint:nilerr // the file was removed
+	}
+
+	unit, dropIn := strings.CutSuffix(m[1], ".d")
+	if dropIn && path.Ext(file) != ".conf" {
+		fmt.Fprintf(s.step.Stderr, "%s: systemd ignores this file, because its name does not end in .conf\n", file)
+	}
+
+	// The exit code also reflects other units, so only the messages count.
+	output, _ := s.step.Read(ctx, "sh", "-c", `systemd-analyze verify --man=no -- "$1" 2>&1`, "sh", unit)
+	for line := range strings.Lines(output) {
+		message, own := strings.CutPrefix(line, file+":")
+		if !own {
+			continue
+		}
+		if dropIn && ignoredSetting.MatchString(message) && !isNewerKey(ctx, s, message) {
+			return errors.New(tx.mask(ctx, strings.TrimSpace(line)))
+		}
+		fmt.Fprint(s.step.Stderr, tx.mask(ctx, line))
+	}
+	return nil
+}
+
+// isNewerKey reports whether a message is about a key that a later systemd may know, rather
+// than a known one that is misspelled or in the wrong section.
+func isNewerKey(ctx context.Context, s *fileStep, message string) bool {
+	m := unknownKey.FindStringSubmatch(message)
+	if m == nil {
+		return false
+	}
+
+	known, err := s.step.Read(ctx, "sh", "-c", "PATH=/usr/lib/systemd:/lib/systemd; systemd --dump-configuration-items")
+	if err != nil {
+		return false
+	}
+	const maxTypos = 2
+	return !slices.ContainsFunc(strings.Split(strings.ToLower(known), "\n"), func(line string) bool {
+		key, _, _ := strings.Cut(line, "=")
+		return fleet.Slips(key, strings.ToLower(m[1])) <= maxTypos
+	})
+}
+
+// checkPrograms fails if a changed unit file of s's service names a missing program, so that a
+// restart does not stop the service. systemd-analyze checks only the first command of each list.
+func (tx *transaction) checkPrograms(ctx context.Context, s *fileStep) error {
+	for _, file := range tx.changed {
+		if m := unitDir.FindStringSubmatch(file); m == nil || strings.TrimSuffix(m[1], ".d") != s.service.unit {
+			continue
+		}
+
+		text, _ := os.ReadFile(file) // it may be a directory, or removed
+		for _, m := range startProgram.FindAllStringSubmatch(string(text), -1) {
+			if info, err := os.Stat(m[1]); err == nil && info.Mode()&0o111 != 0 {
+				continue
+			}
+			u, err := services.Systemd(s.step).Show(ctx, "RootDirectory,RootImage,BindPaths,BindReadOnlyPaths", s.service.unit)
+			if err != nil || strings.Join(slices.Collect(maps.Values(u)), "") != "" { // the service sees other files
+				return err
+			}
+			return fmt.Errorf("%s: %s is missing or not executable", file, m[1])
+		}
+	}
+	return nil
+}
+
+// journalCause returns the first message since a time in which the service names a changed file.
+func (tx *transaction) journalCause(ctx context.Context, s *fileStep, since time.Time) string {
+	// If the journal cannot be read, the caller reports its own error.
+	output, _ := s.step.Read(ctx, "journalctl", "--quiet", "--output=cat", "--lines=50",
+		fmt.Sprint("--since=@", since.Unix()), "--unit", s.service.unit)
+	for line := range strings.Lines(output) {
+		isNamed := func(file string) bool { return strings.Contains(line, path.Base(file)) }
+		if complaint.MatchString(line) && slices.ContainsFunc(tx.changed, isNamed) {
+			return tx.mask(ctx, strings.TrimSpace(line))
+		}
+	}
+	return ""
+}

@@ -1,0 +1,202 @@
+//go:build unix
+
+package files
+
+// The actions fleet:line and fleet:block, which edit a part of a file.
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"fleet/node/document"
+	"fleet/node/feature/resource/safefile"
+)
+
+func ensureLine(ctx context.Context, s *fileStep) error {
+	return ensureEdit(ctx, s, "line", func(t *lines, in document.Edit, own content) error {
+		line := strings.TrimRight(string(own.bytes), "\r\n")
+		if strings.Contains(line, "\n") {
+			return errors.New("input line has several lines; use the action fleet:block")
+		}
+		t.setLine(in, line)
+		return nil
+	})
+}
+
+func ensureBlock(ctx context.Context, s *fileStep) error {
+	return ensureEdit(ctx, s, "block", func(t *lines, in document.Edit, own content) error {
+		return t.setBlock(in, string(own.bytes))
+	})
+}
+
+func ensureEdit(ctx context.Context, s *fileStep, input string, edit func(*lines, document.Edit, content) error) error {
+	in, editErr := s.step.Step.Edit()
+	create, createErr := s.step.Flag("create", false)
+	own, contentErr := s.inputContent(ctx, input)
+	f, specErr := newFileSpec(ctx, s, unix.S_IFREG)
+	if err := cmp.Or(editErr, createErr, contentErr, specErr); err != nil {
+		return err
+	}
+
+	f.content = own
+	f.executable = false
+	f.what = "set the " + input
+	if in.Absent {
+		f.what = "remove the " + input
+	}
+
+	f.edit = func(old []byte) ([]byte, error) {
+		if old == nil && in.Absent {
+			return nil, nil
+		}
+		if old == nil && !create && !s.step.Check { // in check mode, an earlier step may be about to create it
+			return nil, errors.New("the file does not exist; to create it, set create to true")
+		}
+
+		t := splitLines(string(old))
+		if err := edit(t, in, own); err != nil {
+			return nil, err
+		}
+		return append([]byte{}, t.String()...), nil
+	}
+	return f.ensure(ctx, s)
+}
+
+// edited returns the result of applying edit to the entry's content.
+func edited(e *safefile.Entry, edit func(old []byte) ([]byte, error)) (b []byte, err error) {
+	switch {
+	case e.Kind() == 0:
+	case e.Kind() == unix.S_IFLNK:
+		err = fmt.Errorf("it is a symbolic link; edit its target, %.200s", e.Target)
+	case e.Kind() != unix.S_IFREG || e.Stat.Size > maxSavedFile:
+		err = fmt.Errorf("expected a regular file of at most %d MiB", maxSavedFile>>20)
+	default:
+		b, err = e.Content(maxSavedFile)
+		if slices.Contains(b, 0) {
+			err = errors.New("it is not a text file, or is encoded as UTF-16")
+		}
+	}
+
+	if err == nil {
+		b, err = edit(b)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("file %s: %w", e.Path, err)
+	}
+	return b, nil
+}
+
+// lines is a text in which every line keeps its ending.
+type lines struct {
+	bom    string
+	all    []string
+	ending string // of new lines
+}
+
+func splitLines(text string) *lines {
+	body := strings.TrimPrefix(text, "\ufeff")
+	t := &lines{bom: text[:len(text)-len(body)], all: slices.Collect(strings.Lines(body)), ending: "\n"}
+	if len(t.all) > 0 && strings.HasSuffix(t.all[0], "\r\n") {
+		t.ending = "\r\n"
+	}
+	return t
+}
+
+func (t *lines) String() string { return t.bom + strings.Join(t.all, "") }
+
+func bare(line string) string { return strings.TrimRight(line, "\r\n") }
+
+func (t *lines) find(matches func(string) bool) (found []int) {
+	for i, line := range t.all {
+		if matches(bare(line)) {
+			found = append(found, i)
+		}
+	}
+	return found
+}
+
+func equalTo(want string) func(string) bool { return func(line string) bool { return line == want } }
+
+// replace replaces the lines [from, to), unless they differ only in their endings.
+func (t *lines) replace(from, to int, with ...string) {
+	if slices.EqualFunc(t.all[from:to], with, func(a, b string) bool { return bare(a) == bare(b) }) {
+		return
+	}
+
+	if from > 0 && !strings.HasSuffix(t.all[from-1], "\n") {
+		t.all[from-1] += t.ending
+	}
+	t.all = slices.Replace(t.all, from, to, with...)
+	for i := range with {
+		t.all[from+i] = bare(with[i]) + t.ending
+	}
+}
+
+// insert adds lines at the last match of the anchor, or else at the end.
+func (t *lines) insert(in document.Edit, added ...string) {
+	at := len(t.all)
+	for offset, anchor := range []*regexp.Regexp{in.Before, in.After} {
+		if anchor == nil {
+			continue
+		}
+		if found := t.find(anchor.MatchString); len(found) > 0 {
+			at = found[len(found)-1] + offset
+		}
+	}
+	if in.AtStart {
+		at = 0
+	}
+	t.replace(at, at, added...)
+}
+
+func (t *lines) setLine(in document.Edit, line string) {
+	matches := equalTo(line)
+	if in.Match != nil {
+		matches = in.Match.MatchString
+	}
+
+	switch found := t.find(matches); {
+	case in.Absent:
+		t.all = slices.DeleteFunc(t.all, func(l string) bool { return matches(bare(l)) })
+	case len(found) > 0:
+		if matches(line) { // otherwise each run would replace one more match
+			found = found[len(found)-1:]
+		}
+		for _, i := range found {
+			t.replace(i, i+1, line)
+		}
+	case len(t.find(equalTo(line))) == 0:
+		t.insert(in, line)
+	}
+}
+
+func (t *lines) setBlock(in document.Edit, text string) error {
+	block := splitLines(text)
+	if len(block.find(equalTo(in.Begin)))+len(block.find(equalTo(in.End))) > 0 {
+		return errors.New("the block contains its own marker")
+	}
+
+	var wanted []string
+	if !in.Absent && text != "" {
+		wanted = slices.Concat([]string{in.Begin}, block.all, []string{in.End})
+	}
+
+	begins := t.find(equalTo(in.Begin))
+	ends := t.find(equalTo(in.End))
+	switch {
+	case len(begins)+len(ends) == 0:
+		t.insert(in, wanted...)
+	case len(begins) == 1 && len(ends) == 1 && begins[0] < ends[0]:
+		t.replace(begins[0], ends[0]+1, wanted...)
+	default: // a guess could delete lines that are not fleet's
+		return fmt.Errorf("expected one line %q followed by one line %q; repair the markers", in.Begin, in.End)
+	}
+	return nil
+}

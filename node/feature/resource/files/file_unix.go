@@ -1,0 +1,312 @@
+//go:build unix
+
+package files
+
+// The action fleet:file.
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"fleet/node/feature/resource/converge"
+	"fleet/node/feature/resource/guard"
+	"fleet/node/feature/resource/safefile"
+)
+
+// fileSpec is the wanted state of a path.
+type fileSpec struct {
+	content
+
+	path   string
+	kind   uint32 // such as unix.S_IFREG; 0 is absent
+	target string
+	want   safefile.Permissions
+
+	// edit, if set, computes the file's bytes from the current ones, which are nil if it is missing.
+	// A result of nil leaves it missing. The content is then only the part that edit inserts.
+	edit func(old []byte) ([]byte, error)
+	what string // describes the edit
+}
+
+var fileKinds = map[string]uint32{"present": unix.S_IFREG, "file": unix.S_IFREG, "directory": unix.S_IFDIR, "link": unix.S_IFLNK}
+
+// newFileSpec returns a fileSpec with a step's path and permissions.
+func newFileSpec(ctx context.Context, s *fileStep, kind uint32) (f fileSpec, err error) {
+	f = fileSpec{path: s.path, kind: kind, target: s.target, want: safefile.Permissions{Mode: s.mode}}
+	switch {
+	case f.kind == 0: // state absent ignores the other inputs, so users need not remove them
+		return f, nil
+	case (f.target != "") != (f.kind == unix.S_IFLNK):
+		return f, errors.New(`state "link" and input "target" must be used together`)
+	case f.want.Mode >= 0 && f.kind == unix.S_IFLNK:
+		return f, errors.New("input mode: a symbolic link has no mode")
+	case s.validate != "" && !strings.Contains(s.validate, "%s"):
+		return f, errors.New("input validate must contain %s, which is replaced by the path of the new content; to check all files in place, use verify")
+	}
+
+	f.want.UID, err = s.tx.actions.Accounts.LookUpID(ctx, s.step, "passwd", s.owner)
+	if err != nil {
+		return f, err
+	}
+	f.want.GID, err = s.tx.actions.Accounts.LookUpID(ctx, s.step, "group", s.group)
+	return f, err
+}
+
+func ensureFile(ctx context.Context, s *fileStep) error {
+	f, err := newFileSpec(ctx, s, fileKinds[s.state])
+	if err != nil {
+		return err
+	}
+	f.content, err = s.wantedContent(ctx)
+	if err != nil {
+		return err
+	}
+	return f.ensure(ctx, s)
+}
+
+// ensure makes one pass over the path.
+func (f *fileSpec) ensure(ctx context.Context, s *fileStep) error {
+	s.step.Subject = "file " + f.path
+	release, err := converge.Lock(ctx, f.path)
+	if err != nil {
+		return err
+	}
+	defer release()
+
+	createParents := f.kind == unix.S_IFDIR && !s.step.Check && !s.step.Verifying
+	e, err := safefile.Open(f.path, createParents)
+	switch missing := errors.Is(err, fs.ErrNotExist); {
+	case missing && s.state == "absent":
+		return nil
+	case missing: // in check mode, an earlier step may be about to create it
+		s.printDiff(&safefile.Entry{Path: f.path}, f.bytes, f.content)
+		return s.step.Change("create", func() error { return fmt.Errorf("the directory %s does not exist", filepath.Dir(f.path)) })
+	case err != nil:
+		return err
+	}
+	defer e.Close()
+
+	own := f.content
+	if f.edit != nil {
+		f.bytes, err = edited(e, f.edit)
+		if f.bytes == nil {
+			return err
+		}
+	}
+
+	c, err := f.compare(e)
+	if err != nil {
+		return err
+	}
+	if f.secret {
+		if err := s.markSecret(e.Path, own); err != nil {
+			return err
+		}
+	}
+	if len(c.what) == 0 {
+		return nil
+	}
+
+	if c.replace && f.kind == unix.S_IFREG {
+		s.printDiff(e, f.bytes, own)
+	}
+	f.warnOfSideEffects(s, e, c)
+	return s.step.Change(strings.Join(c.what, ", "), func() error { return f.validateAndApply(ctx, s, e, c) })
+}
+
+func (f *fileSpec) warnOfSideEffects(s *fileStep, e *safefile.Entry, c fileChange) {
+	if c.replace && e.Kind() == unix.S_IFREG && e.Stat.Nlink > 1 {
+		fmt.Fprintf(s.step.Stderr, "warning: %s has other hard links, which keep the old content\n", f.path)
+	}
+
+	defaultMode := f.kind != unix.S_IFLNK && f.want.Mode < 0 && !f.secret
+	if e.Kind() == 0 && defaultMode && e.InheritsACL() {
+		fmt.Fprintf(s.step.Stderr, "warning: %s gets the mode %04o, which overrides the default ACL of its directory; set mode to choose\n", f.path, c.to.Mode)
+	}
+}
+
+// validateAndApply makes a change as part of the step's transaction.
+func (f *fileSpec) validateAndApply(ctx context.Context, s *fileStep, e *safefile.Entry, c fileChange) error {
+	if s.guarded() && (e.Movable || e.Exposed()) { // that user could prevent the rollback
+		return errors.New("cannot prepare a rollback, because another user can write to a directory in the path; set guard to false")
+	}
+	return f.apply(e, c, func(temporary string, commit func() error) error {
+		if err := f.runValidation(ctx, s, temporary); err != nil {
+			return err
+		}
+		sameContent := !c.replace && f.kind != 0
+		return s.commitFile(f.path, func() (guard.SavedFile, error) { return saveEntry(e, sameContent) }, commit)
+	})
+}
+
+// fileChange is how an entry differs from a fileSpec.
+type fileChange struct {
+	what    []string
+	replace bool // otherwise only the permissions differ
+	to      safefile.Permissions
+	fresh   bool // the new file takes no extended attributes, such as an ACL, from the old one
+}
+
+func (f *fileSpec) compare(e *safefile.Entry) (c fileChange, err error) {
+	insertsSecret := f.secret && f.edit != nil
+	othersHaveAccess := e.Stat.Mode&0o007 != 0
+
+	switch has := e.Kind(); {
+	case f.kind == 0 && has == 0:
+		return c, nil
+	case f.kind == 0:
+		return fileChange{what: []string{"remove"}}, nil
+	case has == 0:
+		return fileChange{what: []string{"create"}, replace: true, to: f.initialPermissions(e)}, nil
+	case has == unix.S_IFLNK && f.bytes != nil:
+		return fileChange{what: []string{"replace the symbolic link with a file"}, replace: true, to: f.initialPermissions(e)}, nil
+	case has != f.kind:
+		return c, fmt.Errorf("%s is %s, not %s", f.path, safefile.KindName(has), safefile.KindName(f.kind))
+	case f.secret && f.isPlanted(e):
+		return f.replacePlanted(e)
+	case insertsSecret && f.want.Mode < 0 && othersHaveAccess:
+		// Keeping the mode would expose the secret, and restricting it could break a service.
+		return c, fmt.Errorf("every user can read %s; to add a secret, set mode, and a group if a service must still read it", f.path)
+	case e.Target != f.target:
+		c.what = []string{fmt.Sprintf("set the target (was %.200q)", e.Target)}
+	case f.bytes != nil:
+		old, err := e.Content(len(f.bytes) + 1) // the extra byte detects a longer file
+		if err != nil {
+			return c, err
+		}
+		if !bytes.Equal(old, f.bytes) {
+			c.what = []string{cmp.Or(f.what, "set the content")}
+		}
+	}
+
+	has := e.Permissions()
+	c.to = f.permissionsAfter(has, e.Kind())
+	c.replace = len(c.what) > 0 || f.kind == unix.S_IFLNK
+	if c.to.UID != has.UID {
+		c.what = append(c.what, fmt.Sprintf("set the owner (was %d)", has.UID))
+	}
+	if c.to.GID != has.GID {
+		c.what = append(c.what, fmt.Sprintf("set the group (was %d)", has.GID))
+	}
+	if c.to.Mode != has.Mode {
+		c.what = append(c.what, fmt.Sprintf("set the mode to %04o (was %04o)", c.to.Mode, has.Mode))
+	}
+
+	if len(c.what) > 0 {
+		err = e.CheckLinks()
+	}
+	return c, err
+}
+
+// isPlanted reports whether another user may have created the file in advance, to read a secret
+// that is written to it.
+func (f *fileSpec) isPlanted(e *safefile.Entry) bool {
+	owner := e.Stat.Uid
+	expected := safefile.Trusted(owner) || owner == e.DirStat.Uid || int(owner) == f.want.UID
+	return e.Exposed() && !expected
+}
+
+// replacePlanted treats such a file as absent. Its group, mode and ACL are that user's choice.
+func (f *fileSpec) replacePlanted(e *safefile.Entry) (fileChange, error) {
+	switch {
+	case f.want.UID == -1:
+		return fileChange{}, fmt.Errorf("%s belongs to user ID %d in a shared directory; set the owner to write a secret to it", f.path, e.Stat.Uid)
+	case f.edit != nil:
+		return fileChange{}, fmt.Errorf("%s belongs to user ID %d in a shared directory; review or remove it before you add a secret", f.path, e.Stat.Uid)
+	}
+
+	what := fmt.Sprintf("replace the file of user ID %d", e.Stat.Uid)
+	return fileChange{what: []string{what}, replace: true, to: f.initialPermissions(e), fresh: true}, e.CheckLinks()
+}
+
+func (f *fileSpec) initialPermissions(e *safefile.Entry) safefile.Permissions {
+	p := f.want
+	switch {
+	case p.Mode >= 0:
+	case f.secret && f.executable:
+		p.Mode = 0o700
+	case f.secret:
+		p.Mode = 0o600
+	case f.kind == unix.S_IFDIR:
+		p.Mode = e.DirectoryMode()
+	case f.executable:
+		p.Mode = 0o755
+	default:
+		p.Mode = 0o644
+	}
+	return p
+}
+
+// permissionsAfter returns the permissions after the change. Those that the inputs do not
+// specify come from the existing file.
+func (f *fileSpec) permissionsAfter(has safefile.Permissions, kind uint32) safefile.Permissions {
+	p := f.want
+	if p.UID == -1 {
+		p.UID = has.UID
+	}
+	if p.GID == -1 {
+		p.GID = has.GID
+	}
+	if p.Mode >= 0 {
+		return p
+	}
+
+	p.Mode = has.Mode
+	if f.secret {
+		p.Mode &^= 0o007
+	}
+	if f.executable && p.Mode&0o100 == 0 {
+		p.Mode |= (p.Mode & 0o444) >> 2 // add an execute bit for each read bit
+	}
+	if kind == unix.S_IFREG && (p.UID != has.UID || p.GID != has.GID) { // as chown does
+		p.Mode &^= unix.S_ISUID | unix.S_ISGID
+	}
+	return p
+}
+
+// apply prepares a change, and calls install with a function that commits it. If there is new
+// content, install also gets the path of its temporary copy.
+func (f *fileSpec) apply(e *safefile.Entry, c fileChange, install func(temporary string, commit func() error) error) error {
+	if c.fresh {
+		return e.WriteLike(nil, f.bytes, c.to, install)
+	}
+	if c.replace && f.kind == unix.S_IFREG {
+		return e.Write(f.bytes, c.to, install)
+	}
+	return install("", func() error {
+		switch {
+		case f.kind == 0:
+			return e.Remove()
+		case !c.replace:
+			return c.to.Apply(e.File)
+		case f.kind == unix.S_IFDIR:
+			return e.Mkdir(c.to)
+		}
+		return e.Symlink(f.target, c.to)
+	})
+}
+
+func (f *fileSpec) runValidation(ctx context.Context, s *fileStep, path string) error {
+	if s.validate == "" || path == "" {
+		return nil
+	}
+
+	script := strings.NewReplacer(`'%s'`, `"$1"`, `"%s"`, `"$1"`, `%s`, `"$1"`).Replace(s.validate)
+	stdout, err := s.step.Read(ctx, "sh", "-c", script, "validate", path)
+	e, rejected := errors.AsType[*converge.ExitError](err)
+	switch {
+	case !rejected:
+		return err
+	case f.secret:
+		return fmt.Errorf("not changed: the validate command exited with code %d; its output is hidden because the content has a secret", e.Code)
+	}
+	return fmt.Errorf("not changed: %w", s.rejection(ctx, "validate", e.Code, strings.ReplaceAll(stdout+e.Stderr, path, f.path)))
+}

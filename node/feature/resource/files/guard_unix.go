@@ -1,0 +1,190 @@
+//go:build unix
+
+package files
+
+// Which files can cut the host off from the fleet, and how files are saved and restored.
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"runtime"
+	"slices"
+	"strings"
+	"unicode/utf8"
+
+	"golang.org/x/sys/unix"
+
+	"fleet/node/feature/resource/guard"
+	"fleet/node/feature/resource/safefile"
+)
+
+// networkPaths are prefixes of the paths of firewall and network configuration.
+var networkPaths = []string{
+	"/etc/nftables", "/etc/iptables", "/etc/ufw/", "/etc/default/ufw", "/etc/firewalld/",
+	"/etc/sysconfig/nftables", "/etc/sysconfig/iptables", "/etc/sysconfig/ip6tables", "/etc/sysconfig/network",
+	"/etc/network/", "/etc/netplan/", "/etc/systemd/network", "/etc/NetworkManager/", "/etc/wireguard/",
+	"/etc/resolv.conf", "/etc/systemd/resolved.conf", "/etc/hosts", "/etc/nsswitch.conf",
+}
+
+var networkServices = []string{
+	"nftables", "iptables", "ip6tables", "netfilter-persistent", "ufw", "firewalld",
+	"networking", "network", "systemd-networkd", "systemd-resolved", "NetworkManager", "wicked", "wg-quick",
+}
+
+// key identifies the path in locks and markers.
+func (f *fileInputs) key() string { return f.path }
+
+func (f *fileInputs) guarded() bool {
+	if f.guard != "" {
+		return f.guard == "true"
+	}
+	if runtime.GOOS == "darwin" { // /etc is a link to /private/etc, and names ignore case
+		path := strings.TrimPrefix(strings.ToLower(f.path), "/private")
+		return path == "/etc/hosts" || strings.HasPrefix(path, "/etc/resolver/")
+	}
+
+	name, _, _ := strings.Cut(strings.TrimSuffix(f.service.unit, ".service"), "@")
+	if slices.Contains(networkServices, name) {
+		return true
+	}
+	return slices.ContainsFunc(networkPaths, func(prefix string) bool { return strings.HasPrefix(f.path+"/", prefix) })
+}
+
+// specialBits maps the mode bits of package fs to those of the kernel.
+var specialBits = map[fs.FileMode]int{fs.ModeSetuid: unix.S_ISUID, fs.ModeSetgid: unix.S_ISGID, fs.ModeSticky: unix.S_ISVTX}
+
+// saveEntry returns the record that restores an entry's current state.
+func saveEntry(e *safefile.Entry, sameContent bool) (guard.SavedFile, error) {
+	f := guard.SavedFile{
+		Path:        e.Path,
+		Absent:      e.Kind() == 0,
+		UID:         int(e.Stat.Uid),
+		GID:         int(e.Stat.Gid),
+		Target:      e.Target,
+		SameContent: sameContent,
+	}
+
+	withContent := e.Kind() == unix.S_IFREG && !sameContent
+	tooLarge := withContent && e.Stat.Size > maxSavedFile
+	switch {
+	case !utf8.ValidString(e.Path + e.Target): // JSON would alter it
+		return f, errors.New("cannot prepare a rollback, because the name is not UTF-8")
+	case f.Absent || e.Kind() == unix.S_IFLNK:
+		return f, nil
+	case e.File == nil || tooLarge:
+		return f, errCannotSave
+	}
+
+	info, err := e.File.Stat()
+	if err != nil {
+		return f, err
+	}
+	f.Mode = info.Mode()
+	f.Modified = info.ModTime().UnixNano()
+	f.Attributes, err = attributes(e.File)
+	if err == nil && withContent {
+		f.Content, err = e.Content(maxSavedFile)
+	}
+	return f, err
+}
+
+// attributes returns a file's extended attributes, which include its ACL and SELinux label.
+func attributes(f *os.File) (map[string][]byte, error) {
+	all := map[string][]byte{}
+	buffer := make([]byte, 64<<10) // Linux's limit for the list, and for each value
+	n, err := unix.Flistxattr(int(f.Fd()), buffer)
+	if errors.Is(err, unix.ENOTSUP) || runtime.GOOS != "linux" {
+		return all, nil
+	} else if err != nil {
+		return nil, err
+	}
+
+	for name := range strings.FieldsFuncSeq(string(buffer[:n]), func(r rune) bool { return r == 0 }) {
+		if n, err = unix.Fgetxattr(int(f.Fd()), name, buffer); err != nil {
+			return nil, err
+		}
+		all[name] = slices.Clone(buffer[:n])
+	}
+	delete(all, "security.evm") // the kernel computes it
+	return all, nil
+}
+
+func specOf(f guard.SavedFile) *fileSpec {
+	spec := &fileSpec{
+		path:   f.Path,
+		kind:   unix.S_IFREG,
+		target: f.Target,
+		want:   safefile.Permissions{UID: f.UID, GID: f.GID, Mode: int(f.Mode.Perm())},
+	}
+	for bit, value := range specialBits {
+		if f.Mode&bit != 0 {
+			spec.want.Mode |= value
+		}
+	}
+	switch {
+	case f.Absent:
+		spec.kind = 0
+	case f.Target != "":
+		spec.kind = unix.S_IFLNK
+		spec.want.Mode = -1
+	case f.Mode.IsDir():
+		spec.kind = unix.S_IFDIR
+	case !f.SameContent:
+		spec.bytes = append([]byte{}, f.Content...) // not nil for an empty file: nil leaves the content alone
+	}
+	return spec
+}
+
+// Restore returns a path to its saved state. It changes only what differs, so it succeeds if the
+// change itself was refused.
+func Restore(f guard.SavedFile) error {
+	e, err := safefile.Open(f.Path, false)
+	if f.Absent && (errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENOTDIR)) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	defer e.Close()
+
+	spec := specOf(f)
+	if spec.kind == unix.S_IFLNK && e.Kind() == unix.S_IFREG {
+		return e.Symlink(f.Target, spec.want)
+	}
+	c, err := spec.compare(e)
+	if err != nil || len(c.what) == 0 {
+		return err
+	}
+	if f.SameContent && e.Kind() == 0 { // the file is gone, and its content was not saved
+		return nil
+	}
+
+	err = spec.apply(e, c, func(_ string, commit func() error) error { return commit() })
+	if f.Absent && errors.Is(err, unix.ENOTEMPTY) { // the service has put its own files there
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	if len(f.Attributes) == 0 && f.Modified == 0 {
+		return nil
+	}
+
+	// Reopen the entry, which may still refer to the file that apply replaced.
+	_ = e.File.Close() // read-only, or nil
+	if err := errors.Join(e.Load(), e.CheckLinks()); err != nil || e.Permissions() != spec.want {
+		return err // another user may have replaced the file
+	}
+
+	if c.replace {
+		at := unix.NsecToTimeval(f.Modified)
+		_ = unix.Futimes(int(e.File.Fd()), []unix.Timeval{at, at}) // not worth a failed rollback
+	}
+	for name, value := range f.Attributes {
+		if err := unix.Fsetxattr(int(e.File.Fd()), name, value, 0); err != nil && !errors.Is(err, unix.ENOTSUP) {
+			return fmt.Errorf("%s: restore %s: %w", f.Path, name, err)
+		}
+	}
+	return nil
+}

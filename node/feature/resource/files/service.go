@@ -1,0 +1,207 @@
+package files
+
+// The reload or restart that follows a change of a file.
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"runtime"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/feature/resource/converge"
+	"fleet/node/feature/resource/guard"
+	"fleet/node/feature/resource/services"
+	"fleet/node/fleet"
+	"fleet/node/lib/private"
+	"fleet/node/lib/sleep"
+)
+
+// reloadsDir has an empty marker file for each pending reload. It is created if a rollback
+// fails, so that later runs retry the reload. Release 0.3.0 created one for every change.
+const reloadsDir = "reloads"
+
+// fileService is the service that reads a file. The zero value is none.
+type fileService struct {
+	unit string
+	verb string // "reload" or "restart"
+}
+
+func newFileService(reload, restart string) (v fileService, err error) {
+	switch {
+	case reload != "" && restart != "":
+		return v, errors.New("set only one of the inputs reload and restart")
+	case reload != "":
+		v.verb = "reload"
+	case restart != "":
+		v.verb = "restart"
+	default:
+		return v, nil
+	}
+
+	if v.unit, err = services.ParseName(cmp.Or(reload, restart)); err != nil {
+		return v, fmt.Errorf("input %s: %w", v.verb, err)
+	}
+	if services.IsAgent(v.unit) {
+		return v, fmt.Errorf("input %s: refusing to %[1]s the fleet agent, which runs this step", v.verb)
+	}
+	return v, nil
+}
+
+func (v fileService) String() string { return v.verb + " " + strings.TrimSuffix(v.unit, ".service") }
+
+// command returns the verb of systemctl.
+func (v fileService) command() string {
+	return strings.Replace(v.verb, "reload", "reload-or-restart", 1)
+}
+
+func (v fileService) marker(s *fileStep, path string) string {
+	return filepath.Join(s.step.Host.File(reloadsDir), fleet.Sum([]byte(v.unit+" "+path)).String())
+}
+
+func (v fileService) markPending(s *fileStep, path string) error {
+	if v.unit == "" {
+		return nil
+	}
+	marker := v.marker(s, path)
+	if err := os.MkdirAll(filepath.Dir(marker), 0o700); err != nil {
+		return err
+	}
+	return errors.Join(private.Replace(marker, nil, 0o600), private.SyncDir(filepath.Dir(filepath.Dir(marker))))
+}
+
+func (v fileService) isPending(s *fileStep, path string) (bool, error) {
+	_, err := os.Stat(v.marker(s, path))
+	if v.unit == "" || errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	}
+	return err == nil, err
+}
+
+// due reports whether the service needs a reload or restart. A stopped service stays stopped,
+// and reads the file when it starts. A failed one is started, since the previous content may
+// have caused the failure. A restart runs an existing oneshot unit that never stays active.
+func (v fileService) due(ctx context.Context, s *fileStep) (due, running bool, err error) {
+	if runtime.GOOS != "linux" {
+		return v.daemonDue(ctx, s)
+	}
+
+	u, err := services.ShowUnit(ctx, s.step, v.unit)
+	tx := s.tx
+	tx.job = services.IsJob(u)
+	runsJob := v.verb == "restart" && tx.job && !tx.newUnit
+	due = u["ActiveState"] != "inactive" || runsJob
+
+	isUnitFile := func(path string) bool { return tx.isUnitPath(path) && filepath.Base(path) == v.unit }
+	switch {
+	case err != nil:
+	case s.step.Check: // an earlier step may install the unit
+	case u["LoadState"] == "not-found" && slices.ContainsFunc(tx.changed, isUnitFile): // the transaction removed it
+		due = false
+		tx.orphaned = u.Running()
+	case due || u["LoadState"] != "masked":
+		err = u.Usable()
+	}
+	if err != nil {
+		return false, false, fmt.Errorf("%s: %s: %w", s.step.Subject, v, err)
+	}
+	return due, u.Running(), nil
+}
+
+// apply reloads or restarts the service, and reports whether that interrupted it. It starts no
+// process that outlives the agent: a restarted agent rolls the change back, and would then
+// mistake the earlier reload for that of its own attempt.
+func (v fileService) apply(ctx context.Context, s *fileStep) (interrupted bool, err error) {
+	if runtime.GOOS != "linux" {
+		if err := s.tx.actions.Services.RestartDaemon(ctx, s.step, v.unit); err != nil {
+			return true, fmt.Errorf("%s: %w", v, err)
+		}
+		return true, nil
+	}
+
+	began := time.Now()
+	before, err := services.ShowUnit(ctx, s.step, v.unit)
+	if err != nil {
+		return false, fmt.Errorf("%s: %w", v, err)
+	}
+	reloaded := watchNginx(ctx, s, v.unit)
+
+	if before["NeedDaemonReload"] == "yes" {
+		err = s.step.Host.RunDetached(ctx, daemonReload)
+	}
+	if err == nil && before["ActiveState"] == "failed" { // clears the start limit
+		err = s.step.Host.RunDetached(ctx, []string{"systemctl", "reset-failed", "--", v.unit})
+	}
+	if err == nil {
+		_, err = s.step.Read(ctx, "systemctl", "--no-ask-password", v.command(), "--", v.unit)
+	}
+	if converge.ExitCode(err) > 0 {
+		err = fmt.Errorf("it failed (see journalctl -u %s)", v.unit)
+	} else if err == nil && v.verb == "reload" {
+		sleep.For(ctx, s.tx.actions.Waits.Reload)
+	}
+
+	// Even after a failure, the caller must know whether the service was interrupted.
+	after, loadErr := services.ShowUnit(ctx, s.step, v.unit)
+	err = cmp.Or(err, loadErr)
+	interrupted = !after.Running() || after["InvocationID"] != before["InvocationID"]
+	if err == nil && interrupted && !services.IsJob(before) {
+		err = services.StaysUp(ctx, s.step, after)
+	} else if err == nil && !interrupted {
+		err = reloaded()
+	}
+	if err != nil {
+		cause := s.tx.journalCause(ctx, s, began)
+		return interrupted, fmt.Errorf("%s: %s", v, cmp.Or(cause, err.Error()))
+	}
+	return interrupted, nil
+}
+
+// addUndo makes a rollback reload or restart the service.
+func (v fileService) addUndo(u *guard.Undo) {
+	if runtime.GOOS != "linux" {
+		u.Restart = v.unit
+		return
+	}
+	reset := []string{"sh", "-c", `systemctl reset-failed -- "$1" || true`, "sh", v.unit} // fails if the unit is not loaded
+	u.Commands = append(u.Commands, reset, []string{"systemctl", v.command(), "--", v.unit})
+}
+
+// stopCommand returns the service to the stopped state, even if the rollback removed its unit.
+func (v fileService) stopCommand() []string {
+	return []string{"sh", "-c", `systemctl stop -- "$1"; systemctl reset-failed -- "$1"; ! systemctl is-active -- "$1"`, "sh", v.unit}
+}
+
+// undoAfterCrash covers a crash before the reload: after a reboot, the service has started, or
+// failed, with only some of the new files.
+func (v fileService) undoAfterCrash() guard.Undo {
+	if runtime.GOOS != "linux" || v.unit == "" {
+		return guard.Undo{}
+	}
+	const script = `[ "$(systemctl is-active -- "$2")" = inactive ] || { systemctl reset-failed -- "$2"; systemctl "$1" -- "$2"; }`
+	return guard.Undo{Commands: [][]string{daemonReload, {"sh", "-c", script, "sh", v.command(), v.unit}}}
+}
+
+// daemonDue is due for Windows and macOS. With a pending reload, the daemon may be one that
+// fleet stopped but failed to start.
+func (v fileService) daemonDue(ctx context.Context, s *fileStep) (due, running bool, err error) {
+	st, err := s.tx.actions.Services.DaemonStatus(ctx, s.step, v.unit)
+	if err == nil && st.Missing && !s.step.Check {
+		err = services.ErrMissing
+	}
+	if err != nil {
+		return false, false, fmt.Errorf("%s: %s: %w", s.step.Subject, v, err)
+	}
+
+	if st.State == services.DaemonRunning {
+		return true, true, nil
+	}
+	needsStart := !st.Barred && (st.State == services.DaemonFailed || s.pending)
+	return needsStart, false, nil
+}

@@ -1,0 +1,269 @@
+//go:build unix
+
+package files
+
+// The action fleet:tree.
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"unicode"
+
+	"golang.org/x/sys/unix"
+
+	"fleet/node/document"
+	"fleet/node/feature/resource/converge"
+	"fleet/node/feature/resource/guard"
+	"fleet/node/feature/resource/safefile"
+	"fleet/node/lib/lazyregexp"
+	"fleet/node/spec/actions"
+	"fleet/node/system/sysfile"
+)
+
+const maxPurged = 1000 // paths in one run
+
+func ensureTree(ctx context.Context, s *fileStep) error {
+	// Each file sets the subject to its own path.
+	defer func() { s.step.Subject = "tree " + s.path }()
+
+	in := s.step.InputReader()
+	purge := in.Flag("purge", false)
+	keep, err := document.KeepPatterns(in.Texts("keep"))
+	in.Note(err)
+	specs, err := treeSpecs(ctx, s, in)
+	if err != nil {
+		return err
+	}
+
+	p := &purger{file: s, keep: keep, wanted: map[string]uint32{}}
+	if purge {
+		if err := p.plan(specs); err != nil {
+			return fmt.Errorf("cannot purge %s: %w", s.path, err)
+		}
+	}
+	if err := p.remove(p.obstacles); err != nil {
+		return err
+	}
+
+	// In a dry run, the obstacles are still there, so the paths at or below them cannot be compared.
+	dryRun := s.step.Check || s.step.Verifying
+	for _, f := range specs {
+		if dryRun && slices.ContainsFunc(p.obstacles, func(o string) bool { return isWithin(f.path, o) }) {
+			s.step.Subject = "file " + f.path
+			err = s.step.Change("create", nil)
+		} else {
+			err = f.ensure(ctx, s)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	return p.remove(p.extra)
+}
+
+// treeSpecs renders all files first, so that a bad template changes nothing.
+func treeSpecs(ctx context.Context, s *fileStep, in *converge.InputReader) (specs []fileSpec, err error) {
+	dirMode, modeErr := document.ParseMode(in.Line("directoryMode"))
+	base, specErr := newFileSpec(ctx, s, unix.S_IFREG)
+	sources, sourcesErr := s.sources()
+	if err := cmp.Or(in.Err(), modeErr, specErr, sourcesErr); err != nil {
+		return nil, err
+	}
+	if sources[0].Type != document.SourceDirectory {
+		return nil, errors.New("input source is not a directory; use the action fleet:file")
+	}
+
+	for _, source := range sources {
+		f := base
+		f.path = path.Join(base.path, source.Path)
+		if source.Type == document.SourceDirectory {
+			f.kind = unix.S_IFDIR
+			f.want.Mode = dirMode
+		} else if f.content, err = s.sourceContent(ctx, source); err != nil {
+			return nil, err
+		}
+		specs = append(specs, f)
+	}
+	return specs, nil
+}
+
+func isWithin(file, dir string) bool { return strings.HasPrefix(file+"/", dir+"/") }
+
+// purger removes what a directory has besides its source.
+type purger struct {
+	file *fileStep
+
+	keep   []string          // patterns
+	wanted map[string]uint32 // the kind of each path in the source
+	others []string          // paths that other steps manage
+	mounts []string
+
+	// What to remove, with children before their parents. Obstacles are in the way of the source.
+	obstacles, extra []string
+}
+
+func (p *purger) plan(specs []fileSpec) error {
+	for i := range specs {
+		p.wanted[specs[i].path] = specs[i].kind
+	}
+	for _, other := range p.file.step.Siblings.Steps {
+		if file, ok := other.Inputs["path"].(string); ok && actions.All[other.Action].ChangesFiles() {
+			file = path.Clean(strings.TrimSpace(file))
+			p.others = append(p.others, file)
+			p.spareSources(other, file)
+		}
+	}
+
+	root, err := filepath.EvalSymlinks(p.file.path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	data, err := filepath.EvalSymlinks(p.file.step.Host.File("."))
+	if err != nil {
+		return err
+	}
+
+	mounts, err := os.ReadFile("/proc/self/mountinfo")
+	if err != nil {
+		return err
+	}
+	for line := range strings.Lines(string(mounts)) {
+		if m, ok := sysfile.ParseMount(line); ok {
+			p.mounts = append(p.mounts, m.Path)
+		}
+	}
+
+	isSystemDir := path.Dir(root) == "/" || path.Dir(root) == "/usr"
+	overlapsData := isWithin(data, root) || isWithin(root, data)
+	if isSystemDir || overlapsData {
+		return errors.New("it is a system directory, or overlaps fleet's data directory")
+	}
+	_, err = p.visit(p.file.path, &p.extra)
+	return err
+}
+
+// spareSources keeps the files of another tree, which may share directories with this one.
+func (p *purger) spareSources(other *document.Step, root string) {
+	if other == p.file.step.Step || other.Action != document.ActionTree {
+		return
+	}
+	for _, source := range other.Sources {
+		switch file := path.Join(root, source.Path); {
+		case p.wanted[file] != 0:
+		case source.Type == document.SourceDirectory:
+			p.wanted[file] = unix.S_IFDIR
+		default:
+			p.others = append(p.others, file)
+		}
+	}
+}
+
+// vital matches the files without which you could lose access to the host.
+var vital = lazyregexp.New(`/systemd/system/(.*/)?fleet\.service|^/etc/fleet/fleet\.yaml$|^/etc/ssh/ssh_host_`)
+
+// visit adds what must be removed at or below a path to list, and reports whether the path stays.
+func (p *purger) visit(file string, list *[]string) (stays bool, err error) {
+	isRoot := file == p.file.path
+	kept := slices.Contains(p.others, file) || p.isKept(file)
+	if kept && !isRoot {
+		return true, nil
+	}
+
+	e, err := safefile.Open(file, false)
+	if err != nil {
+		return false, err
+	}
+	defer e.Close()
+	if !isRoot && slices.Contains(p.mounts, e.Path) {
+		return false, fmt.Errorf("%s is a mount point; add it to the input keep", file)
+	}
+
+	kind, wanted := p.wanted[file]
+	stays = kind == e.Kind() || isRoot
+	if wanted && !stays { // the source has another kind of file at this path
+		list = &p.obstacles
+	}
+	if e.Kind() == unix.S_IFDIR {
+		names, err := e.File.Readdirnames(0)
+		if err != nil {
+			return false, err
+		}
+		slices.Sort(names)
+		for _, name := range names {
+			childStays, err := p.visit(file+"/"+name, list)
+			if err != nil {
+				return false, err
+			}
+			stays = stays || childStays
+		}
+	}
+
+	if !stays {
+		self, _ := os.Executable()
+		if vital.MatchString(e.Path) || e.Path == self {
+			return false, fmt.Errorf("fleet or sshd needs %s; add it to the input keep", file)
+		}
+		*list = append(*list, file)
+	}
+	if len(p.obstacles)+len(p.extra) > maxPurged {
+		return false, fmt.Errorf("more than %d files would be removed; check the path, or remove them yourself", maxPurged)
+	}
+	return stays, nil
+}
+
+func (p *purger) isKept(file string) bool {
+	return slices.ContainsFunc(p.keep, func(pattern string) bool {
+		byName, _ := path.Match(pattern, path.Base(file)) // the pattern is valid
+		byPath, _ := path.Match(pattern, strings.TrimPrefix(file, p.file.path+"/"))
+		return byName || byPath
+	})
+}
+
+// remove saves all files for the rollback before it removes any.
+func (p *purger) remove(files []string) error {
+	with := func(file string, use func(*safefile.Entry) error) error {
+		e, err := safefile.Open(file, false)
+		if err != nil {
+			return err
+		}
+		defer e.Close()
+		return use(e)
+	}
+
+	if !p.file.step.Check && !p.file.step.Verifying && len(files) > 0 {
+		tx := p.file.tx
+		for _, file := range files {
+			err := with(file, func(e *safefile.Entry) error {
+				return tx.save(p.file, file, func() (guard.SavedFile, error) { return saveEntry(e, false) })
+			})
+			if err != nil {
+				return err
+			}
+		}
+		if err := tx.flush(); err != nil {
+			return err
+		}
+	}
+
+	for _, file := range files {
+		p.file.step.Subject = "file " + file
+		if strings.ContainsFunc(file, unicode.IsControl) {
+			p.file.step.Subject = fmt.Sprintf("file %q", file)
+		}
+		if err := p.file.step.Change("remove", func() error { return with(file, (*safefile.Entry).Remove) }); err != nil {
+			return err
+		}
+	}
+	return nil
+}

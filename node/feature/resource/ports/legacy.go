@@ -1,0 +1,145 @@
+package ports
+
+// Translates the rules of iptables-legacy, which nft cannot list, into those of a ruleset.
+
+import (
+	"context"
+	"fmt"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+
+	"fleet/node/feature/resource/converge"
+	"fleet/node/lib/lazyregexp"
+)
+
+// quotedWords matches the words of a line. Double quotes protect spaces.
+var quotedWords = lazyregexp.New(`(?:"(?:\\.|[^"\\])*"|\S)+`)
+
+// readLegacy starts a program only if the kernel has legacy tables.
+func (rs *ruleset) readLegacy(ctx context.Context, s *converge.Step) error {
+	for _, family := range []string{"ip", "ip6"} {
+		if tables, _ := os.ReadFile("/proc/net/" + family + "_tables_names"); len(tables) == 0 { // absent without the module
+			continue
+		}
+
+		programs := []string{family + "tables-legacy-save", family + "tables-save"} // the latter before version 1.8
+		i := slices.IndexFunc(programs, func(name string) bool { return s.Host.LookPath(name) != "" })
+		if i < 0 {
+			fmt.Fprintf(s.Stderr, "%s: legacy rules were not examined, because %s is not installed\n", s.Subject, programs[0])
+			continue
+		}
+
+		listing, err := s.Read(ctx, programs[i])
+		if err != nil {
+			return err
+		}
+		rs.addLegacy(family, listing)
+	}
+	return nil
+}
+
+func (rs *ruleset) addLegacy(family, listing string) {
+	table := ""
+	for line := range strings.Lines(listing) {
+		words := quotedWords.FindAllString(line, -1)
+		switch {
+		case line[0] == '*':
+			table = words[0][1:] + " (iptables-legacy)"
+		case len(words) < 2 || strings.HasPrefix(table, "nat "):
+		case words[0] == ":INPUT" || words[0] == ":PREROUTING":
+			name := words[0][1:]
+			rs.bases = append(rs.bases, nftObject{
+				Family: family,
+				Table:  table,
+				Name:   name,
+				Hook:   strings.ToLower(name),
+				Policy: strings.ToLower(words[1]),
+			})
+		case words[0] == "-A":
+			chain := nftName{family, table, words[1]}
+			rule := nftObject{Handle: len(rs.rules[chain]) + 1, Expr: legacyRule(family, words[2:])}
+			rs.rules[chain] = append(rs.rules[chain], rule)
+		}
+	}
+}
+
+func legacyRule(family string, words []string) (expr []map[string]any) {
+	for i := 0; i+1 < len(words); i++ {
+		switch option, value := words[i], words[i+1]; {
+		case option == "-j" && slices.Contains([]string{"ACCEPT", "DROP", "REJECT", "RETURN"}, value):
+			return append(expr, map[string]any{strings.ToLower(value): nil})
+		case option == "-j": // a target such as LOG acts like an empty chain
+			return append(expr, map[string]any{"jump": map[string]any{"target": value}})
+		case option == "-g":
+			return append(expr, map[string]any{"goto": map[string]any{"target": value}})
+		case option == "--comment", option == "--limit", option == "--limit-burst":
+			i++
+		case option == "-m" && value != "socket" && value != "rpfilter":
+			i++ // only those two modules are conditions without any option
+		case option[0] == '-':
+			key, values := legacyMatch(family, option, value, words[min(i+2, len(words)-1)])
+			header, field, _ := strings.Cut(key, " ")
+			match := map[string]any{
+				"op":    "==",
+				"left":  map[string]any{"payload": map[string]any{"protocol": header, "field": field}},
+				"right": values,
+			}
+			if i > 0 && words[i-1] == "!" {
+				match["op"] = "!="
+			}
+			expr = append(expr, map[string]any{"match": match})
+		}
+	}
+	return expr
+}
+
+// legacyMatch returns an option's selector, or "" if it is not understood, and its values.
+func legacyMatch(family, option, value, second string) (key string, values []any) {
+	// The traced packet always has the state "new", so that field can express both true and false.
+	constant := func(matches bool) (string, []any) {
+		if matches {
+			return "ct state", []any{"new"}
+		}
+		return "ct state", nil
+	}
+
+	switch option {
+	case "-p":
+		return "meta l4proto", []any{value}
+	case "-i":
+		return "meta iifname", []any{strings.Replace(value, "+", "*", 1)}
+	case "-s", "-d":
+		addr, bits, _ := strings.Cut(value, "/")
+		return family + " " + option[1:] + "addr", []any{map[string]any{"prefix": map[string]any{"addr": addr, "len": bits}}}
+	case "--src-range", "--dst-range":
+		first, last, _ := strings.Cut(value, "-")
+		return family + " " + option[2:3] + "addr", []any{map[string]any{"range": []any{first, last}}}
+	case "--dport", "--dports", "--ports":
+		for ports := range strings.SplitSeq(value, ",") {
+			low, high, _ := strings.Cut(ports, ":")
+			first, _ := strconv.Atoi(low)
+			last, _ := strconv.Atoi(high) // 0 for a single port
+			values = append(values, map[string]any{"range": []any{float64(first), float64(max(first, last))}})
+		}
+		return "th dport", values
+	case "--state", "--ctstate":
+		return constant(strings.Contains(value, "NEW"))
+	case "--dst-type":
+		return constant(strings.Contains(value, "LOCAL"))
+	case "--tcp-flags":
+		// value lists the flags to examine, and second those that must be set. A first packet has only SYN.
+		ignoresSYN := second == "NONE" && !strings.Contains(value, "SYN")
+		return constant(second == "SYN" || ignoresSYN)
+	case "--sport", "--sports": // an ordinary client uses a high port
+		return constant(strings.HasSuffix(value, ":65535"))
+	case "--rcheck", "--update", "--connlimit-above", "--hashlimit-above", "--mac-source", "--string", "--hex-string":
+		return constant(false) // these single out some clients
+	case "--match-set":
+		if second == "src" {
+			return constant(false)
+		}
+	}
+	return "", nil
+}

@@ -1,0 +1,236 @@
+package ports
+
+// The Windows Firewall backend. It changes only its own rules, whose names state the port rule
+// that they implement, such as "fleet: closed 23/tcp #1a2b3c4d".
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"hash/crc32"
+	"maps"
+	"slices"
+	"strings"
+
+	"fleet/node/document"
+	"fleet/node/feature/resource/converge"
+	"fleet/node/feature/resource/guard"
+)
+
+// WindowsFirewall is the local policy of Windows Firewall.
+type WindowsFirewall interface {
+	Read() (FirewallPolicy, error)
+	Add(guard.FirewallRule) error
+	Remove(name string) error // one rule of that name, if there is any
+}
+
+// FirewallPolicy is the state of Windows Firewall.
+type FirewallPolicy struct {
+	Profiles    int32 // the active profiles
+	Off         bool  // the firewall is off in an active profile
+	ModifyState int32
+	Rules       []guard.FirewallRule // at least fleet's own, and those that block
+}
+
+const (
+	ownRulePrefix = "fleet: "
+
+	fwBlock, fwAllow               = 0, 1      // NET_FW_ACTION
+	fwInbound                      = 1         // NET_FW_RULE_DIRECTION
+	fwEveryProfile                 = 1 | 2 | 4 // NET_FW_PROFILE_TYPE2: domain, private and public
+	fwTCP, fwUDP, fwAnyProtocol    = 6, 17, 256
+	fwModifiable, fwInboundBlocked = 0, 2 // NET_FW_MODIFY_STATE
+)
+
+func (r portRule) protocolNumber() int32 {
+	if r.protocol == "udp" {
+		return fwUDP
+	}
+	return fwTCP
+}
+
+// originOf returns the port rule that one of fleet's own rules implements.
+func originOf(f guard.FirewallRule) (r portRule, own bool) {
+	text, prefixed := strings.CutPrefix(f.Name, ownRulePrefix)
+	text, _, _ = strings.Cut(text, " #")
+	r, own = portRuleOf(text)
+	return r, own && prefixed
+}
+
+// sameRule compares addresses by value, because Windows rewrites them.
+func sameRule(f, o guard.FirewallRule) bool {
+	sameEffect := f.Enabled == o.Enabled && f.Action == o.Action
+	sameScope := f.Profiles&fwEveryProfile == o.Profiles&fwEveryProfile && maps.Equal(f.Limits, o.Limits)
+	sameTraffic := f.Direction == o.Direction && f.Protocol == o.Protocol && f.Ports == o.Ports
+	if f.Name != o.Name || !sameEffect || !sameScope || !sameTraffic {
+		return false
+	}
+
+	if f.Remote == o.Remote {
+		return true
+	}
+	a, validA := parseAddresses(f.Remote)
+	b, validB := parseAddresses(o.Remote)
+	return validA && validB && a.covers(b) && b.covers(a)
+}
+
+// blocks reports whether f blocks at least one of r's ports for all of r's source addresses,
+// in any of the given profiles.
+func blocks(f guard.FirewallRule, r portRule, profiles int32) bool {
+	active := f.Enabled && f.Profiles&profiles != 0
+	blocksInbound := f.Action == fwBlock && f.Direction == fwInbound
+	if !active || !blocksInbound || len(f.Limits) > 0 {
+		return false
+	}
+	if remote, _ := parseAddresses(f.Remote); !remote.covers(addressesOf(r.source)) {
+		return false
+	}
+
+	if f.Protocol == fwAnyProtocol {
+		return true
+	}
+	if f.Protocol != r.protocolNumber() {
+		return false
+	}
+	return slices.ContainsFunc(strings.Split(f.Ports, ","), func(ports string) bool {
+		if ports == "*" {
+			return true
+		}
+		first, last, ok := document.ParsePorts(ports)
+		return ok && first <= r.last && r.first <= last
+	})
+}
+
+// firewallRules translates port rules to Windows Firewall rules. On Windows a block rule
+// always overrides an allow rule, so allowed subnets are subtracted from each block rule's
+// addresses, separately for each port range.
+func firewallRules(rules []portRule) (translated []guard.FirewallRule) {
+	for _, r := range rules {
+		exceptions := slices.DeleteFunc(slices.Clone(rules), func(o portRule) bool {
+			return r.open || !o.open || !o.sharesPorts(r) || o.source.Bits() <= r.source.Bits()
+		})
+
+		// Split r's ports wherever an exception begins or ends.
+		edges := []int{r.first, r.last + 1}
+		for _, o := range exceptions {
+			edges = append(edges, max(o.first, r.first), min(o.last, r.last)+1)
+		}
+		slices.Sort(edges)
+		edges = slices.Compact(edges)
+
+		for ; len(edges) > 1; edges = edges[1:] {
+			part := portRule{protocol: r.protocol, first: edges[0], last: edges[1] - 1}
+			remote := addressesOf(r.source)
+			for _, o := range exceptions {
+				if o.sharesPorts(part) {
+					remote = remote.minus(addressesOf(o.source))
+				}
+			}
+
+			f := guard.FirewallRule{
+				Enabled:   len(remote) > 0, // with no addresses left, the rule is kept only as a record of r
+				Direction: fwInbound,
+				Profiles:  fwEveryProfile,
+				Protocol:  r.protocolNumber(),
+				Ports:     part.ports("-"),
+				Remote:    cmp.Or(remote.String(), addressesOf(r.source).String()),
+			}
+			if r.open {
+				f.Action = fwAllow
+			}
+			f.Name = fmt.Sprintf("%s%s #%08x", ownRulePrefix, r, crc32.ChecksumIEEE([]byte(f.Ports+" "+remote.String())))
+			translated = append(translated, f)
+		}
+	}
+	return translated
+}
+
+func (p FirewallPolicy) own() (rules []guard.FirewallRule, origins []portRule) {
+	for _, f := range p.Rules {
+		if r, own := originOf(f); own {
+			rules = append(rules, f)
+			origins = append(origins, r)
+		}
+	}
+	return rules, origins
+}
+
+// admits fails if a local rule for r would have no effect.
+func (p FirewallPolicy) admits(r portRule) error {
+	switch {
+	case p.Off && !r.open:
+		return errors.New("the firewall is off for an active network profile, and fleet does not enable it")
+	case p.ModifyState == fwInboundBlocked && r.open:
+		return errors.New("the firewall is set to block all incoming connections")
+	case p.ModifyState != fwModifiable && p.ModifyState != fwInboundBlocked:
+		return errors.New("local firewall rules are overridden by Group Policy")
+	}
+
+	for _, f := range p.Rules {
+		if _, own := originOf(f); !own && r.open && blocks(f, r, p.Profiles) {
+			return fmt.Errorf("the port is blocked by the firewall rule %.100q", f.Name)
+		}
+	}
+	return nil
+}
+
+// lacking returns the rules that are not in other.
+func lacking(rules, other []guard.FirewallRule) []guard.FirewallRule {
+	return slices.DeleteFunc(slices.Clone(rules), func(f guard.FirewallRule) bool {
+		return slices.ContainsFunc(other, func(o guard.FirewallRule) bool { return sameRule(f, o) })
+	})
+}
+
+func (a *Action) ensureWindowsFirewall(ctx context.Context, s *converge.Step, r portRule) error {
+	p, err := a.Windows.Read()
+	if err == nil {
+		err = p.admits(r)
+	}
+	if err != nil {
+		return fmt.Errorf("%s: %w", s.Subject, err)
+	}
+
+	has, origins := p.own()
+	wanted := firewallRules(sortRules(append(r.without(origins), r)))
+	if len(lacking(wanted, has))+len(lacking(has, wanted)) == 0 {
+		return nil
+	}
+
+	undo := guard.Undo{Firewall: &guard.SavedFirewall{Rules: has}}
+	apply := func() error { return a.SetWindowsRules(guard.SavedFirewall{Rules: wanted}) }
+	return a.changePort(ctx, s, r, "Windows Firewall", undo, apply, nil)
+}
+
+// SetWindowsRules replaces fleet's firewall rules with the saved ones. It adds rules before it removes
+// any, so that no port briefly changes state. The exception is a modified rule: removal is by
+// name, so it must be removed before its replacement is added.
+func (a *Action) SetWindowsRules(saved guard.SavedFirewall) error {
+	if a.Windows == nil {
+		return errors.ErrUnsupported
+	}
+	p, err := a.Windows.Read()
+	if err != nil {
+		return err
+	}
+
+	has, _ := p.own()
+	stale := lacking(has, saved.Rules)
+	var kept []guard.FirewallRule
+	for _, f := range has {
+		named := func(o guard.FirewallRule) bool { return o.Name == f.Name }
+		if slices.ContainsFunc(stale, named) && slices.ContainsFunc(saved.Rules, named) {
+			err = errors.Join(err, a.Windows.Remove(f.Name))
+		} else {
+			kept = append(kept, f)
+		}
+	}
+
+	for _, f := range lacking(saved.Rules, kept) {
+		err = errors.Join(err, a.Windows.Add(f))
+	}
+	for _, f := range lacking(kept, saved.Rules) { // even after an error, because a rollback must remove the blocking rule
+		err = errors.Join(err, a.Windows.Remove(f.Name))
+	}
+	return err
+}

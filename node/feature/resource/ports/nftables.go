@@ -1,0 +1,116 @@
+package ports
+
+// The nftables backend keeps its rules in the table "inet fleet", and changes no other table.
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"slices"
+	"strings"
+
+	"fleet/node/feature/resource/converge"
+	"fleet/node/feature/resource/guard"
+	"fleet/node/lib/private"
+)
+
+const (
+	portsFile   = "ports.nft" // the script that loads the table
+	portsHeader = "# fleet ports 1: written by fleet:port, and loaded when the agent starts\n"
+)
+
+var ownChain = nftName{"inet", "fleet", "input"}
+
+// nftScript replaces the table in one transaction. Each rule's comment is its String.
+func nftScript(rules []portRule) string {
+	var b strings.Builder
+	b.WriteString("table inet fleet\ndelete table inet fleet\n")
+	if len(rules) == 0 {
+		return b.String()
+	}
+
+	b.WriteString("table inet fleet {\n\tchain input {\n\t\ttype filter hook input priority -10; policy accept;\n" +
+		"\t\tiif lo accept\n\t\tct state established,related accept\n")
+	for _, r := range rules {
+		b.WriteString("\t\t")
+		if r.source.Addr().Is4() {
+			fmt.Fprintf(&b, "ip saddr %s ", r.source)
+		} else if r.source.IsValid() {
+			fmt.Fprintf(&b, "ip6 saddr %s ", r.source)
+		}
+		fmt.Fprintf(&b, "%s dport %s %s comment %q\n", r.protocol, r.ports("-"), r.verdict(), r)
+	}
+	return b.String() + "\t}\n}\n"
+}
+
+// parseNftScript is the inverse of nftScript.
+func parseNftScript(script string) (rules []portRule) {
+	for line := range strings.Lines(script) {
+		_, comment, _ := strings.Cut(line, " comment ")
+		if r, ok := portRuleOf(strings.Trim(comment, "\"\n")); ok {
+			rules = append(rules, r)
+		}
+	}
+	return rules
+}
+
+func (a *Action) ensureNftables(ctx context.Context, s *converge.Step, r portRule) error {
+	if s.Host.LookPath("nft") == "" {
+		return errInactive
+	}
+
+	path := s.Host.File(portsFile)
+	script, err := os.ReadFile(path)
+	absent := errors.Is(err, fs.ErrNotExist)
+	if err != nil && !absent {
+		return err
+	}
+	if !absent && !strings.HasPrefix(string(script), portsHeader) {
+		return fmt.Errorf("%s is damaged or has an unsupported version; remove it to continue", path)
+	}
+
+	kernel, err := readRuleset(ctx, s)
+	if err != nil {
+		return err
+	}
+	var loaded []portRule
+	for _, rule := range kernel.rules[ownChain] {
+		if o, ok := portRuleOf(rule.Comment); ok {
+			loaded = append(loaded, o)
+		}
+	}
+
+	stored := parseNftScript(string(script))
+	wanted := r.without(stored)
+	if !r.open || r.source.IsValid() { // the chain's policy accepts the rest
+		wanted = sortRules(append(wanted, r))
+	}
+
+	targets, err := localTargets(r, ownAddress(s).Addr())
+	if err != nil {
+		return err
+	}
+	sameRules := slices.Equal(wanted, stored) && slices.Equal(wanted, loaded)
+	// The loaded rules are known only by their comments, so their effect is checked too.
+	if sameRules && kernel.only(ownChain).check(r, targets) == nil {
+		return nil
+	}
+
+	u := guard.Undo{
+		Files:    []guard.SavedFile{{Path: path, Absent: absent, Content: script, UID: os.Getuid(), GID: os.Getgid(), Mode: 0o600}},
+		Commands: [][]string{{"nft", nftScript(loaded)}},
+	}
+	write := func() error { return private.Replace(path, []byte(portsHeader+nftScript(wanted)), 0o600) }
+	return a.changePort(ctx, s, r, "nftables", u, write, [][]string{{"nft", "-f", path}})
+}
+
+// RestoreTable loads fleet's nftables table again, because the kernel loses it at a reboot.
+func RestoreTable(ctx context.Context, host converge.Host) error {
+	path := host.File(portsFile)
+	if _, err := os.Stat(path); errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return host.RunDetached(ctx, []string{"nft", "-f", path})
+}

@@ -1,0 +1,173 @@
+// Package ports implements the action fleet:port, which opens or closes a port in firewalld, ufw,
+// nftables or Windows Firewall.
+//
+// Every change is made under the guard. On Linux, the action then evaluates the kernel's rules, and
+// fails if a rule that it does not control defeats its own.
+package ports
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/netip"
+	"os"
+	"strings"
+
+	"fleet/node/feature/resource/converge"
+	"fleet/node/feature/resource/guard"
+)
+
+// errInactive is returned by a backend whose firewall is absent or off. It has changed nothing.
+var errInactive = errors.New("not active")
+
+// Action is fleet:port on one host.
+type Action struct {
+	Guard   *guard.Guard
+	Windows WindowsFirewall // nil on other systems
+
+	firewalld firewalldCache // only the guard's holder may use it
+}
+
+// Ensure makes one pass of fleet:port.
+func (a *Action) Ensure(ctx context.Context, s *converge.Step) error {
+	if err := s.CheckInputs(); err != nil {
+		return err
+	}
+	port, portErr := s.Text("port")
+	source, sourceErr := s.Text("source")
+	protocol, protocolErr := s.Choice("protocol", "")
+	state, stateErr := s.Choice("state", "open")
+	backend, backendErr := s.Choice("backend", "auto")
+	if err := errors.Join(portErr, sourceErr, protocolErr, stateErr, backendErr); err != nil {
+		return err
+	}
+
+	r, err := parsePortRule(port, protocol, source, state == "open")
+	if err != nil {
+		return err
+	}
+	s.Subject = "port " + r.match()
+
+	release, err := a.Guard.Hold(ctx, s)
+	if err != nil {
+		return err
+	}
+	defer release()
+
+	if a.Windows != nil {
+		if backend != "auto" {
+			return fmt.Errorf("input backend: %s is not available on Windows; use auto", backend)
+		}
+		return a.ensureWindowsFirewall(ctx, s, r)
+	}
+	return a.ensureLinuxFirewall(ctx, s, r, backend)
+}
+
+// ensureLinuxFirewall uses the named backend, or for "auto", the first one that is active.
+func (a *Action) ensureLinuxFirewall(ctx context.Context, s *converge.Step, r portRule, backend string) error {
+	backends := []struct {
+		name   string
+		ensure func(context.Context, *converge.Step, portRule) error
+	}{
+		{"firewalld", a.ensureFirewalld},
+		{"ufw", a.ensureUFW},
+		{"nftables", a.ensureNftables},
+	}
+	for _, b := range backends {
+		if backend != "auto" && backend != b.name {
+			continue
+		}
+		switch err := b.ensure(ctx, s, r); {
+		case errors.Is(err, errInactive):
+		case err != nil || len(s.Differences) > 0:
+			return err
+		default:
+			return checkEffect(ctx, s, r, b.name)
+		}
+	}
+
+	if backend == "auto" || backend == "nftables" {
+		return errors.New("no firewall is available: firewalld and ufw are not in use, and nft is not installed")
+	}
+	return fmt.Errorf("%s is not active, and fleet does not enable a firewall", backend)
+}
+
+// changePort runs commands under the guard. prepare, if not nil, runs first.
+func (a *Action) changePort(
+	ctx context.Context, s *converge.Step, r portRule, backend string, u guard.Undo, prepare func() error, commands [][]string,
+) error {
+	own := int(ownAddress(s).Port())
+	includesOwnPort := r.first <= own && own <= r.last
+	closesToAll := !r.open && r.source.Bits() <= 0
+	c := guard.Change{
+		ID:         backend + " " + r.String(),
+		Undo:       u,
+		MustVerify: closesToAll && includesOwnPort,
+	}
+
+	verb := "close"
+	if r.open {
+		verb = "open"
+	}
+	return s.Change(verb+" in "+backend, func() error {
+		return a.Guard.Protect(ctx, s, c, func() error {
+			if prepare != nil {
+				if err := prepare(); err != nil {
+					return err
+				}
+			}
+			// These commands run without a keeper process: a restarted agent rolls the change back instead
+			// of resuming it.
+			for _, args := range commands {
+				if _, err := s.Read(ctx, args[0], args[1:]...); err != nil {
+					return err
+				}
+			}
+			return nil
+		})
+	})
+}
+
+// ownAddress is the address of fleet's port; it is zero outside a fleet.
+func ownAddress(s *converge.Step) netip.AddrPort {
+	addr, _ := netip.ParseAddrPort(s.Host.Address()) // zero if it is not known yet
+	return addr
+}
+
+// checkEffect fails if rules outside the backend's control defeat r.
+func checkEffect(ctx context.Context, s *converge.Step, r portRule, backend string) (err error) {
+	rules := &ruleset{rules: map[nftName][]nftObject{}}
+	if s.Host.LookPath("nft") == "" {
+		fmt.Fprintf(s.Stderr, "%s: nftables rules were not examined, because nft is not installed\n", s.Subject)
+	} else if rules, err = readRuleset(ctx, s); err != nil {
+		return err
+	}
+	if err := rules.readLegacy(ctx, s); err != nil {
+		return err
+	}
+	if !r.open && backend != "nftables" && !rules.has(backend) { // the rule that closes the port may not be listed
+		return nil
+	}
+
+	rules.trustUFW = backend == "ufw"
+	targets, err := localTargets(r, ownAddress(s).Addr())
+	if err != nil {
+		return err
+	}
+	if err := rules.check(r, targets); err != nil {
+		return fmt.Errorf("%s: %w", s.Subject, err)
+	}
+	return nil
+}
+
+// setting returns the value of NAME=value in a configuration file, or "".
+func setting(path, name string) string {
+	b, _ := os.ReadFile(path) // an unreadable file has no settings
+	value := ""
+	for line := range strings.Lines(string(b)) {
+		if k, v, _ := strings.Cut(line, "="); strings.TrimSpace(k) == name {
+			value = strings.Trim(v, " \t\r\n\"'")
+		}
+	}
+	return value
+}

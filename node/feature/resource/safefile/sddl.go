@@ -1,0 +1,74 @@
+package safefile
+
+// Which Windows security descriptors are private. They are handled as SDDL, which does not depend
+// on the system's language.
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+	"sync"
+)
+
+var (
+	sddlParts = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^O:([A-Z]{2}|S[-0-9]+)(?:G:(?:[A-Z]{2}|S[-0-9]+))?D:(?:P|AI|AR)*((?:\([-\w;]*\))*)(?:S:\w*)?$`)
+	})
+	sddlEntry = sync.OnceValue(func() *regexp.Regexp {
+		return regexp.MustCompile(`^\(([AD]);((?:OI|CI|NP|IO)*)(?:ID)?(;\w*;;;)([-\w]+)\)$`)
+	})
+)
+
+// privilegedSID reports whether an account is the agent's, an administrator's or a service's.
+func privilegedSID(sid, agent string) bool {
+	serviceAccount := strings.HasPrefix(sid, "S-1-5-80-") && sid != "S-1-5-80-0" // NT SERVICE\NAME, but not all services
+	appPool := strings.HasPrefix(sid, "S-1-5-82-")                               // IIS APPPOOL\NAME
+	return serviceAccount || appPool || slices.Contains([]string{agent, "SY", "BA", "LA", "DA", "LS", "NS"}, sid)
+}
+
+// privateEntry returns an access control entry without its "inherited" flag. It returns false if
+// the entry cannot be parsed, or grants access to ordinary users.
+func privateEntry(entry, agent string) (string, bool) {
+	m := sddlEntry().FindStringSubmatch(entry)
+	if m == nil {
+		return "", false
+	}
+	kind, flags, rights, sid := m[1], m[2], m[3], m[4]
+
+	denies := kind == "D"
+	forOwner := sid == "CO" || sid == "OW"
+	if !denies && !forOwner && !privilegedSID(sid, agent) {
+		return "", false
+	}
+	return "(" + kind + ";" + flags + rights + sid + ")", true
+}
+
+// privateSDDL returns the security descriptor old with inheritance disabled, and without the
+// entries that grant access to ordinary users. The bool result is true if there were no such
+// entries. If old cannot be parsed or its owner is an ordinary user, none of it is kept.
+func privateSDDL(old, agent string, directory bool) (sddl string, already bool) {
+	owner := agent
+	entries := ""
+	if m := sddlParts().FindStringSubmatch(old); m != nil && privilegedSID(m[1], agent) {
+		owner = m[1]
+		already = true
+		for entry := range strings.SplitAfterSeq(m[2], ")") {
+			if kept, ok := privateEntry(entry, agent); ok {
+				entries += kept
+			} else if entry != "" {
+				already = false
+			}
+		}
+	}
+
+	inherit := ""
+	if directory {
+		inherit = "OICI"
+	}
+	for _, sid := range []string{"SY", "BA", agent} {
+		if entry := "(A;" + inherit + ";FA;;;" + sid + ")"; !already && !strings.Contains(entries, entry) {
+			entries += entry
+		}
+	}
+	return "O:" + owner + "D:P" + entries, already
+}

@@ -1,0 +1,147 @@
+package safefile
+
+// Reading and setting the owner and ACL of a file.
+
+import (
+	"errors"
+	"fmt"
+	"os"
+	"runtime"
+	"strings"
+
+	"golang.org/x/sys/windows"
+)
+
+const ownerAndACL = windows.OWNER_SECURITY_INFORMATION | windows.DACL_SECURITY_INFORMATION
+
+// ReadSDDL returns a file's owner, group and ACL.
+func ReadSDDL(f *os.File) (string, error) {
+	sd, err := windows.GetSecurityInfo(handle(f), windows.SE_FILE_OBJECT, ownerAndACL|windows.GROUP_SECURITY_INFORMATION)
+	if err != nil {
+		return "", fmt.Errorf("read the ACL: %w", err)
+	}
+	if sd == nil || sd.String() == "" {
+		return "", errors.New("cannot read the ACL")
+	}
+	return sd.String(), nil
+}
+
+// SecurityAfter returns the descriptor that an entry must have after a change, or "" to inherit
+// one. loose reports that the entry is to be private and is not.
+func (e *Entry) SecurityAfter(private bool, kind Kind) (sddl string, loose bool, err error) {
+	if e.File != nil {
+		sddl, err = ReadSDDL(e.File)
+	}
+	if err != nil || !private {
+		return sddl, false, err
+	}
+
+	user, err := windows.GetCurrentProcessToken().GetTokenUser()
+	if err != nil {
+		return "", false, err
+	}
+	agent := user.User.Sid.String()
+	if user.User.Sid.IsWellKnown(windows.WinLocalSystemSid) {
+		agent = "SY"
+	}
+	sddl, already := privateSDDL(sddl, agent, kind == KindDirectory)
+	return sddl, !already, nil
+}
+
+// checkPrivate fails on a file system that ignores ACLs, such as FAT.
+func checkPrivate(f *os.File) error {
+	_, loose, err := (&Entry{File: f}).SecurityAfter(true, KindFile)
+	if loose {
+		return errors.New("the file system cannot keep a file private")
+	}
+	return err
+}
+
+// create creates a file or directory with a descriptor; "" inherits one.
+func (e *Entry) create(name string, o opening, sddl string) (f *os.File, err error) {
+	o.disposition = windows.FILE_CREATE
+	if sddl == "" {
+		return e.open(name, o)
+	}
+
+	if o.security, err = windows.SecurityDescriptorFromString(sddl); err != nil {
+		return nil, fmt.Errorf("copy the ACL: %w", err)
+	}
+	o.access |= windows.WRITE_DAC
+	err = withAnyOwner(func() (err error) {
+		f, err = e.open(name, o)
+		return err
+	})
+	if err != nil || strings.Contains(sddl, "D:P") {
+		return f, err
+	}
+
+	// Creating a file can merge the directory's entries into an unprotected ACL, and so can
+	// SetSecurityInfo. SetKernelObjectSecurity sets the ACL exactly; SE_DACL_AUTO_INHERIT_REQ
+	// keeps automatic inheritance enabled.
+	if strings.Contains(sddl, "D:AI") {
+		err = o.security.SetControl(windows.SE_DACL_AUTO_INHERIT_REQ, windows.SE_DACL_AUTO_INHERIT_REQ)
+	}
+	setErr := windows.SetKernelObjectSecurity(handle(f), windows.DACL_SECURITY_INFORMATION, o.security)
+	if err = errors.Join(err, setErr); err != nil {
+		return nil, errors.Join(fmt.Errorf("copy the ACL: %w", err), deleteOnClose(f), f.Close())
+	}
+	return f, nil
+}
+
+// Restrict sets a protected descriptor. The contents of a directory inherit it.
+func (e *Entry) Restrict(sddl string) error {
+	if err := e.reopen(windows.WRITE_DAC | windows.WRITE_OWNER); err != nil {
+		return err
+	}
+	if e.Kind == KindFile && e.info.NumberOfLinks > 1 {
+		return errors.New("it has several hard links, so its ACL is also that of another path")
+	}
+
+	sd, err := windows.SecurityDescriptorFromString(sddl)
+	if err != nil {
+		return err
+	}
+	owner, _, ownerErr := sd.Owner()
+	acl, _, aclErr := sd.DACL()
+	if err := errors.Join(ownerErr, aclErr); err != nil {
+		return err
+	}
+
+	return withAnyOwner(func() error {
+		const parts = ownerAndACL | windows.PROTECTED_DACL_SECURITY_INFORMATION
+		return windows.SetSecurityInfo(handle(e.File), windows.SE_FILE_OBJECT, parts, owner, nil, acl, nil)
+	})
+}
+
+// withAnyOwner enables SeRestorePrivilege, if the agent holds it, for one call on one thread.
+// Making another account the owner of a file requires it.
+func withAnyOwner(do func() error) error {
+	runtime.LockOSThread()
+	defer func() {
+		if windows.RevertToSelf() == nil { // on failure, stay locked so that Go never reuses the privileged thread
+			runtime.UnlockOSThread()
+		}
+	}()
+
+	if err := windows.ImpersonateSelf(windows.SecurityImpersonation); err != nil {
+		return err
+	}
+	var token windows.Token
+	if err := windows.OpenThreadToken(windows.CurrentThread(), windows.TOKEN_ADJUST_PRIVILEGES, false, &token); err != nil {
+		return err
+	}
+	defer token.Close()
+
+	p := windows.Tokenprivileges{
+		PrivilegeCount: 1,
+		Privileges:     [1]windows.LUIDAndAttributes{{Attributes: windows.SE_PRIVILEGE_ENABLED}},
+	}
+	if err := windows.LookupPrivilegeValue(nil, windows.StringToUTF16Ptr("SeRestorePrivilege"), &p.Privileges[0].Luid); err != nil {
+		return err
+	}
+	if err := windows.AdjustTokenPrivileges(token, false, &p, 0, nil, nil); err != nil {
+		return err
+	}
+	return do()
+}

@@ -1,0 +1,113 @@
+package services
+
+// A unit's [Install] section. systemd calls a unit enabled if any link to it exists, even one
+// that an earlier version of the section created.
+
+import (
+	"os"
+	"path"
+	"slices"
+	"strings"
+)
+
+// installDirs are the directories of units that can be enabled, by priority. Links go in the first.
+var installDirs = []string{
+	"/etc/systemd/system",
+	"/run/systemd/system",
+	"/usr/local/lib/systemd/system",
+	"/usr/lib/systemd/system",
+	"/lib/systemd/system",
+}
+
+// missingLinks returns the links that enabling a unit would add.
+func missingLinks(id string) []string {
+	return slices.DeleteFunc(readInstall(id).links(id), func(link string) bool {
+		_, err := os.Lstat(path.Join(installDirs[0], link))
+		return err == nil
+	})
+}
+
+// installSettings has the names that each key of the section lists.
+type installSettings map[string][]string
+
+// readInstall reads the unit's files, because systemd does not report the section.
+func readInstall(id string) installSettings {
+	names := []string{id}
+	if prefix, _, ok := strings.Cut(id, "@"); ok {
+		names = append(names, prefix+"@"+path.Ext(id))
+	}
+
+	// The first unit file that exists is used, along with the drop-ins from all directories.
+	var text []byte
+	var dirs []string
+	for _, name := range names {
+		for _, dir := range installDirs {
+			dirs = append(dirs, path.Join(dir, name+".d"))
+			if text == nil {
+				text, _ = os.ReadFile(path.Join(dir, name)) // a SysV script has no unit file
+			}
+		}
+	}
+	for _, file := range ConfFiles(dirs) {
+		more, _ := os.ReadFile(file) // systemd skips a dangling link too
+		text = slices.Concat(text, []byte("\n\n[Unit]\n"), more)
+	}
+	return parseInstall(id, string(text))
+}
+
+func instanceOf(id string) string {
+	_, instance, _ := strings.Cut(strings.TrimSuffix(id, path.Ext(id)), "@")
+	return instance
+}
+
+// parseInstall omits names with a specifier other than %i.
+func parseInstall(id, text string) installSettings {
+	values := installSettings{}
+	var section, continued string
+	for line := range strings.Lines(text + "\n\n") {
+		line = strings.TrimSpace(line)
+		if strings.HasPrefix(line, "#") || strings.HasPrefix(line, ";") {
+			continue
+		}
+		line = continued + line
+		continued = ""
+
+		key, value, _ := strings.Cut(line, "=")
+		key = strings.TrimSpace(key)
+		switch {
+		case strings.HasSuffix(line, `\`):
+			continued = line[:len(line)-1] + " "
+		case strings.HasPrefix(line, "["):
+			section = line
+		case section != "[Install]":
+		case value == "":
+			delete(values, key)
+		default:
+			for name := range strings.FieldsSeq(strings.ReplaceAll(value, "%i", instanceOf(id))) {
+				name = strings.Trim(name, `"'`)
+				if path.Ext(name) != "" && !strings.ContainsAny(name, "%/") {
+					values[key] = append(values[key], name)
+				}
+			}
+		}
+	}
+	return values
+}
+
+// links returns the links for WantedBy, RequiredBy and Alias, except the aliases of templates.
+func (values installSettings) links(id string) (links []string) {
+	for _, name := range values["WantedBy"] {
+		links = append(links, name+".wants/"+id)
+	}
+	for _, name := range values["RequiredBy"] {
+		links = append(links, name+".requires/"+id)
+	}
+	for _, name := range values["Alias"] {
+		if instanceOf(id) == "" && name != id {
+			links = append(links, name)
+		}
+	}
+
+	slices.Sort(links)
+	return slices.Compact(links)
+}

@@ -1,0 +1,341 @@
+package services
+
+// The fleet:service action, for systemd.
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/feature/resource/converge"
+	"fleet/node/lib/sleep"
+	"fleet/node/system/process"
+	"fleet/node/system/service"
+)
+
+const (
+	agentUnit = "fleet.service"
+
+	serviceSettle = 3 * time.Second // how long a started service must stay up
+	serviceWait   = time.Minute     // for a start or stop that is already in progress
+)
+
+// SystemdRuns reports whether systemd manages the host.
+func (m *Manager) SystemdRuns() bool {
+	_, err := os.Stat(m.SystemdDir)
+	return err == nil
+}
+
+// Systemd returns a client that runs systemctl for a step.
+func Systemd(s *converge.Step) service.Client { return s.Read }
+
+// ShowUnit returns the properties of a unit that the actions use.
+func ShowUnit(ctx context.Context, s *converge.Step, name string) (service.Unit, error) {
+	u, err := Systemd(s).Show(ctx, "Id,LoadState,ActiveState,SubState,Result,Type,RemainAfterExit,NRestarts,"+
+		"InvocationID,ConditionResult,NeedDaemonReload,TriggeredBy,WantedBy,RequiredBy,BoundBy,ConsistsOf,Job", name)
+	if err == nil && (u["Id"] == "" || u["ActiveState"] == "") {
+		err = fmt.Errorf("systemctl reported no state for %s", name)
+	}
+	return u, err
+}
+
+// unitStep is the unit of one step.
+type unitStep struct {
+	step *converge.Step
+	unit service.Unit
+}
+
+// ensureUnit makes one pass over a systemd unit.
+func (m *Manager) ensureUnit(ctx context.Context, s *converge.Step, name string, goal Goal) error {
+	if !m.SystemdRuns() {
+		return fmt.Errorf("%s requires systemd, which is not running on this host", s.Step.Action)
+	}
+	v := &unitStep{step: s}
+	if err := v.load(ctx, name); err != nil {
+		return v.wrap(err)
+	}
+
+	if v.unit["Id"] == agentUnit && (goal.Stop || goal.Disable) {
+		return v.wrap(errOwnService)
+	}
+	// systemd also stops a unit's dependents.
+	dependents := strings.Fields(v.unit["RequiredBy"] + " " + v.unit["BoundBy"] + " " + v.unit["ConsistsOf"])
+	if goal.Stop && slices.Contains(dependents, agentUnit) {
+		return v.wrap(errOwnService)
+	}
+
+	if v.awaited(goal.Enable, goal.Start) {
+		return v.step.Change("the unit does not exist yet", nil)
+	}
+
+	if goal.Enable || goal.Disable {
+		if err := v.setEnabled(ctx, goal.Enable); err != nil {
+			return err
+		}
+	}
+	switch {
+	case goal.Stop:
+		return v.stop(ctx)
+	case goal.Start:
+		return v.start(ctx)
+	}
+	return nil
+}
+
+// awaited reports whether, in check mode, the unit to enable or start does not exist. That
+// counts as drift rather than an error, because an earlier step might install the unit in a
+// real run.
+func (v *unitStep) awaited(enable, start bool) bool {
+	if !v.step.Check || v.unit["LoadState"] != "not-found" {
+		return false
+	}
+	return enable || (start && !v.unit.Running())
+}
+
+func (v *unitStep) wrap(err error) error {
+	if err == nil {
+		return nil
+	}
+	return fmt.Errorf("%s: %w", v.step.Subject, err)
+}
+
+func (v *unitStep) load(ctx context.Context, name string) (err error) {
+	v.unit, err = ShowUnit(ctx, v.step, name)
+	return err
+}
+
+func (v *unitStep) systemctl(ctx context.Context, args ...string) error {
+	return v.step.Run(ctx, process.Spec{Args: append([]string{"systemctl", "--no-ask-password"}, args...)})
+}
+
+// prepare reloads the unit files, and checks that the unit can be started or enabled. It always
+// reloads, because NeedDaemonReload misses a new drop-in directory or overriding unit file.
+// A changed file alone is not drift: reloading would not affect the running service.
+func (v *unitStep) prepare(ctx context.Context) error {
+	if !v.step.Check && !v.step.Verifying {
+		if _, err := v.step.Read(ctx, "systemctl", "--no-ask-password", "daemon-reload"); err != nil {
+			return err
+		}
+		if err := v.load(ctx, v.unit["Id"]); err != nil {
+			return err
+		}
+	} else if v.unit["NeedDaemonReload"] == "yes" { // systemd's data is too stale to check
+		return nil
+	}
+	return v.unit.Usable()
+}
+
+func (v *unitStep) setEnabled(ctx context.Context, want bool) error {
+	id := v.unit["Id"]
+	if v.unit["LoadState"] == "not-found" && !want {
+		return nil
+	}
+
+	state, err := Systemd(v.step).EnabledState(ctx, id)
+	verb := []string{"disable"}
+	switch state {
+	case "":
+		if unusable := v.unit.Usable(); unusable != nil {
+			err = unusable
+		}
+		return v.wrap(errors.Join(errors.New("cannot determine whether the unit is enabled"), err))
+	case "static", "indirect", "generated", "transient":
+		if also := readInstall(id)["Also"]; state == "indirect" && len(also) > 0 {
+			return v.setOthersEnabled(ctx, also, want)
+		}
+		return v.checkStarters(ctx, state, want)
+	case "enabled-runtime":
+		verb = append(verb, "--runtime")
+	case "enabled":
+		if want {
+			missing := missingLinks(id)
+			if len(missing) == 0 {
+				return nil
+			}
+			state = "missing " + strings.Join(missing, ", ")
+		}
+	default:
+		if !want {
+			return nil
+		}
+	}
+
+	if want {
+		if err := v.prepare(ctx); err != nil {
+			return v.wrap(err)
+		}
+		verb = []string{"enable"}
+	}
+	what := fmt.Sprintf("%s (was %s)", verb[0], state)
+	return v.step.Change(what, func() error { return v.systemctl(ctx, append(verb, "--", id)...) })
+}
+
+// checkStarters handles a unit that cannot be enabled directly. It counts as enabled if another
+// unit starts it.
+func (v *unitStep) checkStarters(ctx context.Context, state string, want bool) error {
+	starters := strings.Fields(v.unit["WantedBy"] + " " + v.unit["RequiredBy"] + " " + v.unit["TriggeredBy"])
+	starters = slices.DeleteFunc(starters, func(name string) bool {
+		state, _ := Systemd(v.step).EnabledState(ctx, name) //nolint:errcheck // systemctl exits with 1 for these states
+		return state == "disabled" || state == "masked"
+	})
+
+	enabled := len(starters) > 0
+	switch {
+	case want == enabled:
+		return nil
+	case want:
+		return v.wrap(fmt.Errorf("the unit is %s and cannot be enabled; enable a unit that starts it", state))
+	}
+	return v.wrap(fmt.Errorf("the unit is %s and cannot be disabled; it is started by %s", state, strings.Join(starters, ", ")))
+}
+
+// setOthersEnabled changes the units that an indirect unit lists in Also, as systemctl does.
+func (v *unitStep) setOthersEnabled(ctx context.Context, names []string, want bool) error {
+	verb, wrong := "disable", "enabled"
+	if want {
+		verb, wrong = "enable", "disabled"
+	}
+
+	for _, name := range names {
+		switch state, err := Systemd(v.step).EnabledState(ctx, name); {
+		case want && (state == "" || state == "masked" || state == "not-found"):
+			unusable := fmt.Errorf("cannot enable %s, which starts this unit: it is %s", name, cmp.Or(state, "missing"))
+			return v.wrap(errors.Join(unusable, err))
+		case state == wrong && name == agentUnit && !want:
+			return v.wrap(errOwnService)
+		case state == wrong:
+			what := fmt.Sprintf("%s %s (was %s)", verb, name, state)
+			if err := v.step.Change(what, func() error { return v.systemctl(ctx, verb, "--", name) }); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// stop also stops the unit's sockets, since the next connection would start it again.
+func (v *unitStep) stop(ctx context.Context) error {
+	for _, name := range strings.Fields(v.unit["TriggeredBy"]) {
+		if path.Ext(name) != ".socket" {
+			continue
+		}
+		socket, err := ShowUnit(ctx, v.step, name)
+		if err != nil {
+			return v.wrap(err)
+		}
+		if !socket.Stopped() {
+			if err := v.step.Change("stop "+name, func() error { return v.systemctl(ctx, "stop", "--", name) }); err != nil {
+				return err
+			}
+		}
+	}
+
+	was := v.unit.String()
+	if v.unit.Stopped() {
+		if !v.queued(ctx, "start") {
+			return nil
+		}
+		was = "waiting to start"
+	}
+	return v.step.Change(fmt.Sprintf("stop (was %s)", was), func() error { return v.systemctl(ctx, "stop", "--", v.unit["Id"]) })
+}
+
+// queued reports whether systemd has a job of a type for the unit, which waits for other units.
+func (v *unitStep) queued(ctx context.Context, typ string) bool {
+	if v.unit["Job"] == "" {
+		return false
+	}
+	jobs, err := v.step.Read(ctx, "systemctl", "list-jobs", "--no-legend", "--", v.unit["Id"])
+	return err != nil || slices.Contains(strings.Fields(jobs), typ)
+}
+
+// starting reports whether the unit is starting, and not just waiting for an automatic restart.
+func (v *unitStep) starting() bool {
+	return v.unit["ActiveState"] == "activating" && !strings.HasPrefix(v.unit["SubState"], "auto-restart")
+}
+
+func (v *unitStep) start(ctx context.Context) error {
+	id := v.unit["Id"]
+
+	// A unit that is still starting, as at boot, has not drifted.
+	began := time.Now()
+	for v.starting() && time.Since(began) < serviceWait {
+		if err := v.loadAfter(ctx, time.Second); err != nil {
+			return v.wrap(err)
+		}
+	}
+
+	if v.unit.Running() && !v.queued(ctx, "stop") {
+		if n := v.unit["NRestarts"]; n != "" && n != "0" { // it may be between two crashes
+			return v.wrap(v.staysUp(ctx))
+		}
+		return nil
+	}
+
+	if err := v.prepare(ctx); err != nil {
+		return v.wrap(err)
+	}
+	if IsJob(v.unit) {
+		return v.wrap(errors.New("a oneshot unit without RemainAfterExit cannot be kept running; set only Enabled, or name its timer"))
+	}
+
+	return v.step.Change(fmt.Sprintf("start (was %s)", v.unit), func() error {
+		if v.unit["ActiveState"] == "failed" { // clears the start limit
+			if err := v.systemctl(ctx, "reset-failed", "--", id); err != nil {
+				return err
+			}
+		}
+		if err := v.systemctl(ctx, "start", "--", id); converge.ExitCode(err) > 0 {
+			return fmt.Errorf("the service failed to start (see journalctl -u %s)", id)
+		} else if err != nil {
+			return err
+		}
+		if err := v.load(ctx, id); err != nil {
+			return err
+		}
+		return v.staysUp(ctx)
+	})
+}
+
+func (v *unitStep) loadAfter(ctx context.Context, delay time.Duration) error {
+	if !sleep.For(ctx, delay) {
+		return context.Cause(ctx)
+	}
+	return v.load(ctx, v.unit["Id"])
+}
+
+// staysUp fails unless the unit runs now, and still does without a restart after serviceSettle.
+func (v *unitStep) staysUp(ctx context.Context) error {
+	first := v.unit
+	if first.Running() {
+		if err := v.loadAfter(ctx, serviceSettle); err != nil {
+			return err
+		}
+	}
+
+	problem := "the service did not stay running: " + v.unit.String()
+	switch {
+	case v.unit.Running() && v.unit["InvocationID"] == first["InvocationID"]:
+		return nil
+	case !v.unit.Stopped():
+		problem = "the service did not stay running: it keeps restarting"
+	case !first.Running() && v.unit["ConditionResult"] == "no":
+		problem = "it exited at once, or a start condition is not met"
+	}
+	return fmt.Errorf("%s (see journalctl -u %s)", problem, first["Id"])
+}
+
+// IsJob reports whether u is a oneshot unit that never stays active.
+func IsJob(u service.Unit) bool { return u["Type"] == "oneshot" && u["RemainAfterExit"] != "yes" }
+
+// StaysUp fails unless u is running, and keeps running for a few seconds without a restart.
+func StaysUp(ctx context.Context, s *converge.Step, u service.Unit) error {
+	v := &unitStep{step: s, unit: u}
+	return v.staysUp(ctx)
+}

@@ -1,0 +1,247 @@
+package sysctl
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"golang.org/x/sys/unix"
+
+	"fleet/node/feature/resource/converge"
+	"fleet/node/feature/resource/guard"
+	"fleet/node/feature/resource/safefile"
+	"fleet/node/feature/resource/services"
+	"fleet/node/lib/lazyregexp"
+)
+
+const sysctlName = "zz-fleet.conf" // sorts after the numbered files
+
+var validSysctl = lazyregexp.New(`^\w+([./][\w@:+-]+)+$`)
+
+type parameter struct {
+	paths             Paths
+	name, value, file string
+	absent            bool
+}
+
+func readSysctl(s *converge.Step, paths Paths) (parameter, error) {
+	in := s.InputReader()
+	in.Note(s.CheckInputs())
+	value, err := s.Text("value")
+	in.Note(err)
+	c := parameter{
+		paths:  paths,
+		name:   in.Line("name"),
+		value:  strings.TrimSpace(value),
+		absent: in.Choice("state", "present") == "absent",
+		file:   cmp.Or(in.Path("file"), filepath.Join(paths.Dirs[0], sysctlName)),
+	}
+
+	isDropIn := filepath.Dir(c.file) == paths.Dirs[0] && services.IsConfFile(filepath.Base(c.file))
+	switch {
+	case !validSysctl.MatchString(c.name):
+		in.Note(fmt.Errorf("input name: invalid value %.100q: expected a name such as net.ipv4.ip_forward", c.name))
+	case strings.ContainsAny(c.value, "\r\n\x00"):
+		in.Note(errors.New("input value: expected one line"))
+	case c.absent && c.value != "", !c.absent && s.Step.Inputs["value"] == nil:
+		in.Note(errors.New("set either the input value or state: absent"))
+	case c.file != paths.Conf && !isDropIn:
+		in.Note(fmt.Errorf("input file: %.200q is not read at boot: expected %s/NAME.conf or %s", c.file, paths.Dirs[0], paths.Conf))
+	}
+	return c, in.Err()
+}
+
+// Ensure makes one pass of fleet:sysctl.
+func (a *Action) Ensure(ctx context.Context, s *converge.Step) error {
+	c, err := readSysctl(s, a.Paths)
+	if err != nil {
+		return err
+	}
+	s.Subject = "sysctl " + c.name
+
+	release, err := a.Guard.Hold(ctx, s)
+	if err != nil {
+		return err
+	}
+	defer release()
+
+	old, err := os.ReadFile(c.file)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	content := c.edit(string(old))
+	fileDiffers := content != string(old)
+	save := func() error {
+		if !fileDiffers {
+			return nil
+		}
+		return saveSysctls(safefile.FollowLinks(c.file), content)
+	}
+
+	if c.absent {
+		if !fileDiffers {
+			return nil
+		}
+		return s.Change("remove from "+c.file, save)
+	}
+
+	if err := a.checkOverrides(c); err != nil {
+		return fmt.Errorf("%s: %w", s.Subject, err)
+	}
+	switch was, err := c.running(); {
+	case errors.Is(err, fs.ErrNotExist): // in a check, an earlier step might load its module
+		return s.Change("the parameter does not exist yet", func() error {
+			return errors.New("the kernel has no such parameter; check the name, or load its module")
+		})
+	case err != nil:
+		return fmt.Errorf("%s: %w", s.Subject, err)
+	case !sameFields(was, c.value):
+		what := fmt.Sprintf("set to %q", c.value)
+		if fileDiffers {
+			what += ", save in " + c.file
+		}
+		return s.Change(what, func() error { return a.setAndSave(ctx, s, c, was, save) })
+	case fileDiffers:
+		return s.Change("save in "+c.file, save)
+	}
+	return nil
+}
+
+// setAndSave changes the running value under the guard, and then calls save. If either fails, it
+// restores the value in was.
+func (a *Action) setAndSave(ctx context.Context, s *converge.Step, c parameter, was string, save func() error) error {
+	const script = `[ "$(cat "$2")" = "$1" ] || printf '%s\n' "$1" >"$2"`
+	reset := guard.Undo{Commands: [][]string{{"sh", "-c", script, "sh", was, c.kernelFile()}}}
+	change := guard.Change{ID: s.Subject + "=" + c.value, Undo: reset, Local: !strings.HasPrefix(c.name, "net")}
+	if err := a.Guard.Protect(ctx, s, change, c.set); err != nil {
+		return err
+	}
+
+	// The value is saved only once it is verified, so a reboot undoes it too.
+	if err := save(); err != nil {
+		return errors.Join(err, a.Guard.Revert(context.WithoutCancel(ctx), reset))
+	}
+	return nil
+}
+
+// sysctlPath returns a name as a path. If the first separator is a dot, slashes stand for dots.
+func sysctlPath(name string) string {
+	if i := strings.IndexAny(name, "./"); i >= 0 && name[i] == '.' {
+		return strings.NewReplacer(".", "/", "/", ".").Replace(name)
+	}
+	return strings.TrimPrefix(name, "/")
+}
+
+func sameFields(a, b string) bool { return slices.Equal(strings.Fields(a), strings.Fields(b)) }
+
+func (c parameter) kernelFile() string { return filepath.Join(c.paths.Kernel, sysctlPath(c.name)) }
+
+func (c parameter) running() (string, error) {
+	b, err := os.ReadFile(c.kernelFile())
+	return strings.TrimSpace(string(b)), err
+}
+
+// set changes the running value. The kernel can accept part of a list before it rejects the rest.
+func (c parameter) set() error {
+	if err := os.WriteFile(c.kernelFile(), []byte(c.value+"\n"), 0o600); err != nil {
+		return fmt.Errorf("the kernel rejected %q: %w", c.value, err)
+	}
+	now, err := c.running()
+	if err == nil && !sameFields(now, c.value) {
+		return fmt.Errorf("the kernel reports %q instead of %q; specify the value as the kernel reports it", now, c.value)
+	}
+	return err
+}
+
+// assigned reports whether a line of a file sets the parameter, and to what.
+func (c parameter) assigned(line string) (value string, ok bool) {
+	name, value, ok := strings.Cut(line, "=")
+	return value, ok && sysctlPath(strings.TrimPrefix(strings.TrimSpace(name), "-")) == sysctlPath(c.name)
+}
+
+// edit keeps lines in place, because setting one parameter can reset others.
+func (c parameter) edit(old string) string {
+	var b strings.Builder
+	wanted := c.name + " = " + c.value + "\n"
+	done := c.absent
+	for line := range strings.Lines(old) {
+		value, ok := c.assigned(line)
+		if !ok {
+			b.WriteString(line)
+			continue
+		}
+		if !c.absent && sameFields(value, c.value) {
+			b.WriteString(line)
+		} else if !done {
+			b.WriteString(wanted)
+		}
+		done = true
+	}
+
+	if done {
+		return b.String()
+	}
+	if old != "" && !strings.HasSuffix(old, "\n") {
+		old += "\n"
+	}
+	return old + wanted
+}
+
+// checkOverrides fails if a boot or "sysctl --system" reads another value after the step's
+// file. The latter reads sysctl.conf last; systemd reads it only through a link. Wildcards do not
+// apply to a parameter that has its own line.
+func (a *Action) checkOverrides(c parameter) error {
+	files := services.ConfFiles(c.paths.Dirs)
+	own := safefile.FollowLinks(c.file)
+	position := filepath.Base(c.file)
+	if c.file == c.paths.Conf {
+		i := slices.IndexFunc(files, func(file string) bool { return safefile.FollowLinks(file) == own })
+		if i < 0 {
+			if a.SystemdRuns() {
+				return fmt.Errorf("this host does not read %s at boot; omit the input file", c.file)
+			}
+			return nil
+		}
+		position = filepath.Base(files[i])
+	}
+
+	for _, file := range append(files, c.paths.Conf) {
+		readLater := file == c.paths.Conf || filepath.Base(file) > position
+		if !readLater || safefile.FollowLinks(file) == own {
+			continue
+		}
+
+		text, _ := os.ReadFile(file) // an unreadable file sets nothing
+		last := c.value
+		for line := range strings.Lines(string(text)) {
+			if value, ok := c.assigned(line); ok {
+				last = value
+			}
+		}
+		if !sameFields(last, c.value) {
+			return fmt.Errorf("%s overrides %s with another value; remove that line, or set the input file", file, c.file)
+		}
+	}
+	return nil
+}
+
+func saveSysctls(path, content string) error {
+	e, err := safefile.Open(path, true)
+	if err != nil {
+		return err
+	}
+	defer e.Close()
+	switch e.Kind() {
+	case 0:
+		return e.Write([]byte(content), safefile.Permissions{UID: -1, GID: -1, Mode: 0o644}, nil)
+	case unix.S_IFREG:
+		return e.Write([]byte(content), e.Permissions(), nil)
+	}
+	return fmt.Errorf("%s is %s", path, safefile.KindName(e.Kind()))
+}
