@@ -91,15 +91,21 @@ func label(ctx context.Context, p *Process, c Caller, node fleet.NodeID, key str
 		switch verb {
 		case Write:
 			return call(ctx, c, "AddTagsToResource", ssm.AddTagsToResourceRequest{
-				ResourceType: ssm.ResourceManagedInstance, ResourceId: string(node), Tags: []ssm.Tag{{Key: key, Value: value}}}, nil)
+				ResourceType: ssm.ResourceManagedInstance,
+				ResourceId:   string(node),
+				Tags:         []ssm.Tag{{Key: key, Value: value}},
+			}, nil)
 		case Delete:
 			return call(ctx, c, "RemoveTagsFromResource", ssm.RemoveTagsFromResourceRequest{
-				ResourceType: ssm.ResourceManagedInstance, ResourceId: string(node), TagKeys: []string{key}}, nil)
+				ResourceType: ssm.ResourceManagedInstance,
+				ResourceId:   string(node),
+				TagKeys:      []string{key},
+			}, nil)
 		}
 
 		var list ssm.ListTagsForResourceResult
-		res := call(ctx, c, "ListTagsForResource", ssm.ListTagsForResourceRequest{
-			ResourceType: ssm.ResourceManagedInstance, ResourceId: string(node)}, &list)
+		req := ssm.ListTagsForResourceRequest{ResourceType: ssm.ResourceManagedInstance, ResourceId: string(node)}
+		res := call(ctx, c, "ListTagsForResource", req, &list)
 		for _, t := range list.TagList {
 			if t.Key == key {
 				res.Value = t.Value
@@ -113,7 +119,8 @@ func target(ctx context.Context, p *Process, c Caller, name string, verb Verb, v
 	return p.Do(Op{Key: "target " + name, Verb: verb, Value: value, Strict: true}, func() Result {
 		switch verb {
 		case Write:
-			return call(ctx, c, "PutTarget", fleet.PutTargetRequest{Name: fleet.TargetName(name), Description: value, NodeSet: "web1"}, nil)
+			req := fleet.PutTargetRequest{Name: fleet.TargetName(name), Description: value, NodeSet: "web1"}
+			return call(ctx, c, "PutTarget", req, nil)
 		case Delete:
 			return call(ctx, c, "DeleteTarget", fleet.DeleteTargetRequest{Name: fleet.TargetName(name)}, nil)
 		}
@@ -202,8 +209,9 @@ func useActivation(ctx context.Context, p *Process, c Caller, id fleet.Activatio
 		}
 
 		var list ssm.DescribeActivationsResult
-		res := call(ctx, c, "DescribeActivations", ssm.DescribeActivationsRequest{
-			Filters: []ssm.DescribeActivationsFilter{{FilterKey: "ActivationIds", FilterValues: []string{string(id)}}}}, &list)
+		byID := ssm.DescribeActivationsFilter{FilterKey: "ActivationIds", FilterValues: []string{string(id)}}
+		req := ssm.DescribeActivationsRequest{Filters: []ssm.DescribeActivationsFilter{byID}}
+		res := call(ctx, c, "DescribeActivations", req, &list)
 		for _, a := range list.ActivationList {
 			res.Value = a.Description
 		}

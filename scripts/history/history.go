@@ -102,7 +102,11 @@ func (p *Process) Created(make func() (key, value string, ok bool)) {
 		return
 	}
 	p.r.ops = append(p.r.ops, porcupine.Operation{
-		ClientId: int(p.id), Input: Op{Key: key, Verb: Write, Value: value}, Call: call, Output: Result{}, Return: end,
+		ClientId: int(p.id),
+		Input:    Op{Key: key, Verb: Write, Value: value},
+		Call:     call,
+		Output:   Result{},
+		Return:   end,
 	})
 }
 

@@ -82,11 +82,13 @@ func Build(t testing.TB, clocks bool) string {
 	if p := os.Getenv("LAB_BINARY"); p != "" && !clocks {
 		return p
 	}
+
 	built.Lock()
 	defer built.Unlock()
 	if p := built.path[clocks]; p != "" {
 		return p
 	}
+
 	p, err := build(clocks)
 	if err != nil {
 		t.Fatalf("lab: build fleet: %v", err)
@@ -104,11 +106,14 @@ func build(clocks bool) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	// Use one directory per checkout, because several may be tested concurrently.
-	dir := filepath.Join(cache, fmt.Sprintf("fleet-lab-%x", sha256.Sum256([]byte(root)))[:22])
+	checkout := sha256.Sum256([]byte(root))
+	dir := filepath.Join(cache, fmt.Sprintf("fleet-lab-%x", checkout[:6]))
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return "", err
 	}
+
 	args := []string{"build", "-trimpath", "-buildvcs=false", "-ldflags", "-s -w -X main.version=lab"}
 	name := "fleet"
 	if clocks {
@@ -119,6 +124,7 @@ func build(clocks bool) (string, error) {
 		}
 		args = append(args, "-overlay", overlay)
 	}
+
 	target := filepath.Join(dir, name)
 	if _, err := goOutput(root, append(args, "-o", target, ".")...); err != nil {
 		return "", err
@@ -140,18 +146,25 @@ func clockOverlay(dir string) (string, error) {
 	if n := bytes.Count(source, []byte(clockBefore)); n != 1 {
 		return "", fmt.Errorf("%s: cannot patch time.Now (%d matches): update clockBefore in scripts/lab/build.go", original, n)
 	}
+
 	changed := filepath.Join(dir, "time.go")
 	added := filepath.Join(dir, "lab_clock.go")
 	overlay := filepath.Join(dir, "overlay.json")
-	list, err := json.Marshal(map[string]map[string]string{"Replace": {
-		original: changed, filepath.Join(goroot, "src", "time", "lab_clock.go"): added,
-	}})
+	replacements := map[string]string{
+		original: changed,
+		filepath.Join(goroot, "src", "time", "lab_clock.go"): added,
+	}
+	list, err := json.Marshal(map[string]map[string]string{"Replace": replacements})
 	if err != nil {
 		return "", err
 	}
-	for name, content := range map[string][]byte{
-		changed: bytes.Replace(source, []byte(clockBefore), []byte(clockAfter), 1), added: []byte(clockSource), overlay: list,
-	} {
+
+	files := map[string][]byte{
+		changed: bytes.Replace(source, []byte(clockBefore), []byte(clockAfter), 1),
+		added:   []byte(clockSource),
+		overlay: list,
+	}
+	for name, content := range files {
 		// Unchanged files keep their times.
 		if old, err := os.ReadFile(name); err == nil && bytes.Equal(old, content) {
 			continue
@@ -168,7 +181,9 @@ func goOutput(dir string, args ...string) (string, error) {
 	cmd.Dir = dir
 	cmd.Env = append(os.Environ(), "CGO_ENABLED=0")
 	var stdout, stderr bytes.Buffer
-	cmd.Stdout, cmd.Stderr = &stdout, &stderr
+	cmd.Stdout = &stdout
+	cmd.Stderr = &stderr
+
 	if err := cmd.Run(); err != nil {
 		return "", fmt.Errorf("go %s: %w\n%s", args[0], err, stderr.String())
 	}

@@ -131,6 +131,7 @@ func (h *Host) Slow(rate Rate) {
 		h.lab.inWorld("", "sh", "-c", `tc qdisc del dev "$1" root 2>/dev/null || true`, "sh", h.name)
 		return
 	}
+
 	// The burst must exceed veth's 64 KiB segments, or they would never pass.
 	bucket := []string{"root", "tbf", "rate", fmt.Sprintf("%dbit", rate), "burst", "70k", "latency", "400ms"}
 	h.Run(append([]string{"tc", "qdisc", "replace", "dev", "eth0"}, bucket...)...).OK()
@@ -145,9 +146,13 @@ const ballast = ".lab-ballast"
 func (h *Host) FillDisk(dir string) {
 	h.lab.t.Helper()
 	file := path.Join(dir, ballast)
+
+	// Large blocks are fast, and small ones take the space that they leave.
 	h.Sh(`dd if=/dev/zero of=` + file + ` bs=1M oflag=append conv=notrunc 2>/dev/null; dd if=/dev/zero of=` + file +
 		` bs=4k oflag=append conv=notrunc 2>/dev/null; true`).OK()
-	if r := h.Run("sh", "-c", `echo x >"$1/.lab-probe"; r=$?; [ -s "$1/.lab-probe" ] && r=0 || r=1; rm -f "$1/.lab-probe"; exit $r`, "sh", dir); r.Code == 0 {
+
+	const tryWrite = `echo x >"$1/.lab-probe"; r=$?; [ -s "$1/.lab-probe" ] && r=0 || r=1; rm -f "$1/.lab-probe"; exit $r`
+	if r := h.Run("sh", "-c", tryWrite, "sh", dir); r.Code == 0 {
 		h.lab.t.Fatalf("lab: %s: %s is not full", h.name, dir)
 	}
 }
@@ -165,7 +170,13 @@ func (h *Host) agents() []process {
 		if len(p.args) < 2 || filepath.Base(p.args[0]) != "fleet" {
 			return false
 		}
-		return p.args[1] == "agent" || (p.args[1] == "init" || p.args[1] == "join") && slices.Contains(p.args, "--foreground")
+		switch p.args[1] {
+		case "agent":
+			return true
+		case "init", "join":
+			return slices.Contains(p.args, "--foreground")
+		}
+		return false
 	})
 }
 
@@ -187,6 +198,8 @@ func (h *Host) Kill() {
 	h.lab.t.Helper()
 	old := h.agents()
 	h.signal(syscall.SIGKILL)
+
+	// systemd may already have started a new agent, so only the old PIDs count.
 	h.lab.waitFor("fleet on "+h.name+" to be killed", func() bool {
 		now := h.agents()
 		return !slices.ContainsFunc(old, func(o process) bool {
@@ -218,6 +231,7 @@ func (h *Host) SkewClock(d time.Duration) {
 	if !h.lab.opts.Clocks {
 		h.lab.t.Fatal("lab: SkewClock needs Options.Clocks")
 	}
+
 	// Replace the file atomically, because it is read concurrently.
 	h.Sh(fmt.Sprintf("echo %d >%s.new && mv %s.new %s", int64(d/time.Second), clockFile, clockFile, clockFile)).OK()
 	<-time.After(200 * time.Millisecond) // fleet polls the file every 100 ms

@@ -36,6 +36,7 @@ func (l *Lab) FoundOf(hosts []*Host, voters int) {
 	if len(hosts) == 1 {
 		return
 	}
+
 	first.Fleet("activation", "create", "--limit", fmt.Sprint(len(hosts)-1), "--token-file", Token).OK()
 	l.each(func(h *Host) {
 		if h != first && slices.Contains(hosts, h) {
@@ -45,6 +46,7 @@ func (l *Lab) FoundOf(hosts []*Host, voters int) {
 			h.WaitReady()
 		}
 	})
+
 	if voters > 1 {
 		args := []string{"quorum", "add", "--root-key", RootKey, "--yes"}
 		for _, h := range hosts[1:voters] {
@@ -101,10 +103,12 @@ func (l *Lab) Leader(via *Host) *Host {
 	if r.Code != 0 {
 		return nil
 	}
+
 	var answer fleet.DescribeQuorumResult
 	l.check(json.Unmarshal([]byte(r.Stdout), &answer))
 	for _, m := range answer.Members {
-		if i := slices.IndexFunc(l.hosts, func(h *Host) bool { return h.name == m.Name }); m.Leader && i >= 0 {
+		i := slices.IndexFunc(l.hosts, func(h *Host) bool { return h.name == m.Name })
+		if m.Leader && i >= 0 {
 			return l.hosts[i]
 		}
 	}

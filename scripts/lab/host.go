@@ -51,11 +51,14 @@ func (h *Host) Move() {
 	if h.pid() == 0 {
 		return
 	}
+
 	line := "ip addr flush dev eth0 scope global"
 	for _, addr := range h.Addresses() {
-		length, gateway := "/24", "10.77.0.254"
+		length := "/24"
+		gateway := "10.77.0.254"
 		if strings.Contains(addr, ":") {
-			length, gateway = "/64 nodad", "fd77::fe"
+			length = "/64 nodad"
+			gateway = "fd77::fe"
 		}
 		line += " && ip addr add " + addr + length + " dev eth0 && ip route replace default via " + gateway
 	}
@@ -77,14 +80,25 @@ func (h *Host) pid() int {
 	return first
 }
 
+// script returns the command line that runs a stage of host.sh.
 func (h *Host) script(stage string) []string {
-	first := "none"
-	if h.lab.opts.Systemd {
-		first = "systemd"
+	opts := h.lab.opts
+	initSystem := "none"
+	if opts.Systemd {
+		initSystem = "systemd"
 	}
+
 	return []string{
-		"/bin/sh", h.lab.path("host.sh"), stage, h.lab.dir, h.name, strconv.Itoa(h.number), string(h.lab.opts.Families),
-		strconv.FormatInt(h.lab.opts.Disk, 10), first, h.lab.opts.Roots[h.name] + "/", h.lab.opts.Images,
+		"/bin/sh", h.lab.path("host.sh"),
+		stage,
+		h.lab.dir,
+		h.name,
+		strconv.Itoa(h.number),
+		string(opts.Families),
+		strconv.FormatInt(opts.Disk, 10),
+		initSystem,
+		opts.Roots[h.name] + "/",
+		opts.Images,
 	}
 }
 
@@ -113,15 +127,18 @@ func (h *Host) Boot() {
 	if h.pid() != 0 {
 		h.lab.t.Fatalf("lab: %s is on", h.name)
 	}
-	args := append([]string{"nsenter", "-t", strconv.Itoa(h.lab.world), "-m", "-n", "-p", "--", "unshare", "--net"}, h.script("wire")...)
-	cmd := h.lab.inGroups(h.groups(), args...)
+
+	args := append([]string{"unshare", "--net"}, h.script("wire")...)
+	cmd := h.lab.enterWorld(h.groups(), args...)
 	log := h.log("boot")
 	cmd.Stdout, cmd.Stderr = log, log
 	ended := h.lab.start(cmd)
 	log.Close()
+
 	h.mu.Lock()
 	h.bootPID = cmd.Process.Pid
 	h.mu.Unlock()
+
 	h.started(0, func() {
 		select {
 		case <-ended:
@@ -140,6 +157,7 @@ func (h *Host) started(before int, check func()) {
 		first := h.pid()
 		return first != 0 && first != before
 	})
+
 	if h.lab.opts.Systemd {
 		h.lab.waitFor(h.name+": systemd", func() bool {
 			state := strings.TrimSpace(h.Run("systemctl", "is-system-running", "--wait").Stdout)
@@ -163,11 +181,13 @@ func (h *Host) PowerOff() {
 	if first == 0 {
 		h.lab.t.Fatalf("lab: %s is off", h.name)
 	}
+
 	h.lab.check(syscall.Kill(first, syscall.SIGKILL))
 	h.lab.waitFor(h.name+" to be off", func() bool { return len(h.processes(nil)) == 0 })
 	h.mu.Lock()
 	h.bootPID = 0
 	h.mu.Unlock()
+
 	// Delete the link explicitly, because traffic in flight can keep the namespace alive for minutes.
 	h.lab.inWorld("", "sh", "-c", `ip link del "$1" 2>/dev/null || true`, "sh", h.name)
 }
@@ -180,13 +200,15 @@ func (h *Host) enter(env []string, args ...string) *exec.Cmd {
 	if first == 0 {
 		h.lab.t.Fatalf("lab: %s is off: %s", h.name, strings.Join(args, " "))
 	}
+
 	all := []string{"nsenter", "-t", strconv.Itoa(first), "-m", "-u", "-i", "-n", "-p", "-C", "--",
 		"setpriv", "--bounding-set=-sys_time,-sys_module,-sys_rawio,-syslog,-wake_alarm", "--inh-caps=-all", "--",
 		"env", "-i", "HOME=/root", "USER=root", "LOGNAME=root", "LANG=C.UTF-8", "SHELL=/bin/bash",
 		"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}
 	all = append(all, env...)
-	// Use a leaf cgroup: in v2, a group with processes cannot enable controllers for its children.
 	all = append(all, "sh", "-c", `cd /root && exec "$@"`, "sh")
+
+	// Use a leaf cgroup: in v2, a group with processes cannot enable controllers for its children.
 	return h.lab.inGroups(h.loginGroups(), append(all, args...)...)
 }
 
@@ -279,11 +301,13 @@ func (h *Host) RunOnNetwork(in Input, args ...string) Result {
 func (h *Host) run(cmd *exec.Cmd, in Input, args []string) Result {
 	h.lab.t.Helper()
 	var stdout, stderr bytes.Buffer
-	cmd.Stdin, cmd.Stdout, cmd.Stderr = strings.NewReader(in.Stdin), &stdout, &stderr
-	// Background processes may keep the output open.
-	cmd.WaitDelay = 2 * time.Second
-	r := Result{Code: -1, t: h.lab.t, host: h.name, args: args}
+	cmd.Stdin = strings.NewReader(in.Stdin)
+	cmd.Stdout = &stdout
+	cmd.Stderr = &stderr
+	cmd.WaitDelay = 2 * time.Second // background processes may keep the output open
+	r := Result{t: h.lab.t, host: h.name, args: args}
 	ended := h.lab.start(cmd)
+
 	limit := in.Limit
 	if limit == 0 {
 		limit = time.Minute
@@ -293,6 +317,7 @@ func (h *Host) run(cmd *exec.Cmd, in Input, args []string) Result {
 	select {
 	case <-ended:
 	case <-timer.C:
+		// Killing nsenter alone would leave the command, which is its child, running.
 		if inner := child(cmd.Process.Pid); inner != 0 {
 			_ = syscall.Kill(inner, syscall.SIGKILL)
 		}
@@ -300,13 +325,23 @@ func (h *Host) run(cmd *exec.Cmd, in Input, args []string) Result {
 		<-ended
 		fmt.Fprintf(&stderr, "lab: killed after %v\n", limit)
 	}
-	r.Stdout, r.Stderr = stdout.String(), stderr.String()
-	if ws, ok := cmd.ProcessState.Sys().(syscall.WaitStatus); ok {
-		if r.Code = ws.ExitStatus(); ws.Signaled() {
-			r.Code = 128 + int(ws.Signal())
-		}
-	}
+
+	r.Stdout = stdout.String()
+	r.Stderr = stderr.String()
+	r.Code = shellExitCode(cmd.ProcessState)
 	return r
+}
+
+// shellExitCode returns the exit code as a shell reports it, or -1 if it is unknown.
+func shellExitCode(state *os.ProcessState) int {
+	status, ok := state.Sys().(syscall.WaitStatus)
+	switch {
+	case !ok:
+		return -1
+	case status.Signaled():
+		return 128 + int(status.Signal())
+	}
+	return status.ExitStatus()
 }
 
 // WriteFile writes a file of the host, readable by root alone.
@@ -351,9 +386,13 @@ func (h *Host) Start(args ...string) *Proc {
 	cmd := h.enter(nil, args...)
 	log := h.log(filepath.Base(args[0]))
 	cmd.Stdout, cmd.Stderr = log, log
-	p := &Proc{host: h, args: args, cmd: cmd, log: log.Name(), ended: h.lab.start(cmd)}
+	ended := h.lab.start(cmd)
+	p := &Proc{host: h, args: args, cmd: cmd, log: log.Name(), ended: ended}
 	log.Close()
-	h.lab.waitFor(strings.Join(args, " ")+" to start", func() bool { return child(cmd.Process.Pid) != 0 || !p.Running() })
+
+	h.lab.waitFor(strings.Join(args, " ")+" to start", func() bool {
+		return child(cmd.Process.Pid) != 0 || !p.Running()
+	})
 	return p
 }
 
@@ -364,8 +403,10 @@ func (h *Host) log(what string) *os.File {
 	h.count++
 	name := fmt.Sprintf("logs/%s.%02d.%s.log", h.name, h.count, what)
 	h.mu.Unlock()
+
 	f, err := os.OpenFile(h.lab.path(name), os.O_WRONLY|os.O_CREATE|os.O_EXCL|os.O_APPEND, 0o600)
 	h.lab.check(err)
+
 	h.lab.mu.Lock()
 	h.lab.logs = append(h.lab.logs, f.Name())
 	h.lab.mu.Unlock()
@@ -412,9 +453,9 @@ func (p *Proc) Stop() {
 func (p *Proc) WaitLog(expression string) {
 	p.host.lab.t.Helper()
 	re := regexp.MustCompile(expression)
-	p.host.lab.waitFor(fmt.Sprintf("%q in the log of %s on %s", expression, strings.Join(p.args, " "), p.host.name), func() bool {
-		return re.MatchString(p.Log()) || !p.Running()
-	})
+	what := fmt.Sprintf("%q in the log of %s on %s", expression, strings.Join(p.args, " "), p.host.name)
+	p.host.lab.waitFor(what, func() bool { return re.MatchString(p.Log()) || !p.Running() })
+
 	if text := p.Log(); !re.MatchString(text) {
 		p.host.lab.t.Fatalf("lab: %s: %s ended without %q:\n%s", p.host.name, strings.Join(p.args, " "), expression, text)
 	}
@@ -429,35 +470,48 @@ type process struct {
 // processes returns the host's processes that match keep, or all if keep is nil.
 func (h *Host) processes(keep func(process) bool) []process {
 	h.lab.t.Helper()
-	seen := map[int]bool{}
+	seen := map[int]bool{} // each hierarchy lists the same processes
 	var list []process
-	for _, g := range h.groups() {
-		err := filepath.WalkDir(g, func(path string, d os.DirEntry, err error) error {
-			if err != nil || d.IsDir() || d.Name() != "cgroup.procs" {
-				return nil // the cgroup was removed
+	for _, group := range h.groups() {
+		for _, pid := range h.pidsBelow(group) {
+			if seen[pid] {
+				continue
 			}
-			b, err := os.ReadFile(path)
+			seen[pid] = true
+
+			line, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
 			if err != nil {
-				return nil
+				continue // it has exited
 			}
-			for f := range strings.FieldsSeq(string(b)) {
-				pid, err := strconv.Atoi(f)
-				if err != nil || seen[pid] {
-					continue
-				}
-				seen[pid] = true
-				line, err := os.ReadFile(fmt.Sprintf("/proc/%d/cmdline", pid))
-				if err != nil {
-					continue
-				}
-				p := process{pid: pid, args: strings.Split(strings.TrimRight(string(line), "\x00"), "\x00")}
-				if keep == nil || keep(p) {
-					list = append(list, p)
-				}
+			p := process{pid: pid, args: strings.Split(strings.TrimRight(string(line), "\x00"), "\x00")}
+			if keep == nil || keep(p) {
+				list = append(list, p)
 			}
-			return nil
-		})
-		h.lab.check(err)
+		}
 	}
 	return list
+}
+
+// pidsBelow returns the PIDs in a cgroup and its descendants. It ignores groups that are removed
+// while it reads them.
+func (h *Host) pidsBelow(group string) (pids []int) {
+	h.lab.t.Helper()
+	err := filepath.WalkDir(group, func(path string, d os.DirEntry, err error) error {
+		if err != nil || d.IsDir() || d.Name() != "cgroup.procs" {
+			return nil
+		}
+		procs, err := os.ReadFile(path)
+		if err != nil {
+			return nil
+		}
+
+		for field := range strings.FieldsSeq(string(procs)) {
+			if pid, err := strconv.Atoi(field); err == nil {
+				pids = append(pids, pid)
+			}
+		}
+		return nil
+	})
+	h.lab.check(err)
+	return pids
 }

@@ -108,26 +108,52 @@ func Require(t testing.TB, tools ...string) {
 	}
 }
 
+// debianPackages names the packages that provide each tool.
+var debianPackages = map[string]string{
+	"/lib/systemd/systemd": "systemd dbus",
+	"/usr/bin/python3":     "python3",
+	"/usr/sbin/haproxy":    "haproxy",
+	"/usr/sbin/sshd":       "openssh-server",
+	"apt-ftparchive":       "apt-utils",
+	"clush":                "clustershell",
+	"createrepo_c":         "createrepo-c",
+	"curl":                 "curl",
+	"debootstrap":          "debootstrap",
+	"dnf":                  "dnf",
+	"dpipe":                "vdeplug",
+	"dpkg-deb":             "dpkg",
+	"ip":                   "iproute2",
+	"jq":                   "jq",
+	"needrestart":          "needrestart",
+	"nft":                  "nftables",
+	"nsenter":              "util-linux",
+	"qemu-system-x86_64":   "qemu-system-x86",
+	"rpmbuild":             "rpm",
+	"scp":                  "openssh-client",
+	"setpriv":              "util-linux",
+	"socat":                "socat",
+	"tc":                   "iproute2",
+	"tmux":                 "tmux",
+	"unshare":              "util-linux",
+	"wirefilter":           "vde-wirefilter",
+}
+
 // Missing describes the unmet requirements for a lab, or returns "".
 func Missing(tools ...string) string {
 	if os.Geteuid() != 0 {
 		return "the lab needs root: namespaces, mounts and control groups"
 	}
-	packages := map[string]string{
-		"ip": "iproute2", "tc": "iproute2", "nft": "nftables", "unshare": "util-linux", "nsenter": "util-linux",
-		"setpriv": "util-linux", "tmux": "tmux", "dpkg-deb": "dpkg", "apt-ftparchive": "apt-utils", "/usr/bin/python3": "python3", "needrestart": "needrestart", "dnf": "dnf", "rpmbuild": "rpm", "createrepo_c": "createrepo-c", "/lib/systemd/systemd": "systemd dbus",
-		"/usr/sbin/haproxy": "haproxy", "socat": "socat", "jq": "jq", "curl": "curl", "clush": "clustershell", "scp": "openssh-client", "/usr/sbin/sshd": "openssh-server",
-		"debootstrap": "debootstrap", "qemu-system-x86_64": "qemu-system-x86", "wirefilter": "vde-wirefilter", "dpipe": "vdeplug",
-	}
+
 	var lacks []string
 	for _, tool := range append([]string{"ip", "tc", "nft", "unshare", "nsenter", "setpriv"}, tools...) {
 		if _, err := exec.LookPath(tool); err != nil {
-			lacks = append(lacks, fmt.Sprintf("%s (Debian: apt-get install %s)", tool, packages[tool]))
+			lacks = append(lacks, fmt.Sprintf("%s (Debian: apt-get install %s)", tool, debianPackages[tool]))
 		}
 	}
 	if len(lacks) > 0 {
 		return "the lab needs " + strings.Join(lacks, ", ")
 	}
+
 	for _, dir := range []string{"/etc", "/usr", "/var"} {
 		if mountPoint(dir) {
 			return "the lab uses an overlay of /, but " + dir + " is a separate file system"
@@ -150,6 +176,7 @@ func New(t testing.TB, opts Options) *Lab {
 		need = append(need, "/lib/systemd/systemd")
 	}
 	Require(t, need...)
+
 	if opts.Hosts == 0 {
 		opts.Hosts = 3
 	}
@@ -162,15 +189,19 @@ func New(t testing.TB, opts Options) *Lab {
 	if opts.Disk == 0 {
 		opts.Disk = 64 << 20
 	}
+
 	l := &Lab{t: t, opts: opts, name: fmt.Sprintf("fleetlab-%d-%d", os.Getpid(), counter.Add(1))}
 	l.dir = "/run/" + l.name
 	binary := opts.Binary
 	if binary == "" {
 		binary = Build(t, opts.Clocks)
 	}
+
+	// Register the cleanup first, because each of the next steps can end the test.
 	t.Cleanup(l.Close)
 	l.prepare(binary)
 	l.createWorld()
+
 	for i := range opts.Hosts {
 		name := fmt.Sprintf("host%d", i+1)
 		if i < len(opts.Names) {
@@ -202,7 +233,9 @@ func (l *Lab) prepare(binary string) {
 	// Pass the script as an argument, because it deletes its own file. A separate session protects
 	// it from Ctrl-C.
 	l.cleaner = exec.Command("/bin/sh", "-c", string(cleanScript), "clean.sh", "--on-eof", l.name)
-	l.cleaner.Stdin, l.cleaner.Stderr, l.cleaner.Dir = r, os.Stderr, "/"
+	l.cleaner.Stdin = r
+	l.cleaner.Stderr = os.Stderr
+	l.cleaner.Dir = "/"
 	l.cleaner.SysProcAttr = &syscall.SysProcAttr{Setsid: true}
 	l.check(l.cleaner.Start())
 	r.Close()
@@ -236,55 +269,85 @@ func hierarchies() ([]hierarchy, error) {
 	if err != nil {
 		return nil, err
 	}
-	groups, err := os.ReadFile("/proc/self/cgroup")
+	own, err := ownGroups()
 	if err != nil {
 		return nil, err
 	}
-	own := map[string]string{} // "pids", "name=systemd" or "" (version 2) -> path
-	for line := range strings.Lines(string(groups)) {
-		if part := strings.SplitN(strings.TrimSpace(line), ":", 3); len(part) == 3 {
-			for c := range strings.SplitSeq(part[1], ",") {
-				own[c] = part[2]
-			}
-		}
-	}
-	wanted := []string{"name=systemd", "pids", "memory", "cpu", "cpuacct", "freezer"}
+
 	var list []hierarchy
 	for line := range strings.Lines(string(mounts)) {
-		f := strings.Fields(line)
-		if len(f) < 4 || !strings.HasPrefix(f[1], "/sys/fs/cgroup") {
+		h, controller, ok := parseHierarchy(line)
+		if !ok {
 			continue
 		}
-		h := hierarchy{kind: f[2], at: f[1]}
-		key := ""
-		if h.kind == "cgroup" {
-			var opts []string
-			for o := range strings.SplitSeq(f[3], ",") {
-				if slices.Contains(wanted, o) {
-					opts, key = append(opts, o), o
-				}
-			}
-			if len(opts) == 0 {
-				continue
-			}
-			if h.options = strings.Join(opts, ","); key == "name=systemd" {
-				h.options = "none," + h.options
-			}
-		} else if h.kind != "cgroup2" {
-			continue
-		}
-		h.own = filepath.Join(h.at, own[key])
+		h.own = filepath.Join(h.at, own[controller])
 		if _, err := os.Stat(h.own); err != nil {
 			h.own = h.at // this process is in a container; its group is the root here
 		}
 		list = append(list, h)
 	}
+
 	if len(list) == 0 {
 		return nil, fmt.Errorf("no control groups are mounted below /sys/fs/cgroup")
 	}
 	return list, nil
 }
 
+// ownGroups returns the path of this process's cgroup for each controller, such as "pids" or
+// "name=systemd". The key for version 2 is "".
+func ownGroups() (map[string]string, error) {
+	groups, err := os.ReadFile("/proc/self/cgroup")
+	if err != nil {
+		return nil, err
+	}
+
+	own := map[string]string{}
+	for line := range strings.Lines(string(groups)) {
+		fields := strings.SplitN(strings.TrimSpace(line), ":", 3) // ID, controllers and path
+		if len(fields) != 3 {
+			continue
+		}
+		for controller := range strings.SplitSeq(fields[1], ",") {
+			own[controller] = fields[2]
+		}
+	}
+	return own, nil
+}
+
+var usedControllers = []string{"name=systemd", "pids", "memory", "cpu", "cpuacct", "freezer"}
+
+// parseHierarchy parses a line of /proc/self/mounts, and also returns the hierarchy's key in
+// ownGroups. It returns false for a mount that the lab does not use.
+func parseHierarchy(line string) (h hierarchy, controller string, ok bool) {
+	fields := strings.Fields(line) // device, mount point, type and options
+	if len(fields) < 4 || !strings.HasPrefix(fields[1], "/sys/fs/cgroup") {
+		return h, "", false
+	}
+	h = hierarchy{kind: fields[2], at: fields[1]}
+	if h.kind != "cgroup" {
+		return h, "", h.kind == "cgroup2"
+	}
+
+	// In version 1, the mount options name the controllers.
+	var controllers []string
+	for option := range strings.SplitSeq(fields[3], ",") {
+		if slices.Contains(usedControllers, option) {
+			controllers = append(controllers, option)
+		}
+	}
+	if len(controllers) == 0 {
+		return h, "", false
+	}
+
+	controller = controllers[len(controllers)-1]
+	h.options = strings.Join(controllers, ",")
+	if controller == "name=systemd" {
+		h.options = "none," + h.options
+	}
+	return h, controller, true
+}
+
+// createWorld starts the outer namespaces, and waits until they are ready.
 func (l *Lab) createWorld() {
 	l.t.Helper()
 	cmd := l.inGroups(l.groups, "unshare", "--mount", "--net", "--pid", "--fork", "--kill-child", "--propagation", "private",
@@ -292,6 +355,7 @@ func (l *Lab) createWorld() {
 	var stderr bytes.Buffer
 	cmd.Stderr = &stderr
 	ended := l.start(cmd)
+
 	l.waitFor("the lab's namespaces", func() bool {
 		select {
 		case <-ended:
@@ -301,6 +365,7 @@ func (l *Lab) createWorld() {
 		_, err := os.Stat(l.path("ready"))
 		return err == nil
 	})
+
 	l.world = child(cmd.Process.Pid)
 	if l.world == 0 {
 		l.t.Fatal("lab: cannot find the process of world.sh")
@@ -313,10 +378,14 @@ func (l *Lab) inGroups(groups []string, args ...string) *exec.Cmd {
 	const join = `for g in $1; do
 	tries=0
 	until { echo $$ >"$g/cgroup.procs"; } 2>/dev/null; do
-		[ "${g##*/}" = login ] && [ $((tries += 1)) -le 10 ] || { echo "lab: cannot join $g" >&2; exit 125; }
+		if [ "${g##*/}" != login ] || [ $((tries += 1)) -gt 10 ]; then
+			echo "lab: cannot join $g" >&2
+			exit 125
+		fi
 		mkdir "$g" 2>/dev/null
 	done
 done; shift; exec "$@"`
+
 	cmd := exec.Command("/bin/sh", append([]string{"-c", join, "sh", strings.Join(groups, " ")}, args...)...)
 	cmd.Env = []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin", "LANG=C.UTF-8"}
 	cmd.Dir = "/"
@@ -351,10 +420,16 @@ func child(pid int) int {
 	return 0
 }
 
+// enterWorld returns a command that runs in the outer namespaces and the given control groups.
+func (l *Lab) enterWorld(groups []string, args ...string) *exec.Cmd {
+	enter := []string{"nsenter", "-t", strconv.Itoa(l.world), "-m", "-n", "-p", "--"}
+	return l.inGroups(groups, append(enter, args...)...)
+}
+
 // inWorld runs a command in the outer namespaces, which contain the bridge.
 func (l *Lab) inWorld(stdin string, args ...string) {
 	l.t.Helper()
-	cmd := l.inGroups(l.groups, append([]string{"nsenter", "-t", strconv.Itoa(l.world), "-m", "-n", "-p", "--"}, args...)...)
+	cmd := l.enterWorld(l.groups, args...)
 	cmd.Stdin = strings.NewReader(stdin)
 	if out, err := cmd.CombinedOutput(); err != nil {
 		l.t.Fatalf("lab: %s: %v\n%s%s", strings.Join(args, " "), err, stdin, out)
@@ -413,6 +488,7 @@ func (l *Lab) each(do func(*Host)) {
 		})
 	}
 	wg.Wait()
+
 	if l.t.Failed() {
 		// Fatal in a worker goroutine does not stop the test's goroutine.
 		l.t.FailNow()
@@ -433,7 +509,9 @@ func (l *Lab) Wait(what string, limit time.Duration, holds func() bool) {
 func poll(limit time.Duration, holds func() bool) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), limit)
 	defer cancel()
-	for began := time.Now(); !holds(); {
+
+	began := time.Now()
+	for !holds() {
 		if ctx.Err() != nil {
 			return false
 		}
@@ -453,6 +531,7 @@ func (l *Lab) SaveLogs(dir string) error {
 	if err := os.MkdirAll(dir, 0o755); err != nil {
 		return err
 	}
+
 	l.mu.Lock()
 	logs := slices.Clone(l.logs)
 	l.mu.Unlock()
@@ -461,6 +540,7 @@ func (l *Lab) SaveLogs(dir string) error {
 			return err
 		}
 	}
+
 	if !l.opts.Systemd {
 		return nil
 	}
@@ -487,6 +567,8 @@ func (l *Lab) Close() {
 			_ = os.RemoveAll(l.dir) // nothing else was created
 			return
 		}
+
+		// The cleaner removes the lab once this pipe is closed.
 		l.alive.Close()
 		if err := l.cleaner.Wait(); err != nil {
 			l.t.Errorf("lab: clean.sh: %v", err)
@@ -518,6 +600,7 @@ func (l *Lab) reportLogs() {
 		l.t.Logf("lab: logs are in %s", dir)
 		return
 	}
+
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, name := range l.logs {
@@ -526,7 +609,8 @@ func (l *Lab) reportLogs() {
 			continue
 		}
 		lines := strings.Split(strings.TrimRight(string(b), "\n"), "\n")
-		l.t.Logf("lab: end of %s:\n%s", filepath.Base(name), strings.Join(lines[max(0, len(lines)-20):], "\n"))
+		last := lines[max(0, len(lines)-20):]
+		l.t.Logf("lab: end of %s:\n%s", filepath.Base(name), strings.Join(last, "\n"))
 	}
 }
 
@@ -545,6 +629,7 @@ func copyFile(from, to string, mode os.FileMode) error {
 		return err
 	}
 	defer in.Close()
+
 	out, err := os.OpenFile(to, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, mode)
 	if err != nil {
 		return err

@@ -21,12 +21,14 @@ import (
 func Bed(t testing.TB, name string) string {
 	t.Helper()
 	Require(t, "debootstrap")
+
 	var stderr bytes.Buffer
 	cmd := exec.Command("./bed.sh", name)
 	cmd.Stderr = &stderr
 	out, err := cmd.Output()
 	if err != nil {
-		t.Fatalf("lab: bed.sh %s: %v\n%s", name, err, stderr.Bytes()[max(0, stderr.Len()-4000):])
+		end := stderr.Bytes()[max(0, stderr.Len()-4000):]
+		t.Fatalf("lab: bed.sh %s: %v\n%s", name, err, end)
 	}
 	return strings.TrimSpace(string(out))
 }
@@ -34,7 +36,7 @@ func Bed(t testing.TB, name string) string {
 // startInWorld starts a program beside the bridge, which runs until the lab is removed.
 func (l *Lab) startInWorld(h *Host, args ...string) {
 	l.t.Helper()
-	cmd := l.inGroups(l.groups, append([]string{"nsenter", "-t", strconv.Itoa(l.world), "-m", "-n", "-p", "--"}, args...)...)
+	cmd := l.enterWorld(l.groups, args...)
 	log := h.log(args[0])
 	defer log.Close()
 	cmd.Stdout, cmd.Stderr = log, log
@@ -55,14 +57,21 @@ func (h *Host) Degrade(delay time.Duration, lossPercent float64) {
 	l := h.lab
 	l.t.Helper()
 	Require(l.t, "wirefilter", "dpipe")
+
+	// The host moves to a bridge of its own, which wirefilter connects to the lab's.
 	n := strconv.FormatInt(links.Add(1), 10)
-	bridge, near, far := "slow"+n, "near"+n, "far"+n
+	bridge := "slow" + n
+	near := "near" + n
+	far := "far" + n
 	l.inWorld("link add "+bridge+" up type bridge\n", "ip", "-batch", "-")
 	l.addTap(near, bridge)
 	l.addTap(far, "lab0")
+
 	ms := delay.Milliseconds()
-	l.startInWorld(h, "dpipe", "vde_plug", "tap://"+near, "=",
-		"wirefilter", "-d", fmt.Sprintf("%d+%d", ms, ms/10), "-l", fmt.Sprint(lossPercent), "=", "vde_plug", "tap://"+far)
+	l.startInWorld(h, "dpipe",
+		"vde_plug", "tap://"+near, "=",
+		"wirefilter", "-d", fmt.Sprintf("%d+%d", ms, ms/10), "-l", fmt.Sprint(lossPercent), "=",
+		"vde_plug", "tap://"+far)
 	l.inWorld("", "ip", "link", "set", h.name, "master", bridge)
 }
 
@@ -74,14 +83,22 @@ const VMAddress = "10.77.0.201"
 func (l *Lab) StartVM(bed string, via *Host) {
 	l.t.Helper()
 	Require(l.t, "qemu-system-x86_64", "ssh")
+
 	l.addTap("vm", "lab0")
-	l.startInWorld(via, "qemu-system-x86_64", "-accel", "tcg", "-cpu", "max", "-m", "1536", "-nographic", "-monitor", "none",
-		"-kernel", bed+".grub", "-drive", "file="+bed+".img,if=virtio,format=raw,snapshot=on",
-		"-netdev", "tap,id=n,ifname=vm,script=no,downscript=no", "-device", "virtio-net-pci,netdev=n,romfile=", "-device", "virtio-rng-pci")
+	l.startInWorld(via, "qemu-system-x86_64",
+		"-accel", "tcg", "-cpu", "max", "-m", "1536",
+		"-nographic", "-monitor", "none",
+		"-kernel", bed+".grub",
+		"-drive", "file="+bed+".img,if=virtio,format=raw,snapshot=on",
+		"-netdev", "tap,id=n,ifname=vm,script=no,downscript=no",
+		"-device", "virtio-net-pci,netdev=n,romfile=",
+		"-device", "virtio-rng-pci")
+
 	key, err := os.ReadFile(bed + ".key")
 	l.check(err)
 	via.WriteFile("/root/.ssh/id_ed25519", string(key))
 	via.WriteFile("/root/.ssh/config", "StrictHostKeyChecking no\nBatchMode yes\nLogLevel error\nHost vm\nHostName "+VMAddress+"\n")
+
 	l.Wait("the virtual machine to boot", 15*time.Minute, func() bool {
 		return via.Run("ssh", "-o", "ConnectTimeout=20", "vm", "systemctl is-system-running --wait; true").Code == 0
 	})

@@ -24,6 +24,7 @@ func (h *Host) Terminal() *Terminal {
 	h.count++
 	term := &Terminal{host: h, name: fmt.Sprintf("lab%d", h.count)}
 	h.mu.Unlock()
+
 	// Each terminal has its own tmux server, which cannot outlive the host.
 	h.RunIn(Input{Env: []string{"TERM=xterm-256color"}}, "tmux", "-L", term.name, "-f", "/dev/null",
 		"new-session", "-d", "-x", "120", "-y", "50", "env PS1='"+h.name+"# ' bash --norc --noprofile").OK()
@@ -66,7 +67,12 @@ func (term *Terminal) Wait(expression string, limit time.Duration) string {
 	term.host.lab.t.Helper()
 	re := regexp.MustCompile(expression)
 	var screen string
-	if !poll(limit, func() bool { screen = term.Screen(); return re.MatchString(screen) }) {
+	matches := func() bool {
+		screen = term.Screen()
+		return re.MatchString(screen)
+	}
+
+	if !poll(limit, matches) {
 		term.host.lab.t.Fatalf("lab: %s: waited %v for %q on the screen:\n%s", term.host.name, limit, expression, screen)
 	}
 	return screen

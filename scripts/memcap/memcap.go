@@ -25,17 +25,23 @@ var capped = flag.Bool("memcap.child", false, "this process already runs under t
 // Outside Linux, and with the race detector, body runs without a cap.
 func Run(t *testing.T, body func(t *testing.T)) {
 	t.Helper()
-	if !enforced() || *capped {
+	if *capped {
 		body(t)
-		if *capped {
-			checkUse(t)
-		}
+		checkUse(t)
 		return
 	}
+	if !enforced() {
+		body(t)
+		return
+	}
+
 	t.Parallel()
-	if out, err := child(t); err != nil || !strings.Contains(out, "--- PASS: "+t.Name()+" ") {
+	out, err := child(t)
+	passed := strings.Contains(out, "--- PASS: "+t.Name()+" ") // the exit code is also 0 if no test ran
+	if err != nil || !passed {
 		t.Fatalf("under a memory cap of 512 MB: %v\n%.20000s", err, out)
-	} else if testing.Verbose() {
+	}
+	if testing.Verbose() {
 		t.Log(out)
 	}
 }
@@ -47,7 +53,9 @@ func checkUse(t *testing.T) {
 	status, err := os.ReadFile("/proc/self/status")
 	_, rest, _ := strings.Cut(string(status), "VmData:")
 	var used int
-	if _, scanErr := fmt.Sscan(rest, &used); err != nil || scanErr != nil || used > limitKiB {
+	_, scanErr := fmt.Sscan(rest, &used)
+
+	if err != nil || scanErr != nil || used > limitKiB {
 		t.Errorf("%d KiB of memory are mapped, at most %d are allowed (%v)", used, limitKiB, errors.Join(err, scanErr))
 	}
 	t.Logf("%d KiB mapped", used)
@@ -55,7 +63,8 @@ func checkUse(t *testing.T) {
 
 func enforced() bool {
 	info, ok := debug.ReadBuildInfo()
-	return runtime.GOOS == "linux" && !(ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"}))
+	race := ok && slices.Contains(info.Settings, debug.BuildSetting{Key: "-race", Value: "true"})
+	return runtime.GOOS == "linux" && !race
 }
 
 // child runs the test again with RLIMIT_DATA, which counts all writable private memory.
@@ -64,6 +73,7 @@ func child(t *testing.T) (string, error) {
 	if err != nil {
 		return "", err
 	}
+
 	cmd := exec.CommandContext(t.Context(), "/bin/sh", "-c", fmt.Sprintf(`ulimit -d %d && exec "$@"`, limitKiB), "sh",
 		binary, "-memcap.child", "-test.v", "-test.timeout=3m", "-test.run=^"+t.Name()+"$")
 	cmd.Env = append(os.Environ(), "GOGC=100") // as in production

@@ -116,15 +116,18 @@ func stage(o options, packager string) (files.Contents, error) {
 		}
 
 		contents = append(contents, &files.Content{
-			Source: path, Destination: at, Type: kind,
-			FileInfo: &files.ContentFileInfo{Owner: "root", Group: "root", Mode: mode, MTime: o.time},
+			Source:      path,
+			Destination: at,
+			Type:        kind,
+			FileInfo:    &files.ContentFileInfo{Owner: "root", Group: "root", Mode: mode, MTime: o.time},
 		})
 		return nil
 	})
 
 	contents = append(contents, &files.Content{
-		Destination: "/etc/fleet", Type: files.TypeDir,
-		FileInfo: &files.ContentFileInfo{Owner: "root", Group: "root", Mode: 0o755, MTime: o.time},
+		Destination: "/etc/fleet",
+		Type:        files.TypeDir,
+		FileInfo:    &files.ContentFileInfo{Owner: "root", Group: "root", Mode: 0o755, MTime: o.time},
 	})
 	return contents, err
 }

@@ -77,7 +77,11 @@ func (c component) describe(kind cdx.ComponentType) cdx.Component {
 	escape := strings.NewReplacer("@", "%40", "+", "%2B").Replace
 	url := fmt.Sprintf("pkg:%s/%s@%s", c.ecosystem, escape(c.name), escape(c.version))
 	return cdx.Component{
-		Type: kind, BOMRef: url, PackageURL: url, Name: c.name, Version: c.version,
-		Licenses: &cdx.Licenses{{Expression: strings.Join(c.licenses, " AND ")}},
+		Type:       kind,
+		BOMRef:     url,
+		PackageURL: url,
+		Name:       c.name,
+		Version:    c.version,
+		Licenses:   &cdx.Licenses{{Expression: strings.Join(c.licenses, " AND ")}},
 	}
 }

@@ -72,21 +72,39 @@ func Start(t testing.TB, options Options) *Server {
 		}
 		t.Skipf("python3-aiosmtpd or openssl is missing: %v", err)
 	}
+
 	options.Scheme = cmp.Or(options.Scheme, "smtp")
 	address := testcheck.FreeAddress(t)
-	s := &Server{URL: options.Scheme + "://" + address, t: t, dir: t.TempDir(), port: netip.MustParseAddrPort(address).Port(), options: options}
-	openssl := exec.CommandContext(t.Context(), "openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes",
-		"-subj", "/CN=localhost", "-addext", "subjectAltName=DNS:localhost,IP:127.0.0.1", "-keyout", "key.pem", "-out", "cert.pem")
-	openssl.Dir = s.dir
-	if out, err := openssl.CombinedOutput(); err != nil {
-		t.Fatalf("openssl: %v\n%s", err, out)
+	s := &Server{
+		URL:     options.Scheme + "://" + address,
+		t:       t,
+		dir:     t.TempDir(),
+		port:    netip.MustParseAddrPort(address).Port(),
+		options: options,
+		stop:    func() {},
 	}
-	pem, err := os.ReadFile(filepath.Join(s.dir, "cert.pem"))
-	testcheck.NoError(t, err)
-	s.CA, s.stop = string(pem), func() {}
+	s.CA = createCertificate(t, s.dir)
+
 	t.Cleanup(s.Stop)
 	s.Restart()
 	return s
+}
+
+// createCertificate writes key.pem and a self-signed cert.pem to dir, and returns the certificate.
+func createCertificate(t testing.TB, dir string) string {
+	t.Helper()
+	openssl := exec.CommandContext(t.Context(), "openssl", "req", "-x509",
+		"-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes",
+		"-subj", "/CN=localhost", "-addext", "subjectAltName=DNS:localhost,IP:127.0.0.1",
+		"-keyout", "key.pem", "-out", "cert.pem")
+	openssl.Dir = dir
+	if out, err := openssl.CombinedOutput(); err != nil {
+		t.Fatalf("openssl: %v\n%s", err, out)
+	}
+
+	pem, err := os.ReadFile(filepath.Join(dir, "cert.pem"))
+	testcheck.NoError(t, err)
+	return string(pem)
 }
 
 // Stop stops the server.
@@ -96,22 +114,28 @@ func (s *Server) Stop() { s.stop() }
 func (s *Server) Restart() {
 	s.t.Helper()
 	s.Stop()
+
 	var stderr bytes.Buffer
 	cmd := exec.CommandContext(s.t.Context(), python, "-c", script)
-	cmd.Dir, cmd.Stderr = s.dir, &stderr
+	cmd.Dir = s.dir
+	cmd.Stderr = &stderr
 	in, err := cmd.StdinPipe()
 	testcheck.NoError(s.t, err)
 	out, err := cmd.StdoutPipe()
 	testcheck.NoError(s.t, err)
+
 	testcheck.NoError(s.t, cmd.Start())
 	s.stop = sync.OnceFunc(func() {
 		in.Close()
 		_ = cmd.Wait() // the end of the test may have killed it
 	})
-	testcheck.NoError(s.t, json.NewEncoder(in).Encode(struct {
+
+	// The script reads its settings from stdin, and prints a number once it listens.
+	settings := struct {
 		Options
 		Port uint16
-	}{s.options, s.port}))
+	}{s.options, s.port}
+	testcheck.NoError(s.t, json.NewEncoder(in).Encode(settings))
 	if _, err := fmt.Fscanln(out, new(int)); err != nil {
 		s.Stop()
 		s.t.Fatalf("aiosmtpd did not start: %v\n%s", err, &stderr)
@@ -122,7 +146,10 @@ func (s *Server) Restart() {
 func (s *Server) Messages() (all []Message) {
 	s.t.Helper()
 	text, _ := os.ReadFile(filepath.Join(s.dir, "messages")) // the first message creates it
-	for line := range bytes.Lines(text[:bytes.LastIndexByte(text, '\n')+1]) {
+
+	// The server may still be writing the last line.
+	complete := text[:bytes.LastIndexByte(text, '\n')+1]
+	for line := range bytes.Lines(complete) {
 		var m Message
 		testcheck.NoError(s.t, json.Unmarshal(line, &m))
 		testcheck.NoError(s.t, m.Decode())
@@ -137,10 +164,13 @@ func (m *Message) Decode() error {
 	if err != nil {
 		return err
 	}
+
 	m.Header = parsed.Header
-	if m.Subject, err = new(mime.WordDecoder).DecodeHeader(m.Header.Get("Subject")); err != nil {
+	m.Subject, err = new(mime.WordDecoder).DecodeHeader(m.Header.Get("Subject"))
+	if err != nil {
 		return err
 	}
+
 	body, err := io.ReadAll(quotedprintable.NewReader(parsed.Body))
 	m.Body = string(body)
 	return err

@@ -145,7 +145,17 @@ func (s *shape) compact() any {
 		Item, Key, Pattern string            `json:",omitempty"`
 		Required, Enum     []string          `json:",omitempty"`
 		Min, Max           *int64            `json:",omitempty"`
-	}{s.Type, members, s.Member.Shape + s.Value.Shape, s.Key.Shape, pattern, s.Required, s.Enum, s.Min, s.Max}
+	}{
+		Type:     s.Type,
+		Members:  members,
+		Item:     s.Member.Shape + s.Value.Shape, // a list has the first, and a map the second
+		Key:      s.Key.Shape,
+		Pattern:  pattern,
+		Required: s.Required,
+		Enum:     s.Enum,
+		Min:      s.Min,
+		Max:      s.Max,
+	}
 }
 
 // types returns the Go source of all structures.

@@ -28,13 +28,18 @@ func run(command string) (int, error) {
 	if err != nil {
 		return 1, err
 	}
+
 	batch := path[1] + ".bat"
-	if err := os.WriteFile(batch, append([]byte("@echo off\r\n"), bytes.TrimPrefix(script, []byte("\uFEFF"))...), 0o600); err != nil {
+	script = bytes.TrimPrefix(script, []byte("\uFEFF")) // the byte order mark
+	if err := os.WriteFile(batch, append([]byte("@echo off\r\n"), script...), 0o600); err != nil {
 		return 1, err
 	}
+
 	cmd := exec.CommandContext(context.Background(), "cmd.exe", "/c", batch)
-	cmd.Stdout, cmd.Stderr = os.Stdout, os.Stderr
-	if err := cmd.Run(); cmd.ProcessState == nil {
+	cmd.Stdout = os.Stdout
+	cmd.Stderr = os.Stderr
+	err = cmd.Run()
+	if cmd.ProcessState == nil { // it did not start
 		return 1, err
 	}
 	return cmd.ProcessState.ExitCode(), nil

@@ -31,7 +31,8 @@ var lastInode atomic.Uint64
 func newFile(mode uint32) *file {
 	f := &file{ino: lastInode.Add(1) + 1, mode: mode, changed: time.Now()} // 1 is the root of a mount
 	if f.isDir() {
-		f.names, f.known = map[string]*file{}, map[string]*file{}
+		f.names = map[string]*file{}
+		f.known = map[string]*file{}
 	}
 	return f
 }
@@ -58,7 +59,8 @@ func (f *file) each(do func(*file)) {
 }
 
 func (f *file) sync() {
-	f.size, f.dirty = len(f.data), nil
+	f.size = len(f.data)
+	f.dirty = nil
 	if f.isDir() {
 		f.known = maps.Clone(f.names)
 	}
@@ -99,12 +101,16 @@ func (f *file) truncate(size int) {
 	f.changed = time.Now()
 }
 
+// survivalRates are probabilities that an unsynced sector survives. Each power loss picks one.
+var survivalRates = []float64{0, 0, 0.5, 0.9}
+
 // reveal simulates the state after a power loss. A random part of the unsynced changes survives.
 func (d *disk) reveal() string {
 	random := d.room.random
 	keepNames := random.IntN(3) == 0
-	keep := []float64{0, 0, 0.5, 0.9}[random.IntN(4)] // probability that an unsynced sector survives
-	names, sectors, files := 0, 0, 0
+	keep := survivalRates[random.IntN(len(survivalRates))]
+
+	var names, sectors, files int
 	d.root.each(func(f *file) {
 		if !maps.Equal(f.names, f.known) && !keepNames {
 			names++
@@ -115,16 +121,21 @@ func (d *disk) reveal() string {
 			sectors += f.reveal(keep, random)
 		}
 	})
+
+	// What has survived is durable.
 	d.root.each(func(f *file) { f.sync() })
 	return fmt.Sprintf("lost %d sectors in %d files, names in %d directories", sectors, files, names)
 }
 
+// reveal reverts each unsynced sector, unless it survives with the probability keep. It returns how
+// many were lost.
 func (f *file) reveal(keep float64, random *rand.Rand) (lost int) {
 	size := f.size
 	if random.Float64() < keep {
 		size = len(f.data)
 	}
 	f.data = append(f.data, make([]byte, max(0, size-len(f.data)))...)
+
 	for at := 0; at*sector < size; at++ { // in order, so that a seed is reproducible
 		if old, ok := f.dirty[at]; ok && random.Float64() >= keep {
 			lost++

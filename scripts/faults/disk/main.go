@@ -57,6 +57,7 @@ func run(seed uint64, dirs []string) (err error) {
 		r.disks = append(r.disks, d)
 	}
 	fmt.Println("ok")
+
 	lines := bufio.NewScanner(os.Stdin)
 	for lines.Scan() {
 		answer, err := r.command(strings.Fields(lines.Text()))
@@ -73,11 +74,11 @@ type room struct {
 	mu     sync.Mutex // guards the fields below and all disks
 	random *rand.Rand
 	disks  []*disk
-	fuse   *fuseWire // nil if no power cut is scheduled
+	cut    *powerCut // nil if none is scheduled
 }
 
-// fuseWire is a scheduled power cut.
-type fuseWire struct {
+// powerCut is a scheduled loss of power.
+type powerCut struct {
 	first *disk
 	steps int // write steps left on the first disk
 	disks []*disk
@@ -102,8 +103,16 @@ type disk struct {
 func (d *disk) mount() error {
 	forever := time.Hour // safe to cache, since all changes go through the kernel
 	server, err := fs.Mount(d.dir, &node{disk: d, file: d.root}, &fs.Options{
-		AttrTimeout: &forever, EntryTimeout: &forever, NullPermissions: true,
-		MountOptions: fuse.MountOptions{DirectMountStrict: true, AllowOther: true, FsName: "sick", Name: "sick", DisableXAttrs: true},
+		AttrTimeout:     &forever,
+		EntryTimeout:    &forever,
+		NullPermissions: true,
+		MountOptions: fuse.MountOptions{
+			DirectMountStrict: true,
+			AllowOther:        true,
+			FsName:            "sick",
+			Name:              "sick",
+			DisableXAttrs:     true,
+		},
 	})
 	if err != nil {
 		return fmt.Errorf("mount %s: %w", d.dir, err)
@@ -131,7 +140,9 @@ func (r *room) close() (err error) {
 }
 
 func (d *disk) heal() {
-	d.full, d.broken, d.delay = false, false, 0
+	d.full = false
+	d.broken = false
+	d.delay = 0
 	if d.hung != nil {
 		close(d.hung)
 		d.hung = nil
@@ -151,9 +162,11 @@ func (r *room) command(words []string) (string, error) {
 		}
 		disks = append(disks, r.disks[n])
 	}
+
 	if words[0] == "on" {
 		return r.powerOn(disks)
 	}
+
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	d := disks[0]
@@ -176,26 +189,36 @@ func (r *room) command(words []string) (string, error) {
 		}
 		d.delay = delay
 	case "cut":
-		if len(words) != 4 {
-			return "", errors.New("usage: cut DISKS COUNT PIDS")
+		cut, err := parsePowerCut(disks, words[2:])
+		if err != nil {
+			return "", err
 		}
-		steps, err := strconv.Atoi(words[2])
-		if err != nil || steps < 1 {
-			return "", fmt.Errorf("invalid count %q", words[2])
-		}
-		wire := &fuseWire{first: d, steps: steps, disks: disks}
-		for _, word := range strings.Split(words[3], ",") {
-			pid, err := strconv.Atoi(word)
-			if err != nil || pid < 2 {
-				return "", fmt.Errorf("invalid PID %q", word)
-			}
-			wire.pids = append(wire.pids, pid)
-		}
-		r.fuse = wire
+		r.cut = cut
 	default:
 		return "", fmt.Errorf("unknown command %q", words[0])
 	}
 	return "ok", nil
+}
+
+// parsePowerCut parses the arguments COUNT and PIDS of the command cut.
+func parsePowerCut(disks []*disk, args []string) (*powerCut, error) {
+	if len(args) != 2 {
+		return nil, errors.New("usage: cut DISKS COUNT PIDS")
+	}
+	steps, err := strconv.Atoi(args[0])
+	if err != nil || steps < 1 {
+		return nil, fmt.Errorf("invalid count %q", args[0])
+	}
+
+	cut := &powerCut{first: disks[0], steps: steps, disks: disks}
+	for _, word := range strings.Split(args[1], ",") {
+		pid, err := strconv.Atoi(word)
+		if err != nil || pid < 2 { // 1 is init, and lower numbers would kill many processes
+			return nil, fmt.Errorf("invalid PID %q", word)
+		}
+		cut.pids = append(cut.pids, pid)
+	}
+	return cut, nil
 }
 
 // powerOn remounts disks with the data that survived the power cut.
@@ -205,10 +228,12 @@ func (r *room) powerOn(disks []*disk) (string, error) {
 		if err := d.unmount(); err != nil {
 			return "", err
 		}
+
 		r.mu.Lock()
 		lost := d.reveal()
 		d.off = false
 		r.mu.Unlock()
+
 		if err := d.mount(); err != nil {
 			return "", err
 		}
@@ -219,19 +244,21 @@ func (r *room) powerOn(disks []*disk) (string, error) {
 
 // stepLocked counts one write step, and triggers the scheduled power cut when it is due.
 func (r *room) stepLocked(d *disk) {
-	if r.fuse == nil || r.fuse.first != d {
+	if r.cut == nil || r.cut.first != d {
 		return
 	}
-	if r.fuse.steps--; r.fuse.steps > 0 {
+	r.cut.steps--
+	if r.cut.steps > 0 {
 		return
 	}
-	for _, pid := range r.fuse.pids {
+
+	for _, pid := range r.cut.pids {
 		_ = syscall.Kill(pid, syscall.SIGKILL) // kill before replying, so that the process never sees the result
 	}
-	for _, d := range r.fuse.disks {
+	for _, d := range r.cut.disks {
 		d.off = true
 	}
-	r.fuse = nil
+	r.cut = nil
 }
 
 // wait blocks while the disk is hung.
@@ -267,21 +294,29 @@ func (d *disk) sync(f *file) syscall.Errno {
 	d.room.mu.Lock()
 	delay := d.delay
 	d.room.mu.Unlock()
+
 	time.Sleep(delay)
 	d.wait()
+
 	d.room.mu.Lock()
 	defer d.room.mu.Unlock()
 	if d.broken {
 		return syscall.EIO
 	}
-	return d.stepped(func() syscall.Errno { f.sync(); return 0 })
+	return d.stepped(func() syscall.Errno {
+		f.sync()
+		return 0
+	})
 }
 
+// stepped counts one write step before do and one after it, so that the power can fail on either
+// side of a change. The caller must hold the room's mutex.
 func (d *disk) stepped(do func() syscall.Errno) syscall.Errno {
 	d.room.stepLocked(d)
 	if d.off {
 		return syscall.EIO
 	}
+
 	errno := do()
 	d.room.stepLocked(d)
 	if d.off {

@@ -11,6 +11,13 @@ import (
 	"github.com/hanwen/go-fuse/v2/fuse"
 )
 
+// What a disk reports about itself.
+const (
+	blockSize  = 4096 // bytes
+	maxNameLen = 255
+	capacity   = 1 << 20 // in blocks, and in files
+)
+
 // node is the FUSE inode of a file.
 type node struct {
 	fs.Inode
@@ -38,8 +45,12 @@ var (
 )
 
 func (f *file) fill(out *fuse.Attr) {
-	out.Ino, out.Mode, out.Nlink = f.ino, f.mode, 1
-	out.Size, out.Blocks, out.Blksize = uint64(len(f.data)), uint64(len(f.data)+sector-1)/sector, 4096
+	out.Ino = f.ino
+	out.Mode = f.mode
+	out.Nlink = 1
+	out.Size = uint64(len(f.data))
+	out.Blocks = (out.Size + sector - 1) / sector
+	out.Blksize = blockSize
 	out.SetTimes(&f.changed, &f.changed, &f.changed)
 }
 
@@ -53,6 +64,7 @@ func (n *node) Lookup(ctx context.Context, name string, out *fuse.EntryOut) (*fs
 	n.disk.wait()
 	n.disk.room.mu.Lock()
 	defer n.disk.room.mu.Unlock()
+
 	f := n.file.names[name]
 	if f == nil {
 		return nil, syscall.ENOENT
@@ -64,6 +76,7 @@ func (n *node) Readdir(context.Context) (fs.DirStream, syscall.Errno) {
 	n.disk.wait()
 	n.disk.room.mu.Lock()
 	defer n.disk.room.mu.Unlock()
+
 	var list []fuse.DirEntry
 	for _, name := range slices.Sorted(maps.Keys(n.file.names)) {
 		f := n.file.names[name]
@@ -110,7 +123,9 @@ func (n *node) add(ctx context.Context, name string, f *file, out *fuse.EntryOut
 	return made, errno
 }
 
-func (n *node) Create(ctx context.Context, name string, _ uint32, mode uint32, out *fuse.EntryOut) (*fs.Inode, fs.FileHandle, uint32, syscall.Errno) {
+func (n *node) Create(
+	ctx context.Context, name string, _ uint32, mode uint32, out *fuse.EntryOut,
+) (*fs.Inode, fs.FileHandle, uint32, syscall.Errno) {
 	made, errno := n.add(ctx, name, newFile(syscall.S_IFREG|mode&0o7777), out)
 	return made, nil, fuse.FOPEN_KEEP_CACHE, errno
 }
@@ -153,7 +168,8 @@ func (n *node) Rename(_ context.Context, name string, parent fs.InodeEmbedder, n
 	const noReplace = 1
 	to := parent.(*node)
 	return n.disk.change(func() syscall.Errno {
-		f, old := n.file.names[name], to.file.names[newName]
+		f := n.file.names[name]
+		old := to.file.names[newName]
 		switch {
 		case f == nil:
 			return syscall.ENOENT
@@ -164,9 +180,11 @@ func (n *node) Rename(_ context.Context, name string, parent fs.InodeEmbedder, n
 		case old != nil && len(old.names) > 0:
 			return syscall.ENOTEMPTY
 		}
+
 		delete(n.file.names, name)
 		to.file.names[newName] = f
-		n.file.changed, to.file.changed = time.Now(), time.Now()
+		n.file.changed = time.Now()
+		to.file.changed = time.Now()
 		return 0
 	})
 }
@@ -182,10 +200,12 @@ func (n *node) Read(_ context.Context, _ fs.FileHandle, dest []byte, at int64) (
 	n.disk.wait()
 	n.disk.room.mu.Lock()
 	defer n.disk.room.mu.Unlock()
+
 	if at >= int64(len(n.file.data)) {
 		return fuse.ReadResultData(nil), 0
 	}
-	return fuse.ReadResultData(dest[:copy(dest, n.file.data[at:])]), 0
+	copied := copy(dest, n.file.data[at:])
+	return fuse.ReadResultData(dest[:copied]), 0
 }
 
 func (n *node) Write(_ context.Context, _ fs.FileHandle, b []byte, at int64) (uint32, syscall.Errno) {
@@ -208,9 +228,16 @@ func (n *node) Statfs(_ context.Context, out *fuse.StatfsOut) syscall.Errno {
 	n.disk.wait()
 	n.disk.room.mu.Lock()
 	defer n.disk.room.mu.Unlock()
-	out.Bsize, out.Frsize, out.NameLen, out.Blocks, out.Files, out.Ffree = 4096, 4096, 255, 1<<20, 1<<20, 1<<19
+
+	out.Bsize = blockSize
+	out.Frsize = blockSize
+	out.NameLen = maxNameLen
+	out.Blocks = capacity
+	out.Files = capacity
+	out.Ffree = capacity / 2
 	if !n.disk.full {
-		out.Bfree, out.Bavail = 1<<19, 1<<19
+		out.Bfree = capacity / 2
+		out.Bavail = capacity / 2
 	}
 	return 0
 }

@@ -40,12 +40,16 @@ func main() {
 	}
 }
 
-// config makes one key pair for both ends: that costs what two cost.
+// config uses one key pair for both ends, which makes a handshake no cheaper than with two.
 func config(seed []byte) (*tls.Config, error) {
 	key := ed25519.NewKeyFromSeed(seed)
 	template := &x509.Certificate{
-		SerialNumber: big.NewInt(1), DNSNames: []string{"bare"}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(24 * time.Hour),
-		IsCA: true, BasicConstraintsValid: true,
+		SerialNumber:          big.NewInt(1),
+		DNSNames:              []string{"bare"},
+		NotBefore:             time.Now().Add(-time.Hour),
+		NotAfter:              time.Now().Add(24 * time.Hour),
+		IsCA:                  true,
+		BasicConstraintsValid: true,
 	}
 	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
 	if err != nil {
@@ -55,11 +59,16 @@ func config(seed []byte) (*tls.Config, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	pool := x509.NewCertPool()
 	pool.AddCert(cert)
 	return &tls.Config{
-		Certificates: []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}}, MinVersion: tls.VersionTLS13,
-		ClientAuth: tls.RequireAnyClientCert, RootCAs: pool, InsecureSkipVerify: true, SessionTicketsDisabled: true,
+		Certificates:           []tls.Certificate{{Certificate: [][]byte{der}, PrivateKey: key}},
+		MinVersion:             tls.VersionTLS13,
+		ClientAuth:             tls.RequireAnyClientCert,
+		RootCAs:                pool,
+		InsecureSkipVerify:     true, // VerifyPeerCertificate checks the key instead
+		SessionTicketsDisabled: true,
 		VerifyPeerCertificate: func(raw [][]byte, _ [][]*x509.Certificate) error {
 			peer, err := x509.ParseCertificate(raw[0])
 			if err != nil {
@@ -84,6 +93,7 @@ func serve(dir, count string) error {
 	if err != nil {
 		return err
 	}
+
 	var addrs []string
 	for range n {
 		l, err := tls.Listen("tcp", "127.0.0.1:0", cfg)
@@ -101,6 +111,8 @@ func serve(dir, count string) error {
 			}
 		}()
 	}
+
+	// The rename keeps a reader from seeing a part of the list.
 	path := filepath.Join(dir, "bare.addrs")
 	if err := os.WriteFile(path+".new", []byte(strings.Join(addrs, "\n")), 0o600); err != nil {
 		return err
@@ -108,6 +120,7 @@ func serve(dir, count string) error {
 	if err := os.Rename(path+".new", path); err != nil {
 		return err
 	}
+
 	_, err = io.Copy(io.Discard, os.Stdin)
 	return err
 }
@@ -134,28 +147,33 @@ func run(dir string) error {
 	if err != nil {
 		return err
 	}
+
 	addrs := strings.Fields(string(b))
 	failures := make([]error, len(addrs))
 	start := time.Now()
 	var wg sync.WaitGroup
 	for i, addr := range addrs {
-		wg.Go(func() {
-			c, err := tls.Dial("tcp", addr, cfg)
-			if err != nil {
-				failures[i] = err
-				return
-			}
-			defer c.Close()
-			if _, err := c.Write([]byte("hostname\n")); err != nil {
-				failures[i] = err
-				return
-			}
-			if out, err := io.ReadAll(c); err != nil || len(out) == 0 {
-				failures[i] = fmt.Errorf("%s: no answer (%v)", addr, err)
-			}
-		})
+		wg.Go(func() { failures[i] = ask(addr, cfg) })
 	}
 	wg.Wait()
+
 	fmt.Printf("%d answers in %.3fs\n", len(addrs), time.Since(start).Seconds())
 	return errors.Join(failures...)
+}
+
+// ask runs one command on the server at addr.
+func ask(addr string, cfg *tls.Config) error {
+	c, err := tls.Dial("tcp", addr, cfg)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+
+	if _, err := c.Write([]byte("hostname\n")); err != nil {
+		return err
+	}
+	if out, err := io.ReadAll(c); err != nil || len(out) == 0 {
+		return fmt.Errorf("%s: no answer (%v)", addr, err)
+	}
+	return nil
 }
