@@ -9,7 +9,7 @@ import (
 	"runtime"
 	"syscall"
 
-	"fleet/node/api"
+	"fleet/node/api/localapi"
 	"fleet/node/system/adminpipe"
 )
 
@@ -28,12 +28,12 @@ func (h *hostServices) listenLocal() error {
 	pipe, err := adminpipe.Listen(h.cfg.Socket)
 	hasPipe := err == nil
 	if hasPipe {
-		h.life.Run("local pipe", func(ctx context.Context) error { return api.ServeLocal(ctx, pipe, h, h.Log("api")) })
+		h.life.Run("local pipe", func(ctx context.Context) error { return localapi.Serve(ctx, pipe, h, h.Log("api")) })
 	} else if !errors.Is(err, errors.ErrUnsupported) {
 		h.log.Warn("cannot create the named pipe for administrators", "err", err)
 	}
 
-	l, err := api.ListenLocal(h.cfg.Socket)
+	l, err := localapi.Listen(h.cfg.Socket)
 	if runtime.GOOS == "windows" && errors.Is(err, noUnixSockets) {
 		h.log.Info("this version of Windows has no Unix sockets: only administrators can query the agent locally")
 		return nil
@@ -47,7 +47,7 @@ func (h *hostServices) listenLocal() error {
 	}
 
 	h.life.Run("local socket", func(ctx context.Context) error {
-		return api.ServeLocal(ctx, l, h, h.Log("api"))
+		return localapi.Serve(ctx, l, h, h.Log("api"))
 	})
 	return nil
 }

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"fleet/node/api/paging"
 	"fleet/node/cluster/control"
 	"fleet/node/command/derive"
 	"fleet/node/feature/keyring"
@@ -94,7 +95,7 @@ func optionalMatch(filter, value string) bool {
 
 func describeLeases(_ context.Context, c *call, store *state.Store,
 	req *fleet.DescribeLeasesRequest) (*fleet.DescribeLeasesResult, error) {
-	size, err := pageSize(req.MaxResults, 1, leasesPage)
+	size, err := paging.Size(req.MaxResults, 1, leasesPage)
 	if err != nil {
 		return nil, err
 	}
@@ -113,7 +114,7 @@ func describeLeases(_ context.Context, c *call, store *state.Store,
 		}
 	}
 
-	page, next, err := pageOf(kept, func(l *state.Lease) string { return l.Key.ID().String() }, req.NextToken, size)
+	page, next, err := paging.Of(kept, func(l *state.Lease) string { return l.Key.ID().String() }, req.NextToken, size)
 	if err != nil {
 		return nil, err
 	}

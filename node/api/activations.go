@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"fleet/node/api/paging"
 	"fleet/node/command/ssmview"
 	"fleet/node/fleet"
 	"fleet/node/ssm"
@@ -14,7 +15,7 @@ const activationsPage = 50
 
 func describeActivations(_ context.Context, c *call, store *state.Store,
 	req *ssm.DescribeActivationsRequest) (*ssm.DescribeActivationsResult, error) {
-	size, err := pageSize(req.MaxResults, 1, activationsPage)
+	size, err := paging.Size(req.MaxResults, 1, activationsPage)
 	if err != nil {
 		return nil, err
 	}
@@ -40,7 +41,7 @@ func describeActivations(_ context.Context, c *call, store *state.Store,
 		}
 	}
 
-	page, next, err := pageOf(kept, func(a *fleet.Activation) string { return string(a.ID) }, req.NextToken, size)
+	page, next, err := paging.Of(kept, func(a *fleet.Activation) string { return string(a.ID) }, req.NextToken, size)
 	if err != nil {
 		return nil, err
 	}

@@ -1,5 +1,4 @@
-// Package api serves the operator API (routes.go) over the fleet-api protocol, and a small
-// second API on the local socket.
+// Package api serves the operator API (routes.go) over the fleet-api protocol.
 //
 // A connection starts with a preamble: the operator proves possession of a key, bound to this
 // TLS connection, and receives the fleet time. HTTP/1.1 follows, as POST /v1/<Operation> with

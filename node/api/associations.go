@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"strings"
 
+	"fleet/node/api/paging"
 	"fleet/node/command/derive"
 	"fleet/node/feature/facts"
 	"fleet/node/fleet"
@@ -63,7 +64,7 @@ func describeAssociations(ctx context.Context, c *call, _ *state.Store,
 		return nil, err
 	}
 
-	page, next, err := pageOf(all, func(d *fleet.Definition) string { return d.Name }, req.NextToken, associationsPage)
+	page, next, err := paging.Of(all, func(d *fleet.Definition) string { return d.Name }, req.NextToken, associationsPage)
 	result := &fleet.DescribeAssociationsResult{Associations: []fleet.AssociationView{}, NextToken: next}
 	if err != nil || len(page) == 0 {
 		return result, err
@@ -165,7 +166,7 @@ func describeAssociationHosts(ctx context.Context, c *call, _ *state.Store,
 	if err != nil {
 		return nil, err
 	}
-	after, err := pageKey(req.NextToken)
+	after, err := paging.Key(req.NextToken)
 	if err != nil {
 		return nil, err
 	}
@@ -204,7 +205,7 @@ func describeAssociationHosts(ctx context.Context, c *call, _ *state.Store,
 			result.Hosts = append(result.Hosts, h.AssociationHost)
 			room -= maxRowSize(&h.AssociationHost)
 			if room < 0 {
-				result.NextToken = pageToken(h.Name + " " + string(h.InstanceId))
+				result.NextToken = paging.Token(h.Name + " " + string(h.InstanceId))
 			}
 		})
 		if err != nil {

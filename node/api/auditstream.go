@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"fleet/node/api/client"
+	"fleet/node/api/respond"
 	"fleet/node/fleet"
 	"fleet/node/spec/policy"
 	"fleet/raftfsm/state"
@@ -73,7 +74,7 @@ func auditStream[Req, Result any](
 				c.cfg.Logger.Error("stream failed", "operation", c.op.Name, "operator", c.caller.operator, "err", err)
 			}
 			c.noteFailure(err)
-			end = client.AuditEnd{Error: new(client.BodyOf(public(err)))}
+			end = client.AuditEnd{Error: new(client.BodyOf(respond.Public(err)))}
 		}
 
 		line, err := json.Marshal(end)

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync"
 
+	"fleet/node/api/paging"
 	"fleet/node/command/runcmd"
 	"fleet/node/command/ssmview"
 	"fleet/node/fleet"
@@ -44,7 +45,7 @@ func commandsAfter(store *state.Store, after fleet.CommandID) iter.Seq[*fleet.Co
 }
 
 func listCommands(ctx context.Context, c *call, store *state.Store, req *ssm.ListCommandsRequest) (*ssm.ListCommandsResult, error) {
-	size, err := pageSize(req.MaxResults, 1, commandsPage)
+	size, err := paging.Size(req.MaxResults, 1, commandsPage)
 	if err != nil {
 		return nil, err
 	}
@@ -59,7 +60,7 @@ func listCommands(ctx context.Context, c *call, store *state.Store, req *ssm.Lis
 		}
 	}
 
-	after, err := pageKey(req.NextToken)
+	after, err := paging.Key(req.NextToken)
 	if err != nil {
 		return nil, err
 	}
@@ -110,7 +111,7 @@ func listCommands(ctx context.Context, c *call, store *state.Store, req *ssm.Lis
 		}
 
 		if n := len(result.Commands); n == size || listed > maxListedTargets {
-			result.NextToken = pageToken(result.Commands[n-1].CommandId)
+			result.NextToken = paging.Token(result.Commands[n-1].CommandId)
 			break
 		}
 
@@ -196,9 +197,9 @@ type position struct {
 
 func (p position) token(byNode bool) string {
 	if byNode {
-		return pageToken(fmt.Sprintf("%s/%s", p.command, p.node))
+		return paging.Token(fmt.Sprintf("%s/%s", p.command, p.node))
 	}
-	return pageToken(fmt.Sprintf("%s/%d", p.command, p.index))
+	return paging.Token(fmt.Sprintf("%s/%d", p.command, p.index))
 }
 
 // next returns the index of the first target after the position.
@@ -214,7 +215,7 @@ func (p position) next(cmd *fleet.Command) uint32 {
 }
 
 func parsePosition(token string, byNode bool) (*position, error) {
-	key, err := pageKey(token)
+	key, err := paging.Key(token)
 	if err != nil || key == "" {
 		return nil, err
 	}
@@ -232,7 +233,7 @@ func parsePosition(token string, byNode bool) (*position, error) {
 
 func listCommandInvocations(ctx context.Context, c *call, store *state.Store,
 	req *ssm.ListCommandInvocationsRequest) (*ssm.ListCommandInvocationsResult, error) {
-	size, err := pageSize(req.MaxResults, 1, commandsPage)
+	size, err := paging.Size(req.MaxResults, 1, commandsPage)
 	if err != nil {
 		return nil, err
 	}

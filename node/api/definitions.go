@@ -4,6 +4,7 @@ import (
 	"context"
 
 	"fleet/node/api/client"
+	"fleet/node/api/paging"
 	"fleet/node/command/ssmview"
 	"fleet/node/fleet"
 	"fleet/node/spec/definition"
@@ -21,7 +22,7 @@ func describeDefinitions(_ context.Context, c *call, store *state.Store,
 	if _, err := definition.ByName(req.Type); err != nil {
 		return nil, err
 	}
-	size, err := pageSize(req.MaxResults, 1, definitionsPage)
+	size, err := paging.Size(req.MaxResults, 1, definitionsPage)
 	if err != nil {
 		return nil, err
 	}
@@ -85,7 +86,7 @@ func (c *call) visibleVersions(store *state.Store, d *fleet.Definition, content 
 // definitionPage returns up to size definitions below req.Path, each in its default version.
 func (c *call) definitionPage(store *state.Store, req *fleet.DescribeDefinitionsRequest,
 	size int) (*fleet.DescribeDefinitionsResult, error) {
-	after, err := pageKey(req.NextToken)
+	after, err := paging.Key(req.NextToken)
 	if err != nil {
 		return nil, err
 	}
@@ -115,7 +116,7 @@ func (c *call) definitionPage(store *state.Store, req *fleet.DescribeDefinitions
 		n := len(result.Definitions)
 		tooLarge := n > 0 && bytes > definitionsSize
 		if n == size || tooLarge {
-			result.NextToken = pageToken(result.Definitions[n-1].Name)
+			result.NextToken = paging.Token(result.Definitions[n-1].Name)
 			break
 		}
 		result.Definitions = append(result.Definitions, viewOfDefinition(store, d, v, req.Contents))

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"fleet/node/api/client"
+	"fleet/node/api/respond"
 	"fleet/node/cluster/audit"
 	"fleet/node/feature/events"
 	"fleet/node/fleet"
@@ -78,7 +79,7 @@ func listEvents(ctx context.Context, c *call, req *fleet.ListEventsRequest) (err
 			c.cfg.Logger.Error("stream failed", "operation", c.op.Name, "operator", c.caller.operator, "err", err)
 		}
 		c.noteFailure(err)
-		return s.send(client.EventBatch{Error: new(client.BodyOf(public(err)))})
+		return s.send(client.EventBatch{Error: new(client.BodyOf(respond.Public(err)))})
 	}
 	return err
 }

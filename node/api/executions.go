@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"fleet/node/api/paging"
 	"fleet/node/command/derive"
 	"fleet/node/fleet"
 	"fleet/raftfsm"
@@ -20,7 +21,7 @@ const (
 
 func describeExecutions(ctx context.Context, c *call, store *state.Store,
 	req *fleet.DescribeExecutionsRequest) (*fleet.DescribeExecutionsResult, error) {
-	size, err := pageSize(req.MaxResults, 1, executionsPage)
+	size, err := paging.Size(req.MaxResults, 1, executionsPage)
 	if err != nil {
 		return nil, err
 	}
@@ -45,7 +46,7 @@ func describeExecutions(ctx context.Context, c *call, store *state.Store,
 	// The newest comes first. Page keys must ascend, so their bits are inverted.
 	slices.SortFunc(found, func(a, b *state.Execution) int { return cmp.Compare(b.Created, a.Created) })
 	key := func(e *state.Execution) string { return fmt.Sprintf("%016x", ^e.Created) }
-	page, next, err := pageOf(found, key, req.NextToken, size)
+	page, next, err := paging.Of(found, key, req.NextToken, size)
 	if err != nil {
 		return nil, err
 	}

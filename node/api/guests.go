@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"fleet/node/api/client"
+	"fleet/node/api/respond"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/clientaddr"
@@ -62,7 +63,7 @@ func (s *Server) serveGuest(ctx context.Context, conn *authConn) error {
 	var reply client.GuestReply
 	reply.Body, reply.Signatures, err = s.answerGuest(ctx, conn, body)
 	if err != nil {
-		e := public(err)
+		e := respond.Public(err)
 		reply = client.GuestReply{Kind: e.Kind, Message: e.Message, Hint: e.Hint}
 		if fleet.KindOf(err) == fleet.Other && ctx.Err() == nil {
 			s.cfg.Logger.Error("login failed", "addr", conn.RemoteAddr(), "err", err)

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"fleet/node/api/paging"
 	"fleet/node/cluster/control"
 	"fleet/node/command/ssmview"
 	"fleet/node/fleet"
@@ -143,7 +144,7 @@ func nodeKey(n *fleet.Node) string { return string(n.ID) }
 
 func describeNodes(ctx context.Context, c *call, store *state.Store,
 	req *fleet.DescribeNodesRequest) (*fleet.DescribeNodesResult, error) {
-	size, err := pageSize(req.MaxResults, 1, maxNodesPage)
+	size, err := paging.Size(req.MaxResults, 1, maxNodesPage)
 	if err != nil {
 		return nil, err
 	}
@@ -328,7 +329,7 @@ func (in registry) find(name string) ([]*fleet.Node, error) {
 
 func describeInstanceInformation(ctx context.Context, c *call, store *state.Store,
 	req *ssm.DescribeInstanceInformationRequest) (*ssm.DescribeInstanceInformationResult, error) {
-	size, err := pageSize(req.MaxResults, minInstancesPage, maxInstancesPage)
+	size, err := paging.Size(req.MaxResults, minInstancesPage, maxInstancesPage)
 	if err != nil {
 		return nil, err
 	}

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"fleet/node/api/client"
+	"fleet/node/api/respond"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/clientaddr"
@@ -150,7 +151,7 @@ func checkAttempt(ctx context.Context, c *call, store *state.Store, req *fleet.C
 }
 
 func errorCode(err error) string {
-	e := public(err)
+	e := respond.Public(err)
 	return cmp.Or(e.Code, e.Kind.String())
 }
 

@@ -14,6 +14,7 @@ import (
 	"unicode/utf8"
 
 	"fleet/node/api/client"
+	"fleet/node/api/paging"
 	"fleet/node/cluster/control"
 	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
@@ -428,7 +429,7 @@ func TestListCommandInvocations(t *testing.T) {
 	if got := byName["web2"]; got.Status != "InProgress" || len(got.CommandPlugins) != 0 {
 		t.Errorf("running invocation: got %+v", got)
 	}
-	if got := code(t, c, "ListCommandInvocations", ssm.ListCommandInvocationsRequest{NextToken: pageToken("nonsense")}); got != ssm.InvalidNextToken {
+	if got := code(t, c, "ListCommandInvocations", ssm.ListCommandInvocationsRequest{NextToken: paging.Token("nonsense")}); got != ssm.InvalidNextToken {
 		t.Errorf("bad token: got %s", got)
 	}
 }
@@ -774,11 +775,11 @@ func TestWholeRunes(t *testing.T) {
 }
 
 func FuzzPageToken(f *testing.F) {
-	f.Add(pageToken("x"))
+	f.Add(paging.Token("x"))
 	f.Add(position{command: fleet.CommandID(uuid(1)), index: 7}.token(false))
 	f.Fuzz(func(t *testing.T, token string) {
-		key, err := pageKey(token)
-		if err == nil && key != "" && pageToken(key) == "" {
+		key, err := paging.Key(token)
+		if err == nil && key != "" && paging.Token(key) == "" {
 			t.Error("no token")
 		}
 		if p, err := parsePosition(token, false); err == nil && p != nil && p.token(p.node != "") == "" {

@@ -11,6 +11,7 @@ import (
 	"unicode/utf8"
 
 	"fleet/node/api/client"
+	"fleet/node/api/respond"
 	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
 	"fleet/node/lib/bounded"
@@ -127,7 +128,7 @@ func cutTo(s string, limit int, mark string) string {
 }
 
 func outputError(err error) string {
-	return "the output cannot be read now: " + public(err).Message
+	return "the output cannot be read now: " + respond.Public(err).Message
 }
 
 // getCommandOutput streams the bytes of one stream of one step.

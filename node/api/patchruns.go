@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"fleet/node/api/paging"
 	"fleet/node/feature/patchrun"
 	"fleet/node/fleet"
 	"fleet/raftfsm"
@@ -34,7 +35,7 @@ func describePatchRuns(ctx context.Context, c *call, store *state.Store,
 
 	// The newest comes first. Page keys must ascend, so the bits of the time are inverted.
 	key := func(r *patchrun.Run) string { return fmt.Sprintf("%016x%s", ^uint64(r.Started), r.ID) }
-	page, next, err := pageOf(runs, key, req.NextToken, patchRunsPage)
+	page, next, err := paging.Of(runs, key, req.NextToken, patchRunsPage)
 	result := &fleet.DescribePatchRunsResult{Runs: []fleet.PatchRun{}, NextToken: next}
 	for _, r := range page {
 		result.Runs = append(result.Runs, c.patchRun(ctx, store, r))

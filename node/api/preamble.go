@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"fleet/node/api/client"
+	"fleet/node/api/respond"
 	"fleet/node/cluster/control"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -68,7 +69,7 @@ func (s *Server) authenticate(ctx context.Context, conn *authConn) (err error) {
 func (s *Server) welcome(who caller, store *state.Store, rejection error) client.Welcome {
 	now := s.cfg.FleetTime().UnixNano()
 	if rejection != nil {
-		e := public(rejection)
+		e := respond.Public(rejection)
 		return client.Welcome{Time: now, Kind: e.Kind, Message: e.Message, Hint: fleet.HintOf(e)}
 	}
 

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"fleet/node/api/client"
+	"fleet/node/api/respond"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/quota"
@@ -56,7 +57,7 @@ func TestRetryAfterHeader(t *testing.T) {
 		{errors.New("x"), ""},
 	} {
 		w := httptest.NewRecorder()
-		writeError(w, c.err)
+		respond.Error(w, c.err)
 		if got := w.Header().Get("Retry-After"); got != c.want {
 			t.Errorf("%v: Retry-After %q, want %q", c.err, got, c.want)
 		}

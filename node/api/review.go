@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"fleet/node/api/paging"
 	"fleet/node/feature/review"
 	"fleet/node/fleet"
 	"fleet/node/spec/policy"
@@ -26,7 +27,7 @@ func describeHostAccess(ctx context.Context, c *call, store *state.Store,
 		return nil, policy.Denied("operator %q may not list who can reach a host: that requires Read without limits", c.scope.by.Name)
 	}
 
-	after, err := pageKey(req.NextToken)
+	after, err := paging.Key(req.NextToken)
 	if err != nil {
 		return nil, err
 	}
@@ -47,7 +48,7 @@ func describeHostAccess(ctx context.Context, c *call, store *state.Store,
 			return nil, err
 		}
 		if len(result.Access) >= accessPage {
-			result.NextToken = pageToken(string(nodes[i-1].ID))
+			result.NextToken = paging.Token(string(nodes[i-1].ID))
 			break
 		}
 		if string(n.ID) > after {

@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"fleet/node/api/client"
+	"fleet/node/api/respond"
 	"fleet/node/cluster/control"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -140,10 +141,10 @@ func pathOf(operation string) string { return client.PathPrefix + operation }
 
 func (s *Server) notFound(w http.ResponseWriter, r *http.Request) {
 	if r.Method != http.MethodPost {
-		writeError(w, fleet.Errorf(fleet.Invalid, "operations require POST, not %.16q", r.Method))
+		respond.Error(w, fleet.Errorf(fleet.Invalid, "operations require POST, not %.16q", r.Method))
 		return
 	}
-	writeError(w, fleet.Errorf(fleet.NotFound, "there is no operation at %.80q", r.URL.Path).Because(fleet.UnknownOperation))
+	respond.Error(w, fleet.Errorf(fleet.NotFound, "there is no operation at %.80q", r.URL.Path).Because(fleet.UnknownOperation))
 }
 
 // wrap adds the behavior common to all operations: authorization, limits, timeouts, logging
@@ -187,7 +188,7 @@ func (s *Server) wrap(op ops.Operation, r route) http.Handler {
 			// is incomplete.
 			panic(http.ErrAbortHandler)
 		}
-		writeError(tracked, err)
+		respond.Error(tracked, err)
 	})
 }
 

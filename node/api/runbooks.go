@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"fleet/node/api/paging"
 	"fleet/node/command/derive"
 	"fleet/node/document"
 	"fleet/node/fleet"
@@ -25,7 +26,7 @@ func describeRunbooks(_ context.Context, c *call, store *state.Store,
 		return nil, err
 	}
 
-	page, next, err := pageOf(all, func(d *fleet.Definition) string { return d.Name }, req.NextToken, runbooksPage)
+	page, next, err := paging.Of(all, func(d *fleet.Definition) string { return d.Name }, req.NextToken, runbooksPage)
 	result := &fleet.DescribeRunbooksResult{Runbooks: []fleet.RunbookView{}, NextToken: next}
 	for _, d := range page {
 		result.Runbooks = append(result.Runbooks, c.runbookView(store.View, d))

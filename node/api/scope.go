@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"fleet/node/api/paging"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/spec/policy"
@@ -149,7 +150,7 @@ func (s *scope) nodes() []*fleet.Node { return s.visible(s.store.Nodes()) }
 // candidates whose IDs sort after its argument, in order.
 func (s *scope) pageOfNodes(nodes func(after string) iter.Seq[*fleet.Node], token string, size int,
 	keep func(*fleet.Node) bool) ([]*fleet.Node, string, error) {
-	after, err := pageKey(token)
+	after, err := paging.Key(token)
 	if err != nil {
 		return nil, "", err
 	}
@@ -169,7 +170,7 @@ func (s *scope) pageOfNodes(nodes func(after string) iter.Seq[*fleet.Node], toke
 			break // the extra host tells pageOf that there is a next page
 		}
 	}
-	return pageOf(kept, nodeKey, "", size)
+	return paging.Of(kept, nodeKey, "", size)
 }
 
 // removal returns the record of a visible removed host, or nil.

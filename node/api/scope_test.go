@@ -10,6 +10,7 @@ import (
 	"testing"
 
 	"fleet/node/api/client"
+	"fleet/node/api/paging"
 	"fleet/node/fleet"
 	"fleet/node/lib/quota"
 	"fleet/node/lib/testcheck"
@@ -226,7 +227,7 @@ func TestScopedSessions(t *testing.T) {
 			if all, req.NextToken = append(all, page.Sessions...), page.NextToken; req.NextToken == "" {
 				break
 			}
-			last, _ := pageKey(req.NextToken)
+			last, _ := paging.Key(req.NextToken)
 			if _, id, _ := strings.Cut(last, "/"); id != "~" && id != string(all[len(all)-1].CommandId) {
 				t.Errorf("the token %s names a hidden session", last)
 			}

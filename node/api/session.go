@@ -2,12 +2,13 @@ package api
 
 import (
 	"context"
-	"io"
 	"slices"
 	"strings"
 	"time"
 
 	"fleet/node/api/client"
+	"fleet/node/api/paging"
+	"fleet/node/api/respond"
 	"fleet/node/fleet"
 	"fleet/node/spec/policy"
 	"fleet/node/transport"
@@ -67,13 +68,11 @@ func startSession(ctx context.Context, c *call) error {
 		tracked.relays.Store(true)
 	}
 
-	if err := conn.SetDeadline(time.Time{}); err != nil {
-		return nil //nolint:nilerr // the client disconnected
+	tunnel, ok := respond.AcceptTunnel(conn, buffered.Reader)
+	if !ok {
+		return nil // the client disconnected
 	}
-	if _, err := io.WriteString(conn, spliceAccepted); err != nil {
-		return nil //nolint:nilerr // the client disconnected
-	}
-	transport.Splice(ctx, readerConn{conn, buffered.Reader}, host, longestSession)
+	transport.Splice(ctx, tunnel, host, longestSession)
 	return nil
 }
 
@@ -156,10 +155,10 @@ func listSessionSummaries(ctx context.Context, c *call, _ *state.Store,
 	if max(len(req.Prefix), len(req.Host), len(req.User), len(req.Operator)) > maxSessionFilter {
 		return nil, fleet.Errorf(fleet.Invalid, "a filter is longer than %d bytes", maxSessionFilter)
 	}
-	if req.MaxResults, err = pageSize(req.MaxResults, 1, fleet.MaxSessionsPage); err != nil {
+	if req.MaxResults, err = paging.Size(req.MaxResults, 1, fleet.MaxSessionsPage); err != nil {
 		return nil, err
 	}
-	if req.NextToken, err = pageKey(req.NextToken); err != nil {
+	if req.NextToken, err = paging.Key(req.NextToken); err != nil {
 		return nil, err
 	}
 
@@ -169,7 +168,7 @@ func listSessionSummaries(ctx context.Context, c *call, _ *state.Store,
 	}
 	result, err := list(ctx, req)
 	if err == nil && result.NextToken != "" {
-		result.NextToken = pageToken(result.NextToken)
+		result.NextToken = paging.Token(result.NextToken)
 	}
 	return result, err
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"fleet/node/api/paging"
 	"fleet/node/fleet"
 	"fleet/raftfsm/state"
 )
@@ -12,7 +13,7 @@ const targetsPage = 100
 
 func describeTargets(_ context.Context, c *call, _ *state.Store,
 	req *fleet.DescribeTargetsRequest) (*fleet.DescribeTargetsResult, error) {
-	size, err := pageSize(req.MaxResults, 1, targetsPage)
+	size, err := paging.Size(req.MaxResults, 1, targetsPage)
 	if err != nil {
 		return nil, err
 	}
@@ -35,7 +36,7 @@ func describeTargets(_ context.Context, c *call, _ *state.Store,
 		targets = slices.DeleteFunc(targets, func(t *fleet.SavedTarget) bool { return !slices.Contains(req.Names, string(t.Name)) })
 	}
 
-	page, next, err := pageOf(targets, func(t *fleet.SavedTarget) string { return string(t.Name) }, req.NextToken, size)
+	page, next, err := paging.Of(targets, func(t *fleet.SavedTarget) string { return string(t.Name) }, req.NextToken, size)
 	if err != nil {
 		return nil, err
 	}

@@ -14,6 +14,7 @@ import (
 	"unicode/utf8"
 
 	"fleet/node/api/client"
+	"fleet/node/api/respond"
 	"fleet/node/command/runcmd"
 	"fleet/node/command/ssmview"
 	"fleet/node/fleet"
@@ -74,7 +75,7 @@ func watchCommand(ctx context.Context, c *call, req *fleet.WatchCommandRequest) 
 				"operation", c.op.Name, "operator", c.caller.operator, "command", req.CommandId, "err", err)
 		}
 		c.noteFailure(err)
-		return w.send(client.EventError, client.BodyOf(public(err)))
+		return w.send(client.EventError, client.BodyOf(respond.Public(err)))
 	}
 	return err
 }

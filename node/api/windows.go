@@ -6,6 +6,7 @@ import (
 	"math"
 	"slices"
 
+	"fleet/node/api/paging"
 	"fleet/node/command/derive"
 	"fleet/node/fleet"
 	"fleet/raftfsm/state"
@@ -20,7 +21,7 @@ func describeWindows(_ context.Context, c *call, store *state.Store,
 		return nil, err
 	}
 
-	page, next, err := pageOf(windows, func(d *fleet.Definition) string { return d.Name }, req.NextToken, windowsPage)
+	page, next, err := paging.Of(windows, func(d *fleet.Definition) string { return d.Name }, req.NextToken, windowsPage)
 	result := &fleet.DescribeWindowsResult{Windows: []fleet.WindowView{}, NextToken: next}
 	for _, d := range page {
 		result.Windows = append(result.Windows, c.windowView(store.View, d, req.Name != ""))

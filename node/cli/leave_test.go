@@ -6,14 +6,14 @@ import (
 	"strings"
 	"testing"
 
-	"fleet/node/api"
+	"fleet/node/api/localapi"
 	"fleet/node/fleet"
 	"fleet/node/system/service"
 )
 
 // leaver is a fake local agent that supports leaving the fleet.
 type leaver struct {
-	api.Local
+	localapi.Agent
 	dir, role string
 }
 

@@ -13,7 +13,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet/node/api"
+	"fleet/node/api/localapi"
 	"fleet/node/cli/cmdenv"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
@@ -333,14 +333,14 @@ func TestAgentThatDoesNotStayUp(t *testing.T) {
 }
 
 // serveLocal serves a fake agent in dir until the test ends, and returns its socket.
-func serveLocal(t *testing.T, dir string, agent api.Local) string {
+func serveLocal(t *testing.T, dir string, agent localapi.Agent) string {
 	socket := filepath.Join(dir, "s")
-	l, err := api.ListenLocal(socket)
+	l, err := localapi.Listen(socket)
 	if err != nil {
 		t.Fatal(err)
 	}
 	ended := make(chan error, 1)
-	go func() { ended <- api.ServeLocal(t.Context(), l, agent, slog.New(slog.DiscardHandler)) }()
+	go func() { ended <- localapi.Serve(t.Context(), l, agent, slog.New(slog.DiscardHandler)) }()
 	t.Cleanup(func() {
 		if err := <-ended; err != nil {
 			t.Error(err)
@@ -350,7 +350,7 @@ func serveLocal(t *testing.T, dir string, agent api.Local) string {
 }
 
 // isolatedAgent is an agent that cannot reach any voter.
-type isolatedAgent struct{ api.Local }
+type isolatedAgent struct{ localapi.Agent }
 
 func (isolatedAgent) LocalStatus() fleet.LocalStatus {
 	return fleet.LocalStatus{Name: "host1", HeartbeatAge: -1}

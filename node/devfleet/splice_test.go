@@ -11,8 +11,8 @@ import (
 	"testing"
 	"time"
 
-	"fleet/node/api"
 	"fleet/node/api/client"
+	"fleet/node/api/localapi"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
@@ -104,7 +104,7 @@ func TestThroughAnOrdinaryHost(t *testing.T) {
 
 // lyingAgent is a malicious agent that proxies to an arbitrary destination.
 type lyingAgent struct {
-	api.Local
+	localapi.Agent
 	to func(ctx context.Context) (net.Conn, error)
 }
 
@@ -138,11 +138,11 @@ func TestAgentThatLies(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			path := filepath.Join(t.TempDir(), "s")
-			l, err := api.ListenLocal(path)
+			l, err := localapi.Listen(path)
 			testcheck.NoError(t, err)
 			ctx, cancel := context.WithCancel(t.Context())
 			done := make(chan error, 1)
-			go func() { done <- api.ServeLocal(ctx, l, lyingAgent{to: tc.to}, slog.New(slog.DiscardHandler)) }()
+			go func() { done <- localapi.Serve(ctx, l, lyingAgent{to: tc.to}, slog.New(slog.DiscardHandler)) }()
 			defer func() { cancel(); <-done }()
 			c, err := client.Open(t.Context(), cred, client.Options{Agent: client.OpenLocal(path)})
 			if err == nil {

@@ -1,4 +1,6 @@
-package api
+// Package respond writes the responses that the operator API and the local socket have in common:
+// errors, without their internal details, and the upgrade of a connection to a tunnel.
+package respond
 
 import (
 	"context"
@@ -30,9 +32,15 @@ var statuses = map[fleet.Kind]int{
 	fleet.Unknown:         http.StatusGatewayTimeout,
 }
 
-// public returns the part of an error that the caller may see. An error without a kind is
+// Status returns the HTTP status code of an error kind, if it has one.
+func Status(kind fleet.Kind) (code int, ok bool) {
+	code, ok = statuses[kind]
+	return code, ok
+}
+
+// Public returns the part of an error that the caller may see. An error without a kind is
 // internal, and its text is only logged.
-func public(err error) *fleet.Error {
+func Public(err error) *fleet.Error {
 	if e, ok := errors.AsType[*fleet.Error](err); ok {
 		return &fleet.Error{
 			Kind:       e.Kind,
@@ -49,10 +57,10 @@ func public(err error) *fleet.Error {
 	return fleet.Errorf(fleet.Other, "internal error; see the host's log for details")
 }
 
-// writeError writes an error response.
-func writeError(w http.ResponseWriter, err error) {
-	e := public(err)
-	status, ok := statuses[e.Kind]
+// Error writes an error response.
+func Error(w http.ResponseWriter, err error) {
+	e := Public(err)
+	status, ok := Status(e.Kind)
 	if !ok {
 		status = http.StatusInternalServerError
 	}

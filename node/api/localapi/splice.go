@@ -1,9 +1,7 @@
-package api
+package localapi
 
 import (
-	"bufio"
 	"context"
-	"io"
 	"log/slog"
 	"net"
 	"net/http"
@@ -12,6 +10,7 @@ import (
 	"time"
 
 	"fleet/node/api/client"
+	"fleet/node/api/respond"
 	"fleet/node/fleet"
 	"fleet/node/transport"
 )
@@ -30,9 +29,6 @@ const (
 	spliceDialTimeout = 10 * time.Second
 )
 
-// spliceAccepted is the HTTP response after which a connection carries raw bytes.
-const spliceAccepted = "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: " + client.SpliceProtocol + "\r\n\r\n"
-
 // splicer serves the splices of one local socket.
 type splicer struct {
 	ctx   context.Context // closes all splices when done
@@ -44,7 +40,7 @@ type splicer struct {
 
 func (s *splicer) serve(w http.ResponseWriter, r *http.Request) {
 	if !strings.EqualFold(r.Header.Get("Upgrade"), client.SpliceProtocol) || r.ContentLength != 0 {
-		writeError(w, fleet.Errorf(fleet.Invalid, "%s requires a connection upgrade to %s", client.SpliceName, client.SpliceProtocol))
+		respond.Error(w, fleet.Errorf(fleet.Invalid, "%s requires a connection upgrade to %s", client.SpliceName, client.SpliceProtocol))
 		return
 	}
 
@@ -52,7 +48,7 @@ func (s *splicer) serve(w http.ResponseWriter, r *http.Request) {
 	case s.slots <- struct{}{}:
 		defer func() { <-s.slots }()
 	default:
-		writeError(w, fleet.Errorf(fleet.Throttled, "%d operators are already connected through this host's agent", maxSplices).
+		respond.Error(w, fleet.Errorf(fleet.Throttled, "%d operators are already connected through this host's agent", maxSplices).
 			WithHint("wait until one of them disconnects"))
 		return
 	}
@@ -64,32 +60,22 @@ func (s *splicer) serve(w http.ResponseWriter, r *http.Request) {
 	quorum, err := s.dial(ctx)
 	cancel()
 	if err != nil {
-		writeError(w, err)
+		respond.Error(w, err)
 		return
 	}
 	defer quorum.Close() //nolint:errcheck // both peers see the connection close
 
 	conn, buffered, err := http.NewResponseController(w).Hijack()
 	if err != nil {
-		writeError(w, err)
+		respond.Error(w, err)
 		return
 	}
 	defer conn.Close() //nolint:errcheck // both peers see the connection close
 
-	if err := conn.SetDeadline(time.Time{}); err != nil {
-		return // the client disconnected
-	}
-	if _, err := io.WriteString(conn, spliceAccepted); err != nil {
+	tunnel, ok := respond.AcceptTunnel(conn, buffered.Reader)
+	if !ok {
 		return // the client disconnected
 	}
 	s.log.Debug("forwarding an operator connection to a quorum member", "addr", quorum.RemoteAddr())
-	transport.Splice(s.ctx, readerConn{conn, buffered.Reader}, quorum, transport.SpliceIdle)
+	transport.Splice(s.ctx, tunnel, quorum, transport.SpliceIdle)
 }
-
-// readerConn is a connection that reads through a buffer, which may already hold data.
-type readerConn struct {
-	net.Conn
-	r *bufio.Reader
-}
-
-func (c readerConn) Read(b []byte) (int, error) { return c.r.Read(b) }

@@ -1,4 +1,4 @@
-package api
+package localapi
 
 import (
 	"bytes"
@@ -25,14 +25,14 @@ func debugSocket(t *testing.T) string {
 	testcheck.NoError(t, err)
 	t.Cleanup(func() { _ = os.RemoveAll(dir) })
 	path := filepath.Join(dir, "s")
-	l, err := ListenLocal(path)
+	l, err := Listen(path)
 	testcheck.NoError(t, err)
 	for p, mode := range map[string]os.FileMode{dir: 0o755, path: 0o666} {
 		testcheck.NoError(t, os.Chmod(p, mode))
 	}
 	ctx, cancel := context.WithCancel(context.Background())
 	ended := make(chan error, 1)
-	go func() { ended <- ServeLocal(ctx, l, fakeLocal{}, slog.New(slog.DiscardHandler)) }()
+	go func() { ended <- Serve(ctx, l, fakeLocal{}, slog.New(slog.DiscardHandler)) }()
 	t.Cleanup(func() {
 		cancel()
 		if err := <-ended; err != nil {

@@ -1,24 +1,17 @@
-package api
+package localapi
 
 import (
 	"context"
-	"encoding/json"
-	"fmt"
-	"io"
 	"log/slog"
-	"net"
 	"net/http"
 	"net/http/pprof"
 	"os"
 	"runtime"
-	"strconv"
 	"time"
 
+	"fleet/node/api/respond"
 	"fleet/node/fleet"
-	"fleet/node/lib/listeners"
 	"fleet/node/lib/logging"
-	"fleet/node/lib/wire"
-	"fleet/node/system/adminpipe"
 )
 
 // Debug has the operations that the local socket restricts to root and the agent's user:
@@ -38,8 +31,6 @@ type Debug interface {
 
 // debugTime is the timeout for a debug response. It is long because profiles take time to collect.
 const debugTime = 5 * time.Minute
-
-const maxLocalRequest = 16 << 10
 
 // debugRoutes lists all debug endpoints.
 var debugRoutes = map[string]func(Debug, http.ResponseWriter, *http.Request) error{
@@ -97,129 +88,24 @@ var debugRoutes = map[string]func(Debug, http.ResponseWriter, *http.Request) err
 	},
 }
 
-// readLocal reads the request of a local route.
-func readLocal(w http.ResponseWriter, r *http.Request, req any) error {
-	b, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxLocalRequest))
-	if err != nil {
-		return fleet.Errorf(fleet.TooLarge, "read request: %w", err)
-	}
-	if err := wire.StrictJSON(b, req); err != nil {
-		return fleet.Errorf(fleet.Invalid, "request: %w", err)
-	}
-	return nil
-}
-
-func respondJSON(w http.ResponseWriter, v any) error {
-	b, err := json.Marshal(v)
-	if err != nil {
-		return fmt.Errorf("encode response: %w", err)
-	}
-	w.Header().Set("Content-Type", "application/json")
-	w.Header().Set("Content-Length", strconv.Itoa(len(b))) // marks the response as complete even if the connection then drops
-	_, _ = w.Write(b)                                      // nothing to do if the client has disconnected
-	return nil
-}
-
-// leavingTime is the timeout for Leave, which first stops and reports running commands, and
-// may have to wait for a leader election.
-const leavingTime = 2 * time.Minute
-
-// serveLeave registers the Leave endpoint, for root and the agent's user. It flushes the
-// response before stopping the agent.
-func serveLeave(mux *http.ServeMux, l Local) {
-	mux.HandleFunc("POST "+pathOf("Leave"), func(w http.ResponseWriter, r *http.Request) {
-		done, err := leave(l, w, r)
-		if err != nil {
-			writeError(w, err)
-		}
-		_ = http.NewResponseController(w).Flush() // the host has left even if the client has disconnected
-		if done != nil {
-			done()
-		}
-	})
-}
-
-// leave handles a Leave request. Once the host has left, done is non-nil even if the response
-// failed, and the caller must call it to stop the agent.
-func leave(l Local, w http.ResponseWriter, r *http.Request) (done func(), err error) {
-	if err := onlyOwner(r.Context()); err != nil {
-		return nil, err
-	}
-
-	var req fleet.LeaveRequest
-	if err := readLocal(w, r, &req); err != nil {
-		return nil, err
-	}
-	if err := http.NewResponseController(w).SetWriteDeadline(time.Now().Add(leavingTime)); err != nil {
-		return nil, err
-	}
-
-	// Continue if the client disconnects, so that the host does not leave only partially.
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(r.Context()), leavingTime)
-	defer cancel()
-	result, done, err := l.Leave(ctx, req)
-	if err != nil {
-		return nil, err
-	}
-	return done, respondJSON(w, result)
-}
-
 // serveDebug registers the debug endpoints on the local socket.
 func serveDebug(mux *http.ServeMux, d Debug) {
 	for pattern, serve := range debugRoutes {
 		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
 			if err := onlyOwner(r.Context()); err != nil {
-				writeError(w, err)
+				respond.Error(w, err)
 				return
 			}
 			deadline := time.Now().Add(debugTime)
 			if err := http.NewResponseController(w).SetWriteDeadline(deadline); err != nil {
-				writeError(w, err)
+				respond.Error(w, err)
 				return
 			}
 			if err := serve(d, w, r); err != nil {
-				writeError(w, err)
+				respond.Error(w, err)
 			}
 		})
 	}
-}
-
-type localConnKey struct{}
-
-// withConn stores the connection in ctx, so that handlers can identify the peer.
-func withConn(ctx context.Context, c net.Conn) context.Context {
-	return context.WithValue(ctx, localConnKey{}, c)
-}
-
-// onlyOwner uses the socket's peer credentials to reject everyone but root and the agent's
-// user. The socket's group may read the status, but not the agent's memory.
-func onlyOwner(ctx context.Context) error {
-	conn, _ := ctx.Value(localConnKey{}).(net.Conn)
-	if limited, ok := conn.(*listeners.LimitedConn); ok {
-		conn = limited.Conn
-	}
-	if adminpipe.Carries(conn) {
-		return nil
-	}
-
-	unix, ok := conn.(*net.UnixConn)
-	if !ok {
-		return fleet.Errorf(fleet.Denied, "this operation is only available on the local socket")
-	}
-	uid, err := peerUID(unix)
-	if err != nil {
-		return fleet.Errorf(fleet.Denied, "cannot identify the caller: %w", err)
-	}
-	if uid != 0 && uid != os.Geteuid() {
-		return fleet.Errorf(fleet.Denied, "this operation requires root, but the caller has user ID %d", uid).
-			WithHint("run it as root: sudo fleet ...")
-	}
-
-	if err := checkPeerNamespace(unix); err != nil {
-		return fleet.Errorf(fleet.Denied, "this operation requires root on the host itself: %w", err).
-			WithHint("run it on the host, not in a container")
-	}
-	return nil
 }
 
 // maxLevelTime limits the duration of a log level override, so that a forgotten one stops

@@ -1,8 +1,9 @@
-package api
+package localapi
 
 import (
 	"context"
 	"io"
+	"log/slog"
 	"net"
 	"path/filepath"
 	"strings"
@@ -18,11 +19,11 @@ import (
 func localSocket(t *testing.T, f func(context.Context) (net.Conn, error)) (socket *client.Local, stop func()) {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "fleet.sock")
-	l, err := ListenLocal(path)
+	l, err := Listen(path)
 	testcheck.NoError(t, err)
 	ctx, cancel := context.WithCancel(t.Context())
 	done := make(chan error, 1)
-	go func() { done <- ServeLocal(ctx, l, fakeLocal{f}, discard()) }()
+	go func() { done <- Serve(ctx, l, fakeLocal{f}, slog.New(slog.DiscardHandler)) }()
 	stop = sync.OnceFunc(func() {
 		cancel()
 		if err := <-done; err != nil {

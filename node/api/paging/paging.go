@@ -1,4 +1,8 @@
-package api
+// Package paging splits the API's lists into pages.
+//
+// A page token holds the key of the page's last row, so adding or removing rows between
+// requests causes no duplicates or gaps.
+package paging
 
 import (
 	"encoding/base64"
@@ -8,17 +12,14 @@ import (
 	"fleet/node/ssm"
 )
 
-// A page token holds the key of the page's last row, so adding or removing rows between
-// requests causes no duplicates or gaps.
-
 // maxPageKey limits the bytes of the key in a token.
 const maxPageKey = 1100
 
-// pageToken returns the token for the rows after key.
-func pageToken(key string) string { return fleet.PageToken(key) }
+// Token returns the token for the rows after key.
+func Token(key string) string { return fleet.PageToken(key) }
 
-// pageKey decodes a token. An empty token yields "".
-func pageKey(token string) (string, error) {
+// Key decodes a token. An empty token yields "".
+func Key(token string) (string, error) {
 	if token == "" {
 		return "", nil
 	}
@@ -30,8 +31,8 @@ func pageKey(token string) (string, error) {
 	return key, nil
 }
 
-// pageSize validates MaxResults. Zero selects the maximum.
-func pageSize(requested, minSize, maxSize int) (int, error) {
+// Size validates MaxResults. Zero selects the maximum.
+func Size(requested, minSize, maxSize int) (int, error) {
 	if requested == 0 {
 		return maxSize, nil
 	}
@@ -42,10 +43,10 @@ func pageSize(requested, minSize, maxSize int) (int, error) {
 	return requested, nil
 }
 
-// pageOf returns the first size rows after token, and the token for the next page. rows must
+// Of returns the first size rows after token, and the token for the next page. rows must
 // be sorted by key.
-func pageOf[T any](rows []T, key func(T) string, token string, size int) ([]T, string, error) {
-	after, err := pageKey(token)
+func Of[T any](rows []T, key func(T) string, token string, size int) ([]T, string, error) {
+	after, err := Key(token)
 	if err != nil {
 		return nil, "", err
 	}
@@ -59,5 +60,5 @@ func pageOf[T any](rows []T, key func(T) string, token string, size int) ([]T, s
 	if len(rows) <= size {
 		return rows, "", nil
 	}
-	return rows[:size], pageToken(key(rows[size-1])), nil
+	return rows[:size], Token(key(rows[size-1])), nil
 }
