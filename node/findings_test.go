@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"fleet/node/api"
 	"fleet/node/api/client"
+	"fleet/node/api/scope"
 	rendered "fleet/node/feature/events"
 	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
@@ -56,7 +56,7 @@ func (f *findingsFleet) reportPackage(host, name string) {
 func (f *findingsFleet) events(after uint64, by *fleet.Operator) (all []string) {
 	f.t.Helper()
 	store := f.store()
-	visible := api.VisibleEvents(store, by)
+	visible := scope.VisibleEvents(store, by)
 	trail := f.nodes[f.awaitLeader("")].member.Load().Trail()
 	testcheck.NoError(f.t, trail.Read(f.t.Context(), after+1, store.Audit().Seq, func(_ uint64, line []byte) error {
 		if strings.Contains(string(line), "confidential") {

@@ -5,7 +5,7 @@ import (
 	"maps"
 	"slices"
 
-	"fleet/node/api"
+	"fleet/node/api/scope"
 	"fleet/node/cluster/metrics"
 	"fleet/node/cluster/scheduler"
 	"fleet/node/command/archive"
@@ -145,7 +145,7 @@ func (h quorumHalf) newScheduler() (s *scheduler.Scheduler, t *triggers.Triggers
 	s.Platform = h.facts.Platform
 
 	t = triggers.New(h, triggers.Config{
-		Visible:  api.VisibleEvents,
+		Visible:  scope.VisibleEvents,
 		Findings: h.newMonitor().Findings,
 		Reports:  h.facts.Watch,
 		Starter:  s.Starter,

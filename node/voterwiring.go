@@ -6,6 +6,7 @@ import (
 	"net"
 
 	"fleet/node/api"
+	"fleet/node/api/scope"
 	"fleet/node/cluster/backup"
 	"fleet/node/cluster/control"
 	"fleet/node/command/copies"
@@ -125,7 +126,7 @@ func (m quorumHalf) buildFeatures() {
 
 	m.notifier = notifier.New(m, notifier.Config{
 		OpenSecret:  m.keyring.Open,
-		Visible:     api.VisibleEvents,
+		Visible:     scope.VisibleEvents,
 		NewSink:     sinks.New,
 		PatchReport: m.patchReport,
 		Outage:      m.outage,

@@ -9,89 +9,18 @@ import (
 	"strings"
 
 	"fleet/node/api/paging"
+	"fleet/node/api/scope"
 	"fleet/node/cluster/control"
 	"fleet/node/command/derive"
 	"fleet/node/feature/keyring"
 	"fleet/node/fleet"
 	"fleet/node/spec/policy"
-	"fleet/node/trust/ops"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
 
 const leasesPage = 1000
-
-// hiddenName replaces the name of a dependent that the caller may not read. The dependent is
-// still listed, so that the caller knows that something would stop working.
-const hiddenName = "(outside your roles)"
-
-// oversees reports whether principal by may read the permissions of o. That is true if o is by
-// itself, one of its leases, or a principal that by could modify, and always if by has
-// unrestricted Read.
-func oversees(by, o *fleet.Operator) bool {
-	may := policy.Of(by)
-	if may.Has(policy.ReadFleet) || o.Name == by.Name || o.Parent == by.Name {
-		return true
-	}
-
-	// Nobody can modify a principal that has more permissions than they do.
-	if _, lacks := may.Lacks(policy.Of(o)); lacks {
-		return false
-	}
-
-	switch {
-	case may.Has(ops.CreateOperator.Name), may.Has(ops.PutOperator.Name), may.Has(ops.DeleteOperator.Name):
-		return true
-	case o.Parent != "" && may.Has(ops.RevokeLease.Name):
-		return true
-	case o.Service() || o.Creator != "":
-		return may.Has(policy.ActAs)
-	}
-	return false
-}
-
-// overseen returns the named operator or lease, or the caller if name is empty.
-func (c *call) overseen(store *state.Store, name string) (*fleet.Operator, error) {
-	by := c.scope.by
-	if name == "" || name == string(by.Name) { // no lookup by name: the same person's other logins can have other roles
-		return by, nil
-	}
-
-	o, err := store.PrincipalNamed(fleet.OperatorName(name), c.cfg.Now().UnixNano())
-	if c.scope.all {
-		return o, err
-	}
-	if err == nil && oversees(by, o) {
-		return o, nil
-	}
-
-	if name == "me" && c.op.Name == ops.CheckAccess.Name { // clients then retry for the caller, so do not record a denial
-		return nil, fleet.Errorf(fleet.NotFound, "operator %q not found", name)
-	}
-	return nil, policy.Denied("operator %q may not read the permissions of %.80q: that requires Read without limits", by.Name, name)
-}
-
-// seesLease reports whether the caller may read a lease.
-func (s *scope) seesLease(l *state.Lease) bool {
-	if s.all {
-		return true
-	}
-
-	// oversees compares names, so first rule out another principal with the caller's name.
-	if l.Name == s.by.Name && !s.store.Holds(s.by, l.Key.ID()) {
-		return false
-	}
-	if l.Parent == s.by.Name && !s.store.Holds(s.by, l.ParentKey) {
-		return false
-	}
-	return oversees(s.by, s.store.WithRules(l.Holder(), state.Present))
-}
-
-// optionalMatch reports whether value passes a request's filter. An empty filter matches everything.
-func optionalMatch(filter, value string) bool {
-	return filter == "" || filter == value
-}
 
 func describeLeases(_ context.Context, c *call, store *state.Store,
 	req *fleet.DescribeLeasesRequest) (*fleet.DescribeLeasesResult, error) {
@@ -103,13 +32,13 @@ func describeLeases(_ context.Context, c *call, store *state.Store,
 	now := c.cfg.Now().UnixNano()
 	var kept []*state.Lease
 	for _, l := range store.Leases() {
-		if !optionalMatch(req.Name, string(l.Name)) || !optionalMatch(req.Parent, string(l.Parent)) {
+		if !paging.MatchesFilter(req.Name, string(l.Name)) || !paging.MatchesFilter(req.Parent, string(l.Parent)) {
 			continue
 		}
 		if !req.Ended && !store.LeaseInUse(l, now) {
 			continue
 		}
-		if c.scope.seesLease(l) {
+		if c.scope.SeesLease(l) {
 			kept = append(kept, l)
 		}
 	}
@@ -130,7 +59,7 @@ func describeLeases(_ context.Context, c *call, store *state.Store,
 // not work, if the caller may read them or their owner.
 func (c *call) stoppedDependents(store *state.Store, req *fleet.DescribeDependentsRequest) []fleet.Dependent {
 	list := &stoppedList{
-		call:  c,
+		scope: c.scope,
 		store: store,
 		req:   req,
 		now:   c.cfg.Now().UnixNano(),
@@ -148,7 +77,7 @@ func (c *call) stoppedDependents(store *state.Store, req *fleet.DescribeDependen
 
 // stoppedList collects the result of stoppedDependents.
 type stoppedList struct {
-	call  *call
+	scope *scope.Scope
 	store *state.Store
 	req   *fleet.DescribeDependentsRequest
 	now   int64
@@ -178,10 +107,10 @@ func (s *stoppedList) add(d fleet.Dependent, visible bool, owner fleet.OperatorN
 		return
 	}
 	if !visible {
-		if _, err := s.call.overseen(s.store, string(owner)); err != nil {
+		if _, err := s.scope.Overseen(string(owner), s.now); err != nil {
 			return
 		}
-		d.Name = hiddenName
+		d.Name = scope.HiddenName
 	}
 	s.found = append(s.found, d)
 }
@@ -193,7 +122,7 @@ func (s *stoppedList) addGrants() {
 		}
 		owner := state.OwnerName(d.Newest())
 		reason := "its owner " + string(owner) + " may not read its secrets"
-		visible := s.call.scope.seesDefinition(d.Type, d.Name)
+		visible := s.scope.SeesDefinition(d.Type, d.Name)
 		s.add(fleet.Dependent{Type: "grant", Name: d.Name, Reason: reason}, visible, owner)
 	}
 }
@@ -210,7 +139,7 @@ func (s *stoppedList) addWindows() {
 
 		owner := state.OwnerName(v)
 		reason := "its owner " + string(owner) + " may not run its tasks"
-		visible := s.call.scope.seesDefinition(d.Type, d.Name)
+		visible := s.scope.SeesDefinition(d.Type, d.Name)
 		s.add(fleet.Dependent{Type: "window", Name: d.Name, Reason: reason}, visible, owner)
 	}
 }
@@ -224,7 +153,7 @@ func (s *stoppedList) addAssociations() {
 
 			owner := state.OwnerName(v)
 			reason := "its owner " + string(owner) + " may not run its document"
-			visible := s.call.scope.seesDefinition(d.Type, d.Name)
+			visible := s.scope.SeesDefinition(d.Type, d.Name)
 			s.add(fleet.Dependent{Type: "association", Name: d.Name, Reason: reason}, visible, owner)
 			break // list it once, even if both versions are stopped
 		}
@@ -243,7 +172,7 @@ func (s *stoppedList) addNotifications() {
 
 		owner := state.OwnerName(v)
 		reason := "its owner " + string(owner) + " may not read the data that the notification requires"
-		visible := s.call.scope.seesNotification(d)
+		visible := s.scope.SeesNotification(d)
 		s.add(fleet.Dependent{Type: "notification", Name: d.Name, Reason: reason}, visible, owner)
 	}
 }
@@ -252,7 +181,7 @@ func (s *stoppedList) addBackupSchedules() {
 	for _, schedule := range s.store.BackupSchedules() {
 		if err := raftfsm.StillMayBackUp(s.store.View, schedule); err != nil {
 			d := fleet.Dependent{Type: "backup schedule", Name: string(schedule.Name), Reason: err.Error()}
-			s.add(d, s.call.scope.seesBackupSchedules(), cmp.Or(schedule.Owner, schedule.Operator))
+			s.add(d, s.scope.SeesBackupSchedules(), cmp.Or(schedule.Owner, schedule.Operator))
 		}
 	}
 }
@@ -260,7 +189,7 @@ func (s *stoppedList) addBackupSchedules() {
 func (s *stoppedList) addLeases() {
 	for _, l := range s.store.Leases() {
 		view := control.LeaseView(s.store.View, l, s.now)
-		if view.Status != fleet.LeaseSuspended || !s.call.scope.seesLease(l) {
+		if view.Status != fleet.LeaseSuspended || !s.scope.SeesLease(l) {
 			continue
 		}
 		if s.wantsOwner(l.Parent) || s.wantsRole(l.Roles) {
@@ -283,14 +212,10 @@ func (s *stoppedList) addProviders() {
 		}
 
 		err := control.ProviderProblem(s.store.View, p, s.now)
-		if err != nil && wanted && s.call.scope.seesDefinition(fleet.ProviderType, name) {
+		if err != nil && wanted && s.scope.SeesDefinition(fleet.ProviderType, name) {
 			s.found = append(s.found, fleet.Dependent{Type: "identity provider", Name: name, Reason: err.Error()})
 		}
 	}
-}
-
-func (s *scope) seesBackupSchedules() bool {
-	return s.all || s.hasAny(ops.ScheduleBackup.Name)
 }
 
 // withLease adds a lease to a list. The logins of one person count once.
@@ -311,7 +236,7 @@ func describeDependents(_ context.Context, c *call, store *state.Store,
 	if req.Stopped {
 		return &fleet.DescribeDependentsResult{Dependents: c.stoppedDependents(store, req)}, nil
 	}
-	o, err := c.overseen(store, req.Name)
+	o, err := c.scope.Overseen(req.Name, c.cfg.Now().UnixNano())
 	if err != nil {
 		return nil, err
 	}
@@ -336,7 +261,7 @@ func describeDependents(_ context.Context, c *call, store *state.Store,
 
 // dependentList collects what depends on one operator.
 type dependentList struct {
-	scope    *scope
+	scope    *scope.Scope
 	store    *state.Store
 	operator *fleet.Operator
 	now      int64
@@ -345,7 +270,7 @@ type dependentList struct {
 
 func (l *dependentList) add(typ, name string, visible bool) {
 	if !visible {
-		name = hiddenName
+		name = scope.HiddenName
 	}
 	l.found = append(l.found, fleet.Dependent{Type: typ, Name: name})
 }
@@ -372,14 +297,14 @@ func (l *dependentList) addDefinitions() {
 	for _, typ := range []string{fleet.GrantType, fleet.WindowType, fleet.NotificationType} {
 		for _, d := range l.store.Definitions(typ, "", "", 0) {
 			if v := d.Newest(); !v.Removed && l.ownsVersion(v) {
-				l.add(state.DefinitionNoun(d.Type), d.Name, l.scope.seesDefinition(d.Type, d.Name))
+				l.add(state.DefinitionNoun(d.Type), d.Name, l.scope.SeesDefinition(d.Type, d.Name))
 			}
 		}
 	}
 
 	for _, d := range l.store.Definitions(fleet.AssociationType, "", "", 0) {
 		if slices.ContainsFunc(versionsInUse(l.store.View, d), l.ownsVersion) {
-			l.add("association", d.Name, l.scope.seesDefinition(d.Type, d.Name))
+			l.add("association", d.Name, l.scope.SeesDefinition(d.Type, d.Name))
 		}
 	}
 }
@@ -394,7 +319,7 @@ var dependentNouns = map[string]string{
 func (l *dependentList) addExecutions() {
 	for _, e := range l.store.OpenExecutions() {
 		if e.Personal() && l.signed(entry.KindSignal, state.SignalObject(e.ID, fleet.SignalStart)) {
-			visible := raftfsm.ReadsExecution(l.store.View, l.scope.by, &e.Execution)
+			visible := raftfsm.ReadsExecution(l.store.View, l.scope.By, &e.Execution)
 			l.add(dependentNouns[e.Type], e.ID, visible)
 		}
 	}
@@ -403,7 +328,7 @@ func (l *dependentList) addExecutions() {
 func (l *dependentList) addRunbooks() {
 	for name, v := range derive.OwnedRunbooks(l.store.View) {
 		if l.ownsVersion(v) {
-			l.add("runbook", name, l.scope.seesDefinition(fleet.RunbookType, name))
+			l.add("runbook", name, l.scope.SeesDefinition(fleet.RunbookType, name))
 		}
 	}
 }
@@ -413,7 +338,7 @@ func (l *dependentList) addBackupSchedules() {
 		// A schedule without an owner depends on the operator who signed it.
 		signed := s.Owner == "" && l.signed(entry.KindScheduleBackup, string(s.Name))
 		if signed || l.isOwner(s.Owner, s.Modified) {
-			l.add("backup schedule", string(s.Name), l.scope.seesBackupSchedules())
+			l.add("backup schedule", string(s.Name), l.scope.SeesBackupSchedules())
 		}
 	}
 }
@@ -431,7 +356,7 @@ func (l *dependentList) addProviders() {
 	for _, name := range slices.Sorted(maps.Keys(providers)) {
 		ldap := providers[name].LDAP
 		if ldap != nil && slices.Contains(ldap.Consoles, string(l.operator.Name)) {
-			l.add("identity provider", name, l.scope.seesDefinition(fleet.ProviderType, name))
+			l.add("identity provider", name, l.scope.SeesDefinition(fleet.ProviderType, name))
 		}
 	}
 }
@@ -440,7 +365,7 @@ func (l *dependentList) addActivations() {
 	for _, a := range l.store.Activations() {
 		usable := a.Used < a.Limit && a.Expires > l.now
 		if usable && l.signed(entry.KindCreateActivation, string(a.ID)) {
-			l.add("activation", string(a.ID), l.scope.seesActivation(a))
+			l.add("activation", string(a.ID), l.scope.SeesActivation(a))
 		}
 	}
 }
@@ -456,8 +381,8 @@ func (c *call) approvedBy(store *state.Store, o *fleet.Operator) (all []fleet.De
 			return other.Name == o.Name || !canApprove
 		})
 
-		d := fleet.Dependent{Type: "approver of " + strings.ToLower(typ), Name: hiddenName}
-		if c.scope.seesDefinition(typ, name) {
+		d := fleet.Dependent{Type: "approver of " + strings.ToLower(typ), Name: scope.HiddenName}
+		if c.scope.SeesDefinition(typ, name) {
 			d.Name = name
 			d.Reason = fmt.Sprintf("other approvers: %d, required: %d", len(others), a.Required)
 		}

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet/node/api/scope"
 	"fleet/node/fleet"
 	"fleet/node/lib/quota"
 	"fleet/node/lib/testcheck"
@@ -77,7 +78,7 @@ func TestDescribeDependents(t *testing.T) {
 		wantNames(t, name, got.Dependents, func(d fleet.Dependent) string { return d.Type + ":" + d.Name }, want)
 	}
 	dependents(w.fixture, "wendy", "grant:/hush-earlier grant:/web/app lease:web-ci window:web-window")
-	dependents(w.lead, "wendy", "grant:"+hiddenName+" grant:/web/app lease:web-ci window:web-window")
+	dependents(w.lead, "wendy", "grant:"+scope.HiddenName+" grant:/web/app lease:web-ci window:web-window")
 	dependents(w.fixture, "lee", "")
 	// Filtering by one operator or role excludes dependents that others own.
 	for _, req := range []fleet.DescribeDependentsRequest{{Stopped: true, Name: "nobody"}, {Stopped: true, Roles: []string{"viewer"}}} {

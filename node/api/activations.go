@@ -23,7 +23,7 @@ func describeActivations(_ context.Context, c *call, store *state.Store,
 	requests := ssmview.Activations{View: store.View}
 	var kept []*fleet.Activation
 	for _, a := range store.Activations() {
-		keep := c.scope.seesActivation(a)
+		keep := c.scope.SeesActivation(a)
 		for _, f := range req.Filters {
 			switch f.FilterKey {
 			case "ActivationIds":

@@ -10,11 +10,11 @@ import (
 	"strings"
 
 	"fleet/node/api/paging"
+	"fleet/node/api/scope"
 	"fleet/node/command/derive"
 	"fleet/node/feature/facts"
 	"fleet/node/fleet"
 	"fleet/node/spec/association"
-	"fleet/node/spec/definition"
 	"fleet/node/spec/policy"
 	"fleet/raftfsm/state"
 )
@@ -27,11 +27,6 @@ const (
 	maxRuns       = 50
 	maxRunChanges = 200
 )
-
-// associations returns the visible associations by name: all, or the one that is named.
-func (s *scope) associations(name string) ([]*fleet.Definition, error) {
-	return s.definitions(fleet.AssociationType, name)
-}
 
 // versionsInUse returns the newest version of an association and, if different, the active
 // one. Each has its own owner.
@@ -46,20 +41,9 @@ func versionsInUse(v state.View, d *fleet.Definition) []*fleet.DefinitionVersion
 	return versions
 }
 
-// enrolledHost returns a visible host by its ID.
-func (s *scope) enrolledHost(id fleet.NodeID) (*fleet.Node, error) {
-	if !s.sees(id) {
-		return nil, s.noHost(string(id))
-	}
-	if n := s.store.Node(id); n != nil {
-		return n, nil
-	}
-	return nil, fleet.Errorf(fleet.NotFound, "host %.40q not found", id)
-}
-
 func describeAssociations(ctx context.Context, c *call, _ *state.Store,
 	req *fleet.DescribeAssociationsRequest) (*fleet.DescribeAssociationsResult, error) {
-	all, err := c.scope.associations(req.Name)
+	all, err := c.scope.Definitions(fleet.AssociationType, req.Name)
 	if err != nil {
 		return nil, err
 	}
@@ -70,7 +54,7 @@ func describeAssociations(ctx context.Context, c *call, _ *state.Store,
 		return result, err
 	}
 
-	e, err := c.evidence(ctx, c.scope.nodes())
+	e, err := c.evidence(ctx, c.scope.Nodes())
 	if err != nil {
 		return nil, err
 	}
@@ -87,7 +71,7 @@ func describeAssociations(ctx context.Context, c *call, _ *state.Store,
 
 // view describes an association, without its hosts.
 func (e *evidence) view(d *fleet.Definition) fleet.AssociationView {
-	v := e.scope.store.View
+	v := e.scope.Store.View
 	version := d.Newest()
 	view := fleet.AssociationView{
 		Name:     d.Name,
@@ -99,7 +83,7 @@ func (e *evidence) view(d *fleet.Definition) fleet.AssociationView {
 	}
 	if a, err := association.Parse(v.DefinedContent(version.Content)); err == nil {
 		view.Description = a.Description
-		view.Document = documentOf(a)
+		view.Document = scope.AssociationDocument(a)
 		view.Severity = association.Severity(a)
 		view.Schedule = a.Schedule
 		view.ScheduleTimezone = a.ScheduleTimezone
@@ -109,7 +93,7 @@ func (e *evidence) view(d *fleet.Definition) fleet.AssociationView {
 	rollouts := v.Rollouts(d.Name)
 	if rollout := cmp.Or(rollouts.Open, rollouts.Last); rollout != nil {
 		if rollout.Open() || v.SourceOf(&rollout.Execution) != nil {
-			view.Rollout = new(e.scope.executionView(rollout))
+			view.Rollout = new(executionView(e.scope, rollout))
 		}
 	}
 
@@ -128,7 +112,7 @@ func (e *evidence) view(d *fleet.Definition) fleet.AssociationView {
 // newestProblem returns why the newest version of an association cannot run or, if it is pending,
 // why its rollout cannot start.
 func (e *evidence) newestProblem(d *fleet.Definition, pending bool) error {
-	v := e.scope.store.View
+	v := e.scope.Store.View
 	stamp := e.cfg.FleetTime().UnixNano()
 	if err := derive.AssociationProblem(v, d.Newest(), stamp); err != nil {
 		return err
@@ -149,20 +133,9 @@ func (e *evidence) newestProblem(d *fleet.Definition, pending bool) error {
 	})
 }
 
-// documentOf returns an association's document reference.
-func documentOf(a *fleet.Association) string {
-	switch {
-	case a.Script != "":
-		return "Fleet-RunShellScript"
-	case a.Patch != "":
-		return definition.PatchDocument
-	}
-	return a.Document
-}
-
 func describeAssociationHosts(ctx context.Context, c *call, _ *state.Store,
 	req *fleet.DescribeAssociationHostsRequest) (*fleet.DescribeAssociationHostsResult, error) {
-	all, err := c.scope.associations(req.Name)
+	all, err := c.scope.Definitions(fleet.AssociationType, req.Name)
 	if err != nil {
 		return nil, err
 	}
@@ -171,9 +144,9 @@ func describeAssociationHosts(ctx context.Context, c *call, _ *state.Store,
 		return nil, err
 	}
 
-	nodes := c.scope.nodes()
+	nodes := c.scope.Nodes()
 	if req.InstanceId != "" {
-		n, err := c.scope.enrolledHost(req.InstanceId)
+		n, err := c.scope.EnrolledHost(req.InstanceId)
 		if err != nil {
 			return nil, err
 		}
@@ -225,7 +198,7 @@ func describeAssociationRuns(ctx context.Context, c *call, _ *state.Store,
 	if req.Name == "" || req.InstanceId == "" {
 		return nil, fleet.Errorf(fleet.Invalid, "Name and InstanceId are required")
 	}
-	found, err := c.scope.associations(req.Name)
+	found, err := c.scope.Definitions(fleet.AssociationType, req.Name)
 	if err != nil {
 		return nil, err
 	}
@@ -234,12 +207,12 @@ func describeAssociationRuns(ctx context.Context, c *call, _ *state.Store,
 			WithHint("list associations with: fleet state ls")
 	}
 
-	n, err := c.scope.enrolledHost(req.InstanceId)
+	n, err := c.scope.EnrolledHost(req.InstanceId)
 	if err != nil {
 		return nil, err
 	}
-	if !c.scope.readsRuns(req.Name, found[0].Newest().N, n.ID) {
-		return nil, c.scope.outside(fmt.Sprintf("the output of association %q on host %q", req.Name, n.Name), policy.ReadCommands)
+	if !c.scope.ReadsRuns(req.Name, found[0].Newest().N, n.ID) {
+		return nil, c.scope.Outside(fmt.Sprintf("the output of association %q on host %q", req.Name, n.Name), policy.ReadCommands)
 	}
 
 	liveness, err := c.fetchClusterView(ctx)
@@ -260,8 +233,8 @@ func describeAssociationRuns(ctx context.Context, c *call, _ *state.Store,
 	result := &fleet.DescribeAssociationRunsResult{Runs: []fleet.AssociationRun{}, Next: fleet.InstantOf(max(resp.Next, 0))}
 	for _, run := range resp.Runs[:min(len(resp.Runs), maxRuns)] {
 		sanitizeRun(&run)
-		if !c.scope.readsRuns(req.Name, run.Version, n.ID) {
-			run.Reason = hiddenName
+		if !c.scope.ReadsRuns(req.Name, run.Version, n.ID) {
+			run.Reason = scope.HiddenName
 			run.Changes = nil
 			run.Output = ""
 		}
@@ -279,24 +252,4 @@ func sanitizeRun(run *fleet.AssociationRun) {
 	for i, change := range run.Changes {
 		run.Changes[i] = facts.HostText(change)
 	}
-}
-
-// readsRuns reports whether the caller may read what a version of an association printed on a
-// host. Each version can have another document and account.
-func (s *scope) readsRuns(name string, version uint32, id fleet.NodeID) bool {
-	if s.all {
-		return true
-	}
-
-	v, err := s.store.FindVersion(fleet.AssociationType, name, fmt.Sprint(version))
-	if err != nil {
-		return false
-	}
-	a, err := association.Parse(s.store.DefinedContent(v.Content))
-	if err != nil {
-		return false
-	}
-	document, _ := fleet.CutSelector(documentOf(a))
-	readableOn := s.commandTest(commandKind{document, policy.Account(a.RunAs)})
-	return readableOn(id)
 }

@@ -126,7 +126,7 @@ func (e *evidence) assess(ctx context.Context, d *fleet.Definition, each func(*f
 
 // leftOut returns a function that says why an association leaves out a host that it matches, or returns "".
 func (e *evidence) leftOut(d *fleet.Definition) func(*fleet.Node) string {
-	v := e.scope.store.View
+	v := e.scope.Store.View
 	version := d.Newest()
 	if active := e.active[d.Name]; active != nil {
 		version = cmp.Or(d.Version(active.Version), version)
@@ -147,11 +147,11 @@ func (e *evidence) leftOut(d *fleet.Definition) func(*fleet.Node) string {
 
 // assessAll calls each for every association and host that the caller may read.
 func (c *call) assessAll(ctx context.Context, each func(*facts.AssociationState)) error {
-	all, err := c.scope.associations("")
+	all, err := c.scope.Definitions(fleet.AssociationType, "")
 	if err != nil || len(all) == 0 {
 		return err
 	}
-	e, err := c.evidence(ctx, c.scope.nodes())
+	e, err := c.evidence(ctx, c.scope.Nodes())
 	if err != nil {
 		return err
 	}
@@ -167,7 +167,7 @@ func (c *call) assessAll(ctx context.Context, each func(*facts.AssociationState)
 // expect returns an association's host filter and severity and, as obstacle, any reason why no
 // host can have a result. obstacle is always set if no version is active.
 func (e *evidence) expect(d *fleet.Definition) (keeps func(*fleet.Node) bool, severity, obstacle string) {
-	v := e.scope.store.View
+	v := e.scope.Store.View
 	version := d.Newest()
 	if v.Paused(d.Type, d.Name) {
 		obstacle = "the association is paused"

@@ -11,7 +11,6 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/api/respond"
 	"fleet/node/fleet"
-	"fleet/node/spec/policy"
 	"fleet/raftfsm/state"
 )
 
@@ -21,15 +20,6 @@ const noteWait = 2 * time.Second
 // auditWrite is how long a client may leave the stream unread, for example in a pager.
 const auditWrite = 10 * time.Minute
 
-// requireAudit accepts only a caller who may read everything, because lines name any host,
-// command and definition.
-func (s *scope) requireAudit() error {
-	if s.all {
-		return nil
-	}
-	return policy.Denied("operator %q may not read the audit trail: that requires Read without limits", s.by.Name)
-}
-
 // auditStream adapts a handler that sends lines and returns a summary (see client.AuditEnd).
 func auditStream[Req, Result any](
 	handle func(ctx context.Context, c *call, store *state.Store, req *Req, send func([]byte) error) (*Result, error),
@@ -38,7 +28,7 @@ func auditStream[Req, Result any](
 		if err := c.readAuditScope(ctx); err != nil {
 			return err
 		}
-		store := c.scope.store // read it before the heartbeat starts to replace c.scope
+		store := c.scope.Store // read it before the heartbeat starts to replace c.scope
 
 		c.w.Header().Set("Content-Type", "application/x-ndjson")
 		out := &auditWriter{call: c}
@@ -88,7 +78,7 @@ func auditStream[Req, Result any](
 
 // readAuditScope reads a state that includes what this voter has just observed.
 func (c *call) readAuditScope(ctx context.Context) error {
-	if err := c.scope.requireAudit(); err != nil {
+	if err := c.scope.RequireAudit(); err != nil {
 		return err
 	}
 
@@ -104,11 +94,11 @@ func (c *call) readAuditScope(ctx context.Context) error {
 		return err
 	}
 	// The caller's permissions may differ in the newer state.
-	if err := c.scope.requireAudit(); err != nil {
+	if err := c.scope.RequireAudit(); err != nil {
 		return err
 	}
 
-	if c.cfg.Trail == nil || c.scope.store.Audit().Seq == 0 {
+	if c.cfg.Trail == nil || c.scope.Store.Audit().Seq == 0 {
 		return fleet.Errorf(fleet.Conflict, "the audit trail has not started: not all voters support it yet").
 			WithHint("upgrade them: fleet upgrade --help")
 	}
@@ -158,7 +148,7 @@ func (w *auditWriter) beat(ctx context.Context) error {
 		if err := w.authorize(ctx); err != nil {
 			return err
 		}
-		if err := w.scope.requireAudit(); err != nil {
+		if err := w.scope.RequireAudit(); err != nil {
 			return err
 		}
 

@@ -10,7 +10,7 @@ import (
 // getCallerIdentity returns the caller's authenticated identity.
 func getCallerIdentity(_ context.Context, c *call, store *state.Store,
 	_ *fleet.GetCallerIdentityRequest) (*fleet.GetCallerIdentityResult, error) {
-	o := c.scope.by
+	o := c.scope.By
 	who := &fleet.GetCallerIdentityResult{
 		FleetId:      store.Fleet().ID,
 		FleetName:    store.Fleet().Name,

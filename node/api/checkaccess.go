@@ -19,7 +19,7 @@ import (
 // stands for a person with all of their logins and leases; without one, only the caller's key counts.
 func checkAccess(ctx context.Context, c *call, store *state.Store, req *fleet.CheckAccessRequest) (*fleet.CheckAccessResult, error) {
 	// A person who signs in through an identity provider is not found while they have no login.
-	o, err := c.overseen(store, req.Operator)
+	o, err := c.principalToCheck(req.Operator)
 	absent := fleet.KindOf(err) == fleet.NotFound && store.EndsInProvider(req.Operator)
 	if err != nil && !absent {
 		return nil, err
@@ -54,6 +54,16 @@ func checkAccess(ctx context.Context, c *call, store *state.Store, req *fleet.Ch
 		return through, nil
 	}
 	return result, nil
+}
+
+// principalToCheck returns the operator or lease that a request asks about.
+func (c *call) principalToCheck(name string) (*fleet.Operator, error) {
+	o, err := c.scope.Overseen(name, c.cfg.Now().UnixNano())
+	if err != nil && !c.scope.All && name == "me" {
+		// Clients then retry for the caller, so do not record a denial.
+		return nil, fleet.Errorf(fleet.NotFound, "operator %q not found", name)
+	}
+	return o, err
 }
 
 // checkable reports whether CheckAccess accepts an operation name.
@@ -146,8 +156,8 @@ func documentDigest(store *state.Store, reference string) (name, digest string) 
 // that is hidden and one that does not exist both appear as a host without labels.
 func (c *call) hostToCheck(ctx context.Context, name, operation string) (*policy.Host, error) {
 	s := c.scope
-	nodes, err := namedNodes(s.enrolled(), []string{name})
-	if err != nil && s.readable == nil {
+	nodes, err := s.Enrolled().Lookup([]string{name})
+	if err != nil && s.SeesAllHosts() {
 		return nil, err
 	}
 
@@ -155,7 +165,7 @@ func (c *call) hostToCheck(ctx context.Context, name, operation string) (*policy
 	case 0:
 		return &policy.Host{Name: name}, nil
 	case 1:
-		host := s.store.Host(nodes[0].ID)
+		host := s.Store.Host(nodes[0].ID)
 		if operation != policy.SendCommand && operation != policy.StartSession {
 			return host, nil
 		}

@@ -11,6 +11,7 @@ import (
 	"sync"
 
 	"fleet/node/api/paging"
+	"fleet/node/api/scope"
 	"fleet/node/command/runcmd"
 	"fleet/node/command/ssmview"
 	"fleet/node/fleet"
@@ -55,7 +56,7 @@ func listCommands(ctx context.Context, c *call, store *state.Store, req *ssm.Lis
 	}
 	var node fleet.NodeID
 	if req.InstanceId != "" {
-		if node, err = c.scope.parseInstance(req.InstanceId); err != nil {
+		if node, err = c.scope.ParseInstance(req.InstanceId); err != nil {
 			return nil, err
 		}
 	}
@@ -66,11 +67,11 @@ func listCommands(ctx context.Context, c *call, store *state.Store, req *ssm.Lis
 	}
 	commands := commandsAfter(store, fleet.CommandID(after))
 	if req.CommandId != "" {
-		p, err := c.scope.findCommand(req.CommandId)
+		p, err := c.scope.FindCommand(req.CommandId)
 		if err != nil {
 			return nil, err
 		}
-		commands = slices.Values([]*fleet.Command{p.cmd})
+		commands = slices.Values([]*fleet.Command{p.Command})
 	}
 
 	// c.reduced may have to read an archive, so apply the filters that need no counts first.
@@ -89,11 +90,11 @@ func listCommands(ctx context.Context, c *call, store *state.Store, req *ssm.Lis
 		if !matches(stored, "") {
 			continue
 		}
-		p := c.scope.portionOf(stored)
+		p := c.scope.PortionOf(stored)
 		if p == nil {
 			continue
 		}
-		if node != "" && !p.has(node) {
+		if node != "" && !p.Has(node) {
 			continue
 		}
 
@@ -133,8 +134,8 @@ func listCommands(ctx context.Context, c *call, store *state.Store, req *ssm.Lis
 
 // showsCancellation reports whether the caller may learn who canceled a command. A caller who sees
 // only some targets may if one of those was canceled. reduced has the counts of those targets.
-func showsCancellation(p *portion, reduced *fleet.Command) bool {
-	if !p.hidesTargets() {
+func showsCancellation(p *scope.Portion, reduced *fleet.Command) bool {
+	if !p.HidesTargets() {
 		return true
 	}
 	return reduced.Count(fleet.Cancelled, fleet.CancelPending, fleet.CancelInProgress) > 0
@@ -155,37 +156,6 @@ func cancelledBy(store *state.Store, id fleet.CommandID) []string {
 		}
 	}
 	return all
-}
-
-// findCommand parses an ID and finds its command. A hidden command is not found.
-func (s *scope) findCommand(text string) (*portion, error) {
-	id, err := fleet.ParseCommandID(text)
-	if err != nil {
-		return nil, fleet.CodeErrorf(fleet.Invalid, ssm.InvalidCommandId, "%v", err)
-	}
-	p := s.portionOf(s.store.Command(id))
-	if p == nil {
-		return nil, fleet.CodeErrorf(fleet.NotFound, ssm.InvalidCommandId, "command %s not found", id).
-			WithHint("list them with: fleet command ls")
-	}
-	return p, nil
-}
-
-// parseInstance parses the ID of a current or removed node. Command results remain readable
-// after a host is removed.
-func (s *scope) parseInstance(text string) (fleet.NodeID, error) {
-	id, err := fleet.ParseNodeID(text)
-	if err != nil {
-		return "", fleet.CodeErrorf(fleet.Invalid, ssm.InvalidInstanceId, "%v", err)
-	}
-	if !s.sees(id) {
-		return "", s.noHost(text)
-	}
-	if s.store.Node(id) == nil && s.store.Removal(id) == nil {
-		return "", fleet.CodeErrorf(fleet.NotFound, ssm.InvalidInstanceId, "host %s not found", id).
-			WithHint("list them with: fleet node ls")
-	}
-	return id, nil
 }
 
 // position is a pagination cursor for invocations: the last command and target returned.
@@ -241,7 +211,7 @@ func listCommandInvocations(ctx context.Context, c *call, store *state.Store,
 	if err != nil {
 		return nil, err
 	}
-	byNode := !c.scope.all
+	byNode := !c.scope.All
 	from, err := parsePosition(req.NextToken, byNode)
 	if err != nil {
 		return nil, err
@@ -343,18 +313,18 @@ func (c *call) invocations(ctx context.Context, store *state.Store, command, ins
 	var node fleet.NodeID
 	var err error
 	if instance != "" {
-		if node, err = c.scope.parseInstance(instance); err != nil {
+		if node, err = c.scope.ParseInstance(instance); err != nil {
 			return nil, err
 		}
 	}
 
 	commands := commandsFrom(store, from)
 	if command != "" {
-		p, err := c.scope.findCommand(command)
+		p, err := c.scope.FindCommand(command)
 		if err != nil {
 			return nil, err
 		}
-		commands = slices.Values([]*fleet.Command{p.cmd})
+		commands = slices.Values([]*fleet.Command{p.Command})
 	}
 
 	return func(yield func(row) bool) {
@@ -362,7 +332,7 @@ func (c *call) invocations(ctx context.Context, store *state.Store, command, ins
 			if !mayMatch(cmd) {
 				continue
 			}
-			p := c.scope.portionOf(cmd)
+			p := c.scope.PortionOf(cmd)
 			if p == nil {
 				continue
 			}
@@ -380,7 +350,7 @@ func (c *call) invocations(ctx context.Context, store *state.Store, command, ins
 			}
 
 			for i := first; i < end; i++ {
-				if p.hidesTargets() && !p.has(cmd.Targets[i]) {
+				if p.HidesTargets() && !p.Has(cmd.Targets[i]) {
 					continue
 				}
 				inv, archiveErr := c.invocation(ctx, store, cmd, i)
@@ -404,7 +374,7 @@ func (c *call) invocationView(store *state.Store, r row) ssm.CommandInvocation {
 	}
 
 	// Only the leader's record explains a host that was held back.
-	if reason := c.scope.reason(store, r); reason != r.inv.Reason {
+	if reason := statusReason(c.scope, store, r); reason != r.inv.Reason {
 		v.TraceOutput = reason
 	}
 	return v
@@ -525,15 +495,55 @@ func (c *call) findInvocation(ctx context.Context, store *state.Store, command, 
 		return row{}, fleet.CodeErrorf(fleet.Invalid, ssm.InvalidInstanceId, "%v", err)
 	}
 
-	if p := c.scope.portionOf(store.Command(id)); p != nil && p.has(node) {
-		i, _ := state.TargetIndex(p.cmd, node)
-		inv, err := c.invocation(ctx, store, p.cmd, i)
+	if p := c.scope.PortionOf(store.Command(id)); p != nil && p.Has(node) {
+		i, _ := state.TargetIndex(p.Command, node)
+		inv, err := c.invocation(ctx, store, p.Command, i)
 		if err != nil {
 			return row{}, err
 		}
 		if inv != nil {
-			return row{cmd: p.cmd, inv: inv}, nil
+			return row{cmd: p.Command, inv: inv}, nil
 		}
 	}
 	return row{}, fleet.CodeErrorf(fleet.NotFound, ssm.InvocationDoesNotExist, "command %s was not sent to %s", id, node)
+}
+
+// rows returns the invocations of the visible targets.
+func (c *call) rows(ctx context.Context, store *state.Store, p *scope.Portion) ([]fleet.Invocation, error) {
+	if p.Command.History == nil {
+		return p.VisibleRows(store.Invocations(p.Command.ID)), nil
+	}
+	archived, err := c.cfg.Control.History(ctx, p.Command)
+	if err != nil {
+		return nil, err
+	}
+	return p.VisibleRows(archived), nil
+}
+
+// reduced returns the command as the caller sees it. If its archived invocations cannot
+// be read, it returns the command without counts, and the error.
+func (c *call) reduced(ctx context.Context, p *scope.Portion) (_ *fleet.Command, err error) {
+	if p.Whole {
+		return p.Command, nil
+	}
+	var rows []fleet.Invocation
+	if p.HidesTargets() {
+		rows, err = c.rows(ctx, c.scope.Store, p)
+	}
+	return c.scope.Reduced(p, rows), err
+}
+
+// openCommands counts the commands that have not ended on a visible target.
+func (c *call) openCommands(ctx context.Context) (n int) {
+	for _, cmd := range c.scope.Store.OpenCommands() {
+		p := c.scope.PortionOf(cmd)
+		if p == nil {
+			continue
+		}
+		shown, _ := c.reduced(ctx, p) // only ended commands are archived, so it cannot fail
+		if shown.Open() {
+			n++
+		}
+	}
+	return n
 }

@@ -4,11 +4,11 @@ import (
 	"context"
 	"sync"
 
+	"fleet/node/api/scope"
 	"fleet/node/command/derive"
 	"fleet/node/feature/coverage"
 	"fleet/node/fleet"
 	"fleet/node/peer/presence"
-	"fleet/node/trust/ops"
 	"fleet/raftfsm/state"
 )
 
@@ -18,35 +18,6 @@ func (s *Server) surveyInput(ctx context.Context) (in derive.Input, err error) {
 	in.Stamp = s.cfg.FleetTime().UnixNano()
 	in.Eligible, err = s.cfg.Control.Eligible(ctx)
 	return in, err
-}
-
-// seesWork reports whether the caller may read a piece of standing work.
-func (c *call) seesWork(w *coverage.Work) bool {
-	s := c.scope
-	switch {
-	case s.all:
-		return true
-	case w.Lease != nil:
-		return s.seesLease(w.Lease)
-	case w.Type.Name == coverage.BackupSchedule:
-		return s.hasAny(ops.ScheduleBackup.Name)
-	case w.Type.Name == coverage.Operator:
-		_, err := c.overseen(s.store, w.Name)
-		return err == nil
-	case w.Type.Name == coverage.Activation:
-		a := s.store.Activation(fleet.ActivationID(w.Name))
-		return a != nil && s.hasAny(ops.CreateActivation.Name) && s.seesActivation(a)
-	}
-
-	// All other work is a definition.
-	v := s.store.Newest(w.Type.Name, w.Name)
-	if v == nil {
-		return true // the caller has just proposed it
-	}
-	if s.seesDefinition(w.Type.Name, w.Name) {
-		return true
-	}
-	return w.Owner == s.by.Name && s.store.Owner(w.Owner, v.Stamp) != nil
 }
 
 func describeCoverage(ctx context.Context, c *call, store *state.Store,
@@ -74,12 +45,12 @@ func describeCoverage(ctx context.Context, c *call, store *state.Store,
 		if err := ctx.Err(); err != nil {
 			return nil, err
 		}
-		if w.Type.Name == coverage.Login || !c.seesWork(w) {
+		if w.Type.Name == coverage.Login || !c.scope.SeesWork(w, in.Time) {
 			continue
 		}
 
 		needsAssociations := w.Type.Name == fleet.AssociationType || w.Type.Name == fleet.RecordingPolicyType
-		view := survey.View(w, c.scope.sees, func(id fleet.NodeID) string {
+		view := survey.View(w, c.scope.Sees, func(id fleet.NodeID) string {
 			if needsAssociations && agentTooOld(id) {
 				return "the agent needs an upgrade"
 			}
@@ -122,12 +93,12 @@ func previewChanges(ctx context.Context, c *call, _ *state.Store,
 
 	result := &fleet.PreviewChangesResult{Consequences: []fleet.Consequence{}}
 	listed := map[fleet.Consequence]bool{} // hidden work of one type yields identical consequences
-	err = coverage.Compare(ctx, current, proposed, c.scope.sees, func(w *coverage.Work, one fleet.Consequence) {
-		if !c.seesWork(w) {
+	err = coverage.Compare(ctx, current, proposed, c.scope.Sees, func(w *coverage.Work, one fleet.Consequence) {
+		if !c.scope.SeesWork(w, in.Time) {
 			if one.Effect == fleet.EffectWarns {
 				return
 			}
-			one.Name = hiddenName
+			one.Name = scope.HiddenName
 			one.Message = "this change stops or narrows " + w.Plural() + " outside your roles"
 			one.Remedy = "tell an administrator"
 		}

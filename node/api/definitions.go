@@ -42,7 +42,7 @@ func (c *call) namedDefinitions(store *state.Store,
 	result := &fleet.DescribeDefinitionsResult{Definitions: []fleet.DefinitionView{}}
 	for _, asked := range req.Names {
 		name, selector := fleet.CutSelector(asked)
-		d, err := c.scope.definition(req.Type, name)
+		d, err := c.scope.Definition(req.Type, name)
 		switch {
 		case err != nil:
 			return nil, err
@@ -55,7 +55,7 @@ func (c *call) namedDefinitions(store *state.Store,
 			if v == nil && selector == fleet.SelectNewest {
 				v = d.Newest() // writers need to see that it was removed
 			}
-			if v == nil || !c.scope.seesVersion(d, v) {
+			if v == nil || !c.scope.SeesVersion(d, v) {
 				result.Missing = append(result.Missing, asked)
 				continue
 			}
@@ -70,7 +70,7 @@ func (c *call) visibleVersions(store *state.Store, d *fleet.Definition, content 
 	var views []fleet.DefinitionView
 	for i := range d.Versions {
 		v := &d.Versions[i]
-		if !c.scope.seesVersion(d, v) {
+		if !c.scope.SeesVersion(d, v) {
 			continue
 		}
 
@@ -90,7 +90,7 @@ func (c *call) definitionPage(store *state.Store, req *fleet.DescribeDefinitions
 	if err != nil {
 		return nil, err
 	}
-	if err := c.scope.checkPath(req.Type, req.Path); err != nil {
+	if err := c.scope.CheckPath(req.Type, req.Path); err != nil {
 		return nil, err
 	}
 
@@ -102,7 +102,7 @@ func (c *call) definitionPage(store *state.Store, req *fleet.DescribeDefinitions
 	bytes := 0
 	for _, d := range store.Definitions(req.Type, req.Path, after, 0) {
 		v := d.Select("")
-		if v == nil || !c.scope.seesDefinition(d.Type, d.Name) || c.cannotList(store, d, v) {
+		if v == nil || !c.scope.SeesDefinition(d.Type, d.Name) || c.cannotList(store, d, v) {
 			continue
 		}
 

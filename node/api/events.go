@@ -60,13 +60,13 @@ func listEvents(ctx context.Context, c *call, req *fleet.ListEventsRequest) (err
 	if err := s.refresh(ctx, c.stale); err != nil {
 		return err
 	}
-	if c.cfg.Trail == nil || c.scope.store.Features() < entry.AuditLevel {
+	if c.cfg.Trail == nil || c.scope.Store.Features() < entry.AuditLevel {
 		return fleet.Errorf(fleet.Conflict, "not all voters support events yet").WithHint("upgrade them: fleet upgrade --help")
 	}
 
 	c.w.Header().Set("Content-Type", "application/x-ndjson")
 	s.beat = time.Now()
-	s.epoch = s.scope.store.Trust().Epoch
+	s.epoch = s.scope.Store.Trust().Epoch
 	if req.Follow {
 		err = s.follow(ctx, req)
 	} else {
@@ -126,7 +126,7 @@ func (s *eventStream) oldest(since fleet.Instant) uint64 {
 
 // list sends past events, newest first.
 func (s *eventStream) list(ctx context.Context, req *fleet.ListEventsRequest) error {
-	if head := s.scope.store.Audit().Seq; s.next == 0 || s.next > head {
+	if head := s.scope.Store.Audit().Seq; s.next == 0 || s.next > head {
 		s.next = head
 	}
 	if req.Until != 0 {
@@ -160,7 +160,7 @@ func (s *eventStream) segment() uint64 {
 // lines only if a line that this voter has proves that they are too late.
 func (s *eventStream) skipLaterLines(ctx context.Context, until fleet.Instant) error {
 	found := errors.New("found") // stops the read
-	err := s.cfg.Trail.ReadConfirmed(ctx, s.oldest(until), s.next, s.scope.store.Audit(), func(seq uint64, line []byte) error {
+	err := s.cfg.Trail.ReadConfirmed(ctx, s.oldest(until), s.next, s.scope.Store.Audit(), func(seq uint64, line []byte) error {
 		if auditformat.TimeOf(line) < s.until {
 			return nil
 		}
@@ -175,7 +175,7 @@ func (s *eventStream) skipLaterLines(ctx context.Context, until fleet.Instant) e
 
 // follow sends events as they are committed, until ctx is done.
 func (s *eventStream) follow(ctx context.Context, req *fleet.ListEventsRequest) error {
-	newest := s.scope.store.Audit().Seq
+	newest := s.scope.Store.Audit().Seq
 	pastEnd := !s.stale && s.next > newest // a restore can shorten the trail
 	switch {
 	case s.next == 0 && req.Since != 0:
@@ -188,7 +188,7 @@ func (s *eventStream) follow(ctx context.Context, req *fleet.ListEventsRequest) 
 	}
 
 	for {
-		store := s.scope.store
+		store := s.scope.Store
 		if head := store.Audit().Seq; s.next <= head {
 			segmentEnd := audit.FirstLine(s.segment()+1) - 1
 			if err := s.scan(ctx, s.next, min(head, segmentEnd), false); err != nil {
@@ -213,7 +213,7 @@ func (s *eventStream) follow(ctx context.Context, req *fleet.ListEventsRequest) 
 func (s *eventStream) scan(ctx context.Context, first, last uint64, backward bool) error {
 	// Lines that this voter does not have stay nil.
 	lines := make([][]byte, last+1-first)
-	err := s.cfg.Trail.ReadConfirmed(ctx, first, last, s.scope.store.Audit(), func(seq uint64, line []byte) error {
+	err := s.cfg.Trail.ReadConfirmed(ctx, first, last, s.scope.Store.Audit(), func(seq uint64, line []byte) error {
 		lines[seq-first] = line
 		return nil
 	})
@@ -280,7 +280,7 @@ func (s *eventStream) matching(line []byte) (matching []fleet.Event, _ error) {
 		return nil, nil
 	}
 
-	all, err := s.scope.events(line)
+	all, err := s.scope.Events(line)
 	wantsHost := func(h fleet.AuditHost) bool { return s.hosts[h.ID] }
 	for i := range all {
 		e := &all[i]

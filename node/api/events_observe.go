@@ -6,6 +6,7 @@ import (
 	"strings"
 	"time"
 
+	"fleet/node/api/scope"
 	"fleet/node/feature/events"
 	"fleet/node/fleet"
 	"fleet/node/spec/warning"
@@ -21,7 +22,7 @@ func sharedWarning(w fleet.Warning) bool {
 // Warnings are listed per host, so that an existing warning on one host does not mask the same
 // warning on another.
 func (s *Server) Observe(ctx context.Context, store *state.Store) (events.Observation, error) {
-	c := &call{Server: s, scope: &scope{store: store, all: true}}
+	c := &call{Server: s, scope: scope.Unlimited(store)}
 	view, err := c.fetchClusterView(ctx)
 	if err != nil {
 		return events.Observation{}, err

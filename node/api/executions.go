@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"fleet/node/api/paging"
+	"fleet/node/api/scope"
 	"fleet/node/command/derive"
 	"fleet/node/fleet"
 	"fleet/raftfsm"
@@ -37,7 +38,7 @@ func describeExecutions(ctx context.Context, c *call, store *state.Store,
 		found = store.Executions()
 	}
 	found = slices.DeleteFunc(found, func(e *state.Execution) bool {
-		return !executionMatches(store.View, e, req) || !c.scope.seesExecution(e)
+		return !executionMatches(store.View, e, req) || !c.scope.SeesExecution(e)
 	})
 	if req.ExecutionId != "" && len(found) == 0 {
 		return nil, state.ExecutionNotFound(req.ExecutionId)
@@ -61,11 +62,11 @@ func describeExecutions(ctx context.Context, c *call, store *state.Store,
 	result := &fleet.DescribeExecutionsResult{Executions: []fleet.ExecutionView{}, NextToken: next}
 	detailed := req.ExecutionId != "" && len(found) == 1
 	for _, e := range page {
-		view := c.scope.executionView(e)
+		view := executionView(c.scope, e)
 		c.addOffline(ctx, &view, e)
-		view.Approval = c.scope.approvalView(e, in, detailed)
-		if detailed && view.Run != nil && raftfsm.ReadsValues(store.View, c.scope.by, &e.Execution) {
-			c.scope.addValues(&view, e)
+		view.Approval = approvalView(c.scope, e, in, detailed)
+		if detailed && view.Run != nil && raftfsm.ReadsValues(store.View, c.scope.By, &e.Execution) {
+			addValues(c.scope, &view, e)
 		}
 		result.Executions = append(result.Executions, view)
 	}
@@ -77,7 +78,7 @@ func executionMatches(v state.View, e *state.Execution, req *fleet.DescribeExecu
 	switch {
 	case !strings.HasPrefix(e.ID, req.ExecutionId):
 		return false
-	case !optionalMatch(req.Type, e.Type), !optionalMatch(req.Name, e.Name), !optionalMatch(req.Parent, e.Parent()):
+	case !paging.MatchesFilter(req.Type, e.Type), !paging.MatchesFilter(req.Name, e.Name), !paging.MatchesFilter(req.Parent, e.Parent()):
 		return false
 	case req.TopLevel && e.Parent() != "":
 		return false
@@ -87,22 +88,10 @@ func executionMatches(v state.View, e *state.Execution, req *fleet.DescribeExecu
 	return true
 }
 
-// visibleNames returns the sorted names of those hosts that the caller may read.
-func (s *scope) visibleNames(ids []fleet.NodeID) []string {
-	var names []string
-	for _, id := range ids {
-		if s.sees(id) {
-			names = append(names, cmp.Or(s.row(id).Name, string(id)))
-		}
-	}
-	slices.Sort(names)
-	return names
-}
-
-func (s *scope) executionView(e *state.Execution) fleet.ExecutionView {
+func executionView(sc *scope.Scope, e *state.Execution) fleet.ExecutionView {
 	hosts := e.Hosts
 	if e.Open() {
-		hosts = derive.Progress(s.store.View, e.Steps...)
+		hosts = derive.Progress(sc.Store.View, e.Steps...)
 	}
 
 	view := fleet.ExecutionView{
@@ -112,7 +101,7 @@ func (s *scope) executionView(e *state.Execution) fleet.ExecutionView {
 		Version:     e.Version,
 		Owner:       e.Owner,
 		StartedBy:   e.StartedBy,
-		StoppedBy:   s.store.StoppedBy(e.ID),
+		StoppedBy:   sc.Store.StoppedBy(e.ID),
 		Due:         fleet.InstantOf(e.Due),
 		StartBy:     fleet.InstantOf(e.StartBy),
 		Started:     fleet.InstantOf(e.Started),
@@ -120,45 +109,45 @@ func (s *scope) executionView(e *state.Execution) fleet.ExecutionView {
 		Status:      e.Status,
 		Reason:      e.Reason,
 		Hosts:       hosts.Counts,
-		Failed:      s.visibleNames(hosts.Failed),
-		Offline:     s.visibleNames(hosts.Offline),
-		NotStarted:  s.visibleNames(hosts.NotStarted),
-		Partial:     s.visibleNames(hosts.Partial),
+		Failed:      sc.VisibleNames(hosts.Failed),
+		Offline:     sc.VisibleNames(hosts.Offline),
+		NotStarted:  sc.VisibleNames(hosts.NotStarted),
+		Partial:     sc.VisibleNames(hosts.Partial),
 		Steps:       []fleet.StepView{},
 		Activated:   e.Activated,
-		Person:      s.store.ExecutionPerson(e.ID),
+		Person:      sc.Store.ExecutionPerson(e.ID),
 	}
 	if e.LeftOut != nil {
-		view.LeftOut = s.visibleNames(e.LeftOut.Hosts)
+		view.LeftOut = sc.VisibleNames(e.LeftOut.Hosts)
 		view.LeftOutCount = e.LeftOut.Count
 		view.HostsDropped = e.LeftOut.Dropped
 	}
 	for _, u := range e.Uses {
 		use := fmt.Sprintf("%s:%d", u.Name, u.Version)
-		if s.seesDefinition(u.Type, u.Name) && !slices.Contains(view.Uses, use) {
+		if sc.SeesDefinition(u.Type, u.Name) && !slices.Contains(view.Uses, use) {
 			view.Uses = append(view.Uses, use)
 		}
 	}
-	s.addRequest(&view, e)
+	addRequest(sc, &view, e)
 
 	for i := range e.Steps {
-		view.Steps = append(view.Steps, s.stepView(e, i))
+		view.Steps = append(view.Steps, stepView(sc, e, i))
 	}
-	addIterations(s.store.View, &view, e)
+	addIterations(sc.Store.View, &view, e)
 	return view
 }
 
 // stepView describes step i of an execution.
-func (s *scope) stepView(e *state.Execution, i int) fleet.StepView {
+func stepView(sc *scope.Scope, e *state.Execution, i int) fleet.StepView {
 	step := e.Steps[i]
 
 	// The stored counts are complete only once the step has ended.
 	counts := step.Counts
 	if !step.Status.Final() {
 		if step.Children != nil {
-			counts, _ = derive.CountChildren(s.store.View, &e.Execution, i)
+			counts, _ = derive.CountChildren(sc.Store.View, &e.Execution, i)
 		} else {
-			counts = derive.Progress(s.store.View, step).Counts
+			counts = derive.Progress(sc.Store.View, step).Counts
 		}
 	}
 
@@ -174,9 +163,9 @@ func (s *scope) stepView(e *state.Execution, i int) fleet.StepView {
 		Ended:     fleet.InstantOf(step.Ended),
 		Deadline:  fleet.InstantOf(step.Deadline),
 	}
-	if cmd := s.store.Command(step.Command); cmd != nil {
-		view.CommandHidden = s.portionOf(cmd) == nil
-		view.Reason = strings.Trim(view.Reason+"; "+s.delays(cmd), "; ")
+	if cmd := sc.Store.Command(step.Command); cmd != nil {
+		view.CommandHidden = sc.PortionOf(cmd) == nil
+		view.Reason = strings.Trim(view.Reason+"; "+delays(sc, cmd), "; ")
 	}
 	if step.Action != "" {
 		view.Action = step.FullAction()
@@ -185,7 +174,7 @@ func (s *scope) stepView(e *state.Execution, i int) fleet.StepView {
 	}
 
 	if step.Lock != nil && !step.Status.Final() {
-		if obstacle := derive.LockObstacle(s.store.View, &e.Execution, s.by); obstacle != nil {
+		if obstacle := derive.LockObstacle(sc.Store.View, &e.Execution, sc.By); obstacle != nil {
 			view.Reason = obstacle.Error()
 		}
 	}

@@ -32,7 +32,7 @@ func describeExposure(ctx context.Context, c *call, req *fleet.DescribeExposureR
 	if err := c.readScope(ctx); err != nil {
 		return err
 	}
-	result, err := exposure(ctx, c, c.scope.store, req)
+	result, err := exposure(ctx, c, c.scope.Store, req)
 	if err != nil {
 		return err
 	}

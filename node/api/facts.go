@@ -2,14 +2,12 @@ package api
 
 import (
 	"context"
-	"strings"
 	"sync"
 	"time"
 
 	"fleet/node/feature/facts"
 	"fleet/node/fleet"
 	"fleet/node/spec/advisory"
-	"fleet/node/spec/policy"
 	"fleet/raftfsm/state"
 )
 
@@ -25,7 +23,7 @@ func queryInventory(ctx context.Context, c *call, store *state.Store,
 
 // question adds to a query what the index does not have.
 func (c *call) question(ctx context.Context, store *state.Store, req *fleet.QueryInventoryRequest) (none facts.Question, _ error) {
-	scope, err := c.scope.inventory(req.Query)
+	visible, err := c.scope.Inventory(req.Query)
 	if err != nil {
 		return none, err
 	}
@@ -43,50 +41,12 @@ func (c *call) question(ctx context.Context, store *state.Store, req *fleet.Quer
 	return facts.Question{
 		QueryInventoryRequest: *req,
 		Store:                 store,
-		Scope:                 scope,
+		Scope:                 visible,
 		Caller:                c.caller.slotHolder(),
 		Online:                func(id fleet.NodeID) bool { return liveness.ping(id) == fleet.PingOnline },
 		Associations:          func(each func(*facts.AssociationState)) error { return c.assessAll(ctx, each) },
 		Advisories:            func(r advisory.Release) (*advisory.Data, string) { return c.cfg.Advisories.Data(ctx, store, r) },
 	}, nil
-}
-
-// inventory returns the scope of the caller's query, or nil if it is unrestricted. A query can
-// read associations, even through the index's internal tables, only if it contains the name of
-// the association table.
-func (s *scope) inventory(query string) (*facts.Scope, error) {
-	if s.all {
-		return nil, nil
-	}
-	readsAllHosts := s.readable == nil
-	if readsAllHosts && !strings.Contains(strings.ToLower(query), facts.AssociationTable) {
-		return nil, nil
-	}
-	if !s.may.Has(policy.ReadHosts) {
-		return nil, s.may.Check(policy.Request{Operation: policy.ReadHosts})
-	}
-
-	return &facts.Scope{
-		Host:        s.sees,
-		Association: func(name string) bool { return s.seesDefinition(fleet.AssociationType, name) },
-		Command:     s.seesCommandInInventory,
-	}, nil
-}
-
-// seesCommandInInventory reports whether the caller may read a command that a host's inventory mentions.
-func (s *scope) seesCommandInInventory(node fleet.NodeID, id fleet.CommandID) bool {
-	if s.readable == nil {
-		return true // the caller may read all hosts, so inventory queries are not filtered
-	}
-
-	cmd := s.store.Command(id)
-	if cmd == nil {
-		// The change log outlives its commands. Assume the usual document.
-		readableOn := s.commandTest(commandKind{"AWS-RunPatchBaseline", policy.Account("")})
-		return readableOn(node)
-	}
-	readableOn := s.commandTest(commandKind{cmd.DocumentName, policy.Account(cmd.RunAs)})
-	return readableOn(node) || s.sent(cmd)
 }
 
 const (
@@ -104,7 +64,7 @@ func collectInventory(ctx context.Context, c *call, store *state.Store,
 	if len(req.InstanceIds) == 0 || len(req.InstanceIds) > maxCollect {
 		return nil, fleet.Errorf(fleet.Invalid, "%d hosts specified: expected 1 to %d", len(req.InstanceIds), maxCollect)
 	}
-	if err := c.scope.checkCollect(req.InstanceIds); err != nil {
+	if err := c.scope.CheckCollect(req.InstanceIds); err != nil {
 		return nil, err
 	}
 
@@ -137,23 +97,6 @@ func collectInventory(ctx context.Context, c *call, store *state.Store,
 	}
 	wg.Wait()
 	return result, nil
-}
-
-// checkCollect requires SendCommand, with any document, on each host. Only a caller who
-// can read all hosts learns that one does not exist.
-func (s *scope) checkCollect(ids []fleet.NodeID) error {
-	allowed := s.hostTest(policy.Request{Operation: policy.SendCommand, Partial: true})
-	for _, id := range ids {
-		if allowed(s.row(id)) {
-			continue
-		}
-		if s.readable == nil && s.store.Node(id) == nil {
-			continue // collectInventory reports it as not found
-		}
-		return policy.Denied("operator %q may not collect the inventory of host %.40q: that requires the permission %s on it",
-			s.by.Name, id, policy.SendCommand)
-	}
-	return nil
 }
 
 // collect refreshes one host's inventory, and returns why it is incomplete, or "" on success.

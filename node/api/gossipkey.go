@@ -44,7 +44,7 @@ func describeGossipKey(ctx context.Context, c *call, store *state.Store,
 		result.Live++
 		if seen.Keys == keys.Version {
 			result.Holding++
-		} else if len(result.Behind) < maxBehind && c.scope.sees(n.ID) {
+		} else if len(result.Behind) < maxBehind && c.scope.Sees(n.ID) {
 			result.Behind = append(result.Behind, n.Name)
 		}
 	}

@@ -6,7 +6,6 @@ package api
 import (
 	"context"
 	"encoding/json"
-	"slices"
 	"time"
 
 	"fleet/node/api/client"
@@ -104,24 +103,14 @@ func (s *Server) answerGuest(ctx context.Context, conn *authConn, body []byte) (
 	return answer, nil, err
 }
 
-// isConsoleOf reports whether the caller may issue the logins of a provider.
-func (s *scope) isConsoleOf(name string) bool {
-	p, _, err := s.store.Provider(name)
-	if err != nil || p.LDAP == nil {
-		return false
-	}
-	isLease := s.by.Parent != ""
-	return !isLease && slices.Contains(p.LDAP.Consoles, string(s.by.Name))
-}
-
 func planLogin(_ context.Context, c *call, store *state.Store, req *fleet.PlanLoginRequest) (*fleet.PlanLoginResult, error) {
-	by := c.scope.by
-	if !c.scope.seesDefinition(fleet.ProviderType, req.Login.Provider) {
+	by := c.scope.By
+	if !c.scope.SeesDefinition(fleet.ProviderType, req.Login.Provider) {
 		return nil, policy.Denied("operator %q is not a console of identity provider %.80q", by.Name, req.Login.Provider)
 	}
 
 	plan, err := raftfsm.PlanLogin(store.View, &req.Login, req.Seconds, c.cfg.FleetTime().UnixNano())
-	if err == nil && by.Until != 0 && c.scope.isConsoleOf(req.Login.Provider) {
+	if err == nil && by.Until != 0 && c.scope.IsConsoleOf(req.Login.Provider) {
 		// A login does not outlast the console that issues it.
 		plan.Until = min(plan.Until, by.Until/int64(time.Second))
 	}

@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"fleet/node/api/client"
+	"fleet/node/api/scope"
 	"fleet/node/fleet"
 	"fleet/node/spec/policy"
 	"fleet/node/trust/ops"
@@ -33,7 +34,7 @@ func inProcessRead[Req, Resp any](
 		if err != nil {
 			return nil, err
 		}
-		return f(ctx, c, c.scope.store, req)
+		return f(ctx, c, c.scope.Store, req)
 	}
 }
 
@@ -69,7 +70,7 @@ func (p inProcess) RoundTrip(req *http.Request) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &call{Server: p.server, stale: true, body: body, scope: newScope(store.Snapshot(), p.reader)}
+	c := &call{Server: p.server, stale: true, body: body, scope: scope.New(store.Snapshot(), p.reader)}
 	result, err := serve(req.Context(), c)
 	if err != nil {
 		if fleet.KindOf(err) == fleet.Other { // wrap plain errors, which the client would retry as a broken connection

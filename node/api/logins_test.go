@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet/node/api/scope"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 	"fleet/raftfsm/entry"
@@ -59,10 +60,10 @@ func TestPersonSeesWhatEarlierLoginsStarted(t *testing.T) {
 	f.addLogin("alice", "viewer", first)
 	by, err := f.store.Principal("alice@ad", f.addLogin("alice", "viewer", epoch.UnixNano()).key().ID())
 	testcheck.NoError(t, err)
-	s := &scope{store: f.store, by: by}
+	s := &scope.Scope{Store: f.store, By: by}
 	for at, want := range map[int64]bool{first + int64(time.Second): true, first - int64(time.Second): false} { // the earlier time may belong to another person with the same name
-		sent := s.sent(&fleet.Command{Operator: "alice@ad", Execution: uuid(1), Created: at})
-		if noted := s.isCaller("alice@ad", time.Unix(0, at).UTC().Format(fleet.AuditTimeLayout)); sent != want || noted != want {
+		sent := s.Sent(&fleet.Command{Operator: "alice@ad", Execution: uuid(1), Created: at})
+		if noted := s.IsCaller("alice@ad", time.Unix(0, at).UTC().Format(fleet.AuditTimeLayout)); sent != want || noted != want {
 			t.Errorf("the command is theirs: %v, the event: %v; want %v", sent, noted, want)
 		}
 	}

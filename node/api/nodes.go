@@ -4,9 +4,7 @@ import (
 	"cmp"
 	"context"
 	"iter"
-	"maps"
 	"slices"
-	"strings"
 	"sync"
 	"time"
 
@@ -15,15 +13,13 @@ import (
 	"fleet/node/command/ssmview"
 	"fleet/node/fleet"
 	"fleet/node/peer/presence"
-	"fleet/node/spec/nodeset"
 	"fleet/node/ssm"
 	"fleet/raftfsm/state"
 )
 
 const (
-	maxNodesPage  = 1000
-	maxFilters    = 20
-	maxNodeFilter = 1000
+	maxNodesPage = 1000
+	maxFilters   = 20
 
 	// SSM's limits for DescribeInstanceInformation.
 	minInstancesPage = 5
@@ -140,8 +136,6 @@ func (s *clusterView) reach(id fleet.NodeID) (how string, via fleet.NodeID) {
 	return "", ""
 }
 
-func nodeKey(n *fleet.Node) string { return string(n.ID) }
-
 func describeNodes(ctx context.Context, c *call, store *state.Store,
 	req *fleet.DescribeNodesRequest) (*fleet.DescribeNodesResult, error) {
 	size, err := paging.Size(req.MaxResults, 1, maxNodesPage)
@@ -152,14 +146,14 @@ func describeNodes(ctx context.Context, c *call, store *state.Store,
 		return nil, fleet.CodeErrorf(fleet.Invalid, ssm.ValidationException, "Removed and PingStatus are mutually exclusive")
 	}
 
-	all := c.scope.enrolled()
+	all := c.scope.Enrolled()
 	if req.Removed {
-		all = removedNodes(c.scope)
+		all = c.scope.Removed()
 		req.Brief = true // removed hosts have no live status
 	}
 	nodes := store.NodesAfter // pageOfNodes leaves out the hidden ones
 	if len(req.Nodes) > 0 || req.Removed {
-		named, err := namedNodes(all, req.Nodes)
+		named, err := all.Lookup(req.Nodes)
 		if err != nil {
 			return nil, err
 		}
@@ -179,7 +173,7 @@ func describeNodes(ctx context.Context, c *call, store *state.Store,
 			return nil, err
 		}
 	}
-	page, next, err := c.scope.pageOfNodes(nodes, req.NextToken, size, func(n *fleet.Node) bool {
+	page, next, err := c.scope.PageOfNodes(nodes, req.NextToken, size, func(n *fleet.Node) bool {
 		statusMatches := len(req.PingStatus) == 0 || slices.Contains(req.PingStatus, cluster.ping(n.ID))
 		return statusMatches && fleet.HasLabels(n.Labels, req.Labels)
 	})
@@ -190,8 +184,8 @@ func describeNodes(ctx context.Context, c *call, store *state.Store,
 	result := &fleet.DescribeNodesResult{Nodes: make([]fleet.NodeView, 0, len(page)), NextToken: next}
 	for _, n := range page {
 		v := cluster.view(n)
-		v.Replaces = c.scope.mention(v.Replaces)
-		v.ReachVia = c.scope.mention(v.ReachVia)
+		v.Replaces = c.scope.Mention(v.Replaces)
+		v.ReachVia = c.scope.Mention(v.ReachVia)
 		if req.Brief {
 			v.Role, v.PingStatus, v.Reach, v.ReachVia = "", "", "", ""
 		}
@@ -199,48 +193,11 @@ func describeNodes(ctx context.Context, c *call, store *state.Store,
 			v.Platform = c.cfg.Facts.OtherPlatform(n.ID)
 		}
 		if req.Removed {
-			v.Removed = removedView(c.scope.removal(n.ID))
+			v.Removed = removedView(c.scope.Removal(n.ID))
 		}
 		result.Nodes = append(result.Nodes, v)
 	}
 	return result, nil
-}
-
-// registry is a list of nodes in which names are looked up.
-type registry struct {
-	scope   *scope
-	node    func(fleet.NodeID) *fleet.Node
-	named   func(string) []*fleet.Node
-	list    func() []*fleet.Node
-	removal func(fleet.NodeID) *fleet.Removal // nil if the registry itself lists removed nodes
-}
-
-// removedNodes returns the last known rows of removed hosts.
-func removedNodes(s *scope) registry {
-	var rows []*fleet.Node
-	for _, r := range s.store.Removals() {
-		rows = append(rows, &r.Node)
-	}
-	rows = s.visible(rows)
-
-	return registry{
-		scope: s,
-		node: func(id fleet.NodeID) *fleet.Node {
-			if r := s.removal(id); r != nil {
-				return &r.Node
-			}
-			return nil
-		},
-		named: func(name string) (found []*fleet.Node) {
-			for _, n := range rows {
-				if n.Name == name {
-					found = append(found, n)
-				}
-			}
-			return found
-		},
-		list: func() []*fleet.Node { return rows },
-	}
 }
 
 func removedView(r *fleet.Removal) *fleet.RemovedView {
@@ -256,75 +213,6 @@ func nameOf(store *state.Store, id fleet.NodeID) string {
 		return r.Node.Name
 	}
 	return ""
-}
-
-// noNode returns a not-found error that suggests a similar name, if there is one.
-func noNode(in registry, name string) error {
-	const hint = "list them with: fleet node ls"
-	e := fleet.CodeErrorf(fleet.NotFound, ssm.InvalidInstanceId, "host %.80q not found", name)
-	if in.scope.readable != nil {
-		e = in.scope.noHost(name)
-	}
-
-	var known []string
-	for _, n := range in.list() {
-		known = append(known, n.Name)
-	}
-	if near := nodeset.NearestHost(known, name, in.scope.readable != nil); near != "" {
-		return e.WithHint("did you mean %s? "+hint, near)
-	}
-	return e.WithHint(hint)
-}
-
-// namedNodes finds nodes by ID or name, in order of their IDs; all nodes when
-// none is named. A name finds all hosts that have it.
-func namedNodes(in registry, names []string) ([]*fleet.Node, error) {
-	if len(names) == 0 {
-		return in.list(), nil
-	}
-	if len(names) > maxNodeFilter {
-		return nil, fleet.CodeErrorf(fleet.Invalid, ssm.ValidationException, "%d names exceed the limit of %d",
-			len(names), maxNodeFilter)
-	}
-
-	found := map[fleet.NodeID]*fleet.Node{}
-	for _, name := range names {
-		matches, err := in.find(name)
-		if err != nil {
-			return nil, err
-		}
-		for _, n := range matches {
-			found[n.ID] = n
-		}
-	}
-	return slices.SortedFunc(maps.Values(found), func(a, b *fleet.Node) int { return cmp.Compare(a.ID, b.ID) }), nil
-}
-
-// find returns the node with an ID, or all nodes with a name. It fails if there are none.
-func (in registry) find(name string) ([]*fleet.Node, error) {
-	if id, err := fleet.ParseNodeID(name); err == nil {
-		if n := in.node(id); n != nil {
-			return []*fleet.Node{n}, nil
-		}
-		if in.removal != nil && in.removal(id) != nil {
-			return nil, fleet.CodeErrorf(fleet.NotFound, ssm.InvalidInstanceId, "%s", state.RemovedText(in.removal(id))).
-				WithHint("show its record with: fleet node show %s", id)
-		}
-	} else if exact := in.named(name); len(exact) > 0 {
-		return exact, nil
-	}
-
-	// Host names are case-insensitive.
-	var matches []*fleet.Node
-	for _, n := range in.list() {
-		if strings.EqualFold(n.Name, name) {
-			matches = append(matches, n)
-		}
-	}
-	if len(matches) == 0 {
-		return nil, noNode(in, name)
-	}
-	return matches, nil
 }
 
 func describeInstanceInformation(ctx context.Context, c *call, store *state.Store,
@@ -351,7 +239,7 @@ func describeInstanceInformation(ctx context.Context, c *call, store *state.Stor
 	}
 	activations := &ssmview.Activations{View: store.View}
 	var invalid error
-	page, next, err := c.scope.pageOfNodes(store.NodesAfter, req.NextToken, size, func(n *fleet.Node) bool {
+	page, next, err := c.scope.PageOfNodes(store.NodesAfter, req.NextToken, size, func(n *fleet.Node) bool {
 		// Try every filter even after a mismatch, to find the invalid ones.
 		keep := true
 		for _, f := range filters {
@@ -414,8 +302,8 @@ func listTagsForResource(_ context.Context, c *call, store *state.Store,
 		return nil, fleet.CodeErrorf(fleet.Invalid, ssm.InvalidResourceId, "%v", err)
 	}
 
-	if !c.scope.sees(id) {
-		return nil, c.scope.noHost(string(id))
+	if !c.scope.Sees(id) {
+		return nil, c.scope.NoHost(string(id))
 	}
 	n := store.Node(id)
 	if n == nil {

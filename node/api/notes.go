@@ -79,8 +79,8 @@ func (c *call) activity(outcome string) fleet.Activity {
 	if c.scope != nil {
 		for _, name := range namesOf(c.body) {
 			id := fleet.NodeID(name)
-			if len(a.Hosts) < entry.MaxLineHosts && c.scope.store.Node(id) != nil {
-				a.Hosts = append(a.Hosts, raftfsm.AuditHosts(c.scope.store.View, id)...)
+			if len(a.Hosts) < entry.MaxLineHosts && c.scope.Store.Node(id) != nil {
+				a.Hosts = append(a.Hosts, raftfsm.AuditHosts(c.scope.Store.View, id)...)
 			}
 		}
 	}

@@ -5,6 +5,8 @@ import (
 	"slices"
 	"time"
 
+	"fleet/node/api/paging"
+	"fleet/node/api/scope"
 	"fleet/node/cluster/control"
 	"fleet/node/fleet"
 	"fleet/node/lib/wire"
@@ -21,26 +23,17 @@ var notificationRoutes = []route{
 	read(ops.TestNotification, testNotification).withTimeout(testTime),
 }
 
-// seesNotification reports whether the caller may read a notification. Owners may read their own.
-func (s *scope) seesNotification(d *fleet.Definition) bool {
-	if s.seesDefinition(d.Type, d.Name) {
-		return true
-	}
-	v := d.Newest()
-	return state.OwnerName(v) == s.by.Name && s.store.Owner(s.by.Name, v.Stamp) != nil
-}
-
 func describeNotifications(_ context.Context, c *call, store *state.Store,
 	req *fleet.DescribeNotificationsRequest) (*fleet.DescribeNotificationsResult, error) {
 	result := &fleet.DescribeNotificationsResult{Notifications: []fleet.NotificationView{}}
 	for _, d := range store.Definitions(fleet.NotificationType, req.Name, "", 0) {
-		if !d.Newest().Removed && optionalMatch(req.Name, d.Name) && c.scope.seesNotification(d) {
+		if !d.Newest().Removed && paging.MatchesFilter(req.Name, d.Name) && c.scope.SeesNotification(d) {
 			result.Notifications = append(result.Notifications, c.notificationView(store, d))
 		}
 	}
 
 	if req.Name != "" && len(result.Notifications) == 0 {
-		if _, err := c.scope.definition(fleet.NotificationType, req.Name); err != nil {
+		if _, err := c.scope.Definition(fleet.NotificationType, req.Name); err != nil {
 			return nil, err
 		}
 	}
@@ -60,7 +53,7 @@ func (c *call) notificationView(store *state.Store, d *fleet.Definition) fleet.N
 	if p, err := control.PermitNotification(v, version, c.cfg.FleetTime().UnixNano()); err != nil {
 		view.Problem = err.Error()
 	} else {
-		view.Notes = newScope(store, p.Owner).unreadablePresets(view.On)
+		view.Notes = scope.New(store, p.Owner).UnreadablePresets(view.On)
 	}
 
 	progress := v.Delivery(d.Name)
@@ -91,7 +84,7 @@ func (c *call) notificationView(store *state.Store, d *fleet.Definition) fleet.N
 
 func testNotification(ctx context.Context, c *call, store *state.Store,
 	req *fleet.TestNotificationRequest) (*fleet.TestNotificationResult, error) {
-	if err := c.scope.may.Check(policy.Request{Operation: policy.DefineNotification, Name: req.Name}); err != nil {
+	if err := c.scope.May.Check(policy.Request{Operation: policy.DefineNotification, Name: req.Name}); err != nil {
 		return nil, err
 	}
 	if store.Newest(fleet.NotificationType, req.Name) == nil {
@@ -103,5 +96,5 @@ func testNotification(ctx context.Context, c *call, store *state.Store,
 	if err != nil {
 		return nil, err
 	}
-	return &fleet.TestNotificationResult{EventId: id, Voter: c.scope.voterName(c.scope.row(leader)), Notes: notes}, nil
+	return &fleet.TestNotificationResult{EventId: id, Voter: c.scope.VoterName(c.scope.Row(leader)), Notes: notes}, nil
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"fleet/node/api/scope"
 	"fleet/node/cluster/control"
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
@@ -17,11 +18,11 @@ func describeOperators(_ context.Context, c *call, store *state.Store,
 	_ *fleet.DescribeOperatorsRequest) (*fleet.DescribeOperatorsResult, error) {
 	result := &fleet.DescribeOperatorsResult{Operators: []fleet.OperatorView{}}
 	for _, o := range store.Operators() {
-		if c.scope.all || oversees(c.scope.by, store.WithRules(o, state.Present)) {
+		if c.scope.All || scope.Oversees(c.scope.By, store.WithRules(o, state.Present)) {
 			result.Operators = append(result.Operators, control.OperatorView(o))
 		}
 	}
-	if !c.scope.all {
+	if !c.scope.All {
 		return result, nil
 	}
 

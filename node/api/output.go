@@ -136,7 +136,7 @@ func getCommandOutput(ctx context.Context, c *call, req *fleet.GetCommandOutputR
 	if err := c.readScope(ctx); err != nil {
 		return err
 	}
-	r, err := c.findInvocation(ctx, c.scope.store, string(req.CommandId), string(req.InstanceId))
+	r, err := c.findInvocation(ctx, c.scope.Store, string(req.CommandId), string(req.InstanceId))
 	if err != nil {
 		return err
 	}

@@ -9,9 +9,9 @@ import (
 	"strings"
 
 	"fleet/node/api/paging"
+	"fleet/node/api/scope"
 	"fleet/node/feature/patchrun"
 	"fleet/node/fleet"
-	"fleet/raftfsm"
 	"fleet/raftfsm/state"
 )
 
@@ -21,14 +21,14 @@ func describePatchRuns(ctx context.Context, c *call, store *state.Store,
 	req *fleet.DescribePatchRunsRequest) (*fleet.DescribePatchRunsResult, error) {
 	var runs []*patchrun.Run
 	for _, r := range patchrun.Since(store.View, req.Since.Nanos()) {
-		if !r.Has(req.RunId) || !optionalMatch(req.Window, r.Window()) {
+		if !r.Has(req.RunId) || !paging.MatchesFilter(req.Window, r.Window()) {
 			continue
 		}
 		// Only readers of the execution may learn which window a run belongs to.
-		if req.Window != "" && !c.scope.seesExecution(r.Execution) {
+		if req.Window != "" && !c.scope.SeesExecution(r.Execution) {
 			continue
 		}
-		if c.scope.seesPatchRun(r) {
+		if c.scope.SeesPatchRun(r) {
 			runs = append(runs, r)
 		}
 	}
@@ -43,20 +43,6 @@ func describePatchRuns(ctx context.Context, c *call, store *state.Store,
 	return result, err
 }
 
-func (s *scope) seesExecution(e *state.Execution) bool {
-	if e == nil {
-		return false
-	}
-	return s.all || raftfsm.ReadsExecution(s.store.View, s.by, &e.Execution)
-}
-
-func (s *scope) seesPatchRun(r *patchrun.Run) bool {
-	if s.seesExecution(r.Execution) {
-		return true
-	}
-	return slices.ContainsFunc(r.Commands, func(c *fleet.Command) bool { return s.portionOf(c) != nil })
-}
-
 // patchRun describes a run, with the commands and hosts that the caller may read.
 func (c *call) patchRun(ctx context.Context, store *state.Store, r *patchrun.Run) fleet.PatchRun {
 	view := fleet.PatchRun{
@@ -66,7 +52,7 @@ func (c *call) patchRun(ctx context.Context, store *state.Store, r *patchrun.Run
 		Commands: []fleet.CommandID{},
 		Hosts:    []fleet.PatchRunHost{},
 	}
-	seesExecution := c.scope.seesExecution(r.Execution)
+	seesExecution := c.scope.SeesExecution(r.Execution)
 	if seesExecution {
 		view.Window = r.Window()
 		view.Operator = r.Execution.Owner
@@ -77,9 +63,9 @@ func (c *call) patchRun(ctx context.Context, store *state.Store, r *patchrun.Run
 		view.Reason = strings.TrimPrefix(view.Reason+"; "+expired, "; ")
 	}
 
-	portions := map[fleet.CommandID]*portion{}
+	portions := map[fleet.CommandID]*scope.Portion{}
 	for _, cmd := range r.Commands {
-		p := c.scope.portionOf(cmd)
+		p := c.scope.PortionOf(cmd)
 		if p == nil {
 			continue
 		}
@@ -91,14 +77,14 @@ func (c *call) patchRun(ctx context.Context, store *state.Store, r *patchrun.Run
 
 	// The outcomes are computed from all rows. The caller's scope is applied afterwards.
 	allRows := func(cmd *fleet.Command) ([]fleet.Invocation, error) {
-		return c.rows(ctx, store, &portion{cmd: cmd, whole: true, targets: cmd.Targets})
+		return c.rows(ctx, store, &scope.Portion{Command: cmd, Whole: true, Targets: cmd.Targets})
 	}
 	for _, h := range r.Hosts(store.View, allRows) {
-		if !c.scope.sees(h.InstanceId) {
+		if !c.scope.Sees(h.InstanceId) {
 			continue
 		}
 		p := portions[h.CommandId]
-		readable := p != nil && p.has(h.InstanceId)
+		readable := p != nil && p.Has(h.InstanceId)
 		if h.CommandId != "" && !readable && !seesExecution {
 			continue
 		}
@@ -107,47 +93,35 @@ func (c *call) patchRun(ctx context.Context, store *state.Store, r *patchrun.Run
 			h.Cause = "your roles do not allow reading the command"
 		}
 		h.Name = cmp.Or(nameOf(store, h.InstanceId), string(h.InstanceId))
-		h.Cause = patchrun.WithNames(store.View, h.Cause, c.scope.sees)
-		h.Warning = patchrun.WithNames(store.View, h.Warning, c.scope.sees)
+		h.Cause = patchrun.WithNames(store.View, h.Cause, c.scope.Sees)
+		h.Warning = patchrun.WithNames(store.View, h.Warning, c.scope.Sees)
 		view.Hosts = append(view.Hosts, h)
 	}
 	return view
 }
 
-// narrowPatchRun restricts a patch report to the caller's scope, like narrow. Only readers of
-// the execution get its counts.
-func (s *scope) narrowPatchRun(r *fleet.AuditRecord) bool {
-	if s.seesExecution(s.store.Execution(r.Target)) {
-		return true
-	}
-	clear(r.Detail)
-	return slices.ContainsFunc(patchrun.Since(s.store.View, 0), func(run *patchrun.Run) bool {
-		return run.ID == r.Target && s.seesPatchRun(run)
-	})
-}
-
-// reason returns an invocation's status reason, or why it is waiting.
-func (s *scope) reason(store *state.Store, r row) string {
+// statusReason returns an invocation's status reason, or why it is waiting.
+func statusReason(sc *scope.Scope, store *state.Store, r row) string {
 	if text := patchrun.Reason(store.View, r.cmd, r.inv); text != r.inv.Reason {
-		return patchrun.WithNames(store.View, text, s.sees)
+		return patchrun.WithNames(store.View, text, sc.Sees)
 	}
 	return r.inv.Reason
 }
 
 // delays summarizes why the visible hosts of a patch command are waiting.
-func (s *scope) delays(cmd *fleet.Command) string {
+func delays(sc *scope.Scope, cmd *fleet.Command) string {
 	const maxReasons = 3
 
 	prefix := state.InvocationKey(state.PatchDelayPrefix, cmd.ID, "")
 	hosts := map[string][]string{} // names, by reason
-	for _, c := range s.store.Conditions(prefix) {
+	for _, c := range sc.Store.Conditions(prefix) {
 		id := fleet.NodeID(strings.TrimPrefix(c.Key, prefix))
 		i, _ := state.TargetIndex(cmd, id)
-		row := s.store.Invocation(cmd.ID, i)
+		row := sc.Store.Invocation(cmd.ID, i)
 		waiting := row == nil || patchrun.Delayed(row)
-		if waiting && s.sees(id) {
-			text := patchrun.WithNames(s.store.View, c.Value, s.sees)
-			hosts[text] = append(hosts[text], nameOf(s.store, id))
+		if waiting && sc.Sees(id) {
+			text := patchrun.WithNames(sc.Store.View, c.Value, sc.Sees)
+			hosts[text] = append(hosts[text], nameOf(sc.Store, id))
 		}
 	}
 

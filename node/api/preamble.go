@@ -259,5 +259,5 @@ func (c *call) authorize(ctx context.Context) (err error) {
 	if c.scope, err = c.scopeIn(store); err != nil {
 		return err
 	}
-	return authz.Allowed(*c.scope.by, c.op.Name)
+	return authz.Allowed(*c.scope.By, c.op.Name)
 }

@@ -20,9 +20,9 @@ func describeQuorum(ctx context.Context, c *call, store *state.Store,
 	// Two other kinds of callers need the list of voters: those who create join tokens, which
 	// contain the voters' addresses, and those who can see a voter, because a rollout to it waits
 	// for the other voters.
-	manages := c.scope.all || c.scope.hasAny(ops.ChangeQuorum.Name)
-	if !manages && !slices.ContainsFunc(store.Trust().VoterIDs(), c.scope.sees) {
-		if err := c.scope.require(c.op.Name, ops.ChangeQuorum.Name, ops.CreateActivation.Name); err != nil {
+	manages := c.scope.All || c.scope.HasAny(ops.ChangeQuorum.Name)
+	if !manages && !slices.ContainsFunc(store.Trust().VoterIDs(), c.scope.Sees) {
+		if err := c.scope.Require(c.op.Name, ops.ChangeQuorum.Name, ops.CreateActivation.Name); err != nil {
 			return nil, err
 		}
 	}
@@ -39,7 +39,7 @@ func describeQuorum(ctx context.Context, c *call, store *state.Store,
 	}
 
 	for _, server := range view.Servers {
-		hidden := !manages && !c.scope.sees(server.ID)
+		hidden := !manages && !c.scope.Sees(server.ID)
 		if hidden && !server.Voter {
 			continue
 		}
@@ -86,8 +86,8 @@ func getTrust(ctx context.Context, c *call, store *state.Store, _ *fleet.GetTrus
 	if err != nil {
 		return nil, err
 	}
-	if !c.scope.all && !c.scope.hasAny(ops.ChangeQuorum.Name) {
-		eligible = slices.DeleteFunc(slices.Clone(eligible), func(id fleet.NodeID) bool { return !c.scope.sees(id) })
+	if !c.scope.All && !c.scope.HasAny(ops.ChangeQuorum.Name) {
+		eligible = slices.DeleteFunc(slices.Clone(eligible), func(id fleet.NodeID) bool { return !c.scope.Sees(id) })
 	}
 
 	level, err := c.clientLevel()
@@ -102,7 +102,7 @@ func getTrust(ctx context.Context, c *call, store *state.Store, _ *fleet.GetTrus
 
 func getCandidate(ctx context.Context, c *call, _ *state.Store,
 	req *fleet.GetCandidateRequest) (*fleet.GetCandidateResult, error) {
-	id, err := c.scope.parseInstance(string(req.InstanceId))
+	id, err := c.scope.ParseInstance(string(req.InstanceId))
 	if err != nil {
 		return nil, err
 	}
@@ -155,7 +155,7 @@ func getStatus(ctx context.Context, c *call, store *state.Store, _ *fleet.GetSta
 	// Both may wait for an unreachable voter, so fetch the backups and the view concurrently.
 	var backups []fleet.BackupScheduleView
 	var wg sync.WaitGroup
-	if c.scope.all {
+	if c.scope.All {
 		wg.Go(func() { backups = c.backupSchedules(ctx, store) })
 	}
 	cluster, err := c.fetchClusterView(ctx)
@@ -164,7 +164,7 @@ func getStatus(ctx context.Context, c *call, store *state.Store, _ *fleet.GetSta
 		return nil, err
 	}
 
-	nodes := c.scope.nodes()
+	nodes := c.scope.Nodes()
 	f := store.Fleet()
 	result := &fleet.GetStatusResult{
 		FleetId:      f.ID,
@@ -184,9 +184,9 @@ func getStatus(ctx context.Context, c *call, store *state.Store, _ *fleet.GetSta
 		result.TrustVersion = t.Version
 	}
 	if n := store.Node(cluster.quorum.Leader); n != nil {
-		result.LeaderName = c.scope.voterName(n)
+		result.LeaderName = c.scope.VoterName(n)
 	}
-	if c.scope.all {
+	if c.scope.All {
 		result.OnlyAdmin = onlyAdmin(store)
 	}
 	result.Voters, result.Reachable = cluster.voters()

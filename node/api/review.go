@@ -23,15 +23,15 @@ const accessPage = 5000
 
 func describeHostAccess(ctx context.Context, c *call, store *state.Store,
 	req *fleet.DescribeHostAccessRequest) (*fleet.DescribeHostAccessResult, error) {
-	if !c.scope.all {
-		return nil, policy.Denied("operator %q may not list who can reach a host: that requires Read without limits", c.scope.by.Name)
+	if !c.scope.All {
+		return nil, policy.Denied("operator %q may not list who can reach a host: that requires Read without limits", c.scope.By.Name)
 	}
 
 	after, err := paging.Key(req.NextToken)
 	if err != nil {
 		return nil, err
 	}
-	nodes, err := namedNodes(c.scope.enrolled(), req.Nodes)
+	nodes, err := c.scope.Enrolled().Lookup(req.Nodes)
 	if err != nil {
 		return nil, err
 	}
@@ -68,7 +68,7 @@ func (c *call) otherKeys(store *state.Store, o *fleet.Operator) (all []*fleet.Op
 		} else {
 			theirs = store.IsParent(o, l)
 		}
-		if !theirs || !c.scope.seesLease(l) {
+		if !theirs || !c.scope.SeesLease(l) {
 			continue
 		}
 
@@ -118,7 +118,7 @@ func (c *call) leftBehind(before, after *state.Store, changes []fleet.ProposedCh
 	var created []fleet.Consequence
 	for _, change := range changes {
 		var req fleet.RevokeLeaseRequest // it also reads the Name of a DeleteOperatorRequest
-		if json.Unmarshal(change.Body, &req) != nil || !c.scope.all {
+		if json.Unmarshal(change.Body, &req) != nil || !c.scope.All {
 			continue
 		}
 		name := fleet.OperatorName(req.Name)
@@ -130,8 +130,8 @@ func (c *call) leftBehind(before, after *state.Store, changes []fleet.ProposedCh
 	}
 
 	open := review.OpenWork(before.View, after.View, now, review.Visible{
-		Command:   func(cmd *fleet.Command) bool { return c.scope.portionOf(cmd) != nil },
-		Execution: func(e *fleet.Execution) bool { return raftfsm.ReadsExecution(before.View, c.scope.by, e) },
+		Command:   func(cmd *fleet.Command) bool { return c.scope.PortionOf(cmd) != nil },
+		Execution: func(e *fleet.Execution) bool { return raftfsm.ReadsExecution(before.View, c.scope.By, e) },
 	})
 	return append(open, created...)
 }

@@ -16,6 +16,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/api/respond"
+	"fleet/node/api/scope"
 	"fleet/node/cluster/control"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -110,7 +111,7 @@ func (r route) withTimeout(limit time.Duration) route { return route{r.name, lim
 // requiring restricts a read about the whole fleet to the callers that scope.require accepts.
 func (r route) requiring(op ops.Operation) route {
 	return route{r.name, r.time, func(ctx context.Context, c *call) error {
-		if err := c.scope.require(r.name, op.Name); err != nil {
+		if err := c.scope.Require(r.name, op.Name); err != nil {
 			return err
 		}
 		return r.serve(ctx, c)
@@ -123,7 +124,7 @@ type call struct {
 	op     ops.Operation
 	req    *http.Request // an upload handler reads the body itself
 	caller caller
-	scope  *scope // based on the local state until readScope replaces it
+	scope  *scope.Scope // based on the local state until readScope replaces it
 	stale  bool
 	body   []byte
 	header http.Header
@@ -404,7 +405,7 @@ func read[Req, Resp any](op ops.Op[Req, Resp], f func(context.Context, *call, *s
 		if err := c.readScope(ctx); err != nil {
 			return err
 		}
-		resp, err := f(ctx, c, c.scope.store, req)
+		resp, err := f(ctx, c, c.scope.Store, req)
 		if err != nil {
 			return err
 		}
@@ -441,4 +442,23 @@ func (c *call) write(response []byte) error {
 		return fleet.Errorf(fleet.Unavailable, "write response: %w", err)
 	}
 	return nil
+}
+
+// scopeIn returns the caller's scope in a state.
+func (c *call) scopeIn(store *state.Store) (*scope.Scope, error) {
+	by, err := c.principal(store, c.caller)
+	if err != nil {
+		return nil, err
+	}
+	return scope.New(store, by), nil
+}
+
+// readScope sets c.scope to a snapshot with the consistency that the caller asked for.
+func (c *call) readScope(ctx context.Context) error {
+	store, err := c.cfg.Control.Read(ctx, c.stale)
+	if err != nil {
+		return err
+	}
+	c.scope, err = c.scopeIn(store.Snapshot())
+	return err
 }

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"fleet/node/api/paging"
+	"fleet/node/api/scope"
 	"fleet/node/command/derive"
 	"fleet/node/document"
 	"fleet/node/fleet"
@@ -21,7 +22,7 @@ const runbooksPage = 50
 
 func describeRunbooks(_ context.Context, c *call, store *state.Store,
 	req *fleet.DescribeRunbooksRequest) (*fleet.DescribeRunbooksResult, error) {
-	all, err := c.scope.definitions(fleet.RunbookType, req.Name)
+	all, err := c.scope.Definitions(fleet.RunbookType, req.Name)
 	if err != nil {
 		return nil, err
 	}
@@ -45,7 +46,7 @@ func (c *call) runbookView(v state.View, d *fleet.Definition) fleet.RunbookView 
 		Paused:    v.Paused(d.Type, d.Name),
 		Host:      version.Attributes[runbook.HostAttribute],
 	}
-	if id := v.Successor(fleet.NodeID(view.Host)); v.Node(id) != nil && c.scope.sees(id) {
+	if id := v.Successor(fleet.NodeID(view.Host)); v.Node(id) != nil && c.scope.Sees(id) {
 		view.Host = v.Node(id).Name
 	}
 	if err := c.addRunbookContent(v, &view, version); err != nil {
@@ -55,11 +56,11 @@ func (c *call) runbookView(v state.View, d *fleet.Definition) fleet.RunbookView 
 	runs := slices.DeleteFunc(v.ExecutionsOf(d.Type, d.Name), func(e *state.Execution) bool {
 		parent := v.Execution(e.Parent())
 		ownChild := parent != nil && parent.Type == d.Type && parent.Name == d.Name
-		return ownChild || !c.scope.seesExecution(e)
+		return ownChild || !c.scope.SeesExecution(e)
 	})
 	if len(runs) > 0 {
 		last := slices.MaxFunc(runs, func(a, b *state.Execution) int { return cmp.Compare(a.Created, b.Created) })
-		view.Last = new(c.scope.executionView(last))
+		view.Last = new(executionView(c.scope, last))
 		view.Last.Steps = []fleet.StepView{}
 	}
 	return view
@@ -85,7 +86,7 @@ func (c *call) addRunbookContent(v state.View, view *fleet.RunbookView, version 
 	}
 	if view.Triggers > 0 {
 		if owner, err := v.ActiveOwner(version, now); err == nil {
-			view.Notes = newScope(c.scope.store, owner).unreadableTriggers(book.Triggers)
+			view.Notes = scope.New(c.scope.Store, owner).UnreadableTriggers(book.Triggers)
 		}
 	}
 
@@ -124,9 +125,9 @@ func startOf(v state.View, e *state.Execution) *entry.SignalV1 {
 }
 
 // addRequest adds the request that started an execution to its view.
-func (s *scope) addRequest(view *fleet.ExecutionView, e *state.Execution) {
+func addRequest(sc *scope.Scope, view *fleet.ExecutionView, e *state.Execution) {
 	view.Role = e.Role
-	if e.Sequence == 0 && awaitsApproval(s.store.View, e) {
+	if e.Sequence == 0 && awaitsApproval(sc.Store.View, e) {
 		view.Status = fleet.ExecutionWaiting
 	}
 
@@ -136,15 +137,15 @@ func (s *scope) addRequest(view *fleet.ExecutionView, e *state.Execution) {
 	case e.Type == fleet.RunbookType:
 		view.Run = &fleet.RunView{}
 	case e.Type == fleet.AccessType:
-		if access, err := derive.AccessOf(startOf(s.store.View, e)); err == nil {
+		if access, err := derive.AccessOf(startOf(sc.Store.View, e)); err == nil {
 			view.Lease = access.Name
 		}
 	}
 }
 
 // addValues adds the parameters, variables and outputs of a run.
-func (s *scope) addValues(view *fleet.ExecutionView, e *state.Execution) {
-	if req := startOf(s.store.View, e); req != nil {
+func addValues(sc *scope.Scope, view *fleet.ExecutionView, e *state.Execution) {
+	if req := startOf(sc.Store.View, e); req != nil {
 		view.Run.Input, _ = derive.InputOf(req) // invalid input has already failed the run
 	}
 	if e.Run == nil {
@@ -152,7 +153,7 @@ func (s *scope) addValues(view *fleet.ExecutionView, e *state.Execution) {
 	}
 
 	// All values share one namespace: NAME is a parameter, variable:NAME a variable, and STEP.NAME an output.
-	outputs := derive.OutputNames(s.store.View, &e.Execution)
+	outputs := derive.OutputNames(sc.Store.View, &e.Execution)
 	view.Run.Parameters = derive.Texts(e.Run, func(name string) (string, bool) { return name, !strings.ContainsAny(name, ".:") })
 	view.Run.Variables = derive.Texts(e.Run, func(name string) (string, bool) { return strings.CutPrefix(name, "variable:") })
 	view.Run.Outputs = derive.Texts(e.Run, func(name string) (string, bool) { return name, slices.Contains(outputs, name) })
@@ -174,24 +175,24 @@ func (s *scope) addValues(view *fleet.ExecutionView, e *state.Execution) {
 	}
 }
 
-func (s *scope) approvalView(e *state.Execution, in derive.Input, detailed bool) *fleet.ApprovalView {
-	view := derive.Approval(s.store.View, e, in, detailed)
+func approvalView(sc *scope.Scope, e *state.Execution, in derive.Input, detailed bool) *fleet.ApprovalView {
+	view := derive.Approval(sc.Store.View, e, in, detailed)
 	if view == nil || !view.Waiting {
 		return view
 	}
 
-	err := raftfsm.MayAnswer(s.store.View, s.by, &e.Execution, &view.Approvers, state.Present)
+	err := raftfsm.MayAnswer(sc.Store.View, sc.By, &e.Execution, &view.Approvers, state.Present)
 	if err == nil {
 		return view
 	}
 	view.Obstacle = err.Error()
-	if s.all {
+	if sc.All {
 		return view
 	}
 
 	// The subject lists documents and hosts that the run's owner may read, but this caller might
 	// not. Hide it unless the caller may read the run's values.
-	readsValues := e.Personal() && raftfsm.ReadsValues(s.store.View, s.by, &e.Execution)
+	readsValues := e.Personal() && raftfsm.ReadsValues(sc.Store.View, sc.By, &e.Execution)
 	if !readsValues {
 		view.Subject = ""
 	}

@@ -59,7 +59,7 @@ func (c *call) addOffline(ctx context.Context, view *fleet.ExecutionView, e *sta
 		return
 	}
 
-	store := c.scope.store
+	store := c.scope.Store
 	now := c.cfg.Now()
 	last := len(e.Steps) - 1
 	step := &e.Steps[last]
@@ -86,8 +86,8 @@ func (c *call) addOffline(ctx context.Context, view *fleet.ExecutionView, e *sta
 		if row.State != fleet.Pending && row.State != fleet.CancelPending {
 			until = cmd.Expires
 		}
-		if c.scope.sees(id) && len(offline.Names) < fleet.MaxListedHosts {
-			offline.Names = append(offline.Names, cmp.Or(c.scope.row(id).Name, string(id)))
+		if c.scope.Sees(id) && len(offline.Names) < fleet.MaxListedHosts {
+			offline.Names = append(offline.Names, cmp.Or(c.scope.Row(id).Name, string(id)))
 		}
 	}
 	if step.Deadline != 0 && !step.Installs {

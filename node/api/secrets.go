@@ -52,7 +52,7 @@ func describeSecretKey(ctx context.Context, c *call, store *state.Store,
 	}
 	for _, v := range store.Trust().Voters {
 		if n := store.Node(v.Node); n != nil && slices.Contains(signed.Voters, v.Key) {
-			result.Voters = append(result.Voters, c.scope.voterName(n))
+			result.Voters = append(result.Voters, c.scope.VoterName(n))
 		}
 	}
 	slices.Sort(result.Voters)
@@ -68,7 +68,7 @@ func getSecrets(_ context.Context, c *call, store *state.Store, req *fleet.GetSe
 	var read []string
 	for _, ref := range req.Names {
 		name, selector := fleet.CutSelector(ref)
-		if err := c.scope.may.Check(policy.Request{Operation: c.op.Name, Name: name}); err != nil {
+		if err := c.scope.May.Check(policy.Request{Operation: c.op.Name, Name: name}); err != nil {
 			c.target = name[:min(len(name), maxTarget)]
 			return nil, err
 		}
@@ -102,7 +102,7 @@ func compareSecret(_ context.Context, c *call, store *state.Store, req *fleet.Co
 	if err != nil {
 		return nil, fleet.Errorf(fleet.Invalid, "SHA256 is not a digest")
 	}
-	if !c.scope.may.Allows(policy.Request{Operation: ops.GetSecrets.Name, Name: req.Name}) {
+	if !c.scope.May.Allows(policy.Request{Operation: ops.GetSecrets.Name, Name: req.Name}) {
 		return &fleet.CompareSecretResult{}, nil
 	}
 	v, value, err := c.versionToCompare(store, req)
@@ -111,7 +111,7 @@ func compareSecret(_ context.Context, c *call, store *state.Store, req *fleet.Co
 	}
 	equal, a := fleet.Sum(value) == digest, c.activity(fleet.OutcomeSuccess)
 	a.Target, a.Detail["Reason"] = fmt.Sprintf("%s (v%d)", req.Name, v.N), map[bool]string{true: "same value", false: "different value"}[equal]
-	if !c.scope.may.Allows(policy.Request{Operation: entry.DefineOperation + definition.Parameter, Name: req.Name}) {
+	if !c.scope.May.Allows(policy.Request{Operation: entry.DefineOperation + definition.Parameter, Name: req.Name}) {
 		a.Kind = fleet.AuditRead // it cannot be part of a write
 	}
 	c.addNote(a)
@@ -122,7 +122,7 @@ func compareSecret(_ context.Context, c *call, store *state.Store, req *fleet.Co
 // decrypt. Only readers get an answer, because a writer could store guesses and ask about them.
 func compareWithExposed(c *call, store *state.Store, req *fleet.CompareSecretRequest) (*fleet.CompareSecretResult, error) {
 	key := store.SecretKey()
-	if key == nil || !c.scope.may.Allows(policy.Request{Operation: ops.GetSecrets.Name, Name: req.Name}) {
+	if key == nil || !c.scope.May.Allows(policy.Request{Operation: ops.GetSecrets.Name, Name: req.Name}) {
 		return &fleet.CompareSecretResult{}, nil
 	}
 

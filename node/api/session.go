@@ -12,7 +12,6 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/spec/policy"
 	"fleet/node/transport"
-	"fleet/node/trust/authz"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/state"
 )
@@ -38,14 +37,14 @@ func startSession(ctx context.Context, c *call) error {
 	}
 
 	id := fleet.NodeID(req.InstanceId)
-	if !c.scope.sees(id) {
-		return c.scope.noHost(req.InstanceId)
+	if !c.scope.Sees(id) {
+		return c.scope.NoHost(req.InstanceId)
 	}
-	node, err := c.scope.store.FindNode(id)
+	node, err := c.scope.Store.FindNode(id)
 	if err != nil {
 		return err
 	}
-	if err := c.scope.checkRelay(id); err != nil {
+	if err := c.scope.CheckRelay(id); err != nil {
 		return err
 	}
 
@@ -76,20 +75,6 @@ func startSession(ctx context.Context, c *call) error {
 	return nil
 }
 
-// checkRelay permits a tunnel to a host on which the caller may open a session, forward a port or
-// copy files.
-func (s *scope) checkRelay(id fleet.NodeID) error {
-	need := policy.Request{Operation: policy.StartSession, Host: s.store.Host(id), Partial: true}
-	denial := s.may.Check(need)
-	if denial == nil {
-		return nil
-	}
-	if len(s.may.Tunnels(need)) > 0 || authz.MayCopy(s.may, need.Host) {
-		return nil
-	}
-	return denial
-}
-
 // replaySession streams a session's recording, which only auditors can decrypt.
 func replaySession(ctx context.Context, c *call, req *fleet.ReplaySessionRequest) error {
 	id, err := fleet.ParseCommandID(req.CommandId)
@@ -102,7 +87,7 @@ func replaySession(ctx context.Context, c *call, req *fleet.ReplaySessionRequest
 
 	c.w.Header().Set("Content-Type", "application/octet-stream")
 	err = c.cfg.Recording(ctx, id, c.w)
-	if fleet.KindOf(err) == fleet.NotFound && c.scope.readable != nil {
+	if fleet.KindOf(err) == fleet.NotFound && !c.scope.SeesAllHosts() {
 		return fleet.Errorf(fleet.NotFound, "%s", err.Error()) // the hint can name hidden hosts
 	}
 	return err
@@ -110,7 +95,7 @@ func replaySession(ctx context.Context, c *call, req *fleet.ReplaySessionRequest
 
 // checkReplay requires ReplaySession for the host and account of a session.
 func (c *call) checkReplay(ctx context.Context, id fleet.CommandID) error {
-	if c.scope.may.Unlimited(policy.ReplaySession) {
+	if c.scope.May.Unlimited(policy.ReplaySession) {
 		return nil
 	}
 
@@ -125,18 +110,18 @@ func (c *call) checkReplay(ctx context.Context, id fleet.CommandID) error {
 	}
 
 	s := c.scope
-	allowedOn := s.hostTest(policy.Request{Operation: policy.ReplaySession, Account: account})
-	if allowedOn(s.row(host)) {
+	allowedOn := s.HostTest(policy.Request{Operation: policy.ReplaySession, Account: account})
+	if allowedOn(s.Row(host)) {
 		return nil
 	}
 	return policy.Denied("operator %q may not replay session %s: it is not a session on a host and account for which they have %s",
-		s.by.Name, id, policy.ReplaySession)
+		s.By.Name, id, policy.ReplaySession)
 }
 
 // sessionTarget returns the host and account of a session, from its command, or from its summary
 // once the command is pruned. Both are empty if it is not found, so that only unrestricted rules match.
 func (c *call) sessionTarget(ctx context.Context, id fleet.CommandID) (host fleet.NodeID, account string, _ error) {
-	cmd := c.scope.store.Command(id)
+	cmd := c.scope.Store.Command(id)
 	if cmd != nil && cmd.DocumentName == entry.SessionDocument && len(cmd.Targets) == 1 {
 		return cmd.Targets[0], policy.Account(cmd.RunAs), nil
 	}
@@ -163,7 +148,7 @@ func listSessionSummaries(ctx context.Context, c *call, _ *state.Store,
 	}
 
 	list := c.cfg.Sessions
-	if !c.scope.all {
+	if !c.scope.All {
 		list = c.visibleSessions
 	}
 	result, err := list(ctx, req)
@@ -192,14 +177,14 @@ func (c *call) visibleSessions(ctx context.Context,
 			return nil, err
 		}
 		for _, name := range page.Unanswered {
-			name = c.scope.unanswered(name)
+			name = c.scope.Unanswered(name)
 			if !slices.Contains(result.Unanswered, name) {
 				result.Unanswered = append(result.Unanswered, name)
 			}
 		}
 
 		for i := range page.Sessions {
-			if summary := &page.Sessions[i]; c.scope.seesSession(summary) {
+			if summary := &page.Sessions[i]; c.scope.SeesSession(summary) {
 				result.Sessions = append(result.Sessions, *summary)
 				last = summary.Position()
 			}
@@ -224,14 +209,4 @@ func (c *call) visibleSessions(ctx context.Context,
 			return result, nil
 		}
 	}
-}
-
-// unanswered returns the name under which to show an unresponsive voter to the caller.
-func (s *scope) unanswered(name string) string {
-	for _, id := range s.trust.VoterIDs() {
-		if n := s.row(id); n.Name == name {
-			return s.voterName(n)
-		}
-	}
-	return "a voter"
 }

@@ -20,20 +20,20 @@ func describeStores(ctx context.Context, c *call, store *state.Store,
 	if !definition.Of(req.Type).HasFiles || len(req.Hosts) > snapshot.MaxStores {
 		return nil, fleet.Errorf(fleet.Invalid, "expected a definition type with stored files, and at most %d hosts", snapshot.MaxStores)
 	}
-	if _, err := c.scope.definition(req.Type, ""); err != nil {
+	if _, err := c.scope.Definition(req.Type, ""); err != nil {
 		return nil, err
 	}
 	for _, id := range req.Hosts {
-		if n := store.Node(id); n == nil || !c.scope.sees(id) {
-			return nil, c.scope.noHost(string(id))
+		if n := store.Node(id); n == nil || !c.scope.Sees(id) {
+			return nil, c.scope.NoHost(string(id))
 		}
 	}
 
 	views := c.cfg.Stores.Describe(ctx, store, req.Type, req.Hosts)
 	for i := range views {
 		v := &views[i]
-		maps.DeleteFunc(v.Missing, func(name string, _ int) bool { return !c.scope.seesDefinition(req.Type, name) })
-		if n := store.Node(v.InstanceId); n != nil && !c.scope.sees(n.ID) {
+		maps.DeleteFunc(v.Missing, func(name string, _ int) bool { return !c.scope.SeesDefinition(req.Type, name) })
+		if n := store.Node(v.InstanceId); n != nil && !c.scope.Sees(n.ID) {
 			v.Name = string(v.InstanceId)
 		}
 	}
@@ -44,11 +44,11 @@ func getManifest(ctx context.Context, c *call, req *fleet.GetManifestRequest) er
 	if err := c.readScope(ctx); err != nil {
 		return err
 	}
-	if _, err := c.scope.definition(req.Type, req.Name); err != nil {
+	if _, err := c.scope.Definition(req.Type, req.Name); err != nil {
 		return err
 	}
 
-	sets := filestore.Sets(c.scope.store)
+	sets := filestore.Sets(c.scope.Store)
 	i := slices.IndexFunc(sets, func(set rpc.StoredSet) bool { return set.Type == req.Type && set.Name == req.Name })
 	if i < 0 {
 		return fleet.Errorf(fleet.NotFound, "%s %.140q has no stored files", definition.Of(req.Type).Noun, req.Name)

@@ -18,14 +18,14 @@ func describeTargets(_ context.Context, c *call, _ *state.Store,
 		return nil, err
 	}
 
-	targets := c.scope.savedTargets()
+	targets := c.scope.SavedTargets()
 	for _, name := range req.Names {
 		if _, err := fleet.ParseTargetName(name); err != nil {
 			return nil, err
 		}
 		if !slices.ContainsFunc(targets, func(t *fleet.SavedTarget) bool { return string(t.Name) == name }) {
 			where := ""
-			if c.scope.readable != nil {
+			if !c.scope.SeesAllHosts() {
 				where = " within your roles, which hide targets that name other hosts"
 			}
 			return nil, fleet.Errorf(fleet.NotFound, "saved target %q not found%s", name, where).

@@ -4,6 +4,7 @@ import (
 	"strconv"
 
 	"fleet/node/api/client"
+	"fleet/node/api/scope"
 	"fleet/node/fleet"
 	"fleet/node/spec/definition"
 	"fleet/raftfsm/state"
@@ -18,7 +19,7 @@ func (c *call) callerLevel() (level uint32, known bool) {
 // unsupportedDefinitions returns the visible definitions that a folder can hold, but whose types
 // are above a feature level. A client cannot ask for a type that it does not know, so without
 // this list its export would look complete.
-func unsupportedDefinitions(store *state.Store, s *scope, level uint32) (all []fleet.UnsupportedDefinition) {
+func unsupportedDefinitions(store *state.Store, s *scope.Scope, level uint32) (all []fleet.UnsupportedDefinition) {
 	for _, t := range definition.Types {
 		if t.Level <= level || t.Dir == "" {
 			continue
@@ -26,7 +27,7 @@ func unsupportedDefinitions(store *state.Store, s *scope, level uint32) (all []f
 
 		listed := 0
 		for _, d := range store.Definitions(t.Name, "", "", 0) {
-			if d.Newest().Removed || !s.seesDefinition(d.Type, d.Name) {
+			if d.Newest().Removed || !s.SeesDefinition(d.Type, d.Name) {
 				continue
 			}
 

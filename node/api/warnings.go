@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"fleet/node/api/scope"
 	"fleet/node/cluster/control"
 	"fleet/node/feature/events"
 	"fleet/node/fleet"
@@ -17,7 +18,7 @@ import (
 
 // Warnings returns the warnings that GetStatus gives an administrator, from a snapshot of this voter's state.
 func (s *Server) Warnings(ctx context.Context, store *state.Store) (fleet.WarningList, error) {
-	c := &call{Server: s, scope: &scope{store: store, all: true}}
+	c := &call{Server: s, scope: scope.Unlimited(store)}
 	view, err := c.fetchClusterView(ctx)
 	if err != nil {
 		return fleet.WarningList{}, err
@@ -27,7 +28,7 @@ func (s *Server) Warnings(ctx context.Context, store *state.Store) (fleet.Warnin
 
 // StandingWarnings returns the warnings about standing work. Unlike Warnings, it contacts no other voter.
 func (s *Server) StandingWarnings(ctx context.Context, store *state.Store) (all []fleet.Warning) {
-	c := &call{Server: s, scope: &scope{store: store, all: true}}
+	c := &call{Server: s, scope: scope.Unlimited(store)}
 	standing, err := c.standingWarnings(ctx)
 	if err != nil {
 		all = append(all, warning.WarningsUnknown.With(err))
@@ -39,14 +40,14 @@ func (s *Server) StandingWarnings(ctx context.Context, store *state.Store) (all 
 }
 
 func (c *call) silences() warning.Silences {
-	active, _ := c.scope.store.Silences(c.cfg.Now().UnixNano())
+	active, _ := c.scope.Store.Silences(c.cfg.Now().UnixNano())
 	return active
 }
 
 // warningList returns the warnings that the caller may read.
 func (c *call) warningList(ctx context.Context, view *clusterView, nodes []*fleet.Node) (list fleet.WarningList, _ error) {
 	var own []fleet.Warning
-	if c.cfg.Warnings != nil && c.scope.all {
+	if c.cfg.Warnings != nil && c.scope.All {
 		own = c.cfg.Warnings()
 	}
 	silences := c.silences()
@@ -58,7 +59,7 @@ func (c *call) warningList(ctx context.Context, view *clusterView, nodes []*flee
 
 	list.Warnings, list.Silenced = silences.Split(all)
 	list.Silences = silences
-	if !c.scope.all {
+	if !c.scope.All {
 		// A silence can name a hidden host, so list only those that hide one of the caller's warnings.
 		unused := func(s fleet.Silence) bool { return !slices.ContainsFunc(list.Silenced, s.Hides) }
 		list.Silences = slices.DeleteFunc(silences, unused)
@@ -76,7 +77,7 @@ func (c *call) standingWarnings(ctx context.Context) (all []events.Warning, _ er
 	if err != nil {
 		return nil, err
 	}
-	survey, err := c.surveys.Get(ctx, c.scope.store, in)
+	survey, err := c.surveys.Get(ctx, c.scope.Store, in)
 	if err != nil {
 		return nil, err
 	}
@@ -84,8 +85,8 @@ func (c *call) standingWarnings(ctx context.Context) (all []events.Warning, _ er
 	silences := c.silences()
 	counts := map[string]int{} // warnings that are not silenced, by code
 	for _, work := range survey.Work {
-		for _, w := range survey.Warnings(work, c.scope.sees) {
-			if !c.seesWork(work) {
+		for _, w := range survey.Warnings(work, c.scope.Sees) {
+			if !c.scope.SeesWork(work, in.Time) {
 				break
 			}
 			silenced := silences.Hide(w)
@@ -121,10 +122,10 @@ func (s *clusterView) unstable(nodes []*fleet.Node) []fleet.Warning {
 }
 
 // quorumWarnings returns the problems that the voters' answers and the state show.
-func (s *clusterView) quorumWarnings(sc *scope) []fleet.Warning {
+func (s *clusterView) quorumWarnings(sc *scope.Scope) []fleet.Warning {
 	var all []fleet.Warning
-	store := sc.store
-	hidden := func(server control.ServerView) bool { return !sc.sees(server.ID) }
+	store := sc.Store
+	hidden := func(server control.ServerView) bool { return !sc.Sees(server.ID) }
 	servers := slices.DeleteFunc(slices.Clone(s.quorum.Servers), hidden)
 
 	for _, server := range servers {
@@ -154,7 +155,7 @@ func (s *clusterView) quorumWarnings(sc *scope) []fleet.Warning {
 		name := store.NodeName(server.ID)
 		all = append(all, warning.QuorumHostBehind.With(name, server.Level, newest))
 	}
-	if !sc.all {
+	if !sc.All {
 		return all
 	}
 

@@ -15,6 +15,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/api/respond"
+	"fleet/node/api/scope"
 	"fleet/node/command/runcmd"
 	"fleet/node/command/ssmview"
 	"fleet/node/fleet"
@@ -55,14 +56,14 @@ func watchCommand(ctx context.Context, c *call, req *fleet.WatchCommandRequest) 
 	if c.scope, err = c.scopeIn(store); err != nil {
 		return err
 	}
-	p, err := c.scope.findCommand(string(req.CommandId))
+	p, err := c.scope.FindCommand(string(req.CommandId))
 	if err != nil {
 		return err
 	}
 
 	c.w.Header().Set("Content-Type", "text/event-stream")
 	c.w.Header().Set("Cache-Control", "no-store")
-	w := &watcher{call: c, req: req, targets: p.targets, sent: map[uint32]fleet.InvocationState{}}
+	w := &watcher{call: c, req: req, targets: p.Targets, sent: map[uint32]fleet.InvocationState{}}
 	if req.Live != nil {
 		w.live = newLive(w)
 	}
@@ -167,7 +168,7 @@ func (w *watcher) beat(ctx context.Context) error {
 // portion returns the part of the command that the caller may read in store. It fails if the
 // visible targets have changed. That ends the stream and its live output, and the client
 // reconnects.
-func (w *watcher) portion(store *state.Store) (*portion, error) {
+func (w *watcher) portion(store *state.Store) (*scope.Portion, error) {
 	s, err := w.scopeIn(store)
 	if err != nil {
 		return nil, err
@@ -177,18 +178,18 @@ func (w *watcher) portion(store *state.Store) (*portion, error) {
 		return nil, fleet.Errorf(fleet.NotFound, "command %s no longer exists", w.req.CommandId)
 	}
 
-	p := s.portionOf(cmd)
+	p := s.PortionOf(cmd)
 	if p == nil {
-		return nil, policy.Denied("operator %q may no longer read command %s", s.by.Name, cmd.ID)
+		return nil, policy.Denied("operator %q may no longer read command %s", s.By.Name, cmd.ID)
 	}
 
 	// A command's targets never change, so if none is hidden, comparing their number is enough.
-	unchanged := len(p.targets) == len(w.targets)
-	if p.hidesTargets() {
-		unchanged = slices.Equal(p.targets, w.targets)
+	unchanged := len(p.Targets) == len(w.targets)
+	if p.HidesTargets() {
+		unchanged = slices.Equal(p.Targets, w.targets)
 	}
 	if !unchanged {
-		return nil, fleet.Errorf(fleet.Unavailable, "the hosts of command %s that operator %q may read have changed", cmd.ID, s.by.Name)
+		return nil, fleet.Errorf(fleet.Unavailable, "the hosts of command %s that operator %q may read have changed", cmd.ID, s.By.Name)
 	}
 	return p, nil
 }
@@ -208,7 +209,7 @@ func (w *watcher) report(ctx context.Context, store *state.Store) (ended bool, e
 	for i := range rows {
 		inv := &rows[i]
 		if inv.State != fleet.Pending && w.sent[inv.Index] != inv.State {
-			changed = append(changed, row{cmd: p.cmd, inv: inv})
+			changed = append(changed, row{cmd: p.Command, inv: inv})
 		}
 	}
 	if w.live != nil {
@@ -220,7 +221,7 @@ func (w *watcher) report(ctx context.Context, store *state.Store) (ended bool, e
 		}
 	}
 
-	cmd := p.counted(rows)
+	cmd := p.Counted(rows)
 	if now := commandEvent(cmd); now != w.last {
 		// The client stops reading at the final event, so all output has to come before it.
 		if w.live != nil && now.Ended {
@@ -286,7 +287,7 @@ func (w *watcher) event(store *state.Store, r row) *fleet.InvocationEvent {
 		Status:        r.inv.State.Status(),
 		StatusDetails: r.inv.State.Details(),
 		ResponseCode:  int(r.inv.Code),
-		Reason:        w.scope.reason(store, r),
+		Reason:        statusReason(w.scope, store, r),
 		Final:         r.inv.State.Final(),
 		Started:       fleet.InstantOf(r.inv.Started),
 		Ended:         fleet.InstantOf(r.inv.Ended),

@@ -16,7 +16,7 @@ const windowsPage = 200
 
 func describeWindows(_ context.Context, c *call, store *state.Store,
 	req *fleet.DescribeWindowsRequest) (*fleet.DescribeWindowsResult, error) {
-	windows, err := c.scope.definitions(fleet.WindowType, req.Name)
+	windows, err := c.scope.Definitions(fleet.WindowType, req.Name)
 	if err != nil {
 		return nil, err
 	}
@@ -41,7 +41,7 @@ func (c *call) windowView(v state.View, d *fleet.Definition, countHosts bool) fl
 	if runs := v.ExecutionsOf(d.Type, d.Name); len(runs) > 0 {
 		// Prefer a run that is still in progress to a later one that was skipped because of it.
 		last := slices.MaxFunc(runs, func(a, b *state.Execution) int { return cmp.Compare(recency(a), recency(b)) })
-		view.Last = new(c.scope.executionView(last))
+		view.Last = new(executionView(c.scope, last))
 	}
 	if err := derive.Problem(v, version, c.cfg.FleetTime().UnixNano()); err != nil {
 		view.Problem = err.Error()

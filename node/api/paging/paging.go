@@ -1,4 +1,4 @@
-// Package paging splits the API's lists into pages.
+// Package paging filters the API's lists and splits them into pages.
 //
 // A page token holds the key of the page's last row, so adding or removing rows between
 // requests causes no duplicates or gaps.
@@ -61,4 +61,9 @@ func Of[T any](rows []T, key func(T) string, token string, size int) ([]T, strin
 		return rows, "", nil
 	}
 	return rows[:size], Token(key(rows[size-1])), nil
+}
+
+// MatchesFilter reports whether value passes a request's filter. An empty filter matches everything.
+func MatchesFilter(filter, value string) bool {
+	return filter == "" || filter == value
 }

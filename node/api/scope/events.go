@@ -1,4 +1,4 @@
-package api
+package scope
 
 import (
 	"cmp"
@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"fleet/node/feature/events"
+	"fleet/node/feature/patchrun"
 	"fleet/node/fleet"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/notification"
@@ -22,43 +23,44 @@ import (
 // VisibleEvents returns a function that gives the events of an audit line that a principal may
 // read. It caches permissions on hosts, and is not safe for concurrent use.
 func VisibleEvents(store *state.Store, by *fleet.Operator) func(line []byte) ([]events.Event, error) {
-	return newScope(store, by).events
+	return New(store, by).Events
 }
 
-func (s *scope) events(line []byte) ([]events.Event, error) {
-	if s.all {
-		return events.Of(s.store.View, line)
+// Events returns the events of an audit line that the caller may read.
+func (s *Scope) Events(line []byte) ([]events.Event, error) {
+	if s.All {
+		return events.Of(s.Store.View, line)
 	}
 
-	l, err := events.Parse(s.store.View, line)
+	l, err := events.Parse(s.Store.View, line)
 	if err != nil || !s.narrow(l.Subject(), l.Record) {
 		return nil, err
 	}
 
-	l.Sees = s.sees // a sender still sees their command's result on a hidden host
+	l.Sees = s.Sees // a sender still sees their command's result on a hidden host
 	all := l.Changes()
 	if l.Subject() == events.AboutHost || l.Subject() == events.AboutCompliance {
-		return slices.DeleteFunc(all, func(e events.Event) bool { return !s.sees(e.Host) }), nil
+		return slices.DeleteFunc(all, func(e events.Event) bool { return !s.Sees(e.Host) }), nil
 	}
 	return all, nil
 }
 
 // narrow reports whether the caller may read a record's events, and redacts the parts that
 // they may not read.
-func (s *scope) narrow(subject events.Subject, r *fleet.AuditRecord) bool {
+func (s *Scope) narrow(subject events.Subject, r *fleet.AuditRecord) bool {
 	switch subject {
 	case events.AboutHost:
 		return true // each event is checked by its host
 	case events.AboutCompliance:
-		return r.Action != fleet.ActionAssociation || s.seesDefinition(fleet.AssociationType, r.Target)
+		return r.Action != fleet.ActionAssociation || s.SeesDefinition(fleet.AssociationType, r.Target)
 	case events.AboutParameter:
-		return s.seesDefinition(definition.Parameter, r.Target)
+		return s.SeesDefinition(definition.Parameter, r.Target)
 	case events.AboutWarning:
 		return s.narrowWarning(r)
 	case events.AboutPatchRun:
 		return s.narrowPatchRun(r)
 	case events.AboutWindow, events.AboutUpcoming:
-		return s.seesDefinition(fleet.WindowType, r.Target)
+		return s.SeesDefinition(fleet.WindowType, r.Target)
 	case events.AboutExecution:
 		return s.narrowExecution(r)
 	case events.AboutCommand, events.AboutSession:
@@ -68,8 +70,8 @@ func (s *scope) narrow(subject events.Subject, r *fleet.AuditRecord) bool {
 }
 
 // narrowWarning shows owners the warnings about their own work, without the hosts and causes.
-func (s *scope) narrowWarning(r *fleet.AuditRecord) bool {
-	if !s.isCaller(fleet.OperatorName(r.Detail["Owner"]), r.Time) {
+func (s *Scope) narrowWarning(r *fleet.AuditRecord) bool {
+	if !s.IsCaller(fleet.OperatorName(r.Detail["Owner"]), r.Time) {
 		return false
 	}
 	kind, _ := warning.Of(r.Target)
@@ -77,53 +79,53 @@ func (s *scope) narrowWarning(r *fleet.AuditRecord) bool {
 	return true
 }
 
-// isCaller reports whether name referred to the caller at the given time, rather than to an
+// IsCaller reports whether name referred to the caller at the given time, rather than to an
 // earlier operator with the same name.
-func (s *scope) isCaller(name fleet.OperatorName, at string) bool {
+func (s *Scope) IsCaller(name fleet.OperatorName, at string) bool {
 	t, err := time.Parse(fleet.AuditTimeLayout, at)
-	if err != nil || name != s.by.Name {
+	if err != nil || name != s.By.Name {
 		return false
 	}
-	since := time.Unix(0, s.store.NamedSince(s.by))
+	since := time.Unix(0, s.Store.NamedSince(s.By))
 	return t.UnixMilli() >= since.UnixMilli() // the precision of audit lines
 }
 
 // narrowExecution redacts an execution record. Like DescribeExecutions, it keeps the counts.
 // Those determine which listed hosts failed and which were offline, so a hidden host becomes
 // an empty entry.
-func (s *scope) narrowExecution(r *fleet.AuditRecord) bool {
+func (s *Scope) narrowExecution(r *fleet.AuditRecord) bool {
 	e := &fleet.Execution{ID: r.Detail["Execution"], Type: r.Detail["Type"], Name: r.Target, Role: r.Detail["Role"]}
-	stored := s.store.Execution(e.ID)
+	stored := s.Store.Execution(e.ID)
 	if stored != nil { // only the stored execution has the step approvers and the parent run
 		e = &stored.Execution
 	}
-	if e.Type == fleet.AssociationType && !s.seesDefinition(e.Type, e.Name) { // the event would reveal the association's targets
+	if e.Type == fleet.AssociationType && !s.SeesDefinition(e.Type, e.Name) { // the event would reveal the association's targets
 		return false
 	}
 
-	started := stored == nil && s.isCaller(fleet.OperatorName(r.Detail["StartedBy"]), r.Time)
+	started := stored == nil && s.IsCaller(fleet.OperatorName(r.Detail["StartedBy"]), r.Time)
 	for i, h := range r.Hosts {
-		if !s.sees(h.ID) {
+		if !s.Sees(h.ID) {
 			r.Hosts[i] = fleet.AuditHost{}
 		}
 	}
-	return started || raftfsm.ReadsExecution(s.store.View, s.by, e)
+	return started || raftfsm.ReadsExecution(s.Store.View, s.By, e)
 }
 
 // sentRecorded reports whether the caller sent the command of a record. cmd is nil if it was pruned.
-func (s *scope) sentRecorded(cmd *fleet.Command, r *fleet.AuditRecord) bool {
+func (s *Scope) sentRecorded(cmd *fleet.Command, r *fleet.AuditRecord) bool {
 	if cmd != nil {
-		return s.sent(cmd)
+		return s.Sent(cmd)
 	}
 	requested := cmp.Or(r.Detail["Requested"], r.Time)
-	return s.isCaller(r.Operator, requested) || s.isCaller(r.Parent, requested)
+	return s.IsCaller(r.Operator, requested) || s.IsCaller(r.Parent, requested)
 }
 
 // narrowCommand reduces a record to the visible targets. Once the command is pruned, only the
 // hosts that the record names are known, and their number is not.
-func (s *scope) narrowCommand(r *fleet.AuditRecord, session bool) bool {
-	cmd := s.store.Command(fleet.CommandID(r.Target))
-	if s.may.Unlimited(policy.ReadCommands) || s.sentRecorded(cmd, r) {
+func (s *Scope) narrowCommand(r *fleet.AuditRecord, session bool) bool {
+	cmd := s.Store.Command(fleet.CommandID(r.Target))
+	if s.May.Unlimited(policy.ReadCommands) || s.sentRecorded(cmd, r) {
 		return true
 	}
 
@@ -138,12 +140,12 @@ func (s *scope) narrowCommand(r *fleet.AuditRecord, session bool) bool {
 		return len(r.Hosts) > 0
 	}
 
-	p := s.portionOf(cmd)
+	p := s.PortionOf(cmd)
 	if p == nil && len(r.Hosts) == 0 {
 		return false
 	}
 	delete(r.Detail, "Selectors")
-	if p != nil && !p.hidesTargets() {
+	if p != nil && !p.HidesTargets() {
 		return true
 	}
 
@@ -154,7 +156,7 @@ func (s *scope) narrowCommand(r *fleet.AuditRecord, session bool) bool {
 	delete(r.Detail, "Succeeded")
 	if r.Action != fleet.ActionEndCommand {
 		if p != nil {
-			r.Detail["HostCount"] = fmt.Sprint(len(p.targets))
+			r.Detail["HostCount"] = fmt.Sprint(len(p.Targets))
 		}
 		return true
 	}
@@ -164,15 +166,15 @@ func (s *scope) narrowCommand(r *fleet.AuditRecord, session bool) bool {
 
 // narrowEnd recomputes a command's final status from the visible targets. The record lists
 // visible hosts that did not succeed; complete means that it lists all of them.
-func (s *scope) narrowEnd(r *fleet.AuditRecord, p *portion, complete bool) bool {
+func (s *Scope) narrowEnd(r *fleet.AuditRecord, p *Portion, complete bool) bool {
 	count := func(succeeded int) {
-		r.Detail["HostCount"] = fmt.Sprint(len(p.targets))
+		r.Detail["HostCount"] = fmt.Sprint(len(p.Targets))
 		r.Detail["Succeeded"] = fmt.Sprint(succeeded)
 	}
 
-	if p != nil && p.cmd.History == nil {
-		rows := p.visibleRows(s.store.Invocations(p.cmd.ID))
-		shown := p.counted(rows)
+	if p != nil && p.Command.History == nil {
+		rows := p.VisibleRows(s.Store.Invocations(p.Command.ID))
+		shown := p.Counted(rows)
 		r.Outcome, r.Detail["StatusDetails"] = shown.Status()
 		count(shown.Count(fleet.Success))
 		return true
@@ -180,7 +182,7 @@ func (s *scope) narrowEnd(r *fleet.AuditRecord, p *portion, complete bool) bool 
 
 	// The invocations are archived or pruned, so infer the result from the record.
 	if p != nil && complete {
-		count(len(p.targets) - len(r.Hosts))
+		count(len(p.Targets) - len(r.Hosts))
 	}
 	switch {
 	case len(r.Hosts) == 0 && !complete:
@@ -194,29 +196,50 @@ func (s *scope) narrowEnd(r *fleet.AuditRecord, p *portion, complete bool) bool 
 	return true
 }
 
-// unreadablePresets returns a note for each preset whose events are all hidden from the caller.
-func (s *scope) unreadablePresets(presets []string) (notes []string) {
+// UnreadablePresets returns a note for each preset whose events are all hidden from the caller.
+func (s *Scope) UnreadablePresets(presets []string) (notes []string) {
 	for _, preset := range presets {
-		needs := notification.MissingForPreset(s.may, preset)
+		needs := notification.MissingForPreset(s.May, preset)
 		if needs == "" {
 			continue
 		}
 		if preset == "warning" {
 			const note = "the preset warning sends only outages and the warnings about the owner's work: for all, %s needs %s"
-			notes = append(notes, fmt.Sprintf(note, s.by.Name, needs))
+			notes = append(notes, fmt.Sprintf(note, s.By.Name, needs))
 		} else {
-			notes = append(notes, fmt.Sprintf("the preset %s sends nothing: the owner %s needs %s", preset, s.by.Name, needs))
+			notes = append(notes, fmt.Sprintf("the preset %s sends nothing: the owner %s needs %s", preset, s.By.Name, needs))
 		}
 	}
 	return notes
 }
 
-// unreadableTriggers returns a note for each trigger whose events are all hidden from the caller.
-func (s *scope) unreadableTriggers(triggers []runbook.Trigger) (notes []string) {
+// UnreadableTriggers returns a note for each trigger whose events are all hidden from the caller.
+func (s *Scope) UnreadableTriggers(triggers []runbook.Trigger) (notes []string) {
 	for i, trigger := range triggers {
-		if needs := notification.MissingForPattern(s.may, trigger.Pattern); needs != "" {
-			notes = append(notes, fmt.Sprintf("trigger %d starts nothing: the owner %s needs %s", i+1, s.by.Name, needs))
+		if needs := notification.MissingForPattern(s.May, trigger.Pattern); needs != "" {
+			notes = append(notes, fmt.Sprintf("trigger %d starts nothing: the owner %s needs %s", i+1, s.By.Name, needs))
 		}
 	}
 	return notes
+}
+
+// narrowPatchRun restricts a patch report to the caller's scope, like narrow. Only readers of
+// the execution get its counts.
+func (s *Scope) narrowPatchRun(r *fleet.AuditRecord) bool {
+	if s.SeesExecution(s.Store.Execution(r.Target)) {
+		return true
+	}
+	clear(r.Detail)
+	return slices.ContainsFunc(patchrun.Since(s.Store.View, 0), func(run *patchrun.Run) bool {
+		return run.ID == r.Target && s.SeesPatchRun(run)
+	})
+}
+
+// RequireAudit accepts only a caller who may read everything, because lines name any host,
+// command and definition.
+func (s *Scope) RequireAudit() error {
+	if s.All {
+		return nil
+	}
+	return policy.Denied("operator %q may not read the audit trail: that requires Read without limits", s.By.Name)
 }

@@ -1,4 +1,4 @@
-package api
+package scope
 
 import (
 	"errors"
@@ -17,11 +17,11 @@ const maxTargetHosts = 100_000
 
 var errHiddenTarget = errors.New("the saved target is hidden")
 
-// savedTargets returns the saved targets that the caller may change, and those that
+// SavedTargets returns the saved targets that the caller may change, and those that
 // select a visible host without naming a hidden one.
-func (s *scope) savedTargets() []*fleet.SavedTarget {
-	targets := s.store.SavedTargets()
-	if s.readable == nil {
+func (s *Scope) SavedTargets() []*fleet.SavedTarget {
+	targets := s.Store.SavedTargets()
+	if s.SeesAllHosts() {
 		return targets
 	}
 
@@ -31,7 +31,7 @@ func (s *scope) savedTargets() []*fleet.SavedTarget {
 
 // targetExpander expands saved targets among the visible hosts, as the caller's client will.
 type targetExpander struct {
-	scope   *scope
+	scope   *Scope
 	hosts   []*fleet.Node
 	hostIDs map[string]string // from a lower-case name or ID to the ID; "" for a hidden host
 	done    map[fleet.TargetName]*expansion
@@ -43,21 +43,21 @@ type expansion struct {
 	visible bool     // the caller may read the target itself
 }
 
-func newTargetExpander(s *scope) *targetExpander {
+func newTargetExpander(s *Scope) *targetExpander {
 	x := &targetExpander{
 		scope:   s,
-		hosts:   s.nodes(),
+		hosts:   s.Nodes(),
 		hostIDs: map[string]string{},
 		done:    map[fleet.TargetName]*expansion{},
 	}
 
 	// Hosts can share a name. Index the visible ones last, so that they win over hidden ones.
-	for _, r := range s.store.Removals() {
+	for _, r := range s.Store.Removals() {
 		if !s.readable(&r.Node) {
 			x.index(&r.Node, "")
 		}
 	}
-	for _, n := range s.store.Nodes() {
+	for _, n := range s.Store.Nodes() {
 		x.index(n, "")
 	}
 	for _, n := range x.hosts {
@@ -90,7 +90,7 @@ func (x *targetExpander) expand(t *fleet.SavedTarget) *expansion {
 func (x *targetExpander) mayChange(t *fleet.SavedTarget) bool {
 	put := policy.Request{Operation: ops.PutTarget.Name, Name: string(t.Name)}
 	remove := policy.Request{Operation: ops.DeleteTarget.Name, Name: string(t.Name)}
-	return x.scope.may.Allows(put) || x.scope.may.Allows(remove)
+	return x.scope.May.Allows(put) || x.scope.May.Allows(remove)
 }
 
 // members returns the visible hosts of a target, and whether it names a hidden host or target.
@@ -114,7 +114,7 @@ func (x *targetExpander) members(t *fleet.SavedTarget) (ids []string, namesHidde
 			return nil, true
 		}
 	}
-	selected, _ := x.scope.store.Resolve(nil, t.Selectors) // only named hosts can fail, and these are labels
+	selected, _ := x.scope.Store.Resolve(nil, t.Selectors) // only named hosts can fail, and these are labels
 
 	// If a target has both a node set and selectors, a host must match both.
 	for _, n := range x.hosts {
@@ -135,7 +135,7 @@ func (x *targetExpander) group(name string) ([]string, error) {
 		return x.match(name), nil
 	}
 
-	t := x.scope.store.SavedTarget(fleet.TargetName(name))
+	t := x.scope.Store.SavedTarget(fleet.TargetName(name))
 	if t == nil {
 		return nil, errHiddenTarget
 	}

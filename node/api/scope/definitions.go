@@ -1,10 +1,11 @@
-package api
+package scope
 
 import (
 	"fmt"
 	"slices"
 	"strings"
 
+	"fleet/node/api/paging"
 	"fleet/node/fleet"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/policy"
@@ -14,82 +15,82 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// seesDefinition reports whether the caller may read a definition. A type that is not
+// SeesDefinition reports whether the caller may read a definition. A type that is not
 // listed here requires Read without limits, or the permission to change it.
-func (s *scope) seesDefinition(typ, name string) bool {
-	if s.all {
+func (s *Scope) SeesDefinition(typ, name string) bool {
+	if s.All {
 		return true
 	}
 
 	switch typ {
 	case definition.Parameter, fleet.GrantType:
-		return s.may.Allows(policy.Request{Operation: policy.ReadParameters, Name: name})
+		return s.May.Allows(policy.Request{Operation: policy.ReadParameters, Name: name})
 	case entry.DocumentType:
-		return s.may.Allows(policy.Request{Operation: policy.ReadDocuments, Document: name})
+		return s.May.Allows(policy.Request{Operation: policy.ReadDocuments, Document: name})
 	case fleet.RoleType:
 		return s.seesRole(name, state.Present)
 	case fleet.WindowType, fleet.AssociationType:
-		return raftfsm.Manages(s.store.View, s.by, typ, name)
+		return raftfsm.Manages(s.Store.View, s.By, typ, name)
 	case fleet.RunbookType:
-		return raftfsm.ReadsRunbook(s.store.View, s.by, name)
+		return raftfsm.ReadsRunbook(s.Store.View, s.By, name)
 	case fleet.ProviderType:
-		return s.may.Has(policy.ReadFleet) || s.isConsoleOf(name)
+		return s.May.Has(policy.ReadFleet) || s.IsConsoleOf(name)
 	case fleet.FreezeType:
-		return raftfsm.ReadsFreeze(s.by, name)
+		return raftfsm.ReadsFreeze(s.By, name)
 	case "Baseline", definition.RuleType, definition.SessionDocument,
 		fleet.SnapshotType, fleet.SnapshotLabelType, fleet.BundleSignerType,
 		fleet.AdvisoriesType, fleet.RiskAcceptanceType, fleet.HardeningContentType, fleet.PackageType:
 		// Patching, compliance reports, installations and sessions need these.
-		if s.may.Has(policy.ReadHosts) {
+		if s.May.Has(policy.ReadHosts) {
 			return true
 		}
 	}
-	return s.may.Allows(policy.Request{Operation: entry.DefineOperation + typ, Name: name})
+	return s.May.Allows(policy.Request{Operation: entry.DefineOperation + typ, Name: name})
 }
 
-// seesVersion reports whether the caller may read a version of a visible definition.
+// SeesVersion reports whether the caller may read a version of a visible definition.
 // An earlier version of a role may have covered more than they can grant.
-func (s *scope) seesVersion(d *fleet.Definition, v *fleet.DefinitionVersion) bool {
-	return s.all || d.Type != fleet.RoleType || s.seesRole(d.Name, v.Stamp)
+func (s *Scope) SeesVersion(d *fleet.Definition, v *fleet.DefinitionVersion) bool {
+	return s.All || d.Type != fleet.RoleType || s.seesRole(d.Name, v.Stamp)
 }
 
 // seesRole reports whether the caller holds a role, or could grant the rules that it had at stamp.
-func (s *scope) seesRole(name string, stamp int64) bool {
-	if slices.Contains(s.by.Roles, name) {
+func (s *Scope) seesRole(name string, stamp int64) bool {
+	if slices.Contains(s.By.Roles, name) {
 		return true
 	}
-	rules := s.store.RulesAt(name, stamp)
+	rules := s.Store.RulesAt(name, stamp)
 	if rules == nil { // the role was removed; a caller who may redefine it needs its version number
-		return s.may.Has("DefineRole")
+		return s.May.Has("DefineRole")
 	}
 
-	if _, lacks := s.may.Lacks(policy.OfRules(rules)); lacks {
+	if _, lacks := s.May.Lacks(policy.OfRules(rules)); lacks {
 		return false
 	}
 	granting := []string{"DefineRole", ops.CreateOperator.Name, ops.PutOperator.Name, ops.CreateLease.Name}
-	return slices.ContainsFunc(granting, s.may.Has)
+	return slices.ContainsFunc(granting, s.May.Has)
 }
 
-// definitions returns the visible definitions of a type in name order: all, or the one that is named.
-func (s *scope) definitions(typ, name string) ([]*fleet.Definition, error) {
+// Definitions returns the visible definitions of a type in name order: all, or the one that is named.
+func (s *Scope) Definitions(typ, name string) ([]*fleet.Definition, error) {
 	if name != "" {
-		if _, err := s.definition(typ, name); err != nil {
+		if _, err := s.Definition(typ, name); err != nil {
 			return nil, err
 		}
 	}
 
 	// The store matches by prefix, so the name has to be compared again.
-	candidates := s.store.Definitions(typ, name, "", 0)
+	candidates := s.Store.Definitions(typ, name, "", 0)
 	return slices.DeleteFunc(candidates, func(d *fleet.Definition) bool {
-		return d.Newest().Removed || !optionalMatch(name, d.Name) || !s.seesDefinition(d.Type, d.Name)
+		return d.Newest().Removed || !paging.MatchesFilter(name, d.Name) || !s.SeesDefinition(d.Type, d.Name)
 	}), nil
 }
 
-// definition returns a definition that the caller asks for by name, or nil. A name outside
+// Definition returns a definition that the caller asks for by name, or nil. A name outside
 // their roles is denied, whether or not it exists.
-func (s *scope) definition(typ, name string) (*fleet.Definition, error) {
-	if s.seesDefinition(typ, name) {
-		return s.store.Definition(typ, name), nil
+func (s *Scope) Definition(typ, name string) (*fleet.Definition, error) {
+	if s.SeesDefinition(typ, name) {
+		return s.Store.Definition(typ, name), nil
 	}
 
 	what := fmt.Sprintf("%s %.140q", state.DefinitionNoun(typ), name)
@@ -97,11 +98,11 @@ func (s *scope) definition(typ, name string) (*fleet.Definition, error) {
 	case fleet.RoleType: // a role's visibility does not depend on a name restriction
 	case definition.Parameter, fleet.GrantType:
 		if !s.seesOtherSpelling(name) {
-			return nil, s.outside(what, policy.ReadParameters)
+			return nil, s.Outside(what, policy.ReadParameters)
 		}
 	case entry.DocumentType:
 		if !definition.BuiltIn(name) {
-			return nil, s.outside(what, policy.ReadDocuments)
+			return nil, s.Outside(what, policy.ReadDocuments)
 		}
 	default:
 		return nil, s.definitionDenial(typ, name, what)
@@ -111,55 +112,55 @@ func (s *scope) definition(typ, name string) (*fleet.Definition, error) {
 
 // definitionDenial names the permission that the caller lacks to read a hidden definition. It
 // returns nil if they may define that name, so that the definition is reported as missing.
-func (s *scope) definitionDenial(typ, name, what string) error {
+func (s *Scope) definitionDenial(typ, name, what string) error {
 	define := policy.Request{Operation: entry.DefineOperation + typ, Name: name}
-	definesSome := s.may.Has(define.Operation)
-	signalsSome := s.may.Has(policy.SignalExecution)
+	definesSome := s.May.Has(define.Operation)
+	signalsSome := s.May.Has(policy.SignalExecution)
 
 	if typ == fleet.RunbookType && (signalsSome || !definesSome) {
 		return policy.Denied("operator %q may not read %s: starting it requires %s for this name, and changing it %s",
-			s.by.Name, what, policy.SignalExecution, define.Operation)
+			s.By.Name, what, policy.SignalExecution, define.Operation)
 	}
 
 	if definesSome {
-		if d := s.may.Decide(define); !d.Allowed && typ != fleet.WindowType {
-			return policy.Denied("operator %q may not read %s: %s", s.by.Name, what, d.Reason)
+		if d := s.May.Decide(define); !d.Allowed && typ != fleet.WindowType {
+			return policy.Denied("operator %q may not read %s: %s", s.By.Name, what, d.Reason)
 		}
-		return s.may.Check(define) // the error lists the permitted prefixes
+		return s.May.Check(define) // the error lists the permitted prefixes
 	}
 
 	needed := define.Operation
 	if typ == fleet.WindowType || typ == fleet.AssociationType {
 		needed += "; to start it, " + policy.SignalExecution + " for this name is enough"
 	}
-	return policy.Denied("operator %q may not read %s: that requires Read or %s", s.by.Name, what, needed)
+	return policy.Denied("operator %q may not read %s: that requires Read or %s", s.By.Name, what, needed)
 }
 
 // seesOtherSpelling reports whether "/name" is readable for "name", or the reverse.
 // Clients try both, so the hidden spelling is reported as missing instead of denied.
-func (s *scope) seesOtherSpelling(name string) bool {
+func (s *Scope) seesOtherSpelling(name string) bool {
 	other := definition.OtherSpelling(name)
-	return other != "" && s.seesDefinition(definition.Parameter, other)
+	return other != "" && s.SeesDefinition(definition.Parameter, other)
 }
 
-// checkPath denies a listing of parameters or grants that cannot contain a visible one.
+// CheckPath denies a listing of parameters or grants that cannot contain a visible one.
 // An empty list would look as if the path had none.
-func (s *scope) checkPath(typ, prefix string) error {
+func (s *Scope) CheckPath(typ, prefix string) error {
 	hasPaths := typ == definition.Parameter || typ == fleet.GrantType
 	if prefix == "" || !hasPaths {
 		return nil
 	}
-	if path := strings.TrimSuffix(prefix, "/"); s.seesDefinition(typ, path) || s.seesOtherSpelling(path) {
+	if path := strings.TrimSuffix(prefix, "/"); s.SeesDefinition(typ, path) || s.seesOtherSpelling(path) {
 		return nil
 	}
 
 	// The path itself is hidden, but a rule may cover something below it.
-	for _, role := range s.by.Held {
+	for _, role := range s.By.Held {
 		for _, rule := range role.Rules {
 			if slices.ContainsFunc(rule.Paths, func(path string) bool { return strings.HasPrefix(path, prefix) }) {
 				return nil
 			}
 		}
 	}
-	return s.outside(fmt.Sprintf("path %.140q", prefix), policy.ReadParameters)
+	return s.Outside(fmt.Sprintf("path %.140q", prefix), policy.ReadParameters)
 }
