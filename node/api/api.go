@@ -1,4 +1,6 @@
-// Package api serves the operator API (routes.go) over the fleet-api protocol.
+// Package api serves the operator API (routes.go) over the fleet-api protocol. It authenticates
+// callers, applies quotas and routes requests. The handlers are in one package per subject, such
+// as commandapi. Each gets an apicall.Call, whose scope says what the caller may read.
 //
 // A connection starts with a preamble: the operator proves possession of a key, bound to this
 // TLS connection, and receives the fleet time. HTTP/1.1 follows, as POST /v1/<Operation> with
@@ -30,12 +32,13 @@ import (
 	"sync/atomic"
 	"time"
 
+	"fleet/node/api/apicall"
+	"fleet/node/api/associationapi"
 	"fleet/node/cluster/audit"
 	"fleet/node/cluster/control"
 	"fleet/node/command/derive"
 	"fleet/node/command/runcmd"
 	"fleet/node/feature/advisories"
-	"fleet/node/feature/coverage"
 	"fleet/node/feature/facts"
 	"fleet/node/feature/filestore"
 	"fleet/node/feature/inventory"
@@ -96,12 +99,6 @@ type Control interface {
 	Eligible(ctx context.Context) ([]fleet.NodeID, error)
 }
 
-// Notes is implemented by audit.Notes.
-type Notes interface {
-	Add(a fleet.Activity)
-	Wait(ctx context.Context)
-}
-
 const (
 	defaultMaxConns = 256
 	maxBody         = 1 << 20
@@ -110,11 +107,9 @@ const (
 
 	readHeaderTimeout = 10 * time.Second
 	readTimeout       = 30 * time.Second
-	writeTimeout      = time.Minute
 	idleTimeout       = 2 * time.Minute
 
-	// readTime and mutateTime are the timeouts for handling one request.
-	readTime   = 20 * time.Second
+	// mutateTime is the timeout for handling one change.
 	mutateTime = 30 * time.Second
 	// membershipTime is the timeout for ChangeQuorum, which waits for log replication.
 	membershipTime = 2 * time.Minute
@@ -172,7 +167,7 @@ type Config struct {
 	Trail *audit.Store
 
 	// Notes records activities that have no log entry of their own; nil discards them.
-	Notes Notes
+	Notes apicall.Notes
 
 	// CheckAudit has one voter check its trail.
 	CheckAudit func(ctx context.Context, voter fleet.NodeID, req *rpc.CheckAuditRequest) (*rpc.CheckAuditResponse, error)
@@ -189,7 +184,7 @@ type Config struct {
 	// MaxConns limits operator connections. The default is 256.
 	MaxConns int
 
-	// hostsPage replaces associationHostsPage, so that a test needs less data to fill a page.
+	// hostsPage replaces associationapi.DefaultHostsPage, so that a test needs less data to fill a page.
 	hostsPage int
 
 	// slotWait replaces maxSlotWait in tests.
@@ -213,16 +208,16 @@ type Config struct {
 
 // Server serves the operator API.
 type Server struct {
-	cfg            Config
-	mux            *http.ServeMux
+	cfg      Config
+	mux      *http.ServeMux
+	handlers *handlers
+	voter    *apicall.Voter
+
 	quota          *quota.Limiter[fleet.KeyID]
 	leases         *quota.Limiter[fleet.KeyID] // limit shared by all leases of one parent, on top of quota
-	queues         map[ops.Quota]*quota.Queue[slotHolder]
+	queues         map[ops.Quota]*quota.Queue[apicall.SlotHolder]
 	refusalLogRate *quota.Limiter[fleet.KeyID] // rate-limits logging of rejected requests
-	backups        chan struct{}               // semaphore for backups in progress
 	refusals       *transport.RefusalLog
-	listing        listingPresence
-	surveys        coverage.Cache
 
 	guests     *quota.Slots[netip.Addr]
 	guestRates *quota.Limiter[netip.Addr]
@@ -235,7 +230,7 @@ type Server struct {
 func NewServer(cfg Config) *Server {
 	cfg.Lost = cmp.Or(cfg.Lost, 3*liveness.HeartbeatInterval)
 	cfg.MaxConns = cmp.Or(cfg.MaxConns, defaultMaxConns)
-	cfg.hostsPage = cmp.Or(cfg.hostsPage, associationHostsPage)
+	cfg.hostsPage = cmp.Or(cfg.hostsPage, associationapi.DefaultHostsPage)
 	cfg.slotWait = cmp.Or(cfg.slotWait, maxSlotWait)
 	cfg.OperatorRate = cmp.Or(cfg.OperatorRate, operatorRate)
 	if cfg.FleetTime == nil {
@@ -250,14 +245,15 @@ func NewServer(cfg Config) *Server {
 		leases:         quota.New[fleet.KeyID](leaseRate(cfg.OperatorRate), maxOperators),
 		queues:         newQueues(),
 		refusalLogRate: quota.New[fleet.KeyID](refusalRate, maxOperators),
-		backups:        make(chan struct{}, maxBackups),
 		refusals:       transport.NewRefusalLog(cfg.Logger),
 		guests:         quota.NewSlots[netip.Addr](maxGuests, maxGuestsOfAddress),
 		guestRates:     quota.New[netip.Addr](guestRate, maxOperators),
 		open:           map[*authConn]struct{}{},
 	}
+	s.voter = &apicall.Voter{Control: cfg.Control, Notes: cfg.Notes, Principal: s.principal}
+	s.handlers = s.newHandlers()
 
-	for _, r := range routes {
+	for _, r := range s.routes() {
 		op, _ := ops.Lookup(r.name) // a test checks that every route has an operation
 		s.mux.Handle("POST "+pathOf(r.name), s.wrap(op, r))
 	}
@@ -277,7 +273,7 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 		Handler:           s.mux,
 		ReadHeaderTimeout: readHeaderTimeout,
 		ReadTimeout:       readTimeout,
-		WriteTimeout:      writeTimeout,
+		WriteTimeout:      apicall.WriteTimeout,
 		IdleTimeout:       idleTimeout,
 		MaxHeaderBytes:    16 << 10,
 		BaseContext:       func(net.Listener) context.Context { return ctx },
@@ -358,7 +354,7 @@ func (s *Server) accept(ctx context.Context, l net.Listener, authenticated *list
 			}
 
 			// A guest's single call was served during the preamble.
-			isGuest := pc.caller.operator == ""
+			isGuest := pc.caller.Operator == ""
 			if isGuest || !authenticated.Offer(ctx, pc) {
 				_ = pc.Close()
 			}
@@ -372,24 +368,21 @@ func (s *Server) refuse(conn net.Conn, why error) {
 	_ = conn.Close() // only the reason for the rejection matters
 }
 
-// caller is the authenticated identity of a connection.
-type caller struct {
-	operator fleet.OperatorName
-	key      fleet.KeyID
-	limited  bool               // had only roles when the connection was opened
-	parent   fleet.OperatorName // set for a lease
-	quotaKey fleet.KeyID        // the quota to charge: the caller's own, the parent's or the person's
-	person   bool               // the caller is a login, or a lease that a login requested
-}
-
 type callerKey struct{}
 
 // authConn is a connection that has completed the preamble.
 type authConn struct {
 	net.Conn
-	caller  caller // set by admit
+	caller  apicall.Caller // set by admit
 	release func()
 	relays  atomic.Bool // it carries a session to a host
+}
+
+// markRelay records that a connection carries a session, which mustClose takes into account.
+func markRelay(conn net.Conn) {
+	if tracked, ok := conn.(*authConn); ok {
+		tracked.relays.Store(true)
+	}
 }
 
 // Close closes the connection and releases its slot.

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet/node/api/apicall"
 	"fleet/node/api/client"
 	"fleet/node/api/localapi"
 	"fleet/node/api/respond"
@@ -24,6 +25,9 @@ import (
 	"fleet/node/trust/ops"
 	"fleet/raftfsm/state"
 )
+
+// routes is the route table, for the tests that must cover every operation.
+var routes = NewServer(Config{Logger: discard()}).routes()
 
 func TestEveryRouteHasAPermission(t *testing.T) {
 	served := map[string]bool{}
@@ -516,7 +520,7 @@ func TestTargetOf(t *testing.T) {
 	} {
 		body, err := json.Marshal(tc.request)
 		testcheck.NoError(t, err)
-		if got := targetOf(body); got != tc.want {
+		if got := apicall.TargetOf(body); got != tc.want {
 			t.Errorf("%s: got %q, want %q", body, got, tc.want)
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet/node/api/associationapi"
 	"fleet/node/api/client"
 	"fleet/node/command/derive"
 	"fleet/node/feature/inventory"
@@ -319,13 +320,13 @@ func manyAssociations(t testing.TB, hosts, associations int, text string, change
 func TestAssociationPages(t *testing.T) {
 	const (
 		hosts        = 3
-		associations = associationsPage + 1
+		associations = associationapi.AssociationsPage + 1
 		pageSize     = 256 << 10
 
 		// A page ends with the row that fills it, so it can exceed its size by that much.
 		largestRow = 8 << 10
 	)
-	if associationHostsPage+largestRow > client.MaxResponse {
+	if associationapi.DefaultHostsPage+largestRow > client.MaxResponse {
 		t.Error("a full page is too large for clients")
 	}
 

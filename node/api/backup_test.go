@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet/node/api/backupapi"
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -60,7 +61,7 @@ func TestConcurrentBackupsAreLimited(t *testing.T) {
 	hold := make(chan struct{})
 	f.control.set(func(c *fakeControl) { c.state, c.hold = make([]byte, 10), hold })
 	results := make(chan error)
-	for range maxBackups + 1 {
+	for range backupapi.MaxBackups + 1 {
 		c := f.client()
 		go func() {
 			r, err := c.State(t.Context())
@@ -74,7 +75,7 @@ func TestConcurrentBackupsAreLimited(t *testing.T) {
 		t.Errorf("got %v, want throttled", err)
 	}
 	close(hold)
-	for range maxBackups {
+	for range backupapi.MaxBackups {
 		if err := <-results; err != nil {
 			t.Error(err)
 		}

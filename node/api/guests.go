@@ -1,13 +1,13 @@
 package api
 
-// This file serves login requests, both from unauthenticated clients and from consoles acting
-// for them. See client.Guest.
+// This file serves the login requests of unauthenticated clients. See client.Guest.
 
 import (
 	"context"
 	"encoding/json"
 	"time"
 
+	"fleet/node/api/apicall"
 	"fleet/node/api/client"
 	"fleet/node/api/respond"
 	"fleet/node/fleet"
@@ -15,10 +15,7 @@ import (
 	"fleet/node/lib/clientaddr"
 	"fleet/node/lib/quota"
 	"fleet/node/lib/wire"
-	"fleet/node/spec/policy"
 	"fleet/node/transport"
-	"fleet/raftfsm"
-	"fleet/raftfsm/state"
 )
 
 // SignOn is implemented by signon.Service.
@@ -77,7 +74,7 @@ func (s *Server) serveGuest(ctx context.Context, conn *authConn) error {
 }
 
 func (s *Server) answerGuest(ctx context.Context, conn *authConn, body []byte) ([]byte, []identity.KeySignature, error) {
-	call, err := decode[client.GuestCall](body)
+	call, err := apicall.Decode[client.GuestCall](body)
 	if err != nil {
 		// The parse error could leak an authorization code.
 		return nil, nil, fleet.Errorf(fleet.Invalid, client.UnparsableGuestCall)
@@ -101,18 +98,4 @@ func (s *Server) answerGuest(ctx context.Context, conn *authConn, body []byte) (
 	}
 	answer, err := json.Marshal(result)
 	return answer, nil, err
-}
-
-func planLogin(_ context.Context, c *call, store *state.Store, req *fleet.PlanLoginRequest) (*fleet.PlanLoginResult, error) {
-	by := c.scope.By
-	if !c.scope.SeesDefinition(fleet.ProviderType, req.Login.Provider) {
-		return nil, policy.Denied("operator %q is not a console of identity provider %.80q", by.Name, req.Login.Provider)
-	}
-
-	plan, err := raftfsm.PlanLogin(store.View, &req.Login, req.Seconds, c.cfg.FleetTime().UnixNano())
-	if err == nil && by.Until != 0 && c.scope.IsConsoleOf(req.Login.Provider) {
-		// A login does not outlast the console that issues it.
-		plan.Until = min(plan.Until, by.Until/int64(time.Second))
-	}
-	return plan, err
 }

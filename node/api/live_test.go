@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet/node/api/commandapi"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
@@ -120,7 +121,7 @@ func TestWatchLiveBackpressure(t *testing.T) {
 			for before := int64(-1); before != asked.Load(); time.Sleep(500 * time.Millisecond) {
 				before = asked.Load()
 			}
-			if n := asked.Load(); n > 2*liveMemory {
+			if n := asked.Load(); n > 2*commandapi.LiveMemory {
 				t.Errorf("fetched %d MiB while the reader was stalled", n>>20)
 			}
 			f.send(1, ended...)

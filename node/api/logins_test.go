@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet/node/api/apicall"
 	"fleet/node/api/scope"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
@@ -78,7 +79,7 @@ func TestExpiredApprovedLeaseSaysToAskAgain(t *testing.T) {
 		l.Execution = uuid(1)
 		txn.PutLease(&l)
 	})
-	_, err := NewServer(Config{Now: f.clock, Logger: discard()}).principal(f.store, caller{operator: "jit", key: jit.key().ID(), person: true})
+	_, err := NewServer(Config{Now: f.clock, Logger: discard()}).principal(f.store, apicall.Caller{Operator: "jit", Key: jit.key().ID(), Person: true})
 	if want := "ask again with your own credential: fleet access request viewer --until 1h --reason TEXT"; fleet.HintOf(err) != want {
 		t.Errorf("got %v, with the hint %q", err, fleet.HintOf(err))
 	}

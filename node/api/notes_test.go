@@ -15,6 +15,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet/node/api/apicall"
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -72,7 +73,7 @@ func TestEveryDenialIsNoted(t *testing.T) {
 		}
 		a := notes.one(t, name)
 		if a.Kind != fleet.AuditDenial || a.Outcome != fleet.OutcomeDenied || a.Operator != who.cred.Operator || a.Address == "" || a.Detail["Error"] == "" ||
-			a.Action != name && a.Action != actionRelay || (a.Parent == w.web.cred.Operator) != (who == w.lease) {
+			a.Action != name && a.Action != "RelaySession" || (a.Parent == w.web.cred.Operator) != (who == w.lease) {
 			t.Errorf("%s: %+v", name, a)
 		}
 	}
@@ -95,7 +96,7 @@ func TestEveryDenialIsNoted(t *testing.T) {
 	s := NewServer(Config{Control: w.control, Notes: notes, Now: w.clock, Logger: discard()})
 	gone := &fixture{cred: identity.Credential{Operator: "gone"}}
 	for _, r := range routes {
-		req := httptest.NewRequestWithContext(context.WithValue(t.Context(), callerKey{}, caller{operator: "gone"}), http.MethodPost, pathOf(r.name), nil)
+		req := httptest.NewRequestWithContext(context.WithValue(t.Context(), callerKey{}, apicall.Caller{Operator: "gone"}), http.MethodPost, pathOf(r.name), nil)
 		answer := httptest.NewRecorder()
 		s.mux.ServeHTTP(answer, req)
 		check(r.name, gone, answer.Code)

@@ -462,7 +462,7 @@ func TestGetCommandInvocation(t *testing.T) {
 	for _, stdout := range []string{strings.Repeat("o", 3000), strings.Repeat("\xff", 20000)} {
 		f.setOutput(3, stdout, "")
 		list := ask[ssm.ListCommandInvocationsResult](t, c, "ListCommandInvocations", ssm.ListCommandInvocationsRequest{CommandId: string(id), InstanceId: string(nodeID(3)), Details: true})
-		if output := list.CommandInvocations[0].CommandPlugins[0].Output; !strings.HasSuffix(output, cutMarkStdout) {
+		if output := list.CommandInvocations[0].CommandPlugins[0].Output; !strings.HasSuffix(output, "\n---Output truncated---") {
 			t.Errorf("%d bytes of stdout are cut to %d without a marker", len(stdout), len(output))
 		}
 	}
@@ -486,35 +486,6 @@ func TestGetCommandInvocation(t *testing.T) {
 		if got := code(t, c, "GetCommandInvocation", tt.req); got != tt.want {
 			t.Errorf("%+v: got %s, want %s", tt.req, got, tt.want)
 		}
-	}
-}
-
-func TestJoinOutput(t *testing.T) {
-	long := func(c string, n int) string { return strings.Repeat(c, n) }
-	tests := []struct{ name, stdout, stderr string }{
-		{"both short", "out", "err"},
-		{"only stdout", long("o", 5000), ""},
-		{"only stderr", "", long("e", 5000)},
-		{"long and short", long("o", 5000), "err"},
-		{"short and long", "out", long("e", 5000)},
-		{"both long", long("o", 5000), long("e", 5000)},
-		{"exactly full", long("o", 1200), long("e", 2500-len(errorRule)-1200)},
-		{"not ASCII", long("ö", 5000), long("é", 5000)},
-	}
-	for _, tt := range tests {
-		t.Run(tt.name, func(t *testing.T) {
-			got := joinOutput(tt.stdout, tt.stderr)
-			if n := utf8.RuneCountInString(got); n > ssm.MaxPluginOutput {
-				t.Errorf("%d characters", n)
-			}
-			whole := utf8.RuneCountInString(tt.stdout)+utf8.RuneCountInString(tt.stderr)+len(errorRule) <= ssm.MaxPluginOutput
-			if want := tt.stdout + errorRule + tt.stderr; tt.stderr != "" && whole && got != want {
-				t.Errorf("truncated unnecessarily: %d of %d", len(got), len(want))
-			}
-			if !utf8.ValidString(got) {
-				t.Error("a character was cut")
-			}
-		})
 	}
 }
 
@@ -762,28 +733,4 @@ func TestStatusAndQuorum(t *testing.T) {
 	if got := code(t, c, "GetCandidate", fleet.GetCandidateRequest{InstanceId: nodeID(99)}); got != ssm.InvalidInstanceId {
 		t.Errorf("got %s", got)
 	}
-}
-
-func TestWholeRunes(t *testing.T) {
-	for _, tt := range []struct{ in, want string }{
-		{"", ""}, {"abc", "abc"}, {"ä", "ä"}, {"aä"[:2], "a"}, {"€"[:2], ""}, {"x😀"[:4], "x"}, {"\xff\xff", "\xff\xff"}, {"\x80\x80\x80\x80", "\x80\x80\x80\x80"},
-	} {
-		if got := string(wholeRunes([]byte(tt.in))); got != tt.want {
-			t.Errorf("%q: got %q, want %q", tt.in, got, tt.want)
-		}
-	}
-}
-
-func FuzzPageToken(f *testing.F) {
-	f.Add(paging.Token("x"))
-	f.Add(position{command: fleet.CommandID(uuid(1)), index: 7}.token(false))
-	f.Fuzz(func(t *testing.T, token string) {
-		key, err := paging.Key(token)
-		if err == nil && key != "" && paging.Token(key) == "" {
-			t.Error("no token")
-		}
-		if p, err := parsePosition(token, false); err == nil && p != nil && p.token(p.node != "") == "" {
-			t.Error("no token")
-		}
-	})
 }

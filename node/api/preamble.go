@@ -7,8 +7,11 @@ import (
 	"fmt"
 	"net"
 	"runtime/debug"
+	"slices"
+	"strings"
 	"time"
 
+	"fleet/node/api/apicall"
 	"fleet/node/api/client"
 	"fleet/node/api/respond"
 	"fleet/node/cluster/control"
@@ -16,7 +19,6 @@ import (
 	"fleet/node/identity"
 	"fleet/node/lib/wire"
 	"fleet/node/spec/sso"
-	"fleet/node/trust/authz"
 	"fleet/raftfsm/state"
 )
 
@@ -66,7 +68,7 @@ func (s *Server) authenticate(ctx context.Context, conn *authConn) (err error) {
 }
 
 // welcome returns the reply to a preamble. It uses who and store only if rejection is nil.
-func (s *Server) welcome(who caller, store *state.Store, rejection error) client.Welcome {
+func (s *Server) welcome(who apicall.Caller, store *state.Store, rejection error) client.Welcome {
 	now := s.cfg.FleetTime().UnixNano()
 	if rejection != nil {
 		e := respond.Public(rejection)
@@ -78,7 +80,7 @@ func (s *Server) welcome(who caller, store *state.Store, rejection error) client
 		Time:    now,
 		Quorum:  s.voterAddresses(store),
 		AskFrom: s.cfg.AskFrom,
-		Limited: who.limited,
+		Limited: who.Limited,
 	}
 	if t := store.Trust(); t != nil {
 		w.TrustEpoch, w.TrustVersion = t.Epoch, t.Version
@@ -87,42 +89,42 @@ func (s *Server) welcome(who caller, store *state.Store, rejection error) client
 }
 
 // check verifies that an operator signed the proof for this connection, and identifies the caller.
-func (s *Server) check(ctx context.Context, conn net.Conn, proof []byte) (_ caller, _ *state.Store, err error) {
+func (s *Server) check(ctx context.Context, conn net.Conn, proof []byte) (_ apicall.Caller, _ *state.Store, err error) {
 	t, ok := conn.(tlsConn)
 	if !ok {
-		return caller{}, nil, fmt.Errorf("connection of type %T is not TLS", conn)
+		return apicall.Caller{}, nil, fmt.Errorf("connection of type %T is not TLS", conn)
 	}
 	binding, err := client.Binding(t.ConnectionState())
 	if err != nil {
-		return caller{}, nil, err
+		return apicall.Caller{}, nil, err
 	}
 	p, err := identity.ParseProof(proof)
 	if err != nil {
-		return caller{}, nil, err
+		return apicall.Caller{}, nil, err
 	}
 	defer func() { s.noteRejection(ctx, conn.RemoteAddr().String(), p, binding, err) }()
 
 	store, operator, err := s.operator(ctx, p.Operator, p.Key)
 	if err != nil {
-		return caller{}, nil, err
+		return apicall.Caller{}, nil, err
 	}
 	now := s.cfg.Now()
 	err = control.VerifyProof(p, store.Fleet().ID, operator, identity.OperationConnect, binding, now)
 	if fleet.KindOf(err) == fleet.Expired {
-		return caller{}, nil, clockError(p.NotAfter, now)
+		return apicall.Caller{}, nil, clockError(p.NotAfter, now)
 	}
 	if err != nil {
-		return caller{}, nil, err
+		return apicall.Caller{}, nil, err
 	}
 
-	who := caller{operator: p.Operator, key: p.Key, limited: operator.Limited(), parent: operator.Parent, quotaKey: p.Key}
-	if l := store.Lease(p.Key); l != nil && who.parent != "" {
+	who := apicall.Caller{Operator: p.Operator, Key: p.Key, Limited: operator.Limited(), Parent: operator.Parent, QuotaKey: p.Key}
+	if l := store.Lease(p.Key); l != nil && who.Parent != "" {
 		// A lease counts against its parent's quota, and all logins of a person share one.
 		// Otherwise a caller could multiply their quota by creating keys.
-		who.quotaKey = l.ParentKey
+		who.QuotaKey = l.ParentKey
 		if login := cmp.Or(store.Lease(l.ParentKey), l).Login; login != nil {
-			who.quotaKey = sso.ID(login)
-			who.person = true
+			who.QuotaKey = sso.ID(login)
+			who.Person = true
 		}
 	}
 	return who, store, nil
@@ -224,40 +226,76 @@ func explainRejectedKey(store *state.Store, name fleet.OperatorName, key fleet.K
 }
 
 // principal returns the caller with their current permissions.
-func (s *Server) principal(store *state.Store, c caller) (*fleet.Operator, error) {
-	o, err := store.Principal(c.operator, c.key)
+func (s *Server) principal(store *state.Store, c apicall.Caller) (*fleet.Operator, error) {
+	o, err := store.Principal(c.Operator, c.Key)
 	if err == nil && !o.Over(s.cfg.Now().UnixNano()) {
 		return o, nil
 	}
 
 	expired := err == nil
 	switch {
-	case expired && approvedLease(store, c.key) != nil:
+	case expired && approvedLease(store, c.Key) != nil:
 		return nil, askAgain(o.Roles[0], o.Expiry())
-	case expired && c.person:
+	case expired && c.Person:
 		return nil, fleet.Errorf(fleet.Unauthenticated, "%s", o.Expiry()).WithHint(sso.LoginHint)
-	case c.person:
+	case c.Person:
 		return nil, fleet.Errorf(fleet.Unauthenticated, "%v", err).WithHint(sso.LoginHint)
 	}
-	return nil, fleet.Errorf(fleet.Unauthenticated, "the key of operator %q is no longer known to the fleet", c.operator)
+	return nil, fleet.Errorf(fleet.Unauthenticated, "the key of operator %q is no longer known to the fleet", c.Operator)
 }
 
-// authorize rechecks the caller's permission for the operation, and sets c.scope. It reads the
-// local state, so a revocation takes effect once this host has applied it.
-func (c *call) authorize(ctx context.Context) (err error) {
-	defer func() {
-		// Audit the failure here, because a stream that has started does not return its error.
-		if err != nil && c.w.began.Load() {
-			c.noteFailure(err)
-		}
-	}()
+const (
+	actionConnect = "Connect"
 
-	store, err := c.cfg.Control.Read(ctx, true)
-	if err != nil {
-		return err
+	maxClaimedName = 128 // bytes of an unverified operator name that a note keeps
+)
+
+// noteRejection records a rejected connection. Anyone can claim a name, so the line has an
+// operator only if their key, even a revoked one, signed for this very connection.
+func (s *Server) noteRejection(ctx context.Context, address string, p *identity.SignedProof, binding fleet.Digest, why error) {
+	if kind := fleet.KindOf(why); kind != fleet.Unauthenticated && kind != fleet.Denied && kind != fleet.Expired {
+		return
 	}
-	if c.scope, err = c.scopeIn(store); err != nil {
-		return err
+
+	claimed := string(p.Operator[:min(len(p.Operator), maxClaimedName)])
+	a := fleet.Activity{
+		Kind:    fleet.AuditDenial,
+		Action:  actionConnect,
+		Outcome: fleet.OutcomeDenied,
+		Address: address,
+		Detail: map[string]string{
+			"Error":           apicall.ErrorCode(why),
+			"ClaimedOperator": strings.ToValidUTF8(claimed, ""),
+			"Key":             p.Key.String(),
+		},
 	}
-	return authz.Allowed(*c.scope.By, c.op.Name)
+
+	forThisConnection := p.Operation == identity.OperationConnect && p.Body == binding
+	if store, err := s.cfg.Control.Read(ctx, true); err == nil && forThisConnection {
+		if o := signerOf(store, p); o != nil {
+			a.Operator, a.Parent = o.Name, o.Parent
+		}
+	}
+	if s.cfg.Notes != nil {
+		s.cfg.Notes.Add(a)
+	}
+}
+
+// signerOf returns the current or former operator or lease that signed a proof, or nil.
+func signerOf(store *state.Store, p *identity.SignedProof) *fleet.Operator {
+	known := []*fleet.Operator{store.Operator(p.Operator)}
+	if l := store.Lease(p.Key); l != nil {
+		known = append(known, l.Holder())
+	}
+	for _, f := range store.FormerOperators() {
+		known = append(known, &f.Operator)
+	}
+
+	signed := func(k fleet.PublicKey) bool { return k.ID() == p.Key && p.Verify(k) == nil }
+	for _, o := range known {
+		if o != nil && o.Name == p.Operator && slices.ContainsFunc(o.Keys, signed) {
+			return o
+		}
+	}
+	return nil
 }

@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"fleet/node/api/apicall"
 	"fleet/node/fleet"
 	"fleet/node/lib/quota"
 	"fleet/node/trust/ops"
@@ -35,107 +36,98 @@ func leaseRate(r quota.Rate) quota.Rate {
 }
 
 // checkRate returns an error if the caller has exceeded the rate limit.
-func (s *Server) checkRate(who caller) error {
+func (s *Server) checkRate(who apicall.Caller) error {
 	now := time.Now() // monotonic time, not fleet time
 	var wait time.Duration
 	rate := s.cfg.OperatorRate
 
 	// Check the leases' limit first, so that a throttled lease uses none of its parent's quota.
-	if who.parent != "" {
-		wait = s.leases.Take(who.quotaKey, now)
+	if who.Parent != "" {
+		wait = s.leases.Take(who.QuotaKey, now)
 		rate = leaseRate(rate)
 	}
 	if wait == 0 {
-		wait = s.quota.Take(who.quotaKey, now)
+		wait = s.quota.Take(who.QuotaKey, now)
 	}
 	if wait == 0 {
 		return nil
 	}
 
 	return fleet.CodeErrorf(fleet.Throttled, "ThrottlingException",
-		"%s exceeded the limit of %g requests per second", who.limitHolder(), rate.PerSecond).
+		"%s exceeded the limit of %g requests per second", limitHolder(who), rate.PerSecond).
 		WithHint("try again in a moment, or send fewer requests at once").RetryIn(wait)
 }
 
 // maxSlotWait is shorter than a client's timeout, so that the client learns why it waited.
 const maxSlotWait = 15 * time.Second
 
-// slotHolder is a caller, as an ops.Quota counts them. An operator's leases together are a
-// separate caller, so that the operator does not wait behind a lease to revoke it.
-type slotHolder struct {
-	key    fleet.KeyID
-	leases bool
-}
-
-func (c caller) slotHolder() slotHolder { return slotHolder{key: c.quotaKey, leases: c.parent != ""} }
-
-func newQueues() map[ops.Quota]*quota.Queue[slotHolder] {
-	queues := map[ops.Quota]*quota.Queue[slotHolder]{}
+func newQueues() map[ops.Quota]*quota.Queue[apicall.SlotHolder] {
+	queues := map[ops.Quota]*quota.Queue[apicall.SlotHolder]{}
 	for _, op := range ops.All {
 		if queues[op.Quota] == nil {
-			queues[op.Quota] = quota.NewQueue[slotHolder](op.Quota.Total, op.Quota.PerCaller)
+			queues[op.Quota] = quota.NewQueue[apicall.SlotHolder](op.Quota.Total, op.Quota.PerCaller)
 		}
 	}
 	return queues
 }
 
-// awaitSlot waits until the operation's quota has room for the request, and sets c.releaseSlot.
+// awaitSlot waits until the operation's quota has room for the request, and sets c.ReleaseSlot.
 // The limits on connections bound the number of waiting requests.
-func (c *call) awaitSlot(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, c.cfg.slotWait)
+func (s *Server) awaitSlot(ctx context.Context, c *apicall.Call) error {
+	ctx, cancel := context.WithTimeout(ctx, s.cfg.slotWait)
 	defer cancel()
 
-	release, ok := c.queues[c.op.Quota].Acquire(ctx, c.caller.slotHolder())
+	release, ok := s.queues[c.Op.Quota].Acquire(ctx, c.Caller.SlotHolder())
 	if !ok {
 		return fleet.CodeErrorf(fleet.Throttled, "ThrottlingException",
-			"%s did not start within %s: too many %s are running on this voter", c.op.Name, c.cfg.slotWait, c.op.Quota.Name).
+			"%s did not start within %s: too many %s are running on this voter", c.Op.Name, s.cfg.slotWait, c.Op.Quota.Name).
 			WithHint("send fewer requests at once, or use another voter with --connect").RetryIn(time.Second)
 	}
-	c.releaseSlot = sync.OnceFunc(release)
+	c.ReleaseSlot = sync.OnceFunc(release)
 	return nil
 }
 
 // limitHolder names the caller in an error about a limit.
-func (c caller) limitHolder() string {
-	if c.person {
-		return fmt.Sprintf("%s, together with their other logins,", c.operator)
+func limitHolder(c apicall.Caller) string {
+	if c.Person {
+		return fmt.Sprintf("%s, together with their other logins,", c.Operator)
 	}
-	if c.parent != "" {
-		return fmt.Sprintf("lease %s, together with operator %s and their other leases,", c.operator, c.parent)
+	if c.Parent != "" {
+		return fmt.Sprintf("lease %s, together with operator %s and their other leases,", c.Operator, c.Parent)
 	}
-	return "operator " + string(c.operator)
+	return "operator " + string(c.Operator)
 }
 
 // admit registers a connection, or fails if its operator is at the connection limit. It checks
 // and registers under one lock, because the operator may be opening other connections
 // concurrently.
-func (s *Server) admit(conn *authConn, who caller) error {
+func (s *Server) admit(conn *authConn, who apicall.Caller) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
 	held, people := 0, 0
 	for c := range s.open {
-		if c.caller.person {
+		if c.caller.Person {
 			people++
 		}
-		if c.caller.quotaKey == who.quotaKey {
+		if c.caller.QuotaKey == who.QuotaKey {
 			held++
 		}
 	}
 
 	limit := s.cfg.MaxConns / operatorConns
-	if who.parent != "" {
+	if who.Parent != "" {
 		limit = int(float64(limit) * leaseShare)
 	}
 	if held >= max(1, limit) {
 		return fleet.CodeErrorf(fleet.Throttled, "ThrottlingException",
-			"%s has reached the limit of %d connections to this host", who.limitHolder(), held).
+			"%s has reached the limit of %d connections to this host", limitHolder(who), held).
 			WithHint("run fewer commands at once, or use another voter with --connect").RetryIn(time.Second)
 	}
 
 	// Leave room for an operator to connect and revoke the logins.
 	loginLimit := max(1, int(float64(s.cfg.MaxConns)*leaseShare))
-	if who.person && people >= loginLimit {
+	if who.Person && people >= loginLimit {
 		return fleet.CodeErrorf(fleet.Throttled, "ThrottlingException",
 			"logins have reached the limit of %d connections to this host", people).
 			WithHint("use another voter with --connect").RetryIn(time.Second)

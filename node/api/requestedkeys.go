@@ -5,6 +5,7 @@ package api
 import (
 	"fmt"
 
+	"fleet/node/api/executionapi"
 	"fleet/node/command/derive"
 	"fleet/node/fleet"
 	"fleet/raftfsm/state"
@@ -30,7 +31,7 @@ func requestedKey(store *state.Store, name fleet.OperatorName, key fleet.KeyID) 
 		if e.Type != fleet.AccessType {
 			continue
 		}
-		req, err := derive.AccessOf(startOf(store.View, e))
+		req, err := derive.AccessOf(executionapi.StartOf(store.View, e))
 		if err != nil || req.Name != string(name) {
 			continue
 		}

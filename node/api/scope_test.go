@@ -11,6 +11,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/api/paging"
+	"fleet/node/api/sessionapi"
 	"fleet/node/fleet"
 	"fleet/node/lib/quota"
 	"fleet/node/lib/testcheck"
@@ -119,7 +120,7 @@ func TestScopedCommands(t *testing.T) {
 	// Pages within one command continue by host, because an index would count hidden targets.
 	w.putCommand(20, map[int]fleet.InvocationState{web1: fleet.Success, web2: fleet.Success, hushDB: fleet.Success, hushEligible: fleet.Success})
 	wantNames(t, "pages", allInvocations(t, web, ssm.ListCommandInvocationsRequest{CommandId: uuid(20), MaxResults: 1}), func(i ssm.CommandInvocation) string { return i.InstanceName }, "web1 web2")
-	byIndex := ssm.ListCommandInvocationsRequest{NextToken: position{command: commandID(20)}.token(false)}
+	byIndex := ssm.ListCommandInvocationsRequest{NextToken: paging.Token(uuid(20) + "/0")}
 	testcheck.Error(t, web.Call(t.Context(), "ListCommandInvocations", byIndex, nil), fleet.Invalid, "NextToken")
 
 	// Without its archive, the status on the visible targets is unknown.
@@ -200,7 +201,7 @@ func TestScopedSessions(t *testing.T) {
 	w = newTeams(t, func(cfg *Config) {
 		cfg.Sessions = func(ctx context.Context, q *fleet.ListSessionSummariesRequest) (*fleet.ListSessionSummariesResult, error) {
 			if slow.Load() {
-				w.advance(sessionSearch + 1)
+				w.advance(sessionapi.SessionSearch + 1)
 			}
 			return w.listSessions(ctx, q)
 		}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"testing"
 
+	"fleet/node/api/hostapi"
 	"fleet/node/fleet"
 	"fleet/raftfsm/state"
 )
@@ -21,7 +22,7 @@ func TestDescribeTargets(t *testing.T) {
 	req := fleet.DescribeTargetsRequest{}
 	for {
 		page := ask[fleet.DescribeTargetsResult](t, c, "DescribeTargets", req)
-		if len(page.Targets) > targetsPage {
+		if len(page.Targets) > hostapi.TargetsPage {
 			t.Fatalf("a page of %d", len(page.Targets))
 		}
 		all = append(all, page.Targets...)

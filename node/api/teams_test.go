@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"fleet/node/api/client"
+	"fleet/node/api/clusterview"
 	"fleet/node/cluster/control"
 	"fleet/node/feature/facts"
 	"fleet/node/feature/inventory"
@@ -108,7 +109,7 @@ func newTeams(t testing.TB, change ...func(*Config)) *teams {
 		cfg.Warnings = func() []fleet.Warning { return []fleet.Warning{{Code: "Own", Message: "hush-warning"}} }
 		cfg.Backups = func(context.Context) map[fleet.NodeID]*rpc.BackupsResponse { return nil }
 		cfg.Reach = func(_ context.Context, id fleet.NodeID, _ string) (net.Conn, error) {
-			return nil, fleet.Errorf(fleet.Conflict, "dialled %s", nameOf(w.store, id))
+			return nil, fleet.Errorf(fleet.Conflict, "dialled %s", clusterview.HostName(w.store, id))
 		}
 		cfg.Collect = func(context.Context, fleet.NodeID) (*inventory.Signed, error) { return &inventory.Signed{}, nil }
 		cfg.Recording = func(_ context.Context, id fleet.CommandID, to io.Writer) error {
@@ -210,7 +211,7 @@ func (w *teams) seedCommands() {
 		{webPruned, web1, "deploy", "restart", false},
 	} {
 		w.sessions = append(w.sessions, fleet.SessionSummary{
-			CommandId: commandID(s.id), InstanceId: nodeID(s.host), Name: nameOf(w.store, nodeID(s.host)), User: s.user, Operator: "admin",
+			CommandId: commandID(s.id), InstanceId: nodeID(s.host), Name: clusterview.HostName(w.store, nodeID(s.host)), User: s.user, Operator: "admin",
 			Reason: s.reason, Began: fleet.Instant(s.id), Emergency: s.id == hushRootSession,
 		})
 		if s.command {

@@ -70,7 +70,7 @@ func TestDebugForTheOwner(t *testing.T) {
 		t.Errorf("refused: %q", refused)
 	}
 	var b bytes.Buffer
-	if err := client.OpenLocal(socket).Profile(t.Context(), "goroutine", "debug=2", &b); err != nil || !strings.Contains(b.String(), "ServeLocal") {
+	if err := client.OpenLocal(socket).Profile(t.Context(), "goroutine", "debug=2", &b); err != nil || !strings.Contains(b.String(), "localapi.Serve") {
 		t.Errorf("goroutines: %v, %d bytes", err, b.Len())
 	}
 	err := client.OpenLocal(socket).Profile(t.Context(), "cmdline", "", new(bytes.Buffer))

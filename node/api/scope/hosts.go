@@ -93,7 +93,7 @@ func (s *Scope) PageOfNodes(nodes func(after string) iter.Seq[*fleet.Node], toke
 
 		kept = append(kept, n)
 		if len(kept) > size {
-			break // the extra host tells pageOf that there is a next page
+			break // the extra host tells paging.Of that there is a next page
 		}
 	}
 	return paging.Of(kept, nodeKey, "", size)

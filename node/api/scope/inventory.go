@@ -54,7 +54,7 @@ func (s *Scope) CheckCollect(ids []fleet.NodeID) error {
 			continue
 		}
 		if s.SeesAllHosts() && s.Store.Node(id) == nil {
-			continue // collectInventory reports it as not found
+			continue // CollectInventory reports it as not found
 		}
 		return policy.Denied("operator %q may not collect the inventory of host %.40q: that requires the permission %s on it",
 			s.By.Name, id, policy.SendCommand)

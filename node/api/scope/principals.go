@@ -57,7 +57,7 @@ func (s *Scope) SeesLease(l *state.Lease) bool {
 		return true
 	}
 
-	// oversees compares names, so first rule out another principal with the caller's name.
+	// Oversees compares names, so first rule out another principal with the caller's name.
 	if l.Name == s.By.Name && !s.Store.Holds(s.By, l.Key.ID()) {
 		return false
 	}

@@ -1,0 +1,31 @@
+// Package associationapi serves associations, and their status and runs on each host.
+package associationapi
+
+import (
+	"context"
+	"time"
+
+	"fleet/node/api/clusterview"
+	"fleet/node/command/derive"
+	"fleet/node/feature/facts"
+	"fleet/node/fleet"
+	"fleet/node/peer/rpc"
+)
+
+// Control is the part of package control that the handlers use.
+type Control interface {
+	Eligible(ctx context.Context) ([]fleet.NodeID, error)
+}
+
+// Handlers serves the package's operations. See api.Config for the fields that come from it.
+type Handlers struct {
+	Control   Control
+	Facts     *facts.Facts // may be nil
+	Catalog   func(ctx context.Context) (*derive.Catalog, error)
+	Runs      func(ctx context.Context, node fleet.NodeID, name string) (*rpc.RunsResponse, error)
+	FleetTime func() time.Time
+	Cluster   *clusterview.Source
+
+	// HostsPage limits the bytes on a page of DescribeAssociationHosts.
+	HostsPage int
+}

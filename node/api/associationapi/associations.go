@@ -1,0 +1,248 @@
+package associationapi
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"fleet/node/api/apicall"
+	"fleet/node/api/executionapi"
+	"fleet/node/api/paging"
+	"fleet/node/api/scope"
+	"fleet/node/command/derive"
+	"fleet/node/feature/facts"
+	"fleet/node/fleet"
+	"fleet/node/spec/association"
+	"fleet/node/spec/policy"
+	"fleet/raftfsm/state"
+)
+
+const (
+	// AssociationsPage is the number of associations on a full page.
+	AssociationsPage = 50
+
+	// DefaultHostsPage is the default of Handlers.HostsPage: about 12,000 rows without text.
+	DefaultHostsPage = 6 << 20
+
+	// Limits on what a host returns. The RPC limits the size of the output.
+	maxRuns       = 50
+	maxRunChanges = 200
+)
+
+// DescribeAssociations lists the visible associations, with their hosts counted by status.
+func (h *Handlers) DescribeAssociations(ctx context.Context, c *apicall.Call, _ *state.Store,
+	req *fleet.DescribeAssociationsRequest) (*fleet.DescribeAssociationsResult, error) {
+	all, err := c.Scope.Definitions(fleet.AssociationType, req.Name)
+	if err != nil {
+		return nil, err
+	}
+
+	page, next, err := paging.Of(all, func(d *fleet.Definition) string { return d.Name }, req.NextToken, AssociationsPage)
+	result := &fleet.DescribeAssociationsResult{Associations: []fleet.AssociationView{}, NextToken: next}
+	if err != nil || len(page) == 0 {
+		return result, err
+	}
+
+	e, err := h.evidence(ctx, c.Scope, c.Scope.Nodes())
+	if err != nil {
+		return nil, err
+	}
+	for _, d := range page {
+		view := e.view(d)
+		count := func(host *facts.AssociationState) { view.Hosts.Add(&host.AssociationHost) }
+		if err := e.assess(ctx, d, count); err != nil {
+			return nil, err
+		}
+		result.Associations = append(result.Associations, view)
+	}
+	return result, nil
+}
+
+// view describes an association, without its hosts.
+func (e *evidence) view(d *fleet.Definition) fleet.AssociationView {
+	v := e.scope.Store.View
+	version := d.Newest()
+	view := fleet.AssociationView{
+		Name:     d.Name,
+		Version:  version.N,
+		Owner:    state.OwnerName(version),
+		Modified: fleet.InstantOf(version.Stamp),
+		Paused:   v.Paused(d.Type, d.Name),
+		Pending:  derive.Outdated(v, d.Name),
+	}
+	if a, err := association.Parse(v.DefinedContent(version.Content)); err == nil {
+		view.Description = a.Description
+		view.Document = scope.AssociationDocument(a)
+		view.Severity = association.Severity(a)
+		view.Schedule = a.Schedule
+		view.ScheduleTimezone = a.ScheduleTimezone
+		view.ScheduleOffset = a.ScheduleOffset
+	}
+
+	rollouts := v.Rollouts(d.Name)
+	if rollout := cmp.Or(rollouts.Open, rollouts.Last); rollout != nil {
+		if rollout.Open() || v.SourceOf(&rollout.Execution) != nil {
+			view.Rollout = new(executionapi.View(e.scope, rollout))
+		}
+	}
+
+	problem := e.newestProblem(d, view.Pending)
+	if active := e.active[d.Name]; active != nil {
+		view.ActiveVersion = active.Version
+		problem = cmp.Or(active.Err, problem)
+	}
+	if problem != nil {
+		view.Problem = problem.Error()
+		view.AutomationPaused = errors.Is(problem, derive.ErrPaused)
+	}
+	return view
+}
+
+// newestProblem returns why the newest version of an association cannot run or, if it is pending,
+// why its rollout cannot start.
+func (e *evidence) newestProblem(d *fleet.Definition, pending bool) error {
+	v := e.scope.Store.View
+	stamp := e.fleetTime().UnixNano()
+	if err := derive.AssociationProblem(v, d.Newest(), stamp); err != nil {
+		return err
+	}
+	if v.PausedSince() != 0 {
+		return derive.ErrPaused
+	}
+	if !pending {
+		return nil
+	}
+
+	return derive.StartProblem(v, derive.Input{
+		Association: d.Name,
+		Time:        e.liveness.Now.UnixNano(),
+		Stamp:       stamp,
+		Eligible:    e.eligible,
+		Offline:     func(id fleet.NodeID) bool { return e.unavailableReason(id) != "" },
+	})
+}
+
+// DescribeAssociationHosts lists the status of the visible associations on each visible host.
+func (h *Handlers) DescribeAssociationHosts(ctx context.Context, c *apicall.Call, _ *state.Store,
+	req *fleet.DescribeAssociationHostsRequest) (*fleet.DescribeAssociationHostsResult, error) {
+	all, err := c.Scope.Definitions(fleet.AssociationType, req.Name)
+	if err != nil {
+		return nil, err
+	}
+	after, err := paging.Key(req.NextToken)
+	if err != nil {
+		return nil, err
+	}
+
+	nodes := c.Scope.Nodes()
+	if req.InstanceId != "" {
+		n, err := c.Scope.EnrolledHost(req.InstanceId)
+		if err != nil {
+			return nil, err
+		}
+		nodes = []*fleet.Node{n}
+	}
+
+	result := &fleet.DescribeAssociationHostsResult{Hosts: []fleet.AssociationHost{}}
+	if len(all) == 0 {
+		return result, nil
+	}
+	e, err := h.evidence(ctx, c.Scope, nodes)
+	if err != nil {
+		return nil, err
+	}
+
+	// A page is limited in bytes. Its token is the association and host of its last row.
+	firstName, afterID, _ := strings.Cut(after, " ")
+	room := h.HostsPage
+	for _, d := range all {
+		if d.Name < firstName || room < 0 {
+			continue
+		}
+		err := e.assess(ctx, d, func(host *facts.AssociationState) {
+			onEarlierPage := d.Name == firstName && string(host.InstanceId) <= afterID
+			if room < 0 || onEarlierPage {
+				return
+			}
+
+			result.Hosts = append(result.Hosts, host.AssociationHost)
+			room -= maxRowSize(&host.AssociationHost)
+			if room < 0 {
+				result.NextToken = paging.Token(host.Name + " " + string(host.InstanceId))
+			}
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	return result, nil
+}
+
+// maxRowSize bounds the size of a row in JSON, where a byte of text can take six.
+func maxRowSize(host *fleet.AssociationHost) int {
+	return 400 + len(host.Name) + len(host.Host) + 6*(len(host.Reason)+len(host.Changes))
+}
+
+// DescribeAssociationRuns asks a host for its recent runs of an association.
+func (h *Handlers) DescribeAssociationRuns(ctx context.Context, c *apicall.Call, _ *state.Store,
+	req *fleet.DescribeAssociationRunsRequest) (*fleet.DescribeAssociationRunsResult, error) {
+	if req.Name == "" || req.InstanceId == "" {
+		return nil, fleet.Errorf(fleet.Invalid, "Name and InstanceId are required")
+	}
+	found, err := c.Scope.Definitions(fleet.AssociationType, req.Name)
+	if err != nil {
+		return nil, err
+	}
+	if len(found) == 0 {
+		return nil, fleet.Errorf(fleet.NotFound, "association %.140q not found", req.Name).
+			WithHint("list associations with: fleet state ls")
+	}
+
+	n, err := c.Scope.EnrolledHost(req.InstanceId)
+	if err != nil {
+		return nil, err
+	}
+	if !c.Scope.ReadsRuns(req.Name, found[0].Newest().N, n.ID) {
+		return nil, c.Scope.Outside(fmt.Sprintf("the output of association %q on host %q", req.Name, n.Name), policy.ReadCommands)
+	}
+
+	liveness, err := h.Cluster.Fetch(ctx)
+	if err != nil {
+		return nil, err
+	}
+	known := &evidence{liveness: liveness}
+
+	// Clients retry an Unavailable error on other voters, which would not help.
+	if why := known.unavailableReason(n.ID); why != "" {
+		return nil, fleet.Errorf(fleet.Conflict, "cannot read the runs on %s: %s", n.Name, why)
+	}
+	resp, err := h.Runs(ctx, n.ID, req.Name)
+	if err != nil {
+		return nil, fleet.Errorf(fleet.Conflict, "cannot read the runs on %s: %s", n.Name, facts.HostText(err.Error()))
+	}
+
+	result := &fleet.DescribeAssociationRunsResult{Runs: []fleet.AssociationRun{}, Next: fleet.InstantOf(max(resp.Next, 0))}
+	for _, run := range resp.Runs[:min(len(resp.Runs), maxRuns)] {
+		sanitizeRun(&run)
+		if !c.Scope.ReadsRuns(req.Name, run.Version, n.ID) {
+			run.Reason = scope.HiddenName
+			run.Changes = nil
+			run.Output = ""
+		}
+		result.Runs = append(result.Runs, run)
+	}
+	return result, nil
+}
+
+// sanitizeRun cleans and bounds a run that a host reported, which is untrusted input.
+func sanitizeRun(run *fleet.AssociationRun) {
+	run.CommandId = fleet.CommandID(facts.HostText(string(run.CommandId)))
+	run.Status = facts.KnownStatus(run.Status)
+	run.Reason = facts.HostText(run.Reason)
+	run.Changes = run.Changes[:min(len(run.Changes), maxRunChanges)]
+	for i, change := range run.Changes {
+		run.Changes[i] = facts.HostText(change)
+	}
+}

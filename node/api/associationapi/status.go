@@ -1,0 +1,207 @@
+package associationapi
+
+// The status of an association on a host. A report counts only if it is current and about
+// the active revision.
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"fleet/node/api/clusterview"
+	"fleet/node/api/scope"
+	"fleet/node/command/derive"
+	"fleet/node/feature/coverage"
+	"fleet/node/feature/facts"
+	"fleet/node/fleet"
+	"fleet/node/spec/association"
+	"fleet/raftfsm/state"
+)
+
+// evidence holds the host data from which one request computes association statuses.
+type evidence struct {
+	scope     *scope.Scope
+	facts     *facts.Facts
+	fleetTime func() time.Time
+
+	nodes    []*fleet.Node // by ID
+	liveness *clusterview.View
+	eligible []fleet.NodeID
+	active   map[string]*derive.Active
+	gaps     map[fleet.NodeID]string
+}
+
+func (h *Handlers) evidence(ctx context.Context, sc *scope.Scope, nodes []*fleet.Node) (_ *evidence, err error) {
+	if h.Facts == nil {
+		return nil, fleet.Errorf(fleet.Unavailable, "this host does not store inventory")
+	}
+
+	e := &evidence{
+		scope:     sc,
+		facts:     h.Facts,
+		fleetTime: h.FleetTime,
+		nodes:     nodes,
+		active:    map[string]*derive.Active{},
+	}
+	if e.liveness, err = h.Cluster.Fetch(ctx); err != nil {
+		return nil, err
+	}
+	if e.eligible, err = h.Control.Eligible(ctx); err != nil {
+		return nil, err
+	}
+
+	catalog, err := h.Catalog(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, a := range catalog.Active {
+		e.active[a.Name] = a
+	}
+
+	e.gaps, err = h.Facts.AssociationGaps(ctx)
+	return e, err
+}
+
+// unavailableReason returns why a host cannot run or report associations, or "".
+func (e *evidence) unavailableReason(id fleet.NodeID) string {
+	switch {
+	case e.liveness.Ping(id) != fleet.PingOnline:
+		return "the host is offline"
+	case !e.liveness.Seen[id].Associations:
+		return "the agent needs an upgrade"
+	}
+	return ""
+}
+
+// assess calls each for every host that an association targets, in ID order. If no version is
+// active, it uses the targets of the newest one.
+func (e *evidence) assess(ctx context.Context, d *fleet.Definition, each func(*facts.AssociationState)) error {
+	reports, err := e.facts.AssociationReports(ctx, d.Name)
+	if err != nil {
+		return err
+	}
+
+	keeps, severity, obstacle := e.expect(d)
+	leftOut := e.leftOut(d)
+	for _, n := range e.nodes {
+		outside := ""
+		if !keeps(n) {
+			outside = leftOut(n)
+			if outside == "" {
+				continue
+			}
+		}
+
+		r, reported := reports[n.ID]
+		h := facts.AssociationState{
+			Revision: r.Revision,
+			Severity: severity,
+			AssociationHost: fleet.AssociationHost{
+				Name:           d.Name,
+				InstanceId:     n.ID,
+				Host:           n.Name,
+				Status:         fleet.SyncUnknown,
+				Reason:         cmp.Or(outside, obstacle, e.unavailableReason(n.ID), e.gaps[n.ID]),
+				Reported:       r.Status,
+				Version:        r.Version,
+				Since:          r.Since,
+				Changes:        r.Changes,
+				Captured:       r.Captured,
+				LastCorrected:  r.LastCorrected,
+				Corrections:    r.Corrections,
+				RecurringDrift: r.Corrections >= fleet.RecurringDrift,
+			},
+		}
+
+		// If active is nil, obstacle is set and the first case applies.
+		active := e.active[d.Name]
+		switch {
+		case h.Reason != "":
+			// The status is unknown, whatever the host has reported.
+		case !reported:
+			h.Reason = "the host has not reported it yet"
+		case r.Version != active.Version:
+			h.Reason = fmt.Sprintf("the host reports version %d, but version %d is active", r.Version, active.Version)
+		case r.Revision != active.Revision:
+			h.Reason = "the host reports other parameter values or documents than the active ones"
+		case r.Status == fleet.SyncUnknown:
+			h.Reason = cmp.Or(r.Reason, "the host reports no result")
+		default:
+			h.Status, h.Reason = r.Status, r.Reason
+		}
+		each(&h)
+	}
+	return ctx.Err()
+}
+
+// leftOut returns a function that says why an association leaves out a host that it matches, or returns "".
+func (e *evidence) leftOut(d *fleet.Definition) func(*fleet.Node) string {
+	v := e.scope.Store.View
+	version := d.Newest()
+	if active := e.active[d.Name]; active != nil {
+		version = cmp.Or(d.Version(active.Version), version)
+	}
+
+	var parts derive.Parts
+	if owner := v.Owner(state.OwnerName(version), version.Stamp); owner != nil && owner.Limited() {
+		parts, _, _ = derive.Outlook(v, d, version, derive.Input{Eligible: e.eligible}) // expect reports the problem
+	}
+
+	return func(n *fleet.Node) string {
+		if parts.Reach(n) < derive.LeftOut {
+			return ""
+		}
+		return "the association leaves it out: " + coverage.OutsideRoles(state.OwnerName(version))
+	}
+}
+
+// AssessAll calls each for every association and host that the caller may read.
+func (h *Handlers) AssessAll(ctx context.Context, sc *scope.Scope, each func(*facts.AssociationState)) error {
+	all, err := sc.Definitions(fleet.AssociationType, "")
+	if err != nil || len(all) == 0 {
+		return err
+	}
+	e, err := h.evidence(ctx, sc, sc.Nodes())
+	if err != nil {
+		return err
+	}
+
+	for _, d := range all {
+		if err := e.assess(ctx, d, each); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// expect returns an association's host filter and severity and, as obstacle, any reason why no
+// host can have a result. obstacle is always set if no version is active.
+func (e *evidence) expect(d *fleet.Definition) (keeps func(*fleet.Node) bool, severity, obstacle string) {
+	v := e.scope.Store.View
+	version := d.Newest()
+	if v.Paused(d.Type, d.Name) {
+		obstacle = "the association is paused"
+	} else if v.PausedSince() != 0 {
+		obstacle = derive.ErrPaused.Error()
+	}
+
+	if active := e.active[d.Name]; active != nil {
+		return active.Selector(v), active.Severity, cmp.Or(obstacle, active.Problem)
+	}
+
+	a, err := association.Parse(v.DefinedContent(version.Content))
+	if err != nil {
+		return func(*fleet.Node) bool { return true }, "UNSPECIFIED", "this voter cannot read the association"
+	}
+
+	why := "the last rollout did not pass"
+	if v.Rollouts(d.Name).Open != nil {
+		why = "the rollout is in progress"
+	} else if derive.Outdated(v, d.Name) {
+		why = "the rollout has not started"
+	}
+
+	keeps = derive.Intended(v, a, v.Owner(state.OwnerName(version), version.Stamp), e.eligible)
+	return keeps, association.Severity(a), cmp.Or(obstacle, "no version is active: "+why)
+}

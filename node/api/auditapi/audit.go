@@ -1,0 +1,198 @@
+package auditapi
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+
+	"fleet/node/api/apicall"
+	"fleet/node/api/clusterview"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/peer/rpc"
+	"fleet/node/protocol/auditformat"
+	"fleet/raftfsm/state"
+)
+
+// ListAudit streams the audit lines that match a search.
+func (h *Handlers) ListAudit(ctx context.Context, c *apicall.Call, req *fleet.ListAuditRequest) error {
+	return h.auditStream(ctx, c, func(ctx context.Context, store *state.Store, send func([]byte) error) (any, error) {
+		return h.list(ctx, store, req, send)
+	})
+}
+
+// ExportAudit streams the audit lines of a period, with a signed checkpoint.
+func (h *Handlers) ExportAudit(ctx context.Context, c *apicall.Call, req *fleet.ExportAuditRequest) error {
+	return h.auditStream(ctx, c, func(ctx context.Context, store *state.Store, send func([]byte) error) (any, error) {
+		return h.export(ctx, c, store, req, send)
+	})
+}
+
+// VerifyAudit reports whether each voter's trail is intact.
+func (h *Handlers) VerifyAudit(ctx context.Context, c *apicall.Call, _ *fleet.VerifyAuditRequest) error {
+	return h.auditStream(ctx, c, func(ctx context.Context, store *state.Store, send func([]byte) error) (any, error) {
+		return h.verify(ctx, store)
+	})
+}
+
+func (h *Handlers) list(ctx context.Context, store *state.Store, req *fleet.ListAuditRequest,
+	send func([]byte) error) (*fleet.ListAuditResult, error) {
+	hostIDs := func(name string) (ids []fleet.NodeID) {
+		for _, n := range store.NodesByName(name) {
+			ids = append(ids, n.ID)
+		}
+		return ids
+	}
+
+	result, err := h.Trail.Search(ctx, req, store.Audit(), hostIDs, send)
+	if err != nil {
+		return nil, err
+	}
+	result.Voter = clusterview.HostName(store, h.Self)
+	return result, nil
+}
+
+// export sends a checkpoint that the voters have signed, followed by the lines that it covers.
+func (h *Handlers) export(ctx context.Context, c *apicall.Call, store *state.Store, req *fleet.ExportAuditRequest,
+	send func([]byte) error) (*struct{}, error) {
+	trail := h.Trail
+	head := store.Audit()
+	lines, err := trail.Between(ctx, req.Period, head.Seq)
+	if err != nil {
+		return nil, err
+	}
+	gaps, err := trail.Gaps(ctx, lines)
+	if err != nil {
+		return nil, err
+	}
+
+	point, err := trail.Checkpoint(ctx, store.Fleet().ID, head, lines, gaps)
+	if err != nil {
+		return nil, err
+	}
+	signed := auditformat.SignedCheckpoint{
+		Checkpoint: point.Encode(),
+		Trust:      store.Trust().Raw(),
+		RootKey:    store.Fleet().Root.Text(),
+	}
+	check := &rpc.CheckAuditRequest{Head: head.Seq, Export: lines, Gaps: gaps}
+	signed.Signatures, err = h.signCheckpoint(ctx, store, signed.Checkpoint, check)
+	if err != nil {
+		return nil, err
+	}
+	first, err := json.Marshal(signed)
+	if err != nil {
+		return nil, fmt.Errorf("encode checkpoint: %w", err)
+	}
+
+	c.AddNote(fleet.Activity{
+		Kind:     fleet.AuditRead,
+		Action:   c.Op.Name,
+		Outcome:  fleet.OutcomeSuccess,
+		Operator: c.Caller.Operator,
+		Parent:   c.Caller.Parent,
+		Address:  c.Request.RemoteAddr,
+		Target:   lines.String(),
+	})
+
+	if err := send(first); err != nil {
+		return nil, err
+	}
+	return &struct{}{}, trail.Read(ctx, lines.First, lines.Last, func(seq uint64, line []byte) error {
+		if slices.ContainsFunc(gaps, func(gap fleet.AuditRange) bool { return gap.First <= seq && seq <= gap.Last }) {
+			return nil // the line arrived after the checkpoint declared it missing
+		}
+		return send(line)
+	})
+}
+
+// signCheckpoint returns as soon as enough voters have signed, so that an offline voter causes
+// no delay.
+func (h *Handlers) signCheckpoint(ctx context.Context, store *state.Store, point []byte,
+	req *rpc.CheckAuditRequest) (map[fleet.NodeID][]byte, error) {
+	ctx, enough := context.WithCancel(ctx)
+	defer enough()
+
+	trust := store.Trust()
+	signatures := map[fleet.NodeID][]byte{}
+	var refusals []string
+	h.checkOnVoters(ctx, trust, req, func(v identity.TrustVoter, resp *rpc.CheckAuditResponse, err error) {
+		if err == nil && !identity.Verify(v.Key, identity.UseAudit, point, resp.Signature) {
+			err = errors.New("its audit trail differs")
+		}
+		if err != nil {
+			refusals = append(refusals, fmt.Sprintf("\n%s: %v", clusterview.HostName(store, v.Node), err))
+			return
+		}
+
+		signatures[v.Node] = resp.Signature
+		if len(signatures) == trust.K {
+			enough()
+		}
+	})
+
+	if len(signatures) < trust.K {
+		slices.Sort(refusals)
+		return nil, fleet.Errorf(fleet.Conflict, "the export needs the signatures of %d voters and has %d:%s",
+			trust.K, len(signatures), strings.Join(refusals, "")).
+			WithHint("check the voters with \"fleet audit verify\"; if only this one still has the oldest lines, use a later --since")
+	}
+	return signatures, nil
+}
+
+// checkOnVoters asks all voters at once, and calls each for one answer at a time.
+func (h *Handlers) checkOnVoters(ctx context.Context, trust *identity.Trust, req *rpc.CheckAuditRequest,
+	each func(identity.TrustVoter, *rpc.CheckAuditResponse, error)) {
+	var all sync.WaitGroup
+	var mu sync.Mutex
+	for _, v := range trust.Voters {
+		all.Go(func() {
+			resp, err := h.CheckAudit(ctx, v.Node, req)
+			mu.Lock()
+			defer mu.Unlock()
+			each(v, resp, err)
+		})
+	}
+	all.Wait()
+}
+
+// verify has every voter check its trail, and compares their hashes with this voter's.
+func (h *Handlers) verify(ctx context.Context, store *state.Store) (*fleet.VerifyAuditResult, error) {
+	head := store.Audit()
+	result := &fleet.VerifyAuditResult{Last: head.Seq, Hash: head.Hash.String()}
+
+	check := &rpc.CheckAuditRequest{Head: head.Seq}
+	h.checkOnVoters(ctx, store.Trust(), check, func(voter identity.TrustVoter, resp *rpc.CheckAuditResponse, err error) {
+		v := fleet.VoterAudit{InstanceId: voter.Node, Name: clusterview.HostName(store, voter.Node), Status: fleet.AuditIntact}
+		if err == nil {
+			v.First = resp.First
+			v.Problems = resp.Problems
+			v.MoreProblems = resp.More
+		}
+
+		switch {
+		case err != nil:
+			v.Status = fleet.AuditUnknown
+			v.Reason = fmt.Sprintf("%.500s", err)
+		case !resp.Hash.IsZero() && resp.Hash != head.Hash:
+			v.Status = fleet.AuditDiffers
+			v.Reason = fmt.Sprintf("its audit trail up to Seq %d differs from that of %s", head.Seq, clusterview.HostName(store, h.Self))
+		case len(resp.Problems) > 0:
+			v.Status = fleet.AuditDamaged
+		case resp.Hash.IsZero():
+			v.Status = fleet.AuditUnknown
+			v.Reason = fmt.Sprintf("it no longer has Seq %d", head.Seq)
+		}
+		result.Voters = append(result.Voters, v)
+	})
+
+	slices.SortFunc(result.Voters, func(a, b fleet.VoterAudit) int {
+		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(a.InstanceId, b.InstanceId))
+	})
+	return result, nil
+}

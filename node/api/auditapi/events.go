@@ -1,0 +1,333 @@
+package auditapi
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"fleet/node/api/apicall"
+	"fleet/node/api/client"
+	"fleet/node/api/respond"
+	"fleet/node/cluster/audit"
+	"fleet/node/feature/events"
+	"fleet/node/fleet"
+	"fleet/node/protocol/auditformat"
+	"fleet/node/spec/notification"
+	"fleet/raftfsm/entry"
+)
+
+// eventStream is one response to ListEvents.
+type eventStream struct {
+	call      *apicall.Call
+	control   apicall.StateReader
+	trail     *audit.Store
+	heartbeat time.Duration
+
+	filter       *notification.Filter // nil matches everything except audit records
+	hosts        map[fleet.NodeID]bool
+	since, until string // in the time format of audit lines; empty for no limit
+
+	epoch uint32    // of the line numbers
+	next  uint64    // sequence number of the next audit line to read
+	beat  time.Time // when the stream last confirmed that it is current
+}
+
+// ListEvents streams the visible events: past ones, or new ones as they are committed.
+func (h *Handlers) ListEvents(ctx context.Context, c *apicall.Call, req *fleet.ListEventsRequest) (err error) {
+	if req.Follow && req.Until != 0 {
+		return fleet.Errorf(fleet.Invalid, "Follow and Until are mutually exclusive")
+	}
+
+	s := &eventStream{
+		call:      c,
+		control:   h.Control,
+		trail:     h.Trail,
+		heartbeat: h.Heartbeat,
+		next:      req.Next,
+		hosts:     map[fleet.NodeID]bool{},
+		since:     lineTime(req.Since),
+		until:     lineTime(req.Until),
+	}
+	if len(req.On) > 0 || req.Pattern != "" {
+		if s.filter, err = notification.NewFilter(&fleet.Notification{On: req.On, Pattern: req.Pattern}); err != nil {
+			return err
+		}
+	}
+	for _, id := range req.InstanceIds {
+		if _, err := fleet.ParseNodeID(string(id)); err != nil {
+			return err
+		}
+		s.hosts[id] = true
+	}
+
+	if err := s.refresh(ctx, c.Stale); err != nil {
+		return err
+	}
+	if h.Trail == nil || c.Scope.Store.Features() < entry.AuditLevel {
+		return fleet.Errorf(fleet.Conflict, "not all voters support events yet").WithHint("upgrade them: fleet upgrade --help")
+	}
+
+	c.Writer.Header().Set("Content-Type", "application/x-ndjson")
+	s.beat = time.Now()
+	s.epoch = s.call.Scope.Store.Trust().Epoch
+	if req.Follow {
+		err = s.follow(ctx, req)
+	} else {
+		err = s.list(ctx, req)
+	}
+
+	// Once the HTTP status has been sent, an error has to go into the stream.
+	if err != nil && ctx.Err() == nil && c.Writer.Began() {
+		if fleet.KindOf(err) == fleet.Other {
+			h.Logger.Error("stream failed", "operation", c.Op.Name, "operator", c.Caller.Operator, "err", err)
+		}
+		c.NoteFailure(err)
+		return s.send(client.EventBatch{Error: new(client.BodyOf(respond.Public(err)))})
+	}
+	return err
+}
+
+func lineTime(t fleet.Instant) string {
+	if t == 0 {
+		return ""
+	}
+	return time.Unix(0, t.Nanos()).UTC().Format(fleet.AuditTimeLayout)
+}
+
+// refresh reads the state, and the caller's permissions in it.
+func (s *eventStream) refresh(ctx context.Context, stale bool) error {
+	ctx, cancel := context.WithTimeout(ctx, apicall.ReadTime)
+	defer cancel()
+	store, err := s.control.Read(ctx, stale)
+	if err != nil {
+		return err
+	}
+	s.call.Scope, err = s.call.ScopeIn(store.Snapshot())
+	return err
+}
+
+// advance refreshes the scope. At each heartbeat it also does a consistent read, so that a
+// partitioned voter ends the stream, and sends the client its position.
+func (s *eventStream) advance(ctx context.Context) error {
+	if time.Since(s.beat) < s.heartbeat {
+		return s.refresh(ctx, true)
+	}
+	if err := s.refresh(ctx, s.call.Stale); err != nil {
+		return err
+	}
+	s.beat = time.Now()
+	return s.send(client.EventBatch{})
+}
+
+// oldest returns the number of the first audit line that may have been written at or after since.
+func (s *eventStream) oldest(since fleet.Instant) uint64 {
+	if since == 0 {
+		return max(s.trail.Start(), 1)
+	}
+	return max(s.trail.Seek(time.Unix(0, since.Nanos())), 1)
+}
+
+// list sends past events, newest first.
+func (s *eventStream) list(ctx context.Context, req *fleet.ListEventsRequest) error {
+	if head := s.call.Scope.Store.Audit().Seq; s.next == 0 || s.next > head {
+		s.next = head
+	}
+	if req.Until != 0 {
+		if err := s.skipLaterLines(ctx, req.Until); err != nil {
+			return err
+		}
+	}
+	if err := s.send(client.EventBatch{}); err != nil {
+		return err
+	}
+
+	oldest := s.oldest(req.Since)
+	for s.next >= oldest {
+		first := max(oldest, audit.FirstLine(s.segment()))
+		if err := s.scan(ctx, first, s.next, true); err != nil {
+			return err
+		}
+		if err := s.advance(ctx); err != nil {
+			return err
+		}
+	}
+	return s.send(client.EventBatch{End: true})
+}
+
+// segment returns the number of the segment that has the next line.
+func (s *eventStream) segment() uint64 {
+	return (s.next - 1) / auditformat.SegmentLines
+}
+
+// skipLaterLines moves the position back to the first line written at or after until. It skips
+// lines only if a line that this voter has proves that they are too late.
+func (s *eventStream) skipLaterLines(ctx context.Context, until fleet.Instant) error {
+	found := errors.New("found") // stops the read
+	err := s.trail.ReadConfirmed(ctx, s.oldest(until), s.next, s.call.Scope.Store.Audit(), func(seq uint64, line []byte) error {
+		if auditformat.TimeOf(line) < s.until {
+			return nil
+		}
+		s.next = seq
+		return found
+	})
+	if errors.Is(err, found) {
+		return nil
+	}
+	return err
+}
+
+// follow sends events as they are committed, until ctx is done.
+func (s *eventStream) follow(ctx context.Context, req *fleet.ListEventsRequest) error {
+	newest := s.call.Scope.Store.Audit().Seq
+	pastEnd := !s.call.Stale && s.next > newest // a restore can shorten the trail
+	switch {
+	case s.next == 0 && req.Since != 0:
+		s.next = s.oldest(req.Since)
+	case s.next == 0 || pastEnd:
+		s.next = newest + 1
+	}
+	if err := s.send(client.EventBatch{}); err != nil {
+		return err
+	}
+
+	for {
+		store := s.call.Scope.Store
+		if head := store.Audit().Seq; s.next <= head {
+			segmentEnd := audit.FirstLine(s.segment()+1) - 1
+			if err := s.scan(ctx, s.next, min(head, segmentEnd), false); err != nil {
+				return err
+			}
+		} else {
+			select {
+			case <-ctx.Done():
+				return context.Cause(ctx)
+			case <-store.WatchAudit():
+			case <-store.Abandoned():
+			case <-time.After(s.heartbeat - time.Since(s.beat)):
+			}
+		}
+		if err := s.advance(ctx); err != nil {
+			return err
+		}
+	}
+}
+
+// scan sends the events of some lines of one segment, and moves past them.
+func (s *eventStream) scan(ctx context.Context, first, last uint64, backward bool) error {
+	// Lines that this voter does not have stay nil.
+	lines := make([][]byte, last+1-first)
+	err := s.trail.ReadConfirmed(ctx, first, last, s.call.Scope.Store.Audit(), func(seq uint64, line []byte) error {
+		lines[seq-first] = line
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	if backward {
+		slices.Reverse(lines)
+	}
+
+	for len(lines) > 0 {
+		batch, taken := s.nextBatch(lines)
+		lines = lines[taken:]
+
+		// Send the position before a gap, so that the client can resume from it on another voter.
+		if batch.Missing > 0 {
+			if err := s.send(client.EventBatch{}); err != nil {
+				return err
+			}
+		}
+
+		if backward {
+			s.next -= uint64(taken)
+		} else {
+			s.next += uint64(taken)
+		}
+		if batch.Missing > 0 || len(batch.Events) > 0 {
+			if err := s.send(batch); err != nil {
+				return err
+			}
+		}
+
+		if time.Since(s.beat) >= s.heartbeat { // the client or the filter is slow
+			if err := s.advance(ctx); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// nextBatch returns the batch for the first line, or for the gap that starts there, and the number
+// of lines that it covers.
+func (s *eventStream) nextBatch(lines [][]byte) (_ client.EventBatch, taken int) {
+	missing := 0
+	for missing < len(lines) && lines[missing] == nil {
+		missing++
+	}
+	if missing > 0 {
+		return client.EventBatch{Missing: uint64(missing)}, missing
+	}
+
+	matching, err := s.matching(lines[0])
+	if err != nil {
+		// The line is corrupt. Another voter may have an intact copy.
+		return client.EventBatch{Missing: 1}, 1
+	}
+	return client.EventBatch{Events: matching}, 1
+}
+
+// matching returns the events of an audit line that the caller asked for and may read.
+func (s *eventStream) matching(line []byte) (matching []fleet.Event, _ error) {
+	if at := auditformat.TimeOf(line); at != "" && !s.inPeriod(at) {
+		return nil, nil
+	}
+
+	all, err := s.call.Scope.Events(line)
+	wantsHost := func(h fleet.AuditHost) bool { return s.hosts[h.ID] }
+	for i := range all {
+		e := &all[i]
+		concerned := len(s.hosts) == 0 || s.hosts[e.Host]
+		if !concerned && e.Host == "" {
+			concerned = slices.ContainsFunc(e.Record.Hosts, wantsHost)
+		}
+		if concerned && s.passesFilter(&e.Event) {
+			matching = append(matching, e.Event)
+		}
+	}
+	return matching, err
+}
+
+// inPeriod reports whether the time of an audit line is in the requested period. Such times sort as text.
+func (s *eventStream) inPeriod(at string) bool {
+	if at < s.since {
+		return false
+	}
+	return s.until == "" || at < s.until
+}
+
+func (s *eventStream) passesFilter(e *fleet.Event) bool {
+	if s.filter == nil {
+		return e.DetailType != events.TypeAudit
+	}
+	return s.filter.Matches(e)
+}
+
+// send writes a batch with the position at which the client can resume. At position 0 it marks
+// the batch as the last, because resuming from 0 would restart the list.
+func (s *eventStream) send(batch client.EventBatch) error {
+	batch.Next = s.next
+	batch.Epoch = s.epoch
+	if s.next == 0 {
+		batch.End = true
+	}
+
+	text, err := json.Marshal(batch)
+	if err != nil {
+		return fmt.Errorf("encode events: %w", err)
+	}
+	return s.call.WriteEvent(append(text, '\n'))
+}

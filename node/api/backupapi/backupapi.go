@@ -1,0 +1,29 @@
+// Package backupapi serves backups, their schedules, and the plan for resuming automation after a restore.
+package backupapi
+
+import (
+	"context"
+	"io"
+	"time"
+
+	"fleet/node/command/derive"
+	"fleet/node/fleet"
+	"fleet/node/peer/rpc"
+)
+
+// Control is the part of package control that the handlers use.
+type Control interface {
+	WriteState(ctx context.Context, stale bool, level uint32, to io.Writer) error
+}
+
+// Handlers serves the package's operations. See api.Config for the fields that come from it.
+type Handlers struct {
+	Control Control
+	RPC     *rpc.Client
+	Backups func(ctx context.Context) map[fleet.NodeID]*rpc.BackupsResponse
+	Catalog func(ctx context.Context) (*derive.Catalog, error)
+	Now     func() time.Time
+
+	// BackupSlots is the semaphore for backups in progress.
+	BackupSlots chan struct{}
+}

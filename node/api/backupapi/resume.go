@@ -1,0 +1,204 @@
+package backupapi
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"fleet/node/api/apicall"
+	"fleet/node/command/derive"
+	"fleet/node/feature/keyring"
+	"fleet/node/fleet"
+	"fleet/node/peer/rpc"
+	"fleet/node/spec/association"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/nodeset"
+	"fleet/raftfsm/state"
+)
+
+const heldAtOnce = 256 // hosts queried concurrently
+
+// PlanResume compares the hosts' data from before a restore with the restored state.
+func (h *Handlers) PlanResume(ctx context.Context, _ *apicall.Call, store *state.Store,
+	_ *fleet.PlanResumeRequest) (*fleet.PlanResumeResult, error) {
+	v := store.View
+	result := &fleet.PlanResumeResult{Changes: []fleet.ResumeChange{}}
+	if v.PausedSince() == 0 {
+		return result, nil
+	}
+	catalog, err := h.Catalog(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	// Stop asking before the request times out, so that slow hosts are listed as unknown.
+	ctx, cancel := context.WithTimeout(ctx, apicall.ReadTime*2/3)
+	defer cancel()
+
+	var mu sync.Mutex // guards hosts and result
+	hosts := map[fleet.ResumeChange][]string{}
+	var asking errgroup.Group
+	asking.SetLimit(heldAtOnce)
+	for _, n := range v.Nodes() {
+		asking.Go(func() error {
+			held, err := rpc.MethodHeld.Call(ctx, h.RPC, rpc.Agent(n.ID), &rpc.Empty{})
+			mu.Lock()
+			defer mu.Unlock()
+			if err != nil {
+				result.Unknown = append(result.Unknown, n.Name)
+				return nil
+			}
+
+			changes := associationChanges(v, catalog, n, held.Associations)
+			changes = append(changes, parameterChanges(store, n, held.Parameters)...)
+			for _, change := range changes {
+				hosts[change] = append(hosts[change], n.Name)
+			}
+			return nil
+		})
+	}
+	if err := asking.Wait(); err != nil {
+		return nil, err
+	}
+
+	for change, names := range hosts {
+		change.Hosts = nodeset.Fold(names)
+		result.Changes = append(result.Changes, change)
+	}
+	result.Changes = append(result.Changes, heldWork(v, h.Now())...)
+	result.PausedSince = fleet.InstantOf(v.PausedSince())
+
+	slices.SortFunc(result.Unknown, nodeset.Compare)
+	slices.SortFunc(result.Changes, func(a, b fleet.ResumeChange) int {
+		return cmp.Or(cmp.Compare(a.Type, b.Type), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Change, b.Change))
+	})
+	return result, nil
+}
+
+// associationChanges compares the association versions that a host last ran with the restored ones.
+func associationChanges(v state.View, catalog *derive.Catalog, n *fleet.Node, ran []rpc.HeldVersion) (all []fleet.ResumeChange) {
+	for _, a := range catalog.Active {
+		if a.Problem != "" || v.Paused(fleet.AssociationType, a.Name) {
+			continue
+		}
+		if association.Installs(a.Association) {
+			continue // heldWork lists installations
+		}
+		if selects := a.Selector(v); !selects(n) {
+			continue
+		}
+		if derive.Outdated(v, a.Name) {
+			continue // heldWork lists its rollout
+		}
+
+		change := fleet.ResumeChange{Type: "association", Name: a.Name}
+		i := slices.IndexFunc(ran, func(r rpc.HeldVersion) bool { return r.Name == a.Name })
+		switch {
+		case i < 0:
+			change.Change = fmt.Sprintf("version %d is applied, without a canary; there is no record of an earlier run", a.Version)
+		case ran[i].Revision == a.Revision:
+			continue
+		case ran[i].Settled:
+			change.Change = fmt.Sprintf("hosts keep the effects of the lost version %d; version %d does not run again",
+				ran[i].Version, a.Version)
+		case ran[i].Version == a.Version:
+			change.Change = fmt.Sprintf("version %d goes back to earlier parameter values, without a canary", a.Version)
+		default:
+			change.Change = fmt.Sprintf("goes from version %d to %d, without a canary", ran[i].Version, a.Version)
+		}
+		all = append(all, change)
+	}
+	return all
+}
+
+// parameterChanges compares the parameter versions that a host has cached with the restored ones.
+func parameterChanges(store *state.Store, n *fleet.Node, cached []rpc.HeldVersion) (all []fleet.ResumeChange) {
+	grants := keyring.GrantsFor(store, n.Labels)
+	for _, p := range cached {
+		change := fleet.ResumeChange{Type: "parameter", Name: rpc.Printable(p.Name)}
+		now, err := store.FindVersion(definition.Parameter, p.Name, "")
+		switch {
+		case err != nil:
+			change.Change = "applications lose it: it does not exist"
+		case !slices.ContainsFunc(grants, func(g rpc.GrantedPath) bool { return fleet.Covers(g.Path, p.Name) }):
+			change.Change = "applications lose it: no grant covers it"
+		case now.Stamp == p.Stamp:
+			continue
+		case now.Stamp > store.PausedSince():
+			change.Change = fmt.Sprintf("applications get version %d, which was stored after the restore", now.N)
+		case now.N == p.Version:
+			change.Change = fmt.Sprintf("applications get the restored version %d, instead of a lost one with that number", now.N)
+		default:
+			change.Change = fmt.Sprintf("applications go from version %d to %d", p.Version, now.N)
+		}
+		all = append(all, change)
+	}
+	return all
+}
+
+// heldWork lists the work that the voters will start or continue when automation resumes.
+func heldWork(v state.View, now time.Time) (all []fleet.ResumeChange) {
+	add := func(typ, name, format string, args ...any) {
+		all = append(all, fleet.ResumeChange{Type: typ, Name: name, Change: fmt.Sprintf(format, args...)})
+	}
+	active := func(typ string) []*fleet.Definition {
+		return slices.DeleteFunc(v.Definitions(typ, "", "", 0), func(d *fleet.Definition) bool {
+			return d.Newest().Removed || v.Paused(typ, d.Name)
+		})
+	}
+
+	for _, d := range active(fleet.AssociationType) {
+		if derive.Outdated(v, d.Name) {
+			add("association", d.Name, "version %d is rolled out", d.Newest().N)
+			continue
+		}
+		due := derive.NextInstall(v, d.Name, now)
+		if !due.IsZero() && now.Sub(due) < association.InstallTime {
+			add("association", d.Name, "installs patches; the next run is due at %s", due.UTC().Format(time.RFC3339))
+		}
+	}
+
+	for _, d := range active(fleet.WindowType) {
+		_, calendar, err := derive.Calendar(v, d.Newest())
+		if err != nil {
+			add("window", d.Name, "unknown: %v", err)
+			continue
+		}
+		due := derive.NextDue(v, d.Name, calendar, now)
+		when := due.UTC().Format(time.RFC3339)
+		if due.After(now) {
+			add("window", d.Name, "runs next at %s", when)
+		} else if !due.IsZero() {
+			add("window", d.Name, "due since %s; starts at once, unless the cutoff of its last due time has passed", when)
+		}
+	}
+
+	for _, d := range active(fleet.RunbookType) {
+		if rb, err := derive.Runbook(v, d.Select("")); err == nil && len(rb.Triggers) > 0 {
+			add("runbook", d.Name, "new events trigger it")
+		}
+	}
+
+	for _, e := range v.OpenExecutions() {
+		if !v.HoldsExecution(e) {
+			continue
+		}
+		if e.Sequence > 0 && !v.Endorsed(e) {
+			add("run", e.ID, "%s fails, because the restore interrupted it; run it again", e.Name)
+		} else {
+			add("run", e.ID, "%s continues, unless it has timed out", e.Name)
+		}
+	}
+
+	for _, c := range v.OpenCommands() {
+		if v.HoldsCommand(c) {
+			add("command", string(c.ID), "%s from %s reaches its remaining hosts, unless it has expired", c.DocumentName, c.Operator)
+		}
+	}
+	return all
+}

@@ -1,0 +1,197 @@
+package commandapi
+
+import (
+	"context"
+	"iter"
+	"slices"
+	"strings"
+
+	"fleet/node/api/apicall"
+	"fleet/node/api/paging"
+	"fleet/node/api/scope"
+	"fleet/node/command/ssmview"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/ssm"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+const (
+	commandsPage   = 50
+	commandsBatch  = 100 // rows read from the state at a time
+	detailsAtATime = 8
+)
+
+// commandsAfter iterates over commands, newest first, starting after the given one.
+func commandsAfter(store *state.Store, after fleet.CommandID) iter.Seq[*fleet.Command] {
+	return func(yield func(*fleet.Command) bool) {
+		for {
+			batch := store.Commands(commandsBatch, after)
+			for _, cmd := range batch {
+				if !yield(cmd) {
+					return
+				}
+				after = cmd.ID
+			}
+			if len(batch) < commandsBatch {
+				return
+			}
+		}
+	}
+}
+
+// ListCommands lists commands, newest first, each reduced to its visible targets.
+func (h *Handlers) ListCommands(ctx context.Context, c *apicall.Call, store *state.Store,
+	req *ssm.ListCommandsRequest) (*ssm.ListCommandsResult, error) {
+	size, err := paging.Size(req.MaxResults, 1, commandsPage)
+	if err != nil {
+		return nil, err
+	}
+	keep, err := ssmview.CommandFilter(req.Filters, true, store.CommandPeople)
+	if err != nil {
+		return nil, err
+	}
+	var node fleet.NodeID
+	if req.InstanceId != "" {
+		if node, err = c.Scope.ParseInstance(req.InstanceId); err != nil {
+			return nil, err
+		}
+	}
+
+	after, err := paging.Key(req.NextToken)
+	if err != nil {
+		return nil, err
+	}
+	commands := commandsAfter(store, fleet.CommandID(after))
+	if req.CommandId != "" {
+		p, err := c.Scope.FindCommand(req.CommandId)
+		if err != nil {
+			return nil, err
+		}
+		commands = slices.Values([]*fleet.Command{p.Command})
+	}
+
+	// h.reduced may have to read an archive, so apply the filters that need no counts first.
+	needsCounts := func(f ssm.CommandFilter) bool { return f.Key == "Status" || f.Key == "ExecutionStage" }
+	matches, err := ssmview.CommandFilter(slices.DeleteFunc(req.Filters, needsCounts), false, store.CommandPeople)
+	if err != nil {
+		return nil, err
+	}
+
+	result := &ssm.ListCommandsResult{Commands: []ssm.Command{}}
+	listed := 0
+	for stored := range commands {
+		if _, targeted := state.TargetIndex(stored, node); node != "" && !targeted {
+			continue
+		}
+		if !matches(stored, "") {
+			continue
+		}
+		p := c.Scope.PortionOf(stored)
+		if p == nil {
+			continue
+		}
+		if node != "" && !p.Has(node) {
+			continue
+		}
+
+		cmd, archiveErr := h.reduced(ctx, c.Scope, p)
+		status, _ := cmd.Status()
+		if archiveErr != nil {
+			if req.CommandId != "" || ctx.Err() != nil {
+				return nil, archiveErr
+			}
+			// One unreadable archive does not fail a list. That command has no status.
+			status = ""
+		}
+		if !keep(cmd, status) {
+			continue
+		}
+
+		if n := len(result.Commands); n == size || listed > maxListedTargets {
+			result.NextToken = paging.Token(result.Commands[n-1].CommandId)
+			break
+		}
+
+		view := ssmview.Command(cmd)
+		view.Person = string(store.CommandPerson(cmd))
+		if archiveErr != nil {
+			view.Status, view.StatusDetails = "", ""
+		}
+		if req.CommandId != "" && showsCancellation(p, cmd) {
+			view.CancelledBy = cancelledBy(store, cmd.ID)
+		}
+		result.Commands = append(result.Commands, view)
+		for _, t := range view.Targets {
+			listed += len(t.Values)
+		}
+	}
+	return result, nil
+}
+
+// showsCancellation reports whether the caller may learn who canceled a command. A caller who sees
+// only some targets may if one of those was canceled. reduced has the counts of those targets.
+func showsCancellation(p *scope.Portion, reduced *fleet.Command) bool {
+	if !p.HidesTargets() {
+		return true
+	}
+	return reduced.Count(fleet.Cancelled, fleet.CancelPending, fleet.CancelInProgress) > 0
+}
+
+// maxListedTargets ends a page of commands early, before their host IDs overflow a response.
+const maxListedTargets = 200_000
+
+// cancelledBy returns the operators who signed a cancellation of the command.
+func cancelledBy(store *state.Store, id fleet.CommandID) []string {
+	var all []string
+	for _, r := range store.Requests() {
+		if r.Kind != entry.KindCancelCommand || !strings.HasPrefix(r.Object, string(id)+"/") {
+			continue
+		}
+		if p, err := identity.ParseProof(r.Proof); err == nil && !slices.Contains(all, string(p.Operator)) {
+			all = append(all, string(p.Operator))
+		}
+	}
+	return all
+}
+
+// rows returns the invocations of the visible targets.
+func (h *Handlers) rows(ctx context.Context, store *state.Store, p *scope.Portion) ([]fleet.Invocation, error) {
+	if p.Command.History == nil {
+		return p.VisibleRows(store.Invocations(p.Command.ID)), nil
+	}
+	archived, err := h.Control.History(ctx, p.Command)
+	if err != nil {
+		return nil, err
+	}
+	return p.VisibleRows(archived), nil
+}
+
+// reduced returns the command as the caller sees it. If its archived invocations cannot
+// be read, it returns the command without counts, and the error.
+func (h *Handlers) reduced(ctx context.Context, sc *scope.Scope, p *scope.Portion) (_ *fleet.Command, err error) {
+	if p.Whole {
+		return p.Command, nil
+	}
+	var rows []fleet.Invocation
+	if p.HidesTargets() {
+		rows, err = h.rows(ctx, sc.Store, p)
+	}
+	return sc.Reduced(p, rows), err
+}
+
+// OpenCommands counts the commands that have not ended on a visible target.
+func (h *Handlers) OpenCommands(ctx context.Context, sc *scope.Scope) (n int) {
+	for _, cmd := range sc.Store.OpenCommands() {
+		p := sc.PortionOf(cmd)
+		if p == nil {
+			continue
+		}
+		shown, _ := h.reduced(ctx, sc, p) // only ended commands are archived, so it cannot fail
+		if shown.Open() {
+			n++
+		}
+	}
+	return n
+}

@@ -1,0 +1,427 @@
+package commandapi
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+	"unicode/utf8"
+
+	"fleet/node/api/apicall"
+	"fleet/node/api/client"
+	"fleet/node/api/clusterview"
+	"fleet/node/api/respond"
+	"fleet/node/api/scope"
+	"fleet/node/command/runcmd"
+	"fleet/node/command/ssmview"
+	"fleet/node/fleet"
+	"fleet/node/lib/sleep"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/policy"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+// maxSharedWrite is how many bytes of small events are batched into one write, under one
+// write timeout.
+const maxSharedWrite = 16 << 10
+
+// eventFetch is the timeout for fetching the output of one batch of hosts. It is shorter than
+// the client's idle timeout.
+const eventFetch = 10 * time.Second
+
+// Each report reads all rows of a command, so a watcher rests between reports: reportPause for
+// every targetsPerPause targets.
+const (
+	reportPause     = 10 * time.Millisecond
+	targetsPerPause = 500
+)
+
+// WatchCommand streams a command's current state and then each change, until the command
+// finishes. It follows the local state, and checks with the quorum at every heartbeat that
+// this state is current. If not, it sends an error and the client reconnects to another host.
+func (h *Handlers) WatchCommand(ctx context.Context, c *apicall.Call, req *fleet.WatchCommandRequest) error {
+	store, err := h.consistentRead(ctx)
+	if err != nil {
+		return err
+	}
+	if c.Scope, err = c.ScopeIn(store); err != nil {
+		return err
+	}
+	p, err := c.Scope.FindCommand(string(req.CommandId))
+	if err != nil {
+		return err
+	}
+
+	c.Writer.Header().Set("Content-Type", "text/event-stream")
+	c.Writer.Header().Set("Cache-Control", "no-store")
+	w := &watcher{handlers: h, call: c, req: req, targets: p.Targets, sent: map[uint32]fleet.InvocationState{}}
+	if req.Live != nil {
+		w.live = newLive(w)
+	}
+	err = w.follow(ctx, store)
+
+	// Once the HTTP status has been sent, an error has to go into the stream.
+	if err != nil && ctx.Err() == nil && c.Writer.Began() {
+		if fleet.KindOf(err) == fleet.Other { // the client's error refers to this log line
+			h.Logger.Error("stream failed",
+				"operation", c.Op.Name, "operator", c.Caller.Operator, "command", req.CommandId, "err", err)
+		}
+		c.NoteFailure(err)
+		return w.send(client.EventError, client.BodyOf(respond.Public(err)))
+	}
+	return err
+}
+
+// consistentRead returns a state that the quorum has confirmed as current.
+func (h *Handlers) consistentRead(ctx context.Context) (*state.Store, error) {
+	ctx, cancel := context.WithTimeout(ctx, apicall.ReadTime)
+	defer cancel()
+	return h.Control.Read(ctx, false)
+}
+
+// watcher is one response to WatchCommand.
+type watcher struct {
+	handlers *Handlers
+	call     *apicall.Call
+
+	req  *fleet.WatchCommandRequest
+	sent map[uint32]fleet.InvocationState // last state sent, by target index
+	last fleet.CommandEvent
+	live *live // nil unless live output was requested
+	tick *time.Ticker
+
+	targets []fleet.NodeID // targets that were visible when the stream started
+
+	writing sync.Mutex // serializes writes
+}
+
+// follow reports each change of the command, until it ends.
+func (w *watcher) follow(ctx context.Context, store *state.Store) error {
+	w.tick = time.NewTicker(w.handlers.Heartbeat)
+	defer w.tick.Stop()
+	if w.live != nil {
+		var end func()
+		ctx, end = w.live.start(ctx)
+		defer end()
+	}
+
+	for {
+		// Watch before taking the snapshot, so that no change in between is missed.
+		changed := store.WatchCommand(w.req.CommandId)
+		abandoned := store.Abandoned()
+		ended, err := w.report(ctx, store.Snapshot())
+		if ended || err != nil {
+			return err
+		}
+
+		if pause := time.Duration(len(w.targets)/targetsPerPause) * reportPause; pause > 0 {
+			sleep.For(ctx, pause)
+		}
+		store, err = w.awaitChange(ctx, store, changed, abandoned)
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// awaitChange sends heartbeats until the command changes. It returns the store to read next,
+// which is a new one if store was abandoned.
+func (w *watcher) awaitChange(ctx context.Context, store *state.Store, changed, abandoned <-chan struct{}) (*state.Store, error) {
+	for {
+		select {
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		case <-changed:
+			return store, nil
+		case <-abandoned:
+			return w.handlers.consistentRead(ctx)
+		case <-w.tick.C:
+			if err := w.beat(ctx); err != nil {
+				return nil, err
+			}
+		}
+	}
+}
+
+// beat rechecks the caller's permissions and the quorum, and then sends a heartbeat.
+func (w *watcher) beat(ctx context.Context) error {
+	if err := w.call.Authorize(ctx); err != nil {
+		return err
+	}
+	store, err := w.handlers.consistentRead(ctx)
+	if err != nil {
+		return err
+	}
+	if _, err := w.portion(store); err != nil {
+		return err
+	}
+	return w.write([]byte(": alive\n\n"))
+}
+
+// portion returns the part of the command that the caller may read in store. It fails if the
+// visible targets have changed. That ends the stream and its live output, and the client
+// reconnects.
+func (w *watcher) portion(store *state.Store) (*scope.Portion, error) {
+	s, err := w.call.ScopeIn(store)
+	if err != nil {
+		return nil, err
+	}
+	cmd := store.Command(w.req.CommandId)
+	if cmd == nil {
+		return nil, fleet.Errorf(fleet.NotFound, "command %s no longer exists", w.req.CommandId)
+	}
+
+	p := s.PortionOf(cmd)
+	if p == nil {
+		return nil, policy.Denied("operator %q may no longer read command %s", s.By.Name, cmd.ID)
+	}
+
+	// A command's targets never change, so if none is hidden, comparing their number is enough.
+	unchanged := len(p.Targets) == len(w.targets)
+	if p.HidesTargets() {
+		unchanged = slices.Equal(p.Targets, w.targets)
+	}
+	if !unchanged {
+		return nil, fleet.Errorf(fleet.Unavailable, "the hosts of command %s that operator %q may read have changed", cmd.ID, s.By.Name)
+	}
+	return p, nil
+}
+
+// report sends the changes since the last report, and returns whether the command has ended.
+func (w *watcher) report(ctx context.Context, store *state.Store) (ended bool, err error) {
+	p, err := w.portion(store)
+	if err != nil {
+		return false, err
+	}
+	rows, err := w.handlers.rows(ctx, store, p)
+	if err != nil {
+		return false, err
+	}
+
+	var changed []row
+	for i := range rows {
+		inv := &rows[i]
+		if inv.State != fleet.Pending && w.sent[inv.Index] != inv.State {
+			changed = append(changed, row{cmd: p.Command, inv: inv})
+		}
+	}
+	if w.live != nil {
+		changed = w.live.update(ctx, store, changed)
+	}
+	for batch := range slices.Chunk(changed, fleet.ShardSize) {
+		if err := w.sendRows(ctx, store, batch); err != nil {
+			return false, err
+		}
+	}
+
+	cmd := p.Counted(rows)
+	if now := commandEvent(cmd); now != w.last {
+		// The client stops reading at the final event, so all output has to come before it.
+		if w.live != nil && now.Ended {
+			if err := w.live.drain(ctx); err != nil {
+				return false, err
+			}
+		}
+		w.last = now
+		if err := w.send(client.EventData, fleet.WatchEvent{Command: &now}); err != nil {
+			return false, err
+		}
+	}
+	return !cmd.Open(), nil
+}
+
+func (w *watcher) sendRows(ctx context.Context, store *state.Store, rows []row) error {
+	if w.req.Output && w.handlers.Prefetch != nil {
+		var details []fleet.Digest
+		for _, r := range rows {
+			if !r.inv.Detail.IsZero() {
+				details = append(details, r.inv.Detail)
+			}
+		}
+		w.handlers.Prefetch(ctx, details)
+	}
+
+	// Send in batches, so that the client sees the first output before the last is fetched.
+	for part := range slices.Chunk(rows, detailsAtATime) {
+		var events []any
+		for i, e := range w.events(ctx, store, part) {
+			events = append(events, fleet.WatchEvent{Invocation: e})
+			w.sent[part[i].inv.Index] = part[i].inv.State
+		}
+		if err := w.send(client.EventData, events...); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// events builds the events for a batch of rows, with output if requested. It has a timeout,
+// because no heartbeat is sent meanwhile.
+func (w *watcher) events(ctx context.Context, store *state.Store, rows []row) []*fleet.InvocationEvent {
+	ctx, cancel := context.WithTimeout(ctx, eventFetch)
+	defer cancel()
+
+	events := make([]*fleet.InvocationEvent, len(rows))
+	var all sync.WaitGroup
+	for i, r := range rows {
+		events[i] = w.event(store, r)
+		if w.req.Output && !r.inv.Detail.IsZero() {
+			all.Go(func() { w.addOutput(ctx, events[i], r) })
+		}
+	}
+	all.Wait()
+	return events
+}
+
+func (w *watcher) event(store *state.Store, r row) *fleet.InvocationEvent {
+	e := &fleet.InvocationEvent{
+		InstanceId:    r.node(),
+		Name:          clusterview.HostName(store, r.node()),
+		Status:        r.inv.State.Status(),
+		StatusDetails: r.inv.State.Details(),
+		ResponseCode:  int(r.inv.Code),
+		Reason:        statusReason(w.call.Scope, store, r),
+		Final:         r.inv.State.Final(),
+		Started:       fleet.InstantOf(r.inv.Started),
+		Ended:         fleet.InstantOf(r.inv.Ended),
+	}
+
+	e.ReasonCode = e.Code()
+	if r.cmd.DocumentName == definition.PatchDocument && r.inv.State == fleet.Success && e.Reason != "" {
+		e.PatchRemark = new(fleet.ParsePatchRemark(e.Reason))
+	}
+	return e
+}
+
+func (w *watcher) addOutput(ctx context.Context, e *fleet.InvocationEvent, r row) {
+	detail, err := w.handlers.Control.Detail(ctx, r.cmd, r.inv)
+	if err != nil {
+		e.OutputError = outputError(err)
+		return
+	}
+	if detail == nil {
+		return
+	}
+
+	stdout := func(s *runcmd.StepDetail) *runcmd.StreamDetail { return &s.Stdout }
+	stderr := func(s *runcmd.StepDetail) *runcmd.StreamDetail { return &s.Stderr }
+	e.Stdout, err = w.joinSteps(ctx, r.node(), detail, stdout)
+	if err == nil {
+		e.Stderr, err = w.joinSteps(ctx, r.node(), detail, stderr)
+	}
+	if err != nil {
+		e.OutputError = outputError(err)
+	}
+}
+
+// joinSteps concatenates stdout or stderr of all steps, in order.
+func (w *watcher) joinSteps(ctx context.Context, host fleet.NodeID, d *runcmd.Detail,
+	pick func(*runcmd.StepDetail) *runcmd.StreamDetail) (fleet.OutputText, error) {
+	var out fleet.OutputText
+	var b []byte
+	all := sha256.New()
+	for i := range d.Steps {
+		s := pick(&d.Steps[i])
+		all.Write(s.Digest[:])
+		out.Total += s.Total
+		out.Kept += s.Stored
+		out.End = cmp.Or(endOf(s), out.End)
+
+		if s.Total == 0 || len(b) == fleet.MaxEventOutput {
+			continue
+		}
+		part, err := w.handlers.head(ctx, host, s, fleet.MaxEventOutput-len(b))
+		if err != nil {
+			return out, err
+		}
+		b = append(b, part...)
+	}
+
+	out.Truncated = uint64(len(b)) < out.Total
+	text := b
+	if out.Truncated {
+		out.Digest = hex.EncodeToString(all.Sum(nil))
+		text = wholeRunes(b) // a cut inside a character must not make the output count as binary
+	}
+	if utf8.Valid(text) {
+		out.Text = string(text)
+	} else {
+		out.Bytes = b
+	}
+	return out, nil
+}
+
+// endOf returns the end of a truncated stream as text.
+func endOf(s *runcmd.StreamDetail) string { return strings.ToValidUTF8(string(s.Tail), "\ufffd") }
+
+// wholeRunes removes an incomplete UTF-8 sequence from the end of b.
+func wholeRunes(b []byte) []byte {
+	for i := 1; i < utf8.UTFMax && i <= len(b); i++ {
+		if start := len(b) - i; utf8.RuneStart(b[start]) {
+			if !utf8.FullRune(b[start:]) {
+				return b[:start]
+			}
+			break
+		}
+	}
+	return b
+}
+
+func commandEvent(cmd *fleet.Command) fleet.CommandEvent {
+	view := ssmview.Command(cmd)
+	e := fleet.CommandEvent{
+		CommandId:     cmd.ID,
+		Status:        view.Status,
+		StatusDetails: view.StatusDetails,
+		Ended:         !cmd.Open(),
+		GivenUp:       fleet.InstantOf(cmd.ReachBy() + int64(entry.Skew)),
+
+		TargetCount:           view.TargetCount,
+		CompletedCount:        view.CompletedCount,
+		SuccessCount:          cmd.Count(fleet.Success),
+		ErrorCount:            view.ErrorCount,
+		DeliveryTimedOutCount: view.DeliveryTimedOutCount,
+		InProgressCount:       cmd.Count(fleet.InProgress),
+		CancellingCount:       cmd.Count(fleet.CancelPending, fleet.CancelInProgress),
+		StagedCount:           cmd.Count(fleet.Staged),
+		ReleasedCount:         cmd.Count(fleet.Released),
+		TerminatedCount:       cmd.Count(fleet.Terminated),
+	}
+	if cmd.Staged() {
+		e.MaxConcurrency, e.MaxErrors = cmd.MaxConcurrency, cmd.MaxErrors
+	}
+	return e
+}
+
+// send writes server-sent events; JSON has no line breaks.
+func (w *watcher) send(name string, events ...any) error {
+	var all []byte
+	for _, v := range events {
+		b, err := json.Marshal(v)
+		if err != nil {
+			return fmt.Errorf("encode event: %w", err)
+		}
+		if len(all) > 0 && len(all)+len(b) > maxSharedWrite {
+			if err := w.write(all); err != nil {
+				return err
+			}
+			all = all[:0]
+		}
+		all = fmt.Appendf(all, "event: %s\ndata: %s\n\n", name, b)
+	}
+	return w.write(all)
+}
+
+// write sends b. The goroutines of live output call it concurrently.
+func (w *watcher) write(b []byte) error {
+	w.writing.Lock()
+	defer w.writing.Unlock()
+	return w.call.WriteEvent(b)
+}

@@ -1,0 +1,139 @@
+package coverageapi
+
+import (
+	"context"
+	"encoding/json"
+	"sync"
+
+	"fleet/node/api/apicall"
+	"fleet/node/api/scope"
+	"fleet/node/command/derive"
+	"fleet/node/feature/coverage"
+	"fleet/node/feature/review"
+	"fleet/node/fleet"
+	"fleet/node/peer/presence"
+	"fleet/node/spec/warning"
+	"fleet/node/trust/ops"
+	"fleet/raftfsm"
+	"fleet/raftfsm/state"
+)
+
+// DescribeCoverage reports which hosts the visible standing work covers.
+func (h *Handlers) DescribeCoverage(ctx context.Context, c *apicall.Call, store *state.Store,
+	req *fleet.DescribeCoverageRequest) (*fleet.DescribeCoverageResult, error) {
+	in, err := h.Cluster.SurveyInput(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	// Presence asks the other voters, so fetch it only if some work needs it.
+	seen := sync.OnceValue(func() map[fleet.NodeID]presence.Seen { return h.Control.Presence(ctx) })
+	agentTooOld := func(id fleet.NodeID) bool {
+		host := seen()[id]
+		return !host.LastSeen.IsZero() && !host.Associations
+	}
+
+	survey, err := coverage.New(ctx, store, in, req.Type, req.Name)
+	if err != nil {
+		return nil, err
+	}
+
+	result := &fleet.DescribeCoverageResult{Coverage: []fleet.Coverage{}}
+	active, _ := store.Silences(h.Now().UnixNano())
+	silences := warning.Silences(active)
+	for _, w := range survey.Work {
+		if err := ctx.Err(); err != nil {
+			return nil, err
+		}
+		if w.Type.Name == coverage.Login || !c.Scope.SeesWork(w, h.Now().UnixNano()) {
+			continue
+		}
+
+		needsAssociations := w.Type.Name == fleet.AssociationType || w.Type.Name == fleet.RecordingPolicyType
+		view := survey.View(w, c.Scope.Sees, func(id fleet.NodeID) string {
+			if needsAssociations && agentTooOld(id) {
+				return "the agent needs an upgrade"
+			}
+			if store.PausedSince() != 0 && w.Owned && w.Type.Name != fleet.NotificationType {
+				return derive.ErrPaused.Error()
+			}
+			return ""
+		})
+		view.Warnings, _ = silences.Split(view.Warnings)
+		result.Coverage = append(result.Coverage, view)
+	}
+	return result, nil
+}
+
+// PreviewChanges reports how proposed changes would affect standing work, without committing them.
+func (h *Handlers) PreviewChanges(ctx context.Context, c *apicall.Call, _ *state.Store,
+	req *fleet.PreviewChangesRequest) (*fleet.PreviewChangesResult, error) {
+	before, after, rejection := h.Control.Preview(ctx, c.Caller.Operator, c.Caller.Key, req.Changes)
+	if rejection != nil && (req.Check || ctx.Err() != nil) {
+		return nil, rejection
+	}
+
+	in, err := h.Cluster.SurveyInput(ctx)
+	if err != nil {
+		return nil, err
+	}
+	c.Scope, err = c.ScopeIn(before)
+	if err != nil {
+		return nil, err
+	}
+
+	current, err := coverage.New(ctx, before, in, "", "")
+	if err != nil {
+		return nil, err
+	}
+	proposed, err := coverage.New(ctx, after, in, "", "")
+	if err != nil {
+		return nil, err
+	}
+
+	result := &fleet.PreviewChangesResult{Consequences: []fleet.Consequence{}}
+	listed := map[fleet.Consequence]bool{} // hidden work of one type yields identical consequences
+	err = coverage.Compare(ctx, current, proposed, c.Scope.Sees, func(w *coverage.Work, one fleet.Consequence) {
+		if !c.Scope.SeesWork(w, h.Now().UnixNano()) {
+			if one.Effect == fleet.EffectWarns {
+				return
+			}
+			one.Name = scope.HiddenName
+			one.Message = "this change stops or narrows " + w.Plural() + " outside your roles"
+			one.Remedy = "tell an administrator"
+		}
+		if !listed[one] {
+			listed[one] = true
+			result.Consequences = append(result.Consequences, one)
+		}
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	result.Consequences = append(result.Consequences, leftBehind(c.Scope, before, after, req.Changes, in.Stamp)...)
+	return result, nil
+}
+
+// leftBehind returns what revocations do to open work, and what the revoked people created.
+func leftBehind(sc *scope.Scope, before, after *state.Store, changes []fleet.ProposedChange, now int64) []fleet.Consequence {
+	var created []fleet.Consequence
+	for _, change := range changes {
+		var req fleet.RevokeLeaseRequest // it also reads the Name of a DeleteOperatorRequest
+		if json.Unmarshal(change.Body, &req) != nil || !sc.All {
+			continue
+		}
+		name := fleet.OperatorName(req.Name)
+		deletesOperator := change.Operation == ops.DeleteOperator.Name && after.Operator(name) == nil
+		revokesPerson := change.Operation == ops.RevokeLease.Name && req.Person
+		if deletesOperator || revokesPerson {
+			created = append(created, review.Created(before.View, after.View, name, now)...)
+		}
+	}
+
+	open := review.OpenWork(before.View, after.View, now, review.Visible{
+		Command:   func(cmd *fleet.Command) bool { return sc.PortionOf(cmd) != nil },
+		Execution: func(e *fleet.Execution) bool { return raftfsm.ReadsExecution(before.View, sc.By, e) },
+	})
+	return append(open, created...)
+}

@@ -1,0 +1,26 @@
+// Package coverageapi serves what standing work covers, whom it depends on, and what a change would stop.
+package coverageapi
+
+import (
+	"context"
+	"time"
+
+	"fleet/node/api/clusterview"
+	"fleet/node/fleet"
+	"fleet/node/peer/presence"
+	"fleet/raftfsm/state"
+)
+
+// Control is the part of package control that the handlers use.
+type Control interface {
+	Preview(ctx context.Context, by fleet.OperatorName, key fleet.KeyID,
+		changes []fleet.ProposedChange) (before, after *state.Store, _ error)
+	Presence(ctx context.Context) map[fleet.NodeID]presence.Seen
+}
+
+// Handlers serves the package's operations. See api.Config for the fields that come from it.
+type Handlers struct {
+	Control Control
+	Now     func() time.Time
+	Cluster *clusterview.Source
+}

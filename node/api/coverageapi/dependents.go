@@ -1,0 +1,222 @@
+package coverageapi
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"fleet/node/api/apicall"
+	"fleet/node/api/scope"
+	"fleet/node/command/derive"
+	"fleet/node/fleet"
+	"fleet/node/spec/policy"
+	"fleet/raftfsm"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+// withLease adds a lease to a list. The logins of one person count once.
+func withLease(all []fleet.Dependent, l *state.Lease, reason string) []fleet.Dependent {
+	d := fleet.Dependent{Type: "lease", Name: string(l.Name), Reason: reason}
+	if l.Login != nil {
+		d.Type = "login"
+	}
+	if l.Login != nil && slices.Contains(all, d) {
+		return all
+	}
+	return append(all, d)
+}
+
+// DescribeDependents lists everything that stops working when an operator is removed.
+func (h *Handlers) DescribeDependents(_ context.Context, c *apicall.Call, store *state.Store,
+	req *fleet.DescribeDependentsRequest) (*fleet.DescribeDependentsResult, error) {
+	if req.Stopped {
+		return &fleet.DescribeDependentsResult{Dependents: h.stoppedDependents(c.Scope, store, req)}, nil
+	}
+	o, err := c.Scope.Overseen(req.Name, h.Now().UnixNano())
+	if err != nil {
+		return nil, err
+	}
+
+	list := &dependentList{
+		scope:    c.Scope,
+		store:    store,
+		operator: o,
+		now:      h.Now().UnixNano(),
+		found:    []fleet.Dependent{},
+	}
+	list.addDefinitions()
+	list.addExecutions()
+	list.addRunbooks()
+	list.addBackupSchedules()
+	list.addLeases()
+	list.addProviders()
+	list.addActivations()
+	list.found = append(list.found, h.approvedBy(c.Scope, store, o)...)
+	return &fleet.DescribeDependentsResult{Dependents: list.found}, nil
+}
+
+// dependentList collects what depends on one operator.
+type dependentList struct {
+	scope    *scope.Scope
+	store    *state.Store
+	operator *fleet.Operator
+	now      int64
+	found    []fleet.Dependent
+}
+
+func (l *dependentList) add(typ, name string, visible bool) {
+	if !visible {
+		name = scope.HiddenName
+	}
+	l.found = append(l.found, fleet.Dependent{Type: typ, Name: name})
+}
+
+// isOwner reports whether the operator is the owner that was recorded by name at time stamp.
+func (l *dependentList) isOwner(name fleet.OperatorName, stamp int64) bool {
+	return name == l.operator.Name && l.store.Owner(name, stamp) != nil
+}
+
+func (l *dependentList) ownsVersion(v *fleet.DefinitionVersion) bool {
+	return l.isOwner(state.OwnerName(v), v.Stamp)
+}
+
+// signed reports whether the operator or one of their leases signed a stored request.
+func (l *dependentList) signed(kind entry.Kind, object string) bool {
+	signer, err := l.store.Signer(kind, object)
+	if err != nil {
+		return false
+	}
+	return signer.Name == l.operator.Name || signer.Parent == l.operator.Name
+}
+
+func (l *dependentList) addDefinitions() {
+	for _, typ := range []string{fleet.GrantType, fleet.WindowType, fleet.NotificationType} {
+		for _, d := range l.store.Definitions(typ, "", "", 0) {
+			if v := d.Newest(); !v.Removed && l.ownsVersion(v) {
+				l.add(state.DefinitionNoun(d.Type), d.Name, l.scope.SeesDefinition(d.Type, d.Name))
+			}
+		}
+	}
+
+	for _, d := range l.store.Definitions(fleet.AssociationType, "", "", 0) {
+		if slices.ContainsFunc(versionsInUse(l.store.View, d), l.ownsVersion) {
+			l.add("association", d.Name, l.scope.SeesDefinition(d.Type, d.Name))
+		}
+	}
+}
+
+// dependentNouns maps the type of an execution to its name in a list of dependents.
+var dependentNouns = map[string]string{
+	fleet.RolloutType: "rollout",
+	fleet.RunbookType: "run",
+	fleet.AccessType:  "request",
+}
+
+func (l *dependentList) addExecutions() {
+	for _, e := range l.store.OpenExecutions() {
+		if e.Personal() && l.signed(entry.KindSignal, state.SignalObject(e.ID, fleet.SignalStart)) {
+			visible := raftfsm.ReadsExecution(l.store.View, l.scope.By, &e.Execution)
+			l.add(dependentNouns[e.Type], e.ID, visible)
+		}
+	}
+}
+
+func (l *dependentList) addRunbooks() {
+	for name, v := range derive.OwnedRunbooks(l.store.View) {
+		if l.ownsVersion(v) {
+			l.add("runbook", name, l.scope.SeesDefinition(fleet.RunbookType, name))
+		}
+	}
+}
+
+func (l *dependentList) addBackupSchedules() {
+	for _, s := range l.store.BackupSchedules() {
+		// A schedule without an owner depends on the operator who signed it.
+		signed := s.Owner == "" && l.signed(entry.KindScheduleBackup, string(s.Name))
+		if signed || l.isOwner(s.Owner, s.Modified) {
+			l.add("backup schedule", string(s.Name), l.scope.SeesBackupSchedules())
+		}
+	}
+}
+
+func (l *dependentList) addLeases() {
+	for _, lease := range l.store.Leases() {
+		if l.store.IsParent(l.operator, lease) && l.store.LeaseInUse(lease, l.now) {
+			l.found = withLease(l.found, lease, "")
+		}
+	}
+}
+
+func (l *dependentList) addProviders() {
+	providers := l.store.Providers()
+	for _, name := range slices.Sorted(maps.Keys(providers)) {
+		ldap := providers[name].LDAP
+		if ldap != nil && slices.Contains(ldap.Consoles, string(l.operator.Name)) {
+			l.add("identity provider", name, l.scope.SeesDefinition(fleet.ProviderType, name))
+		}
+	}
+}
+
+func (l *dependentList) addActivations() {
+	for _, a := range l.store.Activations() {
+		usable := a.Used < a.Limit && a.Expires > l.now
+		if usable && l.signed(entry.KindCreateActivation, string(a.ID)) {
+			l.add("activation", string(a.ID), l.scope.SeesActivation(a))
+		}
+	}
+}
+
+// approvedBy returns the roles and runbooks that have an operator among their approvers.
+func (h *Handlers) approvedBy(sc *scope.Scope, store *state.Store, o *fleet.Operator) (all []fleet.Dependent) {
+	add := func(typ, name string, a *fleet.Approvers) {
+		if a == nil || o.Service() || !policy.IsApprover(a, o) {
+			return
+		}
+		others := slices.DeleteFunc(store.Operators(), func(other *fleet.Operator) bool {
+			canApprove := !other.Service() && !other.Over(h.Now().UnixNano()) && policy.IsApprover(a, other)
+			return other.Name == o.Name || !canApprove
+		})
+
+		d := fleet.Dependent{Type: "approver of " + strings.ToLower(typ), Name: scope.HiddenName}
+		if sc.SeesDefinition(typ, name) {
+			d.Name = name
+			d.Reason = fmt.Sprintf("other approvers: %d, required: %d", len(others), a.Required)
+		}
+		if !slices.Contains(all, d) {
+			all = append(all, d)
+		}
+	}
+
+	for _, role := range store.Roles() {
+		add(fleet.RoleType, role.Name, store.ApproversAt(role.Name, state.Present))
+	}
+
+	for _, d := range store.Definitions(fleet.RunbookType, "", "", 0) {
+		version := d.Select("")
+		if version == nil {
+			continue
+		}
+		if book, err := derive.Runbook(store.View, version); err == nil {
+			for _, s := range book.Steps {
+				add(d.Type, d.Name, book.DefaultApprovers(s))
+			}
+		}
+	}
+	return all
+}
+
+// versionsInUse returns the newest version of an association and, if different, the active
+// one. Each has its own owner.
+func versionsInUse(v state.View, d *fleet.Definition) []*fleet.DefinitionVersion {
+	if d.Newest().Removed {
+		return nil
+	}
+	versions := []*fleet.DefinitionVersion{d.Newest()}
+	if active := v.Rollouts(d.Name).Active; active != nil && active.Source != d.Newest().Index {
+		versions = append(versions, v.SourceOf(&active.Execution))
+	}
+	return versions
+}

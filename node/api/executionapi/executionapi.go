@@ -1,0 +1,23 @@
+// Package executionapi serves runbooks, maintenance windows and executions of every type.
+package executionapi
+
+import (
+	"context"
+	"time"
+
+	"fleet/node/api/clusterview"
+	"fleet/node/fleet"
+)
+
+// Control is the part of package control that the handlers use.
+type Control interface {
+	Eligible(ctx context.Context) ([]fleet.NodeID, error)
+}
+
+// Handlers serves the package's operations. See api.Config for the fields that come from it.
+type Handlers struct {
+	Control   Control
+	Now       func() time.Time
+	FleetTime func() time.Time
+	Cluster   *clusterview.Source
+}

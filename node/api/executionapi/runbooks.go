@@ -1,0 +1,203 @@
+package executionapi
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+
+	"fleet/node/api/apicall"
+	"fleet/node/api/paging"
+	"fleet/node/api/scope"
+	"fleet/node/command/derive"
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/runbook"
+	"fleet/raftfsm"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+const runbooksPage = 50
+
+// DescribeRunbooks lists the visible runbooks, each with its last run.
+func (h *Handlers) DescribeRunbooks(_ context.Context, c *apicall.Call, store *state.Store,
+	req *fleet.DescribeRunbooksRequest) (*fleet.DescribeRunbooksResult, error) {
+	all, err := c.Scope.Definitions(fleet.RunbookType, req.Name)
+	if err != nil {
+		return nil, err
+	}
+
+	page, next, err := paging.Of(all, func(d *fleet.Definition) string { return d.Name }, req.NextToken, runbooksPage)
+	result := &fleet.DescribeRunbooksResult{Runbooks: []fleet.RunbookView{}, NextToken: next}
+	for _, d := range page {
+		result.Runbooks = append(result.Runbooks, h.runbookView(c.Scope, store.View, d))
+	}
+	return result, err
+}
+
+func (h *Handlers) runbookView(sc *scope.Scope, v state.View, d *fleet.Definition) fleet.RunbookView {
+	version := d.Select("")
+	view := fleet.RunbookView{
+		Name:      d.Name,
+		Version:   version.N,
+		Modified:  fleet.InstantOf(version.Stamp),
+		Owner:     state.OwnerName(version),
+		Delegated: raftfsm.Delegates(v, d.Name, version.N),
+		Paused:    v.Paused(d.Type, d.Name),
+		Host:      version.Attributes[runbook.HostAttribute],
+	}
+	if id := v.Successor(fleet.NodeID(view.Host)); v.Node(id) != nil && sc.Sees(id) {
+		view.Host = v.Node(id).Name
+	}
+	if err := h.addRunbookContent(sc, v, &view, version); err != nil {
+		view.Problem = err.Error()
+	}
+
+	runs := slices.DeleteFunc(v.ExecutionsOf(d.Type, d.Name), func(e *state.Execution) bool {
+		parent := v.Execution(e.Parent())
+		ownChild := parent != nil && parent.Type == d.Type && parent.Name == d.Name
+		return ownChild || !sc.SeesExecution(e)
+	})
+	if len(runs) > 0 {
+		last := slices.MaxFunc(runs, func(a, b *state.Execution) int { return cmp.Compare(a.Created, b.Created) })
+		view.Last = new(View(sc, last))
+		view.Last.Steps = []fleet.StepView{}
+	}
+	return view
+}
+
+// addRunbookContent fills in the fields that come from the parsed runbook. It returns the first
+// reason why the runbook cannot run.
+func (h *Handlers) addRunbookContent(sc *scope.Scope, v state.View, view *fleet.RunbookView,
+	version *fleet.DefinitionVersion) error {
+	book, err := derive.Runbook(v, version)
+	if err != nil {
+		return err
+	}
+	view.Description = book.Description
+	view.Steps = len(book.Steps)
+	view.Triggers = len(book.Triggers)
+
+	now := h.FleetTime().UnixNano()
+	runsAsOwner := view.Delegated || view.Triggers > 0
+	if runsAsOwner {
+		if err := derive.RunbookProblem(v, view.Name, version, now); err != nil {
+			return err
+		}
+	}
+	if view.Triggers > 0 {
+		if owner, err := v.ActiveOwner(version, now); err == nil {
+			view.Notes = scope.New(sc.Store, owner).UnreadableTriggers(book.Triggers)
+		}
+	}
+
+	if view.Delegated {
+		return nil // its references are pinned, and a pinned version can outlive its version label
+	}
+	return missingReference(v, book)
+}
+
+// missingReference reports the first document or child runbook that no longer exists.
+func missingReference(v state.View, book *runbook.Runbook) error {
+	for _, ref := range book.References() {
+		name, selector := fleet.CutSelector(document.NameOf(ref.Name))
+		if ref.Type != fleet.RunbookType && definition.BuiltIn(name) {
+			continue
+		}
+		if _, err := v.FindVersion(ref.Type, name, selector); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func awaitsApproval(v state.View, e *state.Execution) bool {
+	_, approvers := raftfsm.Awaited(v, &e.Execution)
+	return approvers != nil
+}
+
+// StartOf returns the signal that started an execution, or nil if it has none.
+func StartOf(v state.View, e *state.Execution) *entry.SignalV1 {
+	if stored := v.Signal(e.ID, fleet.SignalStart); stored != nil {
+		req, _ := entry.ParseSignal(stored.Request) // cannot fail: Apply or Restore has already parsed the request
+		return req
+	}
+	return nil
+}
+
+// addRequest adds the request that started an execution to its view.
+func addRequest(sc *scope.Scope, view *fleet.ExecutionView, e *state.Execution) {
+	view.Role = e.Role
+	if e.Sequence == 0 && awaitsApproval(sc.Store.View, e) {
+		view.Status = fleet.ExecutionWaiting
+	}
+
+	switch {
+	case e.Run != nil:
+		view.Run = &fleet.RunView{Parent: e.Run.Parent, Target: e.Run.Target, Event: e.Run.Event}
+	case e.Type == fleet.RunbookType:
+		view.Run = &fleet.RunView{}
+	case e.Type == fleet.AccessType:
+		if access, err := derive.AccessOf(StartOf(sc.Store.View, e)); err == nil {
+			view.Lease = access.Name
+		}
+	}
+}
+
+// addValues adds the parameters, variables and outputs of a run.
+func addValues(sc *scope.Scope, view *fleet.ExecutionView, e *state.Execution) {
+	if req := StartOf(sc.Store.View, e); req != nil {
+		view.Run.Input, _ = derive.InputOf(req) // invalid input has already failed the run
+	}
+	if e.Run == nil {
+		return
+	}
+
+	// All values share one namespace: NAME is a parameter, variable:NAME a variable, and STEP.NAME an output.
+	outputs := derive.OutputNames(sc.Store.View, &e.Execution)
+	view.Run.Parameters = derive.Texts(e.Run, func(name string) (string, bool) { return name, !strings.ContainsAny(name, ".:") })
+	view.Run.Variables = derive.Texts(e.Run, func(name string) (string, bool) { return strings.CutPrefix(name, "variable:") })
+	view.Run.Outputs = derive.Texts(e.Run, func(name string) (string, bool) { return name, slices.Contains(outputs, name) })
+	for _, v := range e.Run.Values {
+		if strings.HasPrefix(v.JSON, "[") {
+			view.Run.Lists = append(view.Run.Lists, v.Name)
+		}
+	}
+
+	// A step can run several times. The stored outputs belong to its latest run.
+	seen := map[string]bool{}
+	for i := range slices.Backward(view.Steps) {
+		step := &view.Steps[i]
+		hasOutputs := step.Status.Final() || step.Action == runbook.ActionLoop
+		if hasOutputs && !seen[step.Task] {
+			seen[step.Task] = true
+			step.Outputs = derive.Texts(e.Run, func(name string) (string, bool) { return strings.CutPrefix(name, step.Task+".") })
+		}
+	}
+}
+
+func approvalView(sc *scope.Scope, e *state.Execution, in derive.Input, detailed bool) *fleet.ApprovalView {
+	view := derive.Approval(sc.Store.View, e, in, detailed)
+	if view == nil || !view.Waiting {
+		return view
+	}
+
+	err := raftfsm.MayAnswer(sc.Store.View, sc.By, &e.Execution, &view.Approvers, state.Present)
+	if err == nil {
+		return view
+	}
+	view.Obstacle = err.Error()
+	if sc.All {
+		return view
+	}
+
+	// The subject lists documents and hosts that the run's owner may read, but this caller might
+	// not. Hide it unless the caller may read the run's values.
+	readsValues := e.Personal() && raftfsm.ReadsValues(sc.Store.View, sc.By, &e.Execution)
+	if !readsValues {
+		view.Subject = ""
+	}
+	return view
+}

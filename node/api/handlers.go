@@ -1,0 +1,141 @@
+package api
+
+import (
+	"fleet/node/api/accessapi"
+	"fleet/node/api/associationapi"
+	"fleet/node/api/auditapi"
+	"fleet/node/api/backupapi"
+	"fleet/node/api/clusterview"
+	"fleet/node/api/commandapi"
+	"fleet/node/api/coverageapi"
+	"fleet/node/api/definitionapi"
+	"fleet/node/api/executionapi"
+	"fleet/node/api/hostapi"
+	"fleet/node/api/inventoryapi"
+	"fleet/node/api/quorumapi"
+	"fleet/node/api/secretapi"
+	"fleet/node/api/sessionapi"
+	"fleet/node/api/statusapi"
+)
+
+// handlers has the handlers of each subject.
+type handlers struct {
+	access       *accessapi.Handlers
+	associations *associationapi.Handlers
+	audit        *auditapi.Handlers
+	backups      *backupapi.Handlers
+	commands     *commandapi.Handlers
+	coverage     *coverageapi.Handlers
+	definitions  *definitionapi.Handlers
+	executions   *executionapi.Handlers
+	hosts        *hostapi.Handlers
+	inventory    *inventoryapi.Handlers
+	quorum       *quorumapi.Handlers
+	secrets      *secretapi.Handlers
+	sessions     *sessionapi.Handlers
+	status       *statusapi.Handlers
+}
+
+// newHandlers gives each subject the part of the configuration that it needs.
+func (s *Server) newHandlers() *handlers {
+	cfg := &s.cfg
+	cluster := &clusterview.Source{Control: cfg.Control, Lost: cfg.Lost, Now: cfg.Now, FleetTime: cfg.FleetTime}
+
+	// The order matters: inventory and status take methods of subjects that come before them.
+	h := new(handlers)
+	h.access = &accessapi.Handlers{
+		Control:   cfg.Control,
+		Now:       cfg.Now,
+		FleetTime: cfg.FleetTime,
+		Cluster:   cluster,
+	}
+	h.associations = &associationapi.Handlers{
+		Control:   cfg.Control,
+		Facts:     cfg.Facts,
+		Catalog:   cfg.Catalog,
+		Runs:      cfg.Runs,
+		FleetTime: cfg.FleetTime,
+		Cluster:   cluster,
+		HostsPage: cfg.hostsPage,
+	}
+	h.audit = &auditapi.Handlers{
+		Control:    cfg.Control,
+		Self:       cfg.Self,
+		Trail:      cfg.Trail,
+		Notes:      cfg.Notes,
+		CheckAudit: cfg.CheckAudit,
+		Heartbeat:  cfg.Heartbeat,
+		Logger:     cfg.Logger,
+	}
+	h.backups = &backupapi.Handlers{
+		Control:     cfg.Control,
+		RPC:         cfg.RPC,
+		Backups:     cfg.Backups,
+		Catalog:     cfg.Catalog,
+		Now:         cfg.Now,
+		BackupSlots: make(chan struct{}, backupapi.MaxBackups),
+	}
+	h.commands = &commandapi.Handlers{
+		Control:   cfg.Control,
+		Prefetch:  cfg.Prefetch,
+		Heartbeat: cfg.Heartbeat,
+		Logger:    cfg.Logger,
+	}
+	h.coverage = &coverageapi.Handlers{
+		Control: cfg.Control,
+		Now:     cfg.Now,
+		Cluster: cluster,
+	}
+	h.definitions = &definitionapi.Handlers{
+		Files:     cfg.Files,
+		Stores:    cfg.Stores,
+		TestSink:  cfg.TestSink,
+		FleetTime: cfg.FleetTime,
+	}
+	h.executions = &executionapi.Handlers{
+		Control:   cfg.Control,
+		Now:       cfg.Now,
+		FleetTime: cfg.FleetTime,
+		Cluster:   cluster,
+	}
+	h.hosts = &hostapi.Handlers{
+		Facts:     cfg.Facts,
+		FleetTime: cfg.FleetTime,
+		Cluster:   cluster,
+	}
+	h.inventory = &inventoryapi.Handlers{
+		Facts:        cfg.Facts,
+		Advisories:   cfg.Advisories,
+		Collect:      cfg.Collect,
+		Cluster:      cluster,
+		Associations: h.associations.AssessAll,
+	}
+	h.quorum = &quorumapi.Handlers{
+		Control:   cfg.Control,
+		RPC:       cfg.RPC,
+		Lost:      cfg.Lost,
+		Now:       cfg.Now,
+		AddressOf: s.addressOf,
+	}
+	h.secrets = &secretapi.Handlers{
+		Control:    cfg.Control,
+		OpenSecret: cfg.OpenSecret,
+	}
+	h.sessions = &sessionapi.Handlers{
+		Reach:     cfg.Reach,
+		Sessions:  cfg.Sessions,
+		Recording: cfg.Recording,
+		Now:       cfg.Now,
+		MarkRelay: markRelay,
+	}
+	h.status = &statusapi.Handlers{
+		Self:            cfg.Self,
+		Version:         cfg.Version,
+		Now:             cfg.Now,
+		Cluster:         cluster,
+		BackupSchedules: h.backups.BackupSchedules,
+		OpenCommands:    h.commands.OpenCommands,
+		OwnWarnings:     cfg.Warnings,
+	}
+	return h
+}

@@ -1,0 +1,117 @@
+package hostapi
+
+import (
+	"context"
+	"iter"
+	"slices"
+
+	"fleet/node/api/apicall"
+	"fleet/node/api/clusterview"
+	"fleet/node/api/paging"
+	"fleet/node/fleet"
+	"fleet/node/ssm"
+	"fleet/raftfsm/state"
+)
+
+const maxFilters = 20
+
+func nodeView(cluster *clusterview.View, n *fleet.Node) fleet.NodeView {
+	v := fleet.NodeView{
+		InstanceId:   n.ID,
+		Name:         n.Name,
+		PublicKey:    n.Key[:],
+		Address:      n.Address,
+		Labels:       n.Labels,
+		Role:         cluster.Role(n.ID),
+		Leader:       cluster.Quorum.Leader == n.ID,
+		PingStatus:   cluster.Ping(n.ID),
+		ActivationId: n.Activation,
+		Replaces:     n.Replaces,
+		Enrolled:     fleet.InstantOf(n.Enrolled),
+	}
+	v.Reach, v.ReachVia = cluster.Reach(n.ID)
+
+	if seen, ok := cluster.Seen[n.ID]; ok {
+		v.AgentVersion = seen.Version
+		v.Warnings = seen.Warnings
+		if !seen.Program.IsZero() {
+			v.AgentDigest = seen.Program.String()
+		}
+		if seen.Starts >= fleet.UnstableStarts {
+			v.Warnings = append(slices.Clone(v.Warnings), fleet.WarnUnstable)
+		}
+		if !seen.LastSeen.IsZero() {
+			v.LastPing = fleet.InstantOf(seen.LastSeen.UnixNano())
+		}
+	}
+	return v
+}
+
+// DescribeNodes lists the visible hosts, either enrolled or removed.
+func (h *Handlers) DescribeNodes(ctx context.Context, c *apicall.Call, store *state.Store,
+	req *fleet.DescribeNodesRequest) (*fleet.DescribeNodesResult, error) {
+	size, err := paging.Size(req.MaxResults, 1, clusterview.MaxNodesPage)
+	if err != nil {
+		return nil, err
+	}
+	if req.Removed && len(req.PingStatus) > 0 {
+		return nil, fleet.CodeErrorf(fleet.Invalid, ssm.ValidationException, "Removed and PingStatus are mutually exclusive")
+	}
+
+	all := c.Scope.Enrolled()
+	if req.Removed {
+		all = c.Scope.Removed()
+		req.Brief = true // removed hosts have no live status
+	}
+	nodes := store.NodesAfter // PageOfNodes leaves out the hidden ones
+	if len(req.Nodes) > 0 || req.Removed {
+		named, err := all.Lookup(req.Nodes)
+		if err != nil {
+			return nil, err
+		}
+		nodes = func(string) iter.Seq[*fleet.Node] { return slices.Values(named) }
+	}
+
+	if len(req.Labels) > maxFilters || len(req.PingStatus) > maxFilters {
+		return nil, fleet.CodeErrorf(fleet.Invalid, ssm.ValidationException, "more than %d filters of the same type", maxFilters)
+	}
+	if req.Brief && len(req.PingStatus) > 0 {
+		return nil, fleet.CodeErrorf(fleet.Invalid, ssm.ValidationException, "Brief and PingStatus are mutually exclusive")
+	}
+
+	cluster := &clusterview.View{}
+	if !req.Brief {
+		if cluster, err = h.Cluster.ForPage(ctx, req.NextToken); err != nil {
+			return nil, err
+		}
+	}
+	page, next, err := c.Scope.PageOfNodes(nodes, req.NextToken, size, func(n *fleet.Node) bool {
+		statusMatches := len(req.PingStatus) == 0 || slices.Contains(req.PingStatus, cluster.Ping(n.ID))
+		return statusMatches && fleet.HasLabels(n.Labels, req.Labels)
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	result := &fleet.DescribeNodesResult{Nodes: make([]fleet.NodeView, 0, len(page)), NextToken: next}
+	for _, n := range page {
+		v := nodeView(cluster, n)
+		v.Replaces = c.Scope.Mention(v.Replaces)
+		v.ReachVia = c.Scope.Mention(v.ReachVia)
+		if req.Brief {
+			v.Role, v.PingStatus, v.Reach, v.ReachVia = "", "", "", ""
+		}
+		if h.Facts != nil {
+			v.Platform = h.Facts.OtherPlatform(n.ID)
+		}
+		if req.Removed {
+			v.Removed = removedView(c.Scope.Removal(n.ID))
+		}
+		result.Nodes = append(result.Nodes, v)
+	}
+	return result, nil
+}
+
+func removedView(r *fleet.Removal) *fleet.RemovedView {
+	return &fleet.RemovedView{At: fleet.InstantOf(r.At), Operator: r.Operator, ReplacedBy: r.ReplacedBy}
+}

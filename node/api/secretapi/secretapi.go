@@ -1,0 +1,10 @@
+// Package secretapi serves the values of secrets, and the key that encrypts them.
+package secretapi
+
+import "fleet/node/api/apicall"
+
+// Handlers serves the package's operations. See api.Config for the fields that come from it.
+type Handlers struct {
+	Control    apicall.StateReader
+	OpenSecret func(name string, sealed []byte) ([]byte, error)
+}

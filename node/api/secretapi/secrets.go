@@ -1,0 +1,179 @@
+package secretapi
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"fleet/node/api/apicall"
+	"fleet/node/cluster/audit"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/policy"
+	"fleet/node/trust/ops"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+// keyTime is how long DescribeSecretKey waits for the new key after a voter change. It exceeds
+// the time that voters wait for each other.
+const keyTime = 6 * time.Second
+
+// DescribeSecretKey returns the signed key with which clients encrypt secrets.
+func (h *Handlers) DescribeSecretKey(ctx context.Context, c *apicall.Call, store *state.Store,
+	_ *fleet.DescribeSecretKeyRequest) (*fleet.DescribeSecretKeyResult, error) {
+	waitCtx, cancel := context.WithTimeout(ctx, keyTime)
+	defer cancel()
+	for store.SecretKeyDue() && waitCtx.Err() == nil {
+		select {
+		case <-waitCtx.Done():
+		case <-store.WatchSecretKey():
+		case <-store.Abandoned():
+		}
+		live, err := h.Control.Read(ctx, c.Stale)
+		if err != nil {
+			return nil, err
+		}
+		store = live.Snapshot()
+	}
+	key := store.SecretKey()
+	if key == nil {
+		return nil, fleet.Errorf(fleet.Unavailable, "the fleet has no encryption key for secrets yet").
+			WithHint("the key is created once all voters run a release that supports secrets; check them with: fleet quorum ls")
+	}
+	signed, err := identity.ParseSecretKey(key.Signed)
+	if err != nil {
+		return nil, err
+	}
+	result := &fleet.DescribeSecretKeyResult{
+		Number: int(key.N), Made: fleet.InstantOf(key.Made), Exposed: int(key.Exposed), Voters: []string{}, Signed: key.Signed,
+	}
+	for _, v := range store.Trust().Voters {
+		if n := store.Node(v.Node); n != nil && slices.Contains(signed.Voters, v.Key) {
+			result.Voters = append(result.Voters, c.Scope.VoterName(n))
+		}
+	}
+	slices.Sort(result.Voters)
+	return result, nil
+}
+
+// GetSecrets decrypts secret parameters for an authorized operator.
+func (h *Handlers) GetSecrets(_ context.Context, c *apicall.Call, store *state.Store,
+	req *fleet.GetSecretsRequest) (*fleet.GetSecretsResult, error) {
+	if len(req.Names) > fleet.MaxNames {
+		return nil, fleet.Errorf(fleet.Invalid, "%d names exceed the limit of %d", len(req.Names), fleet.MaxNames)
+	}
+	result := &fleet.GetSecretsResult{Values: make([]string, 0, len(req.Names))}
+	var read []string
+	for _, ref := range req.Names {
+		name, selector := fleet.CutSelector(ref)
+		if err := c.Scope.May.Check(policy.Request{Operation: c.Op.Name, Name: name}); err != nil {
+			c.SetTarget(name)
+			return nil, err
+		}
+		v, err := store.FindVersion(definition.Parameter, name, selector)
+		if err != nil {
+			return nil, err
+		}
+		value, err := h.plaintext(store, name, v)
+		if err != nil {
+			return nil, err
+		}
+		result.Values = append(result.Values, string(value))
+		read = append(read, fmt.Sprintf("%s (v%d)", name, v.N))
+	}
+	c.Outcome = fleet.OutcomeSuccess
+	for _, a := range audit.SecretReads(c.Activity(fleet.OutcomeSuccess), read) {
+		c.AddNote(a)
+	}
+	return result, nil
+}
+
+// CompareSecret lets a client skip an unchanged secret without receiving its value. A comparison
+// can confirm a guess, so it requires GetSecrets and is always recorded. Callers who may only
+// write the secret learn nothing, and are not denied.
+func (h *Handlers) CompareSecret(_ context.Context, c *apicall.Call, store *state.Store,
+	req *fleet.CompareSecretRequest) (*fleet.CompareSecretResult, error) {
+	if req.WithExposed {
+		return h.compareWithExposed(c, store, req)
+	}
+
+	digest, err := fleet.ParseDigest(req.SHA256)
+	if err != nil {
+		return nil, fleet.Errorf(fleet.Invalid, "SHA256 is not a digest")
+	}
+	if !c.Scope.May.Allows(policy.Request{Operation: ops.GetSecrets.Name, Name: req.Name}) {
+		return &fleet.CompareSecretResult{}, nil
+	}
+	v, value, err := h.versionToCompare(store, req)
+	if err != nil {
+		return nil, err
+	}
+	equal, a := fleet.Sum(value) == digest, c.Activity(fleet.OutcomeSuccess)
+	a.Target, a.Detail["Reason"] = fmt.Sprintf("%s (v%d)", req.Name, v.N), map[bool]string{true: "same value", false: "different value"}[equal]
+	if !c.Scope.May.Allows(policy.Request{Operation: entry.DefineOperation + definition.Parameter, Name: req.Name}) {
+		a.Kind = fleet.AuditRead // it cannot be part of a write
+	}
+	c.AddNote(a)
+	return &fleet.CompareSecretResult{Equal: equal}, nil
+}
+
+// compareWithExposed reports whether a version repeats the value of one that a former voter could
+// decrypt. Only readers get an answer, because a writer could store guesses and ask about them.
+func (h *Handlers) compareWithExposed(c *apicall.Call, store *state.Store,
+	req *fleet.CompareSecretRequest) (*fleet.CompareSecretResult, error) {
+	key := store.SecretKey()
+	if key == nil || !c.Scope.May.Allows(policy.Request{Operation: ops.GetSecrets.Name, Name: req.Name}) {
+		return &fleet.CompareSecretResult{}, nil
+	}
+
+	v, value, err := h.versionToCompare(store, req)
+	if err != nil {
+		return nil, err
+	}
+
+	for _, earlier := range store.Definition(definition.Parameter, req.Name).Versions {
+		number, err := strconv.ParseUint(earlier.Attributes[definition.ParameterKey], 10, 32)
+		if err != nil || uint32(number) > key.Exposed { // only secrets have a key
+			continue
+		}
+
+		exposed, err := h.plaintext(store, req.Name, &earlier)
+		if err != nil {
+			return nil, err
+		}
+		if bytes.Equal(value, exposed) {
+			// Only a match is recorded. A wrong guess is already in the trail as a write.
+			a := c.Activity(fleet.OutcomeSuccess)
+			a.Kind = fleet.AuditRead
+			a.Target = fmt.Sprintf("%s (v%d)", req.Name, v.N)
+			a.Detail["Reason"] = fmt.Sprintf("same value as the exposed version %d", earlier.N)
+			c.AddNote(a)
+			return &fleet.CompareSecretResult{Equal: true, Compared: true}, nil
+		}
+	}
+	return &fleet.CompareSecretResult{Compared: true}, nil
+}
+
+// versionToCompare returns the version that a request names, and its value.
+func (h *Handlers) versionToCompare(store *state.Store, req *fleet.CompareSecretRequest) (*fleet.DefinitionVersion, []byte, error) {
+	v, err := store.FindVersion(definition.Parameter, req.Name, fmt.Sprint(req.Version))
+	if err != nil {
+		return nil, nil, err
+	}
+	value, err := h.plaintext(store, req.Name, v)
+	return v, value, err
+}
+
+// plaintext returns the value of a parameter's version, decrypted if it is a secret.
+func (h *Handlers) plaintext(store *state.Store, name string, v *fleet.DefinitionVersion) ([]byte, error) {
+	value := store.DefinedContent(v.Content)
+	if v.Attributes[definition.ParameterType] != definition.TypeSecureString {
+		return value, nil
+	}
+	return h.OpenSecret(name, value)
+}

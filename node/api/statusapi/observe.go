@@ -1,0 +1,123 @@
+package statusapi
+
+import (
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/api/clusterview"
+	"fleet/node/api/scope"
+	"fleet/node/feature/events"
+	"fleet/node/fleet"
+	"fleet/node/spec/warning"
+	"fleet/raftfsm/state"
+)
+
+// sharedWarning reports whether a warning has a single cause that all affected hosts share.
+func sharedWarning(w fleet.Warning) bool {
+	return w.Code == warning.VotersUnreachable.Code || w.Code == warning.VersionSkew.Code
+}
+
+// Observe returns the offline hosts and the warnings that GetStatus gives an administrator.
+// Warnings are listed per host, so that an existing warning on one host does not mask the same
+// warning on another.
+func (h *Handlers) Observe(ctx context.Context, store *state.Store) (events.Observation, error) {
+	sc := scope.Unlimited(store)
+	view, err := h.Cluster.Fetch(ctx)
+	if err != nil {
+		return events.Observation{}, err
+	}
+
+	o := events.Observation{Time: view.Now, Offline: map[fleet.NodeID]time.Time{}}
+	add := func(host fleet.NodeID, warnings []fleet.Warning) {
+		for _, w := range warnings {
+			o.Warnings = append(o.Warnings, events.Warning{Warning: w, Host: host})
+		}
+	}
+
+	var warned []*fleet.Node
+	for _, n := range store.Nodes() {
+		switch seen := view.Seen[n.ID]; {
+		case view.Ping(n.ID) != fleet.PingOnline:
+			o.Offline[n.ID] = seen.LastSeen
+		case len(seen.Warnings) > 0 || seen.Clones != nil || seen.Starts >= fleet.UnstableStarts:
+			warned = append(warned, n)
+			own := hostWarnings(view, []*fleet.Node{n}, nil, nil)
+			add(n.ID, slices.DeleteFunc(own, sharedWarning))
+		}
+	}
+
+	// A warning with a shared cause is listed once, for the fleet.
+	merged := hostWarnings(view, warned, nil, nil)
+	add("", slices.DeleteFunc(merged, func(w fleet.Warning) bool { return !sharedWarning(w) }))
+
+	add("", quorumWarnings(view, sc))
+	standing, err := h.standingWarnings(ctx, sc)
+	if err != nil {
+		return o, err
+	}
+	o.Warnings = append(o.Warnings, standing...)
+	if h.OwnWarnings != nil {
+		add("", h.OwnWarnings())
+	}
+
+	markSecondary(view, o)
+	for i := range o.Warnings {
+		if w := &o.Warnings[i]; w.Host == "" {
+			w.Others = hostsOf(view, w.Warning, warned, store)
+		}
+	}
+	return o, nil
+}
+
+// hostsOf returns the hosts that a warning about the fleet names.
+func hostsOf(cluster *clusterview.View, w fleet.Warning, warned []*fleet.Node, store *state.Store) (hosts []fleet.NodeID) {
+	for _, n := range warned {
+		if sharedWarning(w) && slices.Contains(cluster.Seen[n.ID].Warnings, w.Code) {
+			hosts = append(hosts, n.ID)
+		}
+	}
+	if w.Code != warning.VoterUnreachable.Code {
+		return hosts
+	}
+
+	words := strings.Fields(w.Message)
+	for _, server := range cluster.Quorum.Servers {
+		if !server.Reachable && slices.Contains(words, store.NodeName(server.ID)) {
+			hosts = append(hosts, server.ID)
+		}
+	}
+	return hosts
+}
+
+// markSecondary marks the warnings that only duplicate another event, such as a failed run or
+// an offline voter.
+func markSecondary(cluster *clusterview.View, o events.Observation) {
+	unreachable := false // some voter is unreachable
+	allOffline := true   // every unreachable voter is also reported as an offline host
+	for _, server := range cluster.Quorum.Servers {
+		if server.Reachable {
+			continue
+		}
+		unreachable = true
+		if _, offline := o.Offline[server.ID]; !offline {
+			allOffline = false
+		}
+	}
+
+	// For each warning that can duplicate an event: whether it does so now.
+	secondary := map[string]bool{
+		warning.WindowMissed.Code:      true,
+		warning.RolloutStopped.Code:    true,
+		warning.NoSpareVoter.Code:      true,
+		warning.VoterUnreachable.Code:  allOffline,
+		warning.VotersUnreachable.Code: unreachable,
+	}
+	for i := range o.Warnings {
+		w := &o.Warnings[i]
+		repeats, canRepeat := secondary[w.Code]
+		w.Secondary = repeats
+		w.Lingers = canRepeat && !repeats
+	}
+}

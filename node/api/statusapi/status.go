@@ -1,0 +1,88 @@
+package statusapi
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync"
+
+	"fleet/node/api/apicall"
+	"fleet/node/fleet"
+	"fleet/node/trust/authz"
+	"fleet/raftfsm/state"
+)
+
+// maxUnheard limits how many offline hosts the status names.
+const maxUnheard = 100
+
+// GetStatus also works on a host's local state, as far as possible, because operators rely on
+// it during outages.
+func (h *Handlers) GetStatus(ctx context.Context, c *apicall.Call, store *state.Store,
+	_ *fleet.GetStatusRequest) (*fleet.GetStatusResult, error) {
+	// Both may wait for an unreachable voter, so fetch the backups and the view concurrently.
+	var backups []fleet.BackupScheduleView
+	var wg sync.WaitGroup
+	if c.Scope.All {
+		wg.Go(func() { backups = h.BackupSchedules(ctx, store) })
+	}
+	cluster, err := h.Cluster.Fetch(ctx)
+	wg.Wait()
+	if err != nil {
+		return nil, err
+	}
+
+	nodes := c.Scope.Nodes()
+	f := store.Fleet()
+	result := &fleet.GetStatusResult{
+		FleetId:      f.ID,
+		Name:         f.Name,
+		Time:         fleet.InstantOf(h.Now().UnixNano()),
+		Answered:     h.Self,
+		Version:      h.Version,
+		Leader:       cluster.Quorum.Leader,
+		Nodes:        len(nodes),
+		PingStatus:   map[string]int{},
+		OpenCommands: h.OpenCommands(ctx, c.Scope),
+		FeatureLevel: store.Features(),
+		Backups:      backups,
+	}
+	if t := cluster.Quorum.Trust; t != nil {
+		result.Threshold = t.K
+		result.TrustVersion = t.Version
+	}
+	if n := store.Node(cluster.Quorum.Leader); n != nil {
+		result.LeaderName = c.Scope.VoterName(n)
+	}
+	if c.Scope.All {
+		result.OnlyAdmin = onlyAdmin(store)
+	}
+	result.Voters, result.Reachable = cluster.Voters()
+
+	for _, n := range nodes {
+		ping := cluster.Ping(n.ID)
+		result.PingStatus[ping]++
+		if ping != fleet.PingOnline && len(result.Unheard) < maxUnheard {
+			result.Unheard = append(result.Unheard, cmp.Or(n.Name, string(n.ID)))
+		}
+	}
+
+	list, err := h.warningList(ctx, c.Scope, cluster, nodes)
+	result.Warnings = list.Warnings
+	result.Silenced = list.Silenced
+	result.Silences = list.Silences
+	return result, err
+}
+
+// onlyAdmin returns the name of the fleet's permanent administrator if there is exactly one, or else "".
+func onlyAdmin(store *state.Store) fleet.OperatorName {
+	var admins []fleet.OperatorName
+	for _, o := range store.Operators() {
+		if slices.Contains(o.May, authz.All) && o.Until == 0 && !o.Service() {
+			admins = append(admins, o.Name)
+		}
+	}
+	if len(admins) != 1 {
+		return ""
+	}
+	return admins[0]
+}

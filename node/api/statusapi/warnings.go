@@ -1,0 +1,211 @@
+package statusapi
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"fleet/node/api/clusterview"
+	"fleet/node/api/scope"
+	"fleet/node/cluster/control"
+	"fleet/node/feature/events"
+	"fleet/node/fleet"
+	"fleet/node/spec/warning"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+// Warnings returns the warnings that GetStatus gives an administrator, from a snapshot of this voter's state.
+func (h *Handlers) Warnings(ctx context.Context, store *state.Store) (fleet.WarningList, error) {
+	sc := scope.Unlimited(store)
+	view, err := h.Cluster.Fetch(ctx)
+	if err != nil {
+		return fleet.WarningList{}, err
+	}
+	return h.warningList(ctx, sc, view, store.Nodes())
+}
+
+// StandingWarnings returns the warnings about standing work. Unlike Warnings, it contacts no other voter.
+func (h *Handlers) StandingWarnings(ctx context.Context, store *state.Store) (all []fleet.Warning) {
+	sc := scope.Unlimited(store)
+	standing, err := h.standingWarnings(ctx, sc)
+	if err != nil {
+		all = append(all, warning.WarningsUnknown.With(err))
+	}
+	for _, w := range standing {
+		all = append(all, w.Warning)
+	}
+	return all
+}
+
+func (h *Handlers) silences(sc *scope.Scope) warning.Silences {
+	active, _ := sc.Store.Silences(h.Now().UnixNano())
+	return active
+}
+
+// warningList returns the warnings that the caller may read.
+func (h *Handlers) warningList(ctx context.Context, sc *scope.Scope, view *clusterview.View,
+	nodes []*fleet.Node) (list fleet.WarningList, _ error) {
+	var own []fleet.Warning
+	if h.OwnWarnings != nil && sc.All {
+		own = h.OwnWarnings()
+	}
+	silences := h.silences(sc)
+	all := slices.Concat(own, quorumWarnings(view, sc), hostWarnings(view, nodes, own, silences))
+	standing, err := h.standingWarnings(ctx, sc)
+	for _, w := range standing {
+		all = append(all, w.Warning)
+	}
+
+	list.Warnings, list.Silenced = silences.Split(all)
+	list.Silences = silences
+	if !sc.All {
+		// A silence can name a hidden host, so list only those that hide one of the caller's warnings.
+		unused := func(s fleet.Silence) bool { return !slices.ContainsFunc(list.Silenced, s.Hides) }
+		list.Silences = slices.DeleteFunc(silences, unused)
+	}
+	list.FleetWide = true
+	return list, err
+}
+
+// maxStandingWarnings limits the warnings of one code that are listed and not silenced.
+const maxStandingWarnings = 20
+
+// standingWarnings returns the warnings about the standing work that the caller may read.
+func (h *Handlers) standingWarnings(ctx context.Context, sc *scope.Scope) (all []events.Warning, _ error) {
+	in, err := h.Cluster.SurveyInput(ctx)
+	if err != nil {
+		return nil, err
+	}
+	survey, err := h.surveys.Get(ctx, sc.Store, in)
+	if err != nil {
+		return nil, err
+	}
+
+	silences := h.silences(sc)
+	counts := map[string]int{} // warnings that are not silenced, by code
+	for _, work := range survey.Work {
+		for _, w := range survey.Warnings(work, sc.Sees) {
+			if !sc.SeesWork(work, h.Now().UnixNano()) {
+				break
+			}
+			silenced := silences.Hide(w)
+			if !silenced {
+				counts[w.Code]++
+			}
+			if silenced || counts[w.Code] <= maxStandingWarnings {
+				all = append(all, events.Warning{Warning: w, Standing: true, Owner: work.Owner})
+			}
+		}
+	}
+
+	for _, code := range slices.Sorted(maps.Keys(counts)) {
+		if more := counts[code] - maxStandingWarnings; more > 0 {
+			all = append(all, events.Warning{Warning: warning.MoreWork(code, more), Standing: true})
+		}
+	}
+	return all, nil
+}
+
+// unstableWarnings warns about hosts whose agent restarts repeatedly.
+func unstableWarnings(cluster *clusterview.View, nodes []*fleet.Node) []fleet.Warning {
+	var hosts []string
+	for _, n := range nodes {
+		if starts := cluster.Seen[n.ID].Starts; starts >= fleet.UnstableStarts {
+			hosts = append(hosts, fmt.Sprintf("%s (%d times)", n.Name, starts))
+		}
+	}
+	if len(hosts) == 0 {
+		return nil
+	}
+	return []fleet.Warning{warning.Unstable.With(fleet.FewOf(hosts))}
+}
+
+// quorumWarnings returns the problems that the voters' answers and the state show.
+func quorumWarnings(cluster *clusterview.View, sc *scope.Scope) []fleet.Warning {
+	var all []fleet.Warning
+	store := sc.Store
+	hidden := func(server control.ServerView) bool { return !sc.Sees(server.ID) }
+	servers := slices.DeleteFunc(slices.Clone(cluster.Quorum.Servers), hidden)
+
+	for _, server := range servers {
+		if server.Reachable {
+			left := server.Expires.Sub(cluster.Now)
+			if !server.Expires.IsZero() && left < control.CertificateWarning {
+				all = append(all, control.CertificateExpiryWarning(clusterview.HostName(store, server.ID), left))
+			}
+			continue
+		}
+		name := store.NodeName(server.ID)
+		if slices.Contains(cluster.Seen[server.ID].Warnings, fleet.WarnQuorumStore) {
+			all = append(all, warning.OtherStoreRefused.With(name))
+			continue
+		}
+		all = append(all, warning.VoterUnreachable.With(name))
+	}
+
+	newest := uint32(0)
+	for _, server := range cluster.Quorum.Servers {
+		newest = max(newest, server.Level)
+	}
+	for _, server := range servers {
+		if server.Level == 0 || server.Level == newest {
+			continue
+		}
+		name := store.NodeName(server.ID)
+		all = append(all, warning.QuorumHostBehind.With(name, server.Level, newest))
+	}
+	if !sc.All {
+		return all
+	}
+
+	voters, reachable := cluster.Voters()
+	majority := voters/2 + 1
+	if reachable < voters && reachable == majority {
+		all = append(all, warning.NoSpareVoter.With(reachable, voters))
+	}
+
+	const nearlyFull = entry.MaxDefined / 10 * 9
+	if n := store.DefinedBytes(); n >= nearlyFull {
+		all = append(all, warning.DefinitionsNearlyFull.With(n>>20, entry.MaxDefined>>20))
+	}
+	return all
+}
+
+// hostWarnings returns the warnings that hosts reported in heartbeats. It skips codes that are
+// already in the list own. A host with a silence of its own is listed apart from the others.
+func hostWarnings(cluster *clusterview.View, nodes []*fleet.Node, own []fleet.Warning, silences warning.Silences) []fleet.Warning {
+	var all []fleet.Warning
+	for _, n := range nodes {
+		if clones := cluster.Seen[n.ID].Clones; clones != nil {
+			all = append(all, warning.OtherCloned.With(n.Name, n.ID, strings.Join(clones, " and ")))
+		}
+	}
+	all = append(all, unstableWarnings(cluster, nodes)...)
+
+	known := map[string]bool{fleet.WarnCloned: true, fleet.WarnQuorumStore: true} // codes that are already reported
+	for _, w := range own {
+		known[w.Code] = true
+	}
+
+	hosts := map[string][]string{}
+	for _, n := range nodes {
+		for _, code := range cluster.Seen[n.ID].Warnings {
+			if known[code] {
+				continue
+			}
+			silencesHost := func(s fleet.Silence) bool { return s.Code == code && s.Subject == n.Name }
+			if slices.ContainsFunc(silences, silencesHost) {
+				all = append(all, warning.OnHosts(code, n.Name))
+			} else {
+				hosts[code] = append(hosts[code], n.Name)
+			}
+		}
+	}
+	for _, code := range slices.Sorted(maps.Keys(hosts)) {
+		all = append(all, warning.OnHosts(code, hosts[code]...))
+	}
+	return all
+}
