@@ -52,6 +52,7 @@ func (s *Server) ComplianceReader() *client.Client {
 // Reader is ComplianceReader with the permissions of a principal.
 func (s *Server) Reader(by *fleet.Operator) *client.Client { return client.InProcess(inProcess{s, by}) }
 
+// inProcess is an http.RoundTripper that calls handlers directly, without a connection or quota.
 type inProcess struct {
 	server *Server
 	reader *fleet.Operator

@@ -99,12 +99,14 @@ const (
 	upload time.Duration = -1
 )
 
+// route connects an operation to its handler.
 type route struct {
 	name  string
 	time  time.Duration // timeout for the whole request
 	serve func(ctx context.Context, c *apicall.Call) error
 }
 
+// signedRoutes returns the routes of all changes. They share one handler, because package control decides them.
 func (s *Server) signedRoutes() (all []route) {
 	for _, op := range ops.All {
 		if op == ops.ChangeQuorum.Operation {
@@ -116,9 +118,10 @@ func (s *Server) signedRoutes() (all []route) {
 	return all
 }
 
+// route connects an operation to its handler.
 func (r route) withTimeout(limit time.Duration) route { return route{r.name, limit, r.serve} }
 
-// requiring restricts a read about the whole fleet to the callers that Scope.Require accepts.
+// route connects an operation to its handler.
 func (r route) requiring(op ops.Operation) route {
 	return route{r.name, r.time, func(ctx context.Context, c *apicall.Call) error {
 		if err := c.Scope.Require(r.name, op.Name); err != nil {
@@ -174,6 +177,7 @@ func read[Req, Resp any](op ops.Op[Req, Resp], f func(context.Context, *apicall.
 	})}
 }
 
+// streamed returns a route for a handler that writes its own response and sets its own deadlines.
 func streamed[Req any](op ops.Stream[Req], f func(context.Context, *apicall.Call, *Req) error) route {
 	return route{op.Name, stream, decoded(f)}
 }
@@ -188,6 +192,3 @@ func decoded[Req any](f func(context.Context, *apicall.Call, *Req) error) func(c
 		return f(ctx, c, req)
 	}
 }
-
-// testTime is how long TestNotification may take, including the wait for a slow sink.
-const testTime = 50 * time.Second

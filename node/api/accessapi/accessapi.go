@@ -1,4 +1,4 @@
-// Package accessapi serves who has which permissions: operators, leases, logins and access checks.
+// Package accessapi serves operators, leases and logins, and explains what they are allowed to do.
 package accessapi
 
 import (

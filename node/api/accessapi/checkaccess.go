@@ -182,9 +182,8 @@ func documentDigest(store *state.Store, reference string) (name, digest string) 
 // hostToCheck finds one host by name or ID. To a caller who cannot read all hosts, one
 // that is hidden and one that does not exist both appear as a host without labels.
 func (h *Handlers) hostToCheck(ctx context.Context, sc *scope.Scope, name, operation string) (*policy.Host, error) {
-	s := sc
-	nodes, err := s.Enrolled().Lookup([]string{name})
-	if err != nil && s.SeesAllHosts() {
+	nodes, err := sc.Enrolled().Lookup([]string{name})
+	if err != nil && sc.SeesAllHosts() {
 		return nil, err
 	}
 
@@ -192,7 +191,7 @@ func (h *Handlers) hostToCheck(ctx context.Context, sc *scope.Scope, name, opera
 	case 0:
 		return &policy.Host{Name: name}, nil
 	case 1:
-		host := s.Store.Host(nodes[0].ID)
+		host := sc.Store.Host(nodes[0].ID)
 		if operation != policy.SendCommand && operation != policy.StartSession {
 			return host, nil
 		}

@@ -181,7 +181,8 @@ func (h *Handlers) verify(ctx context.Context, store *state.Store) (*fleet.Verif
 			v.Reason = fmt.Sprintf("%.500s", err)
 		case !resp.Hash.IsZero() && resp.Hash != head.Hash:
 			v.Status = fleet.AuditDiffers
-			v.Reason = fmt.Sprintf("its audit trail up to Seq %d differs from that of %s", head.Seq, clusterview.HostName(store, h.Self))
+			v.Reason = fmt.Sprintf("its audit trail up to Seq %d differs from that of %s",
+				head.Seq, clusterview.HostName(store, h.Self))
 		case len(resp.Problems) > 0:
 			v.Status = fleet.AuditDamaged
 		case resp.Hash.IsZero():

@@ -1,4 +1,4 @@
-// Package coverageapi serves what standing work covers, whom it depends on, and what a change would stop.
+// Package coverageapi reports what standing work covers, whom it depends on, and what a change would stop.
 package coverageapi
 
 import (

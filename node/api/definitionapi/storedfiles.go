@@ -20,7 +20,8 @@ import (
 func (h *Handlers) DescribeStores(ctx context.Context, c *apicall.Call, store *state.Store,
 	req *fleet.DescribeStoresRequest) (*fleet.DescribeStoresResult, error) {
 	if !definition.Of(req.Type).HasFiles || len(req.Hosts) > snapshot.MaxStores {
-		return nil, fleet.Errorf(fleet.Invalid, "expected a definition type with stored files, and at most %d hosts", snapshot.MaxStores)
+		return nil, fleet.Errorf(fleet.Invalid, "expected a definition type with stored files, and at most %d hosts",
+			snapshot.MaxStores)
 	}
 	if _, err := c.Scope.Definition(req.Type, ""); err != nil {
 		return nil, err

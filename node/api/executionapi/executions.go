@@ -83,7 +83,9 @@ func executionMatches(v state.View, e *state.Execution, req *fleet.DescribeExecu
 	switch {
 	case !strings.HasPrefix(e.ID, req.ExecutionId):
 		return false
-	case !paging.MatchesFilter(req.Type, e.Type), !paging.MatchesFilter(req.Name, e.Name), !paging.MatchesFilter(req.Parent, e.Parent()):
+	case !paging.MatchesFilter(req.Type, e.Type), !paging.MatchesFilter(req.Name, e.Name):
+		return false
+	case !paging.MatchesFilter(req.Parent, e.Parent()):
 		return false
 	case req.TopLevel && e.Parent() != "":
 		return false

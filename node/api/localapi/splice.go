@@ -40,7 +40,8 @@ type splicer struct {
 
 func (s *splicer) serve(w http.ResponseWriter, r *http.Request) {
 	if !strings.EqualFold(r.Header.Get("Upgrade"), client.SpliceProtocol) || r.ContentLength != 0 {
-		respond.Error(w, fleet.Errorf(fleet.Invalid, "%s requires a connection upgrade to %s", client.SpliceName, client.SpliceProtocol))
+		respond.Error(w, fleet.Errorf(fleet.Invalid, "%s requires a connection upgrade to %s",
+			client.SpliceName, client.SpliceProtocol))
 		return
 	}
 

@@ -26,6 +26,7 @@ const keyTime = 6 * time.Second
 // DescribeSecretKey returns the signed key with which clients encrypt secrets.
 func (h *Handlers) DescribeSecretKey(ctx context.Context, c *apicall.Call, store *state.Store,
 	_ *fleet.DescribeSecretKeyRequest) (*fleet.DescribeSecretKeyResult, error) {
+	// After a voter change, wait for the new key. If it does not arrive in time, return the current one.
 	waitCtx, cancel := context.WithTimeout(ctx, keyTime)
 	defer cancel()
 	for store.SecretKeyDue() && waitCtx.Err() == nil {
@@ -34,12 +35,14 @@ func (h *Handlers) DescribeSecretKey(ctx context.Context, c *apicall.Call, store
 		case <-store.WatchSecretKey():
 		case <-store.Abandoned():
 		}
+
 		live, err := h.Control.Read(ctx, c.Stale)
 		if err != nil {
 			return nil, err
 		}
 		store = live.Snapshot()
 	}
+
 	key := store.SecretKey()
 	if key == nil {
 		return nil, fleet.Errorf(fleet.Unavailable, "the fleet has no encryption key for secrets yet").
@@ -49,8 +52,13 @@ func (h *Handlers) DescribeSecretKey(ctx context.Context, c *apicall.Call, store
 	if err != nil {
 		return nil, err
 	}
+
 	result := &fleet.DescribeSecretKeyResult{
-		Number: int(key.N), Made: fleet.InstantOf(key.Made), Exposed: int(key.Exposed), Voters: []string{}, Signed: key.Signed,
+		Number:  int(key.N),
+		Made:    fleet.InstantOf(key.Made),
+		Exposed: int(key.Exposed),
+		Voters:  []string{},
+		Signed:  key.Signed,
 	}
 	for _, v := range store.Trust().Voters {
 		if n := store.Node(v.Node); n != nil && slices.Contains(signed.Voters, v.Key) {
@@ -67,14 +75,17 @@ func (h *Handlers) GetSecrets(_ context.Context, c *apicall.Call, store *state.S
 	if len(req.Names) > fleet.MaxNames {
 		return nil, fleet.Errorf(fleet.Invalid, "%d names exceed the limit of %d", len(req.Names), fleet.MaxNames)
 	}
+
 	result := &fleet.GetSecretsResult{Values: make([]string, 0, len(req.Names))}
 	var read []string
 	for _, ref := range req.Names {
+		// Check the permission before the lookup, so that a denial does not reveal whether the secret exists.
 		name, selector := fleet.CutSelector(ref)
 		if err := c.Scope.May.Check(policy.Request{Operation: c.Op.Name, Name: name}); err != nil {
 			c.SetTarget(name)
 			return nil, err
 		}
+
 		v, err := store.FindVersion(definition.Parameter, name, selector)
 		if err != nil {
 			return nil, err
@@ -86,6 +97,8 @@ func (h *Handlers) GetSecrets(_ context.Context, c *apicall.Call, store *state.S
 		result.Values = append(result.Values, string(value))
 		read = append(read, fmt.Sprintf("%s (v%d)", name, v.N))
 	}
+
+	// These notes name each version that was read. Setting the outcome suppresses the call's general note.
 	c.Outcome = fleet.OutcomeSuccess
 	for _, a := range audit.SecretReads(c.Activity(fleet.OutcomeSuccess), read) {
 		c.AddNote(a)
@@ -109,12 +122,20 @@ func (h *Handlers) CompareSecret(_ context.Context, c *apicall.Call, store *stat
 	if !c.Scope.May.Allows(policy.Request{Operation: ops.GetSecrets.Name, Name: req.Name}) {
 		return &fleet.CompareSecretResult{}, nil
 	}
+
 	v, value, err := h.versionToCompare(store, req)
 	if err != nil {
 		return nil, err
 	}
-	equal, a := fleet.Sum(value) == digest, c.Activity(fleet.OutcomeSuccess)
-	a.Target, a.Detail["Reason"] = fmt.Sprintf("%s (v%d)", req.Name, v.N), map[bool]string{true: "same value", false: "different value"}[equal]
+	equal := fleet.Sum(value) == digest
+
+	a := c.Activity(fleet.OutcomeSuccess)
+	a.Target = fmt.Sprintf("%s (v%d)", req.Name, v.N)
+	if equal {
+		a.Detail["Reason"] = "same value"
+	} else {
+		a.Detail["Reason"] = "different value"
+	}
 	if !c.Scope.May.Allows(policy.Request{Operation: entry.DefineOperation + definition.Parameter, Name: req.Name}) {
 		a.Kind = fleet.AuditRead // it cannot be part of a write
 	}
