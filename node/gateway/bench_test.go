@@ -22,6 +22,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/devfleet"
 	"fleet/node/fleet"
+	"fleet/node/gateway/accesskey"
 	"fleet/node/identity"
 	"fleet/node/lib/awsjson"
 	"fleet/node/lib/testcheck"
@@ -38,12 +39,12 @@ type postFunc = func(operation, body string, result any) error
 
 // startGateway starts a gateway with one access key.
 func startGateway(t testing.TB, connect func(context.Context) (*client.Client, error)) postFunc {
-	key := &Key{ID: "KEY", Secret: "secret", Connect: connect}
-	return startGatewayWith(t, key, func(string) (*Key, error) { return key, nil })
+	key := &accesskey.Key{ID: "KEY", Secret: "secret", Connect: connect}
+	return startGatewayWith(t, key, func(string) (*accesskey.Key, error) { return key, nil })
 }
 
 // startGatewayWith starts a gateway that looks up keys with find. Requests are signed with key.
-func startGatewayWith(t testing.TB, key *Key, find func(string) (*Key, error)) postFunc {
+func startGatewayWith(t testing.TB, key *accesskey.Key, find func(string) (*accesskey.Key, error)) postFunc {
 	l, err := net.Listen("tcp4", "127.0.0.1:0")
 	testcheck.NoError(t, err)
 	served := make(chan error, 1)

@@ -8,6 +8,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/devfleet"
 	"fleet/node/fleet"
+	"fleet/node/gateway/shapes"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
 )
@@ -29,5 +30,5 @@ func connectWith(credential identity.Credential) func(context.Context) (*client.
 
 // windowRequest creates a window that never runs.
 func windowRequest(name string) string {
-	return encode(map[string]any{"Name": name, "Schedule": "at(2099-01-01T00:00:00)", "Duration": 2, "Cutoff": 1, "AllowUnassociatedTargets": true})
+	return shapes.Encode(map[string]any{"Name": name, "Schedule": "at(2099-01-01T00:00:00)", "Duration": 2, "Cutoff": 1, "AllowUnassociatedTargets": true})
 }

@@ -1,9 +1,12 @@
 // Package gateway serves the API of AWS Systems Manager, so that the AWS CLI, the SDKs and
 // Terraform work with a fleet. It is a client of the operator library and stores no fleet
-// state: what SSM has and fleet's formats lack is kept in annotations (objects.go).
+// state: what SSM has and fleet's formats lack is kept in annotations (package objects).
 //
-// A request passes through serve.go (signature), operations.go (validation against the
-// service model), retries.go (changes only) and the file of its area.
+// This package authenticates and routes. A request passes through serve.go (signature), package
+// call (validation against the service model), retries.go (changes only) and the package of its
+// SSM feature, such as ssmwindows. routes.go lists those.
+//
+// Package accesskey stores the access keys, and package awsrun starts the gateway of "fleet aws".
 package gateway
 
 import (
@@ -16,12 +19,14 @@ import (
 	"sync"
 	"time"
 
-	"fleet/node/api/client"
-	"fleet/node/fleet"
+	"fleet/node/gateway/accesskey"
+	"fleet/node/gateway/awsservices"
+	"fleet/node/gateway/call"
+	"fleet/node/gateway/ssmpatching"
+	"fleet/node/gateway/ssmsessions"
 	"fleet/node/inbound"
 	"fleet/node/operator/credentials"
 	"fleet/node/transport"
-	"fleet/node/trust/ops"
 )
 
 const (
@@ -29,51 +34,10 @@ const (
 	healthPath    = "/health"
 )
 
-// A Key is an access key, and the fleet credential that it stands for.
-type Key struct {
-	ID, Secret string
-	Owner      string // the service account that owns new windows, associations and runbooks; by default, the caller
-
-	// Connect opens a client with the credential.
-	Connect func(context.Context) (*client.Client, error)
-
-	mu  sync.Mutex // guards api
-	api *client.Client
-}
-
-// client returns the client that the key's requests share.
-func (k *Key) client(ctx context.Context) (_ *client.Client, err error) {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.api == nil {
-		k.api, err = k.Connect(ctx)
-	}
-	return k.api, err
-}
-
-// check fails if the key's credential is no longer valid. Call it before serving anything from
-// the gateway's own memory: a cached result, a link or a session.
-func (k *Key) check(ctx context.Context) error {
-	api, err := k.client(ctx)
-	if err != nil {
-		return err
-	}
-	return ops.GetCallerIdentity.Call(ctx, api, fleet.GetCallerIdentityRequest{}, nil)
-}
-
-// Close closes the key's idle connections to the fleet.
-func (k *Key) Close() {
-	k.mu.Lock()
-	defer k.mu.Unlock()
-	if k.api != nil {
-		k.api.Close()
-	}
-}
-
 // Config describes a gateway.
 type Config struct {
-	// Key finds an access key. It returns nil and no error for an unknown one.
-	Key func(id string) (*Key, error)
+	// Key finds the access key that signed a request.
+	Key accesskey.Finder
 
 	// Ready reports whether requests can succeed. Nil means always.
 	Ready func(context.Context) error
@@ -85,32 +49,38 @@ type Config struct {
 
 	RequireDigest bool // reject an approval that does not name the digest of what it permits
 
-	Services Services // for RunCommand only
+	Services awsservices.Endpoints // for package awsrun only
 
-	path   string // the secret path of the API, if the access key is not secret enough
-	remote bool   // clients may be on other machines, so their addresses are passed on to the voters
+	SecretPath string // the secret path of the API, if the access key is not secret enough
+	remote     bool   // clients may be on other machines, so their addresses are passed on to the voters
 }
 
 // A Server is a gateway.
 type Server struct {
 	cfg Config
 
-	retries  retries
-	objects  objectIndex
-	sessions *sessionTable
-	links    linkTable
-	surveys  surveyTable
+	operations func() map[string]*call.Operation // by name
+	patching   *ssmpatching.Service
+	sessions   *ssmsessions.Service
 
-	// background counts the goroutines that outlive a request, and hijacked connections.
-	// They end with lifetime.
-	background sync.WaitGroup
-	lifetime   context.Context
+	retries retries
+	objects call.ObjectIndex
+	surveys call.SurveyTable
+
+	lifetime context.Context // limits the changes that continue after their client has left
 }
 
-// isValid reports whether an access key still exists and passes its check.
-func (s *Server) isValid(ctx context.Context, keyID string) bool {
-	key, err := s.cfg.Key(keyID)
-	return err == nil && key != nil && key.check(ctx) == nil
+func newServer(lifetime context.Context, cfg Config) *Server {
+	s := &Server{
+		cfg:      cfg,
+		patching: &ssmpatching.Service{Keys: cfg.Key},
+		sessions: ssmsessions.New(lifetime, cfg.Key, cfg.Dial),
+		lifetime: lifetime,
+	}
+
+	// Indexing parses the service model, which can wait for the first request.
+	s.operations = sync.OnceValue(s.indexOperations)
+	return s
 }
 
 // ServeTCP is Serve on a TCP address. It calls listening once the port is open.
@@ -127,17 +97,12 @@ func ServeTCP(ctx context.Context, address *net.TCPAddr, cfg Config, listening f
 // Serve answers requests on a listener until ctx ends. Running changes may finish first.
 func Serve(ctx context.Context, l net.Listener, cfg Config) error {
 	lifetime, end := context.WithCancel(context.WithoutCancel(ctx))
-	s := &Server{cfg: cfg, lifetime: lifetime, sessions: newSessionTable()}
-	defer s.background.Wait()
+	s := newServer(lifetime, cfg)
+	defer s.sessions.Wait()
 	defer end()
 
-	mux := http.NewServeMux()
-	mux.HandleFunc("/", s.serveAPI)
-	mux.HandleFunc("GET "+healthPath, s.serveHealth)
-	mux.HandleFunc("GET "+dataChannelPath+"{id}", s.serveDataChannel)
-	mux.HandleFunc("GET "+linkPath+"{token}", s.serveLink)
 	server := &http.Server{
-		Handler:           mux,
+		Handler:           s.routes(),
 		BaseContext:       func(net.Listener) context.Context { return lifetime },
 		ReadHeaderTimeout: 10 * time.Second,
 		IdleTimeout:       time.Minute,

@@ -1,32 +1,38 @@
 package gateway
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
 	"testing"
 
+	"fleet/node/gateway/awserr"
+	"fleet/node/gateway/call"
 	"fleet/node/gateway/model"
 	"fleet/node/lib/testcheck"
 )
 
+// idle is a gateway that serves nothing. The tests only read its table of operations.
+var idle = newServer(context.Background(), Config{})
+
 func TestTableMatchesModel(t *testing.T) {
 	for name, modelled := range model.SSM().Operations {
-		if served := operationsByName()[name] != nil; served != (modelled != nil) {
+		if served := idle.operations()[name] != nil; served != (modelled != nil) {
 			t.Fatalf("%s: served is %v; scripts/ssmmodel/operations.txt must list exactly the served operations", name, served)
 		}
 	}
-	for _, op := range operationsByName() {
+	for _, op := range idle.operations() {
 		for path := range strings.FieldsSeq(op.Uses + " " + op.Inert + " " + op.Rejects) {
-			shape := op.input()
+			shape := op.Input()
 			for name := range strings.SplitSeq(path, ".") {
 				if shape = shape.Member(name); shape == nil {
 					t.Fatalf("%s has no field %s", op.Name, path)
 				}
 			}
 		}
-		for _, name := range op.input().Required {
-			if slices.Contains(op.rejected(), name) {
+		for _, name := range op.Input().Required {
+			if slices.Contains(op.Rejected(), name) {
 				t.Errorf("%s rejects its required field %s", op.Name, name)
 			}
 		}
@@ -46,10 +52,10 @@ func supportTable() string {
 		return " " + label + ": `" + strings.Join(names, "`, `") + "`."
 	}
 	var out strings.Builder
-	for _, a := range areas() {
+	for _, a := range idle.areas() {
 		fmt.Fprintf(&out, "\n## %s\n\n| Operation | Differences from SSM |\n|---|---|\n", a.title)
 		for _, op := range a.operations {
-			note := op.Note + fields("Inert", strings.Fields(op.Inert)) + fields("Rejected", op.rejected())
+			note := op.Note + fields("Inert", strings.Fields(op.Inert)) + fields("Rejected", op.Rejected())
 			fmt.Fprintf(&out, "| `%s` | %s |\n", op.Name, strings.TrimSpace(note))
 		}
 	}
@@ -57,8 +63,8 @@ func supportTable() string {
 }
 
 func TestValidate(t *testing.T) {
-	op := &operation{Name: "PutParameter", Uses: "Name Value Tags Overwrite Type", Rejects: "Tags.Value"}
-	op.mustBeEmpty = op.rejected()
+	declared := call.Operation{Name: "PutParameter", Uses: "Name Value Tags Overwrite Type", Rejects: "Tags.Value"}
+	op := call.ByName([]call.Operation{declared})[declared.Name]
 	const must = " failed to satisfy constraint: Member must "
 	for fields, want := range map[string]string{
 		`"Value":"secret"`: "",
@@ -76,8 +82,8 @@ func TestValidate(t *testing.T) {
 		`"Value":secret`:                                    "SerializationException the request is not a JSON object",
 	} {
 		got := ""
-		if _, err := op.validate([]byte(`{"Name":"a",` + fields + `}`)); err != nil {
-			code, message := describeError(err)
+		if _, err := op.Validate([]byte(`{"Name":"a",` + fields + `}`)); err != nil {
+			code, message := awserr.Describe(err)
 			got = code + " " + message
 		}
 		if got != want {
@@ -90,9 +96,9 @@ func FuzzValidate(f *testing.F) {
 	f.Add("SendCommand", `{"DocumentName":"AWS-RunShellScript","Targets":[{"Key":"tag:a","Values":["b"]}],"Parameters":{"":[null]},"TimeoutSeconds":1e3}`)
 	f.Add("CreateActivation", `{"IamRole":"r","ExpirationDate":1e300,"":1}`)
 	f.Fuzz(func(t *testing.T, name, body string) {
-		if op := operationsByName()[name]; op != nil {
-			if _, err := op.validate([]byte(body)); err != nil {
-				if code, _ := describeError(err); code != "ValidationException" && code != serialization {
+		if op := idle.operations()[name]; op != nil {
+			if _, err := op.Validate([]byte(body)); err != nil {
+				if code, _ := awserr.Describe(err); code != "ValidationException" && code != awserr.Serialization {
 					t.Errorf("%v has the code %s", err, code)
 				}
 			}

@@ -10,6 +10,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
+	"fleet/node/gateway/awserr"
 	"fleet/node/lib/awsjson"
 )
 
@@ -71,7 +72,7 @@ func (r *retries) do(ctx context.Context, keyID, request, invocation string, che
 		a.result, err = run(a.id)
 		if err != nil {
 			a.result = nil
-			code, _ := describeError(err)
+			code, _ := awserr.Describe(err)
 			if awsjson.Status(code) >= http.StatusInternalServerError {
 				a.uncertain = true
 			}
@@ -142,26 +143,4 @@ func (r *retries) evict() {
 		r.oldest = r.oldest[1:]
 		r.bytes -= a.size
 	}
-}
-
-// writeAnnotation identifies the request that stored a definition's version. It lets a gateway
-// that has no memory of the first attempt recognize a retry.
-const writeAnnotation = "Write"
-
-type write struct {
-	Request string // digest of the request ID
-	Version uint32
-}
-
-// markWrite records that this request stores the version after ch.Expect.
-func (c *call) markWrite(ch *change) {
-	ch.annotate(writeAnnotation, write{shortDigest(c.requestID), ch.Expect + 1})
-}
-
-// earlierWrite returns the version that an earlier attempt at this request stored, or 0.
-func (c *call) earlierWrite(newest *fleet.DefinitionView) uint32 {
-	if w := annotation[write](newest, writeAnnotation); w.Request == shortDigest(c.requestID) {
-		return w.Version
-	}
-	return 0
 }

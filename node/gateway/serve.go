@@ -3,6 +3,7 @@ package gateway
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"crypto/subtle"
 	"errors"
 	"io"
@@ -10,11 +11,15 @@ import (
 	"strings"
 	"time"
 
+	"fleet/node/gateway/accesskey"
+	"fleet/node/gateway/awserr"
+	"fleet/node/gateway/call"
 	"fleet/node/gateway/model"
 	"fleet/node/inbound"
 	"fleet/node/lib/awsjson"
 	"fleet/node/lib/clientaddr"
 	"fleet/node/lib/sigv4"
+	"fleet/node/ssm"
 )
 
 const (
@@ -22,7 +27,6 @@ const (
 	bodyTimeout = 30 * time.Second
 
 	requestIDHeader = "X-Amzn-Requestid"
-	unknownKey      = "UnrecognizedClientException"
 )
 
 // serveAPI answers a request of an SDK. AWS_ENDPOINT_URL sends those for all services here.
@@ -38,7 +42,7 @@ func (s *Server) serveAPI(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	op := operationsByName()[strings.TrimPrefix(target, awsjson.TargetPrefix)]
+	op := s.operations()[strings.TrimPrefix(target, awsjson.TargetPrefix)]
 	key, body, err := s.authenticate(w, r, "ssm")
 	if err == nil && (op == nil || !strings.HasPrefix(target, awsjson.TargetPrefix)) {
 		err = unknownOperation(target)
@@ -47,7 +51,7 @@ func (s *Server) serveAPI(w http.ResponseWriter, r *http.Request) {
 		body, err = s.serveOperation(w.Header(), r, key, op, body)
 	}
 	if err != nil {
-		code, message := describeError(err)
+		code, message := awserr.Describe(err)
 		awsjson.WriteError(w, code, message)
 		return
 	}
@@ -63,7 +67,7 @@ func unknownOperation(target string) error {
 }
 
 func (s *Server) isAPIPath(r *http.Request) bool {
-	return subtle.ConstantTimeCompare([]byte(strings.TrimSuffix(r.URL.RequestURI(), "/")), []byte(s.cfg.path)) == 1
+	return subtle.ConstantTimeCompare([]byte(strings.TrimSuffix(r.URL.RequestURI(), "/")), []byte(s.cfg.SecretPath)) == 1
 }
 
 // serveHealth answers a load balancer. It reveals no reason, because the caller is anonymous.
@@ -76,7 +80,7 @@ func (s *Server) serveHealth(w http.ResponseWriter, r *http.Request) {
 }
 
 // authenticate returns the key that signed a request, and the body. It reads no body for an unknown key.
-func (s *Server) authenticate(w http.ResponseWriter, r *http.Request, service string) (*Key, []byte, error) {
+func (s *Server) authenticate(w http.ResponseWriter, r *http.Request, service string) (*accesskey.Key, []byte, error) {
 	signature, err := sigv4.Parse(r, time.Now())
 	if err != nil {
 		return nil, nil, err
@@ -91,7 +95,7 @@ func (s *Server) authenticate(w http.ResponseWriter, r *http.Request, service st
 		return nil, nil, err
 	}
 	if key == nil {
-		return nil, nil, awsjson.Errorf(unknownKey, "the access key ID is not one of this gateway's: check that no profile or setting replaces it")
+		return nil, nil, awsjson.Errorf(awserr.UnknownKey, "the access key ID is not one of this gateway's: check that no profile or setting replaces it")
 	}
 
 	deadline := http.NewResponseController(w)
@@ -114,31 +118,38 @@ func (s *Server) authenticate(w http.ResponseWriter, r *http.Request, service st
 	return key, body, nil
 }
 
-func (s *Server) serveOperation(header http.Header, r *http.Request, key *Key, op *operation, body []byte) (_ []byte, err error) {
-	c := &call{server: s, key: key, op: op, header: header, origin: "http://" + r.Host}
+func (s *Server) newCall(key *accesskey.Key, op *call.Operation, header http.Header) *call.Call {
+	return &call.Call{Key: key, Op: op, Header: header, Log: s.cfg.Log, Objects: &s.objects, KeptSurveys: &s.surveys}
+}
+
+func (s *Server) serveOperation(header http.Header, r *http.Request, key *accesskey.Key, op *call.Operation, body []byte) (_ []byte, err error) {
+	c := s.newCall(key, op, header)
+	c.Origin = "http://" + r.Host
 	if r.TLS != nil || r.Header.Get("X-Forwarded-Proto") == "https" {
-		c.origin = "https://" + r.Host
+		c.Origin = "https://" + r.Host
 	}
-	c.fields, err = op.validate(body)
+	c.Fields, err = op.Validate(body)
 	if err != nil {
 		return nil, err
 	}
 
 	run := func(ctx context.Context) (_ []byte, err error) {
-		c.api, err = key.client(ctx)
+		c.API, err = key.Client(ctx)
 		if err != nil {
 			return nil, err
 		}
 		return op.Serve(ctx, c, body)
 	}
-	if op.reads() {
+	if op.Reads() {
 		return run(r.Context())
 	}
 
 	invocation := cmp.Or(r.Header.Get("Amz-Sdk-Invocation-Id"), r.Header.Get("Aws-Sdk-Invocation-Id")) // the second is PHP's
 	// A change goes on if the client leaves, so that its retry finds the result.
-	return s.retries.do(r.Context(), key.ID, op.Name+string(body), invocation, key.check, func(id string) ([]byte, error) {
-		c.requestID = id
+	return s.retries.do(r.Context(), key.ID, op.Name+string(body), invocation, key.Check, func(id string) ([]byte, error) {
+		c.RequestID = id
 		return run(clientaddr.With(s.lifetime, clientaddr.From(r.Context())))
 	})
 }
+
+func randomUUID() string { return ssm.UUID(rand.Text()) }

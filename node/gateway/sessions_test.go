@@ -14,7 +14,9 @@ import (
 	"github.com/coder/websocket"
 
 	"fleet/node/feature/session"
+	"fleet/node/gateway/accesskey"
 	"fleet/node/gateway/model"
+	"fleet/node/gateway/shapes"
 	"fleet/node/lib/testcheck"
 )
 
@@ -38,14 +40,14 @@ type sessionTest struct {
 
 func newSessionTest(t *testing.T) *sessionTest {
 	f, s := startFleet(t), &sessionTest{t: t}
-	key := &Key{ID: "KEY", Secret: "secret", Connect: connectWith(f.Credential())}
-	post := startGatewayWith(t, key, func(string) (*Key, error) {
+	key := &accesskey.Key{ID: "KEY", Secret: "secret", Connect: connectWith(f.Credential())}
+	post := startGatewayWith(t, key, func(string) (*accesskey.Key, error) {
 		if s.keyRemoved.Load() {
 			return nil, nil
 		}
 		return key, nil
 	})
-	testcheck.NoError(t, post("StartSession", encode(map[string]any{"Target": f.Nodes()[0].ID()}), &s.session))
+	testcheck.NoError(t, post("StartSession", shapes.Encode(map[string]any{"Target": f.Nodes()[0].ID()}), &s.session))
 	return s
 }
 
@@ -58,7 +60,7 @@ func (s *sessionTest) dial() *websocket.Conn {
 
 // sendToken sends the token and waits for the gateway's handshake request.
 func (s *sessionTest) sendToken(socket *websocket.Conn) error {
-	hello := encode(map[string]string{"TokenValue": s.session.TokenValue})
+	hello := shapes.Encode(map[string]string{"TokenValue": s.session.TokenValue})
 	if err := socket.Write(s.t.Context(), websocket.MessageText, []byte(hello)); err != nil {
 		return err
 	}

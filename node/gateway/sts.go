@@ -6,13 +6,14 @@ import (
 	"net/url"
 	"time"
 
-	"fleet/node/fleet"
+	"fleet/node/gateway/awserr"
+	"fleet/node/gateway/call"
+	"fleet/node/gateway/shapes"
+	"fleet/node/gateway/ssmnodes"
 	"fleet/node/lib/awsjson"
 	"fleet/node/lib/sigv4"
 	"fleet/node/ssm"
 )
-
-const dryRunPassed = "DryRunOperation"
 
 // queryErrors maps SSM's error codes to those of STS and EC2.
 var queryErrors = map[string]map[string]struct {
@@ -23,17 +24,17 @@ var queryErrors = map[string]map[string]struct {
 		sigv4.Missing:        {403, "MissingAuthenticationToken"},
 		sigv4.Incomplete:     {403, "IncompleteSignature"},
 		sigv4.Invalid:        {403, "SignatureDoesNotMatch"},
-		unknownKey:           {403, "InvalidClientTokenId"},
+		awserr.UnknownKey:    {403, "InvalidClientTokenId"},
 		awsjson.AccessDenied: {403, "AccessDenied"},
 	},
 	"ec2": {
 		sigv4.Invalid:        {401, "AuthFailure"},
-		unknownKey:           {401, "AuthFailure"},
+		awserr.UnknownKey:    {401, "AuthFailure"},
 		awsjson.AccessDenied: {403, "UnauthorizedOperation"},
 		awsjson.Validation:   {400, "InvalidParameterValue"},
 		"InvalidNextToken":   {400, "InvalidPaginationToken"},
 		awsjson.Throttling:   {503, "RequestLimitExceeded"},
-		dryRunPassed:         {412, dryRunPassed},
+		awserr.DryRunPassed:  {412, awserr.DryRunPassed},
 	},
 }
 
@@ -43,23 +44,6 @@ type callerIdentity struct {
 	UserID    string   `xml:"GetCallerIdentityResult>UserId"`
 	Account   string   `xml:"GetCallerIdentityResult>Account"`
 	RequestID string   `xml:"ResponseMetadata>RequestId"`
-}
-
-// xmlError is an XML error response. It repeats the error code in the three places where STS,
-// EC2 and S3 clients look for it.
-type xmlError struct {
-	XMLName    xml.Name `xml:"ErrorResponse"`
-	Code       string   `xml:"Error>Code"`
-	Message    string   `xml:"Error>Message"`
-	EC2Code    string   `xml:"Errors>Error>Code"`
-	EC2Message string   `xml:"Errors>Error>Message"`
-	S3Code     string   `xml:"Code"`
-	S3Message  string   `xml:"Message"`
-}
-
-// operatorARN returns the ARN that stands for an operator or lease.
-func operatorARN(name fleet.OperatorName) string {
-	return "arn:aws:iam::" + ssm.Account + ":user/" + string(name)
 }
 
 // serveSTS answers the requests of STS and EC2, and rejects the others that do not use the JSON protocol.
@@ -72,7 +56,7 @@ func (s *Server) serveSTS(w http.ResponseWriter, r *http.Request) {
 	response, err := s.serveQuery(w, r, service, region)
 	status := http.StatusOK
 	if err != nil {
-		code, message := describeError(err)
+		code, message := awserr.Describe(err)
 		if r.Header.Get("Content-Type") == "application/json" {
 			awsjson.WriteError(w, code, message)
 			return
@@ -81,7 +65,7 @@ func (s *Server) serveSTS(w http.ResponseWriter, r *http.Request) {
 		if own, differs := queryErrors[service][code]; differs {
 			status, code = own.status, own.code
 		}
-		response = xmlError{Code: code, Message: message, EC2Code: code, EC2Message: message, S3Code: code, S3Message: message}
+		response = awserr.XMLResponse{Code: code, Message: message, EC2Code: code, EC2Message: message, S3Code: code, S3Message: message}
 	}
 
 	w.Header().Set("Content-Type", "text/xml")
@@ -100,26 +84,26 @@ func (s *Server) serveQuery(w http.ResponseWriter, r *http.Request, service, reg
 		return nil, awsjson.Errorf("MalformedQueryString", "cannot parse the request: %v", err)
 	}
 
-	c := &call{server: s, key: key, header: w.Header(), op: &operation{Name: form.Get("Action")}}
-	c.api, err = key.client(r.Context())
+	c := s.newCall(key, &call.Operation{Name: form.Get("Action")}, w.Header())
+	c.API, err = key.Client(r.Context())
 	if err != nil {
 		return nil, err
 	}
 	form.Del("Action")
 	form.Del("Version")
 	if service == "ec2" {
-		return c.serveEC2(r.Context(), region, form)
+		return ssmnodes.ServeEC2(r.Context(), c, region, form)
 	}
 
-	if c.op.Name != "GetCallerIdentity" {
-		return nil, awsjson.Errorf("InvalidAction", "fleet does not support the STS operation %.64q, only GetCallerIdentity", c.op.Name)
+	if c.Op.Name != "GetCallerIdentity" {
+		return nil, awsjson.Errorf("InvalidAction", "fleet does not support the STS operation %.64q, only GetCallerIdentity", c.Op.Name)
 	}
-	name := c.api.Operator()
+	name := c.API.Operator()
 	response := callerIdentity{
-		ARN:       operatorARN(name),
+		ARN:       shapes.OperatorARN(name),
 		UserID:    string(name),
 		Account:   ssm.Account,
 		RequestID: w.Header().Get(requestIDHeader),
 	}
-	return response, key.check(r.Context())
+	return response, key.Check(r.Context())
 }

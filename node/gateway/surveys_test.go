@@ -2,58 +2,19 @@ package gateway
 
 import (
 	"context"
-	"fmt"
 	"log/slog"
 	"slices"
 	"testing"
-	"testing/synctest"
-	"time"
 
 	"fleet/node/api/client"
 	"fleet/node/devfleet"
 	"fleet/node/fleet"
+	"fleet/node/gateway/shapes"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
 	"fleet/node/ssm"
 	"fleet/node/trust/ops"
 )
-
-func TestOnlyTheNextPageReusesASurvey(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		server, runs := new(Server), 0
-		read := func(key, filter, token, next string) int {
-			c := &call{server: server, key: &Key{ID: key}, op: &operation{Name: "List"}, fields: map[string]any{"Filter": filter, "NextToken": token}}
-			n, err := survey(c, "count", func() (int, error) { runs++; return runs, nil })
-			testcheck.NoError(t, err)
-			c.passSurveys(next)
-			return n
-		}
-		want := func(what string, got, want int) {
-			t.Helper()
-			if got != want {
-				t.Errorf("%s has survey %d, want %d", what, got, want)
-			}
-		}
-		want("the first page", read("a", "x", "", "2"), 1)
-		want("another key", read("b", "x", "2", ""), 2)
-		want("another filter", read("a", "y", "2", ""), 3)
-		want("the second page", read("a", "x", "2", "3"), 1)
-		want("a new listing", read("a", "x", "", "2"), 4)
-		want("its second page", read("a", "x", "2", "3"), 4)
-		time.Sleep(surveyLife - time.Second)
-		want("its third page", read("a", "x", "3", "4"), 4)
-		time.Sleep(2 * time.Second)
-		want("a page after a minute", read("a", "x", "4", ""), 5)
-
-		for i := range 2 * maxKeptSurveys {
-			read("a", fmt.Sprint(i), "", "2")
-		}
-		want("the number of abandoned listings", len(server.surveys.kept), maxKeptSurveys)
-		time.Sleep(surveyLife)
-		synctest.Wait()
-		want("that number after a minute", len(server.surveys.kept), 0)
-	})
-}
 
 func TestPagesSkipHostsThatWereRemovedSinceTheSurvey(t *testing.T) {
 	testcheck.Long(t)
@@ -90,7 +51,7 @@ func TestPagesSkipHostsThatWereRemovedSinceTheSurvey(t *testing.T) {
 				Entities, ResourceComplianceSummaryItems []struct{ Id, ResourceId string }
 				NextToken                                string
 			}
-			testcheck.NoError(t, post(operation, encode(struct {
+			testcheck.NoError(t, post(operation, shapes.Encode(struct {
 				MaxResults int
 				NextToken  string `json:",omitempty"`
 			}{1, token}), &page))

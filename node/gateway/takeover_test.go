@@ -5,6 +5,7 @@ import (
 	"testing"
 
 	"fleet/node/fleet"
+	"fleet/node/gateway/shapes"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
 	"fleet/node/operator/access"
@@ -66,7 +67,7 @@ func TestUpdateDoesNotWidenAnotherOwnersWindow(t *testing.T) {
 			testcheck.NoError(t, access.Remove(ctx, admin, []fleet.OperatorName{"former"}, func(string) {}, func(fleet.OperatorName) {}))
 		}
 
-		err := post[tt.editor]("UpdateMaintenanceWindow", encode(map[string]any{"WindowId": window.ID(name), "Duration": 3}), nil)
+		err := post[tt.editor]("UpdateMaintenanceWindow", shapes.Encode(map[string]any{"WindowId": window.ID(name), "Duration": 3}), nil)
 		refused := err != nil && strings.Contains(err.Error(), "to take it over")
 		if (tt.allowed && err != nil) || (!tt.allowed && !refused) {
 			t.Errorf("%s: got %v, want allowed: %t", name, err, tt.allowed)

@@ -11,6 +11,9 @@ import (
 	"fleet/node/cli/cmdenv"
 	"fleet/node/fleet"
 	"fleet/node/gateway"
+	"fleet/node/gateway/accesskey"
+	"fleet/node/gateway/awsrun"
+	"fleet/node/gateway/awsservices"
 	"fleet/node/operator/credentials"
 )
 
@@ -61,7 +64,7 @@ func aws(env *cmdenv.Env, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	services, err := gateway.ParseServices(opt.Service.Get(c), os.Environ(), opt.ServiceKeys.Get(c))
+	services, err := awsservices.Parse(opt.Service.Get(c), os.Environ(), opt.ServiceKeys.Get(c))
 	if err != nil {
 		return cmdenv.Usagef("%s", err)
 	}
@@ -70,15 +73,15 @@ func aws(env *cmdenv.Env, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	key := &gateway.Key{Owner: string(owner), Connect: func(ctx context.Context) (*client.Client, error) {
+	key := &accesskey.Key{Owner: string(owner), Connect: func(ctx context.Context) (*client.Client, error) {
 		return credentials.Open(ctx, cred, path, opts, env.Say)
 	}}
 
-	cmd := gateway.Command{Args: c.Args().Slice(), Env: os.Environ(), Stdin: env.In, Stdout: env.Out, Stderr: env.Err}
+	cmd := awsrun.Command{Args: c.Args().Slice(), Env: os.Environ(), Stdin: env.In, Stdout: env.Out, Stderr: env.Err}
 	if out, ok := env.Out.(*cmdenv.Results); ok {
 		cmd.Stdout = out.W // unwrap stdout, so that the child can detect a terminal
 	}
-	code, err := gateway.RunCommand(c.Context, cmd, key, gateway.Config{
+	code, err := awsrun.RunCommand(c.Context, cmd, key, gateway.Config{
 		Dial:          env.Dial,
 		Directory:     env.Store(),
 		Log:           log.New(env.Err, "warning: ", 0),
@@ -89,7 +92,7 @@ func aws(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 
-	if code == gateway.ExitNotFound && err != nil && isAWSService(cmd.Args[0]) {
+	if code == awsrun.ExitNotFound && err != nil && isAWSService(cmd.Args[0]) {
 		err = fleet.Errorf(fleet.NotFound, "%w", err).WithHint("%s", AWSHint(cmd.Args[0]))
 	}
 	env.Fail(err)

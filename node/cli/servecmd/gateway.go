@@ -19,6 +19,7 @@ import (
 	"fleet/node/cli/display"
 	"fleet/node/fleet"
 	"fleet/node/gateway"
+	"fleet/node/gateway/accesskey"
 	"fleet/node/inbound"
 	"fleet/node/operator"
 	"fleet/node/operator/access"
@@ -112,11 +113,11 @@ func gatewayDirFlag() []cli.Flag {
 
 // gatewayDir returns the directory given by --dir. The default is ".gateway" in the credential
 // directory, a name that cannot collide with a context.
-func gatewayDir(env *cmdenv.Env, flag string) (gateway.KeyDir, error) {
+func gatewayDir(env *cmdenv.Env, flag string) (accesskey.Dir, error) {
 	if flag == "" && env.Store() == "" {
 		return "", cmdenv.Usagef("--dir is required, because the home directory is unknown")
 	}
-	return gateway.KeyDir(cmdenv.FirstOf(flag, filepath.Join(env.CredentialDir(), ".gateway"))), nil
+	return accesskey.Dir(cmdenv.FirstOf(flag, filepath.Join(env.CredentialDir(), ".gateway"))), nil
 }
 
 // gatewayAddress reads --listen, and checks it against the TLS flags.
@@ -148,7 +149,7 @@ func gatewayServe(env *cmdenv.Env, c *cli.Context) error {
 	}
 
 	warnings := log.New(env.Err, "warning: ", 0)
-	keys := &gateway.KeyRing{
+	keys := &accesskey.Ring{
 		Log:     warnings,
 		Options: client.Options{Dial: env.Dial, Now: env.Now, Command: cmdenv.RunningCommand(c), Agent: env.Local(c)},
 	}
@@ -256,7 +257,7 @@ func gatewayKeyLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		}
 		t.Add(key.Name, key.AccessKeyId, key.Status, until, key.Owner, roles, may)
 	}
-	names := operator.Map(keys, func(key gateway.AccessKey) string { return key.Name })
+	names := operator.Map(keys, func(key accesskey.Description) string { return key.Name })
 	return env.Print(c, cmdenv.Result{Value: map[string]any{"AccessKeys": keys}, Names: names, Table: t.Write})
 }
 

@@ -1,0 +1,403 @@
+package ssmassociations
+
+// Conversions between SSM's description of an association and fleet's content.
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/gateway/awserr"
+	"fleet/node/gateway/call"
+	"fleet/node/gateway/model"
+	"fleet/node/gateway/objects"
+	"fleet/node/gateway/runspec"
+	"fleet/node/gateway/shapes"
+	"fleet/node/gateway/targeting"
+	"fleet/node/lib/awsjson"
+	"fleet/node/operator/associations"
+	"fleet/node/operator/definitions"
+	"fleet/node/spec/association"
+	"fleet/node/spec/bind"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/notification"
+	"fleet/node/spec/window"
+	"fleet/node/ssm"
+)
+
+const (
+	associationAnnotation = "Association"
+
+	// associationNoLimit is SSM's default for MaxConcurrency and MaxErrors.
+	associationNoLimit = "100%"
+
+	// associationOwnSeverity is a severity that SSM's associations cannot have.
+	associationOwnSeverity = "INFORMATIONAL"
+
+	associationInvalidTarget     = "InvalidTarget"
+	associationInvalidVersion    = "InvalidAssociationVersion"
+	associationInvalidParameters = "InvalidParameters"
+)
+
+// associationExtras holds request fields that fleet's association format does not store, but
+// that clients expect to read back unchanged.
+type associationExtras struct {
+	Unnamed            bool               `json:",omitzero"`
+	DocumentARN        string             `json:",omitzero"`
+	LatestBuiltIn      bool               `json:",omitzero"` // DocumentVersion was $LATEST
+	InstanceId         string             `json:",omitzero"`
+	Targets            targeting.Spelling `json:",omitzero"`
+	DefaultConcurrency bool               `json:",omitzero"`
+	DefaultErrors      bool               `json:",omitzero"`
+	SyncCompliance     string             `json:",omitzero"`
+	Role               string             `json:",omitzero"`
+
+	Output *model.InstanceAssociationOutputLocation `json:",omitzero"`
+
+	Request string // digest of the last change's request ID, to detect retries
+}
+
+// An associationVersion is a stored version with its parsed content.
+type associationVersion struct {
+	fleet.Association
+	view   *fleet.DefinitionView
+	extras associationExtras
+}
+
+// newAssociationVersion returns what a new association starts from: SSM's rate control, without a canary.
+func newAssociationVersion() *associationVersion {
+	return &associationVersion{
+		Association: fleet.Association{Canary: new(0), MaxConcurrency: associationNoLimit, MaxErrors: associationNoLimit},
+		view:        &fleet.DefinitionView{},
+	}
+}
+
+func parseAssociationVersion(v *fleet.DefinitionView) (*associationVersion, error) {
+	a, err := association.Parse(v.Bytes())
+	if err != nil {
+		return nil, objects.Association.Unreadable(v, err)
+	}
+	return &associationVersion{*a, v, objects.Annotation[associationExtras](v, associationAnnotation)}, nil
+}
+
+func associationDescriptionOf(v *fleet.DefinitionView) (*model.AssociationDescription, error) {
+	a, err := parseAssociationVersion(v)
+	if err != nil {
+		return nil, err
+	}
+	return a.describe(), nil
+}
+
+// task returns the document and parameters that SSM would need for the same effect.
+// The version is empty if the association follows a version label.
+func (a *associationVersion) task() (name, version string, parameters map[string][]string) {
+	task := &fleet.WindowTask{Script: a.Script, Patch: a.Patch, Document: a.Document, Parameters: a.Parameters}
+	reference, parameters := runspec.CommandOf(task)
+	name, version = fleet.CutSelector(reference)
+	switch pin, pinned := a.Pinned[reference]; {
+	case pinned: // report the number: a client would send $DEFAULT back in an update, which would unpin the document
+		version = fmt.Sprint(pin.Version)
+	case version == "" && a.extras.LatestBuiltIn && definition.BuiltIn(name):
+		version = fleet.SelectNewest
+	case version == "":
+		version = fleet.SelectDefault
+	case version[0] != '$' && !objects.IsVersionNumber(version):
+		version = ""
+	}
+	return name, version, parameters
+}
+
+// targets converts the association's targets to SSM's format. SSM cannot express a union of
+// selections, so the keys of each selection after the first get the prefix "fleet:orN:".
+// targeting.SelectorOf rejects those keys on purpose, so that a client that sends them back gets an
+// error instead of different hosts.
+func (a *associationVersion) targets() (all []ssm.Target) {
+	for i, alternative := range a.Targets {
+		for _, t := range targeting.ToSSM(alternative) {
+			if i > 0 {
+				t.Key = fmt.Sprintf("fleet:or%d:%s", i, t.Key)
+			}
+			all = append(all, t)
+		}
+	}
+	return all
+}
+
+// describe converts the version to SSM's format. It omits defaults that the client did not
+// set, because Terraform would report them as drift.
+func (a *associationVersion) describe() *model.AssociationDescription {
+	unless := func(omit bool, value string) string {
+		if omit {
+			return ""
+		}
+		return value
+	}
+
+	x := &a.extras
+	d := &model.AssociationDescription{
+		AssociationId:                 association.ID(a.view.Name),
+		AssociationName:               unless(x.Unnamed, objects.SSMName(a.view)),
+		AssociationVersion:            fmt.Sprint(a.view.Version),
+		Date:                          objects.CreatedAt(a.view),
+		LastUpdateAssociationDate:     shapes.TimeOf(a.view.Modified),
+		Targets:                       x.Targets.Or(a.targets()),
+		ScheduleExpression:            unless(a.Schedule == fleet.ScheduleOnce, a.Schedule),
+		ApplyOnlyAtCronInterval:       a.ApplyOnlyAtCronInterval,
+		MaxConcurrency:                unless(x.DefaultConcurrency && a.MaxConcurrency == associationNoLimit, a.MaxConcurrency),
+		MaxErrors:                     unless(x.DefaultErrors && a.MaxErrors == associationNoLimit, a.MaxErrors),
+		ComplianceSeverity:            unless(a.ComplianceSeverity == associationOwnSeverity, a.ComplianceSeverity),
+		SyncCompliance:                x.SyncCompliance,
+		AssociationDispatchAssumeRole: x.Role,
+		OutputLocation:                x.Output,
+	}
+
+	d.Name, d.DocumentVersion, d.Parameters = a.task()
+	if associationDocument(x.DocumentARN) == d.Name {
+		d.Name = x.DocumentARN
+	}
+	if a.ScheduleOffset != 0 {
+		d.ScheduleOffset = &a.ScheduleOffset
+	}
+	if reflect.DeepEqual(d.Targets, []ssm.Target{{Key: targeting.IDsKey, Values: []string{x.InstanceId}}}) {
+		d.InstanceId = x.InstanceId
+	}
+	return d
+}
+
+// writeAssociation applies req to old, and stores the resulting version in ch.
+func writeAssociation(ctx context.Context, c *call.Call, ch *objects.Change, old *associationVersion, req *model.AssociationDescription) (err error) {
+	if req.SyncCompliance == "MANUAL" {
+		return awserr.Unsupported("SyncCompliance=MANUAL").WithHint("omit it: compliance follows the result of each run")
+	}
+
+	shown := old.describe()
+	req.Name = cmp.Or(req.Name, shown.Name)
+	next := &associationVersion{Association: old.Association, extras: associationExtras{
+		Unnamed:            req.AssociationName == "",
+		LatestBuiltIn:      req.DocumentVersion == fleet.SelectNewest,
+		InstanceId:         cmp.Or(req.InstanceId, shown.InstanceId),
+		DefaultConcurrency: req.MaxConcurrency == "",
+		DefaultErrors:      req.MaxErrors == "",
+		SyncCompliance:     req.SyncCompliance,
+		Role:               req.AssociationDispatchAssumeRole,
+		Output:             req.OutputLocation,
+		Request:            shapes.ShortDigest(c.RequestID),
+	}}
+	if associationDocument(req.Name) != req.Name {
+		next.extras.DocumentARN = req.Name
+	}
+
+	next.setOptions(req)
+	pins, err := next.setTask(old, req)
+	if err != nil {
+		return err
+	}
+	if association.Installs(&next.Association) { // SSM's defaults would reboot all hosts at once
+		next.MaxConcurrency, next.MaxErrors = req.MaxConcurrency, req.MaxErrors
+	}
+
+	// Hosts that the request does not change are not resolved again: a name may mean another host by now.
+	sameTargets := len(req.Targets) == 0 || reflect.DeepEqual(req.Targets, shown.Targets)
+	keepTargets := len(old.Targets) > 0 && sameTargets && !targeting.UsesResourceGroup(req.Targets)
+	target := fleet.WindowTarget{All: true}
+	if !keepTargets {
+		if target, err = targeting.FromSSM(req.Targets); err != nil {
+			return awserr.Recode(err, fleet.Invalid, associationInvalidTarget)
+		}
+	}
+	next.Targets = []fleet.WindowTarget{target}
+	next.CanaryHosts = nil
+	notes, err := associations.Resolve(ctx, c.API, associationStore(ctx, c, pins), &next.Association, c.API.Time())
+	if err != nil {
+		return err
+	}
+
+	// Restore the hosts that were hidden from Resolve.
+	next.CanaryHosts = old.CanaryHosts
+	if keepTargets {
+		next.Targets = old.Targets
+		next.extras.Targets = old.extras.Targets
+	} else {
+		next.extras.Targets = targeting.Spell(req.Targets, next.targets())
+	}
+	c.Warn(notes...)
+	runspec.WarnOfPins(c, old.Pinned, next.Pinned, next.FollowDocuments)
+
+	output := shapes.ValueOr(req.OutputLocation, model.InstanceAssociationOutputLocation{})
+	destinations, err := runspec.DestinationsOf(ctx, c, output.S3Location, association.RunsOnHosts(&next.Association))
+	if err != nil {
+		return err
+	}
+	ch.Annotate(notification.DestinationsKey(""), destinations)
+
+	ch.Content, err = association.Encode(&next.Association)
+	if err != nil {
+		return err
+	}
+	// Terraform sends SyncCompliance only when it changes, so an update of something else must not clear it.
+	if !bytes.Equal(ch.Content, old.view.Bytes()) || req.AssociationName != shown.AssociationName {
+		next.extras.SyncCompliance = cmp.Or(req.SyncCompliance, shown.SyncCompliance)
+	}
+	ch.Rename(req.AssociationName)
+	ch.Annotate(associationAnnotation, next.extras)
+	ch.Attributes = definitions.OwnerAttributes(old.view, "")
+	return objects.SettleOwner(ctx, c, old.view, ch)
+}
+
+// associationStore reads pinned documents at their pinned versions.
+func associationStore(ctx context.Context, c *call.Call, pins map[string]fleet.DocumentPin) bind.Store {
+	return bind.StoreFunc(func(typ, reference string) (*fleet.DefinitionView, error) {
+		if pin, pinned := pins[reference]; pinned && typ == objects.Document.Type {
+			name, _ := fleet.CutSelector(reference)
+			reference = fmt.Sprintf("%s:%d", name, pin.Version)
+		}
+		return definitions.Find(ctx, c.API, typ, reference)
+	})
+}
+
+// setOptions replaces the schedule, rate control and severity with those in req. It preserves
+// fleet-specific values that SSM clients cannot see.
+func (a *associationVersion) setOptions(req *model.AssociationDescription) {
+	a.Schedule = cmp.Or(strings.TrimSpace(req.ScheduleExpression), fleet.ScheduleOnce)
+	a.ScheduleOffset = shapes.ValueOr(req.ScheduleOffset, 0)
+	a.ApplyOnlyAtCronInterval = req.ApplyOnlyAtCronInterval
+	if !strings.HasPrefix(strings.ToLower(a.Schedule), "cron") {
+		a.ScheduleTimezone = ""
+	}
+
+	if req.MaxConcurrency != "" || a.MaxConcurrency != "" {
+		a.MaxConcurrency = cmp.Or(req.MaxConcurrency, associationNoLimit)
+	}
+	if req.MaxErrors != "" || a.MaxErrors != "" {
+		a.MaxErrors = cmp.Or(req.MaxErrors, associationNoLimit)
+	}
+	if req.ComplianceSeverity != "" || a.ComplianceSeverity != associationOwnSeverity {
+		a.ComplianceSeverity = req.ComplianceSeverity
+	}
+}
+
+// setTask replaces the document and its parameters, and returns the pins that remain valid.
+func (a *associationVersion) setTask(old *associationVersion, req *model.AssociationDescription) (pins map[string]fleet.DocumentPin, _ error) {
+	oldName, oldVersion, oldParameters := old.task()
+	name, version := associationDocument(req.Name), req.DocumentVersion
+	if err := checkAssociationParameters(name, req.Parameters, oldParameters); err != nil {
+		return nil, err
+	}
+
+	numbered := objects.IsVersionNumber(version)
+	builtIn := definition.BuiltIn(name)
+	newestStored := version == fleet.SelectNewest && !builtIn
+
+	a.Script = ""
+	a.Patch = ""
+	a.Parameters = maps.Clone(req.Parameters)
+	a.Document = name
+	if numbered || newestStored {
+		a.Document += ":" + version
+	}
+
+	if builtIn && name == oldName {
+		// Keep the pins: a built-in's version does not determine the versions of the stored documents that it runs.
+		a.FollowDocuments = old.FollowDocuments
+		pins = old.Pinned
+	} else {
+		a.FollowDocuments = name == runspec.NestingDocument
+	}
+
+	commands := a.Parameters["commands"]
+	operation := strings.Join(a.Parameters["Operation"], " ")
+	switch {
+	case builtIn && numbered && document.BuiltinVersions(name) != nil:
+		if _, _, found := document.Builtin(a.Document); !found {
+			return nil, awsjson.Errorf("InvalidDocumentVersion", "document %s has no version %s", name, version)
+		}
+	case name == definition.PatchDocument && slices.Contains([]string{fleet.PatchScan, fleet.PatchInstall}, operation):
+		a.Patch = operation
+		a.Document = ""
+		a.FollowDocuments = false
+		delete(a.Parameters, "Operation")
+	case name == oldName && old.Script != "" && len(commands) == 1:
+		// Clients see a script as a document with one command. Store it as a script again.
+		a.Script = commands[0]
+		a.Document = ""
+		a.FollowDocuments = false
+		delete(a.Parameters, "commands")
+	case builtIn:
+	case name == oldName && version == oldVersion:
+		a.Document = old.Document
+		a.FollowDocuments = old.FollowDocuments
+		pins = old.Pinned
+	default:
+		a.FollowDocuments = !numbered
+	}
+
+	if a.Patch == "" {
+		a.Baseline = ""
+	}
+	return pins, nil
+}
+
+// associationDocument returns the name of the document that runs for a name or ARN.
+func associationDocument(reference string) string {
+	if name := document.NameOf(reference); name != "AWS-RunPatchBaselineAssociation" {
+		return name
+	}
+	return definition.PatchDocument
+}
+
+func checkAssociationDocumentName(name string) error {
+	if strings.ContainsAny(document.NameOf(name), ":/") {
+		return awsjson.Errorf(objects.Document.Missing, "%s is neither the name nor the ARN of a document", name)
+	}
+	return nil
+}
+
+// checkAssociationParameters rejects values that would not have their SSM effect on hosts.
+func checkAssociationParameters(documentName string, parameters, old map[string][]string) error {
+	files := strings.TrimSpace(strings.Join(parameters["files"], ""))
+	listsFiles := files != "" && files != "[]"
+	if documentName == "AWS-GatherSoftwareInventory" && listsFiles {
+		return awsjson.Errorf(associationInvalidParameters, "fleet does not support the parameter files of %s", documentName).
+			WithHint(`list the patterns in the file "files" in each host's inventory folder`)
+	}
+	return awserr.Recode(runspec.CheckParameterReferences(documentName, parameters, old), fleet.Invalid, associationInvalidParameters)
+}
+
+// associationError adds an SSM error code to an error from the operator library or the leader.
+// The code depends on the field name at the start of the message.
+func associationError(err error) error {
+	kind := awserr.KindOf(err)
+	var field, code string
+	for field = range window.Fields(err) {
+		break // only the first field counts
+	}
+
+	switch {
+	case kind == fleet.TooLarge && fleet.TooManyOfType.In(err):
+		code = "AssociationLimitExceeded"
+	case kind == fleet.TooLarge && fleet.VersionInUse.In(err):
+		code = "AssociationVersionLimitExceeded"
+	case kind != fleet.Invalid && kind != fleet.NotFound:
+		return err
+	case strings.HasPrefix(field, "Schedule"), field == "ApplyOnlyAtCronInterval":
+		code = "InvalidSchedule"
+	case field == "Targets":
+		code = associationInvalidTarget
+	case field != "Document":
+		return err
+	case kind == fleet.Invalid:
+		code = associationInvalidParameters
+	case fleet.NoSuchVersion.In(err):
+		code = "InvalidDocumentVersion"
+	default:
+		code = objects.Document.Missing
+	}
+	return awserr.Recode(err, kind, code)
+}

@@ -1,0 +1,264 @@
+package ssmassociations
+
+// SSM's executions of an association are its rollouts.
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/gateway/awserr"
+	"fleet/node/gateway/call"
+	"fleet/node/gateway/listing"
+	"fleet/node/gateway/model"
+	"fleet/node/gateway/objects"
+	"fleet/node/gateway/shapes"
+	"fleet/node/gateway/targeting"
+	"fleet/node/lib/awsjson"
+	"fleet/node/operator"
+	"fleet/node/operator/associations"
+	"fleet/node/ssm"
+	"fleet/node/trust/ops"
+)
+
+const (
+	// associationStartWait is well below the time after which SDKs give up on a request.
+	associationStartWait = 20 * time.Second
+
+	associationNoExecution = "AssociationExecutionDoesNotExist"
+	associationInvalid     = "InvalidAssociation"
+)
+
+func startAssociations(ctx context.Context, c *call.Call, req *model.StartAssociationsOnceRequest) (*model.StartAssociationsOnceResult, error) {
+	var all []*fleet.AssociationView
+	for _, id := range slices.Compact(slices.Sorted(slices.Values(req.AssociationIds))) { // check all before any starts
+		name, err := objects.NameOf(ctx, c, objects.Association, id)
+		if err != nil {
+			return nil, err
+		}
+		v, err := associations.State(ctx, c.API, name)
+		if err != nil {
+			return nil, awserr.Recode(err, fleet.NotFound, objects.Association.Missing)
+		}
+		if v.Paused {
+			return nil, awsjson.Errorf(associationInvalid, "association %s is paused", id).
+				WithHint("resume it with: fleet state resume %s", name)
+		}
+		all = append(all, v)
+	}
+
+	waiting, cancel := context.WithTimeout(ctx, associationStartWait)
+	defer cancel()
+	for i, v := range all {
+		if associations.Busy(v) { // wait for the rollout, because scripts often start an association right after updating it
+			quiet := associations.Progress{Pending: func(*fleet.AssociationView) {}, Rollout: func(*fleet.ExecutionView, error) {}}
+			_, _ = associations.Follow(waiting, c.API, v.Name, v.Version, "", quiet) // Start fails if the association is still busy
+		}
+		if _, err := associations.Start(client.WithRequestID(ctx, c.RequestID+v.Name), c.API, v.Name); err != nil {
+			if i > 0 {
+				started := operator.Map(all[:i], func(v *fleet.AssociationView) string { return v.Name })
+				err = fmt.Errorf("%w; already started: %s", err, strings.Join(started, ", "))
+			}
+			err = awserr.Recode(err, fleet.NotFound, objects.Association.Missing)
+			return nil, awserr.Recode(err, fleet.Conflict, associationInvalid)
+		}
+	}
+	return &model.StartAssociationsOnceResult{}, nil
+}
+
+// associationRollouts returns the rollouts of an association, or the one with an ID. It omits
+// those of a deleted association of the same name, whose version numbers are lower.
+func associationRollouts(ctx context.Context, c *call.Call, id, execution string) ([]fleet.ExecutionView, error) {
+	versions, err := associationVersions(ctx, c, id, false)
+	if err != nil {
+		return nil, err
+	}
+
+	oldest := &versions[0]
+	req := fleet.DescribeExecutionsRequest{Type: fleet.AssociationType, Name: oldest.Name, ExecutionId: execution}
+	all, err := c.API.Executions(ctx, req, 0)
+	all = slices.DeleteFunc(all, func(r fleet.ExecutionView) bool {
+		if r.Version >= oldest.Version {
+			return false
+		}
+		// A rollout has version 0 until it starts, so compare times instead.
+		return r.Version != 0 || r.Due < oldest.Modified
+	})
+	return all, awserr.Recode(err, fleet.NotFound, associationNoExecution)
+}
+
+func associationExecutionOf(id string, r *fleet.ExecutionView) model.AssociationExecution {
+	e := model.AssociationExecution{
+		AssociationId:  id,
+		ExecutionId:    r.ExecutionId,
+		CreatedTime:    shapes.TimeOf(r.Due),
+		Status:         string(r.Status),
+		DetailedStatus: cmp.Or(r.Reason, string(r.Status)),
+	}
+	switch r.Status {
+	case fleet.ExecutionIncomplete:
+		e.Status = Pending
+		if r.HostsDropped { // offline hosts apply it later, but these never do
+			e.Status = Failed
+		}
+	case fleet.ExecutionCancelled, fleet.ExecutionMissed:
+		e.Status = Failed
+	}
+
+	if len(r.Steps) > 0 {
+		e.LastExecutionDate = shapes.TimeOf(r.Started)
+	} else if r.Status == fleet.ExecutionSuccess { // no host had to run it
+		e.Status = string(fleet.ExecutionSkipped)
+	}
+	if r.Version != 0 {
+		e.AssociationVersion = fmt.Sprint(r.Version)
+	}
+
+	counts := associationRolloutCounts(r)
+	var pairs []string
+	for _, status := range slices.Sorted(maps.Keys(counts)) {
+		pairs = append(pairs, fmt.Sprintf("%s=%d", status, counts[status]))
+	}
+	e.ResourceCountByStatus = "{" + strings.Join(pairs, ", ") + "}"
+	return e
+}
+
+func associationFilterTime(key, value string) (ssm.Time, error) {
+	at, err := listing.FilterTime(key, value, awsjson.Validation)
+	return ssm.Time(float64(at.UnixMicro()) / 1e6), err
+}
+
+func describeAssociationExecutions(ctx context.Context, c *call.Call, req *model.DescribeAssociationExecutionsRequest) (*model.DescribeAssociationExecutionsResult, error) {
+	rollouts, err := associationRollouts(ctx, c, req.AssociationId, "")
+	if err != nil {
+		return nil, err
+	}
+	all := operator.Map(rollouts, func(r fleet.ExecutionView) model.AssociationExecution {
+		return associationExecutionOf(req.AssociationId, &r)
+	})
+
+	comparisons := map[string]int{"LESS_THAN": -1, "EQUAL": 0, "GREATER_THAN": 1}
+	for _, f := range req.Filters {
+		var at ssm.Time
+		if f.Key == "CreatedTime" {
+			if at, err = associationFilterTime(f.Key, f.Value); err != nil {
+				return nil, err
+			}
+		} else if f.Type != "EQUAL" {
+			return nil, awsjson.Invalidf("the filter %s requires the type EQUAL", f.Key)
+		}
+		all = slices.DeleteFunc(all, func(e model.AssociationExecution) bool {
+			if f.Key == "CreatedTime" {
+				return cmp.Compare(e.CreatedTime, at) != comparisons[f.Type]
+			}
+			fields := map[string]string{"ExecutionId": e.ExecutionId, "Status": e.Status}
+			return f.Value != fields[f.Key]
+		})
+	}
+
+	all, next, err := listing.Page(c, all, func(e *model.AssociationExecution) string { return listing.NewestFirst(e.CreatedTime, e.ExecutionId) })
+	return &model.DescribeAssociationExecutionsResult{AssociationExecutions: all, NextToken: next}, err
+}
+
+// describeAssociationTargets pages through the command of each step. Its token is STEP:TOKEN.
+func describeAssociationTargets(ctx context.Context, c *call.Call, req *model.DescribeAssociationExecutionTargetsRequest) (*model.DescribeAssociationExecutionTargetsResult, error) {
+	found, err := associationRollouts(ctx, c, req.AssociationId, req.ExecutionId)
+	if len(found) == 0 {
+		if err == nil {
+			err = awsjson.Errorf(associationNoExecution, "association %s has no execution %s", req.AssociationId, req.ExecutionId)
+		}
+		return nil, err
+	}
+	rollout := &found[0]
+	steps := slices.DeleteFunc(rollout.Steps, func(s fleet.StepView) bool { return s.CommandId == "" })
+
+	number, token, _ := strings.Cut(cmp.Or(req.NextToken, "0"), ":")
+	step, err := strconv.Atoi(number)
+	if err != nil || step < 0 || step >= max(len(steps), 1) {
+		return nil, awsjson.Errorf("InvalidNextToken", "the token does not belong to this execution")
+	}
+
+	instance := ""
+	for _, f := range req.Filters {
+		if f.Key == "ResourceId" && targeting.InstanceID.MatchString(f.Value) {
+			instance = f.Value
+		}
+	}
+
+	result := new(model.DescribeAssociationExecutionTargetsResult)
+	for step < len(steps) {
+		room := c.PageSize() - len(result.AssociationExecutionTargets)
+		// Within a step, continue only while the filters leave the page empty.
+		midStepWithResults := token != "" && room < c.PageSize()
+		if room == 0 || midStepWithResults {
+			result.NextToken = fmt.Sprintf("%d:%s", step, token)
+			break
+		}
+
+		var got ssm.ListCommandInvocationsResult
+		ask := ssm.ListCommandInvocationsRequest{
+			CommandId:  string(steps[step].CommandId),
+			InstanceId: instance,
+			MaxResults: room,
+			NextToken:  token,
+		}
+		err := ops.ListCommandInvocations.Call(ctx, c.API, ask, &got)
+		if awserr.KindOf(err) == fleet.NotFound && instance != "" {
+			instance = "" // the host may have been removed since
+			continue
+		}
+		if err != nil {
+			return nil, awserr.Recode(err, fleet.NotFound, associationNoExecution)
+		}
+
+		for _, invocation := range got.CommandInvocations {
+			t := associationTargetOf(req.AssociationId, rollout, &steps[step], &invocation)
+			fields := map[string]string{"Status": t.Status, "ResourceId": t.ResourceId, "ResourceType": t.ResourceType}
+			rejects := func(f model.AssociationExecutionTargetsFilter) bool { return fields[f.Key] != f.Value }
+			if !slices.ContainsFunc(req.Filters, rejects) {
+				result.AssociationExecutionTargets = append(result.AssociationExecutionTargets, t)
+			}
+		}
+		token = got.NextToken
+		if token == "" {
+			step++
+		}
+	}
+	return result, nil
+}
+
+func associationTargetOf(id string, r *fleet.ExecutionView, step *fleet.StepView, i *ssm.CommandInvocation) model.AssociationExecutionTarget {
+	t := model.AssociationExecutionTarget{
+		AssociationId:      id,
+		AssociationVersion: fmt.Sprint(r.Version),
+		ExecutionId:        r.ExecutionId,
+		ResourceId:         i.InstanceId,
+		ResourceType:       ssm.ResourceManagedInstance,
+		Status:             i.Status,
+		DetailedStatus:     i.StatusDetails,
+		LastExecutionDate:  shapes.TimeOf(step.Started),
+		OutputSource:       &model.OutputSource{OutputSourceId: string(step.CommandId), OutputSourceType: "RunCommand"},
+	}
+
+	unlistedFailures := len(r.Failed) < r.Hosts.Failed
+	unverified := strings.Contains(step.Reason, fleet.ReasonForged) || strings.Contains(step.Reason, fleet.ReasonDoubtful)
+	switch {
+	case fleet.HostOffline.In(i.TraceOutput), i.StatusDetails == "Terminated": // it did not run
+		t.Status = Pending
+		t.LastExecutionDate = 0
+	case i.Status == Success && slices.Contains(r.Failed, i.InstanceName):
+		t.Status = Failed
+		t.DetailedStatus = "the host reported success, but its result could not be verified"
+	case i.Status == Success && unlistedFailures && unverified:
+		t.Status = Failed
+		t.DetailedStatus = "unknown: the host reported success, but some results could not be verified"
+	}
+	return t
+}

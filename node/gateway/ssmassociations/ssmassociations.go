@@ -1,0 +1,356 @@
+// Package ssmassociations serves SSM's State Manager. content.go converts the content of associations,
+// status.go their results, and executions.go their rollouts.
+package ssmassociations
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/gateway/awserr"
+	"fleet/node/gateway/call"
+	"fleet/node/gateway/listing"
+	"fleet/node/gateway/model"
+	"fleet/node/gateway/objects"
+	"fleet/node/gateway/runspec"
+	"fleet/node/gateway/shapes"
+	"fleet/node/gateway/targeting"
+	"fleet/node/lib/awsjson"
+	"fleet/node/lib/lazyregexp"
+	"fleet/node/operator/associations"
+	"fleet/node/operator/definitions"
+	"fleet/node/spec/association"
+	"fleet/node/ssm"
+)
+
+// Operations returns the operations that this package serves.
+func Operations() []call.Operation {
+	const (
+		settings = "Name DocumentVersion Parameters Targets AssociationName ScheduleExpression ScheduleOffset ApplyOnlyAtCronInterval " +
+			"MaxConcurrency MaxErrors ComplianceSeverity SyncCompliance OutputLocation"
+		inert = "AssociationDispatchAssumeRole"
+	)
+
+	return []call.Operation{
+		{
+			Name: "CreateAssociation", Serve: call.Handle(createAssociation), Uses: settings + " InstanceId Tags", Inert: inert,
+			Note: "`at()`, `{{ssm:...}}` in most parameter values and `SyncCompliance=MANUAL` are rejected, " +
+				"and hosts collect inventory types that are `Disabled`. " + runspec.DestinationsNote,
+		},
+		{
+			Name: "UpdateAssociation", Serve: call.Handle(updateAssociation),
+			Uses: settings + " AssociationId AssociationVersion", Inert: inert,
+			Note: "Omitted fields are cleared, except `Name`, `Targets`, `SyncCompliance` and what only fleet has, such as canaries. " +
+				"If the rollout exceeds `MaxErrors`, hosts keep the previous version.",
+		},
+		{Name: "DeleteAssociation", Serve: call.Handle(deleteAssociation), Uses: "AssociationId Name InstanceId"},
+		{
+			Name: "DescribeAssociation", Serve: call.Handle(describeAssociation), Uses: "AssociationId AssociationVersion Name InstanceId",
+			Note: "The status is `Pending` while a host is offline or has no result, or if no host matches. Execution dates are those of the last rollout.",
+		},
+		{
+			Name: "ListAssociations", Serve: call.Handle(listAssociations), Uses: "AssociationFilterList",
+			Note: "`LastExecutionDate` and its filters refer to the last rollout, not to scheduled runs.",
+		},
+		{
+			Name: "ListAssociationVersions", Serve: call.Handle(listAssociationVersions), Uses: "AssociationId",
+			Note: "The last 100 versions are kept. All show the current `AssociationName`.",
+		},
+
+		{
+			Name: "StartAssociationsOnce", Serve: call.Handle(startAssociations), Uses: "AssociationIds",
+			Note: "It fails if an association is paused, or if its running rollout does not end within 20 seconds.",
+		},
+		{
+			Name: "DescribeAssociationExecutions", Serve: call.Handle(describeAssociationExecutions), Uses: "AssociationId Filters",
+			Note: "Lists the rollouts of changes and of `StartAssociationsOnce`. Hosts record their scheduled runs themselves: see `fleet state history NAME HOST`.",
+		},
+		{
+			Name: "DescribeAssociationExecutionTargets", Serve: call.Handle(describeAssociationTargets),
+			Uses: "AssociationId ExecutionId Filters",
+			Note: "`OutputSourceId` is a command ID. Hosts that a failed canary held back are not listed.",
+		},
+
+		{
+			Name: "DescribeInstanceAssociationsStatus", Serve: call.Handle(describeInstanceAssociations), Uses: "InstanceId",
+			Note: "Includes scheduled runs. `ExecutionDate` is that of the first run with the current result.",
+		},
+		{
+			Name: "DescribeEffectiveInstanceAssociations", Serve: call.Handle(describeEffectiveAssociations), Uses: "InstanceId",
+			Note: "`Content` is omitted if you cannot read the document.",
+		},
+	}
+}
+
+var associationWordStart = lazyregexp.New(`([a-z0-9])([A-Z])`)
+
+// associationNameFor names an association after its document, as in run-shell-script.
+func associationNameFor(documentName string) string {
+	name := strings.TrimPrefix(documentName, "AWS-")
+	name = strings.ToLower(associationWordStart.ReplaceAllString(name, "$1-$2"))
+	return cmp.Or(name[:min(len(name), objects.MaxName)], "association")
+}
+
+func createAssociation(ctx context.Context, c *call.Call, req *model.CreateAssociationRequest) (*model.CreateAssociationResult, error) {
+	if req.InstanceId != "" {
+		if len(req.Targets) > 0 {
+			return nil, awsjson.Errorf(associationInvalidTarget, "specify either InstanceId or Targets")
+		}
+		if _, err := targeting.Node(ctx, c, req.InstanceId, true); err != nil {
+			return nil, err
+		}
+		req.Targets = []ssm.Target{{Key: targeting.IDsKey, Values: []string{req.InstanceId}}}
+	}
+	if err := checkAssociationDocumentName(req.Name); err != nil {
+		return nil, err
+	}
+
+	name := cmp.Or(req.AssociationName, associationNameFor(document.NameOf(req.Name)))
+	v, err := objects.Create(ctx, c, objects.Association, name, "", func(ch *objects.Change) error {
+		if req.InstanceId != "" {
+			id, err := associationIDOf(ctx, c, "", req.Name, req.InstanceId)
+			if err == nil {
+				return awsjson.Errorf("AssociationAlreadyExists",
+					"association %s already applies %s to %s", id, req.Name, req.InstanceId)
+			}
+			if awserr.KindOf(err) != fleet.NotFound {
+				return err
+			}
+		}
+		if err := ch.Tag(nil, req.Tags); err != nil {
+			return awserr.Recode(err, fleet.Invalid, "InvalidTag")
+		}
+		return writeAssociation(ctx, c, ch, newAssociationVersion(), new(shapes.Convert[model.AssociationDescription](req)))
+	})
+	if err != nil {
+		return nil, associationError(err)
+	}
+
+	d, err := changedAssociation(v, "Creating")
+	return &model.CreateAssociationResult{AssociationDescription: d}, err
+}
+
+func updateAssociation(ctx context.Context, c *call.Call, req *model.UpdateAssociationRequest) (*model.UpdateAssociationResult, error) {
+	if err := checkAssociationDocumentName(req.Name); err != nil {
+		return nil, err
+	}
+
+	v, err := objects.Edit(ctx, c, objects.Association, req.AssociationId, func(newest *fleet.DefinitionView, ch *objects.Change) error {
+		old, err := parseAssociationVersion(newest)
+		if err != nil {
+			return err
+		}
+		// On a retry, store no new version, which would run the association again.
+		if old.extras.Request == shapes.ShortDigest(c.RequestID) {
+			return nil
+		}
+		if !slices.Contains([]string{"", fleet.SelectNewest, fmt.Sprint(newest.Version)}, req.AssociationVersion) {
+			return awsjson.Errorf(associationInvalidVersion, "the latest version is %d, not %.20s", newest.Version, req.AssociationVersion)
+		}
+		warnOfInstallation(ctx, c, newest)
+		return writeAssociation(ctx, c, ch, old, new(shapes.Convert[model.AssociationDescription](req)))
+	})
+	if err != nil {
+		return nil, associationError(err)
+	}
+
+	d, err := changedAssociation(v, "Updating")
+	return &model.UpdateAssociationResult{AssociationDescription: d}, err
+}
+
+// warnOfInstallation warns if an update replaces a version that is installing patches.
+func warnOfInstallation(ctx context.Context, c *call.Call, old *fleet.DefinitionView) {
+	if a, err := association.Parse(old.Bytes()); err != nil || !association.Installs(a) {
+		return
+	}
+	if v, err := associations.State(ctx, c.API, old.Name); err == nil && associations.Rolling(v) {
+		c.Warn("this update stops the current run: hosts that have not started are not patched in it")
+	}
+}
+
+// changedAssociation describes a version that was just stored, and so has no results.
+func changedAssociation(v *fleet.DefinitionView, detail string) (*model.AssociationDescription, error) {
+	d, err := associationDescriptionOf(v)
+	if err == nil {
+		d.Overview = &model.AssociationOverview{Status: Pending, DetailedStatus: detail}
+	}
+	return d, err
+}
+
+// associationIDOf returns id, or else the ID of the association that was created with a document and an InstanceId.
+func associationIDOf(ctx context.Context, c *call.Call, id, documentName, instance string) (string, error) {
+	if id != "" {
+		return id, nil
+	}
+	if documentName == "" || instance == "" {
+		return "", awsjson.Invalidf("specify AssociationId, or both Name and InstanceId")
+	}
+
+	all, err := objects.ListParsed(ctx, c, objects.Association, associationDescriptionOf)
+	for _, d := range all {
+		if d.InstanceId == instance && document.NameOf(d.Name) == document.NameOf(documentName) {
+			return d.AssociationId, nil
+		}
+	}
+	return "", cmp.Or(err, objects.Association.NotFound(fmt.Sprintf("of %s with the InstanceId %s", documentName, instance)))
+}
+
+func deleteAssociation(ctx context.Context, c *call.Call, req *model.DeleteAssociationRequest) (*model.DeleteAssociationResult, error) {
+	id, err := associationIDOf(ctx, c, req.AssociationId, req.Name, req.InstanceId)
+	if err != nil {
+		return nil, err
+	}
+	return &model.DeleteAssociationResult{}, objects.Remove(ctx, c, objects.Association, id)
+}
+
+func describeAssociation(ctx context.Context, c *call.Call, req *model.DescribeAssociationRequest) (*model.DescribeAssociationResult, error) {
+	id, err := associationIDOf(ctx, c, req.AssociationId, req.Name, req.InstanceId)
+	if err != nil {
+		return nil, err
+	}
+	v, err := objects.Find(ctx, c, objects.Association, id)
+	if err != nil {
+		return nil, err
+	}
+
+	isNewest := slices.Contains([]string{"", fleet.SelectNewest, fmt.Sprint(v.Version)}, req.AssociationVersion)
+	if !isNewest {
+		if v, err = definitions.Find(ctx, c.API, fleet.AssociationType, v.Name+":"+req.AssociationVersion); err != nil {
+			return nil, awserr.Recode(err, fleet.NotFound, associationInvalidVersion)
+		}
+	}
+
+	d, err := associationDescriptionOf(v)
+	if err == nil && isNewest {
+		var state *fleet.AssociationView
+		if state, err = associations.State(ctx, c.API, v.Name); err == nil {
+			addAssociationResults(d, state, c.API.Time())
+		}
+	}
+	return &model.DescribeAssociationResult{AssociationDescription: d}, awserr.Recode(err, fleet.NotFound, objects.Association.Missing)
+}
+
+// associationVersions returns the kept versions of an association, oldest first.
+func associationVersions(ctx context.Context, c *call.Call, id string, contents bool) ([]fleet.DefinitionView, error) {
+	name, err := objects.NameOf(ctx, c, objects.Association, id)
+	if err != nil {
+		return nil, err
+	}
+
+	found, err := c.API.Definitions(ctx, fleet.DescribeDefinitionsRequest{
+		Type:     fleet.AssociationType,
+		Names:    []string{name},
+		Versions: true,
+		Contents: contents,
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	all := slices.DeleteFunc(found.Definitions, func(v fleet.DefinitionView) bool { return v.Removed })
+	if len(all) == 0 {
+		return nil, objects.Association.NotFound(id)
+	}
+	return all, nil
+}
+
+func listAssociationVersions(ctx context.Context, c *call.Call, req *model.ListAssociationVersionsRequest) (*model.ListAssociationVersionsResult, error) {
+	all, err := associationVersions(ctx, c, req.AssociationId, true)
+	if err != nil {
+		return nil, err
+	}
+
+	// All versions are shown with the annotations of the newest, such as its name.
+	annotations := all[len(all)-1].Annotations
+	all, next, err := listing.Page(c, all, func(v *fleet.DefinitionView) string { return fmt.Sprintf("%010d", v.Version) })
+	result := &model.ListAssociationVersionsResult{NextToken: next}
+	for _, v := range all {
+		v.Annotations = annotations
+		d, err := associationDescriptionOf(&v)
+		if err != nil {
+			return nil, err
+		}
+		info := shapes.Convert[model.AssociationVersionInfo](d)
+		info.CreatedDate = shapes.TimeOf(v.Modified)
+		result.AssociationVersions = append(result.AssociationVersions, info)
+	}
+	return result, err
+}
+
+func listAssociations(ctx context.Context, c *call.Call, req *model.ListAssociationsRequest) (*model.ListAssociationsResult, error) {
+	var states []fleet.AssociationView
+	statesRead := make(chan error, 1)
+	go func() {
+		var err error
+		states, err = associations.List(ctx, c.API)
+		statesRead <- err
+	}()
+	all, err := objects.ListParsed(ctx, c, objects.Association, associationDescriptionOf)
+	if statesErr := <-statesRead; statesErr != nil {
+		return nil, statesErr
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	byID := map[string]fleet.AssociationView{}
+	for _, state := range states {
+		byID[association.ID(state.Name)] = state
+	}
+	for _, d := range all {
+		addAssociationResults(d, new(byID[d.AssociationId]), c.API.Time())
+	}
+
+	for _, f := range req.AssociationFilterList {
+		matches, err := associationFilter(ctx, c, f)
+		if err != nil {
+			return nil, err
+		}
+		all = slices.DeleteFunc(all, func(d *model.AssociationDescription) bool { return !matches(d) })
+	}
+
+	all, next, err := listing.Page(c, all, func(d **model.AssociationDescription) string { return (*d).AssociationId })
+	return &model.ListAssociationsResult{Associations: shapes.Convert[[]model.Association](all), NextToken: next}, err
+}
+
+func associationFilter(ctx context.Context, c *call.Call, f model.AssociationFilter) (matches func(*model.AssociationDescription) bool, err error) {
+	var (
+		at    ssm.Time
+		hosts []fleet.AssociationHost
+	)
+	switch f.Key {
+	case "LastExecutedBefore", "LastExecutedAfter":
+		at, err = associationFilterTime(f.Key, f.Value)
+	case "InstanceId":
+		hosts, err = associationsOfHost(ctx, c, f.Value)
+		if awserr.KindOf(err) == fleet.NotFound {
+			err = nil // an unknown host matches nothing
+		}
+	}
+
+	return func(d *model.AssociationDescription) bool {
+		switch f.Key {
+		case "LastExecutedBefore":
+			return d.LastExecutionDate != 0 && d.LastExecutionDate < at
+		case "LastExecutedAfter":
+			return d.LastExecutionDate > at
+		case "InstanceId":
+			return slices.ContainsFunc(hosts, func(h fleet.AssociationHost) bool { return association.ID(h.Name) == d.AssociationId })
+		case "ResourceGroupName":
+			return slices.ContainsFunc(d.Targets, func(t ssm.Target) bool {
+				return t.Key == targeting.GroupKey && slices.Contains(t.Values, f.Value)
+			})
+		}
+		fields := map[string]string{
+			"Name":                  d.Name,
+			"AssociationId":         d.AssociationId,
+			"AssociationName":       d.AssociationName,
+			"AssociationStatusName": d.Overview.Status,
+		}
+		return f.Value == fields[f.Key]
+	}, err
+}

@@ -1,0 +1,202 @@
+// Package ssmcommands serves SSM's Run Command: it sends and cancels commands, and reports their results.
+package ssmcommands
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/gateway/awserr"
+	"fleet/node/gateway/call"
+	"fleet/node/gateway/model"
+	"fleet/node/gateway/objects"
+	"fleet/node/gateway/runspec"
+	"fleet/node/gateway/shapes"
+	"fleet/node/gateway/ssmnodes"
+	"fleet/node/gateway/targeting"
+	"fleet/node/lib/awsjson"
+	"fleet/node/operator/run"
+	"fleet/node/operator/targets"
+	"fleet/node/ssm"
+	"fleet/node/trust/ops"
+	"fleet/raftfsm/entry"
+)
+
+// Operations returns the operations that this package serves.
+func Operations() []call.Operation {
+	return []call.Operation{
+		{
+			Name: "SendCommand", Serve: call.Handle(sendCommand),
+			Uses: "InstanceIds Targets DocumentName DocumentVersion DocumentHash DocumentHashType Parameters TimeoutSeconds MaxConcurrency MaxErrors " +
+				"OutputS3BucketName OutputS3KeyPrefix NotificationConfig",
+			Inert: "Comment ServiceRoleArn OutputS3Region CloudWatchOutputConfig",
+			Note:  "`{{ssm:NAME}}` in a value is resolved with your permissions when you send the command, and the command's `Parameters` show the result. " + runspec.DestinationsNote,
+		},
+		{Name: "CancelCommand", Serve: call.Handle(cancelCommand), Uses: "CommandId InstanceIds"},
+		{
+			Name: "ListCommands", Serve: call.Handle(listCommands), Uses: "CommandId InstanceId Filters",
+			Note: "A resource group is a saved target, and is shown as the labels or IDs that it stood for.",
+		},
+		{
+			Name: "ListCommandInvocations", Serve: call.Handle(listCommandInvocations), Uses: "CommandId InstanceId Filters Details",
+			Note: "`CommandPlugins` is empty until the invocation has ended.",
+		},
+		{
+			Name: "GetCommandInvocation", Serve: call.Handle(getCommandInvocation), Uses: "CommandId InstanceId PluginName",
+			Note: "Output is returned once the invocation has ended. As in SSM, a document with several steps requires `PluginName`. For more than SSM's limits, use `fleet command output`.",
+		},
+	}
+}
+
+func sendCommand(ctx context.Context, c *call.Call, req *model.SendCommandRequest) (_ *model.SendCommandResult, err error) {
+	defer func() { err = c.ForwardedError(err) }()
+
+	cmd, err := commandOf(ctx, c, req)
+	if err != nil {
+		return nil, err
+	}
+	hosts, err := commandHosts(ctx, c, req, cmd)
+	if err != nil {
+		return nil, err
+	}
+
+	notes, err := cmd.Bind(ctx, c.API, hosts)
+	c.Warn(slices.Concat(hosts.Notes, notes)...)
+	if err != nil {
+		return nil, err
+	}
+
+	sent, err := cmd.Send(c.Once(ctx), c.API)
+	return &model.SendCommandResult{Command: new(commandView(sent))}, err
+}
+
+// commandOf returns the request's command with its document bound.
+func commandOf(ctx context.Context, c *call.Call, req *model.SendCommandRequest) (*run.Command, error) {
+	name := document.NameOf(req.DocumentName)
+	hash := strings.ToLower(req.DocumentHash)
+	if strings.Contains(name, ":") || document.NeedsClient(name) {
+		return nil, awsjson.Errorf(objects.Document.Missing, "%s is not a document that SendCommand can run", name)
+	}
+	if req.DocumentHashType == "Sha1" {
+		return nil, awserr.Unsupported("the DocumentHashType Sha1: use Sha256")
+	}
+
+	version := req.DocumentVersion
+	if document.BuiltinVersions(name) != nil && (version == "" || version[0] == '$') {
+		_, version, _ = document.BuiltinByDigest(name, hash) // if no version has this hash, one is chosen when the document is bound
+	}
+	reference := strings.TrimSuffix(name+":"+version, ":")
+
+	destinations, err := runspec.DestinationsOf(ctx, c, req, false)
+	if err != nil {
+		return nil, err
+	}
+	cmd := run.Document(reference, req.Parameters, run.Options{
+		Comment:       req.Comment,
+		ServiceRole:   req.ServiceRoleArn,
+		Destinations:  destinations,
+		AsSSM:         true,
+		DeliverWithin: time.Duration(shapes.ValueOr(req.TimeoutSeconds, entry.DefaultDeliverySeconds)) * time.Second,
+		Concurrency:   cmp.Or(req.MaxConcurrency, entry.DefaultMaxConcurrency),
+		MaxErrors:     cmp.Or(req.MaxErrors, entry.DefaultMaxErrors),
+	})
+
+	notes, err := cmd.BindDocument(ctx, c.API)
+	if awserr.KindOf(err) == fleet.NotFound {
+		return nil, awserr.Recode(err, fleet.NotFound, missingFromCommand(ctx, c, name, reference))
+	}
+	c.Warn(notes...)
+	if err == nil && hash != "" && hash != cmd.DocumentHash() {
+		err = awsjson.Errorf(objects.Document.Missing,
+			"document %s has the SHA-256 %s, which is not the DocumentHash", reference, cmd.DocumentHash())
+	}
+	return cmd, err
+}
+
+// missingFromCommand returns the error code for a document that cannot be bound because something does not exist.
+func missingFromCommand(ctx context.Context, c *call.Call, name, reference string) string {
+	if _, _, err := run.FindDocument(ctx, c.API, name); awserr.KindOf(err) == fleet.NotFound {
+		return objects.Document.Missing
+	}
+	if _, _, err := run.FindDocument(ctx, c.API, reference); awserr.KindOf(err) == fleet.NotFound {
+		return "InvalidDocumentVersion"
+	}
+	return "InvalidParameters"
+}
+
+func commandHosts(ctx context.Context, c *call.Call, req *model.SendCommandRequest, cmd *run.Command) (*targets.Selection, error) {
+	if (len(req.InstanceIds) == 0) == (len(req.Targets) == 0) {
+		return nil, awsjson.Invalidf("specify either InstanceIds or Targets")
+	}
+	if len(req.InstanceIds) > 0 {
+		return commandInstances(ctx, c, req.InstanceIds, cmd)
+	}
+
+	sel, err := targeting.SelectorOf(req.Targets)
+	if err != nil {
+		return nil, err
+	}
+	if len(sel.Sets) > 0 && targeting.InstanceID.MatchString(sel.Sets[0]) {
+		if err := checkNodeIDs(sel.Sets); err != nil {
+			return nil, err
+		}
+		return targets.ByID(ctx, c.API, sel.Sets, sel.Labels)
+	}
+	sel.For = cmd.Permission()
+	return targets.Resolve(ctx, c.API, sel)
+}
+
+// checkNodeIDs rejects IDs that no host can have, which a lookup would take for names.
+func checkNodeIDs(ids []string) error {
+	for _, id := range ids {
+		if _, err := fleet.ParseNodeID(id); err != nil {
+			return awsjson.Errorf(ssm.InvalidInstanceId, "there is no managed node with the ID %.100q", id)
+		}
+	}
+	return nil
+}
+
+// commandInstances selects InstanceIds. Unlike targets, each must be able to run the command now.
+func commandInstances(ctx context.Context, c *call.Call, ids []string, cmd *run.Command) (*targets.Selection, error) {
+	if err := checkNodeIDs(ids); err != nil {
+		return nil, err
+	}
+	nodes, err := targets.Describe(ctx, c.API, fleet.DescribeNodesRequest{Nodes: ids})
+	if err != nil {
+		return nil, err
+	}
+	if len(nodes) < len(ids) {
+		return nil, awsjson.Errorf("DuplicateInstanceId", "InstanceIds lists a managed node more than once")
+	}
+
+	var platforms map[string]ssmnodes.Platform
+	excluded := cmd.UnsupportedPlatforms()
+	if len(excluded) > 0 {
+		platforms, err = ssmnodes.Platforms(ctx, c, ids)
+		if err != nil && awserr.KindOf(err) != fleet.Denied { // each host checks the preconditions anyway
+			return nil, err
+		}
+	}
+
+	for _, n := range nodes {
+		if n.PingStatus != fleet.PingOnline {
+			return nil, awsjson.Errorf(ssm.InvalidInstanceId, "%s (%s) is not online", n.InstanceId, n.Name).
+				WithHint("to wait for it until TimeoutSeconds, select it with Targets")
+		}
+		if platform := platforms[string(n.InstanceId)].Type; slices.Contains(excluded, platform) {
+			return nil, awsjson.Errorf("UnsupportedPlatformType",
+				"the document has no steps for %s, the platform of %s (%s)", platform, n.InstanceId, n.Name)
+		}
+	}
+	return targets.Named(nodes), nil
+}
+
+func cancelCommand(ctx context.Context, c *call.Call, req *model.CancelCommandRequest) (*model.CancelCommandResult, error) {
+	ask := ssm.CancelCommandRequest{CommandId: req.CommandId, InstanceIds: req.InstanceIds}
+	err := ops.CancelCommand.Call(c.Once(ctx), c.API, ask, nil)
+	return &model.CancelCommandResult{}, c.ForwardedError(err)
+}

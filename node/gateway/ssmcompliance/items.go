@@ -1,0 +1,348 @@
+package ssmcompliance
+
+// fleet's verdicts as SSM's compliance items. SSM has no status for missing evidence, so
+// such an item is NON_COMPLIANT, and its details say that it is unknown.
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/gateway/awserr"
+	"fleet/node/gateway/call"
+	"fleet/node/gateway/model"
+	"fleet/node/gateway/objects"
+	"fleet/node/gateway/shapes"
+	"fleet/node/gateway/ssminventory"
+	"fleet/node/gateway/ssmpatching"
+	"fleet/node/gateway/targeting"
+	"fleet/node/operator"
+	"fleet/node/operator/compliance"
+	"fleet/node/operator/patching"
+	"fleet/node/operator/query"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/inventoryspec"
+	"fleet/node/spec/patchspec"
+	"fleet/node/ssm"
+)
+
+const (
+	compliancePatch       = "Patch"
+	complianceAssociation = "Association"
+	complianceRule        = "Custom:Rule" // as in events
+
+	complianceBatch = 500 // hosts whose patches are in memory at once
+)
+
+// complianceByHost collects items.
+type complianceByHost map[fleet.NodeID][]model.ComplianceItem
+
+// add completes an item with its host and verdict.
+func (all complianceByHost) add(item model.ComplianceItem, v compliance.Verdict) {
+	item.ResourceId = string(v.ID)
+	item.ResourceType = ssm.ResourceManagedInstance
+	item.Status = v.Status
+	item.Severity = strings.ToUpper(item.Severity)
+	if !slices.Contains(definition.Severities, item.Severity) {
+		item.Severity = "UNSPECIFIED"
+	}
+
+	details := map[string]string{"DetailedText": v.Reason}
+	maps.Copy(details, item.Details)
+	if v.Status != patching.Compliant && v.Status != patching.NonCompliant {
+		item.Status = patching.NonCompliant
+		details["FleetStatus"] = patching.Unknown
+		details["DetailedText"] = v.Reason
+	}
+	maps.DeleteFunc(details, func(_, value string) bool { return value == "" })
+	item.Details = details
+
+	if item.ExecutionSummary == nil {
+		item.ExecutionSummary = complianceExecution(v.Captured, "", "")
+	}
+	all[v.ID] = append(all[v.ID], item)
+}
+
+func complianceExecution(at time.Time, id, typ string) *model.ComplianceExecutionSummary {
+	if at.IsZero() {
+		return nil
+	}
+	return &model.ComplianceExecutionSummary{ExecutionTime: ssm.Time(at.Unix()), ExecutionId: id, ExecutionType: typ}
+}
+
+// eachCompliance calls take with each host's compliance items until take returns false. It
+// visits hosts in ID order, starting at the given ID.
+func eachCompliance(ctx context.Context, c *call.Call, f *complianceFilters, from fleet.NodeID, take func([]model.ComplianceItem) bool) error {
+	rest, err := complianceCandidates(ctx, c, f, from)
+	if err != nil || len(rest) == 0 {
+		return err
+	}
+
+	standings, err := call.Survey(c, "standings", func() ([]*compliance.Standing, error) { return complianceStandings(ctx, c, f) })
+	if err != nil {
+		return err
+	}
+	var custom []inventoryspec.Type
+	if f.mayWantCustom() {
+		custom, err = call.Survey(c, "custom", func() ([]inventoryspec.Type, error) { return query.CustomTables(ctx, c.API, f.host) })
+		if err != nil {
+			return err
+		}
+	}
+
+	for size := c.PageSize() + 2; len(rest) > 0; size = complianceBatch { // the first batch usually fills a page
+		size = min(size, len(rest))
+		hosts, err := complianceHosts(ctx, c, f, rest[:size])
+		if err != nil {
+			return err
+		}
+		rest = rest[size:]
+		if len(hosts) == 0 {
+			continue
+		}
+
+		batch := patching.NewSet(hosts, c.API.Time())
+		all := complianceByHost{}
+		ids := slices.Sorted(maps.Keys(batch.Hosts))
+		all.addStandings(standings, batch)
+		if f.wants(compliancePatch) {
+			if err := batch.Load(ctx, c.API, patching.MaxAge{}); err != nil {
+				return err
+			}
+			for _, h := range batch.Hosts {
+				all.addPatches(h)
+			}
+		}
+		if i := slices.IndexFunc(custom, func(t inventoryspec.Type) bool { return t.Name == ssminventory.ComplianceType }); i >= 0 {
+			if err := addCustomCompliance(ctx, c, custom[i].Table, ids, all); err != nil {
+				return err
+			}
+		}
+
+		for _, id := range ids {
+			if !take(all[id]) {
+				return nil
+			}
+		}
+	}
+	return nil
+}
+
+// complianceCandidates returns the sorted IDs of the hosts that a listing can include, starting at from.
+func complianceCandidates(ctx context.Context, c *call.Call, f *complianceFilters, from fleet.NodeID) ([]fleet.NodeID, error) {
+	if f.host != "" {
+		hosts, err := complianceHosts(ctx, c, f, []fleet.NodeID{f.host})
+		return operator.Map(hosts, func(n fleet.NodeView) fleet.NodeID { return n.InstanceId }), err
+	}
+
+	ids, err := ssminventory.SurveyHosts(ctx, c, f.hosts)
+	if err == nil && len(ids) == 0 {
+		err = compliance.RequireHosts(ctx, c.API)
+	}
+	first, _ := slices.BinarySearch(ids, from)
+	return ids[first:], err
+}
+
+// complianceHosts returns those of the hosts that match the filters and that the caller may read.
+func complianceHosts(ctx context.Context, c *call.Call, f *complianceFilters, ids []fleet.NodeID) (hosts []fleet.NodeView, _ error) {
+	sql := "SELECT node_id, node, labels->>" + query.Literal(definition.PatchGroup) + " AS patch_group FROM node WHERE " +
+		ssminventory.IDCondition(ids) + " AND " + f.hosts + " ORDER BY 1"
+	_, err := query.EachRow(ctx, c.API, sql, "", func(row patchspec.Row) {
+		hosts = append(hosts, fleet.NodeView{
+			InstanceId: fleet.NodeID(row["node_id"]),
+			Name:       row["node"],
+			Labels:     map[string]string{definition.PatchGroup: row["patch_group"]},
+		})
+	}, ids...)
+
+	switch {
+	case err != nil || len(hosts) > 0:
+	case f.host != "":
+		_, err = targeting.Node(ctx, c, string(f.host), true)
+		err = awserr.Recode(err, fleet.NotFound, ssm.InvalidResourceId)
+	default:
+		err = compliance.RequireHosts(ctx, c.API)
+	}
+	return hosts, err
+}
+
+// complianceStandings evaluates rules and associations. A rule can compare hosts, so it always runs on all.
+func complianceStandings(ctx context.Context, c *call.Call, f *complianceFilters) (all []*compliance.Standing, err error) {
+	if f.wants(complianceRule) {
+		if all, err = compliance.AllRules(ctx, c.API, ""); err != nil {
+			return nil, err
+		}
+	}
+	for _, s := range all {
+		for _, v := range s.Hosts {
+			if v.ID == "" {
+				c.Warn("the rule " + s.Rule + " finds " + v.Name + ", which is not a host")
+			}
+		}
+	}
+
+	if !f.wants(complianceAssociation) {
+		return all, nil
+	}
+	associations, err := compliance.AssociationsOf(ctx, c.API, f.host)
+	return append(all, associations...), err
+}
+
+// addStandings adds the verdicts of rules and associations on some hosts.
+func (all complianceByHost) addStandings(standings []*compliance.Standing, hosts *patching.Set) {
+	for _, s := range standings {
+		item := model.ComplianceItem{ComplianceType: complianceRule, Id: s.Rule, Title: s.Title, Severity: s.Severity}
+		if name := s.Association(); name != "" {
+			item.ComplianceType = complianceAssociation
+			item.Id = objects.Association.ID(name)
+			item.Details = map[string]string{"DocumentName": s.Document}
+		}
+		for _, v := range s.Hosts {
+			if hosts.Hosts[v.ID] != nil {
+				all.add(item, v)
+			}
+		}
+	}
+}
+
+// addPatches adds a compliance item for each of a host's patches. If none of them reflects the
+// host's overall verdict, it also adds an item for the scan. If the host's patch state is
+// unknown, compliant patches are omitted and the rest are marked unknown.
+func (all complianceByHost) addPatches(h *patching.Host) {
+	v := compliance.PatchVerdict(h)
+	scan := model.ComplianceItem{
+		ComplianceType: compliancePatch,
+		Id:             compliance.PatchRule,
+		Title:          compliance.PatchTitle,
+		Severity:       compliance.PatchSeverity,
+		Details:        map[string]string{"PatchGroup": h.PatchGroup},
+	}
+	if h.Report == nil {
+		all.add(scan, v)
+		return
+	}
+	if name, _ := fleet.CutSelector(h.Report.Baseline); name != "" {
+		scan.Details["PatchBaselineId"] = objects.Baseline.ID(name)
+	}
+	scan.ExecutionSummary = complianceExecution(h.Report.Ended, h.Report.Command, "Command")
+
+	unknown := v.Status == patching.Unknown || h.Verdict() == patching.Unknown
+	explained := false // whether an item reflects the host's verdict
+	for _, p := range h.Report.Patches {
+		status := patching.NonCompliant
+		if p.State.Compliant() {
+			status = patching.Compliant
+		}
+		unproven := unknown && status == patching.Compliant
+		if p.State == patchspec.NotApplicable || unproven {
+			continue
+		}
+
+		item := scan
+		item.Id = p.Name
+		item.Title = cmp.Or(p.Replacement, p.Name) + ":" + cmp.Or(p.Offered, p.Version)
+		item.Severity = p.Level
+		item.Details = map[string]string{
+			"PatchState":     string(p.State),
+			"Classification": p.Classification,
+			"PatchSeverity":  p.Severity,
+			"CVEIds":         ssmpatching.CVEs(&p),
+		}
+		maps.Copy(item.Details, scan.Details)
+		if !p.InstalledTime.IsZero() {
+			item.Details["InstalledTime"] = p.InstalledTime.UTC().Format(time.RFC3339)
+		}
+
+		verdict := compliance.Verdict{ID: v.ID, Status: status, Reason: p.Reason}
+		if unknown {
+			verdict.Status = patching.Unknown
+			verdict.Reason = strings.TrimPrefix(p.Reason+"; "+v.Reason, "; ")
+		}
+		all.add(item, verdict)
+		explained = explained || unknown || status == v.Status
+	}
+
+	if unknown {
+		v.Status = patching.Unknown
+	}
+	if !explained {
+		all.add(scan, v)
+	}
+}
+
+// addCustomCompliance adds what hosts have in ssminventory.ComplianceType. Root on a host can write anything there.
+func addCustomCompliance(ctx context.Context, c *call.Call, table string, ids []fleet.NodeID, all complianceByHost) error {
+	var rows []patchspec.Row
+	sql := "SELECT * FROM " + table + " ORDER BY node_id" // name no columns, because empty ones are hidden from callers limited by a role
+	answer, err := query.EachRow(ctx, c.API, sql, "", func(row patchspec.Row) { rows = append(rows, row) }, ids...)
+	if err != nil {
+		return err
+	}
+
+	unknown := map[fleet.NodeID]string{}
+	for _, u := range answer.Unknown {
+		unknown[u.InstanceId] = query.UnknownCause(u)
+	}
+	for _, row := range rows {
+		switch id := fleet.NodeID(row["node_id"]); {
+		case !slices.Contains(ids, id): // an older voter ignores the query's host filter (Only)
+		case isCustomCompliance(row["ComplianceType"]):
+			all.addCustom(row, compliance.Verdict{ID: id, Status: row["Status"], Reason: unknown[id]})
+		default:
+			c.Warn(row["node"] + " has an entry of " + ssminventory.ComplianceType + " without a valid ComplianceType")
+		}
+	}
+	return nil
+}
+
+func isCustomCompliance(typ string) bool {
+	return strings.HasPrefix(typ, ssminventory.CustomPrefix) && !strings.EqualFold(typ, complianceRule)
+}
+
+func (all complianceByHost) addCustom(row map[string]string, v compliance.Verdict) {
+	at, _ := time.Parse(time.RFC3339, row["ExecutionTime"]) // left out if it is damaged
+	item := model.ComplianceItem{
+		ComplianceType:   row["ComplianceType"],
+		Id:               row["Id"],
+		Title:            row["Title"],
+		Severity:         row["Severity"],
+		ExecutionSummary: complianceExecution(at, row["ExecutionId"], row["ExecutionType"]),
+	}
+	if json.Unmarshal([]byte(row["Details"]), &item.Details) != nil {
+		item.Details = nil
+	}
+	if v.Reason != "" && v.Status == patching.Compliant {
+		v.Status = patching.Unknown
+	}
+	all.add(item, v)
+}
+
+// customComplianceRows is the inverse of addCustomCompliance.
+func customComplianceRows(req *model.PutComplianceItemsRequest) []map[string]string {
+	number := 0
+	return operator.Map(req.Items, func(item model.ComplianceItemEntry) map[string]string {
+		number++ // number the rows, or the inventory would merge identical items
+		row := map[string]string{
+			"ComplianceType": req.ComplianceType,
+			"Item":           shapes.Encode(number),
+			"Id":             item.Id,
+			"Title":          item.Title,
+			"Severity":       item.Severity,
+			"Status":         item.Status,
+			"ExecutionId":    req.ExecutionSummary.ExecutionId,
+			"ExecutionType":  req.ExecutionSummary.ExecutionType,
+			"ExecutionTime":  complianceTime(req.ExecutionSummary.ExecutionTime),
+		}
+		if len(item.Details) > 0 {
+			row["Details"] = shapes.Encode(item.Details)
+		}
+		return row
+	})
+}
+
+func complianceTime(at ssm.Time) string { return time.Unix(0, at.Nanos()).UTC().Format(time.RFC3339) }

@@ -1,0 +1,242 @@
+// Package ssmcompliance serves SSM Compliance. It derives the items from patch scans, associations and
+// rules when they are read. Only custom items are stored, in the inventory of their host.
+package ssmcompliance
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+
+	"fleet/node/fleet"
+	"fleet/node/gateway/awserr"
+	"fleet/node/gateway/call"
+	"fleet/node/gateway/listing"
+	"fleet/node/gateway/model"
+	"fleet/node/gateway/ssminventory"
+	"fleet/node/gateway/targeting"
+	"fleet/node/lib/awsjson"
+	"fleet/node/operator/patching"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/inventoryspec"
+	"fleet/node/ssm"
+)
+
+// Operations returns the operations that this package serves.
+func Operations() []call.Operation {
+	return []call.Operation{
+		{
+			Name: "ListComplianceItems", Serve: call.Handle(listComplianceItems), Uses: "ResourceIds ResourceTypes Filters",
+			Note: "Each [rule](../observe/inventory.md#compliance) is an item of the type `Custom:Rule`. " +
+				"An [unknown](../observe/inventory.md#unknown-hosts) result is `NON_COMPLIANT`, with the detail `FleetStatus` set to `UNKNOWN`.",
+		},
+		{
+			Name: "ListResourceComplianceSummaries", Serve: call.Handle(listResourceComplianceSummaries), Uses: "Filters",
+			Note: "Unknown results count as `NON_COMPLIANT`, so a host that was never scanned is non-compliant for `Patch`.",
+		},
+		{
+			Name: "ListComplianceSummaries", Serve: call.Handle(listComplianceSummaries), Uses: "Filters",
+			Note: "Counts hosts by their overall severity. Unknown results count as non-compliant.",
+		},
+		{
+			Name: "PutComplianceItems", Serve: call.Handle(putComplianceItems),
+			Uses: "ResourceId ResourceType ComplianceType ExecutionSummary Items UploadType",
+			Note: "Accepts only `Custom:` types, with the requirements and limits of `PutInventory`. `fleet query` shows the items in the table `custom_complianceitem`.",
+		},
+	}
+}
+
+func checkComplianceResource(types ...string) error {
+	for _, typ := range types {
+		if typ != ssm.ResourceManagedInstance {
+			return awsjson.Errorf(ssm.InvalidResourceType, "invalid resource type %q: expected %s", typ, ssm.ResourceManagedInstance)
+		}
+	}
+	return nil
+}
+
+func putComplianceItems(ctx context.Context, c *call.Call, req *model.PutComplianceItemsRequest) (*model.PutComplianceItemsResult, error) {
+	switch err := checkComplianceResource(req.ResourceType); {
+	case err != nil:
+		return nil, err
+	case !isCustomCompliance(req.ComplianceType):
+		return nil, awserr.Unsupported("storing items of the type %s: it evaluates %s, %s and %s itself; use another Custom: type",
+			req.ComplianceType, compliancePatch, complianceAssociation, complianceRule)
+	case req.UploadType == "PARTIAL":
+		return nil, awserr.Unsupported("the upload type PARTIAL: send all items of the compliance type")
+	}
+
+	items := []inventoryspec.Item{{TypeName: ssminventory.ComplianceType, Content: customComplianceRows(req)}}
+	where := "ComplianceType=" + req.ComplianceType
+	err := ssminventory.Store(ctx, c, req.ResourceId, items, where, ssm.InvalidResourceId, "ComplianceTypeCountLimitExceededException")
+	return &model.PutComplianceItemsResult{}, err
+}
+
+// compliancePage calls pick on each host's compliance items, and returns one page of the
+// results. It stops reading once the page is full. The sort keys that key returns must start
+// with the host's ID and a NUL.
+func compliancePage[T any](ctx context.Context, c *call.Call, f *complianceFilters, token string, pick func([]model.ComplianceItem) []T, key func(*T) string) ([]T, string, error) {
+	var all []T
+	from := ssminventory.Position(token)
+	beyond := 0 // results of the hosts after from
+	err := eachCompliance(ctx, c, f, from, func(items []model.ComplianceItem) bool {
+		// The previous page ended at this host, and may have had all its items, so do not count them.
+		earlier := len(items) > 0 && items[0].ResourceId == string(from)
+		picked := pick(items)
+		all = append(all, picked...)
+		if !earlier {
+			beyond += len(picked)
+		}
+		return beyond <= c.PageSize()
+	})
+	if err != nil {
+		return nil, "", err
+	}
+	return listing.PageOfRepeats(c, all, key)
+}
+
+func listComplianceItems(ctx context.Context, c *call.Call, req *model.ListComplianceItemsRequest) (*model.ListComplianceItemsResult, error) {
+	if err := checkComplianceResource(req.ResourceTypes...); err != nil {
+		return nil, err
+	}
+	f, err := parseFilters(ctx, c, req.Filters, "AWS:ComplianceItem.", complianceItemKeys)
+	if err != nil {
+		return nil, err
+	}
+
+	if len(req.ResourceIds) > 1 {
+		return nil, awsjson.Errorf(ssm.InvalidResourceId, "specify only one resource ID")
+	}
+	for _, id := range req.ResourceIds {
+		f.host, err = fleet.ParseNodeID(id)
+		if err != nil {
+			return nil, targeting.NoSuchNode(ssm.InvalidResourceId, id)
+		}
+	}
+
+	result := new(model.ListComplianceItemsResult)
+	result.ComplianceItems, result.NextToken, err = compliancePage(ctx, c, f, req.NextToken,
+		func(items []model.ComplianceItem) []model.ComplianceItem {
+			return slices.DeleteFunc(items, func(item model.ComplianceItem) bool { return !f.match(&item) })
+		},
+		func(item *model.ComplianceItem) string {
+			titleDigest := fleet.Sum([]byte(item.Title)).String()
+			return fmt.Sprintf("%s\x00%.100s\x00%.200s\x00%.16s", item.ResourceId, item.ComplianceType, item.Id, titleDigest)
+		})
+	return result, err
+}
+
+// complianceCounts counts by status and severity.
+type complianceCounts struct {
+	good model.CompliantSummary
+	bad  model.NonCompliantSummary
+}
+
+func newComplianceCounts() *complianceCounts {
+	return &complianceCounts{
+		good: model.CompliantSummary{SeveritySummary: new(model.SeveritySummary)},
+		bad:  model.NonCompliantSummary{SeveritySummary: new(model.SeveritySummary)},
+	}
+}
+
+func (n *complianceCounts) add(status, severity string) {
+	total, s := &n.bad.NonCompliantCount, n.bad.SeveritySummary
+	if status == patching.Compliant {
+		total, s = &n.good.CompliantCount, n.good.SeveritySummary
+	}
+	*total++
+
+	switch severity {
+	case "CRITICAL":
+		s.CriticalCount++
+	case "HIGH":
+		s.HighCount++
+	case "MEDIUM":
+		s.MediumCount++
+	case "LOW":
+		s.LowCount++
+	case "INFORMATIONAL":
+		s.InformationalCount++
+	default:
+		s.UnspecifiedCount++
+	}
+}
+
+// summaries returns the matching summaries of one host's items. Each has the status and severity of its worst item.
+func (f *complianceFilters) summaries(items []model.ComplianceItem) (all []model.ResourceComplianceSummaryItem) {
+	byType := map[string][]model.ComplianceItem{}
+	for _, item := range items {
+		byType[item.ComplianceType] = append(byType[item.ComplianceType], item)
+	}
+
+	// A lower rank is worse. Any non-compliant item is worse than every compliant one.
+	rank := func(item model.ComplianceItem) int {
+		if item.Status == patching.Compliant {
+			return len(definition.Severities) + slices.Index(definition.Severities, item.Severity)
+		}
+		return slices.Index(definition.Severities, item.Severity)
+	}
+
+	for _, items := range byType {
+		worst := slices.MinFunc(items, func(a, b model.ComplianceItem) int { return rank(a) - rank(b) })
+		if !f.match(&worst) {
+			continue
+		}
+
+		counts := newComplianceCounts()
+		for _, item := range items {
+			counts.add(item.Status, item.Severity)
+		}
+		all = append(all, model.ResourceComplianceSummaryItem{
+			ComplianceType:      worst.ComplianceType,
+			ResourceId:          worst.ResourceId,
+			ResourceType:        worst.ResourceType,
+			Status:              worst.Status,
+			OverallSeverity:     worst.Severity,
+			ExecutionSummary:    worst.ExecutionSummary,
+			CompliantSummary:    &counts.good,
+			NonCompliantSummary: &counts.bad,
+		})
+	}
+	return all
+}
+
+func listResourceComplianceSummaries(ctx context.Context, c *call.Call, req *model.ListResourceComplianceSummariesRequest) (*model.ListResourceComplianceSummariesResult, error) {
+	f, err := parseFilters(ctx, c, req.Filters, "AWS:ComplianceSummary.", complianceSummaryKeys)
+	if err != nil {
+		return nil, err
+	}
+	result := new(model.ListResourceComplianceSummariesResult)
+	result.ResourceComplianceSummaryItems, result.NextToken, err = compliancePage(ctx, c, f, req.NextToken, f.summaries,
+		func(s *model.ResourceComplianceSummaryItem) string { return s.ResourceId + "\x00" + s.ComplianceType })
+	return result, err
+}
+
+func listComplianceSummaries(ctx context.Context, c *call.Call, req *model.ListComplianceSummariesRequest) (*model.ListComplianceSummariesResult, error) {
+	f, err := parseFilters(ctx, c, req.Filters, "AWS:ComplianceSummary.", complianceSummaryKeys)
+	if err != nil {
+		return nil, err
+	}
+
+	byType := map[string]*complianceCounts{}
+	err = eachCompliance(ctx, c, f, "", func(items []model.ComplianceItem) bool {
+		for _, s := range f.summaries(items) {
+			if byType[s.ComplianceType] == nil {
+				byType[s.ComplianceType] = newComplianceCounts()
+			}
+			byType[s.ComplianceType].add(s.Status, s.OverallSeverity)
+		}
+		return true
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	types, token, err := listing.Page(c, slices.Collect(maps.Keys(byType)), func(typ *string) string { return *typ })
+	result := &model.ListComplianceSummariesResult{NextToken: token}
+	for _, typ := range types {
+		result.ComplianceSummaryItems = append(result.ComplianceSummaryItems,
+			model.ComplianceSummaryItem{ComplianceType: typ, CompliantSummary: &byType[typ].good, NonCompliantSummary: &byType[typ].bad})
+	}
+	return result, err
+}

@@ -1,0 +1,400 @@
+// Package ssmdocuments serves SSM's operations on documents. In fleet, those are command documents,
+// runbooks, session documents, packages and, as change calendars, freezes.
+package ssmdocuments
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/gateway/awserr"
+	"fleet/node/gateway/awsservices"
+	"fleet/node/gateway/call"
+	"fleet/node/gateway/listing"
+	"fleet/node/gateway/model"
+	"fleet/node/gateway/objects"
+	"fleet/node/gateway/shapes"
+	"fleet/node/lib/awsjson"
+	"fleet/node/operator/platforms"
+	"fleet/node/spec/bind"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/runbook"
+	"fleet/node/ssm"
+	"fleet/node/transport"
+)
+
+// Values in SSM's descriptions of documents.
+const (
+	documentTypeCommand    = "Command"
+	documentTypeAutomation = "Automation"
+	documentActive         = "Active"
+	documentJSON           = "JSON"
+	documentYAML           = "YAML"
+	documentAmazon         = "Amazon"
+)
+
+const badDocumentContent = "InvalidDocumentContent"
+
+// Annotations of a document.
+const (
+	documentDisplayName = "DisplayName"
+	documentTargetType  = "TargetType"
+	documentVersionKey  = "Version:" // followed by a version number; the value is a documentVersionInfo
+)
+
+// documentVersionInfo holds the SSM metadata of a document version that fleet's own format
+// does not store.
+type documentVersionInfo struct {
+	Name string `json:",omitzero"`
+	YAML bool   `json:",omitzero"` // it was sent as YAML, although it is also JSON
+}
+
+// A Service has what it takes to copy the attachments of a package into the fleet.
+type Service struct {
+	Endpoints awsservices.Endpoints // attachments are read from the one for S3
+	Dial      transport.DialFunc    // nil is the system's
+}
+
+// Operations returns the operations that this package serves.
+func (s *Service) Operations() []call.Operation {
+	own := []call.Operation{
+		{
+			Name: "CreateDocument", Serve: call.Handle(s.createDocument),
+			Uses: "Name Content DocumentType DocumentFormat VersionName Tags Attachments", Inert: "DisplayName TargetType",
+			Note: "The types are `Command`, `Automation`, [`Session`](../automate/aws-documents.md#session-documents) and [`Package`](../automate/aws-documents.md#package-documents), which alone can have `Attachments`. `Automation` documents are [runbooks](../automate/runbooks.md), and the documents that they use must exist. Version numbers continue after a deletion.",
+		},
+		{
+			Name: "UpdateDocument", Serve: call.Handle(s.updateDocument),
+			Uses: "Name Content DocumentFormat DocumentVersion VersionName Attachments", Inert: "DisplayName TargetType",
+			Note: "The default version stays, because it gets the label `default`. `DisplayName` and `TargetType` apply to all versions. A runbook keeps its host and service account.",
+		},
+		{
+			Name: "UpdateDocumentDefaultVersion", Serve: call.Handle(updateDocumentDefaultVersion), Uses: "Name DocumentVersion",
+			Note: "Moving the default to the latest version removes the label `default`, so a later `fleet document put` takes effect.",
+		},
+		{
+			Name: "DeleteDocument", Serve: call.Handle(deleteDocument), Uses: "Name Force",
+			Note: "Deletes all versions, even if an association or window uses the document.",
+		},
+
+		{
+			Name: "GetDocument", Serve: call.Handle(getDocument), Uses: "Name DocumentVersion VersionName DocumentFormat",
+			Note: "Without `DocumentFormat`, the content is returned as it was stored. Attachments have no `Url`.",
+		},
+		{
+			Name: "DescribeDocument", Serve: call.Handle(describeDocument), Uses: "Name DocumentVersion VersionName",
+			Note: "A parameter's type is `StringList` if you pass it as a list, and otherwise `String`. Only `Command` documents have `PlatformTypes`.",
+		},
+		{
+			Name: "ListDocuments", Serve: call.Handle(listDocuments), Uses: "Filters DocumentFilterList",
+			Note: "All built-in documents have the owner `Amazon`, and no creation date. A `Command` document hides one of another type with the same name.",
+		},
+		{Name: "ListDocumentVersions", Serve: call.Handle(listDocumentVersions), Uses: "Name"},
+
+		{
+			Name: "DescribeDocumentPermission", Serve: call.Handle(describeDocumentPermission), Uses: "Name PermissionType",
+			Note: "No document is shared.",
+		},
+		{
+			Name: "ModifyDocumentPermission", Serve: call.Handle(modifyDocumentPermission),
+			Uses: "Name PermissionType AccountIdsToRemove SharedDocumentVersion",
+		},
+	}
+	return slices.Concat(own, calendarOperations())
+}
+
+func documentInfo(v *fleet.DefinitionView) documentVersionInfo {
+	return objects.Annotation[documentVersionInfo](v, documentVersionKey+objects.VersionText(v.Version))
+}
+
+func documentFormat(v *fleet.DefinitionView) string {
+	if document.IsJSON(v.Bytes()) && !documentInfo(v).YAML {
+		return documentJSON
+	}
+	return documentYAML
+}
+
+func documentOwner(v *fleet.DefinitionView) string {
+	if definition.BuiltIn(v.Name) {
+		return documentAmazon
+	}
+	return ssm.Account
+}
+
+func noDocumentVersion(name, version string) error {
+	return awsjson.Errorf(awserr.InvalidDocumentVersion, "document %s has no version %s", name, version)
+}
+
+// builtInDocumentVersions returns all versions of a built-in document. The first is the default.
+func builtInDocumentVersions(name string) (all []fleet.DefinitionView, _ error) {
+	for i := range max(1, len(document.BuiltinVersions(name))) {
+		v, err := bind.BuiltInDocument(fmt.Sprint(name, ":", i+1))
+		if err != nil {
+			return nil, awsjson.Errorf(objects.Document.Missing, "document %s does not exist", name).WithHint("%s", fleet.HintOf(err))
+		}
+		all = append(all, *v)
+	}
+	return all, nil
+}
+
+// documentVersions returns all versions of a document, oldest first and each with the
+// annotations, and the number of the default one.
+func documentVersions(ctx context.Context, c *call.Call, k *objects.Kind, name string, contents bool) (all []fleet.DefinitionView, byDefault uint32, err error) {
+	name = objects.Document.WithoutARN(name)
+	if strings.Contains(name, ":") { // the fleet would parse it as a version selector
+		return nil, 0, objects.Document.NotFound(name)
+	}
+	if definition.BuiltIn(name) && k == objects.Document {
+		all, err = builtInDocumentVersions(name)
+		return all, 1, err
+	}
+
+	req := fleet.DescribeDefinitionsRequest{Type: k.Type, Names: []string{name}, Versions: true, Contents: contents}
+	found, err := c.API.Definitions(ctx, req)
+	if err != nil {
+		return nil, 0, err
+	}
+	all = found.Definitions
+	if len(all) == 0 || all[0].Removed {
+		return nil, 0, objects.Document.NotFound(name)
+	}
+
+	for i := range all {
+		all[i].Annotations = all[len(all)-1].Annotations
+	}
+	return all, cmp.Or(objects.LabelledVersion(all, fleet.DefaultLabel), all[0].Newest), nil
+}
+
+// selectDocument returns the version that a request selects, and its description.
+func selectDocument(ctx context.Context, c *call.Call, name, selector, versionName string) (*fleet.DefinitionView, *documentDescription, error) {
+	k, _, err := KindOf(ctx, c, name)
+	if err != nil {
+		return nil, nil, err
+	}
+	v, byDefault, err := SelectVersion(ctx, c, k, name, selector, versionName)
+	if err != nil {
+		return nil, nil, err
+	}
+	return v, describeDocumentVersion(k, v, byDefault), nil
+}
+
+// SelectVersion returns the version that a request selects, with its content, and the number of the default one.
+func SelectVersion(ctx context.Context, c *call.Call, k *objects.Kind, name, selector, versionName string) (v *fleet.DefinitionView, byDefault uint32, err error) {
+	name = objects.Document.WithoutARN(name)
+	if versionName != "" || definition.BuiltIn(name) || strings.Contains(name, ":") {
+		all, byDefault, err := documentVersions(ctx, c, k, name, k == objects.Package)
+		if err != nil {
+			return nil, 0, err
+		}
+
+		if selector == "" && versionName == "" {
+			selector = fleet.SelectDefault
+		}
+		i := slices.IndexFunc(all, func(v fleet.DefinitionView) bool {
+			if versionName != "" && !hasVersionName(k, &v, versionName) {
+				return false
+			}
+			return selector == "" || selectsDocumentVersion(selector, &v, byDefault)
+		})
+		if i < 0 {
+			return nil, 0, noDocumentVersion(name, strings.TrimSpace(selector+" "+versionName))
+		}
+		if definition.BuiltIn(name) && k == objects.Document {
+			return &all[i], byDefault, nil
+		}
+		selector = objects.VersionText(all[i].Version)
+	}
+
+	// The name alone finds the default version, whose number is also returned.
+	reference := strings.TrimSuffix(name+":"+selector, ":")
+	found, err := objects.FindVersions(ctx, c.API, k, true, slices.Compact([]string{name, reference})...)
+	switch {
+	case found[name] == nil:
+		return nil, 0, cmp.Or(err, objects.Document.NotFound(name))
+	case found[reference] == nil:
+		return nil, 0, noDocumentVersion(name, selector)
+	}
+	return found[reference], found[name].Version, nil
+}
+
+// hasVersionName reports whether v has an SSM version name. For a package, the version in its manifest also counts.
+func hasVersionName(k *objects.Kind, v *fleet.DefinitionView, versionName string) bool {
+	if versionName == documentInfo(v).Name {
+		return true
+	}
+	return k == objects.Package && isPackageVersion(v, versionName)
+}
+
+func selectsDocumentVersion(selector string, v *fleet.DefinitionView, byDefault uint32) bool {
+	switch selector {
+	case fleet.SelectNewest:
+		return v.Version == v.Newest
+	case fleet.SelectDefault:
+		return v.Version == byDefault
+	}
+	return selector == objects.VersionText(v.Version)
+}
+
+// documentPlatforms returns the platforms on which at least one step can run.
+func documentPlatforms(d *document.Document) []string {
+	all := []string{document.PlatformWindows, document.PlatformLinux, document.PlatformMacOS}
+	return slices.DeleteFunc(all, func(platform string) bool {
+		return !slices.ContainsFunc(d.Steps, func(s document.Step) bool {
+			met, _ := s.Precondition.Met(platform)
+			return met && platforms.Supports(platform, s.Action)
+		})
+	})
+}
+
+// documentDescription overrides the model's Parameters to distinguish an empty default value,
+// which makes a parameter optional, from no default.
+type documentDescription struct {
+	model.DocumentDescription
+	Parameters []documentParameter `json:",omitzero"`
+}
+
+type documentParameter struct {
+	model.DocumentParameter
+	DefaultValue *string `json:",omitzero"`
+}
+
+// describeDocumentVersion describes a version. If this release cannot read it, its status says so.
+func describeDocumentVersion(k *objects.Kind, v *fleet.DefinitionView, byDefault uint32) *documentDescription {
+	described := &documentDescription{DocumentDescription: model.DocumentDescription{
+		Name:            v.Name,
+		DisplayName:     v.Annotations[documentDisplayName],
+		TargetType:      v.Annotations[documentTargetType],
+		Tags:            objects.TagsOf(v),
+		Owner:           documentOwner(v),
+		Author:          string(v.Operator),
+		CreatedDate:     shapes.TimeOf(v.Modified),
+		Status:          documentActive,
+		DocumentType:    documentTypes[k],
+		DocumentFormat:  documentFormat(v),
+		Hash:            v.SHA256,
+		HashType:        "Sha256",
+		VersionName:     documentInfo(v).Name,
+		DocumentVersion: objects.VersionText(v.Version),
+		LatestVersion:   objects.VersionText(v.Newest),
+		DefaultVersion:  objects.VersionText(byDefault),
+	}}
+
+	parameters, err := describeDocumentContent(&described.DocumentDescription, k, v.Bytes())
+	if err == nil {
+		err = checkArchivesKept(k, v, byDefault)
+	}
+	if err != nil {
+		described.Status = "Failed"
+		described.StatusInformation = err.Error()
+		return described
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(parameters)) {
+		declared := parameters[name]
+		p := documentParameter{DocumentParameter: model.DocumentParameter{
+			Name:        name,
+			Description: declared.Description,
+			Type:        string(document.String),
+		}}
+		if declared.Type == document.StringList || declared.Type == document.MapList {
+			p.Type = string(document.StringList)
+		}
+		if declared.Default != nil {
+			p.DefaultValue = new(declared.DefaultText())
+		}
+		described.Parameters = append(described.Parameters, p)
+	}
+	return described
+}
+
+// describeDocumentContent sets the fields that follow from the content, and returns its parameters.
+func describeDocumentContent(described *model.DocumentDescription, k *objects.Kind, content []byte) (map[string]document.Parameter, error) {
+	switch k {
+	case objects.Package:
+		return nil, describePackage(described, content)
+	case objects.SessionDocument:
+		d, err := document.ParseSession(content)
+		if err != nil {
+			return nil, err
+		}
+		described.Description = d.Description
+		described.SchemaVersion = document.SessionSchema
+		return d.Parameters, nil
+	case objects.Runbook:
+		rb, err := runbook.Parse(content)
+		if err != nil {
+			return nil, err
+		}
+		described.Description = rb.Description
+		described.SchemaVersion = "0.3"
+		return rb.Parameters, nil
+	}
+	d, err := document.Parse(content)
+	if err != nil {
+		return nil, err
+	}
+	described.Description = d.Description
+	described.SchemaVersion = d.SchemaVersion
+	described.PlatformTypes = documentPlatforms(d)
+	return d.Parameters, nil
+}
+
+type describeDocumentResult struct{ Document *documentDescription }
+
+func describeDocument(ctx context.Context, c *call.Call, req *model.DescribeDocumentRequest) (*describeDocumentResult, error) {
+	_, described, err := selectDocument(ctx, c, req.Name, req.DocumentVersion, req.VersionName)
+	return &describeDocumentResult{described}, err
+}
+
+func getDocument(ctx context.Context, c *call.Call, req *model.GetDocumentRequest) (*model.GetDocumentResult, error) {
+	v, described, err := selectDocument(ctx, c, req.Name, req.DocumentVersion, req.VersionName)
+	if err != nil {
+		return nil, err
+	}
+
+	result := shapes.Convert[model.GetDocumentResult](described)
+	content := v.Bytes()
+	if result.DocumentType == documentTypes[objects.Package] {
+		content, result.AttachmentsContent, err = packageContent(content)
+		if err != nil {
+			return nil, err
+		}
+	}
+
+	switch req.DocumentFormat {
+	case "", result.DocumentFormat:
+		result.Content = string(content)
+		return &result, nil
+	case documentJSON:
+		result.Content, err = document.ToJSON(content)
+	case documentYAML:
+		result.Content, err = document.ToYAML(content)
+	default:
+		err = unsupportedDocumentFormat(req.DocumentFormat)
+	}
+	result.DocumentFormat = req.DocumentFormat
+	return &result, err
+}
+
+func unsupportedDocumentFormat(format string) error {
+	return awserr.Unsupported("the DocumentFormat %s: use JSON or YAML", format)
+}
+
+func describeDocumentPermission(ctx context.Context, c *call.Call, req *model.DescribeDocumentPermissionRequest) (*model.DescribeDocumentPermissionResponse, error) {
+	if _, _, err := selectDocument(ctx, c, req.Name, "", ""); err != nil {
+		return nil, err
+	}
+	_, _, err := listing.Page[string](c, nil, nil) // the list is always empty, so this only rejects a NextToken
+	return &model.DescribeDocumentPermissionResponse{}, err
+}
+
+// modifyDocumentPermission can only stop sharing, so it has nothing to change.
+func modifyDocumentPermission(ctx context.Context, c *call.Call, req *model.ModifyDocumentPermissionRequest) (*model.ModifyDocumentPermissionResponse, error) {
+	_, _, err := selectDocument(ctx, c, req.Name, req.SharedDocumentVersion, "")
+	return &model.ModifyDocumentPermissionResponse{}, err
+}

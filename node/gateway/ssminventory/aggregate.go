@@ -1,0 +1,171 @@
+package ssminventory
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"fleet/node/fleet"
+	"fleet/node/gateway/call"
+	"fleet/node/gateway/listing"
+	"fleet/node/gateway/model"
+	"fleet/node/lib/awsjson"
+	"fleet/node/operator/query"
+	"fleet/node/spec/inventoryspec"
+)
+
+const (
+	inventoryBadAggregator = "InvalidAggregatorException"
+	inventoryBadGroup      = "InvalidInventoryGroupException"
+	maxInventoryNesting    = 10
+	maxInventoryCounts     = 50 // each is a query
+)
+
+// An inventoryCount describes one entity in an aggregated result. It holds either the fields
+// of one chain of nested aggregators, outermost first, or the groups of one aggregator.
+type inventoryCount struct {
+	fields []inventoryField
+	groups []model.InventoryGroup
+}
+
+func (all inventoryTypes) counts(outer []inventoryField, aggregators []model.InventoryAggregator) (counts []inventoryCount, _ error) {
+	for _, a := range aggregators {
+		if len(a.Groups) > 0 {
+			if a.Expression != "" || len(a.Aggregators)+len(outer) > 0 {
+				return nil, awsjson.Errorf(inventoryBadAggregator, "fleet does not support Groups together with an expression or nested aggregators")
+			}
+			counts = append(counts, inventoryCount{groups: a.Groups})
+			continue
+		}
+
+		f, err := all.field(a.Expression, inventoryBadAggregator)
+		if err != nil {
+			return nil, err
+		}
+		if f.Name == "Count" || slices.ContainsFunc(outer, func(o inventoryField) bool { return o.Name == f.Name }) {
+			return nil, awsjson.Errorf(inventoryBadAggregator, "the result would have two attributes named %s", f.Name)
+		}
+
+		fields := append(slices.Clip(outer), f)
+		inner := []inventoryCount{{fields: fields}}
+		if len(a.Aggregators) > 0 {
+			if inner, err = all.counts(fields, a.Aggregators); err != nil {
+				return nil, err
+			}
+		}
+		counts = append(counts, inner...)
+		if len(fields) > maxInventoryNesting || len(counts) > maxInventoryCounts {
+			return nil, awsjson.Errorf(inventoryBadAggregator,
+				"the limits are %d levels and %d innermost aggregators", maxInventoryNesting, maxInventoryCounts)
+		}
+	}
+	return counts, nil
+}
+
+func aggregateInventory(ctx context.Context, c *call.Call, s *inventorySelection, aggregators []model.InventoryAggregator) (*model.GetInventoryResult, error) {
+	counts, err := s.types.counts(nil, aggregators)
+	if err != nil {
+		return nil, err
+	}
+
+	result := new(model.GetInventoryResult)
+	counts, result.NextToken, err = listing.PageOfRepeats(c, counts, func(*inventoryCount) string { return "" })
+	if err != nil {
+		return nil, err
+	}
+
+	for _, count := range counts {
+		var entity model.InventoryResultEntity
+		if count.groups != nil {
+			entity.Data, err = countInventoryGroups(ctx, c, s, count.groups)
+		} else {
+			entity.Data, err = countInventoryValues(ctx, c, s, count.fields)
+		}
+		if err != nil {
+			return nil, err
+		}
+		result.Entities = append(result.Entities, entity)
+	}
+	return result, nil
+}
+
+func countInventory(ctx context.Context, c *call.Call, sql string) ([][]string, error) {
+	answer, err := query.Ask(ctx, c.API, fleet.QueryInventoryRequest{Query: sql, MaxRows: inventoryspec.MaxRows})
+	if err != nil {
+		return nil, err
+	}
+	if answer.More {
+		return nil, awsjson.Errorf(inventoryBadAggregator,
+			"the result has more than %d entries: add filters, or use fewer expressions", len(answer.Rows))
+	}
+	warnOfInventory(c, answer)
+	return query.Texts(answer), nil
+}
+
+// countInventoryValues counts the hosts that have each combination of values, in the rows that match the filters.
+func countInventoryValues(ctx context.Context, c *call.Call, s *inventorySelection, fields []inventoryField) (map[string]model.InventoryResultItem, error) {
+	first := fields[0].typ
+	id := s.types.alias(first) + ".node_id"
+	var columns, tables []string
+	conditions := []string{id + " IN (SELECT node_id FROM node WHERE " + s.ofHosts() + ")"}
+	for _, f := range fields {
+		alias := s.types.alias(f.typ)
+		columns = append(columns, f.sql(alias+"."))
+
+		// Join each table once, so that the fields of one type come from the same row.
+		if slices.Contains(tables, s.from(f.typ)) {
+			continue
+		}
+		tables = append(tables, s.from(f.typ))
+		conditions = append(conditions, s.ofRows(f.typ))
+		if f.typ != first {
+			conditions = append(conditions, alias+".node_id = "+id)
+		}
+	}
+
+	list := strings.Join(columns, ", ")
+	rows, err := countInventory(ctx, c, "SELECT count(DISTINCT "+id+"), "+list+" FROM "+strings.Join(tables, ", ")+
+		" WHERE "+inventoryAnd(conditions)+" GROUP BY "+list+" ORDER BY 1 DESC, "+list)
+
+	item := model.InventoryResultItem{
+		TypeName:      first.Name,
+		SchemaVersion: inventorySchemaVersion(first.Name),
+		Content:       []map[string]string{},
+	}
+	for _, row := range rows {
+		entry := map[string]string{"Count": row[0]}
+		for i, f := range fields {
+			entry[f.Name] = row[i+1]
+		}
+		item.Content = append(item.Content, entry)
+	}
+	return map[string]model.InventoryResultItem{first.Name: item}, err
+}
+
+func countInventoryGroups(ctx context.Context, c *call.Call, s *inventorySelection, groups []model.InventoryGroup) (map[string]model.InventoryResultItem, error) {
+	var queries []string
+	for i, g := range groups {
+		if slices.ContainsFunc(groups[:i], func(other model.InventoryGroup) bool { return other.Name == g.Name }) {
+			return nil, awsjson.Errorf(inventoryBadGroup, "more than one group is named %q", g.Name)
+		}
+		members, err := s.types.selection(g.Filters)
+		if err != nil {
+			return nil, err
+		}
+		queries = append(queries, "SELECT "+query.Literal(g.Name)+
+			", count(*) FILTER (WHERE NOT member), count(*) FILTER (WHERE member) FROM (SELECT "+
+			members.ofHosts()+" AS member FROM chosen)")
+	}
+
+	chosen := "WITH chosen AS MATERIALIZED (SELECT node_id FROM node WHERE " + s.ofHosts() + ") "
+	rows, err := countInventory(ctx, c, chosen+strings.Join(queries, " UNION ALL "))
+	data := map[string]model.InventoryResultItem{}
+	for _, row := range rows {
+		data[row[0]] = model.InventoryResultItem{
+			TypeName:      row[0],
+			SchemaVersion: inventoryVersion,
+			Content:       []map[string]string{{"notMatchingCount": row[1]}, {"matchingCount": row[2]}},
+		}
+	}
+	return data, err
+}

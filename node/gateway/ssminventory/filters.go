@@ -1,0 +1,265 @@
+package ssminventory
+
+// SSM's inventory types and filters as SQL.
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/gateway/awserr"
+	"fleet/node/gateway/call"
+	"fleet/node/gateway/listing"
+	"fleet/node/gateway/model"
+	"fleet/node/lib/awsjson"
+	"fleet/node/operator"
+	"fleet/node/operator/query"
+	"fleet/node/spec/inventoryspec"
+)
+
+const (
+	// CustomPrefix starts the names of the types that users define.
+	CustomPrefix = "Custom:"
+	// ComplianceType is the inventory type in which hosts keep the items of PutComplianceItems.
+	ComplianceType = "Custom:ComplianceItem"
+
+	inventoryInstance = "AWS:InstanceInformation"
+
+	inventoryBadType = "InvalidTypeNameException"
+)
+
+// inventoryTypes is the types that a request can name.
+type inventoryTypes []inventoryspec.Type
+
+// readTypes returns the built-in inventory types. If always is true or the request
+// mentions a custom type, it adds the custom types of host, or of all hosts if host is empty.
+func readTypes(ctx context.Context, c *call.Call, host fleet.NodeID, always bool) (inventoryTypes, error) {
+	tags, err := inventoryTags(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	builtIn, err := withInstanceStatus(ctx, c, inventoryspec.Types)
+	if err != nil {
+		return nil, err
+	}
+	var custom []inventoryspec.Type
+	if always || mentions(c, `"`+CustomPrefix) {
+		custom, err = query.CustomTables(ctx, c.API, host)
+	}
+	return slices.Concat(builtIn, []inventoryspec.Type{tags}, custom), err
+}
+
+// surveyTypes reads the types of all hosts once for the pages of a listing.
+func surveyTypes(ctx context.Context, c *call.Call) (inventoryTypes, error) {
+	return call.Survey(c, "types", func() (inventoryTypes, error) { return readTypes(ctx, c, "", false) })
+}
+
+func (all inventoryTypes) has(name string) bool {
+	return slices.ContainsFunc(all, func(t inventoryspec.Type) bool { return t.Name == name })
+}
+
+func (all inventoryTypes) find(name string) (*inventoryspec.Type, error) {
+	i := slices.IndexFunc(all, func(t inventoryspec.Type) bool { return t.Name == name })
+	switch {
+	case i < 0 && strings.HasPrefix(name, CustomPrefix):
+		return nil, awsjson.Errorf(inventoryBadType, "no host has the inventory type %.100q", name)
+	case i < 0 && strings.HasPrefix(name, "AWS:Compliance"):
+		return nil, awsjson.Errorf(inventoryBadType,
+			"fleet does not support the inventory type %.100q: use ListComplianceItems or ListResourceComplianceSummaries", name)
+	case i < 0:
+		return nil, awsjson.Errorf(inventoryBadType,
+			"fleet does not support the inventory type %.100q: list the types with GetInventorySchema", name)
+	}
+	return &all[i], nil
+}
+
+func inventoryAttribute(t *inventoryspec.Type, name string) *inventoryspec.Attribute {
+	if i := slices.IndexFunc(t.Attributes, func(a inventoryspec.Attribute) bool { return strings.EqualFold(a.Name, name) }); i >= 0 {
+		return &t.Attributes[i]
+	}
+	return nil
+}
+
+// An inventoryField is one attribute of a type.
+type inventoryField struct {
+	typ *inventoryspec.Type
+	inventoryspec.Attribute
+}
+
+// field resolves TYPE.ATTRIBUTE. An unknown attribute is an error with code.
+func (all inventoryTypes) field(key, code string) (inventoryField, error) {
+	name := ""
+	for _, t := range all { // the name of a custom type can contain dots
+		if strings.HasPrefix(key, t.Name+".") && len(t.Name) > len(name) {
+			name = t.Name
+		}
+	}
+
+	before, _, dotted := strings.Cut(key, ".")
+	if !dotted {
+		return inventoryField{}, awsjson.Errorf(code, "invalid key %.200q: expected TYPE.ATTRIBUTE, such as AWS:Application.Name", key)
+	}
+	t, err := all.find(cmp.Or(name, before))
+	if err != nil {
+		return inventoryField{}, err
+	}
+	a := inventoryAttribute(t, key[len(t.Name)+1:])
+	if a == nil {
+		return inventoryField{}, awsjson.Errorf(code, "fleet does not have the attribute %.200q: list the attributes with GetInventorySchema", key)
+	}
+	return inventoryField{t, *a}, nil
+}
+
+// sql returns the field's value. table is an alias with its dot, or empty.
+func (f inventoryField) sql(table string) string {
+	column := table + `"` + strings.ReplaceAll(inventoryspec.ColumnName(f.Name), `"`, `""`) + `"`
+	if f.Kind == inventoryspec.Moment {
+		return inventoryTime(column)
+	}
+	return column
+}
+
+func inventoryTime(column string) string { return "strftime('%Y-%m-%dT%H:%M:%SZ', " + column + ")" }
+
+// FilterTime returns a filter's time or date in the form that compares as text.
+func FilterTime(key, value string) (string, error) {
+	at, err := listing.FilterTime(key, value, awserr.InvalidFilter)
+	return at.UTC().Format(time.RFC3339), err
+}
+
+// condition returns the SQL for a filter on the field. The inventory stores empty values as NULL.
+func (f inventoryField) condition(table string, filter model.InventoryFilter) (_ string, err error) {
+	column := f.sql(table)
+	if filter.Type == "Exists" {
+		return column + " IS NOT NULL", nil
+	}
+
+	comparison := " = "
+	switch filter.Type {
+	case "LessThan":
+		comparison = " < "
+	case "GreaterThan":
+		comparison = " > "
+	}
+
+	var options []string
+	for _, value := range filter.Values {
+		switch {
+		case filter.Type == "BeginWith":
+			pattern := strings.NewReplacer(`\`, `\\`, "%", `\%`, "_", `\_`).Replace(value) + "%"
+			options = append(options, column+" LIKE "+query.Literal(pattern)+` ESCAPE '\'`)
+			continue
+		case value == "" && comparison == " = ":
+			options = append(options, column+" IS NULL")
+			continue
+		case f.Kind == inventoryspec.Moment:
+			if value, err = FilterTime(f.Name, value); err != nil {
+				return "", err
+			}
+		case f.Kind == inventoryspec.Digits:
+			if _, err := strconv.ParseInt(value, 10, 64); err != nil {
+				return "", awsjson.Errorf(awserr.InvalidFilter, "invalid value %.100q for %s: expected a whole number", value, f.Name)
+			}
+		}
+		options = append(options, column+comparison+query.Literal(value))
+	}
+
+	matches := "(" + strings.Join(options, " OR ") + ")"
+	if filter.Type == "NotEqual" {
+		// Unlike NOT, this also matches NULL.
+		return "(" + matches + " IS NOT TRUE)", nil
+	}
+	return matches, nil
+}
+
+// An inventorySelection is a list of filters. Those on one type apply to the same row.
+type inventorySelection struct {
+	hosts []string                         // conditions on node_id
+	rows  map[*inventoryspec.Type][]string // conditions on the table with the type's alias
+	types inventoryTypes
+}
+
+func (all inventoryTypes) alias(t *inventoryspec.Type) string {
+	return "t" + strconv.Itoa(slices.IndexFunc(all, func(other inventoryspec.Type) bool { return other.Name == t.Name }))
+}
+
+func (all inventoryTypes) selection(filters []model.InventoryFilter) (*inventorySelection, error) {
+	s := &inventorySelection{rows: map[*inventoryspec.Type][]string{}, types: all}
+	for _, filter := range filters {
+		if err := s.add(filter); err != nil {
+			return nil, err
+		}
+	}
+	return s, nil
+}
+
+func (s *inventorySelection) add(filter model.InventoryFilter) error {
+	if filter.Key == "TypeName" && filter.Type == "Exists" {
+		options := []string{"0"} // false, in case no type exists
+		for _, name := range filter.Values {
+			if strings.HasPrefix(name, CustomPrefix) && !s.types.has(name) {
+				continue
+			}
+			t, err := s.types.find(name)
+			if err != nil {
+				return err
+			}
+			options = append(options, "node_id IN (SELECT node_id FROM "+t.Table+")")
+		}
+		s.hosts = append(s.hosts, "("+strings.Join(options, " OR ")+")")
+		return nil
+	}
+
+	f, err := s.types.field(filter.Key, awserr.InvalidFilter)
+	if err != nil {
+		return err
+	}
+	condition, err := f.condition(s.types.alias(f.typ)+".", filter)
+	s.rows[f.typ] = append(s.rows[f.typ], condition)
+	return err
+}
+
+// from returns a type's table with its alias.
+func (s *inventorySelection) from(t *inventoryspec.Type) string {
+	return t.Table + " " + s.types.alias(t)
+}
+
+// ofRows returns the condition on the rows of one type.
+func (s *inventorySelection) ofRows(t *inventoryspec.Type) string { return inventoryAnd(s.rows[t]) }
+
+// ofHosts returns the SQL condition on the "node" table.
+func (s *inventorySelection) ofHosts() string {
+	all := slices.Clone(s.hosts)
+	for t := range s.rows {
+		all = append(all, "node_id IN (SELECT node_id FROM "+s.from(t)+" WHERE "+s.ofRows(t)+")")
+	}
+	return inventoryAnd(all)
+}
+
+func inventoryAnd(conditions []string) string { return cmp.Or(strings.Join(conditions, " AND "), "1") }
+
+// IDCondition returns the condition that selects hosts.
+func IDCondition(ids []fleet.NodeID) string {
+	literals := operator.Map(ids, func(id fleet.NodeID) string { return query.Literal(string(id)) })
+	return "node_id IN (" + strings.Join(literals, ", ") + ")"
+}
+
+// HostCondition returns the SQL condition on the "node" table that selects the hosts that match all filters.
+func HostCondition(ctx context.Context, c *call.Call, filters []model.InventoryFilter) (_ string, err error) {
+	var types inventoryTypes
+	if len(filters) > 0 {
+		if types, err = surveyTypes(ctx, c); err != nil {
+			return "", err
+		}
+	}
+
+	selection, err := types.selection(filters)
+	if err != nil {
+		return "", awserr.Recode(err, fleet.Invalid, awserr.InvalidFilter)
+	}
+	return selection.ofHosts(), nil
+}

@@ -1,0 +1,298 @@
+// Package ssminventory serves SSM Inventory. It translates reads into SQL for the voters, and changes into
+// commands for the hosts. Package ssmcompliance uses it to filter hosts and to store custom items.
+package ssminventory
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"fleet/node/fleet"
+	"fleet/node/gateway/awserr"
+	"fleet/node/gateway/call"
+	"fleet/node/gateway/listing"
+	"fleet/node/gateway/model"
+	"fleet/node/gateway/shapes"
+	"fleet/node/gateway/targeting"
+	"fleet/node/lib/awsjson"
+	"fleet/node/operator/query"
+	"fleet/node/spec/inventoryspec"
+	"fleet/node/spec/patchspec"
+	"fleet/node/ssm"
+)
+
+// inventoryVersion is the schema version of all types but one.
+const inventoryVersion = "1.0"
+
+// Operations returns the operations that this package serves.
+func Operations() []call.Operation {
+	return []call.Operation{
+		{
+			Name: "GetInventory", Serve: call.Handle(getInventory), Uses: "Filters Aggregators ResultAttributes",
+			Note: "Filters on one type apply to the same entry, and compare as [`fleet query`](../observe/inventory.md#compare-versions) does. " +
+				"Filters and aggregators can also name the `Fleet:` types. `InstanceStatus` is `Active` or `ConnectionLost`, and is returned only if the request names it.",
+		},
+		{
+			Name: "GetInventorySchema", Serve: call.Handle(getInventorySchema), Uses: "TypeName Aggregator",
+			Note: "Every attribute supports aggregation. A custom type exists for as long as a host has it.",
+		},
+		{
+			Name: "ListInventoryEntries", Serve: call.Handle(listInventoryEntries), Uses: "InstanceId TypeName Filters",
+			Note: "Empty values are left out, and identical entries appear once. Without `CaptureTime`, the host has not reported the type.",
+		},
+		{
+			Name: "PutInventory", Serve: call.Handle(putInventory), Uses: "InstanceId Items", Rejects: "Items.ContentHash Items.Context",
+			Note: "Stores up to 128 KiB of `Custom:` types with schema version 1.0 on the host itself. " +
+				"The host must be online, and you need `SendCommand` for the document `" + inventoryspec.StoreDocument + "`.",
+		},
+		{
+			Name: "DeleteInventory", Serve: call.Handle(deleteInventory), Uses: "TypeName SchemaDeleteOption DryRun ClientToken",
+			Note: "Deletes the type's file on every host that you can read, with the same requirements as `PutInventory`, and waits for that. " +
+				"The schema goes with the last data; `DisableSchema` is rejected.",
+		},
+	}
+}
+
+func inventorySchemaVersion(typeName string) string {
+	if typeName == "AWS:Application" {
+		return "1.1"
+	}
+	return inventoryVersion
+}
+
+func getInventorySchema(ctx context.Context, c *call.Call, req *model.GetInventorySchemaRequest) (_ *model.GetInventorySchemaResult, err error) {
+	types, err := readTypes(ctx, c, "", req.TypeName == "")
+	if err != nil {
+		return nil, err
+	}
+	if req.TypeName != "" {
+		t, err := types.find(req.TypeName)
+		if err != nil {
+			return nil, err
+		}
+		types = inventoryTypes{*t}
+	} else { // hide the Fleet: types, because SSM's model rejects that prefix in requests
+		types = slices.DeleteFunc(types, func(t inventoryspec.Type) bool { return strings.HasPrefix(t.Name, "Fleet:") })
+	}
+
+	result := new(model.GetInventorySchemaResult)
+	types, result.NextToken, err = listing.Page(c, types, func(t *inventoryspec.Type) string { return t.Name })
+	for _, t := range types {
+		schema := model.InventoryItemSchema{
+			TypeName:   t.Name,
+			Version:    inventorySchemaVersion(t.Name),
+			Attributes: []model.InventoryItemAttribute{},
+		}
+		for _, a := range t.Attributes {
+			attribute := model.InventoryItemAttribute{Name: a.Name, DataType: "string"}
+			if a.Kind == inventoryspec.Digits {
+				attribute.DataType = "number"
+			}
+			schema.Attributes = append(schema.Attributes, attribute)
+		}
+		result.Schemas = append(result.Schemas, schema)
+	}
+	return result, err
+}
+
+// hostInventory is one host's entries of one type.
+type hostInventory struct {
+	id string
+	model.InventoryResultItem
+}
+
+// readInventory returns the entries of type t, grouped by host, in one request. The hosts
+// argument is an SQL query that selects the hosts, and rows is an SQL condition on the
+// entries.
+func readInventory(ctx context.Context, c *call.Call, t *inventoryspec.Type, hosts, rows string, only ...fleet.NodeID) (all []hostInventory, _ error) {
+	const firstAttributeColumn = 4 // after node_id, kind and captured
+	var blanks, columns, order strings.Builder
+	for i, a := range t.Attributes {
+		fmt.Fprintf(&blanks, ", NULL AS c%d", i)
+		fmt.Fprintf(&columns, ", %s", inventoryField{t, a}.sql(""))
+		fmt.Fprintf(&order, ", %d", firstAttributeColumn+i)
+	}
+
+	// Each host gets a row of the kind 'host', even if it has no entries. It sorts before them.
+	sql := fmt.Sprintf(`WITH chosen AS MATERIALIZED (%s)
+SELECT node_id, 'host' AS kind, (SELECT %s FROM report r WHERE r.node_id = chosen.node_id AND type = %s COLLATE BINARY AND captured > '1971') AS captured%s FROM chosen
+UNION ALL SELECT node_id, 'row', NULL%s FROM %s WHERE node_id IN (SELECT node_id FROM chosen) AND %s ORDER BY 1, 2%s`,
+		hosts, inventoryTime("captured"), query.Literal(t.Name), &blanks, &columns, t.Table, rows, &order)
+
+	answer, err := query.EachRow(ctx, c.API, sql, "", func(row patchspec.Row) {
+		if len(all) == 0 || all[len(all)-1].id != row["node_id"] {
+			all = append(all, hostInventory{row["node_id"], model.InventoryResultItem{
+				TypeName:      t.Name,
+				SchemaVersion: inventorySchemaVersion(t.Name),
+				CaptureTime:   row["captured"],
+				Content:       []map[string]string{},
+			}})
+		}
+		if row["kind"] == "host" {
+			return
+		}
+
+		entry := map[string]string{}
+		for i, a := range t.Attributes {
+			if value := row[fmt.Sprint("c", i)]; value != "" {
+				entry[a.Name] = value
+			}
+		}
+		host := &all[len(all)-1]
+		host.Content = append(host.Content, entry)
+	}, only...)
+	if err != nil {
+		return nil, err
+	}
+	warnOfInventory(c, answer)
+	return all, nil
+}
+
+func warnOfInventory(c *call.Call, answer *fleet.QueryInventoryResult) {
+	c.Warn(slices.Concat(answer.Warnings, query.UnknownNotes(answer, c.API.Time()))...)
+}
+
+func getInventory(ctx context.Context, c *call.Call, req *model.GetInventoryRequest) (*model.GetInventoryResult, error) {
+	types, err := surveyTypes(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	selection, err := types.selection(req.Filters)
+	if err != nil {
+		return nil, err
+	}
+
+	if len(req.Aggregators) > 0 {
+		if len(req.ResultAttributes) > 0 {
+			return nil, awsjson.Errorf("InvalidResultAttributeException", "specify either ResultAttributes or Aggregators")
+		}
+		return aggregateInventory(ctx, c, selection, req.Aggregators)
+	}
+
+	name := inventoryInstance
+	if len(req.ResultAttributes) > 0 {
+		name = req.ResultAttributes[0].TypeName
+	}
+	t, err := types.find(name)
+	if err != nil {
+		return nil, err
+	}
+	hosts, err := inventoryPage(ctx, c, t, selection.ofHosts(), Position(req.NextToken))
+	if err != nil {
+		return nil, err
+	}
+
+	result := new(model.GetInventoryResult)
+	hosts, result.NextToken, err = listing.Page(c, hosts, func(h *hostInventory) string { return h.id })
+	for _, h := range hosts {
+		entity := model.InventoryResultEntity{Id: h.id, Data: map[string]model.InventoryResultItem{}}
+		if h.CaptureTime != "" || len(h.Content) > 0 {
+			entity.Data[t.Name] = h.InventoryResultItem
+		}
+		result.Entities = append(result.Entities, entity)
+	}
+	return result, err
+}
+
+// inventoryPage reads the hosts that meet an SQL condition and follow a host ID. It returns more
+// than a page of them, except on the last page.
+func inventoryPage(ctx context.Context, c *call.Call, t *inventoryspec.Type, where string, after fleet.NodeID) (hosts []hostInventory, _ error) {
+	size := c.PageSize() + 1
+	if after == "" { // one request is enough, and its warnings cover the whole fleet
+		return readInventory(ctx, c, t, fmt.Sprintf("SELECT node_id FROM node WHERE %s ORDER BY 1 LIMIT %d", where, size), "1")
+	}
+
+	ids, err := SurveyHosts(ctx, c, where)
+	if err != nil {
+		return nil, err
+	}
+	first, listed := slices.BinarySearch(ids, after)
+	if listed {
+		first++
+	}
+
+	for batch := range slices.Chunk(ids[first:], size) {
+		found, err := readInventory(ctx, c, t, "SELECT node_id FROM node WHERE "+IDCondition(batch)+" AND "+where, "1", batch...)
+		hosts = append(hosts, found...)
+		if err != nil || len(hosts) >= size {
+			return hosts, err
+		}
+	}
+	return hosts, nil
+}
+
+// SurveyHosts returns the sorted IDs of the hosts that meet an SQL condition.
+func SurveyHosts(ctx context.Context, c *call.Call, where string) ([]fleet.NodeID, error) {
+	return call.Survey(c, "hosts", func() (ids []fleet.NodeID, err error) {
+		_, err = query.EachRow(ctx, c.API, "SELECT node_id FROM node WHERE "+where+" ORDER BY 1", "", func(row patchspec.Row) {
+			ids = append(ids, fleet.NodeID(row["node_id"]))
+		})
+		return ids, err
+	})
+}
+
+// Position extracts from a pagination token the ID of the last host on the previous
+// page. The listing's sort keys must start with a host ID.
+func Position(token string) fleet.NodeID {
+	text, _, _ := strings.Cut(awsjson.Position(token), "\x00")
+	if id, err := fleet.ParseNodeID(text); err == nil {
+		return id
+	}
+	return "" // the first page, or an invalid token that pagination rejects later
+}
+
+func listInventoryEntries(ctx context.Context, c *call.Call, req *model.ListInventoryEntriesRequest) (*model.ListInventoryEntriesResult, error) {
+	id, err := fleet.ParseNodeID(req.InstanceId)
+	if err != nil {
+		return nil, targeting.NoSuchNode(ssm.InvalidInstanceId, req.InstanceId)
+	}
+	types, err := readTypes(ctx, c, id, false)
+	if err != nil {
+		return nil, err
+	}
+
+	result := &model.ListInventoryEntriesResult{InstanceId: req.InstanceId, TypeName: req.TypeName}
+	if strings.HasPrefix(req.TypeName, CustomPrefix) && !types.has(req.TypeName) {
+		_, err := targeting.Node(ctx, c, req.InstanceId, true)
+		return result, err
+	}
+	t, err := types.find(req.TypeName)
+	if err != nil {
+		return nil, err
+	}
+
+	var conditions []string
+	for _, filter := range req.Filters {
+		a := inventoryAttribute(t, strings.TrimPrefix(filter.Key, t.Name+"."))
+		if a == nil {
+			return nil, awsjson.Errorf(awserr.InvalidFilter,
+				"%s does not have the attribute %.200q: list the attributes with GetInventorySchema", t.Name, filter.Key)
+		}
+		condition, err := inventoryField{t, *a}.condition("", filter)
+		if err != nil {
+			return nil, err
+		}
+		conditions = append(conditions, condition)
+	}
+
+	selectHost := "SELECT node_id FROM node WHERE " + IDCondition([]fleet.NodeID{id})
+	hosts, err := readInventory(ctx, c, t, selectHost, inventoryAnd(conditions), id)
+	if err == nil && len(hosts) == 0 {
+		_, err = targeting.Node(ctx, c, req.InstanceId, true) // get the exact error: the host may be outside the caller's roles
+	}
+	if len(hosts) == 0 {
+		return nil, cmp.Or(err, targeting.NoSuchNode(ssm.InvalidInstanceId, req.InstanceId))
+	}
+
+	result.SchemaVersion = hosts[0].SchemaVersion
+	result.CaptureTime = hosts[0].CaptureTime
+	result.Entries, result.NextToken, err = listing.PageOfRepeats(c, hosts[0].Content, func(entry *map[string]string) string {
+		if len(t.Attributes) == 0 {
+			return ""
+		}
+		return fmt.Sprintf("%.100s\x00%.16s", (*entry)[t.Attributes[0].Name], fleet.Sum([]byte(shapes.Encode(entry))).String())
+	})
+	return result, err
+}

@@ -1,0 +1,246 @@
+package ssminventory
+
+// Only a host can report its own inventory, so a change is made by running a command on it.
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/gateway/awserr"
+	"fleet/node/gateway/call"
+	"fleet/node/gateway/model"
+	"fleet/node/gateway/shapes"
+	"fleet/node/gateway/targeting"
+	"fleet/node/lib/awsjson"
+	"fleet/node/lib/lazyregexp"
+	"fleet/node/operator"
+	"fleet/node/operator/query"
+	"fleet/node/operator/run"
+	"fleet/node/operator/targets"
+	"fleet/node/spec/inventoryspec"
+	"fleet/node/spec/patchspec"
+	"fleet/node/ssm"
+)
+
+const (
+	maxInventoryPut     = 128 << 10 // bytes, as encoded in the signed request
+	inventoryPatience   = time.Minute
+	inventoryBadContent = "InvalidItemContentException"
+	inventoryTooLarge   = "ItemSizeLimitExceededException"
+	inventoryBadDelete  = "InvalidInventoryRequestException"
+)
+
+// inventoryCollectorProblem matches an error in collecting a single inventory type. Such an
+// error means that the host's report itself was received.
+var inventoryCollectorProblem = lazyregexp.New(`^(AWS|Fleet|Custom):`)
+
+// changeInventory runs inventory.StoreDocument on hosts, and returns the unsuccessful results.
+// When it returns, the changes on the successful hosts are visible to queries.
+func changeInventory(ctx context.Context, c *call.Call, requestID string, ids []string, parameters map[string][]string) (command string, failed []fleet.InvocationEvent, _ error) {
+	cmd, err := run.BuiltIn(inventoryspec.StoreDocument, parameters, run.Options{Comment: c.Op.Name, DeliverWithin: run.MinDelivery})
+	if err != nil {
+		return "", nil, err
+	}
+	hosts := operator.Map(ids, func(id string) fleet.NodeView { return fleet.NodeView{InstanceId: fleet.NodeID(id)} })
+	notes, err := cmd.Bind(ctx, c.API, targets.Listed(hosts))
+	if err != nil {
+		return "", nil, err
+	}
+	c.Warn(notes...)
+
+	sent, err := cmd.Send(client.WithRequestID(ctx, requestID), c.API)
+	if err != nil { // these operations do not have the error codes of SendCommand
+		err = awserr.Recode(err, fleet.Invalid, awsjson.Validation)
+		return "", nil, awserr.Recode(err, fleet.NotFound, awsjson.Validation)
+	}
+
+	var changed []fleet.NodeView
+	watch := fleet.WatchCommandRequest{CommandId: fleet.CommandID(sent.CommandId)}
+	err = run.Wait(ctx, c.API, watch, inventoryPatience, func(i *fleet.InvocationEvent) error {
+		if i.Status == "Success" {
+			changed = append(changed, fleet.NodeView{InstanceId: i.InstanceId})
+		} else {
+			failed = append(failed, *i)
+		}
+		return nil
+	})
+	if err != nil {
+		return "", nil, err
+	}
+
+	// Queries see the change only after the hosts have reported again.
+	collected, err := query.Collect(ctx, c.API, changed)
+	if err != nil {
+		return "", nil, err
+	}
+	for _, n := range collected.Nodes {
+		if n.Problem != "" && !inventoryCollectorProblem.MatchString(n.Problem) {
+			return "", nil, fleet.Errorf(fleet.Unavailable, "%s has made the change, but has not reported it yet: %s", n.Name, n.Problem)
+		}
+	}
+	return sent.CommandId, failed, nil
+}
+
+func inventoryFailure(command string, i fleet.InvocationEvent) string {
+	return i.Name + ": " + cmp.Or(i.Reason, i.StatusDetails) + " (command " + command + ")"
+}
+
+// Store stores items on a host. where is as in inventory.StoreDocument. badHost and
+// tooMany are the operation's error codes.
+func Store(ctx context.Context, c *call.Call, id string, items []inventoryspec.Item, where, badHost, tooMany string) error {
+	for _, item := range items {
+		if _, err := item.Encode(); fleet.KindOf(err) == fleet.TooLarge {
+			return awsjson.Errorf(inventoryTooLarge, "%v", err)
+		} else if err != nil {
+			return awsjson.Errorf(inventoryBadContent, "%v", err)
+		}
+	}
+
+	text := strings.ReplaceAll(shapes.Encode(items), "{{", `{\u007b`) // equivalent JSON that cannot contain a parameter reference
+	if size := len(shapes.Encode(text)); size > maxInventoryPut {
+		return awsjson.Errorf("TotalSizeLimitExceededException", "the items take %d bytes in a command; the limit is %d", size, maxInventoryPut)
+	}
+
+	n, err := targeting.Node(ctx, c, id, false)
+	if err != nil {
+		return awserr.Recode(err, fleet.NotFound, badHost)
+	}
+	if n.PingStatus != fleet.PingOnline {
+		return awsjson.Errorf(badHost, "%s is offline: fleet stores these items on the host itself", n.Name)
+	}
+
+	parameters := map[string][]string{"Items": {text}, "Where": {where}}
+	command, failed, err := changeInventory(ctx, c, c.RequestID, []string{string(n.InstanceId)}, parameters)
+	if err != nil {
+		return err
+	}
+	if len(failed) > 0 {
+		code := badHost
+		switch failed[0].ResponseCode {
+		case inventoryspec.ExitTooLarge:
+			code = inventoryTooLarge
+		case inventoryspec.ExitTooManyTypes:
+			code = tooMany
+		}
+		return awsjson.Errorf(code, "cannot store the items on %s", inventoryFailure(command, failed[0]))
+	}
+	return checkInventoryTables(ctx, c, n.InstanceId, items, tooMany)
+}
+
+// checkInventoryTables fails if a type or attribute that a host stored has no table or column
+// on the voters. That happens when a fleet-wide limit on custom types or attributes is
+// reached.
+func checkInventoryTables(ctx context.Context, c *call.Call, id fleet.NodeID, items []inventoryspec.Item, tooMany string) error {
+	tables, err := query.CustomTables(ctx, c.API, id)
+	if err != nil {
+		return err
+	}
+
+	for _, item := range items {
+		i := slices.IndexFunc(tables, func(t inventoryspec.Type) bool { return t.Name == item.TypeName })
+		if i < 0 {
+			return awsjson.Errorf(tooMany, "the host has stored %s, but it cannot be read: the fleet has too many custom types", item.TypeName)
+		}
+		for _, entry := range item.Content {
+			for name, value := range entry {
+				if value != "" && inventoryAttribute(&tables[i], name) == nil {
+					return awsjson.Errorf(inventoryBadContent,
+						"the host has stored %s, but its attribute %q cannot be read: the type has reached the limit of %d attributes",
+						item.TypeName, name, inventoryspec.MaxAttributes)
+				}
+			}
+		}
+	}
+	return nil
+}
+
+func putInventory(ctx context.Context, c *call.Call, req *model.PutInventoryRequest) (*model.PutInventoryResult, error) {
+	var items []inventoryspec.Item
+	for _, item := range req.Items {
+		captured, badTime := time.Parse(time.RFC3339, item.CaptureTime)
+		switch err := inventoryspec.CheckCustomName(item.TypeName); {
+		case err != nil:
+			return nil, awsjson.Errorf(inventoryBadType, "%v", err)
+		case strings.EqualFold(item.TypeName, ComplianceType):
+			return nil, awsjson.Errorf(inventoryBadType, "%s is reserved: use PutComplianceItems", ComplianceType)
+		case slices.ContainsFunc(items, func(other inventoryspec.Item) bool { return strings.EqualFold(other.TypeName, item.TypeName) }):
+			return nil, awsjson.Errorf(inventoryBadType, "more than one item has the type %s", item.TypeName)
+		case item.SchemaVersion != inventoryVersion:
+			return nil, awsjson.Errorf("UnsupportedInventorySchemaVersionException",
+				"fleet does not support the schema version %s: use %s, which can have any attributes", item.SchemaVersion, inventoryVersion)
+		case badTime != nil:
+			return nil, awsjson.Errorf(inventoryBadContent, "invalid CaptureTime: %v", badTime)
+		case item.Content == nil:
+			return nil, awsjson.Errorf(inventoryBadContent, "%s has no Content: send an empty list to remove its entries", item.TypeName)
+		}
+		items = append(items, inventoryspec.Item{TypeName: item.TypeName, Captured: captured, Content: item.Content})
+	}
+
+	err := Store(ctx, c, req.InstanceId, items, "", ssm.InvalidInstanceId, "CustomSchemaCountLimitExceededException")
+	return &model.PutInventoryResult{}, err
+}
+
+func deleteInventory(ctx context.Context, c *call.Call, req *model.DeleteInventoryRequest) (*model.DeleteInventoryResult, error) {
+	if err := inventoryspec.CheckCustomName(req.TypeName); err != nil {
+		return nil, awsjson.Errorf(inventoryBadType, "%v", err)
+	}
+	if req.SchemaDeleteOption == "DisableSchema" {
+		return nil, awsjson.Errorf("InvalidOptionException", "fleet does not support DisableSchema: use DeleteSchema")
+	}
+
+	var ids []string
+	sql := "SELECT node_id FROM report WHERE type = " + query.Literal(req.TypeName) + " COLLATE BINARY ORDER BY 1"
+	answer, err := query.EachRow(ctx, c.API, sql, "", func(row patchspec.Row) { ids = append(ids, row["node_id"]) })
+	if err != nil {
+		return nil, err
+	}
+	if len(ids) == 0 {
+		return nil, awsjson.Errorf(inventoryBadType, "no host has the inventory type %s", req.TypeName)
+	}
+
+	summary := model.InventoryDeletionSummaryItem{Version: inventoryVersion, Count: len(ids), RemainingCount: len(ids)}
+	result := &model.DeleteInventoryResult{TypeName: req.TypeName}
+	if !req.DryRun {
+		offline := slices.DeleteFunc(answer.Unknown, func(u fleet.UnknownFacts) bool {
+			_, has := slices.BinarySearch(ids, string(u.InstanceId))
+			return !has
+		})
+		if len(offline) > 0 {
+			return nil, awsjson.Errorf(inventoryBadDelete, "nothing was deleted: %s with this type cannot be reached, such as %s",
+				operator.Count(len(offline), "host"), offline[0].Name)
+		}
+
+		parameters := map[string][]string{"Remove": {req.TypeName}}
+		command, failed, err := changeInventory(ctx, c, cmp.Or(req.ClientToken, c.RequestID), ids, parameters)
+		if err != nil {
+			return nil, err
+		}
+		if len(failed) > 0 {
+			return nil, awsjson.Errorf(inventoryBadDelete, "the type remains on %d of %d hosts, such as %s",
+				len(failed), len(ids), inventoryFailure(command, failed[0]))
+		}
+
+		left, err := query.Ask(ctx, c.API, fleet.QueryInventoryRequest{Query: sql})
+		if err != nil {
+			return nil, err
+		}
+		if len(left.Rows) > 0 {
+			return nil, awsjson.Errorf(inventoryBadDelete, "the type is still reported by %s (command %s)",
+				operator.Count(len(left.Rows), "host"), command)
+		}
+		result.DeletionId = command
+		summary.RemainingCount = 0
+	}
+
+	result.DeletionSummary = &model.InventoryDeletionSummary{
+		TotalCount:     summary.Count,
+		RemainingCount: summary.RemainingCount,
+		SummaryItems:   []model.InventoryDeletionSummaryItem{summary},
+	}
+	return result, nil
+}

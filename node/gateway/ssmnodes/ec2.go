@@ -1,0 +1,133 @@
+package ssmnodes
+
+// The EC2 operations with which clients find hosts.
+
+import (
+	"cmp"
+	"context"
+	"encoding/xml"
+	"math"
+	"net/url"
+	"slices"
+
+	"fleet/node/fleet"
+	"fleet/node/gateway/awserr"
+	"fleet/node/gateway/call"
+	"fleet/node/gateway/shapes"
+	"fleet/node/gateway/targeting"
+	"fleet/node/lib/awsjson"
+	"fleet/node/operator/targets"
+	"fleet/node/spec/ec2"
+)
+
+type instancesResponse struct {
+	XMLName      xml.Name          `xml:"http://ec2.amazonaws.com/doc/2016-11-15/ DescribeInstancesResponse"`
+	Reservations []ec2.Reservation `xml:"reservationSet>item"`
+	NextToken    string            `xml:"nextToken,omitempty"`
+}
+
+// regionsResponse has only the region of the request, so that a client that searches all
+// regions finds each host once.
+type regionsResponse struct {
+	XMLName xml.Name `xml:"http://ec2.amazonaws.com/doc/2016-11-15/ DescribeRegionsResponse"`
+	Name    string   `xml:"regionInfo>item>regionName"`
+	OptIn   string   `xml:"regionInfo>item>optInStatus"`
+}
+
+// ServeEC2 answers an EC2 request, whose form no longer has Action and Version. The response is for
+// encoding as XML.
+func ServeEC2(ctx context.Context, c *call.Call, region string, form url.Values) (response any, err error) {
+	dryRun := form.Get("DryRun") == "true"
+	if dryRun || form.Get("DryRun") == "false" {
+		form.Del("DryRun")
+	}
+
+	switch c.Op.Name {
+	case "DescribeInstances":
+		response, err = describeInstances(ctx, c, region, form)
+	case "DescribeRegions":
+		form.Del("AllRegions")
+		if len(form) > 0 {
+			return nil, awserr.Unsupported("filters or names in DescribeRegions")
+		}
+		response = regionsResponse{Name: region, OptIn: "opt-in-not-required"}
+		err = c.Key.Check(ctx)
+	default:
+		return nil, awsjson.Errorf("InvalidAction",
+			"fleet does not support the EC2 operation %.64q, only DescribeInstances and DescribeRegions", c.Op.Name)
+	}
+
+	if err == nil && dryRun {
+		err = awsjson.Errorf(awserr.DryRunPassed, "Request would have succeeded, but DryRun flag is set.")
+	}
+	return response, err
+}
+
+func describeInstances(ctx context.Context, c *call.Call, region string, form url.Values) (*instancesResponse, error) {
+	req, err := ec2.ParseForm(form)
+	if err != nil {
+		return nil, err
+	}
+	q, err := ec2.Compile(req.Filters)
+	if err != nil {
+		return nil, err
+	}
+
+	nodes, err := findInstances(ctx, c, req.InstanceIds)
+	if err != nil {
+		return nil, err
+	}
+	platforms, err := Platforms(ctx, c, req.InstanceIds)
+	if err != nil && q.Uses(ec2.Inventory) {
+		return nil, err
+	} else if err != nil {
+		c.Warn("cannot read the platforms: " + err.Error())
+	}
+
+	var all []ec2.Reservation
+	for _, n := range nodes {
+		p := platforms[string(n.InstanceId)]
+		host := ec2.Host{
+			ID:           n.InstanceId,
+			Name:         n.Name,
+			Address:      n.Address,
+			Labels:       n.Labels,
+			Enrolled:     n.Enrolled.Nanos(),
+			Platform:     p.Type,
+			Architecture: p.Architecture,
+			Online:       func() bool { return n.PingStatus == fleet.PingOnline },
+		}
+		if r, matches := q.Describe(host, region); matches {
+			all = append(all, r)
+		}
+	}
+
+	slices.SortFunc(all, func(a, b ec2.Reservation) int { return cmp.Compare(a.ReservationId, b.ReservationId) })
+	sortKey := func(r *ec2.Reservation) string { return r.ReservationId }
+	request := shapes.Encode([]any{req.InstanceIds, req.Filters})
+	reservations, next, err := awsjson.Page(all, sortKey, request, req.NextToken, req.MaxResults, math.MaxInt)
+	return &instancesResponse{Reservations: reservations, NextToken: next}, err
+}
+
+// findInstances returns the hosts with these IDs, or all that the caller may read if there are none.
+func findInstances(ctx context.Context, c *call.Call, ids []string) ([]fleet.NodeView, error) {
+	if i := slices.IndexFunc(ids, func(id string) bool { return !targeting.InstanceID.MatchString(id) }); i >= 0 {
+		return nil, awsjson.Errorf("InvalidInstanceID.Malformed", "Invalid id: %.100q", ids[i])
+	}
+
+	nodes, err := targets.Describe(ctx, c.API, fleet.DescribeNodesRequest{Nodes: ids})
+	if awserr.KindOf(err) == fleet.NotFound { // find out which is missing
+		nodes, err = targets.Describe(ctx, c.API, fleet.DescribeNodesRequest{})
+	}
+	if err != nil || len(ids) == 0 {
+		return nodes, err
+	}
+
+	known := targets.NamesByID(nodes)
+	for _, id := range ids {
+		if _, found := known[fleet.NodeID(id)]; !found {
+			return nil, awsjson.Errorf("InvalidInstanceID.NotFound", "The instance ID '%.100s' does not exist", id)
+		}
+	}
+	return slices.DeleteFunc(nodes, func(n fleet.NodeView) bool { return !slices.Contains(ids, string(n.InstanceId)) }), nil
+}

@@ -1,0 +1,247 @@
+package ssmparameters
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"fleet/node/api/client"
+	"fleet/node/fleet"
+	"fleet/node/gateway/awserr"
+	"fleet/node/gateway/call"
+	"fleet/node/gateway/model"
+	"fleet/node/gateway/objects"
+	"fleet/node/gateway/shapes"
+	"fleet/node/lib/awsjson"
+	"fleet/node/operator/definitions"
+	"fleet/node/operator/params"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/paramstore"
+	"fleet/raftfsm/entry"
+)
+
+// Limits of SSM.
+const (
+	maxStandardParameter = 4 << 10 // bytes
+	maxParameterLevels   = 15
+)
+
+var parameterDataTypes = []string{paramstore.DefaultDataType, "aws:ec2:image", "aws:ssm:integration"}
+
+func putParameter(ctx context.Context, c *call.Call, req *model.PutParameterRequest) (*model.PutParameterResult, error) {
+	names, err := paramstore.Spellings(req.Name)
+	overwrite := shapes.ValueOr(req.Overwrite, false)
+	switch {
+	case err != nil:
+		return nil, err
+	case strings.Count(names[0], "/") > maxParameterLevels:
+		return nil, awsjson.Errorf("HierarchyLevelLimitExceededException", "a name can have at most %d levels", maxParameterLevels)
+	case overwrite && len(req.Tags) > 0:
+		return nil, awsjson.Invalidf("Tags cannot be used with Overwrite: use AddTagsToResource")
+	case req.DataType != "" && !slices.Contains(parameterDataTypes, req.DataType):
+		return nil, awsjson.Invalidf("invalid DataType %q: expected one of %s", req.DataType, strings.Join(parameterDataTypes, ", "))
+	}
+
+	var references []string
+	for _, name := range names {
+		references = append(references, name, name+":"+fleet.SelectNewest)
+	}
+
+	defer c.Objects.Lock(strings.TrimPrefix(names[0], "/"))() // "name" and "/name" share one lock
+	return objects.RetryOnConflict(ctx, func() (*model.PutParameterResult, error) {
+		found, err := objects.FindVersions(ctx, c.API, objects.Parameter, false, references...)
+		if err != nil {
+			return nil, err
+		}
+
+		// Use the spelling that already exists, if any.
+		name := names[0]
+		if i := slices.IndexFunc(names, func(name string) bool { return found[name] != nil }); i >= 0 {
+			name = names[i]
+		}
+		inUse := found[name]
+		old := cmp.Or(found[name+":"+fleet.SelectNewest], &fleet.DefinitionView{Name: name, Removed: true})
+		switch version := objects.EarlierWrite(c, old); {
+		case version != 0:
+			return &model.PutParameterResult{Version: int64(version), Tier: paramstore.TierOf(old)}, nil
+		case inUse != nil && !overwrite:
+			return nil, awsjson.Errorf("ParameterAlreadyExists", "parameter %s already exists: set Overwrite to replace its value", name)
+		case inUse == nil && req.Type == "":
+			return nil, awsjson.Invalidf("Type is required for a new parameter")
+		}
+
+		v, err := objects.Define(ctx, c, objects.Parameter, old, func(_ *fleet.DefinitionView, ch *objects.Change) error {
+			return newParameterVersion(ctx, c, req, old, ch)
+		})
+		if err != nil {
+			return nil, err
+		}
+		warnOfParameter(ctx, c, inUse, v)
+		return &model.PutParameterResult{Version: int64(v.Version), Tier: paramstore.TierOf(v)}, nil
+	})
+}
+
+// newParameterVersion describes the version after old. What the request omits is inherited.
+func newParameterVersion(ctx context.Context, c *call.Call, req *model.PutParameterRequest, old *fleet.DefinitionView, ch *objects.Change) error {
+	ch.Content = []byte(req.Value)
+	objects.MarkWrite(c, ch)
+
+	ch.Attributes = map[string]string{}
+	maps.Copy(ch.Attributes, old.Attributes)
+	requested := map[string]string{
+		definition.ParameterType:        req.Type,
+		definition.ParameterDescription: req.Description,
+		definition.ParameterPattern:     req.AllowedPattern,
+	}
+	for key, value := range requested {
+		if c.Has(key) { // each attribute has the same name as its request field
+			ch.Attributes[key] = value
+		}
+	}
+	maps.DeleteFunc(ch.Attributes, func(key, value string) bool {
+		isDefaultType := key == definition.ParameterType && value == definition.TypeString
+		return value == "" || key == definition.ParameterKey || isDefaultType
+	})
+
+	if err := checkParameterValue(ch); err != nil {
+		return err
+	}
+	if err := annotateParameter(req, ch); err != nil {
+		return err
+	}
+	if err := ch.Tag(nil, req.Tags); err != nil {
+		return awserr.Recode(err, fleet.Invalid, awsjson.Validation)
+	}
+	if definitions.IsSecret(ch.Attributes) {
+		return params.Encrypt(ctx, c.API, &ch.Change)
+	}
+	return nil
+}
+
+// checkParameterValue validates a version before it is encrypted. The pattern is checked
+// separately, because SSM has error codes for it.
+func checkParameterValue(ch *objects.Change) error {
+	if len(ch.Content) > entry.MaxDocument {
+		return awsjson.Invalidf("the value exceeds the limit of %d bytes", entry.MaxDocument)
+	}
+	if err := cmp.Or(entry.CheckDefinitionName(ch.Name), definitions.Check(definition.Parameter, ch.Name, ch.Content, nil)); err != nil {
+		return err
+	}
+	pattern, err := regexp.Compile(ch.Attributes[definition.ParameterPattern])
+	if err != nil {
+		return awsjson.Errorf("InvalidAllowedPatternException", "AllowedPattern is not a valid RE2 expression: %v", err)
+	}
+	if !pattern.Match(ch.Content) {
+		return awsjson.Errorf("ParameterPatternMismatchException", "parameter %s: the value does not match %s", ch.Name, pattern)
+	}
+	return nil
+}
+
+// annotateParameter stores as annotations the request fields that have no effect in fleet,
+// unless they have their default values.
+func annotateParameter(req *model.PutParameterRequest, ch *objects.Change) (err error) {
+	set := func(key, value, byDefault string) {
+		switch value {
+		case "":
+		case byDefault:
+			ch.Annotate(key, "")
+		default:
+			ch.Annotate(key, value)
+		}
+	}
+
+	var policies []model.ParameterInlinePolicy
+	if req.Policies != "" {
+		if policies, err = parseParameterPolicies(req.Policies); err != nil {
+			return err
+		}
+		ch.Annotate(fleet.PoliciesAnnotation, policies)
+	}
+
+	set(paramstore.DataTypeAnnotation, req.DataType, paramstore.DefaultDataType)
+	if req.Tier != paramstore.TierIntelligent {
+		set(paramstore.TierAnnotation, req.Tier, paramstore.TierStandard)
+	} else if len(req.Value) > maxStandardParameter || len(policies) > 0 {
+		ch.Annotate(paramstore.TierAnnotation, paramstore.TierAdvanced)
+	}
+
+	switch {
+	case definitions.IsSecret(ch.Attributes):
+		set(paramstore.KeyAnnotation, req.KeyId, paramstore.DefaultKey)
+	case req.KeyId != "":
+		return awsjson.Invalidf("KeyId requires the type %s", definition.TypeSecureString)
+	default:
+		ch.Annotate(paramstore.KeyAnnotation, "")
+	}
+	return nil
+}
+
+// warnOfParameter logs the warnings of "fleet param put". inUse was the default version before v, if any.
+func warnOfParameter(ctx context.Context, c *call.Call, inUse, v *fleet.DefinitionView) {
+	if len(policiesOf(v)) > 0 {
+		c.Warn("the policies of parameter " + v.Name + " have no effect: it does not expire, and no notification is sent")
+	}
+	if inUse == nil {
+		return
+	}
+
+	var warnings []fleet.Warning
+	if slices.Contains(inUse.Labels, fleet.DefaultLabel) {
+		warnings = definitions.Warnings([]definitions.Pin{{Type: definition.Parameter, Name: v.Name, Version: inUse.Version}})
+	}
+	if definitions.IsSecret(v.Attributes) && !definitions.IsSecret(inUse.Attributes) {
+		warnings = append(warnings, params.PlaintextWarnings(ctx, c.API, v.Name)...)
+	}
+	for _, w := range warnings {
+		c.Warn(w.Message + "; " + w.Remedy)
+	}
+}
+
+func deleteParameter(ctx context.Context, c *call.Call, req *model.DeleteParameterRequest) (*model.DeleteParameterResult, error) {
+	names, err := paramstore.Spellings(req.Name)
+	if err != nil {
+		return nil, err
+	}
+	return &model.DeleteParameterResult{}, objects.Remove(ctx, c, objects.Parameter, names[0])
+}
+
+// deleteParameters deletes all that exist, or none.
+func deleteParameters(ctx context.Context, c *call.Call, req *model.DeleteParametersRequest) (*model.DeleteParametersResult, error) {
+	spellings := map[string][]string{}
+	for _, asked := range req.Names {
+		if names, err := paramstore.Spellings(asked); err == nil {
+			spellings[asked] = names
+		}
+	}
+
+	return objects.RetryOnConflict(ctx, func() (*model.DeleteParametersResult, error) {
+		names := slices.Concat(slices.Collect(maps.Values(spellings))...)
+		found, err := objects.FindVersions(ctx, c.API, objects.Parameter, false, names...)
+		if err != nil {
+			return nil, err
+		}
+
+		result := new(model.DeleteParametersResult)
+		removals := map[string]client.Change{} // by name, because two spellings can mean one parameter
+		for _, asked := range slices.Compact(slices.Sorted(slices.Values(req.Names))) {
+			i := slices.IndexFunc(spellings[asked], func(name string) bool { return found[name] != nil })
+			if i < 0 {
+				result.InvalidParameters = append(result.InvalidParameters, asked)
+				continue
+			}
+			v := found[spellings[asked][i]]
+			removals[v.Name] = client.Change{DefineItem: fleet.DefineItem{Name: v.Name, Expect: v.Newest, Remove: true}}
+			result.DeletedParameters = append(result.DeletedParameters, spellings[asked][0])
+		}
+
+		_, err = c.API.Define(ctx, definition.Parameter, slices.Collect(maps.Values(removals)))
+		if fleet.KindOf(err) == fleet.Conflict {
+			err = fmt.Errorf("%w: %w", objects.ErrEditConflict, err)
+		}
+		return result, err
+	})
+}

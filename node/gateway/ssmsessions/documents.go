@@ -1,0 +1,162 @@
+package ssmsessions
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"net"
+	"slices"
+	"strings"
+
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/gateway/awserr"
+	"fleet/node/gateway/call"
+	"fleet/node/gateway/datachannel"
+	"fleet/node/gateway/model"
+	"fleet/node/gateway/objects"
+	"fleet/node/gateway/shapes"
+	"fleet/node/gateway/targeting"
+	"fleet/node/lib/awsjson"
+	"fleet/node/operator/sessions"
+)
+
+const (
+	// sessionShellDocument is the default document. If it is stored, its inputs are the
+	// preferences for all documents that have none.
+	sessionShellDocument = "SSM-SessionManagerRunShell"
+
+	sessionTypeNonInteractive = document.SessionNonInteractive
+)
+
+// Parts of the standard documents, in YAML.
+const (
+	commandSession = `
+parameters: {command: {type: String, minChars: 1}}
+properties: {linux: {commands: "{{command}}"}, macos: {commands: "{{command}}"}, windows: {commands: "{{command}}"}}`
+	sshSession = `
+parameters: {portNumber: {type: String, default: "22"}}
+properties: {portNumber: "{{portNumber}}"}`
+	forwardingSession = `
+parameters: {portNumber: {type: String, default: "80"}, localPortNumber: {type: String, default: "0"}%s}
+properties: {portNumber: "{{portNumber}}", localPortNumber: "{{localPortNumber}}", type: LocalPortForwarding%s}`
+)
+
+// standardSessions has the sessionType and the remaining content of SSM's session documents.
+var standardSessions = map[string]string{
+	sessionShellDocument:                         document.SessionShell,
+	"AWS-StartInteractiveCommand":                document.SessionInteractive + commandSession,
+	"AWS-StartNonInteractiveCommand":             document.SessionNonInteractive + commandSession,
+	"AWS-StartSSHSession":                        document.SessionPort + sshSession,
+	"AWS-StartPortForwardingSession":             document.SessionPort + fmt.Sprintf(forwardingSession, "", ""),
+	"AWS-StartPortForwardingSessionToRemoteHost": document.SessionPort + fmt.Sprintf(forwardingSession, ", host: {type: String, minChars: 1}", `, host: "{{host}}"`),
+}
+
+func sessionDocumentNames() []string { return slices.Sorted(maps.Keys(standardSessions)) }
+
+// A sessionPlan is a session document with its parameter values.
+type sessionPlan struct {
+	datachannel.Handshake
+	document.SessionInputs
+	document string
+	command  string // empty for a shell
+	profile  string // typed into the shell when it starts
+	address  string // address that the host connects to
+}
+
+// resolveSession returns the type and the settings of a stored or standard session document.
+func resolveSession(stored map[string]*fleet.DefinitionView, name string, given map[string][]string) (string, *document.SessionSettings, error) {
+	content := []byte("schemaVersion: '1.0'\nsessionType: " + standardSessions[name])
+	if stored[name] != nil {
+		content = stored[name].Bytes()
+	}
+
+	d, err := document.ParseSession(content)
+	if err != nil {
+		return "", nil, fmt.Errorf("%s: %w", name, err)
+	}
+	settings, err := d.Resolve(given)
+	if err != nil {
+		return "", nil, fleet.CodeErrorf(fleet.Invalid, awsjson.Validation, "%s: %w", name, err)
+	}
+	return d.Type, settings, nil
+}
+
+func planSession(ctx context.Context, c *call.Call, req *model.StartSessionRequest) (*sessionPlan, error) {
+	name := cmp.Or(objects.Document.WithoutARN(req.DocumentName), sessionShellDocument)
+	stored, err := objects.FindVersions(ctx, c.API, objects.SessionDocument, true, slices.Compact([]string{name, sessionShellDocument})...)
+	if err != nil && !objects.LacksType(err) {
+		return nil, err
+	}
+	exists := stored[name] != nil || standardSessions[name] != ""
+	if !exists || strings.Contains(name, ":") { // the fleet parses a colon as a version selector
+		return nil, awsjson.Errorf(objects.SessionDocument.Missing, "session document %s does not exist", name).
+			WithHint("create it, or use one of %s", strings.Join(sessionDocumentNames(), ", "))
+	}
+
+	sessionType, settings, err := resolveSession(stored, name, req.Parameters)
+	if err != nil {
+		return nil, err
+	}
+	if settings.Inputs == nil && name != sessionShellDocument {
+		_, preferences, err := resolveSession(stored, sessionShellDocument, nil)
+		if err != nil {
+			return nil, err
+		}
+		settings.Inputs = preferences.Inputs
+	}
+
+	plan := &sessionPlan{
+		Handshake:     datachannel.Handshake{SessionType: sessionType, Properties: settings.Port},
+		SessionInputs: shapes.ValueOr(settings.Inputs, document.SessionInputs{}),
+		document:      name,
+	}
+	if sessionType == document.SessionPort {
+		plan.address = net.JoinHostPort(cmp.Or(settings.Port["host"], "localhost"), settings.Port["portNumber"])
+		plan.RunAs = false
+		return plan, nil
+	}
+
+	platform, err := sessionPlatform(ctx, c, req.Target)
+	if err != nil {
+		return nil, err
+	}
+	return plan, plan.chooseProgram(settings.Commands, platform)
+}
+
+// sessionPlatform returns the platform of a session's target in lower case.
+func sessionPlatform(ctx context.Context, c *call.Call, target string) (string, error) {
+	host, _, err := sessions.ParseTarget(target, "")
+	if err != nil {
+		return "", err
+	}
+	n, err := targeting.Node(ctx, c, host, true)
+	if err != nil {
+		return "", awserr.Recode(err, fleet.NotFound, awserr.TargetNotConnected)
+	}
+	return strings.ToLower(cmp.Or(n.Platform, document.PlatformLinux)), nil
+}
+
+// chooseProgram selects the command or shell profile for a platform.
+func (p *sessionPlan) chooseProgram(commands map[string]document.SessionCommand, platform string) error {
+	command, found := commands[platform]
+	if !found && p.SessionType != document.SessionShell {
+		return awsjson.Invalidf("session document %s has no commands for %s", p.document, platform)
+	}
+
+	isWindows := strings.EqualFold(platform, document.PlatformWindows)
+	p.command = command.Script
+	if command.Elevated || isWindows { // as in SSM
+		p.RunAs = false
+	}
+
+	switch {
+	case found:
+	case isWindows && p.WindowsProfile != "":
+		p.profile = strings.NewReplacer("\r\n", "\r", "\n", "\r").Replace(p.WindowsProfile + "\n")
+	case !isWindows && p.LinuxProfile != "":
+		p.profile = p.LinuxProfile + "\n"
+	}
+	return nil
+}

@@ -1,0 +1,188 @@
+package ssmsessions
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/xtaci/smux"
+	"golang.org/x/crypto/ssh"
+
+	"fleet/node/gateway/datachannel"
+	"fleet/node/lib/sleep"
+	"fleet/node/operator"
+	"fleet/node/operator/sessions"
+)
+
+const (
+	sessionSizeTimeout = time.Second // for the terminal's size, which the plugin sends at once
+	maxSessionForwards = 256         // connections at a time, as on the host
+
+	smuxHeaderSize = 8
+)
+
+var errSessionClosed = errors.New("the host closed the session")
+
+// run carries a session until either side ends it, and tells the plugin why.
+func (s *liveSession) run(ctx context.Context, abort context.CancelCauseFunc, remote *sessions.Session) {
+	var tasks sync.WaitGroup
+	defer tasks.Wait()
+	tasks.Go(func() {
+		<-ctx.Done()
+		remote.Close() // interrupts everything that waits for the host
+	})
+
+	host, err := remote.Client(ctx, abort)
+	if err == nil {
+		tasks.Go(func() {
+			_ = host.Wait() // returns an error even after a normal close
+			if s.channel.State() != datachannel.Connecting && !s.plan.Multiplexed() {
+				// Allow time to deliver the remaining output, which says why the host closed the session.
+				sleep.For(ctx, sessionConnectTimeout)
+			}
+			abort(errSessionClosed)
+		})
+		err = s.channel.Open(s.plan.Handshake)
+	}
+
+	switch {
+	case err != nil:
+	case s.plan.Multiplexed():
+		err = s.forwardAll(ctx, host, &tasks)
+	case s.plan.address != "":
+		err = s.forward(ctx, host, s.channel, &tasks)
+	default:
+		err = s.runProgram(ctx, abort, host, &tasks)
+	}
+
+	reason := ""
+	switch err = cmp.Or(context.Cause(ctx), err); {
+	case errors.Is(err, context.Canceled):
+		reason = "the gateway has stopped"
+	case err != nil && !errors.Is(err, datachannel.ErrTerminated):
+		reason = operator.Escape(err.Error())
+	}
+	s.channel.Finish(s.id, reason) // ends ctx
+}
+
+// runProgram runs the shell or command. The plugin always exits with 0, so a command's failure
+// is returned as an error, which the plugin prints.
+func (s *liveSession) runProgram(ctx context.Context, abort context.CancelCauseFunc, host *ssh.Client, tasks *sync.WaitGroup) error {
+	program := sessions.Program{
+		Command:  s.plan.command,
+		Terminal: s.plan.SessionType != sessionTypeNonInteractive,
+		Columns:  80,
+		Rows:     24,
+		Plain:    true,
+	}
+	if program.Terminal {
+		select {
+		case size := <-s.channel.Sizes():
+			program.Columns, program.Rows = int(size.Cols), int(size.Rows)
+		case <-time.After(sessionSizeTimeout):
+		}
+	}
+
+	shell, err := program.Start(host, s.channel)
+	if err != nil {
+		return err
+	}
+
+	// Errors in these tasks mean that the program or the client is gone, which Wait reports.
+	tasks.Go(func() {
+		if program.Terminal {
+			_, _ = io.Copy(shell, io.MultiReader(strings.NewReader(s.plan.profile), s.channel))
+		}
+		_, _ = io.Copy(sessionInterrupter(abort), s.channel)
+	})
+	tasks.Go(func() {
+		for program.Terminal {
+			select {
+			case size := <-s.channel.Sizes():
+				_ = shell.Resize(int(size.Cols), int(size.Rows))
+			case <-ctx.Done():
+				return
+			}
+		}
+	})
+
+	code, err := shell.Wait()
+	if code != 0 && program.Command != "" {
+		return fmt.Errorf("the command exited with status %d", code)
+	}
+	return err
+}
+
+// A sessionInterrupter discards input that no program reads, but ends the session on Ctrl-C.
+type sessionInterrupter context.CancelCauseFunc
+
+func (abort sessionInterrupter) Write(b []byte) (int, error) {
+	if bytes.Contains(b, []byte("\x03")) {
+		abort(datachannel.ErrTerminated)
+	}
+	return len(b), nil
+}
+
+// forward copies data between stream and the session's target address until the target stops sending.
+func (s *liveSession) forward(ctx context.Context, host *ssh.Client, stream io.ReadWriter, tasks *sync.WaitGroup) error {
+	conn, err := host.DialContext(ctx, "tcp", s.plan.address)
+	if err != nil {
+		return fmt.Errorf("cannot connect to %s: %w", s.plan.address, sessions.Explain(err))
+	}
+	defer conn.Close()
+
+	// Copy errors are ignored, because either side may close at any time. The plugin does not
+	// support half-close.
+	tasks.Go(func() {
+		defer conn.Close()
+		_, _ = io.Copy(conn, stream)
+	})
+	_, _ = io.Copy(stream, conn)
+	return nil
+}
+
+// forwardAll forwards each connection that the plugin accepts.
+func (s *liveSession) forwardAll(ctx context.Context, host *ssh.Client, tasks *sync.WaitGroup) error {
+	config := smux.DefaultConfig()
+	config.KeepAliveDisabled = true
+	config.MaxFrameSize = datachannel.MaxPayload - smuxHeaderSize
+	mux, err := smux.Server(struct {
+		io.ReadCloser
+		io.Writer
+	}{io.NopCloser(s.channel), s.channel}, config)
+	if err != nil {
+		return err
+	}
+	context.AfterFunc(ctx, func() { _ = mux.Close() }) // unblocks AcceptStream below
+
+	slots := make(chan struct{}, maxSessionForwards)
+	for {
+		stream, err := mux.AcceptStream()
+		if err != nil {
+			return err
+		}
+		select {
+		case slots <- struct{}{}:
+		default:
+			// These fail only once the session is over.
+			_ = s.channel.ReportConnectError()
+			_ = stream.Close()
+			continue
+		}
+
+		tasks.Go(func() {
+			defer func() { <-slots }()
+			defer stream.Close()
+			if err := s.forward(ctx, host, stream, tasks); err != nil && ctx.Err() == nil {
+				s.log.Printf("session %s: %s", s.id, operator.Escape(err.Error()))
+				_ = s.channel.ReportConnectError() // it fails only once the session is over
+			}
+		})
+	}
+}

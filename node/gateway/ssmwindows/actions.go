@@ -1,0 +1,255 @@
+package ssmwindows
+
+// What a window's task runs: SSM's document and parameters, and fleet's Script, Patch, Document and Runbook.
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/gateway/awserr"
+	"fleet/node/gateway/call"
+	"fleet/node/gateway/model"
+	"fleet/node/gateway/objects"
+	"fleet/node/gateway/runspec"
+	"fleet/node/gateway/shapes"
+	"fleet/node/lib/awsjson"
+	"fleet/node/operator/definitions"
+	"fleet/node/spec/bind"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/window"
+)
+
+type windowParameters = map[string]model.MaintenanceWindowTaskParameterValueExpression
+
+// A windowAction is how a client described what a task runs, without the parameters.
+type windowAction struct {
+	TaskArn    string
+	Invocation *model.MaintenanceWindowTaskInvocationParameters `json:",omitempty"`
+	Legacy     bool                                             `json:",omitempty"` // the parameters were in TaskParameters
+	Host       string                                           `json:",omitempty"` // the placeholder in a runbook's TargetParameter
+}
+
+// target returns the document that an action names, and whether it follows that document's changes.
+func (a windowAction) target() (name, selector string, follows bool) {
+	run := windowRunOf(a.Invocation)
+	name, selector = fleet.CutSelector(objects.Document.WithoutARN(a.TaskArn))
+	selector = cmp.Or(selector, run.DocumentVersion)
+	newestBuiltIn := selector == fleet.SelectNewest && definition.BuiltIn(name)
+	if selector == fleet.SelectDefault || newestBuiltIn {
+		selector = ""
+	}
+
+	floating := selector == "" || followsDocument(run.DocumentVersion)
+	return name, selector, floating && run.DocumentHash == ""
+}
+
+// deliverySeconds returns TimeoutSeconds, capped at the maximum window duration. The cap does
+// not change behavior, because a window's cutoff always comes first.
+func (a windowAction) deliverySeconds() int {
+	return min(shapes.ValueOr(windowRunOf(a.Invocation).TimeoutSeconds, 0), int(window.MaxDuration/time.Second))
+}
+
+// effect returns a comparison key: two actions have the same key if they make task t behave the same.
+func (a windowAction) effect(t *fleet.WindowTask) [4]any {
+	name, selector, follows := a.target()
+	if t.Patch != "" {
+		selector = ""
+	}
+	if windowRunOf(a.Invocation).DocumentVersion == "" || definition.BuiltIn(name) { // this also describes a pinned task
+		follows = follows && t.FollowDocuments
+	}
+	return [4]any{name, selector, follows, a.deliverySeconds()}
+}
+
+// windowRunOf returns the Run Command options of a task, which are empty if it has none.
+func windowRunOf(p *model.MaintenanceWindowTaskInvocationParameters) *model.MaintenanceWindowRunCommandParameters {
+	if p == nil || p.RunCommand == nil {
+		return new(model.MaintenanceWindowRunCommandParameters)
+	}
+	return p.RunCommand
+}
+
+func legacyWindowParameters(parameters map[string][]string) windowParameters {
+	legacy := windowParameters{}
+	for name, values := range parameters {
+		legacy[name] = model.MaintenanceWindowTaskParameterValueExpression{Values: values}
+	}
+	return legacy
+}
+
+func followsDocument(version string) bool {
+	return version == fleet.SelectDefault || version == fleet.SelectNewest
+}
+
+// describeWindowAction sets d's TaskArn and parameters from t. It uses sent, the client's
+// original form, only if that agrees with t: anyone who can edit the window can forge sent,
+// and later updates are based on d.
+func describeWindowAction(d *ssmWindowTask, t *fleet.WindowTask, sent windowAction) {
+	reference, parameters := runspec.CommandOf(t)
+	if t.TargetParameter != "" && isHostPlaceholder(sent.Host) {
+		parameters[t.TargetParameter] = []string{sent.Host}
+	}
+
+	run := new(model.MaintenanceWindowRunCommandParameters)
+	action := windowAction{TaskArn: reference, Invocation: &model.MaintenanceWindowTaskInvocationParameters{RunCommand: run}}
+	name, selector := fleet.CutSelector(reference)
+	follows := t.FollowDocuments && (selector == "" || followsDocument(selector))
+	if objects.IsVersionNumber(selector) || follows {
+		action.TaskArn = name
+		run.DocumentVersion = cmp.Or(selector, fleet.SelectDefault)
+	}
+	if t.DeliverWithin != "" {
+		run.TimeoutSeconds = new(int(window.Delivery(t) / time.Second))
+	}
+
+	if sent.effect(t) == action.effect(t) {
+		action = sent
+	} else if run.DocumentVersion == "" && run.TimeoutSeconds == nil {
+		action.Invocation = nil
+	}
+
+	d.TaskArn = action.TaskArn
+	d.TaskInvocationParameters = shapes.Convert[*model.MaintenanceWindowTaskInvocationParameters](action.Invocation)
+	run = windowRunOf(d.TaskInvocationParameters)
+	run.Parameters = nil // they come only from t, because sent can be forged
+	pin, pinned := t.Pinned[t.Document]
+	if pinned && run.DocumentHash != "" && !strings.EqualFold(run.DocumentHash, pin.SHA256) {
+		// The hash is stale, because the fleet CLI has since pinned different content.
+		run.DocumentHash, run.DocumentHashType = "", ""
+	}
+
+	switch {
+	case len(parameters) == 0:
+	case action.Legacy:
+		d.TaskParameters = legacyWindowParameters(parameters)
+	default:
+		run.Parameters = parameters
+		d.TaskInvocationParameters = cmp.Or(d.TaskInvocationParameters, new(model.MaintenanceWindowTaskInvocationParameters))
+		d.TaskInvocationParameters.RunCommand = run
+	}
+
+	if p := d.TaskInvocationParameters; p != nil && t.Runbook != "" {
+		p.Automation = shapes.Convert[*model.MaintenanceWindowAutomationParameters](p.RunCommand)
+		p.RunCommand = nil
+	} else if p != nil {
+		p.Automation = nil
+	}
+}
+
+// setWindowAction makes a task run what a description says, and pins its documents.
+func setWindowAction(ctx context.Context, c *call.Call, t *fleet.WindowTask, old, to *ssmWindowTask) (none windowAction, err error) {
+	old, err = asRunCommand(old)
+	if err != nil {
+		return none, err
+	}
+	to, err = asRunCommand(to)
+	if err != nil {
+		return none, err
+	}
+
+	run, was := windowRunOf(to.TaskInvocationParameters), windowRunOf(old.TaskInvocationParameters)
+	if len(run.Parameters) > 0 && len(to.TaskParameters) > 0 {
+		return none, awsjson.Invalidf("specify parameters in either TaskInvocationParameters or TaskParameters")
+	}
+
+	stored := *t
+	t.Parameters = map[string][]string{}
+	maps.Copy(t.Parameters, run.Parameters)
+	for name, p := range to.TaskParameters {
+		t.Parameters[name] = append([]string{}, p.Values...)
+	}
+
+	action := windowAction{
+		TaskArn:    to.TaskArn,
+		Invocation: shapes.Convert[*model.MaintenanceWindowTaskInvocationParameters](to.TaskInvocationParameters),
+		Legacy:     len(to.TaskParameters) > 0,
+	}
+	windowRunOf(action.Invocation).Parameters = nil
+	name, selector, follows := action.target()
+	twoVersions := strings.Contains(objects.Document.WithoutARN(to.TaskArn), ":") && run.DocumentVersion != ""
+	if name == "" || twoVersions {
+		return none, awsjson.Invalidf("TaskArn must name a document, with a version only if there is no DocumentVersion")
+	}
+	_, before := runspec.CommandOf(&stored)
+	if err := runspec.CheckParameterReferences(name, t.Parameters, before); err != nil {
+		return none, err
+	}
+
+	// Another spelling of the same document must not remove its pin.
+	otherDocument := objects.Document.WithoutARN(to.TaskArn) != objects.Document.WithoutARN(old.TaskArn)
+	if otherDocument || run.DocumentVersion != was.DocumentVersion || run.DocumentHash != was.DocumentHash {
+		t.FollowDocuments = follows && (name == runspec.NestingDocument || !definition.BuiltIn(name))
+	}
+	if to.TaskType == windowAutomation {
+		action.Host, err = setWindowRunbook(t, strings.TrimSuffix(name+":"+selector, ":"))
+	} else {
+		err = setWindowDocument(t, name, selector)
+	}
+	if err != nil {
+		return none, err
+	}
+
+	if seconds := action.deliverySeconds(); seconds == 0 {
+		t.DeliverWithin = ""
+	} else if seconds != shapes.ValueOr(was.TimeoutSeconds, 0) {
+		t.DeliverWithin = strconv.Itoa(seconds) + "s"
+	}
+
+	if err := bind.Pin(definitions.Store(ctx, c.API), t); err != nil {
+		return none, err
+	}
+	runspec.WarnOfPins(c, stored.Pinned, t.Pinned, t.FollowDocuments)
+	return action, checkWindowDocumentHash(t, name, run)
+}
+
+// setWindowDocument makes t run a document; it is the inverse of runspec.CommandOf. t.Parameters
+// must already be set. The script document is stored as t.Script only if t was a script task
+// before.
+func setWindowDocument(t *fleet.WindowTask, name, selector string) error {
+	reference := strings.TrimSuffix(name+":"+selector, ":")
+	wasScript := t.Script != ""
+	t.Script, t.Patch, t.Document = "", "", ""
+
+	commands := t.Parameters["commands"]
+	hasOneCommand := len(commands) == 1 && strings.TrimSpace(commands[0]) != ""
+	operation := t.Parameters["Operation"]
+	scansOrInstalls := len(operation) == 1 && slices.Contains([]string{fleet.PatchScan, fleet.PatchInstall}, operation[0])
+
+	switch {
+	case wasScript && reference == runspec.ScriptDocument && hasOneCommand:
+		t.Script = commands[0]
+		t.FollowDocuments = false
+		delete(t.Parameters, "commands")
+	case name == definition.PatchDocument && scansOrInstalls:
+		t.Patch = operation[0]
+		t.FollowDocuments = false
+		delete(t.Parameters, "Operation")
+		// The version is validated but not stored, because later versions only add parameters.
+		_, err := bind.BuiltInDocument(reference)
+		return err
+	default:
+		t.Document = reference
+	}
+	t.Baseline = ""
+	return nil
+}
+
+func checkWindowDocumentHash(t *fleet.WindowTask, name string, run *model.MaintenanceWindowRunCommandParameters) error {
+	hash := strings.ToLower(run.DocumentHash)
+	_, _, builtIn := document.BuiltinByDigest(name, hash)
+	switch {
+	case hash == "":
+	case run.DocumentHashType == "Sha1":
+		return awserr.Unsupported("the DocumentHashType Sha1: use Sha256")
+	case !builtIn && t.Pinned[t.Document].SHA256 != hash:
+		return awsjson.Invalidf("DocumentHash does not match document %s", name)
+	}
+	return nil
+}

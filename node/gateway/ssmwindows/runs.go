@@ -1,0 +1,360 @@
+package ssmwindows
+
+// The runs of windows. SSM's task execution is one task of a run, and its invocations are the
+// steps that sent a command: the canaries, and the other hosts. Those of a runbook are its runs.
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+
+	"fleet/node/fleet"
+	"fleet/node/gateway/awserr"
+	"fleet/node/gateway/call"
+	"fleet/node/gateway/listing"
+	"fleet/node/gateway/model"
+	"fleet/node/gateway/objects"
+	"fleet/node/gateway/runspec"
+	"fleet/node/gateway/shapes"
+	"fleet/node/lib/awsjson"
+	"fleet/node/operator"
+	"fleet/node/operator/windows"
+	"fleet/node/spec/window"
+)
+
+const maxWindowStatusDetails = 250
+
+func windowRunOperations() []call.Operation {
+	return []call.Operation{
+		{
+			Name: "DescribeMaintenanceWindowExecutions", Serve: call.Handle(describeWindowRuns), Uses: "WindowId Filters",
+			Note: "A run with offline hosts is `FAILED`, a missed one `TIMED_OUT`, and a paused, frozen or empty one `SKIPPED_OVERLAPPING`. `StatusDetails` has fleet's status and reason.",
+		},
+		{Name: "GetMaintenanceWindowExecution", Serve: call.Handle(getWindowRun), Uses: "WindowExecutionId"},
+		{Name: "CancelMaintenanceWindowExecution", Serve: call.Handle(cancelWindowRun), Uses: "WindowExecutionId"},
+		{
+			Name: "DescribeMaintenanceWindowExecutionTasks", Serve: call.Handle(describeWindowRunTasks), Uses: "WindowExecutionId Filters",
+			Note: "Tasks and the invocations of commands have no `EndTime`.",
+		},
+		{Name: "GetMaintenanceWindowExecutionTask", Serve: call.Handle(getWindowRunTask), Uses: "WindowExecutionId TaskId"},
+		{
+			Name: "DescribeMaintenanceWindowExecutionTaskInvocations", Serve: call.Handle(describeWindowInvocations),
+			Uses: "WindowExecutionId TaskId Filters",
+			Note: "A task has one invocation for all its targets, and another if it has canaries. `ExecutionId` is the command ID. An `AUTOMATION` task has one for each automation execution.",
+		},
+		{
+			Name: "GetMaintenanceWindowExecutionTaskInvocation", Serve: call.Handle(getWindowInvocation),
+			Uses: "WindowExecutionId TaskId InvocationId",
+		},
+	}
+}
+
+func windowStatus(status fleet.ExecutionStatus) string {
+	if status == fleet.ExecutionWaiting {
+		status = fleet.ExecutionInProgress
+	}
+	return window.SSMStatuses[status]
+}
+
+// windowStatusDetails gives fleet's status, which is more exact than SSM's, and a summary.
+func windowStatusDetails(status fleet.ExecutionStatus, summary string) string {
+	text := strings.TrimSuffix(string(status)+": "+summary, ": ")
+	if len(text) > maxWindowStatusDetails {
+		return strings.ToValidUTF8(text[:maxWindowStatusDetails-3], "") + "..."
+	}
+	return text
+}
+
+func describeWindowRun(r fleet.ExecutionView) model.MaintenanceWindowExecution {
+	d := model.MaintenanceWindowExecution{
+		WindowId:          window.ID(r.Name),
+		WindowExecutionId: r.ExecutionId,
+		StartTime:         shapes.TimeOf(cmp.Or(r.Started, r.Due)),
+		EndTime:           shapes.TimeOf(r.Ended),
+		Status:            windowStatus(r.Status),
+		StatusDetails:     windowStatusDetails(r.Status, windows.Summary(&r)),
+	}
+	if r.StoppedBy != "" && !r.Status.Final() {
+		d.Status = "CANCELLING"
+	}
+	return d
+}
+
+func describeWindowRuns(ctx context.Context, c *call.Call, req *model.DescribeMaintenanceWindowExecutionsRequest) (*model.DescribeMaintenanceWindowExecutionsResult, error) {
+	after, before, err := windowTimeRange(req.Filters, "Executed")
+	if err != nil {
+		return nil, err
+	}
+
+	name, err := objects.NameOf(ctx, c, objects.Window, req.WindowId)
+	if err != nil && awserr.KindOf(err) != fleet.NotFound { // for a deleted window, name is empty and the runs of all windows are searched
+		return nil, err
+	}
+	runs, err := c.API.Executions(ctx, fleet.DescribeExecutionsRequest{Type: fleet.WindowType, Name: name}, 0)
+	if err != nil {
+		return nil, err
+	}
+
+	all := slices.DeleteFunc(operator.Map(runs, describeWindowRun), func(d model.MaintenanceWindowExecution) bool {
+		start := d.StartTime.Nanos()
+		tooEarly := !after.IsZero() && start < after.UnixNano()
+		tooLate := !before.IsZero() && start >= before.UnixNano()
+		return d.WindowId != req.WindowId || tooEarly || tooLate
+	})
+	sortKey := func(d *model.MaintenanceWindowExecution) string {
+		return listing.NewestFirst(d.StartTime, d.WindowExecutionId)
+	}
+	all, next, err := listing.Page(c, all, sortKey)
+	return &model.DescribeMaintenanceWindowExecutionsResult{WindowExecutions: all, NextToken: next}, err
+}
+
+func findWindowRun(ctx context.Context, c *call.Call, id string) (*fleet.ExecutionView, error) {
+	found, err := c.API.Executions(ctx, fleet.DescribeExecutionsRequest{Type: fleet.WindowType, ExecutionId: id}, 1)
+	if len(found) == 1 {
+		return &found[0], nil
+	}
+	if err == nil || awserr.KindOf(err) == fleet.NotFound {
+		err = fleet.CodeErrorf(fleet.NotFound, objects.Window.Missing, "window execution %s does not exist", id)
+	}
+	return nil, err
+}
+
+func cancelWindowRun(ctx context.Context, c *call.Call, req *model.CancelMaintenanceWindowExecutionRequest) (*model.CancelMaintenanceWindowExecutionResult, error) {
+	r, err := findWindowRun(ctx, c, req.WindowExecutionId)
+	if err == nil && !r.Status.Final() && r.StoppedBy == "" {
+		_, err = c.API.SignalExecution(ctx, fleet.SignalExecutionRequest{Action: fleet.SignalStop, ExecutionId: r.ExecutionId})
+	}
+	return &model.CancelMaintenanceWindowExecutionResult{WindowExecutionId: req.WindowExecutionId}, windowError(err)
+}
+
+// A windowRunTask is one task of a run.
+type windowRunTask struct {
+	run   *fleet.ExecutionView
+	name  string
+	task  *fleet.WindowTask // nil if the version of the window that ran is no longer stored
+	steps []fleet.StepView
+}
+
+func (t *windowRunTask) id() string { return window.TaskExecutionID(t.run.ExecutionId, t.name) }
+
+func (t *windowRunTask) taskType() string {
+	if t.task != nil {
+		return windowTaskType(t.task)
+	}
+	if t.steps[0].Runbook != "" {
+		return windowAutomation
+	}
+	return windowRunCommand
+}
+
+// windowRunTasks returns a run and its tasks in order, including those that have yet to start.
+func windowRunTasks(ctx context.Context, c *call.Call, id string) (*fleet.ExecutionView, []windowRunTask, error) {
+	r, err := findWindowRun(ctx, c, id)
+	if err != nil {
+		return nil, nil, err
+	}
+
+	found, err := c.API.Definitions(ctx, fleet.DescribeDefinitionsRequest{
+		Type:     fleet.WindowType,
+		Names:    []string{fmt.Sprintf("%s:%d", r.Name, max(r.Version, 1))},
+		Contents: true,
+	})
+	if err != nil {
+		if awserr.KindOf(err) != fleet.Denied { // the operator who started a run can read it, but not always its window
+			return nil, nil, err
+		}
+		found = new(fleet.DescribeDefinitionsResult)
+	}
+
+	var all []windowRunTask
+	if len(found.Definitions) == 1 && found.Definitions[0].Version == r.Version && !found.Definitions[0].Removed {
+		w, err := parseStoredWindow(&found.Definitions[0])
+		if err != nil {
+			return nil, nil, err
+		}
+		all = operator.Map(windows.OrderedTasks(w.Window), func(t fleet.WindowTask) windowRunTask {
+			return windowRunTask{run: r, name: t.Name, task: &t}
+		})
+	}
+
+	for _, step := range r.Steps {
+		i := slices.IndexFunc(all, func(t windowRunTask) bool { return t.name == step.Task })
+		if i < 0 {
+			i = len(all)
+			all = append(all, windowRunTask{run: r, name: step.Task})
+		}
+		all[i].steps = append(all[i].steps, step)
+	}
+
+	// Once the run has ended, a task without steps will never start.
+	return r, slices.DeleteFunc(all, func(t windowRunTask) bool { return t.steps == nil && r.Status.Final() }), nil
+}
+
+func findWindowRunTask(ctx context.Context, c *call.Call, run, id string) (*windowRunTask, error) {
+	_, all, err := windowRunTasks(ctx, c, run)
+	if err != nil {
+		return nil, err
+	}
+	i := slices.IndexFunc(all, func(t windowRunTask) bool { return t.id() == id })
+	if i < 0 {
+		return nil, fleet.CodeErrorf(fleet.NotFound, objects.Window.Missing, "window execution %s has no task %s", run, id)
+	}
+	return &all[i], nil
+}
+
+func getWindowRun(ctx context.Context, c *call.Call, req *model.GetMaintenanceWindowExecutionRequest) (*model.GetMaintenanceWindowExecutionResult, error) {
+	r, tasks, err := windowRunTasks(ctx, c, req.WindowExecutionId)
+	if err != nil {
+		return nil, err
+	}
+	result := shapes.Convert[*model.GetMaintenanceWindowExecutionResult](describeWindowRun(*r))
+	result.TaskIds = operator.Map(tasks, func(t windowRunTask) string { return t.id() })
+	return result, nil
+}
+
+func (t *windowRunTask) describe() *model.GetMaintenanceWindowExecutionTaskResult {
+	d := &model.GetMaintenanceWindowExecutionTaskResult{WindowExecutionId: t.run.ExecutionId, TaskExecutionId: t.id(), Type: t.taskType()}
+	status := fleet.ExecutionPending
+	summary := ""
+	for _, step := range t.steps {
+		laterRoundEnded := step.Round > 1 && step.Status.Final()
+		noWorse := step.Status == fleet.ExecutionSuccess || status == fleet.ExecutionFailed
+		switch {
+		case step.Canaries && step.Status == fleet.ExecutionSuccess:
+			status = fleet.ExecutionInProgress // another step follows
+		case laterRoundEnded && noWorse:
+			// The worse status of an earlier round stays.
+		default:
+			status = step.Status
+		}
+
+		if step.Round > 1 {
+			summary += fmt.Sprintf("; round %d: ", step.Round)
+		} else if summary != "" {
+			summary = "canaries: " + summary + "; others: "
+		}
+		summary += windows.StepSummary(&step)
+		d.StartTime = cmp.Or(d.StartTime, shapes.TimeOf(step.Started))
+	}
+	d.Status = windowStatus(status)
+	d.StatusDetails = windowStatusDetails(status, summary)
+
+	if t.task != nil {
+		reference, parameters := runspec.CommandOf(t.task)
+		d.TaskArn, _ = fleet.CutSelector(reference)
+		d.Priority = t.task.Priority
+		d.MaxConcurrency = t.task.MaxConcurrency
+		d.MaxErrors = t.task.MaxErrors
+		d.TaskParameters = []windowParameters{legacyWindowParameters(parameters)}
+	}
+	return d
+}
+
+func getWindowRunTask(ctx context.Context, c *call.Call, req *model.GetMaintenanceWindowExecutionTaskRequest) (*model.GetMaintenanceWindowExecutionTaskResult, error) {
+	t, err := findWindowRunTask(ctx, c, req.WindowExecutionId, req.TaskId)
+	if err != nil {
+		return nil, err
+	}
+	return t.describe(), nil
+}
+
+func describeWindowRunTasks(ctx context.Context, c *call.Call, req *model.DescribeMaintenanceWindowExecutionTasksRequest) (*model.DescribeMaintenanceWindowExecutionTasksResult, error) {
+	type identity = model.MaintenanceWindowExecutionTaskIdentity
+	_, tasks, err := windowRunTasks(ctx, c, req.WindowExecutionId)
+	if err != nil {
+		return nil, err
+	}
+
+	var all []identity
+	order := map[string]string{}
+	for i, t := range tasks {
+		order[t.id()] = fmt.Sprintf("%03d", i)
+		all = append(all, shapes.Convert[identity](t.describe()))
+		all[i].TaskType = t.taskType()
+	}
+
+	filters := listing.Filters[identity]{"STATUS": func(t *identity) []string { return []string{t.Status} }}
+	sortKey := func(t *identity) string { return order[t.TaskExecutionId] }
+	all, next, err := listing.FilteredPage(c, all, filters, req.Filters, awsjson.Validation, sortKey)
+	return &model.DescribeMaintenanceWindowExecutionTasksResult{WindowExecutionTaskIdentities: all, NextToken: next}, err
+}
+
+type windowInvocation = model.MaintenanceWindowExecutionTaskInvocationIdentity
+
+func windowInvocations(ctx context.Context, c *call.Call, t *windowRunTask) (all []windowInvocation, _ error) {
+	for _, step := range t.steps {
+		if step.Runbook != "" {
+			runs, err := runbookInvocations(ctx, c, t, step)
+			if err != nil {
+				return nil, err
+			}
+			all = append(all, runs...)
+		} else if step.CommandId != "" {
+			d := t.invocation(string(step.CommandId), step.Status, windows.StepSummary(&step), "")
+			d.StartTime = shapes.TimeOf(step.Started)
+			all = append(all, d)
+		}
+	}
+	return all, nil
+}
+
+// invocation describes a command, or the run of a runbook for a host.
+func (t *windowRunTask) invocation(id string, status fleet.ExecutionStatus, summary, host string) windowInvocation {
+	d := windowInvocation{
+		WindowExecutionId: t.run.ExecutionId,
+		TaskExecutionId:   t.id(),
+		InvocationId:      id,
+		ExecutionId:       id,
+		TaskType:          t.taskType(),
+		Status:            windowStatus(status),
+		StatusDetails:     windowStatusDetails(status, summary),
+	}
+	if t.task != nil {
+		reference, parameters := runspec.CommandOf(t.task)
+		if t.task.TargetParameter != "" {
+			parameters[t.task.TargetParameter] = []string{host}
+		}
+		name, _ := fleet.CutSelector(reference)
+		d.Parameters = shapes.Encode(map[string]any{"documentName": name, "parameters": parameters})
+		if only := t.task.Targets; len(only) == 1 && window.IsReference(&only[0]) {
+			d.WindowTargetId = window.TargetID(t.run.Name, only[0].Name)
+		}
+	}
+	return d
+}
+
+func describeWindowInvocations(ctx context.Context, c *call.Call, req *model.DescribeMaintenanceWindowExecutionTaskInvocationsRequest) (*model.DescribeMaintenanceWindowExecutionTaskInvocationsResult, error) {
+	t, err := findWindowRunTask(ctx, c, req.WindowExecutionId, req.TaskId)
+	if err != nil {
+		return nil, err
+	}
+	all, err := windowInvocations(ctx, c, t)
+	if err != nil {
+		return nil, err
+	}
+
+	filters := listing.Filters[windowInvocation]{"STATUS": func(i *windowInvocation) []string { return []string{i.Status} }}
+	all, next, err := listing.FilteredPage(c, all, filters, req.Filters, awsjson.Validation, func(i *windowInvocation) string {
+		return fmt.Sprintf("%019d%s", i.StartTime.Nanos(), i.InvocationId)
+	})
+	return &model.DescribeMaintenanceWindowExecutionTaskInvocationsResult{WindowExecutionTaskInvocationIdentities: all, NextToken: next}, err
+}
+
+func getWindowInvocation(ctx context.Context, c *call.Call, req *model.GetMaintenanceWindowExecutionTaskInvocationRequest) (*model.GetMaintenanceWindowExecutionTaskInvocationResult, error) {
+	t, err := findWindowRunTask(ctx, c, req.WindowExecutionId, req.TaskId)
+	if err != nil {
+		return nil, err
+	}
+	all, err := windowInvocations(ctx, c, t)
+	if err != nil {
+		return nil, err
+	}
+	for _, d := range all {
+		if d.InvocationId == req.InvocationId {
+			return shapes.Convert[*model.GetMaintenanceWindowExecutionTaskInvocationResult](d), nil
+		}
+	}
+	return nil, fleet.CodeErrorf(fleet.NotFound, objects.Window.Missing, "task execution %s has no invocation %s", req.TaskId, req.InvocationId)
+}

@@ -1,0 +1,151 @@
+package ssmwindows
+
+// When windows run, and which of them run on some hosts.
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/gateway/awserr"
+	"fleet/node/gateway/call"
+	"fleet/node/gateway/listing"
+	"fleet/node/gateway/model"
+	"fleet/node/gateway/objects"
+	"fleet/node/gateway/shapes"
+	"fleet/node/gateway/targeting"
+	"fleet/node/lib/awsjson"
+	"fleet/node/operator"
+	"fleet/node/operator/targets"
+	"fleet/node/operator/windows"
+	"fleet/node/ssm"
+)
+
+// windowUpcomingRuns limits how many upcoming runs are listed. A schedule can be endless, and
+// clients read all pages.
+const windowUpcomingRuns = 50
+
+func windowScheduleOperations() []call.Operation {
+	return []call.Operation{
+		{
+			Name: "DescribeMaintenanceWindowSchedule", Serve: call.Handle(describeWindowSchedule),
+			Uses: "WindowId Targets ResourceType Filters",
+			Note: "Covers the next 50 times of each window, from now or from `ScheduledAfter`. Times in a change freeze are left out.",
+		},
+		{
+			Name: "DescribeMaintenanceWindowsForTarget", Serve: call.Handle(describeWindowsForTarget), Uses: "Targets ResourceType",
+			Note: "Returns the windows that have these targets, or that select one of their hosts now. The keys of `Targets` imply the `ResourceType`.",
+		},
+	}
+}
+
+// windowTimeRange reads the filters named prefix+"After" and prefix+"Before". An absent one is zero.
+func windowTimeRange(filters []model.MaintenanceWindowFilter, prefix string) (after, before time.Time, err error) {
+	bounds := map[string]*time.Time{prefix + "After": &after, prefix + "Before": &before}
+	for _, f := range filters {
+		bound := bounds[f.Key]
+		switch {
+		case bound == nil:
+			return after, before, awserr.Unsupported("the filter key %.200q: expected %sAfter or %sBefore", f.Key, prefix, prefix)
+		case len(f.Values) != 1 || !bound.IsZero():
+			return after, before, awsjson.Invalidf("the filter %s takes one value", f.Key)
+		}
+		if *bound, err = listing.FilterTime(f.Key, f.Values[0], awsjson.Validation); err != nil {
+			return after, before, err
+		}
+	}
+	return after, before, nil
+}
+
+// windowHosts returns the hosts that SSM's targets select now.
+func windowHosts(ctx context.Context, c *call.Call, sent []ssm.Target) ([]fleet.NodeView, error) {
+	t, err := targeting.FromSSM(sent)
+	if err == nil && targeting.UsesResourceGroup(sent) {
+		_, err = windows.ResolveTarget(ctx, c.API, &t)
+		t.Nodes = operator.Map(t.InstanceIds, func(id fleet.NodeID) string { return string(id) })
+	}
+	if err != nil {
+		return nil, err
+	}
+	return targets.Describe(ctx, c.API, fleet.DescribeNodesRequest{Nodes: t.Nodes, Labels: t.Labels, Brief: true})
+}
+
+// windowsForTargets returns the windows that have exactly the given targets registered, or
+// that select at least one of the same hosts.
+func windowsForTargets(ctx context.Context, c *call.Call, all []*storedWindow, sent []ssm.Target) ([]*storedWindow, error) {
+	hosts, err := windowHosts(ctx, c, sent)
+	return slices.DeleteFunc(all, func(w *storedWindow) bool {
+		registered := slices.ContainsFunc(w.Targets, func(t fleet.WindowTarget) bool {
+			d, _ := w.describeTarget(t)
+			return shapes.Encode(d.Targets) == shapes.Encode(sent)
+		})
+		// The extra empty task covers targets that no real task uses.
+		everything := fleet.Window{Targets: w.Targets, Tasks: append(slices.Clip(w.Tasks), fleet.WindowTask{})}
+		return !registered && len(windows.Matching(hosts, &everything)) == 0
+	}), windowError(err)
+}
+
+func describeWindowsForTarget(ctx context.Context, c *call.Call, req *model.DescribeMaintenanceWindowsForTargetRequest) (*model.DescribeMaintenanceWindowsForTargetResult, error) {
+	found, err := listWindows(ctx, c)
+	if err == nil {
+		found, err = windowsForTargets(ctx, c, found, req.Targets)
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	all := operator.Map(found, func(w *storedWindow) model.MaintenanceWindowIdentityForTarget {
+		return model.MaintenanceWindowIdentityForTarget{WindowId: w.id(), Name: objects.SSMName(w.stored)}
+	})
+	all, next, err := listing.Page(c, all, func(w *model.MaintenanceWindowIdentityForTarget) string { return w.Name + " " + w.WindowId })
+	return &model.DescribeMaintenanceWindowsForTargetResult{WindowIdentities: all, NextToken: next}, err
+}
+
+// scheduledWindows returns the windows that a request is about.
+func scheduledWindows(ctx context.Context, c *call.Call, req *model.DescribeMaintenanceWindowScheduleRequest) (found []*storedWindow, err error) {
+	switch {
+	case req.WindowId != "":
+		found = make([]*storedWindow, 1)
+		found[0], err = findWindow(ctx, c, req.WindowId)
+	case len(req.Targets) > 0:
+		found, err = listWindows(ctx, c)
+	default:
+		err = awsjson.Invalidf("specify WindowId or Targets")
+	}
+	if err != nil || len(req.Targets) == 0 {
+		return found, err
+	}
+	return windowsForTargets(ctx, c, found, req.Targets)
+}
+
+func describeWindowSchedule(ctx context.Context, c *call.Call, req *model.DescribeMaintenanceWindowScheduleRequest) (*model.DescribeMaintenanceWindowScheduleResult, error) {
+	after, before, err := windowTimeRange(shapes.Convert[[]model.MaintenanceWindowFilter](req.Filters), "Scheduled")
+	if err != nil {
+		return nil, err
+	}
+	found, err := scheduledWindows(ctx, c, req)
+	if err != nil {
+		return nil, err
+	}
+
+	if now := time.Now(); after.Before(now) {
+		after = now
+	}
+	names := operator.Map(found, func(w *storedWindow) string { return w.stored.Name })
+	runs, err := windows.NextOfEach(ctx, c.API, names, after, windowUpcomingRuns)
+	if err != nil {
+		return nil, err
+	}
+	runs = slices.DeleteFunc(runs, func(o windows.Occurrence) bool {
+		tooLate := !before.IsZero() && !o.Start.Before(before)
+		return o.Paused || o.Frozen != "" || tooLate
+	})
+
+	runs, next, err := listing.Page(c, runs, func(o *windows.Occurrence) string { return o.Start.UTC().Format(time.RFC3339) + o.Window })
+	scheduled := operator.Map(runs, func(o windows.Occurrence) model.ScheduledWindowExecution {
+		w := found[slices.Index(names, o.Window)]
+		return model.ScheduledWindowExecution{WindowId: w.id(), Name: objects.SSMName(w.stored), ExecutionTime: windowTime(o.Start)}
+	})
+	return &model.DescribeMaintenanceWindowScheduleResult{NextToken: next, ScheduledWindowExecutions: scheduled}, err
+}

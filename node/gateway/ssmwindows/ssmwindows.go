@@ -1,0 +1,216 @@
+// Package ssmwindows serves SSM's Maintenance Windows. In SSM, a window, its targets and its tasks are
+// separate resources. In fleet they are one definition, so every change to a part edits the window
+// (store.go).
+package ssmwindows
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/gateway/awserr"
+	"fleet/node/gateway/call"
+	"fleet/node/gateway/listing"
+	"fleet/node/gateway/model"
+	"fleet/node/gateway/objects"
+	"fleet/node/gateway/shapes"
+	"fleet/node/lib/awsjson"
+	"fleet/node/operator/windows"
+	"fleet/node/spec/schedule"
+	"fleet/node/spec/window"
+)
+
+// windowRegisteredOnly is the annotation for AllowUnassociatedTargets=false. It only makes the
+// gateway reject requests, and does not affect what runs.
+const windowRegisteredOnly = "RegisteredTargetsOnly"
+
+// Operations returns the operations that this package serves.
+func Operations() []call.Operation {
+	const fields = "Name Description Schedule ScheduleTimezone ScheduleOffset StartDate EndDate Duration Cutoff AllowUnassociatedTargets"
+	return slices.Concat([]call.Operation{
+		{
+			Name: "CreateMaintenanceWindow", Serve: call.Handle(createWindow), Uses: fields + " ClientToken Tags",
+			Note: "The schedule must have a future time. `AllowUnassociatedTargets` restricts only this API, not the fleet CLI.",
+		},
+		{
+			Name: "UpdateMaintenanceWindow", Serve: call.Handle(updateWindow), Uses: fields + " WindowId Enabled Replace",
+			Note: "`Enabled` pauses or resumes the window. After a rename, the fleet CLI keeps showing the first name.",
+		},
+		{
+			Name: "GetMaintenanceWindow", Serve: call.Handle(getWindow), Uses: "WindowId",
+			Note: "`Duration` is rounded up to whole hours, and `Cutoff` down. Sending the same number back keeps the exact value. `NextExecutionTime` ignores change freezes.",
+		},
+		{Name: "DescribeMaintenanceWindows", Serve: call.Handle(describeWindows), Uses: "Filters"},
+		{Name: "DeleteMaintenanceWindow", Serve: call.Handle(deleteWindow), Uses: "WindowId"},
+	}, windowScheduleOperations(), windowTargetOperations(), windowTaskOperations(), windowRunOperations())
+}
+
+func createWindow(ctx context.Context, c *call.Call, req *model.CreateMaintenanceWindowRequest) (*model.CreateMaintenanceWindowResult, error) {
+	v, err := objects.Create(ctx, c, objects.Window, req.Name, req.ClientToken, func(ch *objects.Change) error {
+		w := new(fleet.Window)
+		setWindowFields(w, shapes.Convert[model.UpdateMaintenanceWindowResult](req))
+		ch.Annotate(windowRegisteredOnly, !req.AllowUnassociatedTargets)
+		tagErr := ch.Tag(nil, req.Tags)
+		storeErr := storeWindow(ctx, c, ch, new(fleet.DefinitionView), w)
+		return cmp.Or(tagErr, storeErr)
+	})
+	if fleet.KindOf(err) == fleet.TooLarge {
+		return nil, awserr.Recode(err, fleet.TooLarge, awserr.LimitExceeded)
+	}
+	if err != nil {
+		return nil, windowError(err)
+	}
+	return &model.CreateMaintenanceWindowResult{WindowId: window.ID(v.Name)}, nil
+}
+
+// windowHours returns the duration and cutoff of a valid window in SSM's unit.
+func windowHours(w *fleet.Window) (duration, cutoff int) {
+	d, _ := time.ParseDuration(w.Duration)          // an empty one is 0
+	duration = int((d + time.Hour - 1) / time.Hour) // rounded up
+	cutoff = int((d - window.StartWithin(w)) / time.Hour)
+	return duration, cutoff
+}
+
+func setWindowFields(w *fleet.Window, to model.UpdateMaintenanceWindowResult) {
+	w.Description = to.Description
+	w.StartDate = to.StartDate
+	w.EndDate = to.EndDate
+	w.Schedule = to.Schedule
+	w.ScheduleTimezone = to.ScheduleTimezone
+	w.ScheduleOffset = shapes.ValueOr(to.ScheduleOffset, 0)
+
+	// Clients see whole hours. If they send the same number back, keep the exact value.
+	duration, cutoff := windowHours(w)
+	if to.Duration != duration {
+		w.Duration = strconv.Itoa(to.Duration) + "h"
+	}
+	if to.Cutoff != cutoff {
+		w.Cutoff = strconv.Itoa(to.Cutoff) + "h"
+	}
+}
+
+func (w *storedWindow) describe(state *fleet.WindowView) *model.GetMaintenanceWindowResult {
+	d := &model.GetMaintenanceWindowResult{
+		WindowId:                 w.id(),
+		Name:                     objects.SSMName(w.stored),
+		Description:              w.Description,
+		Enabled:                  !state.Paused,
+		Schedule:                 w.Schedule,
+		ScheduleTimezone:         w.ScheduleTimezone,
+		StartDate:                w.StartDate,
+		EndDate:                  w.EndDate,
+		AllowUnassociatedTargets: !objects.Annotation[bool](w.stored, windowRegisteredOnly),
+		CreatedDate:              objects.CreatedAt(w.stored),
+		ModifiedDate:             shapes.TimeOf(w.stored.Modified),
+	}
+	d.Duration, d.Cutoff = windowHours(w.Window)
+	if w.ScheduleOffset != 0 {
+		d.ScheduleOffset = new(w.ScheduleOffset)
+	}
+
+	if zone, err := schedule.Zone(strings.TrimSpace(w.ScheduleTimezone)); err == nil && d.Enabled && state.Next.Nanos() != 0 {
+		d.NextExecutionTime = windowTime(time.Unix(0, state.Next.Nanos()).In(zone))
+	}
+	return d
+}
+
+// windowTime formats a scheduled time as SSM does, without seconds if they are zero.
+func windowTime(t time.Time) string {
+	if t.Second() == 0 {
+		return t.Format("2006-01-02T15:04Z07:00")
+	}
+	return t.Format(time.RFC3339)
+}
+
+func getWindow(ctx context.Context, c *call.Call, req *model.GetMaintenanceWindowRequest) (*model.GetMaintenanceWindowResult, error) {
+	w, err := findWindow(ctx, c, req.WindowId)
+	if err != nil {
+		return nil, err
+	}
+	states, err := c.API.Windows(ctx, w.stored.Name)
+	if len(states) == 0 {
+		return nil, cmp.Or(err, objects.Window.NotFound(w.id()))
+	}
+	return w.describe(&states[0]), nil
+}
+
+func updateWindow(ctx context.Context, c *call.Call, req *model.UpdateMaintenanceWindowRequest) (*model.UpdateMaintenanceWindowResult, error) {
+	to := new(model.UpdateMaintenanceWindowResult)
+	return to, editWindow(ctx, c, req.WindowId, func(w *storedWindow, ch *objects.Change) error {
+		paused, err := c.API.Definitions(ctx, fleet.DescribeDefinitionsRequest{
+			Type:  fleet.WindowType,
+			Names: []string{w.stored.Name + ":" + fleet.PausedLabel},
+		})
+		if err != nil {
+			return err
+		}
+
+		// This move pauses an enabled window, and resumes a paused one.
+		label := fleet.LabelMove{Label: fleet.PausedLabel, To: w.stored.Version}
+		if len(paused.Definitions) == 1 { // the "paused" label may be on any version, not only the newest
+			label.From, label.To = paused.Definitions[0].Version, 0
+		}
+
+		old := w.describe(&fleet.WindowView{Paused: label.From != 0})
+		const required = "Name Schedule Duration Cutoff AllowUnassociatedTargets"
+		*to, err = updatedWindowFields[model.UpdateMaintenanceWindowResult](c, old, required)
+		if err != nil {
+			return err
+		}
+		to.Enabled = shapes.ValueOr(req.Enabled, old.Enabled)
+		if to.Enabled != old.Enabled {
+			ch.Labels = []fleet.LabelMove{label}
+		}
+
+		setWindowFields(w.Window, *to)
+		ch.Rename(to.Name)
+		ch.Annotate(windowRegisteredOnly, !to.AllowUnassociatedTargets)
+		return nil
+	})
+}
+
+func deleteWindow(ctx context.Context, c *call.Call, req *model.DeleteMaintenanceWindowRequest) (*model.DeleteMaintenanceWindowResult, error) {
+	err := objects.Remove(ctx, c, objects.Window, req.WindowId)
+	if awserr.KindOf(err) == fleet.NotFound { // SSM has no error for it
+		err = nil
+		if c.API.Limited() {
+			err = fleet.Errorf(fleet.Denied, "window %s does not exist, or is outside your roles", req.WindowId)
+		}
+	}
+	return &model.DeleteMaintenanceWindowResult{WindowId: req.WindowId}, windowError(err)
+}
+
+var windowFilters = listing.Filters[model.MaintenanceWindowIdentity]{
+	"Name": func(w *model.MaintenanceWindowIdentity) []string { return []string{w.Name} },
+	"Enabled": func(w *model.MaintenanceWindowIdentity) []string {
+		if w.Enabled {
+			return []string{"true", "True", "TRUE"}
+		}
+		return []string{"false", "False", "FALSE"}
+	},
+}
+
+func describeWindows(ctx context.Context, c *call.Call, req *model.DescribeMaintenanceWindowsRequest) (*model.DescribeMaintenanceWindowsResult, error) {
+	stored, err := listWindows(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	states, err := windows.List(ctx, c.API)
+	if err != nil {
+		return nil, err
+	}
+
+	var all []model.MaintenanceWindowIdentity
+	for _, w := range stored {
+		if i := slices.IndexFunc(states, func(s fleet.WindowView) bool { return s.Name == w.stored.Name }); i >= 0 {
+			all = append(all, shapes.Convert[model.MaintenanceWindowIdentity](w.describe(&states[i])))
+		}
+	}
+	sortKey := func(w *model.MaintenanceWindowIdentity) string { return w.Name + " " + w.WindowId }
+	all, next, err := listing.FilteredPage(c, all, windowFilters, req.Filters, awsjson.Validation, sortKey)
+	return &model.DescribeMaintenanceWindowsResult{WindowIdentities: all, NextToken: next}, err
+}

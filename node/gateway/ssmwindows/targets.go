@@ -1,0 +1,232 @@
+package ssmwindows
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"fleet/node/fleet"
+	"fleet/node/gateway/call"
+	"fleet/node/gateway/listing"
+	"fleet/node/gateway/model"
+	"fleet/node/gateway/objects"
+	"fleet/node/gateway/shapes"
+	"fleet/node/gateway/targeting"
+	"fleet/node/lib/awsjson"
+	"fleet/node/operator"
+	"fleet/node/spec/window"
+)
+
+const (
+	windowInstances = "INSTANCE" // a ResourceType
+
+	// windowDeregistered is the label in a task's reference to a deregistered target.
+	windowDeregistered = "deregistered-target"
+)
+
+func windowTargetOperations() []call.Operation {
+	return []call.Operation{
+		{
+			Name: "RegisterTargetWithMaintenanceWindow", Serve: call.Handle(registerWindowTarget),
+			Uses: "WindowId Targets Name ClientToken", Inert: "Description OwnerInformation ResourceType",
+			Note: "A resource group is a saved target. It is copied, so update the window's target to apply later changes to it.",
+		},
+		{
+			Name: "UpdateMaintenanceWindowTarget", Serve: call.Handle(updateWindowTarget),
+			Uses: "WindowId WindowTargetId Targets Name Replace", Inert: "Description OwnerInformation",
+		},
+		{Name: "DescribeMaintenanceWindowTargets", Serve: call.Handle(describeWindowTargets), Uses: "WindowId Filters"},
+		{
+			Name: "DeregisterTargetFromMaintenanceWindow", Serve: call.Handle(deregisterWindowTarget), Uses: "WindowId WindowTargetId Safe",
+			Note: "Tasks keep the ID, which then selects no hosts. A task without hosts fails.",
+		},
+	}
+}
+
+// windowTargetNote is the annotation of a target.
+type windowTargetNote struct {
+	windowPart
+	OwnerInformation string             `json:",omitempty"`
+	ResourceType     string             `json:",omitempty"`
+	Targets          targeting.Spelling `json:",omitzero"`
+}
+
+func (w *storedWindow) targetIndex(id string) int {
+	return slices.IndexFunc(w.Targets, func(t fleet.WindowTarget) bool { return window.TargetID(w.stored.Name, t.Name) == id })
+}
+
+func (w *storedWindow) targetNames() []string {
+	return operator.Map(w.Targets, func(t fleet.WindowTarget) string { return t.Name })
+}
+
+// freeTargetName returns a name that no target has and that no task refers to.
+func (w *storedWindow) freeTargetName(wanted string) string {
+	taken := w.targetNames()
+	for _, task := range w.Tasks {
+		for _, t := range task.Targets {
+			taken = append(taken, t.Name, deregisteredName(t))
+		}
+	}
+	return objects.FreeName(cmp.Or(wanted, "target"), taken)
+}
+
+// deregisteredTarget replaces a reference to a target. No host can both have and lack the label.
+// Removing the reference instead could leave the task without targets, which means all of them.
+func deregisteredTarget(name string) fleet.WindowTarget {
+	return fleet.WindowTarget{
+		Labels:  []fleet.LabelFilter{{Key: windowDeregistered, Values: []string{name}}},
+		Without: []fleet.LabelFilter{{Key: windowDeregistered}},
+	}
+}
+
+// deregisteredName is the reverse of deregisteredTarget. It returns "" for any other target.
+func deregisteredName(t fleet.WindowTarget) string {
+	if len(t.Labels) == 1 && len(t.Labels[0].Values) == 1 && shapes.Encode(t) == shapes.Encode(deregisteredTarget(t.Labels[0].Values[0])) {
+		return t.Labels[0].Values[0]
+	}
+	return ""
+}
+
+// explicitTargets returns a task's targets, or references to all of the window's if it has none.
+func (w *storedWindow) explicitTargets(task *fleet.WindowTask) []fleet.WindowTarget {
+	if len(task.Targets) > 0 || isTargetless(task) {
+		return task.Targets
+	}
+	return operator.Map(w.targetNames(), func(name string) fleet.WindowTarget { return fleet.WindowTarget{Name: name} })
+}
+
+// fixTaskTargets makes each task's targets explicit, so that changing the window's targets
+// does not change where existing tasks run.
+func (w *storedWindow) fixTaskTargets() {
+	for i := range w.Tasks {
+		w.Tasks[i].Targets = w.explicitTargets(&w.Tasks[i])
+	}
+}
+
+func (w *storedWindow) describeTarget(t fleet.WindowTarget) (model.MaintenanceWindowTarget, windowTargetNote) {
+	bare := windowTargetNote{windowPart: windowPart{Name: t.Name}} // for a target that the gateway did not write
+	note := shapes.ValueOr(objects.Annotation[*windowTargetNote](w.stored, windowTargetPrefix+t.Name), bare)
+	return model.MaintenanceWindowTarget{
+		WindowId:         w.id(),
+		WindowTargetId:   window.TargetID(w.stored.Name, t.Name),
+		Name:             note.Name,
+		Description:      note.Description,
+		OwnerInformation: note.OwnerInformation,
+		ResourceType:     cmp.Or(note.ResourceType, windowInstances),
+		Targets:          note.Targets.Or(targeting.ToSSM(t)),
+	}, note
+}
+
+// annotateWindowTarget stores what SSM has for a target and fleet lacks.
+func annotateWindowTarget(ch *objects.Change, t fleet.WindowTarget, to model.MaintenanceWindowTarget, part windowPart) {
+	part.Name, part.Description = to.Name, to.Description
+	key := windowTargetPrefix + t.Name
+	ch.Annotations[key] = ch.EncodeAnnotation(key, windowTargetNote{
+		windowPart:       part,
+		OwnerInformation: to.OwnerInformation,
+		ResourceType:     to.ResourceType,
+		Targets:          targeting.Spell(to.Targets, targeting.ToSSM(t)),
+	})
+}
+
+func registerWindowTarget(ctx context.Context, c *call.Call, req *model.RegisterTargetWithMaintenanceWindowRequest) (*model.RegisterTargetWithMaintenanceWindowResult, error) {
+	t, err := targeting.Resolve(ctx, c, req.Targets)
+	if err != nil {
+		return nil, windowError(err)
+	}
+
+	result := new(model.RegisterTargetWithMaintenanceWindowResult)
+	from := objects.OriginOf(c, req.ClientToken)
+	return result, editWindow(ctx, c, req.WindowId, func(w *storedWindow, ch *objects.Change) (err error) {
+		t.Name, err = w.registered(windowTargetPrefix, w.targetNames(), from, window.MaxTargets)
+		switch {
+		case err != nil:
+			return err
+		case t.Name == "": // not a retry
+			w.fixTaskTargets()
+			t.Name = w.freeTargetName(req.Name)
+			w.Targets = append(w.Targets, t)
+			annotateWindowTarget(ch, t, shapes.Convert[model.MaintenanceWindowTarget](req), windowPart{Origin: from})
+		case !slices.ContainsFunc(w.Targets, func(old fleet.WindowTarget) bool { return shapes.Encode(old) == shapes.Encode(t) }):
+			// The stored target differs from what this retry would register.
+			return objects.ErrTokenMismatch
+		}
+		result.WindowTargetId = window.TargetID(w.stored.Name, t.Name)
+		return nil
+	})
+}
+
+func updateWindowTarget(ctx context.Context, c *call.Call, req *model.UpdateMaintenanceWindowTargetRequest) (*model.UpdateMaintenanceWindowTargetResult, error) {
+	result := new(model.UpdateMaintenanceWindowTargetResult)
+	return result, editWindow(ctx, c, req.WindowId, func(w *storedWindow, ch *objects.Change) error {
+		i := w.targetIndex(req.WindowTargetId)
+		if i < 0 {
+			return w.lacks("target", req.WindowTargetId)
+		}
+		old, note := w.describeTarget(w.Targets[i])
+		to, err := updatedWindowFields[model.MaintenanceWindowTarget](c, old, "Targets")
+		if err != nil {
+			return err
+		}
+
+		if shapes.Encode(to.Targets) != shapes.Encode(old.Targets) || targeting.UsesResourceGroup(req.Targets) {
+			t, err := targeting.Resolve(ctx, c, to.Targets)
+			if err != nil {
+				return err
+			}
+			t.Name = w.Targets[i].Name
+			w.Targets[i] = t
+		}
+
+		to.ResourceType = old.ResourceType
+		annotateWindowTarget(ch, w.Targets[i], to, note.windowPart)
+		*result = shapes.Convert[model.UpdateMaintenanceWindowTargetResult](to)
+		return nil
+	})
+}
+
+func deregisterWindowTarget(ctx context.Context, c *call.Call, req *model.DeregisterTargetFromMaintenanceWindowRequest) (*model.DeregisterTargetFromMaintenanceWindowResult, error) {
+	result := &model.DeregisterTargetFromMaintenanceWindowResult{WindowId: req.WindowId, WindowTargetId: req.WindowTargetId}
+	return result, editWindow(ctx, c, req.WindowId, func(w *storedWindow, _ *objects.Change) error {
+		i := w.targetIndex(req.WindowTargetId)
+		if i < 0 {
+			return w.lacks("target", req.WindowTargetId)
+		}
+
+		w.fixTaskTargets()
+		for _, task := range w.Tasks {
+			for j, t := range task.Targets {
+				if t.Name != w.Targets[i].Name {
+					continue
+				}
+				if shapes.ValueOr(req.Safe, false) {
+					return awsjson.Errorf(windowTargetInUse, "task %s uses the target", window.TaskID(w.stored.Name, task.Name))
+				}
+				task.Targets[j] = deregisteredTarget(t.Name)
+			}
+		}
+		w.Targets = slices.Delete(w.Targets, i, i+1)
+		return nil
+	})
+}
+
+var windowTargetFilters = listing.Filters[model.MaintenanceWindowTarget]{
+	"Type":             func(t *model.MaintenanceWindowTarget) []string { return []string{t.ResourceType} },
+	"WindowTargetId":   func(t *model.MaintenanceWindowTarget) []string { return []string{t.WindowTargetId} },
+	"OwnerInformation": func(t *model.MaintenanceWindowTarget) []string { return []string{t.OwnerInformation} },
+}
+
+func describeWindowTargets(ctx context.Context, c *call.Call, req *model.DescribeMaintenanceWindowTargetsRequest) (*model.DescribeMaintenanceWindowTargetsResult, error) {
+	w, err := findWindow(ctx, c, req.WindowId)
+	if err != nil {
+		return nil, err
+	}
+
+	all := operator.Map(w.Targets, func(t fleet.WindowTarget) model.MaintenanceWindowTarget {
+		d, _ := w.describeTarget(t)
+		return d
+	})
+	sortKey := func(t *model.MaintenanceWindowTarget) string { return t.Name + " " + t.WindowTargetId }
+	all, next, err := listing.FilteredPage(c, all, windowTargetFilters, req.Filters, awsjson.Validation, sortKey)
+	return &model.DescribeMaintenanceWindowTargetsResult{Targets: all, NextToken: next}, err
+}

@@ -1,0 +1,328 @@
+package ssmwindows
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+
+	"fleet/node/fleet"
+	"fleet/node/gateway/awserr"
+	"fleet/node/gateway/call"
+	"fleet/node/gateway/listing"
+	"fleet/node/gateway/model"
+	"fleet/node/gateway/objects"
+	"fleet/node/gateway/runspec"
+	"fleet/node/gateway/shapes"
+	"fleet/node/gateway/targeting"
+	"fleet/node/lib/awsjson"
+	"fleet/node/operator"
+	"fleet/node/spec/notification"
+	"fleet/node/spec/window"
+	"fleet/node/ssm"
+)
+
+const (
+	windowRunCommand = "RUN_COMMAND"
+	windowAutomation = "AUTOMATION"
+)
+
+func windowTaskOperations() []call.Operation {
+	const (
+		run     = " TaskInvocationParameters.RunCommand."
+		uses    = "WindowId Name Targets TaskArn TaskParameters TaskInvocationParameters Priority MaxConcurrency MaxErrors CutoffBehavior LoggingInfo"
+		inert   = "Description ServiceRoleArn" + run + "Comment" + run + "ServiceRoleArn" + run + "CloudWatchOutputConfig"
+		rejects = "TaskInvocationParameters.Lambda TaskInvocationParameters.StepFunctions"
+	)
+	return []call.Operation{
+		{
+			Name: "RegisterTaskWithMaintenanceWindow", Serve: call.Handle(registerWindowTask),
+			Uses: uses + " TaskType ClientToken", Inert: inert, Rejects: rejects,
+			Note: "Only `RUN_COMMAND` and `AUTOMATION`, without `{{ssm:...}}` in most parameter values, and without `CANCEL_TASK` for patch installations. " +
+				"Offline hosts are skipped unless you set `TimeoutSeconds`. " +
+				"An `AUTOMATION` task has targets exactly if one parameter is `{{RESOURCE_ID}}` or `{{TARGET_ID}}`. " + runspec.DestinationsNote,
+		},
+		{
+			Name: "UpdateMaintenanceWindowTask", Serve: call.Handle(updateWindowTask),
+			Uses: uses + " WindowTaskId Replace", Inert: inert, Rejects: rejects,
+			Note: "If the task's document is pinned, sending `TaskArn` or parameters pins it again. Canaries, `RunAs` and fleet's other settings remain.",
+		},
+		{
+			Name: "GetMaintenanceWindowTask", Serve: call.Handle(getWindowTask), Uses: "WindowId WindowTaskId",
+			Note: "A script is shown as `Fleet-RunShellScript`, and a patch task as `AWS-RunPatchBaseline`.",
+		},
+		{Name: "DescribeMaintenanceWindowTasks", Serve: call.Handle(describeWindowTasks), Uses: "WindowId Filters"},
+		{Name: "DeregisterTaskFromMaintenanceWindow", Serve: call.Handle(deregisterWindowTask), Uses: "WindowId WindowTaskId"},
+	}
+}
+
+// An ssmWindowTask is a task as SSM describes it.
+type ssmWindowTask = model.GetMaintenanceWindowTaskResult
+
+// windowTaskNote is the annotation of a task.
+type windowTaskNote struct {
+	windowPart
+	ServiceRoleArn string             `json:",omitempty"`
+	Targets        targeting.Spelling `json:",omitzero"`
+	Action         windowAction       `json:",omitzero"`
+	LoggingInfo    *model.LoggingInfo `json:",omitzero"`
+}
+
+func (w *storedWindow) taskIndex(id string) int {
+	return slices.IndexFunc(w.Tasks, func(t fleet.WindowTask) bool { return window.TaskID(w.stored.Name, t.Name) == id })
+}
+
+// taskTargets converts a task's targets to SSM's format. SSM cannot express a union of
+// selections, so they are separated by the key "fleet:or". targeting.SelectorOf rejects that key on
+// purpose, so that the union is never read back as an intersection.
+func (w *storedWindow) taskTargets(task *fleet.WindowTask) (all []ssm.Target) {
+	var ids []string
+	var union [][]ssm.Target
+	for _, t := range w.explicitTargets(task) {
+		if window.IsReference(&t) {
+			ids = append(ids, window.TargetID(w.stored.Name, t.Name))
+		} else if name := deregisteredName(t); name != "" && !slices.Contains(w.targetNames(), name) {
+			ids = append(ids, window.TargetID(w.stored.Name, name))
+		} else {
+			union = append(union, targeting.ToSSM(t))
+		}
+	}
+
+	if ids != nil {
+		all = []ssm.Target{{Key: targeting.WindowTargetsKey, Values: ids}}
+	}
+	for _, selection := range union {
+		if all != nil {
+			all = append(all, ssm.Target{Key: "fleet:or", Values: []string{"*"}})
+		}
+		all = append(all, selection...)
+	}
+	return all
+}
+
+// resolveTaskTargets is the reverse of taskTargets.
+func resolveTaskTargets(ctx context.Context, c *call.Call, w *storedWindow, sent []ssm.Target) (all []fleet.WindowTarget, _ error) {
+	own := slices.DeleteFunc(slices.Clone(sent), func(t ssm.Target) bool { return t.Key == targeting.WindowTargetsKey })
+	switch {
+	case len(own) == 0:
+	case len(own) < len(sent):
+		return nil, awsjson.Invalidf("%s cannot be combined with other target keys", targeting.WindowTargetsKey)
+	case objects.Annotation[bool](w.stored, windowRegisteredOnly):
+		return nil, awsjson.Invalidf("the window does not allow unassociated targets: register a target and use %s, or set AllowUnassociatedTargets", targeting.WindowTargetsKey)
+	default:
+		t, err := targeting.Resolve(ctx, c, own)
+		return []fleet.WindowTarget{t}, err
+	}
+
+	for _, t := range sent {
+		for _, id := range t.Values {
+			i := w.targetIndex(id)
+			if i < 0 { // avoid DoesNotExistException, which clients would read as a missing task
+				return nil, awsjson.Invalidf("window %s has no target %.100q", w.id(), id)
+			}
+			all = append(all, fleet.WindowTarget{Name: w.Targets[i].Name})
+		}
+	}
+	if len(all) == 0 {
+		return nil, awsjson.Invalidf("a task that runs a command, or passes %s to a runbook, requires Targets", runspec.ResourcePlaceholder)
+	}
+	return all, nil
+}
+
+func (w *storedWindow) describeTask(t *fleet.WindowTask) (*ssmWindowTask, windowTaskNote) {
+	bare := windowTaskNote{windowPart: windowPart{Name: t.Name}} // for a task that the gateway did not write
+	note := shapes.ValueOr(objects.Annotation[*windowTaskNote](w.stored, windowTaskPrefix+t.Name), bare)
+	d := &ssmWindowTask{
+		WindowId:       w.id(),
+		WindowTaskId:   window.TaskID(w.stored.Name, t.Name),
+		Name:           note.Name,
+		Description:    note.Description,
+		TaskType:       windowTaskType(t),
+		ServiceRoleArn: note.ServiceRoleArn,
+		Priority:       t.Priority,
+		MaxConcurrency: t.MaxConcurrency,
+		MaxErrors:      t.MaxErrors,
+		CutoffBehavior: t.CutoffBehavior,
+		LoggingInfo:    note.LoggingInfo,
+	}
+
+	// Any editor can forge the note, and an update that needs targets would adopt those in it.
+	if !isTargetless(t) {
+		d.Targets = note.Targets.Or(w.taskTargets(t))
+	}
+	describeWindowAction(d, t, note.Action)
+	return d, note
+}
+
+// setWindowTask updates t, currently described by old, to match the new description. Settings
+// that SSM cannot express are preserved.
+func setWindowTask(ctx context.Context, c *call.Call, w *storedWindow, ch *objects.Change, t *fleet.WindowTask, old, to *ssmWindowTask, note windowTaskNote) (err error) {
+	// Determine this first, because the new action can change whether the task has targets.
+	getsTargets := old.WindowTaskId == "" || isTargetless(t)
+	if c.Has("TaskArn") || c.Has("TaskParameters") || c.Has("TaskInvocationParameters") {
+		note.Action, err = setWindowAction(ctx, c, t, old, to)
+		if err != nil {
+			return err
+		}
+	}
+
+	targetsChanged := shapes.Encode(to.Targets) != shapes.Encode(old.Targets)
+	namesGroup := c.Has("Targets") && targeting.UsesResourceGroup(to.Targets) // the saved target may have changed
+	if isTargetless(t) {
+		t.Targets = nil
+		err = checkTargetless(c, to)
+	} else if getsTargets || targetsChanged || namesGroup {
+		t.Targets, err = resolveTaskTargets(ctx, c, w, to.Targets)
+	}
+	if err != nil {
+		return err
+	}
+
+	// SSM requires MaxConcurrency and MaxErrors, but a task created with the fleet CLI may lack
+	// them. Require them only if the task is gaining targets or had them set before.
+	lacksConcurrency := to.MaxConcurrency == "" && (getsTargets || old.MaxConcurrency != "")
+	lacksErrors := to.MaxErrors == "" && (getsTargets || old.MaxErrors != "")
+	if !isTargetless(t) && (lacksConcurrency || lacksErrors) {
+		return awsjson.Invalidf("a task with targets requires MaxConcurrency and MaxErrors")
+	}
+
+	t.Priority = to.Priority
+	t.MaxConcurrency = to.MaxConcurrency
+	t.MaxErrors = to.MaxErrors
+	t.CutoffBehavior = to.CutoffBehavior
+
+	note.Name = to.Name
+	note.Description = to.Description
+	note.ServiceRoleArn = to.ServiceRoleArn
+	note.Targets = targeting.Spell(to.Targets, w.taskTargets(t))
+	note.LoggingInfo = to.LoggingInfo
+	key := windowTaskPrefix + t.Name
+	ch.Annotations[key] = ch.EncodeAnnotation(key, note)
+	return annotateTaskDestinations(ctx, c, ch, t, to)
+}
+
+// annotateTaskDestinations stores where a task's output and notifications go. A bucket in the
+// task's options takes precedence over LoggingInfo.
+func annotateTaskDestinations(ctx context.Context, c *call.Call, ch *objects.Change, t *fleet.WindowTask, to *ssmWindowTask) error {
+	run := *windowRunOf(to.TaskInvocationParameters)
+	if l := to.LoggingInfo; l != nil && t.Runbook != "" {
+		c.Warn("LoggingInfo has no effect on a task that runs a runbook")
+	} else if l != nil && run.OutputS3BucketName == "" {
+		run.OutputS3BucketName, run.OutputS3KeyPrefix = l.S3BucketName, l.S3KeyPrefix
+	}
+	destinations, err := runspec.DestinationsOf(ctx, c, run, false)
+	ch.Annotate(notification.DestinationsKey(t.Name), destinations)
+	return err
+}
+
+func registerWindowTask(ctx context.Context, c *call.Call, req *model.RegisterTaskWithMaintenanceWindowRequest) (*model.RegisterTaskWithMaintenanceWindowResult, error) {
+	if req.TaskType != windowRunCommand && req.TaskType != windowAutomation {
+		return nil, awserr.Unsupported("the task type %s: use %s or %s", req.TaskType, windowRunCommand, windowAutomation)
+	}
+
+	result := new(model.RegisterTaskWithMaintenanceWindowResult)
+	from := objects.OriginOf(c, req.ClientToken)
+	return result, editWindow(ctx, c, req.WindowId, func(w *storedWindow, ch *objects.Change) error {
+		names := operator.Map(w.Tasks, func(t fleet.WindowTask) string { return t.Name })
+		name, err := w.registered(windowTaskPrefix, names, from, window.MaxTasks)
+		if name == "" && err == nil { // not a retry
+			base, _ := fleet.CutSelector(objects.Document.WithoutARN(req.TaskArn))
+			if window.CheckName(base) != nil {
+				base = "task"
+			}
+			name = objects.FreeName(cmp.Or(req.Name, base), names)
+			w.Tasks = append(w.Tasks, fleet.WindowTask{Name: name})
+
+			task := &w.Tasks[len(names)]
+			note := windowTaskNote{windowPart: windowPart{Origin: from}}
+			err = setWindowTask(ctx, c, w, ch, task, new(ssmWindowTask), shapes.Convert[*ssmWindowTask](req), note)
+		}
+		result.WindowTaskId = window.TaskID(w.stored.Name, name)
+		return err
+	})
+}
+
+func updateWindowTask(ctx context.Context, c *call.Call, req *model.UpdateMaintenanceWindowTaskRequest) (*model.UpdateMaintenanceWindowTaskResult, error) {
+	result := new(model.UpdateMaintenanceWindowTaskResult)
+	return result, editWindow(ctx, c, req.WindowId, func(w *storedWindow, ch *objects.Change) error {
+		i := w.taskIndex(req.WindowTaskId)
+		if i < 0 {
+			return w.lacks("task", req.WindowTaskId)
+		}
+
+		old, note := w.describeTask(&w.Tasks[i])
+		required := "TaskArn Targets"
+		if old.TaskType == windowAutomation {
+			required = "TaskArn"
+		}
+		to, err := updatedWindowFields[*ssmWindowTask](c, old, required)
+		if err != nil {
+			return err
+		}
+		to.TaskType = old.TaskType
+
+		// Parameters can be in TaskParameters or TaskInvocationParameters. If the request sets only
+		// one of the two, clear the old parameters in the other.
+		parameters := windowParametersOf(to.TaskInvocationParameters)
+		if len(req.TaskParameters) > 0 && req.TaskInvocationParameters == nil {
+			*parameters = nil
+		} else if len(*parameters) > 0 && req.TaskParameters == nil {
+			to.TaskParameters = nil
+		}
+
+		err = setWindowTask(ctx, c, w, ch, &w.Tasks[i], old, to, note)
+		*result = shapes.Convert[model.UpdateMaintenanceWindowTaskResult](to)
+		return err
+	})
+}
+
+func deregisterWindowTask(ctx context.Context, c *call.Call, req *model.DeregisterTaskFromMaintenanceWindowRequest) (*model.DeregisterTaskFromMaintenanceWindowResult, error) {
+	result := &model.DeregisterTaskFromMaintenanceWindowResult{WindowId: req.WindowId, WindowTaskId: req.WindowTaskId}
+	return result, editWindow(ctx, c, req.WindowId, func(w *storedWindow, _ *objects.Change) error {
+		i := w.taskIndex(req.WindowTaskId)
+		if i < 0 {
+			return w.lacks("task", req.WindowTaskId)
+		}
+		w.Tasks = slices.Delete(w.Tasks, i, i+1)
+		return nil
+	})
+}
+
+func getWindowTask(ctx context.Context, c *call.Call, req *model.GetMaintenanceWindowTaskRequest) (*ssmWindowTask, error) {
+	w, err := findWindow(ctx, c, req.WindowId)
+	if err != nil {
+		return nil, err
+	}
+	i := w.taskIndex(req.WindowTaskId)
+	if i < 0 {
+		return nil, w.lacks("task", req.WindowTaskId)
+	}
+	d, _ := w.describeTask(&w.Tasks[i])
+	return d, nil
+}
+
+var windowTaskFilters = listing.Filters[model.MaintenanceWindowTask]{
+	"WindowTaskId": func(t *model.MaintenanceWindowTask) []string { return []string{t.WindowTaskId} },
+	"TaskArn":      func(t *model.MaintenanceWindowTask) []string { return []string{t.TaskArn} },
+	"Priority":     func(t *model.MaintenanceWindowTask) []string { return []string{strconv.Itoa(t.Priority)} },
+	"TaskType":     func(t *model.MaintenanceWindowTask) []string { return []string{t.Type} },
+}
+
+func describeWindowTasks(ctx context.Context, c *call.Call, req *model.DescribeMaintenanceWindowTasksRequest) (*model.DescribeMaintenanceWindowTasksResult, error) {
+	w, err := findWindow(ctx, c, req.WindowId)
+	if err != nil {
+		return nil, err
+	}
+
+	all := operator.Map(w.Tasks, func(t fleet.WindowTask) model.MaintenanceWindowTask {
+		d, _ := w.describeTask(&t)
+		listed := shapes.Convert[model.MaintenanceWindowTask](d)
+		listed.Type = d.TaskType
+		return listed
+	})
+	all, next, err := listing.FilteredPage(c, all, windowTaskFilters, req.Filters, awsjson.Validation, func(t *model.MaintenanceWindowTask) string {
+		return fmt.Sprintf("%019d%s %s", t.Priority, t.Name, t.WindowTaskId)
+	})
+	return &model.DescribeMaintenanceWindowTasksResult{Tasks: all, NextToken: next}, err
+}

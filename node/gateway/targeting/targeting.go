@@ -1,0 +1,201 @@
+// Package targeting converts between SSM's targets and fleet's selections of hosts, and finds a host by
+// its ID.
+package targeting
+
+import (
+	"context"
+	"slices"
+	"strings"
+
+	"fleet/node/fleet"
+	"fleet/node/gateway/awserr"
+	"fleet/node/gateway/call"
+	"fleet/node/gateway/objects"
+	"fleet/node/gateway/shapes"
+	"fleet/node/lib/awsjson"
+	"fleet/node/lib/lazyregexp"
+	"fleet/node/operator"
+	"fleet/node/operator/targets"
+	"fleet/node/operator/windows"
+	"fleet/node/spec/runbook"
+	"fleet/node/spec/tagkey"
+	"fleet/node/ssm"
+)
+
+// Keys of targets.
+const (
+	WindowTargetsKey = "WindowTargetIds"
+	IDsKey           = "InstanceIds"
+	GroupKey         = "resource-groups:Name"
+	groupTypeKey     = "resource-groups:ResourceTypeFilters"
+)
+
+// InstanceID matches text that has the form of an instance ID in SSM or EC2.
+var InstanceID = lazyregexp.New(`^m?i-\w+$`)
+
+// Node returns the host with an ID or ARN. Unless brief is set, it includes the ping status.
+func Node(ctx context.Context, c *call.Call, id string, brief bool) (*fleet.NodeView, error) {
+	id = objects.Node.WithoutARN(id)
+	n, err := targets.One(ctx, c.API, id, brief)
+	matchedByName := err == nil && string(n.InstanceId) != id // a name is not an ID
+	if matchedByName || awserr.KindOf(err) == fleet.NotFound || awserr.KindOf(err) == fleet.Invalid {
+		return nil, NoSuchNode(ssm.InvalidInstanceId, id)
+	}
+	return n, err
+}
+
+// NoSuchNode returns the error for an unknown host. Its code differs between operations.
+func NoSuchNode(code, id string) error {
+	return fleet.CodeErrorf(fleet.NotFound, code, "there is no managed node with the ID %.100q", id)
+}
+
+// SelectorOf converts SSM's targets, all of which must match. A resource group is a saved target.
+func SelectorOf(all []ssm.Target) (sel targets.Selector, _ error) {
+	wrong := func(format string, args ...any) (targets.Selector, error) {
+		return sel, awsjson.Invalidf(format, args...)
+	}
+
+	for _, t := range all {
+		if strings.EqualFold(t.Key, IDsKey) {
+			t.Key = IDsKey
+		}
+		label, isTag := strings.CutPrefix(t.Key, shapes.TagPrefix)
+		switch {
+		case len(t.Values) == 0:
+			return wrong("the target %q has no values", t.Key)
+		case isTag:
+			sel.Labels = append(sel.Labels, fleet.LabelFilter{Key: tagkey.Label(label), Values: t.Values})
+		case t.Key == groupTypeKey:
+			if !slices.ContainsFunc(t.Values, func(v string) bool { return slices.Contains(runbook.HostResourceTypes, v) }) {
+				return wrong("%s must include %s: fleet has no other resources", t.Key, runbook.HostResourceTypes[0])
+			}
+		case t.Key != IDsKey && t.Key != GroupKey && t.Key != "tag-key":
+			return sel, awserr.Unsupported("the target key %q", t.Key)
+		case t.Key != IDsKey && len(t.Values) > 1:
+			return sel, awserr.Unsupported("more than one value for the target key %s", t.Key)
+		case t.Key == "tag-key":
+			sel.Labels = append(sel.Labels, fleet.LabelFilter{Key: tagkey.Label(t.Values[0])})
+		case sel.All || sel.Sets != nil:
+			return wrong("only one target can have the key %s or %s", IDsKey, GroupKey)
+		case t.Key == GroupKey:
+			if _, err := fleet.ParseTargetName(t.Values[0]); err != nil {
+				return wrong("the resource group must be a saved target: %v", err)
+			}
+			sel.Sets = []string{"@" + t.Values[0]}
+		case slices.Equal(t.Values, []string{"*"}):
+			sel.All = true
+		default:
+			if i := slices.IndexFunc(t.Values, func(id string) bool { return !InstanceID.MatchString(id) }); i >= 0 {
+				return wrong("%.100q is not an instance ID", t.Values[i])
+			}
+			sel.Sets = t.Values
+		}
+	}
+
+	if !sel.All && len(sel.Sets)+len(sel.Labels) == 0 {
+		return wrong("the targets select no hosts: specify instance IDs, tags or a resource group")
+	}
+	// All targets must match, so labels narrow "*".
+	sel.All = sel.All && len(sel.Labels) == 0
+	return sel, nil
+}
+
+// FromSSM converts SSM's targets for a window or association, which has yet to resolve them.
+func FromSSM(all []ssm.Target) (fleet.WindowTarget, error) {
+	sel, err := SelectorOf(all)
+	return fleet.WindowTarget{All: sel.All, Labels: sel.Labels, Nodes: sel.Sets}, err
+}
+
+// ToSSM converts a resolved target back. Exclusions have no equivalent in SSM. They are shown
+// under keys that SelectorOf rejects, so that a client cannot drop them unnoticed.
+func ToSSM(t fleet.WindowTarget) (all []ssm.Target) {
+	add := func(key string, values ...string) {
+		if len(values) > 0 {
+			all = append(all, ssm.Target{Key: key, Values: values})
+		}
+	}
+	text := func(id fleet.NodeID) string { return string(id) }
+
+	if t.All {
+		add(IDsKey, "*")
+	}
+	add(IDsKey, operator.Map(t.InstanceIds, text)...)
+	add("fleet:not:"+IDsKey, operator.Map(t.ExcludeIds, text)...)
+
+	for i, l := range slices.Concat(t.Labels, t.Without) {
+		prefix := ""
+		if i >= len(t.Labels) {
+			prefix = "fleet:not:"
+		}
+		if len(l.Values) > 0 {
+			add(prefix+shapes.TagPrefix+tagkey.Tag(l.Key), l.Values...)
+		} else {
+			add(prefix+"tag-key", tagkey.Tag(l.Key))
+		}
+	}
+	return all
+}
+
+// UsesResourceGroup reports whether the targets name a saved target.
+func UsesResourceGroup(all []ssm.Target) bool {
+	return slices.ContainsFunc(all, func(t ssm.Target) bool { return t.Key == GroupKey })
+}
+
+// A Spelling records targets exactly as a client sent them, if that differs from the
+// plain form derived from the stored content. Terraform reports drift unless it reads back
+// what it sent.
+type Spelling struct {
+	Sent []ssm.Target
+	For  string // the digest of the plain form
+}
+
+// Spell records the targets that a client sent. The result is empty if they equal the plain form.
+func Spell(sent, plain []ssm.Target) Spelling {
+	if shapes.Encode(sent) == shapes.Encode(plain) {
+		return Spelling{}
+	}
+	return Spelling{sent, shapes.ShortDigest(plain)}
+}
+
+// Or returns s.Sent if it is still equivalent to plain, and otherwise plain. The check is
+// needed because anyone who can edit the object can forge s. A resource group cannot be
+// checked this way, so an update that names one always resolves it again.
+func (s Spelling) Or(plain []ssm.Target) []ssm.Target {
+	if s.For != shapes.ShortDigest(plain) {
+		return plain
+	}
+	if UsesResourceGroup(s.Sent) || canonicalTargets(s.Sent) == canonicalTargets(plain) {
+		return s.Sent
+	}
+	return plain
+}
+
+// canonicalTargets returns the same text for equivalent targets.
+func canonicalTargets(all []ssm.Target) string {
+	sel, err := SelectorOf(all)
+	if err != nil {
+		if slices.ContainsFunc(all, func(t ssm.Target) bool { return t.Key != WindowTargetsKey }) {
+			return shapes.Encode(all)
+		}
+		sel.Sets = slices.Concat(operator.Map(all, func(t ssm.Target) []string { return t.Values })...)
+	}
+	return shapes.Encode([]any{sel.All, sel.Labels, slices.Compact(slices.Sorted(slices.Values(sel.Sets)))})
+}
+
+// Resolve converts SSM's targets to the stored form.
+func Resolve(ctx context.Context, c *call.Call, sent []ssm.Target) (fleet.WindowTarget, error) {
+	t, err := FromSSM(sent)
+	if err != nil || len(t.Nodes) == 0 {
+		return t, err
+	}
+	if UsesResourceGroup(sent) {
+		notes, err := windows.ResolveTarget(ctx, c.API, &t)
+		c.Warn(notes...)
+		return t, err
+	}
+
+	_, err = targets.Describe(ctx, c.API, fleet.DescribeNodesRequest{Nodes: t.Nodes, Brief: true}) // it rejects unknown IDs
+	t.InstanceIds = operator.Map(t.Nodes, func(id string) fleet.NodeID { return fleet.NodeID(id) })
+	t.Nodes = nil
+	return t, err
+}
