@@ -51,7 +51,9 @@ type attempt struct {
 // That ID does not depend on the access key, so the fleet recognizes a retry that reaches
 // another "fleet aws" with the same credential. Results are kept by access key, and
 // returned again only if check succeeds.
-func (r *retries) do(ctx context.Context, keyID, request, invocation string, check func(context.Context) error, run func(id string) ([]byte, error)) (_ []byte, err error) {
+func (r *retries) do(
+	ctx context.Context, keyID, request, invocation string, check func(context.Context) error, run func(id string) ([]byte, error),
+) (_ []byte, err error) {
 	a := r.claim(ctx, keyID, fleet.Sum([]byte(invocation+"\x00"+request)).String(), invocation != "")
 	select {
 	case a.turn <- struct{}{}:

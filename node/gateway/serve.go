@@ -86,7 +86,8 @@ func (s *Server) authenticate(w http.ResponseWriter, r *http.Request, service st
 		return nil, nil, err
 	}
 	if signature.Service != service || r.Method != http.MethodPost || !s.isAPIPath(r) {
-		return nil, nil, awsjson.Errorf(awsjson.UnknownOperation, "fleet does not support this request for the service %.40q", signature.Service).
+		return nil, nil, awsjson.Errorf(awsjson.UnknownOperation,
+			"fleet does not support this request for the service %.40q", signature.Service).
 			WithHint("send other services to an endpoint of yours with: fleet aws --service %.40s=URL", signature.Service)
 	}
 
@@ -95,7 +96,8 @@ func (s *Server) authenticate(w http.ResponseWriter, r *http.Request, service st
 		return nil, nil, err
 	}
 	if key == nil {
-		return nil, nil, awsjson.Errorf(awserr.UnknownKey, "the access key ID is not one of this gateway's: check that no profile or setting replaces it")
+		return nil, nil, awsjson.Errorf(awserr.UnknownKey,
+			"the access key ID is not one of this gateway's: check that no profile or setting replaces it")
 	}
 
 	deadline := http.NewResponseController(w)
@@ -122,7 +124,9 @@ func (s *Server) newCall(key *accesskey.Key, op *call.Operation, header http.Hea
 	return &call.Call{Key: key, Op: op, Header: header, Log: s.cfg.Log, Objects: &s.objects, KeptSurveys: &s.surveys}
 }
 
-func (s *Server) serveOperation(header http.Header, r *http.Request, key *accesskey.Key, op *call.Operation, body []byte) (_ []byte, err error) {
+func (s *Server) serveOperation(
+	header http.Header, r *http.Request, key *accesskey.Key, op *call.Operation, body []byte,
+) (_ []byte, err error) {
 	c := s.newCall(key, op, header)
 	c.Origin = "http://" + r.Host
 	if r.TLS != nil || r.Header.Get("X-Forwarded-Proto") == "https" {

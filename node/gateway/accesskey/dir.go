@@ -263,7 +263,8 @@ func (d Dir) List(ctx context.Context, api *client.Client) ([]Description, error
 func (d Dir) Disable(name string) error {
 	lease, err := identity.LoadCredential(d.leasePath(name))
 	if errors.Is(err, fs.ErrNotExist) {
-		return fleet.Errorf(fleet.NotFound, "access key %q not found in %s", name, d).WithHint("list the keys with: fleet gateway key ls")
+		return fleet.Errorf(fleet.NotFound,
+			"access key %q not found in %s", name, d).WithHint("list the keys with: fleet gateway key ls")
 	}
 	if err != nil {
 		return err

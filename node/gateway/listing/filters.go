@@ -15,7 +15,9 @@ import (
 
 // FilteredPage applies PageOfRepeats to the items that match all filters, each of which has a
 // Key and Values.
-func FilteredPage[T, F any](c *call.Call, all []T, fields Filters[T], filters []F, code string, key func(*T) string) (_ []T, nextToken string, err error) {
+func FilteredPage[T, F any](
+	c *call.Call, all []T, fields Filters[T], filters []F, code string, key func(*T) string,
+) (_ []T, nextToken string, err error) {
 	for _, f := range shapes.Convert[[]ssm.Target](filters) {
 		if len(f.Values) == 0 {
 			return nil, "", awsjson.Errorf(code, "the filter %.200q has no values", f.Key)

@@ -196,11 +196,14 @@ func OriginOf(c *call.Call, token string) Origin {
 }
 
 // ErrTokenMismatch rejects a request that reuses a client token, but is not a retry.
-var ErrTokenMismatch = awsjson.Errorf(awserr.TokenMismatch, "the client token was already used with other parameters, or its result has changed since")
+var ErrTokenMismatch = awsjson.Errorf(awserr.TokenMismatch,
+	"the client token was already used with other parameters, or its result has changed since")
 
 // Edit changes the definition with an ID, and returns its newest version afterwards. If someone
 // else changes it first, Edit calls f again.
-func Edit(ctx context.Context, c *call.Call, k *Kind, id string, f func(old *fleet.DefinitionView, ch *Change) error) (*fleet.DefinitionView, error) {
+func Edit(
+	ctx context.Context, c *call.Call, k *Kind, id string, f func(old *fleet.DefinitionView, ch *Change) error,
+) (*fleet.DefinitionView, error) {
 	defer c.Objects.Lock(k.WithoutARN(id))()
 	return RetryOnConflict(ctx, func() (*fleet.DefinitionView, error) {
 		old, err := Find(ctx, c, k, id)
@@ -278,7 +281,9 @@ func FreeName(name string, taken []string) string {
 // Define calls f to build a change to old, and commits it. old is the definition's newest
 // version, or a placeholder with Removed set if there is none. Only changed annotations are
 // sent.
-func Define(ctx context.Context, c *call.Call, k *Kind, old *fleet.DefinitionView, f func(*fleet.DefinitionView, *Change) error) (*fleet.DefinitionView, error) {
+func Define(
+	ctx context.Context, c *call.Call, k *Kind, old *fleet.DefinitionView, f func(*fleet.DefinitionView, *Change) error,
+) (*fleet.DefinitionView, error) {
 	item := fleet.DefineItem{Name: old.Name, Expect: old.Version, Annotations: map[string]string{}}
 	ch := &Change{Change: client.Change{DefineItem: item}}
 	if err := f(old, ch); err != nil {

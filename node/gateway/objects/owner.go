@@ -29,17 +29,21 @@ func checkTakeover(ctx context.Context, c *call.Call, object string, ownerName f
 
 	switch {
 	case owner == nil:
-		return fleet.Errorf(fleet.Denied, "%s belongs to %s, whose permissions you cannot read, and this change would make it run with yours", object, ownerName).
+		return fleet.Errorf(fleet.Denied,
+			"%s belongs to %s, whose permissions you cannot read, and this change would make it run with yours", object, ownerName).
 			WithHint(takeoverHint)
 	case slices.Contains(owner.May, policy.All), slices.Contains(owner.May, policy.SendCommand):
 		return nil // it already reaches every host
 	case caller != nil && holdsRolesOf(owner, caller):
 		return nil
 	case c.API.Limited():
-		return fleet.Errorf(fleet.Denied, "%s belongs to %s, and this change would make it run with roles that they do not hold", object, ownerName).
+		return fleet.Errorf(fleet.Denied,
+			"%s belongs to %s, and this change would make it run with roles that they do not hold", object, ownerName).
 			WithHint(takeoverHint)
 	}
-	return awsjson.Invalidf("%s runs within the roles or permissions of %s, and this change would make it run with all your permissions", object, ownerName).
+	return awsjson.Invalidf(
+		"%s runs within the roles or permissions of %s, and this change would make it run with all your permissions",
+		object, ownerName).
 		WithHint(takeoverHint)
 }
 

@@ -10,7 +10,9 @@ import (
 
 // FindVersions looks up each NAME or NAME:SELECTOR in one request, and omits those that do not
 // exist. For a deleted definition, NAME:$LATEST returns the version that records the deletion.
-func FindVersions(ctx context.Context, api *client.Client, k *Kind, contents bool, references ...string) (map[string]*fleet.DefinitionView, error) {
+func FindVersions(
+	ctx context.Context, api *client.Client, k *Kind, contents bool, references ...string,
+) (map[string]*fleet.DefinitionView, error) {
 	versions := map[string]*fleet.DefinitionView{}
 	if len(references) == 0 { // a request without names would list all definitions
 		return versions, nil

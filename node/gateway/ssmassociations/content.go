@@ -33,17 +33,17 @@ import (
 )
 
 const (
-	associationAnnotation = "Association"
+	extrasAnnotation = "Association"
 
-	// associationNoLimit is SSM's default for MaxConcurrency and MaxErrors.
-	associationNoLimit = "100%"
+	// noLimit is SSM's default for MaxConcurrency and MaxErrors.
+	noLimit = "100%"
 
-	// associationOwnSeverity is a severity that SSM's associations cannot have.
-	associationOwnSeverity = "INFORMATIONAL"
+	// ownSeverity is a severity that SSM's associations cannot have.
+	ownSeverity = "INFORMATIONAL"
 
-	associationInvalidTarget     = "InvalidTarget"
-	associationInvalidVersion    = "InvalidAssociationVersion"
-	associationInvalidParameters = "InvalidParameters"
+	invalidTarget     = "InvalidTarget"
+	invalidVersion    = "InvalidAssociationVersion"
+	invalidParameters = "InvalidParameters"
 )
 
 // associationExtras holds request fields that fleet's association format does not store, but
@@ -64,31 +64,31 @@ type associationExtras struct {
 	Request string // digest of the last change's request ID, to detect retries
 }
 
-// An associationVersion is a stored version with its parsed content.
-type associationVersion struct {
+// A storedVersion is a stored version with its parsed content.
+type storedVersion struct {
 	fleet.Association
 	view   *fleet.DefinitionView
 	extras associationExtras
 }
 
-// newAssociationVersion returns what a new association starts from: SSM's rate control, without a canary.
-func newAssociationVersion() *associationVersion {
-	return &associationVersion{
-		Association: fleet.Association{Canary: new(0), MaxConcurrency: associationNoLimit, MaxErrors: associationNoLimit},
+// newVersion returns what a new association starts from: SSM's rate control, without a canary.
+func newVersion() *storedVersion {
+	return &storedVersion{
+		Association: fleet.Association{Canary: new(0), MaxConcurrency: noLimit, MaxErrors: noLimit},
 		view:        &fleet.DefinitionView{},
 	}
 }
 
-func parseAssociationVersion(v *fleet.DefinitionView) (*associationVersion, error) {
+func parseVersion(v *fleet.DefinitionView) (*storedVersion, error) {
 	a, err := association.Parse(v.Bytes())
 	if err != nil {
 		return nil, objects.Association.Unreadable(v, err)
 	}
-	return &associationVersion{*a, v, objects.Annotation[associationExtras](v, associationAnnotation)}, nil
+	return &storedVersion{*a, v, objects.Annotation[associationExtras](v, extrasAnnotation)}, nil
 }
 
-func associationDescriptionOf(v *fleet.DefinitionView) (*model.AssociationDescription, error) {
-	a, err := parseAssociationVersion(v)
+func descriptionOf(v *fleet.DefinitionView) (*model.AssociationDescription, error) {
+	a, err := parseVersion(v)
 	if err != nil {
 		return nil, err
 	}
@@ -97,7 +97,7 @@ func associationDescriptionOf(v *fleet.DefinitionView) (*model.AssociationDescri
 
 // task returns the document and parameters that SSM would need for the same effect.
 // The version is empty if the association follows a version label.
-func (a *associationVersion) task() (name, version string, parameters map[string][]string) {
+func (a *storedVersion) task() (name, version string, parameters map[string][]string) {
 	task := &fleet.WindowTask{Script: a.Script, Patch: a.Patch, Document: a.Document, Parameters: a.Parameters}
 	reference, parameters := runspec.CommandOf(task)
 	name, version = fleet.CutSelector(reference)
@@ -118,7 +118,7 @@ func (a *associationVersion) task() (name, version string, parameters map[string
 // selections, so the keys of each selection after the first get the prefix "fleet:orN:".
 // targeting.SelectorOf rejects those keys on purpose, so that a client that sends them back gets an
 // error instead of different hosts.
-func (a *associationVersion) targets() (all []ssm.Target) {
+func (a *storedVersion) targets() (all []ssm.Target) {
 	for i, alternative := range a.Targets {
 		for _, t := range targeting.ToSSM(alternative) {
 			if i > 0 {
@@ -132,7 +132,7 @@ func (a *associationVersion) targets() (all []ssm.Target) {
 
 // describe converts the version to SSM's format. It omits defaults that the client did not
 // set, because Terraform would report them as drift.
-func (a *associationVersion) describe() *model.AssociationDescription {
+func (a *storedVersion) describe() *model.AssociationDescription {
 	unless := func(omit bool, value string) string {
 		if omit {
 			return ""
@@ -150,16 +150,16 @@ func (a *associationVersion) describe() *model.AssociationDescription {
 		Targets:                       x.Targets.Or(a.targets()),
 		ScheduleExpression:            unless(a.Schedule == fleet.ScheduleOnce, a.Schedule),
 		ApplyOnlyAtCronInterval:       a.ApplyOnlyAtCronInterval,
-		MaxConcurrency:                unless(x.DefaultConcurrency && a.MaxConcurrency == associationNoLimit, a.MaxConcurrency),
-		MaxErrors:                     unless(x.DefaultErrors && a.MaxErrors == associationNoLimit, a.MaxErrors),
-		ComplianceSeverity:            unless(a.ComplianceSeverity == associationOwnSeverity, a.ComplianceSeverity),
+		MaxConcurrency:                unless(x.DefaultConcurrency && a.MaxConcurrency == noLimit, a.MaxConcurrency),
+		MaxErrors:                     unless(x.DefaultErrors && a.MaxErrors == noLimit, a.MaxErrors),
+		ComplianceSeverity:            unless(a.ComplianceSeverity == ownSeverity, a.ComplianceSeverity),
 		SyncCompliance:                x.SyncCompliance,
 		AssociationDispatchAssumeRole: x.Role,
 		OutputLocation:                x.Output,
 	}
 
 	d.Name, d.DocumentVersion, d.Parameters = a.task()
-	if associationDocument(x.DocumentARN) == d.Name {
+	if documentToRun(x.DocumentARN) == d.Name {
 		d.Name = x.DocumentARN
 	}
 	if a.ScheduleOffset != 0 {
@@ -172,14 +172,16 @@ func (a *associationVersion) describe() *model.AssociationDescription {
 }
 
 // writeAssociation applies req to old, and stores the resulting version in ch.
-func writeAssociation(ctx context.Context, c *call.Call, ch *objects.Change, old *associationVersion, req *model.AssociationDescription) (err error) {
+func writeAssociation(
+	ctx context.Context, c *call.Call, ch *objects.Change, old *storedVersion, req *model.AssociationDescription,
+) (err error) {
 	if req.SyncCompliance == "MANUAL" {
 		return awserr.Unsupported("SyncCompliance=MANUAL").WithHint("omit it: compliance follows the result of each run")
 	}
 
 	shown := old.describe()
 	req.Name = cmp.Or(req.Name, shown.Name)
-	next := &associationVersion{Association: old.Association, extras: associationExtras{
+	next := &storedVersion{Association: old.Association, extras: associationExtras{
 		Unnamed:            req.AssociationName == "",
 		LatestBuiltIn:      req.DocumentVersion == fleet.SelectNewest,
 		InstanceId:         cmp.Or(req.InstanceId, shown.InstanceId),
@@ -190,7 +192,7 @@ func writeAssociation(ctx context.Context, c *call.Call, ch *objects.Change, old
 		Output:             req.OutputLocation,
 		Request:            shapes.ShortDigest(c.RequestID),
 	}}
-	if associationDocument(req.Name) != req.Name {
+	if documentToRun(req.Name) != req.Name {
 		next.extras.DocumentARN = req.Name
 	}
 
@@ -209,12 +211,12 @@ func writeAssociation(ctx context.Context, c *call.Call, ch *objects.Change, old
 	target := fleet.WindowTarget{All: true}
 	if !keepTargets {
 		if target, err = targeting.FromSSM(req.Targets); err != nil {
-			return awserr.Recode(err, fleet.Invalid, associationInvalidTarget)
+			return awserr.Recode(err, fleet.Invalid, invalidTarget)
 		}
 	}
 	next.Targets = []fleet.WindowTarget{target}
 	next.CanaryHosts = nil
-	notes, err := associations.Resolve(ctx, c.API, associationStore(ctx, c, pins), &next.Association, c.API.Time())
+	notes, err := associations.Resolve(ctx, c.API, pinnedStore(ctx, c, pins), &next.Association, c.API.Time())
 	if err != nil {
 		return err
 	}
@@ -246,13 +248,13 @@ func writeAssociation(ctx context.Context, c *call.Call, ch *objects.Change, old
 		next.extras.SyncCompliance = cmp.Or(req.SyncCompliance, shown.SyncCompliance)
 	}
 	ch.Rename(req.AssociationName)
-	ch.Annotate(associationAnnotation, next.extras)
+	ch.Annotate(extrasAnnotation, next.extras)
 	ch.Attributes = definitions.OwnerAttributes(old.view, "")
 	return objects.SettleOwner(ctx, c, old.view, ch)
 }
 
-// associationStore reads pinned documents at their pinned versions.
-func associationStore(ctx context.Context, c *call.Call, pins map[string]fleet.DocumentPin) bind.Store {
+// pinnedStore reads pinned documents at their pinned versions.
+func pinnedStore(ctx context.Context, c *call.Call, pins map[string]fleet.DocumentPin) bind.Store {
 	return bind.StoreFunc(func(typ, reference string) (*fleet.DefinitionView, error) {
 		if pin, pinned := pins[reference]; pinned && typ == objects.Document.Type {
 			name, _ := fleet.CutSelector(reference)
@@ -264,7 +266,7 @@ func associationStore(ctx context.Context, c *call.Call, pins map[string]fleet.D
 
 // setOptions replaces the schedule, rate control and severity with those in req. It preserves
 // fleet-specific values that SSM clients cannot see.
-func (a *associationVersion) setOptions(req *model.AssociationDescription) {
+func (a *storedVersion) setOptions(req *model.AssociationDescription) {
 	a.Schedule = cmp.Or(strings.TrimSpace(req.ScheduleExpression), fleet.ScheduleOnce)
 	a.ScheduleOffset = shapes.ValueOr(req.ScheduleOffset, 0)
 	a.ApplyOnlyAtCronInterval = req.ApplyOnlyAtCronInterval
@@ -273,21 +275,21 @@ func (a *associationVersion) setOptions(req *model.AssociationDescription) {
 	}
 
 	if req.MaxConcurrency != "" || a.MaxConcurrency != "" {
-		a.MaxConcurrency = cmp.Or(req.MaxConcurrency, associationNoLimit)
+		a.MaxConcurrency = cmp.Or(req.MaxConcurrency, noLimit)
 	}
 	if req.MaxErrors != "" || a.MaxErrors != "" {
-		a.MaxErrors = cmp.Or(req.MaxErrors, associationNoLimit)
+		a.MaxErrors = cmp.Or(req.MaxErrors, noLimit)
 	}
-	if req.ComplianceSeverity != "" || a.ComplianceSeverity != associationOwnSeverity {
+	if req.ComplianceSeverity != "" || a.ComplianceSeverity != ownSeverity {
 		a.ComplianceSeverity = req.ComplianceSeverity
 	}
 }
 
 // setTask replaces the document and its parameters, and returns the pins that remain valid.
-func (a *associationVersion) setTask(old *associationVersion, req *model.AssociationDescription) (pins map[string]fleet.DocumentPin, _ error) {
+func (a *storedVersion) setTask(old *storedVersion, req *model.AssociationDescription) (pins map[string]fleet.DocumentPin, _ error) {
 	oldName, oldVersion, oldParameters := old.task()
-	name, version := associationDocument(req.Name), req.DocumentVersion
-	if err := checkAssociationParameters(name, req.Parameters, oldParameters); err != nil {
+	name, version := documentToRun(req.Name), req.DocumentVersion
+	if err := checkParameters(name, req.Parameters, oldParameters); err != nil {
 		return nil, err
 	}
 
@@ -344,30 +346,30 @@ func (a *associationVersion) setTask(old *associationVersion, req *model.Associa
 	return pins, nil
 }
 
-// associationDocument returns the name of the document that runs for a name or ARN.
-func associationDocument(reference string) string {
+// documentToRun returns the name of the document that runs for a name or ARN.
+func documentToRun(reference string) string {
 	if name := document.NameOf(reference); name != "AWS-RunPatchBaselineAssociation" {
 		return name
 	}
 	return definition.PatchDocument
 }
 
-func checkAssociationDocumentName(name string) error {
+func checkDocumentName(name string) error {
 	if strings.ContainsAny(document.NameOf(name), ":/") {
 		return awsjson.Errorf(objects.Document.Missing, "%s is neither the name nor the ARN of a document", name)
 	}
 	return nil
 }
 
-// checkAssociationParameters rejects values that would not have their SSM effect on hosts.
-func checkAssociationParameters(documentName string, parameters, old map[string][]string) error {
+// checkParameters rejects values that would not have their SSM effect on hosts.
+func checkParameters(documentName string, parameters, old map[string][]string) error {
 	files := strings.TrimSpace(strings.Join(parameters["files"], ""))
 	listsFiles := files != "" && files != "[]"
 	if documentName == "AWS-GatherSoftwareInventory" && listsFiles {
-		return awsjson.Errorf(associationInvalidParameters, "fleet does not support the parameter files of %s", documentName).
+		return awsjson.Errorf(invalidParameters, "fleet does not support the parameter files of %s", documentName).
 			WithHint(`list the patterns in the file "files" in each host's inventory folder`)
 	}
-	return awserr.Recode(runspec.CheckParameterReferences(documentName, parameters, old), fleet.Invalid, associationInvalidParameters)
+	return awserr.Recode(runspec.CheckParameterReferences(documentName, parameters, old), fleet.Invalid, invalidParameters)
 }
 
 // associationError adds an SSM error code to an error from the operator library or the leader.
@@ -389,11 +391,11 @@ func associationError(err error) error {
 	case strings.HasPrefix(field, "Schedule"), field == "ApplyOnlyAtCronInterval":
 		code = "InvalidSchedule"
 	case field == "Targets":
-		code = associationInvalidTarget
+		code = invalidTarget
 	case field != "Document":
 		return err
 	case kind == fleet.Invalid:
-		code = associationInvalidParameters
+		code = invalidParameters
 	case fleet.NoSuchVersion.In(err):
 		code = "InvalidDocumentVersion"
 	default:

@@ -29,14 +29,16 @@ import (
 )
 
 const (
-	// associationStartWait is well below the time after which SDKs give up on a request.
-	associationStartWait = 20 * time.Second
+	// startWait is well below the time after which SDKs give up on a request.
+	startWait = 20 * time.Second
 
-	associationNoExecution = "AssociationExecutionDoesNotExist"
-	associationInvalid     = "InvalidAssociation"
+	noExecution        = "AssociationExecutionDoesNotExist"
+	invalidAssociation = "InvalidAssociation"
 )
 
-func startAssociations(ctx context.Context, c *call.Call, req *model.StartAssociationsOnceRequest) (*model.StartAssociationsOnceResult, error) {
+func startAssociations(
+	ctx context.Context, c *call.Call, req *model.StartAssociationsOnceRequest,
+) (*model.StartAssociationsOnceResult, error) {
 	var all []*fleet.AssociationView
 	for _, id := range slices.Compact(slices.Sorted(slices.Values(req.AssociationIds))) { // check all before any starts
 		name, err := objects.NameOf(ctx, c, objects.Association, id)
@@ -48,13 +50,13 @@ func startAssociations(ctx context.Context, c *call.Call, req *model.StartAssoci
 			return nil, awserr.Recode(err, fleet.NotFound, objects.Association.Missing)
 		}
 		if v.Paused {
-			return nil, awsjson.Errorf(associationInvalid, "association %s is paused", id).
+			return nil, awsjson.Errorf(invalidAssociation, "association %s is paused", id).
 				WithHint("resume it with: fleet state resume %s", name)
 		}
 		all = append(all, v)
 	}
 
-	waiting, cancel := context.WithTimeout(ctx, associationStartWait)
+	waiting, cancel := context.WithTimeout(ctx, startWait)
 	defer cancel()
 	for i, v := range all {
 		if associations.Busy(v) { // wait for the rollout, because scripts often start an association right after updating it
@@ -67,15 +69,15 @@ func startAssociations(ctx context.Context, c *call.Call, req *model.StartAssoci
 				err = fmt.Errorf("%w; already started: %s", err, strings.Join(started, ", "))
 			}
 			err = awserr.Recode(err, fleet.NotFound, objects.Association.Missing)
-			return nil, awserr.Recode(err, fleet.Conflict, associationInvalid)
+			return nil, awserr.Recode(err, fleet.Conflict, invalidAssociation)
 		}
 	}
 	return &model.StartAssociationsOnceResult{}, nil
 }
 
-// associationRollouts returns the rollouts of an association, or the one with an ID. It omits
+// listRollouts returns the rollouts of an association, or the one with an ID. It omits
 // those of a deleted association of the same name, whose version numbers are lower.
-func associationRollouts(ctx context.Context, c *call.Call, id, execution string) ([]fleet.ExecutionView, error) {
+func listRollouts(ctx context.Context, c *call.Call, id, execution string) ([]fleet.ExecutionView, error) {
 	versions, err := associationVersions(ctx, c, id, false)
 	if err != nil {
 		return nil, err
@@ -91,10 +93,10 @@ func associationRollouts(ctx context.Context, c *call.Call, id, execution string
 		// A rollout has version 0 until it starts, so compare times instead.
 		return r.Version != 0 || r.Due < oldest.Modified
 	})
-	return all, awserr.Recode(err, fleet.NotFound, associationNoExecution)
+	return all, awserr.Recode(err, fleet.NotFound, noExecution)
 }
 
-func associationExecutionOf(id string, r *fleet.ExecutionView) model.AssociationExecution {
+func executionOf(id string, r *fleet.ExecutionView) model.AssociationExecution {
 	e := model.AssociationExecution{
 		AssociationId:  id,
 		ExecutionId:    r.ExecutionId,
@@ -121,7 +123,7 @@ func associationExecutionOf(id string, r *fleet.ExecutionView) model.Association
 		e.AssociationVersion = fmt.Sprint(r.Version)
 	}
 
-	counts := associationRolloutCounts(r)
+	counts := rolloutCounts(r)
 	var pairs []string
 	for _, status := range slices.Sorted(maps.Keys(counts)) {
 		pairs = append(pairs, fmt.Sprintf("%s=%d", status, counts[status]))
@@ -130,25 +132,27 @@ func associationExecutionOf(id string, r *fleet.ExecutionView) model.Association
 	return e
 }
 
-func associationFilterTime(key, value string) (ssm.Time, error) {
+func filterTime(key, value string) (ssm.Time, error) {
 	at, err := listing.FilterTime(key, value, awsjson.Validation)
 	return ssm.Time(float64(at.UnixMicro()) / 1e6), err
 }
 
-func describeAssociationExecutions(ctx context.Context, c *call.Call, req *model.DescribeAssociationExecutionsRequest) (*model.DescribeAssociationExecutionsResult, error) {
-	rollouts, err := associationRollouts(ctx, c, req.AssociationId, "")
+func describeAssociationExecutions(
+	ctx context.Context, c *call.Call, req *model.DescribeAssociationExecutionsRequest,
+) (*model.DescribeAssociationExecutionsResult, error) {
+	rollouts, err := listRollouts(ctx, c, req.AssociationId, "")
 	if err != nil {
 		return nil, err
 	}
 	all := operator.Map(rollouts, func(r fleet.ExecutionView) model.AssociationExecution {
-		return associationExecutionOf(req.AssociationId, &r)
+		return executionOf(req.AssociationId, &r)
 	})
 
 	comparisons := map[string]int{"LESS_THAN": -1, "EQUAL": 0, "GREATER_THAN": 1}
 	for _, f := range req.Filters {
 		var at ssm.Time
 		if f.Key == "CreatedTime" {
-			if at, err = associationFilterTime(f.Key, f.Value); err != nil {
+			if at, err = filterTime(f.Key, f.Value); err != nil {
 				return nil, err
 			}
 		} else if f.Type != "EQUAL" {
@@ -168,11 +172,13 @@ func describeAssociationExecutions(ctx context.Context, c *call.Call, req *model
 }
 
 // describeAssociationTargets pages through the command of each step. Its token is STEP:TOKEN.
-func describeAssociationTargets(ctx context.Context, c *call.Call, req *model.DescribeAssociationExecutionTargetsRequest) (*model.DescribeAssociationExecutionTargetsResult, error) {
-	found, err := associationRollouts(ctx, c, req.AssociationId, req.ExecutionId)
+func describeAssociationTargets(
+	ctx context.Context, c *call.Call, req *model.DescribeAssociationExecutionTargetsRequest,
+) (*model.DescribeAssociationExecutionTargetsResult, error) {
+	found, err := listRollouts(ctx, c, req.AssociationId, req.ExecutionId)
 	if len(found) == 0 {
 		if err == nil {
-			err = awsjson.Errorf(associationNoExecution, "association %s has no execution %s", req.AssociationId, req.ExecutionId)
+			err = awsjson.Errorf(noExecution, "association %s has no execution %s", req.AssociationId, req.ExecutionId)
 		}
 		return nil, err
 	}
@@ -215,11 +221,11 @@ func describeAssociationTargets(ctx context.Context, c *call.Call, req *model.De
 			continue
 		}
 		if err != nil {
-			return nil, awserr.Recode(err, fleet.NotFound, associationNoExecution)
+			return nil, awserr.Recode(err, fleet.NotFound, noExecution)
 		}
 
 		for _, invocation := range got.CommandInvocations {
-			t := associationTargetOf(req.AssociationId, rollout, &steps[step], &invocation)
+			t := executionTargetOf(req.AssociationId, rollout, &steps[step], &invocation)
 			fields := map[string]string{"Status": t.Status, "ResourceId": t.ResourceId, "ResourceType": t.ResourceType}
 			rejects := func(f model.AssociationExecutionTargetsFilter) bool { return fields[f.Key] != f.Value }
 			if !slices.ContainsFunc(req.Filters, rejects) {
@@ -234,7 +240,9 @@ func describeAssociationTargets(ctx context.Context, c *call.Call, req *model.De
 	return result, nil
 }
 
-func associationTargetOf(id string, r *fleet.ExecutionView, step *fleet.StepView, i *ssm.CommandInvocation) model.AssociationExecutionTarget {
+func executionTargetOf(
+	id string, r *fleet.ExecutionView, step *fleet.StepView, i *ssm.CommandInvocation,
+) model.AssociationExecutionTarget {
 	t := model.AssociationExecutionTarget{
 		AssociationId:      id,
 		AssociationVersion: fmt.Sprint(r.Version),

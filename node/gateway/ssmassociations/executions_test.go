@@ -22,7 +22,7 @@ func TestUnverifiedResultsAreNotSuccess(t *testing.T) {
 	} {
 		r := &fleet.ExecutionView{Failed: []string{c.named}}
 		r.Hosts.Failed = c.failed
-		got := associationTargetOf("id", r, &fleet.StepView{Reason: c.reason}, &ssm.CommandInvocation{InstanceName: "web1", Status: Success})
+		got := executionTargetOf("id", r, &fleet.StepView{Reason: c.reason}, &ssm.CommandInvocation{InstanceName: "web1", Status: Success})
 		if got.Status != c.want {
 			t.Errorf("%+v: got %s", c, got.Status)
 		}

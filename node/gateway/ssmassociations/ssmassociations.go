@@ -50,7 +50,8 @@ func Operations() []call.Operation {
 		{Name: "DeleteAssociation", Serve: call.Handle(deleteAssociation), Uses: "AssociationId Name InstanceId"},
 		{
 			Name: "DescribeAssociation", Serve: call.Handle(describeAssociation), Uses: "AssociationId AssociationVersion Name InstanceId",
-			Note: "The status is `Pending` while a host is offline or has no result, or if no host matches. Execution dates are those of the last rollout.",
+			Note: "The status is `Pending` while a host is offline or has no result, or if no host matches. " +
+				"Execution dates are those of the last rollout.",
 		},
 		{
 			Name: "ListAssociations", Serve: call.Handle(listAssociations), Uses: "AssociationFilterList",
@@ -67,7 +68,8 @@ func Operations() []call.Operation {
 		},
 		{
 			Name: "DescribeAssociationExecutions", Serve: call.Handle(describeAssociationExecutions), Uses: "AssociationId Filters",
-			Note: "Lists the rollouts of changes and of `StartAssociationsOnce`. Hosts record their scheduled runs themselves: see `fleet state history NAME HOST`.",
+			Note: "Lists the rollouts of changes and of `StartAssociationsOnce`. " +
+				"Hosts record their scheduled runs themselves: see `fleet state history NAME HOST`.",
 		},
 		{
 			Name: "DescribeAssociationExecutionTargets", Serve: call.Handle(describeAssociationTargets),
@@ -86,30 +88,32 @@ func Operations() []call.Operation {
 	}
 }
 
-var associationWordStart = lazyregexp.New(`([a-z0-9])([A-Z])`)
+var wordStart = lazyregexp.New(`([a-z0-9])([A-Z])`)
 
-// associationNameFor names an association after its document, as in run-shell-script.
-func associationNameFor(documentName string) string {
+// nameFor names an association after its document, as in run-shell-script.
+func nameFor(documentName string) string {
 	name := strings.TrimPrefix(documentName, "AWS-")
-	name = strings.ToLower(associationWordStart.ReplaceAllString(name, "$1-$2"))
+	name = strings.ToLower(wordStart.ReplaceAllString(name, "$1-$2"))
 	return cmp.Or(name[:min(len(name), objects.MaxName)], "association")
 }
 
-func createAssociation(ctx context.Context, c *call.Call, req *model.CreateAssociationRequest) (*model.CreateAssociationResult, error) {
+func createAssociation(
+	ctx context.Context, c *call.Call, req *model.CreateAssociationRequest,
+) (*model.CreateAssociationResult, error) {
 	if req.InstanceId != "" {
 		if len(req.Targets) > 0 {
-			return nil, awsjson.Errorf(associationInvalidTarget, "specify either InstanceId or Targets")
+			return nil, awsjson.Errorf(invalidTarget, "specify either InstanceId or Targets")
 		}
 		if _, err := targeting.Node(ctx, c, req.InstanceId, true); err != nil {
 			return nil, err
 		}
 		req.Targets = []ssm.Target{{Key: targeting.IDsKey, Values: []string{req.InstanceId}}}
 	}
-	if err := checkAssociationDocumentName(req.Name); err != nil {
+	if err := checkDocumentName(req.Name); err != nil {
 		return nil, err
 	}
 
-	name := cmp.Or(req.AssociationName, associationNameFor(document.NameOf(req.Name)))
+	name := cmp.Or(req.AssociationName, nameFor(document.NameOf(req.Name)))
 	v, err := objects.Create(ctx, c, objects.Association, name, "", func(ch *objects.Change) error {
 		if req.InstanceId != "" {
 			id, err := associationIDOf(ctx, c, "", req.Name, req.InstanceId)
@@ -124,7 +128,7 @@ func createAssociation(ctx context.Context, c *call.Call, req *model.CreateAssoc
 		if err := ch.Tag(nil, req.Tags); err != nil {
 			return awserr.Recode(err, fleet.Invalid, "InvalidTag")
 		}
-		return writeAssociation(ctx, c, ch, newAssociationVersion(), new(shapes.Convert[model.AssociationDescription](req)))
+		return writeAssociation(ctx, c, ch, newVersion(), new(shapes.Convert[model.AssociationDescription](req)))
 	})
 	if err != nil {
 		return nil, associationError(err)
@@ -134,13 +138,15 @@ func createAssociation(ctx context.Context, c *call.Call, req *model.CreateAssoc
 	return &model.CreateAssociationResult{AssociationDescription: d}, err
 }
 
-func updateAssociation(ctx context.Context, c *call.Call, req *model.UpdateAssociationRequest) (*model.UpdateAssociationResult, error) {
-	if err := checkAssociationDocumentName(req.Name); err != nil {
+func updateAssociation(
+	ctx context.Context, c *call.Call, req *model.UpdateAssociationRequest,
+) (*model.UpdateAssociationResult, error) {
+	if err := checkDocumentName(req.Name); err != nil {
 		return nil, err
 	}
 
 	v, err := objects.Edit(ctx, c, objects.Association, req.AssociationId, func(newest *fleet.DefinitionView, ch *objects.Change) error {
-		old, err := parseAssociationVersion(newest)
+		old, err := parseVersion(newest)
 		if err != nil {
 			return err
 		}
@@ -149,7 +155,7 @@ func updateAssociation(ctx context.Context, c *call.Call, req *model.UpdateAssoc
 			return nil
 		}
 		if !slices.Contains([]string{"", fleet.SelectNewest, fmt.Sprint(newest.Version)}, req.AssociationVersion) {
-			return awsjson.Errorf(associationInvalidVersion, "the latest version is %d, not %.20s", newest.Version, req.AssociationVersion)
+			return awsjson.Errorf(invalidVersion, "the latest version is %d, not %.20s", newest.Version, req.AssociationVersion)
 		}
 		warnOfInstallation(ctx, c, newest)
 		return writeAssociation(ctx, c, ch, old, new(shapes.Convert[model.AssociationDescription](req)))
@@ -174,7 +180,7 @@ func warnOfInstallation(ctx context.Context, c *call.Call, old *fleet.Definition
 
 // changedAssociation describes a version that was just stored, and so has no results.
 func changedAssociation(v *fleet.DefinitionView, detail string) (*model.AssociationDescription, error) {
-	d, err := associationDescriptionOf(v)
+	d, err := descriptionOf(v)
 	if err == nil {
 		d.Overview = &model.AssociationOverview{Status: Pending, DetailedStatus: detail}
 	}
@@ -190,7 +196,7 @@ func associationIDOf(ctx context.Context, c *call.Call, id, documentName, instan
 		return "", awsjson.Invalidf("specify AssociationId, or both Name and InstanceId")
 	}
 
-	all, err := objects.ListParsed(ctx, c, objects.Association, associationDescriptionOf)
+	all, err := objects.ListParsed(ctx, c, objects.Association, descriptionOf)
 	for _, d := range all {
 		if d.InstanceId == instance && document.NameOf(d.Name) == document.NameOf(documentName) {
 			return d.AssociationId, nil
@@ -199,7 +205,9 @@ func associationIDOf(ctx context.Context, c *call.Call, id, documentName, instan
 	return "", cmp.Or(err, objects.Association.NotFound(fmt.Sprintf("of %s with the InstanceId %s", documentName, instance)))
 }
 
-func deleteAssociation(ctx context.Context, c *call.Call, req *model.DeleteAssociationRequest) (*model.DeleteAssociationResult, error) {
+func deleteAssociation(
+	ctx context.Context, c *call.Call, req *model.DeleteAssociationRequest,
+) (*model.DeleteAssociationResult, error) {
 	id, err := associationIDOf(ctx, c, req.AssociationId, req.Name, req.InstanceId)
 	if err != nil {
 		return nil, err
@@ -207,7 +215,9 @@ func deleteAssociation(ctx context.Context, c *call.Call, req *model.DeleteAssoc
 	return &model.DeleteAssociationResult{}, objects.Remove(ctx, c, objects.Association, id)
 }
 
-func describeAssociation(ctx context.Context, c *call.Call, req *model.DescribeAssociationRequest) (*model.DescribeAssociationResult, error) {
+func describeAssociation(
+	ctx context.Context, c *call.Call, req *model.DescribeAssociationRequest,
+) (*model.DescribeAssociationResult, error) {
 	id, err := associationIDOf(ctx, c, req.AssociationId, req.Name, req.InstanceId)
 	if err != nil {
 		return nil, err
@@ -220,15 +230,15 @@ func describeAssociation(ctx context.Context, c *call.Call, req *model.DescribeA
 	isNewest := slices.Contains([]string{"", fleet.SelectNewest, fmt.Sprint(v.Version)}, req.AssociationVersion)
 	if !isNewest {
 		if v, err = definitions.Find(ctx, c.API, fleet.AssociationType, v.Name+":"+req.AssociationVersion); err != nil {
-			return nil, awserr.Recode(err, fleet.NotFound, associationInvalidVersion)
+			return nil, awserr.Recode(err, fleet.NotFound, invalidVersion)
 		}
 	}
 
-	d, err := associationDescriptionOf(v)
+	d, err := descriptionOf(v)
 	if err == nil && isNewest {
 		var state *fleet.AssociationView
 		if state, err = associations.State(ctx, c.API, v.Name); err == nil {
-			addAssociationResults(d, state, c.API.Time())
+			addResults(d, state, c.API.Time())
 		}
 	}
 	return &model.DescribeAssociationResult{AssociationDescription: d}, awserr.Recode(err, fleet.NotFound, objects.Association.Missing)
@@ -258,7 +268,9 @@ func associationVersions(ctx context.Context, c *call.Call, id string, contents 
 	return all, nil
 }
 
-func listAssociationVersions(ctx context.Context, c *call.Call, req *model.ListAssociationVersionsRequest) (*model.ListAssociationVersionsResult, error) {
+func listAssociationVersions(
+	ctx context.Context, c *call.Call, req *model.ListAssociationVersionsRequest,
+) (*model.ListAssociationVersionsResult, error) {
 	all, err := associationVersions(ctx, c, req.AssociationId, true)
 	if err != nil {
 		return nil, err
@@ -270,7 +282,7 @@ func listAssociationVersions(ctx context.Context, c *call.Call, req *model.ListA
 	result := &model.ListAssociationVersionsResult{NextToken: next}
 	for _, v := range all {
 		v.Annotations = annotations
-		d, err := associationDescriptionOf(&v)
+		d, err := descriptionOf(&v)
 		if err != nil {
 			return nil, err
 		}
@@ -289,7 +301,7 @@ func listAssociations(ctx context.Context, c *call.Call, req *model.ListAssociat
 		states, err = associations.List(ctx, c.API)
 		statesRead <- err
 	}()
-	all, err := objects.ListParsed(ctx, c, objects.Association, associationDescriptionOf)
+	all, err := objects.ListParsed(ctx, c, objects.Association, descriptionOf)
 	if statesErr := <-statesRead; statesErr != nil {
 		return nil, statesErr
 	}
@@ -302,7 +314,7 @@ func listAssociations(ctx context.Context, c *call.Call, req *model.ListAssociat
 		byID[association.ID(state.Name)] = state
 	}
 	for _, d := range all {
-		addAssociationResults(d, new(byID[d.AssociationId]), c.API.Time())
+		addResults(d, new(byID[d.AssociationId]), c.API.Time())
 	}
 
 	for _, f := range req.AssociationFilterList {
@@ -317,14 +329,16 @@ func listAssociations(ctx context.Context, c *call.Call, req *model.ListAssociat
 	return &model.ListAssociationsResult{Associations: shapes.Convert[[]model.Association](all), NextToken: next}, err
 }
 
-func associationFilter(ctx context.Context, c *call.Call, f model.AssociationFilter) (matches func(*model.AssociationDescription) bool, err error) {
+func associationFilter(
+	ctx context.Context, c *call.Call, f model.AssociationFilter,
+) (matches func(*model.AssociationDescription) bool, err error) {
 	var (
 		at    ssm.Time
 		hosts []fleet.AssociationHost
 	)
 	switch f.Key {
 	case "LastExecutedBefore", "LastExecutedAfter":
-		at, err = associationFilterTime(f.Key, f.Value)
+		at, err = filterTime(f.Key, f.Value)
 	case "InstanceId":
 		hosts, err = associationsOfHost(ctx, c, f.Value)
 		if awserr.KindOf(err) == fleet.NotFound {

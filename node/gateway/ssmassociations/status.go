@@ -46,19 +46,19 @@ func HostStatus(s fleet.SyncStatus) string {
 	return Pending
 }
 
-func associationCounts(succeeded, failed, pending int) map[string]int {
+func statusCounts(succeeded, failed, pending int) map[string]int {
 	counts := map[string]int{Success: succeeded, Failed: failed, Pending: pending}
 	maps.DeleteFunc(counts, func(_ string, n int) bool { return n == 0 })
 	return counts
 }
 
-func associationRolloutCounts(r *fleet.ExecutionView) map[string]int {
+func rolloutCounts(r *fleet.ExecutionView) map[string]int {
 	n := r.Hosts
-	return associationCounts(n.Succeeded, n.Failed, n.Offline+n.NotStarted+n.Partial+n.Running)
+	return statusCounts(n.Succeeded, n.Failed, n.Offline+n.NotStarted+n.Partial+n.Running)
 }
 
-// addAssociationResults completes the description of the newest version.
-func addAssociationResults(d *model.AssociationDescription, v *fleet.AssociationView, now time.Time) {
+// addResults completes the description of the newest version.
+func addResults(d *model.AssociationDescription, v *fleet.AssociationView, now time.Time) {
 	if fmt.Sprint(v.Version) != d.AssociationVersion { // the association was updated between reading d and v
 		d.Overview = &model.AssociationOverview{Status: Pending}
 		return
@@ -81,21 +81,21 @@ func associationOverview(v *fleet.AssociationView, now time.Time) *model.Associa
 
 	status := Pending
 	detail := associations.Notes(v, nil)
-	counts := associationCounts(succeeded, n.Failed, n.Unknown)
+	counts := statusCounts(succeeded, n.Failed, n.Unknown)
 	switch {
 	case v.Paused:
 	case associations.StatusOf(v).Problem != "":
 		status, detail = Failed, v.Problem
 	case associations.Rolling(v):
-		counts = associationRolloutCounts(r)
+		counts = rolloutCounts(r)
 	case v.Pending, r == nil && !associations.Passed(v):
 		detail = cmp.Or(v.Problem, detail)
-		counts = associationCounts(0, 0, succeeded+n.Failed+n.Unknown)
+		counts = statusCounts(0, 0, succeeded+n.Failed+n.Unknown)
 	case r != nil && r.Status == fleet.ExecutionSkipped:
 		detail = "skipped: " + r.Reason
 	case !associations.Passed(v):
 		status = Failed
-		counts = associationRolloutCounts(r)
+		counts = rolloutCounts(r)
 	case n.Failed > 0:
 		status, detail = Failed, "failed on "+operator.Count(n.Failed, "host")
 	case n.Unknown > 0:
@@ -104,7 +104,7 @@ func associationOverview(v *fleet.AssociationView, now time.Time) *model.Associa
 		detail = "no hosts match"
 	case associations.ReportsMayLag(v, now):
 		detail = "waiting for the hosts' reports"
-		counts = associationRolloutCounts(r)
+		counts = rolloutCounts(r)
 	case n.Drifted > 0:
 		status, detail = Success, "drift on "+operator.Count(n.Drifted, "host")
 	default:
@@ -121,7 +121,9 @@ func associationsOfHost(ctx context.Context, c *call.Call, id string) ([]fleet.A
 // associationPage returns the requested page of a host's associations, and a map from
 // association name to the version in the host's row. If that version no longer exists, the map
 // has the newest one.
-func associationPage(ctx context.Context, c *call.Call, all []fleet.AssociationHost) (_ []fleet.AssociationHost, _ map[string]*associationVersion, next string, err error) {
+func associationPage(
+	ctx context.Context, c *call.Call, all []fleet.AssociationHost,
+) (_ []fleet.AssociationHost, _ map[string]*storedVersion, next string, err error) {
 	if all, next, err = listing.Page(c, all, func(h *fleet.AssociationHost) string { return h.Name }); err != nil {
 		return nil, nil, "", err
 	}
@@ -136,7 +138,7 @@ func associationPage(ctx context.Context, c *call.Call, all []fleet.AssociationH
 		return !found || v.Removed
 	})
 
-	versions := map[string]*associationVersion{}
+	versions := map[string]*storedVersion{}
 	for _, h := range all {
 		v := newest[h.Name]
 		if h.Version != 0 && h.Version != v.Version {
@@ -146,14 +148,16 @@ func associationPage(ctx context.Context, c *call.Call, all []fleet.AssociationH
 				return nil, nil, "", err
 			}
 		}
-		if versions[h.Name], err = parseAssociationVersion(&v); err != nil {
+		if versions[h.Name], err = parseVersion(&v); err != nil {
 			return nil, nil, "", err
 		}
 	}
 	return all, versions, next, nil
 }
 
-func describeInstanceAssociations(ctx context.Context, c *call.Call, req *model.DescribeInstanceAssociationsStatusRequest) (*model.DescribeInstanceAssociationsStatusResult, error) {
+func describeInstanceAssociations(
+	ctx context.Context, c *call.Call, req *model.DescribeInstanceAssociationsStatusRequest,
+) (*model.DescribeInstanceAssociationsStatusResult, error) {
 	all, err := associationsOfHost(ctx, c, req.InstanceId)
 	if err != nil {
 		return nil, err
@@ -180,7 +184,9 @@ func describeInstanceAssociations(ctx context.Context, c *call.Call, req *model.
 	}, err
 }
 
-func describeEffectiveAssociations(ctx context.Context, c *call.Call, req *model.DescribeEffectiveInstanceAssociationsRequest) (*model.DescribeEffectiveInstanceAssociationsResult, error) {
+func describeEffectiveAssociations(
+	ctx context.Context, c *call.Call, req *model.DescribeEffectiveInstanceAssociationsRequest,
+) (*model.DescribeEffectiveInstanceAssociationsResult, error) {
 	all, err := associationsOfHost(ctx, c, req.InstanceId)
 	if err != nil {
 		return nil, err
@@ -219,7 +225,7 @@ func describeEffectiveAssociations(ctx context.Context, c *call.Call, req *model
 }
 
 // documentContent returns the content of the document that a version runs.
-func documentContent(ctx context.Context, c *call.Call, a *associationVersion) ([]byte, error) {
+func documentContent(ctx context.Context, c *call.Call, a *storedVersion) ([]byte, error) {
 	name, _, parameters := a.task()
 	reference := cmp.Or(document.NameOf(a.Document), name)
 	if content, _, found := document.BuiltinFor(reference, parameters); found {
@@ -228,7 +234,7 @@ func documentContent(ctx context.Context, c *call.Call, a *associationVersion) (
 
 	v, err := bind.BuiltInDocument(reference)
 	if !definition.BuiltIn(name) {
-		v, err = associationStore(ctx, c, a.Pinned).Find(objects.Document.Type, reference)
+		v, err = pinnedStore(ctx, c, a.Pinned).Find(objects.Document.Type, reference)
 	}
 	if err != nil {
 		return nil, err

@@ -118,7 +118,9 @@ func mergeValues(all ...map[string][]string) map[string][]string {
 	return merged
 }
 
-func getAutomation(ctx context.Context, c *call.Call, req *model.GetAutomationExecutionRequest) (*model.GetAutomationExecutionResult, error) {
+func getAutomation(
+	ctx context.Context, c *call.Call, req *model.GetAutomationExecutionRequest,
+) (*model.GetAutomationExecutionResult, error) {
 	r, err := findAutomation(ctx, c, req.AutomationExecutionId)
 	if err != nil {
 		return nil, err
@@ -207,7 +209,9 @@ var automationFilters = listing.Filters[fleet.ExecutionView]{
 	"AutomationType":     func(*fleet.ExecutionView) []string { return []string{automationLocal} },
 }
 
-func describeAutomations(ctx context.Context, c *call.Call, req *model.DescribeAutomationExecutionsRequest) (*model.DescribeAutomationExecutionsResult, error) {
+func describeAutomations(
+	ctx context.Context, c *call.Call, req *model.DescribeAutomationExecutionsRequest,
+) (*model.DescribeAutomationExecutionsResult, error) {
 	all, err := c.API.Executions(ctx, fleet.DescribeExecutionsRequest{Type: fleet.RunbookType}, 0)
 	if err != nil {
 		return nil, err

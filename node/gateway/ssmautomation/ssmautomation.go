@@ -46,16 +46,25 @@ func (s *Service) Operations() []call.Operation {
 		{
 			Name: "StartAutomationExecution", Serve: call.Handle(startAutomation),
 			Uses: "DocumentName DocumentVersion Parameters ClientToken Mode TargetParameterName Targets TargetMaps MaxConcurrency MaxErrors",
-			Note: "The run continues after `fleet aws` exits. Unless a service account owns the runbook, it has your permissions, and fails if your lease or access key ends first. " +
-				"A repeated `ClientToken` returns the same run for 5 minutes, and later an error. `Mode=Interactive` is rejected, and there are no built-in runbooks.",
+			Note: "The run continues after `fleet aws` exits. " +
+				"Unless a service account owns the runbook, it has your permissions, and fails if your lease or access key ends first. " +
+				"A repeated `ClientToken` returns the same run for 5 minutes, and later an error. " +
+				"`Mode=Interactive` is rejected, and there are no built-in runbooks.",
 		},
-		{Name: "StopAutomationExecution", Serve: call.Handle(stopAutomation), Uses: "AutomationExecutionId Type", Note: "`Type=Complete` is rejected."},
+		{
+			Name: "StopAutomationExecution", Serve: call.Handle(stopAutomation), Uses: "AutomationExecutionId Type",
+			Note: "`Type=Complete` is rejected.",
+		},
 		{
 			Name: "SendAutomationSignal", Serve: call.Handle(s.signalAutomation), Uses: "AutomationExecutionId SignalType Payload",
-			Note: "Only `Approve`, `Reject` and `Resume`. To approve only what you reviewed, pass the step's `ApprovalDigest` as `Digest` in the `Payload`. " +
-				"Without it, `Approve` is rejected if what would run has changed since the step started, or with `--require-digest`. A role's approval requires `fleet approve`. " +
-				"An access key counts as the operator who created it, so all of their keys are one person, who cannot approve a run that any of them started.",
+			Note: "Only `Approve`, `Reject` and `Resume`. " +
+				"To approve only what you reviewed, pass the step's `ApprovalDigest` as `Digest` in the `Payload`. " +
+				"Without it, `Approve` is rejected if what would run has changed since the step started, or with `--require-digest`. " +
+				"A role's approval requires `fleet approve`. " +
+				"An access key counts as the operator who created it, so all of their keys are one person, who cannot approve a run that " +
+				"any of them started.",
 		},
+
 		{
 			Name: "GetAutomationExecution", Serve: call.Handle(getAutomation), Uses: "AutomationExecutionId",
 			Note: "A run that waits for the approvers of a role is `PendingApproval`, and a skipped one is `Cancelled`. " +
@@ -63,17 +72,21 @@ func (s *Service) Operations() []call.Operation {
 		},
 		{
 			Name: "DescribeAutomationExecutions", Serve: call.Handle(describeAutomations), Uses: "Filters",
-			Note: "The filters `TagKey`, `TargetResourceGroup`, `AutomationSubtype` and `OpsItemId` are rejected. `ResolvedTargets` is only in `GetAutomationExecution`.",
+			Note: "The filters `TagKey`, `TargetResourceGroup`, `AutomationSubtype` and `OpsItemId` are rejected. " +
+				"`ResolvedTargets` is only in `GetAutomationExecution`.",
 		},
 		{
 			Name: "DescribeAutomationStepExecutions", Serve: call.Handle(describeStepExecutions),
 			Uses: "AutomationExecutionId Filters ReverseOrder",
-			Note: "Only the latest `aws:approve` step has `Inputs`, with its message and approvers. Of a loop's iterations, only the last has declared `Outputs`, and none has a number or iterator value.",
+			Note: "Only the latest `aws:approve` step has `Inputs`, with its message and approvers. " +
+				"Of a loop's iterations, only the last has declared `Outputs`, and none has a number or iterator value.",
 		},
 	}
 }
 
-func startAutomation(ctx context.Context, c *call.Call, req *model.StartAutomationExecutionRequest) (*model.StartAutomationExecutionResult, error) {
+func startAutomation(
+	ctx context.Context, c *call.Call, req *model.StartAutomationExecutionRequest,
+) (*model.StartAutomationExecutionResult, error) {
 	if cmp.Or(req.Mode, automationAuto) != automationAuto {
 		return nil, awserr.Unsupported("the Mode %s", req.Mode).WithHint("add aws:pause steps to the runbook instead")
 	}
@@ -109,7 +122,8 @@ func startAutomation(ctx context.Context, c *call.Call, req *model.StartAutomati
 	switch kind := awserr.KindOf(err); {
 	case err == nil:
 	case kind == fleet.Conflict && req.ClientToken != "":
-		err = awsjson.Errorf(awserr.TokenMismatch, "the client token was already used with other parameters or another version, or more than 5 minutes ago")
+		err = awsjson.Errorf(awserr.TokenMismatch,
+			"the client token was already used with other parameters or another version, or more than 5 minutes ago")
 	case kind == fleet.Invalid, kind == fleet.TooLarge:
 		err = awserr.Recode(err, kind, badAutomationArgs)
 	default:
@@ -157,7 +171,9 @@ func findAutomation(ctx context.Context, c *call.Call, id string) (*fleet.Execut
 	return run, err
 }
 
-func stopAutomation(ctx context.Context, c *call.Call, req *model.StopAutomationExecutionRequest) (*model.StopAutomationExecutionResult, error) {
+func stopAutomation(
+	ctx context.Context, c *call.Call, req *model.StopAutomationExecutionRequest,
+) (*model.StopAutomationExecutionResult, error) {
 	if cmp.Or(req.Type, "Cancel") != "Cancel" {
 		return nil, awserr.Unsupported("the Type %s: use Cancel", req.Type)
 	}
@@ -177,7 +193,9 @@ func stopAutomation(ctx context.Context, c *call.Call, req *model.StopAutomation
 // signalPayloads maps each supported signal type to the keys allowed in its payload.
 var signalPayloads = map[string][]string{"Approve": {"Comment", "Digest"}, "Reject": {"Comment"}, "Resume": {"StepName"}}
 
-func (s *Service) signalAutomation(ctx context.Context, c *call.Call, req *model.SendAutomationSignalRequest) (*model.SendAutomationSignalResult, error) {
+func (s *Service) signalAutomation(
+	ctx context.Context, c *call.Call, req *model.SendAutomationSignalRequest,
+) (*model.SendAutomationSignalResult, error) {
 	keys := signalPayloads[req.SignalType]
 	if keys == nil {
 		return nil, awsjson.Errorf(badSignal, "fleet does not support the SignalType %s: use Approve, Reject or Resume", req.SignalType)
@@ -222,7 +240,8 @@ func resumeAutomation(ctx context.Context, c *call.Call, run *fleet.ExecutionVie
 		return awsjson.Invalidf("automation execution %s is not at an aws:pause step", run.ExecutionId)
 	}
 	if paused := run.Steps[step-1].Task; name != "" && name != paused {
-		return awsjson.Errorf(noAutomationStep, "automation execution %s is paused at the step %s, not at %q", run.ExecutionId, paused, name)
+		return awsjson.Errorf(noAutomationStep,
+			"automation execution %s is paused at the step %s, not at %q", run.ExecutionId, paused, name)
 	}
 
 	signal := fleet.SignalExecutionRequest{Action: fleet.SignalResume, ExecutionId: run.ExecutionId, Step: step}
@@ -265,7 +284,8 @@ func (s *Service) checkReviewed(c *call.Call, request *approvals.Request, digest
 		return awsjson.Errorf(badSignal, "the Digest does not match what automation execution %s would do now: %s", id, remedy)
 	case digest != "":
 	case request.Execution.Approval.Changed:
-		return awsjson.Errorf(badSignal, "what automation execution %s would do has changed since it asked for approval: %s", id, remedy)
+		return awsjson.Errorf(badSignal,
+			"what automation execution %s would do has changed since it asked for approval: %s", id, remedy)
 	case s.RequireDigest:
 		return awsjson.Errorf(badSignal, "this gateway requires a Digest to approve automation execution %s: %s", id, remedy)
 	default:

@@ -174,7 +174,10 @@ func describeStepSettings(d *model.StepExecution, s *runbook.Step) {
 
 // describeApproval shows what an aws:approve step asks for, and its answers. As in SSM, inputs are in JSON.
 func describeApproval(d *model.StepExecution, a *fleet.ApprovalView) {
-	d.Inputs = map[string]string{"Approvers": shapes.Encode(a.Approvers.From), "MinRequiredApprovals": shapes.Encode(a.Approvers.Required)}
+	d.Inputs = map[string]string{
+		"Approvers":            shapes.Encode(a.Approvers.From),
+		"MinRequiredApprovals": shapes.Encode(a.Approvers.Required),
+	}
 	if a.Message != "" {
 		d.Inputs["Message"] = shapes.Encode(a.Message)
 	}
@@ -223,7 +226,9 @@ var automationStepFilters = listing.Filters[model.StepExecution]{
 	},
 }
 
-func describeStepExecutions(ctx context.Context, c *call.Call, req *model.DescribeAutomationStepExecutionsRequest) (*model.DescribeAutomationStepExecutionsResult, error) {
+func describeStepExecutions(
+	ctx context.Context, c *call.Call, req *model.DescribeAutomationStepExecutionsRequest,
+) (*model.DescribeAutomationStepExecutionsResult, error) {
 	r, err := findAutomation(ctx, c, req.AutomationExecutionId)
 	if err != nil {
 		return nil, err

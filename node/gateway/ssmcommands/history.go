@@ -141,7 +141,9 @@ func listCommands(ctx context.Context, c *call.Call, req *model.ListCommandsRequ
 	return &model.ListCommandsResult{Commands: all, NextToken: next}, c.ForwardedError(err)
 }
 
-func listCommandInvocations(ctx context.Context, c *call.Call, req *model.ListCommandInvocationsRequest) (*model.ListCommandInvocationsResult, error) {
+func listCommandInvocations(
+	ctx context.Context, c *call.Call, req *model.ListCommandInvocationsRequest,
+) (*model.ListCommandInvocationsResult, error) {
 	q, err := commandQueryOf(req.CommandId, req.Filters)
 	if err != nil {
 		return nil, err
@@ -178,7 +180,9 @@ func listCommandInvocations(ctx context.Context, c *call.Call, req *model.ListCo
 	return &model.ListCommandInvocationsResult{CommandInvocations: all, NextToken: next}, c.ForwardedError(err)
 }
 
-func getCommandInvocation(ctx context.Context, c *call.Call, req *model.GetCommandInvocationRequest) (*model.GetCommandInvocationResult, error) {
+func getCommandInvocation(
+	ctx context.Context, c *call.Call, req *model.GetCommandInvocationRequest,
+) (*model.GetCommandInvocationResult, error) {
 	var found ssm.GetCommandInvocationResult
 	get := func(step string) error {
 		ask := ssm.GetCommandInvocationRequest{CommandId: req.CommandId, InstanceId: req.InstanceId, PluginName: step}

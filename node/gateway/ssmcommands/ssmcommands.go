@@ -31,10 +31,11 @@ func Operations() []call.Operation {
 	return []call.Operation{
 		{
 			Name: "SendCommand", Serve: call.Handle(sendCommand),
-			Uses: "InstanceIds Targets DocumentName DocumentVersion DocumentHash DocumentHashType Parameters TimeoutSeconds MaxConcurrency MaxErrors " +
-				"OutputS3BucketName OutputS3KeyPrefix NotificationConfig",
+			Uses: "InstanceIds Targets DocumentName DocumentVersion DocumentHash DocumentHashType Parameters TimeoutSeconds " +
+				"MaxConcurrency MaxErrors OutputS3BucketName OutputS3KeyPrefix NotificationConfig",
 			Inert: "Comment ServiceRoleArn OutputS3Region CloudWatchOutputConfig",
-			Note:  "`{{ssm:NAME}}` in a value is resolved with your permissions when you send the command, and the command's `Parameters` show the result. " + runspec.DestinationsNote,
+			Note: "`{{ssm:NAME}}` in a value is resolved with your permissions when you send the command, and the command's `Parameters` " +
+				"show the result. " + runspec.DestinationsNote,
 		},
 		{Name: "CancelCommand", Serve: call.Handle(cancelCommand), Uses: "CommandId InstanceIds"},
 		{
@@ -47,7 +48,9 @@ func Operations() []call.Operation {
 		},
 		{
 			Name: "GetCommandInvocation", Serve: call.Handle(getCommandInvocation), Uses: "CommandId InstanceId PluginName",
-			Note: "Output is returned once the invocation has ended. As in SSM, a document with several steps requires `PluginName`. For more than SSM's limits, use `fleet command output`.",
+			Note: "Output is returned once the invocation has ended. " +
+				"As in SSM, a document with several steps requires `PluginName`. " +
+				"For more than SSM's limits, use `fleet command output`.",
 		},
 	}
 }

@@ -16,9 +16,11 @@ import (
 
 // The filter keys of items and of a host's summary, which are also attributes of SSM's inventory types.
 var (
-	complianceSharedKeys  = strings.Fields("ComplianceType Status ExecutionId ExecutionType ExecutionTime PatchBaselineId PatchGroup InstanceId ResourceId")
-	complianceItemKeys    = strings.Fields("Id Title Severity DocumentName Classification PatchSeverity PatchState InstalledTime DetailedText CVEIds FleetStatus")
-	complianceSummaryKeys = strings.Fields("OverallSeverity Severity")
+	sharedKeys = strings.Fields("ComplianceType Status ExecutionId ExecutionType ExecutionTime " +
+		"PatchBaselineId PatchGroup InstanceId ResourceId")
+	itemKeys = strings.Fields("Id Title Severity DocumentName Classification PatchSeverity PatchState " +
+		"InstalledTime DetailedText CVEIds FleetStatus")
+	summaryKeys = strings.Fields("OverallSeverity Severity")
 )
 
 // inventoryFilterTypes maps the type of a compliance filter to that of an inventory filter. Equality is the default.
@@ -36,9 +38,11 @@ type complianceFilters struct {
 	own   []model.ComplianceStringFilter
 }
 
-func parseFilters(ctx context.Context, c *call.Call, filters []model.ComplianceStringFilter, prefix string, keys []string) (_ *complianceFilters, err error) {
+func parseFilters(
+	ctx context.Context, c *call.Call, filters []model.ComplianceStringFilter, prefix string, keys []string,
+) (_ *complianceFilters, err error) {
 	f := new(complianceFilters)
-	keys = slices.Concat(complianceSharedKeys, keys)
+	keys = slices.Concat(sharedKeys, keys)
 
 	var ofInventory []model.InventoryFilter
 	for _, filter := range filters {

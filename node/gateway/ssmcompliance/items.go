@@ -32,11 +32,11 @@ import (
 )
 
 const (
-	compliancePatch       = "Patch"
-	complianceAssociation = "Association"
-	complianceRule        = "Custom:Rule" // as in events
+	typePatch       = "Patch"
+	typeAssociation = "Association"
+	typeRule        = "Custom:Rule" // as in events
 
-	complianceBatch = 500 // hosts whose patches are in memory at once
+	hostsPerBatch = 500 // hosts whose patches are in memory at once
 )
 
 // complianceByHost collects items.
@@ -77,7 +77,9 @@ func complianceExecution(at time.Time, id, typ string) *model.ComplianceExecutio
 
 // eachCompliance calls take with each host's compliance items until take returns false. It
 // visits hosts in ID order, starting at the given ID.
-func eachCompliance(ctx context.Context, c *call.Call, f *complianceFilters, from fleet.NodeID, take func([]model.ComplianceItem) bool) error {
+func eachCompliance(
+	ctx context.Context, c *call.Call, f *complianceFilters, from fleet.NodeID, take func([]model.ComplianceItem) bool,
+) error {
 	rest, err := complianceCandidates(ctx, c, f, from)
 	if err != nil || len(rest) == 0 {
 		return err
@@ -95,7 +97,7 @@ func eachCompliance(ctx context.Context, c *call.Call, f *complianceFilters, fro
 		}
 	}
 
-	for size := c.PageSize() + 2; len(rest) > 0; size = complianceBatch { // the first batch usually fills a page
+	for size := c.PageSize() + 2; len(rest) > 0; size = hostsPerBatch { // the first batch usually fills a page
 		size = min(size, len(rest))
 		hosts, err := complianceHosts(ctx, c, f, rest[:size])
 		if err != nil {
@@ -110,7 +112,7 @@ func eachCompliance(ctx context.Context, c *call.Call, f *complianceFilters, fro
 		all := complianceByHost{}
 		ids := slices.Sorted(maps.Keys(batch.Hosts))
 		all.addStandings(standings, batch)
-		if f.wants(compliancePatch) {
+		if f.wants(typePatch) {
 			if err := batch.Load(ctx, c.API, patching.MaxAge{}); err != nil {
 				return err
 			}
@@ -173,7 +175,7 @@ func complianceHosts(ctx context.Context, c *call.Call, f *complianceFilters, id
 
 // complianceStandings evaluates rules and associations. A rule can compare hosts, so it always runs on all.
 func complianceStandings(ctx context.Context, c *call.Call, f *complianceFilters) (all []*compliance.Standing, err error) {
-	if f.wants(complianceRule) {
+	if f.wants(typeRule) {
 		if all, err = compliance.AllRules(ctx, c.API, ""); err != nil {
 			return nil, err
 		}
@@ -186,7 +188,7 @@ func complianceStandings(ctx context.Context, c *call.Call, f *complianceFilters
 		}
 	}
 
-	if !f.wants(complianceAssociation) {
+	if !f.wants(typeAssociation) {
 		return all, nil
 	}
 	associations, err := compliance.AssociationsOf(ctx, c.API, f.host)
@@ -196,9 +198,9 @@ func complianceStandings(ctx context.Context, c *call.Call, f *complianceFilters
 // addStandings adds the verdicts of rules and associations on some hosts.
 func (all complianceByHost) addStandings(standings []*compliance.Standing, hosts *patching.Set) {
 	for _, s := range standings {
-		item := model.ComplianceItem{ComplianceType: complianceRule, Id: s.Rule, Title: s.Title, Severity: s.Severity}
+		item := model.ComplianceItem{ComplianceType: typeRule, Id: s.Rule, Title: s.Title, Severity: s.Severity}
 		if name := s.Association(); name != "" {
-			item.ComplianceType = complianceAssociation
+			item.ComplianceType = typeAssociation
 			item.Id = objects.Association.ID(name)
 			item.Details = map[string]string{"DocumentName": s.Document}
 		}
@@ -216,7 +218,7 @@ func (all complianceByHost) addStandings(standings []*compliance.Standing, hosts
 func (all complianceByHost) addPatches(h *patching.Host) {
 	v := compliance.PatchVerdict(h)
 	scan := model.ComplianceItem{
-		ComplianceType: compliancePatch,
+		ComplianceType: typePatch,
 		Id:             compliance.PatchRule,
 		Title:          compliance.PatchTitle,
 		Severity:       compliance.PatchSeverity,
@@ -301,7 +303,7 @@ func addCustomCompliance(ctx context.Context, c *call.Call, table string, ids []
 }
 
 func isCustomCompliance(typ string) bool {
-	return strings.HasPrefix(typ, ssminventory.CustomPrefix) && !strings.EqualFold(typ, complianceRule)
+	return strings.HasPrefix(typ, ssminventory.CustomPrefix) && !strings.EqualFold(typ, typeRule)
 }
 
 func (all complianceByHost) addCustom(row map[string]string, v compliance.Verdict) {

@@ -41,7 +41,8 @@ func Operations() []call.Operation {
 		{
 			Name: "PutComplianceItems", Serve: call.Handle(putComplianceItems),
 			Uses: "ResourceId ResourceType ComplianceType ExecutionSummary Items UploadType",
-			Note: "Accepts only `Custom:` types, with the requirements and limits of `PutInventory`. `fleet query` shows the items in the table `custom_complianceitem`.",
+			Note: "Accepts only `Custom:` types, with the requirements and limits of `PutInventory`. " +
+				"`fleet query` shows the items in the table `custom_complianceitem`.",
 		},
 	}
 }
@@ -55,13 +56,15 @@ func checkComplianceResource(types ...string) error {
 	return nil
 }
 
-func putComplianceItems(ctx context.Context, c *call.Call, req *model.PutComplianceItemsRequest) (*model.PutComplianceItemsResult, error) {
+func putComplianceItems(
+	ctx context.Context, c *call.Call, req *model.PutComplianceItemsRequest,
+) (*model.PutComplianceItemsResult, error) {
 	switch err := checkComplianceResource(req.ResourceType); {
 	case err != nil:
 		return nil, err
 	case !isCustomCompliance(req.ComplianceType):
 		return nil, awserr.Unsupported("storing items of the type %s: it evaluates %s, %s and %s itself; use another Custom: type",
-			req.ComplianceType, compliancePatch, complianceAssociation, complianceRule)
+			req.ComplianceType, typePatch, typeAssociation, typeRule)
 	case req.UploadType == "PARTIAL":
 		return nil, awserr.Unsupported("the upload type PARTIAL: send all items of the compliance type")
 	}
@@ -75,7 +78,9 @@ func putComplianceItems(ctx context.Context, c *call.Call, req *model.PutComplia
 // compliancePage calls pick on each host's compliance items, and returns one page of the
 // results. It stops reading once the page is full. The sort keys that key returns must start
 // with the host's ID and a NUL.
-func compliancePage[T any](ctx context.Context, c *call.Call, f *complianceFilters, token string, pick func([]model.ComplianceItem) []T, key func(*T) string) ([]T, string, error) {
+func compliancePage[T any](
+	ctx context.Context, c *call.Call, f *complianceFilters, token string, pick func([]model.ComplianceItem) []T, key func(*T) string,
+) ([]T, string, error) {
 	var all []T
 	from := ssminventory.Position(token)
 	beyond := 0 // results of the hosts after from
@@ -95,11 +100,13 @@ func compliancePage[T any](ctx context.Context, c *call.Call, f *complianceFilte
 	return listing.PageOfRepeats(c, all, key)
 }
 
-func listComplianceItems(ctx context.Context, c *call.Call, req *model.ListComplianceItemsRequest) (*model.ListComplianceItemsResult, error) {
+func listComplianceItems(
+	ctx context.Context, c *call.Call, req *model.ListComplianceItemsRequest,
+) (*model.ListComplianceItemsResult, error) {
 	if err := checkComplianceResource(req.ResourceTypes...); err != nil {
 		return nil, err
 	}
-	f, err := parseFilters(ctx, c, req.Filters, "AWS:ComplianceItem.", complianceItemKeys)
+	f, err := parseFilters(ctx, c, req.Filters, "AWS:ComplianceItem.", itemKeys)
 	if err != nil {
 		return nil, err
 	}
@@ -201,8 +208,10 @@ func (f *complianceFilters) summaries(items []model.ComplianceItem) (all []model
 	return all
 }
 
-func listResourceComplianceSummaries(ctx context.Context, c *call.Call, req *model.ListResourceComplianceSummariesRequest) (*model.ListResourceComplianceSummariesResult, error) {
-	f, err := parseFilters(ctx, c, req.Filters, "AWS:ComplianceSummary.", complianceSummaryKeys)
+func listResourceComplianceSummaries(
+	ctx context.Context, c *call.Call, req *model.ListResourceComplianceSummariesRequest,
+) (*model.ListResourceComplianceSummariesResult, error) {
+	f, err := parseFilters(ctx, c, req.Filters, "AWS:ComplianceSummary.", summaryKeys)
 	if err != nil {
 		return nil, err
 	}
@@ -212,8 +221,10 @@ func listResourceComplianceSummaries(ctx context.Context, c *call.Call, req *mod
 	return result, err
 }
 
-func listComplianceSummaries(ctx context.Context, c *call.Call, req *model.ListComplianceSummariesRequest) (*model.ListComplianceSummariesResult, error) {
-	f, err := parseFilters(ctx, c, req.Filters, "AWS:ComplianceSummary.", complianceSummaryKeys)
+func listComplianceSummaries(
+	ctx context.Context, c *call.Call, req *model.ListComplianceSummariesRequest,
+) (*model.ListComplianceSummariesResult, error) {
+	f, err := parseFilters(ctx, c, req.Filters, "AWS:ComplianceSummary.", summaryKeys)
 	if err != nil {
 		return nil, err
 	}

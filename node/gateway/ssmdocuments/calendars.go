@@ -18,12 +18,16 @@ const unsupportedCalendar = "UnsupportedCalendarException"
 func calendarOperations() []call.Operation {
 	return []call.Operation{{
 		Name: "GetCalendarState", Serve: call.Handle(getCalendarState), Uses: "CalendarNames AtTime",
-		Note: "A calendar is a change freeze. It is `CLOSED` during its periods, whichever windows it covers; recurring events count up to the `--horizon` of their import. " +
+		Note: "A calendar is a change freeze. " +
+			"It is `CLOSED` during its periods, whichever windows it covers; recurring events count up to the `--horizon` of their " +
+			"import. " +
 			"Imports omit past periods, so for an `AtTime` before the freeze was last stored, the answer is `CLOSED` or an error.",
 	}}
 }
 
-func getCalendarState(ctx context.Context, c *call.Call, req *model.GetCalendarStateRequest) (_ *model.GetCalendarStateResponse, err error) {
+func getCalendarState(
+	ctx context.Context, c *call.Call, req *model.GetCalendarStateRequest,
+) (_ *model.GetCalendarStateResponse, err error) {
 	if len(req.CalendarNames) == 0 {
 		return nil, awsjson.Invalidf("CalendarNames requires at least one name")
 	}

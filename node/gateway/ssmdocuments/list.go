@@ -98,7 +98,9 @@ func listDocuments(ctx context.Context, c *call.Call, req *model.ListDocumentsRe
 	return &model.ListDocumentsResult{NextToken: next, DocumentIdentifiers: identifiers}, err
 }
 
-func listDocumentVersions(ctx context.Context, c *call.Call, req *model.ListDocumentVersionsRequest) (*model.ListDocumentVersionsResult, error) {
+func listDocumentVersions(
+	ctx context.Context, c *call.Call, req *model.ListDocumentVersionsRequest,
+) (*model.ListDocumentVersionsResult, error) {
 	k, _, err := KindOf(ctx, c, req.Name)
 	if err != nil {
 		return nil, err

@@ -29,7 +29,9 @@ import (
 
 // storedContent returns the content of a document's definition. For a package, it first copies
 // the archives to the voters.
-func (s *Service) storedContent(ctx context.Context, c *call.Call, k *objects.Kind, name, content, versionName string, attachments []model.AttachmentsSource) ([]byte, error) {
+func (s *Service) storedContent(
+	ctx context.Context, c *call.Call, k *objects.Kind, name, content, versionName string, attachments []model.AttachmentsSource,
+) ([]byte, error) {
 	if k != objects.Package {
 		if len(attachments) > 0 {
 			return nil, awserr.Unsupported("Attachments in a %s document", documentTypes[k])

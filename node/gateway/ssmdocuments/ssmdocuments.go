@@ -66,12 +66,17 @@ func (s *Service) Operations() []call.Operation {
 		{
 			Name: "CreateDocument", Serve: call.Handle(s.createDocument),
 			Uses: "Name Content DocumentType DocumentFormat VersionName Tags Attachments", Inert: "DisplayName TargetType",
-			Note: "The types are `Command`, `Automation`, [`Session`](../automate/aws-documents.md#session-documents) and [`Package`](../automate/aws-documents.md#package-documents), which alone can have `Attachments`. `Automation` documents are [runbooks](../automate/runbooks.md), and the documents that they use must exist. Version numbers continue after a deletion.",
+			Note: "The types are `Command`, `Automation`, [`Session`](../automate/aws-documents.md#session-documents) and " +
+				"[`Package`](../automate/aws-documents.md#package-documents), which alone can have `Attachments`. " +
+				"`Automation` documents are [runbooks](../automate/runbooks.md), and the documents that they use must exist. " +
+				"Version numbers continue after a deletion.",
 		},
 		{
 			Name: "UpdateDocument", Serve: call.Handle(s.updateDocument),
 			Uses: "Name Content DocumentFormat DocumentVersion VersionName Attachments", Inert: "DisplayName TargetType",
-			Note: "The default version stays, because it gets the label `default`. `DisplayName` and `TargetType` apply to all versions. A runbook keeps its host and service account.",
+			Note: "The default version stays, because it gets the label `default`. " +
+				"`DisplayName` and `TargetType` apply to all versions. " +
+				"A runbook keeps its host and service account.",
 		},
 		{
 			Name: "UpdateDocumentDefaultVersion", Serve: call.Handle(updateDocumentDefaultVersion), Uses: "Name DocumentVersion",
@@ -88,11 +93,13 @@ func (s *Service) Operations() []call.Operation {
 		},
 		{
 			Name: "DescribeDocument", Serve: call.Handle(describeDocument), Uses: "Name DocumentVersion VersionName",
-			Note: "A parameter's type is `StringList` if you pass it as a list, and otherwise `String`. Only `Command` documents have `PlatformTypes`.",
+			Note: "A parameter's type is `StringList` if you pass it as a list, and otherwise `String`. " +
+				"Only `Command` documents have `PlatformTypes`.",
 		},
 		{
 			Name: "ListDocuments", Serve: call.Handle(listDocuments), Uses: "Filters DocumentFilterList",
-			Note: "All built-in documents have the owner `Amazon`, and no creation date. A `Command` document hides one of another type with the same name.",
+			Note: "All built-in documents have the owner `Amazon`, and no creation date. " +
+				"A `Command` document hides one of another type with the same name.",
 		},
 		{Name: "ListDocumentVersions", Serve: call.Handle(listDocumentVersions), Uses: "Name"},
 
@@ -144,7 +151,9 @@ func builtInDocumentVersions(name string) (all []fleet.DefinitionView, _ error) 
 
 // documentVersions returns all versions of a document, oldest first and each with the
 // annotations, and the number of the default one.
-func documentVersions(ctx context.Context, c *call.Call, k *objects.Kind, name string, contents bool) (all []fleet.DefinitionView, byDefault uint32, err error) {
+func documentVersions(
+	ctx context.Context, c *call.Call, k *objects.Kind, name string, contents bool,
+) (all []fleet.DefinitionView, byDefault uint32, err error) {
 	name = objects.Document.WithoutARN(name)
 	if strings.Contains(name, ":") { // the fleet would parse it as a version selector
 		return nil, 0, objects.Document.NotFound(name)
@@ -171,7 +180,9 @@ func documentVersions(ctx context.Context, c *call.Call, k *objects.Kind, name s
 }
 
 // selectDocument returns the version that a request selects, and its description.
-func selectDocument(ctx context.Context, c *call.Call, name, selector, versionName string) (*fleet.DefinitionView, *documentDescription, error) {
+func selectDocument(
+	ctx context.Context, c *call.Call, name, selector, versionName string,
+) (*fleet.DefinitionView, *documentDescription, error) {
 	k, _, err := KindOf(ctx, c, name)
 	if err != nil {
 		return nil, nil, err
@@ -184,7 +195,9 @@ func selectDocument(ctx context.Context, c *call.Call, name, selector, versionNa
 }
 
 // SelectVersion returns the version that a request selects, with its content, and the number of the default one.
-func SelectVersion(ctx context.Context, c *call.Call, k *objects.Kind, name, selector, versionName string) (v *fleet.DefinitionView, byDefault uint32, err error) {
+func SelectVersion(
+	ctx context.Context, c *call.Call, k *objects.Kind, name, selector, versionName string,
+) (v *fleet.DefinitionView, byDefault uint32, err error) {
 	name = objects.Document.WithoutARN(name)
 	if versionName != "" || definition.BuiltIn(name) || strings.Contains(name, ":") {
 		all, byDefault, err := documentVersions(ctx, c, k, name, k == objects.Package)
@@ -313,7 +326,9 @@ func describeDocumentVersion(k *objects.Kind, v *fleet.DefinitionView, byDefault
 }
 
 // describeDocumentContent sets the fields that follow from the content, and returns its parameters.
-func describeDocumentContent(described *model.DocumentDescription, k *objects.Kind, content []byte) (map[string]document.Parameter, error) {
+func describeDocumentContent(
+	described *model.DocumentDescription, k *objects.Kind, content []byte,
+) (map[string]document.Parameter, error) {
 	switch k {
 	case objects.Package:
 		return nil, describePackage(described, content)
@@ -385,7 +400,9 @@ func unsupportedDocumentFormat(format string) error {
 	return awserr.Unsupported("the DocumentFormat %s: use JSON or YAML", format)
 }
 
-func describeDocumentPermission(ctx context.Context, c *call.Call, req *model.DescribeDocumentPermissionRequest) (*model.DescribeDocumentPermissionResponse, error) {
+func describeDocumentPermission(
+	ctx context.Context, c *call.Call, req *model.DescribeDocumentPermissionRequest,
+) (*model.DescribeDocumentPermissionResponse, error) {
 	if _, _, err := selectDocument(ctx, c, req.Name, "", ""); err != nil {
 		return nil, err
 	}
@@ -394,7 +411,9 @@ func describeDocumentPermission(ctx context.Context, c *call.Call, req *model.De
 }
 
 // modifyDocumentPermission can only stop sharing, so it has nothing to change.
-func modifyDocumentPermission(ctx context.Context, c *call.Call, req *model.ModifyDocumentPermissionRequest) (*model.ModifyDocumentPermissionResponse, error) {
+func modifyDocumentPermission(
+	ctx context.Context, c *call.Call, req *model.ModifyDocumentPermissionRequest,
+) (*model.ModifyDocumentPermissionResponse, error) {
 	_, _, err := selectDocument(ctx, c, req.Name, req.SharedDocumentVersion, "")
 	return &model.ModifyDocumentPermissionResponse{}, err
 }

@@ -29,7 +29,9 @@ type documentResult struct{ DocumentDescription *documentDescription }
 
 func checkOwnDocument(name string) error {
 	if definition.BuiltIn(name) {
-		return awsjson.Invalidf("%s: names that begin with AWS-, Amazon- or Fleet- are reserved for built-in documents, which cannot be changed", name)
+		return awsjson.Invalidf(
+			"%s: names that begin with AWS-, Amazon- or Fleet- are reserved for built-in documents, which cannot be changed",
+			name)
 	}
 	return nil
 }
@@ -84,7 +86,9 @@ func writtenDocument(ctx context.Context, c *call.Call, k *objects.Kind, name st
 	return &documentResult{describeDocumentVersion(k, v, byDefault)}, nil
 }
 
-func setDocumentContent(ctx context.Context, c *call.Call, k *objects.Kind, old *fleet.DefinitionView, ch *objects.Change, content []byte) error {
+func setDocumentContent(
+	ctx context.Context, c *call.Call, k *objects.Kind, old *fleet.DefinitionView, ch *objects.Change, content []byte,
+) error {
 	objects.MarkWrite(c, ch)
 	ch.Content = content
 	if k == objects.Runbook {
@@ -246,7 +250,9 @@ func forgetDocumentVersions(kept []fleet.DefinitionView, ch *objects.Change) {
 	}
 }
 
-func updateDocumentDefaultVersion(ctx context.Context, c *call.Call, req *model.UpdateDocumentDefaultVersionRequest) (*model.UpdateDocumentDefaultVersionResult, error) {
+func updateDocumentDefaultVersion(
+	ctx context.Context, c *call.Call, req *model.UpdateDocumentDefaultVersionRequest,
+) (*model.UpdateDocumentDefaultVersionResult, error) {
 	if err := checkOwnDocument(req.Name); err != nil {
 		return nil, err
 	}

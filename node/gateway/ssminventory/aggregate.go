@@ -15,10 +15,10 @@ import (
 )
 
 const (
-	inventoryBadAggregator = "InvalidAggregatorException"
-	inventoryBadGroup      = "InvalidInventoryGroupException"
-	maxInventoryNesting    = 10
-	maxInventoryCounts     = 50 // each is a query
+	badAggregator       = "InvalidAggregatorException"
+	badGroup            = "InvalidInventoryGroupException"
+	maxInventoryNesting = 10
+	maxInventoryCounts  = 50 // each is a query
 )
 
 // An inventoryCount describes one entity in an aggregated result. It holds either the fields
@@ -32,18 +32,18 @@ func (all inventoryTypes) counts(outer []inventoryField, aggregators []model.Inv
 	for _, a := range aggregators {
 		if len(a.Groups) > 0 {
 			if a.Expression != "" || len(a.Aggregators)+len(outer) > 0 {
-				return nil, awsjson.Errorf(inventoryBadAggregator, "fleet does not support Groups together with an expression or nested aggregators")
+				return nil, awsjson.Errorf(badAggregator, "fleet does not support Groups together with an expression or nested aggregators")
 			}
 			counts = append(counts, inventoryCount{groups: a.Groups})
 			continue
 		}
 
-		f, err := all.field(a.Expression, inventoryBadAggregator)
+		f, err := all.field(a.Expression, badAggregator)
 		if err != nil {
 			return nil, err
 		}
 		if f.Name == "Count" || slices.ContainsFunc(outer, func(o inventoryField) bool { return o.Name == f.Name }) {
-			return nil, awsjson.Errorf(inventoryBadAggregator, "the result would have two attributes named %s", f.Name)
+			return nil, awsjson.Errorf(badAggregator, "the result would have two attributes named %s", f.Name)
 		}
 
 		fields := append(slices.Clip(outer), f)
@@ -55,14 +55,16 @@ func (all inventoryTypes) counts(outer []inventoryField, aggregators []model.Inv
 		}
 		counts = append(counts, inner...)
 		if len(fields) > maxInventoryNesting || len(counts) > maxInventoryCounts {
-			return nil, awsjson.Errorf(inventoryBadAggregator,
+			return nil, awsjson.Errorf(badAggregator,
 				"the limits are %d levels and %d innermost aggregators", maxInventoryNesting, maxInventoryCounts)
 		}
 	}
 	return counts, nil
 }
 
-func aggregateInventory(ctx context.Context, c *call.Call, s *inventorySelection, aggregators []model.InventoryAggregator) (*model.GetInventoryResult, error) {
+func aggregateInventory(
+	ctx context.Context, c *call.Call, s *inventorySelection, aggregators []model.InventoryAggregator,
+) (*model.GetInventoryResult, error) {
 	counts, err := s.types.counts(nil, aggregators)
 	if err != nil {
 		return nil, err
@@ -95,7 +97,7 @@ func countInventory(ctx context.Context, c *call.Call, sql string) ([][]string, 
 		return nil, err
 	}
 	if answer.More {
-		return nil, awsjson.Errorf(inventoryBadAggregator,
+		return nil, awsjson.Errorf(badAggregator,
 			"the result has more than %d entries: add filters, or use fewer expressions", len(answer.Rows))
 	}
 	warnOfInventory(c, answer)
@@ -103,7 +105,9 @@ func countInventory(ctx context.Context, c *call.Call, sql string) ([][]string, 
 }
 
 // countInventoryValues counts the hosts that have each combination of values, in the rows that match the filters.
-func countInventoryValues(ctx context.Context, c *call.Call, s *inventorySelection, fields []inventoryField) (map[string]model.InventoryResultItem, error) {
+func countInventoryValues(
+	ctx context.Context, c *call.Call, s *inventorySelection, fields []inventoryField,
+) (map[string]model.InventoryResultItem, error) {
 	first := fields[0].typ
 	id := s.types.alias(first) + ".node_id"
 	var columns, tables []string
@@ -125,11 +129,11 @@ func countInventoryValues(ctx context.Context, c *call.Call, s *inventorySelecti
 
 	list := strings.Join(columns, ", ")
 	rows, err := countInventory(ctx, c, "SELECT count(DISTINCT "+id+"), "+list+" FROM "+strings.Join(tables, ", ")+
-		" WHERE "+inventoryAnd(conditions)+" GROUP BY "+list+" ORDER BY 1 DESC, "+list)
+		" WHERE "+sqlAnd(conditions)+" GROUP BY "+list+" ORDER BY 1 DESC, "+list)
 
 	item := model.InventoryResultItem{
 		TypeName:      first.Name,
-		SchemaVersion: inventorySchemaVersion(first.Name),
+		SchemaVersion: schemaVersion(first.Name),
 		Content:       []map[string]string{},
 	}
 	for _, row := range rows {
@@ -142,11 +146,13 @@ func countInventoryValues(ctx context.Context, c *call.Call, s *inventorySelecti
 	return map[string]model.InventoryResultItem{first.Name: item}, err
 }
 
-func countInventoryGroups(ctx context.Context, c *call.Call, s *inventorySelection, groups []model.InventoryGroup) (map[string]model.InventoryResultItem, error) {
+func countInventoryGroups(
+	ctx context.Context, c *call.Call, s *inventorySelection, groups []model.InventoryGroup,
+) (map[string]model.InventoryResultItem, error) {
 	var queries []string
 	for i, g := range groups {
 		if slices.ContainsFunc(groups[:i], func(other model.InventoryGroup) bool { return other.Name == g.Name }) {
-			return nil, awsjson.Errorf(inventoryBadGroup, "more than one group is named %q", g.Name)
+			return nil, awsjson.Errorf(badGroup, "more than one group is named %q", g.Name)
 		}
 		members, err := s.types.selection(g.Filters)
 		if err != nil {
@@ -163,7 +169,7 @@ func countInventoryGroups(ctx context.Context, c *call.Call, s *inventorySelecti
 	for _, row := range rows {
 		data[row[0]] = model.InventoryResultItem{
 			TypeName:      row[0],
-			SchemaVersion: inventoryVersion,
+			SchemaVersion: defaultSchemaVersion,
 			Content:       []map[string]string{{"notMatchingCount": row[1]}, {"matchingCount": row[2]}},
 		}
 	}

@@ -27,9 +27,9 @@ const (
 	// ComplianceType is the inventory type in which hosts keep the items of PutComplianceItems.
 	ComplianceType = "Custom:ComplianceItem"
 
-	inventoryInstance = "AWS:InstanceInformation"
+	instanceType = "AWS:InstanceInformation"
 
-	inventoryBadType = "InvalidTypeNameException"
+	badType = "InvalidTypeNameException"
 )
 
 // inventoryTypes is the types that a request can name.
@@ -66,18 +66,18 @@ func (all inventoryTypes) find(name string) (*inventoryspec.Type, error) {
 	i := slices.IndexFunc(all, func(t inventoryspec.Type) bool { return t.Name == name })
 	switch {
 	case i < 0 && strings.HasPrefix(name, CustomPrefix):
-		return nil, awsjson.Errorf(inventoryBadType, "no host has the inventory type %.100q", name)
+		return nil, awsjson.Errorf(badType, "no host has the inventory type %.100q", name)
 	case i < 0 && strings.HasPrefix(name, "AWS:Compliance"):
-		return nil, awsjson.Errorf(inventoryBadType,
+		return nil, awsjson.Errorf(badType,
 			"fleet does not support the inventory type %.100q: use ListComplianceItems or ListResourceComplianceSummaries", name)
 	case i < 0:
-		return nil, awsjson.Errorf(inventoryBadType,
+		return nil, awsjson.Errorf(badType,
 			"fleet does not support the inventory type %.100q: list the types with GetInventorySchema", name)
 	}
 	return &all[i], nil
 }
 
-func inventoryAttribute(t *inventoryspec.Type, name string) *inventoryspec.Attribute {
+func findAttribute(t *inventoryspec.Type, name string) *inventoryspec.Attribute {
 	if i := slices.IndexFunc(t.Attributes, func(a inventoryspec.Attribute) bool { return strings.EqualFold(a.Name, name) }); i >= 0 {
 		return &t.Attributes[i]
 	}
@@ -107,9 +107,10 @@ func (all inventoryTypes) field(key, code string) (inventoryField, error) {
 	if err != nil {
 		return inventoryField{}, err
 	}
-	a := inventoryAttribute(t, key[len(t.Name)+1:])
+	a := findAttribute(t, key[len(t.Name)+1:])
 	if a == nil {
-		return inventoryField{}, awsjson.Errorf(code, "fleet does not have the attribute %.200q: list the attributes with GetInventorySchema", key)
+		return inventoryField{}, awsjson.Errorf(code,
+			"fleet does not have the attribute %.200q: list the attributes with GetInventorySchema", key)
 	}
 	return inventoryField{t, *a}, nil
 }
@@ -118,12 +119,12 @@ func (all inventoryTypes) field(key, code string) (inventoryField, error) {
 func (f inventoryField) sql(table string) string {
 	column := table + `"` + strings.ReplaceAll(inventoryspec.ColumnName(f.Name), `"`, `""`) + `"`
 	if f.Kind == inventoryspec.Moment {
-		return inventoryTime(column)
+		return sqlTime(column)
 	}
 	return column
 }
 
-func inventoryTime(column string) string { return "strftime('%Y-%m-%dT%H:%M:%SZ', " + column + ")" }
+func sqlTime(column string) string { return "strftime('%Y-%m-%dT%H:%M:%SZ', " + column + ")" }
 
 // FilterTime returns a filter's time or date in the form that compares as text.
 func FilterTime(key, value string) (string, error) {
@@ -229,7 +230,7 @@ func (s *inventorySelection) from(t *inventoryspec.Type) string {
 }
 
 // ofRows returns the condition on the rows of one type.
-func (s *inventorySelection) ofRows(t *inventoryspec.Type) string { return inventoryAnd(s.rows[t]) }
+func (s *inventorySelection) ofRows(t *inventoryspec.Type) string { return sqlAnd(s.rows[t]) }
 
 // ofHosts returns the SQL condition on the "node" table.
 func (s *inventorySelection) ofHosts() string {
@@ -237,10 +238,10 @@ func (s *inventorySelection) ofHosts() string {
 	for t := range s.rows {
 		all = append(all, "node_id IN (SELECT node_id FROM "+s.from(t)+" WHERE "+s.ofRows(t)+")")
 	}
-	return inventoryAnd(all)
+	return sqlAnd(all)
 }
 
-func inventoryAnd(conditions []string) string { return cmp.Or(strings.Join(conditions, " AND "), "1") }
+func sqlAnd(conditions []string) string { return cmp.Or(strings.Join(conditions, " AND "), "1") }
 
 // IDCondition returns the condition that selects hosts.
 func IDCondition(ids []fleet.NodeID) string {

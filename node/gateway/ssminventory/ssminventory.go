@@ -23,16 +23,18 @@ import (
 	"fleet/node/ssm"
 )
 
-// inventoryVersion is the schema version of all types but one.
-const inventoryVersion = "1.0"
+// defaultSchemaVersion is the schema version of all types but one.
+const defaultSchemaVersion = "1.0"
 
 // Operations returns the operations that this package serves.
 func Operations() []call.Operation {
 	return []call.Operation{
 		{
 			Name: "GetInventory", Serve: call.Handle(getInventory), Uses: "Filters Aggregators ResultAttributes",
-			Note: "Filters on one type apply to the same entry, and compare as [`fleet query`](../observe/inventory.md#compare-versions) does. " +
-				"Filters and aggregators can also name the `Fleet:` types. `InstanceStatus` is `Active` or `ConnectionLost`, and is returned only if the request names it.",
+			Note: "Filters on one type apply to the same entry, " +
+				"and compare as [`fleet query`](../observe/inventory.md#compare-versions) does. " +
+				"Filters and aggregators can also name the `Fleet:` types. " +
+				"`InstanceStatus` is `Active` or `ConnectionLost`, and is returned only if the request names it.",
 		},
 		{
 			Name: "GetInventorySchema", Serve: call.Handle(getInventorySchema), Uses: "TypeName Aggregator",
@@ -49,20 +51,23 @@ func Operations() []call.Operation {
 		},
 		{
 			Name: "DeleteInventory", Serve: call.Handle(deleteInventory), Uses: "TypeName SchemaDeleteOption DryRun ClientToken",
-			Note: "Deletes the type's file on every host that you can read, with the same requirements as `PutInventory`, and waits for that. " +
+			Note: "Deletes the type's file on every host that you can read, " +
+				"with the same requirements as `PutInventory`, and waits for that. " +
 				"The schema goes with the last data; `DisableSchema` is rejected.",
 		},
 	}
 }
 
-func inventorySchemaVersion(typeName string) string {
+func schemaVersion(typeName string) string {
 	if typeName == "AWS:Application" {
 		return "1.1"
 	}
-	return inventoryVersion
+	return defaultSchemaVersion
 }
 
-func getInventorySchema(ctx context.Context, c *call.Call, req *model.GetInventorySchemaRequest) (_ *model.GetInventorySchemaResult, err error) {
+func getInventorySchema(
+	ctx context.Context, c *call.Call, req *model.GetInventorySchemaRequest,
+) (_ *model.GetInventorySchemaResult, err error) {
 	types, err := readTypes(ctx, c, "", req.TypeName == "")
 	if err != nil {
 		return nil, err
@@ -82,7 +87,7 @@ func getInventorySchema(ctx context.Context, c *call.Call, req *model.GetInvento
 	for _, t := range types {
 		schema := model.InventoryItemSchema{
 			TypeName:   t.Name,
-			Version:    inventorySchemaVersion(t.Name),
+			Version:    schemaVersion(t.Name),
 			Attributes: []model.InventoryItemAttribute{},
 		}
 		for _, a := range t.Attributes {
@@ -106,7 +111,9 @@ type hostInventory struct {
 // readInventory returns the entries of type t, grouped by host, in one request. The hosts
 // argument is an SQL query that selects the hosts, and rows is an SQL condition on the
 // entries.
-func readInventory(ctx context.Context, c *call.Call, t *inventoryspec.Type, hosts, rows string, only ...fleet.NodeID) (all []hostInventory, _ error) {
+func readInventory(
+	ctx context.Context, c *call.Call, t *inventoryspec.Type, hosts, rows string, only ...fleet.NodeID,
+) (all []hostInventory, _ error) {
 	const firstAttributeColumn = 4 // after node_id, kind and captured
 	var blanks, columns, order strings.Builder
 	for i, a := range t.Attributes {
@@ -119,13 +126,13 @@ func readInventory(ctx context.Context, c *call.Call, t *inventoryspec.Type, hos
 	sql := fmt.Sprintf(`WITH chosen AS MATERIALIZED (%s)
 SELECT node_id, 'host' AS kind, (SELECT %s FROM report r WHERE r.node_id = chosen.node_id AND type = %s COLLATE BINARY AND captured > '1971') AS captured%s FROM chosen
 UNION ALL SELECT node_id, 'row', NULL%s FROM %s WHERE node_id IN (SELECT node_id FROM chosen) AND %s ORDER BY 1, 2%s`,
-		hosts, inventoryTime("captured"), query.Literal(t.Name), &blanks, &columns, t.Table, rows, &order)
+		hosts, sqlTime("captured"), query.Literal(t.Name), &blanks, &columns, t.Table, rows, &order)
 
 	answer, err := query.EachRow(ctx, c.API, sql, "", func(row patchspec.Row) {
 		if len(all) == 0 || all[len(all)-1].id != row["node_id"] {
 			all = append(all, hostInventory{row["node_id"], model.InventoryResultItem{
 				TypeName:      t.Name,
-				SchemaVersion: inventorySchemaVersion(t.Name),
+				SchemaVersion: schemaVersion(t.Name),
 				CaptureTime:   row["captured"],
 				Content:       []map[string]string{},
 			}})
@@ -171,7 +178,7 @@ func getInventory(ctx context.Context, c *call.Call, req *model.GetInventoryRequ
 		return aggregateInventory(ctx, c, selection, req.Aggregators)
 	}
 
-	name := inventoryInstance
+	name := instanceType
 	if len(req.ResultAttributes) > 0 {
 		name = req.ResultAttributes[0].TypeName
 	}
@@ -198,7 +205,9 @@ func getInventory(ctx context.Context, c *call.Call, req *model.GetInventoryRequ
 
 // inventoryPage reads the hosts that meet an SQL condition and follow a host ID. It returns more
 // than a page of them, except on the last page.
-func inventoryPage(ctx context.Context, c *call.Call, t *inventoryspec.Type, where string, after fleet.NodeID) (hosts []hostInventory, _ error) {
+func inventoryPage(
+	ctx context.Context, c *call.Call, t *inventoryspec.Type, where string, after fleet.NodeID,
+) (hosts []hostInventory, _ error) {
 	size := c.PageSize() + 1
 	if after == "" { // one request is enough, and its warnings cover the whole fleet
 		return readInventory(ctx, c, t, fmt.Sprintf("SELECT node_id FROM node WHERE %s ORDER BY 1 LIMIT %d", where, size), "1")
@@ -243,7 +252,9 @@ func Position(token string) fleet.NodeID {
 	return "" // the first page, or an invalid token that pagination rejects later
 }
 
-func listInventoryEntries(ctx context.Context, c *call.Call, req *model.ListInventoryEntriesRequest) (*model.ListInventoryEntriesResult, error) {
+func listInventoryEntries(
+	ctx context.Context, c *call.Call, req *model.ListInventoryEntriesRequest,
+) (*model.ListInventoryEntriesResult, error) {
 	id, err := fleet.ParseNodeID(req.InstanceId)
 	if err != nil {
 		return nil, targeting.NoSuchNode(ssm.InvalidInstanceId, req.InstanceId)
@@ -265,7 +276,7 @@ func listInventoryEntries(ctx context.Context, c *call.Call, req *model.ListInve
 
 	var conditions []string
 	for _, filter := range req.Filters {
-		a := inventoryAttribute(t, strings.TrimPrefix(filter.Key, t.Name+"."))
+		a := findAttribute(t, strings.TrimPrefix(filter.Key, t.Name+"."))
 		if a == nil {
 			return nil, awsjson.Errorf(awserr.InvalidFilter,
 				"%s does not have the attribute %.200q: list the attributes with GetInventorySchema", t.Name, filter.Key)
@@ -278,7 +289,7 @@ func listInventoryEntries(ctx context.Context, c *call.Call, req *model.ListInve
 	}
 
 	selectHost := "SELECT node_id FROM node WHERE " + IDCondition([]fleet.NodeID{id})
-	hosts, err := readInventory(ctx, c, t, selectHost, inventoryAnd(conditions), id)
+	hosts, err := readInventory(ctx, c, t, selectHost, sqlAnd(conditions), id)
 	if err == nil && len(hosts) == 0 {
 		_, err = targeting.Node(ctx, c, req.InstanceId, true) // get the exact error: the host may be outside the caller's roles
 	}

@@ -28,20 +28,22 @@ import (
 )
 
 const (
-	maxInventoryPut     = 128 << 10 // bytes, as encoded in the signed request
-	inventoryPatience   = time.Minute
-	inventoryBadContent = "InvalidItemContentException"
-	inventoryTooLarge   = "ItemSizeLimitExceededException"
-	inventoryBadDelete  = "InvalidInventoryRequestException"
+	maxInventoryPut   = 128 << 10 // bytes, as encoded in the signed request
+	inventoryPatience = time.Minute
+	badContent        = "InvalidItemContentException"
+	tooLarge          = "ItemSizeLimitExceededException"
+	badDelete         = "InvalidInventoryRequestException"
 )
 
-// inventoryCollectorProblem matches an error in collecting a single inventory type. Such an
+// collectorProblem matches an error in collecting a single inventory type. Such an
 // error means that the host's report itself was received.
-var inventoryCollectorProblem = lazyregexp.New(`^(AWS|Fleet|Custom):`)
+var collectorProblem = lazyregexp.New(`^(AWS|Fleet|Custom):`)
 
 // changeInventory runs inventory.StoreDocument on hosts, and returns the unsuccessful results.
 // When it returns, the changes on the successful hosts are visible to queries.
-func changeInventory(ctx context.Context, c *call.Call, requestID string, ids []string, parameters map[string][]string) (command string, failed []fleet.InvocationEvent, _ error) {
+func changeInventory(
+	ctx context.Context, c *call.Call, requestID string, ids []string, parameters map[string][]string,
+) (command string, failed []fleet.InvocationEvent, _ error) {
 	cmd, err := run.BuiltIn(inventoryspec.StoreDocument, parameters, run.Options{Comment: c.Op.Name, DeliverWithin: run.MinDelivery})
 	if err != nil {
 		return "", nil, err
@@ -79,7 +81,7 @@ func changeInventory(ctx context.Context, c *call.Call, requestID string, ids []
 		return "", nil, err
 	}
 	for _, n := range collected.Nodes {
-		if n.Problem != "" && !inventoryCollectorProblem.MatchString(n.Problem) {
+		if n.Problem != "" && !collectorProblem.MatchString(n.Problem) {
 			return "", nil, fleet.Errorf(fleet.Unavailable, "%s has made the change, but has not reported it yet: %s", n.Name, n.Problem)
 		}
 	}
@@ -95,15 +97,16 @@ func inventoryFailure(command string, i fleet.InvocationEvent) string {
 func Store(ctx context.Context, c *call.Call, id string, items []inventoryspec.Item, where, badHost, tooMany string) error {
 	for _, item := range items {
 		if _, err := item.Encode(); fleet.KindOf(err) == fleet.TooLarge {
-			return awsjson.Errorf(inventoryTooLarge, "%v", err)
+			return awsjson.Errorf(tooLarge, "%v", err)
 		} else if err != nil {
-			return awsjson.Errorf(inventoryBadContent, "%v", err)
+			return awsjson.Errorf(badContent, "%v", err)
 		}
 	}
 
 	text := strings.ReplaceAll(shapes.Encode(items), "{{", `{\u007b`) // equivalent JSON that cannot contain a parameter reference
 	if size := len(shapes.Encode(text)); size > maxInventoryPut {
-		return awsjson.Errorf("TotalSizeLimitExceededException", "the items take %d bytes in a command; the limit is %d", size, maxInventoryPut)
+		return awsjson.Errorf("TotalSizeLimitExceededException",
+			"the items take %d bytes in a command; the limit is %d", size, maxInventoryPut)
 	}
 
 	n, err := targeting.Node(ctx, c, id, false)
@@ -123,7 +126,7 @@ func Store(ctx context.Context, c *call.Call, id string, items []inventoryspec.I
 		code := badHost
 		switch failed[0].ResponseCode {
 		case inventoryspec.ExitTooLarge:
-			code = inventoryTooLarge
+			code = tooLarge
 		case inventoryspec.ExitTooManyTypes:
 			code = tooMany
 		}
@@ -144,12 +147,13 @@ func checkInventoryTables(ctx context.Context, c *call.Call, id fleet.NodeID, it
 	for _, item := range items {
 		i := slices.IndexFunc(tables, func(t inventoryspec.Type) bool { return t.Name == item.TypeName })
 		if i < 0 {
-			return awsjson.Errorf(tooMany, "the host has stored %s, but it cannot be read: the fleet has too many custom types", item.TypeName)
+			return awsjson.Errorf(tooMany,
+				"the host has stored %s, but it cannot be read: the fleet has too many custom types", item.TypeName)
 		}
 		for _, entry := range item.Content {
 			for name, value := range entry {
-				if value != "" && inventoryAttribute(&tables[i], name) == nil {
-					return awsjson.Errorf(inventoryBadContent,
+				if value != "" && findAttribute(&tables[i], name) == nil {
+					return awsjson.Errorf(badContent,
 						"the host has stored %s, but its attribute %q cannot be read: the type has reached the limit of %d attributes",
 						item.TypeName, name, inventoryspec.MaxAttributes)
 				}
@@ -165,18 +169,18 @@ func putInventory(ctx context.Context, c *call.Call, req *model.PutInventoryRequ
 		captured, badTime := time.Parse(time.RFC3339, item.CaptureTime)
 		switch err := inventoryspec.CheckCustomName(item.TypeName); {
 		case err != nil:
-			return nil, awsjson.Errorf(inventoryBadType, "%v", err)
+			return nil, awsjson.Errorf(badType, "%v", err)
 		case strings.EqualFold(item.TypeName, ComplianceType):
-			return nil, awsjson.Errorf(inventoryBadType, "%s is reserved: use PutComplianceItems", ComplianceType)
+			return nil, awsjson.Errorf(badType, "%s is reserved: use PutComplianceItems", ComplianceType)
 		case slices.ContainsFunc(items, func(other inventoryspec.Item) bool { return strings.EqualFold(other.TypeName, item.TypeName) }):
-			return nil, awsjson.Errorf(inventoryBadType, "more than one item has the type %s", item.TypeName)
-		case item.SchemaVersion != inventoryVersion:
+			return nil, awsjson.Errorf(badType, "more than one item has the type %s", item.TypeName)
+		case item.SchemaVersion != defaultSchemaVersion:
 			return nil, awsjson.Errorf("UnsupportedInventorySchemaVersionException",
-				"fleet does not support the schema version %s: use %s, which can have any attributes", item.SchemaVersion, inventoryVersion)
+				"fleet does not support the schema version %s: use %s, which can have any attributes", item.SchemaVersion, defaultSchemaVersion)
 		case badTime != nil:
-			return nil, awsjson.Errorf(inventoryBadContent, "invalid CaptureTime: %v", badTime)
+			return nil, awsjson.Errorf(badContent, "invalid CaptureTime: %v", badTime)
 		case item.Content == nil:
-			return nil, awsjson.Errorf(inventoryBadContent, "%s has no Content: send an empty list to remove its entries", item.TypeName)
+			return nil, awsjson.Errorf(badContent, "%s has no Content: send an empty list to remove its entries", item.TypeName)
 		}
 		items = append(items, inventoryspec.Item{TypeName: item.TypeName, Captured: captured, Content: item.Content})
 	}
@@ -187,7 +191,7 @@ func putInventory(ctx context.Context, c *call.Call, req *model.PutInventoryRequ
 
 func deleteInventory(ctx context.Context, c *call.Call, req *model.DeleteInventoryRequest) (*model.DeleteInventoryResult, error) {
 	if err := inventoryspec.CheckCustomName(req.TypeName); err != nil {
-		return nil, awsjson.Errorf(inventoryBadType, "%v", err)
+		return nil, awsjson.Errorf(badType, "%v", err)
 	}
 	if req.SchemaDeleteOption == "DisableSchema" {
 		return nil, awsjson.Errorf("InvalidOptionException", "fleet does not support DisableSchema: use DeleteSchema")
@@ -200,10 +204,10 @@ func deleteInventory(ctx context.Context, c *call.Call, req *model.DeleteInvento
 		return nil, err
 	}
 	if len(ids) == 0 {
-		return nil, awsjson.Errorf(inventoryBadType, "no host has the inventory type %s", req.TypeName)
+		return nil, awsjson.Errorf(badType, "no host has the inventory type %s", req.TypeName)
 	}
 
-	summary := model.InventoryDeletionSummaryItem{Version: inventoryVersion, Count: len(ids), RemainingCount: len(ids)}
+	summary := model.InventoryDeletionSummaryItem{Version: defaultSchemaVersion, Count: len(ids), RemainingCount: len(ids)}
 	result := &model.DeleteInventoryResult{TypeName: req.TypeName}
 	if !req.DryRun {
 		offline := slices.DeleteFunc(answer.Unknown, func(u fleet.UnknownFacts) bool {
@@ -211,7 +215,7 @@ func deleteInventory(ctx context.Context, c *call.Call, req *model.DeleteInvento
 			return !has
 		})
 		if len(offline) > 0 {
-			return nil, awsjson.Errorf(inventoryBadDelete, "nothing was deleted: %s with this type cannot be reached, such as %s",
+			return nil, awsjson.Errorf(badDelete, "nothing was deleted: %s with this type cannot be reached, such as %s",
 				operator.Count(len(offline), "host"), offline[0].Name)
 		}
 
@@ -221,7 +225,7 @@ func deleteInventory(ctx context.Context, c *call.Call, req *model.DeleteInvento
 			return nil, err
 		}
 		if len(failed) > 0 {
-			return nil, awsjson.Errorf(inventoryBadDelete, "the type remains on %d of %d hosts, such as %s",
+			return nil, awsjson.Errorf(badDelete, "the type remains on %d of %d hosts, such as %s",
 				len(failed), len(ids), inventoryFailure(command, failed[0]))
 		}
 
@@ -230,7 +234,7 @@ func deleteInventory(ctx context.Context, c *call.Call, req *model.DeleteInvento
 			return nil, err
 		}
 		if len(left.Rows) > 0 {
-			return nil, awsjson.Errorf(inventoryBadDelete, "the type is still reported by %s (command %s)",
+			return nil, awsjson.Errorf(badDelete, "the type is still reported by %s (command %s)",
 				operator.Count(len(left.Rows), "host"), command)
 		}
 		result.DeletionId = command

@@ -42,7 +42,7 @@ func inventoryTags(ctx context.Context, c *call.Call) (t inventoryspec.Type, err
 	return t, err
 }
 
-// withInstanceStatus adds that attribute to inventoryInstance, if the request mentions it. It is
+// withInstanceStatus adds that attribute to instanceType, if the request mentions it. It is
 // Active or ConnectionLost, also for a host without inventory. A removed host is not listed.
 func withInstanceStatus(ctx context.Context, c *call.Call, types []inventoryspec.Type) ([]inventoryspec.Type, error) {
 	const name = "InstanceStatus"
@@ -65,7 +65,7 @@ func withInstanceStatus(ctx context.Context, c *call.Call, types []inventoryspec
 	}
 
 	types = slices.Clone(types)
-	t := &types[slices.IndexFunc(types, func(t inventoryspec.Type) bool { return t.Name == inventoryInstance })]
+	t := &types[slices.IndexFunc(types, func(t inventoryspec.Type) bool { return t.Name == instanceType })]
 	t.Attributes = append(slices.Clip(t.Attributes), inventoryspec.Attribute{Name: name})
 	statuses := "SELECT node_id, iif(" + online + ", 'Active', 'ConnectionLost') COLLATE NOCASE AS " + name + " FROM node"
 	t.Table = "(SELECT * FROM (" + statuses + ") LEFT JOIN " + t.Table + " USING (node_id))"

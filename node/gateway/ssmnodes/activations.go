@@ -56,7 +56,9 @@ func createActivation(ctx context.Context, c *call.Call, req *model.CreateActiva
 	return &model.CreateActivationResult{ActivationId: string(made.Token.Activation), ActivationCode: made.Token.ActivationCode()}, nil
 }
 
-func describeActivations(ctx context.Context, c *call.Call, req *model.DescribeActivationsRequest) (*model.DescribeActivationsResult, error) {
+func describeActivations(
+	ctx context.Context, c *call.Call, req *model.DescribeActivationsRequest,
+) (*model.DescribeActivationsResult, error) {
 	var found ssm.DescribeActivationsResult
 	if err := ops.DescribeActivations.Call(ctx, c.API, shapes.Convert[ssm.DescribeActivationsRequest](req), &found); err != nil {
 		return nil, c.ForwardedError(err)

@@ -32,7 +32,8 @@ func Operations() []call.Operation {
 		{
 			Name: "DescribeInstanceInformation", Serve: call.Handle(describeInstanceInformation),
 			Uses: "Filters InstanceInformationFilterList",
-			Note: "The platform is absent until a host has reported its inventory. `AssociationStatus` is a filter only, and `IsLatestVersion` is absent.",
+			Note: "The platform is absent until a host has reported its inventory. " +
+				"`AssociationStatus` is a filter only, and `IsLatestVersion` is absent.",
 		},
 		{Name: "GetConnectionStatus", Serve: call.Handle(getConnectionStatus), Uses: "Target"},
 		{
@@ -43,7 +44,9 @@ func Operations() []call.Operation {
 	return slices.Concat(own, activationOperations())
 }
 
-func describeInstanceInformation(ctx context.Context, c *call.Call, req *model.DescribeInstanceInformationRequest) (*model.DescribeInstanceInformationResult, error) {
+func describeInstanceInformation(
+	ctx context.Context, c *call.Call, req *model.DescribeInstanceInformationRequest,
+) (*model.DescribeInstanceInformationResult, error) {
 	q, err := nodeQueryOf(ctx, c, req)
 	if err != nil {
 		return nil, err
@@ -89,7 +92,9 @@ func describeInstanceInformation(ctx context.Context, c *call.Call, req *model.D
 
 // describeCandidates asks the voters about the next n hosts in q.candidates, and returns those
 // that match q.filters.
-func describeCandidates(ctx context.Context, c *call.Call, q *nodeQuery, token string, n int) ([]ssm.InstanceInformation, string, error) {
+func describeCandidates(
+	ctx context.Context, c *call.Call, q *nodeQuery, token string, n int,
+) ([]ssm.InstanceInformation, string, error) {
 	ids, next, err := awsjson.Page(append([]string{}, q.candidates...), func(id *string) string { return *id }, c.Op.Name, token, 0, n)
 	if err != nil || len(ids) == 0 {
 		return nil, "", err
@@ -131,7 +136,9 @@ func Platforms(ctx context.Context, c *call.Call, ids []string) (map[string]Plat
 	return platforms, nil
 }
 
-func getConnectionStatus(ctx context.Context, c *call.Call, req *model.GetConnectionStatusRequest) (*model.GetConnectionStatusResponse, error) {
+func getConnectionStatus(
+	ctx context.Context, c *call.Call, req *model.GetConnectionStatusRequest,
+) (*model.GetConnectionStatusResponse, error) {
 	n, err := targeting.Node(ctx, c, req.Target, false)
 	if err != nil && awserr.KindOf(err) != fleet.NotFound { // SSM has no error for an unknown node
 		return nil, err
@@ -143,7 +150,9 @@ func getConnectionStatus(ctx context.Context, c *call.Call, req *model.GetConnec
 	return result, nil
 }
 
-func deregisterManagedInstance(ctx context.Context, c *call.Call, req *model.DeregisterManagedInstanceRequest) (*model.DeregisterManagedInstanceResult, error) {
+func deregisterManagedInstance(
+	ctx context.Context, c *call.Call, req *model.DeregisterManagedInstanceRequest,
+) (*model.DeregisterManagedInstanceResult, error) {
 	err := ops.DeregisterManagedInstance.Call(c.Once(ctx), c.API, ssm.DeregisterManagedInstanceRequest{InstanceId: req.InstanceId}, nil)
 	return &model.DeregisterManagedInstanceResult{}, c.ForwardedError(awserr.Recode(err, fleet.NotFound, ssm.InvalidInstanceId))
 }

@@ -21,7 +21,9 @@ const maxParameterLabels = 10 // per version
 
 // relabelParameter applies the moves that f returns for a version, by default the newest.
 // If someone else changes the parameter first, it calls f again.
-func relabelParameter(ctx context.Context, c *call.Call, asked string, version *int64, f func(all []fleet.DefinitionView, v *fleet.DefinitionView) ([]fleet.LabelMove, error)) error {
+func relabelParameter(
+	ctx context.Context, c *call.Call, asked string, version *int64, f func(all []fleet.DefinitionView, v *fleet.DefinitionView) ([]fleet.LabelMove, error),
+) error {
 	names, err := paramstore.Spellings(asked)
 	if err != nil {
 		return err
@@ -51,7 +53,9 @@ func relabelParameter(ctx context.Context, c *call.Call, asked string, version *
 	return err
 }
 
-func labelParameterVersion(ctx context.Context, c *call.Call, req *model.LabelParameterVersionRequest) (*model.LabelParameterVersionResult, error) {
+func labelParameterVersion(
+	ctx context.Context, c *call.Call, req *model.LabelParameterVersionRequest,
+) (*model.LabelParameterVersionResult, error) {
 	result := new(model.LabelParameterVersionResult)
 	var labels []string
 	for _, label := range req.Labels {
@@ -81,7 +85,9 @@ func labelParameterVersion(ctx context.Context, c *call.Call, req *model.LabelPa
 	return result, relabelParameter(ctx, c, req.Name, req.ParameterVersion, plan)
 }
 
-func unlabelParameterVersion(ctx context.Context, c *call.Call, req *model.UnlabelParameterVersionRequest) (*model.UnlabelParameterVersionResult, error) {
+func unlabelParameterVersion(
+	ctx context.Context, c *call.Call, req *model.UnlabelParameterVersionRequest,
+) (*model.UnlabelParameterVersionResult, error) {
 	result := new(model.UnlabelParameterVersionResult)
 	plan := func(_ []fleet.DefinitionView, v *fleet.DefinitionView) (moves []fleet.LabelMove, _ error) {
 		*result = model.UnlabelParameterVersionResult{} // this runs again after a conflict

@@ -58,7 +58,8 @@ func parseParameterPolicies(text string) (all []model.ParameterInlinePolicy, _ e
 			_, err := strconv.ParseUint(number, 10, 32)
 			validUnit := attributes["Unit"] == "Days" || attributes["Unit"] == "Hours"
 			if err != nil || !validUnit {
-				return nil, awsjson.Errorf(badAttribute, "a policy of type %s requires a number in %s, and the Unit Days or Hours", typ, period)
+				return nil, awsjson.Errorf(badAttribute,
+					"a policy of type %s requires a number in %s, and the Unit Days or Hours", typ, period)
 			}
 		}
 		all = append(all, model.ParameterInlinePolicy{PolicyType: typ, PolicyText: shapes.Encode(policy)})
@@ -97,7 +98,9 @@ func withPolicies(s paramstore.Store) (paramstore.Store, map[string][]model.Para
 	return s, policies
 }
 
-func describeParameters(s paramstore.Store, ctx context.Context, req *ssm.DescribeParametersRequest) (*parameterPage[parameterMetadata], error) {
+func describeParameters(
+	s paramstore.Store, ctx context.Context, req *ssm.DescribeParametersRequest,
+) (*parameterPage[parameterMetadata], error) {
 	s, policies := withPolicies(s)
 	found, err := s.DescribeParameters(ctx, req)
 	if err != nil {
@@ -109,7 +112,9 @@ func describeParameters(s paramstore.Store, ctx context.Context, req *ssm.Descri
 	return &parameterPage[parameterMetadata]{Parameters: parameters, NextToken: found.NextToken}, nil
 }
 
-func getParameterHistory(s paramstore.Store, ctx context.Context, req *ssm.GetParameterHistoryRequest) (*parameterPage[parameterHistory], error) {
+func getParameterHistory(
+	s paramstore.Store, ctx context.Context, req *ssm.GetParameterHistoryRequest,
+) (*parameterPage[parameterHistory], error) {
 	s, policies := withPolicies(s)
 	found, err := s.GetParameterHistory(ctx, req)
 	if err != nil {

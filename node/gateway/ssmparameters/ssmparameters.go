@@ -24,11 +24,15 @@ func Operations() []call.Operation {
 		{
 			Name: "PutParameter", Serve: call.Handle(putParameter),
 			Uses: "Name Value Type Description AllowedPattern Overwrite Tags", Inert: "KeyId Tier DataType Policies",
-			Note: "Values can have 64 KiB in any tier, and secrets are encrypted with the fleet's key. Version numbers continue after a deletion. **Policies are not applied**: a parameter does not expire, and no notification is sent. Their `PolicyStatus` is always `Failed`.",
+			Note: "Values can have 64 KiB in any tier, and secrets are encrypted with the fleet's key. " +
+				"Version numbers continue after a deletion. " +
+				"**Policies are not applied**: a parameter does not expire, and no notification is sent. " +
+				"Their `PolicyStatus` is always `Failed`.",
 		},
 		{
 			Name: "GetParameter", Serve: readParameters(paramstore.Store.GetParameter), Uses: "Name WithDecryption",
-			Note: "A name alone selects the version that `fleet param label` has labeled `default`, if there is one. Decryption requires `GetSecrets`.",
+			Note: "A name alone selects the version that `fleet param label` has labeled `default`, if there is one. " +
+				"Decryption requires `GetSecrets`.",
 		},
 		{Name: "GetParameters", Serve: readParameters(paramstore.Store.GetParameters), Uses: "Names WithDecryption"},
 		{

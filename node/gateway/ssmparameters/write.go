@@ -86,7 +86,9 @@ func putParameter(ctx context.Context, c *call.Call, req *model.PutParameterRequ
 }
 
 // newParameterVersion describes the version after old. What the request omits is inherited.
-func newParameterVersion(ctx context.Context, c *call.Call, req *model.PutParameterRequest, old *fleet.DefinitionView, ch *objects.Change) error {
+func newParameterVersion(
+	ctx context.Context, c *call.Call, req *model.PutParameterRequest, old *fleet.DefinitionView, ch *objects.Change,
+) error {
 	ch.Content = []byte(req.Value)
 	objects.MarkWrite(c, ch)
 

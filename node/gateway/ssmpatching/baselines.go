@@ -169,7 +169,9 @@ func overlayBaseline(c *call.Call, old definition.Baseline) (*definition.Baselin
 	return &next, nil
 }
 
-func createBaseline(ctx context.Context, c *call.Call, req *model.CreatePatchBaselineRequest) (*model.CreatePatchBaselineResult, error) {
+func createBaseline(
+	ctx context.Context, c *call.Call, req *model.CreatePatchBaselineRequest,
+) (*model.CreatePatchBaselineResult, error) {
 	req.OperatingSystem = cmp.Or(req.OperatingSystem, definition.Windows)
 	b, err := overlayBaseline(c, definition.Baseline{OperatingSystem: req.OperatingSystem})
 	if err != nil {
@@ -196,7 +198,9 @@ func createBaseline(ctx context.Context, c *call.Call, req *model.CreatePatchBas
 	return &model.CreatePatchBaselineResult{BaselineId: definition.BaselineID(v.Name)}, nil
 }
 
-func updateBaseline(ctx context.Context, c *call.Call, req *model.UpdatePatchBaselineRequest) (*model.UpdatePatchBaselineResult, error) {
+func updateBaseline(
+	ctx context.Context, c *call.Call, req *model.UpdatePatchBaselineRequest,
+) (*model.UpdatePatchBaselineResult, error) {
 	replace := shapes.ValueOr(req.Replace, false)
 	if replace && req.Name == "" {
 		return nil, awsjson.Invalidf("Replace requires Name")
@@ -232,7 +236,9 @@ func updateBaseline(ctx context.Context, c *call.Call, req *model.UpdatePatchBas
 	})
 }
 
-func deleteBaseline(ctx context.Context, c *call.Call, req *model.DeletePatchBaselineRequest) (*model.DeletePatchBaselineResult, error) {
+func deleteBaseline(
+	ctx context.Context, c *call.Call, req *model.DeletePatchBaselineRequest,
+) (*model.DeletePatchBaselineResult, error) {
 	err := withBaseline(ctx, c, req.BaselineId, func(_ baselineList, b *baseline) error {
 		switch {
 		case b.predefined():
@@ -282,7 +288,9 @@ func patchNamePrefixes(name string) (all []string) {
 	return all
 }
 
-func describeBaselines(ctx context.Context, c *call.Call, req *model.DescribePatchBaselinesRequest) (*model.DescribePatchBaselinesResult, error) {
+func describeBaselines(
+	ctx context.Context, c *call.Call, req *model.DescribePatchBaselinesRequest,
+) (*model.DescribePatchBaselinesResult, error) {
 	for _, f := range req.Filters {
 		if f.Key == "OWNER" && slices.ContainsFunc(f.Values, func(v string) bool { return v != "AWS" && v != "Self" && v != "All" }) {
 			return nil, awsjson.Invalidf("the filter OWNER has the values AWS, Self and All")

@@ -88,7 +88,9 @@ func catalogPatchOf(product string, p *patchspec.Patch) model.Patch {
 	return d
 }
 
-func describeAvailablePatches(ctx context.Context, c *call.Call, req *model.DescribeAvailablePatchesRequest) (*model.DescribeAvailablePatchesResult, error) {
+func describeAvailablePatches(
+	ctx context.Context, c *call.Call, req *model.DescribeAvailablePatchesRequest,
+) (*model.DescribeAvailablePatchesResult, error) {
 	found, err := reportedPatches(ctx, c, "TRUE")
 	if err != nil {
 		return nil, err
@@ -118,7 +120,9 @@ func describeAvailablePatches(ctx context.Context, c *call.Call, req *model.Desc
 	return &model.DescribeAvailablePatchesResult{Patches: patches, NextToken: next}, err
 }
 
-func describeEffectivePatches(ctx context.Context, c *call.Call, req *model.DescribeEffectivePatchesForPatchBaselineRequest) (*model.DescribeEffectivePatchesForPatchBaselineResult, error) {
+func describeEffectivePatches(
+	ctx context.Context, c *call.Call, req *model.DescribeEffectivePatchesForPatchBaselineRequest,
+) (*model.DescribeEffectivePatchesForPatchBaselineResult, error) {
 	all, err := listBaselines(ctx, c)
 	if err != nil {
 		return nil, err

@@ -26,7 +26,9 @@ import (
 	"fleet/node/spec/patchspec"
 )
 
-func registerPatchGroup(ctx context.Context, c *call.Call, req *model.RegisterPatchBaselineForPatchGroupRequest) (*model.RegisterPatchBaselineForPatchGroupResult, error) {
+func registerPatchGroup(
+	ctx context.Context, c *call.Call, req *model.RegisterPatchBaselineForPatchGroupRequest,
+) (*model.RegisterPatchBaselineForPatchGroupResult, error) {
 	group := req.PatchGroup
 	if err := fleet.CheckLabel(definition.PatchGroup, group); err != nil {
 		return nil, err
@@ -75,7 +77,9 @@ func dropPatchGroup(ctx context.Context, c *call.Call, b *baseline, group string
 	return setPatchGroups(ctx, c, b, slices.DeleteFunc(slices.Clone(b.PatchGroups), func(g string) bool { return g == group }))
 }
 
-func deregisterPatchGroup(ctx context.Context, c *call.Call, req *model.DeregisterPatchBaselineForPatchGroupRequest) (*model.DeregisterPatchBaselineForPatchGroupResult, error) {
+func deregisterPatchGroup(
+	ctx context.Context, c *call.Call, req *model.DeregisterPatchBaselineForPatchGroupRequest,
+) (*model.DeregisterPatchBaselineForPatchGroupResult, error) {
 	result := &model.DeregisterPatchBaselineForPatchGroupResult{PatchGroup: req.PatchGroup}
 	err := withBaseline(ctx, c, req.BaselineId, func(_ baselineList, b *baseline) error {
 		result.BaselineId = b.id()
@@ -109,7 +113,9 @@ func moveDefaultBaseline(ctx context.Context, c *call.Call, all baselineList, ch
 	return len(changes) > 0, err
 }
 
-func registerDefaultBaseline(ctx context.Context, c *call.Call, req *model.RegisterDefaultPatchBaselineRequest) (*model.RegisterDefaultPatchBaselineResult, error) {
+func registerDefaultBaseline(
+	ctx context.Context, c *call.Call, req *model.RegisterDefaultPatchBaselineRequest,
+) (*model.RegisterDefaultPatchBaselineResult, error) {
 	result := new(model.RegisterDefaultPatchBaselineResult)
 
 	// Repeat until a pass changes nothing, in case another client set a default at the same time.
@@ -135,7 +141,9 @@ func effectiveBaseline(ctx context.Context, c *call.Call, system, group string) 
 	return all.effective(system, group)
 }
 
-func getDefaultBaseline(ctx context.Context, c *call.Call, req *model.GetDefaultPatchBaselineRequest) (*model.GetDefaultPatchBaselineResult, error) {
+func getDefaultBaseline(
+	ctx context.Context, c *call.Call, req *model.GetDefaultPatchBaselineRequest,
+) (*model.GetDefaultPatchBaselineResult, error) {
 	b, err := effectiveBaseline(ctx, c, req.OperatingSystem, "")
 	if err != nil {
 		return nil, err
@@ -143,7 +151,9 @@ func getDefaultBaseline(ctx context.Context, c *call.Call, req *model.GetDefault
 	return &model.GetDefaultPatchBaselineResult{BaselineId: b.id(), OperatingSystem: b.OperatingSystem}, nil
 }
 
-func getBaselineForGroup(ctx context.Context, c *call.Call, req *model.GetPatchBaselineForPatchGroupRequest) (*model.GetPatchBaselineForPatchGroupResult, error) {
+func getBaselineForGroup(
+	ctx context.Context, c *call.Call, req *model.GetPatchBaselineForPatchGroupRequest,
+) (*model.GetPatchBaselineForPatchGroupResult, error) {
 	b, err := effectiveBaseline(ctx, c, req.OperatingSystem, req.PatchGroup)
 	if err != nil {
 		return nil, err
@@ -155,7 +165,9 @@ func getBaselineForGroup(ctx context.Context, c *call.Call, req *model.GetPatchB
 	}, nil
 }
 
-func describePatchGroups(ctx context.Context, c *call.Call, req *model.DescribePatchGroupsRequest) (*model.DescribePatchGroupsResult, error) {
+func describePatchGroups(
+	ctx context.Context, c *call.Call, req *model.DescribePatchGroupsRequest,
+) (*model.DescribePatchGroupsResult, error) {
 	type mapping = model.PatchGroupPatchBaselineMapping
 	all, err := listBaselines(ctx, c)
 	if err != nil {
@@ -179,7 +191,9 @@ func describePatchGroups(ctx context.Context, c *call.Call, req *model.DescribeP
 	return &model.DescribePatchGroupsResult{Mappings: found, NextToken: next}, err
 }
 
-func (s *Service) getPatchSnapshot(ctx context.Context, c *call.Call, req *model.GetDeployablePatchSnapshotForInstanceRequest) (*model.GetDeployablePatchSnapshotForInstanceResult, error) {
+func (s *Service) getPatchSnapshot(
+	ctx context.Context, c *call.Call, req *model.GetDeployablePatchSnapshotForInstanceRequest,
+) (*model.GetDeployablePatchSnapshotForInstanceResult, error) {
 	n, err := targeting.Node(ctx, c, req.InstanceId, true)
 	if err != nil {
 		return nil, awserr.Recode(err, fleet.NotFound, awsjson.Validation)

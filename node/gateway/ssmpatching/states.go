@@ -156,7 +156,9 @@ func patchHosts(ctx context.Context, c *call.Call, ids []string) ([]fleet.NodeVi
 	return append(nodes, rest...), err
 }
 
-func describePatchStates(ctx context.Context, c *call.Call, req *model.DescribeInstancePatchStatesRequest) (*model.DescribeInstancePatchStatesResult, error) {
+func describePatchStates(
+	ctx context.Context, c *call.Call, req *model.DescribeInstancePatchStatesRequest,
+) (*model.DescribeInstancePatchStatesResult, error) {
 	nodes, err := patchHosts(ctx, c, slices.Compact(slices.Sorted(slices.Values(req.InstanceIds))))
 	if err != nil {
 		return nil, err
@@ -172,7 +174,9 @@ func describePatchStates(ctx context.Context, c *call.Call, req *model.DescribeI
 // eachPatchGroupPage calls take for each page of a patch group's hosts until take returns
 // false. take receives the patch states and the number of hosts without one. token and the
 // result are DescribeNodes pagination tokens.
-func eachPatchGroupPage(ctx context.Context, c *call.Call, group, token string, size int, take func(states []model.InstancePatchState, unscanned int) bool) (string, error) {
+func eachPatchGroupPage(
+	ctx context.Context, c *call.Call, group, token string, size int, take func(states []model.InstancePatchState, unscanned int) bool,
+) (string, error) {
 	ask := fleet.DescribeNodesRequest{
 		Labels:     []fleet.LabelFilter{{Key: definition.PatchGroup, Values: []string{group}}},
 		Brief:      true,
@@ -226,7 +230,9 @@ func patchStateFilter(f model.InstancePatchStateFilter) (func(model.InstancePatc
 	}, nil
 }
 
-func describeGroupPatchStates(ctx context.Context, c *call.Call, req *model.DescribeInstancePatchStatesForPatchGroupRequest) (_ *model.DescribeInstancePatchStatesForPatchGroupResult, err error) {
+func describeGroupPatchStates(
+	ctx context.Context, c *call.Call, req *model.DescribeInstancePatchStatesForPatchGroupRequest,
+) (_ *model.DescribeInstancePatchStatesForPatchGroupResult, err error) {
 	filters := make([]func(model.InstancePatchState) bool, len(req.Filters))
 	for i, f := range req.Filters {
 		if filters[i], err = patchStateFilter(f); err != nil {
@@ -246,7 +252,9 @@ func describeGroupPatchStates(ctx context.Context, c *call.Call, req *model.Desc
 	return result, err
 }
 
-func describePatchGroupState(ctx context.Context, c *call.Call, req *model.DescribePatchGroupStateRequest) (*model.DescribePatchGroupStateResult, error) {
+func describePatchGroupState(
+	ctx context.Context, c *call.Call, req *model.DescribePatchGroupStateRequest,
+) (*model.DescribePatchGroupStateResult, error) {
 	g := &model.DescribePatchGroupStateResult{
 		InstancesWithInstalledPendingRebootPatches:  new(0),
 		InstancesWithInstalledRejectedPatches:       new(0),
@@ -314,11 +322,14 @@ func checkPatchStateValue(value string) error {
 			return nil
 		}
 	}
-	return awsjson.Errorf(awserr.InvalidFilter, "fleet does not support the State %q: hosts do not list compliant packages that have no update", value).
+	return awsjson.Errorf(awserr.InvalidFilter,
+		"fleet does not support the State %q: hosts do not list compliant packages that have no update", value).
 		WithHint("for all installed packages, use ListInventoryEntries with AWS:Application")
 }
 
-func describeInstancePatches(ctx context.Context, c *call.Call, req *model.DescribeInstancePatchesRequest) (*model.DescribeInstancePatchesResult, error) {
+func describeInstancePatches(
+	ctx context.Context, c *call.Call, req *model.DescribeInstancePatchesRequest,
+) (*model.DescribeInstancePatchesResult, error) {
 	for _, f := range req.Filters {
 		if f.Key != "State" {
 			continue

@@ -66,7 +66,9 @@ type sessionPlan struct {
 }
 
 // resolveSession returns the type and the settings of a stored or standard session document.
-func resolveSession(stored map[string]*fleet.DefinitionView, name string, given map[string][]string) (string, *document.SessionSettings, error) {
+func resolveSession(
+	stored map[string]*fleet.DefinitionView, name string, given map[string][]string,
+) (string, *document.SessionSettings, error) {
 	content := []byte("schemaVersion: '1.0'\nsessionType: " + standardSessions[name])
 	if stored[name] != nil {
 		content = stored[name].Bytes()

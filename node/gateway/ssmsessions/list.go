@@ -100,7 +100,9 @@ func sessionCursorOf(v sessions.View) sessionCursor {
 }
 
 // describeSessions does not use listing.Page, because the history is too long to read for each request.
-func (s *Service) describeSessions(ctx context.Context, c *call.Call, req *model.DescribeSessionsRequest) (*model.DescribeSessionsResponse, error) {
+func (s *Service) describeSessions(
+	ctx context.Context, c *call.Call, req *model.DescribeSessionsRequest,
+) (*model.DescribeSessionsResponse, error) {
 	q, err := parseSessionQuery(req)
 	if err != nil {
 		return nil, err
@@ -146,7 +148,9 @@ func (s *Service) describeSessions(ctx context.Context, c *call.Call, req *model
 }
 
 // sessionCandidates returns the newest sessions that may match a query and follow a cursor.
-func sessionCandidates(ctx context.Context, c *call.Call, q *sessionQuery, after sessionCursor, limit int) (views []sessions.View, more bool, _ error) {
+func sessionCandidates(
+	ctx context.Context, c *call.Call, q *sessionQuery, after sessionCursor, limit int,
+) (views []sessions.View, more bool, _ error) {
 	// The voters compare whole seconds, so these bounds are wider than the query's.
 	var filter sessions.Filter
 	until := q.until

@@ -59,7 +59,10 @@ func (s *Service) Operations() []call.Operation {
 	return []call.Operation{
 		{
 			Name: "StartSession", Serve: call.Handle(s.startSession), Uses: "Target DocumentName Parameters Reason",
-			Note: "Sessions run as root, or as USER if `Target` is `USER@ID`. If you cannot use root on the host and can use exactly one other account, that is the default. The shell is the account's login shell, not `sh`. You can use [your own documents](../automate/aws-documents.md#session-documents), and " +
+			Note: "Sessions run as root, or as USER if `Target` is `USER@ID`. " +
+				"If you cannot use root on the host and can use exactly one other account, that is the default. " +
+				"The shell is the account's login shell, not `sh`. " +
+				"You can use [your own documents](../automate/aws-documents.md#session-documents), and " +
 				"`" + strings.Join(sessionDocumentNames(), "`, `") + "`.",
 		},
 		{
@@ -72,7 +75,9 @@ func (s *Service) Operations() []call.Operation {
 		},
 		{
 			Name: "DescribeSessions", Serve: call.Handle(s.describeSessions), Uses: "State Filters",
-			Note: "Includes the sessions of `fleet shell`. The filter `Owner` also finds the sessions of that operator's leases and access keys. `DocumentName` and the status `Disconnected` are known only for this gateway's open sessions.",
+			Note: "Includes the sessions of `fleet shell`. " +
+				"The filter `Owner` also finds the sessions of that operator's leases and access keys. " +
+				"`DocumentName` and the status `Disconnected` are known only for this gateway's open sessions.",
 		},
 	}
 }
@@ -87,7 +92,9 @@ func sessionURL(c *call.Call, id string) string {
 	return "ws" + strings.TrimPrefix(c.Origin, "http") + DataChannelPath + id
 }
 
-func (s *Service) startSession(ctx context.Context, c *call.Call, req *model.StartSessionRequest) (*model.StartSessionResponse, error) {
+func (s *Service) startSession(
+	ctx context.Context, c *call.Call, req *model.StartSessionRequest,
+) (*model.StartSessionResponse, error) {
 	plan, err := planSession(ctx, c, req)
 	if err != nil {
 		return nil, err
@@ -138,7 +145,9 @@ func (s *Service) watchKey(ctx context.Context, live *liveSession) {
 }
 
 // sessionOnHost opens a session as "fleet shell" does.
-func (s *Service) sessionOnHost(ctx context.Context, c *call.Call, req *model.StartSessionRequest, plan *sessionPlan) (*sessions.Session, error) {
+func (s *Service) sessionOnHost(
+	ctx context.Context, c *call.Call, req *model.StartSessionRequest, plan *sessionPlan,
+) (*sessions.Session, error) {
 	host, user, err := sessions.ParseTarget(req.Target, "")
 	if err != nil {
 		return nil, err
@@ -200,7 +209,9 @@ func sessionByID(ctx context.Context, c *call.Call, id string, details bool) (*s
 	return v, err
 }
 
-func (s *Service) resumeSession(ctx context.Context, c *call.Call, req *model.ResumeSessionRequest) (*model.ResumeSessionResponse, error) {
+func (s *Service) resumeSession(
+	ctx context.Context, c *call.Call, req *model.ResumeSessionRequest,
+) (*model.ResumeSessionResponse, error) {
 	v, err := sessionByID(ctx, c, req.SessionId, false) // also checks that the credential is still valid
 	if err != nil {
 		return nil, err
@@ -219,7 +230,9 @@ func (s *Service) resumeSession(ctx context.Context, c *call.Call, req *model.Re
 	return response, nil // as in SSM, the plugin exits if there is no token
 }
 
-func (s *Service) terminateSession(ctx context.Context, c *call.Call, req *model.TerminateSessionRequest) (*model.TerminateSessionResponse, error) {
+func (s *Service) terminateSession(
+	ctx context.Context, c *call.Call, req *model.TerminateSessionRequest,
+) (*model.TerminateSessionResponse, error) {
 	if _, err := fleet.ParseCommandID(req.SessionId); err != nil { // the library would also accept a prefix, or "last"
 		return nil, awsjson.Invalidf("%q is not a session ID", req.SessionId)
 	}

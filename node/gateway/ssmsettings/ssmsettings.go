@@ -35,9 +35,14 @@ func Operations() []call.Operation {
 	return []call.Operation{
 		{
 			Name: "GetServiceSetting", Serve: call.Handle(getServiceSetting), Uses: "SettingId",
-			Note: "The values are fixed: public sharing is `Disable`, the activation tier `advanced`, the default parameter tier `Standard`, and high throughput `true`. The other features are off.",
+			Note: "The values are fixed: public sharing is `Disable`, the activation tier `advanced`, the default parameter tier " +
+				"`Standard`, and high throughput `true`. " +
+				"The other features are off.",
 		},
-		{Name: "UpdateServiceSetting", Serve: call.Handle(updateServiceSetting), Uses: "SettingId SettingValue", Note: "Accepts only the fixed value."},
+		{
+			Name: "UpdateServiceSetting", Serve: call.Handle(updateServiceSetting), Uses: "SettingId SettingValue",
+			Note: "Accepts only the fixed value.",
+		},
 		{Name: "ResetServiceSetting", Serve: call.Handle(resetServiceSetting), Uses: "SettingId"},
 	}
 }
@@ -61,12 +66,16 @@ func serviceSetting(ctx context.Context, c *call.Call, asked string) (*model.Ser
 	return s, nil
 }
 
-func getServiceSetting(ctx context.Context, c *call.Call, req *model.GetServiceSettingRequest) (*model.GetServiceSettingResult, error) {
+func getServiceSetting(
+	ctx context.Context, c *call.Call, req *model.GetServiceSettingRequest,
+) (*model.GetServiceSettingResult, error) {
 	s, err := serviceSetting(ctx, c, req.SettingId)
 	return &model.GetServiceSettingResult{ServiceSetting: s}, err
 }
 
-func updateServiceSetting(ctx context.Context, c *call.Call, req *model.UpdateServiceSettingRequest) (*model.UpdateServiceSettingResult, error) {
+func updateServiceSetting(
+	ctx context.Context, c *call.Call, req *model.UpdateServiceSettingRequest,
+) (*model.UpdateServiceSettingResult, error) {
 	s, err := serviceSetting(ctx, c, req.SettingId)
 	if err == nil && !strings.EqualFold(req.SettingValue, s.SettingValue) {
 		err = awserr.Unsupported("changing %s: its value is always %s", s.SettingId, s.SettingValue)
@@ -74,7 +83,9 @@ func updateServiceSetting(ctx context.Context, c *call.Call, req *model.UpdateSe
 	return &model.UpdateServiceSettingResult{}, err
 }
 
-func resetServiceSetting(ctx context.Context, c *call.Call, req *model.ResetServiceSettingRequest) (*model.ResetServiceSettingResult, error) {
+func resetServiceSetting(
+	ctx context.Context, c *call.Call, req *model.ResetServiceSettingRequest,
+) (*model.ResetServiceSettingResult, error) {
 	s, err := serviceSetting(ctx, c, req.SettingId)
 	return &model.ResetServiceSettingResult{ServiceSetting: s}, err
 }

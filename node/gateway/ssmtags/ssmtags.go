@@ -35,7 +35,8 @@ func Operations() []call.Operation {
 	return []call.Operation{
 		{
 			Name: "AddTagsToResource", Serve: call.Handle(addTags), Uses: "ResourceType ResourceId Tags",
-			Note: "A node's tags are its labels, so values are ASCII. A key such as `Cost Center` is the label `tag/Cost_20Center`, which can have 128 characters.",
+			Note: "A node's tags are its labels, so values are ASCII. " +
+				"A key such as `Cost Center` is the label `tag/Cost_20Center`, which can have 128 characters.",
 		},
 		{Name: "RemoveTagsFromResource", Serve: call.Handle(removeTags), Uses: "ResourceType ResourceId TagKeys"},
 		{Name: "ListTagsForResource", Serve: call.Handle(listTags), Uses: "ResourceType ResourceId"},
@@ -105,7 +106,9 @@ func addTags(ctx context.Context, c *call.Call, req *model.AddTagsToResourceRequ
 	return &model.AddTagsToResourceResult{}, changeTags(ctx, c, req.ResourceType, req.ResourceId, req.Tags, nil)
 }
 
-func removeTags(ctx context.Context, c *call.Call, req *model.RemoveTagsFromResourceRequest) (*model.RemoveTagsFromResourceResult, error) {
+func removeTags(
+	ctx context.Context, c *call.Call, req *model.RemoveTagsFromResourceRequest,
+) (*model.RemoveTagsFromResourceResult, error) {
 	return &model.RemoveTagsFromResourceResult{}, changeTags(ctx, c, req.ResourceType, req.ResourceId, nil, req.TagKeys)
 }
 

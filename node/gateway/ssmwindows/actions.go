@@ -26,10 +26,10 @@ import (
 	"fleet/node/spec/window"
 )
 
-type windowParameters = map[string]model.MaintenanceWindowTaskParameterValueExpression
+type taskParameters = map[string]model.MaintenanceWindowTaskParameterValueExpression
 
-// A windowAction is how a client described what a task runs, without the parameters.
-type windowAction struct {
+// A taskAction is how a client described what a task runs, without the parameters.
+type taskAction struct {
 	TaskArn    string
 	Invocation *model.MaintenanceWindowTaskInvocationParameters `json:",omitempty"`
 	Legacy     bool                                             `json:",omitempty"` // the parameters were in TaskParameters
@@ -37,8 +37,8 @@ type windowAction struct {
 }
 
 // target returns the document that an action names, and whether it follows that document's changes.
-func (a windowAction) target() (name, selector string, follows bool) {
-	run := windowRunOf(a.Invocation)
+func (a taskAction) target() (name, selector string, follows bool) {
+	run := runCommandOf(a.Invocation)
 	name, selector = fleet.CutSelector(objects.Document.WithoutARN(a.TaskArn))
 	selector = cmp.Or(selector, run.DocumentVersion)
 	newestBuiltIn := selector == fleet.SelectNewest && definition.BuiltIn(name)
@@ -52,32 +52,32 @@ func (a windowAction) target() (name, selector string, follows bool) {
 
 // deliverySeconds returns TimeoutSeconds, capped at the maximum window duration. The cap does
 // not change behavior, because a window's cutoff always comes first.
-func (a windowAction) deliverySeconds() int {
-	return min(shapes.ValueOr(windowRunOf(a.Invocation).TimeoutSeconds, 0), int(window.MaxDuration/time.Second))
+func (a taskAction) deliverySeconds() int {
+	return min(shapes.ValueOr(runCommandOf(a.Invocation).TimeoutSeconds, 0), int(window.MaxDuration/time.Second))
 }
 
 // effect returns a comparison key: two actions have the same key if they make task t behave the same.
-func (a windowAction) effect(t *fleet.WindowTask) [4]any {
+func (a taskAction) effect(t *fleet.WindowTask) [4]any {
 	name, selector, follows := a.target()
 	if t.Patch != "" {
 		selector = ""
 	}
-	if windowRunOf(a.Invocation).DocumentVersion == "" || definition.BuiltIn(name) { // this also describes a pinned task
+	if runCommandOf(a.Invocation).DocumentVersion == "" || definition.BuiltIn(name) { // this also describes a pinned task
 		follows = follows && t.FollowDocuments
 	}
 	return [4]any{name, selector, follows, a.deliverySeconds()}
 }
 
-// windowRunOf returns the Run Command options of a task, which are empty if it has none.
-func windowRunOf(p *model.MaintenanceWindowTaskInvocationParameters) *model.MaintenanceWindowRunCommandParameters {
+// runCommandOf returns the Run Command options of a task, which are empty if it has none.
+func runCommandOf(p *model.MaintenanceWindowTaskInvocationParameters) *model.MaintenanceWindowRunCommandParameters {
 	if p == nil || p.RunCommand == nil {
 		return new(model.MaintenanceWindowRunCommandParameters)
 	}
 	return p.RunCommand
 }
 
-func legacyWindowParameters(parameters map[string][]string) windowParameters {
-	legacy := windowParameters{}
+func legacyParameters(parameters map[string][]string) taskParameters {
+	legacy := taskParameters{}
 	for name, values := range parameters {
 		legacy[name] = model.MaintenanceWindowTaskParameterValueExpression{Values: values}
 	}
@@ -88,17 +88,17 @@ func followsDocument(version string) bool {
 	return version == fleet.SelectDefault || version == fleet.SelectNewest
 }
 
-// describeWindowAction sets d's TaskArn and parameters from t. It uses sent, the client's
+// describeAction sets d's TaskArn and parameters from t. It uses sent, the client's
 // original form, only if that agrees with t: anyone who can edit the window can forge sent,
 // and later updates are based on d.
-func describeWindowAction(d *ssmWindowTask, t *fleet.WindowTask, sent windowAction) {
+func describeAction(d *ssmTask, t *fleet.WindowTask, sent taskAction) {
 	reference, parameters := runspec.CommandOf(t)
 	if t.TargetParameter != "" && isHostPlaceholder(sent.Host) {
 		parameters[t.TargetParameter] = []string{sent.Host}
 	}
 
 	run := new(model.MaintenanceWindowRunCommandParameters)
-	action := windowAction{TaskArn: reference, Invocation: &model.MaintenanceWindowTaskInvocationParameters{RunCommand: run}}
+	action := taskAction{TaskArn: reference, Invocation: &model.MaintenanceWindowTaskInvocationParameters{RunCommand: run}}
 	name, selector := fleet.CutSelector(reference)
 	follows := t.FollowDocuments && (selector == "" || followsDocument(selector))
 	if objects.IsVersionNumber(selector) || follows {
@@ -117,7 +117,7 @@ func describeWindowAction(d *ssmWindowTask, t *fleet.WindowTask, sent windowActi
 
 	d.TaskArn = action.TaskArn
 	d.TaskInvocationParameters = shapes.Convert[*model.MaintenanceWindowTaskInvocationParameters](action.Invocation)
-	run = windowRunOf(d.TaskInvocationParameters)
+	run = runCommandOf(d.TaskInvocationParameters)
 	run.Parameters = nil // they come only from t, because sent can be forged
 	pin, pinned := t.Pinned[t.Document]
 	if pinned && run.DocumentHash != "" && !strings.EqualFold(run.DocumentHash, pin.SHA256) {
@@ -128,7 +128,7 @@ func describeWindowAction(d *ssmWindowTask, t *fleet.WindowTask, sent windowActi
 	switch {
 	case len(parameters) == 0:
 	case action.Legacy:
-		d.TaskParameters = legacyWindowParameters(parameters)
+		d.TaskParameters = legacyParameters(parameters)
 	default:
 		run.Parameters = parameters
 		d.TaskInvocationParameters = cmp.Or(d.TaskInvocationParameters, new(model.MaintenanceWindowTaskInvocationParameters))
@@ -143,8 +143,8 @@ func describeWindowAction(d *ssmWindowTask, t *fleet.WindowTask, sent windowActi
 	}
 }
 
-// setWindowAction makes a task run what a description says, and pins its documents.
-func setWindowAction(ctx context.Context, c *call.Call, t *fleet.WindowTask, old, to *ssmWindowTask) (none windowAction, err error) {
+// setAction makes a task run what a description says, and pins its documents.
+func setAction(ctx context.Context, c *call.Call, t *fleet.WindowTask, old, to *ssmTask) (none taskAction, err error) {
 	old, err = asRunCommand(old)
 	if err != nil {
 		return none, err
@@ -154,7 +154,7 @@ func setWindowAction(ctx context.Context, c *call.Call, t *fleet.WindowTask, old
 		return none, err
 	}
 
-	run, was := windowRunOf(to.TaskInvocationParameters), windowRunOf(old.TaskInvocationParameters)
+	run, was := runCommandOf(to.TaskInvocationParameters), runCommandOf(old.TaskInvocationParameters)
 	if len(run.Parameters) > 0 && len(to.TaskParameters) > 0 {
 		return none, awsjson.Invalidf("specify parameters in either TaskInvocationParameters or TaskParameters")
 	}
@@ -166,12 +166,12 @@ func setWindowAction(ctx context.Context, c *call.Call, t *fleet.WindowTask, old
 		t.Parameters[name] = append([]string{}, p.Values...)
 	}
 
-	action := windowAction{
+	action := taskAction{
 		TaskArn:    to.TaskArn,
 		Invocation: shapes.Convert[*model.MaintenanceWindowTaskInvocationParameters](to.TaskInvocationParameters),
 		Legacy:     len(to.TaskParameters) > 0,
 	}
-	windowRunOf(action.Invocation).Parameters = nil
+	runCommandOf(action.Invocation).Parameters = nil
 	name, selector, follows := action.target()
 	twoVersions := strings.Contains(objects.Document.WithoutARN(to.TaskArn), ":") && run.DocumentVersion != ""
 	if name == "" || twoVersions {
@@ -187,10 +187,10 @@ func setWindowAction(ctx context.Context, c *call.Call, t *fleet.WindowTask, old
 	if otherDocument || run.DocumentVersion != was.DocumentVersion || run.DocumentHash != was.DocumentHash {
 		t.FollowDocuments = follows && (name == runspec.NestingDocument || !definition.BuiltIn(name))
 	}
-	if to.TaskType == windowAutomation {
-		action.Host, err = setWindowRunbook(t, strings.TrimSuffix(name+":"+selector, ":"))
+	if to.TaskType == typeAutomation {
+		action.Host, err = setRunbook(t, strings.TrimSuffix(name+":"+selector, ":"))
 	} else {
-		err = setWindowDocument(t, name, selector)
+		err = setDocument(t, name, selector)
 	}
 	if err != nil {
 		return none, err
@@ -206,13 +206,13 @@ func setWindowAction(ctx context.Context, c *call.Call, t *fleet.WindowTask, old
 		return none, err
 	}
 	runspec.WarnOfPins(c, stored.Pinned, t.Pinned, t.FollowDocuments)
-	return action, checkWindowDocumentHash(t, name, run)
+	return action, checkDocumentHash(t, name, run)
 }
 
-// setWindowDocument makes t run a document; it is the inverse of runspec.CommandOf. t.Parameters
+// setDocument makes t run a document; it is the inverse of runspec.CommandOf. t.Parameters
 // must already be set. The script document is stored as t.Script only if t was a script task
 // before.
-func setWindowDocument(t *fleet.WindowTask, name, selector string) error {
+func setDocument(t *fleet.WindowTask, name, selector string) error {
 	reference := strings.TrimSuffix(name+":"+selector, ":")
 	wasScript := t.Script != ""
 	t.Script, t.Patch, t.Document = "", "", ""
@@ -241,7 +241,7 @@ func setWindowDocument(t *fleet.WindowTask, name, selector string) error {
 	return nil
 }
 
-func checkWindowDocumentHash(t *fleet.WindowTask, name string, run *model.MaintenanceWindowRunCommandParameters) error {
+func checkDocumentHash(t *fleet.WindowTask, name string, run *model.MaintenanceWindowRunCommandParameters) error {
 	hash := strings.ToLower(run.DocumentHash)
 	_, _, builtIn := document.BuiltinByDigest(name, hash)
 	switch {

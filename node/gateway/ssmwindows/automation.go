@@ -27,40 +27,40 @@ func isHostPlaceholder(text string) bool {
 
 func windowTaskType(t *fleet.WindowTask) string {
 	if t.Runbook != "" {
-		return windowAutomation
+		return typeAutomation
 	}
-	return windowRunCommand
+	return typeRunCommand
 }
 
 func isTargetless(t *fleet.WindowTask) bool { return t.Runbook != "" && t.TargetParameter == "" }
 
-// windowParametersOf returns the parameters in a task's options, whatever its type.
-func windowParametersOf(p *model.MaintenanceWindowTaskInvocationParameters) *map[string][]string {
+// parametersOf returns the parameters in a task's options, whatever its type.
+func parametersOf(p *model.MaintenanceWindowTaskInvocationParameters) *map[string][]string {
 	if p != nil && p.Automation != nil && len(p.Automation.Parameters) > 0 {
 		return &p.Automation.Parameters
 	}
-	return &windowRunOf(p).Parameters
+	return &runCommandOf(p).Parameters
 }
 
 // asRunCommand returns a copy of a description whose options are those of RUN_COMMAND.
-func asRunCommand(d *ssmWindowTask) (*ssmWindowTask, error) {
-	d = shapes.Convert[*ssmWindowTask](d)
+func asRunCommand(d *ssmTask) (*ssmTask, error) {
+	d = shapes.Convert[*ssmTask](d)
 	switch p := d.TaskInvocationParameters; {
 	case p == nil:
-	case d.TaskType == windowRunCommand && shapes.IsSet(shapes.Convert[any](p.Automation), ""):
+	case d.TaskType == typeRunCommand && shapes.IsSet(shapes.Convert[any](p.Automation), ""):
 		return nil, awsjson.Invalidf("a %s task cannot have TaskInvocationParameters.Automation", d.TaskType)
-	case d.TaskType == windowAutomation && shapes.IsSet(shapes.Convert[any](p.RunCommand), ""):
+	case d.TaskType == typeAutomation && shapes.IsSet(shapes.Convert[any](p.RunCommand), ""):
 		return nil, awsjson.Invalidf("an %s task cannot have TaskInvocationParameters.RunCommand", d.TaskType)
-	case d.TaskType == windowAutomation:
+	case d.TaskType == typeAutomation:
 		p.RunCommand = shapes.Convert[*model.MaintenanceWindowRunCommandParameters](p.Automation)
 		p.Automation = nil
 	}
 	return d, nil
 }
 
-// setWindowRunbook is the reverse of runspec.CommandOf for a runbook, for a task that has all its
+// setRunbook is the reverse of runspec.CommandOf for a runbook, for a task that has all its
 // parameters. It returns the placeholder that stood for the host.
-func setWindowRunbook(t *fleet.WindowTask, reference string) (placeholder string, _ error) {
+func setRunbook(t *fleet.WindowTask, reference string) (placeholder string, _ error) {
 	t.Runbook = reference
 	t.TargetParameter = ""
 	for _, name := range slices.Sorted(maps.Keys(t.Parameters)) {
@@ -69,7 +69,9 @@ func setWindowRunbook(t *fleet.WindowTask, reference string) (placeholder string
 			continue
 		}
 		if placeholder != "" || len(values) > 1 || !isHostPlaceholder(values[0]) {
-			return "", awserr.Unsupported("this use of {{RESOURCE_ID}} or {{TARGET_ID}} in the parameter %.100q: it must be the whole value of only one parameter", name)
+			return "", awserr.Unsupported(
+				"this use of {{RESOURCE_ID}} or {{TARGET_ID}} in the parameter %.100q: it must be the whole value of only one parameter",
+				name)
 		}
 
 		t.TargetParameter = name
@@ -82,9 +84,9 @@ func setWindowRunbook(t *fleet.WindowTask, reference string) (placeholder string
 // checkTargetless validates a task that runs once instead of per host. It rejects targets and
 // rate control in the request, and clears any rate control left from when the task had
 // targets.
-func checkTargetless(c *call.Call, to *ssmWindowTask) error {
+func checkTargetless(c *call.Call, to *ssmTask) error {
 	if len(to.Targets) > 0 {
-		return awserr.Unsupported("an %s task with Targets whose runbook does not get their IDs", windowAutomation).
+		return awserr.Unsupported("an %s task with Targets whose runbook does not get their IDs", typeAutomation).
 			WithHint("set one parameter to %s, or remove Targets to run the runbook once", runspec.ResourcePlaceholder)
 	}
 	if c.Has("MaxConcurrency") || c.Has("MaxErrors") {
@@ -95,7 +97,7 @@ func checkTargetless(c *call.Call, to *ssmWindowTask) error {
 }
 
 // runbookInvocations returns an invocation for each run that a task's step has started.
-func runbookInvocations(ctx context.Context, c *call.Call, t *windowRunTask, step fleet.StepView) (all []windowInvocation, _ error) {
+func runbookInvocations(ctx context.Context, c *call.Call, t *taskExecution, step fleet.StepView) (all []windowInvocation, _ error) {
 	index := slices.IndexFunc(t.run.Steps, func(s fleet.StepView) bool {
 		return s.Task == step.Task && s.Canaries == step.Canaries
 	})

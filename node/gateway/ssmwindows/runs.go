@@ -24,13 +24,15 @@ import (
 	"fleet/node/spec/window"
 )
 
-const maxWindowStatusDetails = 250
+const maxStatusDetails = 250
 
-func windowRunOperations() []call.Operation {
+func runOperations() []call.Operation {
 	return []call.Operation{
 		{
 			Name: "DescribeMaintenanceWindowExecutions", Serve: call.Handle(describeWindowRuns), Uses: "WindowId Filters",
-			Note: "A run with offline hosts is `FAILED`, a missed one `TIMED_OUT`, and a paused, frozen or empty one `SKIPPED_OVERLAPPING`. `StatusDetails` has fleet's status and reason.",
+			Note: "A run with offline hosts is `FAILED`, a missed one `TIMED_OUT`, and a paused, frozen or empty one `SKIPPED_OVERLAPPING`." +
+				" " +
+				"`StatusDetails` has fleet's status and reason.",
 		},
 		{Name: "GetMaintenanceWindowExecution", Serve: call.Handle(getWindowRun), Uses: "WindowExecutionId"},
 		{Name: "CancelMaintenanceWindowExecution", Serve: call.Handle(cancelWindowRun), Uses: "WindowExecutionId"},
@@ -42,7 +44,9 @@ func windowRunOperations() []call.Operation {
 		{
 			Name: "DescribeMaintenanceWindowExecutionTaskInvocations", Serve: call.Handle(describeWindowInvocations),
 			Uses: "WindowExecutionId TaskId Filters",
-			Note: "A task has one invocation for all its targets, and another if it has canaries. `ExecutionId` is the command ID. An `AUTOMATION` task has one for each automation execution.",
+			Note: "A task has one invocation for all its targets, and another if it has canaries. " +
+				"`ExecutionId` is the command ID. " +
+				"An `AUTOMATION` task has one for each automation execution.",
 		},
 		{
 			Name: "GetMaintenanceWindowExecutionTaskInvocation", Serve: call.Handle(getWindowInvocation),
@@ -51,18 +55,18 @@ func windowRunOperations() []call.Operation {
 	}
 }
 
-func windowStatus(status fleet.ExecutionStatus) string {
+func ssmStatus(status fleet.ExecutionStatus) string {
 	if status == fleet.ExecutionWaiting {
 		status = fleet.ExecutionInProgress
 	}
 	return window.SSMStatuses[status]
 }
 
-// windowStatusDetails gives fleet's status, which is more exact than SSM's, and a summary.
-func windowStatusDetails(status fleet.ExecutionStatus, summary string) string {
+// statusDetails gives fleet's status, which is more exact than SSM's, and a summary.
+func statusDetails(status fleet.ExecutionStatus, summary string) string {
 	text := strings.TrimSuffix(string(status)+": "+summary, ": ")
-	if len(text) > maxWindowStatusDetails {
-		return strings.ToValidUTF8(text[:maxWindowStatusDetails-3], "") + "..."
+	if len(text) > maxStatusDetails {
+		return strings.ToValidUTF8(text[:maxStatusDetails-3], "") + "..."
 	}
 	return text
 }
@@ -73,8 +77,8 @@ func describeWindowRun(r fleet.ExecutionView) model.MaintenanceWindowExecution {
 		WindowExecutionId: r.ExecutionId,
 		StartTime:         shapes.TimeOf(cmp.Or(r.Started, r.Due)),
 		EndTime:           shapes.TimeOf(r.Ended),
-		Status:            windowStatus(r.Status),
-		StatusDetails:     windowStatusDetails(r.Status, windows.Summary(&r)),
+		Status:            ssmStatus(r.Status),
+		StatusDetails:     statusDetails(r.Status, windows.Summary(&r)),
 	}
 	if r.StoppedBy != "" && !r.Status.Final() {
 		d.Status = "CANCELLING"
@@ -82,14 +86,17 @@ func describeWindowRun(r fleet.ExecutionView) model.MaintenanceWindowExecution {
 	return d
 }
 
-func describeWindowRuns(ctx context.Context, c *call.Call, req *model.DescribeMaintenanceWindowExecutionsRequest) (*model.DescribeMaintenanceWindowExecutionsResult, error) {
-	after, before, err := windowTimeRange(req.Filters, "Executed")
+func describeWindowRuns(
+	ctx context.Context, c *call.Call, req *model.DescribeMaintenanceWindowExecutionsRequest,
+) (*model.DescribeMaintenanceWindowExecutionsResult, error) {
+	after, before, err := timeRange(req.Filters, "Executed")
 	if err != nil {
 		return nil, err
 	}
 
+	// For a deleted window, name is empty and the runs of all windows are searched.
 	name, err := objects.NameOf(ctx, c, objects.Window, req.WindowId)
-	if err != nil && awserr.KindOf(err) != fleet.NotFound { // for a deleted window, name is empty and the runs of all windows are searched
+	if err != nil && awserr.KindOf(err) != fleet.NotFound {
 		return nil, err
 	}
 	runs, err := c.API.Executions(ctx, fleet.DescribeExecutionsRequest{Type: fleet.WindowType, Name: name}, 0)
@@ -121,7 +128,9 @@ func findWindowRun(ctx context.Context, c *call.Call, id string) (*fleet.Executi
 	return nil, err
 }
 
-func cancelWindowRun(ctx context.Context, c *call.Call, req *model.CancelMaintenanceWindowExecutionRequest) (*model.CancelMaintenanceWindowExecutionResult, error) {
+func cancelWindowRun(
+	ctx context.Context, c *call.Call, req *model.CancelMaintenanceWindowExecutionRequest,
+) (*model.CancelMaintenanceWindowExecutionResult, error) {
 	r, err := findWindowRun(ctx, c, req.WindowExecutionId)
 	if err == nil && !r.Status.Final() && r.StoppedBy == "" {
 		_, err = c.API.SignalExecution(ctx, fleet.SignalExecutionRequest{Action: fleet.SignalStop, ExecutionId: r.ExecutionId})
@@ -129,28 +138,28 @@ func cancelWindowRun(ctx context.Context, c *call.Call, req *model.CancelMainten
 	return &model.CancelMaintenanceWindowExecutionResult{WindowExecutionId: req.WindowExecutionId}, windowError(err)
 }
 
-// A windowRunTask is one task of a run.
-type windowRunTask struct {
+// A taskExecution is one task of a run.
+type taskExecution struct {
 	run   *fleet.ExecutionView
 	name  string
 	task  *fleet.WindowTask // nil if the version of the window that ran is no longer stored
 	steps []fleet.StepView
 }
 
-func (t *windowRunTask) id() string { return window.TaskExecutionID(t.run.ExecutionId, t.name) }
+func (t *taskExecution) id() string { return window.TaskExecutionID(t.run.ExecutionId, t.name) }
 
-func (t *windowRunTask) taskType() string {
+func (t *taskExecution) taskType() string {
 	if t.task != nil {
 		return windowTaskType(t.task)
 	}
 	if t.steps[0].Runbook != "" {
-		return windowAutomation
+		return typeAutomation
 	}
-	return windowRunCommand
+	return typeRunCommand
 }
 
 // windowRunTasks returns a run and its tasks in order, including those that have yet to start.
-func windowRunTasks(ctx context.Context, c *call.Call, id string) (*fleet.ExecutionView, []windowRunTask, error) {
+func windowRunTasks(ctx context.Context, c *call.Call, id string) (*fleet.ExecutionView, []taskExecution, error) {
 	r, err := findWindowRun(ctx, c, id)
 	if err != nil {
 		return nil, nil, err
@@ -168,53 +177,55 @@ func windowRunTasks(ctx context.Context, c *call.Call, id string) (*fleet.Execut
 		found = new(fleet.DescribeDefinitionsResult)
 	}
 
-	var all []windowRunTask
+	var all []taskExecution
 	if len(found.Definitions) == 1 && found.Definitions[0].Version == r.Version && !found.Definitions[0].Removed {
 		w, err := parseStoredWindow(&found.Definitions[0])
 		if err != nil {
 			return nil, nil, err
 		}
-		all = operator.Map(windows.OrderedTasks(w.Window), func(t fleet.WindowTask) windowRunTask {
-			return windowRunTask{run: r, name: t.Name, task: &t}
+		all = operator.Map(windows.OrderedTasks(w.Window), func(t fleet.WindowTask) taskExecution {
+			return taskExecution{run: r, name: t.Name, task: &t}
 		})
 	}
 
 	for _, step := range r.Steps {
-		i := slices.IndexFunc(all, func(t windowRunTask) bool { return t.name == step.Task })
+		i := slices.IndexFunc(all, func(t taskExecution) bool { return t.name == step.Task })
 		if i < 0 {
 			i = len(all)
-			all = append(all, windowRunTask{run: r, name: step.Task})
+			all = append(all, taskExecution{run: r, name: step.Task})
 		}
 		all[i].steps = append(all[i].steps, step)
 	}
 
 	// Once the run has ended, a task without steps will never start.
-	return r, slices.DeleteFunc(all, func(t windowRunTask) bool { return t.steps == nil && r.Status.Final() }), nil
+	return r, slices.DeleteFunc(all, func(t taskExecution) bool { return t.steps == nil && r.Status.Final() }), nil
 }
 
-func findWindowRunTask(ctx context.Context, c *call.Call, run, id string) (*windowRunTask, error) {
+func findWindowRunTask(ctx context.Context, c *call.Call, run, id string) (*taskExecution, error) {
 	_, all, err := windowRunTasks(ctx, c, run)
 	if err != nil {
 		return nil, err
 	}
-	i := slices.IndexFunc(all, func(t windowRunTask) bool { return t.id() == id })
+	i := slices.IndexFunc(all, func(t taskExecution) bool { return t.id() == id })
 	if i < 0 {
 		return nil, fleet.CodeErrorf(fleet.NotFound, objects.Window.Missing, "window execution %s has no task %s", run, id)
 	}
 	return &all[i], nil
 }
 
-func getWindowRun(ctx context.Context, c *call.Call, req *model.GetMaintenanceWindowExecutionRequest) (*model.GetMaintenanceWindowExecutionResult, error) {
+func getWindowRun(
+	ctx context.Context, c *call.Call, req *model.GetMaintenanceWindowExecutionRequest,
+) (*model.GetMaintenanceWindowExecutionResult, error) {
 	r, tasks, err := windowRunTasks(ctx, c, req.WindowExecutionId)
 	if err != nil {
 		return nil, err
 	}
 	result := shapes.Convert[*model.GetMaintenanceWindowExecutionResult](describeWindowRun(*r))
-	result.TaskIds = operator.Map(tasks, func(t windowRunTask) string { return t.id() })
+	result.TaskIds = operator.Map(tasks, func(t taskExecution) string { return t.id() })
 	return result, nil
 }
 
-func (t *windowRunTask) describe() *model.GetMaintenanceWindowExecutionTaskResult {
+func (t *taskExecution) describe() *model.GetMaintenanceWindowExecutionTaskResult {
 	d := &model.GetMaintenanceWindowExecutionTaskResult{WindowExecutionId: t.run.ExecutionId, TaskExecutionId: t.id(), Type: t.taskType()}
 	status := fleet.ExecutionPending
 	summary := ""
@@ -238,8 +249,8 @@ func (t *windowRunTask) describe() *model.GetMaintenanceWindowExecutionTaskResul
 		summary += windows.StepSummary(&step)
 		d.StartTime = cmp.Or(d.StartTime, shapes.TimeOf(step.Started))
 	}
-	d.Status = windowStatus(status)
-	d.StatusDetails = windowStatusDetails(status, summary)
+	d.Status = ssmStatus(status)
+	d.StatusDetails = statusDetails(status, summary)
 
 	if t.task != nil {
 		reference, parameters := runspec.CommandOf(t.task)
@@ -247,12 +258,14 @@ func (t *windowRunTask) describe() *model.GetMaintenanceWindowExecutionTaskResul
 		d.Priority = t.task.Priority
 		d.MaxConcurrency = t.task.MaxConcurrency
 		d.MaxErrors = t.task.MaxErrors
-		d.TaskParameters = []windowParameters{legacyWindowParameters(parameters)}
+		d.TaskParameters = []taskParameters{legacyParameters(parameters)}
 	}
 	return d
 }
 
-func getWindowRunTask(ctx context.Context, c *call.Call, req *model.GetMaintenanceWindowExecutionTaskRequest) (*model.GetMaintenanceWindowExecutionTaskResult, error) {
+func getWindowRunTask(
+	ctx context.Context, c *call.Call, req *model.GetMaintenanceWindowExecutionTaskRequest,
+) (*model.GetMaintenanceWindowExecutionTaskResult, error) {
 	t, err := findWindowRunTask(ctx, c, req.WindowExecutionId, req.TaskId)
 	if err != nil {
 		return nil, err
@@ -260,7 +273,9 @@ func getWindowRunTask(ctx context.Context, c *call.Call, req *model.GetMaintenan
 	return t.describe(), nil
 }
 
-func describeWindowRunTasks(ctx context.Context, c *call.Call, req *model.DescribeMaintenanceWindowExecutionTasksRequest) (*model.DescribeMaintenanceWindowExecutionTasksResult, error) {
+func describeWindowRunTasks(
+	ctx context.Context, c *call.Call, req *model.DescribeMaintenanceWindowExecutionTasksRequest,
+) (*model.DescribeMaintenanceWindowExecutionTasksResult, error) {
 	type identity = model.MaintenanceWindowExecutionTaskIdentity
 	_, tasks, err := windowRunTasks(ctx, c, req.WindowExecutionId)
 	if err != nil {
@@ -283,7 +298,7 @@ func describeWindowRunTasks(ctx context.Context, c *call.Call, req *model.Descri
 
 type windowInvocation = model.MaintenanceWindowExecutionTaskInvocationIdentity
 
-func windowInvocations(ctx context.Context, c *call.Call, t *windowRunTask) (all []windowInvocation, _ error) {
+func windowInvocations(ctx context.Context, c *call.Call, t *taskExecution) (all []windowInvocation, _ error) {
 	for _, step := range t.steps {
 		if step.Runbook != "" {
 			runs, err := runbookInvocations(ctx, c, t, step)
@@ -301,15 +316,15 @@ func windowInvocations(ctx context.Context, c *call.Call, t *windowRunTask) (all
 }
 
 // invocation describes a command, or the run of a runbook for a host.
-func (t *windowRunTask) invocation(id string, status fleet.ExecutionStatus, summary, host string) windowInvocation {
+func (t *taskExecution) invocation(id string, status fleet.ExecutionStatus, summary, host string) windowInvocation {
 	d := windowInvocation{
 		WindowExecutionId: t.run.ExecutionId,
 		TaskExecutionId:   t.id(),
 		InvocationId:      id,
 		ExecutionId:       id,
 		TaskType:          t.taskType(),
-		Status:            windowStatus(status),
-		StatusDetails:     windowStatusDetails(status, summary),
+		Status:            ssmStatus(status),
+		StatusDetails:     statusDetails(status, summary),
 	}
 	if t.task != nil {
 		reference, parameters := runspec.CommandOf(t.task)
@@ -325,7 +340,9 @@ func (t *windowRunTask) invocation(id string, status fleet.ExecutionStatus, summ
 	return d
 }
 
-func describeWindowInvocations(ctx context.Context, c *call.Call, req *model.DescribeMaintenanceWindowExecutionTaskInvocationsRequest) (*model.DescribeMaintenanceWindowExecutionTaskInvocationsResult, error) {
+func describeWindowInvocations(
+	ctx context.Context, c *call.Call, req *model.DescribeMaintenanceWindowExecutionTaskInvocationsRequest,
+) (*model.DescribeMaintenanceWindowExecutionTaskInvocationsResult, error) {
 	t, err := findWindowRunTask(ctx, c, req.WindowExecutionId, req.TaskId)
 	if err != nil {
 		return nil, err
@@ -339,10 +356,15 @@ func describeWindowInvocations(ctx context.Context, c *call.Call, req *model.Des
 	all, next, err := listing.FilteredPage(c, all, filters, req.Filters, awsjson.Validation, func(i *windowInvocation) string {
 		return fmt.Sprintf("%019d%s", i.StartTime.Nanos(), i.InvocationId)
 	})
-	return &model.DescribeMaintenanceWindowExecutionTaskInvocationsResult{WindowExecutionTaskInvocationIdentities: all, NextToken: next}, err
+	return &model.DescribeMaintenanceWindowExecutionTaskInvocationsResult{
+		WindowExecutionTaskInvocationIdentities: all,
+		NextToken:                               next,
+	}, err
 }
 
-func getWindowInvocation(ctx context.Context, c *call.Call, req *model.GetMaintenanceWindowExecutionTaskInvocationRequest) (*model.GetMaintenanceWindowExecutionTaskInvocationResult, error) {
+func getWindowInvocation(
+	ctx context.Context, c *call.Call, req *model.GetMaintenanceWindowExecutionTaskInvocationRequest,
+) (*model.GetMaintenanceWindowExecutionTaskInvocationResult, error) {
 	t, err := findWindowRunTask(ctx, c, req.WindowExecutionId, req.TaskId)
 	if err != nil {
 		return nil, err
@@ -356,5 +378,6 @@ func getWindowInvocation(ctx context.Context, c *call.Call, req *model.GetMainte
 			return shapes.Convert[*model.GetMaintenanceWindowExecutionTaskInvocationResult](d), nil
 		}
 	}
-	return nil, fleet.CodeErrorf(fleet.NotFound, objects.Window.Missing, "task execution %s has no invocation %s", req.TaskId, req.InvocationId)
+	return nil, fleet.CodeErrorf(fleet.NotFound, objects.Window.Missing,
+		"task execution %s has no invocation %s", req.TaskId, req.InvocationId)
 }

@@ -11,9 +11,9 @@ func TestWindowTaskHasTheWorstStatusOfItsRounds(t *testing.T) {
 	for _, c := range []struct{ first, second, want fleet.ExecutionStatus }{
 		{success, success, success}, {failed, success, failed}, {success, failed, failed}, {failed, fleet.ExecutionCutOff, failed}, {failed, running, running},
 	} {
-		task := windowRunTask{run: &fleet.ExecutionView{}, name: "patch", steps: []fleet.StepView{{Round: 1, Status: c.first}, {Round: 2, Status: c.second}}}
-		if got := task.describe().Status; got != windowStatus(c.want) {
-			t.Errorf("rounds %s and %s: status %s, want %s", c.first, c.second, got, windowStatus(c.want))
+		task := taskExecution{run: &fleet.ExecutionView{}, name: "patch", steps: []fleet.StepView{{Round: 1, Status: c.first}, {Round: 2, Status: c.second}}}
+		if got := task.describe().Status; got != ssmStatus(c.want) {
+			t.Errorf("rounds %s and %s: status %s, want %s", c.first, c.second, got, ssmStatus(c.want))
 		}
 	}
 }

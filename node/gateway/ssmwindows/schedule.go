@@ -22,11 +22,11 @@ import (
 	"fleet/node/ssm"
 )
 
-// windowUpcomingRuns limits how many upcoming runs are listed. A schedule can be endless, and
+// upcomingRuns limits how many upcoming runs are listed. A schedule can be endless, and
 // clients read all pages.
-const windowUpcomingRuns = 50
+const upcomingRuns = 50
 
-func windowScheduleOperations() []call.Operation {
+func scheduleOperations() []call.Operation {
 	return []call.Operation{
 		{
 			Name: "DescribeMaintenanceWindowSchedule", Serve: call.Handle(describeWindowSchedule),
@@ -35,13 +35,14 @@ func windowScheduleOperations() []call.Operation {
 		},
 		{
 			Name: "DescribeMaintenanceWindowsForTarget", Serve: call.Handle(describeWindowsForTarget), Uses: "Targets ResourceType",
-			Note: "Returns the windows that have these targets, or that select one of their hosts now. The keys of `Targets` imply the `ResourceType`.",
+			Note: "Returns the windows that have these targets, or that select one of their hosts now. " +
+				"The keys of `Targets` imply the `ResourceType`.",
 		},
 	}
 }
 
-// windowTimeRange reads the filters named prefix+"After" and prefix+"Before". An absent one is zero.
-func windowTimeRange(filters []model.MaintenanceWindowFilter, prefix string) (after, before time.Time, err error) {
+// timeRange reads the filters named prefix+"After" and prefix+"Before". An absent one is zero.
+func timeRange(filters []model.MaintenanceWindowFilter, prefix string) (after, before time.Time, err error) {
 	bounds := map[string]*time.Time{prefix + "After": &after, prefix + "Before": &before}
 	for _, f := range filters {
 		bound := bounds[f.Key]
@@ -86,7 +87,9 @@ func windowsForTargets(ctx context.Context, c *call.Call, all []*storedWindow, s
 	}), windowError(err)
 }
 
-func describeWindowsForTarget(ctx context.Context, c *call.Call, req *model.DescribeMaintenanceWindowsForTargetRequest) (*model.DescribeMaintenanceWindowsForTargetResult, error) {
+func describeWindowsForTarget(
+	ctx context.Context, c *call.Call, req *model.DescribeMaintenanceWindowsForTargetRequest,
+) (*model.DescribeMaintenanceWindowsForTargetResult, error) {
 	found, err := listWindows(ctx, c)
 	if err == nil {
 		found, err = windowsForTargets(ctx, c, found, req.Targets)
@@ -103,7 +106,9 @@ func describeWindowsForTarget(ctx context.Context, c *call.Call, req *model.Desc
 }
 
 // scheduledWindows returns the windows that a request is about.
-func scheduledWindows(ctx context.Context, c *call.Call, req *model.DescribeMaintenanceWindowScheduleRequest) (found []*storedWindow, err error) {
+func scheduledWindows(
+	ctx context.Context, c *call.Call, req *model.DescribeMaintenanceWindowScheduleRequest,
+) (found []*storedWindow, err error) {
 	switch {
 	case req.WindowId != "":
 		found = make([]*storedWindow, 1)
@@ -119,8 +124,10 @@ func scheduledWindows(ctx context.Context, c *call.Call, req *model.DescribeMain
 	return windowsForTargets(ctx, c, found, req.Targets)
 }
 
-func describeWindowSchedule(ctx context.Context, c *call.Call, req *model.DescribeMaintenanceWindowScheduleRequest) (*model.DescribeMaintenanceWindowScheduleResult, error) {
-	after, before, err := windowTimeRange(shapes.Convert[[]model.MaintenanceWindowFilter](req.Filters), "Scheduled")
+func describeWindowSchedule(
+	ctx context.Context, c *call.Call, req *model.DescribeMaintenanceWindowScheduleRequest,
+) (*model.DescribeMaintenanceWindowScheduleResult, error) {
+	after, before, err := timeRange(shapes.Convert[[]model.MaintenanceWindowFilter](req.Filters), "Scheduled")
 	if err != nil {
 		return nil, err
 	}
@@ -133,7 +140,7 @@ func describeWindowSchedule(ctx context.Context, c *call.Call, req *model.Descri
 		after = now
 	}
 	names := operator.Map(found, func(w *storedWindow) string { return w.stored.Name })
-	runs, err := windows.NextOfEach(ctx, c.API, names, after, windowUpcomingRuns)
+	runs, err := windows.NextOfEach(ctx, c.API, names, after, upcomingRuns)
 	if err != nil {
 		return nil, err
 	}

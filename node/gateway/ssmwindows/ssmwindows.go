@@ -42,14 +42,18 @@ func Operations() []call.Operation {
 		},
 		{
 			Name: "GetMaintenanceWindow", Serve: call.Handle(getWindow), Uses: "WindowId",
-			Note: "`Duration` is rounded up to whole hours, and `Cutoff` down. Sending the same number back keeps the exact value. `NextExecutionTime` ignores change freezes.",
+			Note: "`Duration` is rounded up to whole hours, and `Cutoff` down. " +
+				"Sending the same number back keeps the exact value. " +
+				"`NextExecutionTime` ignores change freezes.",
 		},
 		{Name: "DescribeMaintenanceWindows", Serve: call.Handle(describeWindows), Uses: "Filters"},
 		{Name: "DeleteMaintenanceWindow", Serve: call.Handle(deleteWindow), Uses: "WindowId"},
-	}, windowScheduleOperations(), windowTargetOperations(), windowTaskOperations(), windowRunOperations())
+	}, scheduleOperations(), targetOperations(), taskOperations(), runOperations())
 }
 
-func createWindow(ctx context.Context, c *call.Call, req *model.CreateMaintenanceWindowRequest) (*model.CreateMaintenanceWindowResult, error) {
+func createWindow(
+	ctx context.Context, c *call.Call, req *model.CreateMaintenanceWindowRequest,
+) (*model.CreateMaintenanceWindowResult, error) {
 	v, err := objects.Create(ctx, c, objects.Window, req.Name, req.ClientToken, func(ch *objects.Change) error {
 		w := new(fleet.Window)
 		setWindowFields(w, shapes.Convert[model.UpdateMaintenanceWindowResult](req))
@@ -138,7 +142,9 @@ func getWindow(ctx context.Context, c *call.Call, req *model.GetMaintenanceWindo
 	return w.describe(&states[0]), nil
 }
 
-func updateWindow(ctx context.Context, c *call.Call, req *model.UpdateMaintenanceWindowRequest) (*model.UpdateMaintenanceWindowResult, error) {
+func updateWindow(
+	ctx context.Context, c *call.Call, req *model.UpdateMaintenanceWindowRequest,
+) (*model.UpdateMaintenanceWindowResult, error) {
 	to := new(model.UpdateMaintenanceWindowResult)
 	return to, editWindow(ctx, c, req.WindowId, func(w *storedWindow, ch *objects.Change) error {
 		paused, err := c.API.Definitions(ctx, fleet.DescribeDefinitionsRequest{
@@ -173,7 +179,9 @@ func updateWindow(ctx context.Context, c *call.Call, req *model.UpdateMaintenanc
 	})
 }
 
-func deleteWindow(ctx context.Context, c *call.Call, req *model.DeleteMaintenanceWindowRequest) (*model.DeleteMaintenanceWindowResult, error) {
+func deleteWindow(
+	ctx context.Context, c *call.Call, req *model.DeleteMaintenanceWindowRequest,
+) (*model.DeleteMaintenanceWindowResult, error) {
 	err := objects.Remove(ctx, c, objects.Window, req.WindowId)
 	if awserr.KindOf(err) == fleet.NotFound { // SSM has no error for it
 		err = nil
@@ -194,7 +202,9 @@ var windowFilters = listing.Filters[model.MaintenanceWindowIdentity]{
 	},
 }
 
-func describeWindows(ctx context.Context, c *call.Call, req *model.DescribeMaintenanceWindowsRequest) (*model.DescribeMaintenanceWindowsResult, error) {
+func describeWindows(
+	ctx context.Context, c *call.Call, req *model.DescribeMaintenanceWindowsRequest,
+) (*model.DescribeMaintenanceWindowsResult, error) {
 	stored, err := listWindows(ctx, c)
 	if err != nil {
 		return nil, err

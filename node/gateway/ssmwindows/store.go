@@ -24,11 +24,11 @@ import (
 
 // Prefixes of annotations, which are followed by the fleet name of a part.
 const (
-	windowTargetPrefix = "target:"
-	windowTaskPrefix   = "task:"
+	targetPrefix = "target:"
+	taskPrefix   = "task:"
 )
 
-const windowTargetInUse = "TargetInUseException"
+const targetInUse = "TargetInUseException"
 
 // A storedWindow is a window's content, in which every target has a name, and its definition.
 type storedWindow struct {
@@ -93,11 +93,11 @@ func editWindow(ctx context.Context, c *call.Call, id string, f func(*storedWind
 
 // isOrphanedAnnotation reports whether an annotation belongs to a target or task that w no longer has.
 func (w *storedWindow) isOrphanedAnnotation(key string) bool {
-	if target, isTarget := strings.CutPrefix(key, windowTargetPrefix); isTarget {
+	if target, isTarget := strings.CutPrefix(key, targetPrefix); isTarget {
 		return w.targetIndex(window.TargetID(w.stored.Name, target)) < 0
 	}
 
-	task, isTask := strings.CutPrefix(key, windowTaskPrefix)
+	task, isTask := strings.CutPrefix(key, taskPrefix)
 	if !isTask {
 		task, isTask = strings.CutPrefix(key, notification.DestinationsKey(""))
 	}
@@ -125,7 +125,7 @@ func storeWindow(ctx context.Context, c *call.Call, ch *objects.Change, old *fle
 // windowError replaces the codes that no window operation has, such as that of a missing document.
 func windowError(err error) error {
 	e, coded := errors.AsType[*fleet.Error](err)
-	if !coded || slices.Contains([]string{objects.Window.Missing, awserr.LimitExceeded, windowTargetInUse, awserr.TokenMismatch}, e.Code) {
+	if !coded || slices.Contains([]string{objects.Window.Missing, awserr.LimitExceeded, targetInUse, awserr.TokenMismatch}, e.Code) {
 		return err
 	}
 	for _, kind := range []fleet.Kind{fleet.Invalid, fleet.NotFound, fleet.TooLarge} {

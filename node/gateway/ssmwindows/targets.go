@@ -24,7 +24,7 @@ const (
 	windowDeregistered = "deregistered-target"
 )
 
-func windowTargetOperations() []call.Operation {
+func targetOperations() []call.Operation {
 	return []call.Operation{
 		{
 			Name: "RegisterTargetWithMaintenanceWindow", Serve: call.Handle(registerWindowTarget),
@@ -37,14 +37,15 @@ func windowTargetOperations() []call.Operation {
 		},
 		{Name: "DescribeMaintenanceWindowTargets", Serve: call.Handle(describeWindowTargets), Uses: "WindowId Filters"},
 		{
-			Name: "DeregisterTargetFromMaintenanceWindow", Serve: call.Handle(deregisterWindowTarget), Uses: "WindowId WindowTargetId Safe",
+			Name: "DeregisterTargetFromMaintenanceWindow", Serve: call.Handle(deregisterWindowTarget),
+			Uses: "WindowId WindowTargetId Safe",
 			Note: "Tasks keep the ID, which then selects no hosts. A task without hosts fails.",
 		},
 	}
 }
 
-// windowTargetNote is the annotation of a target.
-type windowTargetNote struct {
+// targetNote is the annotation of a target.
+type targetNote struct {
 	windowPart
 	OwnerInformation string             `json:",omitempty"`
 	ResourceType     string             `json:",omitempty"`
@@ -103,9 +104,9 @@ func (w *storedWindow) fixTaskTargets() {
 	}
 }
 
-func (w *storedWindow) describeTarget(t fleet.WindowTarget) (model.MaintenanceWindowTarget, windowTargetNote) {
-	bare := windowTargetNote{windowPart: windowPart{Name: t.Name}} // for a target that the gateway did not write
-	note := shapes.ValueOr(objects.Annotation[*windowTargetNote](w.stored, windowTargetPrefix+t.Name), bare)
+func (w *storedWindow) describeTarget(t fleet.WindowTarget) (model.MaintenanceWindowTarget, targetNote) {
+	bare := targetNote{windowPart: windowPart{Name: t.Name}} // for a target that the gateway did not write
+	note := shapes.ValueOr(objects.Annotation[*targetNote](w.stored, targetPrefix+t.Name), bare)
 	return model.MaintenanceWindowTarget{
 		WindowId:         w.id(),
 		WindowTargetId:   window.TargetID(w.stored.Name, t.Name),
@@ -120,8 +121,8 @@ func (w *storedWindow) describeTarget(t fleet.WindowTarget) (model.MaintenanceWi
 // annotateWindowTarget stores what SSM has for a target and fleet lacks.
 func annotateWindowTarget(ch *objects.Change, t fleet.WindowTarget, to model.MaintenanceWindowTarget, part windowPart) {
 	part.Name, part.Description = to.Name, to.Description
-	key := windowTargetPrefix + t.Name
-	ch.Annotations[key] = ch.EncodeAnnotation(key, windowTargetNote{
+	key := targetPrefix + t.Name
+	ch.Annotations[key] = ch.EncodeAnnotation(key, targetNote{
 		windowPart:       part,
 		OwnerInformation: to.OwnerInformation,
 		ResourceType:     to.ResourceType,
@@ -129,7 +130,9 @@ func annotateWindowTarget(ch *objects.Change, t fleet.WindowTarget, to model.Mai
 	})
 }
 
-func registerWindowTarget(ctx context.Context, c *call.Call, req *model.RegisterTargetWithMaintenanceWindowRequest) (*model.RegisterTargetWithMaintenanceWindowResult, error) {
+func registerWindowTarget(
+	ctx context.Context, c *call.Call, req *model.RegisterTargetWithMaintenanceWindowRequest,
+) (*model.RegisterTargetWithMaintenanceWindowResult, error) {
 	t, err := targeting.Resolve(ctx, c, req.Targets)
 	if err != nil {
 		return nil, windowError(err)
@@ -138,7 +141,7 @@ func registerWindowTarget(ctx context.Context, c *call.Call, req *model.Register
 	result := new(model.RegisterTargetWithMaintenanceWindowResult)
 	from := objects.OriginOf(c, req.ClientToken)
 	return result, editWindow(ctx, c, req.WindowId, func(w *storedWindow, ch *objects.Change) (err error) {
-		t.Name, err = w.registered(windowTargetPrefix, w.targetNames(), from, window.MaxTargets)
+		t.Name, err = w.registered(targetPrefix, w.targetNames(), from, window.MaxTargets)
 		switch {
 		case err != nil:
 			return err
@@ -156,7 +159,9 @@ func registerWindowTarget(ctx context.Context, c *call.Call, req *model.Register
 	})
 }
 
-func updateWindowTarget(ctx context.Context, c *call.Call, req *model.UpdateMaintenanceWindowTargetRequest) (*model.UpdateMaintenanceWindowTargetResult, error) {
+func updateWindowTarget(
+	ctx context.Context, c *call.Call, req *model.UpdateMaintenanceWindowTargetRequest,
+) (*model.UpdateMaintenanceWindowTargetResult, error) {
 	result := new(model.UpdateMaintenanceWindowTargetResult)
 	return result, editWindow(ctx, c, req.WindowId, func(w *storedWindow, ch *objects.Change) error {
 		i := w.targetIndex(req.WindowTargetId)
@@ -185,7 +190,9 @@ func updateWindowTarget(ctx context.Context, c *call.Call, req *model.UpdateMain
 	})
 }
 
-func deregisterWindowTarget(ctx context.Context, c *call.Call, req *model.DeregisterTargetFromMaintenanceWindowRequest) (*model.DeregisterTargetFromMaintenanceWindowResult, error) {
+func deregisterWindowTarget(
+	ctx context.Context, c *call.Call, req *model.DeregisterTargetFromMaintenanceWindowRequest,
+) (*model.DeregisterTargetFromMaintenanceWindowResult, error) {
 	result := &model.DeregisterTargetFromMaintenanceWindowResult{WindowId: req.WindowId, WindowTargetId: req.WindowTargetId}
 	return result, editWindow(ctx, c, req.WindowId, func(w *storedWindow, _ *objects.Change) error {
 		i := w.targetIndex(req.WindowTargetId)
@@ -200,7 +207,7 @@ func deregisterWindowTarget(ctx context.Context, c *call.Call, req *model.Deregi
 					continue
 				}
 				if shapes.ValueOr(req.Safe, false) {
-					return awsjson.Errorf(windowTargetInUse, "task %s uses the target", window.TaskID(w.stored.Name, task.Name))
+					return awsjson.Errorf(targetInUse, "task %s uses the target", window.TaskID(w.stored.Name, task.Name))
 				}
 				task.Targets[j] = deregisteredTarget(t.Name)
 			}
@@ -216,7 +223,9 @@ var windowTargetFilters = listing.Filters[model.MaintenanceWindowTarget]{
 	"OwnerInformation": func(t *model.MaintenanceWindowTarget) []string { return []string{t.OwnerInformation} },
 }
 
-func describeWindowTargets(ctx context.Context, c *call.Call, req *model.DescribeMaintenanceWindowTargetsRequest) (*model.DescribeMaintenanceWindowTargetsResult, error) {
+func describeWindowTargets(
+	ctx context.Context, c *call.Call, req *model.DescribeMaintenanceWindowTargetsRequest,
+) (*model.DescribeMaintenanceWindowTargetsResult, error) {
 	w, err := findWindow(ctx, c, req.WindowId)
 	if err != nil {
 		return nil, err

@@ -24,14 +24,15 @@ import (
 )
 
 const (
-	windowRunCommand = "RUN_COMMAND"
-	windowAutomation = "AUTOMATION"
+	typeRunCommand = "RUN_COMMAND"
+	typeAutomation = "AUTOMATION"
 )
 
-func windowTaskOperations() []call.Operation {
+func taskOperations() []call.Operation {
 	const (
-		run     = " TaskInvocationParameters.RunCommand."
-		uses    = "WindowId Name Targets TaskArn TaskParameters TaskInvocationParameters Priority MaxConcurrency MaxErrors CutoffBehavior LoggingInfo"
+		run  = " TaskInvocationParameters.RunCommand."
+		uses = "WindowId Name Targets TaskArn TaskParameters TaskInvocationParameters " +
+			"Priority MaxConcurrency MaxErrors CutoffBehavior LoggingInfo"
 		inert   = "Description ServiceRoleArn" + run + "Comment" + run + "ServiceRoleArn" + run + "CloudWatchOutputConfig"
 		rejects = "TaskInvocationParameters.Lambda TaskInvocationParameters.StepFunctions"
 	)
@@ -39,14 +40,16 @@ func windowTaskOperations() []call.Operation {
 		{
 			Name: "RegisterTaskWithMaintenanceWindow", Serve: call.Handle(registerWindowTask),
 			Uses: uses + " TaskType ClientToken", Inert: inert, Rejects: rejects,
-			Note: "Only `RUN_COMMAND` and `AUTOMATION`, without `{{ssm:...}}` in most parameter values, and without `CANCEL_TASK` for patch installations. " +
+			Note: "Only `RUN_COMMAND` and `AUTOMATION`, without `{{ssm:...}}` in most parameter values, and without `CANCEL_TASK` for " +
+				"patch installations. " +
 				"Offline hosts are skipped unless you set `TimeoutSeconds`. " +
 				"An `AUTOMATION` task has targets exactly if one parameter is `{{RESOURCE_ID}}` or `{{TARGET_ID}}`. " + runspec.DestinationsNote,
 		},
 		{
 			Name: "UpdateMaintenanceWindowTask", Serve: call.Handle(updateWindowTask),
 			Uses: uses + " WindowTaskId Replace", Inert: inert, Rejects: rejects,
-			Note: "If the task's document is pinned, sending `TaskArn` or parameters pins it again. Canaries, `RunAs` and fleet's other settings remain.",
+			Note: "If the task's document is pinned, sending `TaskArn` or parameters pins it again. " +
+				"Canaries, `RunAs` and fleet's other settings remain.",
 		},
 		{
 			Name: "GetMaintenanceWindowTask", Serve: call.Handle(getWindowTask), Uses: "WindowId WindowTaskId",
@@ -57,15 +60,15 @@ func windowTaskOperations() []call.Operation {
 	}
 }
 
-// An ssmWindowTask is a task as SSM describes it.
-type ssmWindowTask = model.GetMaintenanceWindowTaskResult
+// An ssmTask is a task as SSM describes it.
+type ssmTask = model.GetMaintenanceWindowTaskResult
 
-// windowTaskNote is the annotation of a task.
-type windowTaskNote struct {
+// taskNote is the annotation of a task.
+type taskNote struct {
 	windowPart
 	ServiceRoleArn string             `json:",omitempty"`
 	Targets        targeting.Spelling `json:",omitzero"`
-	Action         windowAction       `json:",omitzero"`
+	Action         taskAction         `json:",omitzero"`
 	LoggingInfo    *model.LoggingInfo `json:",omitzero"`
 }
 
@@ -109,7 +112,9 @@ func resolveTaskTargets(ctx context.Context, c *call.Call, w *storedWindow, sent
 	case len(own) < len(sent):
 		return nil, awsjson.Invalidf("%s cannot be combined with other target keys", targeting.WindowTargetsKey)
 	case objects.Annotation[bool](w.stored, windowRegisteredOnly):
-		return nil, awsjson.Invalidf("the window does not allow unassociated targets: register a target and use %s, or set AllowUnassociatedTargets", targeting.WindowTargetsKey)
+		return nil, awsjson.Invalidf(
+			"the window does not allow unassociated targets: register a target and use %s, or set AllowUnassociatedTargets",
+			targeting.WindowTargetsKey)
 	default:
 		t, err := targeting.Resolve(ctx, c, own)
 		return []fleet.WindowTarget{t}, err
@@ -130,10 +135,10 @@ func resolveTaskTargets(ctx context.Context, c *call.Call, w *storedWindow, sent
 	return all, nil
 }
 
-func (w *storedWindow) describeTask(t *fleet.WindowTask) (*ssmWindowTask, windowTaskNote) {
-	bare := windowTaskNote{windowPart: windowPart{Name: t.Name}} // for a task that the gateway did not write
-	note := shapes.ValueOr(objects.Annotation[*windowTaskNote](w.stored, windowTaskPrefix+t.Name), bare)
-	d := &ssmWindowTask{
+func (w *storedWindow) describeTask(t *fleet.WindowTask) (*ssmTask, taskNote) {
+	bare := taskNote{windowPart: windowPart{Name: t.Name}} // for a task that the gateway did not write
+	note := shapes.ValueOr(objects.Annotation[*taskNote](w.stored, taskPrefix+t.Name), bare)
+	d := &ssmTask{
 		WindowId:       w.id(),
 		WindowTaskId:   window.TaskID(w.stored.Name, t.Name),
 		Name:           note.Name,
@@ -151,17 +156,19 @@ func (w *storedWindow) describeTask(t *fleet.WindowTask) (*ssmWindowTask, window
 	if !isTargetless(t) {
 		d.Targets = note.Targets.Or(w.taskTargets(t))
 	}
-	describeWindowAction(d, t, note.Action)
+	describeAction(d, t, note.Action)
 	return d, note
 }
 
 // setWindowTask updates t, currently described by old, to match the new description. Settings
 // that SSM cannot express are preserved.
-func setWindowTask(ctx context.Context, c *call.Call, w *storedWindow, ch *objects.Change, t *fleet.WindowTask, old, to *ssmWindowTask, note windowTaskNote) (err error) {
+func setWindowTask(
+	ctx context.Context, c *call.Call, w *storedWindow, ch *objects.Change, t *fleet.WindowTask, old, to *ssmTask, note taskNote,
+) (err error) {
 	// Determine this first, because the new action can change whether the task has targets.
 	getsTargets := old.WindowTaskId == "" || isTargetless(t)
 	if c.Has("TaskArn") || c.Has("TaskParameters") || c.Has("TaskInvocationParameters") {
-		note.Action, err = setWindowAction(ctx, c, t, old, to)
+		note.Action, err = setAction(ctx, c, t, old, to)
 		if err != nil {
 			return err
 		}
@@ -197,15 +204,15 @@ func setWindowTask(ctx context.Context, c *call.Call, w *storedWindow, ch *objec
 	note.ServiceRoleArn = to.ServiceRoleArn
 	note.Targets = targeting.Spell(to.Targets, w.taskTargets(t))
 	note.LoggingInfo = to.LoggingInfo
-	key := windowTaskPrefix + t.Name
+	key := taskPrefix + t.Name
 	ch.Annotations[key] = ch.EncodeAnnotation(key, note)
 	return annotateTaskDestinations(ctx, c, ch, t, to)
 }
 
 // annotateTaskDestinations stores where a task's output and notifications go. A bucket in the
 // task's options takes precedence over LoggingInfo.
-func annotateTaskDestinations(ctx context.Context, c *call.Call, ch *objects.Change, t *fleet.WindowTask, to *ssmWindowTask) error {
-	run := *windowRunOf(to.TaskInvocationParameters)
+func annotateTaskDestinations(ctx context.Context, c *call.Call, ch *objects.Change, t *fleet.WindowTask, to *ssmTask) error {
+	run := *runCommandOf(to.TaskInvocationParameters)
 	if l := to.LoggingInfo; l != nil && t.Runbook != "" {
 		c.Warn("LoggingInfo has no effect on a task that runs a runbook")
 	} else if l != nil && run.OutputS3BucketName == "" {
@@ -216,16 +223,18 @@ func annotateTaskDestinations(ctx context.Context, c *call.Call, ch *objects.Cha
 	return err
 }
 
-func registerWindowTask(ctx context.Context, c *call.Call, req *model.RegisterTaskWithMaintenanceWindowRequest) (*model.RegisterTaskWithMaintenanceWindowResult, error) {
-	if req.TaskType != windowRunCommand && req.TaskType != windowAutomation {
-		return nil, awserr.Unsupported("the task type %s: use %s or %s", req.TaskType, windowRunCommand, windowAutomation)
+func registerWindowTask(
+	ctx context.Context, c *call.Call, req *model.RegisterTaskWithMaintenanceWindowRequest,
+) (*model.RegisterTaskWithMaintenanceWindowResult, error) {
+	if req.TaskType != typeRunCommand && req.TaskType != typeAutomation {
+		return nil, awserr.Unsupported("the task type %s: use %s or %s", req.TaskType, typeRunCommand, typeAutomation)
 	}
 
 	result := new(model.RegisterTaskWithMaintenanceWindowResult)
 	from := objects.OriginOf(c, req.ClientToken)
 	return result, editWindow(ctx, c, req.WindowId, func(w *storedWindow, ch *objects.Change) error {
 		names := operator.Map(w.Tasks, func(t fleet.WindowTask) string { return t.Name })
-		name, err := w.registered(windowTaskPrefix, names, from, window.MaxTasks)
+		name, err := w.registered(taskPrefix, names, from, window.MaxTasks)
 		if name == "" && err == nil { // not a retry
 			base, _ := fleet.CutSelector(objects.Document.WithoutARN(req.TaskArn))
 			if window.CheckName(base) != nil {
@@ -235,15 +244,17 @@ func registerWindowTask(ctx context.Context, c *call.Call, req *model.RegisterTa
 			w.Tasks = append(w.Tasks, fleet.WindowTask{Name: name})
 
 			task := &w.Tasks[len(names)]
-			note := windowTaskNote{windowPart: windowPart{Origin: from}}
-			err = setWindowTask(ctx, c, w, ch, task, new(ssmWindowTask), shapes.Convert[*ssmWindowTask](req), note)
+			note := taskNote{windowPart: windowPart{Origin: from}}
+			err = setWindowTask(ctx, c, w, ch, task, new(ssmTask), shapes.Convert[*ssmTask](req), note)
 		}
 		result.WindowTaskId = window.TaskID(w.stored.Name, name)
 		return err
 	})
 }
 
-func updateWindowTask(ctx context.Context, c *call.Call, req *model.UpdateMaintenanceWindowTaskRequest) (*model.UpdateMaintenanceWindowTaskResult, error) {
+func updateWindowTask(
+	ctx context.Context, c *call.Call, req *model.UpdateMaintenanceWindowTaskRequest,
+) (*model.UpdateMaintenanceWindowTaskResult, error) {
 	result := new(model.UpdateMaintenanceWindowTaskResult)
 	return result, editWindow(ctx, c, req.WindowId, func(w *storedWindow, ch *objects.Change) error {
 		i := w.taskIndex(req.WindowTaskId)
@@ -253,10 +264,10 @@ func updateWindowTask(ctx context.Context, c *call.Call, req *model.UpdateMainte
 
 		old, note := w.describeTask(&w.Tasks[i])
 		required := "TaskArn Targets"
-		if old.TaskType == windowAutomation {
+		if old.TaskType == typeAutomation {
 			required = "TaskArn"
 		}
-		to, err := updatedWindowFields[*ssmWindowTask](c, old, required)
+		to, err := updatedWindowFields[*ssmTask](c, old, required)
 		if err != nil {
 			return err
 		}
@@ -264,7 +275,7 @@ func updateWindowTask(ctx context.Context, c *call.Call, req *model.UpdateMainte
 
 		// Parameters can be in TaskParameters or TaskInvocationParameters. If the request sets only
 		// one of the two, clear the old parameters in the other.
-		parameters := windowParametersOf(to.TaskInvocationParameters)
+		parameters := parametersOf(to.TaskInvocationParameters)
 		if len(req.TaskParameters) > 0 && req.TaskInvocationParameters == nil {
 			*parameters = nil
 		} else if len(*parameters) > 0 && req.TaskParameters == nil {
@@ -277,7 +288,9 @@ func updateWindowTask(ctx context.Context, c *call.Call, req *model.UpdateMainte
 	})
 }
 
-func deregisterWindowTask(ctx context.Context, c *call.Call, req *model.DeregisterTaskFromMaintenanceWindowRequest) (*model.DeregisterTaskFromMaintenanceWindowResult, error) {
+func deregisterWindowTask(
+	ctx context.Context, c *call.Call, req *model.DeregisterTaskFromMaintenanceWindowRequest,
+) (*model.DeregisterTaskFromMaintenanceWindowResult, error) {
 	result := &model.DeregisterTaskFromMaintenanceWindowResult{WindowId: req.WindowId, WindowTaskId: req.WindowTaskId}
 	return result, editWindow(ctx, c, req.WindowId, func(w *storedWindow, _ *objects.Change) error {
 		i := w.taskIndex(req.WindowTaskId)
@@ -289,7 +302,7 @@ func deregisterWindowTask(ctx context.Context, c *call.Call, req *model.Deregist
 	})
 }
 
-func getWindowTask(ctx context.Context, c *call.Call, req *model.GetMaintenanceWindowTaskRequest) (*ssmWindowTask, error) {
+func getWindowTask(ctx context.Context, c *call.Call, req *model.GetMaintenanceWindowTaskRequest) (*ssmTask, error) {
 	w, err := findWindow(ctx, c, req.WindowId)
 	if err != nil {
 		return nil, err
@@ -309,7 +322,9 @@ var windowTaskFilters = listing.Filters[model.MaintenanceWindowTask]{
 	"TaskType":     func(t *model.MaintenanceWindowTask) []string { return []string{t.Type} },
 }
 
-func describeWindowTasks(ctx context.Context, c *call.Call, req *model.DescribeMaintenanceWindowTasksRequest) (*model.DescribeMaintenanceWindowTasksResult, error) {
+func describeWindowTasks(
+	ctx context.Context, c *call.Call, req *model.DescribeMaintenanceWindowTasksRequest,
+) (*model.DescribeMaintenanceWindowTasksResult, error) {
 	w, err := findWindow(ctx, c, req.WindowId)
 	if err != nil {
 		return nil, err

@@ -36,7 +36,7 @@ func TestTargetSpellingMustAgreeWithContent(t *testing.T) {
 // An update starts from a task's description, so an annotation must not change what that runs.
 func TestTaskAnnotationMustAgreeWithContent(t *testing.T) {
 	task := &fleet.WindowTask{Name: "task", Document: "Check", Priority: math.MaxInt64}
-	describe := func(action string) *ssmWindowTask {
+	describe := func(action string) *ssmTask {
 		w := storedWindow{&fleet.Window{}, &fleet.DefinitionView{Name: "w", Annotations: map[string]string{"task:task": `{"Action":` + action + `}`}}}
 		d, _ := w.describeTask(task)
 		return d
@@ -48,17 +48,17 @@ func TestTaskAnnotationMustAgreeWithContent(t *testing.T) {
 		`{"TaskArn":"Check","Invocation":{"RunCommand":{"TimeoutSeconds":600}}}`,
 		`{"TaskArn":"Check","Invocation":{"RunCommand":{"Parameters":{"commands":["id"]}}}}`,
 	} {
-		d, err := updatedWindowFields[*ssmWindowTask](new(call.Call), describe(action), "")
+		d, err := updatedWindowFields[*ssmTask](new(call.Call), describe(action), "")
 		testcheck.NoError(t, err)
-		if run := shapes.Encode(windowRunOf(d.TaskInvocationParameters)); d.TaskArn != "Check" || run != "{}" || d.WindowTaskId != window.TaskID("w", "task") {
+		if run := shapes.Encode(runCommandOf(d.TaskInvocationParameters)); d.TaskArn != "Check" || run != "{}" || d.WindowTaskId != window.TaskID("w", "task") {
 			t.Errorf("%s: got %s with %s", action, d.TaskArn, run)
 		}
 	}
 }
 
 func TestAnnotationCannotAddTargetsToATask(t *testing.T) {
-	forged := windowTaskNote{Targets: targeting.Spell([]ssm.Target{{Key: targeting.GroupKey, Values: []string{"production"}}}, nil)}
-	w := &storedWindow{new(fleet.Window), &fleet.DefinitionView{Annotations: map[string]string{windowTaskPrefix + "task": shapes.Encode(forged)}}}
+	forged := taskNote{Targets: targeting.Spell([]ssm.Target{{Key: targeting.GroupKey, Values: []string{"production"}}}, nil)}
+	w := &storedWindow{new(fleet.Window), &fleet.DefinitionView{Annotations: map[string]string{taskPrefix + "task": shapes.Encode(forged)}}}
 
 	if d, _ := w.describeTask(&fleet.WindowTask{Name: "task", Runbook: "restart"}); len(d.Targets) > 0 {
 		t.Errorf("the next update would start from the targets %v", d.Targets)
