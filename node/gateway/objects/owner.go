@@ -16,6 +16,29 @@ import (
 
 const takeoverHint = "to take it over, put it with the fleet CLI, or use --owner SERVICE-ACCOUNT"
 
+// SettleOwner sets the owner of a new version. A service account that owns the old version
+// remains the owner. Otherwise the owner is the access key's service account or, if it has
+// none, the caller.
+func SettleOwner(ctx context.Context, c *call.Call, old *fleet.DefinitionView, ch *Change) error {
+	if owner := cmp.Or(ch.Attributes[fleet.OwnerAttribute], c.Key.Owner); owner != "" {
+		ch.Attributes[fleet.OwnerAttribute] = owner
+	}
+	was := cmp.Or(fleet.OperatorName(old.Attributes[fleet.OwnerAttribute]), old.Operator)
+	owner := definitions.SettleOwner(c.API, ch.Attributes)
+	if was == "" || old.Removed || was == owner {
+		return nil
+	}
+
+	// With --owner, the operator has chosen whose permissions apply.
+	if c.Key.Owner == "" {
+		if err := checkTakeover(ctx, c, ch.Name, was); err != nil {
+			return err
+		}
+	}
+	c.Warn(fmt.Sprintf("the owner of %s changes from %s to %s, whose permissions now decide which hosts run it", ch.Name, was, owner))
+	return nil
+}
+
 // checkTakeover fails if an object could reach more as the caller's than as its owner's. An
 // update keeps the tasks and targets that it does not mention, so the caller would otherwise
 // lend their permissions to work that they may never have seen.
@@ -76,27 +99,4 @@ func holdsRolesOf(owner, caller *fleet.OperatorView) bool {
 		}
 	}
 	return true
-}
-
-// SettleOwner sets the owner of a new version. A service account that owns the old version
-// remains the owner. Otherwise the owner is the access key's service account or, if it has
-// none, the caller.
-func SettleOwner(ctx context.Context, c *call.Call, old *fleet.DefinitionView, ch *Change) error {
-	if owner := cmp.Or(ch.Attributes[fleet.OwnerAttribute], c.Key.Owner); owner != "" {
-		ch.Attributes[fleet.OwnerAttribute] = owner
-	}
-	was := cmp.Or(fleet.OperatorName(old.Attributes[fleet.OwnerAttribute]), old.Operator)
-	owner := definitions.SettleOwner(c.API, ch.Attributes)
-	if was == "" || old.Removed || was == owner {
-		return nil
-	}
-
-	// With --owner, the operator has chosen whose permissions apply.
-	if c.Key.Owner == "" {
-		if err := checkTakeover(ctx, c, ch.Name, was); err != nil {
-			return err
-		}
-	}
-	c.Warn(fmt.Sprintf("the owner of %s changes from %s to %s, whose permissions now decide which hosts run it", ch.Name, was, owner))
-	return nil
 }

@@ -205,32 +205,9 @@ func writeAssociation(
 		next.MaxConcurrency, next.MaxErrors = req.MaxConcurrency, req.MaxErrors
 	}
 
-	// Hosts that the request does not change are not resolved again: a name may mean another host by now.
-	sameTargets := len(req.Targets) == 0 || reflect.DeepEqual(req.Targets, shown.Targets)
-	keepTargets := len(old.Targets) > 0 && sameTargets && !targeting.UsesResourceGroup(req.Targets)
-	target := fleet.WindowTarget{All: true}
-	if !keepTargets {
-		if target, err = targeting.FromSSM(req.Targets); err != nil {
-			return awserr.Recode(err, fleet.Invalid, invalidTarget)
-		}
-	}
-	next.Targets = []fleet.WindowTarget{target}
-	next.CanaryHosts = nil
-	notes, err := associations.Resolve(ctx, c.API, pinnedStore(ctx, c, pins), &next.Association, c.API.Time())
-	if err != nil {
+	if err := next.resolve(ctx, c, old, req.Targets, pins); err != nil {
 		return err
 	}
-
-	// Restore the hosts that were hidden from Resolve.
-	next.CanaryHosts = old.CanaryHosts
-	if keepTargets {
-		next.Targets = old.Targets
-		next.extras.Targets = old.extras.Targets
-	} else {
-		next.extras.Targets = targeting.Spell(req.Targets, next.targets())
-	}
-	c.Warn(notes...)
-	runspec.WarnOfPins(c, old.Pinned, next.Pinned, next.FollowDocuments)
 
 	output := shapes.ValueOr(req.OutputLocation, model.InstanceAssociationOutputLocation{})
 	destinations, err := runspec.DestinationsOf(ctx, c, output.S3Location, association.RunsOnHosts(&next.Association))
@@ -251,6 +228,39 @@ func writeAssociation(
 	ch.Annotate(extrasAnnotation, next.extras)
 	ch.Attributes = definitions.OwnerAttributes(old.view, "")
 	return objects.SettleOwner(ctx, c, old.view, ch)
+}
+
+// resolve sets the targets that a client sent, and pins the documents. pins are those of old that remain valid.
+func (a *storedVersion) resolve(
+	ctx context.Context, c *call.Call, old *storedVersion, sent []ssm.Target, pins map[string]fleet.DocumentPin,
+) (err error) {
+	// Hosts that the request does not change are not resolved again: a name may mean another host by now.
+	sameTargets := len(sent) == 0 || reflect.DeepEqual(sent, old.extras.Targets.Or(old.targets()))
+	keepTargets := len(old.Targets) > 0 && sameTargets && !targeting.UsesResourceGroup(sent)
+	target := fleet.WindowTarget{All: true}
+	if !keepTargets {
+		if target, err = targeting.FromSSM(sent); err != nil {
+			return awserr.Recode(err, fleet.Invalid, invalidTarget)
+		}
+	}
+	a.Targets = []fleet.WindowTarget{target}
+	a.CanaryHosts = nil
+	notes, err := associations.Resolve(ctx, c.API, pinnedStore(ctx, c, pins), &a.Association, c.API.Time())
+	if err != nil {
+		return err
+	}
+
+	// Restore the hosts that were hidden from Resolve.
+	a.CanaryHosts = old.CanaryHosts
+	if keepTargets {
+		a.Targets = old.Targets
+		a.extras.Targets = old.extras.Targets
+	} else {
+		a.extras.Targets = targeting.Spell(sent, a.targets())
+	}
+	c.Warn(notes...)
+	runspec.WarnOfPins(c, old.Pinned, a.Pinned, a.FollowDocuments)
+	return nil
 }
 
 // pinnedStore reads pinned documents at their pinned versions.

@@ -167,7 +167,8 @@ func describeAssociationExecutions(
 		})
 	}
 
-	all, next, err := listing.Page(c, all, func(e *model.AssociationExecution) string { return listing.NewestFirst(e.CreatedTime, e.ExecutionId) })
+	sortKey := func(e *model.AssociationExecution) string { return listing.NewestFirst(e.CreatedTime, e.ExecutionId) }
+	all, next, err := listing.Page(c, all, sortKey)
 	return &model.DescribeAssociationExecutionsResult{AssociationExecutions: all, NextToken: next}, err
 }
 

@@ -224,7 +224,8 @@ func (s *Service) signalAutomation(
 		err = s.answerAutomation(c.Once(ctx), c, run.ExecutionId, req.SignalType == "Approve", payload["Comment"], payload["Digest"])
 	}
 
-	if awserr.CodeOf(err) != fleet.CodeNonceReused && awserr.CodeOf(err) != noAutomationStep {
+	hasExactCode := awserr.CodeOf(err) == fleet.CodeNonceReused || awserr.CodeOf(err) == noAutomationStep
+	if !hasExactCode {
 		err = awserr.Recode(err, fleet.Conflict, badSignal)
 		err = awserr.Recode(err, fleet.Invalid, badSignal)
 	}

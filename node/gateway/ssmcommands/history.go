@@ -116,7 +116,7 @@ func listCommands(ctx context.Context, c *call.Call, req *model.ListCommandsRequ
 		return nil, err
 	}
 
-	all, next, err := listing.FillPage(req.NextToken, c.PageSize(), func(token string, n int) (kept []model.Command, _ string, _ error) {
+	fetch := func(token string, n int) (kept []model.Command, _ string, _ error) {
 		var found ssm.ListCommandsResult
 		ask := ssm.ListCommandsRequest{
 			CommandId:  req.CommandId,
@@ -137,7 +137,9 @@ func listCommands(ctx context.Context, c *call.Call, req *model.ListCommandsRequ
 			}
 		}
 		return kept, found.NextToken, nil
-	})
+	}
+
+	all, next, err := listing.FillPage(req.NextToken, c.PageSize(), fetch)
 	return &model.ListCommandsResult{Commands: all, NextToken: next}, c.ForwardedError(err)
 }
 
@@ -149,7 +151,7 @@ func listCommandInvocations(
 		return nil, err
 	}
 
-	all, next, err := listing.FillPage(req.NextToken, c.PageSize(), func(token string, n int) (kept []model.CommandInvocation, _ string, _ error) {
+	fetch := func(token string, n int) (kept []model.CommandInvocation, _ string, _ error) {
 		var found ssm.ListCommandInvocationsResult
 		ask := ssm.ListCommandInvocationsRequest{
 			CommandId:  req.CommandId,
@@ -176,7 +178,9 @@ func listCommandInvocations(
 			}
 		}
 		return kept, found.NextToken, nil
-	})
+	}
+
+	all, next, err := listing.FillPage(req.NextToken, c.PageSize(), fetch)
 	return &model.ListCommandInvocationsResult{CommandInvocations: all, NextToken: next}, c.ForwardedError(err)
 }
 

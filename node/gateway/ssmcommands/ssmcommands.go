@@ -132,10 +132,12 @@ func missingFromCommand(ctx context.Context, c *call.Call, name, reference strin
 }
 
 func commandHosts(ctx context.Context, c *call.Call, req *model.SendCommandRequest, cmd *run.Command) (*targets.Selection, error) {
-	if (len(req.InstanceIds) == 0) == (len(req.Targets) == 0) {
+	hasIDs := len(req.InstanceIds) > 0
+	hasTargets := len(req.Targets) > 0
+	if hasIDs == hasTargets {
 		return nil, awsjson.Invalidf("specify either InstanceIds or Targets")
 	}
-	if len(req.InstanceIds) > 0 {
+	if hasIDs {
 		return commandInstances(ctx, c, req.InstanceIds, cmd)
 	}
 

@@ -198,7 +198,7 @@ func deleteInventory(ctx context.Context, c *call.Call, req *model.DeleteInvento
 	}
 
 	var ids []string
-	sql := "SELECT node_id FROM report WHERE type = " + query.Literal(req.TypeName) + " COLLATE BINARY ORDER BY 1"
+	sql := hostsWithType(req.TypeName)
 	answer, err := query.EachRow(ctx, c.API, sql, "", func(row patchspec.Row) { ids = append(ids, row["node_id"]) })
 	if err != nil {
 		return nil, err
@@ -210,34 +210,10 @@ func deleteInventory(ctx context.Context, c *call.Call, req *model.DeleteInvento
 	summary := model.InventoryDeletionSummaryItem{Version: defaultSchemaVersion, Count: len(ids), RemainingCount: len(ids)}
 	result := &model.DeleteInventoryResult{TypeName: req.TypeName}
 	if !req.DryRun {
-		offline := slices.DeleteFunc(answer.Unknown, func(u fleet.UnknownFacts) bool {
-			_, has := slices.BinarySearch(ids, string(u.InstanceId))
-			return !has
-		})
-		if len(offline) > 0 {
-			return nil, awsjson.Errorf(badDelete, "nothing was deleted: %s with this type cannot be reached, such as %s",
-				operator.Count(len(offline), "host"), offline[0].Name)
-		}
-
-		parameters := map[string][]string{"Remove": {req.TypeName}}
-		command, failed, err := changeInventory(ctx, c, cmp.Or(req.ClientToken, c.RequestID), ids, parameters)
+		result.DeletionId, err = deleteFromHosts(ctx, c, req, ids, answer.Unknown)
 		if err != nil {
 			return nil, err
 		}
-		if len(failed) > 0 {
-			return nil, awsjson.Errorf(badDelete, "the type remains on %d of %d hosts, such as %s",
-				len(failed), len(ids), inventoryFailure(command, failed[0]))
-		}
-
-		left, err := query.Ask(ctx, c.API, fleet.QueryInventoryRequest{Query: sql})
-		if err != nil {
-			return nil, err
-		}
-		if len(left.Rows) > 0 {
-			return nil, awsjson.Errorf(badDelete, "the type is still reported by %s (command %s)",
-				operator.Count(len(left.Rows), "host"), command)
-		}
-		result.DeletionId = command
 		summary.RemainingCount = 0
 	}
 
@@ -247,4 +223,44 @@ func deleteInventory(ctx context.Context, c *call.Call, req *model.DeleteInvento
 		SummaryItems:   []model.InventoryDeletionSummaryItem{summary},
 	}
 	return result, nil
+}
+
+// hostsWithType returns the SQL query for the sorted IDs of the hosts that report a type.
+func hostsWithType(name string) string {
+	return "SELECT node_id FROM report WHERE type = " + query.Literal(name) + " COLLATE BINARY ORDER BY 1"
+}
+
+// deleteFromHosts deletes a type on the hosts with the sorted ids, and returns the ID of the command.
+// It does not start if one of them is among the unknown hosts, because the type would remain there.
+func deleteFromHosts(
+	ctx context.Context, c *call.Call, req *model.DeleteInventoryRequest, ids []string, unknown []fleet.UnknownFacts,
+) (string, error) {
+	offline := slices.DeleteFunc(unknown, func(u fleet.UnknownFacts) bool {
+		_, has := slices.BinarySearch(ids, string(u.InstanceId))
+		return !has
+	})
+	if len(offline) > 0 {
+		return "", awsjson.Errorf(badDelete, "nothing was deleted: %s with this type cannot be reached, such as %s",
+			operator.Count(len(offline), "host"), offline[0].Name)
+	}
+
+	parameters := map[string][]string{"Remove": {req.TypeName}}
+	command, failed, err := changeInventory(ctx, c, cmp.Or(req.ClientToken, c.RequestID), ids, parameters)
+	if err != nil {
+		return "", err
+	}
+	if len(failed) > 0 {
+		return "", awsjson.Errorf(badDelete, "the type remains on %d of %d hosts, such as %s",
+			len(failed), len(ids), inventoryFailure(command, failed[0]))
+	}
+
+	left, err := query.Ask(ctx, c.API, fleet.QueryInventoryRequest{Query: hostsWithType(req.TypeName)})
+	if err != nil {
+		return "", err
+	}
+	if len(left.Rows) > 0 {
+		return "", awsjson.Errorf(badDelete, "the type is still reported by %s (command %s)",
+			operator.Count(len(left.Rows), "host"), command)
+	}
+	return command, nil
 }

@@ -19,11 +19,12 @@ import (
 
 const maxParameterLabels = 10 // per version
 
+// A labelPlan returns the moves for v, which is one of all versions of a parameter.
+type labelPlan func(all []fleet.DefinitionView, v *fleet.DefinitionView) ([]fleet.LabelMove, error)
+
 // relabelParameter applies the moves that f returns for a version, by default the newest.
 // If someone else changes the parameter first, it calls f again.
-func relabelParameter(
-	ctx context.Context, c *call.Call, asked string, version *int64, f func(all []fleet.DefinitionView, v *fleet.DefinitionView) ([]fleet.LabelMove, error),
-) error {
+func relabelParameter(ctx context.Context, c *call.Call, asked string, version *int64, f labelPlan) error {
 	names, err := paramstore.Spellings(asked)
 	if err != nil {
 		return err

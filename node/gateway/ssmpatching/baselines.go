@@ -314,7 +314,8 @@ func describeBaselines(
 			return []string{"All", "Self"}
 		},
 	}
-	found, next, err := listing.FilteredPage(c, found, fields, req.Filters, awsjson.Validation, func(b *baseline) string { return b.name })
+	sortKey := func(b *baseline) string { return b.name }
+	found, next, err := listing.FilteredPage(c, found, fields, req.Filters, awsjson.Validation, sortKey)
 	identities := operator.Map(found, func(b baseline) model.PatchBaselineIdentity { return all.identity(&b) })
 	return &model.DescribePatchBaselinesResult{BaselineIdentities: identities, NextToken: next}, err
 }

@@ -26,8 +26,6 @@ const (
 	// sessionShellDocument is the default document. If it is stored, its inputs are the
 	// preferences for all documents that have none.
 	sessionShellDocument = "SSM-SessionManagerRunShell"
-
-	sessionTypeNonInteractive = document.SessionNonInteractive
 )
 
 // Parts of the standard documents, in YAML.
@@ -87,7 +85,8 @@ func resolveSession(
 
 func planSession(ctx context.Context, c *call.Call, req *model.StartSessionRequest) (*sessionPlan, error) {
 	name := cmp.Or(objects.Document.WithoutARN(req.DocumentName), sessionShellDocument)
-	stored, err := objects.FindVersions(ctx, c.API, objects.SessionDocument, true, slices.Compact([]string{name, sessionShellDocument})...)
+	names := slices.Compact([]string{name, sessionShellDocument}) // the default document has the preferences
+	stored, err := objects.FindVersions(ctx, c.API, objects.SessionDocument, true, names...)
 	if err != nil && !objects.LacksType(err) {
 		return nil, err
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/xtaci/smux"
 	"golang.org/x/crypto/ssh"
 
+	"fleet/node/document"
 	"fleet/node/gateway/datachannel"
 	"fleet/node/lib/sleep"
 	"fleet/node/operator"
@@ -76,7 +77,7 @@ func (s *liveSession) run(ctx context.Context, abort context.CancelCauseFunc, re
 func (s *liveSession) runProgram(ctx context.Context, abort context.CancelCauseFunc, host *ssh.Client, tasks *sync.WaitGroup) error {
 	program := sessions.Program{
 		Command:  s.plan.command,
-		Terminal: s.plan.SessionType != sessionTypeNonInteractive,
+		Terminal: s.plan.SessionType != document.SessionNonInteractive,
 		Columns:  80,
 		Rows:     24,
 		Plain:    true,

@@ -68,13 +68,15 @@ func MapKeys(tags []ssm.Tag, f func(string) string) []ssm.Tag {
 }
 
 func taggedKind(ctx context.Context, c *call.Call, resourceType, id string) (*objects.Kind, error) {
-	if k := taggedKinds[resourceType]; k == objects.Document {
+	switch k := taggedKinds[resourceType]; k {
+	case nil:
+		return nil, awsjson.Errorf(ssm.InvalidResourceType, "fleet does not support the resource type %s", resourceType)
+	case objects.Document: // SSM has one resource type for all kinds of documents
 		k, _, err := ssmdocuments.KindOf(ctx, c, id)
 		return k, err
-	} else if k != nil {
+	default:
 		return k, nil
 	}
-	return nil, awsjson.Errorf(ssm.InvalidResourceType, "fleet does not support the resource type %s", resourceType)
 }
 
 func changeTags(ctx context.Context, c *call.Call, resourceType, id string, set []ssm.Tag, remove []string) error {

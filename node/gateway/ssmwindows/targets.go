@@ -82,10 +82,14 @@ func deregisteredTarget(name string) fleet.WindowTarget {
 
 // deregisteredName is the reverse of deregisteredTarget. It returns "" for any other target.
 func deregisteredName(t fleet.WindowTarget) string {
-	if len(t.Labels) == 1 && len(t.Labels[0].Values) == 1 && shapes.Encode(t) == shapes.Encode(deregisteredTarget(t.Labels[0].Values[0])) {
-		return t.Labels[0].Values[0]
+	if len(t.Labels) != 1 || len(t.Labels[0].Values) != 1 {
+		return ""
 	}
-	return ""
+	name := t.Labels[0].Values[0]
+	if shapes.Encode(t) != shapes.Encode(deregisteredTarget(name)) {
+		return ""
+	}
+	return name
 }
 
 // explicitTargets returns a task's targets, or references to all of the window's if it has none.

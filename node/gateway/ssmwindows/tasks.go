@@ -336,8 +336,9 @@ func describeWindowTasks(
 		listed.Type = d.TaskType
 		return listed
 	})
-	all, next, err := listing.FilteredPage(c, all, windowTaskFilters, req.Filters, awsjson.Validation, func(t *model.MaintenanceWindowTask) string {
+	sortKey := func(t *model.MaintenanceWindowTask) string {
 		return fmt.Sprintf("%019d%s %s", t.Priority, t.Name, t.WindowTaskId)
-	})
+	}
+	all, next, err := listing.FilteredPage(c, all, windowTaskFilters, req.Filters, awsjson.Validation, sortKey)
 	return &model.DescribeMaintenanceWindowTasksResult{Tasks: all, NextToken: next}, err
 }
