@@ -50,7 +50,7 @@ func (b *addressBook) addresses(node fleet.NodeID) []string {
 		}
 	}
 
-	if node == b.info.Node {
+	if node == b.self.ID() {
 		return append([]string{b.Address()}, b.otherFamily()...)
 	}
 
@@ -135,7 +135,7 @@ func (b *addressBook) savePeers() error {
 
 	b.readPeers()
 	peers := b.toSave()
-	if err := b.dir.SavePeers(peers); err != nil {
+	if err := b.self.Dir().SavePeers(peers); err != nil {
 		return err
 	}
 	b.places.MarkSaved(peers)
@@ -157,7 +157,7 @@ func (b *addressBook) toSave() []enrol.Peer {
 
 // readPeers loads addresses saved by another process, such as "fleet join --rejoin".
 func (b *addressBook) readPeers() {
-	peers, err := b.dir.Peers()
+	peers, err := b.self.Dir().Peers()
 	if err != nil || !b.places.Changed(peers) {
 		return
 	}
@@ -180,7 +180,7 @@ func (b *addressBook) neighbours() []fleet.NodeID {
 	voters := b.Voters()
 	for _, id := range b.others() {
 		if !slices.Contains(voters, id) {
-			all = append(all, drawn{id, fleet.Sum([]byte(b.info.Node + id))})
+			all = append(all, drawn{id, fleet.Sum([]byte(b.self.ID() + id))})
 		}
 	}
 	slices.SortFunc(all, func(a, b drawn) int { return bytes.Compare(a.rank[:], b.rank[:]) })
@@ -213,7 +213,7 @@ func (b *addressBook) others() []fleet.NodeID {
 	}
 
 	slices.Sort(ids)
-	return slices.DeleteFunc(slices.Compact(ids), func(id fleet.NodeID) bool { return id == b.info.Node || b.isRemoved(id) })
+	return slices.DeleteFunc(slices.Compact(ids), func(id fleet.NodeID) bool { return id == b.self.ID() || b.isRemoved(id) })
 }
 
 // seekNow wakes runSeek, unless a wakeup is already pending.
@@ -228,7 +228,7 @@ func (b *addressBook) seekNow() {
 // voter is reachable there unless it is behind NAT.
 func (b *addressBook) noteSourceAddress(peer identity.Peer) {
 	from, err := netip.ParseAddr(peer.Source)
-	if err != nil || peer.Node == b.info.Node || !slices.Contains(b.Voters(), peer.Node) {
+	if err != nil || peer.Node == b.self.ID() || !slices.Contains(b.Voters(), peer.Node) {
 		return
 	}
 
@@ -315,7 +315,7 @@ func (b *addressBook) otherFamily() []string {
 func (b *addressBook) routesTo() []string {
 	var to []string
 	for _, id := range b.Voters() {
-		if id == b.info.Node {
+		if id == b.self.ID() {
 			continue
 		}
 		if row := b.registeredAddress(id); row != "" {

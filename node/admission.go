@@ -53,7 +53,7 @@ func (sys *system) memberFor(peer identity.Peer) (*member, error) {
 		return nil, fleet.CodeErrorf(fleet.Unavailable, fleet.CodeNotOfQuorum, "%s is not a voter", sys.Name())
 	}
 
-	if peer.Role == fleet.RoleQuorum && !m.admitRaft(peer, sys.trust.Load()) {
+	if peer.Role == fleet.RoleQuorum && !m.admitRaft(peer, sys.self.Trust()) {
 		return nil, fleet.CodeErrorf(fleet.Denied, fleet.CodeNotOfQuorum, "%s is not in this fleet's quorum", peer.Node)
 	}
 

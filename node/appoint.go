@@ -69,7 +69,7 @@ func (h *hostServices) ConfirmRootKey(req fleet.ConfirmRootKeyRequest) (*fleet.R
 			Action:  fleet.ActionConfirmRoot,
 			Outcome: fleet.OutcomeSuccess,
 			Target:  cmp.Or(req.Key, "withdrawn"),
-			Hosts:   raftfsm.AuditHosts(m.Store().View, h.info.Node),
+			Hosts:   raftfsm.AuditHosts(m.Store().View, h.self.ID()),
 		})
 	}
 	return cmp.Or(h.nextRoot.Pending(), &fleet.RootKeyConfirmation{}), err

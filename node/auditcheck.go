@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 
+	"fleet/node/agent/part"
 	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
 )
@@ -12,8 +13,8 @@ func (m *member) checkAudit(ctx context.Context, voter fleet.NodeID, req *rpc.Ch
 	return m.audit.CheckOn(ctx, voter, m.QuorumKey(), req)
 }
 
-func (h quorumHalf) auditCheckParts() []namedPart {
-	return []namedPart{{"audit checks", auditChecks{h}}}
+func (h quorumHalf) auditCheckParts() []part.Named {
+	return []part.Named{{Name: "audit checks", Part: auditChecks{h}}}
 }
 
 // auditChecks answers other voters' requests to check the audit trail.

@@ -42,10 +42,10 @@ func (c *credentials) runRenewal(ctx context.Context) error {
 	wait := time.Duration(0)
 	for {
 		changed := c.trustStore.TrustChanged()
-		if wait > time.Minute && !c.trust.Load().Issuer(c.issuedBy(), c.cfg.Now()) {
+		if wait > time.Minute && !c.self.Trust().Issuer(c.issuedBy(), c.cfg.Now()) {
 			// The certificate's issuer is no longer trusted. Voters accept it for a short grace period;
 			// after that the host must renew through the join endpoint (removed.go).
-			wait = hostJitter(c.info.Node, jitterUntrustedIssuer, trustGrace/2)
+			wait = hostJitter(c.self.ID(), jitterUntrustedIssuer, trustGrace/2)
 		}
 
 		select {
@@ -87,10 +87,10 @@ func RenewalDue(node fleet.NodeID, notBefore, notAfter, now time.Time) bool {
 }
 
 func (c *credentials) renewCertificate(ctx context.Context) error {
-	leaf := c.agentTLS.Load().Leaf
+	leaf := c.self.AgentCert().Leaf
 	now := c.cfg.Now()
-	expiring := RenewalDue(c.info.Node, leaf.NotBefore, leaf.NotAfter, now)
-	if !expiring && !issuerDue(c.info.Node, c.trust.Load(), c.issuedBy(), now) {
+	expiring := RenewalDue(c.self.ID(), leaf.NotBefore, leaf.NotAfter, now)
+	if !expiring && !issuerDue(c.self.ID(), c.self.Trust(), c.issuedBy(), now) {
 		return nil
 	}
 	return c.renewRecord(ctx)
@@ -98,7 +98,7 @@ func (c *credentials) renewCertificate(ctx context.Context) error {
 
 // issuedBy returns the key that issued this host's certificate.
 func (c *credentials) issuedBy() fleet.PublicKey {
-	chain := c.agentTLS.Load().Certificate
+	chain := c.self.AgentCert().Certificate
 	if len(chain) < 2 {
 		return fleet.PublicKey{}
 	}
@@ -135,26 +135,26 @@ func (c *credentials) renewRecord(ctx context.Context) error {
 func (c *credentials) install(resp *rpc.RenewResponse) error {
 	root := resp.Root
 	if root == nil {
-		root = c.info.RootCertificate
+		root = c.self.Info().RootCertificate
 	}
 	chain, err := parseChain(resp.Certificate, resp.Issuer, root)
 	if err != nil {
 		return err
 	}
 
-	peer, err := identity.VerifyChain(chain, c.info.Fleet, c.cfg.Now())
+	peer, err := identity.VerifyChain(chain, c.self.Fleet(), c.cfg.Now())
 	if err != nil {
 		return err
 	}
-	if peer.Key != c.key.Public() || peer.Role != fleet.RoleAgent {
+	if peer.Key != c.self.Key().Public() || peer.Role != fleet.RoleAgent {
 		return fleet.Errorf(fleet.Invalid, "the renewed certificate is for another key")
 	}
 
-	if err := c.dir.SaveChain(enrol.Agent, resp.Certificate, resp.Issuer, root); err != nil {
+	if err := c.self.Dir().SaveChain(enrol.Agent, resp.Certificate, resp.Issuer, root); err != nil {
 		return err
 	}
-	cert := identity.TLSCertificate(c.key, resp.Certificate, resp.Issuer, root)
-	c.agentTLS.Store(&cert)
+	cert := identity.TLSCertificate(c.self.Key(), resp.Certificate, resp.Issuer, root)
+	c.self.SetAgentCert(&cert)
 	c.setRecord(resp.NodeRecord)
 	return nil
 }
@@ -162,12 +162,12 @@ func (c *credentials) install(resp *rpc.RenewResponse) error {
 // setRecord installs a new node record for this host.
 func (c *credentials) setRecord(b []byte) {
 	r, err := c.verified(b)
-	if err != nil || r.Node != c.info.Node {
+	if err != nil || r.Node != c.self.ID() {
 		c.log.Warn("rejected the new node record", "err", err)
 		return
 	}
 
-	if err := c.dir.SaveNodeRecord(b); err != nil {
+	if err := c.self.Dir().SaveNodeRecord(b); err != nil {
 		c.log.Warn("cannot save the node record", "err", err)
 	}
 	c.record.Store(&b)
@@ -200,19 +200,19 @@ func (c *credentials) signOwnRecord(m *member) error {
 	if offset, ok := c.wallClocks.Offset(); ok {
 		at = at.Add(offset) // peers validate the record against their own clocks
 	}
-	if !c.trust.Load().Issuer(key.Public(), at) {
+	if !c.self.Trust().Issuer(key.Public(), at) {
 		return fleet.Errorf(fleet.Unavailable, "the issuing key of this host is not in trust.json")
 	}
 
 	// Peers keep the record with the higher epoch, and reject epochs far in the future.
 	if held := c.record.Load(); held != nil {
-		previous, err := c.records.Verify(*held, c.trust.Load(), at)
+		previous, err := c.records.Verify(*held, c.self.Trust(), at)
 		if err == nil && int64(previous.Epoch) >= at.Unix() {
 			at = time.Unix(int64(previous.Epoch)+1, 0)
 		}
 	}
 
-	record, err := enrol.SignRecord(key, c.info.Node, c.addressBook.Address(), Cell, at)
+	record, err := enrol.SignRecord(key, c.self.ID(), c.addressBook.Address(), Cell, at)
 	if err != nil {
 		return err
 	}
@@ -227,7 +227,7 @@ func (c *credentials) enrolledAt() string {
 			return r.Addr.String()
 		}
 	}
-	if at := c.addressBook.places.Of(c.info.Node); len(at) > 0 {
+	if at := c.addressBook.places.Of(c.self.ID()); len(at) > 0 {
 		return at[0]
 	}
 	return ""
@@ -245,7 +245,7 @@ func (c *credentials) recordCurrent() bool {
 
 // verified parses a node record and checks that it is currently valid.
 func (c *credentials) verified(record []byte) (identity.NodeRecord, error) {
-	return c.records.Verify(record, c.trust.Load(), c.cfg.Now())
+	return c.records.Verify(record, c.self.Trust(), c.cfg.Now())
 }
 
 // signedRecord reports whether this voter's node record is signed by its own issuing key.
@@ -253,7 +253,7 @@ func (c *credentials) verified(record []byte) (identity.NodeRecord, error) {
 // new certificate or a committed address is signed by the leader's key.
 func (c *credentials) signedRecord() bool {
 	r, err := c.verified(*c.record.Load())
-	return err == nil && signedItself(c.trust.Load(), &r)
+	return err == nil && signedItself(c.self.Trust(), &r)
 }
 
 // signedItself reports whether a voter's node record could have been signed by its own issuing key.

@@ -93,7 +93,7 @@ func TestQuorumRenew(t *testing.T) {
 			t.Errorf("after the renewal status warns of %v", names)
 		}
 		for _, name := range []string{"n1", "n2", "n3"} {
-			if left := b.nodes[name].quorumTLS.Load().Leaf.NotAfter.Sub(now()); left < 399*24*time.Hour {
+			if left := b.nodes[name].self.QuorumCert().Leaf.NotAfter.Sub(now()); left < 399*24*time.Hour {
 				t.Errorf("the certificate of %s lasts another %s", name, left)
 			}
 			b.crash(name)
@@ -303,7 +303,7 @@ func TestRevocation(t *testing.T) {
 		delete(b.hosts, "n1")
 		b.wait(2*time.Minute, "every host has a certificate that counts", func() bool {
 			for name := range b.hosts {
-				if n := b.nodes[name]; !n.trust.Load().Issuer(n.issuedBy(), time.Now()) {
+				if n := b.nodes[name]; !n.self.Trust().Issuer(n.issuedBy(), time.Now()) {
 					return false
 				}
 			}

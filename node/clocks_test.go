@@ -231,7 +231,7 @@ func TestCertificatesOfClocksThatWereAhead(t *testing.T) {
 		everywhere(28 * 24 * time.Hour)
 		time.Sleep(2 * time.Hour)
 		for name, n := range b.nodes {
-			if from := n.agentTLS.Load().Leaf.NotBefore; !from.After(time.Now()) {
+			if from := n.self.AgentCert().Leaf.NotBefore; !from.After(time.Now()) {
 				t.Fatalf("the certificate of %s was not renewed: it is valid from %s", name, from)
 			}
 		}

@@ -44,7 +44,7 @@ func (g *cloneGuard) instance() string { return fleet.Sum([]byte(g.boot)).String
 
 func (g *cloneGuard) search(voters bool, addresses ...string) enrol.Search {
 	return enrol.Search{
-		Rejoiner:  enrol.Rejoiner{Dir: g.dir, Info: g.info, Key: g.key, Now: g.cfg.Now, Dial: g.cfg.Dial},
+		Rejoiner:  enrol.Rejoiner{Dir: g.self.Dir(), Info: g.self.Info(), Key: g.self.Key(), Now: g.cfg.Now, Dial: g.cfg.Dial},
 		Instance:  g.instance(),
 		Addresses: addresses,
 		Voters:    voters,
@@ -54,11 +54,11 @@ func (g *cloneGuard) search(voters bool, addresses ...string) enrol.Search {
 // checkMachine returns an error if this host is a clone of another. It runs before the host
 // serves requests or resumes commands.
 func (g *cloneGuard) checkMachine(ctx context.Context) error {
-	if g.gone.Load() != nil {
+	if g.self.Gone() != nil {
 		return nil
 	}
 
-	last := g.dir.Machine()
+	last := g.self.Dir().Machine()
 	was := cmp.Or(last.Address, g.credentials.enrolledAt())
 	here := cmp.Or(g.cfg.Advertise, g.addressBook.findAddress(ctx), was)
 	mayBeClone := last.Elsewhere() || last.Provisional(g.cfg.Now()) || here != was
@@ -76,7 +76,7 @@ func (g *cloneGuard) checkMachine(ctx context.Context) error {
 }
 
 func (g *cloneGuard) noteMachine(address string) enrol.Machine {
-	m, err := g.dir.NoteMachine(address, g.cfg.Now())
+	m, err := g.self.Dir().NoteMachine(address, g.cfg.Now())
 	if err != nil {
 		g.log.Warn("cannot record this machine's identity", "err", err)
 	}
@@ -88,7 +88,7 @@ func (g *cloneGuard) noteMachine(address string) enrol.Machine {
 // missed the original.
 func (g *cloneGuard) awaitSearch(peer identity.Peer) error {
 	p := g.provisional.Load()
-	if p == nil || peer.Node == g.info.Node {
+	if p == nil || peer.Node == g.self.ID() {
 		return nil
 	}
 
@@ -113,7 +113,7 @@ func (g *cloneGuard) runProvisional(ctx context.Context) error {
 	}
 
 	for sleep.For(ctx, searchEvery) {
-		if !enrol.Moved(g.dir.Path(), g.cfg.Now()) { // the provisional period expired, or the move was confirmed
+		if !enrol.Moved(g.self.Dir().Path(), g.cfg.Now()) { // the provisional period expired, or the move was confirmed
 			g.provisional.Store(nil)
 			break
 		}

@@ -7,6 +7,7 @@ import (
 	"os"
 	"time"
 
+	"fleet/node/agent/part"
 	"fleet/node/feature/inventory"
 	"fleet/node/feature/rendezvous"
 	"fleet/node/fleet"
@@ -90,8 +91,8 @@ type Config struct {
 	// Direct is the maximum number of targets that the leader delivers to without relays.
 	Direct int
 	Sync   func(*os.File) error
-	parts  func(node any) []namedPart // extra components, for tests
-	index  inventory.Index            // overrides the inventory index
+	parts  func(node any) []part.Named // extra components, for tests
+	index  inventory.Index             // overrides the inventory index
 
 	// InventoryTypes, if not nil, are the only built-in types that the host collects. Tests set it
 	// so that they do not depend on the machine.

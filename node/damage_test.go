@@ -164,7 +164,7 @@ func TestOnlyALeaderKnowsWhoIsNotEnrolled(t *testing.T) {
 		b := newSimulation(t, 3, 0)
 		defer b.stopAll()
 		m := b.nodes[b.awaitLeader("")].member.Load()
-		trust := m.n.trust.Load()
+		trust := m.n.self.Trust()
 		stranger := identity.Peer{Node: "mi-0123456789abcdef0", Role: fleet.RoleAgent, Issuer: trust.Issuers[0].Key}
 		ask := func() error { return m.admitAgent(transport.Reverse, stranger, trust, time.Now()) }
 		if err := ask(); fleet.KindOf(err) != fleet.Denied || !strings.Contains(err.Error(), "is not enrolled") {

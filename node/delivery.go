@@ -65,7 +65,7 @@ func (m *member) tree() *dispatch.TreeConfig {
 		Direct: m.n.cfg.Direct,
 		Missed: m.rpc.ResetDialState, // the host may have become outbound-only, so probe it again
 		SignAck: func(index uint64, results []ticket.ResultID) []byte {
-			t := m.n.trust.Load()
+			t := m.n.self.Trust()
 			return ticket.SignAck(m.key, &ticket.Ack{Fleet: t.Fleet, Epoch: t.Epoch, Index: index, Results: results})
 		},
 	}
@@ -85,7 +85,7 @@ func (m *member) fitForTree() func(fleet.NodeID) bool {
 		}
 	}
 
-	trustVersion := m.n.trust.Load().Version
+	trustVersion := m.n.self.Trust().Version
 	now := m.n.cfg.Now()
 	lostAfter := m.n.LostAfter()
 	return func(id fleet.NodeID) bool {
@@ -130,7 +130,7 @@ func (m *member) report(ctx context.Context, peer identity.Peer, req *rpc.Report
 	switch leader {
 	case "":
 		return nil, fleet.Errorf(fleet.Unavailable, "no leader")
-	case m.n.info.Node:
+	case m.n.self.ID():
 		return m.commitReport(ctx, peer.Node, req)
 	}
 	return rpc.MethodForwardReport.Call(ctx, m.rpc, rpc.QuorumHost(leader), &rpc.ForwardReportRequest{Node: peer.Node, Report: *req})

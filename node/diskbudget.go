@@ -23,8 +23,8 @@ func (b blobBudget) Room(used int64) int64 { return b.Budget.Room(blobPart, used
 
 // openBlobs opens the disk budget and the blob store that it limits.
 func (sys *system) openBlobs() (err error) {
-	sys.disk = disk.New(sys.dir.Path(), sys.cfg.DiskBudget, sys.cfg.Now)
-	journal := sys.dir.File("journal")
+	sys.disk = disk.New(sys.self.Dir().Path(), sys.cfg.DiskBudget, sys.cfg.Now)
+	journal := sys.self.File("journal")
 	sys.disk.Part("journal", func() int64 {
 		// Stat the file instead of asking the Journal, which is locked during fsync and would block outputs.
 		info, err := os.Stat(journal)
@@ -34,7 +34,7 @@ func (sys *system) openBlobs() (err error) {
 		return info.Size()
 	})
 
-	sys.blobs, err = blob.OpenIn(sys.dir.File("blob"), blobBudget{sys.disk})
+	sys.blobs, err = blob.OpenIn(sys.self.File("blob"), blobBudget{sys.disk})
 	if err != nil {
 		return err
 	}

@@ -71,7 +71,7 @@ func TestHugeTextIsRefusedAtTheEdge(t *testing.T) {
 
 		// Hosts supply text too: a name when they join, and fields in heartbeats.
 		token := identity.JoinToken{
-			Root: fleet.Sum(agent.info.RootKey), Activation: fleet.ActivationID(made.ActivationId), Code: code, Addresses: []string{b.addr("n1")},
+			Root: fleet.Sum(agent.self.Info().RootKey), Activation: fleet.ActivationID(made.ActivationId), Code: code, Addresses: []string{b.addr("n1")},
 		}
 		if _, err := enrol.Join(t.Context(), enrol.JoinOptions{
 			DataDir: b.data("n3"), Token: token, NodeName: huge, Advertise: "10.0.0.3:7790", Now: b.nodes["n1"].cfg.Now,

@@ -21,7 +21,7 @@ import (
 // that node decodes it.
 func (n *Node) StartLight(first *Node, report *inventory.Report, contents map[fleet.Digest][]byte) {
 	n.view = first.view
-	signed := report.Sign(n.key)
+	signed := report.Sign(n.self.Key())
 	n.rpcServer = rpc.NewServer(n.Log("rpc"), rpc.Methods, peerOf)
 	n.orders.Answer(n.rpcServer)
 	rpc.MethodGetBlob.Handle(n.rpcServer, n.getBlob)

@@ -11,7 +11,7 @@ import (
 // read newer log entries.
 func (sys *system) level() uint32 {
 	level := cmp.Or(sys.cfg.Level, entry.MaxLevel)
-	if !sys.program.Unconfirmed.Load() {
+	if !sys.self.UpgradeUnconfirmed() {
 		return level
 	}
 	if m := sys.member.Load(); m != nil {

@@ -1,12 +1,13 @@
 package node
 
 import (
+	"fleet/node/agent/part"
 	"fleet/node/operator/compliance"
 	"fleet/node/spec/findingspec"
 )
 
-func (h quorumHalf) findingParts() []namedPart {
-	return []namedPart{{"findings", h.newMonitor()}}
+func (h quorumHalf) findingParts() []part.Named {
+	return []part.Named{{Name: "findings", Part: h.newMonitor()}}
 }
 
 func (h quorumHalf) newMonitor() *compliance.Monitor {
@@ -25,7 +26,7 @@ func (h quorumHalf) newMonitor() *compliance.Monitor {
 func (h *hostServices) Compliance() *findingspec.Evaluation {
 	if m := h.member.Load(); m != nil {
 		for _, p := range m.parts {
-			if monitor, ok := p.part.(*compliance.Monitor); ok {
+			if monitor, ok := p.Part.(*compliance.Monitor); ok {
 				return monitor.Last()
 			}
 		}

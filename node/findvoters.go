@@ -58,7 +58,7 @@ func (vs *voterSearch) runSeek(ctx context.Context) error {
 		case <-ctx.Done():
 			timer.Stop()
 			return nil
-		case <-vs.inFleet.Done():
+		case <-vs.self.InFleet().Done():
 			timer.Stop()
 			return nil
 		case <-vs.addressBook.moves:
@@ -94,7 +94,7 @@ func (vs *voterSearch) reachesQuorum() bool {
 	if m := vs.member.Load(); m != nil {
 		return m.quorum.Leader() != ""
 	}
-	return vs.heard.Answering(vs.Voters()) >= vs.trust.Load().K
+	return vs.heard.Answering(vs.Voters()) >= vs.self.Trust().K
 }
 
 // seek queries all known voter addresses, the addresses supplied by a user, and a sample of
@@ -126,7 +126,7 @@ func (vs *voterSearch) firstWave(hosts int, strandedOnly bool) []string {
 	voters := vs.Voters()
 	var addrs []string
 	for _, id := range voters {
-		if id != vs.info.Node {
+		if id != vs.self.ID() {
 			addrs = append(addrs, vs.addressBook.addresses(id)...)
 		}
 	}
@@ -184,7 +184,7 @@ func (vs *voterSearch) visit(ctx context.Context, addr string) []enrol.Peer {
 		vs.addressBook.places.Missed(addr)
 		return nil
 	}
-	if responder.Node == vs.info.Node {
+	if responder.Node == vs.self.ID() {
 		return nil
 	}
 
@@ -200,7 +200,7 @@ func (vs *voterSearch) visit(ctx context.Context, addr string) []enrol.Peer {
 		vs.beats.Kick()
 	}
 
-	return slices.DeleteFunc(peers, func(p enrol.Peer) bool { return p.Node == responder.Node || p.Node == vs.info.Node })
+	return slices.DeleteFunc(peers, func(p enrol.Peer) bool { return p.Node == responder.Node || p.Node == vs.self.ID() })
 }
 
 // handleAnnouncement processes a voter's node record from an unauthenticated sender. The
@@ -212,8 +212,8 @@ func (vs *voterSearch) handleAnnouncement(record []byte) {
 		vs.log.Debug("rejected a voter's node record", "err", err)
 		return
 	}
-	isOtherVoter := r.Node != vs.info.Node && slices.Contains(vs.Voters(), r.Node)
-	if !isOtherVoter || !signedItself(vs.trust.Load(), &r) {
+	isOtherVoter := r.Node != vs.self.ID() && slices.Contains(vs.Voters(), r.Node)
+	if !isOtherVoter || !signedItself(vs.self.Trust(), &r) {
 		return
 	}
 	if !vs.addressBook.places.Newer(r.Node, r.Epoch) {

@@ -30,7 +30,7 @@ func fill(path string, size int) error {
 // keepReserve creates the reserve file, unless disk space is already low. Deleting the file
 // later makes room for a session on a full disk.
 func (sys *system) keepReserve() {
-	path := sys.dir.File(reserveFile)
+	path := sys.self.File(reserveFile)
 	if info, err := os.Stat(path); err == nil && info.Size() == reserveSize {
 		return
 	}
@@ -44,7 +44,7 @@ func (sys *system) keepReserve() {
 }
 
 func (sys *system) useReserve() {
-	if err := os.Remove(sys.dir.File(reserveFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := os.Remove(sys.self.File(reserveFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		sys.log.Warn("cannot free the disk space reserved for sessions", "err", err)
 	}
 }
@@ -56,7 +56,7 @@ func (sys *system) diskIsFull() bool {
 		return false
 	}
 
-	path := sys.dir.File(reserveFile + ".probe")
+	path := sys.self.File(reserveFile + ".probe")
 	defer os.Remove(path)
 	err := fill(path, voterSpace)
 	return disk.IsFull(err)

@@ -44,11 +44,11 @@ func (b *simulation) forger(host *memnet.Host, stolenFrom string) *forger {
 		b.t.Fatal(err)
 	}
 	n := b.nodes[stolenFrom]
-	keys, err := n.dir.GossipKeys()
+	keys, err := n.self.Dir().GossipKeys()
 	if err != nil {
 		b.t.Fatal(err)
 	}
-	return &forger{b: b, socket: p, key: keys[0], label: []byte("fleet gossip v1/" + string(n.info.Fleet) + "/")}
+	return &forger{b: b, socket: p, key: keys[0], label: []byte("fleet gossip v1/" + string(n.self.Fleet()) + "/")}
 }
 
 // memberlist's message types and fields.

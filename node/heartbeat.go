@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"fleet/node/agent/self"
 	"fleet/node/fleet"
 	"fleet/node/peer/presence"
 	"fleet/node/peer/quiet"
@@ -31,8 +32,8 @@ type heartbeats struct {
 
 // Heartbeat sends a heartbeat to one voter and applies the updates in its response.
 func (hb *heartbeats) Heartbeat(ctx context.Context, voter fleet.NodeID) (time.Time, error) {
-	if gone := hb.gone.Load(); gone != nil {
-		return time.Time{}, errGone(gone)
+	if gone := hb.self.Gone(); gone != nil {
+		return time.Time{}, self.GoneError(gone)
 	}
 	voterTime, err := hb.askVoter(ctx, voter)
 	hb.heard.Note(voter, hb.cfg.Now(), err)
@@ -41,7 +42,7 @@ func (hb *heartbeats) Heartbeat(ctx context.Context, voter fleet.NodeID) (time.T
 
 // Excused reports whether a voter needs no heartbeat now.
 func (hb *heartbeats) Excused(voter fleet.NodeID) bool {
-	if hb.gone.Load() != nil {
+	if hb.self.Gone() != nil {
 		return false
 	}
 	return hb.sender.Excused(hb.rpc, voter, func(voter fleet.NodeID) *rpc.HeartbeatRequest {
@@ -51,7 +52,7 @@ func (hb *heartbeats) Excused(voter fleet.NodeID) bool {
 
 // request returns a heartbeat without its nonce. half is nil unless this host is a quorum member.
 func (hb *heartbeats) request(voter fleet.NodeID, half *member) *rpc.HeartbeatRequest {
-	trust := hb.trust.Load()
+	trust := hb.self.Trust()
 	req := &rpc.HeartbeatRequest{
 		Version:      hb.cfg.Version,
 		TrustVersion: trust.Version,
@@ -70,7 +71,7 @@ func (hb *heartbeats) request(voter fleet.NodeID, half *member) *rpc.HeartbeatRe
 		Regular:     half == nil && slices.Contains(hb.beats.Regular(), voter),
 	}
 
-	if trust.Succession == nil && hb.program.Unconfirmed.Load() {
+	if trust.Succession == nil && hb.self.UpgradeUnconfirmed() {
 		req.Level = 0 // this host cannot accept a new root key yet (see setTrust), and the voters must keep reporting that
 	}
 	return req
@@ -128,7 +129,7 @@ func (hb *heartbeats) applyReply(
 	hb.syncName()
 	hb.assignments.ObserveDigest(voter, resp.Assignments)
 
-	if hb.view.Leads(voter, hb.trust.Load().K) {
+	if hb.view.Leads(voter, hb.self.Trust().K) {
 		dial := presence.Dial(resp.Dial)
 		if changed := hb.gossipRing.inbound.set(dial); changed {
 			hb.log.Info("the leader tested inbound connectivity to this host", "answered", dial == presence.DialOK)
@@ -147,15 +148,15 @@ func (hb *heartbeats) applyReply(
 // syncName adopts this host's name from the registry, and saves it in case the agent starts
 // without a quorum.
 func (hb *heartbeats) syncName() {
-	name := hb.view.Name(hb.info.Node)
+	name := hb.view.Name(hb.self.ID())
 	was := hb.Name()
 	if name == "" || name == was {
 		return
 	}
 
-	hb.nodeName.Store(&name)
+	hb.self.SetName(name)
 	hb.log.Info("this host was renamed", "name", name, "was", was)
-	if err := hb.dir.SaveName(hb.info, name); err != nil {
+	if err := hb.self.Dir().SaveName(hb.self.Info(), name); err != nil {
 		hb.log.Warn("cannot save the new host name", "err", err)
 	}
 }
@@ -176,7 +177,7 @@ const healthTimeout = 3 * time.Second
 
 // Health probes every voter and returns the health of the quorum.
 func (hb *heartbeats) Health(ctx context.Context) fleet.Health {
-	if gone := hb.gone.Load(); gone != nil {
+	if gone := hb.self.Gone(); gone != nil {
 		return fleet.Health{Status: fleet.HealthCritical, Message: gone.Message}
 	}
 
@@ -193,7 +194,7 @@ func (hb *heartbeats) Health(ctx context.Context) fleet.Health {
 		if at := hb.addressBook.addresses(voter); len(at) > 0 {
 			m.Address = at[0]
 		}
-		if voter == hb.info.Node && hb.member.Load() != nil {
+		if voter == hb.self.ID() && hb.member.Load() != nil {
 			m.Name = hb.Name()
 			m.Reachable = true
 			continue

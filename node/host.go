@@ -35,10 +35,10 @@ import (
 // interface with the methods that it uses.
 
 // ID is the host's node ID.
-func (sys *system) ID() fleet.NodeID { return sys.info.Node }
+func (sys *system) ID() fleet.NodeID { return sys.self.ID() }
 
 // Name is the host's name.
-func (sys *system) Name() string { return *sys.nodeName.Load() }
+func (sys *system) Name() string { return sys.self.Name() }
 
 // NameOf is the name of any host, or its ID where the name is not known.
 func (sys *system) NameOf(id fleet.NodeID) string {
@@ -49,23 +49,15 @@ func (sys *system) NameOf(id fleet.NodeID) string {
 }
 
 // Fleet returns the ID of the host's fleet.
-func (sys *system) Fleet() fleet.ID { return sys.info.Fleet }
+func (sys *system) Fleet() fleet.ID { return sys.self.Fleet() }
 
-// RootKey returns the public key of a root certificate, and an error if that key has been
-// replaced. An empty certificate means the fleet's first root key.
-func (sys *system) RootKey(certificate []byte) (_ fleet.PublicKey, err error) {
-	var s *identity.Succession
-	if len(certificate) > 0 {
-		s, err = identity.ParseSuccession(certificate, sys.info.Fleet)
-		if err != nil {
-			return fleet.PublicKey{}, err
-		}
-	}
-	return s.Key(sys.info.Root()), sys.Trust().CheckRoot(s)
+// RootKey returns the public key of a root certificate, and an error if that key has been replaced.
+func (sys *system) RootKey(certificate []byte) (fleet.PublicKey, error) {
+	return sys.self.RootKey(certificate)
 }
 
 // RootKeys returns the former root keys and the current one.
-func (sys *system) RootKeys() []fleet.PublicKey { return sys.Trust().Succession.Keys(sys.info.Root()) }
+func (sys *system) RootKeys() []fleet.PublicKey { return sys.self.RootKeys() }
 
 // RunProcess runs a process with the containment and limits of a command, but without
 // a journal entry.
@@ -91,10 +83,10 @@ func (sys *system) Version() string { return sys.cfg.Version }
 func (sys *system) Beat() { sys.beats.Kick() }
 
 // Key returns the agent key, which signs the host's own reports.
-func (sys *system) Key() identity.PrivateKey { return sys.key }
+func (sys *system) Key() identity.PrivateKey { return sys.self.Key() }
 
 // Trust is the newest trust.json that the host has.
-func (sys *system) Trust() *identity.Trust { return sys.trust.Load() }
+func (sys *system) Trust() *identity.Trust { return sys.self.Trust() }
 
 // AnyHost returns a random other host, or "" if none is known.
 func (sys *system) AnyHost() fleet.NodeID {
@@ -151,7 +143,7 @@ func (sys *system) RPCServer() *rpc.Server { return sys.rpcServer }
 func (sys *system) Take(conn net.Conn) error { return sys.transport.Take(sys.life.Context(), conn) }
 
 // File returns the path of name in the data directory.
-func (sys *system) File(name string) string { return sys.dir.File(name) }
+func (sys *system) File(name string) string { return sys.self.File(name) }
 
 // Blobs returns the output store. Outputs may be evicted to stay within the disk budget.
 func (sys *system) Blobs() *blob.Store { return sys.blobs }
@@ -160,7 +152,7 @@ func (sys *system) Blobs() *blob.Store { return sys.blobs }
 func (sys *system) Life() context.Context { return sys.life.Context() }
 
 // InFleet returns a context that is canceled when the host stops, leaves the fleet or is removed.
-func (sys *system) InFleet() context.Context { return sys.inFleet }
+func (sys *system) InFleet() context.Context { return sys.self.InFleet() }
 
 // Levels returns the adjustable log levels, or nil if the caller manages the logger.
 func (sys *system) Levels() *logging.Levels { return sys.cfg.Levels }
@@ -172,21 +164,17 @@ func (sys *system) Started() time.Time { return sys.started }
 func (sys *system) Disk() *disk.Budget { return sys.disk }
 
 // Log returns the logger for a component.
-func (sys *system) Log(component string) *slog.Logger {
-	return sys.log.With(logging.ComponentKey, component)
-}
+func (sys *system) Log(component string) *slog.Logger { return sys.self.Log(component) }
 
 // Left reports whether the host has left the fleet or was removed.
-func (sys *system) Left() bool { return sys.gone.Load() != nil }
+func (sys *system) Left() bool { return sys.self.Left() }
 
-// Halted reports whether this host must not start work: it is leaving, or its upgrade may be
-// rolled back.
-func (sys *system) Halted() bool {
-	return sys.Left() || sys.leaving.Load() || sys.program.Unconfirmed.Load()
-}
+// Halted reports whether this host must not start work: it is leaving, or its upgrade may be rolled
+// back.
+func (sys *system) Halted() bool { return sys.self.Halted() }
 
 // Now returns the local time, which may be skewed.
-func (sys *system) Now() time.Time { return sys.cfg.Now() }
+func (sys *system) Now() time.Time { return sys.self.Now() }
 
 // FleetTime returns the time that k voters agree on. It returns false while the host must not
 // start work: the time is not known yet, the host has left or is leaving the fleet, or its
@@ -223,7 +211,7 @@ func (sys *system) registeredAddress(node fleet.NodeID) string {
 }
 
 // Voters returns the voters listed in trust.json.
-func (sys *system) Voters() []fleet.NodeID { return sys.trust.Load().VoterIDs() }
+func (sys *system) Voters() []fleet.NodeID { return sys.self.Voters() }
 
 // Leader returns the current leader, or "" if none is known.
 func (sys *system) Leader() fleet.NodeID {
@@ -231,7 +219,7 @@ func (sys *system) Leader() fleet.NodeID {
 		if leader := m.quorum.Leader(); leader != "" {
 			return leader
 		}
-		if sys.trust.Load().IsVoter(sys.info.Node, m.key.Public()) {
+		if sys.self.Trust().IsVoter(sys.self.ID(), m.key.Public()) {
 			return ""
 		}
 		// A host that was removed from the quorum gets no Raft traffic, so use the heartbeat view.
@@ -246,20 +234,13 @@ func (sys *system) Leads() bool {
 }
 
 // Votes reports whether trust.json lists this host as a voter with its current quorum key.
-func (sys *system) Votes() bool {
-	cert := sys.quorumTLS.Load()
-	if cert == nil {
-		return false
-	}
-	key, err := identity.CertificateKey(cert.Leaf)
-	return err == nil && sys.trust.Load().IsVoter(sys.info.Node, key)
-}
+func (sys *system) Votes() bool { return sys.self.Votes() }
 
 func (sys *system) role() string {
 	switch m := sys.member.Load(); {
 	case m == nil:
 		return fleet.RoleNameAgent
-	case sys.trust.Load().IsVoter(sys.info.Node, m.key.Public()):
+	case sys.self.Trust().IsVoter(sys.self.ID(), m.key.Public()):
 		return fleet.RoleNameVoter
 	default:
 		return fleet.RoleNameEligible
@@ -276,7 +257,7 @@ func (sys *system) fleetNow() time.Time {
 // prepareStore creates the Raft stores, but only for a fleet that is being initialized. In any
 // other case a missing store means data loss, and quorum.Open fails.
 func (sys *system) prepareStore() (genesis []byte, err error) {
-	genesis, err = os.ReadFile(sys.dir.File(enrol.GenesisFile))
+	genesis, err = os.ReadFile(sys.self.File(enrol.GenesisFile))
 	if errors.Is(err, fs.ErrNotExist) || sys.cfg.Memory {
 		return genesis, nil
 	}
@@ -284,10 +265,10 @@ func (sys *system) prepareStore() (genesis []byte, err error) {
 		return nil, fmt.Errorf("read genesis: %w", err)
 	}
 
-	if _, err := os.Stat(sys.dir.File("quorum")); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := os.Stat(sys.self.File("quorum")); !errors.Is(err, fs.ErrNotExist) {
 		return genesis, err
 	}
-	return genesis, quorum.Create(sys.dir.File("quorum"), true, sys.info.Node)
+	return genesis, quorum.Create(sys.self.File("quorum"), true, sys.self.ID())
 }
 
 // keyGrace returns how long a gossip key rotation waits for hosts that lack the new key.

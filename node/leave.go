@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"fleet/node/agent/self"
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -36,10 +37,10 @@ func (d *departure) Leave(ctx context.Context, req fleet.LeaveRequest) (result *
 		return nil, nil, err
 	}
 
-	d.leaving.Store(true) // no new commands start after this
+	d.self.SetLeaving(true) // no new commands start after this
 	defer func() {
 		if err != nil {
-			d.leaving.Store(false)
+			d.self.SetLeaving(false)
 		}
 	}()
 	if open := d.orders.Settled(); open > 0 && !req.Force {
@@ -56,20 +57,20 @@ func (d *departure) Leave(ctx context.Context, req fleet.LeaveRequest) (result *
 
 	at, err := d.requestLeave(ctx)
 	if err != nil {
-		return nil, nil, errStillInFleet(d.info.Name, ended, err)
+		return nil, nil, errStillInFleet(d.self.Info().Name, ended, err)
 	}
 
-	d.gone.Store(nil) // a removal detected in the meantime was caused by this request
+	d.self.ForgetGone() // a removal detected in the meantime was caused by this request
 	d.end(enrol.Gone{
 		How:     enrol.GoneLeft,
-		Message: fmt.Sprintf("this host left fleet %s on %s", d.info.Name, time.Unix(0, at).UTC().Format(time.RFC3339)),
+		Message: fmt.Sprintf("this host left fleet %s on %s", d.self.Info().Name, time.Unix(0, at).UTC().Format(time.RFC3339)),
 	})
 
 	result = &fleet.LeaveResult{
-		FleetName:  d.info.Name,
-		InstanceId: d.info.Node,
+		FleetName:  d.self.Info().Name,
+		InstanceId: d.self.ID(),
 		Name:       d.Name(),
-		DataDir:    d.dir.Path(),
+		DataDir:    d.self.Dir().Path(),
 		At:         fleet.InstantOf(at),
 		Cancelled:  ended,
 		Unreported: left,
@@ -82,22 +83,22 @@ func (d *departure) Leave(ctx context.Context, req fleet.LeaveRequest) (result *
 
 // checkMayLeave runs the checks that must pass before any command is blocked or canceled.
 func (d *departure) checkMayLeave(force bool) error {
-	if gone := d.gone.Load(); gone != nil {
-		return errGone(gone)
+	if gone := d.self.Gone(); gone != nil {
+		return self.GoneError(gone)
 	}
 
 	p := d.cloneGuard.provisional.Load()
-	if p != nil && !force && d.dir.Machine().Provisional(d.cfg.Now()) {
+	if p != nil && !force && d.self.Dir().Machine().Provisional(d.cfg.Now()) {
 		return fleet.Errorf(fleet.Conflict,
 			"this machine may be a clone of %s, which last ran at %s; leaving would remove that host too", d.Name(), p.Original).
 			WithHint("%s", warning.MachineChanged.Remedy)
 	}
 
 	if d.member.Load() != nil {
-		return raftfsm.VoterRemovalError(&fleet.Node{ID: d.info.Node, Name: d.Name()})
+		return raftfsm.VoterRemovalError(&fleet.Node{ID: d.self.ID(), Name: d.Name()})
 	}
 	if status := d.statusReport.LocalStatus(); !status.QuorumReachable {
-		return errStillInFleet(d.info.Name, 0, fleet.Errorf(fleet.NoQuorum, "no recent response from a voter that has a leader"))
+		return errStillInFleet(d.self.Info().Name, 0, fleet.Errorf(fleet.NoQuorum, "no recent response from a voter that has a leader"))
 	}
 	return nil
 }
@@ -124,8 +125,8 @@ func (d *departure) requestLeave(ctx context.Context) (int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, leaveRequestTimeout)
 	defer cancel()
 
-	leave := identity.Leave{Fleet: d.info.Fleet, Node: d.info.Node, Epoch: uint32(d.fleetNow().Unix())}
-	signed, err := identity.NewLeave(leave, d.key)
+	leave := identity.Leave{Fleet: d.self.Fleet(), Node: d.self.ID(), Epoch: uint32(d.fleetNow().Unix())}
+	signed, err := identity.NewLeave(leave, d.self.Key())
 	if err != nil {
 		return 0, err
 	}
@@ -145,7 +146,7 @@ func (d *departure) requestLeave(ctx context.Context) (int64, error) {
 
 	// The request may have been committed and the response lost. If so, k voters confirm the removal.
 	d.askIfRemoved(ctx)
-	if d.gone.Load() != nil {
+	if d.self.Gone() != nil {
 		return d.cfg.Now().UnixNano(), nil
 	}
 	return 0, fleet.Errorf(fleet.NoQuorum, "no voter accepted the request to leave: %w", errors.Join(failures...))

@@ -143,7 +143,7 @@ func (m *member) QuorumRPC() *rpc.Client { return m.rpc }
 
 // HandOver transfers leadership if this host is the leader.
 func (m *member) HandOver(ctx context.Context) {
-	if m.quorum.Leader() != m.n.info.Node {
+	if m.quorum.Leader() != m.n.self.ID() {
 		return
 	}
 	if err := m.quorum.TransferLeadership(ctx); err != nil {
@@ -178,11 +178,11 @@ func (m *member) SetConditions(ctx context.Context, notes []entry.Note) error {
 
 // run is like life.Run for a component that stops with the member. If the component fails
 // before then, the host stops, as for any other component.
-func (m *member) run(component string, part func(ctx context.Context) error) {
+func (m *member) run(component string, run func(ctx context.Context) error) {
 	m.running.Add(1)
 	started := m.n.life.Run(component, func(context.Context) error {
 		defer m.running.Done()
-		err := part(m.ctx)
+		err := run(m.ctx)
 		if err != nil && m.ctx.Err() != nil {
 			m.n.log.Debug("quorum component returned an error while stopping", "component", component, "err", err)
 			return nil
@@ -196,7 +196,7 @@ func (m *member) run(component string, part func(ctx context.Context) error) {
 
 // OtherVoters returns all voters except this host.
 func (m *member) OtherVoters() []fleet.NodeID {
-	return slices.DeleteFunc(m.n.Voters(), func(id fleet.NodeID) bool { return id == m.n.info.Node })
+	return slices.DeleteFunc(m.n.Voters(), func(id fleet.NodeID) bool { return id == m.n.self.ID() })
 }
 
 // applied asks another quorum member for its applied index.
@@ -223,15 +223,15 @@ func (m *member) followIssuer(trust *identity.Trust) error {
 	m.issuerMu.Lock()
 	defer m.issuerMu.Unlock()
 
-	next, err := m.n.dir.LoadIdentity(enrol.NextIssuer)
+	next, err := m.n.self.Dir().LoadIdentity(enrol.NextIssuer)
 	if err != nil {
 		return nil //nolint:nilerr // there is no pending key, or it has no certificate yet
 	}
-	if !slices.Contains(trust.Issuers, identity.TrustIssuer{Node: m.n.info.Node, Key: next.Key.Public()}) {
+	if !slices.Contains(trust.Issuers, identity.TrustIssuer{Node: m.n.self.ID(), Key: next.Key.Public()}) {
 		return nil
 	}
 
-	if err := m.n.dir.UseNextIssuer(); err != nil {
+	if err := m.n.self.Dir().UseNextIssuer(); err != nil {
 		return err
 	}
 	m.issuer.Store(next)
@@ -249,7 +249,7 @@ func (m *member) staysUp(ctx context.Context, id fleet.NodeID) bool {
 
 // expires returns when the quorum certificate expires, or zero if this host has none.
 func (m *member) expires() time.Time {
-	cert := m.n.quorumTLS.Load()
+	cert := m.n.self.QuorumCert()
 	if cert == nil {
 		return time.Time{}
 	}

@@ -64,7 +64,7 @@ func (ms *membership) leaveQuorum(why string) error {
 
 	m := ms.member.Load()
 	if m == nil {
-		if ms.fenced.Load() == nil || ms.isVoterBy(ms.trust.Load()) {
+		if ms.fenced.Load() == nil || ms.isVoterBy(ms.self.Trust()) {
 			return nil
 		}
 		err := ms.retire(why)
@@ -72,7 +72,7 @@ func (ms *membership) leaveQuorum(why string) error {
 		return err
 	}
 
-	if ms.trust.Load().IsVoter(ms.info.Node, m.key.Public()) {
+	if ms.self.Trust().IsVoter(ms.self.ID(), m.key.Public()) {
 		m.ending.Store(false)
 		return nil
 	}
@@ -85,7 +85,7 @@ func (ms *membership) leaveQuorum(why string) error {
 	}
 
 	ms.member.Store(nil)
-	ms.quorumTLS.Store(nil)
+	ms.self.SetQuorumCert(nil)
 	m.abandon.Store(true)
 	m.cancel()
 	m.running.Wait()
@@ -98,15 +98,15 @@ func (ms *membership) leaveQuorum(why string) error {
 // immediately, asks the former voters. If no host responds it returns false, so that voters
 // restarting one by one after a full outage can form a quorum.
 func (ms *membership) recoveredWithout() bool {
-	before := ms.trust.Load()
+	before := ms.self.Trust()
 	ms.refreshTrustAtStartup(before)
 
-	after := ms.trust.Load()
+	after := ms.self.Trust()
 	if after.Epoch <= before.Epoch || ms.isVoterBy(after) {
 		return false
 	}
 
-	ms.quorumTLS.Store(nil)
+	ms.self.SetQuorumCert(nil)
 	if err := ms.retire(fencedText(after)); err != nil {
 		ms.life.Fatal(err)
 	}
@@ -135,7 +135,7 @@ func (ms *membership) refreshTrustAtStartup(before *identity.Trust) {
 	})
 
 	for _, id := range slices.Compact(others) {
-		if id == ms.info.Node {
+		if id == ms.self.ID() {
 			continue
 		}
 		wg.Go(func() {
@@ -157,17 +157,17 @@ func (ms *membership) checkRoomForLog() error {
 		return nil
 	}
 	if ms.diskIsFull() {
-		return fleet.Errorf(fleet.Conflict, "%s cannot become a voter: the disk containing %s is full", ms.Name(), ms.dir.Path()).
+		return fleet.Errorf(fleet.Conflict, "%s cannot become a voter: the disk containing %s is full", ms.Name(), ms.self.Dir().Path()).
 			WithHint("free some space on %s, then try again", ms.Name())
 	}
 
-	entries, _ := os.ReadDir(ms.dir.File("quorum")) // the directory usually does not exist
+	entries, _ := os.ReadDir(ms.self.File("quorum")) // the directory usually does not exist
 	for _, e := range entries {
 		name := "quorum/" + e.Name()
 		owned := enrol.Owns(name) || enrol.Owns(name+"/")
-		if !owned && !enrol.HasLog(ms.dir.Path()) {
+		if !owned && !enrol.HasLog(ms.self.Dir().Path()) {
 			return fleet.Errorf(fleet.Conflict, "%s cannot become a voter: %s has files that fleet did not create",
-				ms.Name(), ms.dir.File("quorum")).
+				ms.Name(), ms.self.File("quorum")).
 				WithHint("move that directory away, then try again")
 		}
 	}
@@ -188,11 +188,11 @@ func (ms *membership) installQuorum(_ context.Context, req *rpc.InstallQuorumReq
 	defer ms.installMu.Unlock()
 
 	now := ms.cfg.Now()
-	key, err := ms.dir.LoadOrCreateKey(enrol.Quorum)
+	key, err := ms.self.Dir().LoadOrCreateKey(enrol.Quorum)
 	if err != nil {
 		return err
 	}
-	err = identity.CheckIssued(req.QuorumCert, ms.rootCertificate(), fleet.RoleQuorum, ms.info.Node, key.Public(), now)
+	err = identity.CheckIssued(req.QuorumCert, ms.rootCertificate(), fleet.RoleQuorum, ms.self.ID(), key.Public(), now)
 	if err != nil {
 		return err
 	}
@@ -212,18 +212,18 @@ func (ms *membership) installQuorum(_ context.Context, req *rpc.InstallQuorumReq
 		}
 	}
 
-	issuerErr := ms.dir.SaveChain(issuer, req.IssuerCert, ms.rootCertificate())
-	quorumErr := ms.dir.SaveChain(enrol.Quorum, req.QuorumCert, ms.rootCertificate())
+	issuerErr := ms.self.Dir().SaveChain(issuer, req.IssuerCert, ms.rootCertificate())
+	quorumErr := ms.self.Dir().SaveChain(enrol.Quorum, req.QuorumCert, ms.rootCertificate())
 	if err := errors.Join(issuerErr, quorumErr); err != nil {
 		return err
 	}
 
-	id, err := ms.dir.LoadIdentity(enrol.Quorum)
+	id, err := ms.self.Dir().LoadIdentity(enrol.Quorum)
 	if err != nil {
 		return err
 	}
 	cert := id.TLS()
-	ms.quorumTLS.Store(&cert)
+	ms.self.SetQuorumCert(&cert)
 
 	if m == nil {
 		return ms.startNewMember()
@@ -231,14 +231,14 @@ func (ms *membership) installQuorum(_ context.Context, req *rpc.InstallQuorumReq
 
 	ms.log.Info("quorum certificate renewed", "until", cert.Leaf.NotAfter)
 	if issuer == enrol.Issuer {
-		renewed, err := ms.dir.LoadIssuer()
+		renewed, err := ms.self.Dir().LoadIssuer()
 		if err != nil {
 			return err
 		}
 		m.issuer.Store(renewed)
 		return nil
 	}
-	return m.followIssuer(ms.trust.Load()) // on a retry, trust.json may already list the new key
+	return m.followIssuer(ms.self.Trust()) // on a retry, trust.json may already list the new key
 }
 
 // prepareNewMember creates the files that a host needs before it joins the quorum.
@@ -252,7 +252,7 @@ func (ms *membership) prepareNewMember() error {
 		return nil
 	}
 
-	err := quorum.Create(ms.dir.File("quorum"), false, ms.info.Node)
+	err := quorum.Create(ms.self.File("quorum"), false, ms.self.ID())
 	if err != nil && fleet.KindOf(err) != fleet.Conflict {
 		return err
 	}
@@ -261,7 +261,7 @@ func (ms *membership) prepareNewMember() error {
 
 // startNewMember starts the quorum services of a host that has just received its certificates.
 func (ms *membership) startNewMember() error {
-	if err := ms.dir.ForgetRetired(); err != nil {
+	if err := ms.self.Dir().ForgetRetired(); err != nil {
 		return err
 	}
 	ms.retired.Store(nil)
@@ -269,7 +269,7 @@ func (ms *membership) startNewMember() error {
 	if err := ms.startMember(true); err != nil {
 		// A host that remains fenced must not present a quorum certificate.
 		if ms.fenced.Load() != nil {
-			ms.quorumTLS.Store(nil)
+			ms.self.SetQuorumCert(nil)
 		}
 		return err
 	}
@@ -279,7 +279,7 @@ func (ms *membership) startNewMember() error {
 
 // rootCertificate returns the certificate of the current root key.
 func (ms *membership) rootCertificate() []byte {
-	return ms.Trust().Succession.CertificateOr(ms.info.RootCertificate)
+	return ms.Trust().Succession.CertificateOr(ms.self.Info().RootCertificate)
 }
 
 // issuerOf returns the name of the local issuing key that matches a certificate.
@@ -287,15 +287,15 @@ func (ms *membership) issuerOf(der []byte, now time.Time) (name string, err erro
 	for _, name = range []string{enrol.Issuer, enrol.NextIssuer} {
 		var key identity.PrivateKey
 		if name == enrol.Issuer {
-			key, err = ms.dir.LoadOrCreateKey(name)
+			key, err = ms.self.Dir().LoadOrCreateKey(name)
 		} else {
-			key, err = identity.LoadKey(ms.dir.File("keys/" + name + ".key"))
+			key, err = identity.LoadKey(ms.self.File("keys/" + name + ".key"))
 		}
 		if err != nil {
 			continue
 		}
 
-		err = identity.CheckIssued(der, ms.rootCertificate(), fleet.RoleIssuer, ms.info.Node, key.Public(), now)
+		err = identity.CheckIssued(der, ms.rootCertificate(), fleet.RoleIssuer, ms.self.ID(), key.Public(), now)
 		if err == nil {
 			return name, nil
 		}
@@ -306,8 +306,8 @@ func (ms *membership) issuerOf(der []byte, now time.Time) (name string, err erro
 // voteWhenThereIsSpace runs a voter as an ordinary host until disk space is freed. Otherwise
 // its next write to the Raft log would fail and stop the agent again, ending all sessions.
 func (ms *membership) voteWhenThereIsSpace() {
-	cert := ms.quorumTLS.Swap(nil)
-	warning := new(warning.VoterDiskFull.With(ms.dir.Path()))
+	cert := ms.self.SetQuorumCert(nil)
+	warning := new(warning.VoterDiskFull.With(ms.self.Dir().Path()))
 	ms.fenced.Store(warning)
 	ms.log.Error("this host does not vote: its disk is full", "next", warning.Remedy)
 
@@ -323,7 +323,7 @@ func (ms *membership) voteWhenThereIsSpace() {
 		if !ms.fenced.CompareAndSwap(warning, nil) { // it has left or rejoined the quorum meanwhile
 			return nil
 		}
-		ms.quorumTLS.Store(cert)
+		ms.self.SetQuorumCert(cert)
 		return ms.resumeMember()
 	})
 }

@@ -9,14 +9,12 @@ package node
 import (
 	"cmp"
 	"context"
-	"crypto/rand"
-	"encoding/hex"
 	"errors"
 	"fmt"
-	"io/fs"
-	"os"
 	"time"
 
+	"fleet/node/agent/part"
+	"fleet/node/agent/self"
 	"fleet/node/cluster/enrol"
 	"fleet/node/cluster/gossipkeys"
 	"fleet/node/cluster/nextroot"
@@ -33,7 +31,6 @@ import (
 	"fleet/node/peer/rpc"
 	"fleet/node/peer/splice"
 	"fleet/node/spec/liveness"
-	"fleet/node/system/process"
 	"fleet/node/transport"
 	"fleet/raftfsm/entry"
 )
@@ -71,15 +68,19 @@ func New(cfg Config) (_ *Node, err error) {
 
 	sys := &system{
 		cfg:     cfg,
-		dir:     dir,
-		info:    info,
 		log:     cfg.Logger,
 		started: cfg.Now(),
 		seen:    presence.NewTable(cloneBeats * cmp.Or(cfg.Timing.Heartbeat, liveness.HeartbeatInterval)),
 		life:    life.New(cfg.Logger),
 	}
 	n := &Node{&membership{hostServices: newServices(sys)}}
-	n.nodeName.Store(&info.NodeName)
+	n.self = self.New(n.life.Context(), self.Config{
+		Dir:         dir,
+		Info:        info,
+		Unconfirmed: own.Unconfirmed.Load,
+		Now:         n.cfg.Now,
+		Logger:      n.log,
+	})
 	n.lastReply.Store(new(heartbeatReply))
 	n.program = own.Of(n)
 	n.ringKeys = gossipkeys.New(n, dir)
@@ -87,7 +88,6 @@ func New(cfg Config) (_ *Node, err error) {
 	n.view = roster.NewView(n.cfg.Now)
 	// This logger is created early, so that its level can be set before gossip starts.
 	n.ringLog = logging.QuietOnShutdown(n.Log("gossip"), n.life.Stopping)
-	n.inFleet, n.leaveFleet = context.WithCancel(n.life.Context())
 
 	var undo []func() error
 	defer func() {
@@ -100,21 +100,27 @@ func New(cfg Config) (_ *Node, err error) {
 		}
 	}()
 
-	if err := n.loadIdentities(); err != nil {
+	saved, err := n.self.Load()
+	if err != nil {
 		return nil, err
 	}
-	n.nextRoot = nextroot.Open(n)
+	n.retired.Store(saved.Retired)
+	n.places.Merge(saved.Peers)
+	if saved.Record != nil {
+		n.record.Store(&saved.Record)
+	}
+	n.own.Store(new(n.enrolledAt()))
+	n.nextRoot = nextroot.Open(n.self)
 
 	gone, err := dir.Gone()
 	if err != nil {
 		return nil, err
 	}
 	if gone != nil {
-		n.gone.Store(gone)
-		n.leaveFleet()
+		n.self.MarkGone(gone)
 	}
 
-	n.boot, err = newInstance()
+	n.boot, err = self.NewInstance()
 	if err != nil {
 		return nil, err
 	}
@@ -152,13 +158,13 @@ func New(cfg Config) (_ *Node, err error) {
 // openTransport opens the port that all protocols share.
 func (n *Node) openTransport() (*transport.Transport, error) {
 	return transport.New(transport.Config{
-		Fleet:    n.info.Fleet,
+		Fleet:    n.self.Fleet(),
 		Listen:   n.cfg.Listen,
 		Listener: n.cfg.Listener,
 		Packet:   n.cfg.Packet,
 		Dial:     n.cfg.Dial,
-		Agent:    n.agentTLS.Load,
-		Quorum:   n.quorumTLS.Load,
+		Agent:    n.self.AgentCert,
+		Quorum:   n.self.QuorumCert,
 		Admit:    n.admit,
 		Splice:   n.splices.Open,
 		Votes:    n.Votes,
@@ -169,12 +175,12 @@ func (n *Node) openTransport() (*transport.Transport, error) {
 
 // buildHeartbeats builds the heartbeat sender, and the clocks that the voters' replies set.
 func (n *Node) buildHeartbeats() {
-	voters := func() ([]fleet.NodeID, int) { return n.Voters(), n.trust.Load().K }
+	voters := func() ([]fleet.NodeID, int) { return n.Voters(), n.self.Trust().K }
 	n.clock = presence.NewClock(n.cfg.Now, voters)
 	n.wallClocks = presence.NewClock(n.cfg.Now, voters)
 
 	n.beats = presence.NewBeats(presence.BeatsConfig{
-		Self:     n.info.Node,
+		Self:     n.self.ID(),
 		Interval: n.cfg.Timing.Heartbeat,
 		Voters:   n.Voters,
 		Leader:   n.Leader,
@@ -211,70 +217,6 @@ func (n *Node) openOrders() (*orders.Orders, error) {
 // cloneBeats is the number of heartbeat intervals for which a duplicate identity is remembered.
 const cloneBeats = 4
 
-// newInstance returns an ID for this run of the agent. It combines the boot ID with a random
-// number, since two hosts may share a kernel.
-func newInstance() (string, error) {
-	boot, err := process.BootID()
-	if err != nil {
-		return "", err
-	}
-	var random [8]byte
-	rand.Read(random[:])
-	sum := fleet.Sum([]byte(boot))
-	return hex.EncodeToString(sum[:8]) + "-" + hex.EncodeToString(random[:]), nil
-}
-
-func (n *Node) loadIdentities() error {
-	if err := n.dir.FinishRetiring(); err != nil {
-		return err
-	}
-	retired, err := n.dir.Retired()
-	if err != nil {
-		return err
-	}
-	n.retired.Store(retired)
-
-	agent, err := n.dir.LoadIdentity(enrol.Agent)
-	if err != nil {
-		return fmt.Errorf("agent identity: %w", err)
-	}
-	n.key = agent.Key
-	if id := fleet.NodeIDOf(agent.Key.Public()); id != n.info.Node {
-		return fleet.Errorf(fleet.Corrupt, "the agent key in %s belongs to %s, but fleet.json specifies %s",
-			n.dir.Path(), id, n.info.Node)
-	}
-	cert := agent.TLS()
-	n.agentTLS.Store(&cert)
-
-	trust, err := n.dir.Trust(n.info.Root())
-	if err != nil {
-		return err
-	}
-	n.trust.Store(trust)
-
-	peers, err := n.dir.Peers()
-	if err != nil {
-		return err
-	}
-	n.places.Merge(peers)
-	if record, err := os.ReadFile(n.dir.File("keys/node.record")); err == nil {
-		n.record.Store(&record)
-	}
-	at := n.enrolledAt()
-	n.own.Store(&at)
-
-	// Only quorum members have this identity.
-	quorum, err := n.dir.LoadIdentity(enrol.Quorum)
-	switch {
-	case err == nil:
-		cert := quorum.TLS()
-		n.quorumTLS.Store(&cert)
-	case !errors.Is(err, fs.ErrNotExist):
-		return fmt.Errorf("quorum identity: %w", err)
-	}
-	return nil
-}
-
 // Start starts every component and returns. Use Ready to wait until a voter has responded.
 func (n *Node) Start(context.Context) error {
 	endTransport := n.startTransport()
@@ -290,7 +232,7 @@ func (n *Node) Start(context.Context) error {
 	})
 
 	n.life.Run("seat", n.runQuorumEnd)
-	if n.quorumTLS.Load() != nil && !n.recoveredWithout() {
+	if n.self.QuorumCert() != nil && !n.recoveredWithout() {
 		if n.diskIsFull() {
 			n.voteWhenThereIsSpace()
 		} else if err := n.resumeMember(); err != nil {
@@ -309,9 +251,9 @@ func (n *Node) Start(context.Context) error {
 	n.life.Run("seek", n.runSeek)
 	n.life.Run("standing", n.runRemovalCheck)
 	n.life.Run("recheck", n.runRecheck)
-	n.life.Run("parts", func(ctx context.Context) error { return runParts(ctx, n.parts) })
+	n.life.Run("parts", func(ctx context.Context) error { return part.Run(ctx, n.parts) })
 
-	if gone := n.gone.Load(); gone != nil {
+	if gone := n.self.Gone(); gone != nil {
 		n.log.Error("this host is no longer in the fleet and will not run commands", "reason", gone.Message)
 	}
 	return nil

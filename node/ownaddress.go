@@ -89,7 +89,7 @@ func (w *addressWatch) runAddress(ctx context.Context) error {
 
 // needsCommit reports whether this host's registered address or its node record is out of date.
 func (w *addressWatch) needsCommit() bool {
-	registered := w.registeredAddress(w.info.Node)
+	registered := w.registeredAddress(w.self.ID())
 	if registered != "" && registered != w.addressBook.Address() {
 		return true
 	}
@@ -127,11 +127,11 @@ func (w *addressWatch) move(to string) {
 // commitAddress asks the quorum to store this host's address in the registry.
 func (w *addressWatch) commitAddress(ctx context.Context) error {
 	change, err := identity.NewAddressChange(identity.AddressChange{
-		Fleet:   w.info.Fleet,
-		Node:    w.info.Node,
+		Fleet:   w.self.Fleet(),
+		Node:    w.self.ID(),
 		Address: w.addressBook.Address(),
 		Epoch:   uint32(w.fleetNow().Unix()),
-	}, w.key)
+	}, w.self.Key())
 	if err != nil {
 		return err
 	}

@@ -128,7 +128,7 @@ func TestFalseAddresses(t *testing.T) {
 		b.awaitAllReachable(within())
 		for name := range b.hosts {
 			if _, _, err := enrol.Visit(t.Context(), enrol.VisitOptions{
-				Address: b.addr(name), Root: b.nodes["n1"].info.Root(), Record: old, Now: time.Now, Dial: b.host.DialContext,
+				Address: b.addr(name), Root: b.nodes["n1"].self.Info().Root(), Record: old, Now: time.Now, Dial: b.host.DialContext,
 			}); err != nil {
 				t.Fatal(err)
 			}

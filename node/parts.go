@@ -5,6 +5,7 @@ import (
 	"maps"
 	"slices"
 
+	"fleet/node/agent/part"
 	"fleet/node/api/scope"
 	"fleet/node/cluster/metrics"
 	"fleet/node/cluster/scheduler"
@@ -38,7 +39,7 @@ import (
 var _ resource.Member = (*hostServices)(nil)
 
 // hostParts returns the parts that run on every host.
-func (h *hostServices) hostParts() []namedPart {
+func (h *hostServices) hostParts() []part.Named {
 	h.inventory = inventory.New(h, h.cfg.Inventory)
 	h.inventory.KeepStateIn(h.File(inventory.ReplacedFile))
 	h.apps = apps.New(h, h.cfg.Socket, h.cfg.Parameters)
@@ -48,21 +49,21 @@ func (h *hostServices) hostParts() []namedPart {
 	h.patches = patch.New(h, h.inventory, h.files, h.cfg.Restart, h.cfg.PatchRoot)
 	values := files.Values{Record: h.assignments.OwnRecord, Table: h.inventory.Table, Parameter: h.apps.Parameter}
 
-	parts := []namedPart{
-		{"upgrade", h.program},
-		{"inventory", h.inventory},
-		{"apps", h.apps},
-		{"stored files", h.files},
-		{"patches", h.patches},
-		{"hardening", hardening.New(h, h.inventory, h.files)},
-		{"software packages", installer.New(h, h.inventory, h.files)},
-		{"resources", resource.New(h).WithValues(values).WithSnapshots(h.patches)},
-		{"associations", h.assignments},
-		{"sessions", sessions},
-		{"file copies", transfer.New(h, sessions.Admit)},
+	parts := []part.Named{
+		{Name: "upgrade", Part: h.program},
+		{Name: "inventory", Part: h.inventory},
+		{Name: "apps", Part: h.apps},
+		{Name: "stored files", Part: h.files},
+		{Name: "patches", Part: h.patches},
+		{Name: "hardening", Part: hardening.New(h, h.inventory, h.files)},
+		{Name: "software packages", Part: installer.New(h, h.inventory, h.files)},
+		{Name: "resources", Part: resource.New(h).WithValues(values).WithSnapshots(h.patches)},
+		{Name: "associations", Part: h.assignments},
+		{Name: "sessions", Part: sessions},
+		{Name: "file copies", Part: transfer.New(h, sessions.Admit)},
 	}
 	if h.cfg.Metrics != "" {
-		parts = append(parts, namedPart{"metrics", metrics.New(h, h.cfg.Metrics)})
+		parts = append(parts, part.Named{Name: "metrics", Part: metrics.New(h, h.cfg.Metrics)})
 	}
 
 	// This comes last, because the parts add collectors of their own.
@@ -73,7 +74,7 @@ func (h *hostServices) hostParts() []namedPart {
 }
 
 // quorumParts returns the parts that run while this host is a quorum member.
-func (h quorumHalf) quorumParts() []namedPart {
+func (h quorumHalf) quorumParts() []part.Named {
 	var index inventory.Index = h.facts
 	if h.cfg.index != nil {
 		index = h.cfg.index
@@ -84,31 +85,31 @@ func (h quorumHalf) quorumParts() []namedPart {
 	h.excuses = h.newExcuses()
 	scheduler, triggers := h.newScheduler()
 
-	return slices.Concat([]namedPart{
-		{"audit trail", h.audit},
-		{"crosscheck", h.checks},
-		{"archive", archive.New(h)},
-		{"backups", h.backups},
-		{"scheduler", scheduler},
-		{"assigner", h.assigner},
-		{"run receipts", assignments.NewReceiptStore(h, h.File("once-runs"))},
-		{"copies", h.copies},
-		{"keyring", h.keyring},
-		{"gossip keys", h.gossipKeys},
-		{"reach", h.reach},
-		{"quiet hosts", h.excuses},
-		{"session routes", h.sessionRoutes},
-		{"session recordings", h.recordings},
-		{"facts", h.facts},
-		{"host inventories", h.puller},
-		{"patch gate", h.patchGate},
-		{"stores", h.stores},
-		{"package catalog", installer.Catalog{Read: h.Read}},
-		{"advisories", h.advisories},
-		{"snapshots", &snapshots.Part{Voter: h, Every: 2 * h.heartbeatInterval()}},
-		{"notifier", h.notifier},
-		{"AWS notes", awsnotes.New(h)},
-		{"triggers", triggers},
+	return slices.Concat([]part.Named{
+		{Name: "audit trail", Part: h.audit},
+		{Name: "crosscheck", Part: h.checks},
+		{Name: "archive", Part: archive.New(h)},
+		{Name: "backups", Part: h.backups},
+		{Name: "scheduler", Part: scheduler},
+		{Name: "assigner", Part: h.assigner},
+		{Name: "run receipts", Part: assignments.NewReceiptStore(h, h.File("once-runs"))},
+		{Name: "copies", Part: h.copies},
+		{Name: "keyring", Part: h.keyring},
+		{Name: "gossip keys", Part: h.gossipKeys},
+		{Name: "reach", Part: h.reach},
+		{Name: "quiet hosts", Part: h.excuses},
+		{Name: "session routes", Part: h.sessionRoutes},
+		{Name: "session recordings", Part: h.recordings},
+		{Name: "facts", Part: h.facts},
+		{Name: "host inventories", Part: h.puller},
+		{Name: "patch gate", Part: h.patchGate},
+		{Name: "stores", Part: h.stores},
+		{Name: "package catalog", Part: installer.Catalog{Read: h.Read}},
+		{Name: "advisories", Part: h.advisories},
+		{Name: "snapshots", Part: &snapshots.Part{Voter: h, Every: 2 * h.heartbeatInterval()}},
+		{Name: "notifier", Part: h.notifier},
+		{Name: "AWS notes", Part: awsnotes.New(h)},
+		{Name: "triggers", Part: triggers},
 	}, h.auditCheckParts(), h.eventParts(), h.findingParts())
 }
 
@@ -117,14 +118,14 @@ func (h *hostServices) plugins() runcmd.Plugins {
 	all := runcmd.StandardPlugins()
 	maps.Copy(all, webhook.Plugins())
 	for _, p := range h.parts {
-		if p, ok := p.part.(pluginPart); ok {
+		if p, ok := p.Part.(part.PluginProvider); ok {
 			maps.Copy(all, p.Plugins())
 		}
 	}
 	return all
 }
 
-func (h quorumHalf) eventParts() []namedPart {
+func (h quorumHalf) eventParts() []part.Named {
 	watcher := &events.Watcher{
 		Store:     h.Store,
 		Observe:   h.api.Observe,
@@ -133,7 +134,7 @@ func (h quorumHalf) eventParts() []namedPart {
 		Heartbeat: h.heartbeatInterval(),
 		Log:       h.Log("events"),
 	}
-	return []namedPart{{"events", watcher}}
+	return []part.Named{{Name: "events", Part: watcher}}
 }
 
 // newScheduler returns the scheduler and the triggers, which call each other.

@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"fleet/node/agent/part"
 	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
 )
@@ -62,8 +63,8 @@ func TestPart(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		recorded := &partEvents{}
-		b := newSimulationWith(t, 1, 1, simulationOptions{parts: func(n *Node) []namedPart {
-			return []namedPart{{"greeter", greeter{n, recorded}}} // a real part has this line in hostParts
+		b := newSimulationWith(t, 1, 1, simulationOptions{parts: func(n *Node) []part.Named {
+			return []part.Named{{Name: "greeter", Part: greeter{n, recorded}}} // a real part has this line in hostParts
 		}})
 		for _, want := range []string{"n1 runs", "n2 runs", "n1 leads"} {
 			if !recorded.has(want) {
@@ -92,14 +93,14 @@ type partFunc func(ctx context.Context) error
 
 func (f partFunc) Run(ctx context.Context) error { return f(ctx) }
 
-// Parts stop in reverse order. A hung part delays the others by at most partsStopTimeout, and
+// Parts stop in reverse order. A hung part delays the others by at most five seconds, and
 // an error in one stops all.
 func TestPartsStopInReverseOrder(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		recorded := &partEvents{}
-		until := func(name string, more time.Duration) namedPart {
-			return namedPart{name, partFunc(func(ctx context.Context) error {
+		until := func(name string, more time.Duration) part.Named {
+			return part.Named{Name: name, Part: partFunc(func(ctx context.Context) error {
 				<-ctx.Done()
 				recorded.add(name + " " + context.Cause(ctx).Error())
 				time.Sleep(more)
@@ -109,7 +110,7 @@ func TestPartsStopInReverseOrder(t *testing.T) {
 		ctx, cancel := context.WithCancelCause(t.Context())
 		time.AfterFunc(time.Second, func() { cancel(errors.New("stop")) })
 		began := time.Now()
-		err := runParts(ctx, []namedPart{until("a", 0), until("b", 0), until("slow", time.Minute), until("d", 0)})
+		err := part.Run(ctx, []part.Named{until("a", 0), until("b", 0), until("slow", time.Minute), until("d", 0)})
 		if got := strings.Join(recorded.all[:2], ", "); err != nil || got != "d stop, slow stop" || len(recorded.all) != 4 {
 			t.Errorf("runParts = %v, ended in the order %q", err, recorded.all)
 		}
@@ -118,8 +119,8 @@ func TestPartsStopInReverseOrder(t *testing.T) {
 		}
 
 		recorded.all = nil
-		bad := namedPart{"bad", partFunc(func(context.Context) error { return errors.New("broken") })}
-		if err := runParts(t.Context(), []namedPart{until("a", 0), bad}); err == nil || err.Error() != "bad: broken" || len(recorded.all) != 1 {
+		bad := part.Named{Name: "bad", Part: partFunc(func(context.Context) error { return errors.New("broken") })}
+		if err := part.Run(t.Context(), []part.Named{until("a", 0), bad}); err == nil || err.Error() != "bad: broken" || len(recorded.all) != 1 {
 			t.Errorf("runParts = %v, ended: %q", err, recorded.all)
 		}
 	})

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"sync"
 
+	"fleet/node/agent/part"
 	"fleet/node/cluster/audit"
 	"fleet/node/cluster/crosscheck"
 	"fleet/node/cluster/enrol"
@@ -30,11 +31,11 @@ import (
 // startMember starts this host's quorum services. fresh is true if the host has only just
 // become a quorum member.
 func (h *hostServices) startMember(fresh bool) error {
-	quorumID, err := h.dir.LoadIdentity(enrol.Quorum)
+	quorumID, err := h.self.Dir().LoadIdentity(enrol.Quorum)
 	if err != nil {
 		return fmt.Errorf("quorum identity: %w", err)
 	}
-	issuer, err := h.dir.LoadIssuer()
+	issuer, err := h.self.Dir().LoadIssuer()
 	if err != nil {
 		return fmt.Errorf("issuing key: %w", err)
 	}
@@ -46,13 +47,13 @@ func (h *hostServices) startMember(fresh bool) error {
 	m := quorumHalf{h, &member{
 		n:         h.system,
 		key:       quorumID.Key,
-		fsm:       raftfsm.New(h.info.Fleet),
+		fsm:       raftfsm.New(h.self.Fleet()),
 		createdAt: h.cfg.Now(),
 		fresh:     fresh,
 	}}
 	m.issuer.Store(issuer)
 	m.keyring = keyring.New(m)
-	m.audit = audit.New(m, h.dir.File(audit.Dir), cmp.Or(h.cfg.AuditRetention, config.DefaultAuditRetention))
+	m.audit = audit.New(m, h.self.File(audit.Dir), cmp.Or(h.cfg.AuditRetention, config.DefaultAuditRetention))
 	m.fsm.SetTrail(m.audit)
 
 	m.ctx, m.cancel = context.WithCancel(h.life.Context())
@@ -73,7 +74,7 @@ func (h *hostServices) startMember(fresh bool) error {
 		return err
 	}
 
-	m.histories, err = blob.Open(h.dir.File("quorum/history"), archive.Room)
+	m.histories, err = blob.Open(h.self.File("quorum/history"), archive.Room)
 	if err != nil {
 		err = errors.Join(err, m.quorum.Close(m.ctx), m.rpc.Close())
 		m.cancel()
@@ -88,7 +89,7 @@ func (h *hostServices) startMember(fresh bool) error {
 	// Incoming requests use the member as soon as it is stored, so it must be complete by now.
 	h.member.Store(m.member)
 	m.start(genesis)
-	h.followTrust(nil, h.trust.Load())
+	h.followTrust(nil, h.self.Trust())
 	return nil
 }
 
@@ -108,7 +109,7 @@ func (m quorumHalf) start(genesis []byte) {
 		return m.quorum.Lead(ctx, func(ctx context.Context) error { return m.lead(ctx, genesis) })
 	})
 	m.run("cancels", func(ctx context.Context) error {
-		return m.dispatch.DeliverCancels(ctx, func() bool { return m.quorum.Leader() == m.info.Node })
+		return m.dispatch.DeliverCancels(ctx, func() bool { return m.quorum.Leader() == m.self.ID() })
 	})
 	m.run("trust", m.followTrust)
 
@@ -120,7 +121,7 @@ func (m quorumHalf) start(genesis []byte) {
 
 	m.run("heap", m.limitHeap)
 	m.run("removals", m.followRemovals)
-	m.run("parts", func(ctx context.Context) error { return runParts(ctx, m.parts) })
+	m.run("parts", func(ctx context.Context) error { return part.Run(ctx, m.parts) })
 	m.run("api", func(ctx context.Context) error { return m.api.Serve(ctx, m.transport.Listener(transport.API)) })
 }
 
@@ -145,12 +146,12 @@ func (m quorumHalf) lead(ctx context.Context, genesis []byte) error {
 		if err = errors.Join(err, a.Err); err != nil {
 			return fmt.Errorf("create the fleet: %w", err)
 		}
-		m.n.log.Info("fleet created", "fleet", m.n.info.Name)
+		m.n.log.Info("fleet created", "fleet", m.n.self.Info().Name)
 	}
 
 	// From now on a missing store means data loss. Remove the genesis file so that it cannot be
 	// mistaken for a new fleet.
-	if err := os.Remove(m.n.dir.File(enrol.GenesisFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := os.Remove(m.n.self.File(enrol.GenesisFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("remove genesis: %w", err)
 	}
 
@@ -161,7 +162,7 @@ func (m quorumHalf) lead(ctx context.Context, genesis []byte) error {
 	wg.Go(func() { m.probeOfflineHosts(ctx) })
 	wg.Go(func() { m.control.RaiseFeatures(ctx) })
 	for _, p := range slices.Concat(m.n.parts, m.parts) {
-		if p, ok := p.part.(leadingPart); ok {
+		if p, ok := p.Part.(part.Leader); ok {
 			wg.Go(func() { p.Lead(ctx) })
 		}
 	}

@@ -30,11 +30,11 @@ type quorumRole struct {
 // does not vote or present a quorum certificate, but operators can still reach it to repair
 // it.
 func (st *quorumRole) fence(err error) {
-	st.quorumTLS.Store(nil)
+	st.self.SetQuorumCert(nil)
 	next := crosscheck.ReplaceText(st.Name())
 	st.fenced.Store(new(warning.QuorumStoreRefused.With(err, next)))
 	st.log.Error("this host does not vote: its Raft store is unusable", "err", err, "next", next)
-	st.endFenced(st.trust.Load())
+	st.endFenced(st.self.Trust())
 }
 
 // followTrust updates the quorum membership after trust.json changes; held is nil at startup.
@@ -49,12 +49,12 @@ func (st *quorumRole) followTrust(held, next *identity.Trust) {
 	}
 
 	recovered := held != nil && (next.Epoch > held.Epoch || next.Rivals(held))
-	if recovered && !next.IsVoter(st.info.Node, m.key.Public()) {
+	if recovered && !next.IsVoter(st.self.ID(), m.key.Public()) {
 		st.endMember(m, fencedText(next))
 		return
 	}
 
-	if next.IsVoter(st.info.Node, m.key.Public()) {
+	if next.IsVoter(st.self.ID(), m.key.Public()) {
 		m.settled.Store(true)
 	}
 	if err := m.followIssuer(next); err != nil {
@@ -75,7 +75,7 @@ func (st *quorumRole) addedToRaft(m *member) bool {
 	if m == nil {
 		return false
 	}
-	if m.inConfiguration(st.info.Node) {
+	if m.inConfiguration(st.self.ID()) {
 		m.settled.Store(true)
 	}
 	return !m.fresh || m.settled.Load() || st.cfg.Now().Sub(m.createdAt) >= raftJoinGrace
@@ -92,7 +92,7 @@ func (st *quorumRole) handleRaftRemoval(m *member, voter fleet.NodeID, resp *rpc
 	if m != st.member.Load() { // the response is about an earlier membership
 		return
 	}
-	if st.trust.Load().IsVoter(st.info.Node, m.key.Public()) {
+	if st.self.Trust().IsVoter(st.self.ID(), m.key.Public()) {
 		return
 	}
 	st.endMember(m, "an operator removed this host from the quorum")
@@ -109,8 +109,8 @@ func (st *quorumRole) endFenced(trust *identity.Trust) {
 // isVoterBy reports whether trust lists this host with the quorum key on its disk, whether or
 // not that key is in use.
 func (st *quorumRole) isVoterBy(trust *identity.Trust) bool {
-	id, err := st.dir.LoadIdentity(enrol.Quorum)
-	return err == nil && trust.IsVoter(st.info.Node, id.Key.Public())
+	id, err := st.self.Dir().LoadIdentity(enrol.Quorum)
+	return err == nil && trust.IsVoter(st.self.ID(), id.Key.Public())
 }
 
 // endMember asks runQuorumEnd to stop the quorum services.
@@ -128,7 +128,7 @@ func (st *quorumRole) askEnd(why string) {
 
 func (st *quorumRole) retire(why string) error {
 	r := enrol.Retired{Message: why, Fenced: fleet.VoterFenced.In(why), At: fleet.InstantOf(st.cfg.Now().UnixNano())}
-	if err := st.dir.Retire(r); err != nil {
+	if err := st.self.Dir().Retire(r); err != nil {
 		return fmt.Errorf("leave the quorum: %w", err)
 	}
 	st.retired.Store(&r)
@@ -139,7 +139,7 @@ func (st *quorumRole) retire(why string) error {
 // candidate builds this host's request to become a voter or, with newIssuer, to rotate its
 // issuing key.
 func (st *quorumRole) candidate(newIssuer bool) ([]byte, error) {
-	quorumKey, err := st.dir.LoadOrCreateKey(enrol.Quorum)
+	quorumKey, err := st.self.Dir().LoadOrCreateKey(enrol.Quorum)
 	if err != nil {
 		return nil, err
 	}
@@ -151,17 +151,17 @@ func (st *quorumRole) candidate(newIssuer bool) ([]byte, error) {
 		}
 		name = enrol.NextIssuer
 	}
-	issuerKey, err := st.dir.LoadOrCreateKey(name)
+	issuerKey, err := st.self.Dir().LoadOrCreateKey(name)
 	if err != nil {
 		return nil, err
 	}
 
 	return identity.NewCandidate(identity.Candidate{
-		Fleet:  st.info.Fleet,
-		Node:   st.info.Node,
+		Fleet:  st.self.Fleet(),
+		Node:   st.self.ID(),
 		Quorum: quorumKey.Public(),
 		Issuer: issuerKey.Public(),
-	}, st.key, quorumKey, issuerKey)
+	}, st.self.Key(), quorumKey, issuerKey)
 }
 
 // fingerprint returns the value that an operator verifies before signing this host's keys with

@@ -32,11 +32,6 @@ type departure struct {
 // maxGoneText limits the length of a voter's removal message.
 const maxGoneText = 512
 
-// errGone returns the error reported by a host that is no longer in the fleet.
-func errGone(g *enrol.Gone) error {
-	return fleet.CodeErrorf(fleet.Denied, fleet.CodeNodeRemoved, "%s", g.Message)
-}
-
 // runRemovalCheck checks periodically for removal while no voter responds to heartbeats.
 func (d *departure) runRemovalCheck(ctx context.Context) error {
 	every := d.heartbeatInterval()
@@ -44,7 +39,7 @@ func (d *departure) runRemovalCheck(ctx context.Context) error {
 		if !sleep.For(ctx, every) {
 			return nil
 		}
-		if d.gone.Load() != nil {
+		if d.self.Gone() != nil {
 			return nil
 		}
 
@@ -65,7 +60,7 @@ func (d *departure) askIfRemoved(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 
-	trust := d.trust.Load()
+	trust := d.self.Trust()
 	removals, renewals := d.pollEnrollment(ctx, trust)
 	if len(removals) >= trust.K && d.member.Load() == nil { // quorum members cannot be removed
 		for _, v := range trust.Voters { // use a fixed order, so that the message is deterministic
@@ -112,9 +107,9 @@ func (d *departure) pollEnrollment(ctx context.Context, trust *identity.Trust) (
 // replaceInvalidCertificate installs the first renewal from a trusted issuer, unless the current
 // certificate is valid.
 func (d *departure) replaceInvalidCertificate(renewals []*enrol.Renewal) {
-	trust := d.trust.Load() // the responses may have updated trust.json
+	trust := d.self.Trust() // the responses may have updated trust.json
 	now := d.cfg.Now()
-	leaf := d.agentTLS.Load().Leaf
+	leaf := d.self.AgentCert().Leaf
 	inValidityPeriod := !now.Before(leaf.NotBefore) && !now.After(leaf.NotAfter)
 	if inValidityPeriod && trust.Issuer(d.credentials.issuedBy(), now) {
 		return // the certificate is valid, so heartbeats fail for another reason
@@ -144,12 +139,11 @@ func (d *departure) replaceInvalidCertificate(renewals []*enrol.Renewal) {
 // the service manager would restart it anyway.
 func (d *departure) end(g enrol.Gone) {
 	g.At = fleet.InstantOf(d.cfg.Now().UnixNano())
-	if !d.gone.CompareAndSwap(nil, &g) {
+	if !d.self.MarkGone(&g) {
 		return
 	}
 
-	d.leaveFleet()
-	if err := d.dir.SaveGone(g); err != nil {
+	if err := d.self.Dir().SaveGone(g); err != nil {
 		d.log.Warn("cannot record that this host is no longer in the fleet", "err", err)
 	}
 
@@ -166,8 +160,8 @@ func (m *member) rejoin(ctx context.Context, request []byte) (*fleet.Node, error
 	if err != nil {
 		return nil, err
 	}
-	if p.Fleet != m.n.info.Fleet {
-		return nil, fleet.Errorf(fleet.Unauthenticated, "the host belongs to fleet %s, but this is fleet %s", p.Fleet, m.n.info.Fleet)
+	if p.Fleet != m.n.self.Fleet() {
+		return nil, fleet.Errorf(fleet.Unauthenticated, "the host belongs to fleet %s, but this is fleet %s", p.Fleet, m.n.self.Fleet())
 	}
 
 	id := fleet.NodeIDOf(p.Key)

@@ -18,7 +18,7 @@ func TestRemovedHostDoesNotBlameTheNetwork(t *testing.T) {
 		c, n := b.client(), b.nodes["n2"]
 		defer c.Close()
 		b.mustCall(c, "DeregisterManagedInstance", ssm.DeregisterManagedInstanceRequest{InstanceId: string(n.ID())}, nil)
-		for deadline := time.Now().Add(5 * time.Minute); n.gone.Load() == nil && time.Now().Before(deadline); {
+		for deadline := time.Now().Add(5 * time.Minute); n.self.Gone() == nil && time.Now().Before(deadline); {
 			time.Sleep(n.heartbeatInterval() / 10)
 		}
 		if codes := n.warnings(); !slices.Contains(codes, warning.Removed.Code) || slices.Contains(codes, warning.VotersUnreachable.Code) {

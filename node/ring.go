@@ -80,7 +80,7 @@ func (i *inbound) get() (presence.Dial, <-chan struct{}) {
 // probes and flap between suspect and alive, with a broadcast each time. Such a host loses
 // nothing, because heartbeats carry all the state that it needs.
 func (g *gossipRing) runRing(context.Context) error {
-	ctx := g.inFleet // also canceled when the host leaves the fleet
+	ctx := g.self.InFleet() // also canceled when the host leaves the fleet
 	g.settle(ctx)
 
 	for ctx.Err() == nil {
@@ -118,7 +118,7 @@ func (g *gossipRing) exclusionReason(dial presence.Dial) string {
 		if addr == "" {
 			continue
 		}
-		if id == g.info.Node || family(addr) == ownFamily {
+		if id == g.self.ID() || family(addr) == ownFamily {
 			return ""
 		}
 		sawOtherFamily = true
@@ -172,9 +172,9 @@ func (g *gossipRing) inRing(ctx context.Context) error {
 	}
 
 	ring, err := gossip.New(gossip.Config{
-		Fleet:  g.info.Fleet,
+		Fleet:  g.self.Fleet(),
 		Cell:   Cell,
-		Self:   g.info.Node,
+		Self:   g.self.ID(),
 		Keys:   keys,
 		Record: func() []byte { return *g.credentials.record.Load() },
 		Verify: func(b []byte) (identity.NodeRecord, error) {
@@ -241,7 +241,7 @@ func (g *gossipRing) whileInRing(ctx context.Context, ring *gossip.Ring, addr st
 // isListedBy asks another host whether this host is in its member list, and accepts a newer
 // trust.json from it.
 func (g *gossipRing) isListedBy(ctx context.Context, node fleet.NodeID) (bool, error) {
-	held := g.trust.Load()
+	held := g.self.Trust()
 	to := rpc.Agent(node)
 	defer g.rpc.Forget(to) // the next check will probably pick other hosts
 
@@ -265,7 +265,7 @@ func (g *gossipRing) listed(_ context.Context, peer identity.Peer, req *rpc.List
 	}
 
 	resp := &rpc.ListedResponse{Listed: ring.Lists(peer.Node)}
-	if held := g.trust.Load(); held.NewerThan(req.Epoch, req.Version) {
+	if held := g.self.Trust(); held.NewerThan(req.Epoch, req.Version) {
 		resp.Trust = held.Raw()
 	}
 	return resp, nil
@@ -293,7 +293,7 @@ const leaveTimeout = 2 * time.Second
 func (g *gossipRing) seeds() []gossip.Seed {
 	ids := g.view.IDs()
 	seeds := make([]gossip.Seed, 0, len(ids))
-	known := map[fleet.NodeID]bool{g.info.Node: true}
+	known := map[fleet.NodeID]bool{g.self.ID(): true}
 	add := func(node fleet.NodeID, addr string) {
 		if !known[node] && addr != "" {
 			seeds = append(seeds, gossip.Seed{Node: node, Address: addr})

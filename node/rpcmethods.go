@@ -5,6 +5,7 @@ import (
 	"io"
 	"time"
 
+	"fleet/node/agent/part"
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -22,7 +23,7 @@ func (ms *membership) buildRPC() {
 	rpc.MethodDialBack.Handle(s, ms.dialBack)
 	rpc.MethodTrust.Handle(s, rpc.IgnorePeer(func(_ context.Context, req *rpc.TrustRequest) (*rpc.TrustResponse, error) {
 		err := ms.setTrust(req.Trust)
-		return &rpc.TrustResponse{Trust: ms.trust.Load().Raw()}, err
+		return &rpc.TrustResponse{Trust: ms.self.Trust().Raw()}, err
 	}))
 	rpc.MethodCandidate.Handle(s, func(_ context.Context, _ identity.Peer, req *rpc.CandidateRequest) (*rpc.CandidateResponse, error) {
 		if err := ms.checkRoomForLog(); err != nil {
@@ -39,7 +40,7 @@ func (ms *membership) buildRPC() {
 	})
 	rpc.MethodGetBlob.Handle(s, ms.getBlob)
 
-	registerHandlers(s, ms.parts)
+	part.RegisterHandlers(s, ms.parts)
 
 	// All other methods belong to the quorum member, which can start and stop while this server runs.
 	s.SetFallback(func(peer identity.Peer) (*rpc.Server, error) {

@@ -97,7 +97,7 @@ func (h *hostServices) admit(p transport.Proto, peer identity.Peer) error {
 		return err
 	}
 
-	trust := h.trust.Load()
+	trust := h.self.Trust()
 	m := h.member.Load()
 	switch peer.Role {
 	case fleet.RoleAgent:

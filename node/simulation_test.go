@@ -18,6 +18,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"fleet/node/agent/part"
 	"fleet/node/api/client"
 	"fleet/node/cluster/enrol"
 	"fleet/node/command/orders"
@@ -64,7 +65,7 @@ type simulationOptions struct {
 	levels map[string]uint32 // feature level that each host reports; defaults to the release's
 	direct int               // Config.Direct
 	follow bool              // hosts detect their own addresses instead of having them configured
-	parts  func(*Node) []namedPart
+	parts  func(*Node) []part.Named
 	config func(name string, c *Config) // modifies each host's Config; may be nil
 
 	newDisk func(dir string) // prepares each data directory; may be nil
@@ -181,7 +182,7 @@ func (b *simulation) tryStart(name string) error {
 		Starter: func(ctx context.Context, spec process.Spec) (process.Exit, error) {
 			return b.child(ctx, name, spec)
 		},
-		Direct: b.direct, parts: func(n any) []namedPart {
+		Direct: b.direct, parts: func(n any) []part.Named {
 			if b.parts == nil {
 				return nil
 			}
@@ -353,7 +354,7 @@ func (b *simulation) votersRequest(c *client.Client, voters int) *fleet.ChangeQu
 	var candidates [][]byte
 	for i := 2; i <= voters; i++ {
 		n := b.nodes[fmt.Sprintf("n%d", i)]
-		keys[n.ID()] = n.key.Public()
+		keys[n.ID()] = n.self.Key().Public()
 		var got fleet.GetCandidateResult
 		b.mustCall(c, "GetCandidate", fleet.GetCandidateRequest{InstanceId: n.ID()}, &got)
 		candidates = append(candidates, got.Candidate)
@@ -825,7 +826,7 @@ func TestRejoinAfterTwoMonths(t *testing.T) {
 			if id := b.nodes[name].ID(); id != ids[name] {
 				t.Errorf("%s is %s now, it was %s", name, id, ids[name])
 			}
-			leaf := b.nodes[name].agentTLS.Load().Leaf
+			leaf := b.nodes[name].self.AgentCert().Leaf
 			if left := leaf.NotAfter.Sub(later()); left < 29*24*time.Hour {
 				t.Errorf("%s has a certificate for another %s", name, left)
 			}

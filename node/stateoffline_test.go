@@ -62,7 +62,7 @@ func TestThirtyDaysOffline(t *testing.T) {
 		if row := f.row("n2", "plain"); row.Status != string(fleet.SyncCorrected) || row.RecurringDrift != "1" {
 			f.t.Errorf("after daily corrections: %+v", row)
 		}
-		if expiry := f.nodes["n2"].agentTLS.Load().Leaf.NotAfter; expiry.After(f.now()) {
+		if expiry := f.nodes["n2"].self.AgentCert().Leaf.NotAfter; expiry.After(f.now()) {
 			f.t.Errorf("the certificate is still valid, until %s", expiry)
 		}
 

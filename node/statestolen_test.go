@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet/node/agent/part"
 	"fleet/node/api/client"
 	"fleet/node/document"
 	"fleet/node/fleet"
@@ -106,9 +107,9 @@ type compromisedFleet struct {
 func withCompromisedLeader(t *testing.T, test func(f *compromisedFleet)) {
 	t.Helper()
 	assigners := map[string]*fakeAssigner{}
-	o := simulationOptions{parts: func(n *Node) []namedPart {
+	o := simulationOptions{parts: func(n *Node) []part.Named {
 		assigners[n.Name()] = &fakeAssigner{Node: n, heard: map[fleet.NodeID]bool{}}
-		return []namedPart{{"mouth", assigners[n.Name()]}}
+		return []part.Named{{Name: "mouth", Part: assigners[n.Name()]}}
 	}}
 	withState(t, 3, 1, o, func(s *stateFleet) {
 		f := &compromisedFleet{stateFleet: s, stolen: assigners[s.awaitLeader("")]}

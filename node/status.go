@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"fleet/node/agent/part"
 	"fleet/node/cluster/control"
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
@@ -32,12 +33,12 @@ func (sr *statusReport) LocalStatus() fleet.LocalStatus {
 	now := sr.cfg.Now()
 	s := fleet.LocalStatus{
 		Version:         sr.cfg.Version,
-		FleetId:         sr.info.Fleet,
-		FleetName:       sr.info.Name,
-		InstanceId:      sr.info.Node,
+		FleetId:         sr.self.Fleet(),
+		FleetName:       sr.self.Info().Name,
+		InstanceId:      sr.self.ID(),
 		Name:            sr.Name(),
 		Role:            sr.role(),
-		DataDir:         sr.dir.Path(),
+		DataDir:         sr.self.Dir().Path(),
 		Address:         sr.addressBook.Address(),
 		Leader:          sr.Leader(),
 		HeartbeatAge:    -1, // until a voter has responded
@@ -114,7 +115,7 @@ func (sr *statusReport) LocalWarnings(ctx context.Context) (list fleet.WarningLi
 // Certificates returns when this host's certificates expire, by their name in metrics.
 func (sr *statusReport) Certificates() map[string]time.Time {
 	ends := map[string]time.Time{}
-	if leaf := sr.agentTLS.Load().Leaf; leaf != nil {
+	if leaf := sr.self.AgentCert().Leaf; leaf != nil {
 		ends["agent"] = leaf.NotAfter
 	}
 	if m := sr.member.Load(); m != nil && !m.expires().IsZero() {
@@ -145,7 +146,7 @@ func (sr *statusReport) LocalNodes() fleet.LocalNodes {
 			role = fleet.RoleNameVoter
 		}
 		address := row.Address
-		if row.ID == sr.info.Node { // the registry lags after a move or a restore
+		if row.ID == sr.self.ID() { // the registry lags after a move or a restore
 			address = sr.addressBook.Address()
 		}
 		out.Nodes = append(out.Nodes, fleet.LocalNode{
@@ -163,7 +164,7 @@ func (sr *statusReport) LocalNodes() fleet.LocalNodes {
 // hostWarnings returns this host's problems and their remedies.
 func (sr *statusReport) hostWarnings() []fleet.Warning {
 	var ws []fleet.Warning
-	if gone := sr.gone.Load(); gone != nil {
+	if gone := sr.self.Gone(); gone != nil {
 		ws = append(ws, warning.Removed.With(gone.Message))
 	}
 	if fenced := sr.quorumRole.fenced.Load(); fenced != nil {
@@ -172,14 +173,14 @@ func (sr *statusReport) hostWarnings() []fleet.Warning {
 
 	if m := sr.member.Load(); m != nil {
 		if delay := m.quorum.DiskDelay(); delay > quorum.SlowDisk {
-			ws = append(ws, warning.QuorumDiskSlow.With(delay.Round(10*time.Millisecond), sr.dir.Path()))
+			ws = append(ws, warning.QuorumDiskSlow.With(delay.Round(10*time.Millisecond), sr.self.Dir().Path()))
 		}
-		ws = append(ws, warningsOf(m.parts)...)
+		ws = append(ws, part.Warnings(m.parts)...)
 	}
-	ws = append(ws, warningsOf(sr.parts)...)
+	ws = append(ws, part.Warnings(sr.parts)...)
 
-	if r := sr.quorumRole.retired.Load(); r != nil && r.Fenced && pathExists(sr.dir.File(enrol.RetiredDir)) {
-		ws = append(ws, warning.Fenced.With(r.Message, sr.dir.File(enrol.RetiredDir), sr.Name()))
+	if r := sr.quorumRole.retired.Load(); r != nil && r.Fenced && pathExists(sr.self.File(enrol.RetiredDir)) {
+		ws = append(ws, warning.Fenced.With(r.Message, sr.self.File(enrol.RetiredDir), sr.Name()))
 	}
 	if clones := sr.lastReply.Load().clones; len(clones) > 0 {
 		ws = append(ws, warning.Cloned.With(strings.Join(clones, " and ")))
@@ -188,7 +189,7 @@ func (sr *statusReport) hostWarnings() []fleet.Warning {
 		ws = append(ws, warning.ClockOff.With(enrol.ClockText(offset)))
 	}
 
-	if leaf := sr.agentTLS.Load().Leaf; leaf != nil {
+	if leaf := sr.self.AgentCert().Leaf; leaf != nil {
 		left := leaf.NotAfter.Sub(sr.cfg.Now())
 		lifetime := leaf.NotAfter.Sub(leaf.NotBefore)
 		// Renewal is due before the last sixth of the lifetime (see RenewalDue), so it is now overdue.
@@ -201,7 +202,7 @@ func (sr *statusReport) hostWarnings() []fleet.Warning {
 	ws = append(ws, sr.disk.Warnings()...)
 	ws = append(ws, sr.gossipRing.gossipWarnings()...)
 
-	if sr.gone.Load() != nil {
+	if sr.self.Gone() != nil {
 		return ws // voters reject a removed host, so connectivity warnings would mislead
 	}
 	return append(ws, sr.connectivityWarnings()...)
@@ -229,7 +230,7 @@ func pathExists(path string) bool {
 // operators get the same warnings from node/api, which also queries the other voters.
 func (m *member) quorumWarnings() []fleet.Warning {
 	var ws []fleet.Warning
-	trust := m.n.trust.Load()
+	trust := m.n.self.Trust()
 	if len(trust.Voters) == 1 {
 		name := m.n.NameOf(trust.Voters[0].Node)
 		ws = append(ws, warning.OneVoter.With(name))
@@ -243,7 +244,7 @@ func (m *member) quorumWarnings() []fleet.Warning {
 // outage returns why this voter sees no way to commit anything, or nil.
 func (m *member) outage() *fleet.Warning {
 	switch err := m.checks.Disagreement(); {
-	case !m.n.trust.Load().HasVoter(m.n.info.Node):
+	case !m.n.self.Trust().HasVoter(m.n.self.ID()):
 		return nil
 	case err != nil:
 		return new(warning.ClocksDisagree.With(err, fleet.ClockRemedy))
@@ -262,7 +263,7 @@ func (m *member) warnings() []fleet.Warning {
 		ws = append(ws, warning.AutomationPaused.With())
 	}
 	for _, p := range m.parts {
-		if p, ok := p.part.(fleetWarningPart); ok {
+		if p, ok := p.Part.(part.FleetWarner); ok {
 			ws = append(ws, p.FleetWarnings()...)
 		}
 	}
@@ -279,7 +280,7 @@ func (m *member) warnings() []fleet.Warning {
 		}
 	}
 
-	if trust := m.n.trust.Load(); trust.Epoch > firstEpoch && len(trust.Voters) < 3 {
+	if trust := m.n.self.Trust(); trust.Epoch > firstEpoch && len(trust.Voters) < 3 {
 		ws = append(ws, warning.Recovered.With(trust.Epoch))
 	}
 	return ws

@@ -2,13 +2,14 @@ package node
 
 import (
 	"context"
-	"crypto/tls"
 	"log/slog"
 	"sync"
 	"sync/atomic"
 	"time"
 
 	"fleet/gossip"
+	"fleet/node/agent/part"
+	"fleet/node/agent/self"
 	"fleet/node/api"
 	"fleet/node/cluster/audit"
 	"fleet/node/cluster/backup"
@@ -54,22 +55,14 @@ import (
 type system struct {
 	cfg     Config
 	log     *slog.Logger
-	dir     *enrol.Dir
 	life    *life.Life
 	boot    string    // identifies this run of the agent
 	started time.Time // when New was called
 
-	info     *enrol.Fleet
-	nodeName atomic.Pointer[string] // the name in the registry
-	key      identity.PrivateKey    // agent key
-	agentTLS atomic.Pointer[tls.Certificate]
-
-	trust    atomic.Pointer[identity.Trust]
 	nextRoot *nextroot.Replacement
 
-	quorumTLS atomic.Pointer[tls.Certificate] // nil without a quorum certificate
-	member    atomic.Pointer[member]          // nil unless this host is a quorum member
-	direct    atomic.Bool                     // disables relays while this host leads, for comparisons in tests
+	member atomic.Pointer[member] // nil unless this host is a quorum member
+	direct atomic.Bool            // disables relays while this host leads, for comparisons in tests
 
 	transport *transport.Transport
 	rpcServer *rpc.Server
@@ -85,12 +78,7 @@ type system struct {
 	view       *roster.View
 	seen       *presence.Table
 
-	gone       atomic.Pointer[enrol.Gone] // nil until this host leaves the fleet or is removed
-	inFleet    context.Context            // canceled when gone is set or the host stops
-	leaveFleet context.CancelFunc
-	leaving    atomic.Bool // set while leaving the fleet; blocks new commands
-
-	parts       []namedPart
+	parts       []part.Named
 	orders      *orders.Orders
 	program     *program.Program
 	patches     *patch.Part
@@ -101,6 +89,7 @@ type system struct {
 	assignments *assignments.Reconciler
 	disk        *disk.Budget
 	blobs       *blob.Store
+	self        *self.Host
 }
 
 // fleetClock holds the last log timestamp and when it was observed.
@@ -142,7 +131,7 @@ type member struct {
 	puller        *inventory.Puller
 	assigner      *assignments.Assigner
 	histories     *blob.Store // archived invocations of finished commands
-	parts         []namedPart
+	parts         []part.Named
 	rpcHandlers   *rpc.Server // RPC handlers of the member and its parts
 	keyring       *keyring.Keyring
 	api           *api.Server

@@ -26,24 +26,24 @@ func (t *trustStore) setTrust(raw []byte) error {
 	t.trustMu.Lock()
 	defer t.trustMu.Unlock()
 
-	next, err := identity.ParseTrust(raw, t.info.Root())
+	next, err := identity.ParseTrust(raw, t.self.Info().Root())
 	if err != nil {
 		return err
 	}
 
-	held := t.trust.Load()
+	held := t.self.Trust()
 	if !next.Replaces(held) {
 		return nil
 	}
 	firstRootChange := held.Succession == nil && next.Succession != nil
-	if firstRootChange && t.program.Unconfirmed.Load() {
+	if firstRootChange && t.self.UpgradeUnconfirmed() {
 		return nil // after a rollback the previous binary could not read it; a later heartbeat delivers it again
 	}
 
-	if err := t.dir.SaveTrust(next); err != nil {
+	if err := t.self.Dir().SaveTrust(next); err != nil {
 		return err
 	}
-	t.trust.Store(next)
+	t.self.SetTrust(next)
 	close(t.trustUpdated)
 	t.trustUpdated = make(chan struct{})
 	t.log.Info("trust changed", "trust", next.Version, "epoch", next.Epoch, "voters", len(next.Voters), "k", next.K)

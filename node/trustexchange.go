@@ -33,7 +33,7 @@ type trustExchange struct {
 
 // exchangeTrust sends this host's trust.json to a peer, and adopts the peer's if it is newer.
 func (x *trustExchange) exchangeTrust(ctx context.Context, by *rpc.Client, to rpc.Target) error {
-	resp, err := rpc.MethodTrust.Call(ctx, by, to, &rpc.TrustRequest{Trust: x.trust.Load().Raw()})
+	resp, err := rpc.MethodTrust.Call(ctx, by, to, &rpc.TrustRequest{Trust: x.self.Trust().Raw()})
 	if err != nil {
 		return err
 	}
@@ -98,7 +98,7 @@ func (x *trustExchange) seekTrust(ctx context.Context) {
 	var ids []fleet.NodeID
 	if ring := x.ringRef.Load(); ring != nil {
 		for _, other := range ring.Members() {
-			if other.Node != x.info.Node {
+			if other.Node != x.self.ID() {
 				ids = append(ids, other.Node)
 			}
 		}
@@ -112,7 +112,7 @@ func (x *trustExchange) seekTrust(ctx context.Context) {
 	defer wg.Wait()
 
 	for _, id := range ids {
-		if id == x.info.Node {
+		if id == x.self.ID() {
 			continue
 		}
 		wg.Go(func() {
@@ -126,7 +126,7 @@ func (x *trustExchange) seekTrust(ctx context.Context) {
 func (x *trustExchange) visitOptions(addr string) enrol.VisitOptions {
 	o := enrol.VisitOptions{
 		Address: addr,
-		Root:    x.info.Root(),
+		Root:    x.self.Info().Root(),
 		Now:     x.cfg.Now,
 		Dial:    x.cfg.Dial,
 		Trust:   x.Trust().Raw(),
@@ -150,7 +150,7 @@ func (x *trustExchange) checkEnrollment(ctx context.Context, voter fleet.NodeID)
 		return identity.Peer{}, nil, fleet.Errorf(fleet.Unavailable, "no known address for %s", x.nameOf(voter))
 	}
 
-	r := &enrol.Rejoiner{Dir: x.dir, Info: x.info, Key: x.key, Now: x.cfg.Now, Dial: x.cfg.Dial}
+	r := &enrol.Rejoiner{Dir: x.self.Dir(), Info: x.self.Info(), Key: x.self.Key(), Now: x.cfg.Now, Dial: x.cfg.Dial}
 	responder, got, err := r.Ask(ctx, addrs[:1])
 	if got != nil && len(got.Trust) > 0 {
 		err = errors.Join(err, x.trustStore.setTrust(got.Trust))

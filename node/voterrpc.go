@@ -90,7 +90,7 @@ func (m quorumHalf) answerHeartbeat(
 		NextRoot:    m.n.nextRoot.Pending(),
 		Level:       store.Features(),
 	}
-	if resp.Leader == m.n.info.Node {
+	if resp.Leader == m.n.self.ID() {
 		resp.Dial = uint8(m.reach.Of(peer.Node).Dial)
 	}
 	if trust.NewerThan(req.TrustEpoch, req.TrustVersion) {

@@ -89,7 +89,7 @@ func (m quorumHalf) pushTrust(ctx context.Context) {
 	var last *identity.Trust
 	for {
 		changed := m.trustStore.TrustChanged()
-		trust := m.n.trust.Load()
+		trust := m.n.self.Trust()
 		if last != nil && trust != last {
 			m.broadcastTrust(ctx)
 		}
@@ -173,7 +173,7 @@ func (m quorumHalf) broadcastTrust(ctx context.Context) {
 	defer wg.Wait()
 
 	heard := m.n.seen.All()
-	trust := m.n.trust.Load()
+	trust := m.n.self.Trust()
 	for _, id := range m.rpc.Reversed() {
 		if heard[id].Trust == trust.Version {
 			continue

@@ -5,6 +5,7 @@ import (
 	"io"
 	"net"
 
+	"fleet/node/agent/part"
 	"fleet/node/api"
 	"fleet/node/api/scope"
 	"fleet/node/cluster/backup"
@@ -34,8 +35,8 @@ import (
 
 func (m quorumHalf) openRaft(genesis []byte) (*quorum.Quorum, error) {
 	return quorum.Open(quorum.Config{
-		Dir:      m.dir.File("quorum"),
-		Self:     m.info.Node,
+		Dir:      m.self.File("quorum"),
+		Self:     m.self.ID(),
 		FSM:      m.fsm,
 		Listener: m.transport.Listener(transport.Raft),
 		Dial: func(ctx context.Context, node fleet.NodeID) (net.Conn, error) {
@@ -61,7 +62,7 @@ func (m quorumHalf) openRaft(genesis []byte) (*quorum.Quorum, error) {
 // buildControl builds the components that commit, sign and deliver commands.
 func (m quorumHalf) buildControl() {
 	m.control = control.New(control.Config{
-		Self:     m.info.Node,
+		Self:     m.self.ID(),
 		Quorum:   m.quorum,
 		FSM:      m.fsm,
 		RPC:      m.rpc,
@@ -85,7 +86,7 @@ func (m quorumHalf) buildControl() {
 	})
 
 	m.signer = cosign.New(cosign.Config{
-		Self:        m.info.Node,
+		Self:        m.self.ID(),
 		Key:         m.QuorumKey,
 		Store:       m.fsm.Store,
 		WaitApplied: m.fsm.WaitApplied,
@@ -102,16 +103,16 @@ func (m quorumHalf) buildControl() {
 // buildFeatures builds the parts that the API or other parts refer to.
 func (m quorumHalf) buildFeatures() {
 	m.backups = backup.NewScheduler(backup.SchedulerConfig{
-		Self:    m.info.Node,
-		Fleet:   m.info.Fleet,
-		DataDir: m.dir.Path(),
+		Self:    m.self.ID(),
+		Fleet:   m.self.Fleet(),
+		DataDir: m.self.Dir().Path(),
 		Store:   m.fsm.Store,
 		Trail:   m.audit.Store,
 		// Use a consistent read, or a partitioned voter would back up stale state as current.
 		State: func(ctx context.Context, to io.Writer) error {
 			return m.control.WriteState(ctx, false, entry.MaxLevel, to)
 		},
-		Key:    func() (identity.PrivateKey, bool) { return m.key, m.trust.Load().IsVoter(m.info.Node, m.key.Public()) },
+		Key:    func() (identity.PrivateKey, bool) { return m.key, m.self.Trust().IsVoter(m.self.ID(), m.key.Public()) },
 		Now:    m.cfg.Now,
 		Others: m.OtherVoters,
 		RPC:    m.rpc,
@@ -150,7 +151,7 @@ func (m quorumHalf) buildServers() {
 		Sessions:   m.recordings.List,
 		Address:    m.addressBook.Address,
 		Control:    m.control,
-		Self:       m.info.Node,
+		Self:       m.self.ID(),
 		Version:    m.cfg.Version,
 		Warnings:   m.warnings,
 		Backups:    m.backups.VoterStatuses,
@@ -186,5 +187,5 @@ func (m quorumHalf) buildServers() {
 	m.parts = m.quorumParts()
 	m.registerRPC(m.rpcHandlers)
 	signOn.Answer(m.rpcHandlers)
-	registerHandlers(m.rpcHandlers, m.parts)
+	part.RegisterHandlers(m.rpcHandlers, m.parts)
 }

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet/node/agent/part"
 	"fleet/node/api/client"
 	"fleet/node/cluster/scheduler"
 	"fleet/node/fleet"
@@ -145,7 +146,7 @@ func TestWindowWithLeaderClockAhead(t *testing.T) {
 		f.jumpTo(f.hour(1).Add(-70 * time.Second))
 		leader := f.awaitLeader("")
 		follower := f.nodes[map[bool]string{true: "n2", false: "n1"}[leader == "n1"]].member.Load()
-		signer := follower.parts[slices.IndexFunc(follower.parts, func(p namedPart) bool { return p.name == "scheduler" })].part.(*scheduler.Scheduler)
+		signer := follower.parts[slices.IndexFunc(follower.parts, func(p part.Named) bool { return p.Name == "scheduler" })].Part.(*scheduler.Scheduler)
 		for want, req := range map[string]*rpc.DeriveRequest{
 			"it finds nothing due":                       {Window: "w", Time: f.now().UnixNano()},
 			"its clock differs from the leader's by 1m1": {Window: "w", Time: f.hour(1).UnixNano()},

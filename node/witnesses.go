@@ -34,7 +34,7 @@ const (
 // voter, a few non-voters.
 func (p *linkProbe) Witnesses() links.Witnesses {
 	voters := p.Voters()
-	others := slices.DeleteFunc(slices.Clone(voters), func(id fleet.NodeID) bool { return id == p.info.Node })
+	others := slices.DeleteFunc(slices.Clone(voters), func(id fleet.NodeID) bool { return id == p.self.ID() })
 	if len(others) > 0 {
 		majority := len(voters)/2 + 1
 		ownVote := len(voters) - len(others) // 1 if this host is a voter

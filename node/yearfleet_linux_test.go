@@ -16,6 +16,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet/node/agent/part"
 	"fleet/node/api/client"
 	"fleet/node/cluster/backup"
 	"fleet/node/feature/pkgshare"
@@ -151,7 +152,7 @@ func (y *year) configure(name string, c *Config) {
 }
 
 // detach replaces the parts that would use the real machine.
-func (y *year) detach(n *Node) []namedPart {
+func (y *year) detach(n *Node) []part.Named {
 	n.patches.Listen = func(string, pkgshare.Serve) (func() error, error) { return func() error { return nil }, nil }
 	n.inventory.Keep(inventoryspec.AssociationType)
 	n.inventory.Add(y.machine(n.cfg.Settings["machine"]))
