@@ -206,8 +206,8 @@ type neighborSample struct {
 // others returns all known hosts except this one.
 func (b *addressBook) others() []fleet.NodeID {
 	ids := append(b.view.IDs(), b.places.IDs()...)
-	if m := b.member.Load(); m != nil {
-		for _, row := range m.fsm.Store().Nodes() {
+	if m := b.raftMember(); m != nil {
+		for _, row := range m.Store().Nodes() {
 			ids = append(ids, row.ID)
 		}
 	}

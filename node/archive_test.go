@@ -29,8 +29,8 @@ func (b *simulation) invocations(c *client.Client, id fleet.CommandID) []ssm.Com
 // archivedOn reports whether a quorum member has replaced a command's rows with the archive blob.
 func (b *simulation) archivedOn(name string, id fleet.CommandID) bool {
 	m := b.nodes[name].member.Load()
-	c := m.fsm.Store().Command(id)
-	return c != nil && c.History != nil && m.histories.Has(c.History.Digest) && len(m.fsm.Store().Shards()) == 0
+	c := m.Store().Command(id)
+	return c != nil && c.History != nil && m.histories.Has(c.History.Digest) && len(m.Store().Shards()) == 0
 }
 
 // TestEndedCommandsAreArchived checks that an hour after a command ends, its rows are archived
@@ -84,7 +84,7 @@ func TestEndedCommandsAreArchived(t *testing.T) {
 		}
 
 		// Delete the blob on one voter, then on all.
-		d := m.fsm.Store().Command(id).History.Digest
+		d := m.Store().Command(id).History.Digest
 		if err := m.histories.Remove(d); err != nil {
 			t.Fatal(err)
 		}
@@ -120,7 +120,7 @@ func TestArchiveWithoutABlob(t *testing.T) {
 		id := b.mustSend(c)
 		b.checkInvariants(id)
 		leader := b.nodes[b.awaitLeader("")]
-		store := leader.member.Load().fsm.Store()
+		store := leader.member.Load().Store()
 		cmd := store.Command(id)
 		b.advanceClocks(entry.SealedAfter - 5*time.Minute)
 		time.Sleep(time.Unix(0, cmd.Ended).Add(entry.SealedAfter).Sub(leader.Now()))

@@ -50,7 +50,7 @@ func (b *simulation) row(id fleet.CommandID, name string) (row fleet.Invocation)
 		if m == nil {
 			continue
 		}
-		store := m.fsm.Store().Snapshot()
+		store := m.Store().Snapshot()
 		cmd := store.Command(id)
 		if cmd == nil {
 			continue
@@ -192,7 +192,7 @@ func TestCancelOfALostHost(t *testing.T) {
 		if err := b.cancel(c, id); err != nil {
 			t.Fatal(err)
 		}
-		cmd := b.nodes["n1"].member.Load().fsm.Store().Command(id)
+		cmd := b.nodes["n1"].member.Load().Store().Command(id)
 		at := map[string]time.Time{}
 		for !b.row(id, "n2").State.Final() || !b.row(id, "n3").State.Final() {
 			for _, name := range []string{"n2", "n3"} {

@@ -9,6 +9,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"fleet/node/agent/raftmember"
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -194,9 +195,9 @@ func parseChain(ders ...[]byte) ([]*x509.Certificate, error) {
 }
 
 // signOwnRecord makes a voter's node record. It needs no quorum.
-func (c *credentials) signOwnRecord(m *member) error {
+func (c *credentials) signOwnRecord(m *raftmember.Member) error {
 	at := c.cfg.Now()
-	key := m.issuer.Load().Key
+	key := m.Issuer().Key
 	if offset, ok := c.wallClocks.Offset(); ok {
 		at = at.Add(offset) // peers validate the record against their own clocks
 	}

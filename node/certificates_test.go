@@ -134,7 +134,7 @@ func TestCARotate(t *testing.T) {
 		}
 		b.wait(time.Minute, "the voters issue with their new keys", func() bool {
 			return !slices.ContainsFunc([]string{"n1", "n2", "n3"}, func(name string) bool {
-				return !current[b.nodes[name].member.Load().issuer.Load().Key.Public()]
+				return !current[b.nodes[name].raftMember().Issuer().Key.Public()]
 			})
 		})
 		id := b.mustSend(c)

@@ -293,10 +293,7 @@ func TestVotersDifferInFleetTime(t *testing.T) {
 		if b.awaitLeader("") == follower {
 			follower = "n2"
 		}
-		clock := &b.nodes[follower].member.Load().time
-		clock.mu.Lock()
-		clock.stamp, clock.seen = time.Now().Add(5*time.Minute), time.Now()
-		clock.mu.Unlock()
+		b.nodes[follower].raftMember().Clock.Advance(time.Now().Add(5 * time.Minute))
 
 		host := b.nodes["n4"]
 		if _, err := host.Heartbeat(t.Context(), b.id(follower)); err != nil {
@@ -322,7 +319,7 @@ func TestVotersWithDifferentClocks(t *testing.T) {
 			b := newSimulation(t, 3, 0)
 			defer b.stopAll()
 			if now := b.awaitLeader(""); now != leader {
-				testcheck.NoError(t, b.nodes[now].member.Load().quorum.TransferTo(t.Context(), b.nodes[leader].ID()))
+				testcheck.NoError(t, b.nodes[now].raftMember().Raft.TransferTo(t.Context(), b.nodes[leader].ID()))
 				b.awaitLeader(now)
 			}
 			b.skew("n2", 10*time.Minute)

@@ -143,11 +143,11 @@ func (g *cloneGuard) machineWarnings() []fleet.Warning {
 // locate returns a host's registered address if this voter can reach the host over RPC, and
 // otherwise "".
 func (g *cloneGuard) locate(ctx context.Context, id fleet.NodeID) string {
-	m := g.member.Load()
+	m := g.raftMember()
 	if m == nil || g.registeredAddress(id) == "" {
 		return ""
 	}
-	if err := g.trustExchange.exchangeTrust(ctx, m.rpc, rpc.Agent(id)); err != nil {
+	if err := g.trustExchange.exchangeTrust(ctx, m.RPC, rpc.Agent(id)); err != nil {
 		return ""
 	}
 	return g.registeredAddress(id)

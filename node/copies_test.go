@@ -42,7 +42,7 @@ func newVerboseFleet(t *testing.T) *simulation {
 // holders are the voters that have a blob.
 func (b *simulation) holders(d fleet.Digest) (names []string) {
 	for name, n := range b.running() {
-		if name != "n4" && n.blobs.Has(d) {
+		if name != "n4" && n.space.Blobs.Has(d) {
 			names = append(names, name)
 		}
 	}
@@ -54,7 +54,7 @@ func (b *simulation) holders(d fleet.Digest) (names []string) {
 func (b *simulation) outputs(id fleet.CommandID) []fleet.Digest {
 	b.t.Helper()
 	row := b.row(id, "n4")
-	detail, err := b.nodes["n4"].blobs.Bytes(row.Detail, runcmd.MaxDetail)
+	detail, err := b.nodes["n4"].space.Blobs.Bytes(row.Detail, runcmd.MaxDetail)
 	if err != nil {
 		b.t.Fatalf("%s: %v", row.State, err)
 	}
@@ -106,7 +106,7 @@ func TestOutputIsOnTwoVoters(t *testing.T) {
 					if name != "n4" || p != failpoint.Acknowledge {
 						return
 					}
-					refs := b.running()["n4"].blobs.List()
+					refs := b.running()["n4"].space.Blobs.List()
 					for _, ref := range refs {
 						holders := b.holders(ref.Digest)
 						if dies {

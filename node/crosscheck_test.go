@@ -38,7 +38,7 @@ func TestStatesAreCompared(t *testing.T) {
 		if of := b.nodes["n1"].member.Load().checks.Compared(); of != 3 {
 			t.Errorf("the last comparison was of %d voters, want one of three", of)
 		}
-		txn := b.nodes["n2"].member.Load().fsm.Store().Write()
+		txn := b.nodes["n2"].member.Load().Store().Write()
 		row := *txn.Node(b.nodes["n4"].ID())
 		row.Labels = map[string]string{"role": "db"}
 		txn.PutNode(&row)

@@ -22,28 +22,28 @@ import (
 func (m *member) dispatcher() *dispatch.Dispatcher {
 	n := m.n
 	return dispatch.New(dispatch.Config{
-		Store:     m.fsm.Store,
+		Store:     m.Store,
 		Propose:   m.control.Propose,
 		Collect:   m.signer.Collect,
 		StaleMint: cosign.ErrStaleMint,
 		Deliver: func(ctx context.Context, node fleet.NodeID, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
 			n.orders.AtTicket(failpoint.Dispatch, req.Ticket)
-			resp, err := rpc.MethodDeliver.Call(ctx, m.rpc, rpc.Agent(node), req)
+			resp, err := rpc.MethodDeliver.Call(ctx, m.Member.RPC, rpc.Agent(node), req)
 			if err == nil {
 				n.orders.AtTicket(failpoint.Heard, req.Ticket)
 			}
 			return resp, err
 		},
 		Query: func(ctx context.Context, node fleet.NodeID, req *rpc.QueryCommandRequest) (*rpc.DeliverResponse, error) {
-			return rpc.MethodQueryCommand.Call(ctx, m.rpc, rpc.Agent(node), req)
+			return rpc.MethodQueryCommand.Call(ctx, m.Member.RPC, rpc.Agent(node), req)
 		},
 		SignCancel: m.signer.Cancel,
 		Cancel: func(ctx context.Context, node fleet.NodeID, req *rpc.CancelRequest) (*rpc.DeliverResponse, error) {
-			return rpc.MethodCancel.Call(ctx, m.rpc, rpc.Agent(node), req)
+			return rpc.MethodCancel.Call(ctx, m.Member.RPC, rpc.Agent(node), req)
 		},
 		SignRelease: m.signer.Release,
 		Release: func(ctx context.Context, node fleet.NodeID, req *rpc.ReleaseRequest) (*rpc.DeliverResponse, error) {
-			return rpc.MethodRelease.Call(ctx, m.rpc, rpc.Agent(node), req)
+			return rpc.MethodRelease.Call(ctx, m.Member.RPC, rpc.Agent(node), req)
 		},
 		Hold: func(node fleet.NodeID) bool { return m.n.seen.Clones(node, n.cfg.Now()) != nil },
 		Apart: func(c *fleet.Command) func(fleet.NodeID) bool {
@@ -60,13 +60,13 @@ func (m *member) dispatcher() *dispatch.Dispatcher {
 // tree returns this leader's relay tree configuration.
 func (m *member) tree() *dispatch.TreeConfig {
 	return &dispatch.TreeConfig{
-		Open:   orders.Open(m.rpc),
+		Open:   orders.Open(m.Member.RPC),
 		Fit:    m.fitForTree,
 		Direct: m.n.cfg.Direct,
-		Missed: m.rpc.ResetDialState, // the host may have become outbound-only, so probe it again
+		Missed: m.Member.RPC.ResetDialState, // the host may have become outbound-only, so probe it again
 		SignAck: func(index uint64, results []ticket.ResultID) []byte {
 			t := m.n.self.Trust()
-			return ticket.SignAck(m.key, &ticket.Ack{Fleet: t.Fleet, Epoch: t.Epoch, Index: index, Results: results})
+			return ticket.SignAck(m.Member.Key, &ticket.Ack{Fleet: t.Fleet, Epoch: t.Epoch, Index: index, Results: results})
 		},
 	}
 }
@@ -126,18 +126,18 @@ func (m *member) relayWarnings() []fleet.Warning {
 
 // report commits a host's result if this host is the leader, and otherwise forwards it.
 func (m *member) report(ctx context.Context, peer identity.Peer, req *rpc.ReportRequest) (*rpc.ReportResponse, error) {
-	leader := m.quorum.Leader()
+	leader := m.Member.Raft.Leader()
 	switch leader {
 	case "":
 		return nil, fleet.Errorf(fleet.Unavailable, "no leader")
 	case m.n.self.ID():
 		return m.commitReport(ctx, peer.Node, req)
 	}
-	return rpc.MethodForwardReport.Call(ctx, m.rpc, rpc.QuorumHost(leader), &rpc.ForwardReportRequest{Node: peer.Node, Report: *req})
+	return rpc.MethodForwardReport.Call(ctx, m.Member.RPC, rpc.QuorumHost(leader), &rpc.ForwardReportRequest{Node: peer.Node, Report: *req})
 }
 
 func (m *member) commitReport(ctx context.Context, node fleet.NodeID, req *rpc.ReportRequest) (*rpc.ReportResponse, error) {
-	if !m.quorum.Ready() {
+	if !m.Member.Raft.Ready() {
 		return nil, fleet.Errorf(fleet.Unavailable, "%s is not the leader", m.n.Name())
 	}
 

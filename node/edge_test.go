@@ -42,7 +42,7 @@ func TestHugeTextIsRefusedAtTheEdge(t *testing.T) {
 		var made ssm.CreateActivationResult
 		b.mustCall(c, "CreateActivation", ssm.CreateActivationRequest{RegistrationLimit: 1, PublicKey: key[:]}, &made)
 		m := b.nodes["n1"].member.Load()
-		before := m.fsm.Store().Audit().Seq
+		before := m.Store().Audit().Seq
 		tag := func(tags ...ssm.Tag) any {
 			return ssm.AddTagsToResourceRequest{ResourceType: "ManagedInstance", ResourceId: string(agent.ID()), Tags: tags}
 		}
@@ -93,7 +93,7 @@ func TestHugeTextIsRefusedAtTheEdge(t *testing.T) {
 		// records of the rejections.
 		m.Notes().Wait(t.Context())
 		refusals := 0
-		testcheck.NoError(t, m.Trail().Read(t.Context(), before+1, m.fsm.Store().Audit().Seq, func(_ uint64, line []byte) error {
+		testcheck.NoError(t, m.Trail().Read(t.Context(), before+1, m.Store().Audit().Seq, func(_ uint64, line []byte) error {
 			var r fleet.AuditRecord
 			if refusals++; json.Unmarshal(line, &r) != nil || r.Voter == "" || r.Outcome == fleet.OutcomeSuccess || len(line) > 1000 {
 				t.Errorf("unexpected audit line: %.2000s", line)

@@ -14,8 +14,8 @@ func (sys *system) level() uint32 {
 	if !sys.self.UpgradeUnconfirmed() {
 		return level
 	}
-	if m := sys.member.Load(); m != nil {
-		return min(level, m.fsm.Store().Features())
+	if m := sys.raftMember(); m != nil {
+		return min(level, m.Store().Features())
 	}
 	return entry.BaseLevel
 }

@@ -72,7 +72,7 @@ func (vs *voterSearch) runSeek(ctx context.Context) error {
 		case <-timer.C:
 			if vs.reachesQuorum() {
 				pause = seekEvery
-				announcementDue := vs.member.Load() != nil && time.Since(announced) >= announceInterval
+				announcementDue := vs.raftMember() != nil && time.Since(announced) >= announceInterval
 				if !announcementDue {
 					continue
 				}
@@ -91,8 +91,8 @@ func (vs *voterSearch) runSeek(ctx context.Context) error {
 // reachesQuorum reports whether no search is needed: a quorum member has a leader, and any
 // other host reaches enough voters to establish fleet time.
 func (vs *voterSearch) reachesQuorum() bool {
-	if m := vs.member.Load(); m != nil {
-		return m.quorum.Leader() != ""
+	if m := vs.raftMember(); m != nil {
+		return m.Raft.Leader() != ""
 	}
 	return vs.heard.Answering(vs.Voters()) >= vs.self.Trust().K
 }

@@ -328,7 +328,7 @@ func TestFalseGossipKeys(t *testing.T) {
 
 		// If all hosts get the same wrong key, none sees a decryption failure. The attacker could keep
 		// reading gossip unless the committed keys are restored.
-		committed := b.nodes["n1"].member.Load().fsm.Store().GossipKeys().Raw()[0]
+		committed := b.nodes["n1"].member.Load().Store().GossipKeys().Raw()[0]
 		for _, n := range b.nodes {
 			n.ringKeys.Update(&rpc.GossipKeys{Version: 1 << 31, Keys: [][]byte{bytes.Repeat([]byte{6}, 32)}}, 1)
 		}
@@ -366,7 +366,7 @@ func TestFlappingHost(t *testing.T) {
 		defer c.Close()
 		leader := b.nodes[b.awaitLeader("")]
 		id := b.nodes["n4"].ID()
-		entries, flips, lost := leader.member.Load().fsm.Applied(), 0, 0
+		entries, flips, lost := leader.raftMember().FSM.Applied(), 0, 0
 		state := func() string {
 			for _, m := range b.nodes["n1"].ringRef.Load().Members() {
 				if m.Node == id {
@@ -404,7 +404,7 @@ func TestFlappingHost(t *testing.T) {
 				// Allow for the leader's routine entries: the voters' marks each minute, and the feature level
 				// once. The host has restarted twenty times by now.
 				own := uint64(time.Since(began)/crosscheck.MarkEvery) + 2
-				if grown := leader.member.Load().fsm.Applied() - entries; grown > own {
+				if grown := leader.raftMember().FSM.Applied() - entries; grown > own {
 					t.Errorf("the log grew by %d entries, %d are the leader's own", grown, own)
 				}
 				var status fleet.GetStatusResult
@@ -492,7 +492,7 @@ func TestGossipKeyAfterARecovery(t *testing.T) {
 			m := n.member.Load()
 			key := bytes.Repeat([]byte{7}, entry.GossipKeySize)
 			_, err := m.control.Propose(t.Context(), &entry.GossipKey{
-				Stamp: time.Now().UnixNano(), Step: entry.GossipKeyMade, Version: m.fsm.Store().GossipKeys().Version, Key: key,
+				Stamp: time.Now().UnixNano(), Step: entry.GossipKeyMade, Version: m.Store().GossipKeys().Version, Key: key,
 			})
 			return err == nil
 		})

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"fleet/node/agent/raftmember"
 	"fleet/node/agent/self"
 	"fleet/node/fleet"
 	"fleet/node/peer/presence"
@@ -46,12 +47,12 @@ func (hb *heartbeats) Excused(voter fleet.NodeID) bool {
 		return false
 	}
 	return hb.sender.Excused(hb.rpc, voter, func(voter fleet.NodeID) *rpc.HeartbeatRequest {
-		return hb.request(voter, hb.member.Load())
+		return hb.request(voter, hb.raftMember())
 	})
 }
 
-// request returns a heartbeat without its nonce. half is nil unless this host is a quorum member.
-func (hb *heartbeats) request(voter fleet.NodeID, half *member) *rpc.HeartbeatRequest {
+// request returns a heartbeat without its nonce. member is nil unless this host is a quorum member.
+func (hb *heartbeats) request(voter fleet.NodeID, member *raftmember.Member) *rpc.HeartbeatRequest {
 	trust := hb.self.Trust()
 	req := &rpc.HeartbeatRequest{
 		Version:      hb.cfg.Version,
@@ -60,7 +61,7 @@ func (hb *heartbeats) request(voter fleet.NodeID, half *member) *rpc.HeartbeatRe
 		ViewIndex:    hb.view.At(voter, trust.VoterIDs()),
 		Boot:         hb.boot,
 		Warnings:     hb.warnings(),
-		Quorum:       hb.quorumRole.addedToRaft(half),
+		Quorum:       member != nil && member.AddedToRaft(),
 		Program:      hb.program.Digest(),
 		Keys:         hb.gossipRing.ringKeys.Wanted(),
 
@@ -68,7 +69,7 @@ func (hb *heartbeats) request(voter fleet.NodeID, half *member) *rpc.HeartbeatRe
 		Assignments: hb.assignments.Digest(),
 		Unpacks:     true,
 		Level:       entry.MaxLevel,
-		Regular:     half == nil && slices.Contains(hb.beats.Regular(), voter),
+		Regular:     member == nil && slices.Contains(hb.beats.Regular(), voter),
 	}
 
 	if trust.Succession == nil && hb.self.UpgradeUnconfirmed() {
@@ -79,8 +80,8 @@ func (hb *heartbeats) request(voter fleet.NodeID, half *member) *rpc.HeartbeatRe
 
 // askVoter exchanges one heartbeat with a voter, and returns the voter's fleet time.
 func (hb *heartbeats) askVoter(ctx context.Context, voter fleet.NodeID) (time.Time, error) {
-	half := hb.member.Load()
-	req := hb.request(voter, half)
+	member := hb.raftMember()
+	req := hb.request(voter, member)
 	rand.Read(req.Nonce[:])
 
 	sent := hb.cfg.Now()
@@ -99,14 +100,14 @@ func (hb *heartbeats) askVoter(ctx context.Context, voter fleet.NodeID) (time.Ti
 		return time.Time{}, fleet.Errorf(fleet.Invalid, "heartbeat response from %s has the wrong nonce", hb.nameOf(voter))
 	}
 
-	hb.applyReply(voter, half, req, resp, sent)
+	hb.applyReply(voter, member, req, resp, sent)
 	hb.life.MarkReady()
 	return time.Unix(0, resp.Time), nil
 }
 
-// applyReply applies the updates in a voter's response. half is the member for which req was built.
+// applyReply applies the updates in a voter's response. member is the member for which req was built.
 func (hb *heartbeats) applyReply(
-	voter fleet.NodeID, half *member, req *rpc.HeartbeatRequest, resp *rpc.HeartbeatResponse, sent time.Time,
+	voter fleet.NodeID, member *raftmember.Member, req *rpc.HeartbeatRequest, resp *rpc.HeartbeatResponse, sent time.Time,
 ) {
 	// trust.json comes first, because the Raft removal and the node record are checked against it.
 	if len(resp.Trust) > 0 {
@@ -124,7 +125,7 @@ func (hb *heartbeats) applyReply(
 		hb.trustStore.recheck()
 	}
 	if req.Quorum {
-		hb.quorumRole.handleRaftRemoval(half, voter, resp)
+		hb.quorumRole.handleRaftRemoval(member, voter, resp)
 	}
 	hb.syncName()
 	hb.assignments.ObserveDigest(voter, resp.Assignments)
@@ -194,7 +195,7 @@ func (hb *heartbeats) Health(ctx context.Context) fleet.Health {
 		if at := hb.addressBook.addresses(voter); len(at) > 0 {
 			m.Address = at[0]
 		}
-		if voter == hb.self.ID() && hb.member.Load() != nil {
+		if voter == hb.self.ID() && hb.raftMember() != nil {
 			m.Name = hb.Name()
 			m.Reachable = true
 			continue

@@ -236,7 +236,7 @@ func (h *faultInjector) injectFaults(rec *history.Recorder, clients, from, numbe
 		for ctx.Err() == nil {
 			for name, n := range h.running() {
 				if m := n.member.Load(); m != nil {
-					if s := m.quorum.Stats(); s.State == "Leader" {
+					if s := m.Member.Raft.Stats(); s.State == "Leader" {
 						if other := leaders[s.Term]; other != "" && other != name {
 							t.Errorf("%s and %s lead in term %d", other, name, s.Term)
 						}
@@ -278,7 +278,7 @@ func (h *faultInjector) injectFaults(rec *history.Recorder, clients, from, numbe
 		if _, err := n.member.Load().control.Read(t.Context(), false); err != nil {
 			t.Errorf("final read on %s: %v", name, err)
 		}
-		hashes[n.member.Load().fsm.Hash().String()] = name
+		hashes[n.raftMember().FSM.Hash().String()] = name
 	}
 	if len(hashes) != 1 {
 		t.Errorf("the voters' final states differ: %v", hashes)

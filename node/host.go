@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"fleet/gossip"
+	"fleet/node/agent/raftmember"
 	"fleet/node/cluster/backup"
 	"fleet/node/cluster/enrol"
 	"fleet/node/feature/assignments"
@@ -42,8 +43,8 @@ func (sys *system) Name() string { return sys.self.Name() }
 
 // NameOf is the name of any host, or its ID where the name is not known.
 func (sys *system) NameOf(id fleet.NodeID) string {
-	if m := sys.member.Load(); m != nil {
-		return m.fsm.Store().NodeName(id)
+	if m := sys.raftMember(); m != nil {
+		return m.Store().NodeName(id)
 	}
 	return string(id)
 }
@@ -146,7 +147,7 @@ func (sys *system) Take(conn net.Conn) error { return sys.transport.Take(sys.lif
 func (sys *system) File(name string) string { return sys.self.File(name) }
 
 // Blobs returns the output store. Outputs may be evicted to stay within the disk budget.
-func (sys *system) Blobs() *blob.Store { return sys.blobs }
+func (sys *system) Blobs() *blob.Store { return sys.space.Blobs }
 
 // Life returns a context that is canceled when the host stops.
 func (sys *system) Life() context.Context { return sys.life.Context() }
@@ -161,7 +162,7 @@ func (sys *system) Levels() *logging.Levels { return sys.cfg.Levels }
 func (sys *system) Started() time.Time { return sys.started }
 
 // Disk returns this host's disk budget.
-func (sys *system) Disk() *disk.Budget { return sys.disk }
+func (sys *system) Disk() *disk.Budget { return sys.space.Budget }
 
 // Log returns the logger for a component.
 func (sys *system) Log(component string) *slog.Logger { return sys.self.Log(component) }
@@ -189,8 +190,8 @@ func (sys *system) FleetTime() (time.Time, bool) {
 // CommittedState returns this host's copy of the replicated state, or nil if it is not a
 // quorum member.
 func (sys *system) CommittedState() *state.Store {
-	if m := sys.member.Load(); m != nil {
-		return m.fsm.Store()
+	if m := sys.raftMember(); m != nil {
+		return m.Store()
 	}
 	return nil
 }
@@ -202,8 +203,8 @@ func (sys *system) Pending(command fleet.CommandID) (waiting string, pending boo
 
 // registeredAddress returns a host's address from the local copy of the registry.
 func (sys *system) registeredAddress(node fleet.NodeID) string {
-	if m := sys.member.Load(); m != nil {
-		if row := m.fsm.Store().Node(node); row != nil {
+	if m := sys.raftMember(); m != nil {
+		if row := m.Store().Node(node); row != nil {
 			return row.Address
 		}
 	}
@@ -215,11 +216,11 @@ func (sys *system) Voters() []fleet.NodeID { return sys.self.Voters() }
 
 // Leader returns the current leader, or "" if none is known.
 func (sys *system) Leader() fleet.NodeID {
-	if m := sys.member.Load(); m != nil {
-		if leader := m.quorum.Leader(); leader != "" {
+	if m := sys.raftMember(); m != nil {
+		if leader := m.Raft.Leader(); leader != "" {
 			return leader
 		}
-		if sys.self.Trust().IsVoter(sys.self.ID(), m.key.Public()) {
+		if sys.self.Trust().IsVoter(sys.self.ID(), m.Key.Public()) {
 			return ""
 		}
 		// A host that was removed from the quorum gets no Raft traffic, so use the heartbeat view.
@@ -229,18 +230,18 @@ func (sys *system) Leader() fleet.NodeID {
 
 // Leads reports whether this host is currently the leader.
 func (sys *system) Leads() bool {
-	m := sys.member.Load()
-	return m != nil && m.quorum.Ready()
+	m := sys.raftMember()
+	return m != nil && m.Raft.Ready()
 }
 
 // Votes reports whether trust.json lists this host as a voter with its current quorum key.
 func (sys *system) Votes() bool { return sys.self.Votes() }
 
 func (sys *system) role() string {
-	switch m := sys.member.Load(); {
+	switch m := sys.raftMember(); {
 	case m == nil:
 		return fleet.RoleNameAgent
-	case sys.self.Trust().IsVoter(sys.self.ID(), m.key.Public()):
+	case sys.self.Trust().IsVoter(sys.self.ID(), m.Key.Public()):
 		return fleet.RoleNameVoter
 	default:
 		return fleet.RoleNameEligible
@@ -293,8 +294,8 @@ func (sys *system) raftTiming() quorum.Timing {
 // learns this from a single voter, which may be compromised. The result therefore affects only
 // gossip and agent connections, and never applies to a voter listed in trust.json.
 func (sys *system) isRemoved(id fleet.NodeID) bool {
-	if m := sys.member.Load(); m != nil {
-		return m.fsm.Store().Removal(id) != nil
+	if m := sys.raftMember(); m != nil {
+		return m.Store().Removal(id) != nil
 	}
 	return sys.view.IsRemoved(id) && !slices.Contains(sys.Voters(), id)
 }
@@ -309,4 +310,12 @@ func (sys *system) nameOf(id fleet.NodeID) string {
 		return name
 	}
 	return cmp.Or(sys.view.Name(id), string(id))
+}
+
+// raftMember returns this host's membership of the quorum, or nil.
+func (sys *system) raftMember() *raftmember.Member {
+	if m := sys.member.Load(); m != nil {
+		return m.Member
+	}
+	return nil
 }

@@ -94,7 +94,7 @@ func (d *departure) checkMayLeave(force bool) error {
 			WithHint("%s", warning.MachineChanged.Remedy)
 	}
 
-	if d.member.Load() != nil {
+	if d.raftMember() != nil {
 		return raftfsm.VoterRemovalError(&fleet.Node{ID: d.self.ID(), Name: d.Name()})
 	}
 	if status := d.statusReport.LocalStatus(); !status.QuorumReachable {

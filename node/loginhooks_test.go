@@ -8,5 +8,5 @@ import (
 // AsVoter returns a voter's quorum RPC client and the IDs of the other voters.
 func (n *Node) AsVoter() (*rpc.Client, []fleet.NodeID) {
 	m := n.member.Load()
-	return m.rpc, m.OtherVoters()
+	return m.Member.RPC, m.OtherVoters()
 }

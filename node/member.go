@@ -3,12 +3,10 @@ package node
 import (
 	"context"
 	"io"
-	"slices"
 	"time"
 
 	"fleet/node/cluster/audit"
 	"fleet/node/cluster/crosscheck"
-	"fleet/node/cluster/enrol"
 	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -42,36 +40,13 @@ func issuerDue(node fleet.NodeID, trust *identity.Trust, issuer fleet.PublicKey,
 	return true
 }
 
-// issuing returns the key and certificates with which this host issues agent certificates.
-func (m *member) issuing() (*enrol.Issuing, error) {
-	store := m.fsm.Store()
-	trust := store.Trust()
-	issuer := m.issuer.Load()
-	if trust == nil || !trust.Issuer(issuer.Key.Public(), m.n.cfg.Now()) {
-		return nil, fleet.Errorf(fleet.Unavailable, "this host is not a voter yet: its issuing key is not in trust.json")
-	}
-
-	info := store.Fleet()
-	return &enrol.Issuing{
-		FleetName:   info.Name,
-		Key:         issuer.Key,
-		Issuer:      issuer.Chain[0],
-		Root:        issuer.Chain[len(issuer.Chain)-1],
-		Trust:       trust.Raw(),
-		LegacyTrust: trust.Legacy().Raw(),
-		RootPin:     trust.Succession.Pin(),
-		GossipKeys:  store.GossipKeys().Raw(),
-	}, nil
-}
-
 // presence returns the heartbeat state and reachability of each host, as seen by this voter.
 func (m *member) presence() *rpc.PresenceResponse {
-	return m.n.seen.Export(m.n.cfg.Now(), m.rpc.Reversed(), m.reach.Of)
+	return m.n.seen.Export(m.n.cfg.Now(), m.Member.RPC.Reversed(), m.reach.Of)
 }
 
-// Store returns this host's copy of the replicated state. The store can be replaced, so do not
-// cache it.
-func (m *member) Store() *state.Store { return m.fsm.Store() }
+// Store returns this host's copy of the replicated state.
+func (m *member) Store() *state.Store { return m.Member.Store() }
 
 // Read returns the store once it includes every entry committed before the call.
 func (m *member) Read(ctx context.Context) (*state.Store, error) {
@@ -113,10 +88,10 @@ func (m *member) Trail() *audit.Store { return m.audit.Store }
 func (m *member) Notes() *audit.Notes { return m.audit.Notes }
 
 // FSM returns the local Raft state machine.
-func (m *member) FSM() *raftfsm.FSM { return m.fsm }
+func (m *member) FSM() *raftfsm.FSM { return m.Member.FSM }
 
 // Quorum returns this host's Raft instance.
-func (m *member) Quorum() *quorum.Quorum { return m.quorum }
+func (m *member) Quorum() *quorum.Quorum { return m.Member.Raft }
 
 // Histories returns the store of archived invocations of finished commands.
 func (m *member) Histories() *blob.Store { return m.histories }
@@ -135,18 +110,18 @@ func (m *member) QuorumKey() identity.PrivateKey {
 	if !m.checks.Confirmed() {
 		return identity.PrivateKey{}
 	}
-	return m.key
+	return m.Member.Key
 }
 
 // QuorumRPC returns the client that calls other hosts with this host's quorum identity.
-func (m *member) QuorumRPC() *rpc.Client { return m.rpc }
+func (m *member) QuorumRPC() *rpc.Client { return m.Member.RPC }
 
 // HandOver transfers leadership if this host is the leader.
 func (m *member) HandOver(ctx context.Context) {
-	if m.quorum.Leader() != m.n.self.ID() {
+	if m.Member.Raft.Leader() != m.n.self.ID() {
 		return
 	}
-	if err := m.quorum.TransferLeadership(ctx); err != nil {
+	if err := m.Member.Raft.TransferLeadership(ctx); err != nil {
 		m.n.log.Debug("cannot transfer leadership", "err", err)
 	}
 }
@@ -154,7 +129,7 @@ func (m *member) HandOver(ctx context.Context) {
 // AbsentVoter returns another voter that does not answer or is about to reboot, or "".
 func (m *member) AbsentVoter(ctx context.Context) fleet.NodeID {
 	for _, id := range m.OtherVoters() {
-		if !m.staysUp(ctx, id) {
+		if !m.Member.StaysUp(ctx, id) {
 			return id
 		}
 	}
@@ -163,7 +138,7 @@ func (m *member) AbsentVoter(ctx context.Context) fleet.NodeID {
 
 // PatchState asks a host for its patching state.
 func (m *member) PatchState(ctx context.Context, id fleet.NodeID, req *rpc.PatchStateRequest) (*rpc.PatchStateResponse, error) {
-	return rpc.MethodPatchState.Call(ctx, m.rpc, rpc.Agent(id), req)
+	return rpc.MethodPatchState.Call(ctx, m.Member.RPC, rpc.Agent(id), req)
 }
 
 // PatchHarm reads from a host's inventory whether patching left it drained or left services stopped.
@@ -195,13 +170,11 @@ func (m *member) run(component string, run func(ctx context.Context) error) {
 }
 
 // OtherVoters returns all voters except this host.
-func (m *member) OtherVoters() []fleet.NodeID {
-	return slices.DeleteFunc(m.n.Voters(), func(id fleet.NodeID) bool { return id == m.n.self.ID() })
-}
+func (m *member) OtherVoters() []fleet.NodeID { return m.Member.OtherVoters() }
 
 // applied asks another quorum member for its applied index.
 func (m *member) applied(ctx context.Context, node fleet.NodeID) (uint64, error) {
-	resp, err := rpc.MethodApplied.Call(ctx, m.rpc, rpc.QuorumHost(node), &rpc.Empty{})
+	resp, err := rpc.MethodApplied.Call(ctx, m.Member.RPC, rpc.QuorumHost(node), &rpc.Empty{})
 	if err != nil {
 		return 0, err
 	}
@@ -211,47 +184,15 @@ func (m *member) applied(ctx context.Context, node fleet.NodeID) (uint64, error)
 // askVouch asks another quorum member whether this host's Raft store has lost data.
 func (m *member) askVouch(ctx context.Context, node fleet.NodeID, s quorum.Standing) (string, error) {
 	req := &rpc.VouchRequest{Term: s.Term, Index: s.Index, Vote: s.Vote}
-	resp, err := rpc.MethodVouch.Call(ctx, m.rpc, rpc.QuorumHost(node), req)
+	resp, err := rpc.MethodVouch.Call(ctx, m.Member.RPC, rpc.QuorumHost(node), req)
 	if err != nil {
 		return "", err
 	}
 	return resp.Missing, nil
 }
 
-// followIssuer switches to the pending issuing key once trust.json lists it.
-func (m *member) followIssuer(trust *identity.Trust) error {
-	m.issuerMu.Lock()
-	defer m.issuerMu.Unlock()
+// Stamp returns the current fleet time according to this quorum member.
+func (m *member) Stamp() time.Time { return m.Member.Stamp() }
 
-	next, err := m.n.self.Dir().LoadIdentity(enrol.NextIssuer)
-	if err != nil {
-		return nil //nolint:nilerr // there is no pending key, or it has no certificate yet
-	}
-	if !slices.Contains(trust.Issuers, identity.TrustIssuer{Node: m.n.self.ID(), Key: next.Key.Public()}) {
-		return nil
-	}
-
-	if err := m.n.self.Dir().UseNextIssuer(); err != nil {
-		return err
-	}
-	m.issuer.Store(next)
-	m.n.log.Info("new issuing key in use", "key", next.Key.Public().Fingerprint())
-	return nil
-}
-
-// staysUp reports whether another voter answers and is not about to reboot.
-func (m *member) staysUp(ctx context.Context, id fleet.NodeID) bool {
-	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
-	defer cancel()
-	resp, err := rpc.MethodApplied.Call(ctx, m.rpc, rpc.QuorumHost(id), &rpc.Empty{})
-	return err == nil && !resp.Rebooting
-}
-
-// expires returns when the quorum certificate expires, or zero if this host has none.
-func (m *member) expires() time.Time {
-	cert := m.n.self.QuorumCert()
-	if cert == nil {
-		return time.Time{}
-	}
-	return cert.Leaf.NotAfter
-}
+// Ahead returns how far fleet time is ahead of this host's clock.
+func (m *member) Ahead() time.Duration { return m.Member.Ahead() }

@@ -72,8 +72,8 @@ func (ms *membership) leaveQuorum(why string) error {
 		return err
 	}
 
-	if ms.self.Trust().IsVoter(ms.self.ID(), m.key.Public()) {
-		m.ending.Store(false)
+	if ms.self.Trust().IsVoter(ms.self.ID(), m.Member.Key.Public()) {
+		m.Member.Ending.Store(false)
 		return nil
 	}
 
@@ -156,7 +156,7 @@ func (ms *membership) checkRoomForLog() error {
 	if ms.member.Load() != nil {
 		return nil
 	}
-	if ms.diskIsFull() {
+	if ms.space.IsFull() {
 		return fleet.Errorf(fleet.Conflict, "%s cannot become a voter: the disk containing %s is full", ms.Name(), ms.self.Dir().Path()).
 			WithHint("free some space on %s, then try again", ms.Name())
 	}
@@ -202,7 +202,7 @@ func (ms *membership) installQuorum(_ context.Context, req *rpc.InstallQuorumReq
 	}
 
 	m := ms.member.Load()
-	if m != nil && m.ending.Load() {
+	if m != nil && m.Member.Ending.Load() {
 		return fleet.Errorf(fleet.Unavailable, "%s is leaving the quorum and removing its voter keys", ms.Name()).
 			WithHint("run the command again")
 	}
@@ -235,10 +235,10 @@ func (ms *membership) installQuorum(_ context.Context, req *rpc.InstallQuorumReq
 		if err != nil {
 			return err
 		}
-		m.issuer.Store(renewed)
+		m.Member.SetIssuer(renewed)
 		return nil
 	}
-	return m.followIssuer(ms.self.Trust()) // on a retry, trust.json may already list the new key
+	return m.Member.FollowIssuer(ms.self.Trust()) // on a retry, trust.json may already list the new key
 }
 
 // prepareNewMember creates the files that a host needs before it joins the quorum.
@@ -303,6 +303,9 @@ func (ms *membership) issuerOf(der []byte, now time.Time) (name string, err erro
 	return "", fleet.Errorf(fleet.Invalid, "the issuing certificate does not match any key on this host")
 }
 
+// spaceCheckTime is how often a voter with a full disk checks for free space.
+const spaceCheckTime = 500 * time.Millisecond
+
 // voteWhenThereIsSpace runs a voter as an ordinary host until disk space is freed. Otherwise
 // its next write to the Raft log would fail and stop the agent again, ending all sessions.
 func (ms *membership) voteWhenThereIsSpace() {
@@ -312,7 +315,7 @@ func (ms *membership) voteWhenThereIsSpace() {
 	ms.log.Error("this host does not vote: its disk is full", "next", warning.Remedy)
 
 	ms.life.Run("disk space", func(ctx context.Context) error {
-		for ms.disk.Check() != nil {
+		for ms.space.Budget.Check() != nil {
 			if !sleep.For(ctx, spaceCheckTime) {
 				return nil
 			}

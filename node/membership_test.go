@@ -138,7 +138,7 @@ func (b *simulation) voting(name string) []string {
 	if m == nil {
 		return nil
 	}
-	servers, err := m.quorum.Servers()
+	servers, err := m.Member.Raft.Servers()
 	if err != nil {
 		return nil
 	}
@@ -357,9 +357,9 @@ func TestQuorumRemoveIsFinishedByTheNextLeader(t *testing.T) {
 		answered := make(chan error, 1)
 		go func() { answered <- c.Call(ctx, "ChangeQuorum", req, nil) }()
 		m := b.nodes[leader].member.Load()
-		for version := m.fsm.Store().Trust().Version; m.fsm.Store().Trust().Version == version; {
+		for version := m.Store().Trust().Version; m.Store().Trust().Version == version; {
 			select {
-			case <-m.fsm.Store().WatchTrust():
+			case <-m.Store().WatchTrust():
 			case <-time.After(time.Minute):
 				t.Fatal("the new trust.json was not committed")
 			}
@@ -534,7 +534,7 @@ func TestQuorumRecover(t *testing.T) {
 					fenced++
 				}
 			}
-			store := b.nodes[survivor].member.Load().fsm.Store()
+			store := b.nodes[survivor].member.Load().Store()
 			for _, id := range acknowledged {
 				if store.Activation(id) == nil {
 					splits++
@@ -663,8 +663,8 @@ func TestQuorumChanges(t *testing.T) {
 		load.Go(func() {
 			for ctx.Err() == nil {
 				for name, n := range *running.Load() {
-					if m := n.member.Load(); m != nil && m.quorum.IsLeader() {
-						term := m.quorum.Stats().Term
+					if m := n.member.Load(); m != nil && m.Member.Raft.IsLeader() {
+						term := m.Member.Raft.Stats().Term
 						if other := leaders[term]; other != "" && other != name {
 							t.Errorf("%s and %s lead in term %d", other, name, term)
 						}
@@ -739,7 +739,7 @@ func TestQuorumChanges(t *testing.T) {
 				if l == "" {
 					return false
 				}
-				trust := b.nodes[l].member.Load().fsm.Store().Trust()
+				trust := b.nodes[l].member.Load().Store().Trust()
 				for _, name := range all {
 					m := b.nodes[name].member.Load()
 					votes := slices.ContainsFunc(trust.Voters, func(v identity.TrustVoter) bool { return v.Node == b.nodes[name].ID() })
@@ -758,7 +758,7 @@ func TestQuorumChanges(t *testing.T) {
 		}
 		lost := 0
 		for _, id := range acknowledged {
-			if last.fsm.Store().Activation(id) == nil {
+			if last.Member.FSM.Store().Activation(id) == nil {
 				lost++
 			}
 		}
@@ -963,11 +963,11 @@ func TestNotOutsideYet(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(10 * time.Second)
-		if n.member.Load() == nil || n.addedToRaft(n.member.Load()) {
+		if n.member.Load() == nil || n.raftMember().AddedToRaft() {
 			t.Fatalf("n2 is %s before being added to Raft: %+v", n.role(), n.retired.Load())
 		}
 		b.mustChange(c, req)
-		b.wait(time.Minute, "n2 has its place", func() bool { return n.addedToRaft(n.member.Load()) })
+		b.wait(time.Minute, "n2 has its place", func() bool { return n.raftMember() != nil && n.raftMember().AddedToRaft() })
 	})
 }
 

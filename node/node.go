@@ -13,6 +13,7 @@ import (
 	"fmt"
 	"time"
 
+	"fleet/node/agent/diskspace"
 	"fleet/node/agent/part"
 	"fleet/node/agent/self"
 	"fleet/node/cluster/enrol"
@@ -136,7 +137,15 @@ func New(cfg Config) (_ *Node, err error) {
 
 	n.rpc = rpc.NewClient(n.dialRPC(fleet.RoleAgent))
 	undo = append(undo, n.rpc.Close)
-	if err := n.openBlobs(); err != nil {
+
+	n.space, err = diskspace.Open(diskspace.Config{
+		DiskBudget: n.cfg.DiskBudget,
+		Memory:     n.cfg.Memory,
+		Dir:        dir,
+		Now:        n.cfg.Now,
+		Logger:     n.log,
+	})
+	if err != nil {
 		return nil, err
 	}
 
@@ -195,15 +204,15 @@ func (n *Node) buildHeartbeats() {
 // openOrders opens the journal and builds the command runner.
 func (n *Node) openOrders() (*orders.Orders, error) {
 	runner := runcmd.Config{
-		Blobs:      n.blobs,
+		Blobs:      n.space.Blobs,
 		Starter:    n.cfg.Starter,
 		Now:        n.cfg.Now,
 		Cgroups:    n.cfg.Cgroups,
 		Limits:     n.cfg.Limits,
 		Outlive:    n.cfg.Outlive,
 		Restart:    n.cfg.Restart,
-		Space:      n.disk.Check,
-		UseReserve: n.useReserve,
+		Space:      n.space.Budget.Check,
+		UseReserve: n.space.UseReserve,
 		Plugins:    n.plugins(),
 		Secret:     n.apps.Secret,
 		Rollout:    n.assignments.Rollout,
@@ -233,7 +242,7 @@ func (n *Node) Start(context.Context) error {
 
 	n.life.Run("seat", n.runQuorumEnd)
 	if n.self.QuorumCert() != nil && !n.recoveredWithout() {
-		if n.diskIsFull() {
+		if n.space.IsFull() {
 			n.voteWhenThereIsSpace()
 		} else if err := n.resumeMember(); err != nil {
 			return errors.Join(err, n.Stop(context.Background()))
@@ -243,7 +252,7 @@ func (n *Node) Start(context.Context) error {
 	n.detectMove(n.life.Context())
 	n.life.Run("agent", n.orders.Run)
 	n.connectToVoters()
-	n.life.Run("disk", n.runDisk)
+	n.life.Run("disk", n.space.Run)
 	n.life.Run("gossip", n.runRing)
 	n.life.Run("renewal", n.runRenewal)
 	n.life.Run("address", n.runAddress)

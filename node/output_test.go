@@ -23,7 +23,7 @@ func TestOutputDuringPartition(t *testing.T) {
 		detail := b.row(id, "n4").Detail
 		var reader string
 		for _, name := range []string{"n1", "n2", "n3"} {
-			if reader == "" && !b.nodes[name].blobs.Has(detail) {
+			if reader == "" && !b.nodes[name].space.Blobs.Has(detail) {
 				reader = name
 				continue
 			}
@@ -38,7 +38,7 @@ func TestOutputDuringPartition(t *testing.T) {
 		if err != nil {
 			t.Fatalf("%s, while the others are cut off: %v", reader, err)
 		}
-		if err := r.Close(); err != nil || !b.nodes[reader].blobs.Has(detail) {
+		if err := r.Close(); err != nil || !b.nodes[reader].space.Blobs.Has(detail) {
 			t.Errorf("close: %v", err)
 		}
 		b.net.HealAll()

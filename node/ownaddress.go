@@ -7,6 +7,7 @@ import (
 	"net/netip"
 	"time"
 
+	"fleet/node/agent/raftmember"
 	"fleet/node/identity"
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/rpc"
@@ -66,7 +67,7 @@ func (w *addressWatch) runAddress(ctx context.Context) error {
 			last = at
 		}
 
-		if m := w.member.Load(); m != nil && w.Votes() {
+		if m := w.raftMember(); m != nil && w.Votes() {
 			usable := w.credentials.recordCurrent() && w.credentials.signedRecord()
 			if !usable {
 				w.trySignRecord(m)
@@ -97,7 +98,7 @@ func (w *addressWatch) needsCommit() bool {
 }
 
 // trySignRecord signs this voter's node record. It only logs a failure, because runAddress retries.
-func (w *addressWatch) trySignRecord(m *member) {
+func (w *addressWatch) trySignRecord(m *raftmember.Member) {
 	if err := w.credentials.signOwnRecord(m); err != nil {
 		w.log.Debug("cannot sign this host's node record", "err", err)
 	}
@@ -110,7 +111,7 @@ func (w *addressWatch) move(to string) {
 	w.cloneGuard.noteMachine(to)
 	w.log.Info("this host's address changed", "addr", to, "was", was)
 
-	if m := w.member.Load(); m != nil && w.Votes() {
+	if m := w.raftMember(); m != nil && w.Votes() {
 		w.trySignRecord(m)
 	}
 

@@ -31,7 +31,7 @@ func TestPackagePeerAdmission(t *testing.T) {
 		var sent ssm.SendCommandResult
 		b.mustCall(c, "SendCommand", req, &sent)
 		scan, voter := fleet.CommandID(sent.Command.CommandId), b.nodes["n1"]
-		key := voter.member.Load().key
+		key := voter.raftMember().Key
 		ask := func(from, to string, command fleet.CommandID, key identity.PrivateKey) error {
 			order := ticket.ForCommand(voter.CommittedState().Command(command), voter.Fleet(), voter.Trust().Epoch).Bytes()
 			signed := ticket.Signed{Ticket: order, Signatures: []ticket.Signature{ticket.Sign(key, order)}}

@@ -11,6 +11,7 @@ import (
 	"sync"
 
 	"fleet/node/agent/part"
+	"fleet/node/agent/raftmember"
 	"fleet/node/cluster/audit"
 	"fleet/node/cluster/crosscheck"
 	"fleet/node/cluster/enrol"
@@ -24,7 +25,6 @@ import (
 	"fleet/node/system/blob"
 	"fleet/node/system/config"
 	"fleet/node/transport"
-	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
 )
 
@@ -44,29 +44,23 @@ func (h *hostServices) startMember(fresh bool) error {
 		return err
 	}
 
-	m := quorumHalf{h, &member{
-		n:         h.system,
-		key:       quorumID.Key,
-		fsm:       raftfsm.New(h.self.Fleet()),
-		createdAt: h.cfg.Now(),
-		fresh:     fresh,
-	}}
-	m.issuer.Store(issuer)
+	m := quorumHalf{h, &member{n: h.system}}
+	m.Member = raftmember.New(raftmember.Config{Self: h.self, Now: h.cfg.Now, Logger: h.log}, quorumID.Key, issuer, fresh)
 	m.keyring = keyring.New(m)
 	m.audit = audit.New(m, h.self.File(audit.Dir), cmp.Or(h.cfg.AuditRetention, config.DefaultAuditRetention))
-	m.fsm.SetTrail(m.audit)
+	m.Member.FSM.SetTrail(m.audit)
 
 	m.ctx, m.cancel = context.WithCancel(h.life.Context())
-	m.rpc = rpc.NewClient(h.dialRPC(fleet.RoleQuorum))
-	m.rpc.UseRelays(m.OtherVoters)
+	m.Member.RPC = rpc.NewClient(h.dialRPC(fleet.RoleQuorum))
+	m.Member.RPC.UseRelays(m.OtherVoters)
 	m.copies = copies.New(m)
 	m.checks = crosscheck.New(m)
 	m.reach = reach.New(m)
 	m.gossipKeys = gossipkeys.NewRotation(m, h.heartbeatInterval(), h.keyGrace())
 
-	m.quorum, err = m.openRaft(genesis)
+	m.Member.Raft, err = m.openRaft(genesis)
 	if err != nil {
-		err = errors.Join(err, m.rpc.Close())
+		err = errors.Join(err, m.Member.RPC.Close())
 		m.cancel()
 		if kind := fleet.KindOf(err); kind == fleet.Corrupt || kind == fleet.NotFound {
 			return &refusedStore{err}
@@ -76,11 +70,11 @@ func (h *hostServices) startMember(fresh bool) error {
 
 	m.histories, err = blob.Open(h.self.File("quorum/history"), archive.Room)
 	if err != nil {
-		err = errors.Join(err, m.quorum.Close(m.ctx), m.rpc.Close())
+		err = errors.Join(err, m.Member.Raft.Close(m.ctx), m.Member.RPC.Close())
 		m.cancel()
 		return err
 	}
-	h.disk.Part("history", m.histories.Used)
+	h.space.Budget.Part("history", m.histories.Used)
 
 	m.buildControl()
 	m.buildFeatures()
@@ -98,25 +92,25 @@ func (m quorumHalf) start(genesis []byte) {
 		<-ctx.Done()
 		closing, cancel := context.WithTimeout(context.Background(), stopTimeout)
 		defer cancel()
-		end := m.quorum.Close
+		end := m.Member.Raft.Close
 		if m.abandon.Load() {
-			end = m.quorum.Abandon
+			end = m.Member.Raft.Abandon
 		}
-		return errors.Join(end(closing), m.rpc.Close(), m.histories.Close())
+		return errors.Join(end(closing), m.Member.RPC.Close(), m.histories.Close())
 	})
 
 	m.run("leader", func(ctx context.Context) error {
-		return m.quorum.Lead(ctx, func(ctx context.Context) error { return m.lead(ctx, genesis) })
+		return m.Member.Raft.Lead(ctx, func(ctx context.Context) error { return m.lead(ctx, genesis) })
 	})
 	m.run("cancels", func(ctx context.Context) error {
-		return m.dispatch.DeliverCancels(ctx, func() bool { return m.quorum.Leader() == m.self.ID() })
+		return m.dispatch.DeliverCancels(ctx, func() bool { return m.Member.Raft.Leader() == m.self.ID() })
 	})
 	m.run("trust", m.followTrust)
 
 	duplex := m.transport.Listener(transport.Duplex) // listen first, so that no host falls back to a reverse connection
-	m.run("duplex", func(ctx context.Context) error { return m.rpc.ServeDuplex(ctx, duplex, m.rpcServer) })
+	m.run("duplex", func(ctx context.Context) error { return m.Member.RPC.ServeDuplex(ctx, duplex, m.rpcServer) })
 	m.run("reverse", func(ctx context.Context) error {
-		return m.rpc.ServeReverse(ctx, m.transport.Listener(transport.Reverse), peerOf)
+		return m.Member.RPC.ServeReverse(ctx, m.transport.Listener(transport.Reverse), peerOf)
 	})
 
 	m.run("heap", m.limitHeap)
@@ -137,7 +131,7 @@ func (m quorumHalf) lead(ctx context.Context, genesis []byte) error {
 	defer wg.Wait()
 	defer cancel()
 
-	if !m.fsm.Store().Fleet().Genesis {
+	if !m.Store().Fleet().Genesis {
 		if genesis == nil {
 			return fleet.Errorf(fleet.Corrupt,
 				"this host is the leader, but its Raft log contains no fleet and there is no genesis file to create one")

@@ -3,8 +3,8 @@ package node
 import (
 	"fmt"
 	"sync/atomic"
-	"time"
 
+	"fleet/node/agent/raftmember"
 	"fleet/node/cluster/crosscheck"
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
@@ -12,10 +12,6 @@ import (
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/warning"
 )
-
-// raftJoinGrace is how long after receiving its certificates a new member may still be waiting
-// to be added to the Raft configuration.
-const raftJoinGrace = 2 * time.Minute
 
 // quorumRole tracks whether this host still belongs to the quorum.
 type quorumRole struct {
@@ -42,22 +38,22 @@ func (st *quorumRole) fence(err error) {
 func (st *quorumRole) followTrust(held, next *identity.Trust) {
 	st.beats.Kick() // contact any new voters, and find out if this host was removed from the quorum
 
-	m := st.member.Load()
+	m := st.raftMember()
 	if m == nil {
 		st.endFenced(next)
 		return
 	}
 
 	recovered := held != nil && (next.Epoch > held.Epoch || next.Rivals(held))
-	if recovered && !next.IsVoter(st.self.ID(), m.key.Public()) {
+	if recovered && !next.IsVoter(st.self.ID(), m.Key.Public()) {
 		st.endMember(m, fencedText(next))
 		return
 	}
 
-	if next.IsVoter(st.self.ID(), m.key.Public()) {
-		m.settled.Store(true)
+	if next.IsVoter(st.self.ID(), m.Key.Public()) {
+		m.MarkSettled()
 	}
-	if err := m.followIssuer(next); err != nil {
+	if err := m.FollowIssuer(next); err != nil {
 		st.log.Error("cannot switch to the new issuing key", "err", err)
 	}
 }
@@ -68,31 +64,18 @@ func fencedText(trust *identity.Trust) string {
 		trust.Epoch)
 }
 
-// addedToRaft reports whether this host should have been added to the Raft configuration by
-// now. If so, being absent from the leader's configuration means that it was removed. The
-// addition is assumed complete after raftJoinGrace or an agent restart.
-func (st *quorumRole) addedToRaft(m *member) bool {
-	if m == nil {
-		return false
-	}
-	if m.inConfiguration(st.self.ID()) {
-		m.settled.Store(true)
-	}
-	return !m.fresh || m.settled.Load() || st.cfg.Now().Sub(m.createdAt) >= raftJoinGrace
-}
-
 // handleRaftRemoval leaves the quorum if the leader reports that this host is no longer in the
 // Raft configuration, and trust.json already omits it. The heartbeat must have been sent after
 // m was added to Raft.
-func (st *quorumRole) handleRaftRemoval(m *member, voter fleet.NodeID, resp *rpc.HeartbeatResponse) {
+func (st *quorumRole) handleRaftRemoval(m *raftmember.Member, voter fleet.NodeID, resp *rpc.HeartbeatResponse) {
 	removedByLeader := resp.Outside && resp.Leader == voter
 	if !removedByLeader {
 		return
 	}
-	if m != st.member.Load() { // the response is about an earlier membership
+	if m != st.raftMember() { // the response is about an earlier membership
 		return
 	}
-	if st.self.Trust().IsVoter(st.self.ID(), m.key.Public()) {
+	if st.self.Trust().IsVoter(st.self.ID(), m.Key.Public()) {
 		return
 	}
 	st.endMember(m, "an operator removed this host from the quorum")
@@ -114,8 +97,8 @@ func (st *quorumRole) isVoterBy(trust *identity.Trust) bool {
 }
 
 // endMember asks runQuorumEnd to stop the quorum services.
-func (st *quorumRole) endMember(m *member, why string) {
-	m.ending.Store(true)
+func (st *quorumRole) endMember(m *raftmember.Member, why string) {
+	m.Ending.Store(true)
 	st.askEnd(why)
 }
 
@@ -146,7 +129,7 @@ func (st *quorumRole) candidate(newIssuer bool) ([]byte, error) {
 
 	name := enrol.Issuer
 	if newIssuer {
-		if st.member.Load() == nil {
+		if st.raftMember() == nil {
 			return nil, fleet.Errorf(fleet.Conflict, "%s has no issuing key: it is not a voter", st.Name())
 		}
 		name = enrol.NextIssuer

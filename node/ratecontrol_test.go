@@ -289,7 +289,7 @@ func TestPacedHostIsCutOff(t *testing.T) {
 		var cmd *fleet.Command
 		for name, n := range b.nodes {
 			if m := n.member.Load(); m != nil && name != victim {
-				cmd = m.fsm.Store().Command(id)
+				cmd = m.Store().Command(id)
 			}
 		}
 		if index, ok := state.TargetIndex(cmd, b.nodes[victim].ID()); !ok || cmd.Held() != 1 {
@@ -331,7 +331,7 @@ func TestPacedReleasedWhenItStops(t *testing.T) {
 		victim := <-struck
 		b.reap(victim)
 		b.until("it stops", func() bool {
-			cmd := b.nodes["n1"].member.Load().fsm.Store().Command(id)
+			cmd := b.nodes["n1"].member.Load().Store().Command(id)
 			return cmd.Stopped()
 		})
 		if row := b.row(id, victim); row.State != fleet.Released {

@@ -68,7 +68,7 @@ func (g rebootGuard) Check(ctx context.Context, waited time.Duration) (wait stri
 // this host can reboot without loss of quorum. A voter sets its rebooting flag before it
 // queries the others, so if two check concurrently, at least one sees the other's flag.
 func (g rebootGuard) absentVoters(ctx context.Context) (names []string) {
-	m := g.member.Load()
+	m := g.raftMember()
 	voters := g.Voters()
 	if m == nil || !slices.Contains(voters, g.ID()) {
 		return nil
@@ -76,7 +76,7 @@ func (g rebootGuard) absentVoters(ctx context.Context) (names []string) {
 
 	g.rebooting.Store(true)
 	for _, id := range m.OtherVoters() {
-		if !m.staysUp(ctx, id) {
+		if !m.StaysUp(ctx, id) {
 			names = append(names, g.NameOf(id))
 		}
 	}

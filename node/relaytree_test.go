@@ -86,7 +86,7 @@ func TestPacedThroughRelays(t *testing.T) {
 		}
 		id := b.sendPaced(c, "1", "100%", names...)
 		b.until("all but the first wait", func() bool {
-			cmd := b.nodes["n1"].member.Load().fsm.Store().Command(id)
+			cmd := b.nodes["n1"].member.Load().Store().Command(id)
 			return cmd.Count(fleet.Pending) == 0
 		})
 		b.mu.Lock()

@@ -62,7 +62,7 @@ func (d *departure) askIfRemoved(ctx context.Context) {
 
 	trust := d.self.Trust()
 	removals, renewals := d.pollEnrollment(ctx, trust)
-	if len(removals) >= trust.K && d.member.Load() == nil { // quorum members cannot be removed
+	if len(removals) >= trust.K && d.raftMember() == nil { // quorum members cannot be removed
 		for _, v := range trust.Voters { // use a fixed order, so that the message is deterministic
 			if text, ok := removals[v.Node]; ok {
 				d.end(enrol.Gone{How: enrol.GoneRemoved, Message: text[:min(len(text), maxGoneText)]})
@@ -152,39 +152,4 @@ func (d *departure) end(g enrol.Gone) {
 		return
 	}
 	d.log.Error("this host is no longer in the fleet and will not run commands", "reason", g.Message)
-}
-
-// rejoin handles a host's request to check that it is still in the fleet.
-func (m *member) rejoin(ctx context.Context, request []byte) (*fleet.Node, error) {
-	p, err := identity.ParseRejoin(request)
-	if err != nil {
-		return nil, err
-	}
-	if p.Fleet != m.n.self.Fleet() {
-		return nil, fleet.Errorf(fleet.Unauthenticated, "the host belongs to fleet %s, but this is fleet %s", p.Fleet, m.n.self.Fleet())
-	}
-
-	id := fleet.NodeIDOf(p.Key)
-	if err := m.refuseRemoved(id); err != nil {
-		return nil, err // removal is permanent, so no consistent read is needed
-	}
-	if _, err := m.issuing(); err != nil {
-		return nil, err
-	}
-
-	store, err := m.control.Read(ctx, false)
-	if err != nil {
-		return nil, err
-	}
-	// Check again, because the removal may have been applied during the read.
-	if err := m.refuseRemoved(id); err != nil {
-		return nil, err
-	}
-
-	row := store.Node(id)
-	if row == nil || row.Key != p.Key {
-		return nil, fleet.Errorf(fleet.NotFound, "host %s is not enrolled in this fleet", id).
-			WithHint("join as a new host: fleet uninstall --purge, then fleet join --token-file FILE")
-	}
-	return row, nil
 }

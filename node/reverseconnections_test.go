@@ -50,7 +50,7 @@ func firewalled(t *testing.T) *simulation {
 func (b *simulation) awaitReverse(host string, voters ...string) {
 	b.t.Helper()
 	for _, v := range voters {
-		for began := time.Now(); !b.nodes[v].member.Load().rpc.Reach(b.nodes[host].ID()).Reverse; time.Sleep(100 * time.Millisecond) {
+		for began := time.Now(); !b.nodes[v].raftMember().RPC.Reach(b.nodes[host].ID()).Reverse; time.Sleep(100 * time.Millisecond) {
 			if time.Since(began) > time.Minute {
 				b.t.Fatalf("%s has no reverse connection at %s after a minute", host, v)
 			}
@@ -74,7 +74,7 @@ func TestOutboundOnlyHost(t *testing.T) {
 				leader := b.awaitLeader("")
 				b.crash(leader)
 				next := b.awaitLeader(leader)
-				if !b.nodes[next].member.Load().rpc.Reach(b.nodes["n5"].ID()).Reverse {
+				if !b.nodes[next].raftMember().RPC.Reach(b.nodes["n5"].ID()).Reverse {
 					t.Errorf("leader %s has no connection from n5", next)
 				}
 				c := b.client()
@@ -82,8 +82,8 @@ func TestOutboundOnlyHost(t *testing.T) {
 				c.Close()
 				time.Sleep(soon)
 				m := b.nodes[next].member.Load()
-				for _, inv := range m.fsm.Store().Invocations(id) {
-					cmd := m.fsm.Store().Command(id)
+				for _, inv := range m.Store().Invocations(id) {
+					cmd := m.Store().Command(id)
 					if cmd.Targets[inv.Index] == b.nodes["n5"].ID() && inv.State != fleet.Success {
 						t.Errorf("n5 is %s %s after the command under a new leader", inv.State, soon)
 					}
@@ -103,18 +103,18 @@ func TestOutboundOnlyHost(t *testing.T) {
 			leader := b.awaitLeader("")
 			// The leader's connection is half open. The other voters can still reach the host.
 			b.net.Cut(b.hosts[leader], b.hosts["n5"])
-			reach := b.nodes[leader].member.Load().rpc.Reach(b.nodes["n5"].ID())
+			reach := b.nodes[leader].raftMember().RPC.Reach(b.nodes["n5"].ID())
 			if !reach.Reverse {
 				t.Error("test setup: the leader detected the partition immediately")
 			}
 			b.quick("through another voter", 45*time.Second) // n5 spends half of this trying to report to the leader
 
-			reach = b.nodes[leader].member.Load().rpc.Reach(b.nodes["n5"].ID())
+			reach = b.nodes[leader].raftMember().RPC.Reach(b.nodes["n5"].ID())
 			if reach.Via == "" {
 				t.Errorf("the leader reaches n5 by %+v, want through another voter", reach)
 			}
 			time.Sleep(30 * time.Second)
-			if b.nodes[leader].member.Load().rpc.Reach(b.nodes["n5"].ID()).Reverse {
+			if b.nodes[leader].raftMember().RPC.Reach(b.nodes["n5"].ID()).Reverse {
 				t.Error("the half-open connection is still in use after a minute")
 			}
 			b.quick("through another voter, known", 15*time.Second)
@@ -163,7 +163,7 @@ func TestRelayRefuses(t *testing.T) {
 		relay := func(to fleet.NodeID, method string) (*rpc.RelayResponse, error) {
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 			defer cancel()
-			return rpc.MethodRelay.Call(ctx, from.rpc, rpc.QuorumHost(by.ID()), &rpc.RelayRequest{Node: to, Method: method, Body: []byte{0x80}})
+			return rpc.MethodRelay.Call(ctx, from.Member.RPC, rpc.QuorumHost(by.ID()), &rpc.RelayRequest{Node: to, Method: method, Body: []byte{0x80}})
 		}
 		target := b.nodes["n5"].ID()
 		for _, m := range []string{

@@ -52,6 +52,18 @@ func (ms *membership) buildRPC() {
 	})
 }
 
+// memberFor authorizes a peer and returns the member that serves it.
+func (ms *membership) memberFor(peer identity.Peer) (*member, error) {
+	m := ms.member.Load()
+	if m == nil {
+		return nil, ms.notMemberError()
+	}
+	if err := ms.checkCaller(m.Member, peer); err != nil {
+		return nil, err
+	}
+	return m, nil
+}
+
 // getBlob streams a locally stored blob.
 func (ms *membership) getBlob(_ context.Context, _ identity.Peer, head []byte, _ io.Reader, w io.Writer) (err error) {
 	h, err := rpc.ParseBlobHead(head)
@@ -59,7 +71,7 @@ func (ms *membership) getBlob(_ context.Context, _ identity.Peer, head []byte, _
 		return err
 	}
 
-	r, err := ms.blobs.Get(h.Digest)
+	r, err := ms.space.Blobs.Get(h.Digest)
 	if m := ms.member.Load(); err != nil && m != nil {
 		r, err = m.histories.Get(h.Digest)
 	}
@@ -93,7 +105,7 @@ func (ms *membership) joinServer() *enrol.Server {
 		Twins:  ms.hostsWithSameName,
 		Issuing: func() (*enrol.Issuing, error) {
 			if m := ms.member.Load(); m != nil {
-				return m.issuing()
+				return m.Member.Issuing()
 			}
 			return nil, outside
 		},
@@ -129,21 +141,10 @@ func (ms *membership) hostsWithSameName(node *fleet.Node) []fleet.NodeID {
 	}
 
 	var twins []fleet.NodeID
-	for _, other := range m.fsm.Store().NodesByName(node.Name) {
+	for _, other := range m.Store().NodesByName(node.Name) {
 		if other.ID != node.ID {
 			twins = append(twins, other.ID)
 		}
 	}
 	return twins
-}
-
-// enrol commits a join request.
-func (m *member) enrol(ctx context.Context, request []byte) (*fleet.Node, error) {
-	node, err := m.control.Enrol(ctx, request)
-	if err != nil {
-		return nil, err
-	}
-	// Wait for the local state to catch up, because the certificate is issued from it.
-	_, err = m.control.Read(ctx, false)
-	return node, err
 }

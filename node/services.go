@@ -98,11 +98,11 @@ func (h *hostServices) admit(p transport.Proto, peer identity.Peer) error {
 	}
 
 	trust := h.self.Trust()
-	m := h.member.Load()
+	m := h.raftMember()
 	switch peer.Role {
 	case fleet.RoleAgent:
 		if m != nil {
-			return m.admitAgent(p, peer, trust, h.cfg.Now())
+			return m.AdmitAgent(p, peer, trust, h.cfg.Now())
 		}
 		if h.isRemoved(peer.Node) {
 			return fleet.Errorf(fleet.Denied, "%s was removed from the fleet", peer.Node)
@@ -126,7 +126,7 @@ func (h *hostServices) admit(p transport.Proto, peer identity.Peer) error {
 		if trust.IsVoter(peer.Node, peer.Key) {
 			return nil
 		}
-		if m == nil || !m.admitRaft(peer, trust) {
+		if m == nil || !m.AdmitRaft(peer, trust) {
 			return fleet.Errorf(fleet.Denied, "%s is not in this fleet's quorum according to trust.json version %d",
 				peer.Node, trust.Version)
 		}

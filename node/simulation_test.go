@@ -412,7 +412,7 @@ func (b *simulation) await(id fleet.CommandID) (*fleet.Command, map[string]fleet
 			if m == nil {
 				continue
 			}
-			store := m.fsm.Store().Snapshot()
+			store := m.Store().Snapshot()
 			cmd := store.Command(id)
 			if cmd == nil || cmd.Open() {
 				continue
@@ -633,9 +633,9 @@ func TestQuorumAddIsFinishedByTheNextLeader(t *testing.T) {
 		answered := make(chan error, 1)
 		go func() { answered <- c.Call(t.Context(), "ChangeQuorum", req, nil) }()
 		first := b.nodes["n1"].member.Load()
-		for first.fsm.Store().Trust().Version < 2 {
+		for first.Member.FSM.Store().Trust().Version < 2 {
 			select {
-			case <-first.fsm.Store().WatchTrust():
+			case <-first.Member.FSM.Store().WatchTrust():
 			case <-time.After(time.Minute):
 				t.Fatal("the new trust.json was not committed")
 			}
@@ -645,7 +645,7 @@ func TestQuorumAddIsFinishedByTheNextLeader(t *testing.T) {
 		b.start("n1")
 		deadline := time.Now().Add(5 * time.Minute)
 		for {
-			servers, err := b.nodes["n1"].member.Load().quorum.Servers()
+			servers, err := b.nodes["n1"].raftMember().Raft.Servers()
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -729,7 +729,7 @@ func TestLeaderWithAWrongClockCommitsNothing(t *testing.T) {
 			t.Fatalf("a command after the clock was set right: %v", err)
 		}
 		b.checkInvariants(id)
-		if stamp := b.nodes[b.awaitLeader("")].member.Load().fsm.Store().LastStamp(); time.Until(time.Unix(0, stamp)) > time.Minute {
+		if stamp := b.nodes[b.awaitLeader("")].member.Load().Store().LastStamp(); time.Until(time.Unix(0, stamp)) > time.Minute {
 			t.Errorf("the last stamp is %s, in the future", time.Unix(0, stamp))
 		}
 	})
@@ -883,7 +883,7 @@ func TestMinorityCommitsNothing(t *testing.T) {
 			if _, err := n.member.Load().control.Read(t.Context(), false); err != nil {
 				t.Errorf("read on %s after the partition healed: %v", name, err)
 			}
-			hashes = append(hashes, n.member.Load().fsm.Hash().String())
+			hashes = append(hashes, n.raftMember().FSM.Hash().String())
 		}
 		for _, h := range hashes[1:] {
 			if h != hashes[0] {

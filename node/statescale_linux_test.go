@@ -68,7 +68,7 @@ func (h *lightHost) RunLocal(_ context.Context, l runcmd.Local) error {
 func (h *lightHost) beat(ctx context.Context, voter quorumHalf) {
 	trust := h.Trust()
 	req := &rpc.HeartbeatRequest{
-		Version: "test", TrustVersion: trust.Version, TrustEpoch: trust.Epoch, ViewIndex: voter.fsm.Applied(), Boot: "boot", Assignments: h.keeper.Digest(),
+		Version: "test", TrustVersion: trust.Version, TrustEpoch: trust.Epoch, ViewIndex: voter.Member.FSM.Applied(), Boot: "boot", Assignments: h.keeper.Digest(),
 	}
 	if resp, err := voter.answerHeartbeat(ctx, identity.Peer{Node: h.id, Role: fleet.RoleAgent}, req); err == nil {
 		h.beats.Add(1)
@@ -161,7 +161,7 @@ func TestUnchangedAssociationsWriteNoLogEntries(t *testing.T) {
 			c, hosts, stop := f.startCrowd(f.enrolWeb(*lightHosts))
 			defer stop()
 			time.Sleep(30 * time.Second)
-			fsm := c.voters[0].fsm
+			fsm := c.voters[0].Member.FSM
 			index, beats, runs, sends := fsm.Applied(), c.beats.Load(), c.runs.Load(), c.sends.Load()
 			time.Sleep(2 * time.Minute)
 			index, beats, runs, sends = fsm.Applied()-index, c.beats.Load()-beats, c.runs.Load()-runs, c.sends.Load()-sends

@@ -61,7 +61,7 @@ func (m *fakeAssigner) truth(ctx context.Context, host fleet.NodeID) (*rpc.Assig
 		return nil, nil, err
 	}
 	list, jobs := catalog.List(store.View, store.Node(host))
-	return &rpc.AssignmentsResponse{List: list.Encode(), Applied: half.fsm.Applied()}, jobs, nil
+	return &rpc.AssignmentsResponse{List: list.Encode(), Applied: half.Member.FSM.Applied()}, jobs, nil
 }
 
 func (m *fakeAssigner) Answer(s *rpc.Server) {

@@ -44,7 +44,7 @@ func (sr *statusReport) LocalStatus() fleet.LocalStatus {
 		HeartbeatAge:    -1, // until a voter has responded
 		RingAlive:       sr.gossipRing.ringAlive(),
 		OpenInvocations: sr.orders.Open(),
-		Disk:            sr.disk.State(),
+		Disk:            sr.space.Budget.State(),
 		Warnings:        sr.ownWarnings(),
 		Containment:     sr.cfg.Cgroups.String(),
 		Settings:        sr.cfg.Settings,
@@ -68,7 +68,7 @@ func (sr *statusReport) LocalStatus() fleet.LocalStatus {
 	if m := sr.member.Load(); m != nil {
 		s.Warnings = append(s.Warnings, m.quorumWarnings()...)
 		s.Warnings = append(s.Warnings, m.warnings()...)
-		if left := m.expires().Sub(now); !m.expires().IsZero() && left < control.CertificateWarning {
+		if left := m.Member.Expires().Sub(now); !m.Member.Expires().IsZero() && left < control.CertificateWarning {
 			s.Warnings = append(s.Warnings, control.CertificateExpiryWarning(sr.Name(), left))
 		}
 		s.Warnings = append(s.Warnings, m.api.StandingWarnings(sr.Life(), m.Store().Snapshot())...)
@@ -118,8 +118,8 @@ func (sr *statusReport) Certificates() map[string]time.Time {
 	if leaf := sr.self.AgentCert().Leaf; leaf != nil {
 		ends["agent"] = leaf.NotAfter
 	}
-	if m := sr.member.Load(); m != nil && !m.expires().IsZero() {
-		ends["quorum"] = m.expires()
+	if m := sr.member.Load(); m != nil && !m.Member.Expires().IsZero() {
+		ends["quorum"] = m.Member.Expires()
 	}
 	return ends
 }
@@ -172,7 +172,7 @@ func (sr *statusReport) hostWarnings() []fleet.Warning {
 	}
 
 	if m := sr.member.Load(); m != nil {
-		if delay := m.quorum.DiskDelay(); delay > quorum.SlowDisk {
+		if delay := m.Member.Raft.DiskDelay(); delay > quorum.SlowDisk {
 			ws = append(ws, warning.QuorumDiskSlow.With(delay.Round(10*time.Millisecond), sr.self.Dir().Path()))
 		}
 		ws = append(ws, part.Warnings(m.parts)...)
@@ -199,7 +199,7 @@ func (sr *statusReport) hostWarnings() []fleet.Warning {
 	}
 
 	ws = append(ws, sr.cloneGuard.machineWarnings()...)
-	ws = append(ws, sr.disk.Warnings()...)
+	ws = append(ws, sr.space.Budget.Warnings()...)
 	ws = append(ws, sr.gossipRing.gossipWarnings()...)
 
 	if sr.self.Gone() != nil {
@@ -235,7 +235,7 @@ func (m *member) quorumWarnings() []fleet.Warning {
 		name := m.n.NameOf(trust.Voters[0].Node)
 		ws = append(ws, warning.OneVoter.With(name))
 	}
-	if m.quorum.Leader() == "" {
+	if m.Member.Raft.Leader() == "" {
 		ws = append(ws, warning.NoQuorum.With())
 	}
 	return ws
@@ -248,7 +248,7 @@ func (m *member) outage() *fleet.Warning {
 		return nil
 	case err != nil:
 		return new(warning.ClocksDisagree.With(err, fleet.ClockRemedy))
-	case m.quorum.Leader() == "":
+	case m.Member.Raft.Leader() == "":
 		return new(warning.NoQuorum.With())
 	}
 	return nil

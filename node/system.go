@@ -8,14 +8,15 @@ import (
 	"time"
 
 	"fleet/gossip"
+	"fleet/node/agent/diskspace"
 	"fleet/node/agent/part"
+	"fleet/node/agent/raftmember"
 	"fleet/node/agent/self"
 	"fleet/node/api"
 	"fleet/node/cluster/audit"
 	"fleet/node/cluster/backup"
 	"fleet/node/cluster/control"
 	"fleet/node/cluster/crosscheck"
-	"fleet/node/cluster/enrol"
 	"fleet/node/cluster/gossipkeys"
 	"fleet/node/cluster/nextroot"
 	"fleet/node/cluster/roster"
@@ -36,7 +37,6 @@ import (
 	"fleet/node/feature/program"
 	"fleet/node/feature/recordings"
 	"fleet/node/feature/rendezvous"
-	"fleet/node/identity"
 	"fleet/node/lib/life"
 	"fleet/node/peer/presence"
 	"fleet/node/peer/quiet"
@@ -44,10 +44,7 @@ import (
 	"fleet/node/peer/rpc"
 	"fleet/node/peer/splice"
 	"fleet/node/system/blob"
-	"fleet/node/system/disk"
 	"fleet/node/transport"
-	"fleet/raftfsm"
-	"fleet/raftfsm/quorum"
 )
 
 // system is the state shared by all services of a host: its identity and its subsystems from
@@ -87,16 +84,8 @@ type system struct {
 	inventory   *inventory.Inventory
 	apps        *apps.Apps
 	assignments *assignments.Reconciler
-	disk        *disk.Budget
-	blobs       *blob.Store
 	self        *self.Host
-}
-
-// fleetClock holds the last log timestamp and when it was observed.
-type fleetClock struct {
-	mu    sync.Mutex // guards the fields below
-	stamp time.Time
-	seen  time.Time // used only for monotonic durations, since the wall clock can jump
+	space       *diskspace.Space
 }
 
 // heartbeatReply holds the fields kept from the last heartbeat response.
@@ -110,12 +99,7 @@ type heartbeatReply struct {
 // API; a voter also votes and signs.
 type member struct {
 	n             *system
-	key           identity.PrivateKey            // quorum key
-	issuer        atomic.Pointer[enrol.Identity] // issuing key
-	issuerMu      sync.Mutex                     // held while issuer is replaced
-	fsm           *raftfsm.FSM
-	quorum        *quorum.Quorum
-	rpc           *rpc.Client // uses the quorum identity
+	Member        *raftmember.Member
 	control       *control.Control
 	signer        *cosign.Signer
 	dispatch      *dispatch.Dispatcher
@@ -141,11 +125,6 @@ type member struct {
 	notifier      *notifier.Notifier
 	backups       *backup.Scheduler
 	changes       roster.Changes
-	time          fleetClock
-	createdAt     time.Time   // start time, by the local clock
-	settled       atomic.Bool // set once trust.json or the Raft configuration has listed this host
-	fresh         bool        // became a quorum member during this run of the agent
-	ending        atomic.Bool // about to leave the quorum; see endMember
 
 	ctx     context.Context // canceled when this host stops or leaves the quorum
 	cancel  context.CancelFunc

@@ -23,7 +23,7 @@ func (m *member) takeOver(ctx context.Context) error {
 
 	up := m.control.Reachability(ctx, m.OtherVoters())
 	sources := slices.DeleteFunc(slices.Clone(m.OtherVoters()), func(id fleet.NodeID) bool {
-		return !up[id] && id != m.quorum.Leader()
+		return !up[id] && id != m.Member.Raft.Leader()
 	})
 	return m.copyFiles(ctx, sources)
 }

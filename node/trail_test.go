@@ -222,7 +222,7 @@ func TestTakeOverNeedsEveryVoterThatIsUp(t *testing.T) {
 		f.await(id)
 		f.advanceClocks(entry.SealedAfter)
 		time.Sleep(3 * time.Minute)
-		followers := slices.DeleteFunc([]string{"n1", "n2", "n3"}, func(name string) bool { return f.id(name) == f.nodes["n1"].member.Load().quorum.Leader() })
+		followers := slices.DeleteFunc([]string{"n1", "n2", "n3"}, func(name string) bool { return f.id(name) == f.nodes["n1"].raftMember().Raft.Leader() })
 		m, leaving := f.nodes[followers[0]].member.Load(), followers[1]
 		archive := m.Store().Command(id).History.Digest
 		for name, n := range f.nodes {

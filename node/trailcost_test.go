@@ -101,7 +101,7 @@ func (b *simulation) timeProposals(load auditLoad, series int) time.Duration {
 	for _, n := range b.nodes {
 		m := n.member.Load()
 		wg.Go(func() {
-			if err := cmp.Or(m.fsm.WaitApplied(b.t.Context(), leader.fsm.Applied()), m.Trail().Flush()); err != nil {
+			if err := cmp.Or(m.Member.FSM.WaitApplied(b.t.Context(), leader.Member.FSM.Applied()), m.Trail().Flush()); err != nil {
 				b.t.Error(err)
 			}
 		})

@@ -239,8 +239,8 @@ func (f *triggerFleet) expectRefusal(key rpc.EventKey, reason string) {
 	leader := f.nodes[f.leader()]
 	m := leader.member.Load()
 	for _, voter := range m.OtherVoters() {
-		req := &rpc.DeriveRequest{Event: &key, Time: leader.Now().UnixNano(), Stamp: m.Stamp().UnixNano(), Index: m.fsm.Applied()}
-		_, err := rpc.MethodDerive.Call(f.t.Context(), m.rpc, rpc.QuorumHost(voter), req)
+		req := &rpc.DeriveRequest{Event: &key, Time: leader.Now().UnixNano(), Stamp: m.Stamp().UnixNano(), Index: m.Member.FSM.Applied()}
+		_, err := rpc.MethodDerive.Call(f.t.Context(), m.Member.RPC, rpc.QuorumHost(voter), req)
 		if err == nil || !strings.Contains(err.Error(), reason) {
 			f.t.Errorf("%+v: got %v, want %q", key, err, reason)
 		}

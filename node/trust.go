@@ -48,7 +48,7 @@ func (t *trustStore) setTrust(raw []byte) error {
 	t.trustUpdated = make(chan struct{})
 	t.log.Info("trust changed", "trust", next.Version, "epoch", next.Epoch, "voters", len(next.Voters), "k", next.K)
 
-	if t.member.Load() == nil {
+	if t.raftMember() == nil {
 		t.recheck() // quorum members do this after a delay; see runRecheck
 	}
 	t.quorumRole.followTrust(held, next)

@@ -204,7 +204,7 @@ func TestSimulatedUpgrade(t *testing.T) {
 		}
 		copies := func(p upgradeorder.Program) (n int) {
 			for _, node := range b.nodes {
-				if node.member.Load() != nil && node.blobs.Has(p.Digest) {
+				if node.member.Load() != nil && node.space.Blobs.Has(p.Digest) {
 					n++
 				}
 			}
@@ -299,7 +299,7 @@ func TestSimulatedUpgrade(t *testing.T) {
 		}
 		// Only n4 has the binary now, so n5 must fetch it from n4.
 		for _, n := range b.nodes {
-			if err := n.blobs.Remove(good.Digest); err != nil {
+			if err := n.space.Blobs.Remove(good.Digest); err != nil {
 				t.Error(err)
 			}
 		}
@@ -409,7 +409,7 @@ func TestUnconfirmedUpgrade(t *testing.T) {
 	t.Parallel()
 	level := func(b *simulation, name string) uint32 {
 		if m := b.nodes[name].member.Load(); m != nil {
-			return m.fsm.Store().Features()
+			return m.Store().Features()
 		}
 		return 0
 	}

@@ -74,7 +74,7 @@ func TestUploadOutput(t *testing.T) {
 		detail, err := voter.Detail(t.Context(), voter.Store().Command(id), &row)
 		testcheck.NoError(t, err)
 		for _, n := range b.nodes {
-			testcheck.NoError(t, n.blobs.Remove(detail.Steps[0].Stdout.Blob))
+			testcheck.NoError(t, n.space.Blobs.Remove(detail.Steps[0].Stdout.Blob))
 		}
 		if err := upload("lost", id); !isRejected(err) {
 			t.Errorf("output that no host has: %v", err)
@@ -106,7 +106,7 @@ func TestCompleteRecording(t *testing.T) {
 		store := func(id fleet.CommandID, n uint32, voters ...string) {
 			for _, name := range voters {
 				from := b.nodes[map[string]string{"n1": "n2", "n2": "n3", "n3": "n1"}[name]].member.Load()
-				_, err := rpc.MethodCopyRecord.Call(t.Context(), from.rpc, rpc.QuorumHost(b.nodes[name].ID()), &rpc.RecordRequest{Command: id, N: n, Sealed: fmt.Append(nil, "chunk", n)})
+				_, err := rpc.MethodCopyRecord.Call(t.Context(), from.Member.RPC, rpc.QuorumHost(b.nodes[name].ID()), &rpc.RecordRequest{Command: id, N: n, Sealed: fmt.Append(nil, "chunk", n)})
 				testcheck.NoError(t, err)
 			}
 		}

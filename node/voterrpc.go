@@ -20,12 +20,12 @@ import (
 
 // renew issues a new certificate to an enrolled host.
 func (m *member) renew(_ context.Context, peer identity.Peer, _ *rpc.Empty) (*rpc.RenewResponse, error) {
-	row := m.fsm.Store().Node(peer.Node)
+	row := m.Store().Node(peer.Node)
 	if row == nil {
-		return nil, m.errNotEnrolled(peer.Node)
+		return nil, m.Member.NotEnrolledError(peer.Node)
 	}
 
-	issuing, err := m.issuing()
+	issuing, err := m.Member.Issuing()
 	if err != nil {
 		return nil, err
 	}
@@ -41,7 +41,7 @@ func (m quorumHalf) answerHeartbeat(
 	ctx context.Context, peer identity.Peer, req *rpc.HeartbeatRequest,
 ) (*rpc.HeartbeatResponse, error) {
 	finish := m.excuses.Begin(peer.Node, req)
-	store := m.fsm.Store()
+	store := m.Store()
 	if store.Node(peer.Node) == nil {
 		return nil, fleet.Errorf(fleet.Unavailable, "%s is not in this voter's copy of the registry", peer.Node)
 	}
@@ -50,7 +50,7 @@ func (m quorumHalf) answerHeartbeat(
 	before, heard := m.n.seen.Get(peer.Node)
 	restartedOrMoved := before.Boot != req.Boot || before.Source != peer.Source
 	if !heard || restartedOrMoved || !m.n.Live(before) {
-		m.rpc.ResetDialState(peer.Node)
+		m.Member.RPC.ResetDialState(peer.Node)
 	}
 	m.addressBook.noteSourceAddress(peer)
 
@@ -80,8 +80,8 @@ func (m quorumHalf) answerHeartbeat(
 	resp := &rpc.HeartbeatResponse{
 		Nonce:       req.Nonce,
 		Time:        stamp.UnixNano(),
-		Ahead:       int64(m.aheadOfClock(stamp)),
-		Leader:      m.quorum.Leader(),
+		Ahead:       int64(m.Member.AheadOfClock(stamp)),
+		Leader:      m.Member.Raft.Leader(),
 		Clones:      m.n.seen.Clones(peer.Node, now),
 		Version:     m.n.cfg.Version,
 		Keys:        m.gossipKeys.For(req.Keys),
@@ -96,7 +96,7 @@ func (m quorumHalf) answerHeartbeat(
 	if trust.NewerThan(req.TrustEpoch, req.TrustVersion) {
 		resp.Trust = trust.Raw()
 	}
-	resp.Outside = req.Quorum && m.quorum.Outside(peer.Node)
+	resp.Outside = req.Quorum && m.Member.Raft.Outside(peer.Node)
 	listed := m.changes.Answer(store, req, resp)
 
 	// Only a host with nothing left to exchange can be excused from heartbeats.
@@ -123,7 +123,7 @@ func isUneventful(req *rpc.HeartbeatRequest, resp *rpc.HeartbeatResponse) bool {
 // newExcuses returns the part that excuses the hosts of a large fleet from unchanged heartbeats.
 func (m quorumHalf) newExcuses() *quiet.Voter {
 	return quiet.NewVoter(quiet.Config{
-		RPC:          m.rpc,
+		RPC:          m.Member.RPC,
 		Seen:         m.n.seen,
 		Now:          m.n.cfg.Now,
 		HostsPerBeat: m.cfg.hostsPerBeat,
@@ -152,7 +152,7 @@ func (m quorumHalf) heartbeatNews() any {
 		trust:    store.Trust(),
 		keys:     store.GossipKeys(),
 		removal:  m.changes.LastRemoval(store),
-		leader:   m.quorum.Leader(),
+		leader:   m.Member.Raft.Leader(),
 		level:    store.Features(),
 		nextRoot: string(wire.MustMarshal(m.n.nextRoot.Pending())),
 	}
@@ -181,7 +181,7 @@ func (m *member) changeAddress(ctx context.Context, req *rpc.ChangeAddressReques
 		return nil, err
 	}
 
-	issuing, err := m.issuing()
+	issuing, err := m.Member.Issuing()
 	if err != nil {
 		return nil, err
 	}
@@ -209,11 +209,11 @@ func (m quorumHalf) registerRPC(s *rpc.Server) {
 	}))
 	rpc.MethodCoSign.Handle(s, rpc.IgnorePeer(m.signer.Answer))
 	rpc.MethodReadIndex.Handle(s, rpc.IgnorePeer(func(ctx context.Context, _ *rpc.Empty) (*rpc.ReadIndexResponse, error) {
-		index, err := m.quorum.ReadIndex(ctx)
+		index, err := m.Member.Raft.ReadIndex(ctx)
 		return &rpc.ReadIndexResponse{Index: index}, err
 	}))
 	rpc.MethodApplied.Handle(s, rpc.IgnorePeer(func(context.Context, *rpc.Empty) (*rpc.AppliedResponse, error) {
-		index := m.fsm.Applied()
+		index := m.Member.FSM.Applied()
 		if !m.checks.Confirmed() {
 			index = 0
 		}
@@ -221,12 +221,12 @@ func (m quorumHalf) registerRPC(s *rpc.Server) {
 			Index:     index,
 			Time:      m.n.cfg.Now().UnixNano(),
 			Level:     m.n.level(),
-			Expires:   m.expires().UnixNano(),
+			Expires:   m.Member.Expires().UnixNano(),
 			Rebooting: m.n.rebooting.Load(),
 		}, nil
 	}))
 	rpc.MethodVouch.Handle(s, func(_ context.Context, peer identity.Peer, req *rpc.VouchRequest) (*rpc.VouchResponse, error) {
-		missing, err := m.quorum.Vouch(peer.Node, quorum.Standing{Term: req.Term, Index: req.Index, Vote: req.Vote})
+		missing, err := m.Member.Raft.Vouch(peer.Node, quorum.Standing{Term: req.Term, Index: req.Index, Vote: req.Vote})
 		return &rpc.VouchResponse{Missing: missing}, err
 	})
 	rpc.MethodNextRoot.Handle(s, func(context.Context, identity.Peer, *rpc.Empty) (*fleet.RootKeyConfirmation, error) {
@@ -235,7 +235,7 @@ func (m quorumHalf) registerRPC(s *rpc.Server) {
 	rpc.MethodTakeOver.Handle(s, rpc.IgnorePeer(func(ctx context.Context, _ *rpc.Empty) (*rpc.Empty, error) {
 		return &rpc.Empty{}, m.takeOver(ctx)
 	}))
-	rpc.MethodRelay.Handle(s, rpc.IgnorePeer(m.rpc.Relay))
+	rpc.MethodRelay.Handle(s, rpc.IgnorePeer(m.Member.RPC.Relay))
 	rpc.MethodPresence.Handle(s, rpc.IgnorePeer(func(context.Context, *rpc.Empty) (*rpc.PresenceResponse, error) {
 		if m.Store().Features() < entry.QuietLevel {
 			return m.presence().Ungrouped(), nil
@@ -253,9 +253,55 @@ func (m *member) appoint(ctx context.Context, peer identity.Peer, req *rpc.Appoi
 			Action:  entry.KindAppointOperator.Operation(),
 			Outcome: fleet.OutcomeDenied,
 			Address: peer.Source,
-			Hosts:   raftfsm.AuditHosts(m.fsm.Store().View, peer.Node),
+			Hosts:   raftfsm.AuditHosts(m.Store().View, peer.Node),
 			Detail:  map[string]string{"Error": kind.String(), "ClaimedOperator": fleet.RootOperator},
 		})
 	}
 	return &rpc.AppointResponse{Result: result}, err
+}
+
+// rejoin handles a host's request to check that it is still in the fleet.
+func (m *member) rejoin(ctx context.Context, request []byte) (*fleet.Node, error) {
+	p, err := identity.ParseRejoin(request)
+	if err != nil {
+		return nil, err
+	}
+	if p.Fleet != m.n.self.Fleet() {
+		return nil, fleet.Errorf(fleet.Unauthenticated, "the host belongs to fleet %s, but this is fleet %s", p.Fleet, m.n.self.Fleet())
+	}
+
+	id := fleet.NodeIDOf(p.Key)
+	if err := m.Member.RefuseRemoved(id); err != nil {
+		return nil, err // removal is permanent, so no consistent read is needed
+	}
+	if _, err := m.Member.Issuing(); err != nil {
+		return nil, err
+	}
+
+	store, err := m.control.Read(ctx, false)
+	if err != nil {
+		return nil, err
+	}
+	// Check again, because the removal may have been applied during the read.
+	if err := m.Member.RefuseRemoved(id); err != nil {
+		return nil, err
+	}
+
+	row := store.Node(id)
+	if row == nil || row.Key != p.Key {
+		return nil, fleet.Errorf(fleet.NotFound, "host %s is not enrolled in this fleet", id).
+			WithHint("join as a new host: fleet uninstall --purge, then fleet join --token-file FILE")
+	}
+	return row, nil
+}
+
+// enrol commits a join request.
+func (m *member) enrol(ctx context.Context, request []byte) (*fleet.Node, error) {
+	node, err := m.control.Enrol(ctx, request)
+	if err != nil {
+		return nil, err
+	}
+	// Wait for the local state to catch up, because the certificate is issued from it.
+	_, err = m.control.Read(ctx, false)
+	return node, err
 }

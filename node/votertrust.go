@@ -35,7 +35,7 @@ func (m quorumHalf) followRemovals(ctx context.Context) error {
 	known := map[fleet.NodeID]bool{}
 	var parted <-chan time.Time // nil unless a host is leaving
 	for {
-		store := m.fsm.Store()
+		store := m.Store()
 		changed := store.WatchRemovals()
 		abandoned := store.Abandoned()
 
@@ -123,7 +123,7 @@ func (m quorumHalf) pushToFormerVoters(ctx context.Context, trust *identity.Trus
 		}
 
 		wg.Go(func() {
-			err := m.trustExchange.exchangeTrust(ctx, m.rpc, rpc.Agent(id))
+			err := m.trustExchange.exchangeTrust(ctx, m.Member.RPC, rpc.Agent(id))
 			if err != nil && !m.trustExchange.swapTrust(ctx, id) {
 				return // retry in the next round
 			}
@@ -146,7 +146,7 @@ func (m quorumHalf) probeOfflineVoters(ctx context.Context) {
 				callCtx, cancel := context.WithTimeout(ctx, 2*trustExchangeTimeout)
 				defer cancel()
 				for _, role := range []fleet.Role{fleet.RoleQuorum, fleet.RoleAgent} {
-					if m.trustExchange.exchangeTrust(callCtx, m.rpc, rpc.Target{Node: id, Role: role}) == nil {
+					if m.trustExchange.exchangeTrust(callCtx, m.Member.RPC, rpc.Target{Node: id, Role: role}) == nil {
 						return
 					}
 				}
@@ -174,7 +174,7 @@ func (m quorumHalf) broadcastTrust(ctx context.Context) {
 
 	heard := m.n.seen.All()
 	trust := m.n.self.Trust()
-	for _, id := range m.rpc.Reversed() {
+	for _, id := range m.Member.RPC.Reversed() {
 		if heard[id].Trust == trust.Version {
 			continue
 		}
@@ -185,7 +185,7 @@ func (m quorumHalf) broadcastTrust(ctx context.Context) {
 		}
 		wg.Go(func() {
 			defer func() { <-slots }()
-			_ = m.trustExchange.exchangeTrust(ctx, m.rpc, rpc.Agent(id)) // best effort; hosts catch up on their own
+			_ = m.trustExchange.exchangeTrust(ctx, m.Member.RPC, rpc.Agent(id)) // best effort; hosts catch up on their own
 		})
 	}
 }
@@ -193,7 +193,7 @@ func (m quorumHalf) broadcastTrust(ctx context.Context) {
 // followTrust adopts each committed trust.json on this host.
 func (m quorumHalf) followTrust(ctx context.Context) error {
 	for {
-		store := m.fsm.Store()
+		store := m.Store()
 		changed := store.WatchTrust()
 		abandoned := store.Abandoned()
 
@@ -205,7 +205,7 @@ func (m quorumHalf) followTrust(ctx context.Context) error {
 			held := m.n.Trust()
 			superseded := held.Epoch > t.Epoch || held.Rivals(t)
 			if superseded && !m.n.Votes() {
-				m.quorumRole.endMember(m.member, fencedText(held))
+				m.quorumRole.endMember(m.Member, fencedText(held))
 			}
 		}
 

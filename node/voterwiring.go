@@ -37,7 +37,7 @@ func (m quorumHalf) openRaft(genesis []byte) (*quorum.Quorum, error) {
 	return quorum.Open(quorum.Config{
 		Dir:      m.self.File("quorum"),
 		Self:     m.self.ID(),
-		FSM:      m.fsm,
+		FSM:      m.Member.FSM,
 		Listener: m.transport.Listener(transport.Raft),
 		Dial: func(ctx context.Context, node fleet.NodeID) (net.Conn, error) {
 			return m.Dial(ctx, transport.Raft, fleet.RoleQuorum, node, fleet.RoleQuorum)
@@ -46,7 +46,7 @@ func (m quorumHalf) openRaft(genesis []byte) (*quorum.Quorum, error) {
 		Ask:     m.askVouch,
 		Voters:  m.Voters,
 		Mark: func(node fleet.NodeID) fleet.VoterMark {
-			if mark := m.fsm.Store().Mark(node); mark != nil {
+			if mark := m.Store().Mark(node); mark != nil {
 				return *mark
 			}
 			return fleet.VoterMark{}
@@ -63,12 +63,12 @@ func (m quorumHalf) openRaft(genesis []byte) (*quorum.Quorum, error) {
 func (m quorumHalf) buildControl() {
 	m.control = control.New(control.Config{
 		Self:     m.self.ID(),
-		Quorum:   m.quorum,
-		FSM:      m.fsm,
-		RPC:      m.rpc,
+		Quorum:   m.Member.Raft,
+		FSM:      m.Member.FSM,
+		RPC:      m.Member.RPC,
 		Presence: m.presence,
-		Blobs:    m.blobs,
-		Expires:  m.expires,
+		Blobs:    m.space.Blobs,
+		Expires:  m.Member.Expires,
 		Clock:    m.checks.MayStamp,
 		Probe:    m.probeHost,
 		Level:    m.level,
@@ -76,7 +76,7 @@ func (m quorumHalf) buildControl() {
 		Farewell: m.broadcastTrust,
 		TakeOver: m.takeOver,
 		Spread: func(ctx context.Context, voter fleet.NodeID, d fleet.Digest) error {
-			return copies.Send(ctx, m.rpc, m.blobs, voter, rpc.MethodCopyBlob, rpc.BlobHead{Digest: d})
+			return copies.Send(ctx, m.Member.RPC, m.space.Blobs, voter, rpc.MethodCopyBlob, rpc.BlobHead{Digest: d})
 		},
 		Histories:     m.histories,
 		NextSecretKey: m.keyring.Next,
@@ -88,10 +88,10 @@ func (m quorumHalf) buildControl() {
 	m.signer = cosign.New(cosign.Config{
 		Self:        m.self.ID(),
 		Key:         m.QuorumKey,
-		Store:       m.fsm.Store,
-		WaitApplied: m.fsm.WaitApplied,
+		Store:       m.Store,
+		WaitApplied: m.Member.FSM.WaitApplied,
 		Ask: func(ctx context.Context, voter fleet.NodeID, req *rpc.CoSignRequest) (*rpc.CoSignResponse, error) {
-			return rpc.MethodCoSign.Call(ctx, m.rpc, rpc.QuorumHost(voter), req)
+			return rpc.MethodCoSign.Call(ctx, m.Member.RPC, rpc.QuorumHost(voter), req)
 		},
 		Now:    m.Stamp,
 		Logger: m.Log("cosign"),
@@ -106,24 +106,26 @@ func (m quorumHalf) buildFeatures() {
 		Self:    m.self.ID(),
 		Fleet:   m.self.Fleet(),
 		DataDir: m.self.Dir().Path(),
-		Store:   m.fsm.Store,
+		Store:   m.Store,
 		Trail:   m.audit.Store,
 		// Use a consistent read, or a partitioned voter would back up stale state as current.
 		State: func(ctx context.Context, to io.Writer) error {
 			return m.control.WriteState(ctx, false, entry.MaxLevel, to)
 		},
-		Key:    func() (identity.PrivateKey, bool) { return m.key, m.self.Trust().IsVoter(m.self.ID(), m.key.Public()) },
+		Key: func() (identity.PrivateKey, bool) {
+			return m.Member.Key, m.self.Trust().IsVoter(m.self.ID(), m.Member.Key.Public())
+		},
 		Now:    m.cfg.Now,
 		Others: m.OtherVoters,
-		RPC:    m.rpc,
+		RPC:    m.Member.RPC,
 		Logger: m.Log("backups"),
 	})
-	m.disk.Part("audit trail", m.audit.Used)
+	m.space.Budget.Part("audit trail", m.audit.Used)
 
 	m.sessionRoutes = rendezvous.NewReverseDialer(m)
 	m.recordings = recordings.NewStore(m)
-	m.disk.Part("recordings", m.recordings.Used)
-	m.disk.Part("session summaries", m.recordings.IndexUsed)
+	m.space.Budget.Part("recordings", m.recordings.Used)
+	m.space.Budget.Part("session summaries", m.recordings.IndexUsed)
 
 	m.notifier = notifier.New(m, notifier.Config{
 		OpenSecret:  m.keyring.Open,
@@ -138,7 +140,7 @@ func (m quorumHalf) buildFeatures() {
 	m.patchGate = patchgate.New(m)
 	m.stores = filestore.NewRegistry(m, 2*m.heartbeatInterval())
 	m.advisories = advisories.New(m, m.files)
-	m.disk.Part("inventories", m.facts.Used)
+	m.space.Budget.Part("inventories", m.facts.Used)
 }
 
 // buildServers builds the API server and the RPC handlers.
@@ -166,16 +168,18 @@ func (m quorumHalf) buildServers() {
 		},
 		Catalog: func(ctx context.Context) (*derive.Catalog, error) { return m.assigner.Catalog(ctx) },
 		Runs: func(ctx context.Context, node fleet.NodeID, name string) (*rpc.RunsResponse, error) {
-			return rpc.MethodRuns.Call(ctx, m.rpc, rpc.Agent(node), &rpc.RunsRequest{Name: name})
+			return rpc.MethodRuns.Call(ctx, m.Member.RPC, rpc.Agent(node), &rpc.RunsRequest{Name: name})
 		},
-		Prefetch: func(ctx context.Context, details []fleet.Digest) { m.copies.Prefetch(ctx, m.quorum.Leader(), details) },
+		Prefetch: func(ctx context.Context, details []fleet.Digest) {
+			m.copies.Prefetch(ctx, m.Member.Raft.Leader(), details)
+		},
 
 		Trail:      m.audit.Store,
 		Notes:      m.audit.Notes,
 		CheckAudit: m.checkAudit,
 		TestSink:   m.notifier.Test,
 		SignOn:     signOn,
-		RPC:        m.rpc,
+		RPC:        m.Member.RPC,
 		AskFrom:    m.cfg.AskFrom,
 		Lost:       m.LostAfter(),
 		Now:        m.cfg.Now,

@@ -59,7 +59,7 @@ func ManyWindows(tb testing.TB, n int, schedule string) (changes []client.Change
 }
 
 // StateMachine returns the state machine of a voter, for benchmarks.
-func (n *Node) StateMachine() *raftfsm.FSM { return n.member.Load().fsm }
+func (n *Node) StateMachine() *raftfsm.FSM { return n.raftMember().FSM }
 
 func (f *windowFleet) now() time.Time { return f.clock(operators)() }
 
@@ -123,7 +123,7 @@ func (f *windowFleet) awaitRecord(id string, cond func(*fleet.Execution) bool) (
 		if leader == nil || leader.member.Load() == nil {
 			return false
 		}
-		e := leader.member.Load().fsm.Store().Execution(id)
+		e := leader.member.Load().Store().Execution(id)
 		return e != nil && cond(&e.Execution)
 	})
 	var result fleet.DescribeExecutionsResult

@@ -86,7 +86,7 @@ func TestWindowWithOfflineHost(t *testing.T) {
 		if got := f.warning(warning.HostsMissWindow.Code); got != "" {
 			t.Errorf("warning after the host ran the window: %q", got)
 		}
-		if f.nodes["n1"].member.Load().fsm.Store().Command(ended).History == nil {
+		if f.nodes["n1"].member.Load().Store().Command(ended).History == nil {
 			t.Error("a command that ended at its creation was not archived")
 		}
 		if _, states := f.await(ended); !maps.Equal(states, map[string]fleet.InvocationState{"n3": fleet.Undeliverable}) {
@@ -213,7 +213,7 @@ func TestIdleWindowsAddNoLogEntries(t *testing.T) {
 	testcheck.Longest(t)
 	t.Parallel()
 	withWindows(t, 3, 0, simulationOptions{}, func(f *windowFleet) {
-		fsm := f.nodes[f.awaitLeader("")].member.Load().fsm
+		fsm := f.nodes[f.awaitLeader("")].raftMember().FSM
 		addedInAMinute := func() uint64 {
 			before := fsm.Applied()
 			time.Sleep(time.Minute)

@@ -25,9 +25,9 @@ func TestLeaderWithholdsCancel(t *testing.T) {
 		}
 		m := b.nodes[evil].member.Load()
 		m.dispatch = dispatch.New(dispatch.Config{ // this voter is not the leader yet
-			Store: m.fsm.Store, Propose: m.control.Propose, Collect: m.signer.Collect, StaleMint: cosign.ErrStaleMint,
+			Store: m.Store, Propose: m.control.Propose, Collect: m.signer.Collect, StaleMint: cosign.ErrStaleMint,
 			Deliver: func(ctx context.Context, node fleet.NodeID, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
-				return rpc.MethodDeliver.Call(ctx, m.rpc, rpc.Agent(node), req)
+				return rpc.MethodDeliver.Call(ctx, m.Member.RPC, rpc.Agent(node), req)
 			},
 			SignCancel: m.signer.Cancel,
 			Cancel: func(context.Context, fleet.NodeID, *rpc.CancelRequest) (*rpc.DeliverResponse, error) {
@@ -35,7 +35,7 @@ func TestLeaderWithholdsCancel(t *testing.T) {
 			},
 			Keep: func([][]byte) error { return nil }, Copy: func(context.Context, [][]byte) {}, Now: time.Now, Logger: m.n.log,
 		})
-		if err := b.nodes[leader].member.Load().quorum.TransferTo(t.Context(), b.nodes[evil].ID()); err != nil {
+		if err := b.nodes[leader].raftMember().Raft.TransferTo(t.Context(), b.nodes[evil].ID()); err != nil {
 			t.Fatal(err)
 		}
 		b.until("the evil one leads", func() bool { return b.leader() == evil })

@@ -70,9 +70,9 @@ func (p *linkProbe) probeLinks(ctx context.Context, witness fleet.NodeID) (found
 	to := rpc.Agent(witness)
 	resp, err := rpc.MethodDialBack.Call(ctx, client, to, &rpc.Empty{})
 	found[links.OutboundTCP] = connected.Load() // also works if the peer's release lacks the method
-	if m := p.member.Load(); m != nil && !connected.Load() && !slices.Contains(p.Voters(), witness) {
+	if m := p.raftMember(); m != nil && !connected.Load() && !slices.Contains(p.Voters(), witness) {
 		// An outbound-only host is reached over the connection that it opened.
-		resp, err = rpc.MethodDialBack.Call(ctx, m.rpc, to, &rpc.Empty{})
+		resp, err = rpc.MethodDialBack.Call(ctx, m.RPC, to, &rpc.Empty{})
 	}
 	if err == nil {
 		found[links.InboundTCP] = resp.TCP
@@ -87,7 +87,7 @@ func (p *linkProbe) probeLinks(ctx context.Context, witness fleet.NodeID) (found
 // enrolled host, and other hosts only for voters.
 func (p *linkProbe) dialBack(ctx context.Context, peer identity.Peer, _ *rpc.Empty) (*rpc.DialBackResponse, error) {
 	if !slices.Contains(p.Voters(), peer.Node) {
-		if _, err := p.memberFor(peer); err != nil {
+		if err := p.checkCaller(p.raftMember(), peer); err != nil {
 			return nil, err
 		}
 	}

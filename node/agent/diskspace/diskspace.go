@@ -1,0 +1,78 @@
+// Package diskspace keeps a host's outputs within its disk budget, and holds back enough space to
+// open a session on a full disk.
+package diskspace
+
+import (
+	"context"
+	"log/slog"
+	"os"
+	"time"
+
+	"fleet/node/cluster/enrol"
+	"fleet/node/lib/sleep"
+	"fleet/node/system/blob"
+	"fleet/node/system/disk"
+)
+
+// trimEvery is how often outputs are checked against their disk budget, which shrinks when the
+// journal grows or other programs fill the disk.
+const trimEvery = time.Minute
+
+// Config lists what a Space needs.
+type Config struct {
+	DiskBudget int64 // in bytes
+	Memory     bool  // the Raft stores are in memory, for tests
+	Dir        *enrol.Dir
+	Now        func() time.Time
+	Logger     *slog.Logger
+}
+
+// Space is the agent's share of the disk.
+type Space struct {
+	cfg Config
+
+	Budget *disk.Budget
+	Blobs  *blob.Store // command outputs
+}
+
+// Open opens the disk budget and the blob store that it limits.
+func Open(cfg Config) (_ *Space, err error) {
+	s := &Space{cfg: cfg}
+	s.Budget = disk.New(cfg.Dir.Path(), cfg.DiskBudget, cfg.Now)
+	journal := cfg.Dir.File("journal")
+	s.Budget.Part("journal", func() int64 {
+		// Stat the file instead of asking the Journal, which is locked during fsync and would block outputs.
+		info, err := os.Stat(journal)
+		if err != nil {
+			return 0
+		}
+		return info.Size()
+	})
+
+	s.Blobs, err = blob.OpenIn(cfg.Dir.File("blob"), blobBudget{s.Budget})
+	if err != nil {
+		return nil, err
+	}
+	s.Budget.Part(blobPart, s.Blobs.Used)
+	return s, nil
+}
+
+// Run keeps stored outputs within their disk budget.
+func (s *Space) Run(ctx context.Context) error {
+	for {
+		if err := s.Blobs.Trim(); err != nil {
+			s.cfg.Logger.Warn("cannot evict outputs to free disk space", "err", err)
+		}
+		s.keepReserve()
+		if !sleep.For(ctx, trimEvery) {
+			return nil
+		}
+	}
+}
+
+// blobBudget is the outputs' share of the disk.
+type blobBudget struct{ *disk.Budget }
+
+const blobPart = "outputs"
+
+func (b blobBudget) Room(used int64) int64 { return b.Budget.Room(blobPart, used) }
