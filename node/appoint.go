@@ -41,7 +41,7 @@ func (h *hostServices) appoint(ctx context.Context, req *rpc.AppointRequest) ([]
 		resp, err := rpc.MethodAppoint.Call(ctx, h.rpc, rpc.QuorumHost(voter), req)
 		switch fleet.KindOf(err) {
 		case fleet.Unavailable, fleet.Unknown, fleet.NoQuorum, fleet.NotLeader:
-			failures = append(failures, fmt.Errorf("%s: %w", h.nameOf(voter), err))
+			failures = append(failures, fmt.Errorf("%s: %w", h.fleetView.DisplayName(voter), err))
 			continue
 		}
 		if err != nil {

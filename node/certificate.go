@@ -21,8 +21,7 @@ import (
 // credentials keeps the agent's certificate and node record valid.
 type credentials struct {
 	*system
-	addressBook *addressBook
-	trustStore  *trustStore
+	trustStore *trustStore
 
 	record  atomic.Pointer[[]byte]
 	records identity.SignedRecords // caches verified records
@@ -127,7 +126,7 @@ func (c *credentials) renewRecord(ctx context.Context) error {
 			c.log.Info("certificate renewed", "peer", voter)
 			return nil
 		}
-		failures = append(failures, fmt.Errorf("%s: %w", c.nameOf(voter), err))
+		failures = append(failures, fmt.Errorf("%s: %w", c.fleetView.DisplayName(voter), err))
 	}
 	return errors.Join(failures...)
 }
@@ -228,7 +227,7 @@ func (c *credentials) enrolledAt() string {
 			return r.Addr.String()
 		}
 	}
-	if at := c.addressBook.places.Of(c.self.ID()); len(at) > 0 {
+	if at := c.addressBook.Places.Of(c.self.ID()); len(at) > 0 {
 		return at[0]
 	}
 	return ""

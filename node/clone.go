@@ -22,7 +22,6 @@ import (
 // cloneGuard stops a cloned host when it detects the original.
 type cloneGuard struct {
 	*system
-	addressBook   *addressBook
 	credentials   *credentials
 	trustExchange *trustExchange
 
@@ -60,7 +59,7 @@ func (g *cloneGuard) checkMachine(ctx context.Context) error {
 
 	last := g.self.Dir().Machine()
 	was := cmp.Or(last.Address, g.credentials.enrolledAt())
-	here := cmp.Or(g.cfg.Advertise, g.addressBook.findAddress(ctx), was)
+	here := cmp.Or(g.cfg.Advertise, g.addressBook.FindAddress(ctx), was)
 	mayBeClone := last.Elsewhere() || last.Provisional(g.cfg.Now()) || here != was
 	if mayBeClone {
 		if err := g.search(true, was, last.Original).Check(ctx); err != nil {
@@ -121,7 +120,7 @@ func (g *cloneGuard) runProvisional(ctx context.Context) error {
 		s := g.search(false, p.Original)
 		err := s.Check(ctx)
 		// The voters may get heartbeats from an original that this search did not find.
-		if clones := g.lastReply.Load().clones; err == nil && len(clones) > 0 {
+		if clones := g.fleetView.LastReply().Clones; err == nil && len(clones) > 0 {
 			err = s.Yield(strings.Join(clones, " or "))
 		}
 		if err != nil {
@@ -144,11 +143,11 @@ func (g *cloneGuard) machineWarnings() []fleet.Warning {
 // otherwise "".
 func (g *cloneGuard) locate(ctx context.Context, id fleet.NodeID) string {
 	m := g.raftMember()
-	if m == nil || g.registeredAddress(id) == "" {
+	if m == nil || g.fleetView.RegisteredAddress(id) == "" {
 		return ""
 	}
 	if err := g.trustExchange.exchangeTrust(ctx, m.RPC, rpc.Agent(id)); err != nil {
 		return ""
 	}
-	return g.registeredAddress(id)
+	return g.fleetView.RegisteredAddress(id)
 }

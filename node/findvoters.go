@@ -7,6 +7,7 @@ import (
 	"sync"
 	"time"
 
+	"fleet/node/agent/addressbook"
 	"fleet/node/cluster/enrol"
 	"fleet/node/cluster/roster"
 	"fleet/node/fleet"
@@ -22,7 +23,6 @@ import (
 // voterSearch finds voters that have moved.
 type voterSearch struct {
 	*system
-	addressBook   *addressBook
 	trustStore    *trustStore
 	credentials   *credentials
 	trustExchange *trustExchange
@@ -61,7 +61,7 @@ func (vs *voterSearch) runSeek(ctx context.Context) error {
 		case <-vs.self.InFleet().Done():
 			timer.Stop()
 			return nil
-		case <-vs.addressBook.moves:
+		case <-vs.addressBook.SeekRequests():
 			timer.Stop()
 			hosts = announceHosts
 			pause = seekEvery
@@ -103,7 +103,7 @@ func (vs *voterSearch) seek(ctx context.Context, hosts int, strandedOnly bool) {
 	ctx, cancel := context.WithTimeout(ctx, seekTimeout)
 	defer cancel()
 
-	vs.addressBook.readPeers()
+	vs.addressBook.ReadPeers()
 	next := vs.firstWave(hosts, strandedOnly)
 	asked := map[string]bool{vs.addressBook.Address(): true}
 	for range seekWaves {
@@ -115,7 +115,7 @@ func (vs *voterSearch) seek(ctx context.Context, hosts int, strandedOnly bool) {
 		next = vs.visitAll(ctx, next)
 	}
 
-	if err := vs.addressBook.savePeers(); err != nil {
+	if err := vs.addressBook.SavePeers(); err != nil {
 		vs.log.Warn("cannot save the voters' addresses", "err", err)
 	}
 }
@@ -127,12 +127,12 @@ func (vs *voterSearch) firstWave(hosts int, strandedOnly bool) []string {
 	var addrs []string
 	for _, id := range voters {
 		if id != vs.self.ID() {
-			addrs = append(addrs, vs.addressBook.addresses(id)...)
+			addrs = append(addrs, vs.addressBook.Of(id)...)
 		}
 	}
-	addrs = append(addrs, vs.addressBook.places.Of(roster.UnknownHost)...)
+	addrs = append(addrs, vs.addressBook.Places.Of(roster.UnknownHost)...)
 
-	others := slices.DeleteFunc(vs.addressBook.others(), func(id fleet.NodeID) bool {
+	others := slices.DeleteFunc(vs.addressBook.Others(), func(id fleet.NodeID) bool {
 		if slices.Contains(voters, id) {
 			return true
 		}
@@ -140,7 +140,7 @@ func (vs *voterSearch) firstWave(hosts int, strandedOnly bool) []string {
 	})
 	rand.Shuffle(len(others), func(i, j int) { others[i], others[j] = others[j], others[i] })
 	for _, id := range others[:min(hosts, len(others))] {
-		addrs = append(addrs, vs.addressBook.addresses(id)...)
+		addrs = append(addrs, vs.addressBook.Of(id)...)
 	}
 	return addrs
 }
@@ -148,8 +148,8 @@ func (vs *voterSearch) firstWave(hosts int, strandedOnly bool) []string {
 // stranded reports whether a host has moved and cannot find the voters: it responded at an
 // address that is not in the registry, and it sends no heartbeats.
 func (vs *voterSearch) stranded(id fleet.NodeID) bool {
-	at := vs.addressBook.places.Of(id)
-	return len(at) > 0 && at[0] != vs.registeredAddress(id) && !vs.Live(vs.Heard(id))
+	at := vs.addressBook.Places.Of(id)
+	return len(at) > 0 && at[0] != vs.fleetView.RegisteredAddress(id) && !vs.Live(vs.Heard(id))
 }
 
 // visitAll queries addrs concurrently and returns the addresses that they refer to.
@@ -181,7 +181,7 @@ func (vs *voterSearch) visit(ctx context.Context, addr string) []enrol.Peer {
 	responder, peers, err := enrol.Visit(ctx, vs.trustExchange.visitOptions(addr))
 	if err != nil {
 		vs.log.Debug("no fleet host responds at this address", "addr", addr, "err", err)
-		vs.addressBook.places.Missed(addr)
+		vs.addressBook.Places.Missed(addr)
 		return nil
 	}
 	if responder.Node == vs.self.ID() {
@@ -191,10 +191,10 @@ func (vs *voterSearch) visit(ctx context.Context, addr string) []enrol.Peer {
 	// The most recent address is dialed first, so record the one that just responded last.
 	for _, p := range slices.Backward(peers) {
 		if p.Node == responder.Node {
-			vs.addressBook.places.Put(responder.Node, p.Address)
+			vs.addressBook.Places.Put(responder.Node, p.Address)
 		}
 	}
-	isNew := vs.addressBook.places.Put(responder.Node, addr)
+	isNew := vs.addressBook.Places.Put(responder.Node, addr)
 	if isNew && slices.Contains(vs.Voters(), responder.Node) {
 		vs.log.Info("found a voter at a new address", "peer", responder.Node, "addr", addr)
 		vs.beats.Kick()
@@ -216,16 +216,16 @@ func (vs *voterSearch) handleAnnouncement(record []byte) {
 	if !isOtherVoter || !signedItself(vs.self.Trust(), &r) {
 		return
 	}
-	if !vs.addressBook.places.Newer(r.Node, r.Epoch) {
+	if !vs.addressBook.Places.Newer(r.Node, r.Epoch) {
 		return
 	}
 
 	addr := r.Addr.String()
-	before := vs.addressBook.places.Of(r.Node)
-	vs.addressBook.places.Put(r.Node, addr)
+	before := vs.addressBook.Places.Of(r.Node)
+	vs.addressBook.Places.Put(r.Node, addr)
 
 	// A dual-stack voter has an address in each family, so only a change within one is a move.
-	before = slices.DeleteFunc(before, func(a string) bool { return family(a) != family(addr) })
+	before = slices.DeleteFunc(before, func(a string) bool { return addressbook.Family(a) != addressbook.Family(addr) })
 	if len(before) > 0 && before[0] == addr {
 		return
 	}
@@ -240,7 +240,7 @@ func (vs *voterSearch) handleAnnouncement(record []byte) {
 
 	vs.beats.Kick()
 	if !vs.reachesQuorum() { // the voter may know the other voters' addresses
-		vs.addressBook.seekNow()
+		vs.addressBook.SeekNow()
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"fleet/node/agent/fleetview"
 	"fleet/node/agent/raftmember"
 	"fleet/node/agent/self"
 	"fleet/node/fleet"
@@ -20,7 +21,6 @@ import (
 // heartbeats sends heartbeats, and applies the voters' replies.
 type heartbeats struct {
 	*system
-	addressBook   *addressBook
 	quorumRole    *quorumRole
 	trustStore    *trustStore
 	credentials   *credentials
@@ -97,7 +97,7 @@ func (hb *heartbeats) askVoter(ctx context.Context, voter fleet.NodeID) (time.Ti
 		return time.Time{}, err
 	}
 	if resp.Nonce != req.Nonce {
-		return time.Time{}, fleet.Errorf(fleet.Invalid, "heartbeat response from %s has the wrong nonce", hb.nameOf(voter))
+		return time.Time{}, fleet.Errorf(fleet.Invalid, "heartbeat response from %s has the wrong nonce", hb.fleetView.DisplayName(voter))
 	}
 
 	hb.applyReply(voter, member, req, resp, sent)
@@ -118,7 +118,7 @@ func (hb *heartbeats) applyReply(
 
 	hb.nextRoot.RecordAnnouncement(voter, resp.NextRoot)
 	hb.gossipRing.ringKeys.Update(resp.Keys, req.Keys)
-	hb.lastReply.Store(&heartbeatReply{starts: resp.Starts, clones: resp.Clones, level: resp.Level})
+	hb.fleetView.SetLastReply(&fleetview.Reply{Starts: resp.Starts, Clones: resp.Clones, Level: resp.Level})
 	hb.wallClocks.Heard(voter, time.Unix(0, resp.Time-resp.Ahead), sent)
 
 	if hb.view.Merge(voter, resp) {
@@ -141,7 +141,7 @@ func (hb *heartbeats) applyReply(
 	if len(resp.NodeRecord) > 0 {
 		hb.credentials.setRecord(resp.NodeRecord)
 	}
-	if err := hb.addressBook.savePeers(); err != nil {
+	if err := hb.addressBook.SavePeers(); err != nil {
 		hb.log.Warn("cannot save the voters' addresses", "err", err)
 	}
 }
@@ -192,7 +192,7 @@ func (hb *heartbeats) Health(ctx context.Context) fleet.Health {
 	for i, voter := range voters {
 		m := &members[i]
 		*m = fleet.QuorumMember{InstanceId: voter, Name: hb.view.Name(voter), Role: fleet.RoleNameVoter, Leader: voter == leader}
-		if at := hb.addressBook.addresses(voter); len(at) > 0 {
+		if at := hb.addressBook.Of(voter); len(at) > 0 {
 			m.Address = at[0]
 		}
 		if voter == hb.self.ID() && hb.raftMember() != nil {

@@ -1,16 +1,13 @@
 package node
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io/fs"
 	"log/slog"
-	"math/rand/v2"
 	"net"
 	"os"
-	"slices"
 	"time"
 
 	"fleet/gossip"
@@ -23,7 +20,6 @@ import (
 	"fleet/node/lib/logging"
 	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
-	"fleet/node/spec/liveness"
 	"fleet/node/system/blob"
 	"fleet/node/system/disk"
 	"fleet/node/system/process"
@@ -42,12 +38,7 @@ func (sys *system) ID() fleet.NodeID { return sys.self.ID() }
 func (sys *system) Name() string { return sys.self.Name() }
 
 // NameOf is the name of any host, or its ID where the name is not known.
-func (sys *system) NameOf(id fleet.NodeID) string {
-	if m := sys.raftMember(); m != nil {
-		return m.Store().NodeName(id)
-	}
-	return string(id)
-}
+func (sys *system) NameOf(id fleet.NodeID) string { return sys.fleetView.NameOf(id) }
 
 // Fleet returns the ID of the host's fleet.
 func (sys *system) Fleet() fleet.ID { return sys.self.Fleet() }
@@ -90,30 +81,19 @@ func (sys *system) Key() identity.PrivateKey { return sys.self.Key() }
 func (sys *system) Trust() *identity.Trust { return sys.self.Trust() }
 
 // AnyHost returns a random other host, or "" if none is known.
-func (sys *system) AnyHost() fleet.NodeID {
-	ids := sys.view.IDs()
-	if len(ids) == 0 {
-		return ""
-	}
-	return ids[rand.N(len(ids))]
-}
+func (sys *system) AnyHost() fleet.NodeID { return sys.fleetView.AnyHost() }
 
 // Ring returns the gossip membership, or nil while the host is not gossiping.
 func (sys *system) Ring() *gossip.Ring { return sys.ringRef.Load() }
 
 // Heard returns the last heartbeat state that this quorum member recorded for a host.
-func (sys *system) Heard(node fleet.NodeID) presence.Seen {
-	seen, _ := sys.seen.Get(node)
-	return seen
-}
+func (sys *system) Heard(node fleet.NodeID) presence.Seen { return sys.fleetView.Heard(node) }
 
 // Live reports whether a host has sent a heartbeat recently.
-func (sys *system) Live(seen presence.Seen) bool {
-	return sys.cfg.Now().Sub(seen.LastSeen) < sys.LostAfter()
-}
+func (sys *system) Live(seen presence.Seen) bool { return sys.fleetView.Live(seen) }
 
 // LostAfter is how long after its last heartbeat a host counts as offline.
-func (sys *system) LostAfter() time.Duration { return 3 * sys.heartbeatInterval() }
+func (sys *system) LostAfter() time.Duration { return sys.fleetView.LostAfter() }
 
 // Backups returns the status of the backup schedules on this quorum member.
 func (sys *system) Backups() []backup.Status {
@@ -177,83 +157,29 @@ func (sys *system) Halted() bool { return sys.self.Halted() }
 // Now returns the local time, which may be skewed.
 func (sys *system) Now() time.Time { return sys.self.Now() }
 
-// FleetTime returns the time that k voters agree on. It returns false while the host must not
-// start work: the time is not known yet, the host has left or is leaving the fleet, or its
-// upgrade is unconfirmed (a rollback would interrupt the command).
-func (sys *system) FleetTime() (time.Time, bool) {
-	if sys.Halted() {
-		return time.Time{}, false
-	}
-	return sys.clock.FleetTime()
-}
+// FleetTime returns the time that k voters agree on.
+func (sys *system) FleetTime() (time.Time, bool) { return sys.fleetView.FleetTime() }
 
-// CommittedState returns this host's copy of the replicated state, or nil if it is not a
-// quorum member.
-func (sys *system) CommittedState() *state.Store {
-	if m := sys.raftMember(); m != nil {
-		return m.Store()
-	}
-	return nil
-}
+// CommittedState returns this host's copy of the replicated state, or nil if it is not a quorum
+// member.
+func (sys *system) CommittedState() *state.Store { return sys.fleetView.CommittedState() }
 
 // Pending reports whether a command has no result yet on this host, and what it is waiting for.
 func (sys *system) Pending(command fleet.CommandID) (waiting string, pending bool) {
 	return sys.orders.Runner.Pending(command)
 }
 
-// registeredAddress returns a host's address from the local copy of the registry.
-func (sys *system) registeredAddress(node fleet.NodeID) string {
-	if m := sys.raftMember(); m != nil {
-		if row := m.Store().Node(node); row != nil {
-			return row.Address
-		}
-	}
-	return sys.view.Address(node)
-}
-
 // Voters returns the voters listed in trust.json.
 func (sys *system) Voters() []fleet.NodeID { return sys.self.Voters() }
 
 // Leader returns the current leader, or "" if none is known.
-func (sys *system) Leader() fleet.NodeID {
-	if m := sys.raftMember(); m != nil {
-		if leader := m.Raft.Leader(); leader != "" {
-			return leader
-		}
-		if sys.self.Trust().IsVoter(sys.self.ID(), m.Key.Public()) {
-			return ""
-		}
-		// A host that was removed from the quorum gets no Raft traffic, so use the heartbeat view.
-	}
-	return sys.view.Leader()
-}
+func (sys *system) Leader() fleet.NodeID { return sys.fleetView.Leader() }
 
 // Leads reports whether this host is currently the leader.
-func (sys *system) Leads() bool {
-	m := sys.raftMember()
-	return m != nil && m.Raft.Ready()
-}
+func (sys *system) Leads() bool { return sys.fleetView.Leads() }
 
 // Votes reports whether trust.json lists this host as a voter with its current quorum key.
 func (sys *system) Votes() bool { return sys.self.Votes() }
-
-func (sys *system) role() string {
-	switch m := sys.raftMember(); {
-	case m == nil:
-		return fleet.RoleNameAgent
-	case sys.self.Trust().IsVoter(sys.self.ID(), m.Key.Public()):
-		return fleet.RoleNameVoter
-	default:
-		return fleet.RoleNameEligible
-	}
-}
-
-// fleetNow returns this host's best estimate of fleet time. Statements that the host signs use
-// it, so that a fast local clock cannot keep them valid for days.
-func (sys *system) fleetNow() time.Time {
-	offset, _ := sys.clock.Offset()
-	return sys.cfg.Now().Add(offset)
-}
 
 // prepareStore creates the Raft stores, but only for a fleet that is being initialized. In any
 // other case a missing store means data loss, and quorum.Open fails.
@@ -290,32 +216,18 @@ func (sys *system) raftTiming() quorum.Timing {
 	return quorum.DefaultTiming
 }
 
-// isRemoved reports whether a host is known to have been removed from the fleet. A non-voter
-// learns this from a single voter, which may be compromised. The result therefore affects only
-// gossip and agent connections, and never applies to a voter listed in trust.json.
-func (sys *system) isRemoved(id fleet.NodeID) bool {
-	if m := sys.raftMember(); m != nil {
-		return m.Store().Removal(id) != nil
-	}
-	return sys.view.IsRemoved(id) && !slices.Contains(sys.Voters(), id)
-}
-
-func (sys *system) heartbeatInterval() time.Duration {
-	return cmp.Or(sys.cfg.Timing.Heartbeat, liveness.HeartbeatInterval)
-}
-
-// nameOf returns a host's name if it is known, and otherwise its ID.
-func (sys *system) nameOf(id fleet.NodeID) string {
-	if name := sys.NameOf(id); name != string(id) {
-		return name
-	}
-	return cmp.Or(sys.view.Name(id), string(id))
-}
-
 // raftMember returns this host's membership of the quorum, or nil.
 func (sys *system) raftMember() *raftmember.Member {
 	if m := sys.member.Load(); m != nil {
 		return m.Member
 	}
 	return nil
+}
+
+// Address returns this host's advertised address: the configured one, or else the detected one.
+func (sys *system) Address() string { return sys.addressBook.Address() }
+
+// Dial connects to a host.
+func (sys *system) Dial(ctx context.Context, p transport.Proto, as fleet.Role, node fleet.NodeID, role fleet.Role) (net.Conn, error) {
+	return sys.addressBook.Dial(ctx, p, as, node, role)
 }

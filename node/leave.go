@@ -125,7 +125,7 @@ func (d *departure) requestLeave(ctx context.Context) (int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, leaveRequestTimeout)
 	defer cancel()
 
-	leave := identity.Leave{Fleet: d.self.Fleet(), Node: d.self.ID(), Epoch: uint32(d.fleetNow().Unix())}
+	leave := identity.Leave{Fleet: d.self.Fleet(), Node: d.self.ID(), Epoch: uint32(d.fleetView.FleetNow().Unix())}
 	signed, err := identity.NewLeave(leave, d.self.Key())
 	if err != nil {
 		return 0, err
@@ -137,7 +137,7 @@ func (d *departure) requestLeave(ctx context.Context) (int64, error) {
 		if err == nil {
 			return resp.At, nil
 		}
-		failures = append(failures, fmt.Errorf("%s: %w", d.nameOf(voter), err))
+		failures = append(failures, fmt.Errorf("%s: %w", d.fleetView.DisplayName(voter), err))
 		switch fleet.KindOf(err) {
 		case fleet.Conflict, fleet.Invalid, fleet.NotFound, fleet.Expired:
 			return 0, err // the other voters would return the same error

@@ -127,7 +127,7 @@ func (ms *membership) refreshTrustAtStartup(before *identity.Trust) {
 	defer cancel()
 
 	var wg sync.WaitGroup
-	hosts := slices.DeleteFunc(ms.others(), before.HasVoter)
+	hosts := slices.DeleteFunc(ms.addressBook.Others(), before.HasVoter)
 	wg.Go(func() {
 		ctx, cancel := context.WithTimeout(ctx, fenceTime/3) // do not wait long: some hosts are usually offline
 		defer cancel()

@@ -203,7 +203,7 @@ func TestQuorumRemove(t *testing.T) {
 		b.mustChange(c, req) // the request is idempotent
 		for _, gone := range []string{leader, other} {
 			b.wait(30*time.Second-time.Since(began), gone+" is an ordinary host that no host speaks with as of the quorum", func() bool {
-				if b.nodes[gone].member.Load() != nil || b.nodes[gone].role() != fleet.RoleNameAgent {
+				if b.nodes[gone].member.Load() != nil || b.nodes[gone].fleetView.Role() != fleet.RoleNameAgent {
 					return false
 				}
 				for name := range b.hosts {
@@ -843,7 +843,7 @@ func TestLostVotersReturnLate(t *testing.T) {
 				}
 				for _, name := range []string{"n2", "n3"} {
 					if n := b.nodes[name]; n.member.Load() != nil || n.retired.Load() == nil || !n.retired.Load().Fenced {
-						t.Errorf("%s is %s, and does not say that it is fenced", name, n.role())
+						t.Errorf("%s is %s, and does not say that it is fenced", name, n.fleetView.Role())
 					}
 				}
 			})
@@ -882,7 +882,7 @@ func TestRecoveredTwice(t *testing.T) {
 			time.Sleep(time.Second)
 		}
 		if n := b.nodes["n1"]; n.retired.Load() == nil || !n.retired.Load().Fenced {
-			t.Errorf("n1 is %s, and does not say that it is fenced", n.role())
+			t.Errorf("n1 is %s, and does not say that it is fenced", n.fleetView.Role())
 		}
 		warned := func() bool {
 			return slices.ContainsFunc(b.nodes["n1"].LocalStatus().Warnings, func(w fleet.Warning) bool { return w.Code == warning.Fenced.Code })
@@ -936,7 +936,7 @@ func TestAddRightAfterRecovery(t *testing.T) {
 		}
 		time.Sleep(10 * time.Second)
 		if n.member.Load() == nil || n.retired.Load() != nil {
-			t.Errorf("n4 is %s: %+v", n.role(), n.retired.Load())
+			t.Errorf("n4 is %s: %+v", n.fleetView.Role(), n.retired.Load())
 		}
 	})
 }
@@ -964,7 +964,7 @@ func TestNotOutsideYet(t *testing.T) {
 		}
 		time.Sleep(10 * time.Second)
 		if n.member.Load() == nil || n.raftMember().AddedToRaft() {
-			t.Fatalf("n2 is %s before being added to Raft: %+v", n.role(), n.retired.Load())
+			t.Fatalf("n2 is %s before being added to Raft: %+v", n.fleetView.Role(), n.retired.Load())
 		}
 		b.mustChange(c, req)
 		b.wait(time.Minute, "n2 has its place", func() bool { return n.raftMember() != nil && n.raftMember().AddedToRaft() })

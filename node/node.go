@@ -29,7 +29,6 @@ import (
 	"fleet/node/lib/logging"
 	"fleet/node/peer/presence"
 	"fleet/node/peer/reverse"
-	"fleet/node/peer/rpc"
 	"fleet/node/peer/splice"
 	"fleet/node/spec/liveness"
 	"fleet/node/transport"
@@ -82,7 +81,6 @@ func New(cfg Config) (_ *Node, err error) {
 		Now:         n.cfg.Now,
 		Logger:      n.log,
 	})
-	n.lastReply.Store(new(heartbeatReply))
 	n.program = own.Of(n)
 	n.ringKeys = gossipkeys.New(n, dir)
 	n.splices = splice.New(n)
@@ -105,12 +103,6 @@ func New(cfg Config) (_ *Node, err error) {
 	if err != nil {
 		return nil, err
 	}
-	n.retired.Store(saved.Retired)
-	n.places.Merge(saved.Peers)
-	if saved.Record != nil {
-		n.record.Store(&saved.Record)
-	}
-	n.own.Store(new(n.enrolledAt()))
 	n.nextRoot = nextroot.Open(n.self)
 
 	gone, err := dir.Gone()
@@ -131,12 +123,18 @@ func New(cfg Config) (_ *Node, err error) {
 	}
 	undo = append(undo, n.transport.Close)
 
+	n.buildClocks()
+	n.buildPeers(saved)
+	undo = append(undo, n.rpc.Close)
+
+	n.retired.Store(saved.Retired)
+	if saved.Record != nil {
+		n.record.Store(&saved.Record)
+	}
+	n.addressBook.SetDetected(n.enrolledAt())
 	if err := n.checkMachine(n.life.Context()); err != nil {
 		return nil, err
 	}
-
-	n.rpc = rpc.NewClient(n.dialRPC(fleet.RoleAgent))
-	undo = append(undo, n.rpc.Close)
 
 	n.space, err = diskspace.Open(diskspace.Config{
 		DiskBudget: n.cfg.DiskBudget,
@@ -153,7 +151,6 @@ func New(cfg Config) (_ *Node, err error) {
 	if cfg.parts != nil {
 		n.parts = append(n.parts, cfg.parts(n)...)
 	}
-	n.buildHeartbeats()
 
 	// The parts must exist by now, because they provide plugins and RPC handlers.
 	n.orders, err = n.openOrders()
@@ -182,8 +179,8 @@ func (n *Node) openTransport() (*transport.Transport, error) {
 	})
 }
 
-// buildHeartbeats builds the heartbeat sender, and the clocks that the voters' replies set.
-func (n *Node) buildHeartbeats() {
+// buildClocks builds the heartbeat schedule, and the clocks that the voters' replies set.
+func (n *Node) buildClocks() {
 	voters := func() ([]fleet.NodeID, int) { return n.Voters(), n.self.Trust().K }
 	n.clock = presence.NewClock(n.cfg.Now, voters)
 	n.wallClocks = presence.NewClock(n.cfg.Now, voters)
@@ -218,7 +215,7 @@ func (n *Node) openOrders() (*orders.Orders, error) {
 		Rollout:    n.assignments.Rollout,
 		Guard:      rebootGuard{n.system},
 		Boot:       n.bootSystem().BootID,
-		KeepTails:  func() bool { return n.lastReply.Load().level >= entry.TailLevel },
+		KeepTails:  func() bool { return n.fleetView.LastReply().Level >= entry.TailLevel },
 	}
 	return orders.New(n, runner, journal.Hooks{At: n.cfg.At, Sync: n.cfg.Sync})
 }

@@ -171,7 +171,7 @@ func TestEligibleHostProxiesOperators(t *testing.T) {
 		c := b.client()
 		defer c.Close()
 		b.mustChange(c, b.sign(voterplan.Addition(b.trust(c), [][]byte{b.candidate(c, "n2", false)}, b.keyOf)))
-		if role := b.nodes["n2"].role(); role != fleet.RoleNameEligible {
+		if role := b.nodes["n2"].fleetView.Role(); role != fleet.RoleNameEligible {
 			t.Fatalf("n2 is %s", role)
 		}
 		if got := (&machine{b: b}).reads("n2"); got != b.id("n1") {

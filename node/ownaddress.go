@@ -20,7 +20,6 @@ import (
 // addressWatch monitors this host's own address.
 type addressWatch struct {
 	*system
-	addressBook *addressBook
 	credentials *credentials
 	cloneGuard  *cloneGuard
 	gossipRing  *gossipRing
@@ -38,7 +37,7 @@ func (w *addressWatch) detectMove(ctx context.Context) {
 		return
 	}
 
-	at := w.addressBook.findAddress(ctx)
+	at := w.addressBook.FindAddress(ctx)
 	if at == "" || at == w.addressBook.Address() {
 		return
 	}
@@ -47,7 +46,7 @@ func (w *addressWatch) detectMove(ctx context.Context) {
 	if !sleep.For(ctx, addressPollInterval) {
 		return
 	}
-	if at == w.addressBook.findAddress(ctx) {
+	if at == w.addressBook.FindAddress(ctx) {
 		w.move(at)
 	}
 }
@@ -58,7 +57,7 @@ func (w *addressWatch) runAddress(ctx context.Context) error {
 	var retryAt time.Time // earliest time of the next commit attempt
 	for {
 		if w.cfg.Advertise == "" {
-			at := w.addressBook.findAddress(ctx)
+			at := w.addressBook.FindAddress(ctx)
 			changed := at != "" && at != w.addressBook.Address()
 			// Require two equal readings, to ignore the gap between DHCP leases.
 			if changed && at == last {
@@ -90,7 +89,7 @@ func (w *addressWatch) runAddress(ctx context.Context) error {
 
 // needsCommit reports whether this host's registered address or its node record is out of date.
 func (w *addressWatch) needsCommit() bool {
-	registered := w.registeredAddress(w.self.ID())
+	registered := w.fleetView.RegisteredAddress(w.self.ID())
 	if registered != "" && registered != w.addressBook.Address() {
 		return true
 	}
@@ -107,7 +106,7 @@ func (w *addressWatch) trySignRecord(m *raftmember.Member) {
 // move switches to a new address.
 func (w *addressWatch) move(to string) {
 	was := w.addressBook.Address()
-	w.addressBook.own.Store(&to)
+	w.addressBook.SetDetected(to)
 	w.cloneGuard.noteMachine(to)
 	w.log.Info("this host's address changed", "addr", to, "was", was)
 
@@ -120,7 +119,7 @@ func (w *addressWatch) move(to string) {
 		w.transport.Abandon(func(c *transport.Conn) bool { return transport.AddrOf(c.LocalAddr()) == before.Addr() })
 	}
 
-	w.addressBook.seekNow()
+	w.addressBook.SeekNow()
 	w.gossipRing.inbound.wake()
 	w.beats.Kick()
 }
@@ -131,7 +130,7 @@ func (w *addressWatch) commitAddress(ctx context.Context) error {
 		Fleet:   w.self.Fleet(),
 		Node:    w.self.ID(),
 		Address: w.addressBook.Address(),
-		Epoch:   uint32(w.fleetNow().Unix()),
+		Epoch:   uint32(w.fleetView.FleetNow().Unix()),
 	}, w.self.Key())
 	if err != nil {
 		return err
@@ -147,7 +146,7 @@ func (w *addressWatch) commitAddress(ctx context.Context) error {
 			w.log.Info("address change committed", "addr", w.addressBook.Address())
 			return nil
 		}
-		failures = append(failures, fmt.Errorf("%s: %w", w.nameOf(voter), err))
+		failures = append(failures, fmt.Errorf("%s: %w", w.fleetView.DisplayName(voter), err))
 	}
 	return errors.Join(failures...)
 }

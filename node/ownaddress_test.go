@@ -133,7 +133,7 @@ func TestFalseAddresses(t *testing.T) {
 				t.Fatal(err)
 			}
 			b.wait(time.Minute, name+" to know where n2 is", func() bool {
-				return slices.Contains(b.nodes[name].addresses(b.nodes["n2"].ID()), b.addr("n2"))
+				return slices.Contains(b.nodes[name].addressBook.Of(b.nodes["n2"].ID()), b.addr("n2"))
 			})
 		}
 
@@ -166,7 +166,7 @@ func TestRecoveredElsewhere(t *testing.T) {
 		}
 		b.start("n1")
 		n := b.nodes["n1"]
-		b.wait(time.Minute, "the new address in the registry", func() bool { return n.registeredAddress(n.ID()) == b.addr("n1") })
+		b.wait(time.Minute, "the new address in the registry", func() bool { return n.fleetView.RegisteredAddress(n.ID()) == b.addr("n1") })
 	})
 }
 
@@ -177,7 +177,7 @@ func (b *simulation) awaitAllReachable(until time.Time) {
 		counts := map[fleet.InvocationState]int{}
 		var voters []string
 		for name := range b.hosts {
-			if n := b.nodes[name]; n.role() == fleet.RoleNameVoter {
+			if n := b.nodes[name]; n.fleetView.Role() == fleet.RoleNameVoter {
 				voters = append(voters, b.addr(name))
 			}
 		}
@@ -206,7 +206,7 @@ func (b *simulation) awaitAddresses(until time.Time) {
 		var wrong []string
 		for _, voter := range []string{"n1", "n2", "n3"} {
 			for name, n := range b.nodes {
-				if at := b.nodes[voter].registeredAddress(n.ID()); at != b.addr(name) {
+				if at := b.nodes[voter].fleetView.RegisteredAddress(n.ID()); at != b.addr(name) {
 					wrong = append(wrong, fmt.Sprintf("%s has %s at %s", voter, name, at))
 				}
 			}

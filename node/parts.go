@@ -106,7 +106,7 @@ func (h quorumHalf) quorumParts() []part.Named {
 		{Name: "stores", Part: h.stores},
 		{Name: "package catalog", Part: installer.Catalog{Read: h.Read}},
 		{Name: "advisories", Part: h.advisories},
-		{Name: "snapshots", Part: &snapshots.Part{Voter: h, Every: 2 * h.heartbeatInterval()}},
+		{Name: "snapshots", Part: &snapshots.Part{Voter: h, Every: 2 * h.fleetView.HeartbeatInterval()}},
 		{Name: "notifier", Part: h.notifier},
 		{Name: "AWS notes", Part: awsnotes.New(h)},
 		{Name: "triggers", Part: triggers},
@@ -131,7 +131,7 @@ func (h quorumHalf) eventParts() []part.Named {
 		Observe:   h.api.Observe,
 		Commit:    h.Notes().SetConditions,
 		Stamp:     h.Stamp,
-		Heartbeat: h.heartbeatInterval(),
+		Heartbeat: h.fleetView.HeartbeatInterval(),
 		Log:       h.Log("events"),
 	}
 	return []part.Named{{Name: "events", Part: watcher}}

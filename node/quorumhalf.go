@@ -51,12 +51,12 @@ func (h *hostServices) startMember(fresh bool) error {
 	m.Member.FSM.SetTrail(m.audit)
 
 	m.ctx, m.cancel = context.WithCancel(h.life.Context())
-	m.Member.RPC = rpc.NewClient(h.dialRPC(fleet.RoleQuorum))
+	m.Member.RPC = rpc.NewClient(h.addressBook.DialRPC(fleet.RoleQuorum))
 	m.Member.RPC.UseRelays(m.OtherVoters)
 	m.copies = copies.New(m)
 	m.checks = crosscheck.New(m)
 	m.reach = reach.New(m)
-	m.gossipKeys = gossipkeys.NewRotation(m, h.heartbeatInterval(), h.keyGrace())
+	m.gossipKeys = gossipkeys.NewRotation(m, h.fleetView.HeartbeatInterval(), h.keyGrace())
 
 	m.Member.Raft, err = m.openRaft(genesis)
 	if err != nil {

@@ -34,7 +34,7 @@ const maxGoneText = 512
 
 // runRemovalCheck checks periodically for removal while no voter responds to heartbeats.
 func (d *departure) runRemovalCheck(ctx context.Context) error {
-	every := d.heartbeatInterval()
+	every := d.fleetView.HeartbeatInterval()
 	for {
 		if !sleep.For(ctx, every) {
 			return nil

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"fleet/gossip"
+	"fleet/node/agent/addressbook"
 	"fleet/node/cluster/gossipkeys"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -23,7 +24,6 @@ import (
 // gossipRing keeps this host in the gossip membership while peers can reach it.
 type gossipRing struct {
 	*system
-	addressBook *addressBook
 	trustStore  *trustStore
 	credentials *credentials
 
@@ -111,14 +111,14 @@ func (g *gossipRing) exclusionReason(dial presence.Dial) string {
 		return "this host is not reachable for inbound connections"
 	}
 
-	ownFamily := family(g.addressBook.Address())
+	ownFamily := addressbook.Family(g.addressBook.Address())
 	sawOtherFamily := false
 	for _, id := range g.Voters() {
-		addr := g.registeredAddress(id)
+		addr := g.fleetView.RegisteredAddress(id)
 		if addr == "" {
 			continue
 		}
-		if id == g.self.ID() || family(addr) == ownFamily {
+		if id == g.self.ID() || addressbook.Family(addr) == ownFamily {
 			return ""
 		}
 		sawOtherFamily = true
@@ -145,11 +145,11 @@ func (g *gossipRing) settle(ctx context.Context) {
 	case <-ctx.Done():
 	}
 
-	if g.lastReply.Load().starts < fleet.UnstableStarts {
+	if g.fleetView.LastReply().Starts < fleet.UnstableStarts {
 		return
 	}
-	g.log.Info("delaying gossip: the agent has restarted repeatedly", "starts", g.lastReply.Load().starts)
-	for g.lastReply.Load().starts >= fleet.UnstableStarts {
+	g.log.Info("delaying gossip: the agent has restarted repeatedly", "starts", g.fleetView.LastReply().Starts)
+	for g.fleetView.LastReply().Starts >= fleet.UnstableStarts {
 		if !sleep.For(ctx, time.Second) {
 			return
 		}
@@ -179,12 +179,12 @@ func (g *gossipRing) inRing(ctx context.Context) error {
 		Record: func() []byte { return *g.credentials.record.Load() },
 		Verify: func(b []byte) (identity.NodeRecord, error) {
 			r, err := g.credentials.verified(b)
-			if err == nil && g.isRemoved(r.Node) {
+			if err == nil && g.fleetView.IsRemoved(r.Node) {
 				err = fleet.Errorf(fleet.Denied, "%s was removed from the fleet", r.Node)
 			}
 			return r, err
 		},
-		Blocked:  g.isRemoved,
+		Blocked:  g.fleetView.IsRemoved,
 		Packet:   g.transport.Packet(),
 		Listener: g.transport.Listener(transport.Gossip),
 		Dial: func(ctx context.Context, node fleet.NodeID, _ string) (net.Conn, error) {
@@ -279,7 +279,7 @@ func (g *gossipRing) gossipWarnings() []fleet.Warning {
 	}
 	var ws []fleet.Warning
 	for _, l := range ring.Offenders() {
-		name := g.nameOf(l.Node)
+		name := g.fleetView.DisplayName(l.Node)
 		ws = append(ws, warning.ForgedGossip.With(name, l.Refused))
 	}
 	return ws
@@ -300,7 +300,7 @@ func (g *gossipRing) seeds() []gossip.Seed {
 		}
 	}
 
-	for _, p := range g.addressBook.quorumPeers() {
+	for _, p := range g.addressBook.QuorumPeers() {
 		add(p.Node, p.Address)
 		known[p.Node] = true
 	}

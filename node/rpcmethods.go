@@ -99,7 +99,7 @@ func (ms *membership) joinServer() *enrol.Server {
 	}
 
 	return enrol.NewServer(enrol.ServerConfig{
-		Peers:  ms.quorumPeers,
+		Peers:  ms.addressBook.QuorumPeers,
 		Enrol:  ifMember((*member).enrol),
 		Rejoin: ifMember((*member).rejoin),
 		Twins:  ms.hostsWithSameName,

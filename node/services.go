@@ -1,7 +1,6 @@
 package node
 
 import (
-	"fleet/node/cluster/roster"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/transport"
@@ -11,7 +10,6 @@ import (
 // depends only on those listed above it.
 type hostServices struct {
 	*system
-	*addressBook
 	*quorumRole
 	*trustStore
 	*credentials
@@ -28,39 +26,34 @@ type hostServices struct {
 
 func newServices(sys *system) *hostServices {
 	h := &hostServices{system: sys}
-	h.addressBook = &addressBook{system: sys, places: roster.NewAddressBook(), moves: make(chan struct{}, 1)}
 	h.quorumRole = &quorumRole{system: sys, quorumEnd: make(chan string, 1)}
 	h.trustStore = &trustStore{system: sys, quorumRole: h.quorumRole, trustUpdated: make(chan struct{})}
-	h.credentials = &credentials{system: sys, addressBook: h.addressBook, trustStore: h.trustStore}
-	h.trustExchange = &trustExchange{system: sys, addressBook: h.addressBook, trustStore: h.trustStore, credentials: h.credentials}
-	h.cloneGuard = &cloneGuard{system: sys, addressBook: h.addressBook, credentials: h.credentials, trustExchange: h.trustExchange}
+	h.credentials = &credentials{system: sys, trustStore: h.trustStore}
+	h.trustExchange = &trustExchange{system: sys, trustStore: h.trustStore, credentials: h.credentials}
+	h.cloneGuard = &cloneGuard{system: sys, credentials: h.credentials, trustExchange: h.trustExchange}
 
 	h.voterSearch = &voterSearch{
 		system:        sys,
-		addressBook:   h.addressBook,
 		trustStore:    h.trustStore,
 		credentials:   h.credentials,
 		trustExchange: h.trustExchange,
 	}
-	h.gossipRing = &gossipRing{system: sys, addressBook: h.addressBook, trustStore: h.trustStore, credentials: h.credentials}
+	h.gossipRing = &gossipRing{system: sys, trustStore: h.trustStore, credentials: h.credentials}
 	h.addressWatch = &addressWatch{
 		system:      sys,
-		addressBook: h.addressBook,
 		credentials: h.credentials,
 		cloneGuard:  h.cloneGuard,
 		gossipRing:  h.gossipRing,
 	}
 
 	h.statusReport = &statusReport{
-		system:      sys,
-		addressBook: h.addressBook,
-		quorumRole:  h.quorumRole,
-		cloneGuard:  h.cloneGuard,
-		gossipRing:  h.gossipRing,
+		system:     sys,
+		quorumRole: h.quorumRole,
+		cloneGuard: h.cloneGuard,
+		gossipRing: h.gossipRing,
 	}
 	h.heartbeats = &heartbeats{
 		system:        sys,
-		addressBook:   h.addressBook,
 		quorumRole:    h.quorumRole,
 		trustStore:    h.trustStore,
 		credentials:   h.credentials,
@@ -75,7 +68,7 @@ func newServices(sys *system) *hostServices {
 		cloneGuard:    h.cloneGuard,
 		statusReport:  h.statusReport,
 	}
-	h.linkProbe = &linkProbe{system: sys, addressBook: h.addressBook}
+	h.linkProbe = &linkProbe{system: sys}
 
 	h.inbound.changed = make(chan struct{})
 	return h
@@ -104,7 +97,7 @@ func (h *hostServices) admit(p transport.Proto, peer identity.Peer) error {
 		if m != nil {
 			return m.AdmitAgent(p, peer, trust, h.cfg.Now())
 		}
-		if h.isRemoved(peer.Node) {
+		if h.fleetView.IsRemoved(peer.Node) {
 			return fleet.Errorf(fleet.Denied, "%s was removed from the fleet", peer.Node)
 		}
 		if !trust.Issuer(peer.Issuer, h.cfg.Now()) {

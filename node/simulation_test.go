@@ -791,7 +791,7 @@ func TestClonedIdentity(t *testing.T) {
 		if ws := status(); runs != 1 || len(ws) > 0 {
 			t.Errorf("when the copy is gone: %d runs, %+v", runs, ws)
 		}
-		if at := b.nodes["n1"].registeredAddress(b.nodes["n2"].ID()); !strings.HasPrefix(at, "10.0.0.2:") {
+		if at := b.nodes["n1"].fleetView.RegisteredAddress(b.nodes["n2"].ID()); !strings.HasPrefix(at, "10.0.0.2:") {
 			t.Errorf("when the copy is gone, the host is listed at %s", at)
 		}
 	})

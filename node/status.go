@@ -22,10 +22,9 @@ import (
 // statusReport builds this host's status and warnings.
 type statusReport struct {
 	*system
-	addressBook *addressBook
-	quorumRole  *quorumRole
-	cloneGuard  *cloneGuard
-	gossipRing  *gossipRing
+	quorumRole *quorumRole
+	cloneGuard *cloneGuard
+	gossipRing *gossipRing
 }
 
 // LocalStatus returns the status that this host serves on its local socket.
@@ -37,7 +36,7 @@ func (sr *statusReport) LocalStatus() fleet.LocalStatus {
 		FleetName:       sr.self.Info().Name,
 		InstanceId:      sr.self.ID(),
 		Name:            sr.Name(),
-		Role:            sr.role(),
+		Role:            sr.fleetView.Role(),
 		DataDir:         sr.self.Dir().Path(),
 		Address:         sr.addressBook.Address(),
 		Leader:          sr.Leader(),
@@ -182,7 +181,7 @@ func (sr *statusReport) hostWarnings() []fleet.Warning {
 	if r := sr.quorumRole.retired.Load(); r != nil && r.Fenced && pathExists(sr.self.File(enrol.RetiredDir)) {
 		ws = append(ws, warning.Fenced.With(r.Message, sr.self.File(enrol.RetiredDir), sr.Name()))
 	}
-	if clones := sr.lastReply.Load().clones; len(clones) > 0 {
+	if clones := sr.fleetView.LastReply().Clones; len(clones) > 0 {
 		ws = append(ws, warning.Cloned.With(strings.Join(clones, " and ")))
 	}
 	if offset, ok := sr.wallClocks.Offset(); ok && offset.Abs() > enrol.ClockWarning {
@@ -211,13 +210,13 @@ func (sr *statusReport) hostWarnings() []fleet.Warning {
 // connectivityWarnings returns the warnings about this host's heartbeats to the voters.
 func (sr *statusReport) connectivityWarnings() []fleet.Warning {
 	bestAddress := func(id fleet.NodeID) string {
-		if addrs := sr.addressBook.addresses(id); len(addrs) > 0 {
+		if addrs := sr.addressBook.Of(id); len(addrs) > 0 {
 			return addrs[0]
 		}
 		return ""
 	}
 	recovered := sr.Trust().Epoch > firstEpoch
-	return sr.heard.Warnings(sr.Voters(), recovered, sr.nameOf, bestAddress, sr.cfg.Version, sr.cfg.Now(), sr.heartbeatInterval())
+	return sr.heard.Warnings(sr.Voters(), recovered, sr.fleetView.DisplayName, bestAddress, sr.cfg.Version, sr.cfg.Now(), sr.fleetView.HeartbeatInterval())
 }
 
 // pathExists reports false only if path is known not to exist.

@@ -8,7 +8,9 @@ import (
 	"time"
 
 	"fleet/gossip"
+	"fleet/node/agent/addressbook"
 	"fleet/node/agent/diskspace"
+	"fleet/node/agent/fleetview"
 	"fleet/node/agent/part"
 	"fleet/node/agent/raftmember"
 	"fleet/node/agent/self"
@@ -71,7 +73,6 @@ type system struct {
 	clock      *presence.Clock
 	wallClocks *presence.Clock // the voters' wall clocks; fleet time can be ahead of them
 	heard      roster.Voters
-	lastReply  atomic.Pointer[heartbeatReply]
 	view       *roster.View
 	seen       *presence.Table
 
@@ -86,13 +87,8 @@ type system struct {
 	assignments *assignments.Reconciler
 	self        *self.Host
 	space       *diskspace.Space
-}
-
-// heartbeatReply holds the fields kept from the last heartbeat response.
-type heartbeatReply struct {
-	starts uint32   // agent starts on this host in the last ten minutes
-	clones []string // addresses of other hosts that use this identity
-	level  uint32   // the fleet's feature level, or 0
+	fleetView   *fleetview.View
+	addressBook *addressbook.Book
 }
 
 // member is the state of a quorum member. An eligible host replicates the log and serves the

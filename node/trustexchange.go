@@ -26,7 +26,6 @@ const (
 // trustExchange compares trust.json with other hosts.
 type trustExchange struct {
 	*system
-	addressBook *addressBook
 	trustStore  *trustStore
 	credentials *credentials
 }
@@ -46,7 +45,7 @@ func (x *trustExchange) exchangeTrust(ctx context.Context, by *rpc.Client, to rp
 func (x *trustExchange) swapTrust(ctx context.Context, id fleet.NodeID) bool {
 	var swapped atomic.Bool
 	var wg sync.WaitGroup
-	for _, addr := range x.addressBook.addresses(id) {
+	for _, addr := range x.addressBook.Of(id) {
 		wg.Go(func() {
 			if x.swapTrustAt(ctx, id, addr) {
 				swapped.Store(true)
@@ -145,9 +144,9 @@ const askTimeout = 20 * time.Second
 // returns the responder's identity. It adopts the trust.json in the response regardless of the
 // responder, since the root key signs it.
 func (x *trustExchange) checkEnrollment(ctx context.Context, voter fleet.NodeID) (identity.Peer, *enrol.Renewal, error) {
-	addrs := x.addressBook.addresses(voter)
+	addrs := x.addressBook.Of(voter)
 	if len(addrs) == 0 {
-		return identity.Peer{}, nil, fleet.Errorf(fleet.Unavailable, "no known address for %s", x.nameOf(voter))
+		return identity.Peer{}, nil, fleet.Errorf(fleet.Unavailable, "no known address for %s", x.fleetView.DisplayName(voter))
 	}
 
 	r := &enrol.Rejoiner{Dir: x.self.Dir(), Info: x.self.Info(), Key: x.self.Key(), Now: x.cfg.Now, Dial: x.cfg.Dial}

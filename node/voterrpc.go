@@ -52,7 +52,7 @@ func (m quorumHalf) answerHeartbeat(
 	if !heard || restartedOrMoved || !m.n.Live(before) {
 		m.Member.RPC.ResetDialState(peer.Node)
 	}
-	m.addressBook.noteSourceAddress(peer)
+	m.addressBook.NoteSourceAddress(peer)
 
 	trust := store.Trust()
 	if req.Level < entry.RecoveryLevel && trust.Succession != nil {
@@ -129,7 +129,7 @@ func (m quorumHalf) newExcuses() *quiet.Voter {
 		HostsPerBeat: m.cfg.hostsPerBeat,
 		News:         m.heartbeatNews,
 		Hosts: func() int {
-			if store := m.Store(); store.Features() >= entry.QuietLevel && m.heartbeatInterval() == liveness.HeartbeatInterval {
+			if store := m.Store(); store.Features() >= entry.QuietLevel && m.fleetView.HeartbeatInterval() == liveness.HeartbeatInterval {
 				return store.NodeCount()
 			}
 			return 0

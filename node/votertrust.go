@@ -73,7 +73,7 @@ func (m quorumHalf) followRemovals(ctx context.Context) error {
 func (m quorumHalf) probeOfflineHosts(ctx context.Context) {
 	isLive := func(id fleet.NodeID) bool { return m.n.Live(m.n.Heard(id)) }
 	for {
-		offline := slices.DeleteFunc(m.addressBook.others(), isLive)
+		offline := slices.DeleteFunc(m.addressBook.Others(), isLive)
 		m.trustExchange.swapTrustWithSome(ctx, offline)
 		if !sleep.For(ctx, unreachablePollInterval) {
 			return

@@ -138,7 +138,7 @@ func (m quorumHalf) buildFeatures() {
 
 	m.facts = facts.New(m)
 	m.patchGate = patchgate.New(m)
-	m.stores = filestore.NewRegistry(m, 2*m.heartbeatInterval())
+	m.stores = filestore.NewRegistry(m, 2*m.fleetView.HeartbeatInterval())
 	m.advisories = advisories.New(m, m.files)
 	m.space.Budget.Part("inventories", m.facts.Used)
 }

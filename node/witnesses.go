@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"fleet/node/agent/addressbook"
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -22,7 +23,6 @@ import (
 // linkProbe tests connections to and from other hosts.
 type linkProbe struct {
 	*system
-	addressBook *addressBook
 }
 
 const (
@@ -41,11 +41,11 @@ func (p *linkProbe) Witnesses() links.Witnesses {
 		return links.Witnesses{Hosts: others, Need: majority - ownVote, Voter: ownVote > 0, Probe: p.probeLinks}
 	}
 
-	others = slices.DeleteFunc(p.addressBook.others(), func(id fleet.NodeID) bool { return !p.Live(p.Heard(id)) })
+	others = slices.DeleteFunc(p.addressBook.Others(), func(id fleet.NodeID) bool { return !p.Live(p.Heard(id)) })
 	if len(others) == 0 {
-		others = p.addressBook.others()
+		others = p.addressBook.Others()
 	}
-	return links.Witnesses{Hosts: others[:min(len(others), maxNeighbours)], Need: 1, Voter: len(voters) > 0, Probe: p.probeLinks}
+	return links.Witnesses{Hosts: others[:min(len(others), addressbook.MaxNeighbors)], Need: 1, Voter: len(voters) > 0, Probe: p.probeLinks}
 }
 
 // probeLinks tests connectivity to and from a witness. It uses a separate RPC client to force
@@ -54,7 +54,7 @@ func (p *linkProbe) probeLinks(ctx context.Context, witness fleet.NodeID) (found
 	var udp sync.WaitGroup
 	udp.Go(func() {
 		answers := func(addr string) bool { return p.answersUDP(ctx, addr) }
-		found[links.OutboundUDP] = slices.ContainsFunc(p.addressBook.addresses(witness), answers)
+		found[links.OutboundUDP] = slices.ContainsFunc(p.addressBook.Of(witness), answers)
 	})
 
 	var connected atomic.Bool
@@ -92,7 +92,7 @@ func (p *linkProbe) dialBack(ctx context.Context, peer identity.Peer, _ *rpc.Emp
 		}
 	}
 
-	addr := p.registeredAddress(peer.Node)
+	addr := p.fleetView.RegisteredAddress(peer.Node)
 	if addr == "" {
 		return nil, fleet.Errorf(fleet.Unavailable, "no registered address for %s", peer.Node)
 	}

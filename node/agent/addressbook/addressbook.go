@@ -1,4 +1,9 @@
-package node
+// Package addressbook resolves the addresses of other hosts for RPC, Raft, gossip and the join
+// endpoint. An address can be tried before it is committed, because the peer authenticates itself.
+// Every candidate is therefore kept: addresses at which a host responded, addresses that it
+// announced, and those in the registry and in gossip. The committed address is the one shown to
+// users.
+package addressbook
 
 import (
 	"bytes"
@@ -11,6 +16,10 @@ import (
 	"sync/atomic"
 	"time"
 
+	"fleet/gossip"
+	"fleet/node/agent/fleetview"
+	"fleet/node/agent/raftmember"
+	"fleet/node/agent/self"
 	"fleet/node/api/client"
 	"fleet/node/cluster/enrol"
 	"fleet/node/cluster/roster"
@@ -20,20 +29,34 @@ import (
 	"fleet/node/transport"
 )
 
-// This file resolves the addresses of other hosts for RPC, Raft, gossip and the join endpoint.
-// An address can be tried before it is committed, because the peer authenticates itself. Every
-// candidate is therefore kept: addresses at which a host responded, addresses that it
-// announced, and those in the registry and in gossip. The committed address is the one shown
-// to users.
+// Config lists what a Book needs.
+type Config struct {
+	Self      *self.Host
+	View      *fleetview.View
+	Member    raftmember.Current
+	Transport *transport.Transport
+	Ring      func() *gossip.Ring // returns nil while this host is not gossiping
+	Roster    *roster.View        // the host list that the voters send
+	Advertise string              // the configured address; "" if it is detected
+	Peers     []enrol.Peer        // saved by the last run
+}
 
-// addressBook tracks the addresses of this host and its peers.
-type addressBook struct {
-	*system
+// Book tracks the addresses of this host and its peers.
+type Book struct {
+	cfg Config
 
-	places *roster.AddressBook
+	Places *roster.AddressBook // addresses at which hosts responded, or that they announced
+
 	sample atomic.Pointer[neighborSample]
 	own    atomic.Pointer[string] // this host's detected address, used unless one is configured
 	moves  chan struct{}          // signaled when this host's address changes
+}
+
+// New returns a Book. Call SetDetected before any method that needs this host's own address.
+func New(cfg Config) *Book {
+	b := &Book{cfg: cfg, Places: roster.NewAddressBook(), moves: make(chan struct{}, 1)}
+	b.Places.Merge(cfg.Peers)
+	return b
 }
 
 const (
@@ -41,8 +64,8 @@ const (
 	dialStagger = 250 * time.Millisecond // delay before the next address is dialed in parallel
 )
 
-// addresses lists a host's candidate addresses, most recent first.
-func (b *addressBook) addresses(node fleet.NodeID) []string {
+// Of lists a host's candidate addresses, most recent first.
+func (b *Book) Of(node fleet.NodeID) []string {
 	var addrs []string
 	add := func(addr string) {
 		if addr != "" && !slices.Contains(addrs, addr) {
@@ -50,15 +73,15 @@ func (b *addressBook) addresses(node fleet.NodeID) []string {
 		}
 	}
 
-	if node == b.self.ID() {
+	if node == b.cfg.Self.ID() {
 		return append([]string{b.Address()}, b.otherFamily()...)
 	}
 
-	for _, addr := range b.places.Of(node) {
+	for _, addr := range b.Places.Of(node) {
 		add(addr)
 	}
-	add(b.registeredAddress(node))
-	if ring := b.ringRef.Load(); ring != nil {
+	add(b.cfg.View.RegisteredAddress(node))
+	if ring := b.cfg.Ring(); ring != nil {
 		if member, ok := ring.Member(node); ok {
 			add(member.Addr.String())
 		}
@@ -66,9 +89,9 @@ func (b *addressBook) addresses(node fleet.NodeID) []string {
 	return addrs
 }
 
-// dialRPC returns an RPC dialer that uses one of this host's identities: the agent identity
+// DialRPC returns an RPC dialer that uses one of this host's identities: the agent identity
 // for its own reports, or the quorum identity for calls on behalf of the quorum.
-func (b *addressBook) dialRPC(as fleet.Role) func(ctx context.Context, node fleet.NodeID, role fleet.Role) (net.Conn, error) {
+func (b *Book) DialRPC(as fleet.Role) func(ctx context.Context, node fleet.NodeID, role fleet.Role) (net.Conn, error) {
 	return func(ctx context.Context, node fleet.NodeID, role fleet.Role) (net.Conn, error) {
 		return b.Dial(ctx, transport.RPC, as, node, role)
 	}
@@ -76,17 +99,17 @@ func (b *addressBook) dialRPC(as fleet.Role) func(ctx context.Context, node flee
 
 // Dial connects to a host. It tries each known address in turn, without waiting for earlier
 // attempts to time out.
-func (b *addressBook) Dial(ctx context.Context, p transport.Proto, as fleet.Role, node fleet.NodeID, role fleet.Role) (net.Conn, error) {
-	addrs := b.addresses(node)
+func (b *Book) Dial(ctx context.Context, p transport.Proto, as fleet.Role, node fleet.NodeID, role fleet.Role) (net.Conn, error) {
+	addrs := b.Of(node)
 	if len(addrs) == 0 {
-		return nil, fleet.Errorf(fleet.Unavailable, "no known address for %s", b.nameOf(node))
+		return nil, fleet.Errorf(fleet.Unavailable, "no known address for %s", b.cfg.View.DisplayName(node))
 	}
 
 	var connected atomic.Bool // several attempts may succeed; only the first is used
 	conn, failures := stagger.First(ctx, len(addrs), dialStagger, func(ctx context.Context, i int, _ func()) (*transport.Conn, error) {
 		ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 		defer cancel()
-		conn, err := b.transport.DialPeer(ctx, p, as, addrs[i], role, node)
+		conn, err := b.cfg.Transport.DialPeer(ctx, p, as, addrs[i], role, node)
 		if err != nil {
 			return nil, err
 		}
@@ -94,12 +117,12 @@ func (b *addressBook) Dial(ctx context.Context, p transport.Proto, as fleet.Role
 		if connected.Swap(true) {
 			return nil, errors.Join(errAlreadyConnected, conn.Close())
 		}
-		b.places.Put(node, addrs[i])
+		b.Places.Put(node, addrs[i])
 		return conn, nil
 	})
 	if conn == nil {
 		cause := cmp.Or(errors.Join(failures...), context.Cause(ctx))
-		return nil, fleet.Errorf(fleet.Unavailable, "%s is unreachable: %w", b.nameOf(node), cause)
+		return nil, fleet.Errorf(fleet.Unavailable, "%s is unreachable: %w", b.cfg.View.DisplayName(node), cause)
 	}
 	return conn, nil
 }
@@ -107,14 +130,14 @@ func (b *addressBook) Dial(ctx context.Context, p transport.Proto, as fleet.Role
 // errAlreadyConnected is returned by a dial attempt that lost the race to another address.
 var errAlreadyConnected = errors.New("already connected to the host at another address")
 
-// quorumPeers lists the voters' candidate addresses. The best address of every voter comes
+// QuorumPeers lists the voters' candidate addresses. The best address of every voter comes
 // first, for callers that use only the start of the list.
-func (b *addressBook) quorumPeers() []enrol.Peer {
+func (b *Book) QuorumPeers() []enrol.Peer {
 	var peers []enrol.Peer
-	voters := b.Voters()
+	voters := b.cfg.Self.Voters()
 	for rank := range roster.MaxAddressesPerHost {
 		for _, id := range voters {
-			if addrs := b.addresses(id); rank < len(addrs) {
+			if addrs := b.Of(id); rank < len(addrs) {
 				peers = append(peers, enrol.Peer{Node: id, Address: addrs[rank]})
 			}
 		}
@@ -122,52 +145,52 @@ func (b *addressBook) quorumPeers() []enrol.Peer {
 	return peers
 }
 
-// maxNeighbours is the number of non-voters whose addresses each host saves. If all voters
+// MaxNeighbors is the number of non-voters whose addresses each host saves. If all voters
 // change address, they find each other through any host that did not.
-const maxNeighbours = 8
+const MaxNeighbors = 8
 
-// savePeers saves the addresses of the voters and a few other hosts if they have changed, so
+// SavePeers saves the addresses of the voters and a few other hosts if they have changed, so
 // that the agent can start while the quorum is unreachable.
-func (b *addressBook) savePeers() error {
-	if !b.places.Changed(b.toSave()) {
+func (b *Book) SavePeers() error {
+	if !b.Places.Changed(b.toSave()) {
 		return nil
 	}
 
-	b.readPeers()
+	b.ReadPeers()
 	peers := b.toSave()
-	if err := b.self.Dir().SavePeers(peers); err != nil {
+	if err := b.cfg.Self.Dir().SavePeers(peers); err != nil {
 		return err
 	}
-	b.places.MarkSaved(peers)
+	b.Places.MarkSaved(peers)
 	return nil
 }
 
-func (b *addressBook) toSave() []enrol.Peer {
-	peers := b.quorumPeers()
+func (b *Book) toSave() []enrol.Peer {
+	peers := b.QuorumPeers()
 	for _, id := range b.neighbours() {
-		if addrs := b.addresses(id); len(addrs) > 0 {
+		if addrs := b.Of(id); len(addrs) > 0 {
 			peers = append(peers, enrol.Peer{Node: id, Address: addrs[0]})
 		}
 	}
-	for _, addr := range b.places.Of(roster.UnknownHost) {
+	for _, addr := range b.Places.Of(roster.UnknownHost) {
 		peers = append(peers, enrol.Peer{Address: addr})
 	}
 	return peers
 }
 
-// readPeers loads addresses saved by another process, such as "fleet join --rejoin".
-func (b *addressBook) readPeers() {
-	peers, err := b.self.Dir().Peers()
-	if err != nil || !b.places.Changed(peers) {
+// ReadPeers loads addresses saved by another process, such as "fleet join --rejoin".
+func (b *Book) ReadPeers() {
+	peers, err := b.cfg.Self.Dir().Peers()
+	if err != nil || !b.Places.Changed(peers) {
 		return
 	}
-	b.places.Merge(peers)
-	b.places.MarkSaved(peers)
+	b.Places.Merge(peers)
+	b.Places.MarkSaved(peers)
 }
 
 // neighbours returns a small sample of non-voters. The sample differs per host, and is stable
 // while its members remain in the fleet.
-func (b *addressBook) neighbours() []fleet.NodeID {
+func (b *Book) neighbours() []fleet.NodeID {
 	if last := b.sample.Load(); last != nil && time.Now().Before(last.until) {
 		return last.ids
 	}
@@ -177,16 +200,16 @@ func (b *addressBook) neighbours() []fleet.NodeID {
 		rank fleet.Digest
 	}
 	var all []drawn
-	voters := b.Voters()
-	for _, id := range b.others() {
+	voters := b.cfg.Self.Voters()
+	for _, id := range b.Others() {
 		if !slices.Contains(voters, id) {
-			all = append(all, drawn{id, fleet.Sum([]byte(b.self.ID() + id))})
+			all = append(all, drawn{id, fleet.Sum([]byte(b.cfg.Self.ID() + id))})
 		}
 	}
 	slices.SortFunc(all, func(a, b drawn) int { return bytes.Compare(a.rank[:], b.rank[:]) })
 
 	var ids []fleet.NodeID
-	for _, d := range all[:min(maxNeighbours, len(all))] {
+	for _, d := range all[:min(MaxNeighbors, len(all))] {
 		ids = append(ids, d.id)
 	}
 
@@ -203,38 +226,41 @@ type neighborSample struct {
 	until time.Time
 }
 
-// others returns all known hosts except this one.
-func (b *addressBook) others() []fleet.NodeID {
-	ids := append(b.view.IDs(), b.places.IDs()...)
-	if m := b.raftMember(); m != nil {
+// Others returns all known hosts except this one.
+func (b *Book) Others() []fleet.NodeID {
+	ids := append(b.cfg.Roster.IDs(), b.Places.IDs()...)
+	if m := b.cfg.Member(); m != nil {
 		for _, row := range m.Store().Nodes() {
 			ids = append(ids, row.ID)
 		}
 	}
 
 	slices.Sort(ids)
-	return slices.DeleteFunc(slices.Compact(ids), func(id fleet.NodeID) bool { return id == b.self.ID() || b.isRemoved(id) })
+	return slices.DeleteFunc(slices.Compact(ids), func(id fleet.NodeID) bool { return id == b.cfg.Self.ID() || b.cfg.View.IsRemoved(id) })
 }
 
-// seekNow wakes runSeek, unless a wakeup is already pending.
-func (b *addressBook) seekNow() {
+// SeekRequests returns the channel that SeekNow signals.
+func (b *Book) SeekRequests() <-chan struct{} { return b.moves }
+
+// SeekNow requests a search for the voters, unless a request is already pending.
+func (b *Book) SeekNow() {
 	select {
 	case b.moves <- struct{}{}:
 	default:
 	}
 }
 
-// noteSourceAddress adds the source address of a calling voter to its candidate addresses. The
+// NoteSourceAddress adds the source address of a calling voter to its candidate addresses. The
 // voter is reachable there unless it is behind NAT.
-func (b *addressBook) noteSourceAddress(peer identity.Peer) {
+func (b *Book) NoteSourceAddress(peer identity.Peer) {
 	from, err := netip.ParseAddr(peer.Source)
-	if err != nil || peer.Node == b.self.ID() || !slices.Contains(b.Voters(), peer.Node) {
+	if err != nil || peer.Node == b.cfg.Self.ID() || !slices.Contains(b.cfg.Self.Voters(), peer.Node) {
 		return
 	}
 
 	// The source has no port, so take one from the voter's known addresses.
 	var port uint16
-	for _, addr := range b.addresses(peer.Node) {
+	for _, addr := range b.Of(peer.Node) {
 		known, err := netip.ParseAddrPort(addr)
 		if err == nil && known.Addr() == from.Unmap() {
 			return
@@ -243,7 +269,7 @@ func (b *addressBook) noteSourceAddress(peer identity.Peer) {
 	}
 
 	if port != 0 {
-		b.places.Put(peer.Node, netip.AddrPortFrom(from.Unmap(), port).String())
+		b.Places.Put(peer.Node, netip.AddrPortFrom(from.Unmap(), port).String())
 	}
 }
 
@@ -252,14 +278,17 @@ func (b *addressBook) noteSourceAddress(peer identity.Peer) {
 var defaultRouteProbes = []string{"192.0.2.1:9", "[2001:db8::1]:9"}
 
 // Address returns this host's advertised address: the configured one, or else the detected one.
-func (b *addressBook) Address() string { return cmp.Or(b.cfg.Advertise, *b.own.Load()) }
+func (b *Book) Address() string { return cmp.Or(b.cfg.Advertise, *b.own.Load()) }
 
-// findAddress detects the address to advertise: the listen address if it is specific,
+// SetDetected sets this host's detected address.
+func (b *Book) SetDetected(addr string) { b.own.Store(&addr) }
+
+// FindAddress detects the address to advertise: the listen address if it is specific,
 // otherwise the source address of a route, or "" if there is none. It keeps the current
 // address as long as the machine has it and it is in the address family used to reach the
 // voters.
-func (b *addressBook) findAddress(ctx context.Context) string {
-	at, err := netip.ParseAddrPort(b.transport.Addr().String())
+func (b *Book) FindAddress(ctx context.Context) string {
+	at, err := netip.ParseAddrPort(b.cfg.Transport.Addr().String())
 	if err != nil {
 		return ""
 	}
@@ -292,8 +321,8 @@ func (b *addressBook) findAddress(ctx context.Context) string {
 
 // otherFamily returns this host's addresses in the other IP family, for peers that cannot use
 // the advertised one.
-func (b *addressBook) otherFamily() []string {
-	listens, err := netip.ParseAddrPort(b.transport.Addr().String())
+func (b *Book) otherFamily() []string {
+	listens, err := netip.ParseAddrPort(b.cfg.Transport.Addr().String())
 	if err != nil || !listens.Addr().IsUnspecified() {
 		return nil
 	}
@@ -312,25 +341,25 @@ func (b *addressBook) otherFamily() []string {
 }
 
 // routesTo returns the destinations whose routes are used to detect this host's address.
-func (b *addressBook) routesTo() []string {
+func (b *Book) routesTo() []string {
 	var to []string
-	for _, id := range b.Voters() {
-		if id == b.self.ID() {
+	for _, id := range b.cfg.Self.Voters() {
+		if id == b.cfg.Self.ID() {
 			continue
 		}
-		if row := b.registeredAddress(id); row != "" {
+		if row := b.cfg.View.RegisteredAddress(id); row != "" {
 			to = append(to, row)
 		} else {
-			to = append(to, b.places.Of(id)...)
+			to = append(to, b.Places.Of(id)...)
 		}
 	}
 
-	slices.SortStableFunc(to, func(a, b string) int { return cmp.Compare(family(a), family(b)) })
+	slices.SortStableFunc(to, func(a, b string) int { return cmp.Compare(Family(a), Family(b)) })
 	return append(to, defaultRouteProbes...)
 }
 
-// family returns the IP version of addr, 4 or 6, or 0 for a hostname.
-func family(addr string) int {
+// Family returns the IP version of addr, 4 or 6, or 0 for a hostname.
+func Family(addr string) int {
 	ap, err := netip.ParseAddrPort(addr)
 	switch {
 	case err != nil:
