@@ -3,7 +3,9 @@ package node
 import (
 	"fleet/node/agent/addressbook"
 	"fleet/node/agent/fleetview"
+	"fleet/node/agent/quorumrole"
 	"fleet/node/agent/self"
+	"fleet/node/agent/truststore"
 	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
 )
@@ -33,4 +35,28 @@ func (n *Node) buildPeers(saved *self.Saved) {
 		Peers:     saved.Peers,
 	})
 	n.rpc = rpc.NewClient(n.addressBook.DialRPC(fleet.RoleAgent))
+}
+
+// buildTrust builds the services that keep trust.json and this host's certificate up to date.
+func (n *Node) buildTrust(saved *self.Saved) {
+	n.quorumRole = quorumrole.New(quorumrole.Config{
+		Self:    n.self,
+		Member:  n.raftMember,
+		Beats:   n.beats,
+		Level:   n.cfg.Level,
+		Retired: saved.Retired,
+		Now:     n.cfg.Now,
+		Logger:  n.log,
+	})
+
+	n.trustStore = truststore.New(truststore.Config{
+		Self:      n.self,
+		Member:    n.raftMember,
+		Role:      n.quorumRole,
+		Transport: n.transport,
+		Ring:      n.Ring,
+		Beats:     n.beats,
+		Clock:     n.clock,
+		Logger:    n.log,
+	})
 }

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"fleet/node/agent/raftmember"
+	"fleet/node/agent/truststore"
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -21,7 +22,6 @@ import (
 // credentials keeps the agent's certificate and node record valid.
 type credentials struct {
 	*system
-	trustStore *trustStore
 
 	record  atomic.Pointer[[]byte]
 	records identity.SignedRecords // caches verified records
@@ -45,7 +45,7 @@ func (c *credentials) runRenewal(ctx context.Context) error {
 		if wait > time.Minute && !c.self.Trust().Issuer(c.issuedBy(), c.cfg.Now()) {
 			// The certificate's issuer is no longer trusted. Voters accept it for a short grace period;
 			// after that the host must renew through the join endpoint (removed.go).
-			wait = hostJitter(c.self.ID(), jitterUntrustedIssuer, trustGrace/2)
+			wait = hostJitter(c.self.ID(), jitterUntrustedIssuer, truststore.Grace/2)
 		}
 
 		select {

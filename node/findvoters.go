@@ -23,7 +23,6 @@ import (
 // voterSearch finds voters that have moved.
 type voterSearch struct {
 	*system
-	trustStore    *trustStore
 	credentials   *credentials
 	trustExchange *trustExchange
 }

@@ -21,8 +21,6 @@ import (
 // heartbeats sends heartbeats, and applies the voters' replies.
 type heartbeats struct {
 	*system
-	quorumRole    *quorumRole
-	trustStore    *trustStore
 	credentials   *credentials
 	trustExchange *trustExchange
 	gossipRing    *gossipRing
@@ -73,7 +71,7 @@ func (hb *heartbeats) request(voter fleet.NodeID, member *raftmember.Member) *rp
 	}
 
 	if trust.Succession == nil && hb.self.UpgradeUnconfirmed() {
-		req.Level = 0 // this host cannot accept a new root key yet (see setTrust), and the voters must keep reporting that
+		req.Level = 0 // package truststore accepts no new root key yet, and the voters must keep reporting that
 	}
 	return req
 }
@@ -111,7 +109,7 @@ func (hb *heartbeats) applyReply(
 ) {
 	// trust.json comes first, because the Raft removal and the node record are checked against it.
 	if len(resp.Trust) > 0 {
-		if err := hb.trustStore.setTrust(resp.Trust); err != nil {
+		if err := hb.trustStore.Adopt(resp.Trust); err != nil {
 			hb.log.Warn("rejected trust.json from a voter", "peer", voter, "err", err)
 		}
 	}
@@ -122,10 +120,10 @@ func (hb *heartbeats) applyReply(
 	hb.wallClocks.Heard(voter, time.Unix(0, resp.Time-resp.Ahead), sent)
 
 	if hb.view.Merge(voter, resp) {
-		hb.trustStore.recheck()
+		hb.trustStore.Recheck()
 	}
 	if req.Quorum {
-		hb.quorumRole.handleRaftRemoval(member, voter, resp)
+		hb.quorumRole.HandleRaftRemoval(member, voter, resp)
 	}
 	hb.syncName()
 	hb.assignments.ObserveDigest(voter, resp.Assignments)

@@ -231,3 +231,10 @@ func (sys *system) Address() string { return sys.addressBook.Address() }
 func (sys *system) Dial(ctx context.Context, p transport.Proto, as fleet.Role, node fleet.NodeID, role fleet.Role) (net.Conn, error) {
 	return sys.addressBook.Dial(ctx, p, as, node, role)
 }
+
+// TrustChanged returns a channel that is closed at the next update of trust.json.
+func (sys *system) TrustChanged() <-chan struct{} { return sys.trustStore.TrustChanged() }
+
+// SyncTrust adopts the trust.json that came with an order, and triggers a heartbeat if fleet time
+// is unknown.
+func (sys *system) SyncTrust(trust []byte) error { return sys.trustStore.SyncTrust(trust) }

@@ -8,6 +8,7 @@ import (
 	"sync"
 	"time"
 
+	"fleet/node/agent/quorumrole"
 	"fleet/node/cluster/crosscheck"
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
@@ -47,7 +48,7 @@ func (ms *membership) runQuorumEnd(ctx context.Context) error {
 		select {
 		case <-ctx.Done():
 			return nil
-		case why := <-ms.quorumEnd:
+		case why := <-ms.quorumRole.EndRequests():
 			if err := ms.leaveQuorum(why); err != nil {
 				return err
 			}
@@ -64,11 +65,11 @@ func (ms *membership) leaveQuorum(why string) error {
 
 	m := ms.member.Load()
 	if m == nil {
-		if ms.fenced.Load() == nil || ms.isVoterBy(ms.self.Trust()) {
+		if ms.quorumRole.Fenced.Load() == nil || ms.quorumRole.IsVoterBy(ms.self.Trust()) {
 			return nil
 		}
-		err := ms.retire(why)
-		ms.fenced.Store(nil)
+		err := ms.quorumRole.Retire(why)
+		ms.quorumRole.Fenced.Store(nil)
 		return err
 	}
 
@@ -79,9 +80,9 @@ func (ms *membership) leaveQuorum(why string) error {
 
 	// If this host's log still lists it as the only voter, a competing restore replaced it.
 	own := m.Store().Trust()
-	wasRestored := own != nil && own.Epoch > firstEpoch
+	wasRestored := own != nil && own.Epoch > quorumrole.FirstEpoch
 	if wasRestored && slices.Equal(own.VoterIDs(), []fleet.NodeID{ms.ID()}) {
-		why = fencedText(ms.Trust())
+		why = quorumrole.FencedText(ms.Trust())
 	}
 
 	ms.member.Store(nil)
@@ -89,8 +90,8 @@ func (ms *membership) leaveQuorum(why string) error {
 	m.abandon.Store(true)
 	m.cancel()
 	m.running.Wait()
-	ms.recheck()
-	return ms.retire(why)
+	ms.trustStore.Recheck()
+	return ms.quorumRole.Retire(why)
 }
 
 // recoveredWithout reports whether the fleet was recovered by force without this host. It asks
@@ -102,12 +103,12 @@ func (ms *membership) recoveredWithout() bool {
 	ms.refreshTrustAtStartup(before)
 
 	after := ms.self.Trust()
-	if after.Epoch <= before.Epoch || ms.isVoterBy(after) {
+	if after.Epoch <= before.Epoch || ms.quorumRole.IsVoterBy(after) {
 		return false
 	}
 
 	ms.self.SetQuorumCert(nil)
-	if err := ms.retire(fencedText(after)); err != nil {
+	if err := ms.quorumRole.Retire(quorumrole.FencedText(after)); err != nil {
 		ms.life.Fatal(err)
 	}
 	return true
@@ -180,7 +181,7 @@ func (ms *membership) checkRoomForLog() error {
 func (ms *membership) installQuorum(_ context.Context, req *rpc.InstallQuorumRequest) error {
 	// Install the quorum's trust.json first. A host that learned of a forced recovery only
 	// afterwards would consider itself fenced.
-	if err := ms.setTrust(req.Trust); err != nil {
+	if err := ms.trustStore.Adopt(req.Trust); err != nil {
 		return err
 	}
 
@@ -243,7 +244,7 @@ func (ms *membership) installQuorum(_ context.Context, req *rpc.InstallQuorumReq
 
 // prepareNewMember creates the files that a host needs before it joins the quorum.
 func (ms *membership) prepareNewMember() error {
-	if !ms.isVoterBy(ms.Trust()) {
+	if !ms.quorumRole.IsVoterBy(ms.Trust()) {
 		if err := crosscheck.BeginUnconfirmed(ms.File(crosscheck.UnconfirmedFile), ms.Trust()); err != nil {
 			return err
 		}
@@ -264,16 +265,16 @@ func (ms *membership) startNewMember() error {
 	if err := ms.self.Dir().ForgetRetired(); err != nil {
 		return err
 	}
-	ms.retired.Store(nil)
+	ms.quorumRole.Retired.Store(nil)
 
 	if err := ms.startMember(true); err != nil {
 		// A host that remains fenced must not present a quorum certificate.
-		if ms.fenced.Load() != nil {
+		if ms.quorumRole.Fenced.Load() != nil {
 			ms.self.SetQuorumCert(nil)
 		}
 		return err
 	}
-	ms.fenced.Store(nil)
+	ms.quorumRole.Fenced.Store(nil)
 	return nil
 }
 
@@ -311,7 +312,7 @@ const spaceCheckTime = 500 * time.Millisecond
 func (ms *membership) voteWhenThereIsSpace() {
 	cert := ms.self.SetQuorumCert(nil)
 	warning := new(warning.VoterDiskFull.With(ms.self.Dir().Path()))
-	ms.fenced.Store(warning)
+	ms.quorumRole.Fenced.Store(warning)
 	ms.log.Error("this host does not vote: its disk is full", "next", warning.Remedy)
 
 	ms.life.Run("disk space", func(ctx context.Context) error {
@@ -323,7 +324,7 @@ func (ms *membership) voteWhenThereIsSpace() {
 
 		ms.installMu.Lock()
 		defer ms.installMu.Unlock()
-		if !ms.fenced.CompareAndSwap(warning, nil) { // it has left or rejoined the quorum meanwhile
+		if !ms.quorumRole.Fenced.CompareAndSwap(warning, nil) { // it has left or rejoined the quorum meanwhile
 			return nil
 		}
 		ms.self.SetQuorumCert(cert)
@@ -336,7 +337,7 @@ func (ms *membership) voteWhenThereIsSpace() {
 func (ms *membership) resumeMember() error {
 	err := ms.startMember(false)
 	if refused, ok := errors.AsType[*refusedStore](err); ok {
-		ms.fence(refused.error)
+		ms.quorumRole.Fence(refused.error)
 		return nil
 	}
 	return err

@@ -842,7 +842,7 @@ func TestLostVotersReturnLate(t *testing.T) {
 					time.Sleep(time.Second)
 				}
 				for _, name := range []string{"n2", "n3"} {
-					if n := b.nodes[name]; n.member.Load() != nil || n.retired.Load() == nil || !n.retired.Load().Fenced {
+					if n := b.nodes[name]; n.member.Load() != nil || n.quorumRole.Retired.Load() == nil || !n.quorumRole.Retired.Load().Fenced {
 						t.Errorf("%s is %s, and does not say that it is fenced", name, n.fleetView.Role())
 					}
 				}
@@ -881,7 +881,7 @@ func TestRecoveredTwice(t *testing.T) {
 			}
 			time.Sleep(time.Second)
 		}
-		if n := b.nodes["n1"]; n.retired.Load() == nil || !n.retired.Load().Fenced {
+		if n := b.nodes["n1"]; n.quorumRole.Retired.Load() == nil || !n.quorumRole.Retired.Load().Fenced {
 			t.Errorf("n1 is %s, and does not say that it is fenced", n.fleetView.Role())
 		}
 		warned := func() bool {
@@ -921,7 +921,7 @@ func TestAddRightAfterRecovery(t *testing.T) {
 			t.Fatal(err)
 		}
 		n := b.nodes["n4"]
-		candidate, err := n.candidate(false)
+		candidate, err := n.quorumRole.Candidate(false)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -931,12 +931,12 @@ func TestAddRightAfterRecovery(t *testing.T) {
 		}); err != nil {
 			t.Fatal(err)
 		}
-		if err := n.setTrust(trust.Raw()); err != nil { // as the next heartbeat would
+		if err := n.trustStore.Adopt(trust.Raw()); err != nil { // as the next heartbeat would
 			t.Fatal(err)
 		}
 		time.Sleep(10 * time.Second)
-		if n.member.Load() == nil || n.retired.Load() != nil {
-			t.Errorf("n4 is %s: %+v", n.fleetView.Role(), n.retired.Load())
+		if n.member.Load() == nil || n.quorumRole.Retired.Load() != nil {
+			t.Errorf("n4 is %s: %+v", n.fleetView.Role(), n.quorumRole.Retired.Load())
 		}
 	})
 }
@@ -964,7 +964,7 @@ func TestNotOutsideYet(t *testing.T) {
 		}
 		time.Sleep(10 * time.Second)
 		if n.member.Load() == nil || n.raftMember().AddedToRaft() {
-			t.Fatalf("n2 is %s before being added to Raft: %+v", n.fleetView.Role(), n.retired.Load())
+			t.Fatalf("n2 is %s before being added to Raft: %+v", n.fleetView.Role(), n.quorumRole.Retired.Load())
 		}
 		b.mustChange(c, req)
 		b.wait(time.Minute, "n2 has its place", func() bool { return n.raftMember() != nil && n.raftMember().AddedToRaft() })

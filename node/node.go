@@ -127,7 +127,7 @@ func New(cfg Config) (_ *Node, err error) {
 	n.buildPeers(saved)
 	undo = append(undo, n.rpc.Close)
 
-	n.retired.Store(saved.Retired)
+	n.buildTrust(saved)
 	if saved.Record != nil {
 		n.record.Store(&saved.Record)
 	}
@@ -256,7 +256,7 @@ func (n *Node) Start(context.Context) error {
 	n.life.Run("provisional", n.runProvisional)
 	n.life.Run("seek", n.runSeek)
 	n.life.Run("standing", n.runRemovalCheck)
-	n.life.Run("recheck", n.runRecheck)
+	n.life.Run("recheck", n.trustStore.Run)
 	n.life.Run("parts", func(ctx context.Context) error { return part.Run(ctx, n.parts) })
 
 	if gone := n.self.Gone(); gone != nil {

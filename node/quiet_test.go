@@ -110,7 +110,7 @@ func TestQuietHosts(t *testing.T) {
 		})
 
 		b.awaitExcuse("n4")
-		n.quorumRole.fenced.Store(&fleet.Warning{Code: "Planted"})
+		n.quorumRole.Fenced.Store(&fleet.Warning{Code: "Planted"})
 		b.wait(beat, "the voters learn of a warning", func() bool { return slices.Contains(b.presenceOf(n.ID()).Warnings, "Planted") })
 
 		b.awaitExcuse("n4")

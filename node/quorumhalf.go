@@ -83,7 +83,7 @@ func (h *hostServices) startMember(fresh bool) error {
 	// Incoming requests use the member as soon as it is stored, so it must be complete by now.
 	h.member.Store(m.member)
 	m.start(genesis)
-	h.followTrust(nil, h.self.Trust())
+	h.quorumRole.FollowTrust(nil, h.self.Trust())
 	return nil
 }
 

@@ -244,7 +244,7 @@ func TestRootKeyChanges(t *testing.T) {
 		forged.Epoch, forged.Version = 99, 99
 		raw, err := identity.SignTrust(stolen, forged)
 		testcheck.NoError(f.t, err)
-		f.nodes["n5"].offerTrust(raw)
+		f.nodes["n5"].trustStore.Offer(raw)
 		if held := f.nodes["n5"].Trust(); held.Epoch != 2 || held.Succession.Changes() != 3 {
 			f.t.Errorf("n5 has epoch %d after %d changes", held.Epoch, held.Succession.Changes())
 		}

@@ -24,7 +24,6 @@ import (
 // gossipRing keeps this host in the gossip membership while peers can reach it.
 type gossipRing struct {
 	*system
-	trustStore  *trustStore
 	credentials *credentials
 
 	inbound  inbound
@@ -250,7 +249,7 @@ func (g *gossipRing) isListedBy(ctx context.Context, node fleet.NodeID) (bool, e
 		return false, err
 	}
 	if len(resp.Trust) > 0 {
-		if err := g.trustStore.setTrust(resp.Trust); err != nil {
+		if err := g.trustStore.Adopt(resp.Trust); err != nil {
 			g.log.Warn("rejected trust.json from another host", "peer", node, "err", err)
 		}
 	}

@@ -22,15 +22,15 @@ func (ms *membership) buildRPC() {
 	rpc.MethodListed.Handle(s, ms.listed)
 	rpc.MethodDialBack.Handle(s, ms.dialBack)
 	rpc.MethodTrust.Handle(s, rpc.IgnorePeer(func(_ context.Context, req *rpc.TrustRequest) (*rpc.TrustResponse, error) {
-		err := ms.setTrust(req.Trust)
+		err := ms.trustStore.Adopt(req.Trust)
 		return &rpc.TrustResponse{Trust: ms.self.Trust().Raw()}, err
 	}))
 	rpc.MethodCandidate.Handle(s, func(_ context.Context, _ identity.Peer, req *rpc.CandidateRequest) (*rpc.CandidateResponse, error) {
 		if err := ms.checkRoomForLog(); err != nil {
 			return nil, err
 		}
-		c, err := ms.candidate(req.NewIssuer)
-		return &rpc.CandidateResponse{Candidate: c, Level: ms.level()}, err
+		c, err := ms.quorumRole.Candidate(req.NewIssuer)
+		return &rpc.CandidateResponse{Candidate: c, Level: ms.quorumRole.Level()}, err
 	})
 	rpc.MethodInstallQuorum.Handle(s, func(ctx context.Context, _ identity.Peer, req *rpc.InstallQuorumRequest) (*rpc.Empty, error) {
 		return &rpc.Empty{}, ms.installQuorum(ctx, req)
@@ -115,7 +115,7 @@ func (ms *membership) joinServer() *enrol.Server {
 			}
 		},
 		SwapTrust: func(raw []byte) []byte {
-			ms.offerTrust(raw)
+			ms.trustStore.Offer(raw)
 			return ms.Trust().Raw()
 		},
 		OnRecord: ms.handleAnnouncement,

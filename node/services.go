@@ -10,8 +10,6 @@ import (
 // depends only on those listed above it.
 type hostServices struct {
 	*system
-	*quorumRole
-	*trustStore
 	*credentials
 	*trustExchange
 	*cloneGuard
@@ -26,19 +24,16 @@ type hostServices struct {
 
 func newServices(sys *system) *hostServices {
 	h := &hostServices{system: sys}
-	h.quorumRole = &quorumRole{system: sys, quorumEnd: make(chan string, 1)}
-	h.trustStore = &trustStore{system: sys, quorumRole: h.quorumRole, trustUpdated: make(chan struct{})}
-	h.credentials = &credentials{system: sys, trustStore: h.trustStore}
-	h.trustExchange = &trustExchange{system: sys, trustStore: h.trustStore, credentials: h.credentials}
+	h.credentials = &credentials{system: sys}
+	h.trustExchange = &trustExchange{system: sys, credentials: h.credentials}
 	h.cloneGuard = &cloneGuard{system: sys, credentials: h.credentials, trustExchange: h.trustExchange}
 
 	h.voterSearch = &voterSearch{
 		system:        sys,
-		trustStore:    h.trustStore,
 		credentials:   h.credentials,
 		trustExchange: h.trustExchange,
 	}
-	h.gossipRing = &gossipRing{system: sys, trustStore: h.trustStore, credentials: h.credentials}
+	h.gossipRing = &gossipRing{system: sys, credentials: h.credentials}
 	h.addressWatch = &addressWatch{
 		system:      sys,
 		credentials: h.credentials,
@@ -48,14 +43,11 @@ func newServices(sys *system) *hostServices {
 
 	h.statusReport = &statusReport{
 		system:     sys,
-		quorumRole: h.quorumRole,
 		cloneGuard: h.cloneGuard,
 		gossipRing: h.gossipRing,
 	}
 	h.heartbeats = &heartbeats{
 		system:        sys,
-		quorumRole:    h.quorumRole,
-		trustStore:    h.trustStore,
 		credentials:   h.credentials,
 		trustExchange: h.trustExchange,
 		gossipRing:    h.gossipRing,

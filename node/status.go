@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"fleet/node/agent/part"
+	"fleet/node/agent/quorumrole"
 	"fleet/node/cluster/control"
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
@@ -22,7 +23,6 @@ import (
 // statusReport builds this host's status and warnings.
 type statusReport struct {
 	*system
-	quorumRole *quorumRole
 	cloneGuard *cloneGuard
 	gossipRing *gossipRing
 }
@@ -79,7 +79,7 @@ func (sr *statusReport) LocalStatus() fleet.LocalStatus {
 	}
 
 	if s.Role != fleet.RoleNameVoter {
-		if fingerprint, err := sr.quorumRole.fingerprint(); err == nil {
+		if fingerprint, err := sr.quorumRole.Fingerprint(); err == nil {
 			s.Candidate = fingerprint
 		}
 	}
@@ -166,7 +166,7 @@ func (sr *statusReport) hostWarnings() []fleet.Warning {
 	if gone := sr.self.Gone(); gone != nil {
 		ws = append(ws, warning.Removed.With(gone.Message))
 	}
-	if fenced := sr.quorumRole.fenced.Load(); fenced != nil {
+	if fenced := sr.quorumRole.Fenced.Load(); fenced != nil {
 		ws = append(ws, *fenced)
 	}
 
@@ -178,7 +178,7 @@ func (sr *statusReport) hostWarnings() []fleet.Warning {
 	}
 	ws = append(ws, part.Warnings(sr.parts)...)
 
-	if r := sr.quorumRole.retired.Load(); r != nil && r.Fenced && pathExists(sr.self.File(enrol.RetiredDir)) {
+	if r := sr.quorumRole.Retired.Load(); r != nil && r.Fenced && pathExists(sr.self.File(enrol.RetiredDir)) {
 		ws = append(ws, warning.Fenced.With(r.Message, sr.self.File(enrol.RetiredDir), sr.Name()))
 	}
 	if clones := sr.fleetView.LastReply().Clones; len(clones) > 0 {
@@ -215,7 +215,7 @@ func (sr *statusReport) connectivityWarnings() []fleet.Warning {
 		}
 		return ""
 	}
-	recovered := sr.Trust().Epoch > firstEpoch
+	recovered := sr.Trust().Epoch > quorumrole.FirstEpoch
 	return sr.heard.Warnings(sr.Voters(), recovered, sr.fleetView.DisplayName, bestAddress, sr.cfg.Version, sr.cfg.Now(), sr.fleetView.HeartbeatInterval())
 }
 
@@ -279,14 +279,11 @@ func (m *member) warnings() []fleet.Warning {
 		}
 	}
 
-	if trust := m.n.self.Trust(); trust.Epoch > firstEpoch && len(trust.Voters) < 3 {
+	if trust := m.n.self.Trust(); trust.Epoch > quorumrole.FirstEpoch && len(trust.Voters) < 3 {
 		ws = append(ws, warning.Recovered.With(trust.Epoch))
 	}
 	return ws
 }
-
-// firstEpoch is the epoch of a fleet that was never recovered.
-const firstEpoch = 1
 
 // readyTimeout bounds the consistent read in CheckHealthy.
 const readyTimeout = 10 * time.Second
@@ -305,7 +302,7 @@ func (sr *statusReport) CheckHealthy(ctx context.Context, voted bool) error {
 	case m == nil && voted:
 		// A host whose Raft store is rejected keeps running without voting. Report that, so that a
 		// binary that cannot read its predecessor's data is not rolled out to the next voter.
-		if fenced := sr.quorumRole.fenced.Load(); fenced != nil {
+		if fenced := sr.quorumRole.Fenced.Load(); fenced != nil {
 			return errors.New(fenced.Message)
 		}
 		return errors.New("the host has not rejoined the quorum")

@@ -12,8 +12,10 @@ import (
 	"fleet/node/agent/diskspace"
 	"fleet/node/agent/fleetview"
 	"fleet/node/agent/part"
+	"fleet/node/agent/quorumrole"
 	"fleet/node/agent/raftmember"
 	"fleet/node/agent/self"
+	"fleet/node/agent/truststore"
 	"fleet/node/api"
 	"fleet/node/cluster/audit"
 	"fleet/node/cluster/backup"
@@ -89,6 +91,8 @@ type system struct {
 	space       *diskspace.Space
 	fleetView   *fleetview.View
 	addressBook *addressbook.Book
+	quorumRole  *quorumrole.Role
+	trustStore  *truststore.Store
 }
 
 // member is the state of a quorum member. An eligible host replicates the log and serves the

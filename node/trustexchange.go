@@ -26,7 +26,6 @@ const (
 // trustExchange compares trust.json with other hosts.
 type trustExchange struct {
 	*system
-	trustStore  *trustStore
 	credentials *credentials
 }
 
@@ -36,7 +35,7 @@ func (x *trustExchange) exchangeTrust(ctx context.Context, by *rpc.Client, to rp
 	if err != nil {
 		return err
 	}
-	return x.trustStore.setTrust(resp.Trust)
+	return x.trustStore.Adopt(resp.Trust)
 }
 
 // swapTrust is like exchangeTrust for a peer that may reject this host's certificates, as a
@@ -62,7 +61,7 @@ func (x *trustExchange) swapTrustAt(ctx context.Context, id fleet.NodeID, addr s
 	options := x.visitOptions(addr)
 	options.Adopt = func(raw []byte) {
 		theirs = raw
-		x.trustStore.offerTrust(raw)
+		x.trustStore.Offer(raw)
 	}
 
 	responder, _, err := enrol.Visit(ctx, options)
@@ -129,7 +128,7 @@ func (x *trustExchange) visitOptions(addr string) enrol.VisitOptions {
 		Now:     x.cfg.Now,
 		Dial:    x.cfg.Dial,
 		Trust:   x.Trust().Raw(),
-		Adopt:   x.trustStore.offerTrust,
+		Adopt:   x.trustStore.Offer,
 	}
 	if record := x.credentials.record.Load(); record != nil && x.Votes() {
 		o.Record = *record
@@ -152,7 +151,7 @@ func (x *trustExchange) checkEnrollment(ctx context.Context, voter fleet.NodeID)
 	r := &enrol.Rejoiner{Dir: x.self.Dir(), Info: x.self.Info(), Key: x.self.Key(), Now: x.cfg.Now, Dial: x.cfg.Dial}
 	responder, got, err := r.Ask(ctx, addrs[:1])
 	if got != nil && len(got.Trust) > 0 {
-		err = errors.Join(err, x.trustStore.setTrust(got.Trust))
+		err = errors.Join(err, x.trustStore.Adopt(got.Trust))
 	}
 	return responder, got, err
 }

@@ -220,7 +220,7 @@ func (m quorumHalf) registerRPC(s *rpc.Server) {
 		return &rpc.AppliedResponse{
 			Index:     index,
 			Time:      m.n.cfg.Now().UnixNano(),
-			Level:     m.n.level(),
+			Level:     m.n.quorumRole.Level(),
 			Expires:   m.Member.Expires().UnixNano(),
 			Rebooting: m.n.rebooting.Load(),
 		}, nil

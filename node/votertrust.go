@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"fleet/node/agent/quorumrole"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/sleep"
@@ -53,7 +54,7 @@ func (m quorumHalf) followRemovals(ctx context.Context) error {
 			m.n.seen.Forget(r.Node.ID)
 		}
 		if removedByOperator {
-			m.trustStore.recheck()
+			m.trustStore.Recheck()
 		}
 
 		select {
@@ -63,7 +64,7 @@ func (m quorumHalf) followRemovals(ctx context.Context) error {
 		case <-abandoned:
 		case <-parted:
 			parted = nil
-			m.trustStore.recheck()
+			m.trustStore.Recheck()
 		}
 	}
 }
@@ -198,14 +199,14 @@ func (m quorumHalf) followTrust(ctx context.Context) error {
 		abandoned := store.Abandoned()
 
 		if t := store.Trust(); t != nil {
-			if err := m.trustStore.setTrust(t.Raw()); err != nil {
+			if err := m.trustStore.Adopt(t.Raw()); err != nil {
 				return err
 			}
 			// The host may have learned of a new epoch while its quorum services were not running.
 			held := m.n.Trust()
 			superseded := held.Epoch > t.Epoch || held.Rivals(t)
 			if superseded && !m.n.Votes() {
-				m.quorumRole.endMember(m.Member, fencedText(held))
+				m.quorumRole.EndMember(m.Member, quorumrole.FencedText(held))
 			}
 		}
 

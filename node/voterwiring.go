@@ -71,7 +71,7 @@ func (m quorumHalf) buildControl() {
 		Expires:  m.Member.Expires,
 		Clock:    m.checks.MayStamp,
 		Probe:    m.probeHost,
-		Level:    m.level,
+		Level:    m.quorumRole.Level,
 		At:       m.cfg.At,
 		Farewell: m.broadcastTrust,
 		TakeOver: m.takeOver,

@@ -241,7 +241,7 @@ func (y *year) rebuild(on string, begin func() error) error {
 	}
 	for _, name := range yearHosts {
 		y.model.set("voter/"+name, map[bool]string{true: "yes"}[name == on])
-		if delete(y.levels, name); y.nodes[name] != nil && y.nodes[name].level() < entry.MaxLevel {
+		if delete(y.levels, name); y.nodes[name] != nil && y.nodes[name].quorumRole.Level() < entry.MaxLevel {
 			y.stopAgent(name, 0)
 		}
 	}

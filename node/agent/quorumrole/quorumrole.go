@@ -1,0 +1,210 @@
+// Package quorumrole decides when this host must leave the quorum, remembers why it does not vote,
+// and builds its request to become a voter. Package membership acts on these decisions.
+package quorumrole
+
+import (
+	"cmp"
+	"fmt"
+	"log/slog"
+	"sync/atomic"
+	"time"
+
+	"fleet/node/agent/raftmember"
+	"fleet/node/agent/self"
+	"fleet/node/cluster/crosscheck"
+	"fleet/node/cluster/enrol"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/peer/presence"
+	"fleet/node/peer/rpc"
+	"fleet/node/spec/warning"
+	"fleet/raftfsm/entry"
+)
+
+// Config lists what a Role needs.
+type Config struct {
+	Self    *self.Host
+	Member  raftmember.Current
+	Beats   *presence.Beats
+	Level   uint32         // overrides the release's feature level, for tests
+	Retired *enrol.Retired // saved by an earlier run, or nil
+	Now     func() time.Time
+	Logger  *slog.Logger
+}
+
+// Role tracks whether this host still belongs to the quorum.
+type Role struct {
+	cfg Config
+
+	quorumEnd chan string                   // receives the reason to leave the quorum
+	Retired   atomic.Pointer[enrol.Retired] // nil unless this host has left the quorum
+	Fenced    atomic.Pointer[fleet.Warning] // nil unless this host's Raft store was rejected
+}
+
+// New returns a Role.
+func New(cfg Config) *Role {
+	r := &Role{cfg: cfg, quorumEnd: make(chan string, 1)}
+	r.Retired.Store(cfg.Retired)
+	return r
+}
+
+// Fence keeps this host running as a plain agent after its Raft store was rejected. The host
+// does not vote or present a quorum certificate, but operators can still reach it to repair
+// it.
+func (r *Role) Fence(err error) {
+	r.cfg.Self.SetQuorumCert(nil)
+	next := crosscheck.ReplaceText(r.cfg.Self.Name())
+	r.Fenced.Store(new(warning.QuorumStoreRefused.With(err, next)))
+	r.cfg.Logger.Error("this host does not vote: its Raft store is unusable", "err", err, "next", next)
+	r.endFenced(r.cfg.Self.Trust())
+}
+
+// FollowTrust updates the quorum membership after trust.json changes; held is nil at startup.
+// It must not wait for the member's components, because one of them calls it.
+func (r *Role) FollowTrust(held, next *identity.Trust) {
+	r.cfg.Beats.Kick() // contact any new voters, and find out if this host was removed from the quorum
+
+	m := r.cfg.Member()
+	if m == nil {
+		r.endFenced(next)
+		return
+	}
+
+	recovered := held != nil && (next.Epoch > held.Epoch || next.Rivals(held))
+	if recovered && !next.IsVoter(r.cfg.Self.ID(), m.Key.Public()) {
+		r.EndMember(m, FencedText(next))
+		return
+	}
+
+	if next.IsVoter(r.cfg.Self.ID(), m.Key.Public()) {
+		m.MarkSettled()
+	}
+	if err := m.FollowIssuer(next); err != nil {
+		r.cfg.Logger.Error("cannot switch to the new issuing key", "err", err)
+	}
+}
+
+// FirstEpoch is the epoch of a fleet that was never recovered.
+const FirstEpoch = 1
+
+// FencedText returns the reason to leave the quorum after a forced recovery without this host.
+func FencedText(trust *identity.Trust) string {
+	return fmt.Sprintf(
+		fleet.ReasonRecovered+" by force without this host, as epoch %d; changes that only the former voters had are lost",
+		trust.Epoch)
+}
+
+// HandleRaftRemoval leaves the quorum if the leader reports that this host is no longer in the
+// Raft configuration, and trust.json already omits it. The heartbeat must have been sent after
+// m was added to Raft.
+func (r *Role) HandleRaftRemoval(m *raftmember.Member, voter fleet.NodeID, resp *rpc.HeartbeatResponse) {
+	removedByLeader := resp.Outside && resp.Leader == voter
+	if !removedByLeader {
+		return
+	}
+	if m != r.cfg.Member() { // the response is about an earlier membership
+		return
+	}
+	if r.cfg.Self.Trust().IsVoter(r.cfg.Self.ID(), m.Key.Public()) {
+		return
+	}
+	r.EndMember(m, "an operator removed this host from the quorum")
+}
+
+// endFenced retires a rejected Raft store once trust.json omits this host, so that the host
+// can be given a new one.
+func (r *Role) endFenced(trust *identity.Trust) {
+	if r.Fenced.Load() != nil && !r.IsVoterBy(trust) {
+		r.askEnd("its Raft store was unusable, and trust.json no longer lists it as a voter")
+	}
+}
+
+// IsVoterBy reports whether trust lists this host with the quorum key on its disk, whether or
+// not that key is in use.
+func (r *Role) IsVoterBy(trust *identity.Trust) bool {
+	id, err := r.cfg.Self.Dir().LoadIdentity(enrol.Quorum)
+	return err == nil && trust.IsVoter(r.cfg.Self.ID(), id.Key.Public())
+}
+
+// EndRequests returns the channel that receives each reason to leave the quorum.
+func (r *Role) EndRequests() <-chan string { return r.quorumEnd }
+
+// EndMember asks the reader of EndRequests to stop the quorum services.
+func (r *Role) EndMember(m *raftmember.Member, why string) {
+	m.Ending.Store(true)
+	r.askEnd(why)
+}
+
+func (r *Role) askEnd(why string) {
+	select {
+	case r.quorumEnd <- why:
+	default: // already requested
+	}
+}
+
+// Retire sets this host's Raft log aside, deletes its quorum keys and records why.
+func (r *Role) Retire(why string) error {
+	retired := enrol.Retired{Message: why, Fenced: fleet.VoterFenced.In(why), At: fleet.InstantOf(r.cfg.Now().UnixNano())}
+	if err := r.cfg.Self.Dir().Retire(retired); err != nil {
+		return fmt.Errorf("leave the quorum: %w", err)
+	}
+	r.Retired.Store(&retired)
+	r.cfg.Logger.Warn("this host is no longer a quorum member", "reason", why)
+	return nil
+}
+
+// Candidate builds this host's request to become a voter or, with newIssuer, to rotate its
+// issuing key.
+func (r *Role) Candidate(newIssuer bool) ([]byte, error) {
+	quorumKey, err := r.cfg.Self.Dir().LoadOrCreateKey(enrol.Quorum)
+	if err != nil {
+		return nil, err
+	}
+
+	name := enrol.Issuer
+	if newIssuer {
+		if r.cfg.Member() == nil {
+			return nil, fleet.Errorf(fleet.Conflict, "%s has no issuing key: it is not a voter", r.cfg.Self.Name())
+		}
+		name = enrol.NextIssuer
+	}
+	issuerKey, err := r.cfg.Self.Dir().LoadOrCreateKey(name)
+	if err != nil {
+		return nil, err
+	}
+
+	return identity.NewCandidate(identity.Candidate{
+		Fleet:  r.cfg.Self.Fleet(),
+		Node:   r.cfg.Self.ID(),
+		Quorum: quorumKey.Public(),
+		Issuer: issuerKey.Public(),
+	}, r.cfg.Self.Key(), quorumKey, issuerKey)
+}
+
+// Fingerprint returns the value that an operator verifies before signing this host's keys with
+// the root key.
+func (r *Role) Fingerprint() (string, error) {
+	b, err := r.Candidate(false)
+	if err != nil {
+		return "", err
+	}
+	c, err := identity.ParseCandidate(b)
+	if err != nil {
+		return "", err
+	}
+	return c.Fingerprint(), nil
+}
+
+// Level returns the highest feature level that this host is sure to support. While an upgrade
+// can still be rolled back, that is the committed level, because the previous binary could not
+// read newer log entries.
+func (r *Role) Level() uint32 {
+	level := cmp.Or(r.cfg.Level, entry.MaxLevel)
+	if !r.cfg.Self.UpgradeUnconfirmed() {
+		return level
+	}
+	if m := r.cfg.Member(); m != nil {
+		return min(level, m.Store().Features())
+	}
+	return entry.BaseLevel
+}
