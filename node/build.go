@@ -3,8 +3,10 @@ package node
 import (
 	"fleet/node/agent/addressbook"
 	"fleet/node/agent/fleetview"
+	"fleet/node/agent/hostcert"
 	"fleet/node/agent/quorumrole"
 	"fleet/node/agent/self"
+	"fleet/node/agent/trustexchange"
 	"fleet/node/agent/truststore"
 	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
@@ -58,5 +60,33 @@ func (n *Node) buildTrust(saved *self.Saved) {
 		Beats:     n.beats,
 		Clock:     n.clock,
 		Logger:    n.log,
+	})
+
+	n.credentials = hostcert.New(hostcert.Config{
+		Self:       n.self,
+		View:       n.fleetView,
+		Addresses:  n.addressBook,
+		Trust:      n.trustStore,
+		Life:       n.life,
+		RPC:        n.rpc,
+		Ring:       n.Ring,
+		WallClocks: n.wallClocks,
+		Record:     saved.Record,
+		Now:        n.cfg.Now,
+		Logger:     n.log,
+	})
+	n.addressBook.SetDetected(n.credentials.EnrolledAt())
+
+	n.trustExchange = trustexchange.New(trustexchange.Config{
+		Self:        n.self,
+		View:        n.fleetView,
+		Addresses:   n.addressBook,
+		Trust:       n.trustStore,
+		Credentials: n.credentials,
+		RPC:         n.rpc,
+		Ring:        n.Ring,
+		Dial:        n.cfg.Dial,
+		Now:         n.cfg.Now,
+		Logger:      n.log,
 	})
 }

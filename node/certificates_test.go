@@ -12,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"fleet/node/agent/hostcert"
 	"fleet/node/api/client"
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
@@ -118,7 +119,7 @@ func TestCARotate(t *testing.T) {
 		b := newSimulation(t, 3, 1)
 		defer b.stopAll()
 		c := b.client()
-		old := b.nodes["n4"].issuedBy()
+		old := b.nodes["n4"].credentials.IssuedBy()
 		var candidates [][]byte
 		for _, name := range []string{"n1", "n2", "n3"} {
 			candidates = append(candidates, b.candidate(c, name, true))
@@ -141,7 +142,7 @@ func TestCARotate(t *testing.T) {
 		if counts := b.checkInvariants(id); counts[fleet.Success] != 4 {
 			t.Errorf("right after the rotation: %v", counts)
 		}
-		if b.nodes["n4"].issuedBy() != old {
+		if b.nodes["n4"].credentials.IssuedBy() != old {
 			t.Error("n4 renewed immediately; renewals must be spread over time")
 		}
 		c.Close()
@@ -150,7 +151,7 @@ func TestCARotate(t *testing.T) {
 		defer c.Close()
 		b.wait(2*time.Hour, "every host has a certificate by a new key", func() bool {
 			for name := range b.hosts {
-				if !current[b.nodes[name].issuedBy()] {
+				if !current[b.nodes[name].credentials.IssuedBy()] {
 					return false
 				}
 			}
@@ -170,17 +171,17 @@ func TestIssuerDue(t *testing.T) {
 		return &identity.Trust{Issuers: []identity.TrustIssuer{{Key: issuer, Until: until}}}
 	}
 	end := now.Add(voterplan.IssuerOverlap)
-	if issuerDue("mi-1", trust(0), issuer, now) {
+	if hostcert.IssuerDue("mi-1", trust(0), issuer, now) {
 		t.Error("due under a key that is in use")
 	}
-	if !issuerDue("mi-1", &identity.Trust{}, issuer, now) {
+	if !hostcert.IssuerDue("mi-1", &identity.Trust{}, issuer, now) {
 		t.Error("renewal is not due although the issuing key is no longer trusted")
 	}
 	var first, last time.Duration
 	for n := range 200 {
 		id := fleet.NodeIDOf(identity.KeyFromSeed([32]byte{2, byte(n)}).Public())
 		at := time.Duration(0)
-		for at < voterplan.IssuerOverlap && !issuerDue(id, trust(end.UnixNano()), issuer, now.Add(at)) {
+		for at < voterplan.IssuerOverlap && !hostcert.IssuerDue(id, trust(end.UnixNano()), issuer, now.Add(at)) {
 			at += time.Hour
 		}
 		if n == 0 || at < first {
@@ -303,7 +304,7 @@ func TestRevocation(t *testing.T) {
 		delete(b.hosts, "n1")
 		b.wait(2*time.Minute, "every host has a certificate that counts", func() bool {
 			for name := range b.hosts {
-				if n := b.nodes[name]; !n.self.Trust().Issuer(n.issuedBy(), time.Now()) {
+				if n := b.nodes[name]; !n.self.Trust().Issuer(n.credentials.IssuedBy(), time.Now()) {
 					return false
 				}
 			}

@@ -22,8 +22,6 @@ import (
 // cloneGuard stops a cloned host when it detects the original.
 type cloneGuard struct {
 	*system
-	credentials   *credentials
-	trustExchange *trustExchange
 
 	provisional atomic.Pointer[provisional] // nil unless the host changed machines recently
 }
@@ -58,7 +56,7 @@ func (g *cloneGuard) checkMachine(ctx context.Context) error {
 	}
 
 	last := g.self.Dir().Machine()
-	was := cmp.Or(last.Address, g.credentials.enrolledAt())
+	was := cmp.Or(last.Address, g.credentials.EnrolledAt())
 	here := cmp.Or(g.cfg.Advertise, g.addressBook.FindAddress(ctx), was)
 	mayBeClone := last.Elsewhere() || last.Provisional(g.cfg.Now()) || here != was
 	if mayBeClone {
@@ -146,7 +144,7 @@ func (g *cloneGuard) locate(ctx context.Context, id fleet.NodeID) string {
 	if m == nil || g.fleetView.RegisteredAddress(id) == "" {
 		return ""
 	}
-	if err := g.trustExchange.exchangeTrust(ctx, m.RPC, rpc.Agent(id)); err != nil {
+	if err := g.trustExchange.OverRPC(ctx, m.RPC, rpc.Agent(id)); err != nil {
 		return ""
 	}
 	return g.fleetView.RegisteredAddress(id)

@@ -110,7 +110,3 @@ const DefaultDiskBudget = 1 << 30
 
 // stopTimeout bounds a graceful shutdown.
 const stopTimeout = 15 * time.Second
-
-// Cell is the name of the one cell that a fleet has; gossip's label and every
-// node record carry it.
-const Cell = ""

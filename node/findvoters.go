@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"fleet/node/agent/addressbook"
+	"fleet/node/agent/hostcert"
+	"fleet/node/agent/trustexchange"
 	"fleet/node/cluster/enrol"
 	"fleet/node/cluster/roster"
 	"fleet/node/fleet"
@@ -23,8 +25,6 @@ import (
 // voterSearch finds voters that have moved.
 type voterSearch struct {
 	*system
-	credentials   *credentials
-	trustExchange *trustExchange
 }
 
 const (
@@ -48,7 +48,7 @@ func (vs *voterSearch) runSeek(ctx context.Context) error {
 	pause := seekEvery
 	var announced time.Time
 	for {
-		hosts := askHosts
+		hosts := trustexchange.AskHosts
 		strandedOnly := false
 		changed := vs.trustStore.TrustChanged()
 
@@ -177,7 +177,7 @@ func (vs *voterSearch) visitAll(ctx context.Context, addrs []string) []string {
 // visit asks the host at addr for the voters' addresses. It records the responder's own
 // addresses, and returns those of other hosts as candidates to try.
 func (vs *voterSearch) visit(ctx context.Context, addr string) []enrol.Peer {
-	responder, peers, err := enrol.Visit(ctx, vs.trustExchange.visitOptions(addr))
+	responder, peers, err := enrol.Visit(ctx, vs.trustExchange.VisitOptions(addr))
 	if err != nil {
 		vs.log.Debug("no fleet host responds at this address", "addr", addr, "err", err)
 		vs.addressBook.Places.Missed(addr)
@@ -206,13 +206,13 @@ func (vs *voterSearch) visit(ctx context.Context, addr string) []enrol.Peer {
 // record is accepted if the voter's own issuing key signed it and it is the newest so far. A
 // wrong address costs at most one dial attempt.
 func (vs *voterSearch) handleAnnouncement(record []byte) {
-	r, err := vs.credentials.verified(record)
+	r, err := vs.credentials.Verify(record)
 	if err != nil {
 		vs.log.Debug("rejected a voter's node record", "err", err)
 		return
 	}
 	isOtherVoter := r.Node != vs.self.ID() && slices.Contains(vs.Voters(), r.Node)
-	if !isOtherVoter || !signedItself(vs.self.Trust(), &r) {
+	if !isOtherVoter || !hostcert.SignedItself(vs.self.Trust(), &r) {
 		return
 	}
 	if !vs.addressBook.Places.Newer(r.Node, r.Epoch) {

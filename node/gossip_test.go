@@ -157,7 +157,7 @@ func TestForgedGossip(t *testing.T) {
 		for name, h := range b.hosts {
 			hosts = append(hosts, h)
 			ids = append(ids, b.nodes[name].ID())
-			records[string(b.nodes[name].ID())] = *b.nodes[name].record.Load()
+			records[string(b.nodes[name].ID())] = b.nodes[name].credentials.Record()
 		}
 		// Use the real issuing key's ID, so that each record costs a signature verification.
 		template := bytes.Clone(records[string(ids[0])])

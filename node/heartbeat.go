@@ -21,10 +21,8 @@ import (
 // heartbeats sends heartbeats, and applies the voters' replies.
 type heartbeats struct {
 	*system
-	credentials   *credentials
-	trustExchange *trustExchange
-	gossipRing    *gossipRing
-	statusReport  *statusReport
+	gossipRing   *gossipRing
+	statusReport *statusReport
 
 	sender quiet.Sender
 }
@@ -86,7 +84,7 @@ func (hb *heartbeats) askVoter(ctx context.Context, voter fleet.NodeID) (time.Ti
 	resp, err := hb.sender.Send(ctx, hb.rpc, voter, req)
 	if fleetErr, ok := errors.AsType[*fleet.Error](err); ok && fleetErr.Code == fleet.CodeNotOfQuorum {
 		// The peer is a former voter, and its trust.json lists the current ones.
-		return time.Time{}, errors.Join(err, hb.trustExchange.exchangeTrust(ctx, hb.rpc, rpc.Agent(voter)))
+		return time.Time{}, errors.Join(err, hb.trustExchange.OverRPC(ctx, hb.rpc, rpc.Agent(voter)))
 	}
 	if err == nil {
 		err = resp.Unpack()
@@ -137,7 +135,7 @@ func (hb *heartbeats) applyReply(
 
 	hb.heard.RecordVersion(voter, resp.Version, hb.cfg.Now())
 	if len(resp.NodeRecord) > 0 {
-		hb.credentials.setRecord(resp.NodeRecord)
+		hb.credentials.SetRecord(resp.NodeRecord)
 	}
 	if err := hb.addressBook.SavePeers(); err != nil {
 		hb.log.Warn("cannot save the voters' addresses", "err", err)

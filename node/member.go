@@ -12,33 +12,12 @@ import (
 	"fleet/node/identity"
 	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
-	"fleet/node/protocol/voterplan"
 	"fleet/node/system/blob"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/quorum"
 	"fleet/raftfsm/state"
 )
-
-// issuerDue reports whether a certificate should be renewed because its issuing key is being
-// retired. Renewals start one day after the rotation and are spread over three days. The old
-// key stays valid for seven days (enrol.IssuerOverlap).
-func issuerDue(node fleet.NodeID, trust *identity.Trust, issuer fleet.PublicKey, now time.Time) bool {
-	const day = 24 * time.Hour
-	for _, listed := range trust.Issuers {
-		if listed.Key != issuer {
-			continue
-		}
-		if listed.Until == 0 { // the key is not being retired
-			return false
-		}
-
-		rotatedAt := time.Unix(0, listed.Until).Add(-voterplan.IssuerOverlap)
-		spread := hostJitter(node, jitterRetiringIssuer, 3*day)
-		return now.After(rotatedAt.Add(day + spread))
-	}
-	return true
-}
 
 // presence returns the heartbeat state and reachability of each host, as seen by this voter.
 func (m *member) presence() *rpc.PresenceResponse {

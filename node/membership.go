@@ -132,7 +132,7 @@ func (ms *membership) refreshTrustAtStartup(before *identity.Trust) {
 	wg.Go(func() {
 		ctx, cancel := context.WithTimeout(ctx, fenceTime/3) // do not wait long: some hosts are usually offline
 		defer cancel()
-		ms.swapTrustWithSome(ctx, hosts)
+		ms.trustExchange.SwapWithSome(ctx, hosts)
 	})
 
 	for _, id := range slices.Compact(others) {
@@ -140,12 +140,12 @@ func (ms *membership) refreshTrustAtStartup(before *identity.Trust) {
 			continue
 		}
 		wg.Go(func() {
-			if err := ms.exchangeTrust(ctx, ms.rpc, rpc.QuorumHost(id)); err == nil {
+			if err := ms.trustExchange.OverRPC(ctx, ms.rpc, rpc.QuorumHost(id)); err == nil {
 				return
 			}
 			// After weeks offline, this host's certificates may be invalid, leaving only the join endpoint.
-			if !ms.swapTrust(ctx, id) {
-				_, _, _ = ms.checkEnrollment(ctx, id) // unreachable hosts are ignored
+			if !ms.trustExchange.Swap(ctx, id) {
+				_, _, _ = ms.trustExchange.CheckEnrollment(ctx, id) // unreachable hosts are ignored
 			}
 		})
 	}

@@ -128,10 +128,6 @@ func New(cfg Config) (_ *Node, err error) {
 	undo = append(undo, n.rpc.Close)
 
 	n.buildTrust(saved)
-	if saved.Record != nil {
-		n.record.Store(&saved.Record)
-	}
-	n.addressBook.SetDetected(n.enrolledAt())
 	if err := n.checkMachine(n.life.Context()); err != nil {
 		return nil, err
 	}
@@ -251,7 +247,7 @@ func (n *Node) Start(context.Context) error {
 	n.connectToVoters()
 	n.life.Run("disk", n.space.Run)
 	n.life.Run("gossip", n.runRing)
-	n.life.Run("renewal", n.runRenewal)
+	n.life.Run("renewal", n.credentials.Run)
 	n.life.Run("address", n.runAddress)
 	n.life.Run("provisional", n.runProvisional)
 	n.life.Run("seek", n.runSeek)

@@ -20,9 +20,8 @@ import (
 // addressWatch monitors this host's own address.
 type addressWatch struct {
 	*system
-	credentials *credentials
-	cloneGuard  *cloneGuard
-	gossipRing  *gossipRing
+	cloneGuard *cloneGuard
+	gossipRing *gossipRing
 }
 
 const (
@@ -67,7 +66,7 @@ func (w *addressWatch) runAddress(ctx context.Context) error {
 		}
 
 		if m := w.raftMember(); m != nil && w.Votes() {
-			usable := w.credentials.recordCurrent() && w.credentials.signedRecord()
+			usable := w.credentials.RecordCurrent() && w.credentials.SignedRecord()
 			if !usable {
 				w.trySignRecord(m)
 			}
@@ -93,12 +92,12 @@ func (w *addressWatch) needsCommit() bool {
 	if registered != "" && registered != w.addressBook.Address() {
 		return true
 	}
-	return !w.credentials.recordCurrent()
+	return !w.credentials.RecordCurrent()
 }
 
 // trySignRecord signs this voter's node record. It only logs a failure, because runAddress retries.
 func (w *addressWatch) trySignRecord(m *raftmember.Member) {
-	if err := w.credentials.signOwnRecord(m); err != nil {
+	if err := w.credentials.SignOwnRecord(m); err != nil {
 		w.log.Debug("cannot sign this host's node record", "err", err)
 	}
 }
@@ -140,8 +139,8 @@ func (w *addressWatch) commitAddress(ctx context.Context) error {
 	for _, voter := range w.Voters() {
 		resp, err := rpc.MethodChangeAddress.Call(ctx, w.rpc, rpc.QuorumHost(voter), &rpc.ChangeAddressRequest{Change: change})
 		if err == nil {
-			if !w.Votes() || !w.credentials.recordCurrent() { // peers accept only a self-signed record from a voter
-				w.credentials.setRecord(resp.NodeRecord)
+			if !w.Votes() || !w.credentials.RecordCurrent() { // peers accept only a self-signed record from a voter
+				w.credentials.SetRecord(resp.NodeRecord)
 			}
 			w.log.Info("address change committed", "addr", w.addressBook.Address())
 			return nil

@@ -123,7 +123,7 @@ func TestFalseAddresses(t *testing.T) {
 		b.config = nil
 
 		// Replay a voter's node record from before it moved.
-		old := *b.nodes["n2"].record.Load()
+		old := b.nodes["n2"].credentials.Record()
 		b.hosts["n2"].Move("10.0.1.2")
 		b.awaitAllReachable(within())
 		for name := range b.hosts {

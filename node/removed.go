@@ -5,6 +5,7 @@ import (
 	"errors"
 	"slices"
 	"sync"
+	"time"
 
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
@@ -21,10 +22,8 @@ import (
 // departure handles this host leaving or being removed from the fleet.
 type departure struct {
 	*system
-	credentials   *credentials
-	trustExchange *trustExchange
-	cloneGuard    *cloneGuard
-	statusReport  *statusReport
+	cloneGuard   *cloneGuard
+	statusReport *statusReport
 
 	leaveMu sync.Mutex // held during Leave
 }
@@ -48,10 +47,13 @@ func (d *departure) runRemovalCheck(ctx context.Context) error {
 			continue
 		}
 
-		d.trustExchange.seekTrust(ctx)
+		d.trustExchange.Seek(ctx)
 		d.askIfRemoved(ctx)
 	}
 }
+
+// askTimeout bounds one round of requests to all voters.
+const askTimeout = 20 * time.Second
 
 // askIfRemoved asks every voter whether this host is still in the fleet. It also replaces a
 // certificate that expired while the host was off, is not yet valid because a voter's clock
@@ -84,7 +86,7 @@ func (d *departure) pollEnrollment(ctx context.Context, trust *identity.Trust) (
 	var wg sync.WaitGroup
 	for _, v := range trust.Voters {
 		wg.Go(func() {
-			responder, got, err := d.trustExchange.checkEnrollment(ctx, v.Node)
+			responder, got, err := d.trustExchange.CheckEnrollment(ctx, v.Node)
 			if responder.Node != v.Node || responder.Key != v.Key {
 				return // no response, or a different host has that address
 			}
@@ -111,7 +113,7 @@ func (d *departure) replaceInvalidCertificate(renewals []*enrol.Renewal) {
 	now := d.cfg.Now()
 	leaf := d.self.AgentCert().Leaf
 	inValidityPeriod := !now.Before(leaf.NotBefore) && !now.After(leaf.NotAfter)
-	if inValidityPeriod && trust.Issuer(d.credentials.issuedBy(), now) {
+	if inValidityPeriod && trust.Issuer(d.credentials.IssuedBy(), now) {
 		return // the certificate is valid, so heartbeats fail for another reason
 	}
 
@@ -121,7 +123,7 @@ func (d *departure) replaceInvalidCertificate(renewals []*enrol.Renewal) {
 	}
 
 	renewal := renewals[i]
-	err := d.credentials.install(&rpc.RenewResponse{
+	err := d.credentials.Install(&rpc.RenewResponse{
 		Certificate: renewal.Certificate,
 		Issuer:      renewal.Issuer,
 		Root:        renewal.Root,

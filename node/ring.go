@@ -11,6 +11,7 @@ import (
 
 	"fleet/gossip"
 	"fleet/node/agent/addressbook"
+	"fleet/node/agent/hostcert"
 	"fleet/node/cluster/gossipkeys"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -24,7 +25,6 @@ import (
 // gossipRing keeps this host in the gossip membership while peers can reach it.
 type gossipRing struct {
 	*system
-	credentials *credentials
 
 	inbound  inbound
 	ringKeys *gossipkeys.Keys
@@ -172,12 +172,12 @@ func (g *gossipRing) inRing(ctx context.Context) error {
 
 	ring, err := gossip.New(gossip.Config{
 		Fleet:  g.self.Fleet(),
-		Cell:   Cell,
+		Cell:   hostcert.Cell,
 		Self:   g.self.ID(),
 		Keys:   keys,
-		Record: func() []byte { return *g.credentials.record.Load() },
+		Record: g.credentials.Record,
 		Verify: func(b []byte) (identity.NodeRecord, error) {
-			r, err := g.credentials.verified(b)
+			r, err := g.credentials.Verify(b)
 			if err == nil && g.fleetView.IsRemoved(r.Node) {
 				err = fleet.Errorf(fleet.Denied, "%s was removed from the fleet", r.Node)
 			}
@@ -191,7 +191,7 @@ func (g *gossipRing) inRing(ctx context.Context) error {
 		},
 		Seeds:     g.seeds,
 		Listed:    g.isListedBy,
-		Renew:     g.credentials.renewRecord,
+		Renew:     g.credentials.RenewRecord,
 		Advertise: advertise,
 		Fast:      g.cfg.Timing.Fast,
 		Crowded:   g.cfg.Timing.Crowded,
@@ -311,7 +311,7 @@ func (g *gossipRing) seeds() []gossip.Seed {
 
 // ownRecord waits until this host has a node record for its current address.
 func (g *gossipRing) ownRecord(ctx context.Context) error {
-	for !g.credentials.recordCurrent() {
+	for !g.credentials.RecordCurrent() {
 		if !sleep.For(ctx, recordWait) {
 			return ctx.Err()
 		}

@@ -10,8 +10,6 @@ import (
 // depends only on those listed above it.
 type hostServices struct {
 	*system
-	*credentials
-	*trustExchange
 	*cloneGuard
 	*voterSearch
 	*gossipRing
@@ -24,21 +22,16 @@ type hostServices struct {
 
 func newServices(sys *system) *hostServices {
 	h := &hostServices{system: sys}
-	h.credentials = &credentials{system: sys}
-	h.trustExchange = &trustExchange{system: sys, credentials: h.credentials}
-	h.cloneGuard = &cloneGuard{system: sys, credentials: h.credentials, trustExchange: h.trustExchange}
+	h.cloneGuard = &cloneGuard{system: sys}
 
 	h.voterSearch = &voterSearch{
-		system:        sys,
-		credentials:   h.credentials,
-		trustExchange: h.trustExchange,
+		system: sys,
 	}
-	h.gossipRing = &gossipRing{system: sys, credentials: h.credentials}
+	h.gossipRing = &gossipRing{system: sys}
 	h.addressWatch = &addressWatch{
-		system:      sys,
-		credentials: h.credentials,
-		cloneGuard:  h.cloneGuard,
-		gossipRing:  h.gossipRing,
+		system:     sys,
+		cloneGuard: h.cloneGuard,
+		gossipRing: h.gossipRing,
 	}
 
 	h.statusReport = &statusReport{
@@ -47,18 +40,14 @@ func newServices(sys *system) *hostServices {
 		gossipRing: h.gossipRing,
 	}
 	h.heartbeats = &heartbeats{
-		system:        sys,
-		credentials:   h.credentials,
-		trustExchange: h.trustExchange,
-		gossipRing:    h.gossipRing,
-		statusReport:  h.statusReport,
+		system:       sys,
+		gossipRing:   h.gossipRing,
+		statusReport: h.statusReport,
 	}
 	h.departure = &departure{
-		system:        sys,
-		credentials:   h.credentials,
-		trustExchange: h.trustExchange,
-		cloneGuard:    h.cloneGuard,
-		statusReport:  h.statusReport,
+		system:       sys,
+		cloneGuard:   h.cloneGuard,
+		statusReport: h.statusReport,
 	}
 	h.linkProbe = &linkProbe{system: sys}
 

@@ -191,7 +191,7 @@ func (sr *statusReport) hostWarnings() []fleet.Warning {
 	if leaf := sr.self.AgentCert().Leaf; leaf != nil {
 		left := leaf.NotAfter.Sub(sr.cfg.Now())
 		lifetime := leaf.NotAfter.Sub(leaf.NotBefore)
-		// Renewal is due before the last sixth of the lifetime (see RenewalDue), so it is now overdue.
+		// Renewal is due before the last sixth of the lifetime (see hostcert.RenewalDue), so it is now overdue.
 		if left < lifetime/6 {
 			ws = append(ws, warning.CertificateExpiring.With(leaf.NotAfter.UTC().Format(time.DateOnly)))
 		}

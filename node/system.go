@@ -11,10 +11,12 @@ import (
 	"fleet/node/agent/addressbook"
 	"fleet/node/agent/diskspace"
 	"fleet/node/agent/fleetview"
+	"fleet/node/agent/hostcert"
 	"fleet/node/agent/part"
 	"fleet/node/agent/quorumrole"
 	"fleet/node/agent/raftmember"
 	"fleet/node/agent/self"
+	"fleet/node/agent/trustexchange"
 	"fleet/node/agent/truststore"
 	"fleet/node/api"
 	"fleet/node/cluster/audit"
@@ -78,21 +80,23 @@ type system struct {
 	view       *roster.View
 	seen       *presence.Table
 
-	parts       []part.Named
-	orders      *orders.Orders
-	program     *program.Program
-	patches     *patch.Part
-	files       *filestore.Store
-	rebooting   atomic.Bool // see rebootGuard
-	inventory   *inventory.Inventory
-	apps        *apps.Apps
-	assignments *assignments.Reconciler
-	self        *self.Host
-	space       *diskspace.Space
-	fleetView   *fleetview.View
-	addressBook *addressbook.Book
-	quorumRole  *quorumrole.Role
-	trustStore  *truststore.Store
+	parts         []part.Named
+	orders        *orders.Orders
+	program       *program.Program
+	patches       *patch.Part
+	files         *filestore.Store
+	rebooting     atomic.Bool // see rebootGuard
+	inventory     *inventory.Inventory
+	apps          *apps.Apps
+	assignments   *assignments.Reconciler
+	self          *self.Host
+	space         *diskspace.Space
+	fleetView     *fleetview.View
+	addressBook   *addressbook.Book
+	quorumRole    *quorumrole.Role
+	trustStore    *truststore.Store
+	credentials   *hostcert.Credentials
+	trustExchange *trustexchange.Exchange
 }
 
 // member is the state of a quorum member. An eligible host replicates the log and serves the

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"fleet/node/agent/quorumrole"
+	"fleet/node/agent/trustexchange"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/sleep"
@@ -75,7 +76,7 @@ func (m quorumHalf) probeOfflineHosts(ctx context.Context) {
 	isLive := func(id fleet.NodeID) bool { return m.n.Live(m.n.Heard(id)) }
 	for {
 		offline := slices.DeleteFunc(m.addressBook.Others(), isLive)
-		m.trustExchange.swapTrustWithSome(ctx, offline)
+		m.trustExchange.SwapWithSome(ctx, offline)
 		if !sleep.For(ctx, unreachablePollInterval) {
 			return
 		}
@@ -108,7 +109,7 @@ func (m quorumHalf) pushTrust(ctx context.Context) {
 
 // pushToFormerVoters sends trust.json to the former voters that lack it, and updates delivered.
 func (m quorumHalf) pushToFormerVoters(ctx context.Context, trust *identity.Trust, delivered map[fleet.NodeID]*identity.Trust) {
-	ctx, cancel := context.WithTimeout(ctx, trustExchangeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, trustexchange.Timeout)
 	defer cancel()
 
 	var wg sync.WaitGroup
@@ -124,8 +125,8 @@ func (m quorumHalf) pushToFormerVoters(ctx context.Context, trust *identity.Trus
 		}
 
 		wg.Go(func() {
-			err := m.trustExchange.exchangeTrust(ctx, m.Member.RPC, rpc.Agent(id))
-			if err != nil && !m.trustExchange.swapTrust(ctx, id) {
+			err := m.trustExchange.OverRPC(ctx, m.Member.RPC, rpc.Agent(id))
+			if err != nil && !m.trustExchange.Swap(ctx, id) {
 				return // retry in the next round
 			}
 			mu.Lock()
@@ -144,15 +145,15 @@ func (m quorumHalf) probeOfflineVoters(ctx context.Context) {
 		var wg sync.WaitGroup
 		for _, id := range m.OtherVoters() {
 			wg.Go(func() {
-				callCtx, cancel := context.WithTimeout(ctx, 2*trustExchangeTimeout)
+				callCtx, cancel := context.WithTimeout(ctx, 2*trustexchange.Timeout)
 				defer cancel()
 				for _, role := range []fleet.Role{fleet.RoleQuorum, fleet.RoleAgent} {
-					if m.trustExchange.exchangeTrust(callCtx, m.Member.RPC, rpc.Target{Node: id, Role: role}) == nil {
+					if m.trustExchange.OverRPC(callCtx, m.Member.RPC, rpc.Target{Node: id, Role: role}) == nil {
 						return
 					}
 				}
 
-				if _, _, err := m.trustExchange.checkEnrollment(callCtx, id); err != nil {
+				if _, _, err := m.trustExchange.CheckEnrollment(callCtx, id); err != nil {
 					m.n.log.Debug("unreachable voter does not respond at its join endpoint either", "peer", id, "err", err)
 				}
 			})
@@ -166,7 +167,7 @@ func (m quorumHalf) probeOfflineVoters(ctx context.Context) {
 // leaving the quorum, because hosts may know no other voter. Hosts that miss it catch up
 // through heartbeats and seekTrust.
 func (m quorumHalf) broadcastTrust(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, trustExchangeTimeout)
+	ctx, cancel := context.WithTimeout(ctx, trustexchange.Timeout)
 	defer cancel()
 
 	slots := make(chan struct{}, trustPushConcurrency)
@@ -186,7 +187,7 @@ func (m quorumHalf) broadcastTrust(ctx context.Context) {
 		}
 		wg.Go(func() {
 			defer func() { <-slots }()
-			_ = m.trustExchange.exchangeTrust(ctx, m.Member.RPC, rpc.Agent(id)) // best effort; hosts catch up on their own
+			_ = m.trustExchange.OverRPC(ctx, m.Member.RPC, rpc.Agent(id)) // best effort; hosts catch up on their own
 		})
 	}
 }
