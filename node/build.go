@@ -2,6 +2,8 @@ package node
 
 import (
 	"fleet/node/agent/addressbook"
+	"fleet/node/agent/admission"
+	"fleet/node/agent/cloneguard"
 	"fleet/node/agent/fleetview"
 	"fleet/node/agent/hostcert"
 	"fleet/node/agent/quorumrole"
@@ -14,7 +16,7 @@ import (
 
 // This file builds the services. Each one is built after those that it needs.
 
-// buildPeers builds the services with which this host finds, dials and admits other hosts.
+// buildPeers builds the services with which this host finds and dials other hosts.
 func (n *Node) buildPeers(saved *self.Saved) {
 	n.fleetView = fleetview.New(fleetview.Config{
 		Self:      n.self,
@@ -88,5 +90,31 @@ func (n *Node) buildTrust(saved *self.Saved) {
 		Dial:        n.cfg.Dial,
 		Now:         n.cfg.Now,
 		Logger:      n.log,
+	})
+}
+
+// buildNetwork builds the services that admit peers, and keep this host connected when addresses change.
+func (n *Node) buildNetwork() {
+	n.cloneGuard = cloneguard.New(cloneguard.Config{
+		Self:        n.self,
+		View:        n.fleetView,
+		Member:      n.raftMember,
+		Addresses:   n.addressBook,
+		Credentials: n.credentials,
+		Exchange:    n.trustExchange,
+		Life:        n.life,
+		Boot:        n.boot,
+		Advertise:   n.cfg.Advertise,
+		Dial:        n.cfg.Dial,
+		Now:         n.cfg.Now,
+		Logger:      n.log,
+	})
+
+	n.admission = admission.New(admission.Config{
+		Self:   n.self,
+		View:   n.fleetView,
+		Member: n.raftMember,
+		Clones: n.cloneGuard,
+		Now:    n.cfg.Now,
 	})
 }

@@ -143,7 +143,7 @@ func TestAllMachinesChange(t *testing.T) {
 		b.wantRunOn("n4", "copy")
 		for _, want := range []int{1, 0} {
 			for name, n := range b.nodes {
-				if got := n.machineWarnings(); len(got) != want || n.Err() != nil {
+				if got := n.cloneGuard.Warnings(); len(got) != want || n.Err() != nil {
 					t.Errorf("%s: warnings %v, error %v", name, got, n.Err())
 				}
 			}

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"fleet/node/agent/admission"
 	"fleet/node/cluster/roster"
 	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
@@ -22,7 +23,7 @@ import (
 func (n *Node) StartLight(first *Node, report *inventory.Report, contents map[fleet.Digest][]byte) {
 	n.view = first.view
 	signed := report.Sign(n.self.Key())
-	n.rpcServer = rpc.NewServer(n.Log("rpc"), rpc.Methods, peerOf)
+	n.rpcServer = rpc.NewServer(n.Log("rpc"), rpc.Methods, admission.PeerOf)
 	n.orders.Answer(n.rpcServer)
 	rpc.MethodGetBlob.Handle(n.rpcServer, n.getBlob)
 	rpc.MethodInventory.Handle(n.rpcServer, rpc.IgnorePeer(func(_ context.Context, req *rpc.InventoryRequest) (*rpc.InventoryResponse, error) {

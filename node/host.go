@@ -238,3 +238,6 @@ func (sys *system) TrustChanged() <-chan struct{} { return sys.trustStore.TrustC
 // SyncTrust adopts the trust.json that came with an order, and triggers a heartbeat if fleet time
 // is unknown.
 func (sys *system) SyncTrust(trust []byte) error { return sys.trustStore.SyncTrust(trust) }
+
+// CheckPeer returns an error if this host is a quorum member and does not recognize the peer.
+func (sys *system) CheckPeer(peer identity.Peer) error { return sys.admission.CheckPeer(peer) }

@@ -87,7 +87,7 @@ func (d *departure) checkMayLeave(force bool) error {
 		return self.GoneError(gone)
 	}
 
-	p := d.cloneGuard.provisional.Load()
+	p := d.cloneGuard.Provisional()
 	if p != nil && !force && d.self.Dir().Machine().Provisional(d.cfg.Now()) {
 		return fleet.Errorf(fleet.Conflict,
 			"this machine may be a clone of %s, which last ran at %s; leaving would remove that host too", d.Name(), p.Original).

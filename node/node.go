@@ -25,6 +25,7 @@ import (
 	"fleet/node/command/runcmd"
 	"fleet/node/feature/program"
 	"fleet/node/fleet"
+	"fleet/node/identity"
 	"fleet/node/lib/life"
 	"fleet/node/lib/logging"
 	"fleet/node/peer/presence"
@@ -128,7 +129,8 @@ func New(cfg Config) (_ *Node, err error) {
 	undo = append(undo, n.rpc.Close)
 
 	n.buildTrust(saved)
-	if err := n.checkMachine(n.life.Context()); err != nil {
+	n.buildNetwork()
+	if err := n.cloneGuard.CheckMachine(n.life.Context()); err != nil {
 		return nil, err
 	}
 
@@ -159,6 +161,9 @@ func New(cfg Config) (_ *Node, err error) {
 
 // openTransport opens the port that all protocols share.
 func (n *Node) openTransport() (*transport.Transport, error) {
+	// The gate is built after the transport, which admits no peer before then.
+	admit := func(p transport.Proto, peer identity.Peer) error { return n.admission.Admit(p, peer) }
+
 	return transport.New(transport.Config{
 		Fleet:    n.self.Fleet(),
 		Listen:   n.cfg.Listen,
@@ -167,7 +172,7 @@ func (n *Node) openTransport() (*transport.Transport, error) {
 		Dial:     n.cfg.Dial,
 		Agent:    n.self.AgentCert,
 		Quorum:   n.self.QuorumCert,
-		Admit:    n.admit,
+		Admit:    admit,
 		Splice:   n.splices.Open,
 		Votes:    n.Votes,
 		Now:      n.cfg.Now,
@@ -249,7 +254,7 @@ func (n *Node) Start(context.Context) error {
 	n.life.Run("gossip", n.runRing)
 	n.life.Run("renewal", n.credentials.Run)
 	n.life.Run("address", n.runAddress)
-	n.life.Run("provisional", n.runProvisional)
+	n.life.Run("provisional", n.cloneGuard.Run)
 	n.life.Run("seek", n.runSeek)
 	n.life.Run("standing", n.runRemovalCheck)
 	n.life.Run("recheck", n.trustStore.Run)

@@ -20,7 +20,6 @@ import (
 // addressWatch monitors this host's own address.
 type addressWatch struct {
 	*system
-	cloneGuard *cloneGuard
 	gossipRing *gossipRing
 }
 
@@ -106,7 +105,7 @@ func (w *addressWatch) trySignRecord(m *raftmember.Member) {
 func (w *addressWatch) move(to string) {
 	was := w.addressBook.Address()
 	w.addressBook.SetDetected(to)
-	w.cloneGuard.noteMachine(to)
+	w.cloneGuard.NoteMachine(to)
 	w.log.Info("this host's address changed", "addr", to, "was", was)
 
 	if m := w.raftMember(); m != nil && w.Votes() {

@@ -10,6 +10,7 @@ import (
 	"slices"
 	"sync"
 
+	"fleet/node/agent/admission"
 	"fleet/node/agent/part"
 	"fleet/node/agent/raftmember"
 	"fleet/node/cluster/audit"
@@ -110,7 +111,7 @@ func (m quorumHalf) start(genesis []byte) {
 	duplex := m.transport.Listener(transport.Duplex) // listen first, so that no host falls back to a reverse connection
 	m.run("duplex", func(ctx context.Context) error { return m.Member.RPC.ServeDuplex(ctx, duplex, m.rpcServer) })
 	m.run("reverse", func(ctx context.Context) error {
-		return m.Member.RPC.ServeReverse(ctx, m.transport.Listener(transport.Reverse), peerOf)
+		return m.Member.RPC.ServeReverse(ctx, m.transport.Listener(transport.Reverse), admission.PeerOf)
 	})
 
 	m.run("heap", m.limitHeap)

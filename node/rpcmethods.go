@@ -5,6 +5,7 @@ import (
 	"io"
 	"time"
 
+	"fleet/node/agent/admission"
 	"fleet/node/agent/part"
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
@@ -14,7 +15,7 @@ import (
 
 // buildRPC registers a handler for every method in rpc.Methods.
 func (ms *membership) buildRPC() {
-	s := rpc.NewServer(ms.Log("rpc"), rpc.Methods, peerOf)
+	s := rpc.NewServer(ms.Log("rpc"), rpc.Methods, admission.PeerOf)
 	ms.rpcServer = s
 
 	// Methods served by every host.
@@ -56,9 +57,9 @@ func (ms *membership) buildRPC() {
 func (ms *membership) memberFor(peer identity.Peer) (*member, error) {
 	m := ms.member.Load()
 	if m == nil {
-		return nil, ms.notMemberError()
+		return nil, ms.admission.NotMemberError()
 	}
-	if err := ms.checkCaller(m.Member, peer); err != nil {
+	if err := ms.admission.CheckCaller(m.Member, peer); err != nil {
 		return nil, err
 	}
 	return m, nil
@@ -119,8 +120,8 @@ func (ms *membership) joinServer() *enrol.Server {
 			return ms.Trust().Raw()
 		},
 		OnRecord: ms.handleAnnouncement,
-		Locate:   ms.locate,
-		Instance: ms.instance(),
+		Locate:   ms.cloneGuard.Locate,
+		Instance: ms.cloneGuard.Instance(),
 		Reaches:  ms.transport.Reaches,
 		FleetTime: func() time.Time {
 			if m := ms.member.Load(); m != nil {

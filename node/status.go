@@ -23,7 +23,6 @@ import (
 // statusReport builds this host's status and warnings.
 type statusReport struct {
 	*system
-	cloneGuard *cloneGuard
 	gossipRing *gossipRing
 }
 
@@ -197,7 +196,7 @@ func (sr *statusReport) hostWarnings() []fleet.Warning {
 		}
 	}
 
-	ws = append(ws, sr.cloneGuard.machineWarnings()...)
+	ws = append(ws, sr.cloneGuard.Warnings()...)
 	ws = append(ws, sr.space.Budget.Warnings()...)
 	ws = append(ws, sr.gossipRing.gossipWarnings()...)
 

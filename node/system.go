@@ -9,6 +9,8 @@ import (
 
 	"fleet/gossip"
 	"fleet/node/agent/addressbook"
+	"fleet/node/agent/admission"
+	"fleet/node/agent/cloneguard"
 	"fleet/node/agent/diskspace"
 	"fleet/node/agent/fleetview"
 	"fleet/node/agent/hostcert"
@@ -97,6 +99,8 @@ type system struct {
 	trustStore    *truststore.Store
 	credentials   *hostcert.Credentials
 	trustExchange *trustexchange.Exchange
+	cloneGuard    *cloneguard.Guard
+	admission     *admission.Gate
 }
 
 // member is the state of a quorum member. An eligible host replicates the log and serves the

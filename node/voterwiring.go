@@ -5,6 +5,7 @@ import (
 	"io"
 	"net"
 
+	"fleet/node/agent/admission"
 	"fleet/node/agent/part"
 	"fleet/node/api"
 	"fleet/node/api/scope"
@@ -187,7 +188,7 @@ func (m quorumHalf) buildServers() {
 		Logger:     m.Log("api"),
 	})
 
-	m.rpcHandlers = rpc.NewServer(m.Log("rpc"), rpc.Methods, peerOf)
+	m.rpcHandlers = rpc.NewServer(m.Log("rpc"), rpc.Methods, admission.PeerOf)
 	m.parts = m.quorumParts()
 	m.registerRPC(m.rpcHandlers)
 	signOn.Answer(m.rpcHandlers)

@@ -87,7 +87,7 @@ func (p *linkProbe) probeLinks(ctx context.Context, witness fleet.NodeID) (found
 // enrolled host, and other hosts only for voters.
 func (p *linkProbe) dialBack(ctx context.Context, peer identity.Peer, _ *rpc.Empty) (*rpc.DialBackResponse, error) {
 	if !slices.Contains(p.Voters(), peer.Node) {
-		if err := p.checkCaller(p.raftMember(), peer); err != nil {
+		if err := p.admission.CheckCaller(p.raftMember(), peer); err != nil {
 			return nil, err
 		}
 	}
