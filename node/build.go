@@ -5,11 +5,13 @@ import (
 	"fleet/node/agent/admission"
 	"fleet/node/agent/cloneguard"
 	"fleet/node/agent/fleetview"
+	"fleet/node/agent/gossipring"
 	"fleet/node/agent/hostcert"
 	"fleet/node/agent/quorumrole"
 	"fleet/node/agent/self"
 	"fleet/node/agent/trustexchange"
 	"fleet/node/agent/truststore"
+	"fleet/node/agent/votersearch"
 	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
 )
@@ -116,5 +118,37 @@ func (n *Node) buildNetwork() {
 		Member: n.raftMember,
 		Clones: n.cloneGuard,
 		Now:    n.cfg.Now,
+	})
+
+	n.voterSearch = votersearch.New(votersearch.Config{
+		Self:        n.self,
+		View:        n.fleetView,
+		Member:      n.raftMember,
+		Addresses:   n.addressBook,
+		Trust:       n.trustStore,
+		Credentials: n.credentials,
+		Exchange:    n.trustExchange,
+		Transport:   n.transport,
+		Beats:       n.beats,
+		Heard:       n.heard,
+		Now:         n.cfg.Now,
+		Logger:      n.log,
+	})
+
+	n.gossipRing = gossipring.New(gossipring.Config{
+		Self:         n.self,
+		View:         n.fleetView,
+		Addresses:    n.addressBook,
+		Trust:        n.trustStore,
+		Credentials:  n.credentials,
+		Life:         n.life,
+		Transport:    n.transport,
+		RPC:          n.rpc,
+		GossipKeys:   n.ringKeys,
+		Roster:       n.view,
+		Fast:         n.cfg.Timing.Fast,
+		Crowded:      n.cfg.Timing.Crowded,
+		GossipLogger: n.ringLog,
+		Logger:       n.log,
 	})
 }

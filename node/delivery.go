@@ -77,7 +77,7 @@ func (m *member) tree() *dispatch.TreeConfig {
 // leader may lack, must show this release and the latest trust.json.
 func (m *member) fitForTree() func(fleet.NodeID) bool {
 	suspected := map[fleet.NodeID]bool{}
-	if ring := m.n.ringRef.Load(); ring != nil {
+	if ring := m.n.Ring(); ring != nil {
 		for _, other := range ring.Members() {
 			if other.State != gossip.Alive {
 				suspected[other.Node] = true

@@ -97,7 +97,7 @@ func (f *forger) say(kind byte, message any, to *memnet.Host) {
 
 // ringOf returns how many gossip members a node considers alive, and how many it knows.
 func ringOf(n *Node) (alive, known int) {
-	ring := n.ringRef.Load()
+	ring := n.Ring()
 	if ring == nil {
 		return 0, 0
 	}
@@ -212,7 +212,7 @@ func TestForgedGossip(t *testing.T) {
 				t.Errorf("%s during the flood: %v", id, counts)
 			}
 		}
-		st := b.nodes["n1"].ringRef.Load().Stats()
+		st := b.nodes["n1"].Ring().Stats()
 		t.Logf("flooded for %s with %d fake members; ran %d commands on all %d hosts; converged after %s; n1: %+v", flood, sent, len(commands), len(b.hosts), took, st)
 		if len(commands) < 4 || st.PacketsOver == 0 || st.ClaimsRefused == 0 || st.RecordsRefused == 0 {
 			t.Errorf("the flood had no effect: %d commands, %+v", len(commands), st)
@@ -280,13 +280,13 @@ func TestGossipKeyAfterARemoval(t *testing.T) {
 			t.Error("the removed host has the new key")
 		}
 		for name, n := range b.nodes {
-			before := n.ringRef.Load().Stats().PacketsRefused
+			before := n.Ring().Stats().PacketsRefused
 			for range 10 {
 				f.say(suspectMsg, accuse{1, string(n.ID()), string(gone)}, b.hosts[name])
 			}
 			time.Sleep(time.Second)
 			// The count may be higher, because the removed host is still sending.
-			if got := n.ringRef.Load().Stats().PacketsRefused - before; got < 10 {
+			if got := n.Ring().Stats().PacketsRefused - before; got < 10 {
 				t.Errorf("%s refused %d of 10 packets under the old key", name, got)
 			}
 		}
@@ -368,7 +368,7 @@ func TestFlappingHost(t *testing.T) {
 		id := b.nodes["n4"].ID()
 		entries, flips, lost := leader.raftMember().FSM.Applied(), 0, 0
 		state := func() string {
-			for _, m := range b.nodes["n1"].ringRef.Load().Members() {
+			for _, m := range b.nodes["n1"].Ring().Members() {
 				if m.Node == id {
 					return m.State.String()
 				}

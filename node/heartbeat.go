@@ -21,7 +21,6 @@ import (
 // heartbeats sends heartbeats, and applies the voters' replies.
 type heartbeats struct {
 	*system
-	gossipRing   *gossipRing
 	statusReport *statusReport
 
 	sender quiet.Sender
@@ -59,7 +58,7 @@ func (hb *heartbeats) request(voter fleet.NodeID, member *raftmember.Member) *rp
 		Warnings:     hb.warnings(),
 		Quorum:       member != nil && member.AddedToRaft(),
 		Program:      hb.program.Digest(),
-		Keys:         hb.gossipRing.ringKeys.Wanted(),
+		Keys:         hb.ringKeys.Wanted(),
 
 		Inventory:   hb.inventory.Digest(),
 		Assignments: hb.assignments.Digest(),
@@ -113,7 +112,7 @@ func (hb *heartbeats) applyReply(
 	}
 
 	hb.nextRoot.RecordAnnouncement(voter, resp.NextRoot)
-	hb.gossipRing.ringKeys.Update(resp.Keys, req.Keys)
+	hb.ringKeys.Update(resp.Keys, req.Keys)
 	hb.fleetView.SetLastReply(&fleetview.Reply{Starts: resp.Starts, Clones: resp.Clones, Level: resp.Level})
 	hb.wallClocks.Heard(voter, time.Unix(0, resp.Time-resp.Ahead), sent)
 
@@ -128,7 +127,7 @@ func (hb *heartbeats) applyReply(
 
 	if hb.view.Leads(voter, hb.self.Trust().K) {
 		dial := presence.Dial(resp.Dial)
-		if changed := hb.gossipRing.inbound.set(dial); changed {
+		if changed := hb.gossipRing.Inbound.Set(dial); changed {
 			hb.log.Info("the leader tested inbound connectivity to this host", "answered", dial == presence.DialOK)
 		}
 	}

@@ -84,7 +84,7 @@ func (sys *system) Trust() *identity.Trust { return sys.self.Trust() }
 func (sys *system) AnyHost() fleet.NodeID { return sys.fleetView.AnyHost() }
 
 // Ring returns the gossip membership, or nil while the host is not gossiping.
-func (sys *system) Ring() *gossip.Ring { return sys.ringRef.Load() }
+func (sys *system) Ring() *gossip.Ring { return sys.gossipRing.Current() }
 
 // Heard returns the last heartbeat state that this quorum member recorded for a host.
 func (sys *system) Heard(node fleet.NodeID) presence.Seen { return sys.fleetView.Heard(node) }

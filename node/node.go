@@ -72,6 +72,7 @@ func New(cfg Config) (_ *Node, err error) {
 		log:     cfg.Logger,
 		started: cfg.Now(),
 		seen:    presence.NewTable(cloneBeats * cmp.Or(cfg.Timing.Heartbeat, liveness.HeartbeatInterval)),
+		heard:   new(roster.Voters),
 		life:    life.New(cfg.Logger),
 	}
 	n := &Node{&membership{hostServices: newServices(sys)}}
@@ -251,11 +252,11 @@ func (n *Node) Start(context.Context) error {
 	n.life.Run("agent", n.orders.Run)
 	n.connectToVoters()
 	n.life.Run("disk", n.space.Run)
-	n.life.Run("gossip", n.runRing)
+	n.life.Run("gossip", n.gossipRing.Run)
 	n.life.Run("renewal", n.credentials.Run)
 	n.life.Run("address", n.runAddress)
 	n.life.Run("provisional", n.cloneGuard.Run)
-	n.life.Run("seek", n.runSeek)
+	n.life.Run("seek", n.voterSearch.Run)
 	n.life.Run("standing", n.runRemovalCheck)
 	n.life.Run("recheck", n.trustStore.Run)
 	n.life.Run("parts", func(ctx context.Context) error { return part.Run(ctx, n.parts) })

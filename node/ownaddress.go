@@ -20,7 +20,6 @@ import (
 // addressWatch monitors this host's own address.
 type addressWatch struct {
 	*system
-	gossipRing *gossipRing
 }
 
 const (
@@ -118,7 +117,7 @@ func (w *addressWatch) move(to string) {
 	}
 
 	w.addressBook.SeekNow()
-	w.gossipRing.inbound.wake()
+	w.gossipRing.Inbound.Wake()
 	w.beats.Kick()
 }
 

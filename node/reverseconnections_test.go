@@ -207,7 +207,7 @@ func (b *simulation) awaitReach(host, want string, within time.Duration) (via fl
 
 // gossiped returns a host's gossip state as seen by another host.
 func (b *simulation) gossiped(by, of string) string {
-	ring := b.nodes[by].ringRef.Load()
+	ring := b.nodes[by].Ring()
 	if ring == nil {
 		return ""
 	}

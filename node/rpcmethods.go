@@ -20,7 +20,7 @@ func (ms *membership) buildRPC() {
 
 	// Methods served by every host.
 	ms.orders.Answer(s)
-	rpc.MethodListed.Handle(s, ms.listed)
+	rpc.MethodListed.Handle(s, ms.gossipRing.AnswerListed)
 	rpc.MethodDialBack.Handle(s, ms.dialBack)
 	rpc.MethodTrust.Handle(s, rpc.IgnorePeer(func(_ context.Context, req *rpc.TrustRequest) (*rpc.TrustResponse, error) {
 		err := ms.trustStore.Adopt(req.Trust)
@@ -119,7 +119,7 @@ func (ms *membership) joinServer() *enrol.Server {
 			ms.trustStore.Offer(raw)
 			return ms.Trust().Raw()
 		},
-		OnRecord: ms.handleAnnouncement,
+		OnRecord: ms.voterSearch.HandleAnnouncement,
 		Locate:   ms.cloneGuard.Locate,
 		Instance: ms.cloneGuard.Instance(),
 		Reaches:  ms.transport.Reaches,

@@ -4,8 +4,6 @@ package node
 // depends only on those listed above it.
 type hostServices struct {
 	*system
-	*voterSearch
-	*gossipRing
 	*addressWatch
 	*statusReport
 	*heartbeats
@@ -16,22 +14,15 @@ type hostServices struct {
 func newServices(sys *system) *hostServices {
 	h := &hostServices{system: sys}
 
-	h.voterSearch = &voterSearch{
-		system: sys,
-	}
-	h.gossipRing = &gossipRing{system: sys}
 	h.addressWatch = &addressWatch{
-		system:     sys,
-		gossipRing: h.gossipRing,
+		system: sys,
 	}
 
 	h.statusReport = &statusReport{
-		system:     sys,
-		gossipRing: h.gossipRing,
+		system: sys,
 	}
 	h.heartbeats = &heartbeats{
 		system:       sys,
-		gossipRing:   h.gossipRing,
 		statusReport: h.statusReport,
 	}
 	h.departure = &departure{
@@ -40,7 +31,6 @@ func newServices(sys *system) *hostServices {
 	}
 	h.linkProbe = &linkProbe{system: sys}
 
-	h.inbound.changed = make(chan struct{})
 	return h
 }
 

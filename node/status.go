@@ -23,7 +23,6 @@ import (
 // statusReport builds this host's status and warnings.
 type statusReport struct {
 	*system
-	gossipRing *gossipRing
 }
 
 // LocalStatus returns the status that this host serves on its local socket.
@@ -40,7 +39,7 @@ func (sr *statusReport) LocalStatus() fleet.LocalStatus {
 		Address:         sr.addressBook.Address(),
 		Leader:          sr.Leader(),
 		HeartbeatAge:    -1, // until a voter has responded
-		RingAlive:       sr.gossipRing.ringAlive(),
+		RingAlive:       sr.gossipRing.Alive(),
 		OpenInvocations: sr.orders.Open(),
 		Disk:            sr.space.Budget.State(),
 		Warnings:        sr.ownWarnings(),
@@ -48,7 +47,7 @@ func (sr *statusReport) LocalStatus() fleet.LocalStatus {
 		Settings:        sr.cfg.Settings,
 	}
 
-	switch dial, _ := sr.gossipRing.inbound.get(); dial {
+	switch dial, _ := sr.gossipRing.Inbound.Get(); dial {
 	case presence.DialOK:
 		s.Reach = fleet.ReachDirect
 	case presence.DialFailed:
@@ -132,7 +131,7 @@ func (sr *statusReport) LocalNodes() fleet.LocalNodes {
 
 	voters := sr.Voters()
 	ring := map[fleet.NodeID]string{}
-	if r := sr.ringRef.Load(); r != nil {
+	if r := sr.Ring(); r != nil {
 		for _, m := range r.Members() {
 			ring[m.Node] = m.State.String()
 		}
@@ -198,7 +197,7 @@ func (sr *statusReport) hostWarnings() []fleet.Warning {
 
 	ws = append(ws, sr.cloneGuard.Warnings()...)
 	ws = append(ws, sr.space.Budget.Warnings()...)
-	ws = append(ws, sr.gossipRing.gossipWarnings()...)
+	ws = append(ws, sr.gossipRing.Warnings()...)
 
 	if sr.self.Gone() != nil {
 		return ws // voters reject a removed host, so connectivity warnings would mislead

@@ -7,12 +7,12 @@ import (
 	"sync/atomic"
 	"time"
 
-	"fleet/gossip"
 	"fleet/node/agent/addressbook"
 	"fleet/node/agent/admission"
 	"fleet/node/agent/cloneguard"
 	"fleet/node/agent/diskspace"
 	"fleet/node/agent/fleetview"
+	"fleet/node/agent/gossipring"
 	"fleet/node/agent/hostcert"
 	"fleet/node/agent/part"
 	"fleet/node/agent/quorumrole"
@@ -20,6 +20,7 @@ import (
 	"fleet/node/agent/self"
 	"fleet/node/agent/trustexchange"
 	"fleet/node/agent/truststore"
+	"fleet/node/agent/votersearch"
 	"fleet/node/api"
 	"fleet/node/cluster/audit"
 	"fleet/node/cluster/backup"
@@ -73,12 +74,11 @@ type system struct {
 	rpcServer *rpc.Server
 	rpc       *rpc.Client // uses the agent identity; member.rpc uses the quorum identity
 	splices   *splice.Splicer
-	ringRef   atomic.Pointer[gossip.Ring] // nil until this host has its node record
 
 	beats      *presence.Beats
 	clock      *presence.Clock
 	wallClocks *presence.Clock // the voters' wall clocks; fleet time can be ahead of them
-	heard      roster.Voters
+	heard      *roster.Voters
 	view       *roster.View
 	seen       *presence.Table
 
@@ -101,6 +101,10 @@ type system struct {
 	trustExchange *trustexchange.Exchange
 	cloneGuard    *cloneguard.Guard
 	admission     *admission.Gate
+	voterSearch   *votersearch.Search
+	ringKeys      *gossipkeys.Keys
+	ringLog       *slog.Logger
+	gossipRing    *gossipring.Ring
 }
 
 // member is the state of a quorum member. An eligible host replicates the log and serves the

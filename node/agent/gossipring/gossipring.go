@@ -1,4 +1,5 @@
-package node
+// Package gossipring joins and leaves gossip as this host's address and reachability change.
+package gossipring
 
 import (
 	"context"
@@ -7,14 +8,20 @@ import (
 	"net"
 	"net/netip"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"fleet/gossip"
 	"fleet/node/agent/addressbook"
+	"fleet/node/agent/fleetview"
 	"fleet/node/agent/hostcert"
+	"fleet/node/agent/self"
+	"fleet/node/agent/truststore"
 	"fleet/node/cluster/gossipkeys"
+	"fleet/node/cluster/roster"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/life"
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
@@ -22,13 +29,35 @@ import (
 	"fleet/node/transport"
 )
 
-// gossipRing keeps this host in the gossip membership while peers can reach it.
-type gossipRing struct {
-	*system
+// Config lists what a Ring needs.
+type Config struct {
+	Self         *self.Host
+	View         *fleetview.View
+	Addresses    *addressbook.Book
+	Trust        *truststore.Store
+	Credentials  *hostcert.Credentials
+	Life         *life.Life
+	Transport    *transport.Transport
+	RPC          *rpc.Client // uses the agent identity
+	GossipKeys   *gossipkeys.Keys
+	Roster       *roster.View // the host list that the voters send
+	Fast         bool         // short timeouts, for a fleet on one machine
+	Crowded      bool         // long timeouts, for hundreds of hosts on one machine
+	GossipLogger *slog.Logger // for package gossip
+	Logger       *slog.Logger
+}
 
-	inbound  inbound
-	ringKeys *gossipkeys.Keys
-	ringLog  *slog.Logger
+// Ring keeps this host in the gossip membership while peers can reach it.
+type Ring struct {
+	cfg Config
+
+	Inbound Inbound
+	ringRef atomic.Pointer[gossip.Ring] // nil until this host has its node record
+}
+
+// New returns a Ring.
+func New(cfg Config) *Ring {
+	return &Ring{cfg: cfg, Inbound: Inbound{changed: make(chan struct{})}}
 }
 
 // recordWait is the polling interval while a host waits for its node record.
@@ -37,16 +66,16 @@ const recordWait = time.Second
 // ringWait is the delay before gossip restarts after an error.
 const ringWait = 10 * time.Second
 
-// inbound tracks whether the leader reports that it can dial this host.
-type inbound struct {
+// Inbound tracks whether the leader reports that it can dial this host.
+type Inbound struct {
 	mu      sync.Mutex // guards the rest
 	dial    presence.Dial
 	changed chan struct{} // closed and replaced when dial changes
 }
 
-// set stores dial and reports whether it changed. It ignores the unknown state, which every
+// Set stores dial and reports whether it changed. It ignores the unknown state, which every
 // new leader starts with.
-func (i *inbound) set(dial presence.Dial) bool {
+func (i *Inbound) Set(dial presence.Dial) bool {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 
@@ -61,31 +90,35 @@ func (i *inbound) set(dial presence.Dial) bool {
 	return true
 }
 
-// wake wakes all goroutines that are waiting for a change.
-func (i *inbound) wake() {
+// Wake wakes all goroutines that are waiting for a change.
+func (i *Inbound) Wake() {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	close(i.changed)
 	i.changed = make(chan struct{})
 }
 
-func (i *inbound) get() (presence.Dial, <-chan struct{}) {
+// Get returns the leader's last result, and a channel that is closed at the next Wake or change.
+func (i *Inbound) Get() (presence.Dial, <-chan struct{}) {
 	i.mu.Lock()
 	defer i.mu.Unlock()
 	return i.dial, i.changed
 }
 
-// runRing runs gossip while peers can reach this host. A host that cannot be dialed would fail
+// Current returns the gossip membership, or nil while the host is not gossiping.
+func (g *Ring) Current() *gossip.Ring { return g.ringRef.Load() }
+
+// Run runs gossip while peers can reach this host. A host that cannot be dialed would fail
 // probes and flap between suspect and alive, with a broadcast each time. Such a host loses
 // nothing, because heartbeats carry all the state that it needs.
-func (g *gossipRing) runRing(context.Context) error {
-	ctx := g.self.InFleet() // also canceled when the host leaves the fleet
+func (g *Ring) Run(context.Context) error {
+	ctx := g.cfg.Self.InFleet() // also canceled when the host leaves the fleet
 	g.settle(ctx)
 
 	for ctx.Err() == nil {
-		dial, changed := g.inbound.get()
+		dial, changed := g.Inbound.Get()
 		if why := g.exclusionReason(dial); why != "" {
-			g.log.Info("not joining gossip", "reason", why)
+			g.cfg.Logger.Info("not joining gossip", "reason", why)
 			select {
 			case <-ctx.Done():
 			case <-changed:
@@ -95,7 +128,7 @@ func (g *gossipRing) runRing(context.Context) error {
 
 		if err := g.inRing(ctx); err != nil && ctx.Err() == nil {
 			// Gossip is only advisory, so a failure does not stop the host.
-			g.log.Warn("gossip failed, will retry", "err", err, "again", ringWait)
+			g.cfg.Logger.Warn("gossip failed, will retry", "err", err, "again", ringWait)
 			sleep.For(ctx, ringWait)
 		}
 	}
@@ -105,19 +138,19 @@ func (g *gossipRing) runRing(context.Context) error {
 // exclusionReason returns why this host must stay out of gossip, or "" if it can join. An
 // IPv6-only host in an IPv4 fleet, or the reverse, can reach dual-stack voters but not most
 // members.
-func (g *gossipRing) exclusionReason(dial presence.Dial) string {
+func (g *Ring) exclusionReason(dial presence.Dial) string {
 	if dial == presence.DialFailed {
 		return "this host is not reachable for inbound connections"
 	}
 
-	ownFamily := addressbook.Family(g.addressBook.Address())
+	ownFamily := addressbook.Family(g.cfg.Addresses.Address())
 	sawOtherFamily := false
-	for _, id := range g.Voters() {
-		addr := g.fleetView.RegisteredAddress(id)
+	for _, id := range g.cfg.Self.Voters() {
+		addr := g.cfg.View.RegisteredAddress(id)
 		if addr == "" {
 			continue
 		}
-		if id == g.self.ID() || addressbook.Family(addr) == ownFamily {
+		if id == g.cfg.Self.ID() || addressbook.Family(addr) == ownFamily {
 			return ""
 		}
 		sawOtherFamily = true
@@ -135,20 +168,20 @@ const settleTime = 5 * time.Second
 // settle keeps a crash-looping host out of gossip, where each restart would cause a broadcast.
 // It returns once the host has had fewer than fleet.UnstableStarts starts in the last ten
 // minutes, or if no voter reports a count.
-func (g *gossipRing) settle(ctx context.Context) {
+func (g *Ring) settle(ctx context.Context) {
 	timer := time.NewTimer(settleTime)
 	defer timer.Stop()
 	select {
-	case <-g.life.Ready():
+	case <-g.cfg.Life.Ready():
 	case <-timer.C:
 	case <-ctx.Done():
 	}
 
-	if g.fleetView.LastReply().Starts < fleet.UnstableStarts {
+	if g.cfg.View.LastReply().Starts < fleet.UnstableStarts {
 		return
 	}
-	g.log.Info("delaying gossip: the agent has restarted repeatedly", "starts", g.fleetView.LastReply().Starts)
-	for g.fleetView.LastReply().Starts >= fleet.UnstableStarts {
+	g.cfg.Logger.Info("delaying gossip: the agent has restarted repeatedly", "starts", g.cfg.View.LastReply().Starts)
+	for g.cfg.View.LastReply().Starts >= fleet.UnstableStarts {
 		if !sleep.For(ctx, time.Second) {
 			return
 		}
@@ -157,45 +190,45 @@ func (g *gossipRing) settle(ctx context.Context) {
 
 // inRing runs gossip until ctx is done or the leader cannot dial this host. It first waits for
 // the host's signed node record.
-func (g *gossipRing) inRing(ctx context.Context) error {
+func (g *Ring) inRing(ctx context.Context) error {
 	if err := g.ownRecord(ctx); err != nil {
 		return nil // stopped before a record arrived
 	}
-	keys, err := g.ringKeys.Load()
+	keys, err := g.cfg.GossipKeys.Load()
 	if err != nil {
 		return err
 	}
-	advertise, err := netip.ParseAddrPort(g.addressBook.Address())
+	advertise, err := netip.ParseAddrPort(g.cfg.Addresses.Address())
 	if err != nil {
 		return fmt.Errorf("advertised address: %w", err)
 	}
 
 	ring, err := gossip.New(gossip.Config{
-		Fleet:  g.self.Fleet(),
+		Fleet:  g.cfg.Self.Fleet(),
 		Cell:   hostcert.Cell,
-		Self:   g.self.ID(),
+		Self:   g.cfg.Self.ID(),
 		Keys:   keys,
-		Record: g.credentials.Record,
+		Record: g.cfg.Credentials.Record,
 		Verify: func(b []byte) (identity.NodeRecord, error) {
-			r, err := g.credentials.Verify(b)
-			if err == nil && g.fleetView.IsRemoved(r.Node) {
+			r, err := g.cfg.Credentials.Verify(b)
+			if err == nil && g.cfg.View.IsRemoved(r.Node) {
 				err = fleet.Errorf(fleet.Denied, "%s was removed from the fleet", r.Node)
 			}
 			return r, err
 		},
-		Blocked:  g.fleetView.IsRemoved,
-		Packet:   g.transport.Packet(),
-		Listener: g.transport.Listener(transport.Gossip),
+		Blocked:  g.cfg.View.IsRemoved,
+		Packet:   g.cfg.Transport.Packet(),
+		Listener: g.cfg.Transport.Listener(transport.Gossip),
 		Dial: func(ctx context.Context, node fleet.NodeID, _ string) (net.Conn, error) {
-			return g.addressBook.Dial(ctx, transport.Gossip, fleet.RoleAgent, node, fleet.RoleAgent)
+			return g.cfg.Addresses.Dial(ctx, transport.Gossip, fleet.RoleAgent, node, fleet.RoleAgent)
 		},
 		Seeds:     g.seeds,
 		Listed:    g.isListedBy,
-		Renew:     g.credentials.RenewRecord,
+		Renew:     g.cfg.Credentials.RenewRecord,
 		Advertise: advertise,
-		Fast:      g.cfg.Timing.Fast,
-		Crowded:   g.cfg.Timing.Crowded,
-		Logger:    g.ringLog,
+		Fast:      g.cfg.Fast,
+		Crowded:   g.cfg.Crowded,
+		Logger:    g.cfg.GossipLogger,
 	})
 	if err != nil {
 		return err
@@ -206,31 +239,31 @@ func (g *gossipRing) inRing(ctx context.Context) error {
 
 	g.ringRef.Store(ring)
 	defer g.ringRef.Store(nil)
-	g.ringKeys.Use() // the keys may have changed during startup
+	g.cfg.GossipKeys.Use() // the keys may have changed during startup
 	g.whileInRing(ctx, ring, advertise.String())
 
 	// ctx is already canceled at shutdown, but the peers should still get the leave message.
 	leaving, cancel := context.WithTimeout(context.WithoutCancel(ctx), leaveTimeout)
 	defer cancel()
 	if err := ring.Leave(leaving); err != nil {
-		g.log.Debug("cannot broadcast the gossip leave message", "err", err)
+		g.cfg.Logger.Debug("cannot broadcast the gossip leave message", "err", err)
 	}
 	return ring.Close()
 }
 
 // whileInRing blocks until ctx is done, this host must stay out of gossip, its address
 // changes, or it has failed to get back into its peers' member lists.
-func (g *gossipRing) whileInRing(ctx context.Context, ring *gossip.Ring, addr string) {
+func (g *Ring) whileInRing(ctx context.Context, ring *gossip.Ring, addr string) {
 	for {
-		dial, changed := g.inbound.get()
-		if g.exclusionReason(dial) != "" || g.addressBook.Address() != addr {
+		dial, changed := g.Inbound.Get()
+		if g.exclusionReason(dial) != "" || g.cfg.Addresses.Address() != addr {
 			return
 		}
 		select {
 		case <-ctx.Done():
 			return
 		case <-ring.Unlisted():
-			g.log.Warn("restarting gossip: other members do not list this host")
+			g.cfg.Logger.Warn("restarting gossip: other members do not list this host")
 			return
 		case <-changed:
 		}
@@ -239,46 +272,46 @@ func (g *gossipRing) whileInRing(ctx context.Context, ring *gossip.Ring, addr st
 
 // isListedBy asks another host whether this host is in its member list, and accepts a newer
 // trust.json from it.
-func (g *gossipRing) isListedBy(ctx context.Context, node fleet.NodeID) (bool, error) {
-	held := g.self.Trust()
+func (g *Ring) isListedBy(ctx context.Context, node fleet.NodeID) (bool, error) {
+	held := g.cfg.Self.Trust()
 	to := rpc.Agent(node)
-	defer g.rpc.Forget(to) // the next check will probably pick other hosts
+	defer g.cfg.RPC.Forget(to) // the next check will probably pick other hosts
 
-	resp, err := rpc.MethodListed.Call(ctx, g.rpc, to, &rpc.ListedRequest{Epoch: held.Epoch, Version: held.Version})
+	resp, err := rpc.MethodListed.Call(ctx, g.cfg.RPC, to, &rpc.ListedRequest{Epoch: held.Epoch, Version: held.Version})
 	if err != nil {
 		return false, err
 	}
 	if len(resp.Trust) > 0 {
-		if err := g.trustStore.Adopt(resp.Trust); err != nil {
-			g.log.Warn("rejected trust.json from another host", "peer", node, "err", err)
+		if err := g.cfg.Trust.Adopt(resp.Trust); err != nil {
+			g.cfg.Logger.Warn("rejected trust.json from another host", "peer", node, "err", err)
 		}
 	}
 	return resp.Listed, nil
 }
 
-// listed handles another host's isListedBy request.
-func (g *gossipRing) listed(_ context.Context, peer identity.Peer, req *rpc.ListedRequest) (*rpc.ListedResponse, error) {
+// AnswerListed handles another host's isListedBy request.
+func (g *Ring) AnswerListed(_ context.Context, peer identity.Peer, req *rpc.ListedRequest) (*rpc.ListedResponse, error) {
 	ring := g.ringRef.Load()
 	if ring == nil {
-		return nil, fleet.Errorf(fleet.Unavailable, "%s is not a gossip member", g.Name())
+		return nil, fleet.Errorf(fleet.Unavailable, "%s is not a gossip member", g.cfg.Self.Name())
 	}
 
 	resp := &rpc.ListedResponse{Listed: ring.Lists(peer.Node)}
-	if held := g.self.Trust(); held.NewerThan(req.Epoch, req.Version) {
+	if held := g.cfg.Self.Trust(); held.NewerThan(req.Epoch, req.Version) {
 		resp.Trust = held.Raw()
 	}
 	return resp, nil
 }
 
-// gossipWarnings warns about members that send forged gossip.
-func (g *gossipRing) gossipWarnings() []fleet.Warning {
+// Warnings warns about members that send forged gossip.
+func (g *Ring) Warnings() []fleet.Warning {
 	ring := g.ringRef.Load()
 	if ring == nil {
 		return nil
 	}
 	var ws []fleet.Warning
 	for _, l := range ring.Offenders() {
-		name := g.fleetView.DisplayName(l.Node)
+		name := g.cfg.View.DisplayName(l.Node)
 		ws = append(ws, warning.ForgedGossip.With(name, l.Refused))
 	}
 	return ws
@@ -289,29 +322,29 @@ const leaveTimeout = 2 * time.Second
 
 // seeds lists the expected gossip members: the voters first, then the local copy of the
 // registry, which, unlike gossip, does not forget offline hosts.
-func (g *gossipRing) seeds() []gossip.Seed {
-	ids := g.view.IDs()
+func (g *Ring) seeds() []gossip.Seed {
+	ids := g.cfg.Roster.IDs()
 	seeds := make([]gossip.Seed, 0, len(ids))
-	known := map[fleet.NodeID]bool{g.self.ID(): true}
+	known := map[fleet.NodeID]bool{g.cfg.Self.ID(): true}
 	add := func(node fleet.NodeID, addr string) {
 		if !known[node] && addr != "" {
 			seeds = append(seeds, gossip.Seed{Node: node, Address: addr})
 		}
 	}
 
-	for _, p := range g.addressBook.QuorumPeers() {
+	for _, p := range g.cfg.Addresses.QuorumPeers() {
 		add(p.Node, p.Address)
 		known[p.Node] = true
 	}
 	for _, id := range ids {
-		add(id, g.view.Address(id))
+		add(id, g.cfg.Roster.Address(id))
 	}
 	return seeds
 }
 
 // ownRecord waits until this host has a node record for its current address.
-func (g *gossipRing) ownRecord(ctx context.Context) error {
-	for !g.credentials.RecordCurrent() {
+func (g *Ring) ownRecord(ctx context.Context) error {
+	for !g.cfg.Credentials.RecordCurrent() {
 		if !sleep.For(ctx, recordWait) {
 			return ctx.Err()
 		}
@@ -319,8 +352,8 @@ func (g *gossipRing) ownRecord(ctx context.Context) error {
 	return nil
 }
 
-// ringAlive counts the members that gossip believes alive, this host included.
-func (g *gossipRing) ringAlive() int {
+// Alive counts the members that gossip believes alive, this host included.
+func (g *Ring) Alive() int {
 	ring := g.ringRef.Load()
 	if ring == nil {
 		return 0

@@ -1,30 +1,56 @@
-package node
+// Package votersearch rediscovers the voters after their addresses, or this host's, have changed. A
+// host that cannot reach the quorum asks any other host for the voters' addresses at the join
+// endpoint. A voter also announces its own node record there, so voters that have all moved find
+// each other through any host that has not. Non-voters announce nothing: they connect to the
+// voters, which call back.
+package votersearch
 
 import (
 	"context"
+	"log/slog"
 	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
 
 	"fleet/node/agent/addressbook"
+	"fleet/node/agent/fleetview"
 	"fleet/node/agent/hostcert"
+	"fleet/node/agent/raftmember"
+	"fleet/node/agent/self"
 	"fleet/node/agent/trustexchange"
+	"fleet/node/agent/truststore"
 	"fleet/node/cluster/enrol"
 	"fleet/node/cluster/roster"
 	"fleet/node/fleet"
+	"fleet/node/peer/presence"
 	"fleet/node/transport"
 )
 
-// This file rediscovers the voters after their addresses, or this host's, have changed. A host
-// that cannot reach the quorum asks any other host for the voters' addresses at the join
-// endpoint. A voter also announces its own node record there, so voters that have all moved
-// find each other through any host that has not. Non-voters announce nothing: they connect to
-// the voters, which call back.
+// Config lists what a Search needs.
+type Config struct {
+	Self        *self.Host
+	View        *fleetview.View
+	Member      raftmember.Current
+	Addresses   *addressbook.Book
+	Trust       *truststore.Store
+	Credentials *hostcert.Credentials
+	Exchange    *trustexchange.Exchange
+	Transport   *transport.Transport
+	Beats       *presence.Beats
+	Heard       *roster.Voters // the outcome of the heartbeats to each voter
+	Now         func() time.Time
+	Logger      *slog.Logger
+}
 
-// voterSearch finds voters that have moved.
-type voterSearch struct {
-	*system
+// Search finds voters that have moved.
+type Search struct {
+	cfg Config
+}
+
+// New returns a Search.
+func New(cfg Config) *Search {
+	return &Search{cfg: cfg}
 }
 
 const (
@@ -42,25 +68,25 @@ const (
 	announceInterval = time.Minute
 )
 
-// runSeek searches for the voters while the quorum is unreachable, and immediately after this
+// Run searches for the voters while the quorum is unreachable, and immediately after this
 // host's address changes.
-func (vs *voterSearch) runSeek(ctx context.Context) error {
+func (vs *Search) Run(ctx context.Context) error {
 	pause := seekEvery
 	var announced time.Time
 	for {
 		hosts := trustexchange.AskHosts
 		strandedOnly := false
-		changed := vs.trustStore.TrustChanged()
+		changed := vs.cfg.Trust.TrustChanged()
 
 		timer := time.NewTimer(pause/2 + rand.N(pause))
 		select {
 		case <-ctx.Done():
 			timer.Stop()
 			return nil
-		case <-vs.self.InFleet().Done():
+		case <-vs.cfg.Self.InFleet().Done():
 			timer.Stop()
 			return nil
-		case <-vs.addressBook.SeekRequests():
+		case <-vs.cfg.Addresses.SeekRequests():
 			timer.Stop()
 			hosts = announceHosts
 			pause = seekEvery
@@ -71,7 +97,7 @@ func (vs *voterSearch) runSeek(ctx context.Context) error {
 		case <-timer.C:
 			if vs.reachesQuorum() {
 				pause = seekEvery
-				announcementDue := vs.raftMember() != nil && time.Since(announced) >= announceInterval
+				announcementDue := vs.cfg.Member() != nil && time.Since(announced) >= announceInterval
 				if !announcementDue {
 					continue
 				}
@@ -89,22 +115,22 @@ func (vs *voterSearch) runSeek(ctx context.Context) error {
 
 // reachesQuorum reports whether no search is needed: a quorum member has a leader, and any
 // other host reaches enough voters to establish fleet time.
-func (vs *voterSearch) reachesQuorum() bool {
-	if m := vs.raftMember(); m != nil {
+func (vs *Search) reachesQuorum() bool {
+	if m := vs.cfg.Member(); m != nil {
 		return m.Raft.Leader() != ""
 	}
-	return vs.heard.Answering(vs.Voters()) >= vs.self.Trust().K
+	return vs.cfg.Heard.Answering(vs.cfg.Self.Voters()) >= vs.cfg.Self.Trust().K
 }
 
 // seek queries all known voter addresses, the addresses supplied by a user, and a sample of
 // other hosts, and then follows their referrals.
-func (vs *voterSearch) seek(ctx context.Context, hosts int, strandedOnly bool) {
+func (vs *Search) seek(ctx context.Context, hosts int, strandedOnly bool) {
 	ctx, cancel := context.WithTimeout(ctx, seekTimeout)
 	defer cancel()
 
-	vs.addressBook.ReadPeers()
+	vs.cfg.Addresses.ReadPeers()
 	next := vs.firstWave(hosts, strandedOnly)
-	asked := map[string]bool{vs.addressBook.Address(): true}
+	asked := map[string]bool{vs.cfg.Addresses.Address(): true}
 	for range seekWaves {
 		next = slices.DeleteFunc(next, func(addr string) bool {
 			before := asked[addr]
@@ -114,24 +140,24 @@ func (vs *voterSearch) seek(ctx context.Context, hosts int, strandedOnly bool) {
 		next = vs.visitAll(ctx, next)
 	}
 
-	if err := vs.addressBook.SavePeers(); err != nil {
-		vs.log.Warn("cannot save the voters' addresses", "err", err)
+	if err := vs.cfg.Addresses.SavePeers(); err != nil {
+		vs.cfg.Logger.Warn("cannot save the voters' addresses", "err", err)
 	}
 }
 
 // firstWave returns the addresses at which a search starts, including those of up to hosts
 // random non-voters.
-func (vs *voterSearch) firstWave(hosts int, strandedOnly bool) []string {
-	voters := vs.Voters()
+func (vs *Search) firstWave(hosts int, strandedOnly bool) []string {
+	voters := vs.cfg.Self.Voters()
 	var addrs []string
 	for _, id := range voters {
-		if id != vs.self.ID() {
-			addrs = append(addrs, vs.addressBook.Of(id)...)
+		if id != vs.cfg.Self.ID() {
+			addrs = append(addrs, vs.cfg.Addresses.Of(id)...)
 		}
 	}
-	addrs = append(addrs, vs.addressBook.Places.Of(roster.UnknownHost)...)
+	addrs = append(addrs, vs.cfg.Addresses.Places.Of(roster.UnknownHost)...)
 
-	others := slices.DeleteFunc(vs.addressBook.Others(), func(id fleet.NodeID) bool {
+	others := slices.DeleteFunc(vs.cfg.Addresses.Others(), func(id fleet.NodeID) bool {
 		if slices.Contains(voters, id) {
 			return true
 		}
@@ -139,20 +165,20 @@ func (vs *voterSearch) firstWave(hosts int, strandedOnly bool) []string {
 	})
 	rand.Shuffle(len(others), func(i, j int) { others[i], others[j] = others[j], others[i] })
 	for _, id := range others[:min(hosts, len(others))] {
-		addrs = append(addrs, vs.addressBook.Of(id)...)
+		addrs = append(addrs, vs.cfg.Addresses.Of(id)...)
 	}
 	return addrs
 }
 
 // stranded reports whether a host has moved and cannot find the voters: it responded at an
 // address that is not in the registry, and it sends no heartbeats.
-func (vs *voterSearch) stranded(id fleet.NodeID) bool {
-	at := vs.addressBook.Places.Of(id)
-	return len(at) > 0 && at[0] != vs.fleetView.RegisteredAddress(id) && !vs.Live(vs.Heard(id))
+func (vs *Search) stranded(id fleet.NodeID) bool {
+	at := vs.cfg.Addresses.Places.Of(id)
+	return len(at) > 0 && at[0] != vs.cfg.View.RegisteredAddress(id) && !vs.cfg.View.Live(vs.cfg.View.Heard(id))
 }
 
 // visitAll queries addrs concurrently and returns the addresses that they refer to.
-func (vs *voterSearch) visitAll(ctx context.Context, addrs []string) []string {
+func (vs *Search) visitAll(ctx context.Context, addrs []string) []string {
 	var mu sync.Mutex // guards named
 	var named []string
 	var wg sync.WaitGroup
@@ -176,52 +202,52 @@ func (vs *voterSearch) visitAll(ctx context.Context, addrs []string) []string {
 
 // visit asks the host at addr for the voters' addresses. It records the responder's own
 // addresses, and returns those of other hosts as candidates to try.
-func (vs *voterSearch) visit(ctx context.Context, addr string) []enrol.Peer {
-	responder, peers, err := enrol.Visit(ctx, vs.trustExchange.VisitOptions(addr))
+func (vs *Search) visit(ctx context.Context, addr string) []enrol.Peer {
+	responder, peers, err := enrol.Visit(ctx, vs.cfg.Exchange.VisitOptions(addr))
 	if err != nil {
-		vs.log.Debug("no fleet host responds at this address", "addr", addr, "err", err)
-		vs.addressBook.Places.Missed(addr)
+		vs.cfg.Logger.Debug("no fleet host responds at this address", "addr", addr, "err", err)
+		vs.cfg.Addresses.Places.Missed(addr)
 		return nil
 	}
-	if responder.Node == vs.self.ID() {
+	if responder.Node == vs.cfg.Self.ID() {
 		return nil
 	}
 
 	// The most recent address is dialed first, so record the one that just responded last.
 	for _, p := range slices.Backward(peers) {
 		if p.Node == responder.Node {
-			vs.addressBook.Places.Put(responder.Node, p.Address)
+			vs.cfg.Addresses.Places.Put(responder.Node, p.Address)
 		}
 	}
-	isNew := vs.addressBook.Places.Put(responder.Node, addr)
-	if isNew && slices.Contains(vs.Voters(), responder.Node) {
-		vs.log.Info("found a voter at a new address", "peer", responder.Node, "addr", addr)
-		vs.beats.Kick()
+	isNew := vs.cfg.Addresses.Places.Put(responder.Node, addr)
+	if isNew && slices.Contains(vs.cfg.Self.Voters(), responder.Node) {
+		vs.cfg.Logger.Info("found a voter at a new address", "peer", responder.Node, "addr", addr)
+		vs.cfg.Beats.Kick()
 	}
 
-	return slices.DeleteFunc(peers, func(p enrol.Peer) bool { return p.Node == responder.Node || p.Node == vs.self.ID() })
+	return slices.DeleteFunc(peers, func(p enrol.Peer) bool { return p.Node == responder.Node || p.Node == vs.cfg.Self.ID() })
 }
 
-// handleAnnouncement processes a voter's node record from an unauthenticated sender. The
+// HandleAnnouncement processes a voter's node record from an unauthenticated sender. The
 // record is accepted if the voter's own issuing key signed it and it is the newest so far. A
 // wrong address costs at most one dial attempt.
-func (vs *voterSearch) handleAnnouncement(record []byte) {
-	r, err := vs.credentials.Verify(record)
+func (vs *Search) HandleAnnouncement(record []byte) {
+	r, err := vs.cfg.Credentials.Verify(record)
 	if err != nil {
-		vs.log.Debug("rejected a voter's node record", "err", err)
+		vs.cfg.Logger.Debug("rejected a voter's node record", "err", err)
 		return
 	}
-	isOtherVoter := r.Node != vs.self.ID() && slices.Contains(vs.Voters(), r.Node)
-	if !isOtherVoter || !hostcert.SignedItself(vs.self.Trust(), &r) {
+	isOtherVoter := r.Node != vs.cfg.Self.ID() && slices.Contains(vs.cfg.Self.Voters(), r.Node)
+	if !isOtherVoter || !hostcert.SignedItself(vs.cfg.Self.Trust(), &r) {
 		return
 	}
-	if !vs.addressBook.Places.Newer(r.Node, r.Epoch) {
+	if !vs.cfg.Addresses.Places.Newer(r.Node, r.Epoch) {
 		return
 	}
 
 	addr := r.Addr.String()
-	before := vs.addressBook.Places.Of(r.Node)
-	vs.addressBook.Places.Put(r.Node, addr)
+	before := vs.cfg.Addresses.Places.Of(r.Node)
+	vs.cfg.Addresses.Places.Put(r.Node, addr)
 
 	// A dual-stack voter has an address in each family, so only a change within one is a move.
 	before = slices.DeleteFunc(before, func(a string) bool { return addressbook.Family(a) != addressbook.Family(addr) })
@@ -229,17 +255,17 @@ func (vs *voterSearch) handleAnnouncement(record []byte) {
 		return
 	}
 
-	vs.log.Info("voter address changed", "peer", r.Node, "addr", addr)
+	vs.cfg.Logger.Info("voter address changed", "peer", r.Node, "addr", addr)
 	signedAt := time.Unix(int64(r.Epoch), 0)
 	if vs.cfg.Now().Sub(signedAt) < moveFresh {
-		vs.transport.Abandon(func(c *transport.Conn) bool {
+		vs.cfg.Transport.Abandon(func(c *transport.Conn) bool {
 			return c.Peer.Node == r.Node && transport.AddrOf(c.RemoteAddr()) != r.Addr.Addr()
 		})
 	}
 
-	vs.beats.Kick()
+	vs.cfg.Beats.Kick()
 	if !vs.reachesQuorum() { // the voter may know the other voters' addresses
-		vs.addressBook.SeekNow()
+		vs.cfg.Addresses.SeekNow()
 	}
 }
 
