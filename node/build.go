@@ -2,11 +2,13 @@ package node
 
 import (
 	"fleet/node/agent/addressbook"
+	"fleet/node/agent/addresswatch"
 	"fleet/node/agent/admission"
 	"fleet/node/agent/cloneguard"
 	"fleet/node/agent/fleetview"
 	"fleet/node/agent/gossipring"
 	"fleet/node/agent/hostcert"
+	"fleet/node/agent/linkprobe"
 	"fleet/node/agent/quorumrole"
 	"fleet/node/agent/self"
 	"fleet/node/agent/trustexchange"
@@ -150,5 +152,31 @@ func (n *Node) buildNetwork() {
 		Crowded:      n.cfg.Timing.Crowded,
 		GossipLogger: n.ringLog,
 		Logger:       n.log,
+	})
+
+	n.addressWatch = addresswatch.New(addresswatch.Config{
+		Self:        n.self,
+		View:        n.fleetView,
+		Member:      n.raftMember,
+		Addresses:   n.addressBook,
+		Credentials: n.credentials,
+		Clones:      n.cloneGuard,
+		Gossip:      n.gossipRing,
+		Transport:   n.transport,
+		RPC:         n.rpc,
+		Beats:       n.beats,
+		Advertise:   n.cfg.Advertise,
+		Logger:      n.log,
+	})
+
+	n.linkProbe = linkprobe.New(linkprobe.Config{
+		Self:      n.self,
+		View:      n.fleetView,
+		Member:    n.raftMember,
+		Addresses: n.addressBook,
+		Admission: n.admission,
+		Transport: n.transport,
+		Dial:      n.cfg.Dial,
+		Now:       n.cfg.Now,
 	})
 }

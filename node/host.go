@@ -18,6 +18,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/logging"
+	"fleet/node/peer/links"
 	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
 	"fleet/node/system/blob"
@@ -241,3 +242,7 @@ func (sys *system) SyncTrust(trust []byte) error { return sys.trustStore.SyncTru
 
 // CheckPeer returns an error if this host is a quorum member and does not recognize the peer.
 func (sys *system) CheckPeer(peer identity.Peer) error { return sys.admission.CheckPeer(peer) }
+
+// Witnesses returns the hosts to test connectivity against: the other voters or, for a sole voter,
+// a few non-voters.
+func (sys *system) Witnesses() links.Witnesses { return sys.linkProbe.Witnesses() }

@@ -248,13 +248,13 @@ func (n *Node) Start(context.Context) error {
 		}
 	}
 
-	n.detectMove(n.life.Context())
+	n.addressWatch.DetectMove(n.life.Context())
 	n.life.Run("agent", n.orders.Run)
 	n.connectToVoters()
 	n.life.Run("disk", n.space.Run)
 	n.life.Run("gossip", n.gossipRing.Run)
 	n.life.Run("renewal", n.credentials.Run)
-	n.life.Run("address", n.runAddress)
+	n.life.Run("address", n.addressWatch.Run)
 	n.life.Run("provisional", n.cloneGuard.Run)
 	n.life.Run("seek", n.voterSearch.Run)
 	n.life.Run("standing", n.runRemovalCheck)

@@ -21,7 +21,7 @@ func (ms *membership) buildRPC() {
 	// Methods served by every host.
 	ms.orders.Answer(s)
 	rpc.MethodListed.Handle(s, ms.gossipRing.AnswerListed)
-	rpc.MethodDialBack.Handle(s, ms.dialBack)
+	rpc.MethodDialBack.Handle(s, ms.linkProbe.DialBack)
 	rpc.MethodTrust.Handle(s, rpc.IgnorePeer(func(_ context.Context, req *rpc.TrustRequest) (*rpc.TrustResponse, error) {
 		err := ms.trustStore.Adopt(req.Trust)
 		return &rpc.TrustResponse{Trust: ms.self.Trust().Raw()}, err

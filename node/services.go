@@ -4,19 +4,13 @@ package node
 // depends only on those listed above it.
 type hostServices struct {
 	*system
-	*addressWatch
 	*statusReport
 	*heartbeats
 	*departure
-	*linkProbe
 }
 
 func newServices(sys *system) *hostServices {
 	h := &hostServices{system: sys}
-
-	h.addressWatch = &addressWatch{
-		system: sys,
-	}
 
 	h.statusReport = &statusReport{
 		system: sys,
@@ -29,7 +23,6 @@ func newServices(sys *system) *hostServices {
 		system:       sys,
 		statusReport: h.statusReport,
 	}
-	h.linkProbe = &linkProbe{system: sys}
 
 	return h
 }

@@ -8,12 +8,14 @@ import (
 	"time"
 
 	"fleet/node/agent/addressbook"
+	"fleet/node/agent/addresswatch"
 	"fleet/node/agent/admission"
 	"fleet/node/agent/cloneguard"
 	"fleet/node/agent/diskspace"
 	"fleet/node/agent/fleetview"
 	"fleet/node/agent/gossipring"
 	"fleet/node/agent/hostcert"
+	"fleet/node/agent/linkprobe"
 	"fleet/node/agent/part"
 	"fleet/node/agent/quorumrole"
 	"fleet/node/agent/raftmember"
@@ -105,6 +107,8 @@ type system struct {
 	ringKeys      *gossipkeys.Keys
 	ringLog       *slog.Logger
 	gossipRing    *gossipring.Ring
+	addressWatch  *addresswatch.Watcher
+	linkProbe     *linkprobe.Prober
 }
 
 // member is the state of a quorum member. An eligible host replicates the log and serves the

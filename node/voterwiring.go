@@ -71,7 +71,7 @@ func (m quorumHalf) buildControl() {
 		Blobs:    m.space.Blobs,
 		Expires:  m.Member.Expires,
 		Clock:    m.checks.MayStamp,
-		Probe:    m.probeHost,
+		Probe:    m.linkProbe.ProbeHost,
 		Level:    m.quorumRole.Level,
 		At:       m.cfg.At,
 		Farewell: m.broadcastTrust,

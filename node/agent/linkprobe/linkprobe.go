@@ -1,6 +1,5 @@
-package node
-
-// This file tests the host's links to the fleet, for changes to its firewall or network.
+// Package linkprobe tests the host's links to the fleet, for changes to its firewall or network.
+package linkprobe
 
 import (
 	"context"
@@ -12,6 +11,10 @@ import (
 	"time"
 
 	"fleet/node/agent/addressbook"
+	"fleet/node/agent/admission"
+	"fleet/node/agent/fleetview"
+	"fleet/node/agent/raftmember"
+	"fleet/node/agent/self"
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -20,9 +23,26 @@ import (
 	"fleet/node/transport"
 )
 
-// linkProbe tests connections to and from other hosts.
-type linkProbe struct {
-	*system
+// Config lists what a Prober needs.
+type Config struct {
+	Self      *self.Host
+	View      *fleetview.View
+	Member    raftmember.Current
+	Addresses *addressbook.Book
+	Admission *admission.Gate
+	Transport *transport.Transport
+	Dial      func(ctx context.Context, network, addr string) (net.Conn, error)
+	Now       func() time.Time
+}
+
+// Prober tests connections to and from other hosts.
+type Prober struct {
+	cfg Config
+}
+
+// New returns a Prober.
+func New(cfg Config) *Prober {
+	return &Prober{cfg: cfg}
 }
 
 const (
@@ -32,34 +52,34 @@ const (
 
 // Witnesses returns the hosts to test connectivity against: the other voters or, for a sole
 // voter, a few non-voters.
-func (p *linkProbe) Witnesses() links.Witnesses {
-	voters := p.Voters()
-	others := slices.DeleteFunc(slices.Clone(voters), func(id fleet.NodeID) bool { return id == p.self.ID() })
+func (p *Prober) Witnesses() links.Witnesses {
+	voters := p.cfg.Self.Voters()
+	others := slices.DeleteFunc(slices.Clone(voters), func(id fleet.NodeID) bool { return id == p.cfg.Self.ID() })
 	if len(others) > 0 {
 		majority := len(voters)/2 + 1
 		ownVote := len(voters) - len(others) // 1 if this host is a voter
 		return links.Witnesses{Hosts: others, Need: majority - ownVote, Voter: ownVote > 0, Probe: p.probeLinks}
 	}
 
-	others = slices.DeleteFunc(p.addressBook.Others(), func(id fleet.NodeID) bool { return !p.Live(p.Heard(id)) })
+	others = slices.DeleteFunc(p.cfg.Addresses.Others(), func(id fleet.NodeID) bool { return !p.cfg.View.Live(p.cfg.View.Heard(id)) })
 	if len(others) == 0 {
-		others = p.addressBook.Others()
+		others = p.cfg.Addresses.Others()
 	}
 	return links.Witnesses{Hosts: others[:min(len(others), addressbook.MaxNeighbors)], Need: 1, Voter: len(voters) > 0, Probe: p.probeLinks}
 }
 
 // probeLinks tests connectivity to and from a witness. It uses a separate RPC client to force
 // a new connection.
-func (p *linkProbe) probeLinks(ctx context.Context, witness fleet.NodeID) (found links.Set) {
+func (p *Prober) probeLinks(ctx context.Context, witness fleet.NodeID) (found links.Set) {
 	var udp sync.WaitGroup
 	udp.Go(func() {
 		answers := func(addr string) bool { return p.answersUDP(ctx, addr) }
-		found[links.OutboundUDP] = slices.ContainsFunc(p.addressBook.Of(witness), answers)
+		found[links.OutboundUDP] = slices.ContainsFunc(p.cfg.Addresses.Of(witness), answers)
 	})
 
 	var connected atomic.Bool
 	client := rpc.NewClient(func(ctx context.Context, node fleet.NodeID, role fleet.Role) (net.Conn, error) {
-		conn, err := p.addressBook.Dial(ctx, transport.RPC, fleet.RoleAgent, node, role)
+		conn, err := p.cfg.Addresses.Dial(ctx, transport.RPC, fleet.RoleAgent, node, role)
 		if err == nil {
 			connected.Store(true)
 		}
@@ -70,7 +90,7 @@ func (p *linkProbe) probeLinks(ctx context.Context, witness fleet.NodeID) (found
 	to := rpc.Agent(witness)
 	resp, err := rpc.MethodDialBack.Call(ctx, client, to, &rpc.Empty{})
 	found[links.OutboundTCP] = connected.Load() // also works if the peer's release lacks the method
-	if m := p.raftMember(); m != nil && !connected.Load() && !slices.Contains(p.Voters(), witness) {
+	if m := p.cfg.Member(); m != nil && !connected.Load() && !slices.Contains(p.cfg.Self.Voters(), witness) {
 		// An outbound-only host is reached over the connection that it opened.
 		resp, err = rpc.MethodDialBack.Call(ctx, m.RPC, to, &rpc.Empty{})
 	}
@@ -83,16 +103,16 @@ func (p *linkProbe) probeLinks(ctx context.Context, witness fleet.NodeID) (found
 	return found
 }
 
-// dialBack connects to the caller's registered address, and to no other. Voters do so for any
+// DialBack connects to the caller's registered address, and to no other. Voters do so for any
 // enrolled host, and other hosts only for voters.
-func (p *linkProbe) dialBack(ctx context.Context, peer identity.Peer, _ *rpc.Empty) (*rpc.DialBackResponse, error) {
-	if !slices.Contains(p.Voters(), peer.Node) {
-		if err := p.admission.CheckCaller(p.raftMember(), peer); err != nil {
+func (p *Prober) DialBack(ctx context.Context, peer identity.Peer, _ *rpc.Empty) (*rpc.DialBackResponse, error) {
+	if !slices.Contains(p.cfg.Self.Voters(), peer.Node) {
+		if err := p.cfg.Admission.CheckCaller(p.cfg.Member(), peer); err != nil {
 			return nil, err
 		}
 	}
 
-	addr := p.fleetView.RegisteredAddress(peer.Node)
+	addr := p.cfg.View.RegisteredAddress(peer.Node)
 	if addr == "" {
 		return nil, fleet.Errorf(fleet.Unavailable, "no registered address for %s", peer.Node)
 	}
@@ -103,7 +123,7 @@ func (p *linkProbe) dialBack(ctx context.Context, peer identity.Peer, _ *rpc.Emp
 	var resp rpc.DialBackResponse
 	// Require the caller's certificate at that address, so that the response reveals nothing about
 	// other services.
-	if conn, err := p.transport.DialPeer(ctx, transport.RPC, fleet.RoleAgent, addr, fleet.RoleAgent, peer.Node); err == nil {
+	if conn, err := p.cfg.Transport.DialPeer(ctx, transport.RPC, fleet.RoleAgent, addr, fleet.RoleAgent, peer.Node); err == nil {
 		_ = conn.Close() // only the handshake matters
 		resp.TCP = true
 		resp.UDP = p.answersUDP(ctx, addr)
@@ -111,10 +131,10 @@ func (p *linkProbe) dialBack(ctx context.Context, peer identity.Peer, _ *rpc.Emp
 	return &resp, nil
 }
 
-// probeHost connects to a host's port, and returns how far its clock is ahead, or 0 if it
+// ProbeHost connects to a host's port, and returns how far its clock is ahead, or 0 if it
 // reports no time.
-func (p *linkProbe) probeHost(ctx context.Context, id fleet.NodeID) (offset time.Duration, _ error) {
-	conn, err := p.addressBook.Dial(ctx, transport.RPC, fleet.RoleQuorum, id, fleet.RoleAgent)
+func (p *Prober) ProbeHost(ctx context.Context, id fleet.NodeID) (offset time.Duration, _ error) {
+	conn, err := p.cfg.Addresses.Dial(ctx, transport.RPC, fleet.RoleQuorum, id, fleet.RoleAgent)
 	if err != nil {
 		return 0, err
 	}
@@ -128,7 +148,7 @@ func (p *linkProbe) probeHost(ctx context.Context, id fleet.NodeID) (offset time
 }
 
 // answersUDP probes a host's port from a new socket, which no firewall has seen yet.
-func (p *linkProbe) answersUDP(ctx context.Context, addr string) bool {
+func (p *Prober) answersUDP(ctx context.Context, addr string) bool {
 	to, err := netip.ParseAddrPort(addr)
-	return err == nil && p.transport.AnswersUDP(ctx, to, udpProbeSize)
+	return err == nil && p.cfg.Transport.AnswersUDP(ctx, to, udpProbeSize)
 }
