@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"fleet/node/agent/part"
+	"fleet/node/agent/rebootguard"
 	"fleet/node/feature/inventory"
 	"fleet/node/feature/rendezvous"
 	"fleet/node/fleet"
@@ -101,8 +102,8 @@ type Config struct {
 	// PatchRoot is the directory that scans and patches use as "/". Only tests set it.
 	PatchRoot string
 
-	hostsPerBeat int        // see quiet.Config
-	bootSystem   bootSystem // nil is the real one
+	hostsPerBeat int                // see quiet.Config
+	bootSystem   rebootguard.System // nil is the real one
 }
 
 // DefaultDiskBudget is the default limit, in bytes, for a host's outputs and journal.

@@ -12,6 +12,7 @@ import (
 
 	"fleet/gossip"
 	"fleet/node/agent/raftmember"
+	"fleet/node/agent/rebootguard"
 	"fleet/node/cluster/backup"
 	"fleet/node/cluster/enrol"
 	"fleet/node/feature/assignments"
@@ -246,3 +247,10 @@ func (sys *system) CheckPeer(peer identity.Peer) error { return sys.admission.Ch
 // Witnesses returns the hosts to test connectivity against: the other voters or, for a sole voter,
 // a few non-voters.
 func (sys *system) Witnesses() links.Witnesses { return sys.linkProbe.Witnesses() }
+
+func (sys *system) bootSystem() rebootguard.System {
+	if sys.cfg.bootSystem != nil {
+		return sys.cfg.bootSystem
+	}
+	return rebootguard.RealSystem{Patches: sys.patches}
+}

@@ -17,6 +17,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"fleet/node/agent/votertrust"
 	"fleet/node/api/client"
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
@@ -518,7 +519,7 @@ func TestQuorumRecover(t *testing.T) {
 			if partitioned {
 				time.Sleep(30 * time.Second)
 				b.net.HealAll()
-				time.Sleep(2 * trustPushInterval)
+				time.Sleep(2 * votertrust.PushInterval)
 			}
 			for range 20 {
 				for _, name := range all {

@@ -15,6 +15,7 @@ import (
 
 	"fleet/node/agent/diskspace"
 	"fleet/node/agent/part"
+	"fleet/node/agent/rebootguard"
 	"fleet/node/agent/self"
 	"fleet/node/cluster/enrol"
 	"fleet/node/cluster/gossipkeys"
@@ -202,6 +203,15 @@ func (n *Node) buildClocks() {
 
 // openOrders opens the journal and builds the command runner.
 func (n *Node) openOrders() (*orders.Orders, error) {
+	n.rebootGuard = rebootguard.New(rebootguard.Config{
+		Self:          n.self,
+		View:          n.fleetView,
+		Member:        n.raftMember,
+		InhibitorWait: n.cfg.InhibitorWait,
+		System:        n.bootSystem(),
+		Logger:        n.log,
+	})
+
 	runner := runcmd.Config{
 		Blobs:      n.space.Blobs,
 		Starter:    n.cfg.Starter,
@@ -215,7 +225,7 @@ func (n *Node) openOrders() (*orders.Orders, error) {
 		Plugins:    n.plugins(),
 		Secret:     n.apps.Secret,
 		Rollout:    n.assignments.Rollout,
-		Guard:      rebootGuard{n.system},
+		Guard:      n.rebootGuard,
 		Boot:       n.bootSystem().BootID,
 		KeepTails:  func() bool { return n.fleetView.LastReply().Level >= entry.TailLevel },
 	}

@@ -106,7 +106,7 @@ func (m quorumHalf) start(genesis []byte) {
 	m.run("cancels", func(ctx context.Context) error {
 		return m.dispatch.DeliverCancels(ctx, func() bool { return m.Member.Raft.Leader() == m.self.ID() })
 	})
-	m.run("trust", m.followTrust)
+	m.run("trust", m.trust.FollowTrust)
 
 	duplex := m.transport.Listener(transport.Duplex) // listen first, so that no host falls back to a reverse connection
 	m.run("duplex", func(ctx context.Context) error { return m.Member.RPC.ServeDuplex(ctx, duplex, m.rpcServer) })
@@ -115,7 +115,7 @@ func (m quorumHalf) start(genesis []byte) {
 	})
 
 	m.run("heap", m.limitHeap)
-	m.run("removals", m.followRemovals)
+	m.run("removals", m.trust.FollowRemovals)
 	m.run("parts", func(ctx context.Context) error { return part.Run(ctx, m.parts) })
 	m.run("api", func(ctx context.Context) error { return m.api.Serve(ctx, m.transport.Listener(transport.API)) })
 }
@@ -152,9 +152,9 @@ func (m quorumHalf) lead(ctx context.Context, genesis []byte) error {
 
 	m.n.beats.Kick()
 	wg.Go(func() { m.control.Reconcile(ctx) })
-	wg.Go(func() { m.pushTrust(ctx) })
-	wg.Go(func() { m.probeOfflineVoters(ctx) })
-	wg.Go(func() { m.probeOfflineHosts(ctx) })
+	wg.Go(func() { m.trust.PushTrust(ctx) })
+	wg.Go(func() { m.trust.ProbeOfflineVoters(ctx) })
+	wg.Go(func() { m.trust.ProbeOfflineHosts(ctx) })
 	wg.Go(func() { m.control.RaiseFeatures(ctx) })
 	for _, p := range slices.Concat(m.n.parts, m.parts) {
 		if p, ok := p.Part.(part.Leader); ok {

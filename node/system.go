@@ -19,10 +19,12 @@ import (
 	"fleet/node/agent/part"
 	"fleet/node/agent/quorumrole"
 	"fleet/node/agent/raftmember"
+	"fleet/node/agent/rebootguard"
 	"fleet/node/agent/self"
 	"fleet/node/agent/trustexchange"
 	"fleet/node/agent/truststore"
 	"fleet/node/agent/votersearch"
+	"fleet/node/agent/votertrust"
 	"fleet/node/api"
 	"fleet/node/cluster/audit"
 	"fleet/node/cluster/backup"
@@ -89,7 +91,6 @@ type system struct {
 	program       *program.Program
 	patches       *patch.Part
 	files         *filestore.Store
-	rebooting     atomic.Bool // see rebootGuard
 	inventory     *inventory.Inventory
 	apps          *apps.Apps
 	assignments   *assignments.Reconciler
@@ -109,6 +110,7 @@ type system struct {
 	gossipRing    *gossipring.Ring
 	addressWatch  *addresswatch.Watcher
 	linkProbe     *linkprobe.Prober
+	rebootGuard   *rebootguard.Guard
 }
 
 // member is the state of a quorum member. An eligible host replicates the log and serves the
@@ -116,6 +118,7 @@ type system struct {
 type member struct {
 	n             *system
 	Member        *raftmember.Member
+	trust         *votertrust.Propagator
 	control       *control.Control
 	signer        *cosign.Signer
 	dispatch      *dispatch.Dispatcher

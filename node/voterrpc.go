@@ -222,7 +222,7 @@ func (m quorumHalf) registerRPC(s *rpc.Server) {
 			Time:      m.n.cfg.Now().UnixNano(),
 			Level:     m.n.quorumRole.Level(),
 			Expires:   m.Member.Expires().UnixNano(),
-			Rebooting: m.n.rebooting.Load(),
+			Rebooting: m.n.rebootGuard.Rebooting(),
 		}, nil
 	}))
 	rpc.MethodVouch.Handle(s, func(_ context.Context, peer identity.Peer, req *rpc.VouchRequest) (*rpc.VouchResponse, error) {

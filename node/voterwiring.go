@@ -7,6 +7,7 @@ import (
 
 	"fleet/node/agent/admission"
 	"fleet/node/agent/part"
+	"fleet/node/agent/votertrust"
 	"fleet/node/api"
 	"fleet/node/api/scope"
 	"fleet/node/cluster/backup"
@@ -62,6 +63,18 @@ func (m quorumHalf) openRaft(genesis []byte) (*quorum.Quorum, error) {
 
 // buildControl builds the components that commit, sign and deliver commands.
 func (m quorumHalf) buildControl() {
+	m.trust = votertrust.New(votertrust.Config{
+		Self:      m.self,
+		View:      m.fleetView,
+		Member:    m.Member,
+		Addresses: m.addressBook,
+		Role:      m.quorumRole,
+		Trust:     m.trustStore,
+		Exchange:  m.trustExchange,
+		Seen:      m.seen,
+		Logger:    m.log,
+	})
+
 	m.control = control.New(control.Config{
 		Self:     m.self.ID(),
 		Quorum:   m.Member.Raft,
@@ -74,7 +87,7 @@ func (m quorumHalf) buildControl() {
 		Probe:    m.linkProbe.ProbeHost,
 		Level:    m.quorumRole.Level,
 		At:       m.cfg.At,
-		Farewell: m.broadcastTrust,
+		Farewell: m.trust.BroadcastTrust,
 		TakeOver: m.takeOver,
 		Spread: func(ctx context.Context, voter fleet.NodeID, d fleet.Digest) error {
 			return copies.Send(ctx, m.Member.RPC, m.space.Blobs, voter, rpc.MethodCopyBlob, rpc.BlobHead{Digest: d})

@@ -1,25 +1,31 @@
-package node
+// Package votertrust is the voters' side of propagating trust.json. It also applies committed trust
+// changes and host removals.
+package votertrust
 
 import (
 	"context"
+	"log/slog"
 	"slices"
 	"sync"
 	"time"
 
+	"fleet/node/agent/addressbook"
+	"fleet/node/agent/fleetview"
 	"fleet/node/agent/quorumrole"
+	"fleet/node/agent/raftmember"
+	"fleet/node/agent/self"
 	"fleet/node/agent/trustexchange"
+	"fleet/node/agent/truststore"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/sleep"
+	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
 )
 
-// This file is the voters' side of propagating trust.json. It also applies committed trust
-// changes and host removals.
-
 const (
-	// trustPushInterval is how often the leader retries sending trust.json to former voters.
-	trustPushInterval = 5 * time.Second
+	// PushInterval is how often the leader retries sending trust.json to former voters.
+	PushInterval = 5 * time.Second
 
 	// unreachablePollInterval is how often the leader tries to contact unresponsive hosts.
 	unreachablePollInterval = 10 * time.Second
@@ -31,13 +37,36 @@ const (
 // can receive the response.
 const leaveGrace = time.Second
 
-// followRemovals closes a host's connections and discards its heartbeat state as soon as its
+// Config lists what a Propagator needs.
+type Config struct {
+	Self      *self.Host
+	View      *fleetview.View
+	Member    *raftmember.Member
+	Addresses *addressbook.Book
+	Role      *quorumrole.Role
+	Trust     *truststore.Store
+	Exchange  *trustexchange.Exchange
+	Seen      *presence.Table // the heartbeats that this host has received
+	Logger    *slog.Logger
+}
+
+// Propagator spreads the committed trust.json, and applies it on this host.
+type Propagator struct {
+	cfg Config
+}
+
+// New returns a Propagator.
+func New(cfg Config) *Propagator {
+	return &Propagator{cfg: cfg}
+}
+
+// FollowRemovals closes a host's connections and discards its heartbeat state as soon as its
 // removal is applied locally. New connections from it are rejected.
-func (m quorumHalf) followRemovals(ctx context.Context) error {
+func (p *Propagator) FollowRemovals(ctx context.Context) error {
 	known := map[fleet.NodeID]bool{}
 	var parted <-chan time.Time // nil unless a host is leaving
 	for {
-		store := m.Store()
+		store := p.cfg.Member.Store()
 		changed := store.WatchRemovals()
 		abandoned := store.Abandoned()
 
@@ -52,10 +81,10 @@ func (m quorumHalf) followRemovals(ctx context.Context) error {
 			} else {
 				removedByOperator = true
 			}
-			m.n.seen.Forget(r.Node.ID)
+			p.cfg.Seen.Forget(r.Node.ID)
 		}
 		if removedByOperator {
-			m.trustStore.Recheck()
+			p.cfg.Trust.Recheck()
 		}
 
 		select {
@@ -65,50 +94,50 @@ func (m quorumHalf) followRemovals(ctx context.Context) error {
 		case <-abandoned:
 		case <-parted:
 			parted = nil
-			m.trustStore.Recheck()
+			p.cfg.Trust.Recheck()
 		}
 	}
 }
 
-// probeOfflineHosts makes the leader contact hosts that send it no heartbeats. Either they or
+// ProbeOfflineHosts makes the leader contact hosts that send it no heartbeats. Either they or
 // this leader may have missed a restore.
-func (m quorumHalf) probeOfflineHosts(ctx context.Context) {
-	isLive := func(id fleet.NodeID) bool { return m.n.Live(m.n.Heard(id)) }
+func (p *Propagator) ProbeOfflineHosts(ctx context.Context) {
+	isLive := func(id fleet.NodeID) bool { return p.cfg.View.Live(p.cfg.View.Heard(id)) }
 	for {
-		offline := slices.DeleteFunc(m.addressBook.Others(), isLive)
-		m.trustExchange.SwapWithSome(ctx, offline)
+		offline := slices.DeleteFunc(p.cfg.Addresses.Others(), isLive)
+		p.cfg.Exchange.SwapWithSome(ctx, offline)
 		if !sleep.For(ctx, unreachablePollInterval) {
 			return
 		}
 	}
 }
 
-// pushTrust makes the leader send each new trust.json to all hosts immediately. It retries for
+// PushTrust makes the leader send each new trust.json to all hosts immediately. It retries for
 // former voters, identified by their retired issuing keys, because they no longer follow its
 // Raft log.
-func (m quorumHalf) pushTrust(ctx context.Context) {
+func (p *Propagator) PushTrust(ctx context.Context) {
 	delivered := map[fleet.NodeID]*identity.Trust{}
 	var last *identity.Trust
 	for {
-		changed := m.trustStore.TrustChanged()
-		trust := m.n.self.Trust()
+		changed := p.cfg.Trust.TrustChanged()
+		trust := p.cfg.Self.Trust()
 		if last != nil && trust != last {
-			m.broadcastTrust(ctx)
+			p.BroadcastTrust(ctx)
 		}
 		last = trust
-		m.pushToFormerVoters(ctx, trust, delivered)
+		p.pushToFormerVoters(ctx, trust, delivered)
 
 		select {
 		case <-ctx.Done():
 			return
 		case <-changed:
-		case <-time.After(trustPushInterval):
+		case <-time.After(PushInterval):
 		}
 	}
 }
 
 // pushToFormerVoters sends trust.json to the former voters that lack it, and updates delivered.
-func (m quorumHalf) pushToFormerVoters(ctx context.Context, trust *identity.Trust, delivered map[fleet.NodeID]*identity.Trust) {
+func (p *Propagator) pushToFormerVoters(ctx context.Context, trust *identity.Trust, delivered map[fleet.NodeID]*identity.Trust) {
 	ctx, cancel := context.WithTimeout(ctx, trustexchange.Timeout)
 	defer cancel()
 
@@ -125,8 +154,8 @@ func (m quorumHalf) pushToFormerVoters(ctx context.Context, trust *identity.Trus
 		}
 
 		wg.Go(func() {
-			err := m.trustExchange.OverRPC(ctx, m.Member.RPC, rpc.Agent(id))
-			if err != nil && !m.trustExchange.Swap(ctx, id) {
+			err := p.cfg.Exchange.OverRPC(ctx, p.cfg.Member.RPC, rpc.Agent(id))
+			if err != nil && !p.cfg.Exchange.Swap(ctx, id) {
 				return // retry in the next round
 			}
 			mu.Lock()
@@ -137,24 +166,24 @@ func (m quorumHalf) pushToFormerVoters(ctx context.Context, trust *identity.Trus
 	wg.Wait()
 }
 
-// probeOfflineVoters makes the leader ask unresponsive voters, at their join endpoints,
+// ProbeOfflineVoters makes the leader ask unresponsive voters, at their join endpoints,
 // whether the fleet was recovered without it. After a partition of weeks, neither side accepts
 // the other's certificates, so nothing else would stop the older of the two quorums.
-func (m quorumHalf) probeOfflineVoters(ctx context.Context) {
+func (p *Propagator) ProbeOfflineVoters(ctx context.Context) {
 	for sleep.For(ctx, unreachablePollInterval) {
 		var wg sync.WaitGroup
-		for _, id := range m.OtherVoters() {
+		for _, id := range p.cfg.Member.OtherVoters() {
 			wg.Go(func() {
 				callCtx, cancel := context.WithTimeout(ctx, 2*trustexchange.Timeout)
 				defer cancel()
 				for _, role := range []fleet.Role{fleet.RoleQuorum, fleet.RoleAgent} {
-					if m.trustExchange.OverRPC(callCtx, m.Member.RPC, rpc.Target{Node: id, Role: role}) == nil {
+					if p.cfg.Exchange.OverRPC(callCtx, p.cfg.Member.RPC, rpc.Target{Node: id, Role: role}) == nil {
 						return
 					}
 				}
 
-				if _, _, err := m.trustExchange.CheckEnrollment(callCtx, id); err != nil {
-					m.n.log.Debug("unreachable voter does not respond at its join endpoint either", "peer", id, "err", err)
+				if _, _, err := p.cfg.Exchange.CheckEnrollment(callCtx, id); err != nil {
+					p.cfg.Logger.Debug("unreachable voter does not respond at its join endpoint either", "peer", id, "err", err)
 				}
 			})
 		}
@@ -162,11 +191,11 @@ func (m quorumHalf) probeOfflineVoters(ctx context.Context) {
 	}
 }
 
-// broadcastTrust sends the current trust.json to all hosts connected to this voter, so that
+// BroadcastTrust sends the current trust.json to all hosts connected to this voter, so that
 // they switch to the new voters before their next heartbeat. A leader also calls it before
 // leaving the quorum, because hosts may know no other voter. Hosts that miss it catch up
-// through heartbeats and seekTrust.
-func (m quorumHalf) broadcastTrust(ctx context.Context) {
+// through heartbeats and package trustexchange.
+func (p *Propagator) BroadcastTrust(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, trustexchange.Timeout)
 	defer cancel()
 
@@ -174,9 +203,9 @@ func (m quorumHalf) broadcastTrust(ctx context.Context) {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 
-	heard := m.n.seen.All()
-	trust := m.n.self.Trust()
-	for _, id := range m.Member.RPC.Reversed() {
+	heard := p.cfg.Seen.All()
+	trust := p.cfg.Self.Trust()
+	for _, id := range p.cfg.Member.RPC.Reversed() {
 		if heard[id].Trust == trust.Version {
 			continue
 		}
@@ -187,27 +216,27 @@ func (m quorumHalf) broadcastTrust(ctx context.Context) {
 		}
 		wg.Go(func() {
 			defer func() { <-slots }()
-			_ = m.trustExchange.OverRPC(ctx, m.Member.RPC, rpc.Agent(id)) // best effort; hosts catch up on their own
+			_ = p.cfg.Exchange.OverRPC(ctx, p.cfg.Member.RPC, rpc.Agent(id)) // best effort; hosts catch up on their own
 		})
 	}
 }
 
-// followTrust adopts each committed trust.json on this host.
-func (m quorumHalf) followTrust(ctx context.Context) error {
+// FollowTrust adopts each committed trust.json on this host.
+func (p *Propagator) FollowTrust(ctx context.Context) error {
 	for {
-		store := m.Store()
+		store := p.cfg.Member.Store()
 		changed := store.WatchTrust()
 		abandoned := store.Abandoned()
 
 		if t := store.Trust(); t != nil {
-			if err := m.trustStore.Adopt(t.Raw()); err != nil {
+			if err := p.cfg.Trust.Adopt(t.Raw()); err != nil {
 				return err
 			}
 			// The host may have learned of a new epoch while its quorum services were not running.
-			held := m.n.Trust()
+			held := p.cfg.Self.Trust()
 			superseded := held.Epoch > t.Epoch || held.Rivals(t)
-			if superseded && !m.n.Votes() {
-				m.quorumRole.EndMember(m.Member, quorumrole.FencedText(held))
+			if superseded && !p.cfg.Self.Votes() {
+				p.cfg.Role.EndMember(p.cfg.Member, quorumrole.FencedText(held))
 			}
 		}
 
