@@ -82,7 +82,7 @@ func (h quorumHalf) quorumParts() []part.Named {
 
 	h.puller = inventory.NewPuller(h, index)
 	h.assigner = assignments.NewAssigner(h)
-	h.excuses = h.newExcuses()
+	h.responder = h.newResponder()
 	scheduler, triggers := h.newScheduler()
 
 	return slices.Concat([]part.Named{
@@ -97,7 +97,7 @@ func (h quorumHalf) quorumParts() []part.Named {
 		{Name: "keyring", Part: h.keyring},
 		{Name: "gossip keys", Part: h.gossipKeys},
 		{Name: "reach", Part: h.reach},
-		{Name: "quiet hosts", Part: h.excuses},
+		{Name: "quiet hosts", Part: h.responder.Excuses},
 		{Name: "session routes", Part: h.sessionRoutes},
 		{Name: "session recordings", Part: h.recordings},
 		{Name: "facts", Part: h.facts},

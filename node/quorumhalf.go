@@ -104,7 +104,7 @@ func (m quorumHalf) start(genesis []byte) {
 		return m.Member.Raft.Lead(ctx, func(ctx context.Context) error { return m.lead(ctx, genesis) })
 	})
 	m.run("cancels", func(ctx context.Context) error {
-		return m.dispatch.DeliverCancels(ctx, func() bool { return m.Member.Raft.Leader() == m.self.ID() })
+		return m.delivery.Dispatcher.DeliverCancels(ctx, func() bool { return m.Member.Raft.Leader() == m.self.ID() })
 	})
 	m.run("trust", m.trust.FollowTrust)
 
@@ -161,5 +161,5 @@ func (m quorumHalf) lead(ctx context.Context, genesis []byte) error {
 			wg.Go(func() { p.Lead(ctx) })
 		}
 	}
-	return m.dispatch.Lead(ctx)
+	return m.delivery.Dispatcher.Lead(ctx)
 }

@@ -48,7 +48,7 @@ func TestTreeOfWholeNodes(t *testing.T) {
 			}
 		}
 		send(0)
-		if blamed := b.nodes["n1"].member.Load().dispatch.Blamed(); len(blamed) > 0 {
+		if blamed := b.nodes["n1"].member.Load().delivery.Dispatcher.Blamed(); len(blamed) > 0 {
 			t.Errorf("blamed %+v", blamed)
 		}
 		for i := range 8 {
@@ -123,7 +123,7 @@ func TestPacedThroughRelays(t *testing.T) {
 			}
 			return true
 		})
-		if blamed := b.nodes["n1"].member.Load().dispatch.Blamed(); len(blamed) > 0 {
+		if blamed := b.nodes["n1"].member.Load().delivery.Dispatcher.Blamed(); len(blamed) > 0 {
 			t.Errorf("blamed %+v", blamed)
 		}
 	})

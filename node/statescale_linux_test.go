@@ -70,7 +70,7 @@ func (h *lightHost) beat(ctx context.Context, voter quorumHalf) {
 	req := &rpc.HeartbeatRequest{
 		Version: "test", TrustVersion: trust.Version, TrustEpoch: trust.Epoch, ViewIndex: voter.Member.FSM.Applied(), Boot: "boot", Assignments: h.keeper.Digest(),
 	}
-	if resp, err := voter.answerHeartbeat(ctx, identity.Peer{Node: h.id, Role: fleet.RoleAgent}, req); err == nil {
+	if resp, err := voter.responder.Respond(ctx, identity.Peer{Node: h.id, Role: fleet.RoleAgent}, req); err == nil {
 		h.beats.Add(1)
 		h.keeper.ObserveDigest(voter.n.ID(), resp.Assignments)
 	}

@@ -70,7 +70,7 @@ func (m *fakeAssigner) Answer(s *rpc.Server) {
 		if err != nil {
 			return nil, err
 		}
-		resp, err := quorumHalf{m.hostServices, half}.answerHeartbeat(ctx, peer, req)
+		resp, err := half.responder.Respond(ctx, peer, req)
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		if m.heard[peer.Node] = true; err == nil && m.responses[peer.Node] != nil {

@@ -266,7 +266,7 @@ func (m *member) warnings() []fleet.Warning {
 	}
 
 	if m.n.Leads() {
-		ws = append(ws, m.relayWarnings()...)
+		ws = append(ws, m.delivery.RelayWarnings()...)
 		refusals := m.signer.Refusals()
 		for _, id := range slices.Sorted(maps.Keys(refusals)) {
 			switch err := refusals[id]; fleet.KindOf(err) {

@@ -11,9 +11,11 @@ import (
 	"fleet/node/agent/addresswatch"
 	"fleet/node/agent/admission"
 	"fleet/node/agent/cloneguard"
+	"fleet/node/agent/delivery"
 	"fleet/node/agent/diskspace"
 	"fleet/node/agent/fleetview"
 	"fleet/node/agent/gossipring"
+	"fleet/node/agent/heartbeatreply"
 	"fleet/node/agent/hostcert"
 	"fleet/node/agent/linkprobe"
 	"fleet/node/agent/part"
@@ -35,7 +37,6 @@ import (
 	"fleet/node/cluster/roster"
 	"fleet/node/command/copies"
 	"fleet/node/command/cosign"
-	"fleet/node/command/dispatch"
 	"fleet/node/command/orders"
 	"fleet/node/feature/advisories"
 	"fleet/node/feature/apps"
@@ -52,7 +53,6 @@ import (
 	"fleet/node/feature/rendezvous"
 	"fleet/node/lib/life"
 	"fleet/node/peer/presence"
-	"fleet/node/peer/quiet"
 	"fleet/node/peer/reach"
 	"fleet/node/peer/rpc"
 	"fleet/node/peer/splice"
@@ -121,12 +121,12 @@ type member struct {
 	trust         *votertrust.Propagator
 	control       *control.Control
 	signer        *cosign.Signer
-	dispatch      *dispatch.Dispatcher
+	delivery      *delivery.Delivery
+	responder     *heartbeatreply.Responder
 	copies        *copies.Replicator
 	checks        *crosscheck.Checker
 	gossipKeys    *gossipkeys.Rotation
 	reach         *reach.Prober
-	excuses       *quiet.Voter
 	patchGate     *patchgate.Gate
 	stores        *filestore.Registry
 	facts         *facts.Facts
@@ -143,7 +143,6 @@ type member struct {
 	audit         *audit.Maintainer
 	notifier      *notifier.Notifier
 	backups       *backup.Scheduler
-	changes       roster.Changes
 
 	ctx     context.Context // canceled when this host stops or leaves the quorum
 	cancel  context.CancelFunc

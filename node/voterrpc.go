@@ -5,15 +5,10 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/lib/wire"
-	"fleet/node/peer/presence"
-	"fleet/node/peer/quiet"
 	"fleet/node/peer/rpc"
-	"fleet/node/spec/liveness"
 	"fleet/raftfsm"
 	"fleet/raftfsm/entry"
 	"fleet/raftfsm/quorum"
-	"fleet/raftfsm/state"
 )
 
 // This file has the RPC handlers that only a quorum member serves.
@@ -34,128 +29,6 @@ func (m *member) renew(_ context.Context, peer identity.Peer, _ *rpc.Empty) (*rp
 		return nil, err
 	}
 	return &rpc.RenewResponse{Certificate: certificate, Issuer: issuing.Issuer, Root: issuing.Root, NodeRecord: record}, nil
-}
-
-// answerHeartbeat is a voter's side of a heartbeat.
-func (m quorumHalf) answerHeartbeat(
-	ctx context.Context, peer identity.Peer, req *rpc.HeartbeatRequest,
-) (*rpc.HeartbeatResponse, error) {
-	finish := m.excuses.Begin(peer.Node, req)
-	store := m.Store()
-	if store.Node(peer.Node) == nil {
-		return nil, fleet.Errorf(fleet.Unavailable, "%s is not in this voter's copy of the registry", peer.Node)
-	}
-
-	now := m.n.cfg.Now()
-	before, heard := m.n.seen.Get(peer.Node)
-	restartedOrMoved := before.Boot != req.Boot || before.Source != peer.Source
-	if !heard || restartedOrMoved || !m.n.Live(before) {
-		m.Member.RPC.ResetDialState(peer.Node)
-	}
-	m.addressBook.NoteSourceAddress(peer)
-
-	trust := store.Trust()
-	if req.Level < entry.RecoveryLevel && trust.Succession != nil {
-		// This host cannot accept a new root key. The warning about that must fit in a full list.
-		trust = trust.Legacy()
-		keep := min(len(req.Warnings), rpc.MaxWarnings-1)
-		req.Warnings = append(req.Warnings[:keep], fleet.WarnRootKeyOutdated)
-	}
-
-	m.n.seen.Record(peer.Node, presence.Seen{
-		LastSeen:     now,
-		Version:      req.Version,
-		Program:      req.Program,
-		Boot:         req.Boot,
-		Source:       peer.Source,
-		Trust:        req.TrustVersion,
-		Warnings:     req.Warnings,
-		Keys:         req.Keys,
-		Associations: req.Assignments != nil,
-	})
-	m.n.seen.RecordInstance(peer.Node, req.Boot, peer.Source, now)
-	pulling := m.puller.ObserveDigest(peer.Node, req.Inventory)
-
-	stamp := m.Stamp()
-	resp := &rpc.HeartbeatResponse{
-		Nonce:       req.Nonce,
-		Time:        stamp.UnixNano(),
-		Ahead:       int64(m.Member.AheadOfClock(stamp)),
-		Leader:      m.Member.Raft.Leader(),
-		Clones:      m.n.seen.Clones(peer.Node, now),
-		Version:     m.n.cfg.Version,
-		Keys:        m.gossipKeys.For(req.Keys),
-		Starts:      uint32(m.n.seen.Starts(peer.Node, now)),
-		Assignments: m.assigner.ExchangeDigest(ctx, peer.Node, req.Assignments),
-		NextRoot:    m.n.nextRoot.Pending(),
-		Level:       store.Features(),
-	}
-	if resp.Leader == m.n.self.ID() {
-		resp.Dial = uint8(m.reach.Of(peer.Node).Dial)
-	}
-	if trust.NewerThan(req.TrustEpoch, req.TrustVersion) {
-		resp.Trust = trust.Raw()
-	}
-	resp.Outside = req.Quorum && m.Member.Raft.Outside(peer.Node)
-	listed := m.changes.Answer(store, req, resp)
-
-	// Only a host with nothing left to exchange can be excused from heartbeats.
-	settled := listed && !pulling && isUneventful(req, resp)
-	finish(resp, settled)
-	return resp, nil
-}
-
-// isUneventful reports whether a heartbeat shows a stable host that has a leader and is up to date.
-func isUneventful(req *rpc.HeartbeatRequest, resp *rpc.HeartbeatResponse) bool {
-	switch {
-	case resp.Leader == "":
-		return false
-	case resp.Trust != nil, resp.Keys != nil:
-		return false
-	case resp.Clones != nil, resp.Starts >= fleet.UnstableStarts:
-		return false
-	case req.Assignments == nil:
-		return true
-	}
-	return resp.Assignments != nil && *resp.Assignments == *req.Assignments
-}
-
-// newExcuses returns the part that excuses the hosts of a large fleet from unchanged heartbeats.
-func (m quorumHalf) newExcuses() *quiet.Voter {
-	return quiet.NewVoter(quiet.Config{
-		RPC:          m.Member.RPC,
-		Seen:         m.n.seen,
-		Now:          m.n.cfg.Now,
-		HostsPerBeat: m.cfg.hostsPerBeat,
-		News:         m.heartbeatNews,
-		Hosts: func() int {
-			if store := m.Store(); store.Features() >= entry.QuietLevel && m.fleetView.HeartbeatInterval() == liveness.HeartbeatInterval {
-				return store.NodeCount()
-			}
-			return 0
-		},
-	})
-}
-
-// heartbeatNews returns what all hosts must learn from heartbeat responses without delay. New
-// and changed hosts can wait, because gossip spreads their addresses.
-func (m quorumHalf) heartbeatNews() any {
-	store := m.Store()
-	return struct {
-		trust    *identity.Trust
-		keys     *state.GossipKeys
-		removal  uint64
-		leader   fleet.NodeID
-		level    uint32
-		nextRoot string
-	}{
-		trust:    store.Trust(),
-		keys:     store.GossipKeys(),
-		removal:  m.changes.LastRemoval(store),
-		leader:   m.Member.Raft.Leader(),
-		level:    store.Features(),
-		nextRoot: string(wire.MustMarshal(m.n.nextRoot.Pending())),
-	}
 }
 
 // handleLeave handles a request to leave the fleet. A host can remove only itself.
@@ -195,8 +68,8 @@ func (m *member) changeAddress(ctx context.Context, req *rpc.ChangeAddressReques
 // registerRPC registers the handlers of a quorum member.
 func (m quorumHalf) registerRPC(s *rpc.Server) {
 	// Called by agents.
-	rpc.MethodHeartbeat.Handle(s, m.answerHeartbeat)
-	rpc.MethodReport.Handle(s, m.report)
+	rpc.MethodHeartbeat.Handle(s, m.responder.Respond)
+	rpc.MethodReport.Handle(s, m.delivery.Report)
 	rpc.MethodRenew.Handle(s, m.renew)
 	rpc.MethodChangeAddress.Handle(s, rpc.IgnorePeer(m.changeAddress))
 	rpc.MethodLeave.Handle(s, m.handleLeave)
@@ -205,7 +78,7 @@ func (m quorumHalf) registerRPC(s *rpc.Server) {
 	// Called by other quorum members.
 	rpc.MethodForward.Handle(s, m.control.Forwarded)
 	rpc.MethodForwardReport.Handle(s, rpc.IgnorePeer(func(ctx context.Context, req *rpc.ForwardReportRequest) (*rpc.ReportResponse, error) {
-		return m.commitReport(ctx, req.Node, &req.Report)
+		return m.delivery.CommitReport(ctx, req.Node, &req.Report)
 	}))
 	rpc.MethodCoSign.Handle(s, rpc.IgnorePeer(m.signer.Answer))
 	rpc.MethodReadIndex.Handle(s, rpc.IgnorePeer(func(ctx context.Context, _ *rpc.Empty) (*rpc.ReadIndexResponse, error) {

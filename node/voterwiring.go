@@ -6,6 +6,8 @@ import (
 	"net"
 
 	"fleet/node/agent/admission"
+	"fleet/node/agent/delivery"
+	"fleet/node/agent/heartbeatreply"
 	"fleet/node/agent/part"
 	"fleet/node/agent/votertrust"
 	"fleet/node/api"
@@ -111,7 +113,25 @@ func (m quorumHalf) buildControl() {
 		Logger: m.Log("cosign"),
 	})
 
-	m.dispatch = m.dispatcher()
+	m.delivery = delivery.New(delivery.Config{
+		Self:     m.self,
+		View:     m.fleetView,
+		Member:   m.Member,
+		Ring:     m.Ring,
+		Seen:     m.seen,
+		Orders:   m.orders,
+		Version:  m.cfg.Version,
+		Direct:   m.cfg.Direct,
+		NoRelays: m.direct.Load,
+		Control:  m.control,
+		Signer:   m.signer,
+		Copies:   m.copies,
+		Reach:    m.reach,
+		Apart: func(c *fleet.Command) func(fleet.NodeID) bool {
+			return m.patchGate.Apart(m.n.Life(), c)
+		},
+		Now: m.cfg.Now,
+	})
 }
 
 // buildFeatures builds the parts that the API or other parts refer to.
@@ -206,4 +226,23 @@ func (m quorumHalf) buildServers() {
 	m.registerRPC(m.rpcHandlers)
 	signOn.Answer(m.rpcHandlers)
 	part.RegisterHandlers(m.rpcHandlers, m.parts)
+}
+
+// newResponder builds the handler of heartbeats, which needs the puller and the assigner.
+func (m quorumHalf) newResponder() *heartbeatreply.Responder {
+	return heartbeatreply.New(heartbeatreply.Config{
+		Self:         m.self,
+		View:         m.fleetView,
+		Member:       m.Member,
+		Addresses:    m.addressBook,
+		GossipKeys:   m.gossipKeys,
+		Seen:         m.seen,
+		NextRoot:     m.nextRoot,
+		Version:      m.cfg.Version,
+		HostsPerBeat: m.cfg.hostsPerBeat,
+		Reach:        m.reach,
+		Puller:       m.puller,
+		Assigner:     m.assigner,
+		Now:          m.cfg.Now,
+	})
 }

@@ -24,7 +24,7 @@ func TestLeaderWithholdsCancel(t *testing.T) {
 			evil = "n2"
 		}
 		m := b.nodes[evil].member.Load()
-		m.dispatch = dispatch.New(dispatch.Config{ // this voter is not the leader yet
+		m.delivery.Dispatcher = dispatch.New(dispatch.Config{ // this voter is not the leader yet
 			Store: m.Store, Propose: m.control.Propose, Collect: m.signer.Collect, StaleMint: cosign.ErrStaleMint,
 			Deliver: func(ctx context.Context, node fleet.NodeID, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
 				return rpc.MethodDeliver.Call(ctx, m.Member.RPC, rpc.Agent(node), req)

@@ -1,0 +1,187 @@
+// Package delivery sets up how the leader delivers commands, directly or as the root of the relay
+// tree, and collects their results.
+package delivery
+
+import (
+	"context"
+	"time"
+
+	"fleet/gossip"
+	"fleet/node/agent/fleetview"
+	"fleet/node/agent/raftmember"
+	"fleet/node/agent/self"
+	"fleet/node/cluster/control"
+	"fleet/node/command/copies"
+	"fleet/node/command/cosign"
+	"fleet/node/command/dispatch"
+	"fleet/node/command/orders"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/failpoint"
+	"fleet/node/peer/presence"
+	"fleet/node/peer/reach"
+	"fleet/node/peer/rpc"
+	"fleet/node/spec/warning"
+	"fleet/node/trust/ticket"
+)
+
+// Config lists what a Delivery needs.
+type Config struct {
+	Self     *self.Host
+	View     *fleetview.View
+	Member   *raftmember.Member
+	Ring     func() *gossip.Ring // returns nil while this host is not gossiping
+	Seen     *presence.Table     // the heartbeats that this host has received
+	Orders   *orders.Orders
+	Version  string      // of the binary
+	Direct   int         // see dispatch.TreeConfig
+	NoRelays func() bool // disables relays, for comparisons in tests
+	Control  *control.Control
+	Signer   *cosign.Signer
+	Copies   *copies.Replicator
+	Reach    *reach.Prober
+	Apart    func(*fleet.Command) func(fleet.NodeID) bool // see dispatch.Config
+	Now      func() time.Time
+}
+
+// Delivery connects a quorum member's dispatcher to the hosts.
+type Delivery struct {
+	cfg Config
+
+	Dispatcher *dispatch.Dispatcher
+}
+
+// New returns a Delivery with its dispatcher.
+func New(cfg Config) *Delivery {
+	d := &Delivery{cfg: cfg}
+	d.Dispatcher = d.newDispatcher()
+	return d
+}
+
+func (d *Delivery) newDispatcher() *dispatch.Dispatcher {
+	return dispatch.New(dispatch.Config{
+		Store:     d.cfg.Member.Store,
+		Propose:   d.cfg.Control.Propose,
+		Collect:   d.cfg.Signer.Collect,
+		StaleMint: cosign.ErrStaleMint,
+		Deliver: func(ctx context.Context, node fleet.NodeID, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
+			d.cfg.Orders.AtTicket(failpoint.Dispatch, req.Ticket)
+			resp, err := rpc.MethodDeliver.Call(ctx, d.cfg.Member.RPC, rpc.Agent(node), req)
+			if err == nil {
+				d.cfg.Orders.AtTicket(failpoint.Heard, req.Ticket)
+			}
+			return resp, err
+		},
+		Query: func(ctx context.Context, node fleet.NodeID, req *rpc.QueryCommandRequest) (*rpc.DeliverResponse, error) {
+			return rpc.MethodQueryCommand.Call(ctx, d.cfg.Member.RPC, rpc.Agent(node), req)
+		},
+		SignCancel: d.cfg.Signer.Cancel,
+		Cancel: func(ctx context.Context, node fleet.NodeID, req *rpc.CancelRequest) (*rpc.DeliverResponse, error) {
+			return rpc.MethodCancel.Call(ctx, d.cfg.Member.RPC, rpc.Agent(node), req)
+		},
+		SignRelease: d.cfg.Signer.Release,
+		Release: func(ctx context.Context, node fleet.NodeID, req *rpc.ReleaseRequest) (*rpc.DeliverResponse, error) {
+			return rpc.MethodRelease.Call(ctx, d.cfg.Member.RPC, rpc.Agent(node), req)
+		},
+		Hold:   func(node fleet.NodeID) bool { return d.cfg.Seen.Clones(node, d.cfg.Now()) != nil },
+		Apart:  d.cfg.Apart,
+		Tree:   d.tree(),
+		Keep:   d.cfg.Copies.Keep,
+		Copy:   d.cfg.Copies.CopyDetails,
+		Now:    d.cfg.Member.Stamp,
+		Logger: d.cfg.Self.Log("dispatch"),
+	})
+}
+
+// tree returns this leader's relay tree configuration.
+func (d *Delivery) tree() *dispatch.TreeConfig {
+	return &dispatch.TreeConfig{
+		Open:   orders.Open(d.cfg.Member.RPC),
+		Fit:    d.FitForTree,
+		Direct: d.cfg.Direct,
+		Missed: d.cfg.Member.RPC.ResetDialState, // the host may have become outbound-only, so probe it again
+		SignAck: func(index uint64, results []ticket.ResultID) []byte {
+			t := d.cfg.Self.Trust()
+			return ticket.SignAck(d.cfg.Member.Key, &ticket.Ack{Fleet: t.Fleet, Epoch: t.Epoch, Index: index, Results: results})
+		},
+	}
+}
+
+// FitForTree returns a function that reports whether a host can be part of the relay tree. The
+// leader must be able to dial the host (so others presumably can), and gossip must not suspect
+// it. It must also be connected or have sent a recent heartbeat. Its last heartbeat, which a new
+// leader may lack, must show this release and the latest trust.json.
+func (d *Delivery) FitForTree() func(fleet.NodeID) bool {
+	suspected := map[fleet.NodeID]bool{}
+	if ring := d.cfg.Ring(); ring != nil {
+		for _, other := range ring.Members() {
+			if other.State != gossip.Alive {
+				suspected[other.Node] = true
+			}
+		}
+	}
+
+	trustVersion := d.cfg.Self.Trust().Version
+	now := d.cfg.Now()
+	lostAfter := d.cfg.View.LostAfter()
+	return func(id fleet.NodeID) bool {
+		reach := d.cfg.Reach.Of(id)
+		if d.cfg.NoRelays() || suspected[id] || reach.Dial == presence.DialFailed {
+			return false
+		}
+
+		seen, heard := d.cfg.Seen.Get(id)
+		upToDate := seen.Version == d.cfg.Version && seen.Trust == trustVersion
+		if reach.Reverse {
+			return upToDate || !heard
+		}
+		return upToDate && now.Sub(seen.LastSeen) <= lostAfter
+	}
+}
+
+// RelayWarnings warns about relays that fail repeatedly. A single failure causes only a short
+// delay, and is only logged.
+func (d *Delivery) RelayWarnings() []fleet.Warning {
+	var names []string
+	refused := 0
+	for _, b := range d.Dispatcher.Blamed() {
+		if b.NeedsAttention() {
+			names = append(names, d.cfg.View.NameOf(b.Relay))
+			refused += b.Invalid
+		}
+	}
+
+	if len(names) == 0 {
+		return nil
+	}
+	if refused > 0 {
+		return []fleet.Warning{warning.RelayRefused.With(fleet.FewOf(names), refused)}
+	}
+	return []fleet.Warning{warning.RelayFailed.With(fleet.FewOf(names))}
+}
+
+// Report commits a host's result if this host is the leader, and otherwise forwards it.
+func (d *Delivery) Report(ctx context.Context, peer identity.Peer, req *rpc.ReportRequest) (*rpc.ReportResponse, error) {
+	leader := d.cfg.Member.Raft.Leader()
+	switch leader {
+	case "":
+		return nil, fleet.Errorf(fleet.Unavailable, "no leader")
+	case d.cfg.Self.ID():
+		return d.CommitReport(ctx, peer.Node, req)
+	}
+	return rpc.MethodForwardReport.Call(ctx, d.cfg.Member.RPC, rpc.QuorumHost(leader), &rpc.ForwardReportRequest{Node: peer.Node, Report: *req})
+}
+
+// CommitReport commits a host's result. It fails unless this host is the leader.
+func (d *Delivery) CommitReport(ctx context.Context, node fleet.NodeID, req *rpc.ReportRequest) (*rpc.ReportResponse, error) {
+	if !d.cfg.Member.Raft.Ready() {
+		return nil, fleet.Errorf(fleet.Unavailable, "%s is not the leader", d.cfg.Self.Name())
+	}
+
+	d.cfg.Orders.AtResult(failpoint.Received, req.Result)
+	index, err := d.Dispatcher.Report(ctx, node, req.Result, req.Detail)
+	if err != nil {
+		return nil, err
+	}
+	return &rpc.ReportResponse{Index: index}, nil
+}

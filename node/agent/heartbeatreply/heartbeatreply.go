@@ -1,0 +1,182 @@
+// Package heartbeatreply answers heartbeats on a quorum member. It records what each host reports,
+// and returns the updates that the host lacks.
+package heartbeatreply
+
+import (
+	"context"
+	"time"
+
+	"fleet/node/agent/addressbook"
+	"fleet/node/agent/fleetview"
+	"fleet/node/agent/raftmember"
+	"fleet/node/agent/self"
+	"fleet/node/cluster/gossipkeys"
+	"fleet/node/cluster/nextroot"
+	"fleet/node/cluster/roster"
+	"fleet/node/feature/assignments"
+	"fleet/node/feature/inventory"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/wire"
+	"fleet/node/peer/presence"
+	"fleet/node/peer/quiet"
+	"fleet/node/peer/reach"
+	"fleet/node/peer/rpc"
+	"fleet/node/spec/liveness"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+// Config lists what a Responder needs.
+type Config struct {
+	Self         *self.Host
+	View         *fleetview.View
+	Member       *raftmember.Member
+	Addresses    *addressbook.Book
+	GossipKeys   *gossipkeys.Rotation
+	Seen         *presence.Table // the heartbeats that this host has received
+	NextRoot     *nextroot.Replacement
+	Version      string // of the binary
+	HostsPerBeat int    // see quiet.Config
+	Reach        *reach.Prober
+	Puller       *inventory.Puller
+	Assigner     *assignments.Assigner
+	Now          func() time.Time
+}
+
+// Responder answers heartbeats.
+type Responder struct {
+	cfg Config
+
+	Excuses *quiet.Voter // a part, which the caller must run
+	changes roster.Changes
+}
+
+// New returns a Responder.
+func New(cfg Config) *Responder {
+	r := &Responder{cfg: cfg}
+	r.Excuses = r.newExcuses()
+	return r
+}
+
+// Respond is a voter's side of a heartbeat.
+func (r *Responder) Respond(
+	ctx context.Context, peer identity.Peer, req *rpc.HeartbeatRequest,
+) (*rpc.HeartbeatResponse, error) {
+	finish := r.Excuses.Begin(peer.Node, req)
+	store := r.cfg.Member.Store()
+	if store.Node(peer.Node) == nil {
+		return nil, fleet.Errorf(fleet.Unavailable, "%s is not in this voter's copy of the registry", peer.Node)
+	}
+
+	now := r.cfg.Now()
+	before, heard := r.cfg.Seen.Get(peer.Node)
+	restartedOrMoved := before.Boot != req.Boot || before.Source != peer.Source
+	if !heard || restartedOrMoved || !r.cfg.View.Live(before) {
+		r.cfg.Member.RPC.ResetDialState(peer.Node)
+	}
+	r.cfg.Addresses.NoteSourceAddress(peer)
+
+	trust := store.Trust()
+	if req.Level < entry.RecoveryLevel && trust.Succession != nil {
+		// This host cannot accept a new root key. The warning about that must fit in a full list.
+		trust = trust.Legacy()
+		keep := min(len(req.Warnings), rpc.MaxWarnings-1)
+		req.Warnings = append(req.Warnings[:keep], fleet.WarnRootKeyOutdated)
+	}
+
+	r.cfg.Seen.Record(peer.Node, presence.Seen{
+		LastSeen:     now,
+		Version:      req.Version,
+		Program:      req.Program,
+		Boot:         req.Boot,
+		Source:       peer.Source,
+		Trust:        req.TrustVersion,
+		Warnings:     req.Warnings,
+		Keys:         req.Keys,
+		Associations: req.Assignments != nil,
+	})
+	r.cfg.Seen.RecordInstance(peer.Node, req.Boot, peer.Source, now)
+	pulling := r.cfg.Puller.ObserveDigest(peer.Node, req.Inventory)
+
+	stamp := r.cfg.Member.Stamp()
+	resp := &rpc.HeartbeatResponse{
+		Nonce:       req.Nonce,
+		Time:        stamp.UnixNano(),
+		Ahead:       int64(r.cfg.Member.AheadOfClock(stamp)),
+		Leader:      r.cfg.Member.Raft.Leader(),
+		Clones:      r.cfg.Seen.Clones(peer.Node, now),
+		Version:     r.cfg.Version,
+		Keys:        r.cfg.GossipKeys.For(req.Keys),
+		Starts:      uint32(r.cfg.Seen.Starts(peer.Node, now)),
+		Assignments: r.cfg.Assigner.ExchangeDigest(ctx, peer.Node, req.Assignments),
+		NextRoot:    r.cfg.NextRoot.Pending(),
+		Level:       store.Features(),
+	}
+	if resp.Leader == r.cfg.Self.ID() {
+		resp.Dial = uint8(r.cfg.Reach.Of(peer.Node).Dial)
+	}
+	if trust.NewerThan(req.TrustEpoch, req.TrustVersion) {
+		resp.Trust = trust.Raw()
+	}
+	resp.Outside = req.Quorum && r.cfg.Member.Raft.Outside(peer.Node)
+	listed := r.changes.Answer(store, req, resp)
+
+	// Only a host with nothing left to exchange can be excused from heartbeats.
+	settled := listed && !pulling && isUneventful(req, resp)
+	finish(resp, settled)
+	return resp, nil
+}
+
+// isUneventful reports whether a heartbeat shows a stable host that has a leader and is up to date.
+func isUneventful(req *rpc.HeartbeatRequest, resp *rpc.HeartbeatResponse) bool {
+	switch {
+	case resp.Leader == "":
+		return false
+	case resp.Trust != nil, resp.Keys != nil:
+		return false
+	case resp.Clones != nil, resp.Starts >= fleet.UnstableStarts:
+		return false
+	case req.Assignments == nil:
+		return true
+	}
+	return resp.Assignments != nil && *resp.Assignments == *req.Assignments
+}
+
+// newExcuses returns the part that excuses the hosts of a large fleet from unchanged heartbeats.
+func (r *Responder) newExcuses() *quiet.Voter {
+	return quiet.NewVoter(quiet.Config{
+		RPC:          r.cfg.Member.RPC,
+		Seen:         r.cfg.Seen,
+		Now:          r.cfg.Now,
+		HostsPerBeat: r.cfg.HostsPerBeat,
+		News:         r.heartbeatNews,
+		Hosts: func() int {
+			if store := r.cfg.Member.Store(); store.Features() >= entry.QuietLevel && r.cfg.View.HeartbeatInterval() == liveness.HeartbeatInterval {
+				return store.NodeCount()
+			}
+			return 0
+		},
+	})
+}
+
+// heartbeatNews returns what all hosts must learn from heartbeat responses without delay. New
+// and changed hosts can wait, because gossip spreads their addresses.
+func (r *Responder) heartbeatNews() any {
+	store := r.cfg.Member.Store()
+	return struct {
+		trust    *identity.Trust
+		keys     *state.GossipKeys
+		removal  uint64
+		leader   fleet.NodeID
+		level    uint32
+		nextRoot string
+	}{
+		trust:    store.Trust(),
+		keys:     store.GossipKeys(),
+		removal:  r.changes.LastRemoval(store),
+		leader:   r.cfg.Member.Raft.Leader(),
+		level:    store.Features(),
+		nextRoot: string(wire.MustMarshal(r.cfg.NextRoot.Pending())),
+	}
+}
