@@ -126,7 +126,7 @@ func TestSessionEndsWithItsPermission(t *testing.T) {
 				defer conn.Close()
 				closed := make(chan error, 1)
 				go func() { closed <- conn.Wait() }()
-				running := func() bool { return s.nodes["n1"].member.Load().Store().Command(session.ID).Open() }
+				running := func() bool { return s.nodes["n1"].voter.Load().Store().Command(session.ID).Open() }
 
 				s.lease.Until = time.Now().Add(leaseTime).Unix()
 				s.mustCall(s.parent, "CreateLease", s.lease, nil)

@@ -32,8 +32,8 @@ func (h *hostServices) Appoint(ctx context.Context, req fleet.AppointOperatorReq
 }
 
 func (h *hostServices) appoint(ctx context.Context, req *rpc.AppointRequest) ([]byte, error) {
-	if m := h.member.Load(); m != nil {
-		return m.control.Appoint(ctx, req.Request, req.Proof)
+	if m := h.voter.Load(); m != nil {
+		return m.Control.Appoint(ctx, req.Request, req.Proof)
 	}
 
 	var failures []error
@@ -56,7 +56,7 @@ func (h *hostServices) appoint(ctx context.Context, req *rpc.AppointRequest) ([]
 
 // ConfirmRootKey gives or withdraws this voter's confirmation for replacing a lost root key.
 func (h *hostServices) ConfirmRootKey(req fleet.ConfirmRootKeyRequest) (*fleet.RootKeyConfirmation, error) {
-	m := h.member.Load()
+	m := h.voter.Load()
 	if m == nil || !h.Votes() {
 		return nil, fleet.Errorf(fleet.Conflict, "%s is not a voter", h.Name()).
 			WithHint("run this on each voter; list them with: fleet quorum ls")

@@ -28,9 +28,9 @@ func (b *simulation) invocations(c *client.Client, id fleet.CommandID) []ssm.Com
 
 // archivedOn reports whether a quorum member has replaced a command's rows with the archive blob.
 func (b *simulation) archivedOn(name string, id fleet.CommandID) bool {
-	m := b.nodes[name].member.Load()
+	m := b.nodes[name].voter.Load()
 	c := m.Store().Command(id)
-	return c != nil && c.History != nil && m.histories.Has(c.History.Digest) && len(m.Store().Shards()) == 0
+	return c != nil && c.History != nil && m.Histories().Has(c.History.Digest) && len(m.Store().Shards()) == 0
 }
 
 // TestEndedCommandsAreArchived checks that an hour after a command ends, its rows are archived
@@ -70,9 +70,9 @@ func TestEndedCommandsAreArchived(t *testing.T) {
 		}
 
 		// A backup must be self-contained.
-		m := b.nodes[leader].member.Load()
+		m := b.nodes[leader].voter.Load()
 		var backup bytes.Buffer
-		if err := m.control.WriteState(t.Context(), false, entry.MaxLevel, &backup); err != nil {
+		if err := m.Control.WriteState(t.Context(), false, entry.MaxLevel, &backup); err != nil {
 			t.Fatal(err)
 		}
 		fsm := raftfsm.New(b.cred.Fleet)
@@ -85,15 +85,15 @@ func TestEndedCommandsAreArchived(t *testing.T) {
 
 		// Delete the blob on one voter, then on all.
 		d := m.Store().Command(id).History.Digest
-		if err := m.histories.Remove(d); err != nil {
+		if err := m.Histories().Remove(d); err != nil {
 			t.Fatal(err)
 		}
 		b.until("it is fetched again", func() bool { return b.archivedOn(leader, id) })
 		for _, name := range []string{"n1", "n2", "n3"} {
-			if err := b.nodes[name].member.Load().histories.Remove(d); err != nil {
+			if err := b.nodes[name].voter.Load().Histories().Remove(d); err != nil {
 				t.Fatal(err)
 			}
-			b.nodes[name].member.Load().control.ForgetHistory()
+			b.nodes[name].voter.Load().Control.ForgetHistory()
 		}
 		err := again.Call(t.Context(), "ListCommandInvocations", ssm.ListCommandInvocationsRequest{CommandId: string(id)}, nil)
 		if fleet.KindOf(err) != fleet.Unavailable || !strings.Contains(err.Error(), string(id)) || fleet.HintOf(err) == "" {
@@ -101,7 +101,7 @@ func TestEndedCommandsAreArchived(t *testing.T) {
 		}
 		t.Log(err)
 		backup.Reset()
-		if err := m.control.WriteState(t.Context(), false, entry.MaxLevel, &backup); err != nil {
+		if err := m.Control.WriteState(t.Context(), false, entry.MaxLevel, &backup); err != nil {
 			t.Errorf("backup with a lost history: %v", err)
 		}
 	})
@@ -120,13 +120,13 @@ func TestArchiveWithoutABlob(t *testing.T) {
 		id := b.mustSend(c)
 		b.checkInvariants(id)
 		leader := b.nodes[b.awaitLeader("")]
-		store := leader.member.Load().Store()
+		store := leader.voter.Load().Store()
 		cmd := store.Command(id)
 		b.advanceClocks(entry.SealedAfter - 5*time.Minute)
 		time.Sleep(time.Unix(0, cmd.Ended).Add(entry.SealedAfter).Sub(leader.Now()))
 		e := &entry.Seal{Stamp: leader.Now().UnixNano(), Command: id, Attempt: 1, Digest: fleet.Sum(entry.EncodeHistory(cmd, store.Invocations(id)))}
 		for name, n := range b.nodes {
-			if n.member.Load().histories.Has(e.Digest) {
+			if n.voter.Load().Histories().Has(e.Digest) {
 				t.Fatalf("%s has the blob already", name)
 			}
 		}

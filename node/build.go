@@ -13,6 +13,7 @@ import (
 	"fleet/node/agent/self"
 	"fleet/node/agent/trustexchange"
 	"fleet/node/agent/truststore"
+	"fleet/node/agent/voter"
 	"fleet/node/agent/votersearch"
 	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
@@ -179,4 +180,44 @@ func (n *Node) buildNetwork() {
 		Dial:      n.cfg.Dial,
 		Now:       n.cfg.Now,
 	})
+}
+
+// openVoter builds the services of a quorum member. It runs whenever this host joins the quorum.
+func (n *system) openVoter(fresh bool) (*voter.Voter, error) {
+	return voter.Open(voter.Config{
+		Self:           n.self,
+		View:           n.fleetView,
+		Addresses:      n.addressBook,
+		Role:           n.quorumRole,
+		Trust:          n.trustStore,
+		Exchange:       n.trustExchange,
+		Links:          n.linkProbe,
+		Disk:           n.space,
+		Life:           n.life,
+		Transport:      n.transport,
+		RPC:            n.rpc,
+		RPCServer:      n.rpcServer,
+		Ring:           n.Ring,
+		Beats:          n.beats,
+		Seen:           n.seen,
+		NextRoot:       n.nextRoot,
+		Orders:         n.orders,
+		Files:          n.files,
+		HostParts:      n.parts,
+		Rebooting:      n.rebootGuard.Rebooting,
+		Version:        n.cfg.Version,
+		AuditRetention: n.cfg.AuditRetention,
+		AskFrom:        n.cfg.AskFrom,
+		Fast:           n.cfg.Timing.Fast,
+		Crowded:        n.cfg.Timing.Crowded,
+		Memory:         n.cfg.Memory,
+		Direct:         n.cfg.Direct,
+		NoRelays:       n.direct.Load,
+		HostsPerBeat:   n.cfg.hostsPerBeat,
+		Index:          n.cfg.index,
+		At:             n.cfg.At,
+		StopTimeout:    stopTimeout,
+		Now:            n.cfg.Now,
+		Logger:         n.log,
+	}, fresh)
 }

@@ -46,7 +46,7 @@ func (b *simulation) ranAt(id fleet.CommandID, name string) (time.Time, int) {
 // row returns the latest state of an invocation that any voter has.
 func (b *simulation) row(id fleet.CommandID, name string) (row fleet.Invocation) {
 	for _, n := range b.nodes {
-		m := n.member.Load()
+		m := n.voter.Load()
 		if m == nil {
 			continue
 		}
@@ -192,7 +192,7 @@ func TestCancelOfALostHost(t *testing.T) {
 		if err := b.cancel(c, id); err != nil {
 			t.Fatal(err)
 		}
-		cmd := b.nodes["n1"].member.Load().Store().Command(id)
+		cmd := b.nodes["n1"].voter.Load().Store().Command(id)
 		at := map[string]time.Time{}
 		for !b.row(id, "n2").State.Final() || !b.row(id, "n3").State.Final() {
 			for _, name := range []string{"n2", "n3"} {

@@ -341,7 +341,7 @@ func TestVotersWithDifferentClocks(t *testing.T) {
 			if counts := b.checkInvariants(b.mustSend(c)); counts[fleet.Success] != 3 {
 				t.Errorf("after the repair under %s: %v", leader, counts)
 			}
-			if ahead := b.nodes["n1"].member.Load().Ahead(); ahead > time.Minute {
+			if ahead := b.nodes["n1"].voter.Load().Ahead(); ahead > time.Minute {
 				t.Errorf("the repair under %s moved fleet time by %s", leader, ahead)
 			}
 		})

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"fleet/node/command/copies"
 	"fleet/node/command/orders"
 	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
@@ -124,8 +125,8 @@ func TestOutputIsOnTwoVoters(t *testing.T) {
 				}
 				b.onFailpoint(nil)
 				for name, n := range b.running() {
-					if m := n.member.Load(); m != nil && len(m.copies.Warnings()) > 0 && !(dies && name == leader) {
-						t.Errorf("%s warns: %v", name, m.copies.Warnings())
+					if m := n.voter.Load(); m != nil && len(quorumPart[*copies.Replicator](m).Warnings()) > 0 && !(dies && name == leader) {
+						t.Errorf("%s warns: %v", name, quorumPart[*copies.Replicator](m).Warnings())
 					}
 				}
 				if dies {
@@ -161,7 +162,7 @@ func TestOutputOnOneVoter(t *testing.T) {
 		}
 		time.Sleep(time.Minute)
 		for now := b.awaitLeader(""); now != leader; now = b.awaitLeader("") { // a restarted voter may trigger an election
-			b.nodes[now].member.Load().HandOver(t.Context())
+			b.nodes[now].voter.Load().HandOver(t.Context())
 			time.Sleep(time.Second)
 		}
 		c := b.client()

@@ -35,10 +35,10 @@ func TestStatesAreCompared(t *testing.T) {
 		if by := named(); by != nil {
 			t.Errorf("%v say that a state differs, and none does", by)
 		}
-		if of := b.nodes["n1"].member.Load().checks.Compared(); of != 3 {
+		if of := b.nodes["n1"].voter.Load().Checks.Compared(); of != 3 {
 			t.Errorf("the last comparison was of %d voters, want one of three", of)
 		}
-		txn := b.nodes["n2"].member.Load().Store().Write()
+		txn := b.nodes["n2"].voter.Load().Store().Write()
 		row := *txn.Node(b.nodes["n4"].ID())
 		row.Labels = map[string]string{"role": "db"}
 		txn.PutNode(&row)

@@ -147,7 +147,7 @@ func TestDamagedVoterIsReplaced(t *testing.T) {
 				if spare {
 					b.mustChange(c, b.replaceVoter(c, "n4", "n2", false))
 				} else {
-					b.wait(time.Minute, "n3 is an ordinary host", func() bool { return b.nodes["n3"].member.Load() == nil })
+					b.wait(time.Minute, "n3 is an ordinary host", func() bool { return b.nodes["n3"].voter.Load() == nil })
 					b.mustChange(c, b.sign(voterplan.Addition(b.trust(c), [][]byte{b.candidate(c, "n2", false), b.candidate(c, "n3", false)}, b.keyOf)))
 				}
 				b.wait(time.Minute, "n2 votes again", b.votes("n1", "n2", "n3"))
@@ -163,15 +163,15 @@ func TestOnlyALeaderKnowsWhoIsNotEnrolled(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newSimulation(t, 3, 0)
 		defer b.stopAll()
-		m := b.nodes[b.awaitLeader("")].member.Load()
-		trust := m.n.self.Trust()
+		m := b.nodes[b.awaitLeader("")].voter.Load()
+		trust := m.Trust()
 		stranger := identity.Peer{Node: "mi-0123456789abcdef0", Role: fleet.RoleAgent, Issuer: trust.Issuers[0].Key}
 		ask := func() error { return m.Member.AdmitAgent(transport.Reverse, stranger, trust, time.Now()) }
 		if err := ask(); fleet.KindOf(err) != fleet.Denied || !strings.Contains(err.Error(), "is not enrolled") {
 			t.Errorf("the leader returned %v, want a not-enrolled error", err)
 		}
 		for name := range b.nodes {
-			if b.nodes[name].system != m.n {
+			if b.nodes[name].ID() != m.ID() {
 				b.crash(name)
 			}
 		}

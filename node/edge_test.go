@@ -41,7 +41,7 @@ func TestHugeTextIsRefusedAtTheEdge(t *testing.T) {
 		key := code.Key().Public()
 		var made ssm.CreateActivationResult
 		b.mustCall(c, "CreateActivation", ssm.CreateActivationRequest{RegistrationLimit: 1, PublicKey: key[:]}, &made)
-		m := b.nodes["n1"].member.Load()
+		m := b.nodes["n1"].voter.Load()
 		before := m.Store().Audit().Seq
 		tag := func(tags ...ssm.Tag) any {
 			return ssm.AddTagsToResourceRequest{ResourceType: "ManagedInstance", ResourceId: string(agent.ID()), Tags: tags}

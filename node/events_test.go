@@ -54,7 +54,7 @@ func TestLostHostsAndWarnings(t *testing.T) {
 			since = now()
 			return events
 		}
-		applied := b.nodes[b.leader()].member.Load().Store().Audit().Seq
+		applied := b.nodes[b.leader()].voter.Load().Store().Audit().Seq
 
 		// Neither a new leader nor a restart of all voters may report a host as lost.
 		old := b.leader()
@@ -70,7 +70,7 @@ func TestLostHostsAndWarnings(t *testing.T) {
 			b.start(name)
 		}
 		expect(2 * time.Minute)
-		if seq := b.nodes[b.leader()].member.Load().Store().Audit().Seq; seq != applied {
+		if seq := b.nodes[b.leader()].voter.Load().Store().Audit().Seq; seq != applied {
 			t.Errorf("the trail grew from %d to %d lines", applied, seq)
 		}
 

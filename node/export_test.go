@@ -3,6 +3,8 @@ package node
 import (
 	"context"
 
+	"fleet/node/agent/part"
+	"fleet/node/agent/voter"
 	"fleet/node/feature/facts"
 	"fleet/node/fleet"
 	"fleet/node/peer/presence"
@@ -12,7 +14,7 @@ import (
 // ProposeHere proposes an entry on the leader. Benchmarks use it to measure a commit without
 // API overhead.
 func (n *Node) ProposeHere(ctx context.Context, body entry.Body) error {
-	_, err := n.member.Load().control.Propose(ctx, body)
+	_, err := n.voter.Load().Control.Propose(ctx, body)
 	return err
 }
 
@@ -21,7 +23,7 @@ func (n *Node) DeliverDirectly(v bool) { n.direct.Store(v) }
 
 // Enrol commits a join request on a node that leads.
 func (n *Node) Enrol(ctx context.Context, request []byte) error {
-	m := n.member.Load()
+	m := n.voter.Load()
 	answer, err := m.Propose(ctx, &entry.Enrol{Stamp: m.Stamp().UnixNano(), Request: request})
 	if err != nil {
 		return err
@@ -36,6 +38,14 @@ func (n *Node) RecordHeartbeat(id fleet.NodeID, seen presence.Seen) {
 }
 
 // Facts returns a voter's inventory store.
-func (n *Node) Facts() *facts.Facts { return n.member.Load().facts }
+func (n *Node) Facts() *facts.Facts { return quorumPart[*facts.Facts](n.voter.Load()) }
 
-func (n *Node) half() quorumHalf { return quorumHalf{n.hostServices, n.member.Load()} }
+// quorumPart returns a voter's part of type T.
+func quorumPart[T part.Part](v *voter.Voter) T {
+	for _, p := range v.Parts {
+		if found, ok := p.Part.(T); ok {
+			return found
+		}
+	}
+	panic("the voter has no such part")
+}

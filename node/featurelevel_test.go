@@ -25,7 +25,7 @@ func TestFeatureLevel(t *testing.T) {
 		defer b.stopAll()
 		marks := &entry.Marks{Stamp: time.Now().UnixNano(), Marks: []fleet.VoterMark{{Node: b.nodes["n1"].ID()}}}
 		propose := func() error { return b.nodes[b.awaitLeader("")].ProposeHere(t.Context(), marks) }
-		level := func() uint32 { return b.nodes[b.awaitLeader("")].member.Load().Store().Features() }
+		level := func() uint32 { return b.nodes[b.awaitLeader("")].voter.Load().Store().Features() }
 		update := func(name string) {
 			delete(b.levels, name)
 			b.crash(name)

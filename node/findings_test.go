@@ -11,6 +11,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/api/scope"
 	rendered "fleet/node/feature/events"
+	"fleet/node/feature/facts"
 	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
@@ -41,8 +42,8 @@ func (f *findingsFleet) report(host string, parts map[string]inventoryspec.Conte
 	list, err := inventory.ParseReport(r.Sign(n.Key()))
 	testcheck.NoError(f.t, err)
 	for _, voter := range f.nodes {
-		if m := voter.member.Load(); m != nil {
-			testcheck.NoError(f.t, m.facts.Take(f.t.Context(), list, contents))
+		if m := voter.voter.Load(); m != nil {
+			testcheck.NoError(f.t, quorumPart[*facts.Facts](m).Take(f.t.Context(), list, contents))
 		}
 	}
 }
@@ -57,7 +58,7 @@ func (f *findingsFleet) events(after uint64, by *fleet.Operator) (all []string) 
 	f.t.Helper()
 	store := f.store()
 	visible := scope.VisibleEvents(store, by)
-	trail := f.nodes[f.awaitLeader("")].member.Load().Trail()
+	trail := f.nodes[f.awaitLeader("")].voter.Load().Trail()
 	testcheck.NoError(f.t, trail.Read(f.t.Context(), after+1, store.Audit().Seq, func(_ uint64, line []byte) error {
 		if strings.Contains(string(line), "confidential") {
 			f.t.Errorf("a host's data is in the trail: %s", line)

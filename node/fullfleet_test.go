@@ -22,7 +22,7 @@ func TestJoinAFullFleet(t *testing.T) {
 		b := newSimulation(t, 1, 1)
 		defer b.stopAll()
 		voter, dial := b.nodes["n1"], b.hosts["n2"].DialContext
-		store := voter.member.Load().Store()
+		store := voter.voter.Load().Store()
 		b.wait(time.Minute, "the feature level is raised", func() bool { return store.Features() >= entry.SizeLevel })
 		warns := func() bool {
 			return slices.ContainsFunc(voter.LocalStatus().Warnings, func(w fleet.Warning) bool { return w.Code == "FleetSize" })

@@ -328,7 +328,7 @@ func TestFalseGossipKeys(t *testing.T) {
 
 		// If all hosts get the same wrong key, none sees a decryption failure. The attacker could keep
 		// reading gossip unless the committed keys are restored.
-		committed := b.nodes["n1"].member.Load().Store().GossipKeys().Raw()[0]
+		committed := b.nodes["n1"].voter.Load().Store().GossipKeys().Raw()[0]
 		for _, n := range b.nodes {
 			n.ringKeys.Update(&rpc.GossipKeys{Version: 1 << 31, Keys: [][]byte{bytes.Repeat([]byte{6}, 32)}}, 1)
 		}
@@ -489,9 +489,9 @@ func TestGossipKeyAfterARecovery(t *testing.T) {
 		b.awaitLeader("n1")
 		b.wait(time.Minute, "a rotation begins", func() bool {
 			n := b.nodes[b.awaitLeader("n1")]
-			m := n.member.Load()
+			m := n.voter.Load()
 			key := bytes.Repeat([]byte{7}, entry.GossipKeySize)
-			_, err := m.control.Propose(t.Context(), &entry.GossipKey{
+			_, err := m.Control.Propose(t.Context(), &entry.GossipKey{
 				Stamp: time.Now().UnixNano(), Step: entry.GossipKeyMade, Version: m.Store().GossipKeys().Version, Key: key,
 			})
 			return err == nil

@@ -211,8 +211,8 @@ func (hb *heartbeats) Health(ctx context.Context) fleet.Health {
 	}
 
 	h := fleet.HealthOf(len(voters), answering, leader != "")
-	if m := hb.member.Load(); m != nil && h.Status != fleet.HealthCritical {
-		if err := m.checks.Disagreement(); err != nil {
+	if m := hb.voter.Load(); m != nil && h.Status != fleet.HealthCritical {
+		if err := m.Checks.Disagreement(); err != nil {
 			h.Status = fleet.HealthCritical
 			h.Message = err.Error()
 		}

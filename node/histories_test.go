@@ -235,7 +235,7 @@ func (h *faultInjector) injectFaults(rec *history.Recorder, clients, from, numbe
 	work.Go(func() {
 		for ctx.Err() == nil {
 			for name, n := range h.running() {
-				if m := n.member.Load(); m != nil {
+				if m := n.voter.Load(); m != nil {
 					if s := m.Member.Raft.Stats(); s.State == "Leader" {
 						if other := leaders[s.Term]; other != "" && other != name {
 							t.Errorf("%s and %s lead in term %d", other, name, s.Term)
@@ -275,7 +275,7 @@ func (h *faultInjector) injectFaults(rec *history.Recorder, clients, from, numbe
 
 	hashes := map[string]string{}
 	for name, n := range h.nodes {
-		if _, err := n.member.Load().control.Read(t.Context(), false); err != nil {
+		if _, err := n.voter.Load().Control.Read(t.Context(), false); err != nil {
 			t.Errorf("final read on %s: %v", name, err)
 		}
 		hashes[n.raftMember().FSM.Hash().String()] = name

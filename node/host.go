@@ -2,19 +2,14 @@ package node
 
 import (
 	"context"
-	"errors"
-	"fmt"
-	"io/fs"
 	"log/slog"
 	"net"
-	"os"
 	"time"
 
 	"fleet/gossip"
 	"fleet/node/agent/raftmember"
 	"fleet/node/agent/rebootguard"
 	"fleet/node/cluster/backup"
-	"fleet/node/cluster/enrol"
 	"fleet/node/feature/assignments"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -22,11 +17,10 @@ import (
 	"fleet/node/peer/links"
 	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/findingspec"
 	"fleet/node/system/blob"
-	"fleet/node/system/disk"
 	"fleet/node/system/process"
 	"fleet/node/transport"
-	"fleet/raftfsm/quorum"
 	"fleet/raftfsm/state"
 )
 
@@ -39,9 +33,6 @@ func (sys *system) ID() fleet.NodeID { return sys.self.ID() }
 // Name is the host's name.
 func (sys *system) Name() string { return sys.self.Name() }
 
-// NameOf is the name of any host, or its ID where the name is not known.
-func (sys *system) NameOf(id fleet.NodeID) string { return sys.fleetView.NameOf(id) }
-
 // Fleet returns the ID of the host's fleet.
 func (sys *system) Fleet() fleet.ID { return sys.self.Fleet() }
 
@@ -49,9 +40,6 @@ func (sys *system) Fleet() fleet.ID { return sys.self.Fleet() }
 func (sys *system) RootKey(certificate []byte) (fleet.PublicKey, error) {
 	return sys.self.RootKey(certificate)
 }
-
-// RootKeys returns the former root keys and the current one.
-func (sys *system) RootKeys() []fleet.PublicKey { return sys.self.RootKeys() }
 
 // RunProcess runs a process with the containment and limits of a command, but without
 // a journal entry.
@@ -94,13 +82,10 @@ func (sys *system) Heard(node fleet.NodeID) presence.Seen { return sys.fleetView
 // Live reports whether a host has sent a heartbeat recently.
 func (sys *system) Live(seen presence.Seen) bool { return sys.fleetView.Live(seen) }
 
-// LostAfter is how long after its last heartbeat a host counts as offline.
-func (sys *system) LostAfter() time.Duration { return sys.fleetView.LostAfter() }
-
 // Backups returns the status of the backup schedules on this quorum member.
 func (sys *system) Backups() []backup.Status {
-	if m := sys.member.Load(); m != nil {
-		return m.backups.Statuses()
+	if m := sys.voter.Load(); m != nil {
+		return m.Backups.Statuses()
 	}
 	return nil
 }
@@ -143,9 +128,6 @@ func (sys *system) Levels() *logging.Levels { return sys.cfg.Levels }
 // Started returns when the agent started.
 func (sys *system) Started() time.Time { return sys.started }
 
-// Disk returns this host's disk budget.
-func (sys *system) Disk() *disk.Budget { return sys.space.Budget }
-
 // Log returns the logger for a component.
 func (sys *system) Log(component string) *slog.Logger { return sys.self.Log(component) }
 
@@ -183,44 +165,9 @@ func (sys *system) Leads() bool { return sys.fleetView.Leads() }
 // Votes reports whether trust.json lists this host as a voter with its current quorum key.
 func (sys *system) Votes() bool { return sys.self.Votes() }
 
-// prepareStore creates the Raft stores, but only for a fleet that is being initialized. In any
-// other case a missing store means data loss, and quorum.Open fails.
-func (sys *system) prepareStore() (genesis []byte, err error) {
-	genesis, err = os.ReadFile(sys.self.File(enrol.GenesisFile))
-	if errors.Is(err, fs.ErrNotExist) || sys.cfg.Memory {
-		return genesis, nil
-	}
-	if err != nil {
-		return nil, fmt.Errorf("read genesis: %w", err)
-	}
-
-	if _, err := os.Stat(sys.self.File("quorum")); !errors.Is(err, fs.ErrNotExist) {
-		return genesis, err
-	}
-	return genesis, quorum.Create(sys.self.File("quorum"), true, sys.self.ID())
-}
-
-// keyGrace returns how long a gossip key rotation waits for hosts that lack the new key.
-func (sys *system) keyGrace() time.Duration {
-	if sys.cfg.Timing.Fast {
-		return time.Minute
-	}
-	return 10 * time.Minute
-}
-
-func (sys *system) raftTiming() quorum.Timing {
-	switch {
-	case sys.cfg.Timing.Fast:
-		return quorum.FastTiming
-	case sys.cfg.Timing.Crowded:
-		return quorum.CrowdedTiming
-	}
-	return quorum.DefaultTiming
-}
-
 // raftMember returns this host's membership of the quorum, or nil.
 func (sys *system) raftMember() *raftmember.Member {
-	if m := sys.member.Load(); m != nil {
+	if m := sys.voter.Load(); m != nil {
 		return m.Member
 	}
 	return nil
@@ -253,4 +200,12 @@ func (sys *system) bootSystem() rebootguard.System {
 		return sys.cfg.bootSystem
 	}
 	return rebootguard.RealSystem{Patches: sys.patches}
+}
+
+// Compliance returns the last evaluation of compliance, on the leader.
+func (sys *system) Compliance() *findingspec.Evaluation {
+	if m := sys.voter.Load(); m != nil {
+		return m.Compliance()
+	}
+	return nil
 }

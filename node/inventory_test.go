@@ -93,7 +93,7 @@ func TestInventoryComesToVoters(t *testing.T) {
 		}
 		wants("B12", 5*time.Second)
 		rack("C3")
-		if _, err := b.nodes["n1"].member.Load().puller.Pull(t.Context(), host.ID(), true); err != nil {
+		if _, err := quorumPart[*inventory.Puller](b.nodes["n1"].voter.Load()).Pull(t.Context(), host.ID(), true); err != nil {
 			t.Fatal(err)
 		}
 		wants("C3", 0)

@@ -68,7 +68,7 @@ func (k *killer) relayRound(i int) {
 	leader := k.awaitLeader("")
 	k.awaitTime()
 	k.until("every host is fit to carry", func() bool {
-		fit := k.nodes[leader].member.Load().delivery.FitForTree()
+		fit := k.nodes[leader].voter.Load().Delivery.FitForTree()
 		for _, n := range k.nodes {
 			if !fit(n.ID()) {
 				return false

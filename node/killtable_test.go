@@ -300,7 +300,7 @@ func (k *killer) order(i int, leader string) fleet.CommandID {
 	ask := func(name string) (fleet.CommandID, error) {
 		ctx, cancel := context.WithTimeout(k.t.Context(), 20*time.Second)
 		defer cancel()
-		answer, err := k.nodes[name].member.Load().control.Mutate(ctx, "SendCommand", body, proof)
+		answer, err := k.nodes[name].voter.Load().Control.Mutate(ctx, "SendCommand", body, proof)
 		if err != nil {
 			return "", err
 		}
@@ -334,7 +334,7 @@ func (k *killer) order(i int, leader string) fleet.CommandID {
 // commands returns the IDs of the commands in a voter's state.
 func (k *killer) commands(name string) map[fleet.CommandID]bool {
 	known := map[fleet.CommandID]bool{}
-	for _, c := range k.nodes[name].member.Load().Store().Commands(1<<20, "") {
+	for _, c := range k.nodes[name].voter.Load().Store().Commands(1<<20, "") {
 		known[c.ID] = true
 	}
 	return known
@@ -438,7 +438,7 @@ func (k *killer) replay(id fleet.CommandID) {
 		return !ok || e.Finished != nil
 	})
 	e, ok := n.orders.Journal.Lookup(key)
-	store := k.nodes[k.awaitLeader("")].member.Load().Store()
+	store := k.nodes[k.awaitLeader("")].voter.Load().Store()
 	cmd := store.Command(id)
 	if !ok || e.Ticket == nil {
 		return // the command never arrived, or expired and was pruned

@@ -44,7 +44,7 @@ func TestDetachedPatchingOfAFullFleet(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
 			b := newSimulationWith(t, 1, 0, simulationOptions{levels: map[string]uint32{"n1": level}})
 			defer b.stopAll()
-			ctx, api, store := t.Context(), b.client(), b.nodes["n1"].member.Load().Store()
+			ctx, api, store := t.Context(), b.client(), b.nodes["n1"].voter.Load().Store()
 			b.wait(time.Minute, "the feature level is raised", func() bool { return store.Features() == level })
 			time.Sleep(2 * time.Minute) // a new leader waits before it skips offline hosts
 			fillFleet(t, api, store)
@@ -81,7 +81,7 @@ func TestCommandsListAFullFleet(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := newSimulation(t, 1, 0)
 		defer b.stopAll()
-		api, store := b.client(), b.nodes["n1"].member.Load().Store()
+		api, store := b.client(), b.nodes["n1"].voter.Load().Store()
 		b.wait(time.Minute, "the feature level is raised", func() bool { return store.Features() >= entry.RoleLevel })
 		ctx, cancel := context.WithCancel(t.Context())
 		defer cancel()

@@ -7,6 +7,6 @@ import (
 
 // AsVoter returns a voter's quorum RPC client and the IDs of the other voters.
 func (n *Node) AsVoter() (*rpc.Client, []fleet.NodeID) {
-	m := n.member.Load()
+	m := n.voter.Load()
 	return m.Member.RPC, m.OtherVoters()
 }

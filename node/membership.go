@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"fleet/node/agent/quorumrole"
+	"fleet/node/agent/voter"
 	"fleet/node/cluster/crosscheck"
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
@@ -63,7 +64,7 @@ func (ms *membership) leaveQuorum(why string) error {
 	ms.installMu.Lock()
 	defer ms.installMu.Unlock()
 
-	m := ms.member.Load()
+	m := ms.voter.Load()
 	if m == nil {
 		if ms.quorumRole.Fenced.Load() == nil || ms.quorumRole.IsVoterBy(ms.self.Trust()) {
 			return nil
@@ -85,11 +86,9 @@ func (ms *membership) leaveQuorum(why string) error {
 		why = quorumrole.FencedText(ms.Trust())
 	}
 
-	ms.member.Store(nil)
+	ms.voter.Store(nil)
 	ms.self.SetQuorumCert(nil)
-	m.abandon.Store(true)
-	m.cancel()
-	m.running.Wait()
+	m.Abandon()
 	ms.trustStore.Recheck()
 	return ms.quorumRole.Retire(why)
 }
@@ -154,7 +153,7 @@ func (ms *membership) refreshTrustAtStartup(before *identity.Trust) {
 
 // checkRoomForLog fails if this host could not create a Raft log.
 func (ms *membership) checkRoomForLog() error {
-	if ms.member.Load() != nil {
+	if ms.voter.Load() != nil {
 		return nil
 	}
 	if ms.space.IsFull() {
@@ -202,7 +201,7 @@ func (ms *membership) installQuorum(_ context.Context, req *rpc.InstallQuorumReq
 		return err
 	}
 
-	m := ms.member.Load()
+	m := ms.voter.Load()
 	if m != nil && m.Member.Ending.Load() {
 		return fleet.Errorf(fleet.Unavailable, "%s is leaving the quorum and removing its voter keys", ms.Name()).
 			WithHint("run the command again")
@@ -336,9 +335,24 @@ func (ms *membership) voteWhenThereIsSpace() {
 // cannot be trusted.
 func (ms *membership) resumeMember() error {
 	err := ms.startMember(false)
-	if refused, ok := errors.AsType[*refusedStore](err); ok {
-		ms.quorumRole.Fence(refused.error)
+	if refused, ok := errors.AsType[*voter.RefusedStoreError](err); ok {
+		ms.quorumRole.Fence(refused.Err)
 		return nil
 	}
 	return err
+}
+
+// startMember starts this host's quorum services. fresh is true if the host has only just
+// become a quorum member.
+func (ms *membership) startMember(fresh bool) error {
+	m, err := ms.openVoter(fresh)
+	if err != nil {
+		return err
+	}
+
+	// Incoming requests use the voter as soon as it is stored, so it must be complete by now.
+	ms.voter.Store(m)
+	m.Start()
+	ms.quorumRole.FollowTrust(nil, ms.self.Trust())
+	return nil
 }

@@ -135,7 +135,7 @@ func (b *simulation) wait(limit time.Duration, what string, cond func() bool) {
 
 // voting returns the names of the voters in a host's Raft configuration.
 func (b *simulation) voting(name string) []string {
-	m := b.nodes[name].member.Load()
+	m := b.nodes[name].voter.Load()
 	if m == nil {
 		return nil
 	}
@@ -204,7 +204,7 @@ func TestQuorumRemove(t *testing.T) {
 		b.mustChange(c, req) // the request is idempotent
 		for _, gone := range []string{leader, other} {
 			b.wait(30*time.Second-time.Since(began), gone+" is an ordinary host that no host speaks with as of the quorum", func() bool {
-				if b.nodes[gone].member.Load() != nil || b.nodes[gone].fleetView.Role() != fleet.RoleNameAgent {
+				if b.nodes[gone].voter.Load() != nil || b.nodes[gone].fleetView.Role() != fleet.RoleNameAgent {
 					return false
 				}
 				for name := range b.hosts {
@@ -237,7 +237,7 @@ func TestQuorumRemove(t *testing.T) {
 		}
 		b.mustChange(c, b.removeVoters(c, leader, other))
 		b.wait(30*time.Second, "they are ordinary hosts again", func() bool {
-			return b.nodes[leader].member.Load() == nil && b.nodes[other].member.Load() == nil
+			return b.nodes[leader].voter.Load() == nil && b.nodes[other].voter.Load() == nil
 		})
 		last := stay[0]
 		b.mustChange(c, b.removeVoters(c, stay[1], stay[2]))
@@ -298,7 +298,7 @@ func TestQuorumReplace(t *testing.T) {
 				if b.nodes[old] == nil {
 					b.start(old) // the old voter must discover that it was replaced
 				}
-				b.wait(time.Minute, old+" is an ordinary host", func() bool { return b.nodes[old].member.Load() == nil })
+				b.wait(time.Minute, old+" is an ordinary host", func() bool { return b.nodes[old].voter.Load() == nil })
 				b.checkInvariants(id)
 				id = b.mustSend(c)
 				if counts := b.checkInvariants(id); counts[fleet.Success] != tc.voters+2 {
@@ -357,7 +357,7 @@ func TestQuorumRemoveIsFinishedByTheNextLeader(t *testing.T) {
 		defer cancel()
 		answered := make(chan error, 1)
 		go func() { answered <- c.Call(ctx, "ChangeQuorum", req, nil) }()
-		m := b.nodes[leader].member.Load()
+		m := b.nodes[leader].voter.Load()
 		for version := m.Store().Trust().Version; m.Store().Trust().Version == version; {
 			select {
 			case <-m.Store().WatchTrust():
@@ -372,7 +372,7 @@ func TestQuorumRemoveIsFinishedByTheNextLeader(t *testing.T) {
 		b.wait(time.Minute, "those of trust.json vote", b.votes(want...))
 		b.start(leader)
 		b.wait(time.Minute, "they are ordinary hosts", func() bool {
-			return b.nodes[others[0]].member.Load() == nil && b.nodes[others[1]].member.Load() == nil
+			return b.nodes[others[0]].voter.Load() == nil && b.nodes[others[1]].voter.Load() == nil
 		})
 	})
 }
@@ -416,7 +416,7 @@ func (b *simulation) recover(name string, force bool) (*enrol.Recovered, error) 
 func (b *simulation) ask(name string) (fleet.ActivationID, error) { return b.askNode(b.nodes[name]) }
 
 func (b *simulation) askNode(n *Node) (fleet.ActivationID, error) {
-	m := n.member.Load()
+	m := n.voter.Load()
 	if m == nil {
 		return "", fmt.Errorf("%s is not a quorum member", n.Name())
 	}
@@ -435,7 +435,7 @@ func (b *simulation) askNode(n *Node) (fleet.ActivationID, error) {
 	})
 	ctx, cancel := context.WithTimeout(b.t.Context(), 5*time.Second)
 	defer cancel()
-	answer, err := m.control.Mutate(ctx, "CreateActivation", body, proof)
+	answer, err := m.Control.Mutate(ctx, "CreateActivation", body, proof)
 	if err != nil {
 		return "", err
 	}
@@ -528,14 +528,14 @@ func TestQuorumRecover(t *testing.T) {
 				time.Sleep(time.Second)
 			}
 			b.wait(30*time.Second, "the lost ones are ordinary hosts", func() bool {
-				return b.nodes[lost[0]].member.Load() == nil && b.nodes[lost[1]].member.Load() == nil
+				return b.nodes[lost[0]].voter.Load() == nil && b.nodes[lost[1]].voter.Load() == nil
 			})
 			for _, name := range lost {
 				if ws := b.nodes[name].LocalStatus().Warnings; slices.ContainsFunc(ws, func(w fleet.Warning) bool { return w.Code == warning.Fenced.Code }) {
 					fenced++
 				}
 			}
-			store := b.nodes[survivor].member.Load().Store()
+			store := b.nodes[survivor].voter.Load().Store()
 			for _, id := range acknowledged {
 				if store.Activation(id) == nil {
 					splits++
@@ -650,7 +650,7 @@ func TestQuorumChanges(t *testing.T) {
 			load.Go(func() {
 				for tick := 0; ctx.Err() == nil; tick++ {
 					n := (*running.Load())[all[(i+tick)%len(all)]]
-					if n != nil && n.member.Load() != nil {
+					if n != nil && n.voter.Load() != nil {
 						if id, err := b.askNode(n); err == nil {
 							mu.Lock()
 							acknowledged = append(acknowledged, id)
@@ -664,7 +664,7 @@ func TestQuorumChanges(t *testing.T) {
 		load.Go(func() {
 			for ctx.Err() == nil {
 				for name, n := range *running.Load() {
-					if m := n.member.Load(); m != nil && m.Member.Raft.IsLeader() {
+					if m := n.voter.Load(); m != nil && m.Member.Raft.IsLeader() {
 						term := m.Member.Raft.Stats().Term
 						if other := leaders[term]; other != "" && other != name {
 							t.Errorf("%s and %s lead in term %d", other, name, term)
@@ -740,9 +740,9 @@ func TestQuorumChanges(t *testing.T) {
 				if l == "" {
 					return false
 				}
-				trust := b.nodes[l].member.Load().Store().Trust()
+				trust := b.nodes[l].voter.Load().Store().Trust()
 				for _, name := range all {
-					m := b.nodes[name].member.Load()
+					m := b.nodes[name].voter.Load()
 					votes := slices.ContainsFunc(trust.Voters, func(v identity.TrustVoter) bool { return v.Node == b.nodes[name].ID() })
 					if votes != slices.Contains(b.voting(l), name) || votes != (m != nil) {
 						return false
@@ -753,8 +753,8 @@ func TestQuorumChanges(t *testing.T) {
 		}
 		end()
 		load.Wait()
-		last := b.nodes[b.awaitLeader("")].member.Load()
-		if _, err := last.control.Read(t.Context(), false); err != nil {
+		last := b.nodes[b.awaitLeader("")].voter.Load()
+		if _, err := last.Control.Read(t.Context(), false); err != nil {
 			t.Fatal(err)
 		}
 		lost := 0
@@ -843,7 +843,7 @@ func TestLostVotersReturnLate(t *testing.T) {
 					time.Sleep(time.Second)
 				}
 				for _, name := range []string{"n2", "n3"} {
-					if n := b.nodes[name]; n.member.Load() != nil || n.quorumRole.Retired.Load() == nil || !n.quorumRole.Retired.Load().Fenced {
+					if n := b.nodes[name]; n.voter.Load() != nil || n.quorumRole.Retired.Load() == nil || !n.quorumRole.Retired.Load().Fenced {
 						t.Errorf("%s is %s, and does not say that it is fenced", name, n.fleetView.Role())
 					}
 				}
@@ -936,7 +936,7 @@ func TestAddRightAfterRecovery(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(10 * time.Second)
-		if n.member.Load() == nil || n.quorumRole.Retired.Load() != nil {
+		if n.voter.Load() == nil || n.quorumRole.Retired.Load() != nil {
 			t.Errorf("n4 is %s: %+v", n.fleetView.Role(), n.quorumRole.Retired.Load())
 		}
 	})
@@ -964,7 +964,7 @@ func TestNotOutsideYet(t *testing.T) {
 			t.Fatal(err)
 		}
 		time.Sleep(10 * time.Second)
-		if n.member.Load() == nil || n.raftMember().AddedToRaft() {
+		if n.voter.Load() == nil || n.raftMember().AddedToRaft() {
 			t.Fatalf("n2 is %s before being added to Raft: %+v", n.fleetView.Role(), n.quorumRole.Retired.Load())
 		}
 		b.mustChange(c, req)
@@ -983,7 +983,7 @@ func TestStoppingVoterIsOnlyUnavailable(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		ctx, stop := context.WithCancel(t.Context())
 		time.AfterFunc(50*time.Millisecond, stop)
-		_, err := b.nodes["n1"].member.Load().control.Enrol(ctx, nil)
+		_, err := b.nodes["n1"].voter.Load().Control.Enrol(ctx, nil)
 		testcheck.Error(t, err, fleet.Unavailable, "stopped waiting")
 	})
 }

@@ -320,7 +320,7 @@ func (n *Node) Stop(ctx context.Context) error {
 	defer cancel()
 
 	n.life.MarkStopping()
-	if m := n.member.Load(); m != nil && n.life.Context().Err() == nil {
+	if m := n.voter.Load(); m != nil && n.life.Context().Err() == nil {
 		m.HandOver(ctx)
 	}
 	n.life.End(life.ErrStopped)

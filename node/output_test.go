@@ -34,7 +34,7 @@ func TestOutputDuringPartition(t *testing.T) {
 		}
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
-		r, err := b.nodes[reader].member.Load().control.Blob(ctx, b.nodes["n4"].ID(), detail)
+		r, err := b.nodes[reader].voter.Load().Control.Blob(ctx, b.nodes["n4"].ID(), detail)
 		if err != nil {
 			t.Fatalf("%s, while the others are cut off: %v", reader, err)
 		}

@@ -1,21 +1,13 @@
 package node
 
 import (
-	"context"
 	"maps"
-	"slices"
 
 	"fleet/node/agent/part"
-	"fleet/node/api/scope"
 	"fleet/node/cluster/metrics"
-	"fleet/node/cluster/scheduler"
-	"fleet/node/command/archive"
-	"fleet/node/command/derive"
 	"fleet/node/command/runcmd"
 	"fleet/node/feature/apps"
 	"fleet/node/feature/assignments"
-	"fleet/node/feature/awsnotes"
-	"fleet/node/feature/events"
 	"fleet/node/feature/filestore"
 	"fleet/node/feature/hardening"
 	"fleet/node/feature/installer"
@@ -24,12 +16,8 @@ import (
 	"fleet/node/feature/rendezvous"
 	"fleet/node/feature/resource"
 	"fleet/node/feature/resource/files"
-	"fleet/node/feature/snapshots"
 	"fleet/node/feature/transfer"
-	"fleet/node/feature/triggers"
 	"fleet/node/feature/webhook"
-	"fleet/node/peer/rpc"
-	"fleet/raftfsm/state"
 )
 
 // This file lists the parts: the long-running components of a host, each in its own package. A
@@ -73,46 +61,6 @@ func (h *hostServices) hostParts() []part.Named {
 	return parts
 }
 
-// quorumParts returns the parts that run while this host is a quorum member.
-func (h quorumHalf) quorumParts() []part.Named {
-	var index inventory.Index = h.facts
-	if h.cfg.index != nil {
-		index = h.cfg.index
-	}
-
-	h.puller = inventory.NewPuller(h, index)
-	h.assigner = assignments.NewAssigner(h)
-	h.responder = h.newResponder()
-	scheduler, triggers := h.newScheduler()
-
-	return slices.Concat([]part.Named{
-		{Name: "audit trail", Part: h.audit},
-		{Name: "crosscheck", Part: h.checks},
-		{Name: "archive", Part: archive.New(h)},
-		{Name: "backups", Part: h.backups},
-		{Name: "scheduler", Part: scheduler},
-		{Name: "assigner", Part: h.assigner},
-		{Name: "run receipts", Part: assignments.NewReceiptStore(h, h.File("once-runs"))},
-		{Name: "copies", Part: h.copies},
-		{Name: "keyring", Part: h.keyring},
-		{Name: "gossip keys", Part: h.gossipKeys},
-		{Name: "reach", Part: h.reach},
-		{Name: "quiet hosts", Part: h.responder.Excuses},
-		{Name: "session routes", Part: h.sessionRoutes},
-		{Name: "session recordings", Part: h.recordings},
-		{Name: "facts", Part: h.facts},
-		{Name: "host inventories", Part: h.puller},
-		{Name: "patch gate", Part: h.patchGate},
-		{Name: "stores", Part: h.stores},
-		{Name: "package catalog", Part: installer.Catalog{Read: h.Read}},
-		{Name: "advisories", Part: h.advisories},
-		{Name: "snapshots", Part: &snapshots.Part{Voter: h, Every: 2 * h.fleetView.HeartbeatInterval()}},
-		{Name: "notifier", Part: h.notifier},
-		{Name: "AWS notes", Part: awsnotes.New(h)},
-		{Name: "triggers", Part: triggers},
-	}, h.auditCheckParts(), h.eventParts(), h.findingParts())
-}
-
 // plugins returns the built-in plugins and those provided by parts.
 func (h *hostServices) plugins() runcmd.Plugins {
 	all := runcmd.StandardPlugins()
@@ -123,34 +71,4 @@ func (h *hostServices) plugins() runcmd.Plugins {
 		}
 	}
 	return all
-}
-
-func (h quorumHalf) eventParts() []part.Named {
-	watcher := &events.Watcher{
-		Store:     h.Store,
-		Observe:   h.api.Observe,
-		Commit:    h.Notes().SetConditions,
-		Stamp:     h.Stamp,
-		Heartbeat: h.fleetView.HeartbeatInterval(),
-		Log:       h.Log("events"),
-	}
-	return []part.Named{{Name: "events", Part: watcher}}
-}
-
-// newScheduler returns the scheduler and the triggers, which call each other.
-func (h quorumHalf) newScheduler() (s *scheduler.Scheduler, t *triggers.Triggers) {
-	s = scheduler.New(h, func(ctx context.Context, store *state.Store, key rpc.EventKey) (*derive.Triggered, error) {
-		return t.Observe(ctx, store, key)
-	})
-	s.Versions = h.referenceVersions
-	s.Platform = h.facts.Platform
-
-	t = triggers.New(h, triggers.Config{
-		Visible:  scope.VisibleEvents,
-		Findings: h.newMonitor().Findings,
-		Reports:  h.facts.Watch,
-		Starter:  s.Starter,
-		Note:     h.Notes().Add,
-	})
-	return s, t
 }

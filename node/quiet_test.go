@@ -44,7 +44,7 @@ func (b *simulation) awaitExcuse(name string) {
 
 // presenceOf returns what the voters together know about a host.
 func (b *simulation) presenceOf(id fleet.NodeID) presence.Seen {
-	return b.nodes[b.awaitLeader("")].member.Load().Presence(b.t.Context())[id]
+	return b.nodes[b.awaitLeader("")].voter.Load().Presence(b.t.Context())[id]
 }
 
 // countBeats returns how many rounds of heartbeats n4 sends in five minutes, in which it must always be online.
@@ -137,7 +137,7 @@ func TestQuietHosts(t *testing.T) {
 		for name, lose := range map[string]func(string){"n4": b.crash, "n5": func(name string) { b.net.Isolate(b.hosts[name]) }} {
 			id := b.id(name)
 			b.awaitExcuse(name)
-			lost, limit := time.Now(), b.nodes[name].LostAfter()
+			lost, limit := time.Now(), b.nodes[name].fleetView.LostAfter()
 			lose(name)
 			b.wait(limit+time.Second, name+" is offline", func() bool { return !b.presenceOf(id).Online(time.Now(), limit) })
 			if seen := b.presenceOf(id).LastSeen; seen.After(lost) {

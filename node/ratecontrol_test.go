@@ -288,7 +288,7 @@ func TestPacedHostIsCutOff(t *testing.T) {
 		}
 		var cmd *fleet.Command
 		for name, n := range b.nodes {
-			if m := n.member.Load(); m != nil && name != victim {
+			if m := n.voter.Load(); m != nil && name != victim {
 				cmd = m.Store().Command(id)
 			}
 		}
@@ -331,7 +331,7 @@ func TestPacedReleasedWhenItStops(t *testing.T) {
 		victim := <-struck
 		b.reap(victim)
 		b.until("it stops", func() bool {
-			cmd := b.nodes["n1"].member.Load().Store().Command(id)
+			cmd := b.nodes["n1"].voter.Load().Store().Command(id)
 			return cmd.Stopped()
 		})
 		if row := b.row(id, victim); row.State != fleet.Released {

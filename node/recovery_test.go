@@ -80,7 +80,7 @@ func TestLostVotersAreFenced(t *testing.T) {
 				}
 				time.Sleep(within)
 				for _, name := range lostVoters {
-					if n := f.nodes[name]; n.member.Load() != nil || messageOf(n.hostWarnings(), warning.Fenced.Code) == "" {
+					if n := f.nodes[name]; n.voter.Load() != nil || messageOf(n.hostWarnings(), warning.Fenced.Code) == "" {
 						f.t.Errorf("%s is not fenced", name)
 					}
 				}
@@ -105,7 +105,7 @@ func TestRestoredTwice(t *testing.T) {
 		f.start("n3")
 		f.restore(b, "n3")
 		f.start("n2")
-		f.wait(30*time.Second, "one voter is left", func() bool { return (f.nodes["n2"].member.Load() == nil) != (f.nodes["n3"].member.Load() == nil) })
+		f.wait(30*time.Second, "one voter is left", func() bool { return (f.nodes["n2"].voter.Load() == nil) != (f.nodes["n3"].voter.Load() == nil) })
 	})
 }
 
@@ -293,7 +293,7 @@ func TestNewVoterNeedsSecondOpinion(t *testing.T) {
 		c := f.client()
 		defer c.Close()
 		f.mustChange(c, f.sign(voterplan.Addition(f.trust(c), [][]byte{f.candidate(c, "n4", false)}, f.keyOf)))
-		signs := func() bool { return !f.nodes["n4"].member.Load().QuorumKey().IsZero() }
+		signs := func() bool { return !f.nodes["n4"].voter.Load().QuorumKey().IsZero() }
 		for _, restarted := range []string{"n4", "n2"} { // restarting n2 discards its injected entry, so it can confirm n4's state
 			if time.Sleep(2 * crosscheck.MarkEvery); signs() {
 				f.t.Fatal("n4 signs")

@@ -48,7 +48,7 @@ func TestTreeOfWholeNodes(t *testing.T) {
 			}
 		}
 		send(0)
-		if blamed := b.nodes["n1"].member.Load().delivery.Dispatcher.Blamed(); len(blamed) > 0 {
+		if blamed := b.nodes["n1"].voter.Load().Delivery.Dispatcher.Blamed(); len(blamed) > 0 {
 			t.Errorf("blamed %+v", blamed)
 		}
 		for i := range 8 {
@@ -86,7 +86,7 @@ func TestPacedThroughRelays(t *testing.T) {
 		}
 		id := b.sendPaced(c, "1", "100%", names...)
 		b.until("all but the first wait", func() bool {
-			cmd := b.nodes["n1"].member.Load().Store().Command(id)
+			cmd := b.nodes["n1"].voter.Load().Store().Command(id)
 			return cmd.Count(fleet.Pending) == 0
 		})
 		b.mu.Lock()
@@ -123,7 +123,7 @@ func TestPacedThroughRelays(t *testing.T) {
 			}
 			return true
 		})
-		if blamed := b.nodes["n1"].member.Load().delivery.Dispatcher.Blamed(); len(blamed) > 0 {
+		if blamed := b.nodes["n1"].voter.Load().Delivery.Dispatcher.Blamed(); len(blamed) > 0 {
 			t.Errorf("blamed %+v", blamed)
 		}
 	})

@@ -29,7 +29,7 @@ func TestReplayedTickets(t *testing.T) {
 		if !ok {
 			t.Fatal("the host's journal does not have the command")
 		}
-		store := b.nodes[b.awaitLeader("")].member.Load().Store()
+		store := b.nodes[b.awaitLeader("")].voter.Load().Store()
 		cmd := store.Command(id)
 		caught := runcmd.Delivery{
 			Ticket: e.Ticket, Index: e.Index, Path: ticket.NewTree(cmd.Targets).Path(int(e.Index)),

@@ -81,7 +81,7 @@ func TestOutboundOnlyHost(t *testing.T) {
 				id := b.mustSend(c)
 				c.Close()
 				time.Sleep(soon)
-				m := b.nodes[next].member.Load()
+				m := b.nodes[next].voter.Load()
 				for _, inv := range m.Store().Invocations(id) {
 					cmd := m.Store().Command(id)
 					if cmd.Targets[inv.Index] == b.nodes["n5"].ID() && inv.State != fleet.Success {
@@ -159,7 +159,7 @@ func TestRelayRefuses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		b := firewalled(t)
 		defer b.stopAll()
-		from, by := b.nodes["n1"].member.Load(), b.nodes["n2"]
+		from, by := b.nodes["n1"].voter.Load(), b.nodes["n2"]
 		relay := func(to fleet.NodeID, method string) (*rpc.RelayResponse, error) {
 			ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 			defer cancel()

@@ -7,6 +7,7 @@ import (
 
 	"fleet/node/agent/admission"
 	"fleet/node/agent/part"
+	"fleet/node/agent/voter"
 	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -49,13 +50,13 @@ func (ms *membership) buildRPC() {
 		if err != nil {
 			return nil, err
 		}
-		return m.rpcHandlers, nil
+		return m.Handlers, nil
 	})
 }
 
 // memberFor authorizes a peer and returns the member that serves it.
-func (ms *membership) memberFor(peer identity.Peer) (*member, error) {
-	m := ms.member.Load()
+func (ms *membership) memberFor(peer identity.Peer) (*voter.Voter, error) {
+	m := ms.voter.Load()
 	if m == nil {
 		return nil, ms.admission.NotMemberError()
 	}
@@ -73,8 +74,8 @@ func (ms *membership) getBlob(_ context.Context, _ identity.Peer, head []byte, _
 	}
 
 	r, err := ms.space.Blobs.Get(h.Digest)
-	if m := ms.member.Load(); err != nil && m != nil {
-		r, err = m.histories.Get(h.Digest)
+	if m := ms.voter.Load(); err != nil && m != nil {
+		r, err = m.Histories().Get(h.Digest)
 	}
 	if err != nil {
 		return fleet.Errorf(fleet.NotFound, "blob %s is not on this host", h.Digest)
@@ -90,9 +91,9 @@ func (ms *membership) getBlob(_ context.Context, _ identity.Peer, head []byte, _
 func (ms *membership) joinServer() *enrol.Server {
 	outside := fleet.Errorf(fleet.Unavailable, "this host is not a voter")
 	type handler = func(context.Context, []byte) (*fleet.Node, error)
-	ifMember := func(decide func(*member, context.Context, []byte) (*fleet.Node, error)) handler {
+	ifMember := func(decide func(*voter.Voter, context.Context, []byte) (*fleet.Node, error)) handler {
 		return func(ctx context.Context, request []byte) (*fleet.Node, error) {
-			if m := ms.member.Load(); m != nil {
+			if m := ms.voter.Load(); m != nil {
 				return decide(m, ctx, request)
 			}
 			return nil, outside
@@ -101,17 +102,17 @@ func (ms *membership) joinServer() *enrol.Server {
 
 	return enrol.NewServer(enrol.ServerConfig{
 		Peers:  ms.addressBook.QuorumPeers,
-		Enrol:  ifMember((*member).enrol),
-		Rejoin: ifMember((*member).rejoin),
+		Enrol:  ifMember((*voter.Voter).Enrol),
+		Rejoin: ifMember((*voter.Voter).Rejoin),
 		Twins:  ms.hostsWithSameName,
 		Issuing: func() (*enrol.Issuing, error) {
-			if m := ms.member.Load(); m != nil {
+			if m := ms.voter.Load(); m != nil {
 				return m.Member.Issuing()
 			}
 			return nil, outside
 		},
 		Note: func(a fleet.Activity) {
-			if m := ms.member.Load(); m != nil {
+			if m := ms.voter.Load(); m != nil {
 				m.Notes().Add(a)
 			}
 		},
@@ -124,7 +125,7 @@ func (ms *membership) joinServer() *enrol.Server {
 		Instance: ms.cloneGuard.Instance(),
 		Reaches:  ms.transport.Reaches,
 		FleetTime: func() time.Time {
-			if m := ms.member.Load(); m != nil {
+			if m := ms.voter.Load(); m != nil {
 				return m.Stamp()
 			}
 			return ms.cfg.Now()
@@ -136,7 +137,7 @@ func (ms *membership) joinServer() *enrol.Server {
 
 // hostsWithSameName returns the other enrolled hosts that have node's name.
 func (ms *membership) hostsWithSameName(node *fleet.Node) []fleet.NodeID {
-	m := ms.member.Load()
+	m := ms.voter.Load()
 	if m == nil {
 		return nil
 	}

@@ -26,10 +26,3 @@ func newServices(sys *system) *hostServices {
 
 	return h
 }
-
-// quorumHalf is the host interface given to the parts that run on a quorum member. Its key,
-// rpc and parts fields resolve to those of member.
-type quorumHalf struct {
-	*hostServices
-	*member
-}

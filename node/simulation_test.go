@@ -408,7 +408,7 @@ func (b *simulation) await(id fleet.CommandID) (*fleet.Command, map[string]fleet
 	deadline := time.Now().Add(20 * time.Minute)
 	for {
 		for _, n := range b.nodes {
-			m := n.member.Load()
+			m := n.voter.Load()
 			if m == nil {
 				continue
 			}
@@ -420,7 +420,7 @@ func (b *simulation) await(id fleet.CommandID) (*fleet.Command, map[string]fleet
 			rows := store.Invocations(id)
 			if cmd.History != nil { // the invocations have been archived
 				var err error
-				if rows, err = m.control.History(b.t.Context(), cmd); err != nil {
+				if rows, err = m.Control.History(b.t.Context(), cmd); err != nil {
 					b.t.Fatal(err)
 				}
 			}
@@ -632,7 +632,7 @@ func TestQuorumAddIsFinishedByTheNextLeader(t *testing.T) {
 		req := b.votersRequest(c, 3)
 		answered := make(chan error, 1)
 		go func() { answered <- c.Call(t.Context(), "ChangeQuorum", req, nil) }()
-		first := b.nodes["n1"].member.Load()
+		first := b.nodes["n1"].voter.Load()
 		for first.Member.FSM.Store().Trust().Version < 2 {
 			select {
 			case <-first.Member.FSM.Store().WatchTrust():
@@ -729,7 +729,7 @@ func TestLeaderWithAWrongClockCommitsNothing(t *testing.T) {
 			t.Fatalf("a command after the clock was set right: %v", err)
 		}
 		b.checkInvariants(id)
-		if stamp := b.nodes[b.awaitLeader("")].member.Load().Store().LastStamp(); time.Until(time.Unix(0, stamp)) > time.Minute {
+		if stamp := b.nodes[b.awaitLeader("")].voter.Load().Store().LastStamp(); time.Until(time.Unix(0, stamp)) > time.Minute {
 			t.Errorf("the last stamp is %s, in the future", time.Unix(0, stamp))
 		}
 	})
@@ -854,7 +854,7 @@ func TestMinorityCommitsNothing(t *testing.T) {
 		b := newSimulation(t, 3, 0)
 		defer b.stopAll()
 		leader := b.awaitLeader("")
-		old := b.nodes[leader].member.Load()
+		old := b.nodes[leader].voter.Load()
 		var others []*memnet.Host
 		for name, h := range b.hosts {
 			if name != leader {
@@ -863,11 +863,11 @@ func TestMinorityCommitsNothing(t *testing.T) {
 		}
 		b.net.Partition([]*memnet.Host{b.hosts[leader], b.host}, others)
 		time.Sleep(5 * time.Second)
-		if _, err := old.control.Read(t.Context(), false); fleet.KindOf(err) != fleet.NoQuorum {
+		if _, err := old.Control.Read(t.Context(), false); fleet.KindOf(err) != fleet.NoQuorum {
 			t.Errorf("a read on the minority side: %v, want no quorum", err)
 		}
 		now := b.awaitLeader(leader)
-		if _, err := b.nodes[now].member.Load().control.Read(t.Context(), false); err != nil {
+		if _, err := b.nodes[now].voter.Load().Control.Read(t.Context(), false); err != nil {
 			t.Errorf("a read on the majority side: %v", err)
 		}
 		c := b.client() // reaches only the old leader
@@ -880,7 +880,7 @@ func TestMinorityCommitsNothing(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		var hashes []string
 		for name, n := range b.nodes {
-			if _, err := n.member.Load().control.Read(t.Context(), false); err != nil {
+			if _, err := n.voter.Load().Control.Read(t.Context(), false); err != nil {
 				t.Errorf("read on %s after the partition healed: %v", name, err)
 			}
 			hashes = append(hashes, n.raftMember().FSM.Hash().String())
@@ -915,7 +915,7 @@ func TestRepeatedRequestIsAnsweredOnce(t *testing.T) {
 		ids := map[string]bool{}
 		for range 2 {
 			for _, n := range b.nodes {
-				answer, err := n.member.Load().control.Mutate(t.Context(), "SendCommand", body, proof)
+				answer, err := n.voter.Load().Control.Mutate(t.Context(), "SendCommand", body, proof)
 				if err != nil {
 					t.Fatal(err)
 				}

@@ -114,7 +114,7 @@ func (f *stateFleet) checkNoOverlap() {
 }
 
 func (f *stateFleet) store() *state.Store {
-	return f.nodes[f.awaitLeader("")].member.Load().Store().Snapshot()
+	return f.nodes[f.awaitLeader("")].voter.Load().Store().Snapshot()
 }
 
 func (f *stateFleet) version(typ, name string) uint32 {

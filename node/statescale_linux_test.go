@@ -14,6 +14,7 @@ import (
 	"testing"
 	"time"
 
+	"fleet/node/agent/voter"
 	"fleet/node/command/runcmd"
 	"fleet/node/feature/assignments"
 	"fleet/node/feature/inventory"
@@ -35,7 +36,7 @@ var lightHosts = flag.Int("light-hosts", 10, "hosts in TestUnchangedAssociations
 type crowd struct {
 	*Node // a voter that supplies the state common to all hosts
 
-	voters             []quorumHalf
+	voters             []*voter.Voter
 	beats, runs, sends atomic.Int64
 }
 
@@ -65,21 +66,21 @@ func (h *lightHost) RunLocal(_ context.Context, l runcmd.Local) error {
 	return err
 }
 
-func (h *lightHost) beat(ctx context.Context, voter quorumHalf) {
+func (h *lightHost) beat(ctx context.Context, voter *voter.Voter) {
 	trust := h.Trust()
 	req := &rpc.HeartbeatRequest{
 		Version: "test", TrustVersion: trust.Version, TrustEpoch: trust.Epoch, ViewIndex: voter.Member.FSM.Applied(), Boot: "boot", Assignments: h.keeper.Digest(),
 	}
-	if resp, err := voter.responder.Respond(ctx, identity.Peer{Node: h.id, Role: fleet.RoleAgent}, req); err == nil {
+	if resp, err := voter.Responder.Respond(ctx, identity.Peer{Node: h.id, Role: fleet.RoleAgent}, req); err == nil {
 		h.beats.Add(1)
-		h.keeper.ObserveDigest(voter.n.ID(), resp.Assignments)
+		h.keeper.ObserveDigest(voter.ID(), resp.Assignments)
 	}
 }
 
 // enrolWeb enrolls hosts with the label role=web through the log.
 func (f *stateFleet) enrolWeb(n int) (ids []fleet.NodeID) {
 	var token identity.JoinToken
-	leader := f.nodes[f.awaitLeader("")].half()
+	leader := f.nodes[f.awaitLeader("")].voter.Load()
 	for i := range n {
 		if i%1000 == 0 {
 			token = f.token(1000, ssm.Tag{Key: "role", Value: "web"})
@@ -119,8 +120,8 @@ func (f *stateFleet) startCrowd(ids []fleet.NodeID) (c *crowd, hosts []*lightHos
 			address, _, err := net.SplitHostPort(conn.RemoteAddr().String())
 			return identity.Peer{Node: byAddress[address], Role: fleet.RoleAgent}, err == nil
 		})
-		n.half().assigner.Answer(s)
-		c.voters, listeners[n.ID()] = append(c.voters, n.half()), l.Addr().String()
+		quorumPart[*assignments.Assigner](n.voter.Load()).Answer(s)
+		c.voters, listeners[n.ID()] = append(c.voters, n.voter.Load()), l.Addr().String()
 		wg.Go(func() { _ = s.Serve(ctx, l) })
 	}
 	for i, h := range hosts {

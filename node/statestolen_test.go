@@ -10,6 +10,7 @@ import (
 	"fleet/node/agent/part"
 	"fleet/node/api/client"
 	"fleet/node/document"
+	"fleet/node/feature/assignments"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
@@ -56,7 +57,7 @@ func (m *fakeAssigner) truth(ctx context.Context, host fleet.NodeID) (*rpc.Assig
 	if err != nil {
 		return nil, nil, err
 	}
-	catalog, err := half.assigner.Catalog(ctx)
+	catalog, err := quorumPart[*assignments.Assigner](half).Catalog(ctx)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -70,7 +71,7 @@ func (m *fakeAssigner) Answer(s *rpc.Server) {
 		if err != nil {
 			return nil, err
 		}
-		resp, err := half.responder.Respond(ctx, peer, req)
+		resp, err := half.Responder.Respond(ctx, peer, req)
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		if m.heard[peer.Node] = true; err == nil && m.responses[peer.Node] != nil {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"io/fs"
-	"maps"
 	"os"
 	"slices"
 	"strings"
@@ -59,16 +58,16 @@ func (sr *statusReport) LocalStatus() fleet.LocalStatus {
 	if heard := sr.beats.LastHeard(); !heard.IsZero() {
 		age := now.Sub(heard)
 		s.HeartbeatAge = age.Seconds()
-		s.QuorumReachable = age < sr.LostAfter() && s.Leader != "" && !sr.Left()
+		s.QuorumReachable = age < sr.fleetView.LostAfter() && s.Leader != "" && !sr.Left()
 	}
 
-	if m := sr.member.Load(); m != nil {
-		s.Warnings = append(s.Warnings, m.quorumWarnings()...)
-		s.Warnings = append(s.Warnings, m.warnings()...)
+	if m := sr.voter.Load(); m != nil {
+		s.Warnings = append(s.Warnings, m.QuorumWarnings()...)
+		s.Warnings = append(s.Warnings, m.FleetWarnings()...)
 		if left := m.Member.Expires().Sub(now); !m.Member.Expires().IsZero() && left < control.CertificateWarning {
 			s.Warnings = append(s.Warnings, control.CertificateExpiryWarning(sr.Name(), left))
 		}
-		s.Warnings = append(s.Warnings, m.api.StandingWarnings(sr.Life(), m.Store().Snapshot())...)
+		s.Warnings = append(s.Warnings, m.API.StandingWarnings(sr.Life(), m.Store().Snapshot())...)
 
 		silences, _ := m.Store().Silences(now.UnixNano())
 		s.Warnings, _ = warning.Silences(silences).Split(s.Warnings)
@@ -96,11 +95,11 @@ func (sr *statusReport) ownWarnings() []fleet.Warning {
 // LocalWarnings returns the warnings of this host. A quorum member adds those of the whole fleet.
 func (sr *statusReport) LocalWarnings(ctx context.Context) (list fleet.WarningList) {
 	own := sr.LocalStatus().Warnings
-	if m := sr.member.Load(); m != nil {
+	if m := sr.voter.Load(); m != nil {
 		ctx, cancel := context.WithTimeout(ctx, healthTimeout)
 		defer cancel()
 		var err error
-		list, err = m.api.Warnings(ctx, m.Store().Snapshot())
+		list, err = m.API.Warnings(ctx, m.Store().Snapshot())
 		if err != nil {
 			own = append(own, warning.WarningsUnknown.With(err))
 		}
@@ -115,7 +114,7 @@ func (sr *statusReport) Certificates() map[string]time.Time {
 	if leaf := sr.self.AgentCert().Leaf; leaf != nil {
 		ends["agent"] = leaf.NotAfter
 	}
-	if m := sr.member.Load(); m != nil && !m.Member.Expires().IsZero() {
+	if m := sr.voter.Load(); m != nil && !m.Member.Expires().IsZero() {
 		ends["quorum"] = m.Member.Expires()
 	}
 	return ends
@@ -168,11 +167,11 @@ func (sr *statusReport) hostWarnings() []fleet.Warning {
 		ws = append(ws, *fenced)
 	}
 
-	if m := sr.member.Load(); m != nil {
+	if m := sr.voter.Load(); m != nil {
 		if delay := m.Member.Raft.DiskDelay(); delay > quorum.SlowDisk {
 			ws = append(ws, warning.QuorumDiskSlow.With(delay.Round(10*time.Millisecond), sr.self.Dir().Path()))
 		}
-		ws = append(ws, part.Warnings(m.parts)...)
+		ws = append(ws, part.Warnings(m.Parts)...)
 	}
 	ws = append(ws, part.Warnings(sr.parts)...)
 
@@ -223,66 +222,6 @@ func pathExists(path string) bool {
 	return !errors.Is(err, fs.ErrNotExist)
 }
 
-// quorumWarnings returns warnings about the quorum from this member's local state. Remote
-// operators get the same warnings from node/api, which also queries the other voters.
-func (m *member) quorumWarnings() []fleet.Warning {
-	var ws []fleet.Warning
-	trust := m.n.self.Trust()
-	if len(trust.Voters) == 1 {
-		name := m.n.NameOf(trust.Voters[0].Node)
-		ws = append(ws, warning.OneVoter.With(name))
-	}
-	if m.Member.Raft.Leader() == "" {
-		ws = append(ws, warning.NoQuorum.With())
-	}
-	return ws
-}
-
-// outage returns why this voter sees no way to commit anything, or nil.
-func (m *member) outage() *fleet.Warning {
-	switch err := m.checks.Disagreement(); {
-	case !m.n.self.Trust().HasVoter(m.n.self.ID()):
-		return nil
-	case err != nil:
-		return new(warning.ClocksDisagree.With(err, fleet.ClockRemedy))
-	case m.Member.Raft.Leader() == "":
-		return new(warning.NoQuorum.With())
-	}
-	return nil
-}
-
-// warnings returns the fleet-wide warnings that this member contributes, such as voters that
-// refused to sign for it as leader. An unreachable voter has its own warning and does not
-// count as a refusal.
-func (m *member) warnings() []fleet.Warning {
-	ws := append(m.control.SizeWarnings(), m.n.nextRoot.Warnings()...)
-	if m.Store().PausedSince() != 0 {
-		ws = append(ws, warning.AutomationPaused.With())
-	}
-	for _, p := range m.parts {
-		if p, ok := p.Part.(part.FleetWarner); ok {
-			ws = append(ws, p.FleetWarnings()...)
-		}
-	}
-
-	if m.n.Leads() {
-		ws = append(ws, m.delivery.RelayWarnings()...)
-		refusals := m.signer.Refusals()
-		for _, id := range slices.Sorted(maps.Keys(refusals)) {
-			switch err := refusals[id]; fleet.KindOf(err) {
-			case fleet.Unavailable, fleet.Unknown, fleet.NoQuorum:
-			default:
-				ws = append(ws, warning.RefusedToSign.With(m.n.NameOf(id), err))
-			}
-		}
-	}
-
-	if trust := m.n.self.Trust(); trust.Epoch > quorumrole.FirstEpoch && len(trust.Voters) < 3 {
-		ws = append(ws, warning.Recovered.With(trust.Epoch))
-	}
-	return ws
-}
-
 // readyTimeout bounds the consistent read in CheckHealthy.
 const readyTimeout = 10 * time.Second
 
@@ -295,7 +234,7 @@ func (sr *statusReport) CheckHealthy(ctx context.Context, voted bool) error {
 		return errors.New("not enough voters have responded to establish fleet time")
 	}
 
-	m := sr.member.Load()
+	m := sr.voter.Load()
 	switch {
 	case m == nil && voted:
 		// A host whose Raft store is rejected keeps running without voting. Report that, so that a
@@ -310,6 +249,6 @@ func (sr *statusReport) CheckHealthy(ctx context.Context, voted bool) error {
 
 	ctx, cancel := context.WithTimeout(ctx, readyTimeout)
 	defer cancel()
-	_, err := m.control.Read(ctx, false)
+	_, err := m.Control.Read(ctx, false)
 	return err
 }

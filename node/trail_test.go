@@ -71,7 +71,7 @@ func (b *simulation) proposeAll(callers int, entries []entry.Body) {
 	for first := range callers {
 		wg.Go(func() {
 			for i := first; i < len(entries); i += callers {
-				a, err := leader.member.Load().control.Propose(b.t.Context(), entries[i])
+				a, err := leader.voter.Load().Control.Propose(b.t.Context(), entries[i])
 				if err != nil || a.Err != nil {
 					b.t.Errorf("entry %d: %v, %v", i, err, a.Err)
 					return
@@ -129,7 +129,7 @@ func TestTrailSurvivesCrashesAndRecovery(t *testing.T) {
 		// audit line partly written.
 		f.crash("n1")
 		f.crash("n3")
-		f.nodes["n2"].member.Load().Notes().Add(fleet.Activity{Kind: fleet.AuditRead, Action: "Test"})
+		f.nodes["n2"].voter.Load().Notes().Add(fleet.Activity{Kind: fleet.AuditRead, Action: "Test"})
 		time.Sleep(10 * time.Second)
 		f.crash("n2")
 		testcheck.NoError(t, os.Truncate(filepath.Join(f.data("n2"), audit.Dir, "000000000001.jsonl"), int64(len(f.trailFiles("n2"))-20)))
@@ -137,7 +137,7 @@ func TestTrailSurvivesCrashesAndRecovery(t *testing.T) {
 		f.start("n3")
 		f.awaitLeader("")
 		f.start("n2")
-		f.nodes["n2"].member.Load().Notes().Wait(t.Context())
+		f.nodes["n2"].voter.Load().Notes().Wait(t.Context())
 		before := f.awaitSameTrail(1, "n1", "n2", "n3")
 		if countAction(before, "Test") != 1 || countAction(before, fleet.ActionEndCommand) != 1 {
 			t.Errorf("the note or the command's end is not in the trail once:\n%s", f.trailFiles("n2"))
@@ -204,7 +204,7 @@ func TestReplacedVoterHandsOverItsFiles(t *testing.T) {
 		f.cred.Addresses = append(f.cred.Addresses, f.addr("n2"))
 		f.changeVoters(func(c *client.Client) *fleet.ChangeQuorumRequest { return f.replaceVoter(c, "n1", "n2", false) })
 		f.crash("n1")
-		if !f.nodes["n2"].member.Load().histories.Has(f.nodes["n2"].CommittedState().Command(id).History.Digest) {
+		if !f.nodes["n2"].voter.Load().Histories().Has(f.nodes["n2"].CommittedState().Command(id).History.Digest) {
 			f.t.Error("the new voter lacks the archived results")
 		}
 		f.awaitSameTrail(1, "n2")
@@ -223,21 +223,21 @@ func TestTakeOverNeedsEveryVoterThatIsUp(t *testing.T) {
 		f.advanceClocks(entry.SealedAfter)
 		time.Sleep(3 * time.Minute)
 		followers := slices.DeleteFunc([]string{"n1", "n2", "n3"}, func(name string) bool { return f.id(name) == f.nodes["n1"].raftMember().Raft.Leader() })
-		m, leaving := f.nodes[followers[0]].member.Load(), followers[1]
+		m, leaving := f.nodes[followers[0]].voter.Load(), followers[1]
 		archive := m.Store().Command(id).History.Digest
 		for name, n := range f.nodes {
 			if name != leaving {
-				testcheck.NoError(f.t, n.member.Load().histories.Remove(archive))
+				testcheck.NoError(f.t, n.voter.Load().Histories().Remove(archive))
 			}
 		}
 		f.net.Isolate(f.hosts[leaving])
-		if err := m.copyFiles(f.t.Context(), m.OtherVoters()); err == nil || !strings.Contains(err.Error(), "results from "+leaving) {
+		if err := m.CopyFiles(f.t.Context(), m.OtherVoters()); err == nil || !strings.Contains(err.Error(), "results from "+leaving) {
 			f.t.Errorf("with a voter that stopped answering: %v", err)
 		}
-		testcheck.NoError(f.t, m.takeOver(f.t.Context())) // it is known to be offline
+		testcheck.NoError(f.t, m.TakeOver(f.t.Context())) // it is known to be offline
 		f.net.HealAll()
 		time.Sleep(10 * time.Second)
-		if err := m.takeOver(f.t.Context()); err != nil || !m.histories.Has(archive) {
+		if err := m.TakeOver(f.t.Context()); err != nil || !m.Histories().Has(archive) {
 			f.t.Errorf("the archive was not copied: %v", err)
 		}
 	})
@@ -262,7 +262,7 @@ func TestReturningVoterArchivesAtOnce(t *testing.T) {
 			return c != nil && c.History != nil
 		})
 		time.Sleep(3 * time.Second)
-		if !f.nodes["n3"].member.Load().histories.Has(f.nodes["n3"].CommittedState().Command(id).History.Digest) {
+		if !f.nodes["n3"].voter.Load().Histories().Has(f.nodes["n3"].CommittedState().Command(id).History.Digest) {
 			f.t.Error("n3 has neither the rows nor the archive")
 		}
 	})

@@ -81,14 +81,14 @@ func (b *simulation) timeProposals(load auditLoad, series int) time.Duration {
 	for i := range entries {
 		entries[i] = b.signedEntry(load.operation, series*len(entries)+i)
 	}
-	leader := b.nodes[b.awaitLeader("")].member.Load()
+	leader := b.nodes[b.awaitLeader("")].voter.Load()
 	began := time.Now()
 	var wg sync.WaitGroup
 	for first := 0; first < load.callers && !load.unchecked; first++ {
 		wg.Go(func() {
 			for i := first; i < len(entries); i += load.callers {
 				a := entries[i].(interface{ Signed() *entry.Authority }).Signed()
-				if _, err := leader.control.Mutate(b.t.Context(), load.operation, a.Request, a.Proof); err != nil {
+				if _, err := leader.Control.Mutate(b.t.Context(), load.operation, a.Request, a.Proof); err != nil {
 					b.t.Error(err)
 					return
 				}
@@ -99,7 +99,7 @@ func (b *simulation) timeProposals(load auditLoad, series int) time.Duration {
 		b.proposeAll(load.callers, entries)
 	}
 	for _, n := range b.nodes {
-		m := n.member.Load()
+		m := n.voter.Load()
 		wg.Go(func() {
 			if err := cmp.Or(m.Member.FSM.WaitApplied(b.t.Context(), leader.Member.FSM.Applied()), m.Trail().Flush()); err != nil {
 				b.t.Error(err)

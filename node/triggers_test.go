@@ -201,7 +201,7 @@ func TestTriggersStartRunbooks(t *testing.T) {
 func (f *triggerFleet) forge(body func(leader *Node, stamp int64) entry.Body) uint64 {
 	f.t.Helper()
 	leader, line := f.nodes[f.leader()], f.store().Audit().Seq+1
-	m := leader.member.Load()
+	m := leader.voter.Load()
 	answer, err := m.Propose(f.t.Context(), body(leader, m.Stamp().UnixNano()))
 	testcheck.NoError(f.t, cmp.Or(err, answer.Err))
 	return line
@@ -237,7 +237,7 @@ func (f *triggerFleet) startScript(name, script string) (id string) {
 func (f *triggerFleet) expectRefusal(key rpc.EventKey, reason string) {
 	f.t.Helper()
 	leader := f.nodes[f.leader()]
-	m := leader.member.Load()
+	m := leader.voter.Load()
 	for _, voter := range m.OtherVoters() {
 		req := &rpc.DeriveRequest{Event: &key, Time: leader.Now().UnixNano(), Stamp: m.Stamp().UnixNano(), Index: m.Member.FSM.Applied()}
 		_, err := rpc.MethodDerive.Call(f.t.Context(), m.Member.RPC, rpc.QuorumHost(voter), req)

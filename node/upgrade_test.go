@@ -204,7 +204,7 @@ func TestSimulatedUpgrade(t *testing.T) {
 		}
 		copies := func(p upgradeorder.Program) (n int) {
 			for _, node := range b.nodes {
-				if node.member.Load() != nil && node.space.Blobs.Has(p.Digest) {
+				if node.voter.Load() != nil && node.space.Blobs.Has(p.Digest) {
 					n++
 				}
 			}
@@ -319,10 +319,10 @@ func TestSimulatedUpgrade(t *testing.T) {
 			t.Errorf("refused on n3: %s, %q, and it runs %s", state, reason, version("n3"))
 		}
 		guardEnded("n3")
-		if b.nodes["n3"].member.Load() == nil {
+		if b.nodes["n3"].voter.Load() == nil {
 			t.Fatal("n3 is no longer a quorum member")
 		}
-		if _, err := b.nodes["n3"].member.Load().control.Read(t.Context(), false); err != nil {
+		if _, err := b.nodes["n3"].voter.Load().Control.Read(t.Context(), false); err != nil {
 			t.Fatalf("n3 does not follow the log: %v", err)
 		}
 		// Heartbeats report the new versions to the voters.
@@ -408,7 +408,7 @@ func TestUnconfirmedUpgrade(t *testing.T) {
 	testcheck.Long(t)
 	t.Parallel()
 	level := func(b *simulation, name string) uint32 {
-		if m := b.nodes[name].member.Load(); m != nil {
+		if m := b.nodes[name].voter.Load(); m != nil {
 			return m.Store().Features()
 		}
 		return 0

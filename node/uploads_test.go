@@ -48,7 +48,7 @@ func TestUploadOutput(t *testing.T) {
 		defer c.Close()
 		id := b.mustSend(c)
 		b.await(id)
-		voter, host := b.nodes["n1"].half(), b.nodes["n2"].ID()
+		voter, host := b.nodes["n1"].voter.Load(), b.nodes["n2"].ID()
 		row := b.row(id, "n2")
 		upload := func(prefix string, id fleet.CommandID) error {
 			u, err := uploads.New(voter, sinks.Config{Notification: fleet.Notification{Proxy: "none", S3: &fleet.S3Sink{
@@ -105,7 +105,7 @@ func TestCompleteRecording(t *testing.T) {
 		const whole, gap, none = "00000000-0000-4000-8000-000000000001", "00000000-0000-4000-8000-000000000002", "00000000-0000-4000-8000-000000000003"
 		store := func(id fleet.CommandID, n uint32, voters ...string) {
 			for _, name := range voters {
-				from := b.nodes[map[string]string{"n1": "n2", "n2": "n3", "n3": "n1"}[name]].member.Load()
+				from := b.nodes[map[string]string{"n1": "n2", "n2": "n3", "n3": "n1"}[name]].voter.Load()
 				_, err := rpc.MethodCopyRecord.Call(t.Context(), from.Member.RPC, rpc.QuorumHost(b.nodes[name].ID()), &rpc.RecordRequest{Command: id, N: n, Sealed: fmt.Append(nil, "chunk", n)})
 				testcheck.NoError(t, err)
 			}
@@ -116,7 +116,7 @@ func TestCompleteRecording(t *testing.T) {
 		check := func(id fleet.CommandID, chunks int, kind fleet.Kind) {
 			t.Helper()
 			var got bytes.Buffer
-			err := b.nodes["n1"].member.Load().CompleteRecording(t.Context(), id, &got)
+			err := b.nodes["n1"].voter.Load().CompleteRecording(t.Context(), id, &got)
 			if chunks > 0 && (err != nil || strings.Count(got.String(), "chunk") != chunks) || chunks == 0 && fleet.KindOf(err) != kind {
 				t.Errorf("got %q, %v", got.String(), err)
 			}

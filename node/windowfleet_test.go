@@ -120,10 +120,10 @@ func (f *windowFleet) awaitRecord(id string, cond func(*fleet.Execution) bool) (
 	f.t.Helper()
 	f.wait(5*time.Minute, "run "+id+" makes progress", func() bool {
 		leader := f.nodes[f.leader()]
-		if leader == nil || leader.member.Load() == nil {
+		if leader == nil || leader.voter.Load() == nil {
 			return false
 		}
-		e := leader.member.Load().Store().Execution(id)
+		e := leader.voter.Load().Store().Execution(id)
 		return e != nil && cond(&e.Execution)
 	})
 	var result fleet.DescribeExecutionsResult

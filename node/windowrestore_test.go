@@ -184,7 +184,7 @@ func TestVotersChangeDuringARun(t *testing.T) {
 
 		var bystander string
 		f.expectOnEveryHost(during(func(c *client.Client, id string) *fleet.ChangeQuorumRequest {
-			store := f.nodes["n1"].member.Load().Store()
+			store := f.nodes["n1"].voter.Load().Store()
 			signatures := store.Execution(id).Signatures
 			for _, v := range store.Trust().Voters {
 				if v.Key.ID() != signatures[0].Key && v.Key.ID() != signatures[1].Key {

@@ -86,7 +86,7 @@ func TestWindowWithOfflineHost(t *testing.T) {
 		if got := f.warning(warning.HostsMissWindow.Code); got != "" {
 			t.Errorf("warning after the host ran the window: %q", got)
 		}
-		if f.nodes["n1"].member.Load().Store().Command(ended).History == nil {
+		if f.nodes["n1"].voter.Load().Store().Command(ended).History == nil {
 			t.Error("a command that ended at its creation was not archived")
 		}
 		if _, states := f.await(ended); !maps.Equal(states, map[string]fleet.InvocationState{"n3": fleet.Undeliverable}) {
@@ -145,8 +145,8 @@ func TestWindowWithLeaderClockAhead(t *testing.T) {
 		f.put("w", hourlyWindow(fleet.WindowTask{Name: "only"}))
 		f.jumpTo(f.hour(1).Add(-70 * time.Second))
 		leader := f.awaitLeader("")
-		follower := f.nodes[map[bool]string{true: "n2", false: "n1"}[leader == "n1"]].member.Load()
-		signer := follower.parts[slices.IndexFunc(follower.parts, func(p part.Named) bool { return p.Name == "scheduler" })].Part.(*scheduler.Scheduler)
+		follower := f.nodes[map[bool]string{true: "n2", false: "n1"}[leader == "n1"]].voter.Load()
+		signer := follower.Parts[slices.IndexFunc(follower.Parts, func(p part.Named) bool { return p.Name == "scheduler" })].Part.(*scheduler.Scheduler)
 		for want, req := range map[string]*rpc.DeriveRequest{
 			"it finds nothing due":                       {Window: "w", Time: f.now().UnixNano()},
 			"its clock differs from the leader's by 1m1": {Window: "w", Time: f.hour(1).UnixNano()},

@@ -23,17 +23,17 @@ func TestLeaderWithholdsCancel(t *testing.T) {
 		if leader == evil {
 			evil = "n2"
 		}
-		m := b.nodes[evil].member.Load()
-		m.delivery.Dispatcher = dispatch.New(dispatch.Config{ // this voter is not the leader yet
-			Store: m.Store, Propose: m.control.Propose, Collect: m.signer.Collect, StaleMint: cosign.ErrStaleMint,
+		m := b.nodes[evil].voter.Load()
+		m.Delivery.Dispatcher = dispatch.New(dispatch.Config{ // this voter is not the leader yet
+			Store: m.Store, Propose: m.Control.Propose, Collect: m.Signer.Collect, StaleMint: cosign.ErrStaleMint,
 			Deliver: func(ctx context.Context, node fleet.NodeID, req *rpc.DeliverRequest) (*rpc.DeliverResponse, error) {
 				return rpc.MethodDeliver.Call(ctx, m.Member.RPC, rpc.Agent(node), req)
 			},
-			SignCancel: m.signer.Cancel,
+			SignCancel: m.Signer.Cancel,
 			Cancel: func(context.Context, fleet.NodeID, *rpc.CancelRequest) (*rpc.DeliverResponse, error) {
 				return nil, errors.New("withheld")
 			},
-			Keep: func([][]byte) error { return nil }, Copy: func(context.Context, [][]byte) {}, Now: time.Now, Logger: m.n.log,
+			Keep: func([][]byte) error { return nil }, Copy: func(context.Context, [][]byte) {}, Now: time.Now, Logger: b.nodes[evil].log,
 		})
 		if err := b.nodes[leader].raftMember().Raft.TransferTo(t.Context(), b.nodes[evil].ID()); err != nil {
 			t.Fatal(err)

@@ -1,4 +1,4 @@
-package node
+package voter
 
 // Before a voter leaves, a remaining one copies what the voters store outside the log.
 
@@ -12,41 +12,41 @@ import (
 	"fleet/node/lib/errno"
 )
 
-// takeOverTime bounds one attempt of takeOver.
+// takeOverTime bounds one attempt of TakeOver.
 const takeOverTime = 30 * time.Second
 
-// takeOver copies the audit trail and the archived results from the voters that are up. An
+// TakeOver copies the audit trail and the archived results from the voters that are up. An
 // offline voter must not block its own replacement.
-func (m *member) takeOver(ctx context.Context) error {
+func (v *Voter) TakeOver(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, takeOverTime)
 	defer cancel()
 
-	up := m.control.Reachability(ctx, m.OtherVoters())
-	sources := slices.DeleteFunc(slices.Clone(m.OtherVoters()), func(id fleet.NodeID) bool {
-		return !up[id] && id != m.Member.Raft.Leader()
+	up := v.Control.Reachability(ctx, v.OtherVoters())
+	sources := slices.DeleteFunc(slices.Clone(v.OtherVoters()), func(id fleet.NodeID) bool {
+		return !up[id] && id != v.Member.Raft.Leader()
 	})
-	return m.copyFiles(ctx, sources)
+	return v.CopyFiles(ctx, sources)
 }
 
-// copyFiles fails unless this host has stored all that the given voters can read.
-func (m *member) copyFiles(ctx context.Context, from []fleet.NodeID) error {
-	store, err := m.control.Read(ctx, false)
+// CopyFiles fails unless this host has stored all that the given voters can read.
+func (v *Voter) CopyFiles(ctx context.Context, from []fleet.NodeID) error {
+	store, err := v.Control.Read(ctx, false)
 	if err != nil {
 		return err
 	}
 
 	unwritable := func(err error) error {
-		return fleet.Errorf(fleet.Conflict, "%s cannot store the audit trail and command results: %v", m.n.Name(), err).
+		return fleet.Errorf(fleet.Conflict, "%s cannot store the audit trail and command results: %v", v.Name(), err).
 			WithHint("free space on that host or repair its disk, then run the command again")
 	}
 	unfinished := func(source string) error {
 		return fleet.Errorf(fleet.Unavailable, "%s has not finished copying the audit trail and command results from %s",
-			m.n.Name(), source).
+			v.Name(), source).
 			WithHint("run the command again; to replace a faulty voter without its files, stop its agent first")
 	}
 
-	missed := m.audit.Complete(ctx)
-	if err := m.audit.Err(); err != nil {
+	missed := v.audit.Complete(ctx)
+	if err := v.audit.Err(); err != nil {
 		return unwritable(err)
 	}
 	if ctx.Err() != nil {
@@ -60,11 +60,11 @@ func (m *member) copyFiles(ctx context.Context, from []fleet.NodeID) error {
 
 	for _, c := range store.Commands(0, "") {
 		for _, id := range from {
-			if c.History == nil || m.histories.Has(c.History.Digest) {
+			if c.History == nil || v.histories.Has(c.History.Digest) {
 				break
 			}
 
-			err := m.control.CopyHistory(ctx, c, id)
+			err := v.Control.CopyHistory(ctx, c, id)
 			if errno.Is(err, syscall.ENOSPC, syscall.EDQUOT, syscall.EIO, syscall.EROFS) {
 				return unwritable(err)
 			}

@@ -1,4 +1,4 @@
-package node
+package voter
 
 import (
 	"context"
@@ -9,16 +9,16 @@ import (
 )
 
 // checkAudit asks a voter to check its audit trail.
-func (m *member) checkAudit(ctx context.Context, voter fleet.NodeID, req *rpc.CheckAuditRequest) (*rpc.CheckAuditResponse, error) {
-	return m.audit.CheckOn(ctx, voter, m.QuorumKey(), req)
+func (v *Voter) checkAudit(ctx context.Context, voter fleet.NodeID, req *rpc.CheckAuditRequest) (*rpc.CheckAuditResponse, error) {
+	return v.audit.CheckOn(ctx, voter, v.QuorumKey(), req)
 }
 
-func (h quorumHalf) auditCheckParts() []part.Named {
-	return []part.Named{{Name: "audit checks", Part: auditChecks{h}}}
+func (v *Voter) auditCheckParts() []part.Named {
+	return []part.Named{{Name: "audit checks", Part: auditChecks{v}}}
 }
 
 // auditChecks answers other voters' requests to check the audit trail.
-type auditChecks struct{ h quorumHalf }
+type auditChecks struct{ voter *Voter }
 
 func (auditChecks) Run(ctx context.Context) error {
 	<-ctx.Done()
@@ -27,6 +27,6 @@ func (auditChecks) Run(ctx context.Context) error {
 
 func (a auditChecks) Answer(s *rpc.Server) {
 	rpc.MethodCheckAudit.Handle(s, rpc.IgnorePeer(func(ctx context.Context, req *rpc.CheckAuditRequest) (*rpc.CheckAuditResponse, error) {
-		return a.h.checkAudit(ctx, a.h.ID(), req)
+		return a.voter.checkAudit(ctx, a.voter.ID(), req)
 	}))
 }

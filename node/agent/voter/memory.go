@@ -1,4 +1,4 @@
-package node
+package voter
 
 import (
 	"context"
@@ -17,9 +17,9 @@ const (
 )
 
 // limitHeap makes the process collect garbage sooner once this voter has many connections, unless GOGC is set.
-func (m *member) limitHeap(ctx context.Context) error {
+func (v *Voter) limitHeap(ctx context.Context) error {
 	for os.Getenv("GOGC") == "" && sleep.For(ctx, 5*time.Second) {
-		if m.n.transport.Stats().Open >= tightHeapFrom {
+		if v.cfg.Transport.Stats().Open >= tightHeapFrom {
 			debug.SetGCPercent(tightHeapPercent)
 			break
 		}

@@ -1,4 +1,4 @@
-package node
+package voter
 
 import (
 	"context"
@@ -12,17 +12,17 @@ import (
 
 // This file provides patch data to the components that run on voters.
 
-func (h quorumHalf) referenceVersions(ctx context.Context, hosts []*fleet.Node) ([]string, error) {
+func (v *Voter) referenceVersions(ctx context.Context, hosts []*fleet.Node) ([]string, error) {
 	views := operator.Map(hosts, func(n *fleet.Node) fleet.NodeView {
 		return fleet.NodeView{InstanceId: n.ID, Name: n.Name, Labels: n.Labels}
 	})
-	return patching.NewSet(views, h.Now()).Versions(ctx, h.api.ComplianceReader())
+	return patching.NewSet(views, v.Now()).Versions(ctx, v.API.ComplianceReader())
 }
 
-func (h quorumHalf) patchReport(ctx context.Context, owner *fleet.Operator, run string) (string, error) {
+func (v *Voter) patchReport(ctx context.Context, owner *fleet.Operator, run string) (string, error) {
 	ctx, cancel := context.WithTimeout(ctx, time.Minute)
 	defer cancel()
-	report, err := patchreport.Read(ctx, h.api.Reader(owner), fleet.DescribePatchRunsRequest{RunId: run}, h.Now())
+	report, err := patchreport.Read(ctx, v.API.Reader(owner), fleet.DescribePatchRunsRequest{RunId: run}, v.Now())
 	if err != nil {
 		return "", err
 	}

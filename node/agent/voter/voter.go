@@ -1,0 +1,308 @@
+// Package voter builds, starts and stops the services that run only on a quorum member: Raft, the
+// API, command delivery and the quorum parts. An eligible host runs them too, but does not vote or
+// sign.
+package voter
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"fleet/gossip"
+	"fleet/node/agent/addressbook"
+	"fleet/node/agent/admission"
+	"fleet/node/agent/delivery"
+	"fleet/node/agent/diskspace"
+	"fleet/node/agent/fleetview"
+	"fleet/node/agent/heartbeatreply"
+	"fleet/node/agent/linkprobe"
+	"fleet/node/agent/part"
+	"fleet/node/agent/quorumrole"
+	"fleet/node/agent/raftmember"
+	"fleet/node/agent/self"
+	"fleet/node/agent/trustexchange"
+	"fleet/node/agent/truststore"
+	"fleet/node/agent/votertrust"
+	"fleet/node/api"
+	"fleet/node/cluster/audit"
+	"fleet/node/cluster/backup"
+	"fleet/node/cluster/control"
+	"fleet/node/cluster/crosscheck"
+	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/gossipkeys"
+	"fleet/node/cluster/nextroot"
+	"fleet/node/command/archive"
+	"fleet/node/command/copies"
+	"fleet/node/command/cosign"
+	"fleet/node/command/orders"
+	"fleet/node/feature/advisories"
+	"fleet/node/feature/assignments"
+	"fleet/node/feature/facts"
+	"fleet/node/feature/filestore"
+	"fleet/node/feature/inventory"
+	"fleet/node/feature/keyring"
+	"fleet/node/feature/notifier"
+	"fleet/node/feature/patchgate"
+	"fleet/node/feature/recordings"
+	"fleet/node/feature/rendezvous"
+	"fleet/node/fleet"
+	"fleet/node/lib/failpoint"
+	"fleet/node/lib/life"
+	"fleet/node/peer/presence"
+	"fleet/node/peer/reach"
+	"fleet/node/peer/rpc"
+	"fleet/node/system/blob"
+	"fleet/node/system/config"
+	"fleet/node/transport"
+	"fleet/raftfsm/entry"
+)
+
+// Config lists what a Voter needs.
+type Config struct {
+	Self           *self.Host
+	View           *fleetview.View
+	Addresses      *addressbook.Book
+	Role           *quorumrole.Role
+	Trust          *truststore.Store
+	Exchange       *trustexchange.Exchange
+	Links          *linkprobe.Prober
+	Disk           *diskspace.Space
+	Life           *life.Life
+	Transport      *transport.Transport
+	RPC            *rpc.Client // uses the agent identity
+	RPCServer      *rpc.Server
+	Ring           func() *gossip.Ring // returns nil while this host is not gossiping
+	Beats          *presence.Beats
+	Seen           *presence.Table // the heartbeats that this host has received
+	NextRoot       *nextroot.Replacement
+	Orders         *orders.Orders
+	Files          *filestore.Store
+	HostParts      []part.Named
+	Rebooting      func() bool
+	Version        string          // of the binary
+	AuditRetention time.Duration   // 0 selects the default
+	AskFrom        int             // see api.Config
+	Fast           bool            // short timeouts, for a fleet on one machine
+	Crowded        bool            // long timeouts, for hundreds of hosts on one machine
+	Memory         bool            // the Raft stores are in memory, for tests
+	Direct         int             // see dispatch.TreeConfig
+	NoRelays       func() bool     // disables relays, for comparisons in tests
+	HostsPerBeat   int             // see quiet.Config
+	Index          inventory.Index // overrides the inventory index, for tests
+	At             failpoint.Hook
+	StopTimeout    time.Duration // bounds the shutdown of Raft
+	Now            func() time.Time
+	Logger         *slog.Logger
+}
+
+// Voter is the services of one membership in the quorum.
+type Voter struct {
+	cfg Config
+
+	Member    *raftmember.Member
+	Control   *control.Control
+	Signer    *cosign.Signer
+	Delivery  *delivery.Delivery
+	Responder *heartbeatreply.Responder
+	API       *api.Server
+	Handlers  *rpc.Server // RPC handlers of the voter and its parts
+	trust     *votertrust.Propagator
+	histories *blob.Store // archived invocations of finished commands
+	genesis   []byte      // nil unless the fleet is being initialized
+
+	// All parts, and then those that other services refer to.
+	Parts         []part.Named
+	Checks        *crosscheck.Checker
+	Backups       *backup.Scheduler
+	copies        *copies.Replicator
+	gossipKeys    *gossipkeys.Rotation
+	reach         *reach.Prober
+	patchGate     *patchgate.Gate
+	stores        *filestore.Registry
+	facts         *facts.Facts
+	advisories    *advisories.Library
+	puller        *inventory.Puller
+	assigner      *assignments.Assigner
+	keyring       *keyring.Keyring
+	sessionRoutes *rendezvous.ReverseDialer
+	recordings    *recordings.Store
+	audit         *audit.Maintainer
+	notifier      *notifier.Notifier
+
+	ctx     context.Context // canceled when this host stops or leaves the quorum
+	cancel  context.CancelFunc
+	running sync.WaitGroup
+	abandon atomic.Bool // stopping because it left the quorum, so there is no handover
+}
+
+// Current returns this host's Voter, or nil while the host is not in the quorum.
+type Current func() *Voter
+
+// Open opens the Raft stores and builds the services, which Start starts. fresh is true if the
+// host has only just become a quorum member.
+func Open(cfg Config, fresh bool) (*Voter, error) {
+	quorumID, err := cfg.Self.Dir().LoadIdentity(enrol.Quorum)
+	if err != nil {
+		return nil, fmt.Errorf("quorum identity: %w", err)
+	}
+	issuer, err := cfg.Self.Dir().LoadIssuer()
+	if err != nil {
+		return nil, fmt.Errorf("issuing key: %w", err)
+	}
+
+	v := &Voter{cfg: cfg}
+	v.genesis, err = v.prepareStore()
+	if err != nil {
+		return nil, err
+	}
+
+	v.Member = raftmember.New(raftmember.Config{Self: cfg.Self, Now: cfg.Now, Logger: cfg.Logger}, quorumID.Key, issuer, fresh)
+	v.keyring = keyring.New(v)
+	v.audit = audit.New(v, cfg.Self.File(audit.Dir), cmp.Or(cfg.AuditRetention, config.DefaultAuditRetention))
+	v.Member.FSM.SetTrail(v.audit)
+
+	v.ctx, v.cancel = context.WithCancel(cfg.Life.Context())
+	v.Member.RPC = rpc.NewClient(cfg.Addresses.DialRPC(fleet.RoleQuorum))
+	v.Member.RPC.UseRelays(v.OtherVoters)
+	v.copies = copies.New(v)
+	v.Checks = crosscheck.New(v)
+	v.reach = reach.New(v)
+	v.gossipKeys = gossipkeys.NewRotation(v, cfg.View.HeartbeatInterval(), v.keyGrace())
+
+	v.Member.Raft, err = v.openRaft(v.genesis)
+	if err != nil {
+		err = errors.Join(err, v.Member.RPC.Close())
+		v.cancel()
+		if kind := fleet.KindOf(err); kind == fleet.Corrupt || kind == fleet.NotFound {
+			return nil, &RefusedStoreError{err}
+		}
+		return nil, err
+	}
+
+	v.histories, err = blob.Open(cfg.Self.File("quorum/history"), archive.Room)
+	if err != nil {
+		err = errors.Join(err, v.Member.Raft.Close(v.ctx), v.Member.RPC.Close())
+		v.cancel()
+		return nil, err
+	}
+	cfg.Disk.Budget.Part("history", v.histories.Used)
+
+	v.buildControl()
+	v.buildFeatures()
+	v.buildServers()
+	return v, nil
+}
+
+// Start starts the services. They stop with the host, or at Abandon.
+func (v *Voter) Start() {
+	v.run("quorum", func(ctx context.Context) error {
+		<-ctx.Done()
+		closing, cancel := context.WithTimeout(context.Background(), v.cfg.StopTimeout)
+		defer cancel()
+		end := v.Member.Raft.Close
+		if v.abandon.Load() {
+			end = v.Member.Raft.Abandon
+		}
+		return errors.Join(end(closing), v.Member.RPC.Close(), v.histories.Close())
+	})
+
+	v.run("leader", func(ctx context.Context) error {
+		return v.Member.Raft.Lead(ctx, func(ctx context.Context) error { return v.lead(ctx, v.genesis) })
+	})
+	v.run("cancels", func(ctx context.Context) error {
+		return v.Delivery.Dispatcher.DeliverCancels(ctx, func() bool { return v.Member.Raft.Leader() == v.cfg.Self.ID() })
+	})
+	v.run("trust", v.trust.FollowTrust)
+
+	duplex := v.cfg.Transport.Listener(transport.Duplex) // listen first, so that no host falls back to a reverse connection
+	v.run("duplex", func(ctx context.Context) error { return v.Member.RPC.ServeDuplex(ctx, duplex, v.cfg.RPCServer) })
+	v.run("reverse", func(ctx context.Context) error {
+		return v.Member.RPC.ServeReverse(ctx, v.cfg.Transport.Listener(transport.Reverse), admission.PeerOf)
+	})
+
+	v.run("heap", v.limitHeap)
+	v.run("removals", v.trust.FollowRemovals)
+	v.run("parts", func(ctx context.Context) error { return part.Run(ctx, v.Parts) })
+	v.run("api", func(ctx context.Context) error { return v.API.Serve(ctx, v.cfg.Transport.Listener(transport.API)) })
+}
+
+// Abandon stops the services without a handover, because this host has left the quorum, and waits for them.
+func (v *Voter) Abandon() {
+	v.abandon.Store(true)
+	v.cancel()
+	v.running.Wait()
+}
+
+// RefusedStoreError is the error for a local Raft store that cannot be trusted.
+type RefusedStoreError struct{ Err error }
+
+// Error returns the message of the cause.
+func (r *RefusedStoreError) Error() string { return r.Err.Error() }
+
+// Unwrap returns the cause.
+func (r *RefusedStoreError) Unwrap() error { return r.Err }
+
+// lead runs the leader-only work until ctx is done.
+func (v *Voter) lead(ctx context.Context, genesis []byte) error {
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer cancel()
+
+	if !v.Store().Fleet().Genesis {
+		if genesis == nil {
+			return fleet.Errorf(fleet.Corrupt,
+				"this host is the leader, but its Raft log contains no fleet and there is no genesis file to create one")
+		}
+		a, err := v.Control.Propose(ctx, &entry.Genesis{Payload: genesis})
+		if err = errors.Join(err, a.Err); err != nil {
+			return fmt.Errorf("create the fleet: %w", err)
+		}
+		v.cfg.Logger.Info("fleet created", "fleet", v.cfg.Self.Info().Name)
+	}
+
+	// From now on a missing store means data loss. Remove the genesis file so that it cannot be
+	// mistaken for a new fleet.
+	if err := os.Remove(v.cfg.Self.File(enrol.GenesisFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fmt.Errorf("remove genesis: %w", err)
+	}
+
+	v.cfg.Beats.Kick()
+	wg.Go(func() { v.Control.Reconcile(ctx) })
+	wg.Go(func() { v.trust.PushTrust(ctx) })
+	wg.Go(func() { v.trust.ProbeOfflineVoters(ctx) })
+	wg.Go(func() { v.trust.ProbeOfflineHosts(ctx) })
+	wg.Go(func() { v.Control.RaiseFeatures(ctx) })
+	for _, p := range slices.Concat(v.cfg.HostParts, v.Parts) {
+		if p, ok := p.Part.(part.Leader); ok {
+			wg.Go(func() { p.Lead(ctx) })
+		}
+	}
+	return v.Delivery.Dispatcher.Lead(ctx)
+}
+
+// run is like life.Run for a component that stops with the member. If the component fails
+// before then, the host stops, as for any other component.
+func (v *Voter) run(component string, run func(ctx context.Context) error) {
+	v.running.Add(1)
+	started := v.cfg.Life.Run(component, func(context.Context) error {
+		defer v.running.Done()
+		err := run(v.ctx)
+		if err != nil && v.ctx.Err() != nil {
+			v.cfg.Logger.Debug("quorum component returned an error while stopping", "component", component, "err", err)
+			return nil
+		}
+		return err
+	})
+	if !started {
+		v.running.Done()
+	}
+}

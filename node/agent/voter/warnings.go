@@ -1,0 +1,71 @@
+package voter
+
+import (
+	"maps"
+	"slices"
+
+	"fleet/node/agent/part"
+	"fleet/node/agent/quorumrole"
+	"fleet/node/fleet"
+	"fleet/node/spec/warning"
+)
+
+// QuorumWarnings returns warnings about the quorum from this member's local state. Remote
+// operators get the same warnings from node/api, which also queries the other voters.
+func (v *Voter) QuorumWarnings() []fleet.Warning {
+	var ws []fleet.Warning
+	trust := v.cfg.Self.Trust()
+	if len(trust.Voters) == 1 {
+		name := v.NameOf(trust.Voters[0].Node)
+		ws = append(ws, warning.OneVoter.With(name))
+	}
+	if v.Member.Raft.Leader() == "" {
+		ws = append(ws, warning.NoQuorum.With())
+	}
+	return ws
+}
+
+// outage returns why this voter sees no way to commit anything, or nil.
+func (v *Voter) outage() *fleet.Warning {
+	switch err := v.Checks.Disagreement(); {
+	case !v.cfg.Self.Trust().HasVoter(v.cfg.Self.ID()):
+		return nil
+	case err != nil:
+		return new(warning.ClocksDisagree.With(err, fleet.ClockRemedy))
+	case v.Member.Raft.Leader() == "":
+		return new(warning.NoQuorum.With())
+	}
+	return nil
+}
+
+// FleetWarnings returns the fleet-wide warnings that this member contributes, such as voters that
+// refused to sign for it as leader. An unreachable voter has its own warning and does not
+// count as a refusal.
+func (v *Voter) FleetWarnings() []fleet.Warning {
+	ws := append(v.Control.SizeWarnings(), v.cfg.NextRoot.Warnings()...)
+	if v.Store().PausedSince() != 0 {
+		ws = append(ws, warning.AutomationPaused.With())
+	}
+	for _, p := range v.Parts {
+		if p, ok := p.Part.(part.FleetWarner); ok {
+			ws = append(ws, p.FleetWarnings()...)
+		}
+	}
+
+	if v.Leads() {
+		ws = append(ws, v.Delivery.RelayWarnings()...)
+		refusals := v.Signer.Refusals()
+		for _, id := range slices.Sorted(maps.Keys(refusals)) {
+			switch err := refusals[id]; fleet.KindOf(err) {
+			case fleet.Unavailable, fleet.Unknown, fleet.NoQuorum:
+			default:
+				ws = append(ws, warning.RefusedToSign.With(v.NameOf(id), err))
+			}
+		}
+	}
+
+	if trust := v.cfg.Self.Trust(); trust.Epoch > quorumrole.FirstEpoch && len(trust.Voters) < 3 {
+		ws = append(ws, warning.Recovered.With(trust.Epoch))
+	}
+	return ws
+}
