@@ -7,7 +7,9 @@ import (
 	"fleet/node/agent/cloneguard"
 	"fleet/node/agent/fleetview"
 	"fleet/node/agent/gossipring"
+	"fleet/node/agent/heartbeat"
 	"fleet/node/agent/hostcert"
+	"fleet/node/agent/hoststatus"
 	"fleet/node/agent/linkprobe"
 	"fleet/node/agent/quorumrole"
 	"fleet/node/agent/self"
@@ -220,4 +222,61 @@ func (n *system) openVoter(fresh bool) (*voter.Voter, error) {
 		Now:            n.cfg.Now,
 		Logger:         n.log,
 	}, fresh)
+}
+
+// buildReporting builds the services that report the state of the parts and of the command runner.
+func (n *Node) buildReporting() {
+	n.statusReport = hoststatus.New(hoststatus.Config{
+		Self:       n.self,
+		View:       n.fleetView,
+		Voter:      n.voter.Load,
+		Addresses:  n.addressBook,
+		Role:       n.quorumRole,
+		Clones:     n.cloneGuard,
+		Gossip:     n.gossipRing,
+		Disk:       n.space,
+		Life:       n.life,
+		Ring:       n.Ring,
+		Beats:      n.beats,
+		Clock:      n.clock,
+		WallClocks: n.wallClocks,
+		Heard:      n.heard,
+		Roster:     n.view,
+		NextRoot:   n.nextRoot,
+		Orders:     n.orders,
+		HostParts:  n.parts,
+		Version:    n.cfg.Version,
+		Settings:   n.cfg.Settings,
+		Cgroups:    n.cfg.Cgroups,
+		Now:        n.cfg.Now,
+	})
+
+	n.heartbeats = heartbeat.New(heartbeat.Config{
+		Self:         n.self,
+		View:         n.fleetView,
+		Member:       n.raftMember,
+		Voter:        n.voter.Load,
+		Addresses:    n.addressBook,
+		Role:         n.quorumRole,
+		Trust:        n.trustStore,
+		Credentials:  n.credentials,
+		Exchange:     n.trustExchange,
+		Gossip:       n.gossipRing,
+		Status:       n.statusReport,
+		Life:         n.life,
+		RPC:          n.rpc,
+		GossipKeys:   n.ringKeys,
+		Beats:        n.beats,
+		WallClocks:   n.wallClocks,
+		Heard:        n.heard,
+		Roster:       n.view,
+		NextRoot:     n.nextRoot,
+		Program:      n.program,
+		Inventory:    n.inventory,
+		Associations: n.assignments,
+		Boot:         n.boot,
+		Version:      n.cfg.Version,
+		Now:          n.cfg.Now,
+		Logger:       n.log,
+	})
 }

@@ -299,12 +299,12 @@ func TestVotersDifferInFleetTime(t *testing.T) {
 		if _, err := host.Heartbeat(t.Context(), b.id(follower)); err != nil {
 			t.Fatal(err)
 		}
-		if slices.Contains(host.warnings(), warning.ClockOff.Code) {
-			t.Errorf("a host whose clock is right warns: %+v", host.hostWarnings())
+		if slices.Contains(host.heartbeats.WarningCodes(), warning.ClockOff.Code) {
+			t.Errorf("a host whose clock is right warns: %+v", host.statusReport.HostWarnings())
 		}
 		b.skew("n4", -time.Hour)
 		time.Sleep(2 * time.Minute)
-		if !slices.Contains(host.warnings(), warning.ClockOff.Code) {
+		if !slices.Contains(host.heartbeats.WarningCodes(), warning.ClockOff.Code) {
 			t.Error("a host whose clock is an hour behind does not warn")
 		}
 	})

@@ -174,7 +174,7 @@ func TestOutputOnOneVoter(t *testing.T) {
 			t.Errorf("n4 got the acknowledgment after %s", took)
 		}
 		warned := func() bool {
-			return slices.ContainsFunc(b.nodes[leader].hostWarnings(), func(w fleet.Warning) bool { return w.Code == warning.OutputOnOneVoter.Code })
+			return slices.ContainsFunc(b.nodes[leader].statusReport.HostWarnings(), func(w fleet.Warning) bool { return w.Code == warning.OutputOnOneVoter.Code })
 		}
 		if !warned() {
 			t.Errorf("%s does not warn that it has the only copy of the output", leader)

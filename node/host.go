@@ -209,3 +209,32 @@ func (sys *system) Compliance() *findingspec.Evaluation {
 	}
 	return nil
 }
+
+// LocalStatus returns the status that this host serves on its local socket.
+func (sys *system) LocalStatus() fleet.LocalStatus { return sys.statusReport.LocalStatus() }
+
+// LocalWarnings returns the warnings of this host.
+func (sys *system) LocalWarnings(ctx context.Context) fleet.WarningList {
+	return sys.statusReport.LocalWarnings(ctx)
+}
+
+// Certificates returns when this host's certificates expire, by their name in metrics.
+func (sys *system) Certificates() map[string]time.Time { return sys.statusReport.Certificates() }
+
+// CheckHealthy returns an error until this host is fully operational again after an upgrade: it
+// knows fleet time and, if it is a quorum member, its log has caught up. voted is whether it was a
+// voter before.
+func (sys *system) CheckHealthy(ctx context.Context, voted bool) error {
+	return sys.statusReport.CheckHealthy(ctx, voted)
+}
+
+// Heartbeat sends a heartbeat to one voter and applies the updates in its response.
+func (sys *system) Heartbeat(ctx context.Context, voter fleet.NodeID) (time.Time, error) {
+	return sys.heartbeats.Heartbeat(ctx, voter)
+}
+
+// Health probes every voter and returns the health of the quorum.
+func (sys *system) Health(ctx context.Context) fleet.Health { return sys.heartbeats.Health(ctx) }
+
+// LocalNodes returns this host's cached list of the fleet's nodes.
+func (sys *system) LocalNodes() fleet.LocalNodes { return sys.statusReport.LocalNodes() }

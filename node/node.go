@@ -157,6 +157,8 @@ func New(cfg Config) (_ *Node, err error) {
 	if err != nil {
 		return nil, err
 	}
+
+	n.buildReporting()
 	n.buildRPC()
 	return n, nil
 }
@@ -194,7 +196,7 @@ func (n *Node) buildClocks() {
 		Voters:   n.Voters,
 		Leader:   n.Leader,
 		Send:     n.Heartbeat,
-		Excused:  n.Excused,
+		Excused:  func(id fleet.NodeID) bool { return n.heartbeats.Excused(id) }, // n.heartbeats is built later
 		Clock:    n.clock,
 		Now:      n.cfg.Now,
 		Logger:   n.Log("heartbeats"),

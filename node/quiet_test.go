@@ -38,7 +38,7 @@ func (b *simulation) awaitExcuse(name string) {
 	b.t.Helper()
 	n, since := b.nodes[name], time.Now()
 	b.wait(5*time.Minute, name+" is excused", func() bool {
-		return b.answered(name).After(since) && !slices.ContainsFunc(n.beats.Regular(), func(v fleet.NodeID) bool { return !n.Excused(v) })
+		return b.answered(name).After(since) && !slices.ContainsFunc(n.beats.Regular(), func(v fleet.NodeID) bool { return !n.heartbeats.Excused(v) })
 	})
 }
 

@@ -80,7 +80,7 @@ func TestLostVotersAreFenced(t *testing.T) {
 				}
 				time.Sleep(within)
 				for _, name := range lostVoters {
-					if n := f.nodes[name]; n.voter.Load() != nil || messageOf(n.hostWarnings(), warning.Fenced.Code) == "" {
+					if n := f.nodes[name]; n.voter.Load() != nil || messageOf(n.statusReport.HostWarnings(), warning.Fenced.Code) == "" {
 						f.t.Errorf("%s is not fenced", name)
 					}
 				}

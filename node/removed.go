@@ -22,7 +22,6 @@ import (
 // departure handles this host leaving or being removed from the fleet.
 type departure struct {
 	*system
-	statusReport *statusReport
 
 	leaveMu sync.Mutex // held during Leave
 }

@@ -21,7 +21,7 @@ func TestRemovedHostDoesNotBlameTheNetwork(t *testing.T) {
 		for deadline := time.Now().Add(5 * time.Minute); n.self.Gone() == nil && time.Now().Before(deadline); {
 			time.Sleep(n.fleetView.HeartbeatInterval() / 10)
 		}
-		if codes := n.warnings(); !slices.Contains(codes, warning.Removed.Code) || slices.Contains(codes, warning.VotersUnreachable.Code) {
+		if codes := n.heartbeats.WarningCodes(); !slices.Contains(codes, warning.Removed.Code) || slices.Contains(codes, warning.VotersUnreachable.Code) {
 			t.Errorf("warnings %q, want %s without %s", codes, warning.Removed.Code, warning.VotersUnreachable.Code)
 		}
 	})

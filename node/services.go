@@ -4,24 +4,14 @@ package node
 // depends only on those listed above it.
 type hostServices struct {
 	*system
-	*statusReport
-	*heartbeats
 	*departure
 }
 
 func newServices(sys *system) *hostServices {
 	h := &hostServices{system: sys}
 
-	h.statusReport = &statusReport{
-		system: sys,
-	}
-	h.heartbeats = &heartbeats{
-		system:       sys,
-		statusReport: h.statusReport,
-	}
 	h.departure = &departure{
-		system:       sys,
-		statusReport: h.statusReport,
+		system: sys,
 	}
 
 	return h

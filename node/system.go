@@ -12,7 +12,9 @@ import (
 	"fleet/node/agent/diskspace"
 	"fleet/node/agent/fleetview"
 	"fleet/node/agent/gossipring"
+	"fleet/node/agent/heartbeat"
 	"fleet/node/agent/hostcert"
+	"fleet/node/agent/hoststatus"
 	"fleet/node/agent/linkprobe"
 	"fleet/node/agent/part"
 	"fleet/node/agent/quorumrole"
@@ -90,4 +92,6 @@ type system struct {
 	addressWatch  *addresswatch.Watcher
 	linkProbe     *linkprobe.Prober
 	rebootGuard   *rebootguard.Guard
+	statusReport  *hoststatus.Reporter
+	heartbeats    *heartbeat.Sender
 }

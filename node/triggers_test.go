@@ -302,7 +302,7 @@ func TestVotersConfirmEvents(t *testing.T) {
 		for _, name := range []string{"presence", "finding", "failure", "unreached", "run", "warning"} {
 			f.expectRuns("after the forgeries", name)
 		}
-		if got, want := messageOf(f.nodes[f.leader()].hostWarnings(), warning.TriggerUnconfirmed.Code), "an event did not start runbook finding: this voter "+unseen; got != want {
+		if got, want := messageOf(f.nodes[f.leader()].statusReport.HostWarnings(), warning.TriggerUnconfirmed.Code), "an event did not start runbook finding: this voter "+unseen; got != want {
 			t.Errorf("got the warning %q, want %q", got, want)
 		}
 
