@@ -5,12 +5,14 @@ import (
 	"fleet/node/agent/addresswatch"
 	"fleet/node/agent/admission"
 	"fleet/node/agent/cloneguard"
+	"fleet/node/agent/departure"
 	"fleet/node/agent/fleetview"
 	"fleet/node/agent/gossipring"
 	"fleet/node/agent/heartbeat"
 	"fleet/node/agent/hostcert"
 	"fleet/node/agent/hoststatus"
 	"fleet/node/agent/linkprobe"
+	"fleet/node/agent/localsocket"
 	"fleet/node/agent/quorumrole"
 	"fleet/node/agent/self"
 	"fleet/node/agent/trustexchange"
@@ -278,5 +280,45 @@ func (n *Node) buildReporting() {
 		Version:      n.cfg.Version,
 		Now:          n.cfg.Now,
 		Logger:       n.log,
+	})
+}
+
+// buildMembership builds the services with which this host joins or leaves the quorum, and leaves the fleet.
+func (n *Node) buildMembership() {
+	n.departure = departure.New(departure.Config{
+		Self:        n.self,
+		View:        n.fleetView,
+		Member:      n.raftMember,
+		Credentials: n.credentials,
+		Exchange:    n.trustExchange,
+		Clones:      n.cloneGuard,
+		Status:      n.statusReport,
+		Life:        n.life,
+		RPC:         n.rpc,
+		Beats:       n.beats,
+		Orders:      n.orders,
+		Now:         n.cfg.Now,
+		Logger:      n.log,
+	})
+}
+
+// localSocket builds the server for requests from this machine.
+func (n *Node) localSocket() *localsocket.Server {
+	return localsocket.New(localsocket.Config{
+		Self:       n.self,
+		View:       n.fleetView,
+		Voter:      n.voter.Load,
+		Status:     n.statusReport,
+		Heartbeats: n.heartbeats,
+		Departure:  n.departure,
+		Life:       n.life,
+		RPC:        n.rpc,
+		Splices:    n.splices,
+		NextRoot:   n.nextRoot,
+		Started:    n.started,
+		Version:    n.cfg.Version,
+		Socket:     n.cfg.Socket,
+		Levels:     n.cfg.Levels,
+		Logger:     n.log,
 	})
 }

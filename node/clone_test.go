@@ -83,7 +83,7 @@ func TestCopyYields(t *testing.T) {
 			b.start("copy")
 			b.ready("copy")
 			b.wantRunOn("copy", original) // with the original down, the copy looks like a moved disk
-			_, _, err := b.nodes["copy"].Leave(b.t.Context(), fleet.LeaveRequest{})
+			_, _, err := b.nodes["copy"].departure.Leave(b.t.Context(), fleet.LeaveRequest{})
 			testcheck.Error(b.t, err, fleet.Conflict, "would remove that host too")
 			b.start(original)
 			return stopped(b)

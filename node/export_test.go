@@ -2,6 +2,7 @@ package node
 
 import (
 	"context"
+	"time"
 
 	"fleet/node/agent/part"
 	"fleet/node/agent/voter"
@@ -49,3 +50,6 @@ func quorumPart[T part.Part](v *voter.Voter) T {
 	}
 	panic("the voter has no such part")
 }
+
+// Started returns when the agent started.
+func (n *Node) Started() time.Time { return n.started }

@@ -13,7 +13,6 @@ import (
 	"fleet/node/feature/assignments"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/lib/logging"
 	"fleet/node/peer/links"
 	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
@@ -101,9 +100,6 @@ func (sys *system) DialPlain(ctx context.Context, addr string) (net.Conn, error)
 	return sys.transport.DialPlain(ctx, addr)
 }
 
-// Splice opens a connection to a quorum member's port for an operator on this host.
-func (sys *system) Splice(ctx context.Context) (net.Conn, error) { return sys.splices.Open(ctx) }
-
 // RPCServer returns the server for incoming RPCs.
 func (sys *system) RPCServer() *rpc.Server { return sys.rpcServer }
 
@@ -121,12 +117,6 @@ func (sys *system) Life() context.Context { return sys.life.Context() }
 
 // InFleet returns a context that is canceled when the host stops, leaves the fleet or is removed.
 func (sys *system) InFleet() context.Context { return sys.self.InFleet() }
-
-// Levels returns the adjustable log levels, or nil if the caller manages the logger.
-func (sys *system) Levels() *logging.Levels { return sys.cfg.Levels }
-
-// Started returns when the agent started.
-func (sys *system) Started() time.Time { return sys.started }
 
 // Log returns the logger for a component.
 func (sys *system) Log(component string) *slog.Logger { return sys.self.Log(component) }
@@ -238,3 +228,8 @@ func (sys *system) Health(ctx context.Context) fleet.Health { return sys.heartbe
 
 // LocalNodes returns this host's cached list of the fleet's nodes.
 func (sys *system) LocalNodes() fleet.LocalNodes { return sys.statusReport.LocalNodes() }
+
+// Leave permanently removes this host from the fleet.
+func (sys *system) Leave(ctx context.Context, req fleet.LeaveRequest) (result *fleet.LeaveResult, done func(), err error) {
+	return sys.departure.Leave(ctx, req)
+}

@@ -159,6 +159,7 @@ func New(cfg Config) (_ *Node, err error) {
 	}
 
 	n.buildReporting()
+	n.buildMembership()
 	n.buildRPC()
 	return n, nil
 }
@@ -242,7 +243,7 @@ func (n *Node) Start(context.Context) error {
 	endTransport := n.startTransport()
 	go n.finish(endTransport)
 
-	if err := n.listenLocal(); err != nil {
+	if err := n.localSocket().Listen(); err != nil {
 		return errors.Join(err, n.Stop(context.Background()))
 	}
 
@@ -269,7 +270,7 @@ func (n *Node) Start(context.Context) error {
 	n.life.Run("address", n.addressWatch.Run)
 	n.life.Run("provisional", n.cloneGuard.Run)
 	n.life.Run("seek", n.voterSearch.Run)
-	n.life.Run("standing", n.runRemovalCheck)
+	n.life.Run("standing", n.departure.Run)
 	n.life.Run("recheck", n.trustStore.Run)
 	n.life.Run("parts", func(ctx context.Context) error { return part.Run(ctx, n.parts) })
 

@@ -219,7 +219,7 @@ func TestRootKeyChanges(t *testing.T) {
 				f.t.Fatalf("without %s: %v", voter, err)
 			}
 			change.API.Close()
-			confirmed, err := f.nodes[voter].ConfirmRootKey(fleet.ConfirmRootKeyRequest{Key: change.Key().Text()})
+			confirmed, err := f.nodes[voter].localSocket().ConfirmRootKey(fleet.ConfirmRootKeyRequest{Key: change.Key().Text()})
 			if n := f.nodes[voter]; err != nil || n.nextRoot.Approve(n.self.Key()).Approval != nil {
 				f.t.Fatalf("%+v is approved at once, or %v", confirmed, err)
 			}

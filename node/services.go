@@ -4,15 +4,10 @@ package node
 // depends only on those listed above it.
 type hostServices struct {
 	*system
-	*departure
 }
 
 func newServices(sys *system) *hostServices {
 	h := &hostServices{system: sys}
-
-	h.departure = &departure{
-		system: sys,
-	}
 
 	return h
 }

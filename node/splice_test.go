@@ -16,7 +16,7 @@ func TestSplicesReuseVerifiedAddress(t *testing.T) {
 		voter, n := b.nodes["n1"], b.nodes["n2"]
 		splice := func() {
 			t.Helper()
-			conn, err := n.Splice(t.Context())
+			conn, err := n.localSocket().Splice(t.Context())
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -9,6 +9,7 @@ import (
 	"fleet/node/agent/addresswatch"
 	"fleet/node/agent/admission"
 	"fleet/node/agent/cloneguard"
+	"fleet/node/agent/departure"
 	"fleet/node/agent/diskspace"
 	"fleet/node/agent/fleetview"
 	"fleet/node/agent/gossipring"
@@ -94,4 +95,5 @@ type system struct {
 	rebootGuard   *rebootguard.Guard
 	statusReport  *hoststatus.Reporter
 	heartbeats    *heartbeat.Sender
+	departure     *departure.Departure
 }

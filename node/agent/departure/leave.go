@@ -1,4 +1,4 @@
-package node
+package departure
 
 import (
 	"context"
@@ -27,7 +27,7 @@ const (
 
 // Leave permanently removes this host from the fleet. On success, the caller should send its
 // response and then call done, which stops the host.
-func (d *departure) Leave(ctx context.Context, req fleet.LeaveRequest) (result *fleet.LeaveResult, done func(), err error) {
+func (d *Departure) Leave(ctx context.Context, req fleet.LeaveRequest) (result *fleet.LeaveResult, done func(), err error) {
 	if !d.leaveMu.TryLock() {
 		return nil, nil, fleet.Errorf(fleet.Conflict, "this host is already leaving the fleet")
 	}
@@ -37,68 +37,68 @@ func (d *departure) Leave(ctx context.Context, req fleet.LeaveRequest) (result *
 		return nil, nil, err
 	}
 
-	d.self.SetLeaving(true) // no new commands start after this
+	d.cfg.Self.SetLeaving(true) // no new commands start after this
 	defer func() {
 		if err != nil {
-			d.self.SetLeaving(false)
+			d.cfg.Self.SetLeaving(false)
 		}
 	}()
-	if open := d.orders.Settled(); open > 0 && !req.Force {
+	if open := d.cfg.Orders.Settled(); open > 0 && !req.Force {
 		return nil, nil, fleet.Errorf(fleet.Conflict, "commands are still running or queued on this host (%d)", open).
 			WithHint("wait for them to finish (fleet status shows the count), or cancel them with: fleet leave --force")
 	}
 
 	departing, cancel := context.WithTimeout(ctx, drainTimeout)
-	ended, left := d.orders.Depart(departing)
+	ended, left := d.cfg.Orders.Depart(departing)
 	cancel()
 	if left > 0 {
-		d.log.Warn("some command results were not reported before leaving", "results", left)
+		d.cfg.Logger.Warn("some command results were not reported before leaving", "results", left)
 	}
 
 	at, err := d.requestLeave(ctx)
 	if err != nil {
-		return nil, nil, errStillInFleet(d.self.Info().Name, ended, err)
+		return nil, nil, errStillInFleet(d.cfg.Self.Info().Name, ended, err)
 	}
 
-	d.self.ForgetGone() // a removal detected in the meantime was caused by this request
+	d.cfg.Self.ForgetGone() // a removal detected in the meantime was caused by this request
 	d.end(enrol.Gone{
 		How:     enrol.GoneLeft,
-		Message: fmt.Sprintf("this host left fleet %s on %s", d.self.Info().Name, time.Unix(0, at).UTC().Format(time.RFC3339)),
+		Message: fmt.Sprintf("this host left fleet %s on %s", d.cfg.Self.Info().Name, time.Unix(0, at).UTC().Format(time.RFC3339)),
 	})
 
 	result = &fleet.LeaveResult{
-		FleetName:  d.self.Info().Name,
-		InstanceId: d.self.ID(),
-		Name:       d.Name(),
-		DataDir:    d.self.Dir().Path(),
+		FleetName:  d.cfg.Self.Info().Name,
+		InstanceId: d.cfg.Self.ID(),
+		Name:       d.cfg.Self.Name(),
+		DataDir:    d.cfg.Self.Dir().Path(),
 		At:         fleet.InstantOf(at),
 		Cancelled:  ended,
 		Unreported: left,
 	}
 	return result, func() {
-		d.life.MarkStopping()
-		d.life.End(life.ErrStopped)
+		d.cfg.Life.MarkStopping()
+		d.cfg.Life.End(life.ErrStopped)
 	}, nil
 }
 
 // checkMayLeave runs the checks that must pass before any command is blocked or canceled.
-func (d *departure) checkMayLeave(force bool) error {
-	if gone := d.self.Gone(); gone != nil {
+func (d *Departure) checkMayLeave(force bool) error {
+	if gone := d.cfg.Self.Gone(); gone != nil {
 		return self.GoneError(gone)
 	}
 
-	p := d.cloneGuard.Provisional()
-	if p != nil && !force && d.self.Dir().Machine().Provisional(d.cfg.Now()) {
+	p := d.cfg.Clones.Provisional()
+	if p != nil && !force && d.cfg.Self.Dir().Machine().Provisional(d.cfg.Now()) {
 		return fleet.Errorf(fleet.Conflict,
-			"this machine may be a clone of %s, which last ran at %s; leaving would remove that host too", d.Name(), p.Original).
+			"this machine may be a clone of %s, which last ran at %s; leaving would remove that host too", d.cfg.Self.Name(), p.Original).
 			WithHint("%s", warning.MachineChanged.Remedy)
 	}
 
-	if d.raftMember() != nil {
-		return raftfsm.VoterRemovalError(&fleet.Node{ID: d.self.ID(), Name: d.Name()})
+	if d.cfg.Member() != nil {
+		return raftfsm.VoterRemovalError(&fleet.Node{ID: d.cfg.Self.ID(), Name: d.cfg.Self.Name()})
 	}
-	if status := d.statusReport.LocalStatus(); !status.QuorumReachable {
-		return errStillInFleet(d.self.Info().Name, 0, fleet.Errorf(fleet.NoQuorum, "no recent response from a voter that has a leader"))
+	if status := d.cfg.Status.LocalStatus(); !status.QuorumReachable {
+		return errStillInFleet(d.cfg.Self.Info().Name, 0, fleet.Errorf(fleet.NoQuorum, "no recent response from a voter that has a leader"))
 	}
 	return nil
 }
@@ -121,23 +121,23 @@ func errStillInFleet(name string, cancelled int, err error) error {
 }
 
 // requestLeave asks the quorum to remove this host, and returns the commit time.
-func (d *departure) requestLeave(ctx context.Context) (int64, error) {
+func (d *Departure) requestLeave(ctx context.Context) (int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, leaveRequestTimeout)
 	defer cancel()
 
-	leave := identity.Leave{Fleet: d.self.Fleet(), Node: d.self.ID(), Epoch: uint32(d.fleetView.FleetNow().Unix())}
-	signed, err := identity.NewLeave(leave, d.self.Key())
+	leave := identity.Leave{Fleet: d.cfg.Self.Fleet(), Node: d.cfg.Self.ID(), Epoch: uint32(d.cfg.View.FleetNow().Unix())}
+	signed, err := identity.NewLeave(leave, d.cfg.Self.Key())
 	if err != nil {
 		return 0, err
 	}
 
 	var failures []error
-	for _, voter := range d.Voters() {
-		resp, err := rpc.MethodLeave.Call(ctx, d.rpc, rpc.QuorumHost(voter), &rpc.LeaveRequest{Farewell: signed})
+	for _, voter := range d.cfg.Self.Voters() {
+		resp, err := rpc.MethodLeave.Call(ctx, d.cfg.RPC, rpc.QuorumHost(voter), &rpc.LeaveRequest{Farewell: signed})
 		if err == nil {
 			return resp.At, nil
 		}
-		failures = append(failures, fmt.Errorf("%s: %w", d.fleetView.DisplayName(voter), err))
+		failures = append(failures, fmt.Errorf("%s: %w", d.cfg.View.DisplayName(voter), err))
 		switch fleet.KindOf(err) {
 		case fleet.Conflict, fleet.Invalid, fleet.NotFound, fleet.Expired:
 			return 0, err // the other voters would return the same error
@@ -146,7 +146,7 @@ func (d *departure) requestLeave(ctx context.Context) (int64, error) {
 
 	// The request may have been committed and the response lost. If so, k voters confirm the removal.
 	d.askIfRemoved(ctx)
-	if d.self.Gone() != nil {
+	if d.cfg.Self.Gone() != nil {
 		return d.cfg.Now().UnixNano(), nil
 	}
 	return 0, fleet.Errorf(fleet.NoQuorum, "no voter accepted the request to leave: %w", errors.Join(failures...))

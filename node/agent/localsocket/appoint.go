@@ -1,4 +1,4 @@
-package node
+package localsocket
 
 import (
 	"cmp"
@@ -6,20 +6,24 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"time"
 
 	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
 	"fleet/raftfsm"
 )
 
+// appointTimeout is how long Appoint waits for the quorum's response.
+const appointTimeout = 60 * time.Second
+
 // Appoint forwards an operator appointment, signed by the root key, to the quorum. It recovers
 // a fleet that has no operators left. It works on any host, because the signature alone
 // authorizes it.
-func (h *hostServices) Appoint(ctx context.Context, req fleet.AppointOperatorRequest) (*fleet.CreateOperatorResult, error) {
-	ctx, cancel := context.WithTimeout(ctx, leaveRequestTimeout)
+func (s *Server) Appoint(ctx context.Context, req fleet.AppointOperatorRequest) (*fleet.CreateOperatorResult, error) {
+	ctx, cancel := context.WithTimeout(ctx, appointTimeout)
 	defer cancel()
 
-	answer, err := h.appoint(ctx, &rpc.AppointRequest{Request: req.Request, Proof: req.Proof})
+	answer, err := s.appoint(ctx, &rpc.AppointRequest{Request: req.Request, Proof: req.Proof})
 	if err != nil {
 		return nil, err
 	}
@@ -31,17 +35,17 @@ func (h *hostServices) Appoint(ctx context.Context, req fleet.AppointOperatorReq
 	return result, nil
 }
 
-func (h *hostServices) appoint(ctx context.Context, req *rpc.AppointRequest) ([]byte, error) {
-	if m := h.voter.Load(); m != nil {
+func (s *Server) appoint(ctx context.Context, req *rpc.AppointRequest) ([]byte, error) {
+	if m := s.cfg.Voter(); m != nil {
 		return m.Control.Appoint(ctx, req.Request, req.Proof)
 	}
 
 	var failures []error
-	for _, voter := range h.Voters() {
-		resp, err := rpc.MethodAppoint.Call(ctx, h.rpc, rpc.QuorumHost(voter), req)
+	for _, voter := range s.cfg.Self.Voters() {
+		resp, err := rpc.MethodAppoint.Call(ctx, s.cfg.RPC, rpc.QuorumHost(voter), req)
 		switch fleet.KindOf(err) {
 		case fleet.Unavailable, fleet.Unknown, fleet.NoQuorum, fleet.NotLeader:
-			failures = append(failures, fmt.Errorf("%s: %w", h.fleetView.DisplayName(voter), err))
+			failures = append(failures, fmt.Errorf("%s: %w", s.cfg.View.DisplayName(voter), err))
 			continue
 		}
 		if err != nil {
@@ -55,22 +59,22 @@ func (h *hostServices) appoint(ctx context.Context, req *rpc.AppointRequest) ([]
 }
 
 // ConfirmRootKey gives or withdraws this voter's confirmation for replacing a lost root key.
-func (h *hostServices) ConfirmRootKey(req fleet.ConfirmRootKeyRequest) (*fleet.RootKeyConfirmation, error) {
-	m := h.voter.Load()
-	if m == nil || !h.Votes() {
-		return nil, fleet.Errorf(fleet.Conflict, "%s is not a voter", h.Name()).
+func (s *Server) ConfirmRootKey(req fleet.ConfirmRootKeyRequest) (*fleet.RootKeyConfirmation, error) {
+	m := s.cfg.Voter()
+	if m == nil || !s.cfg.Self.Votes() {
+		return nil, fleet.Errorf(fleet.Conflict, "%s is not a voter", s.cfg.Self.Name()).
 			WithHint("run this on each voter; list them with: fleet quorum ls")
 	}
 
-	changed, err := h.nextRoot.Confirm(req.Key)
+	changed, err := s.cfg.NextRoot.Confirm(req.Key)
 	if changed {
 		m.Notes().Add(fleet.Activity{
 			Kind:    fleet.AuditChange,
 			Action:  fleet.ActionConfirmRoot,
 			Outcome: fleet.OutcomeSuccess,
 			Target:  cmp.Or(req.Key, "withdrawn"),
-			Hosts:   raftfsm.AuditHosts(m.Store().View, h.self.ID()),
+			Hosts:   raftfsm.AuditHosts(m.Store().View, s.cfg.Self.ID()),
 		})
 	}
-	return cmp.Or(h.nextRoot.Pending(), &fleet.RootKeyConfirmation{}), err
+	return cmp.Or(s.cfg.NextRoot.Pending(), &fleet.RootKeyConfirmation{}), err
 }

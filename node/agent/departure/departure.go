@@ -1,51 +1,85 @@
-package node
+// Package departure takes this host out of the fleet at its own request.
+//
+// It also lets a host find out that it was removed from the fleet. A removed host's connections are
+// rejected, so it cannot be notified. Instead, a host whose heartbeats go unanswered asks at the
+// join endpoint, which needs no certificate. As for a ticket, k voters must agree, so that one
+// compromised voter cannot evict hosts.
+package departure
 
 import (
 	"context"
 	"errors"
+	"log/slog"
 	"slices"
 	"sync"
 	"time"
 
+	"fleet/node/agent/cloneguard"
+	"fleet/node/agent/fleetview"
+	"fleet/node/agent/hostcert"
+	"fleet/node/agent/hoststatus"
+	"fleet/node/agent/raftmember"
+	"fleet/node/agent/self"
+	"fleet/node/agent/trustexchange"
 	"fleet/node/cluster/enrol"
+	"fleet/node/command/orders"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/life"
 	"fleet/node/lib/sleep"
+	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
 )
 
-// This file lets a host find out that it was removed from the fleet. A removed host's
-// connections are rejected, so it cannot be notified. Instead, a host whose heartbeats go
-// unanswered asks at the join endpoint, which needs no certificate. As for a ticket, k voters
-// must agree, so that one compromised voter cannot evict hosts.
+// Config lists what a Departure needs.
+type Config struct {
+	Self        *self.Host
+	View        *fleetview.View
+	Member      raftmember.Current
+	Credentials *hostcert.Credentials
+	Exchange    *trustexchange.Exchange
+	Clones      *cloneguard.Guard
+	Status      *hoststatus.Reporter
+	Life        *life.Life
+	RPC         *rpc.Client // uses the agent identity
+	Beats       *presence.Beats
+	Orders      *orders.Orders
+	Now         func() time.Time
+	Logger      *slog.Logger
+}
 
-// departure handles this host leaving or being removed from the fleet.
-type departure struct {
-	*system
+// Departure handles this host leaving or being removed from the fleet.
+type Departure struct {
+	cfg Config
 
 	leaveMu sync.Mutex // held during Leave
+}
+
+// New returns a Departure.
+func New(cfg Config) *Departure {
+	return &Departure{cfg: cfg}
 }
 
 // maxGoneText limits the length of a voter's removal message.
 const maxGoneText = 512
 
-// runRemovalCheck checks periodically for removal while no voter responds to heartbeats.
-func (d *departure) runRemovalCheck(ctx context.Context) error {
-	every := d.fleetView.HeartbeatInterval()
+// Run checks periodically for removal while no voter responds to heartbeats.
+func (d *Departure) Run(ctx context.Context) error {
+	every := d.cfg.View.HeartbeatInterval()
 	for {
 		if !sleep.For(ctx, every) {
 			return nil
 		}
-		if d.self.Gone() != nil {
+		if d.cfg.Self.Gone() != nil {
 			return nil
 		}
 
-		heard := d.beats.LastHeard()
+		heard := d.cfg.Beats.LastHeard()
 		if !heard.IsZero() && d.cfg.Now().Sub(heard).Abs() < 2*every { // simulated clocks are not monotonic
 			continue
 		}
 
-		d.trustExchange.Seek(ctx)
+		d.cfg.Exchange.Seek(ctx)
 		d.askIfRemoved(ctx)
 	}
 }
@@ -56,13 +90,13 @@ const askTimeout = 20 * time.Second
 // askIfRemoved asks every voter whether this host is still in the fleet. It also replaces a
 // certificate that expired while the host was off, is not yet valid because a voter's clock
 // was ahead, or was issued by a key that is no longer trusted.
-func (d *departure) askIfRemoved(ctx context.Context) {
+func (d *Departure) askIfRemoved(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, askTimeout)
 	defer cancel()
 
-	trust := d.self.Trust()
+	trust := d.cfg.Self.Trust()
 	removals, renewals := d.pollEnrollment(ctx, trust)
-	if len(removals) >= trust.K && d.raftMember() == nil { // quorum members cannot be removed
+	if len(removals) >= trust.K && d.cfg.Member() == nil { // quorum members cannot be removed
 		for _, v := range trust.Voters { // use a fixed order, so that the message is deterministic
 			if text, ok := removals[v.Node]; ok {
 				d.end(enrol.Gone{How: enrol.GoneRemoved, Message: text[:min(len(text), maxGoneText)]})
@@ -76,7 +110,7 @@ func (d *departure) askIfRemoved(ctx context.Context) {
 
 // pollEnrollment returns the messages of the voters that report this host as removed, and the
 // certificates that the other voters offer.
-func (d *departure) pollEnrollment(ctx context.Context, trust *identity.Trust) (map[fleet.NodeID]string, []*enrol.Renewal) {
+func (d *Departure) pollEnrollment(ctx context.Context, trust *identity.Trust) (map[fleet.NodeID]string, []*enrol.Renewal) {
 	var mu sync.Mutex // guards removals and renewals
 	removals := map[fleet.NodeID]string{}
 	var renewals []*enrol.Renewal
@@ -84,7 +118,7 @@ func (d *departure) pollEnrollment(ctx context.Context, trust *identity.Trust) (
 	var wg sync.WaitGroup
 	for _, v := range trust.Voters {
 		wg.Go(func() {
-			responder, got, err := d.trustExchange.CheckEnrollment(ctx, v.Node)
+			responder, got, err := d.cfg.Exchange.CheckEnrollment(ctx, v.Node)
 			if responder.Node != v.Node || responder.Key != v.Key {
 				return // no response, or a different host has that address
 			}
@@ -106,12 +140,12 @@ func (d *departure) pollEnrollment(ctx context.Context, trust *identity.Trust) (
 
 // replaceInvalidCertificate installs the first renewal from a trusted issuer, unless the current
 // certificate is valid.
-func (d *departure) replaceInvalidCertificate(renewals []*enrol.Renewal) {
-	trust := d.self.Trust() // the responses may have updated trust.json
+func (d *Departure) replaceInvalidCertificate(renewals []*enrol.Renewal) {
+	trust := d.cfg.Self.Trust() // the responses may have updated trust.json
 	now := d.cfg.Now()
-	leaf := d.self.AgentCert().Leaf
+	leaf := d.cfg.Self.AgentCert().Leaf
 	inValidityPeriod := !now.Before(leaf.NotBefore) && !now.After(leaf.NotAfter)
-	if inValidityPeriod && trust.Issuer(d.credentials.IssuedBy(), now) {
+	if inValidityPeriod && trust.Issuer(d.cfg.Credentials.IssuedBy(), now) {
 		return // the certificate is valid, so heartbeats fail for another reason
 	}
 
@@ -121,35 +155,35 @@ func (d *departure) replaceInvalidCertificate(renewals []*enrol.Renewal) {
 	}
 
 	renewal := renewals[i]
-	err := d.credentials.Install(&rpc.RenewResponse{
+	err := d.cfg.Credentials.Install(&rpc.RenewResponse{
 		Certificate: renewal.Certificate,
 		Issuer:      renewal.Issuer,
 		Root:        renewal.Root,
 		NodeRecord:  renewal.NodeRecord,
 	})
 	if err != nil {
-		d.log.Warn("cannot replace this host's invalid certificate", "err", err)
+		d.cfg.Logger.Warn("cannot replace this host's invalid certificate", "err", err)
 		return
 	}
-	d.log.Info("replaced this host's invalid certificate")
-	d.beats.Kick()
+	d.cfg.Logger.Info("replaced this host's invalid certificate")
+	d.cfg.Beats.Kick()
 }
 
 // end stops this host from running commands. The agent stays up to report the reason, since
 // the service manager would restart it anyway.
-func (d *departure) end(g enrol.Gone) {
+func (d *Departure) end(g enrol.Gone) {
 	g.At = fleet.InstantOf(d.cfg.Now().UnixNano())
-	if !d.self.MarkGone(&g) {
+	if !d.cfg.Self.MarkGone(&g) {
 		return
 	}
 
-	if err := d.self.Dir().SaveGone(g); err != nil {
-		d.log.Warn("cannot record that this host is no longer in the fleet", "err", err)
+	if err := d.cfg.Self.Dir().SaveGone(g); err != nil {
+		d.cfg.Logger.Warn("cannot record that this host is no longer in the fleet", "err", err)
 	}
 
 	if g.How == enrol.GoneLeft {
-		d.log.Info("this host left the fleet")
+		d.cfg.Logger.Info("this host left the fleet")
 		return
 	}
-	d.log.Error("this host is no longer in the fleet and will not run commands", "reason", g.Message)
+	d.cfg.Logger.Error("this host is no longer in the fleet and will not run commands", "reason", g.Message)
 }
