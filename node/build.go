@@ -11,14 +11,17 @@ import (
 	"fleet/node/agent/heartbeat"
 	"fleet/node/agent/hostcert"
 	"fleet/node/agent/hoststatus"
+	"fleet/node/agent/joinendpoint"
 	"fleet/node/agent/linkprobe"
 	"fleet/node/agent/localsocket"
+	"fleet/node/agent/membership"
 	"fleet/node/agent/quorumrole"
 	"fleet/node/agent/self"
 	"fleet/node/agent/trustexchange"
 	"fleet/node/agent/truststore"
 	"fleet/node/agent/voter"
 	"fleet/node/agent/votersearch"
+	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
 )
@@ -187,7 +190,7 @@ func (n *Node) buildNetwork() {
 }
 
 // openVoter builds the services of a quorum member. It runs whenever this host joins the quorum.
-func (n *system) openVoter(fresh bool) (*voter.Voter, error) {
+func (n *Node) openVoter(fresh bool) (*voter.Voter, error) {
 	return voter.Open(voter.Config{
 		Self:           n.self,
 		View:           n.fleetView,
@@ -300,6 +303,22 @@ func (n *Node) buildMembership() {
 		Now:         n.cfg.Now,
 		Logger:      n.log,
 	})
+
+	n.membership = membership.New(membership.Config{
+		Self:      n.self,
+		Voter:     &n.voter,
+		Addresses: n.addressBook,
+		Role:      n.quorumRole,
+		Trust:     n.trustStore,
+		Exchange:  n.trustExchange,
+		Disk:      n.space,
+		Life:      n.life,
+		RPC:       n.rpc,
+		Memory:    n.cfg.Memory,
+		OpenVoter: n.openVoter,
+		Now:       n.cfg.Now,
+		Logger:    n.log,
+	})
 }
 
 // localSocket builds the server for requests from this machine.
@@ -320,5 +339,19 @@ func (n *Node) localSocket() *localsocket.Server {
 		Socket:     n.cfg.Socket,
 		Levels:     n.cfg.Levels,
 		Logger:     n.log,
+	})
+}
+
+// joinServer builds the server for the join endpoint.
+func (n *Node) joinServer() *enrol.Server {
+	return joinendpoint.New(joinendpoint.Config{
+		Self:      n.self,
+		Voter:     n.voter.Load,
+		Addresses: n.addressBook,
+		Trust:     n.trustStore,
+		Clones:    n.cloneGuard,
+		Search:    n.voterSearch,
+		Transport: n.transport,
+		Now:       n.cfg.Now,
 	})
 }

@@ -11,11 +11,13 @@ import (
 	"fleet/node/agent/rebootguard"
 	"fleet/node/cluster/backup"
 	"fleet/node/feature/assignments"
+	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/peer/links"
 	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
+	"fleet/node/spec/association"
 	"fleet/node/spec/findingspec"
 	"fleet/node/system/blob"
 	"fleet/node/system/process"
@@ -27,209 +29,222 @@ import (
 // interface with the methods that it uses.
 
 // ID is the host's node ID.
-func (sys *system) ID() fleet.NodeID { return sys.self.ID() }
+func (n *Node) ID() fleet.NodeID { return n.self.ID() }
 
 // Name is the host's name.
-func (sys *system) Name() string { return sys.self.Name() }
+func (n *Node) Name() string { return n.self.Name() }
 
 // Fleet returns the ID of the host's fleet.
-func (sys *system) Fleet() fleet.ID { return sys.self.Fleet() }
+func (n *Node) Fleet() fleet.ID { return n.self.Fleet() }
 
 // RootKey returns the public key of a root certificate, and an error if that key has been replaced.
-func (sys *system) RootKey(certificate []byte) (fleet.PublicKey, error) {
-	return sys.self.RootKey(certificate)
+func (n *Node) RootKey(certificate []byte) (fleet.PublicKey, error) {
+	return n.self.RootKey(certificate)
 }
 
 // RunProcess runs a process with the containment and limits of a command, but without
 // a journal entry.
-func (sys *system) RunProcess(ctx context.Context, spec process.Spec) (process.Exit, error) {
-	spec.Cgroups = sys.cfg.Cgroups
-	spec.Limits.Tasks = sys.cfg.Limits.Tasks
-	spec.Limits.Memory = sys.cfg.Limits.Memory
-	spec.Limits.CPU = sys.cfg.Limits.CPU
+func (n *Node) RunProcess(ctx context.Context, spec process.Spec) (process.Exit, error) {
+	spec.Cgroups = n.cfg.Cgroups
+	spec.Limits.Tasks = n.cfg.Limits.Tasks
+	spec.Limits.Memory = n.cfg.Limits.Memory
+	spec.Limits.CPU = n.cfg.Limits.CPU
 
-	if sys.cfg.Starter != nil {
-		return sys.cfg.Starter(ctx, spec)
+	if n.cfg.Starter != nil {
+		return n.cfg.Starter(ctx, spec)
 	}
 	return process.Run(ctx, spec)
 }
 
 // Runner runs this host's commands.
-func (sys *system) Runner() assignments.Runner { return sys.orders.Runner }
+func (n *Node) Runner() assignments.Runner { return n.orders.Runner }
 
 // Version returns the version of the binary.
-func (sys *system) Version() string { return sys.cfg.Version }
+func (n *Node) Version() string { return n.cfg.Version }
 
 // Beat sends a heartbeat immediately, because its contents have changed.
-func (sys *system) Beat() { sys.beats.Kick() }
+func (n *Node) Beat() { n.beats.Kick() }
 
 // Key returns the agent key, which signs the host's own reports.
-func (sys *system) Key() identity.PrivateKey { return sys.self.Key() }
+func (n *Node) Key() identity.PrivateKey { return n.self.Key() }
 
 // Trust is the newest trust.json that the host has.
-func (sys *system) Trust() *identity.Trust { return sys.self.Trust() }
+func (n *Node) Trust() *identity.Trust { return n.self.Trust() }
 
 // AnyHost returns a random other host, or "" if none is known.
-func (sys *system) AnyHost() fleet.NodeID { return sys.fleetView.AnyHost() }
+func (n *Node) AnyHost() fleet.NodeID { return n.fleetView.AnyHost() }
 
 // Ring returns the gossip membership, or nil while the host is not gossiping.
-func (sys *system) Ring() *gossip.Ring { return sys.gossipRing.Current() }
+func (n *Node) Ring() *gossip.Ring { return n.gossipRing.Current() }
 
 // Heard returns the last heartbeat state that this quorum member recorded for a host.
-func (sys *system) Heard(node fleet.NodeID) presence.Seen { return sys.fleetView.Heard(node) }
+func (n *Node) Heard(node fleet.NodeID) presence.Seen { return n.fleetView.Heard(node) }
 
 // Live reports whether a host has sent a heartbeat recently.
-func (sys *system) Live(seen presence.Seen) bool { return sys.fleetView.Live(seen) }
+func (n *Node) Live(seen presence.Seen) bool { return n.fleetView.Live(seen) }
 
 // Backups returns the status of the backup schedules on this quorum member.
-func (sys *system) Backups() []backup.Status {
-	if m := sys.voter.Load(); m != nil {
+func (n *Node) Backups() []backup.Status {
+	if m := n.voter.Load(); m != nil {
 		return m.Backups.Statuses()
 	}
 	return nil
 }
 
 // RPC returns the client that calls other hosts with this host's agent identity.
-func (sys *system) RPC() *rpc.Client { return sys.rpc }
+func (n *Node) RPC() *rpc.Client { return n.rpc }
 
 // Listener returns the listener for one protocol on the shared port.
-func (sys *system) Listener(p transport.Proto) net.Listener { return sys.transport.Listener(p) }
+func (n *Node) Listener(p transport.Proto) net.Listener { return n.transport.Listener(p) }
 
 // DialPlain opens a connection without TLS.
-func (sys *system) DialPlain(ctx context.Context, addr string) (net.Conn, error) {
-	return sys.transport.DialPlain(ctx, addr)
+func (n *Node) DialPlain(ctx context.Context, addr string) (net.Conn, error) {
+	return n.transport.DialPlain(ctx, addr)
 }
 
 // RPCServer returns the server for incoming RPCs.
-func (sys *system) RPCServer() *rpc.Server { return sys.rpcServer }
+func (n *Node) RPCServer() *rpc.Server { return n.rpcServer }
 
 // Take serves an outbound connection as if it had been accepted on this host's port.
-func (sys *system) Take(conn net.Conn) error { return sys.transport.Take(sys.life.Context(), conn) }
+func (n *Node) Take(conn net.Conn) error { return n.transport.Take(n.life.Context(), conn) }
 
 // File returns the path of name in the data directory.
-func (sys *system) File(name string) string { return sys.self.File(name) }
+func (n *Node) File(name string) string { return n.self.File(name) }
 
 // Blobs returns the output store. Outputs may be evicted to stay within the disk budget.
-func (sys *system) Blobs() *blob.Store { return sys.space.Blobs }
+func (n *Node) Blobs() *blob.Store { return n.space.Blobs }
 
 // Life returns a context that is canceled when the host stops.
-func (sys *system) Life() context.Context { return sys.life.Context() }
+func (n *Node) Life() context.Context { return n.life.Context() }
 
 // InFleet returns a context that is canceled when the host stops, leaves the fleet or is removed.
-func (sys *system) InFleet() context.Context { return sys.self.InFleet() }
+func (n *Node) InFleet() context.Context { return n.self.InFleet() }
 
 // Log returns the logger for a component.
-func (sys *system) Log(component string) *slog.Logger { return sys.self.Log(component) }
+func (n *Node) Log(component string) *slog.Logger { return n.self.Log(component) }
 
 // Left reports whether the host has left the fleet or was removed.
-func (sys *system) Left() bool { return sys.self.Left() }
+func (n *Node) Left() bool { return n.self.Left() }
 
 // Halted reports whether this host must not start work: it is leaving, or its upgrade may be rolled
 // back.
-func (sys *system) Halted() bool { return sys.self.Halted() }
+func (n *Node) Halted() bool { return n.self.Halted() }
 
 // Now returns the local time, which may be skewed.
-func (sys *system) Now() time.Time { return sys.self.Now() }
+func (n *Node) Now() time.Time { return n.self.Now() }
 
 // FleetTime returns the time that k voters agree on.
-func (sys *system) FleetTime() (time.Time, bool) { return sys.fleetView.FleetTime() }
+func (n *Node) FleetTime() (time.Time, bool) { return n.fleetView.FleetTime() }
 
 // CommittedState returns this host's copy of the replicated state, or nil if it is not a quorum
 // member.
-func (sys *system) CommittedState() *state.Store { return sys.fleetView.CommittedState() }
+func (n *Node) CommittedState() *state.Store { return n.fleetView.CommittedState() }
 
 // Pending reports whether a command has no result yet on this host, and what it is waiting for.
-func (sys *system) Pending(command fleet.CommandID) (waiting string, pending bool) {
-	return sys.orders.Runner.Pending(command)
+func (n *Node) Pending(command fleet.CommandID) (waiting string, pending bool) {
+	return n.orders.Runner.Pending(command)
 }
 
 // Voters returns the voters listed in trust.json.
-func (sys *system) Voters() []fleet.NodeID { return sys.self.Voters() }
+func (n *Node) Voters() []fleet.NodeID { return n.self.Voters() }
 
 // Leader returns the current leader, or "" if none is known.
-func (sys *system) Leader() fleet.NodeID { return sys.fleetView.Leader() }
+func (n *Node) Leader() fleet.NodeID { return n.fleetView.Leader() }
 
 // Leads reports whether this host is currently the leader.
-func (sys *system) Leads() bool { return sys.fleetView.Leads() }
+func (n *Node) Leads() bool { return n.fleetView.Leads() }
 
 // Votes reports whether trust.json lists this host as a voter with its current quorum key.
-func (sys *system) Votes() bool { return sys.self.Votes() }
+func (n *Node) Votes() bool { return n.self.Votes() }
 
 // raftMember returns this host's membership of the quorum, or nil.
-func (sys *system) raftMember() *raftmember.Member {
-	if m := sys.voter.Load(); m != nil {
+func (n *Node) raftMember() *raftmember.Member {
+	if m := n.voter.Load(); m != nil {
 		return m.Member
 	}
 	return nil
 }
 
 // Address returns this host's advertised address: the configured one, or else the detected one.
-func (sys *system) Address() string { return sys.addressBook.Address() }
+func (n *Node) Address() string { return n.addressBook.Address() }
 
 // Dial connects to a host.
-func (sys *system) Dial(ctx context.Context, p transport.Proto, as fleet.Role, node fleet.NodeID, role fleet.Role) (net.Conn, error) {
-	return sys.addressBook.Dial(ctx, p, as, node, role)
+func (n *Node) Dial(ctx context.Context, p transport.Proto, as fleet.Role, node fleet.NodeID, role fleet.Role) (net.Conn, error) {
+	return n.addressBook.Dial(ctx, p, as, node, role)
 }
 
 // TrustChanged returns a channel that is closed at the next update of trust.json.
-func (sys *system) TrustChanged() <-chan struct{} { return sys.trustStore.TrustChanged() }
+func (n *Node) TrustChanged() <-chan struct{} { return n.trustStore.TrustChanged() }
 
 // SyncTrust adopts the trust.json that came with an order, and triggers a heartbeat if fleet time
 // is unknown.
-func (sys *system) SyncTrust(trust []byte) error { return sys.trustStore.SyncTrust(trust) }
+func (n *Node) SyncTrust(trust []byte) error { return n.trustStore.SyncTrust(trust) }
 
 // CheckPeer returns an error if this host is a quorum member and does not recognize the peer.
-func (sys *system) CheckPeer(peer identity.Peer) error { return sys.admission.CheckPeer(peer) }
+func (n *Node) CheckPeer(peer identity.Peer) error { return n.admission.CheckPeer(peer) }
 
 // Witnesses returns the hosts to test connectivity against: the other voters or, for a sole voter,
 // a few non-voters.
-func (sys *system) Witnesses() links.Witnesses { return sys.linkProbe.Witnesses() }
+func (n *Node) Witnesses() links.Witnesses { return n.linkProbe.Witnesses() }
 
-func (sys *system) bootSystem() rebootguard.System {
-	if sys.cfg.bootSystem != nil {
-		return sys.cfg.bootSystem
+func (n *Node) bootSystem() rebootguard.System {
+	if n.cfg.bootSystem != nil {
+		return n.cfg.bootSystem
 	}
-	return rebootguard.RealSystem{Patches: sys.patches}
+	return rebootguard.RealSystem{Patches: n.patches}
 }
 
 // Compliance returns the last evaluation of compliance, on the leader.
-func (sys *system) Compliance() *findingspec.Evaluation {
-	if m := sys.voter.Load(); m != nil {
+func (n *Node) Compliance() *findingspec.Evaluation {
+	if m := n.voter.Load(); m != nil {
 		return m.Compliance()
 	}
 	return nil
 }
 
 // LocalStatus returns the status that this host serves on its local socket.
-func (sys *system) LocalStatus() fleet.LocalStatus { return sys.statusReport.LocalStatus() }
+func (n *Node) LocalStatus() fleet.LocalStatus { return n.statusReport.LocalStatus() }
 
 // LocalWarnings returns the warnings of this host.
-func (sys *system) LocalWarnings(ctx context.Context) fleet.WarningList {
-	return sys.statusReport.LocalWarnings(ctx)
+func (n *Node) LocalWarnings(ctx context.Context) fleet.WarningList {
+	return n.statusReport.LocalWarnings(ctx)
 }
 
 // Certificates returns when this host's certificates expire, by their name in metrics.
-func (sys *system) Certificates() map[string]time.Time { return sys.statusReport.Certificates() }
+func (n *Node) Certificates() map[string]time.Time { return n.statusReport.Certificates() }
 
 // CheckHealthy returns an error until this host is fully operational again after an upgrade: it
 // knows fleet time and, if it is a quorum member, its log has caught up. voted is whether it was a
 // voter before.
-func (sys *system) CheckHealthy(ctx context.Context, voted bool) error {
-	return sys.statusReport.CheckHealthy(ctx, voted)
+func (n *Node) CheckHealthy(ctx context.Context, voted bool) error {
+	return n.statusReport.CheckHealthy(ctx, voted)
 }
 
 // Heartbeat sends a heartbeat to one voter and applies the updates in its response.
-func (sys *system) Heartbeat(ctx context.Context, voter fleet.NodeID) (time.Time, error) {
-	return sys.heartbeats.Heartbeat(ctx, voter)
+func (n *Node) Heartbeat(ctx context.Context, voter fleet.NodeID) (time.Time, error) {
+	return n.heartbeats.Heartbeat(ctx, voter)
 }
 
 // Health probes every voter and returns the health of the quorum.
-func (sys *system) Health(ctx context.Context) fleet.Health { return sys.heartbeats.Health(ctx) }
+func (n *Node) Health(ctx context.Context) fleet.Health { return n.heartbeats.Health(ctx) }
 
 // LocalNodes returns this host's cached list of the fleet's nodes.
-func (sys *system) LocalNodes() fleet.LocalNodes { return sys.statusReport.LocalNodes() }
+func (n *Node) LocalNodes() fleet.LocalNodes { return n.statusReport.LocalNodes() }
 
 // Leave permanently removes this host from the fleet.
-func (sys *system) Leave(ctx context.Context, req fleet.LeaveRequest) (result *fleet.LeaveResult, done func(), err error) {
-	return sys.departure.Leave(ctx, req)
+func (n *Node) Leave(ctx context.Context, req fleet.LeaveRequest) (result *fleet.LeaveResult, done func(), err error) {
+	return n.departure.Leave(ctx, req)
 }
+
+// RecordingPolicies returns the recording policies that this host has stored.
+func (n *Node) RecordingPolicies() []association.Recording {
+	return n.assignments.RecordingPolicies()
+}
+
+// ConfirmRecordingPolicies asks the voters for the recording policies that cover this host now.
+func (n *Node) ConfirmRecordingPolicies(ctx context.Context) ([]association.Recording, error) {
+	return n.assignments.ConfirmRecordingPolicies(ctx)
+}
+
+// AddCollector registers an inventory collector. Components call it from their constructors.
+func (n *Node) AddCollector(c inventory.Collector) { n.inventory.Add(c) }

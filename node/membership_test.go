@@ -927,7 +927,7 @@ func TestAddRightAfterRecovery(t *testing.T) {
 			t.Fatal(err)
 		}
 		req := b.sign(voterplan.Addition(trust, [][]byte{candidate}, b.keyOf))
-		if err := n.installQuorum(t.Context(), &rpc.InstallQuorumRequest{
+		if err := n.membership.InstallQuorum(t.Context(), &rpc.InstallQuorumRequest{
 			QuorumCert: req.Candidates[0].QuorumCertificate, IssuerCert: req.Candidates[0].IssuerCertificate, Trust: trust.Raw(),
 		}); err != nil {
 			t.Fatal(err)
@@ -955,7 +955,7 @@ func TestNotOutsideYet(t *testing.T) {
 		trust := b.trust(c)
 		req := b.sign(voterplan.Addition(trust, [][]byte{b.candidate(c, "n2", false)}, b.keyOf))
 		n := b.nodes["n2"]
-		if err := n.installQuorum(t.Context(), &rpc.InstallQuorumRequest{
+		if err := n.membership.InstallQuorum(t.Context(), &rpc.InstallQuorumRequest{
 			QuorumCert: req.Candidates[0].QuorumCertificate, IssuerCert: req.Candidates[0].IssuerCertificate, Trust: trust.Raw(),
 		}); err != nil {
 			t.Fatal(err)

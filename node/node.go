@@ -1,9 +1,9 @@
-// Package node runs one host: New builds it from its data directory, Start starts it and Stop
-// stops it. The package is mostly wiring. It gives each component its dependencies (the port,
-// the stores, connections to other hosts) and runs the services common to all hosts: gossip,
-// heartbeats, the agent and certificate renewal. The services of a quorum member, the host's
-// "quorum half", are in quorumhalf.go. They can also start later, when the host is made
-// eligible.
+// Package node runs one host: New builds it from its data directory, Start starts it and Stop stops
+// it.
+//
+// The package is only wiring. Each service is a package below node/agent, with a Config that lists
+// what it needs, and build.go fills those in. Features are parts, which parts.go lists. They reach
+// the services through the methods in host.go.
 package node
 
 import (
@@ -11,12 +11,31 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"log/slog"
+	"sync/atomic"
 	"time"
 
+	"fleet/node/agent/addressbook"
+	"fleet/node/agent/addresswatch"
+	"fleet/node/agent/admission"
+	"fleet/node/agent/cloneguard"
+	"fleet/node/agent/departure"
 	"fleet/node/agent/diskspace"
+	"fleet/node/agent/fleetview"
+	"fleet/node/agent/gossipring"
+	"fleet/node/agent/heartbeat"
+	"fleet/node/agent/hostcert"
+	"fleet/node/agent/hoststatus"
+	"fleet/node/agent/linkprobe"
+	"fleet/node/agent/membership"
 	"fleet/node/agent/part"
+	"fleet/node/agent/quorumrole"
 	"fleet/node/agent/rebootguard"
 	"fleet/node/agent/self"
+	"fleet/node/agent/trustexchange"
+	"fleet/node/agent/truststore"
+	"fleet/node/agent/voter"
+	"fleet/node/agent/votersearch"
 	"fleet/node/cluster/enrol"
 	"fleet/node/cluster/gossipkeys"
 	"fleet/node/cluster/nextroot"
@@ -24,6 +43,11 @@ import (
 	"fleet/node/command/journal"
 	"fleet/node/command/orders"
 	"fleet/node/command/runcmd"
+	"fleet/node/feature/apps"
+	"fleet/node/feature/assignments"
+	"fleet/node/feature/filestore"
+	"fleet/node/feature/inventory"
+	"fleet/node/feature/patch"
 	"fleet/node/feature/program"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -31,6 +55,7 @@ import (
 	"fleet/node/lib/logging"
 	"fleet/node/peer/presence"
 	"fleet/node/peer/reverse"
+	"fleet/node/peer/rpc"
 	"fleet/node/peer/splice"
 	"fleet/node/spec/liveness"
 	"fleet/node/transport"
@@ -40,8 +65,64 @@ import (
 // endTimeout is how long to wait for all components to stop. Each also has its own timeout.
 const endTimeout = stopTimeout + 5*time.Second
 
-// Node is one host. It only builds, starts and stops the services in services.go.
-type Node struct{ *membership }
+// Node is one host. It only builds, starts and stops its services.
+type Node struct {
+	cfg     Config
+	log     *slog.Logger
+	life    *life.Life
+	boot    string    // identifies this run of the agent
+	started time.Time // when New was called
+
+	// The services, in the order in which they are built.
+	self          *self.Host
+	fleetView     *fleetview.View
+	addressBook   *addressbook.Book
+	quorumRole    *quorumrole.Role
+	trustStore    *truststore.Store
+	credentials   *hostcert.Credentials
+	trustExchange *trustexchange.Exchange
+	cloneGuard    *cloneguard.Guard
+	admission     *admission.Gate
+	voterSearch   *votersearch.Search
+	gossipRing    *gossipring.Ring
+	addressWatch  *addresswatch.Watcher
+	linkProbe     *linkprobe.Prober
+	space         *diskspace.Space
+	rebootGuard   *rebootguard.Guard
+	statusReport  *hoststatus.Reporter
+	heartbeats    *heartbeat.Sender
+	departure     *departure.Departure
+	membership    *membership.Manager
+	voter         atomic.Pointer[voter.Voter] // nil unless this host is a quorum member
+
+	// Connections to other hosts.
+	transport *transport.Transport
+	rpcServer *rpc.Server
+	rpc       *rpc.Client // uses the agent identity
+	splices   *splice.Splicer
+	ringKeys  *gossipkeys.Keys
+	ringLog   *slog.Logger
+
+	// Heartbeats, and what this host learns from them.
+	beats      *presence.Beats
+	clock      *presence.Clock
+	wallClocks *presence.Clock // the voters' wall clocks; fleet time can be ahead of them
+	heard      *roster.Voters
+	view       *roster.View
+	seen       *presence.Table
+	nextRoot   *nextroot.Replacement
+
+	// Commands, all parts, and the parts that services refer to.
+	orders      *orders.Orders
+	direct      atomic.Bool // disables relays while this host leads, for comparisons in tests
+	parts       []part.Named
+	program     *program.Program
+	patches     *patch.Part
+	files       *filestore.Store
+	inventory   *inventory.Inventory
+	apps        *apps.Apps
+	assignments *assignments.Reconciler
+}
 
 // New opens the data directory and builds the host. It opens the port, the journal and the
 // blob store, but starts nothing. On error it releases them.
@@ -68,7 +149,7 @@ func New(cfg Config) (_ *Node, err error) {
 		return nil, err
 	}
 
-	sys := &system{
+	n := &Node{
 		cfg:     cfg,
 		log:     cfg.Logger,
 		started: cfg.Now(),
@@ -76,7 +157,6 @@ func New(cfg Config) (_ *Node, err error) {
 		heard:   new(roster.Voters),
 		life:    life.New(cfg.Logger),
 	}
-	n := &Node{&membership{hostServices: newServices(sys)}}
 	n.self = self.New(n.life.Context(), self.Config{
 		Dir:         dir,
 		Info:        info,
@@ -252,11 +332,11 @@ func (n *Node) Start(context.Context) error {
 		return n.joinServer().Serve(ctx, n.transport.Listener(transport.Join))
 	})
 
-	n.life.Run("seat", n.runQuorumEnd)
-	if n.self.QuorumCert() != nil && !n.recoveredWithout() {
+	n.life.Run("seat", n.membership.Run)
+	if n.self.QuorumCert() != nil && !n.membership.RecoveredWithout() {
 		if n.space.IsFull() {
-			n.voteWhenThereIsSpace()
-		} else if err := n.resumeMember(); err != nil {
+			n.membership.VoteWhenThereIsSpace()
+		} else if err := n.membership.ResumeMember(); err != nil {
 			return errors.Join(err, n.Stop(context.Background()))
 		}
 	}

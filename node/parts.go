@@ -21,51 +21,51 @@ import (
 )
 
 // This file lists the parts: the long-running components of a host, each in its own package. A
-// package declares what it needs from the host as a narrow interface (see services.go), and
+// package declares what it needs from the host as a narrow interface (see host.go), and
 // has one line here.
 
-var _ resource.Member = (*hostServices)(nil)
+var _ resource.Member = (*Node)(nil)
 
 // hostParts returns the parts that run on every host.
-func (h *hostServices) hostParts() []part.Named {
-	h.inventory = inventory.New(h, h.cfg.Inventory)
-	h.inventory.KeepStateIn(h.File(inventory.ReplacedFile))
-	h.apps = apps.New(h, h.cfg.Socket, h.cfg.Parameters)
-	h.assignments = assignments.New(h, h.inventory)
-	sessions := rendezvous.NewPart(h, h.cfg.Sessions)
-	h.files = filestore.New(h)
-	h.patches = patch.New(h, h.inventory, h.files, h.cfg.Restart, h.cfg.PatchRoot)
-	values := files.Values{Record: h.assignments.OwnRecord, Table: h.inventory.Table, Parameter: h.apps.Parameter}
+func (n *Node) hostParts() []part.Named {
+	n.inventory = inventory.New(n, n.cfg.Inventory)
+	n.inventory.KeepStateIn(n.File(inventory.ReplacedFile))
+	n.apps = apps.New(n, n.cfg.Socket, n.cfg.Parameters)
+	n.assignments = assignments.New(n, n.inventory)
+	sessions := rendezvous.NewPart(n, n.cfg.Sessions)
+	n.files = filestore.New(n)
+	n.patches = patch.New(n, n.inventory, n.files, n.cfg.Restart, n.cfg.PatchRoot)
+	values := files.Values{Record: n.assignments.OwnRecord, Table: n.inventory.Table, Parameter: n.apps.Parameter}
 
 	parts := []part.Named{
-		{Name: "upgrade", Part: h.program},
-		{Name: "inventory", Part: h.inventory},
-		{Name: "apps", Part: h.apps},
-		{Name: "stored files", Part: h.files},
-		{Name: "patches", Part: h.patches},
-		{Name: "hardening", Part: hardening.New(h, h.inventory, h.files)},
-		{Name: "software packages", Part: installer.New(h, h.inventory, h.files)},
-		{Name: "resources", Part: resource.New(h).WithValues(values).WithSnapshots(h.patches)},
-		{Name: "associations", Part: h.assignments},
+		{Name: "upgrade", Part: n.program},
+		{Name: "inventory", Part: n.inventory},
+		{Name: "apps", Part: n.apps},
+		{Name: "stored files", Part: n.files},
+		{Name: "patches", Part: n.patches},
+		{Name: "hardening", Part: hardening.New(n, n.inventory, n.files)},
+		{Name: "software packages", Part: installer.New(n, n.inventory, n.files)},
+		{Name: "resources", Part: resource.New(n).WithValues(values).WithSnapshots(n.patches)},
+		{Name: "associations", Part: n.assignments},
 		{Name: "sessions", Part: sessions},
-		{Name: "file copies", Part: transfer.New(h, sessions.Admit)},
+		{Name: "file copies", Part: transfer.New(n, sessions.Admit)},
 	}
-	if h.cfg.Metrics != "" {
-		parts = append(parts, part.Named{Name: "metrics", Part: metrics.New(h, h.cfg.Metrics)})
+	if n.cfg.Metrics != "" {
+		parts = append(parts, part.Named{Name: "metrics", Part: metrics.New(n, n.cfg.Metrics)})
 	}
 
 	// This comes last, because the parts add collectors of their own.
-	if h.cfg.InventoryTypes != nil {
-		h.inventory.Keep(h.cfg.InventoryTypes...)
+	if n.cfg.InventoryTypes != nil {
+		n.inventory.Keep(n.cfg.InventoryTypes...)
 	}
 	return parts
 }
 
 // plugins returns the built-in plugins and those provided by parts.
-func (h *hostServices) plugins() runcmd.Plugins {
+func (n *Node) plugins() runcmd.Plugins {
 	all := runcmd.StandardPlugins()
 	maps.Copy(all, webhook.Plugins())
-	for _, p := range h.parts {
+	for _, p := range n.parts {
 		if p, ok := p.Part.(part.PluginProvider); ok {
 			maps.Copy(all, p.Plugins())
 		}

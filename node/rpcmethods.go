@@ -3,50 +3,48 @@ package node
 import (
 	"context"
 	"io"
-	"time"
 
 	"fleet/node/agent/admission"
 	"fleet/node/agent/part"
 	"fleet/node/agent/voter"
-	"fleet/node/cluster/enrol"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/peer/rpc"
 )
 
 // buildRPC registers a handler for every method in rpc.Methods.
-func (ms *membership) buildRPC() {
-	s := rpc.NewServer(ms.Log("rpc"), rpc.Methods, admission.PeerOf)
-	ms.rpcServer = s
+func (n *Node) buildRPC() {
+	s := rpc.NewServer(n.Log("rpc"), rpc.Methods, admission.PeerOf)
+	n.rpcServer = s
 
 	// Methods served by every host.
-	ms.orders.Answer(s)
-	rpc.MethodListed.Handle(s, ms.gossipRing.AnswerListed)
-	rpc.MethodDialBack.Handle(s, ms.linkProbe.DialBack)
+	n.orders.Answer(s)
+	rpc.MethodListed.Handle(s, n.gossipRing.AnswerListed)
+	rpc.MethodDialBack.Handle(s, n.linkProbe.DialBack)
 	rpc.MethodTrust.Handle(s, rpc.IgnorePeer(func(_ context.Context, req *rpc.TrustRequest) (*rpc.TrustResponse, error) {
-		err := ms.trustStore.Adopt(req.Trust)
-		return &rpc.TrustResponse{Trust: ms.self.Trust().Raw()}, err
+		err := n.trustStore.Adopt(req.Trust)
+		return &rpc.TrustResponse{Trust: n.self.Trust().Raw()}, err
 	}))
 	rpc.MethodCandidate.Handle(s, func(_ context.Context, _ identity.Peer, req *rpc.CandidateRequest) (*rpc.CandidateResponse, error) {
-		if err := ms.checkRoomForLog(); err != nil {
+		if err := n.membership.CheckRoomForLog(); err != nil {
 			return nil, err
 		}
-		c, err := ms.quorumRole.Candidate(req.NewIssuer)
-		return &rpc.CandidateResponse{Candidate: c, Level: ms.quorumRole.Level()}, err
+		c, err := n.quorumRole.Candidate(req.NewIssuer)
+		return &rpc.CandidateResponse{Candidate: c, Level: n.quorumRole.Level()}, err
 	})
 	rpc.MethodInstallQuorum.Handle(s, func(ctx context.Context, _ identity.Peer, req *rpc.InstallQuorumRequest) (*rpc.Empty, error) {
-		return &rpc.Empty{}, ms.installQuorum(ctx, req)
+		return &rpc.Empty{}, n.membership.InstallQuorum(ctx, req)
 	})
 	rpc.MethodHeld.Handle(s, func(context.Context, identity.Peer, *rpc.Empty) (*rpc.HeldResponse, error) {
-		return &rpc.HeldResponse{Associations: ms.assignments.Held(), Parameters: ms.apps.Held()}, nil
+		return &rpc.HeldResponse{Associations: n.assignments.Held(), Parameters: n.apps.Held()}, nil
 	})
-	rpc.MethodGetBlob.Handle(s, ms.getBlob)
+	rpc.MethodGetBlob.Handle(s, n.getBlob)
 
-	part.RegisterHandlers(s, ms.parts)
+	part.RegisterHandlers(s, n.parts)
 
 	// All other methods belong to the quorum member, which can start and stop while this server runs.
 	s.SetFallback(func(peer identity.Peer) (*rpc.Server, error) {
-		m, err := ms.memberFor(peer)
+		m, err := n.memberFor(peer)
 		if err != nil {
 			return nil, err
 		}
@@ -55,26 +53,26 @@ func (ms *membership) buildRPC() {
 }
 
 // memberFor authorizes a peer and returns the member that serves it.
-func (ms *membership) memberFor(peer identity.Peer) (*voter.Voter, error) {
-	m := ms.voter.Load()
+func (n *Node) memberFor(peer identity.Peer) (*voter.Voter, error) {
+	m := n.voter.Load()
 	if m == nil {
-		return nil, ms.admission.NotMemberError()
+		return nil, n.admission.NotMemberError()
 	}
-	if err := ms.admission.CheckCaller(m.Member, peer); err != nil {
+	if err := n.admission.CheckCaller(m.Member, peer); err != nil {
 		return nil, err
 	}
 	return m, nil
 }
 
 // getBlob streams a locally stored blob.
-func (ms *membership) getBlob(_ context.Context, _ identity.Peer, head []byte, _ io.Reader, w io.Writer) (err error) {
+func (n *Node) getBlob(_ context.Context, _ identity.Peer, head []byte, _ io.Reader, w io.Writer) (err error) {
 	h, err := rpc.ParseBlobHead(head)
 	if err != nil {
 		return err
 	}
 
-	r, err := ms.space.Blobs.Get(h.Digest)
-	if m := ms.voter.Load(); err != nil && m != nil {
+	r, err := n.space.Blobs.Get(h.Digest)
+	if m := n.voter.Load(); err != nil && m != nil {
 		r, err = m.Histories().Get(h.Digest)
 	}
 	if err != nil {
@@ -84,69 +82,4 @@ func (ms *membership) getBlob(_ context.Context, _ identity.Peer, head []byte, _
 
 	_, err = io.Copy(w, r)
 	return err
-}
-
-// joinServer returns the server for the join endpoint. A quorum member enrolls joining hosts;
-// any other host refers them to the voters.
-func (ms *membership) joinServer() *enrol.Server {
-	outside := fleet.Errorf(fleet.Unavailable, "this host is not a voter")
-	type handler = func(context.Context, []byte) (*fleet.Node, error)
-	ifMember := func(decide func(*voter.Voter, context.Context, []byte) (*fleet.Node, error)) handler {
-		return func(ctx context.Context, request []byte) (*fleet.Node, error) {
-			if m := ms.voter.Load(); m != nil {
-				return decide(m, ctx, request)
-			}
-			return nil, outside
-		}
-	}
-
-	return enrol.NewServer(enrol.ServerConfig{
-		Peers:  ms.addressBook.QuorumPeers,
-		Enrol:  ifMember((*voter.Voter).Enrol),
-		Rejoin: ifMember((*voter.Voter).Rejoin),
-		Twins:  ms.hostsWithSameName,
-		Issuing: func() (*enrol.Issuing, error) {
-			if m := ms.voter.Load(); m != nil {
-				return m.Member.Issuing()
-			}
-			return nil, outside
-		},
-		Note: func(a fleet.Activity) {
-			if m := ms.voter.Load(); m != nil {
-				m.Notes().Add(a)
-			}
-		},
-		SwapTrust: func(raw []byte) []byte {
-			ms.trustStore.Offer(raw)
-			return ms.Trust().Raw()
-		},
-		OnRecord: ms.voterSearch.HandleAnnouncement,
-		Locate:   ms.cloneGuard.Locate,
-		Instance: ms.cloneGuard.Instance(),
-		Reaches:  ms.transport.Reaches,
-		FleetTime: func() time.Time {
-			if m := ms.voter.Load(); m != nil {
-				return m.Stamp()
-			}
-			return ms.cfg.Now()
-		},
-		Now:    ms.cfg.Now,
-		Logger: ms.Log("join"),
-	})
-}
-
-// hostsWithSameName returns the other enrolled hosts that have node's name.
-func (ms *membership) hostsWithSameName(node *fleet.Node) []fleet.NodeID {
-	m := ms.voter.Load()
-	if m == nil {
-		return nil
-	}
-
-	var twins []fleet.NodeID
-	for _, other := range m.Store().NodesByName(node.Name) {
-		if other.ID != node.ID {
-			twins = append(twins, other.ID)
-		}
-	}
-	return twins
 }

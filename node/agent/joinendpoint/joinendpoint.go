@@ -1,0 +1,94 @@
+// Package joinendpoint connects the join endpoint, which needs no certificate, to this host's
+// services.
+package joinendpoint
+
+import (
+	"context"
+	"time"
+
+	"fleet/node/agent/addressbook"
+	"fleet/node/agent/cloneguard"
+	"fleet/node/agent/self"
+	"fleet/node/agent/truststore"
+	"fleet/node/agent/voter"
+	"fleet/node/agent/votersearch"
+	"fleet/node/cluster/enrol"
+	"fleet/node/fleet"
+	"fleet/node/transport"
+)
+
+// Config lists what the endpoint needs.
+type Config struct {
+	Self      *self.Host
+	Voter     voter.Current
+	Addresses *addressbook.Book
+	Trust     *truststore.Store
+	Clones    *cloneguard.Guard
+	Search    *votersearch.Search
+	Transport *transport.Transport
+	Now       func() time.Time
+}
+
+// New returns the server for the join endpoint. A quorum member enrolls joining hosts;
+// any other host refers them to the voters.
+func New(cfg Config) *enrol.Server {
+	outside := fleet.Errorf(fleet.Unavailable, "this host is not a voter")
+	type handler = func(context.Context, []byte) (*fleet.Node, error)
+	ifMember := func(decide func(*voter.Voter, context.Context, []byte) (*fleet.Node, error)) handler {
+		return func(ctx context.Context, request []byte) (*fleet.Node, error) {
+			if m := cfg.Voter(); m != nil {
+				return decide(m, ctx, request)
+			}
+			return nil, outside
+		}
+	}
+
+	return enrol.NewServer(enrol.ServerConfig{
+		Peers:  cfg.Addresses.QuorumPeers,
+		Enrol:  ifMember((*voter.Voter).Enrol),
+		Rejoin: ifMember((*voter.Voter).Rejoin),
+		Twins:  func(node *fleet.Node) []fleet.NodeID { return hostsWithSameName(cfg.Voter(), node) },
+		Issuing: func() (*enrol.Issuing, error) {
+			if m := cfg.Voter(); m != nil {
+				return m.Member.Issuing()
+			}
+			return nil, outside
+		},
+		Note: func(a fleet.Activity) {
+			if m := cfg.Voter(); m != nil {
+				m.Notes().Add(a)
+			}
+		},
+		SwapTrust: func(raw []byte) []byte {
+			cfg.Trust.Offer(raw)
+			return cfg.Self.Trust().Raw()
+		},
+		OnRecord: cfg.Search.HandleAnnouncement,
+		Locate:   cfg.Clones.Locate,
+		Instance: cfg.Clones.Instance(),
+		Reaches:  cfg.Transport.Reaches,
+		FleetTime: func() time.Time {
+			if m := cfg.Voter(); m != nil {
+				return m.Stamp()
+			}
+			return cfg.Now()
+		},
+		Now:    cfg.Now,
+		Logger: cfg.Self.Log("join"),
+	})
+}
+
+// hostsWithSameName returns the other enrolled hosts that have node's name. m may be nil.
+func hostsWithSameName(m *voter.Voter, node *fleet.Node) []fleet.NodeID {
+	if m == nil {
+		return nil
+	}
+
+	var twins []fleet.NodeID
+	for _, other := range m.Store().NodesByName(node.Name) {
+		if other.ID != node.ID {
+			twins = append(twins, other.ID)
+		}
+	}
+	return twins
+}
