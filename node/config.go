@@ -9,6 +9,7 @@ import (
 
 	"fleet/node/agent/part"
 	"fleet/node/agent/rebootguard"
+	"fleet/node/cluster/roster"
 	"fleet/node/feature/inventory"
 	"fleet/node/feature/rendezvous"
 	"fleet/node/fleet"
@@ -104,6 +105,7 @@ type Config struct {
 
 	hostsPerBeat int                // see quiet.Config
 	bootSystem   rebootguard.System // nil is the real one
+	view         *roster.View       // a host list that several hosts share, for benchmarks
 }
 
 // DefaultDiskBudget is the default limit, in bytes, for a host's outputs and journal.

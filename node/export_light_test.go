@@ -16,12 +16,19 @@ import (
 	"fleet/node/transport"
 )
 
+// NewLight builds a host for StartLight. It shares the host list of first, unless that is nil.
+func NewLight(first *Node, cfg Config) (*Node, error) {
+	if first != nil {
+		cfg.view = first.view
+	}
+	return New(cfg)
+}
+
 // StartLight starts a lightweight host, with only the components that put load on voters: the
 // listener, connections, heartbeats, commands and inventory. The host shares the in-memory
 // host list of the node first, which may be n itself. Every host downloads the list, but only
 // that node decodes it.
 func (n *Node) StartLight(first *Node, report *inventory.Report, contents map[fleet.Digest][]byte) {
-	n.view = first.view
 	signed := report.Sign(n.self.Key())
 	n.rpcServer = rpc.NewServer(n.Log("rpc"), rpc.Methods, admission.PeerOf)
 	n.orders.Answer(n.rpcServer)
@@ -43,7 +50,8 @@ func (n *Node) StartLight(first *Node, report *inventory.Report, contents map[fl
 			Keys: n.ringKeys.Wanted(), Inventory: &digest, Assignments: n.assignments.Digest(), Unpacks: true, Regular: slices.Contains(n.beats.Regular(), voter),
 		}
 	}
-	n.beats = presence.NewBeats(presence.BeatsConfig{
+	// The services already point to n.beats, so it is replaced in place.
+	*n.beats = *presence.NewBeats(presence.BeatsConfig{
 		Self: n.ID(), Voters: n.Voters, Leader: progress.Leader, Clock: n.clock, Now: time.Now, Logger: n.Log("heartbeats"),
 		Excused: func(voter fleet.NodeID) bool { return sender.Excused(n.rpc, voter, request) },
 		Send: func(ctx context.Context, voter fleet.NodeID) (time.Time, error) {

@@ -167,7 +167,7 @@ func New(cfg Config) (_ *Node, err error) {
 	n.program = own.Of(n)
 	n.ringKeys = gossipkeys.New(n, dir)
 	n.splices = splice.New(n)
-	n.view = roster.NewView(n.cfg.Now)
+	n.view = cmp.Or(cfg.view, roster.NewView(cfg.Now))
 	// This logger is created early, so that its level can be set before gossip starts.
 	n.ringLog = logging.QuietOnShutdown(n.Log("gossip"), n.life.Stopping)
 

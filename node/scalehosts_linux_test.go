@@ -82,7 +82,7 @@ func (g *hostGroup) start(ctx context.Context, i int, token identity.JoinToken, 
 	if _, err := enrol.Join(ctx, enrol.JoinOptions{DataDir: dir, Token: token, NodeName: name, Advertise: tcp.Addr().String(), Dial: dial}); err != nil {
 		return nil, err
 	}
-	n, err := node.New(node.Config{
+	n, err := node.NewLight(first, node.Config{
 		DataDir: dir, Advertise: tcp.Addr().String(), Listener: tcp, Packet: udp, Dial: dial, Version: g.Version,
 		Logger: slog.New(slog.NewTextHandler(os.Stderr, &slog.HandlerOptions{Level: slog.LevelWarn})),
 		Starter: func(ctx context.Context, spec process.Spec) (process.Exit, error) {
