@@ -16,6 +16,8 @@ import (
 	"fleet/node/agent/localsocket"
 	"fleet/node/agent/membership"
 	"fleet/node/agent/quorumrole"
+	"fleet/node/agent/raftmember"
+	"fleet/node/agent/rebootguard"
 	"fleet/node/agent/self"
 	"fleet/node/agent/trustexchange"
 	"fleet/node/agent/truststore"
@@ -241,7 +243,6 @@ func (n *Node) buildReporting() {
 		Gossip:     n.gossipRing,
 		Disk:       n.space,
 		Life:       n.life,
-		Ring:       n.Ring,
 		Beats:      n.beats,
 		Clock:      n.clock,
 		WallClocks: n.wallClocks,
@@ -354,4 +355,19 @@ func (n *Node) joinServer() *enrol.Server {
 		Transport: n.transport,
 		Now:       n.cfg.Now,
 	})
+}
+
+// raftMember returns this host's membership of the quorum, or nil.
+func (n *Node) raftMember() *raftmember.Member {
+	if m := n.voter.Load(); m != nil {
+		return m.Member
+	}
+	return nil
+}
+
+func (n *Node) bootSystem() rebootguard.System {
+	if n.cfg.bootSystem != nil {
+		return n.cfg.bootSystem
+	}
+	return rebootguard.RealSystem{Patches: n.patches}
 }

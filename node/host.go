@@ -7,8 +7,6 @@ import (
 	"time"
 
 	"fleet/gossip"
-	"fleet/node/agent/raftmember"
-	"fleet/node/agent/rebootguard"
 	"fleet/node/cluster/backup"
 	"fleet/node/feature/assignments"
 	"fleet/node/feature/inventory"
@@ -133,7 +131,7 @@ func (n *Node) Halted() bool { return n.self.Halted() }
 // Now returns the local time, which may be skewed.
 func (n *Node) Now() time.Time { return n.self.Now() }
 
-// FleetTime returns the time that k voters agree on.
+// FleetTime returns the time that k voters agree on, or false while the host must not start work.
 func (n *Node) FleetTime() (time.Time, bool) { return n.fleetView.FleetTime() }
 
 // CommittedState returns this host's copy of the replicated state, or nil if it is not a quorum
@@ -157,14 +155,6 @@ func (n *Node) Leads() bool { return n.fleetView.Leads() }
 // Votes reports whether trust.json lists this host as a voter with its current quorum key.
 func (n *Node) Votes() bool { return n.self.Votes() }
 
-// raftMember returns this host's membership of the quorum, or nil.
-func (n *Node) raftMember() *raftmember.Member {
-	if m := n.voter.Load(); m != nil {
-		return m.Member
-	}
-	return nil
-}
-
 // Address returns this host's advertised address: the configured one, or else the detected one.
 func (n *Node) Address() string { return n.addressBook.Address() }
 
@@ -186,13 +176,6 @@ func (n *Node) CheckPeer(peer identity.Peer) error { return n.admission.CheckPee
 // Witnesses returns the hosts to test connectivity against: the other voters or, for a sole voter,
 // a few non-voters.
 func (n *Node) Witnesses() links.Witnesses { return n.linkProbe.Witnesses() }
-
-func (n *Node) bootSystem() rebootguard.System {
-	if n.cfg.bootSystem != nil {
-		return n.cfg.bootSystem
-	}
-	return rebootguard.RealSystem{Patches: n.patches}
-}
 
 // Compliance returns the last evaluation of compliance, on the leader.
 func (n *Node) Compliance() *findingspec.Evaluation {
@@ -231,7 +214,7 @@ func (n *Node) Health(ctx context.Context) fleet.Health { return n.heartbeats.He
 // LocalNodes returns this host's cached list of the fleet's nodes.
 func (n *Node) LocalNodes() fleet.LocalNodes { return n.statusReport.LocalNodes() }
 
-// Leave permanently removes this host from the fleet.
+// Leave permanently removes this host from the fleet. On success, done stops the host.
 func (n *Node) Leave(ctx context.Context, req fleet.LeaveRequest) (result *fleet.LeaveResult, done func(), err error) {
 	return n.departure.Leave(ctx, req)
 }

@@ -236,7 +236,8 @@ func (b *Book) Others() []fleet.NodeID {
 	}
 
 	slices.Sort(ids)
-	return slices.DeleteFunc(slices.Compact(ids), func(id fleet.NodeID) bool { return id == b.cfg.Self.ID() || b.cfg.View.IsRemoved(id) })
+	selfOrRemoved := func(id fleet.NodeID) bool { return id == b.cfg.Self.ID() || b.cfg.View.IsRemoved(id) }
+	return slices.DeleteFunc(slices.Compact(ids), selfOrRemoved)
 }
 
 // SeekRequests returns the channel that SeekNow signals.

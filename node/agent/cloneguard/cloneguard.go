@@ -72,7 +72,13 @@ func (g *Guard) Instance() string { return fleet.Sum([]byte(g.cfg.Boot)).String(
 
 func (g *Guard) search(voters bool, addresses ...string) enrol.Search {
 	return enrol.Search{
-		Rejoiner:  enrol.Rejoiner{Dir: g.cfg.Self.Dir(), Info: g.cfg.Self.Info(), Key: g.cfg.Self.Key(), Now: g.cfg.Now, Dial: g.cfg.Dial},
+		Rejoiner: enrol.Rejoiner{
+			Dir:  g.cfg.Self.Dir(),
+			Info: g.cfg.Self.Info(),
+			Key:  g.cfg.Self.Key(),
+			Now:  g.cfg.Now,
+			Dial: g.cfg.Dial,
+		},
 		Instance:  g.Instance(),
 		Addresses: addresses,
 		Voters:    voters,

@@ -169,7 +169,8 @@ func (d *Delivery) Report(ctx context.Context, peer identity.Peer, req *rpc.Repo
 	case d.cfg.Self.ID():
 		return d.CommitReport(ctx, peer.Node, req)
 	}
-	return rpc.MethodForwardReport.Call(ctx, d.cfg.Member.RPC, rpc.QuorumHost(leader), &rpc.ForwardReportRequest{Node: peer.Node, Report: *req})
+	forwarded := &rpc.ForwardReportRequest{Node: peer.Node, Report: *req}
+	return rpc.MethodForwardReport.Call(ctx, d.cfg.Member.RPC, rpc.QuorumHost(leader), forwarded)
 }
 
 // CommitReport commits a host's result. It fails unless this host is the leader.

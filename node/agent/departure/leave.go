@@ -90,7 +90,8 @@ func (d *Departure) checkMayLeave(force bool) error {
 	p := d.cfg.Clones.Provisional()
 	if p != nil && !force && d.cfg.Self.Dir().Machine().Provisional(d.cfg.Now()) {
 		return fleet.Errorf(fleet.Conflict,
-			"this machine may be a clone of %s, which last ran at %s; leaving would remove that host too", d.cfg.Self.Name(), p.Original).
+			"this machine may be a clone of %s, which last ran at %s; leaving would remove that host too",
+			d.cfg.Self.Name(), p.Original).
 			WithHint("%s", warning.MachineChanged.Remedy)
 	}
 
@@ -98,7 +99,8 @@ func (d *Departure) checkMayLeave(force bool) error {
 		return raftfsm.VoterRemovalError(&fleet.Node{ID: d.cfg.Self.ID(), Name: d.cfg.Self.Name()})
 	}
 	if status := d.cfg.Status.LocalStatus(); !status.QuorumReachable {
-		return errStillInFleet(d.cfg.Self.Info().Name, 0, fleet.Errorf(fleet.NoQuorum, "no recent response from a voter that has a leader"))
+		cause := fleet.Errorf(fleet.NoQuorum, "no recent response from a voter that has a leader")
+		return errStillInFleet(d.cfg.Self.Info().Name, 0, cause)
 	}
 	return nil
 }

@@ -31,16 +31,18 @@ import (
 
 // Config lists what a Ring needs.
 type Config struct {
-	Self         *self.Host
-	View         *fleetview.View
-	Addresses    *addressbook.Book
-	Trust        *truststore.Store
-	Credentials  *hostcert.Credentials
-	Life         *life.Life
-	Transport    *transport.Transport
-	RPC          *rpc.Client // uses the agent identity
-	GossipKeys   *gossipkeys.Keys
-	Roster       *roster.View // the host list that the voters send
+	Self        *self.Host
+	View        *fleetview.View
+	Addresses   *addressbook.Book
+	Trust       *truststore.Store
+	Credentials *hostcert.Credentials
+
+	Life       *life.Life
+	Transport  *transport.Transport
+	RPC        *rpc.Client // uses the agent identity
+	GossipKeys *gossipkeys.Keys
+	Roster     *roster.View // the host list that the voters send
+
 	Fast         bool         // short timeouts, for a fleet on one machine
 	Crowded      bool         // long timeouts, for hundreds of hosts on one machine
 	GossipLogger *slog.Logger // for package gossip

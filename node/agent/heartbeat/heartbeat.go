@@ -38,17 +38,18 @@ import (
 
 // Config lists what a Sender needs.
 type Config struct {
-	Self         *self.Host
-	View         *fleetview.View
-	Member       raftmember.Current
-	Voter        voter.Current
-	Addresses    *addressbook.Book
-	Role         *quorumrole.Role
-	Trust        *truststore.Store
-	Credentials  *hostcert.Credentials
-	Exchange     *trustexchange.Exchange
-	Gossip       *gossipring.Ring
-	Status       *hoststatus.Reporter
+	Self        *self.Host
+	View        *fleetview.View
+	Member      raftmember.Current
+	Voter       voter.Current
+	Addresses   *addressbook.Book
+	Role        *quorumrole.Role
+	Trust       *truststore.Store
+	Credentials *hostcert.Credentials
+	Exchange    *trustexchange.Exchange
+	Gossip      *gossipring.Ring
+	Status      *hoststatus.Reporter
+
 	Life         *life.Life
 	RPC          *rpc.Client // uses the agent identity
 	GossipKeys   *gossipkeys.Keys
@@ -60,10 +61,11 @@ type Config struct {
 	Program      *program.Program
 	Inventory    *inventory.Inventory
 	Associations *assignments.Reconciler
-	Boot         string // identifies this run of the agent
-	Version      string // of the binary
-	Now          func() time.Time
-	Logger       *slog.Logger
+
+	Boot    string // identifies this run of the agent
+	Version string // of the binary
+	Now     func() time.Time
+	Logger  *slog.Logger
 }
 
 // Sender sends heartbeats, and applies the voters' replies.
@@ -144,7 +146,8 @@ func (hb *Sender) askVoter(ctx context.Context, voter fleet.NodeID) (time.Time, 
 		return time.Time{}, err
 	}
 	if resp.Nonce != req.Nonce {
-		return time.Time{}, fleet.Errorf(fleet.Invalid, "heartbeat response from %s has the wrong nonce", hb.cfg.View.DisplayName(voter))
+		return time.Time{}, fleet.Errorf(fleet.Invalid, "heartbeat response from %s has the wrong nonce",
+			hb.cfg.View.DisplayName(voter))
 	}
 
 	hb.applyReply(voter, member, req, resp, sent)
@@ -235,7 +238,12 @@ func (hb *Sender) Health(ctx context.Context) fleet.Health {
 	var wg sync.WaitGroup
 	for i, voter := range voters {
 		m := &members[i]
-		*m = fleet.QuorumMember{InstanceId: voter, Name: hb.cfg.Roster.Name(voter), Role: fleet.RoleNameVoter, Leader: voter == leader}
+		*m = fleet.QuorumMember{
+			InstanceId: voter,
+			Name:       hb.cfg.Roster.Name(voter),
+			Role:       fleet.RoleNameVoter,
+			Leader:     voter == leader,
+		}
 		if at := hb.cfg.Addresses.Of(voter); len(at) > 0 {
 			m.Address = at[0]
 		}

@@ -152,7 +152,8 @@ func (r *Responder) newExcuses() *quiet.Voter {
 		HostsPerBeat: r.cfg.HostsPerBeat,
 		News:         r.heartbeatNews,
 		Hosts: func() int {
-			if store := r.cfg.Member.Store(); store.Features() >= entry.QuietLevel && r.cfg.View.HeartbeatInterval() == liveness.HeartbeatInterval {
+			store := r.cfg.Member.Store()
+			if store.Features() >= entry.QuietLevel && r.cfg.View.HeartbeatInterval() == liveness.HeartbeatInterval {
 				return store.NodeCount()
 			}
 			return 0

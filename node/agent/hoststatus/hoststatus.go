@@ -11,7 +11,6 @@ import (
 	"strings"
 	"time"
 
-	"fleet/gossip"
 	"fleet/node/agent/addressbook"
 	"fleet/node/agent/cloneguard"
 	"fleet/node/agent/diskspace"
@@ -36,16 +35,16 @@ import (
 
 // Config lists what a Reporter needs.
 type Config struct {
-	Self       *self.Host
-	View       *fleetview.View
-	Voter      voter.Current
-	Addresses  *addressbook.Book
-	Role       *quorumrole.Role
-	Clones     *cloneguard.Guard
-	Gossip     *gossipring.Ring
-	Disk       *diskspace.Space
+	Self      *self.Host
+	View      *fleetview.View
+	Voter     voter.Current
+	Addresses *addressbook.Book
+	Role      *quorumrole.Role
+	Clones    *cloneguard.Guard
+	Gossip    *gossipring.Ring
+	Disk      *diskspace.Space
+
 	Life       *life.Life
-	Ring       func() *gossip.Ring // returns nil while this host is not gossiping
 	Beats      *presence.Beats
 	Clock      *presence.Clock // fleet time
 	WallClocks *presence.Clock // the voters' wall clocks
@@ -54,10 +53,11 @@ type Config struct {
 	NextRoot   *nextroot.Replacement
 	Orders     *orders.Orders
 	HostParts  []part.Named
-	Version    string // of the binary
-	Settings   map[string]string
-	Cgroups    *process.Cgroups
-	Now        func() time.Time
+
+	Version  string // of the binary
+	Settings map[string]string
+	Cgroups  *process.Cgroups
+	Now      func() time.Time
 }
 
 // Reporter builds this host's status and warnings.
@@ -179,7 +179,7 @@ func (sr *Reporter) LocalNodes() fleet.LocalNodes {
 
 	voters := sr.cfg.Self.Voters()
 	ring := map[fleet.NodeID]string{}
-	if r := sr.cfg.Ring(); r != nil {
+	if r := sr.cfg.Gossip.Current(); r != nil {
 		for _, m := range r.Members() {
 			ring[m.Node] = m.State.String()
 		}
@@ -262,7 +262,8 @@ func (sr *Reporter) connectivityWarnings() []fleet.Warning {
 		return ""
 	}
 	recovered := sr.cfg.Self.Trust().Epoch > quorumrole.FirstEpoch
-	return sr.cfg.Heard.Warnings(sr.cfg.Self.Voters(), recovered, sr.cfg.View.DisplayName, bestAddress, sr.cfg.Version, sr.cfg.Now(), sr.cfg.View.HeartbeatInterval())
+	return sr.cfg.Heard.Warnings(sr.cfg.Self.Voters(), recovered, sr.cfg.View.DisplayName, bestAddress,
+		sr.cfg.Version, sr.cfg.Now(), sr.cfg.View.HeartbeatInterval())
 }
 
 // pathExists reports false only if path is known not to exist.

@@ -61,11 +61,13 @@ func (p *Prober) Witnesses() links.Witnesses {
 		return links.Witnesses{Hosts: others, Need: majority - ownVote, Voter: ownVote > 0, Probe: p.probeLinks}
 	}
 
-	others = slices.DeleteFunc(p.cfg.Addresses.Others(), func(id fleet.NodeID) bool { return !p.cfg.View.Live(p.cfg.View.Heard(id)) })
+	isOffline := func(id fleet.NodeID) bool { return !p.cfg.View.Live(p.cfg.View.Heard(id)) }
+	others = slices.DeleteFunc(p.cfg.Addresses.Others(), isOffline)
 	if len(others) == 0 {
 		others = p.cfg.Addresses.Others()
 	}
-	return links.Witnesses{Hosts: others[:min(len(others), addressbook.MaxNeighbors)], Need: 1, Voter: len(voters) > 0, Probe: p.probeLinks}
+	sample := others[:min(len(others), addressbook.MaxNeighbors)]
+	return links.Witnesses{Hosts: sample, Need: 1, Voter: len(voters) > 0, Probe: p.probeLinks}
 }
 
 // probeLinks tests connectivity to and from a witness. It uses a separate RPC client to force

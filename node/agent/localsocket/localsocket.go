@@ -42,15 +42,17 @@ type Config struct {
 	Status     *hoststatus.Reporter
 	Heartbeats *heartbeat.Sender
 	Departure  *departure.Departure
-	Life       *life.Life
-	RPC        *rpc.Client // uses the agent identity
-	Splices    *splice.Splicer
-	NextRoot   *nextroot.Replacement
-	Started    time.Time       // when the agent started
-	Version    string          // of the binary
-	Socket     string          // path of the socket; "" opens none
-	Levels     *logging.Levels // nil if the log levels cannot be changed
-	Logger     *slog.Logger
+
+	Life     *life.Life
+	RPC      *rpc.Client // uses the agent identity
+	Splices  *splice.Splicer
+	NextRoot *nextroot.Replacement
+
+	Started time.Time       // when the agent started
+	Version string          // of the binary
+	Socket  string          // path of the socket; "" opens none
+	Levels  *logging.Levels // nil if the log levels cannot be changed
+	Logger  *slog.Logger
 }
 
 // Server implements api.Local.

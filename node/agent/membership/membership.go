@@ -185,7 +185,8 @@ func (ms *Manager) CheckRoomForLog() error {
 		return nil
 	}
 	if ms.cfg.Disk.IsFull() {
-		return fleet.Errorf(fleet.Conflict, "%s cannot become a voter: the disk containing %s is full", ms.cfg.Self.Name(), ms.cfg.Self.Dir().Path()).
+		return fleet.Errorf(fleet.Conflict, "%s cannot become a voter: the disk containing %s is full",
+			ms.cfg.Self.Name(), ms.cfg.Self.Dir().Path()).
 			WithHint("free some space on %s, then try again", ms.cfg.Self.Name())
 	}
 

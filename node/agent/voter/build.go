@@ -43,10 +43,10 @@ import (
 	"fleet/raftfsm/quorum"
 )
 
-func (v *Voter) openRaft(genesis []byte) (*quorum.Quorum, error) {
+func (v *Voter) openRaft() (*quorum.Quorum, error) {
 	return quorum.Open(quorum.Config{
-		Dir:      v.cfg.Self.File("quorum"),
-		Self:     v.cfg.Self.ID(),
+		Dir:      v.File("quorum"),
+		Self:     v.ID(),
 		FSM:      v.Member.FSM,
 		Listener: v.cfg.Transport.Listener(transport.Raft),
 		Dial: func(ctx context.Context, node fleet.NodeID) (net.Conn, error) {
@@ -63,7 +63,7 @@ func (v *Voter) openRaft(genesis []byte) (*quorum.Quorum, error) {
 		},
 		Timing:    v.raftTiming(),
 		Memory:    v.cfg.Memory,
-		Bootstrap: v.cfg.Memory && genesis != nil,
+		Bootstrap: v.cfg.Memory && v.genesis != nil,
 		Fatal:     v.cfg.Life.Fatal,
 		Logger:    logging.QuietOnShutdown(v.Log("quorum"), func() bool { return v.cfg.Life.Stopping() || v.abandon.Load() }),
 	})
@@ -84,7 +84,7 @@ func (v *Voter) buildControl() {
 	})
 
 	v.Control = control.New(control.Config{
-		Self:     v.cfg.Self.ID(),
+		Self:     v.ID(),
 		Quorum:   v.Member.Raft,
 		FSM:      v.Member.FSM,
 		RPC:      v.Member.RPC,
@@ -108,7 +108,7 @@ func (v *Voter) buildControl() {
 	})
 
 	v.Signer = cosign.New(cosign.Config{
-		Self:        v.cfg.Self.ID(),
+		Self:        v.ID(),
 		Key:         v.QuorumKey,
 		Store:       v.Store,
 		WaitApplied: v.Member.FSM.WaitApplied,
@@ -143,8 +143,8 @@ func (v *Voter) buildControl() {
 // buildFeatures builds the parts that the API or other parts refer to.
 func (v *Voter) buildFeatures() {
 	v.Backups = backup.NewScheduler(backup.SchedulerConfig{
-		Self:    v.cfg.Self.ID(),
-		Fleet:   v.cfg.Self.Fleet(),
+		Self:    v.ID(),
+		Fleet:   v.Fleet(),
 		DataDir: v.cfg.Self.Dir().Path(),
 		Store:   v.Store,
 		Trail:   v.audit.Store,
@@ -153,7 +153,7 @@ func (v *Voter) buildFeatures() {
 			return v.Control.WriteState(ctx, false, entry.MaxLevel, to)
 		},
 		Key: func() (identity.PrivateKey, bool) {
-			return v.Member.Key, v.cfg.Self.Trust().IsVoter(v.cfg.Self.ID(), v.Member.Key.Public())
+			return v.Member.Key, v.Trust().IsVoter(v.ID(), v.Member.Key.Public())
 		},
 		Now:    v.cfg.Now,
 		Others: v.OtherVoters,
@@ -193,7 +193,7 @@ func (v *Voter) buildServers() {
 		Sessions:   v.recordings.List,
 		Address:    v.cfg.Addresses.Address,
 		Control:    v.Control,
-		Self:       v.cfg.Self.ID(),
+		Self:       v.ID(),
 		Version:    v.cfg.Version,
 		Warnings:   v.FleetWarnings,
 		Backups:    v.Backups.VoterStatuses,
@@ -256,7 +256,7 @@ func (v *Voter) newResponder() *heartbeatreply.Responder {
 // prepareStore creates the Raft stores, but only for a fleet that is being initialized. In any
 // other case a missing store means data loss, and quorum.Open fails.
 func (v *Voter) prepareStore() (genesis []byte, err error) {
-	genesis, err = os.ReadFile(v.cfg.Self.File(enrol.GenesisFile))
+	genesis, err = os.ReadFile(v.File(enrol.GenesisFile))
 	if errors.Is(err, fs.ErrNotExist) || v.cfg.Memory {
 		return genesis, nil
 	}
@@ -264,10 +264,10 @@ func (v *Voter) prepareStore() (genesis []byte, err error) {
 		return nil, fmt.Errorf("read genesis: %w", err)
 	}
 
-	if _, err := os.Stat(v.cfg.Self.File("quorum")); !errors.Is(err, fs.ErrNotExist) {
+	if _, err := os.Stat(v.File("quorum")); !errors.Is(err, fs.ErrNotExist) {
 		return genesis, err
 	}
-	return genesis, quorum.Create(v.cfg.Self.File("quorum"), true, v.cfg.Self.ID())
+	return genesis, quorum.Create(v.File("quorum"), true, v.ID())
 }
 
 // keyGrace returns how long a gossip key rotation waits for hosts that lack the new key.

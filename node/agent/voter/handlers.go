@@ -139,8 +139,9 @@ func (v *Voter) Rejoin(ctx context.Context, request []byte) (*fleet.Node, error)
 	if err != nil {
 		return nil, err
 	}
-	if p.Fleet != v.cfg.Self.Fleet() {
-		return nil, fleet.Errorf(fleet.Unauthenticated, "the host belongs to fleet %s, but this is fleet %s", p.Fleet, v.cfg.Self.Fleet())
+	if p.Fleet != v.Fleet() {
+		return nil, fleet.Errorf(fleet.Unauthenticated, "the host belongs to fleet %s, but this is fleet %s",
+			p.Fleet, v.Fleet())
 	}
 
 	id := fleet.NodeIDOf(p.Key)

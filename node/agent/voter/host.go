@@ -31,7 +31,8 @@ func (v *Voter) presence() *rpc.PresenceResponse {
 	return v.cfg.Seen.Export(v.cfg.Now(), v.Member.RPC.Reversed(), v.reach.Of)
 }
 
-// Store returns this host's copy of the replicated state.
+// Store returns this host's copy of the replicated state. The store can be replaced, so do not
+// cache it.
 func (v *Voter) Store() *state.Store { return v.Member.Store() }
 
 // Read returns the store once it includes every entry committed before the call.
@@ -104,7 +105,7 @@ func (v *Voter) QuorumRPC() *rpc.Client { return v.Member.RPC }
 
 // HandOver transfers leadership if this host is the leader.
 func (v *Voter) HandOver(ctx context.Context) {
-	if v.Member.Raft.Leader() != v.cfg.Self.ID() {
+	if v.Member.Raft.Leader() != v.ID() {
 		return
 	}
 	if err := v.Member.Raft.TransferLeadership(ctx); err != nil {

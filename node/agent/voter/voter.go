@@ -67,26 +67,28 @@ import (
 
 // Config lists what a Voter needs.
 type Config struct {
-	Self           *self.Host
-	View           *fleetview.View
-	Addresses      *addressbook.Book
-	Role           *quorumrole.Role
-	Trust          *truststore.Store
-	Exchange       *trustexchange.Exchange
-	Links          *linkprobe.Prober
-	Disk           *diskspace.Space
-	Life           *life.Life
-	Transport      *transport.Transport
-	RPC            *rpc.Client // uses the agent identity
-	RPCServer      *rpc.Server
-	Ring           func() *gossip.Ring // returns nil while this host is not gossiping
-	Beats          *presence.Beats
-	Seen           *presence.Table // the heartbeats that this host has received
-	NextRoot       *nextroot.Replacement
-	Orders         *orders.Orders
-	Files          *filestore.Store
-	HostParts      []part.Named
-	Rebooting      func() bool
+	Self      *self.Host
+	View      *fleetview.View
+	Addresses *addressbook.Book
+	Role      *quorumrole.Role
+	Trust     *truststore.Store
+	Exchange  *trustexchange.Exchange
+	Links     *linkprobe.Prober
+	Disk      *diskspace.Space
+
+	Life      *life.Life
+	Transport *transport.Transport
+	RPC       *rpc.Client // uses the agent identity
+	RPCServer *rpc.Server
+	Ring      func() *gossip.Ring // returns nil while this host is not gossiping
+	Beats     *presence.Beats
+	Seen      *presence.Table // the heartbeats that this host has received
+	NextRoot  *nextroot.Replacement
+	Orders    *orders.Orders
+	Files     *filestore.Store
+	HostParts []part.Named
+	Rebooting func() bool
+
 	Version        string          // of the binary
 	AuditRetention time.Duration   // 0 selects the default
 	AskFrom        int             // see api.Config
@@ -177,7 +179,7 @@ func Open(cfg Config, fresh bool) (*Voter, error) {
 	v.reach = reach.New(v)
 	v.gossipKeys = gossipkeys.NewRotation(v, cfg.View.HeartbeatInterval(), v.keyGrace())
 
-	v.Member.Raft, err = v.openRaft(v.genesis)
+	v.Member.Raft, err = v.openRaft()
 	if err != nil {
 		err = errors.Join(err, v.Member.RPC.Close())
 		v.cancel()
@@ -214,11 +216,9 @@ func (v *Voter) Start() {
 		return errors.Join(end(closing), v.Member.RPC.Close(), v.histories.Close())
 	})
 
-	v.run("leader", func(ctx context.Context) error {
-		return v.Member.Raft.Lead(ctx, func(ctx context.Context) error { return v.lead(ctx, v.genesis) })
-	})
+	v.run("leader", func(ctx context.Context) error { return v.Member.Raft.Lead(ctx, v.lead) })
 	v.run("cancels", func(ctx context.Context) error {
-		return v.Delivery.Dispatcher.DeliverCancels(ctx, func() bool { return v.Member.Raft.Leader() == v.cfg.Self.ID() })
+		return v.Delivery.Dispatcher.DeliverCancels(ctx, func() bool { return v.Member.Raft.Leader() == v.ID() })
 	})
 	v.run("trust", v.trust.FollowTrust)
 
@@ -251,18 +251,18 @@ func (r *RefusedStoreError) Error() string { return r.Err.Error() }
 func (r *RefusedStoreError) Unwrap() error { return r.Err }
 
 // lead runs the leader-only work until ctx is done.
-func (v *Voter) lead(ctx context.Context, genesis []byte) error {
+func (v *Voter) lead(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
 
 	if !v.Store().Fleet().Genesis {
-		if genesis == nil {
+		if v.genesis == nil {
 			return fleet.Errorf(fleet.Corrupt,
 				"this host is the leader, but its Raft log contains no fleet and there is no genesis file to create one")
 		}
-		a, err := v.Control.Propose(ctx, &entry.Genesis{Payload: genesis})
+		a, err := v.Control.Propose(ctx, &entry.Genesis{Payload: v.genesis})
 		if err = errors.Join(err, a.Err); err != nil {
 			return fmt.Errorf("create the fleet: %w", err)
 		}
@@ -271,7 +271,7 @@ func (v *Voter) lead(ctx context.Context, genesis []byte) error {
 
 	// From now on a missing store means data loss. Remove the genesis file so that it cannot be
 	// mistaken for a new fleet.
-	if err := os.Remove(v.cfg.Self.File(enrol.GenesisFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := os.Remove(v.File(enrol.GenesisFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("remove genesis: %w", err)
 	}
 

@@ -14,7 +14,7 @@ import (
 // operators get the same warnings from node/api, which also queries the other voters.
 func (v *Voter) QuorumWarnings() []fleet.Warning {
 	var ws []fleet.Warning
-	trust := v.cfg.Self.Trust()
+	trust := v.Trust()
 	if len(trust.Voters) == 1 {
 		name := v.NameOf(trust.Voters[0].Node)
 		ws = append(ws, warning.OneVoter.With(name))
@@ -28,7 +28,7 @@ func (v *Voter) QuorumWarnings() []fleet.Warning {
 // outage returns why this voter sees no way to commit anything, or nil.
 func (v *Voter) outage() *fleet.Warning {
 	switch err := v.Checks.Disagreement(); {
-	case !v.cfg.Self.Trust().HasVoter(v.cfg.Self.ID()):
+	case !v.Trust().HasVoter(v.ID()):
 		return nil
 	case err != nil:
 		return new(warning.ClocksDisagree.With(err, fleet.ClockRemedy))
@@ -64,7 +64,7 @@ func (v *Voter) FleetWarnings() []fleet.Warning {
 		}
 	}
 
-	if trust := v.cfg.Self.Trust(); trust.Epoch > quorumrole.FirstEpoch && len(trust.Voters) < 3 {
+	if trust := v.Trust(); trust.Epoch > quorumrole.FirstEpoch && len(trust.Voters) < 3 {
 		ws = append(ws, warning.Recovered.With(trust.Epoch))
 	}
 	return ws
