@@ -21,7 +21,7 @@ export CGO_ENABLED ?= 0
 RELEASE := -tags urfave_cli_no_docs -trimpath -buildvcs=false
 # These front ends are not CPU-bound, so they are not inlined, which leaves room below MAX_LINUX.
 # So does less padding between functions.
-SMALL := $(foreach package,cli/... operator/... console gateway,-gcflags=fleet/node/$(package)=-l)
+SMALL := $(foreach package,cli/... operator/... console gateway/...,-gcflags=fleet/node/$(package)=-l)
 GOBUILD := $(GO) build $(RELEASE) $(SMALL) -ldflags "-s -w -funcalign=16 -X main.version=$(VERSION) -X main.commit=$(COMMIT)"
 
 .DEFAULT_GOAL := build

@@ -49,7 +49,7 @@ var groups = []group{
 	{"feature", []string{"node/feature/"}},
 	{"api", []string{"node/api/"}},
 	{"operator", []string{"node/operator/"}},
-	{"agent", []string{"node", "node/devfleet"}},
+	{"agent", []string{"node", "node/agent/", "node/devfleet"}},
 	{"front end", []string{"node/cli/", "node/console", "node/gateway/", "node/inbound", "."}},
 	{"test tools", []string{"scripts/"}},
 }
@@ -85,13 +85,13 @@ var (
 	replicated = []string{"raftfsm", "raftfsm/entry", "raftfsm/state", "node/spec/bind", "node/spec/policy", "node/command/derive", "node/command/ssmview"}
 
 	// Packages that may start processes. node/system/process runs commands, node/system/login a
-	// session's processes, node/system/browser the user's browser, and node/gateway the command of
+	// session's processes, node/system/browser the user's browser, and node/gateway/awsrun the command of
 	// "fleet aws". The lab starts fleet itself and is not part of the binary.
-	processStarters = []string{"scripts/wine", "scripts/smtptest", "node/system/process", "node/system/login", "scripts/lab", "scripts/upgrade", "scripts/memcap", "scripts/testtime", "node/system/browser", "node/gateway"}
+	processStarters = []string{"scripts/wine", "scripts/smtptest", "node/system/process", "node/system/login", "scripts/lab", "scripts/upgrade", "scripts/memcap", "scripts/testtime", "node/system/browser", "node/gateway/awsrun"}
 
 	// Packages that may open sockets. node/system/service notifies and queries systemd,
 	// node/system/process asks it for a scope, and node/cluster/metrics serves Prometheus.
-	socketOpeners       = []string{"node/system/adminpipe", "node/lib/testcheck", "node/system/process", "node/cluster/metrics", "node/transport", "node/api", "node/api/client", "node/feature/apps", "node/feature/pkgshare", "node/system/outbound", "node/feature/session", "node/system/login", "node/system/service", "node/system/browser", "node/system/sshagent", "node/console", "node/gateway"}
+	socketOpeners       = []string{"node/system/adminpipe", "node/lib/testcheck", "node/system/process", "node/cluster/metrics", "node/transport", "node/api/localapi", "node/api/client", "node/feature/apps", "node/feature/pkgshare", "node/system/outbound", "node/feature/session", "node/system/login", "node/system/service", "node/system/browser", "node/system/sshagent", "node/console", "node/gateway", "node/gateway/awsrun", "node/gateway/awsservices"}
 	certificateSigners  = []string{"node/identity"}
 	meaninglessPackages = []string{"util", "utils", "common", "helper", "helpers", "types", "interfaces", "misc", "base"}
 )
@@ -1133,8 +1133,8 @@ func sortedKeys[V any](m map[string]V) []string {
 
 // lengthCheckers stream a known number of bytes, and report a different length themselves.
 var lengthCheckers = []string{
-	"node/lib/bounded/bounded.go", "node/api/programs.go", "node/command/copies/copies.go", "node/system/digestfile/digestfile.go",
-	"node/gateway/localguard.go", "node/system/outbound/outbound.go", "node/system/outbound/s3.go",
+	"node/lib/bounded/bounded.go", "node/api/quorumapi/programs.go", "node/command/copies/copies.go", "node/system/digestfile/digestfile.go",
+	"node/gateway/awsrun/guard.go", "node/system/outbound/outbound.go", "node/system/outbound/s3.go",
 	"node/cluster/audit/segment.go", // a wrong length breaks the hash chain, which triggers a repair
 }
 

@@ -21,7 +21,7 @@ import (
 
 // Timing sets a host's intervals and timeouts. The zero value is for production.
 type Timing struct {
-	Heartbeat time.Duration // presence.DefaultInterval when zero
+	Heartbeat time.Duration // liveness.HeartbeatInterval when zero
 	Fast      bool          // short gossip and Raft timeouts, for a fleet on one machine
 	Crowded   bool          // long gossip and Raft timeouts, for hundreds of hosts on one machine
 }

@@ -29,7 +29,7 @@ late            | ./node/command/runcmd       | TestSteer                       
 ignoreio        | ./raftfsm/quorum    | TestStoreFails                               | an error of the disk is ignored
 oldtrust        | ./node/cluster/enrol | TestJoinRejectsOldTrust                      | the first trust.json is accepted despite a floor
 templatecode    | ./node/document     | TestValuesNeverBecomeTemplateCode            | a value can end a comment of a template
-redirect        | ./node/feature/patch | TestCredentialsGoOnlyToOwnServers            | dnf variables of a host redirect the credentials of a builder
+redirect        | ./node/system/pkgexport | TestCredentialsGoOnlyToOwnServers            | dnf variables of a host redirect the credentials of a builder
 '
 
 log=$work/log

@@ -7,7 +7,7 @@ import (
 )
 
 // Kind classifies an error. It is preserved across RPC, and determines the HTTP status in
-// node/api and the exit code in node/cli.
+// node/api/respond and the exit code in node/cli.
 type Kind uint8
 
 // Kinds of errors. The numbers cross the wire: append only.

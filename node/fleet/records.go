@@ -196,7 +196,7 @@ type Command struct {
 
 	Destinations string `msgpack:"dst,omitempty"` // notification.Destinations in JSON; from feature level 6
 
-	PatchRun *PatchRunPart `msgpack:"pr,omitempty"` // nil if the request has none; read it with patchrun.PositionOf
+	PatchRun *PatchRunPart `msgpack:"pr,omitempty"` // nil if the request has none; read it with patchwire.PositionOf
 
 	Execution string `msgpack:"x,omitempty"`  // ID of the execution that sent the command; Operator is then the execution's owner
 	Turns     bool   `msgpack:"tu,omitempty"` // see ExecutionStep.Turns

@@ -44,7 +44,8 @@ stored=(
   node/feature/installer
   node/feature/patch
   node/feature/recordings
-  node/feature/resource
+  node/feature/resource/accounts
+  node/feature/resource/files
   node/feature/session
   node/identity
   node/spec/definition

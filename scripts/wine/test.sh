@@ -28,7 +28,7 @@ failed=0
 scripts/wine/go.sh test -count=1 -p 1 -skip "$skip" ./node/system/{process,config,blob,service} ./node/lib/{private,logging,errno} ./node/command/journal ./node/identity || failed=1
 
 # The other tests of these packages need Linux.
-scripts/wine/go.sh test -count=1 -p 1 -run '^TestWindows' ./node/feature/{inventory,patch,resource,session} ./node/command/runcmd ./node/transport ./node/system/disk ./node/system/{com,wua} || failed=1
+scripts/wine/go.sh test -count=1 -p 1 -run '^TestWindows' ./node/feature/{inventory,patch,resource,resource/ports,session} ./node/command/runcmd ./node/transport ./node/system/disk ./node/system/{com,wua} || failed=1
 
 scripts/wine/fleet.sh || failed=1
 exit $failed

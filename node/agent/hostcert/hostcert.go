@@ -119,7 +119,7 @@ func RenewalDue(node fleet.NodeID, notBefore, notAfter, now time.Time) bool {
 
 // IssuerDue reports whether a certificate should be renewed because its issuing key is being
 // retired. Renewals start one day after the rotation and are spread over three days. The old
-// key stays valid for seven days (enrol.IssuerOverlap).
+// key stays valid for seven days (voterplan.IssuerOverlap).
 func IssuerDue(node fleet.NodeID, trust *identity.Trust, issuer fleet.PublicKey, now time.Time) bool {
 	const day = 24 * time.Hour
 	for _, listed := range trust.Issuers {

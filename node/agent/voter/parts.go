@@ -100,7 +100,8 @@ func (v *Voter) newMonitor() *compliance.Monitor {
 	return &compliance.Monitor{
 		API:     v.API.ComplianceReader(),
 		Reports: v.facts,
-		Store:   v.Store,
+		Store:   func() compliance.Store { return v.Store() },
+		View:    func() compliance.View { return v.Store().Snapshot().View },
 		Commit:  v.Notes().SetConditions,
 		Now:     v.Stamp,
 		Log:     v.Log("findings"),

@@ -1,7 +1,7 @@
 package derive
 
 // The SSM operations with which a runbook reads the fleet's state. They apply the owner's
-// permissions as node/api applies a caller's.
+// permissions as node/api/scope applies a caller's.
 
 import (
 	"encoding/json"

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 
+	"fleet/node/spec/inventoryspec"
 	"fleet/node/system/service"
 )
 
@@ -17,7 +18,7 @@ const launchDaemons = "/Library/LaunchDaemons/"
 
 // services lists the loaded jobs of launchd's system domain, and the daemons that are
 // installed but not loaded.
-func (m mac) services(ctx context.Context) ([]Service, error) {
+func (m mac) services(ctx context.Context) ([]inventoryspec.Service, error) {
 	out, err := m.run(ctx, []string{"/bin/launchctl", "list"})
 	if err != nil {
 		return nil, err
@@ -60,7 +61,7 @@ func (m mac) services(ctx context.Context) ([]Service, error) {
 
 // daemon reads a job's definition. If that fails, the start type is unknown and the label is
 // the file's name, as it is by convention.
-func (m mac) daemon(ctx context.Context, file string, overrides map[string]service.LaunchdOverride) Service {
+func (m mac) daemon(ctx context.Context, file string, overrides map[string]service.LaunchdOverride) inventoryspec.Service {
 	var job struct {
 		Label               string
 		Disabled, RunAtLoad bool
@@ -68,10 +69,10 @@ func (m mac) daemon(ctx context.Context, file string, overrides map[string]servi
 	}
 	out, err := m.run(ctx, []string{"/usr/bin/plutil", "-convert", "json", "-o", "-", launchDaemons + file})
 	if err != nil || json.Unmarshal(out, &job) != nil || job.Label == "" {
-		return Service{Name: strings.TrimSuffix(file, ".plist"), Status: "Stopped"}
+		return inventoryspec.Service{Name: strings.TrimSuffix(file, ".plist"), Status: "Stopped"}
 	}
 
-	s := Service{Name: job.Label, Status: "Stopped", StartType: "Manual"}
+	s := inventoryspec.Service{Name: job.Label, Status: "Stopped", StartType: "Manual"}
 	always, _ := job.KeepAlive.(bool)
 	conditions, _ := job.KeepAlive.(map[string]any)
 	if job.Disabled && overrides[job.Label] != service.OverrideEnabled { // launchctl takes precedence over the file
@@ -83,8 +84,8 @@ func (m mac) daemon(ctx context.Context, file string, overrides map[string]servi
 }
 
 // parseLaunchdJobs returns the services in the output of "launchctl list", by name.
-func parseLaunchdJobs(out string) (map[string]Service, error) {
-	jobs := map[string]Service{}
+func parseLaunchdJobs(out string) (map[string]inventoryspec.Service, error) {
+	jobs := map[string]inventoryspec.Service{}
 	for line := range strings.Lines(out) {
 		row := strings.TrimSpace(line)
 		job, ok := service.ParseLaunchdJob(row)
@@ -102,7 +103,7 @@ func parseLaunchdJobs(out string) (map[string]Service, error) {
 		} else if job.Failed() && !idle {
 			status = "Failed"
 		}
-		jobs[job.Label] = Service{Name: job.Label, Status: status}
+		jobs[job.Label] = inventoryspec.Service{Name: job.Label, Status: status}
 	}
 
 	if len(jobs) == 0 {

@@ -277,7 +277,7 @@ func (v *viaPeers) receive(ctx context.Context, peer patchwire.Peer, pkg string,
 	if err != nil {
 		return err
 	}
-	return errors.Join(file.Save(r, path), r.Close())
+	return errors.Join(digestfile.Save(file, r, path), r.Close())
 }
 
 // Fetch puts the packages of a request where the package manager finds them.

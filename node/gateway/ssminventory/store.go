@@ -39,7 +39,7 @@ const (
 // error means that the host's report itself was received.
 var collectorProblem = lazyregexp.New(`^(AWS|Fleet|Custom):`)
 
-// changeInventory runs inventory.StoreDocument on hosts, and returns the unsuccessful results.
+// changeInventory runs inventoryspec.StoreDocument on hosts, and returns the unsuccessful results.
 // When it returns, the changes on the successful hosts are visible to queries.
 func changeInventory(
 	ctx context.Context, c *call.Call, requestID string, ids []string, parameters map[string][]string,
@@ -92,7 +92,7 @@ func inventoryFailure(command string, i fleet.InvocationEvent) string {
 	return i.Name + ": " + cmp.Or(i.Reason, i.StatusDetails) + " (command " + command + ")"
 }
 
-// Store stores items on a host. where is as in inventory.StoreDocument. badHost and
+// Store stores items on a host. where is as in inventoryspec.StoreDocument. badHost and
 // tooMany are the operation's error codes.
 func Store(ctx context.Context, c *call.Call, id string, items []inventoryspec.Item, where, badHost, tooMany string) error {
 	for _, item := range items {

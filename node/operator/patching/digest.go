@@ -32,7 +32,7 @@ substr(NeedsReboot, 1, 1) AS NeedsReboot, substr(NeedsRestart, 1, 1) AS NeedsRes
 InstalledRejectedCount > 0 AS InstalledRejectedCount, InstalledPendingRebootCount > 0 AS InstalledPendingRebootCount
 FROM patch_summary GROUP BY 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14 ORDER BY 1`
 
-// criticalQuery matches patch.Patch.Critical.
+// criticalQuery matches patchspec.Patch.Critical.
 const criticalQuery = `SELECT DISTINCT node_id FROM patch WHERE State IN ('Missing', 'Failed')
 AND (Level = 'CRITICAL' OR lower(Severity) = 'critical')`
 

@@ -50,7 +50,7 @@ func Commands(ctx context.Context, api *client.Client, hosts []string, limit int
 // Sources names the reference hosts and the peers of a patch command.
 func Sources(c *ssm.Command) (like, via string) {
 	hosts := func(entry string) string {
-		// patch.CarryVersions puts the host names on the third line.
+		// patchspec.CarryVersions puts the host names on the third line.
 		lines := strings.SplitN(entry, "\n", 4)
 		if len(lines) < 3 {
 			return ""

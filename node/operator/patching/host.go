@@ -33,7 +33,7 @@ type Host struct {
 
 	Compliance string   `json:"Compliance"` // COMPLIANT, NON_COMPLIANT or UNKNOWN
 	PatchGroup string   `json:"PatchGroup,omitempty"`
-	Legacy     bool     `json:"Legacy,omitempty"` // see patch.Report.Legacy
+	Legacy     bool     `json:"Legacy,omitempty"` // see patchspec.Report.Legacy
 	Warnings   []string `json:"Warnings,omitempty"`
 
 	Summary patchspec.Row `json:"-"` // the row of patch_summary that Load made Report from

@@ -1,5 +1,5 @@
 // Package splice proxies connections to a quorum member for operators who cannot reach one
-// directly. They connect to this host's local socket (ServeLocal in node/api) or to its port
+// directly. They connect to this host's local socket (node/api/localapi) or to its port
 // (node/transport).
 package splice
 

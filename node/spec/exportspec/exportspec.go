@@ -60,6 +60,6 @@ func NewUnfamiliarError(urls []string) error {
 
 // Prefixes of the names in a snapshot's manifest.
 const (
-	IndexPrefix   = "index/"   // followed by pkgshare.Key of the index's name
+	IndexPrefix   = "index/"   // followed by fileset.IndexKey of the index's name
 	PackagePrefix = "package/" // followed by "name.arch version"
 )

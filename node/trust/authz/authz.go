@@ -51,7 +51,7 @@ func IsUser(permission string) bool {
 
 // Allowed returns nil if operator may perform the operation. Otherwise the error is of kind
 // Denied, or NotFound for an unknown operation. The caller must have authenticated the
-// operator. Role scopes are not checked here: Apply checks them for changes, and node/api for
+// operator. Role scopes are not checked here: Apply checks them for changes, and node/api/scope for
 // reads.
 func Allowed(operator fleet.Operator, operation string) error {
 	op, ok := ops.Lookup(operation)
