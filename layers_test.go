@@ -60,7 +60,7 @@ var (
 	doers = []string{
 		"node/command/runcmd", "node/feature/patch", "node/feature/session", "node/feature/inventory", "node/command/dispatch",
 	}
-	deciders = []string{"node/cluster/control", "raftfsm/quorum"}
+	deciders = []string{"node/cluster/statewriter", "raftfsm/quorum"}
 
 	// clients run on an operator's machine. They must not link hostCode, even indirectly: what both
 	// sides need belongs in node/spec or node/protocol. A package in both lists is a client.
@@ -82,7 +82,7 @@ var (
 	}
 
 	// replicated packages give the same result for the same input on every voter.
-	replicated = []string{"raftfsm", "raftfsm/entry", "raftfsm/state", "node/spec/bind", "node/spec/policy", "node/command/derive", "node/command/ssmview"}
+	replicated = []string{"raftfsm", "raftfsm/entry", "raftfsm/state", "node/spec/commandbuild", "node/spec/policy", "node/command/engine", "node/command/ssmview"}
 
 	// Packages that may start processes. node/system/process runs commands, node/system/login a
 	// session's processes, node/system/browser the user's browser, and node/gateway/awsrun the command of
@@ -91,7 +91,7 @@ var (
 
 	// Packages that may open sockets. node/system/service notifies and queries systemd,
 	// node/system/process asks it for a scope, and node/cluster/metrics serves Prometheus.
-	socketOpeners       = []string{"node/system/adminpipe", "node/lib/testcheck", "node/system/process", "node/cluster/metrics", "node/transport", "node/api/localapi", "node/api/client", "node/feature/apps", "node/feature/pkgshare", "node/system/outbound", "node/feature/session", "node/system/login", "node/system/service", "node/system/browser", "node/system/sshagent", "node/console", "node/gateway", "node/gateway/awsrun", "node/gateway/awsservices"}
+	socketOpeners       = []string{"node/system/adminpipe", "node/lib/testcheck", "node/system/process", "node/cluster/metrics", "node/transport", "node/api/localapi", "node/api/client", "node/feature/paramendpoint", "node/feature/pkgshare", "node/system/outbound", "node/feature/session", "node/system/login", "node/system/service", "node/system/browser", "node/system/sshagent", "node/console", "node/gateway", "node/gateway/awsrun", "node/gateway/awsservices"}
 	certificateSigners  = []string{"node/identity"}
 	meaninglessPackages = []string{"util", "utils", "common", "helper", "helpers", "types", "interfaces", "misc", "base"}
 )
@@ -280,7 +280,7 @@ var rules = []rule{
 		check: checkLayers,
 		bad: []example{
 			{"up", in("node/lib/wire/wire.go", `import _ "fleet/node/identity"`), "group lib imports node/identity of group trust"},
-			{"a part imports the node", in("node/cluster/control/control.go", `import _ "fleet/node"`), "imports node of group agent"},
+			{"a part imports the node", in("node/cluster/statewriter/statewriter.go", `import _ "fleet/node"`), "imports node of group agent"},
 			{"the library imports a front end", in("node/operator/run/run.go", `import _ "fleet/node/cli"`), "of group front end"},
 			{"package in no group", in("node/surprise/surprise.go", ""), "node/surprise is in no group"},
 			{"import in no group", in("node/node.go", `import _ "fleet/node/surprise"`), "imports node/surprise, which is in no group"},
@@ -360,11 +360,11 @@ var rules = []rule{
 			{"directly", in("node/command/dispatch/dispatch.go", `import _ "fleet/raftfsm/quorum"`), "node/command/dispatch reaches raftfsm/quorum"},
 			{"through another", map[string]string{
 				"node/feature/patch/patch.go": `package patch; import _ "fleet/node/command/runcmd"`,
-				"node/command/runcmd/run.go":  `package runcmd; import _ "fleet/node/cluster/control"`,
-			}, "node/feature/patch reaches node/cluster/control"},
+				"node/command/runcmd/run.go":  `package runcmd; import _ "fleet/node/cluster/statewriter"`,
+			}, "node/feature/patch reaches node/cluster/statewriter"},
 		},
 		good: []example{
-			{"deciders import deciders", in("node/cluster/control/control.go", `import _ "fleet/raftfsm/quorum"`), ""},
+			{"deciders import deciders", in("node/cluster/statewriter/statewriter.go", `import _ "fleet/raftfsm/quorum"`), ""},
 		},
 	},
 	{
@@ -471,7 +471,7 @@ var rules = []rule{
 		name:  "certificates are signed in node/identity",
 		check: checkCertificates,
 		bad: []example{
-			{"elsewhere", in("node/cluster/enrol/join.go", `import "crypto/x509"; var f = x509.CreateCertificate`), "x509.CreateCertificate"},
+			{"elsewhere", in("node/cluster/enrollment/join.go", `import "crypto/x509"; var f = x509.CreateCertificate`), "x509.CreateCertificate"},
 		},
 		good: []example{
 			{"identity", in("node/identity/certificate.go", `import "crypto/x509"; var f = x509.CreateCertificate`), ""},
@@ -1133,7 +1133,7 @@ func sortedKeys[V any](m map[string]V) []string {
 
 // lengthCheckers stream a known number of bytes, and report a different length themselves.
 var lengthCheckers = []string{
-	"node/lib/bounded/bounded.go", "node/api/quorumapi/programs.go", "node/command/copies/copies.go", "node/system/digestfile/digestfile.go",
+	"node/lib/bounded/bounded.go", "node/api/quorumapi/programs.go", "node/command/outputcopy/outputcopy.go", "node/system/digestfile/digestfile.go",
 	"node/gateway/awsrun/guard.go", "node/system/outbound/outbound.go", "node/system/outbound/s3.go",
 	"node/cluster/audit/segment.go", // a wrong length breaks the hash chain, which triggers a repair
 }

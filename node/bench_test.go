@@ -13,7 +13,7 @@ import (
 
 	"fleet/node"
 	"fleet/node/api/client"
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/devfleet"
 	"fleet/node/document"
 	"fleet/node/fleet"
@@ -271,7 +271,7 @@ func BenchmarkJoin(b *testing.B) {
 		for i := range hosts {
 			wg.Go(func() {
 				name := fmt.Sprintf("new%d-%03d", len(took)/hosts, i)
-				if _, err := enrol.Join(b.Context(), enrol.JoinOptions{
+				if _, err := enrollment.Join(b.Context(), enrollment.JoinOptions{
 					DataDir: filepath.Join(dir, name), Token: token, NodeName: name, Advertise: fmt.Sprintf("127.0.1.%d:7790", i+1), Now: time.Now,
 				}); err != nil {
 					b.Errorf("%s: %v", name, err)

@@ -23,7 +23,7 @@ import (
 	"fleet/node/agent/truststore"
 	"fleet/node/agent/voter"
 	"fleet/node/agent/votersearch"
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
 )
@@ -344,7 +344,7 @@ func (n *Node) localSocket() *localsocket.Server {
 }
 
 // joinServer builds the server for the join endpoint.
-func (n *Node) joinServer() *enrol.Server {
+func (n *Node) joinServer() *enrollment.Server {
 	return joinendpoint.New(joinendpoint.Config{
 		Self:      n.self,
 		Voter:     n.voter.Load,

@@ -14,7 +14,7 @@ import (
 
 	"fleet/node/agent/hostcert"
 	"fleet/node/api/client"
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
@@ -330,12 +330,12 @@ type impersonator struct {
 
 func (b *simulation) thief(name string) *impersonator {
 	b.t.Helper()
-	dir, info, err := enrol.OpenDir(b.data(name))
+	dir, info, err := enrollment.OpenDir(b.data(name))
 	if err != nil {
 		b.t.Fatal(err)
 	}
 	certs := map[string]tls.Certificate{}
-	for _, id := range []string{enrol.Agent, enrol.Quorum} {
+	for _, id := range []string{enrollment.Agent, enrollment.Quorum} {
 		loaded, err := dir.LoadIdentity(id)
 		if err != nil {
 			b.t.Fatal(err)
@@ -353,8 +353,8 @@ func (b *simulation) thief(name string) *impersonator {
 	}
 	tr, err := transport.New(transport.Config{
 		Fleet: info.Fleet, Listener: l, Packet: p, Dial: h.DialContext, Logger: slog.New(slog.DiscardHandler),
-		Agent:  func() *tls.Certificate { c := certs[enrol.Agent]; return &c },
-		Quorum: func() *tls.Certificate { c := certs[enrol.Quorum]; return &c },
+		Agent:  func() *tls.Certificate { c := certs[enrollment.Agent]; return &c },
+		Quorum: func() *tls.Certificate { c := certs[enrollment.Quorum]; return &c },
 	})
 	if err != nil {
 		b.t.Fatal(err)

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/command/dispatch"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
@@ -264,7 +264,7 @@ func TestFoundedYearsAhead(t *testing.T) {
 			b.crash(name)
 		}
 		file, root := b.rootKey()
-		if _, err := enrol.RenewHere(b.data("n1"), root, file, b.clock("n1")()); err != nil {
+		if _, err := enrollment.RenewHere(b.data("n1"), root, file, b.clock("n1")()); err != nil {
 			t.Fatal(err)
 		}
 		for name := range b.hosts {

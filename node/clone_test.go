@@ -9,13 +9,13 @@ import (
 	"testing/synctest"
 	"time"
 
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 )
 
 // clone copies a host's data directory to the host "copy", and edits its machine record.
-func (b *simulation) clone(name string, edit func(*enrol.Machine)) {
+func (b *simulation) clone(name string, edit func(*enrollment.Machine)) {
 	b.t.Helper()
 	b.hosts["copy"] = b.net.Host("10.0.0.77")
 	testcheck.NoError(b.t, os.CopyFS(b.data("copy"), os.DirFS(b.data(name))))
@@ -26,19 +26,19 @@ func (b *simulation) clone(name string, edit func(*enrol.Machine)) {
 	b.editMachine("copy", edit)
 }
 
-func (b *simulation) editMachine(name string, edit func(*enrol.Machine)) {
+func (b *simulation) editMachine(name string, edit func(*enrollment.Machine)) {
 	b.t.Helper()
-	dir, _, err := enrol.OpenDir(b.data(name))
+	dir, _, err := enrollment.OpenDir(b.data(name))
 	testcheck.NoError(b.t, err)
 	m := dir.Machine()
 	edit(&m)
 	text, _ := json.Marshal(m)
-	testcheck.NoError(b.t, os.WriteFile(dir.File(enrol.MachineFile), text, 0o600))
+	testcheck.NoError(b.t, os.WriteFile(dir.File(enrollment.MachineFile), text, 0o600))
 }
 
 // otherMachine edits a machine record as if the host had just moved to another machine. The
 // lab tests cover detection with real machine IDs.
-func otherMachine(m *enrol.Machine) { m.Changed, m.Original = time.Now().Unix(), m.Address }
+func otherMachine(m *enrollment.Machine) { m.Changed, m.Original = time.Now().Unix(), m.Address }
 
 // wantRunOn sends a command, and checks that it runs once on the named host and never on idle.
 func (b *simulation) wantRunOn(name, idle string) {
@@ -61,11 +61,11 @@ func TestCopyYields(t *testing.T) {
 	}
 	for name, c := range map[string]struct {
 		original string
-		record   func(*enrol.Machine)
+		record   func(*enrollment.Machine)
 		start    func(b *simulation, original string) error // nil starts the copy beside the original
 	}{
-		"same machine ID":     {"n2", func(*enrol.Machine) {}, nil},
-		"of an older release": {"n2", func(m *enrol.Machine) { *m = enrol.Machine{} }, nil},
+		"same machine ID":     {"n2", func(*enrollment.Machine) {}, nil},
+		"of an older release": {"n2", func(m *enrollment.Machine) { *m = enrollment.Machine{} }, nil},
 		"of the only voter":   {"n1", otherMachine, nil},
 		"of a firewalled host": {"n2", otherMachine, func(b *simulation, original string) error {
 			b.hosts[original].Firewall(true)
@@ -111,12 +111,12 @@ func TestCopyReplacesTheOriginal(t *testing.T) {
 		defer b.stopAll()
 		b.clone("n2", otherMachine)
 		testcheck.Error(t, b.tryStart("copy"), fleet.Conflict, "is a copy of n2")
-		o := enrol.RejoinOptions{DataDir: b.data("copy"), Now: time.Now, Dial: b.hosts["copy"].DialContext}
-		_, err := enrol.TakeOver(t.Context(), o)
+		o := enrollment.RejoinOptions{DataDir: b.data("copy"), Now: time.Now, Dial: b.hosts["copy"].DialContext}
+		_, err := enrollment.TakeOver(t.Context(), o)
 		testcheck.Error(t, err, fleet.Conflict, "still running")
 		b.crash("n2")
 		testcheck.Error(t, b.tryStart("copy"), fleet.Conflict, "is a copy of n2") // the original may only be rebooting
-		_, err = enrol.TakeOver(t.Context(), o)
+		_, err = enrollment.TakeOver(t.Context(), o)
 		testcheck.NoError(t, err)
 		b.start("copy")
 		b.ready("copy")
@@ -133,8 +133,8 @@ func TestAllMachinesChange(t *testing.T) {
 		defer b.stopAll()
 		for name := range b.hosts {
 			b.crash(name)
-			record := fmt.Sprintf(`{"version":1,"address":%q,"original":%[1]q,"changed":%d}`, b.addr(name), time.Now().Add(2*time.Minute-enrol.ProvisionalTime).Unix())
-			testcheck.NoError(t, os.WriteFile(b.data(name+"/"+enrol.MachineFile), []byte(record), 0o600))
+			record := fmt.Sprintf(`{"version":1,"address":%q,"original":%[1]q,"changed":%d}`, b.addr(name), time.Now().Add(2*time.Minute-enrollment.ProvisionalTime).Unix())
+			testcheck.NoError(t, os.WriteFile(b.data(name+"/"+enrollment.MachineFile), []byte(record), 0o600))
 		}
 		for name := range b.hosts {
 			b.start(name)

@@ -11,7 +11,7 @@ import (
 	"fleet/node/agent/rebootguard"
 	"fleet/node/cluster/roster"
 	"fleet/node/feature/inventory"
-	"fleet/node/feature/rendezvous"
+	"fleet/node/feature/sessionbroker"
 	"fleet/node/fleet"
 	"fleet/node/lib/failpoint"
 	"fleet/node/lib/logging"
@@ -59,7 +59,7 @@ type Config struct {
 	Inventory string
 
 	// Sessions is the recording and forwarding policy of this host.
-	Sessions rendezvous.Policy
+	Sessions sessionbroker.Policy
 
 	// Settings are the configuration values by key, as LocalStatus reports them.
 	Settings map[string]string

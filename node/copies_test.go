@@ -8,8 +8,8 @@ import (
 	"testing/synctest"
 	"time"
 
-	"fleet/node/command/copies"
-	"fleet/node/command/orders"
+	"fleet/node/command/outputcopy"
+	"fleet/node/command/receiver"
 	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
 	"fleet/node/lib/failpoint"
@@ -26,7 +26,7 @@ func newVerboseFleet(t *testing.T) *simulation {
 		start := c.Starter
 		c.Starter = func(ctx context.Context, spec process.Spec) (process.Exit, error) {
 			if name == "n4" {
-				if _, err := spec.Stdout.Write(bytes.Repeat([]byte(orders.CommandOf(spec.Env)), 1000)); err != nil {
+				if _, err := spec.Stdout.Write(bytes.Repeat([]byte(receiver.CommandOf(spec.Env)), 1000)); err != nil {
 					return process.Exit{}, err
 				}
 			}
@@ -125,8 +125,8 @@ func TestOutputIsOnTwoVoters(t *testing.T) {
 				}
 				b.onFailpoint(nil)
 				for name, n := range b.running() {
-					if m := n.voter.Load(); m != nil && len(quorumPart[*copies.Replicator](m).Warnings()) > 0 && !(dies && name == leader) {
-						t.Errorf("%s warns: %v", name, quorumPart[*copies.Replicator](m).Warnings())
+					if m := n.voter.Load(); m != nil && len(quorumPart[*outputcopy.Replicator](m).Warnings()) > 0 && !(dies && name == leader) {
+						t.Errorf("%s warns: %v", name, quorumPart[*outputcopy.Replicator](m).Warnings())
 					}
 				}
 				if dies {

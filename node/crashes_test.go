@@ -9,7 +9,7 @@ import (
 	"fleet/node/command/journal"
 	"fleet/node/fleet"
 	"fleet/node/lib/failpoint"
-	"fleet/node/lib/life"
+	"fleet/node/lib/lifecycle"
 )
 
 // crashState lets a simulation kill hosts at exact failpoints, either like kill -9 or like a
@@ -84,7 +84,7 @@ func (b *simulation) onFailpoint(f func(name string, p failpoint.Point, id fleet
 // Closing its ports starts an orderly shutdown, which would journal results that a killed host
 // never writes. Holding the lock stops those writes in atPoint until the journal is copied.
 func (b *simulation) killNow(n *Node, name string, powerCut bool) error {
-	defer n.life.End(life.ErrStopped)
+	defer n.life.End(lifecycle.ErrStopped)
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	b.hosts[name].Down()

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
@@ -73,7 +73,7 @@ func TestHugeTextIsRefusedAtTheEdge(t *testing.T) {
 		token := identity.JoinToken{
 			Root: fleet.Sum(agent.self.Info().RootKey), Activation: fleet.ActivationID(made.ActivationId), Code: code, Addresses: []string{b.addr("n1")},
 		}
-		if _, err := enrol.Join(t.Context(), enrol.JoinOptions{
+		if _, err := enrollment.Join(t.Context(), enrollment.JoinOptions{
 			DataDir: b.data("n3"), Token: token, NodeName: huge, Advertise: "10.0.0.3:7790", Now: b.nodes["n1"].cfg.Now,
 			Dial: b.net.Host("10.0.0.3").DialContext,
 		}); err == nil {

@@ -6,7 +6,7 @@ import (
 
 	"fleet/node/agent/part"
 	"fleet/node/agent/voter"
-	"fleet/node/feature/facts"
+	"fleet/node/feature/inventorydb"
 	"fleet/node/fleet"
 	"fleet/node/peer/presence"
 	"fleet/raftfsm/entry"
@@ -39,7 +39,7 @@ func (n *Node) RecordHeartbeat(id fleet.NodeID, seen presence.Seen) {
 }
 
 // Facts returns a voter's inventory store.
-func (n *Node) Facts() *facts.Facts { return quorumPart[*facts.Facts](n.voter.Load()) }
+func (n *Node) Facts() *inventorydb.Facts { return quorumPart[*inventorydb.Facts](n.voter.Load()) }
 
 // quorumPart returns a voter's part of type T.
 func quorumPart[T part.Part](v *voter.Voter) T {

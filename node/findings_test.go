@@ -11,8 +11,8 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/api/scope"
 	rendered "fleet/node/feature/events"
-	"fleet/node/feature/facts"
 	"fleet/node/feature/inventory"
+	"fleet/node/feature/inventorydb"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/spec/definition"
@@ -43,7 +43,7 @@ func (f *findingsFleet) report(host string, parts map[string]inventoryspec.Conte
 	testcheck.NoError(f.t, err)
 	for _, voter := range f.nodes {
 		if m := voter.voter.Load(); m != nil {
-			testcheck.NoError(f.t, quorumPart[*facts.Facts](m).Take(f.t.Context(), list, contents))
+			testcheck.NoError(f.t, quorumPart[*inventorydb.Facts](m).Take(f.t.Context(), list, contents))
 		}
 	}
 }

@@ -16,7 +16,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/devfleet"
 	"fleet/node/document"
 	"fleet/node/fleet"
@@ -111,11 +111,11 @@ func newStolenLeader(t *testing.T) *forgeryFixture {
 	})
 	cred, stolen := f.Credential(), f.Nodes()[0]
 	c := &forgeryFixture{fleet: cred.Fleet, operator: cred.Operator, key: cred.Key, now: time.Now().UnixNano(), node: stolen.ID()}
-	data, info, err := enrol.OpenDir(filepath.Join(dir, stolen.Name()))
+	data, info, err := enrollment.OpenDir(filepath.Join(dir, stolen.Name()))
 	if err != nil {
 		t.Fatal(err)
 	}
-	quorum, err := data.LoadIdentity(enrol.Quorum)
+	quorum, err := data.LoadIdentity(enrollment.Quorum)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
@@ -37,7 +37,7 @@ func TestJoinAFullFleet(t *testing.T) {
 		b.mustCall(b.client(), "CreateActivation", ssm.CreateActivationRequest{RegistrationLimit: 2, PublicKey: key[:]}, &made)
 		token := identity.JoinToken{Root: fleet.Sum(root[:]), Activation: fleet.ActivationID(made.ActivationId), Code: code, Addresses: []string{b.addr("n1")}}
 		join := func(name string) error {
-			_, err := enrol.Join(t.Context(), enrol.JoinOptions{
+			_, err := enrollment.Join(t.Context(), enrollment.JoinOptions{
 				DataDir: b.data(name), Token: token, NodeName: name, Advertise: b.addr("n2"), Now: time.Now, Dial: dial,
 			})
 			return err
@@ -59,7 +59,7 @@ func TestJoinAFullFleet(t *testing.T) {
 		if took := time.Since(began); took > time.Second || !strings.Contains(fleet.HintOf(err), "fleet node rm") {
 			t.Errorf("refused after %s of virtual time with the hint %q; want no retry, and a remedy", took, fleet.HintOf(err))
 		}
-		rejoined, err := enrol.RejoinHost(t.Context(), enrol.RejoinOptions{DataDir: b.data("n2"), Dial: dial})
+		rejoined, err := enrollment.RejoinHost(t.Context(), enrollment.RejoinOptions{DataDir: b.data("n2"), Dial: dial})
 		if err != nil || !rejoined.Renewed {
 			t.Errorf("rejoin: %+v, %v", rejoined, err)
 		}

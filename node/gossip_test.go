@@ -21,7 +21,7 @@ import (
 	"fleet/gossip"
 	"fleet/node/cluster/crosscheck"
 	"fleet/node/fleet"
-	"fleet/node/lib/life"
+	"fleet/node/lib/lifecycle"
 	"fleet/node/lib/memnet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
@@ -298,7 +298,7 @@ func TestGossipKeyAfterARemoval(t *testing.T) {
 			t.Error("the host that was offline has a different key")
 		}
 		t.Logf("the host that was offline rejoined gossip %s after it was ready", took)
-		out.life.End(life.ErrStopped)
+		out.life.End(lifecycle.ErrStopped)
 		<-out.Done()
 	})
 }

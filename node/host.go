@@ -8,11 +8,11 @@ import (
 
 	"fleet/gossip"
 	"fleet/node/cluster/backup"
-	"fleet/node/feature/assignments"
 	"fleet/node/feature/inventory"
+	"fleet/node/feature/statemanager"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/peer/links"
+	"fleet/node/peer/netcheck"
 	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/association"
@@ -55,7 +55,7 @@ func (n *Node) RunProcess(ctx context.Context, spec process.Spec) (process.Exit,
 }
 
 // Runner runs this host's commands.
-func (n *Node) Runner() assignments.Runner { return n.orders.Runner }
+func (n *Node) Runner() statemanager.Runner { return n.orders.Runner }
 
 // Version returns the version of the binary.
 func (n *Node) Version() string { return n.cfg.Version }
@@ -175,7 +175,7 @@ func (n *Node) CheckPeer(peer identity.Peer) error { return n.admission.CheckPee
 
 // Witnesses returns the hosts to test connectivity against: the other voters or, for a sole voter,
 // a few non-voters.
-func (n *Node) Witnesses() links.Witnesses { return n.linkProbe.Witnesses() }
+func (n *Node) Witnesses() netcheck.Witnesses { return n.linkProbe.Witnesses() }
 
 // Compliance returns the last evaluation of compliance, on the leader.
 func (n *Node) Compliance() *findingspec.Evaluation {

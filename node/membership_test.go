@@ -19,7 +19,7 @@ import (
 
 	"fleet/node/agent/votertrust"
 	"fleet/node/api/client"
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/memnet"
@@ -65,7 +65,7 @@ func (b *simulation) candidate(c *client.Client, name string, newIssuer bool) []
 // id returns a host's ID, even if the host is not running.
 func (b *simulation) id(name string) fleet.NodeID {
 	b.t.Helper()
-	_, info, err := enrol.OpenDir(b.data(name))
+	_, info, err := enrollment.OpenDir(b.data(name))
 	if err != nil {
 		b.t.Fatal(err)
 	}
@@ -74,9 +74,9 @@ func (b *simulation) id(name string) fleet.NodeID {
 
 func (b *simulation) keyOf(id fleet.NodeID) (fleet.PublicKey, error) {
 	for name := range b.hosts {
-		dir, info, err := enrol.OpenDir(b.data(name))
+		dir, info, err := enrollment.OpenDir(b.data(name))
 		if err == nil && info.Node == id {
-			agent, err := dir.LoadIdentity(enrol.Agent)
+			agent, err := dir.LoadIdentity(enrollment.Agent)
 			return agent.Key.Public(), err
 		}
 	}
@@ -399,12 +399,12 @@ func TestTwoChangesAtOnce(t *testing.T) {
 }
 
 // recover recovers the fleet from a stopped host.
-func (b *simulation) recover(name string, force bool) (*enrol.Recovered, error) {
+func (b *simulation) recover(name string, force bool) (*enrollment.Recovered, error) {
 	b.t.Helper()
 	file, root := b.rootKey()
-	r, err := enrol.RecoverFleet(b.t.Context(), enrol.RecoverOptions{
+	r, err := enrollment.RecoverFleet(b.t.Context(), enrollment.RecoverOptions{
 		DataDir: b.data(name), Root: root, File: file, Force: force, Now: b.clock(name), Dial: b.hosts[name].DialContext,
-		Confirm: func(*enrol.Recoverable) error { return nil },
+		Confirm: func(*enrollment.Recoverable) error { return nil },
 	})
 	if err != nil {
 		return nil, err
@@ -891,7 +891,7 @@ func TestRecoveredTwice(t *testing.T) {
 		if !warned() {
 			t.Error("n1 does not warn that it is fenced")
 		}
-		if err := os.RemoveAll(filepath.Join(b.data("n1"), enrol.RetiredDir)); err != nil {
+		if err := os.RemoveAll(filepath.Join(b.data("n1"), enrollment.RetiredDir)); err != nil {
 			t.Fatal(err)
 		}
 		if warned() {
@@ -913,7 +913,7 @@ func TestAddRightAfterRecovery(t *testing.T) {
 		if _, err := b.recover("n1", false); err != nil {
 			t.Fatal(err)
 		}
-		dir, info, err := enrol.OpenDir(b.data("n1"))
+		dir, info, err := enrollment.OpenDir(b.data("n1"))
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -36,22 +36,22 @@ import (
 	"fleet/node/agent/truststore"
 	"fleet/node/agent/voter"
 	"fleet/node/agent/votersearch"
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/cluster/gossipkeys"
-	"fleet/node/cluster/nextroot"
+	"fleet/node/cluster/rootrecovery"
 	"fleet/node/cluster/roster"
 	"fleet/node/command/journal"
-	"fleet/node/command/orders"
+	"fleet/node/command/receiver"
 	"fleet/node/command/runcmd"
-	"fleet/node/feature/apps"
-	"fleet/node/feature/assignments"
 	"fleet/node/feature/filestore"
 	"fleet/node/feature/inventory"
+	"fleet/node/feature/paramendpoint"
 	"fleet/node/feature/patch"
-	"fleet/node/feature/program"
+	"fleet/node/feature/statemanager"
+	"fleet/node/feature/upgradestep"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/lib/life"
+	"fleet/node/lib/lifecycle"
 	"fleet/node/lib/logging"
 	"fleet/node/peer/presence"
 	"fleet/node/peer/reverse"
@@ -69,7 +69,7 @@ const endTimeout = stopTimeout + 5*time.Second
 type Node struct {
 	cfg     Config
 	log     *slog.Logger
-	life    *life.Life
+	life    *lifecycle.Life
 	boot    string    // identifies this run of the agent
 	started time.Time // when New was called
 
@@ -110,18 +110,18 @@ type Node struct {
 	heard      *roster.Voters
 	view       *roster.View
 	seen       *presence.Table
-	nextRoot   *nextroot.Replacement
+	nextRoot   *rootrecovery.Replacement
 
 	// Commands, all parts, and the parts that services refer to.
-	orders      *orders.Orders
+	orders      *receiver.Orders
 	direct      atomic.Bool // disables relays while this host leads, for comparisons in tests
 	parts       []part.Named
-	program     *program.Program
+	program     *upgradestep.Program
 	patches     *patch.Part
 	files       *filestore.Store
 	inventory   *inventory.Inventory
-	apps        *apps.Apps
-	assignments *assignments.Reconciler
+	apps        *paramendpoint.Apps
+	assignments *statemanager.Reconciler
 }
 
 // New opens the data directory and builds the host. It opens the port, the journal and the
@@ -132,7 +132,7 @@ func New(cfg Config) (_ *Node, err error) {
 	}
 	cfg.DiskBudget = cmp.Or(cfg.DiskBudget, DefaultDiskBudget)
 
-	own, err := program.Begin(program.Config{
+	own, err := upgradestep.Begin(upgradestep.Config{
 		DataDir:        cfg.DataDir,
 		Path:           cfg.Program,
 		Version:        cfg.Version,
@@ -144,7 +144,7 @@ func New(cfg Config) (_ *Node, err error) {
 	if err != nil {
 		return nil, err
 	}
-	dir, info, err := enrol.OpenDir(cfg.DataDir)
+	dir, info, err := enrollment.OpenDir(cfg.DataDir)
 	if err != nil {
 		return nil, err
 	}
@@ -155,7 +155,7 @@ func New(cfg Config) (_ *Node, err error) {
 		started: cfg.Now(),
 		seen:    presence.NewTable(cloneBeats * cmp.Or(cfg.Timing.Heartbeat, liveness.HeartbeatInterval)),
 		heard:   new(roster.Voters),
-		life:    life.New(cfg.Logger),
+		life:    lifecycle.New(cfg.Logger),
 	}
 	n.self = self.New(n.life.Context(), self.Config{
 		Dir:         dir,
@@ -186,7 +186,7 @@ func New(cfg Config) (_ *Node, err error) {
 	if err != nil {
 		return nil, err
 	}
-	n.nextRoot = nextroot.Open(n.self)
+	n.nextRoot = rootrecovery.Open(n.self)
 
 	gone, err := dir.Gone()
 	if err != nil {
@@ -285,7 +285,7 @@ func (n *Node) buildClocks() {
 }
 
 // openOrders opens the journal and builds the command runner.
-func (n *Node) openOrders() (*orders.Orders, error) {
+func (n *Node) openOrders() (*receiver.Orders, error) {
 	n.rebootGuard = rebootguard.New(rebootguard.Config{
 		Self:          n.self,
 		View:          n.fleetView,
@@ -312,7 +312,7 @@ func (n *Node) openOrders() (*orders.Orders, error) {
 		Boot:       n.bootSystem().BootID,
 		KeepTails:  func() bool { return n.fleetView.LastReply().Level >= entry.TailLevel },
 	}
-	return orders.New(n, runner, journal.Hooks{At: n.cfg.At, Sync: n.cfg.Sync})
+	return receiver.New(n, runner, journal.Hooks{At: n.cfg.At, Sync: n.cfg.Sync})
 }
 
 // cloneBeats is the number of heartbeat intervals for which a duplicate identity is remembered.
@@ -406,7 +406,7 @@ func (n *Node) Stop(ctx context.Context) error {
 	if m := n.voter.Load(); m != nil && n.life.Context().Err() == nil {
 		m.HandOver(ctx)
 	}
-	n.life.End(life.ErrStopped)
+	n.life.End(lifecycle.ErrStopped)
 
 	select {
 	case <-n.life.Done():

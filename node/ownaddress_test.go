@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 )
@@ -50,10 +50,10 @@ func TestHostsMove(t *testing.T) {
 					for name := range b.hosts {
 						all = append(all, b.addr(name))
 					}
-					o := enrol.RejoinOptions{DataDir: b.data("n1"), Addresses: all, Now: time.Now, Dial: b.hosts["n1"].DialContext}
+					o := enrollment.RejoinOptions{DataDir: b.data("n1"), Addresses: all, Now: time.Now, Dial: b.hosts["n1"].DialContext}
 					var typed sync.WaitGroup
 					typed.Go(func() {
-						if r, err := enrol.RejoinHost(t.Context(), o); err != nil || len(r.Answered) != 4 {
+						if r, err := enrollment.RejoinHost(t.Context(), o); err != nil || len(r.Answered) != 4 {
 							t.Errorf("rejoin: %+v, %v", r, err)
 						}
 					})
@@ -127,7 +127,7 @@ func TestFalseAddresses(t *testing.T) {
 		b.hosts["n2"].Move("10.0.1.2")
 		b.awaitAllReachable(within())
 		for name := range b.hosts {
-			if _, _, err := enrol.Visit(t.Context(), enrol.VisitOptions{
+			if _, _, err := enrollment.Visit(t.Context(), enrollment.VisitOptions{
 				Address: b.addr(name), Root: b.nodes["n1"].self.Info().Root(), Record: old, Now: time.Now, Dial: b.host.DialContext,
 			}); err != nil {
 				t.Fatal(err)

@@ -6,16 +6,16 @@ import (
 	"fleet/node/agent/part"
 	"fleet/node/cluster/metrics"
 	"fleet/node/command/runcmd"
-	"fleet/node/feature/apps"
-	"fleet/node/feature/assignments"
 	"fleet/node/feature/filestore"
 	"fleet/node/feature/hardening"
-	"fleet/node/feature/installer"
 	"fleet/node/feature/inventory"
+	"fleet/node/feature/paramendpoint"
 	"fleet/node/feature/patch"
-	"fleet/node/feature/rendezvous"
 	"fleet/node/feature/resource"
 	"fleet/node/feature/resource/files"
+	"fleet/node/feature/sessionbroker"
+	"fleet/node/feature/softwarepkg"
+	"fleet/node/feature/statemanager"
 	"fleet/node/feature/transfer"
 	"fleet/node/feature/webhook"
 )
@@ -30,9 +30,9 @@ var _ resource.Member = (*Node)(nil)
 func (n *Node) hostParts() []part.Named {
 	n.inventory = inventory.New(n, n.cfg.Inventory)
 	n.inventory.KeepStateIn(n.File(inventory.ReplacedFile))
-	n.apps = apps.New(n, n.cfg.Socket, n.cfg.Parameters)
-	n.assignments = assignments.New(n, n.inventory)
-	sessions := rendezvous.NewPart(n, n.cfg.Sessions)
+	n.apps = paramendpoint.New(n, n.cfg.Socket, n.cfg.Parameters)
+	n.assignments = statemanager.New(n, n.inventory)
+	sessions := sessionbroker.NewPart(n, n.cfg.Sessions)
 	n.files = filestore.New(n)
 	n.patches = patch.New(n, n.inventory, n.files, n.cfg.Restart, n.cfg.PatchRoot)
 	values := files.Values{Record: n.assignments.OwnRecord, Table: n.inventory.Table, Parameter: n.apps.Parameter}
@@ -44,7 +44,7 @@ func (n *Node) hostParts() []part.Named {
 		{Name: "stored files", Part: n.files},
 		{Name: "patches", Part: n.patches},
 		{Name: "hardening", Part: hardening.New(n, n.inventory, n.files)},
-		{Name: "software packages", Part: installer.New(n, n.inventory, n.files)},
+		{Name: "software packages", Part: softwarepkg.New(n, n.inventory, n.files)},
 		{Name: "resources", Part: resource.New(n).WithValues(values).WithSnapshots(n.patches)},
 		{Name: "associations", Part: n.assignments},
 		{Name: "sessions", Part: sessions},

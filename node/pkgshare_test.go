@@ -9,7 +9,7 @@ import (
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
-	"fleet/node/spec/bind"
+	"fleet/node/spec/commandbuild"
 	"fleet/node/spec/patchspec"
 	"fleet/node/ssm"
 	"fleet/node/trust/ticket"
@@ -27,7 +27,7 @@ func TestPackagePeerAdmission(t *testing.T) {
 			DocumentName: patchspec.Document, InstanceIds: []string{string(b.id(target))},
 			Parameters: map[string][]string{"Operation": {patchspec.Scan}, "Via": {"gateway=" + string(b.id(peer))}},
 		}
-		testcheck.NoError(t, bind.BuiltIn(&req))
+		testcheck.NoError(t, commandbuild.BuiltIn(&req))
 		var sent ssm.SendCommandResult
 		b.mustCall(c, "SendCommand", req, &sent)
 		scan, voter := fleet.CommandID(sent.Command.CommandId), b.nodes["n1"]

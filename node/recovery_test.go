@@ -18,7 +18,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/cluster/backup"
 	"fleet/node/cluster/crosscheck"
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
@@ -141,7 +141,7 @@ func TestRestoredTrail(t *testing.T) {
 			testcheck.NoError(f.t, err)
 			b, err := backup.Read(bytes.NewReader(file), key)
 			testcheck.NoError(f.t, err)
-			f.restoreWith("n2", enrol.RestoreOptions{Backup: b, Audit: func(to io.Writer) error { return b.CopyAudit(to, bytes.NewReader(file), key) }}, false)
+			f.restoreWith("n2", enrollment.RestoreOptions{Backup: b, Audit: func(to io.Writer) error { return b.CopyAudit(to, bytes.NewReader(file), key) }}, false)
 			head, sent, first := b.State().Audit().Seq, b.State().Delivery("ops").Seq, uint64(1)
 			if sent == head {
 				f.t.Fatal("the notification is not behind")
@@ -170,7 +170,7 @@ func TestPausedRestoreHoldsWork(t *testing.T) {
 		c.Close()
 		b, _ := f.backup()
 		f.crash("n1")
-		f.restoreWith("n2", enrol.RestoreOptions{Backup: b}, true)
+		f.restoreWith("n2", enrollment.RestoreOptions{Backup: b}, true)
 		f.start("n3")
 		time.Sleep(40 * time.Second)
 		c = f.client()
@@ -318,14 +318,14 @@ func TestRestoreWithoutSecrets(t *testing.T) {
 		testcheck.NoError(f.t, errors.Join(err, os.Rename(change.Path, file.Path)))
 		f.crash("n1")
 		f.crash("n2")
-		o := enrol.RestoreOptions{Backup: b, DataDir: f.data("n2"), Now: f.now, Dial: f.hosts["n2"].DialContext, Confirm: func(*enrol.Recoverable) error { return nil }}
+		o := enrollment.RestoreOptions{Backup: b, DataDir: f.data("n2"), Now: f.now, Dial: f.hosts["n2"].DialContext, Confirm: func(*enrollment.Recoverable) error { return nil }}
 		o.File, o.Root = f.rootKey()
 		o.File.Inherited = nil
-		if _, err := enrol.RestoreFleet(f.t.Context(), o); !strings.Contains(fleet.HintOf(err), "--without-secrets") {
+		if _, err := enrollment.RestoreFleet(f.t.Context(), o); !strings.Contains(fleet.HintOf(err), "--without-secrets") {
 			f.t.Fatalf("got %v, want a refusal that names the flag", err)
 		}
 		o.WithoutSecrets, f.cred.Addresses = true, []string{f.addr("n2")}
-		_, err = enrol.RestoreFleet(f.t.Context(), o)
+		_, err = enrollment.RestoreFleet(f.t.Context(), o)
 		testcheck.NoError(f.t, err)
 		f.start("n2")
 		f.ready("n2")

@@ -8,7 +8,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/fleet"
-	"fleet/node/lib/life"
+	"fleet/node/lib/lifecycle"
 	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
 )
@@ -266,7 +266,7 @@ func TestReach(t *testing.T) {
 		b.hosts["n5"].Down()
 		n5 := b.nodes["n5"]
 		delete(b.nodes, "n5")
-		n5.life.End(life.ErrStopped)
+		n5.life.End(lifecycle.ErrStopped)
 		<-n5.Done()
 		b.awaitReach("n5", fleet.ReachUnreachable, 2*time.Minute)
 

@@ -13,7 +13,7 @@ import (
 	"fleet/node/devfleet"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
-	"fleet/node/spec/bind"
+	"fleet/node/spec/commandbuild"
 	"fleet/node/ssm"
 )
 
@@ -52,7 +52,7 @@ func BenchmarkRunbook(b *testing.B) {
 		began := time.Now()
 		for range steps {
 			req := &ssm.SendCommandRequest{DocumentName: "AWS-RunShellScript", InstanceIds: []string{host}, Parameters: map[string][]string{"commands": {"echo x"}}}
-			testcheck.NoError(b, bind.BuiltIn(req))
+			testcheck.NoError(b, commandbuild.BuiltIn(req))
 			var sent ssm.SendCommandResult
 			testcheck.NoError(b, c.Call(b.Context(), "SendCommand", req, &sent))
 			id := fleet.CommandID(sent.Command.CommandId)

@@ -18,7 +18,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"fleet/node"
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
@@ -79,7 +79,7 @@ func (g *hostGroup) start(ctx context.Context, i int, token identity.JoinToken, 
 		return nil, err
 	}
 	dir, dial := filepath.Join(g.Dir, name), (&net.Dialer{LocalAddr: &net.TCPAddr{IP: ip}}).DialContext
-	if _, err := enrol.Join(ctx, enrol.JoinOptions{DataDir: dir, Token: token, NodeName: name, Advertise: tcp.Addr().String(), Dial: dial}); err != nil {
+	if _, err := enrollment.Join(ctx, enrollment.JoinOptions{DataDir: dir, Token: token, NodeName: name, Advertise: tcp.Addr().String(), Dial: dial}); err != nil {
 		return nil, err
 	}
 	n, err := node.NewLight(first, node.Config{

@@ -20,13 +20,13 @@ import (
 
 	"fleet/node/agent/part"
 	"fleet/node/api/client"
-	"fleet/node/cluster/enrol"
-	"fleet/node/command/orders"
+	"fleet/node/cluster/enrollment"
+	"fleet/node/command/receiver"
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/failpoint"
-	"fleet/node/lib/life"
+	"fleet/node/lib/lifecycle"
 	"fleet/node/lib/memnet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/protocol/voterplan"
@@ -99,7 +99,7 @@ func newSimulationWith(t *testing.T, voters, agents int, o simulationOptions) *s
 			o.newDisk(b.data(name))
 		}
 	}
-	init, err := enrol.Init(ctx, enrol.InitOptions{
+	init, err := enrollment.Init(ctx, enrollment.InitOptions{
 		DataDir: b.data("n1"), Name: "bubble", RootKeyPath: filepath.Join(b.dir, "root.key"), NodeName: "n1", Advertise: b.addr("n1"),
 		Operator: "tester", CredentialPath: filepath.Join(b.dir, "credential"), Now: time.Now,
 	})
@@ -126,7 +126,7 @@ func newSimulationWith(t *testing.T, voters, agents int, o simulationOptions) *s
 		if name == "n1" {
 			continue
 		}
-		if _, err := enrol.Join(ctx, enrol.JoinOptions{
+		if _, err := enrollment.Join(ctx, enrollment.JoinOptions{
 			DataDir: b.data(name), Token: token, NodeName: name, Advertise: b.addr(name), Now: time.Now, Dial: h.DialContext,
 		}); err != nil {
 			t.Fatal(err)
@@ -230,13 +230,13 @@ func (b *simulation) child(ctx context.Context, name string, spec process.Spec) 
 	dead, childDuration := b.crashState.dead[name], b.childDuration
 	fails := b.fails[name]
 	if !dead {
-		b.runs[string(orders.CommandOf(spec.Env))+" "+name]++
-		defer b.trackConcurrency(orders.CommandOf(spec.Env))()
-		b.last[string(orders.CommandOf(spec.Env))+" "+name] = time.Now()
+		b.runs[string(receiver.CommandOf(spec.Env))+" "+name]++
+		defer b.trackConcurrency(receiver.CommandOf(spec.Env))()
+		b.last[string(receiver.CommandOf(spec.Env))+" "+name] = time.Now()
 	}
 	b.mu.Unlock()
 	if dead { // ignore the leftover goroutines of a killed host
-		return process.Exit{}, life.ErrStopped
+		return process.Exit{}, lifecycle.ErrStopped
 	}
 	if childDuration == 0 {
 		childDuration = runTime
@@ -269,7 +269,7 @@ func (b *simulation) crash(name string) {
 	b.hosts[name].Down()
 	n := b.nodes[name]
 	b.gone(name)
-	n.life.End(life.ErrStopped)
+	n.life.End(lifecycle.ErrStopped)
 	<-n.Done()
 	b.hosts[name].Up()
 }
@@ -282,7 +282,7 @@ func (b *simulation) gone(name string) {
 
 func (b *simulation) stopAll() {
 	for name, n := range b.nodes {
-		n.life.End(life.ErrStopped)
+		n.life.End(lifecycle.ErrStopped)
 		<-n.Done()
 		delete(b.nodes, name)
 	}
@@ -758,7 +758,7 @@ func TestClonedIdentity(t *testing.T) {
 		if ws := status(); len(ws) > 0 {
 			t.Fatalf("one host: %+v", ws)
 		}
-		b.clone("n2", func(m *enrol.Machine) { m.Address = "10.0.0.77:7790" })
+		b.clone("n2", func(m *enrollment.Machine) { m.Address = "10.0.0.77:7790" })
 		b.start("copy")
 		time.Sleep(time.Minute)
 		ws := status()
@@ -816,7 +816,7 @@ func TestRejoinAfterTwoMonths(t *testing.T) {
 		}
 		later := func() time.Time { return time.Now().Add(off) }
 
-		r, err := enrol.RejoinHost(t.Context(), enrol.RejoinOptions{DataDir: b.data("n3"), Now: later, Dial: b.hosts["n3"].DialContext})
+		r, err := enrollment.RejoinHost(t.Context(), enrollment.RejoinOptions{DataDir: b.data("n3"), Now: later, Dial: b.hosts["n3"].DialContext})
 		if err != nil || r.Node != ids["n3"] || r.NodeName != "n3" {
 			t.Fatalf("rejoin: %+v, %v", r, err)
 		}
@@ -837,11 +837,11 @@ func TestRejoinAfterTwoMonths(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		dir, info, err := enrol.OpenDir(b.data("n3"))
+		dir, info, err := enrollment.OpenDir(b.data("n3"))
 		if err != nil {
 			t.Fatal(err)
 		}
-		_, _, err = (&enrol.Rejoiner{Dir: dir, Info: info, Key: stranger, Now: later, Dial: b.hosts["n3"].DialContext}).Ask(t.Context(), []string{b.addr("n1")})
+		_, _, err = (&enrollment.Rejoiner{Dir: dir, Info: info, Key: stranger, Now: later, Dial: b.hosts["n3"].DialContext}).Ask(t.Context(), []string{b.addr("n1")})
 		if fleet.KindOf(err) != fleet.NotFound || !strings.Contains(err.Error(), "is not enrolled in this fleet") {
 			t.Errorf("rejoin of an unknown host: %v", err)
 		}

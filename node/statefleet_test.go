@@ -15,8 +15,8 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/cluster/enrol"
-	"fleet/node/command/orders"
+	"fleet/node/cluster/enrollment"
+	"fleet/node/command/receiver"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
@@ -64,7 +64,7 @@ func withState(t *testing.T, voters, agents int, o simulationOptions, test func(
 
 func (f *stateFleet) starter(host string, child process.Starter) process.Starter {
 	return func(ctx context.Context, spec process.Spec) (process.Exit, error) {
-		command := orders.CommandOf(spec.Env)
+		command := receiver.CommandOf(spec.Env)
 		if command == "" {
 			return child(ctx, spec)
 		}
@@ -257,7 +257,7 @@ func (f *stateFleet) join(name string) {
 	h := f.net.Host(fmt.Sprintf("10.0.1.%d", len(f.hosts)))
 	f.hosts[name] = h
 	f.skew(name, time.Until(f.now()))
-	_, err := enrol.Join(f.t.Context(), enrol.JoinOptions{
+	_, err := enrollment.Join(f.t.Context(), enrollment.JoinOptions{
 		DataDir: f.data(name), Token: f.token(1), NodeName: name, Advertise: f.addr(name), Now: f.clock(name), Dial: h.DialContext,
 	})
 	testcheck.NoError(f.t, err)

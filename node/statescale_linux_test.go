@@ -16,8 +16,8 @@ import (
 
 	"fleet/node/agent/voter"
 	"fleet/node/command/runcmd"
-	"fleet/node/feature/assignments"
 	"fleet/node/feature/inventory"
+	"fleet/node/feature/statemanager"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/sleep"
@@ -45,17 +45,17 @@ type lightHost struct {
 	id     fleet.NodeID
 	dir    string
 	client *rpc.Client
-	keeper *assignments.Reconciler
+	keeper *statemanager.Reconciler
 }
 
-func (h *lightHost) ID() fleet.NodeID           { return h.id }
-func (h *lightHost) RPC() *rpc.Client           { return h.client }
-func (h *lightHost) File(name string) string    { return filepath.Join(h.dir, name) }
-func (h *lightHost) Runner() assignments.Runner { return h }
-func (h *lightHost) Refresh(...string)          { h.sends.Add(1) }
-func (*lightHost) Log(string) *slog.Logger      { return slog.New(slog.DiscardHandler) }
-func (*lightHost) Add(inventory.Collector)      {}
-func (*lightHost) SweepLocal([]fleet.CommandID) {}
+func (h *lightHost) ID() fleet.NodeID            { return h.id }
+func (h *lightHost) RPC() *rpc.Client            { return h.client }
+func (h *lightHost) File(name string) string     { return filepath.Join(h.dir, name) }
+func (h *lightHost) Runner() statemanager.Runner { return h }
+func (h *lightHost) Refresh(...string)           { h.sends.Add(1) }
+func (*lightHost) Log(string) *slog.Logger       { return slog.New(slog.DiscardHandler) }
+func (*lightHost) Add(inventory.Collector)       {}
+func (*lightHost) SweepLocal([]fleet.CommandID)  {}
 
 func (h *lightHost) RunLocal(_ context.Context, l runcmd.Local) error {
 	err := l.Starting()
@@ -111,7 +111,7 @@ func (f *stateFleet) startCrowd(ids []fleet.NodeID) (c *crowd, hosts []*lightHos
 		h.client = rpc.NewClient(func(ctx context.Context, voter fleet.NodeID, _ fleet.Role) (net.Conn, error) {
 			return machine.DialContext(ctx, "tcp", listeners[voter])
 		})
-		h.keeper, byAddress[machine.Addr().String()], hosts = assignments.New(h, h), id, append(hosts, h)
+		h.keeper, byAddress[machine.Addr().String()], hosts = statemanager.New(h, h), id, append(hosts, h)
 	}
 	for name, n := range f.nodes {
 		l, err := f.hosts[name].Listen("tcp", simulationPort+1)
@@ -120,7 +120,7 @@ func (f *stateFleet) startCrowd(ids []fleet.NodeID) (c *crowd, hosts []*lightHos
 			address, _, err := net.SplitHostPort(conn.RemoteAddr().String())
 			return identity.Peer{Node: byAddress[address], Role: fleet.RoleAgent}, err == nil
 		})
-		quorumPart[*assignments.Assigner](n.voter.Load()).Answer(s)
+		quorumPart[*statemanager.Assigner](n.voter.Load()).Answer(s)
 		c.voters, listeners[n.ID()] = append(c.voters, n.voter.Load()), l.Addr().String()
 		wg.Go(func() { _ = s.Serve(ctx, l) })
 	}

@@ -10,7 +10,7 @@ import (
 	"fleet/node/agent/part"
 	"fleet/node/api/client"
 	"fleet/node/document"
-	"fleet/node/feature/assignments"
+	"fleet/node/feature/statemanager"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
@@ -57,7 +57,7 @@ func (m *fakeAssigner) truth(ctx context.Context, host fleet.NodeID) (*rpc.Assig
 	if err != nil {
 		return nil, nil, err
 	}
-	catalog, err := quorumPart[*assignments.Assigner](half).Catalog(ctx)
+	catalog, err := quorumPart[*statemanager.Assigner](half).Catalog(ctx)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -14,7 +14,7 @@ import (
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/lib/life"
+	"fleet/node/lib/lifecycle"
 	"fleet/node/lib/testcheck"
 	"fleet/node/protocol/auditformat"
 	"fleet/raftfsm/entry"
@@ -64,7 +64,7 @@ func newFleetAt(t *testing.T, level uint32) *simulation {
 	b := newSimulationWith(t, 3, 0, simulationOptions{levels: map[string]uint32{"n1": level, "n2": level, "n3": level}})
 	t.Cleanup(func() {
 		for _, n := range b.nodes {
-			n.life.End(life.ErrStopped)
+			n.life.End(lifecycle.ErrStopped)
 			<-n.Done()
 		}
 	})

@@ -13,8 +13,8 @@ import (
 	"time"
 
 	"fleet/node/command/archive"
+	"fleet/node/feature/s3export"
 	"fleet/node/feature/sinks"
-	"fleet/node/feature/uploads"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/peer/rpc"
@@ -51,7 +51,7 @@ func TestUploadOutput(t *testing.T) {
 		voter, host := b.nodes["n1"].voter.Load(), b.nodes["n2"].ID()
 		row := b.row(id, "n2")
 		upload := func(prefix string, id fleet.CommandID) error {
-			u, err := uploads.New(voter, sinks.Config{Notification: fleet.Notification{Proxy: "none", S3: &fleet.S3Sink{
+			u, err := s3export.New(voter, sinks.Config{Notification: fleet.Notification{Proxy: "none", S3: &fleet.S3Sink{
 				Location: "s3://bucket/" + prefix, Endpoint: server.Endpoint,
 			}}})
 			testcheck.NoError(t, err)

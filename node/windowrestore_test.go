@@ -19,7 +19,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/cluster/backup"
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/operator/backups"
@@ -52,16 +52,16 @@ func (f *windowFleet) backup() (*backup.Backup, *backups.Info) {
 // restore restores a backup on a host, after the voters were lost.
 func (f *windowFleet) restore(b *backup.Backup, on string) {
 	f.t.Helper()
-	f.restoreWith(on, enrol.RestoreOptions{Backup: b}, false)
+	f.restoreWith(on, enrollment.RestoreOptions{Backup: b}, false)
 }
 
-func (f *windowFleet) restoreWith(on string, o enrol.RestoreOptions, pause bool) {
+func (f *windowFleet) restoreWith(on string, o enrollment.RestoreOptions, pause bool) {
 	f.t.Helper()
 	f.crash(on)
 	o.File, o.Root = f.rootKey()
 	o.DataDir, o.Now, o.Dial = f.data(on), f.clock(on), f.hosts[on].DialContext
-	o.Confirm = func(r *enrol.Recoverable) error { r.AutomationPaused = pause; return nil }
-	if _, err := enrol.RestoreFleet(f.t.Context(), o); err != nil {
+	o.Confirm = func(r *enrollment.Recoverable) error { r.AutomationPaused = pause; return nil }
+	if _, err := enrollment.RestoreFleet(f.t.Context(), o); err != nil {
 		f.t.Fatal(err)
 	}
 	f.cred.Addresses = []string{f.addr(on)}

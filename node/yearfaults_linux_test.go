@@ -21,7 +21,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/cluster/backup"
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/lib/testcheck"
 	"fleet/node/operator/backups"
 	"fleet/node/operator/voters"
@@ -292,10 +292,10 @@ func (y *year) restoreBackup(args []string) error {
 	on := args[0]
 	return y.rebuild(on, func() error {
 		testcheck.NoError(y.t, os.RemoveAll(y.data(on+"/quorum")))
-		o := enrol.RestoreOptions{Backup: y.lastBackup, DataDir: y.data(on), Now: y.now, Dial: y.hosts[on].DialContext}
+		o := enrollment.RestoreOptions{Backup: y.lastBackup, DataDir: y.data(on), Now: y.now, Dial: y.hosts[on].DialContext}
 		o.File, o.Root = y.rootKey()
-		o.Confirm = func(r *enrol.Recoverable) error { r.AutomationPaused = args[1] == "paused"; return nil }
-		r, err := enrol.RestoreFleet(y.t.Context(), o)
+		o.Confirm = func(r *enrollment.Recoverable) error { r.AutomationPaused = args[1] == "paused"; return nil }
+		r, err := enrollment.RestoreFleet(y.t.Context(), o)
 		if err != nil {
 			return err
 		}

@@ -15,7 +15,7 @@ import (
 	"strings"
 	"time"
 
-	"fleet/node/command/orders"
+	"fleet/node/command/receiver"
 	"fleet/node/feature/patch"
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
@@ -124,7 +124,7 @@ func (m *simulatedMachine) start(ctx context.Context, spec process.Spec) (proces
 	if spec.Args[1] == patch.WorkCommand {
 		return m.patch(ctx, spec, text)
 	}
-	r := m.begin(strings.TrimSpace(string(text)), string(orders.CommandOf(spec.Env)))
+	r := m.begin(strings.TrimSpace(string(text)), string(receiver.CommandOf(spec.Env)))
 	j := r.job
 	if !m.work(ctx, map[bool]time.Duration{false: runTime, true: 25 * time.Second}[j.mode == "slow"]) {
 		return killed, nil

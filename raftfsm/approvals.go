@@ -1,7 +1,7 @@
 package raftfsm
 
 // This file checks permissions to request and answer approvals. Apply only stores the answers.
-// Each voter counts them in node/command/derive, against the work that it derives from its own
+// Each voter counts them in node/command/engine, against the work that it derives from its own
 // state.
 
 import (

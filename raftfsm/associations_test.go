@@ -15,7 +15,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// DeriveRollout wraps derive.Next for an association, and ListOf wraps derive.Catalog.List.
+// DeriveRollout wraps engine.Next for an association, and ListOf wraps engine.Catalog.List.
 // derivehook_test.go sets them, to avoid an import cycle.
 var (
 	DeriveRollout func(v state.View, name string, stamp int64, index uint64) (*entry.Derive, error)

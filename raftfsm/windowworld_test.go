@@ -13,7 +13,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// DeriveNext wraps derive.Next, and treats hosts labeled rack=2 as offline. derivehook_test.go
+// DeriveNext wraps engine.Next, and treats hosts labeled rack=2 as offline. derivehook_test.go
 // sets it, to avoid an import cycle.
 var DeriveNext func(v state.View, execution, window string, wall, stamp int64, index uint64) (*entry.Derive, error)
 

@@ -12,11 +12,11 @@ SEEDS=60
 
 # check | what is wrong | file | sed command
 BUGS='
-permission | a host runs a paused association          | node/feature/assignments/due.go    | s/case s.Paused:/case false:/
-untrue     | an interrupted association run is in sync | node/feature/assignments/output.go | s/case outcome.State != fleet.Success .. outcome.Skipped:/case outcome.Skipped:/
+permission | a host runs a paused association          | node/feature/statemanager/due.go    | s/case s.Paused:/case false:/
+untrue     | an interrupted association run is in sync | node/feature/statemanager/output.go | s/case outcome.State != fleet.Success .. outcome.Skipped:/case outcome.Skipped:/
 lost       | a new version forgets an earlier pause    | raftfsm/definitions.go             | s/ slices.Clone(old.Labels),/ nil,/
 second     | a voter reboots while another is down     | node/agent/rebootguard/rebootguard.go | s/-len(names) > len(voters)/-len(names) >= len(voters)/
-due        | a missed window counts as skipped         | node/command/derive/derive.go      | s/r.decline(fleet.ExecutionMissed,/r.decline(fleet.ExecutionSkipped,/
+due        | a missed window counts as skipped         | node/command/engine/engine.go      | s/r.decline(fleet.ExecutionMissed,/r.decline(fleet.ExecutionSkipped,/
 '
 
 # plant FILE COMMAND writes the overlay that replaces a file with its edited copy.

@@ -27,7 +27,7 @@ unsignedresult  | ./node/command/dispatch     | TestAccept                      
 nowaitdelay     | ./node/system/process      | TestAGrandchildThatHoldsStdoutDoesNotHoldWait | waits for whoever holds the pipe
 late            | ./node/command/runcmd       | TestSteer                                    | a command starts after its time
 ignoreio        | ./raftfsm/quorum    | TestStoreFails                               | an error of the disk is ignored
-oldtrust        | ./node/cluster/enrol | TestJoinRejectsOldTrust                      | the first trust.json is accepted despite a floor
+oldtrust        | ./node/cluster/enrollment | TestJoinRejectsOldTrust                      | the first trust.json is accepted despite a floor
 templatecode    | ./node/document     | TestValuesNeverBecomeTemplateCode            | a value can end a comment of a template
 redirect        | ./node/system/pkgexport | TestCredentialsGoOnlyToOwnServers            | dnf variables of a host redirect the credentials of a builder
 '

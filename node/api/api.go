@@ -11,7 +11,7 @@
 // again, as is every stream at each heartbeat, so revocation also affects open connections.
 // Limits on bodies, connections, durations and responses are enforced in a single wrapper. The
 // text of an error without a kind is logged but never sent to the client. Mutations are
-// delegated to package control.
+// delegated to package statewriter.
 //
 // The API uses HTTP/1.1 because each connection serves a single CLI invocation, where HTTP/2
 // multiplexing would only add a second layer of flow control.
@@ -32,13 +32,13 @@ import (
 	"fleet/node/api/apicall"
 	"fleet/node/api/associationapi"
 	"fleet/node/cluster/audit"
-	"fleet/node/cluster/control"
-	"fleet/node/command/derive"
+	"fleet/node/cluster/statewriter"
+	"fleet/node/command/engine"
 	"fleet/node/command/runcmd"
 	"fleet/node/feature/advisories"
-	"fleet/node/feature/facts"
 	"fleet/node/feature/filestore"
 	"fleet/node/feature/inventory"
+	"fleet/node/feature/inventorydb"
 	"fleet/node/fleet"
 	"fleet/node/lib/listeners"
 	"fleet/node/lib/quota"
@@ -90,7 +90,7 @@ type Control interface {
 	HasProgram(d fleet.Digest) bool
 	KeepProgram(ctx context.Context, d fleet.Digest, size int64, body io.Reader) (copies int, err error)
 
-	Quorum(ctx context.Context) (control.QuorumView, error)
+	Quorum(ctx context.Context) (statewriter.QuorumView, error)
 	Candidate(ctx context.Context, node fleet.NodeID, newIssuer bool) ([]byte, error)
 	CandidateWarnings(ctx context.Context, node fleet.NodeID) []fleet.Warning
 	Eligible(ctx context.Context) ([]fleet.NodeID, error)
@@ -143,7 +143,7 @@ type Config struct {
 	// Sessions lists the session summaries of all voters.
 	Sessions func(ctx context.Context, req *fleet.ListSessionSummariesRequest) (*fleet.ListSessionSummariesResult, error)
 
-	Facts *facts.Facts // host inventory; nil if this host stores none
+	Facts *inventorydb.Facts // host inventory; nil if this host stores none
 
 	Files  *filestore.Store // reads stored files
 	Stores *filestore.Registry
@@ -154,7 +154,7 @@ type Config struct {
 	Collect func(ctx context.Context, node fleet.NodeID) (*inventory.Signed, error)
 
 	// Catalog returns the active associations.
-	Catalog func(ctx context.Context) (*derive.Catalog, error)
+	Catalog func(ctx context.Context) (*engine.Catalog, error)
 
 	// Runs asks a host for its recent runs of an association.
 	Runs func(ctx context.Context, node fleet.NodeID, name string) (*rpc.RunsResponse, error)

@@ -11,7 +11,7 @@ import (
 
 	"fleet/node/api/associationapi"
 	"fleet/node/api/client"
-	"fleet/node/command/derive"
+	"fleet/node/command/engine"
 	"fleet/node/feature/inventory"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
@@ -43,8 +43,8 @@ func (w *teams) seedAssociations() {
 	w.report(hushDB, epoch, rows...)
 }
 
-func (w *teams) catalog(context.Context) (*derive.Catalog, error) {
-	return derive.NewCatalog(w.store.Snapshot().View, nil), nil
+func (w *teams) catalog(context.Context) (*engine.Catalog, error) {
+	return engine.NewCatalog(w.store.Snapshot().View, nil), nil
 }
 
 // runs answers for every host with one run.
@@ -158,7 +158,7 @@ func TestAssociationWithoutActiveVersion(t *testing.T) {
 	w := newTeams(t)
 	w.define(fleet.AssociationType, "new", []byte(onWebHosts))
 	w.hear(web1, presence.Seen{LastSeen: epoch})
-	if v := w.association("new"); !v.Pending || v.Problem != derive.ErrWaiting.Error() || v.Hosts != (fleet.SyncCounts{Unknown: 3}) {
+	if v := w.association("new"); !v.Pending || v.Problem != engine.ErrWaiting.Error() || v.Hosts != (fleet.SyncCounts{Unknown: 3}) {
 		t.Errorf("with only old and offline canaries: %+v", v)
 	}
 	w.hear(web1, presence.Seen{LastSeen: epoch, Associations: true})
@@ -331,13 +331,13 @@ func TestAssociationPages(t *testing.T) {
 	}
 
 	// Like a real voter, this one keeps its catalog between requests, because it is slow to build.
-	var catalog atomic.Pointer[derive.Catalog]
+	var catalog atomic.Pointer[engine.Catalog]
 	escaped := strings.Repeat("<", 1000) // six times as long in JSON
 	w := manyAssociations(t, hosts, associations, escaped, func(cfg *Config) {
 		cfg.hostsPage = pageSize
-		cfg.Catalog = func(context.Context) (*derive.Catalog, error) { return catalog.Load(), nil }
+		cfg.Catalog = func(context.Context) (*engine.Catalog, error) { return catalog.Load(), nil }
 	})
-	catalog.Store(derive.NewCatalog(w.store.Snapshot().View, nil))
+	catalog.Store(engine.NewCatalog(w.store.Snapshot().View, nil))
 	api := w.client()
 
 	views, err := api.Associations(t.Context(), "")

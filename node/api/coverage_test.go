@@ -9,7 +9,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet/node/command/derive"
+	"fleet/node/command/engine"
 	"fleet/node/feature/coverage"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
@@ -73,7 +73,7 @@ func TestSurveysAreLimited(t *testing.T) {
 
 func TestSurveysCanBeCanceled(t *testing.T) {
 	store := newTeams(t).store.Snapshot()
-	in := derive.Input{Time: epoch.UnixNano(), Stamp: epoch.UnixNano()}
+	in := engine.Input{Time: epoch.UnixNano(), Stamp: epoch.UnixNano()}
 	survey, err := coverage.New(t.Context(), store, in, "", "")
 	testcheck.NoError(t, err)
 

@@ -11,8 +11,8 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/facts"
 	"fleet/node/feature/inventory"
+	"fleet/node/feature/inventorydb"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
@@ -48,7 +48,7 @@ func (f *inventoryFixture) Disk() *disk.Budget      { return disk.New(f.dir, 1<<
 
 func newInventoryFixture(t *testing.T) *inventoryFixture {
 	f := &inventoryFixture{dir: t.TempDir(), ids: map[string]fleet.NodeID{}}
-	index := facts.New(f)
+	index := inventorydb.New(f)
 	f.fixture = newFixture(t, func(c *Config) {
 		c.Facts = index
 		c.Collect = func(context.Context, fleet.NodeID) (*inventory.Signed, error) { return &inventory.Signed{}, nil }

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/cluster/control"
+	"fleet/node/cluster/statewriter"
 	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -83,8 +83,8 @@ func newFixture(t testing.TB, change ...func(*Config)) *fixture {
 		txn.PutOperator(&fleet.Operator{Name: f.cred.Operator, Keys: []fleet.PublicKey{operator.Public()}, May: []string{"*"}})
 		txn.PutTrust(newTrust(t, root, f.self, quorumKey.Public()))
 	})
-	f.control = &fakeControl{store: f.store, histories: map[fleet.Digest][]fleet.Invocation{}, quorum: control.QuorumView{
-		Leader: f.self, Servers: []control.ServerView{{ID: f.self, Voter: true, Reachable: true, Applied: 7}}, Trust: f.store.Trust(),
+	f.control = &fakeControl{store: f.store, histories: map[fleet.Digest][]fleet.Invocation{}, quorum: statewriter.QuorumView{
+		Leader: f.self, Servers: []statewriter.ServerView{{ID: f.self, Voter: true, Reachable: true, Applied: 7}}, Trust: f.store.Trust(),
 	}}
 
 	cfg := Config{Self: f.self, Version: "1.2.3", Control: f.control, Heartbeat: 50 * time.Millisecond, Now: f.clock, Logger: log}
@@ -195,7 +195,7 @@ type fakeControl struct {
 	seen        map[fleet.NodeID]presence.Seen
 	details     map[fleet.Digest]*runcmd.Detail
 	blobs       map[fleet.Digest][]byte
-	quorum      control.QuorumView
+	quorum      statewriter.QuorumView
 	eligible    []fleet.NodeID
 	state       []byte // written by WriteState
 	readerLevel uint32 // level passed to the last WriteState
@@ -313,7 +313,7 @@ func (f *fakeControl) ReadOutput(ctx context.Context, host fleet.NodeID, req *rp
 	return output(ctx, host, req)
 }
 
-func (f *fakeControl) Quorum(context.Context) (control.QuorumView, error) {
+func (f *fakeControl) Quorum(context.Context) (statewriter.QuorumView, error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.quorum, nil

@@ -18,7 +18,7 @@ import (
 	"fleet/node/transport"
 )
 
-// SignOn is implemented by signon.Service.
+// SignOn is implemented by ssologin.Service.
 type SignOn interface {
 	Providers(ctx context.Context, challenge []byte, discover string) ([]byte, []identity.KeySignature, error)
 	Finish(ctx context.Context, req *fleet.FinishLoginRequest, source string) (*fleet.FinishLoginResult, error)

@@ -15,7 +15,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/api/paging"
-	"fleet/node/cluster/control"
+	"fleet/node/cluster/statewriter"
 	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -63,7 +63,7 @@ func (f *fixture) fill(n int) {
 			nodeID(1): {LastSeen: epoch.Add(-10 * time.Second), Version: "1.2.3", Warnings: []string{"ClockOff"}},
 			nodeID(2): {LastSeen: epoch.Add(-10 * time.Minute), Version: "1.2.2"},
 		}
-		c.quorum.Servers = []control.ServerView{{ID: nodeID(1), Voter: true, Reachable: true, Applied: 7}, {ID: nodeID(2)}}
+		c.quorum.Servers = []statewriter.ServerView{{ID: nodeID(1), Voter: true, Reachable: true, Applied: 7}, {ID: nodeID(2)}}
 	})
 }
 
@@ -689,7 +689,7 @@ func TestStatusAndQuorum(t *testing.T) {
 	f.fill(5)
 	f.send(1, fleet.Pending)
 	f.control.set(func(c *fakeControl) {
-		c.quorum.Servers = []control.ServerView{
+		c.quorum.Servers = []statewriter.ServerView{
 			{ID: nodeID(1), Voter: true, Reachable: true, Applied: 9}, {ID: nodeID(2), Voter: true}, {ID: nodeID(3), Voter: true, Reachable: true},
 			{ID: nodeID(4), Reachable: true},
 		}

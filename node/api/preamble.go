@@ -14,7 +14,7 @@ import (
 	"fleet/node/api/apicall"
 	"fleet/node/api/client"
 	"fleet/node/api/respond"
-	"fleet/node/cluster/control"
+	"fleet/node/cluster/statewriter"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/wire"
@@ -109,7 +109,7 @@ func (s *Server) check(ctx context.Context, conn net.Conn, proof []byte) (_ apic
 		return apicall.Caller{}, nil, err
 	}
 	now := s.cfg.Now()
-	err = control.VerifyProof(p, store.Fleet().ID, operator, identity.OperationConnect, binding, now)
+	err = statewriter.VerifyProof(p, store.Fleet().ID, operator, identity.OperationConnect, binding, now)
 	if fleet.KindOf(err) == fleet.Expired {
 		return apicall.Caller{}, nil, clockError(p.NotAfter, now)
 	}
@@ -191,7 +191,7 @@ func (s *Server) operator(ctx context.Context, name fleet.OperatorName, key flee
 }
 
 // keyHolder returns the principal that has a key. It rejects an approved lease that has expired,
-// so that its holder is told how to ask again. control.VerifyProof checks all other expiries.
+// so that its holder is told how to ask again. statewriter.VerifyProof checks all other expiries.
 func (s *Server) keyHolder(store *state.Store, name fleet.OperatorName, key fleet.KeyID) (*fleet.Operator, error) {
 	o, err := store.Principal(name, key)
 	if err != nil {

@@ -6,7 +6,7 @@ import (
 	"fmt"
 
 	"fleet/node/api/executionapi"
-	"fleet/node/command/derive"
+	"fleet/node/command/engine"
 	"fleet/node/fleet"
 	"fleet/raftfsm/state"
 )
@@ -31,7 +31,7 @@ func requestedKey(store *state.Store, name fleet.OperatorName, key fleet.KeyID) 
 		if e.Type != fleet.AccessType {
 			continue
 		}
-		req, err := derive.AccessOf(executionapi.StartOf(store.View, e))
+		req, err := engine.AccessOf(executionapi.StartOf(store.View, e))
 		if err != nil || req.Name != string(name) {
 			continue
 		}

@@ -10,7 +10,7 @@ import (
 	"fleet/node/api/apicall"
 	"fleet/node/api/client"
 	"fleet/node/api/respond"
-	"fleet/node/cluster/control"
+	"fleet/node/cluster/statewriter"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/trust/ops"
@@ -156,7 +156,7 @@ func (s *Server) mutate(ctx context.Context, c *apicall.Call) error {
 			p.Operator, c.Caller.Operator)
 	}
 
-	response, err := s.cfg.Control.Mutate(control.WithSource(ctx, c.Request.RemoteAddr), c.Op.Name, c.Body, proof)
+	response, err := s.cfg.Control.Mutate(statewriter.WithSource(ctx, c.Request.RemoteAddr), c.Op.Name, c.Body, proof)
 	if err != nil {
 		return err
 	}

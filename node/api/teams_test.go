@@ -15,9 +15,9 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/api/clusterview"
-	"fleet/node/cluster/control"
-	"fleet/node/feature/facts"
+	"fleet/node/cluster/statewriter"
 	"fleet/node/feature/inventory"
+	"fleet/node/feature/inventorydb"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/quota"
@@ -43,7 +43,7 @@ type teams struct {
 	theirs     *fixture // a lease of other
 	stateAdmin *fixture // like web, and manages the team's associations
 	sessions   []fleet.SessionSummary
-	facts      *facts.Facts
+	facts      *inventorydb.Facts
 	voter      *factsHost
 }
 
@@ -101,7 +101,7 @@ func webRules() []fleet.AccessRule {
 func newTeams(t testing.TB, change ...func(*Config)) *teams {
 	w := &teams{}
 	index := &factsHost{dir: t.TempDir()}
-	inventories := facts.New(index)
+	inventories := inventorydb.New(index)
 	w.fixture = newFixture(t, append([]func(*Config){func(cfg *Config) {
 		cfg.Facts, cfg.Sessions, cfg.OperatorRate = inventories, w.listSessions, quota.Rate{PerSecond: 1e6, Burst: 1e6}
 		cfg.Catalog, cfg.Runs = w.catalog, w.runs
@@ -151,7 +151,7 @@ func (w *teams) seedHosts() {
 	})
 	w.control.set(func(c *fakeControl) {
 		c.eligible, c.state = []fleet.NodeID{nodeID(hushEligible)}, []byte("hush-state")
-		c.quorum.Servers = append(c.quorum.Servers, control.ServerView{ID: nodeID(hushEligible)})
+		c.quorum.Servers = append(c.quorum.Servers, statewriter.ServerView{ID: nodeID(hushEligible)})
 		c.seen = map[fleet.NodeID]presence.Seen{
 			nodeID(web1):   {LastSeen: epoch, Associations: true, Warnings: []string{"ClockOff"}, Reach: map[fleet.NodeID]presence.Reach{nodeID(hushEligible): {Reverse: true}}},
 			nodeID(hushDB): {LastSeen: epoch, Associations: true, Version: "hush-version", Warnings: []string{"ClockOff"}, Starts: 9, Clones: []string{"hush-clone"}},

@@ -10,8 +10,8 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/feature/facts"
 	"fleet/node/feature/inventory"
+	"fleet/node/feature/inventorydb"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
@@ -30,7 +30,7 @@ func (f trendFixture) Stamp() time.Time { return f.clock() }
 
 func TestTrendsOverSeveralDays(t *testing.T) {
 	f, ctx := trendFixture{&inventoryFixture{dir: t.TempDir()}}, t.Context()
-	index := facts.New(f)
+	index := inventorydb.New(f)
 	f.fixture = newFixture(t, func(c *Config) { c.Facts = index })
 	t.Cleanup(func() { testcheck.NoError(t, index.Run(ctx)) })
 	f.advance(-5 * 24 * time.Hour)

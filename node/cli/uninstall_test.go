@@ -9,7 +9,7 @@ import (
 	"testing"
 
 	"fleet/node/cli/cmdenv"
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/system/service"
@@ -100,7 +100,7 @@ func TestUninstallWithoutServiceManager(t *testing.T) {
 		t.Errorf("exit %d\n%s", code, w.stderr.String())
 	}
 	w.succeeds(t, "uninstall", "--yes", "--force", "--purge")
-	if _, _, err := enrol.OpenDir(filepath.Join(dir, "d")); fleet.KindOf(err) != fleet.NotFound {
+	if _, _, err := enrollment.OpenDir(filepath.Join(dir, "d")); fleet.KindOf(err) != fleet.NotFound {
 		t.Errorf("the data directory: %v", err)
 	}
 }
@@ -114,7 +114,7 @@ func TestUninstallOfAnOrdinaryHost(t *testing.T) {
 	founder.succeeds(t, "activation", "create", "--token-file", token)
 	w.vars["FLEET_DATA_DIR"] = data
 	w.succeeds(t, "join", "--token-file", token, "--enroll-only", "--listen", testcheck.FreeAddress(t), "--node-name", "spare")
-	_, host, err := enrol.OpenDir(data)
+	_, host, err := enrollment.OpenDir(data)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -123,8 +123,8 @@ func TestUninstallOfAnOrdinaryHost(t *testing.T) {
 		t.Errorf("exit %d, %s\n%s", code, f.called(), w.stderr.String())
 	}
 	// A removed host is no longer registered, and its name may have been reused.
-	gone := `{"version":1,"how":"` + enrol.GoneRemoved + `","message":"removed","at":0}`
-	placeFile(t, filepath.Join(data, enrol.GoneFile), gone)
+	gone := `{"version":1,"how":"` + enrollment.GoneRemoved + `","message":"removed","at":0}`
+	placeFile(t, filepath.Join(data, enrollment.GoneFile), gone)
 	if code := w.run(t, "uninstall", "--purge", "--yes"); code != 0 || strings.Contains(w.stderr.String(), "is still registered") {
 		t.Errorf("removed: exit %d\n%s", code, w.stderr.String())
 	}
@@ -140,12 +140,12 @@ func checkLayout(t *testing.T, fleetDir string) {
 		t.Errorf("no data directory in %s", fleetDir)
 	}
 	for _, format := range hosts {
-		_, others, err := enrol.Contents(filepath.Dir(format))
+		_, others, err := enrollment.Contents(filepath.Dir(format))
 		// Ignore what the tests create themselves: custom inventory, and a file in place of the patch
 		// directory.
 		others = slices.DeleteFunc(others, func(name string) bool { return name == "inventory" || name == "patch" })
 		if err != nil || len(others) > 0 {
-			t.Errorf("node/cluster/enrol/layout.go does not list %v (%v)", others, err)
+			t.Errorf("node/cluster/enrollment/layout.go does not list %v (%v)", others, err)
 		}
 	}
 }
@@ -164,10 +164,10 @@ func TestSharedDataDirectory(t *testing.T) {
 	w.check(t, 1, `^$`, `peers.json already exists(?s:.*)--data-dir .*/d/fleet`, join...)
 	testcheck.NoError(t, os.Remove(filepath.Join(data, "peers.json")))
 	w.check(t, 0, ``, `has other files`, join...)
-	placeFile(t, filepath.Join(data, enrol.GoneFile), `{"version":1,"how":"left","message":"left","at":0}`)
+	placeFile(t, filepath.Join(data, enrollment.GoneFile), `{"version":1,"how":"left","message":"left","at":0}`)
 	w.succeeds(t, join...)
 	w.check(t, 0, `removed`, `keeps +the other files.*keys/id_rsa`, "uninstall", "--purge", "--yes")
-	if own, others, err := enrol.Contents(data); len(own) > 0 || !slices.Equal(others, users) {
+	if own, others, err := enrollment.Contents(data); len(own) > 0 || !slices.Equal(others, users) {
 		t.Errorf("left: %v and %v, %v", own, others, err)
 	}
 }
@@ -177,7 +177,7 @@ func TestSharedDataDirectory(t *testing.T) {
 func TestRootKeyIsNeverDeleted(t *testing.T) {
 	w, _, dir := enrolled(t)
 	key := filepath.Join(w.CredentialDir(), "root")
-	testcheck.NoError(t, errors.Join(os.Rename(filepath.Join(dir, "k"), key), enrol.RemoveOwn(filepath.Join(dir, "d"), "FORMAT", enrol.GenesisFile)))
+	testcheck.NoError(t, errors.Join(os.Rename(filepath.Join(dir, "k"), key), enrollment.RemoveOwn(filepath.Join(dir, "d"), "FORMAT", enrollment.GenesisFile)))
 	w.check(t, 1, `^$`, `root key file .* already exists`, "init", "--name", "acme", "--root-key", key, "--advertise", "127.0.0.1:7790", "--enroll-only")
 	w.check(t, 1, `^$`, `is a root key, not a context`, "context", "rm", "root", "--yes")
 }

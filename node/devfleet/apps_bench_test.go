@@ -20,8 +20,8 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/cluster/enrol"
-	"fleet/node/feature/apps"
+	"fleet/node/cluster/enrollment"
+	"fleet/node/feature/paramendpoint"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/peer/rpc"
@@ -145,7 +145,7 @@ func readAll(b *testing.B, url string, header http.Header, body string) {
 // certificate and address.
 type starting struct {
 	dir    string
-	id     *enrol.Identity
+	id     *enrollment.Identity
 	node   fleet.NodeID
 	voters []fleet.NodeID
 	rpc    *rpc.Client
@@ -205,9 +205,9 @@ func BenchmarkHostsStart(b *testing.B) {
 	each(joinsAtOnce, func(i int) error {
 		h := &starting{dir: filepath.Join(dir, fmt.Sprintf("h%d", i)), voters: voters}
 		all[i] = h
-		o := enrol.JoinOptions{DataDir: h.dir, Token: tokens[i/batch], NodeName: fmt.Sprintf("h%d", i), Advertise: ip(i) + ":7790", Now: time.Now}
+		o := enrollment.JoinOptions{DataDir: h.dir, Token: tokens[i/batch], NodeName: fmt.Sprintf("h%d", i), Advertise: ip(i) + ":7790", Now: time.Now}
 		err := retry(b.Context(), func() error {
-			joined, err := enrol.Join(b.Context(), o)
+			joined, err := enrollment.Join(b.Context(), o)
 			if err == nil {
 				h.node = joined.Node
 			}
@@ -216,9 +216,9 @@ func BenchmarkHostsStart(b *testing.B) {
 		if err != nil {
 			return err
 		}
-		d, _, err := enrol.OpenDir(h.dir)
+		d, _, err := enrollment.OpenDir(h.dir)
 		if err == nil {
-			h.id, err = d.LoadIdentity(enrol.Agent)
+			h.id, err = d.LoadIdentity(enrollment.Agent)
 		}
 		return err
 	})
@@ -243,7 +243,7 @@ func BenchmarkHostsStart(b *testing.B) {
 		b.StartTimer()
 		began := time.Now()
 		each(hosts, func(i int) error {
-			a := apps.New(all[i], "", "")
+			a := paramendpoint.New(all[i], "", "")
 			for p := 0; p < 20; {
 				if _, err := a.Secret(b.Context(), fmt.Sprintf("/app/p%d", p), 1); fleet.KindOf(err) == fleet.Unavailable && time.Since(began) < 3*time.Minute {
 					again.Add(1)

@@ -25,8 +25,8 @@ import (
 
 	"fleet/node"
 	"fleet/node/api/client"
-	"fleet/node/cluster/enrol"
-	"fleet/node/feature/rendezvous"
+	"fleet/node/cluster/enrollment"
+	"fleet/node/feature/sessionbroker"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/sleep"
@@ -213,7 +213,7 @@ func (f *Fleet) bootstrap(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	result, err := enrol.Init(ctx, enrol.InitOptions{
+	result, err := enrollment.Init(ctx, enrollment.InitOptions{
 		DataDir:        f.dataDir(1),
 		Name:           f.opts.Name,
 		RootKeyPath:    f.root,
@@ -265,7 +265,7 @@ func (f *Fleet) start(ctx context.Context, i int, port *port) (*node.Node, error
 		AskFrom:        f.opts.AskFrom,
 		Cgroups:        f.cgroups,
 		Limits:         process.Limits{Tasks: maxTasks},
-		Sessions:       rendezvous.Policy{Auditors: f.opts.Auditors},
+		Sessions:       sessionbroker.Policy{Auditors: f.opts.Auditors},
 		InventoryTypes: f.opts.InventoryTypes,
 		PatchRoot:      f.opts.PatchRoot,
 		Program:        f.opts.Program,
@@ -359,7 +359,7 @@ func (f *Fleet) join(ctx context.Context, i int, token identity.JoinToken) error
 		return err
 	}
 	err = retry(ctx, func() error {
-		_, err := enrol.Join(ctx, enrol.JoinOptions{
+		_, err := enrollment.Join(ctx, enrollment.JoinOptions{
 			DataDir: f.dataDir(i), Token: token, NodeName: nodeName(i), Advertise: port.addr(), Now: time.Now,
 		})
 		return err

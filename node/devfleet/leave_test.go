@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 )
@@ -52,12 +52,12 @@ func TestLeave(t *testing.T) {
 		t.Errorf("the host that left ended with %v", err)
 	}
 	dir := f.dataDir(2)
-	if _, _, err := enrol.OpenDir(dir); !errors.Is(err, enrol.ErrLeft) || !strings.Contains(err.Error(), "this host left fleet dev on 20") {
+	if _, _, err := enrollment.OpenDir(dir); !errors.Is(err, enrollment.ErrLeft) || !strings.Contains(err.Error(), "this host left fleet dev on 20") {
 		t.Errorf("its directory: %v", err)
 	}
 	token, err := f.Token(t.Context(), c, 1)
 	testcheck.NoError(t, err)
-	again, err := enrol.Join(t.Context(), enrol.JoinOptions{DataDir: dir, Token: token, NodeName: "back", Advertise: gone.Address()})
+	again, err := enrollment.Join(t.Context(), enrollment.JoinOptions{DataDir: dir, Token: token, NodeName: "back", Advertise: gone.Address()})
 	if err != nil || again.Node == gone.ID() {
 		t.Errorf("join as a new host: %+v, %v", again, err)
 	}
@@ -67,7 +67,7 @@ func TestLeave(t *testing.T) {
 	if _, _, err := alone.Leave(t.Context(), fleet.LeaveRequest{}); fleet.KindOf(err) != fleet.NoQuorum || !strings.Contains(err.Error(), "still in fleet dev, nothing changed") {
 		t.Errorf("without a quorum: %v", err)
 	}
-	if _, _, err := enrol.OpenDir(f.dataDir(3)); err != nil {
+	if _, _, err := enrollment.OpenDir(f.dataDir(3)); err != nil {
 		t.Errorf("the host that could not leave: %v", err)
 	}
 	select {

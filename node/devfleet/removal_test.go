@@ -8,7 +8,7 @@ import (
 	"testing"
 
 	"fleet/node"
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
@@ -60,7 +60,7 @@ func TestRemovedHost(t *testing.T) {
 
 	// Every endpoint rejects the removed host's key.
 	dir := f.dataDir(5)
-	if _, err := enrol.RejoinHost(t.Context(), enrol.RejoinOptions{DataDir: dir}); fleet.KindOf(err) != fleet.Denied ||
+	if _, err := enrollment.RejoinHost(t.Context(), enrollment.RejoinOptions{DataDir: dir}); fleet.KindOf(err) != fleet.Denied ||
 		!strings.Contains(err.Error(), "was removed from the fleet by dev") {
 		t.Errorf("rejoin: %v", err)
 	}
@@ -69,10 +69,10 @@ func TestRemovedHost(t *testing.T) {
 	testcheck.NoError(t, gone.Stop(t.Context()))
 	again := filepath.Join(t.TempDir(), "copy")
 	copyKey(t, dir, again)
-	_, err = enrol.Join(t.Context(), enrol.JoinOptions{DataDir: again, Token: token, NodeName: "back", Advertise: gone.Address()})
+	_, err = enrollment.Join(t.Context(), enrollment.JoinOptions{DataDir: again, Token: token, NodeName: "back", Advertise: gone.Address()})
 	testcheck.Error(t, err, fleet.Denied, "was removed from the fleet")
 	// A new host can reuse the data directory, and gets a new key.
-	r, err := enrol.Join(t.Context(), enrol.JoinOptions{DataDir: dir, Token: token, NodeName: "back", Advertise: gone.Address()})
+	r, err := enrollment.Join(t.Context(), enrollment.JoinOptions{DataDir: dir, Token: token, NodeName: "back", Advertise: gone.Address()})
 	if err != nil || r.Node == gone.ID() {
 		t.Errorf("join as a new host: %+v, %v", r, err)
 	}
@@ -98,7 +98,7 @@ func TestReplacedHost(t *testing.T) {
 	var made ssm.CreateActivationResult
 	s.call(t, "CreateActivation", ssm.CreateActivationRequest{PublicKey: key[:], Replaces: string(old.ID())}, &made)
 	token.Activation, token.Code = fleet.ActivationID(made.ActivationId), code
-	r, err := enrol.Join(t.Context(), enrol.JoinOptions{DataDir: filepath.Join(t.TempDir(), "new"), Token: token, Advertise: "127.0.0.1:9"})
+	r, err := enrollment.Join(t.Context(), enrollment.JoinOptions{DataDir: filepath.Join(t.TempDir(), "new"), Token: token, Advertise: "127.0.0.1:9"})
 	if err != nil || r.NodeName != "node04" || r.Replaces != old.ID() || r.Node == old.ID() {
 		t.Fatalf("join: %+v, %v", r, err)
 	}
@@ -135,7 +135,7 @@ func TestRenamedHost(t *testing.T) {
 	s.call(t, "RenameNode", fleet.RenameNodeRequest{InstanceId: string(n.ID()), Name: "web1"}, nil)
 	await(t, "the host has its new name", func() bool { return n.LocalStatus().Name == "web1" && n.Name() == "web1" })
 	await(t, "it is written down", func() bool {
-		_, info, err := enrol.OpenDir(f.dataDir(2))
+		_, info, err := enrollment.OpenDir(f.dataDir(2))
 		return err == nil && info.NodeName == "web1" && info.Node == n.ID()
 	})
 }

@@ -25,7 +25,7 @@ import (
 
 	"fleet/node"
 	"fleet/node/api/client"
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/testcheck"
@@ -111,14 +111,14 @@ func (s *scene) testActivation(t *testing.T, racers int) {
 	token, err := s.Token(t.Context(), s.client, 1)
 	testcheck.NoError(t, err)
 	token.Addresses = s.Credential().Addresses
-	join := func(i int) (*enrol.JoinResult, error) {
-		return enrol.Join(t.Context(), enrol.JoinOptions{
+	join := func(i int) (*enrollment.JoinResult, error) {
+		return enrollment.Join(t.Context(), enrollment.JoinOptions{
 			DataDir: filepath.Join(s.dir, fmt.Sprintf("racer%d", i)), Token: token, NodeName: fmt.Sprintf("racer%d", i),
 			Advertise: fmt.Sprintf("127.0.0.1:%d", 10001+i), Now: time.Now,
 		})
 	}
 	// joinWithRetry retries until the result is definite, since concurrent joins may be throttled.
-	joinWithRetry := func(i int) (r *enrol.JoinResult, err error) {
+	joinWithRetry := func(i int) (r *enrollment.JoinResult, err error) {
 		for deadline := time.Now().Add(waitTimeout); ; {
 			if r, err = join(i); !retryable(err) || time.Now().After(deadline) {
 				return r, err
@@ -134,7 +134,7 @@ func (s *scene) testActivation(t *testing.T, racers int) {
 			t.Errorf("racer %d: %+v", i, err)
 		}
 	}
-	results := make([]*enrol.JoinResult, racers)
+	results := make([]*enrollment.JoinResult, racers)
 	failures := make([]error, racers)
 	start := make(chan struct{})
 	var wg sync.WaitGroup
@@ -387,7 +387,7 @@ func (s *scene) testTheft(t *testing.T) {
 }
 
 // certify has the root key sign a new quorum key for a host.
-func (s *scene) certify(t *testing.T, l loot) *enrol.Identity {
+func (s *scene) certify(t *testing.T, l loot) *enrollment.Identity {
 	t.Helper()
 	file, root, err := identity.OpenRootKeyFile(s.root, nil)
 	testcheck.NoError(t, err)
@@ -395,7 +395,7 @@ func (s *scene) certify(t *testing.T, l loot) *enrol.Identity {
 	testcheck.NoError(t, err)
 	der, err := identity.IssueQuorum(root, file.Certificate, l.info.Node, key.Public(), time.Now())
 	testcheck.NoError(t, err)
-	return &enrol.Identity{Key: key, Chain: [][]byte{der, file.Certificate}}
+	return &enrollment.Identity{Key: key, Chain: [][]byte{der, file.Certificate}}
 }
 
 // protocols tries every protocol of the port on every host.

@@ -24,7 +24,7 @@ import (
 
 	"fleet/node"
 	"fleet/node/api/client"
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -412,18 +412,18 @@ func (d *rawClient) post(r request) ([]byte, error) {
 
 // loot holds the keys from a compromised host's data directory.
 type loot struct {
-	info           *enrol.Fleet
-	agent          *enrol.Identity
-	quorum, issuer *enrol.Identity // nil on an ordinary host
+	info           *enrollment.Fleet
+	agent          *enrollment.Identity
+	quorum, issuer *enrollment.Identity // nil on an ordinary host
 	trust          *identity.Trust
 }
 
 func (s *scene) steal(t *testing.T, name string) loot {
 	t.Helper()
-	dir, info, err := enrol.OpenDir(s.dataDir(index(name)))
+	dir, info, err := enrollment.OpenDir(s.dataDir(index(name)))
 	testcheck.NoError(t, err)
 	l := loot{info: info}
-	if l.agent, err = dir.LoadIdentity(enrol.Agent); err != nil {
+	if l.agent, err = dir.LoadIdentity(enrollment.Agent); err != nil {
 		t.Fatal(err)
 	}
 	if l.trust, err = dir.Trust(info.Root()); err != nil {
@@ -432,10 +432,10 @@ func (s *scene) steal(t *testing.T, name string) loot {
 	if index(name) > s.opts.Quorum {
 		return l
 	}
-	if l.quorum, err = dir.LoadIdentity(enrol.Quorum); err != nil {
+	if l.quorum, err = dir.LoadIdentity(enrollment.Quorum); err != nil {
 		t.Fatal(err)
 	}
-	if l.issuer, err = dir.LoadIdentity(enrol.Issuer); err != nil {
+	if l.issuer, err = dir.LoadIdentity(enrollment.Issuer); err != nil {
 		t.Fatal(err)
 	}
 	return l
@@ -450,7 +450,7 @@ type thief struct {
 	rpc  *rpc.Client
 }
 
-func (s *scene) thief(t *testing.T, l loot, as fleet.Role, id *enrol.Identity) *thief {
+func (s *scene) thief(t *testing.T, l loot, as fleet.Role, id *enrollment.Identity) *thief {
 	t.Helper()
 	th := &thief{loot: l, as: as, key: id.Key, cert: id.TLS()}
 	addrs := map[fleet.NodeID]string{}

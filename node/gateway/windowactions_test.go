@@ -10,7 +10,7 @@ import (
 	"fleet/node/lib/testcheck"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/windows"
-	"fleet/node/spec/bind"
+	"fleet/node/spec/commandbuild"
 	"fleet/node/spec/window"
 )
 
@@ -36,7 +36,7 @@ func TestNamingADocumentByARNKeepsItsPin(t *testing.T) {
 	w, err := readWindow()
 	testcheck.NoError(t, err)
 	w.Tasks = []fleet.WindowTask{{Name: "task", Document: "tidy", Targets: []fleet.WindowTarget{{All: true}}}}
-	testcheck.NoError(t, bind.Pin(definitions.Store(ctx, api), &w.Tasks[0]))
+	testcheck.NoError(t, commandbuild.Pin(definitions.Store(ctx, api), &w.Tasks[0]))
 	_, err = windows.Put(ctx, api, "nightly", w, "", api.Time())
 	testcheck.NoError(t, err)
 

@@ -20,7 +20,7 @@ const (
 	Reverse Proto = "fleet-reverse" // opened by a host so that quorum members can make RPCs to it
 	API     Proto = "fleet-api"     // operators
 	Join    Proto = "fleet-join"    // hosts that are not enrolled yet
-	Session Proto = "fleet-session" // an operator's session on this host, end to end (node/feature/rendezvous)
+	Session Proto = "fleet-session" // an operator's session on this host, end to end (node/feature/sessionbroker)
 	Return  Proto = "fleet-return"  // opened by a host when a quorum member has a client waiting for it
 
 	Emergency Proto = "fleet-emergency" // a session that the root key authorizes

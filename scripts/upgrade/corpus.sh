@@ -35,13 +35,13 @@ keep node/trust/ticket $(cd node/trust/ticket/testdata && ls -- *.hex)
 # a sample there with this tree's code.
 stored=(
   node/cluster/backup
-  node/cluster/enrol
-  node/cluster/nextroot
-  node/feature/apps
-  node/feature/assignments
-  node/feature/facts
+  node/cluster/enrollment
+  node/cluster/rootrecovery
+  node/feature/paramendpoint
+  node/feature/statemanager
+  node/feature/inventorydb
   node/feature/hardening
-  node/feature/installer
+  node/feature/softwarepkg
   node/feature/patch
   node/feature/recordings
   node/feature/resource/accounts

@@ -21,11 +21,11 @@ import (
 	"fleet/node/agent/raftmember"
 	"fleet/node/agent/self"
 	"fleet/node/api/client"
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/cluster/roster"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/lib/stagger"
+	"fleet/node/lib/hedge"
 	"fleet/node/transport"
 )
 
@@ -38,7 +38,7 @@ type Config struct {
 	Ring      func() *gossip.Ring // returns nil while this host is not gossiping
 	Roster    *roster.View        // the host list that the voters send
 	Advertise string              // the configured address; "" if it is detected
-	Peers     []enrol.Peer        // saved by the last run
+	Peers     []enrollment.Peer   // saved by the last run
 }
 
 // Book tracks the addresses of this host and its peers.
@@ -106,7 +106,7 @@ func (b *Book) Dial(ctx context.Context, p transport.Proto, as fleet.Role, node 
 	}
 
 	var connected atomic.Bool // several attempts may succeed; only the first is used
-	conn, failures := stagger.First(ctx, len(addrs), dialStagger, func(ctx context.Context, i int, _ func()) (*transport.Conn, error) {
+	conn, failures := hedge.First(ctx, len(addrs), dialStagger, func(ctx context.Context, i int, _ func()) (*transport.Conn, error) {
 		ctx, cancel := context.WithTimeout(ctx, dialTimeout)
 		defer cancel()
 		conn, err := b.cfg.Transport.DialPeer(ctx, p, as, addrs[i], role, node)
@@ -132,13 +132,13 @@ var errAlreadyConnected = errors.New("already connected to the host at another a
 
 // QuorumPeers lists the voters' candidate addresses. The best address of every voter comes
 // first, for callers that use only the start of the list.
-func (b *Book) QuorumPeers() []enrol.Peer {
-	var peers []enrol.Peer
+func (b *Book) QuorumPeers() []enrollment.Peer {
+	var peers []enrollment.Peer
 	voters := b.cfg.Self.Voters()
 	for rank := range roster.MaxAddressesPerHost {
 		for _, id := range voters {
 			if addrs := b.Of(id); rank < len(addrs) {
-				peers = append(peers, enrol.Peer{Node: id, Address: addrs[rank]})
+				peers = append(peers, enrollment.Peer{Node: id, Address: addrs[rank]})
 			}
 		}
 	}
@@ -165,15 +165,15 @@ func (b *Book) SavePeers() error {
 	return nil
 }
 
-func (b *Book) toSave() []enrol.Peer {
+func (b *Book) toSave() []enrollment.Peer {
 	peers := b.QuorumPeers()
 	for _, id := range b.neighbours() {
 		if addrs := b.Of(id); len(addrs) > 0 {
-			peers = append(peers, enrol.Peer{Node: id, Address: addrs[0]})
+			peers = append(peers, enrollment.Peer{Node: id, Address: addrs[0]})
 		}
 	}
 	for _, addr := range b.Places.Of(roster.UnknownHost) {
-		peers = append(peers, enrol.Peer{Address: addr})
+		peers = append(peers, enrollment.Peer{Address: addr})
 	}
 	return peers
 }
@@ -333,7 +333,7 @@ func (b *Book) otherFamily() []string {
 	}
 
 	var all []string
-	for _, addr := range enrol.OwnAddresses() {
+	for _, addr := range enrollment.OwnAddresses() {
 		if addr.Is4() != own.Addr().Is4() && len(all) < roster.MaxAddressesPerHost/2 {
 			all = append(all, netip.AddrPortFrom(addr, listens.Port()).String())
 		}

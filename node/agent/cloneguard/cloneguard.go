@@ -20,10 +20,10 @@ import (
 	"fleet/node/agent/raftmember"
 	"fleet/node/agent/self"
 	"fleet/node/agent/trustexchange"
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/lib/life"
+	"fleet/node/lib/lifecycle"
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/warning"
@@ -37,7 +37,7 @@ type Config struct {
 	Addresses   *addressbook.Book
 	Credentials *hostcert.Credentials
 	Exchange    *trustexchange.Exchange
-	Life        *life.Life
+	Life        *lifecycle.Life
 	Boot        string // identifies this run of the agent
 	Advertise   string // the configured address; "" if it is detected
 	Dial        func(ctx context.Context, network, addr string) (net.Conn, error)
@@ -62,7 +62,7 @@ const searchEvery = time.Second
 // provisional is the state of a host whose data directory recently appeared on another
 // machine, and which may therefore be a clone.
 type provisional struct {
-	enrol.Machine
+	enrollment.Machine
 	connected sync.Once
 	checked   chan struct{} // closed when AwaitSearch has finished searching for the original
 }
@@ -70,9 +70,9 @@ type provisional struct {
 // Instance identifies this run of the agent to unauthenticated peers.
 func (g *Guard) Instance() string { return fleet.Sum([]byte(g.cfg.Boot)).String()[:16] }
 
-func (g *Guard) search(voters bool, addresses ...string) enrol.Search {
-	return enrol.Search{
-		Rejoiner: enrol.Rejoiner{
+func (g *Guard) search(voters bool, addresses ...string) enrollment.Search {
+	return enrollment.Search{
+		Rejoiner: enrollment.Rejoiner{
 			Dir:  g.cfg.Self.Dir(),
 			Info: g.cfg.Self.Info(),
 			Key:  g.cfg.Self.Key(),
@@ -110,7 +110,7 @@ func (g *Guard) CheckMachine(ctx context.Context) error {
 }
 
 // NoteMachine records the machine and the address at which this host runs.
-func (g *Guard) NoteMachine(address string) enrol.Machine {
+func (g *Guard) NoteMachine(address string) enrollment.Machine {
 	m, err := g.cfg.Self.Dir().NoteMachine(address, g.cfg.Now())
 	if err != nil {
 		g.cfg.Logger.Warn("cannot record this machine's identity", "err", err)
@@ -148,7 +148,7 @@ func (g *Guard) Run(ctx context.Context) error {
 	}
 
 	for sleep.For(ctx, searchEvery) {
-		if !enrol.Moved(g.cfg.Self.Dir().Path(), g.cfg.Now()) { // the provisional period expired, or the move was confirmed
+		if !enrollment.Moved(g.cfg.Self.Dir().Path(), g.cfg.Now()) { // the provisional period expired, or the move was confirmed
 			g.provisional.Store(nil)
 			break
 		}
@@ -167,7 +167,7 @@ func (g *Guard) Run(ctx context.Context) error {
 }
 
 // Provisional returns the record of this host's move while the host may be a clone, and otherwise nil.
-func (g *Guard) Provisional() *enrol.Machine {
+func (g *Guard) Provisional() *enrollment.Machine {
 	if p := g.provisional.Load(); p != nil {
 		return &p.Machine
 	}
@@ -180,7 +180,7 @@ func (g *Guard) Warnings() []fleet.Warning {
 	if p == nil {
 		return nil
 	}
-	until := time.Unix(p.Changed, 0).Add(enrol.ProvisionalTime)
+	until := time.Unix(p.Changed, 0).Add(enrollment.ProvisionalTime)
 	return []fleet.Warning{warning.MachineChanged.With(g.cfg.Self.Name(), p.Original, until.UTC().Format(time.RFC3339))}
 }
 

@@ -10,16 +10,16 @@ import (
 	"fleet/node/agent/fleetview"
 	"fleet/node/agent/raftmember"
 	"fleet/node/agent/self"
-	"fleet/node/cluster/control"
-	"fleet/node/command/copies"
+	"fleet/node/cluster/statewriter"
 	"fleet/node/command/cosign"
 	"fleet/node/command/dispatch"
-	"fleet/node/command/orders"
+	"fleet/node/command/outputcopy"
+	"fleet/node/command/receiver"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/failpoint"
+	"fleet/node/peer/inboundprobe"
 	"fleet/node/peer/presence"
-	"fleet/node/peer/reach"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/warning"
 	"fleet/node/trust/ticket"
@@ -32,14 +32,14 @@ type Config struct {
 	Member   *raftmember.Member
 	Ring     func() *gossip.Ring // returns nil while this host is not gossiping
 	Seen     *presence.Table     // the heartbeats that this host has received
-	Orders   *orders.Orders
+	Orders   *receiver.Orders
 	Version  string      // of the binary
 	Direct   int         // see dispatch.TreeConfig
 	NoRelays func() bool // disables relays, for comparisons in tests
-	Control  *control.Control
+	Control  *statewriter.Control
 	Signer   *cosign.Signer
-	Copies   *copies.Replicator
-	Reach    *reach.Prober
+	Copies   *outputcopy.Replicator
+	Reach    *inboundprobe.Prober
 	Apart    func(*fleet.Command) func(fleet.NodeID) bool // see dispatch.Config
 	Now      func() time.Time
 }
@@ -96,7 +96,7 @@ func (d *Delivery) newDispatcher() *dispatch.Dispatcher {
 // tree returns this leader's relay tree configuration.
 func (d *Delivery) tree() *dispatch.TreeConfig {
 	return &dispatch.TreeConfig{
-		Open:   orders.Open(d.cfg.Member.RPC),
+		Open:   receiver.Open(d.cfg.Member.RPC),
 		Fit:    d.FitForTree,
 		Direct: d.cfg.Direct,
 		Missed: d.cfg.Member.RPC.ResetDialState, // the host may have become outbound-only, so probe it again

@@ -21,11 +21,11 @@ import (
 	"fleet/node/agent/raftmember"
 	"fleet/node/agent/self"
 	"fleet/node/agent/trustexchange"
-	"fleet/node/cluster/enrol"
-	"fleet/node/command/orders"
+	"fleet/node/cluster/enrollment"
+	"fleet/node/command/receiver"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/lib/life"
+	"fleet/node/lib/lifecycle"
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
@@ -40,10 +40,10 @@ type Config struct {
 	Exchange    *trustexchange.Exchange
 	Clones      *cloneguard.Guard
 	Status      *hoststatus.Reporter
-	Life        *life.Life
+	Life        *lifecycle.Life
 	RPC         *rpc.Client // uses the agent identity
 	Beats       *presence.Beats
-	Orders      *orders.Orders
+	Orders      *receiver.Orders
 	Now         func() time.Time
 	Logger      *slog.Logger
 }
@@ -99,7 +99,7 @@ func (d *Departure) askIfRemoved(ctx context.Context) {
 	if len(removals) >= trust.K && d.cfg.Member() == nil { // quorum members cannot be removed
 		for _, v := range trust.Voters { // use a fixed order, so that the message is deterministic
 			if text, ok := removals[v.Node]; ok {
-				d.end(enrol.Gone{How: enrol.GoneRemoved, Message: text[:min(len(text), maxGoneText)]})
+				d.end(enrollment.Gone{How: enrollment.GoneRemoved, Message: text[:min(len(text), maxGoneText)]})
 				return
 			}
 		}
@@ -110,10 +110,10 @@ func (d *Departure) askIfRemoved(ctx context.Context) {
 
 // pollEnrollment returns the messages of the voters that report this host as removed, and the
 // certificates that the other voters offer.
-func (d *Departure) pollEnrollment(ctx context.Context, trust *identity.Trust) (map[fleet.NodeID]string, []*enrol.Renewal) {
+func (d *Departure) pollEnrollment(ctx context.Context, trust *identity.Trust) (map[fleet.NodeID]string, []*enrollment.Renewal) {
 	var mu sync.Mutex // guards removals and renewals
 	removals := map[fleet.NodeID]string{}
-	var renewals []*enrol.Renewal
+	var renewals []*enrollment.Renewal
 
 	var wg sync.WaitGroup
 	for _, v := range trust.Voters {
@@ -140,7 +140,7 @@ func (d *Departure) pollEnrollment(ctx context.Context, trust *identity.Trust) (
 
 // replaceInvalidCertificate installs the first renewal from a trusted issuer, unless the current
 // certificate is valid.
-func (d *Departure) replaceInvalidCertificate(renewals []*enrol.Renewal) {
+func (d *Departure) replaceInvalidCertificate(renewals []*enrollment.Renewal) {
 	trust := d.cfg.Self.Trust() // the responses may have updated trust.json
 	now := d.cfg.Now()
 	leaf := d.cfg.Self.AgentCert().Leaf
@@ -149,7 +149,7 @@ func (d *Departure) replaceInvalidCertificate(renewals []*enrol.Renewal) {
 		return // the certificate is valid, so heartbeats fail for another reason
 	}
 
-	i := slices.IndexFunc(renewals, func(r *enrol.Renewal) bool { return trust.Issuer(r.IssuedBy, now) })
+	i := slices.IndexFunc(renewals, func(r *enrollment.Renewal) bool { return trust.Issuer(r.IssuedBy, now) })
 	if i < 0 {
 		return
 	}
@@ -171,7 +171,7 @@ func (d *Departure) replaceInvalidCertificate(renewals []*enrol.Renewal) {
 
 // end stops this host from running commands. The agent stays up to report the reason, since
 // the service manager would restart it anyway.
-func (d *Departure) end(g enrol.Gone) {
+func (d *Departure) end(g enrollment.Gone) {
 	g.At = fleet.InstantOf(d.cfg.Now().UnixNano())
 	if !d.cfg.Self.MarkGone(&g) {
 		return
@@ -181,7 +181,7 @@ func (d *Departure) end(g enrol.Gone) {
 		d.cfg.Logger.Warn("cannot record that this host is no longer in the fleet", "err", err)
 	}
 
-	if g.How == enrol.GoneLeft {
+	if g.How == enrollment.GoneLeft {
 		d.cfg.Logger.Info("this host left the fleet")
 		return
 	}

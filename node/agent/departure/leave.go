@@ -7,10 +7,10 @@ import (
 	"time"
 
 	"fleet/node/agent/self"
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/lib/life"
+	"fleet/node/lib/lifecycle"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/warning"
 	"fleet/raftfsm"
@@ -61,8 +61,8 @@ func (d *Departure) Leave(ctx context.Context, req fleet.LeaveRequest) (result *
 	}
 
 	d.cfg.Self.ForgetGone() // a removal detected in the meantime was caused by this request
-	d.end(enrol.Gone{
-		How:     enrol.GoneLeft,
+	d.end(enrollment.Gone{
+		How:     enrollment.GoneLeft,
 		Message: fmt.Sprintf("this host left fleet %s on %s", d.cfg.Self.Info().Name, time.Unix(0, at).UTC().Format(time.RFC3339)),
 	})
 
@@ -77,7 +77,7 @@ func (d *Departure) Leave(ctx context.Context, req fleet.LeaveRequest) (result *
 	}
 	return result, func() {
 		d.cfg.Life.MarkStopping()
-		d.cfg.Life.End(life.ErrStopped)
+		d.cfg.Life.End(lifecycle.ErrStopped)
 	}, nil
 }
 

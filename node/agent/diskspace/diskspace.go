@@ -8,7 +8,7 @@ import (
 	"os"
 	"time"
 
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/lib/sleep"
 	"fleet/node/system/blob"
 	"fleet/node/system/disk"
@@ -22,7 +22,7 @@ const trimEvery = time.Minute
 type Config struct {
 	DiskBudget int64 // in bytes
 	Memory     bool  // the Raft stores are in memory, for tests
-	Dir        *enrol.Dir
+	Dir        *enrollment.Dir
 	Now        func() time.Time
 	Logger     *slog.Logger
 }

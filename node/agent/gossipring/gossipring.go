@@ -21,7 +21,7 @@ import (
 	"fleet/node/cluster/roster"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/lib/life"
+	"fleet/node/lib/lifecycle"
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
@@ -37,7 +37,7 @@ type Config struct {
 	Trust       *truststore.Store
 	Credentials *hostcert.Credentials
 
-	Life       *life.Life
+	Life       *lifecycle.Life
 	Transport  *transport.Transport
 	RPC        *rpc.Client // uses the agent identity
 	GossipKeys *gossipkeys.Keys

@@ -23,13 +23,13 @@ import (
 	"fleet/node/agent/truststore"
 	"fleet/node/agent/voter"
 	"fleet/node/cluster/gossipkeys"
-	"fleet/node/cluster/nextroot"
+	"fleet/node/cluster/rootrecovery"
 	"fleet/node/cluster/roster"
-	"fleet/node/feature/assignments"
 	"fleet/node/feature/inventory"
-	"fleet/node/feature/program"
+	"fleet/node/feature/statemanager"
+	"fleet/node/feature/upgradestep"
 	"fleet/node/fleet"
-	"fleet/node/lib/life"
+	"fleet/node/lib/lifecycle"
 	"fleet/node/peer/presence"
 	"fleet/node/peer/quiet"
 	"fleet/node/peer/rpc"
@@ -50,17 +50,17 @@ type Config struct {
 	Gossip      *gossipring.Ring
 	Status      *hoststatus.Reporter
 
-	Life         *life.Life
+	Life         *lifecycle.Life
 	RPC          *rpc.Client // uses the agent identity
 	GossipKeys   *gossipkeys.Keys
 	Beats        *presence.Beats
 	WallClocks   *presence.Clock // the voters' wall clocks
 	Heard        *roster.Voters  // the outcome of the heartbeats to each voter
 	Roster       *roster.View    // the host list that the voters send
-	NextRoot     *nextroot.Replacement
-	Program      *program.Program
+	NextRoot     *rootrecovery.Replacement
+	Program      *upgradestep.Program
 	Inventory    *inventory.Inventory
-	Associations *assignments.Reconciler
+	Associations *statemanager.Reconciler
 
 	Boot    string // identifies this run of the agent
 	Version string // of the binary

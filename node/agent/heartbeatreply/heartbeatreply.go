@@ -11,16 +11,16 @@ import (
 	"fleet/node/agent/raftmember"
 	"fleet/node/agent/self"
 	"fleet/node/cluster/gossipkeys"
-	"fleet/node/cluster/nextroot"
+	"fleet/node/cluster/rootrecovery"
 	"fleet/node/cluster/roster"
-	"fleet/node/feature/assignments"
 	"fleet/node/feature/inventory"
+	"fleet/node/feature/statemanager"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/wire"
+	"fleet/node/peer/inboundprobe"
 	"fleet/node/peer/presence"
 	"fleet/node/peer/quiet"
-	"fleet/node/peer/reach"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/liveness"
 	"fleet/raftfsm/entry"
@@ -35,12 +35,12 @@ type Config struct {
 	Addresses    *addressbook.Book
 	GossipKeys   *gossipkeys.Rotation
 	Seen         *presence.Table // the heartbeats that this host has received
-	NextRoot     *nextroot.Replacement
+	NextRoot     *rootrecovery.Replacement
 	Version      string // of the binary
 	HostsPerBeat int    // see quiet.Config
-	Reach        *reach.Prober
+	Reach        *inboundprobe.Prober
 	Puller       *inventory.Puller
-	Assigner     *assignments.Assigner
+	Assigner     *statemanager.Assigner
 	Now          func() time.Time
 }
 

@@ -17,10 +17,10 @@ import (
 	"fleet/node/agent/raftmember"
 	"fleet/node/agent/self"
 	"fleet/node/agent/truststore"
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/lib/life"
+	"fleet/node/lib/lifecycle"
 	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
 	"fleet/node/protocol/voterplan"
@@ -32,7 +32,7 @@ type Config struct {
 	View       *fleetview.View
 	Addresses  *addressbook.Book
 	Trust      *truststore.Store
-	Life       *life.Life
+	Life       *lifecycle.Life
 	RPC        *rpc.Client         // uses the agent identity
 	Ring       func() *gossip.Ring // returns nil while this host is not gossiping
 	WallClocks *presence.Clock     // the voters' wall clocks
@@ -201,7 +201,7 @@ func (c *Credentials) Install(resp *rpc.RenewResponse) error {
 		return fleet.Errorf(fleet.Invalid, "the renewed certificate is for another key")
 	}
 
-	if err := c.cfg.Self.Dir().SaveChain(enrol.Agent, resp.Certificate, resp.Issuer, root); err != nil {
+	if err := c.cfg.Self.Dir().SaveChain(enrollment.Agent, resp.Certificate, resp.Issuer, root); err != nil {
 		return err
 	}
 	cert := identity.TLSCertificate(c.cfg.Self.Key(), resp.Certificate, resp.Issuer, root)
@@ -271,7 +271,7 @@ func (c *Credentials) SignOwnRecord(m *raftmember.Member) error {
 		}
 	}
 
-	record, err := enrol.SignRecord(key, c.cfg.Self.ID(), c.cfg.Addresses.Address(), Cell, at)
+	record, err := enrollment.SignRecord(key, c.cfg.Self.ID(), c.cfg.Addresses.Address(), Cell, at)
 	if err != nil {
 		return err
 	}

@@ -20,13 +20,13 @@ import (
 	"fleet/node/agent/quorumrole"
 	"fleet/node/agent/self"
 	"fleet/node/agent/voter"
-	"fleet/node/cluster/control"
-	"fleet/node/cluster/enrol"
-	"fleet/node/cluster/nextroot"
+	"fleet/node/cluster/enrollment"
+	"fleet/node/cluster/rootrecovery"
 	"fleet/node/cluster/roster"
-	"fleet/node/command/orders"
+	"fleet/node/cluster/statewriter"
+	"fleet/node/command/receiver"
 	"fleet/node/fleet"
-	"fleet/node/lib/life"
+	"fleet/node/lib/lifecycle"
 	"fleet/node/peer/presence"
 	"fleet/node/spec/warning"
 	"fleet/node/system/process"
@@ -44,14 +44,14 @@ type Config struct {
 	Gossip    *gossipring.Ring
 	Disk      *diskspace.Space
 
-	Life       *life.Life
+	Life       *lifecycle.Life
 	Beats      *presence.Beats
 	Clock      *presence.Clock // fleet time
 	WallClocks *presence.Clock // the voters' wall clocks
 	Heard      *roster.Voters  // the outcome of the heartbeats to each voter
 	Roster     *roster.View    // the host list that the voters send
-	NextRoot   *nextroot.Replacement
-	Orders     *orders.Orders
+	NextRoot   *rootrecovery.Replacement
+	Orders     *receiver.Orders
 	HostParts  []part.Named
 
 	Version  string // of the binary
@@ -110,8 +110,8 @@ func (sr *Reporter) LocalStatus() fleet.LocalStatus {
 	if m := sr.cfg.Voter(); m != nil {
 		s.Warnings = append(s.Warnings, m.QuorumWarnings()...)
 		s.Warnings = append(s.Warnings, m.FleetWarnings()...)
-		if left := m.Member.Expires().Sub(now); !m.Member.Expires().IsZero() && left < control.CertificateWarning {
-			s.Warnings = append(s.Warnings, control.CertificateExpiryWarning(sr.cfg.Self.Name(), left))
+		if left := m.Member.Expires().Sub(now); !m.Member.Expires().IsZero() && left < statewriter.CertificateWarning {
+			s.Warnings = append(s.Warnings, statewriter.CertificateExpiryWarning(sr.cfg.Self.Name(), left))
 		}
 		s.Warnings = append(s.Warnings, m.API.StandingWarnings(sr.cfg.Life.Context(), m.Store().Snapshot())...)
 
@@ -224,14 +224,14 @@ func (sr *Reporter) HostWarnings() []fleet.Warning {
 	}
 	ws = append(ws, part.Warnings(sr.cfg.HostParts)...)
 
-	if r := sr.cfg.Role.Retired.Load(); r != nil && r.Fenced && pathExists(sr.cfg.Self.File(enrol.RetiredDir)) {
-		ws = append(ws, warning.Fenced.With(r.Message, sr.cfg.Self.File(enrol.RetiredDir), sr.cfg.Self.Name()))
+	if r := sr.cfg.Role.Retired.Load(); r != nil && r.Fenced && pathExists(sr.cfg.Self.File(enrollment.RetiredDir)) {
+		ws = append(ws, warning.Fenced.With(r.Message, sr.cfg.Self.File(enrollment.RetiredDir), sr.cfg.Self.Name()))
 	}
 	if clones := sr.cfg.View.LastReply().Clones; len(clones) > 0 {
 		ws = append(ws, warning.Cloned.With(strings.Join(clones, " and ")))
 	}
-	if offset, ok := sr.cfg.WallClocks.Offset(); ok && offset.Abs() > enrol.ClockWarning {
-		ws = append(ws, warning.ClockOff.With(enrol.ClockText(offset)))
+	if offset, ok := sr.cfg.WallClocks.Offset(); ok && offset.Abs() > enrollment.ClockWarning {
+		ws = append(ws, warning.ClockOff.With(enrollment.ClockText(offset)))
 	}
 
 	if leaf := sr.cfg.Self.AgentCert().Leaf; leaf != nil {

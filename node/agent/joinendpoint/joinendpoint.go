@@ -12,7 +12,7 @@ import (
 	"fleet/node/agent/truststore"
 	"fleet/node/agent/voter"
 	"fleet/node/agent/votersearch"
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/transport"
 )
@@ -31,7 +31,7 @@ type Config struct {
 
 // New returns the server for the join endpoint. A quorum member enrolls joining hosts;
 // any other host refers them to the voters.
-func New(cfg Config) *enrol.Server {
+func New(cfg Config) *enrollment.Server {
 	outside := fleet.Errorf(fleet.Unavailable, "this host is not a voter")
 	type handler = func(context.Context, []byte) (*fleet.Node, error)
 	ifMember := func(decide func(*voter.Voter, context.Context, []byte) (*fleet.Node, error)) handler {
@@ -43,12 +43,12 @@ func New(cfg Config) *enrol.Server {
 		}
 	}
 
-	return enrol.NewServer(enrol.ServerConfig{
+	return enrollment.NewServer(enrollment.ServerConfig{
 		Peers:  cfg.Addresses.QuorumPeers,
 		Enrol:  ifMember((*voter.Voter).Enrol),
 		Rejoin: ifMember((*voter.Voter).Rejoin),
 		Twins:  func(node *fleet.Node) []fleet.NodeID { return hostsWithSameName(cfg.Voter(), node) },
-		Issuing: func() (*enrol.Issuing, error) {
+		Issuing: func() (*enrollment.Issuing, error) {
 			if m := cfg.Voter(); m != nil {
 				return m.Member.Issuing()
 			}

@@ -15,10 +15,10 @@ import (
 	"fleet/node/agent/fleetview"
 	"fleet/node/agent/raftmember"
 	"fleet/node/agent/self"
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/peer/links"
+	"fleet/node/peer/netcheck"
 	"fleet/node/peer/rpc"
 	"fleet/node/transport"
 )
@@ -52,13 +52,13 @@ const (
 
 // Witnesses returns the hosts to test connectivity against: the other voters or, for a sole
 // voter, a few non-voters.
-func (p *Prober) Witnesses() links.Witnesses {
+func (p *Prober) Witnesses() netcheck.Witnesses {
 	voters := p.cfg.Self.Voters()
 	others := slices.DeleteFunc(slices.Clone(voters), func(id fleet.NodeID) bool { return id == p.cfg.Self.ID() })
 	if len(others) > 0 {
 		majority := len(voters)/2 + 1
 		ownVote := len(voters) - len(others) // 1 if this host is a voter
-		return links.Witnesses{Hosts: others, Need: majority - ownVote, Voter: ownVote > 0, Probe: p.probeLinks}
+		return netcheck.Witnesses{Hosts: others, Need: majority - ownVote, Voter: ownVote > 0, Probe: p.probeLinks}
 	}
 
 	isOffline := func(id fleet.NodeID) bool { return !p.cfg.View.Live(p.cfg.View.Heard(id)) }
@@ -67,16 +67,16 @@ func (p *Prober) Witnesses() links.Witnesses {
 		others = p.cfg.Addresses.Others()
 	}
 	sample := others[:min(len(others), addressbook.MaxNeighbors)]
-	return links.Witnesses{Hosts: sample, Need: 1, Voter: len(voters) > 0, Probe: p.probeLinks}
+	return netcheck.Witnesses{Hosts: sample, Need: 1, Voter: len(voters) > 0, Probe: p.probeLinks}
 }
 
 // probeLinks tests connectivity to and from a witness. It uses a separate RPC client to force
 // a new connection.
-func (p *Prober) probeLinks(ctx context.Context, witness fleet.NodeID) (found links.Set) {
+func (p *Prober) probeLinks(ctx context.Context, witness fleet.NodeID) (found netcheck.Set) {
 	var udp sync.WaitGroup
 	udp.Go(func() {
 		answers := func(addr string) bool { return p.answersUDP(ctx, addr) }
-		found[links.OutboundUDP] = slices.ContainsFunc(p.cfg.Addresses.Of(witness), answers)
+		found[netcheck.OutboundUDP] = slices.ContainsFunc(p.cfg.Addresses.Of(witness), answers)
 	})
 
 	var connected atomic.Bool
@@ -91,14 +91,14 @@ func (p *Prober) probeLinks(ctx context.Context, witness fleet.NodeID) (found li
 
 	to := rpc.Agent(witness)
 	resp, err := rpc.MethodDialBack.Call(ctx, client, to, &rpc.Empty{})
-	found[links.OutboundTCP] = connected.Load() // also works if the peer's release lacks the method
+	found[netcheck.OutboundTCP] = connected.Load() // also works if the peer's release lacks the method
 	if m := p.cfg.Member(); m != nil && !connected.Load() && !slices.Contains(p.cfg.Self.Voters(), witness) {
 		// An outbound-only host is reached over the connection that it opened.
 		resp, err = rpc.MethodDialBack.Call(ctx, m.RPC, to, &rpc.Empty{})
 	}
 	if err == nil {
-		found[links.InboundTCP] = resp.TCP
-		found[links.InboundUDP] = resp.UDP
+		found[netcheck.InboundTCP] = resp.TCP
+		found[netcheck.InboundUDP] = resp.UDP
 	}
 
 	udp.Wait()
@@ -142,8 +142,8 @@ func (p *Prober) ProbeHost(ctx context.Context, id fleet.NodeID) (offset time.Du
 	}
 	defer conn.Close()
 
-	options := enrol.ProbeOptions{Address: conn.RemoteAddr().String(), Now: p.cfg.Now, Dial: p.cfg.Dial}
-	if answer, err := enrol.Probe(ctx, options); err == nil {
+	options := enrollment.ProbeOptions{Address: conn.RemoteAddr().String(), Now: p.cfg.Now, Dial: p.cfg.Dial}
+	if answer, err := enrollment.Probe(ctx, options); err == nil {
 		offset = answer.Offset
 	}
 	return offset, nil

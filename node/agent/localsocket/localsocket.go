@@ -21,10 +21,10 @@ import (
 	"fleet/node/agent/self"
 	"fleet/node/agent/voter"
 	"fleet/node/api/localapi"
-	"fleet/node/cluster/nextroot"
+	"fleet/node/cluster/rootrecovery"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/lib/life"
+	"fleet/node/lib/lifecycle"
 	"fleet/node/lib/logging"
 	"fleet/node/peer/rpc"
 	"fleet/node/peer/splice"
@@ -43,10 +43,10 @@ type Config struct {
 	Heartbeats *heartbeat.Sender
 	Departure  *departure.Departure
 
-	Life     *life.Life
+	Life     *lifecycle.Life
 	RPC      *rpc.Client // uses the agent identity
 	Splices  *splice.Splicer
-	NextRoot *nextroot.Replacement
+	NextRoot *rootrecovery.Replacement
 
 	Started time.Time       // when the agent started
 	Version string          // of the binary

@@ -29,10 +29,10 @@ import (
 	"fleet/node/agent/truststore"
 	"fleet/node/agent/voter"
 	"fleet/node/cluster/crosscheck"
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/identity"
-	"fleet/node/lib/life"
+	"fleet/node/lib/lifecycle"
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/rpc"
 	"fleet/node/spec/warning"
@@ -48,7 +48,7 @@ type Config struct {
 	Trust     *truststore.Store
 	Exchange  *trustexchange.Exchange
 	Disk      *diskspace.Space
-	Life      *life.Life
+	Life      *lifecycle.Life
 	RPC       *rpc.Client // uses the agent identity
 	Memory    bool        // the Raft stores are in memory, for tests
 	OpenVoter func(fresh bool) (*voter.Voter, error)
@@ -193,8 +193,8 @@ func (ms *Manager) CheckRoomForLog() error {
 	entries, _ := os.ReadDir(ms.cfg.Self.File("quorum")) // the directory usually does not exist
 	for _, e := range entries {
 		name := "quorum/" + e.Name()
-		owned := enrol.Owns(name) || enrol.Owns(name+"/")
-		if !owned && !enrol.HasLog(ms.cfg.Self.Dir().Path()) {
+		owned := enrollment.Owns(name) || enrollment.Owns(name+"/")
+		if !owned && !enrollment.HasLog(ms.cfg.Self.Dir().Path()) {
 			return fleet.Errorf(fleet.Conflict, "%s cannot become a voter: %s has files that fleet did not create",
 				ms.cfg.Self.Name(), ms.cfg.Self.File("quorum")).
 				WithHint("move that directory away, then try again")
@@ -217,7 +217,7 @@ func (ms *Manager) InstallQuorum(_ context.Context, req *rpc.InstallQuorumReques
 	defer ms.installMu.Unlock()
 
 	now := ms.cfg.Now()
-	key, err := ms.cfg.Self.Dir().LoadOrCreateKey(enrol.Quorum)
+	key, err := ms.cfg.Self.Dir().LoadOrCreateKey(enrollment.Quorum)
 	if err != nil {
 		return err
 	}
@@ -242,12 +242,12 @@ func (ms *Manager) InstallQuorum(_ context.Context, req *rpc.InstallQuorumReques
 	}
 
 	issuerErr := ms.cfg.Self.Dir().SaveChain(issuer, req.IssuerCert, ms.rootCertificate())
-	quorumErr := ms.cfg.Self.Dir().SaveChain(enrol.Quorum, req.QuorumCert, ms.rootCertificate())
+	quorumErr := ms.cfg.Self.Dir().SaveChain(enrollment.Quorum, req.QuorumCert, ms.rootCertificate())
 	if err := errors.Join(issuerErr, quorumErr); err != nil {
 		return err
 	}
 
-	id, err := ms.cfg.Self.Dir().LoadIdentity(enrol.Quorum)
+	id, err := ms.cfg.Self.Dir().LoadIdentity(enrollment.Quorum)
 	if err != nil {
 		return err
 	}
@@ -259,7 +259,7 @@ func (ms *Manager) InstallQuorum(_ context.Context, req *rpc.InstallQuorumReques
 	}
 
 	ms.cfg.Logger.Info("quorum certificate renewed", "until", cert.Leaf.NotAfter)
-	if issuer == enrol.Issuer {
+	if issuer == enrollment.Issuer {
 		renewed, err := ms.cfg.Self.Dir().LoadIssuer()
 		if err != nil {
 			return err
@@ -313,9 +313,9 @@ func (ms *Manager) rootCertificate() []byte {
 
 // issuerOf returns the name of the local issuing key that matches a certificate.
 func (ms *Manager) issuerOf(der []byte, now time.Time) (name string, err error) {
-	for _, name = range []string{enrol.Issuer, enrol.NextIssuer} {
+	for _, name = range []string{enrollment.Issuer, enrollment.NextIssuer} {
 		var key identity.PrivateKey
-		if name == enrol.Issuer {
+		if name == enrollment.Issuer {
 			key, err = ms.cfg.Self.Dir().LoadOrCreateKey(name)
 		} else {
 			key, err = identity.LoadKey(ms.cfg.Self.File("keys/" + name + ".key"))

@@ -12,7 +12,7 @@ import (
 	"fleet/node/agent/raftmember"
 	"fleet/node/agent/self"
 	"fleet/node/cluster/crosscheck"
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/peer/presence"
@@ -26,8 +26,8 @@ type Config struct {
 	Self    *self.Host
 	Member  raftmember.Current
 	Beats   *presence.Beats
-	Level   uint32         // overrides the release's feature level, for tests
-	Retired *enrol.Retired // saved by an earlier run, or nil
+	Level   uint32              // overrides the release's feature level, for tests
+	Retired *enrollment.Retired // saved by an earlier run, or nil
 	Now     func() time.Time
 	Logger  *slog.Logger
 }
@@ -36,9 +36,9 @@ type Config struct {
 type Role struct {
 	cfg Config
 
-	quorumEnd chan string                   // receives the reason to leave the quorum
-	Retired   atomic.Pointer[enrol.Retired] // nil unless this host has left the quorum
-	Fenced    atomic.Pointer[fleet.Warning] // nil unless this host's Raft store was rejected
+	quorumEnd chan string                        // receives the reason to leave the quorum
+	Retired   atomic.Pointer[enrollment.Retired] // nil unless this host has left the quorum
+	Fenced    atomic.Pointer[fleet.Warning]      // nil unless this host's Raft store was rejected
 }
 
 // New returns a Role.
@@ -122,7 +122,7 @@ func (r *Role) endFenced(trust *identity.Trust) {
 // IsVoterBy reports whether trust lists this host with the quorum key on its disk, whether or
 // not that key is in use.
 func (r *Role) IsVoterBy(trust *identity.Trust) bool {
-	id, err := r.cfg.Self.Dir().LoadIdentity(enrol.Quorum)
+	id, err := r.cfg.Self.Dir().LoadIdentity(enrollment.Quorum)
 	return err == nil && trust.IsVoter(r.cfg.Self.ID(), id.Key.Public())
 }
 
@@ -144,7 +144,7 @@ func (r *Role) askEnd(why string) {
 
 // Retire sets this host's Raft log aside, deletes its quorum keys and records why.
 func (r *Role) Retire(why string) error {
-	retired := enrol.Retired{Message: why, Fenced: fleet.VoterFenced.In(why), At: fleet.InstantOf(r.cfg.Now().UnixNano())}
+	retired := enrollment.Retired{Message: why, Fenced: fleet.VoterFenced.In(why), At: fleet.InstantOf(r.cfg.Now().UnixNano())}
 	if err := r.cfg.Self.Dir().Retire(retired); err != nil {
 		return fmt.Errorf("leave the quorum: %w", err)
 	}
@@ -156,17 +156,17 @@ func (r *Role) Retire(why string) error {
 // Candidate builds this host's request to become a voter or, with newIssuer, to rotate its
 // issuing key.
 func (r *Role) Candidate(newIssuer bool) ([]byte, error) {
-	quorumKey, err := r.cfg.Self.Dir().LoadOrCreateKey(enrol.Quorum)
+	quorumKey, err := r.cfg.Self.Dir().LoadOrCreateKey(enrollment.Quorum)
 	if err != nil {
 		return nil, err
 	}
 
-	name := enrol.Issuer
+	name := enrollment.Issuer
 	if newIssuer {
 		if r.cfg.Member() == nil {
 			return nil, fleet.Errorf(fleet.Conflict, "%s has no issuing key: it is not a voter", r.cfg.Self.Name())
 		}
-		name = enrol.NextIssuer
+		name = enrollment.NextIssuer
 	}
 	issuerKey, err := r.cfg.Self.Dir().LoadOrCreateKey(name)
 	if err != nil {

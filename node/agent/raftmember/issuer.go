@@ -3,13 +3,13 @@ package raftmember
 import (
 	"slices"
 
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 )
 
 // Issuing returns the key and certificates with which this host issues agent certificates.
-func (m *Member) Issuing() (*enrol.Issuing, error) {
+func (m *Member) Issuing() (*enrollment.Issuing, error) {
 	store := m.Store()
 	trust := store.Trust()
 	issuer := m.issuer.Load()
@@ -18,7 +18,7 @@ func (m *Member) Issuing() (*enrol.Issuing, error) {
 	}
 
 	info := store.Fleet()
-	return &enrol.Issuing{
+	return &enrollment.Issuing{
 		FleetName:   info.Name,
 		Key:         issuer.Key,
 		Issuer:      issuer.Chain[0],
@@ -35,7 +35,7 @@ func (m *Member) FollowIssuer(trust *identity.Trust) error {
 	m.issuerMu.Lock()
 	defer m.issuerMu.Unlock()
 
-	next, err := m.cfg.Self.Dir().LoadIdentity(enrol.NextIssuer)
+	next, err := m.cfg.Self.Dir().LoadIdentity(enrollment.NextIssuer)
 	if err != nil {
 		return nil //nolint:nilerr // there is no pending key, or it has no certificate yet
 	}
@@ -52,7 +52,7 @@ func (m *Member) FollowIssuer(trust *identity.Trust) error {
 }
 
 // Issuer returns the issuing key in use.
-func (m *Member) Issuer() *enrol.Identity { return m.issuer.Load() }
+func (m *Member) Issuer() *enrollment.Identity { return m.issuer.Load() }
 
 // SetIssuer switches to a renewed certificate of the issuing key.
-func (m *Member) SetIssuer(issuer *enrol.Identity) { m.issuer.Store(issuer) }
+func (m *Member) SetIssuer(issuer *enrollment.Identity) { m.issuer.Store(issuer) }

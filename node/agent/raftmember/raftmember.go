@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"fleet/node/agent/self"
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/peer/rpc"
@@ -42,8 +42,8 @@ type Member struct {
 	Clock  LogClock
 	Ending atomic.Bool // about to leave the quorum
 
-	issuer   atomic.Pointer[enrol.Identity] // issuing key
-	issuerMu sync.Mutex                     // held while issuer is replaced
+	issuer   atomic.Pointer[enrollment.Identity] // issuing key
+	issuerMu sync.Mutex                          // held while issuer is replaced
 
 	createdAt time.Time   // start time, by the local clock
 	settled   atomic.Bool // set once trust.json or the Raft configuration has listed this host
@@ -55,7 +55,7 @@ type Current func() *Member
 
 // New returns a Member with an empty state machine. The caller must set RPC and Raft before it
 // shares the Member. fresh is true if the host has only just joined the quorum.
-func New(cfg Config, key identity.PrivateKey, issuer *enrol.Identity, fresh bool) *Member {
+func New(cfg Config, key identity.PrivateKey, issuer *enrollment.Identity, fresh bool) *Member {
 	m := &Member{cfg: cfg, Key: key, FSM: raftfsm.New(cfg.Self.Fleet()), createdAt: cfg.Now(), fresh: fresh}
 	m.issuer.Store(issuer)
 	return m

@@ -8,16 +8,16 @@ import (
 	"io/fs"
 	"os"
 
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/system/process"
 )
 
 // Saved is the state that Load reads for other services.
 type Saved struct {
-	Retired *enrol.Retired // why the host left the quorum, or nil
-	Peers   []enrol.Peer   // addresses of other hosts
-	Record  []byte         // the host's node record, or nil
+	Retired *enrollment.Retired // why the host left the quorum, or nil
+	Peers   []enrollment.Peer   // addresses of other hosts
+	Record  []byte              // the host's node record, or nil
 }
 
 // Load reads the host's keys, certificates and trust.json from the data directory.
@@ -30,7 +30,7 @@ func (h *Host) Load() (*Saved, error) {
 		return nil, err
 	}
 
-	agent, err := h.cfg.Dir.LoadIdentity(enrol.Agent)
+	agent, err := h.cfg.Dir.LoadIdentity(enrollment.Agent)
 	if err != nil {
 		return nil, fmt.Errorf("agent identity: %w", err)
 	}
@@ -58,7 +58,7 @@ func (h *Host) Load() (*Saved, error) {
 	}
 
 	// Only quorum members have this identity.
-	quorum, err := h.cfg.Dir.LoadIdentity(enrol.Quorum)
+	quorum, err := h.cfg.Dir.LoadIdentity(enrollment.Quorum)
 	switch {
 	case err == nil:
 		cert := quorum.TLS()

@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/logging"
@@ -18,8 +18,8 @@ import (
 
 // Config lists what a Host needs.
 type Config struct {
-	Dir         *enrol.Dir
-	Info        *enrol.Fleet
+	Dir         *enrollment.Dir
+	Info        *enrollment.Fleet
 	Unconfirmed func() bool // reports whether the running binary may still be rolled back
 	Now         func() time.Time
 	Logger      *slog.Logger
@@ -35,8 +35,8 @@ type Host struct {
 	quorumTLS atomic.Pointer[tls.Certificate] // nil without a quorum certificate
 	trust     atomic.Pointer[identity.Trust]
 
-	gone       atomic.Pointer[enrol.Gone] // nil until this host leaves the fleet or is removed
-	inFleet    context.Context            // canceled when gone is set or the host stops
+	gone       atomic.Pointer[enrollment.Gone] // nil until this host leaves the fleet or is removed
+	inFleet    context.Context                 // canceled when gone is set or the host stops
 	leaveFleet context.CancelFunc
 	leaving    atomic.Bool // set while leaving the fleet; blocks new commands
 }
@@ -77,10 +77,10 @@ func (h *Host) QuorumCert() *tls.Certificate { return h.quorumTLS.Load() }
 func (h *Host) SetQuorumCert(cert *tls.Certificate) *tls.Certificate { return h.quorumTLS.Swap(cert) }
 
 // Info returns the contents of fleet.json.
-func (h *Host) Info() *enrol.Fleet { return h.cfg.Info }
+func (h *Host) Info() *enrollment.Fleet { return h.cfg.Info }
 
 // Dir returns the data directory.
-func (h *Host) Dir() *enrol.Dir { return h.cfg.Dir }
+func (h *Host) Dir() *enrollment.Dir { return h.cfg.Dir }
 
 // File returns the path of name in the data directory.
 func (h *Host) File(name string) string { return h.cfg.Dir.File(name) }
@@ -135,11 +135,11 @@ func (h *Host) InFleet() context.Context { return h.inFleet }
 func (h *Host) Left() bool { return h.gone.Load() != nil }
 
 // Gone returns how the host left the fleet, or nil if it has not.
-func (h *Host) Gone() *enrol.Gone { return h.gone.Load() }
+func (h *Host) Gone() *enrollment.Gone { return h.gone.Load() }
 
 // MarkGone records how the host left the fleet, and cancels InFleet. It does nothing and returns
 // false if there is a record already.
-func (h *Host) MarkGone(gone *enrol.Gone) bool {
+func (h *Host) MarkGone(gone *enrollment.Gone) bool {
 	if !h.gone.CompareAndSwap(nil, gone) {
 		return false
 	}
@@ -163,6 +163,6 @@ func (h *Host) Halted() bool {
 }
 
 // GoneError returns the error reported by a host that is no longer in the fleet.
-func GoneError(g *enrol.Gone) error {
+func GoneError(g *enrollment.Gone) error {
 	return fleet.CodeErrorf(fleet.Denied, fleet.CodeNodeRemoved, "%s", g.Message)
 }

@@ -18,7 +18,7 @@ import (
 	"fleet/node/agent/hostcert"
 	"fleet/node/agent/self"
 	"fleet/node/agent/truststore"
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/peer/rpc"
@@ -93,7 +93,7 @@ func (x *Exchange) swapAt(ctx context.Context, id fleet.NodeID, addr string) boo
 		x.cfg.Trust.Offer(raw)
 	}
 
-	responder, _, err := enrol.Visit(ctx, options)
+	responder, _, err := enrollment.Visit(ctx, options)
 	if err != nil || responder.Node != id {
 		return false
 	}
@@ -152,8 +152,8 @@ func (x *Exchange) Seek(ctx context.Context) {
 
 // VisitOptions returns the options for a visit to the join endpoint at addr, which exchanges
 // trust.json. A voter also announces its node record.
-func (x *Exchange) VisitOptions(addr string) enrol.VisitOptions {
-	o := enrol.VisitOptions{
+func (x *Exchange) VisitOptions(addr string) enrollment.VisitOptions {
+	o := enrollment.VisitOptions{
 		Address: addr,
 		Root:    x.cfg.Self.Info().Root(),
 		Now:     x.cfg.Now,
@@ -170,13 +170,13 @@ func (x *Exchange) VisitOptions(addr string) enrol.VisitOptions {
 // CheckEnrollment asks a voter's join endpoint whether this host is still in the fleet, and
 // returns the responder's identity. It adopts the trust.json in the response regardless of the
 // responder, since the root key signs it.
-func (x *Exchange) CheckEnrollment(ctx context.Context, voter fleet.NodeID) (identity.Peer, *enrol.Renewal, error) {
+func (x *Exchange) CheckEnrollment(ctx context.Context, voter fleet.NodeID) (identity.Peer, *enrollment.Renewal, error) {
 	addrs := x.cfg.Addresses.Of(voter)
 	if len(addrs) == 0 {
 		return identity.Peer{}, nil, fleet.Errorf(fleet.Unavailable, "no known address for %s", x.cfg.View.DisplayName(voter))
 	}
 
-	r := &enrol.Rejoiner{Dir: x.cfg.Self.Dir(), Info: x.cfg.Self.Info(), Key: x.cfg.Self.Key(), Now: x.cfg.Now, Dial: x.cfg.Dial}
+	r := &enrollment.Rejoiner{Dir: x.cfg.Self.Dir(), Info: x.cfg.Self.Info(), Key: x.cfg.Self.Key(), Now: x.cfg.Now, Dial: x.cfg.Dial}
 	responder, got, err := r.Ask(ctx, addrs[:1])
 	if got != nil && len(got.Trust) > 0 {
 		err = errors.Join(err, x.cfg.Trust.Adopt(got.Trust))

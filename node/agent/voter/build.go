@@ -18,22 +18,22 @@ import (
 	"fleet/node/api"
 	"fleet/node/api/scope"
 	"fleet/node/cluster/backup"
-	"fleet/node/cluster/control"
-	"fleet/node/cluster/enrol"
-	"fleet/node/command/copies"
+	"fleet/node/cluster/enrollment"
+	"fleet/node/cluster/statewriter"
 	"fleet/node/command/cosign"
-	"fleet/node/command/derive"
+	"fleet/node/command/engine"
+	"fleet/node/command/outputcopy"
 	"fleet/node/feature/advisories"
-	"fleet/node/feature/facts"
 	"fleet/node/feature/filestore"
 	"fleet/node/feature/inventory"
+	"fleet/node/feature/inventorydb"
 	"fleet/node/feature/notifier"
 	"fleet/node/feature/patchgate"
 	"fleet/node/feature/recordings"
-	"fleet/node/feature/rendezvous"
-	"fleet/node/feature/signon"
+	"fleet/node/feature/s3export"
+	"fleet/node/feature/sessionbroker"
 	"fleet/node/feature/sinks"
-	"fleet/node/feature/uploads"
+	"fleet/node/feature/ssologin"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/logging"
@@ -83,7 +83,7 @@ func (v *Voter) buildControl() {
 		Logger:    v.cfg.Logger,
 	})
 
-	v.Control = control.New(control.Config{
+	v.Control = statewriter.New(statewriter.Config{
 		Self:     v.ID(),
 		Quorum:   v.Member.Raft,
 		FSM:      v.Member.FSM,
@@ -98,7 +98,7 @@ func (v *Voter) buildControl() {
 		Farewell: v.trust.BroadcastTrust,
 		TakeOver: v.TakeOver,
 		Spread: func(ctx context.Context, voter fleet.NodeID, d fleet.Digest) error {
-			return copies.Send(ctx, v.Member.RPC, v.cfg.Disk.Blobs, voter, rpc.MethodCopyBlob, rpc.BlobHead{Digest: d})
+			return outputcopy.Send(ctx, v.Member.RPC, v.cfg.Disk.Blobs, voter, rpc.MethodCopyBlob, rpc.BlobHead{Digest: d})
 		},
 		Histories:     v.histories,
 		NextSecretKey: v.keyring.Next,
@@ -162,7 +162,7 @@ func (v *Voter) buildFeatures() {
 	})
 	v.cfg.Disk.Budget.Part("audit trail", v.audit.Used)
 
-	v.sessionRoutes = rendezvous.NewReverseDialer(v)
+	v.sessionRoutes = sessionbroker.NewReverseDialer(v)
 	v.recordings = recordings.NewStore(v)
 	v.cfg.Disk.Budget.Part("recordings", v.recordings.Used)
 	v.cfg.Disk.Budget.Part("session summaries", v.recordings.IndexUsed)
@@ -173,10 +173,10 @@ func (v *Voter) buildFeatures() {
 		NewSink:     sinks.New,
 		PatchReport: v.patchReport,
 		Outage:      v.outage,
-		NewUploader: func(cfg sinks.Config) (notifier.Uploader, error) { return uploads.New(v, cfg) },
+		NewUploader: func(cfg sinks.Config) (notifier.Uploader, error) { return s3export.New(v, cfg) },
 	})
 
-	v.facts = facts.New(v)
+	v.facts = inventorydb.New(v)
 	v.patchGate = patchgate.New(v)
 	v.stores = filestore.NewRegistry(v, 2*v.cfg.View.HeartbeatInterval())
 	v.advisories = advisories.New(v, v.cfg.Files)
@@ -185,7 +185,7 @@ func (v *Voter) buildFeatures() {
 
 // buildServers builds the API server and the RPC handlers.
 func (v *Voter) buildServers() {
-	signOn := &signon.Service{Host: v, OpenSecret: v.keyring.Open, Commit: v.Control.Login}
+	signOn := &ssologin.Service{Host: v, OpenSecret: v.keyring.Open, Commit: v.Control.Login}
 	v.API = api.NewServer(api.Config{
 		OpenSecret: v.keyring.Open,
 		Reach:      v.sessionRoutes.Reach,
@@ -206,7 +206,7 @@ func (v *Voter) buildServers() {
 		Collect: func(ctx context.Context, node fleet.NodeID) (*inventory.Signed, error) {
 			return v.puller.Pull(ctx, node, true)
 		},
-		Catalog: func(ctx context.Context) (*derive.Catalog, error) { return v.assigner.Catalog(ctx) },
+		Catalog: func(ctx context.Context) (*engine.Catalog, error) { return v.assigner.Catalog(ctx) },
 		Runs: func(ctx context.Context, node fleet.NodeID, name string) (*rpc.RunsResponse, error) {
 			return rpc.MethodRuns.Call(ctx, v.Member.RPC, rpc.Agent(node), &rpc.RunsRequest{Name: name})
 		},
@@ -256,7 +256,7 @@ func (v *Voter) newResponder() *heartbeatreply.Responder {
 // prepareStore creates the Raft stores, but only for a fleet that is being initialized. In any
 // other case a missing store means data loss, and quorum.Open fails.
 func (v *Voter) prepareStore() (genesis []byte, err error) {
-	genesis, err = os.ReadFile(v.File(enrol.GenesisFile))
+	genesis, err = os.ReadFile(v.File(enrollment.GenesisFile))
 	if errors.Is(err, fs.ErrNotExist) || v.cfg.Memory {
 		return genesis, nil
 	}

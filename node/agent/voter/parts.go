@@ -8,13 +8,13 @@ import (
 	"fleet/node/api/scope"
 	"fleet/node/cluster/scheduler"
 	"fleet/node/command/archive"
-	"fleet/node/command/derive"
-	"fleet/node/feature/assignments"
-	"fleet/node/feature/awsnotes"
+	"fleet/node/command/engine"
+	"fleet/node/feature/awswarnings"
 	"fleet/node/feature/events"
-	"fleet/node/feature/installer"
 	"fleet/node/feature/inventory"
 	"fleet/node/feature/snapshots"
+	"fleet/node/feature/softwarepkg"
+	"fleet/node/feature/statemanager"
 	"fleet/node/feature/triggers"
 	"fleet/node/operator/compliance"
 	"fleet/node/peer/rpc"
@@ -30,7 +30,7 @@ func (v *Voter) quorumParts() []part.Named {
 	}
 
 	v.puller = inventory.NewPuller(v, index)
-	v.assigner = assignments.NewAssigner(v)
+	v.assigner = statemanager.NewAssigner(v)
 	v.Responder = v.newResponder()
 	scheduler, triggers := v.newScheduler()
 
@@ -41,7 +41,7 @@ func (v *Voter) quorumParts() []part.Named {
 		{Name: "backups", Part: v.Backups},
 		{Name: "scheduler", Part: scheduler},
 		{Name: "assigner", Part: v.assigner},
-		{Name: "run receipts", Part: assignments.NewReceiptStore(v, v.File("once-runs"))},
+		{Name: "run receipts", Part: statemanager.NewReceiptStore(v, v.File("once-runs"))},
 		{Name: "copies", Part: v.copies},
 		{Name: "keyring", Part: v.keyring},
 		{Name: "gossip keys", Part: v.gossipKeys},
@@ -53,11 +53,11 @@ func (v *Voter) quorumParts() []part.Named {
 		{Name: "host inventories", Part: v.puller},
 		{Name: "patch gate", Part: v.patchGate},
 		{Name: "stores", Part: v.stores},
-		{Name: "package catalog", Part: installer.Catalog{Read: v.Read}},
+		{Name: "package catalog", Part: softwarepkg.Catalog{Read: v.Read}},
 		{Name: "advisories", Part: v.advisories},
 		{Name: "snapshots", Part: &snapshots.Part{Voter: v, Every: 2 * v.cfg.View.HeartbeatInterval()}},
 		{Name: "notifier", Part: v.notifier},
-		{Name: "AWS notes", Part: awsnotes.New(v)},
+		{Name: "AWS notes", Part: awswarnings.New(v)},
 		{Name: "triggers", Part: triggers},
 	}, v.auditCheckParts(), v.eventParts(), v.findingParts())
 }
@@ -76,7 +76,7 @@ func (v *Voter) eventParts() []part.Named {
 
 // newScheduler returns the scheduler and the triggers, which call each other.
 func (v *Voter) newScheduler() (s *scheduler.Scheduler, t *triggers.Triggers) {
-	s = scheduler.New(v, func(ctx context.Context, store *state.Store, key rpc.EventKey) (*derive.Triggered, error) {
+	s = scheduler.New(v, func(ctx context.Context, store *state.Store, key rpc.EventKey) (*engine.Triggered, error) {
 		return t.Observe(ctx, store, key)
 	})
 	s.Versions = v.referenceVersions

@@ -34,30 +34,30 @@ import (
 	"fleet/node/api"
 	"fleet/node/cluster/audit"
 	"fleet/node/cluster/backup"
-	"fleet/node/cluster/control"
 	"fleet/node/cluster/crosscheck"
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/cluster/gossipkeys"
-	"fleet/node/cluster/nextroot"
+	"fleet/node/cluster/rootrecovery"
+	"fleet/node/cluster/statewriter"
 	"fleet/node/command/archive"
-	"fleet/node/command/copies"
 	"fleet/node/command/cosign"
-	"fleet/node/command/orders"
+	"fleet/node/command/outputcopy"
+	"fleet/node/command/receiver"
 	"fleet/node/feature/advisories"
-	"fleet/node/feature/assignments"
-	"fleet/node/feature/facts"
 	"fleet/node/feature/filestore"
 	"fleet/node/feature/inventory"
+	"fleet/node/feature/inventorydb"
 	"fleet/node/feature/keyring"
 	"fleet/node/feature/notifier"
 	"fleet/node/feature/patchgate"
 	"fleet/node/feature/recordings"
-	"fleet/node/feature/rendezvous"
+	"fleet/node/feature/sessionbroker"
+	"fleet/node/feature/statemanager"
 	"fleet/node/fleet"
 	"fleet/node/lib/failpoint"
-	"fleet/node/lib/life"
+	"fleet/node/lib/lifecycle"
+	"fleet/node/peer/inboundprobe"
 	"fleet/node/peer/presence"
-	"fleet/node/peer/reach"
 	"fleet/node/peer/rpc"
 	"fleet/node/system/blob"
 	"fleet/node/system/config"
@@ -76,15 +76,15 @@ type Config struct {
 	Links     *linkprobe.Prober
 	Disk      *diskspace.Space
 
-	Life      *life.Life
+	Life      *lifecycle.Life
 	Transport *transport.Transport
 	RPC       *rpc.Client // uses the agent identity
 	RPCServer *rpc.Server
 	Ring      func() *gossip.Ring // returns nil while this host is not gossiping
 	Beats     *presence.Beats
 	Seen      *presence.Table // the heartbeats that this host has received
-	NextRoot  *nextroot.Replacement
-	Orders    *orders.Orders
+	NextRoot  *rootrecovery.Replacement
+	Orders    *receiver.Orders
 	Files     *filestore.Store
 	HostParts []part.Named
 	Rebooting func() bool
@@ -110,7 +110,7 @@ type Voter struct {
 	cfg Config
 
 	Member    *raftmember.Member
-	Control   *control.Control
+	Control   *statewriter.Control
 	Signer    *cosign.Signer
 	Delivery  *delivery.Delivery
 	Responder *heartbeatreply.Responder
@@ -124,17 +124,17 @@ type Voter struct {
 	Parts         []part.Named
 	Checks        *crosscheck.Checker
 	Backups       *backup.Scheduler
-	copies        *copies.Replicator
+	copies        *outputcopy.Replicator
 	gossipKeys    *gossipkeys.Rotation
-	reach         *reach.Prober
+	reach         *inboundprobe.Prober
 	patchGate     *patchgate.Gate
 	stores        *filestore.Registry
-	facts         *facts.Facts
+	facts         *inventorydb.Facts
 	advisories    *advisories.Library
 	puller        *inventory.Puller
-	assigner      *assignments.Assigner
+	assigner      *statemanager.Assigner
 	keyring       *keyring.Keyring
-	sessionRoutes *rendezvous.ReverseDialer
+	sessionRoutes *sessionbroker.ReverseDialer
 	recordings    *recordings.Store
 	audit         *audit.Maintainer
 	notifier      *notifier.Notifier
@@ -151,7 +151,7 @@ type Current func() *Voter
 // Open opens the Raft stores and builds the services, which Start starts. fresh is true if the
 // host has only just become a quorum member.
 func Open(cfg Config, fresh bool) (*Voter, error) {
-	quorumID, err := cfg.Self.Dir().LoadIdentity(enrol.Quorum)
+	quorumID, err := cfg.Self.Dir().LoadIdentity(enrollment.Quorum)
 	if err != nil {
 		return nil, fmt.Errorf("quorum identity: %w", err)
 	}
@@ -174,9 +174,9 @@ func Open(cfg Config, fresh bool) (*Voter, error) {
 	v.ctx, v.cancel = context.WithCancel(cfg.Life.Context())
 	v.Member.RPC = rpc.NewClient(cfg.Addresses.DialRPC(fleet.RoleQuorum))
 	v.Member.RPC.UseRelays(v.OtherVoters)
-	v.copies = copies.New(v)
+	v.copies = outputcopy.New(v)
 	v.Checks = crosscheck.New(v)
-	v.reach = reach.New(v)
+	v.reach = inboundprobe.New(v)
 	v.gossipKeys = gossipkeys.NewRotation(v, cfg.View.HeartbeatInterval(), v.keyGrace())
 
 	v.Member.Raft, err = v.openRaft()
@@ -271,7 +271,7 @@ func (v *Voter) lead(ctx context.Context) error {
 
 	// From now on a missing store means data loss. Remove the genesis file so that it cannot be
 	// mistaken for a new fleet.
-	if err := os.Remove(v.File(enrol.GenesisFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := os.Remove(v.File(enrollment.GenesisFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("remove genesis: %w", err)
 	}
 
@@ -289,7 +289,7 @@ func (v *Voter) lead(ctx context.Context) error {
 	return v.Delivery.Dispatcher.Lead(ctx)
 }
 
-// run is like life.Run for a component that stops with the member. If the component fails
+// run is like lifecycle.Run for a component that stops with the member. If the component fails
 // before then, the host stops, as for any other component.
 func (v *Voter) run(component string, run func(ctx context.Context) error) {
 	v.running.Add(1)

@@ -20,7 +20,7 @@ import (
 	"fleet/node/agent/self"
 	"fleet/node/agent/trustexchange"
 	"fleet/node/agent/truststore"
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/cluster/roster"
 	"fleet/node/fleet"
 	"fleet/node/peer/presence"
@@ -202,8 +202,8 @@ func (vs *Search) visitAll(ctx context.Context, addrs []string) []string {
 
 // visit asks the host at addr for the voters' addresses. It records the responder's own
 // addresses, and returns those of other hosts as candidates to try.
-func (vs *Search) visit(ctx context.Context, addr string) []enrol.Peer {
-	responder, peers, err := enrol.Visit(ctx, vs.cfg.Exchange.VisitOptions(addr))
+func (vs *Search) visit(ctx context.Context, addr string) []enrollment.Peer {
+	responder, peers, err := enrollment.Visit(ctx, vs.cfg.Exchange.VisitOptions(addr))
 	if err != nil {
 		vs.cfg.Logger.Debug("no fleet host responds at this address", "addr", addr, "err", err)
 		vs.cfg.Addresses.Places.Missed(addr)
@@ -225,7 +225,7 @@ func (vs *Search) visit(ctx context.Context, addr string) []enrol.Peer {
 		vs.cfg.Beats.Kick()
 	}
 
-	return slices.DeleteFunc(peers, func(p enrol.Peer) bool { return p.Node == responder.Node || p.Node == vs.cfg.Self.ID() })
+	return slices.DeleteFunc(peers, func(p enrollment.Peer) bool { return p.Node == responder.Node || p.Node == vs.cfg.Self.ID() })
 }
 
 // HandleAnnouncement processes a voter's node record from an unauthenticated sender. The

@@ -7,7 +7,7 @@ import (
 	"fleet/node/api/apicall"
 	"fleet/node/api/paging"
 	"fleet/node/api/scope"
-	"fleet/node/cluster/control"
+	"fleet/node/cluster/statewriter"
 	"fleet/node/fleet"
 	"fleet/node/spec/policy"
 	"fleet/raftfsm"
@@ -43,7 +43,7 @@ func (h *Handlers) DescribeOperators(_ context.Context, c *apicall.Call, store *
 	result := &fleet.DescribeOperatorsResult{Operators: []fleet.OperatorView{}}
 	for _, o := range store.Operators() {
 		if c.Scope.All || scope.Oversees(c.Scope.By, store.WithRules(o, state.Present)) {
-			result.Operators = append(result.Operators, control.OperatorView(o))
+			result.Operators = append(result.Operators, statewriter.OperatorView(o))
 		}
 	}
 	if !c.Scope.All {
@@ -51,7 +51,7 @@ func (h *Handlers) DescribeOperators(_ context.Context, c *apicall.Call, store *
 	}
 
 	for _, f := range store.FormerOperators() {
-		v := control.OperatorView(&f.Operator)
+		v := statewriter.OperatorView(&f.Operator)
 		v.Ended = fleet.InstantOf(f.Ended)
 		result.Former = append(result.Former, v)
 	}
@@ -89,7 +89,7 @@ func (h *Handlers) DescribeLeases(_ context.Context, c *apicall.Call, store *sta
 
 	result := &fleet.DescribeLeasesResult{Leases: make([]fleet.LeaseView, 0, len(page)), NextToken: next}
 	for _, l := range page {
-		result.Leases = append(result.Leases, control.LeaseView(store.View, l, now))
+		result.Leases = append(result.Leases, statewriter.LeaseView(store.View, l, now))
 	}
 	return result, nil
 }

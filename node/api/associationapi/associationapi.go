@@ -6,8 +6,8 @@ import (
 	"time"
 
 	"fleet/node/api/clusterview"
-	"fleet/node/command/derive"
-	"fleet/node/feature/facts"
+	"fleet/node/command/engine"
+	"fleet/node/feature/inventorydb"
 	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
 )
@@ -20,8 +20,8 @@ type Control interface {
 // Handlers serves the package's operations. See api.Config for the fields that come from it.
 type Handlers struct {
 	Control   Control
-	Facts     *facts.Facts // may be nil
-	Catalog   func(ctx context.Context) (*derive.Catalog, error)
+	Facts     *inventorydb.Facts // may be nil
+	Catalog   func(ctx context.Context) (*engine.Catalog, error)
 	Runs      func(ctx context.Context, node fleet.NodeID, name string) (*rpc.RunsResponse, error)
 	FleetTime func() time.Time
 	Cluster   *clusterview.Source

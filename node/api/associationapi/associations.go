@@ -11,8 +11,8 @@ import (
 	"fleet/node/api/executionapi"
 	"fleet/node/api/paging"
 	"fleet/node/api/scope"
-	"fleet/node/command/derive"
-	"fleet/node/feature/facts"
+	"fleet/node/command/engine"
+	"fleet/node/feature/inventorydb"
 	"fleet/node/fleet"
 	"fleet/node/spec/association"
 	"fleet/node/spec/policy"
@@ -51,7 +51,7 @@ func (h *Handlers) DescribeAssociations(ctx context.Context, c *apicall.Call, _ 
 	}
 	for _, d := range page {
 		view := e.view(d)
-		count := func(host *facts.AssociationState) { view.Hosts.Add(&host.AssociationHost) }
+		count := func(host *inventorydb.AssociationState) { view.Hosts.Add(&host.AssociationHost) }
 		if err := e.assess(ctx, d, count); err != nil {
 			return nil, err
 		}
@@ -70,7 +70,7 @@ func (e *evidence) view(d *fleet.Definition) fleet.AssociationView {
 		Owner:    state.OwnerName(version),
 		Modified: fleet.InstantOf(version.Stamp),
 		Paused:   v.Paused(d.Type, d.Name),
-		Pending:  derive.Outdated(v, d.Name),
+		Pending:  engine.Outdated(v, d.Name),
 	}
 	if a, err := association.Parse(v.DefinedContent(version.Content)); err == nil {
 		view.Description = a.Description
@@ -95,7 +95,7 @@ func (e *evidence) view(d *fleet.Definition) fleet.AssociationView {
 	}
 	if problem != nil {
 		view.Problem = problem.Error()
-		view.AutomationPaused = errors.Is(problem, derive.ErrPaused)
+		view.AutomationPaused = errors.Is(problem, engine.ErrPaused)
 	}
 	return view
 }
@@ -105,17 +105,17 @@ func (e *evidence) view(d *fleet.Definition) fleet.AssociationView {
 func (e *evidence) newestProblem(d *fleet.Definition, pending bool) error {
 	v := e.scope.Store.View
 	stamp := e.fleetTime().UnixNano()
-	if err := derive.AssociationProblem(v, d.Newest(), stamp); err != nil {
+	if err := engine.AssociationProblem(v, d.Newest(), stamp); err != nil {
 		return err
 	}
 	if v.PausedSince() != 0 {
-		return derive.ErrPaused
+		return engine.ErrPaused
 	}
 	if !pending {
 		return nil
 	}
 
-	return derive.StartProblem(v, derive.Input{
+	return engine.StartProblem(v, engine.Input{
 		Association: d.Name,
 		Time:        e.liveness.Now.UnixNano(),
 		Stamp:       stamp,
@@ -161,7 +161,7 @@ func (h *Handlers) DescribeAssociationHosts(ctx context.Context, c *apicall.Call
 		if d.Name < firstName || room < 0 {
 			continue
 		}
-		err := e.assess(ctx, d, func(host *facts.AssociationState) {
+		err := e.assess(ctx, d, func(host *inventorydb.AssociationState) {
 			onEarlierPage := d.Name == firstName && string(host.InstanceId) <= afterID
 			if room < 0 || onEarlierPage {
 				return
@@ -220,7 +220,7 @@ func (h *Handlers) DescribeAssociationRuns(ctx context.Context, c *apicall.Call,
 	}
 	resp, err := h.Runs(ctx, n.ID, req.Name)
 	if err != nil {
-		return nil, fleet.Errorf(fleet.Conflict, "cannot read the runs on %s: %s", n.Name, facts.HostText(err.Error()))
+		return nil, fleet.Errorf(fleet.Conflict, "cannot read the runs on %s: %s", n.Name, inventorydb.HostText(err.Error()))
 	}
 
 	result := &fleet.DescribeAssociationRunsResult{Runs: []fleet.AssociationRun{}, Next: fleet.InstantOf(max(resp.Next, 0))}
@@ -238,11 +238,11 @@ func (h *Handlers) DescribeAssociationRuns(ctx context.Context, c *apicall.Call,
 
 // sanitizeRun cleans and bounds a run that a host reported, which is untrusted input.
 func sanitizeRun(run *fleet.AssociationRun) {
-	run.CommandId = fleet.CommandID(facts.HostText(string(run.CommandId)))
-	run.Status = facts.KnownStatus(run.Status)
-	run.Reason = facts.HostText(run.Reason)
+	run.CommandId = fleet.CommandID(inventorydb.HostText(string(run.CommandId)))
+	run.Status = inventorydb.KnownStatus(run.Status)
+	run.Reason = inventorydb.HostText(run.Reason)
 	run.Changes = run.Changes[:min(len(run.Changes), maxRunChanges)]
 	for i, change := range run.Changes {
-		run.Changes[i] = facts.HostText(change)
+		run.Changes[i] = inventorydb.HostText(change)
 	}
 }

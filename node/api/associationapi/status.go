@@ -11,9 +11,9 @@ import (
 
 	"fleet/node/api/clusterview"
 	"fleet/node/api/scope"
-	"fleet/node/command/derive"
+	"fleet/node/command/engine"
 	"fleet/node/feature/coverage"
-	"fleet/node/feature/facts"
+	"fleet/node/feature/inventorydb"
 	"fleet/node/fleet"
 	"fleet/node/spec/association"
 	"fleet/raftfsm/state"
@@ -22,13 +22,13 @@ import (
 // evidence holds the host data from which one request computes association statuses.
 type evidence struct {
 	scope     *scope.Scope
-	facts     *facts.Facts
+	facts     *inventorydb.Facts
 	fleetTime func() time.Time
 
 	nodes    []*fleet.Node // by ID
 	liveness *clusterview.View
 	eligible []fleet.NodeID
-	active   map[string]*derive.Active
+	active   map[string]*engine.Active
 	gaps     map[fleet.NodeID]string
 }
 
@@ -42,7 +42,7 @@ func (h *Handlers) evidence(ctx context.Context, sc *scope.Scope, nodes []*fleet
 		facts:     h.Facts,
 		fleetTime: h.FleetTime,
 		nodes:     nodes,
-		active:    map[string]*derive.Active{},
+		active:    map[string]*engine.Active{},
 	}
 	if e.liveness, err = h.Cluster.Fetch(ctx); err != nil {
 		return nil, err
@@ -76,7 +76,7 @@ func (e *evidence) unavailableReason(id fleet.NodeID) string {
 
 // assess calls each for every host that an association targets, in ID order. If no version is
 // active, it uses the targets of the newest one.
-func (e *evidence) assess(ctx context.Context, d *fleet.Definition, each func(*facts.AssociationState)) error {
+func (e *evidence) assess(ctx context.Context, d *fleet.Definition, each func(*inventorydb.AssociationState)) error {
 	reports, err := e.facts.AssociationReports(ctx, d.Name)
 	if err != nil {
 		return err
@@ -94,7 +94,7 @@ func (e *evidence) assess(ctx context.Context, d *fleet.Definition, each func(*f
 		}
 
 		r, reported := reports[n.ID]
-		h := facts.AssociationState{
+		h := inventorydb.AssociationState{
 			Revision: r.Revision,
 			Severity: severity,
 			AssociationHost: fleet.AssociationHost{
@@ -143,13 +143,13 @@ func (e *evidence) leftOut(d *fleet.Definition) func(*fleet.Node) string {
 		version = cmp.Or(d.Version(active.Version), version)
 	}
 
-	var parts derive.Parts
+	var parts engine.Parts
 	if owner := v.Owner(state.OwnerName(version), version.Stamp); owner != nil && owner.Limited() {
-		parts, _, _ = derive.Outlook(v, d, version, derive.Input{Eligible: e.eligible}) // expect reports the problem
+		parts, _, _ = engine.Outlook(v, d, version, engine.Input{Eligible: e.eligible}) // expect reports the problem
 	}
 
 	return func(n *fleet.Node) string {
-		if parts.Reach(n) < derive.LeftOut {
+		if parts.Reach(n) < engine.LeftOut {
 			return ""
 		}
 		return "the association leaves it out: " + coverage.OutsideRoles(state.OwnerName(version))
@@ -157,7 +157,7 @@ func (e *evidence) leftOut(d *fleet.Definition) func(*fleet.Node) string {
 }
 
 // AssessAll calls each for every association and host that the caller may read.
-func (h *Handlers) AssessAll(ctx context.Context, sc *scope.Scope, each func(*facts.AssociationState)) error {
+func (h *Handlers) AssessAll(ctx context.Context, sc *scope.Scope, each func(*inventorydb.AssociationState)) error {
 	all, err := sc.Definitions(fleet.AssociationType, "")
 	if err != nil || len(all) == 0 {
 		return err
@@ -183,7 +183,7 @@ func (e *evidence) expect(d *fleet.Definition) (keeps func(*fleet.Node) bool, se
 	if v.Paused(d.Type, d.Name) {
 		obstacle = "the association is paused"
 	} else if v.PausedSince() != 0 {
-		obstacle = derive.ErrPaused.Error()
+		obstacle = engine.ErrPaused.Error()
 	}
 
 	if active := e.active[d.Name]; active != nil {
@@ -198,10 +198,10 @@ func (e *evidence) expect(d *fleet.Definition) (keeps func(*fleet.Node) bool, se
 	why := "the last rollout did not pass"
 	if v.Rollouts(d.Name).Open != nil {
 		why = "the rollout is in progress"
-	} else if derive.Outdated(v, d.Name) {
+	} else if engine.Outdated(v, d.Name) {
 		why = "the rollout has not started"
 	}
 
-	keeps = derive.Intended(v, a, v.Owner(state.OwnerName(version), version.Stamp), e.eligible)
+	keeps = engine.Intended(v, a, v.Owner(state.OwnerName(version), version.Stamp), e.eligible)
 	return keeps, association.Severity(a), cmp.Or(obstacle, "no version is active: "+why)
 }

@@ -6,7 +6,7 @@ import (
 	"io"
 	"time"
 
-	"fleet/node/command/derive"
+	"fleet/node/command/engine"
 	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
 )
@@ -21,7 +21,7 @@ type Handlers struct {
 	Control Control
 	RPC     *rpc.Client
 	Backups func(ctx context.Context) map[fleet.NodeID]*rpc.BackupsResponse
-	Catalog func(ctx context.Context) (*derive.Catalog, error)
+	Catalog func(ctx context.Context) (*engine.Catalog, error)
 	Now     func() time.Time
 
 	// BackupSlots is the semaphore for backups in progress.

@@ -11,7 +11,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"fleet/node/api/apicall"
-	"fleet/node/command/derive"
+	"fleet/node/command/engine"
 	"fleet/node/feature/keyring"
 	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
@@ -81,7 +81,7 @@ func (h *Handlers) PlanResume(ctx context.Context, _ *apicall.Call, store *state
 }
 
 // associationChanges compares the association versions that a host last ran with the restored ones.
-func associationChanges(v state.View, catalog *derive.Catalog, n *fleet.Node, ran []rpc.HeldVersion) (all []fleet.ResumeChange) {
+func associationChanges(v state.View, catalog *engine.Catalog, n *fleet.Node, ran []rpc.HeldVersion) (all []fleet.ResumeChange) {
 	for _, a := range catalog.Active {
 		if a.Problem != "" || v.Paused(fleet.AssociationType, a.Name) {
 			continue
@@ -92,7 +92,7 @@ func associationChanges(v state.View, catalog *derive.Catalog, n *fleet.Node, ra
 		if selects := a.Selector(v); !selects(n) {
 			continue
 		}
-		if derive.Outdated(v, a.Name) {
+		if engine.Outdated(v, a.Name) {
 			continue // heldWork lists its rollout
 		}
 
@@ -153,23 +153,23 @@ func heldWork(v state.View, now time.Time) (all []fleet.ResumeChange) {
 	}
 
 	for _, d := range active(fleet.AssociationType) {
-		if derive.Outdated(v, d.Name) {
+		if engine.Outdated(v, d.Name) {
 			add("association", d.Name, "version %d is rolled out", d.Newest().N)
 			continue
 		}
-		due := derive.NextInstall(v, d.Name, now)
+		due := engine.NextInstall(v, d.Name, now)
 		if !due.IsZero() && now.Sub(due) < association.InstallTime {
 			add("association", d.Name, "installs patches; the next run is due at %s", due.UTC().Format(time.RFC3339))
 		}
 	}
 
 	for _, d := range active(fleet.WindowType) {
-		_, calendar, err := derive.Calendar(v, d.Newest())
+		_, calendar, err := engine.Calendar(v, d.Newest())
 		if err != nil {
 			add("window", d.Name, "unknown: %v", err)
 			continue
 		}
-		due := derive.NextDue(v, d.Name, calendar, now)
+		due := engine.NextDue(v, d.Name, calendar, now)
 		when := due.UTC().Format(time.RFC3339)
 		if due.After(now) {
 			add("window", d.Name, "runs next at %s", when)
@@ -179,7 +179,7 @@ func heldWork(v state.View, now time.Time) (all []fleet.ResumeChange) {
 	}
 
 	for _, d := range active(fleet.RunbookType) {
-		if rb, err := derive.Runbook(v, d.Select("")); err == nil && len(rb.Triggers) > 0 {
+		if rb, err := engine.Runbook(v, d.Select("")); err == nil && len(rb.Triggers) > 0 {
 			add("runbook", d.Name, "new events trigger it")
 		}
 	}

@@ -14,7 +14,7 @@ import (
 	"fleet/node/ssm"
 )
 
-// Constants of the applications endpoint (see node/feature/apps).
+// Constants of the applications endpoint (see node/feature/paramendpoint).
 const (
 	applicationsSuffix = ".apps"
 	applicationsAge    = "Fleet-Age"

@@ -9,7 +9,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/wire"
-	"fleet/node/spec/bind"
+	"fleet/node/spec/commandbuild"
 	"fleet/node/spec/definition"
 	"fleet/node/ssm"
 	"fleet/node/trust/ops"
@@ -20,7 +20,7 @@ import (
 // itself. Call does this for every SendCommand. If nodes is nil, the targets are
 // looked up.
 func (c *Client) BindBaselines(ctx context.Context, req *ssm.SendCommandRequest, nodes []fleet.NodeView) error {
-	if !bind.NeedsBaselines(req) {
+	if !commandbuild.NeedsBaselines(req) {
 		return nil
 	}
 
@@ -35,7 +35,7 @@ func (c *Client) BindBaselines(ctx context.Context, req *ssm.SendCommandRequest,
 	}
 
 	// An unreadable baseline might apply to any host, so binding fails. Name the remedy.
-	if err := bind.Baselines(req, stored.Definitions, nodes); err != nil {
+	if err := commandbuild.Baselines(req, stored.Definitions, nodes); err != nil {
 		return cmp.Or(firstUnreadable("Baseline", stored.Definitions), err)
 	}
 	return nil

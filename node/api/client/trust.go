@@ -64,7 +64,7 @@ func (c *Client) fence(ctx context.Context, to *transport.Conn, addr string) {
 	_, _ = wire.ReadFrame(conn, MaxResponse) // only waits until the host has read it
 }
 
-// joinHello must match the hello message of package enrol.
+// joinHello must match the hello message of package enrollment.
 type joinHello struct {
 	Version int    `msgpack:"v"`
 	Trust   []byte `msgpack:"t"`

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"fleet/node/cluster/control"
+	"fleet/node/cluster/statewriter"
 	"fleet/node/fleet"
 	"fleet/node/peer/presence"
 	"fleet/raftfsm/state"
@@ -16,7 +16,7 @@ import (
 // View is the recent heartbeats and quorum status, which are not part of the replicated state.
 type View struct {
 	Seen   map[fleet.NodeID]presence.Seen
-	Quorum control.QuorumView
+	Quorum statewriter.QuorumView
 	Now    time.Time
 	lost   time.Duration
 }

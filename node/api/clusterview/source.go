@@ -5,8 +5,8 @@ import (
 	"sync"
 	"time"
 
-	"fleet/node/cluster/control"
-	"fleet/node/command/derive"
+	"fleet/node/cluster/statewriter"
+	"fleet/node/command/engine"
 	"fleet/node/fleet"
 	"fleet/node/peer/presence"
 )
@@ -14,7 +14,7 @@ import (
 // Control is the part of package control that a Source uses.
 type Control interface {
 	Presence(ctx context.Context) map[fleet.NodeID]presence.Seen
-	Quorum(ctx context.Context) (control.QuorumView, error)
+	Quorum(ctx context.Context) (statewriter.QuorumView, error)
 	Eligible(ctx context.Context) ([]fleet.NodeID, error)
 }
 
@@ -56,7 +56,7 @@ func (s *Source) Recent(ctx context.Context) (*View, error) {
 }
 
 // SurveyInput returns what a survey needs besides the state.
-func (s *Source) SurveyInput(ctx context.Context) (in derive.Input, err error) {
+func (s *Source) SurveyInput(ctx context.Context) (in engine.Input, err error) {
 	in.Time = s.Now().UnixNano()
 	in.Stamp = s.FleetTime().UnixNano()
 	in.Eligible, err = s.Control.Eligible(ctx)

@@ -7,7 +7,7 @@ import (
 
 	"fleet/node/api/apicall"
 	"fleet/node/api/scope"
-	"fleet/node/command/derive"
+	"fleet/node/command/engine"
 	"fleet/node/feature/coverage"
 	"fleet/node/feature/review"
 	"fleet/node/fleet"
@@ -55,7 +55,7 @@ func (h *Handlers) DescribeCoverage(ctx context.Context, c *apicall.Call, store 
 				return "the agent needs an upgrade"
 			}
 			if store.PausedSince() != 0 && w.Owned && w.Type.Name != fleet.NotificationType {
-				return derive.ErrPaused.Error()
+				return engine.ErrPaused.Error()
 			}
 			return ""
 		})

@@ -9,7 +9,7 @@ import (
 
 	"fleet/node/api/apicall"
 	"fleet/node/api/scope"
-	"fleet/node/command/derive"
+	"fleet/node/command/engine"
 	"fleet/node/fleet"
 	"fleet/node/spec/policy"
 	"fleet/raftfsm"
@@ -125,7 +125,7 @@ func (l *dependentList) addExecutions() {
 }
 
 func (l *dependentList) addRunbooks() {
-	for name, v := range derive.OwnedRunbooks(l.store.View) {
+	for name, v := range engine.OwnedRunbooks(l.store.View) {
 		if l.ownsVersion(v) {
 			l.add("runbook", name, l.scope.SeesDefinition(fleet.RunbookType, name))
 		}
@@ -199,7 +199,7 @@ func (h *Handlers) approvedBy(sc *scope.Scope, store *state.Store, o *fleet.Oper
 		if version == nil {
 			continue
 		}
-		if book, err := derive.Runbook(store.View, version); err == nil {
+		if book, err := engine.Runbook(store.View, version); err == nil {
 			for _, s := range book.Steps {
 				add(d.Type, d.Name, book.DefaultApprovers(s))
 			}

@@ -6,8 +6,8 @@ import (
 	"slices"
 
 	"fleet/node/api/scope"
-	"fleet/node/cluster/control"
-	"fleet/node/command/derive"
+	"fleet/node/cluster/statewriter"
+	"fleet/node/command/engine"
 	"fleet/node/feature/keyring"
 	"fleet/node/fleet"
 	"fleet/raftfsm"
@@ -92,7 +92,7 @@ func (s *stoppedList) addWindows() {
 		if v.Removed {
 			continue
 		}
-		if err := derive.Problem(s.store.View, v, s.now); fleet.KindOf(err) != fleet.Denied {
+		if err := engine.Problem(s.store.View, v, s.now); fleet.KindOf(err) != fleet.Denied {
 			continue
 		}
 
@@ -106,7 +106,7 @@ func (s *stoppedList) addWindows() {
 func (s *stoppedList) addAssociations() {
 	for _, d := range s.store.Definitions(fleet.AssociationType, "", "", 0) {
 		for _, v := range versionsInUse(s.store.View, d) {
-			if err := derive.AssociationProblem(s.store.View, v, s.now); fleet.KindOf(err) != fleet.Denied {
+			if err := engine.AssociationProblem(s.store.View, v, s.now); fleet.KindOf(err) != fleet.Denied {
 				continue
 			}
 
@@ -125,7 +125,7 @@ func (s *stoppedList) addNotifications() {
 		if v.Removed {
 			continue
 		}
-		if _, err := control.PermitNotification(s.store.View, v, s.now); fleet.KindOf(err) != fleet.Denied {
+		if _, err := statewriter.PermitNotification(s.store.View, v, s.now); fleet.KindOf(err) != fleet.Denied {
 			continue
 		}
 
@@ -147,7 +147,7 @@ func (s *stoppedList) addBackupSchedules() {
 
 func (s *stoppedList) addLeases() {
 	for _, l := range s.store.Leases() {
-		view := control.LeaseView(s.store.View, l, s.now)
+		view := statewriter.LeaseView(s.store.View, l, s.now)
 		if view.Status != fleet.LeaseSuspended || !s.scope.SeesLease(l) {
 			continue
 		}
@@ -170,7 +170,7 @@ func (s *stoppedList) addProviders() {
 			wanted = slices.ContainsFunc(p.LDAP.Consoles, wantsConsole)
 		}
 
-		err := control.ProviderProblem(s.store.View, p, s.now)
+		err := statewriter.ProviderProblem(s.store.View, p, s.now)
 		if err != nil && wanted && s.scope.SeesDefinition(fleet.ProviderType, name) {
 			s.found = append(s.found, fleet.Dependent{Type: "identity provider", Name: name, Reason: err.Error()})
 		}

@@ -7,7 +7,7 @@ import (
 	"fleet/node/api/apicall"
 	"fleet/node/api/paging"
 	"fleet/node/api/scope"
-	"fleet/node/cluster/control"
+	"fleet/node/cluster/statewriter"
 	"fleet/node/fleet"
 	"fleet/node/lib/wire"
 	"fleet/node/spec/policy"
@@ -42,7 +42,7 @@ func (h *Handlers) notificationView(store *state.Store, d *fleet.Definition) fle
 		Failures: []fleet.DeliveryFailureView{},
 	}
 	_ = wire.StrictJSON(v.DefinedContent(version.Content), &view.Notification) // Problem reports it
-	if p, err := control.PermitNotification(v, version, h.FleetTime().UnixNano()); err != nil {
+	if p, err := statewriter.PermitNotification(v, version, h.FleetTime().UnixNano()); err != nil {
 		view.Problem = err.Error()
 	} else {
 		view.Notes = scope.New(store, p.Owner).UnreadablePresets(view.On)

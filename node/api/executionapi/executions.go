@@ -12,7 +12,7 @@ import (
 	"fleet/node/api/clusterview"
 	"fleet/node/api/paging"
 	"fleet/node/api/scope"
-	"fleet/node/command/derive"
+	"fleet/node/command/engine"
 	"fleet/node/feature/patchrun"
 	"fleet/node/fleet"
 	"fleet/raftfsm"
@@ -57,7 +57,7 @@ func (h *Handlers) DescribeExecutions(ctx context.Context, c *apicall.Call, stor
 		return nil, err
 	}
 
-	in := derive.Input{Time: h.Now().UnixNano(), Stamp: h.FleetTime().UnixNano()}
+	in := engine.Input{Time: h.Now().UnixNano(), Stamp: h.FleetTime().UnixNano()}
 	if slices.ContainsFunc(page, func(e *state.Execution) bool { return awaitsApproval(store.View, e) }) {
 		if in.Eligible, err = h.Control.Eligible(ctx); err != nil {
 			return nil, err
@@ -99,7 +99,7 @@ func executionMatches(v state.View, e *state.Execution, req *fleet.DescribeExecu
 func View(sc *scope.Scope, e *state.Execution) fleet.ExecutionView {
 	hosts := e.Hosts
 	if e.Open() {
-		hosts = derive.Progress(sc.Store.View, e.Steps...)
+		hosts = engine.Progress(sc.Store.View, e.Steps...)
 	}
 
 	view := fleet.ExecutionView{
@@ -153,9 +153,9 @@ func stepView(sc *scope.Scope, e *state.Execution, i int) fleet.StepView {
 	counts := step.Counts
 	if !step.Status.Final() {
 		if step.Children != nil {
-			counts, _ = derive.CountChildren(sc.Store.View, &e.Execution, i)
+			counts, _ = engine.CountChildren(sc.Store.View, &e.Execution, i)
 		} else {
-			counts = derive.Progress(sc.Store.View, step).Counts
+			counts = engine.Progress(sc.Store.View, step).Counts
 		}
 	}
 
@@ -182,7 +182,7 @@ func stepView(sc *scope.Scope, e *state.Execution, i int) fleet.StepView {
 	}
 
 	if step.Lock != nil && !step.Status.Final() {
-		if obstacle := derive.LockObstacle(sc.Store.View, &e.Execution, sc.By); obstacle != nil {
+		if obstacle := engine.LockObstacle(sc.Store.View, &e.Execution, sc.By); obstacle != nil {
 			view.Reason = obstacle.Error()
 		}
 	}

@@ -9,7 +9,7 @@ import (
 	"fleet/node/api/apicall"
 	"fleet/node/api/paging"
 	"fleet/node/api/scope"
-	"fleet/node/command/derive"
+	"fleet/node/command/engine"
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/spec/definition"
@@ -72,7 +72,7 @@ func (h *Handlers) runbookView(sc *scope.Scope, v state.View, d *fleet.Definitio
 // reason why the runbook cannot run.
 func (h *Handlers) addRunbookContent(sc *scope.Scope, v state.View, view *fleet.RunbookView,
 	version *fleet.DefinitionVersion) error {
-	book, err := derive.Runbook(v, version)
+	book, err := engine.Runbook(v, version)
 	if err != nil {
 		return err
 	}
@@ -83,7 +83,7 @@ func (h *Handlers) addRunbookContent(sc *scope.Scope, v state.View, view *fleet.
 	now := h.FleetTime().UnixNano()
 	runsAsOwner := view.Delegated || view.Triggers > 0
 	if runsAsOwner {
-		if err := derive.RunbookProblem(v, view.Name, version, now); err != nil {
+		if err := engine.RunbookProblem(v, view.Name, version, now); err != nil {
 			return err
 		}
 	}
@@ -140,7 +140,7 @@ func addRequest(sc *scope.Scope, view *fleet.ExecutionView, e *state.Execution) 
 	case e.Type == fleet.RunbookType:
 		view.Run = &fleet.RunView{}
 	case e.Type == fleet.AccessType:
-		if access, err := derive.AccessOf(StartOf(sc.Store.View, e)); err == nil {
+		if access, err := engine.AccessOf(StartOf(sc.Store.View, e)); err == nil {
 			view.Lease = access.Name
 		}
 	}
@@ -149,17 +149,17 @@ func addRequest(sc *scope.Scope, view *fleet.ExecutionView, e *state.Execution) 
 // addValues adds the parameters, variables and outputs of a run.
 func addValues(sc *scope.Scope, view *fleet.ExecutionView, e *state.Execution) {
 	if req := StartOf(sc.Store.View, e); req != nil {
-		view.Run.Input, _ = derive.InputOf(req) // invalid input has already failed the run
+		view.Run.Input, _ = engine.InputOf(req) // invalid input has already failed the run
 	}
 	if e.Run == nil {
 		return
 	}
 
 	// All values share one namespace: NAME is a parameter, variable:NAME a variable, and STEP.NAME an output.
-	outputs := derive.OutputNames(sc.Store.View, &e.Execution)
-	view.Run.Parameters = derive.Texts(e.Run, func(name string) (string, bool) { return name, !strings.ContainsAny(name, ".:") })
-	view.Run.Variables = derive.Texts(e.Run, func(name string) (string, bool) { return strings.CutPrefix(name, "variable:") })
-	view.Run.Outputs = derive.Texts(e.Run, func(name string) (string, bool) { return name, slices.Contains(outputs, name) })
+	outputs := engine.OutputNames(sc.Store.View, &e.Execution)
+	view.Run.Parameters = engine.Texts(e.Run, func(name string) (string, bool) { return name, !strings.ContainsAny(name, ".:") })
+	view.Run.Variables = engine.Texts(e.Run, func(name string) (string, bool) { return strings.CutPrefix(name, "variable:") })
+	view.Run.Outputs = engine.Texts(e.Run, func(name string) (string, bool) { return name, slices.Contains(outputs, name) })
 	for _, v := range e.Run.Values {
 		if strings.HasPrefix(v.JSON, "[") {
 			view.Run.Lists = append(view.Run.Lists, v.Name)
@@ -173,13 +173,13 @@ func addValues(sc *scope.Scope, view *fleet.ExecutionView, e *state.Execution) {
 		hasOutputs := step.Status.Final() || step.Action == runbook.ActionLoop
 		if hasOutputs && !seen[step.Task] {
 			seen[step.Task] = true
-			step.Outputs = derive.Texts(e.Run, func(name string) (string, bool) { return strings.CutPrefix(name, step.Task+".") })
+			step.Outputs = engine.Texts(e.Run, func(name string) (string, bool) { return strings.CutPrefix(name, step.Task+".") })
 		}
 	}
 }
 
-func approvalView(sc *scope.Scope, e *state.Execution, in derive.Input, detailed bool) *fleet.ApprovalView {
-	view := derive.Approval(sc.Store.View, e, in, detailed)
+func approvalView(sc *scope.Scope, e *state.Execution, in engine.Input, detailed bool) *fleet.ApprovalView {
+	view := engine.Approval(sc.Store.View, e, in, detailed)
 	if view == nil || !view.Waiting {
 		return view
 	}

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"fleet/node/api/scope"
-	"fleet/node/command/derive"
+	"fleet/node/command/engine"
 	"fleet/node/fleet"
 	"fleet/node/spec/runbook"
 	"fleet/raftfsm/state"
@@ -29,7 +29,7 @@ func addIterations(v state.View, view *fleet.ExecutionView, e *state.Execution) 
 	if source == nil {
 		return
 	}
-	book, err := derive.Runbook(v, source)
+	book, err := engine.Runbook(v, source)
 	if err != nil {
 		return
 	}

@@ -9,7 +9,7 @@ import (
 	"fleet/node/api/apicall"
 	"fleet/node/api/paging"
 	"fleet/node/api/scope"
-	"fleet/node/command/derive"
+	"fleet/node/command/engine"
 	"fleet/node/fleet"
 	"fleet/raftfsm/state"
 )
@@ -46,11 +46,11 @@ func (h *Handlers) windowView(sc *scope.Scope, v state.View, d *fleet.Definition
 		last := slices.MaxFunc(runs, func(a, b *state.Execution) int { return cmp.Compare(recency(a), recency(b)) })
 		view.Last = new(View(sc, last))
 	}
-	if err := derive.Problem(v, version, h.FleetTime().UnixNano()); err != nil {
+	if err := engine.Problem(v, version, h.FleetTime().UnixNano()); err != nil {
 		view.Problem = err.Error()
 	}
 
-	w, calendar, err := derive.Calendar(v, version)
+	w, calendar, err := engine.Calendar(v, version)
 	if err != nil {
 		return view
 	}
@@ -63,12 +63,12 @@ func (h *Handlers) windowView(sc *scope.Scope, v state.View, d *fleet.Definition
 	if owner := v.Owner(view.Owner, version.Stamp); owner != nil {
 		view.OwnerUntil = fleet.InstantOf(owner.Until)
 		if countHosts {
-			view.Hosts = derive.Matching(v, w, owner)
+			view.Hosts = engine.Matching(v, w, owner)
 		}
 	}
 	if next := calendar.Next(h.Now()); !next.IsZero() {
 		view.Next = fleet.InstantOf(next.UnixNano())
-		view.Frozen = derive.Frozen(v, d.Name, next)
+		view.Frozen = engine.Frozen(v, d.Name, next)
 	}
 	return view
 }

@@ -5,12 +5,12 @@ import (
 	"time"
 
 	"fleet/node/api/clusterview"
-	"fleet/node/feature/facts"
+	"fleet/node/feature/inventorydb"
 )
 
 // Handlers serves the package's operations. See api.Config for the fields that come from it.
 type Handlers struct {
-	Facts     *facts.Facts // may be nil
+	Facts     *inventorydb.Facts // may be nil
 	FleetTime func() time.Time
 	Cluster   *clusterview.Source
 }

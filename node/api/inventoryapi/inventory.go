@@ -7,7 +7,7 @@ import (
 
 	"fleet/node/api/apicall"
 	"fleet/node/api/clusterview"
-	"fleet/node/feature/facts"
+	"fleet/node/feature/inventorydb"
 	"fleet/node/fleet"
 	"fleet/node/spec/advisory"
 	"fleet/raftfsm/state"
@@ -25,7 +25,7 @@ func (h *Handlers) QueryInventory(ctx context.Context, c *apicall.Call, store *s
 
 // question adds to a query what the index does not have.
 func (h *Handlers) question(ctx context.Context, c *apicall.Call, store *state.Store,
-	req *fleet.QueryInventoryRequest) (none facts.Question, _ error) {
+	req *fleet.QueryInventoryRequest) (none inventorydb.Question, _ error) {
 	visible, err := c.Scope.Inventory(req.Query)
 	if err != nil {
 		return none, err
@@ -41,13 +41,13 @@ func (h *Handlers) question(ctx context.Context, c *apicall.Call, store *state.S
 		}
 	}
 
-	return facts.Question{
+	return inventorydb.Question{
 		QueryInventoryRequest: *req,
 		Store:                 store,
 		Scope:                 visible,
 		Caller:                c.Caller.SlotHolder(),
 		Online:                func(id fleet.NodeID) bool { return liveness.Ping(id) == fleet.PingOnline },
-		Associations:          func(each func(*facts.AssociationState)) error { return h.Associations(ctx, c.Scope, each) },
+		Associations:          func(each func(*inventorydb.AssociationState)) error { return h.Associations(ctx, c.Scope, each) },
 		Advisories:            func(r advisory.Release) (*advisory.Data, string) { return h.Advisories.Data(ctx, store, r) },
 	}, nil
 }

@@ -7,18 +7,18 @@ import (
 	"fleet/node/api/clusterview"
 	"fleet/node/api/scope"
 	"fleet/node/feature/advisories"
-	"fleet/node/feature/facts"
 	"fleet/node/feature/inventory"
+	"fleet/node/feature/inventorydb"
 	"fleet/node/fleet"
 )
 
 // Handlers serves the package's operations. See api.Config for the fields that come from it.
 type Handlers struct {
-	Facts      *facts.Facts // may be nil
+	Facts      *inventorydb.Facts // may be nil
 	Advisories *advisories.Library
 	Collect    func(ctx context.Context, node fleet.NodeID) (*inventory.Signed, error)
 	Cluster    *clusterview.Source
 
 	// Associations calls each for every visible association and host.
-	Associations func(ctx context.Context, sc *scope.Scope, each func(*facts.AssociationState)) error
+	Associations func(ctx context.Context, sc *scope.Scope, each func(*inventorydb.AssociationState)) error
 }

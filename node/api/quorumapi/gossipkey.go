@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"fleet/node/api/apicall"
-	"fleet/node/cluster/control"
+	"fleet/node/cluster/statewriter"
 	"fleet/node/fleet"
 	"fleet/raftfsm/state"
 )
@@ -28,7 +28,7 @@ func (h *Handlers) DescribeGossipKey(ctx context.Context, c *apicall.Call, store
 		Made:   fleet.InstantOf(newest.Made),
 		Stage:  fleet.GossipKeySettled,
 		Since:  fleet.InstantOf(keys.Stepped),
-		Next:   fleet.InstantOf(time.Unix(0, newest.Made).Add(control.GossipKeyAge).UnixNano()),
+		Next:   fleet.InstantOf(time.Unix(0, newest.Made).Add(statewriter.GossipKeyAge).UnixNano()),
 	}
 	switch {
 	case keys.Spreading():

@@ -6,7 +6,7 @@ import (
 	"io"
 	"time"
 
-	"fleet/node/cluster/control"
+	"fleet/node/cluster/statewriter"
 	"fleet/node/fleet"
 	"fleet/node/peer/presence"
 	"fleet/node/peer/rpc"
@@ -17,7 +17,7 @@ type Control interface {
 	Presence(ctx context.Context) map[fleet.NodeID]presence.Seen
 	HasProgram(d fleet.Digest) bool
 	KeepProgram(ctx context.Context, d fleet.Digest, size int64, body io.Reader) (copies int, err error)
-	Quorum(ctx context.Context) (control.QuorumView, error)
+	Quorum(ctx context.Context) (statewriter.QuorumView, error)
 	Candidate(ctx context.Context, node fleet.NodeID, newIssuer bool) ([]byte, error)
 	CandidateWarnings(ctx context.Context, node fleet.NodeID) []fleet.Warning
 	Eligible(ctx context.Context) ([]fleet.NodeID, error)

@@ -3,7 +3,7 @@ package scope
 import (
 	"strings"
 
-	"fleet/node/feature/facts"
+	"fleet/node/feature/inventorydb"
 	"fleet/node/fleet"
 	"fleet/node/spec/policy"
 )
@@ -11,18 +11,18 @@ import (
 // Inventory returns the scope of the caller's query, or nil if it is unrestricted. A query can
 // read associations, even through the index's internal tables, only if it contains the name of
 // the association table.
-func (s *Scope) Inventory(query string) (*facts.Scope, error) {
+func (s *Scope) Inventory(query string) (*inventorydb.Scope, error) {
 	if s.All {
 		return nil, nil
 	}
-	if s.SeesAllHosts() && !strings.Contains(strings.ToLower(query), facts.AssociationTable) {
+	if s.SeesAllHosts() && !strings.Contains(strings.ToLower(query), inventorydb.AssociationTable) {
 		return nil, nil
 	}
 	if !s.May.Has(policy.ReadHosts) {
 		return nil, s.May.Check(policy.Request{Operation: policy.ReadHosts})
 	}
 
-	return &facts.Scope{
+	return &inventorydb.Scope{
 		Host:        s.Sees,
 		Association: func(name string) bool { return s.SeesDefinition(fleet.AssociationType, name) },
 		Command:     s.seesCommandInInventory,

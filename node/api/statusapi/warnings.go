@@ -9,7 +9,7 @@ import (
 
 	"fleet/node/api/clusterview"
 	"fleet/node/api/scope"
-	"fleet/node/cluster/control"
+	"fleet/node/cluster/statewriter"
 	"fleet/node/feature/events"
 	"fleet/node/fleet"
 	"fleet/node/spec/warning"
@@ -127,14 +127,14 @@ func unstableWarnings(cluster *clusterview.View, nodes []*fleet.Node) []fleet.Wa
 func quorumWarnings(cluster *clusterview.View, sc *scope.Scope) []fleet.Warning {
 	var all []fleet.Warning
 	store := sc.Store
-	hidden := func(server control.ServerView) bool { return !sc.Sees(server.ID) }
+	hidden := func(server statewriter.ServerView) bool { return !sc.Sees(server.ID) }
 	servers := slices.DeleteFunc(slices.Clone(cluster.Quorum.Servers), hidden)
 
 	for _, server := range servers {
 		if server.Reachable {
 			left := server.Expires.Sub(cluster.Now)
-			if !server.Expires.IsZero() && left < control.CertificateWarning {
-				all = append(all, control.CertificateExpiryWarning(clusterview.HostName(store, server.ID), left))
+			if !server.Expires.IsZero() && left < statewriter.CertificateWarning {
+				all = append(all, statewriter.CertificateExpiryWarning(clusterview.HostName(store, server.ID), left))
 			}
 			continue
 		}

@@ -12,8 +12,8 @@ import (
 	"fleet/node"
 	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/hostconfig"
-	"fleet/node/cluster/enrol"
-	"fleet/node/feature/rendezvous"
+	"fleet/node/cluster/enrollment"
+	"fleet/node/feature/sessionbroker"
 	"fleet/node/fleet"
 	"fleet/node/lib/heap"
 	"fleet/node/lib/logging"
@@ -90,7 +90,7 @@ func installService(env *cmdenv.Env, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	if _, _, err := enrol.OpenDir(cfg.DataDir); err != nil {
+	if _, _, err := enrollment.OpenDir(cfg.DataDir); err != nil {
 		return err
 	}
 	if err := checkCopy(c.Context, env, cfg); err != nil {
@@ -113,7 +113,7 @@ func installService(env *cmdenv.Env, c *cli.Context) error {
 func runAgent(ctx context.Context, env *cmdenv.Env, cfg *config.Config, notify *service.Notifier) error {
 	for {
 		reason := runHost(ctx, env, cfg, notify)
-		if _, _, err := enrol.OpenDir(cfg.DataDir); !enrol.IsCopy(err) {
+		if _, _, err := enrollment.OpenDir(cfg.DataDir); !enrollment.IsCopy(err) {
 			return reason
 		}
 
@@ -122,14 +122,14 @@ func runAgent(ctx context.Context, env *cmdenv.Env, cfg *config.Config, notify *
 		logIfFailed := logNotifyError(log)
 		logIfFailed(notify.Ready("idle: this machine is a copy of another host"))
 
-		for enrol.IsCopy(reason) || errors.Is(reason, enrol.ErrNotEnrolled) {
+		for enrollment.IsCopy(reason) || errors.Is(reason, enrollment.ErrNotEnrolled) {
 			if !sleep.For(ctx, time.Second) {
 				return nil
 			}
 			if notify.Interval() > 0 {
 				logIfFailed(notify.Alive())
 			}
-			_, _, reason = enrol.OpenDir(cfg.DataDir)
+			_, _, reason = enrollment.OpenDir(cfg.DataDir)
 		}
 		if reason != nil {
 			return reason
@@ -161,7 +161,7 @@ func newNodeConfig(env *cmdenv.Env, cfg *config.Config, log *slog.Logger, levels
 	if err != nil {
 		return node.Config{}, err
 	}
-	policy := rendezvous.Policy{Auditors: auditors, Required: required}
+	policy := sessionbroker.Policy{Auditors: auditors, Required: required}
 	policy.RemoteForwarding, policy.AgentForwarding = cfg.Forwarding()
 	policy.Syslog, policy.SyslogSocket = cfg.Syslog()
 

@@ -11,7 +11,7 @@ import (
 	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
 	"fleet/node/cli/hostconfig"
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/operator/setup"
 	"fleet/node/spec/warning"
@@ -46,10 +46,10 @@ func checkService(env *cmdenv.Env, c *cli.Context, cfg *config.Config) (*setup.P
 
 // resume completes init or join on a host that is already enrolled. An earlier run may have
 // been interrupted, or the same command may run at every start.
-func resume(env *cmdenv.Env, c *cli.Context, cfg *config.Config, f *enrol.Fleet) error {
+func resume(env *cmdenv.Env, c *cli.Context, cfg *config.Config, f *enrollment.Fleet) error {
 	name := hostconfig.Opt.NodeName.Get(c)
 	nameDiffers := name != "" && name != f.NodeName
-	if nameDiffers && enrol.Moved(cfg.DataDir, env.Now()) {
+	if nameDiffers && enrollment.Moved(cfg.DataDir, env.Now()) {
 		return fleet.Errorf(fleet.Conflict, "%s was not enrolled: %s has the identity of %s, from another machine",
 			name, cfg.DataDir, f.NodeName).
 			WithHint("%s", warning.MachineChanged.Remedy)

@@ -12,7 +12,7 @@ import (
 
 	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/hostconfig"
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/operator/platforms"
@@ -63,7 +63,7 @@ func initFleet(env *cmdenv.Env, c *cli.Context) error {
 	if err := checkCopy(c.Context, env, cfg); err != nil {
 		return err
 	}
-	if f, err := enrol.Enrolled(cfg.DataDir); err == nil && f != nil {
+	if f, err := enrollment.Enrolled(cfg.DataDir); err == nil && f != nil {
 		return initAgain(env, c, cfg, opts, f)
 	}
 
@@ -91,7 +91,7 @@ func initFleet(env *cmdenv.Env, c *cli.Context) error {
 			return err
 		}
 	}
-	r, err := enrol.Init(c.Context, *opts)
+	r, err := enrollment.Init(c.Context, *opts)
 	if err != nil {
 		return err
 	}
@@ -106,7 +106,7 @@ func initFleet(env *cmdenv.Env, c *cli.Context) error {
 }
 
 // initAgain handles init on an enrolled host. It continues only if opts describe the same fleet.
-func initAgain(env *cmdenv.Env, c *cli.Context, cfg *config.Config, opts *enrol.InitOptions, enrolled *enrol.Fleet) error {
+func initAgain(env *cmdenv.Env, c *cli.Context, cfg *config.Config, opts *enrollment.InitOptions, enrolled *enrollment.Fleet) error {
 	key, err := identity.ReadRootKeyFile(opts.RootKeyPath)
 	switch {
 	case enrolled.Name != opts.Name:
@@ -119,7 +119,7 @@ func initAgain(env *cmdenv.Env, c *cli.Context, cfg *config.Config, opts *enrol.
 	return resume(env, c, cfg, enrolled)
 }
 
-func initOptions(env *cmdenv.Env, c *cli.Context) (*enrol.InitOptions, error) {
+func initOptions(env *cmdenv.Env, c *cli.Context) (*enrollment.InitOptions, error) {
 	name := opt.Name.Get(c)
 	if name == "" {
 		return nil, cmdenv.Usagef("--name is required").WithHint("name the fleet with --name NAME")
@@ -141,7 +141,7 @@ func initOptions(env *cmdenv.Env, c *cli.Context) (*enrol.InitOptions, error) {
 		credential = filepath.Join(dir, name)
 	}
 
-	return &enrol.InitOptions{
+	return &enrollment.InitOptions{
 		Name:           name,
 		RootKeyPath:    cmdenv.Opt.RootKey.Get(c),
 		CredentialPath: credential,
@@ -150,7 +150,7 @@ func initOptions(env *cmdenv.Env, c *cli.Context) (*enrol.InitOptions, error) {
 	}, nil
 }
 
-func describeInit(env *cmdenv.Env, c *cli.Context, cfg *config.Config, opts *enrol.InitOptions, r *enrol.InitResult, p *setup.Plan) {
+func describeInit(env *cmdenv.Env, c *cli.Context, cfg *config.Config, opts *enrollment.InitOptions, r *enrollment.InitResult, p *setup.Plan) {
 	fmt.Fprintf(env.Out, "fleet       %s  %s\n", r.Name, r.Fleet)
 	fmt.Fprintf(env.Out, "node        %s  %s  at %s\n", r.NodeName, r.Node, opts.Advertise)
 	otherAddresses(env, cfg, opts.Advertise, p)

@@ -17,7 +17,7 @@ import (
 	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
 	"fleet/node/cli/hostconfig"
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/sleep"
@@ -90,13 +90,13 @@ func join(env *cmdenv.Env, c *cli.Context) error {
 
 	if err := checkCopy(c.Context, env, cfg); err != nil {
 		canReadToken := hasToken || env.InTTY
-		if !enrol.IsCopy(err) || !canReadToken || enrol.HasLog(cfg.DataDir) {
+		if !enrollment.IsCopy(err) || !canReadToken || enrollment.HasLog(cfg.DataDir) {
 			return err
 		}
 		env.Notes([]string{err.Error() + ". With a token, it joins as a new host"})
 	}
 
-	enrolled, err := enrol.Enrolled(cfg.DataDir)
+	enrolled, err := enrollment.Enrolled(cfg.DataDir)
 	if err != nil || enrolled == nil {
 		return joinAsNew(env, c, cfg, readToken)
 	}
@@ -140,7 +140,7 @@ type tokenReader func() (identity.JoinToken, error)
 
 // joinAgain handles a join with a token on an enrolled host. The host keeps its identity unless
 // it was removed from its fleet.
-func joinAgain(env *cmdenv.Env, c *cli.Context, cfg *config.Config, enrolled *enrol.Fleet, readToken tokenReader) error {
+func joinAgain(env *cmdenv.Env, c *cli.Context, cfg *config.Config, enrolled *enrollment.Fleet, readToken tokenReader) error {
 	token, err := readToken()
 	if errors.Is(err, fs.ErrNotExist) {
 		// The token file may have been deleted after the first run.
@@ -183,7 +183,7 @@ func joinAsNew(env *cmdenv.Env, c *cli.Context, cfg *config.Config, readToken to
 		return err
 	}
 
-	opts := enrol.JoinOptions{
+	opts := enrollment.JoinOptions{
 		DataDir:   cfg.DataDir,
 		Token:     token,
 		NodeName:  cfg.Name,
@@ -196,13 +196,13 @@ func joinAsNew(env *cmdenv.Env, c *cli.Context, cfg *config.Config, readToken to
 		},
 	}
 	env.Sent = true
-	r, err := enrol.Join(c.Context, opts)
+	r, err := enrollment.Join(c.Context, opts)
 	if refused, ok := errors.AsType[*fleet.Error](err); ok && refused.Code == fleet.CodeNoNodeName && opts.NodeName == "" {
 		// The name in the activation takes precedence over the system's host name.
 		if opts.NodeName, err = setup.NodeName(cfg, env.Hostname); err != nil {
 			return err
 		}
-		r, err = enrol.Join(c.Context, opts)
+		r, err = enrollment.Join(c.Context, opts)
 	}
 	if err != nil {
 		explainJoin(env, c, cfg, token, err)
@@ -232,15 +232,15 @@ func joinAsNew(env *cmdenv.Env, c *cli.Context, cfg *config.Config, readToken to
 // wasRemoved asks the voters whether this enrolled host was removed from its fleet. If
 // so, the data directory records the removal when it returns.
 func wasRemoved(ctx context.Context, env *cmdenv.Env, cfg *config.Config, token identity.JoinToken) (bool, error) {
-	dir, info, err := enrol.OpenDir(cfg.DataDir)
+	dir, info, err := enrollment.OpenDir(cfg.DataDir)
 	if err != nil {
 		return false, err
 	}
 
-	var gone *enrol.Gone
-	id, err := dir.LoadIdentity(enrol.Agent)
+	var gone *enrollment.Gone
+	id, err := dir.LoadIdentity(enrollment.Agent)
 	if err == nil {
-		host := &enrol.Rejoiner{Dir: dir, Info: info, Key: id.Key, Now: env.Now, Dial: env.Dial}
+		host := &enrollment.Rejoiner{Dir: dir, Info: info, Key: id.Key, Now: env.Now, Dial: env.Dial}
 		gone, err = host.CheckMembership(ctx)
 		if err != nil && host.Unknown(ctx, token.Addresses) {
 			return false, fleet.Errorf(fleet.Conflict,
@@ -294,11 +294,11 @@ func rejoin(env *cmdenv.Env, c *cli.Context) error {
 	}
 
 	env.Sent = true
-	opts := enrol.RejoinOptions{DataDir: cfg.DataDir, Addresses: addresses, Now: env.Now, Dial: env.Dial}
-	if err := checkCopy(c.Context, env, cfg); err != nil && !enrol.IsCopy(err) {
+	opts := enrollment.RejoinOptions{DataDir: cfg.DataDir, Addresses: addresses, Now: env.Now, Dial: env.Dial}
+	if err := checkCopy(c.Context, env, cfg); err != nil && !enrollment.IsCopy(err) {
 		return err
 	}
-	took, err := enrol.TakeOver(c.Context, opts)
+	took, err := enrollment.TakeOver(c.Context, opts)
 	if err != nil {
 		return err
 	}
@@ -306,9 +306,9 @@ func rejoin(env *cmdenv.Env, c *cli.Context) error {
 		env.Say("this machine now has the host's identity; do not start the original again")
 	}
 
-	r, err := enrol.RejoinHost(c.Context, opts)
+	r, err := enrollment.RejoinHost(c.Context, opts)
 	if err != nil && took && len(addresses) == 0 && !opt.Foreground.Get(c) {
-		if f, unreadable := enrol.Enrolled(cfg.DataDir); unreadable == nil && f != nil && f.Alone(cfg.DataDir) {
+		if f, unreadable := enrollment.Enrolled(cfg.DataDir); unreadable == nil && f != nil && f.Alone(cfg.DataDir) {
 			env.Say("this host is the only voter, so it renews its own certificate; if its agent is stopped, run: fleet agent --service")
 			return nil
 		}

@@ -12,7 +12,7 @@ import (
 
 	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/operator/setup"
 	"fleet/node/spec/warning"
@@ -57,7 +57,7 @@ func leave(env *cmdenv.Env, c *cli.Context) error {
 	}
 
 	// For a cloned voter, let the agent return its own error.
-	if status.Role != fleet.RoleNameAgent && !enrol.Moved(status.DataDir, env.Now()) {
+	if status.Role != fleet.RoleNameAgent && !enrollment.Moved(status.DataDir, env.Now()) {
 		return raftfsm.VoterRemovalError(&fleet.Node{ID: status.InstanceId, Name: status.Name})
 	}
 
@@ -132,7 +132,7 @@ func leftHere(env *cmdenv.Env) (dir string, left error) {
 	if err != nil {
 		return "", nil
 	}
-	if _, _, err := enrol.OpenDir(cfg.DataDir); errors.Is(err, enrol.ErrLeft) {
+	if _, _, err := enrollment.OpenDir(cfg.DataDir); errors.Is(err, enrollment.ErrLeft) {
 		return cfg.DataDir, err
 	}
 	return "", nil

@@ -8,7 +8,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/cli/cmdenv"
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/operator/doctor"
 	"fleet/node/operator/setup"
@@ -29,7 +29,7 @@ func checkCopy(ctx context.Context, env *cmdenv.Env, cfg *config.Config) error {
 	if _, err := client.OpenLocal(cfg.Socket).Status(ctx); err == nil {
 		return nil // a running agent has already made this check
 	}
-	return enrol.CheckCopy(ctx, enrol.RejoinOptions{DataDir: cfg.DataDir, Now: env.Now, Dial: env.Dial})
+	return enrollment.CheckCopy(ctx, enrollment.RejoinOptions{DataDir: cfg.DataDir, Now: env.Now, Dial: env.Dial})
 }
 
 // binaryWarnings warns if another installed fleet binary shadows the service's, or if this

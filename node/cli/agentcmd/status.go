@@ -12,7 +12,7 @@ import (
 
 	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/operator/standing"
 	"fleet/node/operator/voters"
@@ -64,7 +64,7 @@ func status(env *cmdenv.Env, c *cli.Context) error {
 	} else if _, left = leftHere(env); left != nil {
 		localErr = left
 	}
-	if enrol.IsCopy(left) {
+	if enrollment.IsCopy(left) {
 		return left
 	}
 	if s.Host != nil && s.Host.Version != env.Version {
@@ -150,7 +150,7 @@ func check(env *cmdenv.Env, c *cli.Context) error {
 	switch {
 	case err == nil:
 	case fleet.KindOf(err) == fleet.Unavailable && env.EnrolledHere(c.Context):
-		if _, left := leftHere(env); enrol.IsCopy(left) {
+		if _, left := leftHere(env); enrollment.IsCopy(left) {
 			err = left
 		}
 		h = &fleet.Health{Status: fleet.HealthCritical, Message: err.Error()}

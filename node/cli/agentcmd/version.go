@@ -8,7 +8,7 @@ import (
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/cli/cmdenv"
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/protocol/upgradeorder"
 )
 
@@ -37,7 +37,7 @@ Exit codes: 0 success, 64 usage error`,
 			Version:  env.Version,
 			Go:       runtime.Version(),
 			Platform: upgradeorder.ThisPlatform(),
-			DataDirs: []string{enrol.Format},
+			DataDirs: []string{enrollment.Format},
 			Commit:   env.Commit,
 		}
 		return env.Print(c, cmdenv.Result{

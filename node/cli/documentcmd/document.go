@@ -19,7 +19,7 @@ import (
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/operator/definitions"
-	"fleet/node/spec/bind"
+	"fleet/node/spec/commandbuild"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/runbook"
 )
@@ -34,7 +34,7 @@ var documents = &defverbs.Noun{
 		}
 		return []string{display.FirstLine(d.Description)}
 	},
-	Show: showDocument, BuiltInNames: document.BuiltinNames, BuiltIn: bind.BuiltInDocument,
+	Show: showDocument, BuiltInNames: document.BuiltinNames, BuiltIn: commandbuild.BuiltInDocument,
 }
 
 func DocumentCommand(env *cmdenv.Env) *cli.Command {
@@ -158,7 +158,7 @@ func parameterAssignments(c *cmdenv.Completer, typed string) cmdenv.Completion {
 		return parametersOf(&found.Definitions[0]), nil
 	}}
 
-	if v, err := bind.BuiltInDocument(name); err == nil && typ == documents.Type { // the fleet does not store it
+	if v, err := commandbuild.BuiltInDocument(name); err == nil && typ == documents.Type { // the fleet does not store it
 		return cmdenv.Completion{Mode: cmdenv.ModeNoSpace, Values: s.Filter(parametersOf(v), typed).Values}
 	}
 	return cmdenv.Completion{Mode: cmdenv.ModeNoSpace, Values: s.Complete(c, typed).Values}

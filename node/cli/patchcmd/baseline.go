@@ -11,13 +11,13 @@ import (
 	"fleet/node/cli/display"
 	"fleet/node/fleet"
 	"fleet/node/operator/definitions"
-	"fleet/node/spec/bind"
+	"fleet/node/spec/commandbuild"
 	"fleet/node/spec/definition"
 )
 
 var baselines = &defverbs.Noun{
 	Type: "Baseline", Name: "baseline", Example: "web", ShowAliases: []string{"get"},
-	BuiltInNames: definition.PredefinedBaselines, BuiltIn: bind.BuiltInBaseline,
+	BuiltInNames: definition.PredefinedBaselines, BuiltIn: commandbuild.BuiltInBaseline,
 	Columns: []string{"SYSTEM", "FOR"},
 	Cells: func(v *fleet.DefinitionView) []string {
 		b, err := definition.ParseBaseline(v.Bytes())

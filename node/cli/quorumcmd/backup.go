@@ -16,7 +16,7 @@ import (
 	"fleet/node/cli/display"
 	"fleet/node/cli/hostconfig"
 	"fleet/node/cluster/backup"
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/lib/passphrase"
 	"fleet/node/operator/agekeys"
@@ -218,7 +218,7 @@ func backupCreate(env *cmdenv.Env, c *cli.Context) error {
 		if err != nil {
 			return err
 		}
-		if keys, err = enrol.BackupParts(cfg.DataDir, cred.Fleet); err != nil {
+		if keys, err = enrollment.BackupParts(cfg.DataDir, cred.Fleet); err != nil {
 			return err
 		}
 	}
@@ -309,7 +309,7 @@ func backupInspect(env *cmdenv.Env, c *cli.Context) error {
 	}
 
 	slices.Sort(info.Voters)
-	warnUnproven(env, enrol.Unproven(b, b.State().Trust()))
+	warnUnproven(env, enrollment.Unproven(b, b.State().Trust()))
 	if err := backupPrint(env, c, info); err != nil {
 		return err
 	}

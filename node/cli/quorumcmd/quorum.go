@@ -14,7 +14,7 @@ import (
 	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
 	"fleet/node/cli/hostconfig"
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/voters"
@@ -365,7 +365,7 @@ func renewHere(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 
-	until, err := enrol.RenewHere(cfg.DataDir, root, file, env.Now())
+	until, err := enrollment.RenewHere(cfg.DataDir, root, file, env.Now())
 	if err != nil {
 		return err
 	}

@@ -14,7 +14,7 @@ import (
 	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
 	"fleet/node/cli/hostconfig"
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/operator/voters"
@@ -72,7 +72,7 @@ func unlessDryRun(err error) error {
 }
 
 // confirmRecovery asks whether to continue. One of the answers pauses automation.
-func confirmRecovery(env *cmdenv.Env, c *cli.Context, file *identity.RootKeyFile, r *enrol.Recoverable, question string) error {
+func confirmRecovery(env *cmdenv.Env, c *cli.Context, file *identity.RootKeyFile, r *enrollment.Recoverable, question string) error {
 	if file.Succession != nil {
 		env.WarningLines([]fleet.Warning{{
 			Message: "the root key has changed, so hosts that run a release before 0.4.0 cannot accept the new quorum and will receive no commands",
@@ -127,7 +127,7 @@ func quorumRecover(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 
-	done, err := enrol.RecoverFleet(c.Context, enrol.RecoverOptions{
+	done, err := enrollment.RecoverFleet(c.Context, enrollment.RecoverOptions{
 		DataDir:        cfg.DataDir,
 		Root:           root,
 		File:           file,
@@ -136,7 +136,7 @@ func quorumRecover(env *cmdenv.Env, c *cli.Context) error {
 		WithoutSecrets: opt.WithoutSecrets.Get(c),
 		Now:            env.Now,
 		Dial:           env.Dial,
-		Confirm: func(r *enrol.Recoverable) error {
+		Confirm: func(r *enrollment.Recoverable) error {
 			showRecoverable(env, r)
 			return confirmRecovery(env, c, file, r, fmt.Sprintf("Make %s the only voter of fleet %s?", r.NodeName, r.Fleet))
 		},
@@ -148,7 +148,7 @@ func quorumRecover(env *cmdenv.Env, c *cli.Context) error {
 }
 
 // printRecovered prints the result of a recovery and the next steps.
-func printRecovered(env *cmdenv.Env, c *cli.Context, cfg *config.Config, file *identity.RootKeyFile, done *enrol.Recovered) error {
+func printRecovered(env *cmdenv.Env, c *cli.Context, cfg *config.Config, file *identity.RootKeyFile, done *enrollment.Recovered) error {
 	env.WarningLines(voters.NoteTrust(file, done.TrustVersion))
 
 	// Suggest --service only if the agent is likely to run as a service.
@@ -170,7 +170,7 @@ func printRecovered(env *cmdenv.Env, c *cli.Context, cfg *config.Config, file *i
 }
 
 // showRecoverable shows the state that a recovery keeps, and warns about what may be lost.
-func showRecoverable(env *cmdenv.Env, r *enrol.Recoverable) {
+func showRecoverable(env *cmdenv.Env, r *enrollment.Recoverable) {
 	written := "time unknown"
 	if !r.Written.IsZero() {
 		written = fmt.Sprintf("written at %s, %s ago", r.Written.UTC().Format(time.RFC3339), env.Now().Sub(r.Written).Round(time.Second))
@@ -185,14 +185,14 @@ func showRecoverable(env *cmdenv.Env, r *enrol.Recoverable) {
 }
 
 // singleVoterWarning returns the security warning for a fleet with one voter.
-func singleVoterWarning(r *enrol.Recoverable) fleet.Warning {
+func singleVoterWarning(r *enrollment.Recoverable) fleet.Warning {
 	return fleet.Warning{
 		Message: fmt.Sprintf("%s will be the only voter, in epoch %d: until there are three voters, compromising one host is enough to run commands on every host", r.NodeName, r.Epoch),
 	}
 }
 
 // voterStates lists the other voters and whether they responded.
-func voterStates(all []enrol.RecoverableVoter) string {
+func voterStates(all []enrollment.RecoverableVoter) string {
 	var states []string
 	for _, v := range all {
 		state := "unreachable"

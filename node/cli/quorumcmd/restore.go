@@ -14,7 +14,7 @@ import (
 	"fleet/node/cli/display"
 	"fleet/node/cli/hostconfig"
 	"fleet/node/cluster/backup"
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/backups"
@@ -66,7 +66,7 @@ func backupRestore(env *cmdenv.Env, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	o := enrol.RestoreOptions{
+	o := enrollment.RestoreOptions{
 		DataDir:        cfg.DataDir,
 		Path:           c.Args().First(),
 		By:             localAccount(env),
@@ -93,7 +93,7 @@ func backupRestore(env *cmdenv.Env, c *cli.Context) error {
 			return err
 		}
 		if o.File == nil {
-			warnUnproven(env, enrol.Unproven(b, b.State().Trust()))
+			warnUnproven(env, enrollment.Unproven(b, b.State().Trust()))
 			env.Say("not checked: whether the voters changed after this backup; to check that, stop fleet and add --root-key")
 			return nil
 		}
@@ -110,12 +110,12 @@ func backupRestore(env *cmdenv.Env, c *cli.Context) error {
 		}
 		return errors.Join(b.CopyAudit(to, f, identities...), f.Close())
 	}
-	o.Confirm = func(r *enrol.Recoverable) error {
+	o.Confirm = func(r *enrollment.Recoverable) error {
 		showRestorable(env, r, b)
 		question := fmt.Sprintf("Restore this backup and make %s the only voter of fleet %s?", r.NodeName, r.Fleet)
 		return confirmRecovery(env, c, o.File, r, question)
 	}
-	done, err := enrol.RestoreFleet(c.Context, o)
+	done, err := enrollment.RestoreFleet(c.Context, o)
 	if err != nil {
 		return unlessDryRun(err)
 	}
@@ -157,7 +157,7 @@ func previewRestore(env *cmdenv.Env, c *cli.Context, cfg *config.Config, b *back
 }
 
 // showRestorable summarizes a backup, and warns about what a restore loses.
-func showRestorable(env *cmdenv.Env, r *enrol.Recoverable, b *backup.Backup) {
+func showRestorable(env *cmdenv.Env, r *enrollment.Recoverable, b *backup.Backup) {
 	fmt.Fprintf(env.Err, "backup        %s, signed by %s at %s\n", display.Count(len(b.State().Nodes()), "host"), display.EscapeCell(b.Signer()),
 		time.Unix(b.Signature.Made, 0).UTC().Format(time.RFC3339))
 	fmt.Fprintf(env.Err, "last change   %s, %s ago\n", r.Written.UTC().Format(time.RFC3339), env.Now().Sub(r.Written).Round(time.Second))

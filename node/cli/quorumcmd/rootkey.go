@@ -14,7 +14,7 @@ import (
 	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
 	"fleet/node/cli/hostconfig"
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/operator/rootkeys"
 	"fleet/node/operator/voters"
@@ -141,7 +141,7 @@ func changingRootKey(action func(*cmdenv.Env, *cli.Context, *rootkeys.Change) (c
 
 		// Skip this check if the user cannot read the host's configuration.
 		if cfg, err := hostconfig.Load(env, c); err == nil {
-			if err := enrol.CheckRootKeyPath(cfg.DataDir, path); err != nil {
+			if err := enrollment.CheckRootKeyPath(cfg.DataDir, path); err != nil {
 				return err
 			}
 		}

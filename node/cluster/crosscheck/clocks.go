@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/rpc"
@@ -215,7 +215,7 @@ func (c *Checker) clockWarnings() []fleet.Warning {
 		return []fleet.Warning{warning.VoterClockOff.With(c.host.Name(), fleet.OffsetText(-s.offset))}
 	}
 
-	if ahead := c.host.Ahead(); ahead > enrol.ClockWarning {
+	if ahead := c.host.Ahead(); ahead > enrollment.ClockWarning {
 		far := ahead.Round(time.Second).String()
 		if days := int(ahead.Hours() / 24); days > 1 {
 			far = fmt.Sprintf("%d days", days)

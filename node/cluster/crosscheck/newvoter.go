@@ -7,7 +7,7 @@ import (
 	"os"
 	"time"
 
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/private"
@@ -20,7 +20,7 @@ import (
 // does not count as having caught up, and an honest leader does not promote it.
 
 // UnconfirmedFile exists in a new voter's data directory until its state is confirmed.
-const UnconfirmedFile = enrol.UnconfirmedFile
+const UnconfirmedFile = enrollment.UnconfirmedFile
 
 const confirmEvery = 200 * time.Millisecond
 

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"fleet/gossip"
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/peer/rpc"
 )
 
@@ -27,7 +27,7 @@ type Host interface {
 // Keys are the gossip keys that a host uses.
 type Keys struct {
 	host Host
-	dir  *enrol.Dir
+	dir  *enrollment.Dir
 
 	mu      sync.Mutex // guards the fields below
 	version uint32     // 0 until received from a voter
@@ -40,7 +40,7 @@ type Keys struct {
 }
 
 // New returns Keys that are loaded lazily from the data directory.
-func New(host Host, dir *enrol.Dir) *Keys { return &Keys{host: host, dir: dir} }
+func New(host Host, dir *enrollment.Dir) *Keys { return &Keys{host: host, dir: dir} }
 
 // Load returns the keys, reading them from disk on first use.
 func (k *Keys) Load() ([][]byte, error) {

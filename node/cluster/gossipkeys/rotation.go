@@ -6,7 +6,7 @@ import (
 	"log/slog"
 	"time"
 
-	"fleet/node/cluster/control"
+	"fleet/node/cluster/statewriter"
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
 	"fleet/node/peer/presence"
@@ -45,7 +45,7 @@ type policy struct {
 // NewRotation returns a Rotation. heartbeat is the hosts' heartbeat interval, and grace is the
 // maximum wait for lagging hosts after each step.
 func NewRotation(host QuorumHost, heartbeat, grace time.Duration) *Rotation {
-	return &Rotation{host: host, policy: policy{age: control.GossipKeyAge, beats: 2 * heartbeat, grace: grace}}
+	return &Rotation{host: host, policy: policy{age: statewriter.GossipKeyAge, beats: 2 * heartbeat, grace: grace}}
 }
 
 // For returns the keys to send to a host that has version held, or nil if it needs none. A

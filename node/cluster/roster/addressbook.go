@@ -5,7 +5,7 @@ import (
 	"slices"
 	"sync"
 
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 )
@@ -29,7 +29,7 @@ type AddressBook struct {
 	at     map[fleet.NodeID][]string // most recent first
 	epochs map[fleet.NodeID]uint32   // epoch of the newest accepted node record, by voter
 	misses map[string]int            // failed attempts per UnknownHost address
-	saved  []enrol.Peer              // the peers last saved to disk
+	saved  []enrollment.Peer         // the peers last saved to disk
 }
 
 // NewAddressBook returns an empty AddressBook.
@@ -68,7 +68,7 @@ func (p *AddressBook) putLocked(node fleet.NodeID, addr string) bool {
 }
 
 // Merge adds the saved peers that are not already known.
-func (p *AddressBook) Merge(peers []enrol.Peer) {
+func (p *AddressBook) Merge(peers []enrollment.Peer) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for _, peer := range slices.Backward(peers) {
@@ -120,15 +120,15 @@ func (p *AddressBook) Newer(node fleet.NodeID, epoch uint32) bool {
 
 // Changed reports whether peers differ from the saved ones. Of their order, only each
 // host's first address matters: "fleet doctor" checks that one.
-func (p *AddressBook) Changed(peers []enrol.Peer) bool {
+func (p *AddressBook) Changed(peers []enrollment.Peer) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	return !maps.Equal(markFirst(p.saved), markFirst(peers))
 }
 
 // markFirst maps each peer to whether it is its host's first address.
-func markFirst(peers []enrol.Peer) map[enrol.Peer]bool {
-	first := map[enrol.Peer]bool{}
+func markFirst(peers []enrollment.Peer) map[enrollment.Peer]bool {
+	first := map[enrollment.Peer]bool{}
 	seen := map[fleet.NodeID]bool{UnknownHost: true} // the order of its addresses does not matter
 	for _, peer := range peers {
 		first[peer] = first[peer] || !seen[peer.Node]
@@ -138,7 +138,7 @@ func markFirst(peers []enrol.Peer) map[enrol.Peer]bool {
 }
 
 // MarkSaved records the peers that were saved to disk.
-func (p *AddressBook) MarkSaved(peers []enrol.Peer) {
+func (p *AddressBook) MarkSaved(peers []enrollment.Peer) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.saved = peers

@@ -4,7 +4,7 @@ import (
 	"errors"
 	"time"
 
-	"fleet/node/command/derive"
+	"fleet/node/command/engine"
 	"fleet/node/fleet"
 	"fleet/node/spec/warning"
 	"fleet/raftfsm/state"
@@ -34,10 +34,10 @@ func (o *outdatedAssociations) refresh(store *state.Store, now time.Time) {
 	o.until = now.Add(maxCacheAge)
 
 	for _, d := range store.Definitions(fleet.AssociationType, "", "", 0) {
-		due := derive.NextInstall(store.View, d.Name, now)
+		due := engine.NextInstall(store.View, d.Name, now)
 		scheduled := !due.IsZero()
 		switch {
-		case derive.Outdated(store.View, d.Name), scheduled && !due.After(now):
+		case engine.Outdated(store.View, d.Name), scheduled && !due.After(now):
 			o.found = append(o.found, job{association: d.Name})
 		case scheduled && due.Before(o.until):
 			o.until = due
@@ -56,7 +56,7 @@ func associationWarnings(v state.View, stamp int64) (all warnings) {
 		if v.SourceOf(&last.Execution) == nil || v.Paused(d.Type, d.Name) {
 			continue
 		}
-		if derive.Outdated(v, d.Name) {
+		if engine.Outdated(v, d.Name) {
 			continue // a new rollout is due
 		}
 
@@ -71,12 +71,12 @@ func associationWarnings(v state.View, stamp int64) (all warnings) {
 // cannotRun reports whether an association has the warning AssociationCannotRun, which gives the cause of the others.
 func cannotRun(v state.View, name string, stamp int64) bool {
 	version := v.Newest(fleet.AssociationType, name)
-	return version != nil && derive.AssociationProblem(v, version, stamp) != nil
+	return version != nil && engine.AssociationProblem(v, version, stamp) != nil
 }
 
 // addWaiting reports a rollout that does not start.
 func (all *warnings) addWaiting(name string, err error) {
-	if errors.Is(err, derive.ErrWaiting) {
+	if errors.Is(err, engine.ErrWaiting) {
 		all.add(warning.RolloutLacksCanary.With(name, err))
 	} else {
 		all.add(warning.RolloutWaiting.With(name, err))

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"fleet/node/command/derive"
+	"fleet/node/command/engine"
 	"fleet/node/fleet"
 	"fleet/raftfsm/state"
 )
@@ -88,8 +88,8 @@ func (d *dueTimes) refresh(store *state.Store, now time.Time) (jobs []job) {
 		if !due.validFor(version.Index, now) {
 			// An unreadable window stays due, so that its job fails and is reported.
 			due = dueTime{version: version.Index, from: now, at: now}
-			if _, calendar, err := derive.Calendar(v, version); err == nil {
-				due.at = derive.NextDue(v, name, calendar, now)
+			if _, calendar, err := engine.Calendar(v, version); err == nil {
+				due.at = engine.NextDue(v, name, calendar, now)
 			}
 		}
 		d.windows[name] = due

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"fleet/node/command/derive"
+	"fleet/node/command/engine"
 	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
 	"fleet/raftfsm/state"
@@ -20,17 +20,17 @@ import (
 // task's Like parameter.
 type Versions func(ctx context.Context, hosts []*fleet.Node) ([]string, error)
 
-// likeFunc is the type of derive.Input.Like.
+// likeFunc is the type of engine.Input.Like.
 type likeFunc = func(task string, hosts []*fleet.Node) ([]string, error)
 
 // reportDelay is how long the inventory may lag behind an installation.
 const reportDelay = 20 * time.Second
 
-// leaderLike returns derive.Input.Like for the leader, when it proposes a record.
+// leaderLike returns engine.Input.Like for the leader, when it proposes a record.
 func (s *Scheduler) leaderLike(ctx context.Context, v state.View, req *rpc.DeriveRequest, view *hostView, o obstacle) likeFunc {
 	return func(task string, hosts []*fleet.Node) ([]string, error) {
-		if derive.BeingPatched(v, hosts) || justPatched(v, hosts, req.Stamp) {
-			return nil, fmt.Errorf("%w: they are being patched", derive.ErrPostponed)
+		if engine.BeingPatched(v, hosts) || justPatched(v, hosts, req.Stamp) {
+			return nil, fmt.Errorf("%w: they are being patched", engine.ErrPostponed)
 		}
 		entries, err := s.Versions(ctx, hosts)
 		if err == nil {
@@ -40,7 +40,7 @@ func (s *Scheduler) leaderLike(ctx context.Context, v state.View, req *rpc.Deriv
 		// A conflict is final only once the hosts have had time to report.
 		final := fleet.KindOf(err) == fleet.Conflict && view.settled()
 		if !final && !o.outlastsPatience() {
-			return nil, fmt.Errorf("%w: %w", derive.ErrPostponed, err)
+			return nil, fmt.Errorf("%w: %w", engine.ErrPostponed, err)
 		}
 
 		// The other voters need the same text to derive the same record.
@@ -53,7 +53,7 @@ func (s *Scheduler) leaderLike(ctx context.Context, v state.View, req *rpc.Deriv
 // justPatched reports whether an installation on any of the hosts ended within reportDelay.
 func justPatched(v state.View, hosts []*fleet.Node, stamp int64) bool {
 	for _, c := range v.Commands(0, "") {
-		if c.Ended <= stamp-int64(reportDelay) || !derive.Installs(v, c) {
+		if c.Ended <= stamp-int64(reportDelay) || !engine.Installs(v, c) {
 			continue
 		}
 		for _, n := range hosts {
@@ -65,7 +65,7 @@ func justPatched(v state.View, hosts []*fleet.Node, stamp int64) bool {
 	return false
 }
 
-// voterLike returns derive.Input.Like for a voter, when it co-signs a record.
+// voterLike returns engine.Input.Like for a voter, when it co-signs a record.
 func (s *Scheduler) voterLike(ctx context.Context, req *rpc.DeriveRequest) likeFunc {
 	return func(task string, hosts []*fleet.Node) ([]string, error) {
 		for _, entry := range req.Unlike {
@@ -76,7 +76,7 @@ func (s *Scheduler) voterLike(ctx context.Context, req *rpc.DeriveRequest) likeF
 
 		entries, err := s.Versions(ctx, hosts)
 		if err != nil {
-			err = fmt.Errorf("%w: %w", derive.ErrPostponed, err)
+			err = fmt.Errorf("%w: %w", engine.ErrPostponed, err)
 		}
 		return entries, err
 	}

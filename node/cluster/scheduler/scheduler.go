@@ -15,7 +15,7 @@ import (
 	"sync"
 	"time"
 
-	"fleet/node/command/derive"
+	"fleet/node/command/engine"
 	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -239,7 +239,7 @@ func (s *Scheduler) propose(ctx context.Context, j job, hosts *hostView, o obsta
 		skipped:  map[fleet.NodeID]bool{},
 		doubtful: map[uint32]bool{},
 	}
-	e, err := s.derive(ctx, store, req, derive.Input{
+	e, err := s.derive(ctx, store, req, engine.Input{
 		Like:     s.leaderLike(ctx, store.View, req, hosts, o),
 		Offline:  findings.isSkipped,
 		Doubtful: findings.isDoubtful,
@@ -247,7 +247,7 @@ func (s *Scheduler) propose(ctx context.Context, j job, hosts *hostView, o obsta
 			output, err := stdout(ctx, s.host, c, row)
 			if fleet.KindOf(err) == fleet.Unavailable && o.outlastsPatience() {
 				req.Doubtful = append(req.Doubtful, key)
-				err = derive.ErrOutputLost
+				err = engine.ErrOutputLost
 			}
 			return output, err
 		},
@@ -296,7 +296,7 @@ type hostFindings struct {
 	anyOffline bool // a host was skipped that may still come online
 }
 
-// isSkipped implements derive.Input.Offline.
+// isSkipped implements engine.Input.Offline.
 func (f *hostFindings) isSkipped(id fleet.NodeID) bool {
 	switch {
 	case f.skipped[id]:
@@ -314,7 +314,7 @@ func (f *hostFindings) isSkipped(id fleet.NodeID) bool {
 	return true
 }
 
-// isDoubtful implements derive.Input.Doubtful.
+// isDoubtful implements engine.Input.Doubtful.
 func (f *hostFindings) isDoubtful(key uint32, c *fleet.Command, row *fleet.Invocation) bool {
 	if doubtful, asked := f.doubtful[key]; asked {
 		return doubtful
@@ -331,7 +331,7 @@ func (f *hostFindings) isDoubtful(key uint32, c *fleet.Command, row *fleet.Invoc
 // derive computes the entry that req asks for. The caller passes an Input with the leader's
 // view of the hosts, and derive fills in the other fields.
 func (s *Scheduler) derive(ctx context.Context, store *state.Store, req *rpc.DeriveRequest,
-	in derive.Input) (_ *entry.Derive, err error) {
+	in engine.Input) (_ *entry.Derive, err error) {
 	in.Execution = req.Execution
 	in.Window = req.Window
 	in.Association = req.Association
@@ -352,7 +352,7 @@ func (s *Scheduler) derive(ctx context.Context, store *state.Store, req *rpc.Der
 			return nil, err
 		}
 	}
-	return derive.Next(store.View, in)
+	return engine.Next(store.View, in)
 }
 
 // hostView asks the voters which hosts are offline, once in each pass and only if a job needs it.

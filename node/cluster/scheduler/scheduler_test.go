@@ -14,7 +14,7 @@ import (
 	"github.com/hashicorp/raft"
 
 	"fleet/node/command/cosign"
-	"fleet/node/command/derive"
+	"fleet/node/command/engine"
 	"fleet/node/command/runcmd"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -188,7 +188,7 @@ func TestWarnings(t *testing.T) {
 		check("host offline in two runs", "HostsMissWindow")
 		v.define(fleet.WindowType, "")
 		check("window removed")
-		s.obstacles[job{association: "x"}] = obstacle{since: time.Now(), err: derive.ErrWaiting}
+		s.obstacles[job{association: "x"}] = obstacle{since: time.Now(), err: engine.ErrWaiting}
 		s.obstacles[job{execution: "e"}] = obstacle{since: time.Now(), err: errSettling}
 		check("brief obstacles")
 		time.Sleep(stuckAfter)

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"fleet/node/command/cosign"
-	"fleet/node/command/derive"
+	"fleet/node/command/engine"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/sleep"
@@ -60,7 +60,7 @@ func (s *Scheduler) Sign(ctx context.Context, _ identity.Peer, req *rpc.DeriveRe
 }
 
 // voterInput returns an Input with the leader's findings about the hosts.
-func (s *Scheduler) voterInput(ctx context.Context, req *rpc.DeriveRequest) derive.Input {
+func (s *Scheduler) voterInput(ctx context.Context, req *rpc.DeriveRequest) engine.Input {
 	offline := make(map[fleet.NodeID]bool, len(req.Offline))
 	for _, id := range req.Offline {
 		offline[id] = true
@@ -70,13 +70,13 @@ func (s *Scheduler) voterInput(ctx context.Context, req *rpc.DeriveRequest) deri
 		doubtful[key] = true
 	}
 
-	return derive.Input{
+	return engine.Input{
 		Like:     s.voterLike(ctx, req),
 		Offline:  func(id fleet.NodeID) bool { return offline[id] },
 		Doubtful: func(key uint32, _ *fleet.Command, _ *fleet.Invocation) bool { return doubtful[key] },
 		Output: func(key uint32, c *fleet.Command, row *fleet.Invocation) ([]byte, error) {
 			if doubtful[key] {
-				return nil, derive.ErrOutputLost
+				return nil, engine.ErrOutputLost
 			}
 			return stdout(ctx, s.host, c, row)
 		},

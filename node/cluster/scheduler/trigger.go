@@ -5,13 +5,13 @@ package scheduler
 import (
 	"context"
 
-	"fleet/node/command/derive"
+	"fleet/node/command/engine"
 	"fleet/node/peer/rpc"
 	"fleet/raftfsm/state"
 )
 
 // Observer returns the run that an event asks for, if this voter can confirm the event itself.
-type Observer func(ctx context.Context, store *state.Store, key rpc.EventKey) (*derive.Triggered, error)
+type Observer func(ctx context.Context, store *state.Store, key rpc.EventKey) (*engine.Triggered, error)
 
 // Starter returns a function that the leader calls to start the run that an event triggers, if
 // any. That function is not safe for concurrent use.

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"fleet/node/command/derive"
+	"fleet/node/command/engine"
 	"fleet/node/fleet"
 	"fleet/node/spec/warning"
 	"fleet/raftfsm"
@@ -122,14 +122,14 @@ func keepsSkipping(v state.View, d *fleet.Definition, now time.Time) string {
 
 // blocksNextRun reports whether a reason to skip a window's next run exists now.
 func blocksNextRun(v state.View, d *fleet.Definition, now time.Time) bool {
-	window, calendar, err := derive.Calendar(v, d.Newest())
+	window, calendar, err := engine.Calendar(v, d.Newest())
 	if err != nil {
 		return true
 	}
 	if v.Paused(d.Type, d.Name) || len(window.Tasks) == 0 {
 		return true
 	}
-	if derive.Frozen(v, d.Name, calendar.Next(now)) != "" {
+	if engine.Frozen(v, d.Name, calendar.Next(now)) != "" {
 		return true
 	}
 
@@ -140,18 +140,18 @@ func blocksNextRun(v state.View, d *fleet.Definition, now time.Time) bool {
 // approvalWarnings reports waiting requests that have lost an approval or an approver.
 func (s *Scheduler) approvalWarnings() (all warnings) {
 	v := s.host.FSM().Store().Snapshot().View
-	in := derive.Input{Time: s.host.Now().UnixNano(), Stamp: s.host.Stamp().UnixNano()}
+	in := engine.Input{Time: s.host.Now().UnixNano(), Stamp: s.host.Stamp().UnixNano()}
 	for _, e := range v.OpenExecutions() {
 		if _, approvers := raftfsm.Awaited(v, &e.Execution); approvers == nil {
 			continue
 		}
-		if err := derive.RequestProblem(v, e, in); err != nil {
+		if err := engine.RequestProblem(v, e, in); err != nil {
 			all.add(warning.ApprovalBlocked.With(e.ID[:8], err))
 			continue
 		}
 
 		in.Eligible, _ = s.host.Eligible(context.Background()) // fails only while this voter stops
-		for _, a := range derive.Approval(v, e, in, false).Answers {
+		for _, a := range engine.Approval(v, e, in, false).Answers {
 			if a.Approved && a.Lapsed != "" {
 				all.add(warning.ApprovalLapsed.With(e.ID[:8], a.Person, a.Lapsed))
 			}
@@ -204,7 +204,7 @@ func stuckWarning(j job, reason error) fleet.Warning {
 	if j.window == "" {
 		what = "run " + j.execution + j.parent + " cannot continue"
 	}
-	if errors.Is(reason, derive.ErrPostponed) {
+	if errors.Is(reason, engine.ErrPostponed) {
 		return warning.WindowPostponed.With(what, reason)
 	}
 	return warning.WindowStuck.With(what, reason)

@@ -6,7 +6,7 @@ import (
 	"sync"
 	"time"
 
-	"fleet/node/command/derive"
+	"fleet/node/command/engine"
 	"fleet/raftfsm/state"
 )
 
@@ -20,7 +20,7 @@ type Cache struct {
 }
 
 // Get returns a survey of a snapshot. What depends only on the time or on a rollout can be a minute old.
-func (c *Cache) Get(ctx context.Context, store *state.Store, in derive.Input) (*Survey, error) {
+func (c *Cache) Get(ctx context.Context, store *state.Store, in engine.Input) (*Survey, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	// A watch stays the same channel until its table changes.

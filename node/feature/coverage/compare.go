@@ -6,7 +6,7 @@ import (
 	"maps"
 	"slices"
 
-	"fleet/node/command/derive"
+	"fleet/node/command/engine"
 	"fleet/node/fleet"
 	"fleet/node/spec/warning"
 )
@@ -150,16 +150,16 @@ func (c *comparison) compareHosts() bool {
 		now := c.after.store.Node(n.ID)
 		handover := c.changed.Owner != c.old.Owner && now != nil
 		switch {
-		case handover && was == derive.Dropped && c.changed.Parts.Reach(now) != derive.Covered:
+		case handover && was == engine.Dropped && c.changed.Parts.Reach(now) != engine.Covered:
 			outside = append(outside, n) // the new owner does not restore it
-		case was != derive.Covered:
-			if handover && was != derive.Dropped && c.changed.Parts.Reach(now) == derive.Covered {
+		case was != engine.Covered:
+			if handover && was != engine.Dropped && c.changed.Parts.Reach(now) == engine.Covered {
 				gained = append(gained, n)
 			}
 		case now == nil:
 			removed = append(removed, n)
-		case c.changed.Parts.Reach(now) == derive.Covered:
-		case c.changed.Parts.Reach(now) == derive.Unmatched && !notifies:
+		case c.changed.Parts.Reach(now) == engine.Covered:
+		case c.changed.Parts.Reach(now) == engine.Unmatched && !notifies:
 			unmatched = append(unmatched, n)
 		default:
 			outside = append(outside, n)
@@ -185,7 +185,7 @@ func (c *comparison) compareHosts() bool {
 // compareParts reports the hosts that one part loses, although the work as a whole still covers them.
 func (c *comparison) compareParts() {
 	for _, old := range c.old.Parts {
-		i := slices.IndexFunc(c.changed.Parts, func(p derive.Part) bool { return p.Name == old.Name })
+		i := slices.IndexFunc(c.changed.Parts, func(p engine.Part) bool { return p.Name == old.Name })
 		if i < 0 || len(c.changed.Parts) == 1 {
 			continue
 		}
@@ -193,10 +193,10 @@ func (c *comparison) compareParts() {
 		var lost []*fleet.Node
 		for _, n := range c.before.nodes {
 			now := c.after.store.Node(n.ID)
-			if now == nil || old.Reach(n) != derive.Covered {
+			if now == nil || old.Reach(n) != engine.Covered {
 				continue
 			}
-			if c.changed.Parts[i].Reach(now) == derive.Unmatched && c.changed.Parts.Reach(now) == derive.Covered {
+			if c.changed.Parts[i].Reach(now) == engine.Unmatched && c.changed.Parts.Reach(now) == engine.Covered {
 				lost = append(lost, n)
 			}
 		}

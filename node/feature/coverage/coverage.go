@@ -17,7 +17,7 @@ import (
 	"sync"
 	"time"
 
-	"fleet/node/command/derive"
+	"fleet/node/command/engine"
 	"fleet/node/fleet"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/nodeset"
@@ -43,12 +43,12 @@ type Work struct {
 	Owner fleet.OperatorName
 	Lease *state.Lease // for a Lease or Login
 
-	Parts   derive.Parts // nil if it selects no hosts in advance
+	Parts   engine.Parts // nil if it selects no hosts in advance
 	Stopped string       // why it does nothing
 	Frozen  []string     // the periods in which it skips runs
 	Until   int64        // when it or its owner expires; 0 for never
 
-	leftOut   map[derive.Standing][]*fleet.Node
+	leftOut   map[engine.Standing][]*fleet.Node
 	ungranted map[string][]*fleet.Node // by secret, the covered hosts that cannot read it
 	defaults  map[string]string        // by package, the default version that an association installs
 	patching  uint32                   // the newest version of an association, while it installs patches
@@ -71,14 +71,14 @@ type Survey struct {
 	Work []*Work
 
 	store   *state.Store
-	in      derive.Input
+	in      engine.Input
 	nodes   []*fleet.Node
 	freezes func() []freeze
 }
 
 // New surveys a snapshot. It uses the times and Eligible of in. noun and name can limit it.
 // It fails only if ctx ends.
-func New(ctx context.Context, store *state.Store, in derive.Input, noun, name string) (*Survey, error) {
+func New(ctx context.Context, store *state.Store, in engine.Input, noun, name string) (*Survey, error) {
 	s := &Survey{store: store, in: in, nodes: store.Nodes()}
 	s.freezes = sync.OnceValue(s.readFreezes)
 	unwanted := func(t definition.Type, n string) bool {
@@ -121,7 +121,7 @@ func (w *Work) stop(err error) {
 	if err == nil || w.Stopped != "" {
 		return
 	}
-	w.inStep = errors.As(err, &derive.StepError{})
+	w.inStep = errors.As(err, &engine.StepError{})
 	w.Stopped = err.Error()
 	brokenStep := w.inStep && fleet.KindOf(err) != fleet.Denied
 	w.missing = brokenStep || fleet.KindOf(err) == fleet.NotFound
@@ -145,7 +145,7 @@ func (w *Work) stop(err error) {
 }
 
 // setParts finds the hosts that work leaves out, and the parts that match none. Call it after stop.
-func (s *Survey) setParts(w *Work, parts ...derive.Part) {
+func (s *Survey) setParts(w *Work, parts ...engine.Part) {
 	w.Parts = parts
 	if parts == nil || w.Stopped != "" {
 		return
@@ -153,9 +153,9 @@ func (s *Survey) setParts(w *Work, parts ...derive.Part) {
 	s.checkPackages(w)
 
 	if owner := s.store.Operator(w.Owner); owner != nil && owner.Limited() { // only roles leave hosts out
-		w.leftOut = map[derive.Standing][]*fleet.Node{}
+		w.leftOut = map[engine.Standing][]*fleet.Node{}
 		for _, n := range s.nodes {
-			if standing := w.Parts.Reach(n); standing >= derive.LeftOut {
+			if standing := w.Parts.Reach(n); standing >= engine.LeftOut {
 				w.leftOut[standing] = append(w.leftOut[standing], n)
 			}
 		}
@@ -163,7 +163,7 @@ func (s *Survey) setParts(w *Work, parts ...derive.Part) {
 
 	var idle []string
 	for _, p := range parts {
-		if !slices.ContainsFunc(s.nodes, func(n *fleet.Node) bool { return p.Reach(n) != derive.Unmatched }) {
+		if !slices.ContainsFunc(s.nodes, func(n *fleet.Node) bool { return p.Reach(n) != engine.Unmatched }) {
 			idle = append(idle, p.Name)
 		}
 	}
@@ -227,10 +227,10 @@ func (s *Survey) Warnings(w *Work, sees Sees) []fleet.Warning {
 	if w.Type.Name == fleet.NotificationType { // it has EventsHidden instead
 		return all
 	}
-	if hosts := w.leftOut[derive.Dropped]; hosts != nil {
+	if hosts := w.leftOut[engine.Dropped]; hosts != nil {
 		all = append(all, warning.HostsDropped.With(w.Noun, w.Name, sees.describe(hosts, maxNames), s.outside(w, hosts)))
 	}
-	if hosts := w.leftOut[derive.LeftOut]; hosts != nil {
+	if hosts := w.leftOut[engine.LeftOut]; hosts != nil {
 		all = append(all, warning.HostsLeftOut.With(w.Noun, w.Name, sees.describe(hosts, maxNames), s.outside(w, hosts)))
 	}
 	if secrets := slices.Sorted(maps.Keys(w.ungranted)); secrets != nil {
@@ -267,9 +267,9 @@ func (s *Survey) View(w *Work, sees Sees, unable func(fleet.NodeID) string) flee
 	for _, n := range s.nodes {
 		var reason string
 		switch standing := w.Parts.Reach(n); {
-		case standing >= derive.LeftOut && w.Stopped == "":
+		case standing >= engine.LeftOut && w.Stopped == "":
 			reason = OutsideRoles(w.Owner)
-		case standing == derive.Unmatched || !sees(n.ID):
+		case standing == engine.Unmatched || !sees(n.ID):
 			continue
 		default:
 			reason = cmp.Or(w.Stopped, unable(n.ID), lacking[n.ID])

@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"fleet/node/cluster/control"
-	"fleet/node/command/derive"
+	"fleet/node/cluster/statewriter"
+	"fleet/node/command/engine"
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/spec/association"
@@ -68,10 +68,10 @@ func (w *Work) setOwner(name fleet.OperatorName) {
 
 func (s *Survey) addWindow(d *fleet.Definition) {
 	w, _ := s.addOwned(d, d.Newest())
-	parts, called, problem := derive.Outlook(s.store.View, d, d.Newest(), s.in)
+	parts, called, problem := engine.Outlook(s.store.View, d, d.Newest(), s.in)
 	w.stop(problem)
 
-	if content, calendar, err := derive.Calendar(s.store.View, d.Newest()); err == nil {
+	if content, calendar, err := engine.Calendar(s.store.View, d.Newest()); err == nil {
 		s.checkSchedule(w, content.Schedule, calendar)
 		s.checkOwner(w, w.next)
 		s.findFreezes(w, calendar)
@@ -100,9 +100,9 @@ func (s *Survey) addWindow(d *fleet.Definition) {
 }
 
 // addCalledSteps lets a preview name the steps that work loses through the runbooks that it starts.
-func (s *Survey) addCalledSteps(w *Work, called []derive.Called) {
+func (s *Survey) addCalledSteps(w *Work, called []engine.Called) {
 	for _, c := range called {
-		book, err := derive.Runbook(s.store.View, c.Version)
+		book, err := engine.Runbook(s.store.View, c.Version)
 		if err != nil {
 			continue
 		}
@@ -147,14 +147,14 @@ func (s *Survey) readFreezes() (all []freeze) {
 func (s *Survey) addAssociation(d *fleet.Definition) {
 	version := d.Newest()
 	w, _ := s.addOwned(d, version)
-	parts, _, problem := derive.Outlook(s.store.View, d, version, s.in)
+	parts, _, problem := engine.Outlook(s.store.View, d, version, s.in)
 	w.stop(problem)
 
 	// After a failed rollout, hosts keep an earlier version, which has its own owner.
 	r := s.store.Rollouts(d.Name)
 	keepsEarlier := r.Active != nil && r.Active.Source != version.Index && r.Open == nil
-	if keepsEarlier && !derive.Outdated(s.store.View, d.Name) {
-		parts, _, problem = derive.Outlook(s.store.View, d, s.store.SourceOf(&r.Active.Execution), s.in)
+	if keepsEarlier && !engine.Outdated(s.store.View, d.Name) {
+		parts, _, problem = engine.Outlook(s.store.View, d, s.store.SourceOf(&r.Active.Execution), s.in)
 		if fleet.KindOf(problem) == fleet.Denied {
 			w.stop(problem)
 		}
@@ -194,14 +194,14 @@ func (s *Survey) checkInstalls(w *Work, a *fleet.Association, version *fleet.Def
 
 func (s *Survey) addRunbook(d *fleet.Definition) {
 	version := d.Select("")
-	book, err := derive.Runbook(s.store.View, version)
+	book, err := engine.Runbook(s.store.View, version)
 	triggered := err == nil && len(book.Triggers) > 0
 	if !triggered && !raftfsm.Delegates(s.store.View, d.Name, version.N) {
 		return // it runs only with the permissions of whoever starts it
 	}
 
 	w, owner := s.addOwned(d, version)
-	parts, called, problem := derive.Outlook(s.store.View, d, version, s.in)
+	parts, called, problem := engine.Outlook(s.store.View, d, version, s.in)
 	w.stop(problem)
 
 	if triggered {
@@ -253,7 +253,7 @@ func (s *Survey) checkEvents(w *Work, owner *fleet.Operator, version *fleet.Defi
 
 func (s *Survey) addNotification(d *fleet.Definition) {
 	w, owner := s.addOwned(d, d.Newest())
-	n, err := control.PermitNotification(s.store.View, d.Newest(), s.in.Stamp)
+	n, err := statewriter.PermitNotification(s.store.View, d.Newest(), s.in.Stamp)
 	if err != nil {
 		w.stop(err)
 		return
@@ -289,24 +289,24 @@ func (s *Survey) addNotification(d *fleet.Definition) {
 	trust := s.store.Trust()
 	reads := policy.Of(owner).Hosts(read)
 	had := policy.Of(s.store.OriginalOwner(d.Newest())).Hosts(read)
-	s.setParts(w, derive.Part{Reach: func(n *fleet.Node) derive.Standing {
+	s.setParts(w, engine.Part{Reach: func(n *fleet.Node) engine.Standing {
 		switch host := (policy.Host{Labels: n.Labels, Voter: trust.HasVoter(n.ID)}); {
 		case reads(host):
-			return derive.Covered
+			return engine.Covered
 		case had(host):
-			return derive.Dropped
+			return engine.Dropped
 		}
-		return derive.Unmatched
+		return engine.Unmatched
 	}})
 }
 
 // byLabels is the Reach of work that covers every host that it matches.
-func byLabels(matches func(labels map[string]string) bool) derive.Reach {
-	return func(n *fleet.Node) derive.Standing {
+func byLabels(matches func(labels map[string]string) bool) engine.Reach {
+	return func(n *fleet.Node) engine.Standing {
 		if matches(n.Labels) {
-			return derive.Covered
+			return engine.Covered
 		}
-		return derive.Unmatched
+		return engine.Unmatched
 	}
 }
 
@@ -322,9 +322,9 @@ func (s *Survey) addGrant(d *fleet.Definition) {
 		w.stop(err)
 		return
 	}
-	var parts derive.Parts
+	var parts engine.Parts
 	for _, r := range g.Readers {
-		parts = append(parts, derive.Part{Name: "the entry for " + r.Hosts(), Reach: byLabels(r.Is)})
+		parts = append(parts, engine.Part{Name: "the entry for " + r.Hosts(), Reach: byLabels(r.Is)})
 		for _, user := range r.Users {
 			w.elements = append(w.elements, "the account "+user+" on "+r.Hosts())
 		}
@@ -339,7 +339,7 @@ func (s *Survey) addRecording(d *fleet.Definition) {
 		w.stop(err)
 		return
 	}
-	s.setParts(w, derive.Part{Reach: byLabels(func(labels map[string]string) bool { return recording.Covers(p, labels) })})
+	s.setParts(w, engine.Part{Reach: byLabels(func(labels map[string]string) bool { return recording.Covers(p, labels) })})
 }
 
 // addSnapshot adds a snapshot that names its stores. Voters replace their own copies.
@@ -354,11 +354,11 @@ func (s *Survey) addSnapshot(d *fleet.Definition) {
 	if !slices.ContainsFunc(content.Stores, func(id fleet.NodeID) bool { return s.store.Node(id) != nil }) {
 		w.stop(fleet.Errorf(fleet.Conflict, "none of its store hosts is in the fleet, so its files are lost"))
 	}
-	w.Parts = derive.Parts{{Reach: func(n *fleet.Node) derive.Standing {
+	w.Parts = engine.Parts{{Reach: func(n *fleet.Node) engine.Standing {
 		if slices.Contains(content.Stores, n.ID) {
-			return derive.Covered
+			return engine.Covered
 		}
-		return derive.Unmatched
+		return engine.Unmatched
 	}}}
 }
 
@@ -386,7 +386,7 @@ func (s *Survey) addProvider(d *fleet.Definition) {
 		w.stop(err)
 		return
 	}
-	w.stop(control.ProviderProblem(s.store.View, p, s.in.Stamp))
+	w.stop(statewriter.ProviderProblem(s.store.View, p, s.in.Stamp))
 	s.checkCA(w, p.CA)
 	if p.LDAP != nil && p.LDAP.ConsoleCA != p.CA {
 		s.checkCA(w, p.LDAP.ConsoleCA)
@@ -398,6 +398,6 @@ func (s *Survey) addRole(d *fleet.Definition) {
 	if approvers := s.store.ApproversAt(d.Name, state.Present); approvers != nil {
 		w := s.add(d.Type, d.Name)
 		w.remedy = fmt.Sprintf("name other approvers: fleet role put %s --from %[1]s --approver NAMES", d.Name)
-		w.stop(derive.ApproversProblem(s.store.View, approvers, "", s.in.Stamp))
+		w.stop(engine.ApproversProblem(s.store.View, approvers, "", s.in.Stamp))
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet/node/command/derive"
+	"fleet/node/command/engine"
 	"fleet/node/lib/testcheck"
 )
 
@@ -27,7 +27,7 @@ func TestCertificateExpiry(t *testing.T) {
 			bundle += string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der}))
 		}
 		var ca, client Work
-		s := &Survey{in: derive.Input{Time: now.UnixNano()}}
+		s := &Survey{in: engine.Input{Time: now.UnixNano()}}
 		s.checkCA(&ca, bundle)
 		s.checkClientCert(&client, bundle)
 		if len(ca.warnings) != c.ca || len(client.warnings) != c.client {

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"fleet/node/command/derive"
+	"fleet/node/command/engine"
 	"fleet/node/fleet"
 	"fleet/node/spec/runbook"
 	"fleet/node/spec/warning"
@@ -26,7 +26,7 @@ func pinsOf(book *fleet.DefinitionVersion) (pins runbook.Pins) {
 }
 
 // checkPins warns about outdated pins of work, or else of a runbook that it starts.
-func (s *Survey) checkPins(w *Work, pins runbook.Pins, called ...derive.Called) {
+func (s *Survey) checkPins(w *Work, pins runbook.Pins, called ...engine.Called) {
 	if w.Stopped != "" {
 		return
 	}

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"fleet/node/cluster/control"
+	"fleet/node/cluster/statewriter"
 	"fleet/node/fleet"
 	"fleet/node/spec/policy"
 	"fleet/raftfsm"
@@ -54,7 +54,7 @@ func (s *Survey) addRecords() {
 }
 
 func (s *Survey) addLease(l *state.Lease) {
-	view := control.LeaseView(s.store.View, l, s.in.Stamp)
+	view := statewriter.LeaseView(s.store.View, l, s.in.Stamp)
 	typ := Lease
 	if l.Login != nil {
 		typ = Login

@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"slices"
 
-	"fleet/node/command/derive"
+	"fleet/node/command/engine"
 	"fleet/node/fleet"
 	"fleet/node/protocol/patchwire"
 	"fleet/node/spec/window"
@@ -54,7 +54,7 @@ func PatchRunOf(v state.View, e *fleet.Event) string {
 			return run.ID
 		}
 	case TypeCommand:
-		if c := v.Command(fleet.CommandID(e.Text("command-id"))); c != nil && e.Failure() && derive.Installs(v, c) {
+		if c := v.Command(fleet.CommandID(e.Text("command-id"))); c != nil && e.Failure() && engine.Installs(v, c) {
 			return string(c.ID)
 		}
 	}

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"fleet/node/cluster/control"
+	"fleet/node/cluster/statewriter"
 	"fleet/node/feature/events"
 	"fleet/node/feature/sinks"
 	"fleet/node/fleet"
@@ -39,7 +39,7 @@ func (n *Notifier) resolve(store *state.Store, name string, old *route) (*route,
 	if version == nil {
 		return nil, fleet.Errorf(fleet.NotFound, "notification %.140q not found", name)
 	}
-	p, err := control.PermitNotification(store.View, version, n.host.Stamp().UnixNano())
+	p, err := statewriter.PermitNotification(store.View, version, n.host.Stamp().UnixNano())
 	if err != nil {
 		return nil, err
 	}

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"fleet/node/cluster/control"
+	"fleet/node/cluster/statewriter"
 	"fleet/node/fleet"
 	"fleet/node/spec/warning"
 )
@@ -26,7 +26,7 @@ func (n *Notifier) FleetWarnings() (all []fleet.Warning) {
 		}
 
 		failing := d.Error != "" && now-d.FailingSince >= int64(warnAfter)
-		if _, err := control.PermitNotification(store.View, version, now); err == nil && failing {
+		if _, err := statewriter.PermitNotification(store.View, version, now); err == nil && failing {
 			all = append(all, warning.NotificationFailing.With(d.Name, formatTime(d.FailingSince), d.Error))
 		}
 

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"fleet/node/command/derive"
+	"fleet/node/command/engine"
 	"fleet/node/feature/patchrun"
 	"fleet/node/fleet"
 	"fleet/node/spec/notification"
@@ -126,7 +126,7 @@ func upcoming(v state.View, now time.Time) (notes []entry.Note) {
 			key := fmt.Sprint(upcomingPrefix, lead, "/", d.Name)
 			current[key] = true
 
-			w, calendar, err := derive.Calendar(v, d.Newest())
+			w, calendar, err := engine.Calendar(v, d.Newest())
 			if err != nil || len(w.Tasks) == 0 || v.Paused(d.Type, d.Name) {
 				continue // fleet status warns of a window that cannot run
 			}
@@ -137,7 +137,7 @@ func upcoming(v state.View, now time.Time) (notes []entry.Note) {
 			}
 			n := note(key, start.UTC().Format(time.RFC3339))
 			announced := v.ConditionValue(key) == n.Value
-			if announced || derive.Frozen(v, d.Name, start) != "" {
+			if announced || engine.Frozen(v, d.Name, start) != "" {
 				continue
 			}
 
@@ -169,14 +169,14 @@ func upcoming(v state.View, now time.Time) (notes []entry.Note) {
 func outline(v state.View, version *fleet.DefinitionVersion, w *fleet.Window, now time.Time) string {
 	owner, err := v.ActiveOwner(version, now.UnixNano())
 	if err == nil {
-		err = derive.Check(v, w, owner)
+		err = engine.Check(v, w, owner)
 	}
 	if err != nil {
 		return "it cannot run: " + err.Error()
 	}
 
 	var tasks []string
-	hosts := derive.Matching(v, w, owner)
+	hosts := engine.Matching(v, w, owner)
 	for _, t := range w.Tasks {
 		text := fmt.Sprintf("task %s (hosts: %d)", t.Name, hosts[t.Name])
 		if t.Patch == fleet.PatchInstall && !slices.Contains(t.Parameters["RebootOption"], "NoReboot") {

@@ -7,7 +7,7 @@ import (
 	"strings"
 	"time"
 
-	"fleet/node/command/derive"
+	"fleet/node/command/engine"
 	"fleet/node/feature/patchrun"
 	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
@@ -50,7 +50,7 @@ type trial struct {
 func canaries(v state.View, c *fleet.Command) (run string, watch int, chosen bool) {
 	var seconds []string
 	if e := v.Execution(c.Execution); e != nil {
-		tasks, _ := derive.InstallTasks(v, e)
+		tasks, _ := engine.InstallTasks(v, e)
 		step := e.Step(c.ID)
 		for _, t := range tasks {
 			hasCanaries := t.Canary > 0 || t.CanaryHosts != nil
@@ -62,7 +62,7 @@ func canaries(v state.View, c *fleet.Command) (run string, watch int, chosen boo
 		}
 	} else if first := patchrun.First(v, c); patchwire.PositionOf(first).Canaries {
 		run = string(first.ID)
-		seconds = derive.Parameter(first, "WatchServices")
+		seconds = engine.Parameter(first, "WatchServices")
 		chosen = first.ID == c.ID
 	}
 

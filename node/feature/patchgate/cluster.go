@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"fleet/node/command/derive"
+	"fleet/node/command/engine"
 	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
 	"fleet/raftfsm/state"
@@ -135,7 +135,7 @@ func (s *survey) harm(id fleet.NodeID) string {
 	conclusive := !a.legacy || a.Trouble != "" // an older agent's inventory may lag behind a failure
 	recorded := s.v.PatchHost(id)
 	row := target{s.c.ID, id}.row(s.v)
-	failed := row != nil && derive.PatchOutcome(row) == fleet.PatchFailed
+	failed := row != nil && engine.PatchOutcome(row) == fleet.PatchFailed
 
 	switch {
 	case failed && reboots(s.c): // the host's patch state does not record this
@@ -205,7 +205,7 @@ func (s *survey) outOfService(id fleet.NodeID) bool {
 	if a.Drained {
 		return true
 	}
-	return a.ServiceDown && len(derive.Parameter(s.c, "Undo")) > 0
+	return a.ServiceDown && len(engine.Parameter(s.c, "Undo")) > 0
 }
 
 // maxDown returns the lowest limit that any member has. Anything but a positive number counts as 1.

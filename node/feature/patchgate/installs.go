@@ -6,7 +6,7 @@ import (
 	"bytes"
 	"slices"
 
-	"fleet/node/command/derive"
+	"fleet/node/command/engine"
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/lib/wire"
@@ -35,7 +35,7 @@ func (g *Gate) installs(v state.View, c *fleet.Command) bool {
 func (g *Gate) effectOf(v state.View, c *fleet.Command) effect {
 	switch {
 	case c.DocumentName == definition.PatchDocument:
-		if slices.Contains(derive.Parameter(c, "Operation"), fleet.PatchInstall) {
+		if slices.Contains(engine.Parameter(c, "Operation"), fleet.PatchInstall) {
 			return installsPatches
 		}
 	case definition.BuiltIn(c.DocumentName) && c.DocumentName != "AWS-RunDocument":

@@ -4,7 +4,7 @@ import (
 	"slices"
 	"time"
 
-	"fleet/node/command/derive"
+	"fleet/node/command/engine"
 	"fleet/node/fleet"
 	"fleet/node/protocol/patchwire"
 	"fleet/raftfsm/state"
@@ -28,7 +28,7 @@ func Began(v state.View, c *fleet.Command, host fleet.NodeID) int64 {
 		return first.Created
 	}
 
-	announced := slices.Contains(patchwire.OthersOf(first, derive.Parameter).Later, host)
+	announced := slices.Contains(patchwire.OthersOf(first, engine.Parameter).Later, host)
 	if !announced || reachedEarlier(v, first, c, host) {
 		return c.Created
 	}

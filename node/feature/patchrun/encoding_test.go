@@ -4,7 +4,7 @@ import (
 	"slices"
 	"testing"
 
-	"fleet/node/command/derive"
+	"fleet/node/command/engine"
 	"fleet/node/fleet"
 	"fleet/node/protocol/patchwire"
 )
@@ -44,7 +44,7 @@ func TestFieldOverridesText(t *testing.T) {
 	if got, want := patchwire.PositionOf(c), (patchwire.Position{Run: "typed"}); got != want {
 		t.Errorf("got the position %+v, want %+v", got, want)
 	}
-	if got := patchwire.OthersOf(c, derive.Parameter); !slices.Equal(got.Later, c.PatchRun.Later) || got.Offline != nil {
+	if got := patchwire.OthersOf(c, engine.Parameter); !slices.Equal(got.Later, c.PatchRun.Later) || got.Offline != nil {
 		t.Errorf("got the hosts %+v, want only c", got)
 	}
 }

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"fleet/node/command/derive"
+	"fleet/node/command/engine"
 	"fleet/node/fleet"
 	"fleet/node/lib/lazyregexp"
 	"fleet/node/protocol/patchwire"
@@ -28,7 +28,7 @@ func First(v state.View, c *fleet.Command) *fleet.Command {
 		return c // the run does not begin there
 	case first.PatchRun != nil && c.PatchRun == nil:
 		return c // the comment is a copy, as in a rerun by an older client
-	case !derive.Installs(v, first) || !derive.Installs(v, c):
+	case !engine.Installs(v, first) || !engine.Installs(v, c):
 		return c
 	}
 	return first
@@ -59,7 +59,7 @@ func (r *Run) unsent(v state.View, outcome string) (all []fleet.PatchRunHost) {
 		}
 	}
 
-	others := patchwire.OthersOf(first, derive.Parameter)
+	others := patchwire.OthersOf(first, engine.Parameter)
 	add(others.Later, outcome)
 	add(others.Offline, fleet.PatchOffline)
 	return all
@@ -83,7 +83,7 @@ func (r *Run) Window() string {
 
 // Undo reports whether the run takes back another one.
 func (r *Run) Undo() bool {
-	return len(r.Commands) > 0 && len(derive.Parameter(r.Commands[0], "Undo")) > 0
+	return len(r.Commands) > 0 && len(engine.Parameter(r.Commands[0], "Undo")) > 0
 }
 
 // Has reports whether the ID of the run, or of one of its commands, starts with prefix.
@@ -108,7 +108,7 @@ func Since(v state.View, stamp int64) []*Run {
 
 	// Oldest first, so that a client's rollout starts with its first command and ends with its last.
 	for _, c := range slices.Backward(v.Commands(0, "")) {
-		if c.Execution != "" || !derive.Installs(v, c) {
+		if c.Execution != "" || !engine.Installs(v, c) {
 			continue
 		}
 		id := string(First(v, c).ID)
@@ -147,7 +147,7 @@ func runOfExecution(v state.View, e *state.Execution) *Run {
 
 	// Without commands, it still counts if it was meant to install.
 	if r.Commands == nil {
-		if tasks, _ := derive.InstallTasks(v, e); len(tasks) == 0 {
+		if tasks, _ := engine.InstallTasks(v, e); len(tasks) == 0 {
 			return nil
 		}
 	}
@@ -180,7 +180,7 @@ func (r *Run) Hosts(v state.View, rows func(*fleet.Command) ([]fleet.Invocation,
 
 	// Once commands are deleted, it is unknown which hosts got one.
 	if !r.Expired(v) {
-		tasks, unsent := derive.InstallTasks(v, r.Execution)
+		tasks, unsent := engine.InstallTasks(v, r.Execution)
 		for i := range tasks {
 			for _, n := range unsent(&tasks[i]) {
 				all = append(all, fleet.PatchRunHost{InstanceId: n.ID, Outcome: outcome})
@@ -214,7 +214,7 @@ func hostOf(v state.View, c *fleet.Command, row *fleet.Invocation) fleet.PatchRu
 	h := fleet.PatchRunHost{
 		InstanceId: id,
 		CommandId:  c.ID,
-		Outcome:    derive.PatchOutcome(row),
+		Outcome:    engine.PatchOutcome(row),
 		Cause:      Reason(v, c, row),
 		Warning:    v.ConditionValue(state.InvocationKey(state.PatchRiskPrefix, c.ID, id)),
 	}

@@ -18,7 +18,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 )
 
@@ -141,7 +141,7 @@ func (x *index) sweep() error {
 	entries, err := os.ReadDir(x.dir())
 	var used int64
 	for _, e := range entries {
-		if !enrol.Owns("session-index/" + e.Name()) {
+		if !enrollment.Owns("session-index/" + e.Name()) {
 			continue
 		}
 		date, suffix, _ := strings.Cut(e.Name(), ".")

@@ -17,7 +17,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/lib/bounded"
 	"fleet/node/lib/private"
@@ -116,7 +116,7 @@ func (s *Spool) load(name string) error {
 	}
 	e, err := parseSpooled(f)
 	if err = errors.Join(err, f.Close()); err != nil {
-		if e.Version <= spoolVersion && enrol.Owns("session-spool/"+name) { // damaged, not written by a later release
+		if e.Version <= spoolVersion && enrollment.Owns("session-spool/"+name) { // damaged, not written by a later release
 			s.check(os.Remove(f.Name()))
 		}
 		return fmt.Errorf("%s: %w", name, err)

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"fleet/node/cluster/audit"
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/sleep"
@@ -112,7 +112,7 @@ func (k *Store) sweep() error {
 	var used int64
 	for _, e := range entries {
 		info, statErr := e.Info()
-		if statErr != nil || !enrol.Owns("recordings/"+e.Name()) {
+		if statErr != nil || !enrollment.Owns("recordings/"+e.Name()) {
 			continue
 		}
 		if k.host.Now().Sub(info.ModTime()) > Retention {

@@ -19,14 +19,14 @@ import (
 	"fleet/node/feature/resource/guard"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
-	"fleet/node/peer/links"
+	"fleet/node/peer/netcheck"
 )
 
 const guardFile = "guard.json"
 
 func newGuard(host Host) *guard.Guard { return New(host).guard }
 
-var allLinks = links.Set{true, true, true, true}
+var allLinks = netcheck.Set{true, true, true, true}
 
 // linkedHost has three witnesses. Its links depend on the content of its file "rules".
 type linkedHost struct {
@@ -34,13 +34,13 @@ type linkedHost struct {
 	dir   string
 	alone bool
 	voter bool
-	links func(rules string, witness fleet.NodeID) links.Set
+	links func(rules string, witness fleet.NodeID) netcheck.Set
 	guard *guard.Guard
 }
 
 func newLinkedHost(t *testing.T) *linkedHost {
-	h := &linkedHost{t: t, dir: t.TempDir(), links: func(rules string, _ fleet.NodeID) links.Set {
-		return links.Set{true, rules != "bad", true, true}
+	h := &linkedHost{t: t, dir: t.TempDir(), links: func(rules string, _ fleet.NodeID) netcheck.Set {
+		return netcheck.Set{true, rules != "bad", true, true}
 	}}
 	h.guard = newGuard(h)
 	testcheck.NoError(t, os.WriteFile(h.File("rules"), []byte("old"), 0o600))
@@ -56,12 +56,12 @@ func (h *linkedHost) rules() string {
 	return string(b)
 }
 
-func (h *linkedHost) Witnesses() links.Witnesses {
+func (h *linkedHost) Witnesses() netcheck.Witnesses {
 	if h.alone {
-		return links.Witnesses{Need: 1}
+		return netcheck.Witnesses{Need: 1}
 	}
-	return links.Witnesses{Hosts: []fleet.NodeID{"a", "b", "c"}, Need: 2, Voter: h.voter,
-		Probe: func(_ context.Context, id fleet.NodeID) links.Set { return h.links(h.rules(), id) }}
+	return netcheck.Witnesses{Hosts: []fleet.NodeID{"a", "b", "c"}, Need: 2, Voter: h.voter,
+		Probe: func(_ context.Context, id fleet.NodeID) netcheck.Set { return h.links(h.rules(), id) }}
 }
 
 func (h *linkedHost) change(rules string) guard.Change {
@@ -91,28 +91,28 @@ func (h *linkedHost) want(err error, prefix, rules string) {
 }
 
 func TestGuardComparesLinks(t *testing.T) {
-	type probe = func(changed bool, witness fleet.NodeID, elapsed time.Duration) links.Set
-	when := func(works bool) links.Set { return links.Set{works, works, works, works} }
+	type probe = func(changed bool, witness fleet.NodeID, elapsed time.Duration) netcheck.Set
+	when := func(works bool) netcheck.Set { return netcheck.Set{works, works, works, works} }
 	for name, test := range map[string]struct {
 		probe probe
 		want  string
 	}{
-		"no effect":     {func(bool, fleet.NodeID, time.Duration) links.Set { return allLinks }, ""},
-		"outbound only": {func(bool, fleet.NodeID, time.Duration) links.Set { return links.Set{links.OutboundTCP: true} }, ""},
-		"offline":       {func(bool, fleet.NodeID, time.Duration) links.Set { return links.Set{} }, ""},
-		"a voter fails": {func(c bool, id fleet.NodeID, _ time.Duration) links.Set { return when(!c || id != "a") }, ""},
-		"slow return":   {func(c bool, _ fleet.NodeID, d time.Duration) links.Set { return when(!c || d > 15*time.Second) }, ""},
-		"majority lost": {func(c bool, id fleet.NodeID, _ time.Duration) links.Set { return when(!c || id == "a") }, "rolled back: this host could no longer connect"},
-		"gossip lost":   {func(c bool, _ fleet.NodeID, _ time.Duration) links.Set { return links.Set{true, true, true, !c} }, "rolled back: this host could no longer receive"},
-		"first probe lost": {func(c bool, _ fleet.NodeID, d time.Duration) links.Set {
-			return links.Set{true, !c && d > 0, true, true}
+		"no effect":     {func(bool, fleet.NodeID, time.Duration) netcheck.Set { return allLinks }, ""},
+		"outbound only": {func(bool, fleet.NodeID, time.Duration) netcheck.Set { return netcheck.Set{netcheck.OutboundTCP: true} }, ""},
+		"offline":       {func(bool, fleet.NodeID, time.Duration) netcheck.Set { return netcheck.Set{} }, ""},
+		"a voter fails": {func(c bool, id fleet.NodeID, _ time.Duration) netcheck.Set { return when(!c || id != "a") }, ""},
+		"slow return":   {func(c bool, _ fleet.NodeID, d time.Duration) netcheck.Set { return when(!c || d > 15*time.Second) }, ""},
+		"majority lost": {func(c bool, id fleet.NodeID, _ time.Duration) netcheck.Set { return when(!c || id == "a") }, "rolled back: this host could no longer connect"},
+		"gossip lost":   {func(c bool, _ fleet.NodeID, _ time.Duration) netcheck.Set { return netcheck.Set{true, true, true, !c} }, "rolled back: this host could no longer receive"},
+		"first probe lost": {func(c bool, _ fleet.NodeID, d time.Duration) netcheck.Set {
+			return netcheck.Set{true, !c && d > 0, true, true}
 		},
 			"rolled back: the fleet could no longer connect"},
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				h, start, rules := newLinkedHost(t), time.Now(), "new"
-				h.links = func(rules string, id fleet.NodeID) links.Set {
+				h.links = func(rules string, id fleet.NodeID) netcheck.Set {
 					return test.probe(rules == "new", id, time.Since(start))
 				}
 				if test.want != "" {
@@ -139,13 +139,13 @@ func TestGuardRemembers(t *testing.T) {
 		h.want(h.apply(ctx, "ticket", h.change("bad"), nil), "rolled back: ", "old")
 
 		time.Sleep(100 * time.Hour)
-		h.links = func(string, fleet.NodeID) links.Set { return links.Set{} }
+		h.links = func(string, fleet.NodeID) netcheck.Set { return netcheck.Set{} }
 		h.want(h.apply(ctx, "", h.change("bad"), nil), "rolled back earlier, and not tried", "old")
 		h.want(h.apply(ctx, "", h.change("other"), nil), "", "other")
 
-		h.links = func(string, fleet.NodeID) links.Set { return allLinks }
+		h.links = func(string, fleet.NodeID) netcheck.Set { return allLinks }
 		h.want(h.apply(ctx, "", h.change("bad"), nil), "", "bad")
-		h.links = func(string, fleet.NodeID) links.Set { return links.Set{} }
+		h.links = func(string, fleet.NodeID) netcheck.Set { return netcheck.Set{} }
 		h.want(h.apply(ctx, "", h.change("bad"), nil), "", "bad") // it has been verified since
 	})
 }
@@ -191,8 +191,8 @@ func TestGuardAlone(t *testing.T) {
 func TestGuardWithoutDialBack(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := newLinkedHost(t)
-		h.links = func(string, fleet.NodeID) links.Set {
-			return links.Set{links.OutboundTCP: true, links.OutboundUDP: true}
+		h.links = func(string, fleet.NodeID) netcheck.Set {
+			return netcheck.Set{netcheck.OutboundTCP: true, netcheck.OutboundUDP: true}
 		}
 		c := h.change("own port")
 		c.MustVerify, h.voter = true, true

@@ -19,7 +19,7 @@ import (
 	"fleet/node/feature/resource/ports"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
-	"fleet/node/peer/links"
+	"fleet/node/peer/netcheck"
 )
 
 // Values in the API of Windows Firewall.
@@ -106,7 +106,9 @@ func TestNetFWRollback(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h, w := newLinkedHost(t), newFakeFirewall()
 		p := w.part(h)
-		h.links = func(string, fleet.NodeID) links.Set { return links.Set{true, w.String() != "7790 block *", true, true} }
+		h.links = func(string, fleet.NodeID) netcheck.Set {
+			return netcheck.Set{true, w.String() != "7790 block *", true, true}
+		}
 		s := &converge.Step{Task: &runcmd.Task{Stdout: io.Discard, Stderr: io.Discard}, Host: p.host}
 		testcheck.NoError(t, netFWAction(p, "open 7790/tcp")(t.Context(), s))
 		if err := netFWAction(p, "closed 7790/tcp")(t.Context(), s); !strings.Contains(fmt.Sprint(err), "rolled back") || w.String() != "7790 allow *" {

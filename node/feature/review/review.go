@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"fleet/node/command/derive"
+	"fleet/node/command/engine"
 	"fleet/node/fleet"
 	"fleet/node/spec/policy"
 	"fleet/raftfsm/state"
@@ -17,7 +17,7 @@ import (
 // Access is all ways to the hosts in one state.
 type Access struct {
 	view state.View
-	in   derive.Input
+	in   engine.Input
 	ways []way
 }
 
@@ -38,7 +38,7 @@ type holder struct {
 }
 
 // NewAccess collects the ways. It uses the Stamp and Eligible of in.
-func NewAccess(v state.View, in derive.Input) *Access {
+func NewAccess(v state.View, in engine.Input) *Access {
 	a := &Access{view: v, in: in}
 	holders := a.holders()
 	for _, h := range holders {
@@ -193,7 +193,7 @@ func (a *Access) addGrants(h *holder) {
 			approvers := a.view.ApproversAt(g.Role, state.Present)
 			row.Via = fleet.ViaApproval
 			row.How = join(row.How, "after approval by "+strings.Join(approvers.From, ", "))
-			if derive.ApproversProblem(a.view, approvers, h.Person(), a.in.Stamp) != nil {
+			if engine.ApproversProblem(a.view, approvers, h.Person(), a.in.Stamp) != nil {
 				row.How += ", too few of whom can answer now"
 			}
 		}

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"fleet/node/command/derive"
+	"fleet/node/command/engine"
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
 	"fleet/node/spec/policy"
@@ -146,7 +146,7 @@ func TestAccessAgreesWithApply(t *testing.T) {
 		w := newWorld(t)
 		r := rand.New(rand.NewPCG(seed, 1))
 		people := w.populate(r)
-		access := NewAccess(w.view(), derive.Input{Stamp: w.stamp()})
+		access := NewAccess(w.view(), engine.Input{Stamp: w.stamp()})
 		compare := func(keys map[string]string, accepts func(string, attempt) bool, counts func(*fleet.HostAccess) bool) {
 			all := attempts()
 			for _, i := range r.Perm(len(all))[:8] {

@@ -8,7 +8,7 @@ import (
 	"fmt"
 	"slices"
 
-	"fleet/node/command/derive"
+	"fleet/node/command/engine"
 	"fleet/node/fleet"
 	"fleet/node/spec/policy"
 	"fleet/raftfsm"
@@ -24,7 +24,7 @@ func (a *Access) addStoredWork(holders []*holder) {
 			a.addWork(holders, d, d.Newest())
 		}
 	}
-	for name, version := range derive.OwnedRunbooks(a.view) {
+	for name, version := range engine.OwnedRunbooks(a.view) {
 		a.addWork(holders, a.view.Definition(fleet.RunbookType, name), version)
 	}
 }
@@ -37,8 +37,8 @@ func (a *Access) addWork(holders []*holder, d *fleet.Definition, version *fleet.
 
 	noun := state.DefinitionNoun(d.Type)
 	work := fmt.Sprintf("%s %s, which runs as %s", noun, d.Name, owner.Name)
-	exposures := derive.Exposures(a.view, d, version, a.in)
-	add := func(h *holder, e *derive.Exposure, allows, how string) {
+	exposures := engine.Exposures(a.view, d, version, a.in)
+	add := func(h *holder, e *engine.Exposure, allows, how string) {
 		row := h.row
 		row.Via = noun
 		row.Allows = allows
@@ -46,7 +46,7 @@ func (a *Access) addWork(holders []*holder, d *fleet.Definition, version *fleet.
 		if e.Account != "" && allows != fleet.AllowsAnything {
 			row.Accounts = []string{e.Account}
 		}
-		reaches := func(n *fleet.Node) bool { return e.Reach(n) == derive.Covered }
+		reaches := func(n *fleet.Node) bool { return e.Reach(n) == engine.Covered }
 		a.ways = append(a.ways, way{row: row, holder: h, indirect: true, reaches: reaches})
 	}
 
@@ -88,7 +88,7 @@ func (a *Access) addWork(holders []*holder, d *fleet.Definition, version *fleet.
 }
 
 func (a *Access) hasTriggers(version *fleet.DefinitionVersion) bool {
-	book, err := derive.Runbook(a.view, version)
+	book, err := engine.Runbook(a.view, version)
 	return err == nil && len(book.Triggers) > 0
 }
 

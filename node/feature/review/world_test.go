@@ -11,7 +11,7 @@ import (
 
 	"github.com/hashicorp/raft"
 
-	"fleet/node/command/derive"
+	"fleet/node/command/engine"
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -162,12 +162,12 @@ func (w *world) askFor(who, role, lease string) bool {
 	if asked.Err != nil {
 		return false
 	}
-	in := derive.Input{Execution: asked.Value.(string), Time: w.now.UnixNano(), Stamp: w.stamp()}
-	subject := derive.Approval(w.view(), w.view().Execution(in.Execution), in, true).Subject
+	in := engine.Input{Execution: asked.Value.(string), Time: w.now.UnixNano(), Stamp: w.stamp()}
+	subject := engine.Approval(w.view(), w.view().Execution(in.Execution), in, true).Subject
 	w.must(&entry.Signal{Authority: w.signed("approver", policy.SignalExecution,
 		entry.SignalV1{Action: fleet.SignalApprove, ExecutionId: in.Execution, SHA256: fleet.Sum([]byte(subject)).String()})})
 	in.Index = w.fsm.Applied()
-	e, err := derive.Next(w.view(), in)
+	e, err := engine.Next(w.view(), in)
 	testcheck.NoError(w.t, err)
 	sign := func(use identity.Use, b []byte) []identity.KeySignature {
 		return []identity.KeySignature{{Key: key("quorum").Public().ID(), Signature: key("quorum").Sign(use, b)}}

@@ -14,7 +14,7 @@ import (
 	"fleet/node/command/runcmd"
 	"fleet/node/document"
 	"fleet/node/feature/filestore"
-	"fleet/node/feature/rendezvous"
+	"fleet/node/feature/sessionbroker"
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
 	"fleet/node/protocol/filecopy"
@@ -52,7 +52,7 @@ func (p *Part) Run(ctx context.Context) error {
 		}
 	})
 
-	return rendezvous.Accept(ctx, p.host.Listener(transport.Copy), func(conn *transport.Conn) {
+	return sessionbroker.Accept(ctx, p.host.Listener(transport.Copy), func(conn *transport.Conn) {
 		if err := p.peer.Serve(ctx, conn, conn.Peer.Node); err != nil {
 			p.host.Log("copy").Debug("a peer's request failed", "peer", conn.Peer.Node, "err", err)
 		}

@@ -10,7 +10,7 @@ import (
 	"slices"
 	"time"
 
-	"fleet/node/command/derive"
+	"fleet/node/command/engine"
 	"fleet/node/feature/events"
 	"fleet/node/fleet"
 	"fleet/node/spec/findingspec"
@@ -105,7 +105,7 @@ func (t *Triggers) confirmExecution(v state.View, e *state.Execution) error {
 		}
 
 		for _, row := range v.Invocations(c.ID) {
-			if !row.State.Final() || derive.EvidenceOf(v, c, &row) == derive.NeverStarted {
+			if !row.State.Final() || engine.EvidenceOf(v, c, &row) == engine.NeverStarted {
 				continue
 			}
 			if err := t.confirmResult(v, c, &row); err != nil {
@@ -119,13 +119,13 @@ func (t *Triggers) confirmExecution(v state.View, e *state.Execution) error {
 // confirmResult requires the host's signature, unless this voter also saw the host offline.
 func (t *Triggers) confirmResult(v state.View, c *fleet.Command, row *fleet.Invocation) error {
 	host := c.Targets[row.Index]
-	switch derive.EvidenceOf(v, c, row) {
-	case derive.Signed:
+	switch engine.EvidenceOf(v, c, row) {
+	case engine.Signed:
 		if row.State == fleet.Cancelled && !cancelRequested(v, c) { // a single compromised voter can make a host cancel
 			return never("command %s was cancelled without a cancel request", c.ID)
 		}
 		return nil
-	case derive.Unreachable:
+	case engine.Unreachable:
 		seen := t.hosts.get(topic{host: host})
 		returnedMeanwhile := seen.status == back && seen.since.UnixNano() >= c.Created
 		if seen.status == lost || returnedMeanwhile {

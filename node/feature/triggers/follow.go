@@ -8,7 +8,7 @@ import (
 	"slices"
 	"time"
 
-	"fleet/node/command/derive"
+	"fleet/node/command/engine"
 	"fleet/node/feature/events"
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
@@ -30,7 +30,7 @@ const (
 type candidate struct {
 	key   rpc.EventKey
 	event events.Event
-	run   *derive.Triggered
+	run   *engine.Triggered
 
 	err   error // of the last attempt
 	pause time.Duration
@@ -182,8 +182,8 @@ func (f *follower) wait(c *candidate) {
 func (f *follower) attempt(ctx context.Context, c *candidate) (done bool) {
 	v := f.host.Store().Snapshot().View
 	stamp := f.host.Stamp()
-	input := derive.Input{Trigger: c.run, Time: f.host.Now().UnixNano(), Stamp: stamp.UnixNano()}
-	due, queued, coveredBy := derive.TriggerDue(v, input)
+	input := engine.Input{Trigger: c.run, Time: f.host.Now().UnixNano(), Stamp: stamp.UnixNano()}
+	due, queued, coveredBy := engine.TriggerDue(v, input)
 	if coveredBy != "" && c.event.Record.Action != fleet.ActionEventCovered { // a trigger can match this line too
 		f.cfg.Note(fleet.Activity{
 			Kind:   fleet.AuditEvent,
@@ -200,7 +200,7 @@ func (f *follower) attempt(ctx context.Context, c *candidate) (done bool) {
 	if queued {
 		c.backOff()
 		if expired {
-			c.err = derive.ErrQueued
+			c.err = engine.ErrQueued
 			f.abandon(c)
 		}
 		return expired

@@ -12,7 +12,7 @@ import (
 	"slices"
 	"strings"
 
-	"fleet/node/command/derive"
+	"fleet/node/command/engine"
 	"fleet/node/feature/events"
 	"fleet/node/fleet"
 	"fleet/node/spec/eventpattern"
@@ -45,14 +45,14 @@ func newSubject(e events.Event) (*subject, error) {
 }
 
 // match returns the run that an event asks for, or nil. The first trigger that matches decides.
-func (a *armed) match(s *subject) *derive.Triggered {
+func (a *armed) match(s *subject) *engine.Triggered {
 	i := slices.IndexFunc(a.patterns, func(p *eventpattern.Pattern) bool { return p.Matches(s.decoded) })
 	predatesRunbook := s.Record.Index <= a.version.Index
 	if i < 0 || predatesRunbook {
 		return nil
 	}
 
-	run := &derive.Triggered{Runbook: a.name, Event: s.ID, Number: i + 1, Stamp: timeOf(s.Record).UnixNano()}
+	run := &engine.Triggered{Runbook: a.name, Event: s.ID, Number: i + 1, Stamp: timeOf(s.Record).UnixNano()}
 	run.Queues = s.Record.Action == "DefineParameter"
 	run.Parameters, run.Problem = s.parameters(a.triggers[i].Parameters)
 	return run

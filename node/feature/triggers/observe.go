@@ -9,14 +9,14 @@ import (
 	"slices"
 	"strings"
 
-	"fleet/node/command/derive"
+	"fleet/node/command/engine"
 	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
 	"fleet/raftfsm/state"
 )
 
 // Observe returns the run that an event asks for, if this voter can confirm the event.
-func (t *Triggers) Observe(ctx context.Context, store *state.Store, key rpc.EventKey) (*derive.Triggered, error) {
+func (t *Triggers) Observe(ctx context.Context, store *state.Store, key rpc.EventKey) (*engine.Triggered, error) {
 	all := t.armed(store.View)
 	head := store.Audit()
 	i := slices.IndexFunc(all, func(a *armed) bool { return a.name == key.Runbook })
@@ -44,7 +44,7 @@ func (t *Triggers) Observe(ctx context.Context, store *state.Store, key rpc.Even
 		return nil, err
 	}
 
-	var run *derive.Triggered
+	var run *engine.Triggered
 	if s != nil {
 		run = all[i].match(s)
 	}

@@ -16,7 +16,7 @@ import (
 	"time"
 
 	"fleet/node/cluster/audit"
-	"fleet/node/command/derive"
+	"fleet/node/command/engine"
 	"fleet/node/feature/events"
 	"fleet/node/fleet"
 	"fleet/node/peer/presence"
@@ -118,7 +118,7 @@ func (t *Triggers) armed(v state.View) (all []*armed) {
 }
 
 func (a *armed) parse(v state.View) error {
-	rb, err := derive.Runbook(v, a.version)
+	rb, err := engine.Runbook(v, a.version)
 	if err != nil {
 		return err
 	}

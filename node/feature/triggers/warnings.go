@@ -5,7 +5,7 @@ import (
 	"slices"
 	"time"
 
-	"fleet/node/command/derive"
+	"fleet/node/command/engine"
 	"fleet/node/fleet"
 	"fleet/node/spec/warning"
 )
@@ -47,7 +47,7 @@ func (t *Triggers) Warnings() (all []fleet.Warning) {
 func (t *Triggers) FleetWarnings() (all []fleet.Warning) {
 	v := t.host.Store().Snapshot().View
 	for _, a := range t.armed(v) {
-		if skipped := derive.RateLimited(v, a.name, t.host.Now().UnixNano()); skipped != nil && len(all) < maxWarnings {
+		if skipped := engine.RateLimited(v, a.name, t.host.Now().UnixNano()); skipped != nil && len(all) < maxWarnings {
 			all = append(all, warning.TriggerRateLimited.With(a.name, skipped.Reason))
 		}
 	}

@@ -25,7 +25,7 @@ import (
 	"fleet/node/operator/associations"
 	"fleet/node/operator/definitions"
 	"fleet/node/spec/association"
-	"fleet/node/spec/bind"
+	"fleet/node/spec/commandbuild"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/notification"
 	"fleet/node/spec/window"
@@ -264,8 +264,8 @@ func (a *storedVersion) resolve(
 }
 
 // pinnedStore reads pinned documents at their pinned versions.
-func pinnedStore(ctx context.Context, c *call.Call, pins map[string]fleet.DocumentPin) bind.Store {
-	return bind.StoreFunc(func(typ, reference string) (*fleet.DefinitionView, error) {
+func pinnedStore(ctx context.Context, c *call.Call, pins map[string]fleet.DocumentPin) commandbuild.Store {
+	return commandbuild.StoreFunc(func(typ, reference string) (*fleet.DefinitionView, error) {
 		if pin, pinned := pins[reference]; pinned && typ == objects.Document.Type {
 			name, _ := fleet.CutSelector(reference)
 			reference = fmt.Sprintf("%s:%d", name, pin.Version)

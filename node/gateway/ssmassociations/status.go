@@ -22,7 +22,7 @@ import (
 	"fleet/node/operator/associations"
 	"fleet/node/operator/definitions"
 	"fleet/node/spec/association"
-	"fleet/node/spec/bind"
+	"fleet/node/spec/commandbuild"
 	"fleet/node/spec/definition"
 	"fleet/node/ssm"
 )
@@ -232,7 +232,7 @@ func documentContent(ctx context.Context, c *call.Call, a *storedVersion) ([]byt
 		return content, nil
 	}
 
-	v, err := bind.BuiltInDocument(reference)
+	v, err := commandbuild.BuiltInDocument(reference)
 	if !definition.BuiltIn(name) {
 		v, err = pinnedStore(ctx, c, a.Pinned).Find(objects.Document.Type, reference)
 	}

@@ -15,7 +15,7 @@ import (
 	"fleet/node/gateway/objects"
 	"fleet/node/gateway/shapes"
 	"fleet/node/operator"
-	"fleet/node/spec/bind"
+	"fleet/node/spec/commandbuild"
 	"fleet/node/ssm"
 )
 
@@ -74,7 +74,7 @@ func listDocuments(ctx context.Context, c *call.Call, req *model.ListDocumentsRe
 	}
 
 	for _, name := range document.BuiltinNames() {
-		v, err := bind.BuiltInDocument(name)
+		v, err := commandbuild.BuiltInDocument(name)
 		if err != nil {
 			return nil, err
 		}

@@ -21,7 +21,7 @@ import (
 	"fleet/node/gateway/shapes"
 	"fleet/node/lib/awsjson"
 	"fleet/node/operator/platforms"
-	"fleet/node/spec/bind"
+	"fleet/node/spec/commandbuild"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/runbook"
 	"fleet/node/ssm"
@@ -140,7 +140,7 @@ func noDocumentVersion(name, version string) error {
 // builtInDocumentVersions returns all versions of a built-in document. The first is the default.
 func builtInDocumentVersions(name string) (all []fleet.DefinitionView, _ error) {
 	for i := range max(1, len(document.BuiltinVersions(name))) {
-		v, err := bind.BuiltInDocument(fmt.Sprint(name, ":", i+1))
+		v, err := commandbuild.BuiltInDocument(fmt.Sprint(name, ":", i+1))
 		if err != nil {
 			return nil, awsjson.Errorf(objects.Document.Missing, "document %s does not exist", name).WithHint("%s", fleet.HintOf(err))
 		}

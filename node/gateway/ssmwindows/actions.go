@@ -21,7 +21,7 @@ import (
 	"fleet/node/gateway/shapes"
 	"fleet/node/lib/awsjson"
 	"fleet/node/operator/definitions"
-	"fleet/node/spec/bind"
+	"fleet/node/spec/commandbuild"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/window"
 )
@@ -202,7 +202,7 @@ func setAction(ctx context.Context, c *call.Call, t *fleet.WindowTask, old, to *
 		t.DeliverWithin = strconv.Itoa(seconds) + "s"
 	}
 
-	if err := bind.Pin(definitions.Store(ctx, c.API), t); err != nil {
+	if err := commandbuild.Pin(definitions.Store(ctx, c.API), t); err != nil {
 		return none, err
 	}
 	runspec.WarnOfPins(c, stored.Pinned, t.Pinned, t.FollowDocuments)
@@ -232,7 +232,7 @@ func setDocument(t *fleet.WindowTask, name, selector string) error {
 		t.FollowDocuments = false
 		delete(t.Parameters, "Operation")
 		// The version is validated but not stored, because later versions only add parameters.
-		_, err := bind.BuiltInDocument(reference)
+		_, err := commandbuild.BuiltInDocument(reference)
 		return err
 	default:
 		t.Document = reference

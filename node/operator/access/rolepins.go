@@ -15,7 +15,7 @@ import (
 	"fleet/node/lib/savedtext"
 	"fleet/node/operator"
 	"fleet/node/operator/definitions"
-	"fleet/node/spec/bind"
+	"fleet/node/spec/commandbuild"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/folder"
 	"fleet/node/spec/policy"
@@ -23,12 +23,12 @@ import (
 
 // Pinner pins and reviews the documents of roles. It reads each document once.
 type Pinner struct {
-	store bind.Store
+	store commandbuild.Store
 	found map[string]*fleet.DefinitionView
 }
 
 // NewPinner returns a Pinner that reads stored documents from store.
-func NewPinner(store bind.Store) *Pinner {
+func NewPinner(store commandbuild.Store) *Pinner {
 	return &Pinner{store, map[string]*fleet.DefinitionView{}}
 }
 
@@ -38,7 +38,7 @@ func (p *Pinner) find(reference string) (v *fleet.DefinitionView, err error) {
 	}
 
 	if definition.BuiltIn(reference) {
-		v, err = bind.BuiltInDocument(reference)
+		v, err = commandbuild.BuiltInDocument(reference)
 	} else {
 		v, err = p.store.Find(folder.Document, reference)
 	}

@@ -9,7 +9,7 @@ import (
 
 	"fleet/node/fleet"
 	"fleet/node/lib/testcheck"
-	"fleet/node/spec/bind"
+	"fleet/node/spec/commandbuild"
 	"fleet/node/spec/policy"
 	"fleet/node/ssm"
 )
@@ -68,7 +68,7 @@ func TestPinAllowsBoundCommands(t *testing.T) {
 		if c.parameter != "" {
 			req.Parameters = map[string][]string{c.parameter: {c.value}}
 		}
-		_, err = bind.Document(pinDocuments, c.document, &req)
+		_, err = commandbuild.Document(pinDocuments, c.document, &req)
 		testcheck.NoError(t, err)
 		testcheck.NoError(t, policy.OfRules(role.Rules).Check(policy.Request{
 			Operation: policy.SendCommand, Host: &policy.Host{Labels: map[string]string{"a": "b"}}, Account: "root",

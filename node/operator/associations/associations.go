@@ -12,13 +12,13 @@ import (
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/windows"
 	"fleet/node/spec/association"
-	"fleet/node/spec/bind"
+	"fleet/node/spec/commandbuild"
 	"fleet/node/spec/window"
 )
 
 // Resolve turns an association as it was written into the form that is stored, as
 // windows.ResolveWith does, and validates it. Errors name the field.
-func Resolve(ctx context.Context, api *client.Client, store bind.Store, a *fleet.Association, now time.Time) (notes []string, err error) {
+func Resolve(ctx context.Context, api *client.Client, store commandbuild.Store, a *fleet.Association, now time.Time) (notes []string, err error) {
 	association.Normalize(a)
 	if err := association.CheckInstallSchedule(a); err != nil {
 		return nil, err

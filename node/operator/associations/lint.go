@@ -21,7 +21,7 @@ import (
 	"fleet/node/operator/targets"
 	"fleet/node/operator/windows"
 	"fleet/node/spec/association"
-	"fleet/node/spec/bind"
+	"fleet/node/spec/commandbuild"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/folder"
 )
@@ -32,7 +32,7 @@ type Linter struct {
 
 	ctx    context.Context
 	api    *client.Client
-	store  bind.Store
+	store  commandbuild.Store
 	nodes  func() ([]fleet.NodeView, error)
 	grants func() ([]params.Access, error)
 	all    map[string]*Draft // by name; nil for one that will be removed
@@ -40,7 +40,7 @@ type Linter struct {
 }
 
 // NewLinter returns a Linter that finds documents and parameters in store.
-func NewLinter(ctx context.Context, api *client.Client, store bind.Store) *Linter {
+func NewLinter(ctx context.Context, api *client.Client, store commandbuild.Store) *Linter {
 	found := map[[2]string]*fleet.DefinitionView{}
 	return &Linter{
 		ctx: ctx,
@@ -53,7 +53,7 @@ func NewLinter(ctx context.Context, api *client.Client, store bind.Store) *Linte
 			_, grants, err := params.Grants(ctx, api, time.Now())
 			return grants, err
 		}),
-		store: bind.StoreFunc(func(typ, reference string) (_ *fleet.DefinitionView, err error) {
+		store: commandbuild.StoreFunc(func(typ, reference string) (_ *fleet.DefinitionView, err error) {
 			key := [2]string{typ, reference}
 			if found[key] == nil {
 				found[key], err = store.Find(typ, reference)
@@ -96,7 +96,7 @@ func (l *Linter) Add(name string, a *fleet.Association, file definitions.File) *
 func (l *Linter) Remove(name string) { l.all[name] = nil }
 
 func (d *Draft) inspect() error {
-	req, err := bind.Task(d.linter.store, &association.Rollout(d.a).Tasks[0], nil)
+	req, err := commandbuild.Task(d.linter.store, &association.Rollout(d.a).Tasks[0], nil)
 	if err != nil {
 		return err
 	}

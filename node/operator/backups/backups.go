@@ -19,7 +19,7 @@ import (
 
 	"fleet/node/api/client"
 	"fleet/node/cluster/backup"
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/bounded"
@@ -127,7 +127,7 @@ func Describe(path string, b *backup.Backup) (*Info, error) {
 	}
 	info.countDefinitions(s)
 
-	host, err := enrol.BackupHost(b.Parts)
+	host, err := enrollment.BackupHost(b.Parts)
 	if err != nil {
 		return nil, err
 	}
@@ -174,7 +174,7 @@ func (info *Info) countDefinitions(s *state.Store) {
 
 // Extras selects the optional contents of a backup.
 type Extras struct {
-	Keys  map[string][]byte // a voter's private keys, from enrol.Kept
+	Keys  map[string][]byte // a voter's private keys, from enrollment.Kept
 	Audit bool
 }
 

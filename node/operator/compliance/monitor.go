@@ -35,7 +35,7 @@ const (
 	noDigest = "-"
 )
 
-// Reports is the leader's inventory index; see package facts.
+// Reports is the leader's inventory index; see package inventorydb.
 type Reports interface {
 	Watch() <-chan struct{}
 	Reported(node fleet.NodeID) int64

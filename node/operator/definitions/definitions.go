@@ -15,7 +15,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/operator"
-	"fleet/node/spec/bind"
+	"fleet/node/spec/commandbuild"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/nodeset"
 )
@@ -124,7 +124,7 @@ func lookUp(ctx context.Context, api *client.Client, typ string, asked string, e
 var errRemoved = errors.New("") // no text, so that it adds nothing to the message
 
 // Store returns the fleet's definitions as the binder reads them.
-func Store(ctx context.Context, api *client.Client) bind.Store { return store{ctx, api} }
+func Store(ctx context.Context, api *client.Client) commandbuild.Store { return store{ctx, api} }
 
 type store struct {
 	ctx context.Context

@@ -6,7 +6,7 @@ import (
 	"slices"
 	"time"
 
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 )
 
@@ -16,7 +16,7 @@ func (e *examination) blameClocks(peers []*remote) {
 	support := func(offset time.Duration) int {
 		hosts := map[fleet.NodeID]bool{} // one host can have several addresses
 		for _, p := range peers {
-			if p.answer != nil && (p.answer.Offset-offset).Abs() <= enrol.ClockWarning {
+			if p.answer != nil && (p.answer.Offset-offset).Abs() <= enrollment.ClockWarning {
 				hosts[p.answer.Node] = true
 			}
 		}
@@ -38,7 +38,7 @@ func (e *examination) blameClocks(peers []*remote) {
 		there := support(offset)
 		switch {
 		case there > here:
-			f.Text = enrol.ClockText(offset)
+			f.Text = enrollment.ClockText(offset)
 			f.Remedy = "set the clock on this host: " + setClock
 		case here > there || e.onFleetTime:
 			f.Text = theirs + ", which agrees with the fleet"

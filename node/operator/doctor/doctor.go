@@ -5,7 +5,7 @@
 // Each finding names the check, its result and a remedy. The checks change nothing and need no
 // agent, credential or data directory, so they work on a host that failed to join. To test
 // inbound connectivity, doctor asks the remote host to connect back. Hosts accept such probes
-// without authentication; see node/cluster/enrol and node/transport for the limits.
+// without authentication; see node/cluster/enrollment and node/transport for the limits.
 package doctor
 
 import (
@@ -22,7 +22,7 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/spec/warning"
 	"fleet/node/system/config"
@@ -88,9 +88,9 @@ func (o *Options) ReadHost(ctx context.Context) {
 }
 
 func (o *Options) readDataDir() {
-	dir, info, err := enrol.OpenDir(o.Config.DataDir)
+	dir, info, err := enrollment.OpenDir(o.Config.DataDir)
 	switch {
-	case enrol.IsCopy(err):
+	case enrollment.IsCopy(err):
 		o.identity = []fleet.Warning{warning.IdleClone.With(err, strings.ReplaceAll(fleet.HintOf(err), "\n", "; "))}
 	case errors.Is(err, os.ErrPermission):
 		o.denied = true
@@ -120,7 +120,7 @@ func (o *Options) readAgent(ctx context.Context) {
 	o.onFleetTime = false
 	if s.FleetTime > 0 && o.Now != nil {
 		offset := time.Unix(0, s.FleetTime.Nanos()).Sub(o.Now())
-		o.onFleetTime = offset.Abs() <= enrol.ClockWarning
+		o.onFleetTime = offset.Abs() <= enrollment.ClockWarning
 	}
 
 	if list, err := agent.Nodes(ctx); err == nil {
@@ -140,7 +140,7 @@ func IdentityWarnings(s *fleet.LocalStatus) []fleet.Warning {
 
 // latestAddresses returns the first saved address of each other host. The later ones are
 // fallbacks, such as its address before a move.
-func latestAddresses(peers []enrol.Peer, self fleet.NodeID) (addresses []string) {
+func latestAddresses(peers []enrollment.Peer, self fleet.NodeID) (addresses []string) {
 	seen := map[fleet.NodeID]bool{self: true}
 	for _, p := range peers {
 		firstOfHost := p.Node == "" || !seen[p.Node]

@@ -7,7 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/lib/private"
 	"fleet/node/operator"
@@ -65,7 +65,7 @@ func tryWrite(dataDir string) error {
 // otherFiles warns if the data directory contains files that do not belong to fleet.
 func (e *examination) otherFiles() {
 	dir := e.Config.DataDir
-	_, others, _ := enrol.Contents(dir) // the dataDir check already reports an unusable directory
+	_, others, _ := enrollment.Contents(dir) // the dataDir check already reports an unusable directory
 	others = slices.DeleteFunc(others, func(name string) bool { return name == "inventory" || name == "fleet.yaml" })
 	if len(others) > 0 {
 		text := fmt.Sprintf("%s has other files (%s); fleet keeps them, but makes the directory traversable for all users",

@@ -15,7 +15,7 @@ import (
 
 	"fleet/gossip"
 	"fleet/node/api/client"
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/lib/errno"
 	"fleet/node/transport"
@@ -25,7 +25,7 @@ import (
 type remote struct {
 	e      *examination
 	addr   string
-	answer *enrol.ProbeResult // nil if the host did not respond
+	answer *enrollment.ProbeResult // nil if the host did not respond
 	found  []Finding
 }
 
@@ -79,8 +79,8 @@ func (r *remote) examine(ctx context.Context) {
 
 // probeAddresses probes the addresses of a name until one answers. It warns about the others, which
 // delay every connection to that name.
-func (r *remote) probeAddresses(ctx context.Context, ips []string, port string, callBack bool) (answer *enrol.ProbeResult, ip string, err error) {
-	probe := enrol.ProbeOptions{Now: r.e.Now, Dial: r.e.Dial}
+func (r *remote) probeAddresses(ctx context.Context, ips []string, port string, callBack bool) (answer *enrollment.ProbeResult, ip string, err error) {
+	probe := enrollment.ProbeOptions{Now: r.e.Now, Dial: r.e.Dial}
 	if callBack {
 		probe.CallBack = r.e.listenPort()
 	}
@@ -88,7 +88,7 @@ func (r *remote) probeAddresses(ctx context.Context, ips []string, port string, 
 	var unresponsive []string
 	for _, ip = range ips[:min(len(ips), maxAddresses)] {
 		probe.Address = net.JoinHostPort(ip, port)
-		if answer, err = enrol.Probe(ctx, probe); err == nil {
+		if answer, err = enrollment.Probe(ctx, probe); err == nil {
 			break
 		}
 		unresponsive = append(unresponsive, ip)
@@ -157,7 +157,7 @@ func reason(err error) string {
 	return err.Error()
 }
 
-func (r *remote) reportProbe(a *enrol.ProbeResult) {
+func (r *remote) reportProbe(a *enrollment.ProbeResult) {
 	if r.e.Fleet != "" && a.Fleet != r.e.Fleet {
 		r.add("fleet", Problem, fmt.Sprintf("that host belongs to another fleet (%s, root fingerprint %s)", a.Fleet, a.Root.Fingerprint()),
 			"check the address, or the token")
@@ -167,14 +167,14 @@ func (r *remote) reportProbe(a *enrol.ProbeResult) {
 		r.add("tcp", OK, fmt.Sprintf("%s of fleet %s responded in %s (role: %s)", name, a.Fleet[:8], took, a.Role), "")
 	}
 
-	if a.Offset.Abs() > enrol.ClockWarning {
+	if a.Offset.Abs() > enrollment.ClockWarning {
 		r.add("clock", Problem, "", "") // blameClocks fills in the text later
 	} else {
 		r.add("clock", OK, fmt.Sprintf("the clocks differ by %s", a.Offset.Abs().Round(time.Millisecond)), "")
 	}
 }
 
-func (r *remote) reportCallBack(a *enrol.ProbeResult, tried bool) {
+func (r *remote) reportCallBack(a *enrollment.ProbeResult, tried bool) {
 	own := strconv.Itoa(int(r.e.listenPort()))
 	from, _, _ := net.SplitHostPort(a.Observed) // from is empty on error
 	back := net.JoinHostPort(from, own)

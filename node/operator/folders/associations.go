@@ -12,11 +12,11 @@ import (
 	"fleet/node/operator/associations"
 	"fleet/node/operator/definitions"
 	"fleet/node/spec/association"
-	"fleet/node/spec/bind"
+	"fleet/node/spec/commandbuild"
 	"fleet/node/spec/folder"
 )
 
-func resolveAssociation(ctx context.Context, api *client.Client, store bind.Store, text []byte, old *fleet.DefinitionView) (*resolved, error) {
+func resolveAssociation(ctx context.Context, api *client.Client, store commandbuild.Store, text []byte, old *fleet.DefinitionView) (*resolved, error) {
 	f, err := folder.ParseAssociationFile(text)
 	if err != nil {
 		return nil, err

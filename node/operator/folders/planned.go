@@ -8,13 +8,13 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/operator/definitions"
-	"fleet/node/spec/bind"
+	"fleet/node/spec/commandbuild"
 	"fleet/node/spec/definition"
 )
 
 // store finds definitions as they will be after the changes planned so far.
-func (r *Plan) store(ctx context.Context, api *client.Client) bind.Store {
-	return bind.StoreFunc(func(typ, reference string) (*fleet.DefinitionView, error) {
+func (r *Plan) store(ctx context.Context, api *client.Client) commandbuild.Store {
+	return commandbuild.StoreFunc(func(typ, reference string) (*fleet.DefinitionView, error) {
 		name, selector := fleet.CutSelector(reference)
 		v, err := definitions.Find(ctx, api, typ, reference)
 		if err != nil && fleet.KindOf(err) != fleet.NotFound {

@@ -21,7 +21,7 @@ import (
 	"fleet/node/operator/windows"
 	"fleet/node/spec/association"
 	"fleet/node/spec/bashism"
-	"fleet/node/spec/bind"
+	"fleet/node/spec/commandbuild"
 	"fleet/node/spec/folder"
 	"fleet/node/spec/window"
 )
@@ -106,7 +106,7 @@ type resolved struct {
 	badSchedule error // reported only if a new version is stored
 }
 
-func resolveWindow(ctx context.Context, api *client.Client, store bind.Store, text []byte, old *fleet.DefinitionView) (*resolved, error) {
+func resolveWindow(ctx context.Context, api *client.Client, store commandbuild.Store, text []byte, old *fleet.DefinitionView) (*resolved, error) {
 	f, err := folder.ParseWindowFile(text)
 	if err != nil {
 		return nil, err
@@ -141,13 +141,13 @@ func storedWindow(typ string, content []byte) (*fleet.Window, error) {
 }
 
 // checkBaselinesExist fails if a task of a window or association names a baseline that is not in store.
-func checkBaselinesExist(store bind.Store, typ string, tasks []fleet.WindowTask) error {
+func checkBaselinesExist(store commandbuild.Store, typ string, tasks []fleet.WindowTask) error {
 	for i := range tasks {
 		t := &tasks[i]
 		if t.Baseline == "" {
 			continue
 		}
-		_, err := bind.Task(store, t, nil)
+		_, err := commandbuild.Task(store, t, nil)
 		if fleet.KindOf(err) != fleet.NotFound {
 			continue
 		}

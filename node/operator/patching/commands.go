@@ -20,7 +20,7 @@ import (
 	"fleet/node/operator/targets"
 	"fleet/node/protocol/patchwire"
 	"fleet/node/spec/bashism"
-	"fleet/node/spec/bind"
+	"fleet/node/spec/commandbuild"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/patchspec"
 	"fleet/node/spec/policy"
@@ -97,7 +97,7 @@ func (p *Set) parameters(ctx context.Context, api *client.Client, operation stri
 	if o.Baseline == "" {
 		return params, nil
 	}
-	v, err := bind.BuiltInBaseline(o.Baseline)
+	v, err := commandbuild.BuiltInBaseline(o.Baseline)
 	if !definition.BuiltIn(o.Baseline) {
 		v, err = definitions.Find(ctx, api, baselineType, o.Baseline)
 	}

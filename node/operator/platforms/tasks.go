@@ -8,13 +8,13 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/targets"
-	"fleet/node/spec/bind"
+	"fleet/node/spec/commandbuild"
 	"fleet/node/spec/definition"
 	"fleet/node/ssm"
 )
 
 // OfTask returns the warnings for a task of a maintenance window or association.
-func OfTask(hosts []fleet.NodeView, store bind.Store, task *fleet.WindowTask) []string {
+func OfTask(hosts []fleet.NodeView, store commandbuild.Store, task *fleet.WindowTask) []string {
 	switch {
 	case !Experimental(hosts) || task.Patch == fleet.PatchScan:
 		return nil
@@ -27,7 +27,7 @@ func OfTask(hosts []fleet.NodeView, store bind.Store, task *fleet.WindowTask) []
 		for name, values := range task.Parameters {
 			req.Parameters[name] = slices.Clone(values)
 		}
-		if d, err := bind.Document(store, task.Document, req); err == nil {
+		if d, err := commandbuild.Document(store, task.Document, req); err == nil {
 			return OfDocument(hosts, d, req.Parameters)
 		}
 	}

@@ -10,7 +10,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/targets"
-	"fleet/node/spec/bind"
+	"fleet/node/spec/commandbuild"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/policy"
 )
@@ -48,9 +48,9 @@ func FindDocument(ctx context.Context, api *client.Client, reference string) (*f
 	var v *fleet.DefinitionView
 	var err error
 	if versions := document.BuiltinVersions(reference); versions != nil {
-		v, err = bind.BuiltInDocument(fmt.Sprintf("%s:%d", reference, len(versions)))
+		v, err = commandbuild.BuiltInDocument(fmt.Sprintf("%s:%d", reference, len(versions)))
 	} else if definition.BuiltIn(reference) {
-		v, err = bind.BuiltInDocument(reference)
+		v, err = commandbuild.BuiltInDocument(reference)
 	} else {
 		v, err = definitions.Find(ctx, api, documentType, reference)
 	}

@@ -10,7 +10,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/operator"
-	"fleet/node/spec/bind"
+	"fleet/node/spec/commandbuild"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/patchspec"
 	"fleet/node/trust/ops"
@@ -32,7 +32,7 @@ func (c *Command) bindPatches(ctx context.Context, api *client.Client) (notes []
 		return nil, err
 	}
 
-	bind.PatchOrder(req, len(c.Nodes))
+	commandbuild.PatchOrder(req, len(c.Nodes))
 	if err := c.bindOwnRun(ctx, api); err != nil {
 		return nil, err
 	}

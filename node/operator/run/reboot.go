@@ -12,7 +12,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/lazyregexp"
 	"fleet/node/operator/targets"
-	"fleet/node/spec/bind"
+	"fleet/node/spec/commandbuild"
 )
 
 // Defaults of Reboot.
@@ -45,7 +45,7 @@ func RebootTimeout(parameters map[string][]string) time.Duration {
 // BindReboot is Bind for a command from Reboot. It also warns about hosts that are down already.
 func (c *Command) BindReboot(ctx context.Context, api *client.Client, hosts *targets.Selection) ([]string, error) {
 	// Without rate control, a host could wait for its turn only until its delivery timeout.
-	bind.TakeTurns(&c.request, len(hosts.Nodes))
+	commandbuild.TakeTurns(&c.request, len(hosts.Nodes))
 	notes, err := c.Bind(ctx, api, hosts)
 	if err != nil {
 		return notes, err

@@ -16,7 +16,7 @@ import (
 	"fleet/node/operator"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/targets"
-	"fleet/node/spec/bind"
+	"fleet/node/spec/commandbuild"
 	"fleet/node/spec/patchspec"
 	"fleet/node/spec/policy"
 	"fleet/node/ssm"
@@ -105,7 +105,7 @@ func Document(reference string, parameters map[string][]string, o Options) *Comm
 func BuiltIn(name string, parameters map[string][]string, o Options) (*Command, error) {
 	c := newCommand(parameters, o)
 	c.request.DocumentName = name
-	return c, bind.BuiltIn(&c.request)
+	return c, commandbuild.BuiltIn(&c.request)
 }
 
 // BindDocument is the part of Bind that needs no hosts. Call it first to report a wrong
@@ -115,9 +115,9 @@ func (c *Command) BindDocument(ctx context.Context, api *client.Client) (notes [
 		return c.keepListed(ctx, api)
 	}
 
-	bindDocument := bind.Document
+	bindDocument := commandbuild.Document
 	if c.asSSM {
-		bindDocument = bind.DocumentAsSSM
+		bindDocument = commandbuild.DocumentAsSSM
 	}
 	d, err := bindDocument(definitions.Store(ctx, api), c.document, &c.request)
 	if err != nil {

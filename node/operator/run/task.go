@@ -9,7 +9,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/definitions"
-	"fleet/node/spec/bind"
+	"fleet/node/spec/commandbuild"
 	"fleet/node/ssm"
 )
 
@@ -33,5 +33,5 @@ func (c *Command) Task(ctx context.Context, api *client.Client) (fleet.WindowTas
 		task.Script = strings.Join(task.Parameters["commands"], "\n")
 		delete(task.Parameters, "commands")
 	}
-	return task, bind.Pin(definitions.Store(ctx, api), &task)
+	return task, commandbuild.Pin(definitions.Store(ctx, api), &task)
 }

@@ -8,7 +8,7 @@ import (
 	"fleet/node/document"
 	"fleet/node/fleet"
 	"fleet/node/operator/definitions"
-	"fleet/node/spec/bind"
+	"fleet/node/spec/commandbuild"
 	"fleet/node/spec/definition"
 	"fleet/node/spec/runbook"
 )
@@ -25,7 +25,7 @@ func PinsOf(v *fleet.DefinitionView) (pins runbook.Pins, err error) {
 
 // pin returns the current versions of what the named runbook refers to, and a problem for each
 // reference to something that does not exist.
-func pin(store bind.Store, name string, rb *runbook.Runbook) (pins runbook.Pins, missing []document.Problem, _ error) {
+func pin(store commandbuild.Store, name string, rb *runbook.Runbook) (pins runbook.Pins, missing []document.Problem, _ error) {
 	pins = runbook.Pins{}
 	for _, ref := range rb.References() {
 		asked := document.NameOf(ref.Name)
@@ -48,9 +48,9 @@ func pin(store bind.Store, name string, rb *runbook.Runbook) (pins runbook.Pins,
 }
 
 // pinReference adds a stored document or runbook to pins. A built-in document only has to exist.
-func pinReference(store bind.Store, pins runbook.Pins, typ, name string) error {
+func pinReference(store commandbuild.Store, pins runbook.Pins, typ, name string) error {
 	if typ != fleet.RunbookType && definition.BuiltIn(name) {
-		_, err := bind.BuiltInDocument(name)
+		_, err := commandbuild.BuiltInDocument(name)
 		return err
 	}
 
@@ -65,7 +65,7 @@ func pinReference(store bind.Store, pins runbook.Pins, typ, name string) error {
 
 // pinNested adds the stored documents that a document runs by a fixed name. It ignores those that
 // cannot be read, because a precondition may skip their step.
-func pinNested(store bind.Store, pins runbook.Pins, v *fleet.DefinitionView) {
+func pinNested(store commandbuild.Store, pins runbook.Pins, v *fleet.DefinitionView) {
 	d, err := document.Parse(v.Bytes())
 	if err != nil {
 		return // it is a runbook, which has its own pins

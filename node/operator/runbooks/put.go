@@ -12,7 +12,7 @@ import (
 	"fleet/node/operator"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/targets"
-	"fleet/node/spec/bind"
+	"fleet/node/spec/commandbuild"
 	"fleet/node/spec/runbook"
 	"fleet/node/spec/window"
 )
@@ -109,7 +109,7 @@ func Attributes(ctx context.Context, api *client.Client, d Draft, old *fleet.Def
 }
 
 // AttributesWith is Attributes with documents and runbooks from store.
-func AttributesWith(ctx context.Context, api *client.Client, store bind.Store, d Draft,
+func AttributesWith(ctx context.Context, api *client.Client, store commandbuild.Store, d Draft,
 	old *fleet.DefinitionView) (map[string]string, error) {
 	path := cmp.Or(d.Path, d.Name)
 	rb, _, err := Check(path, d.Content)

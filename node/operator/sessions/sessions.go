@@ -20,14 +20,14 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/identity"
 	"fleet/node/lib/clientaddr"
+	"fleet/node/lib/hedge"
 	"fleet/node/lib/sleep"
-	"fleet/node/lib/stagger"
 	"fleet/node/lib/wire"
 	"fleet/node/operator"
 	"fleet/node/operator/platforms"
 	"fleet/node/operator/targets"
 	"fleet/node/protocol/sessionwire"
-	"fleet/node/spec/bind"
+	"fleet/node/spec/commandbuild"
 	"fleet/node/spec/policy"
 	"fleet/node/ssm"
 	"fleet/node/transport"
@@ -185,7 +185,7 @@ func (o *Options) request(ctx context.Context, api *client.Client, node *fleet.N
 		RunAs:          user,
 		Comment:        clientaddr.Comment(ctx),
 	}
-	if err := bind.BuiltIn(req); err != nil {
+	if err := commandbuild.BuiltIn(req); err != nil {
 		return nil, nil, err
 	}
 	if len(tunnels) > 0 {
@@ -340,7 +340,7 @@ func dialAnyRoute[T any](ctx context.Context, routes int, dial func(ctx context.
 	isOnline func(context.Context) bool) (T, error) {
 	try := func(ctx context.Context, i int, _ func()) (T, error) { return dial(ctx, i) }
 	for {
-		conn, failures := stagger.First(ctx, routes, directHeadStart, try)
+		conn, failures := hedge.First(ctx, routes, directHeadStart, try)
 		if failures == nil {
 			return conn, nil
 		}

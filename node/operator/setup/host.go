@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/system/config"
 )
@@ -95,7 +95,7 @@ func OtherAddresses(cfg *config.Config, taken string) (others []string) {
 		return nil // the agent listens on only one address
 	}
 
-	for _, addr := range enrol.OwnAddresses() {
+	for _, addr := range enrollment.OwnAddresses() {
 		if addr != at.Addr() && addr.Is4() == at.Addr().Is4() {
 			others = append(others, netip.AddrPortFrom(addr, at.Port()).String())
 		}

@@ -3,7 +3,7 @@ package setup
 import (
 	"testing"
 
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/system/service"
 )
 
@@ -14,7 +14,7 @@ func TestUnsafeRemovalsAreRefused(t *testing.T) {
 		"voter, forced":               {voter: true, force: true},
 		"custom service file, forced": {foreign: true, force: true, refused: true},
 	} {
-		r := Removal{Host: new(enrol.Fleet), Voter: c.voter, Status: service.Status{Running: true, Foreign: c.foreign}, socket: t.TempDir()}
+		r := Removal{Host: new(enrollment.Fleet), Voter: c.voter, Status: service.Status{Running: true, Foreign: c.foreign}, socket: t.TempDir()}
 		if err := r.Check(t.Context(), c.force); (err != nil) != c.refused {
 			t.Errorf("%s: got %v, want refused %t", name, err, c.refused)
 		}

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"fleet/node/api/client"
-	"fleet/node/cluster/enrol"
+	"fleet/node/cluster/enrollment"
 	"fleet/node/fleet"
 	"fleet/node/system/config"
 	"fleet/node/system/service"
@@ -23,10 +23,10 @@ import (
 type Removal struct {
 	Manager service.Manager // nil if the host has none
 	Status  service.Status
-	Paths   []string     // files that the service manager removes
-	Host    *enrol.Fleet // nil if the host is not enrolled
-	Left    bool         // the host has left its fleet or was removed from it
-	Moved   bool         // the data was copied from another machine, which may still use this identity
+	Paths   []string          // files that the service manager removes
+	Host    *enrollment.Fleet // nil if the host is not enrolled
+	Left    bool              // the host has left its fleet or was removed from it
+	Moved   bool              // the data was copied from another machine, which may still use this identity
 	Voter   bool
 	Others  int      // voters besides this host
 	Data    string   // directory to be purged; "" keeps it
@@ -63,7 +63,7 @@ func PlanRemoval(ctx context.Context, manager service.Manager, sources config.So
 
 	if purge && r.Host != nil {
 		r.Data = cfg.DataDir
-		_, r.Kept, err = enrol.Contents(r.Data)
+		_, r.Kept, err = enrollment.Contents(r.Data)
 		if err != nil {
 			return nil, err
 		}
@@ -78,11 +78,11 @@ func PlanRemoval(ctx context.Context, manager service.Manager, sources config.So
 // inspectDataDir reads this host's enrollment and voter status from dir. A directory without
 // fleet data is never removed.
 func (r *Removal) inspectDataDir(dir string) error {
-	d, host, err := enrol.OpenDir(dir)
-	if errors.Is(err, enrol.ErrNotEnrolled) {
+	d, host, err := enrollment.OpenDir(dir)
+	if errors.Is(err, enrollment.ErrNotEnrolled) {
 		return nil
 	}
-	r.Left = errors.Is(err, enrol.ErrLeft)
+	r.Left = errors.Is(err, enrollment.ErrLeft)
 	if err != nil && !r.Left {
 		return err
 	}
@@ -93,8 +93,8 @@ func (r *Removal) inspectDataDir(dir string) error {
 		return err
 	}
 	r.Left = r.Left || gone != nil // the host was removed from the fleet
-	r.Moved = enrol.Moved(dir, time.Now())
-	if gone != nil && gone.How == enrol.GoneCopy {
+	r.Moved = enrollment.Moved(dir, time.Now())
+	if gone != nil && gone.How == enrollment.GoneCopy {
 		return nil // a clone is never the voter
 	}
 
@@ -150,9 +150,9 @@ func (r *Removal) Apply(ctx context.Context) error {
 	}
 
 	if r.Data != "" {
-		err := enrol.Purge(r.Data)
+		err := enrollment.Purge(r.Data)
 		if err == nil {
-			r.Mounted, _, err = enrol.Contents(r.Data)
+			r.Mounted, _, err = enrollment.Contents(r.Data)
 		}
 		if err != nil {
 			return fmt.Errorf("remove the data directory: %w", err)

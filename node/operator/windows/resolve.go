@@ -12,7 +12,7 @@ import (
 	"fleet/node/operator"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/targets"
-	"fleet/node/spec/bind"
+	"fleet/node/spec/commandbuild"
 	"fleet/node/spec/window"
 	"fleet/node/ssm"
 )
@@ -25,7 +25,7 @@ func Resolve(ctx context.Context, api *client.Client, w *fleet.Window) (notes []
 }
 
 // ResolveWith is Resolve with documents and parameters from store.
-func ResolveWith(ctx context.Context, api *client.Client, store bind.Store, w *fleet.Window) (notes []string, err error) {
+func ResolveWith(ctx context.Context, api *client.Client, store commandbuild.Store, w *fleet.Window) (notes []string, err error) {
 	r := resolver{api: api}
 	if err := r.resolveAll(ctx, w.Targets); err != nil {
 		return nil, window.In("Targets", err)
@@ -49,7 +49,7 @@ func ResolveWith(ctx context.Context, api *client.Client, store bind.Store, w *f
 
 	for i := range w.Tasks {
 		t := &w.Tasks[i]
-		pinErr := bind.Pin(store, t)
+		pinErr := commandbuild.Pin(store, t)
 		patchErr := r.checkPatching(ctx, w, t)
 		if err := cmp.Or(pinErr, patchErr); err != nil {
 			return nil, window.In("task "+t.Name, err)

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
-	"fleet/node/lib/stagger"
+	"fleet/node/lib/hedge"
 )
 
 // CallAnyVoter calls an idempotent method that any of the given voters can serve. It starts
@@ -30,7 +30,7 @@ func CallAnyVoterUntil[Req, Resp any](ctx context.Context, op Op[Req, Resp], c *
 		resp    *Resp
 		refusal error
 	}
-	a, failures := stagger.First(ctx, len(voters), hedgeDelay, func(ctx context.Context, i int, _ func()) (answer, error) {
+	a, failures := hedge.First(ctx, len(voters), hedgeDelay, func(ctx context.Context, i int, _ func()) (answer, error) {
 		resp, err := op.Call(ctx, c, QuorumHost(voters[i]), req)
 		if err != nil && !final(err) {
 			return answer{}, fmt.Errorf("%s: %w", voters[i], err)

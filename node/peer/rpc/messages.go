@@ -743,7 +743,7 @@ func (r *CoSignRequest) Validate() error { return checkCommand(r.Command) }
 const MaxObstacle = 200
 
 // DeriveRequest asks a voter to derive and sign the next record of an execution. Its
-// fields are those of node/command/derive.Input.
+// fields are those of node/command/engine.Input.
 type DeriveRequest struct {
 	Execution   string         `msgpack:"e,omitempty"`
 	Window      string         `msgpack:"w,omitempty"`

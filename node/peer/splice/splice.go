@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"fleet/node/fleet"
-	"fleet/node/lib/stagger"
+	"fleet/node/lib/hedge"
 	"fleet/node/peer/rpc"
 	"fleet/node/transport"
 )
@@ -79,7 +79,7 @@ func (s *Splicer) Open(ctx context.Context) (net.Conn, error) {
 	}
 	rpc.AskFirst(order, first)
 	var connected atomic.Bool // several attempts may succeed; only the first is used
-	conn, failures := stagger.First(ctx, len(order), dialStagger, func(ctx context.Context, i int, _ func()) (net.Conn, error) {
+	conn, failures := hedge.First(ctx, len(order), dialStagger, func(ctx context.Context, i int, _ func()) (net.Conn, error) {
 		conn, err := s.dialVoter(ctx, order[i])
 		if err == nil && connected.Swap(true) {
 			return nil, errors.Join(errors.New("already connected to another voter"), conn.Close())

@@ -1,5 +1,5 @@
 // Package sessionwire holds the messages with which a client and a host open a session, and the
-// client's side of that exchange. node/feature/rendezvous is the host's side, and explains what
+// client's side of that exchange. node/feature/sessionbroker is the host's side, and explains what
 // each end proves.
 package sessionwire
 

@@ -10,13 +10,13 @@ import (
 	"fleet/node/document"
 	"fleet/node/feature/filestore"
 	"fleet/node/feature/hardening"
-	"fleet/node/feature/installer"
 	"fleet/node/feature/inventory"
 	"fleet/node/feature/patch"
-	"fleet/node/feature/program"
-	"fleet/node/feature/rendezvous"
 	"fleet/node/feature/resource"
+	"fleet/node/feature/sessionbroker"
+	"fleet/node/feature/softwarepkg"
 	"fleet/node/feature/transfer"
+	"fleet/node/feature/upgradestep"
 	"fleet/node/feature/webhook"
 	"fleet/node/spec/actions"
 )
@@ -24,9 +24,9 @@ import (
 func TestDescriptorsMatchPlugins(t *testing.T) {
 	plugins := runcmd.StandardPlugins()
 	for _, more := range []runcmd.Plugins{
-		new(rendezvous.Part).Plugins(), new(inventory.Inventory).Plugins(), new(patch.Part).Plugins(), new(program.Program).Plugins(),
+		new(sessionbroker.Part).Plugins(), new(inventory.Inventory).Plugins(), new(patch.Part).Plugins(), new(upgradestep.Program).Plugins(),
 		new(resource.Part).Plugins(), new(transfer.Part).Plugins(), new(filestore.Store).Plugins(), webhook.Plugins(), new(hardening.Part).Plugins(),
-		new(installer.Part).Plugins(),
+		new(softwarepkg.Part).Plugins(),
 	} {
 		maps.Copy(plugins, more)
 	}

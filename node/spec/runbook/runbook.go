@@ -1,5 +1,5 @@
 // Package runbook reads SSM Automation documents (schema 0.3) and evaluates the inputs of
-// their steps. It is pure, because every voter must get the same result. node/command/derive
+// their steps. It is pure, because every voter must get the same result. node/command/engine
 // runs the steps.
 //
 // Every value has an Origin. Only what the runbook's author or its starter wrote can become

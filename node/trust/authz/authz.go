@@ -1,5 +1,5 @@
 // Package authz decides whether an operator may perform an operation, based on the table in
-// node/trust/ops. Every API endpoint (node/api) and the only writer (node/cluster/control) use
+// node/trust/ops. Every API endpoint (node/api) and the only writer (node/cluster/statewriter) use
 // the same function, so no path can skip the check. raftfsm independently repeats the checks
 // for log entries, because it must not trust the proposer.
 //

@@ -22,7 +22,7 @@ var (
 	// A survey compares all hosts with all standing work or all operators.
 	surveys = Quota{Name: "surveys", PerCaller: 2, Total: 4}
 
-	// Queries also take turns in package facts, after they have waited for other voters.
+	// Queries also take turns in package inventorydb, after they have waited for other voters.
 	queries = Quota{Name: "queries", PerCaller: 32, Total: perConnection}
 
 	// A probe makes the voter contact hosts or a sink, and wait for them.

@@ -25,12 +25,12 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/private"
 	"fleet/node/lib/sleep"
-	"fleet/node/peer/links"
+	"fleet/node/peer/netcheck"
 )
 
 // Member is a host that belongs to a fleet. The guard verifies connectivity only on such hosts.
 type Member interface {
-	Witnesses() links.Witnesses
+	Witnesses() netcheck.Witnesses
 	Log(component string) *slog.Logger
 }
 
@@ -260,7 +260,7 @@ func (g *Guard) Protect(ctx context.Context, s *converge.Step, c Change, apply f
 		return fmt.Errorf("rolled back earlier, next attempt after %s: %s", next, last.Reason)
 	}
 
-	var w links.Witnesses
+	var w netcheck.Witnesses
 	if g.member != nil && !c.Local {
 		w = g.member.Witnesses()
 	}
@@ -294,7 +294,7 @@ func (g *Guard) Protect(ctx context.Context, s *converge.Step, c Change, apply f
 }
 
 // keepOrRollBack keeps the pending change if the links that worked before it still work.
-func (g *Guard) keepOrRollBack(ctx context.Context, st *guardState, w links.Witnesses, before links.Report) error {
+func (g *Guard) keepOrRollBack(ctx context.Context, st *guardState, w netcheck.Witnesses, before netcheck.Report) error {
 	lost := verify(ctx, w, before)
 	switch {
 	case lost == nil:
@@ -359,8 +359,8 @@ func (g *Guard) rollBack(ctx context.Context, st *guardState, cause error, attem
 // baseline returns the links that work before a change. A link that it misses is not
 // protected, so it tries twice. For a command, which proves that the fleet was just reachable,
 // it also waits out a witness that is about to roll back a change of its own.
-func baseline(ctx context.Context, w links.Witnesses, scheduled bool) links.Report {
-	r := links.Report{}
+func baseline(ctx context.Context, w netcheck.Witnesses, scheduled bool) netcheck.Report {
+	r := netcheck.Report{}
 	start := time.Now()
 	complete := func() bool { return w.Complete(r) }
 	for round := 1; ; round++ {
@@ -377,12 +377,12 @@ func baseline(ctx context.Context, w links.Witnesses, scheduled bool) links.Repo
 }
 
 // verify returns nil once the links that worked before the change work again.
-func verify(ctx context.Context, w links.Witnesses, before links.Report) error {
+func verify(ctx context.Context, w netcheck.Witnesses, before netcheck.Report) error {
 	if w.Offline(before) {
 		return nil
 	}
 
-	after := links.Report{}
+	after := netcheck.Report{}
 	start := time.Now()
 	for round := 1; sleep.For(ctx, settleTime); round++ {
 		w.Measure(ctx, after, func() bool { return w.Lost(before, after) == nil })

@@ -1,0 +1,108 @@
+package enrollment
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/wire"
+)
+
+// hostFiles are the identity files of a quorum member that a backup can include. They are
+// enough to re-create the host on another machine.
+var hostFiles = []string{
+	"fleet.json", "trust.json", "gossip.keys",
+	"keys/agent.key", "keys/agent.crt",
+	"keys/quorum.key", "keys/quorum.crt",
+	"keys/issuer.key", "keys/issuer.crt",
+}
+
+// hostPartPrefix is the prefix of their part names in a backup.
+const hostPartPrefix = "host/"
+
+// BackupParts returns a host's identity files, including private keys, by backup part name.
+// The host must be a quorum member; other hosts simply enroll again after a reinstall.
+func BackupParts(dataDir string, fleetID fleet.ID) (map[string][]byte, error) {
+	d, f, err := OpenDir(dataDir)
+	if err != nil {
+		return nil, err
+	}
+	if f.Fleet != fleetID {
+		return nil, fleet.Errorf(fleet.Conflict, "the host in %s belongs to a different fleet, %s", dataDir, f.Name)
+	}
+
+	parts := map[string][]byte{}
+	for _, name := range hostFiles {
+		b, err := os.ReadFile(d.File(name))
+		if errors.Is(err, fs.ErrNotExist) && strings.HasPrefix(name, "keys/") {
+			return nil, fleet.Errorf(fleet.Conflict, "host %s is not a voter: it has no %s", f.NodeName, filepath.Base(name)).
+				WithHint("run this on a voter; list them with: fleet quorum ls")
+		}
+		if err != nil {
+			return nil, fmt.Errorf("read this host's files for the backup: %w", err)
+		}
+		parts[hostPartPrefix+name] = b
+	}
+	return parts, nil
+}
+
+// BackupHost returns the host whose keys are in a backup, or nil if there are none.
+func BackupHost(parts map[string][]byte) (*Fleet, error) {
+	b, ok := parts[hostPartPrefix+"fleet.json"]
+	if !ok {
+		return nil, nil
+	}
+
+	var f Fleet
+	if err := wire.StrictJSON(b, &f); err != nil {
+		return nil, fleet.Errorf(fleet.Corrupt, "host data in the backup: %w", err)
+	}
+	if f.Version != 1 {
+		return nil, fleet.Errorf(fleet.Corrupt, "host data in the backup has version %d; this release supports version 1", f.Version)
+	}
+
+	root, err := identity.VerifyRoot(f.RootCertificate, f.Fleet)
+	if err != nil {
+		return nil, err
+	}
+	if !bytes.Equal(f.RootKey, root[:]) {
+		return nil, fleet.Errorf(fleet.Corrupt, "host data in the backup has a root key that does not match its fleet")
+	}
+	if _, err := fleet.ParseNodeID(string(f.Node)); err != nil {
+		return nil, err
+	}
+	return &f, nil
+}
+
+// restoreHost creates a data directory for the host whose keys are in a backup, with a journal
+// that starts at origin. Call finish once the directory is fully populated.
+func restoreHost(path string, f *Fleet, parts map[string][]byte, origin int64) (d *Dir, finish func() error, err error) {
+	for _, name := range hostFiles {
+		if _, ok := parts[hostPartPrefix+name]; !ok {
+			return nil, nil, fleet.Errorf(fleet.Corrupt, "the backup is missing %s for host %s", name, f.NodeName)
+		}
+	}
+
+	d, err = createDir(path)
+	if err != nil {
+		return nil, nil, err
+	}
+	for _, name := range hostFiles {
+		if name == "fleet.json" {
+			continue // finish writes it, along with FORMAT
+		}
+		if err := d.write(name, parts[hostPartPrefix+name], 0o600); err != nil {
+			return nil, nil, err
+		}
+	}
+	if err := d.createJournal(origin); err != nil {
+		return nil, nil, err
+	}
+	return d, func() error { return d.finish(f) }, nil
+}

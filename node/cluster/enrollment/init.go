@@ -1,0 +1,468 @@
+package enrollment
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/rmtree"
+)
+
+// InitOptions configures Init.
+type InitOptions struct {
+	DataDir string
+	Name    string // the fleet's name
+
+	// RootKeyPath is where the root key is written. It must be outside DataDir, or stealing the
+	// host would give control of the whole fleet.
+	RootKeyPath string
+	Passphrase  []byte // protects the root-key file when not empty
+
+	NodeName  string // this host's name
+	Advertise string // "ip:port" at which other hosts reach this one
+
+	Operator       fleet.OperatorName // the first operator
+	CredentialPath string             // where the first operator's key is written
+
+	Now func() time.Time
+}
+
+// InitResult describes the fleet that Init created.
+type InitResult struct {
+	Fleet          fleet.ID
+	Name           string
+	Node           fleet.NodeID
+	NodeName       string
+	RootKeyPath    string
+	Root           fleet.PublicKey
+	CredentialPath string
+	Credential     identity.Credential
+}
+
+// GenesisFile is where Init leaves log entry 1 for the first start of the host.
+const GenesisFile = "genesis"
+
+// Init creates a fleet with a new root key, a first operator, and this host as the only voter.
+// On error it cleans up, so that it can be retried.
+func Init(_ context.Context, o InitOptions) (_ *InitResult, err error) {
+	if err := checkInit(&o); err != nil {
+		return nil, err
+	}
+
+	var created rollback
+	defer func() {
+		if err != nil {
+			err = created.undo(err)
+		}
+	}()
+	created.addDataDir(o.DataDir)
+	dir, err := createDir(o.DataDir)
+	if err != nil {
+		return nil, err
+	}
+
+	now := o.Now()
+	keys, err := createInitKeys(dir, o.Name, now)
+	if err != nil {
+		return nil, err
+	}
+	if err := o.writeGenesis(dir, keys, now); err != nil {
+		return nil, err
+	}
+
+	// Write the two files outside the data directory only after the steps inside it have
+	// succeeded. FORMAT, which marks the host as enrolled, comes last.
+	if err := identity.CreateRootKeyFile(o.RootKeyPath, o.Name, keys.root, keys.rootDER, o.Passphrase, now); err != nil {
+		return nil, err
+	}
+	created.add(o.RootKeyPath)
+
+	credential := identity.Credential{
+		Fleet:      keys.fleet,
+		Name:       o.Name,
+		Operator:   o.Operator,
+		Key:        keys.operator,
+		Addresses:  []string{o.Advertise},
+		TrustFloor: identity.FirstTrustFloor,
+	}
+	created.addIfMissing(filepath.Dir(o.CredentialPath))
+	if err := saveFirstCredential(o.CredentialPath, credential); err != nil {
+		return nil, err
+	}
+	created.add(o.CredentialPath)
+
+	rootPublic := keys.root.Public()
+	info := &Fleet{
+		Fleet:           keys.fleet,
+		Name:            o.Name,
+		Node:            keys.node,
+		NodeName:        o.NodeName,
+		RootCertificate: keys.rootDER,
+		RootKey:         rootPublic[:],
+	}
+	if err := dir.finish(info); err != nil {
+		return nil, err
+	}
+
+	return &InitResult{
+		Fleet:          keys.fleet,
+		Name:           o.Name,
+		Node:           keys.node,
+		NodeName:       o.NodeName,
+		RootKeyPath:    o.RootKeyPath,
+		Root:           rootPublic,
+		CredentialPath: o.CredentialPath,
+		Credential:     credential,
+	}, nil
+}
+
+// A rollback lists the paths to remove if Init fails. It has only those that did not exist
+// before. An existing agent key, for example, may belong to an interrupted enrollment.
+type rollback struct {
+	paths []string
+}
+
+// add lists a path that was just created.
+func (r *rollback) add(path string) { r.paths = append(r.paths, path) }
+
+// addIfMissing lists a path that is about to be created.
+func (r *rollback) addIfMissing(path string) {
+	if _, err := os.Lstat(path); errors.Is(err, fs.ErrNotExist) {
+		r.add(path)
+	}
+}
+
+// addDataDir lists everything that Init is about to create in a data directory.
+func (r *rollback) addDataDir(path string) {
+	r.addIfMissing(path)
+
+	dir := &Dir{path: path}
+	names := []string{
+		"keys", "blob", "gossip.keys", "trust.json", "peers.json", "fleet.json", "FORMAT", "journal", GenesisFile, MachineFile,
+	}
+	for _, name := range names {
+		r.addIfMissing(dir.File(name))
+	}
+	for _, name := range []string{Agent, Quorum, Issuer} {
+		r.addIfMissing(dir.File("keys/" + name + ".key"))
+		r.addIfMissing(dir.File("keys/" + name + ".crt"))
+	}
+}
+
+// undo removes the paths, newest first. It returns err, joined with any errors from that.
+func (r *rollback) undo(err error) error {
+	for _, path := range slices.Backward(r.paths) {
+		err = errors.Join(err, rmtree.All(path))
+	}
+	return err
+}
+
+// initKeys holds the keys of a new fleet, and the IDs derived from them.
+type initKeys struct {
+	fleet fleet.ID
+	node  fleet.NodeID
+
+	root     identity.PrivateKey
+	rootDER  []byte                         // the root certificate
+	host     map[string]identity.PrivateKey // by identity name
+	operator identity.PrivateKey
+}
+
+// createInitKeys generates the keys of a new fleet. It saves only the host's, with their certificates.
+func createInitKeys(dir *Dir, fleetName string, now time.Time) (*initKeys, error) {
+	root, err := identity.GenerateKey()
+	if err != nil {
+		return nil, err
+	}
+	rootDER, err := identity.NewRootCertificate(root, fleetName, now)
+	if err != nil {
+		return nil, err
+	}
+
+	host := map[string]identity.PrivateKey{}
+	for _, name := range []string{Agent, Quorum, Issuer} {
+		host[name], err = dir.LoadOrCreateKey(name)
+		if err != nil {
+			return nil, err
+		}
+	}
+	node := fleet.NodeIDOf(host[Agent].Public())
+	if err := certify(dir, root, rootDER, host, node, now); err != nil {
+		return nil, err
+	}
+
+	operator, err := identity.GenerateKey()
+	if err != nil {
+		return nil, err
+	}
+	return &initKeys{
+		fleet:    fleet.IDOf(root.Public()),
+		node:     node,
+		root:     root,
+		rootDER:  rootDER,
+		host:     host,
+		operator: operator,
+	}, nil
+}
+
+// writeGenesis signs the first trust.json and the first log entry, and saves them with the other
+// files that the host needs to start.
+func (o *InitOptions) writeGenesis(dir *Dir, keys *initKeys, now time.Time) error {
+	signedTrust, err := identity.SignTrust(keys.root, identity.Trust{
+		Fleet:         keys.fleet,
+		Epoch:         1,
+		Version:       1,
+		K:             1,
+		Issuers:       []identity.TrustIssuer{{Node: keys.node, Key: keys.host[Issuer].Public()}},
+		Voters:        []identity.TrustVoter{{Node: keys.node, Key: keys.host[Quorum].Public()}},
+		FirstOperator: &identity.TrustOperator{Name: o.Operator, Key: keys.operator.Public()},
+	})
+	if err != nil {
+		return err
+	}
+	trust, err := identity.ParseTrust(signedTrust, keys.root.Public())
+	if err != nil {
+		return err
+	}
+
+	gossipKey := make([]byte, gossipKeySize)
+	rand.Read(gossipKey)
+	genesis := identity.SignGenesis(keys.root, identity.GenesisPayload{
+		Trust:           signedTrust,
+		RootCertificate: keys.rootDER,
+		FleetName:       o.Name,
+		GossipKey:       gossipKey,
+		Operator: fleet.Operator{
+			Name:    o.Operator,
+			Keys:    []fleet.PublicKey{keys.operator.Public()},
+			May:     []string{"*"},
+			Created: now.UnixNano(),
+		},
+		Node: fleet.Node{
+			ID:           keys.node,
+			Name:         o.NodeName,
+			Key:          keys.host[Agent].Public(),
+			Address:      o.Advertise,
+			AddressEpoch: uint32(now.Unix()),
+			Enrolled:     now.UnixNano(),
+		},
+	})
+
+	if err := dir.claim(o.Advertise); err != nil {
+		return err
+	}
+	if err := dir.SaveTrust(trust); err != nil {
+		return err
+	}
+	if err := dir.SaveGossipKeys([][]byte{gossipKey}); err != nil {
+		return err
+	}
+	if err := dir.SavePeers([]Peer{{Node: keys.node, Address: o.Advertise}}); err != nil {
+		return err
+	}
+	if err := dir.write(GenesisFile, genesis, 0o600); err != nil {
+		return err
+	}
+	return dir.createJournal(now.UnixNano())
+}
+
+func saveFirstCredential(path string, credential identity.Credential) error {
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		return fmt.Errorf("create the credential's directory: %w", err)
+	}
+
+	err := identity.SaveCredential(path, credential)
+	if fleet.KindOf(err) == fleet.Conflict {
+		return fleet.Errorf(fleet.Conflict, "%w", err).
+			WithHint("write it elsewhere with --credential FILE, or move the old one away")
+	}
+	return err
+}
+
+// checkInit validates the options, sets their defaults, and cleans up after an interrupted Init.
+func checkInit(o *InitOptions) error {
+	if o.Now == nil {
+		o.Now = time.Now
+	}
+
+	if err := fleet.CheckName(o.Name); err != nil {
+		return err
+	}
+	if err := fleet.CheckNodeName(o.NodeName); err != nil {
+		return err
+	}
+	if _, err := fleet.ParseOperatorName(string(o.Operator)); err != nil {
+		return err
+	}
+	if err := checkAdvertise(o.Advertise); err != nil {
+		return err
+	}
+
+	if o.RootKeyPath == "" {
+		return fleet.Errorf(fleet.Invalid, "no path specified for the root key, which is required to add, remove or recover voters").
+			WithHint("specify --root-key FILE, preferably on removable media")
+	}
+	if o.CredentialPath == "" {
+		return fleet.Errorf(fleet.Invalid, "no path specified for the first operator's credential").
+			WithHint("specify --credential FILE")
+	}
+
+	// Check this first. If the fleet already exists, so do the files below, and the user must not
+	// be told to move them.
+	if err := refuseEnrolled(o.DataDir); err != nil {
+		return err
+	}
+	if err := CheckRootKeyPath(o.DataDir, o.RootKeyPath); err != nil {
+		return err
+	}
+	if err := forgetUnfinished(o); err != nil {
+		return err
+	}
+
+	if err := o.refuseExisting("root key file", o.RootKeyPath); err != nil {
+		return err
+	}
+	return o.refuseExisting("credential", o.CredentialPath)
+}
+
+// refuseExisting returns an error if the path of a file to create is taken.
+func (o *InitOptions) refuseExisting(what, path string) error {
+	info, err := os.Lstat(path)
+	if err != nil {
+		return nil // creating the file reports any other problem
+	}
+	if info.IsDir() {
+		return fleet.Errorf(fleet.Conflict, "%s %s is a directory", what, path).
+			WithHint("specify a new file, such as %s", filepath.Join(path, o.Name+".key"))
+	}
+	return fleet.Errorf(fleet.Conflict, "%s %s already exists", what, path).
+		WithHint("specify another path, or move the existing file")
+}
+
+// forgetUnfinished removes the root key and credential left by an interrupted Init. That is
+// safe because the fleet never had a member.
+func forgetUnfinished(o *InitOptions) error {
+	dir := &Dir{path: o.DataDir}
+	if _, err := os.Lstat(dir.File("FORMAT")); !errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if _, err := os.Lstat(dir.File(GenesisFile)); err != nil {
+		return nil // a join or restore was interrupted, or the host has run: the fleet exists
+	}
+
+	key, err := identity.ReadRootKeyFile(o.RootKeyPath)
+	if err != nil {
+		return nil // missing, or not a root key file
+	}
+	root, err := identity.VerifyRoot(key.Certificate, key.Fleet)
+	if err != nil {
+		return nil
+	}
+	if _, err := dir.Trust(root); err != nil {
+		return nil // the key belongs to another fleet
+	}
+
+	if c, err := identity.LoadCredential(o.CredentialPath); err == nil && c.Fleet == key.Fleet {
+		if err := os.Remove(o.CredentialPath); err != nil {
+			return fmt.Errorf("remove the credential left by an interrupted init: %w", err)
+		}
+	}
+	if err := os.Remove(o.RootKeyPath); err != nil {
+		return fmt.Errorf("remove the root key left by an interrupted init: %w", err)
+	}
+	return nil
+}
+
+// maxLinks ends a loop of symbolic links.
+const maxLinks = 40
+
+// resolve follows the symbolic links in an absolute path, including dangling ones, which may
+// point into the data directory that Init is about to create.
+func resolve(path string) string { return resolveLinks(path, maxLinks) }
+
+func resolveLinks(path string, links int) string {
+	if real, err := filepath.EvalSymlinks(path); err == nil {
+		return real
+	}
+
+	parent := filepath.Dir(path)
+	if parent == path {
+		return path
+	}
+	parent = resolveLinks(parent, links)
+	path = filepath.Join(parent, filepath.Base(path))
+
+	to, err := os.Readlink(path)
+	if err != nil || links == 0 {
+		return path
+	}
+	if !filepath.IsAbs(to) {
+		to = filepath.Join(parent, to)
+	}
+	return resolveLinks(to, links-1)
+}
+
+func within(dir, path string) bool {
+	rel, err := filepath.Rel(dir, path)
+	return err == nil && rel != ".." && !strings.HasPrefix(rel, ".."+string(filepath.Separator))
+}
+
+// CheckRootKeyPath rejects a path inside the data directory.
+func CheckRootKeyPath(dataDir, path string) error {
+	data, err := filepath.Abs(dataDir)
+	if err != nil {
+		return fmt.Errorf("data directory: %w", err)
+	}
+	key, err := filepath.Abs(path)
+	if err != nil {
+		return fmt.Errorf("root key file: %w", err)
+	}
+
+	if within(resolve(data), resolve(key)) {
+		return fleet.Errorf(fleet.Invalid,
+			"the root key must not be in the data directory %s: anyone who stole this host would control the fleet", data).
+			WithHint("specify a file outside it, preferably on removable media")
+	}
+	return nil
+}
+
+func checkAdvertise(addr string) error {
+	ap, err := netip.ParseAddrPort(addr)
+	if err != nil || ap.Port() == 0 || ap.Addr().IsUnspecified() || ap.Addr().Zone() != "" {
+		return fleet.Errorf(fleet.Invalid, "invalid advertised address %.100q: expected IP:PORT", addr).
+			WithHint("use --advertise IP:PORT, for example --advertise 10.0.0.5:7790")
+	}
+	return nil
+}
+
+// certify signs the three identities of a first host and saves their chains.
+func certify(dir *Dir, root identity.PrivateKey, rootDER []byte, keys map[string]identity.PrivateKey,
+	node fleet.NodeID, now time.Time) error {
+	quorum, err := identity.IssueQuorum(root, rootDER, node, keys[Quorum].Public(), now)
+	if err != nil {
+		return err
+	}
+	issuer, err := identity.IssueIssuer(root, rootDER, node, keys[Issuer].Public(), now)
+	if err != nil {
+		return err
+	}
+	agent, err := identity.IssueAgent(keys[Issuer], issuer, node, keys[Agent].Public(), now)
+	if err != nil {
+		return err
+	}
+
+	return errors.Join(
+		dir.SaveChain(Quorum, quorum, rootDER),
+		dir.SaveChain(Issuer, issuer, rootDER),
+		dir.SaveChain(Agent, agent, issuer, rootDER))
+}

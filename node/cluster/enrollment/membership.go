@@ -1,0 +1,109 @@
+package enrollment
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"slices"
+	"sync"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+)
+
+// membershipTimeout bounds CheckMembership.
+const membershipTimeout = 4 * time.Second
+
+// CheckMembership asks the voters whether the host is still in the fleet, and changes
+// nothing. It returns nil if so, the record for SaveGone if the host was removed, and
+// an error if neither is confirmed. A removal requires the same proof as in the agent:
+// K voters of trust.json report it, and the host is not in the quorum.
+func (r *Rejoiner) CheckMembership(ctx context.Context) (*Gone, error) {
+	ctx, cancel := context.WithTimeout(ctx, membershipTimeout)
+	defer cancel()
+
+	trust, err := r.Dir.Trust(r.Info.Root())
+	if err != nil {
+		return nil, err
+	}
+	peers, err := r.Dir.Peers()
+	if err != nil {
+		return nil, err
+	}
+	peers = slices.DeleteFunc(peers, func(p Peer) bool { return !trust.HasVoter(p.Node) })
+
+	var mu sync.Mutex // guards trust, enrolled and removed
+	enrolled := voterReports{}
+	removed := voterReports{}
+	var wg sync.WaitGroup
+	for _, p := range peers {
+		wg.Go(func() {
+			who, renewal, err := r.Ask(ctx, []string{p.Address})
+			if renewal == nil {
+				return
+			}
+
+			mu.Lock()
+			defer mu.Unlock()
+			if next, err := identity.ParseTrust(renewal.Trust, r.Info.Root()); err == nil && next.Replaces(trust) {
+				trust = next
+			}
+
+			voter := identity.TrustVoter{Node: who.Node, Key: who.Key}
+			if err == nil {
+				enrolled[voter] = ""
+			} else if refusal, ok := errors.AsType[*fleet.Error](err); ok && refusal.Code == fleet.CodeNodeRemoved {
+				removed[voter] = refusal.Message
+			}
+
+			yes, _ := enrolled.count(trust)
+			no, _ := removed.count(trust)
+			if yes >= trust.K || no >= trust.K {
+				cancel() // do not wait for unreachable voters
+			}
+		})
+	}
+	wg.Wait()
+
+	yes, _ := enrolled.count(trust)
+	no, message := removed.count(trust)
+	switch {
+	case no == 0 && yes == 0:
+		return nil, errors.New("no voter confirmed it")
+	case no == 0:
+		return nil, nil
+	case no < trust.K && yes >= trust.K:
+		return nil, nil // K voters outweigh an unconfirmed removal
+	case no < trust.K:
+		return nil, fmt.Errorf("%d of the required %d voters reported that it was removed", no, trust.K)
+	}
+
+	if _, err := r.Dir.LoadIdentity(Quorum); !errors.Is(err, fs.ErrNotExist) {
+		return nil, errors.New("the voters reported that it was removed, but it still has a quorum identity")
+	}
+	return &Gone{How: GoneRemoved, Message: fmt.Sprintf("%.512s", message), At: fleet.InstantOf(r.Now().UnixNano())}, nil
+}
+
+// voterReports holds the messages of the hosts that gave the same answer.
+type voterReports map[identity.TrustVoter]string
+
+// count returns how many of the reports are from voters of trust, and the message of one of them.
+func (r voterReports) count(trust *identity.Trust) (n int, message string) {
+	for _, voter := range trust.Voters {
+		if text, ok := r[voter]; ok {
+			n++
+			message = text
+		}
+	}
+	return n, message
+}
+
+// Unknown reports whether a voter at one of the addresses has no record of the host.
+func (r *Rejoiner) Unknown(ctx context.Context, addresses []string) bool {
+	ctx, cancel := context.WithTimeout(ctx, membershipTimeout/2)
+	defer cancel()
+	_, _, err := r.Ask(ctx, addresses)
+	return fleet.KindOf(err) == fleet.NotFound
+}

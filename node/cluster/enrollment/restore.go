@@ -1,0 +1,375 @@
+package enrollment
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"time"
+
+	"fleet/node/cluster/audit"
+	"fleet/node/cluster/backup"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/rmtree"
+	"fleet/node/protocol/voterplan"
+	"fleet/node/transport"
+	"fleet/raftfsm"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/quorum"
+)
+
+// RestoreOptions configures a restore from a backup, after all voters are lost.
+type RestoreOptions struct {
+	// DataDir belongs to a fleet host that is stopped and has no Raft log. It may instead be
+	// unenrolled, if the backup contains a host's keys.
+	DataDir string
+	Backup  *backup.Backup
+	Root    identity.PrivateKey
+	File    *identity.RootKeyFile
+
+	// Confirm is called before anything changes. An error aborts the restore.
+	Confirm func(*Recoverable) error
+
+	// Force continues even if voters are reachable or the backup's signer is unknown.
+	Force bool
+
+	// WithoutSecrets continues although the root key cannot decrypt the secrets.
+	WithoutSecrets bool
+
+	// Path is the backup file, and By is the local account running the restore. Both are for the
+	// audit trail.
+	Path, By string
+
+	// Audit writes the backup's audit lines. It is called only if the backup has any.
+	Audit func(io.Writer) error
+
+	Now  func() time.Time
+	Dial transport.DialFunc // nil uses the default dialer
+}
+
+// RestoreFleet makes a host the only voter of its fleet, in a new epoch, with the state from a
+// backup. Changes committed after the backup are lost. It needs the root key, like
+// RecoverFleet, which loses less data if a voter survives.
+func RestoreFleet(ctx context.Context, o RestoreOptions) (_ *Recovered, err error) {
+	store := o.Backup.State()
+	if id := store.Fleet().ID; o.File.Fleet != id {
+		return nil, fleet.Errorf(fleet.Invalid, "%s is the root key of fleet %s, but the backup belongs to %s (%s)",
+			o.File.Path, o.File.Name, store.Fleet().Name, id)
+	}
+	if !o.Backup.SignerKnown() && !o.Force {
+		return nil, fleet.Errorf(fleet.Denied,
+			"the backup is signed by %s with a key that did not belong to any operator or voter of the fleet",
+			o.Backup.Signature.Operator).
+			WithHint("use --force if you trust its source; everything else in the backup was verified")
+	}
+
+	target, err := o.target()
+	if err != nil {
+		return nil, err
+	}
+	node := store.Node(target.info.Node)
+	if node == nil {
+		return nil, fleet.Errorf(fleet.Conflict, "this host, %s (%s), is not in the backup", target.info.NodeName, target.info.Node).
+			WithHint("run this on a host that was enrolled when the backup was created")
+	}
+
+	trust, found, err := o.survey(ctx, target, node)
+	if err != nil {
+		return nil, err
+	}
+	if err := o.Confirm(found); err != nil {
+		return nil, err
+	}
+
+	next, err := o.restore(target, node, trust, found.AutomationPaused)
+	if err != nil {
+		return nil, err
+	}
+	return &Recovered{Recoverable: *found, TrustVersion: next.Version}, nil
+}
+
+// recovery returns the options for the steps that a restore shares with a recovery.
+func (o *RestoreOptions) recovery() *RecoverOptions {
+	return &RecoverOptions{
+		Root:           o.Root,
+		File:           o.File,
+		Force:          o.Force,
+		WithoutSecrets: o.WithoutSecrets,
+		Now:            o.Now,
+		Dial:           o.Dial,
+	}
+}
+
+// survey checks that it is safe to restore on target, and changes nothing on it. It returns the
+// trust.json to build on, and the description to confirm.
+func (o *RestoreOptions) survey(ctx context.Context, target *restoreTarget,
+	node *fleet.Node) (*identity.Trust, *Recoverable, error) {
+	store := o.Backup.State()
+	recovery := o.recovery()
+	if err := o.File.Check(target.held); err != nil {
+		return nil, nil, err
+	}
+
+	// The quorum may have changed since the backup. This host, other hosts and the root key file
+	// can each know of a newer trust.json.
+	trust := store.Trust()
+	if target.held.Replaces(trust) {
+		trust = target.held
+	}
+	trust, err := recovery.askSurvivors(ctx, store, trust, target.peers)
+	if err != nil {
+		return nil, nil, err
+	}
+	unproven := Unproven(o.Backup, currentTrust(trust, o.File))
+	trust = newestOf(trust, o.File)
+
+	// Try to decrypt the secrets now, to fail before using up an epoch.
+	if _, err := recovery.secretKeyFor(store, trust); err != nil {
+		return nil, nil, err
+	}
+	if err := checkClock(store.LastStamp(), o.Now()); err != nil && !o.Force {
+		return nil, nil, err
+	}
+
+	found := &Recoverable{
+		Fleet:            store.Fleet().Name,
+		Node:             target.info.Node,
+		NodeName:         node.Name,
+		Index:            o.Backup.FSM.Applied(),
+		Written:          time.Unix(0, store.LastStamp()),
+		Epoch:            trust.Epoch + 1,
+		AutomationPaused: store.PausedSince() != 0,
+		Unproven:         unproven,
+	}
+	if err := recovery.askOthers(ctx, target.info, o.Backup.FSM, trust, target.peers, found); err != nil {
+		return nil, nil, err
+	}
+	return trust, found, nil
+}
+
+// restore makes target the only voter of the epoch after trust, and returns the new trust.json.
+func (o *RestoreOptions) restore(target *restoreTarget, node *fleet.Node, trust *identity.Trust,
+	pause bool) (*identity.Trust, error) {
+	info := target.info
+	dir, finish, err := target.open()
+	if err != nil {
+		return nil, err
+	}
+	keys, err := prepareRestoreKeys(dir, node)
+	if err != nil {
+		return nil, err
+	}
+
+	plan := voterplan.Restore(trust, info.Node, keys[Quorum].Public(), keys[Issuer].Public(), o.Now())
+	req, err := plan.Sign(o.Root, o.File, o.Now())
+	if err != nil {
+		return nil, err
+	}
+	next, err := identity.ParseTrust(req.Trust, info.Root())
+	if err != nil {
+		return nil, err
+	}
+
+	recovery := o.recovery()
+	if err := recovery.certify(dir, info, keys); err != nil {
+		return nil, err
+	}
+	if err := o.certifyAgent(dir, info, keys); err != nil {
+		return nil, err
+	}
+
+	secretKey, err := recovery.secretKeyFor(o.Backup.State(), next)
+	if err != nil {
+		return nil, err
+	}
+	if err := o.createStore(dir, info.Node, next, secretKey, pause); err != nil {
+		return nil, err
+	}
+
+	if err := dir.SaveTrust(next); err != nil {
+		return nil, err
+	}
+	peers := append([]Peer{{Node: info.Node, Address: node.Address}}, target.peers...)
+	if err := dir.SavePeers(peers); err != nil {
+		return nil, err
+	}
+	if err := dir.ForgetRetired(); err != nil {
+		return nil, err
+	}
+	if err := dir.claim(""); err != nil {
+		return nil, err
+	}
+	return next, finish()
+}
+
+// prepareRestoreKeys returns the three keys of the new voter, whose row in the backup is node.
+func prepareRestoreKeys(dir *Dir, node *fleet.Node) (map[string]identity.PrivateKey, error) {
+	agentKey, err := dir.loadKey(Agent)
+	if err != nil {
+		return nil, err
+	}
+	if agentKey.Public() != node.Key {
+		return nil, fleet.Errorf(fleet.Conflict, "this host's key does not match the key for %s in the backup", node.ID)
+	}
+
+	// Discard the old quorum key. Otherwise the lost machine, if it came back, would also count as
+	// a voter.
+	for _, name := range []string{"keys/quorum.crt", "keys/quorum.key"} {
+		if err := os.Remove(dir.File(name)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return nil, err
+		}
+	}
+
+	keys := map[string]identity.PrivateKey{Agent: agentKey}
+	for _, name := range []string{Quorum, Issuer} {
+		keys[name], err = dir.LoadOrCreateKey(name)
+		if err != nil {
+			return nil, err
+		}
+	}
+	return keys, nil
+}
+
+// createStore atomically creates the quorum store with the backup's state and audit trail.
+func (o *RestoreOptions) createStore(dir *Dir, self fleet.NodeID, next *identity.Trust, secretKey []byte, pause bool) error {
+	b := o.Backup
+	path := dir.File("quorum")
+	staged := path + quorum.Staged
+	if err := rmtree.All(staged); err != nil { // left over from an interrupted restore
+		return err
+	}
+
+	trail := audit.Open(filepath.Join(staged, filepath.Base(audit.Dir)))
+	after := raftfsm.New(next.Fleet)
+	after.SetTrail(trail) // the recovery snapshot syncs the trail
+	lines := o.Audit
+	if !b.HasAudit {
+		lines = func(io.Writer) error { return nil }
+	}
+	write := func(to io.Writer) error {
+		if err := trail.Import(b.State().Audit(), lines); err != nil {
+			return fmt.Errorf("restore the audit trail: %w", err)
+		}
+		return b.FSM.WriteState(to)
+	}
+
+	recovery := &entry.Recovery{
+		Backup:    cmp.Or(o.Path, "-"),
+		Pause:     pause,
+		LostTrail: !b.HasAudit,
+		Detail: map[string]string{
+			"Account":  o.By,
+			"SignedBy": b.Signer(),
+			"Digest":   b.Signature.Digest.String(),
+			"Made":     time.Unix(b.Signature.Made, 0).UTC().Format(time.RFC3339),
+		},
+	}
+	change := &entry.Trust{Stamp: o.Now().UnixNano(), Trust: next.Raw(), Secrets: secretKey, Recovery: recovery}
+
+	// Add 1, because the state may include one entry beyond its applied index.
+	if err := quorum.CreateFrom(path, self, b.FSM.Applied()+1, write, after, change, o.Now()); err != nil {
+		return err
+	}
+
+	err := trail.Err()
+	if !appliedTrust(after, next) {
+		err = fleet.Errorf(fleet.Corrupt, "the state in the backup rejected trust.json version %d", next.Version)
+	}
+	if err != nil {
+		// A store that is left behind would block the next restore.
+		return errors.Join(err, rmtree.All(path))
+	}
+	return nil
+}
+
+// certifyAgent issues an agent certificate from the new issuing key, but only if the current
+// one has expired. Hosts that do not know the new voter yet still trust the old certificate,
+// and then learn of the voter through gossip.
+func (o *RestoreOptions) certifyAgent(dir *Dir, info *Fleet, keys map[string]identity.PrivateKey) error {
+	if id, err := dir.LoadIdentity(Agent); err == nil && o.Now().Before(id.TLS().Leaf.NotAfter) {
+		return nil
+	}
+
+	issuer, err := identity.IssueIssuer(o.Root, o.File.Certificate, info.Node, keys[Issuer].Public(), o.Now())
+	if err != nil {
+		return err
+	}
+	agent, err := identity.IssueAgent(keys[Issuer], issuer, info.Node, keys[Agent].Public(), o.Now())
+	if err != nil {
+		return err
+	}
+	return dir.SaveChain(Agent, agent, issuer, o.File.Certificate)
+}
+
+// restoreTarget is the host that a backup is restored on.
+type restoreTarget struct {
+	info  *Fleet
+	held  *identity.Trust // the host's newest trust.json
+	peers []Peer
+
+	// open returns the data directory, creating it if necessary. Call finish last.
+	open func() (d *Dir, finish func() error, err error)
+}
+
+// target finds the host of the data directory, or the one whose keys are in the
+// backup. It changes nothing.
+func (o *RestoreOptions) target() (*restoreTarget, error) {
+	fleetName := o.Backup.State().Fleet().Name
+	dir, info, err := OpenDir(o.DataDir)
+	if errors.Is(err, ErrNotEnrolled) {
+		return o.targetFromBackup()
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	if info.Fleet != o.File.Fleet {
+		return nil, fleet.Errorf(fleet.Conflict, "the host in %s belongs to fleet %s, but the backup belongs to %s",
+			o.DataDir, info.Name, fleetName)
+	}
+	if entries, err := os.ReadDir(dir.File("quorum")); err == nil && len(entries) > 0 {
+		return nil, fleet.Errorf(fleet.Conflict, "this host already has a quorum log in %s", dir.File("quorum")).
+			WithHint("recover from that log to lose less data: fleet quorum recover --root-key FILE; if it is unreadable, move it away and restore again")
+	}
+
+	held, err := dir.Trust(info.Root())
+	if err != nil {
+		return nil, err
+	}
+	peers, _ := dir.Peers() // the backup has addresses too
+	open := func() (*Dir, func() error, error) {
+		finish := func() error { return nil } // the host is already enrolled
+		return dir, finish, nil
+	}
+	return &restoreTarget{info: info, held: held, peers: peers, open: open}, nil
+}
+
+func (o *RestoreOptions) targetFromBackup() (*restoreTarget, error) {
+	info, err := BackupHost(o.Backup.Parts)
+	if err != nil {
+		return nil, err
+	}
+	if info == nil {
+		return nil, fleet.Errorf(fleet.Conflict, "no host found in %s, and the backup contains no host keys", o.DataDir).
+			WithHint("run this on a surviving host of the fleet; restoring to an empty machine requires a backup created with --with-keys")
+	}
+	if info.Fleet != o.File.Fleet {
+		return nil, fleet.Errorf(fleet.Corrupt, "the host data and the state in the backup belong to different fleets")
+	}
+
+	held, err := identity.ParseTrust(o.Backup.Parts[hostPartPrefix+"trust.json"], info.Root())
+	if err != nil {
+		return nil, err
+	}
+	open := func() (*Dir, func() error, error) {
+		// Any command committed so far may already have run on this host, so use the later of the two clocks.
+		origin := max(o.Now().UnixNano(), o.Backup.State().LastStamp())
+		return restoreHost(o.DataDir, info, o.Backup.Parts, origin)
+	}
+	return &restoreTarget{info: info, held: held, open: open}, nil
+}

@@ -1,0 +1,372 @@
+package enrollment
+
+import (
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"net"
+	"net/netip"
+	"sync"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/quota"
+	"fleet/node/lib/wire"
+	"fleet/node/transport"
+	"fleet/raftfsm/entry"
+)
+
+// codeActivation is SSM's error code for a rejected activation. It is final even if the kind
+// looks transient, as Throttled does for a used-up activation.
+const codeActivation = "InvalidActivation"
+
+const (
+	serverDeadline = 20 * time.Second // timeout for a whole enrollment
+	maxEnrolments  = 64               // concurrent enrollments per server
+	maxFromOne     = 32               // concurrent enrollments per source address or IPv6 /64
+	// maxSkew is the maximum clock skew between quorum members.
+	maxSkew = 60 * time.Second
+	// RecordValidity is the lifetime of a node record, which is reissued with the certificate.
+	RecordValidity = identity.AgentValidity
+)
+
+// ServerConfig configures a Server.
+type ServerConfig struct {
+	// Peers lists the quorum members and their addresses.
+	Peers func() []Peer
+
+	// Enrol commits a verified join request and returns the host's row. It is nil on hosts outside
+	// the quorum, which only redirect to the quorum.
+	Enrol func(ctx context.Context, request []byte) (*fleet.Node, error)
+
+	// Rejoin returns the row of an enrolled host, or an error if it was removed. It is nil on
+	// hosts outside the quorum.
+	Rejoin func(ctx context.Context, request []byte) (*fleet.Node, error)
+
+	// OnRecord, if set, receives a voter's node record. It must verify the record, because the
+	// sender is unauthenticated.
+	OnRecord func(record []byte)
+
+	// SwapTrust adopts a trust.json if it is newer, and returns the one that the host then has.
+	SwapTrust func(raw []byte) []byte
+
+	// Twins, if set, returns the other hosts with the same name as node.
+	Twins func(node *fleet.Node) []fleet.NodeID
+
+	// Issuing returns this host's issuing key. It fails with Unavailable while the host is not a voter.
+	Issuing func() (*Issuing, error)
+
+	// Reaches, if set, tests a TCP connection. It is called only with the requester's own address.
+	Reaches func(ctx context.Context, addr string) error
+
+	// Locate returns the address of a host if it answers a call. Instance identifies this run of the agent.
+	Locate   func(context.Context, fleet.NodeID) string
+	Instance string
+
+	// Note records a refused join in the audit trail; nil records none.
+	Note func(fleet.Activity)
+
+	Now       func() time.Time // this host's clock
+	FleetTime func() time.Time // clock to compare log timestamps with; defaults to Now
+	Logger    *slog.Logger
+}
+
+// Issuing is an issuing key, plus the fleet data included in a join response.
+type Issuing struct {
+	FleetName   string
+	Key         identity.PrivateKey
+	Issuer      []byte // DER
+	Root        []byte // DER
+	Trust       []byte
+	LegacyTrust []byte // identity.Trust.Legacy
+	RootPin     string
+	GossipKeys  [][]byte
+	Cell        string
+}
+
+// Certify signs an agent certificate and a node record for a committed row.
+func (i *Issuing) Certify(n *fleet.Node, now time.Time) (certificate, record []byte, err error) {
+	certificate, err = identity.IssueAgent(i.Key, i.Issuer, n.ID, n.Key, now)
+	if err != nil {
+		return nil, nil, err
+	}
+	record, err = SignRecord(i.Key, n.ID, n.Address, i.Cell, now)
+	return certificate, record, err
+}
+
+// SignRecord signs a node record with an issuing key.
+func SignRecord(issuer identity.PrivateKey, node fleet.NodeID, address, cell string, now time.Time) ([]byte, error) {
+	addr, err := netip.ParseAddrPort(address)
+	if err != nil {
+		return nil, fleet.Errorf(fleet.Invalid, "invalid address %.100q for host %s: expected IP:PORT", address, node)
+	}
+	return identity.SignNodeRecord(issuer, identity.NodeRecord{
+		Role:   fleet.RoleAgent,
+		Node:   node,
+		Addr:   addr,
+		Cell:   cell,
+		Epoch:  uint32(now.Unix()),
+		Expiry: uint32(now.Add(RecordValidity).Unix()),
+	})
+}
+
+// Server handles join requests.
+type Server struct {
+	cfg       ServerConfig
+	enrolling *quota.Slots[netip.Addr] // keyed by transport.SourceOf
+	calling   *quota.Slots[netip.Addr] // see callBack
+}
+
+// NewServer returns a Server. Call Serve to start it.
+func NewServer(cfg ServerConfig) *Server {
+	if cfg.FleetTime == nil {
+		cfg.FleetTime = cfg.Now
+	}
+	return &Server{
+		cfg:       cfg,
+		enrolling: quota.NewSlots[netip.Addr](maxEnrolments, maxFromOne),
+		calling:   quota.NewSlots[netip.Addr](maxCallBacks, 1),
+	}
+}
+
+// Serve answers the connections of l until ctx is done or l is closed.
+func (s *Server) Serve(ctx context.Context, l net.Listener) error {
+	ctx, cancel := context.WithCancel(ctx)
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	defer cancel()
+	stop := context.AfterFunc(ctx, func() { l.Close() }) //nolint:errcheck // Accept reports it
+	defer stop()
+
+	for {
+		conn, err := l.Accept()
+		if err != nil {
+			if ctx.Err() != nil || errors.Is(err, net.ErrClosed) {
+				return nil
+			}
+			return err
+		}
+
+		source := transport.SourceOf(conn.RemoteAddr())
+		if !s.enrolling.Acquire(source) { // over the limit; the client tries another host
+			conn.Close() //nolint:errcheck // the connection is being rejected
+			continue
+		}
+		wg.Go(func() {
+			defer s.enrolling.Release(source)
+			defer conn.Close() //nolint:errcheck // the answer was written or its error logged
+			s.answer(ctx, conn)
+		})
+	}
+}
+
+// answer reads the one request of a connection, and sends the response.
+func (s *Server) answer(ctx context.Context, conn net.Conn) {
+	ctx, cancel := context.WithTimeout(ctx, serverDeadline)
+	defer cancel()
+	stop := context.AfterFunc(ctx, func() { conn.Close() }) //nolint:errcheck // ends the reads below
+	defer stop()
+
+	var h hello
+	if err := wire.ReadMessage(conn, MaxMessage, &h); err != nil {
+		if !errors.Is(err, io.EOF) {
+			s.cfg.Logger.Debug("cannot read join request", "addr", conn.RemoteAddr().String(), "err", err)
+		}
+		return
+	}
+
+	var held []byte
+	if len(h.Trust) > 0 && s.cfg.SwapTrust != nil {
+		held = s.cfg.SwapTrust(h.Trust)
+	}
+	if len(h.Record) > 0 && s.cfg.OnRecord != nil {
+		s.cfg.OnRecord(h.Record)
+	}
+
+	a, err := s.handle(ctx, &h)
+	if err != nil {
+		s.cfg.Logger.Warn("join refused", "addr", conn.RemoteAddr().String(), "err", err)
+		a = refusal(err)
+		s.noteRefusal(conn.RemoteAddr().String(), &h, a)
+		if a.Code == fleet.CodeNodeRemoved {
+			a.Trust = s.trust()
+		}
+	}
+	if a.Trust == nil {
+		a.Trust = held
+	}
+
+	if h.CallBack != 0 {
+		a.CallBack = s.callBack(ctx, conn.RemoteAddr(), h.CallBack)
+	}
+	if len(h.Locate) > 0 {
+		a.Located = s.locate(ctx, h.Locate)
+	}
+
+	a.Version = 1
+	a.Instance = s.cfg.Instance
+	a.Time = s.cfg.Now().UnixNano()
+	a.Observed = conn.RemoteAddr().String()
+	if err := writeMessage(conn, a); err != nil {
+		s.cfg.Logger.Debug("cannot send join response", "addr", conn.RemoteAddr().String(), "err", err)
+	}
+}
+
+// handle serves a join or rejoin request. The response always lists the quorum members, so one
+// without a certificate acts as a redirect.
+func (s *Server) handle(ctx context.Context, h *hello) (*answer, error) {
+	if h.Version != 1 {
+		return nil, fleet.Errorf(fleet.Invalid, "unsupported join protocol version %d; this host supports version 1", h.Version).
+			WithHint("join with the same fleet release as the voters")
+	}
+
+	a := &answer{}
+	for _, p := range s.cfg.Peers() {
+		a.Peers = append(a.Peers, wirePeer(p))
+	}
+
+	var err error
+	switch {
+	case len(h.Request) > 0:
+		err = s.join(ctx, a, h)
+	case len(h.Rejoin) > 0:
+		err = s.rejoin(ctx, a, h)
+	}
+	if err != nil {
+		return nil, err
+	}
+	return a, nil
+}
+
+// join enrolls a host, and adds its certificate to the response.
+func (s *Server) join(ctx context.Context, a *answer, h *hello) error {
+	if s.cfg.Enrol == nil {
+		return nil // not a quorum member, so only redirect
+	}
+
+	// Do not enroll a host without being able to issue its certificate, which would waste a use of
+	// the activation.
+	issuing, err := s.cfg.Issuing()
+	if fleet.KindOf(err) == fleet.Unavailable {
+		return nil // this host is not a voter yet, so redirect to the voters
+	}
+	if err != nil {
+		return err
+	}
+	if h.RootPin != issuing.RootPin {
+		return fleet.CodeErrorf(fleet.Expired, codeActivation, "the join token is not for the fleet's current root key").
+			WithHint("create a new one with release 0.4.0 or later: fleet activation create")
+	}
+
+	payload, _, err := identity.ParseJoinRequest(h.Request)
+	if err != nil {
+		return err
+	}
+	if err := checkAdvertise(payload.Address); err != nil {
+		return err
+	}
+	if err := refuseForeignID(payload.Name, fleet.NodeIDOf(payload.Key)); err != nil {
+		return err
+	}
+
+	began := s.cfg.FleetTime()
+	node, err := s.cfg.Enrol(ctx, h.Request)
+	if err != nil {
+		return err
+	}
+
+	// A preexisting row means that the host lost its data, so commands sent to it until now may
+	// already have run.
+	a.Origin = node.Enrolled
+	if node.Enrolled < began.Add(-maxSkew).UnixNano() {
+		a.Origin = began.UnixNano()
+	}
+	if err := s.certify(a, h, node); err != nil {
+		return err
+	}
+
+	a.Replaces = string(node.Replaces)
+	if s.cfg.Twins != nil {
+		for _, id := range s.cfg.Twins(node) {
+			if len(a.Twins) < maxTwins {
+				a.Twins = append(a.Twins, string(id))
+			}
+		}
+	}
+	s.cfg.Logger.Info("node enrolled", "enrolled", node.ID, "addr", node.Address)
+	return nil
+}
+
+// trust returns the fleet's trust.json, or nil if it is unavailable. A removed host needs it
+// to learn that it is no longer a voter.
+func (s *Server) trust() []byte {
+	if s.cfg.Issuing == nil {
+		return nil
+	}
+	issuing, err := s.cfg.Issuing()
+	if err != nil {
+		return nil
+	}
+	return issuing.Trust
+}
+
+// rejoin issues a new certificate to an enrolled host.
+func (s *Server) rejoin(ctx context.Context, a *answer, h *hello) error {
+	if s.cfg.Rejoin == nil {
+		return nil // not a quorum member, so only redirect
+	}
+	node, err := s.cfg.Rejoin(ctx, h.Rejoin)
+	if fleet.KindOf(err) == fleet.Unavailable {
+		return nil // redirect to the other quorum members
+	}
+	if err != nil {
+		return err
+	}
+
+	if err := s.certify(a, h, node); err != nil {
+		return err
+	}
+	s.cfg.Logger.Info("node rejoined", "enrolled", node.ID, "addr", node.Address)
+	return nil
+}
+
+// certify adds the host's certificate, node record and fleet data to a response.
+func (s *Server) certify(a *answer, h *hello, node *fleet.Node) error {
+	issuing, err := s.cfg.Issuing()
+	if err != nil {
+		return err
+	}
+	a.Certificate, a.NodeRecord, err = issuing.Certify(node, s.cfg.Now())
+	if err != nil {
+		return err
+	}
+
+	a.FleetName = issuing.FleetName
+	a.NodeName = node.Name
+	a.Issuer = issuing.Issuer
+	a.Root = issuing.Root
+	a.GossipKeys = issuing.GossipKeys
+
+	// An older release cannot verify a trust.json that a replacement root key signed.
+	a.Trust = issuing.Trust
+	if issuing.RootPin != "" && h.Level < entry.RecoveryLevel {
+		a.Trust = issuing.LegacyTrust
+	}
+	return nil
+}
+
+// refusal converts an error to a response. It exposes the message of a fleet.Error, but hides
+// internal errors.
+func refusal(err error) *answer {
+	var e *fleet.Error
+	if !errors.As(err, &e) {
+		return &answer{Kind: uint8(fleet.Other), Message: "the host could not process this request; see its log for details"}
+	}
+	a := &answer{Kind: uint8(e.Kind), Code: e.Code, Message: e.Message, Hint: fleet.HintOf(err)}
+	if a.Message == "" { // an empty message would mean success
+		a.Message = e.Kind.String()
+	}
+	return a
+}

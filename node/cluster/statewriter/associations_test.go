@@ -1,0 +1,90 @@
+package statewriter
+
+import (
+	"encoding/json"
+	"fmt"
+	"testing"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/testcheck"
+	"fleet/node/spec/association"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/policy"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+func TestAssociationIsCheckedAtPut(t *testing.T) {
+	put := func(item entry.DefineItemV1, edit func(*fleet.Association), fill func(*state.Txn)) error {
+		c, proof := withRule(fleet.AccessRule{Operations: []string{policy.DefineAssociation}, Prefixes: []string{"web-"}}, func(txn *state.Txn) {
+			txn.AddRoleVersion("web", state.RoleVersion{Index: 1, Rules: []fleet.AccessRule{
+				{Operations: []string{policy.DefineAssociation}, Prefixes: []string{"web-"}},
+				{Operations: []string{policy.SendCommand}, Labels: map[string]string{"role": "web"}},
+			}})
+			txn.PutTrust(&identity.Trust{})
+			txn.PutNode(&fleet.Node{ID: "mi-00000000000000001", Name: "web1", Key: fleet.PublicKey{1}, Labels: map[string]string{"role": "web"}})
+			txn.PutNode(&fleet.Node{ID: "mi-00000000000000002", Name: "db1", Key: fleet.PublicKey{2}})
+			fill(txn)
+		})
+		c.cfg.Now, c.cfg.Wall = time.Now, time.Now
+		a := fleet.Association{Script: "true", Schedule: association.DefaultSchedule, Targets: []fleet.WindowTarget{{All: true}}}
+		edit(&a)
+		content, err := json.Marshal(a)
+		testcheck.NoError(t, err)
+		item.SHA256 = fleet.Sum(content).String()
+		return c.checkAssociation(&item, content, proof)
+	}
+	item, asIs, empty := entry.DefineItemV1{Name: "web-0"}, func(*fleet.Association) {}, func(*state.Txn) {}
+	db := fleet.WindowTarget{InstanceIds: []fleet.NodeID{"mi-00000000000000002"}}
+	testcheck.NoError(t, put(item, asIs, empty))
+	testcheck.Error(t, put(entry.DefineItemV1{Name: "db"}, func(a *fleet.Association) { a.Script, a.Document = "", "absent" }, empty), fleet.Denied, policy.DefineAssociation)
+	testcheck.Error(t, put(item, func(a *fleet.Association) { a.Targets[0] = db }, empty), fleet.Denied, "Targets")
+	testcheck.Error(t, put(item, func(a *fleet.Association) { a.CanaryHosts = &db }, empty), fleet.NotFound, "CanaryHosts")
+	testcheck.Error(t, put(item, func(a *fleet.Association) { a.Script, a.Patch = "", fleet.PatchInstall }, empty), fleet.Conflict, "requires release 0.4.0")
+	testcheck.Error(t, put(item, func(a *fleet.Association) { a.Schedule = "daily" }, empty), fleet.Invalid, "Schedule")
+	wraps := func(a *fleet.Association) { a.Schedule = "cron(0 22-2 * * ? *)" }
+	testcheck.Error(t, put(item, wraps, empty), fleet.Conflict, "requires release 0.4.0")
+	testcheck.NoError(t, put(item, wraps, func(txn *state.Txn) { txn.SetFeatures(entry.ScheduleLevel, 1) }))
+
+	full := func(txn *state.Txn) {
+		for i := range association.Max {
+			putDefinition(txn, fleet.AssociationType, fmt.Sprint("web-", i), []byte("{}"))
+		}
+		txn.PutExecution(&state.Execution{Key: "e", Execution: fleet.Execution{
+			ID: "e", Type: fleet.AssociationType, Name: "web-0", Version: 1, Source: 1, Status: fleet.ExecutionSuccess, Revision: "r", Activated: true,
+		}})
+	}
+	txn := state.New().Write()
+	defer txn.Abort()
+	full(txn)
+	testcheck.Error(t, checkCount(txn.View, definition.Of(fleet.AssociationType), []entry.DefineItemV1{{Name: "web-new"}}), fleet.TooLarge, "500 associations")
+	testcheck.NoError(t, checkCount(txn.View, definition.Of(fleet.AssociationType), []entry.DefineItemV1{{Name: "web-0"}}))
+	testcheck.NoError(t, put(entry.DefineItemV1{Name: "web-0", Expect: entry.KeptVersions - 1}, asIs, full))
+	testcheck.Error(t, put(entry.DefineItemV1{Name: "web-0", Expect: entry.KeptVersions}, asIs, full), fleet.TooLarge, "still active on hosts")
+}
+
+func TestNewOwnerAddsNoHosts(t *testing.T) {
+	handOver := func(target fleet.WindowTarget, edited bool) error {
+		a := &fleet.Association{Script: "true", Schedule: association.DefaultSchedule, Targets: []fleet.WindowTarget{target}}
+		content, err := json.Marshal(a)
+		testcheck.NoError(t, err)
+		c, _ := withRule(fleet.AccessRule{Operations: []string{policy.SendCommand}, Labels: map[string]string{"role": "web"}}, func(txn *state.Txn) {
+			txn.PutTrust(&identity.Trust{})
+			txn.PutNode(&fleet.Node{ID: "mi-00000000000000001", Key: fleet.PublicKey{1}, Labels: map[string]string{"role": "web"}})
+			txn.PutNode(&fleet.Node{ID: "mi-00000000000000002", Key: fleet.PublicKey{2}})
+			txn.PutDefinedContent(content)
+			txn.PutDefineRequest(&state.DefineRequest{Index: 1})
+			txn.PutDefinition(&fleet.Definition{Type: fleet.AssociationType, Name: "s", Versions: []fleet.DefinitionVersion{{N: 1, Index: 1, Content: fleet.Sum(content), Operator: "pat"}}})
+		})
+		if edited {
+			content = append(content, ' ')
+		}
+		admin := &fleet.Operator{Name: "robot", May: []string{policy.All}}
+		return checkHandover(c.cfg.FSM.Store().View, &entry.DefineItemV1{Name: "s", SHA256: fleet.Sum(content).String()}, a, admin)
+	}
+	testcheck.Error(t, handOver(fleet.WindowTarget{All: true}, false), fleet.Invalid, "outside the roles of pat (1 more)")
+	testcheck.NoError(t, handOver(fleet.WindowTarget{All: true}, true))
+	testcheck.NoError(t, handOver(fleet.WindowTarget{Labels: []fleet.LabelFilter{{Key: "role", Values: []string{"web"}}}}, false))
+}

@@ -1,0 +1,64 @@
+package statewriter
+
+import (
+	"strings"
+
+	"fleet/node/command/engine"
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/window"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+// checkPatchSteps rejects a command that would scan or install by the wrong
+// baselines. The leader cannot add the right ones, because the request is signed.
+func (c *Control) checkPatchSteps(req *entry.SendCommandV1, doc *document.Document, e *entry.SendCommand) error {
+	if definition.BuiltIn(req.DocumentName) && req.DocumentName != definition.PatchDocument {
+		return nil
+	}
+	steps, err := definition.PatchSteps(doc, req.Parameters)
+	if err != nil || len(steps) == 0 {
+		return err
+	}
+
+	// A dry run resolves the targets, whose patch groups select the baselines.
+	store := c.cfg.FSM.Store().Snapshot()
+	cmd, _ := c.cfg.FSM.Try(e).Value.(*fleet.Command)
+	if cmd == nil || string(cmd.ID) != e.ID {
+		return nil // Apply will reject the request or, for a retry, return the original response
+	}
+	groups := map[fleet.NodeID]string{}
+	for _, id := range cmd.Targets {
+		if n := store.Node(id); n != nil {
+			groups[id] = n.Labels[definition.PatchGroup]
+		}
+	}
+
+	stored := engine.Baselines(store.View)
+	for _, s := range steps {
+		// An older agent would ignore Preview and install the patches.
+		if s.Inputs["preview"] == "true" && s.Inputs["operation"] != "Scan" {
+			return fleet.CodeErrorf(fleet.Invalid, "InvalidParameters", "Preview requires Operation=Scan")
+		}
+		if override, _ := s.Inputs["baselineOverride"].(string); strings.TrimSpace(override) != "" {
+			continue
+		}
+		entries, _ := document.Strings(s.Inputs["baselines"])
+		if err := definition.CheckBaselines(entries, stored, groups); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// checkBaseline rejects a baseline that voters below entry.PatchLevel cannot read. They would
+// fail every patch command.
+func checkBaseline(v state.View, content []byte) error {
+	b, err := definition.ParseBaseline(content)
+	if err == nil && !definition.Patchable(b.OperatingSystem) && v.Features() < entry.PatchLevel {
+		return window.In("OperatingSystem", entry.ErrPatchLevel)
+	}
+	return err
+}

@@ -1,0 +1,158 @@
+package statewriter
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/lib/wire"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/window"
+	"fleet/raftfsm/entry"
+)
+
+// define changes definitions of one type. The body holds the signed request and the contents
+// that it references by digest.
+func (c *Control) define(ctx context.Context, t definition.Type, body, proof []byte) ([]byte, error) {
+	var sent fleet.SignedDefine
+	if err := wire.StrictJSON(body, &sent); err != nil {
+		return nil, fleet.Errorf(fleet.Invalid, "cannot parse the request: %v", err)
+	}
+	if err := c.authenticate(t.Operation(), sent.Request, proof); err != nil {
+		return nil, err
+	}
+
+	req, err := entry.ParseDefine(sent.Request)
+	if err != nil {
+		return nil, err
+	}
+	if err := req.CheckDigests(); err != nil { // Apply checks this only from entry.DigestLevel
+		return nil, err
+	}
+	if t.Level > 0 || req.NeedsRoleLevel() {
+		if err := c.requireLevel(ctx, max(t.Level, entry.RoleLevel)); err != nil {
+			return nil, err
+		}
+	}
+
+	contents := map[fleet.Digest][]byte{}
+	for _, b := range sent.Contents {
+		contents[fleet.Sum(b)] = b
+	}
+	result := fleet.DefineResult{Items: []fleet.DefinedItem{}}
+	for i := range req.Items {
+		item := &req.Items[i]
+		if err := c.checkItem(ctx, t, item, contents, proof); err != nil {
+			return nil, err
+		}
+		result.Items = append(result.Items, fleet.DefinedItem{Name: item.Name, Version: item.Next()})
+	}
+	if err := checkCount(c.cfg.FSM.Store().View, t, req.Items); err != nil {
+		return nil, err
+	}
+
+	e := &entry.Define{Authority: c.authority(sent.Request, proof), Type: t.Name, Contents: sent.Contents}
+	if _, err := c.propose(ctx, e); err != nil {
+		return nil, err
+	}
+	return json.Marshal(result)
+}
+
+// checkItem validates the change of one definition. contents holds the request's contents.
+func (c *Control) checkItem(ctx context.Context, t definition.Type, item *entry.DefineItemV1,
+	contents map[fleet.Digest][]byte, proof []byte) error {
+	for _, l := range item.Labels {
+		if !t.Labels.Allows(l.Label) {
+			return fleet.Errorf(fleet.Invalid, "%s cannot have the version label %s", item.Name, l.Label)
+		}
+	}
+
+	if content, ok := contents[item.Digest()]; ok {
+		if err := t.Check(item.Name, content, item.Attributes); err != nil {
+			return fmt.Errorf("%s: %w", item.Name, err)
+		}
+		if err := c.checkEncryptionKey(item.Name, item.Attributes); err != nil {
+			return err
+		}
+		if err := c.checkAgainstState(ctx, t, item, content, proof); err != nil {
+			return err
+		}
+		if err := checkScans(c.cfg.FSM.Store().View, t.Name, item.Name, content); err != nil {
+			return err
+		}
+	}
+
+	if item.Remove {
+		return c.checkItemRemoval(t, item, proof)
+	}
+	return nil
+}
+
+// checkAgainstState runs the checks of a type that need the fleet's state or the signer.
+func (c *Control) checkAgainstState(ctx context.Context, t definition.Type, item *entry.DefineItemV1,
+	content, proof []byte) error {
+	v := c.cfg.FSM.Store().View
+	switch t.Name {
+	case fleet.GrantType:
+		return c.mayGrant(item, content, proof)
+	case fleet.RoleType:
+		roleErr := checkRole(item.Name, content)
+		levelErr := c.requireAccessLevel(ctx, content)
+		return cmp.Or(roleErr, levelErr)
+	case "Baseline":
+		return window.In(item.Name, checkBaseline(v, content))
+	case fleet.ProviderType:
+		return checkProvider(v, content, c.cfg.Now().UnixNano())
+	case fleet.SnapshotType:
+		return checkSnapshot(v, item.Name, content)
+	case fleet.SnapshotLabelType:
+		return checkSnapshotLabel(v, item.Name, content)
+	case fleet.RunbookType:
+		return window.In(item.Name, c.checkRunbook(ctx, content))
+	case fleet.WindowType:
+		return window.In(item.Name, c.checkWindow(item, content, proof))
+	case fleet.AssociationType:
+		return window.In(item.Name, c.checkAssociation(item, content, proof))
+	case fleet.NotificationType:
+		return window.In(item.Name, c.checkNotification(item, content, proof))
+	}
+	return nil
+}
+
+// checkItemRemoval rejects the removal of a definition that is in use.
+func (c *Control) checkItemRemoval(t definition.Type, item *entry.DefineItemV1, proof []byte) error {
+	v := c.cfg.FSM.Store().View
+	switch t.Name {
+	case fleet.RunbookType:
+		return c.checkRunbookRemoval(item, proof)
+	case fleet.SnapshotType:
+		return checkSnapshotRemoval(v, item.Name)
+	case fleet.SnapshotLabelType:
+		return checkUnused(v, t.Noun, item.Name)
+	case fleet.HardeningContentType:
+		return checkContentRemoval(v, item.Name)
+	}
+	return nil
+}
+
+// documentOf returns the content and version of a request's document, which is either built in
+// or stored.
+func (c *Control) documentOf(req *entry.SendCommandV1) (content []byte, version string, err error) {
+	if content, version, ok := document.BuiltinByDigest(req.DocumentName, req.DocumentHash); ok {
+		return content, version, nil
+	}
+	if versions := document.BuiltinVersions(req.DocumentName); versions != nil {
+		return versions[0], "1", nil // Apply rejects the unknown digest
+	}
+
+	store := c.cfg.FSM.Store().Snapshot()
+	v, err := store.FindVersion(entry.DocumentType, req.DocumentName, req.DocumentVersion)
+	if err != nil {
+		e := fleet.CodeErrorf(fleet.NotFound, "InvalidDocument", "%v", err)
+		return nil, "", e.WithHint("list them with: fleet document ls")
+	}
+	return store.DefinedContent(v.Content), fmt.Sprint(v.N), nil
+}

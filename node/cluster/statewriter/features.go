@@ -1,0 +1,238 @@
+package statewriter
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/sleep"
+	"fleet/node/peer/rpc"
+	"fleet/node/spec/definition"
+	"fleet/raftfsm/entry"
+)
+
+// A voter halts at an entry that it cannot read. So the leader proposes new entry kinds only
+// after every quorum member has reported support for their feature level over its own RPC
+// connection; gossip is not trusted for this. The level is committed to the log and never
+// decreases.
+
+const (
+	// raiseEvery is how often the leader checks whether the level can be raised.
+	raiseEvery = 15 * time.Second
+
+	// raiseRetry is how long a failure to raise the level is cached.
+	raiseRetry = 2 * time.Second
+)
+
+// raising holds the result of the last attempt to raise the level.
+type raising struct {
+	turn chan struct{} // serializes attempts
+
+	mu  sync.Mutex // guards the fields below
+	at  time.Time
+	err error
+}
+
+// requireLevel returns nil if a feature level is in effect, raising the level first if possible.
+func (c *Control) requireLevel(ctx context.Context, need uint32) error {
+	if need <= c.cfg.FSM.Store().Features() {
+		return nil
+	}
+	if c.cfg.FSM.IsDraft() {
+		return fleet.Errorf(fleet.Conflict, "this change requires feature level %d", need).
+			WithHint("upgrade the voters: fleet upgrade --help")
+	}
+
+	select {
+	case c.raising.turn <- struct{}{}:
+		defer func() { <-c.raising.turn }()
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+	if need <= c.cfg.FSM.Store().Features() {
+		return nil // another request raised it during the wait
+	}
+
+	c.raising.mu.Lock()
+	at, err := c.raising.at, c.raising.err
+	c.raising.mu.Unlock()
+	if err != nil && c.cfg.Now().Sub(at).Abs() < raiseRetry {
+		return err
+	}
+
+	err = c.raise(ctx, need)
+	c.raising.mu.Lock()
+	c.raising.at = c.cfg.Now()
+	c.raising.err = err
+	c.raising.mu.Unlock()
+	return err
+}
+
+// requireLevelIf is like requireLevel, but only if needs reports that the request uses the level.
+// It skips that parsing once the level is in effect.
+func (c *Control) requireLevelIf(ctx context.Context, level uint32, needs func(body []byte) bool, body []byte) error {
+	if c.cfg.FSM.Store().Features() >= level || !needs(body) {
+		return nil
+	}
+	return c.requireLevel(ctx, level)
+}
+
+// raise raises the level to the highest that all quorum members support. It fails if that is
+// below need.
+func (c *Control) raise(ctx context.Context, need uint32) error {
+	levels, err := c.levels(ctx)
+	if err != nil {
+		return err
+	}
+	if err := c.checkNoneBehind(levels, need); err != nil {
+		return err
+	}
+
+	var unreachable []string
+	lowest := c.cfg.Level()
+	for id, level := range levels {
+		if level == 0 {
+			unreachable = append(unreachable, c.cfg.FSM.Store().NodeName(id))
+		}
+		lowest = min(lowest, level)
+	}
+	if len(unreachable) > 0 {
+		slices.Sort(unreachable)
+		names := strings.Join(unreachable, ", ")
+		return fleet.Errorf(fleet.Conflict,
+			"this requires feature level %d, which cannot be confirmed: no response from voter %s", need, names).
+			WithHint("start fleet on %s, then try again", names)
+	}
+	if lowest < need {
+		return fleet.Errorf(fleet.Conflict, "this requires feature level %d, but this host supports level %d", need, lowest)
+	}
+
+	a, err := c.Propose(ctx, &entry.Features{Stamp: c.cfg.Now().UnixNano(), Level: lowest})
+	if err != nil {
+		return err
+	}
+	if a.Err == nil {
+		c.cfg.Logger.Info("feature level raised", "level", lowest)
+	}
+	if c.cfg.FSM.Store().Features() < need {
+		return a.Err
+	}
+	return nil // raised by this entry or a concurrent one
+}
+
+// checkNoneBehind names the voters that report a level below need.
+func (c *Control) checkNoneBehind(levels map[fleet.NodeID]uint32, need uint32) error {
+	var behind []string
+	for id, level := range levels {
+		if level != 0 && level < need {
+			behind = append(behind, c.cfg.FSM.Store().NodeName(id))
+		}
+	}
+	if len(behind) == 0 {
+		return nil
+	}
+
+	slices.Sort(behind)
+	names := strings.Join(behind, ", ")
+	return fleet.Errorf(fleet.Conflict,
+		"this requires feature level %d, which is not supported by the release on voter %s", need, names).
+		WithHint("upgrade fleet on %s, then try again", names)
+}
+
+// checkForwardable rejects a request for entry.RoleLevel while a voter is behind. That
+// voter may be the leader, which would misread the request and report a bad signature.
+func (c *Control) checkForwardable(ctx context.Context, operation string, body []byte) error {
+	if c.cfg.FSM.Store().Features() >= entry.RoleLevel || !needsRoleLevel(operation, body) {
+		return nil
+	}
+	levels, err := c.levels(ctx)
+	if err != nil {
+		return err
+	}
+	return c.checkNoneBehind(levels, entry.RoleLevel)
+}
+
+func needsRoleLevel(operation string, body []byte) bool {
+	switch operation {
+	case entry.KindSignal.Operation(), entry.KindCreateLease.Operation(), entry.KindRevokeLease.Operation():
+		return true
+	}
+	t, err := definition.ByOperation(operation)
+	if err != nil {
+		return entry.NeedsRoleLevel(body) // not a definition
+	}
+
+	var sent fleet.SignedDefine
+	if json.Unmarshal(body, &sent) != nil {
+		return false // the leader reports it
+	}
+	req, err := entry.ParseDefine(sent.Request)
+	if err != nil {
+		return false
+	}
+	return t.Level > 0 || req.NeedsRoleLevel()
+}
+
+// levels returns the feature level supported by each host in trust.json or the Raft
+// configuration, or 0 for an unreachable host.
+func (c *Control) levels(ctx context.Context) (map[fleet.NodeID]uint32, error) {
+	servers, err := c.cfg.Quorum.Servers()
+	if err != nil {
+		return nil, err
+	}
+	ids := idsOf(servers)
+	if t := c.cfg.FSM.Store().Trust(); t != nil {
+		ids = append(ids, t.VoterIDs()...)
+	}
+	slices.Sort(ids)
+	ids = slices.Compact(ids)
+
+	levels := map[fleet.NodeID]uint32{}
+	for i, resp := range askOthers(ctx, c, ids, rpc.MethodApplied) {
+		switch id := ids[i]; {
+		case id == c.cfg.Self:
+			levels[id] = c.cfg.Level()
+		case resp == nil:
+			levels[id] = 0
+		default:
+			levels[id] = max(resp.Level, entry.BaseLevel)
+		}
+	}
+	return levels, nil
+}
+
+// RaiseFeatures runs on the leader until ctx is done, and raises the level whenever possible.
+func (c *Control) RaiseFeatures(ctx context.Context) {
+	for {
+		if err := c.tryRaise(ctx); err != nil && ctx.Err() == nil {
+			c.cfg.Logger.Debug("feature level not raised", "err", err)
+		}
+		if !sleep.For(ctx, raiseEvery) {
+			return
+		}
+	}
+}
+
+func (c *Control) tryRaise(ctx context.Context) error {
+	committed := c.cfg.FSM.Store().Features()
+	lowest := c.cfg.Level()
+	if lowest <= committed {
+		return nil
+	}
+
+	levels, err := c.levels(ctx)
+	if err != nil {
+		return err
+	}
+	for _, level := range levels {
+		lowest = min(lowest, level)
+	}
+	if lowest <= committed {
+		return nil
+	}
+	return c.raise(ctx, lowest)
+}

@@ -1,0 +1,38 @@
+package statewriter
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+// GossipKeyAge is the age at which the leader rotates the gossip key.
+const GossipKeyAge = 30 * 24 * time.Hour
+
+// rotateGossipKey starts a rotation, which the leader then completes automatically. Generating
+// the key here is safe: it grants no permissions, and every member knows it anyway.
+func (c *Control) rotateGossipKey(ctx context.Context, body, proof []byte) ([]byte, error) {
+	if _, err := entry.ParseRotateGossipKey(body); err != nil {
+		return nil, err
+	}
+
+	key := make([]byte, entry.GossipKeySize)
+	rand.Read(key)
+	keys, err := proposeAs[*state.GossipKeys](ctx, c, &entry.GossipKey{
+		Stamp:   c.cfg.Now().UnixNano(),
+		Step:    entry.GossipKeyMade,
+		Version: c.cfg.FSM.Store().GossipKeys().Version,
+		Key:     key,
+		Request: body,
+		Proof:   proof,
+	})
+	if err != nil {
+		return nil, err
+	}
+	return json.Marshal(fleet.RotateGossipKeyResult{Number: int(keys.Newest().N)})
+}

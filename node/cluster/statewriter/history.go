@@ -1,0 +1,103 @@
+package statewriter
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"sync"
+
+	"fleet/node/fleet"
+	"fleet/node/peer/rpc"
+	"fleet/node/system/blob"
+	"fleet/raftfsm/entry"
+)
+
+// lastHistory caches the most recently read archive, because a command's invocations are
+// listed in pages.
+type lastHistory struct {
+	mu     sync.Mutex // guards the fields below
+	digest fleet.Digest
+	rows   []fleet.Invocation
+}
+
+// History returns the invocations of an archived command. The slice is shared and must not be
+// modified.
+func (c *Control) History(ctx context.Context, cmd *fleet.Command) ([]fleet.Invocation, error) {
+	c.history.mu.Lock()
+	digest, rows := c.history.digest, c.history.rows
+	c.history.mu.Unlock()
+	if digest == cmd.History.Digest {
+		return rows, nil
+	}
+
+	b, err := c.cfg.Histories.Bytes(cmd.History.Digest, entry.MaxHistory)
+	if err != nil { // missing, or corrupt and now deleted
+		if err := c.FetchHistory(ctx, cmd); err != nil {
+			return nil, err
+		}
+		b, err = c.cfg.Histories.Bytes(cmd.History.Digest, entry.MaxHistory)
+		if err != nil {
+			return nil, err
+		}
+	}
+	rows, err = entry.ParseHistory(b, cmd)
+	if err != nil {
+		return nil, err
+	}
+
+	c.history.mu.Lock()
+	defer c.history.mu.Unlock()
+	c.history.digest = cmd.History.Digest
+	c.history.rows = rows
+	return rows, nil
+}
+
+// ForgetHistory clears the cache of History.
+func (c *Control) ForgetHistory() {
+	c.history.mu.Lock()
+	defer c.history.mu.Unlock()
+	c.history.digest = fleet.Digest{}
+	c.history.rows = nil
+}
+
+// FetchHistory copies a command's archive from another quorum member.
+func (c *Control) FetchHistory(ctx context.Context, cmd *fleet.Command) error {
+	servers, err := c.cfg.Quorum.Servers()
+	if err != nil {
+		return err
+	}
+	var targets []rpc.Target
+	for _, s := range servers {
+		if s.ID != c.cfg.Self {
+			targets = append(targets, rpc.QuorumHost(s.ID))
+		}
+	}
+
+	failures := c.fetchAny(ctx, c.cfg.Histories, (*blob.Store).Create, targets, cmd.History.Digest)
+	if c.cfg.Histories.Has(cmd.History.Digest) {
+		return nil
+	}
+
+	err = cmp.Or(errors.Join(failures...), errors.New("no other voter"))
+	return fleet.Errorf(fleet.Unavailable,
+		"the per-host results of command %s are archived, and no reachable voter has the archive: %w", cmd.ID, err).
+		WithHint("start the offline voters; fleet command ls shows how many hosts succeeded, and a backup from that time contains the details")
+}
+
+// WriteState writes a snapshot that includes every write acknowledged before the call, or the
+// local state if stale is set. Archived invocations are inlined, so the snapshot is
+// self-contained; an archive that no host has is referenced by its digest. level is the
+// highest feature level that the reader supports.
+func (c *Control) WriteState(ctx context.Context, stale bool, level uint32, to io.Writer) error {
+	if _, err := c.Read(ctx, stale); err != nil {
+		return err
+	}
+	return c.cfg.FSM.WriteBackup(to, level, func(cmd *fleet.Command) []fleet.Invocation {
+		rows, err := c.History(ctx, cmd)
+		if err != nil {
+			c.cfg.Logger.Warn("cannot include a command's archived results in the backup", "command", cmd.ID, "err", err)
+		}
+		return rows
+	})
+}

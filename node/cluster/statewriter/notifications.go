@@ -1,0 +1,104 @@
+package statewriter
+
+import (
+	"slices"
+
+	"fleet/node/fleet"
+	"fleet/node/spec/notification"
+	"fleet/node/spec/policy"
+	"fleet/node/spec/window"
+	"fleet/node/trust/ops"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+// checkNotification rejects a notification that could not send now, before it is stored.
+func (c *Control) checkNotification(item *entry.DefineItemV1, content, proof []byte) error {
+	store := c.cfg.FSM.Store().Snapshot()
+	owner, err := c.ownerOf(store.View, policy.DefineNotification, item, proof)
+	if err != nil {
+		return err
+	}
+	_, err = permit(store.View, content, owner)
+	return withField(err)
+}
+
+// PermittedNotification is a notification whose owner has all the required permissions.
+type PermittedNotification struct {
+	*fleet.Notification
+	Owner   *fleet.Operator
+	Secrets map[string]Secret // by the text of their reference
+}
+
+// Secret is an encrypted parameter.
+type Secret struct {
+	Name    string
+	Version *fleet.DefinitionVersion
+}
+
+// PermitNotification returns a stored notification, or the reason why it cannot send.
+func PermitNotification(v state.View, version *fleet.DefinitionVersion, stamp int64) (*PermittedNotification, error) {
+	owner, err := v.ActiveOwner(version, stamp)
+	if err != nil {
+		return nil, err
+	}
+	return permit(v, v.DefinedContent(version.Content), owner)
+}
+
+// permit requires the owner to be able to read each secret, because the owner chooses the
+// server that receives it.
+func permit(v state.View, content []byte, owner *fleet.Operator) (*PermittedNotification, error) {
+	n, err := notification.Parse(content)
+	if err != nil {
+		return nil, err
+	}
+	if err := checkNotificationLevel(v.Features(), n, content); err != nil {
+		return nil, err
+	}
+
+	may := policy.Of(owner)
+	if n.S3 != nil && n.S3.Recordings && !may.Unlimited(policy.ReplaySession) {
+		return nil, policy.Denied("its owner %s needs %s on all hosts to upload recordings", owner.Name, policy.ReplaySession)
+	}
+	eventPermissions := []string{policy.ReadFleet, policy.ReadHosts, policy.ReadCommands, policy.ReadParameters}
+	if !slices.ContainsFunc(eventPermissions, may.Has) {
+		return nil, policy.Denied("its owner %s may not read anything that has events", owner.Name)
+	}
+
+	readable := func(name string) bool { return may.Allows(policy.Request{Operation: ops.GetSecrets.Name, Name: name}) }
+	p := &PermittedNotification{Notification: n, Owner: owner, Secrets: map[string]Secret{}}
+	for _, field := range notification.SecretFields(n) {
+		name, selector := fleet.CutSelector(notification.SecretName(*field))
+		if name == "" {
+			continue
+		}
+		if stored := storedSpelling(v, name); readable(stored) {
+			name = stored
+		}
+		if !readable(name) {
+			return nil, policy.Denied("its owner %s may not read the secret %s: that requires GetSecrets", owner.Name, name)
+		}
+
+		secret, err := secretVersion(v, name, selector)
+		if err != nil {
+			return nil, err
+		}
+		p.Secrets[*field] = *secret
+	}
+	return p, nil
+}
+
+// checkNotificationLevel rejects events and sinks that require a higher feature level.
+func checkNotificationLevel(level uint32, n *fleet.Notification, content []byte) error {
+	patchEvents := slices.Contains(n.On, notification.PatchReport) || slices.Contains(n.On, notification.WindowUpcoming)
+	if level < entry.PatchLevel && patchEvents {
+		return window.In("On", entry.ErrPatchLevel)
+	}
+	if level < entry.CoverageLevel && slices.Contains(n.On, notification.Heartbeat) {
+		return window.In("On", entry.ErrPatchLevel)
+	}
+	if level < entry.SinkLevel && entry.NeedsSinkLevel(content) {
+		return entry.ErrPatchLevel
+	}
+	return nil
+}

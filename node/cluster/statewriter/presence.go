@@ -1,0 +1,34 @@
+package statewriter
+
+import (
+	"context"
+	"sync"
+
+	"fleet/node/fleet"
+	"fleet/node/peer/presence"
+	"fleet/node/peer/rpc"
+)
+
+// Presence merges the heartbeats that the reachable voters have received.
+func (c *Control) Presence(ctx context.Context) map[fleet.NodeID]presence.Seen {
+	servers, err := c.cfg.Quorum.Servers()
+	if err != nil {
+		c.cfg.Logger.Warn("cannot fetch host heartbeats from the other voters", "err", err)
+	}
+
+	var others []*rpc.PresenceResponse
+	var asked sync.WaitGroup
+	asked.Go(func() { others = askOthers(ctx, c, idsOf(servers), rpc.MethodPresence) })
+
+	// Merge this voter's heartbeats while the calls are in flight.
+	var all presence.Merger
+	all.Add(c.cfg.Self, c.cfg.Presence())
+
+	asked.Wait()
+	for i, resp := range others {
+		if resp != nil {
+			all.Add(servers[i].ID, resp)
+		}
+	}
+	return all.Result()
+}

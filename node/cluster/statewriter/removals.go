@@ -1,0 +1,82 @@
+package statewriter
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/wire"
+	"fleet/node/ssm"
+	"fleet/raftfsm"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/quorum"
+)
+
+func (c *Control) removeNode(ctx context.Context, body, proof []byte) ([]byte, error) {
+	req, err := entry.ParseRemoveNode(body)
+	if err != nil {
+		return nil, err
+	}
+	done, err := c.refuseMember(ctx, fleet.NodeID(req.InstanceId))
+	if err != nil {
+		return nil, err
+	}
+	defer done()
+
+	r, err := proposeAs[*fleet.Removal](ctx, c, &entry.RemoveNode{Authority: c.authority(body, proof)})
+	if err != nil {
+		return nil, err
+	}
+	c.cfg.Logger.Info("node removed", "node", r.Node.ID, "name", r.Node.Name, "operator", r.Operator)
+	return json.Marshal(ssm.DeregisterManagedInstanceResult{})
+}
+
+// Leave commits a host's signed request to leave the fleet.
+func (c *Control) Leave(ctx context.Context, request []byte) (*fleet.Removal, error) {
+	return routeForHost[fleet.Removal](ctx, c, opLeave, request)
+}
+
+func (c *Control) leave(ctx context.Context, request []byte) ([]byte, error) {
+	l, err := identity.ParseLeave(request)
+	if err != nil {
+		return nil, err
+	}
+	done, err := c.refuseMember(ctx, l.Node)
+	if err != nil {
+		return nil, err
+	}
+	defer done()
+
+	r, err := proposeAs[*fleet.Removal](ctx, c, &entry.Leave{Stamp: c.cfg.Now().UnixNano(), Request: request})
+	if err != nil {
+		return nil, err
+	}
+	c.cfg.Logger.Info("node left", "node", r.Node.ID, "name", r.Node.Name)
+	return wire.Marshal(r)
+}
+
+// refuseMember rejects the removal of a host that is in Raft's configuration. Apply does this
+// for voters, but does not know which hosts are eligible. Quorum changes are blocked until
+// done is called, so that a host cannot be removed while it is being promoted.
+func (c *Control) refuseMember(ctx context.Context, id fleet.NodeID) (done func(), err error) {
+	n := c.cfg.FSM.Store().Node(id)
+	if n == nil {
+		return func() {}, nil // Apply reports the unknown host
+	}
+	done, err = c.lockMembership(ctx)
+	if err != nil {
+		return nil, err
+	}
+
+	servers, err := c.cfg.Quorum.Servers()
+	if err == nil && slices.ContainsFunc(servers, func(s quorum.Server) bool { return s.ID == id }) {
+		err = raftfsm.VoterRemovalError(n)
+	}
+	if err != nil {
+		done()
+		return nil, err
+	}
+	return done, nil
+}

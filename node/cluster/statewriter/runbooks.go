@@ -1,0 +1,46 @@
+package statewriter
+
+import (
+	"context"
+	"slices"
+
+	"fleet/node/command/engine"
+	"fleet/node/fleet"
+	"fleet/node/spec/policy"
+	"fleet/node/spec/runbook"
+	"fleet/raftfsm/entry"
+)
+
+// checkRunbook rejects a runbook that some voters cannot read.
+func (c *Control) checkRunbook(ctx context.Context, content []byte) error {
+	book, err := runbook.Parse(content)
+	if err != nil || !book.Extended {
+		return err
+	}
+	return c.requireLevel(ctx, entry.RunbookLevel)
+}
+
+// checkRunbookRemoval rejects the removal of a runbook while a run may still need its cleanup steps.
+func (c *Control) checkRunbookRemoval(item *entry.DefineItemV1, proof []byte) error {
+	v := c.cfg.FSM.Store().Snapshot().View
+	isCleanup := func(s *runbook.Step) bool { return s.Cleanup }
+	for _, e := range v.ExecutionsOf(fleet.RunbookType, item.Name) {
+		source := v.SourceOf(&e.Execution)
+		if !e.Open() || source == nil {
+			continue
+		}
+		book, err := engine.Runbook(v, source)
+		if err != nil || !slices.ContainsFunc(book.Steps, isCleanup) {
+			continue
+		}
+
+		// Check the permission first, because the error below reveals the run.
+		if _, err := c.ownerOf(v, policy.DefineRunbook, item, proof); err != nil {
+			return err
+		}
+		return fleet.Errorf(fleet.Conflict, "cannot delete runbook %s: run %.8s is unfinished, and would lose its cleanup steps",
+			item.Name, e.ID).
+			WithHint("wait for it, or use: fleet runbook rm --stop %s", item.Name)
+	}
+	return nil
+}

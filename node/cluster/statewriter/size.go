@@ -1,0 +1,17 @@
+package statewriter
+
+import (
+	"fleet/node/fleet"
+	"fleet/node/spec/warning"
+)
+
+const nearlyFull = 9500 // hosts
+
+// SizeWarnings warns when the fleet approaches fleet.MaxHosts.
+func (c *Control) SizeWarnings() []fleet.Warning {
+	hosts := c.cfg.FSM.Store().NodeCount()
+	if hosts < nearlyFull {
+		return nil
+	}
+	return []fleet.Warning{warning.FleetSize.With(hosts, fleet.MaxHosts)}
+}

@@ -1,0 +1,161 @@
+package statewriter
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"time"
+
+	"fleet/node/command/engine"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/spec/policy"
+	"fleet/node/spec/window"
+	"fleet/raftfsm"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+// maxBacklog is how long ago the second run of a new schedule may have been due.
+const maxBacklog = 24 * time.Hour
+
+// ownerOf returns the owner of a new version. Call it before other checks, whose errors reveal
+// which objects exist.
+func (c *Control) ownerOf(v state.View, operation string, item *entry.DefineItemV1, proof []byte) (*fleet.Operator, error) {
+	signer, err := c.signer(proof)
+	if err != nil {
+		return nil, err
+	}
+	if signer.Limited() {
+		if err := policy.Of(signer).Check(policy.Request{Operation: operation, Name: item.Name}); err != nil {
+			return nil, err
+		}
+	}
+
+	if name := item.Attributes[fleet.OwnerAttribute]; name != "" {
+		return raftfsm.CheckOwner(v, signer, name, c.cfg.Now().UnixNano())
+	}
+	return signer, nil
+}
+
+// checkWindow rejects a window that could not run now, before it is stored.
+func (c *Control) checkWindow(item *entry.DefineItemV1, content, proof []byte) error {
+	store := c.cfg.FSM.Store().Snapshot()
+	now := c.cfg.Now().UnixNano()
+	owner, err := c.ownerOf(store.View, policy.DefineWindow, item, proof)
+	if err != nil {
+		return err
+	}
+
+	w, err := window.Parse(content)
+	if err != nil {
+		return withField(err)
+	}
+	since := window.Since(item.Attributes, now)
+	calendar, err := window.CalendarOf(w, since)
+	if err != nil {
+		return withField(err)
+	}
+	if err := engine.CheckSchedule(store.View, w.Schedule); err != nil {
+		return err
+	}
+
+	// Reject a schedule that starts far in the past. The voters would record every run since then
+	// as missed, which delays other windows.
+	old := store.Window(item.Name)
+	newStart := old == nil || old.Attributes[window.SinceAttribute] != item.Attributes[window.SinceAttribute]
+	if newStart {
+		secondRun := calendar.Next(calendar.Next(since))
+		if !secondRun.IsZero() && c.cfg.Wall().Sub(secondRun) > maxBacklog {
+			return fleet.Errorf(fleet.Invalid,
+				"the schedule would count from %s, which is too far in the past: check the client's clock",
+				since.UTC().Format(window.TimeLayout))
+		}
+	}
+	return withField(engine.Check(store.View, w, owner))
+}
+
+// withField puts the field that an error is about into its message. Only the message of a
+// fleet.Error reaches the caller, not the text of what wraps it.
+func withField(err error) error {
+	inner, ok := errors.AsType[*fleet.Error](err)
+	if !ok {
+		return err
+	}
+	return fleet.CodeErrorf(inner.Kind, inner.Code, "%w", err)
+}
+
+func (c *Control) signalExecution(ctx context.Context, body, proof []byte) ([]byte, error) {
+	req, err := entry.ParseSignal(body)
+	if err != nil {
+		return nil, err
+	}
+	if c.cfg.FSM.Store().Features() < entry.RoundLevel && entry.NeedsRoundLevel(body) {
+		return nil, entry.ErrPackedRollout
+	}
+	if err := c.checkSignal(ctx, req, body, proof); err != nil {
+		return nil, err
+	}
+
+	id, err := proposeAs[string](ctx, c, &entry.Signal{Authority: c.authority(body, proof)})
+	if err != nil {
+		return nil, err
+	}
+	return json.Marshal(fleet.SignalExecutionResult{ExecutionId: id})
+}
+
+// checkSignal rejects a signal early if the voters would decline or ignore it.
+func (c *Control) checkSignal(ctx context.Context, req *entry.SignalV1, body, proof []byte) error {
+	if req.Content == "" && req.Action != fleet.SignalApprove {
+		return nil
+	}
+	if err := c.authenticate(policy.SignalExecution, body, proof); err != nil {
+		return err
+	}
+	by, err := c.signer(proof)
+	if err != nil {
+		return err
+	}
+
+	in := engine.Input{Time: c.cfg.Wall().UnixNano(), Stamp: c.cfg.Now().UnixNano()}
+	in.Eligible, err = c.Eligible(ctx)
+	if err != nil {
+		return err
+	}
+
+	v := c.cfg.FSM.Store().Snapshot().View
+	p, err := identity.ParseProof(proof)
+	if err != nil {
+		return err
+	}
+	if v.Nonce(p.Key, p.Nonce) != nil {
+		return nil // a retried request gets its original response
+	}
+
+	if req.Action == fleet.SignalStart {
+		return withField(engine.CheckStart(v, req, by, in))
+	}
+	return checkApprovalSubject(v, req, by, in)
+}
+
+// checkApprovalSubject rejects an approval if what would run has changed since the approver saw
+// it. Any other problem is left to Apply.
+func checkApprovalSubject(v state.View, req *entry.SignalV1, by *fleet.Operator, in engine.Input) error {
+	row := v.Execution(req.ExecutionId)
+	if row == nil {
+		return nil
+	}
+	approval := engine.Approval(v, row, in, true)
+	if approval == nil || !approval.Waiting || approval.Step != req.Step {
+		return nil
+	}
+	if raftfsm.MayAnswer(v, by, &row.Execution, &approval.Approvers, state.Present) != nil {
+		return nil
+	}
+
+	if fleet.Sum([]byte(approval.Subject)).String() != req.SHA256 {
+		return fleet.Errorf(fleet.Conflict, "what would run has changed since it was shown").
+			WithHint("review it again: fleet approve %s", row.ID[:8])
+	}
+	return nil
+}

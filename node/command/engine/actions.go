@@ -1,0 +1,233 @@
+package engine
+
+// This file starts and polls runbook actions.
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/spec/policy"
+	"fleet/node/spec/runbook"
+	"fleet/raftfsm"
+	"fleet/raftfsm/entry"
+)
+
+// act starts step i. Unless it returns an error, the step has ended or has something to poll.
+func (r *run) act(i int, s *runbook.Step) error {
+	step := &r.e.Steps[i]
+	switch s.Action {
+	case runbook.ActionCommand, runbook.ActionScript, runbook.ActionWebhook:
+		return r.sendStep(i, s)
+	case runbook.ActionRunbook:
+		return r.startChildren(step, s)
+	case runbook.ActionLock:
+		return r.startLock(step, s)
+	case runbook.ActionLoop:
+		return r.startLoop(i, s)
+	case runbook.ActionAPI, runbook.ActionAssert:
+		return r.call(i, s)
+	case runbook.ActionBranch:
+		return r.takeBranch(i, s)
+	case runbook.ActionVariable:
+		return r.assignVariable(i, s)
+	case runbook.ActionSleep:
+		return r.startSleep(step, s)
+	case runbook.ActionApprove, runbook.ActionPause:
+		return r.startWaiting(step, s)
+	}
+	return nil
+}
+
+func (r *run) takeBranch(i int, s *runbook.Step) error {
+	next, err := s.Branch(r.scope)
+	if err != nil {
+		return err
+	}
+	if next == "" {
+		r.endStep(i, fleet.ExecutionSuccess, nil)
+		return nil
+	}
+
+	// endStep would continue with the default successor.
+	step := &r.e.Steps[i]
+	step.Status = fleet.ExecutionSuccess
+	step.Ended = r.in.Time
+	step.Reason = "next: " + next
+
+	chosen := r.book.Step(next)
+	r.closeLoops(chosen, fleet.ExecutionSuccess)
+	r.goTo(chosen)
+	return nil
+}
+
+func (r *run) assignVariable(i int, s *runbook.Step) error {
+	name, value, err := s.Assign(r.book, r.scope)
+	if err != nil {
+		return err
+	}
+	if err := r.set(map[string]runbook.Value{name: value}); err != nil {
+		return err
+	}
+	r.endStep(i, fleet.ExecutionSuccess, nil)
+	return nil
+}
+
+// startSleep moves the step's deadline to its wake time, at which poll ends it successfully.
+func (r *run) startSleep(step *fleet.ExecutionStep, s *runbook.Step) error {
+	now := time.Unix(0, r.in.Time)
+	wake, err := s.Wake(r.scope, now)
+	if err != nil {
+		step.Deadline = r.in.Time // part of the record, even of a failed step
+		return err
+	}
+
+	limit := time.Unix(0, cmp.Or(step.Deadline, r.limit()))
+	if wake.After(limit) {
+		return fleet.Errorf(fleet.Invalid, "it would sleep until %s, beyond its time limit", wake.UTC().Format(time.RFC3339))
+	}
+
+	step.Deadline = r.in.Time
+	if wake.After(now) {
+		step.Deadline = wake.UnixNano()
+	}
+	return nil
+}
+
+func (r *run) startWaiting(step *fleet.ExecutionStep, s *runbook.Step) error {
+	if step.Cleanup {
+		return errFinal{errors.New("a run that was stopped cannot wait for a person")}
+	}
+
+	if s.Action == runbook.ActionApprove {
+		approvers, message, err := s.Approval(r.scope)
+		if err != nil {
+			return err
+		}
+		if err := policy.CheckApprovers(approvers); err != nil {
+			return err
+		}
+		if err := r.checkQuorum(approvers); err != nil {
+			return err
+		}
+		step.Approvers = approvers
+		step.Message = message
+	}
+
+	step.Status = fleet.ExecutionWaiting
+	step.Deadline = cmp.Or(step.Deadline, r.limit())
+	return nil
+}
+
+// poll ends the open step i if it can.
+func (r *run) poll(i int) {
+	step := &r.e.Steps[i]
+	stopped := r.e.Run.Stopping != 0 && !r.survivesStop(step)
+	late := step.Deadline != 0 && r.in.Time >= step.Deadline
+
+	switch {
+	case step.Command != "":
+		// Canceling an installation could break the package database.
+		mayCancel := !step.Cancelled && !step.Installs
+		if mayCancel && stopped && step.Cleanup {
+			r.e.Run.Stopping = r.in.Time // cancelTime counts from the forced stop, not from the first one
+		}
+		if mayCancel && (stopped || late) {
+			step.Cancelled = true
+		}
+		r.pollCommand(i, stopped, late)
+		return
+	case step.Children != nil:
+		step.Cancelled = step.Cancelled || stopped || late
+		r.pollChildren(i, stopped, late)
+		return
+	case stopped || r.e.Halted:
+		r.endStep(i, fleet.ExecutionCancelled, nil)
+		return
+	}
+
+	var waiting error // what the step still waits for
+	switch s := r.book.Step(step.Task); s.Action {
+	case runbook.ActionSleep:
+		if late {
+			r.endStep(i, fleet.ExecutionSuccess, nil)
+		}
+	case runbook.ActionLock:
+		waiting = r.pollLock(i, s)
+	case runbook.ActionTags:
+		r.createTags(i, s)
+	case runbook.ActionApprove:
+		r.pollApproval(i, s)
+	case runbook.ActionPause:
+		resumed := r.RequestsBelow(entry.KindSignal, raftfsm.AnswerPrefix(r.e.ID, fleet.SignalResume, i+1))
+		if len(resumed) > 0 && r.resumes(resumed[0]) {
+			r.endStep(i, fleet.ExecutionSuccess, fmt.Errorf("resumed by %s", r.PersonOf(resumed[0].Proof)))
+		}
+	case runbook.ActionWait:
+		waiting = r.call(i, s)
+		// The awaited resource may not exist yet.
+		temporary := errors.Is(waiting, errDiffers) || fleet.KindOf(waiting) == fleet.NotFound
+		if waiting != nil && !temporary {
+			r.endStep(i, fleet.ExecutionFailed, waiting)
+		}
+	}
+
+	if late && !step.Status.Final() {
+		err := timedOut(step)
+		if waiting != nil {
+			err = fmt.Errorf("%w: %w", err, waiting)
+		}
+		r.endStep(i, fleet.ExecutionCutOff, err)
+	}
+}
+
+var errDiffers = errors.New("the condition does not hold")
+
+// call ends step i if its SSM operation succeeds, and the response is as desired.
+func (r *run) call(i int, s *runbook.Step) error {
+	api, request, err := s.Call(r.scope)
+	if err != nil {
+		return err
+	}
+
+	response := runbook.Value{Data: map[string]any{}}
+	if api == runbook.AddTags || api == runbook.RemoveTags {
+		_, err = r.relabel(api, request.Data, 0)
+	} else {
+		response, err = r.read(api, request.Data)
+	}
+	if err != nil {
+		return fmt.Errorf("%s: %w", api, err)
+	}
+
+	if s.Action != runbook.ActionAPI {
+		if err := s.Holds(r.scope, response.Data); err != nil {
+			return fmt.Errorf("%w: %w", errDiffers, err)
+		}
+	}
+
+	// The response inherits the request's origin, since controlling the request influences the response.
+	outputs, err := s.Results(valueOf(response.Data, max(response.Origin, request.Origin)))
+	switch api {
+	case describeHosts:
+		trustCommitted(outputs, s, response.Data, request.Origin)
+	case runbook.DescribeEC2:
+		trustInstances(outputs, s, response.Data, request)
+	}
+	setErr := r.set(outputs)
+	if err := cmp.Or(err, setErr); err != nil {
+		return err
+	}
+
+	r.endStep(i, fleet.ExecutionSuccess, nil)
+	return nil
+}
+
+// keepResults stores the outputs that a step selects from its result.
+func (r *run) keepResults(s *runbook.Step, result runbook.Value) error {
+	outputs, err := s.Results(result)
+	setErr := r.set(outputs)
+	return cmp.Or(err, setErr)
+}

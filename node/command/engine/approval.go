@@ -1,0 +1,415 @@
+package engine
+
+// Counting approvals. An approval is a signature over the subject, and counts only while this
+// voter derives the same subject.
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/spec/policy"
+	"fleet/node/spec/runbook"
+	"fleet/raftfsm"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+// RequestLife is how long a request for a role waits for its approvers.
+const RequestLife = 24 * time.Hour
+
+// checkQuorum returns an error if too few approvers are eligible to reach the required count.
+func (r *run) checkQuorum(approvers *fleet.Approvers) error {
+	requester := raftfsm.Requester(r.View, &r.e)
+	if r.starter != nil {
+		requester = r.starter.Person()
+	}
+
+	able := ableApprovers(r.View, approvers, requester, r.in.Stamp)
+	if len(able) < approvers.Required && !r.MayLogInAs(approvers) {
+		return fleet.Errorf(fleet.Invalid, "%s besides %s, who cannot approve their own request",
+			tooFewApprovers(approvers, len(able)), cmp.Or(requester, "the requester"))
+	}
+	return nil
+}
+
+func tooFewApprovers(approvers *fleet.Approvers, able int) string {
+	return fmt.Sprintf("too few approvers: %d required from %s, %d available", approvers.Required, fleet.FewOf(approvers.From), able)
+}
+
+// ableApprovers returns the operators who can answer a request. Its requester cannot.
+func ableApprovers(v state.View, approvers *fleet.Approvers, requester fleet.OperatorName, stamp int64) []*fleet.Operator {
+	return slices.DeleteFunc(v.Operators(), func(o *fleet.Operator) bool {
+		return o.Name == requester || o.Service() || o.Over(stamp) || !policy.IsApprover(approvers, o)
+	})
+}
+
+// signer returns the principal that signed a stored signal, as of the signal's time.
+func (r *run) signer(signal *state.Request) (*fleet.Operator, error) {
+	p, err := identity.ParseProof(signal.Proof)
+	if err != nil {
+		return nil, err
+	}
+	return r.PrincipalAt(p.Operator, p.Key, signal.Stamp)
+}
+
+// resumes reports whether the signer of a stored resume signal controls the run. The check is
+// repeated here because snapshot verification cannot establish who owned the run.
+func (r *run) resumes(signal *state.Request) bool {
+	by, err := r.signer(signal)
+	return err == nil && raftfsm.Controls(r.View, by, &r.e)
+}
+
+// Reasons why an approval does not count.
+const (
+	lapsedApprover = "they are no longer an approver"
+	lapsedSubject  = "what would run has changed since"
+)
+
+// answers returns the approvals and denials of a step, oldest first. digest returns the
+// current subject digest of a waiting step; it is nil if the step has ended.
+func (r *run) answers(step int, approvers *fleet.Approvers, digest func() string) (all []fleet.AnswerView) {
+	for _, action := range []string{fleet.SignalApprove, fleet.SignalDeny} {
+		for _, signal := range r.RequestsBelow(entry.KindSignal, raftfsm.AnswerPrefix(r.e.ID, action, step)) {
+			req, _ := entry.ParseSignal(signal.Request) // cannot fail: Apply or Restore has already parsed the request
+			a := fleet.AnswerView{
+				Person:   r.PersonOf(signal.Proof),
+				Approved: action == fleet.SignalApprove,
+				Comment:  req.Comment,
+				Time:     fleet.InstantOf(signal.Stamp),
+			}
+
+			by, err := r.signer(signal)
+			switch {
+			case digest == nil:
+				if a.Approved && err == nil {
+					a.Lapsed = r.lapsedAtEnd(step, approvers, signal, by)
+				}
+			case err != nil || raftfsm.MayAnswer(r.View, by, &r.e, approvers, signal.Stamp) != nil:
+				a.Lapsed = lapsedApprover
+			case a.Approved && !r.stillApproves(by, approvers, signal.Stamp): // a denial outlasts its author's role
+				a.Lapsed = lapsedApprover
+			case a.Approved && req.SHA256 != digest():
+				a.Lapsed = lapsedSubject
+			}
+			all = append(all, a)
+		}
+	}
+
+	slices.SortStableFunc(all, func(a, b fleet.AnswerView) int { return cmp.Compare(a.Time, b.Time) })
+	return all
+}
+
+// stillApproves reports whether the person who answered at stamp is still an approver.
+func (r *run) stillApproves(by *fleet.Operator, approvers *fleet.Approvers, stamp int64) bool {
+	if by.Login != nil {
+		return r.ApprovalsValid(r.Lease(by.Keys[0].ID()), state.Present)
+	}
+	person := r.Owner(by.Person(), stamp)
+	return person != nil && !person.Over(r.in.Stamp) && policy.IsApprover(approvers, person)
+}
+
+// waitedUntil returns the stamp at which a step stopped waiting for approvals.
+func (r *run) waitedUntil(step int) int64 {
+	at := r.e.Ended
+	if step > 0 {
+		at = r.e.Steps[step-1].Ended
+	} else if r.e.Approved != nil {
+		at = r.e.Due
+	}
+	if at == 0 { // the run was stopped but has not ended yet
+		return r.in.Stamp
+	}
+	return at + r.in.Stamp - r.in.Time // convert from wall clock time to fleet time
+}
+
+// lapsedAtEnd returns why an approval did not count when its step ended, or "". It is for
+// display only: the subject can no longer be derived, so the newest approval's digest is used
+// instead.
+func (r *run) lapsedAtEnd(step int, approvers *fleet.Approvers, signal *state.Request, by *fleet.Operator) string {
+	end := max(r.waitedUntil(step), signal.Stamp)
+	if !r.wasApproverAt(by, approvers, end) {
+		return lapsedApprover
+	}
+
+	approvals := r.RequestsBelow(entry.KindSignal, raftfsm.AnswerPrefix(r.e.ID, fleet.SignalApprove, step))
+	newest := slices.MaxFunc(approvals, func(a, b *state.Request) int { return cmp.Compare(a.Stamp, b.Stamp) })
+	own, _ := entry.ParseSignal(signal.Request) // Apply or Restore has parsed both
+	last, _ := entry.ParseSignal(newest.Request)
+	if own.SHA256 != last.SHA256 {
+		return lapsedSubject
+	}
+	return ""
+}
+
+// wasApproverAt reports whether the person behind a principal was an approver at stamp.
+func (r *run) wasApproverAt(by *fleet.Operator, approvers *fleet.Approvers, stamp int64) bool {
+	name, key := by.Name, by.Keys[0].ID()
+	lease := r.Lease(key)
+	if by.Login != nil {
+		return r.ApprovalsValid(lease, stamp) && policy.IsApprover(approvers, by)
+	}
+
+	if lease != nil {
+		name, key = lease.Parent, lease.ParentKey
+	}
+	person, err := r.PrincipalAt(name, key, stamp)
+	return err == nil && !person.Over(stamp) && policy.IsApprover(approvers, person)
+}
+
+// decide counts the answers to a step. It returns what was approved, or the denial, or neither.
+func (r *run) decide(step int, approvers *fleet.Approvers) (approved *plan, counted []fleet.AnswerView, denial error) {
+	// The subject is derived only if there is an approval to compare it with.
+	var p *plan
+	digest := func() string {
+		if p == nil {
+			p = r.plan(step)
+		}
+		return p.digest
+	}
+	answers := r.answers(step, approvers, digest)
+	counted = slices.DeleteFunc(answers, func(a fleet.AnswerView) bool { return a.Lapsed != "" })
+
+	// One denial outweighs any number of approvals.
+	for _, answer := range counted {
+		if !answer.Approved {
+			reason := strings.TrimSuffix("denied by "+string(answer.Person)+": "+answer.Comment, ": ")
+			return nil, counted, errFinal{errors.New(reason)}
+		}
+	}
+	if len(counted) < approvers.Required {
+		return nil, counted, nil
+	}
+	return p, counted, p.err
+}
+
+// approvedWith returns the versions and hosts that an approval pins. A later approval adds to
+// them but cannot override an earlier one.
+func (r *run) approvedWith(p *plan, index uint64) *fleet.Approved {
+	approved := fleet.Approved{Index: index, Uses: p.uses}
+	if r.e.Approved != nil {
+		approved = *r.e.Approved
+	}
+
+	approved.Hosts = slices.Clone(approved.Hosts)
+	for _, c := range p.Commands {
+		pinned := slices.ContainsFunc(approved.Hosts, func(h fleet.ApprovedHosts) bool { return h.Step == c.Step })
+		if c.HostsDigest != "" && !pinned {
+			approved.Hosts = append(approved.Hosts, fleet.ApprovedHosts{Step: c.Step, Digest: c.HostsDigest})
+		}
+	}
+	return &approved
+}
+
+func approvedBy(counted []fleet.AnswerView) string {
+	names := make([]string, len(counted))
+	for i, a := range counted {
+		names[i] = string(a.Person)
+	}
+	return "approved by " + strings.Join(names, ", ")
+}
+
+// decisionText returns SSM's name for a decision.
+func decisionText(approved bool) string {
+	if approved {
+		return "Approved"
+	}
+	return "Rejected"
+}
+
+func (r *run) pollApproval(i int, s *runbook.Step) {
+	approved, counted, err := r.decide(i+1, r.e.Steps[i].Approvers)
+	if approved == nil && err == nil {
+		return
+	}
+
+	decisions := []map[string]string{}
+	for _, a := range counted {
+		decisions = append(decisions, map[string]string{
+			"Approver": string(a.Person),
+			"Decision": decisionText(a.Approved),
+			"Comment":  a.Comment,
+		})
+	}
+	result := map[string]any{"ApprovalStatus": decisionText(err == nil), "ApproverDecisions": decisions}
+	problem := r.keepResults(s, valueOf(result, fleet.FromFleet))
+	if err = cmp.Or(err, problem); err != nil {
+		r.endStep(i, fleet.ExecutionFailed, err)
+		return
+	}
+
+	r.e.Approved = r.approvedWith(approved, r.in.Index)
+	r.endStep(i, fleet.ExecutionSuccess, errors.New(approvedBy(counted)))
+}
+
+// recordAsked stores the digest of what a waiting step first asks for, so that an approver who
+// names no digest can be told of a later change. If this record has an effect, which may change
+// the subject, the next record does that.
+func (r *run) recordAsked() {
+	if r.effect != nil || r.Features() < entry.GuardLevel {
+		return
+	}
+	step, approvers := raftfsm.Awaited(r.View, &r.e)
+	stepWaits := approvers != nil && step != 0
+	if !stepWaits || r.e.Steps[step-1].Asked != "" {
+		return
+	}
+
+	// Derive the subject as an approver will: from this record, once it is stored.
+	stored := &run{View: r.View, in: r.in, e: r.e}
+	stored.e.Sequence++
+	r.e.Steps[step-1].Asked = stored.planOf(step).digest
+}
+
+// awaitRole reports whether the approvers of a pending execution's role have agreed. If not,
+// the execution has ended or stays pending.
+func (r *run) awaitRole() bool {
+	approved, _, err := r.decide(0, r.ApproversAt(r.e.Role, state.Present))
+	switch {
+	case err != nil:
+		r.decline(fleet.ExecutionFailed, err.Error())
+	case approved != nil:
+		r.e.Approved = r.approvedWith(approved, r.in.Index)
+		return true
+	case r.in.Stamp >= r.e.Due+int64(RequestLife):
+		r.decline(fleet.ExecutionCutOff, fmt.Sprintf("it was not approved within %.0f hours", RequestLife.Hours()))
+	}
+	return false
+}
+
+// Approval returns an execution's pending approval request, or else its most recent one, or
+// nil. The subject is included only if detailed is set.
+func Approval(v state.View, row *state.Execution, in Input, detailed bool) *fleet.ApprovalView {
+	step, approvers := raftfsm.Awaited(v, &row.Execution)
+	view := &fleet.ApprovalView{Waiting: approvers != nil}
+	for i := len(row.Steps); i > 0 && approvers == nil; i-- {
+		step = i
+		approvers = row.Steps[i-1].Approvers
+	}
+
+	r := &run{View: v, in: in, e: row.Execution}
+	if approvers == nil && row.Role != "" {
+		// Step 0 is the request for the role. If the role had no approvers by the end, use the original ones.
+		asked := v.Signal(row.ID, fleet.SignalStart).Stamp
+		ended := max(asked, r.waitedUntil(0))
+		step = 0
+		approvers = cmp.Or(v.ApproversAt(row.Role, ended), v.ApproversAt(row.Role, asked))
+	}
+	if approvers == nil {
+		return nil
+	}
+
+	view.Step = step
+	view.Requester = raftfsm.Requester(v, &r.e)
+	view.Approvers = *approvers
+	view.Message = raftfsm.ApprovalMessage(v, &r.e, step)
+
+	var digest func() string
+	if view.Waiting {
+		view.Expires = fleet.InstantOf(r.e.Due + int64(RequestLife))
+		if step > 0 {
+			view.Expires = fleet.InstantOf(r.e.Steps[step-1].Deadline)
+		}
+
+		subject := sync.OnceValue(func() *plan { return r.planOf(step) })
+		digest = func() string { return subject().digest }
+		if detailed {
+			r.describeSubject(view, subject())
+		}
+	}
+	view.Answers = append([]fleet.AnswerView{}, r.answers(step, approvers, digest)...)
+	return view
+}
+
+// describeSubject adds the current subject of a waiting request to its view.
+func (r *run) describeSubject(view *fleet.ApprovalView, subject *plan) {
+	view.Subject = string(subject.text)
+	if subject.err != nil {
+		view.Obstacle = subject.err.Error()
+		return
+	}
+	if view.Step > 0 {
+		asked := r.e.Steps[view.Step-1].Asked
+		view.Changed = asked != "" && asked != subject.digest
+	}
+}
+
+// planOf loads the stored execution and returns the result of r.plan for a step.
+func (r *run) planOf(step int) *plan {
+	if r.e.Sequence == 0 {
+		r.broken = r.prepare()
+	} else {
+		r.load()
+	}
+	if r.broken != nil {
+		return &plan{err: r.broken}
+	}
+	return r.plan(step)
+}
+
+// CheckStart reports why an execution that a principal asks for could not start.
+func CheckStart(v state.View, req *entry.SignalV1, by *fleet.Operator, in Input) error {
+	r := &run{View: v, in: in, signal: req, starter: by}
+	r.e = fleet.Execution{
+		ID:        fleet.DerivedID("sample"),
+		Type:      req.Type,
+		Name:      cmp.Or(req.Name, string(by.Name)),
+		StartedBy: by.Name,
+		Due:       in.Stamp,
+		Role:      req.Role,
+	}
+
+	if err := r.prepare(); err != nil {
+		return err
+	}
+	if req.Role != "" {
+		if err := r.checkQuorum(v.ApproversAt(req.Role, state.Present)); err != nil {
+			return err
+		}
+	}
+
+	switch {
+	case req.Type == fleet.AccessType:
+		return r.issueLease(req)
+	case req.Type == fleet.RolloutType && r.window.Schedule != "":
+		return fleet.Errorf(fleet.Invalid, "a rollout starts at once and cannot have a Schedule")
+	case req.Type == fleet.RolloutType:
+		return r.check()
+	case req.Role != "" && r.book.Steps[0].SendsCommand(): // do not request approval for a run that cannot start
+		_, err := r.targetOf(r.book.Steps[0], r.scope)
+		return err
+	case r.e.Run.Spreads:
+		return r.startChildren(&fleet.ExecutionStep{}, r.book.Steps[0])
+	case req.Role != "":
+		return r.checkFirstHosts()
+	}
+	return nil
+}
+
+// checkFirstHosts rejects a run before approval is requested if its first step names hosts
+// that it cannot use.
+func (r *run) checkFirstHosts() error {
+	s := r.book.Steps[0]
+	if !s.SendsCommand() || s.OnFailure != nil {
+		return nil
+	}
+
+	// An error counts only if the hosts do not depend on a value that is still unknown.
+	known := true
+	fixed := r.fixedScope(r.book.Steps)
+	_, err := r.targetOf(s, func(name string) (runbook.Value, error) {
+		v, err := fixed(name)
+		known = known && err == nil
+		return v, err
+	})
+	if !known {
+		return nil
+	}
+	return err
+}

@@ -1,0 +1,241 @@
+package engine
+
+// The list of associations for each host.
+
+import (
+	"math"
+	"slices"
+
+	"fleet/node/fleet"
+	"fleet/node/spec/association"
+	"fleet/node/spec/commandbuild"
+	"fleet/node/spec/policy"
+	"fleet/node/spec/recording"
+	"fleet/raftfsm/state"
+)
+
+// Catalog is the active revision of every association, bound to its documents and parameters.
+// It is valid until definitions, executions, operators or voters change, and until Expires.
+type Catalog struct {
+	Active  []*Active // by name
+	Expires int64     // the stamp at which the first owner expires
+
+	PausedSince int64 // the catalog is stale once the state's value differs
+
+	changed    int64
+	baselines  []fleet.DefinitionView
+	recordings []recordingPolicy // by name
+}
+
+type recordingPolicy struct {
+	assigned association.Recording
+	content  *fleet.RecordingPolicy
+}
+
+// Active is the revision of an association that hosts currently apply.
+type Active struct {
+	association.Assignment
+
+	Association *fleet.Association
+	Owner       fleet.OperatorName
+	Err         error // reported to hosts as Problem
+
+	bound     *bound
+	permitted func(*fleet.Node) bool // nil if the owner has no permission on any host
+	job       []byte                 // nil if it depends on the host
+}
+
+// NewCatalog binds the associations. eligible is as in Input.
+func NewCatalog(v state.View, eligible []fleet.NodeID) *Catalog {
+	c := &Catalog{Expires: math.MaxInt64, PausedSince: v.PausedSince()}
+	for _, d := range v.Definitions(fleet.AssociationType, "", "", 0) {
+		c.addAssociation(v, d, eligible)
+	}
+	for _, d := range v.Definitions(fleet.RecordingPolicyType, "", "", 0) {
+		c.addRecordingPolicy(v, d)
+	}
+
+	// Include permission changes in the timestamp, so that hosts treat a list from before an owner
+	// lost permissions as stale.
+	if changes := v.Appointments(); len(changes) > 0 && !c.Unused() {
+		c.changed = max(c.changed, changes[len(changes)-1].Stamp)
+	}
+	return c
+}
+
+func (c *Catalog) addAssociation(v state.View, d *fleet.Definition, eligible []fleet.NodeID) {
+	c.changed = max(c.changed, d.Versions[0].Stamp) // when it was removed, or re-created after a removal
+
+	// A removed association's rollout may be pruned, and List.Changed must not decrease early.
+	rollouts := v.Rollouts(d.Name)
+	if rollouts.Last != nil && !d.Newest().Removed {
+		c.changed = max(c.changed, rollouts.Last.Stamp)
+	}
+	if rollouts.Active == nil {
+		return
+	}
+
+	r := &run{View: v, e: rollouts.Active.Execution, in: Input{Eligible: eligible}}
+	a := r.active(rollouts.Last.Stamp)
+	if a == nil {
+		return
+	}
+
+	// Changes made during the pause roll out first, or hosts would briefly revert to the old revision.
+	predatesResume := max(rollouts.Last.Due, d.Newest().Stamp) <= v.ResumedAt()
+	superseded := predatesResume && (rollouts.Open != nil || Outdated(v, d.Name))
+	if c.PausedSince != 0 || superseded {
+		a.Paused = true
+	}
+	if i := slices.IndexFunc(d.Labels, func(l fleet.DefinitionLabel) bool { return l.Label == fleet.PausedLabel }); i >= 0 {
+		a.PausedAt = d.Labels[i].Index
+	}
+
+	if r.owner != nil && r.owner.Until != 0 {
+		c.Expires = min(c.Expires, r.owner.Until)
+	}
+	needsBaselines := a.bound != nil && a.job == nil
+	if needsBaselines && c.baselines == nil {
+		c.baselines = Baselines(v)
+	}
+	c.Active = append(c.Active, a)
+}
+
+func (c *Catalog) addRecordingPolicy(v state.View, d *fleet.Definition) {
+	newest := d.Newest()
+	c.changed = max(c.changed, newest.Stamp)
+
+	content, err := recording.Parse(v.DefinedContent(newest.Content))
+	if err != nil {
+		return // a removal has no content
+	}
+	assigned := association.Recording{Name: d.Name, Version: newest.N, Auditors: content.Auditors, Syslog: content.Syslog}
+	c.recordings = append(c.recordings, recordingPolicy{assigned, content})
+}
+
+// Unused reports whether every host's list has the digest association.Unused.
+func (c *Catalog) Unused() bool { return c.changed == 0 }
+
+// active binds the revision that r.e rolled out. It returns nil if this release cannot read it.
+func (r *run) active(settled int64) *Active {
+	version := r.SourceOf(&r.e)
+	content, err := association.Parse(r.DefinedContent(version.Content))
+	if err != nil {
+		return nil
+	}
+
+	a := &Active{Association: content, Owner: state.OwnerName(version)}
+	a.Assignment = association.Assignment{
+		Name:     r.e.Name,
+		Version:  version.N,
+		Defined:  version.Stamp,
+		Revision: r.e.Revision,
+		Settled:  settled,
+		Schedule: association.ScheduleOf(content),
+		Severity: association.Severity(content),
+		Paused:   r.Paused(r.e.Type, r.e.Name),
+	}
+
+	r.association = content
+	r.window = association.Rollout(content)
+	r.pins = append([]fleet.ExecutionUse{}, r.e.Uses...) // not nil, even if the rollout read nothing
+	if r.installs() {
+		r.pins = nil
+	}
+
+	task := &r.window.Tasks[0]
+	r.owner, a.Err = r.ActiveOwner(version, r.LastStamp())
+	if a.Err == nil {
+		a.bound, a.Err = r.bind(task, nil)
+	}
+
+	if a.Err != nil {
+		a.bound = nil
+		a.Problem = short(a.Err.Error())
+		need := partialPermission(task)
+		if r.owner != nil && policy.Of(r.owner).Allows(need) {
+			a.permitted = r.permitted(need)
+		}
+		return a
+	}
+
+	a.permitted = r.permitted(a.bound.need)
+	if !commandbuild.NeedsBaselines(a.bound.req) {
+		a.job = association.Job{Document: a.bound.content, Parameters: a.bound.req.Parameters, RunAs: content.RunAs}.Encode()
+		a.Job = fleet.Sum(a.job)
+	}
+	return a
+}
+
+// Selector returns a predicate that matches an association's hosts. An association with a
+// Problem stays assigned, so that its hosts report it as unknown and keep their records. If
+// the owner has lost all permissions, every targeted host matches.
+func (a *Active) Selector(v state.View) func(*fleet.Node) bool {
+	targets := make([]func(*fleet.Node) bool, len(a.Association.Targets))
+	for i := range targets {
+		targets[i] = matcher(v, &a.Association.Targets[i])
+	}
+
+	return func(n *fleet.Node) bool {
+		targeted := slices.ContainsFunc(targets, func(matches func(*fleet.Node) bool) bool { return matches(n) })
+		return targeted && (a.permitted == nil || a.permitted(n))
+	}
+}
+
+// Recordings returns the recording policies that cover a host.
+func (c *Catalog) Recordings(n *fleet.Node) (all []association.Recording) {
+	for _, p := range c.recordings {
+		if recording.Covers(p.content, n.Labels) {
+			all = append(all, p.assigned)
+		}
+	}
+	return all
+}
+
+// List returns the associations of a host, and their jobs by digest.
+func (c *Catalog) List(v state.View, n *fleet.Node) (*association.List, map[fleet.Digest][]byte) {
+	list := &association.List{
+		Fleet:      v.Fleet().ID,
+		Node:       n.ID,
+		Epoch:      v.Trust().Epoch,
+		Labels:     n.Index,
+		Changed:    c.changed,
+		Recordings: c.Recordings(n),
+	}
+
+	jobs := map[fleet.Digest][]byte{}
+	for _, a := range c.Active {
+		if !a.Selector(v)(n) {
+			continue
+		}
+		assigned, job := c.assign(a, n)
+		if job != nil {
+			jobs[assigned.Job] = job
+		}
+		list.Assignments = append(list.Assignments, assigned)
+	}
+	return list, jobs
+}
+
+// assign returns an association as one host receives it. job is nil if the host must not run it.
+func (c *Catalog) assign(a *Active, n *fleet.Node) (assigned association.Assignment, job []byte) {
+	assigned = a.Assignment
+	if a.bound != nil && a.bound.installs {
+		assigned.Problem = association.VotersInstall
+		assigned.Job = fleet.Digest{}
+		return assigned, nil
+	}
+	if a.bound == nil || a.job != nil {
+		return assigned, a.job
+	}
+
+	// The job includes the patch baselines, which depend on the host's labels.
+	req := *a.bound.req
+	if err := commandbuild.Baselines(&req, c.baselines, []fleet.NodeView{{InstanceId: n.ID, Labels: n.Labels}}); err != nil {
+		assigned.Problem = short(err.Error())
+		return assigned, nil
+	}
+	job = association.Job{Document: a.bound.content, Parameters: req.Parameters, RunAs: req.RunAs}.Encode()
+	assigned.Job = fleet.Sum(job)
+	return assigned, job
+}

@@ -1,0 +1,453 @@
+package engine
+
+// Child runs. A step only describes them. Each is an execution of its own, which voters derive
+// from its parent's record, in order and within the step's rate control.
+
+import (
+	"cmp"
+	"fmt"
+	"iter"
+	"slices"
+	"strings"
+
+	"fleet/node/fleet"
+	"fleet/node/spec/commandbuild"
+	"fleet/node/spec/nodeset"
+	"fleet/node/spec/policy"
+	"fleet/node/spec/runbook"
+	"fleet/node/spec/window"
+	"fleet/raftfsm"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+// childRunbook resolves a runbook that the owner may read.
+func (r *run) childRunbook(reference string) (name string, _ *fleet.DefinitionVersion, _ error) {
+	name, selector := fleet.CutSelector(reference)
+	if name != r.e.Name && !raftfsm.ReadsRunbook(r.View, r.owner, name) {
+		return "", nil, policy.Denied("operator %q may not read runbook %s", r.owner.Name, name)
+	}
+	version, err := r.findVersion(fleet.RunbookType, name, selector)
+	return name, version, err
+}
+
+// children describes the child runs to start: one per host if there are hosts, otherwise one
+// per item of c.Each, otherwise a single run.
+func (r *run) children(c *runbook.Child, hosts []*fleet.Node) (*fleet.Children, error) {
+	name, version, err := r.childRunbook(c.Runbook)
+	if err != nil {
+		return nil, err
+	}
+
+	all := &fleet.Children{
+		Runbook: name,
+		Version: version.N,
+		Source:  version.Index,
+		Count:   max(1, len(hosts), len(c.Each)),
+		Target:  c.TargetParameter,
+	}
+	if all.Count > runbook.MaxTargets {
+		return nil, fleet.Errorf(fleet.TooLarge, "%d targets exceed the limit of %d", all.Count, runbook.MaxTargets)
+	}
+	all.Parameters, err = store(c.Parameters)
+	if err != nil {
+		return nil, err
+	}
+
+	slices.SortStableFunc(hosts, func(a, b *fleet.Node) int { return nodeset.Compare(a.Name, b.Name) })
+	for _, n := range hosts {
+		all.Hosts = append(all.Hosts, n.ID)
+	}
+	for _, each := range c.Each {
+		values, err := store(each)
+		if err != nil {
+			return nil, err
+		}
+		all.Each = append(all.Each, values)
+	}
+
+	// Child runs have the same rate control as the targets of a command.
+	rate := &fleet.Command{
+		Targets:        make([]fleet.NodeID, all.Count),
+		MaxConcurrency: cmp.Or(c.MaxConcurrency, "10"),
+		MaxErrors:      cmp.Or(c.MaxErrors, "0"),
+	}
+	if err := cmp.Or(fleet.CheckConcurrency(rate.MaxConcurrency), fleet.CheckMaxErrors(rate.MaxErrors)); err != nil {
+		return nil, err
+	}
+	all.Parallel, all.MaxErrors = rate.Limits()
+	all.Parallel = min(all.Parallel, runbook.MaxParallel)
+
+	// Try the first run now, so that wrong parameters fail once and not for each target.
+	first := r.child(len(r.e.Steps), all, 0)
+	return all, first.broken
+}
+
+func (r *run) startChildren(step *fleet.ExecutionStep, s *runbook.Step) error {
+	if r.e.Run.Depth >= runbook.MaxNesting {
+		return errFinal{fleet.Errorf(fleet.TooLarge, "runbooks can start each other at most %d levels deep", runbook.MaxNesting)}
+	}
+
+	c, err := s.Child(r.scope)
+	if err != nil {
+		return err
+	}
+	target, err := r.targetOf(s, r.scope)
+	if err != nil {
+		return err
+	}
+
+	var hosts []*fleet.Node
+	if target != nil {
+		targets := []fleet.WindowTarget{*target}
+		r.noteLeftOut(targets, anyCommand)
+		hosts = r.selected(targets, anyCommand)
+		if err := cmp.Or(r.checkApprovedHosts(s.Name, targets), r.checkSelected(target, hosts)); err != nil {
+			return err
+		}
+	}
+
+	all, err := r.children(c, hosts)
+	if err != nil {
+		return err
+	}
+	step.Children = all
+	return nil
+}
+
+// taskChildren describes the runs of a window's task.
+func (r *run) taskChildren(task *fleet.WindowTask, hosts []*fleet.Node, pseudo map[string]string) (*fleet.Children, error) {
+	if r.e.Type == fleet.RolloutType { // a rollout's approvers would not see the runbook's steps
+		return nil, fleet.Errorf(fleet.Invalid, "a rollout cannot start a runbook")
+	}
+
+	c := &runbook.Child{
+		Runbook:         task.Runbook,
+		Parameters:      runbook.Given(commandbuild.WithPseudoParameters(task.Parameters, pseudo), fleet.FromPerson),
+		TargetParameter: task.TargetParameter,
+		MaxConcurrency:  task.MaxConcurrency,
+		MaxErrors:       task.MaxErrors,
+	}
+
+	if !task.FollowDocuments {
+		name, _ := fleet.CutSelector(task.Runbook)
+		pin := task.Pinned[task.Runbook]
+		c.Runbook = fmt.Sprintf("%s:%d", name, pin.Version)
+		_, version, err := r.childRunbook(c.Runbook)
+		if err != nil {
+			return nil, window.In("Runbook", err)
+		}
+		if !isPinned(fleet.RunbookType, version, pin, r.SourceOf(&r.e)) {
+			unpinned := fleet.Errorf(fleet.Conflict, "this content of runbook %s is not pinned", name)
+			return nil, window.In("Runbook", unpinned.WithHint("put the window again"))
+		}
+	}
+
+	all, err := r.children(c, hosts)
+	return all, window.In("Runbook", err)
+}
+
+func (r *run) checkRunbookTask(task *fleet.WindowTask) error {
+	var sample []*fleet.Node
+	if task.TargetParameter != "" {
+		sample = []*fleet.Node{{ID: fleet.NodeIDOf(fleet.PublicKey{})}}
+	}
+	_, err := r.taskChildren(task, sample, commandbuild.SamplePseudoParameters(task.Name))
+	return err
+}
+
+// child returns the derivation of run n of step i, with its inputs. If the inputs are invalid,
+// the error is in the broken field.
+func (r *run) child(i int, all *fleet.Children, n int) *run {
+	c := &run{View: r.View, in: r.in, owner: r.owner}
+	c.e = fleet.Execution{
+		ID:      fleet.ChildID(r.e.ID, i, n),
+		Type:    fleet.RunbookType,
+		Name:    all.Runbook,
+		Version: all.Version,
+		Source:  all.Source,
+		Owner:   r.e.Owner,
+		Due:     r.in.Time,
+		Run: &fleet.Run{
+			Requester: raftfsm.Requester(r.View, &r.e),
+			Delegated: !r.e.Personal(),
+			Parent:    r.e.ID,
+			Step:      i,
+			Child:     n,
+			Depth:     1,
+		},
+	}
+
+	if r.e.Approved == nil {
+		c.unapproved = r.unapproved
+	}
+	if parent := r.e.Run; parent != nil {
+		c.e.Run.Event = parent.Event
+		c.e.Run.Depth = parent.Depth + 1
+		if parent.Spreads {
+			c.e.Run.Depth = parent.Depth // a rate-controlled run is not a level of nesting
+		}
+	}
+
+	// The child inherits the approval. The subject names its steps "PARENT-STEP/STEP".
+	if approved := r.e.Approved; approved != nil && i < len(r.e.Steps) {
+		c.e.Approved = &fleet.Approved{Index: approved.Index, Uses: approved.Uses}
+		for _, hosts := range approved.Hosts {
+			if step, ok := strings.CutPrefix(hosts.Step, r.e.Steps[i].Task+"/"); ok {
+				c.e.Approved.Hosts = append(c.e.Approved.Hosts, fleet.ApprovedHosts{Step: step, Digest: hosts.Digest})
+			}
+		}
+	}
+
+	given := map[string]runbook.Value{}
+	for _, v := range all.Parameters {
+		given[v.Name] = runbook.Load(v)
+	}
+	switch {
+	case n < len(all.Hosts):
+		c.e.Run.Target = string(all.Hosts[n])
+		given[all.Target] = runbook.Value{Data: c.e.Run.Target}
+	case n < len(all.Each):
+		var texts []string
+		for _, v := range all.Each[n] {
+			given[v.Name] = runbook.Load(v)
+			texts = append(texts, given[v.Name].Texts()...)
+		}
+		c.e.Run.Target = short(strings.Join(texts, ","))
+	}
+
+	c.broken = c.setInputs(given)
+	return c
+}
+
+// CountChildren counts the runs that step i has started, by status.
+func CountChildren(v state.View, e *fleet.Execution, i int) (n fleet.HostCounts, firstFailed *state.Execution) {
+	for child := range childrenOf(v, e, i) {
+		switch {
+		case child.Open():
+			n.Running++
+		case child.Status == fleet.ExecutionSuccess:
+			n.Succeeded++
+		default:
+			n.Failed++
+			if firstFailed == nil {
+				firstFailed = child
+			}
+		}
+	}
+	n.NotStarted = e.Steps[i].Children.Count - n.Running - n.Succeeded - n.Failed
+	return n, firstFailed
+}
+
+// childrenOf yields the runs that step i has started. They start in order, so the first missing
+// run ends the sequence.
+func childrenOf(v state.View, e *fleet.Execution, i int) iter.Seq[*state.Execution] {
+	return func(yield func(*state.Execution) bool) {
+		for n := 0; e.Steps[i].Children != nil && n < e.Steps[i].Children.Count; n++ {
+			if child := v.Execution(fleet.ChildID(e.ID, i, n)); child == nil || !yield(child) {
+				return
+			}
+		}
+	}
+}
+
+// wantsChildren reports whether step i has further runs to start.
+func (r *run) wantsChildren(i int, n fleet.HostCounts) bool {
+	step := &r.e.Steps[i]
+	switch {
+	case n.NotStarted <= 0, n.Failed > step.Children.MaxErrors:
+		return false
+	case step.Cancelled, r.e.Halted, r.broken != nil:
+		return false
+	case r.in.Time >= r.e.StartBy:
+		return false
+	case r.survivesStop(step):
+		return true
+	}
+	return stopReason(r.View, &r.e) == "" && !r.outlivedStarter()
+}
+
+// nextChild returns the derivation of a child run that is due, or nil.
+func (r *run) nextChild(row *state.Execution) *run {
+	if row == nil || !row.Open() || row.Sequence == 0 || !r.Endorsed(row) {
+		return nil
+	}
+	r.e = row.Execution
+	r.owner, r.broken = r.ExecutionOwner(&r.e, r.in.Stamp)
+
+	for i := range r.e.Steps {
+		all := r.e.Steps[i].Children
+		if all == nil || r.e.Steps[i].Status.Final() {
+			continue
+		}
+		n, _ := CountChildren(r.View, &r.e, i)
+		if !r.wantsChildren(i, n) || n.Running >= all.Parallel {
+			continue
+		}
+		// Even at the fleet's limit on open runs, each step gets one child; otherwise parents would deadlock.
+		if n.Running > 0 && len(r.OpenExecutions()) >= entry.MaxOpen/2 {
+			continue
+		}
+
+		child := r.child(i, all, all.Count-n.NotStarted)
+		child.beginRun(child.broken)
+		return child
+	}
+	return nil
+}
+
+// settleChildren reports whether the child runs of step i have finished. It returns an error
+// unless all succeeded. If all is set, it does not wait, and open runs count as failed.
+func (r *run) settleChildren(i int, all bool) (over bool, _ error) {
+	n, failed := CountChildren(r.View, &r.e, i)
+	if !all && (n.Running > 0 || r.wantsChildren(i, n)) {
+		return false, nil
+	}
+
+	step := &r.e.Steps[i]
+	n.Failed += n.Running
+	n.Running = 0
+	step.Counts = n
+	step.Children = withoutInputs(step.Children)
+
+	switch {
+	case n.Succeeded == step.Children.Count:
+		return true, nil
+	case failed == nil:
+		return true, fmt.Errorf("%d of %d runs did not start or end", step.Children.Count-n.Succeeded, step.Children.Count)
+	case step.Children.Count == 1:
+		return true, fmt.Errorf("runbook %s: %s", failed.Name, failed.Reason)
+	}
+	return true, fmt.Errorf("%d of %d runs failed, %d did not start; run %s: %s",
+		n.Failed, step.Children.Count, n.NotStarted, failed.ID[:8], failed.Reason)
+}
+
+func withoutInputs(all *fleet.Children) *fleet.Children {
+	if all == nil {
+		return nil
+	}
+	return &fleet.Children{
+		Runbook:   all.Runbook,
+		Version:   all.Version,
+		Source:    all.Source,
+		Count:     all.Count,
+		Parallel:  all.Parallel,
+		MaxErrors: all.MaxErrors,
+	}
+}
+
+func (r *run) pollChildren(i int, stopped, late bool) {
+	over, err := r.settleChildren(i, false)
+	if !over {
+		return
+	}
+	step := &r.e.Steps[i]
+	n := step.Counts
+
+	// As in "fleet run", a rate-controlled run continues up to MaxErrors, but any failure still
+	// fails the run.
+	failuresTolerated := !r.e.Run.Spreads && n.Failed <= step.Children.MaxErrors
+	allRan := n.NotStarted == 0 && !step.Cancelled
+
+	status := fleet.ExecutionFailed
+	switch {
+	case err == nil, failuresTolerated && allRan && n.Succeeded > 0:
+		status = fleet.ExecutionSuccess
+	case stopped:
+		status, err = fleet.ExecutionCancelled, nil
+	case late:
+		status, err = fleet.ExecutionCutOff, timedOut(step)
+	case failuresTolerated && n.Succeeded == 0 && n.Failed > 0:
+		err = fmt.Errorf("%w; %w", err, errNoneSucceeded)
+	}
+
+	if !r.e.Halted {
+		problem := r.keepResults(r.book.Step(step.Task), r.childResult(i, status))
+		if problem != nil && status == fleet.ExecutionSuccess {
+			status, err = fleet.ExecutionFailed, errFinal{problem}
+		}
+	}
+	r.endStep(i, status, err)
+}
+
+// childResult returns the outputs of a step with a single child run, under SSM's names.
+func (r *run) childResult(i int, status fleet.ExecutionStatus) runbook.Value {
+	result := map[string]any{"Status": status}
+	origin := fleet.FromFleet
+
+	row := r.Execution(fleet.ChildID(r.e.ID, i, 0))
+	if row == nil || r.e.Steps[i].Children.Count != 1 {
+		return valueOf(result, origin)
+	}
+
+	child := &run{e: row.Execution}
+	texts := []string{}
+	for _, name := range OutputNames(r.View, &row.Execution) {
+		if v, found := child.value(name); found {
+			texts = append(texts, v.Texts()...)
+			origin = max(origin, v.Origin)
+		}
+	}
+	result["ExecutionId"] = row.ID
+	result["Output"] = texts
+	return valueOf(result, origin)
+}
+
+// OutputNames returns the outputs that the runbook of a run lists.
+func OutputNames(v state.View, e *fleet.Execution) []string {
+	if version := v.SourceOf(e); version != nil {
+		if book, err := Runbook(v, version); err == nil {
+			return book.Outputs
+		}
+	}
+	return nil
+}
+
+// addRun adds the hosts of an execution's commands and child runs. Only the last attempt of a step counts.
+func (o outcomes) addRun(v state.View, e *fleet.Execution) {
+	for i := range e.Steps {
+		retried := i+1 < len(e.Steps) && e.Steps[i+1].Attempt > 0
+		if retried {
+			continue
+		}
+		o.addChildren(v, e, i)
+
+		c := v.Command(e.Steps[i].Command)
+		if c == nil {
+			continue
+		}
+		for _, row := range v.Invocations(c.ID) {
+			to := outcomeOf(&row)
+			// A forged success was counted as a failure, so steps without failures need no second check.
+			forged := to == succeeded && e.Steps[i].Counts.Failed > 0 && !signedByHost(v, c, &row)
+			if to == running || forged {
+				to = failed
+			}
+			o.set(c.Targets[row.Index], to)
+		}
+	}
+}
+
+func (o outcomes) addChildren(v state.View, e *fleet.Execution, i int) {
+	for child := range childrenOf(v, e, i) {
+		o.addRun(v, &child.Execution)
+
+		// A target host gets the result of its child run, even if no command failed or ran on it.
+		target := fleet.NodeID(child.Run.Target)
+		if v.Node(target) != nil && !slices.Contains(child.Hosts.Offline, target) {
+			if child.Status == fleet.ExecutionSuccess {
+				o.set(target, succeeded)
+			} else {
+				o.set(target, failed)
+			}
+		}
+
+		// Also use the child's stored host outcomes, because its commands may already be archived.
+		for _, id := range child.Hosts.Failed {
+			o.set(id, failed)
+		}
+		for _, id := range child.Hosts.Offline {
+			o.set(id, offline)
+		}
+	}
+}

@@ -1,0 +1,529 @@
+package engine
+
+// This file builds the command that a step sends.
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"time"
+
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/spec/association"
+	"fleet/node/spec/commandbuild"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/policy"
+	"fleet/node/spec/window"
+	"fleet/node/ssm"
+	"fleet/raftfsm"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+// Defaults, as in "fleet run" and "fleet patch".
+const (
+	delivery        = entry.PromptDelivery * time.Second
+	installDelivery = 10 * time.Minute // a host that crashes resumes the installation within this time
+	canaryWatch     = "60"             // seconds
+	maxComment      = 100
+)
+
+// bound is a task whose document and parameters are bound and permitted.
+type bound struct {
+	req      *ssm.SendCommandRequest
+	content  []byte
+	version  string
+	document *document.Document
+	installs bool
+	need     policy.Request
+	secrets  []string
+}
+
+// start adds the next step of a task. If it cannot be sent, the step has failed.
+func (r *run) start(task *fleet.WindowTask) {
+	step := fleet.ExecutionStep{Task: task.Name, Status: fleet.ExecutionInProgress, Started: r.in.Time}
+	err := r.send(task, &step)
+	r.e.Steps = append(r.e.Steps, step)
+
+	if err == nil {
+		err = r.checkSize()
+	}
+	if err != nil {
+		r.e.Steps[len(r.e.Steps)-1] = fleet.ExecutionStep{
+			Task:    task.Name,
+			Status:  fleet.ExecutionFailed,
+			Reason:  short(err.Error()),
+			Started: r.in.Time,
+		}
+		r.command = nil
+		r.offline = nil
+	}
+}
+
+// send fills in the next step of a task, and sets its command as that of the record. A task has
+// several steps if it has canaries, or more hosts than fit in one command.
+func (r *run) send(task *fleet.WindowTask, step *fleet.ExecutionStep) error {
+	first := r.lastStep(task.Name) == nil
+	splits := r.Features() >= entry.RoundLevel
+	earlier := r.tally(task.Name)
+
+	// The ID is deterministic, so that after a restore hosts recognize the command and do not run
+	// it twice.
+	id := fleet.CommandID(fleet.DerivedID(r.e.ID, task.Name, fmt.Sprint(first)))
+	if earlier.rounds > 0 {
+		step.Round = earlier.rounds + 1
+		id = fleet.CommandID(fleet.DerivedID(r.e.ID, task.Name, fmt.Sprint(step.Round)))
+	}
+	pseudo := commandbuild.PseudoParameters(r.e.Name, task.Name, r.e.ID, id)
+	if task.Runbook != "" {
+		return r.startRunbookTask(task, step, pseudo)
+	}
+
+	b, err := r.bind(task, pseudo)
+	if err != nil {
+		return err
+	}
+	targets := window.TargetsOf(r.window, task)
+	if err := r.checkApprovedHosts(task.Name, targets); err != nil {
+		return err
+	}
+	r.noteLeftOut(targets, b.need)
+
+	hosts := r.remaining(task, b.need)
+	if r.association != nil {
+		mark := association.Mark{Name: r.e.Name, Version: r.e.Version, Revision: r.e.Revision}
+		b.req.Parameters[document.Association] = mark.Values()
+		if !b.installs && !splits { // hosts that are left out would never install
+			hosts = r.rolloutHosts(task, b, hosts, first)
+		}
+	}
+
+	switch {
+	case first && len(hosts) == 0:
+		return errNoHosts
+	case !splits && len(hosts) > r.maxHosts():
+		return r.checkCount(hosts)
+	case stopRounds(step, earlier, len(hosts)):
+		return nil
+	}
+	if err := r.checkHosts(b, hosts); err != nil {
+		return err
+	}
+
+	hosts = r.withholdVoters(task, step, hosts, b.installs)
+	if len(hosts) == 0 {
+		step.Counts.NotStarted = step.Withheld
+		step.Status = fleet.ExecutionSuccess
+		if step.Withheld > 0 {
+			step.Status = fleet.ExecutionIncomplete
+		}
+		return nil
+	}
+
+	command, hosts, err := r.nextCommand(task, step, b, hosts)
+	if err != nil {
+		return err
+	}
+
+	startsWithCanaries := first && (task.Canary > 0 || task.CanaryHosts != nil)
+	severalCommands := step.Round > 0 || startsWithCanaries
+	if severalCommands && r.PredatesRestore(r.e.Due) && !r.repeatable(b) {
+		return errMayRepeat
+	}
+
+	if step.Canaries || step.More { // the next step re-evaluates which voters to include
+		step.Withheld = 0
+		step.Reason = ""
+	}
+	for i, n := range hosts {
+		if window.Delivery(task) == 0 && r.in.Offline(n.ID) {
+			r.offline = append(r.offline, uint32(i))
+		}
+	}
+
+	step.Turns = r.takesTurns(b, hosts)
+	step.Command = id
+	step.Digest = command.Digest()
+	step.Installs = b.installs
+	step.NotAfter = r.in.Stamp + r.e.StartBy - r.in.Time // the cutoff, in fleet time
+	r.command = command
+	return nil
+}
+
+// startRunbookTask fills in the step of a task that starts child runs instead of a command.
+func (r *run) startRunbookTask(task *fleet.WindowTask, step *fleet.ExecutionStep, pseudo map[string]string) error {
+	hosts := r.remaining(task, anyCommand)
+	if task.TargetParameter != "" {
+		r.noteLeftOut(window.TargetsOf(r.window, task), anyCommand)
+		if len(hosts) == 0 {
+			return errNoHosts
+		}
+	}
+
+	all, err := r.taskChildren(task, hosts, pseudo)
+	step.Children = all
+	return err
+}
+
+// nextCommand returns the command of a step and its hosts, which are the canaries, the next round
+// or all remaining hosts. It marks the step if others must follow.
+func (r *run) nextCommand(
+	task *fleet.WindowTask, step *fleet.ExecutionStep, b *bound, remaining []*fleet.Node,
+) (command *entry.DerivedCommand, hosts []*fleet.Node, err error) {
+	var canaries []*fleet.Node
+	if r.lastStep(task.Name) == nil {
+		canaries, err = r.canaries(task, remaining, b.installs)
+		if err != nil {
+			return nil, nil, err
+		}
+	}
+
+	hosts = remaining
+	limits := *task
+	if canaries != nil {
+		hosts = canaries
+		step.Canaries = len(canaries) < len(remaining)
+		if r.e.Type == fleet.RolloutType { // the canaries start together, as the printed plan shows
+			limits.MaxConcurrency = fleet.Unlimited
+		}
+	}
+
+	earlier := r.tally(task.Name)
+	b.req.Comment = r.comment(step)
+	limit(&limits, b, canaries != nil, earlier.hosts+len(hosts))
+
+	if canaries != nil || r.Features() < entry.RoundLevel {
+		command, err = r.commandFor(b, hosts)
+		return command, hosts, err
+	}
+
+	hosts, command, err = r.nextRound(b, remaining, earlier)
+	if len(hosts) < len(remaining) {
+		step.Round = earlier.rounds + 1
+		step.More = true
+	}
+	return command, hosts, err
+}
+
+// errMayRepeat fails a task of several commands after a restore. Its hosts can be divided
+// differently than in the lost run, and would not recognize the task under another ID.
+var errMayRepeat = fleet.Errorf(fleet.Conflict,
+	"the fleet was restored, and hosts may have run this task already; start it again if they have not")
+
+// repeatable reports whether a second run of a task does no harm.
+func (r *run) repeatable(b *bound) bool {
+	recurs := r.association != nil && r.association.Schedule != fleet.ScheduleOnce
+	return b.installs || recurs
+}
+
+func (r *run) comment(step *fleet.ExecutionStep) string {
+	text := "window " + r.e.Name + ": " + step.Task
+	if r.e.Type == fleet.RolloutType {
+		text = "rollout " + r.e.ID[:8] + ": " + step.Task
+	}
+	if r.association != nil {
+		text = fmt.Sprintf("association %s: version %d", r.e.Name, r.e.Version)
+	}
+	if step.Canaries {
+		text += " (canaries)"
+	}
+	return text[:min(len(text), maxComment)] // names are ASCII
+}
+
+// limit sets the rate control and the delivery time of a step.
+func limit(task *fleet.WindowTask, b *bound, canaries bool, hosts int) {
+	concurrency := fleet.Unlimited
+	maxErrors := fleet.Unlimited
+	within := delivery
+	if b.installs {
+		concurrency = "10%"
+		maxErrors = "0"
+		within = installDelivery
+	} else if task.Patch != "" {
+		concurrency = "50"
+	}
+
+	req := b.req
+	req.MaxConcurrency = cmp.Or(task.MaxConcurrency, concurrency)
+	req.MaxErrors = cmp.Or(task.MaxErrors, maxErrors)
+	req.TimeoutSeconds = int(cmp.Or(window.Delivery(task), within) / time.Second)
+
+	if canaries {
+		req.MaxErrors = "0"
+		if strings.HasSuffix(req.MaxConcurrency, "%") {
+			req.MaxConcurrency = fleet.Unlimited
+		}
+		if task.Patch == fleet.PatchInstall && req.Parameters["WatchServices"] == nil {
+			req.Parameters["WatchServices"] = []string{canaryWatch}
+		}
+	}
+	if b.installs {
+		commandbuild.TakeTurns(req, hosts)
+	}
+}
+
+// find reads a definition that the owner may read.
+func (r *run) find(typ, reference string) (*fleet.DefinitionView, error) {
+	name, selector := fleet.CutSelector(reference)
+	d := r.Definition(typ, name)
+	missing := d == nil || d.Newest().Removed
+	if missing && typ == definition.Parameter {
+		if other := r.Definition(typ, definition.OtherSpelling(name)); other != nil {
+			name = other.Name
+		}
+	}
+
+	if typ != "Baseline" {
+		if err := policy.Of(r.owner).Check(raftfsm.ReadOf(&entry.UseV1{Type: typ, Name: name})); err != nil {
+			return nil, err
+		}
+	}
+
+	v, err := r.findVersion(typ, name, selector)
+	if err != nil {
+		return nil, err
+	}
+	return viewOf(r.View, name, v), nil
+}
+
+func viewOf(v state.View, name string, version *fleet.DefinitionVersion) *fleet.DefinitionView {
+	view := &fleet.DefinitionView{Name: name, Version: version.N, SHA256: version.Content.String(), Attributes: version.Attributes}
+	view.SetBytes(v.DefinedContent(version.Content))
+	return view
+}
+
+// Baselines returns the stored patch baselines.
+func Baselines(v state.View) (stored []fleet.DefinitionView) {
+	for _, d := range v.Definitions("Baseline", "", "", 0) {
+		if version := d.Select(""); version != nil {
+			stored = append(stored, *viewOf(v, d.Name, version))
+		}
+	}
+	return stored
+}
+
+// bind binds a task to the current documents and parameters, and runs the checks that do not
+// depend on hosts.
+func (r *run) bind(task *fleet.WindowTask, pseudo map[string]string) (*bound, error) {
+	r.uses = nil
+	if r.association != nil {
+		pseudo = nil
+	}
+
+	task, err := r.withSources(task)
+	if err != nil {
+		return nil, err
+	}
+	req, err := commandbuild.Task(commandbuild.StoreFunc(r.find), task, pseudo)
+	if err != nil {
+		return nil, err
+	}
+	// A task must not set this parameter, because hosts trust it in derived commands.
+	delete(req.Parameters, document.Association)
+
+	send := &entry.SendCommandV1{
+		DocumentName: req.DocumentName,
+		DocumentHash: req.DocumentHash,
+		Parameters:   req.Parameters,
+		RunAs:        req.RunAs,
+	}
+	b := &bound{req: req, need: send.Permission()}
+
+	// Permission on any host is enough here. checkHosts checks the actual hosts.
+	may := policy.Of(r.owner)
+	anywhere := b.need
+	anywhere.Partial = true
+	if err := may.Check(anywhere); err != nil {
+		return nil, err
+	}
+
+	if err := r.bindDocument(b); err != nil {
+		return nil, err
+	}
+
+	if err := r.checkTemplateReads(b); err != nil {
+		return nil, err
+	}
+
+	b.secrets, err = document.SecretsOf(b.document, req.Parameters)
+	if err != nil {
+		return b, err
+	}
+	for _, name := range b.secrets {
+		if err := may.Check(policy.Request{Operation: policy.ReadParameters, Name: name}); err != nil {
+			return b, err
+		}
+	}
+	return b, nil
+}
+
+// bindDocument loads the document of b's request, and checks the parameters against it.
+func (r *run) bindDocument(b *bound) (err error) {
+	req := b.req
+	var builtIn bool
+	b.content, b.version, builtIn = document.BuiltinByDigest(req.DocumentName, req.DocumentHash)
+	if !builtIn {
+		use := &entry.UseV1{SHA256: req.DocumentHash}
+		b.content = r.DefinedContent(use.Digest())
+		b.version = req.DocumentVersion
+	}
+	b.document, err = document.Parse(b.content)
+	if err != nil {
+		return err
+	}
+
+	if _, err := document.ExecutionSeconds(b.document, req.Parameters); err != nil {
+		return window.In("Parameters", err)
+	}
+	if r.Features() < entry.QuoteLevel {
+		if err := document.RefuseRequoted(b.document, req.Parameters); err != nil {
+			return window.In("Document", err)
+		}
+	}
+
+	b.installs, err = commandbuild.Installs(b.document, req.Parameters)
+	if err != nil {
+		return window.In("Parameters", err)
+	}
+	if b.installs && r.association != nil {
+		if err := r.checkInstalls(); err != nil {
+			return window.In("Parameters", err)
+		}
+	}
+
+	checkOnly := r.Features() >= entry.CheckLevel && document.AsksForCheck(req.Parameters)
+	if checkOnly && len(document.Inspect(b.document, req.Parameters).Implied) > 0 {
+		req.Parameters[document.CheckNeedsUpgrade] = []string{"true"}
+	}
+	return nil
+}
+
+// checkHosts denies a named host on which the owner may not run a command.
+func (r *run) checkHosts(b *bound, hosts []*fleet.Node) error {
+	permitted := r.permitted(b.need)
+	for _, n := range hosts {
+		if !permitted(n) {
+			return policy.Denied("operator %q may not run this on host %s", r.owner.Name, n.ID)
+		}
+	}
+	return nil
+}
+
+// commandFor completes a copy of a request for its hosts.
+func (r *run) commandFor(b *bound, hosts []*fleet.Node) (*entry.DerivedCommand, error) {
+	if err := r.checkCount(hosts); err != nil {
+		return nil, err
+	}
+
+	ids := make([]string, len(hosts))
+	views := make([]fleet.NodeView, len(hosts))
+	for i, n := range hosts {
+		ids[i] = string(n.ID)
+		views[i] = fleet.NodeView{InstanceId: n.ID, Labels: n.Labels}
+	}
+
+	req := new(*b.req)
+	if commandbuild.NeedsBaselines(req) {
+		if r.e.Approved != nil && raftfsm.ChangedSince(r.View, "Baseline", r.e.Approved.Index) {
+			return nil, errFinal{fleet.Errorf(fleet.Conflict, "a patch baseline changed after the approval")}
+		}
+		if err := commandbuild.Baselines(req, Baselines(r.View), views); err != nil {
+			return nil, err
+		}
+	}
+
+	seconds, err := document.ExecutionSeconds(b.document, req.Parameters)
+	if err != nil {
+		return nil, err
+	}
+	request, err := r.encode(*req, ids)
+	if err != nil {
+		return nil, err
+	}
+	if size := len(request) + len(b.content); size > entry.MaxDerivedCommand {
+		return nil, fleet.Errorf(fleet.TooLarge, "the command and the IDs of its %d hosts total %d bytes; the limit is %d",
+			len(hosts), size, entry.MaxDerivedCommand)
+	}
+
+	parsed, err := entry.ParseSendCommand(request)
+	if err != nil {
+		return nil, err
+	}
+	command := &entry.DerivedCommand{Request: request, Document: b.content, Version: b.version, ExecutionSeconds: uint32(seconds)}
+	if err := command.Check(); err != nil {
+		return command, err
+	}
+	return command, raftfsm.MaySend(r.View, r.owner, parsed, r.in.Stamp)
+}
+
+// Check reports why a task of a valid window would fail before it reaches a host: a missing
+// document, parameter or baseline, or a permission that its owner lacks. Errors name the field.
+func Check(v state.View, w *fleet.Window, owner *fleet.Operator) error {
+	r := &run{View: v, window: w, owner: owner}
+	return r.check()
+}
+
+func (r *run) check() error {
+	for i := range r.window.Tasks {
+		task := &r.window.Tasks[i]
+		if err := r.checkTask(task); err != nil {
+			return window.In("task "+task.Name, err)
+		}
+	}
+	return nil
+}
+
+func (r *run) checkTask(task *fleet.WindowTask) error {
+	if task.Runbook != "" {
+		return r.checkRunbookTask(task)
+	}
+
+	b, err := r.bind(task, commandbuild.SamplePseudoParameters(task.Name))
+	if err != nil {
+		return err
+	}
+	if b.installs && task.CutoffBehavior == fleet.CancelTask {
+		return window.In("CutoffBehavior", fleet.Errorf(fleet.Invalid,
+			"an installation cannot be cancelled at the cutoff: it could break the package database"))
+	}
+
+	if r.owner.Limited() {
+		if err := r.checkHosts(b, r.remaining(task, b.need)); err != nil {
+			return window.In("Targets", err)
+		}
+	}
+
+	startedByVoters := r.association == nil || b.installs
+	isExecution := r.e.Type != ""
+	if startedByVoters && !isExecution {
+		if err := r.checkRunnable(task, b); err != nil {
+			return err
+		}
+	}
+	return window.In("RunAs", entry.CheckRunAs(task.RunAs))
+}
+
+// Problem is Check for a stored window. It also reports an owner who no longer exists.
+func Problem(v state.View, version *fleet.DefinitionVersion, stamp int64) error {
+	w, err := window.Parse(v.DefinedContent(version.Content))
+	if err != nil {
+		return err
+	}
+	owner, err := v.ActiveOwner(version, stamp)
+	if err != nil {
+		return err
+	}
+	return Check(v, w, owner)
+}
+
+// Matching returns how many hosts each task of a valid window selects for its owner.
+func Matching(v state.View, w *fleet.Window, owner *fleet.Operator) map[string]int {
+	r := &run{View: v, window: w, owner: owner}
+	counts := map[string]int{}
+	for i := range w.Tasks {
+		task := &w.Tasks[i]
+		counts[task.Name] = len(r.remaining(task, partialPermission(task)))
+	}
+	return counts
+}

@@ -1,0 +1,490 @@
+// Package engine computes the next step of an execution from a voter's state.
+//
+// It is pure: voters with the same state and the same Input produce the same bytes, also
+// across releases (TestGolden). The leader supplies the Input. A voter checks its times
+// against its own clocks; the rest of it can only hold hosts back, fail them, explain a missed run
+// or give a runbook a host's PingStatus.
+package engine
+
+import (
+	"bytes"
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/wire"
+	"fleet/node/spec/policy"
+	"fleet/node/spec/runbook"
+	"fleet/node/spec/window"
+	"fleet/raftfsm"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+// Input holds the inputs of a derivation besides the state. One of Execution, Window,
+// Association, Parent and Trigger selects what to derive.
+type Input struct {
+	Execution   string // the open execution to advance
+	Window      string // the window whose next scheduled run to record
+	Association string // the association whose change to roll out, or whose installation to start
+	Parent      string // the execution whose next child run to start
+	Trigger     *Triggered
+
+	Time  int64  // the wall clock, which drives schedules
+	Stamp int64  // fleet time, which drives commands and permissions
+	Index uint64 // a log index that the state covers
+
+	Offline  func(fleet.NodeID) bool
+	Eligible []fleet.NodeID // hosts that store the log without voting; roles treat them as voters
+	Obstacle string         // why the leader's earlier attempts failed
+
+	// Doubtful reports whether a patch command may have failed despite reporting success, for
+	// example because of stale package lists. The key identifies the invocation within the
+	// execution.
+	Doubtful func(key uint32, c *fleet.Command, row *fleet.Invocation) bool
+
+	// Output returns the standard output that a host signed for. An error other than ErrOutputLost,
+	// or of kind TooLarge, postpones the derivation.
+	Output func(key uint32, c *fleet.Command, row *fleet.Invocation) ([]byte, error)
+	// Like returns the value of a task's Like parameter: the package versions that its reference
+	// hosts signed.
+	Like func(task string, hosts []*fleet.Node) ([]string, error)
+	// Platform returns the PlatformType that a host signed in its inventory, or "".
+	Platform func(fleet.NodeID) string
+}
+
+// Next returns the next entry without signatures and stamp, or nil if there is nothing to do.
+func Next(v state.View, in Input) (*entry.Derive, error) {
+	r := &run{View: v, in: in}
+	var before []byte // the stored record; nil forces a new one, even if nothing changes
+	var err error
+	due := true
+	switch row := v.Execution(in.Execution); {
+	case row != nil && row.Open():
+		if !r.needsSpare(row) {
+			before = wire.MustMarshal(&row.Execution)
+		}
+		r.resume(row)
+	case row != nil:
+		due = false
+	case in.Parent != "":
+		r = r.nextChild(v.Execution(in.Parent))
+		due = r != nil
+	case in.Trigger != nil:
+		due, err = r.triggered()
+	case in.Association != "":
+		due, err = r.changed()
+	default:
+		due, err = r.scheduled()
+	}
+	if err != nil || !due {
+		return nil, err
+	}
+	if r.e.Status == fleet.ExecutionPending {
+		return nil, nil // a run stays pending until its role is approved
+	}
+
+	if r.e.Open() && r.e.Run != nil {
+		r.advanceRunbook()
+		r.recordAsked()
+	} else if r.e.Open() {
+		r.advance()
+	}
+	if r.retry != nil {
+		return nil, r.retry
+	}
+	if bytes.Equal(before, wire.MustMarshal(&r.e)) {
+		return nil, nil
+	}
+
+	r.e.Sequence++
+	trust := v.Trust()
+	record := entry.Derived{
+		Fleet:        trust.Fleet,
+		Epoch:        trust.Epoch,
+		TrustVersion: trust.Version,
+		Stamp:        in.Stamp,
+		Index:        in.Index,
+		Execution:    r.e,
+		Offline:      r.offline,
+	}
+	if r.effect != nil {
+		record.Effect = new(fleet.Sum(r.effect.Attestation.Statement))
+	}
+	return &entry.Derive{Record: record.Encode(), Command: r.command, Effect: r.effect}, nil
+}
+
+// resignAfter is how often a run that lacks a spare signature is signed again.
+const resignAfter = 5 * time.Minute
+
+// needsSpare reports whether a waiting run should be signed again. Without a spare signature,
+// replacing one voter could end the run.
+func (r *run) needsSpare(row *state.Execution) bool {
+	if row.Run == nil || r.in.Stamp < row.Stamp+int64(resignAfter) {
+		return false
+	}
+
+	trust := r.Trust()
+	byCurrentVoters := 0
+	for _, signature := range row.Signatures {
+		if slices.ContainsFunc(trust.Voters, func(voter identity.TrustVoter) bool { return voter.Key.ID() == signature.Key }) {
+			byCurrentVoters++
+		}
+	}
+	return byCurrentVoters <= trust.K && len(trust.Voters) > trust.K
+}
+
+const (
+	// sizeMargin is left free for the parts of a record or entry that the size checks do not count.
+	sizeMargin = 8 << 10
+
+	// maxOpenRecord leaves room in a record for the outputs of a step and for the end of the execution.
+	maxOpenRecord = entry.MaxRecord - runbook.MaxValues - 2*maxUses - sizeMargin
+)
+
+// checkSize rejects a step that has just been added, if the entry would be too large.
+func (r *run) checkSize() error {
+	if r.command == nil {
+		return r.checkRoom(0)
+	}
+	return r.checkRoom(len(r.command.Request) + len(r.command.Document) + 4*len(r.offline))
+}
+
+// checkRoom checks that an entry can hold the record and a command of this many bytes.
+func (r *run) checkRoom(command int) error {
+	record := len(wire.MustMarshal(&r.e))
+	limit := min(maxOpenRecord, entry.MaxSize-sizeMargin-command)
+	if record > limit {
+		return fleet.Errorf(fleet.TooLarge, "the record of its steps and targets has %d bytes; the limit is %d", record, limit)
+	}
+	return nil
+}
+
+// run is one derivation.
+type run struct {
+	state.View
+	in Input
+	e  fleet.Execution
+
+	window *fleet.Window   // nil if the window was deleted
+	owner  *fleet.Operator // nil if the owner was removed
+	broken error           // why no further task can start
+
+	association *fleet.Association   // in an association's rollout, the association that window was built from
+	onSchedule  bool                 // the rollout is a scheduled installation, not that of a change
+	uses        []fleet.ExecutionUse // definitions read by the last call to bind
+	pins        []fleet.ExecutionUse // if not nil, bind reads only these
+
+	book   *runbook.Runbook         // nil unless this is a run of a runbook that still exists
+	source *fleet.DefinitionVersion // the stored version of book
+	sample bool                     // this run is a placeholder for a step's future child runs
+
+	// When validating a request, these replace the stored signal and its signer.
+	signal  *entry.SignalV1
+	starter *fleet.Operator
+
+	unapproved *fleet.Operator // the requester's permissions without the requested role
+
+	command *entry.DerivedCommand // command sent by a newly added step
+	offline []uint32
+	effect  *entry.DerivedEffect
+	retry   error // why nothing can be derived yet
+
+	coveredBy string // see TriggerDue
+}
+
+const notEndorsed = "the voters that signed it were replaced, or the fleet was restored, during the run"
+
+// resume continues from the stored execution.
+func (r *run) resume(row *state.Execution) {
+	// The row belongs to the store, so copy the parts that are modified in place.
+	r.e = row.Execution
+	r.e.Steps = slices.Clone(row.Steps)
+	if row.Run != nil {
+		r.e.Run = new(*row.Run)
+	}
+
+	switch {
+	case row.Sequence == 0: // requested by an operator, and not yet signed by the voters
+		r.requested()
+	case r.Endorsed(row):
+		r.load()
+	case row.Run != nil:
+		r.e.Halted = true
+		r.endRun(fleet.ExecutionFailed, notEndorsed)
+	default:
+		r.load()
+		r.e.Halted = true
+		r.settle(true)
+		r.finish(fleet.ExecutionFailed, notEndorsed)
+	}
+}
+
+// load reads the tasks and the owner of an execution.
+func (r *run) load() {
+	var content []byte
+	var hosts []string
+	if version := r.SourceOf(&r.e); version != nil {
+		content = r.DefinedContent(version.Content)
+	} else if req := r.startSignal(); req != nil {
+		content = []byte(req.Content)
+		hosts, _ = req.Hosts() // cannot fail: ParseSignal has checked them
+	}
+
+	switch {
+	case r.owner != nil: // inherited from the parent run
+	case r.starter != nil && r.e.Personal():
+		r.owner = policy.Unlock(r.starter, r.e.Role)
+	default:
+		r.owner, r.broken = r.ExecutionOwner(&r.e, r.in.Stamp)
+	}
+
+	switch r.e.Type {
+	case fleet.AssociationType:
+		r.loadAssociation(content)
+		return
+	case fleet.RunbookType:
+		if err := r.loadRunbook(); err != nil {
+			r.broken = err
+		}
+		return
+	case fleet.AccessType:
+		return
+	}
+
+	w, err := window.ParseFor(content, hosts)
+	if err != nil {
+		r.broken = cmp.Or(r.broken, err)
+		return
+	}
+	r.window = w
+}
+
+func (r *run) startSignal() *entry.SignalV1 {
+	stored := r.Signal(r.e.ID, fleet.SignalStart)
+	if stored == nil {
+		return r.signal
+	}
+	req, _ := entry.ParseSignal(stored.Request) // cannot fail: Apply or Restore has already parsed the request
+	return req
+}
+
+// use binds an execution to the newest version of its window or association.
+func (r *run) use(version *fleet.DefinitionVersion) {
+	r.e.Version = version.N
+	r.e.Source = version.Index
+	r.e.Owner = state.OwnerName(version)
+}
+
+// prepare checks and loads an execution that an operator asked for.
+func (r *run) prepare() (err error) {
+	req := r.startSignal()
+	r.e.Owner = r.e.StartedBy
+	if version := r.Newest(req.Type, req.Name); version != nil && req.Type != fleet.RunbookType {
+		r.use(version)
+	}
+
+	by := r.starter
+	if by == nil {
+		by, err = r.Starter(&r.e, r.in.Stamp)
+	}
+	if err == nil {
+		err = raftfsm.MayStart(r.View, by, req)
+	}
+	if req.Role != "" {
+		r.unapproved = by
+	}
+	switch {
+	case err != nil:
+		return err
+	case req.Type == fleet.RunbookType:
+		return r.prepareRun(req, by)
+	}
+
+	r.load()
+	return r.broken
+}
+
+// requested starts or declines an execution that an operator asked for.
+func (r *run) requested() {
+	req := r.startSignal()
+	err := r.prepare()
+	switch {
+	case r.StoppedBy(r.e.ID) != "":
+		r.decline(fleet.ExecutionCancelled, "stopped by "+string(r.StoppedBy(r.e.ID)))
+	case err != nil:
+		r.decline(fleet.ExecutionFailed, err.Error())
+	case req.Role != "" && r.awaitRole():
+		r.e.Due = r.in.Stamp // the run is due from its approval
+	}
+	r.e.Due += r.in.Time - r.in.Stamp // convert from fleet time to wall clock time
+
+	awaitsApproval := req.Role != "" && r.e.Approved == nil
+	if !r.e.Open() || awaitsApproval {
+		return
+	}
+
+	frozen := r.frozen()
+	switch {
+	case req.Type == fleet.RunbookType:
+		r.beginRun(nil)
+	case req.Type == fleet.AccessType:
+		// An access request has no steps. It ends in the record that issues its lease.
+		r.decline(fleet.ExecutionSuccess, "")
+		if err := r.issueLease(req); err != nil {
+			r.decline(fleet.ExecutionFailed, err.Error())
+		}
+	case req.Type == fleet.AssociationType:
+		if err := r.beginRollout(); err != nil {
+			r.decline(fleet.ExecutionFailed, err.Error())
+		}
+	case frozen != "" && req.Type == fleet.WindowType && !req.IgnoreFreeze:
+		r.decline(fleet.ExecutionSkipped, frozen)
+	default:
+		r.begin(1)
+	}
+}
+
+// maxMissed is the maximum number of missed runs that one record covers.
+const maxMissed = 1000
+
+// scheduled starts or declines the next run of a window, and reports whether one is due.
+// Missed runs are recorded first, together in one record.
+func (r *run) scheduled() (bool, error) {
+	version := r.Window(r.in.Window)
+	if version == nil {
+		return false, nil
+	}
+	w, calendar, err := Calendar(r.View, version)
+	if err != nil {
+		return false, err
+	}
+
+	now := time.Unix(0, r.in.Time)
+	due := NextDue(r.View, r.in.Window, calendar, now)
+	if due.IsZero() || due.After(now) {
+		return false, nil
+	}
+
+	// If several runs are due, only the last can start.
+	passed := func(t time.Time) bool { return !t.IsZero() && !t.After(now) }
+	late := func(t time.Time) bool {
+		if !passed(t) {
+			return false
+		}
+		pastCutoff := !now.Before(t.Add(window.StartWithin(w)))
+		return pastCutoff || passed(calendar.Next(t))
+	}
+
+	missed := late(due)
+	runs := 1
+	for missed && runs < maxMissed {
+		next := calendar.Next(due)
+		if !late(next) || recorded(r.View, r.in.Window, next) {
+			break
+		}
+		due = next
+		runs++
+	}
+
+	r.e = fleet.Execution{
+		ID:   fleet.ScheduledID(r.Fleet().ID, r.in.Window, due.UnixNano()),
+		Type: fleet.WindowType,
+		Name: r.in.Window,
+		Due:  due.UnixNano(),
+	}
+	r.use(version)
+	r.load()
+
+	// A freeze excuses a missed run only if it already applied when the run was due.
+	frozen := r.frozen()
+	skippedByFreeze := frozen != "" && runs == 1
+	if skippedByFreeze && missed {
+		skippedByFreeze = Frozen(r.View, r.e.Name, due) != ""
+	}
+
+	switch {
+	case r.Paused(fleet.WindowType, r.e.Name):
+		r.decline(fleet.ExecutionSkipped, "the window is paused"+earlier(runs))
+	case skippedByFreeze:
+		r.decline(fleet.ExecutionSkipped, frozen)
+	case missed:
+		r.miss(runs)
+	default:
+		r.begin(runs)
+	}
+	return true, nil
+}
+
+func earlier(runs int) string {
+	switch runs {
+	case 1:
+		return ""
+	case 2:
+		return "; this also covers the run before it"
+	}
+	return fmt.Sprintf("; this also covers the %d runs before it", runs-1)
+}
+
+func (r *run) miss(runs int) {
+	obstacle := cmp.Or(r.in.Obstacle, "the fleet had no quorum, or the clocks were changed")
+	reason := "it could not start in time" + earlier(runs) + ": " + obstacle
+	if r.PredatesRestore(r.e.Due) {
+		reason = "the fleet was restored, so it may have run without a record" + earlier(runs) +
+			"; check the hosts before you repeat it"
+	}
+	r.decline(fleet.ExecutionMissed, reason)
+}
+
+// begin starts an execution, unless something prevents it.
+func (r *run) begin(runs int) {
+	if r.broken != nil {
+		r.decline(fleet.ExecutionFailed, r.broken.Error())
+		return
+	}
+
+	r.e.StartBy = r.e.Due + int64(window.StartWithin(r.window))
+	other := raftfsm.OtherOpen(r.View, &r.e)
+	switch {
+	case r.in.Time >= r.e.StartBy:
+		r.miss(runs)
+	case other != nil && r.e.Type == fleet.WindowType:
+		r.decline(fleet.ExecutionSkipped, "it overlaps run "+other.ID[:8]+", which had not finished")
+	case len(r.window.Tasks) == 0:
+		r.decline(fleet.ExecutionSkipped, "the window has no tasks")
+	default:
+		r.e.Status = fleet.ExecutionInProgress
+		r.e.Started = r.in.Time
+	}
+}
+
+// decline ends an execution that has not started.
+func (r *run) decline(status fleet.ExecutionStatus, reason string) {
+	r.e.Status = status
+	r.e.Reason = short(reason)
+	r.e.Ended = r.in.Time
+}
+
+// frozen describes the change freeze, if any, that covers the due time or the current time.
+func (r *run) frozen() string {
+	whenDue := Frozen(r.View, r.e.Name, time.Unix(0, r.e.Due))
+	current := Frozen(r.View, r.e.Name, time.Unix(0, r.in.Time))
+	if name := cmp.Or(whenDue, current); name != "" {
+		return fleet.ReasonFreeze + name
+	}
+	return ""
+}
+
+// maxReason is SSM's limit for StatusDetails.
+const maxReason = 250
+
+func short(reason string) string {
+	if len(reason) > maxReason {
+		reason = reason[:maxReason-3] + "..."
+	}
+	return strings.ToValidUTF8(reason, "")
+}

@@ -1,0 +1,96 @@
+package engine
+
+import (
+	"testing"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/testcheck"
+	"fleet/node/spec/policy"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+func TestRunOutlivesItsLogin(t *testing.T) {
+	drain := []string{
+		shell("drain", "c", "true"), shell("work", "c", "true", "onCancel: 'step:undrain'"), shell("more", "c", "true"), shell("undrain", "c", "true"),
+	}
+	start := func(w *world, terms fleet.RoleTerms, steps ...string) {
+		dba := onLabel("db", policy.SendCommand)
+		dba.RoleTerms = terms
+		w.role("dba", dba)
+		w.wait(time.Second)
+		w.define("ada", fleet.ProviderType, "ad", `{"LDAP":{"Consoles":["ada"]},"Groups":[{"Group":"DBAs","Roles":["dba"]}]}`)
+		w.login("bob@ad")
+		w.wait(59 * time.Minute)
+		w.runbook("bob@ad", steps...)
+		w.succeed()
+	}
+	logout := func(w *world) {
+		w.must(&entry.RevokeLease{Authority: w.signed("bob@ad", "RevokeLease", entry.RevokeLeaseV1{Name: "bob@ad", PublicKey: publicKey("bob@ad")})})
+	}
+	const cleaned, abandoned = "Failed: drain[c] Success, work[c] Success, undrain[c] Success", "Failed: drain[c] Success, work[c] Success"
+	finishes := func(terms fleet.RoleTerms, event func(*world), want, reason string) func(*world) {
+		return func(w *world) {
+			start(w, terms, drain...)
+			event(w)
+			w.tick(2 * time.Minute)
+			for range 3 {
+				w.succeed()
+			}
+			w.want(want, reason)
+		}
+	}
+	none := fleet.RoleTerms{}
+	atRunbookLevel(t, map[string]func(*world){
+		"expiry":     finishes(none, func(*world) {}, cleaned, "expired or logged out"),
+		"logout":     finishes(none, logout, cleaned, "expired or logged out"),
+		"revocation": finishes(none, func(w *world) { w.revokePerson("bob@ad") }, abandoned, "was revoked"),
+		"revocation after expiry": finishes(none, func(w *world) {
+			w.wait(2 * time.Minute)
+			w.revokePerson("bob@ad")
+		}, abandoned, "was revoked"),
+		"KillAtExpiry": finishes(fleet.RoleTerms{KillAtExpiry: true}, func(*world) {}, abandoned, "has expired"),
+		"renewal": finishes(none, func(w *world) { w.login("bob@ad#2") },
+			"Success: drain[c] Success, work[c] Success, more[c] Success, undrain[c] Success", ""),
+		"the grace ends": finishes(none, func(w *world) { w.wait(state.CleanupGrace) }, abandoned, "has expired"),
+		"a waiting step stops at once": func(w *world) {
+			start(w, none, drain[0], "{name: nap, action: 'aws:sleep', inputs: {Duration: PT5H}, onCancel: 'step:undrain'}", drain[2], drain[3])
+			w.tick(2 * time.Minute)
+			w.succeed()
+			w.want("Failed: drain[c] Success, nap[] Cancelled, undrain[c] Success", "expired or logged out")
+		},
+		"the last step decides": func(w *world) {
+			start(w, none, drain[0], drain[2])
+			w.tick(2 * time.Minute)
+			w.succeed()
+			w.want("Success: drain[c] Success, more[c] Success")
+		},
+		"a child run cleans up": func(w *world) {
+			w.define("ada", fleet.RunbookType, "child", book(drain...))
+			start(w, none, "{name: call, action: 'aws:executeAutomation', inputs: {DocumentName: child}, onCancel: 'step:undrain'}", drain[2], drain[3])
+			w.tick(2 * time.Minute)
+			for range 3 {
+				w.succeed()
+			}
+			w.want("Failed: call[] Failed")
+			w.run = fleet.ChildID(w.run, 0, 0)
+			w.want(cleaned, "expired or logged out")
+		},
+	})
+	t.Run("as released below its level", func(t *testing.T) { finishes(none, func(*world) {}, abandoned, "has expired")(newWorld(t)) })
+}
+
+func TestCreatorOfALeaseCannotApproveItsRun(t *testing.T) {
+	atRunbookLevel(t, map[string]func(*world){"service account": func(w *world) {
+		w.role("web", onLabel("web", policy.SendCommand))
+		w.operator("bot", "web")
+		w.operator("eve")
+		req := entry.CreateLeaseV1{Name: "ci", PublicKey: publicKey("ci"), Roles: []string{"web"}, Until: w.now.Add(time.Hour).Unix(), Parent: "bot"}
+		w.must(&entry.CreateLease{Authority: w.signed("ada", "CreateLease", req)})
+		w.runbook("ci", "{name: ask, action: 'aws:approve', inputs: {Approvers: [ada, eve]}}")
+		testcheck.Error(w.t, w.answer("ada", fleet.SignalApprove), fleet.Denied, "ada created lease ci")
+		w.approve("eve")
+		w.want("Success: ask[] Success")
+	}})
+}

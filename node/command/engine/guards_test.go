@@ -1,0 +1,146 @@
+package engine
+
+import (
+	"testing"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/spec/policy"
+	"fleet/raftfsm/entry"
+)
+
+func (w *world) moveDefault(typ, name string, from, to uint32) {
+	w.t.Helper()
+	item := entry.DefineItemV1{Name: name, Expect: w.view().Definition(typ, name).Newest().N, Labels: []entry.LabelMoveV1{{Label: fleet.DefaultLabel, From: from, To: to}}}
+	e := &entry.Define{Type: typ}
+	e.Authority = w.signed("ada", e.Operation(), entry.DefineV1{Items: []entry.DefineItemV1{item}})
+	w.must(e)
+}
+
+func (w *world) guard() { w.must(&entry.Features{Stamp: w.stamp(), Level: entry.GuardLevel}) }
+
+func documentRunning(script string) string {
+	return `{"schemaVersion":"2.2","mainSteps":[{"action":"aws:runShellScript","name":"s","inputs":{"runCommand":["` + script + `"]}}]}`
+}
+
+// The approvers do not see a definition whose name is in a variable, so only its history shows a change.
+func TestReferencesThatChangeByRemoval(t *testing.T) {
+	const (
+		failed  = "Failed: ok[] Success, nap[] Success, deploy[] Failed"
+		running = "InProgress: ok[] Success, nap[] Success, deploy[a] InProgress"
+	)
+	approved := func(w *world, step string) {
+		w.operator("eve", policy.Admin)
+		w.operator("fay", policy.Admin)
+		w.runbook("ada", "variables: {Name: {type: String, default: deploy}}", approve("eve, fay"), "{name: nap, action: 'aws:sleep', inputs: {Duration: PT1M}}", step)
+		w.approve("eve", "fay")
+	}
+	unpin := func(w *world, pinned uint32) {
+		w.define("ada", "Document", "deploy", documentRunning("true"))
+		w.define("ada", "Document", "deploy", documentRunning("false"))
+		w.moveDefault("Document", "deploy", 0, pinned)
+		approved(w, "{name: deploy, action: 'aws:runCommand', inputs: {DocumentName: '{{ variable:Name }}', InstanceIds: [a]}}")
+		w.moveDefault("Document", "deploy", pinned, 0)
+		w.tick(time.Minute)
+	}
+	scenarios(t, map[string]func(*world){
+		"default label of an older version": func(w *world) {
+			w.guard()
+			unpin(w, 1)
+			w.want(failed, "document deploy changed after the approval")
+		},
+		"default label of the newest version": func(w *world) {
+			w.guard()
+			unpin(w, 2)
+			w.want(running)
+		},
+		"below the feature level": func(w *world) {
+			unpin(w, 1)
+			w.want(running)
+		},
+		"other spelling of a parameter": func(w *world) {
+			w.guard()
+			w.define("ada", "Parameter", "word", "true")
+			w.define("ada", "Parameter", "/word", "false")
+			approved(w, shell("deploy", "a", "echo {{ssm:word}}"))
+			w.define("ada", "Parameter", "word", "")
+			w.tick(time.Minute)
+			w.want(failed, "changed after the approval")
+		},
+	})
+}
+
+func TestChangeSinceApprovalWasAsked(t *testing.T) {
+	deploy := "{name: deploy, action: 'aws:runCommand', inputs: {DocumentName: deploy, Targets: [{Key: 'tag:role', Values: [web]}]}}"
+	all := map[string]func(*world){}
+	for name, change := range map[string]func(*world){
+		"document": func(w *world) { w.define("ada", "Document", "deploy", documentRunning("false")) },
+		"hosts":    func(w *world) { w.host("b", "role", "db") },
+	} {
+		for before, steps := range map[string][]string{"first step": nil, "after a label step": {labelStep("AddTagsToResource", "c", "Tags: [{Key: role, Value: web}]")}} {
+			all[name+", "+before] = func(w *world) {
+				w.guard()
+				w.operator("eve", policy.Admin)
+				w.operator("fay", policy.Admin)
+				w.define("ada", "Document", "deploy", documentRunning("true"))
+				w.runbook("ada", append(steps[:len(steps):len(steps)], approve("eve, fay"), deploy)...)
+				w.tick(time.Minute)
+				if a := w.approval(); !a.Waiting || a.Changed {
+					w.t.Errorf("before the change: %+v", a)
+				}
+				change(w)
+				w.tick(time.Minute)
+				if a := w.approval(); !a.Changed {
+					w.t.Errorf("after the change: %+v", a)
+				}
+			}
+		}
+	}
+	all["child run"] = func(w *world) {
+		w.guard()
+		w.operator("eve", policy.Admin)
+		w.define("ada", fleet.RunbookType, "child", book("parameters: {Word: {type: String}}", approve("eve"), shell("say", "a", "echo {{ Word }}")))
+		w.runbook("ada", "{name: call, action: 'aws:executeAutomation', inputs: {DocumentName: child, RuntimeParameters: {Word: hello}}}")
+		w.tick(time.Minute)
+		w.run = fleet.ChildID(w.run, 0, 0)
+		if a := w.approval(); !a.Waiting || a.Changed || w.execution().Steps[0].Asked == "" || w.view().ExecutionPerson(w.run) != "ada" {
+			w.t.Errorf("%+v of %+v", a, w.execution())
+		}
+	}
+	scenarios(t, all)
+}
+
+func labelStep(api, host, labels string) string {
+	return "{name: label, action: 'aws:executeAwsApi', inputs: {Service: ssm, Api: " + api + ", ResourceType: ManagedInstance, ResourceId: " + host + ", " + labels + "}}"
+}
+
+func TestLabelStepsKeepHostsRecorded(t *testing.T) {
+	all := map[string]func(*world){}
+	for name, step := range map[string]string{
+		"remove":    labelStep("RemoveTagsFromResource", "a", "TagKeys: [role]"),
+		"overwrite": labelStep("AddTagsToResource", "a", "Tags: [{Key: role, Value: db}]"),
+		"temporary": labelStep("AddTagsToResource", "a", "Tags: [{Key: quiet, Value: x}], Temporary: true"),
+	} {
+		begin := func(w *world, who string) {
+			w.role("labeler", fleet.AccessRole{Rules: []fleet.AccessRule{{Operations: []string{policy.AddTags, policy.RemoveTags, policy.DefineRunbook, policy.SignalExecution}}}})
+			w.operator("bob", "labeler")
+			w.define("ada", fleet.RecordingPolicyType, "web", `{"Labels":[{"Key":"role","Values":["web"]}],"Without":[{"Key":"quiet"}]}`)
+			w.runbook(who, step)
+		}
+		all[name+", without the permission"] = func(w *world) {
+			w.guard()
+			begin(w, "bob")
+			w.want("Failed: label[] Failed", "take a out of recording policy web")
+		}
+		all[name+", with the permission"] = func(w *world) {
+			w.guard()
+			begin(w, "ada")
+			w.want("Success: label[] Success")
+		}
+		all[name+", below the feature level"] = func(w *world) {
+			begin(w, "bob")
+			w.want("Success: label[] Success")
+		}
+	}
+	scenarios(t, all)
+}

@@ -1,0 +1,87 @@
+package engine
+
+import (
+	"testing"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/spec/association"
+	"fleet/node/spec/definition"
+	"fleet/raftfsm/entry"
+)
+
+func TestAssociationInstalls(t *testing.T) {
+	const canary, noJobs = "InProgress: apply[a] InProgress", "a! b! c! v!"
+	associate := func(w *world, a desired) {
+		w.must(&entry.Features{Stamp: w.stamp(), Level: entry.PatchLevel})
+		w.associate("ada", a)
+	}
+	daily := desired{Patch: fleet.PatchInstall, Schedule: "rate(1 day)"}
+	scenarios(t, map[string]func(*world){
+		"hosts get no job": func(w *world) {
+			associate(w, desired{Document: definition.PatchDocument, Parameters: map[string][]string{"Operation": {fleet.PatchInstall}}, Schedule: fleet.ScheduleOnce})
+			w.want(canary)
+			w.pass()
+			w.wantKept(noJobs)
+			w.wantIdle()
+		},
+		"a failed canary stops only its own run": func(w *world) {
+			associate(w, daily)
+			w.report(fleet.Failed, "a")
+			w.tick(23 * time.Hour)
+			w.want("Failed: apply[a] Failed", "canary")
+			w.tick(time.Hour)
+			w.want(canary)
+			w.succeed()
+			if c := w.command(); !c.Turns || c.MaxConcurrency != "10%" || c.MaxErrors != "0" {
+				w.t.Errorf("got %+v, want the rate control of a window", c)
+			}
+		},
+		"a late run is missed": func(w *world) {
+			associate(w, daily)
+			w.pass()
+			w.tick(3*24*time.Hour + association.InstallTime)
+			w.want("Missed", "could not start in time")
+			w.tick(24*time.Hour - association.InstallTime)
+			w.want(canary)
+		},
+		"an overlapped time is skipped": func(w *world) {
+			associate(w, desired{Patch: fleet.PatchInstall, Schedule: "rate(5 minutes)"})
+			w.wait(6 * time.Minute)
+			w.pass()
+			w.tick(3 * time.Minute)
+			w.want(passed)
+			w.tick(time.Minute)
+			w.want(canary)
+		},
+		"a freeze skips a change and a request": func(w *world) {
+			w.define("ada", fleet.FreezeType, "audit", string(w.json(fleet.Freeze{Periods: []fleet.FreezePeriod{{From: w.now, Until: w.now.Add(time.Hour)}}})))
+			associate(w, daily)
+			w.want("Skipped", "audit")
+			w.wantKept(noJobs)
+			w.rerun("ada")
+			if w.want("Skipped", "audit"); w.execution().Activated {
+				w.t.Error("a request that did nothing has passed")
+			}
+		},
+		"paused": func(w *world) {
+			associate(w, daily)
+			w.pass()
+			w.pause()
+			w.wantIdle()
+		},
+		"editing the baseline starts nothing": func(w *world) {
+			w.define("ada", "Baseline", "web", "OperatingSystem: DEBIAN")
+			associate(w, desired{Patch: fleet.PatchInstall, Baseline: "web", Schedule: daily.Schedule})
+			w.pass()
+			w.define("ada", "Baseline", "web", "OperatingSystem: DEBIAN\nRejectedPatches: [nginx]")
+			w.tick(time.Hour)
+			w.want(passed)
+			if list, _ := w.list("a"); list.Find("s").Problem != association.VotersInstall {
+				w.t.Errorf("got %+v", list)
+			}
+			w.tick(23 * time.Hour)
+			w.wantParameters("nginx")
+		},
+	})
+}

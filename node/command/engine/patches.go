@@ -1,0 +1,300 @@
+package engine
+
+import (
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/wire"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/nodeset"
+	"fleet/node/spec/policy"
+	"fleet/node/spec/window"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+// This file holds the logic specific to patch tasks. Anything here that changes a derivation
+// requires entry.PatchLevel.
+
+// maxPeers is the limit of the patch document's parameter Via.
+const maxPeers = 8
+
+// ErrPostponed wraps the errors of Input.Like that delay a task instead of failing it.
+var ErrPostponed = errors.New("waiting for the reference hosts")
+
+// takesTurns reports whether a step's hosts wait, at most until the cutoff, for the leader to
+// release them. They do if the step installs patches or one of its hosts has an installation
+// pending.
+func (r *run) takesTurns(b *bound, hosts []*fleet.Node) bool {
+	return r.Features() >= entry.PatchLevel && (b.installs || BeingPatched(r.View, hosts))
+}
+
+// BeingPatched reports whether any of hosts has an unfinished patch installation.
+func BeingPatched(v state.View, hosts []*fleet.Node) bool {
+	for _, c := range v.OpenCommands() {
+		if !Installs(v, c) {
+			continue
+		}
+		for _, n := range hosts {
+			i, targeted := state.TargetIndex(c, n.ID)
+			if targeted && !v.Invocation(c.ID, i).State.Final() {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// Installs reports whether a command is an installation by the patch document, or by any step of an execution.
+func Installs(v state.View, c *fleet.Command) bool {
+	if e := v.Execution(c.Execution); e != nil && e.Step(c.ID) != nil {
+		return e.Step(c.ID).Installs
+	}
+	return c.DocumentName == definition.PatchDocument && slices.Contains(Parameter(c, "Operation"), fleet.PatchInstall)
+}
+
+// Parameter returns the values of one parameter of a command.
+func Parameter(c *fleet.Command, name string) []string {
+	var values wire.StringMap
+	if wire.Unmarshal(c.Parameters, &values) != nil {
+		return nil
+	}
+	return values[name]
+}
+
+// sources returns the hosts that a task's Like or Via field selects, sorted by name.
+func (r *run) sources(field string, t *fleet.WindowTarget) ([]*fleet.Node, error) {
+	read := policy.Request{Operation: policy.ReadHosts}
+	readable := r.permitted(read)
+	hosts := r.selected([]fleet.WindowTarget{*t}, read)
+
+	switch {
+	case r.Features() < entry.PatchLevel:
+		return nil, window.In(field, entry.ErrPatchLevel)
+	case r.e.Type == fleet.RolloutType: // a rollout's approvers would not see these hosts
+		return nil, window.In(field, fleet.Errorf(fleet.Invalid, "it requires a maintenance window"))
+	case len(hosts) == 0:
+		return nil, window.In(field, errNoHosts)
+	case slices.ContainsFunc(hosts, func(n *fleet.Node) bool { return !readable(n) }):
+		return nil, window.In(field, policy.Denied("operator %q may not read all of these hosts", r.owner.Name))
+	}
+
+	slices.SortStableFunc(hosts, func(a, b *fleet.Node) int { return nodeset.Compare(a.Name, b.Name) })
+	return hosts, nil
+}
+
+// withSources returns a copy of task with its Like and Via fields resolved into document parameters.
+func (r *run) withSources(task *fleet.WindowTask) (*fleet.WindowTask, error) {
+	resolved := *task
+	resolved.Parameters = map[string][]string{}
+	maps.Copy(resolved.Parameters, task.Parameters)
+
+	if task.Via != nil {
+		peers, err := r.sources("Via", task.Via)
+		if err != nil {
+			return nil, err
+		}
+		if len(peers) > maxPeers {
+			return nil, window.In("Via", fleet.Errorf(fleet.Invalid, "%d peers are selected; the limit is %d", len(peers), maxPeers))
+		}
+		for _, n := range peers {
+			resolved.Parameters["Via"] = append(resolved.Parameters["Via"], n.Name+"="+string(n.ID))
+		}
+	}
+
+	if task.Like == nil {
+		return &resolved, nil
+	}
+	references, err := r.sources("Like", task.Like)
+	if err != nil {
+		return nil, err
+	}
+	resolved.Parameters["Like"], err = r.likeVersions(task.Name, references)
+	return &resolved, window.In("Like", err)
+}
+
+// likeVersions returns the value of the Like parameter for the next step of a task.
+func (r *run) likeVersions(task string, references []*fleet.Node) ([]string, error) {
+	if r.in.Like == nil {
+		return []string{"sample"}, nil // validating only
+	}
+
+	// The remaining hosts get the versions that the canaries tested.
+	if canaries := r.lastStep(task); canaries != nil {
+		if c := r.Command(canaries.Command); c != nil {
+			return Parameter(c, "Like"), nil
+		}
+	}
+
+	versions, err := r.in.Like(task, references)
+	if errors.Is(err, ErrPostponed) {
+		r.retry = err
+	}
+	return versions, err
+}
+
+// checkRunnable rejects a window task that is certain to fail when it runs.
+func (r *run) checkRunnable(task *fleet.WindowTask, b *bound) error {
+	invalid := func(field, format string, args ...any) error {
+		return window.In(field, fleet.Errorf(fleet.Invalid, format, args...))
+	}
+
+	hosts := r.remaining(task, b.need)
+	values := b.req.Parameters
+	only := strings.Join(values["InstallOverrideList"], "")
+	lacksVersions := func(entry string) bool { return strings.Count(entry, "\n") < 3 }
+
+	switch {
+	case task.CanaryHosts != nil && len(hosts) > 0 && !slices.ContainsFunc(hosts, matcher(r.View, task.CanaryHosts)):
+		return invalid("CanaryHosts", "none of the canaries is among the hosts of the task")
+	case b.req.DocumentName != definition.PatchDocument:
+		return nil
+	case task.RunAs != "" && task.RunAs != "root":
+		return invalid("RunAs", "patching requires root")
+	case slices.ContainsFunc(task.Parameters["Like"], lacksVersions):
+		return invalid("Parameters",
+			"Like holds package versions here; to name reference hosts, give the task the key Like, or use --like")
+	case len(values["Like"]) > 0 && only != "":
+		return invalid("Like", "it cannot be used with Only")
+	case strings.Contains(only, "://"):
+		return invalid("Parameters", "InstallOverrideList takes names of patches, not a URL")
+	}
+
+	for _, peer := range task.Parameters["Via"] {
+		id := peer[strings.IndexByte(peer, '=')+1:] // peer is ID or NAME=ID
+		if _, err := fleet.ParseNodeID(id); err != nil {
+			return invalid("Parameters", "Via holds node IDs here; to name peers, give the task the key Via, or use --via")
+		}
+	}
+
+	if task.Like != nil && len(hosts) > 0 {
+		others := slices.DeleteFunc(hosts, matcher(r.View, task.Like))
+		if len(others) == 0 {
+			return invalid("Like", "all hosts of the task are reference hosts, so nothing would be installed")
+		}
+	}
+	return nil
+}
+
+// qualify updates the last step of a patch installation with any work that its successful
+// hosts left incomplete.
+func (r *run) qualify(last *fleet.ExecutionStep) {
+	if r.Features() < entry.PatchLevel || !last.Installs || last.Canaries || last.More {
+		return
+	}
+	gaps := r.patchGapsOf(last.Task)
+
+	reasons := []string{last.Reason}
+	passed := last.Status == fleet.ExecutionSuccess || last.Status == fleet.ExecutionIncomplete
+	if passed && len(gaps.unmatched) > 0 {
+		last.Status = fleet.ExecutionFailed
+		reasons = append(reasons, "--only "+strings.Join(gaps.unmatched, ",")+fleet.ReasonUnmatched)
+	}
+	if n := gaps.incomplete; n > 0 {
+		reasons = append(reasons, fmt.Sprintf("%d not fully patched (fixes are missing, or a reboot or restart is due)", n))
+	}
+	if n := gaps.risks; n > 0 {
+		reasons = append(reasons, fmt.Sprintf("warning: %d patched while another cluster member was down", n))
+	}
+	last.Reason = short(strings.TrimPrefix(strings.Join(reasons, "; "), "; "))
+}
+
+// patchGaps sums up the caveats of all steps of a patch installation.
+type patchGaps struct {
+	unmatched  []string // patterns that matched nothing on any successful host
+	incomplete int      // successful hosts that are not fully patched
+	risks      int      // hosts that were patched while another cluster member was down
+}
+
+func (r *run) patchGapsOf(task string) (gaps patchGaps) {
+	firstHost := true
+	for _, step := range r.e.Steps {
+		if step.Task != task {
+			continue
+		}
+		gaps.risks += len(r.Conditions(state.InvocationKey(state.PatchRiskPrefix, step.Command, "")))
+
+		for _, row := range r.Invocations(step.Command) {
+			if row.State != fleet.Success {
+				continue
+			}
+			remark := r.remarkOf(row.Reason)
+			if remark.Left != "" {
+				gaps.incomplete++
+			}
+
+			// Keep the intersection of the hosts' lists.
+			if firstHost {
+				gaps.unmatched = slices.Clone(remark.Unmatched)
+				firstHost = false
+			}
+			gaps.unmatched = slices.DeleteFunc(gaps.unmatched, func(pattern string) bool {
+				return !slices.Contains(remark.Unmatched, pattern)
+			})
+		}
+	}
+	return gaps
+}
+
+func (r *run) remarkOf(reason string) fleet.PatchRemark {
+	if r.Features() < entry.RemarkLevel {
+		return fleet.ParseLevel6PatchRemark(reason)
+	}
+	return fleet.ParsePatchRemark(reason)
+}
+
+// InstallTasks returns the tasks of a window run or rollout that install patches, and a
+// function that lists a task's hosts that were not sent a command. The function uses the
+// current labels.
+func InstallTasks(v state.View, e *state.Execution) (tasks []fleet.WindowTask, unsent func(*fleet.WindowTask) []*fleet.Node) {
+	// An association's rollout can pass without a command, as when it waits for its schedule.
+	sentInstall := len(e.Steps) > 0 && e.Steps[0].Installs
+	mayInstall := e.Type == fleet.AssociationType && (!e.Activated || sentInstall)
+	if e.Type != fleet.WindowType && e.Type != fleet.RolloutType && !mayInstall {
+		return nil, nil
+	}
+
+	r := &run{View: v, e: e.Execution, in: Input{Stamp: e.Stamp}}
+	r.load()
+	tasks = slices.DeleteFunc(r.tasks(), func(t fleet.WindowTask) bool {
+		last := r.lastStep(t.Name)
+		declared := t.Patch == fleet.PatchInstall || r.installs()
+		recorded := last != nil && last.Installs
+		return !declared && !recorded
+	})
+
+	return tasks, func(t *fleet.WindowTask) []*fleet.Node {
+		last := r.lastStep(t.Name)
+		if last != nil && last.Command != "" && !leavesHosts(last) {
+			return nil
+		}
+		joinedAfterRun := func(n *fleet.Node) bool { return !e.Open() && n.Enrolled > e.Stamp }
+		return slices.DeleteFunc(r.remaining(t, partialPermission(t)), joinedAfterRun)
+	}
+}
+
+// PatchOutcome returns the outcome of a row of an installation, as in fleet.PatchRunHost.
+func PatchOutcome(row *fleet.Invocation) string {
+	switch outcomeOf(row) {
+	case running:
+		if !row.State.Holds() {
+			return fleet.PatchWaiting
+		}
+		return fleet.PatchRunning
+	case succeeded:
+		if fleet.ParsePatchRemark(row.Reason).Left != "" {
+			return fleet.PatchIncomplete
+		}
+		return fleet.PatchSuccess
+	case notStarted:
+		return fleet.PatchNotStarted
+	case offline:
+		return fleet.PatchOffline
+	default:
+		return fleet.PatchFailed
+	}
+}

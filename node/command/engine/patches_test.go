@@ -1,0 +1,80 @@
+package engine
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/spec/policy"
+	"fleet/raftfsm/entry"
+)
+
+func TestPatchLevel(t *testing.T) {
+	install := task{Name: "p", Patch: fleet.PatchInstall, Canary: 1, Targets: []fleet.WindowTarget{named("a", "b")}}
+	start := func(w *world, tasks ...task) {
+		w.must(&entry.Features{Stamp: w.stamp(), Level: entry.PatchLevel})
+		w.put("ada", tasks...)
+		w.tick(time.Hour)
+	}
+	succeed := func(w *world, reasons ...string) {
+		for _, w.reason = range reasons {
+			w.succeed()
+		}
+	}
+	scenarios(t, map[string]func(*world){
+		"a canary waits until the cutoff": func(w *world) {
+			start(w, install)
+			if c := w.command(); !c.Staged() || c.NotAfter != w.execution().Steps[0].NotAfter {
+				w.t.Errorf("command %+v", c)
+			}
+		},
+		"a task waits only for an installation on its own hosts": func(w *world) {
+			start(w, install, task{Name: "same", Script: "true"}, task{Name: "other", Script: "true", Targets: []fleet.WindowTarget{named("c")}})
+			if steps := w.execution().Steps; !steps[1].Turns || steps[2].Turns {
+				w.t.Errorf("steps %+v", steps)
+			}
+		},
+		"a pattern matches nowhere": func(w *world) {
+			start(w, install)
+			succeed(w, "nothing matches x,y", "rebooted; nothing matches y")
+			w.want("Failed: p[a] Success, p[b] Failed", "--only y matches nothing")
+		},
+		"it matches only on the canary, which needs a reboot": func(w *world) {
+			start(w, install)
+			succeed(w, "canary; not fully patched: needs a reboot", "nothing matches x")
+			w.want("Success: p[a] Success, p[b] Success", "1 not fully patched")
+		},
+		"the others get the canary's versions": func(w *world) {
+			like := install
+			like.Like, like.Via, w.output = new(named("c")), new(named("v")), "tested"
+			start(w, like)
+			w.output = "newer"
+			w.succeed()
+			w.want("InProgress: p[a] Success, p[b] InProgress")
+			w.wantParameters("tested", "v="+string(nodeID("v")))
+		},
+	})
+}
+
+func TestUnrunnablePatchTasks(t *testing.T) {
+	w := newWorld(t)
+	check := func(want string, install task) {
+		t.Helper()
+		install.Name, install.Patch, install.Targets = "p", fleet.PatchInstall, []fleet.WindowTarget{named("a")}
+		if err := Check(w.view(), hourly(install), &fleet.Operator{May: []string{policy.All}}); !strings.Contains(fmt.Sprint(err), want) {
+			t.Errorf("got %v, want %q", err, want)
+		}
+	}
+	check("on all voters", task{Like: new(named("c"))})
+	w.must(&entry.Features{Stamp: w.stamp(), Level: entry.PatchLevel})
+	check("<nil>", task{Like: new(named("c"))})
+	check("Like: no hosts match", task{Like: new(named("gone"))})
+	check("all hosts of the task are reference hosts", task{Like: new(named("a"))})
+	check("with Only", task{Like: new(named("c")), Parameters: map[string][]string{"InstallOverrideList": {"x"}}})
+	check("the key Like", task{Parameters: map[string][]string{"Like": {"c"}}})
+	check("the key Via", task{Parameters: map[string][]string{"Via": {"c"}}})
+	check("none of the canaries", task{CanaryHosts: new(named("c"))})
+	check("requires root", task{RunAs: "www"})
+}

@@ -1,0 +1,159 @@
+package engine
+
+// Reads of stored parameters.
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"strings"
+
+	"fleet/node/command/ssmview"
+	"fleet/node/fleet"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/paramstore"
+	"fleet/node/spec/policy"
+	"fleet/node/spec/runbook"
+	"fleet/node/ssm"
+	"fleet/raftfsm/state"
+)
+
+// maxListedBytes limits the values that GetParametersByPath returns.
+const maxListedBytes = 1 << 20
+
+// parameterSource has the parameters that the owner of a run may read, without the contents of secrets.
+type parameterSource struct {
+	view    state.View
+	owner   *fleet.Operator
+	may     *policy.Permissions
+	listing bool // Allow receives a path rather than a parameter name
+}
+
+func (r *run) parameterStore(listing bool) paramstore.Store {
+	source := parameterSource{view: r.View, owner: r.owner, may: policy.Of(r.owner), listing: listing}
+	return paramstore.Store{Source: source, TagPrefix: "tag:"}
+}
+
+func (s parameterSource) sees(name string) bool {
+	return s.may.Has(policy.ReadFleet) || s.may.Allows(policy.Request{Operation: policy.ReadParameters, Name: name})
+}
+
+func (s parameterSource) Allow(name string) error {
+	if name == "" || s.sees(name) {
+		return nil
+	}
+	if other := definition.OtherSpelling(name); other != "" && s.sees(other) {
+		return nil
+	}
+	if s.listing && s.hasRuleBelow(name) {
+		return nil // List omits the parameters that the owner may not read
+	}
+	return s.may.Check(policy.Request{Operation: policy.ReadParameters, Name: name})
+}
+
+// hasRuleBelow reports whether one of the owner's rules names a path below parent.
+func (s parameterSource) hasRuleBelow(parent string) bool {
+	for _, role := range s.owner.Held {
+		for _, rule := range role.Rules {
+			if slices.ContainsFunc(rule.Paths, func(path string) bool { return strings.HasPrefix(path, parent+"/") }) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// version returns the selected version, or nil if it is missing or hidden from the owner.
+func (s parameterSource) version(d *fleet.Definition, selector string, value bool) *paramstore.Version {
+	if d == nil || !s.sees(d.Name) {
+		return nil
+	}
+	v := d.Select(selector)
+	if v == nil || v.Removed {
+		return nil
+	}
+
+	secret := v.Attributes[definition.ParameterType] == definition.TypeSecureString
+	return new(ssmview.Definition(s.view, d, v, value && !secret))
+}
+
+func (s parameterSource) Find(_ context.Context, references []string) (map[string]*paramstore.Version, error) {
+	found := map[string]*paramstore.Version{}
+	for _, reference := range references {
+		name, selector := fleet.CutSelector(reference)
+		if v := s.version(s.view.Definition(definition.Parameter, name), selector, true); v != nil {
+			found[reference] = v
+		}
+	}
+	return found, nil
+}
+
+func (s parameterSource) List(_ context.Context, r paramstore.Range) (found []paramstore.Version, more bool, _ error) {
+	for {
+		batch := s.view.Definitions(definition.Parameter, r.Prefix, r.After, r.Limit)
+		for _, d := range batch {
+			if v := s.version(d, "", r.Values); v != nil {
+				found = append(found, *v)
+			}
+			r.After = d.Name
+		}
+
+		// Skip the batches in which every parameter is hidden or removed.
+		more = len(batch) == r.Limit
+		if !more || len(found) > 0 {
+			return found, more, nil
+		}
+	}
+}
+
+func (parameterSource) History(context.Context, []string) ([]paramstore.Version, error) {
+	return nil, errors.ErrUnsupported
+}
+
+// Decrypt always rejects secrets, because the values of a run are stored in the log.
+func (parameterSource) Decrypt(_ context.Context, versions []paramstore.Version) error {
+	for i := range versions {
+		if v := &versions[i]; v.Attributes[definition.ParameterType] == definition.TypeSecureString {
+			return fleet.Errorf(fleet.Invalid,
+				"WithDecryption: a runbook cannot read the secret %s: pass it to a command as {{ssm-secure:NAME}}", v.Name)
+		}
+	}
+	return nil
+}
+
+func (r *run) getParameter(req *ssm.GetParameterRequest) (any, error) {
+	return r.parameterStore(false).GetParameter(context.Background(), req)
+}
+
+func (r *run) getParameters(req *ssm.GetParametersRequest) (any, error) {
+	return r.parameterStore(false).GetParameters(context.Background(), req)
+}
+
+func (r *run) getParametersByPath(req *ssm.GetParametersByPathRequest) (any, error) {
+	store := r.parameterStore(true)
+	req.MaxResults = 0 // a read returns all results at once
+
+	all := []ssm.Parameter{}
+	size := 0
+	for {
+		page, err := store.GetParametersByPath(context.Background(), req)
+		if err != nil {
+			return nil, err
+		}
+		for i := range page.Parameters {
+			size += len(page.Parameters[i].Value)
+		}
+		all = append(all, page.Parameters...)
+		req.NextToken = page.NextToken
+
+		switch {
+		case len(all) > runbook.MaxListed:
+			return nil, errTooMany("parameters", "use a longer Path")
+		case size > maxListedBytes:
+			return nil, fleet.Errorf(fleet.TooLarge,
+				"the values exceed the limit of %d bytes for one read: use a longer Path", maxListedBytes)
+		case req.NextToken == "":
+			return ssm.GetParametersByPathResult{Parameters: all}, nil
+		}
+	}
+}

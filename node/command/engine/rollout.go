@@ -1,0 +1,332 @@
+package engine
+
+// The rollout of an association is a window with one task. It starts whenever the association,
+// or a definition that it uses, has changed.
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/wire"
+	"fleet/node/spec/association"
+	"fleet/node/spec/commandbuild"
+	"fleet/node/spec/window"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+// ErrWaiting delays a rollout until its canaries are available. Otherwise the leader could
+// skip them by reporting them offline.
+var ErrWaiting error = fleet.Errorf(fleet.Unavailable, fleet.ReasonNoCanary+" or needs an upgrade")
+
+// ErrPaused delays all automation.
+var ErrPaused error = fleet.Errorf(fleet.Conflict, `automation is paused after a restore, until "fleet backup resume"`)
+
+var errInterrupted error = fleet.Errorf(fleet.Conflict, "the association was paused, or its owner lost their permissions")
+
+// maxUses keeps a record within entry.MaxRecord.
+const maxUses = 16 << 10 // bytes
+
+// maxAttempts limits the rollouts of one revision whose canaries are unreachable.
+const maxAttempts = 3
+
+// Outdated reports whether an association needs a rollout that has not started.
+func Outdated(v state.View, name string) bool {
+	version := v.Newest(fleet.AssociationType, name)
+	rollouts := v.Rollouts(name)
+	if version == nil || rollouts.Open != nil || v.Paused(fleet.AssociationType, name) {
+		return false
+	}
+
+	last := rollouts.Last
+	if last == nil || last.Source != version.Index || changedUse(v, last.Uses) != nil {
+		return true
+	}
+
+	// Nothing has changed, but the last rollout may need another attempt.
+	if rollouts.Active != nil && rollouts.Active.Revision == last.Revision {
+		return false
+	}
+	interrupted := last.Status == fleet.ExecutionCancelled && last.Halted && v.StoppedBy(last.ID) == ""
+	return interrupted || lostCanaries(v, last)
+}
+
+// lostCanaries reports whether a rollout reached no host, and is worth another attempt. A host
+// counts as online for a while after it has gone, and can be chosen as a canary in that time.
+func lostCanaries(v state.View, last *state.Execution) bool {
+	n := last.Hosts.Counts
+	reached := n.Succeeded + n.Failed + n.Partial
+	if last.Status != fleet.ExecutionFailed || n.Offline == 0 || reached > 0 {
+		return false
+	}
+
+	attempts := 0
+	for _, e := range v.ExecutionsOf(last.Type, last.Name) {
+		if e.Revision == last.Revision {
+			attempts++
+		}
+	}
+	return attempts < maxAttempts
+}
+
+// changedUse returns a reference that now resolves to a different version, or nil.
+func changedUse(v state.View, uses []fleet.ExecutionUse) *fleet.ExecutionUse {
+	for i, u := range uses {
+		current, err := v.FindVersion(u.Type, u.Name, u.Selector)
+		if err != nil || current.N != u.Version || current.Stamp != u.Stamp {
+			return &uses[i]
+		}
+	}
+	return nil
+}
+
+// findVersion resolves a reference to a definition version. If r.pins is set, it finds only
+// pinned versions. Otherwise it records the version in r.uses.
+func (r *run) findVersion(typ, name, selector string) (*fleet.DefinitionVersion, error) {
+	same := func(u fleet.ExecutionUse) bool { return u.Type == typ && u.Name == name && u.Selector == selector }
+	if r.pins == nil {
+		v, err := r.allowedVersion(typ, name, selector)
+		if err == nil && !slices.ContainsFunc(r.uses, same) {
+			r.uses = append(r.uses, fleet.ExecutionUse{Type: typ, Name: name, Selector: selector, Version: v.N, Stamp: v.Stamp})
+		}
+		return v, err
+	}
+
+	if i := slices.IndexFunc(r.pins, same); i >= 0 {
+		// Compare the stamp too, because a version number can be reused after a removal.
+		pin := r.pins[i]
+		v, err := r.FindVersion(typ, name, fmt.Sprint(pin.Version))
+		if err == nil && v.Stamp == pin.Stamp {
+			return v, nil
+		}
+	}
+	return nil, fleet.Errorf(fleet.NotFound, "the version of %s %s that was rolled out no longer exists",
+		state.DefinitionNoun(typ), name)
+}
+
+// loadAssociation reads the task of a rollout, and finds out whether it may continue.
+func (r *run) loadAssociation(content []byte) {
+	a, err := association.Parse(content)
+	if err != nil {
+		r.broken = cmp.Or(r.broken, err)
+		return
+	}
+	r.association = a
+	r.window = association.Rollout(a)
+	if r.broken != nil {
+		return
+	}
+
+	newest := r.Newest(r.e.Type, r.e.Name)
+	used := changedUse(r.View, r.e.Uses)
+	switch {
+	case newest.Index != r.e.Source:
+		r.broken = fleet.Errorf(fleet.Conflict, "version %d replaced it", newest.N)
+	case r.Paused(r.e.Type, r.e.Name):
+		r.broken = fleet.Errorf(fleet.Conflict, "the association was paused")
+	case used != nil:
+		r.broken = fleet.Errorf(fleet.Conflict, "%s %s changed", state.DefinitionNoun(used.Type), used.Name)
+	}
+}
+
+// changed starts the rollout of an association, and reports whether one is due.
+func (r *run) changed() (bool, error) {
+	name := r.in.Association
+	due := time.Unix(0, r.in.Time)
+
+	// Without a change, only a scheduled installation can be due.
+	r.onSchedule = !Outdated(r.View, name)
+	if r.onSchedule {
+		due = NextInstall(r.View, name, due)
+		if due.IsZero() || due.UnixNano() > r.in.Time {
+			return false, nil
+		}
+	}
+
+	r.e = fleet.Execution{Type: fleet.AssociationType, Name: name, Due: due.UnixNano()}
+	r.use(r.Newest(r.e.Type, name))
+	r.load()
+
+	// The ID depends on the revision, which beginRollout computes.
+	err := r.beginRollout()
+	r.e.ID = r.Rollouts(name).NextID(r.Fleet().ID, name, r.e.Revision)
+	return true, err
+}
+
+// beginRollout pins the revision of a rollout. If there is nothing to run, the rollout passes
+// immediately.
+func (r *run) beginRollout() error {
+	if r.broken != nil {
+		return r.broken
+	}
+
+	task := &r.window.Tasks[0]
+	b, err := r.bind(task, nil)
+	if err != nil {
+		return err
+	}
+
+	if b.installs { // as in a window, each installation reads the current baseline, and editing that starts none
+		r.uses = nil
+	}
+	slices.SortFunc(r.uses, func(a, b fleet.ExecutionUse) int {
+		return cmp.Or(cmp.Compare(a.Type, b.Type), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Selector, b.Selector))
+	})
+	uses := wire.MustMarshal(r.uses)
+	if err := checkUses(uses); err != nil {
+		return err
+	}
+
+	status, skipped, err := r.rolloutSkipped(task, b)
+	if err != nil {
+		return err
+	}
+
+	if last := r.Rollouts(r.e.Name).Last; last != nil && last.Source == r.e.Source {
+		r.e.Due = max(r.e.Due, last.Due+1) // Due orders a version's rollouts, even if clocks are set back
+	}
+	version := r.SourceOf(&r.e)
+	revision := fleet.Sum(fmt.Appendf(uses, "%d %s", version.Stamp, version.Content))
+	r.e.Revision = revision.String()[:32]
+	r.e.Uses = r.uses
+
+	r.e.Status = fleet.ExecutionInProgress
+	r.e.Started = r.in.Time
+	r.e.StartBy = r.in.Time + int64(association.RolloutTime)
+	if b.installs {
+		r.e.StartBy = r.e.Due + int64(association.InstallTime)
+	}
+
+	if skipped != "" {
+		r.noteLeftOut(r.association.Targets, b.need)
+		r.decline(r.withLeftOut(status, skipped))
+		frozenOnSchedule := status == fleet.ExecutionSkipped && r.e.Scheduled()
+		r.e.Activated = status == fleet.ExecutionSuccess || frozenOnSchedule
+	}
+	return nil
+}
+
+// rolloutSkipped returns the status and reason of a rollout that ends without a command. The reason
+// is empty if it can start, and an error means that it must not be recorded as started.
+func (r *run) rolloutSkipped(task *fleet.WindowTask, b *bound) (_ fleet.ExecutionStatus, reason string, _ error) {
+	hosts := r.remaining(task, b.need)
+	obstacle, why := r.installObstacle()
+	canaries, err := r.canaries(task, hosts, b.installs)
+	isOffline := func(n *fleet.Node) bool { return r.in.Offline(n.ID) }
+
+	switch {
+	case len(hosts) == 0:
+		return fleet.ExecutionSuccess, "no hosts match yet", nil
+	case r.association.ApplyOnlyAtCronInterval && r.e.Scheduled() && !r.onSchedule:
+		return fleet.ExecutionSuccess, "hosts apply it at the next scheduled time", nil
+	case obstacle != "":
+		return obstacle, why, nil
+	case errors.Is(err, errNoCanary):
+		return "", "", ErrWaiting
+	case slices.ContainsFunc(canaries, isOffline): // an offline voter is not replaced by another canary
+		return "", "", ErrWaiting
+	case err != nil:
+		return "", "", window.In("CanaryHosts", err)
+	}
+	return "", "", nil
+}
+
+func checkUses(encoded []byte) error {
+	if len(encoded) > maxUses {
+		return fleet.Errorf(fleet.TooLarge,
+			"the names of the documents and parameters that it uses total %d bytes; the limit is %d", len(encoded), maxUses)
+	}
+	return nil
+}
+
+// rolloutHosts limits the hosts of a step to what one command can name below entry.RoundLevel,
+// keeping the canaries. The others apply the revision when it is active.
+func (r *run) rolloutHosts(task *fleet.WindowTask, b *bound, hosts []*fleet.Node, first bool) []*fleet.Node {
+	var canaries []*fleet.Node
+	if first {
+		canaries, _ = r.canaries(task, hosts, false) // send reports the error
+	}
+
+	room := entry.MaxTargetNodes - len(canaries)
+	if commandbuild.NeedsBaselines(b.req) { // leave room for the baselines, which list each host a second time
+		room -= entry.MaxTargetNodes / 2
+	}
+	return slices.DeleteFunc(hosts, func(n *fleet.Node) bool {
+		if slices.Contains(canaries, n) {
+			return false
+		}
+		room--
+		return room < 0
+	})
+}
+
+// activate decides whether a rollout that ran to its end has passed.
+func (r *run) activate() {
+	task := &r.window.Tasks[0]
+	hasCanaries := task.Canary > 0 || task.CanaryHosts != nil
+	last := r.lastStep(association.TaskName)
+	all := r.tally(association.TaskName)
+
+	switch {
+	case r.e.Status == fleet.ExecutionIncomplete && r.e.Steps[0].Counts.Offline > 0 && hasCanaries:
+		// All hosts were canaries, and one is reported unreachable. Only the leader vouches for that
+		// report, so it must not let the revision pass.
+		r.e.Status = fleet.ExecutionFailed
+		r.e.Reason = "a canary was unreachable"
+	case r.e.Status == fleet.ExecutionSuccess, r.e.Status == fleet.ExecutionIncomplete:
+		r.e.Activated = true
+	case all.hosts == 0 || all.status != fleet.ExecutionFailed || all.reason != "":
+		// It has not passed. Reason is already set for a failed canary or a forged result.
+	case all.cancelled > 0:
+		r.e.Reason = "its command was cancelled"
+	case last == &r.e.Steps[0] && hasCanaries:
+		r.e.Reason = "a canary did not succeed"
+	case all.failed > all.allowed(all.hosts):
+		r.e.Reason = all.exceeded()
+	case !all.unstarted:
+		r.e.Activated = true
+		r.e.Reason = "the failures are within MaxErrors " + all.maxErrors
+	}
+}
+
+// CheckAssociation is Check for a valid association.
+func CheckAssociation(v state.View, a *fleet.Association, owner *fleet.Operator) error {
+	r := &run{
+		View:        v,
+		association: a,
+		window:      association.Rollout(a),
+		owner:       owner,
+		in:          Input{Offline: func(fleet.NodeID) bool { return false }},
+	}
+	if r.installs() && v.Features() < entry.PatchLevel {
+		return window.In("Patch", entry.ErrPatchLevel)
+	}
+	if err := r.check(); err != nil {
+		return association.WithoutTask(err)
+	}
+
+	task := &r.window.Tasks[0]
+	if hosts := r.remaining(task, partialPermission(task)); len(hosts) > 0 {
+		if _, err := r.canaries(task, hosts, r.installs()); err != nil {
+			return window.In("CanaryHosts", err)
+		}
+	}
+	return checkUses(wire.MustMarshal(r.uses))
+}
+
+// AssociationProblem reports why a stored version of an association cannot be rolled out now.
+func AssociationProblem(v state.View, version *fleet.DefinitionVersion, stamp int64) error {
+	a, err := association.Parse(v.DefinedContent(version.Content))
+	if err != nil {
+		return err
+	}
+	owner, err := v.ActiveOwner(version, stamp)
+	if err != nil {
+		return err
+	}
+	return CheckAssociation(v, a, owner)
+}

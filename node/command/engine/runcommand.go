@@ -1,0 +1,377 @@
+package engine
+
+// The steps of a runbook that send a command.
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/spec/nodeset"
+	"fleet/node/spec/policy"
+	"fleet/node/spec/runbook"
+	"fleet/raftfsm/entry"
+)
+
+// stepDelivery is how long a step waits for an offline host. It outlasts a reboot and an election.
+const stepDelivery = "2m"
+
+// outputKey is a bit set in the keys passed to Input.Output, to distinguish them from the keys
+// passed to Input.Doubtful.
+const outputKey = 1 << 31
+
+// ErrOutputLost is what Input.Output returns once the leader has given up.
+var ErrOutputLost = errors.New(fleet.ReasonOutputLost)
+
+// hostNamed resolves a host ID or name. A host that the owner may not read is reported as not found.
+func (r *run) hostNamed(name string) (*fleet.Node, error) {
+	found := r.NodesByName(name)
+	if _, err := fleet.ParseNodeID(name); err == nil { // a host must not impersonate another by using its ID as a name
+		found = []*fleet.Node{r.Node(r.Successor(fleet.NodeID(name)))}
+	}
+
+	visible := r.permitted(policy.Request{Operation: policy.ReadHosts})
+	found = slices.DeleteFunc(found, func(n *fleet.Node) bool { return n == nil || !visible(n) })
+
+	switch len(found) {
+	case 0:
+		return nil, fleet.Errorf(fleet.NotFound, "host %.80q does not exist, or is outside the roles of %s", name, r.owner.Name)
+	case 1:
+		return found[0], nil
+	}
+	return nil, fleet.Errorf(fleet.Conflict, "%d hosts are named %s", len(found), name).WithHint("use an ID")
+}
+
+// stepHosts evaluates the inputs that select the hosts of a step. It returns nil if the step has
+// and needs none.
+func (r *run) stepHosts(s *runbook.Step, scope runbook.Scope) (*runbook.Hosts, error) {
+	evaluate := s.Hosts
+	if r.Features() < entry.RunbookLevel {
+		evaluate = s.ReleasedHosts
+	}
+	hosts, err := evaluate(scope)
+	if err != nil {
+		return nil, err
+	}
+	if hosts != nil && hosts.Group != "" {
+		if err := r.addGroup(hosts); err != nil {
+			return nil, err
+		}
+	}
+	if hosts != nil || !s.SendsCommand() {
+		return hosts, nil
+	}
+
+	defaultHost := r.source.Attributes[runbook.HostAttribute]
+	if defaultHost == "" {
+		return nil, fleet.Errorf(fleet.Invalid, "it names no host").
+			WithHint("add the input InstanceId, or put the runbook with --host")
+	}
+	return &runbook.Hosts{Nodes: []string{defaultHost}}, nil
+}
+
+// targetOf returns the hosts of a step as the target of a task, or nil if it selects none.
+func (r *run) targetOf(s *runbook.Step, scope runbook.Scope) (*fleet.WindowTarget, error) {
+	hosts, err := r.stepHosts(s, scope)
+	if err != nil || hosts == nil {
+		return nil, err
+	}
+
+	target := &fleet.WindowTarget{All: hosts.All, Labels: hosts.Labels}
+	for _, text := range hosts.Nodes {
+		names := []string{text}
+		if nodeset.IsExpression(text) {
+			if names, err = nodeset.Expand(text, r.maxHosts(), nodeset.Fleet{}); err != nil {
+				return nil, err
+			}
+		}
+		for _, name := range names {
+			n, err := r.hostNamed(name)
+			if err != nil {
+				return nil, err
+			}
+			target.InstanceIds = append(target.InstanceIds, n.ID)
+			if len(target.InstanceIds) > r.maxHosts() {
+				return nil, fleet.Errorf(fleet.TooLarge, "its hosts exceed the limit of %d", r.maxHosts())
+			}
+		}
+	}
+
+	// A target without IDs would select all hosts, or all with its labels, so that must be intended.
+	needsNoIDs := len(hosts.Nodes) == 0 && (target.All || len(target.Labels) > 0)
+	if len(target.InstanceIds) == 0 && !needsNoIDs {
+		return nil, errNoHosts
+	}
+	return target, nil
+}
+
+// checkSelected is like checkCount, but its error lists the labels that matched nothing.
+func (r *run) checkSelected(target *fleet.WindowTarget, hosts []*fleet.Node) error {
+	if len(hosts) > 0 || len(target.Labels) == 0 {
+		return r.checkCount(hosts)
+	}
+
+	var labels []string
+	for _, l := range target.Labels {
+		labels = append(labels, strings.TrimSuffix(l.Key+"="+strings.Join(l.Values, ","), "="))
+	}
+	return fmt.Errorf("%w %s", errNoHosts, strings.Join(labels, " "))
+}
+
+// bindStep binds the command of a step, without its hosts.
+func (r *run) bindStep(s *runbook.Step, scope runbook.Scope) (*runbook.Command, *bound, error) {
+	c, err := s.Command(scope)
+	if err != nil {
+		return nil, nil, err
+	}
+	c.Task.FollowDocuments = true // allowedVersion applies the runbook's pins instead
+	c.Task.DeliverWithin = cmp.Or(c.Task.DeliverWithin, stepDelivery)
+
+	name, _ := fleet.CutSelector(document.NameOf(c.Task.Document))
+	if document.NeedsClient(name) {
+		return nil, nil, fleet.Errorf(fleet.Invalid, "%s cannot run unattended", name)
+	}
+
+	b, err := r.bind(&c.Task, nil)
+	if err == nil {
+		err = document.CheckData(b.document, b.req.Parameters, c.Data)
+	}
+	return c, b, err
+}
+
+func (r *run) sendStep(i int, s *runbook.Step) error {
+	target, err := r.targetOf(s, r.scope)
+	if err != nil {
+		return err
+	}
+	c, b, err := r.bindStep(s, r.scope)
+	if err != nil {
+		return err
+	}
+
+	targets := []fleet.WindowTarget{*target}
+	r.noteLeftOut(targets, b.need)
+	hosts := r.selected(targets, b.need)
+	if err := r.checkApprovedHosts(s.Name, targets); err != nil {
+		return err
+	}
+	if err := r.checkSelected(target, hosts); err != nil {
+		return err
+	}
+	if err := r.checkHosts(b, hosts); err != nil {
+		return err
+	}
+
+	text := cmp.Or(c.Comment, "runbook "+r.e.Name+": "+s.Name)
+	b.req.Comment = strings.ToValidUTF8(text[:min(len(text), maxComment)], "")
+	limit(&c.Task, b, false, len(hosts))
+	command, err := r.commandFor(b, hosts)
+	if err != nil {
+		return err
+	}
+
+	// The ID is derived from the step's position in the run, so neither a leader nor a restored
+	// fleet can run the command twice.
+	step := &r.e.Steps[i]
+	step.Command = fleet.CommandID(fleet.DerivedID(r.e.ID, strconv.Itoa(i), s.Name))
+	step.Digest = command.Digest()
+	step.Installs = b.installs
+	step.NotAfter = r.in.Stamp + r.limit() - r.in.Time // in fleet time
+	r.command = command
+	return nil
+}
+
+// pollCommand ends step i once its command has ended.
+func (r *run) pollCommand(i int, stopped, late bool) {
+	step := &r.e.Steps[i]
+	c := r.Command(step.Command)
+	switch {
+	case c == nil || c.History != nil: // only in a forged snapshot
+		r.e.Halted = true
+		r.broken = errors.New("the result of step " + step.Task + " is unknown")
+		r.endStep(i, fleet.ExecutionFailed, r.broken)
+		return
+	case c.Open() && !r.abandons(step, stopped, late):
+		return
+	}
+
+	hosts := outcomes{}
+	forged, doubtful := r.verify(hosts, i, c)
+	sum := hosts.sum()
+
+	status := fleet.ExecutionFailed
+	var err error
+	switch {
+	case forged > 0:
+		r.e.Halted = true
+		r.broken = errForged
+		err = errForged
+	case doubtful > 0:
+		err = errDoubtful
+	case c.Open():
+		sum.Counts.Failed += sum.Counts.Running
+		sum.Counts.Running = 0
+		status, err = r.abandonedStatus(step, c, stopped)
+	default:
+		status, err = r.commandStatus(step, c, &sum, stopped, late)
+	}
+
+	if !r.e.Halted {
+		problem := r.keepOutput(i, c, status)
+		if r.retry != nil {
+			return
+		}
+		if problem != nil && status == fleet.ExecutionSuccess { // another attempt would repeat a command that worked
+			status, err = fleet.ExecutionFailed, errFinal{problem}
+		}
+	}
+	step.Counts = sum.Counts
+	r.endStep(i, status, err)
+}
+
+// abandonedStatus returns how a step ends although its command is still open. The error is final,
+// because another attempt could run concurrently with that command.
+func (r *run) abandonedStatus(step *fleet.ExecutionStep, c *fleet.Command, stopped bool) (fleet.ExecutionStatus, error) {
+	err := fmt.Errorf("%s did not confirm the cancellation, so the result is unknown", r.unfinished(c))
+	if stopped {
+		return fleet.ExecutionCancelled, errFinal{err}
+	}
+	return fleet.ExecutionCutOff, errFinal{fmt.Errorf("%w; %w", timedOut(step), err)}
+}
+
+// commandStatus returns how a step ends, given the verified outcomes of its finished command. With
+// a successful status, the error names the failures that were tolerated.
+func (r *run) commandStatus(
+	step *fleet.ExecutionStep, c *fleet.Command, hosts *fleet.HostOutcomes, stopped, late bool,
+) (fleet.ExecutionStatus, error) {
+	// Without a limit, a failure does not stop the command, but it does fail the step.
+	tolerated := 0
+	if c.MaxErrors != fleet.Unlimited {
+		_, tolerated = c.Limits()
+	}
+
+	n := hosts.Counts
+	failures := n.Failed + n.Offline
+	cancelled := c.Count(fleet.Cancelled) > 0
+	ranToEnd := n.NotStarted == 0 && !cancelled
+	onlyTimeouts := n.Failed > 0 && c.Count(fleet.ExecutionTimedOut) == failures
+	err := r.failure(c, hosts)
+
+	switch {
+	case ranToEnd && n.Succeeded > 0 && failures <= tolerated:
+		return fleet.ExecutionSuccess, err
+	case stopped:
+		return fleet.ExecutionCancelled, nil
+	case late && step.Cancelled:
+		return fleet.ExecutionCutOff, timedOut(step)
+	case cancelled:
+		return fleet.ExecutionCancelled, errFinal{errors.New("its command was cancelled")}
+	case onlyTimeouts && r.Features() >= entry.RunbookLevel:
+		return fleet.ExecutionCutOff, err
+	case n.Succeeded == 0 && failures <= tolerated && tolerated > 0:
+		return fleet.ExecutionFailed, fmt.Errorf("%w; %w", err, errNoneSucceeded)
+	}
+	return fleet.ExecutionFailed, err
+}
+
+var errNoneSucceeded = errors.New("MaxErrors applies only if at least one succeeds")
+
+// cancelTime is how long a step waits for its hosts to confirm a cancellation.
+const cancelTime = 30 * time.Second
+
+// abandons reports whether a step has waited long enough for a cancelled command. A dead host
+// would otherwise hold up onFailure, onCancel and the end of the run until the command expires.
+func (r *run) abandons(step *fleet.ExecutionStep, stopped, late bool) bool {
+	// The hosts cannot have received a cancellation that is not committed yet.
+	stored := r.Execution(r.e.ID)
+	if !stored.Steps[len(r.e.Steps)-1].Cancelled {
+		return false
+	}
+
+	over := func(since int64) bool { return r.in.Time >= since+int64(cancelTime) }
+	if stopped && over(r.e.Run.Stopping) {
+		return true
+	}
+	return late && over(step.Deadline)
+}
+
+func (r *run) unfinished(c *fleet.Command) string {
+	var names []string
+	for _, row := range r.Invocations(c.ID) {
+		if !row.State.Final() {
+			names = append(names, r.NodeName(c.Targets[row.Index]))
+		}
+	}
+	slices.Sort(names)
+	return fleet.FewOf(names)
+}
+
+// failure names the hosts that did not succeed; it is nil if there are none.
+func (r *run) failure(c *fleet.Command, h *fleet.HostOutcomes) error {
+	groups := []struct {
+		ids  []fleet.NodeID
+		n    int
+		verb string
+	}{
+		{h.Failed, h.Counts.Failed, "failed"},
+		{h.Offline, h.Counts.Offline, "could not be reached"},
+		{h.NotStarted, h.Counts.NotStarted, "did not start"},
+	}
+
+	var parts []string
+	for _, group := range groups {
+		var only *fleet.Invocation // set if the group is the command's only host
+		if len(c.Targets) == 1 && group.n == 1 {
+			only = &r.Invocations(c.ID)[0]
+		}
+
+		switch {
+		case only != nil && group.verb == "failed" && only.Reason != "":
+			parts = append(parts, fmt.Sprintf("%s failed: %s", r.NodeName(c.Targets[0]), only.Reason))
+		case only != nil && only.Code > 0:
+			parts = append(parts, fmt.Sprintf("%s failed with exit code %d", r.NodeName(c.Targets[0]), only.Code))
+		case group.n == 1:
+			parts = append(parts, r.NodeName(group.ids[0])+" "+group.verb)
+		case group.n > 1:
+			parts = append(parts, fmt.Sprintf("%d hosts %s", group.n, group.verb))
+		}
+	}
+	if parts == nil {
+		return nil
+	}
+	return errors.New(strings.Join(parts, ", "))
+}
+
+// keepOutput stores the outputs of step i. A host's exit code and output count only with its signature.
+func (r *run) keepOutput(i int, c *fleet.Command, status fleet.ExecutionStatus) error {
+	s := r.book.Step(r.e.Steps[i].Task)
+	ran := runbook.Ran{CommandID: c.ID, Status: string(status)}
+
+	var unread error
+	rows := r.Invocations(c.ID)
+	if len(rows) == 1 && !c.Open() && signedByHost(r.View, c, &rows[0]) {
+		ran.Code = new(int(rows[0].Code))
+		if s.ReadsOutput() {
+			ran.Output, unread = r.in.Output(outputKey|uint32(i), c, &rows[0])
+		}
+	}
+
+	permanent := errors.Is(unread, ErrOutputLost) || fleet.KindOf(unread) == fleet.TooLarge
+	if unread != nil && !permanent {
+		r.retry = fmt.Errorf("read the output of step %s: %w", s.Name, unread)
+		return nil
+	}
+
+	if unread != nil { // do not treat lost output as empty, because the leader alone can declare it lost
+		ran.Code = nil
+	}
+	outputs, err := s.CommandResults(ran)
+	setErr := r.set(outputs) // keep the outputs that are known, even if others are not
+	return cmp.Or(unread, err, setErr)
+}

@@ -1,0 +1,170 @@
+package engine
+
+// The parameters, variables and outputs of a run.
+
+import (
+	"bytes"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/policy"
+	"fleet/node/spec/runbook"
+	"fleet/node/ssm"
+)
+
+// valueOf converts any JSON-encodable value to a runbook.Value.
+func valueOf(v any, origin fleet.Origin) runbook.Value {
+	value := runbook.Value{Origin: origin}
+	if b, err := json.Marshal(v); err == nil {
+		decoder := json.NewDecoder(bytes.NewReader(b))
+		decoder.UseNumber()
+		_ = decoder.Decode(&value.Data) // it was just encoded
+	}
+	return value
+}
+
+func (r *run) value(name string) (runbook.Value, bool) {
+	if i := slices.IndexFunc(r.e.Run.Values, func(v fleet.RunValue) bool { return v.Name == name }); i >= 0 {
+		return runbook.Load(r.e.Run.Values[i]), true
+	}
+	return runbook.Value{}, false
+}
+
+func (r *run) integer(name string) int {
+	v, _ := r.value(name)
+	n, _ := strconv.Atoi(fmt.Sprint(v.Data)) // only the engine writes these
+	return n
+}
+
+// store returns values by name in their stored form.
+func store(values map[string]runbook.Value) (stored []fleet.RunValue, _ error) {
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		v, err := values[name].Stored(name)
+		if err != nil {
+			return nil, err
+		}
+		stored = append(stored, v)
+	}
+	return stored, nil
+}
+
+// set adds or replaces values, or none if they exceed a limit.
+func (r *run) set(values map[string]runbook.Value) error {
+	all, err := store(values)
+	if err != nil {
+		return err
+	}
+	for _, v := range r.e.Run.Values {
+		if _, replaced := values[v.Name]; !replaced {
+			all = append(all, v)
+		}
+	}
+
+	size := 0
+	for _, v := range all {
+		size += len(v.Name) + len(v.JSON)
+	}
+	if size > runbook.MaxValues {
+		return fleet.Errorf(fleet.TooLarge,
+			"the parameters, variables and outputs of the run would total %d bytes; the limit is %d", size, runbook.MaxValues)
+	}
+
+	slices.SortFunc(all, func(a, b fleet.RunValue) int { return strings.Compare(a.Name, b.Name) })
+	r.e.Run.Values = all
+	return nil
+}
+
+func (r *run) dropOutputs(s *runbook.Step) {
+	r.dropValues(func(v fleet.RunValue) bool { return strings.HasPrefix(v.Name, s.Name+".") })
+}
+
+// dropValues removes the matching values from a copy of the list, which the stored execution shares.
+func (r *run) dropValues(matches func(fleet.RunValue) bool) {
+	r.e.Run.Values = slices.DeleteFunc(slices.Clone(r.e.Run.Values), matches)
+}
+
+// scope is the runbook.Scope of a step that starts now.
+func (r *run) scope(name string) (runbook.Value, error) { return r.lookUp(name, r.in.Time) }
+
+func (r *run) lookUp(name string, at int64) (runbook.Value, error) {
+	if v, found := r.value(name); found {
+		return v, nil
+	}
+	if text, found := r.systemVariable(name, time.Unix(0, at).UTC()); found {
+		return runbook.Value{Data: text}, nil
+	}
+	if reference, stored := strings.CutPrefix(name, "ssm:"); stored {
+		return r.storedValue(reference)
+	}
+
+	step, _, _ := strings.Cut(name, ".")
+	if last := r.lastStep(step); last != nil {
+		n := last.Counts
+		if n.Succeeded+n.Failed+n.Offline+n.NotStarted > 1 {
+			return runbook.Value{}, fleet.Errorf(fleet.NotFound, "it has no value, because step %s had several targets", step)
+		}
+	}
+	return runbook.Value{}, fleet.Errorf(fleet.NotFound, "it has no value, because step %s has not run or did not produce it", step)
+}
+
+// systemVariable returns the value of one of SSM's Automation system variables.
+func (r *run) systemVariable(name string, now time.Time) (text string, found bool) {
+	switch name {
+	case "global:DATE":
+		return now.Format("2006-01-02"), true
+	case "global:DATE_TIME":
+		return now.Format("2006-01-02_15.04.05"), true
+	case "global:REGION":
+		return ssm.Region, true
+	case "global:ACCOUNT_ID":
+		return ssm.Account, true
+	case "global:AWS_PARTITION":
+		return "aws", true
+	case "automation:EXECUTION_ID":
+		return r.e.ID, true
+	}
+	return "", false
+}
+
+func (r *run) storedValue(reference string) (runbook.Value, error) {
+	// The requester sees the value before approval, so check their own permissions.
+	if r.unapproved != nil && r.e.Approved == nil {
+		name, _ := fleet.CutSelector(reference)
+		if err := policy.Of(r.unapproved).Check(policy.Request{Operation: policy.ReadParameters, Name: name}); err != nil {
+			return runbook.Value{}, err
+		}
+	}
+
+	v, err := r.find(definition.Parameter, reference)
+	if err != nil {
+		return runbook.Value{}, err
+	}
+
+	switch v.Attributes[definition.ParameterType] {
+	case definition.TypeSecureString:
+		return runbook.Value{}, fleet.Errorf(fleet.Invalid, "a runbook cannot read the secret %s", v.Name).
+			WithHint("refer to it in a document that a step runs")
+	case string(document.StringList):
+		return valueOf(strings.Split(string(v.Bytes()), ","), fleet.FromFleet), nil
+	}
+	return valueOf(string(v.Bytes()), fleet.FromFleet), nil
+}
+
+// Texts returns the values of a run whose names keep accepts, formatted for the API.
+func Texts(progress *fleet.Run, keep func(name string) (as string, ok bool)) map[string][]string {
+	texts := map[string][]string{}
+	for _, v := range progress.Values {
+		if name, ok := keep(v.Name); ok {
+			texts[name] = runbook.Load(v).Texts()
+		}
+	}
+	return texts
+}

@@ -1,0 +1,356 @@
+package engine
+
+// The order of tasks, and the end of an execution.
+
+import (
+	"cmp"
+	"errors"
+	"slices"
+	"strings"
+
+	"fleet/node/fleet"
+)
+
+// advance records the steps that have ended, and sends the next command or ends the execution.
+func (r *run) advance() {
+	stopped := r.StoppedBy(r.e.ID)
+	cutOff := r.in.Time >= r.e.StartBy
+	if stopped != "" || r.broken != nil {
+		r.e.Halted = true
+	}
+	r.settle(false)
+
+	// A record carries at most one command. Tasks that send none can share it.
+	for !r.e.Halted && !cutOff && r.command == nil {
+		task := r.nextTask()
+		if task == nil {
+			break
+		}
+		r.start(task)
+	}
+
+	running := false
+	for i := range r.e.Steps {
+		step := &r.e.Steps[i]
+		if step.Status.Final() {
+			continue
+		}
+		running = true
+		if cutOff && !step.Installs && r.task(step.Task).CutoffBehavior == fleet.CancelTask {
+			step.Cancelled = true
+		}
+	}
+
+	switch {
+	case running:
+		// Even a halted execution waits for the steps that it has started.
+	case stopped != "":
+		r.finish(fleet.ExecutionCancelled, "stopped by "+string(stopped))
+	case r.window == nil:
+		r.finish(fleet.ExecutionCancelled, r.broken.Error())
+	case r.e.Halted && r.association != nil:
+		r.finish(fleet.ExecutionCancelled, cmp.Or(r.broken, errInterrupted).Error())
+	case r.e.Halted && !r.complete():
+		r.finish(fleet.ExecutionFailed, r.haltReason())
+	default:
+		r.finish("", "")
+		if r.association != nil {
+			r.activate()
+		}
+	}
+}
+
+// tasks returns the tasks in the order in which they run.
+func (r *run) tasks() []fleet.WindowTask {
+	if r.window == nil {
+		return nil
+	}
+	byPriority := func(a, b fleet.WindowTask) int { return cmp.Compare(a.Priority, b.Priority) }
+	return slices.SortedStableFunc(slices.Values(r.window.Tasks), byPriority)
+}
+
+// task returns a task by name; it is empty if the window is gone.
+func (r *run) task(name string) fleet.WindowTask {
+	for _, t := range r.tasks() {
+		if t.Name == name {
+			return t
+		}
+	}
+	return fleet.WindowTask{}
+}
+
+// lastStep returns the newest step of a task, or nil.
+func (r *run) lastStep(task string) *fleet.ExecutionStep {
+	for i := range slices.Backward(r.e.Steps) {
+		if r.e.Steps[i].Task == task {
+			return &r.e.Steps[i]
+		}
+	}
+	return nil
+}
+
+// waits reports whether a task has a step left to start.
+func (r *run) waits(task string) bool {
+	last := r.lastStep(task)
+	if last == nil {
+		return true
+	}
+	canariesPassed := last.Canaries && last.Status == fleet.ExecutionSuccess
+	roundEnded := last.More && last.Status.Final()
+	return canariesPassed || roundEnded
+}
+
+// blockedBy returns the earlier task that blocks task because it is running or did not
+// succeed, or nil.
+func (r *run) blockedBy(task *fleet.WindowTask) *fleet.WindowTask {
+	for _, t := range r.tasks() {
+		last := r.lastStep(t.Name)
+		if t.Priority >= task.Priority || last == nil {
+			continue
+		}
+		if !last.Status.Final() {
+			return &t
+		}
+		if t.StopOnFailure && !r.passed(last) {
+			return &t
+		}
+	}
+	return nil
+}
+
+// passed reports whether the task that ended with a step succeeded on all hosts that were
+// online, and on at least one.
+func (r *run) passed(last *fleet.ExecutionStep) bool {
+	ran := slices.ContainsFunc(r.e.Steps, func(s fleet.ExecutionStep) bool {
+		return s.Task == last.Task && s.Counts.Succeeded > 0
+	})
+	status := cmp.Or(r.tally(last.Task).status, last.Status)
+	return ran && (status == fleet.ExecutionSuccess || status == fleet.ExecutionIncomplete)
+}
+
+// complete reports whether no task is left to start, and none was cancelled.
+func (r *run) complete() bool {
+	return !slices.ContainsFunc(r.tasks(), func(t fleet.WindowTask) bool {
+		return r.waits(t.Name) || r.lastStep(t.Name).Status == fleet.ExecutionCancelled
+	})
+}
+
+// nextTask returns a task whose next step may start, or nil.
+func (r *run) nextTask() *fleet.WindowTask {
+	for _, t := range r.tasks() {
+		if r.waits(t.Name) && r.blockedBy(&t) == nil {
+			return &t
+		}
+	}
+	return nil
+}
+
+var (
+	errForged   = errors.New(fleet.ReasonForged)
+	errDoubtful = errors.New(fleet.ReasonDoubtful)
+)
+
+func (r *run) settleRunbookTask(i int, all bool) {
+	over, err := r.settleChildren(i, all)
+	if !over {
+		return
+	}
+
+	step := &r.e.Steps[i]
+	switch {
+	case err == nil:
+		step.Status = fleet.ExecutionSuccess
+	case r.StoppedBy(r.e.ID) != "":
+		step.Status = fleet.ExecutionCancelled
+	case r.in.Time >= r.e.StartBy && (step.Cancelled || step.Counts.Failed == 0):
+		step.Status = fleet.ExecutionCutOff
+		step.Reason = "the cutoff passed before all runs had finished or started"
+	default:
+		step.Status = fleet.ExecutionFailed
+		step.Reason = short(err.Error())
+	}
+}
+
+// settle records the results of the steps whose commands have ended. If all is true, it also
+// ends the steps that are still running.
+func (r *run) settle(all bool) {
+	for i := range r.e.Steps {
+		step := &r.e.Steps[i]
+		if step.Status.Final() {
+			continue
+		}
+		if step.Children != nil {
+			r.settleRunbookTask(i, all)
+			continue
+		}
+
+		c := r.Command(step.Command)
+		running := c != nil && c.Open()
+		if running && !all {
+			continue
+		}
+		if c == nil || running || c.History != nil { // the command can be archived only in a forged snapshot
+			step.Status = fleet.ExecutionFailed
+			step.Reason = "its result is unknown"
+			continue
+		}
+		r.settleCommand(i, c)
+	}
+}
+
+// settleCommand records the result of step i, whose command c has ended.
+func (r *run) settleCommand(i int, c *fleet.Command) {
+	step := &r.e.Steps[i]
+	hosts := outcomes{}
+	forged, doubtful := r.verify(hosts, i, c)
+	n := hosts.sum().Counts
+	step.Counts = n
+
+	cancelled := c.Count(fleet.Cancelled)
+	anyFailed := slices.ContainsFunc(r.Invocations(c.ID), func(row fleet.Invocation) bool {
+		return outcomeOf(&row) == failed && row.State != fleet.Cancelled
+	})
+
+	switch {
+	case forged > 0:
+		step.Status = fleet.ExecutionFailed
+		step.Reason = errForged.Error()
+	case doubtful > 0:
+		step.Status = fleet.ExecutionFailed
+		step.Reason = errDoubtful.Error()
+	case anyFailed:
+		step.Status = fleet.ExecutionFailed
+		if c.Count(fleet.Terminated) > 0 {
+			step.Reason = r.tally(step.Task).exceeded()
+		}
+	case cancelled > 0 && !step.Cancelled: // the cutoff was not the cause
+		step.Status = fleet.ExecutionCancelled
+	case cancelled+n.NotStarted > 0:
+		step.Status = fleet.ExecutionCutOff
+		step.Reason = "the cutoff passed before all hosts had finished or started"
+	case n.Offline > 0 && step.Canaries:
+		step.Status = fleet.ExecutionFailed
+	case n.Offline+step.Withheld > 0:
+		step.Status = fleet.ExecutionIncomplete
+	default:
+		step.Status = fleet.ExecutionSuccess
+	}
+
+	step.Counts.NotStarted += step.Withheld
+	r.qualify(step)
+	if step.Canaries && step.Status == fleet.ExecutionFailed && forged+doubtful == 0 {
+		step.Reason = "a canary did not succeed, so the other hosts were not started"
+	}
+}
+
+// severity orders step statuses from best to worst. An execution gets the worst status of its steps.
+var severity = []fleet.ExecutionStatus{
+	fleet.ExecutionSuccess,
+	fleet.ExecutionIncomplete,
+	fleet.ExecutionCutOff,
+	fleet.ExecutionCancelled,
+	fleet.ExecutionFailed,
+}
+
+// finish ends an execution. If status is empty, the worst step status is used.
+func (r *run) finish(status fleet.ExecutionStatus, reason string) {
+	hosts := outcomes{}
+	for i := range r.e.Steps {
+		if c := r.Command(r.e.Steps[i].Command); c != nil {
+			r.recall(hosts, i, c)
+		}
+		hosts.addChildren(r.View, &r.e, i)
+	}
+	for id, o := range hosts {
+		if o == running { // the run was interrupted, so its result is unknown
+			hosts[id] = failed
+		}
+	}
+
+	for _, task := range r.tasks() {
+		r.markNotStarted(hosts, &task)
+		if r.waits(task.Name) {
+			r.e.Steps = append(r.e.Steps, r.unstartedStep(&task))
+		}
+	}
+
+	if status == "" {
+		worst := slices.MaxFunc(r.e.Steps, func(a, b fleet.ExecutionStep) int {
+			return cmp.Compare(slices.Index(severity, a.Status), slices.Index(severity, b.Status))
+		})
+		status = worst.Status
+		reason = r.explain(status)
+	}
+
+	r.e.Hosts = hosts.sum()
+	r.decline(r.withLeftOut(status, reason))
+}
+
+// markNotStarted adds the hosts that a task selects, but that none of its steps included.
+func (r *run) markNotStarted(hosts outcomes, task *fleet.WindowTask) {
+	last := r.lastStep(task.Name)
+	if last == nil || leavesHosts(last) {
+		for _, n := range r.remaining(task, partialPermission(task)) {
+			hosts.set(n.ID, notStarted)
+		}
+	}
+
+	// r.remaining includes the targets of child runs that did start, which already have an outcome.
+	if last != nil && last.Children != nil && last.Counts.NotStarted > 0 {
+		for _, n := range r.remaining(task, anyCommand) {
+			if _, ran := hosts[n.ID]; !ran {
+				hosts.set(n.ID, notStarted)
+			}
+		}
+	}
+}
+
+// leavesHosts reports whether some hosts of a task may be left after its step.
+func leavesHosts(step *fleet.ExecutionStep) bool {
+	startedNothing := step.Command == "" && step.Children == nil
+	return startedNothing || step.Canaries || step.More || step.Withheld > 0
+}
+
+// unstartedStep returns the step that records why a task did not start or continue.
+func (r *run) unstartedStep(task *fleet.WindowTask) fleet.ExecutionStep {
+	step := fleet.ExecutionStep{Task: task.Name}
+	if earlier := r.tally(task.Name).rounds; earlier > 0 {
+		step.Round = earlier + 1
+	}
+
+	blocker := r.blockedBy(task)
+	switch {
+	case r.e.Halted:
+		step.Status = fleet.ExecutionCancelled
+	case blocker != nil && r.lastStep(blocker.Name).Status != fleet.ExecutionCutOff:
+		step.Status = fleet.ExecutionSkipped
+		step.Reason = "task " + blocker.Name + " did not succeed"
+	default:
+		step.Status = fleet.ExecutionCutOff
+		step.Reason = "the cutoff passed before it could start"
+	}
+	return step
+}
+
+// explain returns the reason of the first step with a status, and names the other tasks that failed.
+func (r *run) explain(status fleet.ExecutionStatus) string {
+	var parts []string
+	for _, step := range r.e.Steps {
+		if step.Status != status {
+			continue
+		}
+		if step.More && step.Reason == "" && r.tally(step.Task).reason != "" {
+			continue // another round of the task has the reason
+		}
+
+		switch {
+		case r.association != nil:
+			return step.Reason
+		case step.Reason != "" && (parts == nil || status == fleet.ExecutionFailed):
+			parts = append(parts, "task "+step.Task+": "+step.Reason)
+		case status == fleet.ExecutionFailed && len(r.tasks()) > 1:
+			parts = append(parts, "task "+step.Task+" failed")
+		}
+	}
+	return strings.Join(slices.Compact(parts), "; ") // rounds can repeat a reason
+}

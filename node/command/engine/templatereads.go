@@ -1,0 +1,31 @@
+package engine
+
+// The parameters that templates read on hosts are limited by the roles of a run.
+
+import (
+	"fleet/node/document"
+	"fleet/node/spec/policy"
+	"fleet/raftfsm/entry"
+)
+
+// checkTemplateReads denies a command whose templates can pass the function param a name outside
+// the paths of the operator whose permissions the run has.
+func (r *run) checkTemplateReads(b *bound) error {
+	// Below the level, a voter that checked templates would derive other records than the rest.
+	if !r.owner.Limited() || r.Features() < entry.TemplateReadsLevel {
+		return nil
+	}
+
+	names, err := document.TemplateReads(b.document, b.req.Parameters)
+	if err != nil {
+		return err
+	}
+
+	may := policy.Of(r.owner)
+	for _, name := range names {
+		if err := may.Check(policy.Request{Operation: policy.ReadParameters, Name: name}); err != nil {
+			return err
+		}
+	}
+	return nil
+}

@@ -1,0 +1,88 @@
+package outputcopy
+
+// The details of results are small and many, so voters store and exchange them in batches.
+
+import (
+	"context"
+	"slices"
+
+	"fleet/node/command/runcmd"
+	"fleet/node/fleet"
+	"fleet/node/peer/rpc"
+	"fleet/raftfsm/entry"
+)
+
+// Keep stores details on this voter. Their hosts keep their own copies.
+func (k *Replicator) Keep(details [][]byte) error {
+	if len(details) > 1 && k.host.Store().Features() >= entry.PackLevel {
+		return k.host.Blobs().CacheAll(details)
+	}
+	for _, d := range details {
+		if _, err := k.host.Blobs().Cache(d); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// CopyDetails copies details that Keep stored to a second voter.
+func (k *Replicator) CopyDetails(ctx context.Context, details [][]byte) {
+	ctx, cancel := context.WithTimeout(ctx, 2*detailsTimeout)
+	defer cancel()
+
+	for len(details) > 0 {
+		// Fill a request for as long as another detail of the maximum size would fit.
+		var digests []fleet.Digest
+		size := 0
+		for _, detail := range details {
+			if size+runcmd.MaxDetail > rpc.MaxDetails {
+				break
+			}
+			digests = append(digests, fleet.Sum(detail))
+			size += len(detail)
+		}
+
+		req := &rpc.CopyDetailsRequest{Details: details[:len(digests)]}
+		k.copy(ctx, &k.details, digests, func(ctx context.Context, voter fleet.NodeID) error {
+			_, err := rpc.MethodCopyDetails.Call(ctx, k.host.QuorumRPC(), rpc.QuorumHost(voter), req)
+			return err
+		})
+		details = details[len(digests):]
+	}
+}
+
+// Prefetch asks the leader for up to rpc.MaxAskedBlobs result details that are about to be
+// read. Readers fetch any that are still missing one at a time.
+func (k *Replicator) Prefetch(ctx context.Context, leader fleet.NodeID, digests []fleet.Digest) {
+	req := &rpc.MissingBlobs{Digests: slices.DeleteFunc(slices.Clone(digests), k.host.Blobs().Has)}
+	if len(req.Digests) < 2 || leader == "" || leader == k.host.ID() {
+		return
+	}
+
+	resp, err := rpc.MethodGetDetails.Call(ctx, k.host.QuorumRPC(), rpc.QuorumHost(leader), req)
+	if err == nil {
+		err = k.Keep(resp.Details)
+	}
+	if err != nil {
+		k.host.Log("copies").Debug("failed to prefetch result details", "err", err)
+	}
+}
+
+func (k *Replicator) answerDetails(s *rpc.Server) {
+	rpc.MethodCopyDetails.Handle(s, rpc.IgnorePeer(func(_ context.Context, req *rpc.CopyDetailsRequest) (*rpc.Empty, error) {
+		return &rpc.Empty{}, k.Keep(req.Details)
+	}))
+
+	rpc.MethodGetDetails.Handle(s, rpc.IgnorePeer(func(_ context.Context, req *rpc.MissingBlobs) (*rpc.CopyDetailsRequest, error) {
+		resp := &rpc.CopyDetailsRequest{}
+		room := rpc.MaxDetails
+		for _, digest := range req.Digests {
+			limit := int64(min(room, runcmd.MaxDetail))
+			if detail, err := k.host.Blobs().Bytes(digest, limit); err == nil {
+				resp.Details = append(resp.Details, detail)
+				room -= len(detail)
+			}
+		}
+		return resp, nil
+	}))
+}

@@ -1,0 +1,359 @@
+// Package outputcopy replicates output that a host uploads to one voter to a second voter before
+// the result is acknowledged, so losing one voter loses no output. If no other voter accepts
+// the copy, the result does not wait: the copy stays pending, raises a warning, and is
+// retried.
+package outputcopy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"maps"
+	"math"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/peer/rpc"
+	"fleet/node/spec/warning"
+	"fleet/node/system/blob"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+// Host is the quorum member that stores the output.
+type Host interface {
+	ID() fleet.NodeID
+	Name() string
+	NameOf(node fleet.NodeID) string
+	Voters() []fleet.NodeID
+	OtherVoters() []fleet.NodeID
+	TrustChanged() <-chan struct{}
+	QuorumRPC() *rpc.Client
+	Blobs() *blob.Store
+	Store() *state.Store
+	Now() time.Time
+	Log(component string) *slog.Logger
+}
+
+const (
+	// Timeouts for copying to one voter. The uploading host waits at most twice as long, which
+	// allows for two unreachable voters.
+	detailsTimeout = 1500 * time.Millisecond // the uploading host times out after voterTime
+	blobTimeout    = 10 * time.Second        // the uploading host times out after blobTime
+	retryTimeout   = 5 * time.Minute         // for background retries, when no host is waiting
+
+	maxConcurrentCopies = 16 // for details and for blobs separately; half of a voter's limit (rpc.Methods)
+	copyBackoff         = 10 * time.Second
+	maxPending          = 16 << 10
+
+	// sweepEvery is how often a voter checks that another voter has each of its blobs, since a
+	// voter may have been replaced. sweepFirst is the delay before the first check after startup
+	// or a change to trust.json.
+	sweepEvery = time.Hour
+	sweepFirst = time.Minute
+)
+
+// Replicator copies command output to other voters and accepts their copies.
+type Replicator struct {
+	host           Host
+	details, blobs lane
+
+	mu      sync.Mutex   // guards the fields below
+	first   fleet.NodeID // voter that accepted the last copy; tried first
+	pending map[fleet.Digest]bool
+	lastErr error // why the other voters rejected a pending copy, or nil
+}
+
+// lane limits the concurrent copies of one kind (details or blobs).
+type lane struct {
+	timeout      time.Duration
+	slots        chan struct{} // semaphore for copies in progress
+	backoffUntil atomic.Int64  // Unix nanoseconds; after a voter times out, copies are deferred until then
+}
+
+// New returns a Replicator for host.
+func New(host Host) *Replicator {
+	return &Replicator{
+		host:    host,
+		pending: map[fleet.Digest]bool{},
+		details: lane{timeout: detailsTimeout, slots: make(chan struct{}, maxConcurrentCopies)},
+		blobs:   lane{timeout: blobTimeout, slots: make(chan struct{}, maxConcurrentCopies)},
+	}
+}
+
+// Answer registers the RPC handlers for output uploaded by hosts and for copies from other voters.
+func (k *Replicator) Answer(s *rpc.Server) {
+	rpc.MethodPutBlob.Handle(s, func(ctx context.Context, peer identity.Peer, head []byte, body io.Reader, _ io.Writer) error {
+		d, err := k.receive(head, body, rpc.MaxBlob)
+		if err != nil {
+			return err
+		}
+
+		// A blob uploaded by another voter already has two copies.
+		fromOtherVoter := peer.Node != k.host.ID() && slices.Contains(k.host.Voters(), peer.Node)
+		if !fromOtherVoter {
+			k.CopyBlob(ctx, d)
+		}
+		return nil
+	})
+	rpc.MethodCopyBlob.Handle(s, func(_ context.Context, _ identity.Peer, head []byte, body io.Reader, _ io.Writer) error {
+		_, err := k.receive(head, body, fleet.MaxBinary)
+		return err
+	})
+	k.answerDetails(s)
+	rpc.MethodMissingBlobs.Handle(s, func(_ context.Context, _ identity.Peer, req *rpc.MissingBlobs) (*rpc.MissingBlobs, error) {
+		return &rpc.MissingBlobs{Digests: slices.DeleteFunc(req.Digests, k.host.Blobs().Has)}, nil
+	})
+}
+
+// receive stores an uploaded blob after verifying its size and digest.
+func (k *Replicator) receive(head []byte, body io.Reader, limit int64) (fleet.Digest, error) {
+	h, err := rpc.ParseBlobHead(head)
+	if err != nil {
+		return h.Digest, err
+	}
+	if h.Size > limit {
+		return h.Digest, fleet.Errorf(fleet.TooLarge, "%d bytes exceed the limit of %d", h.Size, limit)
+	}
+	if k.host.Blobs().Has(h.Digest) {
+		return h.Digest, nil
+	}
+	if !k.host.Blobs().Fits(h.Size, h.Spare) { // check before evicting other blobs to make room
+		return h.Digest, fleet.Errorf(fleet.TooLarge, "%s does not have space to store %d bytes", k.host.Name(), h.Size)
+	}
+
+	w, err := k.host.Blobs().Create(h.Size)
+	if err != nil {
+		return h.Digest, err
+	}
+	if _, err := io.Copy(w, io.LimitReader(body, h.Size+1)); err != nil {
+		return h.Digest, errors.Join(err, w.Abort())
+	}
+	if got := w.Digest(); got != h.Digest {
+		return h.Digest, errors.Join(fleet.Errorf(fleet.Invalid, "blob has digest %s, expected %s", got, h.Digest), w.Abort())
+	}
+	_, err = w.Commit()
+	return h.Digest, err
+}
+
+// CopyBlob copies a locally stored blob to a second voter.
+func (k *Replicator) CopyBlob(ctx context.Context, d fleet.Digest) {
+	ctx, cancel := context.WithTimeout(ctx, 2*blobTimeout)
+	defer cancel()
+	k.copy(ctx, &k.blobs, []fleet.Digest{d}, k.sender(rpc.BlobHead{Digest: d}))
+}
+
+// sendFunc sends a copy to one voter.
+type sendFunc func(ctx context.Context, voter fleet.NodeID) error
+
+func (k *Replicator) sender(head rpc.BlobHead) sendFunc {
+	return func(ctx context.Context, voter fleet.NodeID) error {
+		return Send(ctx, k.host.QuorumRPC(), k.host.Blobs(), voter, rpc.MethodCopyBlob, head)
+	}
+}
+
+// Send uploads a blob from a store to a voter.
+func Send(
+	ctx context.Context, as *rpc.Client, from *blob.Store, voter fleet.NodeID,
+	method rpc.StreamOp[rpc.BlobHead], head rpc.BlobHead,
+) (err error) {
+	r, err := from.Get(head.Digest)
+	if err != nil {
+		return fmt.Errorf("read output: %w", err)
+	}
+	defer func() { err = errors.Join(err, r.Close()) }()
+
+	head.Size = r.Size()
+	answer, err := method.Call(ctx, as, rpc.QuorumHost(voter), head, r)
+	if err != nil {
+		return err
+	}
+	_, err = io.Copy(io.Discard, answer)
+	return errors.Join(err, answer.Close())
+}
+
+// copy sends data to one other voter, or marks the copy as pending. Only a timeout makes later
+// copies back off: a rejection is fast, and a host that disconnects or uploads an oversized
+// blob must not delay other hosts' copies.
+func (k *Replicator) copy(ctx context.Context, l *lane, digests []fleet.Digest, send sendFunc) {
+	select {
+	case l.slots <- struct{}{}:
+		defer func() { <-l.slots }()
+	case <-ctx.Done():
+		k.addPending(digests, nil)
+		return
+	}
+	if k.host.Now().UnixNano() < l.backoffUntil.Load() {
+		k.addPending(digests, nil)
+		return
+	}
+
+	timedOut, err := k.sendToAny(ctx, l.timeout, send)
+	switch {
+	case err == nil:
+		return
+	case timedOut:
+		l.backoffUntil.Store(k.host.Now().Add(copyBackoff).UnixNano())
+	case ctx.Err() != nil:
+		err = nil // the caller's context ended, which is not the voters' fault
+	}
+	k.addPending(digests, err)
+}
+
+// sendToAny tries the other voters until one accepts the copy. It succeeds if there are no
+// other voters. timedOut reports whether an attempt hit the timeout.
+func (k *Replicator) sendToAny(ctx context.Context, timeout time.Duration, send sendFunc) (timedOut bool, err error) {
+	order := k.host.OtherVoters()
+	k.mu.Lock()
+	rpc.AskFirst(order, k.first)
+	k.mu.Unlock()
+
+	var failures []error
+	for _, voter := range order {
+		attemptCtx, cancel := context.WithTimeout(ctx, timeout)
+		err := send(attemptCtx, voter)
+		attemptExpired := attemptCtx.Err() != nil && ctx.Err() == nil
+		cancel()
+		if err == nil {
+			k.mu.Lock()
+			k.first = voter
+			k.mu.Unlock()
+			return false, nil
+		}
+
+		timedOut = timedOut || attemptExpired
+		failures = append(failures, fmt.Errorf("%s: %w", k.host.NameOf(voter), err))
+	}
+	return timedOut, errors.Join(failures...)
+}
+
+// addPending records blobs that only this voter has, and the error if the other voters rejected them.
+func (k *Replicator) addPending(digests []fleet.Digest, cause error) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if cause != nil {
+		if k.lastErr == nil {
+			k.host.Log("copies").Warn("output is stored only on this voter: no other voter accepted a copy", "err", cause)
+		}
+		k.lastErr = cause
+	}
+	for _, d := range digests {
+		if len(k.pending) < maxPending { // sweep finds any beyond the limit
+			k.pending[d] = true
+		}
+	}
+}
+
+// Run retries pending copies and replaces copies that were held by former voters.
+func (k *Replicator) Run(ctx context.Context) error {
+	ticker := time.NewTicker(copyBackoff)
+	defer ticker.Stop()
+
+	sweep := k.host.Now().Add(sweepFirst)
+	changed := k.host.TrustChanged()
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-changed:
+			changed = k.host.TrustChanged()
+			sweep = k.host.Now().Add(sweepFirst)
+		case <-ticker.C:
+			k.retryPending(ctx)
+			if k.host.Store().Features() >= entry.PackLevel {
+				if err := k.host.Blobs().Pack(); err != nil {
+					k.host.Log("copies").Warn("failed to pack small outputs", "err", err)
+				}
+			}
+			if now := k.host.Now(); !now.Before(sweep) {
+				if err := k.sweep(ctx); err != nil {
+					k.host.Log("copies").Debug("failed to compare stored output with other voters", "err", err)
+				}
+				sweep = now.Add(sweepEvery)
+			}
+		}
+	}
+}
+
+// retryPending sends the pending copies, stopping at the first failure.
+func (k *Replicator) retryPending(ctx context.Context) {
+	k.mu.Lock()
+	pending := slices.Collect(maps.Keys(k.pending))
+	k.mu.Unlock()
+
+	for _, d := range pending {
+		if k.host.Blobs().Has(d) {
+			_, err := k.sendToAny(ctx, retryTimeout, k.sender(rpc.BlobHead{Digest: d}))
+			if err != nil {
+				k.addPending(nil, err)
+				return
+			}
+		}
+		k.mu.Lock()
+		delete(k.pending, d)
+		k.mu.Unlock()
+	}
+
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.lastErr = nil
+}
+
+// sweep copies blobs that no other voter has. It uses only spare capacity: full voters evict
+// their oldest output and must not keep copying it back to each other. An unreachable voter
+// aborts the sweep, because it may have every blob.
+func (k *Replicator) sweep(ctx context.Context) error {
+	others := k.host.OtherVoters()
+	if len(others) == 0 || !slices.Contains(k.host.Voters(), k.host.ID()) {
+		return nil
+	}
+
+	room := int64(math.MaxInt64) // smallest blob size that no voter had space for
+	for batch := range slices.Chunk(k.host.Blobs().List(), rpc.MaxAskedBlobs) {
+		ask := &rpc.MissingBlobs{}
+		for _, ref := range batch {
+			ask.Digests = append(ask.Digests, ref.Digest)
+		}
+
+		// Each voter is asked only about the blobs that all earlier ones lack.
+		for _, voter := range others {
+			answer, err := rpc.MethodMissingBlobs.Call(ctx, k.host.QuorumRPC(), rpc.QuorumHost(voter), ask)
+			if err != nil {
+				return fmt.Errorf("%s: %w", k.host.NameOf(voter), err)
+			}
+			ask = answer
+		}
+
+		for _, ref := range batch {
+			if ref.Size >= room || !slices.Contains(ask.Digests, ref.Digest) || !k.host.Blobs().Has(ref.Digest) {
+				continue
+			}
+			timeout := retryTimeout + fleet.BinaryTime(ref.Size)
+			_, err := k.sendToAny(ctx, timeout, k.sender(rpc.BlobHead{Digest: ref.Digest, Spare: true}))
+			switch {
+			case err == nil, !k.host.Blobs().Has(ref.Digest): // copied, or evicted or found corrupt in the meantime
+			case fleet.KindOf(err) == fleet.TooLarge:
+				room = ref.Size
+			default:
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// Warnings reports output that is stored only on this voter.
+func (k *Replicator) Warnings() []fleet.Warning {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if len(k.pending) == 0 || k.lastErr == nil {
+		return nil
+	}
+	return []fleet.Warning{warning.OutputOnOneVoter.With(len(k.pending), k.lastErr)}
+}

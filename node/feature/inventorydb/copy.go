@@ -1,0 +1,192 @@
+package inventorydb
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"fleet/node/feature/inventory"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/sleep"
+	"fleet/node/peer/rpc"
+)
+
+// Hosts send their reports to the leader and one other voter. The remaining quorum members
+// replicate from the leader, so that each can answer queries.
+
+const (
+	copyWait  = time.Minute     // long-poll timeout
+	copyPause = 5 * time.Second // delay after a failure, or while there is no leader
+	copyList  = 200             // maximum reports per response
+)
+
+// Answer serves this host's stored reports to other quorum members.
+func (f *Facts) Answer(s *rpc.Server) {
+	rpc.MethodInventories.Handle(s, func(ctx context.Context, _ identity.Peer, req *rpc.InventoriesRequest) (*rpc.InventoriesResponse, error) {
+		resp := &rpc.InventoriesResponse{Boot: f.boot, Last: req.After}
+		// The caller's position is only valid for the process that issued it.
+		if req.Boot != f.boot {
+			resp.Last = 0
+		}
+
+		if req.Before != 0 {
+			return resp, f.use(ctx, func() error { return f.readCopyChunk(day(req.Before), req.Offset, resp) })
+		}
+		if len(req.Contents) > 0 {
+			return resp, f.use(ctx, func() error {
+				room := rpc.MaxInventory
+				for _, d := range req.Contents {
+					if packed, err := f.reports.content(d); err == nil && len(packed) <= room {
+						resp.Contents = append(resp.Contents, packed)
+						room -= len(packed)
+					}
+				}
+				return nil
+			})
+
+		}
+		wait := time.NewTimer(copyWait)
+		defer wait.Stop()
+		for {
+			// Watch before reading, so that a report that arrives in between is not missed.
+			changed := f.watch()
+			before := resp.Last
+			if err := f.listsAfter(ctx, resp); err != nil || resp.Last != before {
+				return resp, err
+			}
+			select {
+			case <-changed:
+			case <-wait.C:
+				return resp, nil
+			case <-ctx.Done():
+				return nil, context.Cause(ctx)
+			}
+		}
+	})
+}
+
+func (f *Facts) listsAfter(ctx context.Context, resp *rpc.InventoriesResponse) error {
+	if !f.exists() {
+		return nil
+	}
+	return f.use(ctx, func() error {
+		room := rpc.MaxInventory
+		return f.reports.after(resp.Last, copyList, func(n int64, node fleet.NodeID, raw []byte) {
+			room -= len(raw)
+			if room >= 0 {
+				resp.Last = n
+				if f.host.Store().Node(node) != nil {
+					resp.Lists = append(resp.Lists, raw)
+				}
+			}
+		})
+	})
+}
+
+// replicate copies reports from the leader until ctx is done.
+func (f *Facts) replicate(ctx context.Context) {
+	var from fleet.NodeID
+	var last rpc.InventoriesRequest
+	var asked day // when older history was last requested
+
+	for ctx.Err() == nil {
+		leader := f.host.Leader()
+		if leader != from {
+			from = leader
+			last = rpc.InventoriesRequest{}
+		}
+		if leader != "" && leader != f.host.ID() {
+			var err error
+			if today := dayOf(f.host.Stamp()); asked != today {
+				if err = f.inherit(ctx, leader); err == nil {
+					asked = today
+				}
+			}
+			if err = errors.Join(err, f.copyFrom(ctx, leader, &last)); err == nil {
+				continue
+			}
+			f.host.Log("facts").Debug("failed to copy inventory from the leader", "from", leader, "err", err)
+		}
+		sleep.For(ctx, copyPause)
+	}
+}
+
+func (f *Facts) callLeader(ctx context.Context, leader fleet.NodeID, req *rpc.InventoriesRequest) (*rpc.InventoriesResponse, error) {
+	return rpc.MethodInventories.Call(ctx, f.host.QuorumRPC(), rpc.QuorumHost(leader), req)
+}
+
+func (f *Facts) copyFrom(ctx context.Context, leader fleet.NodeID, last *rpc.InventoriesRequest) error {
+	resp, err := f.callLeader(ctx, leader, last)
+	if err != nil {
+		return err
+	}
+
+	for _, raw := range resp.Lists {
+		list, err := inventory.ParseReport(raw)
+		if err != nil {
+			return err
+		}
+		node := f.host.Store().Node(list.Node)
+		if node == nil { // the next attempt fetches the report again
+			return fleet.Errorf(fleet.Unavailable, "received inventory for %s, which is not in this host's Raft log yet", list.Node)
+		}
+
+		if f.upToDate(list) {
+			continue
+		}
+		if err := list.Verify(f.host.Fleet(), node.Key); err != nil {
+			return err
+		}
+
+		contents, err := f.fetchContents(ctx, leader, list)
+		if err != nil {
+			return err
+		}
+		if len(inventory.Missing(list, contents, f.Has)) > 0 {
+			continue
+		}
+		if err := f.Take(ctx, list, contents); err != nil {
+			return err
+		}
+	}
+
+	last.Boot, last.After = resp.Boot, resp.Last
+	return nil
+}
+
+// fetchContents downloads the parts of a report that this host lacks and the leader still has.
+func (f *Facts) fetchContents(ctx context.Context, leader fleet.NodeID, list *inventory.Signed) (map[fleet.Digest][]byte, error) {
+	contents := map[fleet.Digest][]byte{}
+	missing := inventory.Missing(list, contents, f.Has)
+	for len(missing) > 0 {
+		more, err := f.callLeader(ctx, leader, &rpc.InventoriesRequest{Contents: missing})
+		if err != nil {
+			return nil, err
+		}
+		for _, packed := range more.Contents {
+			contents[fleet.Sum(packed)] = packed
+		}
+
+		still := inventory.Missing(list, contents, f.Has)
+		if len(still) == len(missing) {
+			break // the host has sent a newer report, which follows
+		}
+		missing = still
+	}
+	return contents, nil
+}
+
+// upToDate reports whether the stored report for list's host is at least as new as list. A
+// stored report with a future timestamp does not count as newer.
+func (f *Facts) upToDate(list *inventory.Signed) bool {
+	has, _ := f.held.Load(list.Node)
+	h, ok := has.(held)
+	if !ok {
+		return false
+	}
+	if h.digest == list.Digest {
+		return true
+	}
+	return h.made > list.Made && h.made < f.host.Stamp().Add(time.Minute).UnixNano()
+}

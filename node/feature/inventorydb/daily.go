@@ -1,0 +1,181 @@
+package inventorydb
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/ncruces/go-sqlite3"
+
+	"fleet/node/fleet"
+)
+
+// Reports describe only the current state; history exists only in the index. The index is
+// therefore copied once a day, before its first change, and a corrupt index is rebuilt from
+// that copy.
+
+// keepDays is how long history is retained, if it fits in its disk budget.
+const keepDays = 366
+
+const copyPattern = "index-%06d.db"
+
+func (f *Facts) copyName(d day) string { return filepath.Join(f.dir, fmt.Sprintf(copyPattern, d)) }
+
+// copies returns the paths of the index copies, newest first.
+func (f *Facts) copies() []string {
+	all, _ := filepath.Glob(filepath.Join(f.dir, "index-*.db")) // the pattern is well formed
+	slices.Sort(all)
+	slices.Reverse(all)
+	return all
+}
+
+// daily prunes and copies the index, once a day. The caller holds mu.
+func (f *Facts) daily(ctx context.Context) error {
+	today := dayOf(f.host.Stamp())
+	if f.tidied == today {
+		return nil
+	}
+	old := f.copies()
+	if slices.Contains(old, f.copyName(today)) {
+		f.tidied = today
+		return nil
+	}
+
+	store := f.host.Store()
+	gone := func(node fleet.NodeID) bool { return store.Node(node) == nil && store.Removal(node) != nil }
+	since := today - keepDays
+	used := f.Used()
+	full := used > f.host.Disk().Quarter() && f.truncated != today
+	if full {
+		f.truncated = today
+		first, err := f.firstDay()
+		if err != nil {
+			return err
+		}
+		since = max(since, today-(today-first)/2)
+		f.host.Log("facts").Warn("inventory exceeds its disk budget; dropping the older half of its history", "bytes", used, "days", int64(today-since))
+	}
+	if err := errors.Join(f.reports.forget(gone), f.index.tidy(gone, today, since)); err != nil {
+		return err
+	}
+
+	// The old copies stay until the new one is complete.
+	tmp := filepath.Join(f.dir, "half.db")
+	if err := remove(tmp); err != nil {
+		return err
+	}
+	if err := f.index.db.run("VACUUM INTO ?", nil, tmp); err != nil {
+		return err
+	}
+	if err := os.Rename(tmp, f.copyName(today)); err != nil {
+		return err
+	}
+	for _, name := range old {
+		if err := remove(name); err != nil {
+			return err
+		}
+	}
+
+	f.tidied = today
+	if full { // rebuild from the compacted copy to free the space
+		return f.rebuild(context.WithoutCancel(ctx), errors.New("the index exceeds its disk budget"))
+	}
+	return nil
+}
+
+// restore creates the index from the newest intact copy. It returns nil if there is none.
+func (f *Facts) restore(ctx context.Context) *index {
+	for _, name := range f.copies() {
+		var x *index
+		err := copyRows(name, f.indexFile())
+		if err == nil {
+			x, err = openIndex(f.indexFile())
+		}
+		if err == nil && ctx.Err() == nil {
+			return x
+		}
+		f.host.Log("facts").Warn("cannot use a copy of the inventory index", "file", name, "err", err)
+		if err := errors.Join(remove(name), remove(f.indexFile())); err != nil {
+			f.host.Log("facts").Warn("failed to remove an unusable copy of the inventory index", "err", err)
+		}
+	}
+	return nil
+}
+
+// forget deletes the reports of removed hosts.
+func (r *reports) forget(gone func(fleet.NodeID) bool) error {
+	var nodes []string
+	err := r.db.run("SELECT node FROM list", func(s *sqlite3.Stmt) error {
+		if node := s.ColumnText(0); gone(fleet.NodeID(node)) {
+			nodes = append(nodes, node)
+		}
+		return nil
+	})
+	if err != nil || len(nodes) == 0 {
+		return err
+	}
+
+	return r.db.atomically(func() error {
+		for _, node := range nodes {
+			err := errors.Join(
+				r.db.run("DELETE FROM list WHERE node = ?", nil, node),
+				r.db.run("DELETE FROM part WHERE node = ?", nil, node))
+			if err != nil {
+				return err
+			}
+		}
+		return r.db.run("DELETE FROM content WHERE digest NOT IN (SELECT content FROM part)", nil)
+	})
+}
+
+// tidy sets the end day on the rows of removed hosts, and deletes the history before since.
+func (x *index) tidy(gone func(fleet.NodeID) bool, today, since day) error {
+	var hosts []int64
+	err := x.db.run("SELECT id, node FROM host WHERE id IN (SELECT host FROM part)", func(s *sqlite3.Stmt) error {
+		if gone(fleet.NodeID(s.ColumnText(1))) {
+			hosts = append(hosts, s.ColumnInt64(0))
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+
+	return x.db.atomically(func() error {
+		err := errors.Join(
+			x.db.run(`DELETE FROM has_patch_change WHERE "from day" < ?`, nil, today-keepDays),
+			x.db.run("DELETE FROM undo WHERE at < ?", nil, int64(today)*int64(24*time.Hour)-int64(maxRewind)),
+			// One expired day stays, to show that the days after it were recorded.
+			x.db.run("DELETE FROM seen WHERE day < (SELECT max(day) FROM seen WHERE day <= ?)", nil, since))
+		if err != nil {
+			return err
+		}
+
+		for _, t := range x.tables {
+			for _, host := range hosts {
+				if t.Table == changeTable {
+					break // a removed host's patch changes are kept
+				}
+				endRows := fmt.Sprintf(`UPDATE "has_%s" SET "end day" = ? WHERE "host id" = ? AND "end day" IS NULL`, t.Table)
+				if err := x.db.run(endRows, nil, today, host); err != nil {
+					return err
+				}
+			}
+
+			err := x.db.run(fmt.Sprintf(`DELETE FROM "has_%s" WHERE "end day" < ?`, t.Table), nil, since)
+			if err == nil {
+				err = x.db.run(fmt.Sprintf(`DELETE FROM "row_%[1]s" WHERE "row id" NOT IN (SELECT "row id" FROM "has_%[1]s")
+AND "row id" NOT IN (SELECT row FROM undo WHERE type = ?)`, t.Table), nil, t.Name)
+			}
+			if err != nil {
+				return err
+			}
+		}
+
+		return x.db.run("UPDATE host SET first = ?1 WHERE first < ?1", nil, since)
+	})
+}

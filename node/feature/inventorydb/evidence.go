@@ -1,0 +1,323 @@
+package inventorydb
+
+import (
+	"cmp"
+	"encoding/json"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ncruces/go-sqlite3"
+
+	"fleet/node/feature/inventory"
+	"fleet/node/fleet"
+	"fleet/node/spec/inventoryspec"
+)
+
+// A host that is absent from a query's result has passed the check only if it reported the
+// data that the query reads. This file finds the hosts for which that data is missing or
+// unusable.
+
+// seen has a row for each day on which a host reported. gaps is a JSON map from type
+// to partState, for the types that were missing or failed in the day's last report, and
+// for the custom types that it had.
+const seenSchema = `
+CREATE TABLE IF NOT EXISTS seen(day INTEGER NOT NULL, host INTEGER NOT NULL, made INTEGER NOT NULL, gaps TEXT NOT NULL, PRIMARY KEY(host, day)) WITHOUT ROWID;
+CREATE INDEX IF NOT EXISTS seen_day ON seen(day);`
+
+// recordsNewTypes is a key of gaps since release 0.4.0. Earlier ones did not record newTypes as missing.
+const recordsNewTypes = "0.4.0"
+
+var newTypes = []string{
+	inventoryspec.RepositoryType,
+	inventoryspec.ReplacedType,
+	inventoryspec.ScapSummaryType,
+	inventoryspec.ScapResultType,
+	inventoryspec.ComponentType,
+}
+
+// partState is the outcome of one collector. The zero value means "not reported".
+type partState struct {
+	Captured int64  `json:"c,omitempty"`
+	Problem  string `json:"p,omitempty"`
+}
+
+// hostState is a host's last report on or before the queried day.
+type hostState struct {
+	made    int64
+	current bool
+	parts   map[string]partState
+}
+
+// recordDay notes that the host reported today.
+func (x intake) recordDay(list *inventory.Signed) error {
+	if dayOf(time.Unix(0, list.Made)) < dayOf(x.now) {
+		return nil // an old report, copied from the leader or indexed again
+	}
+
+	gaps := map[string]partState{}
+	for _, t := range inventoryspec.Types {
+		gaps[t.Name] = partState{}
+	}
+	err := x.db.run("SELECT type, captured, problem FROM part WHERE host = ?", func(s *sqlite3.Stmt) error {
+		delete(gaps, s.ColumnText(0))
+		if problem := s.ColumnText(2); problem != "" || strings.HasPrefix(s.ColumnText(0), customPrefix) {
+			gaps[s.ColumnText(0)] = partState{s.ColumnInt64(1), problem}
+		}
+		return nil
+	}, x.hostID)
+	if err != nil {
+		return err
+	}
+
+	gaps[recordsNewTypes] = partState{}
+	text, err := json.Marshal(gaps)
+	if err != nil {
+		return err
+	}
+	return x.db.run("INSERT OR REPLACE INTO seen VALUES(?, ?, ?, ?)", nil, dayOf(x.now), x.hostID, list.Made, string(text))
+}
+
+// historyStart returns the first day with rows and the first day in seen. The days
+// between them were recorded by an older release.
+func (a *queryRun) historyStart() (rows, seen day, err error) {
+	err = a.db.run("SELECT coalesce((SELECT min(first) FROM host), ?1), coalesce((SELECT min(day) FROM seen), ?1)", func(s *sqlite3.Stmt) error {
+		rows, seen = day(s.ColumnInt64(0)), day(s.ColumnInt64(1))
+		return nil
+	}, int64(math.MaxInt64))
+	return rows, seen, err
+}
+
+// assess adds to a result which hosts it covers and which of them are unknown.
+func (a *queryRun) assess(r *fleet.QueryInventoryResult, now time.Time) (err error) {
+	nodes := a.nodes()
+	slices.SortStableFunc(nodes, func(a, b *fleet.Node) int { return strings.Compare(a.Name, b.Name) })
+	r.Hosts = len(nodes)
+	r.Unknown = []fleet.UnknownFacts{}
+
+	if a.asked[patchType] {
+		a.asked[summaryType] = true
+	}
+	a.assessExposure(r)
+	if err := a.assessHardening(nodes); err != nil {
+		return err
+	}
+
+	types := slices.Sorted(maps.Keys(a.asked))
+	readsReport := a.reads["part.host"] > 0
+	needsReports := len(types) > 0 || readsReport
+	var first, tracked day
+	if a.at != nil {
+		if first, tracked, err = a.historyStart(); err != nil {
+			return err
+		}
+		beforeHistory := needsReports && *a.at < first
+		r.NoData = a.hostsOfDay == 0 || beforeHistory
+		if needsReports && !r.NoData && *a.at < tracked {
+			r.Warnings = append(r.Warnings, "an older release recorded this day: hosts that were offline or had a failed collector count with their previous data")
+		}
+	}
+	if a.at != nil && a.asked[inventoryspec.AssociationType] && !r.NoData {
+		r.Warnings = append(r.Warnings, pastAssociations)
+	}
+
+	hosts, err := a.hostStates(types, now, tracked)
+	if err != nil {
+		return err
+	}
+	scans, err := a.scans()
+	if err != nil {
+		return err
+	}
+
+	for _, n := range nodes {
+		h := hosts[n.ID]
+		state := h.combine(types)
+		if readsReport && a.at != nil {
+			state.Problem = "the report table has no history"
+		}
+		u := fleet.UnknownFacts{InstanceId: n.ID, Name: n.Name, Reported: fleet.InstantOf(h.made), Problem: state.Problem}
+
+		if a.asked[summaryType] {
+			scan, ok := scans[n.ID]
+			if !ok {
+				scan.Problem = "never scanned: run fleet patch scan"
+			}
+			state.Captured = min(cmp.Or(state.Captured, scan.Captured), scan.Captured)
+			if h.parts != nil && u.Problem == "" {
+				u.Problem, u.Current = scan.Problem, h.current
+			}
+			if why := outOfService(a.q.Store, n.ID, h.current); why != "" && a.at == nil {
+				u.Problem, u.Current = why, false
+			}
+		}
+
+		if h.current {
+			a.applyDoubts(&u)
+		}
+
+		if needsReports && (!h.current || u.Problem != "") {
+			r.Unknown = append(r.Unknown, u)
+		}
+		if a.q.ListNodes {
+			r.Nodes = append(r.Nodes, fleet.QueriedNode{InstanceId: n.ID, Name: n.Name, Captured: fleet.InstantOf(state.Captured)})
+		}
+	}
+	return nil
+}
+
+// applyDoubts marks a host with a current report as unknown if its associations, exposure or
+// hardening could not be assessed.
+func (a *queryRun) applyDoubts(u *fleet.UnknownFacts) {
+	if why := a.unassessed[u.InstanceId]; why != "" && a.asked[inventoryspec.AssociationType] && u.Problem == "" {
+		u.Problem = why
+		u.Current = true
+	}
+
+	replaceable := u.Problem == "" || strings.HasPrefix(u.Problem, inventoryspec.ErrUnsupported.Error())
+	if why := a.doubts[u.InstanceId]; why != "" && replaceable {
+		u.Problem = why
+		u.Current = true
+	}
+}
+
+// combine returns the oldest capture time and the first problem among the types.
+func (h hostState) combine(types []string) partState {
+	all := partState{Captured: h.made}
+	for _, typ := range types {
+		p, ok := h.parts[typ]
+		if !ok {
+			if h.parts == nil {
+				continue // the host is unknown anyway
+			}
+			p.Problem = "the agent does not report " + typ + ": upgrade it"
+			if strings.HasPrefix(typ, customPrefix) {
+				p.Problem = "the host does not report " + typ
+			}
+			if slices.Contains(newTypes, typ) {
+				p.Problem = "the agent is older than 0.4.0: upgrade it"
+			}
+			if typ == inventoryspec.WindowsUpdateType {
+				p.Problem = inventoryspec.ErrUnsupported.Error() + ": " + typ + " requires Windows and a current agent"
+			}
+		}
+		all.Captured = min(all.Captured, p.Captured)
+		all.Problem = cmp.Or(all.Problem, p.Problem)
+	}
+	return all
+}
+
+// hostStates returns the hosts that had reported by the queried day.
+func (a *queryRun) hostStates(types []string, now time.Time, tracked day) (map[fleet.NodeID]hostState, error) {
+	if a.at != nil {
+		return a.pastStates(types, tracked)
+	}
+
+	quoted := []string{"NULL"} // with an empty list, SQLite scans all of part for each host
+	for _, typ := range types {
+		quoted = append(quoted, sqlite3.Quote(typ))
+	}
+	hosts := map[fleet.NodeID]hostState{}
+	err := a.db.run(`SELECT node_id, made, type, captured, problem FROM "all hosts" n JOIN host ON id = n.host
+LEFT JOIN part ON part.host = id AND type IN (`+strings.Join(quoted, ", ")+")", func(s *sqlite3.Stmt) error {
+		id, made := fleet.NodeID(s.ColumnText(0)), s.ColumnInt64(1)
+		if _, ok := hosts[id]; !ok {
+			fresh := now.Sub(time.Unix(0, made)) <= maxReportAge
+			hosts[id] = hostState{made: made, current: fresh && a.q.Online(id), parts: map[string]partState{}}
+		}
+		hosts[id].parts[s.ColumnText(2)] = partState{s.ColumnInt64(3), s.ColumnText(4)}
+		return nil
+	})
+	return hosts, err
+}
+
+func (a *queryRun) pastStates(types []string, tracked day) (map[fleet.NodeID]hostState, error) {
+	hadRows := map[[2]string]bool{} // by host and custom type, which older releases did not record in seen
+	for table, typ := range a.types {
+		if !a.asked[typ] || !strings.HasPrefix(typ, customPrefix) {
+			continue
+		}
+		query := `SELECT node FROM host WHERE id IN (SELECT "host id" FROM ` + sqlite3.QuoteIdentifier(table) + " h WHERE " + a.when() + ")"
+		if err := a.db.run(query, func(s *sqlite3.Stmt) error {
+			hadRows[[2]string{s.ColumnText(0), typ}] = true
+			return nil
+		}); err != nil {
+			return nil, err
+		}
+	}
+
+	hosts := map[fleet.NodeID]hostState{}
+	err := a.db.run(`SELECT node, host.made, seen.made, day, gaps,
+	(SELECT json_group_object(type, json_object('p', problem)) FROM part WHERE part.host = id AND captured = 0)
+FROM host LEFT JOIN seen ON seen.host = id AND day = (SELECT max(day) FROM seen s WHERE s.host = id AND day <= ?1)
+WHERE first <= ?1 AND `+a.requested(), func(s *sqlite3.Stmt) error {
+		h := hostState{made: s.ColumnInt64(2), current: day(s.ColumnInt64(3)) == *a.at, parts: map[string]partState{}}
+		text := s.ColumnText(4)
+		gaps := map[string]partState{}
+		if text == "" {
+			// Older releases kept only the last report's time and problems. A collector
+			// that has no data now is assumed to have had none then.
+			text = s.ColumnText(5)
+			gaps[changeType] = partState{}
+			gaps[inventoryspec.SessionPolicyType] = partState{}
+			gaps[inventoryspec.AssociationType] = partState{}
+			gaps[inventoryspec.WindowsUpdateType] = partState{}
+			if last := s.ColumnInt64(1); dayOf(time.Unix(0, last)) < *a.at {
+				h.made = last
+			} else {
+				h.current = *a.at < tracked
+			}
+		}
+
+		if err := json.Unmarshal([]byte(text), &gaps); err != nil {
+			return err
+		}
+		if _, ok := gaps[recordsNewTypes]; !ok {
+			for _, typ := range newTypes {
+				gaps[typ] = partState{}
+			}
+		}
+
+		// gaps lists a built-in type if it was missing or failed, but a custom type if it was reported.
+		for _, typ := range types {
+			custom := strings.HasPrefix(typ, customPrefix)
+			gap, listed := gaps[typ]
+			switch {
+			case !listed:
+				if !custom || hadRows[[2]string{s.ColumnText(0), typ}] {
+					h.parts[typ] = partState{Captured: h.made}
+				}
+			case custom || gap.Problem != "":
+				h.parts[typ] = gap
+			}
+		}
+		hosts[fleet.NodeID(s.ColumnText(0))] = h
+		return nil
+	}, *a.at)
+	return hosts, err
+}
+
+// scans returns the end time of each host's patch scan and, if the scan is failed or stale,
+// the reason. The result is empty unless the query reads patch data.
+func (a *queryRun) scans() (map[fleet.NodeID]partState, error) {
+	scans := map[fleet.NodeID]partState{}
+	if !a.asked[summaryType] {
+		return scans, nil
+	}
+	err := a.db.run(`SELECT node, OperationEndTime, coalesce("Unknown", Stale, CASE
+	WHEN Product IS NULL THEN 'the scan failed' || coalesce(': ' || Problem, '')
+	WHEN ScanFormat IS NULL AND instr(Notes, 'the lists of the mirrors are not all fresh') THEN Notes END), ExecutionId, MissingCount + FailedCount
+FROM has_patch_summary h JOIN row_patch_summary USING ("row id") JOIN host ON id = "host id" WHERE `+a.when()+" AND "+a.requested(), func(s *sqlite3.Stmt) error {
+		id := fleet.NodeID(s.ColumnText(0))
+		scan := partState{Captured: s.ColumnInt64(1) * int64(time.Second), Problem: s.ColumnText(2)}
+		compliant := s.ColumnInt64(4) == 0
+		if scan.Problem == "" && a.at == nil && compliant {
+			scan.Problem = unreached(a.q.Store, id, fleet.CommandID(s.ColumnText(3)), scan.Captured)
+		}
+		scans[id] = scan
+		return nil
+	})
+	return scans, err
+}

@@ -1,0 +1,322 @@
+package inventorydb
+
+// The two forms of exposure: the table "cve", and the summary for "fleet cve".
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
+	"fleet/node/spec/advisory"
+	"fleet/node/spec/nodeset"
+)
+
+const (
+	cveTable     = "cve"
+	pastExposure = "the table cve applies today's advisory data to the packages of that day, and has no accepted risks"
+)
+
+// namesCVETable does not match a value such as 'CVE-2024-6387' or '%CVE%'.
+var namesCVETable = lazyregexp.New(`(?i)(^|[^\w'%-])cve($|[^\w-])`)
+
+var namesHost = lazyregexp.New(`(?i)\bnode(_id)?"?\s*(==?|in\s*\()\s*'`)
+
+// createCVEView fills its tables with one row for each package and CVE. Only the view has a row for each host.
+func (a *queryRun) createCVEView(now time.Time) (err error) {
+	if !namesCVETable.MatchString(a.q.Query) {
+		return nil
+	}
+	if a.exposure, err = a.expose("", false, now); err != nil {
+		return err
+	}
+
+	// SQLite cannot estimate these joins, and the wrong order visits every finding of every host.
+	joins := []string{`"cve findings" f ON f.id = p.id`, `json_each(p.hosts) j CROSS JOIN "all hosts" n ON n.host = j.value`}
+	if namesHost.MatchString(a.q.Query) {
+		slices.Reverse(joins)
+	}
+
+	err = a.db.Exec(`CREATE TEMP TABLE "cve packages"(id INTEGER PRIMARY KEY, Package TEXT COLLATE NOCASE, Source TEXT COLLATE NOCASE, Version TEXT COLLATE VERSION,
+	Running TEXT COLLATE NOCASE, hosts TEXT);
+CREATE TEMP TABLE "cve findings"(id INTEGER, CVE TEXT COLLATE NOCASE, Status TEXT COLLATE NOCASE, FixedVersion TEXT COLLATE VERSION, Severity TEXT COLLATE NOCASE,
+	Exploited INTEGER, Advisory TEXT COLLATE NOCASE, until INTEGER, accepted TEXT, PRIMARY KEY(id, CVE)) WITHOUT ROWID;
+CREATE TEMP VIEW cve AS SELECT n.node, f.CVE, Package, Source, Version, Status, FixedVersion, Severity, Exploited, Advisory, Running,
+	CASE WHEN until IS NOT NULL AND (accepted IS NULL OR instr(accepted, ',' || n.host || ',')) THEN datetime(until, 'unixepoch') END AS AcceptedUntil, n.node_id, n.labels
+FROM "cve packages" p CROSS JOIN ` + strings.Join(joins, " CROSS JOIN "))
+	if err != nil {
+		return err
+	}
+
+	for id := range a.exposure.packages {
+		if err := a.exposure.insertPackage(id); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// insertPackage adds x.packages[id] and its findings to the tables behind the view "cve".
+func (x *exposure) insertPackage(id int) error {
+	e := &x.packages[id]
+	err := x.db.run(`INSERT INTO "cve packages" VALUES(?, ?, ?, ?, nullif(?, ''), ?)`, nil,
+		int64(id), e.Name, e.upstream, e.Version, e.running, "["+x.keys(e.hosts)+"]")
+	if err != nil {
+		return err
+	}
+
+	for _, f := range e.findings {
+		var exploited, until, accepted any // NULL unless set
+		if x.exploited != nil {
+			exploited = int64(oneIf(x.exploited.Describe(f.CVE) != nil))
+		}
+		if acceptance := x.acceptances[f.CVE]; acceptance != nil {
+			until = acceptance.End().Unix()
+			if len(acceptance.Labels) > 0 {
+				in, _ := e.hosts.split(acceptance.hosts)
+				accepted = "," + x.keys(in) + ","
+			}
+		}
+
+		err := x.db.run(`INSERT INTO "cve findings" VALUES(?, ?, ?, nullif(?, ''), nullif(?, ''), ?, ?, ?, ?)`, nil,
+			int64(id), f.CVE, string(f.Status), f.Fixed, f.Severity, exploited, f.Advisory, until, accepted)
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (x *exposure) keys(hosts hostSet) string {
+	var b []byte
+	for i := range hosts.all() {
+		b = strconv.AppendInt(append(b, ','), x.hosts[i].key, 10)
+	}
+	return strings.TrimPrefix(string(b), ",")
+}
+
+// assessExposure applies the unknown hosts of the table "cve", if the query has read it.
+func (a *queryRun) assessExposure(r *fleet.QueryInventoryResult) {
+	if a.exposure != nil && a.reads["cve packages.hosts"] > 0 {
+		needsCatalog := strings.Contains(strings.ToLower(a.q.Query), "exploited")
+		a.exposure.depend(needsCatalog)
+		if a.at != nil {
+			r.Warnings = append(r.Warnings, pastExposure)
+		}
+	}
+}
+
+// Exposure summarizes the vulnerabilities of the hosts that q may read.
+func (f *Facts) Exposure(ctx context.Context, q Question, req *fleet.DescribeExposureRequest) (*fleet.DescribeExposureResult, error) {
+	var result *fleet.DescribeExposureResult
+
+	// A trivial query provides the scope, the limits and the list of unknown hosts.
+	q.Query = "SELECT 1"
+	q.Only = req.Only
+	q.before = func(a *queryRun) error {
+		x, err := a.expose(req.CVE, req.Exploited, f.host.Stamp())
+		if err != nil {
+			return err
+		}
+		if req.Exploited && x.exploited == nil {
+			return fleet.Errorf(fleet.Conflict, "%s", x.kevProblem)
+		}
+		x.depend(req.Exploited)
+		result = x.summarize(req.ByHost)
+		if x.kevProblem != "" && !req.Exploited {
+			result.Warnings = []string{x.kevProblem}
+		}
+		return nil
+	}
+
+	answer, err := f.Query(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	result.Hosts, result.Unknown = answer.Hosts, answer.Unknown
+	return result, nil
+}
+
+func oneIf(is bool) int {
+	if is {
+		return 1
+	}
+	return 0
+}
+
+// hit is one finding of a package.
+type hit struct {
+	*exposed
+	*advisory.Finding
+}
+
+func (x *exposure) summarize(byHost bool) *fleet.DescribeExposureResult {
+	hits := map[string][]hit{}
+	if x.cve != "" {
+		hits[x.cve] = nil
+	}
+	for i := range x.packages {
+		e := &x.packages[i]
+		for j := range e.findings {
+			finding := &e.findings[j]
+			hits[finding.CVE] = append(hits[finding.CVE], hit{e, finding})
+		}
+	}
+
+	result := &fleet.DescribeExposureResult{Vulnerabilities: []fleet.Vulnerability{}, DataUntil: map[string]fleet.Instant{}}
+	for _, c := range x.classes {
+		result.DataUntil[string(c.data.Release)] = fleet.Instant(c.data.Newest.Unix())
+	}
+
+	counts := make([]int, len(x.hosts)*len(fleet.ExposureStatuses)) // by host, then by status
+	exploited := make([][]string, len(x.hosts))                     // CVEs by host
+	byStatus := make([]hostSet, len(fleet.ExposureStatuses))
+	for i := range byStatus {
+		byStatus[i] = x.newSet()
+	}
+
+	for _, cve := range slices.Sorted(maps.Keys(hits)) {
+		v := x.describe(cve, hits[cve], byStatus)
+		if !byHost {
+			result.Vulnerabilities = append(result.Vulnerabilities, v)
+			continue
+		}
+		for status, hosts := range byStatus {
+			for i := range hosts.all() {
+				counts[i*len(byStatus)+status]++
+				if v.Exploited {
+					exploited[i] = append(exploited[i], cve)
+				}
+			}
+		}
+	}
+
+	if !byHost {
+		slices.SortFunc(result.Vulnerabilities, compareUrgency)
+		return result
+	}
+
+	for i, host := range x.hosts {
+		h := fleet.HostExposure{
+			InstanceId: host.id,
+			Name:       host.name,
+			ByStatus:   map[fleet.ExposureStatus]int{},
+			Exploited:  append([]string{}, exploited[i]...),
+		}
+		for j, status := range fleet.ExposureStatuses {
+			if n := counts[i*len(fleet.ExposureStatuses)+j]; n > 0 {
+				h.ByStatus[status] = n
+			}
+		}
+		result.ByHost = append(result.ByHost, h)
+	}
+	return result
+}
+
+// compareUrgency sorts the most urgent vulnerability first.
+func compareUrgency(a, b fleet.Vulnerability) int {
+	affectingFirst := oneIf(a.Hosts == 0) - oneIf(b.Hosts == 0)
+	exploitedFirst := oneIf(b.Exploited) - oneIf(a.Exploited)
+	severeFirst := slices.Index(advisory.Severities, a.Severity) - slices.Index(advisory.Severities, b.Severity)
+	fixableFirst := oneIf(a.ByStatus[fleet.FixAvailable] == 0) - oneIf(b.ByStatus[fleet.FixAvailable] == 0)
+	widespreadFirst := b.Hosts - a.Hosts
+	return cmp.Or(affectingFirst, exploitedFirst, severeFirst, fixableFirst, widespreadFirst, nodeset.Compare(b.CVE, a.CVE))
+}
+
+// describe sets byStatus to the hosts that count under each of fleet.ExposureStatuses.
+func (x *exposure) describe(cve string, hits []hit, byStatus []hostSet) fleet.Vulnerability {
+	v := fleet.Vulnerability{
+		CVE:       cve,
+		Packages:  []string{},
+		ByStatus:  map[fleet.ExposureStatus]int{},
+		Exploited: x.exploited.Describe(cve) != nil,
+	}
+
+	// The record that covers the fewest CVEs is the most specific one.
+	var about *advisory.Record
+	for _, c := range x.classes {
+		if r := c.data.Describe(cve); r != nil && (about == nil || len(r.CVEs) < len(about.CVEs)) {
+			about = r
+		}
+	}
+	if about != nil {
+		v.Summary, v.Severity = about.Summary, about.Severity
+	}
+	if v.Exploited {
+		v.Summary = x.exploited.Describe(cve).Summary
+	}
+
+	counted, affected := x.newSet(), x.newSet()
+	if a := x.acceptances[cve]; a != nil {
+		counted.include(a.hosts)
+		v.Acceptance = strings.TrimSpace("until "+a.End().UTC().Format("2006-01-02 15:04 MST ")+strings.Join(a.Labels, " ")) + ": " + a.Reason
+	}
+
+	for _, hosts := range byStatus {
+		clear(hosts)
+	}
+	for i, h := range hits {
+		byStatus[slices.Index(fleet.ExposureStatuses, h.Status)].include(h.hosts)
+		v.Packages = append(v.Packages, h.upstream)
+		if i == 0 || slices.Index(advisory.Severities, h.Severity) < slices.Index(advisory.Severities, v.Severity) {
+			v.Severity = h.Severity
+		}
+		if x.cve != "" {
+			v.Findings = append(v.Findings, x.findingsOf(h)...)
+		}
+	}
+
+	// A host counts only under its first status, and not at all if the risk is accepted.
+	for i, status := range fleet.ExposureStatuses {
+		affected.include(byStatus[i])
+		byStatus[i].remove(counted)
+		counted.include(byStatus[i])
+		if byStatus[i].count() > 0 {
+			v.ByStatus[status] = byStatus[i].count()
+			v.Hosts += v.ByStatus[status]
+		}
+	}
+
+	v.Accepted = affected.count() - v.Hosts
+	slices.Sort(v.Packages)
+	v.Packages = slices.Compact(v.Packages)
+	slices.SortStableFunc(v.Findings, func(a, b fleet.ExposureFinding) int {
+		return cmp.Or(strings.Compare(a.Release, b.Release), strings.Compare(a.Package, b.Package), compareVersions(a.Version, b.Version))
+	})
+	return v
+}
+
+// findingsOf separates the hosts on which the risk is accepted.
+func (x *exposure) findingsOf(h hit) (all []fleet.ExposureFinding) {
+	var covered hostSet
+	if a := x.acceptances[h.CVE]; a != nil {
+		covered = a.hosts
+	}
+	accepted, open := h.hosts.split(covered)
+
+	for i, hosts := range []hostSet{open, accepted} {
+		f := fleet.ExposureFinding{
+			Release:      string(h.release),
+			Package:      h.Name,
+			Version:      h.Version,
+			Status:       h.Status,
+			FixedVersion: h.Fixed,
+			Advisory:     h.Advisory,
+			Running:      h.running,
+			Accepted:     i == 1,
+		}
+		for i := range hosts.all() {
+			f.Hosts = append(f.Hosts, x.hosts[i].name)
+		}
+		slices.SortFunc(f.Hosts, nodeset.Compare)
+		if len(f.Hosts) > 0 {
+			all = append(all, f)
+		}
+	}
+	return all
+}

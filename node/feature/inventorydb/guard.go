@@ -1,0 +1,99 @@
+package inventorydb
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"runtime/debug"
+	"sync"
+	"time"
+
+	"github.com/ncruces/go-sqlite3"
+
+	"fleet/node/fleet"
+)
+
+// SQLite checks for interrupts only between the steps of a statement, and one step (LIKE,
+// replace, a decimal function) or the planner can run for hours. Each connection is a
+// separate instance of SQLite, compiled to Go, that works in one memory mapping of its own.
+// To stop it anywhere, guard makes that mapping inaccessible. The next access then panics,
+// and the instance is discarded without being called again.
+
+// interruptGrace is how long SQLite has to stop by itself.
+const interruptGrace = 200 * time.Millisecond
+
+// noExtension is an extension without content. Loading one is how the driver exposes an instance.
+type noExtension struct{}
+
+func (noExtension) Xsqlite3_extension_init(_, _, _ int32) int32 { return 0 } //nolint:staticcheck // the driver's name
+
+// guard calls use and then closes the connection. It returns soon after ctx ends, whatever
+// SQLite is doing, and turns the driver's panics into errors. use must not defer calls to SQLite.
+func (d *database) guard(ctx context.Context, use func() error) (err error) {
+	var instance *sqlite3.ExtEnv
+	err = sqlite3.ExtensionInit(d.Conn, //nolint:staticcheck // its replacement needs Go 1.27
+		func(env *sqlite3.ExtEnv) noExtension { instance = env; return noExtension{} },
+		func() (_, _, _, _ int64) { return })
+	if err != nil {
+		return errors.Join(err, d.close())
+	}
+
+	d.SetInterrupt(ctx)
+	disarm := revokeAfter(ctx, instance.Buf[:cap(instance.Buf)])
+	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
+	defer func() {
+		p := recover()
+		revoked := disarm()
+		if p != nil {
+			err = explainPanic(p, *instance.X__stack_pointer())
+		}
+		if ctx.Err() != nil && err != nil {
+			err = context.Cause(ctx)
+		}
+		if p != nil || revoked || d.close() != nil {
+			_ = instance.Close() // releases the files, locks and memory; nothing was written
+		}
+	}()
+	return use()
+}
+
+// revokeAfter makes memory inaccessible shortly after ctx ends. disarm undoes or prevents
+// that, and reports whether it happened.
+func revokeAfter(ctx context.Context, memory []byte) (disarm func() bool) {
+	var (
+		watcher sync.WaitGroup
+		restore func()
+		done    = make(chan struct{})
+	)
+	watcher.Go(func() {
+		select {
+		case <-done:
+			return
+		case <-ctx.Done():
+		}
+		select {
+		case <-done:
+		case <-time.After(interruptGrace):
+			restore = revoke(memory)
+		}
+	})
+	return func() bool {
+		close(done)
+		watcher.Wait()
+		if restore != nil {
+			restore()
+		}
+		return restore != nil
+	}
+}
+
+// explainPanic describes why SQLite stopped. stack is the room left on its own stack.
+func explainPanic(p any, stack int32) error {
+	switch {
+	case fmt.Sprint(p) == sqlite3.NOMEM.Error():
+		return explain(sqlite3.NOMEM)
+	case stack <= 0:
+		return fleet.Errorf(fleet.Invalid, "the query or one of its values is nested too deeply").WithHint("simplify the query")
+	}
+	return fleet.Errorf(fleet.Invalid, "SQLite could not run the query: %.200v", p).WithHint("simplify the query")
+}

@@ -1,0 +1,579 @@
+package inventorydb
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/ncruces/go-sqlite3"
+
+	"fleet/node/feature/inventory"
+	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
+	"fleet/node/spec/inventoryspec"
+	"fleet/raftfsm/state"
+)
+
+// indexVersion is the schema version. An index with a different version is rebuilt.
+const indexVersion = 1
+
+// index is the database that queries run against. Each type has two tables:
+//
+//	row_application   distinct rows, without timestamps, which differ by host
+//	has_application   host, row, first day, end day (NULL if current), and the timestamps
+type index struct {
+	name    string
+	db      *database
+	tables  map[string]*table // by type
+	foreign bool              // it has tables or columns that this release does not know
+}
+
+// table describes the two tables of one type.
+type table struct {
+	inventoryspec.Type
+
+	columns map[string]column // by name in lower case
+	shared  []string          // columns of the row_ table, in order
+	own     []string          // timestamp columns, in the has_ table
+}
+
+type column struct {
+	kind inventoryspec.Kind
+	at   int // position in shared or own
+}
+
+const indexSchema = `
+CREATE TABLE host(id INTEGER PRIMARY KEY, node TEXT NOT NULL UNIQUE, made INTEGER NOT NULL, first INTEGER NOT NULL);
+CREATE TABLE part(host INTEGER NOT NULL, type TEXT NOT NULL, digest BLOB NOT NULL, captured INTEGER NOT NULL, problem TEXT NOT NULL,
+	PRIMARY KEY(host, type)) WITHOUT ROWID;
+CREATE TABLE type(name TEXT PRIMARY KEY, "table" TEXT NOT NULL, attributes TEXT NOT NULL);`
+
+// addedSchema has the tables that were added without a new indexVersion. Older
+// releases ignore them, so they can still read the index after a rollback.
+const addedSchema = seenSchema + undoSchema
+
+const customPrefix = "Custom:"
+
+// maxCustom limits the number of custom types in the fleet.
+const maxCustom = 200
+
+func createIndex(name string) (*index, error) {
+	db, err := openDatabase(context.Background(), name, toCreate)
+	if err != nil {
+		return nil, err
+	}
+
+	x := &index{name: name, db: db, tables: map[string]*table{}}
+	err = db.atomically(func() error {
+		if err := db.Exec(indexSchema + addedSchema + fmt.Sprintf("PRAGMA user_version = %d;", indexVersion)); err != nil {
+			return err
+		}
+		for _, t := range inventoryspec.Types {
+			if err := x.addTable(t); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, errors.Join(err, db.close())
+	}
+	return x, nil
+}
+
+// errOtherColumns means that an index is intact, but was written by a release with different columns.
+var errOtherColumns = errors.New("the index was written by a release with different columns")
+
+// openIndex opens an index, which must be intact and have this release's columns.
+func openIndex(name string) (*index, error) {
+	x, err := openAnyIndex(name)
+	if err != nil {
+		return nil, err
+	}
+	for _, t := range inventoryspec.Types {
+		if has := x.tables[t.Name]; has == nil || attributesOf(has.Type) != attributesOf(t) || x.foreign {
+			return nil, errors.Join(errOtherColumns, x.close())
+		}
+	}
+	return x, nil
+}
+
+// openAnyIndex opens an intact index from any release. It ignores tables and columns that this
+// release does not have.
+func openAnyIndex(name string) (*index, error) {
+	db, err := openDatabase(context.Background(), name, toWrite)
+	if err != nil {
+		return nil, err
+	}
+	x := &index{name: name, db: db, tables: map[string]*table{}}
+	if err := x.load(); err != nil {
+		return nil, errors.Join(err, db.close())
+	}
+	return x, nil
+}
+
+func (x *index) load() error {
+	version, state := int64(0), ""
+	err := x.db.run("PRAGMA user_version", func(s *sqlite3.Stmt) error {
+		version = s.ColumnInt64(0)
+		return nil
+	})
+	if err == nil && version == indexVersion {
+		err = x.db.run("PRAGMA quick_check(1)", func(s *sqlite3.Stmt) error {
+			state = s.ColumnText(0)
+			return nil
+		})
+	}
+	switch {
+	case err != nil:
+		return err
+	case version != indexVersion:
+		return fmt.Errorf("the index has schema version %d, expected %d", version, indexVersion)
+	case state != "ok":
+		return fmt.Errorf("the index is corrupt: %s", state)
+	}
+
+	if err := x.db.Exec(addedSchema); err != nil {
+		return err
+	}
+	return x.db.run(`SELECT name, "table", attributes FROM type`, func(s *sqlite3.Stmt) error {
+		t := inventoryspec.Type{Name: s.ColumnText(0), Table: s.ColumnText(1)}
+		known, ours := inventoryspec.TypeNamed(t.Name)
+		for name := range strings.FieldsFuncSeq(s.ColumnText(2), func(r rune) bool { return r == '\n' }) {
+			a := inventoryspec.Attribute{Name: name}
+			if ours {
+				i := slices.IndexFunc(known.Attributes, func(k inventoryspec.Attribute) bool { return k.Name == name })
+				if i < 0 {
+					x.foreign = true
+					continue
+				}
+				a = known.Attributes[i]
+			}
+			t.Attributes = append(t.Attributes, a)
+		}
+
+		switch {
+		case ours:
+			known.Attributes = t.Attributes
+			x.remember(known)
+		case isValidCustom(t):
+			x.remember(t)
+		default:
+			x.foreign = true
+		}
+		return nil
+	})
+}
+
+// isValidCustom checks a custom type from an index file, which can come from another host.
+func isValidCustom(t inventoryspec.Type) bool {
+	safeName := notInTable.ReplaceAllString(t.Table, "_") == t.Table
+	return strings.HasPrefix(t.Name, customPrefix) && safeName && len(t.Attributes) <= inventoryspec.MaxAttributes
+}
+
+func (x *index) close() error { return x.db.close() }
+
+func attributesOf(t inventoryspec.Type) string {
+	var names []string
+	for _, a := range t.Attributes {
+		names = append(names, a.Name)
+	}
+	return strings.Join(names, "\n")
+}
+
+func (x *index) remember(t inventoryspec.Type) *table {
+	n := &table{Type: t, columns: map[string]column{}}
+	for _, a := range t.Attributes {
+		list := &n.shared
+		if a.Kind == inventoryspec.Moment {
+			list = &n.own
+		}
+		n.columns[strings.ToLower(a.Name)] = column{a.Kind, len(*list)}
+		*list = append(*list, a.Name)
+	}
+	x.tables[t.Name] = n
+	return n
+}
+
+var notInTable = lazyregexp.New(`[^a-z0-9]+`)
+
+// customTable is "custom_rack_unit" for "Custom:Rack-Unit".
+func customTable(typ string) string { return notInTable.ReplaceAllString(strings.ToLower(typ), "_") }
+
+// addTable creates the tables of a type.
+func (x *index) addTable(t inventoryspec.Type) error {
+	n := x.remember(t)
+	var shared, own strings.Builder
+	for _, a := range n.Attributes {
+		if a.Kind == inventoryspec.Moment {
+			fmt.Fprintf(&own, "%s INTEGER, ", sqlite3.QuoteIdentifier(a.Name))
+		} else {
+			fmt.Fprintf(&shared, ", %s %s", sqlite3.QuoteIdentifier(a.Name), declare(a))
+		}
+	}
+
+	sql := fmt.Sprintf(`
+CREATE TABLE "row_%[1]s"("row id" INTEGER PRIMARY KEY, "row hash" BLOB NOT NULL UNIQUE%[2]s);
+CREATE TABLE "has_%[1]s"("host id" INTEGER NOT NULL, "row id" INTEGER NOT NULL, "from day" INTEGER NOT NULL, "end day" INTEGER, %[3]s
+	PRIMARY KEY("host id", "row id", "from day")) WITHOUT ROWID;
+CREATE INDEX "has_%[1]s_row" ON "has_%[1]s"("row id", "end day");`, n.Table, shared.String(), own.String())
+	if c, ok := n.columns["name"]; ok && c.kind == inventoryspec.Text {
+		sql += fmt.Sprintf(`CREATE INDEX "row_%[1]s_name" ON "row_%[1]s"("Name");`, n.Table)
+	}
+	if err := x.db.Exec(sql); err != nil {
+		delete(x.tables, t.Name)
+		return fmt.Errorf("create table %s: %w", n.Table, err)
+	}
+	return x.db.run("INSERT INTO type VALUES(?, ?, ?)", nil, t.Name, t.Table, attributesOf(t))
+}
+
+// declare returns the SQL type of a column. Text is case-insensitive, and versions use version
+// ordering.
+func declare(a inventoryspec.Attribute) string {
+	switch {
+	case a.Kind == inventoryspec.Digits:
+		return "INTEGER"
+	case strings.HasSuffix(a.Name, "Version") || a.Name == "Release":
+		return "TEXT COLLATE VERSION"
+	}
+	return "TEXT COLLATE NOCASE"
+}
+
+// ingest updates the index from a host's report.
+func (x *index) ingest(list *inventory.Signed, content func(fleet.Digest) ([]byte, error), store *state.Store, now time.Time) error {
+	today := dayOf(now)
+	if err := x.retryOperators(store, list.Node); err != nil {
+		return err
+	}
+
+	// The changed parts are unpacked first, because the schema cannot grow inside the transaction.
+	contents := map[fleet.Digest]inventoryspec.Content{}
+	for _, p := range list.Parts {
+		if p.Digest.IsZero() {
+			continue
+		}
+		same, err := x.hasPart(list.Node, p)
+		if err != nil {
+			return err
+		}
+		if same {
+			continue
+		}
+		packed, err := content(p.Digest)
+		if err != nil {
+			return err
+		}
+		c, err := inventoryspec.Unpack(packed)
+		if err != nil {
+			return err
+		}
+		contents[p.Digest] = c
+		if err := x.extendSchema(p, c); err != nil {
+			return err
+		}
+	}
+
+	return x.db.atomically(func() error {
+		host, err := x.host(list, today)
+		if err != nil {
+			return err
+		}
+		old := map[string]fleet.Digest{}
+		err = x.db.run("SELECT type, digest FROM part WHERE host = ?", func(s *sqlite3.Stmt) error {
+			var d fleet.Digest
+			copy(d[:], s.ColumnRawBlob(1))
+			old[s.ColumnText(0)] = d
+			return nil
+		}, host)
+		if err != nil {
+			return err
+		}
+
+		in := intake{index: x, store: store, node: list.Node, hostID: host, now: now, first: len(old) == 0}
+		for _, p := range list.Parts {
+			before, known := old[p.Type]
+			delete(old, p.Type)
+			failed := p.Digest.IsZero() && p.Problem != "" && !p.Unsupported()
+			if known && failed {
+				// The collector has failed since the agent started: keep the last good rows.
+				err = x.db.run("UPDATE part SET problem = ? WHERE host = ? AND type = ?", nil, p.Problem, host, p.Type)
+			} else {
+				err = x.db.run("INSERT OR REPLACE INTO part VALUES(?, ?, ?, ?, ?)", nil, host, p.Type, p.Digest[:], p.Captured, p.Problem)
+				if err == nil && (!known || before != p.Digest) {
+					err = in.update(p.Type, contents[p.Digest])
+				}
+			}
+			if err != nil {
+				return err
+			}
+		}
+
+		// The remaining types are no longer in the report.
+		for typ := range old {
+			if err := in.update(typ, inventoryspec.Content{}); err != nil {
+				return err
+			}
+			if err := x.db.run("DELETE FROM part WHERE host = ? AND type = ?", nil, host, typ); err != nil {
+				return err
+			}
+		}
+		return in.recordDay(list)
+	})
+}
+
+// intake holds the state for indexing one host's report.
+type intake struct {
+	*index
+	store  *state.Store
+	node   fleet.NodeID
+	hostID int64
+	now    time.Time
+	first  bool // the host has not reported before
+}
+
+// update stores the new content of one type.
+func (x intake) update(typ string, c inventoryspec.Content) (err error) {
+	switch typ {
+	case changeType:
+		return x.appendChanges(c)
+	case summaryType:
+		if c, err = x.withPatchGroup(c); err != nil {
+			return err
+		}
+	}
+	return x.replace(typ, c)
+}
+
+func (x *index) host(list *inventory.Signed, today day) (id int64, err error) {
+	err = x.db.run(`INSERT INTO host(node, made, first) VALUES(?, ?, ?) ON CONFLICT(node) DO UPDATE SET made = excluded.made RETURNING id`,
+		func(s *sqlite3.Stmt) error {
+			id = s.ColumnInt64(0)
+			return nil
+		}, string(list.Node), list.Made, today)
+	return id, err
+}
+
+// hasPart reports whether this version of a report part is already indexed.
+func (x *index) hasPart(node fleet.NodeID, p inventoryspec.Part) (same bool, err error) {
+	err = x.db.run("SELECT 1 FROM part JOIN host ON id = host WHERE node = ? AND type = ? AND digest = ?", func(*sqlite3.Stmt) error {
+		same = true
+		return nil
+	}, string(node), p.Type, p.Digest[:])
+	return same, err
+}
+
+// replace replaces the host's rows of one type with those in c.
+func (x intake) replace(typ string, c inventoryspec.Content) error {
+	host := x.hostID
+	today := dayOf(x.now)
+	t := x.tables[typ]
+	if t == nil {
+		return nil // a type from a newer release, or beyond maxCustom
+	}
+
+	had, err := x.rowsOf(t, host, today)
+	if err != nil {
+		return err
+	}
+	before, after, inserted := map[int64]bool{}, map[int64]bool{}, map[int64]bool{}
+	for _, h := range had {
+		before[h.row] = before[h.row] || !h.ended
+	}
+
+	for _, r := range c.Rows {
+		shared, own := t.split(c.Attributes, r)
+		id, err := x.row(t, shared)
+		if err != nil {
+			return err
+		}
+		after[id] = true
+
+		key := rowKey(id, own)
+		h, has := had[key]
+		delete(had, key)
+		switch {
+		case h.ended: // removed and added again today: undo the removal
+			sql := fmt.Sprintf(`UPDATE "has_%s" SET "end day" = NULL WHERE "host id" = ? AND "row id" = ? AND "from day" = ?`, t.Table)
+			err = x.db.run(sql, nil, host, id, h.since)
+		case !has:
+			inserted[id] = true
+			sql := fmt.Sprintf(`INSERT OR REPLACE INTO "has_%s"("host id", "row id", "from day"%s) VALUES(?, ?, ?%s)`,
+				t.Table, names(t.own), placeholders(len(own)))
+			err = x.db.run(sql, nil, append([]any{host, id, today}, own...)...)
+		}
+		if err != nil {
+			return err
+		}
+	}
+
+	// The remaining rows are no longer reported. One that was added today leaves no history.
+	for _, h := range had {
+		replacedAbove := h.since == today && inserted[h.row] // only its times changed
+		if h.ended || replacedAbove {
+			continue
+		}
+		sql := fmt.Sprintf(`UPDATE "has_%s" SET "end day" = ?4 WHERE "host id" = ?1 AND "row id" = ?2 AND "from day" = ?3`, t.Table)
+		if h.since == today {
+			sql = fmt.Sprintf(`DELETE FROM "has_%s" WHERE "host id" = ?1 AND "row id" = ?2 AND "from day" = ?3 AND ?4`, t.Table)
+		}
+		if err := x.db.run(sql, nil, host, h.row, h.since, today); err != nil {
+			return err
+		}
+	}
+	return x.recordUndo(t, before, after)
+}
+
+// extendSchema adds the tables and columns that a custom type needs. It must be called outside
+// a transaction, so that the in-memory schema matches the file.
+func (x *index) extendSchema(p inventoryspec.Part, c inventoryspec.Content) error {
+	if !strings.HasPrefix(p.Type, customPrefix) {
+		return nil
+	}
+
+	t := x.tables[p.Type]
+	if t == nil {
+		if len(x.tables) >= len(inventoryspec.Types)+maxCustom {
+			return nil
+		}
+		n := inventoryspec.Type{
+			Name:  p.Type,
+			Table: customTable(p.Type),
+			Help:  "custom table, from a file in the hosts' inventory directory",
+		}
+		for x.taken(n.Table) {
+			n.Table += "_"
+		}
+		if err := x.addTable(n); err != nil {
+			return err
+		}
+		t = x.tables[p.Type]
+	}
+
+	for _, name := range c.Attributes {
+		_, exists := t.columns[strings.ToLower(name)]
+		reserved := strings.HasPrefix(strings.ToLower(name), "row ") // for "row id" and "row hash"
+		if exists || reserved || len(t.Attributes) >= inventoryspec.MaxAttributes {
+			continue
+		}
+
+		grown := t.Type
+		grown.Attributes = append(slices.Clip(grown.Attributes), inventoryspec.Attribute{Name: name})
+		err := x.db.atomically(func() error {
+			err := x.db.Exec(fmt.Sprintf(`ALTER TABLE "row_%s" ADD COLUMN %s TEXT COLLATE NOCASE`, t.Table, sqlite3.QuoteIdentifier(name)))
+			if err != nil {
+				return err
+			}
+			return x.db.run("UPDATE type SET attributes = ?2 WHERE name = ?1", nil, t.Name, attributesOf(grown))
+		})
+		if err != nil {
+			return err
+		}
+		t = x.remember(grown)
+	}
+	return nil
+}
+
+func (x *index) taken(name string) bool {
+	for _, t := range x.tables {
+		if t.Table == name {
+			return true
+		}
+	}
+	return false
+}
+
+type rowRef struct {
+	row   int64
+	since day
+	ended bool
+}
+
+// rowsOf returns a host's current rows, and those that were removed today.
+func (x *index) rowsOf(t *table, host int64, today day) (map[string]rowRef, error) {
+	rows := map[string]rowRef{}
+	own := make([]any, len(t.own))
+	sql := fmt.Sprintf(`SELECT "row id", "from day", "end day"%s FROM "has_%s" WHERE "host id" = ? AND ("end day" IS NULL OR "end day" = ?)`,
+		names(t.own), t.Table)
+	err := x.db.run(sql, func(s *sqlite3.Stmt) error {
+		for i := range own {
+			own[i] = nil
+			if s.ColumnType(i+3) == sqlite3.INTEGER {
+				own[i] = s.ColumnInt64(i + 3)
+			}
+		}
+		h := rowRef{s.ColumnInt64(0), day(s.ColumnInt64(1)), s.ColumnType(2) != sqlite3.NULL}
+		rows[rowKey(h.row, own)] = h
+		return nil
+	}, host, today)
+	return rows, err
+}
+
+// names formats columns as `, "A", "B"`.
+func names(columns []string) string {
+	var b strings.Builder
+	for _, c := range columns {
+		b.WriteString(", " + sqlite3.QuoteIdentifier(c))
+	}
+	return b.String()
+}
+
+func placeholders(n int) string { return strings.Repeat(", ?", n) }
+
+func rowKey(id int64, own []any) string {
+	b := strconv.AppendInt(nil, id, 10)
+	for _, v := range own {
+		b = fmt.Appendf(b, " %v", v)
+	}
+	return string(b)
+}
+
+// split separates a row into shared values and timestamps, both in column order. Unknown
+// attributes are dropped.
+func (t *table) split(attributes, row []string) (shared, own []any) {
+	shared, own = make([]any, len(t.shared)), make([]any, len(t.own))
+	for i, a := range attributes {
+		c, ok := t.columns[strings.ToLower(a)]
+		if !ok || row[i] == "" {
+			continue
+		}
+		if c.kind != inventoryspec.Moment {
+			shared[c.at] = row[i]
+		} else if at, err := time.Parse(time.RFC3339, row[i]); err == nil {
+			own[c.at] = at.Unix()
+		}
+	}
+	return shared, own
+}
+
+// row returns the ID of a shared row, and inserts the row if necessary.
+func (x *index) row(t *table, values []any) (id int64, err error) {
+	// NULLs are left out of the hash, so it stays the same when a custom type gains a column.
+	h := sha256.New()
+	for i, v := range values {
+		if text, ok := v.(string); ok {
+			var head [8]byte
+			binary.BigEndian.PutUint32(head[:], uint32(i))
+			binary.BigEndian.PutUint32(head[4:], uint32(len(text)))
+			h.Write(head[:])
+			h.Write([]byte(text))
+		}
+	}
+	hash := h.Sum(nil)[:16]
+
+	take := func(s *sqlite3.Stmt) error {
+		id = s.ColumnInt64(0)
+		return nil
+	}
+	if err := x.db.run(fmt.Sprintf(`SELECT "row id" FROM "row_%s" WHERE "row hash" = ?`, t.Table), take, hash); err != nil || id != 0 {
+		return id, err
+	}
+	err = x.db.run(fmt.Sprintf(`INSERT INTO "row_%s"("row hash"%s) VALUES(?%s) RETURNING "row id"`, t.Table, names(t.shared), placeholders(len(values))),
+		take, append([]any{hash}, values...)...)
+	return id, err
+}

@@ -1,0 +1,307 @@
+// Package inventorydb stores the signed inventory reports of all hosts on a quorum member, and
+// answers SQL queries about them.
+//
+// Its directory has two SQLite files. reports.db is the source of truth: each host's newest
+// signed report, with its contents. index.db is derived from it, with a table for each type in
+// package inventory. The index is rebuilt if it is missing, corrupt or from another release;
+// its history then comes from a daily copy. Rows that hosts share, such as most packages, are
+// stored once. Each host references its rows with a first and a last day, which allows
+// historical queries.
+package inventorydb
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"fleet/node/feature/inventory"
+	"fleet/node/fleet"
+	"fleet/node/lib/quota"
+	"fleet/node/peer/rpc"
+	"fleet/node/spec/inventoryspec"
+	"fleet/node/system/disk"
+	"fleet/raftfsm/state"
+)
+
+// Host is the interface to the node that this package runs on.
+type Host interface {
+	File(name string) string
+	Log(component string) *slog.Logger
+	Store() *state.Store
+	Stamp() time.Time
+	ID() fleet.NodeID
+	Fleet() fleet.ID
+	Leader() fleet.NodeID
+	QuorumRPC() *rpc.Client
+	Disk() *disk.Budget
+}
+
+// Facts is the inventory store of a quorum member. It is safe for concurrent use. The files
+// are opened on first use.
+type Facts struct {
+	host Host
+	dir  string
+
+	boot      string        // random ID of this process
+	queryTime time.Duration // tests shorten it
+
+	held       sync.Map          // fleet.NodeID -> held; read on each heartbeat
+	querySlots *quota.Queue[any] // by Question.Caller
+	oldScans   atomic.Pointer[fleet.Warning]
+
+	mu        sync.Mutex // guards what follows
+	ended     bool
+	changed   chan struct{} // closed when the next report is stored
+	reports   *reports
+	index     *index
+	tidied    day       // when daily last completed
+	truncated day       // when history was last truncated
+	openErr   error     // why the files could not be opened
+	retryAt   time.Time // when to retry opening them
+}
+
+const openPause = time.Minute
+
+// New returns the inventory store for h.
+func New(h Host) *Facts {
+	return &Facts{
+		host:       h,
+		boot:       rand.Text(),
+		queryTime:  queryTime,
+		querySlots: quota.NewQueue[any](maxConcurrent, maxConcurrent),
+		changed:    make(chan struct{}),
+	}
+}
+
+// held identifies the report that is stored for a host.
+type held struct {
+	digest   fleet.Digest
+	made     int64
+	platform string
+}
+
+// Used returns the total size of the files in bytes.
+func (f *Facts) Used() (bytes int64) {
+	entries, _ := os.ReadDir(f.host.File("facts")) // the directory does not exist before the first report
+	for _, e := range entries {
+		if info, err := e.Info(); err == nil {
+			bytes += info.Size()
+		}
+	}
+	return bytes
+}
+
+// exists reports whether the reports database has been created.
+func (f *Facts) exists() bool {
+	_, err := os.Stat(filepath.Join(f.host.File("facts"), reportsFile))
+	return err == nil
+}
+
+// watch returns a channel that is closed when the next report is stored.
+func (f *Facts) watch() <-chan struct{} {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.changed
+}
+
+// Run replicates reports from the leader until ctx is done, and then closes the files.
+func (f *Facts) Run(ctx context.Context) error {
+	var wg sync.WaitGroup
+	wg.Go(func() { f.watchScans(ctx) })
+	f.replicate(ctx)
+	wg.Wait()
+
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.ended = true
+	f.close()
+	return nil
+}
+
+func (f *Facts) close() {
+	log := f.host.Log("facts")
+	if f.index != nil {
+		if err := f.index.close(); err != nil {
+			log.Warn("failed to close the inventory index", "err", err)
+		}
+	}
+	if f.reports != nil {
+		if err := f.reports.close(); err != nil {
+			log.Warn("failed to close the inventory reports database", "err", err)
+		}
+	}
+	f.index, f.reports = nil, nil
+}
+
+func (f *Facts) open(ctx context.Context) error {
+	f.close() // the reports database is still open after a failed rebuild
+	f.dir = f.host.File("facts")
+	if err := os.MkdirAll(f.dir, 0o700); err != nil {
+		return err
+	}
+
+	name := filepath.Join(f.dir, reportsFile)
+	var err error
+	if f.reports, err = openReports(name); err != nil {
+		// Hosts will resend their reports.
+		f.host.Log("facts").Warn("inventory reports database is corrupt; requesting the reports again", "err", err)
+		if err := remove(name); err != nil {
+			return err
+		}
+		if f.reports, err = openReports(name); err != nil {
+			return err
+		}
+	}
+
+	err = f.reports.each(ctx, func(list *inventory.Signed) error {
+		f.held.Store(list.Node, held{list.Digest, list.Made, f.reports.platform(list)})
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+
+	f.index, err = openIndex(f.indexFile())
+	if errors.Is(err, errOtherColumns) { // after an upgrade; history is preserved
+		if err := f.importHistory(ctx, f.indexFile()); err != nil || f.index != nil {
+			return err
+		}
+	}
+	if err != nil {
+		return f.rebuild(ctx, err)
+	}
+	return nil
+}
+
+const reportsFile = "reports.db"
+
+func (f *Facts) indexFile() string { return filepath.Join(f.dir, "index.db") }
+
+// rebuild recreates the index from the reports. The caller holds mu, or has not shared f yet.
+func (f *Facts) rebuild(ctx context.Context, why error) error {
+	began := time.Now()
+	if f.index != nil {
+		_ = f.index.close() // the index is being discarded
+		f.index = nil
+	}
+	if err := remove(f.indexFile()); err != nil {
+		return err
+	}
+
+	index := f.restore(ctx)
+	if index == nil {
+		var err error
+		if index, err = createIndex(f.indexFile()); err != nil {
+			return err
+		}
+	}
+
+	hosts := 0
+	err := f.reports.each(ctx, func(list *inventory.Signed) error {
+		hosts++
+		return index.ingest(list, f.reports.content, f.host.Store(), f.host.Stamp())
+	})
+	if err != nil {
+		_ = index.close() // the first error is more useful
+		return err
+	}
+	f.index = index
+
+	if hosts == 0 {
+		return nil // initial creation, not worth logging
+	}
+	f.host.Log("facts").Info("rebuilt the inventory index", "why", why, "hosts", hosts, "dur", time.Since(began))
+	return nil
+}
+
+// remove deletes a database and SQLite's auxiliary files.
+func remove(name string) error {
+	for _, end := range []string{"", "-wal", "-shm", "-journal"} {
+		if err := os.Remove(name + end); err != nil && !os.IsNotExist(err) {
+			return err
+		}
+	}
+	return nil
+}
+
+// use opens the files if necessary, and runs fn with mu held.
+func (f *Facts) use(ctx context.Context, fn func() error) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.ended {
+		return fleet.Errorf(fleet.Unavailable, "this host is stopping")
+	}
+
+	if f.index == nil {
+		if time.Now().Before(f.retryAt) {
+			return f.openErr
+		}
+		if err := f.open(ctx); err != nil {
+			f.close()
+			f.retryAt = time.Now().Add(openPause)
+			f.openErr = fleet.Errorf(fleet.Unavailable, "the inventory store is unavailable: %w", err)
+			f.host.Log("facts").Error("failed to open the inventory store", "err", err)
+			return f.openErr
+		}
+	}
+	return fn()
+}
+
+// Holds returns the digest of a host's stored report, or zero.
+func (f *Facts) Holds(node fleet.NodeID) fleet.Digest {
+	has, _ := f.held.Load(node)
+	h, _ := has.(held)
+	return h.digest
+}
+
+// Has reports whether the content with this digest is stored.
+func (f *Facts) Has(content fleet.Digest) bool {
+	return f.use(context.Background(), func() error {
+		if !f.reports.has(content) {
+			return fleet.Errorf(fleet.NotFound, "inventory content %s not found", content)
+		}
+		return nil
+	}) == nil
+}
+
+// Take stores a verified report. contents supplies the parts that are not stored yet.
+func (f *Facts) Take(ctx context.Context, list *inventory.Signed, contents map[fleet.Digest][]byte) error {
+	for _, packed := range contents { // unreadable content would make every index rebuild fail
+		if _, err := inventoryspec.Unpack(packed); err != nil {
+			return err
+		}
+	}
+
+	return f.use(ctx, func() error {
+		if err := f.reports.put(list, contents); err != nil {
+			return err
+		}
+		f.held.Store(list.Node, held{list.Digest, list.Made, f.reports.platform(list)})
+		close(f.changed)
+		f.changed = make(chan struct{})
+
+		err := f.daily(ctx)
+		if err != nil && !isCorrupt(err) && f.index != nil {
+			f.host.Log("facts").Warn("daily copy of the inventory index failed; retrying with the next report", "err", err)
+			err = nil
+		}
+		if err == nil {
+			err = f.index.ingest(list, f.reports.content, f.host.Store(), f.host.Stamp())
+		}
+		if isCorrupt(err) {
+			return f.rebuild(context.WithoutCancel(ctx), err)
+		}
+		return err
+	})
+}
+
+// day is a UTC date, in days since the Unix epoch.
+type day int64
+
+func dayOf(t time.Time) day { return day(t.Unix() / 86400) }

@@ -1,0 +1,217 @@
+package inventorydb
+
+import (
+	"fmt"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// This file finds the places where a query compares a version column. It only splits
+// the SQL into tokens; SQLite resolves the names.
+
+var sqlToken = regexp.MustCompile(`(?s)--[^\n]*|/\*.*?(?:\*/|$)|(?:'[^']*')+|(?:"[^"]*")+|` + "(?:`[^`]*`)+" +
+	`|\[[^\]]*\]?|[0-9][\w.]*|[\w$[:^ascii:]]+|->>?|<<|>>|<>|[<>=!]=|\S`)
+
+type token struct {
+	text       string // in lower case
+	start, end int
+}
+
+type tokens []token
+
+// tokenize splits SQL and drops its comments.
+func tokenize(sql string) (all tokens) {
+	for _, m := range sqlToken.FindAllStringIndex(sql, -1) {
+		if text := sql[m[0]:m[1]]; !strings.HasPrefix(text, "--") && !strings.HasPrefix(text, "/*") {
+			all = append(all, token{strings.ToLower(text), m[0], m[1]})
+		}
+	}
+	return all
+}
+
+// at returns the text of a token; ";" outside the query.
+func (t tokens) at(i int) string {
+	if i < 0 || i >= len(t) {
+		return ";"
+	}
+	return t[i].text
+}
+
+// is reports whether a token is one of the space-separated words.
+func (t tokens) is(i int, words string) bool { return slices.Contains(strings.Fields(words), t.at(i)) }
+
+const (
+	ordering = "< <= > >="
+	equality = "= == != <>"
+	tighter  = "| & + - * / % ~ << >> -> ->> ." // operators with higher precedence than comparisons
+)
+
+// operand is a reference to a version column, as token positions.
+type operand struct {
+	column        string
+	first, last   int // the span of [table.]column
+	before, after int // the adjacent tokens, outside any parentheses, min() or max()
+	aggregate     bool
+}
+
+func (t tokens) operands() (all []operand) {
+	for i := range t {
+		o := operand{column: strings.Trim(t[i].text, "\"`[]"), first: i, last: i}
+		if !strings.HasSuffix(o.column, "version") && o.column != "release" {
+			continue
+		}
+
+		for o.first >= 2 && t.is(o.first-1, ".") {
+			o.first -= 2
+		}
+		o.before, o.after = o.first-1, i+1
+		if t.is(o.before, "(") && t.is(o.after, ")") {
+			o.aggregate = t.is(o.before-1, "min max")
+			if o.aggregate {
+				o.before, o.after = o.before-2, o.after+1
+			} else if t.is(o.before-1, "where and or not on when (") {
+				o.before, o.after = o.before-1, o.after+1
+			}
+		}
+
+		if !t.is(o.before, tighter) && !t.is(o.after, tighter) {
+			all = append(all, o)
+		}
+	}
+	return all
+}
+
+// compared reports whether the operand is used only in a comparison, so that the prefix from
+// tagVersions cannot appear in the query's result. It returns false for equality joins, where
+// a prefix would prevent the use of an index.
+func (t tokens) compared(o operand) bool {
+	for i := o.before - 2; i <= o.after+4; i++ {
+		if t.is(i, "collate") {
+			return false // the user chose the order
+		}
+	}
+
+	isString := func(i int) bool { return t.at(i)[0] == '\'' }
+	ordered := t.is(o.before, ordering) || t.is(o.after, ordering+" between")
+	notBetween := t.is(o.after, "not") && t.is(o.after+1, "between")
+	stringOnLeft := t.is(o.before, equality) && isString(o.before-1)
+	stringOnRight := t.is(o.after, equality) && isString(o.after+1)
+	return ordered || notBetween || stringOnLeft || stringOnRight
+}
+
+// sorted reports whether the operand is a term of an ORDER BY.
+func (t tokens) sorted(o operand) bool {
+	i := o.before
+	for i > o.before-32 && !t.is(i, "by ( ) ;") {
+		i--
+	}
+	return t.is(i-1, "order") && t.is(o.before, "by ,") && t.is(o.after, ", ) ; asc desc nulls limit")
+}
+
+// unquotedVersion returns a decimal number that is compared with a version column.
+func (t tokens) unquotedVersion() string {
+	for _, o := range t.operands() {
+		var others []int
+		if t.is(o.before, ordering+" "+equality) {
+			others = append(others, o.before-1)
+		}
+		if t.is(o.after, "not") {
+			o.after++
+		}
+		switch {
+		case t.is(o.after, ordering+" "+equality):
+			others = append(others, o.after+1)
+		case t.is(o.after, "between"):
+			others = append(others, o.after+1, o.after+3)
+		case t.is(o.after, "in"):
+			for i := o.after + 1; t.is(i, "( ,"); i += 2 {
+				others = append(others, i+1)
+			}
+		}
+
+		for _, i := range others {
+			if text := t.at(i); isDigit(text[0]) && strings.Contains(text, ".") {
+				return text
+			}
+		}
+	}
+	return ""
+}
+
+// maxSpellings limits the distinct column references that tagVersions examines. It has to
+// compile the query once for each.
+const maxSpellings = 32
+
+// tagVersions returns the query with each compared package version prefixed by its row's
+// manager or host, for packageOrder. It also does so inside min() and max(), whose result
+// SQLite would compare as plain text.
+func (a *queryRun) tagVersions() string {
+	sql, t := a.q.Query, a.tokens
+	qualifier := func(o operand) string { return sql[t[o.first].start:t[o.last].start] }
+	replace := func(operands []operand, with func(operand) string) string {
+		var b strings.Builder
+		end := 0
+		for _, o := range operands {
+			b.WriteString(sql[end:t[o.first].start] + " " + with(o) + " ")
+			end = t[o.last].end
+		}
+		return b.String() + sql[end:]
+	}
+
+	spellings := map[string][]operand{}
+	for _, o := range t.operands() {
+		needsTag := o.aggregate || len(a.order.managers) > 1
+		if !needsTag || len(spellings) >= maxSpellings {
+			continue
+		}
+		if t.compared(o) || t.sorted(o) {
+			key := fmt.Sprint(qualifier(o), o.column, t.sorted(o))
+			spellings[key] = append(spellings[key], o)
+		}
+	}
+	if len(spellings) == 0 {
+		return sql
+	}
+
+	// An operand can be tagged if its format column is in scope and belongs to the same table. In
+	// that case, substituting the format column adds as many references to it as the version
+	// column loses.
+	original := a.references(sql)
+	tags := map[operand]string{}
+	for _, operands := range spellings {
+		for name, format := range packageColumns {
+			table, column, _ := strings.Cut(name, ".")
+			if column != operands[0].column || original[name] == 0 {
+				continue
+			}
+			probe := a.references(replace(operands, func(o operand) string { return qualifier(o) + format }))
+			lost := original[name] - probe[name]
+			gained := probe[table+"."+format] - original[table+"."+format]
+			if lost >= len(operands) && gained == lost {
+				for _, o := range operands {
+					tags[o] = fmt.Sprintf("CAST(coalesce(%[1]s%[2]s, '') || '%[3]s' || %[1]s%[4]s AS TEXT) COLLATE PACKAGE", qualifier(o), format, tagEnd, column)
+				}
+			}
+		}
+	}
+
+	inOrder := slices.SortedFunc(maps.Keys(tags), func(x, y operand) int { return x.first - y.first })
+	tagged := replace(inOrder, func(o operand) string { return tags[o] })
+	if a.references(tagged) == nil {
+		return sql // the ORDER BY of a UNION takes no expressions
+	}
+	return tagged
+}
+
+// references counts the column references of a query; nil if it is not valid.
+func (a *queryRun) references(sql string) map[string]int {
+	clear(a.reads)
+	s, _, err := a.db.Prepare(sql)
+	if err != nil {
+		return nil
+	}
+	_ = s.Close() // it never ran
+	return maps.Clone(a.reads)
+}

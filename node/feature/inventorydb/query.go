@@ -1,0 +1,565 @@
+package inventorydb
+
+import (
+	"cmp"
+	"context"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/ncruces/go-sqlite3"
+
+	"fleet/node/fleet"
+	"fleet/node/spec/advisory"
+	"fleet/node/spec/inventoryspec"
+	"fleet/raftfsm/state"
+)
+
+// Query limits. A result must fit in one API response.
+const (
+	queryTime   = 15 * time.Second
+	queryMemory = 256 << 20
+	queryText   = 64 << 10
+	defaultRows = 10_000
+	maxRows     = 100_000
+	maxAnswer   = 6 << 20
+	maxEncoded  = 8 << 20 // clients reject a longer answer
+
+	// maxConcurrent is how many queries run at once; the others wait.
+	maxConcurrent = 2
+)
+
+const exampleHint = `for example: fleet query "SELECT node, version FROM application WHERE name = 'bash'"`
+
+// maxReportAge is the age at which a report becomes stale. Hosts sign a new one every hour.
+const maxReportAge = 90 * time.Minute
+
+// Question is a query, with the context that is not stored in the index.
+type Question struct {
+	fleet.QueryInventoryRequest
+
+	Store  *state.Store
+	Online func(fleet.NodeID) bool // reports whether the host has sent a recent heartbeat
+	Scope  *Scope                  // nil for a caller who may read all hosts
+
+	// Caller is a comparable value that identifies who asks. Waiting callers take turns.
+	Caller any
+
+	// Associations lists the present rows of the table "association" that the caller may read.
+	// If it is nil, the table has what the hosts reported.
+	Associations func(each func(*AssociationState)) error
+
+	// Advisories returns the data of a release or nil, and why it is missing or too old.
+	Advisories func(advisory.Release) (*advisory.Data, string)
+
+	before func(*queryRun) error // if set, it runs once the hosts are known
+}
+
+// Query runs a read-only SQL query against the index.
+func (f *Facts) Query(ctx context.Context, q Question) (*fleet.QueryInventoryResult, error) {
+	if q.MaxRows == 0 {
+		q.MaxRows = defaultRows
+	}
+	if q.MaxRows < 1 || q.MaxRows > maxRows {
+		return nil, fleet.Errorf(fleet.Invalid, "MaxRows %d is not between 1 and %d", q.MaxRows, maxRows)
+	}
+	if len(q.Query) > queryText || strings.ContainsRune(q.Query, 0) {
+		return nil, fleet.Errorf(fleet.Invalid, "a query must be text of at most %d bytes", queryText)
+	}
+	at, err := parseDay(q.At, dayOf(f.host.Stamp()))
+	if err != nil {
+		return nil, err
+	}
+
+	release, ok := f.querySlots.Acquire(ctx, q.Caller)
+	if !ok {
+		return nil, fleet.Errorf(fleet.Unavailable, "too many concurrent queries").WithHint("try again in a minute")
+	}
+	defer release()
+
+	var tables []*table
+	if err := f.use(ctx, func() error {
+		tables = slices.Collect(maps.Values(f.index.tables))
+		return nil
+	}); err != nil {
+		return nil, err
+	}
+
+	result, err := f.answer(ctx, q, at, tables)
+	if isCorrupt(err) {
+		f.host.Log("facts").Warn("inventory index is corrupt; rebuilding it", "err", err)
+		if err := f.use(ctx, func() error { return f.rebuild(context.WithoutCancel(ctx), err) }); err != nil {
+			return nil, err
+		}
+		return f.answer(ctx, q, at, tables)
+	}
+	return result, err
+}
+
+// parseDay parses a date. It returns nil for "" or today.
+func parseDay(text string, today day) (*day, error) {
+	if text == "" {
+		return nil, nil
+	}
+	t, err := time.Parse(time.DateOnly, text)
+	if err != nil {
+		return nil, fleet.Errorf(fleet.Invalid, "invalid date %.40q: expected YYYY-MM-DD", text)
+	}
+	d := dayOf(t)
+	if d > today {
+		return nil, fleet.Errorf(fleet.Invalid, "%s is in the future", text)
+	}
+	if d == today {
+		return nil, nil
+	}
+	return &d, nil
+}
+
+func (f *Facts) answer(ctx context.Context, q Question, at *day, tables []*table) (result *fleet.QueryInventoryResult, err error) {
+	ctx, cancel := context.WithTimeoutCause(ctx, f.queryTime, fleet.Errorf(fleet.Invalid, "the query timed out after %s", f.queryTime).
+		WithHint("narrow the query: filter on name with WHERE, or use fewer tables"))
+	defer cancel()
+	db, err := openDatabase(sqlite3.WithMaxMemory(ctx, queryMemory), f.indexFile(), toRead)
+	if err != nil {
+		return nil, cmp.Or(context.Cause(ctx), err)
+	}
+	err = db.guard(ctx, func() (err error) {
+		result, err = f.evaluate(ctx, db, q, at, tables)
+		return err
+	})
+	return result, err
+}
+
+func (f *Facts) evaluate(ctx context.Context, db *database, q Question, at *day, tables []*table) (result *fleet.QueryInventoryResult, err error) {
+	db.Limit(sqlite3.LIMIT_LENGTH, maxAnswer)
+	a := &queryRun{
+		db:     db,
+		q:      q,
+		at:     at,
+		tokens: tokenize(q.Query),
+		asked:  map[string]bool{},
+		reads:  map[string]int{},
+		doubts: map[fleet.NodeID]string{},
+	}
+
+	db.Begin() // all reads below see one snapshot; closing db ends the transaction
+	if q.Scope != nil {
+		if tables, err = a.confine(tables); err != nil {
+			return nil, err
+		}
+	}
+
+	if err := a.checkRewind(f.host.Stamp()); err != nil {
+		return nil, err
+	}
+	if err := a.addCollations(); err != nil {
+		return nil, err
+	}
+	if err := a.createViews(tables); err != nil {
+		return nil, err
+	}
+	if err := a.createCVEView(f.host.Stamp()); err != nil {
+		return nil, err
+	}
+	if q.before != nil {
+		if err := q.before(a); err != nil {
+			return nil, err
+		}
+	}
+
+	if q.Scope != nil {
+		if err := a.describeViews(tables); err != nil {
+			return nil, err
+		}
+		if err := a.checkNames(ctx, q.Query); err != nil {
+			return nil, err
+		}
+		db.SetLastInsertRowID(0) // last_insert_rowid() would leak the number of hidden hosts
+	}
+
+	// The authorizer also records which types the query reads, for assess.
+	a.types = map[string]string{assessedTable: inventoryspec.AssociationType}
+	for _, t := range tables {
+		a.types["has_"+t.Table] = t.Name
+	}
+	if err := db.SetAuthorizer(a.allow(a.types)); err != nil {
+		return nil, err
+	}
+
+	a.tagged = a.tagVersions()
+	if q.Scope != nil && a.tagged != q.Query {
+		if err := a.checkNames(ctx, a.tagged); err != nil {
+			return nil, err
+		}
+	}
+
+	if result, err = a.run(); err != nil || q.RowsOnly {
+		return result, err
+	}
+
+	// The statements that follow must not count as reads of the user's query.
+	if err := db.SetAuthorizer(nil); err != nil {
+		return nil, err
+	}
+	if err := a.assess(result, f.host.Stamp()); err != nil {
+		return nil, err
+	}
+	result.Warnings = append(result.Warnings, a.versionWarnings(result)...)
+	return result, nil
+}
+
+// queryRun is one query with its own connection, which holds the temporary tables and views
+// that the query needs.
+type queryRun struct {
+	db    *database
+	q     Question
+	at    *day
+	asked map[string]bool   // the types that the query reads
+	types map[string]string // type names, by the table that references their rows
+
+	reads  map[string]int // references to each "table.column", in lower case
+	tokens tokens         // the tokenized query
+	order  *packageOrder
+	tagged string // the query as it is run: see tagVersions
+
+	emptyViews string // SQL for checkNames
+	hostsOfDay int    // the number of hosts on a past day, regardless of Only
+
+	unassessed map[fleet.NodeID]string // why one of a host's associations is Unknown
+	doubts     map[fleet.NodeID]string // why a host's exposure or hardening is unknown
+	exposure   *exposure               // set if the query names the table "cve"
+}
+
+// createViews creates the tables and views that users query.
+func (a *queryRun) createViews(tables []*table) error {
+	if err := a.db.Exec(`CREATE TEMP TABLE "all hosts"(host INTEGER PRIMARY KEY, node TEXT COLLATE NOCASE, node_id TEXT, labels TEXT, reported INTEGER);
+CREATE TEMP TABLE "log hosts"(host INTEGER PRIMARY KEY, node TEXT COLLATE NOCASE, node_id TEXT, labels TEXT, reported INTEGER);
+CREATE TEMP VIEW node AS SELECT node, node_id, labels, datetime(reported, 'unixepoch') AS reported FROM "all hosts";
+CREATE TEMP VIEW report AS SELECT n.node, p.type COLLATE NOCASE AS type, t."table", t.attributes AS columns,
+	datetime(p.captured / 1000000000, 'unixepoch') AS captured, p.problem, n.node_id, n.labels
+FROM part p JOIN "all hosts" n ON n.host = p.host LEFT JOIN type t ON t.name = p.type`); err != nil {
+		return err
+	}
+
+	query := strings.ToLower(a.q.Query)
+	// Labels and the two indexes take most of the time in a large fleet, so they are made only if the query can use them.
+	wholeRows := a.q.before != nil || strings.Contains(query, "*") || strings.Contains(query, "natural")
+	usesLabels := wholeRows || strings.Contains(query, "labels")
+	if err := a.insertHosts(query, usesLabels); err != nil {
+		return err
+	}
+
+	var views strings.Builder
+	if wholeRows || strings.Count(query, "node") > strings.Count(query, "node_id") {
+		views.WriteString(`CREATE INDEX temp."all hosts by name" ON "all hosts"(node);`)
+	}
+	if wholeRows || strings.Contains(query, "node_id") || strings.Contains(query, AssociationTable) {
+		views.WriteString(`CREATE INDEX temp."all hosts by ID" ON "all hosts"(node_id);`)
+	}
+	for _, t := range tables {
+		switch {
+		case !strings.Contains(query, t.Table): // skip unused views, which are slow to create
+		case a.assesses(t):
+			if err := a.createAssessed(t); err != nil {
+				return err
+			}
+		default:
+			views.WriteString(a.view(t))
+		}
+	}
+	return a.db.Exec(views.String())
+}
+
+// insertHosts fills the tables "all hosts" and "log hosts". query is in lower case.
+func (a *queryRun) insertHosts(query string, usesLabels bool) error {
+	type known struct{ id, made int64 }
+	hosts := map[string]known{}
+	err := a.db.run("SELECT id, node, made FROM host WHERE "+a.requested(), func(s *sqlite3.Stmt) error {
+		hosts[s.ColumnText(1)] = known{s.ColumnInt64(0), s.ColumnInt64(2)}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+
+	nodes := a.nodes()
+	members := len(nodes)
+	if strings.Contains(query, changeTable) { // a removed host's patch changes are kept
+		nodes = append(nodes, a.q.Store.Nodes()...)
+		for _, r := range a.q.Store.Removals() {
+			nodes = append(nodes, &r.Node)
+		}
+	}
+
+	for i, n := range a.included(a.narrow(nodes)) {
+		into := `"all hosts"`
+		if i >= members {
+			into = `"log hosts"`
+		}
+		labels := []byte("{}")
+		if usesLabels && len(n.Labels) > 0 {
+			if labels, err = json.Marshal(n.Labels); err != nil {
+				return err
+			}
+		}
+
+		h, ok := hosts[string(n.ID)]
+		var reported any
+		if ok {
+			reported = h.made / int64(time.Second)
+		} else {
+			h.id = -1 - int64(i) // the host has never reported, so its key must match no rows
+		}
+		err := a.db.run("INSERT OR IGNORE INTO "+into+" VALUES(?, ?, ?, ?, ?)", nil,
+			h.id, n.Name, string(n.ID), string(labels), reported)
+		if err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// when returns the SQL condition that selects the rows of a has_ table, aliased as h, that
+// were current on the queried day.
+func (a *queryRun) when() string {
+	if a.at == nil {
+		return `h."end day" IS NULL`
+	}
+	return fmt.Sprintf(`h."from day" <= %[1]d AND (h."end day" IS NULL OR h."end day" > %[1]d)`, *a.at)
+}
+
+// view returns the statement that creates the user's view of a table.
+func (a *queryRun) view(t *table) string {
+	var leading, trailing strings.Builder
+	for _, attribute := range t.Attributes {
+		name := sqlite3.QuoteIdentifier(attribute.Name)
+		columns := &leading
+		if attribute.Trailing {
+			columns = &trailing
+		}
+		if attribute.Kind == inventoryspec.Moment {
+			fmt.Fprintf(columns, ", %s AS %s", a.masked(t, attribute, "datetime(h."+name+", 'unixepoch')"), name)
+		} else {
+			alias := sqlite3.QuoteIdentifier(inventoryspec.ColumnName(attribute.Name))
+			fmt.Fprintf(columns, ", %s%s AS %s", a.masked(t, attribute, "r."+name), collation(t.Table, attribute.Name), alias)
+		}
+	}
+
+	has, hosts := `"has_`+t.Table+`"`, "all hosts"
+	if t.Table == changeTable {
+		hosts = "log hosts"
+	} else if a.q.Rewind != 0 {
+		has = rewound(t, time.Unix(0, a.q.Rewind.Nanos()))
+	}
+	return fmt.Sprintf(`CREATE TEMP VIEW "%s" AS SELECT n.node%s, n.node_id, n.labels%[6]s
+FROM %[3]s h JOIN "row_%[1]s" r ON r."row id" = h."row id" JOIN "%[4]s" n ON n.host = h."host id" WHERE %[5]s;
+`, t.Table, leading.String(), has, hosts, a.when(), trailing.String())
+}
+
+// nodes returns the fleet's hosts on the queried day.
+func (a *queryRun) nodes() []*fleet.Node {
+	if a.at == nil && len(a.q.Only) > 0 {
+		var some []*fleet.Node
+		for _, id := range slices.Compact(slices.Sorted(slices.Values(a.q.Only))) {
+			if n := a.q.Store.Node(id); n != nil {
+				some = append(some, n)
+			}
+		}
+		return a.included(some)
+	}
+
+	all := a.q.Store.Nodes()
+	if a.at == nil {
+		return a.included(all)
+	}
+
+	for _, r := range a.q.Store.Removals() {
+		if dayOf(time.Unix(0, r.At)) > *a.at {
+			all = append(all, &r.Node)
+		}
+	}
+	all = slices.DeleteFunc(a.included(all), func(n *fleet.Node) bool { return dayOf(time.Unix(0, n.Enrolled)) > *a.at })
+	a.hostsOfDay = len(all)
+	return a.narrow(all)
+}
+
+// narrow drops the hosts that Only leaves out.
+func (a *queryRun) narrow(nodes []*fleet.Node) []*fleet.Node {
+	only := map[fleet.NodeID]bool{}
+	for _, id := range a.q.Only {
+		only[id] = true
+	}
+	return slices.DeleteFunc(nodes, func(n *fleet.Node) bool { return len(only) > 0 && !only[n.ID] })
+}
+
+// included drops the hosts that the request excludes or the scope hides.
+func (a *queryRun) included(nodes []*fleet.Node) []*fleet.Node {
+	excluded := map[fleet.NodeID]bool{}
+	for _, id := range a.q.Exclude {
+		excluded[id] = true
+	}
+	return slices.DeleteFunc(nodes, func(n *fleet.Node) bool {
+		if excluded[n.ID] {
+			return true
+		}
+		return a.q.Scope != nil && !a.q.Scope.Host(n.ID)
+	})
+}
+
+// requested is the SQL condition that selects the rows of the table "host" that Only names.
+func (a *queryRun) requested() string {
+	if len(a.q.Only) == 0 {
+		return "1"
+	}
+	list, _ := json.Marshal(a.q.Only) // strings cannot fail
+	return "host.node IN (SELECT value FROM json_each(" + sqlite3.Quote(string(list)) + "))"
+}
+
+// allow returns an authorizer that permits only reads and function calls.
+func (a *queryRun) allow(tables map[string]string) func(sqlite3.AuthorizerActionCode, string, string, string, string) sqlite3.AuthorizerReturnCode {
+	return func(action sqlite3.AuthorizerActionCode, name3rd, name4th, _, _ string) sqlite3.AuthorizerReturnCode {
+		switch action {
+		case sqlite3.AUTH_READ:
+			a.reads[strings.ToLower(name3rd+"."+name4th)]++
+			if typ, ok := tables[name3rd]; ok {
+				a.asked[typ] = true
+			}
+			return sqlite3.AUTH_OK
+		case sqlite3.AUTH_SELECT, sqlite3.AUTH_FUNCTION, sqlite3.AUTH_RECURSIVE:
+			return sqlite3.AUTH_OK
+		}
+		return sqlite3.AUTH_DENY
+	}
+}
+
+func (a *queryRun) run() (*fleet.QueryInventoryResult, error) {
+	s, tail, err := a.db.Prepare(a.q.Query)
+	if err != nil {
+		return nil, explain(err)
+	}
+	if s == nil {
+		return nil, fleet.Errorf(fleet.Invalid, "the query is empty").WithHint(exampleHint)
+	}
+	if next, _, err := a.db.Prepare(tail); next != nil || err != nil { // comments may follow
+		_, _ = s.Close(), next.Close() // they never ran
+		return nil, fleet.Errorf(fleet.Invalid, "unexpected text after the end of the query: %.60q", strings.TrimSpace(tail)).
+			WithHint("run one statement at a time")
+	}
+
+	result := &fleet.QueryInventoryResult{Columns: []string{}, Rows: [][]any{}}
+	size := 0
+	for i := range s.ColumnCount() {
+		result.Columns = append(result.Columns, s.ColumnName(i))
+		size += len(result.Columns[i])
+		if size > maxAnswer {
+			_ = s.Close() // it never ran
+			return nil, explain(sqlite3.TOOBIG)
+		}
+	}
+
+	if a.tagged != a.q.Query { // column names and errors come from the original
+		_ = s.Close() // it never ran
+		if s, _, err = a.db.Prepare(a.tagged); err != nil {
+			return nil, explain(err)
+		}
+	}
+	err = a.collect(s, result)
+	_ = s.Close() // not deferred: see guard. It repeats the error of Step
+	if err != nil {
+		return nil, explain(err)
+	}
+	return result, nil
+}
+
+// collect adds rows to the result until it is full.
+func (a *queryRun) collect(s *sqlite3.Stmt, result *fleet.QueryInventoryResult) error {
+	size, escapes := 0, 0
+	for s.Step() {
+		if len(result.Rows) == a.q.MaxRows || size > maxAnswer {
+			result.More = true
+			return nil
+		}
+
+		row := make([]any, len(result.Columns))
+		for i := range row {
+			row[i] = columnValue(s, i)
+			text, _ := row[i].(string)
+			size += 8 + len(text)
+			escapes += escapeBytes(text)
+			if size+escapes <= maxEncoded {
+				continue
+			}
+
+			// The result is truncated, unless even its first row does not fit.
+			result.More = len(result.Rows) > 0
+			if result.More {
+				return nil
+			}
+			return sqlite3.TOOBIG
+		}
+		result.Rows = append(result.Rows, row)
+	}
+	return s.Err()
+}
+
+// escapeBytes returns how much longer the control characters of text become in JSON.
+func escapeBytes(text string) (n int) {
+	for _, c := range []byte(text) {
+		if c < ' ' && strings.IndexByte("\b\f\n\r\t", c) < 0 {
+			n += len(`\u0000`) - 1
+		}
+	}
+	return n
+}
+
+// columnValue returns a column of the current row as a value that JSON can hold.
+func columnValue(s *sqlite3.Stmt, i int) any {
+	switch s.ColumnType(i) {
+	case sqlite3.INTEGER:
+		if math.Abs(s.ColumnFloat(i)) >= 1<<53 {
+			return s.ColumnText(i) // readers of JSON would round it
+		}
+		return s.ColumnInt64(i)
+	case sqlite3.FLOAT:
+		if math.IsInf(s.ColumnFloat(i), 0) {
+			return s.ColumnText(i) // JSON has no such number
+		}
+		return s.ColumnFloat(i)
+	case sqlite3.TEXT:
+		return strings.ToValidUTF8(s.ColumnText(i), "\uFFFD")
+	case sqlite3.BLOB:
+		return hex.EncodeToString(s.ColumnRawBlob(i))
+	}
+	return nil
+}
+
+// explain converts an SQLite error into a user-facing error with a hint.
+func explain(err error) error {
+	if isCorrupt(err) || errors.Is(err, sqlite3.INTERRUPT) {
+		return err
+	}
+	text := strings.TrimPrefix(strings.TrimPrefix(err.Error(), "sqlite3: "), "SQL logic error: ")
+	e := fleet.Errorf(fleet.Invalid, "query: %.1000s", text).Because(fleet.QueryFailed)
+	if strings.Contains(text, "syntax error") { // SQLite has no code for it
+		e.Cause = fleet.QuerySyntax
+	}
+
+	switch {
+	case errors.Is(err, sqlite3.AUTH):
+		return fleet.Errorf(fleet.Invalid, "queries are read-only: only SELECT is allowed").WithHint(exampleHint)
+	case errors.Is(err, sqlite3.NOMEM):
+		return fleet.Errorf(fleet.Invalid, "the query needs more than %d MiB of memory", queryMemory>>20).
+			WithHint("narrow the query: filter on name with WHERE, or use fewer tables")
+	case errors.Is(err, sqlite3.TOOBIG):
+		return fleet.Errorf(fleet.TooLarge, "a value or row of the result is larger than %d MiB", maxAnswer>>20).WithHint("select less data")
+	case strings.Contains(text, "no such"):
+		return e.WithHint("list the tables and columns with: fleet query --schema")
+	}
+	return e
+}

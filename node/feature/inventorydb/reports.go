@@ -1,0 +1,119 @@
+package inventorydb
+
+import (
+	"context"
+	"errors"
+
+	"github.com/ncruces/go-sqlite3"
+
+	"fleet/node/feature/inventory"
+	"fleet/node/fleet"
+)
+
+// reports stores each host's newest signed report, and the contents that the reports reference.
+type reports struct{ db *database }
+
+const reportsSchema = `
+CREATE TABLE IF NOT EXISTS list(n INTEGER PRIMARY KEY AUTOINCREMENT, node TEXT NOT NULL UNIQUE, raw BLOB NOT NULL);
+CREATE TABLE IF NOT EXISTS part(node TEXT NOT NULL, content BLOB NOT NULL, PRIMARY KEY(content, node)) WITHOUT ROWID;
+CREATE INDEX IF NOT EXISTS part_node ON part(node);
+CREATE TABLE IF NOT EXISTS content(digest BLOB PRIMARY KEY, packed BLOB NOT NULL);`
+
+func openReports(name string) (*reports, error) {
+	db, err := openDatabase(context.Background(), name, toCreate)
+	if err != nil {
+		return nil, err
+	}
+	if err := db.Exec(reportsSchema); err != nil {
+		return nil, errors.Join(err, db.close())
+	}
+	return &reports{db}, nil
+}
+
+func (r *reports) close() error { return r.db.close() }
+
+// put replaces a host's previous report.
+func (r *reports) put(list *inventory.Signed, contents map[fleet.Digest][]byte) error {
+	node := string(list.Node)
+	return r.db.atomically(func() error {
+		if err := r.db.run("INSERT OR REPLACE INTO list(node, raw) VALUES(?, ?)", nil, node, list.Raw); err != nil {
+			return err
+		}
+
+		var old [][]byte
+		err := r.db.run("SELECT content FROM part WHERE node = ?", func(s *sqlite3.Stmt) error {
+			old = append(old, s.ColumnBlob(0, nil))
+			return nil
+		}, node)
+		if err != nil {
+			return err
+		}
+		if err := r.db.run("DELETE FROM part WHERE node = ?", nil, node); err != nil {
+			return err
+		}
+
+		for _, p := range list.Parts {
+			if p.Digest.IsZero() {
+				continue
+			}
+			if err := r.db.run("INSERT OR IGNORE INTO part(node, content) VALUES(?, ?)", nil, node, p.Digest[:]); err != nil {
+				return err
+			}
+			if packed, ok := contents[p.Digest]; !ok {
+				if !r.has(p.Digest) { // the other host's report that referenced it has since been replaced
+					return fleet.Errorf(fleet.Unavailable, "inventory content %s was deleted concurrently", p.Digest)
+				}
+			} else if err := r.db.run("INSERT OR IGNORE INTO content VALUES(?, ?)", nil, p.Digest[:], packed); err != nil {
+				return err
+			}
+		}
+
+		// Hosts share contents, so one is deleted only with its last reference.
+		for _, digest := range old {
+			if err := r.db.run("DELETE FROM content WHERE digest = ?1 AND NOT EXISTS (SELECT 1 FROM part WHERE content = ?1)", nil, digest); err != nil {
+				return err
+			}
+		}
+		return nil
+	})
+}
+
+// has reports whether the content with this digest is stored.
+func (r *reports) has(digest fleet.Digest) (found bool) {
+	err := r.db.run("SELECT 1 FROM content WHERE digest = ?", func(*sqlite3.Stmt) error {
+		found = true
+		return nil
+	}, digest[:])
+	return found && err == nil
+}
+
+// content returns the packed content for a digest, or a NotFound error.
+func (r *reports) content(digest fleet.Digest) (packed []byte, err error) {
+	err = r.db.run("SELECT packed FROM content WHERE digest = ?", func(s *sqlite3.Stmt) error {
+		packed = s.ColumnBlob(0, nil)
+		return nil
+	}, digest[:])
+	if err == nil && packed == nil {
+		err = fleet.Errorf(fleet.NotFound, "inventory content %s not found", digest)
+	}
+	return packed, err
+}
+
+// after calls fn for the reports after sequence number n, in order of arrival.
+func (r *reports) after(n int64, limit int, fn func(n int64, node fleet.NodeID, raw []byte)) error {
+	return r.db.run("SELECT n, node, raw FROM list WHERE n > ? ORDER BY n LIMIT ?", func(s *sqlite3.Stmt) error {
+		fn(s.ColumnInt64(0), fleet.NodeID(s.ColumnText(1)), s.ColumnBlob(2, nil))
+		return nil
+	}, n, int64(limit))
+}
+
+// each calls fn with each host's report.
+func (r *reports) each(ctx context.Context, fn func(*inventory.Signed) error) error {
+	return r.db.run("SELECT raw FROM list ORDER BY node", func(s *sqlite3.Stmt) error {
+		list, err := inventory.ParseReport(s.ColumnBlob(0, nil))
+		if err == nil {
+			err = fn(list)
+		}
+		return errors.Join(err, ctx.Err())
+	})
+}

@@ -1,0 +1,266 @@
+package inventorydb
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/ncruces/go-sqlite3"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
+	"fleet/node/spec/inventoryspec"
+)
+
+// A scoped query is confined in two ways.
+//
+// It can name only the documented views. checkNames enforces that by compiling it in an
+// empty database. An authorizer cannot: SQLite does not call it for the columns of a USING
+// clause, and reports a CTE exactly as it reports a view.
+//
+// The views never pass a hidden value to its expressions. A join with the visible hosts is
+// not enough, because SQLite can evaluate a condition before the join, and an error would
+// reveal the value. So temporary copies with only the visible rows shadow the index's
+// tables. The has_ tables are too large to copy, and the views mask their columns instead.
+//
+// Each query has its own connection, so no scope outlives its query.
+
+// Scope limits what a query can read.
+type Scope struct {
+	// Host reports whether the caller may read a current or removed host.
+	Host func(fleet.NodeID) bool
+
+	// Command reports whether the caller may read who sent a patch command to a host.
+	Command func(fleet.NodeID, fleet.CommandID) bool
+
+	// Association reports whether the caller may read an association.
+	Association func(name string) bool
+}
+
+const visibleHosts = "(SELECT id FROM temp.host)"
+
+// confine shadows the tables that the query needs, and returns the inventory tables that
+// it may use.
+func (a *queryRun) confine(tables []*table) (visible []*table, err error) {
+	ids := []int64{}
+	total := 0
+	err = a.db.run("SELECT id, node FROM main.host", func(s *sqlite3.Stmt) error {
+		total++
+		if a.q.Scope.Host(fleet.NodeID(s.ColumnText(1))) {
+			ids = append(ids, s.ColumnInt64(0))
+		}
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+
+	list, err := json.Marshal(ids)
+	if err != nil {
+		return nil, err
+	}
+	if err := errors.Join(a.shadow("host", "id IN (SELECT value FROM json_each(?))", string(list)), a.shadow("type", "false")); err != nil {
+		return nil, err
+	}
+
+	query := strings.ToLower(a.q.Query)
+	report := strings.Contains(query, "report")
+	requested := "(SELECT id FROM temp.host WHERE " + a.requested() + ")"
+	for _, t := range tables {
+		custom := strings.HasPrefix(t.Name, customPrefix)
+		listedInReport := custom && report
+		// Patch versions compare by the format of the host's packages: see addCollations.
+		ordersPatches := t.Table == "application" && strings.Contains(query, "patch")
+		if strings.Contains(query, t.Table) || listedInReport || ordersPatches {
+			hosts, count := visibleHosts, len(ids)
+			// Custom columns and package formats depend on all visible hosts.
+			if len(a.q.Only) > 0 && !custom && t.Table != "application" {
+				hosts, count = requested, min(count, len(a.q.Only))
+			}
+			if err := a.shadowRows(t, hosts, count < total/8); err != nil {
+				return nil, err
+			}
+		} else if custom {
+			continue
+		}
+
+		if custom {
+			if t, err = a.visiblePart(t); err != nil {
+				return nil, err
+			} else if t == nil {
+				continue
+			}
+		}
+		visible = append(visible, t)
+		if err := a.db.run("INSERT INTO temp.type VALUES(?, ?, ?)", nil, t.Name, t.Table, attributesOf(t.Type)); err != nil {
+			return nil, err
+		}
+	}
+
+	if report {
+		if err := a.shadow("part", "host IN "+requested); err != nil {
+			return nil, err
+		}
+	}
+
+	mayReadCommand := func(ctx sqlite3.Context, args ...sqlite3.Value) {
+		ctx.ResultBool(a.q.Scope.Command(fleet.NodeID(args[0].Text()), fleet.CommandID(args[1].Text())))
+	}
+	return visible, a.db.CreateFunction("may_read_command", 2, sqlite3.DETERMINISTIC|sqlite3.INNOCUOUS, mayReadCommand)
+}
+
+// shadow copies the selected rows of a table, with its indexes, to a temporary table of
+// the same name. Unqualified names then refer to the copy.
+func (a *queryRun) shadow(name, where string, args ...any) error {
+	var schema strings.Builder
+	err := a.db.run("SELECT sql FROM main.sqlite_schema WHERE tbl_name = ? AND sql IS NOT NULL ORDER BY type = 'index'", func(s *sqlite3.Stmt) error {
+		kind, rest, _ := strings.Cut(strings.TrimPrefix(s.ColumnText(0), "CREATE "), " ")
+		fmt.Fprintf(&schema, "CREATE %s temp.%s;", kind, rest)
+		return nil
+	}, name)
+	if err == nil {
+		err = a.db.Exec(schema.String())
+	}
+	if err != nil {
+		return err
+	}
+	return a.db.run(fmt.Sprintf(`INSERT INTO temp."%[1]s" SELECT * FROM main."%[1]s" r WHERE %[2]s`, name, where), nil, args...)
+}
+
+// shadowRows shadows the shared rows of a type with those that one of the hosts has or had.
+// If the hosts are few, it is faster to start from them than from the rows.
+func (a *queryRun) shadowRows(t *table, hosts string, few bool) error {
+	where := `EXISTS (SELECT 1 FROM "has_%s" h WHERE h."row id" = r."row id" AND +h."host id" IN %s LIMIT 1 OFFSET 0)`
+	if few {
+		where = `"row id" IN (SELECT "row id" FROM "has_%s" WHERE "host id" IN %s)`
+	}
+	where = fmt.Sprintf(where, t.Table, hosts)
+	if a.q.Rewind != 0 {
+		where += ` OR "row id" IN (SELECT row FROM undo WHERE type = ` + sqlite3.Quote(t.Name) + " AND host IN " + hosts + ")"
+	}
+
+	if t.Table == AssociationTable {
+		err := a.db.CreateFunction("may_read_association", 1, sqlite3.DETERMINISTIC, func(ctx sqlite3.Context, args ...sqlite3.Value) {
+			ctx.ResultBool(a.q.Scope.Association(args[0].Text()))
+		})
+		if err != nil {
+			return err
+		}
+		where = "(" + where + ") AND may_read_association(Name)"
+	}
+	return a.shadow("row_"+t.Table, where)
+}
+
+// visiblePart returns a custom table with only the columns in which a visible host has a
+// value, or nil if no visible host has reported the type. Its rows must be shadowed.
+func (a *queryRun) visiblePart(t *table) (visible *table, err error) {
+	var counts strings.Builder
+	for _, attribute := range t.Attributes {
+		fmt.Fprintf(&counts, ", count(%s)", sqlite3.QuoteIdentifier(attribute.Name))
+	}
+	err = a.db.run(fmt.Sprintf(`SELECT count(*) OR EXISTS (SELECT 1 FROM main.part WHERE type = ? AND host IN %s)%s FROM temp."row_%s"`,
+		visibleHosts, counts.String(), t.Table), func(s *sqlite3.Stmt) error {
+		if !s.ColumnBool(0) {
+			return nil
+		}
+		visible = &table{Type: inventoryspec.Type{Name: t.Name, Table: t.Table}}
+		for i, attribute := range t.Attributes {
+			if s.ColumnBool(i + 1) {
+				visible.Attributes = append(visible.Attributes, attribute)
+			}
+		}
+		return nil
+	}, t.Name)
+	return visible, err
+}
+
+// masked returns the expression for a view's column, which is NULL where the scope hides it.
+func (a *queryRun) masked(t *table, attribute inventoryspec.Attribute, value string) string {
+	switch {
+	case a.q.Scope == nil:
+	case attribute.Kind == inventoryspec.Moment && t.Table == AssociationTable:
+		return `CASE WHEN +h."host id" IN ` + visibleHosts + ` AND +h."row id" IN (SELECT "row id" FROM temp.row_association) THEN ` + value + " END"
+	case attribute.Kind == inventoryspec.Moment:
+		return `CASE WHEN +h."host id" IN ` + visibleHosts + " THEN " + value + " END"
+	case t.Table == changeTable && attribute.Name == "Operator":
+		return `CAST(CASE WHEN r."row id" = h."row id" AND n.host = h."host id" AND may_read_command(n.node_id, r.ExecutionId) THEN ` +
+			value + " END AS TEXT) COLLATE NOCASE"
+	}
+	return value
+}
+
+// describeViews prepares empty stand-ins for the views that a scoped query may name.
+func (a *queryRun) describeViews(tables []*table) error {
+	views := []string{"node", "report"}
+	query := strings.ToLower(a.q.Query)
+	for _, t := range tables {
+		if strings.Contains(query, t.Table) {
+			views = append(views, t.Table)
+		}
+	}
+	if a.exposure != nil {
+		views = append(views, cveTable)
+	}
+
+	var schema strings.Builder
+	for _, view := range views {
+		s, _, err := a.db.Prepare(`SELECT * FROM temp."` + view + `"`)
+		if err != nil {
+			return err
+		}
+		var columns []string
+		for i := range s.ColumnCount() {
+			columns = append(columns, "NULL AS "+sqlite3.QuoteIdentifier(s.ColumnName(i)))
+		}
+		_ = s.Close() // it never ran
+		fmt.Fprintf(&schema, `CREATE TEMP VIEW "%s" AS SELECT %s;`, view, strings.Join(columns, ", "))
+	}
+	a.emptyViews = schema.String()
+	return nil
+}
+
+// systemTables matches the tables that describe a database and exist even in an empty one.
+// No quoting can split a name, so it is enough to search the text.
+var systemTables = lazyregexp.New(`(?i)sqlite_(temp_)?(master|schema)|pragma_`)
+
+// checkNames returns an error unless sql is a SELECT that names only the documented views.
+// The error does not depend on what else the index contains.
+func (a *queryRun) checkNames(ctx context.Context, sql string) error {
+	if name := systemTables.FindString(sql); name != "" {
+		return fleet.Errorf(fleet.Invalid, "the query contains %q: SQLite's system tables require permission to read all hosts", name).
+			WithHint("list the tables and columns with: fleet query --schema")
+	}
+
+	db, err := openDatabase(sqlite3.WithMaxMemory(ctx, queryMemory), ":memory:", "?_pragma=temp_store(memory)")
+	if err != nil {
+		return cmp.Or(context.Cause(ctx), err)
+	}
+	return db.guard(ctx, func() error {
+		empty := &queryRun{db: db, reads: map[string]int{}}
+		if err := errors.Join(empty.addCollations(), db.Exec(a.emptyViews), db.SetAuthorizer(empty.allow(nil))); err != nil {
+			return err
+		}
+
+		s, _, err := db.Prepare(sql)
+		if err != nil {
+			return explain(err)
+		}
+		if s == nil {
+			return nil // run reports an empty query
+		}
+		columns := s.ColumnCount()
+		_ = s.Close() // it never ran
+
+		// Reject the other statements that compile here. DROP TABLE IF EXISTS is detected by having no
+		// result columns, and EXPLAIN by failing to compile with a second EXPLAIN in front.
+		s, _, err = db.Prepare("EXPLAIN " + sql)
+		_ = s.Close() // it never ran
+		if columns == 0 || err != nil {
+			return explain(sqlite3.AUTH)
+		}
+		return nil
+	})
+}

@@ -1,0 +1,319 @@
+package paramendpoint
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"math/rand/v2"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/private"
+	"fleet/node/lib/wire"
+	"fleet/node/peer/rpc"
+	"fleet/node/secrets"
+	"fleet/node/spec/paramstore"
+)
+
+const (
+	// cacheTTL is how long a voter's response is reused, so that an application that reads twenty
+	// parameters at startup causes one RPC.
+	cacheTTL = 100 * time.Millisecond
+
+	// fetchTimeout is how long a read waits for a voter before falling back to the cache. For
+	// failureBackoff after that, reads do not wait at all.
+	fetchTimeout   = 2 * time.Second
+	failureBackoff = 10 * time.Second
+
+	// firstFetchTimeout replaces fetchTimeout while the cache is empty, so that applications can
+	// start. The fetch is retried with backoff, because thousands of hosts may start at once and a
+	// voter serves only a few hundred at a time.
+	firstFetchTimeout = 9 * time.Second
+	firstPause        = 50 * time.Millisecond
+
+	// MaxAge is how long cached values are served while no voter is reachable.
+	MaxAge = 72 * time.Hour
+
+	saveEvery    = 10 * time.Minute // how often the timestamp of an unchanged cache is saved
+	maxCacheSize = 64 << 20
+)
+
+// cacheEntry is the stored form of the parameters granted to a host.
+type cacheEntry struct {
+	Version uint8               `msgpack:"v"`
+	At      int64               `msgpack:"a"` // when a voter last confirmed the values, by this host's clock
+	Granted rpc.GrantedResponse `msgpack:"g"`
+}
+
+// paramCache holds the last voter response in memory and on disk. The file is encrypted to
+// this host's key, so a copy of the file alone is useless.
+type paramCache struct {
+	host Host
+
+	mu       sync.Mutex  // guards the rest
+	current  *cacheEntry // nil if the cache is empty
+	saved    time.Time
+	failed   time.Time     // time of the last failed fetch; zero after a success
+	inFlight chan struct{} // closed when the current fetch ends; nil if there is none
+	began    time.Time     // start time of the last successful fetch
+	paused   bool          // see rpc.GrantedResponse
+}
+
+func (c *paramCache) file() string { return c.host.File("parameters.sealed") }
+
+// load reads the cache file, and deletes it if it is unreadable.
+func (c *paramCache) load() error {
+	b, err := os.ReadFile(c.file())
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err == nil && len(b) > maxCacheSize {
+		err = errors.New("file is too large")
+	}
+
+	var k cacheEntry
+	if err == nil {
+		b, err = secrets.OpenFile(b, c.host.Key())
+	}
+	if err == nil {
+		err = wire.UnmarshalStrict(b, &k)
+	}
+	if err == nil && k.Version != 1 {
+		err = fmt.Errorf("unsupported version %d", k.Version)
+	}
+	if err != nil {
+		return errors.Join(fmt.Errorf("parameter cache %s: %w", c.file(), err), os.Remove(c.file()))
+	}
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.current = &k
+	return nil
+}
+
+// saveLocked writes the cache file, or removes it if there are no grants.
+func (c *paramCache) saveLocked() error {
+	if c.current == nil || len(c.current.Granted.Grants) == 0 {
+		if err := os.Remove(c.file()); !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+		return nil
+	}
+
+	b, err := secrets.SealFile(wire.MustMarshal(c.current), c.host.Key().Public())
+	if err != nil {
+		return err
+	}
+	if err := private.Replace(c.file(), b, 0o600); err != nil {
+		return err
+	}
+	c.saved = c.host.Now()
+	return nil
+}
+
+// get returns the current parameters or, if no voter is reachable, the cached ones and their
+// age. With force, it ignores the outcome of earlier fetches.
+func (c *paramCache) get(ctx context.Context, force bool) (_ *cacheEntry, age time.Duration, err error) {
+	if c.host.Left() {
+		return nil, 0, errors.Join(fleet.Errorf(fleet.Denied, "this host is no longer a member of the fleet"), c.forget())
+	}
+
+	asked := c.host.Now()
+	answeredSince := asked.Add(-cacheTTL)
+	failedSince := asked.Add(-failureBackoff)
+	if force {
+		answeredSince, failedSince = asked, asked
+	}
+
+	for {
+		c.mu.Lock()
+		if !c.began.Before(answeredSince) {
+			defer c.mu.Unlock()
+			return c.current, 0, nil
+		}
+		if c.inFlight == nil {
+			c.inFlight = make(chan struct{})
+			go c.fetch(c.inFlight) // has its own timeout
+		}
+
+		// During the backoff, the fetch still starts, but a read with cached values does not wait for it.
+		justFailed := !c.failed.Before(asked)
+		backingOff := c.current != nil && !c.failed.Before(failedSince)
+		if justFailed || backingOff {
+			defer c.mu.Unlock()
+			return c.staleLocked()
+		}
+		inFlight := c.inFlight
+		c.mu.Unlock()
+
+		select {
+		case <-inFlight:
+		case <-ctx.Done():
+			return nil, 0, context.Cause(ctx)
+		}
+	}
+}
+
+func (c *paramCache) forget() error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.current = nil
+	return c.saveLocked()
+}
+
+func (c *paramCache) staleLocked() (*cacheEntry, time.Duration, error) {
+	if c.current == nil {
+		return nil, 0, fleet.Errorf(fleet.Unavailable, "no voter is reachable, and this host has no cached parameters")
+	}
+	age := c.host.Now().Sub(time.Unix(0, c.current.At))
+	if age < 0 || age > MaxAge {
+		return nil, 0, fleet.Errorf(fleet.Unavailable, "no voter is reachable, and the cached parameters are older than %s", MaxAge)
+	}
+	return c.current, age, nil
+}
+
+// fetch refreshes the cache from the voters, and closes done.
+func (c *paramCache) fetch(done chan struct{}) {
+	began := c.host.Now()
+	c.mu.Lock()
+	req := &rpc.GrantedRequest{}
+	wait := firstFetchTimeout
+	if c.current != nil {
+		req.Held = c.current.Granted.Digest
+		req.Since = c.current.At
+		wait = fetchTimeout
+	}
+	c.mu.Unlock()
+
+	ctx, cancel := context.WithTimeout(context.Background(), wait)
+	defer cancel()
+	resp, err := c.askVoters(ctx, req, wait)
+	empty := wait == firstFetchTimeout // there is nothing to fall back on, so retry
+	for pause := firstPause; empty && fleet.KindOf(err) == fleet.Unavailable && ctx.Err() == nil; pause *= 2 {
+		select {
+		case <-ctx.Done():
+		case <-time.After(pause/2 + rand.N(pause)):
+			resp, err = c.askVoters(ctx, req, wait)
+		}
+	}
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	defer close(done)
+	c.inFlight = nil
+	switch {
+	case fleet.KindOf(err) == fleet.Denied: // this host was removed from the fleet
+		c.current = nil
+		c.began = began
+		c.failed = time.Time{}
+		err = c.saveLocked()
+	case err != nil:
+		if c.failed.IsZero() {
+			c.host.Log("apps").Warn("no voter is reachable; serving cached parameters", "err", err)
+		}
+		c.failed = c.host.Now()
+		return
+	default:
+		c.began = began
+		c.failed = time.Time{}
+		c.paused = resp.Paused
+
+		same := c.current != nil && resp.Digest == c.current.Granted.Digest
+		if same {
+			resp = &c.current.Granted
+		} else if resp.Paused {
+			resp = merged(cmp.Or(c.current, new(cacheEntry)).Granted, resp)
+		}
+		c.current = &cacheEntry{Version: 1, At: began.UnixNano(), Granted: *resp}
+		if same && c.host.Now().Sub(c.saved) < saveEvery {
+			return
+		}
+		err = c.saveLocked()
+	}
+	if err != nil {
+		c.host.Log("apps").Warn("failed to save the parameter cache", "err", err)
+	}
+}
+
+func (c *paramCache) askVoters(ctx context.Context, req *rpc.GrantedRequest, wait time.Duration) (*rpc.GrantedResponse, error) {
+	resp, err := rpc.CallAnyVoter(ctx, rpc.MethodGranted, c.host.RPC(), c.host.Voters(), wait/2, req)
+	if err != nil && fleet.KindOf(err) != fleet.Denied {
+		err = fleet.Errorf(fleet.Unavailable, "no voter is reachable: %w", err)
+	}
+	return resp, err
+}
+
+// allows reports whether a grant lets the caller read a parameter. isCaller reports whether an
+// account name is the caller's.
+func (k *cacheEntry) allows(name string, isCaller func(user string) bool) bool {
+	return k != nil && slices.ContainsFunc(k.Granted.Grants, func(g rpc.GrantedPath) bool {
+		return fleet.Covers(g.Path, name) && (isCaller("root") || slices.ContainsFunc(g.Users, isCaller))
+	})
+}
+
+// find returns the named parameter, or nil.
+func (k *cacheEntry) find(name string) *rpc.GrantedParameter {
+	all := k.Granted.Parameters
+	i, found := slices.BinarySearchFunc(all, name, func(p rpc.GrantedParameter, name string) int {
+		return strings.Compare(p.Name, name)
+	})
+	if !found {
+		return nil
+	}
+	return &all[i]
+}
+
+// hasGrants reports whether any grant applies to this host.
+func (c *paramCache) hasGrants() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.current != nil && len(c.current.Granted.Grants) > 0
+}
+
+// Secret returns a version of a parameter for use in a command.
+func (d *Apps) Secret(ctx context.Context, name string, version uint32) (string, error) {
+	v, err := d.Parameter(ctx, name, fmt.Sprint(version))
+	if err != nil {
+		return "", err
+	}
+	return v.Content, nil
+}
+
+// Parameter returns a parameter for use in a command, which reads with root's permissions.
+// selector is a version, a label, or "" for the default.
+func (d *Apps) Parameter(ctx context.Context, name, selector string) (*paramstore.Version, error) {
+	v, err := d.parameter(ctx, name, selector, false)
+	if kind := fleet.KindOf(err); kind == fleet.Denied || kind == fleet.NotFound { // the grant or version may be newer than the cache
+		return d.parameter(ctx, name, selector, true)
+	}
+	return v, err
+}
+
+func (d *Apps) parameter(ctx context.Context, name, selector string, force bool) (*paramstore.Version, error) {
+	entry, age, err := d.cache.get(ctx, force)
+	if err == nil {
+		entry, err = d.cache.unpaused(ctx, entry)
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	if !entry.allows(name, func(user string) bool { return user == "root" }) {
+		return nil, fleet.Errorf(fleet.Denied, "no grant lets this host read %s%s", name, d.noteDenial(age)).
+			WithHint("to create a grant: fleet param grant put %s --label KEY=VALUE", name)
+	}
+
+	if v := selected(entry.find(name), selector); v != nil {
+		return v, nil
+	}
+	if selector == "" {
+		return nil, fleet.Errorf(fleet.NotFound, "the parameter %s does not exist", name)
+	}
+	return nil, fleet.Errorf(fleet.NotFound, "version %s of %s is not available on this host", selector, name)
+}

@@ -1,0 +1,352 @@
+// Package paramendpoint serves parameters to the applications on a host, without credentials. Grants
+// define which hosts and accounts may read which paths, and the kernel identifies the calling
+// account.
+//
+// It implements the SSM API, so SDKs and tools need only its address. That is a loopback port
+// below 1024, so that no other account can bind it while the agent is stopped, and then
+// capture secrets or serve false values. Requests from browsers and proxies are rejected,
+// because web pages and port forwards can reach loopback on behalf of other users. The same
+// API is served on a Unix socket, for "fleet param".
+//
+// Values come from a cache of the last voter response. Reads refresh the cache, and stale
+// values are served for up to MaxAge while no voter is reachable.
+package paramendpoint
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"net"
+	"net/http"
+	"os"
+	"os/user"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/awsjson"
+	"fleet/node/lib/listeners"
+	"fleet/node/lib/sleep"
+	"fleet/node/peer/rpc"
+	"fleet/node/spec/warning"
+	"fleet/node/system/process"
+)
+
+const (
+	// SocketSuffix is appended to the agent's socket path to form this server's.
+	SocketSuffix = ".apps"
+
+	// AgeHeader holds the age of cached values in seconds, when no voter is reachable.
+	AgeHeader = "Fleet-Age"
+
+	target       = awsjson.TargetPrefix
+	refreshEvery = 5 * time.Minute  // keeps the cache fresh when there are no reads
+	retryEvery   = 30 * time.Second // refresh interval after a denial, since the grant may be restored
+	retryFor     = time.Hour
+	openEvery    = 30 * time.Second
+	idle         = time.Minute
+	maxConns     = 1024
+	accountTTL   = time.Minute // how long an account's UID is cached
+	amzJSON      = awsjson.ContentType
+)
+
+// Host is the part of the host that Apps depends on.
+type Host interface {
+	Key() identity.PrivateKey
+	Voters() []fleet.NodeID
+	RPC() *rpc.Client
+	File(name string) string
+	Log(component string) *slog.Logger
+	Now() time.Time
+	Left() bool
+}
+
+// Apps is the parameter server. It runs on every host.
+type Apps struct {
+	host    Host
+	socket  string // the agent's socket path; "" for none
+	address string // the TCP listen address, such as "127.0.0.1:779"; empty if disabled
+	cache   *paramCache
+
+	mu        sync.Mutex // guards the rest
+	denied    time.Time  // when a read was last denied
+	listenErr error      // why listening on address failed
+	accounts  map[string]account
+}
+
+// account is a cached account lookup.
+type account struct {
+	uid     string // "" if the account does not exist
+	at      time.Time
+	claimed string // if a caller with this account name triggered the lookup, that caller's UID
+}
+
+// New returns a server that listens on a loopback address and on a socket next to the agent's.
+// Either may be "".
+func New(host Host, socket, address string) *Apps {
+	return &Apps{host: host, socket: socket, address: address, cache: &paramCache{host: host}, accounts: map[string]account{}}
+}
+
+// Run serves until ctx is done.
+func (d *Apps) Run(ctx context.Context) error {
+	if err := d.cache.load(); err != nil {
+		d.log().Warn("failed to load the parameter cache", "err", err)
+	}
+
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	if d.socket != "" {
+		wg.Go(func() { d.keepOpen(ctx, "unix", d.socket+SocketSuffix) })
+	}
+	if d.address != "" {
+		wg.Go(func() { d.keepOpen(ctx, "tcp", d.address) })
+	}
+
+	for waited := time.Duration(0); ; waited += retryEvery {
+		if d.refreshDue(waited) {
+			if _, _, err := d.cache.get(ctx, false); err != nil && ctx.Err() == nil {
+				d.log().Debug("failed to refresh parameters", "err", err)
+			}
+		}
+		if !sleep.For(ctx, retryEvery) {
+			return nil
+		}
+	}
+}
+
+func (d *Apps) refreshDue(waited time.Duration) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return waited%refreshEvery == 0 || d.host.Now().Sub(d.denied) < retryFor
+}
+
+// noteDenial records the time of a denied read, and returns a hint to append to the error
+// message. age is the age of the cache if no voter responded, and otherwise 0.
+func (d *Apps) noteDenial(age time.Duration) string {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.denied = d.host.Now()
+	if age > 0 {
+		return fmt.Sprintf("; this is a cached answer from %s ago, because no voter is reachable or the fleet has no quorum",
+			age.Round(time.Second))
+	}
+	return "; if a grant exists, its owner may have lost access (see: fleet param grant ls)"
+}
+
+func (d *Apps) log() *slog.Logger { return d.host.Log("apps") }
+
+// Warnings reports a failure to listen on the address, if this host has any grants.
+func (d *Apps) Warnings() []fleet.Warning {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.listenErr == nil || !d.cache.hasGrants() {
+		return nil
+	}
+	return []fleet.Warning{warning.ParametersNotServed.With(d.address, d.listenErr)}
+}
+
+// keepOpen serves on address, and retries whenever listening fails.
+func (d *Apps) keepOpen(ctx context.Context, network, address string) {
+	for ctx.Err() == nil {
+		l, err := listen(network, address)
+		if network == "tcp" {
+			d.mu.Lock()
+			d.listenErr = err
+			d.mu.Unlock()
+		}
+		if err == nil {
+			err = d.serve(ctx, l)
+		}
+		if err != nil {
+			d.log().Debug("failed to serve parameters", "addr", address, "err", err)
+		}
+		sleep.For(ctx, openEvery)
+	}
+}
+
+// listen opens a listener. Any account may connect, since each caller is identified by UID.
+func listen(network, address string) (net.Listener, error) {
+	if network == "tcp" {
+		return net.Listen(network, address)
+	}
+
+	if err := os.Remove(address); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	l, err := net.Listen(network, address)
+	if err == nil {
+		err = os.Chmod(address, 0o666)
+	}
+	return l, err
+}
+
+type callerKey struct{}
+
+// caller is the account at the other end of a connection.
+type caller struct {
+	uid   uint32
+	local bool // connected over the Unix socket
+	err   error
+}
+
+func (d *Apps) serve(ctx context.Context, l net.Listener) error {
+	server := &http.Server{
+		Handler:           d,
+		ReadHeaderTimeout: 5 * time.Second,
+		ReadTimeout:       10 * time.Second,
+		WriteTimeout:      20 * time.Second,
+		IdleTimeout:       idle,
+		MaxHeaderBytes:    32 << 10, // leaves room for a session token
+		ErrorLog:          slog.NewLogLogger(d.log().Handler(), slog.LevelDebug),
+		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
+			if limited, ok := c.(*listeners.LimitedConn); ok {
+				c = limited.Conn
+			}
+			uid, err := uidOf(c)
+			_, local := c.(*net.UnixConn)
+			return context.WithValue(ctx, callerKey{}, caller{uid, local, err})
+		},
+	}
+	stop := context.AfterFunc(ctx, func() { _ = server.Close() })
+	defer stop()
+
+	err := server.Serve(listeners.Limit(l, maxConns))
+	if errors.Is(err, http.ErrServerClosed) {
+		return nil
+	}
+	return err
+}
+
+// ServeHTTP answers one request.
+func (d *Apps) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	answer, age, err := d.answer(r)
+	if age > 0 {
+		w.Header().Set(AgeHeader, strconv.Itoa(int(age.Seconds())))
+	}
+
+	var body []byte
+	if err == nil {
+		body, err = json.Marshal(answer)
+	}
+
+	if apiErr, ok := errors.AsType[*fleet.Error](err); ok && apiErr.Code != "" {
+		awsjson.WriteError(w, apiErr.Code, apiErr.Message)
+	} else if err != nil {
+		awsjson.WriteError(w, awsjson.Internal, err.Error())
+	} else {
+		awsjson.Write(w, http.StatusOK, body)
+	}
+}
+
+func (d *Apps) answer(r *http.Request) (any, time.Duration, error) {
+	who, _ := r.Context().Value(callerKey{}).(caller)
+	if err := d.checkRequest(r, who); err != nil {
+		return nil, 0, err
+	}
+
+	operation, _ := strings.CutPrefix(r.Header.Get("X-Amz-Target"), target)
+	serve, known := operations[operation]
+	if !known {
+		return nil, 0, awsjson.Errorf("UnknownOperationException",
+			"unsupported operation %.80q: this endpoint only reads parameters; set them with fleet param put", operation)
+	}
+	body, err := readBody(r.Body)
+	if err != nil {
+		return nil, 0, err
+	}
+
+	entry, age, err := d.cache.get(r.Context(), false)
+	if err != nil {
+		return nil, 0, awsjson.Errorf("ServiceUnavailable", "%v", err)
+	}
+
+	number := strconv.FormatUint(uint64(who.uid), 10)
+	name := number
+	if u, err := user.LookupId(number); err == nil {
+		name = u.Username
+	}
+	v := &view{
+		cacheEntry: entry,
+		operation:  operation,
+		account:    name,
+		isCaller:   func(user string) bool { return d.isAccount(user, number, name) },
+	}
+
+	result, err := serve(v, body)
+	if apiErr, ok := errors.AsType[*fleet.Error](err); ok && apiErr.Code == awsjson.AccessDenied {
+		apiErr.Message += d.noteDenial(age)
+	}
+	return result, age, err
+}
+
+// checkRequest rejects requests that an SDK on this host would not send.
+func (d *Apps) checkRequest(r *http.Request, who caller) error {
+	denied := func(format string, args ...any) error {
+		return awsjson.Errorf("AccessDeniedException", format, args...)
+	}
+	if who.err != nil {
+		return denied("cannot identify the calling account: %v", who.err)
+	}
+	for _, header := range []string{"Origin", "Referer", "Forwarded", "X-Forwarded-For", "X-Forwarded-Host", "X-Real-Ip", "Via"} {
+		if r.Header.Get(header) != "" {
+			return denied("requests from browsers and proxies are not allowed (%s)", header)
+		}
+	}
+
+	switch {
+	case r.Method != http.MethodPost || r.URL.Path != "/":
+		return denied("only POST / is supported, as sent by the AWS SDKs")
+	case !strings.HasPrefix(r.Header.Get("X-Amz-Target"), target):
+		return denied("the request has no X-Amz-Target header for SSM")
+	case who.local:
+		return nil
+	case !strings.HasPrefix(r.Header.Get("Authorization"), "AWS4-"):
+		return denied("the request is not signed: any key works, for example AWS_ACCESS_KEY_ID=fleet AWS_SECRET_ACCESS_KEY=fleet")
+	}
+
+	_, port, _ := net.SplitHostPort(d.address)
+	if r.Host != d.address && r.Host != "localhost:"+port {
+		return denied("invalid Host header %.100q: expected %s", r.Host, d.address)
+	}
+	return nil
+}
+
+// isAccount reports whether an account name in a grant resolves to uid. callerName is that
+// UID's current name. If it contradicts the cache, the account is new or was renumbered, which
+// causes one early lookup.
+func (d *Apps) isAccount(name, uid, callerName string) bool {
+	if name == "root" {
+		return uid == "0" || uid == strconv.Itoa(os.Geteuid()) // the account of an unprivileged agent can read the host's keys anyway
+	}
+	if name == uid {
+		return true
+	}
+
+	d.mu.Lock()
+	known, found := d.accounts[name]
+	d.mu.Unlock()
+
+	now := d.host.Now()
+	changed := name == callerName && known.uid != uid && known.claimed != uid
+	if !found || changed || now.Sub(known.at).Abs() > accountTTL {
+		a, err := process.LookupUser(cmp.Or(name, "nobody"))
+		if err != nil {
+			a.UID = ""
+		}
+		known = account{uid: a.UID, at: now}
+		if name == callerName {
+			known.claimed = uid
+		}
+		d.mu.Lock()
+		d.accounts[name] = known // bounded by the number of accounts in grants
+		d.mu.Unlock()
+	}
+	return known.uid == uid
+}

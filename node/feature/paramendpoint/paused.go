@@ -1,0 +1,73 @@
+package paramendpoint
+
+// While automation is paused after a restore, applications keep getting the parameter values
+// that were cached before the restore.
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"fleet/node/fleet"
+	"fleet/node/peer/rpc"
+)
+
+// merged combines the restored grants and parameters with the cached ones, which the restore
+// may have lost. If both have a parameter, the more recently modified one wins.
+func merged(cache rpc.GrantedResponse, restored *rpc.GrantedResponse) *rpc.GrantedResponse {
+	grants := slices.DeleteFunc(slices.Clone(cache.Grants), func(g rpc.GrantedPath) bool {
+		return slices.Contains(restored.ChangedGrants, fleet.Sum([]byte(g.Path)))
+	})
+	for _, g := range restored.Grants {
+		if !slices.ContainsFunc(grants, func(cached rpc.GrantedPath) bool { return cached.Path == g.Path }) {
+			grants = append(grants, g)
+		}
+	}
+
+	all := slices.DeleteFunc(slices.Concat(cache.Parameters, restored.Parameters), func(p rpc.GrantedParameter) bool {
+		return len(p.Versions) == 0 || !slices.ContainsFunc(grants, func(g rpc.GrantedPath) bool { return fleet.Covers(g.Path, p.Name) })
+	})
+
+	// CompactFunc keeps the first of each name, so the newer one is sorted first.
+	newest := func(p rpc.GrantedParameter) int64 { return p.Versions[len(p.Versions)-1].Stamp }
+	slices.SortStableFunc(all, func(a, b rpc.GrantedParameter) int {
+		return cmp.Or(cmp.Compare(a.Name, b.Name), cmp.Compare(newest(b), newest(a)))
+	})
+	all = slices.CompactFunc(all, func(a, b rpc.GrantedParameter) bool { return a.Name == b.Name })
+	return &rpc.GrantedResponse{Digest: restored.Digest, Grants: grants, Parameters: all}
+}
+
+// Held returns the version of each parameter that applications get.
+func (d *Apps) Held() (all []rpc.HeldVersion) {
+	d.cache.mu.Lock()
+	defer d.cache.mu.Unlock()
+	if d.cache.current == nil {
+		return nil
+	}
+	for _, p := range d.cache.current.Granted.Parameters {
+		for _, v := range p.Versions {
+			if v.N == p.Default {
+				all = append(all, rpc.HeldVersion{Name: p.Name, Version: v.N, Stamp: v.Stamp})
+			}
+		}
+	}
+	return all
+}
+
+// unpaused returns the given cache entry, unless automation is paused after a restore. In that
+// case it fetches the restored parameters from the voters, because commands refer to the
+// version numbers of the restored fleet, and the cache may predate the restore.
+func (c *paramCache) unpaused(ctx context.Context, has *cacheEntry) (*cacheEntry, error) {
+	c.mu.Lock()
+	paused := c.paused
+	c.mu.Unlock()
+	if !paused {
+		return has, nil
+	}
+
+	resp, err := c.askVoters(ctx, &rpc.GrantedRequest{}, firstFetchTimeout)
+	if err != nil {
+		return nil, err
+	}
+	return &cacheEntry{Granted: *resp}, nil
+}

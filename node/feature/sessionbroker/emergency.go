@@ -1,0 +1,174 @@
+package sessionbroker
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"sync"
+	"time"
+
+	"fleet/node/feature/recordings"
+	"fleet/node/feature/session"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/sleep"
+	"fleet/node/lib/wire"
+	"fleet/node/peer/rpc"
+	"fleet/node/protocol/sessionwire"
+	"fleet/node/system/process"
+	"fleet/node/transport"
+)
+
+// An emergency session is authorized by the root key instead of a ticket. It depends
+// on no voter, no clock and no free disk space.
+
+const (
+	emergencyIdle        = time.Hour
+	emergencyMaxDuration = 24 * time.Hour
+)
+
+// verifyEmergency reads a request and checks that the root key signed it for this host
+// and this connection.
+func verifyEmergency(
+	r io.Reader, rootFor func(certificate []byte) (fleet.PublicKey, error), node fleet.NodeID, bound [32]byte,
+) (*rpc.SessionReport, error) {
+	var req sessionwire.EmergencyRequest
+	if err := wire.ReadMessage(r, sessionwire.MaxEmergencyFrame, &req); err != nil {
+		return nil, err
+	}
+	if req.Version != sessionwire.EmergencyVersion {
+		return nil, fleet.Errorf(fleet.Invalid, "unsupported request version %d", req.Version)
+	}
+
+	root, err := rootFor(req.Root)
+	if err != nil {
+		return nil, err
+	}
+	grant := identity.Emergency{Binding: bound, Node: node, Account: req.Account}
+	if !grant.Verify(root, req.Signature) {
+		return nil, fleet.Errorf(fleet.Denied, "the request is not signed with the root key for this connection")
+	}
+
+	report := &rpc.SessionReport{Binding: bound, Signature: req.Signature, Summary: fleet.SessionSummary{
+		CommandId: grant.ID(),
+		User:      req.Account,
+		Operator:  fleet.RootOperator,
+		Reason:    strings.ToValidUTF8(req.Reason, "?"),
+		Emergency: true,
+	}}
+	return report, report.Validate()
+}
+
+// admitEmergency reads and answers the request.
+func (p *Part) admitEmergency(conn *transport.Conn) (report *rpc.SessionReport, account process.Account, root []byte, err error) {
+	bound, err := sessionwire.Binding(conn.ConnectionState())
+	deadlineErr := conn.SetDeadline(time.Now().Add(sessionwire.MatchTimeout))
+	readDeadlineErr := conn.SetReadDeadline(time.Now().Add(sessionwire.HelloTimeout))
+	if err := errors.Join(err, deadlineErr, readDeadlineErr); err != nil {
+		return nil, account, nil, err
+	}
+
+	report, err = verifyEmergency(conn, func(certificate []byte) (fleet.PublicKey, error) {
+		root = certificate
+		return p.host.RootKey(root)
+	}, p.host.ID(), [32]byte(bound))
+	switch {
+	case err != nil: // the reply reports it
+	case p.host.InFleet().Err() != nil:
+		err = fleet.Errorf(fleet.Denied, "this host has left the fleet, or its agent is stopping")
+	case report.Summary.User == "root": // as for commands, "root" means the agent's own account
+		account, err = process.LookupUser("")
+	default:
+		account, err = process.LookupUser(report.Summary.User)
+	}
+
+	reply := sessionwire.EmergencyReply{Name: p.host.Name(), HostKey: p.key().PublicKey().Marshal()}
+	if err != nil {
+		reply = sessionwire.EmergencyReply{Refusal: rpc.Printable(err.Error())}
+	}
+	writeErr := wire.WriteFrame(conn, wire.MustMarshal(reply))
+	deadlineErr = conn.SetDeadline(time.Time{})
+	return report, account, root, errors.Join(err, writeErr, deadlineErr)
+}
+
+// runEmergency serves emergency sessions until ctx is done.
+func (p *Part) runEmergency(ctx context.Context) error {
+	refusals := transport.NewRefusalLog(p.host.Log("sessions"))
+	return Accept(ctx, p.host.Listener(transport.Emergency), func(conn *transport.Conn) {
+		defer conn.Close() //nolint:errcheck // the session is over
+		report, account, root, err := p.admitEmergency(conn)
+		if err != nil {
+			refusals.Connection(p.host.Now(), conn.RemoteAddr(), transport.Emergency, err)
+			return
+		}
+		p.serveEmergency(ctx, conn, *report, account, root)
+	})
+}
+
+func (p *Part) serveEmergency(
+	ctx context.Context, conn *transport.Conn, report rpc.SessionReport, account process.Account, root []byte,
+) {
+	ctx, end := p.sessionContext(ctx)
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	defer end(nil)
+	watching.Go(func() { // the session ends if its root key is replaced
+		for sleep.For(ctx, time.Second) {
+			if _, err := p.host.RootKey(root); err != nil {
+				end(err)
+			}
+		}
+	})
+	stop := context.AfterFunc(p.host.InFleet(), func() { end(errStopping) })
+	defer stop()
+
+	policy := p.policy.with(p.host.RecordingPolicies())
+	r := p.begin(conn, policy, report)
+	c := r.config()
+	c.Account = account
+	c.Event = r.event
+	c.Idle = emergencyIdle
+	c.MaxDuration = emergencyMaxDuration
+	c.Start = func(ctx context.Context, spec process.Spec) (process.Exit, error) {
+		spec.Mark = fmt.Sprintf("%s/%s/1", p.host.ID(), c.ID)
+		spec.SpareDaemons = true
+		if !account.Own {
+			spec.User = account.Name
+		}
+		return p.host.RunProcess(ctx, spec)
+	}
+
+	// The session continues if recording fails, because the operator may be logging in to fix a full disk.
+	var w *recordings.Writer
+	recorded := fleet.RecordedNo
+	if len(policy.Auditors) > 0 {
+		w = recordings.NewWriter(ctx, policy.Auditors, func(_ context.Context, n uint32, sealed []byte) error {
+			if recorded == fleet.RecordedPartial {
+				return nil
+			}
+			recorded = fleet.RecordedYes
+			if err := p.spool().Append(c.ID, n, sealed); err != nil {
+				c.Logger.Error("emergency session continues without recording", "session", c.ID, "err", err)
+				recorded = fleet.RecordedPartial
+			}
+			return nil
+		})
+		c.Record = w
+	}
+
+	endTranscript := r.transcribe(policy, &c)
+	if err := session.Serve(ctx, conn, c); err != nil {
+		c.Logger.Info("emergency session interrupted", "session", c.ID, "err", err)
+	}
+
+	if w != nil {
+		if err := w.Close(); err != nil {
+			c.Logger.Error("cannot record an emergency session", "session", c.ID, "err", err)
+			recorded = fleet.RecordedPartial
+		}
+	}
+	endTranscript()
+	r.finish(false, recorded)
+}

@@ -1,0 +1,103 @@
+package sessionbroker
+
+// A host asks the voters whether the operator of a session still has access.
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"fleet/node/command/runcmd"
+	"fleet/node/feature/recordings"
+	"fleet/node/feature/session"
+	"fleet/node/fleet"
+	"fleet/node/lib/sleep"
+	"fleet/node/peer/rpc"
+)
+
+var _ runcmd.Revocable = plugin{}
+
+// Revoked asks a voter whether a finished session was killed or its operator revoked.
+func (p plugin) Revoked(ctx context.Context, session fleet.CommandID) (bool, error) {
+	ended := func(err error) bool { return endOfAccess(err) != nil || recordings.Killed(err) }
+	req := &rpc.RecordRequest{Command: session}
+	_, err := rpc.CallAnyVoterUntil(ctx, rpc.MethodRecord, p.host.RPC(), p.host.Voters(), voterHedgeDelay, req, ended)
+	switch {
+	case ended(err):
+		return !recordings.Expired(err), nil
+	case fleet.KindOf(err) == fleet.NotFound: // the voters no longer have the command
+		return false, nil
+	}
+	return false, err
+}
+
+// endOfAccess returns the cause with which a voter's error ends a session, or nil.
+func endOfAccess(err error) error {
+	switch {
+	case recordings.Revoked(err):
+		return session.Kill(err)
+	case recordings.Expired(err):
+		return session.Expire(err)
+	}
+	return nil
+}
+
+// checkAccess calls end if access has ended. It returns nil unless a voter confirms the access.
+func (p *Part) checkAccess(ctx context.Context, id fleet.CommandID, end context.CancelCauseFunc) *rpc.RecordResponse {
+	terms, err := callVoter(ctx, p.host, rpc.MethodRecord, &rpc.RecordRequest{Command: id})
+	if cause := endOfAccess(err); cause != nil {
+		end(cause)
+	}
+	if err != nil {
+		return nil
+	}
+	return terms
+}
+
+// watchAccess checks a session until it ends, and warns before the operator's access expires.
+func (p *Part) watchAccess(ctx context.Context, id fleet.CommandID, warnings chan<- string, end context.CancelCauseFunc) {
+	warned := false
+	for wait := time.Second; sleep.For(ctx, wait); {
+		terms := p.checkAccess(ctx, id, end)
+		wait = revocationPoll
+		if terms == nil {
+			continue
+		}
+		if terms.Left > 0 {
+			// Check again just after the expiry, so that the session ends on time.
+			wait = min(wait, terms.Left+100*time.Millisecond)
+		}
+
+		text := expiryWarning(terms)
+		renewed := warned && text == ""
+		warned = text != ""
+		if renewed {
+			text = "your access was renewed; this session stays open"
+		}
+		select {
+		case warnings <- text:
+		case <-ctx.Done():
+		}
+	}
+}
+
+// expiryWarning returns the same text until the next warning is due, and "" if none is.
+func expiryWarning(terms *rpc.RecordResponse) string {
+	if terms.Left <= 0 || terms.Left > 10*time.Minute {
+		return ""
+	}
+
+	within := "10 minutes"
+	if terms.Left <= time.Minute {
+		within = "a minute"
+	}
+	effect := "this session is then hung up; tmux and nohup jobs keep running"
+	if terms.Kill {
+		effect = "this session is then killed, with everything that it started"
+	}
+	remedy := ""
+	if terms.Login {
+		remedy = ". To keep it open, run on your machine: fleet login --sso"
+	}
+	return fmt.Sprintf("your access expires in less than %s; %s%s", within, effect, remedy)
+}

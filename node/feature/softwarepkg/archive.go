@@ -1,0 +1,204 @@
+package softwarepkg
+
+import (
+	"archive/zip"
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path"
+	"runtime"
+	"slices"
+	"strings"
+
+	"fleet/node/feature/filestore"
+	"fleet/node/feature/inventory"
+	"fleet/node/fleet"
+	"fleet/node/lib/rmtree"
+	"fleet/node/peer/rpc"
+	"fleet/node/spec/distributor"
+	"fleet/node/spec/fileset"
+	"fleet/node/spec/inventoryspec"
+	"fleet/node/system/disk"
+)
+
+// fetch returns the version to install. Unless that is installed already, it unpacks its archive.
+func (s *step) fetch(ctx context.Context) (*version, error) {
+	resp, err := filestore.AskVoters(ctx, s.host, rpc.MethodPackage, &rpc.PackageRequest{Name: s.name, Version: s.version})
+	if err != nil {
+		if v := s.installed(); ctx.Err() == nil && v != nil && v.Version == s.version {
+			return v, nil // an association with a fixed version needs no quorum
+		}
+		return nil, fmt.Errorf("cannot ask the voters for the package %s: %w", s.name, err)
+	}
+	if resp.Problem != "" {
+		return nil, errors.New(resp.Problem)
+	}
+	p, err := distributor.Parse(resp.Content)
+	if err != nil {
+		return nil, err
+	}
+
+	instance, err := inventory.ThisInstance(ctx)
+	if err != nil {
+		return nil, err
+	}
+	host := platformOf(instance, runtime.GOOS, runtime.GOARCH)
+	name := p.Spec.Select(host)
+	if name == "" {
+		return nil, fmt.Errorf("%s %s has no archive for this host, which is %s: add that platform to its manifest, and store a new version", s.name, p.Spec.Version, host)
+	}
+
+	v := &version{
+		Version:      p.Spec.Version,
+		Publisher:    p.Spec.Publisher,
+		Architecture: host.Architecture,
+		SHA256:       p.Spec.Files[name].Checksums.SHA256,
+	}
+	if err := s.checkUnattended(v, p.Spec); err != nil {
+		return nil, err
+	}
+	if v.is(s.installed()) {
+		return v, nil
+	}
+	sameArchive := s.Good != nil && s.Good.SHA256 == v.SHA256
+	if sameArchive && s.has(script{Name: install, Of: v}) { // it is still unpacked
+		return v, nil
+	}
+
+	pruneErr := s.prune()
+	mkdirErr := os.MkdirAll(s.record.dir, 0o700)
+	if err := cmp.Or(pruneErr, mkdirErr); err != nil {
+		return nil, err
+	}
+	if err := s.download(ctx, v, fileset.File{SHA256: v.SHA256, Size: p.Sizes[name]}); err != nil {
+		return nil, errors.Join(fmt.Errorf("cannot install %s of %s %s: %w", name, s.name, v.Version, err), s.prune())
+	}
+	return v, nil
+}
+
+// download fetches the archive of a version from the voters, and unpacks it to the version's folder.
+func (s *step) download(ctx context.Context, v *version, file fileset.File) error {
+	archive := s.folder(v) + ".zip"
+	err := s.files.From(s.host.Voters()).Download(ctx, file, archive)
+	if fleet.KindOf(err) == fleet.NotFound {
+		return errors.New("no voter has it: store the version again with fleet package put")
+	}
+	if err != nil {
+		return err
+	}
+
+	// The folder gets its final name only once it is complete.
+	unpacked := s.folder(v) + ".new"
+	if err := unpack(ctx, archive, unpacked); err != nil {
+		return err
+	}
+	clearErr := rmtree.All(s.folder(v))
+	renameErr := os.Rename(unpacked, s.folder(v))
+	removeErr := os.Remove(archive)
+	return cmp.Or(clearErr, renameErr, removeErr)
+}
+
+// checkUnattended keeps a scheduled run from replacing working software with a failed or untested archive.
+func (s *step) checkUnattended(v *version, m *distributor.Manifest) error {
+	old := s.installed()
+	if old == nil || !s.task.Local() {
+		return nil
+	}
+
+	if r := s.Rejected; r != nil && r.Attempt == s.attempt(v) {
+		return fmt.Errorf("%s; %s stays installed, and scheduled runs do not try again: store another version, or use fleet state run", r.Failure, old.Version)
+	}
+
+	isInstalled := func(name string) bool { return m.Files[name].Checksums.SHA256 == old.SHA256 }
+	if old.Version == v.Version && !slices.ContainsFunc(m.FileNames(), isInstalled) {
+		return fmt.Errorf("%s %s was stored again with other archives; the earlier one stays installed until you use fleet state run", s.name, v.Version)
+	}
+	return nil
+}
+
+// platformOf returns SSM's names for a host.
+func platformOf(i inventoryspec.Instance, goos, goarch string) distributor.Platform {
+	names := map[string]string{"rhel": "redhat", "ol": "oracle", "amzn": "amazon", "sles": "suse", "opensuse-leap": "opensuseleap"}
+	p := distributor.Platform{
+		Name:         cmp.Or(names[i.PlatformId], i.PlatformId, goos),
+		Release:      i.PlatformVersion,
+		Architecture: strings.Replace(goarch, "amd64", "x86_64", 1),
+	}
+	if goos == "darwin" {
+		p.Name = "mac_os_x"
+	} else if p.Name == "debian" { // SSM ignores the point release
+		p.Release, _, _ = strings.Cut(p.Release, ".")
+	}
+	return p
+}
+
+// unpack writes the content of an archive to a new folder.
+func unpack(ctx context.Context, archive, dir string) error {
+	z, err := zip.OpenReader(archive)
+	if err != nil {
+		return err
+	}
+	defer z.Close() //nolint:errcheck // only read
+
+	size, err := distributor.CheckArchive(&z.Reader)
+	if err != nil {
+		return err
+	}
+	space, err := disk.Free(archive)
+	if err != nil {
+		return err
+	}
+	if size > space.Free-disk.Floor {
+		return fmt.Errorf("not enough disk space for %d MiB in %s", size>>20+1, dir)
+	}
+
+	if err := os.Mkdir(dir, 0o755); err != nil {
+		return err
+	}
+	root, err := os.OpenRoot(dir)
+	if err != nil {
+		return err
+	}
+	defer root.Close() //nolint:errcheck // a directory handle has nothing to flush
+
+	for _, f := range z.File {
+		stopped := context.Cause(ctx)
+		unpackErr := unpackEntry(ctx, root, f)
+		if err := cmp.Or(stopped, unpackErr); err != nil {
+			return fmt.Errorf("%.200s: %w", f.Name, err)
+		}
+	}
+	return nil
+}
+
+func unpackEntry(ctx context.Context, root *os.Root, f *zip.File) error {
+	name, isDir := distributor.EntryPath(f)
+	if isDir {
+		return root.MkdirAll(name, 0o755)
+	}
+	if err := root.MkdirAll(path.Dir(name), 0o755); err != nil {
+		return err
+	}
+
+	r, err := f.Open()
+	if err != nil {
+		return err
+	}
+	defer r.Close() //nolint:errcheck // only read
+
+	w, err := root.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+	if err != nil {
+		return err
+	}
+	stop := context.AfterFunc(ctx, func() { _ = w.Close() }) //nolint:errcheck // the copy fails
+	defer stop()
+
+	_, copyErr := io.Copy(w, r)
+	chmodErr := w.Chmod((f.Mode().Perm() & 0o755) | 0o600) // only the owner can write
+	syncErr := w.Sync()
+	closeErr := w.Close()
+	return cmp.Or(copyErr, chmodErr, syncErr, closeErr)
+}

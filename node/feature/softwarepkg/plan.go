@@ -1,0 +1,75 @@
+package softwarepkg
+
+import (
+	"os"
+	"path/filepath"
+	"runtime"
+)
+
+// The scripts of a package, without their extension.
+const (
+	install   = "install"
+	uninstall = "uninstall"
+	update    = "update"
+	validate  = "validate"
+)
+
+// script is one script of a change.
+type script struct {
+	Name    string
+	Of      *version
+	MayLack bool // the package need not have it
+	MayFail bool // it cleans up after an incomplete installation
+}
+
+// file returns the script's name in the archive.
+func (s script) file() string {
+	if runtime.GOOS == "windows" {
+		return s.Name + ".ps1"
+	}
+	return s.Name + ".sh"
+}
+
+// change is the work of one step.
+type change struct {
+	Step    string   // the step that can continue it
+	ID      string   // random; with Started, it names the keeper of a script
+	Started int      // scripts that have ended
+	Scripts []script // those that remain
+	Result  *version // what is installed if they succeed
+
+	// During a rollback, these are the outcome of the script that failed.
+	Failure  string
+	Code     int32
+	TimedOut bool
+}
+
+func (r *record) has(s script) bool {
+	info, err := os.Stat(filepath.Join(r.folder(s.Of), s.file()))
+	return err == nil && info.Mode().IsRegular()
+}
+
+// installation returns the scripts that install a version.
+func (r *record) installation(v *version, inPlace bool) []script {
+	scripts := []script{{Name: install, Of: v}, {Name: validate, Of: v, MayLack: true}}
+	if inPlace {
+		if r.Good != nil && !r.Good.is(v) {
+			scripts[0].Name = update
+		}
+		return scripts
+	}
+
+	if old := r.present(); old != nil && !old.is(v) {
+		removal := script{Name: uninstall, Of: old, MayLack: true, MayFail: r.Partial != nil}
+		return append([]script{removal}, scripts...)
+	}
+	return scripts
+}
+
+// rollback returns the scripts that restore the last good version after a failure, if there is one.
+func (r *record) rollback() []script {
+	if r.Good == nil || r.Good.is(r.Change.Result) {
+		return nil
+	}
+	return r.installation(r.Good, false)
+}

@@ -1,0 +1,284 @@
+package softwarepkg
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"runtime"
+	"slices"
+	"strings"
+	"time"
+
+	"fleet/node/command/runcmd"
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/spec/inventoryspec"
+)
+
+// rollbackTime is how long each script of a rollback can run after the step has timed out.
+const rollbackTime = 5 * time.Minute
+
+type plugin struct{ *Part }
+
+// step is one run of the plugin.
+type step struct {
+	*Part
+	*record
+	order
+	task     *runcmd.Task
+	deadline time.Time
+}
+
+// Run implements runcmd.Plugin.
+func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
+	s := &step{Part: p.Part, task: t}
+	hasTurn := false
+	defer func() {
+		if hasTurn {
+			p.inventory.Refresh(inventoryspec.ComponentType)
+			<-p.turn
+		}
+	}()
+
+	o := runcmd.RootAction(func(ctx context.Context, _ *runcmd.Task) error {
+		select {
+		case p.turn <- struct{}{}:
+			hasTurn = true
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+		s.deadline, _ = ctx.Deadline()
+		return s.prepare(ctx)
+	}).Run(ctx, t)
+	if o.State != fleet.Success || s.Change == nil {
+		return o
+	}
+
+	o, err := s.apply(ctx)
+	if err != nil {
+		return runcmd.Outcome{State: fleet.Failed, Code: 1, Reason: fmt.Sprintf("cannot save the state of %s: %v", s.name, err)}
+	}
+	return o
+}
+
+// prepare sets s.Change to what must be done, or to nil. It runs no script.
+func (s *step) prepare(ctx context.Context) (err error) {
+	if s.order, err = parseOrder(s.task.Step.Inputs); err != nil {
+		return err
+	}
+	if s.record, err = load(s.Part.dir(s.name)); err != nil {
+		return err
+	}
+
+	c := &change{
+		Step: fleet.Sum(fmt.Append(nil, s.task.Command, s.task.Attempt, s.task.Number, s.order)).String(),
+		ID:   rand.Text(),
+	}
+	if s.Change != nil && s.Change.Step == c.Step { // this step continues after a reboot or an agent restart
+		return nil
+	}
+	s.Name = s.name
+	s.Change = nil
+
+	if s.uninstall {
+		return s.prepareUninstall(c)
+	}
+	return s.prepareInstall(ctx, c)
+}
+
+func (s *step) prepareUninstall(c *change) error {
+	v := s.present()
+	if v == nil {
+		s.say("%s is not installed", strings.TrimSpace(s.name+" "+s.version))
+		return nil
+	}
+	if s.version != "" && s.version != v.Version {
+		s.say("%s %s is not installed; %s remains", s.name, s.version, v.Version)
+		return nil
+	}
+
+	c.Scripts = []script{{Name: uninstall, Of: v}}
+	if err := s.checkScripts(c.Scripts); err != nil {
+		return errors.Join(err, s.prune())
+	}
+	s.Change = c
+	s.Good = nil // no later rollback may bring it back
+	return nil
+}
+
+func (s *step) prepareInstall(ctx context.Context, c *change) error {
+	v, err := s.fetch(ctx)
+	if err != nil {
+		return err
+	}
+	if v.is(s.installed()) {
+		s.say("%s %s is already installed", s.name, v.Version)
+		if len(s.env) > 0 && !slices.Equal(s.env, s.Arguments) {
+			s.say("%s%s was installed with other additionalArguments; to apply these, uninstall it first", fleet.WouldChangePrefix, s.name)
+		}
+		return nil
+	}
+
+	c.Result = v
+	c.Scripts = s.installation(v, s.inPlace)
+	if err := s.checkScripts(c.Scripts); err != nil {
+		return errors.Join(err, s.prune())
+	}
+	s.Change = c
+	return nil
+}
+
+// checkScripts fails if a required script is missing.
+func (s *step) checkScripts(scripts []script) error {
+	for _, one := range scripts {
+		if one.MayLack || s.has(one) {
+			continue
+		}
+
+		advice := ""
+		switch one.Name {
+		case update:
+			advice = fmt.Sprintf(", or use the installationType %q", reinstall)
+		case uninstall:
+			advice = ", and install that first"
+		}
+		return fmt.Errorf("%s %s has no %s: store a version that has one%s", s.name, one.Of.Version, one.file(), advice)
+	}
+	return nil
+}
+
+func (s *step) say(format string, args ...any) { fmt.Fprintf(s.task.Stdout, format+"\n", args...) }
+
+// apply runs the remaining scripts. An error means that the record is not saved.
+func (s *step) apply(ctx context.Context) (runcmd.Outcome, error) {
+	c := s.Change
+	for len(c.Scripts) > 0 {
+		next := c.Scripts[0]
+		if next.MayLack && !s.has(next) {
+			c.Scripts = c.Scripts[1:]
+			continue
+		}
+
+		// Save first, so that the package does not count as installed after a crash in the script.
+		s.Partial = next.Of
+		if err := s.save(); err != nil {
+			return runcmd.Outcome{}, err
+		}
+		s.inventory.Refresh(inventoryspec.ComponentType)
+
+		o := s.run(ctx, next)
+		if o.State == fleet.Cancelled || o.State == fleet.Interrupted {
+			return o, nil
+		}
+
+		c.Started++
+		failure := fmt.Sprintf("%s of %s %s: %s", next.file(), s.name, next.Of.Version, o.Reason)
+		switch {
+		case o.AsksForReboot(): // the same script then runs again
+			return o, s.save()
+		case o.State == fleet.Success:
+			c.Scripts = c.Scripts[1:]
+		case next.MayFail:
+			fmt.Fprintf(s.task.Stderr, "%s; continuing\n", failure)
+			c.Scripts = c.Scripts[1:]
+		case c.Failure != "":
+			return s.finish(c.failed("the rollback failed too, and the package is incomplete: " + failure))
+		default:
+			c.Failure = failure
+			c.Code = o.Code
+			c.TimedOut = o.State == fleet.ExecutionTimedOut
+
+			// The loop continues with the scripts of the rollback.
+			c.Scripts = s.rollback()
+			if c.Scripts == nil {
+				return s.finish(c.failed("the package is incomplete"))
+			}
+			s.Rejected = &rejected{Attempt: s.attempt(c.Result), Failure: failure}
+			c.Result = s.Good
+		}
+	}
+	return s.complete(c)
+}
+
+// complete records the result after the last script of a change, or of its rollback.
+func (s *step) complete(c *change) (runcmd.Outcome, error) {
+	last := s.Partial
+	s.Good = c.Result
+	s.Partial = nil
+	s.Since = time.Now().Truncate(time.Second)
+	if c.Failure != "" {
+		return s.finish(c.failed("rolled back to " + s.Good.Version))
+	}
+
+	s.Arguments = s.env
+	s.Rejected = nil
+	o, err := s.finish(runcmd.Outcome{State: fleet.Success})
+	if err != nil {
+		return o, err
+	}
+
+	verb := "installed"
+	if s.uninstall {
+		verb = "uninstalled"
+	}
+	s.say("%s%s %s %s", fleet.ChangedPrefix, verb, s.name, cmp.Or(c.Result, last).Version)
+	return o, nil
+}
+
+func (c *change) failed(consequence string) runcmd.Outcome {
+	o := runcmd.Outcome{State: fleet.Failed, Code: c.Code, Reason: c.Failure + "; " + consequence}
+	if c.TimedOut {
+		o.State = fleet.ExecutionTimedOut
+	}
+	if o.EndsDocument() { // one of those codes would make the step a success
+		o.Code = 1
+	}
+	return o
+}
+
+func (s *step) finish(o runcmd.Outcome) (runcmd.Outcome, error) {
+	s.Change = nil
+	if err := s.save(); err != nil {
+		return o, err
+	}
+	if err := s.prune(); err != nil {
+		fmt.Fprintf(s.task.Stderr, "cannot remove the files of an old version: %v\n", err)
+	}
+	if o.Reason != "" {
+		fmt.Fprintln(s.task.Stderr, o.Reason) // the reason may be truncated
+	}
+	return o, nil
+}
+
+// run runs a script in its folder. As in SSM, its #! line has no effect.
+func (s *step) run(ctx context.Context, one script) runcmd.Outcome {
+	limit := max(time.Until(s.deadline).Round(time.Second), document.MinTimeout)
+	if s.Change.Failure != "" {
+		limit = max(limit, rollbackTime)
+	}
+
+	line := "exec /bin/sh " + one.file()
+	if runtime.GOOS == "windows" {
+		line = `try { & .\` + one.file() + ` } catch { Write-Error $_; exit 1 }; exit $LASTEXITCODE`
+	}
+	s.say("running %s of %s %s", one.file(), s.name, one.Of.Version)
+	id := fmt.Sprint(s.Change.ID, "-", s.Change.Started)
+	return s.task.RunScript(ctx, id, line, s.folder(one.Of), s.argumentsOf(one), limit)
+}
+
+// argumentsOf returns the variables of a script. Those of the earlier version depend on how it was installed.
+func (s *step) argumentsOf(one script) []string {
+	switch {
+	case s.uninstall:
+		return merged(s.env, s.Arguments)
+	case !one.Of.is(s.Good):
+		return s.env
+	case s.Change.Failure != "":
+		return s.Arguments
+	case one.Name == uninstall:
+		return merged(s.Arguments, s.env)
+	}
+	return s.env
+}

@@ -1,0 +1,154 @@
+package ssologin
+
+// A voter signs only bytes that it derived itself.
+
+import (
+	"context"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"fleet/node/command/cosign"
+	"fleet/node/feature/oidc"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/peer/rpc"
+	"fleet/node/spec/sso"
+	"fleet/raftfsm"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+// Answer registers the RPC handlers that other voters call to request signatures.
+func (s *Service) Answer(server *rpc.Server) {
+	rpc.MethodProviders.Handle(server, rpc.IgnorePeer(s.signProviders))
+	rpc.MethodLogin.Handle(server, rpc.IgnorePeer(s.signLogin))
+}
+
+// signProviders reads linearizably, so that the asking voter cannot choose an older provider.
+func (s *Service) signProviders(ctx context.Context, req *rpc.ProvidersRequest) (*rpc.SignatureResponse, error) {
+	store, err := s.Read(ctx)
+	if err != nil {
+		return nil, err
+	}
+	offers, err := offersOf(ctx, store.Snapshot().View, req.Discover)
+	if err != nil {
+		return nil, err
+	}
+	statement := identity.ProvidersStatement(store.Fleet().ID, req.Challenge, offers)
+	return &rpc.SignatureResponse{Signature: s.QuorumKey().Sign(identity.UseProviders, statement)}, nil
+}
+
+func (s *Service) signLogin(ctx context.Context, req *rpc.LoginRequest) (*rpc.SignatureResponse, error) {
+	if off := s.Stamp().Sub(time.Unix(0, req.Stamp)).Abs(); off > cosign.Freshness {
+		return nil, fleet.Errorf(fleet.Expired, "its clock differs by %s", off.Round(time.Second))
+	}
+
+	store, err := s.Read(ctx)
+	if err != nil {
+		return nil, err
+	}
+	v := store.Snapshot().View
+	p, provider, err := discover(ctx, v, req.Provider)
+	if err != nil {
+		return nil, err
+	}
+	defer provider.Close()
+
+	e, err := s.derive(ctx, v, p, provider, req, new(fleet.FinishLoginResult))
+	if err != nil {
+		return nil, err
+	}
+	return &rpc.SignatureResponse{Signature: s.QuorumKey().Sign(identity.UseEffect, e.Attestation.Statement)}, nil
+}
+
+// derive verifies tokens, and returns their login without signatures. It fills in result as far as it gets.
+func (s *Service) derive(ctx context.Context, v state.View, p *fleet.IdentityProvider, provider *oidc.Provider, req *rpc.LoginRequest,
+	result *fleet.FinishLoginResult) (*entry.Login, error) {
+	trust := v.Trust()
+	tokens := oidc.Tokens{ID: req.IDToken, Access: req.AccessToken}
+	nonce := sso.Nonce(trust.Fleet, req.Provider, req.Key, req.Seconds)
+	person, err := provider.Verify(ctx, tokens, nonce, s.Now())
+	if err != nil {
+		return nil, err
+	}
+	result.Person = *person
+	if v.Lease(req.Key.ID()) != nil {
+		return nil, fleet.Errorf(fleet.Conflict, "this login was already used").WithHint("log in again")
+	}
+
+	login := sso.LoginOf(req.Provider, p, person)
+	plan, err := raftfsm.PlanLogin(v, &login, req.Seconds, req.Stamp)
+	if err != nil {
+		return nil, err
+	}
+	result.PlanLoginResult = *plan
+
+	request, err := json.Marshal(entry.CreateLeaseV1{
+		Name:      string(plan.Name),
+		PublicKey: base64.StdEncoding.EncodeToString(req.Key[:]),
+		Roles:     plan.Roles,
+		Until:     plan.Until,
+		Login:     &login,
+	})
+	effect := entry.Effect{
+		Signers: entry.Signers{Fleet: trust.Fleet, Epoch: trust.Epoch, TrustVersion: trust.Version, Stamp: req.Stamp},
+		Kind:    entry.KindCreateLease, Body: fleet.Sum(request),
+	}
+	return &entry.Login{Request: request, Attestation: entry.Attestation{Statement: effect.Encode()}}, err
+}
+
+// collect signs a message and requests signatures from the other voters until it has k. If all
+// is true, it waits for every voter. declined lists the reasons of voters that did not sign.
+func collect[Req any](
+	ctx context.Context, s *Service, trust *identity.Trust, use identity.Use, message []byte,
+	method rpc.Op[Req, rpc.SignatureResponse], req *Req, all bool,
+) (signatures []identity.KeySignature, declined []string, _ error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	key := s.QuorumKey()
+	others := slices.Clone(trust.Voters)
+	if i := slices.IndexFunc(others, func(v identity.TrustVoter) bool { return v.Key == key.Public() }); i >= 0 {
+		signatures = []identity.KeySignature{{Key: key.Public().ID(), Signature: key.Sign(use, message)}}
+		others = slices.Delete(others, i, i+1)
+	}
+	if len(signatures) >= trust.K && !all {
+		return signatures, nil, nil
+	}
+
+	var mu sync.Mutex // guards the results
+	var asking sync.WaitGroup
+	for _, voter := range others {
+		asking.Go(func() {
+			resp, err := method.Call(ctx, s.QuorumRPC(), rpc.QuorumHost(voter.Node), req)
+			if err == nil && !identity.Verify(voter.Key, use, message, resp.Signature) {
+				err = errors.New("its signature does not match the expected login data; if no provider or role has just changed, check that all voters run the same release")
+			}
+
+			mu.Lock()
+			defer mu.Unlock()
+			if err != nil {
+				reason := strings.ReplaceAll(err.Error(), "\n", "; ")
+				declined = append(declined, fmt.Sprintf("voter %s: %s", s.FSM().Store().NodeName(voter.Node), reason))
+				return
+			}
+			signatures = append(signatures, identity.KeySignature{Key: voter.Key.ID(), Signature: resp.Signature})
+			if len(signatures) >= trust.K && !all {
+				cancel()
+			}
+		})
+	}
+	asking.Wait()
+
+	slices.Sort(declined)
+	if len(signatures) < trust.K {
+		return nil, declined, fleet.Errorf(fleet.Unavailable, "%d voters must agree on a login; %s", trust.K, strings.Join(declined, "; "))
+	}
+	return signatures, declined, nil
+}

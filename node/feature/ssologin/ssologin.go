@@ -1,0 +1,203 @@
+// Package ssologin serves people who have no key yet. It lists the identity providers, and turns an
+// OIDC authorization code into a lease.
+//
+// The voter that a client reaches redeems the code. Then k voters each verify the ID token with the
+// provider, derive the lease from their own state, and sign it. The token's nonce names the key of
+// the lease, so a voter that sees a token cannot use it for a key of its own.
+package ssologin
+
+import (
+	"context"
+	"encoding/json"
+	"time"
+
+	"fleet/node/cluster/audit"
+	"fleet/node/cluster/statewriter"
+	"fleet/node/feature/oidc"
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/clientaddr"
+	"fleet/node/peer/rpc"
+	"fleet/node/spec/sso"
+	"fleet/raftfsm"
+	"fleet/raftfsm/entry"
+	"fleet/raftfsm/state"
+)
+
+// Host is the voter that a Service runs on.
+type Host interface {
+	FSM() *raftfsm.FSM
+	Read(ctx context.Context) (*state.Store, error)
+	Now() time.Time   // the wall clock
+	Stamp() time.Time // fleet time
+	QuorumKey() identity.PrivateKey
+	QuorumRPC() *rpc.Client
+	Notes() *audit.Notes
+}
+
+// Service handles single sign-on requests on a voter.
+type Service struct {
+	Host
+	OpenSecret func(name string, sealed []byte) ([]byte, error)
+	Commit     func(ctx context.Context, e *entry.Login) error
+}
+
+// Providers returns the offers of all providers as JSON, and k signatures of identity.ProvidersStatement.
+func (s *Service) Providers(ctx context.Context, challenge []byte, discover string) ([]byte, []identity.KeySignature, error) {
+	store, err := s.Read(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	req := &rpc.ProvidersRequest{Challenge: challenge, Discover: discover}
+	if err := req.Validate(); err != nil {
+		return nil, nil, err
+	}
+
+	offers, err := offersOf(ctx, store.Snapshot().View, discover)
+	if err != nil {
+		return nil, nil, s.at(store, err)
+	}
+	statement := identity.ProvidersStatement(store.Fleet().ID, challenge, offers)
+	signatures, _, err := collect(ctx, s, store.Trust(), identity.UseProviders, statement, rpc.MethodProviders, req, false)
+	return offers, signatures, err
+}
+
+// at adds this voter's name to an error about reaching the provider.
+func (s *Service) at(store *state.Store, err error) error {
+	for _, voter := range store.Trust().Voters {
+		if fleet.KindOf(err) == fleet.Unavailable && voter.Key == s.QuorumKey().Public() {
+			return fleet.Errorf(fleet.Unavailable, "voter %s: %v", store.NodeName(voter.Node), err).WithHint("%s", fleet.HintOf(err))
+		}
+	}
+	return err
+}
+
+func offersOf(ctx context.Context, v state.View, discover string) ([]byte, error) {
+	offers := []fleet.ProviderOffer{}
+	for _, d := range v.Definitions(fleet.ProviderType, "", "", 0) {
+		p, version, err := v.Provider(d.Name)
+		if err != nil {
+			continue // it was removed
+		}
+		offer := sso.Offer(d.Name, p, version.Content)
+		if d.Name == discover && p.OIDC != nil {
+			found, err := oidc.Discover(ctx, p)
+			if err != nil {
+				return nil, err
+			}
+			found.Close()
+			offer.AuthURL = found.AuthURL
+			offer.Scopes = found.Scopes
+		}
+		offers = append(offers, offer)
+	}
+	return json.Marshal(offers)
+}
+
+// Finish redeems an authorization code. source is the client's address.
+func (s *Service) Finish(ctx context.Context, req *fleet.FinishLoginRequest, source string) (_ *fleet.FinishLoginResult, err error) {
+	store, err := s.Read(ctx)
+	if err != nil {
+		return nil, err
+	}
+	ask := &rpc.LoginRequest{Provider: req.Provider, Seconds: req.Seconds}
+	if len(req.PublicKey) != len(ask.Key) {
+		return nil, fleet.Errorf(fleet.Invalid, "PublicKey is not an Ed25519 key")
+	}
+	ask.Key = fleet.PublicKey(req.PublicKey)
+
+	v := store.Snapshot().View
+	p, provider, err := discover(ctx, v, req.Provider)
+	if err != nil {
+		return nil, s.at(store, err)
+	}
+	defer provider.Close()
+
+	result := new(fleet.FinishLoginResult)
+	defer func() { s.noteRefusal(ctx, req, &result.Person, source, err) }()
+	tokens, err := s.redeem(ctx, v, p, provider, req)
+	if err != nil {
+		return nil, s.at(store, err)
+	}
+
+	ask.IDToken = tokens.ID
+	ask.AccessToken = tokens.Access
+	ask.Stamp = s.Stamp().UnixNano()
+	e, err := s.derive(ctx, v, p, provider, ask, result)
+	if req.Test && result.Person.Subject != "" && err != nil {
+		result.Denied = err.Error()
+		return result, nil
+	}
+	if err != nil {
+		return nil, s.at(store, err)
+	}
+
+	// A test waits for every voter, to report each one that cannot verify the login.
+	signatures, declined, err := collect(ctx, s, v.Trust(), identity.UseEffect, e.Attestation.Statement,
+		rpc.MethodLogin, ask, req.Test)
+	if req.Test {
+		result.Warnings = declined
+		if err != nil {
+			result.Denied = "too few voters can verify the login"
+		}
+		return result, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	e.Attestation.Signatures = signatures
+	e.Stamp = ask.Stamp
+	e.Source = source[:min(len(source), entry.MaxSource)]
+	return result, s.Commit(ctx, e)
+}
+
+func discover(ctx context.Context, v state.View, name string) (*fleet.IdentityProvider, *oidc.Provider, error) {
+	p, _, err := v.Provider(name)
+	if err != nil {
+		return nil, nil, err
+	}
+	if p.OIDC == nil {
+		return nil, nil, fleet.Errorf(fleet.Invalid, "identity provider %s uses password login, not OIDC", name)
+	}
+	found, err := oidc.Discover(ctx, p)
+	return p, found, err
+}
+
+func (s *Service) redeem(
+	ctx context.Context, v state.View, p *fleet.IdentityProvider, provider *oidc.Provider, req *fleet.FinishLoginRequest,
+) (oidc.Tokens, error) {
+	var value []byte
+	secret, err := statewriter.FindSecret(v, p.OIDC.ClientSecret)
+	if secret != nil {
+		value, err = s.OpenSecret(secret.Name, v.DefinedContent(secret.Version.Content))
+	}
+	if err != nil {
+		return oidc.Tokens{}, fleet.Errorf(fleet.Unavailable, "cannot read the client secret of identity provider %s: %v", req.Provider, err)
+	}
+	return provider.Exchange(ctx, req, string(value))
+}
+
+// noteRefusal records a refused login in the audit trail. person is empty unless a token was verified.
+func (s *Service) noteRefusal(ctx context.Context, req *fleet.FinishLoginRequest, person *fleet.Person, source string, err error) {
+	kind := fleet.KindOf(err)
+	if kind != fleet.Unauthenticated && kind != fleet.Denied && kind != fleet.Conflict {
+		return
+	}
+
+	detail := map[string]string{"Provider": req.Provider, "Error": kind.String(), fleet.DetailClaimedAddress: clientaddr.From(ctx)}
+	if person.Subject != "" { // before verification, an error can quote untrusted input
+		detail["Subject"] = person.Subject
+		detail["User"] = person.User
+		detail["Groups"] = fleet.FewOf(person.Groups)
+		detail["Reason"] = err.Error()
+	}
+	s.Notes().Add(fleet.Activity{
+		Kind:    fleet.AuditDenial,
+		Action:  fleet.ActionLogin,
+		Outcome: fleet.OutcomeDenied,
+		Address: source,
+		Target:  req.Provider,
+		Detail:  detail,
+	})
+}

@@ -1,0 +1,383 @@
+package statemanager
+
+// This file fetches a host's list of associations from the voters. A digest in a heartbeat
+// reply is only a hint.
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/lib/sleep"
+	"fleet/node/peer/rpc"
+	"fleet/node/spec/association"
+	"fleet/node/spec/inventoryspec"
+	"fleet/node/spec/warning"
+)
+
+const (
+	warnAfter  = 2 * time.Minute
+	auditEvery = 30 * time.Minute
+
+	// These pauses follow each attempt, to limit the work that a malicious voter can cause.
+	pauseAfterChange = 100 * time.Millisecond
+	pauseAfterNone   = 2 * time.Second
+)
+
+var (
+	errNoAgreement = errors.New("the voters returned different association lists")
+	errDelayed     = errors.New("one voter returned a different association list, so the others may be withholding a change")
+)
+
+// Digest identifies the list that this host has.
+func (k *Reconciler) Digest() *fleet.Digest {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return new(k.digest)
+}
+
+// ObserveDigest records the list digest from a voter's heartbeat reply. digest may be nil.
+func (k *Reconciler) ObserveDigest(voter fleet.NodeID, digest *fleet.Digest) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+
+	k.answered[voter] = k.host.Now()
+	switch {
+	case digest == nil:
+	case *digest != k.digest:
+		k.dissent[voter] = k.host.Now()
+		delete(k.confirmed, voter)
+		signal(k.fetch)
+	default:
+		_, known := k.confirmed[voter]
+		k.confirmed[voter] = k.host.Now()
+		delete(k.dissent, voter)
+
+		maps.DeleteFunc(k.dissent, func(_ fleet.NodeID, at time.Time) bool { return k.host.Now().Sub(at) > warnAfter })
+		if !k.disputed.IsZero() && len(k.dissent) == 0 && k.confirmedLocked().After(k.disputed) {
+			k.disputed, k.dispute = time.Time{}, nil
+		}
+		if !known {
+			signal(k.wake)
+		}
+	}
+}
+
+// confirmedLocked returns the latest time since which k voters have confirmed the list, or zero.
+func (k *Reconciler) confirmedLocked() time.Time {
+	var times []time.Time
+	for _, voter := range k.host.Voters() {
+		times = append(times, k.confirmed[voter])
+	}
+	slices.SortFunc(times, func(a, b time.Time) int { return b.Compare(a) })
+	if need := k.host.Trust().K; need > 0 && need <= len(times) {
+		return times[need-1]
+	}
+	return time.Time{}
+}
+
+// Warnings reports a list that this host has been unable to update.
+func (k *Reconciler) Warnings() []fleet.Warning {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.disputed.IsZero() || k.host.Now().Sub(k.disputed) < warnAfter {
+		return nil
+	}
+	return []fleet.Warning{warning.AssociationsStale.With(k.dispute)}
+}
+
+// follow updates the list whenever a voter reports a different one.
+func (k *Reconciler) follow(ctx context.Context) {
+	audit := time.NewTimer(association.Share(k.host.ID(), "", auditEvery))
+	defer audit.Stop()
+	for {
+		var retry <-chan time.Time
+		if k.unstored {
+			retry = time.After(retryAfter)
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-retry:
+			k.unstored = k.files.write(listFile, k.list.Encode()) != nil
+			continue
+		case <-audit.C:
+			audit.Reset(auditEvery)
+			if !k.auditUnpolledVoter() {
+				continue
+			}
+		case <-k.fetch:
+		}
+
+		before := *k.Digest()
+		err := k.update(ctx)
+
+		k.mu.Lock()
+		k.dispute = err
+		if err == nil {
+			k.disputed = time.Time{}
+		} else if k.disputed.IsZero() && ctx.Err() == nil {
+			k.disputed = k.host.Now()
+			k.log.Info("failed to update the association list", "err", err)
+		}
+		pause := pauseAfterChange
+		if k.digest == before {
+			pause = pauseAfterNone
+		}
+		k.mu.Unlock()
+
+		if errors.Is(err, errDelayed) {
+			audit.Reset(warnAfter / 2)
+		}
+		sleep.For(ctx, pause)
+	}
+}
+
+// auditUnpolledVoter makes the next update query a voter that this host sends no heartbeats
+// to, if there is one. The two that get heartbeats could be a compromised leader and a voter
+// that it keeps out of date.
+func (k *Reconciler) auditUnpolledVoter() bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+
+	now := k.host.Now()
+	confirmed := k.confirmedLocked()
+	if k.digest == association.Unused || now.Sub(confirmed) > warnAfter {
+		return false
+	}
+
+	silent := slices.DeleteFunc(slices.Clone(k.host.Voters()), func(v fleet.NodeID) bool {
+		return confirmed.Sub(k.answered[v]) < warnAfter/4
+	})
+	for _, voter := range silent {
+		k.dissent[voter] = now
+	}
+	return len(silent) > 0
+}
+
+// update adopts the list that k voters return, with its jobs.
+func (k *Reconciler) update(ctx context.Context) error {
+	k.mu.Lock()
+	held := k.list // only this goroutine replaces it
+	k.mu.Unlock()
+
+	list, voters, outvoted, err := k.fetchAgreed(ctx, held)
+	if err != nil {
+		return err
+	}
+	if err := k.fetchJobs(ctx, list, voters); err != nil {
+		return err
+	}
+	if list.Digest() != held.Digest() {
+		k.adopt(list, held)
+		defer k.refreshOwnRecord(ctx)
+	}
+
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	for _, voter := range voters {
+		k.confirmed[voter] = k.host.Now()
+	}
+	signal(k.wake)
+	if outvoted {
+		return errDelayed
+	}
+	return nil
+}
+
+// adopt replaces the list. It does so even on a full disk, so that a pause or removal takes effect.
+func (k *Reconciler) adopt(list, held *association.List) {
+	k.disk.Lock()
+	defer k.disk.Unlock()
+	k.markLost(list)
+	k.trackDropped(list)
+
+	err := k.files.write(listFile, list.Encode())
+	k.unstored = err != nil
+	if k.unstored { // delete the old list, so that it is not run after an agent restart
+		err = errors.Join(err, os.Remove(filepath.Join(k.files.dir, listFile)))
+	}
+
+	k.mu.Lock()
+	clear(k.confirmed)
+	k.useLocked(list)
+	keep := k.forgetLocked(held)
+	k.mu.Unlock()
+
+	if err = errors.Join(err, k.files.prune(keep)); err != nil {
+		k.log.Warn("failed to store the association list", "err", err)
+	}
+	if !sameRecordings(list.Recordings, held.Recordings) {
+		k.log.Info("recording policies updated", "policies", fmt.Sprint(list.Recordings))
+		k.inventory.Refresh(inventoryspec.SessionPolicyType)
+	}
+	if !slices.Equal(list.Assignments, held.Assignments) {
+		k.log.Info("associations updated", "count", len(list.Assignments))
+	}
+}
+
+// fetchAgreed queries the voters in turn, until k have returned the same list.
+func (k *Reconciler) fetchAgreed(ctx context.Context, held *association.List) (list *association.List, by []fleet.NodeID, outvoted bool, err error) {
+	voters := k.rankedVoters()
+	need := k.host.Trust().K
+	votes := map[fleet.Digest][]fleet.NodeID{}
+	for _, voter := range voters {
+		list, failure := k.fetchList(ctx, voter, held)
+		if failure != nil {
+			err = cmp.Or(err, fmt.Errorf("voter %s: %w", voter, failure))
+			continue
+		}
+		digest := fleet.Sum(list.Encode())
+		votes[digest] = append(votes[digest], voter)
+		if len(votes[digest]) >= need {
+			return list, votes[digest], len(votes) > 1, nil
+		}
+	}
+
+	if len(votes) > 1 || err == nil {
+		err = errNoAgreement
+	}
+	return nil, nil, false, err
+}
+
+// rankedVoters returns the voters in the order in which to ask them.
+func (k *Reconciler) rankedVoters() []fleet.NodeID {
+	voters := slices.Clone(k.host.Voters())
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	// Prefer voters that answer heartbeats, since a connection is already open. A voter that
+	// reported a different list comes first.
+	slices.SortStableFunc(voters, func(a, b fleet.NodeID) int {
+		return cmp.Or(k.dissent[b].Compare(k.dissent[a]), k.answered[b].Compare(k.answered[a]))
+	})
+	return voters
+}
+
+// fetchList returns one voter's list, or an error if it is older than held.
+func (k *Reconciler) fetchList(ctx context.Context, voter fleet.NodeID, held *association.List) (*association.List, error) {
+	resp, err := rpc.MethodAssignments.Call(ctx, k.host.RPC(), rpc.QuorumHost(voter), &rpc.Empty{})
+	if err != nil {
+		return nil, err
+	}
+
+	list, err := association.ParseList(resp.List)
+	now, _ := k.host.FleetTime()
+	switch {
+	case err != nil:
+		return nil, err
+	case list.Fleet != k.host.Fleet() || list.Node != k.host.ID():
+		return nil, errors.New("received the association list of another host")
+	case list.Older(held, now) || list.Unpauses(held, resp.Applied):
+		return nil, errors.New("received an association list older than the current one")
+	}
+	return list, nil
+}
+
+// fetchJobs downloads and stores the list's jobs that are missing or corrupt on disk. A job
+// that does not fit on the disk does not block adoption of the list. Instead, the job's run
+// reports the problem and fetches the job again.
+func (k *Reconciler) fetchJobs(ctx context.Context, list *association.List, voters []fleet.NodeID) error {
+	var missing []fleet.Digest
+	for _, a := range list.Assignments {
+		if a.Job.IsZero() || slices.Contains(missing, a.Job) {
+			continue
+		}
+		if _, err := k.files.job(a.Job); err != nil {
+			missing = append(missing, a.Job)
+		}
+	}
+
+	failure := errors.New("the voters did not send the documents that the association list refers to")
+	for len(missing) > 0 {
+		if len(voters) == 0 {
+			return failure
+		}
+
+		before := len(missing)
+		resp, err := rpc.MethodJobs.Call(ctx, k.host.RPC(), rpc.QuorumHost(voters[0]), &rpc.JobsRequest{Digests: missing})
+		if err != nil {
+			resp = &rpc.JobsResponse{}
+			failure = err
+		}
+		for _, job := range resp.Jobs {
+			if i := slices.Index(missing, fleet.Sum(job)); i >= 0 {
+				if err := k.files.write(jobFile(missing[i]), job); err != nil {
+					k.log.Warn("failed to store an association's document", "err", err)
+				}
+				missing = slices.Delete(missing, i, i+1)
+			}
+		}
+
+		// A response has a size limit, so a voter is asked again as long as it sends something.
+		if len(missing) == before {
+			voters = voters[1:]
+		}
+	}
+	return nil
+}
+
+// useLocked makes list the current list.
+func (k *Reconciler) useLocked(list *association.List) {
+	known := k.timetables
+	now := k.host.Now()
+	k.list = list
+	k.digest = list.Digest()
+
+	k.timetables = map[string]timetable{}
+	for _, a := range list.Assignments {
+		t, same := known[a.Name]
+		if !same || t.revision != a.Revision {
+			t = timetable{revision: a.Revision, since: now}
+			t.Timetable, t.err = association.TimetableOf(a.Schedule, scheduleOrigin)
+		}
+		k.timetables[a.Name] = t
+	}
+}
+
+// forgetLocked drops the records that the list no longer needs, and returns the files to keep.
+// A rollout reaches a host before the list does, so its record stays. After an outage of the
+// voters, the association can become active much later than RolloutTime.
+func (k *Reconciler) forgetLocked(previous *association.List) (keep []string) {
+	for _, a := range k.list.Assignments {
+		keep = append(keep, jobFile(a.Job))
+	}
+
+	for name, r := range k.records {
+		last := r.last()
+		mayPrecedeList := last != nil && (last.Rollout || last.Inherited != 0)
+		awaited := mayPrecedeList && previous.Find(name) == nil && k.mayBeRecent(last.Sent, last.Inherited)
+		switch {
+		case last != nil && last.open():
+			keep = append(keep, recordFile(name), jobFile(last.Job))
+		case r.Lost != nil && k.mayBeRecent(r.Lost.At):
+			keep = append(keep, recordFile(name), jobFile(r.Lost.Job))
+		case k.list.Find(name) != nil || awaited:
+			keep = append(keep, recordFile(name))
+		default:
+			delete(k.records, name)
+		}
+	}
+	return keep
+}
+
+// mayBeRecent reports whether one of the stamps is less than keepLost from fleet time, or fleet time is
+// unknown. By the host's clock, a change of the time would drop a record and repeat its run.
+func (k *Reconciler) mayBeRecent(stamps ...int64) bool {
+	now, known := k.host.FleetTime()
+	return !known || slices.ContainsFunc(stamps, func(at int64) bool { return now.Sub(time.Unix(0, at)).Abs() < keepLost })
+}
+
+// stamp returns the time for mayBeRecent: fleet time if it is known, or else the host's.
+func (k *Reconciler) stamp() int64 {
+	if now, known := k.host.FleetTime(); known {
+		return now.UnixNano()
+	}
+	return k.host.Now().UnixNano()
+}

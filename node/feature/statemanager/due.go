@@ -1,0 +1,180 @@
+package statemanager
+
+// This file computes when an association runs next.
+
+import (
+	"slices"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/spec/association"
+)
+
+const (
+	retryAfter = 5 * time.Minute
+
+	// lateAfter is how long after its scheduled time a run counts as missed.
+	lateAfter = 10 * time.Minute
+
+	// After applying a rollout, a host stops running the previous revision until it learns whether
+	// the rollout passed. suspendOffline limits that wait, measured from the last contact with the
+	// voters.
+	suspendOffline = time.Hour
+)
+
+// scheduleOrigin is earlier than any plausible clock, so that a schedule is valid on all hosts.
+var scheduleOrigin = time.Date(1999, 1, 1, 0, 0, 0, 0, time.UTC)
+
+// timetable is the parsed schedule of an assignment.
+type timetable struct {
+	*association.Timetable // nil unless it recurs
+
+	err      error
+	revision string
+	since    time.Time // when this agent learned of the revision
+
+	checkFailed time.Time // when too few voters responded to mayStart; may be zero
+}
+
+// situation holds the inputs for scheduling an assignment.
+type situation struct {
+	*association.Assignment
+
+	host      fleet.NodeID
+	epoch     uint32 // the list's epoch
+	timetable timetable
+	record    *record // may be nil
+	boot      string
+	now       time.Time
+	confirmed time.Time // when k voters last confirmed the list; may be zero
+}
+
+// plan returns the time of the next run, or zero if none is scheduled. If the host's current
+// status cannot be inferred from its last result, unknown gives the reason.
+func (s *situation) plan() (next time.Time, unknown string) {
+	last := s.record.last()
+	own := s.record.lastOf(s.Revision)
+	switch {
+	case s.Problem != "" && s.Problem != association.VotersInstall:
+		return time.Time{}, s.Problem
+	case s.timetable.err != nil:
+		return time.Time{}, "this agent cannot read the schedule: " + s.timetable.err.Error()
+	case s.Paused:
+		return time.Time{}, "the association is paused"
+	case s.Problem == association.VotersInstall:
+		return time.Time{}, s.missedInstall(own)
+	}
+
+	if until := s.suspendedUntil(last); until.After(s.now) {
+		return until, "the host applied a change whose rollout is still in progress"
+	}
+
+	needsResult := own == nil || own.Retry
+	checkFailed := !s.timetable.checkFailed.IsZero() && !s.timetable.checkFailed.After(s.now)
+	switch {
+	case s.Schedule.OnlyAtCron:
+		return s.atCron(own)
+	case needsResult && checkFailed:
+		return s.timetable.checkFailed.Add(recheckAfter), "waiting for the voters to confirm that it has not run before"
+	case own == nil:
+		return s.now, "it has not run yet"
+	case s.Schedule.Expression == fleet.ScheduleBoot && own.Boot != s.boot:
+		return s.now, "it has not run since the host booted"
+	case s.Schedule.Expression == fleet.ScheduleOnce && s.record.Lost != nil && last.Revision != s.Revision:
+		return time.Time{}, "the version that the host last ran was lost in a restore; store it again, or apply this version with fleet state run"
+	case s.Schedule.Recurs() && last.Revision != s.Revision:
+		return s.now, "the host is undoing a change that was not activated"
+	case s.inFuture(own) && (own.Retry || s.Schedule.Recurs()):
+		return s.afterClockChange(own), ""
+	case s.Schedule.Recurs():
+		next = s.timetable.Next(s.host, s.Name, own.ended())
+	}
+
+	if retry := own.ended().Add(retryAfter); own.Retry && (next.IsZero() || retry.Before(next)) {
+		next = retry
+	}
+	if !next.IsZero() && s.now.Sub(next) > lateAfter {
+		unknown = "a scheduled run is overdue"
+	}
+	return next, unknown
+}
+
+// inFuture reports whether the clock was set back after a run.
+func (s *situation) inFuture(r *run) bool { return r.ended().After(s.now.Add(lateAfter)) }
+
+// afterClockChange plans from the last run that is not in the future.
+func (s *situation) afterClockChange(own *run) time.Time {
+	for _, r := range slices.Backward(s.record.Runs) {
+		if !own.Retry && r.Revision == s.Revision && !r.open() && !s.inFuture(&r) {
+			return s.timetable.Next(s.host, s.Name, r.ended())
+		}
+	}
+	return s.now
+}
+
+// missedInstall returns why the last installation that the voters started on this host is not
+// current, or "".
+func (s *situation) missedInstall(own *run) string {
+	if own == nil {
+		return "this version has not installed patches on this host yet"
+	}
+	if s.Schedule.Recurs() && !own.open() {
+		if due := s.timetable.Due(own.ended()); !due.IsZero() && s.now.Sub(due) > lateAfter {
+			return "the host has not run the last scheduled installation"
+		}
+	}
+	return ""
+}
+
+// suspendedUntil returns the end of the suspension caused by a run of another revision, or zero.
+func (s *situation) suspendedUntil(last *run) time.Time {
+	if last == nil || !last.Rollout || last.Revision == s.Revision {
+		return time.Time{}
+	}
+	if last.Sent <= s.Settled || s.inFuture(last) {
+		return time.Time{}
+	}
+	if last.Epoch < s.epoch { // a restored fleet does not continue that rollout
+		return time.Time{}
+	}
+
+	until := last.ended()
+	if s.confirmed.After(until) {
+		until = s.confirmed
+	}
+	if limit := last.ended().Add(association.RolloutTime); until.After(limit) {
+		until = limit
+	}
+	return until.Add(suspendOffline)
+}
+
+// atCron plans the next scheduled run, without catching up on missed ones.
+func (s *situation) atCron(own *run) (next time.Time, unknown string) {
+	from := s.timetable.since
+	earliest, latest := s.now.Add(-lateAfter), s.now.Add(lateAfter)
+	if from.Before(earliest) || from.After(latest) { // from is in the future if the clock was set back
+		from = earliest
+	}
+
+	if own == nil {
+		unknown = "its first scheduled time has not come"
+	} else if due := s.timetable.Next(s.host, s.Name, own.ended()); !due.IsZero() && !due.After(from) {
+		unknown = "the host missed the last scheduled run"
+	} else if own.ended().After(from) && !own.ended().After(latest) {
+		from = own.ended()
+	}
+	return s.timetable.Next(s.host, s.Name, from), unknown
+}
+
+func (k *Reconciler) situationLocked(a *association.Assignment) *situation {
+	return &situation{
+		Assignment: a,
+		host:       k.host.ID(),
+		epoch:      k.list.Epoch,
+		timetable:  k.timetables[a.Name],
+		record:     k.records[a.Name],
+		boot:       k.boot,
+		now:        k.host.Now().Round(0), // compare by the wall clock only
+		confirmed:  k.confirmedLocked(),
+	}
+}

@@ -1,0 +1,202 @@
+package statemanager
+
+// A host can lose its record of a run, or be restored to a time before the run. The voters
+// therefore store a receipt for each run of a "once" association, and the host checks for a
+// receipt before it starts such a run.
+
+import (
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/identity"
+	"fleet/node/lib/wire"
+	"fleet/node/peer/rpc"
+	"fleet/node/spec/association"
+)
+
+const (
+	receiptFormat = 1
+	maxReceipt    = 1 << 10
+
+	recheckAfter = 30 * time.Second
+	resendAfter  = time.Minute
+)
+
+// receipt describes a finished run. The host signs it, so that a voter cannot forge a receipt
+// to suppress the first run.
+type receipt struct {
+	Format   uint8                `msgpack:"v"`
+	Name     string               `msgpack:"n"`
+	Revision string               `msgpack:"rv"`
+	Run      fleet.AssociationRun `msgpack:"r"` // without changes and output
+}
+
+func (r receipt) sign(key identity.PrivateKey) []byte {
+	payload := wire.MustMarshal(&r)
+	return identity.EncodeSigned(payload, key.Sign(identity.UseOnceRun, payload))
+}
+
+func parseReceipt(b []byte, key fleet.PublicKey) (r receipt, err error) {
+	payload, signature, err := identity.DecodeSigned(b, maxReceipt, "run receipt", &r)
+	switch {
+	case err != nil:
+	case r.Format != receiptFormat:
+		err = fleet.Errorf(fleet.Invalid, "the run receipt has format %d; this release supports format %d", r.Format, receiptFormat)
+	case !identity.Verify(key, identity.UseOnceRun, payload, signature):
+		err = fleet.Errorf(fleet.Invalid, "the run receipt has an invalid signature")
+	}
+	return r, err
+}
+
+// receipts returns the runs that the voters should store. A rollout does not include its
+// schedule, so an association that is not in the list yet counts as "once".
+func (k *Reconciler) receipts() (all []receipt) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+
+	for _, name := range slices.Sorted(maps.Keys(k.records)) {
+		if strings.HasPrefix(name, droppedPrefix) {
+			continue
+		}
+
+		runs := []*run{k.records[name].last()}
+		if a := k.list.Find(name); a != nil {
+			if a.Schedule.Expression != fleet.ScheduleOnce {
+				continue
+			}
+			runs = append(runs, k.records[name].lastOf(a.Revision))
+		}
+
+		for _, r := range slices.Compact(runs) {
+			if r != nil && !r.open() && !r.Retry {
+				summary := r.AssociationRun
+				summary.Changes, summary.Output = nil, ""
+				all = append(all, receipt{receiptFormat, name, r.Revision, summary})
+			}
+		}
+	}
+	return all
+}
+
+// sendReceipts keeps the voters' receipts up to date.
+func (k *Reconciler) sendReceipts(ctx context.Context) {
+	var version string
+	var pending []fleet.NodeID
+	var retryAt time.Time
+	sent := map[string]bool{} // names for which voters may have a receipt
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-k.send:
+		}
+
+		// Send to all voters again whenever the receipts or the trust bundle change.
+		all := k.receipts()
+		trust := k.host.Trust()
+		if v := fmt.Sprint(trust.Epoch, trust.Version, fleet.Sum(wire.MustMarshal(all))); v != version {
+			version = v
+			pending = slices.Clone(k.host.Voters())
+			retryAt = time.Time{}
+		}
+		if len(all)+len(sent) == 0 || len(pending) == 0 || time.Now().Before(retryAt) {
+			continue
+		}
+
+		req := &rpc.OnceRunsRequest{}
+		for _, r := range all {
+			req.Receipts = append(req.Receipts, r.sign(k.host.Key()))
+			sent[r.Name] = true
+		}
+		req.Drop = k.unassigned(sent)
+
+		replies := k.exchangeReceipts(ctx, pending, req)
+		pending = slices.DeleteFunc(pending, func(voter fleet.NodeID) bool { return replies[voter] != nil })
+		retryAt = time.Now().Add(resendAfter)
+		if len(pending) == 0 {
+			maps.DeleteFunc(sent, func(name string, _ bool) bool { return slices.Contains(req.Drop, name) })
+		}
+	}
+}
+
+// unassigned returns the associations in names for which the host no longer has a record, for
+// example because it lost a label. If the host regains the label, those associations run
+// again.
+func (k *Reconciler) unassigned(names map[string]bool) []string {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return slices.DeleteFunc(slices.Sorted(maps.Keys(names)), func(name string) bool { return k.records[name] != nil })
+}
+
+// exchangeReceipts returns the reply of each voter that responds: nil if it is too old for the method.
+func (k *Reconciler) exchangeReceipts(ctx context.Context, voters []fleet.NodeID, req *rpc.OnceRunsRequest) map[fleet.NodeID]*rpc.OnceRunsResponse {
+	var mu sync.Mutex // guards replies
+	replies := map[fleet.NodeID]*rpc.OnceRunsResponse{}
+	var wg sync.WaitGroup
+	for _, voter := range voters {
+		wg.Go(func() {
+			resp, err := rpc.MethodOnceRuns.Call(ctx, k.host.RPC(), rpc.QuorumHost(voter), req)
+			if err != nil && fleet.KindOf(err) != fleet.NotFound {
+				k.log.Debug("cannot exchange run receipts", "peer", voter, "err", err)
+				return
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			replies[voter] = resp
+		})
+	}
+	wg.Wait()
+	return replies
+}
+
+// mayStart reports whether a due run can start. For "once", a majority of the voters must respond
+// without a receipt. If there is a receipt, mayStart restores the host's record from it.
+func (k *Reconciler) mayStart(ctx context.Context, list *association.List, name string) bool {
+	a := list.Find(name)
+	if a.Schedule.Expression != fleet.ScheduleOnce {
+		return true
+	}
+	if k.inheritLost(name, a.Revision, a.Version, func(job fleet.Digest) bool { return job == a.Job }) {
+		return false
+	}
+
+	voters := k.host.Voters()
+	found := false
+	replies := k.exchangeReceipts(ctx, voters, &rpc.OnceRunsRequest{Name: name, Revision: a.Revision})
+	for voter, resp := range replies {
+		if found || resp == nil || len(resp.Receipt) == 0 {
+			continue
+		}
+		r, err := parseReceipt(resp.Receipt, k.host.Key().Public())
+		found = err == nil && r.Name == name && r.Revision == a.Revision
+		if !found {
+			k.log.Warn("voter returned an invalid run receipt", "peer", voter, "err", err)
+			delete(replies, voter) // it does not count toward the majority
+			continue
+		}
+		if err := k.store(name, run{AssociationRun: r.Run, Revision: r.Revision}); err != nil {
+			k.log.Warn("failed to record association run", "association", name, "err", err)
+		}
+	}
+
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if k.list != list || ctx.Err() != nil { // it may have been paused or removed
+		return false
+	}
+
+	t := k.timetables[name]
+	t.checkFailed = time.Time{}
+	majority := len(replies) > len(voters)/2
+	if !found && !majority {
+		t.checkFailed = k.host.Now()
+	}
+	k.timetables[name] = t
+	return !found && t.checkFailed.IsZero()
+}

@@ -1,0 +1,166 @@
+package statemanager
+
+// This file extracts the changes that a run made from its output.
+
+import (
+	"bytes"
+	"fmt"
+	"slices"
+	"strings"
+	"sync"
+	"unicode"
+
+	"fleet/node/command/runcmd"
+	"fleet/node/fleet"
+)
+
+// Limits on the output stored for a run.
+const (
+	maxChanges = 10
+	maxLine    = 160 // bytes per change
+	maxReason  = 256
+	maxTail    = 2 << 10
+)
+
+// output keeps the reported changes and the end of a run's output.
+type output struct {
+	checks bool // the parameter Check is set, so Ansible only pretends to change something
+
+	mu         sync.Mutex // guards what follows
+	tail, line []byte
+	report
+	play play
+}
+
+// report is the changes that a run has printed.
+type report struct {
+	Changes []string `msgpack:"c"`
+	Omitted int      `msgpack:"o,omitempty"`
+	Changed bool     `msgpack:"ch,omitempty"`
+	Drifted bool     `msgpack:"d,omitempty"`
+}
+
+// reported returns the report so far.
+func (o *output) reported() report {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.report
+}
+
+type writerFunc func([]byte)
+
+func (f writerFunc) Write(b []byte) (int, error) {
+	f(b)
+	return len(b), nil
+}
+
+func newOutput(parameters map[string][]string) *output {
+	return &output{checks: slices.ContainsFunc(parameters["Check"], func(v string) bool { return strings.EqualFold(v, "true") })}
+}
+
+func (o *output) observer(done func(runcmd.Outcome)) runcmd.Observer {
+	return runcmd.Observer{Stdout: writerFunc(o.stdout), Stderr: writerFunc(o.keep), StepEnded: o.endLine, Done: done}
+}
+
+func (o *output) keep(b []byte) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.tail = append(o.tail, b[max(0, len(b)-maxTail):]...)
+	o.tail = slices.Delete(o.tail, 0, max(0, len(o.tail)-maxTail))
+}
+
+func (o *output) stdout(b []byte) {
+	o.keep(b)
+
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for line := range bytes.Lines(b) {
+		room := 2*maxLine - len(o.line)
+		o.line = append(o.line, line[:min(len(line), room)]...)
+		if line[len(line)-1] == '\n' {
+			o.endLineLocked()
+		}
+	}
+}
+
+func (o *output) endLine() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.endLineLocked()
+}
+
+func (o *output) endLineLocked() {
+	line := string(o.line)
+	o.line = o.line[:0]
+
+	if tasks, ansible := o.play.read(line); ansible {
+		for _, task := range tasks {
+			o.note(task, o.checks)
+		}
+	} else if change, ok := strings.CutPrefix(line, fleet.ChangedPrefix); ok {
+		o.note(change, false)
+	} else if change, ok := strings.CutPrefix(line, fleet.WouldChangePrefix); ok {
+		o.note(change, true)
+	}
+}
+
+func (o *output) note(change string, drift bool) {
+	if drift {
+		o.Drifted = true
+	} else {
+		o.Changed = true
+	}
+
+	if len(o.Changes) < maxChanges {
+		o.Changes = append(o.Changes, clean(change, maxLine))
+	} else {
+		o.Omitted++
+	}
+}
+
+// result returns the changes and the end of the output.
+func (o *output) result() (changes []string, tail string) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+
+	o.endLineLocked()
+	changes = o.Changes
+	if o.Omitted > 0 {
+		changes = append(slices.Clip(changes), fmt.Sprintf("and %d more", o.Omitted))
+	}
+	return changes, strings.ToValidUTF8(string(o.tail), "")
+}
+
+// status derives the sync status of a run. Call it after result.
+func (o *output) status(outcome runcmd.Outcome) (_ fleet.SyncStatus, reason string) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+
+	switch {
+	case outcome.State == fleet.Failed && o.play.failed != "" && o.Changed:
+		return fleet.SyncFailed, "Ansible task failed: " + o.play.failed + "; without force_handlers, Ansible never runs the handlers of the earlier changes"
+	case outcome.State == fleet.Failed && o.play.failed != "":
+		return fleet.SyncFailed, "Ansible task failed: " + o.play.failed
+	case outcome.State == fleet.Failed && outcome.Reason == "":
+		return fleet.SyncFailed, fmt.Sprintf("exit code %d", outcome.Code)
+	case outcome.State == fleet.Failed || outcome.State == fleet.ExecutionTimedOut:
+		return fleet.SyncFailed, outcome.Reason
+	case outcome.State != fleet.Success || outcome.Skipped:
+		return fleet.SyncUnknown, outcome.Reason
+	case o.Drifted:
+		return fleet.SyncDrifted, ""
+	case o.Changed:
+		return fleet.SyncCorrected, ""
+	}
+	return fleet.SyncInSync, ""
+}
+
+// clean returns text as one line of at most limit bytes.
+func clean(text string, limit int) string {
+	words := strings.FieldsFunc(strings.ToValidUTF8(text, ""), func(r rune) bool { return r == ' ' || unicode.IsControl(r) })
+	text = strings.Join(words, " ")
+	if len(text) > limit {
+		text = strings.ToValidUTF8(text[:limit-3], "") + "..."
+	}
+	return text
+}

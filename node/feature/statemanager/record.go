@@ -1,0 +1,131 @@
+package statemanager
+
+// This file defines the run history that a host stores.
+
+import (
+	"slices"
+	"time"
+
+	"fleet/node/command/journal"
+	"fleet/node/fleet"
+)
+
+const (
+	keptRuns    = 5  // most recent runs
+	keptNotable = 15 // older runs whose status was not in sync
+
+	driftSpan      = 7 * 24 * time.Hour
+	maxCorrections = 20
+)
+
+// record is the history of one association.
+type record struct {
+	Format uint8  `msgpack:"v"`
+	Name   string `msgpack:"n"`
+	Runs   []run  `msgpack:"r"` // oldest first
+
+	Lost *lostRun `msgpack:"l,omitempty"`
+}
+
+// run is one run. It is stored before it starts, so that no crash hides it.
+type run struct {
+	fleet.AssociationRun `msgpack:",inline"`
+
+	Revision string           `msgpack:"rv"`
+	Sent     int64            `msgpack:"st,omitempty"` // the stamp of a rollout's command
+	Epoch    uint32           `msgpack:"ep,omitempty"` // the epoch of the rollout's ticket
+	Boot     string           `msgpack:"bo,omitempty"`
+	Job      fleet.Digest     `msgpack:"j"`            // set for a local run
+	Spawned  *journal.Spawned `msgpack:"sp,omitempty"` // the last process of an open local run
+	Retry    bool             `msgpack:"rt,omitempty"` // the run has no result, and is safe to repeat
+
+	Report *report `msgpack:"rp,omitempty"` // what the finished steps of an open local run reported
+
+	Inherited int64 `msgpack:"in,omitempty"` // when inheritLost credited the run to this revision
+
+	// These accumulate over the runs of a revision.
+	Since       fleet.Instant   `msgpack:"si,omitempty"` // when the first of the runs with this status ended
+	Applied     bool            `msgpack:"ap,omitempty"` // a run has succeeded, so further changes are drift
+	Corrections []fleet.Instant `msgpack:"co,omitempty"` // when drift was corrected
+	Corrected   []string        `msgpack:"cc,omitempty"` // the changes made by the last correction
+}
+
+func (r *run) open() bool       { return r.Ended == 0 }
+func (r *run) ended() time.Time { return time.Unix(0, max(r.Started, r.Ended).Nanos()) }
+
+// corrections returns the corrections of drift within driftSpan.
+func (r *run) corrections(now time.Time) []fleet.Instant {
+	return slices.DeleteFunc(slices.Clone(r.Corrections), func(at fleet.Instant) bool {
+		return now.Sub(time.Unix(0, at.Nanos())) > driftSpan
+	})
+}
+
+// last returns the newest run, or nil.
+func (r *record) last() *run {
+	if r == nil || len(r.Runs) == 0 {
+		return nil
+	}
+	return &r.Runs[len(r.Runs)-1]
+}
+
+// lastOf returns the newest run of a revision that has ended, or nil.
+func (r *record) lastOf(revision string) *run {
+	if r == nil {
+		return nil
+	}
+	for i := range slices.Backward(r.Runs) {
+		if r.Runs[i].Revision == revision && !r.Runs[i].open() {
+			return &r.Runs[i]
+		}
+	}
+	return nil
+}
+
+// put adds a run, or replaces its open entry. The last run of the assigned revision always stays.
+func (r *record) put(now run, assigned string) {
+	r.Lost = nil
+	r.Runs = slices.DeleteFunc(r.Runs, func(old run) bool { return old.CommandId == now.CommandId })
+	if !now.open() {
+		undoes := r.last() != nil && r.last().Revision != now.Revision
+		now.accumulate(r.lastOf(now.Revision), undoes)
+	}
+	r.Runs = append(r.Runs, now)
+
+	var kept []run
+	own := r.lastOf(assigned)
+	notable := 0
+	for i := range slices.Backward(r.Runs) {
+		switch old := &r.Runs[i]; {
+		case len(kept) < keptRuns || old == own:
+		case old.Status != fleet.SyncInSync && notable < keptNotable:
+			notable++
+		default:
+			continue
+		}
+		kept = append(kept, r.Runs[i])
+	}
+	slices.Reverse(kept)
+	r.Runs = kept
+}
+
+// accumulate carries the cumulative fields over from the revision's previous run, which may be
+// nil. undoes means that this run reverted another revision's changes, which does not count as
+// drift.
+func (r *run) accumulate(before *run, undoes bool) {
+	r.Since = r.Ended
+	if before != nil {
+		r.Applied = before.Applied
+		r.Corrections = before.corrections(r.ended())
+		r.Corrected = before.Corrected
+		if before.Status == r.Status {
+			r.Since = before.Since
+		}
+	}
+
+	if r.Applied && !undoes && r.Status == fleet.SyncCorrected {
+		excess := max(0, len(r.Corrections)+1-maxCorrections)
+		r.Corrections = append(r.Corrections[excess:], r.Ended)
+		r.Corrected = r.Changes
+	}
+	r.Applied = r.Applied || r.succeeded()
+}

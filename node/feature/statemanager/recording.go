@@ -1,0 +1,175 @@
+package statemanager
+
+// Recording policies are part of a host's list.
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"fleet/node/fleet"
+	"fleet/node/spec/association"
+	"fleet/node/spec/nodeset"
+	"fleet/node/spec/warning"
+)
+
+const (
+	// voterWait is how long a session waits before it asks the remaining voters, and
+	// again before it accepts fewer than k answers that show no change.
+	voterWait = 150 * time.Millisecond
+
+	confirmTimeout  = 4 * time.Second
+	presenceTimeout = time.Second
+)
+
+// confirmation is one round of requests to the voters. All sessions that arrived before it
+// started share it.
+type confirmation struct {
+	done     bool
+	policies []association.Recording
+	err      error
+}
+
+// RecordingPolicies returns the policies in the list that this host has.
+func (k *Reconciler) RecordingPolicies() []association.Recording {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.list.Recordings
+}
+
+// ConfirmRecordingPolicies asks the voters for the current recording policies, which this host
+// may not have adopted yet. If k voters agree, it returns their answer. Otherwise it falls
+// back to the stored policies, or fails if any voter returned a policy that is not among them.
+func (k *Reconciler) ConfirmRecordingPolicies(ctx context.Context) ([]association.Recording, error) {
+	k.mu.Lock()
+	if k.nextRound == nil {
+		k.nextRound = &confirmation{}
+	}
+	round := k.nextRound
+	k.mu.Unlock()
+
+	k.confirming <- struct{}{} // voters limit the concurrent calls of a host
+	defer func() { <-k.confirming }()
+	if !round.done {
+		k.mu.Lock()
+		k.nextRound = nil
+		held := k.list
+		k.mu.Unlock()
+
+		// Other sessions share this round, so it must not end with this caller's context.
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), confirmTimeout)
+		defer cancel()
+		round.policies, round.err = k.confirm(ctx, held)
+		round.done = true
+	}
+	return round.policies, round.err
+}
+
+func (k *Reconciler) confirm(ctx context.Context, held *association.List) ([]association.Recording, error) {
+	voters := k.rankedVoters() // not asked yet
+	need := k.host.Trust().K
+	replies := make(chan *association.List, len(voters))
+	open := 0 // requests in progress
+	askMore := func(n int) {
+		for range min(n, len(voters)) {
+			voter := voters[0]
+			voters = voters[1:]
+			open++
+			go func() {
+				list, _ := k.fetchList(ctx, voter, held) // an error counts as no response
+				replies <- list
+			}()
+		}
+	}
+
+	var answers [][]association.Recording
+	additional := false // a voter has returned a policy that this host lacks
+	isNew := func(r association.Recording) bool { return !slices.ContainsFunc(held.Recordings, r.Equal) }
+	patience := time.NewTicker(voterWait)
+	defer patience.Stop()
+
+	askMore(need)
+	for open > 0 {
+		select {
+		case <-patience.C:
+			if len(voters) == 0 && len(answers) > 0 && !additional {
+				return held.Recordings, nil
+			}
+			askMore(len(voters))
+		case list := <-replies:
+			open--
+			if list == nil {
+				askMore(1)
+				continue
+			}
+			if !sameRecordings(list.Recordings, held.Recordings) {
+				signal(k.fetch)
+			}
+
+			answers = append(answers, list.Recordings)
+			votes := 0
+			for _, answer := range answers {
+				if sameRecordings(answer, list.Recordings) {
+					votes++
+				}
+			}
+			if votes >= need {
+				return list.Recordings, nil
+			}
+
+			additional = additional || slices.ContainsFunc(list.Recordings, isNew)
+			askMore(need - votes - open)
+		}
+	}
+
+	if additional {
+		return nil, fleet.Errorf(fleet.Unavailable, "this host has a new recording policy, but cannot confirm it with %d voters", need).
+			WithHint("check that the host reaches the voters, then try again")
+	}
+	return held.Recordings, nil
+}
+
+func sameRecordings(a, b []association.Recording) bool {
+	return slices.EqualFunc(a, b, association.Recording.Equal)
+}
+
+// FleetWarnings names the online hosts that a recording policy covers, but that may not apply it,
+// and those that have left a policy by enrolling again.
+func (a *Assigner) FleetWarnings() (warnings []fleet.Warning) {
+	store := a.host.Store()
+	policies := store.Definitions(fleet.RecordingPolicyType, "", "", 0)
+	if !slices.ContainsFunc(policies, func(d *fleet.Definition) bool { return !d.Newest().Removed }) {
+		return nil
+	}
+
+	ctx, cancel := context.WithTimeout(context.Background(), presenceTimeout)
+	defer cancel()
+	catalog, err := a.Catalog(ctx)
+	if err != nil {
+		return nil // this voter is stopping
+	}
+
+	var old, stale []string
+	heard := a.host.Presence(ctx)
+	for id, seen := range heard {
+		switch n := store.Node(id); {
+		case n == nil || !a.host.Live(seen) || len(catalog.Recordings(n)) == 0:
+		case !seen.Associations:
+			old = append(old, n.Name)
+		case slices.Contains(seen.Warnings, warning.AssociationsStale.Code):
+			stale = append(stale, n.Name)
+		}
+	}
+
+	warn := func(names []string, kind warning.Kind) {
+		if len(names) > 0 {
+			slices.Sort(names)
+			warnings = append(warnings, kind.With(nodeset.Fold(names)))
+		}
+	}
+	warn(old, warning.SessionsNotRecorded)
+	warn(stale, warning.RecordingPoliciesStale)
+
+	online := func(id fleet.NodeID) bool { return a.host.Live(heard[id]) }
+	return append(warnings, rejoinWarnings(store.View, online)...)
+}

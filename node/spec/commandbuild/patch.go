@@ -1,0 +1,108 @@
+package commandbuild
+
+import (
+	"cmp"
+	"encoding/json"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/spec/definition"
+	"fleet/node/ssm"
+)
+
+// NeedsBaselines reports whether a request runs AWS-RunPatchBaseline, directly or as a
+// step, without naming a baseline itself.
+func NeedsBaselines(req *ssm.SendCommandRequest) bool {
+	return patchesDirectly(req) || slices.ContainsFunc(req.Parameters[document.Documents], isPatchDocument)
+}
+
+func patchesDirectly(req *ssm.SendCommandRequest) bool {
+	return req.DocumentName == definition.PatchDocument && len(req.Parameters["Baselines"]) == 0 &&
+		strings.TrimSpace(strings.Join(req.Parameters["BaselineOverride"], "")) == ""
+}
+
+// Baselines adds the stored baselines that apply to nodes to a request that needs them.
+func Baselines(req *ssm.SendCommandRequest, stored []fleet.DefinitionView, nodes []fleet.NodeView) error {
+	groups := map[fleet.NodeID]string{}
+	for _, n := range nodes {
+		groups[n.InstanceId] = n.Labels[definition.PatchGroup]
+	}
+	entries, err := definition.BindBaselines(stored, groups)
+	if err != nil || len(entries) == 0 {
+		return err
+	}
+
+	parameters := map[string][]string{} // copy, because the caller may reuse its map
+	maps.Copy(parameters, req.Parameters)
+	if patchesDirectly(req) {
+		parameters["Baselines"] = entries
+	}
+
+	carried := slices.Clone(req.Parameters[document.Documents])
+	for i := range carried {
+		if isPatchDocument(carried[i]) {
+			carried[i], err = withDefaultBaselines(carried[i], entries)
+			if err != nil {
+				return err
+			}
+			parameters[document.Documents] = carried
+		}
+	}
+	req.Parameters = parameters
+	return nil
+}
+
+// isPatchDocument reports whether a carried document is an unmodified version of
+// the built-in patch document.
+func isPatchDocument(carried string) bool {
+	_, content, _ := strings.Cut(carried, "\n")
+	_, _, ok := document.BuiltinByDigest(definition.PatchDocument, fleet.Sum([]byte(content)).String())
+	return ok
+}
+
+// withDefaultBaselines sets the default of the Baselines parameter in a carried
+// patch document. The calling step is part of a stored document and cannot be
+// changed; a default works on hosts of every release, and the step can override it.
+func withDefaultBaselines(carried string, entries []string) (string, error) {
+	list, err := json.Marshal(entries)
+	if err != nil {
+		return "", err
+	}
+
+	at := strings.Index(carried, `"Baselines": {`)
+	carried = carried[:at] + strings.Replace(carried[at:], `"default": []`, `"default": `+string(list), 1)
+	if len(carried) > document.MaxContent {
+		return "", fleet.Errorf(fleet.TooLarge, "the patch baselines of these hosts (%d bytes) do not fit into a nested document", len(list)).
+			WithHint("select fewer hosts, or run %s directly", definition.PatchDocument)
+	}
+	return carried, nil
+}
+
+// PatchOrder enables rate control for a patch installation, so that the leader can avoid
+// patching redundant hosts at the same time. Unset limits get SSM's defaults: 50 hosts at a
+// time, until one fails.
+func PatchOrder(req *ssm.SendCommandRequest, hosts int) {
+	if slices.Contains(req.Parameters["Operation"], "Install") {
+		TakeTurns(req, hosts)
+	}
+}
+
+// TakeTurns enables rate control as PatchOrder does, but without checking that the request's
+// operation is Install.
+func TakeTurns(req *ssm.SendCommandRequest, hosts int) {
+	if hosts < 2 {
+		return
+	}
+	req.MaxConcurrency = cmp.Or(req.MaxConcurrency, "50")
+	req.MaxErrors = cmp.Or(req.MaxErrors, "0")
+
+	// Limits that can never be reached would disable rate control, so lower the error limit.
+	c := fleet.Command{MaxConcurrency: req.MaxConcurrency, MaxErrors: req.MaxErrors, Targets: make([]fleet.NodeID, hosts)}
+	if !c.Staged() {
+		req.MaxErrors = strconv.Itoa(hosts - 2)
+	}
+}

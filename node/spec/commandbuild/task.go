@@ -1,0 +1,183 @@
+package commandbuild
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"fleet/node/document"
+	"fleet/node/fleet"
+	"fleet/node/lib/lazyregexp"
+	"fleet/node/spec/definition"
+	"fleet/node/spec/window"
+	"fleet/node/ssm"
+)
+
+const scriptDocument = "Fleet-RunShellScript"
+
+var pseudoParameter = lazyregexp.New(`\{\{ *([A-Z_]+) *\}\}`)
+
+// PseudoParameters returns the values of SSM's {{WINDOW_ID}} and its siblings for one command.
+func PseudoParameters(name, task, execution string, command fleet.CommandID) map[string]string {
+	return map[string]string{
+		"WINDOW_ID":           window.ID(name),
+		"WINDOW_TASK_ID":      window.TaskID(name, task),
+		"WINDOW_TARGET_ID":    fleet.DerivedID(name, "targets", task),
+		"WINDOW_EXECUTION_ID": execution,
+		"TASK_EXECUTION_ID":   window.TaskExecutionID(execution, task),
+		"INVOCATION_ID":       string(command),
+		"TARGET_TYPE":         "INSTANCE",
+	}
+}
+
+// WithPseudoParameters returns a copy of parameters with the window's pseudo parameters substituted.
+func WithPseudoParameters(parameters map[string][]string, pseudo map[string]string) map[string][]string {
+	replaced := make(map[string][]string, len(parameters))
+	for name, values := range parameters {
+		replaced[name] = slices.Clone(values)
+		for i := range values {
+			replaced[name][i] = pseudoParameter.ReplaceAllStringFunc(values[i], func(mark string) string {
+				return cmp.Or(pseudo[strings.Trim(mark, "{ }")], mark)
+			})
+		}
+	}
+	return replaced
+}
+
+// Task binds the document and parameters of a window's task. The caller adds the hosts,
+// their baselines and the rate control. Errors name the field.
+func Task(store Store, t *fleet.WindowTask, pseudo map[string]string) (*ssm.SendCommandRequest, error) {
+	req := &ssm.SendCommandRequest{RunAs: t.RunAs, Parameters: map[string][]string{}}
+	maps.Copy(req.Parameters, t.Parameters)
+	if t.Script != "" {
+		req.Parameters["commands"] = []string{t.Script}
+	}
+	req.Parameters = WithPseudoParameters(req.Parameters, pseudo)
+
+	switch {
+	case t.Script != "":
+		req.DocumentName = scriptDocument
+	case t.Patch != "":
+		req.DocumentName = definition.PatchDocument
+		req.Parameters["Operation"] = []string{t.Patch}
+		if err := chooseBaseline(store, t.Baseline, req); err != nil {
+			return nil, window.In("Baseline", err)
+		}
+	default:
+		return req, window.In("Document", pinnedDocument(store, t, req))
+	}
+	return req, BuiltIn(req)
+}
+
+func chooseBaseline(store Store, name string, req *ssm.SendCommandRequest) error {
+	if name == "" {
+		return nil
+	}
+
+	v, err := BuiltInBaseline(name)
+	if !definition.BuiltIn(name) {
+		v, err = store.Find("Baseline", name)
+	}
+	if err != nil {
+		return err
+	}
+
+	if b, err := definition.ParseBaseline(v.Bytes()); err == nil && !definition.Patchable(b.OperatingSystem) {
+		return fleet.Errorf(fleet.Invalid, "fleet cannot patch %s", b.OperatingSystem)
+	}
+	req.Parameters["Baselines"] = []string{definition.Carry(fmt.Sprintf("%s:%d", v.Name, v.Version), nil, v.Bytes())}
+	return nil
+}
+
+// StoreFunc adapts a function to the Store interface.
+type StoreFunc func(typ, reference string) (*fleet.DefinitionView, error)
+
+// Find calls f.
+func (f StoreFunc) Find(typ, reference string) (*fleet.DefinitionView, error) {
+	return f(typ, reference)
+}
+
+func pinnedDocument(store Store, t *fleet.WindowTask, req *ssm.SendCommandRequest) error {
+	findPinned := func(typ, reference string) (*fleet.DefinitionView, error) {
+		if typ != documentType || t.FollowDocuments {
+			return store.Find(typ, reference)
+		}
+
+		pin, pinned := t.Pinned[reference]
+		if pinned {
+			name, _ := fleet.CutSelector(reference)
+			reference = fmt.Sprintf("%s:%d", name, pin.Version)
+		}
+		v, err := store.Find(typ, reference)
+		if err == nil && v.SHA256 != pin.SHA256 {
+			err = fleet.Errorf(fleet.Conflict, "this content of document %s is not pinned", reference).
+				WithHint("put the window or association again")
+		}
+		return v, err
+	}
+
+	_, err := Document(StoreFunc(findPinned), t.Document, req)
+	for i := range req.Uses {
+		if u := &req.Uses[i]; u.Type == documentType {
+			u.Selector = fmt.Sprint(u.Version) // name the pinned version, because the default may have changed
+		}
+	}
+	return err
+}
+
+// Pin sets Pinned to the current versions of the stored documents, or of the runbook, that a task runs.
+func Pin(store Store, t *fleet.WindowTask) error {
+	// Validation ignores a blank script, but Task would run it in place of the document or patch.
+	if t.Script != "" && strings.TrimSpace(t.Script) == "" {
+		return window.In("Script", fleet.Errorf(fleet.Invalid, "the script is blank; remove it"))
+	}
+
+	t.Pinned = nil
+	if t.Runbook != "" {
+		return pinRunbook(store, t)
+	}
+	if t.Document == "" || t.FollowDocuments {
+		return nil
+	}
+
+	pins := map[string]fleet.DocumentPin{}
+	findAndPin := func(typ, reference string) (*fleet.DefinitionView, error) {
+		v, err := store.Find(typ, reference)
+		if err == nil && typ == documentType {
+			pins[reference] = fleet.DocumentPin{Version: v.Version, SHA256: v.SHA256}
+		}
+		return v, err
+	}
+
+	// Binding the task once finds every document that it reads, including nested ones.
+	following := *t
+	following.FollowDocuments = true
+	_, err := Task(StoreFunc(findAndPin), &following, SamplePseudoParameters(t.Name))
+	if len(pins) > 0 {
+		t.Pinned = pins
+	}
+	return err
+}
+
+// SamplePseudoParameters returns values of the right form, to validate a task before it runs.
+func SamplePseudoParameters(task string) map[string]string {
+	id := fleet.DerivedID("sample")
+	return PseudoParameters("sample", task, id, fleet.CommandID(id))
+}
+
+// Installs reports whether a bound command may install patches, in any step.
+func Installs(d *document.Document, parameters map[string][]string) (bool, error) {
+	steps, err := definition.PatchSteps(d, parameters)
+	for _, s := range steps {
+		if s.Inputs["operation"] == fleet.PatchScan {
+			continue
+		}
+		if s.Inputs["preview"] == "true" { // an older host would ignore it and install
+			return false, fleet.CodeErrorf(fleet.Invalid, "InvalidParameters", "Preview requires Operation=Scan")
+		}
+		return true, nil
+	}
+	return false, err
+}
