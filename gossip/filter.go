@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"net"
 
 	"fleet/node/fleet"
 	"fleet/node/identity"
@@ -130,7 +131,7 @@ func joinCompound(parts [][]byte) []byte {
 	return out
 }
 
-// message validates one non-compound message of a packet.
+// message validates one non-compound message of a packet. It rewrites a dead message in place.
 func (f *messageFilter) message(b []byte) ([]byte, error) {
 	if len(b) < 2 {
 		return nil, errMalformed
@@ -154,7 +155,7 @@ func (f *messageFilter) message(b []byte) ([]byte, error) {
 		}
 		b[0] = msgSuspect // downgrade dead to suspect (same fields), so that the member can refute it
 	case msgAlive:
-		if err := c.alive(); err != nil {
+		if err := c.checkAlive(); err != nil {
 			return nil, err
 		}
 	}
@@ -212,13 +213,15 @@ func (f *messageFilter) pushPull(b []byte) ([]byte, error) {
 	kept := make([]byte, 0, len(rest))
 	n := 0
 	for range head.nodes {
-		entry := rest
-		var c claims
-		if c, rest, err = stateShape.read(rest); err != nil {
+		member, after, err := stateShape.read(rest)
+		if err != nil {
 			return nil, err
 		}
-		entry = entry[:len(entry)-len(rest)]
-		if f.state(&c) != nil {
+		entry := rest[:len(rest)-len(after)]
+		rest = after
+
+		// member points into entry, so a rewrite of its state also changes the bytes that are kept.
+		if err := f.sanitizeMember(&member); err != nil {
 			f.refuse()
 			continue
 		}
@@ -238,14 +241,14 @@ func (f *messageFilter) pushPull(b []byte) ([]byte, error) {
 	return append(out, kept...), nil
 }
 
-// state validates one member of a push/pull. memberlist treats a remote "dead" as "suspect"
-// but trusts a remote "left", so "left" is rewritten to "dead".
-func (f *messageFilter) state(c *claims) error {
+// sanitizeMember validates one member of a push/pull. memberlist treats a remote "dead" as "suspect"
+// but trusts a remote "left", so "left" is rewritten to "dead" in the message itself.
+func (f *messageFilter) sanitizeMember(c *claims) error {
 	switch {
 	case c.state > stateLeft:
 		return errMalformed
 	case c.state == stateAlive:
-		return c.alive()
+		return c.checkAlive()
 	case c.incarnation > f.maxSuspectIncarnation(c.node):
 		return errUnknown
 	case !c.compatibleVersions():
@@ -275,13 +278,15 @@ type claims struct {
 	join        bool
 }
 
-// alive rejects alive messages that memberlist would mishandle. The node record is verified
+// checkAlive rejects alive messages that memberlist would mishandle. The node record is verified
 // later, when memberlist calls the alive delegate.
-func (c *claims) alive() error {
+func (c *claims) checkAlive() error {
 	switch {
 	case c.incarnation > maxAlive:
 		return fmt.Errorf("gossip message: %s reported alive with out-of-range incarnation %d", c.node, c.incarnation)
-	case len(c.node) != nameSize, len(c.addr) != 4 && len(c.addr) != 16, len(c.meta) > identity.MaxNodeRecord:
+	case len(c.node) != nameSize, len(c.meta) > identity.MaxNodeRecord:
+		return errMalformed
+	case len(c.addr) != net.IPv4len && len(c.addr) != net.IPv6len:
 		return errMalformed
 	case !c.compatibleVersions():
 		return errUnknown

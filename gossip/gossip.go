@@ -221,13 +221,7 @@ func (r *Ring) Start() error {
 	settings := r.settings()
 	exchangeBase := settings.PushPullInterval
 	settings.PushPullInterval = 0 // see exchangeStates
-	list, err := memberlist.Create(settings)
-	isSelf := func(n *memberlist.Node) bool { return n.Name == string(r.cfg.Self) }
-	if err == nil && !slices.ContainsFunc(list.Members(), isSelf) {
-		// Our delegate rejected the local record, which became invalid after the check above.
-		// memberlist would run without a local node and panic in UpdateNode or Leave.
-		err = errors.Join(errors.New("own node record: no longer valid"), list.Shutdown())
-	}
+	list, err := createMemberlist(settings)
 	if err != nil {
 		r.port.stop()
 		r.ended = true
@@ -248,6 +242,22 @@ func (r *Ring) Start() error {
 		r.loop.Go(func() { r.selfCheck(r.ctx) })
 	}
 	return nil
+}
+
+// createMemberlist starts memberlist, and fails unless it has added this host as a member.
+func createMemberlist(settings *memberlist.Config) (*memberlist.Memberlist, error) {
+	list, err := memberlist.Create(settings)
+	if err != nil {
+		return nil, err
+	}
+
+	isSelf := func(n *memberlist.Node) bool { return n.Name == settings.Name }
+	if !slices.ContainsFunc(list.Members(), isSelf) {
+		// Our delegate rejected the local record, which became invalid after Start verified it.
+		// memberlist would run without a local node and panic in UpdateNode or Leave.
+		return nil, errors.Join(errors.New("own node record: no longer valid"), list.Shutdown())
+	}
+	return list, nil
 }
 
 // loadRecordLocked verifies this host's node record as other members will, and stores it.
@@ -467,7 +477,7 @@ func (r *Ring) Leave(ctx context.Context) error {
 		return fmt.Errorf("leave gossip: %w", err)
 	}
 	if r.Alive() == 0 {
-		return nil
+		return nil // there is no member to notify
 	}
 
 	// memberlist has only passed the message to the outbox, which still has to retransmit it.
@@ -500,6 +510,7 @@ func (r *Ring) Close() error {
 	defer r.ending.Unlock()
 	list := r.end()
 	if list == nil {
+		// Leave ends the ring but keeps memberlist running, for Close to shut it down.
 		list, r.left = r.left, nil
 	}
 	if list == nil {

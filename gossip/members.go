@@ -24,10 +24,12 @@ type State uint8
 
 // Member states. There is no "dead" state, because gossip cannot prove that a host is down.
 const (
-	Alive   State = 1 // not known to have failed
-	Suspect State = 2 // unresponsive, partitioned or left, possibly only according to another member
+	notAdded State = 0 // the record was verified, but memberlist has not added the member
+	Alive    State = 1 // not known to have failed
+	Suspect  State = 2 // unresponsive, partitioned or left, possibly only according to another member
 )
 
+// String returns "alive" or "suspect".
 func (s State) String() string {
 	switch s {
 	case Alive:
@@ -75,7 +77,7 @@ type row struct {
 	since         time.Time
 	epoch, expiry uint32
 	role          fleet.Role
-	state         State // 0 if the record was verified but memberlist has not added the member
+	state         State
 }
 
 func newMembers(cfg Config, counts *counters, notify func()) *members {
@@ -169,7 +171,7 @@ func (m *members) listed() []Member {
 	m.mu.Lock()
 	out := make([]Member, 0, len(m.rows))
 	for id, r := range m.rows {
-		if r.state == 0 {
+		if r.state == notAdded {
 			continue
 		}
 		out = append(out, r.member(id, m.cfg.Cell))
@@ -190,7 +192,7 @@ func (r *row) member(id fleet.NodeID, cell string) Member {
 func (m *members) get(id fleet.NodeID) (Member, bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if r := m.rows[id]; r != nil && r.state != 0 {
+	if r := m.rows[id]; r != nil && r.state != notAdded {
 		return r.member(id, m.cfg.Cell), true
 	}
 	return Member{}, false
@@ -209,10 +211,7 @@ func (m *members) recheck() {
 	}
 	m.mu.Unlock()
 
-	gone := slices.DeleteFunc(all, func(h held) bool {
-		_, err := m.cfg.Verify(h.raw)
-		return err == nil
-	})
+	gone := slices.DeleteFunc(all, func(h held) bool { return m.isValid(h.raw) })
 
 	// The lock was released for verification, so keep a member whose record has changed since.
 	m.mu.Lock()
@@ -226,6 +225,11 @@ func (m *members) recheck() {
 	if len(gone) > 0 {
 		m.notify()
 	}
+}
+
+func (m *members) isValid(record []byte) bool {
+	_, err := m.cfg.Verify(record)
+	return err == nil
 }
 
 // NotifyAlive implements memberlist.AliveDelegate. It rejects a member without a valid node
@@ -284,23 +288,24 @@ func (m *members) store(id fleet.NodeID, raw []byte, record identity.NodeRecord)
 	defer m.mu.Unlock()
 
 	r := m.rows[id]
-	stillValid := func() bool { // false if, for example, the issuer's clock was ahead
-		_, err := m.cfg.Verify(r.raw)
-		return err == nil
-	}
-	switch {
-	case r != nil && record.Epoch < r.epoch && stillValid():
-		return fleet.Errorf(fleet.Conflict, "the node record is stale: a newer one is known")
-	case r != nil && bytes.Equal(r.raw, raw):
-		return nil
-	case r == nil:
+	if r == nil {
 		if len(m.rows) >= m.cfg.MaxMembers && !m.evictLocked() {
 			return fleet.Errorf(fleet.Throttled, "gossip has reached its limit of %d members", len(m.rows))
 		}
 		r = &row{since: time.Now()}
 		m.rows[id] = r
-	case m.hosts[r.addr] == id:
-		delete(m.hosts, r.addr)
+	} else {
+		// A newer record takes precedence only while it is valid. It may not be if, for example,
+		// the issuer's clock was ahead.
+		if record.Epoch < r.epoch && m.isValid(r.raw) {
+			return fleet.Errorf(fleet.Conflict, "the node record is stale: a newer one is known")
+		}
+		if bytes.Equal(r.raw, raw) {
+			return nil
+		}
+		if m.hosts[r.addr] == id { // another member may have taken over the old address
+			delete(m.hosts, r.addr)
+		}
 	}
 
 	r.raw = raw
@@ -309,7 +314,7 @@ func (m *members) store(id fleet.NodeID, raw []byte, record identity.NodeRecord)
 	r.epoch = record.Epoch
 	r.expiry = record.Expiry
 	m.hosts[record.Addr] = id
-	if r.state != 0 {
+	if r.state != notAdded {
 		m.notify()
 	}
 	return nil

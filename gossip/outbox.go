@@ -76,8 +76,26 @@ func (o *outbox) packet(b []byte, to fleet.NodeID) ([]byte, error) {
 
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	var send [][]byte
+	send := o.queueBroadcastsLocked(parts)
+
 	room := packetRoom
+	for _, message := range send {
+		room -= partLengthSize + len(message)
+	}
+	send = append(send, o.queue.GetBroadcasts(partLengthSize, room)...)
+
+	switch len(send) {
+	case 0:
+		return nil, nil
+	case 1:
+		return send[0], nil
+	}
+	return joinCompound(send), nil
+}
+
+// queueBroadcastsLocked queues the broadcasts among the messages of one batch. It returns the other
+// messages, such as probes, which are meant only for the packet's recipient.
+func (o *outbox) queueBroadcastsLocked(parts [][]byte) (direct [][]byte) {
 	announced := 0 // bytes of alive messages
 	for _, part := range parts {
 		switch part[0] {
@@ -86,10 +104,10 @@ func (o *outbox) packet(b []byte, to fleet.NodeID) ([]byte, error) {
 			o.addLocked(part)
 		case msgSuspect, msgDead:
 			o.addLocked(part)
-		case msgUser: // see GetBroadcasts
+		case msgUser:
+		// Drop the empty message with which GetBroadcasts made memberlist send this packet.
 		default:
-			send = append(send, part)
-			room -= partLengthSize + len(part)
+			direct = append(direct, part)
 		}
 	}
 
@@ -97,15 +115,7 @@ func (o *outbox) packet(b []byte, to fleet.NodeID) ([]byte, error) {
 		o.discardLocked()
 	}
 	o.bulk = announced > bulkSize
-
-	send = append(send, o.queue.GetBroadcasts(partLengthSize, room)...)
-	switch len(send) {
-	case 0:
-		return nil, nil
-	case 1:
-		return send[0], nil
-	}
-	return joinCompound(send), nil
+	return direct
 }
 
 // addLocked queues a message, which replaces any other about the same member.

@@ -83,6 +83,7 @@ func (t *joinTarget) opened(conn net.Conn, err error) (net.Conn, error) {
 	return conn, nil
 }
 
+// end interrupts the state exchange when the join's context is done.
 func (t *joinTarget) end() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -138,14 +139,8 @@ func (p *port) stop() {
 }
 
 func (p *port) readPackets() {
-	buf := make([]byte, maxPacketSize+1)
+	buf := make([]byte, maxPacketSize+1) // the extra byte reveals a packet that is too large
 	var sources budget
-	refused := 0 // claims rejected in the current packet
-	filter := messageFilter{self: p.filter.self, refuse: func() {
-		p.filter.refuse()
-		refused++
-	}}
-
 	for {
 		n, from, err := p.cfg.Packet.ReadFrom(buf)
 		if p.ctx.Err() != nil || errors.Is(err, net.ErrClosed) {
@@ -178,15 +173,11 @@ func (p *port) readPackets() {
 		}
 		p.counts.packetsOpened.Add(1)
 
-		refused = 0
-		plain, err = filter.packet(plain)
-		if err != nil {
-			filter.refuse()
-		}
-		if refused > 0 {
+		plain, refused := p.filterPacket(plain)
+		if refused {
 			blame()
 		}
-		if err != nil || plain == nil {
+		if plain == nil {
 			continue
 		}
 
@@ -196,6 +187,22 @@ func (p *port) readPackets() {
 			p.counts.packetsDropped.Add(1)
 		}
 	}
+}
+
+// filterPacket returns the valid messages of a decrypted packet, or nil if there are none. It also
+// reports whether the filter rejected the packet or any message in it.
+func (p *port) filterPacket(plain []byte) (valid []byte, refused bool) {
+	filter := messageFilter{self: p.filter.self, refuse: func() {
+		p.filter.refuse()
+		refused = true
+	}}
+
+	valid, err := filter.packet(plain)
+	if err != nil {
+		p.filter.refuse()
+		return nil, true
+	}
+	return valid, refused
 }
 
 func (p *port) acceptStreams() {
@@ -307,8 +314,11 @@ func (p *port) WriteTo(b []byte, addr string) (time.Time, error) {
 // nodes, because a removed node may still have the gossip key.
 func (p *port) WriteToAddress(b []byte, addr memberlist.Address) (time.Time, error) {
 	b, err := p.outbox.packet(b, fleet.NodeID(addr.Name))
+	if err != nil {
+		return time.Now(), err
+	}
 	if b == nil || p.blocked(fleet.NodeID(addr.Name)) {
-		return time.Now(), err // a blocked node looks like ordinary packet loss to memberlist
+		return time.Now(), nil // a blocked node looks like ordinary packet loss to memberlist
 	}
 	return p.WriteTo(b, addr.Addr)
 }

@@ -73,7 +73,7 @@ func (r *Ring) rejoin(ctx context.Context) {
 	}
 	backoff.next = backoff.first
 
-	unsettled := time.Now()
+	unsettledAt := time.Now() // when the last settling period began
 	wait := startDelay(len(r.cfg.Seeds()), rand.Float64())
 	if r.cfg.Fast {
 		wait = 0
@@ -90,10 +90,11 @@ func (r *Ring) rejoin(ctx context.Context) {
 			// Heavy churn: reschedule the next round instead of waiting out the steady interval. Keep a
 			// short delay, because more changes are likely to follow.
 			timer.Stop()
-			if time.Since(unsettled) >= settling {
-				unsettled = time.Now()
+			if time.Since(unsettledAt) >= settling {
+				unsettledAt = time.Now()
 				backoff.next = backoff.first
-				due = unsettled.Add(backoff.first + startDelay(len(r.cfg.Seeds()), rand.Float64()))
+				spread := startDelay(len(r.cfg.Seeds()), rand.Float64())
+				due = unsettledAt.Add(backoff.first + spread)
 			}
 			continue
 		case <-timer.C:
@@ -101,25 +102,39 @@ func (r *Ring) rejoin(ctx context.Context) {
 
 		missing, alive := r.missing(r.cfg.Seeds())
 		if r.members.changes() >= churnThreshold(alive) {
-			unsettled = time.Now()
+			unsettledAt = time.Now()
 		}
-		settled := time.Since(unsettled) >= settling
-		if len(missing) > 0 && (!settled || shouldContact(len(missing), alive, rand.Float64())) {
-			err := r.call(ctx, missing)
-			if err != nil && ctx.Err() == nil {
-				r.cfg.Logger.Debug("cannot reach hosts that are missing from gossip", "missing", len(missing), "err", err)
-			}
-			if err != nil && !settled {
-				// Those hosts seem to be offline. Sync with a live member, in case this host missed the gossip
-				// about one that came back.
-				_ = r.call(ctx, r.members.sample(seedsPerJoin)) // the next round retries soon
-			}
-		}
+		settled := time.Since(unsettledAt) >= settling
+		r.contactMissing(ctx, missing, alive, settled)
 
 		// A host that is alone keeps retrying even if no seed is missing, because it may not have
 		// received the registry yet.
 		complete := len(missing) == 0 && alive > 1
 		due = time.Now().Add(backoff.after(complete, rand.Float64()))
+	}
+}
+
+// contactMissing tries to join through one of the missing hosts. In a settled ring, only a few
+// members do so in each round.
+func (r *Ring) contactMissing(ctx context.Context, missing []Seed, alive int, settled bool) {
+	if len(missing) == 0 {
+		return
+	}
+	if settled && !shouldContact(len(missing), alive, rand.Float64()) {
+		return
+	}
+
+	err := r.call(ctx, missing)
+	if err == nil {
+		return
+	}
+	if ctx.Err() == nil {
+		r.cfg.Logger.Debug("cannot reach hosts that are missing from gossip", "missing", len(missing), "err", err)
+	}
+	if !settled {
+		// Those hosts seem to be offline. Sync with a live member, in case this host missed the gossip
+		// about one that came back.
+		_ = r.call(ctx, r.members.sample(seedsPerJoin)) // the next round retries soon
 	}
 }
 

@@ -32,6 +32,12 @@ const (
 	packMap16     = 0xde
 )
 
+// The bits of a "fix" type byte that hold the length.
+const (
+	fixMapLength = 0x0f
+	fixStrLength = 0x1f
+)
+
 // kind is a field's type. Any field may also be nil.
 type kind uint8
 
@@ -176,16 +182,18 @@ func (f field) readValue(b []byte) (value, []byte, bool) {
 	return v, rest, true
 }
 
-func mapHeader(b []byte) (int, []byte, bool) {
+// mapHeader parses the start of a map, and returns its number of entries.
+func mapHeader(b []byte) (entries int, rest []byte, ok bool) {
 	switch {
-	case len(b) >= 1 && b[0]&0xf0 == packFixMap:
-		return int(b[0] & 0x0f), b[1:], true
+	case len(b) >= 1 && b[0]&^fixMapLength == packFixMap:
+		return int(b[0] & fixMapLength), b[1:], true
 	case len(b) >= 3 && b[0] == packMap16:
 		return int(binary.BigEndian.Uint16(b[1:])), b[3:], true
 	}
 	return 0, nil, false
 }
 
+// readRaw parses a string or a byte slice: a type byte, up to two bytes of length, and the data.
 func readRaw(b []byte) (data, rest []byte, ok bool) {
 	if len(b) == 0 {
 		return nil, nil, false
@@ -193,8 +201,8 @@ func readRaw(b []byte) (data, rest []byte, ok bool) {
 
 	var size, head int
 	switch c := b[0]; {
-	case c&0xe0 == packFixStr:
-		size, head = int(c&0x1f), 1
+	case c&^fixStrLength == packFixStr:
+		size, head = int(c&fixStrLength), 1
 	case (c == packStr8 || c == packBin8) && len(b) >= 2:
 		size, head = int(b[1]), 2
 	case (c == packStr16 || c == packBin16) && len(b) >= 3:
@@ -209,6 +217,7 @@ func readRaw(b []byte) (data, rest []byte, ok bool) {
 	return b[head : head+size], b[head+size:], true
 }
 
+// readNumber parses a big-endian integer, and rejects a negative one. b must not be empty.
 func readNumber(b []byte) (uint64, []byte, bool) {
 	if b[0] <= packMaxFixInt {
 		return uint64(b[0]), b[1:], true
@@ -235,7 +244,9 @@ func readNumber(b []byte) (uint64, []byte, bool) {
 	for _, c := range b[1 : 1+width] {
 		n = n<<8 | uint64(c)
 	}
-	if signed := b[0] >= packInt8; signed && n>>(8*width-1) != 0 {
+	signed := b[0] >= packInt8
+	signBit := b[1] & 0x80
+	if signed && signBit != 0 {
 		return 0, nil, false // negative
 	}
 	return n, b[1+width:], true
