@@ -25,8 +25,11 @@ func (c *Client) BindBaselines(ctx context.Context, req *ssm.SendCommandRequest,
 	}
 
 	stored, err := c.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: "Baseline", Contents: true})
-	if err != nil || len(stored.Definitions) == 0 {
+	if err != nil {
 		return err
+	}
+	if len(stored.Definitions) == 0 {
+		return nil
 	}
 	if nodes == nil {
 		if nodes, err = c.groupedTargets(ctx, req); err != nil {

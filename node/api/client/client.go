@@ -390,7 +390,7 @@ func (c *Client) dialOne(parent context.Context, addr string) (_ *transport.Conn
 	c.fence(ctx, conn, addr)
 
 	sign := func(ctx context.Context) ([]byte, error) { return c.connectProof(ctx, conn) }
-	proof, failed, err := signInTurn(parent, sign)
+	proof, passTurn, err := signInTurn(parent, sign)
 	if err != nil {
 		_ = conn.Close() // nothing was sent
 		return nil, nil, err
@@ -401,27 +401,38 @@ func (c *Client) dialOne(parent context.Context, addr string) (_ *transport.Conn
 		defer cancel()
 	}
 
-	req, early := c.prefetchRequest(ctx, conn)
-	w, answer, err := greet(ctx, conn, proof, req)
-	if err == nil {
-		err = c.verifyVoter(ctx, conn, w)
-	}
+	welcome, err := c.authenticate(ctx, conn, proof)
 	if err != nil {
-		failed()
+		passTurn()
 		_ = conn.Close() // report the earlier error instead
 		return nil, nil, explainTimeout(ctx, began, err)
+	}
+
+	c.recordTime(conn.Peer.Node, welcome.Time)
+	c.mu.Lock()
+	c.askFrom = welcome.AskFrom
+	c.limited = welcome.Limited
+	c.mu.Unlock()
+	return conn, welcome.Quorum[:min(len(welcome.Quorum), maxQuorum)], nil
+}
+
+// authenticate sends the operator's proof and verifies that the host is a voter. Only then does it
+// keep the response to Options.Prefetch, which is sent together with the proof.
+func (c *Client) authenticate(ctx context.Context, conn *transport.Conn, proof []byte) (*Welcome, error) {
+	req, early := c.prefetchRequest(ctx, conn)
+	welcome, answer, err := greet(ctx, conn, proof, req)
+	if err != nil {
+		return nil, err
+	}
+	if err := c.verifyVoter(ctx, conn, welcome); err != nil {
+		return nil, err
 	}
 
 	if answer != nil {
 		early.answer = answer
 		c.prefetched.Store(early)
 	}
-	c.recordTime(conn.Peer.Node, w.Time)
-	c.mu.Lock()
-	c.askFrom = w.AskFrom
-	c.limited = w.Limited
-	c.mu.Unlock()
-	return conn, w.Quorum[:min(len(w.Quorum), maxQuorum)], nil
+	return welcome, nil
 }
 
 // prefer moves addr to the front of the address list. It also appends the voters' addresses,
@@ -575,12 +586,17 @@ func (c *Client) call(ctx context.Context, operation string, req, resp any, stal
 		}
 	}
 
-	// Sign once for all retries, so that the fleet applies the change at most once.
 	var proof []byte
 	if op.Class == ops.Signed {
-		if withheld, err := c.withhold(ctx, operation, req, body); withheld {
+		// While Review rehearses changes, they are collected instead of sent.
+		if collected, rehearsing := ctx.Value(rehearsalKey{}).(*[]fleet.ProposedChange); rehearsing {
+			return collectChange(collected, operation, req, body)
+		}
+		if err := c.reviewChange(ctx, operation, req); err != nil {
 			return err
 		}
+
+		// Sign once for all retries, so that the fleet applies the change at most once.
 		if proof, err = c.sign(ctx, operation, body); err != nil {
 			return err
 		}
@@ -593,10 +609,15 @@ func (c *Client) call(ctx context.Context, operation string, req, resp any, stal
 		}
 	}
 
+	return c.send(ctx, request{operation: operation, body: body, proof: proof, stale: stale}, resp)
+}
+
+// send sends an encoded request with retries, and decodes the response into resp unless that is nil.
+func (c *Client) send(ctx context.Context, r request, resp any) error {
 	// The timeout starts only now, because a review or a signature can wait for a person.
 	if _, hasDeadline := ctx.Deadline(); !hasDeadline {
 		timeout := c.opts.Timeout
-		if operation == ops.ChangeQuorum.Name {
+		if r.operation == ops.ChangeQuorum.Name {
 			timeout = max(timeout, longestOperation)
 		}
 		var cancel context.CancelFunc
@@ -604,12 +625,11 @@ func (c *Client) call(ctx context.Context, operation string, req, resp any, stal
 		defer cancel()
 	}
 
-	r := request{operation: operation, body: body, proof: proof, stale: stale}
 	answer, err := c.withRetries(ctx, func(ctx context.Context) ([]byte, error) { return c.once(ctx, r) })
-	if err != nil && operation == ops.SendCommand.Name {
-		return explainOldVoters(body, err)
-	}
 	if err != nil {
+		if r.operation == ops.SendCommand.Name {
+			return explainOldVoters(r.body, err)
+		}
 		return err
 	}
 
@@ -617,7 +637,7 @@ func (c *Client) call(ctx context.Context, operation string, req, resp any, stal
 		return nil
 	}
 	if err := json.Unmarshal(answer, resp); err != nil {
-		return fmt.Errorf("response to %s: %w", operation, err)
+		return fmt.Errorf("response to %s: %w", r.operation, err)
 	}
 	return nil
 }
@@ -643,6 +663,10 @@ func (c *Client) sign(ctx context.Context, operation string, body []byte) ([]byt
 }
 
 // withRetries calls f until it succeeds, fails permanently or times out.
+//
+// Errors of kind NoQuorum have two meanings. If no address responded, all are tried again. If a
+// voter reported that it has no quorum, each other address is tried within noQuorumTimeout, and
+// that report is returned if none responds.
 func (c *Client) withRetries(ctx context.Context, f func(context.Context) ([]byte, error)) ([]byte, error) {
 	backoff := firstBackoff
 	var bestErr error         // the last error that is more informative than a timeout
@@ -664,12 +688,13 @@ func (c *Client) withRetries(ctx context.Context, f func(context.Context) ([]byt
 
 		// That the remaining addresses do not respond is less useful than the report of no quorum.
 		noVoterLeft := quorumLost && noneAnswered
+		if noVoterLeft && kind == fleet.NoQuorum {
+			return nil, bestErr
+		}
+
 		informative := ctx.Err() == nil && !noVoterLeft
 		if bestErr == nil || informative {
 			bestErr = err
-		}
-		if kind == fleet.NoQuorum && noVoterLeft {
-			return nil, bestErr
 		}
 
 		// A voter without a quorum may only be cut off from the others. Try them, but briefly.

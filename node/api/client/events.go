@@ -98,7 +98,9 @@ func (c *Client) Events(ctx context.Context, req fleet.ListEventsRequest, each f
 	for {
 		err := c.eventStream(ctx, r.req, r.receive)
 		switch {
-		case err == nil, r.failed != nil:
+		case err == nil:
+			return nil
+		case r.failed != nil: // the callback's errors are never retried
 			return err
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
@@ -194,8 +196,11 @@ func (c *Client) eventStream(ctx context.Context, req fleet.ListEventsRequest, e
 		if b.Error != nil {
 			return b.Error.Err()
 		}
-		if err := each(&b); err != nil || b.End {
+		if err := each(&b); err != nil {
 			return err
+		}
+		if b.End {
+			return nil
 		}
 		idleTimer.Reset(streamIdleTimeout)
 	}

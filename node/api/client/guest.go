@@ -145,11 +145,7 @@ func (g *Guest) call(ctx context.Context, call GuestCall, read func(*GuestReply)
 			unreached = errors.Join(unreached, fmt.Errorf("%s: %w", addr, err))
 			continue
 		}
-		if reply.Message != "" {
-			err = fleet.Errorf(reply.Kind, "%s", reply.Message).WithHint("%s", reply.Hint)
-		} else {
-			err = read(reply)
-		}
+		err = readGuestReply(reply, read)
 		if err == nil {
 			g.prefer([]string{addr}, nil)
 			return nil
@@ -169,6 +165,14 @@ func (g *Guest) call(ctx context.Context, call GuestCall, read func(*GuestReply)
 		return voterErr
 	}
 	return fleet.Errorf(fleet.NoQuorum, "no voter accepts logins: %v", unreached)
+}
+
+// readGuestReply returns the error that a reply carries, or else passes the reply to read.
+func readGuestReply(reply *GuestReply, read func(*GuestReply) error) error {
+	if reply.Message != "" {
+		return fleet.Errorf(reply.Kind, "%s", reply.Message).WithHint("%s", reply.Hint)
+	}
+	return read(reply)
 }
 
 // prefer puts addresses before and after the known ones, and drops duplicates and invalid ones.

@@ -37,18 +37,17 @@ func (c *Client) Review(ctx context.Context, rehearse func(context.Context) erro
 	return ctx, review(ctx, c, changes)
 }
 
-// withhold reviews or collects one change, and reports whether it must not be sent.
-func (c *Client) withhold(ctx context.Context, operation string, req any, body []byte) (_ bool, err error) {
-	collected, rehearsing := ctx.Value(rehearsalKey{}).(*[]fleet.ProposedChange)
-	if !rehearsing {
-		// Review rehearses the call, which comes back here and is collected below.
-		_, err := c.Review(ctx, func(ctx context.Context) error { return c.Call(ctx, operation, req, nil) })
-		return err != nil, err
-	}
+// reviewChange has one change reviewed. Review rehearses the call, which then ends in collectChange.
+func (c *Client) reviewChange(ctx context.Context, operation string, req any) error {
+	_, err := c.Review(ctx, func(ctx context.Context) error { return c.Call(ctx, operation, req, nil) })
+	return err
+}
 
+// collectChange adds a change to those of a rehearsal, with the body that would be sent.
+func collectChange(collected *[]fleet.ProposedChange, operation string, req any, body []byte) (err error) {
 	if d, ok := req.(*defineBatch); ok {
 		body, err = d.envelope(body)
 	}
 	*collected = append(*collected, fleet.ProposedChange{Operation: operation, Body: body})
-	return true, err
+	return err
 }

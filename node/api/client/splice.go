@@ -36,28 +36,32 @@ const directFirst = time.Second
 
 // Splice opens a tunnel to a quorum member that the agent chooses. The agent only forwards
 // bytes, so the caller must authenticate the peer.
-func (l *Local) Splice(ctx context.Context) (_ net.Conn, err error) {
+func (l *Local) Splice(ctx context.Context) (net.Conn, error) {
 	conn, err := adminpipe.Dial(ctx, l.socket)
 	if err != nil {
 		return nil, l.dialError(err)
 	}
-	defer func() {
-		if err != nil {
-			_ = conn.Close() // report the earlier error instead
-		}
-	}()
 
 	upgraded, err := upgrade(ctx, conn, SpliceName, LocalHost, nil)
+	if err != nil {
+		_ = conn.Close() // report the earlier error instead
+		return nil, l.spliceError(err)
+	}
+	return upgraded, nil
+}
+
+// spliceError explains why the agent did not open a tunnel.
+func (l *Local) spliceError(err error) error {
 	refusal, refused := errors.AsType[*fleet.Error](err)
 	switch {
 	case refused && refusal.Kind == fleet.NotFound:
-		return nil, fleet.Errorf(fleet.Unavailable, "the agent on this host runs a release that cannot forward connections")
+		return fleet.Errorf(fleet.Unavailable, "the agent on this host runs a release that cannot forward connections")
 	case errors.Is(err, os.ErrDeadlineExceeded):
-		return nil, fleet.Errorf(fleet.Unavailable, "the agent did not connect to a voter in time")
-	case err != nil && !refused:
-		return nil, l.dialError(err)
+		return fleet.Errorf(fleet.Unavailable, "the agent did not connect to a voter in time")
+	case refused:
+		return err
 	}
-	return upgraded, err
+	return l.dialError(err)
 }
 
 // Reach opens a tunnel to a host through the current quorum member, which only forwards bytes.

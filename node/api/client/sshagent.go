@@ -77,34 +77,42 @@ func signInTurn(ctx context.Context, sign func(context.Context) ([]byte, error))
 	}
 	pass := sync.OnceFunc(func() { <-t.turn })
 
-	late := time.Since(began) > voterPatience
-	if late {
+	if time.Since(began) > voterPatience {
 		// The voter has given up, so the signature would be wasted.
-		err = errSlowSignature
-	} else {
-		bounded, cancel := context.WithTimeout(ctx, connectSignTimeout)
-		defer cancel()
-		proof, err = sign(bounded)
-		late = time.Since(began) > voterPatience
+		t.markSlow()
+		pass()
+		return nil, nil, errSlowSignature
 	}
 
+	ctx, cancel := context.WithTimeout(ctx, connectSignTimeout)
+	defer cancel()
+	proof, err = sign(ctx)
+	if err != nil {
+		t.abortDial(err) // keep the turn, so that nothing asks the agent again
+		return nil, nil, err
+	}
+
+	signedLate := time.Since(began) > voterPatience
+	time.AfterFunc(turnTimeout, pass) // in case the voter stalls
 	failed = func() {
-		t.mu.Lock()
-		defer t.mu.Unlock()
-		t.slow = t.slow || late
+		if signedLate {
+			t.markSlow()
+		}
 		pass()
 	}
+	return proof, failed, nil
+}
 
-	switch {
-	case err == nil:
-		time.AfterFunc(turnTimeout, pass) // in case the voter stalls
-	case errors.Is(err, errSlowSignature):
-		failed()
-	default: // keep the turn, so that nothing asks the agent again
-		t.mu.Lock()
-		t.failed = err
-		t.mu.Unlock()
-		t.abort()
-	}
-	return proof, failed, err
+func (t *signTurns) markSlow() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.slow = true
+}
+
+// abortDial ends all attempts of the dial with the agent's error.
+func (t *signTurns) abortDial(err error) {
+	t.mu.Lock()
+	t.failed = err
+	t.mu.Unlock()
+	t.abort()
 }

@@ -42,7 +42,7 @@ func (c *Client) fence(ctx context.Context, to *transport.Conn, addr string) {
 	}
 
 	t := c.adoptLocalTrust(ctx, root)
-	restored := t != nil && t.Epoch > 1
+	restored := t != nil && t.Epoch > 1 // a fleet starts in epoch 1, and each restore raises it
 	if !restored || t.IsVoter(to.Peer.Node, to.Peer.Key) {
 		return
 	}
@@ -156,7 +156,7 @@ func (c *Client) adoptPresentedTrust(root fleet.PublicKey, raw []byte) (*identit
 	presented, err := identity.ParseTrust(raw, root)
 	known := c.Trust()
 	if err != nil {
-		return known, nil
+		return known, nil // an invalid file is ignored, so the known one decides whether the host is a voter
 	}
 
 	if err := c.opts.TrustFloor.Check(presented); err != nil {

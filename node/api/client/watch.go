@@ -58,7 +58,9 @@ func (c *Client) Watch(ctx context.Context, req fleet.WatchCommandRequest, f fun
 		used := c.currentLink()
 		events, err := c.stream(ctx, body, progress.receive)
 		switch {
-		case err == nil, progress.failed != nil:
+		case err == nil:
+			return nil
+		case progress.failed != nil: // the callback's errors are never retried
 			return err
 		case ctx.Err() != nil:
 			return context.Cause(ctx)
@@ -155,8 +157,11 @@ func (c *Client) stream(ctx context.Context, body []byte, f func(fleet.WatchEven
 	defer res.Body.Close() //nolint:errcheck // nothing is written
 
 	events, done, err := readEvents(res.Body, func() { idleTimer.Reset(streamIdleTimeout) }, f)
-	if done || err != nil {
+	if err != nil {
 		return events, err
+	}
+	if done {
+		return events, nil
 	}
 	return events, c.streamError(ctx, fleet.Errorf(fleet.Unavailable, "the stream ended early"))
 }
@@ -187,8 +192,11 @@ func readEvents(r io.Reader, alive func(), f func(fleet.WatchEvent) error) (even
 			continue
 		}
 		done, err = handleEvent(name, data, f)
-		if err != nil || done {
-			return events, done, err
+		if err != nil {
+			return events, false, err
+		}
+		if done {
+			return events, true, nil
 		}
 		events++
 		name, data = "", nil
