@@ -50,7 +50,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// Control is the part of package control that the handlers use.
+// Control is the part of package statewriter that the handlers use.
 type Control interface {
 	// Mutate commits a signed request and returns the JSON response. It verifies the proof and the
 	// operator's permissions itself.

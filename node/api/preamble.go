@@ -89,7 +89,8 @@ func (s *Server) welcome(who apicall.Caller, store *state.Store, rejection error
 }
 
 // check verifies that an operator signed the proof for this connection, and identifies the caller.
-func (s *Server) check(ctx context.Context, conn net.Conn, proof []byte) (_ apicall.Caller, _ *state.Store, err error) {
+// It records a rejected proof in the audit trail.
+func (s *Server) check(ctx context.Context, conn net.Conn, proof []byte) (apicall.Caller, *state.Store, error) {
 	t, ok := conn.(tlsConn)
 	if !ok {
 		return apicall.Caller{}, nil, fmt.Errorf("connection of type %T is not TLS", conn)
@@ -102,32 +103,48 @@ func (s *Server) check(ctx context.Context, conn net.Conn, proof []byte) (_ apic
 	if err != nil {
 		return apicall.Caller{}, nil, err
 	}
-	defer func() { s.noteRejection(ctx, conn.RemoteAddr().String(), p, binding, err) }()
 
-	store, operator, err := s.operator(ctx, p.Operator, p.Key)
+	store, operator, err := s.verifyProof(ctx, p, binding)
 	if err != nil {
+		s.noteRejection(ctx, conn.RemoteAddr().String(), p, binding, err)
 		return apicall.Caller{}, nil, err
 	}
+	return callerOf(store, operator, p), store, nil
+}
+
+// verifyProof returns the operator that signed a connection's binding, and the state that has them.
+func (s *Server) verifyProof(ctx context.Context, p *identity.SignedProof, binding fleet.Digest) (*state.Store, *fleet.Operator, error) {
+	store, operator, err := s.operator(ctx, p.Operator, p.Key)
+	if err != nil {
+		return nil, nil, err
+	}
+
 	now := s.cfg.Now()
 	err = statewriter.VerifyProof(p, store.Fleet().ID, operator, identity.OperationConnect, binding, now)
 	if fleet.KindOf(err) == fleet.Expired {
-		return apicall.Caller{}, nil, clockError(p.NotAfter, now)
+		return nil, nil, clockError(p.NotAfter, now)
 	}
 	if err != nil {
-		return apicall.Caller{}, nil, err
+		return nil, nil, err
 	}
+	return store, operator, nil
+}
 
+// callerOf identifies the signer of a verified proof, and chooses the quota that their requests use.
+func callerOf(store *state.Store, operator *fleet.Operator, p *identity.SignedProof) apicall.Caller {
 	who := apicall.Caller{Operator: p.Operator, Key: p.Key, Limited: operator.Limited(), Parent: operator.Parent, QuotaKey: p.Key}
 	if l := store.Lease(p.Key); l != nil && who.Parent != "" {
 		// A lease counts against its parent's quota, and all logins of a person share one.
 		// Otherwise a caller could multiply their quota by creating keys.
 		who.QuotaKey = l.ParentKey
+
+		// The login is either the lease's parent, or the lease itself.
 		if login := cmp.Or(store.Lease(l.ParentKey), l).Login; login != nil {
 			who.QuotaKey = sso.ID(login)
 			who.Person = true
 		}
 	}
-	return who, store, nil
+	return who
 }
 
 // addressOf returns a host's address. The registry lags when this voter has moved or was restored
@@ -228,20 +245,28 @@ func explainRejectedKey(store *state.Store, name fleet.OperatorName, key fleet.K
 // principal returns the caller with their current permissions.
 func (s *Server) principal(store *state.Store, c apicall.Caller) (*fleet.Operator, error) {
 	o, err := store.Principal(c.Operator, c.Key)
-	if err == nil && !o.Over(s.cfg.Now().UnixNano()) {
+	if err != nil {
+		if c.Person {
+			return nil, fleet.Errorf(fleet.Unauthenticated, "%v", err).WithHint(sso.LoginHint)
+		}
+		return nil, keyGoneError(c.Operator)
+	}
+	if !o.Over(s.cfg.Now().UnixNano()) {
 		return o, nil
 	}
 
-	expired := err == nil
+	// The caller has expired. If they can regain access themselves, tell them how.
 	switch {
-	case expired && approvedLease(store, c.Key) != nil:
+	case approvedLease(store, c.Key) != nil:
 		return nil, askAgain(o.Roles[0], o.Expiry())
-	case expired && c.Person:
-		return nil, fleet.Errorf(fleet.Unauthenticated, "%s", o.Expiry()).WithHint(sso.LoginHint)
 	case c.Person:
-		return nil, fleet.Errorf(fleet.Unauthenticated, "%v", err).WithHint(sso.LoginHint)
+		return nil, fleet.Errorf(fleet.Unauthenticated, "%s", o.Expiry()).WithHint(sso.LoginHint)
 	}
-	return nil, fleet.Errorf(fleet.Unauthenticated, "the key of operator %q is no longer known to the fleet", c.Operator)
+	return nil, keyGoneError(c.Operator)
+}
+
+func keyGoneError(name fleet.OperatorName) error {
+	return fleet.Errorf(fleet.Unauthenticated, "the key of operator %q is no longer known to the fleet", name)
 }
 
 const (

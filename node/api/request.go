@@ -30,14 +30,12 @@ func (s *Server) wrap(op ops.Operation, r route) http.Handler {
 		err := s.run(c, r)
 		if err == nil {
 			c.NoteSuccess()
-		} else {
-			c.NoteFailure(err)
-		}
-		s.logResult(c, began, err)
-		if err == nil {
+			s.logResult(c, began, nil)
 			return
 		}
 
+		c.NoteFailure(err)
+		s.logResult(c, began, err)
 		if c.Writer.Began() {
 			// Part of the response was already sent. Abort the connection, so that the client sees that it
 			// is incomplete.

@@ -73,8 +73,9 @@ func (s *Server) routes() []route {
 		read(ops.CollectInventory, h.inventory.CollectInventory),
 
 		read(ops.DescribeGossipKey, h.quorum.DescribeGossipKey).requiring(ops.RotateGossipKey.Operation),
-		route{ops.DescribeProgram.Name, apicall.ReadTime, decoded(h.quorum.DescribeProgram)}.requiring(ops.PutProgram),
-		{ops.PutProgram.Name, upload, h.quorum.PutProgram},
+		route{name: ops.DescribeProgram.Name, time: apicall.ReadTime, serve: decoded(h.quorum.DescribeProgram)}.
+			requiring(ops.PutProgram),
+		{name: ops.PutProgram.Name, time: upload, serve: h.quorum.PutProgram},
 		read(ops.DescribeQuorum, h.quorum.DescribeQuorum),
 		read(ops.GetTrust, h.quorum.GetTrust),
 		read(ops.GetCandidate, h.quorum.GetCandidate).requiring(ops.ChangeQuorum.Operation),
@@ -84,7 +85,7 @@ func (s *Server) routes() []route {
 		read(ops.GetSecrets, h.secrets.GetSecrets),
 		read(ops.CompareSecret, h.secrets.CompareSecret),
 
-		{ops.StartSession.Name, stream, h.sessions.StartSession},
+		{name: ops.StartSession.Name, time: stream, serve: h.sessions.StartSession},
 		streamed(ops.ReplaySession, h.sessions.ReplaySession),
 		read(ops.ListSessionSummaries, h.sessions.ListSessionSummaries),
 
@@ -106,29 +107,33 @@ type route struct {
 	serve func(ctx context.Context, c *apicall.Call) error
 }
 
-// signedRoutes returns the routes of all changes. They share one handler, because package control decides them.
+// signedRoutes returns the routes of all changes. They share one handler, because package statewriter decides them.
 func (s *Server) signedRoutes() (all []route) {
 	for _, op := range ops.All {
 		if op == ops.ChangeQuorum.Operation {
-			all = append(all, route{op.Name, membershipTime, s.mutate})
+			all = append(all, route{name: op.Name, time: membershipTime, serve: s.mutate})
 		} else if op.Class == ops.Signed {
-			all = append(all, route{op.Name, mutateTime, s.mutate})
+			all = append(all, route{name: op.Name, time: mutateTime, serve: s.mutate})
 		}
 	}
 	return all
 }
 
-// route connects an operation to its handler.
-func (r route) withTimeout(limit time.Duration) route { return route{r.name, limit, r.serve} }
+// withTimeout returns the route with another timeout.
+func (r route) withTimeout(limit time.Duration) route {
+	r.time = limit
+	return r
+}
 
-// route connects an operation to its handler.
+// requiring returns the route with an additional check: the caller must have the permission for op.
 func (r route) requiring(op ops.Operation) route {
-	return route{r.name, r.time, func(ctx context.Context, c *apicall.Call) error {
+	serve := func(ctx context.Context, c *apicall.Call) error {
 		if err := c.Scope.Require(r.name, op.Name); err != nil {
 			return err
 		}
 		return r.serve(ctx, c)
-	}}
+	}
+	return route{name: r.name, time: r.time, serve: serve}
 }
 
 func pathOf(operation string) string { return client.PathPrefix + operation }
@@ -165,7 +170,7 @@ func (s *Server) mutate(ctx context.Context, c *apicall.Call) error {
 
 // read returns a route for a handler that computes its response from the state and the request.
 func read[Req, Resp any](op ops.Op[Req, Resp], f func(context.Context, *apicall.Call, *state.Store, *Req) (*Resp, error)) route {
-	return route{op.Name, apicall.ReadTime, decoded(func(ctx context.Context, c *apicall.Call, req *Req) error {
+	serve := func(ctx context.Context, c *apicall.Call, req *Req) error {
 		if err := c.ReadScope(ctx); err != nil {
 			return err
 		}
@@ -174,12 +179,13 @@ func read[Req, Resp any](op ops.Op[Req, Resp], f func(context.Context, *apicall.
 			return err
 		}
 		return c.WriteJSON(resp)
-	})}
+	}
+	return route{name: op.Name, time: apicall.ReadTime, serve: decoded(serve)}
 }
 
 // streamed returns a route for a handler that writes its own response and sets its own deadlines.
 func streamed[Req any](op ops.Stream[Req], f func(context.Context, *apicall.Call, *Req) error) route {
-	return route{op.Name, stream, decoded(f)}
+	return route{name: op.Name, time: stream, serve: decoded(f)}
 }
 
 // decoded wraps f in a handler that first decodes the request body into a Req.

@@ -25,18 +25,18 @@ import (
 func (h *Handlers) CheckAccess(ctx context.Context, c *apicall.Call, store *state.Store,
 	req *fleet.CheckAccessRequest) (*fleet.CheckAccessResult, error) {
 	result, err := h.explainAccess(ctx, c, store, req)
-	if err != nil || result.Allowed {
-		return result, err
+	if err != nil {
+		return nil, err
 	}
 	isAttempt := req.Operator == "" && c.Header.Get(client.AttemptHeader) != ""
-	if !isAttempt {
+	if result.Allowed || !isAttempt {
 		return result, nil
 	}
 
 	// The audit record names the attempted operation instead of CheckAccess.
-	document, _ := fleet.CutSelector(req.Document)
+	documentName, _ := fleet.CutSelector(req.Document)
 	c.Action = req.Operation
-	c.SetTarget(document)
+	c.SetTarget(documentName)
 	return nil, policy.Denied("operator %q may not %s: %s", c.Caller.Operator, req.Operation, result.Reason)
 }
 
@@ -63,8 +63,16 @@ func (h *Handlers) explainAccess(ctx context.Context, c *apicall.Call, store *st
 	if result.Allowed || req.Operator == "" {
 		return result, nil
 	}
+	if allowed := h.allowedByOtherKey(c.Scope, store, o, r); allowed != nil {
+		return allowed, nil
+	}
+	return result, nil
+}
 
-	for _, other := range h.otherKeys(c.Scope, store, o) {
+// allowedByOtherKey returns the result for the first of o's other logins and leases that permits
+// a request, or nil if none does.
+func (h *Handlers) allowedByOtherKey(sc *scope.Scope, store *state.Store, o *fleet.Operator, r policy.Request) *fleet.CheckAccessResult {
+	for _, other := range h.otherKeys(sc, store, o) {
 		through := h.decide(other, r)
 		if !through.Allowed {
 			continue
@@ -77,16 +85,17 @@ func (h *Handlers) explainAccess(ctx context.Context, c *apicall.Call, store *st
 		}
 		until := time.Unix(0, other.Until).UTC().Format(time.RFC3339)
 		through.Reason = fmt.Sprintf("with %s, until %s: %s", key, until, through.Reason)
-		return through, nil
+		return through
 	}
-	return result, nil
+	return nil
 }
 
 // principalToCheck returns the operator or lease that a request asks about.
 func (h *Handlers) principalToCheck(sc *scope.Scope, name string) (*fleet.Operator, error) {
 	o, err := sc.Overseen(name, h.Now().UnixNano())
 	if err != nil && !sc.All && name == "me" {
-		// Clients then retry for the caller, so do not record a denial.
+		// Clients first try "me" as an operator's name, and ask about the caller if it is not found.
+		// A denial would add a needless record to the audit trail.
 		return nil, fleet.Errorf(fleet.NotFound, "operator %q not found", name)
 	}
 	return o, err

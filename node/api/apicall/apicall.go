@@ -96,14 +96,16 @@ type Notes interface {
 
 // Authorize rechecks the caller's permission for the operation, and sets c.Scope. It reads the
 // local state, so a revocation takes effect once this host has applied it.
-func (c *Call) Authorize(ctx context.Context) (err error) {
-	defer func() {
+func (c *Call) Authorize(ctx context.Context) error {
+	err := c.authorize(ctx)
+	if err != nil && c.Writer.Began() {
 		// Audit the failure here, because a stream that has started does not return its error.
-		if err != nil && c.Writer.Began() {
-			c.NoteFailure(err)
-		}
-	}()
+		c.NoteFailure(err)
+	}
+	return err
+}
 
+func (c *Call) authorize(ctx context.Context) error {
 	store, err := c.voter.Control.Read(ctx, true)
 	if err != nil {
 		return err

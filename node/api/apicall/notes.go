@@ -113,7 +113,7 @@ func (c *Call) NoteFailure(err error) {
 	case c.Outcome != "":
 		return // already recorded
 	case !needsNote(c.Op) && !signed:
-		return
+		return // an ordinary read is recorded only if it is denied
 	case !needsNote(c.Op) && indeterminate:
 		return // if the change is committed after all, its log entry records it
 	case signed && indeterminate:

@@ -41,8 +41,11 @@ func (h *Handlers) DescribeAssociations(ctx context.Context, c *apicall.Call, _ 
 
 	page, next, err := paging.Of(all, func(d *fleet.Definition) string { return d.Name }, req.NextToken, AssociationsPage)
 	result := &fleet.DescribeAssociationsResult{Associations: []fleet.AssociationView{}, NextToken: next}
-	if err != nil || len(page) == 0 {
+	if err != nil {
 		return result, err
+	}
+	if len(page) == 0 {
+		return result, nil
 	}
 
 	e, err := h.evidence(ctx, c.Scope, c.Scope.Nodes())
@@ -145,44 +148,61 @@ func (h *Handlers) DescribeAssociationHosts(ctx context.Context, c *apicall.Call
 		nodes = []*fleet.Node{n}
 	}
 
-	result := &fleet.DescribeAssociationHostsResult{Hosts: []fleet.AssociationHost{}}
+	page := newHostPage(after, h.HostsPage)
 	if len(all) == 0 {
-		return result, nil
+		return &page.result, nil
 	}
 	e, err := h.evidence(ctx, c.Scope, nodes)
 	if err != nil {
 		return nil, err
 	}
 
-	// A page is limited in bytes. Its token is the association and host of its last row.
-	firstName, afterID, _ := strings.Cut(after, " ")
-	room := h.HostsPage
 	for _, d := range all {
-		if d.Name < firstName || room < 0 {
+		if d.Name < page.afterName || page.full() {
 			continue
 		}
-		err := e.assess(ctx, d, func(host *inventorydb.AssociationState) {
-			onEarlierPage := d.Name == firstName && string(host.InstanceId) <= afterID
-			if room < 0 || onEarlierPage {
-				return
-			}
-
-			result.Hosts = append(result.Hosts, host.AssociationHost)
-			room -= maxRowSize(&host.AssociationHost)
-			if room < 0 {
-				result.NextToken = paging.Token(host.Name + " " + string(host.InstanceId))
-			}
-		})
-		if err != nil {
+		if err := e.assess(ctx, d, page.add); err != nil {
 			return nil, err
 		}
 	}
-	return result, nil
+	return &page.result, nil
+}
+
+// hostPage collects one page of DescribeAssociationHosts. A page is limited in bytes. Its token is
+// the association and host of its last row.
+type hostPage struct {
+	afterName, afterID string // the last row of the previous page
+	room               int    // in bytes
+	result             fleet.DescribeAssociationHostsResult
+}
+
+func newHostPage(after string, size int) *hostPage {
+	p := &hostPage{room: size}
+	p.afterName, p.afterID, _ = strings.Cut(after, " ")
+	p.result.Hosts = []fleet.AssociationHost{} // never null in JSON
+	return p
+}
+
+func (p *hostPage) full() bool { return p.room < 0 }
+
+// add appends a row, unless it belongs to another page.
+func (p *hostPage) add(row *inventorydb.AssociationState) {
+	onEarlierPage := row.Name == p.afterName && string(row.InstanceId) <= p.afterID
+	if p.full() || onEarlierPage {
+		return
+	}
+
+	p.result.Hosts = append(p.result.Hosts, row.AssociationHost)
+	p.room -= maxRowSize(&row.AssociationHost)
+	if p.full() {
+		p.result.NextToken = paging.Token(row.Name + " " + string(row.InstanceId))
+	}
 }
 
 // maxRowSize bounds the size of a row in JSON, where a byte of text can take six.
 func maxRowSize(host *fleet.AssociationHost) int {
-	return 400 + len(host.Name) + len(host.Host) + 6*(len(host.Reason)+len(host.Changes))
+	const fixedSize = 400 // the keys, and the values of bounded length
+	return fixedSize + len(host.Name) + len(host.Host) + 6*(len(host.Reason)+len(host.Changes))
 }
 
 // DescribeAssociationRuns asks a host for its recent runs of an association.

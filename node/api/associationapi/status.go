@@ -82,12 +82,13 @@ func (e *evidence) assess(ctx context.Context, d *fleet.Definition, each func(*i
 		return err
 	}
 
-	keeps, severity, obstacle := e.expect(d)
-	leftOut := e.leftOut(d)
+	selects, severity, obstacle := e.expect(d)
+	whyLeftOut := e.leftOut(d)
 	for _, n := range e.nodes {
+		// A host that matches the targets but is outside the owner's roles is listed with that reason.
 		outside := ""
-		if !keeps(n) {
-			outside = leftOut(n)
+		if !selects(n) {
+			outside = whyLeftOut(n)
 			if outside == "" {
 				continue
 			}
@@ -159,9 +160,13 @@ func (e *evidence) leftOut(d *fleet.Definition) func(*fleet.Node) string {
 // AssessAll calls each for every association and host that the caller may read.
 func (h *Handlers) AssessAll(ctx context.Context, sc *scope.Scope, each func(*inventorydb.AssociationState)) error {
 	all, err := sc.Definitions(fleet.AssociationType, "")
-	if err != nil || len(all) == 0 {
+	if err != nil {
 		return err
 	}
+	if len(all) == 0 {
+		return nil
+	}
+
 	e, err := h.evidence(ctx, sc, sc.Nodes())
 	if err != nil {
 		return err
@@ -177,7 +182,7 @@ func (h *Handlers) AssessAll(ctx context.Context, sc *scope.Scope, each func(*in
 
 // expect returns an association's host filter and severity and, as obstacle, any reason why no
 // host can have a result. obstacle is always set if no version is active.
-func (e *evidence) expect(d *fleet.Definition) (keeps func(*fleet.Node) bool, severity, obstacle string) {
+func (e *evidence) expect(d *fleet.Definition) (selects func(*fleet.Node) bool, severity, obstacle string) {
 	v := e.scope.Store.View
 	version := d.Newest()
 	if v.Paused(d.Type, d.Name) {
@@ -192,7 +197,8 @@ func (e *evidence) expect(d *fleet.Definition) (keeps func(*fleet.Node) bool, se
 
 	a, err := association.Parse(v.DefinedContent(version.Content))
 	if err != nil {
-		return func(*fleet.Node) bool { return true }, "UNSPECIFIED", "this voter cannot read the association"
+		anyHost := func(*fleet.Node) bool { return true } // the targets are unknown
+		return anyHost, "UNSPECIFIED", "this voter cannot read the association"
 	}
 
 	why := "the last rollout did not pass"
@@ -202,6 +208,7 @@ func (e *evidence) expect(d *fleet.Definition) (keeps func(*fleet.Node) bool, se
 		why = "the rollout has not started"
 	}
 
-	keeps = engine.Intended(v, a, v.Owner(state.OwnerName(version), version.Stamp), e.eligible)
-	return keeps, association.Severity(a), cmp.Or(obstacle, "no version is active: "+why)
+	owner := v.Owner(state.OwnerName(version), version.Stamp)
+	selects = engine.Intended(v, a, owner, e.eligible)
+	return selects, association.Severity(a), cmp.Or(obstacle, "no version is active: "+why)
 }

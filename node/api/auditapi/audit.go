@@ -103,12 +103,14 @@ func (h *Handlers) export(ctx context.Context, c *apicall.Call, store *state.Sto
 	if err := send(first); err != nil {
 		return nil, err
 	}
-	return &struct{}{}, trail.Read(ctx, lines.First, lines.Last, func(seq uint64, line []byte) error {
-		if slices.ContainsFunc(gaps, func(gap fleet.AuditRange) bool { return gap.First <= seq && seq <= gap.Last }) {
+	err = trail.Read(ctx, lines.First, lines.Last, func(seq uint64, line []byte) error {
+		containsLine := func(gap fleet.AuditRange) bool { return gap.First <= seq && seq <= gap.Last }
+		if slices.ContainsFunc(gaps, containsLine) {
 			return nil // the line arrived after the checkpoint declared it missing
 		}
 		return send(line)
 	})
+	return &struct{}{}, err // an export has an empty summary
 }
 
 // signCheckpoint returns as soon as enough voters have signed, so that an offline voter causes

@@ -36,25 +36,7 @@ func (h *Handlers) auditStream(ctx context.Context, c *apicall.Call, source line
 	out := &auditWriter{call: c}
 	out.buffer = bufio.NewWriterSize(out, 32<<10)
 
-	// A heartbeat that fails cancels the source, and its error becomes the result.
-	working, cancel := context.WithCancelCause(ctx)
-	var beats sync.WaitGroup
-	stop := func() {
-		cancel(nil)
-		beats.Wait()
-	}
-	defer stop()
-	beats.Go(func() {
-		err := out.beat(working, h.Heartbeat)
-		cancel(err)
-	})
-
-	result, err := source(working, store, out.send)
-	if working.Err() != nil {
-		err = context.Cause(working)
-	}
-	stop()
-
+	result, err := out.sendAll(ctx, store, source, h.Heartbeat)
 	end := client.AuditEnd{End: result}
 	if err != nil {
 		if !c.Writer.Began() || ctx.Err() != nil {
@@ -133,6 +115,27 @@ func (w *auditWriter) send(line []byte) error {
 	defer w.sending.Unlock()
 	_, _ = w.buffer.Write(line) // WriteByte returns the same error
 	return w.buffer.WriteByte('\n')
+}
+
+// sendAll runs source while it sends heartbeats, which have stopped when it returns. A heartbeat
+// that fails cancels the source, and its error becomes the result.
+func (w *auditWriter) sendAll(ctx context.Context, store *state.Store, source lineSource, heartbeat time.Duration) (any, error) {
+	ctx, cancel := context.WithCancelCause(ctx)
+	var beats sync.WaitGroup
+	beats.Go(func() {
+		err := w.beat(ctx, heartbeat)
+		cancel(err)
+	})
+	defer func() {
+		cancel(nil)
+		beats.Wait()
+	}()
+
+	summary, err := source(ctx, store, w.send)
+	if ctx.Err() != nil {
+		return nil, context.Cause(ctx)
+	}
+	return summary, err
 }
 
 // beat checks the caller's permission and sends a heartbeat, until either fails or ctx is done.

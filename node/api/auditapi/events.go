@@ -36,31 +36,10 @@ type eventStream struct {
 }
 
 // ListEvents streams the visible events: past ones, or new ones as they are committed.
-func (h *Handlers) ListEvents(ctx context.Context, c *apicall.Call, req *fleet.ListEventsRequest) (err error) {
-	if req.Follow && req.Until != 0 {
-		return fleet.Errorf(fleet.Invalid, "Follow and Until are mutually exclusive")
-	}
-
-	s := &eventStream{
-		call:      c,
-		control:   h.Control,
-		trail:     h.Trail,
-		heartbeat: h.Heartbeat,
-		next:      req.Next,
-		hosts:     map[fleet.NodeID]bool{},
-		since:     lineTime(req.Since),
-		until:     lineTime(req.Until),
-	}
-	if len(req.On) > 0 || req.Pattern != "" {
-		if s.filter, err = notification.NewFilter(&fleet.Notification{On: req.On, Pattern: req.Pattern}); err != nil {
-			return err
-		}
-	}
-	for _, id := range req.InstanceIds {
-		if _, err := fleet.ParseNodeID(string(id)); err != nil {
-			return err
-		}
-		s.hosts[id] = true
+func (h *Handlers) ListEvents(ctx context.Context, c *apicall.Call, req *fleet.ListEventsRequest) error {
+	s, err := h.newEventStream(c, req)
+	if err != nil {
+		return err
 	}
 
 	if err := s.refresh(ctx, c.Stale); err != nil {
@@ -88,6 +67,38 @@ func (h *Handlers) ListEvents(ctx context.Context, c *apicall.Call, req *fleet.L
 		return s.send(client.EventBatch{Error: new(client.BodyOf(respond.Public(err)))})
 	}
 	return err
+}
+
+// newEventStream validates a request, and returns a stream that has not read the state yet.
+func (h *Handlers) newEventStream(c *apicall.Call, req *fleet.ListEventsRequest) (*eventStream, error) {
+	if req.Follow && req.Until != 0 {
+		return nil, fleet.Errorf(fleet.Invalid, "Follow and Until are mutually exclusive")
+	}
+
+	s := &eventStream{
+		call:      c,
+		control:   h.Control,
+		trail:     h.Trail,
+		heartbeat: h.Heartbeat,
+		next:      req.Next,
+		hosts:     map[fleet.NodeID]bool{},
+		since:     lineTime(req.Since),
+		until:     lineTime(req.Until),
+	}
+	if len(req.On) > 0 || req.Pattern != "" {
+		filter, err := notification.NewFilter(&fleet.Notification{On: req.On, Pattern: req.Pattern})
+		if err != nil {
+			return nil, err
+		}
+		s.filter = filter
+	}
+	for _, id := range req.InstanceIds {
+		if _, err := fleet.ParseNodeID(string(id)); err != nil {
+			return nil, err
+		}
+		s.hosts[id] = true
+	}
+	return s, nil
 }
 
 func lineTime(t fleet.Instant) string {
@@ -119,7 +130,7 @@ func (s *eventStream) advance(ctx context.Context) error {
 		return err
 	}
 	s.beat = time.Now()
-	return s.send(client.EventBatch{})
+	return s.sendPosition()
 }
 
 // oldest returns the number of the first audit line that may have been written at or after since.
@@ -140,14 +151,14 @@ func (s *eventStream) list(ctx context.Context, req *fleet.ListEventsRequest) er
 			return err
 		}
 	}
-	if err := s.send(client.EventBatch{}); err != nil {
+	if err := s.sendPosition(); err != nil {
 		return err
 	}
 
 	oldest := s.oldest(req.Since)
 	for s.next >= oldest {
 		first := max(oldest, audit.FirstLine(s.segment()))
-		if err := s.scan(ctx, first, s.next, true); err != nil {
+		if err := s.scan(ctx, first, s.next, newestFirst); err != nil {
 			return err
 		}
 		if err := s.advance(ctx); err != nil {
@@ -189,7 +200,7 @@ func (s *eventStream) follow(ctx context.Context, req *fleet.ListEventsRequest) 
 	case s.next == 0 || pastEnd:
 		s.next = newest + 1
 	}
-	if err := s.send(client.EventBatch{}); err != nil {
+	if err := s.sendPosition(); err != nil {
 		return err
 	}
 
@@ -197,7 +208,7 @@ func (s *eventStream) follow(ctx context.Context, req *fleet.ListEventsRequest) 
 		store := s.call.Scope.Store
 		if head := store.Audit().Seq; s.next <= head {
 			segmentEnd := audit.FirstLine(s.segment()+1) - 1
-			if err := s.scan(ctx, s.next, min(head, segmentEnd), false); err != nil {
+			if err := s.scan(ctx, s.next, min(head, segmentEnd), oldestFirst); err != nil {
 				return err
 			}
 		} else {
@@ -215,8 +226,16 @@ func (s *eventStream) follow(ctx context.Context, req *fleet.ListEventsRequest) 
 	}
 }
 
+// scanOrder is the direction in which a stream moves through the audit trail.
+type scanOrder int
+
+const (
+	oldestFirst scanOrder = iota
+	newestFirst
+)
+
 // scan sends the events of some lines of one segment, and moves past them.
-func (s *eventStream) scan(ctx context.Context, first, last uint64, backward bool) error {
+func (s *eventStream) scan(ctx context.Context, first, last uint64, order scanOrder) error {
 	// Lines that this voter does not have stay nil.
 	lines := make([][]byte, last+1-first)
 	err := s.trail.ReadConfirmed(ctx, first, last, s.call.Scope.Store.Audit(), func(seq uint64, line []byte) error {
@@ -226,7 +245,7 @@ func (s *eventStream) scan(ctx context.Context, first, last uint64, backward boo
 	if err != nil {
 		return err
 	}
-	if backward {
+	if order == newestFirst {
 		slices.Reverse(lines)
 	}
 
@@ -236,12 +255,12 @@ func (s *eventStream) scan(ctx context.Context, first, last uint64, backward boo
 
 		// Send the position before a gap, so that the client can resume from it on another voter.
 		if batch.Missing > 0 {
-			if err := s.send(client.EventBatch{}); err != nil {
+			if err := s.sendPosition(); err != nil {
 				return err
 			}
 		}
 
-		if backward {
+		if order == newestFirst {
 			s.next -= uint64(taken)
 		} else {
 			s.next += uint64(taken)
@@ -287,6 +306,10 @@ func (s *eventStream) matching(line []byte) (matching []fleet.Event, _ error) {
 	}
 
 	all, err := s.call.Scope.Events(line)
+	if err != nil {
+		return nil, err
+	}
+
 	wantsHost := func(h fleet.AuditHost) bool { return s.hosts[h.ID] }
 	for i := range all {
 		e := &all[i]
@@ -298,7 +321,7 @@ func (s *eventStream) matching(line []byte) (matching []fleet.Event, _ error) {
 			matching = append(matching, e.Event)
 		}
 	}
-	return matching, err
+	return matching, nil
 }
 
 // inPeriod reports whether the time of an audit line is in the requested period. Such times sort as text.
@@ -315,6 +338,9 @@ func (s *eventStream) passesFilter(e *fleet.Event) bool {
 	}
 	return s.filter.Matches(e)
 }
+
+// sendPosition sends a batch without events, which tells the client where it can resume.
+func (s *eventStream) sendPosition() error { return s.send(client.EventBatch{}) }
 
 // send writes a batch with the position at which the client can resume. At position 0 it marks
 // the batch as the last, because resuming from 0 would restart the list.

@@ -11,7 +11,7 @@ import (
 	"fleet/node/peer/rpc"
 )
 
-// Control is the part of package control that the handlers use.
+// Control is the part of package statewriter that the handlers use.
 type Control interface {
 	WriteState(ctx context.Context, stale bool, level uint32, to io.Writer) error
 }

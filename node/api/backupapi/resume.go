@@ -36,39 +36,8 @@ func (h *Handlers) PlanResume(ctx context.Context, _ *apicall.Call, store *state
 		return nil, err
 	}
 
-	// Stop asking before the request times out, so that slow hosts are listed as unknown.
-	ctx, cancel := context.WithTimeout(ctx, apicall.ReadTime*2/3)
-	defer cancel()
-
-	var mu sync.Mutex // guards hosts and result
-	hosts := map[fleet.ResumeChange][]string{}
-	var asking errgroup.Group
-	asking.SetLimit(heldAtOnce)
-	for _, n := range v.Nodes() {
-		asking.Go(func() error {
-			held, err := rpc.MethodHeld.Call(ctx, h.RPC, rpc.Agent(n.ID), &rpc.Empty{})
-			mu.Lock()
-			defer mu.Unlock()
-			if err != nil {
-				result.Unknown = append(result.Unknown, n.Name)
-				return nil
-			}
-
-			changes := associationChanges(v, catalog, n, held.Associations)
-			changes = append(changes, parameterChanges(store, n, held.Parameters)...)
-			for _, change := range changes {
-				hosts[change] = append(hosts[change], n.Name)
-			}
-			return nil
-		})
-	}
-	if err := asking.Wait(); err != nil {
+	if err := h.addHostChanges(ctx, store, catalog, result); err != nil {
 		return nil, err
-	}
-
-	for change, names := range hosts {
-		change.Hosts = nodeset.Fold(names)
-		result.Changes = append(result.Changes, change)
 	}
 	result.Changes = append(result.Changes, heldWork(v, h.Now())...)
 	result.PausedSince = fleet.InstantOf(v.PausedSince())
@@ -78,6 +47,46 @@ func (h *Handlers) PlanResume(ctx context.Context, _ *apicall.Call, store *state
 		return cmp.Or(cmp.Compare(a.Type, b.Type), cmp.Compare(a.Name, b.Name), cmp.Compare(a.Change, b.Change))
 	})
 	return result, nil
+}
+
+// addHostChanges asks every host for its versions of associations and parameters. It adds each
+// resulting change to result once, with the affected hosts, and lists the hosts that do not answer.
+func (h *Handlers) addHostChanges(ctx context.Context, store *state.Store, catalog *engine.Catalog, result *fleet.PlanResumeResult) error {
+	// Stop asking before the request times out, so that slow hosts are listed as unknown.
+	ctx, cancel := context.WithTimeout(ctx, apicall.ReadTime*2/3)
+	defer cancel()
+
+	var mu sync.Mutex // guards hosts and result
+	hosts := map[fleet.ResumeChange][]string{}
+	var asking errgroup.Group
+	asking.SetLimit(heldAtOnce)
+	for _, n := range store.Nodes() {
+		asking.Go(func() error {
+			held, err := rpc.MethodHeld.Call(ctx, h.RPC, rpc.Agent(n.ID), &rpc.Empty{})
+			mu.Lock()
+			defer mu.Unlock()
+			if err != nil {
+				result.Unknown = append(result.Unknown, n.Name)
+				return nil
+			}
+
+			changes := associationChanges(store.View, catalog, n, held.Associations)
+			changes = append(changes, parameterChanges(store, n, held.Parameters)...)
+			for _, change := range changes {
+				hosts[change] = append(hosts[change], n.Name)
+			}
+			return nil
+		})
+	}
+	if err := asking.Wait(); err != nil {
+		return err
+	}
+
+	for change, names := range hosts {
+		change.Hosts = nodeset.Fold(names)
+		result.Changes = append(result.Changes, change)
+	}
+	return nil
 }
 
 // associationChanges compares the association versions that a host last ran with the restored ones.
@@ -121,20 +130,20 @@ func parameterChanges(store *state.Store, n *fleet.Node, cached []rpc.HeldVersio
 	grants := keyring.GrantsFor(store, n.Labels)
 	for _, p := range cached {
 		change := fleet.ResumeChange{Type: "parameter", Name: rpc.Printable(p.Name)}
-		now, err := store.FindVersion(definition.Parameter, p.Name, "")
+		stored, err := store.FindVersion(definition.Parameter, p.Name, "")
 		switch {
 		case err != nil:
 			change.Change = "applications lose it: it does not exist"
 		case !slices.ContainsFunc(grants, func(g rpc.GrantedPath) bool { return fleet.Covers(g.Path, p.Name) }):
 			change.Change = "applications lose it: no grant covers it"
-		case now.Stamp == p.Stamp:
-			continue
-		case now.Stamp > store.PausedSince():
-			change.Change = fmt.Sprintf("applications get version %d, which was stored after the restore", now.N)
-		case now.N == p.Version:
-			change.Change = fmt.Sprintf("applications get the restored version %d, instead of a lost one with that number", now.N)
+		case stored.Stamp == p.Stamp:
+			continue // the host has this very version
+		case stored.Stamp > store.PausedSince():
+			change.Change = fmt.Sprintf("applications get version %d, which was stored after the restore", stored.N)
+		case stored.N == p.Version:
+			change.Change = fmt.Sprintf("applications get the restored version %d, instead of a lost one with that number", stored.N)
 		default:
-			change.Change = fmt.Sprintf("applications go from version %d to %d", p.Version, now.N)
+			change.Change = fmt.Sprintf("applications go from version %d to %d", p.Version, stored.N)
 		}
 		all = append(all, change)
 	}

@@ -39,12 +39,35 @@ func (l *cache) forInventory(ctx context.Context, now time.Time, fetch fetchFunc
 // get returns the cached view if it is recent and reuse accepts it, and otherwise fetches one.
 func (l *cache) get(ctx context.Context, now time.Time, fetch fetchFunc,
 	reuse func(*View) bool) (*View, error) {
+	cached, announced := l.lookup(ctx, now, reuse)
+	if cached != nil {
+		return cached, nil
+	}
+	if announced {
+		defer l.endFetch()
+	}
+
+	view, err := fetch(ctx)
+	if err != nil {
+		return view, err
+	}
+	if ctx.Err() == nil { // a canceled fetch lacks the other voters' heartbeats
+		l.store(view)
+	}
+	return view, nil
+}
+
+// lookup returns the cached view, or nil if the caller must fetch one. If announced is true, later
+// requests wait for that fetch, so the caller must call endFetch after it.
+func (l *cache) lookup(ctx context.Context, now time.Time, reuse func(*View) bool) (cached *View, announced bool) {
 	l.mu.Lock()
-	reusable := l.newest != nil && reuse(l.newest)
-	current := func() bool { return reusable && now.Sub(l.newest.Now).Abs() <= maxListingAge }
+	defer l.mu.Unlock()
+	if l.newest == nil || !reuse(l.newest) {
+		return nil, false
+	}
 
 	// Wait for a fetch that is in progress, but only once, so that failures do not add up.
-	if other := l.fetching; other != nil && reusable && !current() {
+	if other := l.fetching; other != nil && !l.recentLocked(now) {
 		l.mu.Unlock()
 		select {
 		case <-other:
@@ -52,33 +75,32 @@ func (l *cache) get(ctx context.Context, now time.Time, fetch fetchFunc,
 		}
 		l.mu.Lock()
 	}
-	if current() {
-		defer l.mu.Unlock()
-		return l.newest, nil
-	}
 
-	// Announce this fetch, so that later requests wait for it.
-	if reusable && l.fetching == nil {
-		l.fetching = make(chan struct{})
-		defer func() {
-			l.mu.Lock()
-			defer l.mu.Unlock()
-			close(l.fetching)
-			l.fetching = nil
-		}()
+	if l.recentLocked(now) {
+		return l.newest, false
 	}
-	l.mu.Unlock()
-
-	s, err := fetch(ctx)
-	if err != nil || ctx.Err() != nil { // a canceled fetch lacks the other voters' heartbeats
-		return s, err
+	if l.fetching != nil {
+		return nil, false
 	}
+	l.fetching = make(chan struct{})
+	return nil, true
+}
 
+func (l *cache) recentLocked(now time.Time) bool { return now.Sub(l.newest.Now).Abs() <= maxListingAge }
+
+// endFetch wakes the requests that wait for the announced fetch.
+func (l *cache) endFetch() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	// Fetches can overlap. Keep the one that started last.
-	if l.newest == nil || !s.Now.Before(l.newest.Now) {
-		l.newest = s
+	close(l.fetching)
+	l.fetching = nil
+}
+
+// store caches a view. Fetches can overlap, so it keeps the one that started last.
+func (l *cache) store(view *View) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.newest == nil || !view.Now.Before(l.newest.Now) {
+		l.newest = view
 	}
-	return s, nil
 }

@@ -11,7 +11,7 @@ import (
 	"fleet/node/peer/presence"
 )
 
-// Control is the part of package control that a Source uses.
+// Control is the part of package statewriter that a Source uses.
 type Control interface {
 	Presence(ctx context.Context) map[fleet.NodeID]presence.Seen
 	Quorum(ctx context.Context) (statewriter.QuorumView, error)
