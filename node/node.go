@@ -126,13 +126,14 @@ type Node struct {
 
 // New opens the data directory and builds the host. It opens the port, the journal and the
 // blob store, but starts nothing. On error it releases them.
-func New(cfg Config) (_ *Node, err error) {
+func New(cfg Config) (*Node, error) {
 	if cfg.Now == nil {
 		cfg.Now = time.Now
 	}
 	cfg.DiskBudget = cmp.Or(cfg.DiskBudget, DefaultDiskBudget)
 
-	own, err := upgradestep.Begin(upgradestep.Config{
+	// This comes first, so that it counts the failed starts of a newly installed binary.
+	program, err := upgradestep.Begin(upgradestep.Config{
 		DataDir:        cfg.DataDir,
 		Path:           cfg.Program,
 		Version:        cfg.Version,
@@ -160,37 +161,47 @@ func New(cfg Config) (_ *Node, err error) {
 	n.self = self.New(n.life.Context(), self.Config{
 		Dir:         dir,
 		Info:        info,
-		Unconfirmed: own.Unconfirmed.Load,
+		Unconfirmed: program.Unconfirmed.Load,
 		Now:         n.cfg.Now,
 		Logger:      n.log,
 	})
-	n.program = own.Of(n)
+	n.program = program.Of(n)
 	n.ringKeys = gossipkeys.New(n, dir)
 	n.splices = splice.New(n)
 	n.view = cmp.Or(cfg.view, roster.NewView(cfg.Now))
 	// This logger is created early, so that its level can be set before gossip starts.
 	n.ringLog = logging.QuietOnShutdown(n.Log("gossip"), n.life.Stopping)
 
-	var undo []func() error
-	defer func() {
-		if err == nil {
-			return
-		}
-		n.life.End(err)
-		for i := len(undo) - 1; i >= 0; i-- {
-			err = errors.Join(err, undo[i]())
-		}
-	}()
+	if err := n.build(); err != nil {
+		return nil, n.abortBuild(err)
+	}
+	return n, nil
+}
 
+// abortBuild releases what a failed build has opened. It returns err together with any further errors.
+func (n *Node) abortBuild(err error) error {
+	n.life.End(err)
+	if n.rpc != nil {
+		err = errors.Join(err, n.rpc.Close())
+	}
+	if n.transport != nil {
+		err = errors.Join(err, n.transport.Close())
+	}
+	return err
+}
+
+// build loads the host's saved state, and builds each service after those that it needs.
+func (n *Node) build() error {
+	dir := n.self.Dir()
 	saved, err := n.self.Load()
 	if err != nil {
-		return nil, err
+		return err
 	}
 	n.nextRoot = rootrecovery.Open(n.self)
 
 	gone, err := dir.Gone()
 	if err != nil {
-		return nil, err
+		return err
 	}
 	if gone != nil {
 		n.self.MarkGone(gone)
@@ -198,22 +209,19 @@ func New(cfg Config) (_ *Node, err error) {
 
 	n.boot, err = self.NewInstance()
 	if err != nil {
-		return nil, err
+		return err
 	}
 	n.transport, err = n.openTransport()
 	if err != nil {
-		return nil, err
+		return err
 	}
-	undo = append(undo, n.transport.Close)
 
 	n.buildClocks()
 	n.buildPeers(saved)
-	undo = append(undo, n.rpc.Close)
-
 	n.buildTrust(saved)
 	n.buildNetwork()
 	if err := n.cloneGuard.CheckMachine(n.life.Context()); err != nil {
-		return nil, err
+		return err
 	}
 
 	n.space, err = diskspace.Open(diskspace.Config{
@@ -224,24 +232,24 @@ func New(cfg Config) (_ *Node, err error) {
 		Logger:     n.log,
 	})
 	if err != nil {
-		return nil, err
+		return err
 	}
 
 	n.parts = n.hostParts()
-	if cfg.parts != nil {
-		n.parts = append(n.parts, cfg.parts(n)...)
+	if n.cfg.parts != nil {
+		n.parts = append(n.parts, n.cfg.parts(n)...)
 	}
 
 	// The parts must exist by now, because they provide plugins and RPC handlers.
 	n.orders, err = n.openOrders()
 	if err != nil {
-		return nil, err
+		return err
 	}
 
 	n.buildReporting()
 	n.buildMembership()
 	n.buildRPC()
-	return n, nil
+	return nil
 }
 
 // openTransport opens the port that all protocols share.
@@ -333,12 +341,8 @@ func (n *Node) Start(context.Context) error {
 	})
 
 	n.life.Run("seat", n.membership.Run)
-	if n.self.QuorumCert() != nil && !n.membership.RecoveredWithout() {
-		if n.space.IsFull() {
-			n.membership.VoteWhenThereIsSpace()
-		} else if err := n.membership.ResumeMember(); err != nil {
-			return errors.Join(err, n.Stop(context.Background()))
-		}
+	if err := n.resumeQuorumMember(); err != nil {
+		return errors.Join(err, n.Stop(context.Background()))
 	}
 
 	n.addressWatch.DetectMove(n.life.Context())
@@ -358,6 +362,21 @@ func (n *Node) Start(context.Context) error {
 		n.log.Error("this host is no longer in the fleet and will not run commands", "reason", gone.Message)
 	}
 	return nil
+}
+
+// resumeQuorumMember starts the quorum services if this host was a quorum member when it last ran.
+func (n *Node) resumeQuorumMember() error {
+	if n.self.QuorumCert() == nil {
+		return nil
+	}
+	if n.membership.RecoveredWithout() {
+		return nil // the call has retired this host's quorum keys and Raft log
+	}
+	if n.space.IsFull() {
+		n.membership.VoteWhenThereIsSpace()
+		return nil
+	}
+	return n.membership.ResumeMember()
 }
 
 func (n *Node) connectToVoters() {

@@ -73,6 +73,7 @@ func (n *Node) getBlob(_ context.Context, _ identity.Peer, head []byte, _ io.Rea
 
 	r, err := n.space.Blobs.Get(h.Digest)
 	if m := n.voter.Load(); err != nil && m != nil {
+		// A quorum member keeps the archives of finished commands in a separate store.
 		r, err = m.Histories().Get(h.Digest)
 	}
 	if err != nil {

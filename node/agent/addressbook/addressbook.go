@@ -156,6 +156,7 @@ func (b *Book) SavePeers() error {
 		return nil
 	}
 
+	// Another process may have added addresses to the file. Merge them before overwriting it.
 	b.ReadPeers()
 	peers := b.toSave()
 	if err := b.cfg.Self.Dir().SavePeers(peers); err != nil {
@@ -289,35 +290,44 @@ func (b *Book) SetDetected(addr string) { b.own.Store(&addr) }
 // address as long as the machine has it and it is in the address family used to reach the
 // voters.
 func (b *Book) FindAddress(ctx context.Context) string {
-	at, err := netip.ParseAddrPort(b.cfg.Transport.Addr().String())
+	listening, err := netip.ParseAddrPort(b.cfg.Transport.Addr().String())
 	if err != nil {
 		return ""
 	}
-	if !at.Addr().IsUnspecified() {
-		return netip.AddrPortFrom(at.Addr().Unmap(), at.Port()).String()
+	if !listening.Addr().IsUnspecified() {
+		return netip.AddrPortFrom(listening.Addr().Unmap(), listening.Port()).String()
 	}
 
-	var found netip.Addr
-	for _, target := range b.routesTo() {
-		if found, err = client.LocalAddress(ctx, target); err == nil {
-			break
+	source := b.routeSource(ctx)
+	if current, err := netip.ParseAddrPort(b.Address()); err == nil {
+		familyChanged := source.IsValid() && source.Is4() != current.Addr().Is4()
+		if !familyChanged && machineHas(ctx, current) {
+			source = current.Addr()
 		}
 	}
 
-	current, err := netip.ParseAddrPort(b.Address())
-	familyChanged := found.IsValid() && found.Is4() != current.Addr().Is4()
-	if err == nil && !familyChanged {
-		// The machine still has an address if the route to it starts from that same address.
-		here, err := client.LocalAddress(ctx, current.String())
-		if err == nil && here == current.Addr() {
-			found = here
-		}
-	}
-
-	if !found.IsValid() {
+	if !source.IsValid() {
 		return ""
 	}
-	return netip.AddrPortFrom(found, at.Port()).String()
+	return netip.AddrPortFrom(source, listening.Port()).String()
+}
+
+// routeSource returns the source address of the route to a voter or else of the default route. It
+// returns the zero Addr if there is no route.
+func (b *Book) routeSource(ctx context.Context) netip.Addr {
+	for _, target := range b.routesTo() {
+		if source, err := client.LocalAddress(ctx, target); err == nil {
+			return source
+		}
+	}
+	return netip.Addr{}
+}
+
+// machineHas reports whether addr belongs to this machine. If so, the route to it starts from
+// that same address.
+func machineHas(ctx context.Context, addr netip.AddrPort) bool {
+	source, err := client.LocalAddress(ctx, addr.String())
+	return err == nil && source == addr.Addr()
 }
 
 // otherFamily returns this host's addresses in the other IP family, for peers that cannot use

@@ -70,6 +70,14 @@ type provisional struct {
 // Instance identifies this run of the agent to unauthenticated peers.
 func (g *Guard) Instance() string { return fleet.Sum([]byte(g.cfg.Boot)).String()[:16] }
 
+// Whether a search also asks the voters to call the original. That works only while this agent
+// does not answer their calls itself.
+const (
+	askVoters     = true
+	addressesOnly = false
+)
+
+// search prepares a search for the original at the given addresses.
 func (g *Guard) search(voters bool, addresses ...string) enrollment.Search {
 	return enrollment.Search{
 		Rejoiner: enrollment.Rejoiner{
@@ -97,7 +105,7 @@ func (g *Guard) CheckMachine(ctx context.Context) error {
 	here := cmp.Or(g.cfg.Advertise, g.cfg.Addresses.FindAddress(ctx), was)
 	mayBeClone := last.Elsewhere() || last.Provisional(g.cfg.Now()) || here != was
 	if mayBeClone {
-		if err := g.search(true, was, last.Original).Check(ctx); err != nil {
+		if err := g.search(askVoters, was, last.Original).Check(ctx); err != nil {
 			return err
 		}
 	}
@@ -130,13 +138,13 @@ func (g *Guard) AwaitSearch(peer identity.Peer) error {
 	p.connected.Do(func() {
 		go func() {
 			defer close(p.checked)
-			if err := g.search(true, p.Original).Check(g.cfg.Life.Context()); err != nil {
+			if err := g.search(askVoters, p.Original).Check(g.cfg.Life.Context()); err != nil {
 				g.cfg.Life.Fatal(err)
 			}
 		}()
 	})
 	<-p.checked
-	return context.Cause(g.cfg.Life.Context())
+	return context.Cause(g.cfg.Life.Context()) // nil unless the host is stopping, as a clone is by now
 }
 
 // Run keeps searching for the original during the provisional period, and stops the
@@ -153,15 +161,23 @@ func (g *Guard) Run(ctx context.Context) error {
 			break
 		}
 
-		s := g.search(false, p.Original)
-		err := s.Check(ctx)
-		// The voters may get heartbeats from an original that this search did not find.
-		if clones := g.cfg.View.LastReply().Clones; err == nil && len(clones) > 0 {
-			err = s.Yield(strings.Join(clones, " or "))
-		}
-		if err != nil {
+		if err := g.checkForOriginal(ctx, p.Original); err != nil {
 			g.cfg.Life.Fatal(err)
 		}
+	}
+	return nil
+}
+
+// checkForOriginal returns an error if the original is running, at addr or elsewhere.
+func (g *Guard) checkForOriginal(ctx context.Context, addr string) error {
+	search := g.search(addressesOnly, addr)
+	if err := search.Check(ctx); err != nil {
+		return err
+	}
+
+	// The voters may get heartbeats from an original that this search did not find.
+	if clones := g.cfg.View.LastReply().Clones; len(clones) > 0 {
+		return search.Yield(strings.Join(clones, " or "))
 	}
 	return nil
 }

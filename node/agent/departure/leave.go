@@ -38,26 +38,37 @@ func (d *Departure) Leave(ctx context.Context, req fleet.LeaveRequest) (result *
 	}
 
 	d.cfg.Self.SetLeaving(true) // no new commands start after this
-	defer func() {
-		if err != nil {
-			d.cfg.Self.SetLeaving(false)
-		}
-	}()
-	if open := d.cfg.Orders.Settled(); open > 0 && !req.Force {
-		return nil, nil, fleet.Errorf(fleet.Conflict, "commands are still running or queued on this host (%d)", open).
+	result, err = d.drainAndLeave(ctx, req.Force)
+	if err != nil {
+		d.cfg.Self.SetLeaving(false) // the host stays in the fleet, so it must run commands again
+		return nil, nil, err
+	}
+
+	stopHost := func() {
+		d.cfg.Life.MarkStopping()
+		d.cfg.Life.End(lifecycle.ErrStopped)
+	}
+	return result, stopHost, nil
+}
+
+// drainAndLeave reports the remaining command results, and then has the quorum remove this host.
+// It cancels unfinished commands only if force is set. New commands must already be blocked.
+func (d *Departure) drainAndLeave(ctx context.Context, force bool) (*fleet.LeaveResult, error) {
+	if open := d.cfg.Orders.Settled(); open > 0 && !force {
+		return nil, fleet.Errorf(fleet.Conflict, "commands are still running or queued on this host (%d)", open).
 			WithHint("wait for them to finish (fleet status shows the count), or cancel them with: fleet leave --force")
 	}
 
 	departing, cancel := context.WithTimeout(ctx, drainTimeout)
-	ended, left := d.cfg.Orders.Depart(departing)
+	canceled, unreported := d.cfg.Orders.Depart(departing)
 	cancel()
-	if left > 0 {
-		d.cfg.Logger.Warn("some command results were not reported before leaving", "results", left)
+	if unreported > 0 {
+		d.cfg.Logger.Warn("some command results were not reported before leaving", "results", unreported)
 	}
 
 	at, err := d.requestLeave(ctx)
 	if err != nil {
-		return nil, nil, errStillInFleet(d.cfg.Self.Info().Name, ended, err)
+		return nil, errStillInFleet(d.cfg.Self.Info().Name, canceled, err)
 	}
 
 	d.cfg.Self.ForgetGone() // a removal detected in the meantime was caused by this request
@@ -66,18 +77,14 @@ func (d *Departure) Leave(ctx context.Context, req fleet.LeaveRequest) (result *
 		Message: fmt.Sprintf("this host left fleet %s on %s", d.cfg.Self.Info().Name, time.Unix(0, at).UTC().Format(time.RFC3339)),
 	})
 
-	result = &fleet.LeaveResult{
+	return &fleet.LeaveResult{
 		FleetName:  d.cfg.Self.Info().Name,
 		InstanceId: d.cfg.Self.ID(),
 		Name:       d.cfg.Self.Name(),
 		DataDir:    d.cfg.Self.Dir().Path(),
 		At:         fleet.InstantOf(at),
-		Cancelled:  ended,
-		Unreported: left,
-	}
-	return result, func() {
-		d.cfg.Life.MarkStopping()
-		d.cfg.Life.End(lifecycle.ErrStopped)
+		Cancelled:  canceled,
+		Unreported: unreported,
 	}, nil
 }
 

@@ -206,18 +206,12 @@ func (g *Ring) inRing(ctx context.Context) error {
 	}
 
 	ring, err := gossip.New(gossip.Config{
-		Fleet:  g.cfg.Self.Fleet(),
-		Cell:   hostcert.Cell,
-		Self:   g.cfg.Self.ID(),
-		Keys:   keys,
-		Record: g.cfg.Credentials.Record,
-		Verify: func(b []byte) (identity.NodeRecord, error) {
-			r, err := g.cfg.Credentials.Verify(b)
-			if err == nil && g.cfg.View.IsRemoved(r.Node) {
-				err = fleet.Errorf(fleet.Denied, "%s was removed from the fleet", r.Node)
-			}
-			return r, err
-		},
+		Fleet:    g.cfg.Self.Fleet(),
+		Cell:     hostcert.Cell,
+		Self:     g.cfg.Self.ID(),
+		Keys:     keys,
+		Record:   g.cfg.Credentials.Record,
+		Verify:   g.verifyRecord,
 		Blocked:  g.cfg.View.IsRemoved,
 		Packet:   g.cfg.Transport.Packet(),
 		Listener: g.cfg.Transport.Listener(transport.Gossip),
@@ -251,6 +245,18 @@ func (g *Ring) inRing(ctx context.Context) error {
 		g.cfg.Logger.Debug("cannot broadcast the gossip leave message", "err", err)
 	}
 	return ring.Close()
+}
+
+// verifyRecord checks a member's node record, and rejects that of a removed host.
+func (g *Ring) verifyRecord(raw []byte) (identity.NodeRecord, error) {
+	record, err := g.cfg.Credentials.Verify(raw)
+	if err != nil {
+		return record, err
+	}
+	if g.cfg.View.IsRemoved(record.Node) {
+		return record, fleet.Errorf(fleet.Denied, "%s was removed from the fleet", record.Node)
+	}
+	return record, nil
 }
 
 // whileInRing blocks until ctx is done, this host must stay out of gossip, its address

@@ -122,7 +122,9 @@ func (hb *Sender) request(voter fleet.NodeID, member *raftmember.Member) *rpc.He
 	}
 
 	if trust.Succession == nil && hb.cfg.Self.UpgradeUnconfirmed() {
-		req.Level = 0 // package truststore accepts no new root key yet, and the voters must keep reporting that
+		// Package truststore rejects the first change of the root key until the upgrade is confirmed.
+		// At level 0, the voters keep warning that this host has not accepted a new root key.
+		req.Level = 0
 	}
 	return req
 }
@@ -139,10 +141,10 @@ func (hb *Sender) askVoter(ctx context.Context, voter fleet.NodeID) (time.Time, 
 		// The peer is a former voter, and its trust.json lists the current ones.
 		return time.Time{}, errors.Join(err, hb.cfg.Exchange.OverRPC(ctx, hb.cfg.RPC, rpc.Agent(voter)))
 	}
-	if err == nil {
-		err = resp.Unpack()
-	}
 	if err != nil {
+		return time.Time{}, err
+	}
+	if err := resp.Unpack(); err != nil {
 		return time.Time{}, err
 	}
 	if resp.Nonce != req.Nonce {
@@ -229,11 +231,34 @@ func (hb *Sender) Health(ctx context.Context) fleet.Health {
 		return fleet.Health{Status: fleet.HealthCritical, Message: gone.Message}
 	}
 
+	voters := hb.cfg.Self.Voters()
+	leader := hb.cfg.View.Leader()
+	members := hb.probeVoters(ctx, voters, leader)
+
+	answering := 0
+	for _, m := range members {
+		if m.Reachable {
+			answering++
+		}
+	}
+
+	h := fleet.HealthOf(len(voters), answering, leader != "")
+	if m := hb.cfg.Voter(); m != nil && h.Status != fleet.HealthCritical {
+		if err := m.Checks.Disagreement(); err != nil {
+			h.Status = fleet.HealthCritical
+			h.Message = err.Error()
+		}
+	}
+	h.Members = members
+	return h
+}
+
+// probeVoters describes each voter. It sends a heartbeat to all others at once, to find out which
+// are reachable.
+func (hb *Sender) probeVoters(ctx context.Context, voters []fleet.NodeID, leader fleet.NodeID) []fleet.QuorumMember {
 	ctx, cancel := context.WithTimeout(ctx, hoststatus.HealthTimeout)
 	defer cancel()
 
-	voters := hb.cfg.Self.Voters()
-	leader := hb.cfg.View.Leader()
 	members := make([]fleet.QuorumMember, len(voters))
 	var wg sync.WaitGroup
 	for i, voter := range voters {
@@ -259,21 +284,5 @@ func (hb *Sender) Health(ctx context.Context) fleet.Health {
 		})
 	}
 	wg.Wait()
-
-	answering := 0
-	for _, m := range members {
-		if m.Reachable {
-			answering++
-		}
-	}
-
-	h := fleet.HealthOf(len(voters), answering, leader != "")
-	if m := hb.cfg.Voter(); m != nil && h.Status != fleet.HealthCritical {
-		if err := m.Checks.Disagreement(); err != nil {
-			h.Status = fleet.HealthCritical
-			h.Message = err.Error()
-		}
-	}
-	h.Members = members
-	return h
+	return members
 }

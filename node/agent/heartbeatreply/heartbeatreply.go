@@ -63,6 +63,8 @@ func New(cfg Config) *Responder {
 func (r *Responder) Respond(
 	ctx context.Context, peer identity.Peer, req *rpc.HeartbeatRequest,
 ) (*rpc.HeartbeatResponse, error) {
+	// Begin must run before anything is read for the response. It ends the host's excuse from
+	// heartbeats, and finish may grant a new one.
 	finish := r.Excuses.Begin(peer.Node, req)
 	store := r.cfg.Member.Store()
 	if store.Node(peer.Node) == nil {
@@ -73,6 +75,7 @@ func (r *Responder) Respond(
 	before, heard := r.cfg.Seen.Get(peer.Node)
 	restartedOrMoved := before.Boot != req.Boot || before.Source != peer.Source
 	if !heard || restartedOrMoved || !r.cfg.View.Live(before) {
+		// The outcome of earlier attempts to dial the host may no longer apply.
 		r.cfg.Member.RPC.ResetDialState(peer.Node)
 	}
 	r.cfg.Addresses.NoteSourceAddress(peer)
@@ -120,10 +123,10 @@ func (r *Responder) Respond(
 		resp.Trust = trust.Raw()
 	}
 	resp.Outside = req.Quorum && r.cfg.Member.Raft.Outside(peer.Node)
-	listed := r.changes.Answer(store, req, resp)
+	hostListComplete := r.changes.Answer(store, req, resp) // adds the host list's changes to resp
 
 	// Only a host with nothing left to exchange can be excused from heartbeats.
-	settled := listed && !pulling && isUneventful(req, resp)
+	settled := hostListComplete && !pulling && isUneventful(req, resp)
 	finish(resp, settled)
 	return resp, nil
 }
@@ -156,7 +159,7 @@ func (r *Responder) newExcuses() *quiet.Voter {
 			if store.Features() >= entry.QuietLevel && r.cfg.View.HeartbeatInterval() == liveness.HeartbeatInterval {
 				return store.NodeCount()
 			}
-			return 0
+			return 0 // no host is excused
 		},
 	})
 }

@@ -61,6 +61,9 @@ func New(cfg Config) *Credentials {
 // renewCheck is how often a host checks whether its certificate is due for renewal.
 const renewCheck = time.Hour
 
+// renewRetry is the delay after a failed renewal.
+const renewRetry = time.Minute
+
 // Run renews the certificate and the node record when two thirds of the
 // certificate's life have passed.
 func (c *Credentials) Run(ctx context.Context) error {
@@ -73,7 +76,8 @@ func (c *Credentials) Run(ctx context.Context) error {
 	wait := time.Duration(0)
 	for {
 		changed := c.cfg.Trust.TrustChanged()
-		if wait > time.Minute && !c.cfg.Self.Trust().Issuer(c.IssuedBy(), c.cfg.Now()) {
+		renewsSoon := wait <= renewRetry
+		if !renewsSoon && !c.cfg.Self.Trust().Issuer(c.IssuedBy(), c.cfg.Now()) {
 			// The certificate's issuer is no longer trusted. Voters accept it for a short grace period;
 			// after that the host must renew through the join endpoint (package departure).
 			wait = hostJitter(c.cfg.Self.ID(), jitterUntrustedIssuer, truststore.Grace/2)
@@ -90,7 +94,7 @@ func (c *Credentials) Run(ctx context.Context) error {
 		wait = renewCheck
 		if err := c.renewCertificate(ctx); err != nil {
 			c.cfg.Logger.Warn("cannot renew the certificate", "err", err)
-			wait = time.Minute
+			wait = renewRetry
 		}
 	}
 }
@@ -134,7 +138,7 @@ func IssuerDue(node fleet.NodeID, trust *identity.Trust, issuer fleet.PublicKey,
 		spread := hostJitter(node, jitterRetiringIssuer, 3*day)
 		return now.After(rotatedAt.Add(day + spread))
 	}
-	return true
+	return true // trust.json does not list the key at all
 }
 
 func (c *Credentials) renewCertificate(ctx context.Context) error {
@@ -169,10 +173,7 @@ func (c *Credentials) IssuedBy() fleet.PublicKey {
 func (c *Credentials) RenewRecord(ctx context.Context) error {
 	var failures []error
 	for _, voter := range c.cfg.Self.Voters() {
-		resp, err := rpc.MethodRenew.Call(ctx, c.cfg.RPC, rpc.QuorumHost(voter), &rpc.Empty{})
-		if err == nil {
-			err = c.Install(resp)
-		}
+		err := c.renewWith(ctx, voter)
 		if err == nil {
 			c.cfg.Logger.Info("certificate renewed", "peer", voter)
 			return nil
@@ -180,6 +181,14 @@ func (c *Credentials) RenewRecord(ctx context.Context) error {
 		failures = append(failures, fmt.Errorf("%s: %w", c.cfg.View.DisplayName(voter), err))
 	}
 	return errors.Join(failures...)
+}
+
+func (c *Credentials) renewWith(ctx context.Context, voter fleet.NodeID) error {
+	resp, err := rpc.MethodRenew.Call(ctx, c.cfg.RPC, rpc.QuorumHost(voter), &rpc.Empty{})
+	if err != nil {
+		return err
+	}
+	return c.Install(resp)
 }
 
 // Install switches to a renewed certificate.
@@ -316,6 +325,7 @@ func (c *Credentials) SignedRecord() bool {
 }
 
 // SignedItself reports whether a voter's node record could have been signed by its own issuing key.
+// A record identifies its issuer only by the first four bytes of the key's ID.
 func SignedItself(trust *identity.Trust, r *identity.NodeRecord) bool {
 	return slices.ContainsFunc(trust.Issuers, func(i identity.TrustIssuer) bool {
 		id := i.Key.ID()

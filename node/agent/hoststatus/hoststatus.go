@@ -108,13 +108,9 @@ func (sr *Reporter) LocalStatus() fleet.LocalStatus {
 	}
 
 	if m := sr.cfg.Voter(); m != nil {
-		s.Warnings = append(s.Warnings, m.QuorumWarnings()...)
-		s.Warnings = append(s.Warnings, m.FleetWarnings()...)
-		if left := m.Member.Expires().Sub(now); !m.Member.Expires().IsZero() && left < statewriter.CertificateWarning {
-			s.Warnings = append(s.Warnings, statewriter.CertificateExpiryWarning(sr.cfg.Self.Name(), left))
-		}
-		s.Warnings = append(s.Warnings, m.API.StandingWarnings(sr.cfg.Life.Context(), m.Store().Snapshot())...)
+		s.Warnings = append(s.Warnings, sr.memberWarnings(m, now)...)
 
+		// Leave out the silenced warnings. Silences are in the replicated state, which other hosts lack.
 		silences, _ := m.Store().Silences(now.UnixNano())
 		s.Warnings, _ = warning.Silences(silences).Split(s.Warnings)
 	} else {
@@ -127,6 +123,21 @@ func (sr *Reporter) LocalStatus() fleet.LocalStatus {
 		}
 	}
 	return s
+}
+
+// memberWarnings returns the warnings that only a quorum member can report.
+func (sr *Reporter) memberWarnings(m *voter.Voter, now time.Time) []fleet.Warning {
+	ws := m.QuorumWarnings()
+	ws = append(ws, m.FleetWarnings()...)
+
+	if expires := m.Member.Expires(); !expires.IsZero() {
+		if left := expires.Sub(now); left < statewriter.CertificateWarning {
+			ws = append(ws, statewriter.CertificateExpiryWarning(sr.cfg.Self.Name(), left))
+		}
+	}
+
+	standing := m.API.StandingWarnings(sr.cfg.Life.Context(), m.Store().Snapshot())
+	return append(ws, standing...)
 }
 
 // ownWarnings is HostWarnings with this host as their subject, as in the voters' list.

@@ -33,21 +33,22 @@ type Config struct {
 // any other host refers them to the voters.
 func New(cfg Config) *enrollment.Server {
 	outside := fleet.Errorf(fleet.Unavailable, "this host is not a voter")
-	type handler = func(context.Context, []byte) (*fleet.Node, error)
-	ifMember := func(decide func(*voter.Voter, context.Context, []byte) (*fleet.Node, error)) handler {
-		return func(ctx context.Context, request []byte) (*fleet.Node, error) {
-			if m := cfg.Voter(); m != nil {
-				return decide(m, ctx, request)
-			}
-			return nil, outside
-		}
-	}
 
 	return enrollment.NewServer(enrollment.ServerConfig{
-		Peers:  cfg.Addresses.QuorumPeers,
-		Enrol:  ifMember((*voter.Voter).Enrol),
-		Rejoin: ifMember((*voter.Voter).Rejoin),
-		Twins:  func(node *fleet.Node) []fleet.NodeID { return hostsWithSameName(cfg.Voter(), node) },
+		Peers: cfg.Addresses.QuorumPeers,
+		Enrol: func(ctx context.Context, request []byte) (*fleet.Node, error) {
+			if m := cfg.Voter(); m != nil {
+				return m.Enrol(ctx, request)
+			}
+			return nil, outside
+		},
+		Rejoin: func(ctx context.Context, request []byte) (*fleet.Node, error) {
+			if m := cfg.Voter(); m != nil {
+				return m.Rejoin(ctx, request)
+			}
+			return nil, outside
+		},
+		Twins: func(node *fleet.Node) []fleet.NodeID { return hostsWithSameName(cfg.Voter(), node) },
 		Issuing: func() (*enrollment.Issuing, error) {
 			if m := cfg.Voter(); m != nil {
 				return m.Member.Issuing()

@@ -6,7 +6,6 @@ import (
 	"net"
 	"net/netip"
 	"slices"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -70,15 +69,15 @@ func (p *Prober) Witnesses() netcheck.Witnesses {
 	return netcheck.Witnesses{Hosts: sample, Need: 1, Voter: len(voters) > 0, Probe: p.probeLinks}
 }
 
-// probeLinks tests connectivity to and from a witness. It uses a separate RPC client to force
-// a new connection.
-func (p *Prober) probeLinks(ctx context.Context, witness fleet.NodeID) (found netcheck.Set) {
-	var udp sync.WaitGroup
-	udp.Go(func() {
+// probeLinks tests connectivity to and from a witness.
+func (p *Prober) probeLinks(ctx context.Context, witness fleet.NodeID) netcheck.Set {
+	outboundUDP := make(chan bool, 1)
+	go func() {
 		answers := func(addr string) bool { return p.answersUDP(ctx, addr) }
-		found[netcheck.OutboundUDP] = slices.ContainsFunc(p.cfg.Addresses.Of(witness), answers)
-	})
+		outboundUDP <- slices.ContainsFunc(p.cfg.Addresses.Of(witness), answers)
+	}()
 
+	// A separate RPC client forces a new connection.
 	var connected atomic.Bool
 	client := rpc.NewClient(func(ctx context.Context, node fleet.NodeID, role fleet.Role) (net.Conn, error) {
 		conn, err := p.cfg.Addresses.Dial(ctx, transport.RPC, fleet.RoleAgent, node, role)
@@ -89,20 +88,21 @@ func (p *Prober) probeLinks(ctx context.Context, witness fleet.NodeID) (found ne
 	})
 	defer client.Close()
 
+	var working netcheck.Set
 	to := rpc.Agent(witness)
 	resp, err := rpc.MethodDialBack.Call(ctx, client, to, &rpc.Empty{})
-	found[netcheck.OutboundTCP] = connected.Load() // also works if the peer's release lacks the method
+	working[netcheck.OutboundTCP] = connected.Load() // also works if the peer's release lacks the method
 	if m := p.cfg.Member(); m != nil && !connected.Load() && !slices.Contains(p.cfg.Self.Voters(), witness) {
 		// An outbound-only host is reached over the connection that it opened.
 		resp, err = rpc.MethodDialBack.Call(ctx, m.RPC, to, &rpc.Empty{})
 	}
 	if err == nil {
-		found[netcheck.InboundTCP] = resp.TCP
-		found[netcheck.InboundUDP] = resp.UDP
+		working[netcheck.InboundTCP] = resp.TCP
+		working[netcheck.InboundUDP] = resp.UDP
 	}
 
-	udp.Wait()
-	return found
+	working[netcheck.OutboundUDP] = <-outboundUDP
+	return working
 }
 
 // DialBack connects to the caller's registered address, and to no other. Voters do so for any

@@ -55,7 +55,7 @@ type Config struct {
 	Logger  *slog.Logger
 }
 
-// Server implements api.Local.
+// Server answers the requests that package localapi receives.
 type Server struct {
 	cfg Config
 }

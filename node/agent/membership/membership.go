@@ -13,6 +13,7 @@ package membership
 
 import (
 	"context"
+	"crypto/tls"
 	"errors"
 	"log/slog"
 	"os"
@@ -94,14 +95,10 @@ func (ms *Manager) leaveQuorum(why string) error {
 
 	m := ms.cfg.Voter.Load()
 	if m == nil {
-		if ms.cfg.Role.Fenced.Load() == nil || ms.cfg.Role.IsVoterBy(ms.cfg.Self.Trust()) {
-			return nil
-		}
-		err := ms.cfg.Role.Retire(why)
-		ms.cfg.Role.Fenced.Store(nil)
-		return err
+		return ms.retireFenced(why)
 	}
 
+	// Requests are queued, and a newer trust.json may have made this host a voter again.
 	if ms.cfg.Self.Trust().IsVoter(ms.cfg.Self.ID(), m.Member.Key.Public()) {
 		m.Member.Ending.Store(false)
 		return nil
@@ -121,10 +118,23 @@ func (ms *Manager) leaveQuorum(why string) error {
 	return ms.cfg.Role.Retire(why)
 }
 
+// retireFenced retires the keys and log of a host whose quorum services could not start, provided
+// that trust.json no longer lists it as a voter.
+func (ms *Manager) retireFenced(why string) error {
+	if ms.cfg.Role.Fenced.Load() == nil || ms.cfg.Role.IsVoterBy(ms.cfg.Self.Trust()) {
+		return nil
+	}
+	err := ms.cfg.Role.Retire(why)
+	ms.cfg.Role.Fenced.Store(nil)
+	return err
+}
+
 // RecoveredWithout reports whether the fleet was recovered by force without this host. It asks
 // the other voters and a few hosts before Raft starts. A sole voter, which could commit
 // immediately, asks the former voters. If no host responds it returns false, so that voters
 // restarting one by one after a full outage can form a quorum.
+//
+// Before it returns true, it retires this host's quorum keys and Raft log.
 func (ms *Manager) RecoveredWithout() bool {
 	before := ms.cfg.Self.Trust()
 	ms.refreshTrustAtStartup(before)
@@ -145,6 +155,7 @@ func (ms *Manager) RecoveredWithout() bool {
 func (ms *Manager) refreshTrustAtStartup(before *identity.Trust) {
 	others := ms.cfg.Self.Voters()
 	if len(others) == 1 {
+		// A sole voter asks the former voters, whose issuing keys trust.json still lists.
 		for _, i := range before.Issuers {
 			others = append(others, i.Node)
 		}
@@ -216,16 +227,7 @@ func (ms *Manager) InstallQuorum(_ context.Context, req *rpc.InstallQuorumReques
 	ms.installMu.Lock()
 	defer ms.installMu.Unlock()
 
-	now := ms.cfg.Now()
-	key, err := ms.cfg.Self.Dir().LoadOrCreateKey(enrollment.Quorum)
-	if err != nil {
-		return err
-	}
-	err = identity.CheckIssued(req.QuorumCert, ms.rootCertificate(), fleet.RoleQuorum, ms.cfg.Self.ID(), key.Public(), now)
-	if err != nil {
-		return err
-	}
-	issuer, err := ms.issuerOf(req.IssuerCert, now)
+	issuer, err := ms.checkCertificates(req)
 	if err != nil {
 		return err
 	}
@@ -241,19 +243,10 @@ func (ms *Manager) InstallQuorum(_ context.Context, req *rpc.InstallQuorumReques
 		}
 	}
 
-	issuerErr := ms.cfg.Self.Dir().SaveChain(issuer, req.IssuerCert, ms.rootCertificate())
-	quorumErr := ms.cfg.Self.Dir().SaveChain(enrollment.Quorum, req.QuorumCert, ms.rootCertificate())
-	if err := errors.Join(issuerErr, quorumErr); err != nil {
-		return err
-	}
-
-	id, err := ms.cfg.Self.Dir().LoadIdentity(enrollment.Quorum)
+	cert, err := ms.installCertificates(req, issuer)
 	if err != nil {
 		return err
 	}
-	cert := id.TLS()
-	ms.cfg.Self.SetQuorumCert(&cert)
-
 	if m == nil {
 		return ms.startNewMember()
 	}
@@ -270,6 +263,39 @@ func (ms *Manager) InstallQuorum(_ context.Context, req *rpc.InstallQuorumReques
 	return m.Member.FollowIssuer(ms.cfg.Self.Trust()) // on a retry, trust.json may already list the new key
 }
 
+// checkCertificates verifies that the root key issued both certificates for keys on this host, and
+// returns the name of the issuing key. It creates the keys if they are missing.
+func (ms *Manager) checkCertificates(req *rpc.InstallQuorumRequest) (issuer string, _ error) {
+	now := ms.cfg.Now()
+	key, err := ms.cfg.Self.Dir().LoadOrCreateKey(enrollment.Quorum)
+	if err != nil {
+		return "", err
+	}
+	err = identity.CheckIssued(req.QuorumCert, ms.rootCertificate(), fleet.RoleQuorum, ms.cfg.Self.ID(), key.Public(), now)
+	if err != nil {
+		return "", err
+	}
+	return ms.issuerOf(req.IssuerCert, now)
+}
+
+// installCertificates saves both certificates. It returns the quorum certificate, which this host
+// presents from now on.
+func (ms *Manager) installCertificates(req *rpc.InstallQuorumRequest, issuer string) (*tls.Certificate, error) {
+	issuerErr := ms.cfg.Self.Dir().SaveChain(issuer, req.IssuerCert, ms.rootCertificate())
+	quorumErr := ms.cfg.Self.Dir().SaveChain(enrollment.Quorum, req.QuorumCert, ms.rootCertificate())
+	if err := errors.Join(issuerErr, quorumErr); err != nil {
+		return nil, err
+	}
+
+	id, err := ms.cfg.Self.Dir().LoadIdentity(enrollment.Quorum)
+	if err != nil {
+		return nil, err
+	}
+	cert := id.TLS()
+	ms.cfg.Self.SetQuorumCert(&cert)
+	return &cert, nil
+}
+
 // prepareNewMember creates the files that a host needs before it joins the quorum.
 func (ms *Manager) prepareNewMember() error {
 	if !ms.cfg.Role.IsVoterBy(ms.cfg.Self.Trust()) {
@@ -281,11 +307,12 @@ func (ms *Manager) prepareNewMember() error {
 		return nil
 	}
 
-	err := quorum.Create(ms.cfg.Self.File("quorum"), false, ms.cfg.Self.ID())
-	if err != nil && fleet.KindOf(err) != fleet.Conflict {
-		return err
+	const bootstrap = false // this host joins an existing quorum
+	err := quorum.Create(ms.cfg.Self.File("quorum"), bootstrap, ms.cfg.Self.ID())
+	if fleet.KindOf(err) == fleet.Conflict {
+		return nil // the store already exists
 	}
-	return nil
+	return err
 }
 
 // startNewMember starts the quorum services of a host that has just received its certificates.
@@ -312,22 +339,20 @@ func (ms *Manager) rootCertificate() []byte {
 }
 
 // issuerOf returns the name of the local issuing key that matches a certificate.
-func (ms *Manager) issuerOf(der []byte, now time.Time) (name string, err error) {
-	for _, name = range []string{enrollment.Issuer, enrollment.NextIssuer} {
-		var key identity.PrivateKey
-		if name == enrollment.Issuer {
-			key, err = ms.cfg.Self.Dir().LoadOrCreateKey(name)
-		} else {
-			key, err = identity.LoadKey(ms.cfg.Self.File("keys/" + name + ".key"))
-		}
-		if err != nil {
-			continue
-		}
+func (ms *Manager) issuerOf(der []byte, now time.Time) (string, error) {
+	matches := func(key identity.PrivateKey) bool {
+		return identity.CheckIssued(der, ms.rootCertificate(), fleet.RoleIssuer, ms.cfg.Self.ID(), key.Public(), now) == nil
+	}
 
-		err = identity.CheckIssued(der, ms.rootCertificate(), fleet.RoleIssuer, ms.cfg.Self.ID(), key.Public(), now)
-		if err == nil {
-			return name, nil
-		}
+	current, err := ms.cfg.Self.Dir().LoadOrCreateKey(enrollment.Issuer)
+	if err == nil && matches(current) {
+		return enrollment.Issuer, nil
+	}
+
+	// This key exists only while the issuing key is being rotated.
+	next, err := identity.LoadKey(ms.cfg.Self.File("keys/" + enrollment.NextIssuer + ".key"))
+	if err == nil && matches(next) {
+		return enrollment.NextIssuer, nil
 	}
 	return "", fleet.Errorf(fleet.Invalid, "the issuing certificate does not match any key on this host")
 }
@@ -338,10 +363,10 @@ const spaceCheckTime = 500 * time.Millisecond
 // VoteWhenThereIsSpace runs a voter as an ordinary host until disk space is freed. Otherwise
 // its next write to the Raft log would fail and stop the agent again, ending all sessions.
 func (ms *Manager) VoteWhenThereIsSpace() {
-	cert := ms.cfg.Self.SetQuorumCert(nil)
-	warning := new(warning.VoterDiskFull.With(ms.cfg.Self.Dir().Path()))
-	ms.cfg.Role.Fenced.Store(warning)
-	ms.cfg.Logger.Error("this host does not vote: its disk is full", "next", warning.Remedy)
+	cert := ms.cfg.Self.SetQuorumCert(nil) // presented again below, when the host resumes voting
+	diskFull := new(warning.VoterDiskFull.With(ms.cfg.Self.Dir().Path()))
+	ms.cfg.Role.Fenced.Store(diskFull)
+	ms.cfg.Logger.Error("this host does not vote: its disk is full", "next", diskFull.Remedy)
 
 	ms.cfg.Life.Run("disk space", func(ctx context.Context) error {
 		for ms.cfg.Disk.Budget.Check() != nil {
@@ -352,7 +377,7 @@ func (ms *Manager) VoteWhenThereIsSpace() {
 
 		ms.installMu.Lock()
 		defer ms.installMu.Unlock()
-		if !ms.cfg.Role.Fenced.CompareAndSwap(warning, nil) { // it has left or rejoined the quorum meanwhile
+		if !ms.cfg.Role.Fenced.CompareAndSwap(diskFull, nil) { // it has left or rejoined the quorum meanwhile
 			return nil
 		}
 		ms.cfg.Self.SetQuorumCert(cert)

@@ -264,10 +264,16 @@ func (v *Voter) prepareStore() (genesis []byte, err error) {
 		return nil, fmt.Errorf("read genesis: %w", err)
 	}
 
-	if _, err := os.Stat(v.File("quorum")); !errors.Is(err, fs.ErrNotExist) {
+	_, err = os.Stat(v.File("quorum"))
+	if err == nil {
+		return genesis, nil // an earlier start created the stores
+	}
+	if !errors.Is(err, fs.ErrNotExist) {
 		return genesis, err
 	}
-	return genesis, quorum.Create(v.File("quorum"), true, v.ID())
+
+	const bootstrap = true // this host becomes the only voter
+	return genesis, quorum.Create(v.File("quorum"), bootstrap, v.ID())
 }
 
 // keyGrace returns how long a gossip key rotation waits for hosts that lack the new key.

@@ -77,44 +77,58 @@ func (v *Voter) registerRPC(s *rpc.Server) {
 
 	// Called by other quorum members.
 	rpc.MethodForward.Handle(s, v.Control.Forwarded)
-	rpc.MethodForwardReport.Handle(s, rpc.IgnorePeer(func(ctx context.Context, req *rpc.ForwardReportRequest) (*rpc.ReportResponse, error) {
-		return v.Delivery.CommitReport(ctx, req.Node, &req.Report)
-	}))
+	rpc.MethodForwardReport.Handle(s, rpc.IgnorePeer(v.handleForwardReport))
 	rpc.MethodCoSign.Handle(s, rpc.IgnorePeer(v.Signer.Answer))
-	rpc.MethodReadIndex.Handle(s, rpc.IgnorePeer(func(ctx context.Context, _ *rpc.Empty) (*rpc.ReadIndexResponse, error) {
-		index, err := v.Member.Raft.ReadIndex(ctx)
-		return &rpc.ReadIndexResponse{Index: index}, err
-	}))
-	rpc.MethodApplied.Handle(s, rpc.IgnorePeer(func(context.Context, *rpc.Empty) (*rpc.AppliedResponse, error) {
-		index := v.Member.FSM.Applied()
-		if !v.Checks.Confirmed() {
-			index = 0
-		}
-		return &rpc.AppliedResponse{
-			Index:     index,
-			Time:      v.cfg.Now().UnixNano(),
-			Level:     v.cfg.Role.Level(),
-			Expires:   v.Member.Expires().UnixNano(),
-			Rebooting: v.cfg.Rebooting(),
-		}, nil
-	}))
-	rpc.MethodVouch.Handle(s, func(_ context.Context, peer identity.Peer, req *rpc.VouchRequest) (*rpc.VouchResponse, error) {
-		missing, err := v.Member.Raft.Vouch(peer.Node, quorum.Standing{Term: req.Term, Index: req.Index, Vote: req.Vote})
-		return &rpc.VouchResponse{Missing: missing}, err
-	})
-	rpc.MethodNextRoot.Handle(s, func(context.Context, identity.Peer, *rpc.Empty) (*fleet.RootKeyConfirmation, error) {
-		return v.cfg.NextRoot.Approve(v.QuorumKey()), nil
-	})
-	rpc.MethodTakeOver.Handle(s, rpc.IgnorePeer(func(ctx context.Context, _ *rpc.Empty) (*rpc.Empty, error) {
-		return &rpc.Empty{}, v.TakeOver(ctx)
-	}))
+	rpc.MethodReadIndex.Handle(s, rpc.IgnorePeer(v.handleReadIndex))
+	rpc.MethodApplied.Handle(s, rpc.IgnorePeer(v.handleApplied))
+	rpc.MethodVouch.Handle(s, v.handleVouch)
+	rpc.MethodNextRoot.Handle(s, v.handleNextRoot)
+	rpc.MethodTakeOver.Handle(s, rpc.IgnorePeer(v.handleTakeOver))
 	rpc.MethodRelay.Handle(s, rpc.IgnorePeer(v.Member.RPC.Relay))
-	rpc.MethodPresence.Handle(s, rpc.IgnorePeer(func(context.Context, *rpc.Empty) (*rpc.PresenceResponse, error) {
-		if v.Store().Features() < entry.QuietLevel {
-			return v.presence().Ungrouped(), nil
-		}
-		return v.presence(), nil
-	}))
+	rpc.MethodPresence.Handle(s, rpc.IgnorePeer(v.handlePresence))
+}
+
+func (v *Voter) handleForwardReport(ctx context.Context, req *rpc.ForwardReportRequest) (*rpc.ReportResponse, error) {
+	return v.Delivery.CommitReport(ctx, req.Node, &req.Report)
+}
+
+func (v *Voter) handleReadIndex(ctx context.Context, _ *rpc.Empty) (*rpc.ReadIndexResponse, error) {
+	index, err := v.Member.Raft.ReadIndex(ctx)
+	return &rpc.ReadIndexResponse{Index: index}, err
+}
+
+func (v *Voter) handleApplied(context.Context, *rpc.Empty) (*rpc.AppliedResponse, error) {
+	index := v.Member.FSM.Applied()
+	if !v.Checks.Confirmed() {
+		index = 0 // a new member does not count as caught up until the other voters confirm its state
+	}
+	return &rpc.AppliedResponse{
+		Index:     index,
+		Time:      v.cfg.Now().UnixNano(),
+		Level:     v.cfg.Role.Level(),
+		Expires:   v.Member.Expires().UnixNano(),
+		Rebooting: v.cfg.Rebooting(),
+	}, nil
+}
+
+func (v *Voter) handleVouch(_ context.Context, peer identity.Peer, req *rpc.VouchRequest) (*rpc.VouchResponse, error) {
+	missing, err := v.Member.Raft.Vouch(peer.Node, quorum.Standing{Term: req.Term, Index: req.Index, Vote: req.Vote})
+	return &rpc.VouchResponse{Missing: missing}, err
+}
+
+func (v *Voter) handleNextRoot(context.Context, identity.Peer, *rpc.Empty) (*fleet.RootKeyConfirmation, error) {
+	return v.cfg.NextRoot.Approve(v.QuorumKey()), nil
+}
+
+func (v *Voter) handleTakeOver(ctx context.Context, _ *rpc.Empty) (*rpc.Empty, error) {
+	return &rpc.Empty{}, v.TakeOver(ctx)
+}
+
+func (v *Voter) handlePresence(context.Context, *rpc.Empty) (*rpc.PresenceResponse, error) {
+	if v.Store().Features() < entry.QuietLevel {
+		return v.presence().Ungrouped(), nil // the caller may run a release that reads only this form
+	}
+	return v.presence(), nil
 }
 
 // appoint adds an operator with the root key.

@@ -22,7 +22,8 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// quorumParts returns the parts that run while this host is a quorum member.
+// quorumParts returns the parts that run while this host is a quorum member. It also sets
+// v.puller, v.assigner and v.Responder, so it must run before registerRPC.
 func (v *Voter) quorumParts() []part.Named {
 	var index inventory.Index = v.facts
 	if v.cfg.Index != nil {

@@ -28,7 +28,8 @@ func (v *Voter) TakeOver(ctx context.Context) error {
 	return v.CopyFiles(ctx, sources)
 }
 
-// CopyFiles fails unless this host has stored all that the given voters can read.
+// CopyFiles copies the audit trail and the archived command results that this host lacks. It fails
+// unless this host then has all that the given voters can read.
 func (v *Voter) CopyFiles(ctx context.Context, from []fleet.NodeID) error {
 	store, err := v.Control.Read(ctx, false)
 	if err != nil {
@@ -58,6 +59,7 @@ func (v *Voter) CopyFiles(ctx context.Context, from []fleet.NodeID) error {
 		}
 	}
 
+	// Ask one voter after another for each archive, until this host has it.
 	for _, c := range store.Commands(0, "") {
 		for _, id := range from {
 			if c.History == nil || v.histories.Has(c.History.Digest) {

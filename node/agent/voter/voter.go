@@ -257,6 +257,26 @@ func (v *Voter) lead(ctx context.Context) error {
 	defer wg.Wait()
 	defer cancel()
 
+	if err := v.ensureFleetExists(ctx); err != nil {
+		return err
+	}
+
+	v.cfg.Beats.Kick()
+	wg.Go(func() { v.Control.Reconcile(ctx) })
+	wg.Go(func() { v.trust.PushTrust(ctx) })
+	wg.Go(func() { v.trust.ProbeOfflineVoters(ctx) })
+	wg.Go(func() { v.trust.ProbeOfflineHosts(ctx) })
+	wg.Go(func() { v.Control.RaiseFeatures(ctx) })
+	for _, p := range slices.Concat(v.cfg.HostParts, v.Parts) {
+		if p, ok := p.Part.(part.Leader); ok {
+			wg.Go(func() { p.Lead(ctx) })
+		}
+	}
+	return v.Delivery.Dispatcher.Lead(ctx)
+}
+
+// ensureFleetExists commits the genesis entry of a new fleet, and then removes the genesis file.
+func (v *Voter) ensureFleetExists(ctx context.Context) error {
 	if !v.Store().Fleet().Genesis {
 		if v.genesis == nil {
 			return fleet.Errorf(fleet.Corrupt,
@@ -274,19 +294,7 @@ func (v *Voter) lead(ctx context.Context) error {
 	if err := os.Remove(v.File(enrollment.GenesisFile)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fmt.Errorf("remove genesis: %w", err)
 	}
-
-	v.cfg.Beats.Kick()
-	wg.Go(func() { v.Control.Reconcile(ctx) })
-	wg.Go(func() { v.trust.PushTrust(ctx) })
-	wg.Go(func() { v.trust.ProbeOfflineVoters(ctx) })
-	wg.Go(func() { v.trust.ProbeOfflineHosts(ctx) })
-	wg.Go(func() { v.Control.RaiseFeatures(ctx) })
-	for _, p := range slices.Concat(v.cfg.HostParts, v.Parts) {
-		if p, ok := p.Part.(part.Leader); ok {
-			wg.Go(func() { p.Lead(ctx) })
-		}
-	}
-	return v.Delivery.Dispatcher.Lead(ctx)
+	return nil
 }
 
 // run is like lifecycle.Run for a component that stops with the member. If the component fails

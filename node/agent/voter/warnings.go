@@ -58,6 +58,7 @@ func (v *Voter) FleetWarnings() []fleet.Warning {
 		for _, id := range slices.Sorted(maps.Keys(refusals)) {
 			switch err := refusals[id]; fleet.KindOf(err) {
 			case fleet.Unavailable, fleet.Unknown, fleet.NoQuorum:
+				// The voter could not answer, which is not a refusal.
 			default:
 				ws = append(ws, warning.RefusedToSign.With(v.NameOf(id), err))
 			}

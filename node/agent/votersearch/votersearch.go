@@ -68,48 +68,48 @@ const (
 	announceInterval = time.Minute
 )
 
+// hostSample selects the non-voters that one round contacts, in addition to the voters.
+type hostSample struct {
+	size         int
+	strandedOnly bool // see stranded
+}
+
 // Run searches for the voters while the quorum is unreachable, and immediately after this
-// host's address changes.
+// host's address changes. A quorum member also runs a round every announceInterval.
 func (vs *Search) Run(ctx context.Context) error {
 	pause := seekEvery
-	var announced time.Time
+	var lastRound time.Time
 	for {
-		hosts := trustexchange.AskHosts
-		strandedOnly := false
 		changed := vs.cfg.Trust.TrustChanged()
 
-		timer := time.NewTimer(pause/2 + rand.N(pause))
+		var sample hostSample
 		select {
 		case <-ctx.Done():
-			timer.Stop()
 			return nil
 		case <-vs.cfg.Self.InFleet().Done():
-			timer.Stop()
 			return nil
 		case <-vs.cfg.Addresses.SeekRequests():
-			timer.Stop()
-			hosts = announceHosts
 			pause = seekEvery
-		case <-changed: // the set of voters may have changed
-			timer.Stop()
-			announced = time.Time{}
+			sample = hostSample{size: announceHosts}
+		case <-changed:
+			lastRound = time.Time{} // there may be new voters, so an announcement is due
 			continue
-		case <-timer.C:
+		case <-time.After(pause/2 + rand.N(pause)):
 			if vs.reachesQuorum() {
 				pause = seekEvery
-				announcementDue := vs.cfg.Member() != nil && time.Since(announced) >= announceInterval
+				announcementDue := vs.cfg.Member() != nil && time.Since(lastRound) >= announceInterval
 				if !announcementDue {
 					continue
 				}
-				hosts = seekConcurrency
-				strandedOnly = true
+				sample = hostSample{size: seekConcurrency, strandedOnly: true}
 			} else {
 				pause = min(2*pause, seekMaxBackoff)
+				sample = hostSample{size: trustexchange.AskHosts}
 			}
 		}
 
-		vs.seek(ctx, hosts, strandedOnly)
-		announced = time.Now()
+		vs.seek(ctx, sample)
+		lastRound = time.Now()
 	}
 }
 
@@ -124,20 +124,22 @@ func (vs *Search) reachesQuorum() bool {
 
 // seek queries all known voter addresses, the addresses supplied by a user, and a sample of
 // other hosts, and then follows their referrals.
-func (vs *Search) seek(ctx context.Context, hosts int, strandedOnly bool) {
+func (vs *Search) seek(ctx context.Context, sample hostSample) {
 	ctx, cancel := context.WithTimeout(ctx, seekTimeout)
 	defer cancel()
 
 	vs.cfg.Addresses.ReadPeers()
-	next := vs.firstWave(hosts, strandedOnly)
+	next := vs.firstWave(sample)
 	asked := map[string]bool{vs.cfg.Addresses.Address(): true}
 	for range seekWaves {
-		next = slices.DeleteFunc(next, func(addr string) bool {
-			before := asked[addr]
-			asked[addr] = true
-			return before
-		})
-		next = vs.visitAll(ctx, next)
+		var wave []string
+		for _, addr := range next {
+			if !asked[addr] {
+				asked[addr] = true
+				wave = append(wave, addr)
+			}
+		}
+		next = vs.visitAll(ctx, wave)
 	}
 
 	if err := vs.cfg.Addresses.SavePeers(); err != nil {
@@ -145,9 +147,9 @@ func (vs *Search) seek(ctx context.Context, hosts int, strandedOnly bool) {
 	}
 }
 
-// firstWave returns the addresses at which a search starts, including those of up to hosts
-// random non-voters.
-func (vs *Search) firstWave(hosts int, strandedOnly bool) []string {
+// firstWave returns the addresses at which a search starts, including those of a random sample
+// of non-voters.
+func (vs *Search) firstWave(sample hostSample) []string {
 	voters := vs.cfg.Self.Voters()
 	var addrs []string
 	for _, id := range voters {
@@ -161,10 +163,10 @@ func (vs *Search) firstWave(hosts int, strandedOnly bool) []string {
 		if slices.Contains(voters, id) {
 			return true
 		}
-		return strandedOnly && !vs.stranded(id)
+		return sample.strandedOnly && !vs.stranded(id)
 	})
 	rand.Shuffle(len(others), func(i, j int) { others[i], others[j] = others[j], others[i] })
-	for _, id := range others[:min(hosts, len(others))] {
+	for _, id := range others[:min(sample.size, len(others))] {
 		addrs = append(addrs, vs.cfg.Addresses.Of(id)...)
 	}
 	return addrs

@@ -76,7 +76,7 @@ func (p *Propagator) FollowRemovals(ctx context.Context) error {
 				continue
 			}
 			known[r.Node.ID] = true
-			if r.Operator == "" {
+			if r.Operator == "" { // the host left at its own request
 				parted = time.After(leaveGrace)
 			} else {
 				removedByOperator = true
@@ -173,21 +173,27 @@ func (p *Propagator) ProbeOfflineVoters(ctx context.Context) {
 	for sleep.For(ctx, unreachablePollInterval) {
 		var wg sync.WaitGroup
 		for _, id := range p.cfg.Member.OtherVoters() {
-			wg.Go(func() {
-				callCtx, cancel := context.WithTimeout(ctx, 2*trustexchange.Timeout)
-				defer cancel()
-				for _, role := range []fleet.Role{fleet.RoleQuorum, fleet.RoleAgent} {
-					if p.cfg.Exchange.OverRPC(callCtx, p.cfg.Member.RPC, rpc.Target{Node: id, Role: role}) == nil {
-						return
-					}
-				}
-
-				if _, _, err := p.cfg.Exchange.CheckEnrollment(callCtx, id); err != nil {
-					p.cfg.Logger.Debug("unreachable voter does not respond at its join endpoint either", "peer", id, "err", err)
-				}
-			})
+			wg.Go(func() { p.probeVoter(ctx, id) })
 		}
 		wg.Wait()
+	}
+}
+
+// probeVoter exchanges trust.json with a voter, in the first of three ways that works: over RPC with
+// its quorum identity, over RPC with its agent identity, or at its join endpoint.
+func (p *Propagator) probeVoter(ctx context.Context, id fleet.NodeID) {
+	ctx, cancel := context.WithTimeout(ctx, 2*trustexchange.Timeout)
+	defer cancel()
+
+	for _, role := range []fleet.Role{fleet.RoleQuorum, fleet.RoleAgent} {
+		target := rpc.Target{Node: id, Role: role}
+		if err := p.cfg.Exchange.OverRPC(ctx, p.cfg.Member.RPC, target); err == nil {
+			return
+		}
+	}
+
+	if _, _, err := p.cfg.Exchange.CheckEnrollment(ctx, id); err != nil {
+		p.cfg.Logger.Debug("unreachable voter does not respond at its join endpoint either", "peer", id, "err", err)
 	}
 }
 
