@@ -13,7 +13,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// Control is the part of package control that the handlers use.
+// Control is the part of package statewriter that the handlers use.
 type Control interface {
 	Read(ctx context.Context, stale bool) (*state.Store, error)
 	History(ctx context.Context, cmd *fleet.Command) ([]fleet.Invocation, error)

@@ -74,28 +74,15 @@ func (h *Handlers) ListCommands(ctx context.Context, c *apicall.Call, store *sta
 
 	// h.reduced may have to read an archive, so apply the filters that need no counts first.
 	needsCounts := func(f ssm.CommandFilter) bool { return f.Key == "Status" || f.Key == "ExecutionStage" }
-	matches, err := ssmview.CommandFilter(slices.DeleteFunc(req.Filters, needsCounts), false, store.CommandPeople)
+	cheapFilters := slices.DeleteFunc(req.Filters, needsCounts)
+	mayMatch, err := ssmview.CommandFilter(cheapFilters, false, store.CommandPeople)
 	if err != nil {
 		return nil, err
 	}
 
 	result := &ssm.ListCommandsResult{Commands: []ssm.Command{}}
-	listed := 0
-	for stored := range commands {
-		if _, targeted := state.TargetIndex(stored, node); node != "" && !targeted {
-			continue
-		}
-		if !matches(stored, "") {
-			continue
-		}
-		p := c.Scope.PortionOf(stored)
-		if p == nil {
-			continue
-		}
-		if node != "" && !p.Has(node) {
-			continue
-		}
-
+	listedTargets := 0
+	for p := range visibleCommands(c.Scope, commands, node, mayMatch) {
 		cmd, archiveErr := h.reduced(ctx, c.Scope, p)
 		status, _ := cmd.Status()
 		if archiveErr != nil {
@@ -109,7 +96,7 @@ func (h *Handlers) ListCommands(ctx context.Context, c *apicall.Call, store *sta
 			continue
 		}
 
-		if n := len(result.Commands); n == size || listed > maxListedTargets {
+		if n := len(result.Commands); n == size || listedTargets > maxListedTargets {
 			result.NextToken = paging.Token(result.Commands[n-1].CommandId)
 			break
 		}
@@ -124,10 +111,38 @@ func (h *Handlers) ListCommands(ctx context.Context, c *apicall.Call, store *sta
 		}
 		result.Commands = append(result.Commands, view)
 		for _, t := range view.Targets {
-			listed += len(t.Values)
+			listedTargets += len(t.Values)
 		}
 	}
 	return result, nil
+}
+
+// visibleCommands iterates over the visible part of each command that matches. If node is set, it
+// has to be one of the visible targets. matches is called without a status.
+func visibleCommands(sc *scope.Scope, commands iter.Seq[*fleet.Command], node fleet.NodeID,
+	matches func(cmd *fleet.Command, status string) bool) iter.Seq[*scope.Portion] {
+	return func(yield func(*scope.Portion) bool) {
+		for cmd := range commands {
+			// PortionOf may have to test every target, so the cheaper tests come first.
+			if _, targeted := state.TargetIndex(cmd, node); node != "" && !targeted {
+				continue
+			}
+			if !matches(cmd, "") {
+				continue
+			}
+
+			p := sc.PortionOf(cmd)
+			if p == nil {
+				continue
+			}
+			if node != "" && !p.Has(node) {
+				continue
+			}
+			if !yield(p) {
+				return
+			}
+		}
+	}
 }
 
 // showsCancellation reports whether the caller may learn who canceled a command. A caller who sees

@@ -30,7 +30,7 @@ func (h *Handlers) ListCommandInvocations(ctx context.Context, c *apicall.Call, 
 	if err != nil {
 		return nil, err
 	}
-	byNode := !c.Scope.All
+	byNode := !c.Scope.All // a target's index in the token would reveal hidden targets
 	from, err := parsePosition(req.NextToken, byNode)
 	if err != nil {
 		return nil, err
@@ -157,18 +157,7 @@ func (h *Handlers) invocations(ctx context.Context, sc *scope.Scope, store *stat
 				continue
 			}
 
-			first, end := uint32(0), uint32(len(cmd.Targets))
-			if from != nil && cmd.ID == from.command {
-				first = from.next(cmd)
-			}
-			if node != "" {
-				i, ok := state.TargetIndex(cmd, node)
-				if !ok || i < first {
-					continue
-				}
-				first, end = i, i+1
-			}
-
+			first, end := targetRange(cmd, from, node)
 			for i := first; i < end; i++ {
 				if p.HidesTargets() && !p.Has(cmd.Targets[i]) {
 					continue
@@ -177,12 +166,29 @@ func (h *Handlers) invocations(ctx context.Context, sc *scope.Scope, store *stat
 				if archiveErr != nil {
 					inv = &fleet.Invocation{Index: i}
 				}
-				if inv != nil && !yield(row{cmd, inv, archiveErr}) {
+				if inv != nil && !yield(row{cmd: cmd, inv: inv, archiveErr: archiveErr}) {
 					return
 				}
 			}
 		}
 	}, nil
+}
+
+// targetRange returns the half-open range of the indexes of a command's targets that come after
+// the cursor, which may be nil. If node is set, the range holds at most that target.
+func targetRange(cmd *fleet.Command, from *position, node fleet.NodeID) (first, end uint32) {
+	if from != nil && cmd.ID == from.command {
+		first = from.next(cmd)
+	}
+	if node == "" {
+		return first, uint32(len(cmd.Targets))
+	}
+
+	i, targeted := state.TargetIndex(cmd, node)
+	if !targeted || i < first {
+		return 0, 0
+	}
+	return i, i + 1
 }
 
 func invocationView(sc *scope.Scope, store *state.Store, r row) ssm.CommandInvocation {

@@ -153,7 +153,7 @@ func (l *live) drain(ctx context.Context) error {
 }
 
 // host sends one target's output, followed by its result. It fails only if writing to the
-// watcher fails.
+// watcher fails. ctx lasts as long as the stream, and running until the target has a result.
 func (l *live) host(ctx, running context.Context, store *state.Store, h *liveHost, r row) error {
 	offset := l.offsets[r.node()]
 	offset.InstanceId = r.node()
@@ -177,14 +177,15 @@ func (l *live) host(ctx, running context.Context, store *state.Store, h *liveHos
 	return l.w.send(client.EventData, fleet.WatchEvent{Invocation: e})
 }
 
-// pull polls the host for output until the command finishes there or its result arrives.
+// pull polls the host for output until the command finishes there or its result arrives. It
+// advances piece.Next past the output that it has sent.
 func (l *live) pull(running context.Context, r row, piece *fleet.OutputPiece) error {
 	newest := l.w.req.Live.Newest
 	if newest {
 		select {
 		case l.slots <- struct{}{}:
 			defer func() { <-l.slots }()
-		case <-running.Done():
+		case <-running.Done(): // the sleep and the loop below then end at once
 		}
 		sleep.For(running, newestAfter)
 	}
@@ -237,7 +238,8 @@ func (l *live) send(piece *fleet.OutputPiece, stdout, stderr []byte) error {
 	return l.w.send(client.EventData, fleet.WatchEvent{Output: piece})
 }
 
-// sendRemaining sends the stored output that pull has not sent. Read errors are reported in e.
+// sendRemaining sends the stored output that pull has not sent. It adds the output's sizes and any
+// read error to e, and fails only if writing to the watcher fails.
 func (l *live) sendRemaining(ctx context.Context, r row, e *fleet.InvocationEvent, piece *fleet.OutputPiece) error {
 	select {
 	case l.slots <- struct{}{}:
@@ -256,45 +258,58 @@ func (l *live) sendRemaining(ctx context.Context, r row, e *fleet.InvocationEven
 
 	for i := range detail.Steps {
 		step := &detail.Steps[i]
-		streams := []struct {
-			stored  *runcmd.StreamDetail
-			summary *fleet.OutputText
-			offset  *uint64
-			send    func(b []byte) error
-		}{
-			{&step.Stdout, &e.Stdout, &piece.Next.Stdout, func(b []byte) error { return l.send(piece, b, nil) }},
-			{&step.Stderr, &e.Stderr, &piece.Next.Stderr, func(b []byte) error { return l.send(piece, nil, b) }},
-		}
-		for _, s := range streams {
-			// The summary covers all steps, including those that were already sent.
-			s.summary.Total += s.stored.Total
-			s.summary.Kept += s.stored.Stored
-			s.summary.End = cmp.Or(endOf(s.stored), s.summary.End)
-			s.summary.Truncated = s.summary.Kept < s.summary.Total
 
-			alreadySent := uint32(i) < piece.Next.Step || *s.offset >= s.stored.Stored
-			if alreadySent {
-				continue
-			}
-			readErr, err := l.stream(ctx, r, s.stored, s.offset, s.send)
-			if err != nil {
-				return err
-			}
-			if readErr != nil {
-				e.OutputError = outputError(readErr)
-			}
+		// The summaries cover all steps, including those that were already sent.
+		addToSummary(&e.Stdout, &step.Stdout)
+		addToSummary(&e.Stderr, &step.Stderr)
+		if uint32(i) < piece.Next.Step {
+			continue
 		}
 
-		if uint32(i) >= piece.Next.Step {
-			piece.Next = fleet.OutputPlace{InstanceId: r.node(), Step: uint32(i) + 1}
+		readErr, err := l.sendStep(ctx, r, step, piece)
+		if err != nil {
+			return err
 		}
+		if readErr != nil {
+			e.OutputError = outputError(readErr)
+		}
+		piece.Next = fleet.OutputPlace{InstanceId: r.node(), Step: uint32(i) + 1}
 	}
 	return nil
 }
 
-// stream sends one stream, starting at offset *at. It returns read errors as readErr and send
-// errors as err.
+// addToSummary adds one step's stream to the summary of that stream over all steps.
+func addToSummary(summary *fleet.OutputText, s *runcmd.StreamDetail) {
+	summary.Total += s.Total
+	summary.Kept += s.Stored
+	summary.End = cmp.Or(endOf(s), summary.End)
+	summary.Truncated = summary.Kept < summary.Total
+}
+
+// sendStep sends a step's stdout and then its stderr, from the offsets in piece.Next. It continues
+// after a read error, and returns the last one as readErr.
+func (l *live) sendStep(ctx context.Context, r row, step *runcmd.StepDetail, piece *fleet.OutputPiece) (readErr, err error) {
+	sendStdout := func(b []byte) error { return l.send(piece, b, nil) }
+	stdoutErr, err := l.stream(ctx, r, &step.Stdout, &piece.Next.Stdout, sendStdout)
+	if err != nil {
+		return nil, err
+	}
+
+	sendStderr := func(b []byte) error { return l.send(piece, nil, b) }
+	stderrErr, err := l.stream(ctx, r, &step.Stderr, &piece.Next.Stderr, sendStderr)
+	if err != nil {
+		return nil, err
+	}
+	return cmp.Or(stderrErr, stdoutErr), nil
+}
+
+// stream sends what one stream has after offset *at, which it advances before each put. It returns
+// read errors as readErr and send errors as err.
 func (l *live) stream(ctx context.Context, r row, s *runcmd.StreamDetail, at *uint64, put func([]byte) error) (readErr, err error) {
+	if *at >= s.Stored {
+		return nil, nil
+	}
+
 	src, err := l.w.handlers.open(ctx, r.node(), s)
 	if err != nil {
 		return err, nil

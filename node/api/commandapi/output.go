@@ -78,8 +78,11 @@ func (h *Handlers) streamText(ctx context.Context, host fleet.NodeID, s *runcmd.
 // cutText is like streamText but appends SSM's truncation marker, which counts toward the limit.
 func (h *Handlers) cutText(ctx context.Context, host fleet.NodeID, s *runcmd.StreamDetail, limit int) (string, error) {
 	text, more, err := h.streamText(ctx, host, s, limit)
-	if err != nil || !more {
-		return text, err
+	if err != nil {
+		return "", err
+	}
+	if !more {
+		return text, nil
 	}
 	text, _ = firstRunes(text, limit-len(cutMark))
 	return text + cutMark, nil

@@ -37,17 +37,22 @@ func (p position) next(cmd *fleet.Command) uint32 {
 	return i
 }
 
+// parsePosition decodes a token, whose key is COMMAND/NODE or COMMAND/INDEX. It rejects the second
+// form if byNode is set. An empty token yields nil.
 func parsePosition(token string, byNode bool) (*position, error) {
 	key, err := paging.Key(token)
-	if err != nil || key == "" {
+	if err != nil {
 		return nil, err
 	}
+	if key == "" {
+		return nil, nil
+	}
 
-	command, index, ok := strings.Cut(key, "/")
-	if node, err := fleet.ParseNodeID(index); err == nil {
+	command, target, ok := strings.Cut(key, "/")
+	if node, err := fleet.ParseNodeID(target); err == nil {
 		return &position{command: fleet.CommandID(command), node: node}, nil
 	}
-	n, err := strconv.ParseUint(index, 10, 32)
+	n, err := strconv.ParseUint(target, 10, 32)
 	if !ok || err != nil || byNode {
 		return nil, fleet.CodeErrorf(fleet.Invalid, ssm.InvalidNextToken, "invalid NextToken")
 	}

@@ -66,17 +66,20 @@ func (h *Handlers) WatchCommand(ctx context.Context, c *apicall.Call, req *fleet
 		w.live = newLive(w)
 	}
 	err = w.follow(ctx, store)
-
-	// Once the HTTP status has been sent, an error has to go into the stream.
-	if err != nil && ctx.Err() == nil && c.Writer.Began() {
-		if fleet.KindOf(err) == fleet.Other { // the client's error refers to this log line
-			h.Logger.Error("stream failed",
-				"operation", c.Op.Name, "operator", c.Caller.Operator, "command", req.CommandId, "err", err)
-		}
-		c.NoteFailure(err)
-		return w.send(client.EventError, client.BodyOf(respond.Public(err)))
+	if err == nil {
+		return nil
 	}
-	return err
+	if ctx.Err() != nil || !c.Writer.Began() {
+		return err
+	}
+
+	// The HTTP status has been sent, so the error has to go into the stream.
+	if fleet.KindOf(err) == fleet.Other { // the client's error refers to this log line
+		h.Logger.Error("stream failed",
+			"operation", c.Op.Name, "operator", c.Caller.Operator, "command", req.CommandId, "err", err)
+	}
+	c.NoteFailure(err)
+	return w.send(client.EventError, client.BodyOf(respond.Public(err)))
 }
 
 // consistentRead returns a state that the quorum has confirmed as current.
@@ -117,8 +120,11 @@ func (w *watcher) follow(ctx context.Context, store *state.Store) error {
 		changed := store.WatchCommand(w.req.CommandId)
 		abandoned := store.Abandoned()
 		ended, err := w.report(ctx, store.Snapshot())
-		if ended || err != nil {
+		if err != nil {
 			return err
+		}
+		if ended {
+			return nil
 		}
 
 		if pause := time.Duration(len(w.targets)/targetsPerPause) * reportPause; pause > 0 {
@@ -313,15 +319,18 @@ func (w *watcher) addOutput(ctx context.Context, e *fleet.InvocationEvent, r row
 	stdout := func(s *runcmd.StepDetail) *runcmd.StreamDetail { return &s.Stdout }
 	stderr := func(s *runcmd.StepDetail) *runcmd.StreamDetail { return &s.Stderr }
 	e.Stdout, err = w.joinSteps(ctx, r.node(), detail, stdout)
-	if err == nil {
-		e.Stderr, err = w.joinSteps(ctx, r.node(), detail, stderr)
+	if err != nil {
+		e.OutputError = outputError(err)
+		return
 	}
+	e.Stderr, err = w.joinSteps(ctx, r.node(), detail, stderr)
 	if err != nil {
 		e.OutputError = outputError(err)
 	}
 }
 
-// joinSteps concatenates stdout or stderr of all steps, in order.
+// joinSteps concatenates stdout or stderr of all steps, in order, up to MaxEventOutput bytes. If
+// the result is truncated, it has a digest that identifies the complete output.
 func (w *watcher) joinSteps(ctx context.Context, host fleet.NodeID, d *runcmd.Detail,
 	pick func(*runcmd.StepDetail) *runcmd.StreamDetail) (fleet.OutputText, error) {
 	var out fleet.OutputText
@@ -400,7 +409,7 @@ func commandEvent(cmd *fleet.Command) fleet.CommandEvent {
 	return e
 }
 
-// send writes server-sent events; JSON has no line breaks.
+// send writes server-sent events. Each needs only one data line, because json.Marshal emits no line breaks.
 func (w *watcher) send(name string, events ...any) error {
 	var all []byte
 	for _, v := range events {

@@ -68,6 +68,7 @@ func (h *Handlers) DescribeCoverage(ctx context.Context, c *apicall.Call, store 
 // PreviewChanges reports how proposed changes would affect standing work, without committing them.
 func (h *Handlers) PreviewChanges(ctx context.Context, c *apicall.Call, _ *state.Store,
 	req *fleet.PreviewChangesRequest) (*fleet.PreviewChangesResult, error) {
+	// Without req.Check, a rejected change is not an error: the result covers the changes before it.
 	before, after, rejection := h.Control.Preview(ctx, c.Caller.Operator, c.Caller.Key, req.Changes)
 	if rejection != nil && (req.Check || ctx.Err() != nil) {
 		return nil, rejection
@@ -91,10 +92,22 @@ func (h *Handlers) PreviewChanges(ctx context.Context, c *apicall.Call, _ *state
 		return nil, err
 	}
 
-	result := &fleet.PreviewChangesResult{Consequences: []fleet.Consequence{}}
+	consequences, err := h.visibleConsequences(ctx, c.Scope, current, proposed)
+	if err != nil {
+		return nil, err
+	}
+	consequences = append(consequences, leftBehind(c.Scope, before, after, req.Changes, in.Stamp)...)
+	return &fleet.PreviewChangesResult{Consequences: consequences}, nil
+}
+
+// visibleConsequences compares two surveys. If the change stops or narrows work that the caller
+// may not read, they learn only its type.
+func (h *Handlers) visibleConsequences(ctx context.Context, sc *scope.Scope,
+	current, proposed *coverage.Survey) ([]fleet.Consequence, error) {
+	consequences := []fleet.Consequence{}
 	listed := map[fleet.Consequence]bool{} // hidden work of one type yields identical consequences
-	err = coverage.Compare(ctx, current, proposed, c.Scope.Sees, func(w *coverage.Work, one fleet.Consequence) {
-		if !c.Scope.SeesWork(w, h.Now().UnixNano()) {
+	err := coverage.Compare(ctx, current, proposed, sc.Sees, func(w *coverage.Work, one fleet.Consequence) {
+		if !sc.SeesWork(w, h.Now().UnixNano()) {
 			if one.Effect == fleet.EffectWarns {
 				return
 			}
@@ -104,15 +117,13 @@ func (h *Handlers) PreviewChanges(ctx context.Context, c *apicall.Call, _ *state
 		}
 		if !listed[one] {
 			listed[one] = true
-			result.Consequences = append(result.Consequences, one)
+			consequences = append(consequences, one)
 		}
 	})
 	if err != nil {
 		return nil, err
 	}
-
-	result.Consequences = append(result.Consequences, leftBehind(c.Scope, before, after, req.Changes, in.Stamp)...)
-	return result, nil
+	return consequences, nil
 }
 
 // leftBehind returns what revocations do to open work, and what the revoked people created.

@@ -11,7 +11,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// Control is the part of package control that the handlers use.
+// Control is the part of package statewriter that the handlers use.
 type Control interface {
 	Preview(ctx context.Context, by fleet.OperatorName, key fleet.KeyID,
 		changes []fleet.ProposedChange) (before, after *state.Store, _ error)

@@ -24,6 +24,7 @@ func (h *Handlers) DescribeNotifications(_ context.Context, c *apicall.Call, sto
 		}
 	}
 
+	// A name outside the caller's roles is denied instead of yielding an empty list.
 	if req.Name != "" && len(result.Notifications) == 0 {
 		if _, err := c.Scope.Definition(fleet.NotificationType, req.Name); err != nil {
 			return nil, err

@@ -9,7 +9,7 @@ import (
 	"fleet/node/fleet"
 )
 
-// Control is the part of package control that the handlers use.
+// Control is the part of package statewriter that the handlers use.
 type Control interface {
 	Eligible(ctx context.Context) ([]fleet.NodeID, error)
 }

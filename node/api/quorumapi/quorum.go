@@ -8,6 +8,7 @@ import (
 
 	"fleet/node/api/apicall"
 	"fleet/node/api/clusterview"
+	"fleet/node/cluster/statewriter"
 	"fleet/node/fleet"
 	"fleet/node/peer/rpc"
 	"fleet/node/trust/ops"
@@ -18,9 +19,9 @@ import (
 // DescribeQuorum lists the quorum's members. A hidden voter has its ID instead of its name.
 func (h *Handlers) DescribeQuorum(ctx context.Context, c *apicall.Call, store *state.Store,
 	_ *fleet.DescribeQuorumRequest) (*fleet.DescribeQuorumResult, error) {
-	// Two other kinds of callers need the list of voters: those who create join tokens, which
-	// contain the voters' addresses, and those who can see a voter, because a rollout to it waits
-	// for the other voters.
+	// Besides those who manage the quorum, two kinds of callers need the list of voters: those who
+	// create join tokens, which contain the voters' addresses, and those who can see a voter,
+	// because a rollout to it waits for the other voters.
 	manages := c.Scope.All || c.Scope.HasAny(ops.ChangeQuorum.Name)
 	if !manages && !slices.ContainsFunc(store.Trust().VoterIDs(), c.Scope.Sees) {
 		if err := c.Scope.Require(c.Op.Name, ops.ChangeQuorum.Name, ops.CreateActivation.Name); err != nil {
@@ -45,36 +46,43 @@ func (h *Handlers) DescribeQuorum(ctx context.Context, c *apicall.Call, store *s
 			continue
 		}
 
-		m := fleet.QuorumMember{
-			InstanceId:   server.ID,
-			Role:         fleet.RoleNameEligible,
-			Leader:       server.ID == view.Leader,
-			Reachable:    server.Reachable,
-			AppliedIndex: server.Applied,
-		}
-		if !server.Expires.IsZero() {
-			m.CertificateExpires = fleet.InstantOf(server.Expires.UnixNano())
-		}
-		if server.Voter {
-			m.Role = fleet.RoleNameVoter
-		}
-		if n := store.Node(server.ID); n != nil {
-			m.Name = n.Name
-			m.Address = h.AddressOf(n)
-		}
+		m := h.memberView(store, &view, server)
 		if hidden {
 			m.Name = string(server.ID)
-		}
-		if view.Trust != nil {
-			for _, v := range view.Trust.Voters {
-				if v.Node == server.ID {
-					m.Fingerprint = v.Key.Fingerprint()
-				}
-			}
 		}
 		result.Members = append(result.Members, m)
 	}
 	return result, nil
+}
+
+// memberView describes one server of the quorum, regardless of the caller's scope.
+func (h *Handlers) memberView(store *state.Store, quorum *statewriter.QuorumView, server statewriter.ServerView) fleet.QuorumMember {
+	m := fleet.QuorumMember{
+		InstanceId:   server.ID,
+		Role:         fleet.RoleNameEligible,
+		Leader:       server.ID == quorum.Leader,
+		Reachable:    server.Reachable,
+		AppliedIndex: server.Applied,
+	}
+	if !server.Expires.IsZero() {
+		m.CertificateExpires = fleet.InstantOf(server.Expires.UnixNano())
+	}
+	if server.Voter {
+		m.Role = fleet.RoleNameVoter
+	}
+
+	if n := store.Node(server.ID); n != nil {
+		m.Name = n.Name
+		m.Address = h.AddressOf(n)
+	}
+	if quorum.Trust != nil {
+		for _, v := range quorum.Trust.Voters {
+			if v.Node == server.ID {
+				m.Fingerprint = v.Key.Fingerprint()
+			}
+		}
+	}
+	return m
 }
 
 // GetTrust returns the signed list of voters, in a format that the client can read.

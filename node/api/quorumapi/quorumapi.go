@@ -12,7 +12,7 @@ import (
 	"fleet/node/peer/rpc"
 )
 
-// Control is the part of package control that the handlers use.
+// Control is the part of package statewriter that the handlers use.
 type Control interface {
 	Presence(ctx context.Context) map[fleet.NodeID]presence.Seen
 	HasProgram(d fleet.Digest) bool

@@ -95,19 +95,21 @@ func (s *Scope) Definition(typ, name string) (*fleet.Definition, error) {
 
 	what := fmt.Sprintf("%s %.140q", state.DefinitionNoun(typ), name)
 	switch typ {
-	case fleet.RoleType: // a role's visibility does not depend on a name restriction
+	case fleet.RoleType:
+		// No rule limits the names of readable roles, so a hidden role is reported as missing.
+		return nil, nil
 	case definition.Parameter, fleet.GrantType:
-		if !s.seesOtherSpelling(name) {
-			return nil, s.Outside(what, policy.ReadParameters)
+		if s.seesOtherSpelling(name) {
+			return nil, nil
 		}
+		return nil, s.Outside(what, policy.ReadParameters)
 	case entry.DocumentType:
-		if !definition.BuiltIn(name) {
-			return nil, s.Outside(what, policy.ReadDocuments)
+		if definition.BuiltIn(name) {
+			return nil, nil
 		}
-	default:
-		return nil, s.definitionDenial(typ, name, what)
+		return nil, s.Outside(what, policy.ReadDocuments)
 	}
-	return nil, nil
+	return nil, s.definitionDenial(typ, name, what)
 }
 
 // definitionDenial names the permission that the caller lacks to read a hidden definition. It

@@ -33,8 +33,11 @@ func (s *Scope) Events(line []byte) ([]events.Event, error) {
 	}
 
 	l, err := events.Parse(s.Store.View, line)
-	if err != nil || !s.narrow(l.Subject(), l.Record) {
+	if err != nil {
 		return nil, err
+	}
+	if !s.narrow(l.Subject(), l.Record) {
+		return nil, nil
 	}
 
 	l.Sees = s.Sees // a sender still sees their command's result on a hidden host
@@ -46,7 +49,7 @@ func (s *Scope) Events(line []byte) ([]events.Event, error) {
 }
 
 // narrow reports whether the caller may read a record's events, and redacts the parts that
-// they may not read.
+// they may not read, in place. Each of the narrow methods below does both for one subject.
 func (s *Scope) narrow(subject events.Subject, r *fleet.AuditRecord) bool {
 	switch subject {
 	case events.AboutHost:
@@ -64,7 +67,7 @@ func (s *Scope) narrow(subject events.Subject, r *fleet.AuditRecord) bool {
 	case events.AboutExecution:
 		return s.narrowExecution(r)
 	case events.AboutCommand, events.AboutSession:
-		return s.narrowCommand(r, subject == events.AboutSession)
+		return s.narrowCommand(r, subject)
 	}
 	return false
 }
@@ -103,6 +106,7 @@ func (s *Scope) narrowExecution(r *fleet.AuditRecord) bool {
 		return false
 	}
 
+	// The record still shows who started an execution that has been pruned.
 	started := stored == nil && s.IsCaller(fleet.OperatorName(r.Detail["StartedBy"]), r.Time)
 	for i, h := range r.Hosts {
 		if !s.Sees(h.ID) {
@@ -123,18 +127,19 @@ func (s *Scope) sentRecorded(cmd *fleet.Command, r *fleet.AuditRecord) bool {
 
 // narrowCommand reduces a record to the visible targets. Once the command is pruned, only the
 // hosts that the record names are known, and their number is not.
-func (s *Scope) narrowCommand(r *fleet.AuditRecord, session bool) bool {
+func (s *Scope) narrowCommand(r *fleet.AuditRecord, subject events.Subject) bool {
 	cmd := s.Store.Command(fleet.CommandID(r.Target))
 	if s.May.Unlimited(policy.ReadCommands) || s.sentRecorded(cmd, r) {
 		return true
 	}
 
-	kind := commandKind{r.Detail["Document"], policy.Account(r.Detail["RunAs"])}
+	session := subject == events.AboutSession
+	kind := commandKind{document: r.Detail["Document"], account: policy.Account(r.Detail["RunAs"])}
 	if session {
 		kind.document = entry.SessionDocument
 	}
 	covered := s.commandTest(kind)
-	named := len(r.Hosts)
+	namedHosts := len(r.Hosts)
 	r.Hosts = slices.DeleteFunc(r.Hosts, func(h fleet.AuditHost) bool { return !covered(h.ID) })
 	if session || r.Action == fleet.ActionHostResult {
 		return len(r.Hosts) > 0
@@ -144,23 +149,30 @@ func (s *Scope) narrowCommand(r *fleet.AuditRecord, session bool) bool {
 	if p == nil && len(r.Hosts) == 0 {
 		return false
 	}
-	delete(r.Detail, "Selectors")
+	delete(r.Detail, "Selectors") // they can reveal hidden hosts and their labels
 	if p != nil && !p.HidesTargets() {
 		return true
 	}
+	return s.narrowCounts(r, p, namedHosts)
+}
 
-	// The recorded counts may include hidden targets, so they are replaced or left out.
+// narrowCounts replaces or removes the counts of a command's record, which may include hidden
+// targets. p is nil if the visible targets are unknown. namedHosts is the number of hosts that the
+// record named before the hidden ones were removed.
+func (s *Scope) narrowCounts(r *fleet.AuditRecord, p *Portion, namedHosts int) bool {
 	total, _ := strconv.Atoi(r.Detail["HostCount"])
 	succeeded, _ := strconv.Atoi(r.Detail["Succeeded"])
 	delete(r.Detail, "HostCount")
 	delete(r.Detail, "Succeeded")
+
 	if r.Action != fleet.ActionEndCommand {
 		if p != nil {
 			r.Detail["HostCount"] = fmt.Sprint(len(p.Targets))
 		}
 		return true
 	}
-	namesAllFailures := named == total-succeeded
+
+	namesAllFailures := namedHosts == total-succeeded
 	return s.narrowEnd(r, p, namesAllFailures)
 }
 

@@ -129,8 +129,11 @@ func (h *Handlers) sessionTarget(ctx context.Context, sc *scope.Scope,
 	}
 
 	found, err := h.Sessions(ctx, &fleet.ListSessionSummariesRequest{Prefix: string(id), MaxResults: 1})
-	if err != nil || len(found.Sessions) == 0 {
+	if err != nil {
 		return "", "", err
+	}
+	if len(found.Sessions) == 0 {
+		return "", "", nil
 	}
 	return found.Sessions[0].InstanceId, found.Sessions[0].User, nil
 }
@@ -146,6 +149,8 @@ func (h *Handlers) ListSessionSummaries(ctx context.Context, c *apicall.Call, _ 
 	if req.MaxResults, err = paging.Size(req.MaxResults, 1, fleet.MaxSessionsPage); err != nil {
 		return nil, err
 	}
+
+	// h.Sessions takes and returns a plain position in NextToken. Only the caller sees it encoded.
 	if req.NextToken, err = paging.Key(req.NextToken); err != nil {
 		return nil, err
 	}
@@ -156,10 +161,13 @@ func (h *Handlers) ListSessionSummaries(ctx context.Context, c *apicall.Call, _ 
 	} else {
 		result, err = h.visibleSessions(ctx, c.Scope, req)
 	}
-	if err == nil && result.NextToken != "" {
+	if err != nil {
+		return result, err
+	}
+	if result.NextToken != "" {
 		result.NextToken = paging.Token(result.NextToken)
 	}
-	return result, err
+	return result, nil
 }
 
 // SessionSearch is how long one request may search for visible sessions. After that it
@@ -204,13 +212,21 @@ func (h *Handlers) visibleSessions(ctx context.Context, sc *scope.Scope,
 		query.NextToken = page.NextToken
 
 		if h.Now().Sub(began) > SessionSearch {
-			// Continue at the time of the last summary, without revealing its ID: "~" sorts after all IDs.
-			at := fleet.SessionSummary{CommandId: "~", Began: page.Sessions[len(page.Sessions)-1].Began}
-			result.NextToken = at.Position()
-			if last != "" {
-				result.NextToken = min(result.NextToken, last)
-			}
+			result.NextToken = resumePosition(&page.Sessions[len(page.Sessions)-1], last)
 			return result, nil
 		}
 	}
+}
+
+// resumePosition returns where a search that ran out of time continues. examined is the last
+// summary that it read, and delivered is the position of the last one that the caller got, or "".
+func resumePosition(examined *fleet.SessionSummary, delivered string) string {
+	// The summary may be hidden, so use its time without its ID: "~" sorts after all IDs.
+	at := fleet.SessionSummary{CommandId: "~", Began: examined.Began}
+	if delivered == "" {
+		return at.Position()
+	}
+
+	// Sessions are listed newest first, so a greater position would repeat delivered ones.
+	return min(at.Position(), delivered)
 }

@@ -82,6 +82,7 @@ func hostsOf(cluster *clusterview.View, w fleet.Warning, warned []*fleet.Node, s
 		return hosts
 	}
 
+	// This warning identifies its voter only by the name in its message.
 	words := strings.Fields(w.Message)
 	for _, server := range cluster.Quorum.Servers {
 		if !server.Reachable && slices.Contains(words, store.NodeName(server.ID)) {
@@ -91,8 +92,8 @@ func hostsOf(cluster *clusterview.View, w fleet.Warning, warned []*fleet.Node, s
 	return hosts
 }
 
-// markSecondary marks the warnings that only duplicate another event, such as a failed run or
-// an offline voter.
+// markSecondary marks the warnings of o that only duplicate another event, such as a failed run or
+// an offline voter. It modifies o.Warnings in place.
 func markSecondary(cluster *clusterview.View, o events.Observation) {
 	unreachable := false // some voter is unreachable
 	allOffline := true   // every unreachable voter is also reported as an offline host

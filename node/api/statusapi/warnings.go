@@ -45,7 +45,8 @@ func (h *Handlers) silences(sc *scope.Scope) warning.Silences {
 	return active
 }
 
-// warningList returns the warnings that the caller may read.
+// warningList returns the warnings that the caller may read. If those about standing work cannot
+// be computed, it returns the others together with the error.
 func (h *Handlers) warningList(ctx context.Context, sc *scope.Scope, view *clusterview.View,
 	nodes []*fleet.Node) (list fleet.WarningList, _ error) {
 	var own []fleet.Warning
@@ -54,7 +55,7 @@ func (h *Handlers) warningList(ctx context.Context, sc *scope.Scope, view *clust
 	}
 	silences := h.silences(sc)
 	all := slices.Concat(own, quorumWarnings(view, sc), hostWarnings(view, nodes, own, silences))
-	standing, err := h.standingWarnings(ctx, sc)
+	standing, standingErr := h.standingWarnings(ctx, sc)
 	for _, w := range standing {
 		all = append(all, w.Warning)
 	}
@@ -67,7 +68,7 @@ func (h *Handlers) warningList(ctx context.Context, sc *scope.Scope, view *clust
 		list.Silences = slices.DeleteFunc(silences, unused)
 	}
 	list.FleetWide = true
-	return list, err
+	return list, standingErr
 }
 
 // maxStandingWarnings limits the warnings of one code that are listed and not silenced.
@@ -123,8 +124,9 @@ func unstableWarnings(cluster *clusterview.View, nodes []*fleet.Node) []fleet.Wa
 	return []fleet.Warning{warning.Unstable.With(fleet.FewOf(hosts))}
 }
 
-// quorumWarnings returns the problems that the voters' answers and the state show.
-func quorumWarnings(cluster *clusterview.View, sc *scope.Scope) []fleet.Warning {
+// memberWarnings warns about the visible quorum members that are unreachable, have a certificate
+// that expires soon, or support a lower feature level than another member.
+func memberWarnings(cluster *clusterview.View, sc *scope.Scope) []fleet.Warning {
 	var all []fleet.Warning
 	store := sc.Store
 	hidden := func(server statewriter.ServerView) bool { return !sc.Sees(server.ID) }
@@ -157,6 +159,13 @@ func quorumWarnings(cluster *clusterview.View, sc *scope.Scope) []fleet.Warning 
 		name := store.NodeName(server.ID)
 		all = append(all, warning.QuorumHostBehind.With(name, server.Level, newest))
 	}
+	return all
+}
+
+// quorumWarnings returns the warnings about the quorum's members. A caller who may read everything
+// also gets those about the quorum as a whole.
+func quorumWarnings(cluster *clusterview.View, sc *scope.Scope) []fleet.Warning {
+	all := memberWarnings(cluster, sc)
 	if !sc.All {
 		return all
 	}
@@ -167,9 +176,10 @@ func quorumWarnings(cluster *clusterview.View, sc *scope.Scope) []fleet.Warning 
 		all = append(all, warning.NoSpareVoter.With(reachable, voters))
 	}
 
+	const mib = 1 << 20
 	const nearlyFull = entry.MaxDefined / 10 * 9
-	if n := store.DefinedBytes(); n >= nearlyFull {
-		all = append(all, warning.DefinitionsNearlyFull.With(n>>20, entry.MaxDefined>>20))
+	if n := sc.Store.DefinedBytes(); n >= nearlyFull {
+		all = append(all, warning.DefinitionsNearlyFull.With(n/mib, entry.MaxDefined/mib))
 	}
 	return all
 }
