@@ -16,6 +16,7 @@ import (
 	"fleet/node/operator/access"
 )
 
+// AccessCommand returns "fleet access".
 func AccessCommand(env *cmdenv.Env) *cli.Command {
 	return &cli.Command{
 		Name: "access", Category: cmdenv.CategoryNouns, Usage: "request temporary access, and explain permissions",
@@ -96,9 +97,12 @@ func accessCheck(env *cmdenv.Env, c *cli.Context) error {
 			}
 			display.Properties(w, pairs...)
 		}})
-		if err == nil && !a.Allowed {
+		if err != nil {
+			return err
+		}
+		if !a.Allowed {
 			return cmdenv.ExitError(cmdenv.ExitNotAllowed)
 		}
-		return err
+		return nil
 	})
 }

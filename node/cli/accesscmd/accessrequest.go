@@ -100,6 +100,7 @@ func accessTerms(c *cli.Context) (t approvals.Terms, err error) {
 }
 
 // accessCredential returns where the credential of a request goes, and the flag that selects it.
+// For a context, it also prepares the credential directory.
 func accessCredential(env *cmdenv.Env, c *cli.Context, api *client.Client, role string) (path, flag string, err error) {
 	if path := opt.New.Get(c); path != "" {
 		return path, "--credential " + path, nil
@@ -152,19 +153,26 @@ func accessRequest(env *cmdenv.Env, c *cli.Context) error {
 		return remoterun.PrintRequestID(env, c, id)
 	}
 
-	v, err := remoterun.AwaitApproval(env, c, api, id)
-	if err == nil && v.Status != fleet.ExecutionSuccess {
-		err = approvals.Ended(v)
-	}
-	switch {
-	case v == nil:
-		// The request may still be approved, so keep its key.
+	request, err := remoterun.AwaitApproval(env, c, api, id)
+	if request == nil {
+		// The wait was interrupted. The request may still be approved, so keep its key.
 		env.Say("once it is approved, use the lease with " + flag)
 		return err
-	case err != nil:
-		return errors.Join(err, os.Remove(path))
 	}
 
+	// A request that ended without a lease leaves a useless key.
+	if err != nil {
+		return errors.Join(err, os.Remove(path))
+	}
+	if request.Status != fleet.ExecutionSuccess {
+		return errors.Join(approvals.Ended(request), os.Remove(path))
+	}
+	return printApprovedLease(env, c, api, name, flag)
+}
+
+// printApprovedLease prints the lease of an approved request, and the flag that selects its
+// credential. It fails if the lease is not active.
+func printApprovedLease(env *cmdenv.Env, c *cli.Context, api *client.Client, name fleet.OperatorName, flag string) error {
 	l, err := access.FindLease(c.Context, api, string(name))
 	if err != nil {
 		return err
@@ -175,9 +183,9 @@ func accessRequest(env *cmdenv.Env, c *cli.Context) error {
 			WithHint("repeat the command to make a new request")
 	}
 
+	summary := fmt.Sprintf("lease %s %s, until %s", l.Name, accessterms.HeldText(l.May, l.Roles), display.Date(l.Until))
 	return env.Print(c, cmdenv.Result{Value: fleet.CreateLeaseResult{Lease: *l}, Names: []string{string(l.Name)}, Table: func(w io.Writer) {
-		fmt.Fprintln(w, display.EscapeCell(fmt.Sprintf("lease %s %s, until %s", l.Name,
-			accessterms.HeldText(l.May, l.Roles), display.Date(l.Until))))
+		fmt.Fprintln(w, display.EscapeCell(summary))
 		fmt.Fprintln(w, display.EscapeCell("use it with "+flag))
 	}})
 }

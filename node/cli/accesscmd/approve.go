@@ -22,6 +22,7 @@ import (
 // with the same prefix infeasible.
 var digestPrefix = cmdenv.OnFirstUse(`^[0-9a-f]{16,64}$`)
 
+// ApproveCommand returns "fleet approve".
 func ApproveCommand(env *cmdenv.Env) *cli.Command {
 	env.Offer(requestSource.Complete, "REQUEST")
 	return cmdenv.Interruptible(env.Leaf(&cli.Command{
@@ -51,6 +52,7 @@ Examples:
 	}, 0, 1, approve))
 }
 
+// DenyCommand returns "fleet deny".
 func DenyCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "deny", Category: cmdenv.CategoryDaily, ArgsUsage: "REQUEST", Usage: "deny a request for approval",
@@ -69,8 +71,10 @@ func typedDigest(c *cli.Context) string {
 
 func approve(env *cmdenv.Env, c *cli.Context) error {
 	for _, flag := range flagdef.Names(opt.Show, opt.Digest, opt.Comment, cmdenv.Opt.Yes) {
+		if !c.IsSet(flag) {
+			continue
+		}
 		switch {
-		case !c.IsSet(flag):
 		case c.NArg() == 0:
 			return cmdenv.Usagef("--%s requires the ID of a request", flag).WithHint("list pending requests with: fleet approve")
 		case flag != "show" && opt.Show.Get(c):
@@ -156,7 +160,10 @@ func waitingChildren(c *cli.Context, api *client.Client) string {
 		return ""
 	}
 	hostName := remoterun.HostNamer(c, api)
-	return fleet.FewOf(operator.Map(all, func(v fleet.ExecutionView) string { return display.ShortRunID(&v) + targetText(&v, hostName) }))
+	names := operator.Map(all, func(v fleet.ExecutionView) string {
+		return display.ShortRunID(&v) + targetText(&v, hostName)
+	})
+	return fleet.FewOf(names)
 }
 
 func approvalCount(a *fleet.ApprovalView) string {
@@ -170,24 +177,31 @@ func approvalCount(a *fleet.ApprovalView) string {
 // Execution.Approval is not nil.
 func findRequest(c *cli.Context, api *client.Client) (*approvals.Request, error) {
 	r, err := approvals.Get(c.Context, api, c.Args().First())
-	if err != nil && fleet.KindOf(err) != fleet.NotFound {
+	if fleet.KindOf(err) == fleet.NotFound {
+		return nil, explainMissingApproval(c, api, err)
+	}
+	if err != nil {
 		return r, err
 	}
-	if err == nil && r.Execution.Approval != nil {
+	if r.Execution.Approval != nil {
 		return r, nil
 	}
 
-	if children := waitingChildren(c, api); children != "" {
-		return nil, fleet.Errorf(fleet.Conflict, "the pending approvals belong to the child runs of %.8s: %s", c.Args().First(), children).
-			WithHint("answer each by its own ID; list them with: fleet approve")
-	}
-	if err != nil {
-		return nil, err
-	}
-
 	v := &r.Execution
-	return nil, fleet.Errorf(fleet.Conflict, "%s has not asked for an approval; its status is %s", display.ShortRunID(v), v.Status).
+	notAsked := fleet.Errorf(fleet.Conflict, "%s has not asked for an approval; its status is %s", display.ShortRunID(v), v.Status).
 		WithHint("list pending requests with: fleet approve")
+	return nil, explainMissingApproval(c, api, notAsked)
+}
+
+// explainMissingApproval returns an error that names the child runs that wait for approval, since
+// the user may have given the ID of their parent. If there are none, it returns cause.
+func explainMissingApproval(c *cli.Context, api *client.Client, cause error) error {
+	children := waitingChildren(c, api)
+	if children == "" {
+		return cause
+	}
+	return fleet.Errorf(fleet.Conflict, "the pending approvals belong to the child runs of %.8s: %s", c.Args().First(), children).
+		WithHint("answer each by its own ID; list them with: fleet approve")
 }
 
 func approveOne(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
@@ -196,27 +210,36 @@ func approveOne(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		return err
 	}
 	v := &r.Execution
-	a := v.Approval
-
-	show := func(table func(io.Writer)) error {
-		return env.Print(c, cmdenv.Result{Value: r, Names: []string{v.ExecutionId}, Table: table})
-	}
 	if opt.Show.Get(c) {
-		return show(func(w io.Writer) { writeRequest(w, r) })
+		table := func(w io.Writer) { writeRequest(w, r) }
+		return env.Print(c, cmdenv.Result{Value: r, Names: []string{v.ExecutionId}, Table: table})
 	}
 
 	if err := approvals.Refusal(v); err != nil {
 		return err
 	}
-	if !a.Waiting && !v.Status.Final() {
-		if children := waitingChildren(c, api); children != "" {
-			defer env.Notes([]string{"its child runs wait for approval: " + children})
-		}
+
+	// A run that does not wait itself may have child runs that do. Name them after the outcome.
+	var children string
+	if !v.Approval.Waiting && !v.Status.Final() {
+		children = waitingChildren(c, api)
 	}
+	err = approveIfNeeded(env, c, api, r)
+	if children != "" {
+		env.Notes([]string{"its child runs wait for approval: " + children})
+	}
+	return err
+}
+
+// approveIfNeeded has the user review and approve a request, unless it already has their approval
+// or all that it needs.
+func approveIfNeeded(env *cmdenv.Env, c *cli.Context, api *client.Client, r *approvals.Request) error {
 	if err := checkApprovable(r, typedDigest(c)); err != nil {
 		return err
 	}
 
+	v := &r.Execution
+	a := v.Approval
 	already, err := approvals.HasApproved(c.Context, api, a)
 	switch {
 	case err != nil:
@@ -233,7 +256,9 @@ func approveOne(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 			return err
 		}
 	}
-	return show(func(io.Writer) {})
+
+	// The messages above replace the table. Only the other formats have more to print.
+	return env.Print(c, cmdenv.Result{Value: r, Names: []string{v.ExecutionId}, Table: func(io.Writer) {}})
 }
 
 // checkApprovable accepts a request that is already approved, or that is waiting with a subject

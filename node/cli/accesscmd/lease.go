@@ -20,6 +20,7 @@ import (
 	"fleet/node/operator/access"
 )
 
+// LeaseCommand returns "fleet lease".
 func LeaseCommand(env *cmdenv.Env) *cli.Command {
 	return &cli.Command{
 		Name: "lease", Aliases: []string{"leases"}, Category: cmdenv.CategoryNouns, Usage: "manage expiring credentials for CI and temporary access",
@@ -203,11 +204,12 @@ func leaseShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 }
 
 // LeaseRm tries every name, so that a typo does not leave the other leases active.
-func LeaseRm(env *cmdenv.Env, c *cli.Context, api *client.Client) (err error) {
+func LeaseRm(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	if cmdenv.Opt.DryRun.Get(c) {
 		return defverbs.PreviewRevocations(c, api)
 	}
 
+	var notFound error
 	own := false
 	for _, name := range c.Args().Slice() {
 		// Revoke the caller's own lease last, or the remaining requests would fail.
@@ -216,16 +218,17 @@ func LeaseRm(env *cmdenv.Env, c *cli.Context, api *client.Client) (err error) {
 			continue
 		}
 
-		failed := access.RevokeLease(c.Context, api, name, env.Say)
-		if fleet.KindOf(failed) == fleet.NotFound {
-			err = errors.Join(err, failed)
-		} else if failed != nil {
-			return errors.Join(failed, err)
+		err := access.RevokeLease(c.Context, api, name, env.Say)
+		if fleet.KindOf(err) == fleet.NotFound {
+			notFound = errors.Join(notFound, err)
+		} else if err != nil {
+			return errors.Join(err, notFound)
 		}
 	}
 
 	if own {
-		return errors.Join(access.RevokeLease(c.Context, api, string(api.Operator()), env.Say), err)
+		err := access.RevokeLease(c.Context, api, string(api.Operator()), env.Say)
+		return errors.Join(err, notFound)
 	}
-	return err
+	return notFound
 }

@@ -24,6 +24,7 @@ import (
 	"fleet/node/trust/ops"
 )
 
+// OperatorCommand returns "fleet operator".
 func OperatorCommand(env *cmdenv.Env) *cli.Command {
 	env.Offer(operatorSource.Complete, "OPERATOR", "operator NAME")
 	env.Offer(cmdenv.OneOf(), "operator add *")
@@ -269,26 +270,23 @@ func operatorAdd(env *cmdenv.Env, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	if cmdenv.Opt.RootKey.Get(c) != "" {
+		return addWithRootKey(env, c, req)
+	}
 
-	path := opt.New.Get(c)
-	add := func(by *access.Grantor) error {
-		made, err := by.Add(c.Context, req, path)
-		if err != nil {
+	return env.WithClient(c, func(api *client.Client) error {
+		if err := addAndPrint(env, c, access.AsOperator(api), req); err != nil {
 			return err
 		}
-		return printPermissions(env, c, made, path)
-	}
+		if len(req.Roles) > 0 {
+			env.WarningLines(access.Uncapped(c.Context, api, "", fleet.OperatorName(req.Name)))
+		}
+		return nil
+	})
+}
 
-	if cmdenv.Opt.RootKey.Get(c) == "" {
-		return env.WithClient(c, func(api *client.Client) error {
-			err := add(access.AsOperator(api))
-			if err == nil && len(req.Roles) > 0 {
-				env.WarningLines(access.Uncapped(c.Context, api, "", fleet.OperatorName(req.Name)))
-			}
-			return err
-		})
-	}
-
+// addWithRootKey adds an operator through the local agent, without a credential.
+func addWithRootKey(env *cmdenv.Env, c *cli.Context, req fleet.PutOperatorRequest) error {
 	if cmdenv.Opt.Until.Get(c) != "" {
 		return cmdenv.Usagef("--until cannot be used with --root-key").WithHint("omit --until, then run: fleet operator put %s --until %s",
 			c.Args().First(), cmdenv.Opt.Until.Get(c))
@@ -299,7 +297,17 @@ func operatorAdd(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 	env.Sent = true
-	return add(by)
+	return addAndPrint(env, c, by, req)
+}
+
+// addAndPrint adds an operator, writes the credential if --new is set, and prints the result.
+func addAndPrint(env *cmdenv.Env, c *cli.Context, by *access.Grantor, req fleet.PutOperatorRequest) error {
+	path := opt.New.Get(c)
+	made, err := by.Add(c.Context, req, path)
+	if err != nil {
+		return err
+	}
+	return printPermissions(env, c, made, path)
 }
 
 // printPermissions prints an operator's current permissions. path is the new credential file, if any.
@@ -363,6 +371,7 @@ func operatorPut(env *cmdenv.Env, c *cli.Context) error {
 	return printPermissions(env, c, made, "")
 }
 
+// OperatorRm removes the operators in the arguments, after warning about what depends on them.
 func OperatorRm(env *cmdenv.Env, c *cli.Context) error {
 	var names []fleet.OperatorName
 	for _, arg := range c.Args().Slice() {
@@ -447,17 +456,18 @@ func printDependents(env *cmdenv.Env, c *cli.Context, api *client.Client, names 
 		all = append(all, found...)
 	}
 	others := otherEffects(env, c, api, names, all)
-	defer env.WarningLines(standing.SideEffects(others))
 
 	t := display.NewTable("OPERATOR", "TYPE", "NAME", "ACTION")
 	for _, d := range all {
 		t.Add(string(d.Operator), d.Type, d.Name, d.Remedy)
 	}
-	return env.Print(c, cmdenv.Result{
+	err := env.Print(c, cmdenv.Result{
 		Value: map[string]any{"Dependents": all, "Consequences": others},
 		Names: operator.Map(all, func(d access.Dependent) string { return d.Name }),
 		Table: t.Write,
 	})
+	env.WarningLines(standing.SideEffects(others))
+	return err
 }
 
 var operatorSource = cmdenv.Source{Key: "operators", Valid: cmdenv.Parses(fleet.ParseOperatorName), Ask: operatorCompletions}

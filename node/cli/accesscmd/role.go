@@ -23,6 +23,7 @@ import (
 
 var roleNoun = &defverbs.Noun{Type: fleet.RoleType, Name: "role", Example: "web-ops"}
 
+// RoleCommand returns "fleet role".
 func RoleCommand(env *cmdenv.Env) *cli.Command {
 	env.Offer(roleNames, "ROLE", "role NAME")
 

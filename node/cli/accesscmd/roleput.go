@@ -208,7 +208,7 @@ func localRole(env *cmdenv.Env, c *cli.Context) (role *fleet.AccessRole, err err
 			return nil, cmdenv.Usagef("%s: %v", path, err)
 		}
 	default:
-		return role, nil
+		return nil, nil
 	}
 	return role, limitRole(c, role)
 }
@@ -246,56 +246,71 @@ func rolePut(env *cmdenv.Env, c *cli.Context) error {
 	}
 
 	return env.WithClient(c, func(api *client.Client) error {
-		var ifVersion *uint32
-		if role == nil {
-			role, ifVersion, err = copiedRole(c, api, name)
-			if err != nil {
-				return err
-			}
+		if role != nil {
+			return storeRole(env, c, api, name, role, nil)
 		}
-
-		old, err := access.StoredRole(c.Context, api, name)
+		copied, ifVersion, err := copiedRole(c, api, name)
 		if err != nil {
 			return err
 		}
-		before := old.Approvers
-		dropsApprovers := before != nil && role.Approvers == nil
-		deliberate := opt.File.IsSet(c) || opt.NoApprovers.Get(c)
-		if dropsApprovers && !deliberate {
-			return cmdenv.Usagef("role %s has approvers, and this would let its holders use it without approval", name).
-				WithHint("to keep them, add --approver %s --approvals %d; to remove them, add --no-approvers",
-					strings.Join(before.From, ","), before.Required)
-		}
-
-		warnings, err := access.NewPinner(definitions.Store(c.Context, api)).
-			Pin(name, role, access.PinOptions{Refresh: opt.Refresh.Get(c), Parameters: opt.Parameter.Get(c)})
-		if err != nil {
-			return err
-		}
-		warnings = slices.Concat(warnings,
-			access.ReviewRoleApprovers(c.Context, api, name, before, role.Approvers),
-			access.DroppedLimits(name, old, role))
-		if cmdenv.Opt.DryRun.Get(c) {
-			env.WarningLines(warnings)
-			warnings = nil
-		}
-
-		done, err := access.PutRole(c.Context, api, name, role, ifVersion)
-		if err != nil {
-			return err
-		}
-		if role.MaxDuration != "" {
-			warnings = append(warnings, access.Uncapped(c.Context, api, name, "")...)
-		}
-		defer env.WarningLines(warnings)
-
-		return env.Print(c, cmdenv.Result{Value: []definitions.PutResult{done}, Names: []string{name}, Table: func(w io.Writer) {
-			fmt.Fprintf(w, "%s version %d", name, done.Version)
-			if done.Unchanged {
-				fmt.Fprint(w, ", unchanged")
-			}
-			fmt.Fprintln(w)
-			describeRole(c, api, w, name, role)
-		}})
+		return storeRole(env, c, api, name, copied, ifVersion)
 	})
+}
+
+// storeRole pins the documents of a role, stores it, and prints it with its warnings. Unless
+// ifVersion is nil, the stored role must still have that version.
+func storeRole(env *cmdenv.Env, c *cli.Context, api *client.Client, name string, role *fleet.AccessRole, ifVersion *uint32) error {
+	old, err := access.StoredRole(c.Context, api, name)
+	if err != nil {
+		return err
+	}
+	if err := checkApproversKept(c, name, old.Approvers, role.Approvers); err != nil {
+		return err
+	}
+
+	pinner := access.NewPinner(definitions.Store(c.Context, api))
+	warnings, err := pinner.Pin(name, role, access.PinOptions{Refresh: opt.Refresh.Get(c), Parameters: opt.Parameter.Get(c)})
+	if err != nil {
+		return err
+	}
+	warnings = slices.Concat(warnings,
+		access.ReviewRoleApprovers(c.Context, api, name, old.Approvers, role.Approvers),
+		access.DroppedLimits(name, old, role))
+
+	// A dry run ends at the change in PutRole (see Env.Previewed), so its warnings cannot wait.
+	if cmdenv.Opt.DryRun.Get(c) {
+		env.WarningLines(warnings)
+		warnings = nil
+	}
+
+	done, err := access.PutRole(c.Context, api, name, role, ifVersion)
+	if err != nil {
+		return err
+	}
+	if role.MaxDuration != "" {
+		warnings = append(warnings, access.Uncapped(c.Context, api, name, "")...)
+	}
+
+	err = env.Print(c, cmdenv.Result{Value: []definitions.PutResult{done}, Names: []string{name}, Table: func(w io.Writer) {
+		fmt.Fprintf(w, "%s version %d", name, done.Version)
+		if done.Unchanged {
+			fmt.Fprint(w, ", unchanged")
+		}
+		fmt.Fprintln(w)
+		describeRole(c, api, w, name, role)
+	}})
+	env.WarningLines(warnings)
+	return err
+}
+
+// checkApproversKept rejects a change that removes a role's approvers merely by omitting their flags.
+func checkApproversKept(c *cli.Context, name string, before, after *fleet.Approvers) error {
+	dropsApprovers := before != nil && after == nil
+	deliberate := opt.File.IsSet(c) || opt.NoApprovers.Get(c)
+	if dropsApprovers && !deliberate {
+		return cmdenv.Usagef("role %s has approvers, and this would let its holders use it without approval", name).
+			WithHint("to keep them, add --approver %s --approvals %d; to remove them, add --no-approvers",
+				strings.Join(before.From, ","), before.Required)
+	}
+	return nil
 }

@@ -46,6 +46,7 @@ func newLogger(env *cmdenv.Env, cfg *config.Config, events logging.Events) (*slo
 	return logging.New(env.Err, form, levels), levels
 }
 
+// AgentCommand returns "fleet agent".
 func AgentCommand(env *cmdenv.Env) *cli.Command {
 	env.Offer(cmdenv.OneOf("debug", "info", "warn", "error"), "LEVEL", "--log-level")
 	env.Offer(cmdenv.OneOf("text", "json"), "--log-format")
@@ -122,6 +123,7 @@ func runAgent(ctx context.Context, env *cmdenv.Env, cfg *config.Config, notify *
 		logIfFailed := logNotifyError(log)
 		logIfFailed(notify.Ready("idle: this machine is a copy of another host"))
 
+		// Wait for "fleet join" to enroll this machine, or to give it the host's identity with --rejoin.
 		for enrollment.IsCopy(reason) || errors.Is(reason, enrollment.ErrNotEnrolled) {
 			if !sleep.For(ctx, time.Second) {
 				return nil
@@ -199,6 +201,8 @@ func runHost(ctx context.Context, env *cmdenv.Env, cfg *config.Config, notify *s
 	env.Sent = true
 	log, levels := newLogger(env, cfg, notify.Events())
 	logIfFailed := logNotifyError(log)
+
+	// Until started is called, the service manager's startup timeout keeps being extended.
 	started := sync.OnceFunc(notify.Starting(logIfFailed))
 	defer started()
 
@@ -211,14 +215,8 @@ func runHost(ctx context.Context, env *cmdenv.Env, cfg *config.Config, notify *s
 		return err
 	}
 
-	stop := func() error {
-		logIfFailed(notify.Stopping())
-		stopCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
-		defer cancel()
-		return n.Stop(stopCtx)
-	}
 	if err := n.Start(ctx); err != nil {
-		return errors.Join(err, stop())
+		return errors.Join(err, stopNode(ctx, n, notify, log))
 	}
 
 	status := n.LocalStatus()
@@ -231,8 +229,15 @@ func runHost(ctx context.Context, env *cmdenv.Env, cfg *config.Config, notify *s
 	// Report readiness as soon as the agent is serving. Unreachable voters are no reason for the
 	// service manager to restart it.
 	logIfFailed(notify.Ready("waiting for a voter"))
+	return superviseNode(ctx, n, status.FleetName, notify, log)
+}
 
-	var alive <-chan time.Time
+// superviseNode keeps the service manager informed about a started node, until the node fails or
+// has to stop.
+func superviseNode(ctx context.Context, n *node.Node, fleetName string, notify *service.Notifier, log *slog.Logger) error {
+	logIfFailed := logNotifyError(log)
+
+	var alive <-chan time.Time // nil without a watchdog
 	if every := notify.Interval(); every > 0 {
 		ticker := time.NewTicker(every)
 		defer ticker.Stop()
@@ -246,8 +251,8 @@ func runHost(ctx context.Context, env *cmdenv.Env, cfg *config.Config, notify *s
 		select {
 		case <-ready:
 			log.Info("agent ready", "node", n.ID())
-			logIfFailed(notify.State("member of " + status.FleetName))
-			ready = nil
+			logIfFailed(notify.State("member of " + fleetName))
+			ready = nil // report it only once
 		case <-alive:
 			// LocalStatus calls every component that could hang. If one does, the watchdog ping is missed
 			// and the service manager kills the process, which logs all goroutine stacks.
@@ -257,14 +262,24 @@ func runHost(ctx context.Context, env *cmdenv.Env, cfg *config.Config, notify *s
 			heap.Trim()
 		case <-n.Restart():
 			log.Info("agent exiting to restart with the new binary", "node", n.ID())
-			return stop()
+			return stopNode(ctx, n, notify, log)
 		case <-n.Done():
 			return n.Err()
 		case <-ctx.Done():
 			log.Info("agent stopping", "node", n.ID())
-			return stop()
+			return stopNode(ctx, n, notify, log)
 		}
 	}
+}
+
+// stopNode shuts the node down gracefully, even if ctx is already done.
+func stopNode(ctx context.Context, n *node.Node, notify *service.Notifier, log *slog.Logger) error {
+	logIfFailed := logNotifyError(log)
+	logIfFailed(notify.Stopping())
+
+	stopCtx, cancel := context.WithTimeout(context.WithoutCancel(ctx), stopTimeout)
+	defer cancel()
+	return n.Stop(stopCtx)
 }
 
 // nextStep returns the command to suggest after the agent has started.

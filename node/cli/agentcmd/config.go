@@ -15,6 +15,7 @@ import (
 	"fleet/node/system/config"
 )
 
+// ConfigCommand returns "fleet config".
 func ConfigCommand(env *cmdenv.Env) *cli.Command {
 	return &cli.Command{
 		Name: "config", Category: cmdenv.CategoryHost, Usage: "inspect this host's configuration",

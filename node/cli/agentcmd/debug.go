@@ -20,6 +20,7 @@ import (
 	"fleet/node/spec/nodeset"
 )
 
+// DebugCommand returns "fleet debug".
 func DebugCommand(env *cmdenv.Env) *cli.Command {
 	return &cli.Command{
 		Name: "debug", Category: cmdenv.CategoryHost, Usage: "debug this host's agent (root only); sign and verify files",

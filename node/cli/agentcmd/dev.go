@@ -28,6 +28,7 @@ var AdjustDev = func(*devfleet.Options) {}
 // many hosts in one process, their open files make forking slow.
 const forkerFrom = 50
 
+// DevCommand returns "fleet dev".
 func DevCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "dev", Category: cmdenv.CategoryHost, Usage: "run a local test fleet in this terminal",
@@ -106,12 +107,15 @@ func dev(env *cmdenv.Env, c *cli.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	defer func() {
-		within, cancel := context.WithTimeout(context.WithoutCancel(c.Context), stopTimeout)
-		defer cancel()
-		err = errors.Join(err, f.Stop(within))
-	}()
+	serveErr := serveDev(env, c, f, dir, auditor, voters)
 
+	stopCtx, cancel := context.WithTimeout(context.WithoutCancel(c.Context), stopTimeout)
+	defer cancel()
+	return errors.Join(serveErr, f.Stop(stopCtx))
+}
+
+// serveDev writes the files that a user of the test fleet needs, prints how to use it, and waits for Ctrl-C.
+func serveDev(env *cmdenv.Env, c *cli.Context, f *devfleet.Fleet, dir string, auditor *age.X25519Identity, voters int) error {
 	envFile, err := f.WriteEnv()
 	if err != nil {
 		return err

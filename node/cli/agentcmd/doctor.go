@@ -24,6 +24,7 @@ import (
 	"fleet/node/system/config"
 )
 
+// DoctorCommand returns "fleet doctor".
 func DoctorCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "doctor", Category: cmdenv.CategoryHost, Usage: "diagnose why this host cannot join or is unreachable",
@@ -82,10 +83,13 @@ func runDoctor(env *cmdenv.Env, c *cli.Context) error {
 		Names: names,
 		Table: func(w io.Writer) { writeFindings(env, w, findings) },
 	})
-	if err == nil && len(names) > 0 {
+	if err != nil {
+		return err
+	}
+	if len(names) > 0 {
 		return cmdenv.ExitError(cmdenv.ExitFailed)
 	}
-	return err
+	return nil
 }
 
 // diagnosesClient reports whether doctor checks this machine as a client instead of as a host.
@@ -123,6 +127,7 @@ func examineClient(env *cmdenv.Env, c *cli.Context, addresses []string) ([]docto
 	finished := env.WhileWaiting("waiting for the voters to respond")
 	defer finished()
 
+	// A failure to connect or to read the status becomes a finding, and the probes still run.
 	var status *fleet.GetStatusResult
 	probes := doctor.Options{Fleet: cred.Fleet, Addresses: cred.Addresses, Now: env.Now, Dial: env.Dial}
 	api, err := credentials.Open(c.Context, cred, path, options, env.Say)

@@ -115,8 +115,9 @@ func startHint(env *cmdenv.Env, c *cli.Context, cfg *config.Config) {
 func startAfterEnroll(env *cmdenv.Env, c *cli.Context, cfg *config.Config, p *setup.Plan) error {
 	switch {
 	case p != nil:
-		defer warnOfHost(c.Context, env, cfg)
-		return startService(c.Context, env, p)
+		err := startService(c.Context, env, p)
+		warnOfHost(c.Context, env, cfg)
+		return err
 	case opt.EnrollOnly.Get(c):
 		return nil
 	}

@@ -20,6 +20,7 @@ import (
 	"fleet/node/system/config"
 )
 
+// InitCommand returns "fleet init".
 func InitCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "init", Category: cmdenv.CategoryHost, Usage: "create a new fleet with this host as its first voter",
@@ -99,7 +100,7 @@ func initFleet(env *cmdenv.Env, c *cli.Context) error {
 	env.Sent = true
 	describeInit(env, c, cfg, opts, r, plan)
 	err = startAfterEnroll(env, c, cfg, plan)
-	if plan != nil {
+	if plan != nil { // otherwise describeInit has warned, because an agent in the foreground keeps running
 		warnOneVoter(env, r.NodeName)
 	}
 	return err

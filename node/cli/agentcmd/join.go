@@ -33,6 +33,7 @@ const (
 	removalPoll    = 100 * time.Millisecond
 )
 
+// JoinCommand returns "fleet join".
 func JoinCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "join", Category: cmdenv.CategoryHost, ArgsUsage: "[ADDRESS...]", Usage: "join this host to a fleet",
@@ -88,6 +89,7 @@ func join(env *cmdenv.Env, c *cli.Context) error {
 	})
 	hasToken := opt.TokenFile.Get(c) != "" || env.Getenv("FLEET_TOKEN") != ""
 
+	// A clone can join as a new host, unless it has a copy of the fleet's state.
 	if err := checkCopy(c.Context, env, cfg); err != nil {
 		canReadToken := hasToken || env.InTTY
 		if !enrollment.IsCopy(err) || !canReadToken || enrollment.HasLog(cfg.DataDir) {
@@ -198,7 +200,7 @@ func joinAsNew(env *cmdenv.Env, c *cli.Context, cfg *config.Config, readToken to
 	env.Sent = true
 	r, err := enrollment.Join(c.Context, opts)
 	if refused, ok := errors.AsType[*fleet.Error](err); ok && refused.Code == fleet.CodeNoNodeName && opts.NodeName == "" {
-		// The name in the activation takes precedence over the system's host name.
+		// The system's host name is only a fallback, for an activation that has no name.
 		if opts.NodeName, err = setup.NodeName(cfg, env.Hostname); err != nil {
 			return err
 		}
@@ -209,24 +211,31 @@ func joinAsNew(env *cmdenv.Env, c *cli.Context, cfg *config.Config, readToken to
 		return cmdenv.UnavailableAsNoQuorum(err)
 	}
 
+	describeJoin(env, cfg, opts, r, plan)
+	startHint(env, c, cfg)
+	return startAfterEnroll(env, c, cfg, plan)
+}
+
+// describeJoin prints the new host's identity, where it keeps its files, and any warnings.
+func describeJoin(env *cmdenv.Env, cfg *config.Config, opts enrollment.JoinOptions, r *enrollment.JoinResult, plan *setup.Plan) {
 	fmt.Fprintf(env.Out, "fleet       %s  %s\n", display.EscapeCell(r.Name), r.Fleet)
-	fmt.Fprintf(env.Out, "node        %s  %s  at %s\n", display.EscapeCell(r.NodeName), r.Node, address)
+	fmt.Fprintf(env.Out, "node        %s  %s  at %s\n", display.EscapeCell(r.NodeName), r.Node, opts.Advertise)
+
+	warnings := slices.Clone(r.Warnings)
 	if r.Replaces != "" {
 		fmt.Fprintf(env.Out, env.Wording("replaces    %s, which is of the fleet no more\n",
 			"replaces    %s, which was removed from the fleet\n"), r.Replaces)
 		if opts.NodeName != "" && opts.NodeName != r.NodeName {
-			r.Warnings = append(r.Warnings, fmt.Sprintf(
+			warnings = append(warnings, fmt.Sprintf(
 				"this host is named %s, after the host it replaces, not %s; rename it with: fleet node rename %s NAME",
 				r.NodeName, opts.NodeName, r.Node))
 		}
 	}
 
 	printLocations(env, cfg, plan)
-	for _, warning := range r.Warnings {
+	for _, warning := range warnings {
 		env.WarningLines([]fleet.Warning{{Message: warning}})
 	}
-	startHint(env, c, cfg)
-	return startAfterEnroll(env, c, cfg, plan)
 }
 
 // wasRemoved asks the voters whether this enrolled host was removed from its fleet. If
@@ -237,27 +246,51 @@ func wasRemoved(ctx context.Context, env *cmdenv.Env, cfg *config.Config, token 
 		return false, err
 	}
 
-	var gone *enrollment.Gone
-	id, err := dir.LoadIdentity(enrollment.Agent)
-	if err == nil {
-		host := &enrollment.Rejoiner{Dir: dir, Info: info, Key: id.Key, Now: env.Now, Dial: env.Dial}
-		gone, err = host.CheckMembership(ctx)
-		if err != nil && host.Unknown(ctx, token.Addresses) {
-			return false, fleet.Errorf(fleet.Conflict,
-				"fleet %s does not know this host, probably because it was restored from an older backup", info.Name).
-				WithHint("run fleet uninstall --purge, then repeat this command")
-		}
-	}
+	gone, err := askVotersOfRemoval(ctx, env, dir, info, token)
 	if err != nil {
-		message := fmt.Sprintf("could not confirm that this host is still in fleet %s: %v", info.Name, err)
-		env.WarningLines([]fleet.Warning{{Message: message}})
+		return false, err
 	}
 	if gone == nil {
 		return false, context.Cause(ctx)
 	}
+	return true, recordRemoval(ctx, env, cfg, dir, info, gone)
+}
 
-	if status, err := client.OpenLocal(cfg.Socket).Status(ctx); err != nil || status.InstanceId != info.Node {
-		return true, dir.SaveGone(*gone)
+// askVotersOfRemoval returns the record of this host's removal, or nil. If it gets no answer, it
+// only warns, unless the hosts in the token do not know this host at all.
+func askVotersOfRemoval(ctx context.Context, env *cmdenv.Env, dir *enrollment.Dir, info *enrollment.Fleet,
+	token identity.JoinToken) (*enrollment.Gone, error) {
+	warnUnconfirmed := func(err error) {
+		message := fmt.Sprintf("could not confirm that this host is still in fleet %s: %v", info.Name, err)
+		env.WarningLines([]fleet.Warning{{Message: message}})
+	}
+
+	id, err := dir.LoadIdentity(enrollment.Agent)
+	if err != nil {
+		warnUnconfirmed(err)
+		return nil, nil
+	}
+
+	host := &enrollment.Rejoiner{Dir: dir, Info: info, Key: id.Key, Now: env.Now, Dial: env.Dial}
+	gone, err := host.CheckMembership(ctx)
+	if err != nil {
+		if host.Unknown(ctx, token.Addresses) {
+			return nil, fleet.Errorf(fleet.Conflict,
+				"fleet %s does not know this host, probably because it was restored from an older backup", info.Name).
+				WithHint("run fleet uninstall --purge, then repeat this command")
+		}
+		warnUnconfirmed(err)
+	}
+	return gone, nil
+}
+
+// recordRemoval saves this host's removal in the data directory, or waits for its running agent to do so.
+func recordRemoval(ctx context.Context, env *cmdenv.Env, cfg *config.Config, dir *enrollment.Dir, info *enrollment.Fleet,
+	gone *enrollment.Gone) error {
+	status, err := client.OpenLocal(cfg.Socket).Status(ctx)
+	agentRunning := err == nil && status.InstanceId == info.Node
+	if !agentRunning {
+		return dir.SaveGone(*gone)
 	}
 
 	// A running agent writes to the data directory until it detects the removal itself.
@@ -265,11 +298,15 @@ func wasRemoved(ctx context.Context, env *cmdenv.Env, cfg *config.Config, token 
 	ctx, cancel := context.WithTimeout(ctx, removalTimeout)
 	defer cancel()
 	for sleep.For(ctx, removalPoll) {
-		if recorded, err := dir.Gone(); err != nil || recorded != nil {
-			return true, err
+		recorded, err := dir.Gone()
+		if err != nil {
+			return err
+		}
+		if recorded != nil {
+			return nil
 		}
 	}
-	return true, fleet.Errorf(fleet.Conflict, "this host was removed from fleet %s, but its agent has not detected that yet", info.Name).
+	return fleet.Errorf(fleet.Conflict, "this host was removed from fleet %s, but its agent has not detected that yet", info.Name).
 		WithHint("stop the agent, then run the same command again")
 }
 
@@ -295,6 +332,8 @@ func rejoin(env *cmdenv.Env, c *cli.Context) error {
 
 	env.Sent = true
 	opts := enrollment.RejoinOptions{DataDir: cfg.DataDir, Addresses: addresses, Now: env.Now, Dial: env.Dial}
+
+	// Being a copy is not an error here: the machine takes over the identity of the original.
 	if err := checkCopy(c.Context, env, cfg); err != nil && !enrollment.IsCopy(err) {
 		return err
 	}
@@ -307,16 +346,34 @@ func rejoin(env *cmdenv.Env, c *cli.Context) error {
 	}
 
 	r, err := enrollment.RejoinHost(c.Context, opts)
-	if err != nil && took && len(addresses) == 0 && !opt.Foreground.Get(c) {
-		if f, unreadable := enrollment.Enrolled(cfg.DataDir); unreadable == nil && f != nil && f.Alone(cfg.DataDir) {
+	if err != nil {
+		// The only voter has no other host to contact, so the takeover is all that it needs.
+		onlyTakeover := took && len(addresses) == 0 && !opt.Foreground.Get(c)
+		if onlyTakeover && isOnlyVoter(cfg) {
 			env.Say("this host is the only voter, so it renews its own certificate; if its agent is stopped, run: fleet agent --service")
 			return nil
 		}
-	}
-	if err != nil {
 		return err
 	}
+	describeRejoin(env, r)
 
+	if opt.Foreground.Get(c) {
+		return runAgent(c.Context, env, cfg, service.NewNotifier(env.Getenv))
+	}
+	if _, err := env.Local(c).Status(c.Context); err != nil { // a running agent reconnects automatically
+		fmt.Fprintf(env.Out, "start  %s\n", hostconfig.AgentHint(c, cfg))
+	}
+	return nil
+}
+
+// isOnlyVoter reports whether the data directory shows this host as its fleet's only voter.
+func isOnlyVoter(cfg *config.Config) bool {
+	enrolled, err := enrollment.Enrolled(cfg.DataDir)
+	return err == nil && enrolled != nil && enrolled.Alone(cfg.DataDir)
+}
+
+// describeRejoin prints the state of the host's certificate, and which addresses responded.
+func describeRejoin(env *cmdenv.Env, r *enrollment.Rejoined) {
 	fmt.Fprintf(env.Out, "fleet  %s  %s\n", display.EscapeCell(r.Name), r.Fleet)
 	state := env.Wording("its certificate is renewed when the voters have found each other",
 		"its certificate will be renewed once there is a quorum")
@@ -324,6 +381,7 @@ func rejoin(env *cmdenv.Env, c *cli.Context) error {
 		state = env.Wording("has a certificate of today", "certificate renewed")
 	}
 	fmt.Fprintf(env.Out, "node        %s  %s  %s\n", display.EscapeCell(r.NodeName), r.Node, state)
+
 	for _, p := range r.Answered {
 		fmt.Fprintf(env.Out, env.Wording("answers     %s  %s\n", "reachable   %s  %s\n"), p.Address, p.Node)
 	}
@@ -334,12 +392,4 @@ func rejoin(env *cmdenv.Env, c *cli.Context) error {
 	for _, warning := range r.Warnings {
 		env.WarningLines([]fleet.Warning{{Message: warning}})
 	}
-
-	if opt.Foreground.Get(c) {
-		return runAgent(c.Context, env, cfg, service.NewNotifier(env.Getenv))
-	}
-	if _, err := env.Local(c).Status(c.Context); err != nil { // a running agent reconnects automatically
-		fmt.Fprintf(env.Out, "start  %s\n", hostconfig.AgentHint(c, cfg))
-	}
-	return nil
 }

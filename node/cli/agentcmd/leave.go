@@ -20,6 +20,7 @@ import (
 	"fleet/raftfsm"
 )
 
+// LeaveCommand returns "fleet leave".
 func LeaveCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "leave", Category: cmdenv.CategoryHost, Usage: "permanently remove this host from its fleet",
@@ -49,11 +50,13 @@ func leave(env *cmdenv.Env, c *cli.Context) error {
 	local := env.Local(c)
 	status, err := local.Status(c.Context)
 	if err != nil {
-		if dir, left := leftHere(env); left != nil {
-			fmt.Fprintf(env.Err, "nothing to do: %s\n", left)
-			_, err = disableService(env, c, dir) // an earlier run may have been interrupted before this step
+		dir, left := leftHere(env)
+		if left == nil {
+			return err
 		}
-		return err
+		fmt.Fprintf(env.Err, "nothing to do: %s\n", left)
+		_, serviceErr := disableService(env, c, dir) // an earlier run may have been interrupted before this step
+		return serviceErr
 	}
 
 	// For a cloned voter, let the agent return its own error.
@@ -85,7 +88,11 @@ func leave(env *cmdenv.Env, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
+	return finishLeave(env, c, left)
+}
 
+// finishLeave disables the service of a host that has left. It prints the result even if that fails.
+func finishLeave(env *cmdenv.Env, c *cli.Context, left *fleet.LeaveResult) error {
 	disabled, serviceErr := disableService(env, c, left.DataDir)
 	printErr := env.Print(c, cmdenv.Result{Value: left, Names: []string{string(left.InstanceId)}, Table: func(w io.Writer) {
 		service := ""

@@ -21,6 +21,7 @@ import (
 	"fleet/node/trust/ops"
 )
 
+// StatusCommand returns "fleet status".
 func StatusCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "status", Category: cmdenv.CategoryDaily, Usage: "show the status of this host and the fleet",
@@ -56,37 +57,94 @@ func status(env *cmdenv.Env, c *cli.Context) error {
 		return cmdenv.Usagef("--strict requires --check")
 	}
 
-	var s statusResult
-	local, localErr := env.Local(c).Status(c.Context)
-	var left error // why no agent runs, according to the data directory
-	if localErr == nil {
-		s.Host = local
-	} else if _, left = leftHere(env); left != nil {
-		localErr = left
+	host := readHostState(env, c)
+	if enrollment.IsCopy(host.left) {
+		return host.left
 	}
-	if enrollment.IsCopy(left) {
-		return left
-	}
-	if s.Host != nil && s.Host.Version != env.Version {
-		defer env.WarningLines(binaryWarnings(c.Context, env, s.Host))
-	}
-	agentDown := left == nil && fleet.KindOf(localErr) == fleet.Unavailable && env.EnrolledHere(c.Context)
 
-	api, err := env.Connect(c)
+	var versionWarnings []fleet.Warning
+	if host.status != nil && host.status.Version != env.Version {
+		versionWarnings = binaryWarnings(c.Context, env, host.status)
+	}
+	err := reportStatus(env, c, host)
+	env.WarningLines(versionWarnings)
+	return err
+}
+
+// hostState is what "fleet status" knows about the agent on this machine.
+type hostState struct {
+	status    *fleet.LocalStatus // nil if no agent responded
+	err       error              // why status is nil
+	left      error              // why no agent runs, if the data directory explains it
+	agentDown bool               // this machine should be running an agent, but is not
+}
+
+func readHostState(env *cmdenv.Env, c *cli.Context) hostState {
+	status, err := env.Local(c).Status(c.Context)
 	if err == nil {
+		return hostState{status: status}
+	}
+	if _, left := leftHere(env); left != nil {
+		return hostState{err: left, left: left}
+	}
+	agentDown := fleet.KindOf(err) == fleet.Unavailable && env.EnrolledHere(c.Context)
+	return hostState{err: err, agentDown: agentDown}
+}
+
+// reportStatus reads the fleet's status, and prints whatever is known about the host and the
+// fleet. It then returns the most important problem.
+func reportStatus(env *cmdenv.Env, c *cli.Context, host hostState) error {
+	s := statusResult{Host: host.status}
+	api, fleetErr := env.Connect(c)
+	if fleetErr == nil {
 		defer api.Close()
-		s.Fleet, err = voters.Status(c.Context, api)
-	}
-	if err == nil {
-		env.NoteHidden(c, api)
-	}
-	switch {
-	case s.Host == nil && cmdenv.IsNoCredential(err):
-		return localErr
-	case s.Host == nil && s.Fleet == nil && err != nil:
-		return err
+		s.Fleet, fleetErr = voters.Status(c.Context, api) // without a quorum, both can be set
+		if fleetErr == nil {
+			env.NoteHidden(c, api)
+		}
 	}
 
+	if s.Host == nil && s.Fleet == nil {
+		if cmdenv.IsNoCredential(fleetErr) {
+			return host.err
+		}
+		return fleetErr
+	}
+
+	s.adjustHostWarnings()
+	printErr := printStatus(env, c, s)
+	if host.left != nil {
+		env.WarningLines([]fleet.Warning{warning.Left.With(host.left, fleet.HintOf(host.left))})
+	}
+
+	switch {
+	case printErr != nil:
+		return printErr
+	case fleetErr != nil && !cmdenv.IsNoCredential(fleetErr):
+		return fleetErr
+	case host.agentDown:
+		return host.err
+	case s.Host != nil && !s.Host.QuorumReachable:
+		return cmdenv.ExitError(cmdenv.ExitNoQuorum)
+	}
+	return nil
+}
+
+// adjustHostWarnings removes the host's silenced warnings, and makes sure that an unreachable
+// quorum has a warning.
+func (s *statusResult) adjustHostWarnings() {
+	if s.Host == nil {
+		return
+	}
+	if s.Fleet != nil { // only voters know the silences
+		s.Host.Warnings, _ = warning.Silences(s.Fleet.Silences).Split(s.Host.Warnings)
+	}
+	if !s.Host.QuorumReachable && !slices.ContainsFunc(s.Host.Warnings, explainsUnreachableQuorum) {
+		s.Host.Warnings = append(s.Host.Warnings, warning.QuorumUnreachable.With())
+	}
+}
+
+func printStatus(env *cmdenv.Env, c *cli.Context, s statusResult) error {
 	var names []string
 	switch {
 	case s.Fleet != nil:
@@ -94,36 +152,14 @@ func status(env *cmdenv.Env, c *cli.Context) error {
 	case s.Host != nil:
 		names = []string{s.Host.FleetName}
 	}
-	if s.Host != nil && s.Fleet != nil { // only voters know the silences
-		s.Host.Warnings, _ = warning.Silences(s.Fleet.Silences).Split(s.Host.Warnings)
-	}
-	quorumUnreachable := s.Host != nil && !s.Host.QuorumReachable
-	if quorumUnreachable && !slices.ContainsFunc(s.Host.Warnings, explainsUnreachableQuorum) {
-		s.Host.Warnings = append(s.Host.Warnings, warning.QuorumUnreachable.With())
-	}
 
-	printErr := env.Print(c, cmdenv.Result{Value: s, Names: names, Table: func(w io.Writer) {
+	return env.Print(c, cmdenv.Result{Value: s, Names: names, Table: func(w io.Writer) {
 		statusText(env, w, s)
 		if f := s.Fleet; f != nil && f.OnlyAdmin != "" && env.Store().FirstTime("only-admin-"+string(f.FleetId)) {
 			fmt.Fprintf(env.Err, "advice   %s is the only administrator; add another in case that key is lost: fleet operator add NAME --admin --key PUBLICKEY\n",
 				display.EscapeCell(string(f.OnlyAdmin)))
 		}
 	}})
-	if left != nil {
-		env.WarningLines([]fleet.Warning{warning.Left.With(left, fleet.HintOf(left))})
-	}
-
-	switch {
-	case printErr != nil:
-		return printErr
-	case err != nil && !cmdenv.IsNoCredential(err):
-		return err
-	case agentDown: // the fleet is healthy, but this host's agent is down
-		return localErr
-	case quorumUnreachable:
-		return cmdenv.ExitError(cmdenv.ExitNoQuorum)
-	}
-	return nil
 }
 
 // explainsUnreachableQuorum reports whether w gives the cause, which makes a general warning redundant.
@@ -139,25 +175,13 @@ const (
 	checkTimeout  = 8 * time.Second // below the usual 10s timeout of monitoring systems
 )
 
-// check prints one line that reports whether the fleet has a quorum. It asks the local agent,
-// or else a voter from the credential.
+// check prints one line that reports whether the fleet has a quorum.
 func check(env *cmdenv.Env, c *cli.Context) error {
 	ctx, cancel := context.WithTimeout(c.Context, checkTimeout)
 	defer cancel()
 	c.Context = ctx
 
-	h, err := env.Local(c).Health(ctx)
-	switch {
-	case err == nil:
-	case fleet.KindOf(err) == fleet.Unavailable && env.EnrolledHere(c.Context):
-		if _, left := leftHere(env); enrollment.IsCopy(left) {
-			err = left
-		}
-		h = &fleet.Health{Status: fleet.HealthCritical, Message: err.Error()}
-	default:
-		h = remoteHealth(env, c, err)
-	}
-
+	h := readHealth(env, c)
 	if opt.Strict.Get(c) && (h.Status == fleet.HealthOK || h.Status == fleet.HealthWarning) {
 		if warnings, err := allWarnings(env, c); err != nil {
 			h.Status = healthUnknown
@@ -168,7 +192,7 @@ func check(env *cmdenv.Env, c *cli.Context) error {
 	}
 
 	h.Message = strings.Join(strings.Fields(h.Message), " ") // errors can span several lines
-	err = env.Print(c, cmdenv.Result{Value: h, Names: []string{h.Status}, Table: func(w io.Writer) {
+	err := env.Print(c, cmdenv.Result{Value: h, Names: []string{h.Status}, Table: func(w io.Writer) {
 		fmt.Fprintf(w, "%s: %s\n", h.Status, display.EscapeCell(env.ReasonText(h.Message)))
 	}})
 	if err != nil {
@@ -178,6 +202,24 @@ func check(env *cmdenv.Env, c *cli.Context) error {
 		return cmdenv.ExitError(code)
 	}
 	return nil
+}
+
+// readHealth asks the local agent, or else a voter from the credential. On an enrolled host, a
+// stopped agent is critical whatever the voters report.
+func readHealth(env *cmdenv.Env, c *cli.Context) *fleet.Health {
+	h, err := env.Local(c).Health(c.Context)
+	if err == nil {
+		return h
+	}
+
+	agentDown := fleet.KindOf(err) == fleet.Unavailable && env.EnrolledHere(c.Context)
+	if !agentDown {
+		return remoteHealth(env, c, err)
+	}
+	if _, left := leftHere(env); enrollment.IsCopy(left) {
+		return &fleet.Health{Status: fleet.HealthCritical, Message: left.Error()}
+	}
+	return &fleet.Health{Status: fleet.HealthCritical, Message: err.Error()}
 }
 
 // allWarnings returns the warnings of this host, and those of the fleet if the host is a voter

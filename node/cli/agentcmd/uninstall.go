@@ -14,6 +14,7 @@ import (
 	"fleet/node/system/config"
 )
 
+// UninstallCommand returns "fleet uninstall".
 func UninstallCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "uninstall", Category: cmdenv.CategoryHost, Usage: "remove the service from this host, and with --purge its data",

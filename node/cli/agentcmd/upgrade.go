@@ -30,6 +30,7 @@ import (
 	"fleet/node/system/service"
 )
 
+// UpgradeCommand returns "fleet upgrade".
 func UpgradeCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "upgrade", Category: cmdenv.CategoryHost, Usage: "upgrade the fleet binary on all hosts", ArgsUsage: "--file FILE | upgrade ls",
@@ -149,6 +150,8 @@ func readBinaries(c *cli.Context) (*rollout.Binaries, error) {
 		if err := b.Add(c.Context, path); err != nil {
 			return nil, fmt.Errorf("--file: %w", err)
 		}
+
+		// Without --signature, use the signature next to each binary, if there is one.
 		if _, err := os.Stat(path + signatureSuffix); !opt.Signature.IsSet(c) && !errors.Is(err, fs.ErrNotExist) {
 			signatures = append(signatures, path+signatureSuffix)
 		}
@@ -231,8 +234,8 @@ func showSkipped(env *cmdenv.Env, hosts []rollout.UpgradedHost) {
 	}
 }
 
-// upgraded prints the result of an upgrade that ended with err.
-func upgraded(env *cmdenv.Env, c *cli.Context, u *rollout.Upgrade, version string, err error) error {
+// upgraded prints the result of an upgrade that ended with runErr, and returns the command's error.
+func upgraded(env *cmdenv.Env, c *cli.Context, u *rollout.Upgrade, version string, runErr error) error {
 	good := len(u.Done)
 	var bad, untouched int
 	var names []string
@@ -241,7 +244,7 @@ func upgraded(env *cmdenv.Env, c *cli.Context, u *rollout.Upgrade, version strin
 			switch {
 			case h.Status == "Success":
 				good++
-			case h.Status != "" || h.CommandId != "":
+			case h.Status != "" || h.CommandId != "": // it failed, or was sent the command and has no result
 				bad++
 			default:
 				untouched++
@@ -266,13 +269,15 @@ func upgraded(env *cmdenv.Env, c *cli.Context, u *rollout.Upgrade, version strin
 	switch {
 	case printErr != nil:
 		return printErr
-	case errors.As(err, &stopped):
-		fmt.Fprintf(env.Err, "%s\nfix the cause and run the command again to resume, or leave hosts out with --exclude SET\n", display.EscapeCell(err.Error()))
+	case errors.As(runErr, &stopped):
+		fmt.Fprintf(env.Err, "%s\nfix the cause and run the command again to resume, or leave hosts out with --exclude SET\n", display.EscapeCell(runErr.Error()))
 		return cmdenv.ExitError(cmdenv.ExitSome)
-	case err == nil && !cmdenv.Opt.DryRun.Get(c) && bad+len(u.Away)+len(u.Skipped) > 0:
+	case runErr != nil:
+		return runErr
+	case !cmdenv.Opt.DryRun.Get(c) && bad+len(u.Away)+len(u.Skipped) > 0:
 		return cmdenv.ExitError(cmdenv.ExitSome)
 	}
-	return err
+	return nil
 }
 
 // binaryView groups the hosts that run one binary.
@@ -282,14 +287,8 @@ type binaryView struct {
 	Hosts   []rollout.UpgradedHost `json:"Hosts"`
 }
 
-// upgradeLs shows which binaries the hosts run.
-func upgradeLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
-	hosts, err := rollout.Hosts(c.Context, api)
-	if err != nil {
-		return err
-	}
-	env.NoteHidden(c, api)
-
+// groupByBinary groups hosts by the binary that they run, with the largest group first.
+func groupByBinary(hosts []rollout.Host) []*binaryView {
 	groups := map[string]*binaryView{}
 	for _, h := range hosts {
 		v := &binaryView{Version: h.Version}
@@ -303,13 +302,24 @@ func upgradeLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		groups[key].Hosts = append(groups[key].Hosts, rollout.UpgradedHost{InstanceId: h.ID, Name: h.Name})
 	}
 
-	views := slices.SortedFunc(maps.Values(groups), func(a, b *binaryView) int {
+	return slices.SortedFunc(maps.Values(groups), func(a, b *binaryView) int {
 		return cmp.Or(
 			cmp.Compare(len(b.Hosts), len(a.Hosts)),
 			strings.Compare(a.Version, b.Version),
 			strings.Compare(a.Digest, b.Digest),
 		)
 	})
+}
+
+// upgradeLs shows which binaries the hosts run.
+func upgradeLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
+	hosts, err := rollout.Hosts(c.Context, api)
+	if err != nil {
+		return err
+	}
+	env.NoteHidden(c, api)
+
+	views := groupByBinary(hosts)
 	versions := operator.Map(views, func(v *binaryView) string { return cmdenv.FirstOf(v.Version, "unknown") })
 	result := struct {
 		Programs []*binaryView `json:"Programs"`

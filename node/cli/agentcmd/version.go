@@ -24,6 +24,7 @@ type versionResult struct {
 	Commit string `json:"Commit,omitempty"`
 }
 
+// VersionCommand returns "fleet version".
 func VersionCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "version", Category: cmdenv.CategoryHost, Usage: "print the version",
