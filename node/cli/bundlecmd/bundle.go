@@ -222,13 +222,16 @@ const maxNew = 20
 
 func bundleImport(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	o, done, err := storeOptions(env, c)
-	if err == nil && opt.Name.IsSet(c) {
-		err = checkNames(opt.Name.Get(c))
-	}
 	if err != nil {
 		return err
 	}
+	if opt.Name.IsSet(c) {
+		if err := checkNames(opt.Name.Get(c)); err != nil {
+			return err
+		}
+	}
 
+	// If the bundle cannot be opened, importSnapshot tries again and reports the error.
 	f, err := bundles.OpenTrusted(c.Context, api, c.Args().First())
 	onlyAdvisories := err == nil && !f.HasSnapshot() && len(f.Summary().Advisories) > 0
 	if !onlyAdvisories {
@@ -249,43 +252,65 @@ func bundleImport(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	return cmp.Or(err, importErr)
 }
 
-// importSnapshot imports a bundle's packages, and then any advisories.
+// importResult is the JSON output of "bundle import" for a bundle with packages.
+type importResult struct {
+	Snapshot snapshots.View  `json:"Snapshot"`
+	Bundle   bundles.Summary `json:"Bundle"`
+	New      []string        `json:"New"`
+	Changed  bool            `json:"Changed"`
+
+	Advisories []*cves.Data `json:"Advisories"`
+}
+
+// importSnapshot imports a bundle's packages, and then any advisories. If only the advisories fail,
+// it prints the result before it returns their error.
 func importSnapshot(env *cmdenv.Env, c *cli.Context, api *client.Client, o snapshots.Options, endProgress func()) error {
-	dryRun := cmdenv.Opt.DryRun.Get(c)
-	changed := false
-	im, err := bundles.PlanImport(c.Context, api, c.Args().First(), opt.Name.Get(c), o)
-	if err == nil && !dryRun {
-		changed, err = im.Run(c.Context)
-	}
-
-	releases := []*cves.Data{}
-	var notImported error
-	if err == nil && len(im.Bundle.Summary().Advisories) > 0 {
-		releases, notImported = importAdvisories(env, c, api, im.Bundle, o)
-		// Older advisories are not an error, because an earlier disk can repair a snapshot.
-		if errors.Is(notImported, cves.ErrOlder) {
-			im.Notes = append(im.Notes, notImported.Error())
-			notImported = nil
-		}
-	}
-
-	endProgress()
-	if im != nil {
-		warn(env, im.Notes)
-	}
+	im, changed, err := importPackages(c, api, o)
 	if err != nil {
+		endProgress()
+		if im != nil {
+			warn(env, im.Notes)
+		}
 		return err
 	}
 
-	value := struct {
-		Snapshot snapshots.View  `json:"Snapshot"`
-		Bundle   bundles.Summary `json:"Bundle"`
-		New      []string        `json:"New"`
-		Changed  bool            `json:"Changed"`
+	releases := []*cves.Data{}
+	var advisoriesErr error
+	if len(im.Bundle.Summary().Advisories) > 0 {
+		releases, advisoriesErr = importAdvisories(env, c, api, im.Bundle, o)
+		// Older advisories are not an error, because an earlier disk can repair a snapshot.
+		if errors.Is(advisoriesErr, cves.ErrOlder) {
+			im.Notes = append(im.Notes, advisoriesErr.Error())
+			advisoriesErr = nil
+		}
+	}
+	endProgress()
+	warn(env, im.Notes)
 
-		Advisories []*cves.Data `json:"Advisories"`
-	}{im.View, im.Bundle.Summary(), im.New, changed, releases}
-	err = env.Print(c, cmdenv.Result{Value: value, Names: []string{im.Name}, Table: func(w io.Writer) {
+	if err := printImport(env, c, im, changed, releases); err != nil {
+		return err
+	}
+	return advisoriesErr
+}
+
+// importPackages checks a bundle and, unless this is a dry run, stores its packages. Along with an
+// error, it may return the import for its notes.
+func importPackages(c *cli.Context, api *client.Client, o snapshots.Options) (im *bundles.Import, changed bool, err error) {
+	im, err = bundles.PlanImport(c.Context, api, c.Args().First(), opt.Name.Get(c), o)
+	if err != nil {
+		return im, false, err
+	}
+	if cmdenv.Opt.DryRun.Get(c) {
+		return im, false, nil
+	}
+	changed, err = im.Run(c.Context)
+	return im, changed, err
+}
+
+func printImport(env *cmdenv.Env, c *cli.Context, im *bundles.Import, changed bool, releases []*cves.Data) error {
+	dryRun := cmdenv.Opt.DryRun.Get(c)
+	value := importResult{Snapshot: im.View, Bundle: im.Bundle.Summary(), New: im.New, Changed: changed, Advisories: releases}
+	return env.Print(c, cmdenv.Result{Value: value, Names: []string{im.Name}, Table: func(w io.Writer) {
 		writeSummary(w, im.Bundle.Dir, value.Bundle)
 		fmt.Fprintf(w, "\nnew packages: %d\n", len(im.New))
 		for i, line := range im.New {
@@ -306,9 +331,10 @@ func importSnapshot(env *cmdenv.Env, c *cli.Context, api *client.Client, o snaps
 		}
 		writeAdvisories(w, releases)
 	}})
-	return cmp.Or(err, notImported)
 }
 
+// importAdvisories imports a bundle's vulnerability data and prints the warnings. It can return
+// some releases together with an error.
 func importAdvisories(env *cmdenv.Env, c *cli.Context, api *client.Client,
 	f *bundles.Folder, o snapshots.Options) (releases []*cves.Data, _ error) {
 	im := &cves.Import{Transfer: o.Transfer, MaxAgeDays: o.MaxAgeDays, DryRun: cmdenv.Opt.DryRun.Get(c)}
@@ -317,7 +343,7 @@ func importAdvisories(env *cmdenv.Env, c *cli.Context, api *client.Client,
 		releases, err = im.Run(c.Context, api, paths)
 	}
 
-	o.Progress("")
+	o.Progress("") // clear the progress line before the warnings
 	warn(env, im.Notes)
 	if err != nil {
 		err = fmt.Errorf("cannot import all advisories: %w", err)

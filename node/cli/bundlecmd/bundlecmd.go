@@ -70,12 +70,11 @@ func exportOptions(c *cli.Context) (o exportspec.ExportOptions, err error) {
 	}
 
 	if len(o.Add) > 0 {
-		_, err = patchspec.ParseNames(patchspec.Present, o.Add)
+		if _, err := patchspec.ParseNames(patchspec.Present, o.Add); err != nil {
+			return o, cmdenv.Usagef("%v", err)
+		}
 	}
-	if err == nil {
-		err = snapshot.CheckSkip(o.Skip)
-	}
-	if err != nil {
+	if err := snapshot.CheckSkip(o.Skip); err != nil {
 		return o, cmdenv.Usagef("%v", err)
 	}
 	return o, nil
@@ -88,6 +87,7 @@ func exportAfterAsking(env *cmdenv.Env, o exportspec.ExportOptions, endProgress 
 		return export(o)
 	}
 
+	// With KnownOnly, the first attempt fails with the list of repositories to ask about.
 	o.KnownOnly = true
 	err := export(o)
 	unfamiliar, ok := errors.AsType[*exportspec.UnfamiliarError](err)
@@ -115,20 +115,26 @@ func storeFlags() []cli.Flag {
 	}
 }
 
-// storeOptions also returns a function that ends the progress display.
+// storeOptions reads storeFlags. It also returns a function that ends the progress display.
 func storeOptions(env *cmdenv.Env, c *cli.Context) (o snapshots.Options, done func(), err error) {
 	o = snapshots.Options{Transfer: stores.Transfer{Dial: env.Dial, Now: env.Now}}
 	o.Progress, done = env.Progress()
 	o.MaxAgeDays, err = opt.MaxAge.Days(c, snapshot.MaxMaxAgeDays)
-	if err != nil || !opt.Store.IsSet(c) {
+	if err != nil {
 		return o, done, err
+	}
+	if !opt.Store.IsSet(c) {
+		return o, done, nil
 	}
 
 	o.Stores, err = cmdenv.HostSets(opt.Store.Get(c))
-	if err == nil && strings.TrimSpace(strings.Join(o.Stores, "")) == "" {
-		err = cmdenv.Usagef("--store is empty")
+	if err != nil {
+		return o, done, err
 	}
-	return o, done, err
+	if strings.TrimSpace(strings.Join(o.Stores, "")) == "" {
+		return o, done, cmdenv.Usagef("--store is empty")
+	}
+	return o, done, nil
 }
 
 // checkNames reports an invalid name of a snapshot, label or signer as a usage error.
@@ -147,7 +153,7 @@ func warn(env *cmdenv.Env, texts []string) {
 	}
 }
 
-// collect describes the selected hosts, or all.
+// collect asks the selected hosts, or by default all, to describe their packages.
 func collect(env *cmdenv.Env, c *cli.Context, api *client.Client) (*snapshots.Collected, error) {
 	if !cmdenv.SelectsHosts(c) {
 		if err := c.Set(cmdenv.Opt.All.Name, "true"); err != nil {
@@ -163,11 +169,11 @@ func collect(env *cmdenv.Env, c *cli.Context, api *client.Client) (*snapshots.Co
 	}
 
 	hosts, err := targets.Resolve(c.Context, api, selector)
-	if err == nil {
-		env.Notes(hosts.Notes)
-		err = hosts.Require()
-	}
 	if err != nil {
+		return nil, err
+	}
+	env.Notes(hosts.Notes)
+	if err := hosts.Require(); err != nil {
 		return nil, err
 	}
 

@@ -1,7 +1,6 @@
 package bundlecmd
 
 import (
-	"cmp"
 	"fmt"
 	"io"
 	"slices"
@@ -63,11 +62,16 @@ not compliant or unknown, 64 usage error`,
 
 func bundleEvidence(env *cmdenv.Env, c *cli.Context, api *client.Client) (err error) {
 	o := bundles.EvidenceOptions{Now: env.Now(), MaxAge: patching.MaxAge{Text: opt.MaxAge.Get(c)}}
-	var errs [3]error
-	o.Period, errs[0] = audit.ParsePeriod(opt.Since.Get(c), "", o.Now)
-	o.MaxAge.Duration, errs[1] = opt.MaxAge.Duration(c)
-	o.Key, errs[2] = signingKey(c)
-	if err := cmp.Or(errs[:]...); err != nil {
+	o.Period, err = audit.ParsePeriod(opt.Since.Get(c), "", o.Now)
+	if err != nil {
+		return err
+	}
+	o.MaxAge.Duration, err = opt.MaxAge.Duration(c)
+	if err != nil {
+		return err
+	}
+	o.Key, err = signingKey(c)
+	if err != nil {
 		return err
 	}
 
@@ -98,18 +102,17 @@ func bundleVerify(env *cmdenv.Env, c *cli.Context) error {
 	}
 
 	evidence := bundles.FindEvidence(c.Args().First())
-	if f, err := bundles.Open(c.Args().First(), bundles.KindBundle); err == nil {
-		show, done := env.Progress()
-		if err = f.CheckSigner(keys, bundles.SignerHint); err == nil {
-			err = f.Verify(c.Context, show)
-		}
-		done()
-		if err != nil {
+	bundle, err := bundles.Open(c.Args().First(), bundles.KindBundle)
+	switch {
+	case fleet.KindOf(err) == fleet.NotFound && len(evidence) > 0:
+		// The directory has only evidence.
+	case err != nil:
+		return err
+	default:
+		if err := verifyFolder(env, c, bundle, keys); err != nil {
 			return err
 		}
-		fmt.Fprintf(env.Out, "%s: intact bundle of %s\n", display.EscapeCell(f.Dir), f.Created.Format(time.RFC3339))
-	} else if fleet.KindOf(err) != fleet.NotFound || len(evidence) == 0 {
-		return err
+		fmt.Fprintf(env.Out, "%s: intact bundle of %s\n", display.EscapeCell(bundle.Dir), bundle.Created.Format(time.RFC3339))
 	}
 
 	for _, dir := range evidence {
@@ -122,6 +125,17 @@ func bundleVerify(env *cmdenv.Env, c *cli.Context) error {
 		fmt.Fprintln(env.Out, display.EscapeCell(line))
 	}
 	return nil
+}
+
+// verifyFolder checks that one of keys signed a bundle, and that its files are intact.
+func verifyFolder(env *cmdenv.Env, c *cli.Context, bundle *bundles.Folder, keys []string) error {
+	show, done := env.Progress()
+	defer done()
+
+	if err := bundle.CheckSigner(keys, bundles.SignerHint); err != nil {
+		return err
+	}
+	return bundle.Verify(c.Context, show)
 }
 
 func bundleReport(env *cmdenv.Env, c *cli.Context) error {
@@ -200,41 +214,52 @@ func reportTables(w io.Writer, rooms []*bundles.Room) {
 		"UNKNOWN", "OLDEST SNAPSHOT", "CHANGES", "AUDIT LINES")
 	hosts := display.NewTable("ROOM", "HOST", "STATUS", "FINDINGS")
 	for _, r := range rooms {
-		oldest := ""
 		for _, h := range r.Hosts {
-			if h.Snapshot != nil {
-				date := h.Snapshot.Created.Format(time.DateOnly)
-				if oldest == "" || date < oldest {
-					oldest = date
-				}
+			if h.Status != patching.Compliant {
+				hosts.Add(r.Name, h.Name, h.Status, findingsText(h))
 			}
-			if h.Status == patching.Compliant {
-				continue
-			}
-
-			var findings []string
-			if h.Patches != patching.Compliant {
-				var missing string
-				if h.Missing > 0 {
-					missing = fmt.Sprint(h.Missing, " missing")
-				}
-				findings = append(findings, "patches: "+display.JoinSet("; ", missing, h.Reason))
-			}
-			for _, rule := range h.Broken {
-				findings = append(findings, "violates "+rule)
-			}
-			for _, rule := range h.Unknown {
-				findings = append(findings, "no result for "+rule)
-			}
-			hosts.Add(r.Name, h.Name, h.Status, strings.Join(findings, "; "))
 		}
 
 		count := func(status string) string { return strconv.Itoa(r.Count(status)) }
 		sums.Add(r.Name, r.Collected.Format(time.DateOnly), strconv.Itoa(len(r.Hosts)),
 			count(patching.Compliant), count(patching.NonCompliant), count(patching.Unknown),
-			oldest, strconv.Itoa(r.Changes), strconv.Itoa(r.AuditLines))
+			oldestSnapshot(r), strconv.Itoa(r.Changes), strconv.Itoa(r.AuditLines))
 	}
 
 	sums.Write(w)
 	display.WriteTables(w, hosts)
+}
+
+// oldestSnapshot returns the date of the oldest snapshot that a host of the room uses, or "".
+func oldestSnapshot(r *bundles.Room) string {
+	oldest := ""
+	for _, h := range r.Hosts {
+		if h.Snapshot == nil {
+			continue
+		}
+		date := h.Snapshot.Created.Format(time.DateOnly)
+		if oldest == "" || date < oldest {
+			oldest = date
+		}
+	}
+	return oldest
+}
+
+// findingsText lists the reasons why a host is not compliant.
+func findingsText(h bundles.RoomHost) string {
+	var findings []string
+	if h.Patches != patching.Compliant {
+		var missing string
+		if h.Missing > 0 {
+			missing = fmt.Sprint(h.Missing, " missing")
+		}
+		findings = append(findings, "patches: "+display.JoinSet("; ", missing, h.Reason))
+	}
+	for _, rule := range h.Broken {
+		findings = append(findings, "violates "+rule)
+	}
+	for _, rule := range h.Unknown {
+		findings = append(findings, "no result for "+rule)
+	}
+	return strings.Join(findings, "; ")
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/urfave/cli/v2"
 
+	"fleet/node/api/client"
 	"fleet/node/cli/cmdenv"
 	"fleet/node/cli/display"
 	"fleet/node/cli/remoterun"
@@ -61,7 +62,8 @@ func commandCancel(env *cmdenv.Env, c *cli.Context) error {
 		}
 	}
 
-	unbounded := c.Context // resolveCommand limits c.Context to --timeout
+	// resolveCommand replaces c.Context with one that also ends at --timeout.
+	untilSignal := c.Context
 	api, id, end, err := resolveCommand(env, c)
 	if err != nil {
 		return err
@@ -82,28 +84,23 @@ func commandCancel(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 	if !remoterun.Opt.Detach.Get(c) {
-		if err := remoterun.AwaitCancelled(c.Context, env, api, id, nodes); err != nil && c.Context.Err() == nil {
+		err := remoterun.AwaitCancelled(c.Context, env, api, id, nodes)
+		stoppedWaiting := c.Context.Err() != nil
+		if err != nil && !stoppedWaiting {
 			return err
 		}
 	}
 
 	// Report the results so far, even if the wait was interrupted.
-	c.Context = context.WithoutCancel(unbounded)
-	d, err := run.Describe(c.Context, api, id)
-	if err != nil {
-		return err
-	}
-	if len(nodes) > 0 {
-		d.Keep(named)
-	}
-	err = env.Print(c, cmdenv.Result{Value: d, Names: []string{string(id)}, Table: func(w io.Writer) { writeStates(env, w, d) }})
+	c.Context = context.WithoutCancel(untilSignal)
+	results, err := printStates(env, c, api, id, named)
 	if err != nil {
 		return err
 	}
 
-	open := slices.DeleteFunc(slices.Clone(d.CommandInvocations), func(i ssm.CommandInvocation) bool { return run.IsFinal(i.Status) })
+	open := slices.DeleteFunc(slices.Clone(results), func(i ssm.CommandInvocation) bool { return run.IsFinal(i.Status) })
 	if len(open) == 0 {
-		anyCancelled := slices.ContainsFunc(d.CommandInvocations, func(i ssm.CommandInvocation) bool { return i.Status == "Cancelled" })
+		anyCancelled := slices.ContainsFunc(results, func(i ssm.CommandInvocation) bool { return i.Status == "Cancelled" })
 		if hadFinished || !anyCancelled {
 			reportNothingCancelled(env, c, api, id)
 		}
@@ -112,12 +109,30 @@ func commandCancel(env *cmdenv.Env, c *cli.Context) error {
 
 	fmt.Fprintf(env.Err, "cancellation requested; %s not confirmed yet: fleet command show %s\n", hostsHave(len(open)), id)
 	switch {
-	case errors.Is(unbounded.Err(), context.Canceled):
+	case errors.Is(untilSignal.Err(), context.Canceled):
 		return cmdenv.ExitError(cmdenv.ExitFailed)
 	case remoterun.Opt.Detach.Get(c):
 		return nil
 	}
 	return cmdenv.ExitError(cmdenv.ExitSome)
+}
+
+// printStates prints and returns a command's results on some hosts, or on all if hosts is empty.
+func printStates(env *cmdenv.Env, c *cli.Context, api *client.Client, id fleet.CommandID,
+	hosts []fleet.NodeView) ([]ssm.CommandInvocation, error) {
+	d, err := run.Describe(c.Context, api, id)
+	if err != nil {
+		return nil, err
+	}
+	if len(hosts) > 0 {
+		d.Keep(hosts)
+	}
+
+	table := func(w io.Writer) { writeStates(env, w, d) }
+	if err := env.Print(c, cmdenv.Result{Value: d, Names: []string{string(id)}, Table: table}); err != nil {
+		return nil, err
+	}
+	return d.CommandInvocations, nil
 }
 
 func hostsHave(hosts int) string {

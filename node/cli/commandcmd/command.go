@@ -20,6 +20,7 @@ import (
 	"fleet/node/ssm"
 )
 
+// CommandCommand returns "fleet command".
 func CommandCommand(env *cmdenv.Env) *cli.Command {
 	env.Offer(remoterun.RecentCommands("commands", nil), "COMMAND")
 	env.Offer(cmdenv.OneOf(run.Statuses...), "command --status")

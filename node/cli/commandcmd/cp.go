@@ -25,6 +25,7 @@ import (
 	"fleet/node/protocol/filecopy"
 )
 
+// CpCommand returns "fleet cp".
 func CpCommand(env *cmdenv.Env) *cli.Command {
 	env.Offer(cmdenv.CompleteCopyPath, "cp *")
 	return env.Leaf(&cli.Command{
@@ -97,24 +98,8 @@ func cp(env *cmdenv.Env, c *cli.Context) error {
 	if err := assignExclude(env, c, api, fileLike, &selector, &job.Options); err != nil {
 		return err
 	}
-	selector.For, err = job.Permission()
+	hosts, err := hostsToCopy(env, c, api, job, selector)
 	if err != nil {
-		return err
-	}
-
-	hosts, err := targets.Resolve(c.Context, api, selector)
-	if fleet.KindOf(err) == fleet.Denied && (job.Delete || job.DryRun) {
-		return fleet.Errorf(fleet.Denied, "%v", err).
-			WithHint("a role must allow these options by name: fleet role put ROLE --refresh --parameter dryRun --parameter delete --parameter exclude")
-	}
-	if err != nil {
-		return err
-	}
-
-	env.Notes(hosts.Notes)
-	selectionErr = hosts.Require()
-	onlineErr := env.OnlyOnline(c, api, hosts)
-	if err := cmp.Or(selectionErr, onlineErr); err != nil {
 		return err
 	}
 
@@ -129,6 +114,30 @@ func cp(env *cmdenv.Env, c *cli.Context) error {
 		}
 	}
 	return runCopy(env, c, api, job, hosts.Nodes)
+}
+
+// hostsToCopy resolves the selection to the hosts on which the caller's roles allow the copy.
+func hostsToCopy(env *cmdenv.Env, c *cli.Context, api *client.Client, job *copying.Copy,
+	selector targets.Selector) (*targets.Selection, error) {
+	permission, err := job.Permission()
+	if err != nil {
+		return nil, err
+	}
+	selector.For = permission
+
+	hosts, err := targets.Resolve(c.Context, api, selector)
+	if fleet.KindOf(err) == fleet.Denied && (job.Delete || job.DryRun) {
+		return nil, fleet.Errorf(fleet.Denied, "%v", err).
+			WithHint("a role must allow these options by name: fleet role put ROLE --refresh --parameter dryRun --parameter delete --parameter exclude")
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	env.Notes(hosts.Notes)
+	selectionErr := hosts.Require()
+	onlineErr := env.OnlyOnline(c, api, hosts)
+	return hosts, cmp.Or(selectionErr, onlineErr)
 }
 
 // runCopy runs a copy and prints its outcome, even a partial one.
@@ -163,17 +172,18 @@ func cutRemote(arg string) (set, path string, remote bool) {
 }
 
 var (
-	nodeRange    = cmdenv.OnFirstUse(`\[[0-9,/-]+\]`) // may have a step, as in web[1-9/2]
-	absolutePath = cmdenv.OnFirstUse(`^(/|[A-Za-z]:[/\\])`)
-	byteRate     = cmdenv.OnFirstUse(`^([0-9]*\.?[0-9]+) ?([KMGkmg])(?:i?B)?(?:/s)?$`)
+	nodeRange    = cmdenv.OnFirstUse(`\[[0-9,/-]+\]`)                                  // may have a step, as in web[1-9/2]
+	absolutePath = cmdenv.OnFirstUse(`^(/|[A-Za-z]:[/\\])`)                            // on Unix or Windows
+	byteRate     = cmdenv.OnFirstUse(`^([0-9]*\.?[0-9]+) ?([KMGkmg])(?:i?B)?(?:/s)?$`) // captures 1.5 and M in "1.5 MiB/s"
 )
+
+const copyFormsHint = "fleet cp SRC... SET:PATH, or fleet cp SET:PATH DIR; with --label or --node, write :PATH; write a local name with a colon as ./NAME"
 
 // readCopyPaths reads the arguments, and adds their hosts to --node.
 func readCopyPaths(c *cli.Context, o *copying.Options) error {
-	const forms = "fleet cp SRC... SET:PATH, or fleet cp SET:PATH DIR; with --label or --node, write :PATH; write a local name with a colon as ./NAME"
 	args := c.Args().Slice()
 	last := len(args) - 1
-	_, _, o.Collect = cutRemote(args[0])
+	_, _, o.Collect = cutRemote(args[0]) // remote sources are collected
 
 	var sets, paths []string
 	for i, arg := range args {
@@ -190,19 +200,15 @@ func readCopyPaths(c *cli.Context, o *copying.Options) error {
 		case arg == "-":
 			return cmdenv.Usagef("fleet cp does not read stdin or write stdout").WithHint("use a file, or: fleet exec HOST -- cat FILE")
 		case remote != mustBeRemote:
-			return cmdenv.Usagef("either the destination or all sources must be on hosts, but not both").WithHint(forms)
-		case !remote:
+			return cmdenv.Usagef("either the destination or all sources must be on hosts, but not both").WithHint(copyFormsHint)
+		}
+
+		if !remote {
 			paths = append(paths, arg)
 			continue
-		case !absolutePath().MatchString(path):
-			return cmdenv.Usagef("the path in %q must be absolute", arg).WithHint(forms)
-		case isDestination && strings.Contains(path, "*"):
-			return cmdenv.Usagef("the destination %q cannot be a pattern", path)
-		case operator.CheckText(path) != nil || strings.ContainsAny(path, "\r\n"):
-			return cmdenv.Usagef("the path in %q has a line break or is not UTF-8", arg)
-		case strings.Index(set, "@") > 0 && !strings.ContainsAny(set, ",!&^ "):
-			return cmdenv.Usagef("%q names a user, but files are always copied as root", arg).
-				WithHint("remove the user, and use --owner if needed")
+		}
+		if err := checkRemotePath(arg, set, path, isDestination); err != nil {
+			return err
 		}
 		sets = append(sets, set)
 		paths = append(paths, path)
@@ -210,18 +216,38 @@ func readCopyPaths(c *cli.Context, o *copying.Options) error {
 
 	o.Sources = paths[:last]
 	o.Destination = paths[last]
-	o.Comment = cmp.Or(opt.Comment.Get(c), fmt.Sprintf("cp %.97s", display.EscapeCell(strings.Join(args, " "))))
+	typed := display.EscapeCell(strings.Join(args, " "))
+	o.Comment = cmp.Or(opt.Comment.Get(c), fmt.Sprintf("cp %.97s", typed)) // at most 100 characters
 
 	switch {
 	case len(slices.Compact(sets)) > 1:
 		return cmdenv.Usagef("all sources must name the same hosts")
 	case sets[0] == "":
-		return nil
+		return nil // flags select the hosts
 	case cmdenv.Opt.All.IsSet(c) || cmdenv.Opt.Node.IsSet(c) || cmdenv.Opt.Target.IsSet(c):
 		return cmdenv.Usagef("the hosts are given both before the colon and with a flag").
 			WithHint("with --all, --node or --target, write only :PATH")
 	}
 	return c.Set(cmdenv.Opt.Node.Name, sets[0])
+}
+
+// checkRemotePath checks an argument SET:PATH, which cutRemote has split into set and path.
+func checkRemotePath(arg, set, path string, isDestination bool) error {
+	// At the start of a set or after an operator, "@" introduces a saved target instead.
+	namesUser := strings.Index(set, "@") > 0 && !strings.ContainsAny(set, ",!&^ ")
+
+	switch {
+	case !absolutePath().MatchString(path):
+		return cmdenv.Usagef("the path in %q must be absolute", arg).WithHint(copyFormsHint)
+	case isDestination && strings.Contains(path, "*"):
+		return cmdenv.Usagef("the destination %q cannot be a pattern", path)
+	case operator.CheckText(path) != nil || strings.ContainsAny(path, "\r\n"):
+		return cmdenv.Usagef("the path in %q has a line break or is not UTF-8", arg)
+	case namesUser:
+		return cmdenv.Usagef("%q names a user, but files are always copied as root", arg).
+			WithHint("remove the user, and use --owner if needed")
+	}
+	return nil
 }
 
 func readCopyFlags(c *cli.Context, o *copying.Options) (err error) {

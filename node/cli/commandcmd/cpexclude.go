@@ -25,6 +25,7 @@ func copySelectFlags() []cli.Flag {
 		cmdenv.Opt.Exclude.Define("exclude the hosts in `SET`, or files if it is clearly a file pattern, such as '*.log', .git or tmp/"))
 }
 
+// fileSign matches what suggests a file pattern: a leading "." or "*.", or any "/", "_" or "~".
 var fileSign = cmdenv.OnFirstUse(`^\*?\.|[/_~]`)
 
 // splitExclude separates the values of --exclude that look like file patterns from node sets.
@@ -42,7 +43,7 @@ func splitExclude(c *cli.Context) (sets, fileLike []string) {
 	return sets, fileLike
 }
 
-// noteHostSets reports the values of --exclude that are read as hosts.
+// noteHostSets reports the values of --exclude that are read as hosts. With --delete, it rejects them.
 func noteHostSets(env *cmdenv.Env, c *cli.Context, sets ...string) error {
 	for _, set := range sets {
 		if opt.Delete.Get(c) { // if it was meant to protect files, they would be deleted

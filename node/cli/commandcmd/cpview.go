@@ -48,6 +48,7 @@ func showCopyProgress(env *cmdenv.Env, c *cli.Context, job *copying.Copy) (stop 
 				line += fmt.Sprintf("  %d%% of %s", p.Present*100/p.Total, display.Size(uint64(p.Total)))
 				recent = append(recent[max(0, len(recent)-samples):], p.Present)
 
+				// Show the rate only once there are enough samples to average.
 				rate := float64(p.Present-recent[0]) / every.Seconds() / float64(len(recent)-1)
 				if rate > 0 && len(recent) > samples/3 {
 					left := time.Duration(float64(p.Total-p.Present)/rate) * time.Second
@@ -66,39 +67,60 @@ func showCopyProgress(env *cmdenv.Env, c *cli.Context, job *copying.Copy) (stop 
 
 // printCopy prints the hosts grouped by outcome, and returns the exit code.
 func printCopy(env *cmdenv.Env, c *cli.Context, job *copying.Copy, r *copying.Result, took time.Duration) error {
-	quiet := cmdenv.Opt.Quiet.Get(c)
-	outcomes := map[string][]string{} // host names by printed outcome
-	rejected := map[string][]string{} // host names by the peer whose data they rejected
-	statuses := map[string]int{}
-	var names, isolated []string
-	var received int64
-
+	var succeeded []string
+	anyFailed := false
 	for _, h := range r.Hosts {
-		outcome := h.Status
-		if h.Reason != "" {
-			outcome += ": " + h.Reason
-		}
 		if h.Status != copying.Failed {
-			names = append(names, h.Name)
-		} else if cmdenv.Opt.Output.Get(c) == cmdenv.FormName {
-			fmt.Fprintf(env.Err, "%s: %s\n", display.EscapeCell(h.Name), display.EscapeCell(outcome))
+			succeeded = append(succeeded, h.Name)
+			continue
 		}
+		anyFailed = true
+		if cmdenv.Opt.Output.Get(c) == cmdenv.FormName { // stdout then lists only the other hosts
+			fmt.Fprintf(env.Err, "%s: %s\n", display.EscapeCell(h.Name), copyOutcome(h))
+		}
+	}
 
+	quiet := cmdenv.Opt.Quiet.Get(c)
+	env.Notes(r.Notes)
+	warnOfPeers(env, r.Hosts, quiet)
+
+	err := env.Print(c, cmdenv.Result{Value: r, Names: succeeded, Table: func(w io.Writer) {
+		writeCopyOutcomes(w, job, r.Hosts, quiet)
+		if !quiet {
+			showSavedPaths(env, job.Destination, r.Hosts)
+			showCopyTotals(env, job, r, took)
+		}
+	}})
+	if err != nil {
+		return err
+	}
+	if anyFailed {
+		return cmdenv.ExitError(cmdenv.ExitSome)
+	}
+	return nil
+}
+
+// copyOutcome returns a host's status and its reason, escaped for a terminal.
+func copyOutcome(h *copying.Host) string {
+	if h.Reason == "" {
+		return display.EscapeCell(h.Status)
+	}
+	return display.EscapeCell(h.Status + ": " + h.Reason)
+}
+
+// warnOfPeers reports the hosts that could not reach a peer, and the peers that sent altered data.
+func warnOfPeers(env *cmdenv.Env, hosts []*copying.Host, quiet bool) {
+	var isolated []string
+	rejected := map[string][]string{} // host names by the peer whose data they rejected
+	for _, h := range hosts {
 		if len(h.Unreachable) > 0 {
 			isolated = append(isolated, h.Name)
-		}
-		if h.Reason != "" || !quiet {
-			outcome = display.EscapeCell(outcome) + listChanges(h, job.DryRun)
-			outcomes[outcome] = append(outcomes[outcome], h.Name)
 		}
 		for _, peer := range h.Corrupt {
 			rejected[peer] = append(rejected[peer], h.Name)
 		}
-		statuses[h.Status]++
-		received += h.Received
 	}
 
-	env.Notes(r.Notes)
 	if len(isolated) > 0 && !quiet {
 		env.Notes([]string{nodeset.Fold(isolated) + " could not connect to a peer, which slows a copy; -o json names the peers"})
 	}
@@ -106,34 +128,46 @@ func printCopy(env *cmdenv.Env, c *cli.Context, job *copying.Copy, r *copying.Re
 		fmt.Fprintf(env.Err, "%s %s had altered data, which %s rejected; check that host\n",
 			env.Paint(env.ErrTTY, cmdenv.Red, "warning:"), display.EscapeCell(peer), display.EscapeCell(nodeset.Fold(rejected[peer])))
 	}
+}
 
-	err := env.Print(c, cmdenv.Result{Value: r, Names: names, Table: func(w io.Writer) {
-		for _, outcome := range slices.Sorted(maps.Keys(outcomes)) {
-			fmt.Fprintf(w, "%s: %s\n", display.EscapeCell(nodeset.Fold(outcomes[outcome])), outcome)
+// writeCopyOutcomes writes each outcome once, with its hosts. If quiet is set, it writes only those
+// that have a reason.
+func writeCopyOutcomes(w io.Writer, job *copying.Copy, hosts []*copying.Host, quiet bool) {
+	outcomes := map[string][]string{} // host names by printed outcome
+	for _, h := range hosts {
+		if h.Reason != "" || !quiet {
+			outcome := copyOutcome(h) + listChanges(h, job.DryRun)
+			outcomes[outcome] = append(outcomes[outcome], h.Name)
 		}
-		if quiet {
-			return
-		}
-
-		showSavedPaths(env, job.Destination, r.Hosts)
-		if job.DryRun {
-			fmt.Fprintf(env.Err, "hosts: %d would change, %d unchanged, %d failed (dry run)\n",
-				statuses[copying.WouldChange], statuses[copying.Unchanged], statuses[copying.Failed])
-			return
-		}
-
-		traffic := "sent " + display.Size(uint64(r.Sent))
-		if job.Collect {
-			traffic = "received " + display.Size(uint64(received))
-		}
-		fmt.Fprintf(env.Err, "hosts: %d copied, %d unchanged, %d failed; %s, %s; %s in %s\n",
-			statuses[copying.Copied], statuses[copying.Unchanged], statuses[copying.Failed],
-			display.Count(r.Files, "file"), display.Size(uint64(r.Size)), traffic, display.Short(took))
-	}})
-	if err == nil && statuses[copying.Failed] > 0 {
-		return cmdenv.ExitError(cmdenv.ExitSome)
 	}
-	return err
+
+	for _, outcome := range slices.Sorted(maps.Keys(outcomes)) {
+		fmt.Fprintf(w, "%s: %s\n", display.EscapeCell(nodeset.Fold(outcomes[outcome])), outcome)
+	}
+}
+
+// showCopyTotals prints the number of hosts with each status, and the amount of data transferred.
+func showCopyTotals(env *cmdenv.Env, job *copying.Copy, r *copying.Result, took time.Duration) {
+	statuses := map[string]int{}
+	var received int64
+	for _, h := range r.Hosts {
+		statuses[h.Status]++
+		received += h.Received
+	}
+
+	if job.DryRun {
+		fmt.Fprintf(env.Err, "hosts: %d would change, %d unchanged, %d failed (dry run)\n",
+			statuses[copying.WouldChange], statuses[copying.Unchanged], statuses[copying.Failed])
+		return
+	}
+
+	traffic := "sent " + display.Size(uint64(r.Sent))
+	if job.Collect {
+		traffic = "received " + display.Size(uint64(received))
+	}
+	fmt.Fprintf(env.Err, "hosts: %d copied, %d unchanged, %d failed; %s, %s; %s in %s\n",
+		statuses[copying.Copied], statuses[copying.Unchanged], statuses[copying.Failed],
+		display.Count(r.Files, "file"), display.Size(uint64(r.Size)), traffic, display.Short(took))
 }
 
 // showSavedPaths reports where collected files are. Unlike scp, fleet always creates a folder for each host.

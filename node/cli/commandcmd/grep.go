@@ -1,6 +1,7 @@
 package commandcmd
 
 import (
+	"context"
 	"fmt"
 	"regexp"
 	"strings"
@@ -119,74 +120,110 @@ func commandsToSearch(env *cmdenv.Env, c *cli.Context, api *client.Client, last 
 
 // search searches the output that the commands have so far, and prints the matches.
 func search(env *cmdenv.Env, c *cli.Context, api *client.Client, ids []fleet.CommandID, s *run.Search) error {
-	table := cmdenv.Opt.Output.Get(c) == cmdenv.FormTable
-	onlyHosts := opt.Hosts.Get(c)
-	onlyCounts := opt.Count.Get(c)
-
-	var head string // line prefix for the current host
-	printedBinary := false
-	if table {
-		s.Each = func(m run.Match) error {
-			if onlyHosts || onlyCounts {
-				return nil
-			}
-			printedBinary = printedBinary || remoterun.IsBinary(m.Text)
-			_, err := fmt.Fprintf(env.Out, "%s%s%d:%s\n", head, remoterun.StreamMarks[m.Stream], m.Line, display.Escape(m.Text))
-			return err
-		}
+	g := &grepper{
+		env:        env,
+		api:        api,
+		search:     s,
+		table:      cmdenv.Opt.Output.Get(c) == cmdenv.FormTable,
+		onlyHosts:  opt.Hosts.Get(c),
+		onlyCounts: opt.Count.Get(c),
+		showIDs:    len(ids) > 1,
 	}
-
-	var found []string
-	incomplete := false
 	for _, id := range ids {
-		a, err := run.Present(c.Context, api, id)
-		if err != nil {
+		if err := g.searchCommand(c.Context, id); err != nil {
 			return err
-		}
-		if missing := a.Counts.TargetCount - len(a.Final); missing > 0 {
-			fmt.Fprintf(env.Err, "%s: %s with no result yet\n", id, display.Count(missing, "host"))
-		}
-
-		labels := a.Labels()
-		for _, i := range a.Sorted() {
-			name := display.EscapeCell(labels[i.InstanceId])
-			head = name
-			if len(ids) > 1 {
-				head = string(id)[:8] + " " + name
-			}
-
-			n, err := s.Host(c.Context, api, id, i, func(err error) {
-				incomplete = true
-				fmt.Fprintf(env.Err, "%s: not searched: %s\n", name, display.EscapeCell(err.Error()))
-			})
-			switch {
-			case err != nil:
-				return err
-			case table && onlyHosts && n > 0:
-				fmt.Fprintln(env.Out, head)
-			case table && onlyCounts:
-				fmt.Fprintf(env.Out, "%s:%d\n", head, n)
-			}
-			if n > 0 {
-				found = append(found, string(i.InstanceId))
-			}
 		}
 	}
 
-	if printedBinary {
+	if g.printedBinary {
 		env.Notes([]string{"binary lines were escaped; for the exact bytes: fleet command output COMMAND NODE --raw > FILE"})
 	}
-	if !table {
-		if err := env.Print(c, cmdenv.Result{Value: s.Matches, Names: found}); err != nil {
+	if !g.table {
+		if err := env.Print(c, cmdenv.Result{Value: s.Matches, Names: g.matchedHosts}); err != nil {
 			return err
 		}
 	}
 
 	switch {
-	case incomplete:
+	case g.incomplete:
 		return cmdenv.ExitError(cmdenv.ExitSome)
-	case len(found) == 0:
+	case len(g.matchedHosts) == 0:
 		return cmdenv.ExitError(cmdenv.ExitFailed)
 	}
 	return nil
+}
+
+// A grepper is one run of "command grep".
+type grepper struct {
+	env    *cmdenv.Env
+	api    *client.Client
+	search *run.Search
+
+	table      bool // print matches as they are found, instead of collecting them in search.Matches
+	onlyHosts  bool
+	onlyCounts bool
+	showIDs    bool // each line starts with a short command ID
+
+	matchedHosts  []string // IDs, once for each command with a match
+	incomplete    bool     // some output could not be searched
+	printedBinary bool
+}
+
+// searchCommand searches the output of each host that has a result.
+func (g *grepper) searchCommand(ctx context.Context, id fleet.CommandID) error {
+	answers, err := run.Present(ctx, g.api, id)
+	if err != nil {
+		return err
+	}
+	if missing := answers.Counts.TargetCount - len(answers.Final); missing > 0 {
+		fmt.Fprintf(g.env.Err, "%s: %s with no result yet\n", id, display.Count(missing, "host"))
+	}
+
+	labels := answers.Labels()
+	for _, result := range answers.Sorted() {
+		name := display.EscapeCell(labels[result.InstanceId])
+		if err := g.searchHost(ctx, id, result, name); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// searchHost searches the output of one host. name is already escaped.
+func (g *grepper) searchHost(ctx context.Context, id fleet.CommandID, result fleet.InvocationEvent, name string) error {
+	prefix := name
+	if g.showIDs {
+		prefix = fmt.Sprintf("%.8s %s", string(id), name)
+	}
+	if g.table {
+		g.search.Each = func(m run.Match) error { return g.printMatch(prefix, m) }
+	}
+
+	matches, err := g.search.Host(ctx, g.api, id, result, func(err error) {
+		g.incomplete = true
+		fmt.Fprintf(g.env.Err, "%s: not searched: %s\n", name, display.EscapeCell(err.Error()))
+	})
+	if err != nil {
+		return err
+	}
+
+	switch {
+	case g.table && g.onlyHosts && matches > 0:
+		fmt.Fprintln(g.env.Out, prefix)
+	case g.table && g.onlyCounts:
+		fmt.Fprintf(g.env.Out, "%s:%d\n", prefix, matches)
+	}
+	if matches > 0 {
+		g.matchedHosts = append(g.matchedHosts, string(result.InstanceId))
+	}
+	return nil
+}
+
+func (g *grepper) printMatch(prefix string, m run.Match) error {
+	if g.onlyHosts || g.onlyCounts {
+		return nil
+	}
+	g.printedBinary = g.printedBinary || remoterun.IsBinary(m.Text)
+	_, err := fmt.Fprintf(g.env.Out, "%s%s%d:%s\n", prefix, remoterun.StreamMarks[m.Stream], m.Line, display.Escape(m.Text))
+	return err
 }

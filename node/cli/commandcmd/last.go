@@ -17,8 +17,11 @@ import (
 // the user may have sent a newer one than they remember.
 func findCommand(env *cmdenv.Env, c *cli.Context, api *client.Client, text string) (fleet.CommandID, error) {
 	id, err := run.Find(c.Context, api, text, run.Commands)
-	if err != nil || text != run.Last || cmdenv.Opt.Quiet.Get(c) {
+	if err != nil {
 		return id, err
+	}
+	if text != run.Last || cmdenv.Opt.Quiet.Get(c) {
+		return id, nil
 	}
 
 	cmd, err := run.Get(c.Context, api, id)

@@ -16,6 +16,7 @@ import (
 	"fleet/node/operator/targets"
 )
 
+// RebootCommand returns "fleet reboot".
 func RebootCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "reboot", Category: cmdenv.CategoryDaily, ArgsUsage: "[SET...]", Usage: "reboot hosts and wait until they are back",

@@ -13,6 +13,7 @@ import (
 	"fleet/node/operator/targets"
 )
 
+// RunCommand returns "fleet run".
 func RunCommand(env *cmdenv.Env) *cli.Command {
 	env.Offer(cmdenv.OneOf(), "run *")
 	env.Offer(cmdenv.OneOf(remoterun.Shells...), "SHELL")
@@ -159,7 +160,8 @@ func runOnHosts(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 	if noted := noteUnsentInput(env, c); !noted {
-		// A slow producer may write later. Waiting for it would hang on a pipe that stays idle.
+		// Check again when the command ends, because a slow producer may write later. Waiting
+		// for it now would hang on a pipe that stays idle.
 		defer noteUnsentInput(env, c)
 	}
 
