@@ -41,72 +41,9 @@ func (l *line) args() []string {
 // Unknown commands and flags are reported here, with suggestions.
 func arrange(tree []*cli.Command, args []string) (*line, error) {
 	l := &line{}
-	below := tree // subcommands that the next word can name; nil after a leaf command
-
-	for i := 0; i < len(args); i++ {
-		arg := args[i]
-		switch {
-		case arg == "--":
-			l.addAfterDashes(args[i+1:])
-			i = len(args)
-
-		case arg == "-h" || arg == "--help":
-			l.help = true
-
-		case arg == "--version" && len(l.path) == 0:
-			l.path = append(l.path, cmdenv.Find(tree, "version"))
-			below = nil
-
-		case len(arg) > 1 && arg[0] == '-':
-			tookNext, err := l.addFlag(below, args[i:])
-			if err != nil {
-				return nil, err
-			}
-			if tookNext {
-				i++
-			}
-
-		case below != nil:
-			if arg == "help" && len(l.path) == 0 {
-				l.help = true
-				continue
-			}
-			if arg == "all" && len(l.path) == 0 && l.help {
-				l.helpAll = true
-				continue
-			}
-
-			c := cmdenv.Find(below, arg)
-			inGrant := len(l.path) > 0 && l.leaf().Name == documentcmd.GrantVerb
-			if c == nil && inGrant && strings.HasPrefix(arg, "/") {
-				// "param grant /app/" is short for "param grant put /app/".
-				l.path = append(l.path, cmdenv.Find(below, "put"))
-				l.rest = append(l.rest, arg)
-				below = nil
-				continue
-			}
-			if c == nil {
-				return nil, unknownCommand(l, below, arg)
-			}
-			l.path = append(l.path, c)
-			below = c.Subcommands
-
-		case l.path[0].Name == "run" && !runsDocument(l.flags, args[i:]):
-			consumed, err := l.runWord(args[i:])
-			if err != nil {
-				return nil, err
-			}
-			if !consumed {
-				l.rest = append(l.rest, args[i:]...)
-				i = len(args)
-			}
-
-		case l.path[0].Name == "aws":
-			return nil, cmdenv.Usagef("fleet aws requires -- before the program").WithHint("%s", servecmd.AWSHint(arg))
-
-		default:
-			l.rest = append(l.rest, arg)
-		}
+	below, err := l.addArgs(tree, args)
+	if err != nil {
+		return nil, err
 	}
 
 	if l.help {
@@ -128,6 +65,87 @@ func arrange(tree []*cli.Command, args []string) (*line, error) {
 	return l, l.checkFlags()
 }
 
+// addArgs sorts args into the line's command, flags and arguments. It returns the subcommands that
+// another word could name, or nil after a leaf command.
+func (l *line) addArgs(tree []*cli.Command, args []string) ([]*cli.Command, error) {
+	below := tree
+	for i := 0; i < len(args); i++ {
+		arg := args[i]
+		switch {
+		case arg == "--":
+			l.addAfterDashes(args[i+1:])
+			return below, nil
+
+		case arg == "-h" || arg == "--help":
+			l.help = true
+
+		case arg == "--version" && len(l.path) == 0:
+			l.path = append(l.path, cmdenv.Find(tree, "version"))
+			below = nil
+
+		case len(arg) > 1 && arg[0] == '-':
+			tookNext, err := l.addFlag(below, args[i:])
+			if err != nil {
+				return nil, err
+			}
+			if tookNext {
+				i++
+			}
+
+		case below != nil:
+			next, err := l.addCommandWord(below, arg)
+			if err != nil {
+				return nil, err
+			}
+			below = next
+
+		case l.path[0].Name == "run" && !runsDocument(l.flags, args[i:]):
+			consumed, err := l.runWord(args[i:])
+			if err != nil {
+				return nil, err
+			}
+			if !consumed { // the remote command starts here
+				l.rest = append(l.rest, args[i:]...)
+				return below, nil
+			}
+
+		case l.path[0].Name == "aws":
+			return nil, cmdenv.Usagef("fleet aws requires -- before the program").WithHint("%s", servecmd.AWSHint(arg))
+
+		default:
+			l.rest = append(l.rest, arg)
+		}
+	}
+	return below, nil
+}
+
+// addCommandWord adds a word in a place where one of the commands below is expected. It returns
+// the commands that the next word can name.
+func (l *line) addCommandWord(below []*cli.Command, word string) ([]*cli.Command, error) {
+	atTop := len(l.path) == 0
+	if atTop && word == "help" {
+		l.help = true
+		return below, nil
+	}
+	if atTop && word == "all" && l.help {
+		l.helpAll = true
+		return below, nil
+	}
+
+	if c := cmdenv.Find(below, word); c != nil {
+		l.path = append(l.path, c)
+		return c.Subcommands, nil
+	}
+
+	// "param grant /app/" is short for "param grant put /app/".
+	if !atTop && l.leaf().Name == documentcmd.GrantVerb && strings.HasPrefix(word, "/") {
+		l.path = append(l.path, cmdenv.Find(below, "put"))
+		l.rest = append(l.rest, word)
+		return nil, nil
+	}
+	return nil, unknownCommand(l, below, word)
+}
+
 // addAfterDashes adds the arguments that follow a double dash.
 func (l *line) addAfterDashes(args []string) {
 	l.dashes = true
@@ -146,6 +164,7 @@ func (l *line) addFlag(below []*cli.Command, args []string) (tookNext bool, err 
 	bare := strings.TrimLeft(arg, "-")
 	name, value, hasValue := strings.Cut(bare, "=")
 
+	// A one-letter name requires exactly one dash, and a longer name two.
 	dashes := "-"
 	if len(name) > 1 {
 		dashes = "--"

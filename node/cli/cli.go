@@ -103,6 +103,7 @@ func execute(ctx context.Context, env *cmdenv.Env, args []string) int {
 		return cmdenv.ExitDone
 	}
 
+	// The commands that fleet starts itself all have the form "fleet NAME ARGUMENT".
 	if len(args) == 3 {
 		if code, found := agentcmd.RunInternal(ctx, env, args[1], args[2]); found {
 			return code
@@ -123,7 +124,7 @@ func execute(ctx context.Context, env *cmdenv.Env, args []string) int {
 }
 
 func invoke(ctx context.Context, env *cmdenv.Env, args []string) error {
-	words := args[min(1, len(args)):]
+	words := args[min(1, len(args)):] // without the program name
 	tree := commandsFor(env, words)
 
 	env.Notes(dashNotes(args))

@@ -43,7 +43,7 @@ func expandShortIDs(ctx context.Context, env *cmdenv.Env, l *line) error {
 	opensSession := strings.HasPrefix(l.leaf().ArgsUsage, cmdenv.OptionalUser)
 	switch {
 	case cmdenv.FlagOf(l.leaf(), "credential") == nil:
-		return nil
+		return nil // the command does not connect to the fleet
 	case l.command() == "ssh-proxy":
 		return nil // ssh looks up the host key by the name that it passed
 	case opensSession && l.value("root-key") != "":
@@ -53,7 +53,8 @@ func expandShortIDs(ctx context.Context, env *cmdenv.Env, l *line) error {
 	x := &idExpander{ctx: ctx, connect: func() (*client.Client, error) { return connectFor(ctx, env, l) }}
 	for i, given := range l.flags {
 		if name, value, ok := strings.Cut(given, "="); ok {
-			l.flags[i] = name + "=" + x.flagValue(cmdenv.FlagOf(l.leaf(), strings.TrimPrefix(name, "--")), value)
+			f := cmdenv.FlagOf(l.leaf(), strings.TrimPrefix(name, "--"))
+			l.flags[i] = name + "=" + x.flagValue(f, value)
 		}
 	}
 	for i := range l.rest {
@@ -112,7 +113,8 @@ func (x *idExpander) argument(l *line, i int) string {
 	case "run":
 		return arg // part of the remote command: arrange moved the hosts to --node
 	case "revoke":
-		return x.value(strings.ToUpper(l.rest[0]), arg)
+		placeholder := strings.ToUpper(l.rest[0]) // the first argument is the type of the others, such as "node"
+		return x.value(placeholder, arg)
 	case "cp":
 		if set, path, remote := strings.Cut(arg, ":"); remote {
 			return x.hosts(set) + ":" + path
@@ -147,6 +149,7 @@ func (x *idExpander) hosts(set string) string {
 	})
 }
 
+// expand looks up one short ID. It records a failure in x.err, and makes no more requests after that.
 func (x *idExpander) expand(short string, lookup idLookup) string {
 	if x.api == nil && x.err == nil {
 		x.api, x.err = x.connect()

@@ -26,8 +26,10 @@ const (
 
 const argsVariable = "FLEET_ARGS"
 
+// ArgsModes lists the values of --args.
 var ArgsModes = []string{ArgsExact, ArgsJoin, ArgsAuto}
 
+// ArgsFlag returns the --args flag.
 func ArgsFlag() []cli.Flag {
 	return []cli.Flag{Opt.Args.Define("`MODE` for the words after --: exact (pass each unchanged), join (join for the shell, like ssh) or auto (" + argsVariable + ")")}
 }
@@ -57,40 +59,58 @@ func (e *Env) CommandLine(words []string, mode, shell string) (line, useShell st
 		return "", "", Usagef("the command is empty").WithHint(run.SendHint)
 	}
 
-	if mode == ArgsExact {
-		if shell == run.PowerShell {
-			return "", "", Usagef("exact arguments are not supported with PowerShell").
-				WithHint("use --args join and PowerShell's own quoting")
-		}
-		if err := operator.CheckText(line); err != nil {
-			return "", "", Usagef("invalid command: %s", err).WithHint("send binary data with --stdin")
-		}
-
-		exact := ExactLine(words)
-		if exact != line && shell == run.Auto {
-			return bashism.Switch(exact), run.Sh, nil // a Windows host must fail, not read these quotes as PowerShell
-		}
-		return exact, shell, nil
+	switch mode {
+	case ArgsExact:
+		return exactScript(words, shell)
+	case ArgsAuto:
+		return e.guessedScript(words, shell)
 	}
 
-	posixQuotes := false
-	if mode == ArgsAuto {
-		posix := shell != run.PowerShell && !strings.HasPrefix(line, "#!")
-		guess := guessLine(quoteCode(words, shell), posix)
-		posixQuotes = strings.Count(guess, escapedQuote) > strings.Count(line, escapedQuote)
-		line = guess
-	}
-	if line, err = run.ScriptText([]byte(line), "the command"); err != nil {
+	line, err = run.ScriptText([]byte(line), "the command")
+	if err != nil {
 		return "", "", err
 	}
-	if mode == ArgsAuto && Ambiguous(words) {
+	return line, shell, nil
+}
+
+// exactScript is CommandLine for ArgsExact.
+func exactScript(words []string, shell string) (line, useShell string, err error) {
+	if shell == run.PowerShell {
+		return "", "", Usagef("exact arguments are not supported with PowerShell").
+			WithHint("use --args join and PowerShell's own quoting")
+	}
+	joined := strings.Join(words, " ")
+	if err := operator.CheckText(joined); err != nil {
+		return "", "", Usagef("invalid command: %s", err).WithHint("send binary data with --stdin")
+	}
+
+	exact := ExactLine(words)
+	if exact != joined && shell == run.Auto {
+		return bashism.Switch(exact), run.Sh, nil // a Windows host must fail, not read these quotes as PowerShell
+	}
+	return exact, shell, nil
+}
+
+// guessedScript is CommandLine for ArgsAuto. If the words are ambiguous, it prints its guess.
+func (e *Env) guessedScript(words []string, shell string) (line, useShell string, err error) {
+	joined := strings.Join(words, " ")
+	posix := shell != run.PowerShell && !strings.HasPrefix(joined, "#!")
+	guess := guessLine(quoteCode(words, shell), posix)
+	line, err = run.ScriptText([]byte(guess), "the command")
+	if err != nil {
+		return "", "", err
+	}
+
+	if Ambiguous(words) {
 		e.Notes([]string{
 			"the arguments are ambiguous; the hosts will run: " + display.WithoutSecrets(line),
 			fmt.Sprintf("use --args exact to pass each argument unchanged, or --args join to join them for the shell as ssh does (or set %s)", argsVariable),
 		})
 	}
 
-	if posixQuotes && shell == run.Auto { // as with exact arguments
+	// A Windows host must fail, not read the added quotes as PowerShell.
+	addedPOSIXQuotes := strings.Count(guess, escapedQuote) > strings.Count(joined, escapedQuote)
+	if addedPOSIXQuotes && shell == run.Auto {
 		return bashism.Switch(line), run.Sh, nil
 	}
 	return line, shell, nil
@@ -99,7 +119,9 @@ func (e *Env) CommandLine(words []string, mode, shell string) (line, useShell st
 // escapedQuote is how run.Quote writes a single quote. PowerShell would end the string there.
 const escapedQuote = `'\''`
 
-// shellSpecial matches a word that sh or bash would split, drop, expand or interpret.
+// shellSpecial matches a word that sh or bash would split, drop, expand or interpret. Its
+// alternatives are: an empty word, a leading # or ~, a ~ in an assignment, whitespace or a
+// metacharacter, a [class], and a brace expansion such as {a,b} or {1..3}.
 var shellSpecial = OnFirstUse("^$|^[#~]|=(.*:)?~|[ \t\n|&;<>()$`\\\\\"'*?]|\\[.+\\]|\\{.*(,|\\.\\.).*\\}")
 
 // Ambiguous reports whether the exact and the joined form of words differ in meaning.
@@ -122,6 +144,7 @@ func guessLine(words []string, posix bool) string {
 		}
 	}
 
+	// Removing quotes changes how the rest of the line parses, so repeat until nothing changes.
 	for posix && !slices.Equal(parts, words) {
 		script, err := parseShell(parts)
 		if err != nil {
@@ -155,28 +178,30 @@ func unquotePrograms(script *syntax.File, parts, words []string) (changed bool) 
 	}
 
 	syntax.Walk(script, func(node syntax.Node) bool {
-		call, ok := node.(*syntax.CallExpr)
-		if !ok {
-			return true
-		}
-
-		// The program is the first word that is not a wrapper.
-		for n, arg := range call.Args {
-			if i, quoted := quotedAt[arg.Pos().Offset()]; quoted {
-				wrapperArgument := n > 0 && (strings.HasPrefix(words[i], "-") || strings.Contains(words[i], "=")) // as in: env 'A=b c'
-				if !wrapperArgument && !mayBeProgram(words[i]) {
-					parts[i] = words[i]
-					changed = true
-				}
-				break
-			}
-			if !slices.Contains(wrappers, path.Base(arg.Lit())) {
-				break
+		if call, ok := node.(*syntax.CallExpr); ok {
+			if i, found := quotedCommandLine(call, quotedAt, words); found {
+				parts[i] = words[i]
+				changed = true
 			}
 		}
 		return true
 	})
 	return changed
+}
+
+// quotedCommandLine returns the index in words of a call's program, if that word was quoted and
+// cannot be the name of a program. The program is the first word that is not a wrapper.
+func quotedCommandLine(call *syntax.CallExpr, quotedAt map[uint]int, words []string) (index int, found bool) {
+	for n, arg := range call.Args {
+		if i, quoted := quotedAt[arg.Pos().Offset()]; quoted {
+			wrapperArgument := n > 0 && (strings.HasPrefix(words[i], "-") || strings.Contains(words[i], "=")) // as in: env 'A=b c'
+			return i, !wrapperArgument && !mayBeProgram(words[i])
+		}
+		if !slices.Contains(wrappers, path.Base(arg.Lit())) {
+			break
+		}
+	}
+	return 0, false
 }
 
 // wrappers lists the commands that run their first argument as a program.

@@ -20,13 +20,16 @@ var (
 	// codeOption matches an interpreter's -c, also among other letters as in bash -lc.
 	codeOption = OnFirstUse(`^(-[a-zA-Z]*c[a-zA-Z]*|--(session-)?command)$`)
 
-	// attachedCode matches an option that has its code in the same word.
+	// attachedCode matches an option that has its code in the same word. The third group is the code.
 	attachedCode = OnFirstUse(`^(--(session-)?command=|-c)(?s:(.+))`)
 
 	// otherOption matches the options that a shell accepts between -c and the code.
 	otherOption = OnFirstUse(`^([-+][-a-zA-Z]+|errexit|nounset|pipefail|xtrace)$`)
 
-	bareOperator    = OnFirstUse(`^[0-9]?[|&;<>]+[0-9]?$`)
+	// bareOperator matches a word that is only a shell operator, such as && or 2>&1.
+	bareOperator = OnFirstUse(`^[0-9]?[|&;<>]+[0-9]?$`)
+
+	// leadingOperator matches a word that starts with a shell operator, such as "| sort".
 	leadingOperator = OnFirstUse(`^\s*[0-9]?[|&;<>]`)
 )
 
@@ -58,6 +61,7 @@ type codePosition struct {
 	afterOption   bool // the word is the argument of -c
 }
 
+// advance moves the position past one field, which has no whitespace.
 func (p *codePosition) advance(field string) {
 	if end := strings.LastIndexAny(field, "|&;"); end >= 0 { // another command starts
 		*p = codePosition{}
@@ -73,6 +77,7 @@ func (p *codePosition) advance(field string) {
 	p.inInterpreter = interpreter().MatchString(path.Base(field))
 }
 
+// mustQuote reports whether a word at this position is code that the host's shell would take apart.
 func (p *codePosition) mustQuote(word string) bool {
 	code := word
 	if !p.afterOption {
@@ -91,7 +96,9 @@ func (p *codePosition) mustQuote(word string) bool {
 	case leadingOperator().MatchString(code): // uniq -c '| sort'
 		return false
 	}
-	return !isOneWord(code) // in wc -c '*.log', nothing leaves the word
+
+	// An unknown program's -c may not take code. Leave a single word to the shell, as in: wc -c '*.log'.
+	return !isOneWord(code)
 }
 
 // isQuotedForHost recognizes the second level of quotes that ssh requires: sh -c "'a; b'".
@@ -110,6 +117,7 @@ func isQuotedForHost(code string) bool {
 
 // isOneWord reports whether a shell reads all of text as a single word.
 func isOneWord(text string) bool {
+	// Parse it as the argument of a command, so that it cannot be a keyword or an assignment.
 	script, err := parseShell([]string{"true", text})
 	if err != nil || len(script.Stmts) != 1 {
 		return false

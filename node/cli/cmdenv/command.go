@@ -12,6 +12,7 @@ import (
 	"fleet/node/operator"
 )
 
+// Find returns the command that has word as its name or alias, or nil.
 func Find(commands []*cli.Command, word string) *cli.Command {
 	for _, c := range commands {
 		if c.Name == word || slices.Contains(c.Aliases, word) {
@@ -38,6 +39,7 @@ func FindFlag(path, below []*cli.Command, name string) cli.Flag {
 	return nil
 }
 
+// FlagOf returns the command's flag with a name or alias, or nil.
 func FlagOf(c *cli.Command, name string) cli.Flag {
 	for _, f := range c.Flags {
 		if hasName(f, name) {
@@ -62,10 +64,12 @@ func hasName(flag cli.Flag, name string) bool {
 	}
 }
 
+// Names returns the names of commands.
 func Names(commands []*cli.Command) []string {
 	return operator.Map(commands, func(c *cli.Command) string { return c.Name })
 }
 
+// UnknownValue returns the usage error for a value that is not one of the choices.
 var UnknownValue = operator.UnknownValue
 
 // An Action is what a command does.

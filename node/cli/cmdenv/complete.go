@@ -27,6 +27,7 @@ const (
 // candidate is a possible completion and its description.
 type candidate struct{ Value, about string }
 
+// Completion holds the candidates for a word. An empty Mode means ModeValues.
 type Completion struct {
 	Mode   string
 	Values []candidate
@@ -35,9 +36,9 @@ type Completion struct {
 // Completer computes completions for the last word of a command line.
 type Completer struct {
 	*Env
-	ctx      context.Context // scoped to one completion request
-	Given    map[string]string
-	Argument int // the position of the argument at the cursor
+	ctx      context.Context   // scoped to one completion request
+	Given    map[string]string // the values of the flags before the cursor, by long name
+	Argument int               // the position of the argument at the cursor
 
 	arguments []string // those before the cursor
 }
@@ -84,6 +85,7 @@ func (e *Completer) valuesOf(path []*cli.Command, typed string, keys ...string) 
 	return Completion{}
 }
 
+// CompleteFiles lets the shell complete file names.
 func CompleteFiles(*Completer, string) Completion { return Completion{Mode: modeFiles} }
 
 // OneOf completes a fixed list.
@@ -107,6 +109,7 @@ func (r Completion) After(prefix string) Completion {
 	return r
 }
 
+// NewCompleter returns a Completer for one command line.
 func (e *Env) NewCompleter(ctx context.Context) *Completer {
 	return &Completer{Env: e, ctx: ctx, Given: map[string]string{}}
 }
@@ -163,15 +166,7 @@ func (e *Completer) scan(tree []*cli.Command, words []string) (at cursor, ok boo
 			at.onlyArguments = true
 
 		case !at.onlyArguments && len(word) > 1 && word[0] == '-':
-			name, value, hasValue := strings.Cut(strings.TrimLeft(word, "-"), "=")
-			flag := FindFlag(at.path, at.below, name)
-			if flag == nil {
-				continue
-			}
-			e.Given[flag.Names()[0]] = value
-			if _, isBool := flag.(*cli.BoolFlag); !isBool && !hasValue {
-				at.waiting = flag
-			}
+			at.waiting = e.scanFlag(at, word)
 
 		case len(at.below) > 0:
 			if word == "help" && len(at.path) == 0 {
@@ -199,6 +194,22 @@ func (e *Completer) scan(tree []*cli.Command, words []string) (at cursor, ok boo
 		}
 	}
 	return at, true
+}
+
+// scanFlag records a known flag in e.Given. It returns the flag if the next word is its value,
+// and otherwise nil.
+func (e *Completer) scanFlag(at cursor, word string) (waiting cli.Flag) {
+	name, value, hasValue := strings.Cut(strings.TrimLeft(word, "-"), "=")
+	flag := FindFlag(at.path, at.below, name)
+	if flag == nil {
+		return nil
+	}
+
+	e.Given[flag.Names()[0]] = value
+	if _, isBool := flag.(*cli.BoolFlag); isBool || hasValue {
+		return nil
+	}
+	return flag
 }
 
 // Completions returns the candidates for the last word.
@@ -307,11 +318,13 @@ func ArgumentPlaceholder(c *cli.Command, n int) string {
 		return ""
 	}
 
+	// Arguments beyond the last placeholder belong to it if it has an ellipsis.
 	word := words[min(n, len(words)-1)]
-	if repeats := word[2] != ""; n >= len(words) && !repeats {
+	placeholder, ellipsis := word[1], word[2]
+	if n >= len(words) && ellipsis == "" {
 		return ""
 	}
-	return word[1]
+	return placeholder
 }
 
 // ArgumentValues returns the candidates for the nth argument, based on the placeholders in the
@@ -337,6 +350,7 @@ func (e *Completer) ArgumentValues(path []*cli.Command, n int, typed string) Com
 	return e.valuesOf(path, typed, "*", strings.TrimSuffix(kind, "-")) // complete KEY- (the syntax for removing a label) like KEY
 }
 
+// Choices returns candidates without descriptions.
 func Choices(values ...string) Completion {
 	return Completion{Values: operator.Map(values, func(v string) candidate { return candidate{Value: v} })}
 }

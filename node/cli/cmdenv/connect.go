@@ -57,6 +57,7 @@ func TrustFloor(c *cli.Context) (identity.TrustFloor, error) {
 	return floor, nil
 }
 
+// StaleFlag returns the --stale flag, which also marks a command as read-only; see withOmissions.
 func StaleFlag() []cli.Flag {
 	return []cli.Flag{Opt.Stale.Define("read the contacted host's copy, which may be outdated; works without a quorum")}
 }
@@ -64,6 +65,7 @@ func StaleFlag() []cli.Flag {
 // ReadFlags are those of a command that reads from the quorum and prints the result.
 func ReadFlags() []cli.Flag { return Flags(OutputFlag(), StaleFlag(), ClientFlags(), TimeoutFlag()) }
 
+// SocketFlag returns the --socket flag.
 func SocketFlag() []cli.Flag {
 	return []cli.Flag{Opt.Socket.Define("`PATH` of the local agent's socket (FLEET_SOCKET)")}
 }
@@ -200,6 +202,7 @@ func (e *Env) Addresses(c *cli.Context) ([]string, error) {
 	return credentials.ParseAddresses(name, operator.SplitCommas(all))
 }
 
+// IsNoCredential reports whether err means that no credential was found.
 func IsNoCredential(err error) bool { return errors.Is(err, credentials.ErrNone) }
 
 // Local returns a client for the local agent's socket.
@@ -207,6 +210,7 @@ func (e *Env) Local(c *cli.Context) *client.Local {
 	return client.OpenLocal(e.socket(c))
 }
 
+// FirstOf returns the first value that is not empty, or "".
 func FirstOf(values ...string) string { return cmp.Or(values...) }
 
 // Store is the operator's credential directory.
@@ -214,8 +218,10 @@ func (e *Env) Store() credentials.Dir {
 	return credentials.DefaultDir(e.Getenv("XDG_CONFIG_HOME"), e.Home)
 }
 
+// CredentialDir returns the path of Store, or "" if it is unknown.
 func (e *Env) CredentialDir() string { return string(e.Store()) }
 
+// NameFleet uses the local agent to explain a missing credential; see credentials.Dir.Explain.
 func (e *Env) NameFleet(c *cli.Context, err error) error {
 	return e.Store().Explain(c.Context, e.Local(c), err)
 }

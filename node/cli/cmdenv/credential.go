@@ -118,6 +118,7 @@ func OperatorName(host string) fleet.OperatorName {
 	return name
 }
 
+// RootKeyFlag returns the --root-key flag.
 func RootKeyFlag() cli.Flag {
 	return Opt.RootKey.Define("`FILE` with the fleet's root key")
 }
@@ -126,7 +127,7 @@ func RootKeyFlag() cli.Flag {
 func (e *Env) OpenRootKey(c *cli.Context) (*identity.RootKeyFile, identity.PrivateKey, error) {
 	file, err := identity.ReadRootKeyFile(Opt.RootKey.Get(c))
 	if err != nil || !file.InAgent {
-		return e.OpenRootKeyWith(c, e.RootPassphrase)
+		return e.OpenRootKeyWith(c, e.RootPassphrase) // it reads the file again, and explains any error
 	}
 
 	agent := e.SSHAgent()

@@ -46,6 +46,7 @@ const (
 	dynamicLabels = "labels"
 )
 
+// The sources of host names and IDs, and of labels.
 var (
 	HostSource  = Source{Key: dynamicNodes, Valid: validHost, Ask: askNodes(dynamicNodes)}
 	labelSource = Source{Key: dynamicLabels, Valid: validLabel, Ask: askNodes(dynamicLabels)}
@@ -66,6 +67,7 @@ func validHost(value string) bool {
 	return Parses(fleet.ParseNodeID)(value) || fleet.CheckNodeName(value) == nil
 }
 
+// ValidName reports whether value is a valid definition name, optionally followed by "=".
 func ValidName(value string) bool {
 	return entry.CheckDefinitionName(strings.TrimSuffix(value, "=")) == nil
 }
@@ -148,21 +150,11 @@ func (s Source) Filter(all []string, typed string) Completion {
 
 // lookup returns the values of a source from the local agent, the cache or the voters.
 func (e *Completer) lookup(ctx context.Context, s Source) []string {
-	kind := s.Key
 	c, err := e.lineContext(ctx)
 	if err != nil {
 		return nil
 	}
-
-	var local []string
-	if kind == dynamicNodes || kind == dynamicLabels {
-		if nodes, err := e.Local(c).Nodes(ctx); err == nil {
-			local = ofNodes(kind, len(nodes.Nodes), func(i int) (string, fleet.NodeID, map[string]string) {
-				n := nodes.Nodes[i]
-				return n.Name, n.InstanceId, n.Labels
-			})
-		}
-	}
+	local := e.localValues(ctx, c, s.Key)
 
 	cred, path, err := e.Credential(c)
 	if err != nil {
@@ -175,29 +167,53 @@ func (e *Completer) lookup(ctx context.Context, s Source) []string {
 	}
 
 	// A locked key would prompt: for its passphrase, or in ssh-agent for a confirmation.
-	if _, fresh := cache.Values[kind]; !fresh && !cred.Key.Locked() {
-		api, err := e.openStale(ctx, c, cred, path)
-		if k := fleet.KindOf(err); k == fleet.Denied || k == fleet.Unauthenticated {
-			return nil
-		}
-		if err == nil {
-			defer api.Close()
-			cache.Limited = api.Limited()
-			cache.Values = nil
-			if local == nil || cache.Limited {
-				if values, err := s.Ask(ctx, api); err == nil {
-					cache.Values = map[string][]string{kind: values}
-				}
-			}
-			e.writeCompletionCache(file, cache)
-		}
+	if _, fresh := cache.Values[s.Key]; fresh || cred.Key.Locked() {
+		return cache.choose(s.Key, local)
 	}
 
-	// The local agent lists hosts regardless of the credential's roles.
-	if local != nil && !cache.Limited {
+	api, err := e.openStale(ctx, c, cred, path)
+	if k := fleet.KindOf(err); k == fleet.Denied || k == fleet.Unauthenticated {
+		return nil
+	}
+	if err != nil {
+		return cache.choose(s.Key, local)
+	}
+	defer api.Close()
+
+	// The connection shows whether roles limit the credential. If not, the local values are enough.
+	cache = completionCache{Limited: api.Limited()}
+	if local == nil || cache.Limited {
+		if values, err := s.Ask(ctx, api); err == nil {
+			cache.Values = map[string][]string{s.Key: values}
+		}
+	}
+	e.writeCompletionCache(file, cache)
+	return cache.choose(s.Key, local)
+}
+
+// choose returns the local agent's values if there are any, or else the cached ones. A credential that
+// is known to be limited gets only the cached ones, because the agent lists hosts regardless of roles.
+func (c completionCache) choose(kind string, local []string) []string {
+	if local != nil && !c.Limited {
 		return local
 	}
-	return cache.Values[kind]
+	return c.Values[kind]
+}
+
+// localValues returns the hosts or labels that the local agent knows. It returns nil for any other
+// kind, or if no agent responds.
+func (e *Completer) localValues(ctx context.Context, c *cli.Context, kind string) []string {
+	if kind != dynamicNodes && kind != dynamicLabels {
+		return nil
+	}
+	nodes, err := e.Local(c).Nodes(ctx)
+	if err != nil {
+		return nil
+	}
+	return ofNodes(kind, len(nodes.Nodes), func(i int) (string, fleet.NodeID, map[string]string) {
+		n := nodes.Nodes[i]
+		return n.Name, n.InstanceId, n.Labels
+	})
 }
 
 // lineContext returns a context with the connection flags typed so far.
@@ -254,23 +270,31 @@ func (e *Env) openStale(ctx context.Context, c *cli.Context, cred identity.Crede
 	return client.Open(ctx, cred, opts)
 }
 
+// askNodes returns the Source.Ask function for hosts or for labels.
 func askNodes(kind string) func(context.Context, *client.Client) ([]string, error) {
-	return func(ctx context.Context, api *client.Client) (_ []string, err error) {
-		var r fleet.DescribeNodesResult
-		err = ops.DescribeNodes.Call(ctx, api, fleet.DescribeNodesRequest{Brief: true}, &r)
-		if err == nil && r.NextToken != "" {
-			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), completePages)
-			defer cancel()
-			var more []fleet.NodeView
-			more, err = targets.Describe(ctx, api, fleet.DescribeNodesRequest{Brief: true, NextToken: r.NextToken})
-			r.Nodes = append(r.Nodes, more...)
-		}
-
-		return ofNodes(kind, len(r.Nodes), func(i int) (string, fleet.NodeID, map[string]string) {
-			n := r.Nodes[i]
-			return n.Name, n.InstanceId, n.Labels
-		}), err
+	return func(ctx context.Context, api *client.Client) ([]string, error) {
+		nodes, err := briefNodes(ctx, api)
+		values := ofNodes(kind, len(nodes), func(i int) (string, fleet.NodeID, map[string]string) {
+			return nodes[i].Name, nodes[i].InstanceId, nodes[i].Labels
+		})
+		return values, err
 	}
+}
+
+// briefNodes lists the hosts. ctx limits only the first page; the others get completePages.
+func briefNodes(ctx context.Context, api *client.Client) ([]fleet.NodeView, error) {
+	var first fleet.DescribeNodesResult
+	if err := ops.DescribeNodes.Call(ctx, api, fleet.DescribeNodesRequest{Brief: true}, &first); err != nil {
+		return first.Nodes, err
+	}
+	if first.NextToken == "" {
+		return first.Nodes, nil
+	}
+
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), completePages)
+	defer cancel()
+	more, err := targets.Describe(ctx, api, fleet.DescribeNodesRequest{Brief: true, NextToken: first.NextToken})
+	return append(first.Nodes, more...), err
 }
 
 var oneLine = strings.NewReplacer("\t", " ", "\n", " ", "\r", " ")

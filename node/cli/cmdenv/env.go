@@ -90,6 +90,7 @@ func ProgramPath() (string, error) {
 	return filepath.EvalSymlinks(path)
 }
 
+// IsTerminal reports whether f is a terminal.
 func IsTerminal(f *os.File) bool { return term.IsTerminal(int(f.Fd())) }
 
 // Results wraps stdout and records the first write error, so that lost output fails the
@@ -110,6 +111,7 @@ func (e *Env) IgnoreBrokenPipe() {
 	}
 }
 
+// Write writes to W. After one failure, all later writes return the same error.
 func (r *Results) Write(b []byte) (int, error) {
 	if r.err != nil {
 		return 0, r.err
@@ -181,6 +183,7 @@ type ExitError int
 
 func (ExitError) Error() string { return "" }
 
+// Usagef returns an error that makes the command exit with ExitUsage.
 func Usagef(format string, args ...any) *operator.UsageError { return operator.Usagef(format, args...) }
 
 // errorText is the text of an error, with a library option spelled as its flag.
@@ -191,6 +194,7 @@ func errorText(err error) string {
 	return err.Error()
 }
 
+// HintOf returns the hint of a usage error or a fleet error, or "".
 func HintOf(err error) string {
 	if usage, ok := errors.AsType[*operator.UsageError](err); ok {
 		return usage.Hint
@@ -198,6 +202,7 @@ func HintOf(err error) string {
 	return fleet.HintOf(err)
 }
 
+// ExitCode returns the exit code for the kind of a non-nil error.
 func ExitCode(err error) int {
 	if errors.As(err, new(*operator.UsageError)) {
 		return ExitUsage

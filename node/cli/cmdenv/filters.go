@@ -86,6 +86,7 @@ func hasOnlyBeginRule(script string) bool {
 	return strings.Contains(script, "BEGIN") && !awkLaterRule().MatchString(script)
 }
 
+// awkLaterRule matches a BEGIN block without nested braces that is followed by the start of another rule.
 var awkLaterRule = OnFirstUse(`^\s*BEGIN\s*\{[^{}]*\}[\s;]*([{/$1!]|NR|NF|END)`)
 
 // listsAny reports whether one of options is in a space-separated list.
@@ -110,6 +111,7 @@ func (u programUsage) cutOptions(args []string) (options, rest []string) {
 		return []string{name}, args[min(used, len(args)):]
 	}
 
+	// Short options can be combined, as in -rn. The first one that takes a value ends the group.
 	for i := 1; i < len(word); i++ {
 		name := "-" + word[i:i+1]
 		options = append(options, name)
@@ -123,7 +125,8 @@ func (u programUsage) cutOptions(args []string) (options, rest []string) {
 	return options, args[min(used, len(args)):]
 }
 
-// consumes reports whether a filter reads stdin, and its result is stored or run.
+// consumes reports whether a filter reads stdin, and its result is stored or run. kept is set if
+// that is true of its stdout. An empty argument stands for an expansion; see argumentText.
 func (u programUsage) consumes(args []string, kept bool) bool {
 	var options, operands []string
 	for len(args) > 0 {

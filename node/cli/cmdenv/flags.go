@@ -12,10 +12,12 @@ func WaitFlag() []cli.Flag {
 	return []cli.Flag{Opt.Timeout.Define("stop waiting and reading after `DURATION`, such as 30s (default: never)")}
 }
 
+// YesFlag returns the --yes (-y) flag.
 func YesFlag(usage string) []cli.Flag {
 	return []cli.Flag{Opt.Yes.Define(usage, "y")}
 }
 
+// OwnerFlag returns the --owner flag, which OwnerOption reads.
 func OwnerFlag() []cli.Flag {
 	return []cli.Flag{Opt.Owner.Define("make the service account `NAME` the owner, so that it does not depend on your permissions")}
 }

@@ -15,7 +15,10 @@ import (
 )
 
 var (
-	stdinPath   = OnFirstUse(`(^|[=@])(/dev/stdin|/dev/fd/0|/proc/self/fd/0)$`)
+	// stdinPath matches an argument that names stdin as a file, also as in if=/dev/stdin or @/dev/stdin.
+	stdinPath = OnFirstUse(`(^|[=@])(/dev/stdin|/dev/fd/0|/proc/self/fd/0)$`)
+
+	// shellEscape matches an escaped quote, dollar sign or backslash, and captures that character.
 	shellEscape = OnFirstUse(`\\(["'$\\])`)
 
 	// shellRunner matches the programs whose -c takes shell code.
@@ -26,7 +29,11 @@ var (
 
 	// stdinInterpreter matches the programs that run their input if they have no operand.
 	stdinInterpreter = OnFirstUse(`^((a|ba|da|k|z)?sh|python[0-9.]*|perl|ruby)$`)
-	shellMode        = OnFirstUse(`^-[elux]+$`)
+
+	// shellMode matches shell options that do not affect where the script comes from, such as -eu.
+	shellMode = OnFirstUse(`^-[elux]+$`)
+
+	// shellStdinOption matches a shell's -s, with which it runs stdin even if it has operands.
 	shellStdinOption = OnFirstUse(`^-[elux]*s[elux]*$`)
 
 	// lineLoopOption matches the options with which perl and ruby apply their code to each line.
@@ -70,6 +77,8 @@ type functionCall struct {
 // maxCodeDepth bounds the time spent on code within code, each level of which is parsed again.
 const maxCodeDepth = 8
 
+// scriptConsumer parses shell code and returns its first consumer, or "".
+// Here and below, kept is set if stdout is stored or run, rather than only printed.
 func (s *inputSearch) scriptConsumer(script string, kept bool) string {
 	if s.depth >= maxCodeDepth {
 		return ""
@@ -85,9 +94,8 @@ func (s *inputSearch) scriptConsumer(script string, kept bool) string {
 }
 
 // firstConsumer searches the commands under root that inherit its stdin.
-// Here and below, kept is set if stdout is stored or run, rather than only printed.
 func (s *inputSearch) firstConsumer(root syntax.Node, kept bool) (program string) {
-	inputReplaced := false
+	inputReplaced := false // after "exec <file", no later command has the script's stdin
 	syntax.Walk(root, func(node syntax.Node) bool {
 		if program != "" || inputReplaced {
 			return false
@@ -103,8 +111,10 @@ func (s *inputSearch) firstConsumer(root syntax.Node, kept bool) (program string
 			program = s.consumerIn(node, kept)
 			inputReplaced = isExec(node) && hasOtherInput(node)
 		case *syntax.CmdSubst:
+			// The output of $(...) is always kept.
 			program = s.firstConsumer(&syntax.Block{Stmts: node.Stmts}, true)
 		case *syntax.ProcSubst:
+			// The commands in <(...) inherit stdin, but those in >(...) read a pipe.
 			return node.Op == syntax.CmdIn
 		default:
 			return true
@@ -114,6 +124,7 @@ func (s *inputSearch) firstConsumer(root syntax.Node, kept bool) (program string
 	return program
 }
 
+// consumerIn returns the first consumer in one statement, taking its redirections into account.
 func (s *inputSearch) consumerIn(statement *syntax.Stmt, kept bool) string {
 	if statement.Cmd == nil || hasOtherInput(statement) {
 		return ""
@@ -135,11 +146,13 @@ func (s *inputSearch) consumerIn(statement *syntax.Stmt, kept bool) string {
 	return s.firstConsumer(statement.Cmd, kept)
 }
 
+// isExec reports whether a statement is "exec" without a program, which redirects the shell itself.
 func isExec(statement *syntax.Stmt) bool {
 	call, ok := statement.Cmd.(*syntax.CallExpr)
 	return ok && len(call.Args) == 1 && call.Args[0].Lit() == "exec"
 }
 
+// hasOtherInput reports whether a statement redirects its stdin to something else.
 func hasOtherInput(statement *syntax.Stmt) bool {
 	return slices.ContainsFunc(statement.Redirs, func(redirect *syntax.Redirect) bool {
 		onStdin := redirect.N == nil || redirect.N.Value == "0"
@@ -240,12 +253,13 @@ func shellCodeIn(args []string) (string, bool) {
 	return "", false
 }
 
-// consumesInput judges one program.
+// consumesInput reports whether a program with these arguments would store or run its stdin.
 func consumesInput(program string, args []string, kept bool) bool {
 	hasPrefix := func(prefix string) bool {
 		return slices.ContainsFunc(args, func(arg string) bool { return strings.HasPrefix(arg, prefix) })
 	}
 
+	// Assume that a program reads /dev/stdin if given that path, unless it only prints or inspects names.
 	if slices.ContainsFunc(args, stdinPath().MatchString) {
 		return !slices.Contains([]string{"echo", "printf", "ls", "readlink", "stat", "test", "["}, program)
 	}
@@ -278,10 +292,11 @@ func consumesInput(program string, args []string, kept bool) bool {
 		isOtherOption := func(arg string) bool { return strings.HasPrefix(arg, "-") && !connectionOption().MatchString(arg) }
 		return !slices.ContainsFunc(args, isOtherOption) && !slices.Contains(args, "")
 	}
+	return stdinInterpreter().MatchString(program) && runsStdin(program, args)
+}
 
-	if !stdinInterpreter().MatchString(program) {
-		return false
-	}
+// runsStdin reports whether an interpreter with these arguments reads its script from stdin.
+func runsStdin(program string, args []string) bool {
 	args = slices.DeleteFunc(slices.Clone(args), shellMode().MatchString)
 	if len(args) == 0 || args[0] == "-" {
 		return true

@@ -37,6 +37,7 @@ type Result struct {
 	Names []string
 }
 
+// Print writes a result to stdout in the format that --output selects.
 func (e *Env) Print(c *cli.Context, r Result) error {
 	switch form := Opt.Output.Get(c); form {
 	case FormTable:
@@ -88,6 +89,7 @@ func unknownForm(form string) error {
 	return UnknownValue("--output", form, FormTable, FormJSON, FormYAML, FormName)
 }
 
+// EncodeResult formats v as JSON if form is FormJSON, and otherwise as YAML.
 func EncodeResult(v any, form string) (string, error) {
 	b, err := json.MarshalIndent(v, "", "  ")
 	if err != nil {
@@ -124,8 +126,10 @@ const (
 	FormDir = "dir"
 )
 
+// WriteRows writes rows as CSV.
 var WriteRows = operator.WriteCSV
 
+// FormHTML is an output format that only some commands offer; see CheckForm.
 const FormHTML = "html"
 
 // Notes writes informational notes to stderr.

@@ -40,6 +40,7 @@ func (e *Env) Ask(question string) (string, error) {
 	return strings.ToLower(strings.TrimSpace(answer)), nil
 }
 
+// RequireYes fails unless an answer from Ask is "y" or "yes".
 func RequireYes(answer string) error {
 	if answer != "y" && answer != "yes" {
 		return errors.New("aborted")
@@ -117,6 +118,7 @@ func (e *Env) NewPassphraseOf(what, variable string) ([]byte, error) {
 // make existing keys impossible to decrypt.
 const passphraseBytes = 4 << 10
 
+// ReadPassphrase reads a passphrase from the file at path. Errors name the variable that gave the path.
 func (e *Env) ReadPassphrase(variable, path string) ([]byte, error) {
 	b, err := bounded.ReadFile(path, 64<<20)
 	if err != nil {

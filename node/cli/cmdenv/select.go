@@ -19,6 +19,7 @@ import (
 	"fleet/node/system/config"
 )
 
+// SelectTargetsHint lists the flags that select hosts, for use in hints.
 const SelectTargetsHint = "--all, --node SET, --target NAME or --label KEY=VALUE"
 
 // SelectFlags returns the host selection flags. The short names match ClusterShell's.
@@ -76,11 +77,15 @@ func ReadSelectionExcept(c *cli.Context, exclude []string) (s targets.Selector, 
 		}
 		s.Sets = append(s.Sets, "@"+name)
 	}
+	return s, checkSelector(c, &s)
+}
 
+// checkSelector rejects a selection that is empty, contradictory or malformed, without connecting.
+func checkSelector(c *cli.Context, s *targets.Selector) error {
 	for flag, sets := range map[string][]string{"--node": s.Sets, "--exclude": s.Exclude} {
 		for _, set := range sets {
 			if strings.TrimSpace(set) == "" {
-				return s, Usagef("%s is empty", flag)
+				return Usagef("%s is empty", flag)
 			}
 		}
 	}
@@ -89,24 +94,23 @@ func ReadSelectionExcept(c *cli.Context, exclude []string) (s targets.Selector, 
 	none := !s.All && len(s.Sets) == 0 && labels == 0
 	switch {
 	case s.All && (len(s.Sets) > 0 || labels > 0):
-		return s, Usagef("--all cannot be used with --node, --target or --label").
+		return Usagef("--all cannot be used with --node, --target or --label").
 			WithHint("to leave out some hosts, use --all --exclude SET")
 	case none && len(s.Exclude) > 0:
-		return s, Usagef("no target hosts specified").WithHint("--exclude only narrows a selection: use --all --exclude SET")
+		return Usagef("no target hosts specified").WithHint("--exclude only narrows a selection: use --all --exclude SET")
 	case none && c.Command.Name != "run":
-		return s, Usagef("no target hosts specified").WithHint("use " + SelectTargetsHint)
+		return Usagef("no target hosts specified").WithHint("use " + SelectTargetsHint)
 	case none:
-		return s, Usagef("no target hosts specified").
+		return Usagef("no target hosts specified").
 			WithHint("use " + SelectTargetsHint + "; or put the hosts first: fleet run SET -- COMMAND")
 	}
 
-	// Report syntax errors before connecting.
 	for _, set := range slices.Concat(s.Sets, s.Exclude) {
 		if err := targets.CheckSet(set); err != nil {
-			return s, err
+			return err
 		}
 	}
-	return s, nil
+	return nil
 }
 
 // ActsOnLabels reports whether a command changes the hosts that its --label selects. The
@@ -241,8 +245,10 @@ func (e *Env) OnlyOnline(c *cli.Context, api *client.Client, s *targets.Selectio
 
 	offline, err := s.KeepOnline(c.Context, api)
 	switch {
-	case err != nil || len(offline) == 0:
+	case err != nil:
 		return err
+	case len(offline) == 0:
+		return nil
 	case len(s.Nodes) == 0:
 		return fleet.Errorf(fleet.NotFound, "none of these hosts is online: %s", FoldViews(offline)).
 			WithHint("see when they were last online: fleet node ls")
@@ -252,6 +258,7 @@ func (e *Env) OnlyOnline(c *cli.Context, api *client.Client, s *targets.Selectio
 	return nil
 }
 
+// FoldViews returns the names of hosts as a node set, such as web[01-20].
 func FoldViews(nodes []fleet.NodeView) string { return nodeset.Fold(targets.Names(nodes)) }
 
 // ConfirmMany prompts before a command is sent to many hosts, if stdin is a terminal.
@@ -268,6 +275,7 @@ func LabelFilters(c *cli.Context) (with, without []fleet.LabelFilter, err error)
 	return targets.ParseLabels(Opt.Label.Get(c))
 }
 
+// QueryWarnings writes the warnings of an inventory query to stderr.
 func (e *Env) QueryWarnings(all ...string) {
 	for _, text := range all {
 		fmt.Fprintf(e.Err, "warning: %s\n", display.EscapeCell(text))
