@@ -189,19 +189,27 @@ func VersionText(v *fleet.DefinitionView) string {
 	return fmt.Sprintf("%d of %d", v.Version, v.Newest)
 }
 
-func definitionShow(env *cmdenv.Env, c *cli.Context, n *Noun) (err error) {
-	var v *fleet.DefinitionView
-	if name := c.Args().First(); n.BuiltIn != nil && definition.BuiltIn(name) {
-		v, err = n.BuiltIn(name)
-	} else {
-		err = env.WithClient(c, func(api *client.Client) (err error) {
-			v, err = definitions.FindVerbatim(c.Context, api, n.Type, name)
-			if err == nil {
-				definitions.NoteUnreadable(c.Context, n.Type, *v)
-			}
-			return err
-		})
+// findDefinition returns the version that the first argument names. A built-in needs no connection.
+func findDefinition(env *cmdenv.Env, c *cli.Context, n *Noun) (*fleet.DefinitionView, error) {
+	name := c.Args().First()
+	if n.BuiltIn != nil && definition.BuiltIn(name) {
+		return n.BuiltIn(name)
 	}
+
+	var v *fleet.DefinitionView
+	err := env.WithClient(c, func(api *client.Client) (err error) {
+		v, err = definitions.FindVerbatim(c.Context, api, n.Type, name)
+		if err != nil {
+			return err
+		}
+		definitions.NoteUnreadable(c.Context, n.Type, *v)
+		return nil
+	})
+	return v, err
+}
+
+func definitionShow(env *cmdenv.Env, c *cli.Context, n *Noun) error {
+	v, err := findDefinition(env, c, n)
 	if err != nil {
 		return err
 	}
@@ -260,11 +268,12 @@ func definitionDiff(env *cmdenv.Env, c *cli.Context, api *client.Client, n *Noun
 		return err
 	}
 
+	const attributes, content = 0, 1 // indexes in the result of DiffTexts
 	before := definitions.DiffTexts(from)
 	after := definitions.DiffTexts(to)
 	lines := slices.Concat(
-		textdiff.Unified(document.Readable(before[0]), document.Readable(after[0])),
-		textdiff.Unified(before[1], after[1]),
+		textdiff.Unified(document.Readable(before[attributes]), document.Readable(after[attributes])),
+		textdiff.Unified(before[content], after[content]),
 	)
 
 	return env.Print(c, cmdenv.Result{Value: map[string]any{"From": from, "To": to}, Names: lines, Table: func(w io.Writer) {
@@ -288,15 +297,20 @@ func definitionLabel(env *cmdenv.Env, c *cli.Context, api *client.Client, n *Nou
 	return IfUnchanged(env, changed, err)
 }
 
+// DefinitionRm deletes the definitions that the arguments name. One that does not exist causes only a note.
 func DefinitionRm(env *cmdenv.Env, c *cli.Context, api *client.Client, n *Noun) error {
 	gone, err := definitions.Remove(c.Context, api, n.Type, c.Args().Slice())
 	for _, note := range gone {
 		_ = env.IgnoreNotFound(note) // prints the note
 	}
-	if err == nil && (n.Type == folder.Document || n.Type == fleet.RunbookType) {
+	if err != nil {
+		return err
+	}
+
+	if n.Type == folder.Document || n.Type == fleet.RunbookType {
 		env.WarningLines(runbooks.Dependents(c.Context, api, n.Type, c.Args().Slice()))
 	}
-	return err
+	return nil
 }
 
 // PutFiles stores the files named in the arguments as definitions of one type. check validates
@@ -339,10 +353,11 @@ func PutFiles(env *cmdenv.Env, c *cli.Context, n *Noun, checkName func(string) e
 			return err
 		}
 		WarnOfPinnedPuts(env, c, api, n.Type, done)
+		printErr := PrintPut(env, c, done, func(name string) string { return summaries[name] })
 		if n.Type == folder.Document {
-			defer NoteStaleRoles(env, c, api, definitions.ChangedNames(items), nil)
+			NoteStaleRoles(env, c, api, definitions.ChangedNames(items), nil)
 		}
-		return PrintPut(env, c, done, func(name string) string { return summaries[name] })
+		return printErr
 	})
 }
 
@@ -354,6 +369,7 @@ func IfUnchanged(env *cmdenv.Env, changed bool, err error) error {
 	return err
 }
 
+// WarnOfPinnedPuts warns about each new version that is not used, because an earlier one is pinned.
 func WarnOfPinnedPuts(env *cmdenv.Env, c *cli.Context, api *client.Client, typ string, done []definitions.PutResult) {
 	env.WarningLines(definitions.PinWarnings(c.Context, api, typ, done))
 }

@@ -10,6 +10,7 @@ import (
 )
 
 var (
+	// Escape makes untrusted text safe to print on a terminal.
 	Escape     = operator.Escape
 	escapeWith = operator.EscapeExcept
 )
@@ -41,6 +42,7 @@ type EscapeWriter struct {
 	rest []byte // incomplete UTF-8 sequence from the last write
 }
 
+// Write escapes b and writes it to W.
 func (e *EscapeWriter) Write(b []byte) (int, error) {
 	all := append(e.rest, b...)
 

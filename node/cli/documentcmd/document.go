@@ -37,6 +37,7 @@ var documents = &defverbs.Noun{
 	Show: showDocument, BuiltInNames: document.BuiltinNames, BuiltIn: commandbuild.BuiltInDocument,
 }
 
+// DocumentCommand returns "fleet document".
 func DocumentCommand(env *cmdenv.Env) *cli.Command {
 	env.Offer(cmdenv.StoredNames(documents.Type), "--document")
 	env.Offer(parameterAssignments, "--param")

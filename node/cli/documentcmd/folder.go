@@ -26,6 +26,7 @@ import (
 
 // This file has the commands that compare a folder with the fleet: apply, diff and export.
 
+// ApplyCommand returns "fleet apply".
 func ApplyCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "apply", Category: cmdenv.CategoryDaily, ArgsUsage: "DIR", Usage: "apply a folder of definitions to the fleet",
@@ -60,7 +61,7 @@ Exit codes: 0 success, 1 request failed, you declined or --strict found a mistak
 		if opt.Wait.Get(c) {
 			return applyAndWait(env, c)
 		}
-		return withPlan(env, c, false, apply)
+		return withPlan(env, c, forApply, apply)
 	})
 }
 
@@ -68,14 +69,15 @@ func applyAndWait(env *cmdenv.Env, c *cli.Context) error {
 	if cmdenv.Opt.Output.Get(c) != cmdenv.FormTable {
 		return cmdenv.Usagef("--wait cannot be used with --output").WithHint("afterward, get the results with: fleet state ls -o json")
 	}
-	return withPlan(env, c, false, func(env *cmdenv.Env, c *cli.Context, api *client.Client, found *folders.Plan) error {
-		if err := apply(env, c, api, found); err != nil {
+	return withPlan(env, c, forApply, func(env *cmdenv.Env, c *cli.Context, api *client.Client, plan *folders.Plan) error {
+		if err := apply(env, c, api, plan); err != nil {
 			return err
 		}
-		return staterollout.AwaitAll(env, c, api, found.Associations, found.States)
+		return staterollout.AwaitAll(env, c, api, plan.Associations, plan.States)
 	})
 }
 
+// DiffCommand returns "fleet diff".
 func DiffCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "diff", Category: cmdenv.CategoryDaily, ArgsUsage: "DIR", Usage: "show what \"fleet apply\" would change",
@@ -89,12 +91,20 @@ mistake, 3 no quorum, 4 permission denied, 5 skipped definitions of a newer rele
 		Flags: cmdenv.Flags(pruneFlags("include what apply --prune would delete"),
 			strictFlag(), cmdenv.OutputFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag()),
 	}, 1, 1, func(env *cmdenv.Env, c *cli.Context) error {
-		return diffError(env, withPlan(env, c, true, diff))
+		return diffError(env, withPlan(env, c, forDiff, diff))
 	})
 }
 
+// A planPurpose is the command that a plan is made for.
+type planPurpose int
+
+const (
+	forApply planPurpose = iota
+	forDiff
+)
+
 // withPlan reads the named folder, compares it with the fleet and calls the action.
-func withPlan(env *cmdenv.Env, c *cli.Context, diff bool,
+func withPlan(env *cmdenv.Env, c *cli.Context, purpose planPurpose,
 	action func(*cmdenv.Env, *cli.Context, *client.Client, *folders.Plan) error) error {
 	if err := cmdenv.CheckForm(c); err != nil {
 		return err
@@ -109,106 +119,159 @@ func withPlan(env *cmdenv.Env, c *cli.Context, diff bool,
 	}
 
 	return env.WithClient(c, func(api *client.Client) error {
-		found, err := folders.Compare(c.Context, api, c.Args().First(), items, prune, diff)
+		plan, err := folders.Compare(c.Context, api, c.Args().First(), items, prune, purpose == forDiff)
 		if err != nil {
 			return err
 		}
 
-		found.Skipped = append(found.Skipped, ignored...)
-		env.WarningLines(operator.UnreadableWarnings(found.Unreadable))
-		env.ReportUnreadable(found.Skipped)
+		plan.Skipped = append(plan.Skipped, ignored...)
+		env.WarningLines(operator.UnreadableWarnings(plan.Unreadable))
+		env.ReportUnreadable(plan.Skipped)
 
-		if err := found.CheckLimits(c.Context, api); err != nil {
-			if !diff {
-				return err
-			}
-			found.Mistakes = append(found.Mistakes, fleet.Warning{Message: "apply would fail: " + err.Error(), Remedy: cmdenv.HintOf(err)})
-		}
-
-		switch {
-		case !diff && opt.Wait.Get(c): // it reports or retries those rollouts
-		case len(found.Changes) == 0:
-			found.Mistakes = append(found.Mistakes, found.Failed...)
-		default: // --strict must not block a change that might be the fix
-			env.WarningLines(found.Failed)
-		}
-		if err := defverbs.ReportMistakes(env, found.Mistakes, opt.Strict.Get(c)); err != nil {
+		if err := checkPlan(env, c, api, plan, purpose); err != nil {
 			return err
 		}
-		return action(env, c, api, found)
+		return action(env, c, api, plan)
 	})
+}
+
+// checkPlan warns about the mistakes in a plan. It fails if there are any and --strict is set,
+// or if a plan that is to be applied exceeds the fleet's limits.
+func checkPlan(env *cmdenv.Env, c *cli.Context, api *client.Client, plan *folders.Plan, purpose planPurpose) error {
+	limitErr := plan.CheckLimits(c.Context, api)
+	mistakes := slices.Clone(plan.Mistakes)
+	if limitErr != nil {
+		if purpose == forApply {
+			return limitErr
+		}
+		mistakes = append(mistakes, fleet.Warning{Message: "apply would fail: " + limitErr.Error(), Remedy: cmdenv.HintOf(limitErr)})
+	}
+
+	// plan.Failed has a warning for each unchanged association whose last rollout failed.
+	switch {
+	case purpose == forApply && opt.Wait.Get(c):
+	// No warning is needed, because "apply --wait" goes on to retry or report each failed rollout.
+	case len(plan.Changes) == 0:
+		mistakes = append(mistakes, plan.Failed...)
+	default:
+		// One of the changes might fix the rollout, so --strict must not block them.
+		env.WarningLines(plan.Failed)
+	}
+	return defverbs.ReportMistakes(env, mistakes, opt.Strict.Get(c))
 }
 
 // readFolder reads the named folder. ignored are its files of types that only the fleet knows.
 func readFolder(env *cmdenv.Env, c *cli.Context) (items []*folder.Item, ignored []definition.Unreadable, _ error) {
 	dir := c.Args().First()
-	items, invalid := folders.Read(dir)
-	if !folders.MayBeNewer(invalid) {
-		return items, nil, invalid
+	items, localErr := folders.Read(dir)
+	if !folders.MayBeNewer(localErr) {
+		return items, nil, localErr
 	}
 
-	sent := env.Sent
+	// A file may have a type from a newer release, so ask the fleet whether it knows that type.
+	sentBefore := env.Sent
 	err := env.WithClient(c, func(api *client.Client) (err error) {
 		items, ignored, err = folders.ReadAgainst(c.Context, api, dir)
 		return err
 	})
 	if err != nil {
-		// The fleet does not explain the problem, so it remains a usage error.
-		env.Sent = sent
-		return nil, nil, invalid
+		// Report the original problem. Connecting has set env.Sent, which would keep it from
+		// being treated as a usage error.
+		env.Sent = sentBefore
+		return nil, nil, localErr
 	}
 	return items, ignored, nil
 }
 
-func apply(env *cmdenv.Env, c *cli.Context, api *client.Client, found *folders.Plan) error {
-	var errs []error
-	var removals, changedDocuments []string
-	for _, f := range found.Changes {
-		switch {
-		case f.Change == folders.Remove:
-			removals = append(removals, f.String())
-		case f.Type == folder.Rule: // run the query before storing the rule
-			if s, err := compliance.Judge(c.Context, api, "", f.Name, f.Item.Content); err != nil {
-				errs = append(errs, fmt.Errorf("%s: %w", f.Item.File, err))
-			} else {
-				defverbs.RuleWarnings(env, s)
-			}
-		case f.Type == folder.Document:
-			changedDocuments = append(changedDocuments, f.Name)
-		case f.Type == folder.Baseline:
-			_, _ = defverbs.CheckBaseline(env, f.Item.File, f.Item.Content) // for its warnings: folders.Read has validated it
-		}
-	}
-	if err := errors.Join(errs...); err != nil {
+// apply stores the changes of a plan in the fleet, and prints them.
+func apply(env *cmdenv.Env, c *cli.Context, api *client.Client, plan *folders.Plan) error {
+	if err := checkRulesAndBaselines(env, c, api, plan.Changes); err != nil {
 		return err
 	}
-
-	if slices.ContainsFunc(found.Changes, storesWork) {
+	if slices.ContainsFunc(plan.Changes, storesWork) {
 		env.Notes(platforms.OfFleet(c.Context, api))
 	}
 
-	if err := cmdenv.Rehearse(c, api, found.Rehearsal(api)); err != nil {
+	removals, changedDocuments := summarizeChanges(plan.Changes)
+	if err := cmdenv.Rehearse(c, api, plan.Rehearsal(api)); err != nil {
 		return err
 	}
 	if err := confirmPrune(env, c, removals, "from the fleet, including all versions"); err != nil {
 		return err
 	}
 
-	suspended := func() []fleet.Warning { return nil }
-	if slices.ContainsFunc(found.Changes, func(f folders.Change) bool { return f.Type == fleet.ProviderType }) {
-		suspended = providers.WatchLogins(c.Context, api)
-	}
-	if err := found.Apply(c.Context, api); err != nil {
+	suspendedLogins, err := storeChanges(c, api, plan)
+	if err != nil {
 		return err
 	}
-	defer env.WarningLines(suspended())
 
-	startsRollout := func(f folders.Change) bool { return f.Type == fleet.AssociationType && f.To > 0 && !f.Pause }
-	if !opt.Wait.Get(c) && slices.ContainsFunc(found.Changes, startsRollout) {
-		defer env.Notes([]string{"apply does not wait for rollouts without --wait; see their results with: fleet state ls"})
+	// The changes are stored, so the notes about them apply even if printing fails.
+	printErr := printChanges(env, c, plan, func(w io.Writer, f *folders.Change) {
+		fmt.Fprintln(w, display.EscapeCell(f.String()))
+	})
+	defverbs.NoteStaleRoles(env, c, api, changedDocuments, plan.RoleFiles)
+	if !opt.Wait.Get(c) && slices.ContainsFunc(plan.Changes, startedRollout) {
+		env.Notes([]string{"apply does not wait for rollouts without --wait; see their results with: fleet state ls"})
 	}
-	defer defverbs.NoteStaleRoles(env, c, api, changedDocuments, found.RoleFiles)
-	return printChanges(env, c, found, func(w io.Writer, f *folders.Change) { fmt.Fprintln(w, display.EscapeCell(f.String())) })
+	env.WarningLines(suspendedLogins)
+	return printErr
+}
+
+// checkRulesAndBaselines prints the warnings about new and changed rules and baselines. It runs
+// the query of each rule, so that a rule that does not work is not stored.
+func checkRulesAndBaselines(env *cmdenv.Env, c *cli.Context, api *client.Client, changes []folders.Change) error {
+	var errs []error
+	for _, f := range changes {
+		if f.Change == folders.Remove {
+			continue
+		}
+
+		switch f.Type {
+		case folder.Rule:
+			standing, err := compliance.Judge(c.Context, api, "", f.Name, f.Item.Content)
+			if err != nil {
+				errs = append(errs, fmt.Errorf("%s: %w", f.Item.File, err))
+				continue
+			}
+			defverbs.RuleWarnings(env, standing)
+		case folder.Baseline:
+			_, _ = defverbs.CheckBaseline(env, f.Item.File, f.Item.Content) // for its warnings: folders.Read has validated it
+		}
+	}
+	return errors.Join(errs...)
+}
+
+// summarizeChanges returns a line for each removal, and the names of new and changed documents.
+func summarizeChanges(changes []folders.Change) (removals, changedDocuments []string) {
+	for _, f := range changes {
+		switch {
+		case f.Change == folders.Remove:
+			removals = append(removals, f.String())
+		case f.Type == folder.Document:
+			changedDocuments = append(changedDocuments, f.Name)
+		}
+	}
+	return removals, changedDocuments
+}
+
+// storeChanges applies a plan. If that changes an identity provider, it returns warnings about
+// the logins that are now suspended.
+func storeChanges(c *cli.Context, api *client.Client, plan *folders.Plan) ([]fleet.Warning, error) {
+	isProvider := func(f folders.Change) bool { return f.Type == fleet.ProviderType }
+	if !slices.ContainsFunc(plan.Changes, isProvider) {
+		return nil, plan.Apply(c.Context, api)
+	}
+
+	suspendedSince := providers.WatchLogins(c.Context, api)
+	if err := plan.Apply(c.Context, api); err != nil {
+		return nil, err
+	}
+	return suspendedSince(), nil
+}
+
+// startedRollout reports whether applying f created a version of an association without pausing it.
+func startedRollout(f folders.Change) bool {
+	return f.Type == fleet.AssociationType && f.To > 0 && !f.Pause
 }
 
 // storesWork reports whether f adds or changes an association, a window or a runbook.
@@ -219,10 +282,10 @@ func storesWork(f folders.Change) bool {
 	return f.Type == fleet.AssociationType || f.Type == fleet.WindowType || f.Type == fleet.RunbookType
 }
 
-func printChanges(env *cmdenv.Env, c *cli.Context, found *folders.Plan, show func(w io.Writer, f *folders.Change)) error {
-	changes := found.Changes
+func printChanges(env *cmdenv.Env, c *cli.Context, plan *folders.Plan, show func(w io.Writer, f *folders.Change)) error {
+	changes := plan.Changes
 	names := operator.Map(changes, func(f folders.Change) string { return f.Name })
-	err := env.Print(c, cmdenv.Result{Value: found, Names: names, Table: func(w io.Writer) {
+	err := env.Print(c, cmdenv.Result{Value: plan, Names: names, Table: func(w io.Writer) {
 		for i := range changes {
 			show(w, &changes[i])
 		}
@@ -232,26 +295,26 @@ func printChanges(env *cmdenv.Env, c *cli.Context, found *folders.Plan, show fun
 	if len(changes) == 0 {
 		total = "no changes"
 	}
-	if len(found.Skipped) > 0 {
-		total += "; " + display.Count(len(found.Skipped), "definition") + " skipped"
+	if len(plan.Skipped) > 0 {
+		total += "; " + display.Count(len(plan.Skipped), "definition") + " skipped"
 	}
-	if len(found.Pinned) > 0 {
-		total += "; " + display.Count(len(found.Pinned), "definition") + " pinned to another version"
+	if len(plan.Pinned) > 0 {
+		total += "; " + display.Count(len(plan.Pinned), "definition") + " pinned to another version"
 	}
-	if found.Extra > 0 {
-		total += "; " + display.Count(found.Extra, "definition") + " only in the fleet"
+	if plan.Extra > 0 {
+		total += "; " + display.Count(plan.Extra, "definition") + " only in the fleet"
 		if !opt.PrunePath.IsSet(c) {
 			total += " (to delete: --prune-path PATH or --prune, with --confirm)"
 		}
 	}
 
 	fmt.Fprintln(env.Err, total)
-	env.WarningLines(found.Warnings())
+	env.WarningLines(plan.Warnings())
 	return err
 }
 
-func diff(env *cmdenv.Env, c *cli.Context, api *client.Client, found *folders.Plan) error {
-	err := printChanges(env, c, found, func(w io.Writer, f *folders.Change) {
+func diff(env *cmdenv.Env, c *cli.Context, api *client.Client, plan *folders.Plan) error {
+	err := printChanges(env, c, plan, func(w io.Writer, f *folders.Change) {
 		fmt.Fprintln(w, display.EscapeCell(f.String()))
 		if f.Change != folders.Update {
 			return
@@ -263,16 +326,20 @@ func diff(env *cmdenv.Env, c *cli.Context, api *client.Client, found *folders.Pl
 			fmt.Fprintln(w, "    "+display.EscapeCell(line))
 		}
 	})
-	if err != nil || len(found.Changes) == 0 {
+	if err != nil {
 		return err
 	}
+	if len(plan.Changes) == 0 {
+		return nil
+	}
 
-	env.WarningLines(found.Obstacles(c.Context, api))
-	if _, err := api.Review(client.WithReviewer(c.Context, env.WarnOfConsequences), found.Rehearsal(api)); err != nil {
+	env.WarningLines(plan.Obstacles(c.Context, api))
+	reviewing := client.WithReviewer(c.Context, env.WarnOfConsequences)
+	if _, err := api.Review(reviewing, plan.Rehearsal(api)); err != nil {
 		env.Notes([]string{"cannot check what these changes stop or narrow: " + err.Error()})
 	}
 
-	if len(found.Skipped) > 0 {
+	if len(plan.Skipped) > 0 {
 		return cmdenv.ExitError(cmdenv.ExitPart) // there may be more differences
 	}
 	return cmdenv.ExitError(cmdenv.ExitFailed) // like diff(1)
@@ -319,6 +386,7 @@ func confirmPrune(env *cmdenv.Env, c *cli.Context, removals []string, where stri
 	return env.Confirm(fmt.Sprintf("Delete %s %s?", display.Count(len(removals), "definition"), where))
 }
 
+// ExportFolderCommand returns "fleet export".
 func ExportFolderCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "export", Category: cmdenv.CategoryDaily, ArgsUsage: "DIR", Usage: "export the fleet's definitions to a folder",

@@ -17,6 +17,7 @@ import (
 	"fleet/node/operator/params"
 )
 
+// GrantVerb is the name of the subcommand "fleet param grant".
 const GrantVerb = "grant"
 
 func grantCommand(env *cmdenv.Env) *cli.Command {

@@ -17,6 +17,7 @@ import (
 	"fleet/node/spec/folder"
 )
 
+// ImportCommand returns "fleet import".
 func ImportCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "import", Category: cmdenv.CategoryDaily, ArgsUsage: "FILE...", Usage: "convert SSM exports and other files into a folder for \"fleet apply\"",
@@ -72,10 +73,13 @@ func importFiles(env *cmdenv.Env, c *cli.Context) error {
 
 	env.IgnoreBrokenPipe()
 	if len(im.Secrets) > 0 {
-		err = env.WithClient(c, func(api *client.Client) error { return importSecrets(env, c, api, im.Secrets) })
+		err := env.WithClient(c, func(api *client.Client) error { return importSecrets(env, c, api, im.Secrets) })
+		if err != nil {
+			return err
+		}
 	}
-	if err != nil || x.Folder == nil {
-		return err
+	if x.Folder == nil {
+		return nil
 	}
 	env.WarningLines(x.Warnings)
 	return writeFolder(env, x)

@@ -46,6 +46,7 @@ var parameters = &defverbs.Noun{
 	},
 }
 
+// ParamCommand returns "fleet param".
 func ParamCommand(env *cmdenv.Env) *cli.Command {
 	env.Offer(cmdenv.StoredNames(definition.Parameter), "param grant NAME")
 	own := []*cli.Command{
@@ -223,7 +224,7 @@ func paramGet(env *cmdenv.Env, c *cli.Context) error {
 	if remoterun.Opt.Raw.Get(c) && (c.NArg() > 1 || cmdenv.Opt.Output.Get(c) != cmdenv.FormTable) {
 		return cmdenv.Usagef("--raw requires a single name and cannot be used with --output")
 	}
-	all, err := values(env, c, "", c.Args().Slice(), true)
+	all, err := values(env, c, paramQuery{names: c.Args().Slice(), decrypt: true})
 	if err != nil {
 		return err
 	}
@@ -239,41 +240,62 @@ func paramGet(env *cmdenv.Env, c *cli.Context) error {
 	}})
 }
 
-// values returns the parameters under path, or those in names. Secrets are decrypted if
-// decrypt is set.
-func values(env *cmdenv.Env, c *cli.Context, path string, names []string, decrypt bool) ([]fleet.DefinitionView, error) {
-	var all []fleet.DefinitionView
-	api, err := env.Connect(c)
-	if err == nil {
-		all, err = params.Get(c.Context, api, path, names, decrypt)
-		api.Close()
-	}
-
-	if err != nil && decrypt && shouldUseGrants(env, c, err) {
-		all, err = granted(env, c, err, path, names)
-	} else if fleet.KindOf(err) == fleet.Denied && fleet.MissingPermission.For(ops.GetSecrets.Name).In(err) {
-		err = fleet.Errorf(fleet.Denied, "%w", err).WithHint("ask an authorized operator for the GetSecrets permission. To use this host's grant instead,\n" +
-			"run without a credential: FLEET_CREDENTIAL= FLEET_CONTEXT= XDG_CONFIG_HOME=/nonexistent fleet param ...")
-	}
-
-	if err == nil && len(all) == 0 {
-		err = fleet.Errorf(fleet.NotFound, "no parameters found under %s", path).WithHint("list them with: fleet param ls")
-	}
-	return all, err
+// A paramQuery selects the parameters under path, or those in names.
+type paramQuery struct {
+	path    string
+	names   []string
+	decrypt bool // return the values of secrets
 }
 
-// valuesUnder returns the parameters under path, and path with a trailing slash.
-func valuesUnder(env *cmdenv.Env, c *cli.Context, path string, decrypt bool) ([]fleet.DefinitionView, string, error) {
-	prefix := strings.TrimRight(path, "/") + "/"
-	if prefix[0] != '/' {
-		return nil, "", cmdenv.Usagef("invalid path %q: must begin with /", path)
+// values returns the selected parameters, and fails if there are none.
+func values(env *cmdenv.Env, c *cli.Context, query paramQuery) ([]fleet.DefinitionView, error) {
+	all, err := readAsOperator(env, c, query)
+	if err != nil {
+		if !query.decrypt || !shouldUseGrants(env, c, err) {
+			return nil, withSecretsHint(err)
+		}
+		all, err = granted(env, c, err, query.path, query.names)
+		if err != nil {
+			return nil, err
+		}
 	}
-	all, err := values(env, c, prefix, nil, decrypt)
+
+	if len(all) == 0 {
+		return nil, fleet.Errorf(fleet.NotFound, "no parameters found under %s", query.path).WithHint("list them with: fleet param ls")
+	}
+	return all, nil
+}
+
+func readAsOperator(env *cmdenv.Env, c *cli.Context, query paramQuery) ([]fleet.DefinitionView, error) {
+	api, err := env.Connect(c)
+	if err != nil {
+		return nil, err
+	}
+	defer api.Close()
+	return params.Get(c.Context, api, query.path, query.names, query.decrypt)
+}
+
+// withSecretsHint adds a hint to err if the operator lacks the permission to read secrets.
+func withSecretsHint(err error) error {
+	if fleet.KindOf(err) != fleet.Denied || !fleet.MissingPermission.For(ops.GetSecrets.Name).In(err) {
+		return err
+	}
+	return fleet.Errorf(fleet.Denied, "%w", err).WithHint("ask an authorized operator for the GetSecrets permission. To use this host's grant instead,\n" +
+		"run without a credential: FLEET_CREDENTIAL= FLEET_CONTEXT= XDG_CONFIG_HOME=/nonexistent fleet param ...")
+}
+
+// valuesUnder returns the parameters under query.path, and that path with a trailing slash.
+func valuesUnder(env *cmdenv.Env, c *cli.Context, query paramQuery) ([]fleet.DefinitionView, string, error) {
+	prefix := strings.TrimRight(query.path, "/") + "/"
+	if prefix[0] != '/' {
+		return nil, "", cmdenv.Usagef("invalid path %q: must begin with /", query.path)
+	}
+	all, err := values(env, c, paramQuery{path: prefix, decrypt: query.decrypt})
 	return all, prefix, err
 }
 
 func paramTree(env *cmdenv.Env, c *cli.Context) error {
-	all, path, err := valuesUnder(env, c, c.Args().First(), false)
+	all, path, err := valuesUnder(env, c, paramQuery{path: c.Args().First()})
 	if err != nil {
 		return err
 	}
@@ -319,33 +341,54 @@ func shownValue(v *fleet.DefinitionView) string {
 func readValue(env *cmdenv.Env, c *cli.Context, name string) ([]byte, error) {
 	file := opt.File.Get(c)
 	if file == "" && env.InTTY {
-		first, err := env.Secret("Value of " + name + ": ")
-		if err != nil || !opt.Secret.Get(c) {
-			return first, err
-		}
-		again, err := env.Secret("Repeat the value: ")
-		if err == nil && !bytes.Equal(first, again) {
-			err = fleet.Errorf(fleet.Invalid, "the values do not match").WithHint("for a value with several lines, use --file FILE")
-		}
-		return first, err
+		return promptForValue(env, c, name)
 	}
 
+	value, err := readValueFile(env, c, cmdenv.FirstOf(file, "-"))
+	if err != nil {
+		return nil, fmt.Errorf("value of %s: %w", name, err)
+	}
+	return value, nil
+}
+
+// promptForValue asks for the value of a parameter. A secret must be typed twice.
+func promptForValue(env *cmdenv.Env, c *cli.Context, name string) ([]byte, error) {
+	first, err := env.Secret("Value of " + name + ": ")
+	if err != nil {
+		return nil, err
+	}
+	if !opt.Secret.Get(c) {
+		return first, nil
+	}
+
+	again, err := env.Secret("Repeat the value: ")
+	if err != nil {
+		return nil, err
+	}
+	if !bytes.Equal(first, again) {
+		return nil, fleet.Errorf(fleet.Invalid, "the values do not match").WithHint("for a value with several lines, use --file FILE")
+	}
+	return first, nil
+}
+
+func readValueFile(env *cmdenv.Env, c *cli.Context, path string) ([]byte, error) {
 	limit := int64(entry.MaxDocument)
 	if opt.Secret.Get(c) {
 		limit = secrets.MaxValue
 	}
-	b, err := env.ReadEncoded(cmdenv.FirstOf(file, "-"), limit)
-	var named *fs.PathError
-	if errors.As(err, &named) && named.Op == "open" { // omit the path: the user may have passed the secret value by mistake
-		err = fmt.Errorf("cannot open --file: %w", named.Err)
-	}
-	if err == nil && !remoterun.Opt.Raw.Get(c) {
-		b, err = params.TextValue(b)
+	b, err := env.ReadEncoded(path, limit)
+	if pathErr, ok := errors.AsType[*fs.PathError](err); ok && pathErr.Op == "open" {
+		// Omit the path: the user may have passed the secret value by mistake.
+		return nil, fmt.Errorf("cannot open --file: %w", pathErr.Err)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("value of %s: %w", name, err)
+		return nil, err
 	}
-	return b, nil
+
+	if remoterun.Opt.Raw.Get(c) {
+		return b, nil
+	}
+	return params.TextValue(b)
 }
 
 // shouldUseGrants reports whether a failed operator read should fall back to this host's
@@ -368,27 +411,32 @@ func shouldUseGrants(env *cmdenv.Env, c *cli.Context, err error) bool {
 // the attempt to read them as an operator.
 func granted(env *cmdenv.Env, c *cli.Context, operatorErr error, path string, names []string) ([]fleet.DefinitionView, error) {
 	all, age, err := env.Local(c).Granted(c.Context, path, names)
-	switch fleet.KindOf(err) {
-	case fleet.Unavailable, fleet.Other:
-		if err != nil && env.EnrolledHere(c.Context) {
-			return nil, cmdenv.ExitError(env.Fail(cmdenv.UnavailableAsNoQuorum(err))) // print the error here, without the hint to use --stale
-		}
-		if err != nil { // this machine is not enrolled
-			return nil, operatorErr
-		}
-	case fleet.Denied:
-		if !cmdenv.IsNoCredential(operatorErr) {
-			return nil, operatorErr
-		}
-		return nil, fleet.Errorf(fleet.Denied, "%w", err).
-			WithHint("an operator can grant this host access with: fleet param grant put PATH --label KEY=VALUE --user NAME")
-	}
 	if err != nil {
-		return nil, err
+		return nil, grantFailure(env, c, operatorErr, err)
 	}
 
 	if age > 0 {
 		fmt.Fprintf(env.Err, "no voter is reachable: these cached values are %s old\n", age)
 	}
 	return params.FromHost(all, path), nil
+}
+
+// grantFailure chooses the error to report after both the operator's read and the host's failed.
+func grantFailure(env *cmdenv.Env, c *cli.Context, operatorErr, hostErr error) error {
+	switch fleet.KindOf(hostErr) {
+	case fleet.Unavailable, fleet.Other:
+		if !env.EnrolledHere(c.Context) {
+			return operatorErr
+		}
+		// Print the error here, so that it does not get the hint to use --stale.
+		code := env.Fail(cmdenv.UnavailableAsNoQuorum(hostErr))
+		return cmdenv.ExitError(code)
+	case fleet.Denied:
+		if !cmdenv.IsNoCredential(operatorErr) {
+			return operatorErr
+		}
+		return fleet.Errorf(fleet.Denied, "%w", hostErr).
+			WithHint("an operator can grant this host access with: fleet param grant put PATH --label KEY=VALUE --user NAME")
+	}
+	return hostErr
 }

@@ -46,7 +46,9 @@ func paramExec(env *cmdenv.Env, c *cli.Context) error {
 }
 
 func variablesBelow(env *cmdenv.Env, c *cli.Context, paths []string) ([]params.Variable, error) {
-	read := func(path string) ([]fleet.DefinitionView, string, error) { return valuesUnder(env, c, path, true) }
+	read := func(path string) ([]fleet.DefinitionView, string, error) {
+		return valuesUnder(env, c, paramQuery{path: path, decrypt: true})
+	}
 	vars, warnings, err := params.Variables(paths, read)
 	env.WarningLines(warnings)
 	return vars, err

@@ -9,6 +9,7 @@ import (
 	"fleet/node/operator/audit"
 )
 
+// AuditCommand returns "fleet audit".
 func AuditCommand(env *cmdenv.Env) *cli.Command {
 	env.Offer(cmdenv.OneOf(audit.Kinds...), "KIND")
 	env.Offer(cmdenv.OneOf(audit.Outcomes...), "OUTCOME")

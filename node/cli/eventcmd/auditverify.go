@@ -152,15 +152,20 @@ func readAuditAnchor(env *cmdenv.Env, c *cli.Context) (anchor auditAnchor, err e
 
 	cred, _, err := env.Credential(c)
 	named := cmdenv.Opt.Credential.IsSet(c) || cmdenv.Opt.Context.IsSet(c)
-	switch {
-	case !cmdenv.IsNoCredential(err) || named:
-		anchor.fleet = cred.Fleet
-		anchor.source = "your credential"
-		anchor.credential = cred.TrustFloor
-		return anchor, err
-	case !anchor.required.IsZero():
-		return anchor, cmdenv.Usagef("--trust-floor requires --fleet-id or a credential")
+	if cmdenv.IsNoCredential(err) && !named {
+		// An auditor needs no credential, but the export is then not compared with a known fleet.
+		if !anchor.required.IsZero() {
+			return anchor, cmdenv.Usagef("--trust-floor requires --fleet-id or a credential")
+		}
+		return anchor, nil
 	}
+	if err != nil {
+		return anchor, err
+	}
+
+	anchor.fleet = cred.Fleet
+	anchor.source = "your credential"
+	anchor.credential = cred.TrustFloor
 	return anchor, nil
 }
 

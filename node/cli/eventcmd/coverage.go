@@ -15,6 +15,7 @@ import (
 	"fleet/node/operator/standing"
 )
 
+// CoverageCommand returns "fleet coverage".
 func CoverageCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "coverage", Category: cmdenv.CategoryDaily, ArgsUsage: "[NAME]", Usage: "show which hosts standing work covers, and what has stopped",
@@ -63,7 +64,7 @@ func coverage(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		warnings = append(warnings, w.Warnings...)
 	}
 
-	defer env.WarningLines(warnings)
+	defer env.WarningLines(warnings) // below the result
 	names := operator.Map(all, func(w fleet.Coverage) string { return w.Name })
 	return env.Print(c, cmdenv.Result{Value: fleet.DescribeCoverageResult{Coverage: all}, Names: names, Table: t.Write})
 }

@@ -25,6 +25,7 @@ const eventExits = `
 Exit codes: 0 success, 1 request failed, 3 no quorum, 4 permission denied,
 5 events may be missing, 64 usage error`
 
+// EventCommand returns "fleet event".
 func EventCommand(env *cmdenv.Env) *cli.Command {
 	filterFlags := func(own ...cli.Flag) []cli.Flag {
 		return cmdenv.Flags(own, []cli.Flag{
@@ -76,7 +77,7 @@ func eventLs(env *cmdenv.Env, c *cli.Context) error {
 
 	n := 0
 	all := []fleet.Event{}
-	missing, err := eachEvent(env, c, false, func(event *fleet.Event) error {
+	missing, err := eachEvent(env, c, listEvents, func(event *fleet.Event) error {
 		n++
 		if whole {
 			all = append(all, *event)
@@ -98,13 +99,15 @@ func eventLs(env *cmdenv.Env, c *cli.Context) error {
 	}
 
 	if whole {
-		err = env.Print(c, cmdenv.Result{Value: fleet.ListEventsResult{Events: all}})
+		if err := env.Print(c, cmdenv.Result{Value: fleet.ListEventsResult{Events: all}}); err != nil {
+			return err
+		}
 	}
-	if err == nil && missing > 0 {
+	if missing > 0 {
 		warnOfMissingLines(env, missing)
 		return cmdenv.ExitError(cmdenv.ExitPart)
 	}
-	return err
+	return nil
 }
 
 func warnOfMissingLines(env *cmdenv.Env, n uint64) {
@@ -133,25 +136,36 @@ func printEvent(env *cmdenv.Env, c *cli.Context, event *fleet.Event) error {
 }
 
 func eventWatch(env *cmdenv.Env, c *cli.Context) error {
-	missing, err := eachEvent(env, c, true, func(event *fleet.Event) error {
+	missing, err := eachEvent(env, c, followEvents, func(event *fleet.Event) error {
 		switch cmdenv.Opt.Output.Get(c) {
 		case cmdenv.FormJSON:
 			line, err := json.Marshal(event)
-			if err == nil {
-				_, err = fmt.Fprintln(env.Out, display.EscapeJSON(string(line)))
+			if err != nil {
+				return err
 			}
+			_, err = fmt.Fprintln(env.Out, display.EscapeJSON(string(line)))
 			return err
 		case cmdenv.FormYAML:
 			fmt.Fprintln(env.Out, "---")
 		}
 		return printEvent(env, c, event)
 	})
-	if err == nil && missing > 0 {
+	if err != nil {
+		return err
+	}
+	if missing > 0 {
 		return cmdenv.ExitError(cmdenv.ExitPart)
 	}
-	return err
+	return nil
 }
 
+// Values for the follow parameter of eachEvent.
+const (
+	listEvents   = false
+	followEvents = true
+)
+
+// errEnoughEvents ends the stream of events once --limit is reached. It is not a failure.
 var errEnoughEvents = errors.New("event limit reached")
 
 // eachEvent calls each for the events that the flags select, and counts the missing audit lines.

@@ -25,6 +25,7 @@ import (
 	"fleet/node/spec/notification"
 )
 
+// NotifyCommand returns "fleet notify".
 func NotifyCommand(env *cmdenv.Env) *cli.Command {
 	env.Offer(cmdenv.StoredNames(fleet.NotificationType), "--notify")
 	env.Offer(cmdenv.OneOf(fleet.FramingOctets, fleet.FramingNewline), "--syslog-framing")
@@ -102,9 +103,10 @@ func notifyLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		}
 	}
 
-	defer env.WarningLines(problems)
 	names := operator.Map(all, func(v fleet.NotificationView) string { return v.Name })
-	return env.Print(c, cmdenv.Result{Value: fleet.DescribeNotificationsResult{Notifications: all}, Names: names, Table: t.Write})
+	printErr := env.Print(c, cmdenv.Result{Value: fleet.DescribeNotificationsResult{Notifications: all}, Names: names, Table: t.Write})
+	env.WarningLines(problems)
+	return printErr
 }
 
 // deliveryStatus returns the status of a sink, and the reason if it needs attention.
@@ -251,10 +253,11 @@ func notifyTest(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	defer env.Notes(sent.Notes)
-	return env.Print(c, cmdenv.Result{Value: sent, Names: []string{sent.EventId}, Table: func(w io.Writer) {
+	printErr := env.Print(c, cmdenv.Result{Value: sent, Names: []string{sent.EventId}, Table: func(w io.Writer) {
 		fmt.Fprintln(w, display.EscapeCell(fmt.Sprintf("%s sent test event %s to %s", sent.Voter, sent.EventId, name)))
 	}})
+	env.Notes(sent.Notes)
+	return printErr
 }
 
 func notifyRm(env *cmdenv.Env, c *cli.Context, api *client.Client) error {

@@ -129,35 +129,45 @@ var flagOfNotificationField = map[string]string{
 // byNotificationFlag replaces the field that an error names with its flag.
 func byNotificationFlag(err error) error { return defverbs.ByFieldFlag(flagOfNotificationField, err) }
 
+// readNotification reads a notification from a file or from flags.
 func readNotification(env *cmdenv.Env, c *cli.Context) (in defverbs.PutInput[fleet.Notification], err error) {
 	line := defverbs.PutLine{Noun: "notification", Name: c.Args().First(), Path: opt.File.Get(c)}
-	if !opt.File.IsSet(c) && slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(line.Name)) {
+	namesFile := slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(line.Name))
+	if namesFile && !opt.File.IsSet(c) {
 		line.Path, line.Name = line.Name, ""
 	}
 	defined := slices.ContainsFunc(notificationFlags(), func(f cli.Flag) bool { return c.IsSet(f.Names()[0]) })
 
-	in.Name = line.Name
-	in.Explain = func(err error) error { return err }
 	switch {
 	case c.NArg() > 1: // do not print the extra argument: it may be part of an unquoted credential
-		err = cmdenv.Usagef("fleet notify put takes only one NAME").WithHint("quote values that contain spaces, and separate presets with commas")
+		return in, cmdenv.Usagef("fleet notify put takes only one NAME").
+			WithHint("quote values that contain spaces, and separate presets with commas")
 	case line.Path != "" && defined:
-		err = cmdenv.Usagef("%s defines the whole notification: only --owner can be added", line.Path)
+		return in, cmdenv.Usagef("%s defines the whole notification: only --owner can be added", line.Path)
 	case line.Path != "":
-		return defverbs.ReadPutFile(env, line, func(content []byte) (in defverbs.PutInput[fleet.Notification], _ error) {
-			f, err := folder.ParseNotificationFile(content)
-			if err != nil {
-				return in, err
-			}
-			return defverbs.PutInput[fleet.Notification]{Name: f.Name, Content: &f.Notification, Owner: fleet.OperatorName(f.Owner)}, nil
-		})
+		return defverbs.ReadPutFile(env, line, parseNotificationFile)
 	case line.Name == "":
-		err = cmdenv.Usagef("fleet notify put requires a NAME or --file FILE").WithHint("fleet notify put --help")
-	case defined || !cmdenv.Opt.Owner.IsSet(c):
-		in.Explain = byNotificationFlag
-		in.Content, err = notificationOfFlags(env, c)
+		return in, cmdenv.Usagef("fleet notify put requires a NAME or --file FILE").WithHint("fleet notify put --help")
 	}
+
+	in.Name = line.Name
+	if cmdenv.Opt.Owner.IsSet(c) && !defined {
+		// Only the owner changes, so there is no content, and no flag to attribute an error to.
+		in.Explain = func(err error) error { return err }
+		return in, nil
+	}
+
+	in.Explain = byNotificationFlag
+	in.Content, err = notificationOfFlags(env, c)
 	return in, err
+}
+
+func parseNotificationFile(content []byte) (in defverbs.PutInput[fleet.Notification], _ error) {
+	f, err := folder.ParseNotificationFile(content)
+	if err != nil {
+		return in, err
+	}
+	return defverbs.PutInput[fleet.Notification]{Name: f.Name, Content: &f.Notification, Owner: fleet.OperatorName(f.Owner)}, nil
 }
 
 func checkNotificationFlags(c *cli.Context) error {
@@ -243,24 +253,31 @@ func notificationOfFlags(env *cmdenv.Env, c *cli.Context) (*fleet.Notification, 
 	}
 	setSink(c, n)
 
-	pattern := []byte(opt.Pattern.Get(c))
-	var ca, cert []byte
-	var err error
 	if opt.CA.IsSet(c) {
-		_, ca, err = env.ReadDefinition(opt.CA.Get(c))
+		_, ca, err := env.ReadDefinition(opt.CA.Get(c))
+		if err != nil {
+			return nil, err
+		}
+		n.CA = string(ca)
 	}
-	if err == nil && opt.ClientCert.IsSet(c) {
-		_, cert, err = env.ReadDefinition(opt.ClientCert.Get(c))
+	if opt.ClientCert.IsSet(c) {
+		_, cert, err := env.ReadDefinition(opt.ClientCert.Get(c))
+		if err != nil {
+			return nil, err
+		}
+		n.ClientCert = string(cert)
 	}
-	if err == nil && opt.PatternFile.IsSet(c) {
-		_, pattern, err = env.ReadDefinition(opt.PatternFile.Get(c))
-	}
-	if err != nil {
-		return nil, err
-	}
-	n.CA = string(ca)
-	n.ClientCert = string(cert)
 
+	pattern := []byte(opt.Pattern.Get(c))
+	if opt.PatternFile.IsSet(c) {
+		_, content, err := env.ReadDefinition(opt.PatternFile.Get(c))
+		if err != nil {
+			return nil, err
+		}
+		pattern = content
+	}
+
+	// An empty --on is reported before an invalid pattern, but shows only after Normalize.
 	var patternErr error
 	if len(pattern) > 0 {
 		n.Pattern, patternErr = folder.ParsePattern(pattern)
@@ -309,8 +326,10 @@ func notifyPut(env *cmdenv.Env, c *cli.Context) error {
 		if !done.Unchanged {
 			notes = slices.Concat(notes, notification.Notes(in.Content), []string{"check the sink with: fleet notify test " + in.Name})
 		}
-		defer env.Notes(notes)
+
 		sendsTo := func(string) string { return "sends to " + sinkText(in.Content) }
-		return defverbs.PrintPut(env, c, []definitions.PutResult{done}, sendsTo)
+		printErr := defverbs.PrintPut(env, c, []definitions.PutResult{done}, sendsTo)
+		env.Notes(notes)
+		return printErr
 	})
 }

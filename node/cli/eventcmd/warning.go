@@ -18,6 +18,7 @@ import (
 	"fleet/node/trust/ops"
 )
 
+// WarningCommand returns "fleet warning".
 func WarningCommand(env *cmdenv.Env) *cli.Command {
 	env.Offer(cmdenv.OneOf(warning.Codes()...), "warning CODE")
 	return &cli.Command{
@@ -56,6 +57,7 @@ Example:
 }
 
 func warningLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
+	// Without a quorum, one voter's list comes with the error. It is printed before the command fails.
 	list, stale := standing.Warnings(c.Context, api)
 	if list == nil {
 		return stale

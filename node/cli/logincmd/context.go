@@ -15,6 +15,7 @@ import (
 	"fleet/node/operator/credentials"
 )
 
+// ContextCommand returns "fleet context".
 func ContextCommand(env *cmdenv.Env) *cli.Command {
 	env.Offer(func(*cmdenv.Completer, string) cmdenv.Completion {
 		names, _ := env.Store().Contexts() //nolint:errcheck // completion prints no errors
@@ -63,9 +64,7 @@ Example:
 
 Exit codes: 0 success, 1 failed, 64 usage error`,
 				Flags: cmdenv.YesFlag("skip the confirmation prompt"),
-			}, 1, -1, func(env *cmdenv.Env, c *cli.Context) error {
-				return forget(env, c, true, c.Args().Slice()...)
-			}),
+			}, 1, -1, contextRm),
 		},
 	}
 }
@@ -116,24 +115,39 @@ func contextLs(env *cmdenv.Env, c *cli.Context) error {
 	}})
 }
 
+// contextToShow returns the context that the argument names, or else the current one. Its Reason
+// is set only if it is the current one.
+func contextToShow(env *cmdenv.Env, c *cli.Context) (credentials.Choice, error) {
+	current, currentErr := env.Choose(c)
+	name := c.Args().First()
+	if name == "" {
+		if currentErr != nil {
+			return current, env.NameFleet(c, currentErr)
+		}
+		return current, nil
+	}
+
+	if err := env.Store().Check(name); err != nil {
+		return credentials.Choice{}, err
+	}
+	path := env.Store().Path(name)
+	if currentErr == nil && current.Path == path {
+		return current, nil
+	}
+	return credentials.Choice{Path: path, Name: name}, nil
+}
+
 func contextShow(env *cmdenv.Env, c *cli.Context) error {
-	which, err := env.Choose(c)
-	if name := c.Args().First(); name != "" {
-		if err := env.Store().Check(name); err != nil {
-			return err
-		}
-		path := env.Store().Path(name)
-		if err != nil || which.Path != path {
-			which = credentials.Choice{Path: path, Name: name}
-		}
-	} else if err != nil {
-		return env.NameFleet(c, err)
+	which, err := contextToShow(env, c)
+	if err != nil {
+		return err
 	}
 
 	v := which.View()
 	v.Current = which.Reason != ""
 	v.Reason = which.Reason
 	if v.Problem != "" {
+		// The view has the problem only as text, so read the credential again for the error.
 		_, err := which.Read()
 		return err
 	}
@@ -163,9 +177,22 @@ func contextUse(env *cmdenv.Env, c *cli.Context) error {
 	return nil
 }
 
-// forget deletes the credentials of the named contexts from this machine. If entirely is true,
-// it also deletes the fleet details that are saved for the next single sign-on.
-func forget(env *cmdenv.Env, c *cli.Context, entirely bool, args ...string) error {
+// contextRm deletes credentials, and also the fleet details that are saved for the next single sign-on.
+func contextRm(env *cmdenv.Env, c *cli.Context) error {
+	names := c.Args().Slice()
+	if err := deleteCredentials(env, c, names...); err != nil {
+		return err
+	}
+	for _, name := range names {
+		if err := env.Store().Forget(name); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// deleteCredentials deletes the credentials of the named contexts from this machine.
+func deleteCredentials(env *cmdenv.Env, c *cli.Context, args ...string) error {
 	var names, logins []string
 	for _, name := range args {
 		switch err := env.Store().Check(name); {
@@ -186,14 +213,6 @@ func forget(env *cmdenv.Env, c *cli.Context, entirely bool, args ...string) erro
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(logins))) {
 		if err := endLogin(env, c, name); err != nil {
 			return err
-		}
-	}
-
-	if entirely {
-		for _, name := range args {
-			if err := env.Store().Forget(name); err != nil {
-				return err
-			}
 		}
 	}
 	return nil

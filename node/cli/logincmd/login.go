@@ -32,6 +32,7 @@ const (
 // grantHint explains the permissions in the suggested "operator add" command.
 const grantHint = "this lets you run, cancel and read; use --admin instead of --may for all permissions"
 
+// LoginCommand returns "fleet login".
 func LoginCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "login", Category: cmdenv.CategoryMe, ArgsUsage: "[HOST]", Usage: "log in to a fleet as an operator, or with single sign-on",
@@ -165,36 +166,44 @@ func loginWithKey(env *cmdenv.Env, c *cli.Context, l credentials.Login, wait tim
 		return err
 	}
 
-	r := credentials.LoginResult{FleetId: t.Fleet, FleetName: t.Name, Operator: cred.Operator, PublicKey: cred.Key.Public().Text()}
-	r.Command = fmt.Sprintf("fleet operator add %s --key %s --may SendCommand,CancelCommand", r.Operator, r.PublicKey)
-	env.Sent = true
-	if opt.NoWait.Get(c) {
-		admitted, err := l.Try(c.Context, cred, t.Addresses)
-		if err == nil {
-			return finishLogin(env, c, l, admitted, pending)
-		}
-		if cred.Key.Protection() == identity.BySSHAgent && fleet.KindOf(err) == fleet.Denied {
+	request := credentials.LoginResult{FleetId: t.Fleet, FleetName: t.Name, Operator: cred.Operator, PublicKey: cred.Key.Public().Text()}
+	request.Command = fmt.Sprintf("fleet operator add %s --key %s --may SendCommand,CancelCommand", request.Operator, request.PublicKey)
+	env.Sent = true // later errors are not usage errors
+	if !opt.NoWait.Get(c) {
+		admitted, err := awaitAdmission(env, c, l, cred, t, request.Command, wait)
+		if err != nil {
 			return err
 		}
-
-		again := fmt.Sprintf("fleet login %s --fleet %s", cmdenv.FirstOf(c.Args().First(), t.Addresses[0]), t.Fleet)
-		if l.Context != "" {
-			again += " --context " + l.Context
-		}
-		if !l.TrustFloor.IsZero() {
-			again += " --trust-floor " + l.TrustFloor.String()
-		}
-		return env.Print(c, cmdenv.Result{Value: r, Names: []string{r.PublicKey}, Table: func(w io.Writer) {
-			fmt.Fprintln(w, r.Command)
-			fmt.Fprintf(env.Err, "ask an administrator to run this command (%s), then run: %s\n", grantHint, again)
-		}})
+		return finishLogin(env, c, l, admitted, pending)
 	}
 
-	admitted, err := awaitAdmission(env, c, l, cred, t, r.Command, wait)
+	// Try once, because an administrator may have added the key since an earlier run.
+	admitted, err := l.Try(c.Context, cred, t.Addresses)
+	if cred.Key.Protection() == identity.BySSHAgent && fleet.KindOf(err) == fleet.Denied {
+		return err // failures of ssh-agent are of this kind, and an administrator cannot fix them
+	}
 	if err != nil {
-		return err
+		return printAdmissionRequest(env, c, l, t, request)
 	}
 	return finishLogin(env, c, l, admitted, pending)
+}
+
+// printAdmissionRequest prints the command with which an administrator adds the key, and the one
+// that then finishes the login.
+func printAdmissionRequest(env *cmdenv.Env, c *cli.Context, l credentials.Login,
+	t *credentials.Target, request credentials.LoginResult) error {
+	again := fmt.Sprintf("fleet login %s --fleet %s", cmdenv.FirstOf(c.Args().First(), t.Addresses[0]), t.Fleet)
+	if l.Context != "" {
+		again += " --context " + l.Context
+	}
+	if !l.TrustFloor.IsZero() {
+		again += " --trust-floor " + l.TrustFloor.String()
+	}
+
+	return env.Print(c, cmdenv.Result{Value: request, Names: []string{request.PublicKey}, Table: func(w io.Writer) {
+		fmt.Fprintln(w, request.Command)
+		fmt.Fprintf(env.Err, "ask an administrator to run this command (%s), then run: %s\n", grantHint, again)
+	}})
 }
 
 func usesAgent(c *cli.Context) bool { return opt.SSHAgent.Get(c) || opt.SSHKey.IsSet(c) }
@@ -232,8 +241,11 @@ func awaitAdmission(env *cmdenv.Env, c *cli.Context, l credentials.Login,
 		fmt.Fprintf(env.Err, "operator  %s\nkey       %s\nask an administrator to run:\n  %s\n  (%s)\nwaiting up to %s; after Ctrl-C, run the same command to continue\n",
 			cred.Operator, cred.Key.Public().ID(), command, grantHint, display.Short(wait))
 	})
-	if err == nil || !errors.Is(err, ctx.Err()) {
-		return admitted, err
+	if err == nil {
+		return admitted, nil
+	}
+	if !errors.Is(err, ctx.Err()) {
+		return nil, err
 	}
 
 	what := fmt.Sprintf("operator %s was not added within %s", cred.Operator, display.Short(wait))
@@ -311,7 +323,9 @@ func mayText(may []string) string {
 	return "read and " + strings.Join(may, ", ")
 }
 
+// LogoutCommand returns "fleet logout".
 func LogoutCommand(env *cmdenv.Env) *cli.Command {
+	contextFlag := cmdenv.ContextFlags()[1:] // without --credential, because logout deletes only stored contexts
 	return env.Leaf(&cli.Command{
 		Name: "logout", Category: cmdenv.CategoryMe, ArgsUsage: "[NAME]", Usage: "delete a credential from this machine",
 		Description: `Delete the credential of context NAME (see "fleet context ls"), by default the
@@ -326,13 +340,13 @@ Example:
   fleet logout acme
 
 Exit codes: 0 success, 1 failed, 4 no credential, 64 usage error`,
-		Flags: cmdenv.Flags(cmdenv.YesFlag("skip the confirmation prompt"), cmdenv.ContextFlags()[1:]),
+		Flags: cmdenv.Flags(cmdenv.YesFlag("skip the confirmation prompt"), contextFlag),
 	}, 0, 1, logout)
 }
 
 func logout(env *cmdenv.Env, c *cli.Context) error {
 	if name := c.Args().First(); name != "" {
-		return forget(env, c, false, name)
+		return deleteCredentials(env, c, name)
 	}
 
 	which, err := env.Choose(c)
@@ -352,9 +366,10 @@ func logout(env *cmdenv.Env, c *cli.Context) error {
 		return cmdenv.Usagef("%s selects %s, but logout deletes only credentials in ~/.config/fleet", which.Reason, selected).
 			WithHint("run fleet logout NAME; list the names with: fleet context ls")
 	}
-	return forget(env, c, false, which.Name)
+	return deleteCredentials(env, c, which.Name)
 }
 
+// WhoamiCommand returns "fleet whoami".
 func WhoamiCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "whoami", Category: cmdenv.CategoryMe, Usage: "show your operator name and permissions",

@@ -56,7 +56,7 @@ func loginSSO(env *cmdenv.Env, c *cli.Context, l credentials.Login, wait time.Du
 	if err != nil {
 		return err
 	}
-	var seconds int64
+	var seconds int64 // the requested lifetime; 0 leaves it to the provider
 	if until > 0 {
 		seconds = max(until-now.Unix(), 1)
 	}
@@ -71,7 +71,7 @@ func loginSSO(env *cmdenv.Env, c *cli.Context, l credentials.Login, wait time.Du
 		return err
 	}
 
-	env.Sent = true
+	env.Sent = true // later errors are not usage errors
 	offer, err := chooseProvider(c, guest, last.Provider)
 	if err != nil {
 		return err
@@ -100,14 +100,7 @@ func loginSSO(env *cmdenv.Env, c *cli.Context, l credentials.Login, wait time.Du
 	cred.Addresses = credentials.MergeAddresses(guest.Addresses(), nil)
 	cred.TrustFloor = guest.TrustFloor()
 
-	// Wait until the voters accept the new login, but no longer than its lifetime.
-	lifetime := cmp.Or(time.Duration(seconds)*time.Second, cmdenv.LeaseVisible)
-	ctx, cancel = context.WithTimeout(c.Context, min(cmdenv.LeaseVisible, lifetime))
-	defer cancel()
-	admitted, err := l.Wait(ctx, cred, cred.Addresses, func(bool) {})
-	if errors.Is(err, context.DeadlineExceeded) { // try once more, to report the real error instead of a timeout
-		admitted, err = l.Try(c.Context, cred, cred.Addresses)
-	}
+	admitted, err := awaitLease(c.Context, l, cred, time.Duration(seconds)*time.Second)
 	if err != nil {
 		return err
 	}
@@ -119,6 +112,24 @@ func loginSSO(env *cmdenv.Env, c *cli.Context, l credentials.Login, wait time.Du
 	return finishLogin(env, c, l, admitted, "")
 }
 
+// awaitLease waits until the voters accept a new login, but no longer than its lifetime, unless that is 0.
+func awaitLease(ctx context.Context, l credentials.Login, cred identity.Credential,
+	lifetime time.Duration) (*credentials.Admission, error) {
+	limit := cmdenv.LeaseVisible
+	if lifetime != 0 {
+		limit = min(limit, lifetime)
+	}
+	waiting, cancel := context.WithTimeout(ctx, limit)
+	defer cancel()
+
+	admitted, err := l.Wait(waiting, cred, cred.Addresses, func(bool) {})
+	if errors.Is(err, context.DeadlineExceeded) {
+		// Try once more, to report the real error instead of a timeout.
+		return l.Try(ctx, cred, cred.Addresses)
+	}
+	return admitted, err
+}
+
 func withinLogin(ctx context.Context, wait time.Duration) (context.Context, context.CancelFunc) {
 	cause := fleet.Errorf(fleet.Other, "the login was not completed within %s", display.Short(wait)).
 		WithHint("start again, or allow more time with --timeout DURATION")
@@ -126,6 +137,7 @@ func withinLogin(ctx context.Context, wait time.Duration) (context.Context, cont
 }
 
 // ssoTarget finds the fleet: that of HOST, of a context, or of the local agent.
+// If FLEET_CONTEXT names a context that the user has logged out of, it sets l.Context to that name.
 func ssoTarget(env *cmdenv.Env, c *cli.Context, l *credentials.Login) (*credentials.Target, error) {
 	if c.NArg() > 0 {
 		return loginTarget(env, c, *l)
@@ -136,11 +148,15 @@ func ssoTarget(env *cmdenv.Env, c *cli.Context, l *credentials.Login) (*credenti
 	}
 
 	if name := env.Getenv("FLEET_CONTEXT"); l.Context == "" && credentials.CheckName(name) == nil && env.Store().Deleted(name) {
-		l.Context = name // the user may have logged out of this context
+		l.Context = name
 	}
 	selected, _ := env.ChooseNamed("", "") // on error, fall back to the other sources
-	if t, err := l.Recall(selected, pinned); t != nil || err != nil {
-		return t, err
+	recalled, err := l.Recall(selected, pinned)
+	if err != nil {
+		return nil, err
+	}
+	if recalled != nil {
+		return recalled, nil
 	}
 	return loginTarget(env, c, *l)
 }
@@ -233,7 +249,7 @@ func directoryPassword(ctx context.Context, env *cmdenv.Env, c *cli.Context, who
 	switch {
 	case env.InTTY:
 		fmt.Fprintf(env.Err, "Password of %s: ", display.EscapeCell(whose))
-		defer fmt.Fprintln(env.Err)
+		defer fmt.Fprintln(env.Err) // the user's Enter is not echoed
 		read = func(env *cmdenv.Env) (string, error) {
 			b, err := env.Password()
 			return string(b), err
@@ -243,10 +259,13 @@ func directoryPassword(ctx context.Context, env *cmdenv.Env, c *cli.Context, who
 	}
 
 	password, err := awaitInput(ctx, env, read)
-	if err == nil && password == "" {
-		err = cmdenv.Usagef("the password is empty")
+	if err != nil {
+		return "", err
 	}
-	return password, err
+	if password == "" {
+		return "", cmdenv.Usagef("the password is empty")
+	}
+	return password, nil
 }
 
 // readLine returns the next line of stdin without its line ending.

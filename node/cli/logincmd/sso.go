@@ -22,6 +22,7 @@ import (
 	"fleet/node/spec/sso"
 )
 
+// SSOCommand returns "fleet sso".
 func SSOCommand(env *cmdenv.Env) *cli.Command {
 	env.Offer(cmdenv.StoredNames(fleet.ProviderType), "PROVIDER")
 	env.Offer(cmdenv.StoredNames(definition.Parameter), "sso SECRET")
@@ -90,7 +91,7 @@ func ssoLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		t.Add(v.Name, protocol, fmt.Sprint(len(v.Groups)), lifetime, fmt.Sprint(v.ActiveLogins), server)
 		warnings = append(warnings, v.Warnings()...)
 	}
-	defer env.WarningLines(warnings)
+	defer env.WarningLines(warnings) // below the result
 
 	names := operator.Map(all, func(v providers.View) string { return v.Name })
 	return env.Print(c, cmdenv.Result{Value: struct{ Providers []providers.View }{all}, Names: names, Table: t.Write})
@@ -109,7 +110,7 @@ func ssoShow(env *cmdenv.Env, c *cli.Context, _ *client.Client, v *providers.Vie
 			Remedy:  "correct that, then check it with: fleet sso test " + v.Name,
 		})
 	}
-	defer env.WarningLines(warnings)
+	defer env.WarningLines(warnings) // below the result
 	return env.Print(c, cmdenv.Result{Value: v, Names: []string{v.Name}, Table: func(w io.Writer) { writeProvider(w, v) }})
 }
 

@@ -14,7 +14,6 @@ import (
 	"fleet/node/cli/defverbs"
 	"fleet/node/cli/display"
 	"fleet/node/fleet"
-	"fleet/node/operator"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/providers"
 	"fleet/node/spec/folder"
@@ -187,20 +186,8 @@ func providerOfFlags(env *cmdenv.Env, c *cli.Context) (p *fleet.IdentityProvider
 	}
 
 	for _, f := range append(sso.Fields(p), sso.Field{Name: "CA", Text: &p.CA}) {
-		switch name := flagOfProviderField[f.Name]; {
-		case !c.IsSet(name):
-		case f.List != nil:
-			*f.List = c.StringSlice(name)
-		case strings.HasSuffix(f.Name, "CA"):
-			file, err := env.ReadBytes(c.String(name), 4*sso.MaxContent)
-			if err != nil {
-				return nil, cmdenv.Usagef("--%s: %s", name, err)
-			}
-			if *f.Text, err = sso.DecodeCA(file); err != nil {
-				return nil, window.In(f.Name, err)
-			}
-		default:
-			*f.Text = c.String(name)
+		if err := setProviderField(env, c, f); err != nil {
+			return nil, err
 		}
 	}
 
@@ -213,9 +200,37 @@ func providerOfFlags(env *cmdenv.Env, c *cli.Context) (p *fleet.IdentityProvider
 	}
 	if opt.Lifetime.IsSet(c) {
 		p.LifetimeSeconds, err = sso.ParseLifetime(opt.Lifetime.Get(c))
+		if err != nil {
+			return nil, window.In("Lifetime", err)
+		}
 	}
 	sso.Normalize(p)
-	return p, window.In("Lifetime", err)
+	return p, nil
+}
+
+// setProviderField sets a field to the value of its flag, if that is given. The flags for
+// certificates name a file.
+func setProviderField(env *cmdenv.Env, c *cli.Context, f sso.Field) error {
+	name := flagOfProviderField[f.Name]
+	if !c.IsSet(name) {
+		return nil
+	}
+
+	switch {
+	case f.List != nil:
+		*f.List = c.StringSlice(name)
+	case strings.HasSuffix(f.Name, "CA"):
+		file, err := env.ReadBytes(c.String(name), 4*sso.MaxContent)
+		if err != nil {
+			return cmdenv.Usagef("--%s: %s", name, err)
+		}
+		if *f.Text, err = sso.DecodeCA(file); err != nil {
+			return window.In(f.Name, err)
+		}
+	default:
+		*f.Text = c.String(name)
+	}
+	return nil
 }
 
 func ssoPut(env *cmdenv.Env, c *cli.Context) error {
@@ -233,15 +248,15 @@ func ssoPut(env *cmdenv.Env, c *cli.Context) error {
 		if err != nil {
 			return in.Explain(err)
 		}
-		if !done.Unchanged {
-			defer func() {
-				env.WarningLines(suspended())
-				env.Notes(providerNotes(in.Name, old, in.Content))
-			}()
-		}
-		return defverbs.PrintPut(env, c, []definitions.PutResult{done}, func(string) string {
+
+		printErr := defverbs.PrintPut(env, c, []definitions.PutResult{done}, func(string) string {
 			return providerText(in.Content) + ", " + display.Count(len(in.Content.Groups), "group")
 		})
+		if !done.Unchanged {
+			env.WarningLines(suspended())
+			env.Notes(providerNotes(in.Name, old, in.Content))
+		}
+		return printErr
 	})
 }
 
@@ -250,8 +265,13 @@ func ssoPut(env *cmdenv.Env, c *cli.Context) error {
 func providerNotes(name string, old, p *fleet.IdentityProvider) (notes []string) {
 	if old != nil {
 		fields, mappings := providers.Dropped(old, p)
-		dropped := slices.Concat(operator.Map(fields, func(field string) string { return "--" + flagOfProviderField[field] }),
-			operator.Map(mappings, func(mapping string) string { return "--group " + cmdenv.ShellWord(mapping) }))
+		var dropped []string
+		for _, field := range fields {
+			dropped = append(dropped, "--"+flagOfProviderField[field])
+		}
+		for _, mapping := range mappings {
+			dropped = append(dropped, "--group "+cmdenv.ShellWord(mapping))
+		}
 		if len(dropped) > 0 {
 			notes = append(notes, "put replaces the whole provider; this dropped "+strings.Join(dropped, ", "))
 		}

@@ -24,6 +24,7 @@ import (
 
 const maxExpires = 30 * 24 * time.Hour
 
+// ActivationCommand returns "fleet activation".
 func ActivationCommand(env *cmdenv.Env) *cli.Command {
 	env.Offer(activationSource.Complete, "ACTIVATION")
 	return &cli.Command{
@@ -253,6 +254,7 @@ type revokedActivations struct {
 	ActivationIds []string `json:"ActivationIds"`
 }
 
+// ActivationRm revokes the activations that the arguments name.
 func ActivationRm(env *cmdenv.Env, c *cli.Context) error {
 	for _, id := range c.Args().Slice() {
 		if _, err := fleet.ParseActivationID(id); err != nil {

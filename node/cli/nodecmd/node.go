@@ -24,6 +24,7 @@ import (
 	"fleet/node/ssm"
 )
 
+// NodeCommand returns "fleet node".
 func NodeCommand(env *cmdenv.Env) *cli.Command {
 	env.Offer(cmdenv.OneOf(fleet.PingOnline, fleet.PingConnectionLost, fleet.PingUnknown), "STATUS")
 	return &cli.Command{
@@ -117,36 +118,11 @@ func nodeLs(env *cmdenv.Env, c *cli.Context) error {
 	}
 	defer api.Close()
 
-	// Node sets are resolved by the client, which then filters the voters' list.
-	var named map[fleet.NodeID]string
-	isNodeSet := func(arg string) bool { return nodeset.IsExpression(arg) || strings.Contains(arg, "\n") }
-	if slices.ContainsFunc(req.Nodes, isNodeSet) {
-		of, err := cmdenv.NodesOf(c, api, req.Nodes)
-		if err != nil {
-			return err
-		}
-		named = targets.NamesByID(of)
-		req.Nodes = nil
-	}
-	nodes, err := targets.Describe(c.Context, api, req)
+	nodes, err := findNodes(env, c, api, req)
 	if err != nil {
 		return err
 	}
-	if len(nodes) == 0 && !req.Removed {
-		if suggestion := targets.SuggestLabel(c.Context, api, labels); suggestion != "" {
-			env.Notes([]string{"a label matches no host; " + suggestion})
-		}
-	}
-
-	nodes, notes, err := targets.Search(c.Context, api, nodes, opt.Search.Get(c))
-	if err != nil {
-		return err
-	}
-	env.Notes(notes)
-	nodes = slices.DeleteFunc(nodes, func(n fleet.NodeView) bool {
-		outsideSet := named != nil && named[n.InstanceId] == ""
-		return outsideSet || targets.HasAny(n, without)
-	})
+	nodes = slices.DeleteFunc(nodes, func(n fleet.NodeView) bool { return targets.HasAny(n, without) })
 	if len(nodes) == 0 {
 		env.NoteHidden(c, api)
 	}
@@ -161,6 +137,42 @@ func nodeLs(env *cmdenv.Env, c *cli.Context) error {
 			}
 		},
 	})
+}
+
+// findNodes returns the hosts that match req and --search. req.Nodes may contain node sets.
+func findNodes(env *cmdenv.Env, c *cli.Context, api *client.Client, req fleet.DescribeNodesRequest) ([]fleet.NodeView, error) {
+	// Node sets are resolved by the client, which then filters the voters' list.
+	var inSet map[fleet.NodeID]string
+	isNodeSet := func(arg string) bool { return nodeset.IsExpression(arg) || strings.Contains(arg, "\n") }
+	if slices.ContainsFunc(req.Nodes, isNodeSet) {
+		members, err := cmdenv.NodesOf(c, api, req.Nodes)
+		if err != nil {
+			return nil, err
+		}
+		inSet = targets.NamesByID(members)
+		req.Nodes = nil
+	}
+
+	nodes, err := targets.Describe(c.Context, api, req)
+	if err != nil {
+		return nil, err
+	}
+	if len(nodes) == 0 && !req.Removed {
+		if suggestion := targets.SuggestLabel(c.Context, api, req.Labels); suggestion != "" {
+			env.Notes([]string{"a label matches no host; " + suggestion})
+		}
+	}
+
+	nodes, notes, err := targets.Search(c.Context, api, nodes, opt.Search.Get(c))
+	if err != nil {
+		return nil, err
+	}
+	env.Notes(notes)
+
+	if inSet != nil {
+		nodes = slices.DeleteFunc(nodes, func(n fleet.NodeView) bool { return inSet[n.InstanceId] == "" })
+	}
+	return nodes, nil
 }
 
 func nodeTable(env *cmdenv.Env, w io.Writer, nodes []fleet.NodeView) {

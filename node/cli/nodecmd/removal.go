@@ -35,6 +35,7 @@ Examples:
 	}, 1, -1, cmdenv.Connected(NodeRm))
 }
 
+// NodeRm removes the hosts that the arguments select, after confirmation.
 func NodeRm(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	args := c.Args().Slice()
 	need := policy.Request{Operation: "DeregisterManagedInstance"}

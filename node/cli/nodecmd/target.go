@@ -19,6 +19,7 @@ import (
 	"fleet/node/trust/ops"
 )
 
+// TargetCommand returns "fleet target".
 func TargetCommand(env *cmdenv.Env) *cli.Command {
 	env.Offer(targetSource.Complete, "TARGET", "--target", "target NAME")
 	env.Offer(cmdenv.CommaList(completeSet), "SET")
