@@ -32,6 +32,7 @@ var baselines = &defverbs.Noun{
 	Show: func(w io.Writer, v *fleet.DefinitionView) { fmt.Fprintf(w, "\n%s", display.Escape(v.Content)) },
 }
 
+// BaselineCommand returns "fleet baseline".
 func BaselineCommand(env *cmdenv.Env) *cli.Command {
 	put := env.Leaf(&cli.Command{
 		Name: "put", ArgsUsage: "FILE...", Usage: "create or update patch baselines",

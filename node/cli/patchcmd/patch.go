@@ -46,6 +46,7 @@ func installFlags() []cli.Flag {
 	}
 }
 
+// PatchCommand returns "fleet patch".
 func PatchCommand(env *cmdenv.Env) *cli.Command {
 	with := func(groups ...[]cli.Flag) []cli.Flag {
 		return cmdenv.Flags(cmdenv.SelectFlags(), cmdenv.Flags(groups...), cmdenv.OutputFlag(), cmdenv.ClientFlags())
@@ -90,9 +91,7 @@ Examples:
   fleet patch scan 'web[01-20]'
   fleet patch scan --label zone=isolated --via gateway1` + patchExits,
 				Flags: with(patchSourceFlags()),
-			}, 0, 1, func(env *cmdenv.Env, c *cli.Context) error {
-				return patchScan(env, c, false)
-			}),
+			}, 0, 1, patchScan),
 			env.Leaf(&cli.Command{
 				Name: "plan", ArgsUsage: "[SET]", Usage: "preview what \"fleet patch install\" would do",
 				Description: `Scans the hosts and lists every upgrade, new package, removal and expected reboot.
@@ -104,9 +103,7 @@ Examples:
 				Flags: with(what(), remoterun.PhaseFlags("patch"), patchSourceFlags(), []cli.Flag{
 					opt.Strict.Define("exit with 2 if the installation would fail a patch, such as an unavailable version"),
 				}),
-			}, 0, 1, func(env *cmdenv.Env, c *cli.Context) error {
-				return patchScan(env, c, true)
-			}),
+			}, 0, 1, patchPlan),
 			env.Leaf(&cli.Command{
 				Name: "install", ArgsUsage: "SET", Usage: "install missing patches, starting with canaries",
 				Description: `Patches the canaries, then the other hosts --concurrency at a time, then the voters
@@ -183,12 +180,20 @@ func viewPatches(env *cmdenv.Env, c *cli.Context, api *client.Client, nodes []fl
 	return p
 }
 
-// newPatching resolves the selected hosts. If all is set, an empty selection means all hosts.
+// Values for the all parameter of newPatching.
+const (
+	defaultToAllHosts = true
+	requireSelection  = false
+)
+
+// newPatching connects and resolves the selected hosts. If all is set, an empty selection means
+// all hosts. The caller must close the view's client.
 func newPatching(env *cmdenv.Env, c *cli.Context, all bool) (*patchView, error) {
 	if err := cmdenv.CheckForm(c); err != nil {
 		return nil, err
 	}
 
+	// ReadSelection reads only flags, so the argument and the default are turned into flags.
 	if set := c.Args().First(); set != "" {
 		if err := c.Set(cmdenv.Opt.Node.Name, set); err != nil {
 			return nil, err
@@ -209,11 +214,7 @@ func newPatching(env *cmdenv.Env, c *cli.Context, all bool) (*patchView, error) 
 	if err != nil {
 		return nil, err
 	}
-	s, err := targets.Resolve(c.Context, api, selector)
-	if err == nil {
-		env.Notes(s.Notes)
-		err = s.Require()
-	}
+	s, err := resolveHosts(env, c, api, selector)
 	if err != nil {
 		api.Close()
 		return nil, err
@@ -224,55 +225,83 @@ func newPatching(env *cmdenv.Env, c *cli.Context, all bool) (*patchView, error) 
 	return p, nil
 }
 
-func patchScan(env *cmdenv.Env, c *cli.Context, plan bool) error {
-	p, err := newPatching(env, c, true)
+// resolveHosts resolves a selector and prints its notes. It fails if no host matches.
+func resolveHosts(env *cmdenv.Env, c *cli.Context, api *client.Client, selector targets.Selector) (*targets.Selection, error) {
+	s, err := targets.Resolve(c.Context, api, selector)
+	if err != nil {
+		return nil, err
+	}
+	env.Notes(s.Notes)
+	return s, s.Require()
+}
+
+func patchScan(env *cmdenv.Env, c *cli.Context) error {
+	p, err := newPatching(env, c, defaultToAllHosts)
 	if err != nil {
 		return err
 	}
 	defer p.api.Close()
 
-	options, err := patchflags.ReadOptions(c)
+	const preview = false
+	if err := p.scanHosts(preview); err != nil {
+		return err
+	}
+	if err := p.printStatus(); err != nil {
+		return err
+	}
+	return p.scanExitStatus()
+}
+
+func patchPlan(env *cmdenv.Env, c *cli.Context) error {
+	p, err := newPatching(env, c, defaultToAllHosts)
 	if err != nil {
 		return err
 	}
+	defer p.api.Close()
 
-	// A preview does not update the patch status of the hosts.
-	otherSelection := flagdef.AnySet(c, patchflags.Opt.Only, patchflags.Opt.Like, patchflags.Opt.Baseline, patchflags.Opt.AllowRemove)
-	plansSnapshot := plan && patchflags.Opt.Snapshot.IsSet(c)
-	preview := otherSelection || plansSnapshot
-
-	stopProgress := func() {}
-	err = p.Scan(c.Context, p.api, options, preview, func(int) {
-		stopProgress = showScanProgress(c.Context, env, p.Set)
-	})
-	stopProgress()
-	p.report(err)
-	if err != nil {
+	preview := flagdef.AnySet(c, patchflags.Opt.Only, patchflags.Opt.Like, patchflags.Opt.Baseline,
+		patchflags.Opt.AllowRemove, patchflags.Opt.Snapshot)
+	if err := p.scanHosts(preview); err != nil {
+		return err
+	}
+	if err := p.printPlan(); err != nil {
 		return err
 	}
 
-	if plan {
-		err = p.printPlan()
-	} else {
-		err = p.printStatus()
-	}
-	if err != nil {
-		return err
-	}
-
-	// wouldFail comes first, because it prints its warnings even without --strict.
-	if plan && p.wouldFail() && opt.Strict.Get(c) {
+	wouldFail := p.warnOfFailingPatches()
+	if wouldFail && opt.Strict.Get(c) {
 		return cmdenv.ExitError(cmdenv.ExitSome)
 	}
+	return p.scanExitStatus()
+}
+
+// scanHosts scans the hosts and shows the progress. A preview does not update their patch status.
+func (p *patchView) scanHosts(preview bool) error {
+	options, err := patchflags.ReadOptions(p.c)
+	if err != nil {
+		return err
+	}
+
+	stopProgress := func() {} // the scan can fail before it starts
+	onStart := func(int) { stopProgress = showScanProgress(p.c.Context, p.env, p.Set) }
+	err = p.Scan(p.c.Context, p.api, options, preview, onStart)
+	stopProgress()
+	p.report(err)
+	return err
+}
+
+// scanExitStatus fails if a host was not scanned, or if a pattern of --only matched nothing.
+func (p *patchView) scanExitStatus() error {
+	unmatched := p.warnOfUnmatchedPatterns()
 	unsuccessful := func(h *patching.Host) bool { return h.Status != "Success" }
-	if p.matchedNothing() || slices.ContainsFunc(p.Sorted(), unsuccessful) {
+	if unmatched || slices.ContainsFunc(p.Sorted(), unsuccessful) {
 		return cmdenv.ExitError(cmdenv.ExitSome)
 	}
 	return nil
 }
 
-// wouldFail warns about patches that would fail to install, and reports whether there are any.
-func (p *patchView) wouldFail() (some bool) {
+// warnOfFailingPatches warns about patches that would fail to install, and reports whether there are any.
+func (p *patchView) warnOfFailingPatches() (some bool) {
 	p.hostLines(p.env.Err, func(h *patching.Host) []string {
 		if h.Report == nil || h.Report.Plan == nil || len(h.Report.Plan.Fails) == 0 {
 			return nil
@@ -291,8 +320,8 @@ func (p *patchView) report(err error) {
 	}
 }
 
-// matchedNothing reports the patterns of --only that match on no host.
-func (p *patchView) matchedNothing() bool {
+// warnOfUnmatchedPatterns prints the patterns of --only that match on no host, and reports whether there are any.
+func (p *patchView) warnOfUnmatchedPatterns() bool {
 	patterns := p.Unmatched()
 	for _, pattern := range patterns {
 		fmt.Fprintf(p.env.Err, "--only %s matches nothing: no installed package, update or advisory has that name\n", display.EscapeCell(pattern))
@@ -313,7 +342,7 @@ func (p *patchView) load() error {
 }
 
 func patchStatus(env *cmdenv.Env, c *cli.Context) error {
-	p, err := newPatching(env, c, true)
+	p, err := newPatching(env, c, defaultToAllHosts)
 	if err != nil {
 		return err
 	}

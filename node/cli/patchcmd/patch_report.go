@@ -43,7 +43,8 @@ Examples:
 // patchRunArgument returns the ID of a run as it was typed.
 func patchRunArgument(c *cli.Context) (string, error) {
 	id := strings.ToLower(strings.TrimSpace(c.Args().First()))
-	if c.NArg() > 0 && !run.IDPrefix.MatchString(id[:min(len(id), 35)]) {
+	const longestPrefix = 35 // run.IDPrefix does not match a complete ID, which has one more character
+	if c.NArg() > 0 && !run.IDPrefix.MatchString(id[:min(len(id), longestPrefix)]) {
 		return "", cmdenv.Usagef("invalid RUN %.64q: expected an ID, or at least its first 4 characters", c.Args().First()).
 			WithHint("find it with: fleet patch report --window NAME, or --since 7d")
 	}
@@ -109,12 +110,13 @@ func printPatchReport(env *cmdenv.Env, c *cli.Context, report *patchreport.Repor
 
 			t := display.NewTable("HOST", "OUTCOME", "DETAILS")
 			for _, h := range r.Hosts {
-				const leftToDo = 4 // index in cells
-				cells := h.Cells(2)
-				if cells[leftToDo] != "" {
-					cells[leftToDo] = "left to do: " + cells[leftToDo]
+				const itemsPerList = 2
+				cells := h.Cells(itemsPerList)
+				name, outcome, cause, changes, leftToDo := cells[0], cells[1], cells[2], cells[3], cells[4]
+				if leftToDo != "" {
+					leftToDo = "left to do: " + leftToDo
 				}
-				t.Add(cells[0], cells[1], display.JoinSet("; ", cells[2:]...))
+				t.Add(name, outcome, display.JoinSet("; ", cause, changes, leftToDo))
 			}
 			t.Write(w)
 		}

@@ -23,6 +23,7 @@ import (
 )
 
 func patchUndoCommand(env *cmdenv.Env) *cli.Command {
+	rateControl := remoterun.PhaseFlags("undo")[1:] // without --canary
 	return env.Leaf(&cli.Command{
 		Name: "undo", ArgsUsage: "RUN [SET]", Usage: "return hosts to the package versions from before a run",
 		Description: `Shows a plan, asks for confirmation, and downgrades the packages that the run upgraded.
@@ -36,7 +37,7 @@ The run's --before, --after, --health, --via, --reboot and --timeout apply unles
 Examples:
   fleet patch undo 3f2a91c4 --dry-run
   fleet patch undo 3f2a91c4 web1` + patchExits,
-		Flags: cmdenv.Flags(cmdenv.SelectFlags(), remoterun.PhaseFlags("undo")[1:], installFlags(), []cli.Flag{
+		Flags: cmdenv.Flags(cmdenv.SelectFlags(), rateControl, installFlags(), []cli.Flag{
 			patchflags.Opt.Reboot.Define("reboot hosts `WHEN`: if-needed or never"),
 			cmdenv.Opt.DryRun.Define("only show the plan"),
 			cmdenv.Opt.Yes.Define("do not ask for confirmation", "y"),
@@ -47,11 +48,13 @@ Examples:
 // findUndo looks up the patch run to undo, limited to the hosts selected on the command line, if any.
 func findUndo(env *cmdenv.Env, c *cli.Context, api *client.Client) (*patching.Undo, error) {
 	id, err := patchRunArgument(c)
-	if err == nil && c.NArg() > 1 {
-		err = c.Set(cmdenv.Opt.Node.Name, c.Args().Get(1))
-	}
 	if err != nil {
 		return nil, err
+	}
+	if c.NArg() > 1 {
+		if err := c.Set(cmdenv.Opt.Node.Name, c.Args().Get(1)); err != nil {
+			return nil, err
+		}
 	}
 	if !cmdenv.SelectsHosts(c) {
 		return patching.NewUndo(c.Context, api, id, nil, env.Now())
@@ -61,12 +64,8 @@ func findUndo(env *cmdenv.Env, c *cli.Context, api *client.Client) (*patching.Un
 	if err != nil {
 		return nil, err
 	}
-	s, err := targets.Resolve(c.Context, api, selector)
+	s, err := resolveHosts(env, c, api, selector)
 	if err != nil {
-		return nil, err
-	}
-	env.Notes(s.Notes)
-	if err := s.Require(); err != nil {
 		return nil, err
 	}
 	return patching.NewUndo(c.Context, api, id, s.Nodes, env.Now())
@@ -83,22 +82,25 @@ func patchUndo(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	}
 
 	u, err := findUndo(env, c, api)
-	if err == nil && !cmdenv.Opt.DryRun.Get(c) {
-		err = u.CheckStopped()
-	}
 	if err != nil {
 		return err
 	}
+	if !cmdenv.Opt.DryRun.Get(c) {
+		if err := u.CheckStopped(); err != nil {
+			return err
+		}
+	}
 
 	p := &patchView{env: env, c: c, api: api}
-	planning := env.WhileWaiting("waiting for the hosts' plans")
+	stopWaiting := env.WhileWaiting("waiting for the hosts' plans")
 	p.Set, err = u.Plan(c.Context, api, options)
-	planning()
+	stopWaiting()
 	p.report(err)
 	if err != nil {
 		return err
 	}
 
+	// A host without a plan, or a package that must be kept, sets the exit code. The rest is still undone.
 	incomplete := p.failures("cannot plan the undo")
 	for _, h := range p.Hosts {
 		if h.Report != nil && h.Report.Plan != nil && len(h.Report.Plan.Kept) > 0 {
@@ -116,29 +118,37 @@ func patchUndo(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	return cmp.Or(err, incomplete)
 }
 
-// runUndo carries out the plan that p holds.
+// withHosts returns a copy of the view for another set of hosts.
+func (p *patchView) withHosts(set *patching.Set) *patchView {
+	view := *p
+	view.Set = set
+	return &view
+}
+
+// runUndo carries out the plan that p holds. The hosts that the run changed are downgraded, and
+// the other selected hosts only put the undone versions on hold.
 func (p *patchView) runUndo(u *patching.Undo, options patching.Options, install patching.Installation) error {
-	changed, others := *p, *p
-	changed.Set = u.Changed
+	changed := p.withHosts(u.Changed)
 	prepared, err := changed.Prepare(p.c.Context, p.api, u.Options(options), install)
 	if err != nil {
 		return err
 	}
 
 	plan, limits, err := changed.order()
-	if err == nil {
-		err = p.env.ConfirmUnlessYes(p.c, fmt.Sprintf("Undo run %.8s on %s?", u.Run.RunId, display.Count(plan.Hosts(), "host")))
-	}
 	if err != nil {
+		return err
+	}
+	question := fmt.Sprintf("Undo run %.8s on %s?", u.Run.RunId, display.Count(plan.Hosts(), "host"))
+	if err := p.env.ConfirmUnlessYes(p.c, question); err != nil {
 		return err
 	}
 
 	p.env.IgnoreBrokenPipe()
-	others.Set, err = u.HoldOthers(p.c.Context, p.api, options, p.Set)
+	others, err := u.HoldOthers(p.c.Context, p.api, options, p.Set)
 	if err != nil {
 		return err
 	}
-	unheld := others.failures("cannot put the versions on hold")
+	unheld := p.withHosts(others).failures("cannot put the versions on hold")
 	err = changed.install(prepared, plan, limits)
 	p.env.Say("undone versions stay on hold until: fleet patch release SET")
 	return cmp.Or(err, unheld)
@@ -201,7 +211,7 @@ func patchRelease(env *cmdenv.Env, c *cli.Context) error {
 	if err != nil {
 		return err
 	}
-	p, err := newPatching(env, c, false)
+	p, err := newPatching(env, c, requireSelection)
 	if err != nil {
 		return err
 	}

@@ -75,7 +75,9 @@ func (p *patchView) printPlan() error {
 // planRows returns a table row for each step of a host's planned package transaction, and for
 // each missing patch that the plan skips.
 func (p *patchView) planRows(r *patchspec.Report) [][]string {
-	return operator.Map(patching.Steps(r, r.Legacy() && patchflags.Opt.Reboot.Get(p.c) != "never"), func(s patchspec.Step) []string {
+	mayReboot := patchflags.Opt.Reboot.Get(p.c) != "never"
+	steps := patching.Steps(r, r.Legacy() && mayReboot)
+	return operator.Map(steps, func(s patchspec.Step) []string {
 		reason := cmdenv.FirstOf(s.Reason, "patch")
 		if s.Action == patching.Repair || s.Action == patching.Skip {
 			reason = display.Cut(s.Reason, reasonWidth)
@@ -96,11 +98,11 @@ func readInstallation(c *cli.Context) (install patching.Installation, _ error) {
 		install.CanaryWatch = patching.DefaultCanaryWatch
 	}
 
-	var errs [3]error
-	install.Before, errs[0] = patchflags.ReadHook(c, patchflags.Opt.Before)
-	install.After, errs[1] = patchflags.ReadHook(c, patchflags.Opt.After)
-	install.Health, errs[2] = patchflags.ReadHook(c, patchflags.Opt.Health)
-	return install, cmp.Or(errs[:]...)
+	var beforeErr, afterErr, healthErr error
+	install.Before, beforeErr = patchflags.ReadHook(c, patchflags.Opt.Before)
+	install.After, afterErr = patchflags.ReadHook(c, patchflags.Opt.After)
+	install.Health, healthErr = patchflags.ReadHook(c, patchflags.Opt.Health)
+	return install, cmp.Or(beforeErr, afterErr, healthErr)
 }
 
 func patchInstall(env *cmdenv.Env, c *cli.Context) error {
@@ -113,7 +115,7 @@ func patchInstall(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 
-	p, err := newPatching(env, c, false)
+	p, err := newPatching(env, c, requireSelection)
 	if err != nil {
 		return err
 	}
@@ -127,7 +129,7 @@ func patchInstall(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 	env.Notes(p.Notes)
-	p.Notes = nil
+	p.Notes = nil // so that they are not printed again after the rollout
 
 	plan, limits, err := p.order()
 	if err != nil {
@@ -203,6 +205,7 @@ func (p *patchView) installed(h *patching.Host) string {
 	case h.Untouched():
 		mark = "not started"
 	case h.Status != "Success":
+		// HostMark already describes the failure.
 	case h.Unmatched():
 		mark = "--only matches nothing here"
 	case h.Report != nil && len(h.Report.Reboot) > 0:
@@ -260,7 +263,8 @@ func (p *patchView) finish(plan rollout.Plan, err error) error {
 		return err
 	}
 	fmt.Fprintf(p.env.Err, "see this run again with: fleet patch report %.8s\n", p.RunID)
-	if p.matchedNothing() || bad+untouched+len(plan.Away) > 0 {
+	unmatched := p.warnOfUnmatchedPatterns()
+	if unmatched || bad+untouched+len(plan.Away) > 0 {
 		fmt.Fprintln(p.env.Err, "fix the cause and run the command again to resume")
 		return cmdenv.ExitError(cmdenv.ExitSome)
 	}

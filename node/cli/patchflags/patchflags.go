@@ -92,18 +92,29 @@ func ReadHook(c *cli.Context, f flagdef.String) ([]string, error) {
 		return nil, nil
 	}
 
-	b, err := bounded.ReadFile(path, maxHook)
-	if err == nil {
-		b, err = savedtext.Decode(b)
-	}
-	if err == nil {
-		err = operator.CheckText(string(b))
-	}
-	if err == nil && len(strings.TrimSpace(string(b))) == 0 {
-		err = errors.New("file is empty")
-	}
+	script, err := readScript(path)
 	if err != nil {
 		return nil, fleet.Errorf(fleet.Invalid, "--%s %s: %w", flag, path, err)
 	}
-	return strings.Split(strings.TrimRight(string(b), "\n"), "\n"), nil
+	return strings.Split(strings.TrimRight(script, "\n"), "\n"), nil
+}
+
+func readScript(path string) (string, error) {
+	saved, err := bounded.ReadFile(path, maxHook)
+	if err != nil {
+		return "", err
+	}
+	decoded, err := savedtext.Decode(saved)
+	if err != nil {
+		return "", err
+	}
+
+	script := string(decoded)
+	if err := operator.CheckText(script); err != nil {
+		return "", err
+	}
+	if strings.TrimSpace(script) == "" {
+		return "", errors.New("file is empty")
+	}
+	return script, nil
 }

@@ -35,6 +35,7 @@ var rules = &defverbs.Noun{
 	Show: func(w io.Writer, v *fleet.DefinitionView) { fmt.Fprintln(w, "\n"+display.Escape(v.Content)) },
 }
 
+// RuleCommand returns "fleet rule".
 func RuleCommand(env *cmdenv.Env) *cli.Command {
 	put := env.Leaf(&cli.Command{
 		Name: "put", ArgsUsage: "FILE...", Usage: "create or update rules from SQL files",
@@ -109,6 +110,7 @@ func rulePut(env *cmdenv.Env, c *cli.Context) error {
 	return defverbs.PrintPut(env, c, done, func(name string) string { return found[name] })
 }
 
+// ComplianceCommand returns "fleet compliance".
 func ComplianceCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "compliance", Category: cmdenv.CategoryDaily, Usage: "check hosts against compliance rules",

@@ -20,6 +20,7 @@ import (
 	"fleet/node/spec/policy"
 )
 
+// InventoryCommand returns "fleet inventory".
 func InventoryCommand(env *cmdenv.Env) *cli.Command {
 	read := func() []cli.Flag {
 		return cmdenv.Flags(cmdenv.RowsFlag(), cmdenv.StaleFlag(), cmdenv.ClientFlags(), cmdenv.TimeoutFlag())
@@ -280,10 +281,13 @@ func inventoryCollect(env *cmdenv.Env, c *cli.Context, api *client.Client) (err 
 		}
 		t.Write(w)
 	}})
-	if err == nil && len(collected) < len(all.Nodes) {
+	if err != nil {
+		return err
+	}
+	if len(collected) < len(all.Nodes) {
 		return cmdenv.ExitError(cmdenv.ExitSome)
 	}
-	return err
+	return nil
 }
 
 func inventoryAnsible(env *cmdenv.Env, c *cli.Context) error {
@@ -312,6 +316,7 @@ func inventoryAnsible(env *cmdenv.Env, c *cli.Context) error {
 	case host == "":
 		env.WarningLines(warnings)
 	case byHost[host] == nil:
+		// The list omits hosts that the operator may not read. Report a denial instead of "not found".
 		if _, err := targets.One(c.Context, api, host, true); fleet.KindOf(err) == fleet.Denied {
 			return err
 		}

@@ -16,6 +16,7 @@ import (
 	"fleet/node/spec/inventoryspec"
 )
 
+// QueryCommand returns "fleet query".
 func QueryCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "query", Category: cmdenv.CategoryDaily, ArgsUsage: "SQL", Usage: "query the inventory with SQL",

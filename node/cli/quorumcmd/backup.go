@@ -25,6 +25,7 @@ import (
 	"fleet/node/system/config"
 )
 
+// BackupCommand returns "fleet backup".
 func BackupCommand(env *cmdenv.Env) *cli.Command {
 	return &cli.Command{
 		Name: "backup", Aliases: []string{"backups"}, Category: cmdenv.CategoryNouns, Usage: "back up and restore fleet state",
@@ -267,8 +268,12 @@ func namedRecipients(c *cli.Context) ([]age.Recipient, error) {
 
 // backupRecipients returns the recipients given by flags, or else one derived from a passphrase.
 func backupRecipients(env *cmdenv.Env, c *cli.Context) ([]age.Recipient, error) {
-	if all, err := namedRecipients(c); err != nil || len(all) > 0 {
-		return all, err
+	named, err := namedRecipients(c)
+	if err != nil {
+		return nil, err
+	}
+	if len(named) > 0 {
+		return named, nil
 	}
 
 	phrase, err := env.BackupPassphrase(true)

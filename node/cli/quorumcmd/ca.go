@@ -12,6 +12,7 @@ import (
 	"fleet/node/operator/voters"
 )
 
+// CACommand returns "fleet ca".
 func CACommand(env *cmdenv.Env) *cli.Command {
 	return &cli.Command{
 		Name: "ca", Category: cmdenv.CategoryNouns, Usage: "manage the keys that sign host certificates",

@@ -14,6 +14,7 @@ import (
 	"fleet/node/operator/voters"
 )
 
+// GossipKeyCommand returns "fleet gossip-key".
 func GossipKeyCommand(env *cmdenv.Env) *cli.Command {
 	return &cli.Command{
 		Name: "gossip-key", Category: cmdenv.CategoryNouns, Usage: "manage the key that encrypts gossip",

@@ -24,6 +24,7 @@ import (
 	"fleet/node/trust/ops"
 )
 
+// QuorumCommand returns "fleet quorum".
 func QuorumCommand(env *cmdenv.Env) *cli.Command {
 	return &cli.Command{
 		Name: "quorum", Category: cmdenv.CategoryNouns, Usage: "manage the voters",
@@ -142,6 +143,7 @@ func quorumLs(env *cmdenv.Env, c *cli.Context) error {
 	return printQuorum(env, c, api)
 }
 
+// printQuorum shows the voters. Without a quorum, it shows one voter's view and still fails.
 func printQuorum(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	q, err := voters.ReadAnyway(c.Context, api, ops.DescribeQuorum, fleet.DescribeQuorumRequest{})
 	if q == nil {
@@ -163,8 +165,8 @@ func showQuorum(env *cmdenv.Env, c *cli.Context, q *fleet.DescribeQuorumResult) 
 	return env.Print(c, cmdenv.Result{Value: q, Names: ids, Table: func(w io.Writer) {
 		slices.SortFunc(q.Members, func(a, b fleet.QuorumMember) int { return nodeset.Compare(a.Name, b.Name) })
 
-		// After a change, the key looks like a mismatch with the fingerprint that the user has
-		// just compared, and new voters are still catching up.
+		// Only "ls" shows logs and keys on a terminal. After a change they would mislead: new voters
+		// are still catching up, and a key differs from the fingerprint that the user has just compared.
 		brief := env.OutTTY && c.Command.Name != "ls"
 		writeMembers(env, w, q.Members, brief)
 
@@ -223,7 +225,8 @@ func lagText(m fleet.QuorumMember, newest uint64) string {
 // withRootKey is an action that changes the quorum with the root key.
 func withRootKey(action func(*cmdenv.Env, *cli.Context, *voters.Change) error) cmdenv.Action {
 	return func(env *cmdenv.Env, c *cli.Context) error {
-		if cmdenv.Opt.RootKey.Get(c) == "" { // fail before connecting or prompting
+		if cmdenv.Opt.RootKey.Get(c) == "" {
+			// Let OpenRootKey report the missing flag now, before connecting or prompting.
 			_, _, err := env.OpenRootKey(c)
 			return err
 		}
@@ -328,7 +331,9 @@ func quorumReplace(env *cmdenv.Env, c *cli.Context, r *voters.Change) error {
 		return err
 	}
 	if plan == nil {
-		return demote(env, c, r, c.Args().Slice()[:1])
+		// The replacement has already happened, but --compromised may still have to revoke the
+		// certificates that the old voter issued.
+		return demote(env, c, r, []string{c.Args().First()})
 	}
 	showPlan(env, plan, r.Names)
 	return commitQuorum(env, c, r, plan, "Does this fingerprint match \"fleet status\" on that host?")

@@ -71,7 +71,8 @@ func unlessDryRun(err error) error {
 	return err
 }
 
-// confirmRecovery asks whether to continue. One of the answers pauses automation.
+// confirmRecovery asks whether to continue. It sets r.AutomationPaused if the flag or the answer
+// asks for that.
 func confirmRecovery(env *cmdenv.Env, c *cli.Context, file *identity.RootKeyFile, r *enrollment.Recoverable, question string) error {
 	if file.Succession != nil {
 		env.WarningLines([]fleet.Warning{{
@@ -101,9 +102,12 @@ func confirmRecovery(env *cmdenv.Env, c *cli.Context, file *identity.RootKeyFile
 	// single "y" keep working.
 	env.Say(`answer "p" to continue with automation paused (recommended)`)
 	answer, err := env.Ask(question)
-	r.AutomationPaused = answer == "p" || answer == "pause"
-	if err != nil || r.AutomationPaused {
+	if err != nil {
 		return err
+	}
+	if answer == "p" || answer == "pause" {
+		r.AutomationPaused = true
+		return nil
 	}
 	return cmdenv.RequireYes(answer)
 }

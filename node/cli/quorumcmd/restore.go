@@ -7,6 +7,7 @@ import (
 	"os"
 	"time"
 
+	"filippo.io/age"
 	"github.com/urfave/cli/v2"
 
 	"fleet/node/api/client"
@@ -100,16 +101,7 @@ func backupRestore(env *cmdenv.Env, c *cli.Context) error {
 	}
 
 	o.Backup = b
-	o.Audit = func(to io.Writer) error {
-		if info, err := os.Stat(o.Path); err == nil && !info.Mode().IsRegular() {
-			return fleet.Errorf(fleet.Invalid, "a backup with an audit trail is read twice, so it must be a regular file")
-		}
-		f, err := os.Open(o.Path)
-		if err != nil {
-			return err
-		}
-		return errors.Join(b.CopyAudit(to, f, identities...), f.Close())
-	}
+	o.Audit = func(to io.Writer) error { return copyAuditTrail(to, b, o.Path, identities) }
 	o.Confirm = func(r *enrollment.Recoverable) error {
 		showRestorable(env, r, b)
 		question := fmt.Sprintf("Restore this backup and make %s the only voter of fleet %s?", r.NodeName, r.Fleet)
@@ -120,7 +112,26 @@ func backupRestore(env *cmdenv.Env, c *cli.Context) error {
 		return unlessDryRun(err)
 	}
 
-	err = printRecovered(env, c, cfg, o.File, done)
+	printErr := printRecovered(env, c, cfg, o.File, done)
+	warnOfBrokenSchedules(env, cfg, b)
+	return printErr
+}
+
+// copyAuditTrail reads the backup's file a second time, to extract the audit trail.
+func copyAuditTrail(to io.Writer, b *backup.Backup, path string, identities []age.Identity) error {
+	if info, err := os.Stat(path); err == nil && !info.Mode().IsRegular() {
+		return fleet.Errorf(fleet.Invalid, "a backup with an audit trail is read twice, so it must be a regular file")
+	}
+	f, err := os.Open(path)
+	if err != nil {
+		return err
+	}
+	copyErr := b.CopyAudit(to, f, identities...)
+	return errors.Join(copyErr, f.Close())
+}
+
+// warnOfBrokenSchedules warns about restored backup schedules whose directory this host cannot use.
+func warnOfBrokenSchedules(env *cmdenv.Env, cfg *config.Config, b *backup.Backup) {
 	for _, s := range b.State().BackupSchedules() {
 		if dirErr := backup.CheckDirectory(cfg.DataDir, s.Directory); dirErr != nil {
 			env.WarningLines([]fleet.Warning{{
@@ -129,7 +140,6 @@ func backupRestore(env *cmdenv.Env, c *cli.Context) error {
 			}})
 		}
 	}
-	return err
 }
 
 func previewRestore(env *cmdenv.Env, c *cli.Context, cfg *config.Config, b *backup.Backup) error {
@@ -230,8 +240,11 @@ func backupResume(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		message := "unknown changes on " + nodeset.Fold(plan.Unknown) + ": these hosts are offline, or run a release before 0.4.0"
 		env.WarningLines([]fleet.Warning{{Message: message}})
 	}
-	if err != nil || plan.PausedSince == 0 || cmdenv.Opt.DryRun.Get(c) {
+	if err != nil {
 		return err
+	}
+	if plan.PausedSince == 0 || cmdenv.Opt.DryRun.Get(c) {
+		return nil
 	}
 
 	if err := env.ConfirmUnlessYes(c, "Resume automation?"); err != nil {

@@ -24,6 +24,7 @@ import (
 // NewPassphraseFile is the variable that names a file with the passphrase of a new root key.
 const NewPassphraseFile = "FLEET_NEW_ROOT_PASSPHRASE_FILE"
 
+// RootKeyCommand returns "fleet root-key".
 func RootKeyCommand(env *cmdenv.Env) *cli.Command {
 	changeFlags := func(more ...cli.Flag) []cli.Flag {
 		return cmdenv.Flags(more, []cli.Flag{
@@ -168,6 +169,9 @@ func changingRootKey(action func(*cmdenv.Env, *cli.Context, *rootkeys.Change) (c
 	}
 }
 
+// newRootPassphrase returns the function that supplies the passphrase of the new root key, to
+// create its file or to open an existing one. A new file gets no passphrase unless wanted is set
+// or a variable names a passphrase file.
 func newRootPassphrase(env *cmdenv.Env, wanted bool) func(create bool) ([]byte, error) {
 	variable := NewPassphraseFile
 	if env.Getenv(variable) == "" && env.Getenv(cmdenv.PassphraseFile) != "" {

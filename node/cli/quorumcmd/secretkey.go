@@ -16,6 +16,7 @@ import (
 	"fleet/node/spec/definition"
 )
 
+// SecretKeyCommand returns "fleet secret-key".
 func SecretKeyCommand(env *cmdenv.Env) *cli.Command {
 	return &cli.Command{
 		Name: "secret-key", Category: cmdenv.CategoryNouns, Usage: "manage the key that encrypts secrets",

@@ -33,6 +33,7 @@ type Answers struct {
 	patience time.Duration
 }
 
+// NewAnswers returns an empty set of results for a command.
 func NewAnswers(command fleet.CommandID) *Answers {
 	return &Answers{Answers: run.NewAnswers(command), written: map[fleet.NodeID]bool{}}
 }
@@ -122,42 +123,45 @@ func writeDiff(env *cmdenv.Env, w io.Writer, a *Answers, raw bool) {
 		return
 	}
 
-	writeFold(env, w, a, folds[0], raw)
-	most := folds[0].Example
+	commonest := folds[0]
+	writeFold(env, w, a, commonest, raw)
 	for _, f := range folds[1:] {
-		i := f.Example
-		if i.OutputError != "" {
+		if f.Example.OutputError != "" {
 			writeFold(env, w, a, f, raw)
 			continue
 		}
+		writeHead(env, w, f, "  differs from "+nodeset.Fold(commonest.Hosts))
+		writeOutputDiff(env, w, a, commonest.Example, f.Example, raw)
+	}
+}
 
-		writeHead(env, w, f, "  differs from "+nodeset.Fold(folds[0].Hosts))
-		streams := []struct {
-			name     string
-			old, new fleet.OutputText
-		}{
-			{"stdout", most.Stdout, i.Stdout},
-			{"stderr", most.Stderr, i.Stderr},
-		}
+// writeOutputDiff writes how the stdout and stderr of other differ from those of base.
+func writeOutputDiff(env *cmdenv.Env, w io.Writer, a *Answers, base, other fleet.InvocationEvent, raw bool) {
+	streams := []struct {
+		name     string
+		old, new fleet.OutputText
+	}{
+		{"stdout", base.Stdout, other.Stdout},
+		{"stderr", base.Stderr, other.Stderr},
+	}
 
-		same := true
-		for _, s := range streams {
-			lines := textdiff.Unified(run.Text(s.old), run.Text(s.new))
-			if len(lines) > 0 {
-				same = false
-				if s.name == "stderr" {
-					fmt.Fprintln(w, "  stderr:")
-				}
-				a.altered.check(nameOf(i), run.Text(s.new))
-				writeDiffLines(env, w, &a.altered, lines, raw)
+	same := true
+	for _, s := range streams {
+		lines := textdiff.Unified(run.Text(s.old), run.Text(s.new))
+		if len(lines) > 0 {
+			same = false
+			if s.name == "stderr" {
+				fmt.Fprintln(w, "  stderr:")
 			}
-			if s.old.Truncated || s.new.Truncated {
-				fmt.Fprintf(w, "  ... only the first %s of %s were compared\n", display.Size(fleet.MaxEventOutput), s.name)
-			}
+			a.altered.check(nameOf(other), run.Text(s.new))
+			writeDiffLines(env, w, &a.altered, lines, raw)
 		}
-		if same {
-			fmt.Fprintln(w, "  (the same output)")
+		if s.old.Truncated || s.new.Truncated {
+			fmt.Fprintf(w, "  ... only the first %s of %s were compared\n", display.Size(fleet.MaxEventOutput), s.name)
 		}
+	}
+	if same {
+		fmt.Fprintln(w, "  (the same output)")
 	}
 }
 
@@ -186,7 +190,7 @@ func writeStream(env *cmdenv.Env, w io.Writer, indent string, a *Answers, i flee
 }
 
 // noteTruncation reports that a stream is truncated: inline on a terminal, and otherwise on
-// stderr so that piped output stays intact.
+// stderr so that piped output stays intact. In the second case, it also sets a.incomplete.
 func noteTruncation(env *cmdenv.Env, w io.Writer, indent string, a *Answers, i fleet.InvocationEvent, stream string) {
 	o := run.Stream(&i, stream)
 	if !o.Truncated {
@@ -199,23 +203,24 @@ func noteTruncation(env *cmdenv.Env, w io.Writer, indent string, a *Answers, i f
 		more += " --stderr"
 	}
 
-	if a.fetchFull != nil {
+	piped := a.fetchFull != nil
+	if piped {
 		a.incomplete = true
 		w = env.Err
 		indent = name + ": " + stream + " "
 	}
 
-	defer ShowEnd(env.Err, name, stream, o.End)
 	switch {
 	case o.Kept == 0:
 		fmt.Fprintf(w, "%s... truncated: %s in total, none stored\n", indent, display.Size(o.Total))
-	case o.Kept < o.Total && a.fetchFull != nil:
+	case o.Kept < o.Total && piped:
 		fmt.Fprintf(w, "%s... truncated: %s in total, first %s stored\n", indent, display.Size(o.Total), display.Size(o.Kept))
 	case o.Kept < o.Total:
 		fmt.Fprintf(w, "%s... truncated: %s in total, first %s stored: %s\n", indent, display.Size(o.Total), display.Size(o.Kept), more)
 	default:
 		fmt.Fprintf(w, "%s... truncated: %s in total: %s\n", indent, display.Size(o.Total), more)
 	}
+	ShowEnd(env.Err, name, stream, o.End)
 }
 
 // ShowEnd prints the last lines of output that was too long to store.

@@ -151,6 +151,7 @@ func (v *viewer) collect(req fleet.WatchCommandRequest, rebooting bool) error {
 
 	switch {
 	case v.quiet:
+		// --quiet prints no reasons for waiting.
 	case rebooting:
 		v.waitReported = true // explainReboot reports every reason
 		v.checks.Go(func() { v.explainReboot(ctx) })
@@ -172,34 +173,26 @@ func (v *viewer) collect(req fleet.WatchCommandRequest, rebooting bool) error {
 	return err
 }
 
-// finish prints the remaining results and returns the exit status. err is why the wait ended early.
-func (v *viewer) finish(began time.Time, err error) error {
+// finish prints the remaining results and returns the exit status. waitErr is why the wait ended early.
+func (v *viewer) finish(began time.Time, waitErr error) error {
 	a := v.a
-	late := errors.Is(err, errNotReached)
-	if late {
-		err = nil
-	}
-	v.progress.Clear()
-	if err != nil && a.Counts.TargetCount == 0 {
-		return reportDetached(v.env, a, err) // no events were received
-	}
+	notReached := errors.Is(waitErr, errNotReached)
+	detached := waitErr != nil && !notReached
 
-	if !v.table {
-		for id, i := range a.Final {
-			full := a.full(i)
-			a.Final[id] = full
-			if full.Stdout.Truncated || full.Stderr.Truncated {
-				a.incomplete = true
-			}
-		}
+	v.progress.Clear()
+	if detached && a.Counts.TargetCount == 0 {
+		return reportDetached(v.env, a, waitErr) // no events were received
 	}
-	if v.quiet && err == nil && a.Counts.SuccessCount == a.Counts.TargetCount {
+	if !v.table {
+		a.fetchAllOutput() // a table fetches each result as it prints it
+	}
+	if v.quiet && !detached && a.Counts.SuccessCount == a.Counts.TargetCount {
 		return nil
 	}
 
 	for id, i := range a.Final {
 		if v.quiet && i.Status == "Success" {
-			a.written[id] = true
+			a.written[id] = true // so that it is not printed
 		}
 		if i.OutputError != "" {
 			a.incomplete = true
@@ -211,14 +204,7 @@ func (v *viewer) finish(began time.Time, err error) error {
 		Names: []string{string(a.Command)},
 		Table: func(io.Writer) {
 			v.write()
-			fmt.Fprintf(v.env.Err, "%s, %s\n", a.Totals(), display.Short(v.env.Now().Sub(began)))
-			if late {
-				fmt.Fprintf(v.env.Err, "not reached in time, so the command will not start on: %s\n  check the final status: fleet command show %s\n",
-					display.EscapeCell(v.offlineNames), a.Command)
-			} else if err != nil {
-				v.reportMissing()
-			}
-			WriteFailures(v.env, v.env.Err, a.Answers)
+			v.writeSummary(began, waitErr)
 		},
 	})
 	corrupted := ReportAlterations(v.env, &a.altered, a.Command)
@@ -226,14 +212,38 @@ func (v *viewer) finish(began time.Time, err error) error {
 	switch {
 	case printErr != nil:
 		return printErr
-	case err != nil:
-		return reportDetached(v.env, a, err)
+	case detached:
+		return reportDetached(v.env, a, waitErr)
 	case a.Counts.SuccessCount < a.Counts.TargetCount:
 		return cmdenv.ExitError(cmdenv.ExitSome)
 	case a.incomplete, corrupted:
 		return cmdenv.ExitError(cmdenv.ExitPart)
 	}
 	return nil
+}
+
+// fetchAllOutput replaces each truncated result with the full one, and sets a.incomplete if
+// some output is still missing.
+func (a *Answers) fetchAllOutput() {
+	for id, i := range a.Final {
+		full := a.full(i)
+		a.Final[id] = full
+		if full.Stdout.Truncated || full.Stderr.Truncated {
+			a.incomplete = true
+		}
+	}
+}
+
+// writeSummary prints the totals, the hosts without a result and the failures to stderr.
+func (v *viewer) writeSummary(began time.Time, waitErr error) {
+	fmt.Fprintf(v.env.Err, "%s, %s\n", v.a.Totals(), display.Short(v.env.Now().Sub(began)))
+	if errors.Is(waitErr, errNotReached) {
+		fmt.Fprintf(v.env.Err, "not reached in time, so the command will not start on: %s\n  check the final status: fleet command show %s\n",
+			display.EscapeCell(v.offlineNames), v.a.Command)
+	} else if waitErr != nil {
+		v.reportMissing()
+	}
+	WriteFailures(v.env, v.env.Err, v.a.Answers)
 }
 
 // reportMissing lists the hosts that have no result yet.
@@ -260,19 +270,45 @@ func (v *viewer) event(ev fleet.WatchEvent) error {
 		v.lastEvent = v.env.Now()
 	}
 
-	i := ev.Invocation
-	done := i != nil && i.Final
-	waiting := i != nil && !i.Final && i.Reason != ""
-	switch {
-	case v.live != nil && ev.Output != nil && ev.Output.Older:
-		v.progress.Clear()
-		fmt.Fprintf(v.env.Err, "no live output: %s runs an older release; its output is shown when it finishes\n", display.EscapeCell(ev.Output.Name))
-	case v.live != nil && ev.Output != nil:
-		v.progress.Clear()
-		v.live.add(ev.Output)
+	switch i := ev.Invocation; {
 	case ev.Output != nil:
-		v.a.RecordOutput(ev.Output)
-	case v.live != nil && done:
+		v.showOutput(ev.Output)
+	case i == nil:
+	// Only the progress display changes.
+	case i.Final:
+		v.showResult(i)
+	case i.Reason != "" && !v.waitReported:
+		v.waitReported = true // report only the first waiting host
+		v.progress.Clear()
+		fmt.Fprintf(v.env.Err, "%s is waiting: %s\n", display.EscapeCell(i.Name), display.EscapeCell(i.Reason))
+	}
+
+	v.progress.Show(v.a, v.env.Now())
+	return nil
+}
+
+// showOutput prints a running host's output with --live, and otherwise records it for the
+// progress display. The caller holds the screen lock.
+func (v *viewer) showOutput(piece *fleet.OutputPiece) {
+	if v.live == nil {
+		v.a.RecordOutput(piece)
+		return
+	}
+
+	v.progress.Clear()
+	if piece.Older {
+		fmt.Fprintf(v.env.Err, "no live output: %s runs an older release; its output is shown when it finishes\n", display.EscapeCell(piece.Name))
+		return
+	}
+	v.live.add(piece)
+}
+
+// showResult prints the result of a finished host, unless results are printed together at the
+// end. The caller holds the screen lock.
+func (v *viewer) showResult(i *fleet.InvocationEvent) {
+	suppressed := v.quiet && i.Status == "Success"
+	switch {
+	case v.live != nil:
 		v.progress.Clear()
 		v.live.end(i)
 		v.a.written[i.InstanceId] = true
@@ -282,21 +318,11 @@ func (v *viewer) event(ev fleet.WatchEvent) error {
 		for _, stream := range []string{fleet.StreamStdout, fleet.StreamStderr} {
 			noteTruncation(v.env, v.env.Err, display.EscapeCell(i.Name)+": ", v.a, *i, stream)
 		}
-	case v.stream && v.table && done:
-		if v.quiet && i.Status == "Success" {
-			break
-		}
+	case v.stream && v.table && !suppressed:
 		v.progress.Clear()
 		writeStreamed(v.env, v.a, *i, v.raw)
 		v.a.written[i.InstanceId] = true
-	case waiting && !v.waitReported:
-		v.waitReported = true // report only the first waiting host
-		v.progress.Clear()
-		fmt.Fprintf(v.env.Err, "%s is waiting: %s\n", display.EscapeCell(i.Name), display.EscapeCell(i.Reason))
 	}
-
-	v.progress.Show(v.a, v.env.Now())
-	return nil
 }
 
 // write prints the results that have not been printed yet.
@@ -362,9 +388,7 @@ func (v *viewer) await(ctx context.Context, ended <-chan error, stop context.Can
 			v.screen.Lock()
 			v.progress.Show(v.a, v.env.Now())
 			v.checkOffline(ctx, offlineHosts)
-			pending := v.a.Counts.TargetCount - v.a.Counts.CompletedCount
-			onlyOffline := v.offlineCount > 0 && pending == v.offlineCount
-			if onlyOffline && !v.api.Time().Before(run.ReachBy(v.a.Counts)) {
+			if v.onlyUnreachableLeft() {
 				stop(errNotReached)
 			}
 			v.screen.Unlock()
@@ -373,7 +397,9 @@ func (v *viewer) await(ctx context.Context, ended <-chan error, stop context.Can
 			v.reportOffline(found)
 			v.screen.Unlock()
 		case <-interrupt.Done():
-			if v.allAnswered() { // printing the last result can close the pipe, and the totals follow at once
+			// A closed pipe also interrupts, and printing the last result can cause that. The
+			// watch is then about to end normally, so give it a moment.
+			if v.allAnswered() {
 				select {
 				case err := <-ended:
 					return err
@@ -381,22 +407,33 @@ func (v *viewer) await(ctx context.Context, ended <-chan error, stop context.Can
 				}
 			}
 
-			// Hold the lock so that nothing overwrites the prompt.
-			v.screen.Lock()
-			next := PromptOnInterrupt(v.env, v.a, context.Cause(interrupt), v.progress, func(ctx context.Context) error {
-				return run.Cancel(ctx, v.api, v.a.Command, nil)
-			})
-			v.screen.Unlock()
-
-			if next == nil {
+			nextInterrupt := v.prompt(context.Cause(interrupt))
+			if nextInterrupt == nil { // the user detaches
 				stop(context.Cause(interrupt))
 				return <-ended
 			}
 			var done context.CancelFunc
-			interrupt, done = next()
+			interrupt, done = nextInterrupt()
 			defer done() // at most one per Ctrl-C, so deferring in a loop is safe
 		}
 	}
+}
+
+// prompt calls PromptOnInterrupt. It holds the screen lock, so that nothing overwrites the prompt.
+func (v *viewer) prompt(cause error) func() (context.Context, context.CancelFunc) {
+	v.screen.Lock()
+	defer v.screen.Unlock()
+
+	cancel := func(ctx context.Context) error { return run.Cancel(ctx, v.api, v.a.Command, nil) }
+	return PromptOnInterrupt(v.env, v.a, cause, v.progress, cancel)
+}
+
+// onlyUnreachableLeft reports whether all pending hosts are offline and the delivery deadline
+// has passed. The caller holds the screen lock.
+func (v *viewer) onlyUnreachableLeft() bool {
+	pending := v.a.Counts.TargetCount - v.a.Counts.CompletedCount
+	onlyOffline := v.offlineCount > 0 && pending == v.offlineCount
+	return onlyOffline && !v.api.Time().Before(run.ReachBy(v.a.Counts))
 }
 
 // errNotReached ends the wait once the delivery deadline has passed and only offline hosts are
@@ -410,13 +447,6 @@ const offlineCheckInterval = 5 * time.Second
 // busyFrom is the number of new results above which a check for offline hosts is skipped. Each
 // check makes the voters exchange heartbeat data for all hosts.
 const busyFrom = 100
-
-// busy reports whether more than busyFrom hosts have completed since *last, which it updates.
-func busy(last *int, completed int) bool {
-	since := completed - *last
-	*last = completed
-	return since > busyFrom
-}
 
 // checkOffline checks whether the pending hosts are offline, once no host is running the
 // command. If a pending host is online, the wait continues until its result is committed with
@@ -437,7 +467,9 @@ func (v *viewer) checkOffline(ctx context.Context, found chan<- map[fleet.NodeID
 	}
 
 	v.lastCheck = now
-	if busy(&v.resultsAtCheck, counts.CompletedCount) && pending > busyFrom {
+	newResults := counts.CompletedCount - v.resultsAtCheck
+	v.resultsAtCheck = counts.CompletedCount
+	if newResults > busyFrom && pending > busyFrom {
 		return
 	}
 
@@ -613,6 +645,7 @@ func newProgress(env *cmdenv.Env, wanted bool, began time.Time) *Progress {
 	return &Progress{W: env.Err, width: width, Began: began}
 }
 
+// Show redraws the display, unless it is disabled or was just drawn.
 func (p *Progress) Show(a *Answers, now time.Time) {
 	drawnRecently := p.rows > 0 && now.Sub(p.last) < minRedrawInterval
 	if p.W == nil || drawnRecently {
@@ -630,7 +663,8 @@ func (p *Progress) Show(a *Answers, now time.Time) {
 
 // wipe returns the escape sequences that erase the display.
 func (p *Progress) wipe() string {
-	return "\r\x1b[K" + strings.Repeat("\x1b[A\x1b[K", max(0, p.rows-1))
+	const eraseLine, cursorUp = "\x1b[K", "\x1b[A"
+	return "\r" + eraseLine + strings.Repeat(cursorUp+eraseLine, max(0, p.rows-1))
 }
 
 // explainAfter is how long a wait lasts before its cause is shown.
@@ -672,6 +706,7 @@ func progressText(a *Answers, elapsed time.Duration, now time.Time) string {
 	return text
 }
 
+// Clear erases the display, so that other output can take its place.
 func (p *Progress) Clear() {
 	if p.rows > 0 {
 		_, _ = io.WriteString(p.W, p.wipe())
@@ -689,40 +724,59 @@ func (v *viewer) explainWait(ctx context.Context) {
 	completed := 0
 
 	for sleep.For(ctx, offlineCheckInterval) {
-		open := map[fleet.NodeID]string{}
 		v.screen.Lock()
-		if busy(&completed, len(v.a.Final)) {
+		newResults := len(v.a.Final) - completed
+		completed = len(v.a.Final)
+		if newResults > busyFrom {
 			v.screen.Unlock()
 			continue
 		}
 
-		for id, i := range v.a.Open {
-			if !reported[id] && len(open) < maxChecked {
-				open[id] = cmdenv.FirstOf(i.Name, string(id))
-			}
-		}
+		open := v.hostsToCheck(reported)
 		if explainPause && len(open) > 0 && v.env.Now().Sub(v.lastEvent) >= explainAfter {
 			explainPause = false
 			fmt.Fprintf(v.env.Err, "no new output; waiting for %s\n", display.EscapeCell(nodeset.Fold(v.a.Busy())))
 		}
 		v.screen.Unlock()
 
-		asking, cancel := context.WithTimeout(ctx, offlineCheckInterval)
-		offline, _ := targets.Offline(asking, v.api, open, true) // retried in the next round
-		cancel()
-
-		v.screen.Lock()
-		var names []string
-		for id := range offline {
-			if _, waiting := v.a.Open[id]; waiting {
-				reported[id] = true
-				names = append(names, open[id])
-			}
+		for _, id := range v.reportMissedHeartbeats(ctx, open) {
+			reported[id] = true
 		}
-		if len(names) > 0 {
-			v.progress.Clear()
-			fmt.Fprintf(v.env.Err, "no recent heartbeat from %s; waiting for a reconnect or the command's timeout\n", display.EscapeCell(nodeset.Fold(names)))
-		}
-		v.screen.Unlock()
 	}
+}
+
+// hostsToCheck returns the names, by ID, of up to maxChecked unfinished hosts that have not been
+// reported as offline. The caller holds the screen lock.
+func (v *viewer) hostsToCheck(reported map[fleet.NodeID]bool) map[fleet.NodeID]string {
+	open := map[fleet.NodeID]string{}
+	for id, i := range v.a.Open {
+		if !reported[id] && len(open) < maxChecked {
+			open[id] = cmdenv.FirstOf(i.Name, string(id))
+		}
+	}
+	return open
+}
+
+// reportMissedHeartbeats asks the voters which of the hosts are offline. It prints and returns
+// those that still have no result.
+func (v *viewer) reportMissedHeartbeats(ctx context.Context, hosts map[fleet.NodeID]string) (reported []fleet.NodeID) {
+	asking, cancel := context.WithTimeout(ctx, offlineCheckInterval)
+	offline, _ := targets.Offline(asking, v.api, hosts, true) // retried in the next round
+	cancel()
+
+	v.screen.Lock()
+	defer v.screen.Unlock()
+
+	var names []string
+	for id := range offline {
+		if _, waiting := v.a.Open[id]; waiting {
+			reported = append(reported, id)
+			names = append(names, hosts[id])
+		}
+	}
+	if len(names) > 0 {
+		v.progress.Clear()
+		fmt.Fprintf(v.env.Err, "no recent heartbeat from %s; waiting for a reconnect or the command's timeout\n", display.EscapeCell(nodeset.Fold(names)))
+	}
+	return reported
 }

@@ -30,6 +30,7 @@ func AnswerFlags() []cli.Flag {
 	}
 }
 
+// CheckAnswerFlags rejects combinations of AnswerFlags that contradict each other.
 func CheckAnswerFlags(c *cli.Context) error {
 	if err := cmdenv.CheckForm(c); err != nil {
 		return err

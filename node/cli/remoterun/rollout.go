@@ -88,15 +88,19 @@ func Launch(env *cmdenv.Env, c *cli.Context, api *client.Client, command *run.Co
 		}
 	}
 
+	// There is no second phase without --canary, or if all hosts are canaries.
+	twoPhases := len(plan.Phases) == 2
 	var others string
-	if len(plan.Phases) == 2 {
+	if twoPhases {
+		canaries, rest := plan.Phases[0].Hosts, plan.Phases[1].Hosts
+
 		// Find out now if the second command is too large, before the canaries have run.
-		second := command.On(rollout.Nodes(plan.Phases[1].Hosts, command.Nodes))
+		second := command.On(rollout.Nodes(rest, command.Nodes))
 		if err := second.CheckSize(); err != nil {
 			return fleet.Errorf(fleet.KindOf(err), "--canary: %w", err).WithHint("select fewer hosts, or send large files with fleet cp")
 		}
-		others = fmt.Sprintf("the other %d", len(plan.Phases[1].Hosts))
-		fmt.Fprintf(env.Err, "first on %s, then on %s\n", display.EscapeCell(FoldHosts(plan.Phases[0].Hosts)), others)
+		others = fmt.Sprintf("the other %d", len(rest))
+		fmt.Fprintf(env.Err, "first on %s, then on %s\n", display.EscapeCell(FoldHosts(canaries)), others)
 	}
 
 	if cmdenv.Opt.DryRun.Get(c) {
@@ -105,7 +109,7 @@ func Launch(env *cmdenv.Env, c *cli.Context, api *client.Client, command *run.Co
 	if err := confirm(env, c, command); err != nil {
 		return err
 	}
-	if others == "" {
+	if !twoPhases {
 		return send(env, c, api, command)
 	}
 	return sendCanariesFirst(env, c, api, command, plan, others)
@@ -138,6 +142,7 @@ func sendCanariesFirst(env *cmdenv.Env, c *cli.Context, api *client.Client,
 	})
 }
 
+// FoldHosts formats the names of hosts as a node set, such as web[01-20].
 func FoldHosts(hosts []rollout.Host) string { return nodeset.Fold(rollout.Names(hosts)) }
 
 // PhaseFlags set the canaries and the rate control of a patch rollout or an upgrade.

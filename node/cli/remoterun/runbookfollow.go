@@ -109,32 +109,37 @@ func (l *stepLog) progress(r *fleet.ExecutionView, err error) {
 	}
 }
 
+// steps reports what has changed in a run. prefix names the parents of a child run.
 func (l *stepLog) steps(prefix string, r *fleet.ExecutionView) {
 	l.reportAs(r.ExecutionId+"/role", prefix+"role "+r.Role, roleWaitText(r))
 	l.reportAs(r.ExecutionId+"/stop", prefix+"run "+display.ShortRunID(r), runbooks.Stopping(r))
 
-	var loops []int // ended loops, which are reported after their steps; the innermost is last
-	endLoops := func(within int) {
-		for len(loops) > 0 {
-			innermost := loops[len(loops)-1]
-			if innermost < within {
-				return
-			}
-			l.step(prefix, r, innermost)
-			loops = loops[:len(loops)-1]
-		}
-	}
-
+	// A loop is listed before its steps, but its end is reported after them.
+	var endedLoops []int // indexes in r.Steps; the innermost is last
 	for i := range r.Steps {
 		s := &r.Steps[i]
-		endLoops(s.Loop)
+		endedLoops = l.leaveLoops(prefix, r, endedLoops, s.Loop)
 		if s.Action == runbook.ActionLoop && s.Status.Final() {
-			loops = append(loops, i)
+			endedLoops = append(endedLoops, i)
 		} else {
 			l.step(prefix, r, i)
 		}
 	}
-	endLoops(0)
+	l.leaveLoops(prefix, r, endedLoops, 0)
+}
+
+// leaveLoops reports the loops that the next step is outside of, innermost first, and returns the
+// others. enclosing is the number of that step's loop, counted from 1, or 0 if it is in none.
+func (l *stepLog) leaveLoops(prefix string, r *fleet.ExecutionView, loops []int, enclosing int) []int {
+	for len(loops) > 0 {
+		innermost := loops[len(loops)-1]
+		if innermost < enclosing {
+			break
+		}
+		l.step(prefix, r, innermost)
+		loops = loops[:len(loops)-1]
+	}
+	return loops
 }
 
 func (l *stepLog) step(prefix string, r *fleet.ExecutionView, i int) {

@@ -18,6 +18,7 @@ import (
 	"fleet/node/spec/policy"
 )
 
+// RequestRoleFlags returns --request and --reason.
 func RequestRoleFlags() []cli.Flag {
 	return []cli.Flag{
 		Opt.Request.Define("wait for the approvers of your role `ROLE`, then run with its permissions"),
@@ -96,6 +97,7 @@ func RequestReason(c *cli.Context) (string, error) {
 	return reason, nil
 }
 
+// PrintRequestID prints the ID of a request that the client does not wait for, and how to approve it.
 func PrintRequestID(env *cmdenv.Env, c *cli.Context, id string) error {
 	env.Say(fmt.Sprintf("approvers answer with: fleet approve %.8s", id))
 	return PrintStarted(env, c, id)

@@ -30,6 +30,7 @@ type ProgressLog struct {
 	Last map[string]string
 }
 
+// Report prints the state of a subject, unless it is empty or unchanged.
 func (p ProgressLog) Report(subject, text string) { p.reportAs(subject, subject, text) }
 
 // reportAs is like Report, for a subject whose name is not unique.

@@ -49,6 +49,7 @@ func valuePairs(run *fleet.RunView, label, prefix string, values map[string][]st
 	return pairs
 }
 
+// PrintRunbookRun prints a run of a runbook, with its steps, outputs, child runs and approvals.
 func PrintRunbookRun(env *cmdenv.Env, c *cli.Context, api *client.Client, r *fleet.ExecutionView) error {
 	return env.Print(c, cmdenv.Result{Value: r, Names: []string{r.ExecutionId}, Table: func(w io.Writer) {
 		details := r.Run
@@ -154,6 +155,7 @@ func RunZones(c *cli.Context, api *client.Client, name string) func(*fleet.Execu
 	}
 }
 
+// PrintRun prints a run of a window, rollout, association or runbook.
 func PrintRun(env *cmdenv.Env, c *cli.Context, api *client.Client, r *fleet.ExecutionView) error {
 	if r.Type == fleet.RunbookType {
 		return PrintRunbookRun(env, c, api, r)
@@ -228,6 +230,7 @@ func noteOutput(env *cmdenv.Env, r *fleet.ExecutionView) {
 	env.Notes([]string{note})
 }
 
+// WindowZone returns the time zone of a window's schedule, or UTC if it cannot be loaded.
 func WindowZone(w *fleet.WindowView) *time.Location {
 	if zone, err := schedule.Zone(strings.TrimSpace(w.ScheduleTimezone)); err == nil {
 		return zone
@@ -235,6 +238,7 @@ func WindowZone(w *fleet.WindowView) *time.Location {
 	return time.UTC
 }
 
+// RunTime formats a time of a run in zone. It returns "" if the time is not set.
 func RunTime(at fleet.Instant, zone *time.Location) string {
 	if at == 0 {
 		return ""

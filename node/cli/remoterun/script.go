@@ -21,60 +21,72 @@ const (
 
 // script reads the text, shell, arguments and input of a script: from the words of the
 // command line, a file, or what is piped in.
-func script(env *cmdenv.Env, c *cli.Context) (s run.Script, err error) {
-	words := c.Args().Slice()
-	path := Opt.Script.Get(c)
-	what := "--script" // names the script's source in errors
-	shell := Opt.Shell.Get(c)
-	mode, err := env.ArgsMode(c)
+func script(env *cmdenv.Env, c *cli.Context) (run.Script, error) {
+	s, err := scriptWithoutInput(env, c)
 	if err != nil {
-		return s, err
+		return run.Script{}, err
 	}
 
-	var text string
-	switch {
-	case path != "" && len(words) > 0 && cmdenv.Opt.Args.Get(c) == cmdenv.ArgsJoin:
-		return s, cmdenv.Usagef("--args join cannot be used with --script").WithHint("a script's arguments are always passed unchanged")
-	case path == "" && len(words) == 1 && words[0] == "-":
-		path, what = "-", "stdin"
-		words = nil
-	case path == "" && len(words) > 0:
-		if text, shell, err = env.CommandLine(words, mode, shell); err != nil {
-			return s, err
-		}
-		if err := checkUnsentInput(env, c, cmdenv.InputConsumer(text)); err != nil {
-			return s, err
-		}
-		words = nil // they are the script, so it has no arguments
-	case path == "" && (env.InTTY || Opt.Stdin.Get(c)):
-		return s, cmdenv.Usagef("no command specified").WithHint(run.SendHint)
-	case path == "":
-		path, what = "-", "stdin"
+	if s.Shell == run.PowerShell && (Opt.Stdin.Get(c) || len(s.Args) > 0) {
+		return run.Script{}, cmdenv.Usagef("PowerShell scripts do not support --stdin or arguments").WithHint("pass values with --env NAME=VALUE")
 	}
-
-	if path == "-" && Opt.Stdin.Get(c) {
-		return s, cmdenv.Usagef("stdin cannot be both the script and its input").WithHint("use --script FILE --stdin")
-	}
-	if path != "" {
-		if text, err = scriptFile(env, path, what); err != nil {
-			return s, err
-		}
-	}
-
-	if path != "" && !namesStdin(path) {
-		if err := checkUnsentInput(env, c, scriptFileConsumer(env, text, shell)); err != nil {
-			return s, err
-		}
-	}
-
-	if shell == run.PowerShell && (Opt.Stdin.Get(c) || len(words) > 0) {
-		return s, cmdenv.Usagef("PowerShell scripts do not support --stdin or arguments").WithHint("pass values with --env NAME=VALUE")
-	}
-	s = run.Script{Text: text, Shell: shell, Args: words}
 	if Opt.Stdin.Get(c) {
 		s.Input, err = readScriptInput(env, "-", "--stdin", MaxInput)
 	}
 	return s, err
+}
+
+// scriptWithoutInput chooses the source of the script, and reads it.
+func scriptWithoutInput(env *cmdenv.Env, c *cli.Context) (run.Script, error) {
+	mode, err := env.ArgsMode(c)
+	if err != nil {
+		return run.Script{}, err
+	}
+
+	words := c.Args().Slice()
+	if path := Opt.Script.Get(c); path != "" {
+		if len(words) > 0 && cmdenv.Opt.Args.Get(c) == cmdenv.ArgsJoin {
+			return run.Script{}, cmdenv.Usagef("--args join cannot be used with --script").
+				WithHint("a script's arguments are always passed unchanged")
+		}
+		return scriptFromFile(env, c, path, "--script", words)
+	}
+
+	if len(words) == 0 && (env.InTTY || Opt.Stdin.Get(c)) {
+		return run.Script{}, cmdenv.Usagef("no command specified").WithHint(run.SendHint)
+	}
+	if len(words) == 0 || slices.Equal(words, []string{"-"}) {
+		return scriptFromFile(env, c, "-", "stdin", nil)
+	}
+
+	// The words are the script, so it has no arguments.
+	text, shell, err := env.CommandLine(words, mode, Opt.Shell.Get(c))
+	if err != nil {
+		return run.Script{}, err
+	}
+	if err := checkUnsentInput(env, c, cmdenv.InputConsumer(text)); err != nil {
+		return run.Script{}, err
+	}
+	return run.Script{Text: text, Shell: shell}, nil
+}
+
+// scriptFromFile reads a script from path, or from stdin for "-". source names it in errors.
+func scriptFromFile(env *cmdenv.Env, c *cli.Context, path, source string, args []string) (run.Script, error) {
+	if path == "-" && Opt.Stdin.Get(c) {
+		return run.Script{}, cmdenv.Usagef("stdin cannot be both the script and its input").WithHint("use --script FILE --stdin")
+	}
+	text, err := scriptFile(env, path, source)
+	if err != nil {
+		return run.Script{}, err
+	}
+
+	shell := Opt.Shell.Get(c)
+	if !namesStdin(path) {
+		if err := checkUnsentInput(env, c, scriptFileConsumer(env, text, shell)); err != nil {
+			return run.Script{}, err
+		}
+	}
+	return run.Script{Text: text, Shell: shell, Args: args}, nil
 }
 
 func namesStdin(path string) bool {
@@ -111,6 +123,7 @@ func scriptFile(env *cmdenv.Env, path, what string) (string, error) {
 	return text, nil
 }
 
+// Shells are the valid values of --shell.
 var Shells = []string{run.Auto, run.Sh, run.Bash, run.PowerShell}
 
 // ScriptToRun returns the command for a script and its flags.
