@@ -25,6 +25,7 @@ on some hosts or in child runs, 3 no quorum, 4 permission denied, 64 usage error
 
 var runbookNoun = &defverbs.Noun{Type: fleet.RunbookType, Name: "runbook", Example: "rolling-restart"}
 
+// RunbookCommand returns "fleet runbook".
 func RunbookCommand(env *cmdenv.Env) *cli.Command {
 	env.Offer(cmdenv.StoredNames(fleet.RunbookType), "--runbook")
 	env.Offer(completeRun, "runbook ID")
@@ -152,7 +153,7 @@ func runbookLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		problems = append(problems, runbooks.Problems(v)...)
 	}
 
-	defer env.WarningLines(problems)
+	defer env.WarningLines(problems) // below the result
 	names := operator.Map(all, func(v fleet.RunbookView) string { return v.Name })
 	return env.Print(c, cmdenv.Result{Value: fleet.DescribeRunbooksResult{Runbooks: all}, Names: names, Table: t.Write})
 }

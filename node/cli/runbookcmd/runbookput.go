@@ -60,18 +60,23 @@ func runbookPut(env *cmdenv.Env, c *cli.Context) error {
 			return err
 		}
 
+		var warnings []fleet.Warning
 		if v, err := runbooks.State(c.Context, api, d.Name); err != nil {
 			env.Notes([]string{"the runbook is stored, but cannot be read back: " + err.Error()})
 		} else {
 			summary = display.JoinSet(", ", summary, runsAsText(v))
-			defer env.WarningLines(slices.Concat(runbooks.Problems(v), pausedWarnings(v), delegationWarnings(c, api, v)))
+			warnings = slices.Concat(runbooks.Problems(v), pausedWarnings(v), delegationWarnings(c, api, v))
 		}
 
 		if len(d.Name) < 3 {
 			env.Notes([]string{"AWS clients cannot start a runbook whose name has fewer than 3 characters"})
 		}
-		defer env.WarningLines(access.ReviewRunbookApprovers(c.Context, api, d.Name, d.Content))
-		return defverbs.PrintPut(env, c, []definitions.PutResult{done}, func(string) string { return summary })
+		approverWarnings := access.ReviewRunbookApprovers(c.Context, api, d.Name, d.Content)
+
+		printErr := defverbs.PrintPut(env, c, []definitions.PutResult{done}, func(string) string { return summary })
+		env.WarningLines(approverWarnings)
+		env.WarningLines(warnings)
+		return printErr
 	})
 }
 

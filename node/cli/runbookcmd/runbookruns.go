@@ -203,13 +203,22 @@ func runbookHistory(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	}})
 }
 
-func runbookStop(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
+// stopCurrentRun stops the run that the argument names, and returns it. It returns nil if there is none.
+func stopCurrentRun(c *cli.Context, api *client.Client) (*fleet.ExecutionView, error) {
 	run, err := runbooks.Current(c.Context, api, c.Args().First())
-	if run != nil && opt.Force.Get(c) {
-		run, err = runbooks.ForceStop(c.Context, api, run.ExecutionId)
-	} else if run != nil {
-		run, err = runbooks.Stop(c.Context, api, run.ExecutionId)
+	switch {
+	case err != nil:
+		return nil, err
+	case run == nil:
+		return nil, nil
+	case opt.Force.Get(c):
+		return runbooks.ForceStop(c.Context, api, run.ExecutionId)
 	}
+	return runbooks.Stop(c.Context, api, run.ExecutionId)
+}
+
+func runbookStop(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
+	run, err := stopCurrentRun(c, api)
 	if err != nil {
 		return err
 	}

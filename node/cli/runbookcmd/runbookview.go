@@ -59,7 +59,7 @@ func showDefinition(env *cmdenv.Env, c *cli.Context, api *client.Client, referen
 	if err != nil {
 		return err
 	}
-	defer env.WarningLines(append(runbooks.Problems(state), pausedWarnings(state)...))
+	defer env.WarningLines(append(runbooks.Problems(state), pausedWarnings(state)...)) // below the result
 
 	value := struct {
 		fleet.RunbookView

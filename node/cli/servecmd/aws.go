@@ -17,6 +17,7 @@ import (
 	"fleet/node/operator/credentials"
 )
 
+// AWSCommand returns "fleet aws".
 func AWSCommand(env *cmdenv.Env) *cli.Command {
 	env.Offer(cmdenv.CompleteFiles, "aws *")
 	return env.Leaf(&cli.Command{

@@ -20,6 +20,7 @@ import (
 	"fleet/node/operator/credentials"
 )
 
+// ConsoleCommand returns "fleet console".
 func ConsoleCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "console", Category: cmdenv.CategoryDaily, Usage: "open the web console in your browser, or serve it to a team",
@@ -101,32 +102,54 @@ func personalConsole(env *cmdenv.Env, c *cli.Context) error {
 		}()
 	}
 
-	ctx, stop := context.WithCancel(c.Context)
-	defer stop()
-	var browser sync.WaitGroup
-	var unopened error
 	if opt.PrintLink.Get(c) {
 		printLink()
-	} else {
-		browser.Go(func() {
-			switch err := server.OpenBrowser(ctx, env.Getenv); {
-			case err != nil && env.InTTY:
-				env.Say(fmt.Sprintf("cannot open a browser: %s", err))
-			case err != nil: // without a browser or a link, there is no way to log in
-				unopened = fleet.Errorf(fleet.Other, "cannot open a browser: %w", err).WithHint("use --print-link, and open the link yourself")
+	}
+	err = serveAndOpen(env, c, server)
+	if errors.Is(err, console.ErrIdle) {
+		fmt.Fprintf(env.Err, "The console stopped after %s without input.\n", display.Short(cfg.IdleTimeout))
+		return nil
+	}
+	return err
+}
+
+// serveAndOpen serves the console until it stops. Meanwhile it opens a browser, unless --print-link is set.
+func serveAndOpen(env *cmdenv.Env, c *cli.Context, server *console.Server) error {
+	ctx, stop := context.WithCancel(c.Context)
+	defer stop()
+
+	var opening sync.WaitGroup
+	var openErr error
+	if !opt.PrintLink.Get(c) {
+		opening.Go(func() {
+			openErr = openBrowser(ctx, env, server)
+			if openErr != nil {
 				stop()
 			}
 		})
 	}
 
-	err = server.Serve(ctx)
+	serveErr := server.Serve(ctx)
 	stop()
-	browser.Wait()
-	if errors.Is(err, console.ErrIdle) {
-		fmt.Fprintf(env.Err, "The console stopped after %s without input.\n", display.Short(cfg.IdleTimeout))
+	opening.Wait()
+	if errors.Is(serveErr, console.ErrIdle) {
+		return serveErr
+	}
+	return cmp.Or(openErr, serveErr)
+}
+
+// openBrowser opens the console in a browser. It fails only if the user has no other way to log
+// in: on a terminal, they can press Enter for a link.
+func openBrowser(ctx context.Context, env *cmdenv.Env, server *console.Server) error {
+	err := server.OpenBrowser(ctx, env.Getenv)
+	if err == nil {
 		return nil
 	}
-	return cmp.Or(unopened, err)
+	if env.InTTY {
+		env.Say(fmt.Sprintf("cannot open a browser: %s", err))
+		return nil
+	}
+	return fleet.Errorf(fleet.Other, "cannot open a browser: %w", err).WithHint("use --print-link, and open the link yourself")
 }
 
 func consoleConfig(env *cmdenv.Env, c *cli.Context) (cfg console.Config, err error) {
@@ -150,6 +173,9 @@ func consoleConfig(env *cmdenv.Env, c *cli.Context) (cfg console.Config, err err
 	}
 
 	cred, path, opts, err := env.ClientOptions(c)
+	if err != nil {
+		return cfg, err
+	}
 	cfg.Connect = func(ctx context.Context, stale bool) (*client.Client, error) {
 		opts := opts
 		opts.Stale = stale
@@ -161,5 +187,5 @@ func consoleConfig(env *cmdenv.Env, c *cli.Context) (cfg console.Config, err err
 		credentials.PinTrust(&opts, path, env.Say)
 		return client.Open(ctx, lease, opts)
 	}
-	return cfg, err
+	return cfg, nil
 }

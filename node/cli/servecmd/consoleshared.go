@@ -48,6 +48,8 @@ type consoleFleet struct {
 	path       string // credential file
 }
 
+// sharedConsole serves a console for a team, or with --install sets it up as a service. Both load
+// all files first, so that a service that cannot start is not installed.
 func sharedConsole(env *cmdenv.Env, c *cli.Context) error {
 	warnings := log.New(env.Err, "warning: ", 0)
 	shared, err := sharedConsoleAddress(c)
@@ -66,24 +68,20 @@ func sharedConsole(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 
-	found, err := findConsoleFleet(env, c)
+	target, err := findConsoleFleet(env, c)
 	if err != nil {
 		return err
 	}
-	shared.Credential = found.credential
+	shared.Credential = target.credential
 	shared.Log = log.New(env.Err, "", 0)
 	shared.CheckHost = passwordHostCheck(env, c)
 
 	// Only a console with a credential checks passwords, so only that one must stay off the voters.
-	if found.credential != nil {
+	if target.credential != nil {
 		if err := shared.CheckHost(c.Context); err != nil {
 			return err
 		}
-		if found.credential.Key.Locked() && opt.Install.Get(c) {
-			return cmdenv.Usagef("the key of %s is protected, and a service has no terminal or ssh-agent", found.path).
-				WithHint("create a credential for the console: fleet operator add NAME --new FILE")
-		}
-		if err := env.Unlock(c.Context, found.credential); err != nil {
+		if err := unlockConsoleKey(env, c, target); err != nil {
 			return err
 		}
 	}
@@ -98,20 +96,11 @@ func sharedConsole(env *cmdenv.Env, c *cli.Context) error {
 		}
 	}
 	if opt.Install.Get(c) {
-		return installConsole(env, c, shared, found)
+		return installConsole(env, c, shared, target)
 	}
 
-	opts := client.Options{Addresses: found.addresses, Now: env.Now, Command: cmdenv.RunningCommand(c), Agent: env.Local(c)}
-	if found.credential != nil {
-		opts.TrustFloor = found.credential.TrustFloor
-	}
-	beside := found.path
-	if dir := env.Getenv("STATE_DIRECTORY"); dir != "" { // set by systemd
-		beside = filepath.Join(dir, string(found.id))
-	}
-	credentials.PinTrust(&opts, beside, func(note string) { warnings.Print(note) })
-
-	shared.Fleet = logins.NewConnector(found.id, opts, console.LimitConnections(env.Dial))
+	opts := consoleClientOptions(env, c, target, warnings)
+	shared.Fleet = logins.NewConnector(target.id, opts, console.LimitConnections(env.Dial))
 	server, err := console.ListenShared(cfg, shared)
 	if err != nil {
 		return err
@@ -123,6 +112,32 @@ func sharedConsole(env *cmdenv.Env, c *cli.Context) error {
 		warnings.Print(err)
 	}
 	return server.Serve(c.Context)
+}
+
+// unlockConsoleKey unlocks the console's credential. It rejects a protected key for a service.
+func unlockConsoleKey(env *cmdenv.Env, c *cli.Context, target consoleFleet) error {
+	if target.credential.Key.Locked() && opt.Install.Get(c) {
+		return cmdenv.Usagef("the key of %s is protected, and a service has no terminal or ssh-agent", target.path).
+			WithHint("create a credential for the console: fleet operator add NAME --new FILE")
+	}
+	return env.Unlock(c.Context, target.credential)
+}
+
+// consoleClientOptions returns the options with which a shared console connects to the voters.
+func consoleClientOptions(env *cmdenv.Env, c *cli.Context, target consoleFleet, warnings *log.Logger) client.Options {
+	opts := client.Options{Addresses: target.addresses, Now: env.Now, Command: cmdenv.RunningCommand(c), Agent: env.Local(c)}
+	if target.credential != nil {
+		opts.TrustFloor = target.credential.TrustFloor
+	}
+
+	// The trusted voters are remembered next to the credential, or in the state directory that
+	// systemd gives the service.
+	beside := target.path
+	if dir := env.Getenv("STATE_DIRECTORY"); dir != "" {
+		beside = filepath.Join(dir, string(target.id))
+	}
+	credentials.PinTrust(&opts, beside, func(note string) { warnings.Print(note) })
+	return opts
 }
 
 // sharedConsoleAddress reads --listen and --url, and checks the flags that go with them.
@@ -149,51 +164,55 @@ func sharedConsoleAddress(c *cli.Context) (shared console.Shared, err error) {
 // findConsoleFleet identifies the fleet without contacting a voter. Only a flag selects a
 // credential, because the environment and the default context belong to the user who starts
 // the console.
-func findConsoleFleet(env *cmdenv.Env, c *cli.Context) (found consoleFleet, err error) {
-	if found.id, err = credentials.ParseFleetID(opt.Fleet.Get(c)); err != nil {
-		return found, err
+func findConsoleFleet(env *cmdenv.Env, c *cli.Context) (target consoleFleet, err error) {
+	if target.id, err = credentials.ParseFleetID(opt.Fleet.Get(c)); err != nil {
+		return target, err
 	}
-	if found.addresses, err = env.Addresses(c); err != nil {
-		return found, err
+	if target.addresses, err = env.Addresses(c); err != nil {
+		return target, err
 	}
 
 	if cmdenv.Opt.Credential.Get(c) != "" || cmdenv.Opt.Context.Get(c) != "" {
 		cred, path, err := consoleCredential(env, c)
 		if err != nil {
-			return found, err
+			return target, err
 		}
-		if found.id != "" && found.id != cred.Fleet {
-			return found, cmdenv.Usagef("%s belongs to fleet %s, not %s", path, cred.Fleet, found.id)
+		if target.id != "" && target.id != cred.Fleet {
+			return target, cmdenv.Usagef("%s belongs to fleet %s, not %s", path, cred.Fleet, target.id)
 		}
-		found.id = cred.Fleet
-		found.credential = &cred
-		found.path = path
-		if len(found.addresses) == 0 {
-			found.addresses = cred.Addresses
+		target.id = cred.Fleet
+		target.credential = &cred
+		target.path = path
+		if len(target.addresses) == 0 {
+			target.addresses = cred.Addresses
 		}
 	}
-	if found.id != "" && len(found.addresses) > 0 {
-		return found, nil
+	if target.id != "" && len(target.addresses) > 0 {
+		return target, nil
 	}
+	return completeFromAgent(env, c, target)
+}
 
+// completeFromAgent asks the local agent for the fleet ID or the addresses that the flags do not give.
+func completeFromAgent(env *cmdenv.Env, c *cli.Context, target consoleFleet) (consoleFleet, error) {
 	const hint = "use --connect VOTER with --fleet ID, or --credential FILE"
 	local := env.Local(c)
 	status, err := local.Status(c.Context)
 	if err != nil {
-		return found, cmdenv.Usagef("cannot find the fleet: %s", err).WithHint(hint)
+		return target, cmdenv.Usagef("cannot find the fleet: %s", err).WithHint(hint)
 	}
-	if found.id != "" && found.id != status.FleetId {
-		return found, cmdenv.Usagef("this host belongs to fleet %s, not %s", status.FleetId, found.id).WithHint(hint)
+	if target.id != "" && target.id != status.FleetId {
+		return target, cmdenv.Usagef("this host belongs to fleet %s, not %s", status.FleetId, target.id).WithHint(hint)
 	}
 
-	found.id = status.FleetId
-	if len(found.addresses) == 0 {
-		found.addresses = credentials.LocalVoters(c.Context, local, "")
+	target.id = status.FleetId
+	if len(target.addresses) == 0 {
+		target.addresses = credentials.LocalVoters(c.Context, local, "")
 	}
-	if len(found.addresses) == 0 && opt.Install.Get(c) { // otherwise, the console asks the agent again later
-		return found, cmdenv.Usagef("this host's agent does not have the address of any voter yet").WithHint(hint)
+	if len(target.addresses) == 0 && opt.Install.Get(c) { // otherwise, the console asks the agent again later
+		return target, cmdenv.Usagef("this host's agent does not have the address of any voter yet").WithHint(hint)
 	}
-	return found, nil
+	return target, nil
 }
 
 // consoleCredential loads the console's credential. It skips the file permission check in
@@ -235,7 +254,7 @@ func passwordHostCheck(env *cmdenv.Env, c *cli.Context) func(context.Context) er
 	}
 }
 
-func installConsole(env *cmdenv.Env, c *cli.Context, shared console.Shared, found consoleFleet) (err error) {
+func installConsole(env *cmdenv.Env, c *cli.Context, shared console.Shared, target consoleFleet) (err error) {
 	if shared.Address.Port == 0 {
 		return cmdenv.Usagef("--install requires a fixed port in --listen")
 	}
@@ -248,15 +267,15 @@ func installConsole(env *cmdenv.Env, c *cli.Context, shared console.Shared, foun
 
 	spec := service.Console{
 		Version: env.Version,
-		Args:    []string{"--listen", opt.Listen.Get(c), "--fleet", string(found.id), "--connect", strings.Join(found.addresses, ",")},
+		Args:    []string{"--listen", opt.Listen.Get(c), "--fleet", string(target.id), "--connect", strings.Join(target.addresses, ",")},
 		Files:   map[string]string{"tls-cert": opt.TLSCert.Get(c), "tls-key": opt.TLSKey.Get(c)},
 		LowPort: shared.Address.Port < 1024,
 	}
 	if spec.Binary, err = cmdenv.ProgramPath(); err != nil {
 		return err
 	}
-	if found.credential != nil {
-		spec.Files["credential"] = found.path
+	if target.credential != nil {
+		spec.Files["credential"] = target.path
 	}
 	if opt.ReplayKey.IsSet(c) {
 		spec.Files[opt.ReplayKey.Name] = opt.ReplayKey.Get(c)

@@ -26,6 +26,7 @@ import (
 	"fleet/node/system/service"
 )
 
+// GatewayCommand returns "fleet gateway".
 func GatewayCommand(env *cmdenv.Env) *cli.Command {
 	env.Offer(gatewayKeyNames, "gateway NAME")
 	return &cli.Command{
@@ -292,21 +293,27 @@ func gatewayKeyRm(env *cmdenv.Env, c *cli.Context) error {
 		return failed
 	}
 
-	unrevoked := disabled
-	err = env.WithClient(c, func(api *client.Client) error {
-		for _, name := range unrevoked {
+	revokeErr := revokeKeys(env, c, dir, disabled)
+	return errors.Join(revokeErr, failed)
+}
+
+// revokeKeys revokes the leases of disabled access keys. If that fails, it names the keys that remain.
+func revokeKeys(env *cmdenv.Env, c *cli.Context, dir accesskey.Dir, names []string) error {
+	revoked := 0
+	err := env.WithClient(c, func(api *client.Client) error {
+		for _, name := range names {
 			if err := dir.Revoke(c.Context, api, name); err != nil {
 				return err
 			}
-			unrevoked = unrevoked[1:]
+			revoked++
 			env.Say("removed access key " + name + " and revoked its lease")
 		}
 		return nil
 	})
 	if err != nil {
-		env.Say("the gateway now rejects " + strings.Join(unrevoked, ", ") + "; repeat the command to revoke the leases too")
+		env.Say("the gateway now rejects " + strings.Join(names[revoked:], ", ") + "; repeat the command to revoke the leases too")
 	}
-	return errors.Join(err, failed)
+	return err
 }
 
 // gatewayKeyNames completes the names of access keys.

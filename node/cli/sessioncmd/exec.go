@@ -8,6 +8,7 @@ import (
 	"fleet/node/cli/cmdenv"
 )
 
+// ShellCommand returns "fleet shell".
 func ShellCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "shell", Category: cmdenv.CategoryDaily, Usage: "open a shell on a host", ArgsUsage: "[USER@]HOST",
@@ -31,6 +32,7 @@ Exit codes: 0 success, otherwise the shell's exit code;
 	})
 }
 
+// ExecCommand returns "fleet exec".
 func ExecCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "exec", Category: cmdenv.CategoryDaily, Usage: "run a program on one host, attached to this terminal or pipe",

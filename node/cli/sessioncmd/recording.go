@@ -100,23 +100,14 @@ func recordingPut(env *cmdenv.Env, c *cli.Context) (err error) {
 		return err
 	}
 
-	var newKey func() (string, error)
-	switch path := opt.NewKey.Get(c); {
-	case p.All == cmdenv.Opt.Label.IsSet(c):
+	keyFile := opt.NewKey.Get(c)
+	if p.All == cmdenv.Opt.Label.IsSet(c) {
 		return cmdenv.Usagef("specify either --all or --label KEY=VALUE")
-	case path == "" && len(p.Auditors) == 0:
-		return cmdenv.Usagef("specify who can replay the recordings").WithHint("use --new-key FILE to create a key, or --auditor age1...")
-	case path != "" && cmdenv.Opt.DryRun.Get(c):
-		newKey = agekeys.ThrowawayRecipient
-	case path != "":
-		newKey = func() (string, error) {
-			key, created, err := agekeys.GenerateKey(path, env.Now())
-			if created {
-				env.Say(path + " decrypts the recordings: store it safely, not on a fleet host")
-			}
-			return key, err
-		}
 	}
+	if keyFile == "" && len(p.Auditors) == 0 {
+		return cmdenv.Usagef("specify who can replay the recordings").WithHint("use --new-key FILE to create a key, or --auditor age1...")
+	}
+	newKey := auditorKeyMaker(env, c, keyFile)
 
 	return env.WithClient(c, func(api *client.Client) error {
 		done, err := sessions.PutRecordingPolicy(c.Context, api, c.Args().First(), p, newKey)
@@ -124,7 +115,7 @@ func recordingPut(env *cmdenv.Env, c *cli.Context) (err error) {
 			return err
 		}
 
-		hosts, unknown := sessions.AwaitRecording(c.Context, api, done.Name, recordingWait)
+		hosts, statusErr := sessions.AwaitRecording(c.Context, api, done.Name, recordingWait)
 		result := struct {
 			definitions.PutResult
 			Hosts []sessions.HostRecording `json:"Hosts"` // null if unknown
@@ -135,16 +126,34 @@ func recordingPut(env *cmdenv.Env, c *cli.Context) (err error) {
 			if done.Unchanged {
 				unchanged = ", unchanged"
 			}
-			fmt.Fprintf(w, "%s version %d%s\n%s\n", done.Name, done.Version, unchanged, display.EscapeCell(recordingSummary(hosts, unknown)))
+			fmt.Fprintf(w, "%s version %d%s\n%s\n", done.Name, done.Version, unchanged, display.EscapeCell(recordingSummary(hosts, statusErr)))
 		}})
 	})
 }
 
+// auditorKeyMaker returns the function that creates an auditor's key in path and returns its
+// public key, or nil if path is empty. A dry run writes no file.
+func auditorKeyMaker(env *cmdenv.Env, c *cli.Context, path string) func() (string, error) {
+	if path == "" {
+		return nil
+	}
+	if cmdenv.Opt.DryRun.Get(c) {
+		return agekeys.ThrowawayRecipient
+	}
+	return func() (string, error) {
+		key, created, err := agekeys.GenerateKey(path, env.Now())
+		if created {
+			env.Say(path + " decrypts the recordings: store it safely, not on a fleet host")
+		}
+		return key, err
+	}
+}
+
 // recordingSummary counts hosts by status, and names those that need attention.
-func recordingSummary(hosts []sessions.HostRecording, unknown error) string {
+func recordingSummary(hosts []sessions.HostRecording, statusErr error) string {
 	switch {
-	case unknown != nil:
-		return "the status of the hosts is unknown: " + unknown.Error()
+	case statusErr != nil:
+		return "the status of the hosts is unknown: " + statusErr.Error()
 	case len(hosts) == 0:
 		return "no hosts match"
 	}
@@ -217,7 +226,7 @@ func recordingShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		return err
 	}
 	return env.Print(c, cmdenv.Result{Value: p, Names: []string{p.Name}, Table: func(w io.Writer) {
-		hosts, unknown := sessions.RecordingStatus(c.Context, api, fleet.DescribeNodesRequest{}, p.Name)
+		hosts, statusErr := sessions.RecordingStatus(c.Context, api, fleet.DescribeNodesRequest{}, p.Name)
 		display.Properties(w,
 			"name", p.Name,
 			"version", fmt.Sprint(p.Version),
@@ -226,7 +235,7 @@ func recordingShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 			"syslog", onOrOff(p.Syslog),
 			"changed", display.Date(p.Modified),
 			"by", string(p.Operator),
-			"status", recordingSummary(hosts, unknown))
+			"status", recordingSummary(hosts, statusErr))
 	}})
 }
 

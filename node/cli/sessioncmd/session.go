@@ -17,6 +17,7 @@ import (
 	"fleet/node/protocol/sessioncast"
 )
 
+// SessionCommand returns "fleet session".
 func SessionCommand(env *cmdenv.Env) *cli.Command {
 	env.Offer(remoterun.RecentCommands("sessions", run.Sessions.Filters), "SESSION")
 	return &cli.Command{
@@ -115,21 +116,41 @@ func sessionLs(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 
+	const (
+		nameWidth   = 64
+		textWidth   = 32
+		eventWidth  = 48
+		sourceWidth = 52
+	)
 	t := display.NewTable("ID", "HOST", "USER", "OPERATOR",
 		"BEGAN", "TOOK", "STATUS", "REASON", "DID", "EXIT", "ENDING",
 		"SOURCE", "RECORDED", "PERSON", "CLIENT")
 	cell := func(text string, width int) string { return display.CutWidth(display.EscapeCell(text), width) }
 	for _, s := range all {
 		did, more := s.FirstEvent()
-		did = cell(did, 48)
+		did = cell(did, eventWidth)
 		if more > 0 {
 			did += fmt.Sprintf(" (%d more)", more)
 		}
-		t.Add(s.CommandId[:8], cell(s.Name, 64), cell(s.User, 32), cell(s.Operator, 64),
-			display.Date(s.Began), s.Took(env.Now()), s.Status, cell(s.Reason, 32), did, s.Exit(), s.EndingText(),
-			cell(s.Source, 52), s.Recorded, cell(display.PersonCell(s.Person, s.Operator), 64), s.ClaimedAddress)
+		t.Add(
+			s.CommandId[:display.ShortIDDigits],
+			cell(s.Name, nameWidth),
+			cell(s.User, textWidth),
+			cell(s.Operator, nameWidth),
+			display.Date(s.Began),
+			s.Took(env.Now()),
+			s.Status,
+			cell(s.Reason, textWidth),
+			did,
+			s.Exit(),
+			s.EndingText(),
+			cell(s.Source, sourceWidth),
+			s.Recorded,
+			cell(display.PersonCell(s.Person, s.Operator), nameWidth),
+			s.ClaimedAddress,
+		)
 	}
-	t.DropEmpty(2)
+	t.DropEmpty(2) // PERSON and CLIENT
 
 	names := operator.Map(all, func(s sessions.View) string { return s.CommandId })
 	result := struct {

@@ -16,6 +16,7 @@ import (
 	"fleet/node/operator/sessions"
 )
 
+// SSHConfigCommand returns "fleet ssh-config".
 func SSHConfigCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "ssh-config", Category: cmdenv.CategoryDaily, Usage: "print an SSH configuration for ssh, scp, sftp, rsync and Ansible",
@@ -34,6 +35,7 @@ Examples:
 	}, 0, 0, sshConfig)
 }
 
+// SSHProxyCommand returns "fleet ssh-proxy".
 func SSHProxyCommand(env *cmdenv.Env) *cli.Command {
 	return env.Leaf(&cli.Command{
 		Name: "ssh-proxy", Category: cmdenv.CategoryDaily, Hidden: true, Usage: "connect ssh to a host, as its ProxyCommand", ArgsUsage: "[USER@]HOST",

@@ -29,7 +29,7 @@ type remoteProgram struct {
 }
 
 // inSession runs a program on the host that the first argument names, and returns its
-// exit code as an exitError.
+// exit code as a cmdenv.ExitError.
 func inSession(env *cmdenv.Env, c *cli.Context, p remoteProgram) error {
 	host, o, err := sessionOptions(env, c)
 	if err != nil {

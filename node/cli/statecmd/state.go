@@ -37,6 +37,7 @@ Exit codes: 0 success, 1 request failed, 2 --strict found a problem, 3 no quorum
 4 permission denied, 64 usage error`
 )
 
+// StateCommand returns "fleet state".
 func StateCommand(env *cmdenv.Env) *cli.Command {
 	env.Offer(cmdenv.OneOf(operator.Map(association.Severities, strings.ToLower)...), "SEVERITY")
 	changeFlags := func() []cli.Flag { return cmdenv.Flags(cmdenv.ClientFlags(), cmdenv.TimeoutFlag()) }
@@ -206,21 +207,34 @@ func stateShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	}
 	err = env.Print(c, cmdenv.Result{Value: d, Names: []string{name}, Table: func(w io.Writer) {
 		writeAssociation(w, d, associations.Unapplied(c.Context, api, &d.AssociationView))
-		if r := d.Rollout; r != nil && !r.Activated {
-			if i := slices.IndexFunc(r.Steps, func(s fleet.StepView) bool { return s.Hosts.Failed > 0 }); i >= 0 {
-				env.Notes([]string{"see the output of the rollout with: fleet command output " + string(r.Steps[i].CommandId)})
-			}
-		}
-		if i := slices.IndexFunc(d.HostStatus, func(h fleet.AssociationHost) bool { return h.Status == fleet.SyncFailed }); i >= 0 {
-			env.Notes([]string{fmt.Sprintf("see a host's output with: fleet state history %s %s", name, d.HostStatus[i].Host)})
-		}
+		noteFailedOutput(env, name, d)
 	}})
 
-	draft := associations.NewLinter(c.Context, api, definitions.Store(c.Context, api)).Add(name, d.Content, definitions.File{})
+	linter := associations.NewLinter(c.Context, api, definitions.Store(c.Context, api))
+	draft := linter.Add(name, d.Content, definitions.File{})
 	env.WarningLines(slices.Concat(associations.ProblemWarnings(&d.AssociationView), draft.UnsafeCheck(), draft.Conflicts()))
 	env.WarningLines(associations.ShellWarnings(name, d.Content))
 	env.NoteHidden(c, api)
 	return strictExit(c, associations.Healthy(&d.AssociationView), err)
+}
+
+// noteFailedOutput prints the commands that show the output of a failed rollout, and of a failed host.
+func noteFailedOutput(env *cmdenv.Env, name string, d *associations.Detail) {
+	if d.Rollout != nil && !d.Rollout.Activated {
+		for _, step := range d.Rollout.Steps {
+			if step.Hosts.Failed > 0 {
+				env.Notes([]string{"see the output of the rollout with: fleet command output " + string(step.CommandId)})
+				break
+			}
+		}
+	}
+
+	for _, h := range d.HostStatus {
+		if h.Status == fleet.SyncFailed {
+			env.Notes([]string{fmt.Sprintf("see a host's output with: fleet state history %s %s", name, h.Host)})
+			break
+		}
+	}
 }
 
 func stateHistory(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
@@ -331,12 +345,15 @@ func stateRm(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	for _, note := range gone {
 		_ = env.IgnoreNotFound(note) // called only to print the note
 	}
-	all = slices.DeleteFunc(all, func(v fleet.AssociationView) bool { return !slices.Contains(c.Args().Slice(), v.Name) })
-	if err != nil || len(all) == 0 {
+	if err != nil {
 		return err
 	}
 
-	for _, v := range all {
+	removed := slices.DeleteFunc(all, func(v fleet.AssociationView) bool { return !slices.Contains(c.Args().Slice(), v.Name) })
+	if len(removed) == 0 {
+		return nil
+	}
+	for _, v := range removed {
 		noteCancelled(env, &v)
 	}
 	env.Notes([]string{"hosts keep what was applied; offline hosts continue to apply it until they reconnect"})

@@ -64,6 +64,7 @@ Examples:
 
 // stateFlags define the content of an association.
 func stateFlags() []cli.Flag {
+	parameterFlags := remoterun.DocumentFlags()[1:] // without --document, which has its own help text here
 	return cmdenv.Flags([]cli.Flag{
 		defverbs.Opt.Schedule.Define("`WHEN` hosts apply it: rate(...), cron(...), boot or once (default " + association.DefaultSchedule + ")"),
 		opt.Timezone.Define("IANA time `ZONE` of a cron() schedule, such as Europe/Berlin (default UTC)"),
@@ -73,7 +74,7 @@ func stateFlags() []cli.Flag {
 		opt.Description.Define("`TEXT` to store with the association"),
 	}, cmdenv.SelectFlags(), []cli.Flag{
 		remoterun.Opt.Document.Define("apply the document `NAME` or NAME:VERSION; KEY=VALUE arguments set its parameters"),
-	}, remoterun.DocumentFlags()[1:], []cli.Flag{
+	}, parameterFlags, []cli.Flag{
 		opt.Check.Define("report drift without correcting it; short for Check=True"),
 		taskflags.Opt.FollowDocuments.Define("roll out each new default version of the document; its editors can then act as the owner"),
 		opt.PatchScan.Define("scan for missing patches", "scan"),
@@ -87,34 +88,40 @@ func stateFlags() []cli.Flag {
 	})
 }
 
+// readAssociation reads an association from a file or from flags.
 func readAssociation(env *cmdenv.Env, c *cli.Context) (in defverbs.PutInput[fleet.Association], _ error) {
 	line, err := taskflags.ReadPutLine(c, "association", stateFlags())
-	in.Name = line.Name
-	in.Explain = func(err error) error { return err }
 	if err != nil {
 		return in, err
 	}
-
-	switch {
-	case line.Path != "":
-		return defverbs.ReadPutFile(env, line, func(content []byte) (in defverbs.PutInput[fleet.Association], _ error) {
-			f, err := folder.ParseAssociationFile(content)
-			if err != nil {
-				return in, err
-			}
-			return defverbs.PutInput[fleet.Association]{
-				Name:    f.Name,
-				Content: &f.Association,
-				Explain: f.Locate,
-				Owner:   fleet.OperatorName(f.Owner),
-				Paused:  f.Paused,
-			}, nil
-		})
-	case !line.OwnerOnly:
-		in.Explain = taskflags.ByFlag
-		in.Content, err = associationOfFlags(env, c, line)
+	if line.Path != "" {
+		return defverbs.ReadPutFile(env, line, parseAssociationFile)
 	}
+
+	in.Name = line.Name
+	if line.OwnerOnly {
+		// There is no content, and no flag to attribute an error to.
+		in.Explain = func(err error) error { return err }
+		return in, nil
+	}
+
+	in.Explain = taskflags.ByFlag
+	in.Content, err = associationOfFlags(env, c, line)
 	return in, err
+}
+
+func parseAssociationFile(content []byte) (in defverbs.PutInput[fleet.Association], _ error) {
+	f, err := folder.ParseAssociationFile(content)
+	if err != nil {
+		return in, err
+	}
+	return defverbs.PutInput[fleet.Association]{
+		Name:    f.Name,
+		Content: &f.Association,
+		Explain: f.Locate,
+		Owner:   fleet.OperatorName(f.Owner),
+		Paused:  f.Paused,
+	}, nil
 }
 
 func associationOfFlags(env *cmdenv.Env, c *cli.Context, line defverbs.PutLine) (*fleet.Association, error) {
@@ -136,7 +143,8 @@ func associationOfFlags(env *cmdenv.Env, c *cli.Context, line defverbs.PutLine) 
 	}
 	t := &tasks[0] // checkStateFlags allows exactly one
 	t.Targets = hosts
-	association.SetTask(a, t, remoterun.Opt.Canary.IsSet(c) && t.CanaryHosts == nil)
+	hasCanaryCount := remoterun.Opt.Canary.IsSet(c) && t.CanaryHosts == nil
+	association.SetTask(a, t, hasCanaryCount)
 
 	if opt.Check.Get(c) {
 		for name := range a.Parameters {
@@ -266,8 +274,9 @@ func afterPut(env *cmdenv.Env, c *cli.Context, api *client.Client, a *fleet.Asso
 		}
 	}
 
+	// A put that changes nothing retries a rollout that did not pass. The exception is an active
+	// version with --only-at-schedule, because a retry would run it outside its schedule.
 	settled := done.Unchanged && !associations.Busy(v)
-	// A retry would run such a version outside its schedule.
 	awaitsSchedule := a.ApplyOnlyAtCronInterval && v.ActiveVersion == v.Version
 	switch {
 	case v.Paused:

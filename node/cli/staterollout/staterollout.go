@@ -60,7 +60,7 @@ func Start(env *cmdenv.Env, c *cli.Context, api *client.Client, put definitions.
 }
 
 // Follow reports the progress of a version's rollout on stderr, then prints the result
-// and returns its exit code.
+// and returns its exit code. started is the ID of the rollout if the caller has started it, or "".
 func Follow(env *cmdenv.Env, c *cli.Context, api *client.Client, put definitions.PutResult, started string) error {
 	if remoterun.Opt.Detach.Get(c) {
 		v, err := associations.State(c.Context, api, put.Name)
@@ -71,24 +71,7 @@ func Follow(env *cmdenv.Env, c *cli.Context, api *client.Client, put definitions
 		return Print(env, c, Result{AssociationView: v, Unchanged: put.Unchanged})
 	}
 
-	p := remoterun.ProgressLog{Env: env, Last: map[string]string{}}
-	v, err := associations.Follow(c.Context, api, put.Name, put.Version, started, associations.Progress{
-		Pending: func(v *fleet.AssociationView) {
-			p.Report("waiting", cmdenv.FirstOf(v.Problem, "the rollout has not started yet"))
-		},
-		Rollout: func(r *fleet.ExecutionView, err error) {
-			if err == nil && r.Version != 0 && r.Version < put.Version {
-				p.Report("waiting", fmt.Sprintf("hosts are finishing their runs of version %d", r.Version))
-				return
-			}
-			p.Run(r, err, func(s *fleet.StepView) string {
-				if s.Canaries {
-					return "canaries"
-				}
-				return windows.StepName(&fleet.StepView{Task: "hosts", Round: s.Round})
-			})
-		},
-	})
+	v, err := associations.Follow(c.Context, api, put.Name, put.Version, started, progressOf(env, put.Version))
 	if err != nil {
 		if fleet.KindOf(err) != fleet.NotFound {
 			env.Say(fmt.Sprintf("the rollout was not stopped; see it with: fleet state show %[1]s, or stop it with: fleet state pause %[1]s", put.Name))
@@ -107,6 +90,31 @@ func Follow(env *cmdenv.Env, c *cli.Context, api *client.Client, put definitions
 		return notStarted(env, c, r)
 	}
 	return rolloutEnded(env, c, api, r)
+}
+
+// progressOf returns the callbacks that report the rollout of a version on stderr.
+func progressOf(env *cmdenv.Env, version uint32) associations.Progress {
+	log := remoterun.ProgressLog{Env: env, Last: map[string]string{}}
+	return associations.Progress{
+		Pending: func(v *fleet.AssociationView) {
+			log.Report("waiting", cmdenv.FirstOf(v.Problem, "the rollout has not started yet"))
+		},
+		Rollout: func(r *fleet.ExecutionView, err error) {
+			ofEarlierVersion := err == nil && r.Version != 0 && r.Version < version
+			if ofEarlierVersion {
+				log.Report("waiting", fmt.Sprintf("hosts are finishing their runs of version %d", r.Version))
+				return
+			}
+			log.Run(r, err, stepName)
+		},
+	}
+}
+
+func stepName(s *fleet.StepView) string {
+	if s.Canaries {
+		return "canaries"
+	}
+	return windows.StepName(&fleet.StepView{Task: "hosts", Round: s.Round})
 }
 
 // inEffect describes which version hosts apply after an unsuccessful rollout.
@@ -133,6 +141,22 @@ func notStarted(env *cmdenv.Env, c *cli.Context, r Result) error {
 	return cmdenv.ExitError(cmdenv.ExitFailed)
 }
 
+// summaryLines describes how a rollout ended, and why hosts failed.
+func summaryLines(rollout *fleet.ExecutionView, failures []associations.Failure) []string {
+	ending := "passed"
+	if !rollout.Activated {
+		ending = associations.RolloutEnding(rollout)
+	}
+
+	lines := []string{display.JoinSet(": ", "rollout "+ending, windows.Summary(rollout))}
+	for _, f := range failures[:min(len(failures), maxFailures)] {
+		hosts := display.Cut(nodeset.Fold(f.Hosts), display.MaxHostList)
+		lines = append(lines, fmt.Sprintf("  %s: %s", hosts, f.Reason))
+	}
+	return lines
+}
+
+// rolloutEnded prints the result of a finished rollout, and returns its exit code.
 func rolloutEnded(env *cmdenv.Env, c *cli.Context, api *client.Client, r Result) (err error) {
 	rollout := r.Rollout
 	r.Failures, err = associations.Failures(c.Context, api, rollout)
@@ -141,15 +165,7 @@ func rolloutEnded(env *cmdenv.Env, c *cli.Context, api *client.Client, r Result)
 	}
 	printDiffs(env, c, api, rollout)
 
-	ending := "passed"
-	if !rollout.Activated {
-		ending = associations.RolloutEnding(rollout)
-	}
-	lines := []string{display.JoinSet(": ", "rollout "+ending, windows.Summary(rollout))}
-	for _, f := range r.Failures[:min(len(r.Failures), maxFailures)] {
-		lines = append(lines, fmt.Sprintf("  %s: %s", display.Cut(nodeset.Fold(f.Hosts), display.MaxHostList), f.Reason))
-	}
-
+	lines := summaryLines(rollout, r.Failures)
 	switch {
 	case !rollout.Activated:
 		lines = append(lines, inEffect(r.AssociationView)+fallbackText(c, api, r.AssociationView))
@@ -161,6 +177,7 @@ func rolloutEnded(env *cmdenv.Env, c *cli.Context, api *client.Client, r Result)
 		}
 		lines = []string{fmt.Sprintf("version %d is active", r.ActiveVersion)}
 	default:
+		// Hosts report their status after the rollout, so wait for them and count again.
 		associations.AwaitReports(c.Context, api, rollout)
 		if now, err := associations.State(c.Context, api, r.Name); err == nil {
 			r.Hosts = now.Hosts
@@ -239,43 +256,69 @@ func AwaitAll(env *cmdenv.Env, c *cli.Context, api *client.Client, names []strin
 			return err
 		}
 
-		settled := !associations.Busy(v) && slices.ContainsFunc(before, func(old fleet.AssociationView) bool {
-			return old.Name == name && old.Version == v.Version && reflect.DeepEqual(old.Rollout, v.Rollout)
-		})
-		if v.Paused {
-			env.Notes([]string{name + " is paused, so nothing is rolled out"})
-			continue
-		}
-		if settled && v.Problem != "" {
-			env.WarningLines(associations.ProblemWarnings(v))
-			failure = cmp.Or(failure, error(cmdenv.ExitError(cmdenv.ExitFailed)))
-		}
-		if settled && associations.Passed(v) {
-			continue
-		}
-
-		if settled && v.ActiveVersion == v.Version { // as in "state put", a retry must not run it outside its schedule
-			a, err := associations.Active(c.Context, api, v)
-			if err != nil {
-				return err
-			}
-			settled = !a.ApplyOnlyAtCronInterval
-		}
-
-		fmt.Fprintf(env.Out, "association %s:\n", name)
-		put := definitions.PutResult{Name: name, Version: v.Version}
-		if settled {
-			env.Say("the last rollout did not pass; trying again")
-			err = Start(env, c, api, put)
-		} else {
-			err = Follow(env, c, api, put, "")
-		}
+		err = awaitOne(env, c, api, v, before)
 		if err != nil && !errors.As(err, new(cmdenv.ExitError)) {
 			return err
 		}
+		// An ExitError is a failed rollout that has been reported, so the others are still followed.
 		failure = cmp.Or(failure, err)
 	}
 	return failure
+}
+
+// awaitOne follows or retries the rollout of one association, unless it needs none.
+func awaitOne(env *cmdenv.Env, c *cli.Context, api *client.Client, v *fleet.AssociationView, before []fleet.AssociationView) error {
+	if v.Paused {
+		env.Notes([]string{v.Name + " is paused, so nothing is rolled out"})
+		return nil
+	}
+
+	unchanged := slices.ContainsFunc(before, func(old fleet.AssociationView) bool {
+		return old.Name == v.Name && old.Version == v.Version && reflect.DeepEqual(old.Rollout, v.Rollout)
+	})
+	if associations.Busy(v) || !unchanged {
+		return followNewest(env, c, api, v)
+	}
+
+	// Storing the association started no rollout, so its earlier state decides.
+	var problem error
+	if v.Problem != "" {
+		env.WarningLines(associations.ProblemWarnings(v))
+		problem = cmdenv.ExitError(cmdenv.ExitFailed)
+	}
+	if associations.Passed(v) {
+		return problem
+	}
+
+	err := retryNewest(env, c, api, v)
+	if err != nil && !errors.As(err, new(cmdenv.ExitError)) {
+		return err
+	}
+	return cmp.Or(problem, err)
+}
+
+// followNewest prints a heading, and follows the rollout of the newest version.
+func followNewest(env *cmdenv.Env, c *cli.Context, api *client.Client, v *fleet.AssociationView) error {
+	fmt.Fprintf(env.Out, "association %s:\n", v.Name)
+	return Follow(env, c, api, definitions.PutResult{Name: v.Name, Version: v.Version}, "")
+}
+
+// retryNewest repeats a rollout that did not pass. If the version is active and may run only at
+// its scheduled times, that rollout is only reported.
+func retryNewest(env *cmdenv.Env, c *cli.Context, api *client.Client, v *fleet.AssociationView) error {
+	if v.ActiveVersion == v.Version {
+		active, err := associations.Active(c.Context, api, v)
+		if err != nil {
+			return err
+		}
+		if active.ApplyOnlyAtCronInterval {
+			return followNewest(env, c, api, v)
+		}
+	}
+
+	fmt.Fprintf(env.Out, "association %s:\n", v.Name)
+	env.Say("the last rollout did not pass; trying again")
+	return Start(env, c, api, definitions.PutResult{Name: v.Name, Version: v.Version})
 }
 
 // SyncText formats the number of hosts with each status.

@@ -267,18 +267,26 @@ var flagOfField = map[string]string{
 	"Via":                     "via",
 }
 
-// ByFlag replaces the field that an error starts with by its flag.
+// ByFlag attributes an error about a field to the flag that sets it. Such an error starts with
+// the path to the field: "task patch: Baseline: ..." becomes "--baseline: ...". Other errors are
+// returned unchanged.
 func ByFlag(err error) error {
 	for field, rest := range window.Fields(err) {
-		name := flagOfField[field]
-		switch {
-		case name != "" && fleet.KindOf(err) == fleet.Invalid:
-			return cmdenv.Usagef("--%s: %s", name, strings.TrimPrefix(rest, "Nodes: ")).WithHint("%s", cmdenv.HintOf(err))
-		case name != "":
-			return fleet.Errorf(fleet.KindOf(err), "--%s: %s", name, strings.TrimPrefix(rest, "Nodes: ")).WithHint("%s", cmdenv.HintOf(err))
-		case field != "Targets" && !strings.HasPrefix(field, "task "):
+		if field == "Targets" || strings.HasPrefix(field, "task ") {
+			continue // these only contain the field that has a flag
+		}
+		flag := flagOfField[field]
+		if flag == "" {
 			return err
 		}
+
+		// --canary, --like and --via set the Nodes of a nested target, which the user never sees.
+		message := strings.TrimPrefix(rest, "Nodes: ")
+		hint := cmdenv.HintOf(err)
+		if fleet.KindOf(err) == fleet.Invalid {
+			return cmdenv.Usagef("--%s: %s", flag, message).WithHint("%s", hint)
+		}
+		return fleet.Errorf(fleet.KindOf(err), "--%s: %s", flag, message).WithHint("%s", hint)
 	}
 	return err
 }

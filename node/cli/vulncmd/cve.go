@@ -57,6 +57,7 @@ Example:
 	}
 }
 
+// ratings are the values of --severity: critical, high, medium and low.
 var ratings = advisory.Severities[:4]
 
 func exposure(env *cmdenv.Env, c *cli.Context, api *client.Client,
@@ -130,23 +131,26 @@ func cveLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		return err
 	}
 
-	accepted := 0
 	r.Vulnerabilities = slices.DeleteFunc(r.Vulnerabilities, func(v fleet.Vulnerability) bool {
 		// Severities are ordered from the highest down. Unrated vulnerabilities pass this filter.
 		belowLevel := level >= 0 && v.Severity != "" && slices.Index(advisory.Severities, v.Severity) > level
-		if belowLevel {
-			return true
-		}
-		if opt.Fixable.Get(c) && !cves.Fixable(&v) {
-			return true
-		}
-		if v.Hosts == 0 && !opt.Accepted.Get(c) {
-			accepted++
-			return true
-		}
-		return false
+		return belowLevel || (opt.Fixable.Get(c) && !cves.Fixable(&v))
 	})
+	matching := len(r.Vulnerabilities)
+	if !opt.Accepted.Get(c) {
+		acceptedEverywhere := func(v fleet.Vulnerability) bool { return v.Hosts == 0 }
+		r.Vulnerabilities = slices.DeleteFunc(r.Vulnerabilities, acceptedEverywhere)
+	}
 
+	printErr := printVulnerabilities(env, c, r)
+	if hidden := matching - len(r.Vulnerabilities); hidden > 0 {
+		env.Say(fmt.Sprintf("%d with an accepted risk not shown; add --accepted", hidden))
+	}
+	noteUnknown(env, r.Unknown)
+	return cmp.Or(printErr, exitIfStrict(c, r))
+}
+
+func printVulnerabilities(env *cmdenv.Env, c *cli.Context, r *fleet.DescribeExposureResult) error {
 	t := newTable("CVE", "EXPLOITED", "SEVERITY", "HOSTS", "STATUS", "PACKAGES", "SUMMARY")
 	for _, v := range r.Vulnerabilities {
 		status := fleet.ExposureCounts(v.ByStatus)
@@ -158,14 +162,14 @@ func cveLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	}
 
 	// Unlike the table, CSV has a row for each unknown host, and no shortened cells.
-	withUnknown := slices.Clip(t)
+	withUnknown := slices.Clone(t)
 	for _, u := range r.Unknown {
 		summary := u.Name + ": " + query.UnknownCause(u)
 		withUnknown = append(withUnknown, []string{"", "", "", "1", string(fleet.ExposureUnknown), "", summary})
 	}
 
 	names := operator.Map(r.Vulnerabilities, func(v fleet.Vulnerability) string { return v.CVE })
-	err = printWithCSV(env, c, withUnknown, cmdenv.Result{Value: r, Names: names, Table: func(w io.Writer) {
+	return printWithCSV(env, c, withUnknown, cmdenv.Result{Value: r, Names: names, Table: func(w io.Writer) {
 		const packagesColumn, summaryColumn = 5, 6
 		for _, row := range t[1:] {
 			row[packagesColumn] = display.Cut(row[packagesColumn], 30)
@@ -173,12 +177,6 @@ func cveLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		}
 		t.write(w)
 	}})
-
-	if accepted > 0 {
-		env.Say(fmt.Sprintf("%d with an accepted risk not shown; add --accepted", accepted))
-	}
-	noteUnknown(env, r.Unknown)
-	return cmp.Or(err, exitIfStrict(c, r))
 }
 
 func cveShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
@@ -192,27 +190,12 @@ func cveShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	}
 	v := r.Vulnerabilities[0]
 
-	// The table has a row for each finding, and CSV a row for each of its hosts.
-	columns := []string{"PACKAGE", "VERSION", "STATUS", "FIXED IN", "ADVISORY", "RUNNING"}
-	folded := newTable(append([]string{"HOSTS"}, columns...)...)
-	perHost := newTable(slices.Concat([]string{"HOST"}, columns, []string{"REASON"})...)
+	folded, perHost := findingTables(v, r.Unknown)
 	var affected []string
 	for _, f := range v.Findings {
-		status := string(f.Status)
-		if f.Accepted {
-			status += ", accepted"
-		}
-		cells := []string{f.Package, f.Version, status, f.FixedVersion, f.Advisory, f.Running}
-		folded = append(folded, append([]string{nodeset.Fold(f.Hosts)}, cells...))
-		for _, host := range f.Hosts {
-			perHost = append(perHost, slices.Concat([]string{host}, cells, []string{""}))
-		}
 		if !f.Accepted {
 			affected = append(affected, f.Hosts...)
 		}
-	}
-	for _, u := range r.Unknown {
-		perHost = append(perHost, []string{u.Name, "", "", string(fleet.ExposureUnknown), "", "", "", query.UnknownCause(u)})
 	}
 
 	slices.SortFunc(affected, nodeset.Compare)
@@ -234,6 +217,28 @@ func cveShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	}})
 	noteUnknown(env, r.Unknown)
 	return cmp.Or(err, exitIfStrict(c, r))
+}
+
+// findingTables returns the table with a row for each finding, and the one for CSV, which has a
+// row for each host of a finding and for each unknown host.
+func findingTables(v fleet.Vulnerability, unknown []fleet.UnknownFacts) (folded, perHost table) {
+	folded = newTable("HOSTS", "PACKAGE", "VERSION", "STATUS", "FIXED IN", "ADVISORY", "RUNNING")
+	perHost = newTable("HOST", "PACKAGE", "VERSION", "STATUS", "FIXED IN", "ADVISORY", "RUNNING", "REASON")
+	for _, f := range v.Findings {
+		status := string(f.Status)
+		if f.Accepted {
+			status += ", accepted"
+		}
+		folded = append(folded, []string{nodeset.Fold(f.Hosts), f.Package, f.Version, status, f.FixedVersion, f.Advisory, f.Running})
+		for _, host := range f.Hosts {
+			perHost = append(perHost, []string{host, f.Package, f.Version, status, f.FixedVersion, f.Advisory, f.Running, ""})
+		}
+	}
+
+	for _, u := range unknown {
+		perHost = append(perHost, []string{u.Name, "", "", string(fleet.ExposureUnknown), "", "", "", query.UnknownCause(u)})
+	}
+	return folded, perHost
 }
 
 // tally counts the hosts of one CVE. A host that is affected despite incomplete data is not also unknown.

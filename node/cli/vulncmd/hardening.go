@@ -135,17 +135,29 @@ func runScan(env *cmdenv.Env, c *cli.Context, api *client.Client, s *hardening.S
 	finished := env.WhileWaiting("waiting for " + display.Count(len(hosts), "host") + "; a scan can take several minutes")
 	results, failures, err := s.Run(c.Context, api, hosts)
 	finished()
-
-	if err == nil && !s.Remove {
-		err = printSummaries(env, c, results)
+	if err != nil {
+		noteFailures(env, failures)
+		return err
 	}
+
+	var printErr error
+	if !s.Remove {
+		printErr = printSummaries(env, c, results)
+	}
+	noteFailures(env, failures)
+	if printErr != nil {
+		return printErr
+	}
+	if len(failures) > 0 {
+		return cmdenv.ExitError(cmdenv.ExitSome)
+	}
+	return nil
+}
+
+func noteFailures(env *cmdenv.Env, failures []string) {
 	for _, text := range failures {
 		env.Say("failed: " + text)
 	}
-	if err == nil && len(failures) > 0 {
-		return cmdenv.ExitError(cmdenv.ExitSome)
-	}
-	return err
 }
 
 func printSummaries(env *cmdenv.Env, c *cli.Context, all []hardening.Summary) error {
@@ -153,7 +165,7 @@ func printSummaries(env *cmdenv.Env, c *cli.Context, all []hardening.Summary) er
 	for _, s := range all {
 		cells := operator.Map([]int{s.Passed, s.Failed, s.Manual, s.NotApplicable}, strconv.Itoa)
 		if s.ResultFile == "" {
-			clear(cells)
+			clear(cells) // without a result, the counts are unknown and not 0
 		}
 		var scanned string
 		if !s.Scanned.IsZero() {
