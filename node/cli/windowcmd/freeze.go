@@ -28,6 +28,7 @@ var freezeNoun = &defverbs.Noun{Type: fleet.FreezeType, Name: "freeze", Example:
 // periodsAfterPut is how many periods put prints; show prints all.
 const periodsAfterPut = 10
 
+// FreezeCommand returns "fleet freeze" and its subcommands.
 func FreezeCommand(env *cmdenv.Env) *cli.Command {
 	put := env.Leaf(&cli.Command{
 		Name: "put", ArgsUsage: "NAME", Usage: "create or replace a change freeze",
@@ -114,29 +115,46 @@ func freezeFromFlags(env *cmdenv.Env, c *cli.Context) (f *fleet.Freeze, notes []
 	if opt.Calendar.IsSet(c) {
 		notes, err = importCalendar(env, c, f, zone)
 	} else {
-		from := env.Now().In(zone).Format(time.DateOnly)
-		if opt.From.IsSet(c) {
-			from = opt.From.Get(c)
-		}
-		f.Periods = make([]fleet.FreezePeriod, 1)
-		f.Periods[0], err = window.ParsePeriod(from, cmdenv.Opt.Until.Get(c), zone)
+		f.Periods, err = periodsFromFlags(env, c, zone)
 	}
-	if err == nil {
-		_, err = freezes.Check(c.Args().First(), f)
+	if err != nil {
+		return nil, nil, explainFreezeError(c, err)
 	}
 
-	if named, ok := errors.AsType[*window.FieldError](err); ok {
-		flag := strings.TrimSuffix(strings.ToLower(named.Field), "s") // --window sets the field Windows
-		return nil, nil, cmdenv.Usagef("--%s: %v", flag, named.Err)
+	if _, err := freezes.Check(c.Args().First(), f); err != nil {
+		return nil, nil, explainFreezeError(c, err)
 	}
-	if fleet.KindOf(err) == fleet.TooLarge && opt.Calendar.IsSet(c) {
-		return nil, nil, cmdenv.Usagef("the calendar is too large for one freeze: %v", err).
-			WithHint("use an earlier --horizon, or export only the freeze events")
-	}
-	return f, notes, err
+	return f, notes, nil
 }
 
-// importCalendar sets the periods of f.
+// periodsFromFlags returns the single period that --from and --until describe.
+func periodsFromFlags(env *cmdenv.Env, c *cli.Context, zone *time.Location) ([]fleet.FreezePeriod, error) {
+	from := env.Now().In(zone).Format(time.DateOnly)
+	if opt.From.IsSet(c) {
+		from = opt.From.Get(c)
+	}
+	period, err := window.ParsePeriod(from, cmdenv.Opt.Until.Get(c), zone)
+	if err != nil {
+		return nil, err
+	}
+	return []fleet.FreezePeriod{period}, nil
+}
+
+// explainFreezeError rewords a validation error so that it names the flag to change.
+func explainFreezeError(c *cli.Context, err error) error {
+	if named, ok := errors.AsType[*window.FieldError](err); ok {
+		flag := strings.TrimSuffix(strings.ToLower(named.Field), "s") // --window sets the field Windows
+		return cmdenv.Usagef("--%s: %v", flag, named.Err)
+	}
+	if fleet.KindOf(err) == fleet.TooLarge && opt.Calendar.IsSet(c) {
+		return cmdenv.Usagef("the calendar is too large for one freeze: %v", err).
+			WithHint("use an earlier --horizon, or export only the freeze events")
+	}
+	return err
+}
+
+// importCalendar sets the periods of f from the --calendar file. It returns notes for the user,
+// such as which events were left out.
 func importCalendar(env *cmdenv.Env, c *cli.Context, f *fleet.Freeze, zone *time.Location) (notes []string, _ error) {
 	now := env.Now().In(zone)
 	horizon := cmdenv.FirstOf(opt.Horizon.Get(c), fmt.Sprintf("%d-12-31", now.Year()+2))
@@ -215,28 +233,38 @@ func freezePut(env *cmdenv.Env, c *cli.Context) error {
 		if err != nil {
 			return err
 		}
-		effect, unknown := freezes.EffectOf(c.Context, api, f, now)
-		if unknown == nil {
+
+		// The freeze is already stored, so a failure to predict its effect is only displayed.
+		effect, effectErr := freezes.EffectOf(c.Context, api, f, now)
+		if effectErr == nil {
 			for _, pattern := range effect.Unmatched {
 				notes = append(notes, "no window matches "+pattern)
 			}
 		}
 
-		defer env.Notes(notes)
-		return env.Print(c, cmdenv.Result{Value: []definitions.PutResult{done}, Names: []string{done.Name}, Table: func(w io.Writer) {
-			unchanged := ""
-			if done.Unchanged {
-				unchanged = ", unchanged"
-			}
-			fmt.Fprintf(w, "%s version %d%s\n", done.Name, done.Version, unchanged)
-			display.Properties(w, "windows", frozenWindows(f), "state", freezes.State(f, now))
-			writePeriods(w, f.Periods[:min(len(f.Periods), periodsAfterPut)])
-			if more := len(f.Periods) - periodsAfterPut; more > 0 {
-				fmt.Fprintf(w, "and %d more: fleet freeze show %s\n", more, done.Name)
-			}
-			writeSkipped(w, effect, unknown)
-		}})
+		table := func(w io.Writer) {
+			writeStoredFreeze(w, done, f, now)
+			writeSkipped(w, effect, effectErr)
+		}
+		err = env.Print(c, cmdenv.Result{Value: []definitions.PutResult{done}, Names: []string{done.Name}, Table: table})
+		env.Notes(notes)
+		return err
 	})
+}
+
+// writeStoredFreeze writes the version that put stored, and its first periods.
+func writeStoredFreeze(w io.Writer, done definitions.PutResult, f *fleet.Freeze, now time.Time) {
+	unchanged := ""
+	if done.Unchanged {
+		unchanged = ", unchanged"
+	}
+	fmt.Fprintf(w, "%s version %d%s\n", done.Name, done.Version, unchanged)
+	display.Properties(w, "windows", frozenWindows(f), "state", freezes.State(f, now))
+
+	writePeriods(w, f.Periods[:min(len(f.Periods), periodsAfterPut)])
+	if more := len(f.Periods) - periodsAfterPut; more > 0 {
+		fmt.Fprintf(w, "and %d more: fleet freeze show %s\n", more, done.Name)
+	}
 }
 
 func freezeLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
@@ -276,8 +304,8 @@ func freezeShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 			"changed", display.Date(f.Modified),
 			"by", string(f.Operator))
 		writePeriods(w, f.Periods)
-		effect, unknown := freezes.EffectOf(c.Context, api, &f.Freeze, env.Now())
-		writeSkipped(w, effect, unknown)
+		effect, effectErr := freezes.EffectOf(c.Context, api, &f.Freeze, env.Now())
+		writeSkipped(w, effect, effectErr)
 	}})
 }
 
@@ -307,11 +335,12 @@ func writePeriods(w io.Writer, periods []fleet.FreezePeriod) {
 	t.Write(w)
 }
 
-func writeSkipped(w io.Writer, effect *freezes.Effect, unknown error) {
+// writeSkipped writes the runs that a freeze skips, or why they could not be determined.
+func writeSkipped(w io.Writer, effect *freezes.Effect, effectErr error) {
 	fmt.Fprintln(w)
 	switch {
-	case unknown != nil:
-		display.Properties(w, "skipped runs", "unknown: "+unknown.Error())
+	case effectErr != nil:
+		display.Properties(w, "skipped runs", "unknown: "+effectErr.Error())
 	case len(effect.Skipped) == 0:
 		fmt.Fprintln(w, "No scheduled runs will be skipped.")
 	default:

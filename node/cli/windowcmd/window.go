@@ -29,6 +29,7 @@ interrupted, 2 hosts failed, were offline or were not started, 3 no quorum,
 	maxUpcoming = 1000
 )
 
+// WindowCommand returns "fleet window" and its subcommands.
 func WindowCommand(env *cmdenv.Env) *cli.Command {
 	changeFlags := func() []cli.Flag { return cmdenv.Flags(cmdenv.ClientFlags(), cmdenv.TimeoutFlag()) }
 	return &cli.Command{
@@ -164,18 +165,20 @@ func windowLs(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		}
 	}
 
-	defer env.WarningLines(problems)
 	names := operator.Map(all, func(w fleet.WindowView) string { return w.Name })
-	return env.Print(c, cmdenv.Result{Value: fleet.DescribeWindowsResult{Windows: all}, Names: names, Table: t.Write})
+	err = env.Print(c, cmdenv.Result{Value: fleet.DescribeWindowsResult{Windows: all}, Names: names, Table: t.Write})
+	env.WarningLines(problems)
+	return err
 }
 
 func windowShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	name := c.Args().First()
 	if defverbs.Opt.Content.Get(c) {
 		w, err := windows.Content(c.Context, api, name)
-		if err == nil {
-			_, err = env.Out.Write(folder.WriteWindow(name, w))
+		if err != nil {
+			return err
 		}
+		_, err = env.Out.Write(folder.WriteWindow(name, w))
 		return err
 	}
 
@@ -191,8 +194,10 @@ func windowShow(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	if err != nil {
 		return err
 	}
-	defer env.WarningLines(d.Warnings)
-	return env.Print(c, cmdenv.Result{Value: d, Names: []string{name}, Table: func(w io.Writer) { writeWindow(w, d) }})
+	table := func(w io.Writer) { writeWindow(w, d) }
+	err = env.Print(c, cmdenv.Result{Value: d, Names: []string{name}, Table: table})
+	env.WarningLines(d.Warnings)
+	return err
 }
 
 func windowNext(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
@@ -232,6 +237,7 @@ func windowPause(env *cmdenv.Env, c *cli.Context, api *client.Client, paused boo
 }
 
 func windowRm(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
+	// List the windows before deleting them, to report the runs that this stops.
 	all, err := windows.List(c.Context, api)
 	if err != nil {
 		return err

@@ -58,7 +58,7 @@ Examples:
 
 // windowFlags define the content of a window.
 func windowFlags() []cli.Flag {
-	return cmdenv.Flags([]cli.Flag{
+	schedule := []cli.Flag{
 		defverbs.Opt.Schedule.Define("`WHEN` the window opens: cron(...), rate(...) or at(...)"),
 		opt.Timezone.Define("IANA time `ZONE` of the schedule, such as Europe/Berlin (default UTC)"),
 		opt.Duration.Define("keep the window open for `DURATION`, 1m to 24h (required)"),
@@ -67,7 +67,9 @@ func windowFlags() []cli.Flag {
 		opt.StartDate.Define("schedule no runs before `DATE`, in ISO 8601"),
 		opt.EndDate.Define("schedule no runs after `DATE`, in ISO 8601"),
 		opt.Description.Define("`TEXT` to store with the window"),
-	}, cmdenv.SelectFlags(), []cli.Flag{
+	}
+
+	tasks := []cli.Flag{
 		taskflags.Opt.Patch.Define(`install missing patches, as "fleet patch install" does`),
 		taskflags.Opt.Scan.Define("scan for missing patches"),
 		patchflags.Opt.Baseline.Define("use the patch baseline `NAME` instead of each host's own"),
@@ -84,9 +86,15 @@ func windowFlags() []cli.Flag {
 		remoterun.Opt.Document.Define("run the document `NAME` or NAME:VERSION; KEY=VALUE arguments set its parameters"),
 		defverbs.Opt.Runbook.Define("run the runbook `NAME` or NAME:VERSION; KEY=VALUE arguments set its parameters"),
 		defverbs.Opt.Each.Define("run the runbook once for each host, with the host's ID as `PARAMETER`"),
-	}, remoterun.DocumentFlags()[1:], []cli.Flag{
+	}
+
+	// The first document flag is --document, which has its own help text above.
+	parameters := remoterun.DocumentFlags()[1:]
+	versions := []cli.Flag{
 		taskflags.Opt.FollowDocuments.Define("use the default version of each document at each run; its editors can then act as the owner"),
-	}, taskflags.ScriptFlags(), []cli.Flag{
+	}
+
+	execution := []cli.Flag{
 		taskflags.Opt.User.Define("run the document and the command as `USER` instead of root", "u"),
 		cmdenv.Opt.Timeout.Define("time out on each host after `DURATION` (default 30m for patches, 1h for the command)"),
 		remoterun.Opt.Concurrency.Define("run on at most `N` or N% of the hosts at a time (default 10% for --patch, 50 for --scan, otherwise all)"),
@@ -94,40 +102,47 @@ func windowFlags() []cli.Flag {
 		remoterun.Opt.Canary.Define("start with `N` hosts, or named ones, and continue only if they succeed (default 1 for --patch, otherwise 0)"),
 		remoterun.Opt.DeliverWithin.Define("wait `DURATION` (30s or more) for offline hosts instead of skipping them"),
 		taskflags.Opt.StopOnFailure.Define("skip the remaining tasks once one has failed on any host"),
-	})
+	}
+	return cmdenv.Flags(schedule, cmdenv.SelectFlags(), tasks, parameters, versions, taskflags.ScriptFlags(), execution)
 }
 
-func readWindow(env *cmdenv.Env, c *cli.Context) (in defverbs.PutInput[fleet.Window], _ error) {
+// A windowInput is a window to store. Its Content is nil if only the owner changes.
+type windowInput = defverbs.PutInput[fleet.Window]
+
+// readWindow returns the window that --file or the other flags describe.
+func readWindow(env *cmdenv.Env, c *cli.Context) (windowInput, error) {
 	line, err := taskflags.ReadPutLine(c, "window", windowFlags())
-	in.Name = line.Name
-	in.Explain = func(err error) error { return err }
 	if err != nil {
-		return in, err
+		return windowInput{}, err
 	}
 
-	switch {
-	case line.Path != "":
-		return defverbs.ReadPutFile(env, line, func(content []byte) (in defverbs.PutInput[fleet.Window], _ error) {
-			f, err := folder.ParseWindowFile(content)
-			if err != nil {
-				return in, err
-			}
-			return defverbs.PutInput[fleet.Window]{
-				Name:    f.Name,
-				Content: &f.Window,
-				Owner:   fleet.OperatorName(f.Owner),
-				Paused:  f.Paused,
-			}, nil
-		})
-	case !line.OwnerOnly:
-		in.Explain = taskflags.ByFlag
-		in.Content, err = windowOfFlags(env, c, line)
+	if line.Path != "" {
+		return defverbs.ReadPutFile(env, line, windowOfFile)
 	}
-	return in, err
+	if line.OwnerOnly {
+		// The content comes from neither flags nor a file, so errors have no source to point to.
+		unchanged := func(err error) error { return err }
+		return windowInput{Name: line.Name, Explain: unchanged}, nil
+	}
+
+	content, err := windowOfFlags(env, c, line)
+	if err != nil {
+		return windowInput{}, err
+	}
+	return windowInput{Name: line.Name, Content: content, Explain: taskflags.ByFlag}, nil
+}
+
+func windowOfFile(content []byte) (windowInput, error) {
+	f, err := folder.ParseWindowFile(content)
+	if err != nil {
+		return windowInput{}, err
+	}
+	return windowInput{Name: f.Name, Content: &f.Window, Owner: fleet.OperatorName(f.Owner), Paused: f.Paused}, nil
 }
 
 func windowOfFlags(env *cmdenv.Env, c *cli.Context, line defverbs.PutLine) (*fleet.Window, error) {
-	if err := checkWindowFlags(c, len(line.Command) > 0 || remoterun.Opt.Script.IsSet(c)); err != nil {
+	hasCommand := len(line.Command) > 0 || remoterun.Opt.Script.IsSet(c)
+	if err := checkWindowFlags(c, hasCommand); err != nil {
 		return nil, err
 	}
 	hosts, tasks, err := taskflags.ReadTasks(env, c, line)
@@ -205,34 +220,41 @@ func windowPut(env *cmdenv.Env, c *cli.Context) error {
 		if err != nil {
 			return in.Explain(err)
 		}
-
-		d, err := windows.Describe(c.Context, api, in.Name, env.Now())
-		if err != nil {
-			env.Notes([]string{"the window is stored, but cannot be read back: " + err.Error()})
-			return defverbs.PrintPut(env, c, []definitions.PutResult{done}, func(string) string { return "" })
-		}
-		runsAs := func(string) string { return "runs as " + string(d.Owner) }
-		if err := defverbs.PrintPut(env, c, []definitions.PutResult{done}, runsAs); err != nil {
-			return err
-		}
-		if cmdenv.Opt.Output.Get(c) == cmdenv.FormTable {
-			writePlan(env.Out, d)
-		}
-
-		if d.Schedule == "" {
-			env.Notes([]string{"the window has no schedule; start it with: fleet window run " + d.Name})
-		} else if d.ScheduleTimezone == "" && !strings.HasPrefix(d.Schedule, "rate") {
-			d.Warnings = append(d.Warnings, fleet.Warning{
-				Message: "the schedule has no time zone, so it is in UTC",
-				Remedy:  "set one with --timezone, or ScheduleTimezone in a file",
-			})
-		}
-		env.WarningLines(d.Warnings)
-		return nil
+		return printStoredWindow(env, c, api, in.Name, done)
 	})
 }
 
-func storeWindow(env *cmdenv.Env, c *cli.Context, api *client.Client, in defverbs.PutInput[fleet.Window],
+// printStoredWindow reads a window back, and prints its owner, tasks, next runs and warnings.
+func printStoredWindow(env *cmdenv.Env, c *cli.Context, api *client.Client, name string, done definitions.PutResult) error {
+	d, err := windows.Describe(c.Context, api, name, env.Now())
+	if err != nil {
+		env.Notes([]string{"the window is stored, but cannot be read back: " + err.Error()})
+		noOwner := func(string) string { return "" }
+		return defverbs.PrintPut(env, c, []definitions.PutResult{done}, noOwner)
+	}
+
+	runsAs := func(string) string { return "runs as " + string(d.Owner) }
+	if err := defverbs.PrintPut(env, c, []definitions.PutResult{done}, runsAs); err != nil {
+		return err
+	}
+	if cmdenv.Opt.Output.Get(c) == cmdenv.FormTable {
+		writePlan(env.Out, d)
+	}
+
+	if d.Schedule == "" {
+		env.Notes([]string{"the window has no schedule; start it with: fleet window run " + d.Name})
+	} else if d.ScheduleTimezone == "" && !strings.HasPrefix(d.Schedule, "rate") {
+		d.Warnings = append(d.Warnings, fleet.Warning{
+			Message: "the schedule has no time zone, so it is in UTC",
+			Remedy:  "set one with --timezone, or ScheduleTimezone in a file",
+		})
+	}
+	env.WarningLines(d.Warnings)
+	return nil
+}
+
+// storeWindow resolves the window's references and chooses its shells, both in place, and stores it.
+func storeWindow(env *cmdenv.Env, c *cli.Context, api *client.Client, in windowInput,
 	owner fleet.OperatorName) (none definitions.PutResult, err error) {
 	var notes []string
 	if in.Content == nil {
@@ -254,7 +276,9 @@ func storeWindow(env *cmdenv.Env, c *cli.Context, api *client.Client, in defverb
 		return none, err
 	}
 
-	env.WarningLines(associations.NewLinter(c.Context, api, definitions.Store(c.Context, api)).UnsafeTasks(in.Content))
+	linter := associations.NewLinter(c.Context, api, definitions.Store(c.Context, api))
+	env.WarningLines(linter.UnsafeTasks(in.Content))
+
 	if opt.Paused.Get(c) || in.Paused {
 		return windows.PutPaused(c.Context, api, in.Name, in.Content, owner, env.Now())
 	}

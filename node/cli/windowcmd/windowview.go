@@ -88,6 +88,7 @@ func writePlan(w io.Writer, d *windows.Detail) {
 	}
 }
 
+// writeUpcoming writes a table of future runs. It has the WINDOW column only if named is true.
 func writeUpcoming(w io.Writer, all []windows.Occurrence, named bool) {
 	t := display.NewTable("WINDOW", "START", "CUTOFF", "END", "SKIPPED")
 	for _, o := range all {
