@@ -19,7 +19,7 @@ import (
 // catchUp is how long a check waits for this voter to apply the requested audit line.
 const catchUp = 15 * time.Second
 
-// A copySource passes other voters' copies of segment k to enough, until that returns true.
+// A copySource passes other voters' copies of segment k to the callback, until it returns true.
 type copySource func(ctx context.Context, k uint64, enough func(text []byte) bool)
 
 // A repairFunc handles the damaged file of segment k. original is nil if there is no intact copy.
@@ -88,7 +88,7 @@ func (m *Maintainer) copiesOf(ctx context.Context, n uint64, enough func(text []
 // response.
 func (s *Store) CheckFiles(ctx context.Context, compared uint64, current func() state.Audit,
 	copies copySource) (*rpc.CheckAuditResponse, error) {
-	resp, err := s.checkFiles(ctx, compared, current(), current, copies, nil)
+	resp, err := s.checkFiles(ctx, checkOptions{head: current(), current: current, copies: copies, compared: compared})
 	if err != nil {
 		return nil, err
 	}
@@ -98,75 +98,111 @@ func (s *Store) CheckFiles(ctx context.Context, compared uint64, current func() 
 		s.checkSoon()
 	}
 	for _, path := range evidence {
-		addProblems(resp, path, evidenceProblems(path), true)
+		const repairable = true // evidence is kept only when a file is replaced
+		addProblems(resp, path, evidenceProblems(path), repairable)
 	}
 	return resp, nil
 }
 
-// checkFiles verifies the files up to head, and calls repair, if not nil, for each damaged one.
-func (s *Store) checkFiles(ctx context.Context, compared uint64, head state.Audit, current func() state.Audit,
-	copies copySource, repair repairFunc) (*rpc.CheckAuditResponse, error) {
+// checkOptions configures checkFiles.
+type checkOptions struct {
+	head     state.Audit        // the last line to verify, and its trusted hash
+	current  func() state.Audit // returns the newest line, since the trail grows during the check
+	copies   copySource
+	compared uint64     // the line whose hash to include in the response, or 0
+	repair   repairFunc // called for each damaged file; may be nil
+}
+
+// checkFiles verifies the files up to o.head.
+func (s *Store) checkFiles(ctx context.Context, o checkOptions) (*rpc.CheckAuditResponse, error) {
 	if err := s.Flush(); err != nil {
 		return nil, fleet.Errorf(fleet.Unavailable, "the voter cannot write its audit trail: %w", err)
 	}
 	s.scan()
 
-	var headSegment uint64
-	if head.Seq > 0 {
-		headSegment, _ = locate(head.Seq)
+	c := &trailCheck{checkOptions: o, store: s, resp: &rpc.CheckAuditResponse{}, lastHash: o.head.Hash, hashKnown: true}
+	if o.head.Seq > 0 {
+		c.headSegment, _ = locate(o.head.Seq)
 	}
 
-	resp := &rpc.CheckAuditResponse{}
-	var missing missingFiles
-
-	// Only the hash in the replicated state is trusted. Each file then proves the last hash of
-	// the file before it.
-	lastHash, known := head.Hash, true
-	for _, k := range s.checkOrder(head.Seq, headSegment) {
+	allowTorn := o.repair != nil // a partial last line is no reason to replace a file
+	for _, k := range s.checkOrder(o.head.Seq, c.headSegment) {
 		if ctx.Err() != nil {
 			return nil, context.Cause(ctx)
 		}
 
-		checked := s.readForCheck(k, head.Seq, current, repair != nil)
-		if k > headSegment {
-			// readForCheck dropped the new lines, so any text that remains does not belong here.
-			addProblems(resp, checked.path, checked.check(nil, nil).problems, false)
+		f := s.readForCheck(k, o.head.Seq, o.current, allowTorn)
+		if k > c.headSegment {
+			c.checkAfterHead(f)
 			continue
 		}
-
-		expected := auditformat.Span{Hash: lastHash, Known: known}
-		expected.Last = min(head.Seq, FirstLine(k+1)-1)
-		expected.First = min(max(FirstLine(k), s.Start()), expected.Last)
-		result := checked.check([]auditformat.Span{expected}, nil)
-		lines := parseSegment(k, checked.text)
-
-		repairable := false
-		if len(result.problems) > 0 || checked.err != nil {
-			if FirstLine(k+1) <= s.Start() && k < headSegment {
-				break // it expired during the check
-			}
-			lines, repairable = s.original(ctx, k, expected, lines, copies)
-			result = checked.diagnose(result, expected, lines)
-			if repair != nil {
-				repair(k, checked, result.problems, lines)
-			}
-		}
-		lastHash, known = result.before, result.known
-
-		verified := lines != nil && expected.Known
-		if verified && expected.Contains(compared) {
-			resp.Hash = fleet.Sum(lines.line(compared))
-		}
-
-		if errors.Is(checked.err, fs.ErrNotExist) {
-			missing.report(resp, checked.path, expected.AuditRange, repairable)
-		} else {
-			addProblems(resp, checked.path, result.problems, repairable)
+		if expired := c.checkSegment(ctx, k, f); expired {
+			break // all older segments have expired too
 		}
 	}
 
-	resp.First = s.Start()
-	return resp, nil
+	c.resp.First = s.Start()
+	return c.resp, nil
+}
+
+// A trailCheck is one pass over the files, newest first. Only the hash in the replicated state is
+// trusted. Each file then proves the last hash of the file before it.
+type trailCheck struct {
+	checkOptions
+	store       *Store
+	headSegment uint64
+
+	lastHash  fleet.Digest // the hash that the last line of the next older file must have
+	hashKnown bool         // false if damage has made lastHash unknown
+
+	resp    *rpc.CheckAuditResponse
+	missing missingFiles
+}
+
+// checkAfterHead reports all text in a file that follows the head's. readForCheck has dropped the
+// new lines, so any text that remains does not belong there.
+func (c *trailCheck) checkAfterHead(f checkedFile) {
+	const repairable = false
+	var noLines []auditformat.Span
+	addProblems(c.resp, f.path, f.check(noLines, nil).problems, repairable)
+}
+
+// checkSegment verifies the file of segment k, and adds its problems to the response. If the
+// segment has expired during the check, it adds none and returns true.
+func (c *trailCheck) checkSegment(ctx context.Context, k uint64, f checkedFile) (expired bool) {
+	expected := auditformat.Span{Hash: c.lastHash, Known: c.hashKnown}
+	expected.Last = min(c.head.Seq, FirstLine(k+1)-1)
+	firstRetained := max(FirstLine(k), c.store.Start())
+	expected.First = min(firstRetained, expected.Last)
+
+	result := f.check([]auditformat.Span{expected}, nil)
+	lines := parseSegment(k, f.text)
+
+	// For a damaged file, continue with the original lines, so that older files can be verified.
+	repairable := false
+	if len(result.problems) > 0 || f.err != nil {
+		if FirstLine(k+1) <= c.store.Start() && k < c.headSegment {
+			return true
+		}
+		lines, repairable = c.store.original(ctx, k, expected, lines, c.copies)
+		result = f.diagnose(result, expected, lines)
+		if c.repair != nil {
+			c.repair(k, f, result.problems, lines)
+		}
+	}
+	c.lastHash, c.hashKnown = result.before, result.known
+
+	verified := lines != nil && expected.Known
+	if verified && expected.Contains(c.compared) {
+		c.resp.Hash = fleet.Sum(lines.line(c.compared))
+	}
+
+	if errors.Is(f.err, fs.ErrNotExist) {
+		c.missing.report(c.resp, f.path, expected.AuditRange, repairable)
+	} else {
+		addProblems(c.resp, f.path, result.problems, repairable)
+	}
+	return false
 }
 
 // checkOrder returns the segments to check, newest first: those after headSegment, which are new
@@ -241,7 +277,7 @@ func (s *Store) readForCheck(k, head uint64, current func() state.Audit, allowTo
 	applied := current().Seq
 
 	// Drop lines from the end. Anything unexpected stays, so that the check reports it.
-	following := applied + auditformat.SegmentLines
+	following := applied + auditformat.SegmentLines // each dropped line must precede this one
 	for bytes.HasSuffix(f.text, []byte("\n")) {
 		start := bytes.LastIndexByte(f.text[:len(f.text)-1], '\n') + 1
 		line := f.text[start : len(f.text)-1]
@@ -324,20 +360,26 @@ func (s *Store) original(ctx context.Context, k uint64, expected auditformat.Spa
 	lines := new(segment)
 	first := int(expected.First - FirstLine(k))
 	last := int(expected.Last - FirstLine(k))
-	intactWith := func(more *segment) bool {
-		lines.merge(more, last, expected.Hash, true)
+	mergeCopy := func(more *segment) (intact bool) {
+		lines.merge(more, last, expected.Hash, expected.Known)
 		return lines.chained(first, last+1) && fleet.Sum(lines[last]) == expected.Hash
 	}
 
-	repairable = intactWith(s.inMemory(k))
-	if !repairable {
-		copies(ctx, k, func(text []byte) bool {
-			repairable = intactWith(parseSegment(k, text))
-			return repairable
-		})
+	if mergeCopy(s.inMemory(k)) {
+		return lines, true
 	}
-	if repairable || intactWith(own) {
-		return lines, repairable
+
+	intact := false
+	copies(ctx, k, func(text []byte) bool {
+		intact = mergeCopy(parseSegment(k, text))
+		return intact
+	})
+	if intact {
+		return lines, true
+	}
+
+	if mergeCopy(own) {
+		return lines, false
 	}
 	return nil, false
 }

@@ -13,13 +13,15 @@ func (s *Store) Gaps(ctx context.Context, r fleet.AuditRange) ([]fleet.AuditRang
 	var gaps []fleet.AuditRange
 	addGap := func(gap fleet.AuditRange) { gaps = append(gaps, gap) }
 	skipLine := func(uint64, []byte) error { return nil }
-	err := s.walk(ctx, r, addGap, skipLine)
-	if err == nil && len(gaps) > auditformat.MaxGaps {
+	if err := s.walk(ctx, r, addGap, skipLine); err != nil {
+		return nil, err
+	}
+	if len(gaps) > auditformat.MaxGaps {
 		return nil, fleet.Errorf(fleet.TooLarge,
 			"the audit trail has %d gaps in this period, and an export can declare %d", len(gaps), auditformat.MaxGaps).
 			WithHint("export a shorter period")
 	}
-	return gaps, err
+	return gaps, nil
 }
 
 // Checkpoint describes the lines of a range outside the gaps. It fails unless this voter has
@@ -32,12 +34,11 @@ func (s *Store) Checkpoint(ctx context.Context, id fleet.ID, head state.Audit, r
 		return nil, fleet.Errorf(fleet.NotFound, "the audit trail has no lines in this period")
 	}
 
-	var marks []byte
+	builder := checkpointBuilder{point: p, spans: spans, next: spans[0].First}
 	var links linkCheck
-	next := spans[0].First
 
 	// Read past the range up to head, because only the hash of head is in the replicated state.
-	err := s.Read(ctx, next, head.Seq, func(seq uint64, line []byte) error {
+	err := s.Read(ctx, spans[0].First, head.Seq, func(seq uint64, line []byte) error {
 		links.add(seq, line)
 		if seq == head.Seq && links.hash != head.Hash {
 			links.fail(seq)
@@ -49,30 +50,50 @@ func (s *Store) Checkpoint(ctx context.Context, id fleet.ID, head state.Audit, r
 				WithHint("locate the damage with: fleet audit verify")
 		}
 
-		if len(spans) == 0 || seq != next {
-			return nil
-		}
-		if at := p.Mark(seq); at >= 0 {
-			for len(marks) < at { // lines in gaps
-				marks = append(marks, '-')
-			}
-			marks = append(marks, auditformat.MarkOf(links.hash)...)
-		}
-
-		next++
-		if seq == spans[0].Last {
-			p.Hashes = append(p.Hashes, links.hash.String())
-			spans = spans[1:]
-			if len(spans) > 0 {
-				next = spans[0].First
-			}
-		}
+		builder.add(seq, links.hash)
 		return nil
 	})
-
-	if err == nil && len(spans) > 0 {
-		err = fleet.Errorf(fleet.NotFound, "the audit trail lacks Seq %d", next)
+	if err != nil {
+		return nil, err
 	}
-	p.Marks = string(marks)
-	return p, err
+	return builder.finish()
+}
+
+// A checkpointBuilder fills in the hashes and marks of a checkpoint from ascending lines.
+type checkpointBuilder struct {
+	point *auditformat.Checkpoint
+	spans []auditformat.Span // the runs of lines between the gaps that are not complete yet
+	next  uint64             // the line that must come next
+	marks []byte
+}
+
+// add records the hash of line b.next, and ignores any other line. A missing line therefore stops
+// all progress, and finish reports it.
+func (b *checkpointBuilder) add(seq uint64, hash fleet.Digest) {
+	if len(b.spans) == 0 || seq != b.next {
+		return
+	}
+	if at := b.point.Mark(seq); at >= 0 {
+		for len(b.marks) < at { // dashes replace the marks of lines in gaps
+			b.marks = append(b.marks, '-')
+		}
+		b.marks = append(b.marks, auditformat.MarkOf(hash)...)
+	}
+
+	b.next++
+	if seq == b.spans[0].Last {
+		b.point.Hashes = append(b.point.Hashes, hash.String())
+		b.spans = b.spans[1:]
+		if len(b.spans) > 0 {
+			b.next = b.spans[0].First
+		}
+	}
+}
+
+func (b *checkpointBuilder) finish() (*auditformat.Checkpoint, error) {
+	if len(b.spans) > 0 {
+		return nil, fleet.Errorf(fleet.NotFound, "the audit trail lacks Seq %d", b.next)
+	}
+	b.point.Marks = string(b.marks)
+	return b.point, nil
 }

@@ -22,6 +22,8 @@ func (s *Store) confirmed(k uint64, head state.Audit) *segment {
 	lines := s.inMemory(k)
 	stored := s.segment(k)
 
+	// Walk backwards, because each line contains the hash of the one before it. want is the hash
+	// that the current line must have, if known. It starts from head, or from the next segment.
 	headSegment, last := locate(head.Seq)
 	want, known := head.Hash, true
 	if k < headSegment {
@@ -33,6 +35,7 @@ func (s *Store) confirmed(k uint64, head state.Audit) *segment {
 	for at := last; at >= 0; at-- {
 		switch line := stored[at]; {
 		case lines[at] != nil:
+			// A line in memory came from the log, so it needs no confirmation.
 			want, known = auditformat.PrevOf(lines[at])
 		case line == nil:
 			known = false

@@ -33,7 +33,7 @@ func overwritten(k uint64, text []byte, lines, logged *segment) []fleet.AuditPro
 		problems = append(problems, fleet.AuditProblem{Line: number, Message: fmt.Sprintf(format, args...)})
 	}
 
-	next := 0
+	next := 0 // the position after the previous line
 	for line := range bytes.Lines(text) {
 		line, complete := bytes.CutSuffix(line, []byte("\n"))
 		if !complete || bytes.IndexByte(line, 0) >= 0 { // zeros are blocks that were never written
@@ -47,7 +47,10 @@ func overwritten(k uint64, text []byte, lines, logged *segment) []fleet.AuditPro
 			report("inserted: this line does not belong here")
 			continue
 		}
-		if i := slices.IndexFunc(logged[next:at], func(line []byte) bool { return line != nil }); i >= 0 {
+
+		// A skipped line counts as removed only if it came from the log. Snapshots also leave gaps.
+		skipped := logged[next:at]
+		if i := slices.IndexFunc(skipped, func(line []byte) bool { return line != nil }); i >= 0 {
 			missing := fleet.AuditRange{First: FirstLine(k) + uint64(next+i), Last: seq - 1}
 			report(fleet.ReasonLinesRemoved+"Seq %s is missing before this line", missing)
 		}
@@ -84,13 +87,14 @@ func (s *Store) keepEvidence(path string, problems []fleet.AuditProblem) error {
 		return err
 	}
 	kept := filepath.Join(dir, auditformat.MarkOf(fleet.Sum(text))+"-"+filepath.Base(path))
-	defer s.scanEvidence()
 	reportErr := private.Replace(kept+reportSuffix, report, 0o600)
 	copyErr := private.Replace(kept, text, 0o600)
+	s.scanEvidence() // adds the new copy to s.evidence
 	return cmp.Or(reportErr, copyErr)
 }
 
-// scanEvidence lists the copies, and deletes the reports of deleted ones. The caller holds s.disk.
+// scanEvidence lists the copies, stores the list in s.evidence, and deletes the reports of copies
+// that no longer exist. The caller holds s.disk.
 func (s *Store) scanEvidence() (paths []string) {
 	dir := filepath.Join(s.dir, evidenceDir)
 	entries, _ := os.ReadDir(dir) // the directory rarely exists

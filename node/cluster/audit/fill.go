@@ -148,6 +148,7 @@ func (s *Store) has(k uint64, last int) bool {
 
 // fillSegment fetches a segment from one voter after another until it is complete.
 func (m *Maintainer) fillSegment(ctx context.Context, pass *fillPass, n uint64) (whole bool, err error) {
+	// The trusted hash of the segment's last line is in the state, or in the next segment.
 	last := auditformat.SegmentLines - 1
 	want := pass.head.Hash
 	if newest, at := locate(pass.head.Seq); n == newest {
@@ -158,8 +159,12 @@ func (m *Maintainer) fillSegment(ctx context.Context, pass *fillPass, n uint64) 
 
 	// Merging an empty copy shows whether this voter's own lines are enough.
 	_, whole, err = m.merge(n, new(segment), last, want)
+	if err != nil {
+		return false, err
+	}
+
 	for _, voter := range slices.Clone(pass.voters) {
-		if whole || err != nil {
+		if whole {
 			break
 		}
 
@@ -176,8 +181,11 @@ func (m *Maintainer) fillSegment(ctx context.Context, pass *fillPass, n uint64) 
 		var taken int
 		taken, whole, err = m.merge(n, parseSegment(n, resp.Lines), last, want)
 		pass.copied += taken
+		if err != nil {
+			return false, err
+		}
 	}
-	return whole, err
+	return whole, nil
 }
 
 // merge adds the verifiable lines of another copy to a segment. want is the hash of the line at

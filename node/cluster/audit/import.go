@@ -42,7 +42,9 @@ func (s *Store) Import(head state.Audit, write func(io.Writer) error) error {
 		}
 
 		// Flush after each segment, because Append drops lines when too many wait in memory.
-		if (seq-1)/auditformat.SegmentLines != (last-1)/auditformat.SegmentLines {
+		current, _ := locate(seq)
+		previous, _ := locate(last)
+		if current != previous {
 			if err := s.Flush(); err != nil {
 				return err
 			}

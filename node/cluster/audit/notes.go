@@ -203,19 +203,14 @@ func (n *Notes) enqueue(note entry.Note) {
 		return
 	}
 
+	// Times must strictly increase, because Wait uses them as positions in the queue.
 	note.At = max(note.At, n.last+1)
 	line := encodeNote(&note)
 	n.waiting = append(n.waiting, note)
 	n.size += len(line)
 	n.last = note.At
 
-	_ = os.Mkdir(filepath.Dir(n.path), 0o700)
-	f, err := os.OpenFile(n.path, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
-	if err == nil {
-		_, err = f.Write(line)
-		err = errors.Join(err, f.Close())
-	}
-	if err != nil { // Maintainer.Warnings already reports errors on this disk
+	if err := n.appendFile(line); err != nil { // Maintainer.Warnings already reports errors on this disk
 		n.log.Debug("cannot write an audit note to disk; keeping it in memory", "err", err)
 	}
 
@@ -223,6 +218,16 @@ func (n *Notes) enqueue(note entry.Note) {
 	case n.wake <- struct{}{}:
 	default:
 	}
+}
+
+func (n *Notes) appendFile(line []byte) error {
+	_ = os.Mkdir(filepath.Dir(n.path), 0o700) // OpenFile fails if the directory is still missing
+	f, err := os.OpenFile(n.path, os.O_WRONLY|os.O_APPEND|os.O_CREATE, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(line)
+	return errors.Join(err, f.Close())
 }
 
 // rewrite makes the file hold exactly the waiting notes.
@@ -233,15 +238,19 @@ func (n *Notes) rewrite() {
 	}
 	n.size = len(text)
 
-	var err error
-	if len(text) == 0 {
-		err = remove(n.path)
-	} else if err = os.WriteFile(n.path+".new", text, 0o600); err == nil {
-		err = os.Rename(n.path+".new", n.path)
-	}
-	if err != nil {
+	if err := n.replaceFile(text); err != nil {
 		n.log.Debug("cannot rewrite the waiting audit notes", "err", err)
 	}
+}
+
+func (n *Notes) replaceFile(text []byte) error {
+	if len(text) == 0 {
+		return remove(n.path)
+	}
+	if err := os.WriteFile(n.path+".new", text, 0o600); err != nil {
+		return err
+	}
+	return os.Rename(n.path+".new", n.path)
 }
 
 // release queues the aggregated notes for commit, plus a note that reports how many activities
@@ -287,7 +296,7 @@ func (n *Notes) Wait(ctx context.Context) {
 
 // run commits the waiting notes in batches until ctx is done.
 func (n *Notes) run(ctx context.Context) {
-	defer n.release()
+	defer n.release() // saves the aggregated notes in the file, for the next start
 	counting := time.NewTicker(countEvery)
 	defer counting.Stop()
 

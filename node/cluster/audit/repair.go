@@ -86,7 +86,8 @@ func (m *Maintainer) repairFiles(ctx context.Context) error {
 		}
 	}
 	allApplied := func() state.Audit { return state.Audit{Seq: math.MaxInt64} }
-	if _, err := m.checkFiles(ctx, 0, m.host.Store().Audit(), allApplied, m.copiesOf, repair); err != nil {
+	options := checkOptions{head: m.host.Store().Audit(), current: allApplied, copies: m.copiesOf, repair: repair}
+	if _, err := m.checkFiles(ctx, options); err != nil {
 		return err
 	}
 

@@ -18,18 +18,23 @@ var errStopRead = errors.New("stop reading")
 
 // Between returns the lines of a period up to line head. Missing lines at either edge are
 // included, because their time is unknown. First exceeds Last if there are none.
-func (s *Store) Between(ctx context.Context, p fleet.AuditPeriod, head uint64) (r fleet.AuditRange, err error) {
-	r = fleet.AuditRange{First: s.Start(), Last: head}
+func (s *Store) Between(ctx context.Context, p fleet.AuditPeriod, head uint64) (fleet.AuditRange, error) {
+	r := fleet.AuditRange{First: s.Start(), Last: head}
 	if !p.Since.IsZero() {
-		var before uint64
-		before, _, err = s.around(ctx, p.Since, head)
+		before, _, err := s.around(ctx, p.Since, head)
+		if err != nil {
+			return fleet.AuditRange{}, err
+		}
 		r.First = max(r.First, before+1)
 	}
-	if !p.Until.IsZero() && err == nil {
-		_, r.Last, err = s.around(ctx, p.Until, head)
-		r.Last--
+	if !p.Until.IsZero() {
+		_, after, err := s.around(ctx, p.Until, head)
+		if err != nil {
+			return fleet.AuditRange{}, err
+		}
+		r.Last = after - 1
 	}
-	return r, err
+	return r, nil
 }
 
 // around returns the last line before a time, or 0, and the first line from then on, or head+1.
@@ -73,7 +78,7 @@ func (s *Store) walk(ctx context.Context, r fleet.AuditRange, missing func(fleet
 type linkCheck struct {
 	seq     uint64       // sequence number of the last line
 	hash    fleet.Digest // hash of the last line
-	damaged uint64
+	damaged uint64       // sequence number of the first damaged line, or 0
 }
 
 func (l *linkCheck) add(seq uint64, line []byte) {
@@ -163,7 +168,8 @@ func (s *Store) newest(ctx context.Context, r fleet.AuditRange, f *filter, limit
 		}
 
 		if len(found) > limit {
-			return found[len(found)-limit-1] + 1, true, nil
+			newestOmitted := found[len(found)-limit-1]
+			return newestOmitted + 1, true, nil
 		}
 		limit -= len(found)
 	}

@@ -135,7 +135,8 @@ func (s *Store) Flush() error {
 
 	var err error
 	for i, k := range waiting {
-		if err = s.flush(k, i == len(waiting)-1); err != nil {
+		newest := i == len(waiting)-1
+		if err = s.flush(k, newest); err != nil {
 			break
 		}
 	}
@@ -146,49 +147,77 @@ func (s *Store) Flush() error {
 // flush writes the waiting lines of segment k. The caller holds s.disk. s.mu is released during
 // the write, so that Append never waits for the disk.
 func (s *Store) flush(k uint64, newest bool) error {
-	s.mu.Lock()
-	r := s.recent[k]
-	positions := slices.Clone(r.unwritten)
-	next := r.next
-	text := make([]byte, 0, min(s.unwritten+len(positions), maxSegment))
-	appendable := next > 0
-	for i, at := range positions {
-		appendable = appendable && at == next+i
-		text = append(text, r.lines[at]...)
-		text = append(text, '\n')
-	}
-	r.next = 0 // a failed write may leave half a line
-	s.mu.Unlock()
-
-	if len(positions) > 0 {
-		next += len(positions)
-
-		// The last lines of a segment are not appended: it is saved compressed instead.
-		appended := false
-		if appendable && next != auditformat.SegmentLines {
-			appended = s.appendFile(k, text) == nil
-		}
-		if !appended {
-			lines, err := s.load(k)
-			if err != nil {
-				return err
-			}
-			if err := s.save(k, lines); err != nil {
-				return err
-			}
-			next = lines.end() // after a restart, the file is ahead of the log's replay
-		}
+	b := s.beginFlush(k)
+	next, err := s.writeBatch(k, b)
+	if err != nil {
+		return err
 	}
 
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.unwritten -= len(text) - len(positions) // line feeds are not counted
-	r.unwritten = r.unwritten[len(positions):]
+	s.unwritten -= len(b.text) - b.count // line feeds are not counted
+	r := b.source
+	r.unwritten = r.unwritten[b.count:] // Append may have added more during the write
 	r.next = next
 	if !newest && len(r.unwritten) == 0 {
 		delete(s.recent, k)
 	}
 	return nil
+}
+
+// A flushBatch is a copy of the lines of a segment that were waiting when a flush began.
+type flushBatch struct {
+	source     *recent
+	text       []byte
+	count      int  // the number of lines in text
+	fileEnd    int  // the position after the file's last line; 0 if that is unknown
+	appendable bool // the lines continue the file without a gap
+}
+
+// beginFlush copies the waiting lines of segment k. It marks the end of the file as unknown,
+// because a failed write may leave half a line.
+func (s *Store) beginFlush(k uint64) flushBatch {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+
+	r := s.recent[k]
+	b := flushBatch{source: r, count: len(r.unwritten), fileEnd: r.next, appendable: r.next > 0}
+	b.text = make([]byte, 0, min(s.unwritten+b.count, maxSegment))
+	for i, at := range r.unwritten {
+		if at != b.fileEnd+i {
+			b.appendable = false
+		}
+		b.text = append(b.text, r.lines[at]...)
+		b.text = append(b.text, '\n')
+	}
+
+	r.next = 0
+	return b
+}
+
+// writeBatch appends a batch to the file of segment k or, if it cannot, saves the whole segment.
+// It returns the position after the file's last line.
+func (s *Store) writeBatch(k uint64, b flushBatch) (next int, err error) {
+	if b.count == 0 {
+		return b.fileEnd, nil
+	}
+
+	// The last lines of a segment are not appended: it is saved compressed instead.
+	next = b.fileEnd + b.count
+	if b.appendable && next != auditformat.SegmentLines {
+		if err := s.appendFile(k, b.text); err == nil {
+			return next, nil
+		}
+	}
+
+	lines, err := s.load(k)
+	if err != nil {
+		return 0, err
+	}
+	if err := s.save(k, lines); err != nil {
+		return 0, err
+	}
+	return lines.end(), nil // after a restart, the file is ahead of the log's replay
 }
 
 func (s *Store) appendFile(k uint64, text []byte) error {
@@ -248,6 +277,8 @@ func (s *Store) replace(k uint64, lines *segment, old string, problems []fleet.A
 		s.repaired = append(s.repaired, fleet.AuditProblem{File: old, Line: problems[0].Line, Message: problems[0].Message})
 	}
 	s.mu.Unlock()
+
+	// The segment may still have a file in the other format.
 	return remove(s.path(k, !compressed))
 }
 

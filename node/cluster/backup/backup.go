@@ -107,8 +107,11 @@ func (w *Writer) write(b []byte) error {
 	return err
 }
 
+// frame writes one frame. The first call also writes the file's header, which is held back until
+// State has chosen the version.
 func (w *Writer) frame(kind byte, body []byte) error {
-	head := binary.BigEndian.AppendUint32(append(w.header, kind), uint32(len(body)))
+	head := append(w.header, kind)
+	head = binary.BigEndian.AppendUint32(head, uint32(len(body)))
 	w.header = nil
 	if err := w.write(head); err != nil {
 		return err
@@ -124,29 +127,30 @@ func (w *Writer) State(id fleet.ID, from io.Reader) (*raftfsm.FSM, error) {
 	}
 
 	st := readState(id)
-	_, err := io.Copy(st, from)
-	if err == nil {
-		err = st.end()
-	}
+	err := st.consume(from)
 	st.stop(err)
 	if newer, ok := errors.AsType[*raftfsm.NewerError](err); ok {
-		err = fleet.Errorf(fleet.Conflict, "the fleet runs a newer release than this client: %w", newer).WithHint(upgradeHint)
+		return nil, fleet.Errorf(fleet.Conflict, "the fleet runs a newer release than this client: %w", newer).WithHint(upgradeHint)
 	}
 	if err != nil {
 		return nil, err
 	}
 
+	// The version byte follows the magic. It is as low as possible, for older releases.
 	if w.Audit != nil {
 		w.header[len(magic)] = version
 	} else if st.fsm.Store().Features() >= entry.RoleLevel {
 		w.header[len(magic)] = roleVersion
 	}
 
-	err = pipe(st.fsm.WriteState, func(verified io.Reader) error { return w.part(StatePart, verified) })
-	if err == nil && w.Audit != nil {
-		err = w.writeAudit()
+	writePart := func(verified io.Reader) error { return w.part(StatePart, verified) }
+	if err := pipe(st.fsm.WriteState, writePart); err != nil {
+		return st.fsm, err
 	}
-	return st.fsm, err
+	if w.Audit == nil {
+		return st.fsm, nil
+	}
+	return st.fsm, w.writeAudit()
 }
 
 // Part writes an additional part with the contents of from.
@@ -286,27 +290,26 @@ func (r *reader) addToSum(b []byte) {
 	r.size += int64(len(b))
 }
 
-// frame reads one frame. signed and size describe all preceding bytes, for checking a signature frame.
-func (r *reader) frame() (kind byte, body []byte, signed fleet.Digest, size int64, err error) {
-	signed = fleet.Digest(r.sum.Sum(nil))
-	size = r.size
+// frame reads one frame, and adds it to the hash.
+func (r *reader) frame() (kind byte, body []byte, err error) {
 	head, err := r.take(frameHeaderLen)
 	if err != nil {
-		return 0, nil, signed, 0, err
+		return 0, nil, err
 	}
 
+	kind = head[0]
 	n := binary.BigEndian.Uint32(head[1:])
 	if n > maxData {
-		return 0, nil, signed, 0, fmt.Errorf("a frame of %d bytes exceeds the limit of %d", n, maxData)
+		return 0, nil, fmt.Errorf("a frame of %d bytes exceeds the limit of %d", n, maxData)
 	}
 
 	body, err = r.take(int(n))
 	if err != nil {
-		return 0, nil, signed, 0, err
+		return 0, nil, err
 	}
 	r.addToSum(head)
 	r.addToSum(body)
-	return head[0], body, signed, size, nil
+	return kind, body, nil
 }
 
 // header reads the start of the plaintext, and returns the fleet that it names.
@@ -340,13 +343,17 @@ func (r *reader) read(audit io.Writer) (_ *Backup, err error) {
 	b := &Backup{Parts: map[string][]byte{}}
 	parts := &partReceiver{fleet: id, backup: b, audit: audit}
 	defer func() {
+		// The state is restored in a goroutine, which must not outlive this call.
 		if parts.state != nil {
 			parts.state.stop(err)
 		}
 	}()
 
 	for {
-		kind, body, signed, size, err := r.frame()
+		// If the next frame is the signature, it covers the bytes up to here.
+		signed := fleet.Digest(r.sum.Sum(nil))
+		size := r.size
+		kind, body, err := r.frame()
 		if err != nil {
 			return nil, err
 		}
@@ -448,7 +455,7 @@ func (p *partReceiver) finish() (err error) {
 	return err
 }
 
-// verify checks the signature, and that it names the same fleet as the state.
+// verify checks the signature, and that it names the same fleet as the state. It then sets b.Signature.
 func (b *Backup) verify(signature []byte, signed fleet.Digest, size int64) error {
 	s, err := identity.ParseBackupSignature(signature)
 	if err != nil {
@@ -483,6 +490,14 @@ func readState(id fleet.ID) *stateReader {
 }
 
 func (s *stateReader) Write(b []byte) (int, error) { return s.to.Write(b) }
+
+// consume writes a whole snapshot, and waits for the result.
+func (s *stateReader) consume(from io.Reader) error {
+	if _, err := io.Copy(s, from); err != nil {
+		return err
+	}
+	return s.end()
+}
 
 // end signals the end of the snapshot and waits for the result.
 func (s *stateReader) end() error {

@@ -115,7 +115,8 @@ type job struct {
 	schedule *fleet.BackupSchedule // as of the last check
 	removed  bool                  // the schedule was deleted or moved; drop the job once it is idle
 	busy     bool                  // a check or write is in progress
-	checks   int                   // checks elapsed while busy; otherwise checks left to skip
+	elapsed  int                   // checks since the job became busy
+	backoff  int                   // checks left to skip after a failed write
 	status   Status
 }
 
@@ -201,13 +202,13 @@ func (s *Scheduler) claimJobs(store *state.Store) []*job {
 
 		switch {
 		case j.busy:
-			j.checks++
-		case j.checks > 0 && j.schedule.Modified == spec.Modified:
-			j.checks-- // back off after a failed write, unless the schedule was edited
+			j.elapsed++
+		case j.backoff > 0 && j.schedule.Modified == spec.Modified:
+			j.backoff-- // back off after a failed write, unless the schedule was edited
 		default:
 			j.schedule = spec
 			j.busy = true
-			j.checks = 0
+			j.elapsed = 0
 			claimed = append(claimed, j)
 		}
 	}
@@ -240,9 +241,9 @@ func (s *Scheduler) runJob(ctx context.Context, j *job) {
 	defer s.mu.Unlock()
 	j.status = status
 	j.busy = false
-	j.checks = 0
+	j.backoff = 0
 	if err != nil && wrote {
-		j.checks = backoffChecks
+		j.backoff = backoffChecks
 	}
 }
 
@@ -257,7 +258,7 @@ func (s *Scheduler) Statuses() []Status {
 			continue
 		}
 		status := j.status
-		if j.busy && j.checks >= overdueChecks {
+		if j.busy && j.elapsed >= overdueChecks {
 			err := fleet.Errorf(fleet.Unavailable, "the backup has been running for more than %s", overdueChecks*checkInterval).
 				WithHint("check that the file system of %s is responding", j.schedule.Directory)
 			status.Err = errLate{err}
@@ -354,40 +355,61 @@ func (s *Scheduler) backUpIfDue(ctx context.Context, spec *fleet.BackupSchedule,
 		return status, false, err
 	}
 
-	status = Status{Schedule: spec.Name}
-	if n := len(all); n > 0 && !all[n-1].at.IsZero() {
-		status = all[n-1].status(spec)
-	}
+	status = newestStatus(spec, all)
 	due := when.Last(now)
 	if signed.After(due) && !signed.After(now) {
 		due = signed // a new or edited schedule runs at once
 	}
-	all, err = prune(dir, all, spec.Keep) // prune first, since Keep may have been lowered to free space
+
+	// Prune first, since Keep may have been lowered to free space. A failure does not prevent a
+	// backup that is due, because backUp prunes again.
+	all, pruneErr := prune(dir, all, spec.Keep)
 	if !status.Last.Before(due) {
-		return status, false, err
+		return status, false, pruneErr
 	}
 
+	made, wrote, err := s.backUp(ctx, dir, spec, all, now)
+	if made != nil {
+		status = made.status(spec)
+	}
+	return status, wrote, err
+}
+
+// newestStatus describes the newest valid file. all is in pruning order, so that is the last one.
+func newestStatus(spec *fleet.BackupSchedule, all []file) Status {
+	if n := len(all); n > 0 && !all[n-1].at.IsZero() {
+		return all[n-1].status(spec)
+	}
+	return Status{Schedule: spec.Name}
+}
+
+// backUp waits for a concurrency slot, creates a backup, and prunes the existing ones. If only the
+// pruning fails, it returns the new file with the error. wrote reports whether it started writing.
+func (s *Scheduler) backUp(ctx context.Context, dir *os.Root, spec *fleet.BackupSchedule, existing []file,
+	now time.Time) (_ *file, wrote bool, _ error) {
 	_, to, err := ParseSchedule(spec) // deferred until needed, because checking the recipients runs an encryption
 	if err != nil {
-		return status, false, err
+		return nil, false, err
 	}
+
 	select {
 	case s.writing <- struct{}{}:
 		defer func() { <-s.writing }()
 	case <-time.After(overdueChecks * checkInterval):
 		// The running backups are probably hung, so start without a slot.
 	case <-ctx.Done():
-		return status, false, ctx.Err()
+		return nil, false, ctx.Err()
 	}
 
 	made, err := s.write(ctx, dir, spec, to, now)
 	if err != nil {
-		return status, true, err
+		return nil, true, err
 	}
+
 	// If a file with this name existed, it was overwritten.
-	all = slices.DeleteFunc(all, func(f file) bool { return f.name == made.name })
-	_, err = prune(dir, append(all, made), spec.Keep)
-	return made.status(spec), true, err
+	existing = slices.DeleteFunc(existing, func(f file) bool { return f.name == made.name })
+	_, err = prune(dir, append(existing, made), spec.Keep)
+	return &made, true, err
 }
 
 // prune deletes files from the front of all until at most keep remain.
@@ -521,7 +543,8 @@ func (s *Scheduler) files(dir *os.Root, name fleet.ScheduleName, now time.Time) 
 	return all, nil
 }
 
-// write creates a backup atomically.
+// write creates a backup atomically. It fills a temporary file, reads it back, and renames it.
+// On failure, it removes the temporary file.
 func (s *Scheduler) write(ctx context.Context, dir *os.Root, spec *fleet.BackupSchedule, to []age.Recipient,
 	now time.Time) (made file, err error) {
 	partial := "." + s.prefix(spec.Name) + "partial"
