@@ -163,8 +163,12 @@ func Enrolled(path string) (*Fleet, error) {
 	}
 
 	// OpenDir succeeds for a host that an operator removed.
-	if gone, err := d.Gone(); err != nil || gone != nil {
+	gone, err := d.Gone()
+	if err != nil {
 		return nil, err
+	}
+	if gone != nil {
+		return nil, nil
 	}
 	return f, nil
 }
@@ -172,8 +176,11 @@ func Enrolled(path string) (*Fleet, error) {
 // refuseEnrolled returns an error if the directory belongs to a current fleet member.
 func refuseEnrolled(path string) error {
 	f, err := Enrolled(path)
-	if err != nil || f == nil {
+	if err != nil {
 		return err
+	}
+	if f == nil {
+		return nil
 	}
 	return f.AlreadyEnrolledError(path)
 }

@@ -67,8 +67,11 @@ func (d *Dir) SaveGone(g Gone) error {
 // new keys. It removes FORMAT first, so that an interruption leaves an unenrolled directory.
 func (d *Dir) forgetGone() error {
 	gone, err := d.Gone()
-	if err != nil || gone == nil {
+	if err != nil {
 		return err
+	}
+	if gone == nil {
+		return nil
 	}
 	if gone.How == GoneCopy && HasLog(d.path) {
 		// By now, it may be the last copy of the fleet's state.

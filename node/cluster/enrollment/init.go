@@ -54,17 +54,35 @@ const GenesisFile = "genesis"
 
 // Init creates a fleet with a new root key, a first operator, and this host as the only voter.
 // On error it cleans up, so that it can be retried.
-func Init(_ context.Context, o InitOptions) (_ *InitResult, err error) {
+func Init(_ context.Context, o InitOptions) (*InitResult, error) {
+	if o.Now == nil {
+		o.Now = time.Now
+	}
 	if err := checkInit(&o); err != nil {
 		return nil, err
 	}
 
+	// Clean up after an interrupted Init first, so that its files do not count as conflicts.
+	if err := forgetUnfinished(&o); err != nil {
+		return nil, err
+	}
+	if err := o.refuseExisting("root key file", o.RootKeyPath); err != nil {
+		return nil, err
+	}
+	if err := o.refuseExisting("credential", o.CredentialPath); err != nil {
+		return nil, err
+	}
+
 	var created rollback
-	defer func() {
-		if err != nil {
-			err = created.undo(err)
-		}
-	}()
+	result, err := o.createFleet(&created)
+	if err != nil {
+		return nil, created.undo(err)
+	}
+	return result, nil
+}
+
+// createFleet writes the files of a new fleet, and lists them in created.
+func (o *InitOptions) createFleet(created *rollback) (*InitResult, error) {
 	created.addDataDir(o.DataDir)
 	dir, err := createDir(o.DataDir)
 	if err != nil {
@@ -289,12 +307,8 @@ func saveFirstCredential(path string, credential identity.Credential) error {
 	return err
 }
 
-// checkInit validates the options, sets their defaults, and cleans up after an interrupted Init.
+// checkInit validates the options. It changes nothing.
 func checkInit(o *InitOptions) error {
-	if o.Now == nil {
-		o.Now = time.Now
-	}
-
 	if err := fleet.CheckName(o.Name); err != nil {
 		return err
 	}
@@ -317,22 +331,12 @@ func checkInit(o *InitOptions) error {
 			WithHint("specify --credential FILE")
 	}
 
-	// Check this first. If the fleet already exists, so do the files below, and the user must not
-	// be told to move them.
+	// Check this before the root key and the credential. If the fleet already exists, so do those
+	// files, and the user must not be told to move them.
 	if err := refuseEnrolled(o.DataDir); err != nil {
 		return err
 	}
-	if err := CheckRootKeyPath(o.DataDir, o.RootKeyPath); err != nil {
-		return err
-	}
-	if err := forgetUnfinished(o); err != nil {
-		return err
-	}
-
-	if err := o.refuseExisting("root key file", o.RootKeyPath); err != nil {
-		return err
-	}
-	return o.refuseExisting("credential", o.CredentialPath)
+	return CheckRootKeyPath(o.DataDir, o.RootKeyPath)
 }
 
 // refuseExisting returns an error if the path of a file to create is taken.
@@ -395,6 +399,7 @@ func resolveLinks(path string, links int) string {
 		return real
 	}
 
+	// Part of the path is missing. Resolve the parent, then follow the last element if it is a link.
 	parent := filepath.Dir(path)
 	if parent == path {
 		return path

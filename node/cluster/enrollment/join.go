@@ -224,6 +224,7 @@ func interrupted(ctx context.Context) error {
 
 // ask tries the addresses and any redirects in random order until a quorum member responds.
 // Attempts overlap, which is safe because requests with the same key are idempotent.
+// The reply is never nil: if no member responded, it is empty.
 func (j *joiner) ask(ctx context.Context, addresses []string) (*quorumReply, error) {
 	reply := j.askAny(ctx, addresses, maxRounds)
 	switch {
@@ -246,6 +247,8 @@ func (j *joiner) askAny(ctx context.Context, addresses []string, rounds int) *qu
 
 	addrs := append([]string(nil), addresses...)
 	rand.Shuffle(len(addrs), func(i, k int) { addrs[i], addrs[k] = addrs[k], addrs[i] })
+
+	// The error is not needed, because askAt records each failure in j.failures.
 	reply, _ := hedge.First(ctx, len(addrs), joinStagger, func(ctx context.Context, i int, _ func()) (*quorumReply, error) {
 		if i > 0 {
 			j.reportSlow(addrs[i-1])
@@ -405,8 +408,7 @@ func (j *joiner) askOne(ctx context.Context, addr string) (_ *quorumReply, redir
 
 	// Only a quorum member gets the request. Any other host is asked just for addresses.
 	var msg hello
-	isMember := conn.Peer.Role == fleet.RoleQuorum
-	if isMember {
+	if conn.Peer.Role == fleet.RoleQuorum {
 		msg, err = j.hello(conn.Peer)
 		if err != nil {
 			return nil, nil, err
@@ -424,7 +426,17 @@ func (j *joiner) askOne(ctx context.Context, addr string) (_ *quorumReply, redir
 		return nil, nil, err
 	}
 
-	reply := &quorumReply{addr: addr, peer: conn.Peer, answer: a}
+	return j.interpret(&quorumReply{addr: addr, peer: conn.Peer, answer: a}, sent)
+}
+
+// interpret classifies the response to a request that was sent at the given time, with the same
+// results as askOne. If it returns the reply, it has set its refusal or its clock offset.
+func (j *joiner) interpret(reply *quorumReply, sent time.Time) (_ *quorumReply, redirect []string, _ error) {
+	a := reply.answer
+	isMember := reply.peer.Role == fleet.RoleQuorum
+
+	// Only a quorum member can reject the request for good. After any other error, the remaining
+	// hosts are still asked.
 	if a.Message != "" {
 		err := &fleet.Error{Kind: fleet.Kind(a.Kind), Code: a.Code, Message: a.Message, Hint: a.Hint}
 		if isMember && isFinal(err) {
@@ -433,6 +445,8 @@ func (j *joiner) askOne(ctx context.Context, addr string) (_ *quorumReply, redir
 		}
 		return nil, nil, err
 	}
+
+	// A host that cannot issue a certificate responds with the quorum's addresses.
 	if !isMember || len(a.Certificate) == 0 {
 		for _, p := range a.Peers[:min(len(a.Peers), maxRedirects)] {
 			redirect = append(redirect, p.Address)
@@ -472,7 +486,7 @@ func (j *joiner) checkFloor(a *answer) error {
 
 	_, trust, err := j.parseTrust(a)
 	if err != nil {
-		return nil // check reports it
+		return nil // joiner.check parses it again later, and reports the error
 	}
 	if err := j.floor.Check(trust); err != nil {
 		return fleet.Errorf(fleet.Unauthenticated, "the join token rejects this voter: %w", err).

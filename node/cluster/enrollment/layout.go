@@ -51,13 +51,15 @@ var ownPath = lazyregexp.New(`^(` + strings.Join([]string{
 var sharedDir = lazyregexp.New(`^(keys|associations|blob|facts|hardening|once-runs|packages|partials|reloads|` +
 	`secret-files|loaded-files|account-notes|patch|recordings|session-spool|session-index|stored|work|` + storeName + `)$`)
 
-// temporary matches a file that private.Beside left in a crash.
+// temporary matches DIR/.NAME-DIGITS, which private.Beside leaves if a crash interrupts the
+// replacement of DIR/NAME.
 var temporary = lazyregexp.New(`^(.*/)?\.(.+)-\d+$`)
 
 // Owns reports whether fleet creates a file of this name, relative to the data directory.
 func Owns(name string) bool {
 	if m := temporary.FindStringSubmatch(name); m != nil {
-		name = m[1] + m[2]
+		dir, base := m[1], m[2]
+		name = dir + base
 	}
 	return ownPath.MatchString(name)
 }
@@ -136,6 +138,8 @@ func removeEntry(parent *os.Root, parentName string, entry fs.DirEntry) error {
 	if dir == nil {
 		return ignoreKept(err)
 	}
+
+	// Continue after errors, to remove as much as possible.
 	entries, err := fs.ReadDir(dir.FS(), ".")
 	for _, child := range entries {
 		err = errors.Join(err, removeEntry(dir, name, child))
@@ -172,9 +176,12 @@ func Purge(dataDir string) error {
 		return err
 	}
 
-	// Keep a symbolic link that the user created.
-	if info, err := os.Lstat(filepath.Clean(dataDir)); err != nil || !info.IsDir() {
+	info, err := os.Lstat(filepath.Clean(dataDir))
+	if err != nil {
 		return err
+	}
+	if !info.IsDir() {
+		return nil // keep a symbolic link that the user created
 	}
 	return ignoreKept(os.Remove(dataDir))
 }
@@ -186,6 +193,8 @@ func refuseCollisions(dataDir string) error {
 		return err
 	}
 
+	// In a directory that is named fleet, or that fleet has used before, files with reserved names
+	// are assumed to be fleet's own.
 	usedBefore := func(name string) bool { return name == "keys/agent.key" || name == "gossip.keys" || name == GoneFile }
 	if filepath.Base(dataDir) == "fleet" || slices.ContainsFunc(own, usedBefore) {
 		return nil

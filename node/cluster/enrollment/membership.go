@@ -34,38 +34,7 @@ func (r *Rejoiner) CheckMembership(ctx context.Context) (*Gone, error) {
 	}
 	peers = slices.DeleteFunc(peers, func(p Peer) bool { return !trust.HasVoter(p.Node) })
 
-	var mu sync.Mutex // guards trust, enrolled and removed
-	enrolled := voterReports{}
-	removed := voterReports{}
-	var wg sync.WaitGroup
-	for _, p := range peers {
-		wg.Go(func() {
-			who, renewal, err := r.Ask(ctx, []string{p.Address})
-			if renewal == nil {
-				return
-			}
-
-			mu.Lock()
-			defer mu.Unlock()
-			if next, err := identity.ParseTrust(renewal.Trust, r.Info.Root()); err == nil && next.Replaces(trust) {
-				trust = next
-			}
-
-			voter := identity.TrustVoter{Node: who.Node, Key: who.Key}
-			if err == nil {
-				enrolled[voter] = ""
-			} else if refusal, ok := errors.AsType[*fleet.Error](err); ok && refusal.Code == fleet.CodeNodeRemoved {
-				removed[voter] = refusal.Message
-			}
-
-			yes, _ := enrolled.count(trust)
-			no, _ := removed.count(trust)
-			if yes >= trust.K || no >= trust.K {
-				cancel() // do not wait for unreachable voters
-			}
-		})
-	}
-	wg.Wait()
+	trust, enrolled, removed := r.pollVoters(ctx, trust, peers)
 
 	yes, _ := enrolled.count(trust)
 	no, message := removed.count(trust)
@@ -84,6 +53,61 @@ func (r *Rejoiner) CheckMembership(ctx context.Context) (*Gone, error) {
 		return nil, errors.New("the voters reported that it was removed, but it still has a quorum identity")
 	}
 	return &Gone{How: GoneRemoved, Message: fmt.Sprintf("%.512s", message), At: fleet.InstantOf(r.Now().UnixNano())}, nil
+}
+
+// pollVoters asks all peers at once, until K voters agree or all have responded. It returns the
+// newest trust.json that it saw, and who reported the host as enrolled or as removed.
+func (r *Rejoiner) pollVoters(ctx context.Context, known *identity.Trust,
+	peers []Peer) (trust *identity.Trust, enrolled, removed voterReports) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+
+	poll := &membershipPoll{root: r.Info.Root(), trust: known, enrolled: voterReports{}, removed: voterReports{}}
+	var wg sync.WaitGroup
+	for _, p := range peers {
+		wg.Go(func() {
+			who, renewal, refusal := r.Ask(ctx, []string{p.Address})
+			if renewal == nil {
+				return // there was no valid, final response
+			}
+			if settled := poll.record(who, renewal, refusal); settled {
+				cancel() // do not wait for unreachable voters
+			}
+		})
+	}
+	wg.Wait()
+	return poll.trust, poll.enrolled, poll.removed
+}
+
+// A membershipPoll collects the responses for pollVoters.
+type membershipPoll struct {
+	root fleet.PublicKey
+
+	mu                sync.Mutex // guards the fields below
+	trust             *identity.Trust
+	enrolled, removed voterReports
+}
+
+// record adds a result of Rejoiner.Ask, and reports whether K voters now agree.
+func (p *membershipPoll) record(who identity.Peer, renewal *Renewal, refusal error) (settled bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+
+	// The newest trust.json determines whose responses count.
+	if next, err := identity.ParseTrust(renewal.Trust, p.root); err == nil && next.Replaces(p.trust) {
+		p.trust = next
+	}
+
+	voter := identity.TrustVoter{Node: who.Node, Key: who.Key}
+	if refusal == nil {
+		p.enrolled[voter] = ""
+	} else if e, ok := errors.AsType[*fleet.Error](refusal); ok && e.Code == fleet.CodeNodeRemoved {
+		p.removed[voter] = e.Message
+	}
+
+	yes, _ := p.enrolled.count(p.trust)
+	no, _ := p.removed.count(p.trust)
+	return yes >= p.trust.K || no >= p.trust.K
 }
 
 // voterReports holds the messages of the hosts that gave the same answer.

@@ -80,6 +80,8 @@ func (s Search) askAt(ctx context.Context, addr string, trust *identity.Trust) (
 	keyMatches := peer.Role == fleet.RoleQuorum || peer.Key == s.Key.Public()
 	same := peer.Node == s.Info.Node && keyMatches
 
+	// A peer with this host's identity is the original, unless it is this very agent. Any other peer
+	// helps only if it is a voter, which can call the original.
 	msg := hello{Version: 1}
 	if !same {
 		if !s.Voters || !trust.IsVoter(peer.Node, peer.Key) {
@@ -192,12 +194,16 @@ func IsCopy(err error) bool {
 // search prepares a Search for a data directory whose agent is not running.
 func (o *RejoinOptions) search(dir *Dir, info *Fleet) (Search, error) {
 	key, err := dir.loadKey(Agent)
+	if err != nil {
+		return Search{}, err
+	}
+
 	m := dir.Machine()
 	return Search{
 		Rejoiner:  Rejoiner{Dir: dir, Info: info, Key: key, Now: o.Now, Dial: o.Dial},
 		Addresses: []string{m.Address, m.Original},
 		Voters:    true,
-	}, err
+	}, nil
 }
 
 // CheckCopy returns an error for which IsCopy is true if a data directory is a known copy, or came from

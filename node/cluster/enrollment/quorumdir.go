@@ -115,8 +115,11 @@ const fencedMark = "/fenced"
 // FinishRetiring completes any remaining steps of Retire.
 func (d *Dir) FinishRetiring() error {
 	r, err := d.Retired()
-	if err != nil || r == nil || r.Done {
+	if err != nil {
 		return err
+	}
+	if r == nil || r.Done {
+		return nil
 	}
 
 	if _, err := os.Lstat(d.File("quorum")); err == nil {
@@ -148,6 +151,8 @@ func (d *Dir) FinishRetiring() error {
 // archiveLog moves the Raft log to RetiredDir.
 func (d *Dir) archiveLog() error {
 	archive := d.File(RetiredDir)
+
+	// Delete the previous archive, unless it is fenced.
 	if _, err := os.Lstat(d.File(RetiredDir + fencedMark)); err != nil {
 		if err := RemoveOwn(d.path, RetiredDir); err != nil {
 			return err

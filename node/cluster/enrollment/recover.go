@@ -120,24 +120,20 @@ func RecoverFleet(ctx context.Context, o RecoverOptions) (_ *Recovered, err erro
 		return nil, err
 	}
 
-	trust, found, err := o.survey(ctx, dir, info, state, keys[Quorum].Public())
+	trust, summary, err := o.survey(ctx, dir, info, state, keys[Quorum].Public())
 	if err != nil {
 		return nil, err
 	}
-	found.Index = store.Index
-	found.Written = store.Written
-	if err := o.Confirm(found); err != nil {
+	summary.Index = store.Index
+	summary.Written = store.Written
+	if err := o.Confirm(summary); err != nil {
 		return nil, err
 	}
 
-	var plan *voterplan.Plan
-	if trust.IsVoter(info.Node, keys[Quorum].Public()) {
-		plan, err = voterplan.Recovery(trust, info.Node, keys[Issuer].Public(), o.Now())
-		if err != nil {
-			return nil, err
-		}
-	} else { // only with Force
-		plan = voterplan.Restore(trust, info.Node, keys[Quorum].Public(), keys[Issuer].Public(), o.Now())
+	// Sign a trust.json in which this host is the only voter.
+	plan, err := o.planVoters(trust, info.Node, keys)
+	if err != nil {
+		return nil, err
 	}
 	req, err := plan.Sign(o.Root, o.File, o.Now())
 	if err != nil {
@@ -151,7 +147,7 @@ func RecoverFleet(ctx context.Context, o RecoverOptions) (_ *Recovered, err erro
 	if err := o.certify(dir, info, keys); err != nil {
 		return nil, err
 	}
-	key, err := o.secretKeyFor(state.Store(), next)
+	secretKey, err := o.secretKeyFor(state.Store(), next)
 	if err != nil {
 		return nil, err
 	}
@@ -159,13 +155,14 @@ func RecoverFleet(ctx context.Context, o RecoverOptions) (_ *Recovered, err erro
 		return nil, err
 	}
 
+	// Commit the new trust.json to the log, and save the file only if the state machine accepts it.
 	after := raftfsm.New(info.Fleet)
 	after.SetTrail(audit.Open(dir.File(audit.Dir))) // the recovery snapshot syncs the trail
 	change := &entry.Trust{
 		Stamp:    o.Now().UnixNano(),
 		Trust:    req.Trust,
-		Secrets:  key,
-		Recovery: &entry.Recovery{Pause: found.AutomationPaused, Detail: map[string]string{"Account": o.By}},
+		Secrets:  secretKey,
+		Recovery: &entry.Recovery{Pause: summary.AutomationPaused, Detail: map[string]string{"Account": o.By}},
 	}
 	if err := store.Run(after, change, o.Now()); err != nil {
 		return nil, err
@@ -177,7 +174,19 @@ func RecoverFleet(ctx context.Context, o RecoverOptions) (_ *Recovered, err erro
 	if err := dir.SaveTrust(next); err != nil {
 		return nil, err
 	}
-	return &Recovered{Recoverable: *found, TrustVersion: next.Version}, nil
+	return &Recovered{Recoverable: *summary, TrustVersion: next.Version}, nil
+}
+
+// planVoters returns the plan that makes self the only voter.
+func (o *RecoverOptions) planVoters(trust *identity.Trust, self fleet.NodeID,
+	keys map[string]identity.PrivateKey) (*voterplan.Plan, error) {
+	if trust.IsVoter(self, keys[Quorum].Public()) {
+		return voterplan.Recovery(trust, self, keys[Issuer].Public(), o.Now())
+	}
+
+	// A newer trust.json has dropped this voter, which survey allows only with Force. The host is
+	// added back, as in a restore.
+	return voterplan.Restore(trust, self, keys[Quorum].Public(), keys[Issuer].Public(), o.Now()), nil
 }
 
 // survey checks that it is safe to recover from this host, and changes nothing on it. It returns
@@ -221,7 +230,7 @@ func (o *RecoverOptions) survey(ctx context.Context, dir *Dir, info *Fleet, stat
 	if err := checkClock(state.Store().LastStamp(), o.Now()); err != nil && !o.Force {
 		return nil, nil, err
 	}
-	found := &Recoverable{
+	summary := &Recoverable{
 		Fleet:            info.Name,
 		Node:             info.Node,
 		NodeName:         info.NodeName,
@@ -229,10 +238,11 @@ func (o *RecoverOptions) survey(ctx context.Context, dir *Dir, info *Fleet, stat
 		AutomationPaused: state.Store().PausedSince() != 0,
 		Unproven:         unproven,
 	}
-	if err := o.askOthers(ctx, info, state, trust, peers, found); err != nil {
+	summary.Voters, err = o.askOthers(ctx, info, state, trust, peers)
+	if err != nil {
 		return nil, nil, err
 	}
-	return trust, found, nil
+	return trust, summary, nil
 }
 
 // refuseSuperseded returns an error if another host has a newer trust.json than this one.
@@ -260,7 +270,8 @@ func checkRootFleet(file *identity.RootKeyFile, info *Fleet) error {
 	return nil
 }
 
-// loadVoterKeys reads the quorum key and the issuing key.
+// loadVoterKeys reads the quorum key and the issuing key. The error has a concrete type, so that
+// the caller can add a hint.
 func (d *Dir) loadVoterKeys() (keys map[string]identity.PrivateKey, notVoter *fleet.Error) {
 	keys = map[string]identity.PrivateKey{}
 	for _, name := range []string{Quorum, Issuer} {
@@ -329,10 +340,11 @@ func (o *RecoverOptions) certify(dir *Dir, info *Fleet, keys map[string]identity
 		dir.SaveChain(Quorum, quorumCert, o.File.Certificate))
 }
 
-// askOthers checks which other voters are running. It fails if they form a majority together
-// with this host, because a recovery would then split the fleet.
-func (o *RecoverOptions) askOthers(ctx context.Context, info *Fleet, state *raftfsm.FSM, trust *identity.Trust, peers []Peer,
-	found *Recoverable) error {
+// askOthers returns the other voters, and whether each is running. Without Force, it fails if the
+// running ones form a majority together with this host, because a recovery would split the fleet.
+func (o *RecoverOptions) askOthers(ctx context.Context, info *Fleet, state *raftfsm.FSM, trust *identity.Trust,
+	peers []Peer) ([]RecoverableVoter, error) {
+	var others []RecoverableVoter
 	for _, v := range trust.Voters {
 		if v.Node == info.Node {
 			continue
@@ -342,14 +354,14 @@ func (o *RecoverOptions) askOthers(ctx context.Context, info *Fleet, state *raft
 			other.Name = n.Name
 			other.Address = n.Address
 		}
-		found.Voters = append(found.Voters, other)
+		others = append(others, other)
 	}
 
-	o.probeVoters(ctx, info.Root(), found.Voters, peers)
+	o.probeVoters(ctx, info.Root(), others, peers)
 	if o.Force {
-		return nil
+		return others, nil
 	}
-	return refuseSplit(trust, info.Node, found.Voters)
+	return others, refuseSplit(trust, info.Node, others)
 }
 
 // probeVoters sets Answered and Address for each of the voters that is running.

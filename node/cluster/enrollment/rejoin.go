@@ -126,26 +126,14 @@ func RejoinHost(ctx context.Context, o RejoinOptions) (*Rejoined, error) {
 	r := &Rejoined{JoinResult: JoinResult{Fleet: info.Fleet, Name: info.Name, Node: info.Node, NodeName: info.NodeName}}
 	r.visit(ctx, &o, dir, info)
 	if len(r.Answered) > 0 {
-		// Drop the unresolved addresses of the previous rejoin.
-		peers = slices.DeleteFunc(peers, func(p Peer) bool { return p.Node == "" })
-		peers = slices.Concat(r.Answered, peers)
-		for _, addr := range r.Silent {
-			peers = append(peers, Peer{Address: addr})
-		}
+		peers = r.mergePeers(peers)
 		if err := dir.SavePeers(peers); err != nil {
 			return nil, err
 		}
 	}
 	r.Quorum = peers
 
-	// If any given address responded, peers now starts with it.
-	addrs := slices.Clone(o.Addresses)
-	if len(addrs) == 0 || len(r.Answered) > 0 {
-		addrs = nil
-		for _, p := range peers[:min(len(peers), maxTried)] {
-			addrs = append(addrs, p.Address)
-		}
-	}
+	addrs := r.addressesToAsk(o.Addresses)
 	if len(addrs) == 0 {
 		return nil, fleet.Errorf(fleet.Invalid, "no fleet address is stored in %s", dir.Path()).
 			WithHint("specify one with: fleet join --rejoin IP:PORT")
@@ -164,7 +152,33 @@ func RejoinHost(ctx context.Context, o RejoinOptions) (*Rejoined, error) {
 	return r, r.renew(dir, info, renewal)
 }
 
-// visit identifies the hosts at the given addresses.
+// mergePeers returns the hosts that responded, then the stored peers, then the addresses that did
+// not respond. It reuses the memory of stored.
+func (r *Rejoined) mergePeers(stored []Peer) []Peer {
+	// Drop the unresolved addresses of the previous rejoin.
+	stored = slices.DeleteFunc(stored, func(p Peer) bool { return p.Node == "" })
+	peers := slices.Concat(r.Answered, stored)
+	for _, addr := range r.Silent {
+		peers = append(peers, Peer{Address: addr})
+	}
+	return peers
+}
+
+// addressesToAsk returns where to request the new certificate. If the user gave addresses and none
+// responded, only those are tried again. Otherwise r.Quorum starts with the ones that did.
+func (r *Rejoined) addressesToAsk(given []string) []string {
+	if len(given) > 0 && len(r.Answered) == 0 {
+		return slices.Clone(given)
+	}
+
+	var addrs []string
+	for _, p := range r.Quorum[:min(len(r.Quorum), maxTried)] {
+		addrs = append(addrs, p.Address)
+	}
+	return addrs
+}
+
+// visit contacts the given addresses, and sorts them into r.Answered and r.Silent, in the given order.
 func (r *Rejoined) visit(ctx context.Context, o *RejoinOptions, dir *Dir, info *Fleet) {
 	record, _ := os.ReadFile(dir.File("keys/node.record")) // without a record, there is no address to announce
 

@@ -78,19 +78,19 @@ func RestoreFleet(ctx context.Context, o RestoreOptions) (_ *Recovered, err erro
 			WithHint("run this on a host that was enrolled when the backup was created")
 	}
 
-	trust, found, err := o.survey(ctx, target, node)
+	trust, summary, err := o.survey(ctx, target, node)
 	if err != nil {
 		return nil, err
 	}
-	if err := o.Confirm(found); err != nil {
+	if err := o.Confirm(summary); err != nil {
 		return nil, err
 	}
 
-	next, err := o.restore(target, node, trust, found.AutomationPaused)
+	next, err := o.restore(target, node, trust, summary.AutomationPaused)
 	if err != nil {
 		return nil, err
 	}
-	return &Recovered{Recoverable: *found, TrustVersion: next.Version}, nil
+	return &Recovered{Recoverable: *summary, TrustVersion: next.Version}, nil
 }
 
 // recovery returns the options for the steps that a restore shares with a recovery.
@@ -136,7 +136,7 @@ func (o *RestoreOptions) survey(ctx context.Context, target *restoreTarget,
 		return nil, nil, err
 	}
 
-	found := &Recoverable{
+	summary := &Recoverable{
 		Fleet:            store.Fleet().Name,
 		Node:             target.info.Node,
 		NodeName:         node.Name,
@@ -146,10 +146,11 @@ func (o *RestoreOptions) survey(ctx context.Context, target *restoreTarget,
 		AutomationPaused: store.PausedSince() != 0,
 		Unproven:         unproven,
 	}
-	if err := recovery.askOthers(ctx, target.info, o.Backup.FSM, trust, target.peers, found); err != nil {
+	summary.Voters, err = recovery.askOthers(ctx, target.info, o.Backup.FSM, trust, target.peers)
+	if err != nil {
 		return nil, nil, err
 	}
-	return trust, found, nil
+	return trust, summary, nil
 }
 
 // restore makes target the only voter of the epoch after trust, and returns the new trust.json.
@@ -247,6 +248,8 @@ func (o *RestoreOptions) createStore(dir *Dir, self fleet.NodeID, next *identity
 	trail := audit.Open(filepath.Join(staged, filepath.Base(audit.Dir)))
 	after := raftfsm.New(next.Fleet)
 	after.SetTrail(trail) // the recovery snapshot syncs the trail
+
+	// The import runs even without lines, because it also records where the trail starts.
 	lines := o.Audit
 	if !b.HasAudit {
 		lines = func(io.Writer) error { return nil }
@@ -276,12 +279,12 @@ func (o *RestoreOptions) createStore(dir *Dir, self fleet.NodeID, next *identity
 		return err
 	}
 
-	err := trail.Err()
+	// Remove the store after a failure, because it would block the next restore.
 	if !appliedTrust(after, next) {
-		err = fleet.Errorf(fleet.Corrupt, "the state in the backup rejected trust.json version %d", next.Version)
+		err := fleet.Errorf(fleet.Corrupt, "the state in the backup rejected trust.json version %d", next.Version)
+		return errors.Join(err, rmtree.All(path))
 	}
-	if err != nil {
-		// A store that is left behind would block the next restore.
+	if err := trail.Err(); err != nil {
 		return errors.Join(err, rmtree.All(path))
 	}
 	return nil
