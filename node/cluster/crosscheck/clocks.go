@@ -64,8 +64,8 @@ func (s *clockState) skewed() bool { return s != nil && s.known && s.offset.Abs(
 
 // jumped reports whether the comparison is too old, or the wall clock has been set since.
 func (s *clockState) jumped(now time.Time) bool {
-	age := now.Sub(s.at) // monotonic
-	wall := now.Round(0).Sub(s.at.Round(0))
+	age := now.Sub(s.at)                    // monotonic
+	wall := now.Round(0).Sub(s.at.Round(0)) // Round(0) strips the monotonic reading
 	return age < 0 || age > clockStale || (wall-age).Abs() > clockJump
 }
 

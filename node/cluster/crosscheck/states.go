@@ -109,7 +109,7 @@ func (c *Checker) compareAt(ctx context.Context, index uint64) {
 	}
 }
 
-// askHashes fetches the other voters' hashes concurrently. Calls to each are serialized.
+// askHashes fetches the other voters' hashes concurrently, and passes them to the callback one at a time.
 func (c *Checker) askHashes(ctx context.Context, index uint64, voters []fleet.NodeID, each func(fleet.NodeID, fleet.Digest)) {
 	ctx, cancel := context.WithTimeout(ctx, StatesTime)
 	defer cancel()

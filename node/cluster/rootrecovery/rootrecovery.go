@@ -139,6 +139,7 @@ func (r *Replacement) Confirm(text string) (changed bool, _ error) {
 
 // Pending returns this voter's confirmation without its approval, or nil.
 func (r *Replacement) Pending() *fleet.RootKeyConfirmation {
+	// Approve signs nothing with a zero key.
 	if c := r.Approve(identity.PrivateKey{}); c.Key != "" {
 		return c
 	}

@@ -105,14 +105,19 @@ func (c *Changes) current(store *state.Store) []*page {
 
 // staleLocked reports whether the pages were never built, or the registry has changed since.
 func (c *Changes) staleLocked() bool {
+	if c.nodes == nil {
+		return true
+	}
 	select {
 	case <-c.nodes:
+		return true
 	case <-c.removals:
+		return true
 	case <-c.abandoned:
+		return true
 	default:
-		return c.nodes == nil
+		return false
 	}
-	return true
 }
 
 // A change is a row, and the index of the log entry that last changed it.

@@ -68,7 +68,8 @@ func associationWarnings(v state.View, stamp int64) (all warnings) {
 	return all
 }
 
-// cannotRun reports whether an association has the warning AssociationCannotRun, which gives the cause of the others.
+// cannotRun reports whether an association has the warning AssociationCannotRun. That warning
+// names the cause, so callers omit their warnings about its stopped or waiting rollouts.
 func cannotRun(v state.View, name string, stamp int64) bool {
 	version := v.Newest(fleet.AssociationType, name)
 	return version != nil && engine.AssociationProblem(v, version, stamp) != nil

@@ -96,6 +96,7 @@ func (d *dueTimes) refresh(store *state.Store, now time.Time) (jobs []job) {
 
 		switch {
 		case due.at.IsZero():
+			// The window has no further scheduled run.
 		case due.at.After(now):
 			wait = min(wait, due.at.Sub(now))
 		default:

@@ -123,10 +123,13 @@ func (s *Scheduler) Lead(ctx context.Context) {
 		executions := store.WatchExecutions()
 
 		jobs, wait := due.jobs(store, s.host.Now())
+
+		// Watch commands only if there is a job that their results could advance.
 		var commands <-chan struct{}
 		if len(jobs) > 0 {
 			commands = store.WatchCommands()
 		}
+
 		rollouts, untilInstall := outdated.jobs(store, s.host.Now())
 		jobs = append(jobs, rollouts...)
 		wait = min(wait, untilInstall)
@@ -235,6 +238,7 @@ func (s *Scheduler) propose(ctx context.Context, j job, hosts *hostView, o obsta
 	findings := &hostFindings{
 		hosts:    hosts,
 		req:      req,
+		obstacle: o,
 		rollout:  j.association != "" || continuesRollout,
 		skipped:  map[fleet.NodeID]bool{},
 		doubtful: map[uint32]bool{},
@@ -244,16 +248,14 @@ func (s *Scheduler) propose(ctx context.Context, j job, hosts *hostView, o obsta
 		Offline:  findings.isSkipped,
 		Doubtful: findings.isDoubtful,
 		Output: func(key uint32, c *fleet.Command, row *fleet.Invocation) ([]byte, error) {
-			output, err := stdout(ctx, s.host, c, row)
-			if fleet.KindOf(err) == fleet.Unavailable && o.outlastsPatience() {
-				req.Doubtful = append(req.Doubtful, key)
-				err = engine.ErrOutputLost
-			}
-			return output, err
+			return findings.output(ctx, key, c, row)
 		},
 	})
-	if err != nil || e == nil {
+	if err != nil {
 		return err
+	}
+	if e == nil {
+		return nil // the job has no next step yet
 	}
 	if findings.anyOffline && !hosts.settled() {
 		return errSettling
@@ -287,9 +289,10 @@ func (s *Scheduler) commit(ctx context.Context, e *entry.Derive) error {
 // hostFindings answers questions about hosts while the leader derives one record. It adds the
 // answers to the request, so that the other voters derive the same bytes.
 type hostFindings struct {
-	hosts   *hostView
-	req     *rpc.DeriveRequest
-	rollout bool // the record belongs to an association
+	hosts    *hostView
+	req      *rpc.DeriveRequest
+	obstacle obstacle // why the job has been failing, if it has
+	rollout  bool     // the record belongs to an association
 
 	skipped    map[fleet.NodeID]bool
 	doubtful   map[uint32]bool
@@ -326,6 +329,17 @@ func (f *hostFindings) isDoubtful(key uint32, c *fleet.Command, row *fleet.Invoc
 		f.req.Doubtful = append(f.req.Doubtful, key)
 	}
 	return doubtful
+}
+
+// output implements engine.Input.Output. If the output is unavailable and the job has been failing
+// for outputPatience, it declares the output lost, so that the run does not wait forever.
+func (f *hostFindings) output(ctx context.Context, key uint32, c *fleet.Command, row *fleet.Invocation) ([]byte, error) {
+	output, err := stdout(ctx, f.hosts.host, c, row)
+	if fleet.KindOf(err) == fleet.Unavailable && f.obstacle.outlastsPatience() {
+		f.req.Doubtful = append(f.req.Doubtful, key)
+		return nil, engine.ErrOutputLost
+	}
+	return output, err
 }
 
 // derive computes the entry that req asks for. The caller passes an Input with the leader's

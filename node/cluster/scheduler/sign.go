@@ -154,8 +154,11 @@ func validSignatures(e *entry.Derive, voter fleet.PublicKey, resp *rpc.DeriveRes
 }
 
 // awaitVotes adds other voters' signatures to e. One is enough, because k is at most 2, and the
-// leader has already signed.
+// leader has already signed. If the record needs a spare signature (see mayWaitLong), it waits up
+// to spareWait for a second one, but succeeds without it.
 func awaitVotes(e *entry.Derive, votes <-chan vote, asked, k int) error {
+	// This error remains only if there was no other voter to ask, in which case collect has found
+	// that this host's own signature is not enough.
 	err := errors.New("this host is not a voter")
 	var spareTimeout <-chan time.Time // set once there are enough signatures
 	for i := range asked {

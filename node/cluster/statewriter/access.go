@@ -20,9 +20,12 @@ func (c *Control) createLease(ctx context.Context, body, proof []byte) ([]byte, 
 	if err != nil {
 		return nil, err
 	}
-	if err := cmp.Or(checkGrantable(req.May), c.requireAccessLevel(ctx, body)); err != nil {
+	grantErr := checkGrantable(req.May)
+	levelErr := c.requireAccessLevel(ctx, body)
+	if err := cmp.Or(grantErr, levelErr); err != nil {
 		return nil, err
 	}
+
 	l, err := proposeAs[*state.Lease](ctx, c, &entry.CreateLease{Authority: c.authority(body, proof)})
 	if err != nil {
 		return nil, err
@@ -42,25 +45,40 @@ func (c *Control) revokeLease(ctx context.Context, body, proof []byte) ([]byte, 
 // LeaseView returns a lease as the API shows it.
 func LeaseView(v state.View, l *state.Lease, now int64) fleet.LeaseView {
 	view := fleet.LeaseView{
-		Name: l.Name, Key: l.Key.Text(), Parent: l.Parent, May: l.May, Roles: l.Roles,
-		Created: fleet.InstantOf(l.Created), Until: fleet.InstantOf(l.Until), Status: v.LeaseStatus(l, now), Request: l.Execution, Login: l.Login,
+		Name:    l.Name,
+		Key:     l.Key.Text(),
+		Parent:  l.Parent,
+		May:     l.May,
+		Roles:   l.Roles,
+		Created: fleet.InstantOf(l.Created),
+		Until:   fleet.InstantOf(l.Until),
+		Status:  v.LeaseStatus(l, now),
+		Request: l.Execution,
+		Login:   l.Login,
 		Creator: l.Creator,
 	}
-	o, err := v.Principal(l.Name, l.Key.ID())
-	switch {
-	case view.Status != fleet.LeaseSuspended:
-	case err != nil:
-		view.Reason = strings.TrimPrefix(err.Error(), fmt.Sprintf("lease %q is suspended: ", l.Name))
-	default:
-		view.Reason = o.Expiry()
+	suspended := view.Status == fleet.LeaseSuspended
+
+	holder, err := v.Principal(l.Name, l.Key.ID())
+	if err != nil {
+		if suspended {
+			// The view already has the name and the status, so keep only the cause.
+			prefix := fmt.Sprintf("lease %q is suspended: ", l.Name)
+			view.Reason = strings.TrimPrefix(err.Error(), prefix)
+		}
+		return view
 	}
-	if err == nil && !o.EndsWithParent { // a role's MaxDuration can shorten it
-		view.Until = fleet.InstantOf(o.Until)
+
+	if suspended {
+		view.Reason = holder.Expiry()
+	}
+	if !holder.EndsWithParent { // a role's MaxDuration can shorten the lease
+		view.Until = fleet.InstantOf(holder.Until)
 	}
 	return view
 }
 
-// requireAccessLevel keeps a request or role from voters that cannot read it.
+// requireAccessLevel rejects a request or role that uses entry.AccessLevel, unless all voters support it.
 func (c *Control) requireAccessLevel(ctx context.Context, body []byte) error {
 	if c.cfg.FSM.Store().Features() >= entry.AccessLevel || !entry.NeedsAccessLevel(body) {
 		return nil
@@ -87,9 +105,13 @@ func checkRole(name string, content []byte) error {
 // which parameters it has.
 func (c *Control) mayRunSomewhere(req *entry.SendCommandV1, proof []byte) error {
 	by, err := c.signer(proof)
-	if err != nil || !by.Limited() {
+	if err != nil {
 		return err
 	}
+	if !by.Limited() {
+		return nil
+	}
+
 	if _, set := req.Parameters[document.CheckNeedsUpgrade]; set { // a voter on 0.3.0 would deny what this one applies
 		return policy.Denied("the parameter %s is reserved", document.CheckNeedsUpgrade)
 	}
@@ -103,9 +125,13 @@ func (c *Control) mayRunSomewhere(req *entry.SendCommandV1, proof []byte) error 
 // only after values are unescaped or joined, or that a template reads with the function param.
 func (c *Control) checkSecrets(req *entry.SendCommandV1, doc *document.Document, proof []byte) error {
 	by, err := c.signer(proof)
-	if err != nil || !by.Limited() {
+	if err != nil {
 		return err
 	}
+	if !by.Limited() {
+		return nil
+	}
+
 	names, err := document.SecretsOf(doc, req.Parameters)
 	if err != nil {
 		return err
@@ -128,23 +154,41 @@ func (c *Control) checkSecrets(req *entry.SendCommandV1, doc *document.Document,
 // the whole log. Apply cannot do that: only Raft's configuration lists them.
 func (c *Control) checkEligibleTargets(ctx context.Context, req *entry.SendCommandV1, e *entry.SendCommand) error {
 	by, err := c.signer(e.Proof)
-	if err != nil || !by.Limited() {
+	if err != nil {
 		return err
 	}
+	if !by.Limited() {
+		return nil
+	}
+
 	eligible, err := c.Eligible(ctx)
-	if err != nil || len(eligible) == 0 {
+	if err != nil {
 		return err
 	}
+	if len(eligible) == 0 {
+		return nil
+	}
+
+	// A dry run resolves the targets. If it fails, proposing the command reports why.
 	cmd, _ := c.cfg.FSM.Try(e).Value.(*fleet.Command)
+	if cmd == nil {
+		return nil
+	}
+
 	for _, id := range eligible {
 		host := c.cfg.FSM.Store().Host(id)
-		if cmd == nil || host == nil || !slices.Contains(cmd.Targets, id) {
+		if host == nil || !slices.Contains(cmd.Targets, id) {
 			continue
 		}
+
+		// Check the permission as if the host were a voter.
+		host.Voter = true
 		r := req.Permission()
-		r.Host, host.Voter = host, true
+		r.Host = host
 		if !policy.Of(by).Allows(r) {
-			return policy.Denied("operator %q may not %s on %s: it is eligible to vote and stores the log, and their roles exclude voters", by.Name, r.Operation, host.Name).Because(fleet.MissingPermission.For(r.Operation))
+			return policy.Denied("operator %q may not %s on %s: it is eligible to vote and stores the log, and their roles exclude voters",
+				by.Name, r.Operation, host.Name).
+				Because(fleet.MissingPermission.For(r.Operation))
 		}
 	}
 	return nil

@@ -19,8 +19,11 @@ func (c *Control) checkPatchSteps(req *entry.SendCommandV1, doc *document.Docume
 		return nil
 	}
 	steps, err := definition.PatchSteps(doc, req.Parameters)
-	if err != nil || len(steps) == 0 {
+	if err != nil {
 		return err
+	}
+	if len(steps) == 0 {
+		return nil
 	}
 
 	// A dry run resolves the targets, whose patch groups select the baselines.
@@ -57,8 +60,11 @@ func (c *Control) checkPatchSteps(req *entry.SendCommandV1, doc *document.Docume
 // fail every patch command.
 func checkBaseline(v state.View, content []byte) error {
 	b, err := definition.ParseBaseline(content)
-	if err == nil && !definition.Patchable(b.OperatingSystem) && v.Features() < entry.PatchLevel {
+	if err != nil {
+		return err
+	}
+	if !definition.Patchable(b.OperatingSystem) && v.Features() < entry.PatchLevel {
 		return window.In("OperatingSystem", entry.ErrPatchLevel)
 	}
-	return err
+	return nil
 }

@@ -1,6 +1,7 @@
 package statewriter
 
-// A scheduled scan that cannot start makes its hosts unknown, so its content must exist.
+// This file ensures that the content of every scheduled hardening scan exists. Without it, the
+// scan could not start, and the status of its hosts would become unknown.
 
 import (
 	"fmt"

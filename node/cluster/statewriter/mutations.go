@@ -79,7 +79,8 @@ func (c *Control) createActivation(ctx context.Context, body, proof []byte) ([]b
 			tags = append(tags, entry.Tag{Key: key, Value: value})
 		}
 	}
-	if err := c.mayLabel(proof, tags, true); err != nil {
+	const joins = true // the labels go to new hosts
+	if err := c.mayLabel(proof, tags, joins); err != nil {
 		return nil, err
 	}
 
@@ -111,7 +112,8 @@ func (c *Control) addTags(ctx context.Context, body, proof []byte) ([]byte, erro
 	if err != nil {
 		return nil, err
 	}
-	if err := c.mayLabel(proof, req.Tags, false); err != nil {
+	const joins = false // the labels go to an enrolled host
+	if err := c.mayLabel(proof, req.Tags, joins); err != nil {
 		return nil, err
 	}
 	if _, err := c.propose(ctx, &entry.AddTags{Authority: c.authority(body, proof)}); err != nil {

@@ -121,11 +121,11 @@ func (c *Control) fetch(ctx context.Context, into *blob.Store, create creator, f
 		return errors.Join(err, r.Close())
 	}
 	_, err = io.Copy(w, r)
-	err = errors.Join(err, r.Close())
-	if err == nil && w.Digest() != d {
-		err = fleet.Errorf(fleet.Corrupt, "the received blob has the wrong digest %s", w.Digest())
+	if err := errors.Join(err, r.Close()); err != nil {
+		return errors.Join(err, w.Abort())
 	}
-	if err != nil {
+	if w.Digest() != d {
+		err := fleet.Errorf(fleet.Corrupt, "the received blob has the wrong digest %s", w.Digest())
 		return errors.Join(err, w.Abort())
 	}
 

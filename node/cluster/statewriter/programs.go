@@ -40,6 +40,12 @@ func (c *Control) KeepProgram(ctx context.Context, d fleet.Digest, size int64, b
 		return 0, err
 	}
 
+	return c.replicateProgram(ctx, d, size)
+}
+
+// replicateProgram copies a stored binary to other voters until enough have it, and returns how
+// many do. If all the others reject its size, it also removes this host's copy.
+func (c *Control) replicateProgram(ctx context.Context, d fleet.Digest, size int64) (copies int, _ error) {
 	voters, err := c.currentVoters()
 	if err != nil {
 		return 0, err
@@ -107,11 +113,10 @@ func (c *Control) storeProgram(d fleet.Digest, size int64, body io.Reader) error
 	}
 	n, err := io.Copy(w, body)
 	if err != nil {
-		err = uploadError(err)
-	} else if n != size || w.Digest() != d {
-		err = fleet.Errorf(fleet.Invalid, "the uploaded binary is %s (%d bytes), expected %s (%d bytes)", w.Digest(), n, d, size)
+		return errors.Join(uploadError(err), w.Abort())
 	}
-	if err != nil {
+	if n != size || w.Digest() != d {
+		err := fleet.Errorf(fleet.Invalid, "the uploaded binary is %s (%d bytes), expected %s (%d bytes)", w.Digest(), n, d, size)
 		return errors.Join(err, w.Abort())
 	}
 

@@ -203,8 +203,9 @@ func (c *Control) checkRemovals(next *identity.Trust, remove []fleet.NodeID) err
 }
 
 // handOver transfers leadership if this host is not a voter in next, because its signature
-// would no longer count and a leader cannot remove itself. The new leader then carries out the
-// request.
+// would no longer count and a leader cannot remove itself. After a successful transfer, it returns
+// a NotLeader error, so that route sends the request to the new leader. It returns nil if this host
+// is still the leader.
 func (c *Control) handOver(ctx context.Context, next *identity.Trust) error {
 	if next.HasVoter(c.cfg.Self) {
 		return nil
@@ -471,6 +472,7 @@ func (c *Control) applyStep(ctx context.Context, trust *identity.Trust, step cha
 		c.cfg.Logger.Info("host became a voter", "peer", step.node)
 
 	case step.node == c.cfg.Self:
+		// A leader cannot remove itself. handOver returns nil only if no voter took over.
 		c.cfg.Farewell(ctx)
 		if err := c.handOver(ctx, trust); err != nil {
 			return err // the next leader continues in Reconcile

@@ -71,12 +71,13 @@ func (c *Control) refuseMember(ctx context.Context, id fleet.NodeID) (done func(
 	}
 
 	servers, err := c.cfg.Quorum.Servers()
-	if err == nil && slices.ContainsFunc(servers, func(s quorum.Server) bool { return s.ID == id }) {
-		err = raftfsm.VoterRemovalError(n)
-	}
 	if err != nil {
 		done()
 		return nil, err
+	}
+	if slices.ContainsFunc(servers, func(s quorum.Server) bool { return s.ID == id }) {
+		done()
+		return nil, raftfsm.VoterRemovalError(n)
 	}
 	return done, nil
 }

@@ -14,8 +14,11 @@ import (
 // checkRunbook rejects a runbook that some voters cannot read.
 func (c *Control) checkRunbook(ctx context.Context, content []byte) error {
 	book, err := runbook.Parse(content)
-	if err != nil || !book.Extended {
+	if err != nil {
 		return err
+	}
+	if !book.Extended {
+		return nil
 	}
 	return c.requireLevel(ctx, entry.RunbookLevel)
 }

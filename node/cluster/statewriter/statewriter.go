@@ -4,7 +4,7 @@
 // as it was signed.
 //
 // Apply verifies the proof again on every voter, so that check does not depend on this
-// package. What control adds is early rejection, readable errors, and forwarding to the leader
+// package. What statewriter adds is early rejection, readable errors, and forwarding to the leader
 // from any quorum member.
 //
 // Reads go through Read, which waits until the local state includes every acknowledged write.
@@ -663,8 +663,8 @@ func idsOf(servers []quorum.Server) []fleet.NodeID {
 	return ids
 }
 
-// Eligible lists the hosts that hold a quorum certificate but do not vote and
-// are not about to: see Reconcile.
+// Eligible lists the hosts that hold a quorum certificate but do not vote. It omits those that
+// trust.json already lists as voters, because Reconcile is about to promote them.
 func (c *Control) Eligible(context.Context) ([]fleet.NodeID, error) {
 	servers, err := c.cfg.Quorum.Servers()
 	if err != nil {
