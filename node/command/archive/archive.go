@@ -169,14 +169,19 @@ func (a *Archivist) makeHistoryHere(_ context.Context, _ identity.Peer, req *rpc
 	}
 
 	digest, err := a.makeHistory(store, c)
-	if err == nil && digest != req.Digest {
-		err = fleet.Errorf(fleet.Conflict, "history of command %s has digest %s on this voter, expected %s", c.ID, digest, req.Digest)
+	if err != nil {
+		return &rpc.Empty{}, err
 	}
-	return &rpc.Empty{}, err
+	if digest != req.Digest {
+		return &rpc.Empty{}, fleet.Errorf(fleet.Conflict,
+			"history of command %s has digest %s on this voter, expected %s", c.ID, digest, req.Digest)
+	}
+	return &rpc.Empty{}, nil
 }
 
 // Run keeps the history store in sync with the state: it fetches missing histories and removes
-// unreferenced ones. It judges only a current state, and does so soon after this voter returns.
+// unreferenced ones. It skips a pass while this voter's state may be stale, and then retries sooner,
+// so that a voter that was offline catches up quickly.
 func (a *Archivist) Run(ctx context.Context) error {
 	syncer := &historySyncer{
 		a:        a,
@@ -202,6 +207,7 @@ func (a *Archivist) Run(ctx context.Context) error {
 	}
 }
 
+// A historySyncer holds what Run remembers between passes.
 type historySyncer struct {
 	a        *Archivist
 	before   *state.Store               // snapshot from the previous pass; may still have the rows of commands archived since

@@ -184,16 +184,13 @@ func (b *backlog) take(which func(group) bool) map[shard]group {
 	return batch
 }
 
+// run batches and proposes the queued rows until ctx is done. At most one normal and one urgent
+// batch are in flight. Rows that are still in the backlog at the end fail with NotLeader.
 func (c *collector) run(ctx context.Context) {
 	b := backlog{groups: map[shard]group{}}
 	var flushed, rushed chan struct{} // open while normal and urgent proposals, respectively, are in flight
 	var wg sync.WaitGroup
 	defer wg.Wait()
-	defer func() {
-		for _, g := range b.groups {
-			g.answer(commitResult{err: fleet.Errorf(fleet.NotLeader, "this host is no longer the leader")})
-		}
-	}()
 
 	for {
 		in := c.in
@@ -210,6 +207,9 @@ func (c *collector) run(ctx context.Context) {
 
 		select {
 		case <-ctx.Done():
+			for _, g := range b.groups {
+				g.answer(commitResult{err: fleet.Errorf(fleet.NotLeader, "this host is no longer the leader")})
+			}
 			return
 		case it := <-in:
 			b.put(it)
@@ -248,21 +248,12 @@ func (c *collector) propose(ctx context.Context, replies *sync.WaitGroup, batch 
 	var copied, wg sync.WaitGroup
 	if details := c.keepBatch(batch); len(details) > 0 {
 		copied.Go(func() { c.cfg.Copy(ctx, details) })
-		replies.Go(copied.Wait)
+		replies.Go(copied.Wait) // run must wait for the copy even if every proposal fails
 	}
 
 	for key, g := range batch {
 		wg.Go(func() {
-			e := &entry.Results{Stamp: c.cfg.Now().UnixNano(), Command: key.command, Attempt: key.attempt}
-			for _, w := range g {
-				e.Rows = append(e.Rows, w.row)
-			}
-			slices.SortFunc(e.Rows, func(a, b fleet.Invocation) int { return cmp.Compare(a.Index, b.Index) })
-
-			a, err := c.cfg.Propose(ctx, e)
-			if err == nil {
-				err = a.Err
-			}
+			index, err := c.commitGroup(ctx, key, g)
 			if err != nil {
 				c.cfg.Logger.Warn("failed to commit results", "command", key.command, "err", err)
 				g.answer(commitResult{err: err})
@@ -271,11 +262,26 @@ func (c *collector) propose(ctx context.Context, replies *sync.WaitGroup, batch 
 
 			replies.Go(func() {
 				copied.Wait()
-				g.answer(commitResult{index: a.Index})
+				g.answer(commitResult{index: index})
 			})
 		})
 	}
 	wg.Wait()
+}
+
+// commitGroup commits the rows of one shard, and returns the index of their log entry.
+func (c *collector) commitGroup(ctx context.Context, key shard, g group) (uint64, error) {
+	e := &entry.Results{Stamp: c.cfg.Now().UnixNano(), Command: key.command, Attempt: key.attempt}
+	for _, w := range g {
+		e.Rows = append(e.Rows, w.row)
+	}
+	slices.SortFunc(e.Rows, func(a, b fleet.Invocation) int { return cmp.Compare(a.Index, b.Index) })
+
+	a, err := c.cfg.Propose(ctx, e)
+	if err != nil {
+		return 0, err
+	}
+	return a.Index, a.Err
 }
 
 func (c *collector) keep(details [][]byte) error {
@@ -308,7 +314,7 @@ func (c *collector) keepBatch(batch map[shard]group) (details [][]byte) {
 	for key, g := range batch {
 		for index, w := range g {
 			if len(w.detail) > 0 {
-				group{index: w}.answer(commitResult{err: err})
+				w.answer(commitResult{err: err})
 				delete(g, index)
 			}
 		}
@@ -319,10 +325,14 @@ func (c *collector) keepBatch(batch map[shard]group) (details [][]byte) {
 	return nil
 }
 
-func (g group) answer(d commitResult) {
+func (g group) answer(result commitResult) {
 	for _, w := range g {
-		for _, reply := range w.replies {
-			reply <- d
-		}
+		w.answer(result)
+	}
+}
+
+func (w *waiting) answer(result commitResult) {
+	for _, reply := range w.replies {
+		reply <- result
 	}
 }

@@ -147,6 +147,7 @@ func (d *Dispatcher) Lead(ctx context.Context) error {
 		var resumed <-chan time.Time
 		for _, c := range store.OpenCommands() {
 			if store.HoldsCommand(c) {
+				// Automation is paused. Poll, because resuming it does not change any command.
 				resumed = time.After(time.Second)
 				continue
 			}

@@ -25,7 +25,7 @@ type follower struct {
 	mint   uint32             // mint number of the ticket
 	trust  uint32             // version of the trust.json that the ticket was signed under
 	tree   *ticket.Tree       // Merkle tree of the targets
-	rows   []fleet.Invocation // buffer of step
+	rows   []fleet.Invocation // the command's rows as of the current step; the memory is reused
 
 	restored bool // the command predates a restore
 
@@ -185,6 +185,7 @@ func (f *follower) throttle(ctx context.Context, c *fleet.Command) (handled bool
 const throttlePerTarget = 25 * time.Microsecond // pause per target
 
 // step sends the orders that are due and returns how long to wait before the next step.
+// lead lasts as long as the leadership, and ctx as long as the follower.
 func (f *follower) step(lead, ctx context.Context, store *state.Store, c *fleet.Command) (time.Duration, error) {
 	now := f.d.cfg.Now()
 	trust := store.Trust().Version
@@ -220,7 +221,13 @@ func (f *follower) step(lead, ctx context.Context, store *state.Store, c *fleet.
 		f.query(ctx, c, index)
 	}
 
-	ready := todo.due[orderDeliver]
+	return f.deliverDue(lead, ctx, store, c, todo.due[orderDeliver], now, wait)
+}
+
+// deliverDue obtains a ticket, and sends the command to the ready targets, through relays if there
+// are many. It returns wait, or a shorter time if it must retry sooner to get the ticket.
+func (f *follower) deliverDue(lead, ctx context.Context, store *state.Store, c *fleet.Command, ready []uint32,
+	now time.Time, wait time.Duration) (time.Duration, error) {
 	waiting := f.waiting(c, f.rows)
 	if len(ready)+len(waiting) == 0 || f.busy >= maxPerCommand {
 		return wait, nil
@@ -248,6 +255,7 @@ type agenda struct {
 	due     [len(orderNames)][]uint32 // targets that are due, by kind of order
 	nextDue time.Time                 // when the next host is due; zero if none is
 	giveUp  int64                     // earliest stamp at which a row expires
+	anyOpen bool                      // giveUp comes from an unfinished row
 }
 
 // wakeBy makes the next step happen at t or earlier.
@@ -255,6 +263,14 @@ func (a *agenda) wakeBy(t time.Time) {
 	if a.nextDue.IsZero() || t.Before(a.nextDue) {
 		a.nextDue = t
 	}
+}
+
+// expireBy records the deadline of an unfinished row.
+func (a *agenda) expireBy(stamp int64) {
+	if !a.anyOpen || stamp < a.giveUp {
+		a.giveUp = stamp
+	}
+	a.anyOpen = true
 }
 
 // survey updates each host's order from its row, and returns what is due. trust is the current
@@ -272,28 +288,17 @@ func (f *follower) survey(c *fleet.Command, trust uint32, now time.Time) agenda 
 	}
 
 	todo := agenda{giveUp: c.Created}
-	anyOpen := false
 	for i := range f.rows {
 		row := &f.rows[i]
 		kind, wanted := f.order(c, row)
 		h := f.hosts[row.Index]
-		if h == nil && wanted {
-			h = f.host(row.Index)
-		}
-		if wanted && kind != h.kind {
-			wasReleased := h.kind == orderRelease
-			h.setOrder(kind, now)
-			if wasReleased && kind == orderDeliver && c.Stopped() {
-				h.next = now.Add(releaseGrace)
-			}
+		if wanted {
+			h = f.assignOrder(c, row.Index, kind, now)
 		}
 
 		if !row.State.Final() {
-			at := giveUpAt(c, row, h != nil && h.accepted, h.since())
-			if !anyOpen || at < todo.giveUp {
-				todo.giveUp = at
-			}
-			anyOpen = true
+			accepted := h != nil && h.accepted
+			todo.expireBy(giveUpAt(c, row, accepted, h.since()))
 		}
 		if !wanted {
 			continue
@@ -319,6 +324,21 @@ func (f *follower) survey(c *fleet.Command, trust uint32, now time.Time) agenda 
 		}
 	}
 	return todo
+}
+
+// assignOrder makes kind the current order of a target, and returns the target's state.
+func (f *follower) assignOrder(c *fleet.Command, index uint32, kind order, now time.Time) *host {
+	h := f.host(index)
+	if kind == h.kind {
+		return h
+	}
+
+	wasReleased := h.kind == orderRelease
+	h.setOrder(kind, now)
+	if wasReleased && kind == orderDeliver && c.Stopped() {
+		h.next = now.Add(releaseGrace) // the release may still be on its way
+	}
+	return h
 }
 
 // expiryTime returns when to propose an Expire entry for a row whose deadline is giveUp.
@@ -611,9 +631,19 @@ func (f *follower) handleOutcome(ctx context.Context, c *fleet.Command, o outcom
 	}
 
 	now := f.d.cfg.Now()
-	answered := f.answered(ctx, c, h, o)
+	answered := f.recordResponse(ctx, c, h, o)
 	h.accepted = h.accepted || answered
+	f.trackRelayMiss(c, h, o, answered)
 
+	if o.kind != h.kind {
+		return // superseded; setOrder has scheduled the next send
+	}
+	f.scheduleNext(h, o, answered, now)
+}
+
+// trackRelayMiss remembers a relay that failed to reach a host. The relay is blamed only once the
+// host answers by another route, because the host may simply be offline.
+func (f *follower) trackRelayMiss(c *fleet.Command, h *host, o outcome, answered bool) {
 	switch {
 	case o.failedRelay != "":
 		h.failedRelay = o.failedRelay
@@ -625,10 +655,10 @@ func (f *follower) handleOutcome(ctx context.Context, c *fleet.Command, o outcom
 			f.d.cfg.Tree.Missed(c.Targets[o.index])
 		}
 	}
+}
 
-	if o.kind != h.kind {
-		return // superseded; setOrder has scheduled the next send
-	}
+// scheduleNext records the effect of a host's current order, and sets when to contact it again.
+func (f *follower) scheduleNext(h *host, o outcome, answered bool, now time.Time) {
 	switch {
 	case h.missing && o.kind == orderRelease:
 		h.next = time.Time{} // deliver without delay
@@ -650,8 +680,9 @@ func (f *follower) handleOutcome(ctx context.Context, c *fleet.Command, o outcom
 	}
 }
 
-// answered reports whether the host accepted the command or returned its result.
-func (f *follower) answered(ctx context.Context, c *fleet.Command, h *host, o outcome) bool {
+// recordResponse updates h from the host's response, and queues any new state or result for the log.
+// It reports whether the host accepted the command or returned its result.
+func (f *follower) recordResponse(ctx context.Context, c *fleet.Command, h *host, o outcome) (answered bool) {
 	if o.submitted {
 		return true
 	}

@@ -36,7 +36,8 @@ func Plan(created time.Time, items []rpc.CarryItem, direct int) [][]rpc.CarryIte
 	// do not move the others to new relays.
 	span := n
 	place := func(i int) int { return i }
-	if all := int(items[n-1].Index) + 1; all <= n+n/4 {
+	all := int(items[n-1].Index) + 1
+	if leftOut := all - n; leftOut <= n/4 {
 		span = all
 		place = func(i int) int { return int(items[i].Index) }
 	}
@@ -46,7 +47,9 @@ func Plan(created time.Time, items []rpc.CarryItem, direct int) [][]rpc.CarryIte
 	begin := 0
 	var branches [][]rpc.CarryItem
 	for i := range count {
-		end := sort.Search(n, func(j int) bool { return place(j) >= (i+1)*span/count })
+		// Each branch takes the items in an equal share of the span.
+		boundary := (i + 1) * span / count
+		end := sort.Search(n, func(j int) bool { return place(j) >= boundary })
 		if branch := hashOrder(created, items[begin:end]); len(branch) > 0 {
 			branch[0].Below = uint32(len(branch) - 1) // the first item relays to the others
 			branches = append(branches, branch)

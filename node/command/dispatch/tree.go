@@ -157,7 +157,8 @@ func (f *follower) newFanout(lead, ctx context.Context, store *state.Store, c *f
 		h := f.host(item.Index)
 		h.busy = true
 		h.stop = func() { // runs on the follower's goroutine
-			k.markReported(item.Index, false)
+			const answered = false // the order was superseded
+			k.markReported(item.Index, answered)
 			h.busy = false
 		}
 	}
@@ -255,27 +256,11 @@ func (k *fanout) reportHandler(lead context.Context) func(fleet.NodeID, []rpc.Ca
 // result. It rejects an invalid report by clearing its State, which relay.Parent checks.
 func (k *fanout) handleReport(lead context.Context, child fleet.NodeID, report *rpc.CarrySaid) *pendingAck {
 	node := k.cmd.Targets[report.Index]
-	var ack *pendingAck
 	var o outcome
 
 	switch {
 	case len(report.Result) > 0:
-		if k.has(report.Index) {
-			k.note(report, child)
-			return nil // the result already arrived by another route and is being acknowledged
-		}
-		reply := make(chan commitResult, 1)
-		if err := k.d.submit(lead, k.cmd, node, report.Result, report.Detail, reply); err != nil {
-			k.d.cfg.Logger.Warn("failed to accept result from host", "command", k.cmd.ID, "node", node, "relay", child, "err", err)
-			if fleet.KindOf(err) == fleet.Unavailable {
-				k.first(report.Index, outcome{err: err}) // a local failure, not the relay's; retry directly
-			} else {
-				report.State = 0
-			}
-			return nil
-		}
-		ack = &pendingAck{ticket.ResultIDOf(report.Result), reply}
-		o.submitted = true
+		return k.handleResult(lead, child, report)
 
 	case report.State == rpc.DeliverAccepted || report.State == rpc.DeliverStaged:
 		if err := k.receipt(node, report); err != nil {
@@ -290,16 +275,46 @@ func (k *fanout) handleReport(lead context.Context, child fleet.NodeID, report *
 		o.failedRelay = child
 
 	default:
+		// Any other state is unsigned, so the leader confirms it by contacting the host directly.
 		o.resp = &rpc.DeliverResponse{State: report.State, Reason: report.Reason}
 		o.failedRelay = child
 	}
 
+	k.recordReport(child, report, o)
+	return nil
+}
+
+// handleResult implements handleReport for a report that carries a result.
+func (k *fanout) handleResult(lead context.Context, child fleet.NodeID, report *rpc.CarrySaid) *pendingAck {
+	if k.has(report.Index) {
+		k.note(report, child)
+		return nil // the result already arrived by another route and is being acknowledged
+	}
+
+	node := k.cmd.Targets[report.Index]
+	reply := make(chan commitResult, 1)
+	if err := k.d.submit(lead, k.cmd, node, report.Result, report.Detail, reply); err != nil {
+		k.d.cfg.Logger.Warn("failed to accept result from host", "command", k.cmd.ID, "node", node, "relay", child, "err", err)
+		if fleet.KindOf(err) == fleet.Unavailable {
+			k.first(report.Index, outcome{err: err}) // a local failure, not the relay's; retry directly
+		} else {
+			report.State = 0 // marks the report as invalid for relay.Parent
+		}
+		return nil
+	}
+
+	k.recordReport(child, report, outcome{submitted: true})
+	return &pendingAck{result: ticket.ResultIDOf(report.Result), reply: reply}
+}
+
+// recordReport updates a target from a report that was not rejected. The follower gets only the
+// target's first outcome, so a later report that the command has started is recorded here.
+func (k *fanout) recordReport(child fleet.NodeID, report *rpc.CarrySaid, o outcome) {
 	k.note(report, child)
 	wasFirst := k.first(report.Index, o)
 	if !wasFirst && report.State == rpc.DeliverAccepted {
 		k.d.recordAccepted(k.cmd, report.Index, fleet.InProgress, "") // a staged target has started
 	}
-	return ack
 }
 
 // has reports whether a target's result has arrived.
@@ -485,8 +500,9 @@ func (k *fanout) blameWithholders() {
 	}
 }
 
-// released records that a target started after a direct release that followed a relayed one.
-// The relay is not blamed if it had already reported the start.
+// released records that a target started only after its relayed release was resent directly. That
+// counts against the relay, unless it had already reported the start. After maxLate such cases, the
+// relay is blamed, and its targets get their orders directly.
 func (k *fanout) released(index uint32) {
 	k.mu.Lock()
 	it := k.items[index]

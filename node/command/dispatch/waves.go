@@ -40,7 +40,7 @@ func (k *fanout) startBranches(ctx context.Context, wg *sync.WaitGroup, plan [][
 				for _, item := range branch {
 					k.first(item.Index, outcome{err: errBehind})
 				}
-				branch = nil
+				branch = nil // the follower now delivers to these targets, so none is left to start
 			case <-ctx.Done():
 				return
 			}

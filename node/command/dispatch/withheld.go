@@ -44,18 +44,8 @@ type cancelRetry struct {
 // leader, until ctx is done. With a healthy leader, it costs one message per host that takes
 // more than a few seconds to stop, and occasional retries to offline hosts.
 func (d *Dispatcher) DeliverCancels(ctx context.Context, isLeader func() bool) error {
-	retries := map[cancelTarget]*cancelRetry{}
-	type answer struct {
-		target cancelTarget
-		acked  bool
-	}
-	answers := make(chan answer, maxWithheld)
-	busy := 0
-	defer func() {
-		for ; busy > 0; busy-- {
-			<-answers
-		}
-	}()
+	s := &cancelSender{d: d, retries: map[cancelTarget]*cancelRetry{}, answers: make(chan cancelAnswer, maxWithheld)}
+	defer s.wait()
 
 	tick := time.NewTicker(withheldCheck)
 	defer tick.Stop()
@@ -63,33 +53,64 @@ func (d *Dispatcher) DeliverCancels(ctx context.Context, isLeader func() bool) e
 		select {
 		case <-ctx.Done():
 			return nil
-		case a := <-answers:
-			busy--
-			if retry := retries[a.target]; retry != nil {
-				retry.busy = false
-				retry.acked = a.acked
-				retry.due = d.cfg.Now().Add(retry.backoff)
-				retry.backoff = min(2*retry.backoff, lastWithheld)
-			}
-			continue
+		case a := <-s.answers:
+			s.record(a)
 		case <-tick.C:
-		}
-
-		if isLeader() {
-			clear(retries)
-			continue
-		}
-
-		for id, indexes := range d.withheld(retries, maxWithheld-busy) {
-			for node, req := range d.cancels(id, indexes) {
-				target := cancelTarget{id, req.Index}
-				retries[target].busy = true
-				busy++
-				go func() { // awaited above
-					answers <- answer{target, d.sendCancel(ctx, node, req)}
-				}()
+			if isLeader() {
+				clear(s.retries) // Lead delivers the cancellations
+			} else {
+				s.sendDue(ctx)
 			}
 		}
+	}
+}
+
+// A cancelSender is the state of DeliverCancels. Its methods run on that goroutine.
+type cancelSender struct {
+	d        *Dispatcher
+	retries  map[cancelTarget]*cancelRetry
+	answers  chan cancelAnswer
+	inFlight int // calls whose answer has not been received yet
+}
+
+type cancelAnswer struct {
+	target cancelTarget
+	acked  bool
+}
+
+// sendDue sends the cancellations that are due, in the background.
+func (s *cancelSender) sendDue(ctx context.Context) {
+	for id, indexes := range s.d.withheld(s.retries, maxWithheld-s.inFlight) {
+		for node, req := range s.d.cancels(id, indexes) {
+			target := cancelTarget{command: id, index: req.Index}
+			s.retries[target].busy = true
+			s.inFlight++
+			go func() { // awaited by wait
+				acked := s.d.sendCancel(ctx, node, req)
+				s.answers <- cancelAnswer{target: target, acked: acked}
+			}()
+		}
+	}
+}
+
+// record ends a call, and sets when to repeat it if the host did not acknowledge it.
+func (s *cancelSender) record(a cancelAnswer) {
+	s.inFlight--
+	retry := s.retries[a.target]
+	if retry == nil {
+		return // the target has finished, or this host has become the leader
+	}
+
+	retry.busy = false
+	retry.acked = a.acked
+	retry.due = s.d.cfg.Now().Add(retry.backoff)
+	retry.backoff = min(2*retry.backoff, lastWithheld)
+}
+
+// wait returns when all calls in flight have ended.
+func (s *cancelSender) wait() {
+	for range s.inFlight {
+		<-s.answers
 	}
 }
 
