@@ -138,15 +138,20 @@ func (r *run) poll(i int) {
 			step.Cancelled = true
 		}
 		r.pollCommand(i, stopped, late)
-		return
 	case step.Children != nil:
 		step.Cancelled = step.Cancelled || stopped || late
 		r.pollChildren(i, stopped, late)
-		return
 	case stopped || r.e.Halted:
 		r.endStep(i, fleet.ExecutionCancelled, nil)
-		return
+	default:
+		r.pollAction(i, late)
 	}
+}
+
+// pollAction polls step i, which has neither a command nor child runs. If it is past its deadline
+// (late) and still cannot end, it times out.
+func (r *run) pollAction(i int, late bool) {
+	step := &r.e.Steps[i]
 
 	var waiting error // what the step still waits for
 	switch s := r.book.Step(step.Task); s.Action {
@@ -216,7 +221,7 @@ func (r *run) call(i int, s *runbook.Step) error {
 	case runbook.DescribeEC2:
 		trustInstances(outputs, s, response.Data, request)
 	}
-	setErr := r.set(outputs)
+	setErr := r.set(outputs) // keep the outputs that are known, even if others are not
 	if err := cmp.Or(err, setErr); err != nil {
 		return err
 	}

@@ -163,7 +163,8 @@ func (r *run) wasApproverAt(by *fleet.Operator, approvers *fleet.Approvers, stam
 	return err == nil && !person.Over(stamp) && policy.IsApprover(approvers, person)
 }
 
-// decide counts the answers to a step. It returns what was approved, or the denial, or neither.
+// decide counts the answers to a step. Steps are numbered from 1, and step 0 is the request for a
+// role. It returns what was approved, or the denial, or neither if more approvals are needed.
 func (r *run) decide(step int, approvers *fleet.Approvers) (approved *plan, counted []fleet.AnswerView, denial error) {
 	// The subject is derived only if there is an approval to compare it with.
 	var p *plan
@@ -226,7 +227,7 @@ func decisionText(approved bool) string {
 func (r *run) pollApproval(i int, s *runbook.Step) {
 	approved, counted, err := r.decide(i+1, r.e.Steps[i].Approvers)
 	if approved == nil && err == nil {
-		return
+		return // more approvals are needed
 	}
 
 	decisions := []map[string]string{}
@@ -286,20 +287,11 @@ func (r *run) awaitRole() bool {
 // Approval returns an execution's pending approval request, or else its most recent one, or
 // nil. The subject is included only if detailed is set.
 func Approval(v state.View, row *state.Execution, in Input, detailed bool) *fleet.ApprovalView {
+	r := &run{View: v, in: in, e: row.Execution}
 	step, approvers := raftfsm.Awaited(v, &row.Execution)
 	view := &fleet.ApprovalView{Waiting: approvers != nil}
-	for i := len(row.Steps); i > 0 && approvers == nil; i-- {
-		step = i
-		approvers = row.Steps[i-1].Approvers
-	}
-
-	r := &run{View: v, in: in, e: row.Execution}
-	if approvers == nil && row.Role != "" {
-		// Step 0 is the request for the role. If the role had no approvers by the end, use the original ones.
-		asked := v.Signal(row.ID, fleet.SignalStart).Stamp
-		ended := max(asked, r.waitedUntil(0))
-		step = 0
-		approvers = cmp.Or(v.ApproversAt(row.Role, ended), v.ApproversAt(row.Role, asked))
+	if !view.Waiting {
+		step, approvers = r.lastApprovalRequest()
 	}
 	if approvers == nil {
 		return nil
@@ -325,6 +317,24 @@ func Approval(v state.View, row *state.Execution, in Input, detailed bool) *flee
 	}
 	view.Answers = append([]fleet.AnswerView{}, r.answers(step, approvers, digest)...)
 	return view
+}
+
+// lastApprovalRequest returns the number and the approvers of the last step that asked for
+// approval. approvers is nil if the execution never asked.
+func (r *run) lastApprovalRequest() (step int, approvers *fleet.Approvers) {
+	for i := range slices.Backward(r.e.Steps) {
+		if r.e.Steps[i].Approvers != nil {
+			return i + 1, r.e.Steps[i].Approvers
+		}
+	}
+	if r.e.Role == "" {
+		return 0, nil
+	}
+
+	// Step 0 is the request for the role. If the role had no approvers by the end, use the original ones.
+	asked := r.Signal(r.e.ID, fleet.SignalStart).Stamp
+	ended := max(asked, r.waitedUntil(0))
+	return 0, cmp.Or(r.ApproversAt(r.e.Role, ended), r.ApproversAt(r.e.Role, asked))
 }
 
 // describeSubject adds the current subject of a waiting request to its view.
@@ -374,6 +384,7 @@ func CheckStart(v state.View, req *entry.SignalV1, by *fleet.Operator, in Input)
 		}
 	}
 
+	// Try the first action of the execution. It changes only r, which is discarded.
 	switch {
 	case req.Type == fleet.AccessType:
 		return r.issueLease(req)

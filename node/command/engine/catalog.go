@@ -140,18 +140,16 @@ func (r *run) active(settled int64) *Active {
 	r.window = association.Rollout(content)
 	r.pins = append([]fleet.ExecutionUse{}, r.e.Uses...) // not nil, even if the rollout read nothing
 	if r.installs() {
-		r.pins = nil
+		r.pins = nil // each installation reads the current baseline
 	}
 
 	task := &r.window.Tasks[0]
-	r.owner, a.Err = r.ActiveOwner(version, r.LastStamp())
-	if a.Err == nil {
-		a.bound, a.Err = r.bind(task, nil)
-	}
+	b, err := r.bindAsOwner(version, task)
+	if err != nil {
+		a.Err = err
+		a.Problem = short(err.Error())
 
-	if a.Err != nil {
-		a.bound = nil
-		a.Problem = short(a.Err.Error())
+		// The association stays assigned to the owner's hosts, so that they report the problem.
 		need := partialPermission(task)
 		if r.owner != nil && policy.Of(r.owner).Allows(need) {
 			a.permitted = r.permitted(need)
@@ -159,12 +157,22 @@ func (r *run) active(settled int64) *Active {
 		return a
 	}
 
+	a.bound = b
 	a.permitted = r.permitted(a.bound.need)
 	if !commandbuild.NeedsBaselines(a.bound.req) {
 		a.job = association.Job{Document: a.bound.content, Parameters: a.bound.req.Parameters, RunAs: content.RunAs}.Encode()
 		a.Job = fleet.Sum(a.job)
 	}
 	return a
+}
+
+// bindAsOwner sets r.owner to the owner of version, and binds task with their current permissions.
+func (r *run) bindAsOwner(version *fleet.DefinitionVersion, task *fleet.WindowTask) (_ *bound, err error) {
+	r.owner, err = r.ActiveOwner(version, r.LastStamp())
+	if err != nil {
+		return nil, err
+	}
+	return r.bind(task, nil)
 }
 
 // Selector returns a predicate that matches an association's hosts. An association with a

@@ -189,35 +189,49 @@ func (r *run) child(i int, all *fleet.Children, n int) *run {
 		}
 	}
 
-	// The child inherits the approval. The subject names its steps "PARENT-STEP/STEP".
-	if approved := r.e.Approved; approved != nil && i < len(r.e.Steps) {
-		c.e.Approved = &fleet.Approved{Index: approved.Index, Uses: approved.Uses}
-		for _, hosts := range approved.Hosts {
-			if step, ok := strings.CutPrefix(hosts.Step, r.e.Steps[i].Task+"/"); ok {
-				c.e.Approved.Hosts = append(c.e.Approved.Hosts, fleet.ApprovedHosts{Step: step, Digest: hosts.Digest})
-			}
-		}
+	if r.e.Approved != nil && i < len(r.e.Steps) {
+		c.e.Approved = inheritedApproval(r.e.Approved, r.e.Steps[i].Task)
 	}
 
-	given := map[string]runbook.Value{}
+	given, target := childInputs(all, n)
+	c.e.Run.Target = target
+	c.broken = c.setInputs(given)
+	return c
+}
+
+// inheritedApproval returns the part of a parent's approval that applies to the child runs of one
+// of its steps. The parent's subject names their steps "PARENT-STEP/STEP".
+func inheritedApproval(parent *fleet.Approved, parentStep string) *fleet.Approved {
+	approved := &fleet.Approved{Index: parent.Index, Uses: parent.Uses}
+	for _, hosts := range parent.Hosts {
+		if step, ok := strings.CutPrefix(hosts.Step, parentStep+"/"); ok {
+			approved.Hosts = append(approved.Hosts, fleet.ApprovedHosts{Step: step, Digest: hosts.Digest})
+		}
+	}
+	return approved
+}
+
+// childInputs returns the parameters of child run n, and the host or values that distinguish it
+// from its siblings.
+func childInputs(all *fleet.Children, n int) (given map[string]runbook.Value, target string) {
+	given = map[string]runbook.Value{}
 	for _, v := range all.Parameters {
 		given[v.Name] = runbook.Load(v)
 	}
+
 	switch {
 	case n < len(all.Hosts):
-		c.e.Run.Target = string(all.Hosts[n])
-		given[all.Target] = runbook.Value{Data: c.e.Run.Target}
+		target = string(all.Hosts[n])
+		given[all.Target] = runbook.Value{Data: target}
 	case n < len(all.Each):
 		var texts []string
 		for _, v := range all.Each[n] {
 			given[v.Name] = runbook.Load(v)
 			texts = append(texts, given[v.Name].Texts()...)
 		}
-		c.e.Run.Target = short(strings.Join(texts, ","))
+		target = short(strings.Join(texts, ","))
 	}
-
-	c.broken = c.setInputs(given)
-	return c
+	return given, target
 }
 
 // CountChildren counts the runs that step i has started, by status.
@@ -296,11 +310,11 @@ func (r *run) nextChild(row *state.Execution) *run {
 	return nil
 }
 
-// settleChildren reports whether the child runs of step i have finished. It returns an error
-// unless all succeeded. If all is set, it does not wait, and open runs count as failed.
-func (r *run) settleChildren(i int, all bool) (over bool, _ error) {
+// settleChildren reports whether the child runs of step i have finished, and if so stores their
+// counts in the step. It then returns an error unless all succeeded.
+func (r *run) settleChildren(i int, mode settleMode) (over bool, _ error) {
 	n, failed := CountChildren(r.View, &r.e, i)
-	if !all && (n.Running > 0 || r.wantsChildren(i, n)) {
+	if mode == awaitRunning && (n.Running > 0 || r.wantsChildren(i, n)) {
 		return false, nil
 	}
 
@@ -322,6 +336,7 @@ func (r *run) settleChildren(i int, all bool) (over bool, _ error) {
 		n.Failed, step.Children.Count, n.NotStarted, failed.ID[:8], failed.Reason)
 }
 
+// withoutInputs returns a copy without the hosts and parameters, which are needed only to start runs.
 func withoutInputs(all *fleet.Children) *fleet.Children {
 	if all == nil {
 		return nil
@@ -336,8 +351,9 @@ func withoutInputs(all *fleet.Children) *fleet.Children {
 	}
 }
 
+// pollChildren ends step i of a runbook once its child runs have ended.
 func (r *run) pollChildren(i int, stopped, late bool) {
-	over, err := r.settleChildren(i, false)
+	over, err := r.settleChildren(i, awaitRunning)
 	if !over {
 		return
 	}

@@ -65,7 +65,6 @@ func (r *run) start(task *fleet.WindowTask) {
 // several steps if it has canaries, or more hosts than fit in one command.
 func (r *run) send(task *fleet.WindowTask, step *fleet.ExecutionStep) error {
 	first := r.lastStep(task.Name) == nil
-	splits := r.Features() >= entry.RoundLevel
 	earlier := r.tally(task.Name)
 
 	// The ID is deterministic, so that after a restore hosts recognize the command and do not run
@@ -84,27 +83,16 @@ func (r *run) send(task *fleet.WindowTask, step *fleet.ExecutionStep) error {
 	if err != nil {
 		return err
 	}
-	targets := window.TargetsOf(r.window, task)
-	if err := r.checkApprovedHosts(task.Name, targets); err != nil {
+	hosts, err := r.pendingHosts(task, b, first)
+	if err != nil {
 		return err
 	}
-	r.noteLeftOut(targets, b.need)
-
-	hosts := r.remaining(task, b.need)
 	if r.association != nil {
 		mark := association.Mark{Name: r.e.Name, Version: r.e.Version, Revision: r.e.Revision}
 		b.req.Parameters[document.Association] = mark.Values()
-		if !b.installs && !splits { // hosts that are left out would never install
-			hosts = r.rolloutHosts(task, b, hosts, first)
-		}
 	}
 
-	switch {
-	case first && len(hosts) == 0:
-		return errNoHosts
-	case !splits && len(hosts) > r.maxHosts():
-		return r.checkCount(hosts)
-	case stopRounds(step, earlier, len(hosts)):
+	if stopRounds(step, earlier, len(hosts)) {
 		return nil
 	}
 	if err := r.checkHosts(b, hosts); err != nil {
@@ -132,6 +120,41 @@ func (r *run) send(task *fleet.WindowTask, step *fleet.ExecutionStep) error {
 		return errMayRepeat
 	}
 
+	step.Command = id
+	r.attachCommand(task, step, b, command, hosts)
+	return nil
+}
+
+// pendingHosts returns the hosts that a task has yet to run on, and records those that the owner's
+// roles leave out. first is set for the task's first step.
+func (r *run) pendingHosts(task *fleet.WindowTask, b *bound, first bool) ([]*fleet.Node, error) {
+	targets := window.TargetsOf(r.window, task)
+	if err := r.checkApprovedHosts(task.Name, targets); err != nil {
+		return nil, err
+	}
+	r.noteLeftOut(targets, b.need)
+	hosts := r.remaining(task, b.need)
+
+	// Without rounds, the hosts must fit in one command. An association can omit the excess, because
+	// hosts apply it by themselves later. They never do that for a patch installation.
+	hasRounds := r.Features() >= entry.RoundLevel
+	if !hasRounds && r.association != nil && !b.installs {
+		hosts = r.rolloutHosts(task, b, hosts, first)
+	}
+
+	switch {
+	case first && len(hosts) == 0:
+		return nil, errNoHosts
+	case !hasRounds && len(hosts) > r.maxHosts():
+		return nil, r.checkCount(hosts)
+	}
+	return hosts, nil
+}
+
+// attachCommand makes the record carry a command for hosts, and describes the command in its step.
+func (r *run) attachCommand(
+	task *fleet.WindowTask, step *fleet.ExecutionStep, b *bound, command *entry.DerivedCommand, hosts []*fleet.Node,
+) {
 	if step.Canaries || step.More { // the next step re-evaluates which voters to include
 		step.Withheld = 0
 		step.Reason = ""
@@ -143,12 +166,10 @@ func (r *run) send(task *fleet.WindowTask, step *fleet.ExecutionStep) error {
 	}
 
 	step.Turns = r.takesTurns(b, hosts)
-	step.Command = id
 	step.Digest = command.Digest()
 	step.Installs = b.installs
 	step.NotAfter = r.in.Stamp + r.e.StartBy - r.in.Time // the cutoff, in fleet time
 	r.command = command
-	return nil
 }
 
 // startRunbookTask fills in the step of a task that starts child runs instead of a command.
@@ -231,7 +252,8 @@ func (r *run) comment(step *fleet.ExecutionStep) string {
 	return text[:min(len(text), maxComment)] // names are ASCII
 }
 
-// limit sets the rate control and the delivery time of a step.
+// limit sets the rate control and the delivery time in b's request, from task or the defaults.
+// Canaries tolerate no failure.
 func limit(task *fleet.WindowTask, b *bound, canaries bool, hosts int) {
 	concurrency := fleet.Unlimited
 	maxErrors := fleet.Unlimited
@@ -392,6 +414,7 @@ func (r *run) bindDocument(b *bound) (err error) {
 		}
 	}
 
+	// Mark a check that release 0.3.0 would run for real, because a step lacks the input check.
 	checkOnly := r.Features() >= entry.CheckLevel && document.AsksForCheck(req.Parameters)
 	if checkOnly && len(document.Inspect(b.document, req.Parameters).Implied) > 0 {
 		req.Parameters[document.CheckNeedsUpgrade] = []string{"true"}

@@ -153,16 +153,20 @@ func (r *run) hold(held []fleet.HeldLabel, n *fleet.Node, tags []entry.Tag, temp
 	count := len(n.Labels)
 	for _, t := range tags {
 		l := fleet.HeldLabel{Host: n.ID, Key: t.Key, Value: t.Value}
-		switch value, has := n.Labels[t.Key]; {
-		case !has:
+		value, has := n.Labels[t.Key]
+		if !has {
 			count++
-		case temporary && value != t.Value:
-			return nil, fleet.Errorf(fleet.Conflict, "%s already has the label %s=%s, which a temporary label would lose",
-				n.Name, t.Key, value)
-		case !raftfsm.HeldByRun(r.View, l):
+		}
+		if !temporary {
 			continue
 		}
-		if temporary {
+
+		if has && value != t.Value {
+			return nil, fleet.Errorf(fleet.Conflict, "%s already has the label %s=%s, which a temporary label would lose",
+				n.Name, t.Key, value)
+		}
+		permanent := has && !raftfsm.HeldByRun(r.View, l)
+		if !permanent {
 			held = append(held, l)
 		}
 	}

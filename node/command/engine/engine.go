@@ -60,30 +60,53 @@ type Input struct {
 // Next returns the next entry without signatures and stamp, or nil if there is nothing to do.
 func Next(v state.View, in Input) (*entry.Derive, error) {
 	r := &run{View: v, in: in}
-	var before []byte // the stored record; nil forces a new one, even if nothing changes
-	var err error
-	due := true
-	switch row := v.Execution(in.Execution); {
-	case row != nil && row.Open():
+
+	if row := v.Execution(in.Execution); row != nil {
+		if !row.Open() {
+			return nil, nil
+		}
+		var before []byte
 		if !r.needsSpare(row) {
 			before = wire.MustMarshal(&row.Execution)
 		}
 		r.resume(row)
-	case row != nil:
-		due = false
-	case in.Parent != "":
-		r = r.nextChild(v.Execution(in.Parent))
-		due = r != nil
-	case in.Trigger != nil:
-		due, err = r.triggered()
-	case in.Association != "":
-		due, err = r.changed()
-	default:
-		due, err = r.scheduled()
+		return r.nextEntry(before)
 	}
-	if err != nil || !due {
+
+	if in.Parent != "" {
+		child := r.nextChild(v.Execution(in.Parent))
+		if child == nil {
+			return nil, nil
+		}
+		return child.nextEntry(nil)
+	}
+
+	due, err := r.startIfDue()
+	if err != nil {
 		return nil, err
 	}
+	if !due {
+		return nil, nil
+	}
+	return r.nextEntry(nil)
+}
+
+// startIfDue sets r.e to a new execution of the Input's trigger, association or window, and reports
+// whether one is due.
+func (r *run) startIfDue() (due bool, _ error) {
+	switch {
+	case r.in.Trigger != nil:
+		return r.triggered()
+	case r.in.Association != "":
+		return r.changed()
+	default:
+		return r.scheduled()
+	}
+}
+
+// nextEntry advances r.e as far as it can, and returns the entry that records it. There is no entry
+// if r.e still has the encoding before, so nil forces one even if nothing has changed.
+func (r *run) nextEntry(before []byte) (*entry.Derive, error) {
 	if r.e.Status == fleet.ExecutionPending {
 		return nil, nil // a run stays pending until its role is approved
 	}
@@ -102,13 +125,13 @@ func Next(v state.View, in Input) (*entry.Derive, error) {
 	}
 
 	r.e.Sequence++
-	trust := v.Trust()
+	trust := r.Trust()
 	record := entry.Derived{
 		Fleet:        trust.Fleet,
 		Epoch:        trust.Epoch,
 		TrustVersion: trust.Version,
-		Stamp:        in.Stamp,
-		Index:        in.Index,
+		Stamp:        r.in.Stamp,
+		Index:        r.in.Index,
 		Execution:    r.e,
 		Offline:      r.offline,
 	}
@@ -142,6 +165,9 @@ const (
 	// sizeMargin is left free for the parts of a record or entry that the size checks do not count.
 	sizeMargin = 8 << 10
 
+	// offlineIndexSize is how many bytes the size checks count for each host in run.offline.
+	offlineIndexSize = 4
+
 	// maxOpenRecord leaves room in a record for the outputs of a step and for the end of the execution.
 	maxOpenRecord = entry.MaxRecord - runbook.MaxValues - 2*maxUses - sizeMargin
 )
@@ -151,7 +177,7 @@ func (r *run) checkSize() error {
 	if r.command == nil {
 		return r.checkRoom(0)
 	}
-	return r.checkRoom(len(r.command.Request) + len(r.command.Document) + 4*len(r.offline))
+	return r.checkRoom(len(r.command.Request) + len(r.command.Document) + offlineIndexSize*len(r.offline))
 }
 
 // checkRoom checks that an entry can hold the record and a command of this many bytes.
@@ -164,7 +190,7 @@ func (r *run) checkRoom(command int) error {
 	return nil
 }
 
-// run is one derivation.
+// run is one derivation. Its methods read the state and modify e, which becomes the next record.
 type run struct {
 	state.View
 	in Input
@@ -190,9 +216,9 @@ type run struct {
 	unapproved *fleet.Operator // the requester's permissions without the requested role
 
 	command *entry.DerivedCommand // command sent by a newly added step
-	offline []uint32
-	effect  *entry.DerivedEffect
-	retry   error // why nothing can be derived yet
+	offline []uint32              // indexes of the targets of command that the leader reports offline
+	effect  *entry.DerivedEffect  // the label change or lease that the record carries
+	retry   error                 // why nothing can be derived yet
 
 	coveredBy string // see TriggerDue
 }
@@ -213,13 +239,13 @@ func (r *run) resume(row *state.Execution) {
 		r.requested()
 	case r.Endorsed(row):
 		r.load()
-	case row.Run != nil:
+	case row.Run != nil: // a runbook's run, whose signatures no longer count
 		r.e.Halted = true
 		r.endRun(fleet.ExecutionFailed, notEndorsed)
-	default:
+	default: // the same for an execution with tasks
 		r.load()
 		r.e.Halted = true
-		r.settle(true)
+		r.settle(abandonRunning)
 		r.finish(fleet.ExecutionFailed, notEndorsed)
 	}
 }
@@ -281,32 +307,39 @@ func (r *run) use(version *fleet.DefinitionVersion) {
 }
 
 // prepare checks and loads an execution that an operator asked for.
-func (r *run) prepare() (err error) {
+func (r *run) prepare() error {
 	req := r.startSignal()
 	r.e.Owner = r.e.StartedBy
 	if version := r.Newest(req.Type, req.Name); version != nil && req.Type != fleet.RunbookType {
 		r.use(version)
 	}
 
-	by := r.starter
-	if by == nil {
-		by, err = r.Starter(&r.e, r.in.Stamp)
-	}
-	if err == nil {
-		err = raftfsm.MayStart(r.View, by, req)
-	}
+	by, err := r.authorizeStart(req)
 	if req.Role != "" {
 		r.unapproved = by
 	}
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
-	case req.Type == fleet.RunbookType:
+	}
+
+	if req.Type == fleet.RunbookType {
 		return r.prepareRun(req, by)
 	}
 
 	r.load()
 	return r.broken
+}
+
+// authorizeStart returns the operator who asked for the execution, and an error unless they may start it.
+func (r *run) authorizeStart(req *entry.SignalV1) (by *fleet.Operator, err error) {
+	by = r.starter
+	if by == nil {
+		by, err = r.Starter(&r.e, r.in.Stamp)
+		if err != nil {
+			return by, err
+		}
+	}
+	return by, raftfsm.MayStart(r.View, by, req)
 }
 
 // requested starts or declines an execution that an operator asked for.
@@ -420,6 +453,7 @@ func (r *run) scheduled() (bool, error) {
 	return true, nil
 }
 
+// earlier returns the suffix for the reason of a record that covers this many scheduled runs.
 func earlier(runs int) string {
 	switch runs {
 	case 1:
@@ -440,7 +474,7 @@ func (r *run) miss(runs int) {
 	r.decline(fleet.ExecutionMissed, reason)
 }
 
-// begin starts an execution, unless something prevents it.
+// begin starts an execution, unless something prevents it. runs is how many runs its record covers.
 func (r *run) begin(runs int) {
 	if r.broken != nil {
 		r.decline(fleet.ExecutionFailed, r.broken.Error())
@@ -482,6 +516,7 @@ func (r *run) frozen() string {
 // maxReason is SSM's limit for StatusDetails.
 const maxReason = 250
 
+// short truncates a reason to maxReason bytes of valid UTF-8.
 func short(reason string) string {
 	if len(reason) > maxReason {
 		reason = reason[:maxReason-3] + "..."

@@ -84,8 +84,8 @@ func (r *run) earlierPermissions(d *fleet.Definition, need policy.Request) (test
 	return tests
 }
 
-// handover is a version that kept the content of the one before it. It tells what was covered
-// until then only for hosts that have not changed since, because labels have no history.
+// A handover is a version with the same content as the one before it, as when only the owner
+// changes. Labels have no history, so had applies only to hosts that are unchanged since index.
 type handover struct {
 	index uint64
 	had   func(policy.Host) bool // by the roles of the earlier owner

@@ -32,8 +32,11 @@ func (r *run) startLock(step *fleet.ExecutionStep, s *runbook.Step) error {
 
 func (r *run) hostsToLock(s *runbook.Step) (ids []fleet.NodeID, _ error) {
 	target, err := r.targetOf(s, r.scope)
-	if target == nil {
+	if err != nil {
 		return nil, err
+	}
+	if target == nil { // the lock has only a name
+		return nil, nil
 	}
 
 	hosts := r.selected([]fleet.WindowTarget{*target}, anyCommand)

@@ -81,6 +81,7 @@ type Called struct {
 // StepError is why a step of a runbook would fail. Only an outlook finds it before the run.
 type StepError struct{ error }
 
+// Unwrap returns the underlying error.
 func (e StepError) Unwrap() error { return e.error }
 
 // maxOutlookRunbooks limits how many nested runbooks one outlook examines.
@@ -226,18 +227,16 @@ func (o *outlook) addRunbook(
 
 // addStep adds one step of r's runbook. The other arguments and the result are those of addRunbook.
 func (o *outlook) addStep(r *run, s *runbook.Step, start *runbook.Child, suffix string) (secrets []string) {
-	inputs := &expectedInputs{book: r.book, start: start, inWindow: o.of.Type == fleet.WindowType}
-	check := func(err error) bool {
-		if err != nil && o.problem == nil && inputs.certain(err) {
-			o.problem = StepError{fmt.Errorf("step %s of runbook %s: %w", s.Name, r.e.Name, err)}
-		}
-		inputs.reset()
-		return err == nil
+	step := &stepOutlook{
+		outlook: o,
+		run:     r,
+		step:    s,
+		inputs:  expectedInputs{book: r.book, start: start, inWindow: o.of.Type == fleet.WindowType},
 	}
 
 	approvers := s.Approvers(func(name string) (runbook.Value, error) { return expectedValue(r.book, start, name) })
 	if approvers != nil {
-		check(ApproversProblem(r.View, approvers, o.author, r.in.Stamp))
+		step.noteProblem(ApproversProblem(r.View, approvers, o.author, r.in.Stamp))
 		return nil
 	}
 
@@ -246,20 +245,14 @@ func (o *outlook) addStep(r *run, s *runbook.Step, start *runbook.Child, suffix 
 	var command *bound // nil if it depends on the run
 	switch {
 	case s.SendsCommand():
-		check(policy.Of(r.owner).Check(anyCommand))
-		if _, b, err := r.bindStep(s, inputs.scope); check(err) {
-			command = b
-			need = b.need
-			part.Secrets = b.secrets
-			part.Packages = b.packages()
+		command = step.bindCommand()
+		if command != nil {
+			need = command.need
+			part.Secrets = command.secrets
+			part.Packages = command.packages()
 		}
 	case s.Action == runbook.ActionRunbook:
-		if c, err := s.Child(inputs.scope); check(err) {
-			o.exposeRunbook(r, c.Runbook, r.book.FollowDocuments)
-			if child, version, err := r.childRunbook(c.Runbook); check(err) {
-				part.Secrets = o.addRunbook(r, child, version, c, " of "+part.Name)
-			}
-		}
+		part.Secrets = step.addChildRunbook(part.Name)
 	default:
 		return nil
 	}
@@ -269,15 +262,63 @@ func (o *outlook) addStep(r *run, s *runbook.Step, start *runbook.Child, suffix 
 		if start != nil && name == start.TargetParameter {
 			secrets = append(secrets, part.Secrets...)
 		}
-		return inputs.scope(name)
+		return step.inputs.scope(name)
 	}
-	if target, err := r.targetOf(s, hostScope); check(err) && target != nil {
+	target, err := r.targetOf(s, hostScope)
+	step.noteProblem(err)
+	if err == nil && target != nil {
 		part.Reach = r.reach(o.of, []fleet.WindowTarget{*target}, need)
 		o.parts = append(o.parts, part)
 	}
 
-	o.exposeStep(r, s, command, part.Reach, inputs.scope)
+	o.exposeStep(r, s, command, part.Reach, step.inputs.scope)
 	return secrets
+}
+
+// stepOutlook examines one step of a runbook for an outlook.
+type stepOutlook struct {
+	outlook *outlook
+	run     *run
+	step    *runbook.Step
+	inputs  expectedInputs
+}
+
+// noteProblem keeps err if it is the outlook's first problem and the run would get it too. That
+// depends on the values read since the last call, so call it after each evaluation, even with nil.
+func (s *stepOutlook) noteProblem(err error) {
+	if err != nil && s.outlook.problem == nil && s.inputs.certain(err) {
+		s.outlook.problem = StepError{fmt.Errorf("step %s of runbook %s: %w", s.step.Name, s.run.e.Name, err)}
+	}
+	s.inputs.reset()
+}
+
+// bindCommand returns the step's command, or nil if it cannot be bound before the run.
+func (s *stepOutlook) bindCommand() *bound {
+	s.noteProblem(policy.Of(s.run.owner).Check(anyCommand))
+
+	_, command, err := s.run.bindStep(s.step, s.inputs.scope)
+	s.noteProblem(err)
+	if err != nil {
+		return nil
+	}
+	return command
+}
+
+// addChildRunbook adds the runbook that the step starts, and returns the secrets that the step's hosts need.
+func (s *stepOutlook) addChildRunbook(partName string) (secrets []string) {
+	child, err := s.step.Child(s.inputs.scope)
+	s.noteProblem(err)
+	if err != nil {
+		return nil
+	}
+	s.outlook.exposeRunbook(s.run, child.Runbook, s.run.book.FollowDocuments)
+
+	name, version, err := s.run.childRunbook(child.Runbook)
+	s.noteProblem(err)
+	if err != nil {
+		return nil
+	}
+	return s.outlook.addRunbook(s.run, name, version, child, " of "+partName)
 }
 
 // expectedInputs evaluates the inputs of a step before the run, and tracks what they refer to.

@@ -146,6 +146,8 @@ func (r *run) checkRunnable(task *fleet.WindowTask, b *bound) error {
 	hosts := r.remaining(task, b.need)
 	values := b.req.Parameters
 	only := strings.Join(values["InstallOverrideList"], "")
+
+	// An entry of Like has four lines: its format version, platform, hosts and packages.
 	lacksVersions := func(entry string) bool { return strings.Count(entry, "\n") < 3 }
 
 	switch {

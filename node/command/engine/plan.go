@@ -365,7 +365,7 @@ func (r *run) planReference(p *plan, ref runbook.Reference) {
 // planLabels adds a step that changes labels, because those can grant access.
 func (r *run) planLabels(p *plan, step string, s *runbook.Step, scope runbook.Scope) {
 	api, request, err := s.Call(scope)
-	if err != nil {
+	if err != nil { // the inputs may not be known yet, but a literal Api still identifies a label change
 		api, _ = s.Inputs["Api"].(string)
 	}
 	if api != runbook.AddTags && api != runbook.RemoveTags && s.Action != runbook.ActionTags {

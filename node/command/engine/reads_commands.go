@@ -97,15 +97,18 @@ func (r *run) listCommands(req *ssm.ListCommandsRequest) (any, error) {
 
 	result := ssm.ListCommandsResult{Commands: []ssm.Command{}}
 	c, err := r.readableCommand(req.CommandId, req.InstanceId)
-	if err == nil && req.InstanceId != "" {
+	if err != nil {
+		return nil, err
+	}
+	if req.InstanceId != "" {
 		if len(c.rows) == 0 {
 			return result, nil
 		}
 		// InstanceId only selects the command. The counts cover all readable hosts.
 		c, err = r.readableCommand(req.CommandId, "")
-	}
-	if err != nil {
-		return nil, err
+		if err != nil {
+			return nil, err
+		}
 	}
 
 	// Only an ended command can be a success, so a waiting step verifies no signature before then.

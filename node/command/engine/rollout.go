@@ -189,6 +189,8 @@ func (r *run) beginRollout() error {
 	if last := r.Rollouts(r.e.Name).Last; last != nil && last.Source == r.e.Source {
 		r.e.Due = max(r.e.Due, last.Due+1) // Due orders a version's rollouts, even if clocks are set back
 	}
+
+	// The revision identifies the version together with the definitions that it uses.
 	version := r.SourceOf(&r.e)
 	revision := fleet.Sum(fmt.Appendf(uses, "%d %s", version.Stamp, version.Content))
 	r.e.Revision = revision.String()[:32]
@@ -255,13 +257,18 @@ func (r *run) rolloutHosts(task *fleet.WindowTask, b *bound, hosts []*fleet.Node
 	if commandbuild.NeedsBaselines(b.req) { // leave room for the baselines, which list each host a second time
 		room -= entry.MaxTargetNodes / 2
 	}
-	return slices.DeleteFunc(hosts, func(n *fleet.Node) bool {
-		if slices.Contains(canaries, n) {
-			return false
+
+	var kept []*fleet.Node
+	for _, n := range hosts {
+		switch {
+		case slices.Contains(canaries, n):
+			kept = append(kept, n)
+		case room > 0:
+			kept = append(kept, n)
+			room--
 		}
-		room--
-		return room < 0
-	})
+	}
+	return kept
 }
 
 // activate decides whether a rollout that ran to its end has passed.

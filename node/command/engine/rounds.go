@@ -146,23 +146,38 @@ func (r *run) nextRound(b *bound, hosts []*fleet.Node, earlier tally) ([]*fleet.
 		}
 
 		round := slices.SortedFunc(slices.Values(ordered[:size]), func(a, b *fleet.Node) int { return cmp.Compare(a.ID, b.ID) })
-		command, err := r.commandFor(b, round)
+		command, err := r.roundCommand(b, round)
 		if err == nil {
-			// Leave room for the step and for all hosts to be offline, so that offline hosts do not
-			// change the rounds.
-			const stepSize = 1 << 10
-			err = r.checkRoom(len(command.Request) + len(command.Document) + 4*size + stepSize)
+			return round, command, nil
 		}
 		if fleet.KindOf(err) != fleet.TooLarge || size <= minRound {
 			return round, command, err
 		}
-
-		next := maxRound
-		for next >= size {
-			next /= 2
-		}
-		size = next
+		size = smallerRound(size)
 	}
+}
+
+// roundCommand is like commandFor, but also checks that the command fits in an entry with the record.
+func (r *run) roundCommand(b *bound, round []*fleet.Node) (*entry.DerivedCommand, error) {
+	command, err := r.commandFor(b, round)
+	if err != nil {
+		return command, err
+	}
+
+	// Leave room for the step and for all hosts to be offline, so that offline hosts do not
+	// change the rounds.
+	const stepSize = 1 << 10
+	size := len(command.Request) + len(command.Document) + offlineIndexSize*len(round) + stepSize
+	return command, r.checkRoom(size)
+}
+
+// smallerRound returns the largest power of two that is less than size and at most maxRound.
+func smallerRound(size int) int {
+	next := maxRound
+	for next >= size {
+		next /= 2
+	}
+	return next
 }
 
 // votersLast returns a copy of hosts with the voters moved to the end.

@@ -407,39 +407,50 @@ func (r *run) startLoop(i int, s *runbook.Step) error {
 }
 
 // iterate starts the next iteration of the loop at step i, or ends it.
-func (r *run) iterate(i int, s *runbook.Step) (err error) {
+func (r *run) iterate(i int, s *runbook.Step) error {
 	done := r.integer(s.Name + loopIteration)
-	values := map[string]runbook.Value{s.Name + loopIteration: valueOf(done+1, fleet.FromPerson)}
-
-	more := true // a loop with a condition runs at least once
-	if items, found := r.value(s.Name + loopItems); found {
-		list, _ := items.Data.([]any)
-		more = done < len(list)
-		if more {
-			values[s.Name+loopItem] = runbook.Value{Data: list[done], Origin: items.Origin}
-		}
-	} else if done > 0 {
-		more, err = s.Repeats(r.scope, done)
+	values, more, err := r.nextIteration(s, done)
+	if err != nil {
+		return err
 	}
 
-	deadline := r.e.Steps[i].Deadline
-	switch {
-	case err != nil:
-		return err
-	case !more:
+	if !more {
 		r.dropValues(func(v fleet.RunValue) bool { return v.Name == s.Name+loopItems })
 		var remark error
 		if s.Unfinished(r.scope) {
 			remark = fmt.Errorf("it stopped at MaxIterations %d, although its condition still holds", done)
 		}
 		r.endStep(i, fleet.ExecutionSuccess, remark)
-	case deadline != 0 && r.in.Time >= deadline:
-		r.endStep(i, fleet.ExecutionCutOff, timedOut(&r.e.Steps[i]))
-	default:
-		r.goTo(s.Body)
-		return r.set(values)
+		return nil
 	}
-	return nil
+	if deadline := r.e.Steps[i].Deadline; deadline != 0 && r.in.Time >= deadline {
+		r.endStep(i, fleet.ExecutionCutOff, timedOut(&r.e.Steps[i]))
+		return nil
+	}
+
+	r.goTo(s.Body)
+	return r.set(values)
+}
+
+// nextIteration reports whether a loop continues after done iterations, and returns its outputs
+// for the next one.
+func (r *run) nextIteration(s *runbook.Step, done int) (values map[string]runbook.Value, more bool, err error) {
+	values = map[string]runbook.Value{s.Name + loopIteration: valueOf(done+1, fleet.FromPerson)}
+
+	if items, found := r.value(s.Name + loopItems); found {
+		list, _ := items.Data.([]any)
+		if done >= len(list) {
+			return nil, false, nil
+		}
+		values[s.Name+loopItem] = runbook.Value{Data: list[done], Origin: items.Origin}
+		return values, true, nil
+	}
+
+	if done <= 0 { // a loop with a condition runs at least once
+		return values, true, nil
+	}
+	more, err = s.Repeats(r.scope, done)
+	return values, more, err
 }
 
 func timedOut(step *fleet.ExecutionStep) error {

@@ -79,8 +79,11 @@ func (r *run) stepHosts(s *runbook.Step, scope runbook.Scope) (*runbook.Hosts, e
 // targetOf returns the hosts of a step as the target of a task, or nil if it selects none.
 func (r *run) targetOf(s *runbook.Step, scope runbook.Scope) (*fleet.WindowTarget, error) {
 	hosts, err := r.stepHosts(s, scope)
-	if err != nil || hosts == nil {
+	if err != nil {
 		return nil, err
+	}
+	if hosts == nil {
+		return nil, nil
 	}
 
 	target := &fleet.WindowTarget{All: hosts.All, Labels: hosts.Labels}
@@ -139,10 +142,10 @@ func (r *run) bindStep(s *runbook.Step, scope runbook.Scope) (*runbook.Command, 
 	}
 
 	b, err := r.bind(&c.Task, nil)
-	if err == nil {
-		err = document.CheckData(b.document, b.req.Parameters, c.Data)
+	if err != nil {
+		return c, b, err // the subject of an approval shows c even if it cannot be bound
 	}
-	return c, b, err
+	return c, b, document.CheckData(b.document, b.req.Parameters, c.Data)
 }
 
 func (r *run) sendStep(i int, s *runbook.Step) error {
@@ -224,7 +227,7 @@ func (r *run) pollCommand(i int, stopped, late bool) {
 
 	if !r.e.Halted {
 		problem := r.keepOutput(i, c, status)
-		if r.retry != nil {
+		if r.retry != nil { // the output cannot be read yet, so the step stays open
 			return
 		}
 		if problem != nil && status == fleet.ExecutionSuccess { // another attempt would repeat a command that worked
@@ -349,6 +352,7 @@ func (r *run) failure(c *fleet.Command, h *fleet.HostOutcomes) error {
 }
 
 // keepOutput stores the outputs of step i. A host's exit code and output count only with its signature.
+// If the output is temporarily unreadable, it sets r.retry instead.
 func (r *run) keepOutput(i int, c *fleet.Command, status fleet.ExecutionStatus) error {
 	s := r.book.Step(r.e.Steps[i].Task)
 	ran := runbook.Ran{CommandID: c.ID, Status: string(status)}

@@ -61,8 +61,11 @@ func (r *run) loadRunbook() (err error) {
 		return fleet.Errorf(fleet.NotFound, "version %d of runbook %s was removed", r.e.Version, r.e.Name)
 	}
 	r.book, err = Runbook(r.View, r.source)
-	if err != nil || !r.e.Run.Spreads {
+	if err != nil {
 		return err
+	}
+	if !r.e.Run.Spreads {
+		return nil
 	}
 
 	// A rate-controlled run follows a generated runbook, which starts the stored one for each target.
@@ -156,32 +159,31 @@ func (r *run) allowedVersion(typ, name, selector string) (*fleet.DefinitionVersi
 	} else if pinned {
 		changed = r.changedAfter(typ, name, resolved, v, r.source.Index)
 	}
-	noun := state.DefinitionNoun(typ)
 	if changed {
-		return nil, fleet.Errorf(fleet.Conflict, "%s %s changed after runbook %s was stored", noun, name, r.e.Name).
+		return nil, fleet.Errorf(fleet.Conflict, "%s %s changed after runbook %s was stored", state.DefinitionNoun(typ), name, r.e.Name).
 			WithHint("put the runbook again, with --force")
 	}
 
-	approved := r.e.Approved
-	if approved == nil {
-		return v, nil
+	if r.e.Approved != nil && !r.approvalCovers(typ, name, selector, resolved, v) {
+		return nil, errFinal{fleet.Errorf(fleet.Conflict, "%s %s changed after the approval", state.DefinitionNoun(typ), name)}
 	}
+	return v, nil
+}
 
-	// The approvers must have seen this version. If they saw none, it must predate the approval.
+// approvalCovers reports whether the approvers saw version v for a reference. If they saw no version,
+// v must predate the approval. selector is as written in the reference, and resolved has its pin applied.
+func (r *run) approvalCovers(typ, name, selector, resolved string, v *fleet.DefinitionVersion) bool {
 	sawOther := false
-	for _, use := range approved.Uses {
+	for _, use := range r.e.Approved.Uses {
 		if use.Type != typ || use.Name != name || use.Selector != selector {
 			continue
 		}
 		if use.Version == v.N && use.Stamp == v.Stamp {
-			return v, nil
+			return true
 		}
 		sawOther = true
 	}
-	if sawOther || r.changedAfter(typ, name, resolved, v, approved.Index) {
-		return nil, errFinal{fleet.Errorf(fleet.Conflict, "%s %s changed after the approval", noun, name)}
-	}
-	return v, nil
+	return !sawOther && !r.changedAfter(typ, name, resolved, v, r.e.Approved.Index)
 }
 
 // pinOf returns the pin that was stored with the run's runbook for a reference.

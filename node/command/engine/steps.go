@@ -18,7 +18,7 @@ func (r *run) advance() {
 	if stopped != "" || r.broken != nil {
 		r.e.Halted = true
 	}
-	r.settle(false)
+	r.settle(awaitRunning)
 
 	// A record carries at most one command. Tasks that send none can share it.
 	for !r.e.Halted && !cutOff && r.command == nil {
@@ -150,8 +150,17 @@ var (
 	errDoubtful = errors.New(fleet.ReasonDoubtful)
 )
 
-func (r *run) settleRunbookTask(i int, all bool) {
-	over, err := r.settleChildren(i, all)
+// A settleMode selects what happens to steps whose command or child runs are still running.
+type settleMode uint8
+
+const (
+	awaitRunning   settleMode = iota // they stay open
+	abandonRunning                   // they end now, and the unfinished work counts as failed
+)
+
+// settleRunbookTask records the result of step i once its child runs have ended.
+func (r *run) settleRunbookTask(i int, mode settleMode) {
+	over, err := r.settleChildren(i, mode)
 	if !over {
 		return
 	}
@@ -171,22 +180,21 @@ func (r *run) settleRunbookTask(i int, all bool) {
 	}
 }
 
-// settle records the results of the steps whose commands have ended. If all is true, it also
-// ends the steps that are still running.
-func (r *run) settle(all bool) {
+// settle records the results of the steps whose commands or child runs have ended.
+func (r *run) settle(mode settleMode) {
 	for i := range r.e.Steps {
 		step := &r.e.Steps[i]
 		if step.Status.Final() {
 			continue
 		}
 		if step.Children != nil {
-			r.settleRunbookTask(i, all)
+			r.settleRunbookTask(i, mode)
 			continue
 		}
 
 		c := r.Command(step.Command)
 		running := c != nil && c.Open()
-		if running && !all {
+		if running && mode == awaitRunning {
 			continue
 		}
 		if c == nil || running || c.History != nil { // the command can be archived only in a forged snapshot

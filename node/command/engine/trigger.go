@@ -51,8 +51,11 @@ func (r *run) triggered() (due bool, err error) {
 	}
 
 	book, err := Runbook(r.View, version)
-	if err != nil || t.Number < 1 || t.Number > len(book.Triggers) {
+	if err != nil {
 		return false, err
+	}
+	if t.Number < 1 || t.Number > len(book.Triggers) {
+		return false, nil
 	}
 
 	// Of the events over the limit, only the first in an hour gets a record.
@@ -70,29 +73,41 @@ func (r *run) triggered() (due bool, err error) {
 	inputErr := r.setInputs(t.Parameters) // also loads the run
 	problem := cmp.Or(t.Problem, inputErr)
 
-	queued := false
-	for _, other := range others {
-		if problem != nil || !r.covers(other) {
-			continue
-		}
-		if !t.Queues || other.Started >= eventTime {
-			r.coveredBy = other.ID
+	// An event with invalid parameters is not compared with other runs. It gets a record of its own.
+	if problem == nil {
+		covering, queued := r.coveringRun(others, eventTime)
+		if covering != nil {
+			r.coveredBy = covering.ID
 			return false, nil
 		}
-		queued = queued || other.Open()
+		if queued {
+			return false, ErrQueued
+		}
 	}
 
-	switch {
-	case queued:
-		return false, ErrQueued
-	case started >= limit:
+	if started >= limit {
 		r.e.Run.Values = nil
 		reason := fmt.Sprintf("trigger %d reached its limit (perHour: %d); it skips further events without a record", t.Number, limit)
 		r.decline(fleet.ExecutionSkipped, reason)
-	default:
-		r.beginRun(problem)
+		return true, nil
 	}
+	r.beginRun(problem)
 	return true, nil
+}
+
+// coveringRun returns the run among others that makes a run for the event unnecessary. If there is
+// none, queued reports whether the event must wait for a run that started too early to cover it.
+func (r *run) coveringRun(others []*state.Execution, eventTime int64) (_ *state.Execution, queued bool) {
+	for _, other := range others {
+		if !r.covers(other) {
+			continue
+		}
+		if !r.in.Trigger.Queues || other.Started >= eventTime {
+			return other, false
+		}
+		queued = queued || other.Open()
+	}
+	return nil, queued
 }
 
 // countTriggered returns how many runs a trigger started after since, and whether it skipped any.
