@@ -65,6 +65,8 @@ type Key struct {
 	Attempt uint32
 }
 
+// String returns the command ID and the attempt. Package runcmd hashes this text to name a
+// command's directory, so it must not change.
 func (k Key) String() string { return fmt.Sprintf("%s attempt %d", k.Command, k.Attempt) }
 
 // Accepted holds everything needed to run a command after a restart. Ticket, Document and

@@ -316,22 +316,13 @@ func (k *Replicator) sweep(ctx context.Context) error {
 
 	room := int64(math.MaxInt64) // smallest blob size that no voter had space for
 	for batch := range slices.Chunk(k.host.Blobs().List(), rpc.MaxAskedBlobs) {
-		ask := &rpc.MissingBlobs{}
-		for _, ref := range batch {
-			ask.Digests = append(ask.Digests, ref.Digest)
-		}
-
-		// Each voter is asked only about the blobs that all earlier ones lack.
-		for _, voter := range others {
-			answer, err := rpc.MethodMissingBlobs.Call(ctx, k.host.QuorumRPC(), rpc.QuorumHost(voter), ask)
-			if err != nil {
-				return fmt.Errorf("%s: %w", k.host.NameOf(voter), err)
-			}
-			ask = answer
+		missing, err := k.missingOnAll(ctx, others, batch)
+		if err != nil {
+			return err
 		}
 
 		for _, ref := range batch {
-			if ref.Size >= room || !slices.Contains(ask.Digests, ref.Digest) || !k.host.Blobs().Has(ref.Digest) {
+			if ref.Size >= room || !slices.Contains(missing, ref.Digest) || !k.host.Blobs().Has(ref.Digest) {
 				continue
 			}
 			timeout := retryTimeout + fleet.BinaryTime(ref.Size)
@@ -346,6 +337,24 @@ func (k *Replicator) sweep(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// missingOnAll returns the digests of the blobs that none of voters has.
+func (k *Replicator) missingOnAll(ctx context.Context, voters []fleet.NodeID, blobs []blob.Ref) ([]fleet.Digest, error) {
+	ask := &rpc.MissingBlobs{}
+	for _, ref := range blobs {
+		ask.Digests = append(ask.Digests, ref.Digest)
+	}
+
+	// Each voter is asked only about the blobs that all earlier ones lack.
+	for _, voter := range voters {
+		answer, err := rpc.MethodMissingBlobs.Call(ctx, k.host.QuorumRPC(), rpc.QuorumHost(voter), ask)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", k.host.NameOf(voter), err)
+		}
+		ask = answer
+	}
+	return ask.Digests, nil
 }
 
 // Warnings reports output that is stored only on this voter.

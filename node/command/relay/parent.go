@@ -89,10 +89,34 @@ type child struct {
 	node   fleet.NodeID
 	items  []rpc.CarryItem
 	stream Stream
-	down   chan *rpc.CarryDown
+	down   chan *rpc.CarryDown // messages for sendLoop
+	up     chan *rpc.CarryUp   // messages from receiveLoop
+	ended  chan error          // the error that ended receiveLoop; buffered
+
+	// known has the last reported state of each item by target index, or 0 if there is none. Only
+	// the goroutine that monitors the child uses it.
+	known map[uint32]rpc.DeliverState
 
 	mu      sync.Mutex
 	results map[ticket.ResultID]bool // unacknowledged results from this child
+}
+
+// newChild returns the child at the head of a subtree.
+func newChild(items []rpc.CarryItem, stream Stream) *child {
+	c := &child{
+		node:    items[0].Node,
+		items:   items,
+		stream:  stream,
+		down:    make(chan *rpc.CarryDown, maxDown),
+		up:      make(chan *rpc.CarryUp),
+		ended:   make(chan error, 1),
+		known:   map[uint32]rpc.DeliverState{},
+		results: map[ticket.ResultID]bool{},
+	}
+	for i := range items {
+		c.known[items[i].Index] = 0
+	}
+	return c
 }
 
 // maxDown limits the messages queued for a slow child; any more are dropped. This is safe: a
@@ -169,8 +193,7 @@ func Flat(items []rpc.CarryItem) []rpc.CarryItem {
 // child sends a subtree to its first item and monitors the stream until it ends. It returns
 // the items that never responded, and the failure.
 func (p *Parent) child(ctx context.Context, items []rpc.CarryItem) (left []rpc.CarryItem, failure Failure) {
-	node := items[0].Node
-	failure = Failure{Child: node}
+	failure = Failure{Child: items[0].Node}
 
 	// The slot is held only until the child accepts the order.
 	select {
@@ -181,6 +204,7 @@ func (p *Parent) child(ctx context.Context, items []rpc.CarryItem) (left []rpc.C
 	freeSlot := sync.OnceFunc(func() { <-p.slots })
 	defer freeSlot()
 
+	// On return, cancel stops the stream's goroutines before Wait waits for them.
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	defer wg.Wait()
@@ -196,27 +220,22 @@ func (p *Parent) child(ctx context.Context, items []rpc.CarryItem) (left []rpc.C
 		return items, failure
 	}
 
-	c := &child{
-		node:    node,
-		items:   items,
-		stream:  stream,
-		down:    make(chan *rpc.CarryDown, maxDown),
-		results: map[ticket.ResultID]bool{},
-	}
+	c := newChild(items, stream)
 	defer p.forget(c)
 	defer stream.Close() //nolint:errcheck // closes both directions; lost messages are resent directly
 
 	wg.Go(func() { c.sendLoop(ctx) })
 	p.remember(c)
-	messages := make(chan *rpc.CarryUp)
-	ended := make(chan error, 1)
-	wg.Go(func() { c.receiveLoop(ctx, messages, ended) })
+	wg.Go(func() { c.receiveLoop(ctx) })
 
-	known := map[uint32]rpc.DeliverState{} // last reported state of each item; 0 if none
-	for i := range items {
-		known[items[i].Index] = 0
-	}
+	p.monitor(ctx, c, w, freeSlot, &failure)
+	return p.detach(ctx, c), failure
+}
 
+// monitor handles a child's reports until its stream or ctx ends, it misses a deadline of w, or it
+// sends too many invalid reports. It calls onAccept at the first message, and records the child's
+// faults in failure.
+func (p *Parent) monitor(ctx context.Context, c *child, w *watch, onAccept func(), failure *Failure) {
 	timer := time.NewTimer(w.accept)
 	defer timer.Stop()
 	for {
@@ -224,21 +243,21 @@ func (p *Parent) child(ctx context.Context, items []rpc.CarryItem) (left []rpc.C
 		timer.Reset(time.Until(due))
 
 		select {
-		case up := <-messages:
+		case up := <-c.up:
 			if w.accepted.IsZero() {
 				p.cfg.Pace.Observe(time.Since(w.opened))
-				freeSlot()
+				onAccept()
 			}
 			received := time.Now()
-			fresh := p.handleReports(c, up.Said, known, &failure)
+			fresh := p.handleReports(c, up.Said, failure)
 			w.got(received, fresh)
-			if failure.Invalid > maxInvalid*len(items) {
-				return p.detach(ctx, items, known), failure
+			if failure.Invalid > maxInvalid*len(c.items) {
+				return
 			}
 
-		case err := <-ended:
+		case err := <-c.ended:
 			failure.Reason = "connection lost: " + cut(err.Error())
-			return p.detach(ctx, items, known), failure
+			return
 
 		case <-timer.C:
 			if time.Now().Before(due) {
@@ -248,10 +267,10 @@ func (p *Parent) child(ctx context.Context, items []rpc.CarryItem) (left []rpc.C
 				p.cfg.Pace.Missed(w.opened, time.Now())
 			}
 			failure.Reason = why
-			return p.detach(ctx, items, known), failure
+			return
 
 		case <-ctx.Done():
-			return p.detach(ctx, items, known), failure
+			return
 		}
 	}
 }
@@ -313,17 +332,16 @@ func (c *child) sendLoop(ctx context.Context) {
 	}
 }
 
-// receiveLoop passes on the child's messages until the stream or ctx ends. The stream's error
-// goes to ended, which must have a buffer.
-func (c *child) receiveLoop(ctx context.Context, messages chan<- *rpc.CarryUp, ended chan<- error) {
+// receiveLoop passes on the child's messages until the stream or ctx ends.
+func (c *child) receiveLoop(ctx context.Context) {
 	for {
 		up, err := c.stream.Recv()
 		if err != nil {
-			ended <- err
+			c.ended <- err
 			return
 		}
 		select {
-		case messages <- up:
+		case c.up <- up:
 		case <-ctx.Done():
 			return
 		}
@@ -332,10 +350,10 @@ func (c *child) receiveLoop(ctx context.Context, messages chan<- *rpc.CarryUp, e
 
 // detach handles the end of a child's stream. It passes the items that accepted the order but have
 // no result to OnDetached, and returns those that never responded.
-func (p *Parent) detach(ctx context.Context, items []rpc.CarryItem, known map[uint32]rpc.DeliverState) (left []rpc.CarryItem) {
+func (p *Parent) detach(ctx context.Context, c *child) (left []rpc.CarryItem) {
 	var detached []rpc.CarryItem
-	for _, item := range items {
-		switch rank(known[item.Index]) {
+	for _, item := range c.items {
+		switch rank(c.known[item.Index]) {
 		case rankNothing:
 			left = append(left, item)
 		case rankStaged, rankAccepted:
@@ -351,10 +369,10 @@ func (p *Parent) detach(ctx context.Context, items []rpc.CarryItem, known map[ui
 
 // handleReports passes on a child's new reports and returns how many targets reported for the
 // first time.
-func (p *Parent) handleReports(c *child, reports []rpc.CarrySaid, known map[uint32]rpc.DeliverState, failure *Failure) (fresh int) {
+func (p *Parent) handleReports(c *child, reports []rpc.CarrySaid, failure *Failure) (fresh int) {
 	var news []rpc.CarrySaid
 	for _, s := range reports {
-		before, mine := known[s.Index]
+		before, mine := c.known[s.Index]
 		switch {
 		case !mine:
 			failure.Invalid++
@@ -383,10 +401,10 @@ func (p *Parent) handleReports(c *child, reports []rpc.CarrySaid, known map[uint
 			i := slices.IndexFunc(c.items, func(item rpc.CarryItem) bool { return item.Index == s.Index })
 			failure.About = c.items[i].Node
 			continue
-		case known[s.Index] == 0:
+		case c.known[s.Index] == 0:
 			fresh++
 		}
-		known[s.Index] = s.State
+		c.known[s.Index] = s.State
 	}
 	return fresh
 }
@@ -470,7 +488,7 @@ func (p *Parent) forward(w *voterMessage) {
 		}
 		select {
 		case c.down <- w.message:
-		default:
+		default: // the queue is full; maxDown explains why dropping is safe
 		}
 	}
 }

@@ -200,7 +200,15 @@ func (r *Relay) Serve(
 		r.cfg.At.Reach(failpoint.Relayed, t.Command)
 	}
 	r.carried.Add(1)
+	return r.serveAccepted(ctx, peer.Node, t, order, recv, send)
+}
 
+// serveAccepted delivers a verified order to this host and its children, and then passes reports up
+// and the voters' messages down until the stream ends.
+func (r *Relay) serveAccepted(
+	ctx context.Context, peer fleet.NodeID, t *ticket.Ticket, order *rpc.CarryOrder,
+	recv func() (*rpc.CarryDown, error), send func(*rpc.CarryUp) error,
+) error {
 	// The stream ends when the command expires, the parent closes it or this host stops.
 	ctx, expire := context.WithTimeout(ctx, r.left(t))
 	defer expire()
@@ -223,24 +231,24 @@ func (r *Relay) Serve(
 	}
 	job := r.cfg.Job(t.Command, t.Attempt)
 
-	var parent *Parent
-	if carries {
+	var parent *Parent // nil on a leaf
+	if len(order.Items) > 1 {
 		parent = NewParent(r.parentConfig(ctx, t, local.up), order)
 		wg.Go(func() { parent.Carry(ctx, Children(order.Items)) })
 	}
 	wg.Go(func() { local.run(ctx, job, order) })
 	wg.Go(func() {
 		local.listen(ctx, job)
-		if !carries {
+		if parent == nil {
 			cancel(nil) // a leaf would otherwise send heartbeats until the slowest target finishes
 		}
 	})
 	go func() { // exits when the stream closes, after Serve returns
-		err := r.receive(peer.Node, recv, parent, local)
+		err := r.receive(peer, recv, parent, local)
 		cancel(err)
 	}()
 
-	err = local.up.run(ctx, send)
+	err := local.up.run(ctx, send)
 	cancel(err)
 	return err
 }
@@ -504,14 +512,10 @@ func (u *upward) add(ctx context.Context, reports ...rpc.CarrySaid) {
 func (u *upward) run(ctx context.Context, send func(*rpc.CarryUp) error) error {
 	beat := time.NewTicker(Beat)
 	defer beat.Stop()
-	flush := time.NewTimer(time.Hour)
+	flush := time.NewTimer(time.Hour) // idle until the first report resets it
 	defer flush.Stop()
 
-	var batch []rpc.CarrySaid
-	size := 0
-	reported := map[uint32]bool{} // targets with any report
-	finished := map[uint32]bool{} // targets with a final report
-
+	batch := reportBatch{reported: map[uint32]bool{}, finished: map[uint32]bool{}}
 	for {
 		var sendNow bool
 		select {
@@ -520,41 +524,64 @@ func (u *upward) run(ctx context.Context, send func(*rpc.CarryUp) error) error {
 		case <-beat.C:
 			sendNow = true
 		case <-flush.C:
-			sendNow = len(batch) > 0
+			sendNow = len(batch.reports) > 0
 		case s := <-u.in:
-			if len(batch) == 0 {
+			if len(batch.reports) == 0 {
 				flush.Reset(u.delay)
 			}
-
-			// The result supersedes the receipt, which saves the leader a signature check.
-			if reported[s.Index] && len(s.Result) > 0 {
-				batch = slices.DeleteFunc(batch, func(old rpc.CarrySaid) bool { return old.Index == s.Index && len(old.Receipt) > 0 })
-			}
-			batch = append(batch, s)
-			size += s.Size()
-
-			lastToReport := !reported[s.Index] && len(reported) == u.total-1
+			lastToReport := !batch.reported[s.Index] && len(batch.reported) == u.total-1
 			if lastToReport && u.delay > flushAfter {
 				flush.Reset(flushAfter) // the next relay may be waiting for this one
 			}
-			reported[s.Index] = true
-			if s.State != rpc.DeliverAccepted && s.State != rpc.DeliverStaged {
-				finished[s.Index] = true
-			}
 
-			full := len(batch) == rpc.MaxCarrySaid || size >= rpc.MaxCarryBytes
-			nothingToWaitFor := len(finished) == u.total || u.total == 1
-			sendNow = full || nothingToWaitFor || failed(&s)
+			batch.add(s)
+			nothingToWaitFor := len(batch.finished) == u.total || u.total == 1
+			sendNow = batch.full() || nothingToWaitFor || failed(&s)
 		}
 
 		if sendNow {
-			if err := send(&rpc.CarryUp{Heard: uint32(len(reported)), Said: batch}); err != nil {
+			if err := send(batch.take()); err != nil {
 				return err
 			}
-			batch = nil
-			size = 0
 		}
 	}
+}
+
+// reportBatch collects the reports for the next message to the parent.
+type reportBatch struct {
+	reports []rpc.CarrySaid
+	size    int // bytes added since the last message
+
+	// These include earlier messages.
+	reported map[uint32]bool // targets with any report
+	finished map[uint32]bool // targets with a final report
+}
+
+func (b *reportBatch) add(s rpc.CarrySaid) {
+	// The result supersedes the receipt, which saves the leader a signature check.
+	if b.reported[s.Index] && len(s.Result) > 0 {
+		isReceipt := func(old rpc.CarrySaid) bool { return old.Index == s.Index && len(old.Receipt) > 0 }
+		b.reports = slices.DeleteFunc(b.reports, isReceipt)
+	}
+	b.reports = append(b.reports, s)
+	b.size += s.Size()
+
+	b.reported[s.Index] = true
+	if s.State != rpc.DeliverAccepted && s.State != rpc.DeliverStaged {
+		b.finished[s.Index] = true
+	}
+}
+
+func (b *reportBatch) full() bool {
+	return len(b.reports) == rpc.MaxCarrySaid || b.size >= rpc.MaxCarryBytes
+}
+
+// take empties the batch and returns its message. Without reports, the message is a heartbeat.
+func (b *reportBatch) take() *rpc.CarryUp {
+	up := &rpc.CarryUp{Heard: uint32(len(b.reported)), Said: b.reports}
+	b.reports = nil
+	b.size = 0
+	return up
 }
 
 // failed reports whether s is a failure. Failures are sent without delay, because they can

@@ -90,7 +90,6 @@ func (c *capture) spillLocked() {
 func (c *capture) finish(name string, inline int) (s StreamDetail, note string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	defer func() { c.done = &s }()
 
 	inMemory := c.w == nil && c.count == nil
 	if inMemory && len(c.small) > inline {
@@ -118,6 +117,7 @@ func (c *capture) finish(name string, inline int) (s StreamDetail, note string) 
 		s.Blob = fleet.Digest{}
 		note = fmt.Sprintf("%s could not be stored: %v", name, c.err)
 	}
+	c.done = &s
 	return s, note
 }
 

@@ -108,23 +108,12 @@ func download(ctx context.Context, t *Task, in document.Source, timeout time.Dur
 		script = placeScript + gitScript
 		spec.Env = append(gitEnvironment(in.Git, os.Getenv), spec.Env...)
 	} else {
-		fetching, cancel := context.WithTimeout(ctx, timeout)
-		defer cancel()
 		defer rmtree.In(t.Dir, from) //nolint:errcheck // removed with the command's directory anyway
 
-		if in.Type == "S3" {
-			name, err = fetchS3(fetching, t, in, from)
-		} else {
-			err = fetchSource(fetching, t, in, from)
-		}
-
-		switch {
-		case ctx.Err() != nil:
-			return StoppedOutcome(ctx, -1)
-		case fetching.Err() != nil:
-			return Outcome{State: fleet.ExecutionTimedOut, Code: -1, Reason: fmt.Sprintf("timed out after %s", timeout)}
-		case err != nil:
-			return failed("%s: %v", in.Type, err)
+		var failure *Outcome
+		name, failure = fetchWithin(ctx, t, in, from, timeout)
+		if failure != nil {
+			return *failure
 		}
 	}
 
@@ -134,6 +123,31 @@ func download(ctx context.Context, t *Task, in document.Source, timeout time.Dur
 		return notStarted(ctx, err)
 	}
 	return shellOutcome(ctx, exit, timeout, t.Limits)
+}
+
+// fetchWithin downloads a source other than Git to the path to, within the command's directory. It
+// returns the content's own name, or the step's outcome if the download did not succeed.
+func fetchWithin(ctx context.Context, t *Task, in document.Source, to string, timeout time.Duration) (name string, failure *Outcome) {
+	fetching, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+
+	var err error
+	if in.Type == "S3" {
+		name, err = fetchS3(fetching, t, in, to)
+	} else {
+		name = in.Name()
+		err = fetchSource(fetching, t, in, to)
+	}
+
+	switch {
+	case ctx.Err() != nil:
+		return "", new(StoppedOutcome(ctx, -1))
+	case fetching.Err() != nil:
+		return "", &Outcome{State: fleet.ExecutionTimedOut, Code: -1, Reason: fmt.Sprintf("timed out after %s", timeout)}
+	case err != nil:
+		return "", new(failed("%s: %v", in.Type, err))
+	}
+	return name, nil
 }
 
 // destination resolves a step's destinationPath. A relative path is in the command's download directory.
@@ -174,9 +188,10 @@ func fetchSource(ctx context.Context, t *Task, in document.Source, name string) 
 	switch {
 	case in.Carried():
 		content, err := t.Carried(document.Documents, in.Info["name"])
-		if err == nil {
-			_, err = f.Write(content)
+		if err != nil {
+			return err
 		}
+		_, err = f.Write(content)
 		return err
 	case in.Type == "HTTP":
 		user, password, err := openCredentials(ctx, t, in.Info["username"], in.Info["password"])

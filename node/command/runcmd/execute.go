@@ -99,31 +99,45 @@ func (r *Runner) execute(ctx, running context.Context, k journal.Key) {
 	}
 
 	j, err := r.loadJob(&e)
-	if err == nil && e.Starts > 0 && e.Cancel == nil {
+	if err != nil {
+		r.finishUnloadable(ctx, &e, err)
+		return
+	}
+	if e.Starts > 0 && e.Cancel == nil {
 		if handled := r.continueStarted(ctx, running, &e, j); handled {
 			return
 		}
 	}
 
-	leftover := "" // why an earlier start did not finish
-	if e.Starts > 0 {
-		leftover = r.killLeftovers(ctx, &e, e.Cancel != nil)
-		r.removeDirs(k)
-	}
-
-	if err != nil {
-		// The command parsed when it was accepted, but this release may parse it differently.
-		o := Outcome{State: fleet.Undeliverable, Code: -1, Reason: err.Error()}
-		switch {
-		case e.Cancel != nil:
-			o = cancelledOutcome(leftover)
-		case e.Starts > 0:
-			o = Outcome{State: fleet.Interrupted, Code: -1, Reason: leftover}
-		}
-		r.finish(ctx, &e, o, nil)
-		return
-	}
+	leftover := r.cleanUpEarlierStart(ctx, &e)
 	r.startOrFinish(ctx, running, &e, j, leftover)
+}
+
+// cleanUpEarlierStart removes the processes and files that an earlier start of a command left, and
+// returns why that start did not finish. It returns "" if the command has never started.
+func (r *Runner) cleanUpEarlierStart(ctx context.Context, e *journal.Entry) (leftover string) {
+	if e.Starts == 0 {
+		return ""
+	}
+	cancelled := e.Cancel != nil
+	leftover = r.killLeftovers(ctx, e, cancelled)
+	r.removeDirs(e.Key)
+	return leftover
+}
+
+// finishUnloadable ends a command for which loadJob failed. The command parsed when it was
+// accepted, but this release may parse it differently.
+func (r *Runner) finishUnloadable(ctx context.Context, e *journal.Entry, cause error) {
+	leftover := r.cleanUpEarlierStart(ctx, e)
+
+	o := Outcome{State: fleet.Undeliverable, Code: -1, Reason: cause.Error()}
+	switch {
+	case e.Cancel != nil:
+		o = cancelledOutcome(leftover)
+	case e.Starts > 0:
+		o = Outcome{State: fleet.Interrupted, Code: -1, Reason: leftover}
+	}
+	r.finish(ctx, e, o, nil)
 }
 
 // continueStarted continues a command that an earlier agent started. It returns false if that is
@@ -201,7 +215,7 @@ func (r *Runner) startOrFinish(ctx, running context.Context, e *journal.Entry, j
 			r.cfg.Logger.Warn("failed to start command", "command", e.Command, "err", err)
 		}
 
-		// A cancellation also ends the wait.
+		// Wait for fleet time, the ticket's NotBefore or disk space. A cancellation also ends the wait.
 		stopped := !sleep.For(running, retryDelay)
 		e.Cancel = r.cancelOf(e.Key)
 		if stopped && e.Cancel == nil {
@@ -356,6 +370,16 @@ type sequence struct {
 	beforeReboot *StepDetail // the earlier result of the next step, if it requested a reboot
 }
 
+// restore adds the steps that an earlier agent finished.
+func (seq *sequence) restore(past *progress) {
+	seq.beforeReboot = past.Again
+	seq.details = past.Steps
+	seq.outcomes = past.outcomes()
+	for _, d := range past.Steps {
+		seq.inline -= d.Stdout.embedded() + d.Stderr.embedded()
+	}
+}
+
 // runSteps runs a document's steps in order and returns the results of those that it reached.
 // left reports that the command is still running and the next agent will resume it.
 func (r *Runner) runSteps(
@@ -363,31 +387,32 @@ func (r *Runner) runSteps(
 ) (details []StepDetail, outcomes []Outcome, left bool) {
 	seq := &sequence{entry: e, job: j, past: past, siblings: NewSiblings(j.steps), inline: inlineBudget(len(j.steps))}
 
-	var err error
-	if past == nil {
-		left, err = r.awaitUnattended(ctx, e)
-		if left {
-			return nil, nil, true
-		}
-	}
-	if err == nil {
-		seq.dir, seq.dirPath, err = r.makeDir(e.Key, j.account, past != nil)
-	}
-	if err != nil {
+	// A failure to set up the run is reported as that of its first step.
+	failSetup := func(err error) ([]StepDetail, []Outcome, bool) {
 		o := failed("%v", err)
 		first := r.detail(&j.steps[0], o, r.cfg.Now(), StreamDetail{}, StreamDetail{})
 		return []StepDetail{first}, []Outcome{o}, false
 	}
-	defer seq.dir.Close() //nolint:errcheck // a directory handle has nothing to flush
 
-	if past != nil {
-		seq.beforeReboot = past.Again
-		seq.details = past.Steps
-		seq.outcomes = past.outcomes()
-		for _, d := range past.Steps {
-			seq.inline -= d.Stdout.embedded() + d.Stderr.embedded()
+	resuming := past != nil
+	if resuming {
+		seq.restore(past)
+	} else {
+		detached, err := r.awaitUnattended(ctx, e)
+		if detached {
+			return nil, nil, true
+		}
+		if err != nil {
+			return failSetup(err)
 		}
 	}
+
+	var err error
+	seq.dir, seq.dirPath, err = r.makeDir(e.Key, j.account, resuming)
+	if err != nil {
+		return failSetup(err)
+	}
+	defer seq.dir.Close() //nolint:errcheck // a directory handle has nothing to flush
 
 	for i := len(seq.details); i < len(j.steps); i++ {
 		detail, o, left := r.nextStep(ctx, seq, i)
@@ -440,6 +465,8 @@ func (r *Runner) performStep(
 	ctx context.Context, seq *sequence, i int, kept string, began time.Time,
 ) (_ StepDetail, o Outcome, left bool) {
 	s := &seq.job.steps[i]
+
+	// While the plugin runs, task.Start sets left if the agent detaches from one of its processes.
 	task := r.newTask(seq, i, kept, &left)
 
 	var stdout, stderr StreamDetail
@@ -584,23 +611,36 @@ func (r *Runner) callPlugin(ctx context.Context, t *Task) (o Outcome) {
 	return r.cfg.Plugins[t.Step.Action].Run(ctx, t)
 }
 
+// keeperDirs assigns directories to the keepers of one step's processes.
+type keeperDirs struct {
+	parent  string
+	unnamed map[string]int // unnamed processes so far, by directory prefix
+}
+
+// next returns the directory for a process. Unless Spec.Kept names it, it is numbered in start
+// order, so that a resumed step finds the same directories again.
+func (d *keeperDirs) next(spec *process.Spec) string {
+	name := spec.Kept
+	if name == "" {
+		prefix := keptPrefix(spec.Env)
+		name = prefix + strconv.Itoa(d.unnamed[prefix])
+		d.unnamed[prefix]++
+	}
+	return filepath.Join(d.parent, name)
+}
+
 // starter returns the function that starts a step's processes. Each process is journaled
 // before it runs and marked, so that leftovers can be found after a crash. Keeper directories
-// are created in kept, numbered in start order unless Spec.Kept names one. *left is set if a
-// process outlives this agent.
+// are created in kept; if it is empty, processes have no keeper. *left is set if a process
+// outlives this agent.
 func (r *Runner) starter(k journal.Key, j *job, kept string, attended bool, left *bool) process.Starter {
-	begun := map[string]int{} // unnamed processes so far, by directory prefix
+	keepers := &keeperDirs{parent: kept, unnamed: map[string]int{}}
 	return func(ctx context.Context, spec process.Spec) (process.Exit, error) {
-		name := spec.Kept
-		spec.Kept = ""
-		reattached := false
-		if kept != "" {
-			if name == "" {
-				prefix := keptPrefix(spec.Env)
-				name = prefix + strconv.Itoa(begun[prefix])
-				begun[prefix]++
-			}
-			spec.Kept = filepath.Join(kept, name)
+		reattached := false // an earlier agent started this process
+		if kept == "" {
+			spec.Kept = ""
+		} else {
+			spec.Kept = keepers.next(&spec)
 			spec.KeptOutput = r.cfg.StreamCap
 			_, err := os.Lstat(spec.Kept)
 			reattached = err == nil

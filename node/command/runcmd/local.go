@@ -83,42 +83,77 @@ func (r *Runner) RunLocal(ctx context.Context, l Local) error {
 	defer unwatch()
 
 	e := &journal.Entry{Key: k}
-	j, err := r.prepare(l.Document, l.Parameters, &ticket.Ticket{Command: l.ID, RunAs: l.RunAs})
-	var past *progress
 	if l.Resume {
-		past, ok = r.loadProgress(k)
-		resumable := ok && err == nil
-		if resumable && past.Again != nil { // a step requested a reboot
-			resumable = r.continueAfterRestart(k, past)
-		}
-		if !resumable {
-			r.interruptLocal(running, e, &l)
-			return nil
-		}
-	} else {
-		if err == nil {
-			err = r.checkSecrets(running, j)
-		}
-		if err != nil {
-			o := failed("%v", err)
-			if fleet.KindOf(err) == fleet.Unavailable || running.Err() != nil {
-				o.State = fleet.Undeliverable
-			}
-			l.Done(o)
-			return nil
-		}
-		if err := l.Starting(); err != nil {
-			return err
-		}
+		r.resumeLocal(running, e, &l)
+		return nil
+	}
+	return r.startLocal(running, e, &l)
+}
+
+// startLocal runs a new local run. It returns only the error of l.Starting; l.Done receives all
+// other failures.
+func (r *Runner) startLocal(ctx context.Context, e *journal.Entry, l *Local) error {
+	j, err := r.prepareLocal(l)
+	if err != nil {
+		l.Done(unpreparedOutcome(ctx, err))
+		return nil
+	}
+	if err := r.checkSecrets(ctx, j); err != nil {
+		l.Done(unpreparedOutcome(ctx, err))
+		return nil
 	}
 
-	j.local = &l
-	_, outcomes, left := r.runSteps(running, e, j, past)
-	if !left {
-		l.Done(overall(j.steps, outcomes))
-		r.removeLocalRun(k)
+	if err := l.Starting(); err != nil {
+		return err
 	}
+	r.runLocalSteps(ctx, e, j, nil)
 	return nil
+}
+
+// unpreparedOutcome returns the outcome of a local run that failed before its first step. It is
+// Undeliverable if the cause is temporary.
+func unpreparedOutcome(ctx context.Context, err error) Outcome {
+	o := failed("%v", err)
+	if fleet.KindOf(err) == fleet.Unavailable || ctx.Err() != nil {
+		o.State = fleet.Undeliverable
+	}
+	return o
+}
+
+// resumeLocal continues a local run that an earlier agent started, or ends it as interrupted.
+func (r *Runner) resumeLocal(ctx context.Context, e *journal.Entry, l *Local) {
+	j, err := r.prepareLocal(l)
+	past, ok := r.loadProgress(e.Key)
+	if err != nil || !ok {
+		r.interruptLocal(ctx, e, l)
+		return
+	}
+
+	requestedReboot := past.Again != nil
+	if requestedReboot && !r.continueAfterRestart(e.Key, past) {
+		r.interruptLocal(ctx, e, l)
+		return
+	}
+	r.runLocalSteps(ctx, e, j, past)
+}
+
+// prepareLocal is like prepare, with an unsigned ticket that has only the run's ID and account.
+func (r *Runner) prepareLocal(l *Local) (*job, error) {
+	j, err := r.prepare(l.Document, l.Parameters, &ticket.Ticket{Command: l.ID, RunAs: l.RunAs})
+	if err != nil {
+		return nil, err
+	}
+	j.local = l
+	return j, nil
+}
+
+// runLocalSteps runs the remaining steps and reports the outcome, unless the run is left to the next agent.
+func (r *Runner) runLocalSteps(ctx context.Context, e *journal.Entry, j *job, past *progress) {
+	_, outcomes, left := r.runSteps(ctx, e, j, past)
+	if !left {
+		j.local.Done(overall(j.steps, outcomes))
+		r.removeLocalRun(e.Key)
+	}
 }
 
 // interruptLocal ends a local run that cannot be resumed. If ctx ends first, it leaves that to the next agent.

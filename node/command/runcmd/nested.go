@@ -28,25 +28,30 @@ func (p Documents) Run(ctx context.Context, t *Task) Outcome {
 		return failed("documents are nested more than %d levels deep", document.MaxNesting)
 	}
 	if in.Local {
-		timeout, err := t.Step.Timeout()
-		if err != nil {
-			return failed("%v", err)
-		}
-		var cancel context.CancelFunc
-		outer := ctx
-		ctx, cancel = context.WithTimeout(ctx, timeout)
-		defer cancel()
-		o := p.runLocal(ctx, t, in, timeout)
-		if ctx.Err() != nil && outer.Err() == nil {
-			return Outcome{State: fleet.ExecutionTimedOut, Code: -1, Reason: fmt.Sprintf("timed out after %s", timeout)}
-		}
-		return o
+		return p.runLocalWithTimeout(ctx, t, in)
 	}
+
 	content, err := t.Carried(document.Documents, in.Path)
 	if err != nil {
 		return failed("%v", err)
 	}
 	return p.run(ctx, t, content, in.Parameters)
+}
+
+// runLocalWithTimeout applies the step's timeout to the download and all nested steps together.
+func (p Documents) runLocalWithTimeout(ctx context.Context, t *Task, in document.Inner) Outcome {
+	timeout, err := t.Step.Timeout()
+	if err != nil {
+		return failed("%v", err)
+	}
+	limited, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+
+	o := p.runLocal(limited, t, in, timeout)
+	if limited.Err() != nil && ctx.Err() == nil {
+		return Outcome{State: fleet.ExecutionTimedOut, Code: -1, Reason: fmt.Sprintf("timed out after %s", timeout)}
+	}
+	return o
 }
 
 // runLocal runs a document from a file, which it downloads first if the step says so.
@@ -101,27 +106,27 @@ func (p Documents) run(ctx context.Context, t *Task, content []byte, parameters 
 	siblings := NewSiblings(steps)
 	for i := range steps {
 		s := &steps[i]
-		end := before(steps, outcomes, p.plugins.status(s.Action), platform())
-		switch {
-		case end != nil:
-		case ctx.Err() != nil:
+		if notRun := before(steps, outcomes, p.plugins.status(s.Action), platform()); notRun != nil {
+			outcomes = append(outcomes, *notRun)
+			continue
+		}
+		if ctx.Err() != nil {
 			return StoppedOutcome(ctx, -1)
-		default:
-			inner := *t
-			inner.Step = s
-			inner.Siblings = siblings
-			inner.Resumed = t.Resumed && i == 0
-			inner.Number = (t.Number+1)*document.MaxSteps + i // distinct from the numbers of all outer steps
-			inner.Env = mergeEnv(t.Env, env, runtime.GOOS)
-			inner.depth = t.depth + 1
+		}
 
-			o := after(s, p.plugins[s.Action].Run(ctx, &inner))
-			end = &o
+		inner := *t
+		inner.Step = s
+		inner.Siblings = siblings
+		inner.Resumed = t.Resumed && i == 0
+		inner.Number = (t.Number+1)*document.MaxSteps + i // distinct from the numbers of all outer steps
+		inner.Env = mergeEnv(t.Env, env, runtime.GOOS)
+		inner.depth = t.depth + 1
+
+		o := after(s, p.plugins[s.Action].Run(ctx, &inner))
+		if o.restart || o.State == fleet.Interrupted || o.State == fleet.Cancelled {
+			return o // the whole step runs again after a reboot
 		}
-		outcomes = append(outcomes, *end)
-		if end.restart || end.State == fleet.Interrupted || end.State == fleet.Cancelled {
-			return *end // the whole step runs again after a reboot
-		}
+		outcomes = append(outcomes, o)
 	}
 
 	whole := overall(steps, outcomes)

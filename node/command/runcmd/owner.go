@@ -94,34 +94,43 @@ func (r *Runner) awaitUnattended(ctx context.Context, e *journal.Entry) (left bo
 		}
 	}
 	defer r.setWaiting(k, "")
+	if err := r.waitForEarlierWork(ctx, e); err != nil {
+		return false, err
+	}
 
+	// Only an agent shutdown is handled here. If the command was canceled, its first step reports that.
+	if errors.Is(context.Cause(ctx), process.ErrDetached) {
+		return true, nil
+	}
+
+	// The removal must be durable before any step runs, or a crash could start the installation twice.
+	removeErr := r.dir.Remove(yieldingName(k))
+	return false, errors.Join(removeErr, private.SyncRoot(r.dir))
+}
+
+// waitForEarlierWork polls until an installation has nothing left to wait for, or ctx is done. It
+// returns an error only after drainTimeout.
+func (r *Runner) waitForEarlierWork(ctx context.Context, e *journal.Entry) error {
 	// The time that earlier agents waited counts toward the timeout.
 	waited := max(0, r.cfg.Now().Sub(time.Unix(0, e.Started)))
 	deadline := time.Now().Add(drainTimeout - waited)
 
 	other := "a reboot or agent restart" // the cause if the deadline has already passed
 	for time.Now().Before(deadline) {
-		other = r.yield(k)
-		if other != "" {
-			r.setWaiting(k, "waiting for "+other)
-			if sleep.For(ctx, retryDelay) {
-				continue
-			}
+		other = r.yield(e.Key)
+		if other == "" {
+			return nil
 		}
-
-		// The first step reports any stop other than that of the agent.
-		if errors.Is(context.Cause(ctx), process.ErrDetached) {
-			return true, nil
+		r.setWaiting(e.Key, "waiting for "+other)
+		if !sleep.For(ctx, retryDelay) {
+			return nil
 		}
-
-		// The removal must be durable before any step runs, or a crash could start the installation twice.
-		removeErr := r.dir.Remove(yieldingName(k))
-		return false, errors.Join(removeErr, private.SyncRoot(r.dir))
 	}
-	return false, fmt.Errorf("nothing was installed: %s had not ended after %s", other, drainTimeout)
+	return fmt.Errorf("nothing was installed: %s had not ended after %s", other, drainTimeout)
 }
 
-// yield returns what an installation waits for, or "", and lets that work become exclusive.
+// yield describes the work that an installation waits for, or returns "". It marks a waiting
+// installation as yielding, so that this work can get exclusive access without a deadlock.
 func (r *Runner) yield(k journal.Key) string {
 	resuming, _ := fs.Glob(r.dir.FS(), localPrefix+"*.restart") //nolint:errcheck // the pattern is valid
 	r.mu.Lock()

@@ -30,20 +30,12 @@ func (r *Runner) awaitReboot(ctx context.Context, k journal.Key, until int64) (r
 	began := time.Now()
 	logged := "" // the last reason that was logged
 	for {
-		why, err := r.rebootObstacle(ctx, k, began)
-		if why == "" && err == nil {
-			r.setWaiting(k, "the reboot is waiting for other commands")
-			release := r.drain(ctx)
-
-			// Check again, since waiting for other commands can take long.
-			why, err = r.rebootObstacle(ctx, k, began)
-			if why == "" && err == nil {
-				return release, nil
-			}
-			release()
-		}
+		release, why, err := r.tryClearReboot(ctx, k, began)
 		if err != nil {
 			return nil, err
+		}
+		if why == "" {
+			return release, nil
 		}
 
 		now, known := r.cfg.Clock.FleetTime()
@@ -60,6 +52,29 @@ func (r *Runner) awaitReboot(ctx context.Context, k journal.Key, until int64) (r
 			return nil, context.Cause(ctx)
 		}
 	}
+}
+
+// tryClearReboot makes one attempt for awaitReboot. It returns release if the host may reboot now,
+// or else why the reboot must wait, or an error if it must not happen.
+func (r *Runner) tryClearReboot(ctx context.Context, k journal.Key, began time.Time) (release func(), why string, err error) {
+	why, err = r.rebootObstacle(ctx, k, began)
+	if err != nil {
+		return nil, "", err
+	}
+	if why != "" {
+		return nil, why, nil
+	}
+
+	r.setWaiting(k, "the reboot is waiting for other commands")
+	release = r.drain(ctx)
+
+	// Check again, since waiting for other commands can take long.
+	why, err = r.rebootObstacle(ctx, k, began)
+	if why == "" && err == nil {
+		return release, "", nil
+	}
+	release()
+	return nil, why, err
 }
 
 // drain waits up to drainTimeout for exclusive access. The reboot proceeds without it, and release

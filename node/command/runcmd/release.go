@@ -46,13 +46,7 @@ func waits(e *journal.Entry) (until int64, ok bool) {
 // Release must then be resent, because it is held only in memory. An error means that the
 // journal failed.
 func (r *Runner) Release(ctx context.Context, release []byte) (Answer, error) {
-	order, err := ticket.ParseSignedRelease(release)
-	if err == nil {
-		err = order.Verify(r.cfg.Trust())
-	}
-	if err == nil && order.Fleet != r.cfg.Fleet {
-		err = fleet.Errorf(fleet.Denied, "the start order belongs to another fleet")
-	}
+	order, err := r.verifyRelease(release)
 	if err != nil {
 		r.cfg.Logger.Warn("start order refused", "err", err)
 		return refusal(err.Error()), nil
@@ -69,6 +63,21 @@ func (r *Runner) Release(ctx context.Context, release []byte) (Answer, error) {
 	}
 	answer, _ = r.Query(order.Command, order.Attempt)
 	return answer, nil
+}
+
+// verifyRelease parses a Release, and checks that a voter of this fleet signed it.
+func (r *Runner) verifyRelease(release []byte) (*ticket.SignedRelease, error) {
+	order, err := ticket.ParseSignedRelease(release)
+	if err != nil {
+		return nil, err
+	}
+	if err := order.Verify(r.cfg.Trust()); err != nil {
+		return nil, err
+	}
+	if order.Fleet != r.cfg.Fleet {
+		return nil, fleet.Errorf(fleet.Denied, "the start order belongs to another fleet")
+	}
+	return order, nil
 }
 
 // takeTurn queues a released command. The returned channel is closed when the command starts

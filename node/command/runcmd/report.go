@@ -38,7 +38,7 @@ var ErrLeftFleet = errors.New("this host is no longer in the fleet")
 // half to the full delay, so that hosts that lost contact together do not retry together.
 func backoff(tries int, kind fleet.Kind, chance float64) time.Duration {
 	d := maxBackoff
-	if tries < 8 {
+	if tries < 8 { // later attempts are at the maximum anyway, and the shift would eventually overflow
 		d = min(maxBackoff, firstBackoff<<(tries-1))
 	}
 	switch kind {
@@ -87,7 +87,7 @@ func (r *Runner) report(ctx context.Context) {
 		for k, p := range waiting {
 			wait := time.Until(p.due)
 			switch {
-			case p.busy:
+			case p.busy: // its report is in flight
 			case wait > 0:
 				next = min(next, wait)
 			case busy < maxReports && !stopping:
@@ -141,12 +141,15 @@ func (r *Runner) send(ctx context.Context, k journal.Key) reported {
 		return reported{key: k, gone: true}
 	}
 
-	if err == nil && index == 0 {
-		err = fleet.Errorf(fleet.Unknown, "the voter accepted the result but returned no log index")
+	if err != nil {
+		return reported{key: k, index: index, err: err}
 	}
-	if err == nil {
-		err = r.killIfRevoked(ctx, &e)
+	if index == 0 {
+		return reported{key: k, err: fleet.Errorf(fleet.Unknown, "the voter accepted the result but returned no log index")}
 	}
+
+	// If this check fails, the result stays unacknowledged, so that the next report repeats it.
+	err = r.killIfRevoked(ctx, &e)
 	return reported{key: k, index: index, err: err}
 }
 

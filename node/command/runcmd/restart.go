@@ -53,29 +53,44 @@ func (r *Runner) restart(ctx context.Context, e *journal.Entry, j *job, p *progr
 	if err != nil {
 		return failed("exit code %d: not rebooting, because the command's progress could not be saved: %v", code, err), false
 	}
-	defer func() {
-		if !left { // otherwise the next agent would resume from this file
-			_ = r.dir.Remove(restartName(k))
-			if r.cfg.Guard != nil {
-				r.cfg.Guard.Abandon()
-			}
-		}
-	}()
 
 	r.cfg.Logger.Warn("rebooting host as requested by command", "command", k.Command, "step", j.steps[len(p.Steps)].Name)
-	if release, err := r.awaitReboot(ctx, k, rebootBy(e, j)); err == nil {
-		defer release()
-	} else if ctx.Err() == nil {
+	o, left = r.rebootWhenPermitted(ctx, k, rebootBy(e, j), code)
+	if left {
+		return o, true
+	}
+
+	// The command continues in this agent, so the next one must not resume it from the file.
+	_ = r.dir.Remove(restartName(k))
+	if r.cfg.Guard != nil {
+		r.cfg.Guard.Abandon()
+	}
+	return o, false
+}
+
+// rebootWhenPermitted waits until the host may reboot, and reboots it. until is as in awaitReboot,
+// and the results are those of restart.
+func (r *Runner) rebootWhenPermitted(ctx context.Context, k journal.Key, until int64, code int32) (o Outcome, left bool) {
+	release, err := r.awaitReboot(ctx, k, until)
+	if err != nil {
+		if ctx.Err() != nil {
+			return stoppedDuringReboot(ctx, code)
+		}
 		return failed("the host was not rebooted: %v", err), false
 	}
+	defer release()
 
 	if ctx.Err() == nil {
 		if err := r.reboot(ctx); err != nil {
 			return failed("exit code %d: %v", code, err), false
 		}
 	}
+	return stoppedDuringReboot(ctx, code)
+}
 
-	// ctx is done: the command was canceled, or the agent is stopping.
+// stoppedDuringReboot returns the results of restart once ctx is done, because the command was
+// canceled or the agent is stopping.
+func stoppedDuringReboot(ctx context.Context, code int32) (o Outcome, left bool) {
 	if errors.Is(context.Cause(ctx), errCancelled) {
 		return StoppedOutcome(ctx, code), false
 	}

@@ -254,15 +254,28 @@ func (in *scriptInputs) interpreter(goos, path string) ([]string, error) {
 		return nil, fmt.Errorf(
 			"the shell %s is not available on Windows: use PowerShell, without --args exact, --stdin or script arguments", in.shell)
 	case in.shell == shellAuto && strings.HasPrefix(in.script, "#!"):
-		line, _, _ := strings.Cut(in.script[2:], "\n")
-		if named := strings.Fields(line); len(named) > 0 && filepath.IsAbs(named[0]) {
-			if _, err := os.Stat(named[0]); errors.Is(err, os.ErrNotExist) {
-				return nil, fmt.Errorf("the interpreter %.200s in the script's #! line does not exist on this host", named[0])
-			}
+		if err := checkShebang(in.script); err != nil {
+			return nil, err
 		}
 		return []string{path}, nil
 	}
 	return []string{"/bin/sh", path}, nil
+}
+
+// checkShebang returns an error if a script's #! line names an absolute path that does not exist.
+// Running the script would fail with an error that does not mention the interpreter.
+func checkShebang(script string) error {
+	line, _, _ := strings.Cut(strings.TrimPrefix(script, "#!"), "\n")
+	words := strings.Fields(line)
+	if len(words) == 0 || !filepath.IsAbs(words[0]) {
+		return nil
+	}
+
+	interpreter := words[0]
+	if _, err := os.Stat(interpreter); errors.Is(err, os.ErrNotExist) {
+		return fmt.Errorf("the interpreter %.200s in the script's #! line does not exist on this host", interpreter)
+	}
+	return nil
 }
 
 // firstFile returns the first of paths that is an existing regular file.

@@ -146,7 +146,7 @@ func (r *Runner) lateLocked(now int64) (late map[journal.Key]int64, next int64) 
 			deadline = min(deadline, t.deadline)
 		}
 		switch {
-		case deadline == 0:
+		case deadline == 0: // it has already started, or a worker will report its invalid ticket
 		case now > deadline:
 			late[k] = deadline
 		case next == 0 || deadline < next:
