@@ -42,6 +42,9 @@ func listOwnAccess(ctx context.Context, c *caller, _ none) (a ownAccess, err err
 	}
 
 	leases, err := access.Leases(ctx, c.api, fleet.DescribeLeasesRequest{Ended: true, Parent: string(c.api.Operator())})
+	if err != nil {
+		return a, err
+	}
 	granted := map[string]*fleet.LeaseView{}
 	for i, l := range leases {
 		granted[l.Request] = &leases[i]
@@ -50,11 +53,11 @@ func listOwnAccess(ctx context.Context, c *caller, _ none) (a ownAccess, err err
 	for _, e := range first(all, maxExecutions) {
 		if row := approvalRowOf(e); row != nil {
 			_, hasKey := c.keys.Find(c.api, fleet.OperatorName(e.Lease))
-			a.Requests = append(a.Requests, ownRequest{*row, granted[e.ExecutionId], hasKey})
+			a.Requests = append(a.Requests, ownRequest{approvalRow: *row, Granted: granted[e.ExecutionId], HasKey: hasKey})
 		}
 	}
 	a.Total = len(all)
-	return a, err
+	return a, nil
 }
 
 func requestAccess(ctx context.Context, c *caller, req struct{ Role, Duration, Reason string }) (id string, _ error) {

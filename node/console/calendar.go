@@ -42,13 +42,17 @@ func showCalendar(ctx context.Context, c *caller, req struct{ Month string }) ([
 	}
 
 	frozen, err := freezes.List(ctx, c.api)
+	if err != nil {
+		return nil, err
+	}
+
 	days := make([]calendarDay, len(runs))
 	for i := range days {
 		start := from.AddDate(0, 0, i)
 		end := from.AddDate(0, 0, i+1)
 		days[i] = calendarDayOf(start, end, runs[i], frozen)
 	}
-	return days, err
+	return days, nil
 }
 
 // calendarDayOf lists each window once, and the freezes that overlap the day from start to end.

@@ -215,31 +215,54 @@ func (w *commandWatcher) snapshot(page int) (commandSnapshot, bool) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 
-	a := w.answers
-	if !w.changed || a.Counts.Status == "" {
+	answers := w.answers
+	if !w.changed || answers.Counts.Status == "" {
 		return commandSnapshot{}, false
 	}
 	w.changed = false
 
-	s := commandSnapshot{Counts: a.Counts, Totals: a.Totals(), States: w.states(), Unfinished: commandHostsOf(a.Missing())}
-	s.Unfinished.Count = max(0, a.Counts.TargetCount-len(a.Final))
+	s := commandSnapshot{
+		Counts:     answers.Counts,
+		Totals:     answers.Totals(),
+		States:     w.states(),
+		Unfinished: commandHostsOf(answers.Missing()),
+	}
+	// The count includes the targets whose names are not known yet.
+	s.Unfinished.Count = max(0, answers.Counts.TargetCount-len(answers.Final))
 
-	live, err := w.live.Groups(a)
+	live, err := w.live.Groups(answers)
 	s.Live = operator.Map(first(live, commandPageSize), commandGroupOf)
 	s.LiveProblem = problemOf(err)
-	for _, i := range a.Open {
-		if isRunning(i) {
-			s.Unshown++
+	s.Unshown = countUnshown(answers, s.Live)
+
+	s.Failures, s.FailureCount = commandFailuresOf(answers)
+	s.Warnings = commandWarningsOf(answers)
+
+	var groups []run.Group
+	groups, s.Paging = pageOf(outputGroups(answers), page, commandPageSize)
+	s.Groups = operator.Map(groups, commandGroupOf)
+	return s, true
+}
+
+// countUnshown returns the number of running hosts that are in none of the shown groups.
+func countUnshown(answers *run.Answers, shown []commandGroup) int {
+	count := 0
+	for _, invocation := range answers.Open {
+		if isRunning(invocation) {
+			count++
 		}
 	}
-	for _, g := range s.Live {
-		s.Unshown -= g.Count
+	for _, group := range shown {
+		count -= group.Count
 	}
+	return count
+}
 
-	failures := a.Failures()
-	s.FailureCount = len(failures)
+// commandFailuresOf returns the first page of a command's failures, and their total number.
+func commandFailuresOf(answers *run.Answers) (shown []commandFailure, total int) {
+	failures := answers.Failures()
 	for _, f := range first(failures, commandPageSize) {
-		s.Failures = append(s.Failures, commandFailure{
+		shown = append(shown, commandFailure{
 			hostSet: commandHostsOf(f.Hosts),
 			State:   f.State,
 			Outcome: f.Outcome,
@@ -247,16 +270,20 @@ func (w *commandWatcher) snapshot(page int) (commandSnapshot, bool) {
 			Remedy:  f.Remedy,
 		})
 	}
+	return shown, len(failures)
+}
 
-	remarks := a.Remarks()
-	for _, reason := range first(slices.Sorted(maps.Keys(remarks)), commandPageSize) {
-		s.Warnings = append(s.Warnings, commandFailure{hostSet: commandHostsOf(remarks[reason]), Reason: clip(reason, commandMaxSet)})
+// commandWarningsOf returns the first page of the warnings from hosts that succeeded.
+func commandWarningsOf(answers *run.Answers) (shown []commandFailure) {
+	hostsByReason := answers.Remarks()
+	reasons := slices.Sorted(maps.Keys(hostsByReason))
+	for _, reason := range first(reasons, commandPageSize) {
+		shown = append(shown, commandFailure{
+			hostSet: commandHostsOf(hostsByReason[reason]),
+			Reason:  clip(reason, commandMaxSet),
+		})
 	}
-
-	var groups []run.Group
-	groups, s.Paging = pageOf(outputGroups(a), page, commandPageSize)
-	s.Groups = operator.Map(groups, commandGroupOf)
-	return s, true
+	return shown
 }
 
 // outputGroups returns the groups of finished hosts, the failed ones first. It omits failures
@@ -296,31 +323,16 @@ func commandGroupOf(g run.Group) commandGroup {
 
 // states returns the hosts by state: finished ones first, and successes first among those.
 func (w *commandWatcher) states() (states []commandState) {
-	a := w.answers
-	pending := fleet.Pending.Details()
-
 	finished := map[string][]string{}
-	for id, label := range a.Labels() {
-		state := a.Final[id].StatusDetails
+	for id, label := range w.answers.Labels() {
+		state := w.answers.Final[id].StatusDetails
 		finished[state] = append(finished[state], label)
 	}
 
-	// Targets whose names are not known yet count as pending.
-	unfinished := map[string][]string{}
-	unnamed := a.Counts.TargetCount - len(a.Final)
-	add := func(id fleet.NodeID, name, state string) {
-		if w.offline[id] {
-			state = "Offline"
-		}
-		unfinished[state] = append(unfinished[state], cmp.Or(name, string(id)))
-		unnamed--
-	}
-	for id, i := range a.Open {
-		add(id, i.Name, i.StatusDetails)
-	}
-	for id, name := range a.Undelivered() {
-		add(id, name, pending)
-	}
+	// Targets whose names are not known yet count as pending, so that state needs an entry even
+	// if it has no names.
+	pending := fleet.Pending.Details()
+	unfinished, unnamed := w.unfinishedByState()
 	if unnamed > 0 && unfinished[pending] == nil {
 		unfinished[pending] = []string{}
 	}
@@ -339,4 +351,27 @@ func (w *commandWatcher) states() (states []commandState) {
 		}
 	}
 	return states
+}
+
+// unfinishedByState returns the names of the unfinished hosts by state, and the number of
+// further targets whose names are not known yet.
+func (w *commandWatcher) unfinishedByState() (names map[string][]string, unnamed int) {
+	names = map[string][]string{}
+	add := func(id fleet.NodeID, name, state string) {
+		if w.offline[id] {
+			state = "Offline"
+		}
+		names[state] = append(names[state], cmp.Or(name, string(id)))
+	}
+
+	for id, invocation := range w.answers.Open {
+		add(id, invocation.Name, invocation.StatusDetails)
+	}
+	undelivered := w.answers.Undelivered()
+	for id, name := range undelivered {
+		add(id, name, fleet.Pending.Details())
+	}
+
+	named := len(w.answers.Final) + len(w.answers.Open) + len(undelivered)
+	return names, w.answers.Counts.TargetCount - named
 }

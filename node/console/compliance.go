@@ -64,8 +64,13 @@ func complianceCheckAccess(ctx context.Context, c *caller) error {
 	if err := c.predict(ctx, policy.Request{Operation: policy.ReadHosts}); err != nil {
 		return err
 	}
-	if hosts, err := c.allHosts(ctx); err != nil || len(hosts) > 0 {
+
+	hosts, err := c.allHosts(ctx)
+	if err != nil {
 		return err
+	}
+	if len(hosts) > 0 {
+		return nil
 	}
 	return compliance.RequireHosts(ctx, c.api)
 }

@@ -38,6 +38,7 @@ type patchSearch struct {
 	Page       int
 }
 
+// load reads the stored patch status of nodes. If brief is set, it omits the lists of patches.
 func (s patchSearch) load(ctx context.Context, c *caller, nodes []fleet.NodeView, brief bool) (*patching.Set, error) {
 	p := patching.NewSet(nodes, time.Now())
 	p.Brief = brief
@@ -108,27 +109,31 @@ func listPatchHosts(ctx context.Context, c *caller, req patchSearch) (page patch
 
 	// Verdicts are needed for all matches, but patches only for the hosts on one page.
 	brief := len(found) > pageSize
-	p, err := req.load(ctx, c, found, brief)
+	status, err := req.load(ctx, c, found, brief)
 	if err != nil {
 		return page, err
 	}
 
 	page = patchHostPage{Readable: len(all), Verdicts: map[string]int{}, Notes: notes}
-	found = slices.DeleteFunc(found, func(n fleet.NodeView) bool {
-		verdict := p.Hosts[n.InstanceId].Verdict()
+	for _, n := range found {
+		verdict := status.Hosts[n.InstanceId].Verdict()
 		page.Verdicts[verdict]++
-		return req.Verdict != "" && verdict != req.Verdict
-	})
+	}
+	if req.Verdict != "" {
+		found = slices.DeleteFunc(found, func(n fleet.NodeView) bool {
+			return status.Hosts[n.InstanceId].Verdict() != req.Verdict
+		})
+	}
 	page.Matches = foldPatchHosts(targets.Names(found))
 
 	found, page.Paging = pageOf(found, req.Page, pageSize)
-	if p.Brief {
-		p, err = req.load(ctx, c, found, false)
+	if status.Brief {
+		status, err = req.load(ctx, c, found, false)
 		if err != nil {
 			return page, err
 		}
 	}
-	page.Hosts = operator.Map(found, func(n fleet.NodeView) patchHost { return newPatchHost(p.Hosts[n.InstanceId]) })
+	page.Hosts = operator.Map(found, func(n fleet.NodeView) patchHost { return newPatchHost(status.Hosts[n.InstanceId]) })
 	return page, nil
 }
 

@@ -11,7 +11,6 @@ import (
 	"strings"
 	"time"
 
-	"fleet/node/fleet"
 	"fleet/node/operator"
 	"fleet/node/operator/patching"
 	"fleet/node/operator/rollout"
@@ -89,8 +88,8 @@ type patchStep struct {
 	Hosts hostSet
 }
 
-// patchScan scans the selected hosts and sends progress events. The caller sends the result in
-// the final event.
+// patchScan scans the selected hosts and sends progress events. It leaves the final counts and the
+// result in event, which the caller completes and sends.
 func (c *caller) patchScan(
 	ctx context.Context, s selection, o patching.Options, event *patchEvent, send func(patchEvent) error,
 ) (*patching.Set, error) {
@@ -158,34 +157,57 @@ func planPatches(ctx context.Context, c *caller, req patchPlanRequest, send func
 	}
 
 	var event patchEvent
-	p, err := c.patchScan(ctx, req.Selection, options, &event, send)
+	scan, err := c.patchScan(ctx, req.Selection, options, &event, send)
 	if err != nil {
 		return err
 	}
-	order, approval, err := p.Propose(ctx, c.api, limits)
+	order, approval, err := scan.Propose(ctx, c.api, limits)
 	if err != nil {
 		return err
 	}
 
-	r := event.Result
-	for _, pattern := range p.Unmatched() {
-		r.Notes = append(r.Notes, "--only "+pattern+" matches nothing: no installed package, update or advisory has that name")
+	result := event.Result
+	for _, pattern := range scan.Unmatched() {
+		result.Notes = append(result.Notes, "--only "+pattern+" matches nothing: no installed package, update or advisory has that name")
 	}
 
-	r.Plan = &patchPlan{Approval: approval}
-	// setOrder comes first, so that the steps omit the hosts that it leaves out.
-	r.Plan.setOrder(p, order)
-	r.Plan.setSteps(p, req.Options.Reboot != "never")
-	r.Plan.Steps = limitPatchRows(r, "changes", r.Plan.Steps)
-	r.Plan.LeftOut = limitPatchRows(r, "reasons to leave hosts out", r.Plan.LeftOut)
-	r.Plan.Patches = len(p.Wanted())
+	// The steps and the number of patches cover only the hosts that will be patched.
+	leftOut := hostsOutside(order, scan)
+	for id := range leftOut.Hosts {
+		delete(scan.Hosts, id)
+	}
+
+	plan := &patchPlan{Approval: approval, LeftOut: patchRemarks(leftOut, whyLeftOut)}
+	plan.setOrder(order)
+	plan.setSteps(scan, req.Options.Reboot != "never")
+	plan.Patches = len(scan.Wanted())
+
+	plan.Steps = limitPatchRows(result, "changes", plan.Steps)
+	plan.LeftOut = limitPatchRows(result, "reasons to leave hosts out", plan.LeftOut)
+	result.Plan = plan
 	return send(event)
 }
 
-// setOrder fills in the rollout phases. Hosts that belong to no phase are removed from p and
-// listed in plan.LeftOut.
-func (plan *patchPlan) setOrder(p *patching.Set, order rollout.Plan) {
-	out := &patching.Set{Hosts: maps.Clone(p.Hosts)}
+// hostsOutside returns the scanned hosts that belong to no phase of a rollout.
+func hostsOutside(order rollout.Plan, scan *patching.Set) *patching.Set {
+	outside := &patching.Set{Hosts: maps.Clone(scan.Hosts)}
+	for _, phase := range order.Phases {
+		for _, h := range phase.Hosts {
+			delete(outside.Hosts, h.ID)
+		}
+	}
+	return outside
+}
+
+func whyLeftOut(h *patching.Host) []string {
+	if h.Reviewable() || h.Status == "" {
+		return []string{"offline"}
+	}
+	return []string{"the scan failed: " + cmp.Or(h.Reason, h.Doubt(), h.Status)}
+}
+
+// setOrder fills in the rollout's phases, canaries and hosts.
+func (plan *patchPlan) setOrder(order rollout.Plan) {
 	var all []string
 	for _, phase := range order.Phases {
 		names := rollout.Names(phase.Hosts)
@@ -194,31 +216,24 @@ func (plan *patchPlan) setOrder(p *patching.Set, order rollout.Plan) {
 			plan.Canaries = nodeset.Fold(names)
 		}
 		plan.Phases = append(plan.Phases, patchPhase{phase.Name, foldPatchHosts(names), phase.AtOnce, phase.MaxErrors})
-		for _, h := range phase.Hosts {
-			delete(out.Hosts, h.ID)
-		}
 	}
 	plan.Hosts = nodeset.Fold(all)
-
-	maps.DeleteFunc(p.Hosts, func(id fleet.NodeID, _ *patching.Host) bool { return out.Hosts[id] != nil })
-	plan.LeftOut = patchRemarks(out, func(h *patching.Host) []string {
-		if h.Reviewable() || h.Status == "" {
-			return []string{"offline"}
-		}
-		return []string{"the scan failed: " + cmp.Or(h.Reason, h.Doubt(), h.Status)}
-	})
 }
 
-func (plan *patchPlan) setSteps(p *patching.Set, mayReboot bool) {
+// setSteps fills in the planned changes, each with its hosts, and the hosts that will reboot.
+func (plan *patchPlan) setSteps(scan *patching.Set, mayReboot bool) {
 	var reboots []string
-	by := groupPatchHosts(p, func(h *patching.Host) []patchspec.Step {
+	hostsByStep := map[patchspec.Step][]string{}
+	for _, h := range scan.Sorted() {
 		steps := patching.Steps(h.Report, mayReboot)
+		for _, step := range steps {
+			hostsByStep[step] = append(hostsByStep[step], h.Name)
+		}
 		if slices.ContainsFunc(steps, func(s patchspec.Step) bool { return s.Action == patching.Reboot }) {
 			reboots = append(reboots, h.Name)
 		}
-		return steps
-	})
-	for step, names := range by {
+	}
+	for step, names := range hostsByStep {
 		plan.Steps = append(plan.Steps, patchStep{step, foldPatchHosts(names)})
 	}
 
@@ -236,24 +251,20 @@ func (plan *patchPlan) setSteps(p *patching.Set, mayReboot bool) {
 	plan.Reboots = foldPatchHosts(reboots)
 }
 
-// groupPatchHosts returns the names of the hosts that have each value.
-func groupPatchHosts[T comparable](p *patching.Set, values func(*patching.Host) []T) map[T][]string {
-	by := map[T][]string{}
+// patchRemarks groups the hosts by each text that applies to them.
+func patchRemarks(p *patching.Set, texts func(*patching.Host) []string) []patchRemark {
+	hostsByText := map[string][]string{}
 	for _, h := range p.Sorted() {
-		for _, v := range values(h) {
-			by[v] = append(by[v], h.Name)
+		for _, text := range texts(h) {
+			hostsByText[text] = append(hostsByText[text], h.Name)
 		}
 	}
-	return by
-}
-
-func patchRemarks(p *patching.Set, texts func(*patching.Host) []string) []patchRemark {
-	by := groupPatchHosts(p, texts)
-	return operator.Map(slices.Sorted(maps.Keys(by)), func(text string) patchRemark {
-		return patchRemark{Text: text, Hosts: foldPatchHosts(by[text])}
+	return operator.Map(slices.Sorted(maps.Keys(hostsByText)), func(text string) patchRemark {
+		return patchRemark{Text: text, Hosts: foldPatchHosts(hostsByText[text])}
 	})
 }
 
+// limitPatchRows returns at most maxPatchRows rows. If it omits any, it adds a note to r.
 func limitPatchRows[T any](r *patchResult, what string, rows []T) []T {
 	if len(rows) > maxPatchRows {
 		note := fmt.Sprintf("only the first %d of %d %s are shown; select fewer hosts to see all", maxPatchRows, len(rows), what)

@@ -108,6 +108,7 @@ type runPlan struct {
 	command *run.Command // bound to its document and hosts; nil if the form cannot be sent
 }
 
+// check records err, if any, as the validation error of a field.
 func (p *runPlan) check(field string, err error) {
 	if err != nil {
 		p.Fields[field] = problemOf(err)
@@ -164,8 +165,17 @@ func (p *runPlan) buildDocument(ctx context.Context, c *caller, f runForm, optio
 	return run.Document(f.Document, parameters, options), nil
 }
 
-// bind resolves the form's hosts, and binds its command if all fields are valid.
-func (p *runPlan) bind(ctx context.Context, c *caller, f runForm, sending bool) (nodes []fleet.NodeView, notes []string, _ error) {
+// A runPurpose is what a form is prepared for.
+type runPurpose int
+
+const (
+	forPreview runPurpose = iota // denials are predicted locally; see runPlan.predict
+	forSending
+)
+
+// bind resolves the form's hosts. If all fields are valid, it also binds the command to them and
+// stores it in p.command.
+func (p *runPlan) bind(ctx context.Context, c *caller, f runForm, purpose runPurpose) (nodes []fleet.NodeView, notes []string, _ error) {
 	command, err := p.build(ctx, c, f)
 	if err != nil {
 		return nil, nil, err
@@ -183,7 +193,7 @@ func (p *runPlan) bind(ctx context.Context, c *caller, f runForm, sending bool) 
 		need = command.Permission()
 	}
 
-	if !sending {
+	if purpose == forPreview {
 		if err := p.predict(ctx, c, f.Hosts, need); err != nil {
 			return nil, nil, err
 		}
@@ -196,20 +206,25 @@ func (p *runPlan) bind(ctx context.Context, c *caller, f runForm, sending bool) 
 	if err != nil {
 		return nil, nil, err
 	}
-	var more []string
-	if complete {
-		p.command = command
-		more, err = command.Bind(ctx, c.api, hosts)
+	notes = slices.Concat(hosts.Notes, notes)
+	if !complete {
+		return hosts.Nodes, notes, nil
 	}
-	return hosts.Nodes, slices.Concat(hosts.Notes, notes, more), err
+
+	p.command = command
+	bindNotes, err := command.Bind(ctx, c.api, hosts)
+	return hosts.Nodes, append(notes, bindNotes...), err
 }
 
 // predict checks the caller's permissions locally, so that previewing a form does not add a
-// denial to the audit trail.
+// denial to the audit trail. On a denial, it sets p.Accounts to the accounts that are allowed.
 func (p *runPlan) predict(ctx context.Context, c *caller, s *selection, need policy.Request) error {
 	access, err := targets.AccessOf(ctx, c.api)
-	if access == nil {
+	if err != nil {
 		return err
+	}
+	if access == nil { // no role limits the caller
+		return nil
 	}
 	if err := access.Check(need, nil); err != nil {
 		p.Accounts = access.Accounts(need, nil)
@@ -223,12 +238,14 @@ func (p *runPlan) predict(ctx context.Context, c *caller, s *selection, need pol
 	if err != nil {
 		return err
 	}
-	if err = readable.Predict(need); err != nil {
+	if err := readable.Predict(need); err != nil {
 		p.Accounts = access.Accounts(need, readable.Nodes)
+		return err
 	}
-	return err
+	return nil
 }
 
+// bindAgain is bind for a form that reruns an earlier command.
 func (p *runPlan) bindAgain(ctx context.Context, c *caller, f runForm) (nodes []fleet.NodeView, notes []string, _ error) {
 	d, err := run.Describe(ctx, c.api, f.Again)
 	if err != nil {
@@ -241,34 +258,43 @@ func (p *runPlan) bindAgain(ctx context.Context, c *caller, f runForm) (nodes []
 	return p.command.Nodes, notes, nil
 }
 
-func (p *runPlan) prepare(ctx context.Context, c *caller, f runForm, sending bool) ([]fleet.NodeView, []string, error) {
+// prepare validates a form and returns its hosts and notes. It records invalid fields in p.Fields
+// instead of returning an error, so that the page can show all of them at once.
+func (p *runPlan) prepare(ctx context.Context, c *caller, f runForm, purpose runPurpose) ([]fleet.NodeView, []string, error) {
 	p.Fields = map[string]*problem{}
 	if f.Again != "" {
 		return p.bindAgain(ctx, c, f)
 	}
-	return p.bind(ctx, c, f, sending)
+	return p.bind(ctx, c, f, purpose)
 }
 
 func runPreview(ctx context.Context, c *caller, f runForm) (p runPlan, _ error) {
-	nodes, notes, err := p.prepare(ctx, c, f, false)
-	p.Problem = problemOf(err)
-	if err != nil || len(nodes) == 0 {
+	nodes, notes, err := p.prepare(ctx, c, f, forPreview)
+	if err != nil {
+		// The call succeeds, so that the page still gets p.Fields and p.Accounts.
+		p.Problem = problemOf(err)
+		return p, nil
+	}
+	if len(nodes) == 0 {
 		return p, nil
 	}
 
 	preview, err := c.preview(ctx, &targets.Selection{Nodes: nodes, Notes: notes})
+	if err != nil {
+		return p, err
+	}
 	p.Targets = &preview
 	if p.command != nil {
 		p.Fingerprint = p.command.Fingerprint()
 		p.Warning = p.command.PatchWarning()
 		p.Confirm = p.Warning != "" || run.NeedsConfirmation(c.api, len(nodes))
 	}
-	return p, err
+	return p, nil
 }
 
 func runSend(ctx context.Context, c *caller, f runForm) (id string, _ error) {
 	var p runPlan
-	if _, _, err := p.prepare(ctx, c, f, true); err != nil {
+	if _, _, err := p.prepare(ctx, c, f, forSending); err != nil {
 		return "", err
 	}
 	if p.command == nil || p.command.Fingerprint() != f.Fingerprint {

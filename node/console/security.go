@@ -66,6 +66,9 @@ type vulnerabilityPage struct {
 
 func listVulnerabilities(ctx context.Context, c *caller, req vulnerabilitySearch) (p vulnerabilityPage, _ error) {
 	all, basis, err := c.exposure(ctx, fleet.DescribeExposureRequest{Exploited: req.Exploited})
+	if err != nil {
+		return p, err
+	}
 	p.exposureBasis = basis
 
 	found := slices.DeleteFunc(all, func(v fleet.Vulnerability) bool {
@@ -76,7 +79,7 @@ func listVulnerabilities(ctx context.Context, c *caller, req vulnerabilitySearch
 		return !req.matches(texts...)
 	})
 	p.Vulnerabilities, p.Paging = pageOf(found, req.Page, pageSize)
-	return p, err
+	return p, nil
 }
 
 type vulnerabilityFinding struct {
@@ -98,9 +101,12 @@ func showVulnerability(ctx context.Context, c *caller, req struct{ ID string }) 
 		return d, err
 	}
 	all, basis, err := c.exposure(ctx, fleet.DescribeExposureRequest{CVE: id})
-	d.exposureBasis = basis
-	if err != nil || len(all) == 0 {
+	if err != nil {
 		return d, err
+	}
+	d.exposureBasis = basis
+	if len(all) == 0 {
+		return d, nil
 	}
 
 	findings := all[0].Findings
@@ -137,13 +143,17 @@ func listHardeningScans(ctx context.Context, c *caller, req textSearch) (p harde
 	}
 
 	all, err := hardening.Summaries(ctx, c.api, "", nil)
+	if err != nil {
+		return p, err
+	}
+
 	all = slices.DeleteFunc(all, func(s hardening.Summary) bool { return !req.matches(s.Name, s.Profile) })
 	p.Statuses = map[string]int{}
 	for _, s := range all {
 		p.Statuses[s.Status]++
 	}
 	p.Scans, p.Paging = pageOf(all, req.Page, pageSize)
-	return p, err
+	return p, nil
 }
 
 type hardeningRuleSearch struct {

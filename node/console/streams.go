@@ -125,14 +125,13 @@ func (s *Server) serveSocket(route Route) func(http.ResponseWriter, *http.Reques
 		}
 
 		h, err := decode[hello](body)
-		var sock *socket
-		if err == nil {
-			sock, err = s.findStream(r.Context(), in, route, h)
-		}
 		if err != nil {
-			if writeFrame(greeting, conn, lastFrame(err)) == nil {
-				_ = conn.Close(websocket.StatusNormalClosure, "") // the page has the reason
-			}
+			refuseStream(greeting, conn, err)
+			return
+		}
+		sock, err := s.findStream(r.Context(), in, route, h)
+		if err != nil {
+			refuseStream(greeting, conn, err)
 			return
 		}
 
@@ -144,6 +143,13 @@ func (s *Server) serveSocket(route Route) func(http.ResponseWriter, *http.Reques
 			readFrames(ctx, conn, sock, h.First)
 		})
 		writeFrames(ctx, conn, sock, h.Received)
+	}
+}
+
+// refuseStream sends the page the reason why its stream cannot start, and closes the connection.
+func refuseStream(ctx context.Context, conn *websocket.Conn, reason error) {
+	if writeFrame(ctx, conn, lastFrame(reason)) == nil {
+		_ = conn.Close(websocket.StatusNormalClosure, "") // the page has the reason
 	}
 }
 
@@ -184,6 +190,8 @@ func readFrames(ctx context.Context, conn *websocket.Conn, sock *socket, next in
 	}
 }
 
+// writeFrames sends the socket's frames from number next on, and confirms those of the page. It
+// returns when ctx ends or a write fails.
 func writeFrames(ctx context.Context, conn *websocket.Conn, sock *socket, next int64) {
 	heartbeat := time.NewTicker(heartbeatEvery)
 	defer heartbeat.Stop()
@@ -255,19 +263,28 @@ func (s *Server) exchangeFrames(w http.ResponseWriter, r *http.Request, in *sess
 		sock.deliver(h.First+int64(i), f)
 	}
 
-	// Respond even if there are no frames, before a proxy closes the quiet request.
+	if h.Wait {
+		awaitFrames(sock, h.Received)
+	}
+	b, _ = sock.pending(h.Received)
+	return b, nil
+}
+
+// awaitFrames waits until the socket has frames from a number on, or is closed. It gives up after
+// heartbeatEvery, so that a poll is answered before a proxy closes the quiet request.
+func awaitFrames(sock *socket, from int64) {
 	timeout := time.After(heartbeatEvery)
 	for {
-		b, changed := sock.pending(h.Received)
-		if !h.Wait || len(b.Frames) > 0 {
-			return b, nil
+		b, changed := sock.pending(from)
+		if len(b.Frames) > 0 {
+			return
 		}
 		select {
 		case <-changed:
 		case <-timeout:
-			h.Wait = false
+			return
 		case <-sock.ctx.Done():
-			h.Wait = false
+			return
 		}
 	}
 }

@@ -81,6 +81,8 @@ func openTerminal(ctx context.Context, c *caller, req terminalRequest, send func
 		}
 	}
 
+	// While the shell runs, tell the page whether it is being recorded. That task ends before Ended
+	// is sent, so that its report cannot arrive after the final one.
 	running, stop := context.WithCancel(ctx)
 	recordingKnown := func(v *sessions.View) bool { return v.Recorded != sessions.Unknown }
 	tasks.Go(func() { report(running, recordingKnown) })

@@ -100,8 +100,9 @@ type Fleet struct {
 }
 
 // Start starts a fleet and waits until every host has contacted the quorum and the requested
-// number of voters is reached.
-func Start(ctx context.Context, o Options) (_ *Fleet, err error) {
+// number of voters is reached. If it fails, it stops the nodes that it has started.
+func Start(ctx context.Context, o Options) (*Fleet, error) {
+	o.setDefaults()
 	if err := o.check(); err != nil {
 		return nil, err
 	}
@@ -113,38 +114,43 @@ func Start(ctx context.Context, o Options) (_ *Fleet, err error) {
 	}
 
 	f := &Fleet{opts: o, root: filepath.Join(o.Dir, "root.key"), cgroups: process.OpenCgroups(), undo: func() {}}
-	defer func() {
-		if err != nil {
-			err = errors.Join(err, f.Stop(context.WithoutCancel(ctx)))
-		}
-	}()
-	if o.Nodes > fastNodes {
+	if err := f.startNodes(ctx); err != nil {
+		stopErr := f.Stop(context.WithoutCancel(ctx))
+		return nil, errors.Join(err, stopErr)
+	}
+	return f, nil
+}
+
+// startNodes starts the first node, joins the others to it, and promotes the voters.
+func (f *Fleet) startNodes(ctx context.Context) error {
+	if f.opts.Nodes > fastNodes {
 		f.undo = reduceGC()
 		if err := f.checkFiles(); err != nil {
-			return nil, err
+			return err
 		}
 	}
 
 	if err := f.bootstrap(ctx); err != nil {
-		return nil, fmt.Errorf("first node: %w", err)
+		return fmt.Errorf("first node: %w", err)
 	}
 	c, err := client.Open(ctx, f.cred, client.Options{})
 	if err != nil {
-		return nil, err
+		return err
 	}
 	defer c.Close()
 
-	if o.Nodes > 1 {
+	if f.opts.Nodes > 1 {
 		if err := f.joinAll(ctx, c); err != nil {
-			return nil, err
+			return err
 		}
 	}
-	if o.Quorum > 1 {
+	if f.opts.Quorum > 1 {
 		if err := f.addVoters(ctx, c); err != nil {
-			return nil, fmt.Errorf("add voters: %w", err)
+			return fmt.Errorf("add voters: %w", err)
 		}
+		f.cred.Addresses = f.voterAddresses()
 	}
-	return f, nil
+	return nil
 }
 
 // reduceGC makes garbage collection about as infrequent as if each node had its own process,
@@ -157,8 +163,8 @@ func reduceGC() (undo func()) {
 	return func() { debug.SetGCPercent(previous) }
 }
 
-// checkFiles warns if the nodes may exceed the open file limit. Most of their descriptors are
-// connections to each other.
+// checkFiles raises the open file limit, and warns if the nodes may still exceed it. Most of
+// their descriptors are connections to each other.
 func (f *Fleet) checkFiles() error {
 	need := uint64(f.opts.Nodes) * filesPerNode
 	limit, err := allowFiles(need)
@@ -174,7 +180,7 @@ func (f *Fleet) checkFiles() error {
 // maxTasks bounds the processes of each command of a node.
 const maxTasks = 4096
 
-func (o *Options) check() error {
+func (o *Options) setDefaults() {
 	o.Name = cmp.Or(o.Name, "dev")
 	if !o.Address.IsValid() {
 		o.Address = netip.AddrFrom4([4]byte{127, 0, 0, 1})
@@ -188,7 +194,9 @@ func (o *Options) check() error {
 	if o.Progress == nil {
 		o.Progress = func(string) {}
 	}
+}
 
+func (o *Options) check() error {
 	if o.Nodes < 1 || o.Nodes > MaxNodes {
 		return fleet.Errorf(fleet.Invalid, "invalid node count %d: must be between 1 and %d", o.Nodes, MaxNodes)
 	}
@@ -406,25 +414,10 @@ func (f *Fleet) addVoters(ctx context.Context, c *client.Client) error {
 		return err
 	}
 
-	keys := map[fleet.NodeID]fleet.PublicKey{}
-	var candidates [][]byte
-	for i := 2; i <= f.opts.Quorum; i++ {
-		var described fleet.DescribeNodesResult
-		if err := ops.DescribeNodes.Call(ctx, c, fleet.DescribeNodesRequest{Nodes: []string{nodeName(i)}}, &described); err != nil {
-			return err
-		}
-		n := described.Nodes[0]
-		var key fleet.PublicKey
-		copy(key[:], n.PublicKey)
-		keys[n.InstanceId] = key
-
-		var cand fleet.GetCandidateResult
-		if err := ops.GetCandidate.Call(ctx, c, fleet.GetCandidateRequest{InstanceId: n.InstanceId}, &cand); err != nil {
-			return err
-		}
-		candidates = append(candidates, cand.Candidate)
+	candidates, keys, err := f.voterCandidates(ctx, c)
+	if err != nil {
+		return err
 	}
-
 	plan, err := voterplan.Addition(trust, candidates, func(id fleet.NodeID) (fleet.PublicKey, error) { return keys[id], nil })
 	if err != nil {
 		return err
@@ -440,16 +433,42 @@ func (f *Fleet) addVoters(ctx context.Context, c *client.Client) error {
 		return err
 	}
 	f.opts.Progress(fmt.Sprintf("%d voters", len(result.Voters)))
-
-	f.cred.Addresses = nil
-	for _, n := range f.Nodes() {
-		if index(n.Name()) <= f.opts.Quorum {
-			f.cred.Addresses = append(f.cred.Addresses, n.Address())
-		}
-	}
 	return nil
 }
 
+// voterCandidates returns the candidate records and the public keys of nodes 2 to Quorum.
+func (f *Fleet) voterCandidates(ctx context.Context, c *client.Client) ([][]byte, map[fleet.NodeID]fleet.PublicKey, error) {
+	keys := map[fleet.NodeID]fleet.PublicKey{}
+	var candidates [][]byte
+	for i := 2; i <= f.opts.Quorum; i++ {
+		var described fleet.DescribeNodesResult
+		if err := ops.DescribeNodes.Call(ctx, c, fleet.DescribeNodesRequest{Nodes: []string{nodeName(i)}}, &described); err != nil {
+			return nil, nil, err
+		}
+		n := described.Nodes[0]
+		var key fleet.PublicKey
+		copy(key[:], n.PublicKey)
+		keys[n.InstanceId] = key
+
+		var cand fleet.GetCandidateResult
+		if err := ops.GetCandidate.Call(ctx, c, fleet.GetCandidateRequest{InstanceId: n.InstanceId}, &cand); err != nil {
+			return nil, nil, err
+		}
+		candidates = append(candidates, cand.Candidate)
+	}
+	return candidates, keys, nil
+}
+
+func (f *Fleet) voterAddresses() (addresses []string) {
+	for _, n := range f.Nodes() {
+		if index(n.Name()) <= f.opts.Quorum {
+			addresses = append(addresses, n.Address())
+		}
+	}
+	return addresses
+}
+
+// index is the inverse of nodeName. It returns 0 for any other name.
 func index(name string) int {
 	i, err := strconv.Atoi(strings.TrimPrefix(name, "node"))
 	if err != nil {
