@@ -59,11 +59,14 @@ var builtins = func() map[string][]string {
 	all := map[string][]string{}
 	files, _ := builtinFiles.ReadDir("builtin") //nolint:errcheck // the directory is embedded
 	for _, file := range files {
-		if name, _, _ := strings.Cut(file.Name(), "."); all[name] == nil {
-			all[name] = []string{name + ".json"}
-		} else {
-			all[name] = append(all[name], name+"."+strconv.Itoa(len(all[name])+1)+".json")
+		// The directory does not list versions in order, so each file only counts as one more version.
+		name, _, _ := strings.Cut(file.Name(), ".")
+		version := len(all[name]) + 1
+		suffix := ".json"
+		if version > 1 {
+			suffix = "." + strconv.Itoa(version) + ".json"
 		}
+		all[name] = append(all[name], name+suffix)
 	}
 	return all
 }()

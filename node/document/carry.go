@@ -159,8 +159,11 @@ func (b *binder) lookUp(kind, name string) ([]byte, error) {
 	}
 
 	content, err := b.other(kind, asked)
-	if err != nil || kind != Documents {
-		return content, err
+	if err != nil {
+		return nil, err
+	}
+	if kind != Documents {
+		return content, nil
 	}
 	return savedtext.Decode(content)
 }
@@ -224,6 +227,7 @@ func ExecutionSeconds(d *Document, parameters map[string][]string) (int, error) 
 	return seconds(d, parameters, CarriedBy(parameters), 0)
 }
 
+// seconds resolves and validates a document at a nesting depth, and returns the sum of its timeouts.
 func seconds(d *Document, parameters map[string][]string, find Find, depth int) (sum int, err error) {
 	steps, _, err := Resolve(d, parameters, find)
 	if err != nil {
@@ -360,14 +364,7 @@ func (s *Step) Document(find Find) (Inner, error) {
 		return in, s.inputError("documentParameters", "%w", err)
 	}
 	for name, v := range parameters {
-		if texts, ok := v.([]any); ok {
-			in.Parameters[name] = []string{}
-			for _, e := range texts {
-				in.Parameters[name] = append(in.Parameters[name], asText(e))
-			}
-			continue
-		}
-		in.Parameters[name] = []string{asText(v)}
+		in.Parameters[name] = parameterTexts(v)
 	}
 
 	if len(storeReferences(parameters)) > 0 {
@@ -376,10 +373,27 @@ func (s *Step) Document(find Find) (Inner, error) {
 	return in, nil
 }
 
+// parameterTexts converts a value to the list of strings that a caller would pass for it.
+func parameterTexts(v any) []string {
+	list, isList := v.([]any)
+	if !isList {
+		return []string{asText(v)}
+	}
+
+	texts := make([]string, len(list))
+	for i, element := range list {
+		texts[i] = asText(element)
+	}
+	return texts
+}
+
 // mapInput parses an input given as a map or as text. Authors often write JSON in a YAML
 // block, with unquoted {{ name }} references.
 func mapInput(v any) (map[string]any, error) {
-	if text, ok := v.(string); ok && strings.TrimSpace(text) != "" {
+	if text, ok := v.(string); ok {
+		if strings.TrimSpace(text) == "" {
+			return nil, nil //nolint:nilnil // an empty map
+		}
 		tree, _, err := parseTree([]byte(text))
 		if err != nil { // {"id": {{ Id }}} is invalid JSON but valid YAML
 			tree, _, err = parseYAML([]byte(text))
@@ -388,8 +402,6 @@ func mapInput(v any) (map[string]any, error) {
 			return nil, err
 		}
 		v = tree
-	} else if ok {
-		v = nil
 	}
 
 	if v == nil {

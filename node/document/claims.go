@@ -49,51 +49,69 @@ func (s *Step) setsOnlyMetadata() bool {
 }
 
 // claims returns the resources of a resolved step, with one spelling for each.
-func (s *Step) claims(on []string) (all []Claim) {
-	c := Claim{platforms: on}
+func (s *Step) claims(on []string) []Claim {
 	input := s.identityInput()
 	_, kind, _ := strings.Cut(s.Action, ":")
 	id := s.inputLine(input)
 
 	switch {
 	case s.Action == ActionPackage:
-		for _, word := range s.inputNames(input) {
-			c.Resource, _, _ = strings.Cut("package "+word, "=")
-			all = append(all, c)
-		}
-		return all
+		return packageClaims(s.inputNames(input), on)
 	case id == "" || !actions.All[s.Action].Resource:
 		return nil
 	case input == "path":
-		if IsWindowsPath(id) {
-			id = strings.ToLower(strings.ReplaceAll(id, `\`, "/"))
-		}
-		c.below = isTrue(s.inputLine("purge")) && s.Inputs["keep"] == nil
-		if s.Action == ActionLine || s.Action == ActionBlock {
-			c.part = kind + cmp.Or(s.inputLine("marker"), s.inputLine("regexp"), s.inputLine("line"))
-		}
-
-		for _, f := range s.Sources {
-			if s.Action == ActionTree && f.Type != SourceDirectory {
-				all = append(all, Claim{Resource: "path " + path.Join(id, f.Path), platforms: on})
-			}
-		}
-		c.metadata = s.setsOnlyMetadata()
-		kind = "path"
-		id = path.Clean(id)
+		return s.pathClaims(kind, id, on)
 	case s.Action == ActionService:
 		id = strings.TrimSuffix(id, ".service")
 	case s.Action == ActionPort:
-		p, _ := ParsePort(id, s.inputWord("protocol"), s.inputLine("source")) // Bind has reported any error
-		id = fmt.Sprintf("%d/%s", p.Last, p.Protocol)
-		if p.First != p.Last {
-			id = fmt.Sprintf("%d-%s", p.First, id)
-		}
-		if p.Source.IsValid() {
-			id += " from " + p.Source.String()
+		id = s.canonicalPort(id)
+	}
+	return []Claim{{Resource: kind + " " + id, platforms: on}}
+}
+
+// packageClaims returns a claim for each package, given as NAME or NAME=VERSION.
+func packageClaims(packages, on []string) (all []Claim) {
+	for _, word := range packages {
+		name, _, _ := strings.Cut(word, "=")
+		all = append(all, Claim{Resource: "package " + name, platforms: on})
+	}
+	return all
+}
+
+// pathClaims returns a claim for each file that a tree copies, followed by one for target itself.
+// kind is the step's action without its prefix.
+func (s *Step) pathClaims(kind, target string, on []string) (all []Claim) {
+	if IsWindowsPath(target) {
+		target = strings.ToLower(strings.ReplaceAll(target, `\`, "/"))
+	}
+
+	for _, f := range s.Sources {
+		if s.Action == ActionTree && f.Type != SourceDirectory {
+			all = append(all, Claim{Resource: "path " + path.Join(target, f.Path), platforms: on})
 		}
 	}
 
-	c.Resource = kind + " " + id
-	return append(all, c)
+	own := Claim{
+		Resource:  "path " + path.Clean(target),
+		platforms: on,
+		metadata:  s.setsOnlyMetadata(),
+		below:     isTrue(s.inputLine("purge")) && s.Inputs["keep"] == nil,
+	}
+	if s.Action == ActionLine || s.Action == ActionBlock {
+		own.part = kind + cmp.Or(s.inputLine("marker"), s.inputLine("regexp"), s.inputLine("line"))
+	}
+	return append(all, own)
+}
+
+// canonicalPort formats a port with the step's protocol and source: "80-81/tcp from 10.0.0.0/8".
+func (s *Step) canonicalPort(port string) string {
+	p, _ := ParsePort(port, s.inputWord("protocol"), s.inputLine("source")) // Bind has reported any error
+	text := fmt.Sprintf("%d/%s", p.Last, p.Protocol)
+	if p.First != p.Last {
+		text = fmt.Sprintf("%d-%s", p.First, text)
+	}
+	if p.Source.IsValid() {
+		text += " from " + p.Source.String()
+	}
+	return text
 }

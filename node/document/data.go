@@ -55,7 +55,7 @@ var errFormsSecret = errors.New("a value from a host, an event or stored data ca
 
 type dataCheck struct {
 	resolver
-	data []string
+	data []string // names of the untrusted parameters
 }
 
 // firstIn returns the name of the first untrusted parameter (see c.data) that v refers to, or "".
@@ -160,23 +160,10 @@ func (c *dataCheck) checkScript(s *Step, v any, sh shell) error {
 	d := &scriptData{marks: newMarks([]any{asText(v), asText(c.values)}), variables: variables, pasted: true}
 	marked := make([]any, len(lines))
 	for i, line := range lines {
-		marked[i] = reference.ReplaceAllStringFunc(line, func(ref string) string {
-			name := c.firstIn(ref)
-			p := c.doc.Parameters[name]
-			if name == "" || p.Type == Integer {
-				return ref
-			}
-
-			becomesLines := p.Type == StringList && wholeReference.MatchString(line)
-			if err == nil && (p.Interpolation == AsText || becomesLines) {
-				err = untrustedAt("parameter "+name, "the text of a script")
-			}
-			d.untrusted = append(d.untrusted, len(d.marks.names))
-			return d.marks.add(name)
-		})
-	}
-	if err != nil {
-		return err
+		if name := c.firstPasted(line); name != "" {
+			return untrustedAt("parameter "+name, "the text of a script")
+		}
+		marked[i] = c.markUntrusted(line, d)
 	}
 	if len(d.untrusted) > maxScriptValues {
 		return fmt.Errorf("the script has more than %d references to values that no person wrote", maxScriptValues)
@@ -199,6 +186,37 @@ func (c *dataCheck) checkScript(s *Step, v any, sh shell) error {
 		}
 	}
 	return d.check(script, isPowerShell)
+}
+
+// firstPasted returns the first untrusted parameter that a script line inserts as text whatever
+// its value is, or "". Integers are safe as text.
+func (c *dataCheck) firstPasted(line string) string {
+	for _, ref := range reference.FindAllString(line, -1) {
+		name := c.firstIn(ref)
+		p := c.doc.Parameters[name]
+		if name == "" || p.Type == Integer {
+			continue
+		}
+
+		becomesLines := p.Type == StringList && wholeReference.MatchString(line)
+		if p.Interpolation == AsText || becomesLines {
+			return name
+		}
+	}
+	return ""
+}
+
+// markUntrusted returns line with a placeholder for each reference to an untrusted parameter
+// other than an integer. It records the placeholders in d.
+func (c *dataCheck) markUntrusted(line string, d *scriptData) string {
+	return reference.ReplaceAllStringFunc(line, func(ref string) string {
+		name := c.firstIn(ref)
+		if name == "" || c.doc.Parameters[name].Type == Integer {
+			return ref
+		}
+		d.untrusted = append(d.untrusted, len(d.marks.names))
+		return d.marks.add(name)
+	})
 }
 
 // Accept checks texts against the type and limits of a parameter, as for a command, and returns

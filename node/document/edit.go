@@ -17,44 +17,53 @@ type Edit struct {
 }
 
 // Edit reads the inputs of a step of ActionLine or ActionBlock.
-func (s *Step) Edit() (e Edit, err error) {
-	pattern := func(input, keyword string) *regexp.Regexp {
-		text, ok := Spelled(s.Inputs[input]).(string)
-		if !ok && s.Inputs[input] != nil {
-			err = fmt.Errorf("input %s: expected text; put it in quotes", input)
-		}
-		if text == "" || text == keyword {
-			return nil
-		}
-		compiled, invalid := regexp.Compile(text)
-		if invalid != nil {
-			err = fmt.Errorf("input %s: %w", input, invalid)
-		}
-		return compiled
-	}
+func (s *Step) Edit() (Edit, error) {
+	match, matchErr := s.inputPattern("regexp", "")
+	after, afterErr := s.inputPattern("insertAfter", "EOF")
+	before, beforeErr := s.inputPattern("insertBefore", "BOF")
 
 	marker := cmp.Or(s.inputLine("marker"), "# {mark} FLEET MANAGED BLOCK")
-	e = Edit{
+	e := Edit{
 		Absent:  s.inputWord("state") == "absent",
 		AtStart: s.inputLine("insertBefore") == "BOF",
-		Match:   pattern("regexp", ""),
-		After:   pattern("insertAfter", "EOF"),
-		Before:  pattern("insertBefore", "BOF"),
+		Match:   match,
+		After:   after,
+		Before:  before,
 		Begin:   strings.ReplaceAll(marker, "{mark}", "BEGIN"),
 		End:     strings.ReplaceAll(marker, "{mark}", "END"),
+	}
+	if err := cmp.Or(beforeErr, afterErr, matchErr); err != nil {
+		return e, err
 	}
 
 	removesMatches := e.Absent && e.Match != nil
 	switch {
-	case err != nil:
 	case s.inputLine("insertAfter") != "" && s.inputLine("insertBefore") != "":
-		err = errors.New("set only one of the inputs insertAfter and insertBefore")
+		return e, errors.New("set only one of the inputs insertAfter and insertBefore")
 	case e.Begin == e.End || strings.ContainsAny(marker, "\r\n"):
-		err = errors.New("input marker: expected one line that contains {mark}")
+		return e, errors.New("input marker: expected one line that contains {mark}")
 	case s.Action == ActionLine && s.Inputs["line"] == nil && !removesMatches:
-		err = errors.New("input line is required")
+		return e, errors.New("input line is required")
 	case s.Action == ActionBlock && s.Inputs["block"] == nil && s.SourcePath() == "" && !e.Absent:
-		err = errors.New("one of the inputs block and source is required")
+		return e, errors.New("one of the inputs block and source is required")
 	}
-	return e, err
+	return e, nil
+}
+
+// inputPattern compiles an input as a regular expression. It returns nil if the input is unset,
+// or is the keyword that names a position in the file instead.
+func (s *Step) inputPattern(input, keyword string) (*regexp.Regexp, error) {
+	text, ok := Spelled(s.Inputs[input]).(string)
+	if !ok && s.Inputs[input] != nil {
+		return nil, fmt.Errorf("input %s: expected text; put it in quotes", input)
+	}
+	if text == "" || text == keyword {
+		return nil, nil //nolint:nilnil // the input has no pattern
+	}
+
+	compiled, err := regexp.Compile(text)
+	if err != nil {
+		return nil, fmt.Errorf("input %s: %w", input, err)
+	}
+	return compiled, nil
 }

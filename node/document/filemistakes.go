@@ -23,20 +23,11 @@ var (
 func (d *Document) lintFileStep(i int, warn, advise warnFunc) {
 	s := &d.Steps[i]
 	inputs := s.spot.key("inputs")
-	own := actions.All[s.Action].Secret // the input that holds the content
+	contentInput := actions.All[s.Action].Secret // the input that may hold a secret is the file's content
 
-	fails := func(problem string) { warn(inputs.key("source"), "the step will fail: %v", problem) }
 	sources := d.sourcesOf(s)
-	switch source := s.SourcePath(); {
-	case s.inputWord("state") == "absent" && s.Action == ActionFile, source == "" && s.Action != ActionTree:
-	case source == "":
-		fails("fleet:tree requires the input source")
-	case sources == nil:
-		fails(shorten(source, maxText) + " was not found; use a fixed path relative to the document's directory")
-	case (sources[0].Type == SourceDirectory) != (s.Action == ActionTree):
-		fails("use fleet:tree for a directory, and fleet:file for a file")
-	case s.Inputs[own] != nil:
-		fails("set only one of source and " + own)
+	if problem := s.sourceMistake(sources, contentInput); problem != "" {
+		warn(inputs.key("source"), "the step will fail: %v", problem)
 	}
 
 	if s.Action == ActionLine || s.Action == ActionBlock {
@@ -44,10 +35,11 @@ func (d *Document) lintFileStep(i int, warn, advise warnFunc) {
 			warn(inputs, "the step will fail: %v", err)
 		}
 	}
-	if text, ok := s.Inputs[own].(string); ok {
-		d.lintText(s, own, own, text, warn)
+	if text, ok := s.Inputs[contentInput].(string); ok {
+		d.lintText(s, contentInput, contentInput, text, warn)
 	}
 
+	// The step's own path comes first, followed by the destination of each source file.
 	paths := []string{s.inputLine("path")}
 	for _, f := range sources {
 		paths = append(paths, path.Join(paths[0], f.Path))
@@ -67,7 +59,29 @@ func (d *Document) lintFileStep(i int, warn, advise warnFunc) {
 	d.lintOverwrite(i, warn)
 }
 
-// lintEffect finds changes of paths that succeed but do not have the intended effect.
+// sourceMistake returns why a host would reject the input source, which names sources, or "".
+func (s *Step) sourceMistake(sources []SourceFile, contentInput string) string {
+	source := s.SourcePath()
+	removesFile := s.Action == ActionFile && s.inputWord("state") == "absent"
+	isTree := s.Action == ActionTree
+
+	switch {
+	case removesFile, source == "" && !isTree:
+		return ""
+	case source == "":
+		return "fleet:tree requires the input source"
+	case sources == nil:
+		return shorten(source, maxText) + " was not found; use a fixed path relative to the document's directory"
+	case (sources[0].Type == SourceDirectory) != isTree:
+		return "use fleet:tree for a directory, and fleet:file for a file"
+	case s.Inputs[contentInput] != nil:
+		return "set only one of source and " + contentInput
+	}
+	return ""
+}
+
+// lintEffect finds changes of paths that succeed but do not have the intended effect. Here and
+// below, paths[0] is the step's own path.
 func lintEffect(s *Step, paths []string, warn, advise warnFunc) {
 	inputs := s.spot.key("inputs")
 	absent := s.inputWord("state") == "absent"
@@ -158,6 +172,7 @@ func (d *Document) lintText(s *Step, input, name, text string, warn warnFunc) {
 	case s.Inputs["template"] == nil && needsTemplate:
 		warn(at, "%s looks like a template, but is written as it is; set template to true or false", name)
 	case !isTrue(s.inputLine("template")):
+		// The text is not a template, so it has no syntax to check.
 	case jinjaTag.MatchString(text):
 		warn(at, "%s has Jinja tags, which are written as they are; use Go's syntax, such as {{ if ... }}", name)
 	default:
@@ -175,6 +190,7 @@ func (d *Document) withoutReferences(text string) string {
 		if _, declared := d.Parameters[name]; !declared && !stored {
 			return ref
 		}
+		// {{ 0 }} is a valid action, and the padding keeps the length of the reference.
 		return strings.Replace(ref, name, "0"+strings.Repeat(" ", len(name)-1), 1)
 	})
 }

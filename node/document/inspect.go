@@ -58,44 +58,65 @@ func (x *Inspection) walk(d *Document, name string, parameters map[string][]stri
 	for i := range steps {
 		s := &steps[i]
 		written := &d.Steps[i]
-		on := slices.DeleteFunc(slices.Clone(on), func(p string) bool { return !s.appliesTo(p) })
-		if len(on) == 0 {
+		stepPlatforms := slices.DeleteFunc(slices.Clone(on), func(p string) bool { return !s.appliesTo(p) })
+		if len(stepPlatforms) == 0 {
 			continue
 		}
 
-		s.lintInputs(func(at spot, format string, args ...any) {
-			x.Mistakes = append(x.Mistakes, Finding{at.problem(true, format, args...), name})
-		})
-
-		// These two are not part of isRecent, which also decides how a document resolves.
-		installsSoftware := s.Action == ActionConfigurePackage
-		usesSnapshot := s.Action == ActionPackage && s.Inputs["snapshot"] != nil && s.Inputs["snapshot"] != ""
-		if s.isRecent() || installsSoftware || usesSnapshot {
-			x.Recent = append(x.Recent, s.Name)
-		}
+		x.inspectInputs(s, name)
 
 		// A document without Check, such as AWS-RunShellScript, can receive it in another parameter.
 		indirect := !declared && passed && isTemplate(fmt.Sprint(written.Inputs))
 		direct := checks && written.usesCheck()
 		aware := direct || indirect
-		if in, err := s.Document(find); s.runsDocument() && err == nil && !in.Local {
-			content, _ := find(Documents, in.Path)
-			if inner, err := Parse(content); err == nil {
-				x.walk(inner, in.Path, in.Parameters, find, on, aware)
-				continue
-			}
+		if inner, in := s.carriedDocument(find); inner != nil {
+			x.walk(inner, in.Path, in.Parameters, find, stepPlatforms, aware)
+			continue
 		}
 
+		checkImplied := written.Inputs["check"] == nil && s.Inputs["check"] != nil // see resolver.impliesCheck
 		handlesCheck := aware && !s.hasCheckMode() && !s.runsDocument() && !s.downloads()
 		switch {
-		case written.Inputs["check"] == nil && s.Inputs["check"] != nil:
+		case checkImplied:
 			x.Implied = append(x.Implied, Finding{s.lacksCheck(), name})
-		case s.readOnly(), handlesCheck:
-		default:
+		case !s.readOnly() && !handlesCheck:
 			x.Unchecked = append(x.Unchecked, Finding{s.ignoresCheck(checks), name})
-			x.Claims = append(x.Claims, s.claims(on)...)
+			x.Claims = append(x.Claims, s.claims(stepPlatforms)...)
 		}
 	}
+}
+
+// inspectInputs adds the Mistakes of a resolved step, and lists it in Recent if it needs release 0.4.0.
+func (x *Inspection) inspectInputs(s *Step, document string) {
+	s.lintInputs(func(at spot, format string, args ...any) {
+		x.Mistakes = append(x.Mistakes, Finding{at.problem(true, format, args...), document})
+	})
+
+	// These two are not part of isRecent, which also decides how a document resolves.
+	installsSoftware := s.Action == ActionConfigurePackage
+	usesSnapshot := s.Action == ActionPackage && s.Inputs["snapshot"] != nil && s.Inputs["snapshot"] != ""
+	if s.isRecent() || installsSoftware || usesSnapshot {
+		x.Recent = append(x.Recent, s.Name)
+	}
+}
+
+// carriedDocument returns the document that a resolved step runs, and how it runs it. The
+// document is nil unless it is embedded in the command and valid.
+func (s *Step) carriedDocument(find Find) (*Document, Inner) {
+	if !s.runsDocument() {
+		return nil, Inner{}
+	}
+	in, err := s.Document(find)
+	if err != nil || in.Local {
+		return nil, Inner{}
+	}
+
+	content, _ := find(Documents, in.Path) // missing content fails to parse
+	inner, err := Parse(content)
+	if err != nil {
+		return nil, Inner{}
+	}
+	return inner, in
 }
 
 var checkReference = lazyregexp.New(`\{\{\s*Check\s*\}\}|\b` + EnvPrefix + `Check\b|` + fleet.WouldChangePrefix)

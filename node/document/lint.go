@@ -109,37 +109,25 @@ func (d *Document) lintScript(s spot, v any, sh shell, warn, advise warnFunc) {
 		lines = []any{v}
 	}
 
+	// Replace each reference whose position in the script matters with a placeholder.
 	marks := newMarks(lines)
 	var texts []string
-	var where []spot
+	var where []spot // the line of each placeholder
 	for i, line := range lines {
 		text, _ := line.(string)
 		at := s
 		if isList {
 			at = s.item(i)
 		}
-		texts = append(texts, reference.ReplaceAllStringFunc(text, func(ref string) string {
-			name := reference.FindStringSubmatch(ref)[1]
-			p, declared := d.Parameters[name]
-			if _, stored := cutStored(name); stored {
-				p, declared = Parameter{Type: String}, true
+		marked := reference.ReplaceAllStringFunc(text, func(ref string) string {
+			name, mayNeedVariable := d.lintScriptReference(at, ref, warn, advise)
+			if !mayNeedVariable {
+				return "x" // any plain word keeps the script parsable
 			}
-
-			freeText := p.Type == String && len(p.AllowedValues) == 0 && p.pattern == nil
-			switch {
-			case !declared && d.parameterAdvice(name) != "":
-				warn(at, undeclared, clip(ref), d.parameterAdvice(name))
-			case !declared:
-				advise(at, undeclared, clip(ref), "")
-			case freeText && p.Interpolation == AsText:
-				advise(at, "parameter %s is inserted into the script as text, which allows command injection: declare allowedPattern or allowedValues, "+
-					"or use interpolationType %s", name, EnvVar)
-			case freeText:
-				where = append(where, at)
-				return marks.add(name)
-			}
-			return "x"
-		}))
+			where = append(where, at)
+			return marks.add(name)
+		})
+		texts = append(texts, marked)
 	}
 	if len(marks.names) == 0 {
 		return
@@ -153,4 +141,28 @@ func (d *Document) lintScript(s spot, v any, sh shell, warn, advise warnFunc) {
 			advise(where[i], "{{ %s }} is %s: values with characters other than letters, digits and %s are rejected", name, place, safePunctuation)
 		}
 	}
+}
+
+// lintScriptReference warns if a reference in a script is undeclared or allows command injection.
+// It returns the referenced name, and whether that is free text that may be passed in a variable.
+func (d *Document) lintScriptReference(at spot, ref string, warn, advise warnFunc) (name string, mayNeedVariable bool) {
+	name = reference.FindStringSubmatch(ref)[1]
+	if _, stored := cutStored(name); stored {
+		return name, true
+	}
+
+	p, declared := d.Parameters[name]
+	freeText := p.Type == String && len(p.AllowedValues) == 0 && p.pattern == nil
+	switch {
+	case !declared && d.parameterAdvice(name) != "":
+		warn(at, undeclared, clip(ref), d.parameterAdvice(name))
+	case !declared:
+		advise(at, undeclared, clip(ref), "")
+	case freeText && p.Interpolation == AsText:
+		advise(at, "parameter %s is inserted into the script as text, which allows command injection: declare allowedPattern or allowedValues, "+
+			"or use interpolationType %s", name, EnvVar)
+	case freeText:
+		return name, true
+	}
+	return name, false
 }

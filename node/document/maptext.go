@@ -24,10 +24,12 @@ func (s *Step) takesMap(input string) bool {
 }
 
 // mapValue resolves an input for which takesMap is true. Text is parsed before values are
-// substituted, so that a value cannot change the structure around it.
+// substituted, so that a value cannot change the structure around it. It sets s.needsUpgrade if
+// release 0.2.0 would get a different result.
 func (r *resolver) mapValue(s *Step, input string, v any) (any, error) {
-	text, ok := v.(string)
-	if !ok {
+	text, isText := v.(string)
+	if !isText {
+		// The map is already parsed, but its strings may be JSON objects, in which values need escaping.
 		escaping := *r
 		escaping.escapeJSON = true
 		resolved := escaping.replace(v)
@@ -36,19 +38,29 @@ func (r *resolver) mapValue(s *Step, input string, v any) (any, error) {
 	}
 
 	if m := wholeReference.FindStringSubmatch(text); m != nil {
-		// The input is a single reference, so one parameter supplies the whole map. References inside
-		// that value are resolved only if it is the parameter's default.
-		initial, _ := r.doc.Parameters[m[1]].Default.(string)
-		stored := resolver{doc: r.doc, values: map[string]any{}, find: r.find}
-		if err := loadStored(initial, stored.values, r.find); err != nil {
-			return r.replace(v), nil //nolint:nilerr // a caller's value does not depend on the default
-		}
-		if wholeReference.MatchString(initial) || r.values[m[1]] != stored.text(initial) {
-			return r.replace(v), nil
-		}
-		return stored.mapValue(s, input, initial)
+		return r.mapFromParameter(s, input, text, m[1])
+	}
+	return r.mapFromText(s, input, text)
+}
+
+// mapFromParameter is mapValue for ref, a single reference, whose parameter supplies the whole map.
+// References inside that value are resolved only if it is the parameter's default.
+func (r *resolver) mapFromParameter(s *Step, input, ref, parameter string) (any, error) {
+	defaultText, _ := r.doc.Parameters[parameter].Default.(string)
+	stored := resolver{doc: r.doc, values: map[string]any{}, find: r.find}
+	if err := loadStored(defaultText, stored.values, r.find); err != nil {
+		return r.replace(ref), nil //nolint:nilerr // a caller's value does not depend on the default
 	}
 
+	isDefault := r.values[parameter] == stored.text(defaultText)
+	if !isDefault || wholeReference.MatchString(defaultText) {
+		return r.replace(ref), nil
+	}
+	return stored.mapValue(s, input, defaultText)
+}
+
+// mapFromText is mapValue for a map that is written as JSON or YAML text.
+func (r *resolver) mapFromText(s *Step, input, text string) (any, error) {
 	t := r.template(text, nil)
 	if len(t.values) == 0 {
 		return text, nil
@@ -79,6 +91,7 @@ type template struct {
 
 // template replaces the references in text with placeholders, except those that paste selects.
 func (r *resolver) template(text string, paste func(name string) bool) *template {
+	// A placeholder is an arbitrary number that does not occur in text, followed by a five-digit index.
 	prefix := "9081726354"
 	for strings.Contains(text, prefix) {
 		prefix += "1"
@@ -173,9 +186,11 @@ func (t *template) bracketedList(n *datafile.Node) (items []any, ok bool) {
 
 // scalar is value for a node that is neither a map nor a list.
 func (t *template) scalar(n *datafile.Node, input string) (any, error) {
-	value, whole := t.values[n.Text]
+	value, whole := t.values[n.Text] // whole means that the scalar is exactly one placeholder
 	text, isText := value.(string)
-	switch bare := n.Kind != datafile.String; {
+	bare := n.Kind != datafile.String // without quotes, a placeholder parses as a number
+
+	switch {
 	case whole && bare && value == "" && input == "sourceInfo":
 		return nil, nil //nolint:nilnil // null, so that an empty sha256 fails
 	case whole && bare && isText:
@@ -216,6 +231,7 @@ func (t *template) fill(s string) string {
 			continue
 		}
 
+		// Each unescaped quote since the last placeholder opens or closes a JSON string.
 		before := s[end:at[0]]
 		quotes := strings.Count(jsonEscape.ReplaceAllString(before, ""), `"`)
 		if quotes%2 == 1 {

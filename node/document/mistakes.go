@@ -84,8 +84,12 @@ func (s *Step) suggestKeys(problems []Problem) {
 	}
 
 	for i := range problems {
-		switch key, own := strings.CutPrefix(problems[i].Where, s.spot.path+"."); {
-		case !own || problems[i].Text != unknownKey:
+		key, inThisStep := strings.CutPrefix(problems[i].Where, s.spot.path+".")
+		if !inThisStep || problems[i].Text != unknownKey {
+			continue
+		}
+
+		switch {
 		case slices.Contains(inputs, key):
 			problems[i].Text += "; move it into inputs"
 		case s.ansibleAdvice(key) != "":
@@ -135,22 +139,36 @@ func (s *Step) lintInputs(warn warnFunc) {
 
 	for _, name := range slices.Sorted(maps.Keys(s.Inputs)) {
 		if slices.Contains(action.Inputs, name) || name == "check" {
-			if text := s.valueMistake(name); text != "" {
-				warn(inputs.key(name), "the step will fail: %s", text)
-			} else if name == "authorizedKeys" && spacedSources.MatchString(s.inputLine(name)) {
-				warn(inputs.key(name), "sshd does not match an address after a space in from; remove the spaces")
-			}
-		} else if advice := s.ansibleAdvice(name); advice != "" {
-			warn(inputs.key(name), "the step will fail: %s has no such input; %s", s.Action, advice)
+			s.lintKnownInput(inputs, name, warn)
 		} else {
-			alone := Step{Action: s.Action, Inputs: map[string]any{name: s.Inputs[name]}}
-			alone.lintResource(inputs, warn)
+			s.lintOtherInput(inputs, name, warn)
 		}
 	}
 
 	if name := s.identityInput(); name != "" && (s.Inputs[name] == nil || s.Inputs[name] == "") {
 		warn(inputs, "the step will fail: %s requires the input %s", s.Action, name)
 	}
+}
+
+// lintKnownInput checks the value of one of the action's own inputs.
+func (s *Step) lintKnownInput(inputs spot, name string, warn warnFunc) {
+	if text := s.valueMistake(name); text != "" {
+		warn(inputs.key(name), "the step will fail: %s", text)
+	} else if name == "authorizedKeys" && spacedSources.MatchString(s.inputLine(name)) {
+		warn(inputs.key(name), "sshd does not match an address after a space in from; remove the spaces")
+	}
+}
+
+// lintOtherInput warns about an input that the action does not declare, unless every step accepts it.
+func (s *Step) lintOtherInput(inputs spot, name string, warn warnFunc) {
+	if advice := s.ansibleAdvice(name); advice != "" {
+		warn(inputs.key(name), "the step will fail: %s has no such input; %s", s.Action, advice)
+		return
+	}
+
+	// lintResource reports all unknown inputs of a step, so give it a step with only this one.
+	alone := Step{Action: s.Action, Inputs: map[string]any{name: s.Inputs[name]}}
+	alone.lintResource(inputs, warn)
 }
 
 // valueMistake returns why a host would reject the value of an input, or "". It skips values
@@ -190,6 +208,7 @@ func (s *Step) commonMistake(name, value string) string {
 	case name == "restart" && s.inputLine("reload") != "" && !isTemplate(s.inputLine("reload")):
 		return "set only one of reload and restart"
 	case name == "authorizedKeys" && !strings.Contains(value, "AAAA") && value[0] != '#':
+		// Every SSH public key starts with AAAA in base64.
 		return "expected the text of a public key, not a file name"
 	case name == "authorizedKeys":
 		if _, err := AuthorizedKeys(s.inputTexts(name)); err != nil {

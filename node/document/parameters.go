@@ -1,7 +1,6 @@
 package document
 
 import (
-	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -421,35 +420,48 @@ func (d *Document) values(given map[string][]string, find Find) (map[string]any,
 	values := make(map[string]any, len(d.Parameters))
 	for _, name := range slices.Sorted(maps.Keys(d.Parameters)) {
 		p := d.Parameters[name]
-		texts, ok := given[name]
-		if !ok {
-			if p.Default == nil {
-				return nil, fleet.CodeErrorf(fleet.Invalid, codeParameters, "parameter %s is required", name)
-			}
-			var err error
-			if values[name], err = p.stored(name, find); err != nil {
-				return nil, err
-			}
-			continue
-		}
-
-		if _, nested := given[fromStep]; p.Interpolation == WithStored && !nested {
-			var err error
-			if texts, err = expandStored(texts, find); err != nil {
-				return nil, fmt.Errorf("parameter %s: %w", name, err)
-			}
-		}
-
-		v, err := p.parseValues(texts)
-		if err == nil {
-			err = p.allows(v)
-		}
+		v, err := p.value(name, given, find)
 		if err != nil {
-			return nil, fleet.CodeErrorf(fleet.Invalid, codeParameters, "parameter %s: %v", name, err)
+			return nil, err
 		}
 		values[name] = v
 	}
 	return values, nil
+}
+
+// value returns the validated value that given has for the parameter, or else its default.
+func (p *Parameter) value(name string, given map[string][]string, find Find) (any, error) {
+	texts, ok := given[name]
+	if !ok {
+		if p.Default == nil {
+			return nil, fleet.CodeErrorf(fleet.Invalid, codeParameters, "parameter %s is required", name)
+		}
+		return p.stored(name, find)
+	}
+
+	_, alreadyExpanded := given[fromStep]
+	if p.Interpolation == WithStored && !alreadyExpanded {
+		expanded, err := expandStored(texts, find)
+		if err != nil {
+			return nil, fmt.Errorf("parameter %s: %w", name, err)
+		}
+		texts = expanded
+	}
+
+	v, err := p.parseAllowed(texts)
+	if err != nil {
+		return nil, fleet.CodeErrorf(fleet.Invalid, codeParameters, "parameter %s: %v", name, err)
+	}
+	return v, nil
+}
+
+// parseAllowed converts a caller's strings to the parameter's type, and checks the declared limits.
+func (p *Parameter) parseAllowed(texts []string) (any, error) {
+	v, err := p.parseValues(texts)
+	if err != nil {
+		return nil, err
+	}
+	return v, p.allows(v)
 }
 
 // stored returns the default with its stored parameter references expanded. The result must
@@ -470,9 +482,11 @@ func (p *Parameter) stored(name string, find Find) (any, error) {
 
 	var err error
 	if text, ok := v.(string); ok && p.Type == StringMap {
-		v, err = p.parseValues([]string{text})
+		v, err = p.parseAllowed([]string{text})
+	} else {
+		err = p.allows(v)
 	}
-	if err = cmp.Or(err, p.allows(v)); err != nil {
+	if err != nil {
 		references := strings.Join(storeReferences(p.Default), ", ")
 		return nil, fleet.CodeErrorf(fleet.Invalid, codeParameters, "parameter %s: %s: %v", name, references, err)
 	}

@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"time"
 
 	"fleet/node/fleet"
 	"fleet/node/lib/lazyregexp"
@@ -247,16 +248,9 @@ func (r *reader) document(s spot, tree any) *Document {
 		return nil
 	}
 
-	d := &Document{Parameters: map[string]Parameter{}}
-	switch v := m["schemaVersion"].(type) {
-	case string:
-		d.SchemaVersion = v
-	case float64: // an unquoted YAML value is parsed as a number
-		d.SchemaVersion = strconv.FormatFloat(v, 'f', 1, 64)
-	case spelledNumber:
-		d.SchemaVersion = strconv.FormatFloat(v.value, 'f', 1, 64)
-	}
+	d := &Document{SchemaVersion: schemaVersionText(m["schemaVersion"]), Parameters: map[string]Parameter{}}
 
+	// The key that holds the steps depends on the schema. The other schemas' key only causes a warning.
 	steps, other := "mainSteps", "runtimeConfig"
 	if d.SchemaVersion == "1.2" {
 		steps, other = other, steps
@@ -286,21 +280,12 @@ func (r *reader) document(s spot, tree any) *Document {
 	}
 
 	if v, there := m["parameters"]; there {
-		s := s.key("parameters")
-		parameters := r.object(s, v)
+		parameters := r.object(s.key("parameters"), v)
 		if len(parameters) > MaxParameters {
-			r.fail(s, "too many parameters: %d, the limit is %d", len(parameters), MaxParameters)
+			r.fail(s.key("parameters"), "too many parameters: %d, the limit is %d", len(parameters), MaxParameters)
 			return nil
 		}
-		for _, name := range slices.Sorted(maps.Keys(parameters)) {
-			if !parameterName().MatchString(name) {
-				r.fail(s.key(name), "a parameter name must be 1 to 128 letters and digits")
-			}
-			if IsCarried(name) {
-				r.fail(s.key(name), "this name is reserved by fleet")
-			}
-			d.Parameters[name] = r.parameter(s.key(name), parameters[name])
-		}
+		r.declareParameters(s.key("parameters"), d, parameters)
 	}
 
 	if d.SchemaVersion == "1.2" {
@@ -309,6 +294,31 @@ func (r *reader) document(s spot, tree any) *Document {
 		r.steps(s.key("mainSteps"), d, m["mainSteps"])
 	}
 	return d
+}
+
+// schemaVersionText returns the value of schemaVersion as text, or "" if it has the wrong type.
+func schemaVersionText(v any) string {
+	switch v := v.(type) {
+	case string:
+		return v
+	case float64: // an unquoted YAML value is parsed as a number
+		return strconv.FormatFloat(v, 'f', 1, 64)
+	case spelledNumber:
+		return strconv.FormatFloat(v.value, 'f', 1, 64)
+	}
+	return ""
+}
+
+func (r *reader) declareParameters(s spot, d *Document, parameters map[string]any) {
+	for _, name := range slices.Sorted(maps.Keys(parameters)) {
+		if !parameterName().MatchString(name) {
+			r.fail(s.key(name), "a parameter name must be 1 to 128 letters and digits")
+		}
+		if IsCarried(name) {
+			r.fail(s.key(name), "this name is reserved by fleet")
+		}
+		d.Parameters[name] = r.parameter(s.key(name), parameters[name])
+	}
 }
 
 func (r *reader) steps(s spot, d *Document, v any) {
@@ -388,40 +398,31 @@ func (r *reader) plugins(s spot, d *Document, v any) {
 	})
 
 	for _, action := range names {
-		s := s.key(action)
+		pluginAt := s.key(action)
 		if len(action) > maxName || !actionName.MatchString(action) {
-			r.fail(s, "expected a plugin name such as aws:runShellScript")
+			r.fail(pluginAt, "expected a plugin name such as aws:runShellScript")
 		}
-		m := r.object(s, plugins[action])
-		r.keys(s, m, []string{"properties"}, ignoredKeys)
+		plugin := r.object(pluginAt, plugins[action])
+		r.keys(pluginAt, plugin, []string{"properties"}, ignoredKeys)
 
-		s = s.key("properties")
-		list, isList := m["properties"].([]any)
+		listAt := pluginAt.key("properties")
+		list, isList := plugin["properties"].([]any)
 		if !isList {
-			list = []any{m["properties"]}
+			list = []any{plugin["properties"]}
 		}
 		if len(list) == 0 || len(d.Steps)+len(list) > MaxSteps {
-			r.fail(s, "expected a list of 1 to %d items", MaxSteps)
+			r.fail(listAt, "expected a list of 1 to %d items", MaxSteps)
 			return
 		}
 
-		for i, v := range list {
-			at := s
+		nameByID := len(list) > 1
+		for i, properties := range list {
+			at := listAt
 			if isList {
-				at = s.item(i)
+				at = listAt.item(i)
 			}
-			step := Step{Name: action, Action: action}
-			if text, whole := v.(string); whole && isTemplate(text) {
-				step.Inputs = map[string]any{"properties": text} // the whole value is a parameter reference
-			} else {
-				m := r.object(at, v)
-				if id, _ := m["id"].(string); len(list) > 1 && id != "" {
-					step.Name = clip(id)
-				}
-				step.Inputs = r.inputs(at, action, m)
-			}
-
-			if slices.ContainsFunc(d.Steps, func(s Step) bool { return s.Name == step.Name }) {
+			step := r.pluginStep(at, action, properties, nameByID)
+			if slices.ContainsFunc(d.Steps, func(other Step) bool { return other.Name == step.Name }) {
 				step.Name = fmt.Sprintf("%s-%d", action, len(d.Steps)) // IDs have no effect, and documents often repeat them
 			}
 			r.add(at, d, step)
@@ -429,7 +430,25 @@ func (r *reader) plugins(s spot, d *Document, v any) {
 	}
 }
 
-// inputs checks the inputs of a step.
+// pluginStep converts one element of a plugin's properties to a step. The step is named after
+// its action, unless nameByID is set and the element has an ID.
+func (r *reader) pluginStep(s spot, action string, properties any, nameByID bool) Step {
+	step := Step{Name: action, Action: action}
+	if isTemplate(properties) { // the whole value is a parameter reference
+		step.Inputs = map[string]any{"properties": properties}
+		return step
+	}
+
+	m := r.object(s, properties)
+	if id, _ := m["id"].(string); nameByID && id != "" {
+		step.Name = clip(id)
+	}
+	step.Inputs = r.inputs(s, action, m)
+	return step
+}
+
+// inputs checks the inputs of a step. It modifies and returns m: it corrects the case of keys,
+// and removes the inputs that are ignored.
 func (r *reader) inputs(s spot, action string, m map[string]any) map[string]any {
 	if known := actions.All[action]; known.Required != "" {
 		all := slices.Concat(known.Inputs, controlKeys)
@@ -453,7 +472,7 @@ func (r *reader) inputs(s spot, action string, m map[string]any) map[string]any 
 	}
 	if v, there := m["timeoutSeconds"]; there && !isTemplate(v) {
 		if _, err := timeout(v); err != nil {
-			r.warn(s.key("timeoutSeconds"), "%v; using %d, as SSM does", err, DefaultTimeout/1e9)
+			r.warn(s.key("timeoutSeconds"), "%v; using %d, as SSM does", err, DefaultTimeout/time.Second)
 			delete(m, "timeoutSeconds")
 		}
 	}

@@ -117,31 +117,13 @@ func variable(parameter string) string {
 
 func (r *resolver) step(s Step) (Step, error) {
 	out := Step{Name: s.Name, Action: s.Action, Inputs: make(map[string]any, len(s.Inputs)), Old: s.Old, spot: s.spot}
-	script, sh := s.scriptInput()
 	if err := r.fileStep(&s, &out); err != nil {
 		return out, fmt.Errorf("step %s: %w", s.Name, err)
 	}
 
 	for _, key := range slices.Sorted(maps.Keys(s.Inputs)) {
-		v := s.Inputs[key]
-		if err := loadStored(v, r.values, r.find); err != nil {
-			return out, fmt.Errorf("step %s: %w", s.Name, err)
-		}
-
-		var err error
-		switch {
-		case script != "" && script == key:
-			v, err = r.script(&s, v, sh)
-		case s.takesSecret(key) && out.Parameters != nil && isTemplate(v):
-			v, err = r.templateText(asText(v))
-		case s.takesSecret(key):
-			v, err = r.exactText(v)
-		case s.takesMap(key):
-			v, err = r.mapValue(&out, key, v)
-		default:
-			v = r.replace(v)
-		}
-		if err := cmp.Or(err, r.findErr, refuseSecret(&s, key, v)); err != nil {
+		v, err := r.resolveInput(&s, &out, key)
+		if err != nil {
 			return out, err
 		}
 
@@ -154,6 +136,7 @@ func (r *resolver) step(s Step) (Step, error) {
 		out.Inputs[key] = v
 	}
 
+	// Move what insertVariables has collected to this step, so that the next one starts empty.
 	out.warnings = r.warnings
 	out.requoted = r.requoted
 	r.warnings = nil
@@ -167,6 +150,38 @@ func (r *resolver) step(s Step) (Step, error) {
 		out.Precondition = r.precondition(s.Precondition)
 	}
 	return out, nil
+}
+
+// resolveInput returns an input of s with its references substituted. out is the resolved step
+// that is being built.
+func (r *resolver) resolveInput(s, out *Step, key string) (any, error) {
+	v := s.Inputs[key]
+	if err := loadStored(v, r.values, r.find); err != nil {
+		return nil, fmt.Errorf("step %s: %w", s.Name, err)
+	}
+
+	script, sh := s.scriptInput()
+	rendersTemplate := out.Parameters != nil // see fileStep
+	var err error
+	switch {
+	case script != "" && script == key:
+		v, err = r.script(s, v, sh)
+	case s.takesSecret(key) && rendersTemplate && isTemplate(v):
+		v, err = r.templateText(asText(v))
+	case s.takesSecret(key):
+		v, err = r.exactText(v)
+	case s.takesMap(key):
+		v, err = r.mapValue(out, key, v)
+	default:
+		v = r.replace(v)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if r.findErr != nil {
+		return nil, r.findErr
+	}
+	return v, refuseSecret(s, key, v)
 }
 
 // precondition returns a copy of p with the references in its arguments substituted.
@@ -370,6 +385,7 @@ func (r *resolver) insertVariables(s *Step, lines []any, marks *marks, sh shell)
 		if !allowsVariable(places[i], value) {
 			return r.unsafeValueError(s, name, places[i], sh)
 		}
+		// If only requoting made the place safe, keep the error that older releases return for it.
 		if places[i] != before[i] && r.requoted == nil {
 			r.requoted = r.unsafeValueError(s, name, before[i], sh)
 		}

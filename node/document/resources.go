@@ -87,10 +87,7 @@ func expandStored(texts []string, find Find) ([]string, error) {
 		for _, ref := range reference.FindAllStringSubmatch(text, -1) {
 			value, _ := r.values[ref[1]].(string)
 			asked, _ := cutStored(ref[1])
-			name, _, _ := strings.Cut(asked, ":")
-			m := secretMark.FindStringSubmatch(value)
-			isMark := m != nil && m[0] == value
-			if isMark && strings.TrimPrefix(m[1], "/") == strings.TrimPrefix(name, "/") {
+			if isSecretMarkOf(value, asked) {
 				marks++
 			}
 		}
@@ -99,6 +96,17 @@ func expandStored(texts []string, find Find) ([]string, error) {
 		}
 	}
 	return expanded, nil
+}
+
+// isSecretMarkOf reports whether value is exactly the placeholder of a secret, which is given as
+// NAME or NAME:SELECTOR.
+func isSecretMarkOf(value, secret string) bool {
+	m := secretMark.FindStringSubmatch(value)
+	if m == nil || m[0] != value {
+		return false
+	}
+	name, _, _ := strings.Cut(secret, ":")
+	return strings.TrimPrefix(m[1], "/") == strings.TrimPrefix(name, "/")
 }
 
 // Spelled returns a number or boolean as it is written in the document. Other values are
@@ -151,9 +159,13 @@ func (r *resolver) fileStep(s, out *Step) (err error) {
 		out.Parameters[name] = r.values[name]
 	}
 	for i, f := range out.Sources {
-		if f.IsText() && err == nil {
-			out.Sources[i].Content, err = r.templateText(f.Content)
+		if !f.IsText() {
+			continue
+		}
+		out.Sources[i].Content, err = r.templateText(f.Content)
+		if err != nil {
+			return err
 		}
 	}
-	return err
+	return nil
 }

@@ -33,23 +33,11 @@ var hereDocument = lazyregexp.New(`<<-?[ \t]*["'\\]?([^\s"';&|<>()]+)`)
 // marked returns the script's lines with a placeholder for each value that is not inserted as
 // text, and those values by placeholder index.
 func (s *Script) marked(isText func(*ScriptPart) bool) (lines []string, m *marks, values []*ScriptPart) {
-	var texts []any
-	for _, line := range s.Lines {
-		var all strings.Builder
-		for _, p := range line {
-			all.WriteString(p.Text)
-		}
-		texts = append(texts, all.String())
-	}
+	texts := s.pastedLines()
 	m = newMarks(texts)
 
 	// A value that equals a here-document delimiter must not be pasted, even if it is harmless.
-	delimiters := map[string]bool{}
-	for _, text := range texts {
-		for _, found := range hereDocument.FindAllStringSubmatch(asText(text), -1) {
-			delimiters[found[1]] = true
-		}
-	}
+	delimiters := hereDocumentDelimiters(texts)
 	pastes := func(p *ScriptPart) bool {
 		if p.Untrusted {
 			return false
@@ -73,6 +61,28 @@ func (s *Script) marked(isText func(*ScriptPart) bool) (lines []string, m *marks
 	return lines, m, values
 }
 
+// pastedLines returns the script's lines with every value inserted as text.
+func (s *Script) pastedLines() (texts []any) {
+	for _, line := range s.Lines {
+		var all strings.Builder
+		for _, p := range line {
+			all.WriteString(p.Text)
+		}
+		texts = append(texts, all.String())
+	}
+	return texts
+}
+
+func hereDocumentDelimiters(lines []any) map[string]bool {
+	delimiters := map[string]bool{}
+	for _, line := range lines {
+		for _, found := range hereDocument.FindAllStringSubmatch(asText(line), -1) {
+			delimiters[found[1]] = true
+		}
+	}
+	return delimiters
+}
+
 // wholeLines returns the values that are alone on a line, unless that line is data, as in a here-document.
 func (s *Script) wholeLines(sh shell) (whole []*ScriptPart, err error) {
 	lines, m, values := s.marked(func(*ScriptPart) bool { return false })
@@ -85,7 +95,7 @@ func (s *Script) wholeLines(sh shell) (whole []*ScriptPart, err error) {
 
 	script := strings.Join(lines, "\n") + "\n"
 	places := sh.places(script, m)
-	continued := false
+	continued := false // the previous line ends in a backtick, which continues it in PowerShell
 	for line := range strings.SplitSeq(script, "\n") {
 		m.each(line, func(i int) {
 			isCode := places[i] == asCommand || strings.HasPrefix(places[i], "in a script for ") || strings.HasSuffix(places[i], "run it as code")
@@ -124,6 +134,7 @@ func (s *Script) Compose() (lines, env []string, err error) {
 		return nil, nil, err
 	}
 
+	// All references to one name share a variable. Variables are numbered from 1, in order of first use.
 	var names, replacements []string
 	for i, p := range values {
 		if !slices.Contains(names, p.Name) {

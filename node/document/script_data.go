@@ -52,7 +52,11 @@ func (d *scriptData) check(script string, isPowerShell bool) error {
 	if isPowerShell {
 		return d.checkPowerShell(script)
 	}
+	return d.checkBourne(script)
+}
 
+// checkBourne is check for a script that does not run in PowerShell.
+func (d *scriptData) checkBourne(script string) error {
 	if line, _, _ := strings.Cut(script, "\n"); strings.HasPrefix(line, "#!") && d.first(line) != "" {
 		return untrustedAt(d.first(line), "in the #! line")
 	}
@@ -60,8 +64,11 @@ func (d *scriptData) check(script string, isPowerShell bool) error {
 		return nil
 	}
 
-	probe := newMarks([]any{script}) // appended as a comment to detect whether this is a shell script
-	where := bournePlaces(script+"# "+probe.add("")+"\n", probe)[0]
+	// A placeholder in a comment is safe in any shell script. If an appended one is not, its place
+	// describes the script as a whole: it is for another interpreter, or cannot be parsed.
+	probe := newMarks([]any{script})
+	probed := script + "# " + probe.add("") + "\n"
+	where := bournePlaces(probed, probe)[0]
 	if strings.HasPrefix(where, "in a script for ") {
 		return nil // a non-shell script gets values only through its environment
 	}
@@ -77,8 +84,11 @@ func (d *scriptData) check(script string, isPowerShell bool) error {
 	// Repeat until a pass finds no further variable that holds an untrusted value.
 	for range maxAssignments {
 		known := len(d.variables)
-		if err := d.walk(file); err != nil || len(d.variables) == known {
+		if err := d.walk(file); err != nil {
 			return err
+		}
+		if len(d.variables) == known {
+			return nil
 		}
 		if len(d.variables) > maxScriptValues {
 			break
@@ -146,13 +156,7 @@ func (d *scriptData) use(lit *syntax.Lit, nodes []syntax.Node) error {
 // records the variables that receive its value. what names the value in errors.
 func (d *scriptData) follow(what string, lit *syntax.Lit, nodes []syntax.Node) error {
 	for i := len(nodes) - 2; i >= 0; i-- {
-		switch n := nodes[i].(type) {
-		case *syntax.CallExpr, *syntax.DeclClause, *syntax.BinaryCmd:
-			d.examined += n.End().Offset() - n.Pos().Offset()
-		case *syntax.Redirect:
-			d.examined += nodes[i-1].End().Offset() - nodes[i-1].Pos().Offset()
-		}
-		d.examined++
+		d.examined += examinationCost(nodes[:i+1])
 		if d.examined > maxExamined {
 			return fmt.Errorf("the script uses %s too often to be checked: move the code to a file on the host, and pass the value as an argument", what)
 		}
@@ -165,27 +169,9 @@ func (d *scriptData) follow(what string, lit *syntax.Lit, nodes []syntax.Node) e
 		switch n := nodes[i].(type) {
 		case *syntax.CmdSubst:
 			if len(n.Stmts) == 1 && printsCount(n.Stmts[0]) {
-				return nil
+				return nil // only a number leaves this substitution
 			}
-		case *syntax.BinaryCmd:
-			if (n.Op == syntax.Pipe || n.Op == syntax.PipeAll) && n.X == child {
-				d.assignRead(n.Y)
-			}
-		case *syntax.Stmt:
-			if r, ok := child.(*syntax.Redirect); ok && n.Cmd != nil && slices.Contains(inputOperators, r.Op) {
-				d.assignRead(n.Cmd)
-			}
-		case *syntax.CallExpr:
-			if len(n.Args) > 0 && n.Args[0].Lit() == "set" {
-				// The value can end up in any positional parameter.
-				for _, name := range "123456789*@" {
-					d.assign(&syntax.Lit{Value: string(name)})
-				}
-			}
-		case *syntax.Assign:
-			d.assign(n.Name)
 		case *syntax.WordIter:
-			d.assign(n.Name)
 			if i == len(nodes)-3 { // lit is an unquoted part of a word in the loop's list
 				d.marks.each(lit.Value, func(mark int) { d.iterated = append(d.iterated, mark) })
 			}
@@ -194,8 +180,48 @@ func (d *scriptData) follow(what string, lit *syntax.Lit, nodes []syntax.Node) e
 				return untrustedAt(what, "on a line that could end its here-document")
 			}
 		}
+		d.assignReceivers(nodes[i], child)
 	}
 	return nil
+}
+
+// examinationCost returns what checking the last of nodes counts toward maxExamined: one, plus the
+// length of the command that the check scans, if any.
+func examinationCost(nodes []syntax.Node) uint {
+	switch n := nodes[len(nodes)-1].(type) {
+	case *syntax.CallExpr, *syntax.DeclClause, *syntax.BinaryCmd:
+		return 1 + n.End().Offset() - n.Pos().Offset()
+	case *syntax.Redirect:
+		statement := nodes[len(nodes)-2]
+		return 1 + statement.End().Offset() - statement.Pos().Offset()
+	}
+	return 1
+}
+
+// assignReceivers marks as untrusted the variables that n sets from child, which holds an
+// untrusted value.
+func (d *scriptData) assignReceivers(n, child syntax.Node) {
+	switch n := n.(type) {
+	case *syntax.BinaryCmd:
+		if (n.Op == syntax.Pipe || n.Op == syntax.PipeAll) && n.X == child {
+			d.assignRead(n.Y)
+		}
+	case *syntax.Stmt:
+		if r, ok := child.(*syntax.Redirect); ok && n.Cmd != nil && slices.Contains(inputOperators, r.Op) {
+			d.assignRead(n.Cmd)
+		}
+	case *syntax.CallExpr:
+		if len(n.Args) > 0 && n.Args[0].Lit() == "set" {
+			// The value can end up in any positional parameter.
+			for _, name := range "123456789*@" {
+				d.assign(&syntax.Lit{Value: string(name)})
+			}
+		}
+	case *syntax.Assign:
+		d.assign(n.Name)
+	case *syntax.WordIter:
+		d.assign(n.Name)
+	}
 }
 
 func (d *scriptData) assign(name *syntax.Lit) {
@@ -257,7 +283,7 @@ func isArithmetic(n, child syntax.Node) bool {
 		*syntax.BinaryArithm, *syntax.UnaryArithm, *syntax.ParenArithm:
 		return true
 	case *syntax.BinaryTest:
-		return n.Op >= syntax.TsEql && n.Op <= syntax.TsGtr
+		return n.Op >= syntax.TsEql && n.Op <= syntax.TsGtr // -eq, -ne, -le, -ge, -lt and -gt
 	case *syntax.ParamExp:
 		inSlice := n.Slice != nil && (n.Slice.Offset == child || n.Slice.Length == child)
 		return n.Index == child || inSlice
@@ -380,25 +406,30 @@ func program(word string) string {
 // launched returns the words of a command without the launchers that precede it.
 func launched(words []string) []string {
 	for len(words) > 0 && slices.Contains(launchers, program(words[0])) {
-		launcher := program(words[0])
-		hasOperand := launcher == "chroot" || launcher == "flock"
-		for words = words[1:]; len(words) > 0; words = words[1:] {
-			w := words[0]
-			takesValue := len(w) == 2 && w[0] == '-' && strings.Contains(valueOptions[launcher], w[1:])
-			if takesValue && len(words) > 1 {
-				words = words[1:]
-				continue
-			}
-			if strings.HasPrefix(w, "-") || assignment.MatchString(w) || duration.MatchString(w) {
-				continue
-			}
-			if !hasOperand {
-				break
-			}
-			hasOperand = false
-		}
+		words = skipLauncherArguments(program(words[0]), words[1:])
 	}
 	return words
+}
+
+// skipLauncherArguments drops the arguments that precede the command that a launcher runs.
+func skipLauncherArguments(launcher string, arguments []string) []string {
+	expectsOperand := launcher == "chroot" || launcher == "flock" // a directory or lock file precedes the command
+	for len(arguments) > 0 {
+		word := arguments[0]
+		takesValue := len(word) == 2 && word[0] == '-' && strings.Contains(valueOptions[launcher], word[1:])
+		switch {
+		case takesValue && len(arguments) > 1:
+			arguments = arguments[2:]
+		case strings.HasPrefix(word, "-"), assignment.MatchString(word), duration.MatchString(word):
+			arguments = arguments[1:]
+		case expectsOperand:
+			expectsOperand = false
+			arguments = arguments[1:]
+		default:
+			return arguments
+		}
+	}
+	return arguments
 }
 
 // valueOptions maps each launcher to its option letters that take a non-numeric argument.
@@ -487,9 +518,12 @@ func hasProgram(arguments []string) bool {
 // inputPlace describes the command in n that would execute its standard input, or returns "".
 func inputPlace(n syntax.Node) (where string) {
 	syntax.Walk(n, func(n syntax.Node) bool {
+		if where != "" {
+			return false
+		}
 		call, ok := n.(*syntax.CallExpr)
-		if !ok || len(call.Args) == 0 || where != "" {
-			return where == ""
+		if !ok || len(call.Args) == 0 {
+			return true
 		}
 
 		all := wordTexts(call.Args)

@@ -145,14 +145,8 @@ func bournePlaces(script string, m *marks) (places []string) {
 		}
 	}()
 
-	if first, _, _ := strings.Cut(script, "\n"); strings.HasPrefix(first, "#!") {
-		words := strings.Fields(first[2:])
-		if len(words) > 1 && path.Base(words[0]) == "env" {
-			words = slices.DeleteFunc(words[1:], func(w string) bool { return strings.HasPrefix(w, "-") })
-		}
-		if len(words) > 0 && !slices.Contains(shells, path.Base(words[0])) {
-			return m.everywhere("in a script for " + clip(path.Base(words[0])))
-		}
+	if name := shebangProgram(script); name != "" && !slices.Contains(shells, name) {
+		return m.everywhere("in a script for " + clip(name))
 	}
 
 	substitutions := strings.Count(script, "$(") + strings.Count(script, "$[") + strings.Count(script, "<(")
@@ -171,6 +165,25 @@ func bournePlaces(script string, m *marks) (places []string) {
 	return parsedPlaces(file, m)
 }
 
+// shebangProgram returns the name of the program that a script's #! line runs, directly or
+// through env, or "" if there is none.
+func shebangProgram(script string) string {
+	first, _, _ := strings.Cut(script, "\n")
+	command, ok := strings.CutPrefix(first, "#!")
+	if !ok {
+		return ""
+	}
+
+	words := strings.Fields(command)
+	if len(words) > 1 && path.Base(words[0]) == "env" {
+		words = slices.DeleteFunc(words[1:], func(w string) bool { return strings.HasPrefix(w, "-") })
+	}
+	if len(words) == 0 {
+		return ""
+	}
+	return path.Base(words[0])
+}
+
 // parsedPlaces is bournePlaces for a parsed script.
 func parsedPlaces(file *syntax.File, m *marks) []string {
 	// A placeholder is unsafe unless the walk finds it in a safe context.
@@ -178,7 +191,7 @@ func parsedPlaces(file *syntax.File, m *marks) []string {
 	var above []syntax.Node
 	syntax.Walk(file, func(n syntax.Node) bool {
 		switch n := n.(type) {
-		case nil:
+		case nil: // the walk has finished a node's children
 			above = above[:len(above)-1]
 			return true
 		case *syntax.SglQuoted:
@@ -208,9 +221,21 @@ func parsedPlaces(file *syntax.File, m *marks) []string {
 }
 
 // literalPlace describes the context of a placeholder in lit. above lists the ancestors of
-// lit, outermost first.
+// lit, outermost first. It returns other if lit is not part of a word and nothing else applies.
 func literalPlace(lit *syntax.Lit, above []syntax.Node, other string) string {
-	var word *syntax.Word // the word that contains the literal
+	word, outside := enclosingWord(above)
+	if place := wordPlace(lit, word, outside); place != "" {
+		return place
+	}
+	if word == nil {
+		return other
+	}
+	return ""
+}
+
+// enclosingWord splits the ancestors of a literal into the word that contains it, which may be
+// nil, and the nodes outside that word and its double quotes.
+func enclosingWord(above []syntax.Node) (word *syntax.Word, outside []syntax.Node) {
 	for i, n := range slices.Backward(above) {
 		switch n := n.(type) {
 		case *syntax.DblQuoted:
@@ -219,48 +244,67 @@ func literalPlace(lit *syntax.Lit, above []syntax.Node, other string) string {
 			if word == nil {
 				word = n
 			}
-			continue
-		case *syntax.ArithmExp, *syntax.ArithmCmd, *syntax.LetClause, *syntax.CStyleLoop,
-			*syntax.BinaryArithm, *syntax.UnaryArithm, *syntax.ParenArithm:
-			return "in an arithmetic expression, where the shell would evaluate it"
-		case *syntax.BinaryTest:
-			if n.Op >= syntax.TsEql && n.Op <= syntax.TsGtr {
-				return "in a numeric comparison, where the shell would evaluate it"
-			}
-		case *syntax.Redirect:
-			if n.Hdoc != word {
-				break
-			}
-			if quoted(n.Word) {
-				return "in a here-document with a quoted delimiter, where the shell does not expand variables"
-			}
-			if stmt, ok := above[i-1].(*syntax.Stmt); ok {
-				if call, ok := stmt.Cmd.(*syntax.CallExpr); ok {
-					if name := interpreter(call.Args); name != "" {
-						return "in the input of " + name + ", which would run it as code"
-					}
-				}
-			}
-		case *syntax.CallExpr:
-			at := slices.Index(n.Args, word)
-			if at == 0 {
-				return asCommand
-			}
-
-			name := interpreter(n.Args[:max(at, 0)])
-			if name == "" {
-				break
-			}
-			mayBeCode := !isWholeWord(word, lit) || takesCode(n.Args[at-1])
-			if mayBeCode && !setsAwkVariable(n, at) {
-				return "in an argument of " + name + ", which would run it as code"
-			}
+		default:
+			return word, above[:i+1]
 		}
-		break //nolint:staticcheck // only the first ancestor outside the word matters
+	}
+	return word, nil
+}
+
+// wordPlace describes why the innermost node outside a word makes lit unsafe, or returns "".
+func wordPlace(lit *syntax.Lit, word *syntax.Word, outside []syntax.Node) string {
+	switch n := outside[len(outside)-1].(type) { // outside has at least the file
+	case *syntax.ArithmExp, *syntax.ArithmCmd, *syntax.LetClause, *syntax.CStyleLoop,
+		*syntax.BinaryArithm, *syntax.UnaryArithm, *syntax.ParenArithm:
+		return inArithmetic
+	case *syntax.BinaryTest:
+		if n.Op >= syntax.TsEql && n.Op <= syntax.TsGtr {
+			return "in a numeric comparison, where the shell would evaluate it"
+		}
+	case *syntax.Redirect:
+		if n.Hdoc == word {
+			return hereDocumentPlace(n, outside[len(outside)-2])
+		}
+	case *syntax.CallExpr:
+		return callPlace(n, word, lit)
+	}
+	return ""
+}
+
+// hereDocumentPlace is wordPlace for the text of a here-document.
+func hereDocumentPlace(redirect *syntax.Redirect, parent syntax.Node) string {
+	if quoted(redirect.Word) {
+		return "in a here-document with a quoted delimiter, where the shell does not expand variables"
 	}
 
-	if word == nil {
-		return other
+	stmt, ok := parent.(*syntax.Stmt)
+	if !ok {
+		return ""
+	}
+	call, ok := stmt.Cmd.(*syntax.CallExpr)
+	if !ok {
+		return ""
+	}
+	if name := interpreter(call.Args); name != "" {
+		return "in the input of " + name + ", which would run it as code"
+	}
+	return ""
+}
+
+// callPlace is wordPlace for the name or an argument of a command.
+func callPlace(call *syntax.CallExpr, word *syntax.Word, lit *syntax.Lit) string {
+	at := slices.Index(call.Args, word)
+	if at == 0 {
+		return asCommand
+	}
+
+	name := interpreter(call.Args[:max(at, 0)])
+	if name == "" {
+		return ""
+	}
+	mayBeCode := !isWholeWord(word, lit) || takesCode(call.Args[at-1])
+	if mayBeCode && !setsAwkVariable(call, at) {
+		return "in an argument of " + name + ", which would run it as code"
 	}
 	return ""
 }
@@ -306,52 +350,57 @@ func takesCode(w *syntax.Word) bool {
 // here-strings, and single- and double-quoted strings with their escapes.
 func powerShellPlaces(script string, m *marks) []string {
 	places := m.everywhere("")
-	end := "" // terminator of the open quote
-	from := 0 // offset of its content
-	closeQuote := func(to int) {
-		if end == "'" || end == "\n'@" {
-			m.each(script[from:to], func(i int) { places[i] = "in single quotes, where PowerShell does not expand variables" })
-			if end == "'" {
-				m.requotePowerShell(script, from, to)
-			}
-		} else if end != "" {
-			m.each(script[from:to], func(i int) { m.syntax[i] = quotedSyntax })
-		}
-	}
-
-	for i := 0; i < len(script); {
-		rest := script[i:]
-		if end != "" {
-			switch {
-			case end == `"` && rest[0] == '`':
-				i += 2
-			case strings.HasPrefix(rest, end):
-				closeQuote(i)
-				i += len(end)
-				end = ""
-			default:
-				i++
-			}
+	for at := 0; at < len(script); {
+		width, terminator := powerShellOpening(script[at:])
+		at += width
+		if terminator == "" {
 			continue
 		}
 
-		opened := 1
-		switch {
-		case rest[0] == '`':
-			opened = 2
-		case strings.HasPrefix(rest, "<#"):
-			end = "#>"
-		case rest[0] == '#':
-			end = "\n"
-		case strings.HasPrefix(rest, "@'"), strings.HasPrefix(rest, `@"`):
-			end = "\n" + rest[1:2] + "@"
-			opened = 2
-		case rest[0] == '\'', rest[0] == '"':
-			end = rest[:1]
+		end := powerShellTerminatorAt(script, at, terminator)
+		content := script[at:end]
+		if terminator == "'" || terminator == "\n'@" {
+			m.each(content, func(i int) { places[i] = "in single quotes, where PowerShell does not expand variables" })
+		} else {
+			m.each(content, func(i int) { m.syntax[i] = quotedSyntax })
 		}
-		i += opened
-		from = i
+		if terminator == "'" {
+			m.requotePowerShell(script, at, end)
+		}
+		at = end + len(terminator)
 	}
-	closeQuote(len(script))
 	return places
+}
+
+// powerShellOpening returns how many bytes to skip at the start of code and, if a string or
+// comment starts there, the text that ends it.
+func powerShellOpening(code string) (width int, terminator string) {
+	switch {
+	case code[0] == '`': // a backtick escapes the next character
+		return 2, ""
+	case strings.HasPrefix(code, "<#"):
+		return 1, "#>"
+	case code[0] == '#':
+		return 1, "\n"
+	case strings.HasPrefix(code, "@'"):
+		return 2, "\n'@"
+	case strings.HasPrefix(code, `@"`):
+		return 2, "\n\"@"
+	case code[0] == '\'', code[0] == '"':
+		return 1, code[:1]
+	}
+	return 1, ""
+}
+
+// powerShellTerminatorAt returns the offset of the first unescaped terminator at or after from,
+// or the length of the script if there is none.
+func powerShellTerminatorAt(script string, from int, terminator string) int {
+	for i := from; i < len(script); i++ {
+		if terminator == `"` && script[i] == '`' {
+			i++ // skip the escaped character
+		} else if strings.HasPrefix(script[i:], terminator) {
+			return i
+		}
+	}
+	return len(script)
 }

@@ -60,26 +60,8 @@ func readSources(v any) map[string]SourceFile {
 	entries, _ := v.(map[string]any)
 	var all map[string]SourceFile
 	for name, entry := range entries {
-		fields, _ := entry.(map[string]any)
-		var f SourceFile
-		for key, value := range fields {
-			text, ok := value.(string)
-			switch key {
-			case "type":
-				f.Type = SourceType(text)
-			case "text":
-				f.Content = text
-			default:
-				decoded, err := base64.StdEncoding.DecodeString(text)
-				f.Content = string(decoded)
-				ok = ok && key == "base64" && err == nil
-			}
-			if !ok || len(fields) > 2 {
-				return nil
-			}
-		}
-
-		if name != path.Clean(name) || !slices.Contains([]SourceType{SourceRegular, SourceExecutable, SourceDirectory}, f.Type) {
+		f, ok := readSource(entry)
+		if !ok || name != path.Clean(name) {
 			return nil
 		}
 		if all == nil {
@@ -88,6 +70,36 @@ func readSources(v any) map[string]SourceFile {
 		all[name] = f
 	}
 	return all
+}
+
+// readSource parses one storedSource, which has a type and at most one of text and base64.
+func readSource(entry any) (f SourceFile, ok bool) {
+	fields, _ := entry.(map[string]any)
+	if len(fields) > 2 {
+		return f, false
+	}
+
+	for key, value := range fields {
+		text, isText := value.(string)
+		if !isText {
+			return f, false
+		}
+		switch key {
+		case "type":
+			f.Type = SourceType(text)
+		case "text":
+			f.Content = text
+		case "base64":
+			decoded, err := base64.StdEncoding.DecodeString(text)
+			if err != nil {
+				return f, false
+			}
+			f.Content = string(decoded)
+		default:
+			return f, false
+		}
+	}
+	return f, slices.Contains([]SourceType{SourceRegular, SourceExecutable, SourceDirectory}, f.Type)
 }
 
 // SourcePath returns the path that a file step's input source names, or "".
@@ -128,13 +140,16 @@ func (d *Document) WithSources(content []byte, files map[string]SourceFile) ([]b
 	}
 
 	joined, err := appendSources(content, files)
-	if errors.Is(err, errAltered) { // the YAML is indented or ends with "...", or the parser misreads a value
-		var text string
-		if text, err = ToJSON(content); err == nil {
-			return appendSources([]byte(text), files)
-		}
+	if !errors.Is(err, errAltered) {
+		return joined, err
 	}
-	return joined, err
+
+	// The YAML is indented or ends with "...", or the parser misreads a value. Try again as JSON.
+	text, err := ToJSON(content)
+	if err != nil {
+		return nil, err
+	}
+	return appendSources([]byte(text), files)
 }
 
 var errAltered = errors.New("cannot add the source files to the document; remove its section " + sourcesKey + " if it has one")
@@ -155,6 +170,7 @@ func appendSources(content []byte, files map[string]SourceFile) ([]byte, error) 
 	}
 
 	if IsJSON(content) {
+		// Merge the two objects: drop the document's closing brace and the section's opening one.
 		open := bytes.TrimSpace(content[:bytes.LastIndexByte(content, '}')])
 		content = slices.Concat(open, []byte(","), section[1:], []byte("\n"))
 	} else {
