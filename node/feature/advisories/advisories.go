@@ -1,5 +1,5 @@
-// Package advisories keeps the imported vulnerability data in a voter's memory. Package facts
-// matches it against the inventory, and hosts ask for it to patch by CVE.
+// Package advisories keeps the imported vulnerability data in a voter's memory. Package
+// inventorydb matches it against the inventory, and hosts ask for it to patch by CVE.
 package advisories
 
 import (

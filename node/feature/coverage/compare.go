@@ -37,20 +37,21 @@ func Compare(ctx context.Context, before, after *Survey, sees Sees, found func(*
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		c := comparison{before, after, old, remaining[old.id()], sees, found}
+		c := comparison{before: before, after: after, old: old, changed: remaining[old.id()], sees: sees, found: found}
 		c.compare()
 		if c.changed != nil {
 			delete(remaining, old.id())
 		}
 	}
 
+	// What remains did not exist before the change, so all its warnings are consequences.
 	for _, w := range after.Work {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
 		if remaining[w.id()] != nil && w.Owner != "" && w.Lease == nil { // a new definition
 			for _, one := range after.Warnings(w, sees) {
-				// The put reports these two itself.
+				// The request that stores the definition reports these two warnings itself.
 				noHosts := one.Code == warning.NoHosts.Code
 				ungranted := one.Code == warning.SecretNotGranted.Code && w.Type.Name == fleet.AssociationType
 				if !noHosts && !ungranted {
@@ -74,6 +75,8 @@ type comparison struct {
 	found         func(*Work, fleet.Consequence)
 }
 
+// report passes a consequence to c.found. The first operand of format is the work's noun and
+// name, such as "window nightly", and args follow it.
 func (c *comparison) report(effect, remedy, format string, args ...any) {
 	if remedy != "" {
 		remedy = "to keep it working, " + remedy
@@ -91,6 +94,7 @@ func (c *comparison) compare() {
 			c.report(fleet.EffectRemoves, "", "removes %s")
 		}
 	case w.Stopped == old.Stopped && w.Stopped != "":
+		// It was already stopped for the same reason.
 	case w.Stopped == paused:
 		c.report(fleet.EffectPauses, "", "pauses %s")
 	case w.Stopped != "" && old.Stopped == "":
@@ -143,43 +147,62 @@ func (c *comparison) compareHosts() bool {
 	}
 	c.compareParts()
 
-	var outside, unmatched, removed, gained []*fleet.Node
-	notifies := c.old.Type.Name == fleet.NotificationType // it has no targets
+	hosts := c.hostChanges()
+	notifies := c.old.Type.Name == fleet.NotificationType
+	c.reportLost(hosts.outside, c.changed.remedy, c.after.outside(c.changed, hosts.outside))
+	c.reportLost(hosts.unmatched, "", "no longer among its targets")
+	if !notifies {
+		c.reportLost(hosts.removed, "", "removed from the fleet")
+	}
+	if hosts.gained != nil && !notifies {
+		c.report(fleet.EffectWarns, "", "gives %s to %s, and extends it to %s", c.changed.Owner, c.sees.describe(hosts.gained, maxNames))
+	}
+	return hosts.outside != nil
+}
+
+func (c *comparison) reportLost(hosts []*fleet.Node, remedy, reason string) {
+	if hosts != nil {
+		c.report(fleet.EffectNarrows, remedy, "takes %[2]s out of %[1]s: %[3]s", c.sees.describe(hosts, maxNames), reason)
+	}
+}
+
+// hostChanges groups the hosts that a change takes from work, or adds to it.
+type hostChanges struct {
+	outside   []*fleet.Node // outside the roles of the owner
+	unmatched []*fleet.Node // no longer among the targets
+	removed   []*fleet.Node // removed from the fleet
+	gained    []*fleet.Node // newly covered under a new owner
+}
+
+func (c *comparison) hostChanges() (hosts hostChanges) {
+	hasTargets := c.old.Type.Name != fleet.NotificationType
+	newOwner := c.changed.Owner != c.old.Owner
+
 	for _, n := range c.before.nodes {
 		was := c.old.Parts.Reach(n)
-		now := c.after.store.Node(n.ID)
-		handover := c.changed.Owner != c.old.Owner && now != nil
+		current := c.after.store.Node(n.ID)
 		switch {
-		case handover && was == engine.Dropped && c.changed.Parts.Reach(now) != engine.Covered:
-			outside = append(outside, n) // the new owner does not restore it
-		case was != engine.Covered:
-			if handover && was != engine.Dropped && c.changed.Parts.Reach(now) == engine.Covered {
-				gained = append(gained, n)
-			}
-		case now == nil:
-			removed = append(removed, n)
-		case c.changed.Parts.Reach(now) == engine.Covered:
-		case c.changed.Parts.Reach(now) == engine.Unmatched && !notifies:
-			unmatched = append(unmatched, n)
-		default:
-			outside = append(outside, n)
-		}
-	}
+		case was == engine.Covered && current == nil:
+			hosts.removed = append(hosts.removed, n)
 
-	lose := func(hosts []*fleet.Node, remedy, reason string) {
-		if hosts != nil {
-			c.report(fleet.EffectNarrows, remedy, "takes %[2]s out of %[1]s: %[3]s", c.sees.describe(hosts, maxNames), reason)
+		case was == engine.Covered:
+			standing := c.changed.Parts.Reach(current)
+			if standing == engine.Unmatched && hasTargets {
+				hosts.unmatched = append(hosts.unmatched, n)
+			} else if standing != engine.Covered {
+				hosts.outside = append(hosts.outside, n)
+			}
+
+		case newOwner && current != nil:
+			covered := c.changed.Parts.Reach(current) == engine.Covered
+			if was == engine.Dropped && !covered { // the new owner does not restore it
+				hosts.outside = append(hosts.outside, n)
+			} else if was != engine.Dropped && covered {
+				hosts.gained = append(hosts.gained, n)
+			}
 		}
 	}
-	lose(outside, c.changed.remedy, c.after.outside(c.changed, outside))
-	lose(unmatched, "", "no longer among its targets")
-	if !notifies {
-		lose(removed, "", "removed from the fleet")
-	}
-	if gained != nil && !notifies {
-		c.report(fleet.EffectWarns, "", "gives %s to %s, and extends it to %s", c.changed.Owner, c.sees.describe(gained, maxNames))
-	}
-	return outside != nil
+	return hosts
 }
 
 // compareParts reports the hosts that one part loses, although the work as a whole still covers them.

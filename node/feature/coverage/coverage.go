@@ -88,14 +88,17 @@ func New(ctx context.Context, store *state.Store, in engine.Input, noun, name st
 	}
 
 	for _, t := range definition.Types {
-		if describe := describers[t.Name]; describe != nil {
-			for _, d := range store.Definitions(t.Name, "", "", 0) {
-				if err := ctx.Err(); err != nil {
-					return nil, err
-				}
-				if !d.Newest().Removed && (!unwanted(t, d.Name) || t.Name == fleet.GrantType) { // checkSecrets needs all grants
-					describe(s, d)
-				}
+		describe := describers[t.Name]
+		if describe == nil {
+			continue
+		}
+		for _, d := range store.Definitions(t.Name, "", "", 0) {
+			if err := ctx.Err(); err != nil {
+				return nil, err
+			}
+			needed := !unwanted(t, d.Name) || t.Name == fleet.GrantType // checkSecrets needs all grants
+			if needed && !d.Newest().Removed {
+				describe(s, d)
 			}
 		}
 	}
@@ -255,7 +258,20 @@ func (s *Survey) View(w *Work, sees Sees, unable func(fleet.NodeID) string) flee
 		return view
 	}
 
-	view.Hosts = new(0)
+	byReason := s.hostsByReason(w, sees, unable)
+	view.Hosts = new(len(byReason[""]))
+	delete(byReason, "")
+	for _, reason := range slices.Sorted(maps.Keys(byReason)) {
+		hosts := byReason[reason]
+		names := sees.describe(hosts, maxListed/len(s.Work))
+		view.LeftOut = append(view.LeftOut, fleet.HostGroup{Count: len(hosts), Hosts: names, Reason: reason})
+	}
+	return view
+}
+
+// hostsByReason groups the hosts that work matches by why it leaves them out. The hosts that it
+// covers have the reason "".
+func (s *Survey) hostsByReason(w *Work, sees Sees, unable func(fleet.NodeID) string) map[string][]*fleet.Node {
 	lacking := map[fleet.NodeID]string{}
 	for _, secret := range slices.Sorted(maps.Keys(w.ungranted)) {
 		for _, n := range w.ungranted[secret] {
@@ -276,15 +292,7 @@ func (s *Survey) View(w *Work, sees Sees, unable func(fleet.NodeID) string) flee
 		}
 		byReason[reason] = append(byReason[reason], n)
 	}
-
-	for _, reason := range slices.Sorted(maps.Keys(byReason)) {
-		if hosts := byReason[reason]; reason == "" {
-			*view.Hosts = len(hosts)
-		} else {
-			view.LeftOut = append(view.LeftOut, fleet.HostGroup{Count: len(hosts), Hosts: sees.describe(hosts, maxListed/len(s.Work)), Reason: reason})
-		}
-	}
-	return view
+	return byReason
 }
 
 func timeText(ns int64) string { return time.Unix(0, ns).UTC().Format("2006-01-02 15:04 UTC") }

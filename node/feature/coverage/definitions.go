@@ -28,10 +28,16 @@ import (
 
 // describers add a definition to a survey, if it is standing work.
 var describers = map[string]func(*Survey, *fleet.Definition){
-	fleet.WindowType: (*Survey).addWindow, fleet.AssociationType: (*Survey).addAssociation, fleet.RunbookType: (*Survey).addRunbook,
-	fleet.GrantType: (*Survey).addGrant, fleet.NotificationType: (*Survey).addNotification, fleet.RecordingPolicyType: (*Survey).addRecording,
-	fleet.FreezeType: (*Survey).addFreeze, fleet.ProviderType: (*Survey).addProvider, fleet.RoleType: (*Survey).addRole,
-	fleet.SnapshotType: (*Survey).addSnapshot,
+	fleet.WindowType:          (*Survey).addWindow,
+	fleet.AssociationType:     (*Survey).addAssociation,
+	fleet.RunbookType:         (*Survey).addRunbook,
+	fleet.GrantType:           (*Survey).addGrant,
+	fleet.NotificationType:    (*Survey).addNotification,
+	fleet.RecordingPolicyType: (*Survey).addRecording,
+	fleet.FreezeType:          (*Survey).addFreeze,
+	fleet.ProviderType:        (*Survey).addProvider,
+	fleet.RoleType:            (*Survey).addRole,
+	fleet.SnapshotType:        (*Survey).addSnapshot,
 }
 
 const (
@@ -122,7 +128,11 @@ func (s *Survey) findFreezes(w *Work, calendar *window.Calendar) {
 			if !p.Until.After(s.now()) || !window.Covers(f.Windows, w.Name) {
 				continue
 			}
-			if first := calendar.Next(time.Unix(0, max(s.in.Time, p.From.UnixNano()-1))); !first.IsZero() && first.Before(p.Until) {
+
+			// Search from just before the period, so that a run at its very start counts.
+			after := time.Unix(0, max(s.in.Time, p.From.UnixNano()-1))
+			first := calendar.Next(after)
+			if !first.IsZero() && first.Before(p.Until) {
 				w.Frozen = append(w.Frozen, fmt.Sprintf("from %s until %s (freeze %s)", timeText(first.UnixNano()), timeText(p.Until.UnixNano()), f.name))
 			}
 		}
@@ -161,7 +171,7 @@ func (s *Survey) addAssociation(d *fleet.Definition) {
 	}
 
 	if a, err := association.Parse(s.store.DefinedContent(version.Content)); err == nil {
-		if strings.Contains(a.Schedule, "(") {
+		if strings.Contains(a.Schedule, "(") { // an expression such as rate(...), unlike "boot" and "once"
 			w.elements = []string{"the recurring schedule"}
 		}
 		if !document.AsksForCheck(a.Parameters) {
@@ -195,7 +205,8 @@ func (s *Survey) checkInstalls(w *Work, a *fleet.Association, version *fleet.Def
 func (s *Survey) addRunbook(d *fleet.Definition) {
 	version := d.Select("")
 	book, err := engine.Runbook(s.store.View, version)
-	triggered := err == nil && len(book.Triggers) > 0
+	readable := err == nil
+	triggered := readable && len(book.Triggers) > 0
 	if !triggered && !raftfsm.Delegates(s.store.View, d.Name, version.N) {
 		return // it runs only with the permissions of whoever starts it
 	}
@@ -205,19 +216,13 @@ func (s *Survey) addRunbook(d *fleet.Definition) {
 	w.stop(problem)
 
 	if triggered {
-		sources := make([]eventSource, len(book.Triggers))
-		for i, t := range book.Triggers {
-			w.elements = append(w.elements, "the trigger "+t.Pattern)
-			w.reads = append(w.reads, notification.Reads(&fleet.Notification{Pattern: t.Pattern})...)
-			sources[i] = eventSource{fmt.Sprint("trigger ", i+1), t.Pattern, notification.MissingForPattern}
-		}
-		w.named = !slices.ContainsFunc(book.Triggers, func(t runbook.Trigger) bool { return notification.NamedParameters(t.Pattern) == nil })
-		s.checkEvents(w, owner, version, sources)
+		s.addTriggers(w, owner, version, book.Triggers)
 	}
-
-	for i := 0; err == nil && i < len(book.Steps); i++ {
-		if !book.Steps[i].Unreachable {
-			w.elements = append(w.elements, "step "+book.Steps[i].Name)
+	if readable {
+		for i := range book.Steps {
+			if !book.Steps[i].Unreachable {
+				w.elements = append(w.elements, "step "+book.Steps[i].Name)
+			}
 		}
 	}
 
@@ -225,6 +230,19 @@ func (s *Survey) addRunbook(d *fleet.Definition) {
 	s.checkPins(w, pinsOf(version), called...)
 	s.checkOwner(w, time.Time{})
 	s.setParts(w, parts...)
+}
+
+// addTriggers records a runbook's triggers in w, and checks that its owner can read their events.
+func (s *Survey) addTriggers(w *Work, owner *fleet.Operator, version *fleet.DefinitionVersion, triggers []runbook.Trigger) {
+	w.named = true
+	sources := make([]eventSource, len(triggers))
+	for i, t := range triggers {
+		w.elements = append(w.elements, "the trigger "+t.Pattern)
+		w.reads = append(w.reads, notification.Reads(&fleet.Notification{Pattern: t.Pattern})...)
+		w.named = w.named && notification.NamedParameters(t.Pattern) != nil
+		sources[i] = eventSource{name: fmt.Sprint("trigger ", i+1), text: t.Pattern, missing: notification.MissingForPattern}
+	}
+	s.checkEvents(w, owner, version, sources)
 }
 
 // eventSource is a preset or a pattern.
@@ -285,19 +303,28 @@ func (s *Survey) addNotification(d *fleet.Definition) {
 	}
 
 	// A notification has no targets. It covers the hosts that its owner may read.
+	reach := s.byReadAccess(owner, s.store.OriginalOwner(d.Newest()))
+	s.setParts(w, engine.Part{Reach: reach})
+}
+
+// byReadAccess is the Reach of work that covers the hosts that owner may read. A host counts as
+// dropped if only the owner's original permissions allow that.
+func (s *Survey) byReadAccess(owner, original *fleet.Operator) engine.Reach {
 	read := policy.Request{Operation: policy.ReadHosts}
 	trust := s.store.Trust()
-	reads := policy.Of(owner).Hosts(read)
-	had := policy.Of(s.store.OriginalOwner(d.Newest())).Hosts(read)
-	s.setParts(w, engine.Part{Reach: func(n *fleet.Node) engine.Standing {
-		switch host := (policy.Host{Labels: n.Labels, Voter: trust.HasVoter(n.ID)}); {
-		case reads(host):
+	readsNow := policy.Of(owner).Hosts(read)
+	readOriginally := policy.Of(original).Hosts(read)
+
+	return func(n *fleet.Node) engine.Standing {
+		host := policy.Host{Labels: n.Labels, Voter: trust.HasVoter(n.ID)}
+		switch {
+		case readsNow(host):
 			return engine.Covered
-		case had(host):
+		case readOriginally(host):
 			return engine.Dropped
 		}
 		return engine.Unmatched
-	}})
+	}
 }
 
 // byLabels is the Reach of work that covers every host that it matches.

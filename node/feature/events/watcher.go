@@ -151,13 +151,15 @@ func (t *term) look(ctx context.Context) error {
 	return t.Commit(ctx, append(t.hostNotes(store.View, seen), t.warningNotes(store.View, seen)...))
 }
 
-func (t *term) hostNotes(v state.View, seen Observation) (notes []entry.Note) {
+// lostWaits returns how long each unreported offline host must stay offline to be reported, by
+// condition key.
+func (t *term) lostWaits(v state.View, seen Observation) map[string]time.Duration {
 	var maintenance []*fleet.Command
 	if len(seen.Offline) > 0 {
 		maintenance = mayReboot(v)
 	}
 
-	lost := map[string]time.Duration{} // how long each host must stay offline to be reported
+	lost := map[string]time.Duration{}
 	for id, last := range seen.Offline {
 		key := lostPrefix + string(id)
 		n := v.Node(id)
@@ -173,6 +175,13 @@ func (t *term) hostNotes(v state.View, seen Observation) (notes []entry.Note) {
 			lost[key] = t.notBefore(warmUp+settle, settle)
 		}
 	}
+	return lost
+}
+
+// hostNotes returns the notes that report lost and returned hosts. Here and in warningNotes, a
+// note that has only a condition's key deletes that condition without an event.
+func (t *term) hostNotes(v state.View, seen Observation) (notes []entry.Note) {
+	lost := t.lostWaits(v, seen)
 
 	back := map[string]time.Duration{}
 	for _, c := range v.Conditions(lostPrefix) {
@@ -228,6 +237,7 @@ func running(v state.View, commands []*fleet.Command, id fleet.NodeID) bool {
 	return false
 }
 
+// warningNotes returns the notes that raise and clear warnings, and that delete expired silences.
 func (t *term) warningNotes(v state.View, seen Observation) (notes []entry.Note) {
 	silences, ended := v.Silences(seen.Time.UnixNano())
 	for _, s := range ended {
@@ -236,12 +246,10 @@ func (t *term) warningNotes(v state.View, seen Observation) (notes []entry.Note)
 	}
 
 	present := map[string]*Warning{} // the first warning with each key
-	codes := map[string]bool{}
 	raised := map[string]time.Duration{}
 	lingering := map[string]time.Duration{} // separate, so that the wait starts when the voter returns
 	for i := range seen.Warnings {
 		key := seen.Warnings[i].key()
-		codes[seen.Warnings[i].Code] = true
 		present[key] = cmp.Or(present[key], &seen.Warnings[i])
 
 		w := present[key]
@@ -260,13 +268,36 @@ func (t *term) warningNotes(v state.View, seen Observation) (notes []entry.Note)
 		}
 	}
 
-	cleared := map[string]time.Duration{}
+	cleared, obsolete := t.clearWaits(v, seen, present)
+	notes = append(notes, obsolete...)
+
+	now := time.Now()
+	due := slices.Concat(t.raised.step(now, raised), t.lingering.step(now, lingering))
+	for _, key := range due {
+		notes = append(notes, t.raise(v, key, present[key]))
+	}
+	for _, key := range t.cleared.step(now, cleared) {
+		activity := warningActivity(v, fleet.ActionWarningCleared, key)
+		notes = append(notes, t.end(v.Condition(key), activity))
+	}
+	return notes
+}
+
+// clearWaits returns how long each reported warning that is no longer present must stay absent
+// to be cleared. It also returns the notes that delete the warnings of removed hosts.
+func (t *term) clearWaits(v state.View, seen Observation, present map[string]*Warning) (cleared map[string]time.Duration, obsolete []entry.Note) {
+	codes := map[string]bool{}
+	for i := range seen.Warnings {
+		codes[seen.Warnings[i].Code] = true
+	}
+
+	cleared = map[string]time.Duration{}
 	for _, c := range v.Conditions(warningPrefix) {
 		code, host := parseWarningKey(c.Key)
 		_, offline := seen.Offline[host]
 		switch {
 		case host != "" && v.Node(host) == nil:
-			notes = append(notes, entry.Note{Condition: c.Key})
+			obsolete = append(obsolete, entry.Note{Condition: c.Key})
 		case present[c.Key] != nil, offline: // nothing is known about an offline host
 		case host != "", strings.HasPrefix(c.Value, markStanding):
 			cleared[c.Key] = t.endsAfter(c, t.units(clearAfter))
@@ -275,16 +306,7 @@ func (t *term) warningNotes(v state.View, seen Observation) (notes []entry.Note)
 			cleared[c.Key] = t.endsAfter(c, t.notBefore(gracePeriod, clearAfter))
 		}
 	}
-
-	now := time.Now()
-	for _, key := range append(t.raised.step(now, raised), t.lingering.step(now, lingering)...) {
-		notes = append(notes, t.raise(v, key, present[key]))
-	}
-
-	for _, key := range t.cleared.step(now, cleared) {
-		notes = append(notes, t.end(v.Condition(key), warningActivity(v, fleet.ActionWarningCleared, key)))
-	}
-	return notes
+	return cleared, obsolete
 }
 
 // raise returns the note that reports a warning.
@@ -334,6 +356,8 @@ func (t *term) endsAfter(c *state.Condition, usual time.Duration) time.Duration 
 	return usual
 }
 
+// begin returns the note that reports a and sets a condition. If that condition ended recently,
+// it marks the condition and a.Detail as flapping.
 func (t *term) begin(key string, a fleet.Activity) entry.Note {
 	mark := markRaised
 	if !t.ended[key].IsZero() {
@@ -344,6 +368,8 @@ func (t *term) begin(key string, a fleet.Activity) entry.Note {
 	return entry.Note{Activity: a, Condition: key, Value: shorten.Text(mark+a.Detail["Message"], entry.MaxConditionValue)}
 }
 
+// end returns the note that reports a and deletes a condition. It records the time, so that begin
+// can detect flapping.
 func (t *term) end(c *state.Condition, a fleet.Activity) entry.Note {
 	t.ended[c.Key] = time.Now()
 	_, message, _ := strings.Cut(c.Value, ":")

@@ -84,14 +84,7 @@ func (s *Store) complete(ctx context.Context, digest fleet.Digest, from *Fetcher
 		s.missing[digest] = missing
 	}
 
-	b, err := from.Bytes(ctx, digest, fileset.MaxManifest)
-	var m *fileset.Manifest
-	if err == nil {
-		m, err = fileset.ParseManifest(b)
-	}
-	if err == nil {
-		err = s.saveBytes(b)
-	}
+	m, err := s.fetchManifest(ctx, digest, from)
 	if err != nil {
 		record(fleet.UnknownFiles)
 		return fmt.Errorf("the list of files: %w", err)
@@ -134,4 +127,17 @@ func (s *Store) complete(ctx context.Context, digest fleet.Digest, from *Fetcher
 		return fmt.Errorf("%d of %d files are missing; %w", missing, len(seen), failure)
 	}
 	return private.SyncDir(s.path(""))
+}
+
+// fetchManifest returns a manifest, and stores it on this host if it is valid.
+func (s *Store) fetchManifest(ctx context.Context, digest fleet.Digest, from *Fetcher) (*fileset.Manifest, error) {
+	b, err := from.Bytes(ctx, digest, fileset.MaxManifest)
+	if err != nil {
+		return nil, err
+	}
+	m, err := fileset.ParseManifest(b)
+	if err != nil {
+		return nil, err
+	}
+	return m, s.saveBytes(b)
 }

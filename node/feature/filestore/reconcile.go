@@ -188,10 +188,41 @@ func (r *reconciler) sweep(ctx context.Context, all *rpc.StoredSetsResponse) (un
 		return false, err
 	}
 
-	keep := map[string]bool{} // wins over drop, because sets share files
-	drop := map[string]bool{}
-	dropped := map[fleet.Digest]bool{} // manifests of the sets to remove
-	loose := fileSizes(entries)        // in the end, only uploads that no definition names yet
+	plan, ok := r.planSweep(ctx, all, entries)
+	if !ok {
+		return true, nil // nothing can be removed safely; try again in the next pass
+	}
+
+	r.mu.Lock()
+	maps.DeleteFunc(r.missing, func(manifest fleet.Digest, _ int) bool { return plan.droppedSets[manifest] })
+	r.loose = 0
+	for _, size := range plan.loose {
+		r.loose += size
+	}
+	r.mu.Unlock()
+
+	unfinished = plan.handingOver || len(plan.loose) > 0
+	return unfinished, r.removeDropped(plan)
+}
+
+// A sweepPlan is what a sweep has decided about the files in the store.
+type sweepPlan struct {
+	keep, drop  map[string]bool       // file names; keep wins, because sets share files
+	droppedSets map[fleet.Digest]bool // by manifest
+	loose       map[string]int64      // sizes of the uploads that no definition names yet
+	handingOver bool                  // a set stays only until other stores have it
+}
+
+// planSweep decides which entries of the store's folder to remove. It returns false if it cannot
+// read the manifest of a defined set that must stay, because any file could belong to that set.
+func (r *reconciler) planSweep(ctx context.Context, all *rpc.StoredSetsResponse, entries []os.DirEntry) (*sweepPlan, bool) {
+	plan := &sweepPlan{
+		keep:        map[string]bool{},
+		drop:        map[string]bool{},
+		droppedSets: map[fleet.Digest]bool{},
+		loose:       fileSizes(entries), // the loop removes the files that are accounted for
+	}
+
 	for _, entry := range entries {
 		info, err := entry.Info()
 		if err != nil {
@@ -201,7 +232,7 @@ func (r *reconciler) sweep(ctx context.Context, all *rpc.StoredSetsResponse) (un
 		if !isMarker || !fileset.IsDigest(name) {
 			isContent := fileset.IsDigest(strings.TrimSuffix(entry.Name(), ".partial"))
 			if isContent && time.Since(info.ModTime()) > keepPending {
-				drop[entry.Name()] = true
+				plan.drop[entry.Name()] = true // unless a set keeps it
 			}
 			continue
 		}
@@ -211,44 +242,43 @@ func (r *reconciler) sweep(ctx context.Context, all *rpc.StoredSetsResponse) (un
 		m, err := r.From().Manifest(ctx, manifest)
 		defined := slices.ContainsFunc(all.Sets, func(set rpc.StoredSet) bool { return set.Manifest == manifest })
 		if err != nil && needed && defined {
-			return true, nil // any file could belong to it
+			return nil, false
 		}
 		if handingOver {
-			unfinished = true
+			plan.handingOver = true
+		}
+		if !needed {
+			plan.droppedSets[manifest] = true
 		}
 
-		list := keep
-		if !needed {
-			list = drop
-			dropped[manifest] = true
-		}
 		for _, file := range fileNames(name, m) {
-			list[file] = true
+			if needed {
+				plan.keep[file] = true
+			} else {
+				plan.drop[file] = true
+			}
 			if defined || !needed {
-				delete(loose, file)
+				delete(plan.loose, file)
 			}
 		}
 	}
+	return plan, true
+}
 
-	r.mu.Lock()
-	maps.DeleteFunc(r.missing, func(manifest fleet.Digest, _ int) bool { return dropped[manifest] })
-	r.loose = 0
-	for _, size := range loose {
-		r.loose += size
-	}
-	r.mu.Unlock()
-
-	// The markers go last, so that the next pass resumes an interrupted removal.
+// removeDropped removes the files and markers that a plan drops, and returns the first error.
+func (r *reconciler) removeDropped(plan *sweepPlan) error {
 	var failures []error
-	for name := range drop {
-		if !keep[name] {
+	for name := range plan.drop {
+		if !plan.keep[name] {
 			failures = append(failures, removeFile(r.path(name)))
 		}
 	}
-	for manifest := range dropped {
+
+	// The markers go last, so that the next pass resumes an interrupted removal.
+	for manifest := range plan.droppedSets {
 		failures = append(failures, removeFile(r.path(markerPrefix+manifest.String())))
 	}
-	return unfinished || len(loose) > 0, cmp.Or(failures...)
+	return cmp.Or(failures...)
 }
 
 // fileSizes returns the size of each regular file that is not a marker, by name.

@@ -67,12 +67,26 @@ func (p *Part) step(ctx context.Context, t *runcmd.Task) error {
 	}
 	defer p.inventory.Refresh(inventoryspec.ScapSummaryType, inventoryspec.ScapResultType)
 
-	marker := p.path(o.profile + ".running")
 	if o.remove {
-		return errors.Join(rmtree.All(p.path(o.profile+".json")), rmtree.All(p.path(o.profile+".xml")), rmtree.All(marker), p.prune())
+		return p.removeProfile(o.profile)
 	}
+	return p.scanProfile(ctx, t, o)
+}
 
-	earlier, err := p.states(time.Now())
+func (p *Part) removeProfile(profile string) error {
+	return errors.Join(
+		rmtree.All(p.path(profile+".json")),
+		rmtree.All(p.path(profile+".xml")),
+		rmtree.All(p.path(profile+".running")),
+		p.prune(),
+	)
+}
+
+// scanProfile runs a scan, and stores its results or its failure as the profile's state.
+func (p *Part) scanProfile(ctx context.Context, t *runcmd.Task, o order) error {
+	// stateErr is returned only after the marker is written, so that a failed attempt also hides
+	// the earlier results.
+	earlier, stateErr := p.states(time.Now())
 	i := slices.IndexFunc(earlier, func(s state) bool { return s.Summary.Profile == o.profile })
 	known := i >= 0
 	if !known && len(earlier) >= maxProfiles {
@@ -80,12 +94,15 @@ func (p *Part) step(ctx context.Context, t *runcmd.Task) error {
 	}
 	if known && earlier[i].Summary.Unknown == interrupted {
 		// The marker is ignored during this scan, so the results from before the interruption would reappear.
-		err = p.save(&earlier[i])
+		stateErr = p.save(&earlier[i])
 	}
 
 	p.scanning.Store(o.profile)
 	defer p.scanning.Store("")
-	if err := errors.Join(err, os.MkdirAll(p.path(""), 0o700), os.WriteFile(marker, nil, 0o600)); err != nil {
+	marker := p.path(o.profile + ".running")
+	dirErr := os.MkdirAll(p.path(""), 0o700)
+	markerErr := os.WriteFile(marker, nil, 0o600)
+	if err := errors.Join(stateErr, dirErr, markerErr); err != nil {
 		return err
 	}
 
@@ -96,14 +113,14 @@ func (p *Part) step(ctx context.Context, t *runcmd.Task) error {
 		StartTime:   time.Now(),
 		ExecutionId: string(t.Command),
 	}
-	err = p.scan(ctx, o, s, t.DirPath)
-	if !known && fleet.KindOf(err) == fleet.NotFound { // a misspelled name must not leave a profile behind
-		return errors.Join(err, rmtree.All(marker), p.prune())
+	scanErr := p.scan(ctx, o, s, t.DirPath)
+	if !known && fleet.KindOf(scanErr) == fleet.NotFound { // a misspelled name must not leave a profile behind
+		return errors.Join(scanErr, rmtree.All(marker), p.prune())
 	}
 
 	s.Summary.EndTime = time.Now()
-	if err != nil {
-		s.Summary.Unknown = "the scan failed: " + err.Error() // the earlier XML stays, as evidence of its own date
+	if scanErr != nil {
+		s.Summary.Unknown = "the scan failed: " + scanErr.Error() // the earlier XML stays, as evidence of its own date
 	}
 	if err := p.save(s); err != nil {
 		return err
@@ -116,11 +133,11 @@ func (p *Part) step(ctx context.Context, t *runcmd.Task) error {
 	}
 
 	// The marker goes only after the results are saved, so that a crash cannot leave an earlier pass.
-	err = errors.Join(rmtree.All(marker), p.prune())
+	cleanupErr := errors.Join(rmtree.All(marker), p.prune())
 	if s.Summary.Unknown != "" {
 		return errors.New(s.Summary.Unknown)
 	}
-	return err
+	return cleanupErr
 }
 
 // scan fills in s. dir is for temporary files.
@@ -152,8 +169,13 @@ func (p *Part) scan(ctx context.Context, o order, s *state, dir string) (err err
 	if err != nil {
 		return err
 	}
+	return p.keepResults(results, o.profile, s)
+}
 
-	if f, err = os.Open(results); err != nil {
+// keepResults reads oscap's results file into s, and moves it into the data directory.
+func (p *Part) keepResults(results, profile string, s *state) error {
+	f, err := os.Open(results)
+	if err != nil {
 		return fmt.Errorf("oscap wrote no results: %w", err)
 	}
 	version, rules, err := scap.ParseResults(f)
@@ -162,7 +184,7 @@ func (p *Part) scan(ctx context.Context, o order, s *state, dir string) (err err
 	}
 
 	file, err := digestfile.Identify(results)
-	kept := p.path(o.profile + ".xml")
+	kept := p.path(profile + ".xml")
 	chmodErr := os.Chmod(results, 0o600)
 	renameErr := os.Rename(results, kept)
 	if err := cmp.Or(err, chmodErr, renameErr); err != nil {
@@ -227,18 +249,27 @@ func (p *Part) fetch(ctx context.Context, o order) (_ string, err error) {
 		return "", fleet.Errorf(fleet.NotFound, "there is no stored content %.120q: see fleet hardening content ls", o.content)
 	}
 
-	from := p.files.From(all.Sets[i].Stores, all.Sets[i].Former)
-	file, err := from.Single(ctx, all.Sets[i].Manifest.String())
-	if err == nil && o.sha256 != "" && o.sha256 != file.SHA256 {
+	sha256, err := p.download(ctx, o, all.Sets[i])
+	if fleet.KindOf(err) == fleet.NotFound {
+		return "", fmt.Errorf("no voter has the file %s: store it again with fleet hardening content put", o.content)
+	}
+	return sha256, err
+}
+
+// download copies the only file of a set to this host, unless it is cached, and returns its SHA-256.
+func (p *Part) download(ctx context.Context, o order, set rpc.StoredSet) (string, error) {
+	from := p.files.From(set.Stores, set.Former)
+	file, err := from.Single(ctx, set.Manifest.String())
+	if err != nil {
+		return "", err
+	}
+	if o.sha256 != "" && o.sha256 != file.SHA256 {
 		return "", fmt.Errorf("%s has the SHA-256 %s, not %s", o.content, file.SHA256, o.sha256)
 	}
 
 	cached, _ := digestfile.Identify(p.path(file.SHA256)) //nolint:errcheck // then it is not cached
-	if err == nil && cached != file {
-		err = from.Download(ctx, file, p.path(file.SHA256))
+	if cached == file {
+		return file.SHA256, nil
 	}
-	if fleet.KindOf(err) == fleet.NotFound {
-		return "", fmt.Errorf("no voter has the file %s: store it again with fleet hardening content put", o.content)
-	}
-	return file.SHA256, err
+	return file.SHA256, from.Download(ctx, file, p.path(file.SHA256))
 }

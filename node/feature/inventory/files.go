@@ -40,69 +40,93 @@ func (h host) files(ctx context.Context, folder string) ([]inventoryspec.File, e
 		return nil, nil
 	}
 
-	owners, groups := h.names("/etc/passwd"), h.names("/etc/group")
-	var list []inventoryspec.File
-	seen := map[string]bool{}
-	folders := 0
-	hashBudget := int64(maxHashing)
-	root := strings.TrimSuffix(filepath.Clean(h.root), string(filepath.Separator))
-
+	search := &fileSearch{
+		root:        strings.TrimSuffix(filepath.Clean(h.root), string(filepath.Separator)),
+		patternPath: filepath.Join(folder, patternFile),
+		owners:      h.names("/etc/passwd"),
+		groups:      h.names("/etc/group"),
+		seen:        map[string]bool{},
+		hashBudget:  maxHashing,
+	}
 	for _, p := range patterns {
 		base := h.path(p.base())
-		if hasDrive(p[0]) {
-			base = filepath.Clean(p.base()[1:] + "/")
+		if hasDrive(p[0]) { // remove the slash that parsePattern put before the drive
+			base = filepath.Clean(strings.TrimPrefix(p.base(), "/") + "/")
 		}
-
-		err := filepath.WalkDir(base, func(at string, d fs.DirEntry, err error) error {
-			if err != nil {
-				return nil //nolint:nilerr // skip missing or unreadable directories
-			}
-			name := filepath.ToSlash(strings.TrimPrefix(at, root))
-			if d.IsDir() {
-				folders++
-				if folders > maxFolders {
-					return fmt.Errorf("the patterns in %s cover more than %d directories (limit reached at pattern %s)",
-						filepath.Join(folder, patternFile), maxFolders, p)
-				}
-				if !p.mayMatchBelow(name) {
-					return fs.SkipDir
-				}
-				return ctx.Err()
-			}
-
-			if seen[name] || !p.match(name) {
-				return nil
-			}
-			info, err := os.Stat(at)
-			if err != nil || !info.Mode().IsRegular() {
-				return nil //nolint:nilerr // a dangling symlink or special file
-			}
-			seen[name] = true
-			if len(list) == maxFiles {
-				return fmt.Errorf("more than %d files match (limit reached at pattern %s)", maxFiles, p)
-			}
-
-			f := inventoryspec.File{
-				Name:             path.Base(name),
-				InstalledDir:     path.Dir(name),
-				Path:             name,
-				Size:             inventoryspec.N(info.Size()),
-				ModificationTime: info.ModTime(),
-				Mode:             fmt.Sprintf("%04o", info.Mode().Perm()|special(info.Mode())),
-			}
-			f.Owner, f.OwnerGroup = owner(info, owners, groups)
-			if info.Size() <= min(maxHashed, hashBudget) {
-				hashBudget -= info.Size()
-				f.SHA256, err = digestOf(at)
-			}
-			list = append(list, f)
-			return err
-		})
-		if err != nil {
+		if err := search.walk(ctx, base, p); err != nil {
 			return nil, err
 		}
 	}
-	return list, nil
+	return search.files, nil
+}
+
+// A fileSearch collects the files that match patterns. Its limits apply to all patterns together.
+type fileSearch struct {
+	root           string            // removed from the start of reported paths
+	patternPath    string            // for errors
+	owners, groups map[string]string // names by numeric ID
+
+	files      []inventoryspec.File
+	seen       map[string]bool // the paths in files
+	folders    int             // directories visited
+	hashBudget int64           // bytes that may still be hashed
+}
+
+// walk adds the files at or below base that match p.
+func (s *fileSearch) walk(ctx context.Context, base string, p pattern) error {
+	return filepath.WalkDir(base, func(at string, d fs.DirEntry, err error) error {
+		if err != nil {
+			return nil //nolint:nilerr // skip missing or unreadable directories
+		}
+		name := filepath.ToSlash(strings.TrimPrefix(at, s.root))
+		if !d.IsDir() {
+			return s.visitFile(at, name, p)
+		}
+
+		s.folders++
+		if s.folders > maxFolders {
+			return fmt.Errorf("the patterns in %s cover more than %d directories (limit reached at pattern %s)",
+				s.patternPath, maxFolders, p)
+		}
+		if !p.mayMatchBelow(name) {
+			return fs.SkipDir
+		}
+		return ctx.Err()
+	})
+}
+
+// visitFile adds a regular file if it matches p. at is its path on disk, and name the reported one.
+func (s *fileSearch) visitFile(at, name string, p pattern) error {
+	if s.seen[name] || !p.match(name) {
+		return nil
+	}
+	info, err := os.Stat(at)
+	if err != nil || !info.Mode().IsRegular() {
+		return nil //nolint:nilerr // a dangling symlink or special file
+	}
+	s.seen[name] = true
+	if len(s.files) == maxFiles {
+		return fmt.Errorf("more than %d files match (limit reached at pattern %s)", maxFiles, p)
+	}
+
+	f := inventoryspec.File{
+		Name:             path.Base(name),
+		InstalledDir:     path.Dir(name),
+		Path:             name,
+		Size:             inventoryspec.N(info.Size()),
+		ModificationTime: info.ModTime(),
+		Mode:             fmt.Sprintf("%04o", info.Mode().Perm()|special(info.Mode())),
+	}
+	f.Owner, f.OwnerGroup = owner(info, s.owners, s.groups)
+	if info.Size() <= min(maxHashed, s.hashBudget) {
+		s.hashBudget -= info.Size()
+		f.SHA256, err = digestOf(at)
+		if err != nil {
+			return err
+		}
+	}
+	s.files = append(s.files, f)
+	return nil
 }
 
 // special returns the setuid, setgid and sticky bits in chmod's numbering.

@@ -82,24 +82,27 @@ func (p *Puller) Run(ctx context.Context) error {
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	for range pullers {
-		wg.Go(func() {
-			for {
-				select {
-				case <-ctx.Done():
-					return
-				case <-p.kick:
-				}
-
-				for node := p.next(); node != "" && ctx.Err() == nil; node = p.next() {
-					if _, err := p.Pull(ctx, node, false); err != nil && ctx.Err() == nil {
-						p.host.Log("inventory").Info("failed to fetch a host's inventory; retrying after its next heartbeat", "node", node, "err", err)
-					}
-					p.done(node)
-				}
-			}
-		})
+		wg.Go(func() { p.work(ctx) })
 	}
 	return nil
+}
+
+// work fetches the wanted inventories, one at a time, until ctx ends.
+func (p *Puller) work(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-p.kick:
+		}
+
+		for node := p.next(); node != "" && ctx.Err() == nil; node = p.next() {
+			if _, err := p.Pull(ctx, node, false); err != nil && ctx.Err() == nil {
+				p.host.Log("inventory").Info("failed to fetch a host's inventory; retrying after its next heartbeat", "node", node, "err", err)
+			}
+			p.done(node)
+		}
+	}
 }
 
 func (p *Puller) next() fleet.NodeID {
@@ -128,22 +131,7 @@ func (p *Puller) Pull(ctx context.Context, node fleet.NodeID, collect bool) (*Si
 		return nil, fleet.Errorf(fleet.NotFound, "%s is not in this fleet", node)
 	}
 
-	ask := func(req *rpc.InventoryRequest) (*Signed, [][]byte, error) {
-		resp, err := rpc.MethodInventory.Call(ctx, p.host.QuorumRPC(), rpc.Agent(node), req)
-		if err != nil {
-			return nil, nil, err
-		}
-		if len(resp.Signed) == 0 {
-			return nil, nil, fleet.Errorf(fleet.Unavailable, "%s has no inventory", row.Name)
-		}
-		list, err := ParseReport(resp.Signed)
-		if err == nil {
-			err = list.Verify(p.host.Fleet(), row.Key)
-		}
-		return list, resp.Contents, err
-	}
-
-	list, _, err := ask(&rpc.InventoryRequest{Collect: collect})
+	list, _, err := p.ask(ctx, row, &rpc.InventoryRequest{Collect: collect})
 	if err != nil {
 		return nil, err
 	}
@@ -152,11 +140,13 @@ func (p *Puller) Pull(ctx context.Context, node fleet.NodeID, collect bool) (*Si
 	for round := 0; ; round++ {
 		missing := Missing(list, contents, p.index.Has)
 		if len(missing) == 0 {
-			err = p.index.Take(ctx, list, contents)
-			if err != nil {
-				// Another host's report may just have replaced a shared content.
-				missing = Missing(list, contents, p.index.Has)
+			err := p.index.Take(ctx, list, contents)
+			if err == nil {
+				return list, nil
 			}
+
+			// Another host's report may just have replaced a shared content. If so, fetch it too.
+			missing = Missing(list, contents, p.index.Has)
 			if len(missing) == 0 {
 				return list, err
 			}
@@ -167,7 +157,7 @@ func (p *Puller) Pull(ctx context.Context, node fleet.NodeID, collect bool) (*Si
 			return nil, fleet.Errorf(fleet.Invalid, "%s did not send its whole inventory in %d responses", row.Name, round)
 		}
 
-		again, packed, err := ask(&rpc.InventoryRequest{Contents: missing})
+		again, packed, err := p.ask(ctx, row, &rpc.InventoryRequest{Contents: missing})
 		if err != nil {
 			return nil, err
 		}
@@ -181,6 +171,26 @@ func (p *Puller) Pull(ctx context.Context, node fleet.NodeID, collect bool) (*Si
 		}
 		list = again // the host may have a newer report by now
 	}
+}
+
+// ask returns a host's verified report, and the packed contents that it sent with it.
+func (p *Puller) ask(ctx context.Context, node *fleet.Node, req *rpc.InventoryRequest) (*Signed, [][]byte, error) {
+	resp, err := rpc.MethodInventory.Call(ctx, p.host.QuorumRPC(), rpc.Agent(node.ID), req)
+	if err != nil {
+		return nil, nil, err
+	}
+	if len(resp.Signed) == 0 {
+		return nil, nil, fleet.Errorf(fleet.Unavailable, "%s has no inventory", node.Name)
+	}
+
+	list, err := ParseReport(resp.Signed)
+	if err != nil {
+		return nil, nil, err
+	}
+	if err := list.Verify(p.host.Fleet(), node.Key); err != nil {
+		return nil, nil, err
+	}
+	return list, resp.Contents, nil
 }
 
 // dropUnlisted deletes the contents that cannot be a part of the report, so that a host cannot

@@ -61,6 +61,7 @@ func RunningCode(root string) (all []Code) {
 			c.Service = m[1]
 		}
 
+		// Each line is "ADDRESSES PERMISSIONS OFFSET DEVICE INODE PATH".
 		for line := range strings.Lines(read("maps")) {
 			i := strings.IndexByte(line, '/')
 			if i <= 0 {
@@ -168,45 +169,78 @@ func (w *replacedWatch) identify(ctx context.Context, files map[string]string, k
 		return nil
 	}
 
+	// After a failure, keep the earlier package list: by now, the last report has the new versions.
 	if !w.failed {
 		w.before = w.previous()
 	}
-	packages := w.before
 	owners, err := w.owners(ctx, slices.Collect(maps.Values(files)))
-	if err == nil && packages == nil {
-		// Without an earlier report, only the names are known: the installed versions are the new ones.
-		var installed []inventoryspec.Application
-		installed, err = w.applications(ctx)
-		for _, a := range installed {
-			packages = append(packages, inventoryspec.Replaced{Name: a.Name, Source: a.Source})
-		}
-	}
-	w.failed = err != nil && !errors.Is(err, inventoryspec.ErrUnsupported)
-	if w.failed {
+	if err != nil {
+		w.failed = true
 		return err
 	}
-	w.before = nil
+	packages, err := w.packagesBefore(ctx)
+	if err != nil {
+		w.failed = true
+		return err
+	}
+	w.before, w.failed = nil, false
 
 	for key, file := range files {
-		var p inventoryspec.Replaced
-		exactOwner := owners["="+strings.TrimPrefix(file, "/usr")]
-		for _, name := range []string{exactOwner, owners[stem(file)]} {
-			if i := slices.IndexFunc(packages, func(p inventoryspec.Replaced) bool { return p.Name == name }); i >= 0 && p.Name == "" {
-				p = packages[i]
-			}
-		}
-
-		local := strings.HasPrefix(file, "/usr/local/") || strings.HasPrefix(file, "/opt/")
-		if p.Name == "" && !local {
-			p.Name = file
-		}
-		known[key] = p
+		known[key] = owners.packageOf(file, packages)
 	}
 	return nil
 }
 
-// owners returns the package of each file, by its stem, and by "=" and its path without /usr.
-func (h host) owners(ctx context.Context, files []string) (map[string]string, error) {
+// packagesBefore returns the packages as they were before the update. Without an earlier report,
+// it returns only their names, because the installed versions are the new ones.
+func (w *replacedWatch) packagesBefore(ctx context.Context) (packages []inventoryspec.Replaced, _ error) {
+	if w.before != nil {
+		return w.before, nil
+	}
+
+	installed, err := w.applications(ctx)
+	if err != nil && !errors.Is(err, inventoryspec.ErrUnsupported) {
+		return nil, err
+	}
+	for _, a := range installed {
+		packages = append(packages, inventoryspec.Replaced{Name: a.Name, Source: a.Source})
+	}
+	return packages, nil
+}
+
+// fileOwners maps installed files to the names of their packages.
+type fileOwners struct {
+	byPath map[string]string // without a leading /usr
+	byStem map[string]string
+}
+
+func (o fileOwners) add(file, name string) {
+	if !strings.HasSuffix(file, ".so") || o.byStem[stem(file)] == "" { // prefer the library to the link in its development package
+		o.byStem[stem(file)] = name
+	}
+	o.byPath[strings.TrimPrefix(file, "/usr")] = name
+}
+
+// packageOf returns the one of packages that owns a file, or else another version of the file. A
+// system file without a package is reported under its own path, and a local one is not reported.
+func (o fileOwners) packageOf(file string, packages []inventoryspec.Replaced) (owner inventoryspec.Replaced) {
+	exactOwner := o.byPath[strings.TrimPrefix(file, "/usr")]
+	for _, name := range []string{exactOwner, o.byStem[stem(file)]} {
+		i := slices.IndexFunc(packages, func(p inventoryspec.Replaced) bool { return p.Name == name })
+		if i >= 0 && owner.Name == "" {
+			owner = packages[i]
+		}
+	}
+
+	local := strings.HasPrefix(file, "/usr/local/") || strings.HasPrefix(file, "/opt/")
+	if owner.Name == "" && !local {
+		owner.Name = file
+	}
+	return owner
+}
+
+// owners finds the packages that own files, or other versions of them.
+func (h host) owners(ctx context.Context, files []string) (fileOwners, error) {
 	wanted := map[string]bool{} // stems
 	dirs := map[string]bool{}
 	for _, file := range files {
@@ -214,48 +248,56 @@ func (h host) owners(ctx context.Context, files []string) (map[string]string, er
 		dirs[strings.TrimPrefix(path.Dir(file), "/usr")] = true
 	}
 
-	owners := map[string]string{}
-	add := func(file, name string) {
-		if !strings.HasSuffix(file, ".so") || owners[stem(file)] == "" { // prefer the library to the link in its development package
-			owners[stem(file)] = name
-		}
-		owners["="+strings.TrimPrefix(file, "/usr")] = name
-	}
-
-	lists, err := h.list("/var/lib/dpkg/info")
-	for _, list := range lists {
-		if name, ok := strings.CutSuffix(list.Name(), ".list"); ok {
-			name, _, _ = strings.Cut(name, ":")
-			b, _ := os.ReadFile(h.path("/var/lib/dpkg/info/" + list.Name())) //nolint:errcheck // the package was just removed
-			for line := range bytes.Lines(b) {
-				line = bytes.TrimPrefix(bytes.TrimSpace(line), []byte("/usr"))
-				dir := line[:max(bytes.LastIndexByte(line, '/'), 0)]
-				if dirs[string(dir)] && wanted[stem(string(line))] {
-					add(string(line), name)
-				}
-			}
-		}
-	}
-
-	if err != nil || !slices.ContainsFunc(rpmPaths, h.has) {
+	owners := fileOwners{byPath: map[string]string{}, byStem: map[string]string{}}
+	if err := h.addDpkgOwners(owners, dirs, wanted); err != nil {
 		return owners, err
 	}
+	if !slices.ContainsFunc(rpmPaths, h.has) {
+		return owners, nil
+	}
+
 	for dir := range dirs {
 		if info, err := os.Lstat(h.path(dir)); err == nil && info.IsDir() { // SLES 15 has both /lib64 and /usr/lib64
-			h.addRPMOwners(ctx, dir, wanted, add)
+			h.addRPMOwners(ctx, owners, dir, wanted)
 		}
-		h.addRPMOwners(ctx, "/usr"+dir, wanted, add)
+		h.addRPMOwners(ctx, owners, "/usr"+dir, wanted)
 	}
 	return owners, nil
 }
 
-func (h host) addRPMOwners(ctx context.Context, dir string, wanted map[string]bool, add func(file, name string)) {
+// addDpkgOwners searches dpkg's file lists for the files in dirs that have a wanted stem.
+func (h host) addDpkgOwners(owners fileOwners, dirs, wanted map[string]bool) error {
+	lists, err := h.list("/var/lib/dpkg/info")
+	if err != nil {
+		return err
+	}
+
+	for _, list := range lists {
+		name, ok := strings.CutSuffix(list.Name(), ".list")
+		if !ok {
+			continue
+		}
+		name, _, _ = strings.Cut(name, ":") // drop the architecture
+
+		b, _ := os.ReadFile(h.path("/var/lib/dpkg/info/" + list.Name())) //nolint:errcheck // the package was just removed
+		for line := range bytes.Lines(b) {
+			file := bytes.TrimPrefix(bytes.TrimSpace(line), []byte("/usr"))
+			dir := file[:max(bytes.LastIndexByte(file, '/'), 0)]
+			if dirs[string(dir)] && wanted[stem(string(file))] {
+				owners.add(string(file), name)
+			}
+		}
+	}
+	return nil
+}
+
+func (h host) addRPMOwners(ctx context.Context, owners fileOwners, dir string, wanted map[string]bool) {
 	entries, _ := h.list(dir) //nolint:errcheck // then its files have no package
 	for _, e := range entries {
 		if file := dir + "/" + e.Name(); e.Type().IsRegular() && wanted[stem(file)] {
 			if name, err := h.queryRPM(ctx, "-qf", file, "--queryformat", "%{NAME}\n"); err == nil {
 				first, _, _ := strings.Cut(string(name), "\n")
-				add(file, first)
+				owners.add(file, first)
 			}
 		}
 	}

@@ -15,20 +15,32 @@ import (
 	"fleet/node/system/sysfile"
 )
 
+// platformTypes maps GOOS to SSM's name for the platform.
+var platformTypes = map[string]string{"linux": "Linux", "windows": "Windows", "darwin": "MacOS"}
+
 // instance describes the host's platform. The caller fills in the fleet-specific fields.
 func (h host) instance() inventoryspec.Instance {
 	release := h.osRelease()
 	i := inventoryspec.Instance{
-		AgentType: "fleet", ResourceType: "ManagedInstance", Architecture: inventoryspec.ThisArchitecture(),
-		PlatformName: release["NAME"], PlatformId: release["ID"], PlatformVersion: release["VERSION_ID"],
-		PlatformType: map[string]string{"linux": "Linux", "windows": "Windows", "darwin": "MacOS"}[runtime.GOOS],
-		TimeZone:     h.timeZone(), StartTime: h.started(),
+		AgentType:       "fleet",
+		ResourceType:    "ManagedInstance",
+		Architecture:    inventoryspec.ThisArchitecture(),
+		PlatformName:    release["NAME"],
+		PlatformId:      release["ID"],
+		PlatformVersion: release["VERSION_ID"],
+		PlatformType:    platformTypes[runtime.GOOS],
+		TimeZone:        h.timeZone(),
+		StartTime:       h.started(),
 	}
 	i.PlatformName = cmp.Or(i.PlatformName, i.PlatformType)
+
 	// Debian's VERSION_ID lacks the point release. debian_version has it, but is not numeric on testing.
-	if v := h.line("/etc/debian_version"); i.PlatformId == "debian" && v != "" && v[0] >= '0' && v[0] <= '9' {
-		i.PlatformVersion = v
+	version := h.line("/etc/debian_version")
+	numeric := version != "" && version[0] >= '0' && version[0] <= '9'
+	if i.PlatformId == "debian" && numeric {
+		i.PlatformVersion = version
 	}
+
 	i.ComputerName, _ = os.Hostname() // "" where the system has none
 	return i
 }
@@ -73,33 +85,47 @@ func (h host) system() ([]inventoryspec.System, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	s := inventoryspec.System{
-		Vendor: h.dmi("sys_vendor"), Product: h.dmi("product_name"), SerialNumber: h.dmi("product_serial"), Virtualization: h.virtualization(info),
+		Vendor:         h.dmi("sys_vendor"),
+		Product:        h.dmi("product_name"),
+		SerialNumber:   h.dmi("product_serial"),
+		Virtualization: h.virtualization(info),
 	}
 	if s.Product == "" { // boards without DMI
 		s.Product = h.line("/proc/device-tree/model")
 	}
 	s.CPUModel = cpuModel(info)
 	h.processors(&s)
+
 	memory, err := h.read("/proc/meminfo")
 	if err != nil {
 		return nil, err
 	}
-	for line := range bytes.Lines(memory) {
-		f := bytes.Fields(line)
-		if len(f) < 2 {
+	s.Memory, s.Swap = memorySizes(memory)
+	return []inventoryspec.System{s}, nil
+}
+
+// memorySizes returns the sizes in bytes from /proc/meminfo, which has lines such as "MemTotal: 1024 kB".
+func memorySizes(meminfo []byte) (memory, swap inventoryspec.Number) {
+	for line := range bytes.Lines(meminfo) {
+		fields := bytes.Fields(line)
+		if len(fields) < 2 {
 			continue
 		}
-		kib, err := strconv.ParseInt(string(f[1]), 10, 64)
-		switch {
-		case err != nil:
-		case string(f[0]) == "MemTotal:":
-			s.Memory = inventoryspec.N(kib << 10)
-		case string(f[0]) == "SwapTotal:":
-			s.Swap = inventoryspec.N(kib << 10)
+		kib, err := strconv.ParseInt(string(fields[1]), 10, 64)
+		if err != nil {
+			continue
+		}
+
+		switch string(fields[0]) {
+		case "MemTotal:":
+			memory = inventoryspec.N(kib * 1024)
+		case "SwapTotal:":
+			swap = inventoryspec.N(kib * 1024)
 		}
 	}
-	return []inventoryspec.System{s}, nil
+	return memory, swap
 }
 
 // dmi returns a DMI field, or "" if it holds a vendor placeholder.
@@ -131,26 +157,34 @@ func (h host) processors(s *inventoryspec.System) {
 	if err != nil {
 		return // leave the counts unknown
 	}
-	cpus, cores, sockets := 0, map[string]bool{}, map[string]bool{}
+
+	cpus := 0
+	sockets := map[string]bool{}
+	cores := map[string]bool{} // by socket and core ID, which is unique only within a socket
 	for _, e := range entries {
 		number, ok := strings.CutPrefix(e.Name(), "cpu")
 		if _, err := strconv.Atoi(number); !ok || err != nil {
 			continue
 		}
+
 		at := "/sys/devices/system/cpu/" + e.Name()
-		socket, core := h.line(at+"/topology/physical_package_id"), h.line(at+"/topology/core_id")
+		socket := h.line(at + "/topology/physical_package_id")
+		core := h.line(at + "/topology/core_id")
 		if core == "" {
 			continue // the CPU is offline
 		}
+
 		cpus++
-		sockets[socket], cores[socket+" "+core] = true, true
+		sockets[socket] = true
+		cores[socket+" "+core] = true
 		if khz, err := strconv.Atoi(h.line(at + "/cpufreq/cpuinfo_max_freq")); err == nil && s.CPUSpeedMHz == "" {
 			s.CPUSpeedMHz = inventoryspec.N(khz / 1000)
 		}
 	}
+
 	if cpus > 0 {
-		s.CPUs, s.CPUCores, s.CPUSockets = inventoryspec.N(cpus), inventoryspec.N(len(cores)), inventoryspec.N(len(sockets))
-		s.CPUHyperThreadEnabled = strconv.FormatBool(cpus > len(cores))
+		s.CPUSockets = inventoryspec.N(len(sockets))
+		setCores(s, int64(len(cores)), int64(cpus))
 	}
 }
 
@@ -164,6 +198,7 @@ func (h host) virtualization(cpuinfo []byte) string {
 	case h.has("/run/.containerenv"):
 		return "podman"
 	}
+
 	for _, file := range []string{"product_name", "sys_vendor", "board_vendor", "bios_vendor"} {
 		if name := hypervisor(h.line("/sys/class/dmi/id/" + file)); name != "" {
 			if name == "qemu" && (h.has("/dev/kvm") || bytes.Contains(cpuinfo, []byte(" hypervisor"))) {
@@ -172,6 +207,7 @@ func (h host) virtualization(cpuinfo []byte) string {
 			return name
 		}
 	}
+
 	if kind := h.line("/sys/hypervisor/type"); kind != "" {
 		return kind
 	}
@@ -181,13 +217,30 @@ func (h host) virtualization(cpuinfo []byte) string {
 	return "none"
 }
 
+// hypervisorMakers maps the start of a firmware vendor or product name to its hypervisor.
+var hypervisorMakers = []struct{ prefix, name string }{
+	{"KVM", "kvm"},
+	{"OpenStack", "kvm"},
+	{"KubeVirt", "kvm"},
+	{"Amazon EC2", "amazon"},
+	{"QEMU", "qemu"},
+	{"VMware", "vmware"},
+	{"VMW", "vmware"},
+	{"innotek GmbH", "oracle"},
+	{"VirtualBox", "oracle"},
+	{"Xen", "xen"},
+	{"Bochs", "bochs"},
+	{"Parallels", "parallels"},
+	{"BHYVE", "bhyve"},
+	{"Hyper-V", "microsoft"},
+	{"Virtual Machine", "microsoft"},
+	{"Google Compute Engine", "google"},
+	{"Apple Virtualization", "apple"},
+}
+
 // hypervisor returns the hypervisor that a firmware vendor or product name indicates, if any.
 func hypervisor(value string) string {
-	for _, maker := range []struct{ prefix, name string }{
-		{"KVM", "kvm"}, {"OpenStack", "kvm"}, {"KubeVirt", "kvm"}, {"Amazon EC2", "amazon"}, {"QEMU", "qemu"}, {"VMware", "vmware"}, {"VMW", "vmware"},
-		{"innotek GmbH", "oracle"}, {"VirtualBox", "oracle"}, {"Xen", "xen"}, {"Bochs", "bochs"}, {"Parallels", "parallels"}, {"BHYVE", "bhyve"},
-		{"Hyper-V", "microsoft"}, {"Virtual Machine", "microsoft"}, {"Google Compute Engine", "google"}, {"Apple Virtualization", "apple"},
-	} {
+	for _, maker := range hypervisorMakers {
 		if strings.HasPrefix(value, maker.prefix) {
 			return maker.name
 		}
@@ -204,6 +257,7 @@ func (h host) kernels() ([]inventoryspec.Kernel, error) {
 		Build:     h.line("/proc/sys/kernel/version"),
 		Arguments: hideSecrets(h.line("/proc/cmdline")),
 	}
+
 	list := []inventoryspec.Kernel{running}
 	for _, folder := range []string{"/lib/modules", "/usr/lib/modules"} {
 		entries, err := h.list(folder)
@@ -232,16 +286,24 @@ func (h host) disks() ([]inventoryspec.Disk, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	var list []inventoryspec.Disk
 	for _, e := range entries {
 		at := "/sys/block/" + e.Name()
 		sectors, err := strconv.ParseInt(h.line(at+"/size"), 10, 64) // always in 512-byte sectors
-		if err != nil || sectors == 0 || !h.has(at+"/device") || h.line(at+"/hidden") == "1" ||
-			strings.HasPrefix(e.Name(), "sr") || strings.HasPrefix(e.Name(), "fd") {
+		if err != nil || sectors == 0 {
 			continue
 		}
+		virtual := !h.has(at + "/device")
+		opticalOrFloppy := strings.HasPrefix(e.Name(), "sr") || strings.HasPrefix(e.Name(), "fd")
+		if virtual || opticalOrFloppy || h.line(at+"/hidden") == "1" {
+			continue
+		}
+
 		list = append(list, inventoryspec.Disk{
-			Name: e.Name(), Size: inventoryspec.N(sectors * 512), Model: h.line(at + "/device/model"),
+			Name:         e.Name(),
+			Size:         inventoryspec.N(sectors * 512),
+			Model:        h.line(at + "/device/model"),
 			SerialNumber: cmp.Or(h.line(at+"/device/serial"), h.line(at+"/serial")),
 			Rotates:      inventoryspec.Number(h.line(at + "/queue/rotational")),
 			Removable:    inventoryspec.Number(h.line(at + "/removable")),
@@ -268,7 +330,9 @@ func (h host) lines(name string) ([]string, error) {
 // setCores records the processor counts, unless one is unknown.
 func setCores(s *inventoryspec.System, cores, threads int64) {
 	if cores > 0 && threads > 0 {
-		s.CPUCores, s.CPUs, s.CPUHyperThreadEnabled = inventoryspec.N(cores), inventoryspec.N(threads), strconv.FormatBool(threads > cores)
+		s.CPUCores = inventoryspec.N(cores)
+		s.CPUs = inventoryspec.N(threads)
+		s.CPUHyperThreadEnabled = strconv.FormatBool(threads > cores)
 	}
 }
 

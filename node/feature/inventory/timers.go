@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"io/fs"
 	"path"
+	"slices"
 	"strings"
 
 	"fleet/node/lib/lazyregexp"
@@ -12,6 +13,20 @@ import (
 
 // timers lists cron jobs and systemd timers.
 func (h host) timers() ([]inventoryspec.Timer, error) {
+	jobs, err := h.crontabJobs()
+	if err != nil {
+		return nil, err
+	}
+	scripts, err := h.periodicScripts()
+	if err != nil {
+		return nil, err
+	}
+	units, err := h.unitTimers()
+	return slices.Concat(jobs, scripts, units), err
+}
+
+// crontabJobs lists the jobs in the system's crontabs, and then those in the users' crontabs.
+func (h host) crontabJobs() ([]inventoryspec.Timer, error) {
 	var list []inventoryspec.Timer
 	crontab := func(file, owner string) error {
 		lines, err := h.lines(file)
@@ -50,7 +65,12 @@ func (h host) timers() ([]inventoryspec.Timer, error) {
 			return nil, err
 		}
 	}
+	return list, nil
+}
 
+// periodicScripts lists the scripts in directories such as /etc/cron.daily.
+func (h host) periodicScripts() ([]inventoryspec.Timer, error) {
+	var list []inventoryspec.Timer
 	for _, period := range []string{"hourly", "daily", "weekly", "monthly"} {
 		err := h.eachFile("/etc/cron."+period, func(name string) error {
 			if !strings.HasPrefix(name, ".") {
@@ -70,9 +90,7 @@ func (h host) timers() ([]inventoryspec.Timer, error) {
 			return nil, err
 		}
 	}
-
-	units, err := h.unitTimers()
-	return append(list, units...), err
+	return list, nil
 }
 
 func (h host) eachFile(folder string, f func(name string) error) error {
@@ -81,7 +99,7 @@ func (h host) eachFile(folder string, f func(name string) error) error {
 		return err
 	}
 	for _, e := range entries {
-		if e.Type()&^fs.ModeSymlink == 0 {
+		if e.Type().IsRegular() || e.Type() == fs.ModeSymlink {
 			if err := f(e.Name()); err != nil {
 				return err
 			}
@@ -195,6 +213,8 @@ func parseTimer(name string, lines []string) inventoryspec.Timer {
 }
 
 // secrets matches credentials in command lines: --password X, TOKEN=X, https://name:X@host.
+// Group 1 is the name of an option or variable, up to its value. Groups 2 and 3 are the text
+// before and after the password in a URL.
 var secrets = lazyregexp.New(`(?i)([\w-]*(?:password|passwd|passphrase|secret|token|api_?-?key|credential)[\w-]*["']?[=:]\s*|--?[\w-]*(?:password|passwd|passphrase|secret|token|api_?-?key|credential)[\w-]*\s+)(?:"[^"]*"|'[^']*'|[^\s"']+)|(://[^\s/:@]*:)[^\s/@]+(@)`)
 
 // hideSecrets redacts apparent credentials, because anyone who can query the inventory sees the text.
