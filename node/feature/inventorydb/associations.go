@@ -33,22 +33,26 @@ type AssociationReport struct {
 func (f *Facts) AssociationGaps(ctx context.Context) (map[fleet.NodeID]string, error) {
 	gaps := map[fleet.NodeID]string{}
 	now := f.host.Stamp()
-	return gaps, f.read(ctx, "SELECT node, made, problem FROM host JOIN part ON part.host = id AND type = ?", func(s *sqlite3.Stmt) {
+	const query = "SELECT node, made, problem FROM host JOIN part ON part.host = id AND type = ?"
+	err := f.read(ctx, query, func(s *sqlite3.Stmt) {
 		gap := HostText(s.ColumnText(2))
 		if now.Sub(time.Unix(0, s.ColumnInt64(1))) > maxReportAge {
 			gap = "the host's last report is out of date"
 		}
 		gaps[fleet.NodeID(s.ColumnText(0))] = gap
 	}, inventoryspec.AssociationType)
+	return gaps, err
 }
 
 // AssociationReports returns the reports on one association. It reads no rows of the others.
 func (f *Facts) AssociationReports(ctx context.Context, name string) (map[fleet.NodeID]AssociationReport, error) {
 	reports := map[fleet.NodeID]AssociationReport{}
 	shared := map[int64]AssociationReport{} // by row ID: hosts with the same result share a row
-	return reports, f.read(ctx, `SELECT node, "row id", Since, LastCorrected, Version, Revision, Status, Reason, Changes, Corrections, made
+
+	const query = `SELECT node, "row id", Since, LastCorrected, Version, Revision, Status, Reason, Changes, Corrections, made
 FROM row_association CROSS JOIN has_association USING ("row id") CROSS JOIN host ON id = "host id"
-WHERE Name = ?1 AND Name = ?1 COLLATE BINARY AND "end day" IS NULL`, func(s *sqlite3.Stmt) {
+WHERE Name = ?1 AND Name = ?1 COLLATE BINARY AND "end day" IS NULL`
+	err := f.read(ctx, query, func(s *sqlite3.Stmt) {
 		r, ok := shared[s.ColumnInt64(1)]
 		if !ok {
 			r = AssociationReport{
@@ -67,6 +71,7 @@ WHERE Name = ?1 AND Name = ?1 COLLATE BINARY AND "end day" IS NULL`, func(s *sql
 		r.Captured = instantOf(s.ColumnInt64(10) / int64(time.Second))
 		reports[fleet.NodeID(s.ColumnText(0))] = r
 	}, name)
+	return reports, err
 }
 
 // read runs a statement on the index, and rebuilds the index first if it is damaged.
@@ -89,7 +94,8 @@ func (f *Facts) read(ctx context.Context, sql string, row func(*sqlite3.Stmt), a
 
 // instantOf converts a host's time in seconds. One that is out of range is zero.
 func instantOf(seconds int64) fleet.Instant {
-	if seconds <= 0 || seconds >= 1<<33 {
+	const limit = 1 << 33 // the year 2242, which still fits in an int64 of nanoseconds
+	if seconds <= 0 || seconds >= limit {
 		return 0
 	}
 	return fleet.InstantOf(seconds * int64(time.Second))

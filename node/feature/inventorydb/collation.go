@@ -69,11 +69,16 @@ type packageOrder struct {
 
 	ambiguous string          // a literal whose order depends on the package format, where that was unknown
 	epochless map[string]bool // literals without an epoch that were compared with a version that has one
-	assume    func(epoch string) string
+
+	// assume is set by epochMatters. It returns the epoch to give a literal that lacks one.
+	assume func(epoch string) string
 }
 
+// epochPrefix matches an epoch other than zero, such as "1:".
 var epochPrefix = lazyregexp.New(`^0*[1-9][0-9]*:`)
 
+// compare orders two versions, which may be tagged. It also records in o.ambiguous and
+// o.epochless what versionWarnings needs.
 func (o *packageOrder) compare(a, b string) int {
 	if a == b {
 		return 0
@@ -183,8 +188,12 @@ func (a *queryRun) readManagers(o *packageOrder) error {
 		o.managers = append(o.managers, s.ColumnText(0))
 		return nil
 	})
-	if err != nil || !patches || len(o.managers) < 2 {
+	if err != nil {
 		return err
+	}
+	// Only the patch tables lack a column for the format, and need that of their host.
+	if !patches || len(o.managers) < 2 {
+		return nil
 	}
 
 	// A host can have a few packages of a foreign format, so take the majority of a sample.
@@ -215,7 +224,7 @@ func (a *queryRun) versionWarnings(r *fleet.QueryInventoryResult) (warnings []st
 // reports whether the result changes. It tries a higher and an equal epoch. This avoids
 // warnings about rows that SQLite compared but another condition filtered out.
 func (a *queryRun) epochMatters(r *fleet.QueryInventoryResult) bool {
-	for _, prefix := range []string{"1", ""} {
+	for _, prefix := range []string{"1", ""} { // the epoch "2:" becomes "12:", and then stays "2:"
 		clear(a.order.cache)
 		a.order.assume = func(epoch string) string { return prefix + epoch }
 		if again, err := a.run(); err != nil || !reflect.DeepEqual(again.Rows, r.Rows) {

@@ -23,49 +23,67 @@ const (
 
 // Answer serves this host's stored reports to other quorum members.
 func (f *Facts) Answer(s *rpc.Server) {
-	rpc.MethodInventories.Handle(s, func(ctx context.Context, _ identity.Peer, req *rpc.InventoriesRequest) (*rpc.InventoriesResponse, error) {
-		resp := &rpc.InventoriesResponse{Boot: f.boot, Last: req.After}
-		// The caller's position is only valid for the process that issued it.
-		if req.Boot != f.boot {
-			resp.Last = 0
-		}
+	rpc.MethodInventories.Handle(s, f.handleInventories)
+}
 
-		if req.Before != 0 {
-			return resp, f.use(ctx, func() error { return f.readCopyChunk(day(req.Before), req.Offset, resp) })
-		}
-		if len(req.Contents) > 0 {
-			return resp, f.use(ctx, func() error {
-				room := rpc.MaxInventory
-				for _, d := range req.Contents {
-					if packed, err := f.reports.content(d); err == nil && len(packed) <= room {
-						resp.Contents = append(resp.Contents, packed)
-						room -= len(packed)
-					}
-				}
-				return nil
-			})
+// handleInventories returns a chunk of the history, some contents, or the next reports.
+func (f *Facts) handleInventories(ctx context.Context, _ identity.Peer, req *rpc.InventoriesRequest) (*rpc.InventoriesResponse, error) {
+	resp := &rpc.InventoriesResponse{Boot: f.boot, Last: req.After}
+	// The caller's position is only valid for the process that issued it.
+	if req.Boot != f.boot {
+		resp.Last = 0
+	}
 
-		}
-		wait := time.NewTimer(copyWait)
-		defer wait.Stop()
-		for {
-			// Watch before reading, so that a report that arrives in between is not missed.
-			changed := f.watch()
-			before := resp.Last
-			if err := f.listsAfter(ctx, resp); err != nil || resp.Last != before {
-				return resp, err
-			}
-			select {
-			case <-changed:
-			case <-wait.C:
-				return resp, nil
-			case <-ctx.Done():
-				return nil, context.Cause(ctx)
+	switch {
+	case req.Before != 0:
+		return resp, f.use(ctx, func() error { return f.readCopyChunk(day(req.Before), req.Offset, resp) })
+	case len(req.Contents) > 0:
+		return resp, f.addContents(ctx, req.Contents, resp)
+	default:
+		return f.awaitReports(ctx, resp)
+	}
+}
+
+// addContents adds those of the requested contents to resp that are stored and fit.
+func (f *Facts) addContents(ctx context.Context, digests []fleet.Digest, resp *rpc.InventoriesResponse) error {
+	return f.use(ctx, func() error {
+		room := rpc.MaxInventory
+		for _, d := range digests {
+			if packed, err := f.reports.content(d); err == nil && len(packed) <= room {
+				resp.Contents = append(resp.Contents, packed)
+				room -= len(packed)
 			}
 		}
+		return nil
 	})
 }
 
+// awaitReports fills resp with the reports after resp.Last. It waits up to copyWait for one.
+func (f *Facts) awaitReports(ctx context.Context, resp *rpc.InventoriesResponse) (*rpc.InventoriesResponse, error) {
+	wait := time.NewTimer(copyWait)
+	defer wait.Stop()
+	for {
+		// Watch before reading, so that a report that arrives in between is not missed.
+		changed := f.watch()
+		before := resp.Last
+		if err := f.listsAfter(ctx, resp); err != nil {
+			return resp, err
+		}
+		if resp.Last != before {
+			return resp, nil
+		}
+
+		select {
+		case <-changed:
+		case <-wait.C:
+			return resp, nil
+		case <-ctx.Done():
+			return nil, context.Cause(ctx)
+		}
+	}
+}
+
+// listsAfter adds as many reports after resp.Last as fit, and advances resp.Last.
 func (f *Facts) listsAfter(ctx context.Context, resp *rpc.InventoriesResponse) error {
 	if !f.exists() {
 		return nil
@@ -96,19 +114,25 @@ func (f *Facts) replicate(ctx context.Context) {
 			from = leader
 			last = rpc.InventoriesRequest{}
 		}
-		if leader != "" && leader != f.host.ID() {
-			var err error
-			if today := dayOf(f.host.Stamp()); asked != today {
-				if err = f.inherit(ctx, leader); err == nil {
-					asked = today
-				}
-			}
-			if err = errors.Join(err, f.copyFrom(ctx, leader, &last)); err == nil {
-				continue
-			}
-			f.host.Log("facts").Debug("failed to copy inventory from the leader", "from", leader, "err", err)
+		if leader == "" || leader == f.host.ID() {
+			sleep.For(ctx, copyPause)
+			continue
 		}
-		sleep.For(ctx, copyPause)
+
+		var historyErr error
+		if today := dayOf(f.host.Stamp()); asked != today {
+			historyErr = f.inherit(ctx, leader)
+			if historyErr == nil {
+				asked = today
+			}
+		}
+
+		// copyFrom is a long poll, so only a failure needs a pause.
+		copyErr := f.copyFrom(ctx, leader, &last)
+		if err := errors.Join(historyErr, copyErr); err != nil {
+			f.host.Log("facts").Debug("failed to copy inventory from the leader", "from", leader, "err", err)
+			sleep.For(ctx, copyPause)
+		}
 	}
 }
 

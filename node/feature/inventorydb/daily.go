@@ -63,6 +63,19 @@ func (f *Facts) daily(ctx context.Context) error {
 		return err
 	}
 
+	if err := f.replaceCopies(old, today); err != nil {
+		return err
+	}
+
+	f.tidied = today
+	if full { // rebuild from the compacted copy to free the space
+		return f.rebuild(context.WithoutCancel(ctx), errors.New("the index exceeds its disk budget"))
+	}
+	return nil
+}
+
+// replaceCopies writes today's copy of the index, and deletes the old ones.
+func (f *Facts) replaceCopies(old []string, today day) error {
 	// The old copies stay until the new one is complete.
 	tmp := filepath.Join(f.dir, "half.db")
 	if err := remove(tmp); err != nil {
@@ -78,11 +91,6 @@ func (f *Facts) daily(ctx context.Context) error {
 		if err := remove(name); err != nil {
 			return err
 		}
-	}
-
-	f.tidied = today
-	if full { // rebuild from the compacted copy to free the space
-		return f.rebuild(context.WithoutCancel(ctx), errors.New("the index exceeds its disk budget"))
 	}
 	return nil
 }
@@ -115,8 +123,11 @@ func (r *reports) forget(gone func(fleet.NodeID) bool) error {
 		}
 		return nil
 	})
-	if err != nil || len(nodes) == 0 {
+	if err != nil {
 		return err
+	}
+	if len(nodes) == 0 {
+		return nil
 	}
 
 	return r.db.atomically(func() error {

@@ -91,12 +91,13 @@ func (a *queryRun) historyStart() (rows, seen day, err error) {
 }
 
 // assess adds to a result which hosts it covers and which of them are unknown.
-func (a *queryRun) assess(r *fleet.QueryInventoryResult, now time.Time) (err error) {
+func (a *queryRun) assess(r *fleet.QueryInventoryResult, now time.Time) error {
 	nodes := a.nodes()
 	slices.SortStableFunc(nodes, func(a, b *fleet.Node) int { return strings.Compare(a.Name, b.Name) })
 	r.Hosts = len(nodes)
 	r.Unknown = []fleet.UnknownFacts{}
 
+	// These steps add the types that the query depends on indirectly to a.asked.
 	if a.asked[patchType] {
 		a.asked[summaryType] = true
 	}
@@ -108,19 +109,9 @@ func (a *queryRun) assess(r *fleet.QueryInventoryResult, now time.Time) (err err
 	types := slices.Sorted(maps.Keys(a.asked))
 	readsReport := a.reads["part.host"] > 0
 	needsReports := len(types) > 0 || readsReport
-	var first, tracked day
-	if a.at != nil {
-		if first, tracked, err = a.historyStart(); err != nil {
-			return err
-		}
-		beforeHistory := needsReports && *a.at < first
-		r.NoData = a.hostsOfDay == 0 || beforeHistory
-		if needsReports && !r.NoData && *a.at < tracked {
-			r.Warnings = append(r.Warnings, "an older release recorded this day: hosts that were offline or had a failed collector count with their previous data")
-		}
-	}
-	if a.at != nil && a.asked[inventoryspec.AssociationType] && !r.NoData {
-		r.Warnings = append(r.Warnings, pastAssociations)
+	tracked, err := a.assessPastDay(r, needsReports)
+	if err != nil {
+		return err
 	}
 
 	hosts, err := a.hostStates(types, now, tracked)
@@ -146,12 +137,7 @@ func (a *queryRun) assess(r *fleet.QueryInventoryResult, now time.Time) (err err
 				scan.Problem = "never scanned: run fleet patch scan"
 			}
 			state.Captured = min(cmp.Or(state.Captured, scan.Captured), scan.Captured)
-			if h.parts != nil && u.Problem == "" {
-				u.Problem, u.Current = scan.Problem, h.current
-			}
-			if why := outOfService(a.q.Store, n.ID, h.current); why != "" && a.at == nil {
-				u.Problem, u.Current = why, false
-			}
+			a.applyPatchProblems(&u, h, scan)
 		}
 
 		if h.current {
@@ -166,6 +152,46 @@ func (a *queryRun) assess(r *fleet.QueryInventoryResult, now time.Time) (err err
 		}
 	}
 	return nil
+}
+
+// assessPastDay sets r.NoData and warns about the limits of the history, if the query is about
+// a past day. It then returns the first day in the table "seen".
+func (a *queryRun) assessPastDay(r *fleet.QueryInventoryResult, needsReports bool) (day, error) {
+	if a.at == nil {
+		return 0, nil
+	}
+	first, tracked, err := a.historyStart()
+	if err != nil {
+		return 0, err
+	}
+
+	beforeHistory := needsReports && *a.at < first
+	r.NoData = a.hostsOfDay == 0 || beforeHistory
+	if r.NoData {
+		return tracked, nil
+	}
+
+	if needsReports && *a.at < tracked {
+		r.Warnings = append(r.Warnings, "an older release recorded this day: hosts that were offline or had a failed collector count with their previous data")
+	}
+	if a.asked[inventoryspec.AssociationType] {
+		r.Warnings = append(r.Warnings, pastAssociations)
+	}
+	return tracked, nil
+}
+
+// applyPatchProblems marks a host as unknown if its patch scan is unusable, or if patching left
+// it out of service. The latter replaces any other problem.
+func (a *queryRun) applyPatchProblems(u *fleet.UnknownFacts, h hostState, scan partState) {
+	hasReported := h.parts != nil
+	if hasReported && u.Problem == "" {
+		u.Problem = scan.Problem
+		u.Current = h.current
+	}
+	if why := outOfService(a.q.Store, u.InstanceId, h.current); why != "" && a.at == nil {
+		u.Problem = why
+		u.Current = false
+	}
 }
 
 // applyDoubts marks a host with a current report as unknown if its associations, exposure or
@@ -233,51 +259,62 @@ LEFT JOIN part ON part.host = id AND type IN (`+strings.Join(quoted, ", ")+")", 
 	return hosts, err
 }
 
-func (a *queryRun) pastStates(types []string, tracked day) (map[fleet.NodeID]hostState, error) {
-	hadRows := map[[2]string]bool{} // by host and custom type, which older releases did not record in seen
+// hostType identifies one inventory type of one host.
+type hostType struct{ node, typ string }
+
+// customRows returns which hosts had rows of the queried custom types on the queried day. Older
+// releases did not record those types in the table "seen".
+func (a *queryRun) customRows() (map[hostType]bool, error) {
+	hadRows := map[hostType]bool{}
 	for table, typ := range a.types {
 		if !a.asked[typ] || !strings.HasPrefix(typ, customPrefix) {
 			continue
 		}
 		query := `SELECT node FROM host WHERE id IN (SELECT "host id" FROM ` + sqlite3.QuoteIdentifier(table) + " h WHERE " + a.when() + ")"
 		if err := a.db.run(query, func(s *sqlite3.Stmt) error {
-			hadRows[[2]string{s.ColumnText(0), typ}] = true
+			hadRows[hostType{node: s.ColumnText(0), typ: typ}] = true
 			return nil
 		}); err != nil {
 			return nil, err
 		}
 	}
+	return hadRows, nil
+}
+
+// pastStates is hostStates for a past day. tracked is the first day in the table "seen".
+func (a *queryRun) pastStates(types []string, tracked day) (map[fleet.NodeID]hostState, error) {
+	hadRows, err := a.customRows()
+	if err != nil {
+		return nil, err
+	}
 
 	hosts := map[fleet.NodeID]hostState{}
-	err := a.db.run(`SELECT node, host.made, seen.made, day, gaps,
+	query := `SELECT node, host.made, seen.made, day, gaps,
 	(SELECT json_group_object(type, json_object('p', problem)) FROM part WHERE part.host = id AND captured = 0)
 FROM host LEFT JOIN seen ON seen.host = id AND day = (SELECT max(day) FROM seen s WHERE s.host = id AND day <= ?1)
-WHERE first <= ?1 AND `+a.requested(), func(s *sqlite3.Stmt) error {
-		h := hostState{made: s.ColumnInt64(2), current: day(s.ColumnInt64(3)) == *a.at, parts: map[string]partState{}}
-		text := s.ColumnText(4)
-		gaps := map[string]partState{}
-		if text == "" {
-			// Older releases kept only the last report's time and problems. A collector
-			// that has no data now is assumed to have had none then.
-			text = s.ColumnText(5)
-			gaps[changeType] = partState{}
-			gaps[inventoryspec.SessionPolicyType] = partState{}
-			gaps[inventoryspec.AssociationType] = partState{}
-			gaps[inventoryspec.WindowsUpdateType] = partState{}
-			if last := s.ColumnInt64(1); dayOf(time.Unix(0, last)) < *a.at {
-				h.made = last
+WHERE first <= ?1 AND ` + a.requested()
+	err = a.db.run(query, func(s *sqlite3.Stmt) error {
+		var (
+			node        = s.ColumnText(0)
+			lastMade    = s.ColumnInt64(1)
+			seenMade    = s.ColumnInt64(2)
+			seenDay     = day(s.ColumnInt64(3))
+			seenGaps    = s.ColumnText(4)
+			presentGaps = s.ColumnText(5)
+		)
+
+		h := hostState{made: seenMade, current: seenDay == *a.at, parts: map[string]partState{}}
+		if seenGaps == "" { // older releases kept only the time of the last report
+			if dayOf(time.Unix(0, lastMade)) < *a.at {
+				h.made = lastMade
 			} else {
 				h.current = *a.at < tracked
 			}
 		}
 
-		if err := json.Unmarshal([]byte(text), &gaps); err != nil {
+		gaps, err := parseGaps(seenGaps, presentGaps)
+		if err != nil {
 			return err
-		}
-		if _, ok := gaps[recordsNewTypes]; !ok {
-			for _, typ := range newTypes {
-				gaps[typ] = partState{}
-			}
 		}
 
 		// gaps lists a built-in type if it was missing or failed, but a custom type if it was reported.
@@ -286,17 +323,42 @@ WHERE first <= ?1 AND `+a.requested(), func(s *sqlite3.Stmt) error {
 			gap, listed := gaps[typ]
 			switch {
 			case !listed:
-				if !custom || hadRows[[2]string{s.ColumnText(0), typ}] {
+				if !custom || hadRows[hostType{node: node, typ: typ}] {
 					h.parts[typ] = partState{Captured: h.made}
 				}
 			case custom || gap.Problem != "":
 				h.parts[typ] = gap
 			}
 		}
-		hosts[fleet.NodeID(s.ColumnText(0))] = h
+		hosts[fleet.NodeID(node)] = h
 		return nil
 	}, *a.at)
 	return hosts, err
+}
+
+// parseGaps decodes a host's gaps on a past day, and adds the types that the release of that
+// time did not record. If there is no record, a collector that has no data at present is
+// assumed to have had none then.
+func parseGaps(recorded, present string) (map[string]partState, error) {
+	text := recorded
+	gaps := map[string]partState{}
+	if recorded == "" {
+		text = present
+		gaps[changeType] = partState{}
+		gaps[inventoryspec.SessionPolicyType] = partState{}
+		gaps[inventoryspec.AssociationType] = partState{}
+		gaps[inventoryspec.WindowsUpdateType] = partState{}
+	}
+
+	if err := json.Unmarshal([]byte(text), &gaps); err != nil {
+		return nil, err
+	}
+	if _, ok := gaps[recordsNewTypes]; !ok {
+		for _, typ := range newTypes {
+			gaps[typ] = partState{}
+		}
+	}
+	return gaps, nil
 }
 
 // scans returns the end time of each host's patch scan and, if the scan is failed or stale,

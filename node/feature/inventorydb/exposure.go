@@ -67,10 +67,11 @@ func (s hostSet) count() (n int) {
 	return n
 }
 
+// all yields the indexes of the hosts in ascending order.
 func (s hostSet) all() iter.Seq[int] {
 	return func(yield func(int) bool) {
 		for i, word := range s {
-			for ; word != 0; word &= word - 1 {
+			for ; word != 0; word &= word - 1 { // clears the lowest set bit
 				if !yield(i*64 + bits.TrailingZeros64(word)) {
 					return
 				}
@@ -118,11 +119,12 @@ type exposed struct {
 	hosts    hostSet
 }
 
+// exposure is the state of matching the hosts of one query against the advisories.
 type exposure struct {
 	*queryRun
-	cve  string   // if set, the question is about this CVE alone
-	asks []string // that one, or those that a query names
-	only func(cve string) bool
+	cve  string                // if set, the question is about this CVE alone
+	asks []string              // the CVEs that the question names: cve, or those in the text of the query
+	only func(cve string) bool // selects the CVEs to match
 
 	hosts    []*exposedHost
 	index    map[int64]int // of hosts, by exposedHost.key
@@ -188,7 +190,8 @@ func (x *exposure) depend(onCatalog bool) {
 	}
 }
 
-// eachRow passes on some columns of a table's rows, starting at column 1.
+// eachRow calls take for each row of a table that meets the SQL condition where, which is "1"
+// for all rows. The requested columns start at index 1.
 func (x *exposure) eachRow(table, columns, where string, take func(*exposedHost, *sqlite3.Stmt)) error {
 	sql := fmt.Sprintf(`SELECT n.host, %s FROM "all hosts" n CROSS JOIN main.has_%s h ON h."host id" = n.host JOIN main.row_%[2]s USING ("row id") WHERE %s AND %s`,
 		columns, table, x.when(), where)
@@ -221,6 +224,8 @@ func (x *exposure) readHosts() error {
 	return cmp.Or(err, platformErr, systemErr, kernelErr, repositoryErr)
 }
 
+// classify puts hosts with the same release and update channels in one class. A host without
+// advisory data gets no class.
 func (x *exposure) classify() error {
 	type known struct {
 		class *hostClass
@@ -240,7 +245,7 @@ func (x *exposure) classify() error {
 			data, k.doubt = x.dataFor(h, release, channels)
 			key := fmt.Sprintf("%q %q", release, channels)
 			if data != nil && classes[key] == nil {
-				classes[key] = &hostClass{data, channels, x.newSet(), map[matchKey][]advisory.Finding{}}
+				classes[key] = &hostClass{data: data, channels: channels, hosts: x.newSet(), matched: map[matchKey][]advisory.Finding{}}
 				x.classes = append(x.classes, classes[key])
 			}
 			k.class = classes[key]
@@ -256,6 +261,7 @@ func (x *exposure) classify() error {
 	return nil
 }
 
+// dataFor returns the advisories for a host, or nil, and why they may not answer the question.
 func (x *exposure) dataFor(h *exposedHost, release advisory.Release, channels []string) (_ *advisory.Data, doubt string) {
 	if release == "" {
 		return nil, "fleet has no source of advisories for " + strings.TrimSpace(h.platform+" "+h.version)
@@ -265,21 +271,26 @@ func (x *exposure) dataFor(h *exposedHost, release advisory.Release, channels []
 	}
 
 	data, doubt := x.q.Advisories(release)
-	for _, id := range x.asks {
-		switch {
-		case doubt != "", data.Describe(id) != nil, data.Describe(strings.ToUpper(id)) != nil:
-		case !advisory.IsCVE(strings.ToUpper(id)):
-			doubt = fmt.Sprintf("%.64s is not a CVE; an advisory that names CVEs is listed under those", id)
-		default:
-			reason := "has no fix yet"
-			if release.ListsUnfixed() {
-				reason = "is newer"
-			}
-			doubt = fmt.Sprintf("the advisory data for %s, which ends on %s, does not list %s: it %s, or does not apply",
-				release, data.Newest.Format(time.DateOnly), id, reason)
-		}
+	if doubt != "" {
+		return data, doubt
 	}
-	return data, doubt
+
+	// A CVE that the data does not list has no findings, which would look like a pass.
+	for _, id := range x.asks {
+		if data.Describe(id) != nil || data.Describe(strings.ToUpper(id)) != nil {
+			continue
+		}
+		if !advisory.IsCVE(strings.ToUpper(id)) {
+			return data, fmt.Sprintf("%.64s is not a CVE; an advisory that names CVEs is listed under those", id)
+		}
+		reason := "has no fix yet"
+		if release.ListsUnfixed() {
+			reason = "is newer"
+		}
+		return data, fmt.Sprintf("the advisory data for %s, which ends on %s, does not list %s: it %s, or does not apply",
+			release, data.Newest.Format(time.DateOnly), id, reason)
+	}
+	return data, ""
 }
 
 func (x *exposure) doubt(hosts hostSet, why string) {
@@ -314,7 +325,7 @@ func (x *exposure) requirePackages() error {
 
 func (x *exposure) match(c *hostClass, p advisory.Package) []advisory.Finding {
 	name, version := c.data.Release.Key(p)
-	key := matchKey{name, version, p.Module, version == p.Version}
+	key := matchKey{name: name, version: version, module: p.Module, ownVersion: version == p.Version}
 	findings, ok := c.matched[key]
 	if !ok {
 		findings = c.data.Match(p, c.channels, x.only)
@@ -327,7 +338,14 @@ func (x *exposure) match(c *hostClass, p advisory.Package) []advisory.Finding {
 func (x *exposure) add(c *hostClass, p advisory.Package, running string, findings []advisory.Finding, hosts hostSet) {
 	if len(findings) > 0 && hosts.count() > 0 {
 		upstream, _ := p.Upstream()
-		x.packages = append(x.packages, exposed{p, upstream, c.data.Release, running, findings, hosts})
+		x.packages = append(x.packages, exposed{
+			Package:  p,
+			upstream: upstream,
+			release:  c.data.Release,
+			running:  running,
+			findings: findings,
+			hosts:    hosts,
+		})
 		x.heldFindings += len(findings)
 	}
 }
@@ -475,6 +493,7 @@ func (g *groups[K]) add(x *exposure, key K, host int) {
 	g.hosts[key].add(host)
 }
 
+// matchKernels matches the running kernels, once for each group of hosts with the same kernels.
 func (x *exposure) matchKernels() error {
 	type setup struct {
 		class                *hostClass
@@ -494,49 +513,53 @@ func (x *exposure) matchKernels() error {
 		if err := x.checkLimits(); err != nil {
 			return err
 		}
-
-		// All hosts of a group have the same images.
-		first := slices.Collect(all.hosts[k].all())[0]
-		var images []advisory.Package
-		for _, i := range x.hosts[first].images {
-			images = append(images, x.images[i])
-		}
-		running, newest, problem := k.class.data.Release.RunningKernel(k.uname, k.build, images)
-		problem = cmp.Or(problem, overlong(running), overlong(newest)) // two matches for each host need no quota
-
-		// Every kernel of a distribution has advisories.
-		anyCVE := func(string) bool { return true }
-		if problem == "" && !k.class.data.Lists(running, anyCVE) {
-			problem = "the advisory data has nothing about the running kernel " + k.uname + ", which may be from another vendor"
-		}
-		if problem != "" {
-			x.doubt(all.hosts[k], problem)
-			continue
-		}
-
-		// A CVE that the newest installed kernel does not have only needs a reboot. The
-		// findings are cloned because match caches them.
-		findings := slices.Clone(x.match(k.class, running))
-		remaining := x.match(k.class, newest)
-		byCVE := func(f advisory.Finding, cve string) int { return strings.Compare(f.CVE, cve) }
-		for i := range findings {
-			if _, found := slices.BinarySearchFunc(remaining, findings[i].CVE, byCVE); !found {
-				findings[i].Status = fleet.StillRunning
-			}
-		}
-
-		// Hosts that differ only in their older kernels share a row.
-		i := slices.IndexFunc(x.packages, func(e exposed) bool {
-			sameKernel := e.running == "kernel" && e.Package == running && e.release == k.class.data.Release
-			return sameKernel && slices.Equal(e.findings, findings)
-		})
-		if i >= 0 {
-			x.packages[i].hosts.include(all.hosts[k])
-		} else {
-			x.add(k.class, running, "kernel", findings, all.hosts[k])
-		}
+		x.matchKernel(k.class, all.hosts[k])
 	}
 	return nil
+}
+
+// matchKernel adds the findings of hosts that have the same running and installed kernels.
+func (x *exposure) matchKernel(c *hostClass, hosts hostSet) {
+	first := slices.Collect(hosts.all())[0]
+	sample := x.hosts[first]
+	var images []advisory.Package
+	for _, i := range sample.images {
+		images = append(images, x.images[i])
+	}
+	running, newest, problem := c.data.Release.RunningKernel(sample.uname, sample.build, images)
+	problem = cmp.Or(problem, overlong(running), overlong(newest)) // two matches for each host need no quota
+
+	// Every kernel of a distribution has advisories.
+	anyCVE := func(string) bool { return true }
+	if problem == "" && !c.data.Lists(running, anyCVE) {
+		problem = "the advisory data has nothing about the running kernel " + sample.uname + ", which may be from another vendor"
+	}
+	if problem != "" {
+		x.doubt(hosts, problem)
+		return
+	}
+
+	// A CVE that the newest installed kernel does not have only needs a reboot. The
+	// findings are cloned because match caches them.
+	findings := slices.Clone(x.match(c, running))
+	remaining := x.match(c, newest)
+	byCVE := func(f advisory.Finding, cve string) int { return strings.Compare(f.CVE, cve) }
+	for i := range findings {
+		if _, found := slices.BinarySearchFunc(remaining, findings[i].CVE, byCVE); !found {
+			findings[i].Status = fleet.StillRunning
+		}
+	}
+
+	// Hosts that differ only in their older kernels share a row.
+	i := slices.IndexFunc(x.packages, func(e exposed) bool {
+		sameKernel := e.running == "kernel" && e.Package == running && e.release == c.data.Release
+		return sameKernel && slices.Equal(e.findings, findings)
+	})
+	if i >= 0 {
+		x.packages[i].hosts.include(hosts)
+	} else {
+		x.add(c, running, "kernel", findings, hosts)
+	}
 }
 
 // matchReplaced adds the CVEs that only the processes of a replaced package still have.
@@ -548,17 +571,15 @@ func (x *exposure) matchReplaced() error {
 	}
 	var all groups[replaced]
 	err := x.eachRow("replaced", "Name, FullVersion, Source, SourceVersion, Module, Programs", "1", func(h *exposedHost, s *sqlite3.Stmt) {
-		r := replaced{h.class, packageAt(s, 1), s.ColumnText(6)}
-		switch {
-		case h.class == nil, h.class.data.Release.IsKernel(r.Package):
-		case r.Version != "":
-			all.add(x, r, x.index[h.key])
-		case r.programs == "":
-			h.doubt = cmp.Or(h.doubt, r.Name+" is half-installed: install it again")
-		case !h.charge(matchCost{effort: h.class.data.Effort(r.Package)}): // for Lists
-		case r.Source == "" || h.class.data.Lists(r.Package, x.only):
-			h.doubt = cmp.Or(h.doubt, fmt.Sprintf("an unknown, replaced version of %s is still running: restart %s", r.Name, r.programs))
+		r := replaced{class: h.class, Package: packageAt(s, 1), programs: s.ColumnText(6)}
+		if h.class == nil || h.class.data.Release.IsKernel(r.Package) {
+			return // there is no data for the host, or matchKernels covers the package
 		}
+		if r.Version == "" {
+			x.doubtUnknownVersion(h, r.Package, r.programs)
+			return
+		}
+		all.add(x, r, x.index[h.key])
 	})
 	if err != nil {
 		return err
@@ -587,6 +608,23 @@ func (x *exposure) matchReplaced() error {
 		}
 	}
 	return nil
+}
+
+// doubtUnknownVersion makes a host unknown if a replaced package, whose version it did not
+// report, may be vulnerable. programs names what still runs the package.
+func (x *exposure) doubtUnknownVersion(h *exposedHost, p advisory.Package, programs string) {
+	if programs == "" {
+		h.doubt = cmp.Or(h.doubt, p.Name+" is half-installed: install it again")
+		return
+	}
+
+	// The search by Lists counts against the host's quota.
+	if !h.charge(matchCost{effort: h.class.data.Effort(p)}) {
+		return
+	}
+	if p.Source == "" || h.class.data.Lists(p, x.only) {
+		h.doubt = cmp.Or(h.doubt, fmt.Sprintf("an unknown, replaced version of %s is still running: restart %s", p.Name, programs))
+	}
 }
 
 // hostsByCVE returns the hosts on which each CVE affects one of the packages.

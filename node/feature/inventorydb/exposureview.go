@@ -22,9 +22,10 @@ const (
 	pastExposure = "the table cve applies today's advisory data to the packages of that day, and has no accepted risks"
 )
 
-// namesCVETable does not match a value such as 'CVE-2024-6387' or '%CVE%'.
+// namesCVETable matches the word "cve", but not in a value such as 'CVE-2024-6387' or '%CVE%'.
 var namesCVETable = lazyregexp.New(`(?i)(^|[^\w'%-])cve($|[^\w-])`)
 
+// namesHost matches a condition that selects hosts, such as node = 'web1' or node_id IN ('...').
 var namesHost = lazyregexp.New(`(?i)\bnode(_id)?"?\s*(==?|in\s*\()\s*'`)
 
 // createCVEView fills its tables with one row for each package and CVE. Only the view has a row for each host.
@@ -92,6 +93,7 @@ func (x *exposure) insertPackage(id int) error {
 	return nil
 }
 
+// keys returns the hosts' keys in the table "all hosts", separated by commas.
 func (x *exposure) keys(hosts hostSet) string {
 	var b []byte
 	for i := range hosts.all() {
@@ -155,6 +157,7 @@ type hit struct {
 	*advisory.Finding
 }
 
+// summarize groups the findings by host, or else by CVE with the most urgent first.
 func (x *exposure) summarize(byHost bool) *fleet.DescribeExposureResult {
 	hits := map[string][]hit{}
 	if x.cve != "" {
@@ -173,19 +176,35 @@ func (x *exposure) summarize(byHost bool) *fleet.DescribeExposureResult {
 		result.DataUntil[string(c.data.Release)] = fleet.Instant(c.data.Newest.Unix())
 	}
 
-	counts := make([]int, len(x.hosts)*len(fleet.ExposureStatuses)) // by host, then by status
-	exploited := make([][]string, len(x.hosts))                     // CVEs by host
+	if byHost {
+		result.ByHost = x.countByHost(hits)
+		return result
+	}
+
+	byStatus := x.newStatusSets()
+	for _, cve := range slices.Sorted(maps.Keys(hits)) {
+		result.Vulnerabilities = append(result.Vulnerabilities, x.describe(cve, hits[cve], byStatus))
+	}
+	slices.SortFunc(result.Vulnerabilities, compareUrgency)
+	return result
+}
+
+// newStatusSets returns an empty set for each of fleet.ExposureStatuses.
+func (x *exposure) newStatusSets() []hostSet {
 	byStatus := make([]hostSet, len(fleet.ExposureStatuses))
 	for i := range byStatus {
 		byStatus[i] = x.newSet()
 	}
+	return byStatus
+}
 
+// countByHost counts the CVEs of each host by status. hits is indexed by CVE.
+func (x *exposure) countByHost(hits map[string][]hit) []fleet.HostExposure {
+	counts := make([]int, len(x.hosts)*len(fleet.ExposureStatuses)) // by host, then by status
+	exploited := make([][]string, len(x.hosts))                     // CVEs by host
+	byStatus := x.newStatusSets()
 	for _, cve := range slices.Sorted(maps.Keys(hits)) {
 		v := x.describe(cve, hits[cve], byStatus)
-		if !byHost {
-			result.Vulnerabilities = append(result.Vulnerabilities, v)
-			continue
-		}
 		for status, hosts := range byStatus {
 			for i := range hosts.all() {
 				counts[i*len(byStatus)+status]++
@@ -196,11 +215,7 @@ func (x *exposure) summarize(byHost bool) *fleet.DescribeExposureResult {
 		}
 	}
 
-	if !byHost {
-		slices.SortFunc(result.Vulnerabilities, compareUrgency)
-		return result
-	}
-
+	var all []fleet.HostExposure
 	for i, host := range x.hosts {
 		h := fleet.HostExposure{
 			InstanceId: host.id,
@@ -213,9 +228,9 @@ func (x *exposure) summarize(byHost bool) *fleet.DescribeExposureResult {
 				h.ByStatus[status] = n
 			}
 		}
-		result.ByHost = append(result.ByHost, h)
+		all = append(all, h)
 	}
-	return result
+	return all
 }
 
 // compareUrgency sorts the most urgent vulnerability first.
@@ -228,7 +243,8 @@ func compareUrgency(a, b fleet.Vulnerability) int {
 	return cmp.Or(affectingFirst, exploitedFirst, severeFirst, fixableFirst, widespreadFirst, nodeset.Compare(b.CVE, a.CVE))
 }
 
-// describe sets byStatus to the hosts that count under each of fleet.ExposureStatuses.
+// describe summarizes one CVE. It also overwrites byStatus, which callers reuse for all CVEs,
+// with the hosts that count under each of fleet.ExposureStatuses.
 func (x *exposure) describe(cve string, hits []hit, byStatus []hostSet) fleet.Vulnerability {
 	v := fleet.Vulnerability{
 		CVE:       cve,
@@ -254,7 +270,8 @@ func (x *exposure) describe(cve string, hits []hit, byStatus []hostSet) fleet.Vu
 	counted, affected := x.newSet(), x.newSet()
 	if a := x.acceptances[cve]; a != nil {
 		counted.include(a.hosts)
-		v.Acceptance = strings.TrimSpace("until "+a.End().UTC().Format("2006-01-02 15:04 MST ")+strings.Join(a.Labels, " ")) + ": " + a.Reason
+		until := "until " + a.End().UTC().Format("2006-01-02 15:04 MST ")
+		v.Acceptance = strings.TrimSpace(until+strings.Join(a.Labels, " ")) + ": " + a.Reason
 	}
 
 	for _, hosts := range byStatus {

@@ -40,7 +40,11 @@ func (d *database) guard(ctx context.Context, use func() error) (err error) {
 
 	d.SetInterrupt(ctx)
 	disarm := revokeAfter(ctx, instance.Buf[:cap(instance.Buf)])
-	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
+
+	// An access to the revoked memory must panic instead of crashing the process.
+	previous := debug.SetPanicOnFault(true)
+	defer debug.SetPanicOnFault(previous)
+
 	defer func() {
 		p := recover()
 		revoked := disarm()
@@ -50,6 +54,8 @@ func (d *database) guard(ctx context.Context, use func() error) (err error) {
 		if ctx.Err() != nil && err != nil {
 			err = context.Cause(ctx)
 		}
+
+		// An instance that was stopped in the middle of a call cannot run d.close.
 		if p != nil || revoked || d.close() != nil {
 			_ = instance.Close() // releases the files, locks and memory; nothing was written
 		}

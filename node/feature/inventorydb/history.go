@@ -33,9 +33,12 @@ func (f *Facts) firstDay() (first day, err error) {
 // earlier than before.
 func (f *Facts) readCopyChunk(before day, offset int64, resp *rpc.InventoriesResponse) error {
 	first, err := f.firstDay()
-	all := f.copies()
-	if err != nil || first >= before || len(all) == 0 {
+	if err != nil {
 		return err
+	}
+	all := f.copies()
+	if first >= before || len(all) == 0 {
+		return nil
 	}
 
 	file, err := os.Open(all[0])
@@ -66,8 +69,12 @@ func (f *Facts) inherit(ctx context.Context, leader fleet.NodeID) error {
 		first, err = f.firstDay()
 		return errors.Join(err, remove(name))
 	})
-	if err != nil || first <= dayOf(f.host.Stamp())-keepDays+7 { // older history is about to expire anyway
+	if err != nil {
 		return err
+	}
+	oldestKept := dayOf(f.host.Stamp()) - keepDays
+	if first <= oldestKept+7 { // older history expires within a week anyway
+		return nil
 	}
 
 	file, err := os.OpenFile(name, os.O_CREATE|os.O_EXCL|os.O_WRONLY, 0o600)
@@ -177,18 +184,26 @@ func (x *index) importRows(other *index) error {
 INSERT INTO main.part SELECT host, type, digest, captured, problem FROM other.part;
 INSERT INTO main.seen SELECT day, host, made, gaps FROM other.seen;
 INSERT INTO main.undo SELECT type, host, row, at, had FROM other.undo`)
+		if err != nil {
+			return err
+		}
 
 		for _, t := range inventoryspec.Types {
 			theirs := other.tables[t.Name]
 			sameColumns := theirs != nil && attributesOf(theirs.Type) == attributesOf(t)
-			if err == nil && !sameColumns {
-				// The release that wrote the other index dropped attributes that this release needs.
-				// Invalidate the digests so that the reports are indexed again, and the row hashes so that the
-				// incomplete rows are not reused.
-				err = errors.Join(x.db.run("UPDATE main.part SET digest = x'ff' WHERE type = ?", nil, t.Name),
-					x.db.Exec(fmt.Sprintf(`UPDATE main."row_%s" SET "row hash" = randomblob(16)`, t.Table)))
+			if sameColumns {
+				continue
+			}
+
+			// The release that wrote the other index dropped attributes that this release needs.
+			// Invalidate the digests so that the reports are indexed again, and the row hashes so that the
+			// incomplete rows are not reused.
+			digestErr := x.db.run("UPDATE main.part SET digest = x'ff' WHERE type = ?", nil, t.Name)
+			hashErr := x.db.Exec(fmt.Sprintf(`UPDATE main."row_%s" SET "row hash" = randomblob(16)`, t.Table))
+			if err := errors.Join(digestErr, hashErr); err != nil {
+				return err
 			}
 		}
-		return err
+		return nil
 	})
 }

@@ -118,57 +118,77 @@ func openAnyIndex(name string) (*index, error) {
 	return x, nil
 }
 
-func (x *index) load() error {
-	version, state := int64(0), ""
+// verify checks the schema version and the integrity of the file.
+func (x *index) verify() error {
+	var version int64
 	err := x.db.run("PRAGMA user_version", func(s *sqlite3.Stmt) error {
 		version = s.ColumnInt64(0)
 		return nil
 	})
-	if err == nil && version == indexVersion {
-		err = x.db.run("PRAGMA quick_check(1)", func(s *sqlite3.Stmt) error {
-			state = s.ColumnText(0)
-			return nil
-		})
-	}
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
-	case version != indexVersion:
+	}
+	if version != indexVersion {
 		return fmt.Errorf("the index has schema version %d, expected %d", version, indexVersion)
-	case state != "ok":
-		return fmt.Errorf("the index is corrupt: %s", state)
 	}
 
+	var integrity string
+	err = x.db.run("PRAGMA quick_check(1)", func(s *sqlite3.Stmt) error {
+		integrity = s.ColumnText(0)
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	if integrity != "ok" {
+		return fmt.Errorf("the index is corrupt: %s", integrity)
+	}
+	return nil
+}
+
+// load verifies the file, and reads its types into x.tables.
+func (x *index) load() error {
+	if err := x.verify(); err != nil {
+		return err
+	}
 	if err := x.db.Exec(addedSchema); err != nil {
 		return err
 	}
 	return x.db.run(`SELECT name, "table", attributes FROM type`, func(s *sqlite3.Stmt) error {
-		t := inventoryspec.Type{Name: s.ColumnText(0), Table: s.ColumnText(1)}
-		known, ours := inventoryspec.TypeNamed(t.Name)
+		stored := inventoryspec.Type{Name: s.ColumnText(0), Table: s.ColumnText(1)}
 		for name := range strings.FieldsFuncSeq(s.ColumnText(2), func(r rune) bool { return r == '\n' }) {
-			a := inventoryspec.Attribute{Name: name}
-			if ours {
-				i := slices.IndexFunc(known.Attributes, func(k inventoryspec.Attribute) bool { return k.Name == name })
-				if i < 0 {
-					x.foreign = true
-					continue
-				}
-				a = known.Attributes[i]
-			}
-			t.Attributes = append(t.Attributes, a)
+			stored.Attributes = append(stored.Attributes, inventoryspec.Attribute{Name: name})
 		}
-
-		switch {
-		case ours:
-			known.Attributes = t.Attributes
-			x.remember(known)
-		case isValidCustom(t):
-			x.remember(t)
-		default:
-			x.foreign = true
-		}
+		x.loadType(stored)
 		return nil
 	})
+}
+
+// loadType adds a type from the file to x.tables. It leaves out what this release does not
+// know, and then sets x.foreign.
+func (x *index) loadType(stored inventoryspec.Type) {
+	known, builtIn := inventoryspec.TypeNamed(stored.Name)
+	if !builtIn {
+		if isValidCustom(stored) {
+			x.remember(stored)
+		} else {
+			x.foreign = true
+		}
+		return
+	}
+
+	// The file has only the names of the attributes, so their definitions come from this release.
+	var attributes []inventoryspec.Attribute
+	for _, a := range stored.Attributes {
+		i := slices.IndexFunc(known.Attributes, func(k inventoryspec.Attribute) bool { return k.Name == a.Name })
+		if i < 0 {
+			x.foreign = true
+			continue
+		}
+		attributes = append(attributes, known.Attributes[i])
+	}
+	known.Attributes = attributes
+	x.remember(known)
 }
 
 // isValidCustom checks a custom type from an index file, which can come from another host.
@@ -253,30 +273,9 @@ func (x *index) ingest(list *inventory.Signed, content func(fleet.Digest) ([]byt
 	}
 
 	// The changed parts are unpacked first, because the schema cannot grow inside the transaction.
-	contents := map[fleet.Digest]inventoryspec.Content{}
-	for _, p := range list.Parts {
-		if p.Digest.IsZero() {
-			continue
-		}
-		same, err := x.hasPart(list.Node, p)
-		if err != nil {
-			return err
-		}
-		if same {
-			continue
-		}
-		packed, err := content(p.Digest)
-		if err != nil {
-			return err
-		}
-		c, err := inventoryspec.Unpack(packed)
-		if err != nil {
-			return err
-		}
-		contents[p.Digest] = c
-		if err := x.extendSchema(p, c); err != nil {
-			return err
-		}
+	contents, err := x.prepareChangedParts(list, content)
+	if err != nil {
+		return err
 	}
 
 	return x.db.atomically(func() error {
@@ -284,34 +283,17 @@ func (x *index) ingest(list *inventory.Signed, content func(fleet.Digest) ([]byt
 		if err != nil {
 			return err
 		}
-		old := map[string]fleet.Digest{}
-		err = x.db.run("SELECT type, digest FROM part WHERE host = ?", func(s *sqlite3.Stmt) error {
-			var d fleet.Digest
-			copy(d[:], s.ColumnRawBlob(1))
-			old[s.ColumnText(0)] = d
-			return nil
-		}, host)
+		old, err := x.partDigests(host)
 		if err != nil {
 			return err
 		}
 
 		in := intake{index: x, store: store, node: list.Node, hostID: host, now: now, first: len(old) == 0}
 		for _, p := range list.Parts {
-			before, known := old[p.Type]
-			delete(old, p.Type)
-			failed := p.Digest.IsZero() && p.Problem != "" && !p.Unsupported()
-			if known && failed {
-				// The collector has failed since the agent started: keep the last good rows.
-				err = x.db.run("UPDATE part SET problem = ? WHERE host = ? AND type = ?", nil, p.Problem, host, p.Type)
-			} else {
-				err = x.db.run("INSERT OR REPLACE INTO part VALUES(?, ?, ?, ?, ?)", nil, host, p.Type, p.Digest[:], p.Captured, p.Problem)
-				if err == nil && (!known || before != p.Digest) {
-					err = in.update(p.Type, contents[p.Digest])
-				}
-			}
-			if err != nil {
+			if err := in.storePart(p, contents[p.Digest], old); err != nil {
 				return err
 			}
+			delete(old, p.Type)
 		}
 
 		// The remaining types are no longer in the report.
@@ -327,6 +309,50 @@ func (x *index) ingest(list *inventory.Signed, content func(fleet.Digest) ([]byt
 	})
 }
 
+// prepareChangedParts unpacks the parts of a report that are not indexed yet, and extends the
+// schema for them.
+func (x *index) prepareChangedParts(list *inventory.Signed, content func(fleet.Digest) ([]byte, error)) (map[fleet.Digest]inventoryspec.Content, error) {
+	contents := map[fleet.Digest]inventoryspec.Content{}
+	for _, p := range list.Parts {
+		if p.Digest.IsZero() {
+			continue
+		}
+		same, err := x.hasPart(list.Node, p)
+		if err != nil {
+			return nil, err
+		}
+		if same {
+			continue
+		}
+
+		packed, err := content(p.Digest)
+		if err != nil {
+			return nil, err
+		}
+		c, err := inventoryspec.Unpack(packed)
+		if err != nil {
+			return nil, err
+		}
+		contents[p.Digest] = c
+		if err := x.extendSchema(p, c); err != nil {
+			return nil, err
+		}
+	}
+	return contents, nil
+}
+
+// partDigests returns the digests of a host's indexed parts, by type.
+func (x *index) partDigests(host int64) (map[string]fleet.Digest, error) {
+	digests := map[string]fleet.Digest{}
+	err := x.db.run("SELECT type, digest FROM part WHERE host = ?", func(s *sqlite3.Stmt) error {
+		var d fleet.Digest
+		copy(d[:], s.ColumnRawBlob(1))
+		digests[s.ColumnText(0)] = d
+		return nil
+	}, host)
+	return digests, err
+}
+
 // intake holds the state for indexing one host's report.
 type intake struct {
 	*index
@@ -335,6 +361,25 @@ type intake struct {
 	hostID int64
 	now    time.Time
 	first  bool // the host has not reported before
+}
+
+// storePart records one part of the report, and stores c unless old has the same digest.
+func (x intake) storePart(p inventoryspec.Part, c inventoryspec.Content, old map[string]fleet.Digest) error {
+	before, known := old[p.Type]
+	failed := p.Digest.IsZero() && p.Problem != "" && !p.Unsupported()
+	if known && failed {
+		// The collector has failed since the agent started: keep the last good rows.
+		return x.db.run("UPDATE part SET problem = ? WHERE host = ? AND type = ?", nil, p.Problem, x.hostID, p.Type)
+	}
+
+	err := x.db.run("INSERT OR REPLACE INTO part VALUES(?, ?, ?, ?, ?)", nil, x.hostID, p.Type, p.Digest[:], p.Captured, p.Problem)
+	if err != nil {
+		return err
+	}
+	if known && before == p.Digest {
+		return nil
+	}
+	return x.update(p.Type, c)
 }
 
 // update stores the new content of one type.
@@ -381,6 +426,8 @@ func (x intake) replace(typ string, c inventoryspec.Content) error {
 	if err != nil {
 		return err
 	}
+
+	// These are sets of row IDs. The undo log gets the difference between before and after.
 	before, after, inserted := map[int64]bool{}, map[int64]bool{}, map[int64]bool{}
 	for _, h := range had {
 		before[h.row] = before[h.row] || !h.ended
@@ -420,6 +467,7 @@ func (x intake) replace(typ string, c inventoryspec.Content) error {
 		}
 		sql := fmt.Sprintf(`UPDATE "has_%s" SET "end day" = ?4 WHERE "host id" = ?1 AND "row id" = ?2 AND "from day" = ?3`, t.Table)
 		if h.since == today {
+			// "AND ?4" is always true. It lets both statements take the same arguments.
 			sql = fmt.Sprintf(`DELETE FROM "has_%s" WHERE "host id" = ?1 AND "row id" = ?2 AND "from day" = ?3 AND ?4`, t.Table)
 		}
 		if err := x.db.run(sql, nil, host, h.row, h.since, today); err != nil {
@@ -500,14 +548,15 @@ func (x *index) rowsOf(t *table, host int64, today day) (map[string]rowRef, erro
 	own := make([]any, len(t.own))
 	sql := fmt.Sprintf(`SELECT "row id", "from day", "end day"%s FROM "has_%s" WHERE "host id" = ? AND ("end day" IS NULL OR "end day" = ?)`,
 		names(t.own), t.Table)
+	const firstOwn = 3 // the column of the first timestamp
 	err := x.db.run(sql, func(s *sqlite3.Stmt) error {
 		for i := range own {
 			own[i] = nil
-			if s.ColumnType(i+3) == sqlite3.INTEGER {
-				own[i] = s.ColumnInt64(i + 3)
+			if s.ColumnType(firstOwn+i) == sqlite3.INTEGER {
+				own[i] = s.ColumnInt64(firstOwn + i)
 			}
 		}
-		h := rowRef{s.ColumnInt64(0), day(s.ColumnInt64(1)), s.ColumnType(2) != sqlite3.NULL}
+		h := rowRef{row: s.ColumnInt64(0), since: day(s.ColumnInt64(1)), ended: s.ColumnType(2) != sqlite3.NULL}
 		rows[rowKey(h.row, own)] = h
 		return nil
 	}, host, today)
@@ -570,10 +619,15 @@ func (x *index) row(t *table, values []any) (id int64, err error) {
 		id = s.ColumnInt64(0)
 		return nil
 	}
-	if err := x.db.run(fmt.Sprintf(`SELECT "row id" FROM "row_%s" WHERE "row hash" = ?`, t.Table), take, hash); err != nil || id != 0 {
+	find := fmt.Sprintf(`SELECT "row id" FROM "row_%s" WHERE "row hash" = ?`, t.Table)
+	if err := x.db.run(find, take, hash); err != nil {
 		return id, err
 	}
-	err = x.db.run(fmt.Sprintf(`INSERT INTO "row_%s"("row hash"%s) VALUES(?%s) RETURNING "row id"`, t.Table, names(t.shared), placeholders(len(values))),
-		take, append([]any{hash}, values...)...)
+	if id != 0 {
+		return id, nil
+	}
+
+	insert := fmt.Sprintf(`INSERT INTO "row_%s"("row hash"%s) VALUES(?%s) RETURNING "row id"`, t.Table, names(t.shared), placeholders(len(values)))
+	err = x.db.run(insert, take, append([]any{hash}, values...)...)
 	return id, err
 }

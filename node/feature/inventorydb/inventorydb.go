@@ -3,7 +3,7 @@
 //
 // Its directory has two SQLite files. reports.db is the source of truth: each host's newest
 // signed report, with its contents. index.db is derived from it, with a table for each type in
-// package inventory. The index is rebuilt if it is missing, corrupt or from another release;
+// inventoryspec. The index is rebuilt if it is missing, corrupt or from another release;
 // its history then comes from a daily copy. Rows that hosts share, such as most packages, are
 // stored once. Each host references its rows with a first and a last day, which allows
 // historical queries.
@@ -168,15 +168,19 @@ func (f *Facts) open(ctx context.Context) error {
 	}
 
 	f.index, err = openIndex(f.indexFile())
+	if err == nil {
+		return nil
+	}
 	if errors.Is(err, errOtherColumns) { // after an upgrade; history is preserved
-		if err := f.importHistory(ctx, f.indexFile()); err != nil || f.index != nil {
+		if err := f.importHistory(ctx, f.indexFile()); err != nil {
 			return err
 		}
+		// The import rebuilds the index, unless it cannot read the old one.
+		if f.index != nil {
+			return nil
+		}
 	}
-	if err != nil {
-		return f.rebuild(ctx, err)
-	}
-	return nil
+	return f.rebuild(ctx, err)
 }
 
 const reportsFile = "reports.db"
@@ -286,19 +290,24 @@ func (f *Facts) Take(ctx context.Context, list *inventory.Signed, contents map[f
 		close(f.changed)
 		f.changed = make(chan struct{})
 
-		err := f.daily(ctx)
-		if err != nil && !isCorrupt(err) && f.index != nil {
-			f.host.Log("facts").Warn("daily copy of the inventory index failed; retrying with the next report", "err", err)
-			err = nil
-		}
-		if err == nil {
-			err = f.index.ingest(list, f.reports.content, f.host.Store(), f.host.Stamp())
-		}
+		err := f.indexReport(ctx, list)
 		if isCorrupt(err) {
 			return f.rebuild(context.WithoutCancel(ctx), err)
 		}
 		return err
 	})
+}
+
+// indexReport adds a stored report to the index, after the daily copy. The caller holds mu.
+func (f *Facts) indexReport(ctx context.Context, list *inventory.Signed) error {
+	if err := f.daily(ctx); err != nil {
+		// There is no index if daily failed while rebuilding it.
+		if isCorrupt(err) || f.index == nil {
+			return err
+		}
+		f.host.Log("facts").Warn("daily copy of the inventory index failed; retrying with the next report", "err", err)
+	}
+	return f.index.ingest(list, f.reports.content, f.host.Store(), f.host.Stamp())
 }
 
 // day is a UTC date, in days since the Unix epoch.

@@ -8,6 +8,8 @@ import (
 )
 
 var (
+	// equalsText matches COLUMN = 'a' and COLUMN IN ('a', 'b'). Its groups are the column, the
+	// single value and the list, and one of the last two is empty.
 	equalsText = lazyregexp.New(`(?i)\b(cve|profile|rule|result)"?\s*(?:==?\s*('[^']*')|in\s*\(((?:\s*'[^']*'\s*,?)+)\))`)
 	quotedText = lazyregexp.New(`'([^']*)'`)
 )

@@ -11,6 +11,8 @@ import (
 // This file finds the places where a query compares a version column. It only splits
 // the SQL into tokens; SQLite resolves the names.
 
+// sqlToken matches, in this order: a comment, a string, an identifier in any of three kinds of
+// quotes, a number, a word, an operator of several characters, or any other character.
 var sqlToken = regexp.MustCompile(`(?s)--[^\n]*|/\*.*?(?:\*/|$)|(?:'[^']*')+|(?:"[^"]*")+|` + "(?:`[^`]*`)+" +
 	`|\[[^\]]*\]?|[0-9][\w.]*|[\w$[:^ascii:]]+|->>?|<<|>>|<>|[<>=!]=|\S`)
 
@@ -56,6 +58,7 @@ type operand struct {
 	aggregate     bool
 }
 
+// operands finds the references to version columns, except those that are part of a computation.
 func (t tokens) operands() (all []operand) {
 	for i := range t {
 		o := operand{column: strings.Trim(t[i].text, "\"`[]"), first: i, last: i}
@@ -63,9 +66,12 @@ func (t tokens) operands() (all []operand) {
 			continue
 		}
 
+		// Include the qualifiers, each of which is a name and a dot.
 		for o.first >= 2 && t.is(o.first-1, ".") {
 			o.first -= 2
 		}
+
+		// Look past min(...) or max(...), and past parentheses that are not a function call.
 		o.before, o.after = o.first-1, i+1
 		if t.is(o.before, "(") && t.is(o.after, ")") {
 			o.aggregate = t.is(o.before-1, "min max")
@@ -87,6 +93,7 @@ func (t tokens) operands() (all []operand) {
 // tagVersions cannot appear in the query's result. It returns false for equality joins, where
 // a prefix would prevent the use of an index.
 func (t tokens) compared(o operand) bool {
+	// The range covers both sides of the comparison, up to the end of "BETWEEN a AND b".
 	for i := o.before - 2; i <= o.after+4; i++ {
 		if t.is(i, "collate") {
 			return false // the user chose the order
@@ -103,8 +110,10 @@ func (t tokens) compared(o operand) bool {
 
 // sorted reports whether the operand is a term of an ORDER BY.
 func (t tokens) sorted(o operand) bool {
+	// Search backward for the start of the list of terms.
+	const maxDistance = 32 // tokens
 	i := o.before
-	for i > o.before-32 && !t.is(i, "by ( ) ;") {
+	for i > o.before-maxDistance && !t.is(i, "by ( ) ;") {
 		i--
 	}
 	return t.is(i-1, "order") && t.is(o.before, "by ,") && t.is(o.after, ", ) ; asc desc nulls limit")
@@ -113,7 +122,7 @@ func (t tokens) sorted(o operand) bool {
 // unquotedVersion returns a decimal number that is compared with a version column.
 func (t tokens) unquotedVersion() string {
 	for _, o := range t.operands() {
-		var others []int
+		var others []int // the positions of the values that o is compared with
 		if t.is(o.before, ordering+" "+equality) {
 			others = append(others, o.before-1)
 		}
@@ -148,18 +157,39 @@ const maxSpellings = 32
 // manager or host, for packageOrder. It also does so inside min() and max(), whose result
 // SQLite would compare as plain text.
 func (a *queryRun) tagVersions() string {
-	sql, t := a.q.Query, a.tokens
-	qualifier := func(o operand) string { return sql[t[o.first].start:t[o.last].start] }
-	replace := func(operands []operand, with func(operand) string) string {
-		var b strings.Builder
-		end := 0
-		for _, o := range operands {
-			b.WriteString(sql[end:t[o.first].start] + " " + with(o) + " ")
-			end = t[o.last].end
-		}
-		return b.String() + sql[end:]
+	spellings := a.operandsToTag()
+	if len(spellings) == 0 {
+		return a.q.Query
 	}
 
+	tags := a.taggedExpressions(spellings)
+	inOrder := slices.SortedFunc(maps.Keys(tags), func(x, y operand) int { return x.first - y.first })
+	tagged := a.substitute(inOrder, func(o operand) string { return tags[o] })
+	if a.references(tagged) == nil {
+		return a.q.Query // the ORDER BY of a UNION takes no expressions
+	}
+	return tagged
+}
+
+// qualifier returns the text before the operand's column name, such as "a.", or "".
+func (a *queryRun) qualifier(o operand) string {
+	return a.q.Query[a.tokens[o.first].start:a.tokens[o.last].start]
+}
+
+// substitute returns the query with other text in place of the operands, which must be in order.
+func (a *queryRun) substitute(operands []operand, with func(operand) string) string {
+	var b strings.Builder
+	end := 0
+	for _, o := range operands {
+		b.WriteString(a.q.Query[end:a.tokens[o.first].start] + " " + with(o) + " ")
+		end = a.tokens[o.last].end
+	}
+	return b.String() + a.q.Query[end:]
+}
+
+// operandsToTag returns the operands that may need a tag, grouped by their spelling and use.
+func (a *queryRun) operandsToTag() map[string][]operand {
+	t := a.tokens
 	spellings := map[string][]operand{}
 	for _, o := range t.operands() {
 		needsTag := o.aggregate || len(a.order.managers) > 1
@@ -167,18 +197,19 @@ func (a *queryRun) tagVersions() string {
 			continue
 		}
 		if t.compared(o) || t.sorted(o) {
-			key := fmt.Sprint(qualifier(o), o.column, t.sorted(o))
+			key := fmt.Sprint(a.qualifier(o), o.column, t.sorted(o))
 			spellings[key] = append(spellings[key], o)
 		}
 	}
-	if len(spellings) == 0 {
-		return sql
-	}
+	return spellings
+}
 
+// taggedExpressions returns the SQL that replaces each operand that can be tagged.
+func (a *queryRun) taggedExpressions(spellings map[string][]operand) map[operand]string {
 	// An operand can be tagged if its format column is in scope and belongs to the same table. In
 	// that case, substituting the format column adds as many references to it as the version
 	// column loses.
-	original := a.references(sql)
+	original := a.references(a.q.Query)
 	tags := map[operand]string{}
 	for _, operands := range spellings {
 		for name, format := range packageColumns {
@@ -186,28 +217,24 @@ func (a *queryRun) tagVersions() string {
 			if column != operands[0].column || original[name] == 0 {
 				continue
 			}
-			probe := a.references(replace(operands, func(o operand) string { return qualifier(o) + format }))
+
+			withFormat := a.substitute(operands, func(o operand) string { return a.qualifier(o) + format })
+			probe := a.references(withFormat)
 			lost := original[name] - probe[name]
 			gained := probe[table+"."+format] - original[table+"."+format]
 			if lost >= len(operands) && gained == lost {
 				for _, o := range operands {
-					tags[o] = fmt.Sprintf("CAST(coalesce(%[1]s%[2]s, '') || '%[3]s' || %[1]s%[4]s AS TEXT) COLLATE PACKAGE", qualifier(o), format, tagEnd, column)
+					tags[o] = fmt.Sprintf("CAST(coalesce(%[1]s%[2]s, '') || '%[3]s' || %[1]s%[4]s AS TEXT) COLLATE PACKAGE", a.qualifier(o), format, tagEnd, column)
 				}
 			}
 		}
 	}
-
-	inOrder := slices.SortedFunc(maps.Keys(tags), func(x, y operand) int { return x.first - y.first })
-	tagged := replace(inOrder, func(o operand) string { return tags[o] })
-	if a.references(tagged) == nil {
-		return sql // the ORDER BY of a UNION takes no expressions
-	}
-	return tagged
+	return tags
 }
 
 // references counts the column references of a query; nil if it is not valid.
 func (a *queryRun) references(sql string) map[string]int {
-	clear(a.reads)
+	clear(a.reads) // the authorizer fills it while the statement is compiled
 	s, _, err := a.db.Prepare(sql)
 	if err != nil {
 		return nil

@@ -93,8 +93,11 @@ WHERE node = ? AND Operator IS NULL`, func(s *sqlite3.Stmt) error {
 		}
 		return nil
 	}, string(node))
-	if err != nil || host == 0 {
+	if err != nil {
 		return err
+	}
+	if host == 0 {
+		return nil
 	}
 
 	// No part has this digest, so ingest treats the part as changed.
@@ -110,22 +113,30 @@ type changeKey struct {
 	values [len(changeIdentity)]string
 }
 
+// loggedChanges returns a host's change log, and the operators in it by command ID.
+func (x intake) loggedChanges() (logged map[changeKey]rowRef, operators map[string]string, err error) {
+	logged = map[changeKey]rowRef{}
+	operators = map[string]string{}
+	const firstIdentity = 4 // the column at which changeIdentity starts
+	err = x.db.run(`SELECT "row id", "from day", Time, Operator`+names(changeIdentity[:])+`
+FROM has_patch_change JOIN row_patch_change USING ("row id") WHERE "host id" = ?`, func(s *sqlite3.Stmt) error {
+		key := changeKey{time: s.ColumnInt64(2)}
+		for i := range key.values {
+			key.values[i] = s.ColumnText(firstIdentity + i)
+		}
+		logged[key] = rowRef{row: s.ColumnInt64(0), since: day(s.ColumnInt64(1))}
+		command := key.values[0]
+		operators[command] = cmp.Or(operators[command], s.ColumnText(3))
+		return nil
+	}, x.hostID)
+	return logged, operators, err
+}
+
 // appendChanges merges a host's newest patch changes into its change log. Each entry in
 // has_patch_change starts on the day of the change and has no end day; tidy deletes it after a
 // year.
 func (x intake) appendChanges(c inventoryspec.Content) error {
-	logged := map[changeKey]rowRef{}
-	operators := map[string]string{} // by command ID
-	err := x.db.run(`SELECT "row id", "from day", Time, Operator`+names(changeIdentity[:])+`
-FROM has_patch_change JOIN row_patch_change USING ("row id") WHERE "host id" = ?`, func(s *sqlite3.Stmt) error {
-		key := changeKey{time: s.ColumnInt64(2)}
-		for i := range key.values {
-			key.values[i] = s.ColumnText(4 + i)
-		}
-		logged[key] = rowRef{row: s.ColumnInt64(0), since: day(s.ColumnInt64(1))}
-		operators[key.values[0]] = cmp.Or(operators[key.values[0]], s.ColumnText(3))
-		return nil
-	}, x.hostID)
+	logged, operators, err := x.loggedChanges()
 	if err != nil {
 		return err
 	}
@@ -157,9 +168,11 @@ FROM has_patch_change JOIN row_patch_change USING ("row id") WHERE "host id" = ?
 		if err != nil {
 			return err
 		}
+
+		// A change that is already in the log keeps its day, but takes the new values.
 		if old, ok := logged[key]; !ok {
-			err = x.db.run(`INSERT OR REPLACE INTO has_patch_change("host id", "row id", "from day"`+names(t.own)+") VALUES(?, ?, ?"+placeholders(len(own))+")",
-				nil, append([]any{x.hostID, id, since}, own...)...)
+			insert := `INSERT OR REPLACE INTO has_patch_change("host id", "row id", "from day"` + names(t.own) + ") VALUES(?, ?, ?" + placeholders(len(own)) + ")"
+			err = x.db.run(insert, nil, append([]any{x.hostID, id, since}, own...)...)
 		} else {
 			since = old.since
 			if old.row != id {
@@ -173,6 +186,7 @@ FROM has_patch_change JOIN row_patch_change USING ("row id") WHERE "host id" = ?
 		logged[key] = rowRef{row: id, since: since}
 	}
 
+	// Keep the newest maxChanges. "LIMIT -1" means no limit.
 	return x.db.run(`DELETE FROM has_patch_change WHERE "host id" = ?1 AND ("row id", "from day") IN
 (SELECT "row id", "from day" FROM has_patch_change WHERE "host id" = ?1 ORDER BY Time DESC LIMIT -1 OFFSET ?2)`, nil, x.hostID, int64(maxChanges))
 }

@@ -121,6 +121,7 @@ func parseDay(text string, today day) (*day, error) {
 	return &d, nil
 }
 
+// answer evaluates a query on a connection of its own, within the limits of time and memory.
 func (f *Facts) answer(ctx context.Context, q Question, at *day, tables []*table) (result *fleet.QueryInventoryResult, err error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, f.queryTime, fleet.Errorf(fleet.Invalid, "the query timed out after %s", f.queryTime).
 		WithHint("narrow the query: filter on name with WHERE, or use fewer tables"))
@@ -136,6 +137,7 @@ func (f *Facts) answer(ctx context.Context, q Question, at *day, tables []*table
 	return result, err
 }
 
+// evaluate runs a query on db, and adds the unknown hosts and the warnings to its rows.
 func (f *Facts) evaluate(ctx context.Context, db *database, q Question, at *day, tables []*table) (result *fleet.QueryInventoryResult, err error) {
 	db.Limit(sqlite3.LIMIT_LENGTH, maxAnswer)
 	a := &queryRun{
@@ -155,52 +157,19 @@ func (f *Facts) evaluate(ctx context.Context, db *database, q Question, at *day,
 		}
 	}
 
-	if err := a.checkRewind(f.host.Stamp()); err != nil {
+	if err := a.prepareSchema(tables, f.host.Stamp); err != nil {
 		return nil, err
 	}
-	if err := a.addCollations(); err != nil {
-		return nil, err
-	}
-	if err := a.createViews(tables); err != nil {
-		return nil, err
-	}
-	if err := a.createCVEView(f.host.Stamp()); err != nil {
-		return nil, err
-	}
-	if q.before != nil {
-		if err := q.before(a); err != nil {
-			return nil, err
-		}
-	}
-
-	if q.Scope != nil {
-		if err := a.describeViews(tables); err != nil {
-			return nil, err
-		}
-		if err := a.checkNames(ctx, q.Query); err != nil {
-			return nil, err
-		}
-		db.SetLastInsertRowID(0) // last_insert_rowid() would leak the number of hidden hosts
-	}
-
-	// The authorizer also records which types the query reads, for assess.
-	a.types = map[string]string{assessedTable: inventoryspec.AssociationType}
-	for _, t := range tables {
-		a.types["has_"+t.Table] = t.Name
-	}
-	if err := db.SetAuthorizer(a.allow(a.types)); err != nil {
+	if err := a.restrictAndTag(ctx, tables); err != nil {
 		return nil, err
 	}
 
-	a.tagged = a.tagVersions()
-	if q.Scope != nil && a.tagged != q.Query {
-		if err := a.checkNames(ctx, a.tagged); err != nil {
-			return nil, err
-		}
+	result, err = a.run()
+	if err != nil {
+		return nil, err
 	}
-
-	if result, err = a.run(); err != nil || q.RowsOnly {
-		return result, err
+	if q.RowsOnly {
+		return result, nil
 	}
 
 	// The statements that follow must not count as reads of the user's query.
@@ -234,6 +203,55 @@ type queryRun struct {
 	unassessed map[fleet.NodeID]string // why one of a host's associations is Unknown
 	doubts     map[fleet.NodeID]string // why a host's exposure or hardening is unknown
 	exposure   *exposure               // set if the query names the table "cve"
+}
+
+// prepareSchema creates the collations and views that the query uses.
+func (a *queryRun) prepareSchema(tables []*table, now func() time.Time) error {
+	if err := a.checkRewind(now()); err != nil {
+		return err
+	}
+	if err := a.addCollations(); err != nil {
+		return err
+	}
+	if err := a.createViews(tables); err != nil {
+		return err
+	}
+	if err := a.createCVEView(now()); err != nil {
+		return err
+	}
+	if a.q.before != nil {
+		return a.q.before(a)
+	}
+	return nil
+}
+
+// restrictAndTag checks the query against the scope, makes the connection read-only, and sets
+// a.tagged. Tagging comes last because it needs the authorizer to count column references.
+func (a *queryRun) restrictAndTag(ctx context.Context, tables []*table) error {
+	if a.q.Scope != nil {
+		if err := a.describeViews(tables); err != nil {
+			return err
+		}
+		if err := a.checkNames(ctx, a.q.Query); err != nil {
+			return err
+		}
+		a.db.SetLastInsertRowID(0) // last_insert_rowid() would leak the number of hidden hosts
+	}
+
+	// The authorizer also records which types the query reads, for assess.
+	a.types = map[string]string{assessedTable: inventoryspec.AssociationType}
+	for _, t := range tables {
+		a.types["has_"+t.Table] = t.Name
+	}
+	if err := a.db.SetAuthorizer(a.allow(a.types)); err != nil {
+		return err
+	}
+
+	a.tagged = a.tagVersions()
+	if a.q.Scope != nil && a.tagged != a.q.Query {
+		return a.checkNames(ctx, a.tagged)
+	}
+	return nil
 }
 
 // createViews creates the tables and views that users query.
@@ -288,6 +306,7 @@ func (a *queryRun) insertHosts(query string, usesLabels bool) error {
 		return err
 	}
 
+	// The hosts of the queried day come first. Those that follow are for "log hosts".
 	nodes := a.nodes()
 	members := len(nodes)
 	if strings.Contains(query, changeTable) { // a removed host's patch changes are kept
@@ -362,7 +381,7 @@ FROM %[3]s h JOIN "row_%[1]s" r ON r."row id" = h."row id" JOIN "%[4]s" n ON n.h
 `, t.Table, leading.String(), has, hosts, a.when(), trailing.String())
 }
 
-// nodes returns the fleet's hosts on the queried day.
+// nodes returns the fleet's hosts on the queried day. For a past day, it also sets a.hostsOfDay.
 func (a *queryRun) nodes() []*fleet.Node {
 	if a.at == nil && len(a.q.Only) > 0 {
 		var some []*fleet.Node
@@ -421,13 +440,14 @@ func (a *queryRun) requested() string {
 	return "host.node IN (SELECT value FROM json_each(" + sqlite3.Quote(string(list)) + "))"
 }
 
-// allow returns an authorizer that permits only reads and function calls.
+// allow returns an authorizer that permits only reads and function calls. It records the reads
+// in a.reads and a.asked.
 func (a *queryRun) allow(tables map[string]string) func(sqlite3.AuthorizerActionCode, string, string, string, string) sqlite3.AuthorizerReturnCode {
-	return func(action sqlite3.AuthorizerActionCode, name3rd, name4th, _, _ string) sqlite3.AuthorizerReturnCode {
+	return func(action sqlite3.AuthorizerActionCode, tableName, columnName, _, _ string) sqlite3.AuthorizerReturnCode {
 		switch action {
 		case sqlite3.AUTH_READ:
-			a.reads[strings.ToLower(name3rd+"."+name4th)]++
-			if typ, ok := tables[name3rd]; ok {
+			a.reads[strings.ToLower(tableName+"."+columnName)]++
+			if typ, ok := tables[tableName]; ok {
 				a.asked[typ] = true
 			}
 			return sqlite3.AUTH_OK

@@ -20,17 +20,26 @@ const undoSchema = `
 CREATE TABLE IF NOT EXISTS undo(type TEXT NOT NULL, host INTEGER NOT NULL, row INTEGER NOT NULL, at INTEGER NOT NULL, had INTEGER NOT NULL,
 	PRIMARY KEY(type, host, row, at)) WITHOUT ROWID;`
 
+// recordUndo logs the rows that the host has gained or lost, except in its first report.
 func (x intake) recordUndo(t *table, before, after map[int64]bool) error {
 	if x.first {
 		return nil
 	}
-	for had, rows := range []map[int64]bool{after, before} {
-		for id, present := range rows {
-			if present && before[id] != after[id] {
-				if err := x.db.run("INSERT OR IGNORE INTO undo VALUES(?, ?, ?, ?, ?)", nil, t.Name, x.hostID, id, x.now.UnixNano(), int64(had)); err != nil {
-					return err
-				}
-			}
+	const gained, lost = 0, 1 // values of the column "had"
+	if err := x.insertUndo(t, after, before, gained); err != nil {
+		return err
+	}
+	return x.insertUndo(t, before, after, lost)
+}
+
+// insertUndo logs the IDs that are in rows, but not in except.
+func (x intake) insertUndo(t *table, rows, except map[int64]bool, had int64) error {
+	for id, present := range rows {
+		if !present || except[id] {
+			continue
+		}
+		if err := x.db.run("INSERT OR IGNORE INTO undo VALUES(?, ?, ?, ?, ?)", nil, t.Name, x.hostID, id, x.now.UnixNano(), had); err != nil {
+			return err
 		}
 	}
 	return nil
@@ -59,6 +68,8 @@ func (a *queryRun) checkRewind(now time.Time) error {
 }
 
 // rewound returns a subquery that replaces a table's references with those of an earlier time.
+// It selects the current rows that have not changed since then, and the rows whose first change
+// since then was a loss. The type's timestamps are NULL, because the undo log does not keep them.
 func rewound(t *table, to time.Time) string {
 	var times strings.Builder
 	for _, name := range t.own {

@@ -42,11 +42,10 @@ type Scope struct {
 
 const visibleHosts = "(SELECT id FROM temp.host)"
 
-// confine shadows the tables that the query needs, and returns the inventory tables that
-// it may use.
-func (a *queryRun) confine(tables []*table) (visible []*table, err error) {
+// shadowHosts shadows the table "host" with the visible hosts, and "type" with an empty table
+// for confine to fill. It returns the number of visible hosts and of all hosts.
+func (a *queryRun) shadowHosts() (visible, total int, err error) {
 	ids := []int64{}
-	total := 0
 	err = a.db.run("SELECT id, node FROM main.host", func(s *sqlite3.Stmt) error {
 		total++
 		if a.q.Scope.Host(fleet.NodeID(s.ColumnText(1))) {
@@ -55,14 +54,23 @@ func (a *queryRun) confine(tables []*table) (visible []*table, err error) {
 		return nil
 	})
 	if err != nil {
-		return nil, err
+		return 0, 0, err
 	}
 
 	list, err := json.Marshal(ids)
 	if err != nil {
-		return nil, err
+		return 0, 0, err
 	}
-	if err := errors.Join(a.shadow("host", "id IN (SELECT value FROM json_each(?))", string(list)), a.shadow("type", "false")); err != nil {
+	hostErr := a.shadow("host", "id IN (SELECT value FROM json_each(?))", string(list))
+	typeErr := a.shadow("type", "false")
+	return len(ids), total, errors.Join(hostErr, typeErr)
+}
+
+// confine shadows the tables that the query needs, and returns the inventory tables that
+// it may use.
+func (a *queryRun) confine(tables []*table) (visible []*table, err error) {
+	visibleCount, total, err := a.shadowHosts()
+	if err != nil {
 		return nil, err
 	}
 
@@ -74,24 +82,29 @@ func (a *queryRun) confine(tables []*table) (visible []*table, err error) {
 		listedInReport := custom && report
 		// Patch versions compare by the format of the host's packages: see addCollations.
 		ordersPatches := t.Table == "application" && strings.Contains(query, "patch")
-		if strings.Contains(query, t.Table) || listedInReport || ordersPatches {
-			hosts, count := visibleHosts, len(ids)
+		needed := strings.Contains(query, t.Table) || listedInReport || ordersPatches
+		if custom && !needed {
+			continue
+		}
+
+		if needed {
+			hosts, count := visibleHosts, visibleCount
 			// Custom columns and package formats depend on all visible hosts.
 			if len(a.q.Only) > 0 && !custom && t.Table != "application" {
 				hosts, count = requested, min(count, len(a.q.Only))
 			}
-			if err := a.shadowRows(t, hosts, count < total/8); err != nil {
+			few := count < total/8
+			if err := a.shadowRows(t, hosts, few); err != nil {
 				return nil, err
 			}
-		} else if custom {
-			continue
 		}
 
 		if custom {
 			if t, err = a.visiblePart(t); err != nil {
 				return nil, err
-			} else if t == nil {
-				continue
+			}
+			if t == nil {
+				continue // only hidden hosts have this type
 			}
 		}
 		visible = append(visible, t)
@@ -133,6 +146,7 @@ func (a *queryRun) shadow(name, where string, args ...any) error {
 // shadowRows shadows the shared rows of a type with those that one of the hosts has or had.
 // If the hosts are few, it is faster to start from them than from the rows.
 func (a *queryRun) shadowRows(t *table, hosts string, few bool) error {
+	// A unary plus keeps SQLite from using an index for that term.
 	where := `EXISTS (SELECT 1 FROM "has_%s" h WHERE h."row id" = r."row id" AND +h."host id" IN %s LIMIT 1 OFFSET 0)`
 	if few {
 		where = `"row id" IN (SELECT "row id" FROM "has_%s" WHERE "host id" IN %s)`
@@ -181,6 +195,7 @@ func (a *queryRun) visiblePart(t *table) (visible *table, err error) {
 func (a *queryRun) masked(t *table, attribute inventoryspec.Attribute, value string) string {
 	switch {
 	case a.q.Scope == nil:
+		return value
 	case attribute.Kind == inventoryspec.Moment && t.Table == AssociationTable:
 		return `CASE WHEN +h."host id" IN ` + visibleHosts + ` AND +h."row id" IN (SELECT "row id" FROM temp.row_association) THEN ` + value + " END"
 	case attribute.Kind == inventoryspec.Moment:
