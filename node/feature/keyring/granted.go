@@ -144,10 +144,10 @@ func (k *Keyring) parameter(store *state.Store, d *fleet.Definition, history *in
 		if v.Attributes[definition.ParameterType] == definition.TypeSecureString {
 			var err error
 			value, err = k.Open(d.Name, value)
-			if kind := fleet.KindOf(err); err != nil && kind != fleet.Denied && kind != fleet.Corrupt {
-				return p, err
-			}
 			if err != nil {
+				if kind := fleet.KindOf(err); kind != fleet.Denied && kind != fleet.Corrupt {
+					return p, err
+				}
 				// The secret was encrypted for another name, or corrupted before it was signed. The host must
 				// still get the others.
 				k.log().Warn("skipping a secret that cannot be decrypted", "parameter", d.Name, "version", v.N, "err", err)

@@ -167,21 +167,32 @@ func (n *Notifier) test(ctx context.Context, name, id string) error {
 		return err
 	}
 
-	r, err := n.resolve(store.Snapshot(), name, nil)
-	if err == nil {
-		defer r.close()
-		m := &sinks.Message{Events: []fleet.Event{events.Test(store.Fleet().ID, id, name, n.host.Stamp())}}
-		if err = r.sink.Send(ctx, m); err == nil && m.Refused != "" {
-			err = errors.New(m.Refused)
-		}
-	}
-	if err != nil { // return Conflict, because clients would retry on Unavailable
+	if err := n.sendTest(ctx, store, name, id); err != nil { // return Conflict, because clients would retry on Unavailable
 		return fleet.Errorf(fleet.Conflict, "the leader could not send to %s: %s", name, errorText(err))
 	}
 
 	// The sink works, so a worker that is backing off need not wait any longer.
 	if w, ok := n.workers.Load(name); ok {
 		w.(*worker).retryNow()
+	}
+	return nil
+}
+
+// sendTest sends a test event over a route of its own. A refused recipient counts as a failure.
+func (n *Notifier) sendTest(ctx context.Context, store *state.Store, name, id string) error {
+	r, err := n.resolve(store.Snapshot(), name, nil)
+	if err != nil {
+		return err
+	}
+	defer r.close()
+
+	event := events.Test(store.Fleet().ID, id, name, n.host.Stamp())
+	m := &sinks.Message{Events: []fleet.Event{event}}
+	if err := r.sink.Send(ctx, m); err != nil {
+		return err
+	}
+	if m.Refused != "" {
+		return errors.New(m.Refused)
 	}
 	return nil
 }

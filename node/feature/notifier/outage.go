@@ -86,9 +86,12 @@ func (n *Notifier) report(ctx context.Context, over <-chan struct{}, name string
 // sendIfSelected sends e to a notification that selects the event raised.
 func (n *Notifier) sendIfSelected(ctx context.Context, name string, raised *fleet.Event, e fleet.Event) error {
 	r, err := n.resolve(n.host.Store().Snapshot(), name, nil)
-	defer r.close()
-	if err != nil || !r.filter.Matches(raised) {
+	if err != nil {
 		return err
+	}
+	defer r.close()
+	if !r.filter.Matches(raised) {
+		return nil
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, testTime)

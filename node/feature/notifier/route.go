@@ -118,6 +118,7 @@ func (i item) id() itemID { return itemID{i.ID, i.prefix, i.upload} }
 func (r *route) items(all []events.Event) (items []item) {
 	for i := range all {
 		e := &all[i]
+		// A window is announced once for each lead time that any notification has.
 		if e.DetailType == events.TypeUpcoming && e.Text("lead") != notification.Lead(r.config).String() {
 			continue
 		}
@@ -132,22 +133,11 @@ func (r *route) items(all []events.Event) (items []item) {
 		if r.uploader != nil {
 			switch e.Record.Action {
 			case fleet.ActionHostResult:
-				own := r.config.S3.Output
-				if c != nil && slices.Contains(c.Notify, r.name) {
-					own = true
-				}
-				if derived && e.Host != "" && own {
-					items = append(items, item{Event: e, upload: true})
-				}
-
-				// A command's prefix adds a copy, and cannot move its output out of an archive.
-				prefix := path.Clean("/" + to.OutputS3KeyPrefix)[1:]
-				duplicate := own && prefix == ""
-				if e.Host != "" && to.Uploads(r.config) && !duplicate {
-					items = append(items, item{Event: e, upload: true, prefix: prefix})
+				if derived && e.Host != "" {
+					items = append(items, r.outputUploads(e, c, to)...)
 				}
 			case fleet.ActionEndSession:
-				if r.config.S3.Recordings && i == 0 {
+				if r.config.S3.Recordings && i == 0 { // once for the line, however many events it has
 					items = append(items, item{Event: e, upload: true})
 				}
 			}
@@ -163,6 +153,24 @@ func (r *route) items(all []events.Event) (items []item) {
 		}
 	}
 	return items
+}
+
+// outputUploads returns the uploads of one host's output: one to the notification's own location,
+// and one to the location that the command requested, if each applies. c can be nil.
+func (r *route) outputUploads(e *events.Event, c *fleet.Command, to notification.Destinations) (uploads []item) {
+	namedByCommand := c != nil && slices.Contains(c.Notify, r.name)
+	own := r.config.S3.Output || namedByCommand
+	if own {
+		uploads = append(uploads, item{Event: e, upload: true})
+	}
+
+	// A command's prefix adds a copy, and cannot move its output out of an archive.
+	prefix := strings.TrimPrefix(path.Clean("/"+to.OutputS3KeyPrefix), "/")
+	duplicate := own && prefix == ""
+	if to.Uploads(r.config) && !duplicate {
+		uploads = append(uploads, item{Event: e, upload: true, prefix: prefix})
+	}
+	return uploads
 }
 
 // destinations returns those of a command, or of the task or association that sent it. c can be nil.

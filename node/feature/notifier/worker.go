@@ -134,6 +134,7 @@ func (w *worker) refresh() error {
 		before = permissionsOf(old.owner)
 	}
 
+	// On an error r is nil, so the old route is closed and nothing more is sent over it.
 	r, err := w.resolve(w.host.Store().Snapshot(), w.progress.Name, old)
 	if r != old {
 		old.close()
@@ -177,16 +178,26 @@ func (w *worker) step(ctx context.Context) (idle bool, err error) {
 		return true, nil
 	}
 
-	if err := w.gather(ctx); err != nil || len(w.queue.items) == 0 {
+	if err := w.gather(ctx); err != nil {
 		return false, err
 	}
+	if len(w.queue.items) == 0 {
+		return false, nil // the route or the permissions changed during the wait
+	}
+
 	items := slices.Clone(w.next())
 	w.sendBegan = time.Now()
 	refused, err := w.send(ctx, items)
 	if err != nil {
 		return false, err
 	}
+	w.delivered(items, refused)
+	return false, nil
+}
 
+// delivered records a successful attempt, and schedules the next batch. refused describes the
+// recipients that a mail server did not accept, if any.
+func (w *worker) delivered(items []item, refused string) {
 	first, last := items[0].Record.Seq, items[len(items)-1].Record.Seq
 	w.recovered(last)
 	w.rejecting = time.Time{}
@@ -204,7 +215,6 @@ func (w *worker) step(ctx context.Context) (idle bool, err error) {
 	case w.route.uploader != nil && !items[0].upload && len(items) < sinks.MaxBatch:
 		w.due = time.Now().Add(objectGap)
 	}
-	return false, nil
 }
 
 // gather waits for more events, for sinks that batch them.
@@ -255,7 +265,8 @@ func (w *worker) failed(err error) time.Duration {
 			return 0
 		}
 	} else if len(w.queue.items) > 0 {
-		if items := slices.Clone(w.next()); w.shouldDrop(items[0], failure) {
+		items := slices.Clone(w.next())
+		if w.shouldDrop(items[0], failure) {
 			w.record(errorText(err), true, items[0].Record.Seq, items[len(items)-1].Record.Seq)
 			w.remove(items)
 			return 0
@@ -308,6 +319,7 @@ func (w *worker) retryPause(failure *sinks.Error) time.Duration {
 }
 
 // shouldDrop reports whether to drop the next message, so that those after it can be sent.
+// It also counts the failure in w.rejections and starts w.rejecting, so call it once per attempt.
 func (w *worker) shouldDrop(first item, failure *sinks.Error) bool {
 	if failure == nil {
 		return false
@@ -325,7 +337,9 @@ func (w *worker) shouldDrop(first item, failure *sinks.Error) bool {
 		return w.rejections >= maxRejections && olderThan(sourceWait)
 	case first.upload:
 		return w.rejections > 1
-	case w.rejecting.IsZero():
+	}
+
+	if w.rejecting.IsZero() {
 		w.rejecting = time.Now()
 	}
 	return w.rejections >= maxRejections && olderThan(rejectionWait) && time.Since(w.rejecting) >= rejectionWait
@@ -426,31 +440,33 @@ func (w *worker) backOff(ctx context.Context, pause time.Duration) {
 // commit writes the delivery progress to the Raft log if a commit is due. Otherwise it returns
 // the time until one is due.
 func (w *worker) commit(ctx context.Context) time.Duration {
-	now, old := &w.progress, &w.committed
+	current, old := &w.progress, &w.committed
 	every := commitEvery
 	switch {
-	case (now.Error == "") != (old.Error == ""): // it has begun or stopped failing
+	case (current.Error == "") != (old.Error == ""): // it has begun or stopped failing
 		every = 0
-	case now.Sent != old.Sent, !slices.Equal(now.Failures, old.Failures), now.Seq >= old.Seq+auditformat.SegmentLines:
+	case current.Sent != old.Sent, !slices.Equal(current.Failures, old.Failures), current.Seq >= old.Seq+auditformat.SegmentLines:
 		// Progress is committed at the normal interval.
-	case now.Error != old.Error:
+	case current.Error != old.Error:
 		every = time.Minute
-	case now.Seq == old.Seq:
-		return idleCommitEvery
-	case !w.edited: // after an edit, a new leader must not apply the new filter to old lines
+	case current.Seq == old.Seq:
+		return idleCommitEvery // there is nothing to commit
+	case w.edited:
+	// Commit at the normal interval, so that a new leader does not apply the new filter to old lines.
+	default: // the position has only moved past lines with nothing to send
 		every = idleCommitEvery
 	}
 	if wait := every - time.Since(w.committedAt); wait > 0 {
 		return wait
 	}
 
-	a, err := w.host.Propose(ctx, &entry.Delivered{Stamp: w.host.Stamp().UnixNano(), Delivery: *now})
+	a, err := w.host.Propose(ctx, &entry.Delivered{Stamp: w.host.Stamp().UnixNano(), Delivery: *current})
 	if err = cmp.Or(err, a.Err); err != nil {
-		w.log.Debug("failed to commit a notification's progress", "name", now.Name, "err", err)
+		w.log.Debug("failed to commit a notification's progress", "name", current.Name, "err", err)
 		return commitEvery
 	}
 
-	w.committed = *now
+	w.committed = *current
 	w.committedAt = time.Now()
 	w.edited = false
 	return idleCommitEvery

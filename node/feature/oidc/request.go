@@ -124,6 +124,7 @@ func (r request) refusal(status int, body []byte) error {
 	case status == http.StatusNotFound && !authenticated:
 		return broken("%s", message).WithHint("check the issuer, including its path")
 	case status >= 500 || status == http.StatusTooManyRequests || !authenticated:
+		return broken("%s", message) // the credentials and the code are not the cause
 	case oauth.Code == "invalid_client" || oauth.Code == "unauthorized_client":
 		return clientRejected{broken("%s", message).WithHint("check the client ID and the client secret; a public client has no secret")}
 	case r.form != nil && oauth.Code != "":

@@ -72,7 +72,7 @@ func parseToken(what, token string) (*jose.JSONWebSignature, error) {
 	switch {
 	case err == nil:
 		return signed, nil
-	case strings.Count(token, ".") == 4:
+	case strings.Count(token, ".") == 4: // a JWE has five parts
 		return nil, rejected("the %s is encrypted", what).WithHint("turn off token encryption for this client")
 	}
 	return nil, rejected("the %s is not a signed JWT", what)

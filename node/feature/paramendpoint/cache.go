@@ -69,23 +69,9 @@ func (c *paramCache) file() string { return c.host.File("parameters.sealed") }
 
 // load reads the cache file, and deletes it if it is unreadable.
 func (c *paramCache) load() error {
-	b, err := os.ReadFile(c.file())
+	entry, err := c.readFile()
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil
-	}
-	if err == nil && len(b) > maxCacheSize {
-		err = errors.New("file is too large")
-	}
-
-	var k cacheEntry
-	if err == nil {
-		b, err = secrets.OpenFile(b, c.host.Key())
-	}
-	if err == nil {
-		err = wire.UnmarshalStrict(b, &k)
-	}
-	if err == nil && k.Version != 1 {
-		err = fmt.Errorf("unsupported version %d", k.Version)
 	}
 	if err != nil {
 		return errors.Join(fmt.Errorf("parameter cache %s: %w", c.file(), err), os.Remove(c.file()))
@@ -93,8 +79,32 @@ func (c *paramCache) load() error {
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.current = &k
+	c.current = entry
 	return nil
+}
+
+// readFile decrypts and decodes the cache file.
+func (c *paramCache) readFile() (*cacheEntry, error) {
+	encrypted, err := os.ReadFile(c.file())
+	if err != nil {
+		return nil, err
+	}
+	if len(encrypted) > maxCacheSize {
+		return nil, errors.New("file is too large")
+	}
+	plain, err := secrets.OpenFile(encrypted, c.host.Key())
+	if err != nil {
+		return nil, err
+	}
+
+	var entry cacheEntry
+	if err := wire.UnmarshalStrict(plain, &entry); err != nil {
+		return nil, err
+	}
+	if entry.Version != 1 {
+		return nil, fmt.Errorf("unsupported version %d", entry.Version)
+	}
+	return &entry, nil
 }
 
 // saveLocked writes the cache file, or removes it if there are no grants.
@@ -181,10 +191,41 @@ func (c *paramCache) staleLocked() (*cacheEntry, time.Duration, error) {
 // fetch refreshes the cache from the voters, and closes done.
 func (c *paramCache) fetch(done chan struct{}) {
 	began := c.host.Now()
+	resp, err := c.requestUpdate()
+
 	c.mu.Lock()
+	defer c.mu.Unlock()
+	defer close(done)
+	c.inFlight = nil
+
+	var saveErr error
+	switch {
+	case fleet.KindOf(err) == fleet.Denied: // this host was removed from the fleet
+		c.current = nil
+		c.began = began
+		c.failed = time.Time{}
+		saveErr = c.saveLocked()
+	case err != nil:
+		if c.failed.IsZero() {
+			c.host.Log("apps").Warn("no voter is reachable; serving cached parameters", "err", err)
+		}
+		c.failed = c.host.Now()
+	default:
+		saveErr = c.updateLocked(resp, began)
+	}
+	if saveErr != nil {
+		c.host.Log("apps").Warn("failed to save the parameter cache", "err", saveErr)
+	}
+}
+
+// requestUpdate asks the voters for the granted parameters. While the cache is empty, there is
+// nothing to fall back on, so it waits longer and retries.
+func (c *paramCache) requestUpdate() (*rpc.GrantedResponse, error) {
 	req := &rpc.GrantedRequest{}
 	wait := firstFetchTimeout
-	if c.current != nil {
+	c.mu.Lock()
+	empty := c.current == nil
+	if !empty {
 		req.Held = c.current.Granted.Digest
 		req.Since = c.current.At
 		wait = fetchTimeout
@@ -194,7 +235,6 @@ func (c *paramCache) fetch(done chan struct{}) {
 	ctx, cancel := context.WithTimeout(context.Background(), wait)
 	defer cancel()
 	resp, err := c.askVoters(ctx, req, wait)
-	empty := wait == firstFetchTimeout // there is nothing to fall back on, so retry
 	for pause := firstPause; empty && fleet.KindOf(err) == fleet.Unavailable && ctx.Err() == nil; pause *= 2 {
 		select {
 		case <-ctx.Done():
@@ -202,43 +242,27 @@ func (c *paramCache) fetch(done chan struct{}) {
 			resp, err = c.askVoters(ctx, req, wait)
 		}
 	}
+	return resp, err
+}
 
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	defer close(done)
-	c.inFlight = nil
-	switch {
-	case fleet.KindOf(err) == fleet.Denied: // this host was removed from the fleet
-		c.current = nil
-		c.began = began
-		c.failed = time.Time{}
-		err = c.saveLocked()
-	case err != nil:
-		if c.failed.IsZero() {
-			c.host.Log("apps").Warn("no voter is reachable; serving cached parameters", "err", err)
-		}
-		c.failed = c.host.Now()
-		return
-	default:
-		c.began = began
-		c.failed = time.Time{}
-		c.paused = resp.Paused
+// updateLocked stores the response to a fetch that started at began.
+func (c *paramCache) updateLocked(resp *rpc.GrantedResponse, began time.Time) error {
+	c.began = began
+	c.failed = time.Time{}
+	c.paused = resp.Paused
 
-		same := c.current != nil && resp.Digest == c.current.Granted.Digest
-		if same {
-			resp = &c.current.Granted
-		} else if resp.Paused {
-			resp = merged(cmp.Or(c.current, new(cacheEntry)).Granted, resp)
-		}
-		c.current = &cacheEntry{Version: 1, At: began.UnixNano(), Granted: *resp}
-		if same && c.host.Now().Sub(c.saved) < saveEvery {
-			return
-		}
-		err = c.saveLocked()
+	same := c.current != nil && resp.Digest == c.current.Granted.Digest
+	if same {
+		resp = &c.current.Granted // the voter does not send unchanged parameters again
+	} else if resp.Paused {
+		resp = merged(cmp.Or(c.current, new(cacheEntry)).Granted, resp)
 	}
-	if err != nil {
-		c.host.Log("apps").Warn("failed to save the parameter cache", "err", err)
+	c.current = &cacheEntry{Version: 1, At: began.UnixNano(), Granted: *resp}
+
+	if same && c.host.Now().Sub(c.saved) < saveEvery {
+		return nil
 	}
+	return c.saveLocked()
 }
 
 func (c *paramCache) askVoters(ctx context.Context, req *rpc.GrantedRequest, wait time.Duration) (*rpc.GrantedResponse, error) {
@@ -297,9 +321,10 @@ func (d *Apps) Parameter(ctx context.Context, name, selector string) (*paramstor
 
 func (d *Apps) parameter(ctx context.Context, name, selector string, force bool) (*paramstore.Version, error) {
 	entry, age, err := d.cache.get(ctx, force)
-	if err == nil {
-		entry, err = d.cache.unpaused(ctx, entry)
+	if err != nil {
+		return nil, err
 	}
+	entry, err = d.cache.unpaused(ctx, entry)
 	if err != nil {
 		return nil, err
 	}

@@ -61,7 +61,7 @@ type inetDiagRequest struct {
 	cookie             [2]uint32
 }
 
-// The part of inet_diag_msg that is read.
+// The offsets of the fields of inet_diag_msg that are read, and its size, in bytes.
 const (
 	diagState = 1
 	diagUID   = 64
@@ -108,7 +108,8 @@ func tcpUID(far, near netip.AddrPort) (uint32, error) {
 	if err != nil {
 		return 0, fmt.Errorf("query socket owner: %w", err)
 	}
-	if n < unix.SizeofNlMsghdr+4 || binary.NativeEndian.Uint16(b[4:]) != unix.SOCK_DIAG_BY_FAMILY {
+	const typeOffset = 4 // of nlmsg_type in the netlink header
+	if n < unix.SizeofNlMsghdr+4 || binary.NativeEndian.Uint16(b[typeOffset:]) != unix.SOCK_DIAG_BY_FAMILY {
 		return 0, errors.New("query socket owner: the kernel does not list the caller's connection")
 	}
 

@@ -115,6 +115,7 @@ func selected(p *rpc.GrantedParameter, selector string) *paramstore.Version {
 	return new(versionOf(p, &p.Versions[i]))
 }
 
+// Find returns the version that each reference selects, or nil if it is missing or not readable.
 func (v *view) Find(_ context.Context, references []string) (map[string]*paramstore.Version, error) {
 	found := map[string]*paramstore.Version{}
 	for _, r := range references {
@@ -124,6 +125,7 @@ func (v *view) Find(_ context.Context, references []string) (map[string]*paramst
 	return found, nil
 }
 
+// History returns the cached versions of those named parameters that the account may read.
 func (v *view) History(_ context.Context, names []string) (all []paramstore.Version, _ error) {
 	for _, name := range names {
 		if p := v.readable(name); p != nil {
@@ -135,6 +137,7 @@ func (v *view) History(_ context.Context, names []string) (all []paramstore.Vers
 	return all, nil
 }
 
+// List returns the default versions of the readable parameters in a range.
 func (v *view) List(_ context.Context, r paramstore.Range) (all []paramstore.Version, more bool, _ error) {
 	for i := range v.Granted.Parameters {
 		p := &v.Granted.Parameters[i]

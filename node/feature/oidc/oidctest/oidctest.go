@@ -204,32 +204,47 @@ func (s *Server) keys(w http.ResponseWriter, _ *http.Request) {
 	reply(w, http.StatusOK, map[string]any{"keys": []jose.JSONWebKey{key}})
 }
 
-func (s *Server) token(w http.ResponseWriter, r *http.Request) {
+// redeem uses up the code of a token request, and returns its grant, which is zero for an unknown
+// code. authenticated is false if the client's credentials are wrong.
+func (s *Server) redeem(r *http.Request) (g grant, authenticated bool) {
 	id, secret, basic := r.BasicAuth()
 	if !basic {
-		id, secret = r.PostFormValue("client_id"), url.QueryEscape(r.PostFormValue("client_secret"))
+		id = r.PostFormValue("client_id")
+		secret = url.QueryEscape(r.PostFormValue("client_secret")) // as in the header
 	}
-	code, sum := r.PostFormValue("code"), sha256.Sum256([]byte(r.PostFormValue("code_verifier")))
-	var g grant
-	var known bool
-	s.locked(func() {
-		if known = id == ClientID && secret == url.QueryEscape(s.secret); known {
-			g = s.grants[code]
-			delete(s.grants, code)
-		}
-	})
-	switch {
-	case !known:
+	code := r.PostFormValue("code")
+
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if id != ClientID || secret != url.QueryEscape(s.secret) {
+		return grant{}, false
+	}
+	g = s.grants[code]
+	delete(s.grants, code)
+	return g, true
+}
+
+func (s *Server) token(w http.ResponseWriter, r *http.Request) {
+	g, authenticated := s.redeem(r)
+	if !authenticated {
 		reply(w, http.StatusUnauthorized, map[string]any{"error": "invalid_client"})
-	case r.PostFormValue("grant_type") != "authorization_code", g.login.Get("redirect_uri") != r.PostFormValue("redirect_uri"),
-		g.login.Get("code_challenge") != base64.RawURLEncoding.EncodeToString(sum[:]):
-		reply(w, http.StatusBadRequest, map[string]any{"error": "invalid_grant"})
-	default:
-		access := rand.Text()
-		info, _ := g.claims[Userinfo].(map[string]any)
-		s.locked(func() { s.infos["Bearer "+access] = override(map[string]any{"sub": s.complete(g.claims)["sub"]}, info) })
-		reply(w, http.StatusOK, map[string]any{"token_type": "Bearer", "access_token": access, "id_token": s.Token(g.claims)})
+		return
 	}
+
+	sum := sha256.Sum256([]byte(r.PostFormValue("code_verifier")))
+	sameChallenge := g.login.Get("code_challenge") == base64.RawURLEncoding.EncodeToString(sum[:])
+	sameRedirect := g.login.Get("redirect_uri") == r.PostFormValue("redirect_uri")
+	if r.PostFormValue("grant_type") != "authorization_code" || !sameRedirect || !sameChallenge {
+		reply(w, http.StatusBadRequest, map[string]any{"error": "invalid_grant"})
+		return
+	}
+
+	access := rand.Text()
+	subject := s.complete(g.claims)["sub"]
+	extra, _ := g.claims[Userinfo].(map[string]any)
+	info := override(map[string]any{"sub": subject}, extra)
+	s.locked(func() { s.infos["Bearer "+access] = info })
+	reply(w, http.StatusOK, map[string]any{"token_type": "Bearer", "access_token": access, "id_token": s.Token(g.claims)})
 }
 
 func (s *Server) userinfo(w http.ResponseWriter, r *http.Request) {
