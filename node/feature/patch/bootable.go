@@ -17,6 +17,8 @@ import (
 
 // This file checks for conditions that delay or prevent a reboot.
 
+// bootSupport matches what a host needs to boot besides its kernel and firmware: the boot loader,
+// the initramfs, kernel modules, storage tools, the init system and libc.
 var bootSupport = lazyregexp.New(`^(grub|shim|initramfs-tools|dracut|linux-(base|modules)|cryptsetup)|^(systemd(-boot|-sysv|-udev)?|udev|kmod|libc6|glibc|lvm2|mdadm)$|dkms$|-initramfs$`)
 
 // bootCritical reports whether a host may fail to boot without a package.

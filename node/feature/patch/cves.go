@@ -69,9 +69,9 @@ func (p *Part) askFixes(ctx context.Context, t *runcmd.Task, only []string) (res
 }
 
 var (
-	kernelMetapackage = lazyregexp.New(`^linux-image-[a-z]`)
-	rebuildSuffix     = lazyregexp.New(`\+b[0-9]+$`)
-	ubuntuKernel      = lazyregexp.New(`^([0-9.]+)-([0-9]+)\.`)
+	kernelMetapackage = lazyregexp.New(`^linux-image-[a-z]`)    // linux-image-amd64, but not linux-image-6.1.0-18-amd64
+	rebuildSuffix     = lazyregexp.New(`\+b[0-9]+$`)            // Debian's mark of a rebuild from the same source
+	ubuntuKernel      = lazyregexp.New(`^([0-9.]+)-([0-9]+)\.`) // captures 5.15.0 and 91 in 5.15.0-91.101
 )
 
 // addCVEFixes adds the fixes of Order.Fixes to the installed packages, and finds those that cannot be fixed.
@@ -84,22 +84,7 @@ func (w *worker) addCVEFixes(f *patchscan.Found) error {
 	}
 
 	installed, err := inventory.Debs(w.tools.Path("/"))
-	bySource := map[string][]inventoryspec.Application{}
-	kernels := map[string]string{} // the newest installed version, by source package
-	for _, a := range installed {
-		source, version := a.Package().Upstream()
-		if osv.IsImage(a.Name) {
-			if newest := kernels[source]; newest == "" || f.Compare(version, newest) > 0 {
-				kernels[source] = version
-			}
-		}
-
-		// A fixed kernel is a package with a new name, which only upgrading a metapackage installs.
-		metapackage := kernelMetapackage.MatchString(a.Name) && !strings.HasPrefix(a.Name, "linux-image-unsigned-")
-		if metapackage || !osv.IsDebKernel(source) {
-			bySource[source] = append(bySource[source], a)
-		}
-	}
+	bySource, kernels := groupBySource(installed, f)
 
 	w.unfixable = map[string]string{}
 	for _, x := range w.o.Fixes.Fixes {
@@ -125,6 +110,28 @@ func (w *worker) addCVEFixes(f *patchscan.Found) error {
 		}
 	}
 	return err
+}
+
+// groupBySource returns, by source package, the packages that an upgrade can fix, and the
+// version of the newest installed kernel.
+func groupBySource(installed []inventoryspec.Application, f *patchscan.Found) (bySource map[string][]inventoryspec.Application, kernels map[string]string) {
+	bySource = map[string][]inventoryspec.Application{}
+	kernels = map[string]string{}
+	for _, a := range installed {
+		source, version := a.Package().Upstream()
+		if osv.IsImage(a.Name) {
+			if newest := kernels[source]; newest == "" || f.Compare(version, newest) > 0 {
+				kernels[source] = version
+			}
+		}
+
+		// A fixed kernel is a package with a new name, which only upgrading a metapackage installs.
+		metapackage := kernelMetapackage.MatchString(a.Name) && !strings.HasPrefix(a.Name, "linux-image-unsigned-")
+		if metapackage || !osv.IsDebKernel(source) {
+			bySource[source] = append(bySource[source], a)
+		}
+	}
+	return bySource, kernels
 }
 
 // binaryVersion returns the first version of a package that is built from the fixed source.

@@ -96,8 +96,11 @@ func ensure(ctx context.Context, t *pkgtool.Tools, agent agentLink, d Desired) (
 	// A worker knows how to refresh the package lists, from the repositories or a snapshot.
 	w := &worker{tools: t, agent: agent, m: e.Manager(), o: Order{Snapshot: d.Snapshot}, r: new(patchspec.Report)}
 	changes, err = w.converge(ctx, e)
-	if err != nil || ctx.Err() != nil {
+	if err != nil {
 		return changes, err
+	}
+	if ctx.Err() != nil {
+		return changes, nil
 	}
 	marks, err := e.MarkManual(ctx)
 	return append(changes, marks...), err
@@ -146,11 +149,14 @@ func (w *worker) converge(ctx context.Context, e *pkgmanager.Ensurer) (changes [
 	}
 
 	changes, err = e.Change(ctx, patchspec.Add, unmet)
-	if err != nil && refreshErr != nil {
-		return changes, fmt.Errorf("%w; %w", err, refreshErr)
-	}
-	if err != nil || e.State != patchspec.Latest {
+	if err != nil {
+		if refreshErr != nil {
+			err = fmt.Errorf("%w; %w", err, refreshErr)
+		}
 		return changes, err
+	}
+	if e.State != patchspec.Latest {
+		return changes, nil
 	}
 
 	upgrades, err := e.Upgrade(ctx, packages)

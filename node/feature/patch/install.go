@@ -135,8 +135,11 @@ func (w *worker) install(ctx context.Context) (restart bool, err error) {
 	open := w.saved.Open
 	if !w.resumed {
 		open, err = w.begin(ctx)
-		if open == nil || err != nil {
+		if err != nil {
 			return false, err
+		}
+		if open == nil {
+			return false, nil // there is nothing to do
 		}
 	}
 
@@ -277,16 +280,7 @@ func (w *worker) installAll(ctx context.Context, patches []patchspec.Patch) {
 		return
 	}
 
-	// Resolve before every attempt: the previous lock holder may have changed the packages.
-	resolved := false
-	err := pkgtool.RetryWhileLocked(ctx, func() error {
-		req, _, err := w.resolve(ctx, patches)
-		resolved = err == nil
-		if err != nil {
-			return err
-		}
-		return w.track(func() error { return w.transact(ctx, req) })
-	})
+	resolved, err := w.installTogether(ctx, patches)
 	if ctx.Err() != nil {
 		return
 	}
@@ -329,6 +323,21 @@ func (w *worker) installAll(ctx context.Context, patches []patchspec.Patch) {
 	}
 	w.installAll(ctx, rest[:len(rest)/2])
 	w.installAll(ctx, rest[len(rest)/2:])
+}
+
+// installTogether installs patches in one transaction, and retries while the package manager is
+// locked. resolved reports whether the last attempt found a transaction to run.
+func (w *worker) installTogether(ctx context.Context, patches []patchspec.Patch) (resolved bool, err error) {
+	// Resolve before every attempt: the previous lock holder may have changed the packages.
+	err = pkgtool.RetryWhileLocked(ctx, func() error {
+		req, _, err := w.resolve(ctx, patches)
+		resolved = err == nil
+		if err != nil {
+			return err
+		}
+		return w.track(func() error { return w.transact(ctx, req) })
+	})
+	return resolved, err
 }
 
 // remaining returns the patches that are not installed. One that failed during configuration
@@ -390,6 +399,13 @@ func (w *worker) finish(ctx context.Context, cause error) error {
 		}
 	}
 
+	w.runAfterScript(ctx, open)
+	return errors.Join(cause, w.saved.save(w.o.Dir))
+}
+
+// runAfterScript closes the open run if its after script succeeds. Otherwise it reports the host
+// as drained.
+func (w *worker) runAfterScript(ctx context.Context, open *Run) {
 	w.afterErr = w.checkAfter(open)
 	if w.afterErr == nil {
 		w.afterErr = w.script(ctx, afterScript, open.Order.After, resultVariables(open.Problem)...)
@@ -404,7 +420,6 @@ func (w *worker) finish(ctx context.Context, cause error) error {
 	} else {
 		w.saved.Open = nil
 	}
-	return errors.Join(cause, w.saved.save(w.o.Dir))
 }
 
 // cleanupContext returns a context for work that must happen even after ctx is canceled.

@@ -35,7 +35,7 @@ func (w *worker) loadReference(ctx context.Context) error {
 }
 
 // compareWithReference makes a version that cannot be installed a failure, and notes the
-// packages that stay different.
+// packages that stay different. It adds the reference's newer versions to f.Updates.
 func (w *worker) compareWithReference(f *patchscan.Found) {
 	f.Like = w.like
 	if w.like == nil || len(w.like.Versions) == 0 {

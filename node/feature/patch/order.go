@@ -85,40 +85,49 @@ func (o *Order) baseline(system string) (name string, b *definition.Baseline, er
 	return definition.DefaultBaseline(system)
 }
 
-// parseOrder reads the inputs of a step.
-func parseOrder(s *document.Step) (o Order, err error) {
-	text := func(name string) string {
-		v, _ := s.Inputs[name].(string) //nolint:errcheck // absent is ""
-		return strings.TrimSpace(v)
-	}
-	var listErr error // reported only if nothing else is wrong
-	list := func(name string) []string {
-		v, ok := document.Strings(s.Inputs[name])
-		if !ok && s.Inputs[name] != nil {
-			listErr = fleet.Errorf(fleet.Invalid, "%s must be a list of strings", name)
-		}
-		return v
-	}
-	patterns := func(name string) []string {
-		return strings.FieldsFunc(text(name), func(r rune) bool { return strings.ContainsRune(", \t\r\n", r) })
-	}
+// stepInputs reads the inputs of a step. An absent input is empty.
+type stepInputs struct {
+	step    *document.Step
+	listErr error // about the last input that list could not read
+}
 
+func (in *stepInputs) text(name string) string {
+	v, _ := in.step.Inputs[name].(string) //nolint:errcheck // absent is ""
+	return strings.TrimSpace(v)
+}
+
+func (in *stepInputs) list(name string) []string {
+	v, ok := document.Strings(in.step.Inputs[name])
+	if !ok && in.step.Inputs[name] != nil {
+		in.listErr = fleet.Errorf(fleet.Invalid, "%s must be a list of strings", name)
+	}
+	return v
+}
+
+// patterns splits a text at commas and white space.
+func (in *stepInputs) patterns(name string) []string {
+	return strings.FieldsFunc(in.text(name), func(r rune) bool { return strings.ContainsRune(", \t\r\n", r) })
+}
+
+// parseOrder reads the inputs of a step. A malformed list is reported only if nothing else is wrong.
+func parseOrder(s *document.Step) (o Order, err error) {
+	in := &stepInputs{step: s}
 	o = Order{
-		Operation: text("operation"),
-		Reboot:    text("rebootOption") != "NoReboot",
-		Baselines: list("baselines"),
-		FirstSeen: list("firstSeen"),
-		Only:      patterns("installOverrideList"),
-		Removable: patterns("allowRemove"),
-		Preview:   text("preview") == "true",
-		Before:    list("before"),
-		After:     list("after"),
-		JSON:      text("format") == "json",
-		Like:      list("like"),
-		Health:    list("health"),
-		Undo:      list("undo"),
-		Hold:      list("hold"),
-		Release:   patterns("release"),
+		Operation: in.text("operation"),
+		Reboot:    in.text("rebootOption") != "NoReboot",
+		Baselines: in.list("baselines"),
+		FirstSeen: in.list("firstSeen"),
+		Only:      in.patterns("installOverrideList"),
+		Removable: in.patterns("allowRemove"),
+		Preview:   in.text("preview") == "true",
+		Before:    in.list("before"),
+		After:     in.list("after"),
+		JSON:      in.text("format") == "json",
+		Like:      in.list("like"),
+		Health:    in.list("health"),
+		Undo:      in.list("undo"),
+		Hold:      in.list("hold"),
+		Release:   in.patterns("release"),
 	}
 
 	for _, line := range o.Hold {
@@ -130,20 +139,20 @@ func parseOrder(s *document.Step) (o Order, err error) {
 		return o, fleet.Errorf(fleet.Invalid, "Undo cannot be used with Like or InstallOverrideList")
 	}
 
-	for _, entry := range list("via") {
+	for _, entry := range in.list("via") {
 		peer := patchwire.Peer(entry)
 		if _, err := fleet.ParseNodeID(string(peer.ID())); err != nil {
 			return o, fleet.Errorf(fleet.Invalid, "Via: %w", err)
 		}
 		o.Via = append(o.Via, peer)
 	}
-	if len(o.Via) > 0 && text("snapshot") != "" {
+	if len(o.Via) > 0 && in.text("snapshot") != "" {
 		return o, fleet.Errorf(fleet.Invalid, "Via cannot be used with Snapshot")
 	}
 	if len(o.Like) > 0 && len(o.Only) > 0 {
 		return o, fleet.Errorf(fleet.Invalid, "Like cannot be used with InstallOverrideList")
 	}
-	if override := text("baselineOverride"); override != "" {
+	if override := in.text("baselineOverride"); override != "" {
 		o.Baselines = []string{definition.Carry("BaselineOverride", nil, []byte(override))}
 	}
 
@@ -153,7 +162,7 @@ func parseOrder(s *document.Step) (o Order, err error) {
 	if o.Preview && o.Operation != patchspec.Scan {
 		return o, fleet.Errorf(fleet.Invalid, "Preview requires Operation=%s", patchspec.Scan)
 	}
-	if len(o.Only) == 0 && text("installOverrideList") != "" {
+	if len(o.Only) == 0 && in.text("installOverrideList") != "" {
 		return o, fleet.Errorf(fleet.Invalid, "InstallOverrideList names no patch")
 	}
 	for _, name := range o.Only {
@@ -162,7 +171,7 @@ func parseOrder(s *document.Step) (o Order, err error) {
 		}
 	}
 
-	o.Watch, err = strconv.Atoi(cmp.Or(text("watchServices"), "10"))
+	o.Watch, err = strconv.Atoi(cmp.Or(in.text("watchServices"), "10"))
 	if err != nil {
 		return o, fleet.Errorf(fleet.Invalid, "watchServices must be a number of seconds")
 	}
@@ -170,5 +179,5 @@ func parseOrder(s *document.Step) (o Order, err error) {
 	if err != nil {
 		return o, err
 	}
-	return o, listErr
+	return o, in.listErr
 }

@@ -180,41 +180,56 @@ func (w *worker) resolve(
 	req = w.requestFor(patches)
 
 	// The reason for the first exclusion explains a failure better than the errors that follow from it.
-	var refusal error
+	var refusal, lastErr error
 	for range maxExclusions {
 		steps, err = w.m.Resolve(ctx, req)
 		if err != nil {
-			if !req.Remove && !pkgtool.Locked(err) {
-				req.Remove = true // retry with removals allowed, to find out which package conflicts
-				continue
+			lastErr = err
+			if req.Remove || pkgtool.Locked(err) {
+				break
 			}
-			return req, nil, cmp.Or(refusal, err)
+			req.Remove = true // retry with removals allowed, to find out which package conflicts
+			continue
 		}
 
-		excluded := len(req.Exclude)
-		for i := range steps {
-			s := &steps[i]
-			asked := s.To != "" && slices.ContainsFunc(req.Install, s.Target().SameVersion)
-			why := w.checkStep(s, asked)
-			if why == nil {
-				continue
-			}
-
-			err = cmp.Or(err, why)
-			if s.To != "" && !asked { // only a dependency can be excluded
-				req.Exclude = append(req.Exclude, s.Target())
-				refusal = cmp.Or(refusal, why)
-			}
-		}
-
-		if err == nil {
+		review := w.reviewSteps(steps, req.Install)
+		if review.problem == nil {
 			return req, steps, w.complete(ctx, req, steps)
 		}
-		if len(req.Exclude) == excluded {
+		lastErr = review.problem
+		if len(review.exclude) == 0 {
 			break // the same request would get the same solution
 		}
+		req.Exclude = append(req.Exclude, review.exclude...)
+		refusal = cmp.Or(refusal, review.whyExcluded)
 	}
-	return req, nil, cmp.Or(refusal, err)
+	return req, nil, cmp.Or(refusal, lastErr)
+}
+
+// stepReview describes what is not permitted in a transaction.
+type stepReview struct {
+	problem     error              // about the first such step; nil if all steps are permitted
+	exclude     []patchspec.Target // the dependencies that another solution must avoid
+	whyExcluded error              // about the first of exclude
+}
+
+// reviewSteps checks the steps of a transaction, and sets the Reason of those that were not requested.
+func (w *worker) reviewSteps(steps []patchspec.Step, requested []patchspec.Target) (review stepReview) {
+	for i := range steps {
+		s := &steps[i]
+		asked := s.To != "" && slices.ContainsFunc(requested, s.Target().SameVersion)
+		why := w.checkStep(s, asked)
+		if why == nil {
+			continue
+		}
+
+		review.problem = cmp.Or(review.problem, why)
+		if s.To != "" && !asked { // only a dependency can be excluded
+			review.exclude = append(review.exclude, s.Target())
+			review.whyExcluded = cmp.Or(review.whyExcluded, why)
+		}
+	}
+	return review
 }
 
 // requestFor returns the initial request for installing patches.
@@ -239,6 +254,7 @@ func (w *worker) requestFor(patches []patchspec.Patch) (req pkgmanager.InstallRe
 }
 
 // checkStep checks one step against the baseline, the order, the reference hosts and the plan.
+// Like permit, it can set s.Reason.
 func (w *worker) checkStep(s *patchspec.Step, asked bool) error {
 	if err := w.permit(s, asked); err != nil {
 		return err
@@ -258,14 +274,16 @@ func (w *worker) complete(ctx context.Context, req pkgmanager.InstallRequest, st
 		return nil
 	}
 
-	packages, err := w.m.Installed(ctx)
+	// A skipped version is fine if it is installed already.
+	packages, listErr := w.m.Installed(ctx)
 	for _, t := range skipped {
-		if !slices.ContainsFunc(packages, func(p patchspec.Package) bool { return p.SameVersion(t) }) {
-			if req.Downgrade && err == nil { // dnf skips what it cannot find
-				return pkgmanager.NotOffered(t)
-			}
-			return errors.Join(err, fmt.Errorf("the package manager would not install %s %s", t.ID(), t.Version))
+		if slices.ContainsFunc(packages, func(p patchspec.Package) bool { return p.SameVersion(t) }) {
+			continue
 		}
+		if req.Downgrade && listErr == nil { // dnf skips what it cannot find
+			return pkgmanager.NotOffered(t)
+		}
+		return errors.Join(listErr, fmt.Errorf("the package manager would not install %s %s", t.ID(), t.Version))
 	}
 	return nil
 }

@@ -22,7 +22,7 @@ const WorkCommand = "__patch"
 // supported is whether this system can be patched.
 const supported = runtime.GOOS == "linux" || runtime.GOOS == "windows"
 
-// plugin runs the steps of Action.
+// plugin runs the steps of patchspec.Action.
 type plugin struct{ *Part }
 
 var _ runcmd.Transactional = plugin{}

@@ -46,6 +46,7 @@ func rebootReasons(root string, f *patchscan.Found) (why, restart []string) {
 	for _, c := range inventory.RunningCode(root) {
 		switch {
 		case !c.Deleted:
+			// The file has not been replaced.
 		case systemLibrary(c.Path):
 			programs = append(programs, c.Program)
 		default:
@@ -86,6 +87,8 @@ func kernelRebootReason(root string, f *patchscan.Found) string {
 }
 
 var (
+	// bootPackage matches kernels, microcode and firmware. toolPackage matches the packages
+	// with similar names that play no part in booting, such as kernel-headers.
 	bootPackage = lazyregexp.New(`^linux-image|^kernel($|-)|^kernel[0-9]|-kernel($|-)|microcode|ucode|firmware`)
 	toolPackage = lazyregexp.New(`-(headers|devel|tools|doc|macros|server)($|-)`)
 )

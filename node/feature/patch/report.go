@@ -30,8 +30,11 @@ func (compliance) Type() string { return "AWS:PatchCompliance" }
 // last returns the saved state, or nil if the host has never been scanned.
 func (p *Part) last() (*Saved, error) {
 	s, err := Load(p.dir())
-	if err != nil || s.Last == nil {
+	if err != nil {
 		return nil, err
+	}
+	if s.Last == nil {
+		return nil, nil
 	}
 	return s, nil
 }

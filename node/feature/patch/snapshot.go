@@ -42,20 +42,9 @@ type Snapshot struct {
 // the step uses the host's repositories. Until stop is called, a worker in the step's directory
 // can read it.
 func (p *Part) UseSnapshot(ctx context.Context, t *runcmd.Task, name string) (s *Snapshot, stop func() error, err error) {
-	file := fmt.Sprintf("snapshot-%d.json", t.Number) // after a reboot, the step continues with the same one
-	stored, err := t.Dir.ReadFile(file)
-	if err == nil {
-		err = json.Unmarshal(stored, &s)
-	}
+	s, err = p.snapshotForStep(ctx, t, name)
 	if err != nil {
-		s = p.chooseSnapshot(ctx, t.Command, name)
-		b, err := json.Marshal(s)
-		if err != nil {
-			return nil, nil, err
-		}
-		if err := t.Dir.WriteFile(file, b, 0o600); err != nil {
-			return nil, nil, err
-		}
+		return nil, nil, err
 	}
 
 	if s == nil || s.Problem != "" {
@@ -66,11 +55,31 @@ func (p *Part) UseSnapshot(ctx context.Context, t *runcmd.Task, name string) (s 
 	return s, stop, err
 }
 
+// snapshotForStep chooses a step's snapshot and saves the choice, so that the step continues with
+// the same one after a reboot.
+func (p *Part) snapshotForStep(ctx context.Context, t *runcmd.Task, name string) (*Snapshot, error) {
+	file := fmt.Sprintf("snapshot-%d.json", t.Number)
+	if stored, err := t.Dir.ReadFile(file); err == nil {
+		var saved *Snapshot
+		if json.Unmarshal(stored, &saved) == nil {
+			return saved, nil
+		}
+	}
+
+	chosen := p.chooseSnapshot(ctx, t.Command, name)
+	b, err := json.Marshal(chosen)
+	if err != nil {
+		return nil, err
+	}
+	return chosen, t.Dir.WriteFile(file, b, 0o600)
+}
+
 // hasSnapshotFile exists if the host had a default snapshot when it last asked.
 const hasSnapshotFile = "has-snapshot"
 
-// chooseSnapshot asks the voters. Without an answer, only a host that has no sign of a snapshot
-// uses its repositories.
+// chooseSnapshot asks the voters which snapshot to use. If they give no agreed answer, the host
+// falls back on its repositories only if the step names no snapshot, the host had no default last
+// time, and no voter selected one.
 func (p *Part) chooseSnapshot(ctx context.Context, command fleet.CommandID, name string) *Snapshot {
 	if name == snapshot.None {
 		return nil
@@ -149,7 +158,8 @@ type loadedSet struct {
 	entries  map[string]fileset.Entry // by the digest of their content
 }
 
-// find returns the first set that matches, or nil. It skips other sets that cannot be read.
+// find returns the first set that matches, or nil. The first set must be readable. Any other
+// counts as empty if it is not.
 func (s *snapshotServer) find(ctx context.Context, match func(*loadedSet) bool) (*loadedSet, error) {
 	for i, set := range s.sets {
 		if i == len(s.loaded) { // manifests are loaded on first use
@@ -190,6 +200,7 @@ func (l *loadedSet) add(entries []fileset.Entry) {
 	}
 }
 
+// serve answers a request for an index, or for the file with a digest.
 func (s *snapshotServer) serve(ctx context.Context, _ patchwire.Peer, req pkgshare.Request, w io.Writer) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()

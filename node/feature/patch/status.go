@@ -49,6 +49,7 @@ func (w *worker) track(f func() error) error {
 	}
 	update(nil)
 
+	// The package manager writes to w.tools.Log, so intercept that until the transaction ends.
 	log := w.tools.Log
 	w.tools.Log = pkgtool.WriterFunc(func(b []byte) (int, error) {
 		update(b)

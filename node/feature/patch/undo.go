@@ -79,23 +79,16 @@ func (w *worker) earlierVersions() (all []patchspec.Target) {
 	return all
 }
 
-// planUndo is the second half of prepare for an undo.
-func (w *worker) planUndo(ctx context.Context) (*patchspec.Plan, []patchspec.Patch) {
-	plan := &patchspec.Plan{Steps: []patchspec.Step{}}
-	keep := func(name, from, to, why string) {
-		plan.Kept = append(plan.Kept, patchspec.Step{
-			Action: patchspec.Keep,
-			Name:   name,
-			From:   from,
-			To:     to,
-			Reason: "cannot undo: " + why,
-		})
-	}
-	if w.mayHaveForgottenChanges() {
-		keep("older changes", "", "", fmt.Sprintf("the host remembers only its last %d", maxChanges))
-	}
+// keepInPlan notes in an undo's plan that a change cannot be reverted.
+func keepInPlan(plan *patchspec.Plan, s patchspec.Step, why string) {
+	s.Action = patchspec.Keep
+	s.Reason = "cannot undo: " + why
+	plan.Kept = append(plan.Kept, s)
+}
 
-	var wanted []patchspec.Patch
+// selectDowngrades returns the changes that a downgrade can revert, and lists the others in plan.
+// It also puts the versions that the undone commands installed on hold.
+func (w *worker) selectDowngrades(plan *patchspec.Plan) (wanted []patchspec.Patch) {
 	for _, c := range w.undone() {
 		old := patchspec.Step{Name: c.Name, To: c.From}.Target()
 		added := patchspec.Step{Name: c.Name, To: c.To}.Target()
@@ -109,9 +102,9 @@ func (w *worker) planUndo(ctx context.Context) (*patchspec.Plan, []patchspec.Pat
 		case patchspec.HasInstalled(w.found.Packages, old), c.From == "" && !present:
 			// The package is already as it was before the run.
 		case c.To == "":
-			keep(c.Name, "", c.From, "the run removed it; install it again by hand")
+			keepInPlan(plan, patchspec.Step{Name: c.Name, To: c.From}, "the run removed it; install it again by hand")
 		case c.From == "" && bootCritical(added.Name):
-			keep(c.Name, c.To, "", "a new kernel or boot package is not removed; boot the earlier one")
+			keepInPlan(plan, patchspec.Step{Name: c.Name, From: c.To}, "a new kernel or boot package is not removed; boot the earlier one")
 		case c.From == "":
 			plan.Added = append(plan.Added, patchspec.Step{
 				Action: patchspec.Keep,
@@ -120,13 +113,24 @@ func (w *worker) planUndo(ctx context.Context) (*patchspec.Plan, []patchspec.Pat
 				Reason: "the run added it",
 			})
 		case !present:
-			keep(c.Name, c.To, c.From, "it has changed since the run")
+			keepInPlan(plan, patchspec.Step{Name: c.Name, From: c.To, To: c.From}, "it has changed since the run")
 		default:
 			wanted = append(wanted, patchspec.Patch{Name: c.Name, Version: c.To, Offered: c.From})
 		}
 	}
+	return wanted
+}
 
+// planUndo plans the downgrades that revert the commands in Order.Undo.
+func (w *worker) planUndo(ctx context.Context) (*patchspec.Plan, []patchspec.Patch) {
+	plan := &patchspec.Plan{Steps: []patchspec.Step{}}
+	if w.mayHaveForgottenChanges() {
+		keepInPlan(plan, patchspec.Step{Name: "older changes"}, fmt.Sprintf("the host remembers only its last %d", maxChanges))
+	}
+	wanted := w.selectDowngrades(plan)
 	patches := w.feasible(ctx, wanted, w.planner(ctx, plan))
+
+	// Plan again without the downgrades that would not restore all their files.
 	if taken := w.takenOver(ctx, plan); len(taken) > 0 {
 		maps.Copy(w.failures, taken)
 		plan.Steps = []patchspec.Step{}
@@ -137,7 +141,7 @@ func (w *worker) planUndo(ctx context.Context) (*patchspec.Plan, []patchspec.Pat
 	// A downgrade that cannot be planned is reported as kept, not as a failed patch.
 	for _, p := range wanted {
 		if why := w.failures[p.Name]; why != "" {
-			keep(p.Name, p.Version, p.Offered, why)
+			keepInPlan(plan, patchspec.Step{Name: p.Name, From: p.Version, To: p.Offered}, why)
 			delete(w.failures, p.Name)
 		}
 	}

@@ -112,6 +112,7 @@ func (v *viaPeers) anyPeer(try func(patchwire.Peer) error) error {
 
 var errNoOldIndex = errors.New("no peer has downloaded this version")
 
+// UpdateLists replaces the view with the indexes of the first peer that supplies valid ones.
 func (v *viaPeers) UpdateLists(ctx context.Context) error {
 	if s := v.w.o.Snapshot; s != nil && s.Problem != "" {
 		return errors.Join(errors.New(s.Problem), v.removeView())
@@ -196,14 +197,7 @@ func (v *viaPeers) addOldVersions(ctx context.Context) error {
 		missing[t] = true
 	}
 
-	dropFound := func() error {
-		found, err := v.sharer.Locate(ctx, missing)
-		for _, l := range found {
-			delete(missing, l.Target)
-		}
-		return err
-	}
-	if err := dropFound(); err != nil {
+	if err := v.dropLocated(ctx, missing); err != nil {
 		return err
 	}
 
@@ -224,13 +218,22 @@ func (v *viaPeers) addOldVersions(ctx context.Context) error {
 			}
 			imported[id] = true
 			importErr := v.sharer.ImportOld(ctx, v.getter(ctx, peer, index), missing)
-			return errors.Join(importErr, dropFound())
+			return errors.Join(importErr, v.dropLocated(ctx, missing))
 		})
 		if err != nil && missing[t] && !errors.Is(err, errNoOldIndex) { // the patches that need it fail
 			v.w.note("cannot use an earlier index %v", err)
 		}
 	}
 	return context.Cause(ctx)
+}
+
+// dropLocated deletes the versions that the view now lists from missing.
+func (v *viaPeers) dropLocated(ctx context.Context, missing map[patchspec.Target]bool) error {
+	locations, err := v.sharer.Locate(ctx, missing)
+	for _, l := range locations {
+		delete(missing, l.Target)
+	}
+	return err
 }
 
 // index asks a peer for the index files that list a version, or for its current ones if pkg is empty.
@@ -340,31 +343,42 @@ func (v *viaPeers) Obtain(ctx context.Context, steps []patchspec.Step, downgrade
 
 	failures := map[patchspec.Target]error{}
 	for _, l := range locations { // several repositories can have a version
-		failures[l.Target] = v.anyPeer(func(peer patchwire.Peer) error {
-			err := v.receive(ctx, peer, l.Line(), l.File, l.Path)
-			if err == nil {
-				err = v.sharer.Check(ctx, l)
-			}
-
-			// The package manager would use any file at this path, and the peer can have put one
-			// there as a part of the metadata.
-			if err != nil && !slices.Contains(v.stored[l.Target], l.Path) {
-				err = errors.Join(err, pkgtool.RemoveIfExists(l.Path))
-			}
-			return err
-		})
+		failures[l.Target] = v.anyPeer(func(peer patchwire.Peer) error { return v.receivePackage(ctx, peer, l) })
 		if failures[l.Target] == nil {
 			v.stored[l.Target] = append(v.stored[l.Target], l.Path)
 		}
 	}
 
+	// Every missing package is logged and remembered, but only the last is returned.
+	var absent error
 	for _, s := range steps {
 		if t := s.Target(); wanted[t] && v.stored[t] == nil {
 			cause := cmp.Or(failures[t], errors.New("from the peer's indexes"))
-			err = pkgmanager.AbsentError{Target: t, Err: fmt.Errorf("cannot get %s %w", t.Line(), cause)}
-			v.failed[t] = err
-			fmt.Fprintln(v.w.tools.Log, err)
+			absent = pkgmanager.AbsentError{Target: t, Err: fmt.Errorf("cannot get %s %w", t.Line(), cause)}
+			v.failed[t] = absent
+			fmt.Fprintln(v.w.tools.Log, absent)
 		}
 	}
-	return err
+	return absent
+}
+
+// receivePackage downloads one package from a peer, and checks it.
+func (v *viaPeers) receivePackage(ctx context.Context, peer patchwire.Peer, l pkgmanager.Location) error {
+	if err := v.receive(ctx, peer, l.Line(), l.File, l.Path); err != nil {
+		return v.discardUnverified(l, err)
+	}
+	if err := v.sharer.Check(ctx, l); err != nil {
+		return v.discardUnverified(l, err)
+	}
+	return nil
+}
+
+// discardUnverified removes the file of a package that failed with cause, and returns cause. The
+// package manager would use any file at that path, and the peer can have put one there as a part
+// of the metadata.
+func (v *viaPeers) discardUnverified(l pkgmanager.Location, cause error) error {
+	if slices.Contains(v.stored[l.Target], l.Path) {
+		return cause // an earlier download to this path passed the check
+	}
+	return errors.Join(cause, pkgtool.RemoveIfExists(l.Path))
 }

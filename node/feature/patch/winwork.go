@@ -113,14 +113,20 @@ func (w *worker) verifyUpdates(open *Run) {
 // Windows has no SIGTERM, so the worker is killed before it can record that itself.
 func markKilled(o *Order) error {
 	release, free, err := lock(filepath.Join(o.Dir, lockFile))
+	if err != nil {
+		return err
+	}
 	if !free {
-		return err // the lock holder stores a newer result
+		return nil // the lock holder stores a newer result
 	}
 	defer release()
 
 	s, err := Load(o.Dir)
-	if err != nil || o.Preview {
+	if err != nil {
 		return err
+	}
+	if o.Preview {
+		return nil
 	}
 	if s.Last == nil {
 		s.Last = &patchspec.Report{

@@ -162,31 +162,41 @@ func work(ctx context.Context, t *pkgtool.Tools, agent agentLink, o Order) (r *p
 		wait = 0 // do not wait: the lock holder may exit to reboot, and the "after" script must follow the reboot
 	}
 	release, err := awaitLock(ctx, o.Dir, o.Command, wait)
-	if err == nil {
-		defer release()
-		restart, err = w.run(ctx)
-		if restart {
-			return r, true
-		}
-	}
-
 	if err != nil {
-		r.Error = err.Error()
+		w.conclude(ctx, err)
+		return r, false
+	}
+	defer release()
+
+	restart, err = w.run(ctx)
+	if !restart {
+		w.conclude(ctx, err)
+	}
+	return r, restart
+}
+
+// conclude completes the report, and stores it unless the order is a preview. failure is why the
+// order failed, or nil.
+func (w *worker) conclude(ctx context.Context, failure error) {
+	r := w.r
+	if failure != nil {
+		r.Error = failure.Error()
 	}
 	r.Ended = now()
 	r.Sort()
 	if w.saved == nil {
-		return r, false // the lock or the state was unavailable, so nothing can be stored
+		return // the lock or the state was unavailable, so nothing can be stored
 	}
 
 	w.settleServices(ctx)
-	if !o.Preview {
-		w.settleTrouble(ctx) // a source that fails does not take the host out of service
+	if !w.o.Preview {
+		// This precedes the next step, so that a failing source does not take the host out of service.
+		w.settleTrouble(ctx)
 	}
-	if err == nil && w.needsEvidence() {
+	if failure == nil && w.needsEvidence() {
 		r.Error = cmp.Or(r.Unknown, r.Error)
 	}
-	if !o.Preview {
+	if !w.o.Preview {
 		if err := w.saveReport(); err != nil {
 			r.Error = cmp.Or(r.Error, "cannot store the result: "+err.Error())
 		}
@@ -194,11 +204,10 @@ func work(ctx context.Context, t *pkgtool.Tools, agent agentLink, o Order) (r *p
 
 	// The changes are added after saving, because the state already has them.
 	for _, c := range w.saved.Changes {
-		if c.Command == o.Command {
+		if c.Command == w.o.Command {
 			r.Changes = append(r.Changes, c)
 		}
 	}
-	return r, false
 }
 
 // saveReport stores the report, with what is needed to detect later that it is stale.
@@ -262,12 +271,13 @@ func awaitLock(ctx context.Context, dir, command string, wait time.Duration) (re
 	began := time.Now()
 	for {
 		release, ok, err := lock(filepath.Join(dir, lockFile))
+		if err != nil {
+			return nil, err
+		}
 		if ok {
 			_ = os.WriteFile(filepath.Join(dir, holderFile), []byte(command), 0o600) // a full disk is reported later
 			_ = os.Remove(filepath.Join(dir, progressFile))                          // only a crash leaves it
-		}
-		if ok || err != nil {
-			return release, err
+			return release, nil
 		}
 		if time.Since(began) >= wait || !sleep.For(ctx, time.Second) {
 			return nil, fleet.Errorf(fleet.Conflict, "another command is patching this host")
@@ -307,7 +317,7 @@ func (w *worker) run(ctx context.Context) (restart bool, err error) {
 	}
 	defer cleanup()
 
-	w.unlike = w.loadReference(ctx)
+	w.unlike = w.loadReference(ctx) // prepare returns this error after its scan
 	w.name, w.baseline, err = w.o.baseline(system)
 	if err != nil {
 		return false, err

@@ -31,7 +31,8 @@ const (
 	firstReport = 10 * time.Minute // how far back to look if no run has been announced yet
 )
 
-// ended returns the notes about the runs that have ended, and whether others will soon.
+// ended returns the notes about the patch runs that have ended. more reports whether the monitor
+// must keep checking, because a run is open or its announcement is not committed yet.
 func (g *Gate) ended(ctx context.Context, v state.View) (notes []entry.Note, more bool) {
 	now := g.host.Stamp()
 	var reported int64

@@ -32,12 +32,14 @@ const (
 	maxVersions = 5000
 )
 
+// trials tracks the canaries of one run.
 type trials struct {
 	byPackage map[string]*trial
 	byHost    map[target]bool // the canaries
 	used      time.Time
 }
 
+// trial is the host that tests one version.
 type trial struct {
 	target
 	began  time.Time
@@ -115,7 +117,7 @@ func (g *Gate) tryOut(v state.View, t target, req *rpc.PatchBeginRequest) *rpc.P
 	c := v.Command(t.command)
 	resp := new(rpc.PatchBeginResponse)
 	var untested []string
-	watches := false
+	watches := false // the host becomes a canary even if every version already has one
 	for _, name := range req.Packages {
 		canary := all.byPackage[name]
 		if canary == nil {
@@ -124,11 +126,13 @@ func (g *Gate) tryOut(v state.View, t target, req *rpc.PatchBeginRequest) *rpc.P
 		}
 
 		row := canary.row(v)
+		// The difference is the time from this host's first request to the canary's start.
 		startedLate := time.Duration(req.Waited)-time.Since(canary.began) >= chainTime
 		switch {
 		case chosen:
 			watches = true
-		case row == nil || row.State == fleet.Success: // an archived command has passed, or the run would have ended
+		case row == nil || row.State == fleet.Success:
+			// The version has passed. An archived command has passed too, or the run would have ended.
 		case canary.replaceable(c, row):
 			untested = append(untested, name)
 		case row.State.Final():

@@ -31,7 +31,8 @@ func (g *Gate) installs(v state.View, c *fleet.Command) bool {
 	return g.effectOf(v, c) == installsPatches
 }
 
-// effectOf avoids parsing, because the gate asks about every open command for each decision.
+// effectOf returns whether a command installs patches. It parses a document only if necessary and
+// caches the result, because the gate asks about every open command for each decision.
 func (g *Gate) effectOf(v state.View, c *fleet.Command) effect {
 	switch {
 	case c.DocumentName == definition.PatchDocument:

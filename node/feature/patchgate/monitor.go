@@ -95,39 +95,59 @@ func (m *monitor) follow(ctx context.Context, v state.View) (notes []entry.Note)
 
 	for _, c := range v.OpenCommands() {
 		if reboots(c) {
-			for t, obstacle := range m.rebootObstacles(ctx, v, c) {
-				// The gate is not asked after the deadline, so a new leader keeps its predecessor's reason.
-				if waits[t] == "" && m.missedDelivery(v, t) {
-					continue
-				}
-				notes = append(notes, delayNote(t, obstacle, waits[t]))
-			}
+			notes = append(notes, m.rebootDelays(ctx, v, c, waits)...)
 			continue
 		}
 
-		installs := m.installs(v, c)
-		if !installs && !c.Turns {
-			continue
-		}
-		for _, row := range v.Invocations(c.ID) {
-			if row.State.Final() {
-				continue
-			}
-			t := target{c.ID, c.Targets[row.Index]}
-			if installs && row.State.Holds() {
-				followed[t.node] = c.ID
-				continue
-			}
-
-			// A host with a problem of its own may be the harmed member, and does not wait for itself.
-			blocker := waits[t]
-			if installs && v.PatchHost(t.node).Problem() == "" {
-				blocker = cmp.Or(harmed[clusterOf(v, t.node)], blocker)
-			}
-			notes = append(notes, delayNote(t, "", blocker))
+		delays, installing := m.turnDelays(v, c, waits, harmed)
+		notes = append(notes, delays...)
+		for _, id := range installing {
+			followed[id] = c.ID
 		}
 	}
 	return append(notes, m.poll(ctx, v, followed, waits)...)
+}
+
+// rebootDelays returns why the unfinished targets of a reboot have no result yet.
+func (m *monitor) rebootDelays(ctx context.Context, v state.View, c *fleet.Command, waits map[target]string) (notes []entry.Note) {
+	for t, obstacle := range m.rebootObstacles(ctx, v, c) {
+		// The gate is not asked after the deadline, so a new leader keeps its predecessor's reason.
+		if waits[t] == "" && m.missedDelivery(v, t) {
+			continue
+		}
+		notes = append(notes, delayNote(t, obstacle, waits[t]))
+	}
+	return notes
+}
+
+// turnDelays returns what the unfinished targets of a command wait for, except for those that are
+// installing, which it lists instead. harmed has a member's problem for each broken cluster.
+func (m *monitor) turnDelays(
+	v state.View, c *fleet.Command, waits map[target]string, harmed map[string]string,
+) (notes []entry.Note, installing []fleet.NodeID) {
+	installs := m.installs(v, c)
+	if !installs && !c.Turns {
+		return nil, nil
+	}
+
+	for _, row := range v.Invocations(c.ID) {
+		if row.State.Final() {
+			continue
+		}
+		t := target{c.ID, c.Targets[row.Index]}
+		if installs && row.State.Holds() {
+			installing = append(installing, t.node)
+			continue
+		}
+
+		// A host with a problem of its own may be the harmed member, and does not wait for itself.
+		blocker := waits[t]
+		if installs && v.PatchHost(t.node).Problem() == "" {
+			blocker = cmp.Or(harmed[clusterOf(v, t.node)], blocker)
+		}
+		notes = append(notes, delayNote(t, "", blocker))
+	}
+	return notes, installing
 }
 
 // prune drops the gate's outdated entries. It returns what each target waits for, and the hosts
@@ -247,6 +267,8 @@ func obsolete(v state.View) (notes []entry.Note) {
 	return notes
 }
 
+// targetOf parses a condition's key, which ends in COMMAND/HOST. For a condition about a host
+// alone, only the node is meaningful.
 func targetOf(c *state.Condition) target {
 	return target{fleet.CommandID(path.Base(path.Dir(c.Key))), fleet.NodeID(path.Base(c.Key))}
 }

@@ -84,7 +84,8 @@ type decision struct {
 	// Counts of this command's unfinished voters and other targets, except those that wait for a
 	// broken cluster.
 	openVoters, openOthers int
-	free                   int
+
+	free int // see freeSlots
 }
 
 // Apart returns a function that reports whether a target must wait, or nil if none must. When
@@ -190,7 +191,7 @@ func (d *decision) clusters(id fleet.NodeID) (all []string) {
 
 // holds reports whether a host must wait. blocker is the reason, or "" if the wait is part of
 // the command's normal order. Voters go one at a time after all other hosts, and the leader
-// last.
+// last. If the host need not wait, holds gives it the turn.
 func (d *decision) holds(ctx context.Context, id fleet.NodeID) (held bool, blocker string) {
 	if held, blocker := d.behindMember(id); held {
 		return true, blocker
@@ -212,6 +213,8 @@ func (d *decision) holds(ctx context.Context, id fleet.NodeID) (held bool, block
 	if !reboots(d.c) && d.ignoresSnapshot(ctx, id) {
 		blocker = "an upgrade of its agent, which would ignore the label " + snapshot.HostLabel
 	}
+
+	// Other hosts may overtake one that waits for those reasons, but not one that waits for a voter.
 	blocked := blocker != ""
 	if !blocked && votes {
 		if absent := d.host.AbsentVoter(ctx); absent != "" {

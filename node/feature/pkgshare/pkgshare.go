@@ -142,7 +142,8 @@ func (s *Server) indexFor(ctx context.Context, command fleet.CommandID, pkg stri
 	return index, err
 }
 
-// urlSecrets matches a URL. Its user, path and query can all contain credentials.
+// urlSecrets matches a URL after its scheme, and captures "://" and the host. The user, path and
+// query can all contain credentials.
 var urlSecrets = lazyregexp.New(`(://)(?:\S*@)?([^\s/?]*)\S*`)
 
 // exclusive runs f while holding s.turn, and redacts its error for other hosts.
