@@ -36,12 +36,18 @@ func (k *Store) acceptFromHost(ctx context.Context, req *rpc.SessionReport) erro
 	if err := k.store(req); err != nil {
 		return err
 	}
+	k.auditNewStages(s, known)
+	return nil
+}
 
+// auditNewStages audits the start, denial and end of a session, unless voters have seen them
+// already. known is the highest stage that they had before, or 0.
+func (k *Store) auditNewStages(s *fleet.SessionSummary, known int) {
 	if s.Emergency && known == 0 {
 		k.note(k.activity(s, fleet.AuditSession, fleet.ActionStartSession, fleet.OutcomeSuccess))
 	}
 	if s.Ending == "" || known == stageEnded {
-		return nil
+		return
 	}
 	if s.Ending == endingDenied {
 		a := k.activity(s, fleet.AuditDenial, fleet.ActionStartSession, fleet.OutcomeDenied)
@@ -56,7 +62,6 @@ func (k *Store) acceptFromHost(ctx context.Context, req *rpc.SessionReport) erro
 		}
 		k.note(a)
 	}
-	return nil
 }
 
 // searchBack is how far before a report's start time to look for other reports of the session.

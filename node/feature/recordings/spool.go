@@ -307,7 +307,9 @@ func (s *Spool) Flush(ctx context.Context, id fleet.CommandID) bool {
 	done := err == nil && e.sent == stageEnded
 	switch {
 	case !ok:
+		// It was removed, so there is no progress to record.
 	case current.Reported != 0:
+		// This emergency session was delivered earlier, and is kept only for its warning.
 		if !current.warns(s.now()) {
 			s.removeLocked(id)
 		}
@@ -322,6 +324,7 @@ func (s *Spool) Flush(ctx context.Context, id fleet.CommandID) bool {
 		s.log.Warn("session summary expired before a voter accepted it", "session", id, "err", err)
 		s.removeLocked(id)
 	default:
+		// Keep the progress for the next attempt, and retry a write that failed.
 		current.sent = e.sent
 		current.offset = e.offset
 		s.setLocked(current)

@@ -250,6 +250,16 @@ func (k *Store) appendChunk(req *rpc.RecordRequest) error {
 		return fleet.Errorf(fleet.Unavailable, "%s has no disk space for recordings", k.host.Name()).WithHint(roomHint)
 	}
 
+	if err := k.writeChunk(path, req); err != nil {
+		return err
+	}
+	k.last[req.Command] = req.N + 1
+	k.used.Add(int64(len(req.Sealed)) + sessioncast.FrameHead)
+	return nil
+}
+
+// writeChunk appends a chunk to the file at path. The caller holds mu.
+func (k *Store) writeChunk(path string, req *rpc.RecordRequest) error {
 	if err := os.MkdirAll(k.dir(), 0o700); err != nil {
 		return fmt.Errorf("store the recording: %w", err)
 	}
@@ -259,20 +269,20 @@ func (k *Store) appendChunk(req *rpc.RecordRequest) error {
 	}
 
 	info, err := f.Stat()
-	if err == nil && info.Size()+int64(len(req.Sealed)) > maxLength {
+	if err != nil {
+		return fmt.Errorf("store the recording: %w", errors.Join(err, f.Close()))
+	}
+	if info.Size()+int64(len(req.Sealed)) > maxLength {
 		return errors.Join(fleet.Errorf(fleet.TooLarge, "the recording is over %d MiB", maxLength>>20), f.Close())
 	}
-	if err == nil {
-		if err = wire.WriteFrame(f, sessioncast.Frame(req.N, req.Sealed)); err != nil {
-			err = errors.Join(err, f.Truncate(info.Size())) // a partial chunk would hide all later ones
-		}
+
+	if err := wire.WriteFrame(f, sessioncast.Frame(req.N, req.Sealed)); err != nil {
+		truncateErr := f.Truncate(info.Size()) // a partial chunk would hide all later ones
+		return fmt.Errorf("store the recording: %w", errors.Join(err, truncateErr, f.Close()))
 	}
-	if err = errors.Join(err, f.Close()); err != nil {
+	if err := f.Close(); err != nil {
 		return fmt.Errorf("store the recording: %w", err)
 	}
-
-	k.last[req.Command] = req.N + 1
-	k.used.Add(int64(len(req.Sealed)) + sessioncast.FrameHead)
 	return nil
 }
 
@@ -348,43 +358,54 @@ type merged struct {
 }
 
 // merge writes the chunks of all voters in order, each once.
-func (k *Store) merge(ctx context.Context, id fleet.CommandID, to io.Writer) (m merged, err error) {
-	var parts []*part
+func (k *Store) merge(ctx context.Context, id fleet.CommandID, to io.Writer) (merged, error) {
+	parts, m, err := k.openParts(ctx, id)
+	if err != nil {
+		return m, err
+	}
 	defer func() {
 		for _, p := range parts {
-			if p.err != nil && p.err != io.EOF {
-				m.failures = append(m.failures, p.err)
-			}
 			_ = p.r.Close() // read-only
 		}
 	}()
 
-	var missing error
-	add := func(r io.ReadCloser, err error) {
-		if err != nil {
-			missing = cmp.Or(missing, err)
-			if fleet.KindOf(err) != fleet.NotFound {
-				m.failures = append(m.failures, err)
-			}
-			return
+	m.gap, err = writeInOrder(parts, to)
+	for _, p := range parts {
+		if p.err != nil && p.err != io.EOF {
+			m.failures = append(m.failures, p.err)
 		}
-		p := &part{r: r}
-		parts = append(parts, p)
-		p.advance()
+	}
+	return m, err
+}
+
+// openParts opens a recording on every voter that has it, and lists in m those that failed. If
+// none can supply it, the error is that of this voter.
+func (k *Store) openParts(ctx context.Context, id fleet.CommandID) (parts []*part, m merged, _ error) {
+	local, localErr := k.open(id)
+	if localErr == nil {
+		parts = append(parts, newPart(local))
+	} else if fleet.KindOf(localErr) != fleet.NotFound {
+		m.failures = append(m.failures, localErr)
 	}
 
-	add(k.open(id))
 	for _, voter := range k.host.OtherVoters() {
 		r, err := rpc.MethodReadRecord.Call(ctx, k.host.QuorumRPC(), rpc.QuorumHost(voter), rpc.RecordHead{Command: id}, nil)
-		add(r, err)
-		if err != nil && fleet.KindOf(err) != fleet.NotFound {
+		if err == nil {
+			parts = append(parts, newPart(r))
+		} else if fleet.KindOf(err) != fleet.NotFound {
+			m.failures = append(m.failures, err)
 			m.unreachable = append(m.unreachable, voter)
 		}
 	}
-	if len(parts) == 0 {
-		return m, missing
-	}
 
+	if len(parts) == 0 {
+		return nil, m, localErr
+	}
+	return parts, m, nil
+}
+
+// writeInOrder writes each chunk of the parts once. gap reports whether it had to skip a number.
+func writeInOrder(parts []*part, to io.Writer) (gap bool, _ error) {
 	for n := uint32(0); ; n++ {
 		var first *part // has the lowest chunk that has not been written
 		for _, p := range parts {
@@ -396,15 +417,15 @@ func (k *Store) merge(ctx context.Context, id fleet.CommandID, to io.Writer) (m 
 			}
 		}
 		if first == nil {
-			return m, nil
+			return gap, nil
 		}
 
 		if first.n > n {
-			m.gap = true
+			gap = true
 		}
 		n = first.n
 		if err := wire.WriteFrame(to, sessioncast.Frame(n, first.sealed)); err != nil {
-			return m, err
+			return gap, err
 		}
 	}
 }
@@ -415,6 +436,13 @@ type part struct {
 	n      uint32
 	sealed []byte
 	err    error
+}
+
+// newPart returns a part that is positioned at its first chunk.
+func newPart(r io.ReadCloser) *part {
+	p := &part{r: r}
+	p.advance()
+	return p
 }
 
 func (p *part) advance() { p.n, p.sealed, p.err = sessioncast.ReadFrame(p.r) }

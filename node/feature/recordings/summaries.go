@@ -146,13 +146,7 @@ func (k *Store) backfill(ctx context.Context) error {
 		}
 	}
 
-	stages := map[fleet.CommandID]int{}
-	days, err := k.index.days()
-	for _, date := range days {
-		err = errors.Join(err, k.index.scan(date+longTerm, "", func(s *fleet.SessionSummary) {
-			stages[s.CommandId] = max(stages[s.CommandId], stage(s))
-		}))
-	}
+	stages, err := k.index.longTermStages()
 	if err != nil {
 		return err
 	}
@@ -173,6 +167,19 @@ func (k *Store) backfill(ctx context.Context) error {
 		}
 	}
 	return nil
+}
+
+// longTermStages returns the highest stage of each recorded or emergency session.
+func (x *index) longTermStages() (map[fleet.CommandID]int, error) {
+	stages := map[fleet.CommandID]int{}
+	days, err := x.days()
+	for _, date := range days {
+		scanErr := x.scan(date+longTerm, "", func(s *fleet.SessionSummary) {
+			stages[s.CommandId] = max(stages[s.CommandId], stage(s))
+		})
+		err = errors.Join(err, scanErr)
+	}
+	return stages, err
 }
 
 // List merges one page of summaries from all voters.

@@ -67,17 +67,7 @@ func (db Database) LookUpID(ctx context.Context, s *converge.Step, database, nam
 		return -1, nil
 	}
 
-	record, err := db.localRecord(database, fieldName, name)
-	if record == nil && err == nil && s.Host.LookPath("getent") != "" {
-		var out string
-		out, err = s.Read(ctx, "getent", database, "--", name)
-		if converge.ExitCode(err) == 2 { // not found
-			err = nil
-		}
-		found, _, _ := strings.Cut(out, ":") // a directory may spell it differently
-		record = findRecord(out, fieldName, found)
-	}
-
+	record, err := db.lookUpRecord(ctx, s, database, name)
 	switch {
 	case err != nil:
 		return 0, err
@@ -92,6 +82,25 @@ func (db Database) LookUpID(ctx context.Context, s *converge.Step, database, nam
 		return 0, fmt.Errorf("%s: %.64q has an invalid ID", database, name)
 	}
 	return id, nil
+}
+
+// lookUpRecord finds a name in a local database, or else with getent. It returns nil if there is none.
+func (db Database) lookUpRecord(ctx context.Context, s *converge.Step, database, name string) ([]string, error) {
+	record, err := db.localRecord(database, fieldName, name)
+	if err != nil {
+		return nil, err
+	}
+	if record != nil || s.Host.LookPath("getent") == "" {
+		return record, nil
+	}
+
+	const exitNotFound = 2
+	out, err := s.Read(ctx, "getent", database, "--", name)
+	if err != nil && converge.ExitCode(err) != exitNotFound {
+		return nil, err
+	}
+	spelling, _, _ := strings.Cut(out, ":") // a directory may spell the name differently
+	return findRecord(out, fieldName, spelling), nil
 }
 
 // What the host remembers about an account, to restore it later.

@@ -68,12 +68,17 @@ func mergeKeys(old string, keys []string, exclusive bool) (content string, added
 // everyone, because sshd reads it as the user.
 func openUserEntry(path string, kind uint32, uid int) (*safefile.Entry, error) {
 	e, err := safefile.Open(path, false)
-	switch {
-	case err != nil || e.Kind() == 0:
+	if err != nil {
 		return e, err
+	}
+	if e.Kind() == 0 {
+		return e, nil // it does not exist, and the caller may create it
+	}
+
+	switch {
 	case e.Kind() != kind:
 		err = fmt.Errorf("%s is %s, not %s", path, safefile.KindName(e.Kind()), safefile.KindName(kind))
-	case int(e.Stat.Uid) != uid && e.Stat.Mode&0o004 == 0:
+	case int(e.Stat.Uid) != uid && e.Stat.Mode&unix.S_IROTH == 0:
 		err = fmt.Errorf("%s belongs to user ID %d, so sshd cannot read it", path, e.Stat.Uid)
 	default:
 		err = e.CheckLinks()
@@ -146,8 +151,11 @@ func (u *userSpec) cleanOtherKeyFiles(s *converge.Step, primary string, others, 
 // readKeys opens a file of keys, which need not exist.
 func readKeys(path string, uid int) (*safefile.Entry, string, error) {
 	e, err := openUserEntry(path, unix.S_IFREG, uid)
-	if err != nil || e.Kind() == 0 {
+	if err != nil {
 		return e, "", err
+	}
+	if e.Kind() == 0 {
+		return e, "", nil
 	}
 
 	content, err := e.Content(maxKeysFile + 1)
@@ -194,8 +202,12 @@ func ensureKeyDirs(s *converge.Step, home, file string, uid, gid int) (exist boo
 		if c != '/' || i == 0 {
 			continue
 		}
-		if exists, err := ensureKeyDir(s, filepath.Join(home, file[:i]), uid, gid); err != nil || !exists {
+		exists, err := ensureKeyDir(s, filepath.Join(home, file[:i]), uid, gid)
+		if err != nil {
 			return false, err
+		}
+		if !exists {
+			return false, nil
 		}
 	}
 	return true, nil
@@ -207,8 +219,12 @@ func (u *userSpec) addKeys(s *converge.Step, path, home string, uid, gid int) er
 	relative, inHome := strings.CutPrefix(path, home+"/")
 	if inHome || filepath.Dir(path) == "/.ssh" { // the prefix does not match if home is "/"
 		perms = safefile.Permissions{UID: uid, GID: gid, Mode: 0o600}
-		if exist, err := ensureKeyDirs(s, home, relative, uid, gid); err != nil || !exist {
+		exist, err := ensureKeyDirs(s, home, relative, uid, gid)
+		if err != nil {
 			return err
+		}
+		if !exist {
+			return nil // check mode reports a missing directory without creating it
 		}
 	}
 
@@ -239,7 +255,8 @@ func (u *userSpec) addKeys(s *converge.Step, path, home string, uid, gid int) er
 	return s.Change(what, func() error { return e.Write([]byte(content), perms, nil) })
 }
 
-// removeKeys removes the lines that addKeys would, and adds none.
+// removeKeys removes the lines that addKeys would, and adds none. If other accounts share the
+// file, it fails instead of editing it.
 func (u *userSpec) removeKeys(s *converge.Step, path string, uid int, shared bool) error {
 	e, old, err := readKeys(path, uid)
 	if err != nil {

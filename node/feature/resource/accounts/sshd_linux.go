@@ -22,7 +22,8 @@ import (
 
 const maxIncludeDepth = 16 // as in sshd
 
-// Which of the user's connections a line applies to.
+// Which of the user's connections a line applies to. The order is from narrow to wide, so the
+// scope of a nested block is the minimum of its own and the outer one.
 const (
 	matchNever = iota
 	matchSometimes
@@ -36,27 +37,29 @@ type sshdConfig struct {
 	user   string
 	groups func() []string
 
-	files       [matchGlobal + 1][]string // AuthorizedKeysFile
+	files       [matchGlobal + 1][]string // AuthorizedKeysFile, by scope
 	personal    bool                      // files[matchAlways] is from a block for this user alone
 	strictModes string
 }
 
-func (db Database) readSSHDConfig(ctx context.Context, s *converge.Step, user string) (c *sshdConfig, err error) {
-	c = &sshdConfig{db: db, user: user}
+// readSSHDConfig returns the settings of sshd that apply to a user.
+func (db Database) readSSHDConfig(ctx context.Context, s *converge.Step, user string) (*sshdConfig, error) {
+	c := &sshdConfig{db: db, user: user}
 
-	// Only "Match Group" needs the groups. If the lookup fails during parse, err is set.
+	// Only "Match Group" needs the groups, so parse looks them up on demand.
+	var groupsErr error
 	c.groups = sync.OnceValue(func() []string {
-		var out string
-		out, err = s.Read(ctx, "id", "-Gn", "--", user)
+		out, err := s.Read(ctx, "id", "-Gn", "--", user)
+		groupsErr = err
 		return strings.Fields(out)
 	})
 
-	text, missing := os.ReadFile(filepath.Join(db.Dir, "ssh/sshd_config"))
-	if missing != nil {
+	text, err := os.ReadFile(filepath.Join(db.Dir, "ssh/sshd_config"))
+	if err != nil {
 		text, _ = os.ReadFile(filepath.Join("/usr", db.Dir, "ssh/sshd_config")) // SUSE's; without sshd, the defaults apply
 	}
 	c.parse(string(text), matchGlobal, 0)
-	return c, err
+	return c, groupsErr
 }
 
 // parse reads one file. For an included file, outer is the scope of the Include line.
@@ -163,24 +166,38 @@ func matchesPatterns(list string, names ...string) (found bool) {
 	return found
 }
 
+// alwaysReadFiles returns the patterns of AuthorizedKeysFile that do not depend on the connection.
+// A Match block overrides the global setting, which overrides sshd's default.
+func (c *sshdConfig) alwaysReadFiles() []string {
+	switch {
+	case c.files[matchAlways] != nil:
+		return c.files[matchAlways]
+	case c.files[matchGlobal] != nil:
+		return c.files[matchGlobal]
+	}
+	return []string{".ssh/authorized_keys", ".ssh/authorized_keys2"}
+}
+
+// expandTilde resolves a leading "~/". sshd expands it as root, whoever logs in.
+func (c *sshdConfig) expandTilde(pattern string) string {
+	rest, ok := strings.CutPrefix(pattern, "~/")
+	if !ok {
+		return pattern
+	}
+	if c.user == "root" {
+		return rest // relative to the user's home directory
+	}
+	return "/root/" + rest
+}
+
 // keyFiles returns the file to add keys to, if there is one, the user's other files, and the
 // files that other accounts can use too.
 func (c *sshdConfig) keyFiles(account []string) (primary string, others, shared []string) {
-	always := []string{".ssh/authorized_keys", ".ssh/authorized_keys2"}
-	for _, files := range [][]string{c.files[matchGlobal], c.files[matchAlways]} {
-		if files != nil {
-			always = files
-		}
-	}
-
+	always := c.alwaysReadFiles()
 	home := account[fieldHome]
 	tokens := strings.NewReplacer("%%", "%", "%h", home, "%u", c.user, "%U", account[fieldID])
 	for i, pattern := range slices.Concat(always, c.files[matchSometimes]) {
-		if rest, ok := strings.CutPrefix(pattern, "~/"); ok && c.user == "root" { // sshd expands it as root
-			pattern = rest
-		} else if ok {
-			pattern = "/root/" + rest
-		}
+		pattern = c.expandTilde(pattern)
 		path := filepath.Clean(tokens.Replace(pattern))
 		if !filepath.IsAbs(path) {
 			path = filepath.Join(home, path)
@@ -233,10 +250,10 @@ func (c *sshdConfig) checkAccess(file, home string, uid int) error {
 }
 
 func (c *sshdConfig) othersCanWrite(st *unix.Stat_t) bool {
-	if st.Mode&0o002 != 0 {
+	if st.Mode&unix.S_IWOTH != 0 {
 		return true
 	}
-	return st.Mode&0o020 != 0 && !c.trustsGroup(fmt.Sprint(st.Gid))
+	return st.Mode&unix.S_IWGRP != 0 && !c.trustsGroup(fmt.Sprint(st.Gid))
 }
 
 // deniesEntry reports whether st is a directory that the user cannot enter, whatever their groups.
@@ -245,9 +262,9 @@ func deniesEntry(st *unix.Stat_t, uid int) bool {
 		return false
 	}
 	if int(st.Uid) == uid {
-		return st.Mode&0o100 == 0
+		return st.Mode&unix.S_IXUSR == 0
 	}
-	return st.Mode&0o011 == 0
+	return st.Mode&(unix.S_IXGRP|unix.S_IXOTH) == 0
 }
 
 // trustsGroup reports whether a group may have write access. Debian's sshd allows that if the

@@ -31,6 +31,8 @@ type userSpec struct {
 	absent, system, exclusive, lock, unlock      bool
 }
 
+// userName matches a name of up to 32 characters. It cannot start with "." or "-", and only its
+// last character can be "$".
 var userName = sync.OnceValue(func() *regexp.Regexp {
 	return regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9_.-]{0,30}[A-Za-z0-9_.$-]?$`)
 })
@@ -306,6 +308,8 @@ func (u *userSpec) leaveGroups(ctx context.Context, s *converge.Step, account []
 	return nil
 }
 
+// creationOptions adds the options that only useradd takes to args. Except in check mode, it also
+// writes the note earlierGroup.
 func (u *userSpec) creationOptions(s *converge.Step, args []string) ([]string, error) {
 	if u.system {
 		args = append(args, "-r")
@@ -320,8 +324,11 @@ func (u *userSpec) creationOptions(s *converge.Step, args []string) ([]string, e
 		fmt.Fprintf(s.Stderr, "warning: %s gets the existing group of that name, and whatever access it gives; set group to choose another\n", u.name)
 	}
 
-	if err != nil || s.Check {
+	if err != nil {
 		return args, err
+	}
+	if s.Check {
+		return args, nil
 	}
 
 	// Record whether the group predates the user, so that remove can restore it.
@@ -331,10 +338,14 @@ func (u *userSpec) creationOptions(s *converge.Step, args []string) ([]string, e
 	return args, noteAccount(s, earlierGroup, u.name, group[fieldID])
 }
 
-// remove restores a group of the user's name that existed before the user. userdel deletes it.
+// remove deletes the account. userdel also deletes the group of the same name, so remove restores
+// that group if it existed before the user.
 func (u *userSpec) remove(ctx context.Context, s *converge.Step) error {
-	if err := u.change(ctx, s, "remove", "userdel"); err != nil || s.Check {
+	if err := u.change(ctx, s, "remove", "userdel"); err != nil {
 		return err
+	}
+	if s.Check {
+		return nil
 	}
 
 	group, err := u.db.localRecord("group", fieldName, u.name)
@@ -374,26 +385,39 @@ func (u *userSpec) ensurePassword(ctx context.Context, s *converge.Step) error {
 		}
 	}
 
-	var args []string
-	if u.unlock && marked && hash != "" { // without a hash, the password would become empty
-		args = append(args, "-U")
-	}
-	if u.unlock && expired {
-		args = append(args, "-e", accountNote(s, earlierExpiry, u.name))
-	}
-
 	switch {
-	case len(args) > 0:
-		return u.change(ctx, s, "unlock", "usermod", args...)
+	case u.unlock:
+		removeMark := marked && hash != "" // without a hash, the password would become empty
+		return u.unlockAccount(ctx, s, removeMark, expired)
 	case u.lock && !(marked && expired):
-		if !expired && !s.Check {
-			if err := noteAccount(s, earlierExpiry, u.name, shadow[fieldExpires]); err != nil {
-				return fmt.Errorf("%s: record the expiry date: %w", s.Subject, err)
-			}
-		}
-		return u.change(ctx, s, "lock", "usermod", "-L", "-e", "1970-01-02")
+		return u.lockAccount(ctx, s, shadow[fieldExpires])
 	}
 	return nil
+}
+
+// unlockAccount removes the selected parts of a lock, if any.
+func (u *userSpec) unlockAccount(ctx context.Context, s *converge.Step, removeMark, restoreExpiry bool) error {
+	var args []string
+	if removeMark {
+		args = append(args, "-U")
+	}
+	if restoreExpiry {
+		args = append(args, "-e", accountNote(s, earlierExpiry, u.name))
+	}
+	if len(args) == 0 {
+		return nil
+	}
+	return u.change(ctx, s, "unlock", "usermod", args...)
+}
+
+// lockAccount sets both parts of a lock, after saving the current expiry day for unlockAccount.
+func (u *userSpec) lockAccount(ctx context.Context, s *converge.Step, expiry string) error {
+	if expiry != lockedSince && !s.Check {
+		if err := noteAccount(s, earlierExpiry, u.name, expiry); err != nil {
+			return fmt.Errorf("%s: record the expiry date: %w", s.Subject, err)
+		}
+	}
+	return u.change(ctx, s, "lock", "usermod", "-L", "-e", "1970-01-02") // lockedSince as a date
 }
 
 // setPassword stores u.hash. It is passed on stdin, because every user can read a command line.
