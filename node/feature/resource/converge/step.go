@@ -94,10 +94,13 @@ func (s *Step) Texts(name string) ([]string, error) {
 // Text returns an input that is one value; "" if it is absent.
 func (s *Step) Text(name string) (string, error) {
 	texts, err := s.Texts(name)
+	if err != nil {
+		return "", err
+	}
 	if len(texts) > 1 {
 		return "", fmt.Errorf("input %s: expected one value", name)
 	}
-	return strings.Join(texts, ""), err
+	return strings.Join(texts, ""), nil
 }
 
 // Choice returns an input that has Choices in the action's descriptor.
@@ -107,21 +110,28 @@ func (s *Step) Choice(name, absent string) (string, error) {
 
 func (s *Step) oneOf(name, absent string, words []string) (string, error) {
 	text, err := s.Text(name)
+	if err != nil {
+		return absent, err
+	}
+
 	text = strings.ToLower(strings.TrimSpace(text))
 	if text == "" {
-		return absent, err
+		return absent, nil
 	}
 	if !slices.Contains(words, text) {
 		return "", fmt.Errorf("input %s: invalid value %.40q: expected %s", name, text, strings.Join(words, ", "))
 	}
-	return text, err
+	return text, nil
 }
 
 // Flag returns an input that is true or false.
 func (s *Step) Flag(name string, absent bool) (bool, error) {
 	word, err := s.oneOf(name, "", actions.Flag)
-	if word == "" {
+	if err != nil {
 		return absent, err
 	}
-	return word == "true" || word == "yes", err
+	if word == "" {
+		return absent, nil
+	}
+	return word == "true" || word == "yes", nil
 }

@@ -58,35 +58,68 @@ func SkipUnsupported(s *converge.Step) error {
 
 // Ensure makes one pass of aws:domainJoin.
 func (a *Action) Ensure(ctx context.Context, s *converge.Step) error {
-	forAWS := writtenForAWS(s)
+	if a.NetSetup == nil && writtenForAWS(s) {
+		return a.ensureWithoutCredentials(ctx, s)
+	}
+
 	d, err := a.readDomain(s)
-	if err == nil && !forAWS {
-		err = s.CheckInputs()
-	}
-	if a.NetSetup != nil {
-		if err != nil {
-			return err
-		}
-		return d.ensureWindowsMember(ctx, a.NetSetup)
-	}
-
-	var realms []realm
-	if err == nil && s.Host.LookPath("realm") != "" {
-		realms, err = d.realms(ctx, "list")
-	}
-	i := slices.IndexFunc(realms, func(r realm) bool { return strings.EqualFold(r.domain, d.name) })
-
-	// Unless the host is already a member, a step written for AWS is skipped, even if err is set.
-	switch {
-	case forAWS && (i < 0 || realms[i].client != "sssd"):
-		if s.Step.Old { // schemas before 2.2 have no skipped steps
-			return errors.New(string(noCredentials))
-		}
-		return noCredentials
-	case err != nil:
+	if err != nil {
 		return err
 	}
+	if !writtenForAWS(s) {
+		if err := s.CheckInputs(); err != nil {
+			return err
+		}
+	}
 
+	if a.NetSetup != nil {
+		return d.ensureWindowsMember(ctx, a.NetSetup)
+	}
+	return d.ensureLinuxMember(ctx)
+}
+
+// ensureWithoutCredentials handles a step that was written for AWS, on Linux. Such a step cannot
+// join a domain, so it is skipped unless the host is known to be a member already.
+func (a *Action) ensureWithoutCredentials(ctx context.Context, s *converge.Step) error {
+	var notMember error = noCredentials
+	if s.Step.Old { // schemas before 2.2 have no skipped steps
+		notMember = errors.New(string(noCredentials))
+	}
+
+	d, err := a.readDomain(s)
+	if err != nil {
+		return notMember
+	}
+	realms, err := d.joinedRealms(ctx)
+	if err != nil {
+		return notMember
+	}
+	if i := slices.IndexFunc(realms, d.isRealm); i < 0 || realms[i].client != "sssd" {
+		return notMember
+	}
+
+	s.Subject = "domain " + d.name
+	return d.keepMember(ctx)
+}
+
+// joinedRealms returns the realms that the host is a member of. Without realmd, there are none.
+func (d *domain) joinedRealms(ctx context.Context) ([]realm, error) {
+	if d.step.Host.LookPath("realm") == "" {
+		return nil, nil
+	}
+	return d.realms(ctx, "list")
+}
+
+func (d *domain) isRealm(r realm) bool { return strings.EqualFold(r.domain, d.name) }
+
+func (d *domain) ensureLinuxMember(ctx context.Context) error {
+	realms, err := d.joinedRealms(ctx)
+	if err != nil {
+		return err
+	}
+	i := slices.IndexFunc(realms, d.isRealm)
+
+	s := d.step
 	s.Subject = "domain " + d.name
 	switch {
 	case len(realms) == 0:
@@ -128,7 +161,11 @@ func (d *domain) keepMember(ctx context.Context) error {
 		return nil
 	}
 
-	if _, err := d.step.Read(ctx, "systemctl", "is-active", "--quiet", "sssd.service"); converge.ExitCode(err) <= 0 {
+	_, err = d.step.Read(ctx, "systemctl", "is-active", "--quiet", "sssd.service")
+	if err == nil {
+		return nil
+	}
+	if converge.ExitCode(err) <= 0 { // systemctl did not finish, so the state is unknown
 		return err
 	}
 	return d.step.Change("start sssd", func() error { return d.restartSSSD(ctx) })
@@ -238,8 +275,11 @@ func (d *domain) rejoin(ctx context.Context, account string) error {
 		args = append(args, "--domain-ou="+d.ou)
 	}
 
-	if err := d.runWithPassword(ctx, "adcli", args); err != nil || d.step.Host.LookPath("systemctl") == "" {
+	if err := d.runWithPassword(ctx, "adcli", args); err != nil {
 		return err
+	}
+	if d.step.Host.LookPath("systemctl") == "" {
+		return nil
 	}
 	return d.restartSSSD(ctx)
 }

@@ -6,7 +6,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"maps"
 	"os"
 	"path"
 	"slices"
@@ -40,10 +39,10 @@ func (tx *transaction) checkHealth(ctx context.Context) error {
 
 // runChecks runs each distinct command that the steps have in an input.
 func (tx *transaction) runChecks(ctx context.Context, input string, commandOf func(*fileStep) string) error {
-	done := map[string]bool{"": true}
+	done := map[string]bool{}
 	for _, s := range tx.steps {
 		command := commandOf(s)
-		if done[command] {
+		if command == "" || done[command] {
 			continue
 		}
 		done[command] = true
@@ -71,6 +70,7 @@ func (s *fileStep) rejection(ctx context.Context, input string, code int, output
 		fmt.Fprintln(s.step.Stderr, output)
 	}
 
+	// The summary is the first line that sounds like an error, or else the last one with a word.
 	summary := output
 	for line := range strings.Lines(output) {
 		if word.MatchString(line) {
@@ -86,12 +86,17 @@ func (s *fileStep) rejection(ctx context.Context, input string, code int, output
 var (
 	daemonReload = []string{"systemctl", "daemon-reload"}
 
+	// unitDir matches a path in a directory of systemd's units. It captures the next name in the
+	// path, which is a unit or its drop-in directory.
 	unitDir = lazyregexp.New(`^/(?:etc|run|lib|usr/lib|usr/local/lib)/systemd/system(?:/([^/]+)|$)`)
 
 	// ignoredSetting matches systemd's messages about a line that has no effect.
 	ignoredSetting = lazyregexp.New(`(?i)failed to|invalid|unknown|missing|outside of section|not absolute`)
 	unknownKey     = lazyregexp.New(`Unknown (?:key|key name|lvalue) '(\w+)'`)
-	startProgram   = lazyregexp.New(`(?m)^\s*ExecStart\w*\s*=\s*[+!@:]*(/[\w./+-]+)(?:\s|$)`)
+
+	// startProgram captures the absolute path of the program in ExecStart, ExecStartPre or
+	// ExecStartPost. It omits commands with the prefix "-", which are allowed to fail.
+	startProgram = lazyregexp.New(`(?m)^\s*ExecStart\w*\s*=\s*[+!@:]*(/[\w./+-]+)(?:\s|$)`)
 )
 
 // isUnitPath reports whether a running systemd reads units from a path.
@@ -172,19 +177,35 @@ func (tx *transaction) checkPrograms(ctx context.Context, s *fileStep) error {
 			continue
 		}
 
-		text, _ := os.ReadFile(file) // it may be a directory, or removed
-		for _, m := range startProgram.FindAllStringSubmatch(string(text), -1) {
-			if info, err := os.Stat(m[1]); err == nil && info.Mode()&0o111 != 0 {
-				continue
-			}
-			u, err := services.Systemd(s.step).Show(ctx, "RootDirectory,RootImage,BindPaths,BindReadOnlyPaths", s.service.unit)
-			if err != nil || strings.Join(slices.Collect(maps.Values(u)), "") != "" { // the service sees other files
-				return err
-			}
-			return fmt.Errorf("%s: %s is missing or not executable", file, m[1])
+		program := missingProgram(file)
+		if program == "" {
+			continue
 		}
+
+		mounts, err := services.Systemd(s.step).Show(ctx, "RootDirectory,RootImage,BindPaths,BindReadOnlyPaths", s.service.unit)
+		if err != nil {
+			return err
+		}
+		for _, value := range mounts {
+			if value != "" { // the service has its own view of the file system, where the program may exist
+				return nil
+			}
+		}
+		return fmt.Errorf("%s: %s is missing or not executable", file, program)
 	}
 	return nil
+}
+
+// missingProgram returns the first program that a unit file starts and that cannot be executed, or "".
+func missingProgram(unitFile string) string {
+	text, _ := os.ReadFile(unitFile) // it may be a directory, or removed
+	for _, match := range startProgram.FindAllStringSubmatch(string(text), -1) {
+		program := match[1]
+		if info, err := os.Stat(program); err != nil || info.Mode()&0o111 == 0 {
+			return program
+		}
+	}
+	return ""
 }
 
 // journalCause returns the first message since a time in which the service names a changed file.

@@ -27,7 +27,8 @@ const (
 	maxDiffLines = 200
 )
 
-// credential matches a line that seems to contain a password, token or key.
+// credential matches a line that seems to contain a password, token or key: a setting with such a
+// name, a bearer token, a URL with a password, a crypt hash such as $6$, or a long run of base64.
 var credential = lazyregexp.New(`(?i)(pass(word|wd|phrase)?|pwd|secret|token|key|credentials?|community)["']?[\s:=,>]|bearer |://[^/\s]*:[^/\s]*@|\$\w+\$|[a-z0-9+=]{24}`)
 
 var privateKey = lazyregexp.New(`(?s)-----BEGIN [A-Z ]*PRIVATE KEY.*?(-----END [A-Z ]*-----|$)`)
@@ -68,33 +69,43 @@ func (s *fileStep) printDiff(e *safefile.Entry, next []byte, own content) {
 	}
 }
 
+// maskedLines maps each line of c to how a diff shows it, without secrets or private keys.
+func (c content) maskedLines() map[string]string {
+	text := privateKey.ReplaceAllStringFunc(c.masked, func(key string) string {
+		return anyLine.ReplaceAllString(key, "(hidden)")
+	})
+	masked := strings.Split(text, "\n")
+
+	shown := map[string]string{}
+	for i, line := range strings.Split(string(c.bytes), "\n") {
+		// If a line occurs twice, a masked form wins.
+		if key := strings.TrimSuffix(line, "\r"); shown[key] == "" || masked[i] != line {
+			shown[key] = strings.TrimSuffix(masked[i], "\r")
+		}
+	}
+	return shown
+}
+
 // maskDiff hides secrets, and lines of the old file unless it is public. It merges the runs of
 // equal lines that result.
 func maskDiff(diff []string, own content, public bool) (lines []string) {
-	text := privateKey.ReplaceAllStringFunc(own.masked, func(key string) string { return anyLine.ReplaceAllString(key, "(hidden)") })
-	masked := strings.Split(text, "\n")
-
-	// known maps each of the step's own lines to how it is shown. If a line occurs twice, a masked form wins.
-	known := map[string]string{}
-	for i, line := range strings.Split(string(own.bytes), "\n") {
-		if key := strings.TrimSuffix(line, "\r"); known[key] == "" || masked[i] != line {
-			known[key] = strings.TrimSuffix(masked[i], "\r")
-		}
-	}
-
+	ownLines := own.maskedLines()
 	for _, line := range diff {
-		text, _, _ := strings.Cut(line[1:], "\n")
+		sign, rest := line[:1], line[1:] // the sign is "+", "-", " ", or "@" in a hunk header
+		text, _, _ := strings.Cut(rest, "\n")
 		text = strings.TrimSuffix(text, "\r")
-		shown, isOwn := known[text]
+
+		shown, isOwn := ownLines[text]
 		harmless := !isOwn && public && !credential.MatchString(text)
-		if line[0] == '@' || shown == text || harmless {
+		if sign == "@" || shown == text || harmless {
 			lines = append(lines, line)
 			continue
 		}
 
-		line = line[:1] + cmp.Or(shown, "(hidden)")
-		if line != lines[len(lines)-1] {
-			lines = append(lines, line)
+		// A diff starts with a hunk header, so there is always a previous line.
+		masked := sign + cmp.Or(shown, "(hidden)")
+		if masked != lines[len(lines)-1] {
+			lines = append(lines, masked)
 		}
 	}
 	return lines

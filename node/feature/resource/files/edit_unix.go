@@ -70,27 +70,34 @@ func ensureEdit(ctx context.Context, s *fileStep, input string, edit func(*lines
 }
 
 // edited returns the result of applying edit to the entry's content.
-func edited(e *safefile.Entry, edit func(old []byte) ([]byte, error)) (b []byte, err error) {
-	switch {
-	case e.Kind() == 0:
-	case e.Kind() == unix.S_IFLNK:
-		err = fmt.Errorf("it is a symbolic link; edit its target, %.200s", e.Target)
-	case e.Kind() != unix.S_IFREG || e.Stat.Size > maxSavedFile:
-		err = fmt.Errorf("expected a regular file of at most %d MiB", maxSavedFile>>20)
-	default:
-		b, err = e.Content(maxSavedFile)
-		if slices.Contains(b, 0) {
-			err = errors.New("it is not a text file, or is encoded as UTF-16")
-		}
-	}
-
-	if err == nil {
-		b, err = edit(b)
-	}
+func edited(e *safefile.Entry, edit func(old []byte) ([]byte, error)) ([]byte, error) {
+	old, err := editableText(e)
 	if err != nil {
 		return nil, fmt.Errorf("file %s: %w", e.Path, err)
 	}
-	return b, nil
+	next, err := edit(old)
+	if err != nil {
+		return nil, fmt.Errorf("file %s: %w", e.Path, err)
+	}
+	return next, nil
+}
+
+// editableText returns the content of a text file, or nil if the entry does not exist.
+func editableText(e *safefile.Entry) ([]byte, error) {
+	switch {
+	case e.Kind() == 0:
+		return nil, nil
+	case e.Kind() == unix.S_IFLNK:
+		return nil, fmt.Errorf("it is a symbolic link; edit its target, %.200s", e.Target)
+	case e.Kind() != unix.S_IFREG || e.Stat.Size > maxSavedFile:
+		return nil, fmt.Errorf("expected a regular file of at most %d MiB", maxSavedFile>>20)
+	}
+
+	text, err := e.Content(maxSavedFile)
+	if slices.Contains(text, 0) {
+		return nil, errors.New("it is not a text file, or is encoded as UTF-16")
+	}
+	return text, err
 }
 
 // lines is a text in which every line keeps its ending.
@@ -139,16 +146,27 @@ func (t *lines) replace(from, to int, with ...string) {
 	}
 }
 
+// lastMatch returns the index of the last line that matches anchor, which may be nil, or -1.
+func (t *lines) lastMatch(anchor *regexp.Regexp) int {
+	if anchor == nil {
+		return -1
+	}
+	for i, line := range slices.Backward(t.all) {
+		if anchor.MatchString(bare(line)) {
+			return i
+		}
+	}
+	return -1
+}
+
 // insert adds lines at the last match of the anchor, or else at the end.
 func (t *lines) insert(in document.Edit, added ...string) {
 	at := len(t.all)
-	for offset, anchor := range []*regexp.Regexp{in.Before, in.After} {
-		if anchor == nil {
-			continue
-		}
-		if found := t.find(anchor.MatchString); len(found) > 0 {
-			at = found[len(found)-1] + offset
-		}
+	if i := t.lastMatch(in.Before); i >= 0 {
+		at = i
+	}
+	if i := t.lastMatch(in.After); i >= 0 {
+		at = i + 1
 	}
 	if in.AtStart {
 		at = 0
@@ -166,7 +184,9 @@ func (t *lines) setLine(in document.Edit, line string) {
 	case in.Absent:
 		t.all = slices.DeleteFunc(t.all, func(l string) bool { return matches(bare(l)) })
 	case len(found) > 0:
-		if matches(line) { // otherwise each run would replace one more match
+		// If the new line matches too, only the last match is replaced. If it does not, all
+		// are, because otherwise each run would replace one more.
+		if matches(line) {
 			found = found[len(found)-1:]
 		}
 		for _, i := range found {

@@ -94,11 +94,15 @@ func (f *fileSpec) ensure(ctx context.Context, s *fileStep) error {
 	}
 	defer e.Close()
 
+	// An edit replaces f.bytes with the whole file. Masking needs the part that the step inserts.
 	own := f.content
 	if f.edit != nil {
 		f.bytes, err = edited(e, f.edit)
-		if f.bytes == nil {
+		if err != nil {
 			return err
+		}
+		if f.bytes == nil { // the file is missing, and stays so
+			return nil
 		}
 	}
 
@@ -143,7 +147,8 @@ func (f *fileSpec) validateAndApply(ctx context.Context, s *fileStep, e *safefil
 			return err
 		}
 		sameContent := !c.replace && f.kind != 0
-		return s.commitFile(f.path, func() (guard.SavedFile, error) { return saveEntry(e, sameContent) }, commit)
+		save := func() (guard.SavedFile, error) { return saveEntry(e, sameContent) }
+		return s.commitFile(f.path, save, commit)
 	})
 }
 
@@ -155,6 +160,7 @@ type fileChange struct {
 	fresh   bool // the new file takes no extended attributes, such as an ACL, from the old one
 }
 
+// compare returns the change that an entry needs. Its field what is empty if there is none.
 func (f *fileSpec) compare(e *safefile.Entry) (c fileChange, err error) {
 	insertsSecret := f.secret && f.edit != nil
 	othersHaveAccess := e.Stat.Mode&0o007 != 0
@@ -187,23 +193,28 @@ func (f *fileSpec) compare(e *safefile.Entry) (c fileChange, err error) {
 		}
 	}
 
-	has := e.Permissions()
-	c.to = f.permissionsAfter(has, e.Kind())
+	// Only a regular file or a directory is open, so a link is replaced even to change its owner.
 	c.replace = len(c.what) > 0 || f.kind == unix.S_IFLNK
-	if c.to.UID != has.UID {
-		c.what = append(c.what, fmt.Sprintf("set the owner (was %d)", has.UID))
+	c.to = f.permissionsAfter(e.Permissions(), e.Kind())
+	c.what = append(c.what, permissionChanges(e.Permissions(), c.to)...)
+	if len(c.what) == 0 {
+		return c, nil
 	}
-	if c.to.GID != has.GID {
-		c.what = append(c.what, fmt.Sprintf("set the group (was %d)", has.GID))
-	}
-	if c.to.Mode != has.Mode {
-		c.what = append(c.what, fmt.Sprintf("set the mode to %04o (was %04o)", c.to.Mode, has.Mode))
-	}
+	return c, e.CheckLinks()
+}
 
-	if len(c.what) > 0 {
-		err = e.CheckLinks()
+// permissionChanges describes each difference for the step's report.
+func permissionChanges(from, to safefile.Permissions) (what []string) {
+	if to.UID != from.UID {
+		what = append(what, fmt.Sprintf("set the owner (was %d)", from.UID))
 	}
-	return c, err
+	if to.GID != from.GID {
+		what = append(what, fmt.Sprintf("set the group (was %d)", from.GID))
+	}
+	if to.Mode != from.Mode {
+		what = append(what, fmt.Sprintf("set the mode to %04o (was %04o)", to.Mode, from.Mode))
+	}
+	return what
 }
 
 // isPlanted reports whether another user may have created the file in advance, to read a secret
@@ -230,7 +241,7 @@ func (f *fileSpec) replacePlanted(e *safefile.Entry) (fileChange, error) {
 func (f *fileSpec) initialPermissions(e *safefile.Entry) safefile.Permissions {
 	p := f.want
 	switch {
-	case p.Mode >= 0:
+	case p.Mode >= 0: // the step sets the mode
 	case f.secret && f.executable:
 		p.Mode = 0o700
 	case f.secret:
@@ -294,13 +305,19 @@ func (f *fileSpec) apply(e *safefile.Entry, c fileChange, install func(temporary
 	})
 }
 
+// runValidation runs the input validate on the temporary copy at path, if there is one.
 func (f *fileSpec) runValidation(ctx context.Context, s *fileStep, path string) error {
 	if s.validate == "" || path == "" {
 		return nil
 	}
 
+	// The path is passed as an argument, so that the shell does not interpret it.
 	script := strings.NewReplacer(`'%s'`, `"$1"`, `"%s"`, `"$1"`, `%s`, `"$1"`).Replace(s.validate)
 	stdout, err := s.step.Read(ctx, "sh", "-c", script, "validate", path)
+	if err == nil {
+		return nil
+	}
+
 	e, rejected := errors.AsType[*converge.ExitError](err)
 	switch {
 	case !rejected:
@@ -308,5 +325,6 @@ func (f *fileSpec) runValidation(ctx context.Context, s *fileStep, path string) 
 	case f.secret:
 		return fmt.Errorf("not changed: the validate command exited with code %d; its output is hidden because the content has a secret", e.Code)
 	}
-	return fmt.Errorf("not changed: %w", s.rejection(ctx, "validate", e.Code, strings.ReplaceAll(stdout+e.Stderr, path, f.path)))
+	output := strings.ReplaceAll(stdout+e.Stderr, path, f.path) // name the real file, not its copy
+	return fmt.Errorf("not changed: %w", s.rejection(ctx, "validate", e.Code, output))
 }

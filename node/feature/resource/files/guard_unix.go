@@ -36,6 +36,7 @@ var networkServices = []string{
 // key identifies the path in locks and markers.
 func (f *fileInputs) key() string { return f.path }
 
+// guarded reports whether a change must be rolled back if it cuts the host off from the fleet.
 func (f *fileInputs) guarded() bool {
 	if f.guard != "" {
 		return f.guard == "true"
@@ -84,7 +85,10 @@ func saveEntry(e *safefile.Entry, sameContent bool) (guard.SavedFile, error) {
 	f.Mode = info.Mode()
 	f.Modified = info.ModTime().UnixNano()
 	f.Attributes, err = attributes(e.File)
-	if err == nil && withContent {
+	if err != nil {
+		return f, err
+	}
+	if withContent {
 		f.Content, err = e.Content(maxSavedFile)
 	}
 	return f, err
@@ -101,7 +105,8 @@ func attributes(f *os.File) (map[string][]byte, error) {
 		return nil, err
 	}
 
-	for name := range strings.FieldsFuncSeq(string(buffer[:n]), func(r rune) bool { return r == 0 }) {
+	names := string(buffer[:n]) // each ends with a NUL
+	for name := range strings.FieldsFuncSeq(names, func(r rune) bool { return r == 0 }) {
 		if n, err = unix.Fgetxattr(int(f.Fd()), name, buffer); err != nil {
 			return nil, err
 		}
@@ -141,43 +146,62 @@ func specOf(f guard.SavedFile) *fileSpec {
 // change itself was refused.
 func Restore(f guard.SavedFile) error {
 	e, err := safefile.Open(f.Path, false)
-	if f.Absent && (errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENOTDIR)) {
+	parentMissing := errors.Is(err, fs.ErrNotExist) || errors.Is(err, unix.ENOTDIR)
+	if f.Absent && parentMissing {
 		return nil
-	} else if err != nil {
+	}
+	if err != nil {
 		return err
 	}
 	defer e.Close()
 
 	spec := specOf(f)
 	if spec.kind == unix.S_IFLNK && e.Kind() == unix.S_IFREG {
+		// The step replaced a link with a file. compare would refuse the opposite change.
 		return e.Symlink(f.Target, spec.want)
 	}
-	c, err := spec.compare(e)
-	if err != nil || len(c.what) == 0 {
+
+	change, err := spec.compare(e)
+	if err != nil {
 		return err
+	}
+	if len(change.what) == 0 {
+		return nil
 	}
 	if f.SameContent && e.Kind() == 0 { // the file is gone, and its content was not saved
 		return nil
 	}
 
-	err = spec.apply(e, c, func(_ string, commit func() error) error { return commit() })
+	commitAtOnce := func(_ string, commit func() error) error { return commit() }
+	err = spec.apply(e, change, commitAtOnce)
 	if f.Absent && errors.Is(err, unix.ENOTEMPTY) { // the service has put its own files there
 		return nil
 	}
 	if err != nil {
 		return err
 	}
+	return restoreMetadata(e, f, spec.want, change.replace)
+}
+
+// restoreMetadata gives a restored entry its saved extended attributes and, if it was replaced,
+// its modification time. The entry is expected to have the permissions in want.
+func restoreMetadata(e *safefile.Entry, f guard.SavedFile, want safefile.Permissions, replaced bool) error {
 	if len(f.Attributes) == 0 && f.Modified == 0 {
 		return nil
 	}
 
-	// Reopen the entry, which may still refer to the file that apply replaced.
+	// Reopen the entry, which may still refer to the file that was replaced.
 	_ = e.File.Close() // read-only, or nil
-	if err := errors.Join(e.Load(), e.CheckLinks()); err != nil || e.Permissions() != spec.want {
-		return err // another user may have replaced the file
+	loadErr := e.Load()
+	if err := errors.Join(loadErr, e.CheckLinks()); err != nil {
+		return err
+	}
+	if e.Permissions() != want {
+		// Another user may have swapped in their own file, which must not get these attributes.
+		return nil
 	}
 
-	if c.replace {
+	if replaced {
 		at := unix.NsecToTimeval(f.Modified)
 		_ = unix.Futimes(int(e.File.Fd()), []unix.Timeval{at, at}) // not worth a failed rollback
 	}

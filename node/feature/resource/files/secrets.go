@@ -22,24 +22,14 @@ const minWrittenSecret = 4
 // The program can read the files of any step, including those that a later step wrote in an earlier run,
 // and those of other documents.
 func (tx *transaction) mask(ctx context.Context, output string) string {
-	lead := tx.steps[0]
-	all := slices.Clone(tx.secrets)
-	for _, other := range lead.step.Siblings.Steps {
-		all = append(all, lead.step.Siblings.Secrets[other]...)
-		// A step reports its own secret if that cannot be opened.
-		_, _, _ = document.OpenSecrets([]string{fmt.Sprint(other.Inputs, other.Sources)}, func(name string, version uint32) (string, error) {
-			value, _, err := lead.step.OpenSecrets(ctx, document.SecretMark(name, version))
-			all = append(all, value)
-			return "", err
-		})
-	}
-	secrets := strings.Join(append(all, tx.otherSecretFiles(output)...), "\n")
+	all := slices.Concat(tx.documentSecrets(ctx), tx.otherSecretFiles(output))
+	secrets := strings.Join(all, "\n")
 	lines := strings.Split(secrets, "\n")
 
 	// Of other documents' secrets, only whole lines and words are hidden. Hiding any part would
 	// let someone who controls the output guess them letter by letter.
 	writtenWords := map[string]bool{}
-	for _, value := range lead.writtenSecrets() {
+	for _, value := range tx.steps[0].writtenSecrets() {
 		if len(value) >= minWrittenSecret {
 			lines = append(lines, value)
 		}
@@ -48,6 +38,32 @@ func (tx *transaction) mask(ctx context.Context, output string) string {
 		}
 	}
 
+	output = maskLines(output, lines)
+	return maskWords(output, secrets, writtenWords)
+}
+
+// documentSecrets returns the values of the secrets that any step of the document uses.
+func (tx *transaction) documentSecrets(ctx context.Context) []string {
+	step := tx.steps[0].step
+	values := slices.Clone(tx.secrets)
+	collect := func(name string, version uint32) (string, error) {
+		value, _, err := step.OpenSecrets(ctx, document.SecretMark(name, version))
+		values = append(values, value)
+		return "", err
+	}
+
+	for _, other := range step.Siblings.Steps {
+		values = append(values, step.Siblings.Secrets[other]...)
+
+		// If a secret cannot be opened, the step that uses it reports the error.
+		text := fmt.Sprint(other.Inputs, other.Sources)
+		_, _, _ = document.OpenSecrets([]string{text}, collect)
+	}
+	return values
+}
+
+// maskLines hides each of the lines in output. It reorders lines.
+func maskLines(output string, lines []string) string {
 	// Longer lines come first, because one secret can contain another.
 	slices.SortFunc(lines, func(a, b string) int { return len(b) - len(a) })
 	for _, line := range lines {
@@ -55,7 +71,12 @@ func (tx *transaction) mask(ctx context.Context, output string) string {
 			output = strings.ReplaceAll(output, line, "***")
 		}
 	}
+	return output
+}
 
+// maskWords hides each word of output that occurs anywhere in secrets, or whose lowercase form is
+// in writtenWords.
+func maskWords(output, secrets string, writtenWords map[string]bool) string {
 	// nginx, for one, prints some values in lowercase. Short words would match a key by chance.
 	folded := strings.ToLower(pemLabel.ReplaceAllString(secrets, ""))
 	return word.ReplaceAllStringFunc(output, func(w string) string {

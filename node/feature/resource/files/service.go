@@ -21,6 +21,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/private"
 	"fleet/node/lib/sleep"
+	"fleet/node/system/service"
 )
 
 // reloadsDir has an empty marker file for each pending reload. It is created if a rollback
@@ -77,8 +78,11 @@ func (v fileService) markPending(s *fileStep, path string) error {
 }
 
 func (v fileService) isPending(s *fileStep, path string) (bool, error) {
+	if v.unit == "" {
+		return false, nil
+	}
 	_, err := os.Stat(v.marker(s, path))
-	if v.unit == "" || errors.Is(err, fs.ErrNotExist) {
+	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
 	}
 	return err == nil, err
@@ -87,6 +91,8 @@ func (v fileService) isPending(s *fileStep, path string) (bool, error) {
 // due reports whether the service needs a reload or restart. A stopped service stays stopped,
 // and reads the file when it starts. A failed one is started, since the previous content may
 // have caused the failure. A restart runs an existing oneshot unit that never stays active.
+//
+// It also sets the transaction's fields job and orphaned from the unit's state.
 func (v fileService) due(ctx context.Context, s *fileStep) (due, running bool, err error) {
 	if runtime.GOOS != "linux" {
 		return v.daemonDue(ctx, s)
@@ -95,23 +101,34 @@ func (v fileService) due(ctx context.Context, s *fileStep) (due, running bool, e
 	u, err := services.ShowUnit(ctx, s.step, v.unit)
 	tx := s.tx
 	tx.job = services.IsJob(u)
+	if err != nil {
+		return false, false, v.wrap(s, err)
+	}
+
 	runsJob := v.verb == "restart" && tx.job && !tx.newUnit
 	due = u["ActiveState"] != "inactive" || runsJob
+	if s.step.Check { // the unit need not be usable yet, because an earlier step may install it
+		return due, u.Running(), nil
+	}
 
 	isUnitFile := func(path string) bool { return tx.isUnitPath(path) && filepath.Base(path) == v.unit }
-	switch {
-	case err != nil:
-	case s.step.Check: // an earlier step may install the unit
-	case u["LoadState"] == "not-found" && slices.ContainsFunc(tx.changed, isUnitFile): // the transaction removed it
-		due = false
+	removed := u["LoadState"] == "not-found" && slices.ContainsFunc(tx.changed, isUnitFile)
+	if removed {
 		tx.orphaned = u.Running()
-	case due || u["LoadState"] != "masked":
-		err = u.Usable()
+		return false, u.Running(), nil
 	}
-	if err != nil {
-		return false, false, fmt.Errorf("%s: %s: %w", s.step.Subject, v, err)
+
+	// A masked unit is an error only if it has to be reloaded or restarted.
+	if due || u["LoadState"] != "masked" {
+		if err := u.Usable(); err != nil {
+			return false, false, v.wrap(s, err)
+		}
 	}
 	return due, u.Running(), nil
+}
+
+func (v fileService) wrap(s *fileStep, err error) error {
+	return fmt.Errorf("%s: %s: %w", s.step.Subject, v, err)
 }
 
 // apply reloads or restarts the service, and reports whether that interrupted it. It starts no
@@ -130,37 +147,52 @@ func (v fileService) apply(ctx context.Context, s *fileStep) (interrupted bool, 
 	if err != nil {
 		return false, fmt.Errorf("%s: %w", v, err)
 	}
-	reloaded := watchNginx(ctx, s, v.unit)
-
-	if before["NeedDaemonReload"] == "yes" {
-		err = s.step.Host.RunDetached(ctx, daemonReload)
-	}
-	if err == nil && before["ActiveState"] == "failed" { // clears the start limit
-		err = s.step.Host.RunDetached(ctx, []string{"systemctl", "reset-failed", "--", v.unit})
-	}
-	if err == nil {
-		_, err = s.step.Read(ctx, "systemctl", "--no-ask-password", v.command(), "--", v.unit)
-	}
-	if converge.ExitCode(err) > 0 {
-		err = fmt.Errorf("it failed (see journalctl -u %s)", v.unit)
-	} else if err == nil && v.verb == "reload" {
-		sleep.For(ctx, s.tx.actions.Waits.Reload)
-	}
+	checkReloaded := watchNginx(ctx, s, v.unit)
+	reloadErr := v.reloadUnit(ctx, s, before)
 
 	// Even after a failure, the caller must know whether the service was interrupted.
-	after, loadErr := services.ShowUnit(ctx, s.step, v.unit)
-	err = cmp.Or(err, loadErr)
+	after, showErr := services.ShowUnit(ctx, s.step, v.unit)
 	interrupted = !after.Running() || after["InvocationID"] != before["InvocationID"]
-	if err == nil && interrupted && !services.IsJob(before) {
+
+	switch {
+	case converge.ExitCode(reloadErr) > 0:
+		err = fmt.Errorf("it failed (see journalctl -u %s)", v.unit)
+	case reloadErr != nil:
+		err = reloadErr
+	case showErr != nil:
+		err = showErr
+	case !interrupted:
+		err = checkReloaded()
+	case !services.IsJob(before): // a job is expected to exit
 		err = services.StaysUp(ctx, s.step, after)
-	} else if err == nil && !interrupted {
-		err = reloaded()
 	}
 	if err != nil {
 		cause := s.tx.journalCause(ctx, s, began)
 		return interrupted, fmt.Errorf("%s: %s", v, cmp.Or(cause, err.Error()))
 	}
 	return interrupted, nil
+}
+
+// reloadUnit reloads or restarts a systemd unit whose current state is u.
+func (v fileService) reloadUnit(ctx context.Context, s *fileStep, u service.Unit) error {
+	if u["NeedDaemonReload"] == "yes" {
+		if err := s.step.Host.RunDetached(ctx, daemonReload); err != nil {
+			return err
+		}
+	}
+	if u["ActiveState"] == "failed" { // clears the start limit
+		if err := s.step.Host.RunDetached(ctx, []string{"systemctl", "reset-failed", "--", v.unit}); err != nil {
+			return err
+		}
+	}
+
+	if _, err := s.step.Read(ctx, "systemctl", "--no-ask-password", v.command(), "--", v.unit); err != nil {
+		return err
+	}
+	if v.verb == "reload" { // it can be a mere signal, so the service may fail only afterward
+		sleep.For(ctx, s.tx.actions.Waits.Reload)
+	}
+	return nil
 }
 
 // addUndo makes a rollback reload or restart the service.
@@ -192,11 +224,11 @@ func (v fileService) undoAfterCrash() guard.Undo {
 // fleet stopped but failed to start.
 func (v fileService) daemonDue(ctx context.Context, s *fileStep) (due, running bool, err error) {
 	st, err := s.tx.actions.Services.DaemonStatus(ctx, s.step, v.unit)
-	if err == nil && st.Missing && !s.step.Check {
-		err = services.ErrMissing
-	}
 	if err != nil {
-		return false, false, fmt.Errorf("%s: %s: %w", s.step.Subject, v, err)
+		return false, false, v.wrap(s, err)
+	}
+	if st.Missing && !s.step.Check {
+		return false, false, v.wrap(s, services.ErrMissing)
 	}
 
 	if st.State == services.DaemonRunning {

@@ -39,8 +39,6 @@ type transaction struct {
 }
 
 func (tx *transaction) run(ctx context.Context) (err error) {
-	lead := tx.steps[0]
-	undoable := false
 	for _, s := range tx.steps {
 		if err := s.step.Admit(); err != nil {
 			return tx.blame(s, err)
@@ -49,22 +47,32 @@ func (tx *transaction) run(ctx context.Context) (err error) {
 		if err != nil {
 			return tx.blame(s, err)
 		}
-
-		canFailAfterWrite := s.service.unit != "" || s.verify != "" || s.health != ""
-		if canFailAfterWrite || s.guarded() || tx.isUnitPath(s.path) {
-			undoable = true
-		}
 	}
 
-	defer func() {
-		if err == nil && !lead.step.Check {
-			tx.recordLoaded()
-		}
-	}()
-	if !undoable {
-		return tx.write(ctx)
+	if slices.ContainsFunc(tx.steps, tx.mayNeedRollback) {
+		err = tx.runUnderGuard(ctx)
+	} else {
+		err = tx.write(ctx)
+	}
+	if err != nil {
+		return err
 	}
 
+	if !tx.steps[0].step.Check {
+		tx.recordLoaded()
+	}
+	return nil
+}
+
+// mayNeedRollback reports whether a step can still fail after it has written its file.
+func (tx *transaction) mayNeedRollback(s *fileStep) bool {
+	hasChecks := s.verify != "" || s.health != ""
+	return s.service.unit != "" || hasChecks || s.guarded() || tx.isUnitPath(s.path)
+}
+
+// runUnderGuard holds the guard while it compares the files, and changes them if they differ.
+func (tx *transaction) runUnderGuard(ctx context.Context) error {
+	lead := tx.steps[0]
 	release, err := tx.actions.Guard.Hold(ctx, lead.step)
 	if err != nil {
 		return err
@@ -93,7 +101,8 @@ func (tx *transaction) blame(s *fileStep, err error) error {
 	return fmt.Errorf("step %s failed: %w", s.step.Step.Name, err)
 }
 
-// compare makes a pass that changes nothing, and reports whether there is work to do.
+// compare makes a pass that does not change the host, and reports whether there is work to do.
+// It sets tx.network, and each step's fields pending and unloaded.
 func (tx *transaction) compare(ctx context.Context) (differs bool, err error) {
 	for _, s := range tx.steps {
 		s.step.Verifying = true
@@ -140,6 +149,8 @@ func (tx *transaction) trigger() (found *fileStep) {
 	return found
 }
 
+// check reports the changes and the reload that a real run would make. The steps are in check
+// mode, so write changes nothing.
 func (tx *transaction) check(ctx context.Context) error {
 	if err := tx.write(ctx); err != nil {
 		return err
@@ -149,19 +160,23 @@ func (tx *transaction) check(ctx context.Context) error {
 		return nil
 	}
 	due, _, err := s.service.due(ctx, s)
+	if err != nil {
+		return err
+	}
 	if due {
 		s.reportReload(fleet.WouldChangePrefix)
 	}
-	return err
+	return nil
 }
 
+// reportReload adds the reload or restart to the step's report.
 func (s *fileStep) reportReload(prefix string) {
 	report := s.report.String()
 	line := fmt.Sprintf("%s%s: %s\n", prefix, s.step.Subject, s.service)
 	switch {
-	case len(s.step.Reported) == 0:
+	case len(s.step.Reported) == 0: // replace the line "unchanged"
 		report = line
-	case s.guarded(): // one line, as released
+	case s.guarded(): // earlier releases reported a guarded change and its reload on one line
 		report = fmt.Sprintf("%s, %s\n", strings.TrimSuffix(report, "\n"), s.service)
 	default:
 		report += line
@@ -171,7 +186,8 @@ func (s *fileStep) reportReload(prefix string) {
 	s.report.WriteString(report)
 }
 
-func (tx *transaction) apply(ctx context.Context) error {
+// guardedChange describes the transaction to the guard. Its files are added as they are saved.
+func (tx *transaction) guardedChange() guard.Change {
 	lead := tx.steps[0]
 	change := guard.Change{Local: !tx.network, Undo: lead.service.undoAfterCrash()}
 	for _, s := range tx.steps { // these have each secret's name and version, but not its value
@@ -180,73 +196,111 @@ func (tx *transaction) apply(ctx context.Context) error {
 			change.ID += s.rendered[name].masked
 		}
 	}
+	return change
+}
+
+// apply commits the transaction under the guard, and updates the markers of pending reloads.
+func (tx *transaction) apply(ctx context.Context) error {
+	lead := tx.steps[0]
+	change := tx.guardedChange()
 	if v := lead.service; v.unit != "" {
-		_, running, err := v.due(ctx, lead) // prepare reports an error that persists
+		// The files may be about to create the unit. If the error persists, prepare reports it.
+		_, running, err := v.due(ctx, lead)
 		tx.newUnit = err != nil
 		change.Retry = !running && !tx.network // a service that is down cannot be interrupted
 	}
 
 	tx.protected = true
 	err := tx.actions.Guard.Protect(ctx, lead.step, change, func() error { return tx.commit(ctx) })
-
-	failedUndo := errors.Is(err, guard.ErrRollbackFailed)
-	for _, s := range tx.steps {
-		v := s.service
-		if failedUndo { // later runs fail until a reload succeeds
-			err = errors.Join(err, v.markPending(s, s.key()))
-		} else if err == nil && s.pending {
-			err = rmtree.All(v.marker(s, s.key()))
+	if errors.Is(err, guard.ErrRollbackFailed) {
+		// With these markers, later runs fail until a reload succeeds.
+		for _, s := range tx.steps {
+			err = errors.Join(err, s.service.markPending(s, s.key()))
 		}
 	}
-	return err
+	if err != nil {
+		return err
+	}
+
+	for _, s := range tx.steps {
+		if !s.pending {
+			continue
+		}
+		if err := rmtree.All(s.service.marker(s, s.key())); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // commit makes the changes under the guard.
 func (tx *transaction) commit(ctx context.Context) error {
-	s, running, err := tx.prepare(ctx)
-
-	// Drop the commands of undoAfterCrash. From here on, the rollback depends on how far commit gets.
-	u := tx.actions.Guard.PendingUndo()
-	u.Commands = nil
-	u.Restart = ""
-	if slices.ContainsFunc(tx.changed, tx.isUnitPath) {
-		u.Commands = [][]string{daemonReload}
-	}
-	if err != nil { // the service has not read the files, so the rollback leaves it alone
+	due, running, err := tx.prepare(ctx)
+	// The service has not read the files yet, so if prepare failed, the rollback leaves it alone.
+	tx.dropServiceUndo()
+	if err != nil {
 		return err
 	}
 
-	if s != nil {
-		if len(tx.changed) > 0 && (!tx.job || tx.network) { // a job could be a migration, so it does not run twice
-			s.service.addUndo(u)
-		}
-		if err := tx.actions.Guard.StoreUndo(); err != nil {
+	if due != nil {
+		if err := tx.reload(ctx, due, running); err != nil {
 			return err
 		}
-		s.reportReload(fleet.ChangedPrefix)
-		if restarted, err := s.service.apply(ctx, s); err != nil {
-			return guard.DisruptionIf(running && restarted && ctx.Err() == nil, err)
-		}
-	}
-
-	// The files need a reload, but none is due in the service's current state.
-	if stopped := tx.trigger(); s == nil && stopped != nil {
+	} else if idle := tx.trigger(); idle != nil {
+		// The files need a reload, but none is due in the service's current state.
 		if tx.orphaned {
-			fmt.Fprintf(stopped.step.Stderr, "%s is still running, although its unit file is removed; stop it with a fleet:service step before this one\n", stopped.service.unit)
+			fmt.Fprintf(idle.step.Stderr, "%s is still running, although its unit file is removed; stop it with a fleet:service step before this one\n", idle.service.unit)
 			return nil
 		}
 		if tx.starter == nil {
-			fmt.Fprintf(stopped.step.Stderr, "did not %s, because it is not running; it reads the files when it starts\n", stopped.service)
+			fmt.Fprintf(idle.step.Stderr, "did not %s, because it is not running; it reads the files when it starts\n", idle.service)
 			return nil
 		}
-		u.Commands = append(u.Commands, stopped.service.stopCommand())
-		if err := tx.starter.Converge(ctx, tx.actions.Services.Ensure); err != nil {
+		if err := tx.start(ctx, idle.service); err != nil {
 			return err
 		}
 	}
 
 	err = tx.checkHealth(ctx)
 	return guard.DisruptionIf(running && ctx.Err() == nil, err)
+}
+
+// dropServiceUndo removes the commands of undoAfterCrash, so that a rollback only restores the files
+// and has systemd read any unit files among them.
+func (tx *transaction) dropServiceUndo() {
+	undo := tx.actions.Guard.PendingUndo()
+	undo.Commands = nil
+	undo.Restart = ""
+	if slices.ContainsFunc(tx.changed, tx.isUnitPath) {
+		undo.Commands = [][]string{daemonReload}
+	}
+}
+
+// reload reloads or restarts the service of s, and makes a rollback do the same.
+func (tx *transaction) reload(ctx context.Context, s *fileStep, wasRunning bool) error {
+	// A job could be a migration, so it runs again only if the host's connectivity is at stake.
+	repeatable := !tx.job || tx.network
+	if len(tx.changed) > 0 && repeatable {
+		s.service.addUndo(tx.actions.Guard.PendingUndo())
+	}
+	if err := tx.actions.Guard.StoreUndo(); err != nil {
+		return err
+	}
+
+	s.reportReload(fleet.ChangedPrefix)
+	interrupted, err := s.service.apply(ctx, s)
+	if err != nil {
+		return guard.DisruptionIf(wasRunning && interrupted && ctx.Err() == nil, err)
+	}
+	return nil
+}
+
+// start runs the following fleet:service step as part of the transaction, so that a failure to
+// start rolls the files back. The rollback also stops the service.
+func (tx *transaction) start(ctx context.Context, v fileService) error {
+	undo := tx.actions.Guard.PendingUndo()
+	undo.Commands = append(undo.Commands, v.stopCommand())
+	return tx.starter.Converge(ctx, tx.actions.Services.Ensure)
 }
 
 // prepare does everything before the reload. It returns the step whose reload is due, or nil,
@@ -289,18 +343,27 @@ func (tx *transaction) save(s *fileStep, path string, current func() (guard.Save
 	}
 
 	f, err := current()
-	if err == nil && tx.saved+len(f.Content) > maxSavedFile {
-		err = errCannotSave
+	if err != nil {
+		return s.proceedWithoutUndo(path, err)
 	}
-	switch {
-	case err == nil:
-		u := tx.actions.Guard.PendingUndo()
-		u.Entries = append(u.Entries, f)
-		tx.saved += len(f.Content)
-		return nil
-	case !errors.Is(err, errCannotSave) || s.step.Step.Action != document.ActionFile:
+	if tx.saved+len(f.Content) > maxSavedFile {
+		return s.proceedWithoutUndo(path, errCannotSave)
+	}
+
+	undo := tx.actions.Guard.PendingUndo()
+	undo.Entries = append(undo.Entries, f)
+	tx.saved += len(f.Content)
+	return nil
+}
+
+// proceedWithoutUndo returns nil if the step may change a path although saving it failed with err.
+// Only an unguarded fleet:file step may, and only for a large or special file. The reload is then
+// marked as pending, so that later runs retry it if it fails.
+func (s *fileStep) proceedWithoutUndo(path string, err error) error {
+	if !errors.Is(err, errCannotSave) || s.step.Step.Action != document.ActionFile {
 		return fmt.Errorf("%s: %w", path, err)
-	case s.guarded():
+	}
+	if s.guarded() {
 		return fmt.Errorf("%w; set guard to false", err)
 	}
 

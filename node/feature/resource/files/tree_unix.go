@@ -31,7 +31,7 @@ import (
 const maxPurged = 1000 // paths in one run
 
 func ensureTree(ctx context.Context, s *fileStep) error {
-	// Each file sets the subject to its own path.
+	// Each file sets the subject to its own path, but the step's summary must name the tree.
 	defer func() { s.step.Subject = "tree " + s.path }()
 
 	in := s.step.InputReader()
@@ -110,6 +110,7 @@ type purger struct {
 	obstacles, extra []string
 }
 
+// plan fills in obstacles and extra. It removes nothing.
 func (p *purger) plan(specs []fileSpec) error {
 	for i := range specs {
 		p.wanted[specs[i].path] = specs[i].kind
@@ -134,14 +135,9 @@ func (p *purger) plan(specs []fileSpec) error {
 		return err
 	}
 
-	mounts, err := os.ReadFile("/proc/self/mountinfo")
+	p.mounts, err = mountPoints()
 	if err != nil {
 		return err
-	}
-	for line := range strings.Lines(string(mounts)) {
-		if m, ok := sysfile.ParseMount(line); ok {
-			p.mounts = append(p.mounts, m.Path)
-		}
 	}
 
 	isSystemDir := path.Dir(root) == "/" || path.Dir(root) == "/usr"
@@ -153,6 +149,19 @@ func (p *purger) plan(specs []fileSpec) error {
 	return err
 }
 
+func mountPoints() (paths []string, err error) {
+	table, err := os.ReadFile("/proc/self/mountinfo")
+	if err != nil {
+		return nil, err
+	}
+	for line := range strings.Lines(string(table)) {
+		if m, ok := sysfile.ParseMount(line); ok {
+			paths = append(paths, m.Path)
+		}
+	}
+	return paths, nil
+}
+
 // spareSources keeps the files of another tree, which may share directories with this one.
 func (p *purger) spareSources(other *document.Step, root string) {
 	if other == p.file.step.Step || other.Action != document.ActionTree {
@@ -160,7 +169,7 @@ func (p *purger) spareSources(other *document.Step, root string) {
 	}
 	for _, source := range other.Sources {
 		switch file := path.Join(root, source.Path); {
-		case p.wanted[file] != 0:
+		case p.wanted[file] != 0: // the path is already known
 		case source.Type == document.SourceDirectory:
 			p.wanted[file] = unix.S_IFDIR
 		default:
@@ -195,18 +204,11 @@ func (p *purger) visit(file string, list *[]string) (stays bool, err error) {
 		list = &p.obstacles
 	}
 	if e.Kind() == unix.S_IFDIR {
-		names, err := e.File.Readdirnames(0)
+		childStays, err := p.visitChildren(e.File, file, list)
 		if err != nil {
 			return false, err
 		}
-		slices.Sort(names)
-		for _, name := range names {
-			childStays, err := p.visit(file+"/"+name, list)
-			if err != nil {
-				return false, err
-			}
-			stays = stays || childStays
-		}
+		stays = stays || childStays
 	}
 
 	if !stays {
@@ -222,6 +224,24 @@ func (p *purger) visit(file string, list *[]string) (stays bool, err error) {
 	return stays, nil
 }
 
+// visitChildren visits the contents of a directory, and reports whether any of them stays.
+func (p *purger) visitChildren(dir *os.File, dirPath string, list *[]string) (anyStays bool, err error) {
+	names, err := dir.Readdirnames(0)
+	if err != nil {
+		return false, err
+	}
+	slices.Sort(names)
+
+	for _, name := range names {
+		stays, err := p.visit(dirPath+"/"+name, list)
+		if err != nil {
+			return false, err
+		}
+		anyStays = anyStays || stays
+	}
+	return anyStays, nil
+}
+
 func (p *purger) isKept(file string) bool {
 	return slices.ContainsFunc(p.keep, func(pattern string) bool {
 		byName, _ := path.Match(pattern, path.Base(file)) // the pattern is valid
@@ -232,38 +252,47 @@ func (p *purger) isKept(file string) bool {
 
 // remove saves all files for the rollback before it removes any.
 func (p *purger) remove(files []string) error {
-	with := func(file string, use func(*safefile.Entry) error) error {
-		e, err := safefile.Open(file, false)
-		if err != nil {
-			return err
-		}
-		defer e.Close()
-		return use(e)
-	}
-
-	if !p.file.step.Check && !p.file.step.Verifying && len(files) > 0 {
-		tx := p.file.tx
+	step := p.file.step
+	dryRun := step.Check || step.Verifying
+	if !dryRun && len(files) > 0 {
 		for _, file := range files {
-			err := with(file, func(e *safefile.Entry) error {
-				return tx.save(p.file, file, func() (guard.SavedFile, error) { return saveEntry(e, false) })
-			})
-			if err != nil {
+			if err := p.saveForRollback(file); err != nil {
 				return err
 			}
 		}
-		if err := tx.flush(); err != nil {
+		if err := p.file.tx.flush(); err != nil {
 			return err
 		}
 	}
 
 	for _, file := range files {
-		p.file.step.Subject = "file " + file
+		step.Subject = "file " + file
 		if strings.ContainsFunc(file, unicode.IsControl) {
-			p.file.step.Subject = fmt.Sprintf("file %q", file)
+			step.Subject = fmt.Sprintf("file %q", file)
 		}
-		if err := p.file.step.Change("remove", func() error { return with(file, (*safefile.Entry).Remove) }); err != nil {
+		if err := step.Change("remove", func() error { return removePath(file) }); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+func (p *purger) saveForRollback(file string) error {
+	e, err := safefile.Open(file, false)
+	if err != nil {
+		return err
+	}
+	defer e.Close()
+
+	withContent := func() (guard.SavedFile, error) { return saveEntry(e, false) }
+	return p.file.tx.save(p.file, file, withContent)
+}
+
+func removePath(file string) error {
+	e, err := safefile.Open(file, false)
+	if err != nil {
+		return err
+	}
+	defer e.Close()
+	return e.Remove()
 }

@@ -45,8 +45,9 @@ const (
 	firstBackoff = time.Hour        // doubles with each rollback
 	maxDoublings = 5
 
-	undoAttempts     = 3  // for a change that was applied in full
-	recoveryAttempts = 10 // the firewall may still be starting after a reboot
+	failedApplyAttempts = 1  // for a change that returned an error
+	undoAttempts        = 3  // for a change that was applied in full
+	recoveryAttempts    = 10 // the firewall may still be starting after a reboot
 )
 
 // Change describes a change.
@@ -106,6 +107,16 @@ func (r rollback) backoff() time.Duration {
 	return firstBackoff << min(r.Cuts-1, maxDoublings)
 }
 
+// checkBackoff fails if it is too early for a scheduled run to try the change again.
+func (r rollback) checkBackoff() error {
+	since := time.Since(r.At) // negative if the clock was set back
+	if since < 0 || since >= r.backoff() {
+		return nil
+	}
+	next := r.At.Add(r.backoff()).UTC().Format(time.RFC3339)
+	return fmt.Errorf("rolled back earlier, next attempt after %s: %s", next, r.Reason)
+}
+
 // take removes and returns the rollback of a change. Its Reason is "" if there was none.
 func (st *guardState) take(change string) rollback {
 	i := slices.IndexFunc(st.Rollbacks, func(r rollback) bool { return r.Change == change })
@@ -117,7 +128,13 @@ func (st *guardState) take(change string) rollback {
 	return r
 }
 
-// remember records why the pending change is rolled back.
+// Values for the argument cuts of remember.
+const (
+	keepBackoff   = 0 // the change was interrupted, and is not known to be harmful
+	extendBackoff = 1 // the change cut the host off, or disrupted a service
+)
+
+// remember records why the pending change is rolled back, and adds cuts to its count.
 func (st *guardState) remember(reason string, cuts int) {
 	r := st.take(st.Pending.Change)
 	r.Reason = reason
@@ -197,7 +214,7 @@ func (g *Guard) Recover(ctx context.Context) {
 // change that an earlier agent left unverified, and the first call loads fleet's nftables
 // table.
 func (g *Guard) Hold(ctx context.Context, s *converge.Step) (release func(), err error) {
-	if g.holder.Load() == s {
+	if g.holder.Load() == s { // a nested call, as from Protect; the outer one releases the guard
 		return func() {}, nil
 	}
 
@@ -212,13 +229,10 @@ func (g *Guard) Hold(ctx context.Context, s *converge.Step) (release func(), err
 		<-g.turn
 	}
 
-	st, err := g.load()
-	if err == nil && st.Pending != nil {
-		cause := errors.New("the agent stopped before it verified the change")
-		st.remember(cause.Error(), 0)
-		_ = g.rollBack(ctx, st, cause, recoveryAttempts) // rollBack logs errors
-	}
+	recoveryErr := g.rollBackUnverified(ctx)
 
+	// The table is loaded after the rollback, which can restore its file, and even if the guard's
+	// own file is unreadable.
 	if !g.restored {
 		g.restored = true
 		if err := g.restore.Table(context.WithoutCancel(ctx), g.host); err != nil {
@@ -226,11 +240,25 @@ func (g *Guard) Hold(ctx context.Context, s *converge.Step) (release func(), err
 		}
 	}
 
-	if err != nil {
+	if recoveryErr != nil {
 		release()
-		return nil, err
+		return nil, recoveryErr
 	}
 	return release, nil
+}
+
+// rollBackUnverified reverts the change that an earlier agent left pending, if there is one.
+func (g *Guard) rollBackUnverified(ctx context.Context) error {
+	st, err := g.load()
+	if err != nil {
+		return err
+	}
+	if st.Pending != nil {
+		cause := errors.New("the agent stopped before it verified the change")
+		st.remember(cause.Error(), keepBackoff)
+		_ = g.rollBack(ctx, st, cause, recoveryAttempts) // rollBack logs errors
+	}
+	return nil
 }
 
 // Protect calls apply, and reverts the change if apply fails, if ctx ends first, or if the host
@@ -246,6 +274,8 @@ func (g *Guard) Protect(ctx context.Context, s *converge.Step, c Change, apply f
 	if err != nil {
 		return err
 	}
+
+	// An earlier rollback of this change moves to the end of the list, so that it is evicted last.
 	change := fleet.Sum([]byte(c.ID)).String()
 	last := st.take(change)
 	if last.Reason != "" {
@@ -253,13 +283,13 @@ func (g *Guard) Protect(ctx context.Context, s *converge.Step, c Change, apply f
 	}
 
 	scheduled := len(s.Ticket) == 0
-	since := time.Since(last.At)
-	backingOff := since >= 0 && since < last.backoff()
-	if scheduled && !c.Retry && backingOff {
-		next := last.At.Add(last.backoff()).UTC().Format(time.RFC3339)
-		return fmt.Errorf("rolled back earlier, next attempt after %s: %s", next, last.Reason)
+	if scheduled && !c.Retry {
+		if err := last.checkBackoff(); err != nil {
+			return err
+		}
 	}
 
+	// Measure connectivity before the change. Without witnesses, nothing is verified.
 	var w netcheck.Witnesses
 	if g.member != nil && !c.Local {
 		w = g.member.Witnesses()
@@ -286,9 +316,9 @@ func (g *Guard) Protect(ctx context.Context, s *converge.Step, c Change, apply f
 
 	if err := apply(); err != nil {
 		if errors.As(err, &disruption{}) {
-			st.remember(err.Error(), 1)
+			st.remember(err.Error(), extendBackoff)
 		}
-		return g.rollBack(ctx, st, err, 1)
+		return g.rollBack(ctx, st, err, failedApplyAttempts)
 	}
 	return g.keepOrRollBack(ctx, st, w, before)
 }
@@ -298,6 +328,7 @@ func (g *Guard) keepOrRollBack(ctx context.Context, st *guardState, w netcheck.W
 	lost := verify(ctx, w, before)
 	switch {
 	case lost == nil:
+		// Store a copy, because a rollback needs st unchanged if storing fails.
 		done := guardState{Version: guardVersion, Rollbacks: slices.Clone(st.Rollbacks)}
 		done.take(st.Pending.Change)
 		if err := g.store(&done); err != nil { // still pending on disk, so an agent restart would roll it back anyway
@@ -306,11 +337,11 @@ func (g *Guard) keepOrRollBack(ctx context.Context, st *guardState, w netcheck.W
 		return nil
 	case ctx.Err() != nil:
 		lost = errors.New("the step was stopped before it verified the change")
-		st.remember(lost.Error(), 0)
+		st.remember(lost.Error(), keepBackoff)
 		return g.rollBack(ctx, st, lost, undoAttempts)
 	}
 
-	st.remember(lost.Error(), 1)
+	st.remember(lost.Error(), extendBackoff)
 	err := g.rollBack(ctx, st, lost, undoAttempts)
 	if verify(ctx, w, before) != nil && ctx.Err() == nil {
 		return fmt.Errorf("%w; connectivity has not returned", err)

@@ -59,6 +59,7 @@ func richRule(r portRule) string {
 	return fmt.Sprintf(`rule priority="%d"%s port port="%s" protocol="%s" %s`, priority, source, r.ports("-"), r.protocol, r.verdict())
 }
 
+// richRulePattern captures the source, ports, protocol and verdict of a result of richRule.
 var richRulePattern = lazyregexp.New(`^rule priority="\S+"(?: family="\S+" source address="(\S+)")? port port="(\S+)" protocol="(\S+)" (accept|drop)$`)
 
 type zone struct {
@@ -110,55 +111,85 @@ func (a *Action) ensureFirewalld(ctx context.Context, s *converge.Step, r portRu
 		return nil
 	}
 
-	defaultZone := cmp.Or(setting(firewalldConfig, "DefaultZone"), "public")
-	var used []string
-	var commands, reverse [][]string
-	for _, base := range [][]string{{"firewall-cmd"}, {"firewall-cmd", "--permanent"}} {
-		listing, err := s.Read(ctx, base[0], slices.Concat(base[1:], []string{"--list-all-zones"})...)
-		if converge.ExitCode(err) == firewalldNotRunning {
-			return errInactive
-		} else if err != nil {
-			return err
-		}
-
-		for _, z := range parseZones(listing) {
-			banList := z.blocks && !z.hasInterfaces
-			wouldLiftBan := r.open && banList
-			applies := z.active && !wouldLiftBan
-			if z.name == defaultZone || applies {
-				used = append(used, z.name)
-			}
-			if !slices.Contains(used, z.name) {
-				continue
-			}
-
-			edit := func(do, undo string, rules, except []portRule) {
-				for _, o := range rules {
-					if !slices.Contains(except, o) {
-						commands = append(commands, slices.Concat(base, []string{"--zone=" + z.name, do + richRule(o)}))
-						reverse = append(reverse, slices.Concat(base, []string{"--zone=" + z.name, undo + richRule(o)}))
-					}
-				}
-			}
-			wanted := sortRules(append(r.without(z.rules), r))
-			edit("--add-rich-rule=", "--remove-rich-rule=", wanted, z.rules)
-			edit("--remove-rich-rule=", "--add-rich-rule=", z.rules, wanted)
-		}
+	plan := &firewalldPlan{rule: r, defaultZone: cmp.Or(setting(firewalldConfig, "DefaultZone"), "public")}
+	// The runtime configuration comes first, so that its active zones also change permanently.
+	if err := plan.addConfiguration(ctx, s); err != nil {
+		return err
+	}
+	if err := plan.addConfiguration(ctx, s, "--permanent"); err != nil {
+		return err
 	}
 
-	if len(used) == 0 {
-		return fmt.Errorf("firewalld has no active zone, and no zone %q", defaultZone)
+	if len(plan.zones) == 0 {
+		return fmt.Errorf("firewalld has no active zone, and no zone %q", plan.defaultZone)
 	}
-	if len(commands) == 0 {
+	if len(plan.commands) == 0 {
 		if a.firewalld.state != state {
-			a.firewalld = firewalldCache{state, map[portRule]bool{}}
+			a.firewalld = firewalldCache{state: state, inSync: map[portRule]bool{}}
 		}
 		a.firewalld.inSync[r] = known
 		return nil
 	}
 
-	slices.Reverse(reverse)
-	return a.changePort(ctx, s, r, "firewalld", guard.Undo{Commands: reverse}, nil, commands)
+	slices.Reverse(plan.undo)
+	return a.changePort(ctx, s, r, "firewalld", guard.Undo{Commands: plan.undo}, nil, plan.commands)
+}
+
+// firewalldPlan collects the commands that put a rule into effect.
+type firewalldPlan struct {
+	rule        portRule
+	defaultZone string
+
+	zones    []string // that get the rule
+	commands [][]string
+	undo     [][]string // the opposite of each command
+}
+
+// addConfiguration plans the changes to the configuration that flags of firewall-cmd select.
+func (p *firewalldPlan) addConfiguration(ctx context.Context, s *converge.Step, flags ...string) error {
+	args := slices.Concat(flags, []string{"--list-all-zones"})
+	listing, err := s.Read(ctx, "firewall-cmd", args...)
+	if converge.ExitCode(err) == firewalldNotRunning {
+		return errInactive
+	}
+	if err != nil {
+		return err
+	}
+
+	for _, z := range parseZones(listing) {
+		banList := z.blocks && !z.hasInterfaces
+		wouldLiftBan := p.rule.open && banList
+		applies := z.active && !wouldLiftBan
+		if z.name == p.defaultZone || applies {
+			p.zones = append(p.zones, z.name)
+		}
+		if slices.Contains(p.zones, z.name) {
+			p.addZone(z, flags)
+		}
+	}
+	return nil
+}
+
+// addZone plans to add the rules that a zone lacks, and then to remove those that they replace.
+func (p *firewalldPlan) addZone(z zone, flags []string) {
+	const add, remove = "--add-rich-rule=", "--remove-rich-rule="
+	command := func(option string, r portRule) []string {
+		return slices.Concat([]string{"firewall-cmd"}, flags, []string{"--zone=" + z.name, option + richRule(r)})
+	}
+
+	wanted := sortRules(append(p.rule.without(z.rules), p.rule))
+	for _, r := range wanted {
+		if !slices.Contains(z.rules, r) {
+			p.commands = append(p.commands, command(add, r))
+			p.undo = append(p.undo, command(remove, r))
+		}
+	}
+	for _, r := range z.rules {
+		if !slices.Contains(wanted, r) {
+			p.commands = append(p.commands, command(remove, r))
+			p.undo = append(p.undo, command(add, r))
+		}
+	}
 }
 
 // firewalldRuns reports whether a process has firewalld's name.

@@ -40,16 +40,22 @@ func (rs *ruleset) readLegacy(ctx context.Context, s *converge.Step) error {
 	return nil
 }
 
+// addLegacy adds the output of iptables-save, which has lines such as these:
+//
+//	*filter
+//	:INPUT DROP [0:0]
+//	-A INPUT -p tcp --dport 22 -j ACCEPT
 func (rs *ruleset) addLegacy(family, listing string) {
 	table := ""
 	for line := range strings.Lines(listing) {
 		words := quotedWords.FindAllString(line, -1)
 		switch {
 		case line[0] == '*':
-			table = words[0][1:] + " (iptables-legacy)"
+			table = strings.TrimPrefix(words[0], "*") + " (iptables-legacy)"
 		case len(words) < 2 || strings.HasPrefix(table, "nat "):
+			// Skip lines such as COMMIT, and the nat table, which does not filter.
 		case words[0] == ":INPUT" || words[0] == ":PREROUTING":
-			name := words[0][1:]
+			name := strings.TrimPrefix(words[0], ":")
 			rs.bases = append(rs.bases, nftObject{
 				Family: family,
 				Table:  table,
@@ -65,6 +71,7 @@ func (rs *ruleset) addLegacy(family, listing string) {
 	}
 }
 
+// legacyRule translates the options of one rule into statements as nft -j prints them.
 func legacyRule(family string, words []string) (expr []map[string]any) {
 	for i := 0; i+1 < len(words); i++ {
 		switch option, value := words[i], words[i+1]; {
@@ -75,11 +82,12 @@ func legacyRule(family string, words []string) (expr []map[string]any) {
 		case option == "-g":
 			return append(expr, map[string]any{"goto": map[string]any{"target": value}})
 		case option == "--comment", option == "--limit", option == "--limit-burst":
-			i++
+			i++ // ignore the option and its value
 		case option == "-m" && value != "socket" && value != "rpfilter":
 			i++ // only those two modules are conditions without any option
 		case option[0] == '-':
-			key, values := legacyMatch(family, option, value, words[min(i+2, len(words)-1)])
+			second := words[min(i+2, len(words)-1)] // a few options take two values
+			key, values := legacyMatch(family, option, value, second)
 			header, field, _ := strings.Cut(key, " ")
 			match := map[string]any{
 				"op":    "==",
@@ -110,12 +118,14 @@ func legacyMatch(family, option, value, second string) (key string, values []any
 		return "meta l4proto", []any{value}
 	case "-i":
 		return "meta iifname", []any{strings.Replace(value, "+", "*", 1)}
-	case "-s", "-d":
-		addr, bits, _ := strings.Cut(value, "/")
-		return family + " " + option[1:] + "addr", []any{map[string]any{"prefix": map[string]any{"addr": addr, "len": bits}}}
-	case "--src-range", "--dst-range":
-		first, last, _ := strings.Cut(value, "-")
-		return family + " " + option[2:3] + "addr", []any{map[string]any{"range": []any{first, last}}}
+	case "-s":
+		return family + " saddr", legacyPrefix(value)
+	case "-d":
+		return family + " daddr", legacyPrefix(value)
+	case "--src-range":
+		return family + " saddr", legacyRange(value)
+	case "--dst-range":
+		return family + " daddr", legacyRange(value)
 	case "--dport", "--dports", "--ports":
 		for ports := range strings.SplitSeq(value, ",") {
 			low, high, _ := strings.Cut(ports, ":")
@@ -142,4 +152,17 @@ func legacyMatch(family, option, value, second string) (key string, values []any
 		}
 	}
 	return "", nil
+}
+
+// legacyPrefix translates ADDRESS/BITS into the values of a match.
+func legacyPrefix(text string) []any {
+	addr, bits, _ := strings.Cut(text, "/")
+	prefix := map[string]any{"addr": addr, "len": bits}
+	return []any{map[string]any{"prefix": prefix}}
+}
+
+// legacyRange translates the addresses FIRST-LAST into the values of a match.
+func legacyRange(text string) []any {
+	first, last, _ := strings.Cut(text, "-")
+	return []any{map[string]any{"range": []any{first, last}}}
 }

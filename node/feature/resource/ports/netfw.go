@@ -107,20 +107,8 @@ func blocks(f guard.FirewallRule, r portRule, profiles int32) bool {
 // addresses, separately for each port range.
 func firewallRules(rules []portRule) (translated []guard.FirewallRule) {
 	for _, r := range rules {
-		exceptions := slices.DeleteFunc(slices.Clone(rules), func(o portRule) bool {
-			return r.open || !o.open || !o.sharesPorts(r) || o.source.Bits() <= r.source.Bits()
-		})
-
-		// Split r's ports wherever an exception begins or ends.
-		edges := []int{r.first, r.last + 1}
-		for _, o := range exceptions {
-			edges = append(edges, max(o.first, r.first), min(o.last, r.last)+1)
-		}
-		slices.Sort(edges)
-		edges = slices.Compact(edges)
-
-		for ; len(edges) > 1; edges = edges[1:] {
-			part := portRule{protocol: r.protocol, first: edges[0], last: edges[1] - 1}
+		exceptions := r.exceptionsIn(rules)
+		for _, part := range r.splitAt(exceptions) {
 			remote := addressesOf(r.source)
 			for _, o := range exceptions {
 				if o.sharesPorts(part) {
@@ -139,13 +127,46 @@ func firewallRules(rules []portRule) (translated []guard.FirewallRule) {
 			if r.open {
 				f.Action = fwAllow
 			}
-			f.Name = fmt.Sprintf("%s%s #%08x", ownRulePrefix, r, crc32.ChecksumIEEE([]byte(f.Ports+" "+remote.String())))
+
+			// Rules are removed by name, so a checksum gives each part its own.
+			checksum := crc32.ChecksumIEEE([]byte(f.Ports + " " + remote.String()))
+			f.Name = fmt.Sprintf("%s%s #%08x", ownRulePrefix, r, checksum)
 			translated = append(translated, f)
 		}
 	}
 	return translated
 }
 
+// exceptionsIn returns the rules that open a port that r closes, for a narrower source.
+func (r portRule) exceptionsIn(rules []portRule) (exceptions []portRule) {
+	if r.open {
+		return nil
+	}
+	for _, o := range rules {
+		if o.open && o.sharesPorts(r) && o.source.Bits() > r.source.Bits() {
+			exceptions = append(exceptions, o)
+		}
+	}
+	return exceptions
+}
+
+// splitAt splits r's ports wherever an exception begins or ends. The parts have only a protocol
+// and ports.
+func (r portRule) splitAt(exceptions []portRule) (parts []portRule) {
+	edges := []int{r.first, r.last + 1}
+	for _, o := range exceptions {
+		edges = append(edges, max(o.first, r.first), min(o.last, r.last)+1)
+	}
+	slices.Sort(edges)
+	edges = slices.Compact(edges)
+
+	for i := range len(edges) - 1 {
+		parts = append(parts, portRule{protocol: r.protocol, first: edges[i], last: edges[i+1] - 1})
+	}
+	return parts
+}
+
+// own returns fleet's firewall rules, and the port rule that each one implements.
 func (p FirewallPolicy) own() (rules []guard.FirewallRule, origins []portRule) {
 	for _, f := range p.Rules {
 		if r, own := originOf(f); own {
@@ -184,10 +205,10 @@ func lacking(rules, other []guard.FirewallRule) []guard.FirewallRule {
 
 func (a *Action) ensureWindowsFirewall(ctx context.Context, s *converge.Step, r portRule) error {
 	p, err := a.Windows.Read()
-	if err == nil {
-		err = p.admits(r)
-	}
 	if err != nil {
+		return fmt.Errorf("%s: %w", s.Subject, err)
+	}
+	if err := p.admits(r); err != nil {
 		return fmt.Errorf("%s: %w", s.Subject, err)
 	}
 

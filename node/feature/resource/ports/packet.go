@@ -56,6 +56,7 @@ func (p *packet) trace() (dropped bool, cause string) {
 	return false, cause
 }
 
+// family returns the argument that corresponds to the packet's IP version.
 func (p *packet) family(v4, v6 string) string {
 	if p.to.addr.Is4() {
 		return v4
@@ -81,6 +82,7 @@ func (p *packet) walk(chain nftName, depth int) (verdict, by string) {
 			if p.trustUFW && next == p.family("ufw-user-input", "ufw6-user-input") {
 				return p.rule.verdict(), to.String()
 			}
+			// Unlike a jump, a goto does not come back to this chain.
 			if inner, by := p.walk(to, depth+1); inner != "" || verdict == "goto" {
 				return inner, by
 			}
@@ -89,64 +91,86 @@ func (p *packet) walk(chain nftName, depth int) (verdict, by string) {
 	return "", ""
 }
 
-// apply returns the verdict of one rule, or "" if it does not apply.
+// evaluation is what the statements of one rule have established so far.
+type evaluation struct {
+	verdict   string
+	next      string // the chain of a jump or goto
+	unsure    bool   // a condition is not understood
+	namesPort bool   // a condition names the packet's port
+}
+
+// apply returns the verdict of one rule, or "" if it does not apply. For a jump or goto, next is
+// the chain.
 func (p *packet) apply(chain nftName, rule nftObject) (verdict, next string) {
-	unsure := false // a condition is not understood
-	named := false  // a condition names the packet's port
+	var e evaluation
 	for _, statement := range rule.Expr {
-		for kind, value := range statement {
-			body := object(value)
-			switch kind {
-			case "match":
-				op := body["op"]
-				key := selector(body["left"])
-				is, known := p.is(chain, key, body["right"])
-				negated := op == "!="
-				knownOp := op == "==" || op == "in" || negated
-				switch {
-				case p.lacks(key):
-					return "", ""
-				case !known || !knownOp:
-					unsure = true
-				case is == negated: // the condition does not hold
-					return "", ""
-				case is && strings.HasSuffix(key, " dport"):
-					named = true
-				}
-			case "vmap":
-				key := selector(body["key"])
-				if entry, ok := p.lookUpVerdict(chain, key, body["data"]); ok {
-					verdict, next = verdictOf(entry)
-					named = named || strings.HasSuffix(key, " dport")
-				}
-			case "limit":
-				if body["inv"] == true { // "limit over" matches only traffic above a rate
-					return "", ""
-				}
-			case "meter", "ct count", "quota": // these usually drop only traffic above a limit
-				if slices.ContainsFunc(rule.Expr, isDrop) {
-					return "", ""
-				}
-			case "xt": // an extension of iptables
-				if body["name"] == "REJECT" {
-					verdict = "drop"
-				} else if body["name"] != "comment" {
-					unsure = true
-				}
+		for kind, body := range statement { // a statement has one key, which is its kind
+			if !p.evaluate(&e, chain, rule, kind, object(body)) {
+				return "", ""
 			}
 		}
-		if verdict == "" {
-			verdict, next = verdictOf(statement)
+		if e.verdict == "" {
+			e.verdict, e.next = verdictOf(statement)
 		}
 	}
 
-	if unsure && verdict != "return" {
-		wouldProveClosed := verdict == "drop" && !p.rule.open
-		if !named || wouldProveClosed {
+	// See the top of this file for when a rule applies although it is not fully understood.
+	if e.unsure && e.verdict != "return" {
+		wouldProveClosed := e.verdict == "drop" && !p.rule.open
+		if !e.namesPort || wouldProveClosed {
 			return "", ""
 		}
 	}
-	return verdict, next
+	return e.verdict, e.next
+}
+
+// evaluate adds one statement of a rule to e, and reports whether the rule can still apply.
+func (p *packet) evaluate(e *evaluation, chain nftName, rule nftObject, kind string, body map[string]any) bool {
+	switch kind {
+	case "match":
+		return p.evaluateMatch(e, chain, body)
+	case "vmap":
+		key := selector(body["key"])
+		if entry, ok := p.lookUpVerdict(chain, key, body["data"]); ok {
+			e.verdict, e.next = verdictOf(entry)
+			e.namesPort = e.namesPort || strings.HasSuffix(key, " dport")
+		}
+	case "limit":
+		if body["inv"] == true { // "limit over" matches only traffic above a rate
+			return false
+		}
+	case "meter", "ct count", "quota": // these usually drop only traffic above a limit
+		return !slices.ContainsFunc(rule.Expr, isDrop)
+	case "xt": // an extension of iptables
+		if body["name"] == "REJECT" {
+			e.verdict = "drop"
+		} else if body["name"] != "comment" {
+			e.unsure = true
+		}
+	}
+	return true
+}
+
+// evaluateMatch is evaluate for a comparison of one of the packet's fields with some values.
+func (p *packet) evaluateMatch(e *evaluation, chain nftName, match map[string]any) bool {
+	key := selector(match["left"])
+	listed, knownField := p.is(chain, key, match["right"])
+
+	op := match["op"]
+	negated := op == "!="
+	knownOp := op == "==" || op == "in" || negated
+
+	switch {
+	case p.lacks(key):
+		return false
+	case !knownField || !knownOp:
+		e.unsure = true
+	case listed == negated: // the condition does not hold
+		return false
+	case listed && strings.HasSuffix(key, " dport"):
+		e.namesPort = true
+	}
+	return true
 }
 
 // lookUpVerdict returns the statement that a verdict map has for the packet's field key.
@@ -233,7 +257,8 @@ func (p *packet) is(chain nftName, key string, values any) (is, known bool) {
 		matches = p.hasPort
 	case "ip saddr", "ip6 saddr":
 		matches = func(v any) bool {
-			return holds(v, cmp.Or(p.rule.source, netip.PrefixFrom(p.to.addr, 0).Masked()))
+			anySource := netip.PrefixFrom(p.to.addr, 0).Masked()
+			return holds(v, cmp.Or(p.rule.source, anySource))
 		}
 	case "ip daddr", "ip6 daddr":
 		matches = func(v any) bool { return holds(v, netip.PrefixFrom(p.to.addr, p.to.addr.BitLen())) }
@@ -261,12 +286,15 @@ func (p *packet) is(chain nftName, key string, values any) (is, known bool) {
 		return false, false
 	}
 
-	return slices.ContainsFunc(p.elements(chain, values), func(v any) bool {
+	for _, v := range p.elements(chain, values) {
 		if element, ok := object(v)["elem"]; ok { // it has a comment, counter or timeout
 			v = object(element)["val"]
 		}
-		return matches(v)
-	}), true
+		if matches(v) {
+			return true, true
+		}
+	}
+	return false, true
 }
 
 // bounds returns the ends of a range, or the value twice.
@@ -277,6 +305,8 @@ func bounds(v any) (low, high any) {
 	return v, v
 }
 
+// hasPort reports whether a port or range includes the packet's port. It also lowers p.nextPort to
+// where the answer changes, so that ruleset.check need not trace every port of a range.
 func (p *packet) hasPort(v any) bool {
 	low, high := bounds(v)
 	first, _ := low.(float64)

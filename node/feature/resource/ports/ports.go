@@ -79,8 +79,11 @@ func (a *Action) ensureLinuxFirewall(ctx context.Context, s *converge.Step, r po
 		}
 		switch err := b.ensure(ctx, s, r); {
 		case errors.Is(err, errInactive):
-		case err != nil || len(s.Differences) > 0:
+			continue
+		case err != nil:
 			return err
+		case len(s.Differences) > 0: // the effect is checked in a pass that finds the rule in place
+			return nil
 		default:
 			return checkEffect(ctx, s, r, b.name)
 		}

@@ -42,11 +42,14 @@ type ufwRule struct {
 	iptables [][]string // the arguments that follow -A
 }
 
-// parseUFW reads user.rules or user6.rules.
+// parseUFW reads user.rules or user6.rules, where each tuple precedes its iptables rules:
+//
+//	### tuple ### allow tcp 22 0.0.0.0/0 any 0.0.0.0/0 in
+//	-A ufw-user-input -p tcp --dport 22 -j ACCEPT
 func parseUFW(content string) (rules []ufwRule) {
 	content, _, _ = strings.Cut(content, "### END RULES ###")
 	profiles := map[string]int{}
-	current := -1
+	current := -1 // index of the rule that has the latest tuple
 	for line := range strings.Lines(content) {
 		if args, ok := strings.CutPrefix(line, "-A "); ok && current >= 0 {
 			rules[current].iptables = append(rules[current].iptables, strings.Fields(args))
@@ -154,6 +157,16 @@ func planUFW(rules []ufwRule, offset int, r portRule) (commands [][]string, foun
 	return append(commands, add), nil
 }
 
+// isLoaded asks iptables or ip6tables whether the kernel has the last of u's iptables rules.
+func (u ufwRule) isLoaded(ctx context.Context, s *converge.Step, program string) bool {
+	if len(u.iptables) == 0 {
+		return true
+	}
+	last := u.iptables[len(u.iptables)-1]
+	_, err := s.Read(ctx, program, append([]string{"-w", "-C"}, last...)...)
+	return err == nil
+}
+
 // ufwFamilies are the address families, in the order in which ufw numbers their rules.
 var ufwFamilies = []struct {
 	path, program string
@@ -195,17 +208,16 @@ func (a *Action) ensureUFW(ctx context.Context, s *converge.Step, r portRule) er
 		u.Files = append(u.Files, guard.SavedFile{Path: family.path, Content: content, Mode: 0o640}) // as ufw writes them
 		rules := parseUFW(string(content))
 
+		// A rule without a source is needed once in each family.
 		part := r
 		if !r.source.IsValid() {
 			part.source = netip.PrefixFrom(family.all, 0)
 		}
 		if part.source.Addr().Is4() == family.all.Is4() {
-			plan, found := planUFW(rules, offset, part)
+			plan, existing := planUFW(rules, offset, part)
 			commands = append(plan, commands...) // IPv6 first, because IPv4 rules shift its numbers
-			if found != nil && len(found.iptables) > 0 {
-				last := found.iptables[len(found.iptables)-1]
-				_, err := s.Read(ctx, family.program, append([]string{"-w", "-C"}, last...)...)
-				stale = stale || err != nil
+			if existing != nil && !existing.isLoaded(ctx, s, family.program) {
+				stale = true
 			}
 		}
 		offset = len(rules)

@@ -46,15 +46,26 @@ func openAt(dir int, name string, flags int) (*os.File, error) {
 // Open opens a clean absolute path. It returns fs.ErrNotExist if a parent directory is
 // missing, unless parents says to create it.
 func Open(path string, parents bool) (*Entry, error) {
-	e := &Entry{Path: "/"}
-	var err error
-	if e.File, err = openAt(unix.AT_FDCWD, "/", unix.O_DIRECTORY); err != nil {
+	root, err := openAt(unix.AT_FDCWD, "/", unix.O_DIRECTORY)
+	if err != nil {
 		return nil, err
 	}
 
+	e, err := walk(root, path, parents)
+	if err != nil {
+		e.Close()
+		return nil, fmt.Errorf("%s: %w", e.Path, err)
+	}
+	return e, nil
+}
+
+// walk resolves a path one name at a time. Even if it fails, it returns the entry at which it
+// stopped, which the caller must close instead of root.
+func walk(root *os.File, path string, parents bool) (e *Entry, err error) {
+	e = &Entry{Path: "/", File: root}
 	rest := strings.Split(path, "/")
 	links := 0
-	for len(rest) > 0 && err == nil {
+	for len(rest) > 0 {
 		name := rest[0]
 		rest = rest[1:]
 		if name == "" {
@@ -63,44 +74,51 @@ func Open(path string, parents bool) (*Entry, error) {
 
 		parent := e.Path
 		e, err = e.descend(name)
-		if err != nil || len(rest) == 0 { // the last name is not followed, and may be missing
+		if err != nil {
+			return e, err
+		}
+		if len(rest) == 0 { // the last name is not followed, and may be missing
 			break
 		}
 		if parents && e.Kind() == 0 {
-			err = e.Mkdir(Permissions{UID: -1, GID: -1, Mode: e.DirectoryMode()})
-			if err != nil {
-				break
+			if err := e.Mkdir(Permissions{UID: -1, GID: -1, Mode: e.DirectoryMode()}); err != nil {
+				return e, err
 			}
 		}
 
 		switch {
 		case e.Kind() == unix.S_IFDIR:
+			continue
 		case e.Kind() == 0:
-			err = fs.ErrNotExist
+			return e, fs.ErrNotExist
 		case e.Kind() != unix.S_IFLNK:
-			err = unix.ENOTDIR
+			return e, unix.ENOTDIR
 		case !Trusted(e.Stat.Uid) || e.replaceable():
-			err = errors.New("refusing to follow a symbolic link that another user controls")
+			return e, errors.New("refusing to follow a symbolic link that another user controls")
 		case links == maxLinks:
-			err = unix.ELOOP
-		default:
-			// Resolve the link name by name, so that its target gets the same checks.
-			links++
-			rest = append(strings.Split(e.Target, "/"), rest...)
-			e.Path = parent
-			start := "."
-			if filepath.IsAbs(e.Target) {
-				e.Path, start = "/", "/"
-			}
-			e.File, err = openAt(fd(e.dir), start, unix.O_DIRECTORY)
+			return e, unix.ELOOP
+		}
+
+		// Resolve the link name by name, so that its target gets the same checks.
+		links++
+		rest = append(strings.Split(e.Target, "/"), rest...)
+		if err := e.moveToLinkBase(parent); err != nil {
+			return e, err
 		}
 	}
-
-	if err != nil {
-		e.Close()
-		return nil, fmt.Errorf("%s: %w", e.Path, err)
-	}
 	return e, nil
+}
+
+// moveToLinkBase points the entry of a link at the directory where its target starts: the root for
+// an absolute target, and otherwise parent, which contains the link.
+func (e *Entry) moveToLinkBase(parent string) (err error) {
+	e.Path = parent
+	start := "."
+	if filepath.IsAbs(e.Target) {
+		e.Path, start = "/", "/"
+	}
+	e.File, err = openAt(fd(e.dir), start, unix.O_DIRECTORY)
+	return err
 }
 
 // descend returns the entry for a name in the directory e, even if it fails. The caller must close
@@ -301,16 +319,8 @@ func (e *Entry) WriteLike(model *os.File, content []byte, p Permissions, install
 			return fmt.Errorf("create a temporary file: %w", err)
 		}
 
-		if model != nil {
-			err = private.CopyAttributes(model, f)
-		}
-		if err == nil {
-			_, err = f.Write(content)
-		}
-		if err == nil {
-			err = p.Apply(f)
-		}
-		if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
+		fillErr := fill(f, model, content, p)
+		if err := errors.Join(fillErr, f.Sync(), f.Close()); err != nil {
 			return err
 		}
 
@@ -319,4 +329,18 @@ func (e *Entry) WriteLike(model *os.File, content []byte, p Permissions, install
 		}
 		return install(filepath.Join(filepath.Dir(e.Path), temporary), commit)
 	})
+}
+
+// fill gives a new file the extended attributes of model, if there is one, and then its content
+// and permissions.
+func fill(f, model *os.File, content []byte, p Permissions) error {
+	if model != nil {
+		if err := private.CopyAttributes(model, f); err != nil {
+			return err
+		}
+	}
+	if _, err := f.Write(content); err != nil {
+		return err
+	}
+	return p.Apply(f)
 }

@@ -84,35 +84,43 @@ func (e *Entry) open(name string, o opening) (*os.File, error) {
 // missing, unless parents says to create it.
 func Open(path string, parents bool) (*Entry, error) {
 	names := strings.Split(path, `\`)
-	root, err := os.Open(names[0] + `\`)
+	drive, names := names[0], names[1:]
+	root, err := os.Open(drive + `\`)
 	if err != nil {
 		return nil, err
 	}
 
 	e := &Entry{Path: root.Name(), File: root, Kind: KindDirectory}
-	for rest := names[1:]; len(rest) > 0 && err == nil; rest = rest[1:] {
+	for i, name := range names {
 		_ = e.dir.Close() // read-only, or nil
-		e = &Entry{Path: filepath.Join(e.Path, rest[0]), name: rest[0], dir: e.File}
-		err = e.load(windows.READ_CONTROL)
-		isParent := len(rest) > 1
-		if err == nil && isParent && parents && e.Kind == KindAbsent {
-			err = e.Mkdir("")
+		e = &Entry{Path: filepath.Join(e.Path, name), name: name, dir: e.File}
+		if i < len(names)-1 {
+			err = e.loadDirectory(parents)
+		} else {
+			err = e.load(windows.READ_CONTROL)
 		}
-
-		switch {
-		case err != nil, !isParent, e.Kind == KindDirectory:
-		case e.Kind == KindAbsent:
-			err = fs.ErrNotExist
-		default:
-			err = fmt.Errorf("it is %s, not a directory", e.Kind)
+		if err != nil {
+			e.Close()
+			return nil, fmt.Errorf("%s: %w", e.Path, err)
 		}
-	}
-
-	if err != nil {
-		e.Close()
-		return nil, fmt.Errorf("%s: %w", e.Path, err)
 	}
 	return e, nil
+}
+
+// loadDirectory opens an entry that must be a directory. If create is set, it creates a missing one.
+func (e *Entry) loadDirectory(create bool) error {
+	if err := e.load(windows.READ_CONTROL); err != nil {
+		return err
+	}
+	switch {
+	case e.Kind == KindDirectory:
+		return nil
+	case e.Kind != KindAbsent:
+		return fmt.Errorf("it is %s, not a directory", e.Kind)
+	case create:
+		return e.Mkdir("")
+	}
+	return fs.ErrNotExist
 }
 
 // load opens what the name refers to.
@@ -180,6 +188,7 @@ func (e *Entry) Mkdir(sddl string) error {
 }
 
 func deleteOnClose(f *os.File) error {
+	// FILE_DISPOSITION_INFO is a single byte, which is 1 to delete the file.
 	return windows.SetFileInformationByHandle(handle(f), windows.FileDispositionInfo, new(byte(1)), 1)
 }
 
@@ -213,21 +222,28 @@ func (e *Entry) Write(content []byte, sddl string, private bool) error {
 		return fmt.Errorf("create a temporary file: %w", err)
 	}
 
-	if private {
-		err = checkPrivate(f)
+	fillErr := fill(f, content, private)
+	if err := errors.Join(fillErr, f.Sync()); err != nil {
+		return errors.Join(err, deleteOnClose(f), f.Close())
 	}
-	if err == nil {
-		_, err = f.Write(content)
-	}
-	if err = errors.Join(err, f.Sync()); err == nil {
-		err = e.replaceWith(f)
-	}
-	if err != nil {
+	if err := e.replaceWith(f); err != nil {
 		return errors.Join(err, deleteOnClose(f), f.Close())
 	}
 	return errors.Join(f.Sync(), f.Close()) // flushes the rename
 }
 
+// fill writes the content of a new file. It writes private content only if the ACL has taken effect.
+func fill(f *os.File, content []byte, private bool) error {
+	if private {
+		if err := checkPrivate(f); err != nil {
+			return err
+		}
+	}
+	_, err := f.Write(content)
+	return err
+}
+
+// replaceWith renames f to the entry's name.
 func (e *Entry) replaceWith(f *os.File) error {
 	name, err := windows.UTF16FromString(e.name)
 	if err != nil {
@@ -239,7 +255,11 @@ func (e *Entry) replaceWith(f *os.File) error {
 		root            windows.Handle
 		nameBytes       uint32
 		name            [windows.MAX_PATH]uint16
-	}{replaceIfExists: 1, root: handle(e.dir), nameBytes: uint32(2 * (len(name) - 1))}
+	}{
+		replaceIfExists: 1,
+		root:            handle(e.dir),
+		nameBytes:       uint32(2 * (len(name) - 1)), // UTF-16, without the final NUL
+	}
 	if copy(rename.name[:], name) < len(name) {
 		return windows.ERROR_FILENAME_EXCED_RANGE
 	}

@@ -11,9 +11,14 @@ import (
 )
 
 var (
+	// sddlParts captures the owner and the ACL's entries in a descriptor such as
+	// O:BAG:SYD:PAI(A;;FA;;;SY)(A;;FR;;;BU). It skips the group and the flags.
 	sddlParts = sync.OnceValue(func() *regexp.Regexp {
 		return regexp.MustCompile(`^O:([A-Z]{2}|S[-0-9]+)(?:G:(?:[A-Z]{2}|S[-0-9]+))?D:(?:P|AI|AR)*((?:\([-\w;]*\))*)(?:S:\w*)?$`)
 	})
+
+	// sddlEntry splits an entry such as (A;OICIID;FA;;;SY) into its kind (allow or deny), its
+	// inheritance flags other than ID, its rights with the semicolons around them, and its account.
 	sddlEntry = sync.OnceValue(func() *regexp.Regexp {
 		return regexp.MustCompile(`^\(([AD]);((?:OI|CI|NP|IO)*)(?:ID)?(;\w*;;;)([-\w]+)\)$`)
 	})
@@ -23,6 +28,9 @@ var (
 func privilegedSID(sid, agent string) bool {
 	serviceAccount := strings.HasPrefix(sid, "S-1-5-80-") && sid != "S-1-5-80-0" // NT SERVICE\NAME, but not all services
 	appPool := strings.HasPrefix(sid, "S-1-5-82-")                               // IIS APPPOOL\NAME
+
+	// The aliases are SYSTEM, Administrators, the local Administrator, Domain Admins,
+	// LocalService and NetworkService.
 	return serviceAccount || appPool || slices.Contains([]string{agent, "SY", "BA", "LA", "DA", "LS", "NS"}, sid)
 }
 
@@ -36,7 +44,7 @@ func privateEntry(entry, agent string) (string, bool) {
 	kind, flags, rights, sid := m[1], m[2], m[3], m[4]
 
 	denies := kind == "D"
-	forOwner := sid == "CO" || sid == "OW"
+	forOwner := sid == "CO" || sid == "OW" // CREATOR OWNER and OWNER RIGHTS
 	if !denies && !forOwner && !privilegedSID(sid, agent) {
 		return "", false
 	}
@@ -61,9 +69,10 @@ func privateSDDL(old, agent string, directory bool) (sddl string, already bool) 
 		}
 	}
 
+	// If the descriptor was not private, SYSTEM, Administrators and the agent get full access (FA).
 	inherit := ""
 	if directory {
-		inherit = "OICI"
+		inherit = "OICI" // files and subdirectories inherit the entry
 	}
 	for _, sid := range []string{"SY", "BA", agent} {
 		if entry := "(A;" + inherit + ";FA;;;" + sid + ")"; !already && !strings.Contains(entries, entry) {

@@ -31,9 +31,12 @@ func ReadSDDL(f *os.File) (string, error) {
 func (e *Entry) SecurityAfter(private bool, kind Kind) (sddl string, loose bool, err error) {
 	if e.File != nil {
 		sddl, err = ReadSDDL(e.File)
+		if err != nil {
+			return "", false, err
+		}
 	}
-	if err != nil || !private {
-		return sddl, false, err
+	if !private {
+		return sddl, false, nil
 	}
 
 	user, err := windows.GetCurrentProcessToken().GetTokenUser()
@@ -72,8 +75,11 @@ func (e *Entry) create(name string, o opening, sddl string) (f *os.File, err err
 		f, err = e.open(name, o)
 		return err
 	})
-	if err != nil || strings.Contains(sddl, "D:P") {
-		return f, err
+	if err != nil {
+		return nil, err
+	}
+	if strings.Contains(sddl, "D:P") { // a protected ACL inherits nothing, so it is already exact
+		return f, nil
 	}
 
 	// Creating a file can merge the directory's entries into an unprotected ACL, and so can

@@ -53,20 +53,20 @@ var errBarred = errors.New("the service is disabled, so it cannot be started; en
 func (m *Manager) EnsureDaemon(ctx context.Context, s *converge.Step, name string, want Goal) error {
 	d := m.daemon(s, name)
 	st, err := settledStatus(ctx, d)
+	if err != nil {
+		return fmt.Errorf("%s: %w", s.Subject, err)
+	}
+
 	start := want.Start && st.State != DaemonRunning
 	switch {
-	case err != nil:
 	case st.Missing && !want.Start && !want.Enable:
 		return nil
 	case st.Missing && s.Check: // an earlier step may install it
 		return s.Change("the service does not exist yet", nil)
 	case st.Missing:
-		err = ErrMissing
+		return fmt.Errorf("%s: %w", s.Subject, ErrMissing)
 	case start && st.Barred && !st.active && !want.Enable:
-		err = errBarred
-	}
-	if err != nil {
-		return fmt.Errorf("%s: %w", s.Subject, err)
+		return fmt.Errorf("%s: %w", s.Subject, errBarred)
 	}
 
 	// launchd cannot load a disabled job, so enabling comes first and disabling last.
@@ -95,8 +95,11 @@ func awaitDaemon(ctx context.Context, d daemon, done func(DaemonStatus) bool) (D
 	began := time.Now()
 	for {
 		st, err := d.status(ctx)
-		if err != nil || done(st) {
+		if err != nil {
 			return st, err
+		}
+		if done(st) {
+			return st, nil
 		}
 		if time.Since(began) > serviceWait {
 			return st, fmt.Errorf("the service is still %s after %s", st.State, serviceWait)
@@ -155,16 +158,17 @@ func (m *Manager) RestartDaemon(ctx context.Context, s *converge.Step, name stri
 	st, err := settledStatus(ctx, d)
 	switch {
 	case err != nil:
+		return err
 	case st.Barred:
-		err = errBarred
+		return errBarred
 	case st.orphan:
-		err = errors.New("the launchd job has no property list named after its label, so it cannot be loaded again")
-	case st.active:
-		err = stopDaemon(ctx, d)
+		return errors.New("the launchd job has no property list named after its label, so it cannot be loaded again")
 	}
 
-	if err != nil {
-		return err
+	if st.active {
+		if err := stopDaemon(ctx, d); err != nil {
+			return err
+		}
 	}
 	return m.startDaemon(ctx, d)
 }

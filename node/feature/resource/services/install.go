@@ -33,7 +33,7 @@ type installSettings map[string][]string
 // readInstall reads the unit's files, because systemd does not report the section.
 func readInstall(id string) installSettings {
 	names := []string{id}
-	if prefix, _, ok := strings.Cut(id, "@"); ok {
+	if prefix, _, ok := strings.Cut(id, "@"); ok { // an instance also reads the files of its template
 		names = append(names, prefix+"@"+path.Ext(id))
 	}
 
@@ -50,6 +50,7 @@ func readInstall(id string) installSettings {
 	}
 	for _, file := range ConfFiles(dirs) {
 		more, _ := os.ReadFile(file) // systemd skips a dangling link too
+		// The separator ends any continued line and [Install] section of the previous file.
 		text = slices.Concat(text, []byte("\n\n[Unit]\n"), more)
 	}
 	return parseInstall(id, string(text))
@@ -64,7 +65,7 @@ func instanceOf(id string) string {
 func parseInstall(id, text string) installSettings {
 	values := installSettings{}
 	var section, continued string
-	for line := range strings.Lines(text + "\n\n") {
+	for line := range strings.Lines(text + "\n\n") { // the blank line ends a final continued line
 		line = strings.TrimSpace(line)
 		if strings.HasPrefix(line, "#") || strings.HasPrefix(line, ";") {
 			continue
@@ -80,7 +81,8 @@ func parseInstall(id, text string) installSettings {
 		case strings.HasPrefix(line, "["):
 			section = line
 		case section != "[Install]":
-		case value == "":
+			continue
+		case value == "": // an empty assignment resets the list
 			delete(values, key)
 		default:
 			for name := range strings.FieldsSeq(strings.ReplaceAll(value, "%i", instanceOf(id))) {

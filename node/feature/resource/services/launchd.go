@@ -82,8 +82,12 @@ func (j launchdJob) disabled(ctx context.Context) (bool, error) {
 	if err != nil {
 		return false, err
 	}
-	if disabled, found, err := parseLaunchdOverride(out, j.label); found || err != nil || j.plist() == "" {
-		return disabled, err
+	disabled, overridden, err := parseLaunchdOverride(out, j.label)
+	if err != nil {
+		return false, err
+	}
+	if overridden || j.plist() == "" {
+		return disabled, nil
 	}
 
 	// Without an override, the property list decides.
@@ -131,11 +135,13 @@ func (j launchdJob) setEnabled(ctx context.Context, on bool) error {
 
 func (j launchdJob) start(ctx context.Context) error {
 	st, err := j.list(ctx)
-	if err == nil && !st.active {
-		err = j.launchctl(ctx, "bootstrap", "system", j.plist())
-	}
 	if err != nil {
 		return err
+	}
+	if !st.active {
+		if err := j.launchctl(ctx, "bootstrap", "system", j.plist()); err != nil {
+			return err
+		}
 	}
 	return j.launchctl(ctx, "kickstart", "system/"+j.label)
 }

@@ -137,43 +137,54 @@ func (v *unitStep) setEnabled(ctx context.Context, want bool) error {
 		return nil
 	}
 
+	// systemctl also fails for states such as "disabled", so err matters only if there is no state.
 	state, err := Systemd(v.step).EnabledState(ctx, id)
-	verb := []string{"disable"}
 	switch state {
 	case "":
 		if unusable := v.unit.Usable(); unusable != nil {
 			err = unusable
 		}
 		return v.wrap(errors.Join(errors.New("cannot determine whether the unit is enabled"), err))
-	case "static", "indirect", "generated", "transient":
+	case "static", "indirect", "generated", "transient": // the unit has no links of its own to change
 		if also := readInstall(id)["Also"]; state == "indirect" && len(also) > 0 {
 			return v.setOthersEnabled(ctx, also, want)
 		}
 		return v.checkStarters(ctx, state, want)
-	case "enabled-runtime":
-		verb = append(verb, "--runtime")
-	case "enabled":
-		if want {
-			missing := missingLinks(id)
-			if len(missing) == 0 {
-				return nil
-			}
-			state = "missing " + strings.Join(missing, ", ")
-		}
-	default:
-		if !want {
-			return nil
-		}
 	}
 
 	if want {
-		if err := v.prepare(ctx); err != nil {
-			return v.wrap(err)
-		}
-		verb = []string{"enable"}
+		return v.enable(ctx, id, state)
 	}
-	what := fmt.Sprintf("%s (was %s)", verb[0], state)
-	return v.step.Change(what, func() error { return v.systemctl(ctx, append(verb, "--", id)...) })
+	return v.disable(ctx, id, state)
+}
+
+// enable creates the unit's links, unless it has all of them. state is from systemctl is-enabled.
+func (v *unitStep) enable(ctx context.Context, id, state string) error {
+	if state == "enabled" { // systemd reports this if any one link exists
+		missing := missingLinks(id)
+		if len(missing) == 0 {
+			return nil
+		}
+		state = "missing " + strings.Join(missing, ", ")
+	}
+
+	if err := v.prepare(ctx); err != nil {
+		return v.wrap(err)
+	}
+	what := fmt.Sprintf("enable (was %s)", state)
+	return v.step.Change(what, func() error { return v.systemctl(ctx, "enable", "--", id) })
+}
+
+// disable removes the unit's links, if it has any. state is from systemctl is-enabled.
+func (v *unitStep) disable(ctx context.Context, id, state string) error {
+	what := fmt.Sprintf("disable (was %s)", state)
+	switch state {
+	case "enabled":
+		return v.step.Change(what, func() error { return v.systemctl(ctx, "disable", "--", id) })
+	case "enabled-runtime":
+		return v.step.Change(what, func() error { return v.systemctl(ctx, "disable", "--runtime", "--", id) })
+	}
+	return nil
 }
 
 // checkStarters handles a unit that cannot be enabled directly. It counts as enabled if another
@@ -247,6 +258,7 @@ func (v *unitStep) stop(ctx context.Context) error {
 }
 
 // queued reports whether systemd has a job of a type for the unit, which waits for other units.
+// If the jobs cannot be listed, it assumes that the unit's job is of that type.
 func (v *unitStep) queued(ctx context.Context, typ string) bool {
 	if v.unit["Job"] == "" {
 		return false

@@ -162,14 +162,16 @@ func (c parameter) set() error {
 // assigned reports whether a line of a file sets the parameter, and to what.
 func (c parameter) assigned(line string) (value string, ok bool) {
 	name, value, ok := strings.Cut(line, "=")
-	return value, ok && sysctlPath(strings.TrimPrefix(strings.TrimSpace(name), "-")) == sysctlPath(c.name)
+	name = strings.TrimPrefix(strings.TrimSpace(name), "-") // the prefix only suppresses errors
+	return value, ok && sysctlPath(name) == sysctlPath(c.name)
 }
 
-// edit keeps lines in place, because setting one parameter can reset others.
+// edit returns a file's content with the parameter set or removed. It keeps lines in place,
+// because setting one parameter can reset others.
 func (c parameter) edit(old string) string {
 	var b strings.Builder
 	wanted := c.name + " = " + c.value + "\n"
-	done := c.absent
+	done := c.absent // no line remains to be added
 	for line := range strings.Lines(old) {
 		value, ok := c.assigned(line)
 		if !ok {
@@ -199,6 +201,8 @@ func (c parameter) edit(old string) string {
 func (a *Action) checkOverrides(c parameter) error {
 	files := services.ConfFiles(c.paths.Dirs)
 	own := safefile.FollowLinks(c.file)
+
+	// Files are read in the order of their names. For sysctl.conf, the name of its link counts.
 	position := filepath.Base(c.file)
 	if c.file == c.paths.Conf {
 		i := slices.IndexFunc(files, func(file string) bool { return safefile.FollowLinks(file) == own })
