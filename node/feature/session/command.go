@@ -71,7 +71,7 @@ func (c *channel) abandon() {
 }
 
 // spawn starts the command's process, and the copying of its output.
-func (c *channel) spawn() (err error) {
+func (c *channel) spawn() error {
 	cmd := c.command
 	if err := c.s.event(cmd.event); err != nil {
 		return err
@@ -81,45 +81,54 @@ func (c *channel) spawn() (err error) {
 	cmd.Defaults = defaultEnvironment()
 	cmd.Env = c.environment()
 
+	// The output would never reach EOF if the agent kept the command's ends open.
+	defer func() { closeFiles(cmd.Stdio[:]...) }()
+	if c.terminal != nil {
+		return c.spawnOnTerminal()
+	}
+	return c.spawnOnPipes()
+}
+
+func (c *channel) spawnOnTerminal() (err error) {
+	cmd := c.command
+	keyboard, screen := c.terminal.attach(&cmd.Command)
+	cmd.process, err = c.s.login.Start(c.s.ctx, cmd.Command)
+	if err != nil {
+		closeFiles(keyboard, screen)
+		return err
+	}
+
+	cmd.stdin = keyboard
+	cmd.outputs.copy(c.terminal.shown, screen)
+	return nil
+}
+
+func (c *channel) spawnOnPipes() (err error) {
+	cmd := c.command
 	var ours [3]*os.File // the agent's ends of stdin, stdout and stderr
-	defer func() {
-		// The output would never reach EOF if the agent kept the command's ends open.
-		closeFiles(cmd.Stdio[:]...)
+	for i := range ours {
+		ours[i], cmd.Stdio[i], err = os.Pipe()
 		if err != nil {
 			closeFiles(ours[:]...)
+			return err
 		}
-	}()
-
-	if t := c.terminal; t != nil {
-		ours[0], ours[1] = t.attach(&cmd.Command)
-	} else {
-		for i := range ours {
-			ours[i], cmd.Stdio[i], err = os.Pipe()
-			if err != nil {
-				return err
-			}
-			// Make the account own the pipe, so that the command can open /dev/stderr. The error is
-			// ignored because only Linux supports this.
-			_ = own(ours[i], c.s.Account)
-		}
-
-		// Stdin flows the other way: the agent has the writing end.
-		ours[0], cmd.Stdio[0] = cmd.Stdio[0], ours[0]
-		cmd.Input = ours[0]
-		cmd.HangUp = isFleetClient(c.s.conn) // Ctrl-C stops a fleet exec
+		// Make the account own the pipe, so that the command can open /dev/stderr. The error is
+		// ignored because only Linux supports this.
+		_ = own(ours[i], c.s.Account)
 	}
+
+	// Stdin flows the other way: the agent has the writing end.
+	ours[0], cmd.Stdio[0] = cmd.Stdio[0], ours[0]
+	cmd.Input = ours[0]
+	cmd.HangUp = isFleetClient(c.s.conn) // Ctrl-C stops a fleet exec
 
 	cmd.process, err = c.s.login.Start(c.s.ctx, cmd.Command)
 	if err != nil {
+		closeFiles(ours[:]...)
 		return err
 	}
 
 	cmd.stdin = ours[0]
-	if t := c.terminal; t != nil {
-		cmd.outputs.copy(t.shown, ours[1])
-		return nil
-	}
-
 	stdout := &output{c.s, c.stream("stdout"), c.stdout}
 	if cmd.files != nil {
 		stdout.record = &packets{see: cmd.files.answer}

@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 	"net"
-	"sync"
 	"time"
 
 	"golang.org/x/crypto/ssh"
@@ -22,78 +21,110 @@ func isFleetClient(c ssh.ConnMetadata) bool {
 	return version == sessionwire.ClientVersion || version == "SSH-2.0-Go"
 }
 
-// handshake sets s.conn and s.login. The login runs during the key exchange.
-func (s *session) handshake(
-	ctx context.Context, conn net.Conn,
-) (channels <-chan ssh.NewChannel, requests <-chan *ssh.Request, err error) {
-	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
-	defer stop()
+// pendingLogin is a login that opens in the background.
+type pendingLogin struct {
+	done chan struct{}
+	err  error // valid once done is closed
+}
 
-	opening, abort := context.WithCancel(ctx)
-	defer abort()
-	var opened sync.WaitGroup
-	var loginErr error // valid after opened.Wait
-	opened.Go(func() {
+func (p *pendingLogin) wait() error {
+	<-p.done
+	return p.err
+}
+
+// startLogin sets s.login in the background.
+func (s *session) startLogin(ctx context.Context) *pendingLogin {
+	pending := &pendingLogin{done: make(chan struct{})}
+	go func() {
+		defer close(pending.done)
 		from, _, _ := net.SplitHostPort(s.from.String()) // empty if it is not an IP address
-		s.login, loginErr = login.Open(opening, login.Config{
+		s.login, pending.err = login.Open(ctx, login.Config{
 			Account: s.Account,
 			From:    from,
 			Start:   s.Start,
 			Args:    []string{ChildCommand, childLogin},
 		})
-	})
+	}()
+	return pending
+}
 
-	var rejected error // loginErr, if the handshake got as far as waiting for the login
-	server := &ssh.ServerConfig{
-		Config:        ssh.Config{Ciphers: ciphers},
-		ServerVersion: sessionwire.ServerVersion,
-		NoClientAuth:  true, // the connection is already authenticated
-		NoClientAuthCallback: func(c ssh.ConnMetadata) (*ssh.Permissions, error) {
-			conn.SetDeadline(time.Time{}) // the login has its own timeout
-			opened.Wait()
-			rejected = loginErr
-			if rejected != nil && !isFleetClient(c) {
-				return nil, &ssh.BannerError{Err: rejected, Message: "fleet: " + rejected.Error() + "\n"}
-			}
-			return nil, nil
-		},
-	}
-	server.AddHostKey(s.HostKey)
+// negotiation is the result of setting up the protocol with a client.
+type negotiation struct {
+	channels <-chan ssh.NewChannel
+	requests <-chan *ssh.Request
 
-	if s.Framed {
-		s.conn, channels, requests = sshframes.NewServer(conn)
-		opened.Wait()
-		rejected = loginErr
-	} else {
-		conn.SetDeadline(time.Now().Add(handshakeTimeout))
-		s.conn, channels, requests, err = ssh.NewServerConn(conn, server)
-	}
-	if err == nil && rejected == nil {
-		return channels, requests, nil
-	}
+	protocolErr error
+	loginErr    error // set only if the protocol got as far as waiting for the login
+}
 
-	if err == nil { // fleet's client shows no banners, so send the reason in a channel rejection
-		conn.SetDeadline(time.Now().Add(handshakeTimeout))
-		go ssh.DiscardRequests(requests)
-		for n := range channels {
-			_ = n.Reject(ssh.Prohibited, rejected.Error()) // the client may have left
-		}
+// handshake sets s.conn and s.login. The login runs during the key exchange.
+func (s *session) handshake(ctx context.Context, conn net.Conn) (<-chan ssh.NewChannel, <-chan *ssh.Request, error) {
+	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
+	defer stop()
+
+	opening, abort := context.WithCancel(ctx)
+	defer abort()
+	pending := s.startLogin(opening)
+
+	n := s.negotiate(conn, pending)
+	if n.protocolErr == nil && n.loginErr == nil {
+		return n.channels, n.requests, nil
+	}
+	if n.protocolErr == nil {
+		n.rejectChannels(conn)
 	}
 
 	// The login may have succeeded although the handshake failed.
 	abort()
-	opened.Wait()
-	if loginErr == nil {
+	if pending.wait() == nil {
 		s.login.Close()
 	}
 
 	switch {
 	case ctx.Err() != nil:
 		return nil, nil, context.Cause(ctx)
-	case fleet.KindOf(rejected) == fleet.Denied:
-		return nil, nil, endError{rejected, sessionwire.Denied}
-	case rejected != nil:
-		return nil, nil, endError{rejected, sessionwire.LoginLost}
+	case fleet.KindOf(n.loginErr) == fleet.Denied:
+		return nil, nil, endError{n.loginErr, sessionwire.Denied}
+	case n.loginErr != nil:
+		return nil, nil, endError{n.loginErr, sessionwire.LoginLost}
 	}
-	return nil, nil, endError{fmt.Errorf("SSH handshake: %w", err), sessionwire.Disconnected}
+	return nil, nil, endError{fmt.Errorf("SSH handshake: %w", n.protocolErr), sessionwire.Disconnected}
+}
+
+// negotiate sets s.conn. Unless the protocol fails first, it waits for the login.
+func (s *session) negotiate(conn net.Conn, pending *pendingLogin) *negotiation {
+	n := &negotiation{}
+	if s.Framed {
+		s.conn, n.channels, n.requests = sshframes.NewServer(conn)
+		n.loginErr = pending.wait()
+		return n
+	}
+
+	server := &ssh.ServerConfig{
+		Config:        ssh.Config{Ciphers: ciphers},
+		ServerVersion: sessionwire.ServerVersion,
+		NoClientAuth:  true, // the connection is already authenticated
+		NoClientAuthCallback: func(c ssh.ConnMetadata) (*ssh.Permissions, error) {
+			conn.SetDeadline(time.Time{}) // the login has its own timeout
+			n.loginErr = pending.wait()
+			if n.loginErr != nil && !isFleetClient(c) {
+				return nil, &ssh.BannerError{Err: n.loginErr, Message: "fleet: " + n.loginErr.Error() + "\n"}
+			}
+			return nil, nil
+		},
+	}
+	server.AddHostKey(s.HostKey)
+
+	conn.SetDeadline(time.Now().Add(handshakeTimeout))
+	s.conn, n.channels, n.requests, n.protocolErr = ssh.NewServerConn(conn, server)
+	return n
+}
+
+// rejectChannels reports a failed login to fleet's client, which shows no banners.
+func (n *negotiation) rejectChannels(conn net.Conn) {
+	conn.SetDeadline(time.Now().Add(handshakeTimeout))
+	go ssh.DiscardRequests(n.requests)
+	for ch := range n.channels {
+		_ = ch.Reject(ssh.Prohibited, n.loginErr.Error()) // the client may have left
+	}
 }

@@ -6,9 +6,15 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+// statvfsReply returns the fields of struct statvfs, in the order of statvfs@openssh.com.
 func statvfsReply(fs *unix.Statfs_t) sftpReply {
-	return replyOf(sftpExtendReply, uint64(fs.Bsize), uint64(fs.Frsize), fs.Blocks, fs.Bfree, fs.Bavail, fs.Files, fs.Ffree, fs.Ffree,
-		uint32(fs.Fsid.Val[1]), uint32(fs.Fsid.Val[0]), uint64(fs.Flags&(unix.ST_RDONLY|unix.ST_NOSUID)), uint64(fs.Namelen))
+	flags := uint64(fs.Flags & (unix.ST_RDONLY | unix.ST_NOSUID))
+	return replyOf(sftpExtendReply,
+		uint64(fs.Bsize), uint64(fs.Frsize),
+		fs.Blocks, fs.Bfree, fs.Bavail,
+		fs.Files, fs.Ffree, fs.Ffree, // all free inodes count as available
+		uint32(fs.Fsid.Val[1]), uint32(fs.Fsid.Val[0]), // one 64-bit ID, high half first
+		flags, uint64(fs.Namelen))
 }
 
 // chmodAt is fchmodat, whose AT_SYMLINK_NOFOLLOW needs emulation before Linux 6.6.

@@ -43,7 +43,7 @@ func (s *sftpServer) readDir(handle string) (sftpReply, error) {
 		names = append(d.dots, names...)
 		d.dots = nil
 		if len(names) == 0 {
-			return sftpReply{}, err
+			return sftpReply{}, err // io.EOF ends the listing
 		}
 
 		for _, name := range names {
@@ -60,17 +60,39 @@ func (s *sftpServer) readDir(handle string) (sftpReply, error) {
 	return replyOf(sftpName, len(entries), entries), nil
 }
 
-// longName formats a line of "ls -l", which some clients parse.
-func (s *sftpServer) longName(name string, st *unix.Stat_t) string {
-	const typeLetters = "?pc?d?b?-?l?s???" // indexed by the file type bits
-	mode := []byte(os.FileMode(st.Mode).Perm().String())
-	mode[0] = typeLetters[(st.Mode&unix.S_IFMT)>>12]
-	for i, letters := range []string{"Ss", "Ss", "Tt"} { // setuid, setgid, sticky; lower case if executable
-		if st.Mode&(unix.S_ISUID>>i) != 0 {
-			executable := (st.Mode >> (6 - 3*i)) & 1
-			mode[3+3*i] = letters[executable]
+// specialModeBits are shown in place of an execute bit, in lowercase if that is set too.
+var specialModeBits = []struct {
+	bit                   uint32
+	column                int
+	executable, otherwise byte
+}{
+	{bit: unix.S_ISUID, column: 3, executable: 's', otherwise: 'S'},
+	{bit: unix.S_ISGID, column: 6, executable: 's', otherwise: 'S'},
+	{bit: unix.S_ISVTX, column: 9, executable: 't', otherwise: 'T'},
+}
+
+// formatMode returns a mode as ls shows it, such as drwxrwxrwt.
+func formatMode(mode uint32) []byte {
+	const typeLetters = "?pc?d?b?-?l?s???" // indexed by the file type, which is above the 12 permission bits
+	text := []byte(os.FileMode(mode).Perm().String())
+	text[0] = typeLetters[(mode&unix.S_IFMT)>>12]
+
+	for _, special := range specialModeBits {
+		if mode&special.bit == 0 {
+			continue
+		}
+		if text[special.column] == 'x' {
+			text[special.column] = special.executable
+		} else {
+			text[special.column] = special.otherwise
 		}
 	}
+	return text
+}
+
+// longName formats a line of "ls -l", which some clients parse.
+func (s *sftpServer) longName(name string, st *unix.Stat_t) string {
+	mode := formatMode(uint32(st.Mode)) //nolint:unconvert // 16 bits on macOS
 
 	const halfYear = 365 * 24 * time.Hour / 2
 	modified := time.Unix(st.Mtim.Unix())

@@ -212,7 +212,15 @@ type packets struct {
 	left int64  // bytes of the current packet to skip, after its start was inspected
 }
 
-const packetHead = 5 // length and kind
+// A packet starts with its length, which does not count itself, and one byte for its kind.
+const (
+	lengthBytes = 4
+	packetHead  = lengthBytes + 1
+)
+
+// size and kind describe the current packet, once packetHead bytes of it have arrived.
+func (p *packets) size() int64 { return lengthBytes + int64(binary.BigEndian.Uint32(p.head)) }
+func (p *packets) kind() byte  { return p.head[lengthBytes] }
 
 func (p *packets) write(b []byte) error {
 	for len(b) > 0 {
@@ -235,9 +243,8 @@ func (p *packets) write(b []byte) error {
 			continue
 		}
 
-		length := int64(binary.BigEndian.Uint32(p.head)) + 4
-		p.left = max(0, length-int64(len(p.head)))
-		err := p.see(packet{kind: p.head[4], rest: p.head[packetHead:]})
+		p.left = max(0, p.size()-int64(len(p.head)))
+		err := p.see(packet{kind: p.kind(), rest: p.head[packetHead:]})
 		p.head = p.head[:0]
 		if err != nil {
 			return err
@@ -249,12 +256,12 @@ func (p *packets) write(b []byte) error {
 // wanted returns how many bytes of the current packet to inspect, including its length and type.
 func (p *packets) wanted() int {
 	limit := int64(maxSeen)
-	switch p.head[4] {
+	switch p.kind() {
 	case sftpData:
 		limit = packetHead + 4 + 4 // request ID and data length
 	case sftpWrite:
-		limit = packetHead + 4 + 4 + 256 + 8 + 4 // a handle has at most 256 bytes
+		const maxHandle = 4 + 256                  // with its length
+		limit = packetHead + 4 + maxHandle + 8 + 4 // request ID, handle, offset and data length
 	}
-	length := int64(binary.BigEndian.Uint32(p.head)) + 4 // the length field does not count itself
-	return int(max(packetHead, min(limit, length)))
+	return int(max(packetHead, min(limit, p.size())))
 }

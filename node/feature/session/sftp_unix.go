@@ -48,10 +48,10 @@ func serveFiles() error {
 		if errors.Is(err, io.EOF) {
 			return nil
 		}
-		if err == nil {
-			_, err = os.Stdout.Write(s.respond(r, data))
-		}
 		if err != nil {
+			return fmt.Errorf("sftp: %w", err)
+		}
+		if _, err := os.Stdout.Write(s.respond(r, data)); err != nil {
 			return fmt.Errorf("sftp: %w", err)
 		}
 	}
@@ -89,8 +89,10 @@ type sftpReply struct {
 
 func replyOf(kind byte, fields ...any) sftpReply { return sftpReply{kind, fields} }
 
+// nameReply lists one name, which is also its own long name.
 func nameReply(name string, err error) (sftpReply, error) {
-	return replyOf(sftpName, 1, name, name, 0), err
+	const count, noAttributes = 1, 0
+	return replyOf(sftpName, count, name, name, noAttributes), err
 }
 
 // respond executes a request and returns the encoded reply.
@@ -114,7 +116,7 @@ func (s *sftpServer) respond(r sftpRequest, data []byte) []byte {
 	}
 	s.out = append(s.out[:0], 0, 0, 0, 0, reply.kind) // the length is filled in below
 	s.out = appendFields(s.out, r.id, reply.fields)
-	binary.BigEndian.PutUint32(s.out, uint32(len(s.out)-4))
+	binary.BigEndian.PutUint32(s.out, uint32(len(s.out)-lengthBytes))
 	return s.out
 }
 
@@ -167,10 +169,12 @@ func sftpCodeOf(err error) sftpCode {
 	return cmp.Or(errnoCodes[errno], sftpFailure)
 }
 
+// execute performs a request. Here and in its helpers, status is always the zero reply, for which
+// respond sends a status packet. It does the same for any reply that comes with an error.
 func (s *sftpServer) execute(r sftpRequest, data []byte) (status sftpReply, err error) {
 	var st unix.Stat_t
 	switch r.kind {
-	case sftpInit:
+	case sftpInit: // the reply lists each extension and its version
 		return replyOf(sftpVersion, extRename, "1", extStatvfs, "2", extFstatvfs, "2", extHardlink, "1", extFsync, "1",
 			extLsetstat, "1", extLimits, "1", extExpand, "1", extCopy, "1", extHome, "1", extNames, "1"), nil
 

@@ -61,18 +61,22 @@ func openTerminal(a process.Account, s size, modes string) (child, screen *os.Fi
 		return nil, nil, fmt.Errorf("open a terminal: %w", err)
 	}
 
-	selinux.LabelTerminal(child)
-	if err = own(child, a); err == nil {
-		err = setModes(child, modes)
-	}
-	if err == nil {
-		err = resize(screen, s)
-	}
-	if err != nil {
+	if err := setUpTerminal(child, screen, a, s, modes); err != nil {
 		closeFiles(child, screen)
 		return nil, nil, fmt.Errorf("open a terminal: %w", err)
 	}
 	return child, screen, nil
+}
+
+func setUpTerminal(child, screen *os.File, a process.Account, s size, modes string) error {
+	selinux.LabelTerminal(child)
+	if err := own(child, a); err != nil {
+		return err
+	}
+	if err := setModes(child, modes); err != nil {
+		return err
+	}
+	return resize(screen, s)
 }
 
 // own sets a terminal's owner to the user, so that tmux and gpg can open it by name, and its

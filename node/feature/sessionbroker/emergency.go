@@ -61,7 +61,7 @@ func verifyEmergency(
 	return report, report.Validate()
 }
 
-// admitEmergency reads and answers the request.
+// admitEmergency reads and answers the request. root is the root certificate that the client sent.
 func (p *Part) admitEmergency(conn *transport.Conn) (report *rpc.SessionReport, account process.Account, root []byte, err error) {
 	bound, err := sessionwire.Binding(conn.ConnectionState())
 	deadlineErr := conn.SetDeadline(time.Now().Add(sessionwire.MatchTimeout))
@@ -70,20 +70,16 @@ func (p *Part) admitEmergency(conn *transport.Conn) (report *rpc.SessionReport, 
 		return nil, account, nil, err
 	}
 
-	report, err = verifyEmergency(conn, func(certificate []byte) (fleet.PublicKey, error) {
-		root = certificate
-		return p.host.RootKey(root)
-	}, p.host.ID(), [32]byte(bound))
-	switch {
-	case err != nil: // the reply reports it
-	case p.host.InFleet().Err() != nil:
-		err = fleet.Errorf(fleet.Denied, "this host has left the fleet, or its agent is stopping")
-	case report.Summary.User == "root": // as for commands, "root" means the agent's own account
-		account, err = process.LookupUser("")
-	default:
-		account, err = process.LookupUser(report.Summary.User)
+	rootKey := func(certificate []byte) (fleet.PublicKey, error) {
+		root = certificate // the session keeps checking it
+		return p.host.RootKey(certificate)
+	}
+	report, err = verifyEmergency(conn, rootKey, p.host.ID(), [32]byte(bound))
+	if err == nil {
+		account, err = p.emergencyAccount(report.Summary.User)
 	}
 
+	// The client gets a reply in either case.
 	reply := sessionwire.EmergencyReply{Name: p.host.Name(), HostKey: p.key().PublicKey().Marshal()}
 	if err != nil {
 		reply = sessionwire.EmergencyReply{Refusal: rpc.Printable(err.Error())}
@@ -91,6 +87,17 @@ func (p *Part) admitEmergency(conn *transport.Conn) (report *rpc.SessionReport, 
 	writeErr := wire.WriteFrame(conn, wire.MustMarshal(reply))
 	deadlineErr = conn.SetDeadline(time.Time{})
 	return report, account, root, errors.Join(err, writeErr, deadlineErr)
+}
+
+// emergencyAccount returns the account for a verified request, if the host still accepts sessions.
+func (p *Part) emergencyAccount(user string) (process.Account, error) {
+	if p.host.InFleet().Err() != nil {
+		return process.Account{}, fleet.Errorf(fleet.Denied, "this host has left the fleet, or its agent is stopping")
+	}
+	if user == "root" { // as for commands, "root" means the agent's own account
+		return process.LookupUser("")
+	}
+	return process.LookupUser(user)
 }
 
 // runEmergency serves emergency sessions until ctx is done.
@@ -140,25 +147,36 @@ func (p *Part) serveEmergency(
 		return p.host.RunProcess(ctx, spec)
 	}
 
-	// The session continues if recording fails, because the operator may be logging in to fix a full disk.
-	var w *recordings.Writer
-	recorded := fleet.RecordedNo
-	if len(policy.Auditors) > 0 {
-		w = recordings.NewWriter(ctx, policy.Auditors, func(_ context.Context, n uint32, sealed []byte) error {
-			if recorded == fleet.RecordedPartial {
-				return nil
-			}
-			recorded = fleet.RecordedYes
-			if err := p.spool().Append(c.ID, n, sealed); err != nil {
-				c.Logger.Error("emergency session continues without recording", "session", c.ID, "err", err)
-				recorded = fleet.RecordedPartial
-			}
+	endTranscript := r.transcribe(policy, &c)
+	recorded := p.serveSpooled(ctx, conn, c, policy)
+	endTranscript()
+
+	const wasRevoked = false // voters do not check an emergency session
+	r.finish(wasRevoked, recorded)
+}
+
+// serveSpooled serves an emergency session, and records it in the host's spool if the policy has
+// auditors. It returns the state of the recording. The session continues if recording fails,
+// because the operator may be logging in to fix a full disk.
+func (p *Part) serveSpooled(ctx context.Context, conn *transport.Conn, c session.Config, policy Policy) (recorded string) {
+	recorded = fleet.RecordedNo
+	store := func(_ context.Context, n uint32, sealed []byte) error {
+		if recorded == fleet.RecordedPartial { // an earlier chunk was lost
 			return nil
-		})
-		c.Record = w
+		}
+		recorded = fleet.RecordedYes
+		if err := p.spool().Append(c.ID, n, sealed); err != nil {
+			c.Logger.Error("emergency session continues without recording", "session", c.ID, "err", err)
+			recorded = fleet.RecordedPartial
+		}
+		return nil
 	}
 
-	endTranscript := r.transcribe(policy, &c)
+	var w *recordings.Writer
+	if len(policy.Auditors) > 0 {
+		w = recordings.NewWriter(ctx, policy.Auditors, store)
+		c.Record = w
+	}
 	if err := session.Serve(ctx, conn, c); err != nil {
 		c.Logger.Info("emergency session interrupted", "session", c.ID, "err", err)
 	}
@@ -169,6 +187,5 @@ func (p *Part) serveEmergency(
 			recorded = fleet.RecordedPartial
 		}
 	}
-	endTranscript()
-	r.finish(false, recorded)
+	return recorded
 }

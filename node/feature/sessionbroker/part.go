@@ -73,11 +73,13 @@ func NewPart(h Host, policy Policy) *Part {
 		matcher: newMatcher(),
 		key:     sync.OnceValue(func() ssh.Signer { return serverKey(h.Key()) }),
 	}
+
+	sendReport := func(ctx context.Context, report *rpc.SessionReport) error {
+		_, err := callVoter(ctx, h, rpc.MethodReportSession, report)
+		return err
+	}
 	p.spool = sync.OnceValue(func() *recordings.Spool {
-		return recordings.OpenSpool(h.File("session-spool"), func(ctx context.Context, report *rpc.SessionReport) error {
-			_, err := callVoter(ctx, h, rpc.MethodReportSession, report)
-			return err
-		}, h.Now, h.Log("sessions"))
+		return recordings.OpenSpool(h.File("session-spool"), sendReport, h.Now, h.Log("sessions"))
 	})
 	h.AddCollector(collector{p})
 	return p
@@ -147,7 +149,7 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 	return runcmd.Outcome{State: fleet.Success}
 }
 
-func (p plugin) serve(ctx context.Context, t *runcmd.Task, o order) (err error) {
+func (p plugin) serve(ctx context.Context, t *runcmd.Task, o order) error {
 	policies, err := p.host.ConfirmRecordingPolicies(ctx)
 	if err != nil {
 		return err
@@ -158,7 +160,8 @@ func (p plugin) serve(ctx context.Context, t *runcmd.Task, o order) (err error) 
 			WithHint("set sessions.auditors in the host's fleet.yaml, or use: fleet session recording put")
 	}
 
-	conn, err := p.matcher.admit(ctx, o.Key, sessionwire.Welcome{Ticket: t.Ticket, HostKey: p.key().PublicKey().Marshal(), Framed: true})
+	welcome := sessionwire.Welcome{Ticket: t.Ticket, HostKey: p.key().PublicKey().Marshal(), Framed: true}
+	conn, err := p.matcher.admit(ctx, o.Key, welcome)
 	if err != nil {
 		return err
 	}
@@ -174,14 +177,6 @@ func (p plugin) serve(ctx context.Context, t *runcmd.Task, o order) (err error) 
 		Operator:  cmp.Or(string(t.Operator), "(unknown)"),
 		Reason:    o.Reason,
 	}})
-	recorded := fleet.RecordedNo
-	defer func() {
-		r.finish(recordings.Revoked(context.Cause(ctx)), recorded)
-		// Voters should have the summary by the time they have the command's result.
-		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), flushTimeout)
-		defer cancel()
-		p.spool().Flush(ctx, t.Command)
-	}()
 
 	c := r.config()
 	c.Account = t.Account
@@ -194,13 +189,35 @@ func (p plugin) serve(ctx context.Context, t *runcmd.Task, o order) (err error) 
 	c.Framed = conn.framed
 	c.Event = func(text string) { fmt.Fprint(t.Stdout, p.eventLine(text)) }
 
+	checkRevoked := func() {
+		ctx, cancel := context.WithTimeout(ctx, revocationTimeout)
+		defer cancel()
+		p.checkAccess(ctx, t.Command, end)
+	}
+	return p.serveRecorded(ctx, &revocableConn{conn, checkRevoked}, c, r, policy, end)
+}
+
+// serveRecorded serves a session with the recording and transcript that its policy asks for.
+//
+// Afterward it closes the recording, closes the transcript and reports the logout, in that order,
+// because the report includes the recording's final state. These steps are deferred so that they
+// also follow a panic, from which the runner recovers.
+func (p *Part) serveRecorded(
+	ctx context.Context, conn net.Conn, c session.Config, r *record, policy Policy, end context.CancelCauseFunc,
+) (err error) {
+	recorded := fleet.RecordedNo
+	defer func() {
+		r.finish(recordings.Revoked(context.Cause(ctx)), recorded)
+		p.flushSummary(ctx, c.ID)
+	}()
+
 	endTranscript := r.transcribe(policy, &c)
 	defer endTranscript()
 
 	if len(policy.Auditors) > 0 {
 		w := recordings.NewWriter(ctx, policy.Auditors, func(ctx context.Context, n uint32, sealed []byte) error {
 			recorded = fleet.RecordedYes
-			return p.sendChunk(ctx, &rpc.RecordRequest{Command: t.Command, N: n, Sealed: sealed}, end)
+			return p.sendChunk(ctx, &rpc.RecordRequest{Command: c.ID, N: n, Sealed: sealed}, end)
 		})
 		c.Record = w
 		defer func() {
@@ -210,13 +227,15 @@ func (p plugin) serve(ctx context.Context, t *runcmd.Task, o order) (err error) 
 			}
 		}()
 	}
+	return session.Serve(ctx, conn, c)
+}
 
-	checkRevoked := func() {
-		ctx, cancel := context.WithTimeout(ctx, revocationTimeout)
-		defer cancel()
-		p.checkAccess(ctx, t.Command, end)
-	}
-	return session.Serve(ctx, &revocableConn{conn, checkRevoked}, c)
+// flushSummary sends a session's summary now, even if ctx has ended, so that the voters have it by
+// the time they have the command's result.
+func (p *Part) flushSummary(ctx context.Context, id fleet.CommandID) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), flushTimeout)
+	defer cancel()
+	p.spool().Flush(ctx, id)
 }
 
 var (
@@ -336,7 +355,8 @@ func parseOrder(inputs map[string]any) (order, error) {
 		return o, err
 	}
 	for name, d := range map[string]*time.Duration{"idleTimeout": &o.Idle, "timeoutSeconds": &o.MaxDuration} {
-		n, err := strconv.ParseUint(text[name], 10, 20)
+		const maxBits = 20 // about 12 days
+		n, err := strconv.ParseUint(text[name], 10, maxBits)
 		if err != nil || n == 0 {
 			return o, fleet.Errorf(fleet.Invalid, "%s %.20q is not a number of seconds", name, text[name])
 		}
