@@ -49,24 +49,32 @@ func (k *Reconciler) ObserveDigest(voter fleet.NodeID, digest *fleet.Digest) {
 	defer k.mu.Unlock()
 
 	k.answered[voter] = k.host.Now()
-	switch {
-	case digest == nil:
-	case *digest != k.digest:
+	if digest == nil {
+		return
+	}
+	if *digest != k.digest {
 		k.dissent[voter] = k.host.Now()
 		delete(k.confirmed, voter)
 		signal(k.fetch)
-	default:
-		_, known := k.confirmed[voter]
-		k.confirmed[voter] = k.host.Now()
-		delete(k.dissent, voter)
+		return
+	}
 
-		maps.DeleteFunc(k.dissent, func(_ fleet.NodeID, at time.Time) bool { return k.host.Now().Sub(at) > warnAfter })
-		if !k.disputed.IsZero() && len(k.dissent) == 0 && k.confirmedLocked().After(k.disputed) {
-			k.disputed, k.dispute = time.Time{}, nil
-		}
-		if !known {
-			signal(k.wake)
-		}
+	_, confirmedBefore := k.confirmed[voter]
+	k.confirmed[voter] = k.host.Now()
+	delete(k.dissent, voter)
+	k.settleDisputeLocked()
+
+	if !confirmedBefore { // at startup, runs wait for the list to be confirmed
+		signal(k.wake)
+	}
+}
+
+// settleDisputeLocked ends a dispute once no voter has reported another list for warnAfter, and
+// k voters have confirmed this one since the dispute began.
+func (k *Reconciler) settleDisputeLocked() {
+	maps.DeleteFunc(k.dissent, func(_ fleet.NodeID, at time.Time) bool { return k.host.Now().Sub(at) > warnAfter })
+	if !k.disputed.IsZero() && len(k.dissent) == 0 && k.confirmedLocked().After(k.disputed) {
+		k.disputed, k.dispute = time.Time{}, nil
 	}
 }
 
@@ -95,6 +103,7 @@ func (k *Reconciler) Warnings() []fleet.Warning {
 
 // follow updates the list whenever a voter reports a different one.
 func (k *Reconciler) follow(ctx context.Context) {
+	// Each host starts at its own offset, so that the audits are spread over the interval.
 	audit := time.NewTimer(association.Share(k.host.ID(), "", auditEvery))
 	defer audit.Stop()
 	for {
@@ -105,8 +114,9 @@ func (k *Reconciler) follow(ctx context.Context) {
 		select {
 		case <-ctx.Done():
 			return
-		case <-retry:
-			k.unstored = k.files.write(listFile, k.list.Encode()) != nil
+		case <-retry: // the adopted list is not on disk yet
+			err := k.files.write(listFile, k.list.Encode())
+			k.unstored = err != nil
 			continue
 		case <-audit.C:
 			audit.Reset(auditEvery)
@@ -118,25 +128,30 @@ func (k *Reconciler) follow(ctx context.Context) {
 
 		before := *k.Digest()
 		err := k.update(ctx)
-
-		k.mu.Lock()
-		k.dispute = err
-		if err == nil {
-			k.disputed = time.Time{}
-		} else if k.disputed.IsZero() && ctx.Err() == nil {
-			k.disputed = k.host.Now()
-			k.log.Info("failed to update the association list", "err", err)
-		}
-		pause := pauseAfterChange
-		if k.digest == before {
-			pause = pauseAfterNone
-		}
-		k.mu.Unlock()
-
-		if errors.Is(err, errDelayed) {
+		k.recordDispute(ctx, err)
+		if errors.Is(err, errDelayed) { // ask again before the dispute becomes a warning
 			audit.Reset(warnAfter / 2)
 		}
+
+		pause := pauseAfterChange
+		if *k.Digest() == before {
+			pause = pauseAfterNone
+		}
 		sleep.For(ctx, pause)
+	}
+}
+
+// recordDispute keeps the result of an update for Warnings. An error starts a dispute, and nil ends it.
+func (k *Reconciler) recordDispute(ctx context.Context, err error) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+
+	k.dispute = err
+	if err == nil {
+		k.disputed = time.Time{}
+	} else if k.disputed.IsZero() && ctx.Err() == nil {
+		k.disputed = k.host.Now()
+		k.log.Info("failed to update the association list", "err", err)
 	}
 }
 
@@ -153,6 +168,8 @@ func (k *Reconciler) auditUnpolledVoter() bool {
 		return false
 	}
 
+	// A voter counts as unpolled if it last answered well before the others confirmed the list.
+	// Marking it as dissenting puts it first in rankedVoters.
 	silent := slices.DeleteFunc(slices.Clone(k.host.Voters()), func(v fleet.NodeID) bool {
 		return confirmed.Sub(k.answered[v]) < warnAfter/4
 	})
@@ -175,17 +192,21 @@ func (k *Reconciler) update(ctx context.Context) error {
 	if err := k.fetchJobs(ctx, list, voters); err != nil {
 		return err
 	}
-	if list.Digest() != held.Digest() {
+	changed := list.Digest() != held.Digest()
+	if changed {
 		k.adopt(list, held)
-		defer k.refreshOwnRecord(ctx)
 	}
 
 	k.mu.Lock()
-	defer k.mu.Unlock()
 	for _, voter := range voters {
 		k.confirmed[voter] = k.host.Now()
 	}
 	signal(k.wake)
+	k.mu.Unlock()
+
+	if changed { // this can wait for the voters, so it comes after the scheduler is woken
+		k.refreshOwnRecord(ctx)
+	}
 	if outvoted {
 		return errDelayed
 	}
@@ -224,6 +245,7 @@ func (k *Reconciler) adopt(list, held *association.List) {
 }
 
 // fetchAgreed queries the voters in turn, until k have returned the same list.
+// by lists those voters, and outvoted reports that another voter returned a different list.
 func (k *Reconciler) fetchAgreed(ctx context.Context, held *association.List) (list *association.List, by []fleet.NodeID, outvoted bool, err error) {
 	voters := k.rankedVoters()
 	need := k.host.Trust().K
@@ -303,8 +325,9 @@ func (k *Reconciler) fetchJobs(ctx context.Context, list *association.List, vote
 		before := len(missing)
 		resp, err := rpc.MethodJobs.Call(ctx, k.host.RPC(), rpc.QuorumHost(voters[0]), &rpc.JobsRequest{Digests: missing})
 		if err != nil {
-			resp = &rpc.JobsResponse{}
 			failure = err
+			voters = voters[1:]
+			continue
 		}
 		for _, job := range resp.Jobs {
 			if i := slices.Index(missing, fleet.Sum(job)); i >= 0 {

@@ -52,8 +52,8 @@ type situation struct {
 // plan returns the time of the next run, or zero if none is scheduled. If the host's current
 // status cannot be inferred from its last result, unknown gives the reason.
 func (s *situation) plan() (next time.Time, unknown string) {
-	last := s.record.last()
-	own := s.record.lastOf(s.Revision)
+	last := s.record.last()            // of any revision, and perhaps still in progress
+	own := s.record.lastOf(s.Revision) // the last finished run of the assigned revision
 	switch {
 	case s.Problem != "" && s.Problem != association.VotersInstall:
 		return time.Time{}, s.Problem
@@ -86,7 +86,14 @@ func (s *situation) plan() (next time.Time, unknown string) {
 		return s.now, "the host is undoing a change that was not activated"
 	case s.inFuture(own) && (own.Retry || s.Schedule.Recurs()):
 		return s.afterClockChange(own), ""
-	case s.Schedule.Recurs():
+	}
+	return s.planAfter(own)
+}
+
+// planAfter is plan for the ordinary case: the next scheduled time after a run, or its retry if
+// that comes first.
+func (s *situation) planAfter(own *run) (next time.Time, unknown string) {
+	if s.Schedule.Recurs() {
 		next = s.timetable.Next(s.host, s.Name, own.ended())
 	}
 

@@ -80,33 +80,46 @@ func (f files) load(id fleet.ID, node fleet.NodeID) (*association.List, map[stri
 	}
 
 	for _, e := range entries {
-		if e.Name() != listFile && !strings.HasPrefix(e.Name(), recordPrefix) {
-			continue
-		}
+		switch name := e.Name(); {
+		case name == listFile:
+			stored, readErr := f.readList()
+			if readErr != nil {
+				err = errors.Join(err, fmt.Errorf("%s: %w", name, readErr))
+				continue
+			}
+			if stored.Fleet != id || stored.Node != node {
+				return &association.List{}, map[string]*record{}, f.remove()
+			}
+			list = stored
 
-		var r *record
-		var l *association.List
-		b, problem := f.read(e.Name())
-		switch {
-		case problem != nil:
-		case e.Name() == listFile:
-			l, problem = association.ParseList(b)
-		default:
-			r, problem = parseRecord(b)
-		}
-
-		switch {
-		case problem != nil:
-			err = errors.Join(err, fmt.Errorf("%s: %w", e.Name(), problem))
-		case l != nil && (l.Fleet != id || l.Node != node):
-			return &association.List{}, map[string]*record{}, f.remove()
-		case l != nil:
-			list = l
-		case recordFile(r.Name) == e.Name(): // not a temporary file
-			records[r.Name] = r
+		case strings.HasPrefix(name, recordPrefix):
+			r, readErr := f.readRecord(name)
+			if readErr != nil {
+				err = errors.Join(err, fmt.Errorf("%s: %w", name, readErr))
+				continue
+			}
+			if recordFile(r.Name) == name { // not a temporary file
+				records[r.Name] = r
+			}
 		}
 	}
 	return list, records, err
+}
+
+func (f files) readList() (*association.List, error) {
+	b, err := f.read(listFile)
+	if err != nil {
+		return nil, err
+	}
+	return association.ParseList(b)
+}
+
+func (f files) readRecord(file string) (*record, error) {
+	b, err := f.read(file)
+	if err != nil {
+		return nil, err
+	}
+	return parseRecord(b)
 }
 
 // prune removes fleet's files, except the list, the host's own record and those named.

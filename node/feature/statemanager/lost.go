@@ -106,6 +106,8 @@ func (k *Reconciler) ranBeforeRestore(t *ticket.Ticket, mark association.Mark, p
 		return true
 	}
 
+	// The rollout can arrive before the first list of its epoch. So markLost gets a stand-in for that
+	// list: the current one, without the revision that the rollout replaces.
 	remaining := slices.DeleteFunc(slices.Clone(k.list.Assignments), func(a association.Assignment) bool {
 		return a.Name == mark.Name && a.Revision != mark.Revision
 	})
@@ -113,9 +115,10 @@ func (k *Reconciler) ranBeforeRestore(t *ticket.Ticket, mark association.Mark, p
 	k.mu.Unlock()
 
 	k.disk.RLock()
-	k.markLost(next) // the rollout can arrive before the first list of its epoch
+	k.markLost(next)
 	k.disk.RUnlock()
 
+	// The rollout's mark is not part of the job, so it is left out of the comparison.
 	parameters = maps.Clone(parameters)
 	delete(parameters, document.Association)
 	return k.inheritLost(mark.Name, mark.Revision, mark.Version, func(d fleet.Digest) bool {

@@ -86,8 +86,8 @@ func (k *Reconciler) receipts() (all []receipt) {
 
 // sendReceipts keeps the voters' receipts up to date.
 func (k *Reconciler) sendReceipts(ctx context.Context) {
-	var version string
-	var pending []fleet.NodeID
+	var version string         // identifies the receipts and the trust bundle
+	var pending []fleet.NodeID // voters that have not acknowledged this version
 	var retryAt time.Time
 	sent := map[string]bool{} // names for which voters may have a receipt
 	for {
@@ -167,23 +167,7 @@ func (k *Reconciler) mayStart(ctx context.Context, list *association.List, name 
 	}
 
 	voters := k.host.Voters()
-	found := false
-	replies := k.exchangeReceipts(ctx, voters, &rpc.OnceRunsRequest{Name: name, Revision: a.Revision})
-	for voter, resp := range replies {
-		if found || resp == nil || len(resp.Receipt) == 0 {
-			continue
-		}
-		r, err := parseReceipt(resp.Receipt, k.host.Key().Public())
-		found = err == nil && r.Name == name && r.Revision == a.Revision
-		if !found {
-			k.log.Warn("voter returned an invalid run receipt", "peer", voter, "err", err)
-			delete(replies, voter) // it does not count toward the majority
-			continue
-		}
-		if err := k.store(name, run{AssociationRun: r.Run, Revision: r.Revision}); err != nil {
-			k.log.Warn("failed to record association run", "association", name, "err", err)
-		}
-	}
+	found, responded := k.restoreFromReceipt(ctx, voters, name, a.Revision)
 
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -193,10 +177,33 @@ func (k *Reconciler) mayStart(ctx context.Context, list *association.List, name 
 
 	t := k.timetables[name]
 	t.checkFailed = time.Time{}
-	majority := len(replies) > len(voters)/2
+	majority := responded > len(voters)/2
 	if !found && !majority {
 		t.checkFailed = k.host.Now()
 	}
 	k.timetables[name] = t
 	return !found && t.checkFailed.IsZero()
+}
+
+// restoreFromReceipt asks the voters for the receipt of a revision, and stores the run in the first
+// valid one. If there is none, responded is how many voters answered without a receipt.
+func (k *Reconciler) restoreFromReceipt(ctx context.Context, voters []fleet.NodeID, name, revision string) (found bool, responded int) {
+	replies := k.exchangeReceipts(ctx, voters, &rpc.OnceRunsRequest{Name: name, Revision: revision})
+	for voter, resp := range replies {
+		if resp == nil || len(resp.Receipt) == 0 {
+			responded++
+			continue
+		}
+
+		r, err := parseReceipt(resp.Receipt, k.host.Key().Public())
+		if err != nil || r.Name != name || r.Revision != revision {
+			k.log.Warn("voter returned an invalid run receipt", "peer", voter, "err", err)
+			continue
+		}
+		if err := k.store(name, run{AssociationRun: r.Run, Revision: r.Revision}); err != nil {
+			k.log.Warn("failed to record association run", "association", name, "err", err)
+		}
+		return true, responded
+	}
+	return false, responded
 }

@@ -65,22 +65,35 @@ func (k *Reconciler) ConfirmRecordingPolicies(ctx context.Context) ([]associatio
 	return round.policies, round.err
 }
 
-func (k *Reconciler) confirm(ctx context.Context, held *association.List) ([]association.Recording, error) {
-	voters := k.rankedVoters() // not asked yet
-	need := k.host.Trust().K
-	replies := make(chan *association.List, len(voters))
-	open := 0 // requests in progress
-	askMore := func(n int) {
-		for range min(n, len(voters)) {
-			voter := voters[0]
-			voters = voters[1:]
-			open++
-			go func() {
-				list, _ := k.fetchList(ctx, voter, held) // an error counts as no response
-				replies <- list
-			}()
-		}
+// listPoll asks voters for their lists concurrently, a few at a time.
+type listPoll struct {
+	reconciler *Reconciler
+	held       *association.List
+
+	unasked []fleet.NodeID
+	open    int                    // requests whose reply has not been received
+	replies chan *association.List // nil for a request that failed; has room for all voters
+}
+
+// ask sends the request to at most n more voters.
+func (p *listPoll) ask(ctx context.Context, n int) {
+	for range min(n, len(p.unasked)) {
+		voter := p.unasked[0]
+		p.unasked = p.unasked[1:]
+		p.open++
+		go func() {
+			list, _ := p.reconciler.fetchList(ctx, voter, p.held) // an error counts as no response
+			p.replies <- list
+		}()
 	}
+}
+
+// confirm is one round of ConfirmRecordingPolicies. It asks k voters, and others only if those
+// fail, disagree or are slow.
+func (k *Reconciler) confirm(ctx context.Context, held *association.List) ([]association.Recording, error) {
+	voters := k.rankedVoters()
+	need := k.host.Trust().K
+	poll := &listPoll{reconciler: k, held: held, unasked: voters, replies: make(chan *association.List, len(voters))}
 
 	var answers [][]association.Recording
 	additional := false // a voter has returned a policy that this host lacks
@@ -88,18 +101,19 @@ func (k *Reconciler) confirm(ctx context.Context, held *association.List) ([]ass
 	patience := time.NewTicker(voterWait)
 	defer patience.Stop()
 
-	askMore(need)
-	for open > 0 {
+	poll.ask(ctx, need)
+	for poll.open > 0 {
 		select {
 		case <-patience.C:
-			if len(voters) == 0 && len(answers) > 0 && !additional {
+			// Slow voters do not delay a session if those that have answered add no policy.
+			if len(poll.unasked) == 0 && len(answers) > 0 && !additional {
 				return held.Recordings, nil
 			}
-			askMore(len(voters))
-		case list := <-replies:
-			open--
+			poll.ask(ctx, len(poll.unasked))
+		case list := <-poll.replies:
+			poll.open--
 			if list == nil {
-				askMore(1)
+				poll.ask(ctx, 1)
 				continue
 			}
 			if !sameRecordings(list.Recordings, held.Recordings) {
@@ -107,18 +121,13 @@ func (k *Reconciler) confirm(ctx context.Context, held *association.List) ([]ass
 			}
 
 			answers = append(answers, list.Recordings)
-			votes := 0
-			for _, answer := range answers {
-				if sameRecordings(answer, list.Recordings) {
-					votes++
-				}
-			}
+			votes := votesFor(list.Recordings, answers)
 			if votes >= need {
 				return list.Recordings, nil
 			}
 
 			additional = additional || slices.ContainsFunc(list.Recordings, isNew)
-			askMore(need - votes - open)
+			poll.ask(ctx, need-votes-poll.open) // enough for this answer to reach k votes
 		}
 	}
 
@@ -127,6 +136,15 @@ func (k *Reconciler) confirm(ctx context.Context, held *association.List) ([]ass
 			WithHint("check that the host reaches the voters, then try again")
 	}
 	return held.Recordings, nil
+}
+
+func votesFor(policies []association.Recording, answers [][]association.Recording) (votes int) {
+	for _, answer := range answers {
+		if sameRecordings(answer, policies) {
+			votes++
+		}
+	}
+	return votes
 }
 
 func sameRecordings(a, b []association.Recording) bool {
@@ -154,6 +172,7 @@ func (a *Assigner) FleetWarnings() (warnings []fleet.Warning) {
 	for id, seen := range heard {
 		switch n := store.Node(id); {
 		case n == nil || !a.host.Live(seen) || len(catalog.Recordings(n)) == 0:
+			continue
 		case !seen.Associations:
 			old = append(old, n.Name)
 		case slices.Contains(seen.Warnings, warning.AssociationsStale.Code):

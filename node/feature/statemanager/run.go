@@ -73,6 +73,8 @@ func (k *Reconciler) startDue(ctx context.Context, wg *sync.WaitGroup, began tim
 	}
 
 	wait = k.queueLocked()
+
+	// Start nothing while another local run is younger than overlapAfter.
 	locals := 0
 	for _, b := range k.busy {
 		if !b.local {
@@ -104,7 +106,7 @@ func (k *Reconciler) queueLocked() time.Duration {
 	for i := range k.list.Assignments {
 		s := k.situationLocked(&k.list.Assignments[i])
 		switch next, _ := s.plan(); {
-		case next.IsZero() || k.busy[s.Name] != nil:
+		case next.IsZero() || k.busy[s.Name] != nil: // not scheduled, or already running
 		case next.After(s.now):
 			wait = min(wait, next.Sub(s.now))
 		default:
@@ -158,6 +160,7 @@ func (k *Reconciler) release(name string) {
 	signal(k.wake)
 }
 
+// startLocked starts a local run in wg, or resumes one that an earlier agent left open.
 func (k *Reconciler) startLocked(ctx context.Context, wg *sync.WaitGroup, name string, r run, resume bool) {
 	if k.busy[name] == nil { // New reserves the name for a run that will be resumed
 		k.busy[name] = newActivity(true)
@@ -170,6 +173,8 @@ func (k *Reconciler) startLocked(ctx context.Context, wg *sync.WaitGroup, name s
 			return
 		}
 
+		// If the runner is busy, a new run stays due and is scheduled again. A resumed run is not
+		// scheduled, so it keeps trying here.
 		err := k.runLocal(ctx, name, r, resume)
 		for resume && errors.Is(err, runcmd.ErrBusy) && sleep.For(ctx, busyRetry/10) {
 			err = k.runLocal(ctx, name, r, resume)
@@ -179,12 +184,14 @@ func (k *Reconciler) startLocked(ctx context.Context, wg *sync.WaitGroup, name s
 		case errors.Is(err, runcmd.ErrBusy):
 			sleep.For(ctx, busyRetry)
 		case err != nil:
-			r.Retry = !resume
+			r.Retry = !resume // a resumed run may already have changed the host
 			k.finish(name, r, fleet.SyncUnknown, err.Error())
 		}
 	})
 }
 
+// runLocal runs the job of r. The runner's callbacks update r and store it at each stage, so that
+// the next agent can resume the run.
 func (k *Reconciler) runLocal(ctx context.Context, name string, r run, resume bool) error {
 	job, err := k.files.job(r.Job)
 	if err != nil {
@@ -285,6 +292,8 @@ func (k *Reconciler) Rollout(ctx context.Context, t *ticket.Ticket, values []str
 	}))
 }
 
+// acquire reserves an association for a rollout until release is called. waited reports that
+// another run had to end first, and ok is false if ctx ended.
 func (k *Reconciler) acquire(ctx context.Context, name string) (waited, ok bool) {
 	for {
 		k.mu.Lock()
