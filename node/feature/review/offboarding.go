@@ -26,107 +26,157 @@ type Visible struct {
 
 // OpenWork returns what a change does to the sessions, runs and commands that lose their permission.
 func OpenWork(before, after state.View, now int64, sees Visible) (all []fleet.Consequence) {
-	revoked := func(kind entry.Kind, object string) bool {
-		_, was := before.Sponsor(kind, object, now)
-		_, is := after.Sponsor(kind, object, now)
-		return was == nil && is != nil
-	}
-	losesOwner := func(e *fleet.Execution) bool {
-		return before.Operator(e.Owner) != nil && after.Operator(e.Owner) == nil
-	}
-
-	add := func(visible bool, one fleet.Consequence, details string) {
-		if !visible {
-			one.Name = "(outside your roles)"
-			one.Remedy = ""
-			details = ""
-		}
-		switch what := one.Type + " " + one.Name + details; one.Effect {
-		case fleet.EffectEnds:
-			one.Message = "this change ends " + what
-		case fleet.EffectNarrows:
-			one.Message = "this change takes permissions from " + what + ", so its next steps and its cleanup can fail"
-		default:
-			one.Message = what + " keeps running"
-		}
-		all = append(all, one)
-	}
-
+	change := accessChange{before: before, after: after, now: now}
 	for _, e := range before.OpenExecutions() {
-		one := fleet.Consequence{Type: "run", Name: e.ID, Effect: fleet.EffectEnds}
-		details := " of " + state.DefinitionNoun(e.Type) + " " + e.Name
-		isRunbook := e.Type == fleet.RunbookType
-		switch {
-		case e.Parent() != "":
-			continue
-		case isRunbook && losesOwner(&e.Execution):
-			details += ", without its cleanup steps"
-			one.Remedy = "to run them first: fleet runbook stop " + e.ID[:8]
-		case !revoked(entry.KindSignal, state.SignalObject(e.ID, fleet.SignalStart)):
-			if !isRunbook || !narrowed(before, after, &e.Execution, now) {
-				continue
-			}
-			one.Effect = fleet.EffectNarrows
-			one.Remedy = "wait for it, or stop it first: fleet runbook stop " + e.ID[:8]
-
-		// In the remaining cases, the run's starter is revoked.
-		case e.Type == fleet.AccessType:
-			one.Type = "request"
-			details = " for role " + e.Role
-		case e.Type == fleet.RolloutType:
-			one.Type = "rollout"
-			details = ""
-		case e.Personal():
-			details += ", without its cleanup steps"
-			one.Remedy = "to run them first: fleet runbook stop " + e.ID[:8]
-		case losesOwner(&e.Execution):
-			details += ", because its owner is removed"
-		default:
-			one.Effect = fleet.EffectContinues
-			one.Remedy = "to stop it: fleet " + state.DefinitionNoun(e.Type) + " stop " + e.ID[:8]
-			if e.Type == fleet.AssociationType {
-				one.Remedy = "to stop it: fleet state pause " + e.Name
-			}
+		if work := change.effectOnRun(&e.Execution); work != nil {
+			all = append(all, work.describe(sees.Execution(&e.Execution)))
 		}
-		add(sees.Execution(&e.Execution), one, details)
+	}
+	for _, c := range before.OpenCommands() {
+		if work := change.effectOnCommand(c); work != nil {
+			all = append(all, work.describe(sees.Command(c)))
+		}
+	}
+	return all
+}
+
+// affectedWork is a consequence that has no message yet.
+type affectedWork struct {
+	fleet.Consequence
+	details string // follows the type and name in the message
+}
+
+// describe adds the message. Work that is not visible to the caller is reported anonymously.
+func (w *affectedWork) describe(visible bool) fleet.Consequence {
+	one, details := w.Consequence, w.details
+	if !visible {
+		one.Name = "(outside your roles)"
+		one.Remedy = ""
+		details = ""
 	}
 
-	for _, c := range before.OpenCommands() {
-		one := fleet.Consequence{
+	switch what := one.Type + " " + one.Name + details; one.Effect {
+	case fleet.EffectEnds:
+		one.Message = "this change ends " + what
+	case fleet.EffectNarrows:
+		one.Message = "this change takes permissions from " + what + ", so its next steps and its cleanup can fail"
+	default:
+		one.Message = what + " keeps running"
+	}
+	return one
+}
+
+// accessChange compares the states before and after a change.
+type accessChange struct {
+	before, after state.View
+	now           int64
+}
+
+// revokes reports whether a request had a valid sponsor, and no longer has one.
+func (a accessChange) revokes(kind entry.Kind, object string) bool {
+	_, errBefore := a.before.Sponsor(kind, object, a.now)
+	_, errAfter := a.after.Sponsor(kind, object, a.now)
+	return errBefore == nil && errAfter != nil
+}
+
+func (a accessChange) revokesStarter(e *fleet.Execution) bool {
+	return a.revokes(entry.KindSignal, state.SignalObject(e.ID, fleet.SignalStart))
+}
+
+func (a accessChange) removesOwner(e *fleet.Execution) bool {
+	return a.before.Operator(e.Owner) != nil && a.after.Operator(e.Owner) == nil
+}
+
+// effectOnRun returns nil for a run that is unaffected, or that is part of another run.
+func (a accessChange) effectOnRun(e *fleet.Execution) *affectedWork {
+	if e.Parent() != "" {
+		return nil
+	}
+
+	const shortID = 8 // characters of the ID in a suggested command
+	work := &affectedWork{
+		Consequence: fleet.Consequence{Type: "run", Name: e.ID, Effect: fleet.EffectEnds},
+		details:     " of " + state.DefinitionNoun(e.Type) + " " + e.Name,
+	}
+	isRunbook := e.Type == fleet.RunbookType
+	switch {
+	case isRunbook && a.removesOwner(e):
+		work.details += ", without its cleanup steps"
+		work.Remedy = "to run them first: fleet runbook stop " + e.ID[:shortID]
+	case !a.revokesStarter(e):
+		if !isRunbook || !narrowed(a.before, a.after, e, a.now) {
+			return nil
+		}
+		work.Effect = fleet.EffectNarrows
+		work.Remedy = "wait for it, or stop it first: fleet runbook stop " + e.ID[:shortID]
+
+	// In the remaining cases, the run's starter is revoked.
+	case e.Type == fleet.AccessType:
+		work.Type = "request"
+		work.details = " for role " + e.Role
+	case e.Type == fleet.RolloutType:
+		work.Type = "rollout"
+		work.details = ""
+	case e.Personal():
+		work.details += ", without its cleanup steps"
+		work.Remedy = "to run them first: fleet runbook stop " + e.ID[:shortID]
+	case a.removesOwner(e):
+		work.details += ", because its owner is removed"
+	default:
+		work.Effect = fleet.EffectContinues
+		work.Remedy = "to stop it: fleet " + state.DefinitionNoun(e.Type) + " stop " + e.ID[:shortID]
+		if e.Type == fleet.AssociationType {
+			work.Remedy = "to stop it: fleet state pause " + e.Name
+		}
+	}
+	return work
+}
+
+// effectOnCommand returns nil for a command or session that keeps its permission.
+func (a accessChange) effectOnCommand(c *fleet.Command) *affectedWork {
+	switch e := a.before.Execution(c.Execution); {
+	case e != nil: // the command belongs to a run, so the outermost run decides
+		root := &e.Execution
+		for parent := range a.before.Lineage(root) {
+			root = parent
+		}
+		if !a.removesOwner(root) && !a.revokesStarter(root) {
+			return nil
+		}
+	case c.DocumentName == entry.SessionDocument && a.before.Host(c.Targets[0]) != nil:
+		return a.effectOnSession(c)
+	case !a.revokes(entry.KindSendCommand, string(c.ID)):
+		return nil
+	}
+
+	return &affectedWork{
+		Consequence: fleet.Consequence{
 			Type:   "command",
 			Name:   string(c.ID),
 			Effect: fleet.EffectContinues,
 			Remedy: "to stop it: fleet command cancel " + string(c.ID),
-		}
-		details := " (" + c.DocumentName + ")"
-		switch e := before.Execution(c.Execution); {
-		case e != nil:
-			root := &e.Execution
-			for parent := range before.Lineage(root) {
-				root = parent
-			}
-			if !losesOwner(root) && !revoked(entry.KindSignal, state.SignalObject(root.ID, fleet.SignalStart)) {
-				continue
-			}
-		case c.DocumentName == entry.SessionDocument && before.Host(c.Targets[0]) != nil:
-			_, was := recordings.SessionTerms(before, c, now)
-			_, is := recordings.SessionTerms(after, c, now)
-			if was != nil || is == nil {
-				continue
-			}
-			one.Type = "session"
-			one.Effect = fleet.EffectEnds
-			one.Remedy = ""
-			details = fmt.Sprintf(" of %s as %s on %s", c.Operator, policy.Account(c.RunAs), before.Host(c.Targets[0]).Name)
-			if recordings.Revoked(is) {
-				details += ", and kills what it started"
-			}
-		case !revoked(entry.KindSendCommand, string(c.ID)):
-			continue
-		}
-		add(sees.Command(c), one, details)
+		},
+		details: " (" + c.DocumentName + ")",
 	}
-	return all
+}
+
+// effectOnSession returns nil unless the session was permitted, and no longer is.
+func (a accessChange) effectOnSession(c *fleet.Command) *affectedWork {
+	_, errBefore := recordings.SessionTerms(a.before, c, a.now)
+	_, errAfter := recordings.SessionTerms(a.after, c, a.now)
+	if errBefore != nil || errAfter == nil {
+		return nil
+	}
+
+	host := a.before.Host(c.Targets[0])
+	details := fmt.Sprintf(" of %s as %s on %s", c.Operator, policy.Account(c.RunAs), host.Name)
+	if recordings.Revoked(errAfter) {
+		details += ", and kills what it started"
+	}
+	return &affectedWork{
+		Consequence: fleet.Consequence{Type: "session", Name: string(c.ID), Effect: fleet.EffectEnds},
+		details:     details,
+	}
 }
 
 // narrowed reports whether a run loses a permission or a host, or its access expires at once.
@@ -172,14 +222,18 @@ func Created(before, after state.View, person fleet.OperatorName, now int64) (al
 			if o.Service() {
 				noun = fleet.WhoService
 			}
-			add(noun, string(name), "to remove it: fleet operator rm "+string(name),
-				"%s %s, which %s %s, keeps its access: %s", noun, name, person, verbs[name], held(o))
+			remedy := "to remove it: fleet operator rm " + string(name)
+			add(noun, string(name), remedy, "%s %s, which %s %s, keeps its access: %s", noun, name, person, verbs[name], held(o))
 		}
 	}
 
 	for _, l := range after.Leases() {
-		if l.Creator != "" && after.LeaseInUse(l, now) && (l.Creator == person || signer(l.Proof) == person) {
-			add("lease", string(l.Name), "they may know its key; to end it: fleet revoke "+string(l.Name),
+		if l.Creator == "" || !after.LeaseInUse(l, now) { // only a service account's lease has a creator
+			continue
+		}
+		if l.Creator == person || signer(l.Proof) == person {
+			remedy := "they may know its key; to end it: fleet revoke " + string(l.Name)
+			add("lease", string(l.Name), remedy,
 				"lease %s of service account %s, which %s issued or renewed, keeps its access: %s", l.Name, l.Parent, person, held(l.Holder()))
 		}
 	}
@@ -189,7 +243,7 @@ func Created(before, after state.View, person fleet.OperatorName, now int64) (al
 		for _, d := range after.Definitions(t.Name, "", "", 0) {
 			v := d.Newest()
 			needsOwner := (t.Owned && t.Name != fleet.RunbookType) || t.Name == fleet.GrantType
-			stops := needsOwner && state.OwnerName(v) == person
+			stops := needsOwner && state.OwnerName(v) == person // without its owner, it has no effect
 			if v.Removed || stops {
 				continue
 			}
@@ -198,8 +252,8 @@ func Created(before, after state.View, person fleet.OperatorName, now int64) (al
 			}
 		}
 		if len(names) > 0 {
-			add(t.Noun, fleet.FewOf(names), fmt.Sprintf("to review their changes: fleet audit ls --operator %s --action %s", person, t.Operation()),
-				"%s last changed %s %s", person, t.Noun, fleet.FewOf(names))
+			remedy := fmt.Sprintf("to review their changes: fleet audit ls --operator %s --action %s", person, t.Operation())
+			add(t.Noun, fleet.FewOf(names), remedy, "%s last changed %s %s", person, t.Noun, fleet.FewOf(names))
 		}
 	}
 
@@ -214,7 +268,8 @@ func Created(before, after state.View, person fleet.OperatorName, now int64) (al
 	}
 
 	if hosts := nodeset.Fold(visitedHosts(before, person)); hosts != "" {
-		add("host", hosts, fmt.Sprintf("to list the sessions: fleet audit ls --operator %s --kind session", person),
+		remedy := fmt.Sprintf("to list the sessions: fleet audit ls --operator %s --kind session", person)
+		add("host", hosts, remedy,
 			"%s had earlier sessions on %s; any processes that those left behind, such as tmux, keep running", person, hosts)
 	}
 	return all
@@ -257,7 +312,7 @@ func appointedBy(v state.View, person fleet.OperatorName) map[fleet.OperatorName
 
 		switch o := v.Operator(fleet.OperatorName(name)); {
 		case o == nil || o.Created > a.Stamp: // the operator was removed, or the name was reused
-		case signer(a.Proof) != person || verbs[o.Name] != "":
+		case signer(a.Proof) != person || verbs[o.Name] != "": // only the person's first action counts
 		case o.Created == a.Stamp:
 			verbs[o.Name] = "created"
 		default:
@@ -274,6 +329,7 @@ func signer(proof []byte) fleet.OperatorName {
 	return ""
 }
 
+// held describes an operator's roles or permissions.
 func held(o *fleet.Operator) string {
 	switch {
 	case slices.Contains(o.May, policy.All):

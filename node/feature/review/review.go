@@ -14,14 +14,14 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// Access is all ways to the hosts in one state.
+// Access holds every way in which someone can reach a host, in one state of the fleet.
 type Access struct {
 	view state.View
 	in   engine.Input
 	ways []way
 }
 
-// A way is a row for each host that it reaches.
+// A way is one route to hosts, such as a role or a runbook. It yields a row for each host that it reaches.
 type way struct {
 	row     fleet.HostAccess
 	holder  *holder
@@ -47,9 +47,15 @@ func NewAccess(v state.View, in engine.Input) *Access {
 	a.addStoredWork(holders)
 	slices.SortStableFunc(a.ways, func(x, y way) int { return cmp.Compare(x.row.Who, y.row.Who) })
 
-	a.ways = append(a.ways, way{reaches: func(*fleet.Node) bool { return true }, row: fleet.HostAccess{
-		Who: fleet.RootOperator, Kind: fleet.WhoRootKey, Allows: fleet.AllowsAnything, Via: fleet.ViaKey, How: "emergency access",
-	}})
+	rootKey := fleet.HostAccess{
+		Who:    fleet.RootOperator,
+		Kind:   fleet.WhoRootKey,
+		Allows: fleet.AllowsAnything,
+		Via:    fleet.ViaKey,
+		How:    "emergency access",
+	}
+	everyHost := func(*fleet.Node) bool { return true }
+	a.ways = append(a.ways, way{row: rootKey, reaches: everyHost})
 	return a
 }
 
@@ -76,6 +82,7 @@ func (a *Access) To(n *fleet.Node, account string) (rows []fleet.HostAccess) {
 		i, repeated := seen[key]
 		switch {
 		case w.indirect && unlimited[w.holder]:
+			continue
 		case repeated: // such as another login of the same person
 			rows[i].Until = max(rows[i].Until, w.row.Until)
 		default:
@@ -167,6 +174,7 @@ func (a *Access) host(n *fleet.Node) policy.Host {
 	return policy.Host{Labels: n.Labels, Voter: a.view.Trust().HasVoter(n.ID) || slices.Contains(a.in.Eligible, n.ID)}
 }
 
+// addGrants adds the ways that a holder's own permissions provide.
 func (a *Access) addGrants(h *holder) {
 	for _, g := range h.may.Grants() {
 		row := h.row
@@ -186,7 +194,7 @@ func (a *Access) addGrants(h *holder) {
 		}
 		row.How = join(source, row.How)
 
-		if g.Locked {
+		if g.Locked { // the grant requires an approval
 			if !asksForRoles(h, &g) {
 				continue
 			}
@@ -197,18 +205,27 @@ func (a *Access) addGrants(h *holder) {
 				row.How += ", too few of whom can answer now"
 			}
 		}
-		a.ways = append(a.ways, way{row: row, holder: h, reaches: func(n *fleet.Node) bool { return g.Covers(a.host(n)) }})
+
+		covered := func(n *fleet.Node) bool { return g.Covers(a.host(n)) }
+		a.ways = append(a.ways, way{row: row, holder: h, reaches: covered})
 
 		if len(g.Labels) > 0 && h.may.Has(policy.ChangeAccessLabels) {
 			row.Via = fleet.ViaLabels
 			row.How = join(row.How, "after changing the host's labels")
-			a.ways = append(a.ways, way{row: row, holder: h, indirect: true, reaches: func(n *fleet.Node) bool {
-				host := a.host(n)
-				return !g.Covers(host) && g.Covers(policy.Host{Labels: g.Labels, Voter: host.Voter}) &&
-					h.may.Allows(policy.Request{Operation: policy.AddTags, Host: a.view.Host(n.ID)})
-			}})
+			reaches := func(n *fleet.Node) bool { return a.reachesByRelabeling(h, &g, n) }
+			a.ways = append(a.ways, way{row: row, holder: h, indirect: true, reaches: reaches})
 		}
 	}
+}
+
+// reachesByRelabeling reports whether a holder can give a host the labels that it lacks for a grant.
+func (a *Access) reachesByRelabeling(h *holder, g *policy.Grant, n *fleet.Node) bool {
+	host := a.host(n)
+	relabeled := policy.Host{Labels: g.Labels, Voter: host.Voter}
+	if g.Covers(host) || !g.Covers(relabeled) {
+		return false
+	}
+	return h.may.Allows(policy.Request{Operation: policy.AddTags, Host: a.view.Host(n.ID)})
 }
 
 // asksForRoles reports whether a holder can use a grant after an approval. A lease can ask only

@@ -29,6 +29,7 @@ func (a *Access) addStoredWork(holders []*holder) {
 	}
 }
 
+// addWork adds a way for each holder who can start or influence one version of stored work.
 func (a *Access) addWork(holders []*holder, d *fleet.Definition, version *fleet.DefinitionVersion) {
 	owner, err := a.view.ActiveOwner(version, a.in.Stamp)
 	if err != nil {
@@ -62,8 +63,7 @@ func (a *Access) addWork(holders []*holder, d *fleet.Definition, version *fleet.
 	}
 
 	for _, h := range holders {
-		starts := raftfsm.MayStart(a.view, h.Operator, &entry.SignalV1{Type: d.Type, Name: d.Name, Version: version.N}) == nil &&
-			(d.Type != fleet.RunbookType || raftfsm.Delegates(a.view, d.Name, version.N))
+		starts := a.startsAsOwner(h, d, version)
 		defines := h.may.Allows(policy.Request{Operation: entry.DefineOperation + d.Type, Name: d.Name})
 		edits := defines && a.keepsOwner(h, owner)
 
@@ -77,6 +77,7 @@ func (a *Access) addWork(holders []*holder, d *fleet.Definition, version *fleet.
 				add(h, e, noun+" "+d.Name, "can resume "+work)
 			}
 
+			// The work uses these definitions without a pin, so editing one changes what it does.
 			for _, used := range exposures[i].Follows {
 				if h.may.Allows(policy.Request{Operation: entry.DefineOperation + used.Type, Name: used.Name, Partial: true}) {
 					what := state.DefinitionNoun(used.Type) + " " + cmp.Or(used.Name, "(any)")
@@ -85,6 +86,15 @@ func (a *Access) addWork(holders []*holder, d *fleet.Definition, version *fleet.
 			}
 		}
 	}
+}
+
+// startsAsOwner reports whether a holder can start the work with its owner's permissions.
+func (a *Access) startsAsOwner(h *holder, d *fleet.Definition, version *fleet.DefinitionVersion) bool {
+	start := &entry.SignalV1{Type: d.Type, Name: d.Name, Version: version.N}
+	if raftfsm.MayStart(a.view, h.Operator, start) != nil {
+		return false
+	}
+	return d.Type != fleet.RunbookType || raftfsm.Delegates(a.view, d.Name, version.N)
 }
 
 func (a *Access) hasTriggers(version *fleet.DefinitionVersion) bool {

@@ -33,8 +33,11 @@ func (u *Uploader) Output(ctx context.Context, id fleet.CommandID, host fleet.No
 		return rejectf("cannot upload the output of command %s: the command was pruned", id)
 	}
 	detail, err := u.detail(ctx, c, host)
-	if err != nil || detail == nil {
+	if err != nil {
 		return unreadable(err)
+	}
+	if detail == nil { // the host reported no steps
+		return nil
 	}
 
 	secret := u.exposesSecret(c)
@@ -186,6 +189,7 @@ func stepFolders(documentName string, steps []runcmd.StepDetail) []string {
 	return folders
 }
 
+// unsafeInKey matches a character outside a safe set, or a name that is empty or only dots.
 var unsafeInKey = lazyregexp.New(`[^\pL\pN ._-]|^\.*$`)
 
 // keySegment makes a name safe for an S3 key. It drops colons, as SSM does, and replaces

@@ -59,7 +59,13 @@ func digestOf(m *Message) digest {
 		}
 	}
 
-	slices.SortStableFunc(d.items, func(a, b item) int {
+	d.items = rankItems(d.items)
+	return d
+}
+
+// rankItems returns the items in the order of a digest, with leads set. It reorders its argument.
+func rankItems(items []item) []item {
+	slices.SortStableFunc(items, func(a, b item) int {
 		switch {
 		case a.failure == b.failure:
 			return cmp.Compare(b.count, a.count)
@@ -71,7 +77,7 @@ func digestOf(m *Message) digest {
 
 	// Each kind of failure gets a line at the top, so that a frequent kind cannot crowd out a rare one.
 	var leaders, others []item
-	for _, i := range d.items {
+	for _, i := range items {
 		i.leads = i.failure && !slices.ContainsFunc(leaders, func(l item) bool { return l.kind == i.kind })
 		if i.leads {
 			leaders = append(leaders, i)
@@ -79,8 +85,7 @@ func digestOf(m *Message) digest {
 			others = append(others, i)
 		}
 	}
-	d.items = slices.Concat(leaders, others)
-	return d
+	return slices.Concat(leaders, others)
 }
 
 // typeNames shortens the types of events.
@@ -138,8 +143,10 @@ func kindOf(e *fleet.Event) string {
 	subject := e.Text("command-id") + e.Text("association-id") + e.Text("compliance-type") + e.Text("code")
 	if host := e.Text(fleet.EventHostName); host == "" {
 		subject = e.Summary()
-	} else if name := typeNames[e.DetailType]; name == "compliance" || name == "finding" { // keep rules and opposite outcomes apart
-		subject, _, _ = strings.Cut(strings.Replace(e.Summary(), "Host "+host, "", 1), ": ")
+	} else if name := typeNames[e.DetailType]; name == "compliance" || name == "finding" {
+		// The summary, without the host and the details, keeps rules and opposite outcomes apart.
+		withoutHost := strings.Replace(e.Summary(), "Host "+host, "", 1)
+		subject, _, _ = strings.Cut(withoutHost, ": ")
 	}
 	return fmt.Sprintf("%q %t %q %q", e.DetailType, e.Failure(), e.Text("status"), subject)
 }
@@ -234,29 +241,25 @@ func (d digest) list(limit int, escape func(string) string) string {
 	events, failures := d.total, d.failures // not listed so far
 	hidden := map[string]int{}              // events by kind
 	var kinds []string                      // the keys of hidden, in order
-	for n, i := range d.items {
+	for position, entry := range d.items {
 		room := limit - reserve - b.Len()
-		start := i.linePrefix()
-		line := start + escape(i.text) + "\n"
-		if i.leads {
-			// The remaining leaders share the room. Escaping changes the length, so shorten in steps.
-			share := max(room/(leaders-n), minLine)
-			for size := len(i.text); len(line) > share; {
-				size -= 1 + size/20
-				line = start + escape(clip(i.text, max(size, 4))) + "\n"
-			}
+		line := entry.line(escape)
+		if entry.leads {
+			// The leaders come first, and those that remain share the room equally.
+			share := room / (leaders - position)
+			line = entry.lineWithin(max(share, minLine), escape)
 		}
 
 		if len(line) > room {
-			if hidden[i.kind] == 0 {
-				kinds = append(kinds, i.kind)
+			if hidden[entry.kind] == 0 {
+				kinds = append(kinds, entry.kind)
 			}
-			hidden[i.kind] += i.count
+			hidden[entry.kind] += entry.count
 			continue
 		}
 		b.WriteString(line)
-		events -= i.count
-		failures -= i.failures()
+		events -= entry.count
+		failures -= entry.failures()
 	}
 
 	if events > 0 {
@@ -264,6 +267,20 @@ func (d digest) list(limit int, escape func(string) string) string {
 		fmt.Fprintf(&b, "Not shown: %s%s. See: fleet event ls\n", countEvents(events, failures), counts)
 	}
 	return strings.TrimSuffix(b.String(), "\n")
+}
+
+func (i item) line(escape func(string) string) string { return i.linePrefix() + escape(i.text) + "\n" }
+
+// lineWithin returns the item's line, shortened to at most limit bytes. Escaping changes the
+// length, so it shortens the text in steps of 5% until the line fits.
+func (i item) lineWithin(limit int, escape func(string) string) string {
+	const minText = len("x...")
+	short := i
+	for size := len(i.text); len(short.line(escape)) > limit; {
+		size -= 1 + size/20
+		short.text = clip(i.text, max(size, minText))
+	}
+	return short.line(escape)
 }
 
 // linePrefix returns what precedes the item's text in a list.

@@ -55,15 +55,26 @@ func newMail(cfg Config) (Sink, error) {
 		return nil, errors.New("specify at least one recipient")
 	}
 
-	for _, text := range append([]string{cfg.Mail.From}, cfg.Mail.To...) {
-		a, err := netmail.ParseAddress(strings.TrimSpace(text))
-		if err != nil {
-			return nil, fmt.Errorf("invalid mail address %q: %w", text, err)
-		}
-		m.to = append(m.to, a)
+	m.from, err = parseMailAddress(cfg.Mail.From)
+	if err != nil {
+		return nil, err
 	}
-	m.from, m.to = m.to[0], m.to[1:]
+	for _, text := range cfg.Mail.To {
+		to, err := parseMailAddress(text)
+		if err != nil {
+			return nil, err
+		}
+		m.to = append(m.to, to)
+	}
 	return m, nil
+}
+
+func parseMailAddress(text string) (*netmail.Address, error) {
+	a, err := netmail.ParseAddress(strings.TrimSpace(text))
+	if err != nil {
+		return nil, fmt.Errorf("invalid mail address %q: %w", text, err)
+	}
+	return a, nil
 }
 
 func (*mail) Close() {}
@@ -108,15 +119,16 @@ func (m *mail) Send(ctx context.Context, msg *Message) error {
 		return err
 	}
 	data, err := client.Data()
-	if err == nil {
-		_, err = data.Write(text)
-	}
 	if err != nil {
+		return m.failure("DATA", err)
+	}
+	if _, err := data.Write(text); err != nil {
 		return m.failure("DATA", err)
 	}
 	if err := data.Close(); err != nil {
 		reply, ok := errors.AsType[*textproto.Error](err)
-		return &Error{Err: m.failure("message", err), Rejected: ok && reply.Code/100 == 5}
+		permanent := ok && reply.Code/100 == 5
+		return &Error{Err: m.failure("message", err), Rejected: permanent}
 	}
 
 	msg.Refused = clip(refusals, maxErrorText)
@@ -216,14 +228,19 @@ func (m *mail) failure(step string, err error) error {
 	return fmt.Errorf("%s: %s: %s", m.address, step, clip(oneLine(secretsOf(m.cfg).Replace(text)), 200))
 }
 
-// compose returns the message. Its ID depends only on the notification and the events.
-func (m *mail) compose(msg *Message, refused []string) ([]byte, error) {
-	d := digestOf(msg)
+// messageID depends only on the notification and the events, so a retry has the same ID.
+func (m *mail) messageID(msg *Message) string {
 	identity := fmt.Sprintf("%q %q %d", m.cfg.Fleet, m.cfg.Name, msg.Omitted)
 	for _, e := range msg.Events {
 		identity += e.ID
 	}
+	atDomain := m.from.Address[strings.LastIndex(m.from.Address, "@"):]
+	return fleet.Sum([]byte(identity)).String()[:32] + atDomain
+}
 
+// compose returns the message, with its headers.
+func (m *mail) compose(msg *Message, refused []string) ([]byte, error) {
+	d := digestOf(msg)
 	body := d.list(maxMailText, func(s string) string { return s }) + "\n\n"
 	for _, e := range msg.Events {
 		report := e.Text(fleet.EventReport)
@@ -245,8 +262,7 @@ func (m *mail) compose(msg *Message, refused []string) ([]byte, error) {
 	out.FromMailAddress(m.from)
 	out.ToMailAddress(m.to...)
 	out.Subject(strings.ReplaceAll(d.title(m.cfg), "=?", "= ?")) // stop mail clients from decoding it as an RFC 2047 encoded word
-	atDomain := m.from.Address[strings.LastIndex(m.from.Address, "@"):]
-	out.SetMessageIDWithValue(fleet.Sum([]byte(identity)).String()[:32] + atDomain)
+	out.SetMessageIDWithValue(m.messageID(msg))
 	out.SetGenHeader("Auto-Submitted", "auto-generated")
 	out.SetBodyString(gomail.TypeTextPlain, body)
 

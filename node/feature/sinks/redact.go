@@ -38,55 +38,64 @@ func (g *guarded) Send(ctx context.Context, m *Message) error {
 	return safe
 }
 
-// secretsOf returns a replacer that hides credentials in the forms in which they are sent.
+// secretList collects credentials in the forms in which they are sent.
+type secretList []string
+
+func (l *secretList) addPassword(user, password string) {
+	password = strings.TrimSpace(password)
+	if password == "" {
+		return
+	}
+	encode := base64.RawStdEncoding.EncodeToString
+	*l = append(*l,
+		password,
+		encode([]byte(password)),          // SMTP LOGIN
+		encode([]byte(user+":"+password)), // HTTP Basic
+		encode([]byte("\x00"+user+"\x00"+password)), // SMTP PLAIN
+	)
+}
+
+// addTokens adds the long parts of a path, query or header value.
+func (l *secretList) addTokens(text string) {
+	isSeparator := func(r rune) bool { return strings.ContainsRune("/?&= \n", r) }
+	for token := range strings.FieldsFuncSeq(text, isSeparator) {
+		if len(token) >= 8 { // shorter ones are words such as "hooks"
+			*l = append(*l, token)
+		}
+	}
+}
+
+func (l *secretList) addURL(text string) {
+	u, err := url.Parse(strings.TrimSpace(text))
+	if err != nil {
+		return
+	}
+	password, _ := u.User.Password()
+	l.addPassword(u.User.Username(), password)
+	l.addTokens(u.RequestURI())
+	l.addTokens(u.Path) // without percent-encoding
+}
+
+// secretsOf returns a replacer that hides the credentials of a notification.
 // It is the second defense: sinks quote as little of a server's answer as they can.
 func secretsOf(cfg Config) *strings.Replacer {
-	var all []string
-	password := func(user, password string) {
-		if password = strings.TrimSpace(password); password != "" {
-			encode := base64.RawStdEncoding.EncodeToString
-			all = append(all,
-				password,
-				encode([]byte(password)),          // SMTP LOGIN
-				encode([]byte(user+":"+password)), // HTTP Basic
-				encode([]byte("\x00"+user+"\x00"+password)), // SMTP PLAIN
-			)
-		}
-	}
-
-	tokens := func(text string) {
-		for token := range strings.FieldsFuncSeq(text, func(r rune) bool { return strings.ContainsRune("/?&= \n", r) }) {
-			if len(token) >= 8 { // shorter ones are words such as "hooks"
-				all = append(all, token)
-			}
-		}
-	}
-
-	address := func(text string) {
-		if u, err := url.Parse(strings.TrimSpace(text)); err == nil {
-			secret, _ := u.User.Password()
-			password(u.User.Username(), secret)
-			tokens(u.RequestURI())
-			tokens(u.Path)
-		}
-	}
-
-	address(cfg.Proxy)
+	var all secretList
+	all.addURL(cfg.Proxy)
 	if !strings.Contains(cfg.Proxy, "://") {
-		address("http://" + cfg.Proxy)
+		all.addURL("http://" + cfg.Proxy)
 	}
 	switch {
 	case cfg.Webhook != nil:
-		address(cfg.Webhook.URL)
-		password("", cfg.Webhook.SigningKey)
-		password("", cfg.Webhook.Authorization)
-		tokens(cfg.Webhook.Authorization)
+		all.addURL(cfg.Webhook.URL)
+		all.addPassword("", cfg.Webhook.SigningKey)
+		all.addPassword("", cfg.Webhook.Authorization)
+		all.addTokens(cfg.Webhook.Authorization)
 	case cfg.Slack != nil:
-		address(cfg.Slack.URL)
+		all.addURL(cfg.Slack.URL)
 	case cfg.Teams != nil:
-		address(cfg.Teams.URL)
+		all.addURL(cfg.Teams.URL)
 	case cfg.Mail != nil:
-		password(cfg.Mail.User, cfg.Mail.Password)
+		all.addPassword(cfg.Mail.User, cfg.Mail.Password)
 	}
 
 	// The longest come first, because one secret can be a prefix of another.

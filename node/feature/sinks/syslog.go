@@ -110,16 +110,23 @@ func (s *syslog) confirmRead(conn net.Conn) error {
 		return err
 	}
 
+	// If the server neither closes nor acknowledges, Send closes conn when its context ends.
 	for {
 		conn.SetReadDeadline(time.Now().Add(s.closeTime))
 		n, err := io.Copy(io.Discard, conn)
 		switch {
 		case n > 0:
 			return errors.New("the server sent a reply, so it is not a syslog server")
+		case err == nil:
+			s.closes = true
+			return nil
 		case !errors.Is(err, os.ErrDeadlineExceeded):
-			s.closes = s.closes || err == nil
 			return err
-		case !s.closes && acknowledged(conn): // a server that used to close has stopped reading
+		}
+
+		// A server that has closed before is expected to do so again. If it does not, it has
+		// stopped reading, whatever TCP has acknowledged.
+		if !s.closes && acknowledged(conn) {
 			return nil
 		}
 	}

@@ -41,7 +41,7 @@ type Part struct {
 	ignoring atomic.Value // []string; the hosts whose agent ignores their label
 }
 
-// Run finds the hosts that are too old for their label.
+// Run periodically finds the hosts whose agent is too old to honor their snapshot label.
 func (p *Part) Run(ctx context.Context) error {
 	for sleep.For(ctx, p.Every) {
 		var old []string
@@ -92,6 +92,8 @@ func resolve(store *state.Store, name string, at int64) string {
 	if d == nil || d.Newest().Removed {
 		return name
 	}
+
+	// If the label did not exist yet at that time, its first version applies.
 	v := d.Versions[0]
 	for _, later := range d.Versions {
 		if later.Stamp <= at {
@@ -114,6 +116,7 @@ func find(store *state.Store, name string) *snapshot.Snapshot {
 	return s
 }
 
+// choose returns the snapshot that a name or label selected at a time.
 func choose(store *state.Store, asked string, at int64) *rpc.SnapshotResponse {
 	if asked == "" || asked == snapshot.None {
 		return &rpc.SnapshotResponse{}
@@ -123,43 +126,65 @@ func choose(store *state.Store, asked string, at int64) *rpc.SnapshotResponse {
 	if s == nil {
 		return &rpc.SnapshotResponse{Problem: fmt.Sprintf("there is no snapshot or snapshot label %.80q; see fleet snapshot ls", name)}
 	}
-	resp, created := &rpc.SnapshotResponse{Content: snapshot.Encode(s)}, map[string]time.Time{}
+	return &rpc.SnapshotResponse{Content: snapshot.Encode(s), Sets: storedSets(store, name)}
+}
+
+// storedSets returns the file sets of all snapshots: that of the chosen one, and then the others
+// from newest to oldest.
+func storedSets(store *state.Store, chosen string) (sets []rpc.StoredSet) {
+	created := map[string]time.Time{}
 	for _, set := range filestore.Sets(store) {
-		if other := find(store, set.Name); set.Type == fleet.SnapshotType && other != nil {
-			resp.Sets, created[set.Name] = append(resp.Sets, set), other.Time()
+		if set.Type != fleet.SnapshotType {
+			continue
+		}
+		if s := find(store, set.Name); s != nil {
+			sets = append(sets, set)
+			created[set.Name] = s.Time()
 		}
 	}
-	created[name] = time.Unix(1<<40, 0) // first
-	slices.SortStableFunc(resp.Sets, func(a, b rpc.StoredSet) int { return created[b.Name].Compare(created[a.Name]) })
-	return resp
+
+	created[chosen] = time.Unix(1<<40, 0) // far in the future, so that it sorts first
+	slices.SortStableFunc(sets, func(a, b rpc.StoredSet) int { return created[b.Name].Compare(created[a.Name]) })
+	return sets
 }
 
 // noticeDays is how long before a snapshot expires the warning starts.
 const noticeDays = 3
 
-// FleetWarnings reports on the snapshots that hosts use by default, and on those with a label.
-func (p *Part) FleetWarnings() (all []fleet.Warning) {
-	store, users := p.Voter.Store(), map[string][]string{}
+// namesInUse maps each snapshot or label to the hosts that use it by default. It includes the
+// labels that no host uses, with nil.
+func namesInUse(store *state.Store) map[string][]string {
+	users := map[string][]string{}
+	for _, d := range store.Definitions(fleet.SnapshotLabelType, "", "", 0) {
+		if !d.Newest().Removed {
+			users[d.Name] = nil
+		}
+	}
 	for _, n := range store.Nodes() {
 		if name := snapshot.DefaultOf(n.Labels); name != "" {
 			users[name] = append(users[name], n.Name)
 		}
 	}
+	return users
+}
+
+// FleetWarnings reports on the snapshots that hosts use by default, and on those with a label.
+func (p *Part) FleetWarnings() (all []fleet.Warning) {
 	if old, _ := p.ignoring.Load().([]string); len(old) > 0 {
 		all = append(all, warning.SnapshotIgnored.With(fleet.FewOf(old)))
 	}
-	for _, d := range store.Definitions(fleet.SnapshotLabelType, "", "", 0) {
-		if !d.Newest().Removed && users[d.Name] == nil {
-			users[d.Name] = nil
-		}
-	}
-	warned := map[string]bool{}
+
+	store := p.Voter.Store()
+	users := namesInUse(store)
+	warned := map[string]bool{} // several labels can name one snapshot
 	for _, asked := range slices.Sorted(maps.Keys(users)) {
 		name := resolve(store, asked, state.Present)
-		switch s, now := find(store, name), p.Voter.Stamp(); {
+		s := find(store, name)
+		switch now := p.Voter.Stamp(); {
 		case s == nil && users[asked] != nil:
 			all = append(all, warning.SnapshotMissing.With(fleet.FewOf(users[asked]), asked))
 		case s == nil || warned[name]:
+			// No host needs the missing snapshot, or its expiry has been checked already.
 		case now.After(s.Expires()):
 			all = append(all, warning.SnapshotExpired.With(name, s.MaxAgeDays))
 		case now.AddDate(0, 0, noticeDays).After(s.Expires()):

@@ -34,6 +34,9 @@ type step struct {
 // Run implements runcmd.Plugin.
 func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 	s := &step{Part: p.Part, task: t}
+
+	// The turn is taken inside RootAction, so that the step's timeout limits the wait. It is kept
+	// for the scripts, which run outside that timeout, because a rollback can exceed it.
 	hasTurn := false
 	defer func() {
 		if hasTurn {
@@ -42,7 +45,7 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 		}
 	}()
 
-	o := runcmd.RootAction(func(ctx context.Context, _ *runcmd.Task) error {
+	prepare := runcmd.RootAction(func(ctx context.Context, _ *runcmd.Task) error {
 		select {
 		case p.turn <- struct{}{}:
 			hasTurn = true
@@ -51,8 +54,12 @@ func (p plugin) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 		}
 		s.deadline, _ = ctx.Deadline()
 		return s.prepare(ctx)
-	}).Run(ctx, t)
-	if o.State != fleet.Success || s.Change == nil {
+	})
+	o := prepare.Run(ctx, t)
+	if o.State != fleet.Success {
+		return o
+	}
+	if s.Change == nil { // there is nothing to do
 		return o
 	}
 
@@ -183,23 +190,32 @@ func (s *step) apply(ctx context.Context) (runcmd.Outcome, error) {
 		case next.MayFail:
 			fmt.Fprintf(s.task.Stderr, "%s; continuing\n", failure)
 			c.Scripts = c.Scripts[1:]
-		case c.Failure != "":
+		case c.Failure != "": // this script is part of the rollback
 			return s.finish(c.failed("the rollback failed too, and the package is incomplete: " + failure))
 		default:
-			c.Failure = failure
-			c.Code = o.Code
-			c.TimedOut = o.State == fleet.ExecutionTimedOut
-
-			// The loop continues with the scripts of the rollback.
-			c.Scripts = s.rollback()
-			if c.Scripts == nil {
+			if !s.beginRollback(failure, o) {
 				return s.finish(c.failed("the package is incomplete"))
 			}
-			s.Rejected = &rejected{Attempt: s.attempt(c.Result), Failure: failure}
-			c.Result = s.Good
 		}
 	}
 	return s.complete(c)
+}
+
+// beginRollback records a script's failure, and replaces the remaining scripts with those that
+// restore the last good version. It reports whether there is a version to restore.
+func (s *step) beginRollback(failure string, o runcmd.Outcome) bool {
+	c := s.Change
+	c.Failure = failure
+	c.Code = o.Code
+	c.TimedOut = o.State == fleet.ExecutionTimedOut
+
+	c.Scripts = s.rollback()
+	if c.Scripts == nil {
+		return false
+	}
+	s.Rejected = &rejected{Attempt: s.attempt(c.Result), Failure: failure}
+	c.Result = s.Good
+	return true
 }
 
 // complete records the result after the last script of a change, or of its rollback.
@@ -273,11 +289,11 @@ func (s *step) argumentsOf(one script) []string {
 	switch {
 	case s.uninstall:
 		return merged(s.env, s.Arguments)
-	case !one.Of.is(s.Good):
+	case !one.Of.is(s.Good): // the script is not from the earlier version
 		return s.env
-	case s.Change.Failure != "":
+	case s.Change.Failure != "": // a rollback installs the earlier version as it was
 		return s.Arguments
-	case one.Name == uninstall:
+	case one.Name == uninstall: // an upgrade removes the earlier version
 		return merged(s.Arguments, s.env)
 	}
 	return s.env

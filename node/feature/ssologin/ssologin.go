@@ -113,6 +113,8 @@ func (s *Service) Finish(ctx context.Context, req *fleet.FinishLoginRequest, sou
 	}
 	defer provider.Close()
 
+	// From here on, a refusal that is returned as an error goes into the audit trail. It names the
+	// person once derive has verified them.
 	result := new(fleet.FinishLoginResult)
 	defer func() { s.noteRefusal(ctx, req, &result.Person, source, err) }()
 	tokens, err := s.redeem(ctx, v, p, provider, req)
@@ -124,11 +126,12 @@ func (s *Service) Finish(ctx context.Context, req *fleet.FinishLoginRequest, sou
 	ask.AccessToken = tokens.Access
 	ask.Stamp = s.Stamp().UnixNano()
 	e, err := s.derive(ctx, v, p, provider, ask, result)
-	if req.Test && result.Person.Subject != "" && err != nil {
-		result.Denied = err.Error()
-		return result, nil
-	}
 	if err != nil {
+		// For a verified person, a test reports the refusal as its result.
+		if req.Test && result.Person.Subject != "" {
+			result.Denied = err.Error()
+			return result, nil
+		}
 		return nil, s.at(store, err)
 	}
 
