@@ -99,7 +99,7 @@ func TestCacheLimit(t *testing.T) {
 }
 
 func TestSaveRejects(t *testing.T) {
-	for file, want := range map[fileset.File]string{{fileset.IndexKey("b"), 2}: "altered", {fileset.IndexKey("a"), 1}: "altered", {fileset.IndexKey("ab"), 1 << 62}: "no space"} {
+	for file, want := range map[fileset.File]string{{SHA256: fileset.IndexKey("b"), Size: 2}: "altered", {SHA256: fileset.IndexKey("a"), Size: 1}: "altered", {SHA256: fileset.IndexKey("ab"), Size: 1 << 62}: "no space"} {
 		dir := t.TempDir()
 		err := digestfile.Save(file, strings.NewReader("ab"), filepath.Join(dir, "file"))
 		if left, _ := os.ReadDir(dir); !strings.Contains(fmt.Sprint(err), want) || len(left) > 0 {
