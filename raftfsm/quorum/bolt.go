@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"hash/fnv"
 	"io"
+	"math/bits"
 	"os"
 	"slices"
 )
@@ -128,7 +129,7 @@ func (r *boltFileReader) rootBucket() error {
 		buckets[string(key)] = bytes.Clone(value)
 		return nil
 	}
-	if err := r.walk(r.meta.root, nil, nil, 0, collect); err != nil {
+	if err := r.walk(subtree{id: r.meta.root}, collect); err != nil {
 		return err
 	}
 
@@ -163,13 +164,16 @@ func readMeta(f io.ReaderAt, at int64, id uint64) (boltMeta, error) {
 		commit:   order.Uint64(m[48:]),
 	}
 
-	powerOfTwo := meta.pageSize&(meta.pageSize-1) == 0
+	pageID, pageFlags := order.Uint64(b), order.Uint16(b[8:])
+	magic, version := order.Uint32(m), order.Uint32(m[4:])
+	const checksumAt = metaSize - 8
+	powerOfTwo := bits.OnesCount32(meta.pageSize) == 1
 	switch {
-	case order.Uint32(m) != boltMagic || order.Uint32(m[4:]) != boltVersion:
+	case magic != boltMagic || version != boltVersion:
 		return meta, fmt.Errorf("meta page %d is not in bbolt format version %d", id, boltVersion)
-	case order.Uint64(m[metaSize-8:]) != metaSum(m[:metaSize-8]):
+	case order.Uint64(m[checksumAt:]) != metaSum(m[:checksumAt]):
 		return meta, fmt.Errorf("meta page %d is corrupt", id)
-	case order.Uint64(b) != id || order.Uint16(b[8:]) != metaPage:
+	case pageID != id || pageFlags != metaPage:
 		return meta, fmt.Errorf("the header of meta page %d is corrupt", id)
 	case meta.pageSize < minPageSize || meta.pageSize > maxPageSize || !powerOfTwo:
 		return meta, fmt.Errorf("meta page %d: invalid page size %d", id, meta.pageSize)
@@ -201,18 +205,27 @@ func (r *boltFileReader) bucket(value []byte) error {
 		if len(value) != bucketHeader {
 			return errors.New("the header is too long")
 		}
-		return r.walk(root, nil, nil, 0, plain)
+		return r.walk(subtree{id: root}, plain)
 	}
-	return r.page(value[bucketHeader:], 0, nil, nil, 0, len(value)-bucketHeader, plain) // small buckets are stored inline
+	return r.page(value[bucketHeader:], subtree{inline: true}, plain) // small buckets are stored inline
 }
 
 // onElement is called for each leaf element. It must not retain key or value.
 type onElement func(flags uint32, key, value []byte) error
 
-// walk validates the subtree at page id and calls leaf for each leaf element. Keys must be in
-// [low, high); a nil bound is unlimited.
-func (r *boltFileReader) walk(id uint64, low, high []byte, depth int, leaf onElement) error {
-	if depth > maxBoltDepth {
+// subtree is the place of a page in a bucket's tree.
+type subtree struct {
+	id     uint64 // the page's ID, or 0 if it is inline
+	inline bool   // the page is stored in its bucket's value
+	depth  int
+
+	low, high []byte // all keys must be in [low, high); a nil bound is unlimited
+}
+
+// walk reads and validates a subtree, and calls leaf for each leaf element.
+func (r *boltFileReader) walk(tree subtree, leaf onElement) error {
+	id := tree.id
+	if tree.depth > maxBoltDepth {
 		return fmt.Errorf("page %d: the tree is deeper than %d", id, maxBoltDepth)
 	}
 	if id < 2 || id >= r.meta.pages { // pages 0 and 1 are the meta pages
@@ -243,7 +256,7 @@ func (r *boltFileReader) walk(id uint64, low, high []byte, depth int, leaf onEle
 	if _, err := r.file.ReadAt(b, int64(id)*int64(r.meta.pageSize)); err != nil {
 		return fmt.Errorf("page %d: %w", id, err)
 	}
-	if err := r.page(b, id, low, high, depth, 0, leaf); err != nil {
+	if err := r.page(b, tree, leaf); err != nil {
 		return fmt.Errorf("page %d: %w", id, err)
 	}
 	return nil
@@ -296,11 +309,9 @@ func readPageHeader(b []byte, id uint64, inline bool) (isLeaf bool, count int, _
 }
 
 // page validates a page and its children. bbolt packs keys and values after the elements
-// without gaps, which exposes a wrong count or position. size is the exact length of an inline
-// page, or 0 for a regular page, which must have no unused overflow pages.
-func (r *boltFileReader) page(b []byte, id uint64, low, high []byte, depth, size int, leaf onElement) error {
-	inline := size != 0
-	isLeaf, count, err := readPageHeader(b, id, inline)
+// without gaps, which exposes a wrong count or position.
+func (r *boltFileReader) page(b []byte, tree subtree, leaf onElement) error {
+	isLeaf, count, err := readPageHeader(b, tree.id, tree.inline)
 	if err != nil {
 		return err
 	}
@@ -310,11 +321,7 @@ func (r *boltFileReader) page(b []byte, id uint64, low, high []byte, depth, size
 		return fmt.Errorf("%d elements do not fit in the page", count)
 	}
 
-	type child struct {
-		key  []byte
-		page uint64
-	}
-	var children []child
+	var children []subtree
 	var previous []byte
 	for i := range count {
 		at := pageHeader + i*elementSize
@@ -332,8 +339,8 @@ func (r *boltFileReader) page(b []byte, id uint64, low, high []byte, depth, size
 		end += int(e.valueSize)
 
 		ascending := i == 0 || bytes.Compare(key, previous) > 0
-		tooLow := i == 0 && low != nil && bytes.Compare(key, low) < 0
-		tooHigh := high != nil && bytes.Compare(key, high) >= 0
+		tooLow := i == 0 && tree.low != nil && bytes.Compare(key, tree.low) < 0
+		tooHigh := tree.high != nil && bytes.Compare(key, tree.high) >= 0
 		if !ascending || tooLow || tooHigh {
 			return fmt.Errorf("key %d is out of order", i)
 		}
@@ -345,28 +352,36 @@ func (r *boltFileReader) page(b []byte, id uint64, low, high []byte, depth, size
 			}
 			continue
 		}
-		children = append(children, child{slices.Clone(key), e.page})
+		children = append(children, subtree{id: e.page, depth: tree.depth + 1, low: slices.Clone(key), high: tree.high})
 	}
 
-	pageSize := int(r.meta.pageSize)
-	needed := (end + pageSize - 1) / pageSize
-	occupied := len(b) / pageSize
-	switch {
-	case inline && end != size:
-		return fmt.Errorf("an inline page is %d bytes long but holds %d bytes", size, end)
-	case !inline && needed != occupied:
-		return fmt.Errorf("%d bytes of data should not occupy %d pages of %d bytes", end, occupied, pageSize)
+	if err := r.checkPageLength(len(b), end, tree.inline); err != nil {
+		return err
 	}
 
 	// A child holds the keys from its own key up to that of the next child.
-	for i, c := range children {
-		above := high
+	for i, child := range children {
 		if i+1 < len(children) {
-			above = children[i+1].key
+			child.high = children[i+1].low
 		}
-		if err := r.walk(c.page, c.key, above, depth+1, leaf); err != nil {
+		if err := r.walk(child, leaf); err != nil {
 			return err
 		}
+	}
+	return nil
+}
+
+// checkPageLength compares the length of a page with the bytes that it uses. An inline page has no
+// padding, and a regular page has no unused overflow pages.
+func (r *boltFileReader) checkPageLength(length, used int, inline bool) error {
+	pageSize := int(r.meta.pageSize)
+	needed := (used + pageSize - 1) / pageSize
+	occupied := length / pageSize
+	switch {
+	case inline && used != length:
+		return fmt.Errorf("an inline page is %d bytes long but holds %d bytes", length, used)
+	case !inline && needed != occupied:
+		return fmt.Errorf("%d bytes of data should not occupy %d pages of %d bytes", used, occupied, pageSize)
 	}
 	return nil
 }

@@ -96,39 +96,52 @@ const limitSteps = 10
 // the process or machine counts as a single tick, however long, so it is not mistaken for a
 // hung disk.
 func (g *guard) watch(what string) (ended func()) {
-	var mu sync.Mutex // guards the variables below
-	var timer *time.Timer
-	done := false
-	left := limitSteps
+	w := &watchdog{guard: g, what: what, ticksLeft: limitSteps}
 
-	step := func() (over bool) {
-		mu.Lock()
-		defer mu.Unlock()
-		if done {
-			return false
-		}
-		left--
-		if left > 0 {
-			timer.Reset(g.limit / limitSteps)
-		}
-		return left == 0
+	// Hold the lock, so that the first tick cannot run before the timer is assigned.
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.timer = time.AfterFunc(g.limit/limitSteps, w.tick)
+	return w.stop
+}
+
+// watchdog counts down the timeout of one operation.
+type watchdog struct {
+	guard *guard
+	what  string
+
+	mu        sync.Mutex // guards the fields below
+	timer     *time.Timer
+	ticksLeft int
+	stopped   bool
+}
+
+func (w *watchdog) tick() {
+	if expired := w.countDown(); expired {
+		w.guard.fail(fmt.Errorf("%s: the disk has not responded for %s", w.what, w.guard.limit))
+	}
+}
+
+// countDown uses up one tick, and schedules the next if any are left.
+func (w *watchdog) countDown() (expired bool) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if w.stopped {
+		return false
 	}
 
-	// Hold the lock, so that the first tick cannot run before timer is assigned.
-	mu.Lock()
-	defer mu.Unlock()
-	timer = time.AfterFunc(g.limit/limitSteps, func() {
-		if step() {
-			g.fail(fmt.Errorf("%s: the disk has not responded for %s", what, g.limit))
-		}
-	})
-
-	return func() {
-		mu.Lock()
-		defer mu.Unlock()
-		done = true
-		timer.Stop()
+	w.ticksLeft--
+	if w.ticksLeft > 0 {
+		w.timer.Reset(w.guard.limit / limitSteps)
 	}
+	return w.ticksLeft == 0
+}
+
+func (w *watchdog) stop() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.stopped = true
+	w.timer.Stop()
 }
 
 // mustDo is like do, for operations whose failure would make Raft panic. It exits the calling
@@ -345,9 +358,13 @@ func (s *snapshotStore) Create(v raft.SnapshotVersion, index, term uint64, c raf
 	var sink raft.SnapshotSink
 	err := s.guard.do("create snapshot", func() (err error) {
 		sink, err = s.SnapshotStore.Create(v, index, term, c, configIndex, t)
-		if err != nil || s.dir == "" {
+		if err != nil {
 			return err
 		}
+		if s.dir == "" {
+			return nil
+		}
+
 		// Raft fsyncs the files and the parent directory, but not the snapshot's own directory. A
 		// power failure could otherwise leave an empty snapshot and an already compacted log.
 		return private.SyncDir(filepath.Join(s.dir, sink.ID()+unfinished))

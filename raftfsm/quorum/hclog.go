@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -66,32 +67,49 @@ func (s *sink) Accept(_ string, level hclog.Level, msg string, args ...any) {
 		return
 	}
 
+	attrs := slogArgs(args)
+	switch {
+	case slices.ContainsFunc(args, isNotAdmitted):
+		at = slog.LevelDebug // normal at startup; a separate warning is logged if it persists
+	case at >= slog.LevelWarn && s.repeats(warningKey(msg, attrs)):
+		at = slog.LevelDebug
+	}
+	s.log.Log(context.Background(), at, msg, attrs...) //nolint:sloglint // the message is Raft's
+}
+
+// slogArgs converts hclog's alternating keys and values for slog.
+func slogArgs(args []any) []any {
 	out := make([]any, len(args))
-	warning := msg // with the peer added below, it identifies repeats
 	for i, a := range args {
 		switch v := a.(type) {
-		case hclog.Format:
+		case hclog.Format: // a format string and its operands
 			a = fmt.Sprintf(v[0].(string), v[1:]...)
 		case error: // printed by the handler
-			if strings.Contains(v.Error(), errNotAdmitted.Error()) {
-				at = slog.LevelDebug // normal at startup; a separate warning is logged if it persists
-			}
 		case fmt.Stringer:
 			a = v.String() // format eagerly: Raft passes itself, and its state changes
 		}
 
-		isKey := i%2 == 0 // keys and values alternate
+		isKey := i%2 == 0
 		if isKey && a == "error" {
 			a = "err"
 		}
 		out[i] = a
-		if !isKey && (args[i-1] == "peer" || args[i-1] == "target") {
-			warning += fmt.Sprint(" ", a)
+	}
+	return out
+}
+
+// isNotAdmitted reports whether arg is errNotAdmitted. A peer's error arrives only as text.
+func isNotAdmitted(arg any) bool {
+	err, ok := arg.(error)
+	return ok && strings.Contains(err.Error(), errNotAdmitted.Error())
+}
+
+// warningKey identifies the repeats of a warning by its message and the peer that it is about.
+func warningKey(msg string, attrs []any) string {
+	for i := 0; i+1 < len(attrs); i += 2 {
+		if key, value := attrs[i], attrs[i+1]; key == "peer" || key == "target" {
+			msg += fmt.Sprint(" ", value)
 		}
 	}
-
-	if at >= slog.LevelWarn && s.repeats(warning) {
-		at = slog.LevelDebug
-	}
-	s.log.Log(context.Background(), at, msg, out...) //nolint:sloglint // the message is Raft's
+	return msg
 }

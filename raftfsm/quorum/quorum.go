@@ -223,7 +223,7 @@ func raftConfig(cfg Config) *raft.Config {
 }
 
 // open starts Raft and the background goroutines. It closes the stores if it fails.
-func open(cfg Config, s *stores, rc *raft.Config) (_ *Quorum, err error) {
+func open(cfg Config, s *stores, rc *raft.Config) (*Quorum, error) {
 	q := &Quorum{
 		cfg:          cfg,
 		log:          cfg.Logger,
@@ -248,56 +248,78 @@ func open(cfg Config, s *stores, rc *raft.Config) (_ *Quorum, err error) {
 		Logger:                  logger,
 		MsgpackUseNewTimeFormat: true,
 	})
+
+	if err := q.start(rc); err != nil {
+		q.cancel()
+		err = errors.Join(err, q.trans.Close(), s.close())
+		q.stream.wait()
+		return nil, err
+	}
+	return q, nil
+}
+
+// onDisk reports whether the stores are in a quorum directory.
+func (c *Config) onDisk() bool { return !c.Memory && c.Dir != "" }
+
+// start starts Raft on the guarded stores, and then the background goroutines.
+func (q *Quorum) start(rc *raft.Config) (err error) {
+	cfg := q.cfg
 	defer func() {
 		if p := recover(); p != nil { // Raft panics if its log has a gap
 			err = corruptStore(cfg.Dir, "raft failed to start: %v", p)
 		}
-		if err != nil {
-			q.cancel()
-			err = errors.Join(err, q.trans.Close(), s.close())
-			q.stream.wait()
-		}
 	}()
 
 	// The rollback check needs the store's progress from before Raft can advance it.
-	guard := &guard{limit: cfg.Timing.Disk}
-	logs, stable, snaps := s.guarded(guard)
+	storeGuard := &guard{limit: cfg.Timing.Disk}
+	logs, stable, snaps := q.stores.guarded(storeGuard)
 	progress, err := readStanding(logs, stable, snaps)
 	if err != nil {
-		return nil, fmt.Errorf("read the store's term and last log index: %w", err)
+		return fmt.Errorf("read the store's term and last log index: %w", err)
 	}
 	q.marks.rows, err = logMarks(logs)
 	if err != nil {
-		return nil, fmt.Errorf("read the voters' log positions: %w", err)
+		return fmt.Errorf("read the voters' log positions: %w", err)
 	}
 
-	gate := gatedTransport{provingTransport{q.trans, &q.doubt}, q, make(chan raft.RPC)}
+	transport := gatedTransport{
+		provingTransport: provingTransport{NetworkTransport: q.trans, doubt: &q.doubt},
+		q:                q,
+		rpc:              make(chan raft.RPC),
+	}
 	staged := &staging{snapshotStore: snaps, fsm: cfg.FSM, replayed: make(chan struct{})}
-	onDisk := !cfg.Memory && cfg.Dir != ""
 	var applied position
-	if onDisk {
+	if cfg.onDisk() {
 		applied = recordedPosition(cfg.Dir)
 	}
 	staged.applied.Store(&applied)
 
-	q.raft, err = raft.NewRaft(rc, staged, logs, stable, staged, gate)
-	if newer, ok := errors.AsType[*raftfsm.NewerError](staged.startErr); ok && err != nil {
-		return nil, fleet.Errorf(fleet.Conflict, "quorum store %s was written by a newer release: %w", cfg.Dir, newer).
-			WithHint("install that release again: a voter cannot be downgraded after the feature level has risen")
-	}
+	// staged is both the state machine and the snapshot store; see received.go.
+	q.raft, err = raft.NewRaft(rc, staged, logs, stable, staged, transport)
 	if err != nil {
-		return nil, fmt.Errorf("start raft: %w", errors.Join(err, staged.startErr))
+		if newer, ok := errors.AsType[*raftfsm.NewerError](staged.startErr); ok {
+			return fleet.Errorf(fleet.Conflict, "quorum store %s was written by a newer release: %w", cfg.Dir, newer).
+				WithHint("install that release again: a voter cannot be downgraded after the feature level has risen")
+		}
+		return fmt.Errorf("start raft: %w", errors.Join(err, staged.startErr))
 	}
 
 	// Arm the guard only now, because q.die needs q.raft.
-	guard.arm(q.die)
+	storeGuard.arm(q.die)
 	staged.started.Store(true)
 	q.workers.Go(func() {
 		// Replay first, so that a leader cannot replace entries that were already applied.
 		staged.replay(logs, staged.restored+1)
-		gate.forward()
+		transport.forward()
 	})
-	if cfg.Ask == nil {
+	q.startMonitors(progress, storeGuard, &staged.applied)
+	return nil
+}
+
+// startMonitors starts the rollback check, and the goroutines that follow leadership, process
+// pauses, commits and the disk.
+func (q *Quorum) startMonitors(progress Standing, storeGuard *guard, applied *atomic.Pointer[position]) {
+	if q.cfg.Ask == nil {
 		close(q.admission.open)
 	} else {
 		q.workers.Go(func() { q.seekAdmission(progress) })
@@ -308,14 +330,13 @@ func open(cfg Config, s *stores, rc *raft.Config) (_ *Quorum, err error) {
 	q.workers.Go(q.watchPauses)
 	q.workers.Go(q.notifyCommits)
 
-	probe := cfg.Probe
-	if probe == nil && onDisk {
-		probe = diskProbe(cfg.Dir, &staged.applied)
+	probe := q.cfg.Probe
+	if probe == nil && q.cfg.onDisk() {
+		probe = diskProbe(q.cfg.Dir, applied)
 	}
 	if probe != nil {
-		q.workers.Go(func() { q.watchDisk(guard, probe) })
+		q.workers.Go(func() { q.watchDisk(storeGuard, probe) })
 	}
-	return q, nil
 }
 
 // storeError wraps a failure of the store in dir, adding a hint if the user can act on it.
@@ -516,6 +537,7 @@ type NotLeaderError struct {
 	Leader fleet.NodeID // the leader, as known to this host
 }
 
+// Error names the leader.
 func (e *NotLeaderError) Error() string { return "the leader is " + string(e.Leader) }
 
 func (q *Quorum) notLeader() error {

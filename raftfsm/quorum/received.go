@@ -53,6 +53,8 @@ func (s *staging) Create(v raft.SnapshotVersion, index, term uint64, c raft.Conf
 	return &stagedSink{staging: s, transport: t, meta: meta}, nil
 }
 
+// Open opens a stored snapshot or the staged one. Raft passes only the reader to Restore, so Open
+// records which snapshot is about to be restored.
 func (s *staging) Open(id string) (*raft.SnapshotMeta, io.ReadCloser, error) {
 	if id != receivedID {
 		meta, r, err := s.snapshotStore.Open(id)
@@ -81,21 +83,25 @@ func (s *staging) Snapshot() (raft.FSMSnapshot, error) {
 	return ownSnapshot{snapshot}, err
 }
 
+// Restore replaces the state. If the snapshot is the staged one and is accepted, it also stores it.
 func (s *staging) Restore(from io.ReadCloser) error {
 	sink := s.restoring
 	s.restoring = nil
-	err := s.fsm.Restore(from)
 	if sink == nil { // a stored snapshot, restored at startup
+		err := s.fsm.Restore(from)
 		s.startErr = errors.Join(s.startErr, err)
 		return err
 	}
 
+	err := s.fsm.Restore(from)
 	_ = from.Close() // Windows cannot remove an open file; Restore may have closed it
-	if err == nil {
-		s.ahead = 0 // the snapshot has replaced the replayed state
-		err = sink.store()
+	if err != nil {
+		return errors.Join(err, sink.discard())
 	}
-	return errors.Join(err, sink.discard())
+
+	s.ahead = 0 // the snapshot has replaced the replayed state
+	storeErr := sink.store()
+	return errors.Join(storeErr, sink.discard())
 }
 
 // ownSnapshot is a snapshot of this host's state. It goes straight to the store.

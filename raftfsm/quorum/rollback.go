@@ -156,6 +156,22 @@ func readStanding(logs raft.LogStore, stable raft.StableStore, snaps raft.Snapsh
 
 // logMarks returns the marks from the newest Marks entry in the log.
 func logMarks(logs raft.LogStore) (map[fleet.NodeID]*mark, error) {
+	newest, err := newestMarks(logs)
+	if err != nil {
+		return nil, err
+	}
+
+	rows := map[fleet.NodeID]*mark{}
+	for _, m := range newest {
+		row := &mark{}
+		row.stored(m.Term, m.Index)
+		rows[m.Node] = row
+	}
+	return rows, nil
+}
+
+// newestMarks searches the log backward for a Marks entry. It returns nil if there is none.
+func newestMarks(logs raft.LogStore) ([]fleet.VoterMark, error) {
 	first, err := logs.FirstIndex()
 	if err != nil {
 		return nil, err
@@ -165,8 +181,7 @@ func logMarks(logs raft.LogStore) (map[fleet.NodeID]*mark, error) {
 		return nil, err
 	}
 
-	var newest *entry.Marks
-	for i := last; i >= max(first, 1) && newest == nil; i-- {
+	for i := last; i >= max(first, 1); i-- {
 		var l raft.Log
 		if err := logs.GetLog(i, &l); err != nil {
 			if isNotFound(err) {
@@ -175,23 +190,16 @@ func logMarks(logs raft.LogStore) (map[fleet.NodeID]*mark, error) {
 			return nil, err
 		}
 
-		// Check the kind in the header, to avoid decoding the whole log.
-		if l.Type == raft.LogCommand && len(l.Data) > 2 && l.Data[1] == byte(entry.KindMarks) {
-			if body, err := entry.Decode(l.Data); err == nil {
-				newest, _ = body.(*entry.Marks)
-			}
+		// Check the kind, which is the second byte, to avoid decoding the whole log.
+		isMarks := l.Type == raft.LogCommand && len(l.Data) > 2 && l.Data[1] == byte(entry.KindMarks)
+		if !isMarks {
+			continue
+		}
+		if body, err := entry.Decode(l.Data); err == nil {
+			return body.(*entry.Marks).Marks, nil
 		}
 	}
-
-	rows := map[fleet.NodeID]*mark{}
-	if newest != nil {
-		for _, m := range newest.Marks {
-			row := &mark{}
-			row.stored(m.Term, m.Index)
-			rows[m.Node] = row
-		}
-	}
-	return rows, nil
+	return nil, nil
 }
 
 // Vouch checks the progress of a quorum member that has just started, and describes what its
@@ -304,6 +312,13 @@ func (a *admission) opened() bool {
 	}
 }
 
+// explain records why the check has not passed yet.
+func (a *admission) explain(why string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	a.why = why
+}
+
 // PendingAdmission returns why this host has not passed the rollback check yet, and when the
 // check started. It returns "" once the check has passed.
 func (q *Quorum) PendingAdmission() (string, time.Time) {
@@ -323,37 +338,7 @@ func (q *Quorum) seekAdmission(s Standing) {
 	q.admission.mu.Unlock()
 
 	for {
-		voters, members, err := q.voters()
-		if err != nil {
-			return // Raft has shut down
-		}
-
-		others := q.peersToAsk(voters, members)
-		fresh := s.Index == 0
-		need := len(voters) / 2 // a majority, counting this host
-		if fresh && len(others) > 0 {
-			need = max(need, 1) // at least the leader that is adding this host must be reachable
-		}
-
-		answered, behind, failure := q.askOthers(others, s)
-		q.admission.mu.Lock()
-		switch {
-		case behind != "":
-			q.admission.why = behind
-		case failure != nil:
-			q.admission.why = fmt.Sprintf("%d of %d other quorum members responded: %v", answered, len(others), failure)
-		}
-		q.admission.mu.Unlock()
-
-		switch {
-		case behind != "" && !fresh:
-			q.fence(behind)
-			return
-		case behind != "":
-			// Keep waiting. Either a voter's store was wiped, or this host was removed and is being added
-			// again, and the peer has not seen the removal yet.
-		case answered == len(others), answered >= need && time.Since(began) >= askPatience:
-			close(q.admission.open)
+		if done := q.tryAdmission(s, began); done {
 			return
 		}
 
@@ -365,6 +350,43 @@ func (q *Quorum) seekAdmission(s Standing) {
 			return
 		}
 	}
+}
+
+// tryAdmission asks the peers once, and admits or fences this host if their responses are
+// conclusive. It returns false if they must be asked again.
+func (q *Quorum) tryAdmission(s Standing, began time.Time) (done bool) {
+	voters, nonvoters, err := q.voters()
+	if err != nil {
+		return true // Raft has shut down
+	}
+	others := q.peersToAsk(voters, nonvoters)
+	emptyStore := s.Index == 0
+
+	answered, behind, failure := q.askOthers(others, s)
+	if behind != "" {
+		q.admission.explain(behind)
+		if emptyStore {
+			// Keep waiting. Either a voter's store was wiped, or this host was removed and is being added
+			// again, and the peer has not seen the removal yet.
+			return false
+		}
+		q.fence(behind)
+		return true
+	}
+	if failure != nil {
+		q.admission.explain(fmt.Sprintf("%d of %d other quorum members responded: %v", answered, len(others), failure))
+	}
+
+	need := len(voters) / 2 // a majority, counting this host
+	if emptyStore && len(others) > 0 {
+		need = max(need, 1) // at least the leader that is adding this host must be reachable
+	}
+	majoritySuffices := answered >= need && time.Since(began) >= askPatience
+	if answered == len(others) || majoritySuffices {
+		close(q.admission.open)
+		return true
+	}
+	return false
 }
 
 // peersToAsk returns the other quorum members, sorted. It includes the voters in trust.json,
@@ -414,7 +436,7 @@ const fencedFile = "older-copy"
 // no peer is reachable.
 func (q *Quorum) fence(behind string) {
 	err := corruptStore(q.cfg.Dir, "this voter's data was rolled back to an older copy: %s", behind)
-	if !q.cfg.Memory && q.cfg.Dir != "" {
+	if q.cfg.onDisk() {
 		path := filepath.Join(q.cfg.Dir, fencedFile)
 		writeErr := writeSynced(path, []byte(behind+"\n"))
 		syncErr := private.SyncDir(q.cfg.Dir)
