@@ -31,13 +31,19 @@ type Authority struct {
 // Signed returns a. Through embedding, it identifies operator-signed entries.
 func (a *Authority) Signed() *Authority { return a }
 
-// check validates the fields. id specifies whether the entry must carry an ID.
-func (a *Authority) check(id bool) error {
+// Arguments of Authority.check.
+const (
+	withID    = true // the entry creates an object, whose ID the proposer chose
+	withoutID = false
+)
+
+// check validates the fields.
+func (a *Authority) check(needsID bool) error {
 	if err := CheckStamp(a.Stamp); err != nil {
 		return err
 	}
 
-	if id {
+	if needsID {
 		if _, err := fleet.ParseCommandID(a.ID); err != nil {
 			return fleet.Errorf(fleet.Invalid, "the entry's ID %.64q is not a lower-case UUID", a.ID)
 		}

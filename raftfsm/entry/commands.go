@@ -40,7 +40,7 @@ var documentVersionPattern = lazyregexp.New(`^[1-9][0-9]{0,9}$`)
 
 // Check validates the fields.
 func (e *SendCommand) Check() error {
-	if err := e.check(true); err != nil {
+	if err := e.check(withID); err != nil {
 		return err
 	}
 	return e.checkDocument()
@@ -298,6 +298,8 @@ func (r *SendCommandV1) checkDocument() error {
 	return nil
 }
 
+// check validates the request, and modifies it: it fills in the defaults for the delivery timeout
+// and rate control, and unpacks PackedInstanceIds.
 func (r *SendCommandV1) check() error {
 	if err := r.checkDocument(); err != nil {
 		return err
@@ -395,6 +397,7 @@ func (r *SendCommandV1) checkSession() error {
 	return fleet.CheckNodeName(r.InstanceName)
 }
 
+// checkTargets moves PackedInstanceIds into Targets, and validates the hosts and selectors.
 func (r *SendCommandV1) checkTargets() error {
 	// The packed target can exceed the limit of checkTarget, so only the others go through it.
 	plain := r.Targets

@@ -57,7 +57,7 @@ func (e *Define) Check() error {
 			return err
 		}
 	}
-	return e.check(false)
+	return e.check(withoutID)
 }
 
 // Limits of definitions.

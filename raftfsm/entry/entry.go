@@ -6,7 +6,7 @@
 // newer release instead of partially applying it. The proposer puts all nondeterministic
 // values, such as times and IDs, in the entry.
 //
-// A signed request is carried as its exact JSON bytes. The control package, co-signers and
+// A signed request is carried as its exact JSON bytes. Package statewriter, co-signers and
 // Apply all use the decoder in this package, so they cannot interpret it differently. A
 // decoder never changes once released; a new field means a new request version. Validation
 // uses only ASCII patterns and fixed ranges, because Unicode tables change between Go releases
@@ -161,6 +161,7 @@ var kinds = map[Kind]kindInfo{
 	KindLogin:            {"Login", "", decode[Login]},
 }
 
+// String returns the name of the kind, or its number if it is unknown.
 func (k Kind) String() string {
 	if info, ok := kinds[k]; ok {
 		return info.name

@@ -158,7 +158,7 @@ type Signal struct{ Authority }
 func (*Signal) Kind() Kind { return KindSignal }
 
 // Check validates the fields.
-func (e *Signal) Check() error { return e.check(false) }
+func (e *Signal) Check() error { return e.check(withoutID) }
 
 // SignalV1 is the signed form of a fleet.SignalExecutionRequest.
 type SignalV1 struct {

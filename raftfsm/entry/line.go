@@ -92,7 +92,7 @@ func appendHosts(b []byte, hosts []fleet.AuditHost) []byte {
 }
 
 // appendMap appends m as a JSON object, omitting empty values. If some entries do not fit, it
-// drops them and adds the key "Truncated".
+// drops them and adds one whose key and value are Truncated.
 func appendMap(b []byte, opening string, m map[string]string) []byte {
 	keys := make([]string, 0, maxLineKeys)
 	for key, value := range m {
@@ -150,6 +150,7 @@ func appendText(b []byte, text string, limit int) []byte {
 		case r == '\n':
 			b = append(b, `\n`...)
 		case isControl(r), changesLayout(r):
+			// Write \uXXXX, with four bits in each digit.
 			b = append(b, '\\', 'u', hex[r>>12], hex[r>>8&15], hex[r>>4&15], hex[r&15])
 		default:
 			b = utf8.AppendRune(b, r)

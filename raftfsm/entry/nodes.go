@@ -48,7 +48,7 @@ type AddTags struct{ Authority }
 func (*AddTags) Kind() Kind { return KindAddTags }
 
 // Check validates the fields.
-func (e *AddTags) Check() error { return e.check(false) }
+func (e *AddTags) Check() error { return e.check(withoutID) }
 
 // RemoveTags removes labels from a node. Its request is a RemoveTagsFromResourceV1.
 type RemoveTags struct{ Authority }
@@ -57,7 +57,7 @@ type RemoveTags struct{ Authority }
 func (*RemoveTags) Kind() Kind { return KindRemoveTags }
 
 // Check validates the fields.
-func (e *RemoveTags) Check() error { return e.check(false) }
+func (e *RemoveTags) Check() error { return e.check(withoutID) }
 
 // AddTagsToResourceV1 is the signed request to set labels of a node.
 type AddTagsToResourceV1 struct {

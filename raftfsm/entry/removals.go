@@ -11,7 +11,7 @@ type RemoveNode struct{ Authority }
 func (*RemoveNode) Kind() Kind { return KindRemoveNode }
 
 // Check validates the fields.
-func (e *RemoveNode) Check() error { return e.check(false) }
+func (e *RemoveNode) Check() error { return e.check(withoutID) }
 
 // DeregisterManagedInstanceV1 is the signed request to remove a node.
 type DeregisterManagedInstanceV1 struct {

@@ -16,7 +16,7 @@ func invalidf(code, format string, args ...any) error {
 	return fleet.CodeErrorf(fleet.Invalid, code, format, args...)
 }
 
-// parse reads the JSON of a request into a T and checks it.
+// parse reads the JSON of a request into a T and checks it. The check method also fills in defaults.
 func parse[T any, P interface {
 	*T
 	check() error

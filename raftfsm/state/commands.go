@@ -249,40 +249,48 @@ func (v View) Resolve(ids []string, selectors []fleet.Target) ([]fleet.NodeID, e
 		return nil, nil
 	}
 
-	chosen := make([]map[string]bool, len(selectors)) // the ID set of each selector that names nodes
+	predicates := make([]func(*fleet.Node) bool, len(selectors))
 	for i, s := range selectors {
-		if s.Key != "InstanceIds" || slices.Contains(s.Values, "*") {
-			continue
+		predicate, err := v.predicateOf(s)
+		if err != nil {
+			return nil, err
 		}
-		chosen[i] = make(map[string]bool, len(s.Values))
-		// An unknown node ID is an error, not an empty match.
-		for _, id := range s.Values {
-			if _, err := v.FindNode(fleet.NodeID(id)); err != nil {
-				return nil, err
-			}
-			chosen[i][id] = true
-		}
-	}
-
-	selected := func(n *fleet.Node) bool {
-		for i, s := range selectors {
-			if chosen[i] != nil && !chosen[i][string(n.ID)] {
-				return false
-			}
-			if chosen[i] == nil && !matches(n, s) {
-				return false
-			}
-		}
-		return true
+		predicates[i] = predicate
 	}
 
 	var out []fleet.NodeID
 	for _, n := range v.Nodes() {
-		if selected(n) {
+		if satisfiesAll(n, predicates) {
 			out = append(out, n.ID)
 		}
 	}
 	return inOrder(out), nil
+}
+
+// predicateOf returns a function that reports whether a selector matches a node. An unknown node ID
+// is an error, not an empty match.
+func (v View) predicateOf(s fleet.Target) (func(*fleet.Node) bool, error) {
+	if s.Key != "InstanceIds" || slices.Contains(s.Values, "*") {
+		return func(n *fleet.Node) bool { return matches(n, s) }, nil
+	}
+
+	ids := make(map[string]bool, len(s.Values))
+	for _, id := range s.Values {
+		if _, err := v.FindNode(fleet.NodeID(id)); err != nil {
+			return nil, err
+		}
+		ids[id] = true
+	}
+	return func(n *fleet.Node) bool { return ids[string(n.ID)] }, nil
+}
+
+func satisfiesAll(n *fleet.Node, predicates []func(*fleet.Node) bool) bool {
+	for _, satisfies := range predicates {
+		if !satisfies(n) {
+			return false
+		}
+	}
+	return true
 }
 
 func (v View) named(ids []string) ([]fleet.NodeID, error) {
@@ -306,7 +314,7 @@ func matches(n *fleet.Node, s fleet.Target) bool {
 	key, isTag := strings.CutPrefix(s.Key, "tag:")
 	switch {
 	case s.Key == "InstanceIds":
-		return true // the wildcard "*"; Resolve handles explicit IDs
+		return true // the wildcard "*"; predicateOf handles explicit IDs
 	case s.Key == "tag-key":
 		return slices.ContainsFunc(s.Values, func(k string) bool {
 			_, ok := n.Labels[k]

@@ -229,7 +229,8 @@ func (v View) Starter(e *fleet.Execution, stamp int64) (*fleet.Operator, error) 
 // to finish its current step and clean up.
 const CleanupGrace = time.Hour
 
-// runner is Starter for an execution that may have begun.
+// runner is like Starter, except that an execution that has begun can continue under a later login
+// of the same person, or during CleanupGrace.
 func (v View) runner(e *fleet.Execution, stamp int64) (*fleet.Operator, error) {
 	if v.Features() >= entry.AccessLevel && e.Started != 0 {
 		o, err := v.Sponsor(entry.KindSignal, SignalObject(e.ID, fleet.SignalStart), stamp)
@@ -253,29 +254,10 @@ func mayContinue(sponsor *fleet.Operator, e *fleet.Execution, stamp int64) bool 
 // see CleanupGrace.
 func (v View) ExecutionOwner(e *fleet.Execution, stamp int64) (*fleet.Operator, error) {
 	if e.Parent() != "" {
-		if !v.Running(e.Parent()) {
-			return nil, fleet.Errorf(fleet.Conflict, "run %s, which started it, has ended", e.Parent())
-		}
-		parent := &v.Execution(e.Parent()).Execution
-
-		// A run that has started may finish even if its window is removed.
-		if parent.Type == fleet.WindowType && v.SourceOf(parent) == nil {
-			if o := v.Owner(parent.Owner, parent.Started); o != nil && !o.Over(stamp) {
-				return o, nil
-			}
-		}
-		return v.ExecutionOwner(parent, stamp)
+		return v.inheritedOwner(e, stamp)
 	}
-
 	if e.Personal() {
-		o, err := v.runner(e, stamp)
-		if err != nil || e.Role == "" {
-			return o, err
-		}
-		if e.Approved != nil && v.Role(e.Role).VersionAt(Present).Index > e.Approved.Index {
-			return nil, fleet.Errorf(fleet.Denied, "role %s changed after the approval", e.Role)
-		}
-		return policy.Unlock(o, e.Role), nil
+		return v.personalOwner(e, stamp)
 	}
 
 	version := v.SourceOf(e)
@@ -283,6 +265,38 @@ func (v View) ExecutionOwner(e *fleet.Execution, stamp int64) (*fleet.Operator, 
 		return nil, fleet.Errorf(fleet.NotFound, "the %s was removed", DefinitionNoun(e.Type))
 	}
 	return v.ActiveOwner(version, stamp)
+}
+
+// inheritedOwner returns the owner of a child run, which is that of its parent.
+func (v View) inheritedOwner(e *fleet.Execution, stamp int64) (*fleet.Operator, error) {
+	if !v.Running(e.Parent()) {
+		return nil, fleet.Errorf(fleet.Conflict, "run %s, which started it, has ended", e.Parent())
+	}
+	parent := &v.Execution(e.Parent()).Execution
+
+	// A run that has started may finish even if its window is removed.
+	if parent.Type == fleet.WindowType && v.SourceOf(parent) == nil {
+		if o := v.Owner(parent.Owner, parent.Started); o != nil && !o.Over(stamp) {
+			return o, nil
+		}
+	}
+	return v.ExecutionOwner(parent, stamp)
+}
+
+// personalOwner returns the starter of an execution, with the role that they requested for it, if any.
+func (v View) personalOwner(e *fleet.Execution, stamp int64) (*fleet.Operator, error) {
+	o, err := v.runner(e, stamp)
+	if err != nil {
+		return nil, err
+	}
+	if e.Role == "" {
+		return o, nil
+	}
+
+	if e.Approved != nil && v.Role(e.Role).VersionAt(Present).Index > e.Approved.Index {
+		return nil, fleet.Errorf(fleet.Denied, "role %s changed after the approval", e.Role)
+	}
+	return policy.Unlock(o, e.Role), nil
 }
 
 // SigningTrust is a trust.json version under which a record was signed. These are never

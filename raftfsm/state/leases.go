@@ -158,9 +158,11 @@ func (v View) LeaseStatus(l *Lease, now int64) string {
 
 	o, err := v.leaseHolder(l, Present)
 	switch {
-	case err == nil && !o.Over(now):
+	case err != nil:
+		return fleet.LeaseSuspended
+	case !o.Over(now):
 		return fleet.LeaseActive
-	case err == nil && !o.EndsWithParent: // it reached the limit of a role
+	case !o.EndsWithParent: // it reached the limit of a role
 		return fleet.LeaseExpired
 	}
 	return fleet.LeaseSuspended // the parent's expiry may still be extended

@@ -124,15 +124,9 @@ func (v View) leaseHolder(l *Lease, stamp int64) (*fleet.Operator, error) {
 			return nil, err
 		}
 	}
-	if l.Login != nil && stamp == Present { // earlier versions of providers are not kept
-		if problem := v.LoginProblem(l); problem != "" {
-			return nil, unauthenticated("lease %q is suspended: %s", l.Name, problem)
-		}
-	}
-
-	if l.Attestation != nil && stamp == Present { // see Endorsed
-		if l.Epoch != v.Trust().Epoch || !l.Attestation.Names(v.Trust()) {
-			return nil, outdated("lease %q is suspended: the voters that issued it were replaced, or the fleet was restored", l.Name)
+	if stamp == Present {
+		if err := v.checkProviderAndVoters(l); err != nil {
+			return nil, err
 		}
 	}
 
@@ -153,6 +147,23 @@ func (v View) leaseHolder(l *Lease, stamp int64) (*fleet.Operator, error) {
 	return o, nil
 }
 
+// checkProviderAndVoters returns an error if a lease's identity provider no longer allows it, or if
+// its signers are no longer the voters (Endorsed explains why that matters). It cannot check a past
+// time, because earlier versions of providers are not kept.
+func (v View) checkProviderAndVoters(l *Lease) error {
+	if l.Login != nil {
+		if problem := v.LoginProblem(l); problem != "" {
+			return unauthenticated("lease %q is suspended: %s", l.Name, problem)
+		}
+	}
+	if l.Attestation != nil {
+		if l.Epoch != v.Trust().Epoch || !l.Attestation.Names(v.Trust()) {
+			return outdated("lease %q is suspended: the voters that issued it were replaced, or the fleet was restored", l.Name)
+		}
+	}
+	return nil
+}
+
 // leaseLimit returns how long the roles of o let a lease last, or 0. They may have got their limit
 // after the lease was issued. Raising a limit does not revive a lease that has reached it.
 func (v View) leaseLimit(l *Lease, o *fleet.Operator, stamp int64) int64 {
@@ -163,6 +174,7 @@ func (v View) leaseLimit(l *Lease, o *fleet.Operator, stamp int64) int64 {
 			continue
 		}
 
+		// Look for a replaced version whose limit ended the lease before the replacement.
 		for i := 1; i < len(role.Versions); i++ {
 			old := &role.Versions[i-1]
 			replacedAt := role.Versions[i].Stamp
@@ -171,7 +183,7 @@ func (v View) leaseLimit(l *Lease, o *fleet.Operator, stamp int64) int64 {
 			}
 
 			oldLimit := policy.MaxDuration(old.Terms)
-			applied := old.Approvers == nil || l.Execution != ""
+			applied := old.Approvers == nil || l.Execution != "" // a role with approvers limits only approved leases
 			reached := oldLimit != 0 && l.Stamp+int64(oldLimit) < replacedAt
 			shorter := limit == 0 || oldLimit < limit
 			if applied && reached && shorter {
@@ -281,8 +293,8 @@ func (v View) SentBy(c *fleet.Command, o *fleet.Operator) bool {
 		return c.Operator == o.Name && o.Created <= c.Created
 	}
 
-	// Skip the LeaseCount shortcut for logins: the count drops when leases are pruned, and Restore
-	// must agree with Apply.
+	// To avoid parsing the proof, rule out another sender if the principal has issued no leases. Do
+	// not do so for logins: the count drops when leases are pruned, and Restore must agree with Apply.
 	if c.Operator != o.Name && o.Login == nil {
 		issuedLeases := len(o.Keys) > 0 && v.LeaseCount(o.Keys[0].ID()) != 0
 		if !issuedLeases {

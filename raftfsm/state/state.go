@@ -182,6 +182,16 @@ func id[T any](key func(*T) string) *memdb.IndexSchema {
 	return &memdb.IndexSchema{Name: "id", Unique: true, Indexer: always(key)}
 }
 
+// indexBy returns a secondary index of all rows.
+func indexBy[T any](name string, key func(*T) string) *memdb.IndexSchema {
+	return &memdb.IndexSchema{Name: name, Indexer: always(key)}
+}
+
+// partialIndex returns a secondary index of the rows for which key also returns true.
+func partialIndex[T any](name string, key func(*T) (string, bool)) *memdb.IndexSchema {
+	return &memdb.IndexSchema{Name: name, AllowMissing: true, Indexer: keyed[T]{key: key}}
+}
+
 // always returns an indexer that includes every row.
 func always[T any](key func(*T) string) keyed[T] {
 	return keyed[T]{key: func(row *T) (string, bool) { return key(row), true }}
@@ -223,16 +233,14 @@ var schema = &memdb.DBSchema{Tables: map[string]*memdb.TableSchema{
 	"nodes": table("nodes",
 		id(func(n *fleet.Node) string { return string(n.ID) }),
 		&memdb.IndexSchema{Name: "key", Unique: true, Indexer: always(func(n *fleet.Node) string { return string(n.Key[:]) })},
-		&memdb.IndexSchema{Name: "name", Indexer: always(func(n *fleet.Node) string { return n.Name })},
-		&memdb.IndexSchema{Name: "activation", AllowMissing: true, Indexer: keyed[fleet.Node]{
-			key: func(n *fleet.Node) (string, bool) { return string(n.Activation), n.Activation != "" },
-		}}),
+		indexBy("name", func(n *fleet.Node) string { return n.Name }),
+		partialIndex("activation", func(n *fleet.Node) (string, bool) { return string(n.Activation), n.Activation != "" })),
 	"nodecount": table("nodecount", id(only[nodeCount])),
 	"removals": table("removals",
 		id(func(r *fleet.Removal) string { return string(r.Node.ID) }),
-		&memdb.IndexSchema{Name: "activation", AllowMissing: true, Indexer: keyed[fleet.Removal]{
-			key: func(r *fleet.Removal) (string, bool) { return string(r.Node.Activation), r.Node.Activation != "" },
-		}}),
+		partialIndex("activation", func(r *fleet.Removal) (string, bool) {
+			return string(r.Node.Activation), r.Node.Activation != ""
+		})),
 
 	"commands": table("commands",
 		id(func(c *fleet.Command) string { return string(c.ID) }),
@@ -243,10 +251,8 @@ var schema = &memdb.DBSchema{Tables: map[string]*memdb.TableSchema{
 
 	"executions": table("executions",
 		id(func(e *Execution) string { return e.ID }),
-		&memdb.IndexSchema{Name: "source", Indexer: always(func(e *Execution) string { return sourceKey(e.Type, e.Name) })},
-		&memdb.IndexSchema{Name: "open", AllowMissing: true, Indexer: keyed[Execution]{
-			key: func(e *Execution) (string, bool) { return "open", e.Open() },
-		}}),
+		indexBy("source", func(e *Execution) string { return sourceKey(e.Type, e.Name) }),
+		partialIndex("open", func(e *Execution) (string, bool) { return "open", e.Open() })),
 	"signingtrusts": table("signingtrusts", id(func(t *SigningTrust) string { return trustKey(t.Epoch, t.Version) })),
 
 	"gossipkeys": table("gossipkeys", id(only[GossipKeys])),
@@ -257,40 +263,32 @@ var schema = &memdb.DBSchema{Tables: map[string]*memdb.TableSchema{
 
 	"requests": table("requests",
 		id(func(r *Request) string { return requestKey(r.Kind, r.Object) }),
-		&memdb.IndexSchema{Name: "signer", AllowMissing: true, Indexer: keyed[Request]{
-			key: func(r *Request) (string, bool) { return signerKey(r.Proof) },
-		}}),
+		partialIndex("signer", func(r *Request) (string, bool) { return signerKey(r.Proof) })),
 
 	"roles":        table("roles", id(func(r *Role) string { return r.Name })),
 	"accesslabels": table("accesslabels", id(labelKey)),
 	"leases": table("leases",
 		id(leaseKey),
-		&memdb.IndexSchema{Name: "name", Indexer: always(func(l *Lease) string { return leaseNameKey(l.Name, l.End()) })},
-		&memdb.IndexSchema{Name: "login", AllowMissing: true, Indexer: keyed[Lease]{
-			key: func(l *Lease) (string, bool) { return string(l.Name), l.Login != nil },
-		}},
-		&memdb.IndexSchema{Name: "person", AllowMissing: true, Indexer: keyed[Lease]{key: personOf}},
-		&memdb.IndexSchema{Name: "review", Indexer: always(func(l *Lease) string { return ordered(l.Review) })}),
+		indexBy("name", func(l *Lease) string { return leaseNameKey(l.Name, l.End()) }),
+		partialIndex("login", func(l *Lease) (string, bool) { return string(l.Name), l.Login != nil }),
+		partialIndex("person", personOf),
+		indexBy("review", func(l *Lease) string { return ordered(l.Review) })),
 	"leasecounts": table("leasecounts", id(func(c *leaseCount) string { return string(c.parent[:]) })),
 
 	"nonces": table("nonces",
 		id(func(n *Nonce) string { return nonceKey(n.Key, n.Nonce) }),
-		&memdb.IndexSchema{Name: "expiry", Indexer: always(func(n *Nonce) string { return ordered(n.NotAfter) })}),
+		indexBy("expiry", func(n *Nonce) string { return ordered(n.NotAfter) })),
 	"features":  table("features", id(only[featuresRow])),
 	"marks":     table("marks", id(func(m *fleet.VoterMark) string { return string(m.Node) })),
 	"schedules": table("schedules", id(func(s *fleet.BackupSchedule) string { return string(s.Name) })),
 
 	"definitions": table("definitions",
 		id(func(d *definition) string { return definitionKey(d.Type, d.Name) }),
-		&memdb.IndexSchema{Name: "removed", AllowMissing: true, Indexer: keyed[definition]{
-			key: func(d *definition) (string, bool) { return ordered(d.Newest().Stamp), d.Newest().Removed },
-		}}),
+		partialIndex("removed", func(d *definition) (string, bool) { return ordered(d.Newest().Stamp), d.Newest().Removed })),
 	"definedcontents": table("definedcontents", id(func(c *defined[[]byte]) string { return c.key })),
 	"definedrequests": table("definedrequests",
 		id(func(r *defined[*DefineRequest]) string { return r.key }),
-		&memdb.IndexSchema{Name: "signer", AllowMissing: true, Indexer: keyed[defined[*DefineRequest]]{
-			key: func(r *defined[*DefineRequest]) (string, bool) { return signerKey(r.value.Proof) },
-		}}),
+		partialIndex("signer", func(r *defined[*DefineRequest]) (string, bool) { return signerKey(r.value.Proof) })),
 
 	"audit":        table("audit", id(only[Audit])),
 	"conditions":   table("conditions", id(func(c *Condition) string { return c.Key })),
