@@ -132,18 +132,28 @@ func (s *step) describeSigned(body entry.Body, answer any, a fleet.Activity) {
 
 	a.Action = body.Kind().Operation()
 	a.Target = s.object
-	a.Detail = detail{"Request": string(body.(authority).Signed().Request)}
 	if l, _ := answer.(*state.Lease); l != nil {
 		if l.Login != nil && body.Kind() == entry.KindCreateLease {
 			s.recordLogin(l, a.Address)
 			return
 		}
-		a.Target = string(l.Name)
+		a.Target = string(l.Name) // s.object is the lease's key
 	}
+
+	a.Detail = requestDetail(body.(authority))
+	s.describeRequest(a.Detail)
+	if id := fleet.NodeID(s.object); s.Node(id) != nil || s.Removal(id) != nil {
+		a.Hosts = AuditHosts(s.View, id)
+	}
+	s.record(a)
+}
+
+// requestDetail returns the signed request of an entry as the audit trail shows it.
+func requestDetail(body authority) detail {
 	if e, ok := body.(*entry.Signal); ok {
 		// The content of a rollout can hold passwords. The lines of its commands describe it.
 		if req, err := entry.ParseSignal(e.Request); err == nil && req.Content != "" {
-			a.Detail = detail{
+			return detail{
 				"Type":   req.Type,
 				"SHA256": fleet.Sum([]byte(req.Content)).String(),
 				"Name":   req.Name,
@@ -152,12 +162,7 @@ func (s *step) describeSigned(body entry.Body, answer any, a fleet.Activity) {
 			}
 		}
 	}
-
-	s.describeRequest(a.Detail)
-	if id := fleet.NodeID(s.object); s.Node(id) != nil || s.Removal(id) != nil {
-		a.Hosts = AuditHosts(s.View, id)
-	}
-	s.record(a)
+	return detail{"Request": string(body.Signed().Request)}
 }
 
 // describeDefine records one line for each definition that an entry changed.
@@ -246,7 +251,7 @@ func (s *step) describeUnsigned(body entry.Body, answer any, a fleet.Activity) {
 
 	case *entry.Leave:
 		r := answer.(*fleet.Removal)
-		if r == nil || r.Index != s.index {
+		if r == nil || r.Index != s.index { // a retry
 			return
 		}
 		a.Action = fleet.ActionLeave
@@ -254,7 +259,7 @@ func (s *step) describeUnsigned(body entry.Body, answer any, a fleet.Activity) {
 		a.Hosts = AuditHosts(s.View, r.Node.ID)
 
 	case *entry.GossipKey:
-		if len(e.Proof) == 0 {
+		if len(e.Proof) == 0 { // no operator requested this step
 			a.Kind = fleet.AuditEvent
 		} else if s.by == nil { // a retry
 			return

@@ -129,6 +129,7 @@ func fieldText(value any) string {
 func verbatim(text string) string { return text }
 func hidden(string) string        { return "(hidden)" }
 
+// originPattern captures the scheme of a URL and its host with the port. It skips a user and password.
 var originPattern = lazyregexp.New(`^([a-zA-Z0-9+]+://)(?:[^/?#]*@)?([^/?#]*)`)
 
 // origin returns the scheme, host and port of a URL. Its other parts can hold a token.

@@ -32,20 +32,28 @@ func authorizeSince(v state.View, oldest *identity.Trust, operation string, stam
 	request, proof []byte) (*identity.SignedProof, *fleet.Operator, error) {
 	find := v.Principal
 	if operation == entry.KindAppointOperator.Operation() {
-		// This operation is signed with the root key, which has no operator row.
-		find = func(name fleet.OperatorName, key fleet.KeyID) (*fleet.Operator, error) {
-			roots := v.Trust().Succession.Keys(v.Fleet().Root)
-			replaced := 0
-			if oldest != nil {
-				replaced = oldest.Succession.Changes()
-			}
-			if slices.ContainsFunc(roots[:replaced], func(k fleet.PublicKey) bool { return k.ID() == key }) {
-				return nil, v.Trust().CheckRoot(nil)
-			}
-			return &fleet.Operator{Name: name, Keys: roots[replaced:], May: []string{entry.AllOperations}}, nil
-		}
+		find = rootLookup(v, oldest)
 	}
 	return authorize(v, find, v.Features(), operation, stamp, request, proof)
+}
+
+// rootLookup finds the signer of a request that is signed with the root key. That key has no
+// operator row, so the lookup makes one up, with the keys that authorizeSince accepts.
+func rootLookup(v state.View, oldest *identity.Trust) principalLookup {
+	return func(name fleet.OperatorName, key fleet.KeyID) (*fleet.Operator, error) {
+		firstAccepted := 0
+		if oldest != nil {
+			firstAccepted = oldest.Succession.Changes()
+		}
+		roots := v.Trust().Succession.Keys(v.Fleet().Root)
+		replaced, accepted := roots[:firstAccepted], roots[firstAccepted:]
+
+		if slices.ContainsFunc(replaced, func(k fleet.PublicKey) bool { return k.ID() == key }) {
+			// The root key has changed, so an empty succession gets the error for a replaced key.
+			return nil, v.Trust().CheckRoot(nil)
+		}
+		return &fleet.Operator{Name: name, Keys: accepted, May: []string{entry.AllOperations}}, nil
+	}
 }
 
 // Feature levels at which existing entry kinds gained new behavior.

@@ -261,7 +261,7 @@ func expire(s *step, e *entry.Expire) (any, error) {
 	}
 
 	changed := s.changing(c)
-	for n := uint32(0); uint64(n)*fleet.ShardSize < uint64(len(c.Targets)); n++ {
+	for n := range shardCount(c) {
 		rows := slices.Clone(s.Shard(c.ID, n))
 		for i := range rows {
 			row := &rows[i]
@@ -315,6 +315,11 @@ func (s *step) timeOut(c *fleet.Command, row *fleet.Invocation, refusal string) 
 	return end, true
 }
 
+// shardCount returns the number of shards that hold a command's invocations.
+func shardCount(c *fleet.Command) uint32 {
+	return uint32((len(c.Targets) + fleet.ShardSize - 1) / fleet.ShardSize)
+}
+
 // change accumulates updates to a command and its invocation rows.
 type change struct {
 	s       *step
@@ -334,7 +339,7 @@ func (s *step) changing(c *fleet.Command) *change {
 // whether any changed.
 func (s *step) moveRows(c *fleet.Command, next func(fleet.Invocation) fleet.Invocation) bool {
 	changed := s.changing(c)
-	for n := uint32(0); uint64(n)*fleet.ShardSize < uint64(len(c.Targets)); n++ {
+	for n := range shardCount(c) {
 		rows := slices.Clone(s.Shard(c.ID, n))
 		for i := range rows {
 			if moved := next(rows[i]); moved.State != rows[i].State {
@@ -372,7 +377,8 @@ func (ch *change) put(n uint32, rows []fleet.Invocation) {
 	}
 }
 
-// finish stores the command if any row changed, and marks it ended once all rows are final.
+// finish stores the command if any row changed. It first terminates the waiting targets if
+// MaxErrors is now exceeded, and marks the command ended if all rows are final.
 func (ch *change) finish() *fleet.Command {
 	c := &ch.command
 	if !ch.any {

@@ -101,18 +101,19 @@ func (s *step) stillMayEnrol(a *fleet.Activation, n *fleet.Node) error {
 	if err != nil {
 		return err
 	}
-	then, err := s.PrincipalAt(p.Operator, p.Key, row.Stamp)
+	atCreation, err := s.PrincipalAt(p.Operator, p.Key, row.Stamp)
 	if err != nil {
 		return err
 	}
 
 	by, err := s.Principal(p.Operator, p.Key)
-	replacesWithRoles := a.Replaces != "" && err == nil && by.Limited()
-	wasConfined := then.Limited() || then.Parent != ""
+	stillExists := err == nil
+	replacesWithRoles := a.Replaces != "" && stillExists && by.Limited()
+	wasConfined := atCreation.Limited() || atCreation.Parent != ""
 	if !wasConfined && !replacesWithRoles {
 		return nil
 	}
-	if err != nil || by.Over(s.stamp) || !policy.Of(by).Has(operation) {
+	if !stillExists || by.Over(s.stamp) || !policy.Of(by).Has(operation) {
 		return fleet.CodeErrorf(fleet.Denied, "InvalidActivation",
 			"activation %s was created by %q, who no longer has that permission", a.ID, a.Operator).
 			WithHint("create another with: fleet activation create")

@@ -35,27 +35,27 @@ func (r *restorer) checkConfined() error {
 	if r.old.Features() >= entry.RoleLevel {
 		known = r.old
 	}
+
+	// proofs starts from this replica's labels, so it cannot tell which request set them. history
+	// uses only the snapshot's requests, and can.
 	proofs := newLabelProofs(r.step.View, known)
 	history := newLabelProofs(r.step.View, nil)
 	if err := r.checkLabels(proofs); err != nil {
 		return err
 	}
 
+	// If the voters have changed, it is unknown which hosts were voters at the time of a request.
 	trust := r.step.Trust()
 	sameVoters := r.old.Trust() != nil && bytes.Equal(r.old.Trust().Raw(), trust.Raw())
 	for _, stored := range r.confined {
 		row := stored.row
 		c := confine(r.step.View, stored.by, row.Stamp)
 		c.past = func(id fleet.NodeID) *policy.Host {
-			had := func(key, value string) bool {
-				label := state.Label{Key: key, Value: value}
-				if !proofs.of(id).has(label) {
-					return false
-				}
-				// A request must not be permitted by a label that it, or a later request, set.
-				return row.Kind != entry.KindAddTags || history.of(id).hadBefore(label, row.Object)
+			return &policy.Host{
+				Name:  string(id),
+				Voter: sameVoters && trust.HasVoter(id),
+				Had:   hadLabel(proofs, history, id, row),
 			}
-			return &policy.Host{Name: string(id), Voter: sameVoters && trust.HasVoter(id), Had: had}
 		}
 
 		if err := c.stored(stored.operation, row); err != nil {
@@ -63,6 +63,18 @@ func (r *restorer) checkConfined() error {
 		}
 	}
 	return nil
+}
+
+// hadLabel returns a predicate for the labels that a host may have had when a request was applied.
+func hadLabel(proofs, history *labelProofs, id fleet.NodeID, request *state.Request) func(key, value string) bool {
+	return func(key, value string) bool {
+		label := state.Label{Key: key, Value: value}
+		if !proofs.of(id).has(label) {
+			return false
+		}
+		// A request must not be permitted by a label that it, or a later request, set.
+		return request.Kind != entry.KindAddTags || history.of(id).hadBefore(label, request.Object)
+	}
 }
 
 // stored checks a request in a snapshot.

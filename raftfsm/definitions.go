@@ -196,30 +196,18 @@ func retainedVersions(d *fleet.Definition) []fleet.DefinitionVersion {
 }
 
 // checkUses verifies that the definitions a command uses are current, because the client read
-// them from a single quorum member that may be stale or compromised. Below Define's feature
-// level it behaves like earlier releases: it accepts any signed document, and rejects request
-// fields that they do not support.
+// them from a single quorum member that may be stale or compromised. For the same reason, it
+// checks the host name of a session.
 func (s *step) checkUses(req *entry.SendCommandV1) error {
 	if s.Features() < entry.KindDefine.Level() {
-		switch {
-		case len(req.Uses) > 0:
-			return fleet.Errorf(fleet.Unavailable, "not all voters support custom documents yet")
-		case req.DeliverSeconds != 0:
-			return fleet.Errorf(fleet.Unavailable,
-				"not all voters support a delivery timeout under %d seconds yet", entry.MinTimeoutSeconds)
-		case req.InstanceName != "":
-			return fleet.Errorf(fleet.Unavailable, "not all voters support sessions yet").WithHint("upgrade them: fleet upgrade --help")
-		case req.Level() > entry.BaseLevel:
-			return fleet.Errorf(fleet.Unavailable, "not all voters accept %q as a user name yet", req.RunAs)
-		}
-		return nil
+		return checkLegacyCommand(req)
 	}
 
 	if err := s.checkSession(req); err != nil {
 		return err
 	}
 
-	named := builtIn(req.DocumentName)
+	documentVerified := builtIn(req.DocumentName)
 	for _, u := range req.Uses {
 		v, err := s.FindVersion(u.Type, u.Name, u.Selector)
 		if err != nil {
@@ -233,12 +221,29 @@ func (s *step) checkUses(req *entry.SendCommandV1) error {
 
 		isDocument := u.Type == entry.DocumentType && u.Name == req.DocumentName
 		if isDocument && req.DocumentVersion == fmt.Sprint(u.Version) && u.SHA256 == req.DocumentHash {
-			named = true
+			documentVerified = true
 		}
 	}
-	if !named {
+	if !documentVerified {
 		return fleet.CodeErrorf(fleet.Invalid, "InvalidDocument",
 			"the request does not specify a version of document %s", req.DocumentName)
+	}
+	return nil
+}
+
+// checkLegacyCommand behaves like the releases below Define's feature level: it accepts any signed
+// document, and rejects request fields that they do not support.
+func checkLegacyCommand(req *entry.SendCommandV1) error {
+	switch {
+	case len(req.Uses) > 0:
+		return fleet.Errorf(fleet.Unavailable, "not all voters support custom documents yet")
+	case req.DeliverSeconds != 0:
+		return fleet.Errorf(fleet.Unavailable,
+			"not all voters support a delivery timeout under %d seconds yet", entry.MinTimeoutSeconds)
+	case req.InstanceName != "":
+		return fleet.Errorf(fleet.Unavailable, "not all voters support sessions yet").WithHint("upgrade them: fleet upgrade --help")
+	case req.Level() > entry.BaseLevel:
+		return fleet.Errorf(fleet.Unavailable, "not all voters accept %q as a user name yet", req.RunAs)
 	}
 	return nil
 }
@@ -281,23 +286,9 @@ func (r *restorer) loadDefineRequest(row *state.DefineRequest) error {
 		return fmt.Errorf("%s is not a Define operation", p.Operation)
 	}
 
-	// A role change was already verified as an appointment, against the roles in effect before it.
-	a := r.step.Appointment(row.Index)
-	verified := a != nil && a.Stamp == row.Stamp && bytes.Equal(a.Request, row.Request) && bytes.Equal(a.Proof, row.Proof)
-	if !verified {
-		_, by, err := authorize(r.step.View, r.operatorAt(row.Stamp), entry.MaxLevel, p.Operation, row.Stamp, row.Request, row.Proof)
-		if err != nil {
-			return err
-		}
-		r.confineLater(by, p.Operation, &state.Request{
-			Kind:    entry.KindDefine,
-			Object:  fmt.Sprint(row.Index),
-			Stamp:   row.Stamp,
-			Request: row.Request,
-			Proof:   row.Proof,
-		})
+	if err := r.authorizeDefine(row, p.Operation); err != nil {
+		return err
 	}
-
 	if err := r.useProof(proofID{p.Key, p.Nonce}, entryID(entry.KindDefine, row.Index)); err != nil {
 		return err
 	}
@@ -320,6 +311,29 @@ func (r *restorer) loadDefineRequest(row *state.DefineRequest) error {
 	}
 	r.defines[row.Index] = signed
 	r.step.PutDefineRequest(row)
+	return nil
+}
+
+// authorizeDefine verifies the proof of a stored Define request, and queues it for checkConfined.
+func (r *restorer) authorizeDefine(row *state.DefineRequest, operation string) error {
+	// A role change was already verified as an appointment, against the roles in effect before it.
+	a := r.step.Appointment(row.Index)
+	verified := a != nil && a.Stamp == row.Stamp && bytes.Equal(a.Request, row.Request) && bytes.Equal(a.Proof, row.Proof)
+	if verified {
+		return nil
+	}
+
+	_, by, err := authorize(r.step.View, r.operatorAt(row.Stamp), entry.MaxLevel, operation, row.Stamp, row.Request, row.Proof)
+	if err != nil {
+		return err
+	}
+	r.confineLater(by, operation, &state.Request{
+		Kind:    entry.KindDefine,
+		Object:  fmt.Sprint(row.Index),
+		Stamp:   row.Stamp,
+		Request: row.Request,
+		Proof:   row.Proof,
+	})
 	return nil
 }
 

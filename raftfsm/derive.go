@@ -113,8 +113,18 @@ func (s *step) checkOrder(before *fleet.Execution, d *entry.Derived) error {
 		return fleet.Errorf(fleet.Invalid, "execution %s was not approved", e.ID)
 	}
 
-	// An execution that an operator started already has a row before its first record.
+	return s.checkSource(before, d)
+}
+
+// checkSource checks that the runbook, association or window behind a record still allows it. The
+// state may have changed since the voters derived the record at d.Index.
+func (s *step) checkSource(before *fleet.Execution, d *entry.Derived) error {
+	e := &d.Execution
+
+	// These differ for an execution that an operator started, which has a row before its first record.
+	isNew := before.ID == ""
 	firstRecord := before.Sequence == 0
+
 	switch {
 	case e.Type == fleet.RunbookType && isNew:
 		return s.checkRun(e, d.Index)
@@ -299,12 +309,11 @@ func limitToStep(c *fleet.Command, e *fleet.Execution, step *fleet.ExecutionStep
 	c.Turns = step.Turns
 
 	// The cutoff can extend the deadlines only of a command whose hosts take turns.
-	cut := c.NotAfter - step.NotAfter
-	if !c.Turns {
-		cut = max(0, cut)
+	shift := step.NotAfter - c.NotAfter
+	if shift < 0 || c.Turns {
+		c.NotAfter += shift
+		c.Expires += shift
 	}
-	c.NotAfter -= cut
-	c.Expires -= cut
 }
 
 // cancelledStates returns the states in which invocations of c must be cancelled, given the

@@ -179,11 +179,17 @@ func (s *snapshot) view(level uint32) (*snapshot, error) {
 		if err != nil {
 			return err
 		}
+
 		if table == tableFeatures {
 			r.step.SetFeatures(max(level, EnvelopeLevel), s.store.RolesSince())
-		} else if slices.Contains(included, table) && rowLevel(row) <= level && !s.cancelsNewerCommand(row, level) {
-			_ = tables[tableIndex(table)].load(r, wire.MustMarshal(row)) // a rejected row is left out
+			return nil
 		}
+		if !slices.Contains(included, table) || rowLevel(row) > level || s.cancelsNewerCommand(row, level) {
+			return nil
+		}
+
+		load := tables[tableIndex(table)].load
+		_ = load(r, wire.MustMarshal(row)) // a rejected row is left out
 		return nil
 	})
 	if err != nil {
@@ -248,17 +254,22 @@ func (s *snapshot) writeEnvelope(to io.Writer, level uint32, complete *snapshot)
 			// Tables must be in order, so the chunks go directly after the view's own contents.
 			if !enclosed && tableIndex(table) > tableIndex(tableContents) {
 				enclosed = true
-				chunks := bufio.NewWriterSize(&chunkWriter{emit: emit}, chunkSize)
-				if err := complete.write(chunks); err != nil {
-					return err
-				}
-				if err := chunks.Flush(); err != nil {
+				if err := complete.emitChunks(emit); err != nil {
 					return err
 				}
 			}
 			return emit(table, row)
 		})
 	})
+}
+
+// emitChunks encodes the snapshot, and emits it in chunks as rows of the contents table.
+func (s *snapshot) emitChunks(emit func(table string, row any) error) error {
+	chunks := bufio.NewWriterSize(&chunkWriter{emit: emit}, chunkSize)
+	if err := s.write(chunks); err != nil {
+		return err
+	}
+	return chunks.Flush()
 }
 
 // chunkWriter emits its input as chunks.

@@ -119,7 +119,8 @@ func createLease(s *step, e *entry.CreateLease, by *fleet.Operator) (string, err
 	return s.putLease(l), nil
 }
 
-// admitLease checks a new or renewed lease. It changes nothing but l.
+// admitLease checks a new or renewed lease, without changing the state. For a renewal, it copies
+// the original creation time and creator to l.
 func (s *step) admitLease(l *state.Lease, by *fleet.Operator) error {
 	if err := s.mayGrant(by, l.Holder()); err != nil {
 		return err
@@ -134,28 +135,29 @@ func (s *step) admitLease(l *state.Lease, by *fleet.Operator) error {
 		return s.admitLogin(l)
 	}
 
-	old := s.Lease(l.Key.ID())
-	named := s.LeaseNamed(l.Name, s.stamp)
-	looksLikePerson := named == nil && s.EndsInProvider(string(l.Name))
+	sameKey := s.Lease(l.Key.ID())
+	sameName := s.LeaseNamed(l.Name, s.stamp)
+	looksLikePerson := sameName == nil && s.EndsInProvider(string(l.Name))
 	if s.IsPerson(l.Name) || looksLikePerson {
 		return fleet.Errorf(fleet.Conflict, "%q is reserved for a person who logs in", l.Name).
 			WithHint("choose another name for the lease")
 	}
 
-	if named != nil {
-		if named != old || !renews(l, old) {
+	// The name of an active lease can be used only to renew that lease.
+	if sameName != nil {
+		if sameName != sameKey || !renews(l, sameKey) {
 			return fleet.Errorf(fleet.Conflict,
-				"lease %q already exists with a different key, issuer or permissions, until %s", l.Name, formatTime(named.Until)).
+				"lease %q already exists with a different key, issuer or permissions, until %s", l.Name, formatTime(sameName.Until)).
 				WithHint("choose another name, or revoke it first with: fleet revoke %s", l.Name)
 		}
-		l.Created = old.Created
-		l.Creator = old.Creator
+		l.Created = sameKey.Created
+		l.Creator = sameKey.Creator
 		return nil
 	}
 
 	switch {
-	case old != nil:
-		return fleet.Errorf(fleet.Conflict, "the key was already used for lease %q", old.Name).WithHint("generate a new key")
+	case sameKey != nil:
+		return fleet.Errorf(fleet.Conflict, "the key was already used for lease %q", sameKey.Name).WithHint("generate a new key")
 	case s.hadOperator(l.Name, state.Present):
 		return fleet.Errorf(fleet.Conflict, "%q is the name of a current or former operator", l.Name).
 			WithHint("choose another name for the lease")
@@ -191,7 +193,7 @@ func (s *step) checkService(l *state.Lease, by *fleet.Operator) error {
 // client's clock that is ahead, because the lease ends at the limit in any case.
 func (s *step) checkDuration(l *state.Lease) error {
 	o := s.WithRules(l.Holder(), state.Present)
-	if l.Attestation != nil && l.Login == nil {
+	if isApprovedAccess := l.Attestation != nil && l.Login == nil; isApprovedAccess {
 		o = policy.Unlock(o, l.Roles[0])
 	}
 

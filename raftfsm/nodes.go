@@ -50,22 +50,8 @@ func enrol(s *step, e *entry.Enrol) (any, error) {
 	if err := req.Verify(a.Key); err != nil {
 		return nil, err
 	}
-	if s.stamp >= a.Expires {
-		return nil, fleet.CodeErrorf(fleet.Expired, "InvalidActivation", "activation %s expired at %s; fleet time is %s",
-			a.ID, formatTime(a.Expires), formatTime(s.stamp)).WithHint("create another with: fleet activation create")
-	}
-	if a.Used >= a.Limit {
-		return nil, fleet.CodeErrorf(fleet.Throttled, "InvalidActivation", "activation %s has reached its limit: %d of %d hosts enrolled",
-			a.ID, a.Used, a.Limit).WithHint("create another with: fleet activation create --limit N")
-	}
-
-	// A replacement does not change the number of hosts.
-	hosts := s.NodeCount()
-	if hosts >= fleet.MaxHosts && a.Replaces == "" && s.Features() >= entry.SizeLevel {
-		// Do not return Throttled, because joining hosts would retry.
-		return nil, fleet.CodeErrorf(fleet.Conflict, fleet.CodeFleetFull,
-			"the fleet is full: it has %d hosts, and the limit is %d", hosts, fleet.MaxHosts).
-			WithHint("remove unused hosts with fleet node rm and join again, or create a second fleet")
+	if err := s.checkCanEnroll(a); err != nil {
+		return nil, err
 	}
 
 	used := *a
@@ -87,6 +73,28 @@ func enrol(s *step, e *entry.Enrol) (any, error) {
 	s.PutNode(n)
 	s.PutRequest(&state.Request{Kind: entry.KindEnrol, Object: string(n.ID), Stamp: s.stamp, Request: e.Request})
 	return n, nil
+}
+
+// checkCanEnroll rejects another host if the activation has expired or is used up, or if the fleet is full.
+func (s *step) checkCanEnroll(a *fleet.Activation) error {
+	if s.stamp >= a.Expires {
+		return fleet.CodeErrorf(fleet.Expired, "InvalidActivation", "activation %s expired at %s; fleet time is %s",
+			a.ID, formatTime(a.Expires), formatTime(s.stamp)).WithHint("create another with: fleet activation create")
+	}
+	if a.Used >= a.Limit {
+		return fleet.CodeErrorf(fleet.Throttled, "InvalidActivation", "activation %s has reached its limit: %d of %d hosts enrolled",
+			a.ID, a.Used, a.Limit).WithHint("create another with: fleet activation create --limit N")
+	}
+
+	// A replacement does not change the number of hosts.
+	hosts := s.NodeCount()
+	if hosts >= fleet.MaxHosts && a.Replaces == "" && s.Features() >= entry.SizeLevel {
+		// Do not return Throttled, because joining hosts would retry.
+		return fleet.CodeErrorf(fleet.Conflict, fleet.CodeFleetFull,
+			"the fleet is full: it has %d hosts, and the limit is %d", hosts, fleet.MaxHosts).
+			WithHint("remove unused hosts with fleet node rm and join again, or create a second fleet")
+	}
+	return nil
 }
 
 // newNode builds the row, without labels, for a join request applied at stamp.

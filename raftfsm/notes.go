@@ -28,43 +28,61 @@ func notes(s *step, e *entry.Notes) (any, error) {
 		return nil, err
 	}
 
-	// Take out this voter's position, which is put back below, and drop those of removed hosts.
 	head := s.Audit()
-	last := state.LastNote{Voter: e.Voter}
-	for _, n := range head.Noted {
-		if n.Voter == e.Voter {
-			last = n
-		}
-	}
-	head.Noted = slices.DeleteFunc(slices.Clone(head.Noted), func(n state.LastNote) bool {
-		return n.Voter == e.Voter || s.Node(n.Voter) == nil
-	})
-
+	last := lastNoteOf(head.Noted, e.Voter)
 	fresh := notesAfter(e.Notes, last.At)
 	for i := range fresh {
 		n := &fresh[i]
-		if n.Condition == "" {
-			last.At = cmp.Or(n.At, last.At)
-		} else if changed := s.setCondition(&head, n); !changed {
-			continue
-		}
-		if n.Action == "" {
+		if n.Condition != "" {
+			if changed := s.setCondition(&head, n); changed {
+				s.recordNote(e.Voter, n)
+			}
 			continue
 		}
 
-		r := fleet.AuditRecord{Activity: n.Activity, Voter: e.Voter}
-		if n.At < s.stamp-lateNote {
-			r.Observed = auditTime(n.At)
-		}
-		s.records = append(s.records, r)
+		last.At = cmp.Or(n.At, last.At)
+		s.recordNote(e.Voter, n)
 	}
 
-	if last.At != 0 {
-		head.Noted = append(head.Noted, last)
-		slices.SortFunc(head.Noted, func(a, b state.LastNote) int { return cmp.Compare(a.Voter, b.Voter) })
-	}
+	head.Noted = s.withLastNote(head.Noted, last)
 	s.PutAudit(head)
 	return nil, nil
+}
+
+// recordNote adds the audit line for a note, unless the note has no activity.
+func (s *step) recordNote(voter fleet.NodeID, n *entry.Note) {
+	if n.Action == "" {
+		return
+	}
+
+	r := fleet.AuditRecord{Activity: n.Activity, Voter: voter}
+	if n.At < s.stamp-lateNote {
+		r.Observed = auditTime(n.At)
+	}
+	s.records = append(s.records, r)
+}
+
+// lastNoteOf returns a voter's last recorded note. Its time is 0 if there is none.
+func lastNoteOf(noted []state.LastNote, voter fleet.NodeID) state.LastNote {
+	for _, n := range slices.Backward(noted) {
+		if n.Voter == voter {
+			return n
+		}
+	}
+	return state.LastNote{Voter: voter}
+}
+
+// withLastNote returns a copy of noted in which last replaces the entry of its voter. It also drops
+// the entries of removed hosts.
+func (s *step) withLastNote(noted []state.LastNote, last state.LastNote) []state.LastNote {
+	noted = slices.DeleteFunc(slices.Clone(noted), func(n state.LastNote) bool {
+		return n.Voter == last.Voter || s.Node(n.Voter) == nil
+	})
+	if last.At != 0 {
+		noted = append(noted, last)
+		slices.SortFunc(noted, func(a, b state.LastNote) int { return cmp.Compare(a.Voter, b.Voter) })
+	}
+	return noted
 }
 
 // notesAfter returns the notes that follow the one observed at a time, or all of them if it is
@@ -81,7 +99,8 @@ func notesAfter(all []entry.Note, at int64) []entry.Note {
 	return all
 }
 
-// setCondition reports whether the note changed its condition.
+// setCondition stores a note's condition, or deletes it if the value is empty, and reports whether
+// that changed anything. It updates the number of conditions in head, which the caller must store.
 func (s *step) setCondition(head *state.Audit, n *entry.Note) bool {
 	old := s.Condition(n.Condition)
 	switch {

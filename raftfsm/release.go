@@ -96,7 +96,7 @@ func (ch *change) stop() {
 		return
 	}
 
-	for n := uint32(0); uint64(n)*fleet.ShardSize < uint64(len(c.Targets)); n++ {
+	for n := range shardCount(c) {
 		rows := slices.Clone(ch.s.Shard(c.ID, n))
 		for i := range rows {
 			if row := &rows[i]; row.State == fleet.Pending || row.State == fleet.Staged {

@@ -85,8 +85,11 @@ func checkMayReplace(row *state.Request, op *fleet.Operator) error {
 		return nil
 	}
 	req, err := entry.ParseCreateActivation(row.Request)
-	if err != nil || req.Replaces == "" {
+	if err != nil {
 		return err
+	}
+	if req.Replaces == "" {
+		return nil
 	}
 	return mayReplace(op)
 }

@@ -180,6 +180,7 @@ func (r *restorer) run(from io.Reader) error {
 // NewerError is in the chain of Restore's error if a newer release wrote the snapshot.
 type NewerError struct{ Detail string }
 
+// Error returns the detail.
 func (e *NewerError) Error() string { return e.Detail }
 
 // newerOr explains why fr was rejected: with a NewerError if the snapshot has a feature
@@ -264,17 +265,17 @@ func (r *restorer) checkWhole() error {
 // checkActivationUse rejects a snapshot in which more hosts enrolled with an activation than it counted.
 func (r *restorer) checkActivationUse() error {
 	s := r.step
-	for _, ev := range s.Requests() {
-		if ev.Kind != entry.KindCreateActivation {
+	for _, stored := range s.Requests() {
+		if stored.Kind != entry.KindCreateActivation {
 			continue
 		}
-		req, err := entry.ParseCreateActivation(ev.Request)
+		req, err := entry.ParseCreateActivation(stored.Request)
 		if err != nil {
 			return err
 		}
 
 		// A revoked activation has no row, so only its limit is known.
-		id := fleet.ActivationID(ev.Object)
+		id := fleet.ActivationID(stored.Object)
 		used := uint32(req.RegistrationLimit)
 		if a := s.Activation(id); a != nil {
 			used = a.Used
@@ -282,7 +283,7 @@ func (r *restorer) checkActivationUse() error {
 
 		enrolled := len(s.NodesByActivation(id)) + len(s.RemovalsByActivation(id))
 		if uint64(enrolled) > uint64(used) {
-			return fmt.Errorf("%d nodes enrolled with activation %s, which was used %d times", enrolled, ev.Object, used)
+			return fmt.Errorf("%d nodes enrolled with activation %s, which was used %d times", enrolled, stored.Object, used)
 		}
 	}
 	return nil
@@ -330,7 +331,7 @@ func (r *restorer) checkCounts(c *fleet.Command) error {
 
 	counts := make([]uint32, len(c.Counts))
 	var timedOut uint32
-	for n := uint32(0); uint64(n)*fleet.ShardSize < uint64(len(c.Targets)); n++ {
+	for n := range shardCount(c) {
 		for _, row := range r.step.Shard(c.ID, n) {
 			if int(row.State) >= len(counts) {
 				return fmt.Errorf("command %s has no counter for state %s", c.ID, row.State)
@@ -367,24 +368,28 @@ func (r *restorer) loadFleet(row *bytesRow) error {
 		return err
 	}
 	r.genesis = p
+	return r.reserveKnownProofs()
+}
 
-	// The snapshot must not reuse a proof that this replica knows for another object.
-	for _, ev := range r.old.Requests() {
-		if ev.Proof == nil {
+// reserveKnownProofs records the objects that this replica's proofs created, so that the snapshot
+// cannot reuse a proof for another object.
+func (r *restorer) reserveKnownProofs() error {
+	for _, stored := range r.old.Requests() {
+		if stored.Proof == nil {
 			continue
 		}
-		p, err := identity.ParseProof(ev.Proof)
+		p, err := identity.ParseProof(stored.Proof)
 		if err != nil {
 			return err
 		}
-		r.objects[proofID{p.Key, p.Nonce}] = objectID{ev.Kind, ev.Object}
+		r.objects[proofID{p.Key, p.Nonce}] = objectID{stored.Kind, stored.Object}
 	}
-	for _, ev := range r.old.DefineRequests() {
-		p, err := identity.ParseProof(ev.Proof)
+	for _, stored := range r.old.DefineRequests() {
+		p, err := identity.ParseProof(stored.Proof)
 		if err != nil {
 			return err
 		}
-		r.objects[proofID{p.Key, p.Nonce}] = entryID(entry.KindDefine, ev.Index)
+		r.objects[proofID{p.Key, p.Nonce}] = entryID(entry.KindDefine, stored.Index)
 	}
 	return nil
 }
@@ -561,15 +566,15 @@ func (r *restorer) useProof(proof proofID, object objectID) error {
 
 // signedBy returns an object's signed request and the signer's name.
 func (r *restorer) signedBy(kind entry.Kind, object string) (*state.Request, fleet.OperatorName, error) {
-	ev := r.step.Request(kind, object)
-	if ev == nil {
+	stored := r.step.Request(kind, object)
+	if stored == nil {
 		return nil, "", fmt.Errorf("no signed request for %s %s", kind, object)
 	}
-	p, err := identity.ParseProof(ev.Proof)
+	p, err := identity.ParseProof(stored.Proof)
 	if err != nil {
 		return nil, "", err
 	}
-	return ev, p.Operator, nil
+	return stored, p.Operator, nil
 }
 
 func (r *restorer) loadActivation(row *fleet.Activation) error {
@@ -577,15 +582,15 @@ func (r *restorer) loadActivation(row *fleet.Activation) error {
 		return errDuplicateRow
 	}
 
-	ev, op, err := r.signedBy(entry.KindCreateActivation, string(row.ID))
+	stored, op, err := r.signedBy(entry.KindCreateActivation, string(row.ID))
 	if err != nil {
 		return err
 	}
-	req, err := entry.ParseCreateActivation(ev.Request)
+	req, err := entry.ParseCreateActivation(stored.Request)
 	if err != nil {
 		return err
 	}
-	want, err := newActivation(row.ID, op, ev.Stamp, req)
+	want, err := newActivation(row.ID, op, stored.Stamp, req)
 	if err != nil {
 		return err
 	}
@@ -690,15 +695,15 @@ func (r *restorer) loadRemoval(row *fleet.Removal) error {
 // checkRemoved verifies that an operator asked for a removal.
 func (r *restorer) checkRemoved(row *fleet.Removal) error {
 	id := row.Node.ID
-	ev, op, err := r.signedBy(entry.KindRemoveNode, string(id))
+	stored, op, err := r.signedBy(entry.KindRemoveNode, string(id))
 	if err != nil {
 		return err
 	}
-	req, err := entry.ParseRemoveNode(ev.Request)
+	req, err := entry.ParseRemoveNode(stored.Request)
 	if err != nil {
 		return err
 	}
-	if req.InstanceId != string(id) || op != row.Operator || ev.Stamp != row.At {
+	if req.InstanceId != string(id) || op != row.Operator || stored.Stamp != row.At {
 		return fmt.Errorf("the removal of node %s does not match its signed request", id)
 	}
 	return nil
@@ -707,22 +712,22 @@ func (r *restorer) checkRemoved(row *fleet.Removal) error {
 // checkLeave verifies a host's signed leave request.
 func (r *restorer) checkLeave(row *fleet.Removal) error {
 	id := row.Node.ID
-	ev := r.step.Request(entry.KindLeave, string(id))
-	if ev == nil {
+	stored := r.step.Request(entry.KindLeave, string(id))
+	if stored == nil {
 		return fmt.Errorf("node %s has no signed leave request", id)
 	}
 
-	l, err := identity.ParseLeave(ev.Request)
+	l, err := identity.ParseLeave(stored.Request)
 	if err != nil {
 		return err
 	}
 	if err := l.Verify(row.Node.Key); err != nil {
 		return err
 	}
-	if err := checkLeaveAge(l, row.Node.Name, ev.Stamp); err != nil {
+	if err := checkLeaveAge(l, row.Node.Name, stored.Stamp); err != nil {
 		return err
 	}
-	if l.Fleet != r.step.fleet || l.Node != id || ev.Stamp != row.At {
+	if l.Fleet != r.step.fleet || l.Node != id || stored.Stamp != row.At {
 		return fmt.Errorf("the removal of node %s does not match its signed request", id)
 	}
 	return nil
@@ -730,11 +735,11 @@ func (r *restorer) checkLeave(row *fleet.Removal) error {
 
 // enrolled verifies a host's join request and returns its row as of enrollment.
 func (r *restorer) enrolled(id fleet.NodeID) (*fleet.Node, error) {
-	ev := r.step.Request(entry.KindEnrol, string(id))
-	if ev == nil {
+	stored := r.step.Request(entry.KindEnrol, string(id))
+	if stored == nil {
 		return nil, fmt.Errorf("node %s has no signed join request", id)
 	}
-	p, req, err := identity.ParseJoinRequest(ev.Request)
+	p, req, err := identity.ParseJoinRequest(stored.Request)
 	if err != nil {
 		return nil, err
 	}
@@ -758,11 +763,11 @@ func (r *restorer) enrolled(id fleet.NodeID) (*fleet.Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	if ev.Stamp < activation.Stamp || ev.Stamp >= expires {
+	if stored.Stamp < activation.Stamp || stored.Stamp >= expires {
 		return nil, fmt.Errorf("node %s enrolled when activation %s was not valid", id, p.Activation)
 	}
 
-	n := newNode(&p, areq.DefaultInstanceName, ev.Stamp)
+	n := newNode(&p, areq.DefaultInstanceName, stored.Stamp)
 	n.Replaces = fleet.NodeID(areq.Replaces)
 	return n, nil
 }
@@ -782,11 +787,11 @@ func (r *restorer) loadCommand(row *fleet.Command) error {
 		return errDuplicateRow
 	}
 
-	signed := r.sentCommand
+	rebuild := r.sentCommand
 	if row.Execution != "" {
-		signed = r.derivedCommand
+		rebuild = r.derivedCommand
 	}
-	want, req, err := signed(row)
+	want, req, err := rebuild(row)
 	if err != nil {
 		return err
 	}
@@ -833,17 +838,17 @@ func (r *restorer) sentCommand(row *fleet.Command) (*fleet.Command, *entry.SendC
 	if fleet.IsDerivedID(string(row.ID)) {
 		return nil, nil, reservedID(string(row.ID))
 	}
-	ev, op, err := r.signedBy(entry.KindSendCommand, string(row.ID))
+	stored, op, err := r.signedBy(entry.KindSendCommand, string(row.ID))
 	if err != nil {
 		return nil, nil, err
 	}
-	req, err := entry.ParseSendCommand(ev.Request)
+	req, err := entry.ParseSendCommand(stored.Request)
 	if err != nil {
 		return nil, nil, err
 	}
 
 	e := &entry.SendCommand{
-		Authority:        entry.Authority{Stamp: ev.Stamp, ID: string(row.ID), Request: ev.Request, Proof: ev.Proof},
+		Authority:        entry.Authority{Stamp: stored.Stamp, ID: string(row.ID), Request: stored.Request, Proof: stored.Proof},
 		Document:         r.step.Content(row.Document),
 		Version:          row.DocumentVersion,
 		ExecutionSeconds: row.ExecutionSeconds,
@@ -852,7 +857,7 @@ func (r *restorer) sentCommand(row *fleet.Command) (*fleet.Command, *entry.SendC
 	if err := e.Check(); err != nil {
 		return nil, nil, err
 	}
-	c, err := newCommand(e, req, op, ev.Stamp, row.Targets)
+	c, err := newCommand(e, req, op, stored.Stamp, row.Targets)
 	return c, req, err
 }
 
@@ -941,15 +946,15 @@ func (r *restorer) loadTarget(row *fleet.SavedTarget) error {
 		return errDuplicateRow
 	}
 
-	ev, op, err := r.signedBy(entry.KindPutTarget, string(row.Name))
+	stored, op, err := r.signedBy(entry.KindPutTarget, string(row.Name))
 	if err != nil {
 		return err
 	}
-	req, err := entry.ParsePutTarget(ev.Request)
+	req, err := entry.ParsePutTarget(stored.Request)
 	if err != nil {
 		return err
 	}
-	if err := same("target", string(row.Name), row, newTarget(req, op, ev.Stamp)); err != nil {
+	if err := same("target", string(row.Name), row, newTarget(req, op, stored.Stamp)); err != nil {
 		return err
 	}
 

@@ -250,8 +250,13 @@ func (r *restorer) checkScheduledRuns() error {
 
 // checkRollouts requires that no association goes back to an earlier revision, or repeats a rollout.
 func (r *restorer) checkRollouts() error {
-	lost := func(known, e *state.Execution) bool {
-		return known != nil && known.Revision != "" && r.step.SourceOf(&known.Execution) != nil && known.Follows(e)
+	// lost reports whether a rollout that this replica knows is later than its counterpart in the
+	// snapshot. That matters only while the snapshot has the version that was rolled out.
+	lost := func(known, restored *state.Execution) bool {
+		if known == nil || known.Revision == "" {
+			return false
+		}
+		return r.step.SourceOf(&known.Execution) != nil && known.Follows(restored)
 	}
 
 	for _, d := range r.old.Definitions(fleet.AssociationType, "", "", 0) {

@@ -8,9 +8,9 @@ import (
 	"fleet/raftfsm/entry"
 )
 
-// retire deletes finished commands that are past retention and returns their number. It keeps
-// open commands and those that finished within the last hour. Proofs expire after ten minutes,
-// so a deleted command cannot be replayed.
+// retire deletes finished commands and executions that are past retention, and returns their
+// number. It keeps open commands and those that finished within the last hour. Proofs expire after
+// ten minutes, so a deleted command cannot be replayed.
 func retire(s *step, e *entry.Retire) (any, error) {
 	s.setTime(e.Stamp)
 	executions, gone := s.retireExecutions()
@@ -27,6 +27,16 @@ func retire(s *step, e *entry.Retire) (any, error) {
 	}
 	gone = slices.Concat(gone, retired(sent, s.stamp), retired(derived, s.stamp))
 
+	s.deleteCommands(gone)
+	return executions + len(gone), nil
+}
+
+// deleteCommands deletes commands with their requests, documents and cancel requests.
+func (s *step) deleteCommands(gone []*fleet.Command) {
+	if len(gone) == 0 {
+		return
+	}
+
 	for _, c := range gone {
 		s.DeleteCommand(c)
 		request := s.Request(entry.KindSendCommand, string(c.ID))
@@ -34,9 +44,6 @@ func retire(s *step, e *entry.Retire) (any, error) {
 			request = s.Request(entry.KindDerive, string(c.ID))
 		}
 		s.DeleteRequest(request)
-	}
-	if len(gone) == 0 {
-		return executions, nil
 	}
 
 	// Commands share documents, so delete only those that no remaining command uses.
@@ -56,7 +63,6 @@ func retire(s *step, e *entry.Retire) (any, error) {
 			s.DeleteRequest(row)
 		}
 	}
-	return executions + len(gone), nil
 }
 
 // retired returns the commands to delete at stamp. all must be sorted newest first.

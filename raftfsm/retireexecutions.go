@@ -82,7 +82,7 @@ func retentionOf(e, parent *state.Execution) (_ retentionClass, limit int) {
 	case parent != nil: // all child runs share one limit
 		return retentionClass{}, entry.KeptChildren
 	case e.Parent() != "": // the parent was deleted
-		return retentionClass{started: true}, 0
+		return retentionClass{started: true}, 0 // started only sets this class apart from the one above
 	case e.Started != 0:
 		return retentionClass{typ: e.Type, name: e.Name, started: true}, entry.KeptRuns
 	default:

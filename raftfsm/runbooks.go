@@ -54,8 +54,8 @@ func mayStartRunbook(v state.View, by *fleet.Operator, req *entry.SignalV1) erro
 	}
 
 	may := policy.Of(by)
-	denied := may.Check(policy.Request{Operation: policy.SignalExecution, Name: req.Name})
-	if denied == nil {
+	signalErr := may.Check(policy.Request{Operation: policy.SignalExecution, Name: req.Name})
+	if signalErr == nil {
 		return nil
 	}
 
@@ -66,10 +66,10 @@ func mayStartRunbook(v state.View, by *fleet.Operator, req *entry.SignalV1) erro
 	version := d.Version(req.Version)
 	owner := v.Owner(state.OwnerName(version), version.Stamp)
 	if owner == nil || !may.Has(policy.ActAs) {
-		return denied
+		return signalErr
 	}
 	if _, lacks := may.Lacks(policy.Of(owner)); lacks {
-		return denied
+		return signalErr
 	}
 	return nil
 }

@@ -146,12 +146,13 @@ func MayStart(v state.View, by *fleet.Operator, req *entry.SignalV1) error {
 func mayStartDefined(v state.View, by *fleet.Operator, req *entry.SignalV1) error {
 	may := policy.Of(by)
 	defines := may.Allows(policy.Request{Operation: entry.DefineOperation + req.Type, Name: req.Name})
-	denied := may.Check(policy.Request{Operation: policy.SignalExecution, Name: req.Name})
+	signalErr := may.Check(policy.Request{Operation: policy.SignalExecution, Name: req.Name})
+	maySignal := signalErr == nil
 
 	version := v.Newest(req.Type, req.Name)
 	if version == nil {
-		if denied != nil && !defines && !may.Has(policy.ReadFleet) {
-			return denied // do not reveal which names exist
+		if !maySignal && !defines && !may.Has(policy.ReadFleet) {
+			return signalErr // do not reveal which names exist
 		}
 		if req.Type == fleet.AssociationType {
 			return fleet.Errorf(fleet.NotFound, "association %q not found", req.Name).WithHint("list them with: fleet state ls")
@@ -159,16 +160,17 @@ func mayStartDefined(v state.View, by *fleet.Operator, req *entry.SignalV1) erro
 		return fleet.Errorf(fleet.NotFound, "window %q not found", req.Name).WithHint("list them with: fleet window ls")
 	}
 
-	if denied != nil {
+	// The owner needs no permission to signal. Nor does a principal that could define the same
+	// window or association as its own.
+	if !maySignal {
 		owner := v.Owner(state.OwnerName(version), version.Stamp)
 		if owner == nil {
-			return denied
+			return signalErr
 		}
-		// A principal that could define the same window as its own may also start it.
 		_, lacks := may.Lacks(policy.Of(owner))
 		couldDefine := defines && !lacks
 		if owner.Name != by.Name && !couldDefine {
-			return denied
+			return signalErr
 		}
 	}
 

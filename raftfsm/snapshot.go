@@ -208,16 +208,18 @@ func hashOf(v state.View) fleet.Digest {
 		sum.Write(body)
 		return nil
 	})
-	if err == nil {
-		// Definitions can be numerous, so use the digests computed on write, which also cover their
-		// contents and requests.
-		err = v.AllDefinitions(func(_ *fleet.Definition, digest fleet.Digest) error {
-			sum.Write(digest[:])
-			return nil
-		})
-	}
 	if err != nil {
-		panic(err) // emit has no errors
+		panic(err) // the callback never fails
+	}
+
+	// Definitions can be numerous, so use the digests computed on write, which also cover their
+	// contents and requests.
+	err = v.AllDefinitions(func(_ *fleet.Definition, digest fleet.Digest) error {
+		sum.Write(digest[:])
+		return nil
+	})
+	if err != nil {
+		panic(err) // the callback never fails
 	}
 	return fleet.Digest(sum.Sum(nil))
 }
@@ -250,16 +252,25 @@ func (f *FSM) WriteState(to io.Writer) error {
 // envelope.
 func (f *FSM) WriteBackup(to io.Writer, level uint32, rows func(*fleet.Command) []fleet.Invocation) error {
 	current := &snapshot{applied: f.Applied(), store: f.Store().Snapshot()}
-	s := &snapshot{applied: current.applied, store: current.store.Snapshot()}
+	complete := current.unarchived(rows)
 
-	txn := s.store.Write() // writes to a private snapshot, not the live state
-	for _, c := range s.store.Commands(0, "") {
+	if level < complete.store.Features() {
+		return current.writeEnvelope(to, level, complete)
+	}
+	return complete.write(to)
+}
+
+// unarchived returns a copy of the snapshot in which archived commands have their invocations again.
+func (s *snapshot) unarchived(load func(*fleet.Command) []fleet.Invocation) *snapshot {
+	store := s.store.Snapshot()
+	txn := store.Write() // writes to a private snapshot, not the live state
+	for _, c := range store.Commands(0, "") {
 		if c.History == nil {
 			continue
 		}
-		all := rows(c)
+		all := load(c)
 		if len(all) != len(c.Targets) {
-			continue
+			continue // its history is unavailable, so it stays archived
 		}
 
 		opened := *c
@@ -272,11 +283,7 @@ func (f *FSM) WriteBackup(to io.Writer, level uint32, rows func(*fleet.Command) 
 		}
 	}
 	txn.Commit()
-
-	if level < s.store.Features() {
-		return current.writeEnvelope(to, level, s)
-	}
-	return s.write(to)
+	return &snapshot{applied: s.applied, store: store}
 }
 
 // Release has nothing to free.
