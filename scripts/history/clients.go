@@ -29,6 +29,26 @@ type Keys struct {
 // verbMix has each verb as often as it should be chosen.
 var verbMix = []Verb{Read, Read, Write, Write, Delete}
 
+// object is a kind of data that clients read and write.
+type object int
+
+const (
+	onLabel object = iota
+	onTarget
+	onName
+	onActivation
+	onParameter
+)
+
+// objectMix has each object as often as it should be chosen.
+var objectMix = []object{
+	onLabel, onLabel, onLabel, onLabel, onLabel,
+	onTarget, onTarget, onTarget,
+	onName,
+	onActivation,
+	onParameter, onParameter,
+}
+
 const maxActivations = 20 // per client
 
 // Work runs random operations on labels, saved targets, a node's name, activations and a
@@ -43,28 +63,34 @@ func (r *Recorder) Work(ctx context.Context, c Caller, keys Keys, seed *mathrand
 		value := fmt.Sprintf("v%d", r.next.Add(1)) // unique value for each write
 		verb := verbMix[seed.IntN(len(verbMix))]
 
-		// Of 12 operations, 5 use a label, 3 a target, 2 the parameter, 1 the name and 1 an activation.
 		var res Result
-		switch n := seed.IntN(12); {
-		case n > 9 && verb == Read:
-			if res = parameter(ctx, p, c); !res.Unknown {
-				seen = res.Value
-			}
-		case n > 9:
-			res = setParameter(ctx, p, c, seen, value)
-		case n < 5:
+		switch objectMix[seed.IntN(len(objectMix))] {
+		case onLabel:
 			res = label(ctx, p, c, keys.Node, fmt.Sprintf("k%d", seed.IntN(keys.Labels)), verb, value)
-		case n < 8:
+		case onTarget:
 			res = target(ctx, p, c, fmt.Sprintf("t%d", seed.IntN(keys.Targets)), verb, value)
-		case n == 8:
+		case onName:
 			res = name(ctx, p, c, keys.Node, verb, value)
-		case activation == "" && made < maxActivations:
-			made++
-			activation = activate(ctx, p, c, value)
-		case activation != "":
-			res = useActivation(ctx, p, c, activation, verb)
-			if verb == Delete {
-				activation = "" // regardless of the outcome
+
+		case onActivation:
+			if activation != "" {
+				res = useActivation(ctx, p, c, activation, verb)
+				if verb == Delete {
+					activation = "" // regardless of the outcome
+				}
+			} else if made < maxActivations {
+				made++
+				activation = activate(ctx, p, c, value)
+			}
+
+		case onParameter:
+			if verb == Read {
+				res = parameter(ctx, p, c)
+				if !res.Unknown {
+					seen = res.Value
+				}
+			} else {
+				res = setParameter(ctx, p, c, seen, value)
 			}
 		}
 

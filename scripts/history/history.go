@@ -118,6 +118,7 @@ type Verdict struct {
 	Took                      time.Duration
 }
 
+// String summarizes the verdict in one line.
 func (v Verdict) String() string {
 	return fmt.Sprintf("%d operations on %d keys, %d of unknown outcome: %d illegal histories, %d undecided, in %s",
 		v.Operations, v.Keys, v.Unknown, len(v.Illegal), len(v.Undecided), v.Took.Round(time.Millisecond))

@@ -228,6 +228,14 @@ func (l *Lab) prepare(binary string) {
 	l.check(os.Mkdir(l.path("disks"), 0o700))
 	l.check(os.Mkdir(l.path("logs"), 0o700))
 
+	l.startCleaner()
+	l.createGroups()
+	l.check(copyFile(binary, l.path("fleet"), 0o755))
+}
+
+// startCleaner starts clean.sh, which removes the lab once l.alive is closed.
+func (l *Lab) startCleaner() {
+	l.t.Helper()
 	r, w, err := os.Pipe()
 	l.check(err)
 	// Pass the script as an argument, because it deletes its own file. A separate session protects
@@ -240,18 +248,23 @@ func (l *Lab) prepare(binary string) {
 	l.check(l.cleaner.Start())
 	r.Close()
 	l.alive = w
+}
 
-	hierarchies, err := hierarchies()
+// createGroups creates the lab's cgroup in each hierarchy, and lists the hierarchies in a file
+// for host.sh.
+func (l *Lab) createGroups() {
+	l.t.Helper()
+	mounted, err := hierarchies()
 	l.check(err)
+
 	var list strings.Builder
-	for _, h := range hierarchies {
+	for _, h := range mounted {
 		group := filepath.Join(h.own, l.name)
 		l.check(os.Mkdir(group, 0o755))
 		l.groups = append(l.groups, group)
 		fmt.Fprintln(&list, h.kind, h.at, h.options)
 	}
 	l.check(os.WriteFile(l.path("hierarchies"), []byte(list.String()), 0o600))
-	l.check(copyFile(binary, l.path("fleet"), 0o755))
 }
 
 // hierarchy is a mounted tree of control groups.

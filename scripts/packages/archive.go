@@ -17,8 +17,11 @@ import (
 // archiveFiles writes each staged file to the writer that create returns for it.
 func archiveFiles(stage string, create func(name string, mode fs.FileMode, size int) (io.Writer, error)) error {
 	return fs.WalkDir(os.DirFS(stage), ".", func(name string, d fs.DirEntry, err error) error {
-		if err != nil || d.IsDir() {
+		if err != nil {
 			return err
+		}
+		if d.IsDir() {
+			return nil
 		}
 		content, err := os.ReadFile(filepath.Join(stage, name))
 		if err != nil {
@@ -30,9 +33,10 @@ func archiveFiles(stage string, create func(name string, mode fs.FileMode, size 
 			mode = 0o755
 		}
 		w, err := create(name, mode, len(content))
-		if err == nil {
-			_, err = w.Write(content)
+		if err != nil {
+			return err
 		}
+		_, err = w.Write(content)
 		return err
 	})
 }

@@ -114,16 +114,24 @@ func (c *component) readLicenses(dir string) error {
 		}
 
 		text, err := os.ReadFile(filepath.Join(dir, name))
+		if err != nil {
+			return err
+		}
 		c.text += fmt.Sprintf("--- %s\n\n%s\n\n", name, strings.TrimRight(string(text), "\n"))
 		c.recognize(string(text))
-		return err
+		return nil
 	})
-	if err == nil && len(c.licenses) == 0 {
+	if err != nil {
+		return err
+	}
+
+	if len(c.licenses) == 0 {
 		return fmt.Errorf("%s %s has none of the accepted licenses; read those in %s", c.name, c.version, dir)
 	}
-	return err
+	return nil
 }
 
+// pageHeading matches "## NAME - VERSION (LICENSE)", where the license is optional.
 var pageHeading = regexp.MustCompile(`(?m)^## (\S+) - (\S+)(?: \((.+)\))?$`)
 
 // pageComponents returns the npm packages that Vite bundled into the web console.

@@ -94,8 +94,11 @@ var zshDirs = map[string]string{"deb": "/usr/share/zsh/vendor-completions", "rpm
 func stage(o options, packager string) (files.Contents, error) {
 	var contents files.Contents
 	err := filepath.WalkDir(o.stage, func(path string, d fs.DirEntry, err error) error {
-		if err != nil || d.IsDir() {
+		if err != nil {
 			return err
+		}
+		if d.IsDir() {
+			return nil
 		}
 		rel, err := filepath.Rel(o.stage, path)
 		if err != nil {
@@ -123,11 +126,14 @@ func stage(o options, packager string) (files.Contents, error) {
 		})
 		return nil
 	})
+	if err != nil {
+		return nil, err
+	}
 
 	contents = append(contents, &files.Content{
 		Destination: "/etc/fleet",
 		Type:        files.TypeDir,
 		FileInfo:    &files.ContentFileInfo{Owner: "root", Group: "root", Mode: 0o755, MTime: o.time},
 	})
-	return contents, err
+	return contents, nil
 }
