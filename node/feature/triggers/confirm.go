@@ -199,13 +199,20 @@ func (t *Triggers) confirmNote(ctx context.Context, v state.View, e *events.Even
 		return fleet.Errorf(fleet.Conflict, "this voter has a different finding for %s", host.Name)
 	}
 
-	// Accept only the first report of a change. Otherwise one voter could replay a genuine report
-	// to start more runs.
+	return t.confirmFirstReport(ctx, v, r, host.ID, seen, from)
+}
+
+// confirmFirstReport fails if an audit line between the time from and r has already reported the
+// same change on the host. Otherwise one voter could replay a genuine report to start more runs.
+func (t *Triggers) confirmFirstReport(
+	ctx context.Context, v state.View, r *fleet.AuditRecord, host fleet.NodeID, seen change, from time.Time,
+) error {
 	head := v.Audit()
 	trail := t.host.Trail()
 	first := max(trail.Seek(from), trail.DerivedFrom(head.Seq))
-	isHost := func(h fleet.AuditHost) bool { return h.ID == host.ID }
-	return t.search(ctx, head, first, r.Seq-1, string(host.ID), func(earlier *fleet.AuditRecord) error {
+	isHost := func(h fleet.AuditHost) bool { return h.ID == host }
+
+	return t.search(ctx, head, first, r.Seq-1, string(host), func(earlier *fleet.AuditRecord) error {
 		same := earlier.Action == r.Action
 		if seen.finding != nil {
 			same = same && earlier.Target == r.Target && earlier.Outcome == r.Outcome

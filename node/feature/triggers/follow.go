@@ -70,12 +70,7 @@ func (f *follower) follow(ctx context.Context) {
 			f.log.Warn("cannot read events for triggers", "err", err)
 		}
 
-		f.waiting = slices.DeleteFunc(f.waiting, func(c *candidate) bool {
-			if time.Now().Before(c.retry) {
-				return false
-			}
-			return f.attempt(ctx, c)
-		})
+		f.retryWaiting(ctx)
 
 		var retry <-chan time.Time
 		if len(f.waiting) > 0 {
@@ -88,6 +83,16 @@ func (f *follower) follow(ctx context.Context) {
 		case <-store.Abandoned():
 		}
 	}
+}
+
+// retryWaiting makes another attempt at each event whose pause is over, and removes those that are done.
+func (f *follower) retryWaiting(ctx context.Context) {
+	f.waiting = slices.DeleteFunc(f.waiting, func(c *candidate) (done bool) {
+		if time.Now().Before(c.retry) {
+			return false
+		}
+		return f.attempt(ctx, c)
+	})
 }
 
 // readNew handles the lines that are not read yet. It skips those that this voter cannot sign for.
@@ -210,13 +215,7 @@ func (f *follower) attempt(ctx context.Context, c *candidate) (done bool) {
 		return true
 	}
 
-	c.err = f.confirm(ctx, v, &c.event)
-	if c.err == nil {
-		c.err = f.start(c.key)
-		if c.err != nil {
-			sleep.For(ctx, readPause)
-		}
-	}
+	c.err = f.confirmAndStart(ctx, v, c)
 	if c.err == nil {
 		return true
 	}
@@ -224,4 +223,16 @@ func (f *follower) attempt(ctx context.Context, c *candidate) (done bool) {
 	f.log.Debug("an event has not started its runbook", "name", c.key.Runbook, "event", c.event.ID, "err", c.err)
 	c.backOff()
 	return errors.Is(c.err, errNever)
+}
+
+// confirmAndStart starts the run of an event, if this voter can confirm the event.
+func (f *follower) confirmAndStart(ctx context.Context, v state.View, c *candidate) error {
+	if err := f.confirm(ctx, v, &c.event); err != nil {
+		return err
+	}
+	if err := f.start(c.key); err != nil {
+		sleep.For(ctx, readPause) // limits the rate of requests that the voters refuse
+		return err
+	}
+	return nil
 }

@@ -15,6 +15,7 @@ import (
 	"fleet/node/fleet"
 	"fleet/node/lib/sleep"
 	"fleet/node/spec/findingspec"
+	"fleet/raftfsm/state"
 )
 
 // Statuses of hosts.
@@ -28,6 +29,10 @@ const (
 	// to about 1/restFactor of the elapsed time. Both match the leader's compliance monitor.
 	evaluateEvery = 5 * time.Minute
 	restFactor    = 10
+
+	// checksPerTimeout is the number of host checks per Host.LostAfter. Compliance is evaluated at
+	// most as often.
+	checksPerTimeout = 9
 )
 
 // A topic identifies something that a voter watches: whether a host is online, or the host's
@@ -57,6 +62,7 @@ func (w *witness) get(about topic) change {
 	return w.changes[about]
 }
 
+// see records the current status of a topic. f is nil if the topic is whether a host is online.
 func (w *witness) see(about topic, status string, healthy bool, f *findingspec.Finding, now time.Time) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
@@ -93,27 +99,13 @@ func (t *Triggers) Run(ctx context.Context) error {
 
 // while runs work for as long as this host is a voter and needs returns true for some armed runbook.
 func (t *Triggers) while(ctx context.Context, needs func(*armed) bool, work func(context.Context)) {
-	await := func(needed bool) {
-		for ctx.Err() == nil {
-			store := t.host.Store()
-			definitions, trust := store.WatchDefinitions(), store.WatchTrust()
-			votes := store.Trust() != nil && store.Trust().HasVoter(t.host.ID())
-			wanted := votes && slices.ContainsFunc(t.armed(store.Snapshot().View), needs)
-			if wanted == needed {
-				return
-			}
-
-			select {
-			case <-ctx.Done():
-			case <-definitions:
-			case <-trust:
-			case <-store.Abandoned():
-			}
-		}
+	isNeeded := func(store *state.Store) bool {
+		votes := store.Trust() != nil && store.Trust().HasVoter(t.host.ID())
+		return votes && slices.ContainsFunc(t.armed(store.Snapshot().View), needs)
 	}
 
 	for {
-		await(true)
+		t.await(ctx, isNeeded)
 		if ctx.Err() != nil {
 			return
 		}
@@ -121,9 +113,28 @@ func (t *Triggers) while(ctx context.Context, needs func(*armed) bool, work func
 		working, stop := context.WithCancel(ctx)
 		var wg sync.WaitGroup
 		wg.Go(func() { work(working) })
-		await(false)
+		t.await(ctx, func(store *state.Store) bool { return !isNeeded(store) })
 		stop()
 		wg.Wait()
+	}
+}
+
+// await waits until a condition on the definitions and the voters holds, or ctx ends.
+func (t *Triggers) await(ctx context.Context, holds func(*state.Store) bool) {
+	for ctx.Err() == nil {
+		// Watch first, so that a change during the check is not missed.
+		store := t.host.Store()
+		definitions, trust := store.WatchDefinitions(), store.WatchTrust()
+		if holds(store) {
+			return
+		}
+
+		select {
+		case <-ctx.Done():
+		case <-definitions:
+		case <-trust:
+		case <-store.Abandoned():
+		}
 	}
 }
 
@@ -145,7 +156,7 @@ func (t *Triggers) watchHosts(ctx context.Context) {
 
 	connected := map[fleet.NodeID]time.Time{} // when each host last had a connection
 	limit := t.host.LostAfter()
-	for ok := true; ok; ok = sleep.For(ctx, limit/9) {
+	for ok := true; ok; ok = sleep.For(ctx, limit/checksPerTimeout) {
 		v := t.host.Store().Snapshot().View
 		stamp := t.host.Stamp()
 		now := time.Now()
@@ -157,12 +168,12 @@ func (t *Triggers) watchHosts(ctx context.Context) {
 			if connected[n.ID].IsZero() {
 				connected[n.ID] = now // start a full grace period for a new host, or after this voter starts
 			}
-			disconnected := now.Sub(connected[n.ID]) >= limit
-			if disconnected && !t.host.Heard(n.ID).Online(t.host.Now(), limit) {
-				t.hosts.see(topic{host: n.ID}, lost, false, nil, stamp)
-			} else {
-				t.hosts.see(topic{host: n.ID}, back, true, nil, stamp)
+			online := now.Sub(connected[n.ID]) < limit || t.host.Heard(n.ID).Online(t.host.Now(), limit)
+			status := lost
+			if online {
+				status = back
 			}
+			t.hosts.see(topic{host: n.ID}, status, online, nil, stamp)
 		}
 
 		maps.DeleteFunc(connected, func(id fleet.NodeID, _ time.Time) bool { return v.Node(id) == nil })
@@ -186,7 +197,7 @@ func (t *Triggers) watchFindings(ctx context.Context) {
 
 		err := t.evaluate(ctx)
 		ended := time.Now()
-		rest := max(t.host.LostAfter()/9, restFactor*time.Since(began))
+		rest := max(t.host.LostAfter()/checksPerTimeout, restFactor*time.Since(began))
 		if err != nil {
 			t.log.Debug("cannot evaluate compliance", "err", err)
 			pause = max(rest, t.host.LostAfter())

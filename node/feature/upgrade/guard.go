@@ -103,38 +103,23 @@ func (g *Guard) rollBack(ctx context.Context, reason string) error {
 		}
 	}
 
-	var placed, restarted bool // a retry skips the steps that have succeeded
+	progress := &rollback{guard: g, reason: reason}
 	lastError := ""
 	for {
 		err := update(g.DataDir, func(r *Record) (*Record, bool, error) {
 			if r == nil || r.Stage != Pending {
 				return r, false, nil // the new binary has just confirmed itself
 			}
-			if !placed {
-				p := installation{r.Program}
-				if installed, err := DigestOf(p.program); err == nil && installed.String() != r.To.Digest {
-					// Something else replaced the binary, or power failed before the swap. Leave the file alone.
-					reason = "the installed binary is not the new one: " + reason
-				} else if err := p.rollBack(); err != nil {
-					return r, false, fmt.Errorf("restore version %s: %w", r.From.Version, err)
-				}
-				placed = true
+			if err := progress.restoreBinary(r); err != nil {
+				return r, false, err
 			}
 
-			if !restarted {
-				if err := g.Manager.Relabel(ctx, r.Program); err != nil {
-					g.Log.Warn("failed to relabel the previous binary, which may not start", "err", err)
-				}
-				// Restart before saving the record, because a full disk can prevent saving. The lock is still
-				// held, so the restarted agent reads the final outcome.
-				if err := g.Manager.Restart(ctx); err != nil {
-					return r, false, fmt.Errorf("start %s: %w", r.From.Version, err)
-				}
-				restarted = true
-				g.Log.Error("rolled back to the previous binary", "reason", reason)
+			// Restart before saving the record, because a full disk can prevent saving. The lock is still
+			// held, so the restarted agent reads the final outcome.
+			if err := progress.restartAgent(ctx, r); err != nil {
+				return r, false, err
 			}
-
-			r.end(RolledBack, g.Now(), reason)
+			r.end(RolledBack, g.Now(), progress.reason)
 			return r, true, nil
 		})
 		if err == nil {
@@ -149,4 +134,45 @@ func (g *Guard) rollBack(ctx context.Context, reason string) error {
 			return err
 		}
 	}
+}
+
+// A rollback remembers which of its steps have succeeded, so that a retry skips them.
+type rollback struct {
+	guard     *Guard
+	reason    string
+	restored  bool
+	restarted bool
+}
+
+func (b *rollback) restoreBinary(r *Record) error {
+	if b.restored {
+		return nil
+	}
+
+	p := installation{r.Program}
+	if installed, err := DigestOf(p.program); err == nil && installed.String() != r.To.Digest {
+		// Something else replaced the binary, or power failed before the swap. Leave the file alone.
+		b.reason = "the installed binary is not the new one: " + b.reason
+	} else if err := p.rollBack(); err != nil {
+		return fmt.Errorf("restore version %s: %w", r.From.Version, err)
+	}
+	b.restored = true
+	return nil
+}
+
+func (b *rollback) restartAgent(ctx context.Context, r *Record) error {
+	if b.restarted {
+		return nil
+	}
+
+	g := b.guard
+	if err := g.Manager.Relabel(ctx, r.Program); err != nil {
+		g.Log.Warn("failed to relabel the previous binary, which may not start", "err", err)
+	}
+	if err := g.Manager.Restart(ctx); err != nil {
+		return fmt.Errorf("start %s: %w", r.From.Version, err)
+	}
+	b.restarted = true
+	g.Log.Error("rolled back to the previous binary", "reason", b.reason)
+	return nil
 }

@@ -110,6 +110,7 @@ func (s *Step) printf(format string, args ...any) {
 	fmt.Fprintf(s.Out, format+"\n", args...)
 }
 
+// replace downloads and checks the new binary, waits for other commands to end, and installs it.
 func (s *Step) replace(ctx context.Context, o upgradeorder.Order, want upgradeorder.Program) error {
 	if !s.Turn.TryLock() {
 		return fleet.Errorf(fleet.Conflict, "another upgrade of this host is in progress").
@@ -249,19 +250,20 @@ func (s *Step) exchange(ctx context.Context, mgr service.UpgradeManager, p insta
 		return s.undo(p, err) // the record may have been written despite the error
 	}
 
-	err := mgr.Guard(ctx, []string{p.previous(), GuardCommand, s.DataDir})
-	if err == nil {
-		err = p.exchange()
+	if err := mgr.Guard(ctx, []string{p.previous(), GuardCommand, s.DataDir}); err != nil {
+		return s.undo(p, err)
 	}
-	if err == nil {
-		err = mgr.Relabel(ctx, p.program)
+	if err := p.exchange(); err != nil {
+		return s.undo(p, err)
 	}
-	if err != nil {
+	if err := mgr.Relabel(ctx, p.program); err != nil {
 		return s.undo(p, err)
 	}
 
 	s.Log.Info("installed the new binary", "version", facts.Version, "was", s.Version, "command", s.Command)
 	s.printf("%s is in the place of %s; the agent starts anew", facts.Version, s.Version)
+
+	// Do not return before the shutdown cancels the step, or ErrRestarting would count as its failure.
 	s.Restart()
 	<-ctx.Done()
 	return ErrRestarting
@@ -327,8 +329,11 @@ var shadowPaths = []string{"/usr/local/sbin/fleet", "/usr/local/bin/fleet"}
 // binary in shadowPaths with symlinks to it, and leaves other files alone.
 func RelinkCopies(dir string) error {
 	r, err := Load(dir)
-	if err != nil || r == nil || r.Stage != Done {
+	if err != nil {
 		return err
+	}
+	if r == nil || r.Stage != Done {
+		return nil
 	}
 
 	for _, path := range shadowPaths {

@@ -190,10 +190,7 @@ func (p *Program) Run(ctx context.Context) error {
 	var confirmed bool
 	lastError := ""
 	for {
-		err := p.host.CheckHealthy(ctx, p.quorum)
-		if err == nil {
-			confirmed, err = upgrade.Confirm(p.cfg.DataDir, self, p.cfg.Now())
-		}
+		confirmed, err = p.confirmIfHealthy(ctx, self)
 		if err == nil {
 			break
 		}
@@ -218,6 +215,15 @@ func (p *Program) Run(ctx context.Context) error {
 	p.Unconfirmed.Store(false)
 	p.host.Beat() // a root key change may be waiting for the upgrade to be confirmed
 	return nil
+}
+
+// confirmIfHealthy makes one attempt to confirm the running binary. It returns false and no
+// error if the upgrade was already rolled back.
+func (p *Program) confirmIfHealthy(ctx context.Context, self fleet.Digest) (bool, error) {
+	if err := p.host.CheckHealthy(ctx, p.quorum); err != nil {
+		return false, err
+	}
+	return upgrade.Confirm(p.cfg.DataDir, self, p.cfg.Now())
 }
 
 // Plugins returns the plugin for the upgrade action.
@@ -410,12 +416,13 @@ func (p *Program) send(_ context.Context, peer identity.Peer, head []byte, _ io.
 	if err := p.host.CheckPeer(peer); err != nil {
 		return err
 	}
-	open, err := p.open(store, peer.Node, h.Digest)
+	binary, err := p.open(store, peer.Node, h.Digest)
 	if err != nil {
 		return err
 	}
-	defer open.Close() //nolint:errcheck // read only
+	defer binary.Close() //nolint:errcheck // read only
 
+	// The semaphore has room for a voter's limit, so the lower limit of other hosts needs its own check.
 	if len(p.serving) >= limit {
 		return fleet.Errorf(fleet.Throttled, "limit of %d concurrent binary downloads reached on %s", limit, p.host.ID())
 	}
@@ -426,7 +433,7 @@ func (p *Program) send(_ context.Context, peer identity.Peer, head []byte, _ io.
 	}
 	defer func() { <-p.serving }()
 
-	_, err = io.Copy(w, bounded.Reader(open, fleet.MaxBinary))
+	_, err = io.Copy(w, bounded.Reader(binary, fleet.MaxBinary))
 	return err
 }
 
