@@ -78,9 +78,14 @@ func (c Cause) In(err error) bool {
 	if joined, ok := err.(interface{ Unwrap() []error }); ok {
 		return slices.ContainsFunc(joined.Unwrap(), c.In)
 	}
-	if has := CauseOf(err); has != "" || err == nil {
+	if err == nil {
+		return c == ""
+	}
+	if has := CauseOf(err); has != "" {
 		return has == c
 	}
+
+	// Older releases send no cause, so look for their wording.
 	name, subject, _ := strings.Cut(string(c), ":")
 	return slices.ContainsFunc(releasedWording[Cause(name)], func(text string) bool {
 		return strings.Contains(err.Error(), strings.Replace(text, "%s", subject, 1))

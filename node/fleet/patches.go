@@ -25,6 +25,7 @@ const (
 	remarkLeft      = "not fully patched: "
 )
 
+// String returns the remark as the text of a Reason. ParsePatchRemark is its inverse.
 func (r PatchRemark) String() (text string) {
 	if r.Canary {
 		text = remarkCanary
