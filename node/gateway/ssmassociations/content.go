@@ -235,6 +235,7 @@ func (a *storedVersion) resolve(
 	ctx context.Context, c *call.Call, old *storedVersion, sent []ssm.Target, pins map[string]fleet.DocumentPin,
 ) (err error) {
 	// Hosts that the request does not change are not resolved again: a name may mean another host by now.
+	// So Resolve gets no canary hosts, and a placeholder for unchanged targets, because it requires one.
 	sameTargets := len(sent) == 0 || reflect.DeepEqual(sent, old.extras.Targets.Or(old.targets()))
 	keepTargets := len(old.Targets) > 0 && sameTargets && !targeting.UsesResourceGroup(sent)
 	target := fleet.WindowTarget{All: true}
@@ -284,6 +285,8 @@ func (a *storedVersion) setOptions(req *model.AssociationDescription) {
 		a.ScheduleTimezone = ""
 	}
 
+	// An empty limit means fleet's own default, which stays unless the client sets a limit. Any
+	// other limit that the client omits returns to SSM's default.
 	if req.MaxConcurrency != "" || a.MaxConcurrency != "" {
 		a.MaxConcurrency = cmp.Or(req.MaxConcurrency, noLimit)
 	}
@@ -307,6 +310,7 @@ func (a *storedVersion) setTask(old *storedVersion, req *model.AssociationDescri
 	builtIn := definition.BuiltIn(name)
 	newestStored := version == fleet.SelectNewest && !builtIn
 
+	// Start from a plain document task. The switch below handles the exceptions.
 	a.Script = ""
 	a.Patch = ""
 	a.Parameters = maps.Clone(req.Parameters)
@@ -331,6 +335,7 @@ func (a *storedVersion) setTask(old *storedVersion, req *model.AssociationDescri
 			return nil, awsjson.Errorf("InvalidDocumentVersion", "document %s has no version %s", name, version)
 		}
 	case name == definition.PatchDocument && slices.Contains([]string{fleet.PatchScan, fleet.PatchInstall}, operation):
+		// Store a scan or an installation as a patch task.
 		a.Patch = operation
 		a.Document = ""
 		a.FollowDocuments = false
@@ -342,11 +347,15 @@ func (a *storedVersion) setTask(old *storedVersion, req *model.AssociationDescri
 		a.FollowDocuments = false
 		delete(a.Parameters, "commands")
 	case builtIn:
+		// Any other built-in document is complete as it is.
 	case name == oldName && version == oldVersion:
+		// The client sent back what it was shown. That omits a version label and shows a pin as a
+		// number, so keep the stored reference.
 		a.Document = old.Document
 		a.FollowDocuments = old.FollowDocuments
 		pins = old.Pinned
 	default:
+		// As in SSM, a document without a version number follows its updates.
 		a.FollowDocuments = !numbered
 	}
 
@@ -386,11 +395,9 @@ func checkParameters(documentName string, parameters, old map[string][]string) e
 // The code depends on the field name at the start of the message.
 func associationError(err error) error {
 	kind := awserr.KindOf(err)
-	var field, code string
-	for field = range window.Fields(err) {
-		break // only the first field counts
-	}
+	field := firstField(err)
 
+	var code string
 	switch {
 	case kind == fleet.TooLarge && fleet.TooManyOfType.In(err):
 		code = "AssociationLimitExceeded"
@@ -412,4 +419,12 @@ func associationError(err error) error {
 		code = objects.Document.Missing
 	}
 	return awserr.Recode(err, kind, code)
+}
+
+// firstField returns the first field that a validation error names, or "".
+func firstField(err error) string {
+	for field := range window.Fields(err) {
+		return field
+	}
+	return ""
 }

@@ -86,6 +86,10 @@ func listRollouts(ctx context.Context, c *call.Call, id, execution string) ([]fl
 	oldest := &versions[0]
 	req := fleet.DescribeExecutionsRequest{Type: fleet.AssociationType, Name: oldest.Name, ExecutionId: execution}
 	all, err := c.API.Executions(ctx, req, 0)
+	if err != nil {
+		return nil, awserr.Recode(err, fleet.NotFound, noExecution)
+	}
+
 	all = slices.DeleteFunc(all, func(r fleet.ExecutionView) bool {
 		if r.Version >= oldest.Version {
 			return false
@@ -93,7 +97,7 @@ func listRollouts(ctx context.Context, c *call.Call, id, execution string) ([]fl
 		// A rollout has version 0 until it starts, so compare times instead.
 		return r.Version != 0 || r.Due < oldest.Modified
 	})
-	return all, awserr.Recode(err, fleet.NotFound, noExecution)
+	return all, nil
 }
 
 func executionOf(id string, r *fleet.ExecutionView) model.AssociationExecution {
@@ -148,23 +152,10 @@ func describeAssociationExecutions(
 		return executionOf(req.AssociationId, &r)
 	})
 
-	comparisons := map[string]int{"LESS_THAN": -1, "EQUAL": 0, "GREATER_THAN": 1}
 	for _, f := range req.Filters {
-		var at ssm.Time
-		if f.Key == "CreatedTime" {
-			if at, err = filterTime(f.Key, f.Value); err != nil {
-				return nil, err
-			}
-		} else if f.Type != "EQUAL" {
-			return nil, awsjson.Invalidf("the filter %s requires the type EQUAL", f.Key)
+		if all, err = filterExecutions(all, f); err != nil {
+			return nil, err
 		}
-		all = slices.DeleteFunc(all, func(e model.AssociationExecution) bool {
-			if f.Key == "CreatedTime" {
-				return cmp.Compare(e.CreatedTime, at) != comparisons[f.Type]
-			}
-			fields := map[string]string{"ExecutionId": e.ExecutionId, "Status": e.Status}
-			return f.Value != fields[f.Key]
-		})
 	}
 
 	sortKey := func(e *model.AssociationExecution) string { return listing.NewestFirst(e.CreatedTime, e.ExecutionId) }
@@ -172,26 +163,48 @@ func describeAssociationExecutions(
 	return &model.DescribeAssociationExecutionsResult{AssociationExecutions: all, NextToken: next}, err
 }
 
+// filterExecutions removes the executions that do not match a filter.
+func filterExecutions(all []model.AssociationExecution, f model.AssociationExecutionFilter) ([]model.AssociationExecution, error) {
+	if f.Key == "CreatedTime" {
+		at, err := filterTime(f.Key, f.Value)
+		if err != nil {
+			return nil, err
+		}
+		comparisons := map[string]int{"LESS_THAN": -1, "EQUAL": 0, "GREATER_THAN": 1}
+		return slices.DeleteFunc(all, func(e model.AssociationExecution) bool {
+			return cmp.Compare(e.CreatedTime, at) != comparisons[f.Type]
+		}), nil
+	}
+
+	if f.Type != "EQUAL" {
+		return nil, awsjson.Invalidf("the filter %s requires the type EQUAL", f.Key)
+	}
+	return slices.DeleteFunc(all, func(e model.AssociationExecution) bool {
+		fields := map[string]string{"ExecutionId": e.ExecutionId, "Status": e.Status}
+		return f.Value != fields[f.Key]
+	}), nil
+}
+
 // describeAssociationTargets pages through the command of each step. Its token is STEP:TOKEN.
 func describeAssociationTargets(
 	ctx context.Context, c *call.Call, req *model.DescribeAssociationExecutionTargetsRequest,
 ) (*model.DescribeAssociationExecutionTargetsResult, error) {
-	found, err := listRollouts(ctx, c, req.AssociationId, req.ExecutionId)
-	if len(found) == 0 {
-		if err == nil {
-			err = awsjson.Errorf(noExecution, "association %s has no execution %s", req.AssociationId, req.ExecutionId)
-		}
+	rollouts, err := listRollouts(ctx, c, req.AssociationId, req.ExecutionId)
+	if err != nil {
 		return nil, err
 	}
-	rollout := &found[0]
+	if len(rollouts) == 0 {
+		return nil, awsjson.Errorf(noExecution, "association %s has no execution %s", req.AssociationId, req.ExecutionId)
+	}
+	rollout := &rollouts[0]
 	steps := slices.DeleteFunc(rollout.Steps, func(s fleet.StepView) bool { return s.CommandId == "" })
 
-	number, token, _ := strings.Cut(cmp.Or(req.NextToken, "0"), ":")
-	step, err := strconv.Atoi(number)
-	if err != nil || step < 0 || step >= max(len(steps), 1) {
-		return nil, awsjson.Errorf("InvalidNextToken", "the token does not belong to this execution")
+	step, token, err := parseTargetsToken(req.NextToken, len(steps))
+	if err != nil {
+		return nil, err
 	}
 
+	// If a filter names a host, ask the voters only for that host. All filters are still applied below.
 	instance := ""
 	for _, f := range req.Filters {
 		if f.Key == "ResourceId" && targeting.InstanceID.MatchString(f.Value) {
@@ -218,7 +231,7 @@ func describeAssociationTargets(
 		}
 		err := ops.ListCommandInvocations.Call(ctx, c.API, ask, &got)
 		if awserr.KindOf(err) == fleet.NotFound && instance != "" {
-			instance = "" // the host may have been removed since
+			instance = "" // the host may have been removed since, so search the results of all hosts
 			continue
 		}
 		if err != nil {
@@ -227,9 +240,7 @@ func describeAssociationTargets(
 
 		for _, invocation := range got.CommandInvocations {
 			t := executionTargetOf(req.AssociationId, rollout, &steps[step], &invocation)
-			fields := map[string]string{"Status": t.Status, "ResourceId": t.ResourceId, "ResourceType": t.ResourceType}
-			rejects := func(f model.AssociationExecutionTargetsFilter) bool { return fields[f.Key] != f.Value }
-			if !slices.ContainsFunc(req.Filters, rejects) {
+			if targetMatches(&t, req.Filters) {
 				result.AssociationExecutionTargets = append(result.AssociationExecutionTargets, t)
 			}
 		}
@@ -239,6 +250,28 @@ func describeAssociationTargets(
 		}
 	}
 	return result, nil
+}
+
+// parseTargetsToken returns the index of the step at which a page starts, and the voters' token
+// within that step's command.
+func parseTargetsToken(text string, stepCount int) (step int, token string, _ error) {
+	number, token, _ := strings.Cut(cmp.Or(text, "0"), ":")
+	step, err := strconv.Atoi(number)
+	lastStep := max(stepCount-1, 0) // a rollout without commands still has a first page
+	if err != nil || step < 0 || step > lastStep {
+		return 0, "", awsjson.Errorf("InvalidNextToken", "the token does not belong to this execution")
+	}
+	return step, token, nil
+}
+
+func targetMatches(t *model.AssociationExecutionTarget, filters []model.AssociationExecutionTargetsFilter) bool {
+	fields := map[string]string{"Status": t.Status, "ResourceId": t.ResourceId, "ResourceType": t.ResourceType}
+	for _, f := range filters {
+		if fields[f.Key] != f.Value {
+			return false
+		}
+	}
+	return true
 }
 
 func executionTargetOf(
@@ -256,6 +289,8 @@ func executionTargetOf(
 		OutputSource:       &model.OutputSource{OutputSourceId: string(step.CommandId), OutputSourceType: "RunCommand"},
 	}
 
+	// A rollout counts a success that it cannot verify as a failure, but names only some failed hosts.
+	// If that list is incomplete, any success in an affected step may be one of them.
 	unlistedFailures := len(r.Failed) < r.Hosts.Failed
 	unverified := strings.Contains(step.Reason, fleet.ReasonForged) || strings.Contains(step.Reason, fleet.ReasonDoubtful)
 	switch {

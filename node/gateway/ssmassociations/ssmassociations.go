@@ -197,12 +197,15 @@ func associationIDOf(ctx context.Context, c *call.Call, id, documentName, instan
 	}
 
 	all, err := objects.ListParsed(ctx, c, objects.Association, descriptionOf)
+	if err != nil {
+		return "", err
+	}
 	for _, d := range all {
 		if d.InstanceId == instance && document.NameOf(d.Name) == document.NameOf(documentName) {
 			return d.AssociationId, nil
 		}
 	}
-	return "", cmp.Or(err, objects.Association.NotFound(fmt.Sprintf("of %s with the InstanceId %s", documentName, instance)))
+	return "", objects.Association.NotFound(fmt.Sprintf("of %s with the InstanceId %s", documentName, instance))
 }
 
 func deleteAssociation(
@@ -235,13 +238,17 @@ func describeAssociation(
 	}
 
 	d, err := descriptionOf(v)
-	if err == nil && isNewest {
-		var state *fleet.AssociationView
-		if state, err = associations.State(ctx, c.API, v.Name); err == nil {
-			addResults(d, state, c.API.Time())
-		}
+	if err != nil {
+		return nil, err
 	}
-	return &model.DescribeAssociationResult{AssociationDescription: d}, awserr.Recode(err, fleet.NotFound, objects.Association.Missing)
+	if isNewest {
+		state, err := associations.State(ctx, c.API, v.Name)
+		if err != nil {
+			return nil, awserr.Recode(err, fleet.NotFound, objects.Association.Missing)
+		}
+		addResults(d, state, c.API.Time())
+	}
+	return &model.DescribeAssociationResult{AssociationDescription: d}, nil
 }
 
 // associationVersions returns the kept versions of an association, oldest first.
@@ -279,6 +286,10 @@ func listAssociationVersions(
 	// All versions are shown with the annotations of the newest, such as its name.
 	annotations := all[len(all)-1].Annotations
 	all, next, err := listing.Page(c, all, func(v *fleet.DefinitionView) string { return fmt.Sprintf("%010d", v.Version) })
+	if err != nil {
+		return nil, err
+	}
+
 	result := &model.ListAssociationVersionsResult{NextToken: next}
 	for _, v := range all {
 		v.Annotations = annotations
@@ -290,10 +301,12 @@ func listAssociationVersions(
 		info.CreatedDate = shapes.TimeOf(v.Modified)
 		result.AssociationVersions = append(result.AssociationVersions, info)
 	}
-	return result, err
+	return result, nil
 }
 
-func listAssociations(ctx context.Context, c *call.Call, req *model.ListAssociationsRequest) (*model.ListAssociationsResult, error) {
+// describeAll returns the description of each association, with its results. It reads the
+// definitions and their states concurrently.
+func describeAll(ctx context.Context, c *call.Call) ([]*model.AssociationDescription, error) {
 	var states []fleet.AssociationView
 	statesRead := make(chan error, 1)
 	go func() {
@@ -316,6 +329,14 @@ func listAssociations(ctx context.Context, c *call.Call, req *model.ListAssociat
 	for _, d := range all {
 		addResults(d, new(byID[d.AssociationId]), c.API.Time())
 	}
+	return all, nil
+}
+
+func listAssociations(ctx context.Context, c *call.Call, req *model.ListAssociationsRequest) (*model.ListAssociationsResult, error) {
+	all, err := describeAll(ctx, c)
+	if err != nil {
+		return nil, err
+	}
 
 	for _, f := range req.AssociationFilterList {
 		matches, err := associationFilter(ctx, c, f)
@@ -332,33 +353,34 @@ func listAssociations(ctx context.Context, c *call.Call, req *model.ListAssociat
 func associationFilter(
 	ctx context.Context, c *call.Call, f model.AssociationFilter,
 ) (matches func(*model.AssociationDescription) bool, err error) {
-	var (
-		at    ssm.Time
-		hosts []fleet.AssociationHost
-	)
 	switch f.Key {
 	case "LastExecutedBefore", "LastExecutedAfter":
-		at, err = filterTime(f.Key, f.Value)
-	case "InstanceId":
-		hosts, err = associationsOfHost(ctx, c, f.Value)
-		if awserr.KindOf(err) == fleet.NotFound {
-			err = nil // an unknown host matches nothing
+		at, err := filterTime(f.Key, f.Value)
+		if err != nil {
+			return nil, err
 		}
+		return func(d *model.AssociationDescription) bool {
+			if f.Key == "LastExecutedAfter" {
+				return d.LastExecutionDate > at
+			}
+			return d.LastExecutionDate != 0 && d.LastExecutionDate < at
+		}, nil
+
+	case "InstanceId":
+		hosts, err := associationsOfHost(ctx, c, f.Value)
+		if err != nil && awserr.KindOf(err) != fleet.NotFound { // an unknown host matches nothing
+			return nil, err
+		}
+		return func(d *model.AssociationDescription) bool {
+			return slices.ContainsFunc(hosts, func(h fleet.AssociationHost) bool { return association.ID(h.Name) == d.AssociationId })
+		}, nil
+
+	case "ResourceGroupName":
+		namesGroup := func(t ssm.Target) bool { return t.Key == targeting.GroupKey && slices.Contains(t.Values, f.Value) }
+		return func(d *model.AssociationDescription) bool { return slices.ContainsFunc(d.Targets, namesGroup) }, nil
 	}
 
 	return func(d *model.AssociationDescription) bool {
-		switch f.Key {
-		case "LastExecutedBefore":
-			return d.LastExecutionDate != 0 && d.LastExecutionDate < at
-		case "LastExecutedAfter":
-			return d.LastExecutionDate > at
-		case "InstanceId":
-			return slices.ContainsFunc(hosts, func(h fleet.AssociationHost) bool { return association.ID(h.Name) == d.AssociationId })
-		case "ResourceGroupName":
-			return slices.ContainsFunc(d.Targets, func(t ssm.Target) bool {
-				return t.Key == targeting.GroupKey && slices.Contains(t.Values, f.Value)
-			})
-		}
 		fields := map[string]string{
 			"Name":                  d.Name,
 			"AssociationId":         d.AssociationId,
@@ -366,5 +388,5 @@ func associationFilter(
 			"AssociationStatusName": d.Overview.Status,
 		}
 		return f.Value == fields[f.Key]
-	}, err
+	}, nil
 }

@@ -84,6 +84,7 @@ func associationOverview(v *fleet.AssociationView, now time.Time) *model.Associa
 	counts := statusCounts(succeeded, n.Failed, n.Unknown)
 	switch {
 	case v.Paused:
+		// SSM has no status for a pause, so the association stays Pending, whatever its results.
 	case associations.StatusOf(v).Problem != "":
 		status, detail = Failed, v.Problem
 	case associations.Rolling(v):
@@ -164,24 +165,27 @@ func describeInstanceAssociations(
 	}
 
 	all, versions, next, err := associationPage(ctx, c, all)
-	return &model.DescribeInstanceAssociationsStatusResult{
-		NextToken: next,
-		InstanceAssociationStatusInfos: operator.Map(all, func(h fleet.AssociationHost) model.InstanceAssociationStatusInfo {
-			d := versions[h.Name].describe()
-			return model.InstanceAssociationStatusInfo{
-				AssociationId:      d.AssociationId,
-				AssociationName:    d.AssociationName,
-				AssociationVersion: d.AssociationVersion,
-				Name:               d.Name,
-				DocumentVersion:    d.DocumentVersion,
-				InstanceId:         req.InstanceId,
-				ExecutionDate:      shapes.TimeOf(h.Since),
-				Status:             HostStatus(h.Status),
-				DetailedStatus:     string(h.Status),
-				ExecutionSummary:   associations.HostDetails(&h),
-			}
-		}),
-	}, err
+	if err != nil {
+		return nil, err
+	}
+
+	result := &model.DescribeInstanceAssociationsStatusResult{NextToken: next}
+	result.InstanceAssociationStatusInfos = operator.Map(all, func(h fleet.AssociationHost) model.InstanceAssociationStatusInfo {
+		d := versions[h.Name].describe()
+		return model.InstanceAssociationStatusInfo{
+			AssociationId:      d.AssociationId,
+			AssociationName:    d.AssociationName,
+			AssociationVersion: d.AssociationVersion,
+			Name:               d.Name,
+			DocumentVersion:    d.DocumentVersion,
+			InstanceId:         req.InstanceId,
+			ExecutionDate:      shapes.TimeOf(h.Since),
+			Status:             HostStatus(h.Status),
+			DetailedStatus:     string(h.Status),
+			ExecutionSummary:   associations.HostDetails(&h),
+		}
+	})
+	return result, nil
 }
 
 func describeEffectiveAssociations(
@@ -207,6 +211,10 @@ func describeEffectiveAssociations(
 
 	active := slices.DeleteFunc(all, func(h fleet.AssociationHost) bool { return h.Version == 0 })
 	all, versions, next, err := associationPage(ctx, c, active)
+	if err != nil {
+		return nil, err
+	}
+
 	result := &model.DescribeEffectiveInstanceAssociationsResult{NextToken: next}
 	for _, h := range all {
 		// If the caller cannot read the document, the association is listed without its content.
@@ -221,7 +229,7 @@ func describeEffectiveAssociations(
 			Content:            string(content),
 		})
 	}
-	return result, err
+	return result, nil
 }
 
 // documentContent returns the content of the document that a version runs.
@@ -232,8 +240,11 @@ func documentContent(ctx context.Context, c *call.Call, a *storedVersion) ([]byt
 		return content, nil
 	}
 
-	v, err := commandbuild.BuiltInDocument(reference)
-	if !definition.BuiltIn(name) {
+	var v *fleet.DefinitionView
+	var err error
+	if definition.BuiltIn(name) {
+		v, err = commandbuild.BuiltInDocument(reference)
+	} else {
 		v, err = pinnedStore(ctx, c, a.Pinned).Find(objects.Document.Type, reference)
 	}
 	if err != nil {

@@ -119,17 +119,22 @@ func startAutomation(
 		once = client.WithRequestID(ctx, "ClientToken "+strings.ToLower(req.ClientToken))
 	}
 	id, err := runbooks.Start(once, c.API, runbooks.Request{Runbook: v.Name + ":" + objects.VersionText(v.Version), Input: input})
+	if err != nil {
+		return nil, startError(err, req.ClientToken)
+	}
+	return &model.StartAutomationExecutionResult{AutomationExecutionId: id}, nil
+}
+
+// startError returns SSM's error for a run that could not be started.
+func startError(err error, clientToken string) error {
 	switch kind := awserr.KindOf(err); {
-	case err == nil:
-	case kind == fleet.Conflict && req.ClientToken != "":
-		err = awsjson.Errorf(awserr.TokenMismatch,
+	case kind == fleet.Conflict && clientToken != "":
+		return awsjson.Errorf(awserr.TokenMismatch,
 			"the client token was already used with other parameters or another version, or more than 5 minutes ago")
 	case kind == fleet.Invalid, kind == fleet.TooLarge:
-		err = awserr.Recode(err, kind, badAutomationArgs)
-	default:
-		err = awserr.Recode(err, fleet.NotFound, noRunbook)
+		return awserr.Recode(err, kind, badAutomationArgs)
 	}
-	return &model.StartAutomationExecutionResult{AutomationExecutionId: id}, err
+	return awserr.Recode(err, fleet.NotFound, noRunbook)
 }
 
 // automationTargets converts the targets of rate control. A resource group is a saved target.
@@ -193,9 +198,8 @@ func stopAutomation(
 // signalPayloads maps each supported signal type to the keys allowed in its payload.
 var signalPayloads = map[string][]string{"Approve": {"Comment", "Digest"}, "Reject": {"Comment"}, "Resume": {"StepName"}}
 
-func (s *Service) signalAutomation(
-	ctx context.Context, c *call.Call, req *model.SendAutomationSignalRequest,
-) (*model.SendAutomationSignalResult, error) {
+// signalPayload validates the type and payload of a signal, and returns the one value of each key.
+func signalPayload(req *model.SendAutomationSignalRequest) (map[string]string, error) {
 	keys := signalPayloads[req.SignalType]
 	if keys == nil {
 		return nil, awsjson.Errorf(badSignal, "fleet does not support the SignalType %s: use Approve, Reject or Resume", req.SignalType)
@@ -211,6 +215,16 @@ func (s *Service) signalAutomation(
 				req.SignalType, strings.Join(keys, " and the key "))
 		}
 		payload[key] = values[0]
+	}
+	return payload, nil
+}
+
+func (s *Service) signalAutomation(
+	ctx context.Context, c *call.Call, req *model.SendAutomationSignalRequest,
+) (*model.SendAutomationSignalResult, error) {
+	payload, err := signalPayload(req)
+	if err != nil {
+		return nil, err
 	}
 
 	run, err := findAutomation(ctx, c, req.AutomationExecutionId)
@@ -284,6 +298,7 @@ func (s *Service) checkReviewed(c *call.Call, request *approvals.Request, digest
 	case digest != "" && !strings.EqualFold(digest, request.Digest):
 		return awsjson.Errorf(badSignal, "the Digest does not match what automation execution %s would do now: %s", id, remedy)
 	case digest != "":
+		return nil // the approver has reviewed exactly what would run
 	case request.Execution.Approval.Changed:
 		return awsjson.Errorf(badSignal,
 			"what automation execution %s would do has changed since it asked for approval: %s", id, remedy)

@@ -93,40 +93,61 @@ func automationSteps(ctx context.Context, c *call.Call, r *fleet.ExecutionView) 
 	return describeAutomationSteps(r, rb), nil
 }
 
-// describeAutomationSteps describes the steps of a run. rb is empty if it is not available.
-func describeAutomationSteps(r *fleet.ExecutionView, rb *runbook.Runbook) []model.StepExecution {
-	all := []model.StepExecution{}
-	latest := map[string]int{} // by step name, the index in all of its last execution
-	times := map[string]int{}  // by step name, the number of its executions
-	add := func(name, action string) {
-		d := model.StepExecution{
-			StepExecutionId: fleet.DerivedID(r.ExecutionId, name, strconv.Itoa(times[name])),
-			StepName:        name,
-			Action:          action,
-			StepStatus:      string(fleet.ExecutionPending),
-			Outputs:         map[string][]string{},
-		}
-		if s := rb.Step(name); s != nil {
-			describeStepSettings(&d, s)
-			if s.Loop != nil && times[s.Loop.Name] > 0 {
-				d.ParentStepDetails = &model.ParentStepDetails{
-					StepExecutionId: all[latest[s.Loop.Name]].StepExecutionId,
-					StepName:        s.Loop.Name,
-					Action:          s.Loop.Action,
-				}
+// A stepList collects the step executions of a run. A step has several if it runs again, as in a loop.
+type stepList struct {
+	runID   string
+	runbook *runbook.Runbook
+	all     []model.StepExecution
+	latest  map[string]int // by step name, the index in all of its last execution
+	times   map[string]int // by step name, the number of its executions
+}
+
+func (l *stepList) has(name string) bool { return l.times[name] > 0 }
+
+// last returns the last execution of a step that the list has. It is valid until the next add.
+func (l *stepList) last(name string) *model.StepExecution { return &l.all[l.latest[name]] }
+
+// add appends a pending execution of a step.
+func (l *stepList) add(name, action string) {
+	d := model.StepExecution{
+		StepExecutionId: fleet.DerivedID(l.runID, name, strconv.Itoa(l.times[name])),
+		StepName:        name,
+		Action:          action,
+		StepStatus:      string(fleet.ExecutionPending),
+		Outputs:         map[string][]string{},
+	}
+	if s := l.runbook.Step(name); s != nil {
+		describeStepSettings(&d, s)
+		if s.Loop != nil && l.has(s.Loop.Name) {
+			d.ParentStepDetails = &model.ParentStepDetails{
+				StepExecutionId: l.last(s.Loop.Name).StepExecutionId,
+				StepName:        s.Loop.Name,
+				Action:          s.Loop.Action,
 			}
 		}
-		latest[name] = len(all)
-		all = append(all, d)
-		times[name]++
+	}
+
+	l.latest[name] = len(l.all)
+	l.all = append(l.all, d)
+	l.times[name]++
+}
+
+// describeAutomationSteps describes the steps of a run. rb is empty if it is not available.
+func describeAutomationSteps(r *fleet.ExecutionView, rb *runbook.Runbook) []model.StepExecution {
+	list := &stepList{
+		runID:   r.ExecutionId,
+		runbook: rb,
+		all:     []model.StepExecution{},
+		latest:  map[string]int{},
+		times:   map[string]int{},
 	}
 
 	for i, s := range r.Steps {
 		// A retry updates the execution of the first attempt.
-		if s.Attempt <= 1 || times[s.Task] == 0 {
-			add(s.Task, s.Action)
+		if s.Attempt <= 1 || !list.has(s.Task) {
+			list.add(s.Task, s.Action)
 		}
-		d := &all[latest[s.Task]]
+		d := list.last(s.Task)
 		d.StepStatus = string(cmp.Or(automationStatuses[s.Status], s.Status))
 		d.FailureMessage = failureMessage(s.Status, s.Reason)
 		d.ExecutionStartTime = cmp.Or(d.ExecutionStartTime, shapes.TimeOf(s.Started))
@@ -145,11 +166,11 @@ func describeAutomationSteps(r *fleet.ExecutionView, rb *runbook.Runbook) []mode
 	}
 
 	for _, s := range rb.Steps {
-		if times[s.Name] == 0 {
-			add(s.Name, s.Action)
+		if !list.has(s.Name) {
+			list.add(s.Name, s.Action)
 		}
 	}
-	return all
+	return list.all
 }
 
 func describeStepSettings(d *model.StepExecution, s *runbook.Step) {
@@ -238,6 +259,7 @@ func describeStepExecutions(
 		return nil, err
 	}
 
+	// listing.Page sorts by a text key, so give each step its position, padded with zeros.
 	order := map[string]string{}
 	for i, s := range all {
 		if shapes.ValueOr(req.ReverseOrder, false) {

@@ -113,11 +113,15 @@ func commandOf(ctx context.Context, c *call.Call, req *model.SendCommandRequest)
 		return nil, awserr.Recode(err, fleet.NotFound, missingFromCommand(ctx, c, name, reference))
 	}
 	c.Warn(notes...)
-	if err == nil && hash != "" && hash != cmd.DocumentHash() {
-		err = awsjson.Errorf(objects.Document.Missing,
+	if err != nil {
+		return nil, err
+	}
+
+	if hash != "" && hash != cmd.DocumentHash() {
+		return nil, awsjson.Errorf(objects.Document.Missing,
 			"document %s has the SHA-256 %s, which is not the DocumentHash", reference, cmd.DocumentHash())
 	}
-	return cmd, err
+	return cmd, nil
 }
 
 // missingFromCommand returns the error code for a document that cannot be bound because something does not exist.

@@ -81,8 +81,11 @@ func eachCompliance(
 	ctx context.Context, c *call.Call, f *complianceFilters, from fleet.NodeID, take func([]model.ComplianceItem) bool,
 ) error {
 	rest, err := complianceCandidates(ctx, c, f, from)
-	if err != nil || len(rest) == 0 {
+	if err != nil {
 		return err
+	}
+	if len(rest) == 0 {
+		return nil
 	}
 
 	standings, err := call.Survey(c, "standings", func() ([]*compliance.Standing, error) { return complianceStandings(ctx, c, f) })
@@ -97,7 +100,9 @@ func eachCompliance(
 		}
 	}
 
-	for size := c.PageSize() + 2; len(rest) > 0; size = hostsPerBatch { // the first batch usually fills a page
+	// A small first batch usually fills a page. It has two extra hosts: the one at which the previous
+	// page ended, and one that shows whether there is a next page.
+	for size := c.PageSize() + 2; len(rest) > 0; size = hostsPerBatch {
 		size = min(size, len(rest))
 		hosts, err := complianceHosts(ctx, c, f, rest[:size])
 		if err != nil {
@@ -109,30 +114,45 @@ func eachCompliance(
 		}
 
 		batch := patching.NewSet(hosts, c.API.Time())
-		all := complianceByHost{}
-		ids := slices.Sorted(maps.Keys(batch.Hosts))
-		all.addStandings(standings, batch)
-		if f.wants(typePatch) {
-			if err := batch.Load(ctx, c.API, patching.MaxAge{}); err != nil {
-				return err
-			}
-			for _, h := range batch.Hosts {
-				all.addPatches(h)
-			}
+		all, err := itemsOfBatch(ctx, c, f, batch, standings, custom)
+		if err != nil {
+			return err
 		}
-		if i := slices.IndexFunc(custom, func(t inventoryspec.Type) bool { return t.Name == ssminventory.ComplianceType }); i >= 0 {
-			if err := addCustomCompliance(ctx, c, custom[i].Table, ids, all); err != nil {
-				return err
-			}
-		}
-
-		for _, id := range ids {
+		for _, id := range slices.Sorted(maps.Keys(batch.Hosts)) {
 			if !take(all[id]) {
 				return nil
 			}
 		}
 	}
 	return nil
+}
+
+// itemsOfBatch returns the items of some hosts: their verdicts in standings, their patches, and
+// their custom items, if custom has the inventory type for those.
+func itemsOfBatch(
+	ctx context.Context, c *call.Call, f *complianceFilters,
+	batch *patching.Set, standings []*compliance.Standing, custom []inventoryspec.Type,
+) (complianceByHost, error) {
+	all := complianceByHost{}
+	ids := slices.Sorted(maps.Keys(batch.Hosts))
+	all.addStandings(standings, batch)
+
+	if f.wants(typePatch) {
+		if err := batch.Load(ctx, c.API, patching.MaxAge{}); err != nil {
+			return nil, err
+		}
+		for _, h := range batch.Hosts {
+			all.addPatches(h)
+		}
+	}
+
+	i := slices.IndexFunc(custom, func(t inventoryspec.Type) bool { return t.Name == ssminventory.ComplianceType })
+	if i >= 0 {
+		if err := addCustomCompliance(ctx, c, custom[i].Table, ids, all); err != nil {
+			return nil, err
+		}
+	}
+	return all, nil
 }
 
 // complianceCandidates returns the sorted IDs of the hosts that a listing can include, starting at from.
@@ -143,11 +163,14 @@ func complianceCandidates(ctx context.Context, c *call.Call, f *complianceFilter
 	}
 
 	ids, err := ssminventory.SurveyHosts(ctx, c, f.hosts)
-	if err == nil && len(ids) == 0 {
-		err = compliance.RequireHosts(ctx, c.API)
+	if err != nil {
+		return nil, err
+	}
+	if len(ids) == 0 {
+		return nil, compliance.RequireHosts(ctx, c.API)
 	}
 	first, _ := slices.BinarySearch(ids, from)
-	return ids[first:], err
+	return ids[first:], nil
 }
 
 // complianceHosts returns those of the hosts that match the filters and that the caller may read.
@@ -161,16 +184,20 @@ func complianceHosts(ctx context.Context, c *call.Call, f *complianceFilters, id
 			Labels:     map[string]string{definition.PatchGroup: row["patch_group"]},
 		})
 	}, ids...)
-
-	switch {
-	case err != nil || len(hosts) > 0:
-	case f.host != "":
-		_, err = targeting.Node(ctx, c, string(f.host), true)
-		err = awserr.Recode(err, fleet.NotFound, ssm.InvalidResourceId)
-	default:
-		err = compliance.RequireHosts(ctx, c.API)
+	if err != nil {
+		return nil, err
 	}
-	return hosts, err
+	if len(hosts) > 0 {
+		return hosts, nil
+	}
+
+	// An empty result would look compliant. It is an error if the requested host is unknown, or if
+	// the caller's roles cover no hosts.
+	if f.host != "" {
+		_, err := targeting.Node(ctx, c, string(f.host), true)
+		return nil, awserr.Recode(err, fleet.NotFound, ssm.InvalidResourceId)
+	}
+	return nil, compliance.RequireHosts(ctx, c.API)
 }
 
 // complianceStandings evaluates rules and associations. A rule can compare hosts, so it always runs on all.
@@ -245,27 +272,12 @@ func (all complianceByHost) addPatches(h *patching.Host) {
 			continue
 		}
 
-		item := scan
-		item.Id = p.Name
-		item.Title = cmp.Or(p.Replacement, p.Name) + ":" + cmp.Or(p.Offered, p.Version)
-		item.Severity = p.Level
-		item.Details = map[string]string{
-			"PatchState":     string(p.State),
-			"Classification": p.Classification,
-			"PatchSeverity":  p.Severity,
-			"CVEIds":         ssmpatching.CVEs(&p),
-		}
-		maps.Copy(item.Details, scan.Details)
-		if !p.InstalledTime.IsZero() {
-			item.Details["InstalledTime"] = p.InstalledTime.UTC().Format(time.RFC3339)
-		}
-
 		verdict := compliance.Verdict{ID: v.ID, Status: status, Reason: p.Reason}
 		if unknown {
 			verdict.Status = patching.Unknown
 			verdict.Reason = strings.TrimPrefix(p.Reason+"; "+v.Reason, "; ")
 		}
-		all.add(item, verdict)
+		all.add(patchItem(scan, &p), verdict)
 		explained = explained || unknown || status == v.Status
 	}
 
@@ -275,6 +287,25 @@ func (all complianceByHost) addPatches(h *patching.Host) {
 	if !explained {
 		all.add(scan, v)
 	}
+}
+
+// patchItem returns the item for one patch. It inherits the execution and details of the scan's item.
+func patchItem(scan model.ComplianceItem, p *patchspec.Patch) model.ComplianceItem {
+	item := scan
+	item.Id = p.Name
+	item.Title = cmp.Or(p.Replacement, p.Name) + ":" + cmp.Or(p.Offered, p.Version)
+	item.Severity = p.Level
+	item.Details = map[string]string{
+		"PatchState":     string(p.State),
+		"Classification": p.Classification,
+		"PatchSeverity":  p.Severity,
+		"CVEIds":         ssmpatching.CVEs(p),
+	}
+	maps.Copy(item.Details, scan.Details)
+	if !p.InstalledTime.IsZero() {
+		item.Details["InstalledTime"] = p.InstalledTime.UTC().Format(time.RFC3339)
+	}
+	return item
 }
 
 // addCustomCompliance adds what hosts have in ssminventory.ComplianceType. Root on a host can write anything there.
@@ -306,6 +337,8 @@ func isCustomCompliance(typ string) bool {
 	return strings.HasPrefix(typ, ssminventory.CustomPrefix) && !strings.EqualFold(typ, typeRule)
 }
 
+// addCustom adds the item in an inventory row. v has a Reason if the host's inventory is missing
+// or stale, in which case the row does not prove compliance.
 func (all complianceByHost) addCustom(row map[string]string, v compliance.Verdict) {
 	at, _ := time.Parse(time.RFC3339, row["ExecutionTime"]) // left out if it is damaged
 	item := model.ComplianceItem{

@@ -199,40 +199,58 @@ func SelectVersion(
 	ctx context.Context, c *call.Call, k *objects.Kind, name, selector, versionName string,
 ) (v *fleet.DefinitionView, byDefault uint32, err error) {
 	name = objects.Document.WithoutARN(name)
+
+	// The fleet can look up only stored documents, and not by version name. For the others, search
+	// all versions. documentVersions also rejects a name with a colon.
 	if versionName != "" || definition.BuiltIn(name) || strings.Contains(name, ":") {
-		all, byDefault, err := documentVersions(ctx, c, k, name, k == objects.Package)
+		v, byDefault, err = searchVersions(ctx, c, k, name, selector, versionName)
 		if err != nil {
 			return nil, 0, err
 		}
-
-		if selector == "" && versionName == "" {
-			selector = fleet.SelectDefault
-		}
-		i := slices.IndexFunc(all, func(v fleet.DefinitionView) bool {
-			if versionName != "" && !hasVersionName(k, &v, versionName) {
-				return false
-			}
-			return selector == "" || selectsDocumentVersion(selector, &v, byDefault)
-		})
-		if i < 0 {
-			return nil, 0, noDocumentVersion(name, strings.TrimSpace(selector+" "+versionName))
-		}
 		if definition.BuiltIn(name) && k == objects.Document {
-			return &all[i], byDefault, nil
+			return v, byDefault, nil
 		}
-		selector = objects.VersionText(all[i].Version)
+		selector = objects.VersionText(v.Version) // fetch it again, with its content
 	}
 
 	// The name alone finds the default version, whose number is also returned.
 	reference := strings.TrimSuffix(name+":"+selector, ":")
 	found, err := objects.FindVersions(ctx, c.API, k, true, slices.Compact([]string{name, reference})...)
 	switch {
+	case err != nil:
+		return nil, 0, err
 	case found[name] == nil:
-		return nil, 0, cmp.Or(err, objects.Document.NotFound(name))
+		return nil, 0, objects.Document.NotFound(name)
 	case found[reference] == nil:
 		return nil, 0, noDocumentVersion(name, selector)
 	}
 	return found[reference], found[name].Version, nil
+}
+
+// searchVersions returns the oldest version that matches both selector and versionName, and the
+// number of the default one. Only packages and built-in documents are returned with their content.
+func searchVersions(
+	ctx context.Context, c *call.Call, k *objects.Kind, name, selector, versionName string,
+) (*fleet.DefinitionView, uint32, error) {
+	needsContents := k == objects.Package // hasVersionName reads the manifest
+	all, byDefault, err := documentVersions(ctx, c, k, name, needsContents)
+	if err != nil {
+		return nil, 0, err
+	}
+
+	if selector == "" && versionName == "" {
+		selector = fleet.SelectDefault
+	}
+	for i := range all {
+		v := &all[i]
+		if versionName != "" && !hasVersionName(k, v, versionName) {
+			continue
+		}
+		if selector == "" || selectsDocumentVersion(selector, v, byDefault) {
+			return v, byDefault, nil
+		}
+	}
+	return nil, 0, noDocumentVersion(name, strings.TrimSpace(selector+" "+versionName))
 }
 
 // hasVersionName reports whether v has an SSM version name. For a package, the version in its manifest also counts.

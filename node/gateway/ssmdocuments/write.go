@@ -43,28 +43,10 @@ func checkDocument(c *call.Call, k *objects.Kind, name, content, format, version
 		return info, unsupportedDocumentFormat(format)
 	}
 
-	var notes []string
-	var err error
-	switch k {
-	case objects.Runbook:
-		_, notes, err = runbooks.Check(name, []byte(content))
-		err = awserr.Recode(err, fleet.Invalid, badDocumentContent)
-		err = awserr.Recode(err, fleet.TooLarge, "MaxDocumentSizeExceeded")
-	case objects.Package:
-		_, err = distributor.ParseManifest([]byte(content))
-	case objects.SessionDocument:
-		var d *document.Session
-		if d, err = document.ParseSession([]byte(content)); err == nil {
-			notes = operator.Map(d.Warnings, func(warning string) string { return name + ":" + warning })
-		}
-	default:
-		if _, err = document.Parse([]byte(content)); err == nil {
-			_, notes, err = definitions.CheckDocument(name, []byte(content))
-		}
+	if err := checkOwnDocument(name); err != nil {
+		return info, err
 	}
-	if nameErr := checkOwnDocument(name); nameErr != nil {
-		return info, nameErr
-	}
+	notes, err := checkContent(k, name, []byte(content))
 	if err != nil {
 		return info, err
 	}
@@ -75,6 +57,31 @@ func checkDocument(c *call.Call, k *objects.Kind, name, content, format, version
 	}
 	c.Warn(notes...)
 	return documentVersionInfo{Name: versionName, YAML: isJSON && format == documentYAML}, nil
+}
+
+// checkContent validates content by the rules of its kind, and returns its warnings.
+func checkContent(k *objects.Kind, name string, content []byte) ([]string, error) {
+	switch k {
+	case objects.Runbook:
+		_, notes, err := runbooks.Check(name, content)
+		err = awserr.Recode(err, fleet.Invalid, badDocumentContent)
+		return notes, awserr.Recode(err, fleet.TooLarge, "MaxDocumentSizeExceeded")
+	case objects.Package:
+		_, err := distributor.ParseManifest(content)
+		return nil, err
+	case objects.SessionDocument:
+		d, err := document.ParseSession(content)
+		if err != nil {
+			return nil, err
+		}
+		return operator.Map(d.Warnings, func(warning string) string { return name + ":" + warning }), nil
+	}
+
+	if _, err := document.Parse(content); err != nil {
+		return nil, err
+	}
+	_, notes, err := definitions.CheckDocument(name, content)
+	return notes, err
 }
 
 // writtenDocument returns the response to a retry.
@@ -172,8 +179,7 @@ func (s *Service) updateDocument(ctx context.Context, c *call.Call, req *model.U
 		return nil, err
 	}
 	if !exists { // its content cannot be checked without its type
-		_, _, err := documentVersions(ctx, c, k, req.Name, false)
-		return nil, cmp.Or(checkOwnDocument(req.Name), err, error(objects.ErrEditConflict))
+		return nil, missingDocumentError(ctx, c, k, req.Name)
 	}
 
 	info, err := checkDocument(c, k, req.Name, req.Content, req.DocumentFormat, req.VersionName)
@@ -196,27 +202,17 @@ func (s *Service) updateDocument(ctx context.Context, c *call.Call, req *model.U
 			return writtenDocument(ctx, c, k, req.Name, version)
 		}
 
-		targetType := cmp.Or(req.TargetType, old.Annotations[documentTargetType])
-		displayName := old.Annotations[documentDisplayName]
-		if c.Has("DisplayName") {
-			displayName = req.DisplayName
+		next := newVersion{
+			content:     content,
+			info:        info,
+			displayName: old.Annotations[documentDisplayName],
+			targetType:  cmp.Or(req.TargetType, old.Annotations[documentTargetType]),
 		}
-
-		was := documentInfo(old)
-		sameContent := old.SHA256 == fleet.Sum(content).String() && info.YAML == was.YAML
-		sameName := info.Name == "" || info.Name == was.Name
-		sameMetadata := displayName == old.Annotations[documentDisplayName] && targetType == old.Annotations[documentTargetType]
-		hasNewName := func(v fleet.DefinitionView) bool { return documentInfo(&v).Name == info.Name }
-		switch {
-		case !selectsDocumentVersion(cmp.Or(req.DocumentVersion, fleet.SelectNewest), old, byDefault):
-			return nil, awsjson.Errorf(awserr.InvalidDocumentVersion,
-				"only the latest version of document %s can be updated, which is %d", req.Name, old.Version)
-		case sameContent && sameName && sameMetadata:
-			return nil, awsjson.Errorf("DuplicateDocumentContent",
-				"version %d of document %s has the same content and metadata", old.Version, req.Name)
-		case info.Name != "" && slices.ContainsFunc(all, hasNewName):
-			return nil, awsjson.Errorf("DuplicateDocumentVersionName",
-				"document %s already has a version named %s", req.Name, info.Name)
+		if c.Has("DisplayName") { // an empty one clears it
+			next.displayName = req.DisplayName
+		}
+		if err := next.check(req, all, byDefault); err != nil {
+			return nil, err
 		}
 
 		v, err := objects.Define(ctx, c, k, old, func(old *fleet.DefinitionView, ch *objects.Change) error {
@@ -228,8 +224,8 @@ func (s *Service) updateDocument(ctx context.Context, c *call.Call, req *model.U
 				ch.Labels = []fleet.LabelMove{{Label: fleet.DefaultLabel, To: byDefault}}
 			}
 			forgetDocumentVersions(all, ch)
-			ch.Annotate(documentDisplayName, displayName)
-			ch.Annotate(documentTargetType, targetType)
+			ch.Annotate(documentDisplayName, next.displayName)
+			ch.Annotate(documentTargetType, next.targetType)
 			ch.Annotate(documentVersionKey+objects.VersionText(old.Version+1), info)
 			return nil
 		})
@@ -238,6 +234,51 @@ func (s *Service) updateDocument(ctx context.Context, c *call.Call, req *model.U
 		}
 		return &documentResult{describeDocumentVersion(k, v, byDefault)}, nil
 	})
+}
+
+// missingDocumentError returns the error for an update of a document that KindOf did not find.
+func missingDocumentError(ctx context.Context, c *call.Call, k *objects.Kind, name string) error {
+	if err := checkOwnDocument(name); err != nil {
+		return err
+	}
+	// A lookup tells a document that does not exist from one that the caller may not read.
+	if _, _, err := documentVersions(ctx, c, k, name, false); err != nil {
+		return err
+	}
+	return objects.ErrEditConflict // it was created in the meantime, so the SDK should retry
+}
+
+// A newVersion is what an update would store.
+type newVersion struct {
+	content     []byte
+	info        documentVersionInfo
+	displayName string
+	targetType  string
+}
+
+// check applies SSM's rules for updates. all has the stored versions, oldest first.
+func (n newVersion) check(req *model.UpdateDocumentRequest, all []fleet.DefinitionView, byDefault uint32) error {
+	old := &all[len(all)-1]
+	if !selectsDocumentVersion(cmp.Or(req.DocumentVersion, fleet.SelectNewest), old, byDefault) {
+		return awsjson.Errorf(awserr.InvalidDocumentVersion,
+			"only the latest version of document %s can be updated, which is %d", req.Name, old.Version)
+	}
+
+	was := documentInfo(old)
+	sameContent := old.SHA256 == fleet.Sum(n.content).String() && n.info.YAML == was.YAML
+	sameName := n.info.Name == "" || n.info.Name == was.Name
+	sameMetadata := n.displayName == old.Annotations[documentDisplayName] && n.targetType == old.Annotations[documentTargetType]
+	if sameContent && sameName && sameMetadata {
+		return awsjson.Errorf("DuplicateDocumentContent",
+			"version %d of document %s has the same content and metadata", old.Version, req.Name)
+	}
+
+	hasNewName := func(v fleet.DefinitionView) bool { return documentInfo(&v).Name == n.info.Name }
+	if n.info.Name != "" && slices.ContainsFunc(all, hasNewName) {
+		return awsjson.Errorf("DuplicateDocumentVersionName",
+			"document %s already has a version named %s", req.Name, n.info.Name)
+	}
+	return nil
 }
 
 // forgetDocumentVersions removes the annotations of versions that the fleet no longer keeps.

@@ -28,6 +28,8 @@ type inventoryCount struct {
 	groups []model.InventoryGroup
 }
 
+// counts flattens a tree of aggregators into one count for each innermost aggregator. outer has
+// the fields of the aggregators that enclose these.
 func (all inventoryTypes) counts(outer []inventoryField, aggregators []model.InventoryAggregator) (counts []inventoryCount, _ error) {
 	for _, a := range aggregators {
 		if len(a.Groups) > 0 {
@@ -128,8 +130,15 @@ func countInventoryValues(
 	}
 
 	list := strings.Join(columns, ", ")
-	rows, err := countInventory(ctx, c, "SELECT count(DISTINCT "+id+"), "+list+" FROM "+strings.Join(tables, ", ")+
-		" WHERE "+sqlAnd(conditions)+" GROUP BY "+list+" ORDER BY 1 DESC, "+list)
+	sql := "SELECT count(DISTINCT " + id + "), " + list +
+		" FROM " + strings.Join(tables, ", ") +
+		" WHERE " + sqlAnd(conditions) +
+		" GROUP BY " + list +
+		" ORDER BY 1 DESC, " + list
+	rows, err := countInventory(ctx, c, sql)
+	if err != nil {
+		return nil, err
+	}
 
 	item := model.InventoryResultItem{
 		TypeName:      first.Name,
@@ -143,9 +152,10 @@ func countInventoryValues(
 		}
 		item.Content = append(item.Content, entry)
 	}
-	return map[string]model.InventoryResultItem{first.Name: item}, err
+	return map[string]model.InventoryResultItem{first.Name: item}, nil
 }
 
+// countInventoryGroups counts, for each group, how many of the selected hosts match its filters and how many do not.
 func countInventoryGroups(
 	ctx context.Context, c *call.Call, s *inventorySelection, groups []model.InventoryGroup,
 ) (map[string]model.InventoryResultItem, error) {
@@ -165,13 +175,18 @@ func countInventoryGroups(
 
 	chosen := "WITH chosen AS MATERIALIZED (SELECT node_id FROM node WHERE " + s.ofHosts() + ") "
 	rows, err := countInventory(ctx, c, chosen+strings.Join(queries, " UNION ALL "))
+	if err != nil {
+		return nil, err
+	}
+
 	data := map[string]model.InventoryResultItem{}
 	for _, row := range rows {
-		data[row[0]] = model.InventoryResultItem{
-			TypeName:      row[0],
+		group, notMatching, matching := row[0], row[1], row[2]
+		data[group] = model.InventoryResultItem{
+			TypeName:      group,
 			SchemaVersion: defaultSchemaVersion,
-			Content:       []map[string]string{{"notMatchingCount": row[1]}, {"matchingCount": row[2]}},
+			Content:       []map[string]string{{"notMatchingCount": notMatching}, {"matchingCount": matching}},
 		}
 	}
-	return data, err
+	return data, nil
 }

@@ -46,6 +46,8 @@ func readTypes(ctx context.Context, c *call.Call, host fleet.NodeID, always bool
 	if err != nil {
 		return nil, err
 	}
+
+	// The quotation mark matches the start of a string in the request's JSON.
 	var custom []inventoryspec.Type
 	if always || mentions(c, `"`+CustomPrefix) {
 		custom, err = query.CustomTables(ctx, c.API, host)
@@ -133,40 +135,19 @@ func FilterTime(key, value string) (string, error) {
 }
 
 // condition returns the SQL for a filter on the field. The inventory stores empty values as NULL.
-func (f inventoryField) condition(table string, filter model.InventoryFilter) (_ string, err error) {
+func (f inventoryField) condition(table string, filter model.InventoryFilter) (string, error) {
 	column := f.sql(table)
 	if filter.Type == "Exists" {
 		return column + " IS NOT NULL", nil
 	}
 
-	comparison := " = "
-	switch filter.Type {
-	case "LessThan":
-		comparison = " < "
-	case "GreaterThan":
-		comparison = " > "
-	}
-
 	var options []string
 	for _, value := range filter.Values {
-		switch {
-		case filter.Type == "BeginWith":
-			pattern := strings.NewReplacer(`\`, `\\`, "%", `\%`, "_", `\_`).Replace(value) + "%"
-			options = append(options, column+" LIKE "+query.Literal(pattern)+` ESCAPE '\'`)
-			continue
-		case value == "" && comparison == " = ":
-			options = append(options, column+" IS NULL")
-			continue
-		case f.Kind == inventoryspec.Moment:
-			if value, err = FilterTime(f.Name, value); err != nil {
-				return "", err
-			}
-		case f.Kind == inventoryspec.Digits:
-			if _, err := strconv.ParseInt(value, 10, 64); err != nil {
-				return "", awsjson.Errorf(awserr.InvalidFilter, "invalid value %.100q for %s: expected a whole number", value, f.Name)
-			}
+		option, err := f.compare(column, filter.Type, value)
+		if err != nil {
+			return "", err
 		}
-		options = append(options, column+comparison+query.Literal(value))
+		options = append(options, option)
 	}
 
 	matches := "(" + strings.Join(options, " OR ") + ")"
@@ -175,6 +156,38 @@ func (f inventoryField) condition(table string, filter model.InventoryFilter) (_
 		return "(" + matches + " IS NOT TRUE)", nil
 	}
 	return matches, nil
+}
+
+// compare returns the SQL that compares the field's column with one value of a filter. For
+// NotEqual it tests equality, which the caller negates.
+func (f inventoryField) compare(column, filterType, value string) (_ string, err error) {
+	var comparison string
+	switch filterType {
+	case "BeginWith":
+		escaped := strings.NewReplacer(`\`, `\\`, "%", `\%`, "_", `\_`).Replace(value)
+		return column + " LIKE " + query.Literal(escaped+"%") + ` ESCAPE '\'`, nil
+	case "LessThan":
+		comparison = " < "
+	case "GreaterThan":
+		comparison = " > "
+	default:
+		if value == "" {
+			return column + " IS NULL", nil
+		}
+		comparison = " = "
+	}
+
+	switch f.Kind {
+	case inventoryspec.Moment:
+		if value, err = FilterTime(f.Name, value); err != nil {
+			return "", err
+		}
+	case inventoryspec.Digits:
+		if _, err := strconv.ParseInt(value, 10, 64); err != nil {
+			return "", awsjson.Errorf(awserr.InvalidFilter, "invalid value %.100q for %s: expected a whole number", value, f.Name)
+		}
+	}
+	return column + comparison + query.Literal(value), nil
 }
 
 // An inventorySelection is a list of filters. Those on one type apply to the same row.
@@ -220,8 +233,11 @@ func (s *inventorySelection) add(filter model.InventoryFilter) error {
 		return err
 	}
 	condition, err := f.condition(s.types.alias(f.typ)+".", filter)
+	if err != nil {
+		return err
+	}
 	s.rows[f.typ] = append(s.rows[f.typ], condition)
-	return err
+	return nil
 }
 
 // from returns a type's table with its alias.
@@ -241,7 +257,10 @@ func (s *inventorySelection) ofHosts() string {
 	return sqlAnd(all)
 }
 
-func sqlAnd(conditions []string) string { return cmp.Or(strings.Join(conditions, " AND "), "1") }
+// sqlTrue is the condition that all rows meet.
+const sqlTrue = "1"
+
+func sqlAnd(conditions []string) string { return cmp.Or(strings.Join(conditions, " AND "), sqlTrue) }
 
 // IDCondition returns the condition that selects hosts.
 func IDCondition(ids []fleet.NodeID) string {

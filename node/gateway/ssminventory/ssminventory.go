@@ -84,6 +84,10 @@ func getInventorySchema(
 
 	result := new(model.GetInventorySchemaResult)
 	types, result.NextToken, err = listing.Page(c, types, func(t *inventoryspec.Type) string { return t.Name })
+	if err != nil {
+		return nil, err
+	}
+
 	for _, t := range types {
 		schema := model.InventoryItemSchema{
 			TypeName:   t.Name,
@@ -99,7 +103,7 @@ func getInventorySchema(
 		}
 		result.Schemas = append(result.Schemas, schema)
 	}
-	return result, err
+	return result, nil
 }
 
 // hostInventory is one host's entries of one type.
@@ -108,12 +112,12 @@ type hostInventory struct {
 	model.InventoryResultItem
 }
 
-// readInventory returns the entries of type t, grouped by host, in one request. The hosts
-// argument is an SQL query that selects the hosts, and rows is an SQL condition on the
-// entries.
-func readInventory(
-	ctx context.Context, c *call.Call, t *inventoryspec.Type, hosts, rows string, only ...fleet.NodeID,
-) (all []hostInventory, _ error) {
+// entriesQuery returns the SQL for readInventory. The result is sorted by host, and has the columns
+// node_id, kind and captured, followed by c0, c1 and so on for the attributes of t.
+//
+// Each host starts with a row of the kind 'host', even if it has no entries. Only that row has the
+// capture time, and a time in 1970 counts as none. A row of the kind 'row' follows for each entry.
+func entriesQuery(t *inventoryspec.Type, hosts, rows string) string {
 	const firstAttributeColumn = 4 // after node_id, kind and captured
 	var blanks, columns, order strings.Builder
 	for i, a := range t.Attributes {
@@ -122,12 +126,19 @@ func readInventory(
 		fmt.Fprintf(&order, ", %d", firstAttributeColumn+i)
 	}
 
-	// Each host gets a row of the kind 'host', even if it has no entries. It sorts before them.
-	sql := fmt.Sprintf(`WITH chosen AS MATERIALIZED (%s)
+	return fmt.Sprintf(`WITH chosen AS MATERIALIZED (%s)
 SELECT node_id, 'host' AS kind, (SELECT %s FROM report r WHERE r.node_id = chosen.node_id AND type = %s COLLATE BINARY AND captured > '1971') AS captured%s FROM chosen
 UNION ALL SELECT node_id, 'row', NULL%s FROM %s WHERE node_id IN (SELECT node_id FROM chosen) AND %s ORDER BY 1, 2%s`,
 		hosts, sqlTime("captured"), query.Literal(t.Name), &blanks, &columns, t.Table, rows, &order)
+}
 
+// readInventory returns the entries of type t, grouped by host, in one request. The hosts
+// argument is an SQL query that selects the hosts, and rows is an SQL condition on the
+// entries.
+func readInventory(
+	ctx context.Context, c *call.Call, t *inventoryspec.Type, hosts, rows string, only ...fleet.NodeID,
+) (all []hostInventory, _ error) {
+	sql := entriesQuery(t, hosts, rows)
 	answer, err := query.EachRow(ctx, c.API, sql, "", func(row patchspec.Row) {
 		if len(all) == 0 || all[len(all)-1].id != row["node_id"] {
 			all = append(all, hostInventory{row["node_id"], model.InventoryResultItem{
@@ -193,6 +204,10 @@ func getInventory(ctx context.Context, c *call.Call, req *model.GetInventoryRequ
 
 	result := new(model.GetInventoryResult)
 	hosts, result.NextToken, err = listing.Page(c, hosts, func(h *hostInventory) string { return h.id })
+	if err != nil {
+		return nil, err
+	}
+
 	for _, h := range hosts {
 		entity := model.InventoryResultEntity{Id: h.id, Data: map[string]model.InventoryResultItem{}}
 		if h.CaptureTime != "" || len(h.Content) > 0 {
@@ -200,7 +215,7 @@ func getInventory(ctx context.Context, c *call.Call, req *model.GetInventoryRequ
 		}
 		result.Entities = append(result.Entities, entity)
 	}
-	return result, err
+	return result, nil
 }
 
 // inventoryPage reads the hosts that meet an SQL condition and follow a host ID. It returns more
@@ -210,7 +225,8 @@ func inventoryPage(
 ) (hosts []hostInventory, _ error) {
 	size := c.PageSize() + 1
 	if after == "" { // one request is enough, and its warnings cover the whole fleet
-		return readInventory(ctx, c, t, fmt.Sprintf("SELECT node_id FROM node WHERE %s ORDER BY 1 LIMIT %d", where, size), "1")
+		selectHosts := fmt.Sprintf("SELECT node_id FROM node WHERE %s ORDER BY 1 LIMIT %d", where, size)
+		return readInventory(ctx, c, t, selectHosts, sqlTrue)
 	}
 
 	ids, err := SurveyHosts(ctx, c, where)
@@ -223,10 +239,14 @@ func inventoryPage(
 	}
 
 	for batch := range slices.Chunk(ids[first:], size) {
-		found, err := readInventory(ctx, c, t, "SELECT node_id FROM node WHERE "+IDCondition(batch)+" AND "+where, "1", batch...)
+		selectHosts := "SELECT node_id FROM node WHERE " + IDCondition(batch) + " AND " + where
+		found, err := readInventory(ctx, c, t, selectHosts, sqlTrue, batch...)
+		if err != nil {
+			return nil, err
+		}
 		hosts = append(hosts, found...)
-		if err != nil || len(hosts) >= size {
-			return hosts, err
+		if len(hosts) >= size {
+			break
 		}
 	}
 	return hosts, nil
@@ -266,6 +286,7 @@ func listInventoryEntries(
 
 	result := &model.ListInventoryEntriesResult{InstanceId: req.InstanceId, TypeName: req.TypeName}
 	if strings.HasPrefix(req.TypeName, CustomPrefix) && !types.has(req.TypeName) {
+		// A custom type that the host lacks has no entries. Only an unknown host is an error.
 		_, err := targeting.Node(ctx, c, req.InstanceId, true)
 		return result, err
 	}
@@ -290,20 +311,27 @@ func listInventoryEntries(
 
 	selectHost := "SELECT node_id FROM node WHERE " + IDCondition([]fleet.NodeID{id})
 	hosts, err := readInventory(ctx, c, t, selectHost, sqlAnd(conditions), id)
-	if err == nil && len(hosts) == 0 {
-		_, err = targeting.Node(ctx, c, req.InstanceId, true) // get the exact error: the host may be outside the caller's roles
+	if err != nil {
+		return nil, err
 	}
 	if len(hosts) == 0 {
+		_, err := targeting.Node(ctx, c, req.InstanceId, true) // get the exact error: the host may be outside the caller's roles
 		return nil, cmp.Or(err, targeting.NoSuchNode(ssm.InvalidInstanceId, req.InstanceId))
 	}
 
 	result.SchemaVersion = hosts[0].SchemaVersion
 	result.CaptureTime = hosts[0].CaptureTime
-	result.Entries, result.NextToken, err = listing.PageOfRepeats(c, hosts[0].Content, func(entry *map[string]string) string {
-		if len(t.Attributes) == 0 {
-			return ""
-		}
-		return fmt.Sprintf("%.100s\x00%.16s", (*entry)[t.Attributes[0].Name], fleet.Sum([]byte(shapes.Encode(entry))).String())
-	})
+	sortKey := func(entry *map[string]string) string { return entryKey(t, *entry) }
+	result.Entries, result.NextToken, err = listing.PageOfRepeats(c, hosts[0].Content, sortKey)
 	return result, err
+}
+
+// entryKey orders entries by their first attribute, and then by their digest. Both are shortened,
+// because the key becomes part of a NextToken.
+func entryKey(t *inventoryspec.Type, entry map[string]string) string {
+	if len(t.Attributes) == 0 {
+		return ""
+	}
+	digest := fleet.Sum([]byte(shapes.Encode(entry))).String()
+	return fmt.Sprintf("%.100s\x00%.16s", entry[t.Attributes[0].Name], digest)
 }

@@ -54,18 +54,25 @@ func withInstanceStatus(ctx context.Context, c *call.Call, types []inventoryspec
 	if err != nil {
 		return nil, err
 	}
-	byOnline := map[bool][]fleet.NodeID{}
+	var onlineIDs, offlineIDs []fleet.NodeID
 	for _, n := range nodes {
-		online := n.PingStatus == fleet.PingOnline
-		byOnline[online] = append(byOnline[online], n.InstanceId)
-	}
-	online := IDCondition(byOnline[true])
-	if len(byOnline[false]) < len(byOnline[true]) { // the length of a query is limited
-		online = "NOT " + IDCondition(byOnline[false])
+		if n.PingStatus == fleet.PingOnline {
+			onlineIDs = append(onlineIDs, n.InstanceId)
+		} else {
+			offlineIDs = append(offlineIDs, n.InstanceId)
+		}
 	}
 
+	// Use the shorter list, because the length of a query is limited.
+	online := IDCondition(onlineIDs)
+	if len(offlineIDs) < len(onlineIDs) {
+		online = "NOT " + IDCondition(offlineIDs)
+	}
+
+	// All requests share the built-in types, so change a copy.
 	types = slices.Clone(types)
-	t := &types[slices.IndexFunc(types, func(t inventoryspec.Type) bool { return t.Name == instanceType })]
+	i := slices.IndexFunc(types, func(t inventoryspec.Type) bool { return t.Name == instanceType })
+	t := &types[i]
 	t.Attributes = append(slices.Clip(t.Attributes), inventoryspec.Attribute{Name: name})
 	statuses := "SELECT node_id, iif(" + online + ", 'Active', 'ConnectionLost') COLLATE NOCASE AS " + name + " FROM node"
 	t.Table = "(SELECT * FROM (" + statuses + ") LEFT JOIN " + t.Table + " USING (node_id))"

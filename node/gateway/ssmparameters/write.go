@@ -46,6 +46,8 @@ func putParameter(ctx context.Context, c *call.Call, req *model.PutParameterRequ
 		return nil, awsjson.Invalidf("invalid DataType %q: expected one of %s", req.DataType, strings.Join(parameterDataTypes, ", "))
 	}
 
+	// Look up the default and the newest version of each spelling. The newest can be a deletion,
+	// after which version numbers continue.
 	var references []string
 	for _, name := range names {
 		references = append(references, name, name+":"+fleet.SelectNewest)
@@ -148,7 +150,7 @@ func checkParameterValue(ch *objects.Change) error {
 func annotateParameter(req *model.PutParameterRequest, ch *objects.Change) (err error) {
 	set := func(key, value, byDefault string) {
 		switch value {
-		case "":
+		case "": // the request omits the field, so the stored value stays
 		case byDefault:
 			ch.Annotate(key, "")
 		default:

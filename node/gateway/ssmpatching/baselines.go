@@ -133,6 +133,7 @@ func (b *baseline) describe() *model.GetPatchBaselineResult {
 
 // overlayBaseline returns a baseline with the fields of the request in place of its own.
 func overlayBaseline(c *call.Call, old definition.Baseline) (*definition.Baseline, error) {
+	// A baseline is stored in SSM's format, so the request parses as one without its other fields.
 	fields := maps.Clone(c.Fields)
 	maps.DeleteFunc(fields, func(name string, _ any) bool {
 		return slices.Contains([]string{"ClientToken", "Tags", "Replace", baselineSourcesField}, name)
@@ -152,19 +153,26 @@ func overlayBaseline(c *call.Call, old definition.Baseline) (*definition.Baselin
 	}
 
 	next := old
-	setters := map[string]func(){
-		"Description":                    func() { next.Description = sent.Description },
-		"GlobalFilters":                  func() { next.Global = sent.Global },
-		"ApprovalRules":                  func() { next.Rules = sent.Rules },
-		"ApprovedPatches":                func() { next.Approved = sent.Approved },
-		"ApprovedPatchesComplianceLevel": func() { next.Level = sent.Level },
-		"RejectedPatches":                func() { next.Rejected = sent.Rejected },
-		"RejectedPatchesAction":          func() { next.Block = sent.Block },
+	if c.Has("Description") {
+		next.Description = sent.Description
 	}
-	for name, set := range setters {
-		if c.Has(name) {
-			set()
-		}
+	if c.Has("GlobalFilters") {
+		next.Global = sent.Global
+	}
+	if c.Has("ApprovalRules") {
+		next.Rules = sent.Rules
+	}
+	if c.Has("ApprovedPatches") {
+		next.Approved = sent.Approved
+	}
+	if c.Has("ApprovedPatchesComplianceLevel") {
+		next.Level = sent.Level
+	}
+	if c.Has("RejectedPatches") {
+		next.Rejected = sent.Rejected
+	}
+	if c.Has("RejectedPatchesAction") {
+		next.Block = sent.Block
 	}
 	return &next, nil
 }
@@ -207,7 +215,7 @@ func updateBaseline(
 	}
 
 	var result model.UpdatePatchBaselineResult
-	return &result, withBaseline(ctx, c, req.BaselineId, func(_ baselineList, b *baseline) error {
+	err := withBaseline(ctx, c, req.BaselineId, func(_ baselineList, b *baseline) error {
 		if b.predefined() {
 			return awsjson.Invalidf("the predefined baseline %s cannot be changed", b.name)
 		}
@@ -221,10 +229,12 @@ func updateBaseline(
 			return err
 		}
 
+		keptNonSecurity := !replace && b.approvesNonSecurity()
+		nonSecurity := shapes.ValueOr(req.ApprovedPatchesEnableNonSecurity, keptNonSecurity)
 		v, err := defineBaseline(ctx, c, b, func(ch *objects.Change) {
 			b.rewrite(ch, *next)
 			ch.Rename(cmp.Or(req.Name, b.ssmName()))
-			annotateNonSecurity(c, ch, next, shapes.ValueOr(req.ApprovedPatchesEnableNonSecurity, !replace && b.approvesNonSecurity()))
+			annotateNonSecurity(c, ch, next, nonSecurity)
 			annotateInert(c, ch, req.Sources, req.AvailableSecurityUpdatesComplianceStatus, replace)
 		})
 		if err != nil {
@@ -234,6 +244,7 @@ func updateBaseline(
 		result = shapes.Convert[model.UpdatePatchBaselineResult](updated.describe())
 		return nil
 	})
+	return &result, err
 }
 
 func deleteBaseline(

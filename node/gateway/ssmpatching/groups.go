@@ -39,35 +39,53 @@ func registerPatchGroup(
 
 	result := &model.RegisterPatchBaselineForPatchGroupResult{PatchGroup: group}
 	added := false
-	register := func(all baselineList, b *baseline) error {
+	err := withBaseline(ctx, c, req.BaselineId, func(all baselineList, b *baseline) error {
 		result.BaselineId = b.id()
-		rival := all.first(func(other *baseline) bool {
-			return other != b && other.OperatingSystem == b.OperatingSystem && slices.Contains(other.PatchGroups, group)
-		})
-		if rival != nil {
-			if added {
-				if err := dropPatchGroup(ctx, c, b, group); err != nil {
-					return err
-				}
-			}
-			return awsjson.Errorf("AlreadyExistsException", "the patch group %q already has the %s baseline %s (%s)",
-				group, b.OperatingSystem, rival.ssmName(), rival.id())
+		if err := all.checkUnclaimed(b, group); err != nil {
+			return err
 		}
-
-		if added || slices.Contains(b.PatchGroups, group) {
+		if slices.Contains(b.PatchGroups, group) {
 			return nil
 		}
-		err := setPatchGroups(ctx, c, b, append(slices.Clip(b.PatchGroups), group))
-		added = err == nil
-		return err
+		if err := setPatchGroups(ctx, c, b, append(slices.Clip(b.PatchGroups), group)); err != nil {
+			return err
+		}
+		added = true
+		return nil
+	})
+	if err != nil {
+		return nil, err
+	}
+	if !added {
+		return result, nil
 	}
 
-	err := withBaseline(ctx, c, req.BaselineId, register)
-	if added {
-		// The second pass withdraws the claim if another client made one at the same time.
-		err = withBaseline(ctx, c, req.BaselineId, register)
-	}
+	// Withdraw the claim if another client made one at the same time.
+	err = withBaseline(ctx, c, req.BaselineId, func(all baselineList, b *baseline) error {
+		result.BaselineId = b.id()
+		conflict := all.checkUnclaimed(b, group)
+		if conflict == nil {
+			return nil
+		}
+		if err := dropPatchGroup(ctx, c, b, group); err != nil {
+			return err
+		}
+		return conflict
+	})
 	return result, err
+}
+
+// checkUnclaimed fails if another baseline for the operating system of b has the patch group.
+// b must point into all.
+func (all baselineList) checkUnclaimed(b *baseline, group string) error {
+	rival := all.first(func(other *baseline) bool {
+		return other != b && other.OperatingSystem == b.OperatingSystem && slices.Contains(other.PatchGroups, group)
+	})
+	if rival == nil {
+		return nil
+	}
+	return awsjson.Errorf("AlreadyExistsException", "the patch group %q already has the %s baseline %s (%s)",
+		group, b.OperatingSystem, rival.ssmName(), rival.id())
 }
 
 func dropPatchGroup(ctx context.Context, c *call.Call, b *baseline, group string) error {
@@ -126,8 +144,11 @@ func registerDefaultBaseline(
 			changed, err = moveDefaultBaseline(ctx, c, all, b)
 			return err
 		})
-		if err != nil || !changed {
-			return result, err
+		if err != nil {
+			return nil, err
+		}
+		if !changed {
+			return result, nil
 		}
 	}
 	return nil, objects.ErrEditConflict

@@ -141,8 +141,12 @@ func patchHosts(ctx context.Context, c *call.Call, ids []string) ([]fleet.NodeVi
 		return nil, nil
 	}
 	nodes, err := targets.Describe(ctx, c.API, fleet.DescribeNodesRequest{Nodes: ids, Brief: true})
+	if err == nil {
+		// The voters also match names, so remove the hosts that were not found by their ID.
+		return slices.DeleteFunc(nodes, func(n fleet.NodeView) bool { return !slices.Contains(ids, string(n.InstanceId)) }), nil
+	}
 	if awserr.KindOf(err) != fleet.NotFound {
-		return slices.DeleteFunc(nodes, func(n fleet.NodeView) bool { return !slices.Contains(ids, string(n.InstanceId)) }), err
+		return nil, err
 	}
 
 	// One unknown ID fails the whole request, so bisect to find the others.
