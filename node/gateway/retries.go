@@ -53,8 +53,10 @@ type attempt struct {
 // returned again only if check succeeds.
 func (r *retries) do(
 	ctx context.Context, keyID, request, invocation string, check func(context.Context) error, run func(id string) ([]byte, error),
-) (_ []byte, err error) {
-	a := r.claim(ctx, keyID, fleet.Sum([]byte(invocation+"\x00"+request)).String(), invocation != "")
+) ([]byte, error) {
+	identified := invocation != ""
+	id := fleet.Sum([]byte(invocation + "\x00" + request)).String()
+	a := r.claim(ctx, keyID, id, identified)
 	select {
 	case a.turn <- struct{}{}:
 		defer func() { <-a.turn }()
@@ -62,44 +64,64 @@ func (r *retries) do(
 		return nil, ctx.Err()
 	}
 
-	switch {
-	case a.result != nil:
+	if a.result != nil {
 		if err := check(ctx); err != nil {
 			return nil, err
 		}
-	case a.uncertain && time.Since(a.began) > repeatWithin:
+		r.finish(ctx, a, identified, nil)
+		return a.result, nil
+	}
+	if a.uncertain && time.Since(a.began) > repeatWithin {
 		return nil, awsjson.Invalidf("an earlier attempt at this request may have succeeded, and it is too late to repeat it safely").
 			WithHint("check its effect, then send a new request")
-	default:
-		a.result, err = run(a.id)
-		if err != nil {
-			a.result = nil
-			code, _ := awserr.Describe(err)
-			if awsjson.Status(code) >= http.StatusInternalServerError {
-				a.uncertain = true
-			}
-		}
 	}
 
+	result, err := run(a.id)
+	a.record(result, err)
+	r.finish(ctx, a, identified, err)
+	return a.result, err
+}
+
+// record stores the outcome of running the change. The caller holds a.turn.
+func (a *attempt) record(result []byte, err error) {
+	if err == nil {
+		a.result = result
+		return
+	}
+	code, _ := awserr.Describe(err)
+	if awsjson.Status(code) >= http.StatusInternalServerError {
+		a.uncertain = true
+	}
+}
+
+// finish keeps an attempt if a retry may need it, and otherwise removes it. ctx and err belong to
+// the request that has just ended. The caller holds a.turn.
+func (r *retries) finish(ctx context.Context, a *attempt, identified bool, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
+	if r.byKey[a.key] != a {
+		return // it was removed or replaced in the meantime
+	}
 
-	// A certain failure has nothing to repeat. Keeping it would let a key without any permission
-	// push out the results of other keys.
-	failedCertainly := invocation != "" && err != nil && !a.uncertain
-	answered := invocation == "" && ctx.Err() == nil && (err == nil || !a.uncertain)
+	var keep bool
+	if identified {
+		// A certain failure has nothing to repeat. Keeping it would let a key without any permission
+		// push out the results of other keys.
+		keep = err == nil || a.uncertain
+	} else {
+		// Once the client has learned the outcome, an identical request is a new change.
+		clientLeft := ctx.Err() != nil
+		keep = clientLeft || (err != nil && a.uncertain)
+	}
 
-	switch {
-	case r.byKey[a.key] != a: // removed or replaced in the meantime
-	case answered || failedCertainly:
-		delete(r.byKey, a.key)
-		r.oldest = slices.DeleteFunc(r.oldest, func(b *attempt) bool { return b == a })
-		r.bytes -= a.size
-	default:
+	if keep {
 		r.bytes += len(a.result) - a.size
 		a.size = len(a.result)
+		return
 	}
-	return a.result, err
+	delete(r.byKey, a.key)
+	r.oldest = slices.DeleteFunc(r.oldest, func(b *attempt) bool { return b == a })
+	r.bytes -= a.size
 }
 
 // claim returns the attempt that a request retries, or a new one.

@@ -42,20 +42,28 @@ func (s *Server) serveAPI(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	op := s.operations()[strings.TrimPrefix(target, awsjson.TargetPrefix)]
-	key, body, err := s.authenticate(w, r, "ssm")
-	if err == nil && (op == nil || !strings.HasPrefix(target, awsjson.TargetPrefix)) {
-		err = unknownOperation(target)
-	}
-	if err == nil {
-		body, err = s.serveOperation(w.Header(), r, key, op, body)
-	}
+	body, err := s.serveSSM(w, r, target)
 	if err != nil {
 		code, message := awserr.Describe(err)
 		awsjson.WriteError(w, code, message)
 		return
 	}
 	awsjson.Write(w, http.StatusOK, body)
+}
+
+// serveSSM authenticates a request for the operation in target, and returns the body of its response.
+func (s *Server) serveSSM(w http.ResponseWriter, r *http.Request, target string) ([]byte, error) {
+	key, body, err := s.authenticate(w, r, "ssm")
+	if err != nil {
+		return nil, err
+	}
+
+	name, isSSM := strings.CutPrefix(target, awsjson.TargetPrefix)
+	op := s.operations()[name]
+	if !isSSM || op == nil {
+		return nil, unknownOperation(target)
+	}
+	return s.serveOperation(w.Header(), r, key, op, body)
 }
 
 func unknownOperation(target string) error {

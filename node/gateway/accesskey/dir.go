@@ -173,20 +173,9 @@ func (d Dir) Create(ctx context.Context, api *client.Client, req fleet.CreateLea
 		return nil, err
 	}
 
-	// Load every lease, not only this key's, to reject a folder that belongs to another fleet.
-	names, err := d.Names()
+	oldID, err := d.existingID(api, req.Name)
 	if err != nil {
 		return nil, err
-	}
-	oldID := ""
-	for _, name := range names {
-		lease, err := d.loadLease(api, name)
-		if err != nil {
-			return nil, err
-		}
-		if name == req.Name {
-			oldID = accessKeyID(lease)
-		}
 	}
 
 	made, err := access.CreateLeaseFile(ctx, api, req, d.leasePath(req.Name))
@@ -198,6 +187,8 @@ func (d Dir) Create(ctx context.Context, api *client.Client, req fleet.CreateLea
 		return nil, err
 	}
 	key := &Description{Name: req.Name, AccessKeyId: accessKeyID(lease), Status: made.Lease.Status, Lease: &made.Lease}
+
+	// A new lease has a new ID, so nothing refers to the old secret any more.
 	if oldID != "" && oldID != key.AccessKeyId {
 		if err := removeIfPresent(d.secretPath(oldID)); err != nil {
 			return nil, err
@@ -221,6 +212,25 @@ func (d Dir) Create(ctx context.Context, api *client.Client, req fleet.CreateLea
 	leaseErr := private.GiveToDirOwner(d.leasePath(req.Name))
 	secretErr := private.GiveToDirOwner(d.secretPath(key.AccessKeyId))
 	return key, errors.Join(leaseErr, secretErr)
+}
+
+// existingID returns the ID of the access key with a name, or "" if there is none. It loads
+// every lease, not only that key's, to reject a folder that belongs to another fleet.
+func (d Dir) existingID(api *client.Client, keyName string) (id string, _ error) {
+	names, err := d.Names()
+	if err != nil {
+		return "", err
+	}
+	for _, name := range names {
+		lease, err := d.loadLease(api, name)
+		if err != nil {
+			return "", err
+		}
+		if name == keyName {
+			id = accessKeyID(lease)
+		}
+	}
+	return id, nil
 }
 
 // List returns the access keys without their secrets, sorted by name.
@@ -289,6 +299,7 @@ func (d Dir) Revoke(ctx context.Context, api *client.Client, name string) error 
 		return err
 	}
 
+	// Package credentials stores this hidden file beside the credential.
 	trust := filepath.Join(string(d), "."+name+leaseFileSuffix+".trust")
 	return errors.Join(removeIfPresent(trust), removeIfPresent(d.leasePath(name)))
 }

@@ -52,22 +52,30 @@ func (r *Ring) Ready(ctx context.Context) error {
 
 // probe tries the key that worked last, and then the others.
 func (r *Ring) probe(ctx context.Context) error {
-	files, err := os.ReadDir(string(r.Dir))
+	files, listErr := os.ReadDir(string(r.Dir)) // if this fails, the last key may still work
 	ids := []string{r.probeKey}
 	for _, f := range files {
 		ids = append(ids, strings.TrimSuffix(f.Name(), secretFileSuffix))
 	}
 
-	err = cmp.Or(err, errors.New("the gateway has no access key"))
+	lastErr := cmp.Or(listErr, errors.New("the gateway has no access key"))
 	for _, id := range ids {
-		if key, _ := r.Find(id); key != nil { // Find logs a key that cannot be read
-			if err = key.Check(ctx); err == nil || ctx.Err() != nil {
-				r.probeKey = id
-				break
-			}
+		key, _ := r.Find(id) // Find logs a key that cannot be read
+		if key == nil {
+			continue
+		}
+
+		lastErr = key.Check(ctx)
+		if lastErr == nil {
+			r.probeKey = id
+			return nil
+		}
+		if ctx.Err() != nil {
+			r.probeKey = id // time is up, so the next probe starts with this key
+			return lastErr
 		}
 	}
-	return err
+	return lastErr
 }
 
 // Find looks up an access key by ID. It is a Finder.
@@ -97,8 +105,11 @@ func (r *Ring) load(id string) (*Key, error) {
 
 	path := r.Dir.leasePath(file.Name)
 	lease, err := identity.LoadCredential(path)
-	if err != nil || accessKeyID(lease) != id {
+	if err != nil {
 		return nil, err
+	}
+	if accessKeyID(lease) != id {
+		return nil, nil // the secret is left over from an earlier lease with the same name
 	}
 
 	// Forget the keys that have been removed.

@@ -199,7 +199,7 @@ func reportUnreachable(w http.ResponseWriter, _ *http.Request, err error) {
 
 // tunnel serves a CONNECT request.
 func (g *awsGuard) tunnel(w http.ResponseWriter, r *http.Request) {
-	far, answers, err := g.dial(r)
+	far, proxyResponds, err := g.dial(r)
 	if err != nil {
 		reportUnreachable(w, r, err)
 		return
@@ -211,14 +211,19 @@ func (g *awsGuard) tunnel(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 
-	// Either side sees a failure to copy as a closed connection.
+	// Both connections must be closed before the wait, or the goroutine below could block forever.
+	// That is why far is closed here again.
 	var copying sync.WaitGroup
 	defer copying.Wait()
 	defer near.Close()
 	defer far.Close()
-	defer context.AfterFunc(r.Context(), func() { _ = far.Close() })()
 
-	if !answers {
+	// The HTTP server does not close hijacked connections, so end the tunnel when the guard cancels its context.
+	stop := context.AfterFunc(r.Context(), func() { _ = far.Close() })
+	defer stop()
+
+	// Either side sees a failure to copy as a closed connection.
+	if !proxyResponds {
 		_, _ = io.WriteString(near, "HTTP/1.1 200 OK\r\n\r\n")
 	}
 	copying.Go(func() {
@@ -232,31 +237,52 @@ func (g *awsGuard) tunnel(w http.ResponseWriter, r *http.Request) {
 	_, _ = io.Copy(near, far)
 }
 
-// dial connects to the target of a CONNECT request. answers is true if the request was
+// dial connects to the target of a CONNECT request. proxyResponds is true if the request was
 // forwarded to the user's HTTP proxy, whose CONNECT response is then the first data on conn.
-func (g *awsGuard) dial(r *http.Request) (conn net.Conn, answers bool, _ error) {
+func (g *awsGuard) dial(r *http.Request) (conn net.Conn, proxyResponds bool, _ error) {
 	ctx, cancel := context.WithTimeout(r.Context(), guardDialTimeout)
 	defer cancel()
 
 	via, err := g.upstream(&url.URL{Scheme: "https", Host: r.URL.Host})
+	if err != nil {
+		return nil, false, err
+	}
+
 	switch {
-	case err != nil:
 	case via == nil:
 		conn, err = new(net.Dialer).DialContext(ctx, "tcp", r.URL.Host)
-		return conn, false, err
-	case via.Scheme == "http":
-		conn, err = new(net.Dialer).DialContext(ctx, "tcp", net.JoinHostPort(via.Hostname(), cmp.Or(via.Port(), "80")))
-	case via.Scheme == "https":
-		conn, err = new(tls.Dialer).DialContext(ctx, "tcp", net.JoinHostPort(via.Hostname(), cmp.Or(via.Port(), "443")))
+	case via.Scheme == "http" || via.Scheme == "https":
+		conn, err = forwardConnect(ctx, via, r)
+		proxyResponds = true
 	default:
-		var socks proxy.Dialer
-		if socks, err = proxy.FromURL(via, proxy.Direct); err == nil {
-			conn, err = socks.(proxy.ContextDialer).DialContext(ctx, "tcp", r.URL.Host)
-		}
-		return conn, false, err
+		conn, err = dialSOCKS(ctx, via, r.URL.Host)
 	}
 	if err != nil {
 		return nil, false, err
+	}
+	return conn, proxyResponds, nil
+}
+
+func dialSOCKS(ctx context.Context, via *url.URL, address string) (net.Conn, error) {
+	socks, err := proxy.FromURL(via, proxy.Direct)
+	if err != nil {
+		return nil, err
+	}
+	return socks.(proxy.ContextDialer).DialContext(ctx, "tcp", address)
+}
+
+// forwardConnect sends a CONNECT request to the user's HTTP proxy. It does not read the response.
+func forwardConnect(ctx context.Context, via *url.URL, r *http.Request) (net.Conn, error) {
+	var dialer proxy.ContextDialer = new(net.Dialer)
+	defaultPort := "80"
+	if via.Scheme == "https" {
+		dialer = new(tls.Dialer)
+		defaultPort = "443"
+	}
+	address := net.JoinHostPort(via.Hostname(), cmp.Or(via.Port(), defaultPort))
+	conn, err := dialer.DialContext(ctx, "tcp", address)
+	if err != nil {
+		return nil, err
 	}
 
 	request := &http.Request{
@@ -271,7 +297,7 @@ func (g *awsGuard) dial(r *http.Request) (conn net.Conn, answers bool, _ error) 
 	}
 	if err := request.Write(conn); err != nil {
 		_ = conn.Close() // the write error is the cause
-		return nil, false, err
+		return nil, err
 	}
-	return conn, true, nil
+	return conn, nil
 }

@@ -34,17 +34,8 @@ func (c *Channel) Serve(w http.ResponseWriter, r *http.Request, redeem func(toke
 	defer socket.CloseNow()
 	socket.SetReadLimit(headerSize + MaxPayload)
 
-	ctx, cancel := context.WithTimeout(c.ctx, tokenTimeout)
-	kind, first, err := socket.Read(ctx)
-	// A reconnecting plugin can retransmit input before it sends the token. Skipping that input is
-	// safe, because the plugin sends it again.
-	for skipped := 0; err == nil && kind == websocket.MessageBinary && skipped < maxBeforeToken; skipped++ {
-		kind, first, err = socket.Read(ctx)
-	}
-	cancel()
-
-	var hello struct{ TokenValue string }
-	if err != nil || json.Unmarshal(first, &hello) != nil || !redeem(hello.TokenValue) {
+	token, err := c.readToken(socket)
+	if err != nil || !redeem(token) {
 		_ = socket.Close(websocket.StatusPolicyViolation, "invalid or expired token") // the client may have left
 		return
 	}
@@ -53,7 +44,7 @@ func (c *Channel) Serve(w http.ResponseWriter, r *http.Request, redeem func(toke
 	}
 
 	// The connection outlives the channel's context, so that Finish can report why that ended.
-	ctx = context.WithoutCancel(c.ctx)
+	ctx := context.WithoutCancel(c.ctx)
 	var writer sync.WaitGroup
 	defer writer.Wait()
 	defer c.detach(socket)
@@ -64,16 +55,41 @@ func (c *Channel) Serve(w http.ResponseWriter, r *http.Request, redeem func(toke
 			return
 		}
 		if err := c.receive(b); err != nil {
-			c.abort(err)
+			c.abort(err) // keep reading: the connection must stay open for the message from Finish
 		}
 	}
 }
 
+// readToken reads the message with which a client authenticates a new connection.
+func (c *Channel) readToken(socket *websocket.Conn) (string, error) {
+	ctx, cancel := context.WithTimeout(c.ctx, tokenTimeout)
+	defer cancel()
+
+	for skipped := 0; ; skipped++ {
+		kind, b, err := socket.Read(ctx)
+		if err != nil {
+			return "", err
+		}
+		// A reconnecting plugin can retransmit input before it sends the token. Skipping that input is
+		// safe, because the plugin sends it again.
+		if kind == websocket.MessageBinary && skipped < maxBeforeToken {
+			continue
+		}
+
+		var hello struct{ TokenValue string }
+		err = json.Unmarshal(b, &hello)
+		return hello.TokenValue, err
+	}
+}
+
+// attach makes socket the channel's connection, and closes the previous one. It returns false if
+// the session cannot continue.
 func (c *Channel) attach(socket *websocket.Conn) bool {
 	c.mu.Lock()
 	old := c.socket
 	switch {
 	case c.farewell != nil:
+		// The session has already ended, so there is nothing to abort.
 	case c.state != Connecting && !c.open:
 		c.abort(errors.New("the connection broke during the handshake"))
 	case len(c.unacknowledged) >= 2*window:

@@ -59,13 +59,17 @@ func List(ctx context.Context, c *call.Call, k *Kind, contents bool) ([]fleet.De
 // none is silently omitted.
 func ListParsed[T any](ctx context.Context, c *call.Call, k *Kind, parse func(*fleet.DefinitionView) (T, error)) ([]T, error) {
 	stored, err := List(ctx, c, k, true)
+	if err != nil {
+		return nil, err
+	}
+
 	all := make([]T, len(stored))
 	for i := range stored {
 		if all[i], err = parse(&stored[i]); err != nil {
 			return nil, err
 		}
 	}
-	return all, err
+	return all, nil
 }
 
 // NameOf returns the name of the definition with an ID or ARN. It may have been removed since.
@@ -81,9 +85,12 @@ func NameOf(ctx context.Context, c *call.Call, k *Kind, id string) (string, erro
 	}
 
 	all, err := List(ctx, c, k, false)
+	if err != nil {
+		return "", err
+	}
 	i := slices.IndexFunc(all, func(v fleet.DefinitionView) bool { return k.ID(v.Name) == id })
 	if i < 0 {
-		return "", cmp.Or(err, k.NotFound(id))
+		return "", k.NotFound(id)
 	}
 	c.Objects.Learn(id, all[i].Name)
 	return all[i].Name, nil
@@ -107,12 +114,15 @@ func Find(ctx context.Context, c *call.Call, k *Kind, id string) (*fleet.Definit
 	}
 
 	newest, err := definitions.Newest(ctx, c.API, k.Type, true, names...)
+	if err != nil {
+		return nil, err
+	}
 	for _, name := range names {
 		if v, found := newest[name]; found && !v.Removed {
 			return &v, nil
 		}
 	}
-	return nil, cmp.Or(err, k.NotFound(id))
+	return nil, k.NotFound(id)
 }
 
 // A Change is what an operation does to a definition. Without Content, it creates no version.
@@ -302,19 +312,29 @@ func Define(
 		return old, nil
 	}
 
-	_, err := c.API.Define(ctx, k.Type, []client.Change{ch.Change})
-	rejected := fleet.KindOf(err) == fleet.Conflict || fleet.KindOf(err) == fleet.Invalid
-	// Voters below feature level 5 have no annotations.
-	if rejected && len(old.Annotations) == 0 && ch.dropOptional() {
-		_, err = c.API.Define(ctx, k.Type, []client.Change{ch.Change})
-	}
-	if fleet.KindOf(err) == fleet.Conflict {
-		return nil, fmt.Errorf("%w: %w", ErrEditConflict, err)
-	}
-	if err != nil {
+	if err := ch.commit(ctx, c.API, k, old); err != nil {
 		return nil, err
 	}
 	return ch.appliedTo(*old, c.API), nil
+}
+
+// commit sends the change to the fleet. It can remove optional annotations from ch.
+func (ch *Change) commit(ctx context.Context, api *client.Client, k *Kind, old *fleet.DefinitionView) error {
+	_, err := api.Define(ctx, k.Type, []client.Change{ch.Change})
+
+	// Voters below feature level 5 reject annotations. That can be the cause only if the definition
+	// has none yet. In that case, try again without them, unless the client asked for one.
+	rejected := fleet.KindOf(err) == fleet.Conflict || fleet.KindOf(err) == fleet.Invalid
+	if rejected && len(old.Annotations) == 0 {
+		if dropped := ch.dropOptional(); dropped {
+			_, err = api.Define(ctx, k.Type, []client.Change{ch.Change})
+		}
+	}
+
+	if fleet.KindOf(err) == fleet.Conflict {
+		return fmt.Errorf("%w: %w", ErrEditConflict, err)
+	}
+	return err
 }
 
 func (ch *Change) omitUnchangedAnnotations(old *fleet.DefinitionView) {
