@@ -115,6 +115,14 @@ func (s *Service) describeSessions(
 		}
 	}
 
+	return s.sessionPage(ctx, c, q, after)
+}
+
+// sessionPage returns the matching sessions that follow a cursor. The voters apply only some of the
+// filters, so it reads ever larger batches until the page is full.
+func (s *Service) sessionPage(
+	ctx context.Context, c *call.Call, q *sessionQuery, after sessionCursor,
+) (*model.DescribeSessionsResponse, error) {
 	response := new(model.DescribeSessionsResponse)
 	size := c.PageSize()
 	for limit := size + 10; limit <= maxSessionScan; limit *= 2 {
@@ -126,10 +134,11 @@ func (s *Service) describeSessions(
 		slices.SortFunc(views, func(a, b sessions.View) int { return sessionCursorOf(a).compare(sessionCursorOf(b)) })
 		for _, v := range views {
 			if after.id != "" && sessionCursorOf(v).compare(after) <= 0 {
-				continue
+				continue // an earlier batch or page covered it
 			}
 			if session := s.sessionOf(v); q.matches(&session, v.Person) {
 				if len(response.Sessions) == size {
+					// This session starts the next page.
 					response.NextToken = after.String()
 					return response, nil
 				}
@@ -151,30 +160,21 @@ func (s *Service) describeSessions(
 func sessionCandidates(
 	ctx context.Context, c *call.Call, q *sessionQuery, after sessionCursor, limit int,
 ) (views []sessions.View, more bool, _ error) {
-	// The voters compare whole seconds, so these bounds are wider than the query's.
-	var filter sessions.Filter
-	until := q.until
-	if after.id != "" {
-		until = time.Unix(0, after.began)
-	}
-	if !until.IsZero() {
-		filter.Until = until.Add(time.Second).UTC().Format(time.RFC3339)
-	}
-	if q.since.Unix() > 0 {
-		filter.Since = q.since.Add(-time.Second).UTC().Format(time.RFC3339)
-	}
-
+	filter := q.periodAfter(after)
 	for _, f := range q.equal {
 		switch f.Key {
 		case "SessionId":
 			v, err := sessionByID(ctx, c, f.Value, true)
-			if v == nil {
+			if err != nil {
 				return nil, false, err
+			}
+			if v == nil {
+				return nil, false, nil
 			}
 			return []sessions.View{*v}, false, nil
 		case "Target":
 			if _, invalid := fleet.ParseNodeID(f.Value); invalid != nil {
-				return nil, false, nil
+				return nil, false, nil // SSM identifies targets only by ID
 			}
 			filter.Host = f.Value
 		case "Owner":
@@ -191,10 +191,27 @@ func sessionCandidates(
 	} else {
 		views, err = sessionReader(c).List(ctx, summaries, commands, limit)
 	}
-	if filter.Host != "" && awserr.KindOf(err) == fleet.NotFound {
-		err = nil
+	unknownHost := filter.Host != "" && awserr.KindOf(err) == fleet.NotFound // it has no sessions
+	if err != nil && !unknownHost {
+		return nil, false, err
 	}
-	return views, !q.active && len(views) == limit, err
+	return views, !q.active && len(views) == limit, nil
+}
+
+// periodAfter returns a filter for the part of the query's period that follows a cursor. The voters
+// compare whole seconds, so its bounds are wider than the query's.
+func (q *sessionQuery) periodAfter(after sessionCursor) (filter sessions.Filter) {
+	until := q.until
+	if after.id != "" {
+		until = time.Unix(0, after.began)
+	}
+	if !until.IsZero() {
+		filter.Until = until.Add(time.Second).UTC().Format(time.RFC3339)
+	}
+	if q.since.Unix() > 0 {
+		filter.Since = q.since.Add(-time.Second).UTC().Format(time.RFC3339)
+	}
+	return filter
 }
 
 func (s *Service) sessionOf(v sessions.View) model.Session {

@@ -39,37 +39,50 @@ func (s *liveSession) run(ctx context.Context, abort context.CancelCauseFunc, re
 		remote.Close() // interrupts everything that waits for the host
 	})
 
+	err := s.relay(ctx, abort, remote, &tasks)
+
+	// If the session was aborted, err is only a consequence of that.
+	cause := cmp.Or(context.Cause(ctx), err)
+	s.channel.Finish(s.id, closingReason(cause)) // ends ctx
+}
+
+// relay connects to the host and the plugin, and passes data between them until the session ends.
+func (s *liveSession) relay(ctx context.Context, abort context.CancelCauseFunc, remote *sessions.Session, tasks *sync.WaitGroup) error {
 	host, err := remote.Client(ctx, abort)
-	if err == nil {
-		tasks.Go(func() {
-			_ = host.Wait() // returns an error even after a normal close
-			if s.channel.State() != datachannel.Connecting && !s.plan.Multiplexed() {
-				// Allow time to deliver the remaining output, which says why the host closed the session.
-				sleep.For(ctx, sessionConnectTimeout)
-			}
-			abort(errSessionClosed)
-		})
-		err = s.channel.Open(s.plan.Handshake)
+	if err != nil {
+		return err
 	}
+	tasks.Go(func() {
+		_ = host.Wait() // returns an error even after a normal close
+		if s.channel.State() != datachannel.Connecting && !s.plan.Multiplexed() {
+			// Allow time to deliver the remaining output, which says why the host closed the session.
+			sleep.For(ctx, sessionConnectTimeout)
+		}
+		abort(errSessionClosed)
+	})
 
+	if err := s.channel.Open(s.plan.Handshake); err != nil {
+		return err
+	}
 	switch {
-	case err != nil:
 	case s.plan.Multiplexed():
-		err = s.forwardAll(ctx, host, &tasks)
+		return s.forwardAll(ctx, host, tasks)
 	case s.plan.address != "":
-		err = s.forward(ctx, host, s.channel, &tasks)
+		return s.forward(ctx, host, s.channel, tasks)
 	default:
-		err = s.runProgram(ctx, abort, host, &tasks)
+		return s.runProgram(ctx, abort, host, tasks)
 	}
+}
 
-	reason := ""
-	switch err = cmp.Or(context.Cause(ctx), err); {
-	case errors.Is(err, context.Canceled):
-		reason = "the gateway has stopped"
-	case err != nil && !errors.Is(err, datachannel.ErrTerminated):
-		reason = operator.Escape(err.Error())
+// closingReason returns the text that the plugin prints. It is empty if the session ended normally.
+func closingReason(cause error) string {
+	switch {
+	case errors.Is(cause, context.Canceled):
+		return "the gateway has stopped"
+	case cause == nil, errors.Is(cause, datachannel.ErrTerminated):
+		return ""
 	}
-	s.channel.Finish(s.id, reason) // ends ctx
+	return operator.Escape(cause.Error())
 }
 
 // runProgram runs the shell or command. The plugin always exits with 0, so a command's failure

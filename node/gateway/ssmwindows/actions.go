@@ -56,16 +56,25 @@ func (a taskAction) deliverySeconds() int {
 	return min(shapes.ValueOr(runCommandOf(a.Invocation).TimeoutSeconds, 0), int(window.MaxDuration/time.Second))
 }
 
-// effect returns a comparison key: two actions have the same key if they make task t behave the same.
-func (a taskAction) effect(t *fleet.WindowTask) [4]any {
+// An actionEffect is a comparison key. Actions with equal effects make a task behave the same.
+type actionEffect struct {
+	name, selector  string
+	follows         bool
+	deliverySeconds int
+}
+
+// effect returns what an action means for task t.
+func (a taskAction) effect(t *fleet.WindowTask) actionEffect {
 	name, selector, follows := a.target()
 	if t.Patch != "" {
-		selector = ""
+		selector = "" // a patch task does not store its document's version
 	}
-	if runCommandOf(a.Invocation).DocumentVersion == "" || definition.BuiltIn(name) { // this also describes a pinned task
+
+	// Such an action fits both a pinned task and one that follows its document, so the task decides.
+	if runCommandOf(a.Invocation).DocumentVersion == "" || definition.BuiltIn(name) {
 		follows = follows && t.FollowDocuments
 	}
-	return [4]any{name, selector, follows, a.deliverySeconds()}
+	return actionEffect{name: name, selector: selector, follows: follows, deliverySeconds: a.deliverySeconds()}
 }
 
 // runCommandOf returns the Run Command options of a task, which are empty if it has none.
@@ -97,8 +106,50 @@ func describeAction(d *ssmTask, t *fleet.WindowTask, sent taskAction) {
 		parameters[t.TargetParameter] = []string{sent.Host}
 	}
 
+	action := plainAction(t, reference)
+	if sent.effect(t) == action.effect(t) {
+		action = sent
+	}
+
+	d.TaskArn = action.TaskArn
+	d.TaskInvocationParameters = shapes.Convert[*model.MaintenanceWindowTaskInvocationParameters](action.Invocation)
+	run := runCommandOf(d.TaskInvocationParameters)
+	run.Parameters = nil // they come only from t, because sent can be forged
+	pin, pinned := t.Pinned[t.Document]
+	if pinned && run.DocumentHash != "" && !strings.EqualFold(run.DocumentHash, pin.SHA256) {
+		// The hash is stale, because the fleet CLI has since pinned different content.
+		run.DocumentHash, run.DocumentHashType = "", ""
+	}
+
+	switch {
+	case len(parameters) == 0: // do not add options just to hold an empty map
+	case action.Legacy:
+		d.TaskParameters = legacyParameters(parameters)
+	default:
+		run.Parameters = parameters
+		d.TaskInvocationParameters = cmp.Or(d.TaskInvocationParameters, new(model.MaintenanceWindowTaskInvocationParameters))
+		d.TaskInvocationParameters.RunCommand = run
+	}
+
+	options := d.TaskInvocationParameters
+	if options == nil {
+		return
+	}
+
+	// So far, the options are those of RUN_COMMAND, whatever the task's type. See asRunCommand.
+	if t.Runbook != "" {
+		options.Automation = shapes.Convert[*model.MaintenanceWindowAutomationParameters](options.RunCommand)
+		options.RunCommand = nil
+	} else {
+		options.Automation = nil
+	}
+}
+
+// plainAction derives an action from the stored task alone. reference names its document.
+func plainAction(t *fleet.WindowTask, reference string) taskAction {
+	action := taskAction{TaskArn: reference}
 	run := new(model.MaintenanceWindowRunCommandParameters)
-	action := taskAction{TaskArn: reference, Invocation: &model.MaintenanceWindowTaskInvocationParameters{RunCommand: run}}
+
 	name, selector := fleet.CutSelector(reference)
 	follows := t.FollowDocuments && (selector == "" || followsDocument(selector))
 	if objects.IsVersionNumber(selector) || follows {
@@ -109,41 +160,41 @@ func describeAction(d *ssmTask, t *fleet.WindowTask, sent taskAction) {
 		run.TimeoutSeconds = new(int(window.Delivery(t) / time.Second))
 	}
 
-	if sent.effect(t) == action.effect(t) {
-		action = sent
-	} else if run.DocumentVersion == "" && run.TimeoutSeconds == nil {
-		action.Invocation = nil
+	if run.DocumentVersion != "" || run.TimeoutSeconds != nil {
+		action.Invocation = &model.MaintenanceWindowTaskInvocationParameters{RunCommand: run}
 	}
-
-	d.TaskArn = action.TaskArn
-	d.TaskInvocationParameters = shapes.Convert[*model.MaintenanceWindowTaskInvocationParameters](action.Invocation)
-	run = runCommandOf(d.TaskInvocationParameters)
-	run.Parameters = nil // they come only from t, because sent can be forged
-	pin, pinned := t.Pinned[t.Document]
-	if pinned && run.DocumentHash != "" && !strings.EqualFold(run.DocumentHash, pin.SHA256) {
-		// The hash is stale, because the fleet CLI has since pinned different content.
-		run.DocumentHash, run.DocumentHashType = "", ""
-	}
-
-	switch {
-	case len(parameters) == 0:
-	case action.Legacy:
-		d.TaskParameters = legacyParameters(parameters)
-	default:
-		run.Parameters = parameters
-		d.TaskInvocationParameters = cmp.Or(d.TaskInvocationParameters, new(model.MaintenanceWindowTaskInvocationParameters))
-		d.TaskInvocationParameters.RunCommand = run
-	}
-
-	if p := d.TaskInvocationParameters; p != nil && t.Runbook != "" {
-		p.Automation = shapes.Convert[*model.MaintenanceWindowAutomationParameters](p.RunCommand)
-		p.RunCommand = nil
-	} else if p != nil {
-		p.Automation = nil
-	}
+	return action
 }
 
-// setAction makes a task run what a description says, and pins its documents.
+// splitAction validates a result of asRunCommand, and returns copies of its action and its parameters.
+func splitAction(d *ssmTask) (taskAction, map[string][]string, error) {
+	run := runCommandOf(d.TaskInvocationParameters)
+	if len(run.Parameters) > 0 && len(d.TaskParameters) > 0 {
+		return taskAction{}, nil, awsjson.Invalidf("specify parameters in either TaskInvocationParameters or TaskParameters")
+	}
+	parameters := map[string][]string{}
+	maps.Copy(parameters, run.Parameters)
+	for name, p := range d.TaskParameters {
+		parameters[name] = append([]string{}, p.Values...)
+	}
+
+	action := taskAction{
+		TaskArn:    d.TaskArn,
+		Invocation: shapes.Convert[*model.MaintenanceWindowTaskInvocationParameters](d.TaskInvocationParameters),
+		Legacy:     len(d.TaskParameters) > 0,
+	}
+	runCommandOf(action.Invocation).Parameters = nil
+
+	name, _, _ := action.target()
+	twoVersions := strings.Contains(objects.Document.WithoutARN(d.TaskArn), ":") && run.DocumentVersion != ""
+	if name == "" || twoVersions {
+		return taskAction{}, nil, awsjson.Invalidf("TaskArn must name a document, with a version only if there is no DocumentVersion")
+	}
+	return action, parameters, nil
+}
+
+// setAction changes what t runs from the description old to the description to, and pins its
+// documents. It returns the action to store in the task's annotation.
 func setAction(ctx context.Context, c *call.Call, t *fleet.WindowTask, old, to *ssmTask) (none taskAction, err error) {
 	old, err = asRunCommand(old)
 	if err != nil {
@@ -154,39 +205,26 @@ func setAction(ctx context.Context, c *call.Call, t *fleet.WindowTask, old, to *
 		return none, err
 	}
 
-	run, was := runCommandOf(to.TaskInvocationParameters), runCommandOf(old.TaskInvocationParameters)
-	if len(run.Parameters) > 0 && len(to.TaskParameters) > 0 {
-		return none, awsjson.Invalidf("specify parameters in either TaskInvocationParameters or TaskParameters")
-	}
-
-	stored := *t
-	t.Parameters = map[string][]string{}
-	maps.Copy(t.Parameters, run.Parameters)
-	for name, p := range to.TaskParameters {
-		t.Parameters[name] = append([]string{}, p.Values...)
-	}
-
-	action := taskAction{
-		TaskArn:    to.TaskArn,
-		Invocation: shapes.Convert[*model.MaintenanceWindowTaskInvocationParameters](to.TaskInvocationParameters),
-		Legacy:     len(to.TaskParameters) > 0,
-	}
-	runCommandOf(action.Invocation).Parameters = nil
-	name, selector, follows := action.target()
-	twoVersions := strings.Contains(objects.Document.WithoutARN(to.TaskArn), ":") && run.DocumentVersion != ""
-	if name == "" || twoVersions {
-		return none, awsjson.Invalidf("TaskArn must name a document, with a version only if there is no DocumentVersion")
-	}
-	_, before := runspec.CommandOf(&stored)
-	if err := runspec.CheckParameterReferences(name, t.Parameters, before); err != nil {
+	action, parameters, err := splitAction(to)
+	if err != nil {
 		return none, err
 	}
+	name, selector, follows := action.target()
+
+	stored := *t
+	_, oldParameters := runspec.CommandOf(&stored)
+	if err := runspec.CheckParameterReferences(name, parameters, oldParameters); err != nil {
+		return none, err
+	}
+	t.Parameters = parameters
 
 	// Another spelling of the same document must not remove its pin.
+	run, oldRun := runCommandOf(to.TaskInvocationParameters), runCommandOf(old.TaskInvocationParameters)
 	otherDocument := objects.Document.WithoutARN(to.TaskArn) != objects.Document.WithoutARN(old.TaskArn)
-	if otherDocument || run.DocumentVersion != was.DocumentVersion || run.DocumentHash != was.DocumentHash {
+	if otherDocument || run.DocumentVersion != oldRun.DocumentVersion || run.DocumentHash != oldRun.DocumentHash {
 		t.FollowDocuments = follows && (name == runspec.NestingDocument || !definition.BuiltIn(name))
 	}
+
 	if to.TaskType == typeAutomation {
 		action.Host, err = setRunbook(t, strings.TrimSuffix(name+":"+selector, ":"))
 	} else {
@@ -196,9 +234,10 @@ func setAction(ctx context.Context, c *call.Call, t *fleet.WindowTask, old, to *
 		return none, err
 	}
 
+	// An unchanged timeout keeps its stored spelling, such as "1h".
 	if seconds := action.deliverySeconds(); seconds == 0 {
 		t.DeliverWithin = ""
-	} else if seconds != shapes.ValueOr(was.TimeoutSeconds, 0) {
+	} else if seconds != shapes.ValueOr(oldRun.TimeoutSeconds, 0) {
 		t.DeliverWithin = strconv.Itoa(seconds) + "s"
 	}
 

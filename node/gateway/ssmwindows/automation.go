@@ -81,10 +81,9 @@ func setRunbook(t *fleet.WindowTask, reference string) (placeholder string, _ er
 	return placeholder, nil
 }
 
-// checkTargetless validates a task that runs once instead of per host. It rejects targets and
-// rate control in the request, and clears any rate control left from when the task had
-// targets.
-func checkTargetless(c *call.Call, to *ssmTask) error {
+// dropRateControl is for a task that runs once instead of per host. It clears any rate control left
+// from when the task had targets, and rejects targets and rate control in the request.
+func dropRateControl(c *call.Call, to *ssmTask) error {
 	if len(to.Targets) > 0 {
 		return awserr.Unsupported("an %s task with Targets whose runbook does not get their IDs", typeAutomation).
 			WithHint("set one parameter to %s, or remove Targets to run the runbook once", runspec.ResourcePlaceholder)

@@ -132,10 +132,17 @@ func cancelWindowRun(
 	ctx context.Context, c *call.Call, req *model.CancelMaintenanceWindowExecutionRequest,
 ) (*model.CancelMaintenanceWindowExecutionResult, error) {
 	r, err := findWindowRun(ctx, c, req.WindowExecutionId)
-	if err == nil && !r.Status.Final() && r.StoppedBy == "" {
-		_, err = c.API.SignalExecution(ctx, fleet.SignalExecutionRequest{Action: fleet.SignalStop, ExecutionId: r.ExecutionId})
+	if err != nil {
+		return nil, windowError(err)
 	}
-	return &model.CancelMaintenanceWindowExecutionResult{WindowExecutionId: req.WindowExecutionId}, windowError(err)
+
+	if !r.Status.Final() && r.StoppedBy == "" {
+		stop := fleet.SignalExecutionRequest{Action: fleet.SignalStop, ExecutionId: r.ExecutionId}
+		if _, err := c.API.SignalExecution(ctx, stop); err != nil {
+			return nil, windowError(err)
+		}
+	}
+	return &model.CancelMaintenanceWindowExecutionResult{WindowExecutionId: req.WindowExecutionId}, nil
 }
 
 // A taskExecution is one task of a run.
@@ -165,27 +172,9 @@ func windowRunTasks(ctx context.Context, c *call.Call, id string) (*fleet.Execut
 		return nil, nil, err
 	}
 
-	found, err := c.API.Definitions(ctx, fleet.DescribeDefinitionsRequest{
-		Type:     fleet.WindowType,
-		Names:    []string{fmt.Sprintf("%s:%d", r.Name, max(r.Version, 1))},
-		Contents: true,
-	})
+	all, err := plannedTasks(ctx, c, r)
 	if err != nil {
-		if awserr.KindOf(err) != fleet.Denied { // the operator who started a run can read it, but not always its window
-			return nil, nil, err
-		}
-		found = new(fleet.DescribeDefinitionsResult)
-	}
-
-	var all []taskExecution
-	if len(found.Definitions) == 1 && found.Definitions[0].Version == r.Version && !found.Definitions[0].Removed {
-		w, err := parseStoredWindow(&found.Definitions[0])
-		if err != nil {
-			return nil, nil, err
-		}
-		all = operator.Map(windows.OrderedTasks(w.Window), func(t fleet.WindowTask) taskExecution {
-			return taskExecution{run: r, name: t.Name, task: &t}
-		})
+		return nil, nil, err
 	}
 
 	for _, step := range r.Steps {
@@ -199,6 +188,33 @@ func windowRunTasks(ctx context.Context, c *call.Call, id string) (*fleet.Execut
 
 	// Once the run has ended, a task without steps will never start.
 	return r, slices.DeleteFunc(all, func(t taskExecution) bool { return t.steps == nil && r.Status.Final() }), nil
+}
+
+// plannedTasks returns the tasks of the window's version that a run uses, without their steps. It
+// returns none if that version is no longer stored, or if the caller cannot read it.
+func plannedTasks(ctx context.Context, c *call.Call, r *fleet.ExecutionView) ([]taskExecution, error) {
+	found, err := c.API.Definitions(ctx, fleet.DescribeDefinitionsRequest{
+		Type:     fleet.WindowType,
+		Names:    []string{fmt.Sprintf("%s:%d", r.Name, max(r.Version, 1))},
+		Contents: true,
+	})
+	if awserr.KindOf(err) == fleet.Denied { // the operator who started a run can read it, but not always its window
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	if len(found.Definitions) != 1 || found.Definitions[0].Version != r.Version || found.Definitions[0].Removed {
+		return nil, nil
+	}
+
+	w, err := parseStoredWindow(&found.Definitions[0])
+	if err != nil {
+		return nil, err
+	}
+	return operator.Map(windows.OrderedTasks(w.Window), func(t fleet.WindowTask) taskExecution {
+		return taskExecution{run: r, name: t.Name, task: &t}
+	}), nil
 }
 
 func findWindowRunTask(ctx context.Context, c *call.Call, run, id string) (*taskExecution, error) {
@@ -225,10 +241,9 @@ func getWindowRun(
 	return result, nil
 }
 
-func (t *taskExecution) describe() *model.GetMaintenanceWindowExecutionTaskResult {
-	d := &model.GetMaintenanceWindowExecutionTaskResult{WindowExecutionId: t.run.ExecutionId, TaskExecutionId: t.id(), Type: t.taskType()}
+// status combines the statuses of a task's steps: the canaries, then each round of the other hosts.
+func (t *taskExecution) status() fleet.ExecutionStatus {
 	status := fleet.ExecutionPending
-	summary := ""
 	for _, step := range t.steps {
 		laterRoundEnded := step.Round > 1 && step.Status.Final()
 		noWorse := step.Status == fleet.ExecutionSuccess || status == fleet.ExecutionFailed
@@ -240,17 +255,36 @@ func (t *taskExecution) describe() *model.GetMaintenanceWindowExecutionTaskResul
 		default:
 			status = step.Status
 		}
+	}
+	return status
+}
 
+// summary joins the summaries of a task's steps, as in "canaries: A; others: B; round 2: C".
+func (t *taskExecution) summary() string {
+	summary := ""
+	for _, step := range t.steps {
 		if step.Round > 1 {
 			summary += fmt.Sprintf("; round %d: ", step.Round)
 		} else if summary != "" {
 			summary = "canaries: " + summary + "; others: "
 		}
 		summary += windows.StepSummary(&step)
+	}
+	return summary
+}
+
+func (t *taskExecution) describe() *model.GetMaintenanceWindowExecutionTaskResult {
+	status := t.status()
+	d := &model.GetMaintenanceWindowExecutionTaskResult{
+		WindowExecutionId: t.run.ExecutionId,
+		TaskExecutionId:   t.id(),
+		Type:              t.taskType(),
+		Status:            ssmStatus(status),
+		StatusDetails:     statusDetails(status, t.summary()),
+	}
+	for _, step := range t.steps {
 		d.StartTime = cmp.Or(d.StartTime, shapes.TimeOf(step.Started))
 	}
-	d.Status = ssmStatus(status)
-	d.StatusDetails = statusDetails(status, summary)
 
 	if t.task != nil {
 		reference, parameters := runspec.CommandOf(t.task)

@@ -62,12 +62,14 @@ func timeRange(filters []model.MaintenanceWindowFilter, prefix string) (after, b
 // windowHosts returns the hosts that SSM's targets select now.
 func windowHosts(ctx context.Context, c *call.Call, sent []ssm.Target) ([]fleet.NodeView, error) {
 	t, err := targeting.FromSSM(sent)
-	if err == nil && targeting.UsesResourceGroup(sent) {
-		_, err = windows.ResolveTarget(ctx, c.API, &t)
-		t.Nodes = operator.Map(t.InstanceIds, func(id fleet.NodeID) string { return string(id) })
-	}
 	if err != nil {
 		return nil, err
+	}
+	if targeting.UsesResourceGroup(sent) {
+		if _, err := windows.ResolveTarget(ctx, c.API, &t); err != nil {
+			return nil, err
+		}
+		t.Nodes = operator.Map(t.InstanceIds, func(id fleet.NodeID) string { return string(id) })
 	}
 	return targets.Describe(ctx, c.API, fleet.DescribeNodesRequest{Nodes: t.Nodes, Labels: t.Labels, Brief: true})
 }
@@ -76,7 +78,11 @@ func windowHosts(ctx context.Context, c *call.Call, sent []ssm.Target) ([]fleet.
 // that select at least one of the same hosts.
 func windowsForTargets(ctx context.Context, c *call.Call, all []*storedWindow, sent []ssm.Target) ([]*storedWindow, error) {
 	hosts, err := windowHosts(ctx, c, sent)
-	return slices.DeleteFunc(all, func(w *storedWindow) bool {
+	if err != nil {
+		return nil, windowError(err)
+	}
+
+	unrelated := func(w *storedWindow) bool {
 		registered := slices.ContainsFunc(w.Targets, func(t fleet.WindowTarget) bool {
 			d, _ := w.describeTarget(t)
 			return shapes.Encode(d.Targets) == shapes.Encode(sent)
@@ -84,16 +90,18 @@ func windowsForTargets(ctx context.Context, c *call.Call, all []*storedWindow, s
 		// The extra empty task covers targets that no real task uses.
 		everything := fleet.Window{Targets: w.Targets, Tasks: append(slices.Clip(w.Tasks), fleet.WindowTask{})}
 		return !registered && len(windows.Matching(hosts, &everything)) == 0
-	}), windowError(err)
+	}
+	return slices.DeleteFunc(all, unrelated), nil
 }
 
 func describeWindowsForTarget(
 	ctx context.Context, c *call.Call, req *model.DescribeMaintenanceWindowsForTargetRequest,
 ) (*model.DescribeMaintenanceWindowsForTargetResult, error) {
 	found, err := listWindows(ctx, c)
-	if err == nil {
-		found, err = windowsForTargets(ctx, c, found, req.Targets)
+	if err != nil {
+		return nil, err
 	}
+	found, err = windowsForTargets(ctx, c, found, req.Targets)
 	if err != nil {
 		return nil, err
 	}
@@ -108,20 +116,26 @@ func describeWindowsForTarget(
 // scheduledWindows returns the windows that a request is about.
 func scheduledWindows(
 	ctx context.Context, c *call.Call, req *model.DescribeMaintenanceWindowScheduleRequest,
-) (found []*storedWindow, err error) {
-	switch {
-	case req.WindowId != "":
-		found = make([]*storedWindow, 1)
-		found[0], err = findWindow(ctx, c, req.WindowId)
-	case len(req.Targets) > 0:
-		found, err = listWindows(ctx, c)
-	default:
-		err = awsjson.Invalidf("specify WindowId or Targets")
+) ([]*storedWindow, error) {
+	if req.WindowId != "" {
+		w, err := findWindow(ctx, c, req.WindowId)
+		if err != nil {
+			return nil, err
+		}
+		if len(req.Targets) == 0 {
+			return []*storedWindow{w}, nil
+		}
+		return windowsForTargets(ctx, c, []*storedWindow{w}, req.Targets)
 	}
-	if err != nil || len(req.Targets) == 0 {
-		return found, err
+
+	if len(req.Targets) == 0 {
+		return nil, awsjson.Invalidf("specify WindowId or Targets")
 	}
-	return windowsForTargets(ctx, c, found, req.Targets)
+	all, err := listWindows(ctx, c)
+	if err != nil {
+		return nil, err
+	}
+	return windowsForTargets(ctx, c, all, req.Targets)
 }
 
 func describeWindowSchedule(

@@ -147,21 +147,13 @@ func updateWindow(
 ) (*model.UpdateMaintenanceWindowResult, error) {
 	to := new(model.UpdateMaintenanceWindowResult)
 	return to, editWindow(ctx, c, req.WindowId, func(w *storedWindow, ch *objects.Change) error {
-		paused, err := c.API.Definitions(ctx, fleet.DescribeDefinitionsRequest{
-			Type:  fleet.WindowType,
-			Names: []string{w.stored.Name + ":" + fleet.PausedLabel},
-		})
+		toggle, err := w.pauseToggle(ctx, c)
 		if err != nil {
 			return err
 		}
+		paused := toggle.From != 0
 
-		// This move pauses an enabled window, and resumes a paused one.
-		label := fleet.LabelMove{Label: fleet.PausedLabel, To: w.stored.Version}
-		if len(paused.Definitions) == 1 { // the "paused" label may be on any version, not only the newest
-			label.From, label.To = paused.Definitions[0].Version, 0
-		}
-
-		old := w.describe(&fleet.WindowView{Paused: label.From != 0})
+		old := w.describe(&fleet.WindowView{Paused: paused})
 		const required = "Name Schedule Duration Cutoff AllowUnassociatedTargets"
 		*to, err = updatedWindowFields[model.UpdateMaintenanceWindowResult](c, old, required)
 		if err != nil {
@@ -169,7 +161,7 @@ func updateWindow(
 		}
 		to.Enabled = shapes.ValueOr(req.Enabled, old.Enabled)
 		if to.Enabled != old.Enabled {
-			ch.Labels = []fleet.LabelMove{label}
+			ch.Labels = []fleet.LabelMove{toggle}
 		}
 
 		setWindowFields(w.Window, *to)
@@ -177,6 +169,21 @@ func updateWindow(
 		ch.Annotate(windowRegisteredOnly, !to.AllowUnassociatedTargets)
 		return nil
 	})
+}
+
+// pauseToggle returns the label move that pauses an enabled window, or resumes a paused one.
+func (w *storedWindow) pauseToggle(ctx context.Context, c *call.Call) (fleet.LabelMove, error) {
+	labeled, err := c.API.Definitions(ctx, fleet.DescribeDefinitionsRequest{
+		Type:  fleet.WindowType,
+		Names: []string{w.stored.Name + ":" + fleet.PausedLabel},
+	})
+	if err != nil {
+		return fleet.LabelMove{}, err
+	}
+	if len(labeled.Definitions) == 1 { // the "paused" label may be on any version, not only the newest
+		return fleet.LabelMove{Label: fleet.PausedLabel, From: labeled.Definitions[0].Version}, nil
+	}
+	return fleet.LabelMove{Label: fleet.PausedLabel, To: w.stored.Version}, nil
 }
 
 func deleteWindow(

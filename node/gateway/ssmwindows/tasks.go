@@ -105,10 +105,12 @@ func (w *storedWindow) taskTargets(task *fleet.WindowTask) (all []ssm.Target) {
 }
 
 // resolveTaskTargets is the reverse of taskTargets.
-func resolveTaskTargets(ctx context.Context, c *call.Call, w *storedWindow, sent []ssm.Target) (all []fleet.WindowTarget, _ error) {
+func resolveTaskTargets(ctx context.Context, c *call.Call, w *storedWindow, sent []ssm.Target) ([]fleet.WindowTarget, error) {
+	// A task either refers to the window's targets, or selects its own hosts.
 	own := slices.DeleteFunc(slices.Clone(sent), func(t ssm.Target) bool { return t.Key == targeting.WindowTargetsKey })
 	switch {
 	case len(own) == 0:
+		return w.targetReferences(sent)
 	case len(own) < len(sent):
 		return nil, awsjson.Invalidf("%s cannot be combined with other target keys", targeting.WindowTargetsKey)
 	case objects.Annotation[bool](w.stored, windowRegisteredOnly):
@@ -119,7 +121,10 @@ func resolveTaskTargets(ctx context.Context, c *call.Call, w *storedWindow, sent
 		t, err := targeting.Resolve(ctx, c, own)
 		return []fleet.WindowTarget{t}, err
 	}
+}
 
+// targetReferences converts the IDs of registered targets to references by name.
+func (w *storedWindow) targetReferences(sent []ssm.Target) (all []fleet.WindowTarget, _ error) {
 	for _, t := range sent {
 		for _, id := range t.Values {
 			i := w.targetIndex(id)
@@ -178,7 +183,7 @@ func setWindowTask(
 	namesGroup := c.Has("Targets") && targeting.UsesResourceGroup(to.Targets) // the saved target may have changed
 	if isTargetless(t) {
 		t.Targets = nil
-		err = checkTargetless(c, to)
+		err = dropRateControl(c, to)
 	} else if getsTargets || targetsChanged || namesGroup {
 		t.Targets, err = resolveTaskTargets(ctx, c, w, to.Targets)
 	}
@@ -235,21 +240,31 @@ func registerWindowTask(
 	return result, editWindow(ctx, c, req.WindowId, func(w *storedWindow, ch *objects.Change) error {
 		names := operator.Map(w.Tasks, func(t fleet.WindowTask) string { return t.Name })
 		name, err := w.registered(taskPrefix, names, from, window.MaxTasks)
-		if name == "" && err == nil { // not a retry
-			base, _ := fleet.CutSelector(objects.Document.WithoutARN(req.TaskArn))
-			if window.CheckName(base) != nil {
-				base = "task"
-			}
-			name = objects.FreeName(cmp.Or(req.Name, base), names)
-			w.Tasks = append(w.Tasks, fleet.WindowTask{Name: name})
-
-			task := &w.Tasks[len(names)]
-			note := taskNote{windowPart: windowPart{Origin: from}}
-			err = setWindowTask(ctx, c, w, ch, task, new(ssmTask), shapes.Convert[*ssmTask](req), note)
+		if err != nil {
+			return err
 		}
+		if name != "" { // a retry
+			result.WindowTaskId = window.TaskID(w.stored.Name, name)
+			return nil
+		}
+
+		name = objects.FreeName(cmp.Or(req.Name, defaultTaskName(req.TaskArn)), names)
 		result.WindowTaskId = window.TaskID(w.stored.Name, name)
-		return err
+		w.Tasks = append(w.Tasks, fleet.WindowTask{Name: name})
+
+		task := &w.Tasks[len(w.Tasks)-1]
+		note := taskNote{windowPart: windowPart{Origin: from}}
+		return setWindowTask(ctx, c, w, ch, task, new(ssmTask), shapes.Convert[*ssmTask](req), note)
 	})
+}
+
+// defaultTaskName names a task after its document, if that is a valid name for a task.
+func defaultTaskName(taskArn string) string {
+	name, _ := fleet.CutSelector(objects.Document.WithoutARN(taskArn))
+	if window.CheckName(name) != nil {
+		return "task"
+	}
+	return name
 }
 
 func updateWindowTask(
@@ -282,9 +297,11 @@ func updateWindowTask(
 			to.TaskParameters = nil
 		}
 
-		err = setWindowTask(ctx, c, w, ch, &w.Tasks[i], old, to, note)
+		if err := setWindowTask(ctx, c, w, ch, &w.Tasks[i], old, to, note); err != nil {
+			return err
+		}
 		*result = shapes.Convert[model.UpdateMaintenanceWindowTaskResult](to)
-		return err
+		return nil
 	})
 }
 

@@ -51,53 +51,74 @@ func NoSuchNode(code, id string) error {
 
 // SelectorOf converts SSM's targets, all of which must match. A resource group is a saved target.
 func SelectorOf(all []ssm.Target) (sel targets.Selector, _ error) {
-	wrong := func(format string, args ...any) (targets.Selector, error) {
-		return sel, awsjson.Invalidf(format, args...)
-	}
-
 	for _, t := range all {
-		if strings.EqualFold(t.Key, IDsKey) {
-			t.Key = IDsKey
-		}
-		label, isTag := strings.CutPrefix(t.Key, shapes.TagPrefix)
-		switch {
-		case len(t.Values) == 0:
-			return wrong("the target %q has no values", t.Key)
-		case isTag:
-			sel.Labels = append(sel.Labels, fleet.LabelFilter{Key: tagkey.Label(label), Values: t.Values})
-		case t.Key == groupTypeKey:
-			if !slices.ContainsFunc(t.Values, func(v string) bool { return slices.Contains(runbook.HostResourceTypes, v) }) {
-				return wrong("%s must include %s: fleet has no other resources", t.Key, runbook.HostResourceTypes[0])
-			}
-		case t.Key != IDsKey && t.Key != GroupKey && t.Key != "tag-key":
-			return sel, awserr.Unsupported("the target key %q", t.Key)
-		case t.Key != IDsKey && len(t.Values) > 1:
-			return sel, awserr.Unsupported("more than one value for the target key %s", t.Key)
-		case t.Key == "tag-key":
-			sel.Labels = append(sel.Labels, fleet.LabelFilter{Key: tagkey.Label(t.Values[0])})
-		case sel.All || sel.Sets != nil:
-			return wrong("only one target can have the key %s or %s", IDsKey, GroupKey)
-		case t.Key == GroupKey:
-			if _, err := fleet.ParseTargetName(t.Values[0]); err != nil {
-				return wrong("the resource group must be a saved target: %v", err)
-			}
-			sel.Sets = []string{"@" + t.Values[0]}
-		case slices.Equal(t.Values, []string{"*"}):
-			sel.All = true
-		default:
-			if i := slices.IndexFunc(t.Values, func(id string) bool { return !InstanceID.MatchString(id) }); i >= 0 {
-				return wrong("%.100q is not an instance ID", t.Values[i])
-			}
-			sel.Sets = t.Values
+		if err := addTarget(&sel, t); err != nil {
+			return sel, err
 		}
 	}
 
 	if !sel.All && len(sel.Sets)+len(sel.Labels) == 0 {
-		return wrong("the targets select no hosts: specify instance IDs, tags or a resource group")
+		return sel, awsjson.Invalidf("the targets select no hosts: specify instance IDs, tags or a resource group")
 	}
 	// All targets must match, so labels narrow "*".
 	sel.All = sel.All && len(sel.Labels) == 0
 	return sel, nil
+}
+
+// addTarget narrows sel by one target.
+func addTarget(sel *targets.Selector, t ssm.Target) error {
+	if strings.EqualFold(t.Key, IDsKey) {
+		t.Key = IDsKey
+	}
+	if len(t.Values) == 0 {
+		return awsjson.Invalidf("the target %q has no values", t.Key)
+	}
+	takesOneValue := t.Key == GroupKey || t.Key == "tag-key"
+	if takesOneValue && len(t.Values) > 1 {
+		return awserr.Unsupported("more than one value for the target key %s", t.Key)
+	}
+
+	tag, isTag := strings.CutPrefix(t.Key, shapes.TagPrefix)
+	switch {
+	case isTag:
+		sel.Labels = append(sel.Labels, fleet.LabelFilter{Key: tagkey.Label(tag), Values: t.Values})
+	case t.Key == "tag-key":
+		sel.Labels = append(sel.Labels, fleet.LabelFilter{Key: tagkey.Label(t.Values[0])})
+	case t.Key == IDsKey, t.Key == GroupKey:
+		return setHosts(sel, t)
+	case t.Key == groupTypeKey:
+		if !slices.ContainsFunc(t.Values, func(v string) bool { return slices.Contains(runbook.HostResourceTypes, v) }) {
+			return awsjson.Invalidf("%s must include %s: fleet has no other resources", t.Key, runbook.HostResourceTypes[0])
+		}
+	default:
+		return awserr.Unsupported("the target key %q", t.Key)
+	}
+	return nil
+}
+
+// setHosts makes sel select the hosts of a target with instance IDs or a resource group.
+func setHosts(sel *targets.Selector, t ssm.Target) error {
+	if sel.All || sel.Sets != nil {
+		return awsjson.Invalidf("only one target can have the key %s or %s", IDsKey, GroupKey)
+	}
+
+	switch {
+	case t.Key == GroupKey:
+		if _, err := fleet.ParseTargetName(t.Values[0]); err != nil {
+			return awsjson.Invalidf("the resource group must be a saved target: %v", err)
+		}
+		sel.Sets = []string{"@" + t.Values[0]}
+	case slices.Equal(t.Values, []string{"*"}):
+		sel.All = true
+	default:
+		for _, id := range t.Values {
+			if !InstanceID.MatchString(id) {
+				return awsjson.Invalidf("%.100q is not an instance ID", id)
+			}
+		}
+		sel.Sets = t.Values
+	}
+	return nil
 }
 
 // FromSSM converts SSM's targets for a window or association, which has yet to resolve them.
@@ -174,19 +195,28 @@ func (s Spelling) Or(plain []ssm.Target) []ssm.Target {
 func canonicalTargets(all []ssm.Target) string {
 	sel, err := SelectorOf(all)
 	if err != nil {
+		// SelectorOf rejects the IDs of a window's targets, which are compared as a set. Anything
+		// else that it rejects is equivalent only to itself.
 		if slices.ContainsFunc(all, func(t ssm.Target) bool { return t.Key != WindowTargetsKey }) {
 			return shapes.Encode(all)
 		}
-		sel.Sets = slices.Concat(operator.Map(all, func(t ssm.Target) []string { return t.Values })...)
+		for _, t := range all {
+			sel.Sets = append(sel.Sets, t.Values...)
+		}
 	}
-	return shapes.Encode([]any{sel.All, sel.Labels, slices.Compact(slices.Sorted(slices.Values(sel.Sets)))})
+
+	distinct := slices.Compact(slices.Sorted(slices.Values(sel.Sets)))
+	return shapes.Encode([]any{sel.All, sel.Labels, distinct})
 }
 
 // Resolve converts SSM's targets to the stored form.
 func Resolve(ctx context.Context, c *call.Call, sent []ssm.Target) (fleet.WindowTarget, error) {
 	t, err := FromSSM(sent)
-	if err != nil || len(t.Nodes) == 0 {
+	if err != nil {
 		return t, err
+	}
+	if len(t.Nodes) == 0 {
+		return t, nil // labels and "*" are stored as they are
 	}
 	if UsesResourceGroup(sent) {
 		notes, err := windows.ResolveTarget(ctx, c.API, &t)
