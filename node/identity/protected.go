@@ -15,6 +15,7 @@ import (
 // Protection is how a key is stored. The values are part of the credential format.
 type Protection string
 
+// The kinds of protection.
 const (
 	Unprotected  Protection = ""
 	ByPassphrase Protection = "passphrase"

@@ -150,8 +150,11 @@ func successionOf(c *x509.Certificate) (*Succession, error) {
 	}
 
 	history, err := historyOf(c)
-	if err != nil || history == nil {
+	if err != nil {
 		return nil, err
+	}
+	if history == nil {
+		return nil, nil // the fleet's first root key
 	}
 
 	// Each change carries a trust.json that the previous key signed, which proves who its voters were.

@@ -16,19 +16,21 @@ const maxCertificateFile = 256 << 10
 
 // certificateFiles is a certificate that is read for each handshake, so that a renewal applies at once.
 type certificateFiles struct {
-	paths    [2]string // certificate chain and key
+	certFile string
+	keyFile  string
 	log      *log.Logger
 	failures RareLog
 
 	mu      sync.Mutex // guards the fields below
-	content [2][]byte
+	certPEM []byte     // what current was parsed from
+	keyPEM  []byte
 	current *tls.Certificate
 }
 
 // LoadTLS returns the settings for a certificate chain and its key in PEM. While the files are
 // unusable, as in the middle of a renewal, the previous certificate is served.
 func LoadTLS(certFile, keyFile string, warnings *log.Logger) (*tls.Config, error) {
-	files := &certificateFiles{paths: [2]string{certFile, keyFile}, log: warnings}
+	files := &certificateFiles{certFile: certFile, keyFile: keyFile, log: warnings}
 	if err := files.reload(); err != nil {
 		return nil, err
 	}
@@ -44,28 +46,41 @@ func (f *certificateFiles) get(*tls.ClientHelloInfo) (*tls.Certificate, error) {
 	return f.current, nil
 }
 
-func (f *certificateFiles) reload() (err error) {
-	var content [2][]byte
-	for i, path := range f.paths {
-		if content[i], err = bounded.ReadFile(path, maxCertificateFile); err != nil {
-			return err
-		}
-		if text, err := savedtext.UTF8(content[i]); err == nil {
-			content[i] = text
-		}
+// reload replaces the current certificate if the files have changed.
+func (f *certificateFiles) reload() error {
+	certPEM, err := readPEM(f.certFile)
+	if err != nil {
+		return err
 	}
-	if f.current != nil && bytes.Equal(content[0], f.content[0]) && bytes.Equal(content[1], f.content[1]) {
+	keyPEM, err := readPEM(f.keyFile)
+	if err != nil {
+		return err
+	}
+	if f.current != nil && bytes.Equal(certPEM, f.certPEM) && bytes.Equal(keyPEM, f.keyPEM) {
 		return nil
 	}
 
-	pair, err := tls.X509KeyPair(content[0], content[1])
+	pair, err := tls.X509KeyPair(certPEM, keyPEM)
 	if err != nil {
-		return fmt.Errorf("%s and %s are not a certificate and its unencrypted key in PEM: %w", f.paths[0], f.paths[1], err)
+		return fmt.Errorf("%s and %s are not a certificate and its unencrypted key in PEM: %w", f.certFile, f.keyFile, err)
 	}
 	if pair.Leaf != nil && time.Now().After(pair.Leaf.NotAfter) {
-		f.log.Printf("the certificate %s expired at %s", f.paths[0], pair.Leaf.NotAfter.Format(time.RFC3339))
+		f.log.Printf("the certificate %s expired at %s", f.certFile, pair.Leaf.NotAfter.Format(time.RFC3339))
 	}
-	f.content = content
+	f.certPEM = certPEM
+	f.keyPEM = keyPEM
 	f.current = &pair
 	return nil
+}
+
+// readPEM reads a file that an editor may have saved in UTF-16, or with a byte order mark.
+func readPEM(path string) ([]byte, error) {
+	content, err := bounded.ReadFile(path, maxCertificateFile)
+	if err != nil {
+		return nil, err
+	}
+	if text, err := savedtext.UTF8(content); err == nil {
+		return text, nil
+	}
+	return content, nil // the PEM parser reports unusable content
 }

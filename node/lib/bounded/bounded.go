@@ -21,6 +21,7 @@ type Error struct {
 	Limit int64
 }
 
+// Error names the input and its limit.
 func (e *Error) Error() string {
 	name := cmp.Or(e.Name, "the input")
 	if e.Size == 0 {
@@ -29,6 +30,7 @@ func (e *Error) Error() string {
 	return fmt.Sprintf("%s has %d bytes, which exceeds the limit of %s", name, e.Size, limitText(e.Limit))
 }
 
+// Unwrap gives the error its kind.
 func (e *Error) Unwrap() error { return fleet.Errorf(fleet.TooLarge, "%s", e.Error()) }
 
 func limitText(n int64) string {

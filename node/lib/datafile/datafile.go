@@ -100,9 +100,10 @@ type Options struct {
 type Error struct {
 	Position
 	Text  string
-	limit bool
+	limit bool // the file exceeds a limit, so its syntax may be correct
 }
 
+// Error prefixes the text with the line number, unless it already starts with one.
 func (e *Error) Error() string {
 	if e.Line == 0 || strings.HasPrefix(e.Text, "line ") {
 		return e.Text
@@ -163,9 +164,13 @@ func parse(text []byte, o Options) (*Node, error) {
 	}
 
 	root, err := parseJSON(text, o)
+	if err == nil {
+		return root, nil
+	}
 	var asJSON, asYAML *Error
-	if o.Format == JSON || !errors.As(err, &asJSON) || asJSON.limit {
-		return root, err
+	badSyntax := errors.As(err, &asJSON) && !asJSON.limit
+	if o.Format == JSON || !badSyntax {
+		return nil, err
 	}
 
 	// YAML can start with a bracket too. If both parsers fail, report the error of the one that
@@ -215,7 +220,8 @@ func ExplainSpace(b []byte, err error) error {
 	if match == nil {
 		return err
 	}
-	at := Position{Line: 1, Column: 1}.advance(text[:match[1]-len(noBreakSpace)])
+	beforeSpace := text[:match[1]-len(noBreakSpace)] // the match ends with the space
+	at := Position{Line: 1, Column: 1}.advance(beforeSpace)
 	return at.Errorf(spaceAdvice+" (%v)", at.Line, err)
 }
 

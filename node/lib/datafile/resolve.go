@@ -40,15 +40,7 @@ func (r *resolver) resolve(n *Node, depth, path int) (*Node, error) {
 		r.anchors[n.Text] = n.Items[0]
 		return v, err
 	case alias:
-		target := n.Items[0]
-		if r.Frozen { // as in release 0.2.0, a nested alias resolves to the anchor's latest definition
-			target = r.anchors[n.Text]
-		}
-		if r.via == nil {
-			r.via = n
-			defer func() { r.via = nil }()
-		}
-		return r.resolve(target, depth+1, path)
+		return r.resolveAlias(n, depth, path)
 	case List:
 		list := r.writable(n)
 		for i, item := range n.Items {
@@ -63,6 +55,21 @@ func (r *resolver) resolve(n *Node, depth, path int) (*Node, error) {
 		return r.resolveMap(n, depth, path)
 	}
 	return n, nil
+}
+
+// resolveAlias expands an alias. While it does, r.via is set, so that the values are copied and
+// counted as aliased, and so that an exceeded limit is reported at the outermost alias.
+func (r *resolver) resolveAlias(n *Node, depth, path int) (*Node, error) {
+	target := n.Items[0]
+	if r.Frozen { // as in release 0.2.0, a nested alias resolves to the anchor's latest definition
+		target = r.anchors[n.Text]
+	}
+
+	if r.via == nil {
+		r.via = n
+		defer func() { r.via = nil }()
+	}
+	return r.resolve(target, depth+1, path)
 }
 
 // writable returns n, or a copy if an alias can refer to it.

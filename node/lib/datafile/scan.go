@@ -24,6 +24,8 @@ const (
 	sentinel = "fleet0end0of0window"
 )
 
+// entryStart matches an indented list item ("- "), or a key and its colon. The key is in double
+// quotes, in single quotes, or plain text that does not start with one of YAML's indicators.
 var entryStart = lazyregexp.New(`^ *(?:-[ \n]|(?:"[^"\\\t\n]*"|'[^'\t\n]*'|[^\s"'#&*!|>%@?:,<\[\]{}-][^#\t\n]*?):[ \n])`)
 
 // scan passes the tokens of text to emit, without comments.
@@ -58,7 +60,8 @@ func scan(text []byte, emit func(*token.Token) error) error {
 	return nil
 }
 
-// scanWindow returns the tokens of the first size bytes of text.
+// scanWindow returns the tokens of the first size bytes of text. It doubles the window until that
+// can end between two entries. If it never can, the last attempt's error is returned.
 func scanWindow(text []byte) (tokens token.Tokens, size int, err error) {
 	for limit := window; limit <= maxWindow; limit *= 2 {
 		if len(text) <= limit {
@@ -74,22 +77,24 @@ func scanWindow(text []byte) (tokens token.Tokens, size int, err error) {
 				break
 			}
 
-			indent := len(text[size:]) - len(bytes.TrimLeft(text[size:], " "))
-			tokens, err = tokenize(string(text[:size+indent]) + sentinel + ":\n")
+			tokens, err = tokenize(cutWithSentinel(text, size))
 			last := lastSeparator(tokens)
 			endsWithSentinel := last > 0 && last == len(tokens)-1 && tokens[last-1].Value == sentinel
 			if err == nil && endsWithSentinel {
-				return tokens[:last-1], size, nil
+				return tokens[:last-1], size, nil // without the sentinel and its colon
 			}
 
 			// An unclosed quote may only mean that the window ends inside the value.
 			if err != nil && !strings.Contains(err.Error(), "could not find end character") {
 				return nil, 0, err
 			}
-			end = 0
-			if last >= 0 {
-				end = min(lineOffset(text, tokens[last].Position.Line), size-1)
+			if last < 0 {
+				break // no entry starts in this window
 			}
+
+			// The last separator belongs to the entry whose value was split.
+			entryOffset := lineOffset(text, tokens[last].Position.Line)
+			end = min(entryOffset, size-1)
 		}
 	}
 
@@ -97,6 +102,14 @@ func scanWindow(text []byte) (tokens token.Tokens, size int, err error) {
 		return nil, 0, err
 	}
 	return nil, 0, Position{1, 1}.overLimit("YAML: one entry is longer than %d MiB", maxWindow>>20)
+}
+
+// cutWithSentinel replaces the text from the line at offset onward with the sentinel key, which is
+// indented like that line.
+func cutWithSentinel(text []byte, offset int) string {
+	rest := text[offset:]
+	indent := len(rest) - len(bytes.TrimLeft(rest, " "))
+	return string(text[:offset+indent]) + sentinel + ":\n"
 }
 
 // lastEntry returns the start of the last line at or before end that looks like an entry.
@@ -139,7 +152,8 @@ func lineOffset(text []byte, line int) (offset int) {
 	return offset
 }
 
-// tokenize returns the tokens up to the first error.
+// tokenize returns the tokens up to the first error. The input is untrusted, so a panic in the
+// scanner becomes a syntax error.
 func tokenize(text string) (all token.Tokens, err error) {
 	defer func() {
 		if recover() != nil {
@@ -213,6 +227,7 @@ func checkScanCost(text []byte) error {
 			tabs = 0
 			blank = true
 		case '\t':
+			// Each earlier tab of the line reads ahead over this character.
 			reread += tabs
 			tabs++
 		default:

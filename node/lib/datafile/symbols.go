@@ -83,6 +83,7 @@ type symbolizer struct {
 	pending  bool // the last symbol takes its text from the next token
 }
 
+// add takes the next token. It starts a new symbol, or completes the last one.
 func (z *symbolizer) add(t *token.Token) error {
 	if z.Frozen && z.afterEmptyDocument() {
 		return nil // the library ignores everything after an empty document
@@ -96,17 +97,17 @@ func (z *symbolizer) add(t *token.Token) error {
 	switch {
 	case z.pending:
 		return z.complete(t, previous)
-	case tagged && (!known || kind > String):
+	case tagged && (!known || kind > String): // the kinds after String are not scalars
 		return at.Errorf("YAML: !!str is not followed by text")
 	case t.Type == token.MappingValueType:
 		return z.colon(at, previous)
 	case t.Type == token.TagType && t.Value == "!!str" && !z.Frozen:
-		return nil
+		return nil // the next token sees the tag as its previous one
 	case t.Type == token.TagType:
 		return at.Errorf("tags such as %.20q are not accepted: write the value itself", t.Value)
 	case !known && marks[t.Type] == 0:
 		return at.Errorf("YAML: %.20q is not accepted here", t.Value)
-	case len(z.symbols) > 2*z.MaxValues+window:
+	case len(z.symbols) > 2*z.MaxValues+window: // a rough bound on memory; the parser counts the values exactly
 		return at.overLimit("more than %d values", z.MaxValues)
 	}
 
@@ -123,22 +124,30 @@ func (z *symbolizer) add(t *token.Token) error {
 	// Correct the scanner's mistakes, except in stored content.
 	plain := known && !z.pending && t.Indicator == token.NotIndicator
 	if !z.Frozen && plain {
-		// The scanner drops the tabs inside plain text.
-		written := strings.Trim(t.Origin, " \t\r\n")
-		if written != s.text && strings.ReplaceAll(written, "\t", "") == s.text {
-			s.text = written
-			s.kind = String
-		}
-
-		startsEntry := previous == nil || previous.Type == token.SequenceEntryType || previous.Position.Line < t.Position.Line
-		if startsEntry && strings.Contains(s.text, noBreakSpace) && failedEntry.MatchString(s.text) {
-			return at.Errorf(spaceAdvice, at.Line)
+		if err := s.correctPlain(t, previous); err != nil {
+			return err
 		}
 	}
 	if !z.Frozen && t.Type == token.SingleQuoteType {
 		s.text = unquoteSingle(t)
 	}
 	z.symbols = append(z.symbols, s)
+	return nil
+}
+
+// correctPlain restores the tabs that the scanner drops from the unquoted scalar t. It fails if the
+// scalar was meant to be an entry, but has a no-break space.
+func (s *symbol) correctPlain(t, previous *token.Token) error {
+	written := strings.Trim(t.Origin, " \t\r\n")
+	if written != s.text && strings.ReplaceAll(written, "\t", "") == s.text {
+		s.text = written
+		s.kind = String
+	}
+
+	startsEntry := previous == nil || previous.Type == token.SequenceEntryType || previous.Position.Line < t.Position.Line
+	if startsEntry && strings.Contains(s.text, noBreakSpace) && failedEntry.MatchString(s.text) {
+		return s.Errorf(spaceAdvice, s.Line)
+	}
 	return nil
 }
 
@@ -191,6 +200,8 @@ func (z *symbolizer) colon(at Position, key *token.Token) error {
 	}
 
 	s.flags |= isKey
+
+	// Record how the key spans lines. Only the parser knows which forms are allowed at this place.
 	written := strings.TrimLeft(key.Origin, " \r\n")
 	if s.kind == String && strings.ContainsAny(written, "\r\n") {
 		s.flags |= multiline

@@ -97,7 +97,9 @@ func fitsBlock(s string) bool {
 	return !strings.ContainsFunc(s, func(r rune) bool { return r != '\n' && !unicode.IsPrint(r) })
 }
 
-// ambiguous matches plain text that some reader takes for syntax, a number or a time.
+// ambiguous matches plain text that some reader takes for syntax, a number or a time. Its first line
+// covers "? ", document markers, dates and the merge key. The second covers a lone ? or =, and
+// numbers, including those with a base prefix, with underscores, or in base 60 (1:30).
 var ambiguous = lazyregexp.New(`(?i)^(?:\? |---|\.\.\.|\d{4}-\d\d?-\d\d?(?:$|[t ]+\d))|<<|` +
 	`^(?:[?=]|[-+]?(?:0[xob][\da-f_]+|\.inf|\.nan|(?:\d[\d_]*(?::[0-5]?\d)*(?:\.[\d_]*)?|\.[\d_]+)(?:e[-+]?\d+)?))$`)
 

@@ -2,6 +2,7 @@ package datafile
 
 import (
 	"bytes"
+	"iter"
 	"slices"
 )
 
@@ -31,18 +32,8 @@ func parseYAML(text []byte, o Options) (*Node, error) {
 
 	p := yamlParser{budget: budget{max: o.MaxValues}, anchors: map[string]*Node{}}
 	var documents []*Node
-	for rest := z.symbols; len(rest) > 0; {
-		end := slices.IndexFunc(rest, func(s symbol) bool { return s.mark == documentStart || s.mark == documentEnd })
-		switch {
-		case end < 0:
-			end = len(rest)
-		case end == 0:
-			rest = rest[1:]
-			continue
-		}
-		p.rest = rest[:end]
-		rest = rest[end:]
-
+	for symbols := range splitDocuments(z.symbols) {
+		p.rest = symbols
 		root, err := p.value(0)
 		if err != nil {
 			return nil, err
@@ -53,6 +44,24 @@ func parseYAML(text []byte, o Options) (*Node, error) {
 		documents = append(documents, root)
 	}
 	return join(documents, o)
+}
+
+// splitDocuments yields the symbols between document markers, and skips empty documents.
+func splitDocuments(rest []symbol) iter.Seq[[]symbol] {
+	isMarker := func(s symbol) bool { return s.mark == documentStart || s.mark == documentEnd }
+	return func(yield func([]symbol) bool) {
+		for len(rest) > 0 {
+			end := slices.IndexFunc(rest, isMarker)
+			if end < 0 {
+				yield(rest)
+				return
+			}
+			if end > 0 && !yield(rest[:end]) {
+				return
+			}
+			rest = rest[end+1:]
+		}
+	}
 }
 
 // checkTabs rejects indentation with tabs, which the scanner would misread.
@@ -70,6 +79,7 @@ func checkTabs(text []byte) error {
 	return nil
 }
 
+// join returns a file's only document or, with o.Repeats, one map with the pairs of all of them.
 func join(documents []*Node, o Options) (*Node, error) {
 	if len(documents) == 0 {
 		return &Node{}, nil
@@ -174,14 +184,17 @@ func (p *yamlParser) blockValue(owner symbol, depth int) (*Node, error) {
 	}
 
 	s := p.peek(0)
-	switch {
-	case s.mark == endOfInput || ends(s):
-		return &Node{Position: owner.Position}, p.take(owner.Position, depth)
-	case s.kind == anchor && s.Line == owner.Line && !p.inline(s.Line) && ends(p.peek(1)):
-		// An anchor without a value names a null.
-		null := &Node{Position: p.next().Position}
+	if s.mark == endOfInput || ends(s) {
+		return &Node{Position: owner.Position, Kind: Null}, p.take(owner.Position, depth)
+	}
+
+	anchorWithoutValue := s.kind == anchor && s.Line == owner.Line && !p.inline(s.Line) && ends(p.peek(1))
+	if anchorWithoutValue {
+		p.next()
+		null := &Node{Position: s.Position, Kind: Null}
 		p.anchors[s.text] = null
-		return &Node{Position: s.Position, Kind: anchor, Text: s.text, Items: []*Node{null}}, p.take(s.Position, depth)
+		anchored := &Node{Position: s.Position, Kind: anchor, Text: s.text, Items: []*Node{null}}
+		return anchored, p.take(s.Position, depth)
 	}
 	return p.value(depth)
 }
@@ -248,6 +261,7 @@ func (p *yamlParser) mapValue(key symbol, depth int) (*Node, error) {
 	return p.blockValue(key, depth)
 }
 
+// key consumes a key. Inside brackets, it may span lines if its colon is on the last of them.
 func (p *yamlParser) key() (symbol, error) {
 	key := p.next()
 	spansLines := key.is(multiline)
@@ -262,6 +276,7 @@ func (p *yamlParser) key() (symbol, error) {
 
 // brackets parses [a, b] or {a: b}.
 func (p *yamlParser) brackets(n *Node, depth int) error {
+	// Brackets nest, so only the outermost closing one ends the flow style.
 	outer := p.flow
 	p.flow = true
 	defer func() { p.flow = outer }()
@@ -274,6 +289,7 @@ func (p *yamlParser) brackets(n *Node, depth int) error {
 	}
 
 	for first := true; ; first = false {
+		// Entries are separated by commas. A map may also have one before its first entry.
 		switch s := p.peek(0); {
 		case s.mark == ',' && (!first || n.Kind == Map):
 			p.next()

@@ -16,82 +16,96 @@ import (
 // unless that one fails.
 func First[T any](ctx context.Context, n int, delay time.Duration,
 	ask func(ctx context.Context, i int, answering func()) (T, error)) (T, []error) {
-	type outcome struct {
-		i      int
-		answer T
-		err    error
-	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
-	var none T
+	r := &race[T]{
+		ask:      ask,
+		attempts: n,
+		delay:    delay,
+		timer:    time.NewTimer(delay),
+		begun:    make(chan int),
+		outcomes: make(chan outcome[T]),
+	}
+	defer r.timer.Stop()
+
 	errs := make([]error, n)
-	outcomes := make(chan outcome)
-	begun := make(chan int)
-	timer := time.NewTimer(delay)
-	defer timer.Stop()
-
-	var (
-		asked     int // attempts started
-		pending   int // attempts that have not returned
-		answering int // pending attempts whose response has started to arrive
-	)
-	next := func() {
-		if asked == n || ctx.Err() != nil {
-			return
-		}
-		i := asked
-		asked++
-		pending++
-		timer.Reset(delay)
-		go func() {
-			answer, err := ask(ctx, i, func() {
-				select {
-				case begun <- i:
-				case <-ctx.Done():
-				}
-			})
-			outcomes <- outcome{i, answer, err}
-		}()
-	}
-
-	begins := make([]bool, n)
-	won := false
-	answer := none
-	next()
-	for pending > 0 {
+	hasBegun := make([]bool, n)
+	r.startNext(ctx)
+	for r.pending > 0 {
 		select {
-		case i := <-begun:
-			if !begins[i] {
-				begins[i] = true
-				answering++
+		case i := <-r.begun:
+			if !hasBegun[i] {
+				hasBegun[i] = true
+				r.answering++
 			}
-		case <-timer.C:
-			if answering == 0 && !won {
-				next()
+		case <-r.timer.C:
+			r.startNext(ctx)
+		case o := <-r.outcomes:
+			r.pending--
+			if hasBegun[o.attempt] {
+				r.answering--
 			}
-		case o := <-outcomes:
-			pending--
-			if begins[o.i] {
-				answering--
-			}
-			switch {
-			case won: // only waiting for the canceled attempts
-			case o.err == nil:
-				won = true
-				answer = o.answer
+			if o.err == nil {
 				cancel()
-			default:
-				errs[o.i] = o.err
-				if answering == 0 {
-					next()
-				}
+				r.wait()
+				return o.answer, nil
 			}
+			errs[o.attempt] = o.err
+			r.startNext(ctx)
 		}
 	}
 
-	if won {
-		return answer, nil
-	}
+	var none T
 	return none, errs
+}
+
+// A race is the state of one call of First.
+type race[T any] struct {
+	ask      func(ctx context.Context, i int, answering func()) (T, error)
+	attempts int
+	delay    time.Duration
+	timer    *time.Timer // fires when the next attempt is due
+
+	begun    chan int // receives each attempt whose response starts to arrive
+	outcomes chan outcome[T]
+
+	started   int
+	pending   int // attempts that have not returned
+	answering int // pending attempts whose response has started to arrive
+}
+
+type outcome[T any] struct {
+	attempt int
+	answer  T
+	err     error
+}
+
+// startNext starts another attempt, unless a response is arriving, none is left, or ctx is done.
+func (r *race[T]) startNext(ctx context.Context) {
+	if r.answering > 0 || r.started == r.attempts || ctx.Err() != nil {
+		return
+	}
+	go r.try(ctx, r.started)
+	r.started++
+	r.pending++
+	r.timer.Reset(r.delay)
+}
+
+func (r *race[T]) try(ctx context.Context, attempt int) {
+	answering := func() {
+		select {
+		case r.begun <- attempt:
+		case <-ctx.Done():
+		}
+	}
+	answer, err := r.ask(ctx, attempt, answering)
+	r.outcomes <- outcome[T]{attempt: attempt, answer: answer, err: err}
+}
+
+// wait discards the outcomes of the pending attempts, which must have been canceled.
+func (r *race[T]) wait() {
+	for range r.pending {
+		<-r.outcomes
+	}
 }

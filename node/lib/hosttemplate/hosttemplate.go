@@ -56,7 +56,9 @@ func Render(ctx context.Context, name, text string, host Host, parameters map[st
 
 	out := &output{values: v}
 	if err := t.Execute(out, v); err != nil {
-		return "", errors.New(strings.Replace(err.Error(), fmt.Sprintf("executing %q ", name), "", 1))
+		// The message of text/template has the name twice.
+		repeatedName := fmt.Sprintf("executing %q ", name)
+		return "", errors.New(strings.Replace(err.Error(), repeatedName, "", 1))
 	}
 	return out.text.String(), nil
 }
@@ -69,53 +71,66 @@ func (v *values) parse(name, text string) (*template.Template, error) {
 	return t, prepare(t.Tree, t.Root, true)
 }
 
-// prepare checks a node, and makes each loop write, so that output can stop it. atTop is set
-// where the dot is the values.
-func prepare(tree *parse.Tree, node parse.Node, atTop bool) (err error) {
-	visit := func(n parse.Node, atTop bool) {
-		if err == nil && !reflect.ValueOf(n).IsNil() {
-			err = prepare(tree, n, atTop)
-		}
-	}
-	branch := func(b *parse.BranchNode, keepsDot bool) {
-		visit(b.Pipe, atTop)
-		visit(b.List, atTop && keepsDot)
-		visit(b.ElseList, atTop)
-	}
-	fail := func(format string, args ...any) error {
-		at, _ := tree.ErrorContext(node)
-		return fmt.Errorf("template: %s: %s", at, fmt.Sprintf(format, args...))
-	}
-
+// prepare checks a node, and inserts a write into each loop, so that the limits also stop a loop
+// that prints nothing. atTop is set where the dot still refers to the host's values.
+func prepare(tree *parse.Tree, node parse.Node, atTop bool) error {
 	switch n := node.(type) {
 	case *parse.ListNode:
-		for _, inner := range n.Nodes {
-			visit(inner, atTop)
-		}
 		// An empty text still calls output.Write, which enforces the limits.
 		n.Nodes = append([]parse.Node{&parse.TextNode{NodeType: parse.NodeText}}, n.Nodes...)
+		return prepareAll(tree, n.Nodes, atTop)
 	case *parse.IfNode:
-		branch(&n.BranchNode, true)
+		return prepareBranch(tree, &n.BranchNode, atTop)
 	case *parse.RangeNode:
-		branch(&n.BranchNode, false)
+		return prepareBranch(tree, &n.BranchNode, atTop)
 	case *parse.WithNode:
-		branch(&n.BranchNode, false)
+		return prepareBranch(tree, &n.BranchNode, atTop)
 	case *parse.ActionNode:
-		visit(n.Pipe, atTop)
+		return prepare(tree, n.Pipe, atTop)
 	case *parse.PipeNode:
 		for _, command := range n.Cmds {
-			for _, argument := range command.Args {
-				visit(argument, atTop)
+			if err := prepareAll(tree, command.Args, atTop); err != nil {
+				return err
 			}
 		}
 	case *parse.FieldNode:
 		if _, known := reflect.TypeFor[*values]().MethodByName(n.Ident[0]); atTop && !known {
-			return fail("unknown value .%s; use .Name, .Labels, .Address, .Addresses, .Facts or .Parameters", n.Ident[0])
+			return errorAt(tree, n, "unknown value .%s; use .Name, .Labels, .Address, .Addresses, .Facts or .Parameters", n.Ident[0])
 		}
 	case *parse.TemplateNode:
-		return fail("the actions template and block are not supported")
+		return errorAt(tree, n, "the actions template and block are not supported")
 	}
-	return err
+	return nil
+}
+
+func prepareAll(tree *parse.Tree, nodes []parse.Node, atTop bool) error {
+	for _, node := range nodes {
+		if err := prepare(tree, node, atTop); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func prepareBranch(tree *parse.Tree, branch *parse.BranchNode, atTop bool) error {
+	if err := prepare(tree, branch.Pipe, atTop); err != nil {
+		return err
+	}
+
+	// The actions range and with change the dot in their body, but not after their else.
+	keepsDot := branch.NodeType == parse.NodeIf
+	if err := prepare(tree, branch.List, atTop && keepsDot); err != nil {
+		return err
+	}
+	if branch.ElseList == nil {
+		return nil
+	}
+	return prepare(tree, branch.ElseList, atTop)
+}
+
+func errorAt(tree *parse.Tree, node parse.Node, format string, args ...any) error {
+	at, _ := tree.ErrorContext(node)
+	return fmt.Errorf("template: %s: %s", at, fmt.Sprintf(format, args...))
 }
 
 // output collects the result, and enforces the limits.

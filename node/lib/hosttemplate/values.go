@@ -19,9 +19,9 @@ type values struct {
 	host       Host
 	parameters map[string]any
 
-	name   string
+	name   string // empty until Name has fetched the host's record
 	labels map[string]string
-	built  int
+	built  int // bytes that count toward maxBuilt
 }
 
 func (v *values) Name() (_ string, err error) {
@@ -32,7 +32,7 @@ func (v *values) Name() (_ string, err error) {
 }
 
 func (v *values) Labels() (map[string]string, error) {
-	_, err := v.Name()
+	_, err := v.Name() // also fetches the labels
 	return v.labels, err
 }
 
@@ -74,19 +74,8 @@ func (v *values) functions() template.FuncMap {
 		"mul":       arithmetic(func(a, b int64) int64 { return a * b }),
 		"div":       arithmetic(func(a, b int64) int64 { return a / b }), // text/template turns a panic into an error
 		"printf":    v.printf,
-		"split": func(separator, text string) ([]string, error) {
-			return strings.Split(text, separator), v.reserve(16, text)
-		},
-		"join": func(separator string, list any) (string, error) {
-			var texts []string
-			for _, item := range reflect.ValueOf(list).Seq2() {
-				if err := v.reserve(1, separator, item); err != nil {
-					return "", err
-				}
-				texts = append(texts, fmt.Sprint(item))
-			}
-			return strings.Join(texts, separator), nil
-		},
+		"split":     v.split,
+		"join":      v.join,
 	}
 
 	// These functions build text, so they count toward the memory limit.
@@ -110,7 +99,24 @@ func (v *values) functions() template.FuncMap {
 	return functions
 }
 
-// reserve accounts for the memory that a function needs for its arguments.
+func (v *values) split(separator, text string) ([]string, error) {
+	const stringHeaderSize = 16 // at worst, each byte becomes a string of its own
+	return strings.Split(text, separator), v.reserve(stringHeaderSize, text)
+}
+
+func (v *values) join(separator string, list any) (string, error) {
+	var texts []string
+	for _, item := range reflect.ValueOf(list).Seq2() {
+		if err := v.reserve(1, separator, item); err != nil {
+			return "", err
+		}
+		texts = append(texts, fmt.Sprint(item))
+	}
+	return strings.Join(texts, separator), nil
+}
+
+// reserve counts factor bytes of memory for each byte of a function's arguments. It also rejects
+// arguments that contain a secret.
 func (v *values) reserve(factor int, args ...any) error {
 	for _, arg := range args {
 		text := fmt.Sprint(arg)
@@ -125,6 +131,7 @@ func (v *values) reserve(factor int, args ...any) error {
 	return nil
 }
 
+// largeWidth matches a verb whose width or precision has three digits, or comes from an argument.
 var largeWidth = lazyregexp.New(`%[^a-zA-Z%]*(\*|\d{3})`)
 
 func (v *values) printf(format string, args ...any) (string, error) {
@@ -151,8 +158,11 @@ func (v *values) printf(format string, args ...any) (string, error) {
 // label returns a label, or the default if there is one.
 func (v *values) label(key string, otherwise ...string) (string, error) {
 	labels, err := v.Labels()
-	if value, ok := labels[key]; ok || err != nil {
-		return value, err
+	if err != nil {
+		return "", err
+	}
+	if value, ok := labels[key]; ok {
+		return value, nil
 	}
 	if len(otherwise) != 1 {
 		return "", fmt.Errorf("the host has no label %.80q", key)

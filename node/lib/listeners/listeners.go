@@ -31,6 +31,7 @@ func (q *Queue) Offer(ctx context.Context, c net.Conn) bool {
 	return false
 }
 
+// Accept waits for the next connection that is offered.
 func (q *Queue) Accept() (net.Conn, error) {
 	select {
 	case c := <-q.conns:
@@ -40,11 +41,13 @@ func (q *Queue) Accept() (net.Conn, error) {
 	}
 }
 
+// Close unblocks Accept and Offer. It does not close the queued connections.
 func (q *Queue) Close() error {
 	q.once.Do(func() { close(q.closed) })
 	return nil
 }
 
+// Addr returns the address that was passed to NewQueue.
 func (q *Queue) Addr() net.Addr { return q.addr }
 
 // Limit returns a listener that closes new connections while n are open.
@@ -76,6 +79,7 @@ type LimitedConn struct {
 	release func()
 }
 
+// Close frees the slot, and closes the connection.
 func (c *LimitedConn) Close() error {
 	c.release()
 	return c.Conn.Close()

@@ -170,9 +170,12 @@ type handler struct {
 	component string
 }
 
+// lowestLevel makes an inner handler accept every record, because handler has already filtered them.
+const lowestLevel = slog.Level(-128)
+
 // New makes a logger that writes to w.
 func New(w io.Writer, form Form, levels *Levels) *slog.Logger {
-	everything := &slog.HandlerOptions{Level: slog.Level(-128)} // the outer handler filters
+	everything := &slog.HandlerOptions{Level: lowestLevel}
 	var inner slog.Handler
 	switch form {
 	case JSON:
@@ -229,19 +232,19 @@ const messageMark = "\x00message"
 
 func newLineHandler(emit func(level slog.Level, line []byte) error) *lineHandler {
 	out := &output{emit: emit}
-	return &lineHandler{out: out, attrs: slog.NewTextHandler(&out.line, &slog.HandlerOptions{
-		Level: slog.Level(-128),
-		ReplaceAttr: func(groups []string, a slog.Attr) slog.Attr {
-			// Drop the built-in level and message, but keep attributes with the same keys.
-			_, holdsLevel := a.Value.Any().(slog.Level)
-			isLevel := a.Key == slog.LevelKey && holdsLevel
-			isMessage := a.Key == slog.MessageKey && a.Value.String() == messageMark
-			if len(groups) == 0 && (isLevel || isMessage) {
-				return slog.Attr{}
-			}
-			return a
-		},
-	})}
+	options := &slog.HandlerOptions{Level: lowestLevel, ReplaceAttr: dropLevelAndMessage}
+	return &lineHandler{out: out, attrs: slog.NewTextHandler(&out.line, options)}
+}
+
+// dropLevelAndMessage removes the built-in level and message, but keeps attributes with the same keys.
+func dropLevelAndMessage(groups []string, a slog.Attr) slog.Attr {
+	_, holdsLevel := a.Value.Any().(slog.Level)
+	isLevel := a.Key == slog.LevelKey && holdsLevel
+	isMessage := a.Key == slog.MessageKey && a.Value.String() == messageMark
+	if len(groups) == 0 && (isLevel || isMessage) {
+		return slog.Attr{}
+	}
+	return a
 }
 
 func (l *lineHandler) Enabled(context.Context, slog.Level) bool { return true }

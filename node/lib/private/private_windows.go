@@ -42,6 +42,8 @@ func RepairCommand(path string) string {
 	if info, err := os.Stat(path); err == nil && info.IsDir() {
 		rights = "(OI)(CI)F"
 	}
+
+	// The SIDs are those of SYSTEM and Administrators.
 	return fmt.Sprintf(`icacls "%[1]s" /inheritance:r /grant:r "*S-1-5-18:%[2]s" "*S-1-5-32-544:%[2]s"`, path, rights)
 }
 
@@ -57,7 +59,7 @@ func Restrict(path string) error {
 	if info, err := os.Lstat(path); err != nil {
 		return err
 	} else if info.IsDir() {
-		inherit = "OICI"
+		inherit = "OICI" // files and subdirectories inherit the entries
 	}
 	sd, err := descriptor(path, inherit)
 	if err != nil {
@@ -88,6 +90,8 @@ func descriptor(path, inherit string) (*windows.SECURITY_DESCRIPTOR, error) {
 	if err != nil {
 		return nil, err
 	}
+
+	// The list inherits nothing (P), and allows (A) full access (FA) to SYSTEM (SY) and Administrators (BA).
 	list := fmt.Sprintf("D:P(A;%[1]s;FA;;;SY)(A;%[1]s;FA;;;BA)", inherit)
 	if needsUserEntry(path) {
 		list += fmt.Sprintf("(A;%s;FA;;;%s)", inherit, user)
@@ -106,9 +110,14 @@ func giveToAdministrators(path string, user *windows.SID) error {
 	if err != nil {
 		return err
 	}
-	if owner, _, err := sd.Owner(); owner == nil || !owner.Equals(user) {
+	owner, _, err := sd.Owner()
+	if err != nil {
 		return err
 	}
+	if owner == nil || !owner.Equals(user) {
+		return nil
+	}
+
 	group, err := windows.CreateWellKnownSid(windows.WinBuiltinAdministratorsSid)
 	if err != nil {
 		return err

@@ -114,32 +114,34 @@ func editScript(a, b []string) []editOp {
 		tail++
 	}
 
-	var ops []editOp
-	x, y := 0, 0
-	add := func(kinds string) {
-		for _, k := range []byte(kinds) {
-			op := editOp{kind: k, a: x, b: y}
-			if k != '+' {
-				op.line = a[x]
-				x++
-			} else {
-				op.line = b[y]
-			}
-			if k != '-' {
-				y++
-			}
-			ops = append(ops, op)
-		}
-	}
-
-	add(strings.Repeat(" ", head))
 	middleA, middleB := a[head:len(a)-tail], b[head:len(b)-tail]
-	kinds, ok := myers(middleA, middleB)
+	middle, ok := myers(middleA, middleB)
 	if !ok {
-		kinds = strings.Repeat("-", len(middleA)) + strings.Repeat("+", len(middleB))
+		middle = strings.Repeat("-", len(middleA)) + strings.Repeat("+", len(middleB))
 	}
-	add(kinds)
-	add(strings.Repeat(" ", tail))
+	kinds := strings.Repeat(" ", head) + middle + strings.Repeat(" ", tail)
+	return attachLines(kinds, a, b)
+}
+
+// attachLines turns the kinds of a script's operations, one byte each, into the operations.
+func attachLines(kinds string, a, b []string) (ops []editOp) {
+	x, y := 0, 0
+	for _, kind := range []byte(kinds) {
+		op := editOp{kind: kind, a: x, b: y}
+		switch kind {
+		case '-':
+			op.line = a[x]
+			x++
+		case '+':
+			op.line = b[y]
+			y++
+		default:
+			op.line = a[x]
+			x++
+			y++
+		}
+		ops = append(ops, op)
+	}
 	return ops
 }
 
@@ -150,20 +152,23 @@ func myers(a, b []string) (kinds string, ok bool) {
 	// As in Myers's paper, x and y are positions in a and b, d counts edits, and v holds the
 	// furthest x on each diagonal k = x - y.
 	v := make([]int, 2*most+3)
-	at := func(k int) *int { return &v[k+most+1] }
+	zero := most + 1 // the index of diagonal 0; each end has a spare diagonal
 
 	var trace [][]int
 	for d := 0; d <= most; d++ {
-		trace = append(trace, slices.Clone(v[most+1-d:most+2+d])) // diagonals -d to d
+		trace = append(trace, slices.Clone(v[zero-d:zero+d+1])) // diagonals -d to d
 		for k := -d; k <= d; k += 2 {
-			x := *at(k - 1) + 1
-			if byInsertion(d, k, *at(k - 1), *at(k + 1)) {
-				x = *at(k + 1)
+			below, above := v[zero+k-1], v[zero+k+1]
+			x := below + 1
+			if byInsertion(d, k, below, above) {
+				x = above
 			}
+
+			// Equal lines cost no edit.
 			for x < len(a) && x-k < len(b) && a[x] == b[x-k] {
 				x++
 			}
-			*at(k) = x
+			v[zero+k] = x
 			if x >= len(a) && x-k >= len(b) {
 				return backtrack(trace, len(a), len(b)), true
 			}
@@ -198,6 +203,7 @@ func backtrack(trace [][]int, x, y int) string {
 			previous = k + 1
 		}
 
+		// Go back over the equal lines, and then over the edit, to where step d started.
 		px := v(previous)
 		py := px - previous
 		for x > px && y > py {

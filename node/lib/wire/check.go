@@ -72,37 +72,37 @@ func header(b []byte) (kind byte, n uint64, rest []byte, err error) {
 	switch c {
 	case 0xc0, 0xc2, 0xc3: // nil, false, true
 		return kindOther, 0, rest, nil
-	case 0xc4:
+	case 0xc4: // bin8
 		return sized(kindBytes, 1)
-	case 0xc5:
+	case 0xc5: // bin16
 		return sized(kindBytes, 2)
-	case 0xc6:
+	case 0xc6: // bin32
 		return sized(kindBytes, 4)
 	case 0xca: // float32
 		return kindOther, 4, rest, nil
 	case 0xcb: // float64
 		return kindOther, 8, rest, nil
-	case 0xcc, 0xd0:
+	case 0xcc, 0xd0: // uint8, int8
 		return kindInt, 1, rest, nil
-	case 0xcd, 0xd1:
+	case 0xcd, 0xd1: // uint16, int16
 		return kindInt, 2, rest, nil
-	case 0xce, 0xd2:
+	case 0xce, 0xd2: // uint32, int32
 		return kindInt, 4, rest, nil
-	case 0xcf, 0xd3:
+	case 0xcf, 0xd3: // uint64, int64
 		return kindInt, 8, rest, nil
-	case 0xd9:
+	case 0xd9: // str8
 		return sized(kindText, 1)
-	case 0xda:
+	case 0xda: // str16
 		return sized(kindText, 2)
-	case 0xdb:
+	case 0xdb: // str32
 		return sized(kindText, 4)
-	case 0xdc:
+	case 0xdc: // array16
 		return sized(kindArray, 2)
-	case 0xdd:
+	case 0xdd: // array32
 		return sized(kindArray, 4)
-	case 0xde:
+	case 0xde: // map16
 		return sized(kindMap, 2)
-	case 0xdf:
+	case 0xdf: // map32
 		return sized(kindMap, 4)
 	}
 	return 0, 0, nil, ErrType
@@ -151,10 +151,48 @@ func checkValue(b []byte, depth int) ([]byte, error) {
 	}
 }
 
+// keySet detects the repeated keys of one map. Strings and integers have several encodings, so it
+// compares decoded keys.
+type keySet struct {
+	pairs uint64 // the size of the map
+
+	// Most maps are small and have text keys. Keeping those in an array allocates nothing.
+	few    [24][]byte
+	numFew int
+
+	others map[string]bool // a prefix keeps text and integers apart
+}
+
+// addText records a text key, and reports whether it is new.
+func (s *keySet) addText(text []byte) bool {
+	if s.pairs > uint64(len(s.few)) {
+		return s.add("t" + string(text))
+	}
+
+	if slices.ContainsFunc(s.few[:s.numFew], func(k []byte) bool { return bytes.Equal(k, text) }) {
+		return false
+	}
+	s.few[s.numFew] = text
+	s.numFew++
+	return true
+}
+
+// add records a key that has its prefix, and reports whether it is new.
+func (s *keySet) add(key string) bool {
+	if s.others[key] {
+		return false
+	}
+	if s.others == nil {
+		s.others = map[string]bool{}
+	}
+	s.others[key] = true
+	return true
+}
+
+// checkMap checks the n pairs at the start of b, and returns the bytes after them.
 func checkMap(b []byte, n uint64, depth int) ([]byte, error) {
-	var few [24][]byte // the text keys of a small map, which most are; comparing them allocates nothing
-	var seen map[string]struct{}
-	for i := range n {
+	keys := keySet{pairs: n}
+	for range n {
 		kind, length, body, err := header(b)
 		if err != nil {
 			return nil, err
@@ -163,28 +201,15 @@ func checkMap(b []byte, n uint64, depth int) ([]byte, error) {
 			return nil, ErrTruncated
 		}
 
-		// Strings and integers have several encodings, so compare decoded keys.
-		var key string
-		switch text := body[:length]; {
-		case kind == kindInt:
-			key = intKey(b[0], text)
-		case kind != kindText:
-			return nil, ErrKey
-		case n > uint64(len(few)):
-			key = "t" + string(text)
-		case slices.ContainsFunc(few[:i], func(k []byte) bool { return k != nil && bytes.Equal(k, text) }):
-			return nil, ErrKey
-		default:
-			few[i] = text
+		accepted := false
+		switch kind {
+		case kindInt:
+			accepted = keys.add(intKey(b[0], body[:length]))
+		case kindText:
+			accepted = keys.addText(body[:length])
 		}
-		if key != "" {
-			if _, twice := seen[key]; twice {
-				return nil, ErrKey
-			}
-			if seen == nil {
-				seen = map[string]struct{}{}
-			}
-			seen[key] = struct{}{}
+		if !accepted {
+			return nil, ErrKey
 		}
 
 		if b, err = checkValue(body[length:], depth); err != nil {
@@ -199,25 +224,25 @@ func intKey(code byte, payload []byte) string {
 	var v int64
 	unsigned := false
 	switch code {
-	case 0xcc:
+	case 0xcc: // uint8
 		v = int64(payload[0])
-	case 0xcd:
+	case 0xcd: // uint16
 		v = int64(binary.BigEndian.Uint16(payload))
-	case 0xce:
+	case 0xce: // uint32
 		v = int64(binary.BigEndian.Uint32(payload))
-	case 0xcf:
+	case 0xcf: // uint64
 		v = int64(binary.BigEndian.Uint64(payload))
 		unsigned = v < 0 // too large for an int64
-	case 0xd0:
+	case 0xd0: // int8
 		v = int64(int8(payload[0]))
-	case 0xd1:
+	case 0xd1: // int16
 		v = int64(int16(binary.BigEndian.Uint16(payload)))
-	case 0xd2:
+	case 0xd2: // int32
 		v = int64(int32(binary.BigEndian.Uint32(payload)))
-	case 0xd3:
+	case 0xd3: // int64
 		v = int64(binary.BigEndian.Uint64(payload))
 	default:
-		v = int64(int8(code))
+		v = int64(int8(code)) // a small integer is its own code
 	}
 	if unsigned {
 		return fmt.Sprintf("u%d", uint64(v))
