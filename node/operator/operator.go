@@ -25,6 +25,7 @@ import (
 // UsageError reports a mistake in the caller's input. The CLI exits with 64.
 type UsageError struct{ Message, Hint string }
 
+// Error returns the message without the hint.
 func (u *UsageError) Error() string { return u.Message }
 
 // Usagef returns a UsageError with a formatted message.
@@ -45,7 +46,10 @@ type OptionError struct {
 	Err    error
 }
 
+// Error prefixes the cause with the option's name.
 func (o *OptionError) Error() string { return o.Option + " " + o.Err.Error() }
+
+// Unwrap returns the cause.
 func (o *OptionError) Unwrap() error { return o.Err }
 
 // InOption attributes err to an option, unless the option has no name.
@@ -154,6 +158,7 @@ func Duration(d time.Duration) string {
 	return fmt.Sprintf("%dd", int(d.Hours()/24))
 }
 
+// DateForm is the layout in which Date formats a time.
 const DateForm = "2006-01-02 15:04:05Z07:00"
 
 // Date formats a time in the local zone. It includes the zone, because tables are shared and logged.

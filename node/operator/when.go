@@ -34,26 +34,18 @@ func ParseWhen(flag, text string, now time.Time, end bool) (time.Time, error) {
 	}
 
 	if m := zoneSuffix.FindStringSubmatch(words); m != nil {
-		offset, _ := time.ParseDuration(cmp.Or(m[2], "0") + "h" + cmp.Or(m[3], "0") + "m") // the pattern admits only numbers
 		words = m[1]
+		hours, minutes := cmp.Or(m[2], "0"), cmp.Or(m[3], "0")
+		offset, _ := time.ParseDuration(hours + "h" + minutes + "m") // the pattern admits only numbers
 		now = now.In(time.FixedZone("", int(offset.Seconds())))
 	}
 	if words == "now" {
 		return now, nil
 	}
 
-	// The time of day follows a space, or the T of ISO 8601.
-	day, clock := "today", words
-	if i := strings.LastIndexAny(words, " t"); i >= 0 {
-		day, clock = words[:i], words[i+1:]
+	if at, ok := parseDayAndClock(words, now); ok {
+		return at, nil
 	}
-	for _, form := range clockForms {
-		t, err := time.Parse(form, clock)
-		if at, ok := parseDay(day, now); ok && err == nil {
-			return time.Date(at.Year(), at.Month(), at.Day(), t.Hour(), t.Minute(), t.Second(), 0, now.Location()), nil
-		}
-	}
-
 	if at, ok := parseDay(words, now); ok {
 		if end {
 			return at.AddDate(0, 0, 1), nil
@@ -62,6 +54,26 @@ func ParseWhen(flag, text string, now time.Time, end bool) (time.Time, error) {
 	}
 	return time.Time{}, Usagef("invalid --%s %q: expected a duration or a time", flag, text).
 		WithHint("for example 2h, 7d, yesterday, monday 9:30, 2026-07-07 or 2026-07-07T09:30")
+}
+
+// parseDayAndClock reads a time of day, which may follow a day. The default is today.
+func parseDayAndClock(text string, now time.Time) (time.Time, bool) {
+	// The time of day follows a space, or the T of ISO 8601.
+	dayText, clockText := "today", text
+	if i := strings.LastIndexAny(text, " t"); i >= 0 {
+		dayText, clockText = text[:i], text[i+1:]
+	}
+	day, ok := parseDay(dayText, now)
+	if !ok {
+		return time.Time{}, false
+	}
+
+	for _, form := range clockForms {
+		if clock, err := time.Parse(form, clockText); err == nil {
+			return time.Date(day.Year(), day.Month(), day.Day(), clock.Hour(), clock.Minute(), clock.Second(), 0, now.Location()), true
+		}
+	}
+	return time.Time{}, false
 }
 
 // parseDay reads a date or the name of a day. A weekday is the most recent one.
@@ -102,7 +114,7 @@ func ParseInstant(text string) (time.Time, bool) {
 // ParseDuration is time.ParseDuration that also accepts days, such as 7d.
 func ParseDuration(text string) (time.Duration, error) {
 	if days, ok := strings.CutSuffix(text, "d"); ok {
-		n, err := strconv.ParseUint(days, 10, 12)
+		n, err := strconv.ParseUint(days, 10, 12) // at most 4095 days, so the duration cannot overflow
 		if err != nil {
 			return 0, fmt.Errorf("%q is not a number of days", text)
 		}

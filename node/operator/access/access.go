@@ -140,31 +140,41 @@ func AsRoot(ctx context.Context, local *client.Local, now func() time.Time,
 	}
 
 	add := func(ctx context.Context, req fleet.PutOperatorRequest) (*fleet.CreateOperatorResult, error) {
-		if hasPutOptions(req) { // the root key signs a CreateOperatorRequest
-			return nil, operator.Usagef("the root key cannot set an expiry, assign roles or add a service account")
-		}
-		body, err := json.Marshal(fleet.CreateOperatorRequest{Name: req.Name, PublicKey: req.PublicKey, May: req.May})
-		if err != nil {
-			return nil, fmt.Errorf("encode: %w", err)
-		}
-
-		proof := identity.Proof{
-			Fleet:     id,
-			Operator:  fleet.OperatorName(req.Name),
-			Operation: "AppointOperator",
-			Body:      fleet.Sum(body),
-			NotAfter:  now().Add(client.ProofValid).UnixNano(),
-		}
-		if _, err := rand.Read(proof.Nonce[:]); err != nil {
-			return nil, fmt.Errorf("generate a nonce: %w", err)
-		}
-		signed, err := identity.SignProofContext(ctx, root, proof)
+		appointment, err := signAppointment(ctx, root, id, req, now)
 		if err != nil {
 			return nil, err
 		}
-		return local.Appoint(ctx, fleet.AppointOperatorRequest{Request: body, Proof: signed})
+		return local.Appoint(ctx, *appointment)
 	}
 	return &Grantor{template: template, add: add}, nil
+}
+
+// signAppointment authorizes a new operator with the root key.
+func signAppointment(ctx context.Context, root identity.PrivateKey, id fleet.ID, req fleet.PutOperatorRequest,
+	now func() time.Time) (*fleet.AppointOperatorRequest, error) {
+	if hasPutOptions(req) { // the root key signs a CreateOperatorRequest
+		return nil, operator.Usagef("the root key cannot set an expiry, assign roles or add a service account")
+	}
+	body, err := json.Marshal(fleet.CreateOperatorRequest{Name: req.Name, PublicKey: req.PublicKey, May: req.May})
+	if err != nil {
+		return nil, fmt.Errorf("encode: %w", err)
+	}
+
+	proof := identity.Proof{
+		Fleet:     id,
+		Operator:  fleet.OperatorName(req.Name),
+		Operation: "AppointOperator",
+		Body:      fleet.Sum(body),
+		NotAfter:  now().Add(client.ProofValid).UnixNano(),
+	}
+	if _, err := rand.Read(proof.Nonce[:]); err != nil {
+		return nil, fmt.Errorf("generate a nonce: %w", err)
+	}
+	signed, err := identity.SignProofContext(ctx, root, proof)
+	if err != nil {
+		return nil, err
+	}
+	return &fleet.AppointOperatorRequest{Request: body, Proof: signed}, nil
 }
 
 // Add adds an operator. If path is not empty, Add writes a new credential there and registers

@@ -65,21 +65,7 @@ func CreateActivation(ctx context.Context, api *client.Client, o ActivationOptio
 	if err != nil {
 		return nil, err
 	}
-
-	req := &ssm.CreateActivationRequest{
-		RegistrationLimit:   o.Limit,
-		DefaultInstanceName: o.Name,
-		Description:         o.Description,
-		ExpirationDate:      ssm.Time(now.Add(o.Lifetime).Unix()),
-		IamRole:             o.IamRole,
-		LiteralTags:         o.LiteralTags,
-	}
-	if o.Expires != nil {
-		req.ExpirationDate = *o.Expires
-	}
-	for _, key := range slices.Sorted(maps.Keys(o.Labels)) {
-		req.Tags = append(req.Tags, ssm.Tag{Key: key, Value: o.Labels[key]})
-	}
+	req := o.request(now)
 
 	var a Activation
 	if o.Replaces != "" {
@@ -98,45 +84,75 @@ func CreateActivation(ctx context.Context, api *client.Client, o ActivationOptio
 	key := a.Token.Code.Key().Public()
 	req.PublicKey = key[:]
 
-	var file *os.File
-	if o.TokenFile != "" {
-		if file, err = private.Create(o.TokenFile); err != nil {
-			refused := fleet.Errorf(fleet.Invalid, "--token-file: %w", err)
-			if !errors.Is(err, fs.ErrExist) {
-				return nil, refused
-			}
-			a.Token, a.Existed = existingToken(ctx, api, o, req, a.Token)
-			if a.Existed {
-				return &a, nil
-			}
-			return nil, refused.WithHint("choose another file name, or delete the file if its token is no longer needed")
-		}
+	if o.TokenFile == "" {
+		return &a, a.register(ctx, api, req)
 	}
 
+	file, err := private.Create(o.TokenFile)
+	if errors.Is(err, fs.ErrExist) {
+		a.Token, a.Existed = existingToken(ctx, api, o, req, a.Token)
+		if a.Existed {
+			return &a, nil
+		}
+		return nil, fleet.Errorf(fleet.Invalid, "--token-file: %w", err).
+			WithHint("choose another file name, or delete the file if its token is no longer needed")
+	}
+	if err != nil {
+		return nil, fleet.Errorf(fleet.Invalid, "--token-file: %w", err)
+	}
+
+	saveErr := a.registerAndSave(ctx, api, req, file)
+	if err := errors.Join(saveErr, file.Close()); err != nil {
+		// A file without a valid token would make the next attempt fail.
+		return &a, errors.Join(err, os.Remove(o.TokenFile))
+	}
+	return &a, nil
+}
+
+// request converts the options that need no lookup. now is the fleet's time.
+func (o ActivationOptions) request(now time.Time) *ssm.CreateActivationRequest {
+	req := &ssm.CreateActivationRequest{
+		RegistrationLimit:   o.Limit,
+		DefaultInstanceName: o.Name,
+		Description:         o.Description,
+		ExpirationDate:      ssm.Time(now.Add(o.Lifetime).Unix()),
+		IamRole:             o.IamRole,
+		LiteralTags:         o.LiteralTags,
+	}
+	if o.Expires != nil {
+		req.ExpirationDate = *o.Expires
+	}
+	for _, key := range slices.Sorted(maps.Keys(o.Labels)) {
+		req.Tags = append(req.Tags, ssm.Tag{Key: key, Value: o.Labels[key]})
+	}
+	return req
+}
+
+// register creates the activation in the fleet, and completes a.Token with its ID.
+func (a *Activation) register(ctx context.Context, api *client.Client, req *ssm.CreateActivationRequest) (err error) {
 	var created ssm.CreateActivationResult
-	err = ops.CreateActivation.Call(ctx, api, *req, &created)
-	if err == nil {
-		a.Token.Activation, err = fleet.ParseActivationID(created.ActivationId)
+	if err := ops.CreateActivation.Call(ctx, api, *req, &created); err != nil {
+		return err
 	}
+	a.Token.Activation, err = fleet.ParseActivationID(created.ActivationId)
+	return err
+}
 
-	if file != nil {
-		if err == nil {
-			_, err = fmt.Fprintln(file, a.Token.Encode())
-		}
-		err = errors.Join(err, file.Close())
-		if err != nil {
-			// A file without a valid token would make the next attempt fail.
-			err = errors.Join(err, os.Remove(o.TokenFile))
-		}
+// registerAndSave is register, but also writes the token to a file.
+func (a *Activation) registerAndSave(ctx context.Context, api *client.Client, req *ssm.CreateActivationRequest, file *os.File) error {
+	if err := a.register(ctx, api, req); err != nil {
+		return err
 	}
-	return &a, err
+	_, err := fmt.Fprintln(file, a.Token.Encode())
+	return err
 }
 
 // existingToken returns the token in the token file if its activation matches req and has not
 // expired. This makes the command idempotent.
 func existingToken(ctx context.Context, api *client.Client, o ActivationOptions, req *ssm.CreateActivationRequest,
 	wanted identity.JoinToken) (token identity.JoinToken, ok bool) {
-	text, err := bounded.ReadFile(o.TokenFile, identity.MaxJoinToken+64)
+	const surroundingSpace = 64
+	text, err := bounded.ReadFile(o.TokenFile, identity.MaxJoinToken+surroundingSpace)
 	if err != nil {
 		return token, false
 	}

@@ -79,8 +79,11 @@ func Check(ctx context.Context, api *client.Client, req fleet.CheckAccessRequest
 		err = ops.CheckAccess.Call(ctx, api, req, &a.CheckAccessResult)
 	}
 	a.Operator = cmp.Or(fleet.OperatorName(req.Operator), api.Operator())
-	if err != nil || !a.Allowed || req.Operation == policy.Read { // for Read, the fields select what is read
+	if err != nil {
 		return a, err
+	}
+	if !a.Allowed || req.Operation == policy.Read { // for Read, the fields select what is read
+		return a, nil
 	}
 
 	// To find out whether the permission is limited, check again with "*" in each unspecified

@@ -117,36 +117,53 @@ func CreateLeaseFile(ctx context.Context, api *client.Client, req fleet.CreateLe
 		return nil, err
 	}
 
-	written := path
 	if !wrote {
 		current, err := Leases(ctx, api, fleet.DescribeLeasesRequest{Name: req.Name})
 		if err != nil {
 			return nil, err
 		}
-		// The old key may have been revoked, so it is never used again. The file is replaced
-		// only after the fleet has accepted the name, which proves that neither an operator
-		// nor another lease has it.
 		if !slices.ContainsFunc(current, func(l fleet.LeaseView) bool { return l.Key == public.Text() }) {
-			written = filepath.Join(filepath.Dir(path), "."+filepath.Base(path)+".pending")
-			if public, wrote, err = newCredential(written, cred); err != nil {
-				return nil, err
-			}
+			// The old key may have been revoked, so it is never used again.
+			return replaceLeaseFile(ctx, api, req, cred, path)
 		}
 	}
 
 	req.PublicKey = public[:]
 	made, err := CreateLease(ctx, api, req)
-	switch kind := fleet.KindOf(err); {
-	case err == nil && written != path:
-		if err := os.Rename(written, path); err != nil {
-			return nil, fmt.Errorf("the lease was created, but its credential is still in %s: %w", written, err)
-		}
-		return made, private.SyncDir(filepath.Dir(path))
-	case err == nil, kind == fleet.Unknown: // after an unknown outcome, a retry needs the same key
-	case wrote, written != path && kind == fleet.Conflict:
-		err = errors.Join(err, os.Remove(written))
+
+	// After an unknown outcome, a retry needs the same key.
+	if err != nil && wrote && fleet.KindOf(err) != fleet.Unknown {
+		err = errors.Join(err, os.Remove(path))
 	}
 	return made, err
+}
+
+// replaceLeaseFile creates a lease with a new key. It replaces the credential at path only after the
+// fleet has accepted the name, which proves that neither an operator nor another lease has it.
+func replaceLeaseFile(ctx context.Context, api *client.Client, req fleet.CreateLeaseRequest, cred identity.Credential,
+	path string) (*fleet.CreateLeaseResult, error) {
+	pending := filepath.Join(filepath.Dir(path), "."+filepath.Base(path)+".pending")
+	public, wrote, err := newCredential(pending, cred)
+	if err != nil {
+		return nil, err
+	}
+
+	req.PublicKey = public[:]
+	made, err := CreateLease(ctx, api, req)
+	if err != nil {
+		// After an unknown outcome, a retry needs the same key. A key from an earlier attempt may
+		// have a lease too, so it is removed only after a conflict.
+		kind := fleet.KindOf(err)
+		if kind == fleet.Conflict || (wrote && kind != fleet.Unknown) {
+			err = errors.Join(err, os.Remove(pending))
+		}
+		return made, err
+	}
+
+	if err := os.Rename(pending, path); err != nil {
+		return nil, fmt.Errorf("the lease was created, but its credential is still in %s: %w", pending, err)
+	}
+	return made, private.SyncDir(filepath.Dir(path))
 }
 
 // RevokeLease ends a lease and reports the outcome to note. A lease that has already ended is not an error.
@@ -157,7 +174,8 @@ func RevokeLease(ctx context.Context, api *client.Client, name string, note func
 		return err
 	}
 
-	// The runs of an expired lease may still be cleaning up, and the approvals of ended logins still count.
+	// Two kinds of ended leases are still worth revoking: the runs of an expired lease may still be
+	// cleaning up, and the approvals of ended logins still count.
 	isLogin := l.Login != nil
 	expired := l.Status == fleet.LeaseExpired && !isLogin
 	if !inUse(*l) && !isLogin && !expired {
@@ -166,10 +184,11 @@ func RevokeLease(ctx context.Context, api *client.Client, name string, note func
 	}
 
 	key, err := fleet.ParsePublicKey(l.Key)
-	if err == nil {
-		err = ops.RevokeLease.Call(ctx, api, fleet.RevokeLeaseRequest{Name: name, PublicKey: key[:], Person: isLogin}, nil)
+	if err != nil {
+		return err
 	}
 
+	err = ops.RevokeLease.Call(ctx, api, fleet.RevokeLeaseRequest{Name: name, PublicKey: key[:], Person: isLogin}, nil)
 	switch kind := fleet.KindOf(err); {
 	case expired && (kind == fleet.Denied || kind == fleet.NotFound):
 		note(fmt.Sprintf("nothing to do: lease %s is already %s", name, l.Status))

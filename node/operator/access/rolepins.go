@@ -100,7 +100,7 @@ func (p *Pinner) Pin(name string, role *fleet.AccessRole, o PinOptions) ([]fleet
 		warnings = append(warnings, ruleWarnings(name, r)...)
 
 		for j := range r.Documents {
-			one := pinning{Pinner: p, role: name, rule: r, d: &r.Documents[j], refresh: o.Refresh, chosen: chosen}
+			one := pinning{Pinner: p, role: name, rule: r, doc: &r.Documents[j], refresh: o.Refresh, chosen: chosen}
 			if err := one.run(); err != nil {
 				return nil, err
 			}
@@ -137,6 +137,7 @@ func available[V any](parameters map[string]V) string {
 	return "available parameters: " + strings.Join(slices.Sorted(maps.Keys(parameters)), ", ")
 }
 
+// parseParameters reads PinOptions.Parameters. An empty list, which is never nil, allows any value.
 func parseParameters(list []string) (map[string][]string, error) {
 	chosen := map[string][]string{}
 	for _, word := range list {
@@ -162,11 +163,11 @@ type pinning struct {
 	*Pinner
 	role    string
 	rule    *fleet.AccessRule
-	d       *fleet.DocumentRule
+	doc     *fleet.DocumentRule // modified in place
 	refresh bool
-	chosen  map[string][]string
+	chosen  map[string][]string // from parseParameters
 
-	declared map[string]document.Parameter
+	declared map[string]document.Parameter // the parameters of all allowed versions
 	warnings []fleet.Warning
 }
 
@@ -176,66 +177,96 @@ func (p *pinning) warn(remedy, format string, args ...any) {
 
 // run pins the document, unless it is already pinned, and reviews it.
 func (p *pinning) run() error {
-	d := p.d
-	d.Parameters = maps.Clone(d.Parameters)
+	p.doc.Parameters = maps.Clone(p.doc.Parameters) // other rules may share the map
 	if p.refresh {
-		d.SHA256, d.Includes = nil, nil
+		p.doc.SHA256, p.doc.Includes = nil, nil
 	}
-	pinned := len(d.SHA256) > 0
+	if len(p.doc.SHA256) > 0 {
+		return p.keepPin()
+	}
+	return p.addPin()
+}
 
-	contents, err := p.versions(d)
-	kind := fleet.KindOf(err)
-	unreadable := kind == fleet.NotFound || kind == fleet.Denied
-	outdated := err == nil && len(contents) == 0
-	if pinned && (outdated || unreadable) {
-		if len(p.chosen) > 0 {
-			return operator.Usagef("cannot change the parameters of %s: the role does not pin its current version", d.Name).
-				WithHint("add --refresh")
-		}
-		p.warn(refreshAdvice(p.role), "the pinned version of %s is not the current one, or cannot be read; it was not reviewed", d.Name)
-		return nil
-	}
+// addPin records the digests of the document and its nested documents, and reviews it.
+func (p *pinning) addPin() error {
+	contents, err := p.versions(p.doc)
 	if err != nil {
 		return err
 	}
-
-	d.Name, _ = fleet.CutSelector(d.Name)
-	var parsed []*document.Document
-	p.declared = map[string]document.Parameter{}
+	p.doc.Name, _ = fleet.CutSelector(p.doc.Name)
+	versions, err := p.loadVersions(contents)
+	if err != nil {
+		return err
+	}
 	for _, content := range contents {
-		one, err := document.Parse(content)
-		if err != nil {
-			return fmt.Errorf("document %s: %w", d.Name, err)
-		}
-		parsed = append(parsed, one)
-		maps.Copy(p.declared, one.Parameters)
-		if !pinned {
-			d.SHA256 = append(d.SHA256, fleet.Sum(content).String())
-		}
+		p.doc.SHA256 = append(p.doc.SHA256, fleet.Sum(content).String())
 	}
 
+	const pinned = false
 	if err := p.setParameters(pinned); err != nil {
 		return err
 	}
-	if !pinned {
-		dropUnusedVersions(d)
+	dropUnusedVersions(p.doc)
+
+	uses, err := p.inspect(versions, p.doc.Parameters)
+	if err != nil {
+		return fmt.Errorf("document %s: %w", p.doc.Name, err)
+	}
+	if len(uses.includes) > 0 {
+		p.doc.Includes = uses.includes
+	}
+	p.review(uses)
+	return nil
+}
+
+// keepPin sets the parameters of a document that is already pinned, and reviews it. The rule has all
+// its digests, so content that cannot be read only causes a warning.
+func (p *pinning) keepPin() error {
+	contents, err := p.versions(p.doc)
+	kind := fleet.KindOf(err)
+	unreadable := kind == fleet.NotFound || kind == fleet.Denied
+	if err != nil && !unreadable {
+		return err
+	}
+	if len(contents) == 0 {
+		if len(p.chosen) > 0 {
+			return operator.Usagef("cannot change the parameters of %s: the role does not pin its current version", p.doc.Name).
+				WithHint("add --refresh")
+		}
+		p.warn(refreshAdvice(p.role), "the pinned version of %s is not the current one, or cannot be read; it was not reviewed", p.doc.Name)
+		return nil
 	}
 
-	uses, err := p.inspect(parsed, d.Parameters)
+	p.doc.Name, _ = fleet.CutSelector(p.doc.Name)
+	versions, err := p.loadVersions(contents)
 	if err != nil {
-		// A new pin needs the digests of the nested documents. An existing one already has them.
-		if !pinned {
-			return fmt.Errorf("document %s: %w", d.Name, err)
-		}
-		p.warn("", "%s was not fully reviewed: %v", d.Name, err)
+		return err
 	}
-	if !pinned && len(uses.includes) > 0 {
-		d.Includes = uses.includes
+	const pinned = true
+	if err := p.setParameters(pinned); err != nil {
+		return err
 	}
-	if slices.Contains(p.rule.Operations, policy.SendCommand) {
-		p.review(uses)
+
+	uses, err := p.inspect(versions, p.doc.Parameters)
+	if err != nil {
+		p.warn("", "%s was not fully reviewed: %v", p.doc.Name, err)
 	}
+	p.review(uses)
 	return nil
+}
+
+// loadVersions parses the versions of the document, and collects their parameters in p.declared.
+func (p *pinning) loadVersions(contents [][]byte) (versions []*document.Document, _ error) {
+	p.declared = map[string]document.Parameter{}
+	for _, content := range contents {
+		version, err := document.Parse(content)
+		if err != nil {
+			return nil, fmt.Errorf("document %s: %w", p.doc.Name, err)
+		}
+		versions = append(versions, version)
+		maps.Copy(p.declared, version.Parameters)
+	}
+	return versions, nil
 }
 
 // byNameOnly lists the parameters that later versions of built-in documents have added. A role
@@ -247,6 +278,7 @@ var byNameOnly = map[string][]string{document.Copy: {"delete", "exclude", "dryRu
 // the extra versions, the holder of an older role could not delegate the new role. The same
 // applies to version 1 of the documents in byNameOnly.
 func dropUnusedVersions(d *fleet.DocumentRule) {
+	// d.SHA256 lists the versions of a built-in document oldest first.
 	content, version, _ := document.BuiltinFor(d.Name, d.Parameters)
 	if byNameOnly[d.Name] != nil && version == "1" {
 		d.SHA256 = d.SHA256[:1]
@@ -261,7 +293,7 @@ func dropUnusedVersions(d *fleet.DocumentRule) {
 
 // setParameters decides which parameters and values the rule allows for the document.
 func (p *pinning) setParameters(pinned bool) error {
-	d := p.d
+	d := p.doc
 	if d.Parameters == nil {
 		d.Parameters = map[string][]string{}
 		if !pinned && !p.refresh {
@@ -280,7 +312,7 @@ func (p *pinning) setParameters(pinned bool) error {
 // allowDeclaredParameters allows any value for the document's parameters, except those that a role
 // must name. For the patch document, it allows only those of the built-in patcher role.
 func (p *pinning) allowDeclaredParameters() {
-	d := p.d
+	d := p.doc
 	patcher := policy.BuiltIn("patcher").Rules[0].Documents[0]
 	for name := range p.declared {
 		if slices.Contains(byNameOnly[d.Name], name) {
@@ -295,7 +327,7 @@ func (p *pinning) allowDeclaredParameters() {
 // checkParameters rejects parameters and values that the document does not accept. A refresh drops
 // the unrestricted parameters that the document no longer has.
 func (p *pinning) checkParameters(pinned bool) error {
-	d := p.d
+	d := p.doc
 	for _, name := range slices.Sorted(maps.Keys(d.Parameters)) {
 		parameter, declared := p.declared[name]
 		values := d.Parameters[name]
@@ -342,15 +374,8 @@ func StaleRoles(ctx context.Context, api *client.Client, documents []string, fil
 
 	p := NewPinner(definitions.Store(ctx, api))
 	for _, role := range roles {
-		current := map[string]bool{} // whether any rule allows the current version, by document
-		for _, r := range role.Rules {
-			for _, d := range r.Documents {
-				p.compare(&d, documents, current)
-			}
-		}
-
-		maps.DeleteFunc(current, func(_ string, allowed bool) bool { return allowed })
-		if len(current) == 0 {
+		stale := p.staleDocuments(role, documents)
+		if len(stale) == 0 {
 			continue
 		}
 
@@ -360,15 +385,34 @@ func StaleRoles(ctx context.Context, api *client.Client, documents []string, fil
 				file + ", and apply again"
 		}
 		warnings = append(warnings, fleet.Warning{
-			Message: fmt.Sprintf("role %s does not allow the current version of %s", role.Name, joinKeys(current)),
+			Message: fmt.Sprintf("role %s does not allow the current version of %s", role.Name, strings.Join(stale, ", ")),
 			Remedy:  remedy,
 		})
 	}
 	return warnings
 }
 
-// compare records in current whether a rule allows the current version of the named documents.
-func (p *Pinner) compare(d *fleet.DocumentRule, names []string, current map[string]bool) {
+// staleDocuments returns the named documents that a role uses, but whose current version none of its
+// rules allows. The result is sorted.
+func (p *Pinner) staleDocuments(role *Role, names []string) (stale []string) {
+	current := map[string]bool{}
+	for _, r := range role.Rules {
+		for _, d := range r.Documents {
+			p.markCurrent(&d, names, current)
+		}
+	}
+
+	for name, allowed := range current {
+		if !allowed {
+			stale = append(stale, name)
+		}
+	}
+	slices.Sort(stale)
+	return stale
+}
+
+// markCurrent records in current whether a rule allows the current version of the named documents.
+func (p *Pinner) markCurrent(d *fleet.DocumentRule, names []string, current map[string]bool) {
 	if slices.Contains(names, d.Name) {
 		if v, err := p.find(d.Name); err == nil {
 			current[d.Name] = current[d.Name] || slices.Contains(d.SHA256, v.SHA256)

@@ -40,8 +40,12 @@ var pathParameters = map[string]string{
 
 // review warns about the risks of the document that the current rule allows.
 func (p *pinning) review(u *uses) {
+	if !slices.Contains(p.rule.Operations, policy.SendCommand) {
+		return // the rule cannot run the document
+	}
+
 	const restrict = "restrict the values in the role, or with allowedValues or allowedPattern in the document"
-	name := p.d.Name
+	name := p.doc.Name
 
 	// Do not warn about a script document that is restricted to unprivileged accounts: running
 	// arbitrary scripts is the purpose of such a rule.
@@ -52,7 +56,7 @@ func (p *pinning) review(u *uses) {
 	if len(u.sources) > 0 {
 		p.warn(restrict, "%s takes what it downloads or runs from any value of %s", name, joinKeys(u.sources))
 	}
-	if path := pathParameters[name]; path != "" && len(p.d.Parameters[path]) == 0 {
+	if path := pathParameters[name]; path != "" && len(p.doc.Parameters[path]) == 0 {
 		p.warn("restrict it with --parameter "+path+"=PATH", "%s can access any file as root", name)
 	}
 
@@ -73,23 +77,24 @@ func (p *pinning) review(u *uses) {
 }
 
 // reviewStoredParameters warns if the rule cannot read the stored parameters that the document needs.
-// It removes the readable ones from u.
 func (p *pinning) reviewStoredParameters(u *uses) {
 	may := policy.OfRules([]fleet.AccessRule{*p.rule})
 	reads := func(name string) bool {
 		return may.Allows(policy.Request{Operation: policy.ReadParameters, Name: name})
 	}
-	maps.DeleteFunc(u.stored, func(stored string, _ bool) bool {
-		if reads(stored) {
-			return true
-		}
-		other := definition.OtherSpelling(stored)
-		return other != "" && reads(other)
-	})
 
-	if len(u.stored) > 0 {
+	denied := map[string]bool{}
+	for name := range u.stored {
+		other := definition.OtherSpelling(name)
+		readable := reads(name) || (other != "" && reads(other))
+		if !readable {
+			denied[name] = true
+		}
+	}
+
+	if len(denied) > 0 {
 		p.warn("add their path to the rule, unless another rule of its holders covers it",
-			"%s needs stored parameters outside the rule's paths: %s", p.d.Name, joinKeys(u.stored))
+			"%s needs stored parameters outside the rule's paths: %s", p.doc.Name, joinKeys(denied))
 	}
 }
 
@@ -99,12 +104,12 @@ func (p *pinning) reviewUnprivileged(u *uses) {
 		p.warn("", "a script can reboot the host by exiting with code 194, whatever its account")
 	}
 	if u.actions[document.ActionInventory] {
-		p.warn("", "%s collects inventory as root, whatever the account", p.d.Name)
+		p.warn("", "%s collects inventory as root, whatever the account", p.doc.Name)
 	}
 
 	for action := range u.actions {
 		if actions.All[action].RootOnly {
-			p.warn("allow it in a rule without accounts", "%s has steps that fail for any account but root", p.d.Name)
+			p.warn("allow it in a rule without accounts", "%s has steps that fail for any account but root", p.doc.Name)
 			break
 		}
 	}
@@ -112,13 +117,13 @@ func (p *pinning) reviewUnprivileged(u *uses) {
 
 func (p *pinning) reviewParameters() {
 	for _, name := range slices.Sorted(maps.Keys(p.declared)) {
-		values, allowed := p.d.Parameters[name]
+		values, allowed := p.doc.Parameters[name]
 		advice := "to allow it: fleet role put " + p.role + " --refresh --parameter " + name + "[=VALUE]"
 		switch {
 		case !allowed && p.declared[name].Default == nil:
-			p.warn(advice, "%s cannot run, because its required parameter %s is not allowed", p.d.Name, name)
-		case !allowed && p.refresh && !definition.BuiltIn(p.d.Name):
-			p.warn(advice, "the parameter %s of %s is not allowed, and keeps its default", name, p.d.Name)
+			p.warn(advice, "%s cannot run, because its required parameter %s is not allowed", p.doc.Name, name)
+		case !allowed && p.refresh && !definition.BuiltIn(p.doc.Name):
+			p.warn(advice, "the parameter %s of %s is not allowed, and keeps its default", name, p.doc.Name)
 		case slices.ContainsFunc(values, func(value string) bool { return strings.ContainsAny(value, "*,") }):
 			p.warn("list each allowed value separately", "the values of %s are compared literally, including * and commas", name)
 		}

@@ -242,31 +242,23 @@ func (l Limits) forRule(r *fleet.AccessRule, unused *Limits) (own Limits) {
 }
 
 // narrow returns the rules that result from adding all limits to r. It fails if a list exceeds that of r.
-func (l Limits) narrow(r fleet.AccessRule) (_ []fleet.AccessRule, err error) {
-	narrow := func(field string, have *[]string, want []string, covers func(have, want string) bool) {
-		for _, item := range want {
-			if len(*have) > 0 && !slices.ContainsFunc(*have, func(limit string) bool { return covers(limit, item) }) {
-				err = fmt.Errorf("%s %.140q is outside the copied role, which allows only %s", field, item, strings.Join(*have, ", "))
-				return
-			}
-		}
-		if len(want) > 0 {
-			*have = want
-		}
-	}
-
+func (l Limits) narrow(r fleet.AccessRule) ([]fleet.AccessRule, error) {
 	equal := func(have, want string) bool { return have == want }
 	coversPath := func(have, want string) bool { return have == "/" || fleet.Covers(have, want) }
 	coversPrefix := func(have, want string) bool { return strings.HasPrefix(want, have) }
 
-	narrow("Accounts", &r.Accounts, words(l.Accounts, strings.TrimSpace), equal)
-	narrow("Paths", &r.Paths, words(l.Paths, canonicalPath), coversPath)
-	narrow("Prefixes", &r.Prefixes, words(l.Prefixes, canonicalPrefix), coversPrefix)
-	narrow("Tunnels", &r.Tunnels, words(l.Tunnels, policy.CanonicalTunnel), equal)
 	names := operator.Map(r.Documents, func(d fleet.DocumentRule) string { return d.Name })
-	narrow("Documents", &names, words(l.Documents, canonicalDocument), equal)
-	if err != nil {
-		return nil, err
+	lists := []listLimit{
+		{field: "Documents", have: &names, want: words(l.Documents, canonicalDocument), covers: equal},
+		{field: "Tunnels", have: &r.Tunnels, want: words(l.Tunnels, policy.CanonicalTunnel), covers: equal},
+		{field: "Prefixes", have: &r.Prefixes, want: words(l.Prefixes, canonicalPrefix), covers: coversPrefix},
+		{field: "Paths", have: &r.Paths, want: words(l.Paths, canonicalPath), covers: coversPath},
+		{field: "Accounts", have: &r.Accounts, want: words(l.Accounts, strings.TrimSpace), covers: equal},
+	}
+	for _, list := range lists {
+		if err := list.apply(); err != nil {
+			return nil, err
+		}
 	}
 
 	if len(r.Documents) > 0 { // keep their pins and parameters
@@ -277,4 +269,27 @@ func (l Limits) narrow(r fleet.AccessRule) (_ []fleet.AccessRule, err error) {
 	}
 	r.Voters = r.Voters || l.Voters
 	return folder.WithLabels(r, l.Labels)
+}
+
+// A listLimit narrows one of a rule's lists.
+type listLimit struct {
+	field  string
+	have   *[]string // the rule's list; if it is empty, any item may be added
+	want   []string  // if it is empty, the rule's list stays
+	covers func(have, want string) bool
+}
+
+// apply replaces the rule's list. It fails if that list does not cover a wanted item.
+func (l listLimit) apply() error {
+	have := *l.have
+	for _, item := range l.want {
+		covered := slices.ContainsFunc(have, func(limit string) bool { return l.covers(limit, item) })
+		if len(have) > 0 && !covered {
+			return fmt.Errorf("%s %.140q is outside the copied role, which allows only %s", l.field, item, strings.Join(have, ", "))
+		}
+	}
+	if len(l.want) > 0 {
+		*l.have = l.want
+	}
+	return nil
 }

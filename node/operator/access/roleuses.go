@@ -30,10 +30,19 @@ const maxVariants = 1000
 // maxExhaustive is the most combinations of one step that are all tried.
 const maxExhaustive = 64
 
+// The groups of placeholder. A match fills exactly one of them.
+const (
+	parameterGroup = 1 // NAME in {{ NAME }}
+	storedGroup    = 2 // NAME in {{ssm:NAME}} or {{ssm-secure:NAME}}, without a version or label
+)
+
 var (
+	// placeholder matches a reference to a document's parameter, or to a stored one.
 	placeholder = sync.OnceValue(func() *regexp.Regexp {
 		return regexp.MustCompile(`\{\{\s*(?:([a-zA-Z0-9]+)|ssm(?:-secure)?:([a-zA-Z0-9_./-]+)[a-zA-Z0-9_.:-]*)\s*\}\}`)
 	})
+
+	// freeName captures the name of the parameter after a freeMark.
 	freeName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(freeMark + `([a-zA-Z0-9]+)_`) })
 )
 
@@ -50,7 +59,7 @@ type uses struct {
 	unnamed   bool            // the name of a nested document is not known in advance
 
 	pinner   *Pinner
-	variants int
+	variants int // combinations tried so far; see maxVariants
 }
 
 // inspect follows the steps of each version of a document. The result is partial after an error.
@@ -85,7 +94,7 @@ func (p *Pinner) inspect(versions []*document.Document, allowed map[string][]str
 // withoutStored records the stored parameter references in text, and replaces them with a placeholder.
 func (u *uses) withoutStored(text string) string {
 	return placeholder().ReplaceAllStringFunc(text, func(match string) string {
-		name := placeholder().FindStringSubmatch(match)[2]
+		name := placeholder().FindStringSubmatch(match)[storedGroup]
 		if name == "" {
 			return match
 		}
@@ -108,6 +117,7 @@ func (u *uses) possible(p *document.Parameter, given []string) (values []string)
 		case len(p.AllowedValues) > 0:
 			values = append(values, p.AllowedValues...)
 		case p.Type == document.Boolean || p.Type == document.Integer || restricts(p.AllowedPattern):
+			// The value is unknown, but the document restricts it, so it loses its freeMark.
 			values = append(values, unknownMark)
 		default:
 			values = append(values, value)
@@ -183,8 +193,9 @@ func referenced(input any, values map[string][]string) []string {
 	names := map[string]bool{}
 	mapStrings(input, func(text string) string {
 		for _, match := range placeholder().FindAllStringSubmatch(text, -1) {
-			if _, declared := values[match[1]]; declared {
-				names[match[1]] = true
+			name := match[parameterGroup]
+			if _, declared := values[name]; declared {
+				names[name] = true
 			}
 		}
 		for name := range values {
@@ -204,6 +215,7 @@ func mark(set map[string]bool, values map[string][]string, inputs ...any) {
 	}
 }
 
+// markIn adds to a set the unrestricted parameters whose placeholders occur in text.
 func markIn(set map[string]bool, text string) {
 	for _, match := range freeName().FindAllStringSubmatch(text, -1) {
 		set[match[1]] = true
@@ -255,7 +267,7 @@ func (u *uses) eachVariant(s document.Step, values map[string][]string, names []
 // substitute replaces each {{ NAME }} in text that has a value.
 func substitute(text string, values map[string]string) string {
 	return placeholder().ReplaceAllStringFunc(text, func(match string) string {
-		name := placeholder().FindStringSubmatch(match)[1]
+		name := placeholder().FindStringSubmatch(match)[parameterGroup]
 		if value, ok := values[name]; ok {
 			return value
 		}
@@ -294,39 +306,50 @@ func (u *uses) follow(s *document.Step, depth int) error {
 }
 
 // locate returns the name of the stored document that a step uses, if any, and the parameters
-// that the step passes to it. parameters is nil if the step only downloads the document.
+// that the step passes to it. parameters is nil if the step only downloads the document. For content
+// from any other source, it records the risks in u.
 func (u *uses) locate(s *document.Step) (name string, parameters map[string][]string) {
-	// Record each credential as a stored parameter instead of reading it.
-	credential := func(_, name string) ([]byte, error) {
-		return []byte(u.withoutStored("{{ssm:" + name + "}}")), nil
+	if s.Action == document.ActionDocument {
+		return u.locateNested(s)
 	}
 
-	if s.Action != document.ActionDocument {
-		source, err := s.Download(credential)
-		if err != nil {
-			if !strings.EqualFold(source.Type, "SSMDocument") {
-				u.outside = true
-			}
-			return "", nil
+	source, err := s.Download(u.recordCredential)
+	if err != nil {
+		// A placeholder can make the source invalid. Only its type is known then.
+		if !strings.EqualFold(source.Type, "SSMDocument") {
+			u.outside = true
 		}
-		if !source.Carried() {
-			hasCommit := source.Git != nil && source.Git.Commit != ""
-			if source.Info["sha256"] == "" && !hasCommit {
-				u.outside = true
-			}
-			return "", nil
+		return "", nil
+	}
+	if !source.Carried() {
+		// A digest or a commit ID fixes the content, although it is not stored in the fleet.
+		hasCommit := source.Git != nil && source.Git.Commit != ""
+		if source.Info["sha256"] == "" && !hasCommit {
+			u.outside = true
 		}
-		if s.Action != document.ActionRemoteDocument {
-			return source.Info["name"], nil
-		}
+		return "", nil
 	}
 
+	if s.Action == document.ActionRemoteDocument {
+		return u.locateNested(s)
+	}
+	return source.Info["name"], nil
+}
+
+// recordCredential records a step's credential as a stored parameter instead of reading it.
+func (u *uses) recordCredential(_, name string) ([]byte, error) {
+	return []byte(u.withoutStored("{{ssm:" + name + "}}")), nil
+}
+
+// locateNested is locate for a step that runs a document.
+func (u *uses) locateNested(s *document.Step) (name string, parameters map[string][]string) {
 	// Parameters that cannot be parsed, such as a placeholder instead of the map, may have any value.
-	inner, err := s.Document(credential)
+	inner, err := s.Document(u.recordCredential)
 	if err != nil {
 		markIn(u.scripts, fmt.Sprint(s.Inputs["documentParameters"]))
 	}
 	if inner.Local {
+		// A file on the host cannot be inspected, so assume that its parameters reach a script.
 		markIn(u.scripts, fmt.Sprint(inner.Parameters))
 		absolute := strings.HasPrefix(inner.Path, "/") || strings.Contains(inner.Path, `:\`)
 		u.outside = u.outside || absolute

@@ -75,7 +75,7 @@ type Terms struct {
 }
 
 // leaseName derives the name from the key, so that it is unique and identifies a credential as
-// belonging to an access request.
+// belonging to an access request. It has at most 64 characters: 57, a hyphen, and 6 of the key's ID.
 func leaseName(requester fleet.OperatorName, role string, key fleet.PublicKey) fleet.OperatorName {
 	return fleet.OperatorName(fmt.Sprintf("%.57s-%.6s", string(requester)+"-"+role, key.ID().String()))
 }
@@ -126,8 +126,12 @@ func RequestAccessFile(ctx context.Context, api *client.Client, t Terms, path st
 		if err != nil || old.Fleet != api.Fleet() || old.Operator != leaseName(api.Operator(), t.Role, old.Key.Public()) {
 			return "", "", fleet.Errorf(fleet.Conflict, "%s already exists", path).WithHint("choose another file with --new FILE")
 		}
-		if id, err := existingRequest(ctx, api, old.Operator, t, path); id != "" || err != nil {
-			return id, old.Operator, err
+		id, err := existingRequest(ctx, api, old.Operator, t, path)
+		if err != nil {
+			return "", old.Operator, err
+		}
+		if id != "" {
+			return id, old.Operator, nil
 		}
 		if err := os.Remove(path); err != nil {
 			return "", "", err
@@ -159,51 +163,56 @@ func existingRequest(ctx context.Context, api *client.Client, lease fleet.Operat
 	if err != nil {
 		return "", err
 	}
-	var id, remedy string
-	isPending := func(v fleet.ExecutionView) bool { return v.Lease == string(lease) && !v.Status.Final() }
-	if i := slices.IndexFunc(own, isPending); i >= 0 {
-		id = own[i].ExecutionId
-		remedy = fmt.Sprintf("fleet access withdraw %.8s", id)
-	}
-
 	leases, err := access.Leases(ctx, api, fleet.DescribeLeasesRequest{Name: string(lease)})
 	if err != nil {
 		return "", err
 	}
-	if len(leases) > 0 && leases[0].Status == fleet.LeaseSuspended {
-		return "", nil
-	}
+	pending := slices.IndexFunc(own, func(v fleet.ExecutionView) bool { return v.Lease == string(lease) && !v.Status.Final() })
 
-	var duration, shortfall time.Duration
-	if len(leases) > 0 {
-		id = leases[0].Request
+	var id, remedy string
+	var granted *fleet.LeaseView
+	switch {
+	case len(leases) > 0 && leases[0].Status == fleet.LeaseSuspended:
+		return "", nil
+	case len(leases) > 0:
+		granted = &leases[0]
+		id = granted.Request
 		remedy = "fleet lease rm " + string(lease)
-
-		// A lease can be shorter than requested: its end is a whole second, chosen before it was committed.
-		shortfall = time.Second + min(entry.DerivedLife, t.Duration/20)
-		duration = time.Duration(leases[0].Until.Nanos() - leases[0].Created.Nanos())
-	} else if id == "" {
+	case pending >= 0:
+		id = own[pending].ExecutionId
+		remedy = fmt.Sprintf("fleet access withdraw %.8s", id)
+	default:
 		return "", nil
 	}
 
-	r, err := Get(ctx, api, id)
-	if err != nil && fleet.KindOf(err) != fleet.NotFound {
+	request, err := Get(ctx, api, id)
+	gone := fleet.KindOf(err) == fleet.NotFound // its terms can no longer be compared
+	if err != nil && !gone {
 		return "", err
 	}
-	if err == nil {
-		if r.Subject != nil && r.Subject.Lease != nil {
-			duration = time.Duration(r.Subject.Lease.Seconds) * time.Second
-		}
-
-		// A request that the voters have not started yet shows neither its reason nor its duration.
-		approval := r.Execution.Approval
-		sameReason := approval == nil || approval.Message == t.Reason
-		inRange := duration >= t.Duration-shortfall && duration < t.Duration+time.Second
-		sameDuration := duration == 0 || inRange
-		if sameReason && sameDuration {
-			return id, nil
-		}
+	if gone || !t.match(request, granted) {
+		return "", fleet.Errorf(fleet.Conflict, "%s has the key of request %.8s, which has another reason or duration", path, id).
+			WithHint("use --new FILE for a second lease, or end the first with: %s", remedy)
 	}
-	return "", fleet.Errorf(fleet.Conflict, "%s has the key of request %.8s, which has another reason or duration", path, id).
-		WithHint("use --new FILE for a second lease, or end the first with: %s", remedy)
+	return id, nil
+}
+
+// match reports whether a request has t's reason and duration. granted is its lease, or nil.
+func (t Terms) match(r *Request, granted *fleet.LeaseView) bool {
+	var duration, shortfall time.Duration
+	if granted != nil {
+		// A lease can be shorter than requested: its end is a whole second, chosen before it was committed.
+		shortfall = time.Second + min(entry.DerivedLife, t.Duration/20)
+		duration = time.Duration(granted.Until.Nanos() - granted.Created.Nanos())
+	}
+	if r.Subject != nil && r.Subject.Lease != nil {
+		duration = time.Duration(r.Subject.Lease.Seconds) * time.Second
+	}
+
+	// A request that the voters have not started yet shows neither its reason nor its duration.
+	approval := r.Execution.Approval
+	sameReason := approval == nil || approval.Message == t.Reason
+	inRange := duration >= t.Duration-shortfall && duration < t.Duration+time.Second
+	sameDuration := duration == 0 || inRange
+	return sameReason && sameDuration
 }

@@ -52,28 +52,37 @@ func WaitingBelow(ctx context.Context, api *client.Client, id string) ([]fleet.E
 	all, err := Pending(ctx, api)
 	prefix := strings.ToLower(strings.TrimSpace(id))
 
-	parents := map[string]string{} // cached, because runs share ancestors
-	lookUpParent := func(run string) string {
-		if _, known := parents[run]; !known {
-			parents[run] = "" // stays empty if the approver may not read this run
-			if r, err := Get(ctx, api, run); err == nil {
-				parents[run] = parentOf(&r.Execution)
-			}
-		}
-		return parents[run]
-	}
-
-	unrelated := func(v fleet.ExecutionView) bool {
-		ancestor := parentOf(&v)
-		for depth := 0; ancestor != "" && depth <= runbook.MaxNesting; depth++ {
-			if strings.HasPrefix(ancestor, prefix) {
-				return false
-			}
-			ancestor = lookUpParent(ancestor)
-		}
-		return true
-	}
+	tree := runTree{api: api, parents: map[string]string{}}
+	unrelated := func(v fleet.ExecutionView) bool { return !tree.hasAncestor(ctx, &v, prefix) }
 	return slices.DeleteFunc(all, unrelated), err
+}
+
+// A runTree looks up the parents of runs. It caches them, because runs share ancestors.
+type runTree struct {
+	api     *client.Client
+	parents map[string]string
+}
+
+// hasAncestor reports whether the ID of one of v's ancestors starts with prefix.
+func (t runTree) hasAncestor(ctx context.Context, v *fleet.ExecutionView, prefix string) bool {
+	ancestor := parentOf(v)
+	for depth := 0; ancestor != "" && depth <= runbook.MaxNesting; depth++ {
+		if strings.HasPrefix(ancestor, prefix) {
+			return true
+		}
+		ancestor = t.parent(ctx, ancestor)
+	}
+	return false
+}
+
+func (t runTree) parent(ctx context.Context, run string) string {
+	if _, known := t.parents[run]; !known {
+		t.parents[run] = "" // stays empty if the approver may not read this run
+		if r, err := Get(ctx, t.api, run); err == nil {
+			t.parents[run] = parentOf(&r.Execution)
+		}
+	}
+	return t.parents[run]
 }
 
 // parentOf returns the ID of the run that started an execution, or "".
@@ -188,9 +197,11 @@ func Approved(v *fleet.ExecutionView) bool {
 	switch a := v.Approval; {
 	case a == nil || a.Waiting:
 		return false
-	case a.Step > 0:
+	case a.Step > 0: // the request is for one step, counted from 1
 		return a.Step <= len(v.Steps) && v.Steps[a.Step-1].Status == fleet.ExecutionSuccess
 	}
+
+	// The request is for the whole execution, which starts only once it is approved.
 	return len(v.Steps) > 0 || v.Status == fleet.ExecutionInProgress || v.Status == fleet.ExecutionSuccess
 }
 
@@ -216,6 +227,7 @@ func waitFor(ctx context.Context, api *client.Client, id string, progress func(*
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 
+	// executions.Wait continues until the execution ends, so cancel it to return earlier.
 	ended, err := executions.Wait(ctx, api, id, func(v *fleet.ExecutionView, err error) {
 		if v != nil && done(v) {
 			accepted = v
@@ -270,11 +282,13 @@ func Denial(a *fleet.ApprovalView) *fleet.AnswerView {
 // approval that is still valid.
 func HasApproved(ctx context.Context, api *client.Client, a *fleet.ApprovalView) (bool, error) {
 	var who fleet.GetCallerIdentityResult
-	err := ops.GetCallerIdentity.Call(ctx, api, fleet.GetCallerIdentityRequest{}, &who)
+	if err := ops.GetCallerIdentity.Call(ctx, api, fleet.GetCallerIdentityRequest{}, &who); err != nil {
+		return false, err
+	}
 	caller := fleet.Operator{Name: who.Operator, Parent: who.Parent, Login: who.Login}
 	return slices.ContainsFunc(a.Answers, func(answer fleet.AnswerView) bool {
 		return answer.Person == caller.Person() && answer.Approved && answer.Lapsed == ""
-	}), err
+	}), nil
 }
 
 // Who describes approvers, such as "2 of alice, role:dba".

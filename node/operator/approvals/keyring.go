@@ -100,8 +100,9 @@ func (k *Keyring) removeExpiredFiles() {
 
 // isLeaseKey reports whether a credential's name ends as leaseName derives it from the key.
 func isLeaseKey(cred identity.Credential) bool {
-	name := string(leaseName("a", "b", cred.Key.Public()))
-	return strings.HasSuffix(string(cred.Operator), name[strings.LastIndex(name, "-"):])
+	sample := string(leaseName("a", "b", cred.Key.Public())) // any requester and role give the same suffix
+	suffix := sample[strings.LastIndex(sample, "-"):]
+	return strings.HasSuffix(string(cred.Operator), suffix)
 }
 
 func (k *Keyring) remove(lease fleet.OperatorName) {

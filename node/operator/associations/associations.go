@@ -53,8 +53,11 @@ func Put(ctx context.Context, api *client.Client, name string, a *fleet.Associat
 		Pause:   pause,
 		Status: func() (definitions.Status, error) {
 			found, err := api.Associations(ctx, name)
-			if len(found) == 0 {
+			if err != nil {
 				return definitions.Status{}, err
+			}
+			if len(found) == 0 {
+				return definitions.Status{}, nil
 			}
 			return StatusOf(&found[0]), nil
 		},
@@ -88,11 +91,11 @@ func State(ctx context.Context, api *client.Client, name string) (*fleet.Associa
 		return nil, err
 	}
 	found, err := api.Associations(ctx, name)
-	if len(found) == 0 {
-		if err == nil {
-			err = definitions.NotFound(ctx, api, fleet.AssociationType, name)
-		}
+	if err != nil {
 		return nil, err
+	}
+	if len(found) == 0 {
+		return nil, definitions.NotFound(ctx, api, fleet.AssociationType, name)
 	}
 	return &found[0], nil
 }
@@ -121,8 +124,11 @@ func contentOf(ctx context.Context, api *client.Client, name, selector string) (
 // SetPaused pauses or resumes an association, and returns its state from before.
 func SetPaused(ctx context.Context, api *client.Client, name string, paused bool) (*fleet.AssociationView, error) {
 	before, err := State(ctx, api, name)
-	if err != nil || before.Paused == paused {
-		return before, err
+	if err != nil {
+		return nil, err
+	}
+	if before.Paused == paused {
+		return before, nil
 	}
 	return before, definitions.SetPaused(ctx, api, fleet.AssociationType, name, paused)
 }
@@ -132,7 +138,7 @@ func SetPaused(ctx context.Context, api *client.Client, name string, paused bool
 func History(ctx context.Context, api *client.Client, name string, limit int) ([]fleet.ExecutionView, error) {
 	rollouts, err := api.Executions(ctx, fleet.DescribeExecutionsRequest{Type: fleet.AssociationType, Name: name}, limit)
 	if err == nil && len(rollouts) == 0 && name != "" {
-		_, err = State(ctx, api, name)
+		_, err = State(ctx, api, name) // report a mistyped name instead of an empty history
 	}
 	return rollouts, err
 }

@@ -34,36 +34,64 @@ func Diffs(ctx context.Context, api *client.Client, r *fleet.ExecutionView) (all
 			return all, "", err
 		}
 
-		// Truncated output takes a download, so fetch each distinct one once, and only a few.
-		texts := map[string]string{} // by the digest of the output
+		stderr := stderrReader{api: api, command: step.CommandId, downloads: map[string]string{}}
 		for _, host := range answers.Sorted() {
-			text, known := texts[host.Stderr.Digest]
-			switch {
-			case !host.Stderr.Truncated:
-				text = run.Text(host.Stderr)
-			case known:
-			case len(texts) > maxDiffs:
+			if stderr.exceedsLimit(host) {
 				return all, step.CommandId, nil
-			default:
-				whole, err := run.Whole(ctx, api, step.CommandId, host, func(string, error) { more = step.CommandId })
-				if err != nil {
-					return all, "", err
-				}
-				text = run.Text(whole.Stderr)
-				texts[host.Stderr.Digest] = text
+			}
+			output, err := stderr.read(ctx, host)
+			if err != nil {
+				return all, "", err
+			}
+			text := strings.Join(fileDiff.FindAllString(output, -1), "")
+			if text == "" {
+				continue
 			}
 
-			text = strings.Join(fileDiff.FindAllString(text, -1), "")
 			switch i := slices.IndexFunc(all, func(d Diff) bool { return d.Text == text }); {
-			case text == "":
 			case i >= 0:
 				all[i].Hosts = append(all[i].Hosts, host.Name)
 			case len(all) == maxDiffs:
 				return all, step.CommandId, nil
 			default:
-				all = append(all, Diff{[]string{host.Name}, text})
+				all = append(all, Diff{Hosts: []string{host.Name}, Text: text})
 			}
+		}
+		if stderr.incomplete {
+			more = step.CommandId
 		}
 	}
 	return all, more, nil
+}
+
+// A stderrReader reads what the hosts of one command printed on stderr. Truncated output takes a
+// download, so it fetches each distinct one once.
+type stderrReader struct {
+	api        *client.Client
+	command    fleet.CommandID
+	downloads  map[string]string // by the digest of the output
+	incomplete bool              // some output could not be downloaded
+}
+
+// exceedsLimit reports whether reading a host's output would take one download too many.
+func (r *stderrReader) exceedsLimit(host fleet.InvocationEvent) bool {
+	_, known := r.downloads[host.Stderr.Digest]
+	return host.Stderr.Truncated && !known && len(r.downloads) > maxDiffs
+}
+
+func (r *stderrReader) read(ctx context.Context, host fleet.InvocationEvent) (string, error) {
+	if !host.Stderr.Truncated {
+		return run.Text(host.Stderr), nil
+	}
+	if text, known := r.downloads[host.Stderr.Digest]; known {
+		return text, nil
+	}
+
+	whole, err := run.Whole(ctx, r.api, r.command, host, func(string, error) { r.incomplete = true })
+	if err != nil {
+		return "", err
+	}
+	text := run.Text(whole.Stderr)
+	r.downloads[host.Stderr.Digest] = text
+	return text, nil
 }

@@ -41,7 +41,6 @@ type Linter struct {
 
 // NewLinter returns a Linter that finds documents and parameters in store.
 func NewLinter(ctx context.Context, api *client.Client, store commandbuild.Store) *Linter {
-	found := map[[2]string]*fleet.DefinitionView{}
 	return &Linter{
 		ctx: ctx,
 		api: api,
@@ -53,14 +52,23 @@ func NewLinter(ctx context.Context, api *client.Client, store commandbuild.Store
 			_, grants, err := params.Grants(ctx, api, time.Now())
 			return grants, err
 		}),
-		store: commandbuild.StoreFunc(func(typ, reference string) (_ *fleet.DefinitionView, err error) {
-			key := [2]string{typ, reference}
-			if found[key] == nil {
-				found[key], err = store.Find(typ, reference)
-			}
-			return found[key], err
-		}),
+		store: cachingStore(store),
 	}
+}
+
+// cachingStore remembers the definitions that store has found.
+func cachingStore(store commandbuild.Store) commandbuild.Store {
+	type lookup struct{ typ, reference string }
+	cache := map[lookup]*fleet.DefinitionView{}
+	return commandbuild.StoreFunc(func(typ, reference string) (*fleet.DefinitionView, error) {
+		key := lookup{typ, reference}
+		if v := cache[key]; v != nil {
+			return v, nil
+		}
+		v, err := store.Find(typ, reference)
+		cache[key] = v
+		return v, err
+	})
 }
 
 // A Draft is a resolved association in a Linter.
@@ -95,6 +103,7 @@ func (l *Linter) Add(name string, a *fleet.Association, file definitions.File) *
 // Remove leaves out a stored association.
 func (l *Linter) Remove(name string) { l.all[name] = nil }
 
+// inspect builds the command that a rollout would send, and sets d.documents, d.steps and d.secrets.
 func (d *Draft) inspect() error {
 	req, err := commandbuild.Task(d.linter.store, &association.Rollout(d.a).Tasks[0], nil)
 	if err != nil {
@@ -116,7 +125,7 @@ func (d *Draft) inspect() error {
 
 	d.documents = map[string][]byte{d.a.Document: content}
 	for _, carried := range req.Parameters[document.Documents] {
-		name, text, _ := strings.Cut(carried, "\n")
+		name, text, _ := strings.Cut(carried, "\n") // a nested document follows a line with its name
 		d.documents[name] = []byte(text)
 	}
 
@@ -213,9 +222,6 @@ func (l *Linter) Labels(what string, w *fleet.Window, file definitions.File) (wa
 	if err != nil {
 		return nil
 	}
-	unmatched := func(filters ...fleet.LabelFilter) bool {
-		return !slices.ContainsFunc(nodes, func(n fleet.NodeView) bool { return fleet.HasLabels(n.Labels, filters) })
-	}
 
 	all := slices.Clone(w.Targets)
 	for _, t := range w.Tasks {
@@ -225,26 +231,35 @@ func (l *Linter) Labels(what string, w *fleet.Window, file definitions.File) (wa
 		}
 	}
 
-	const list = "list hosts and their labels with: fleet node ls"
 	for _, t := range all {
-		before := len(warnings)
-		for _, f := range t.Labels {
-			for _, one := range filterPerValue(f) { // one mistyped value of several leaves hosts out too
-				if unmatched(one) {
-					words := append([]string{f.Key}, one.Values...)
-					warnings = append(warnings, fleet.Warning{
-						Message: fmt.Sprintf("%s%s: no host has the label %s", file.At(words...), what, strings.Join(words, "=")),
-						Remedy:  cmp.Or(targets.SuggestLabelAmong(nodes, one), list),
-					})
-				}
+		warnings = append(warnings, unmatchedLabels(what, t.Labels, nodes, file)...)
+	}
+	return warnings
+}
+
+// unmatchedLabels warns about each label of a target that no host has. If each one exists, it warns
+// if no host has them all.
+func unmatchedLabels(what string, labels []fleet.LabelFilter, nodes []fleet.NodeView, file definitions.File) (warnings []fleet.Warning) {
+	const list = "list hosts and their labels with: fleet node ls"
+	matches := func(filters ...fleet.LabelFilter) bool {
+		return slices.ContainsFunc(nodes, func(n fleet.NodeView) bool { return fleet.HasLabels(n.Labels, filters) })
+	}
+
+	for _, f := range labels {
+		for _, one := range filterPerValue(f) { // one mistyped value of several leaves hosts out too
+			if matches(one) {
+				continue
 			}
-		}
-		if len(warnings) == before && len(t.Labels) > 1 && unmatched(t.Labels...) {
+			words := append([]string{f.Key}, one.Values...)
 			warnings = append(warnings, fleet.Warning{
-				Message: file.At(t.Labels[0].Key) + what + ": no host has all of these labels",
-				Remedy:  list,
+				Message: fmt.Sprintf("%s%s: no host has the label %s", file.At(words...), what, strings.Join(words, "=")),
+				Remedy:  cmp.Or(targets.SuggestLabelAmong(nodes, one), list),
 			})
 		}
+	}
+
+	if len(warnings) == 0 && len(labels) > 1 && !matches(labels...) {
+		return []fleet.Warning{{Message: file.At(labels[0].Key) + what + ": no host has all of these labels", Remedy: list}}
 	}
 	return warnings
 }

@@ -59,25 +59,37 @@ func Follow(ctx context.Context, api *client.Client, name string, version uint32
 		}
 	}
 
+	for {
+		v, err := awaitRollout(ctx, api, name, version, p)
+		if err != nil {
+			return nil, err
+		}
+		if v.Version > version || !Rolling(v) {
+			return v, nil
+		}
+		if _, err := executions.Wait(ctx, api, v.Rollout.ExecutionId, p.Rollout); err != nil {
+			return nil, err
+		}
+	}
+}
+
+// awaitRollout polls an association while the rollout of a version is pending, and returns its last
+// state. It stops waiting after maxPending, or after maxBlocked if the association has a problem.
+func awaitRollout(ctx context.Context, api *client.Client, name string, version uint32, p Progress) (*fleet.AssociationView, error) {
 	since := time.Now()
 	for {
 		v, err := State(ctx, api, name)
 		switch waited := time.Since(since); {
-		case err != nil && (!executions.Transient(err) || waited > maxPending):
-			return nil, err
 		case err != nil:
-			p.Rollout(nil, err)
-		case v.Version > version, !Busy(v):
-			return v, nil
-		case Rolling(v):
-			if _, err := executions.Wait(ctx, api, v.Rollout.ExecutionId, p.Rollout); err != nil {
+			if !executions.Transient(err) || waited > maxPending {
 				return nil, err
 			}
-			since = time.Now()
-			continue
+			p.Rollout(nil, err)
+		case v.Version > version, Rolling(v), !v.Pending:
+			return v, nil
 		case waited > maxPending, v.Problem != "" && waited > maxBlocked:
 			return v, nil
-		case v.Problem != "" || waited > time.Second:
+		case v.Problem != "" || waited > time.Second: // a short wait is not worth reporting
 			p.Pending(v)
 		}
 
@@ -91,7 +103,10 @@ func Follow(ctx context.Context, api *client.Client, name string, version uint32
 func AwaitReports(ctx context.Context, api *client.Client, r *fleet.ExecutionView) {
 	ctx, cancel := context.WithTimeout(ctx, maxReportDelay)
 	defer cancel()
-	for !reported(ctx, api, r) && sleep.For(ctx, poll) {
+	for !reported(ctx, api, r) {
+		if !sleep.For(ctx, poll) {
+			return
+		}
 	}
 }
 
@@ -102,6 +117,8 @@ func ReportsMayLag(v *fleet.AssociationView, now time.Time) bool {
 	return r != nil && r.Hosts.Failed > v.Hosts.Failed && now.Sub(time.Unix(0, r.Ended.Nanos())) < maxReportDelay
 }
 
+// reported reports whether the hosts' statuses reflect a rollout. The wait is only a convenience,
+// so a status that cannot be read counts as current.
 func reported(ctx context.Context, api *client.Client, r *fleet.ExecutionView) bool {
 	hosts, err := api.AssociationHosts(ctx, fleet.DescribeAssociationHostsRequest{Name: r.Name})
 	if err != nil {
@@ -116,14 +133,16 @@ func reported(ctx context.Context, api *client.Client, r *fleet.ExecutionView) b
 
 	// A report does not identify its run, so it may be left over from an earlier rollout of this
 	// version. Ask a sample of the hosts whether their latest run has the reported status.
-	return !slices.ContainsFunc(hosts[:min(len(hosts), sampledHosts)], func(h fleet.AssociationHost) bool {
+	for _, h := range hosts[:min(len(hosts), sampledHosts)] {
 		own, err := api.AssociationRuns(ctx, fleet.DescribeAssociationRunsRequest{Name: r.Name, InstanceId: h.InstanceId})
 		if err != nil || len(own.Runs) == 0 {
+			continue
+		}
+		if latest := own.Runs[0]; latest.Ended != 0 && latest.Status != h.Status {
 			return false
 		}
-		latest := own.Runs[0]
-		return latest.Ended != 0 && latest.Status != h.Status
-	})
+	}
+	return true
 }
 
 // Reapplies reports whether hosts run the active version again after a rollout that failed.

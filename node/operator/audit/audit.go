@@ -33,29 +33,20 @@ func List(ctx context.Context, api *client.Client, req fleet.ListAuditRequest,
 // Export writes the lines of a period with their checkpoint, and verifies what it writes.
 func Export(ctx context.Context, api *client.Client, period fleet.AuditPeriod, to io.Writer) (*Report, error) {
 	r, w := io.Pipe()
-	done := make(chan struct{})
-	var failed error
+	downloaded := make(chan error, 1)
 	go func() {
-		defer close(done)
-		out := bufio.NewWriterSize(io.MultiWriter(to, w), 32<<10)
-		failed = api.ExportAudit(ctx, fleet.ExportAuditRequest{Period: period}, func(line []byte) error {
-			_, _ = out.Write(line) // WriteByte returns the same error
-			return out.WriteByte('\n')
-		})
-		if failed == nil {
-			failed = out.Flush()
-		}
-		_ = w.Close() // closing a pipe never fails
+		defer w.Close()
+		downloaded <- download(ctx, api, period, io.MultiWriter(to, w))
 	}()
 	report, err := Verify(r, api.Fleet())
 
 	// If Verify stopped early, this unblocks the download. Its ErrClosedPipe is then not the cause.
 	_ = r.Close() // closing a pipe never fails
-	<-done
+	downloadErr := <-downloaded
 
 	switch {
-	case failed != nil && !errors.Is(failed, io.ErrClosedPipe):
-		return nil, failed
+	case downloadErr != nil && !errors.Is(downloadErr, io.ErrClosedPipe):
+		return nil, downloadErr
 	case err != nil:
 		return nil, err
 	case len(report.Problems) > 0:
@@ -64,6 +55,19 @@ func Export(ctx context.Context, api *client.Client, period fleet.AuditPeriod, t
 			WithHint("old lines may have expired meanwhile: try again, then run \"fleet audit verify\"")
 	}
 	return report, nil
+}
+
+// download writes the lines of an export without verifying them.
+func download(ctx context.Context, api *client.Client, period fleet.AuditPeriod, to io.Writer) error {
+	out := bufio.NewWriterSize(to, 32<<10)
+	writeLine := func(line []byte) error {
+		_, _ = out.Write(line) // WriteByte returns the same error
+		return out.WriteByte('\n')
+	}
+	if err := api.ExportAudit(ctx, fleet.ExportAuditRequest{Period: period}, writeLine); err != nil {
+		return err
+	}
+	return out.Flush()
 }
 
 // ExportFile is Export to a new file. It leaves no file after an error.
