@@ -1,5 +1,5 @@
 // Package backups creates and describes backup files and manages the keys that
-// open them. Package backup defines the format, and package enrol restores one.
+// open them. Package backup defines the format, and package enrollment restores one.
 package backups
 
 import (
@@ -202,10 +202,13 @@ func Create(ctx context.Context, api *client.Client, cred identity.Credential, p
 	}
 
 	info, err := Describe(path, b)
-	if err == nil && trail.MissingLines+trail.Damaged > 0 {
+	if err != nil {
+		return nil, err
+	}
+	if trail.MissingLines+trail.Damaged > 0 {
 		info.AuditProblem = "lines are missing or damaged on " + trail.Voter
 	}
-	return info, err
+	return info, nil
 }
 
 // write creates a backup atomically: once path exists, the file is complete and synced to disk.

@@ -1,4 +1,5 @@
 // Package bundles carries files across an air gap, as plain folders with one signed manifest.
+// The isolated fleet is called the room.
 //
 // A bundle of packages has its files in fleet-files/, named by their SHA-256. Its manifest lists
 // the whole snapshot, also the files that the room already has. Evidence has a few files with
@@ -66,6 +67,7 @@ type Item struct {
 	In string `json:"In,omitempty"` // if set, the folder omits the file, because the room has it from there
 }
 
+// isExtra reports whether the file is a definition, binary or advisory, and not part of the snapshot.
 func (i *Item) isExtra() bool {
 	return strings.HasPrefix(i.Name, folderPrefix) || strings.HasPrefix(i.Name, binaryPrefix) || strings.HasPrefix(i.Name, advisoryPrefix)
 }
@@ -200,11 +202,12 @@ func Open(path, kind string) (*Folder, error) {
 	}
 
 	f, err := parse(b)
-	if err == nil && f.Kind != kind {
-		err = fleet.Errorf(fleet.Invalid, "it is of the kind %.20q, not %s", f.Kind, kind)
-	}
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", file, err)
+	}
+	if f.Kind != kind {
+		wrongKind := fleet.Errorf(fleet.Invalid, "it is of the kind %.20q, not %s", f.Kind, kind)
+		return nil, fmt.Errorf("%s: %w", file, wrongKind)
 	}
 	f.Dir = path
 	return f, nil
@@ -291,6 +294,8 @@ func copyFile(file fileset.File, from, to string) error {
 func Key(path string, create bool) (key identity.PrivateKey, created bool, err error) {
 	key, err = identity.LoadKey(path)
 	switch {
+	case err == nil:
+		return key, false, nil
 	case !errors.Is(err, fs.ErrNotExist):
 		return key, false, err
 	case !create:

@@ -96,7 +96,7 @@ func Create(ctx context.Context, dir string, o CreateOptions) (f *Folder, notes 
 		return nil, nil, err
 	}
 
-	earlier, _ := Open(dir, KindBundle) //nolint:errcheck // then there is nothing to lose
+	earlier, _ := Open(dir, KindBundle) //nolint:errcheck // without a readable bundle, there are no packages to protect
 	if earlier != nil && request == nil && earlier.Summary().Packages > 0 {
 		return nil, nil, fleet.Errorf(fleet.Conflict, "%s has a bundle with packages, which this one would replace", dir).
 			WithHint("add --request to carry both, or write to another folder")
@@ -181,25 +181,34 @@ func (o *CreateOptions) readRequest(dir string) (*exportspec.Request, error) {
 		if err != nil {
 			return nil, err
 		}
-		if a, err := os.Stat(earlier.Dir); err == nil {
-			if b, err := os.Stat(dir); err == nil && os.SameFile(a, b) {
-				return nil, fleet.Errorf(fleet.Invalid, "the new bundle would replace the one that --after names").
-					WithHint("write it to another folder")
-			}
+		if isSameDir(earlier.Dir, dir) {
+			return nil, fleet.Errorf(fleet.Invalid, "the new bundle would replace the one that --after names").
+				WithHint("write it to another folder")
 		}
-
-		held := exportspec.Held{In: "the bundle of " + earlier.Created.Format("2006-01-02 15:04 MST")}
-		for _, item := range earlier.Files {
-			if item.In == "" && !item.isExtra() {
-				held.Files = append(held.Files, item.Entry)
-			}
-		}
-		r.Have = append(r.Have, held)
+		r.Have = append(r.Have, earlier.heldAfterImport())
 	}
 	if o.Full {
 		r.Have = nil
 	}
 	return r, nil
+}
+
+// isSameDir reports whether both paths exist and lead to the same directory.
+func isSameDir(a, b string) bool {
+	infoA, errA := os.Stat(a)
+	infoB, errB := os.Stat(b)
+	return errA == nil && errB == nil && os.SameFile(infoA, infoB)
+}
+
+// heldAfterImport returns the snapshot files that the room gains by importing this bundle.
+func (f *Folder) heldAfterImport() exportspec.Held {
+	held := exportspec.Held{In: "the bundle of " + f.Created.Format("2006-01-02 15:04 MST")}
+	for _, item := range f.Files {
+		if item.In == "" && !item.isExtra() {
+			held.Files = append(held.Files, item.Entry)
+		}
+	}
+	return held
 }
 
 // extras returns the paths of the definitions and binaries, by their names in the bundle.
@@ -270,13 +279,15 @@ func (f *Folder) save(file fileset.File, from string) error {
 	return copyFile(file, from, f.path(&fileset.Entry{File: file}))
 }
 
+// addPackages exports the requested snapshot and lists its files. Only those that neither the room
+// nor the folder has are saved. The notes are valid even after an error.
 func (f *Folder) addPackages(ctx context.Context, r *exportspec.Request, o *CreateOptions) (notes []string, _ error) {
 	held := r.Held()
 	x := &pkgexport.Export{ExportOptions: o.ExportOptions, Request: r, Save: f.save, Progress: o.Progress}
 	x.Has = func(file fileset.File) bool { return held[file] != "" || f.has(file) }
 	entries, err := x.Run(ctx)
 	for _, e := range entries {
-		f.Files = append(f.Files, Item{e, held[e.File]})
+		f.Files = append(f.Files, Item{Entry: e, In: held[e.File]})
 	}
 
 	if len(r.Signers) == 0 {

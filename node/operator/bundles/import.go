@@ -33,11 +33,16 @@ func OpenTrusted(ctx context.Context, api *client.Client, dir string) (*Folder, 
 	// An unreadable signer is not trusted, but the others still are.
 	listing, omissions := operator.WithOmissions(ctx)
 	stored, err := snapshots.Stored(listing, api, fleet.BundleSignerType)
-	if err == nil && len(stored) == 0 && api.Limited() { // a list omits what the caller may not read
-		_, err = definitions.Newest(ctx, api, fleet.BundleSignerType, false, "any")
-	}
 	if err != nil {
 		return nil, err
+	}
+
+	// A list omits what the caller may not read. Ask for an arbitrary name, so that a missing
+	// permission is not reported as an untrusted signer.
+	if len(stored) == 0 && api.Limited() {
+		if _, err := definitions.Newest(ctx, api, fleet.BundleSignerType, false, "any"); err != nil {
+			return nil, err
+		}
 	}
 
 	var keys []string
@@ -120,7 +125,7 @@ func PlanImport(ctx context.Context, api *client.Client, dir, name string, o sna
 	return im, f.Verify(ctx, o.Progress)
 }
 
-// compare finds the new packages, and fails if the bundle omits files that the fleet lacks.
+// compare adds the new packages to im.New, and fails if the bundle omits files that the fleet lacks.
 func (im *Import) compare(held map[fileset.File]string) error {
 	lacking := map[string]bool{}
 	count := 0
@@ -178,33 +183,48 @@ func (f *Folder) Extract(dir string) (paths []string, _ error) {
 		return nil, fleet.Errorf(fleet.NotFound, "%s has no definitions or binaries", f.Dir)
 	}
 
-	// Accept only files from an earlier extraction of this bundle, even an interrupted one.
-	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
-		if err != nil || d.IsDir() {
-			return err
-		}
-		partial := wanted[path] == nil && wanted[strings.TrimSuffix(path, ".partial")] != nil
-		if partial && d.Type().IsRegular() {
-			return nil
-		}
-		if found, err := digestfile.Identify(path); err != nil || wanted[path] == nil || found != wanted[path].File {
-			return fleet.Errorf(fleet.Conflict, "%s is not from this bundle", path).WithHint("extract to a new folder")
-		}
-		return nil
-	})
-	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+	if err := checkNoOtherFiles(dir, wanted); err != nil {
 		return nil, err
 	}
 
 	paths = slices.Sorted(maps.Keys(wanted))
 	for _, path := range paths {
-		err := copyFile(wanted[path].File, f.path(wanted[path]), path)
-		if err == nil && strings.HasPrefix(wanted[path].Name, binaryPrefix) {
-			err = os.Chmod(path, 0o755)
-		}
-		if err != nil {
+		entry := wanted[path]
+		if err := copyFile(entry.File, f.path(entry), path); err != nil {
 			return nil, err
+		}
+		if strings.HasPrefix(entry.Name, binaryPrefix) {
+			if err := os.Chmod(path, 0o755); err != nil {
+				return nil, err
+			}
 		}
 	}
 	return paths, nil
+}
+
+// checkNoOtherFiles fails unless every file in dir is from an earlier extraction of wanted, which
+// may have been interrupted. dir need not exist.
+func checkNoOtherFiles(dir string, wanted map[string]*fileset.Entry) error {
+	err := filepath.WalkDir(dir, func(path string, d fs.DirEntry, err error) error {
+		if err != nil {
+			return err
+		}
+		if d.IsDir() {
+			return nil
+		}
+
+		entry := wanted[path]
+		partial := entry == nil && wanted[strings.TrimSuffix(path, ".partial")] != nil
+		if partial && d.Type().IsRegular() {
+			return nil
+		}
+		if found, err := digestfile.Identify(path); err != nil || entry == nil || found != entry.File {
+			return fleet.Errorf(fleet.Conflict, "%s is not from this bundle", path).WithHint("extract to a new folder")
+		}
+		return nil
+	})
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
 }

@@ -40,14 +40,19 @@ func associationStandings(ctx context.Context, api *client.Client, at string, ho
 	if fleet.KindOf(err) == fleet.NotFound {
 		return nil, nil
 	}
-	if err != nil || len(views) == 0 {
+	if err != nil {
 		return nil, err
+	}
+	if len(views) == 0 {
+		return nil, nil
 	}
 
 	hosts, err := api.AssociationHosts(ctx, fleet.DescribeAssociationHostsRequest{InstanceId: host})
 	if err != nil {
 		return nil, err
 	}
+
+	// If the voter rejects the query for a past day, each association is listed with that problem.
 	var problem error
 	if at != "" {
 		hosts, problem = pastHosts(ctx, api, at, hosts)
@@ -190,22 +195,8 @@ func pastHosts(ctx context.Context, api *client.Client, at string, present []fle
 	reported := map[pair]bool{}
 	_, err = query.EachRow(ctx, api, sql+" ORDER BY Name, node_id", at, func(row patchspec.Row) {
 		id := fleet.NodeID(row["node_id"])
-		status := fleet.SyncStatus(row["Status"])
-		version, _ := strconv.ParseUint(row["Version"], 10, 32) // 0 if there is none
-		corrections, _ := strconv.Atoi(row["Corrections"])
-		h := fleet.AssociationHost{
-			Name:           row["Name"],
-			InstanceId:     id,
-			Host:           row["node"],
-			Status:         status,
-			Reason:         row["Reason"],
-			Reported:       status,
-			Captured:       nodes[id].Captured,
-			Version:        uint32(version),
-			Changes:        row["Changes"],
-			Corrections:    corrections,
-			RecurringDrift: corrections >= fleet.RecurringDrift,
-		}
+		h := associationHostOf(row)
+		h.Captured = nodes[id].Captured
 		if gaps[id] != "" {
 			h.Status, h.Reason = fleet.SyncUnknown, gaps[id]
 		}
@@ -225,4 +216,23 @@ func pastHosts(ctx context.Context, api *client.Client, at string, present []fle
 		}
 	}
 	return hosts, err
+}
+
+// associationHostOf converts a row of the inventory's association table.
+func associationHostOf(row patchspec.Row) fleet.AssociationHost {
+	status := fleet.SyncStatus(row["Status"])
+	version, _ := strconv.ParseUint(row["Version"], 10, 32) // 0 if there is none
+	corrections, _ := strconv.Atoi(row["Corrections"])
+	return fleet.AssociationHost{
+		Name:           row["Name"],
+		InstanceId:     fleet.NodeID(row["node_id"]),
+		Host:           row["node"],
+		Status:         status,
+		Reason:         row["Reason"],
+		Reported:       status,
+		Version:        uint32(version),
+		Changes:        row["Changes"],
+		Corrections:    corrections,
+		RecurringDrift: corrections >= fleet.RecurringDrift,
+	}
 }

@@ -115,12 +115,7 @@ func Rules(ctx context.Context, api *client.Client, at string, rules []fleet.Def
 	}
 
 	for _, v := range rules {
-		s, err := Judge(ctx, api, at, v.Name, v.Bytes())
-		if s == nil {
-			s, err = unreadableRule(ctx, api, at, &v, err)
-		} else if query.Rejected(err) || fleet.KindOf(err) == fleet.TooLarge {
-			err = s.fail(ctx, api, at, err) // the other rules can still be evaluated
-		}
+		s, err := judgeStored(ctx, api, at, &v)
 		if err != nil {
 			return nil, err
 		}
@@ -128,6 +123,19 @@ func Rules(ctx context.Context, api *client.Client, at string, rules []fleet.Def
 		list = append(list, s)
 	}
 	return list, nil
+}
+
+// judgeStored is Judge, except that a fault of the rule itself becomes its Problem, so that the
+// other rules can still be evaluated.
+func judgeStored(ctx context.Context, api *client.Client, at string, v *fleet.DefinitionView) (*Standing, error) {
+	s, err := Judge(ctx, api, at, v.Name, v.Bytes())
+	switch {
+	case s == nil: // the rule does not parse
+		return unreadableRule(ctx, api, at, v, err)
+	case query.Rejected(err), fleet.KindOf(err) == fleet.TooLarge:
+		return s, s.fail(ctx, api, at, err)
+	}
+	return s, err
 }
 
 // unreadableRule returns the standing of a stored rule that does not parse: every host is unknown.
@@ -200,6 +208,7 @@ func valuesByColumn(columns []string, row []any) map[string]any {
 	return values
 }
 
+// readsPatchScans matches SQL that has the table patch or patch_summary after FROM, JOIN or a comma.
 var readsPatchScans = lazyregexp.New(`(?i)(\bfrom|\bjoin|,)\W+patch(_summary)?\b`)
 
 // runRuleOnOldVoter runs a rule on a voter that rejects ListNodes. Such a voter does not
@@ -231,9 +240,19 @@ func ruleVerdicts(ctx context.Context, api *client.Client, at, sql string) (host
 		return nil, nil, err
 	}
 
-	// A rule's query returns violations, so every host starts as compliant.
+	hosts, named := f.initialVerdicts()
+	if err := separateNamesakes(ctx, api, at, sql, named); err != nil {
+		return nil, nil, err
+	}
+	others := f.markViolations(named)
+	return slices.Concat(hosts, others), f.Warnings, nil
+}
+
+// initialVerdicts returns each host as compliant, or as unknown if the voter lacks its data: a
+// rule's query returns only violations. named points into hosts, by ID and by name in lower case.
+func (f *findings) initialVerdicts() (hosts []Verdict, named map[string][]*Verdict) {
 	hosts = make([]Verdict, len(f.Nodes))
-	named := map[string][]*Verdict{} // by ID, and by name in lower case
+	named = map[string][]*Verdict{}
 	for i, n := range f.Nodes {
 		hosts[i] = Verdict{ID: n.InstanceId, Name: n.Name, Status: patching.Compliant}
 		if n.Captured != 0 {
@@ -248,11 +267,12 @@ func ruleVerdicts(ctx context.Context, api *client.Client, at, sql string) (host
 			h.Status, h.Reason = patching.Unknown, query.UnknownCause(u)
 		}
 	}
+	return hosts, named
+}
 
-	if err := separateNamesakes(ctx, api, at, sql, named); err != nil {
-		return nil, nil, err
-	}
-	var others []Verdict // removed hosts, or names in the result that match no host
+// markViolations makes the hosts in named non-compliant if the result has rows for them. It returns
+// verdicts for the remaining rows, which are about removed hosts or names that match no host.
+func (f *findings) markViolations(named map[string][]*Verdict) (others []Verdict) {
 	for found, rows := range f.rows {
 		matches := named[cmp.Or(found.id, strings.ToLower(found.name))]
 		if len(matches) == 0 {
@@ -268,7 +288,7 @@ func ruleVerdicts(ctx context.Context, api *client.Client, at, sql string) (host
 			}
 		}
 	}
-	return slices.Concat(hosts, others), f.Warnings, nil
+	return others
 }
 
 // maxNamesakes bounds the extra queries of separateNamesakes.
@@ -276,6 +296,8 @@ const maxNamesakes = 16
 
 // separateNamesakes finds out which of the hosts that share a name break a rule. Most
 // rules select, group or join by name, so it runs the rule with one such host at a time.
+// Round N keeps the Nth host of each name and excludes its namesakes. The verdicts in named
+// are updated in place.
 func separateNamesakes(ctx context.Context, api *client.Client, at, sql string, named map[string][]*Verdict) error {
 	for round := range maxNamesakes {
 		req := fleet.QueryInventoryRequest{Query: sql}
@@ -298,7 +320,7 @@ func separateNamesakes(ctx context.Context, api *client.Client, at, sql string, 
 
 		f, err := runRule(ctx, api, at, req)
 		if round == 0 && query.Rejected(err) {
-			break // an older voter
+			break // an older voter cannot exclude hosts, so markViolations flags all namesakes
 		}
 		if err != nil {
 			return err

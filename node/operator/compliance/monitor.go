@@ -120,6 +120,8 @@ func (m *Monitor) Lead(ctx context.Context) {
 				m.Log.Warn("cannot evaluate compliance", "err", err)
 				m.warning.Store(new(warning.FindingsIncomplete.With(err)))
 			}
+
+			// Back off with each failure, and retry without waiting for a change.
 			pause = max(rest, min(time.Duration(failures)*m.Settle, maxInterval))
 			continue
 		}
@@ -144,11 +146,13 @@ func (m *Monitor) standings(ctx context.Context, v View, hadPatches bool, take f
 	defined := func(typ string) bool {
 		return slices.ContainsFunc(v.Definitions(typ, "", "", 0), func(d *fleet.Definition) bool { return !d.Newest().Removed })
 	}
-	takeAll := func(list []*Standing, err error) error {
-		for i := 0; err == nil && i < len(list); i++ {
-			err = take(list[i])
+	takeAll := func(list []*Standing) error {
+		for _, s := range list {
+			if err := take(s); err != nil {
+				return err
+			}
 		}
-		return err
+		return nil
 	}
 
 	scanned, err := m.Reports.HasPatchScans(ctx)
@@ -156,7 +160,8 @@ func (m *Monitor) standings(ctx context.Context, v View, hadPatches bool, take f
 		return err
 	}
 	if scanned || hadPatches {
-		s, err := patches(ctx, m.API, "", m.Now(), patching.MaxAge{}, false)
+		const keepRows = false // findings need only the summary of a scan
+		s, err := patches(ctx, m.API, "", m.Now(), patching.MaxAge{}, keepRows)
 		if err != nil {
 			return err
 		}
@@ -166,7 +171,11 @@ func (m *Monitor) standings(ctx context.Context, v View, hadPatches bool, take f
 	}
 
 	if defined(fleet.AssociationType) {
-		if err := takeAll(Associations(ctx, m.API, "")); err != nil {
+		list, err := Associations(ctx, m.API, "")
+		if err != nil {
+			return err
+		}
+		if err := takeAll(list); err != nil {
 			return err
 		}
 	}
@@ -183,7 +192,11 @@ func (m *Monitor) standings(ctx context.Context, v View, hadPatches bool, take f
 		return err
 	}
 	for i := range rules {
-		if err := takeAll(Rules(ctx, m.API, "", rules[i:i+1])); err != nil {
+		list, err := Rules(ctx, m.API, "", rules[i:i+1])
+		if err != nil {
+			return err
+		}
+		if err := takeAll(list); err != nil {
 			return err
 		}
 	}
@@ -251,7 +264,8 @@ func (m *Monitor) commit(ctx context.Context, t *transitions) error {
 }
 
 // compare counts a rule's hosts by status and collects those whose finding has changed. A host
-// with an unknown status keeps its previous finding.
+// with an unknown status keeps its previous finding. compare removes the rule from r.recorded,
+// and deducts new findings from r.room.
 func (r *round) compare(s *Standing) (findingspec.RuleCount, *transitions) {
 	count := findingspec.RuleCount{Rule: s.Rule, Type: findingspec.RuleType(s.Rule), Severity: s.Severity, Failed: s.Problem != ""}
 	changes := &transitions{}
@@ -277,39 +291,44 @@ func (r *round) compare(s *Standing) (findingspec.RuleCount, *transitions) {
 			count.NonCompliant++
 		default:
 			count.Unknown++
-
-			// Some hosts are always unknown. Forget the CVEs that such a host no longer has, so
-			// that they are reported if they return.
-			cvesGone := s.Rule == ExploitedRule && v.Status == patching.Unknown && old.status.Violated()
-			if cvesGone && old.digest != noDigest {
-				old.digest = noDigest
-				note := entry.Note{Condition: conditionPrefix + string(v.ID) + "/" + s.Rule, Value: old.String()}
-				changes.groups = append(changes.groups, []entry.Note{note})
+			if s.Rule == ExploitedRule && v.Status == patching.Unknown {
+				changes.forgetCVEs(v.ID, old)
 			}
 			continue
 		}
 
-		switch {
-		case !enrolled: // the query returned a name that matches no host
-		case reported == 0 && v.Reason != "": // no inventory yet, so a rule that requires a package would flag the host wrongly
-		case f.Status == findingspec.Compliant && !old.status.Violated(): // there is no violation to resolve
-		case f.Status == old.status && digest(f) == old.digest: // unchanged
-		default:
-			if !exists {
-				r.room--
-				if r.room < 0 {
-					continue
-				}
-			}
-
-			// Cap the report time at now. If the host's clock is ahead, its later reports could otherwise
-			// be ignored as older than this one.
-			reportTime := min(r.Reports.Reported(v.ID), r.Now().UnixNano())
-			value := recorded{status: f.Status, severity: f.Severity, digest: digest(f), reported: reportTime}
-			changes.add(fleet.AuditHost{ID: v.ID, Name: v.Name}, f, old.status, value.String())
+		if !r.needsRecord(v, f, old) {
+			continue
 		}
+		if !exists {
+			r.room--
+			if r.room < 0 {
+				continue
+			}
+		}
+
+		// Cap the report time at now. If the host's clock is ahead, its later reports could otherwise
+		// be ignored as older than this one.
+		reportTime := min(r.Reports.Reported(v.ID), r.Now().UnixNano())
+		value := recorded{status: f.Status, severity: f.Severity, digest: digest(f), reported: reportTime}
+		changes.add(fleet.AuditHost{ID: v.ID, Name: v.Name}, f, old.status, value.String())
 	}
 
 	changes.archive(r.view, s.Rule, s.Title, unseen)
 	return count, changes
+}
+
+// needsRecord reports whether a host's finding f must be committed in place of old, which is zero
+// if the host has none.
+func (r *round) needsRecord(v *Verdict, f *findingspec.Finding, old recorded) bool {
+	reported, enrolled := r.reported[v.ID]
+	switch {
+	case !enrolled:
+		return false // the query returned a name that matches no host
+	case reported == 0 && v.Reason != "":
+		return false // no inventory yet, so a rule that requires a package would flag the host wrongly
+	case f.Status == findingspec.Compliant && !old.status.Violated():
+		return false // there is no violation to resolve
+	}
+	return f.Status != old.status || digest(f) != old.digest
 }

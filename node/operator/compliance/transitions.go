@@ -93,6 +93,18 @@ func (t *transitions) add(h fleet.AuditHost, f *findingspec.Finding, previous fi
 	t.groups = append(t.groups, []entry.Note{note})
 }
 
+// forgetCVEs is for a host that no longer has its exploited CVEs, but is unknown instead of
+// compliant, as some hosts always are. The violation remains, but loses its digest, so that the
+// same CVEs are reported if they return.
+func (t *transitions) forgetCVEs(host fleet.NodeID, old recorded) {
+	if !old.status.Violated() || old.digest == noDigest {
+		return
+	}
+	old.digest = noDigest
+	note := entry.Note{Condition: conditionPrefix + string(host) + "/" + ExploitedRule, Value: old.String()}
+	t.groups = append(t.groups, []entry.Note{note})
+}
+
 // archive ends the findings of a rule on some hosts.
 func (t *transitions) archive(v View, rule, title string, hosts map[fleet.NodeID]recorded) {
 	for _, id := range slices.Sorted(maps.Keys(hosts)) {

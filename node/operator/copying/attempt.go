@@ -30,6 +30,7 @@ const (
 	cancelTimeout = 5 * time.Second
 	drainTimeout  = 10 * time.Second // time to read the data that a host sent before its result
 	voterTimeout  = 5 * time.Minute  // how long to wait while no voter responds
+	waitTimeout   = 72 * time.Hour   // time after which run.Wait stops retrying
 )
 
 // attempt is one try at a copy. Each attempt sends one command to the hosts.
@@ -50,7 +51,7 @@ type attempt struct {
 
 // run returns when each host has reported or gone offline.
 func (a *attempt) run(ctx context.Context) error {
-	visit, err := a.send(ctx)
+	handshake, err := a.send(ctx)
 	if err != nil {
 		return err
 	}
@@ -64,6 +65,7 @@ func (a *attempt) run(ctx context.Context) error {
 	defer cancel()
 	var connections sync.WaitGroup
 	for _, h := range a.attached {
+		// A host's result ends the first context at once, and the second after drainTimeout.
 		connecting, stop := context.WithCancel(ctx)
 		reading, stopReading := context.WithCancel(ctx)
 		a.running[h.InstanceId] = func() {
@@ -71,7 +73,7 @@ func (a *attempt) run(ctx context.Context) error {
 			time.AfterFunc(drainTimeout, stopReading)
 		}
 		connections.Go(func() {
-			conn := a.connect(connecting, visit, h)
+			conn := a.connect(connecting, handshake, h)
 			if conn == nil {
 				return
 			}
@@ -88,13 +90,7 @@ func (a *attempt) run(ctx context.Context) error {
 	abandoned, err := a.wait(ctx)
 	if abandoned || err != nil {
 		// A host that comes back online must not change its files after it was reported as failed.
-		cancelling, stop := context.WithTimeout(context.WithoutCancel(ctx), cancelTimeout)
-		if err := run.Cancel(cancelling, a.api, a.id, nil); err != nil {
-			a.locked(func() {
-				a.result.Notes = append(a.result.Notes, fmt.Sprintf("cannot cancel command %s: %v", a.id, err))
-			})
-		}
-		stop()
+		a.cancelCommand(ctx)
 	}
 
 	if err != nil {
@@ -104,6 +100,19 @@ func (a *attempt) run(ctx context.Context) error {
 	return err
 }
 
+// cancelCommand cancels the command, even if ctx is done. A failure becomes a note of the result.
+func (a *attempt) cancelCommand(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cancelTimeout)
+	defer cancel()
+
+	if err := run.Cancel(ctx, a.api, a.id, nil); err != nil {
+		a.locked(func() {
+			a.result.Notes = append(a.result.Notes, fmt.Sprintf("cannot cancel command %s: %v", a.id, err))
+		})
+	}
+}
+
+// send sends the command and sets a.id. It returns the handshake for connecting to the hosts.
 func (a *attempt) send(ctx context.Context) (v sessionwire.Handshake, err error) {
 	if a.api.Trust() == nil {
 		return v, errors.New("a copy needs a client with Options.KeepTrust, to verify the hosts' tickets")
@@ -175,60 +184,78 @@ var errAllFinished = errors.New("all hosts have finished")
 // wait follows the command. It abandons hosts that go offline, whose result might take a day.
 func (a *attempt) wait(ctx context.Context) (abandoned bool, _ error) {
 	ctx, end := context.WithCancelCause(ctx)
-	finish := func(result *fleet.InvocationEvent) error {
-		a.mu.Lock()
-		defer a.mu.Unlock()
-		if stop := a.running[result.InstanceId]; stop != nil {
-			stop()
-			a.finished(a.byID[result.InstanceId], result)
-			delete(a.running, result.InstanceId)
-			if len(a.running) == 0 {
-				end(errAllFinished)
-			}
-		}
-		return nil
-	}
-	abandon := func(id fleet.NodeID, reason string) {
-		abandoned = true
-		_ = finish(&fleet.InvocationEvent{InstanceId: id, Reason: reason}) // it never fails
-	}
 
 	var watching sync.WaitGroup
-	watching.Go(func() {
-		began := time.Now()
-		answered := began
-		for sleep.For(ctx, offlineEvery) {
-			names := map[fleet.NodeID]string{}
-			a.locked(func() {
-				for id := range a.running {
-					names[id] = a.byID[id].Name
-				}
-			})
+	watching.Go(func() { abandoned = a.abandonLostHosts(ctx, end) })
 
-			offline, err := targets.Offline(ctx, a.api, names, false)
-			if err == nil {
-				answered = time.Now()
-			} else if time.Since(answered) > voterTimeout {
-				end(err)
-			}
-
-			for id := range names {
-				if a.Timeout > 0 && time.Since(began) > a.Timeout+offlineEvery {
-					abandon(id, "timed out before the host reported, so its result is unknown")
-				} else if offline[id].PingStatus == fleet.PingConnectionLost {
-					abandon(id, "the host went offline, so its result is unknown")
-				}
-			}
-		}
+	req := fleet.WatchCommandRequest{CommandId: a.id, Output: true}
+	err := run.Wait(ctx, a.api, req, waitTimeout, func(result *fleet.InvocationEvent) error {
+		a.finishHost(result, end)
+		return nil
 	})
-
-	err := run.Wait(ctx, a.api, fleet.WatchCommandRequest{CommandId: a.id, Output: true}, 72*time.Hour, finish)
 	end(cmp.Or(err, errAllFinished))
 	watching.Wait()
-	if err := context.Cause(ctx); !errors.Is(err, errAllFinished) {
-		return abandoned, err
+
+	// The first call of end decides the outcome, since err may only be a result of that call.
+	if cause := context.Cause(ctx); !errors.Is(cause, errAllFinished) {
+		return abandoned, cause
 	}
 	return abandoned, nil
+}
+
+// finishHost records a host's result, unless it already has one. It calls end after the last host.
+func (a *attempt) finishHost(result *fleet.InvocationEvent, end context.CancelCauseFunc) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+
+	stop := a.running[result.InstanceId]
+	if stop == nil {
+		return
+	}
+	stop()
+	a.finished(a.byID[result.InstanceId], result)
+
+	delete(a.running, result.InstanceId)
+	if len(a.running) == 0 {
+		end(errAllFinished)
+	}
+}
+
+// abandonLostHosts polls until ctx is done, and fails each running host that is offline or overdue.
+// It reports whether there was one. It calls end if no voter responds for voterTimeout.
+func (a *attempt) abandonLostHosts(ctx context.Context, end context.CancelCauseFunc) (abandoned bool) {
+	began := time.Now()
+	answered := began
+	for sleep.For(ctx, offlineEvery) {
+		names := map[fleet.NodeID]string{}
+		a.locked(func() {
+			for id := range a.running {
+				names[id] = a.byID[id].Name
+			}
+		})
+
+		offline, err := targets.Offline(ctx, a.api, names, false)
+		if err == nil {
+			answered = time.Now()
+		} else if time.Since(answered) > voterTimeout {
+			end(err)
+		}
+
+		for id := range names {
+			var reason string
+			switch {
+			case a.Timeout > 0 && time.Since(began) > a.Timeout+offlineEvery:
+				reason = "timed out before the host reported, so its result is unknown"
+			case offline[id].PingStatus == fleet.PingConnectionLost:
+				reason = "the host went offline, so its result is unknown"
+			default:
+				continue
+			}
+			abandoned = true
+			a.finishHost(&fleet.InvocationEvent{InstanceId: id, Reason: reason}, end)
+		}
+	}
+	return abandoned
 }
 
 // failure returns why a host's step failed, and whether another attempt may resume it.

@@ -29,44 +29,58 @@ func (c *Copy) collect(ctx context.Context, nodes []fleet.NodeView) error {
 	folders := folderNames(c.result.Hosts)
 	return c.repeat(func(pending []*Host) ([]*Host, error) {
 		batch := pending[:min(len(pending), maxAttached)]
-		results := map[*Host]*fleet.InvocationEvent{}
-		errs := map[*Host]error{}
-
-		a := &attempt{Copy: c, order: c.order(), hosts: batch, attached: batch}
-		// The hosts share the rate. Round up, because 0 would mean no limit.
-		a.order.Rate = (c.Rate + int64(len(batch)) - 1) / int64(len(batch))
-		a.finished = func(h *Host, result *fleet.InvocationEvent) { results[h] = result }
-		a.connected = func(ctx context.Context, h *Host, conn net.Conn) {
-			got, err := filecopy.Collect(ctx, conn, dir, folders[h], func(present, total int64) {
-				c.locked(func() { h.present, h.total = present, total })
-			})
-
-			c.mu.Lock()
-			defer c.mu.Unlock()
-			h.Changed += got.Changed
-			h.Received += got.Received
-			errs[h] = err
-			if err == nil {
-				h.Path = filepath.Join(c.Destination, folders[h], filepath.FromSlash(got.OnlyFile))
-				h.succeed()
-			}
-			if !filecopy.Retryable(err) {
-				c.result.Files += got.Files
-				c.result.Size += got.Size
-				for _, note := range got.Notes {
-					c.result.Notes = append(c.result.Notes, h.Name+": "+note)
-				}
-			}
-		}
-
-		err := a.run(ctx)
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		for h, result := range results {
-			h.settleCollection(result, errs[h])
-		}
-		return batch, err
+		return batch, c.collectBatch(ctx, batch, dir, folders)
 	})
+}
+
+// collectBatch makes one attempt to collect from hosts that the client connects to all at once.
+func (c *Copy) collectBatch(ctx context.Context, batch []*Host, dir *os.Root, folders map[*Host]string) error {
+	// A host's result and the end of its data arrive in either order, so keep both until the end.
+	results := map[*Host]*fleet.InvocationEvent{}
+	localErrs := map[*Host]error{}
+
+	a := &attempt{Copy: c, order: c.order(), hosts: batch, attached: batch}
+	// The hosts share the rate. Round up, because 0 would mean no limit.
+	a.order.Rate = (c.Rate + int64(len(batch)) - 1) / int64(len(batch))
+	a.finished = func(h *Host, result *fleet.InvocationEvent) { results[h] = result }
+	a.connected = func(ctx context.Context, h *Host, conn net.Conn) {
+		err := c.receive(ctx, h, conn, dir, folders[h])
+		c.locked(func() { localErrs[h] = err })
+	}
+	err := a.run(ctx)
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for h, result := range results {
+		h.settleCollection(result, localErrs[h])
+	}
+	return err
+}
+
+// receive stores a host's files in a folder of dir. It records what has arrived, even if it fails.
+func (c *Copy) receive(ctx context.Context, h *Host, conn net.Conn, dir *os.Root, folder string) error {
+	got, err := filecopy.Collect(ctx, conn, dir, folder, func(present, total int64) {
+		c.locked(func() { h.present, h.total = present, total })
+	})
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	h.Changed += got.Changed
+	h.Received += got.Received
+	if err == nil {
+		h.Path = filepath.Join(c.Destination, folder, filepath.FromSlash(got.OnlyFile))
+		h.succeed()
+	}
+
+	// Leave the totals to the retry, which would otherwise count the same files again.
+	if !filecopy.Retryable(err) {
+		c.result.Files += got.Files
+		c.result.Size += got.Size
+		for _, note := range got.Notes {
+			c.result.Notes = append(c.result.Notes, h.Name+": "+note)
+		}
+	}
+	return err
 }
 
 // settleCollection records why collecting from h failed, if it did. local is the client's own error.
@@ -78,13 +92,13 @@ func (h *Host) settleCollection(result *fleet.InvocationEvent, local error) {
 	reason, retry := h.failure(result)
 	switch {
 	case errors.Is(local, context.Canceled):
-		h.fail(reason, false)
+		h.fail(reason, giveUp)
 	case local != nil && (!filecopy.Retryable(local) || errors.As(local, new(filecopy.Refusal))):
-		h.fail(local.Error(), false)
+		h.fail(local.Error(), giveUp)
 	case local != nil && result.ResponseCode > 0: // the host only saw the connection close
-		h.fail(local.Error(), true)
+		h.fail(local.Error(), tryAgain)
 	case result.StatusDetails == fleet.Success.Details():
-		h.fail("the host reported success without sending the files", false)
+		h.fail("the host reported success without sending the files", giveUp)
 	default:
 		h.fail(reason, retry)
 	}

@@ -94,6 +94,12 @@ func (h *Host) succeed() {
 	}
 }
 
+// Values for the retry argument of Host.fail.
+const (
+	tryAgain = true
+	giveUp   = false
+)
+
 // fail records an attempt. A host that is to be retried keeps an empty status.
 func (h *Host) fail(reason string, retry bool) {
 	h.Reason = reason
@@ -194,7 +200,7 @@ func (c *Copy) Run(ctx context.Context, api *client.Client, nodes []fleet.NodeVi
 
 	c.locked(func() {
 		for _, h := range c.pending() {
-			h.fail(cmp.Or(h.Reason, "the copy stopped before this host reported a result"), false)
+			h.fail(cmp.Or(h.Reason, "the copy stopped before this host reported a result"), giveUp)
 		}
 	})
 	return &c.result, err
@@ -224,7 +230,7 @@ func (c *Copy) load(ctx context.Context, nodes []fleet.NodeView) error {
 		if h := c.byID[n.InstanceId]; h != nil {
 			h.node = n
 			if n.PingStatus == fleet.PingConnectionLost {
-				h.fail("the host is offline", false)
+				h.fail("the host is offline", giveUp)
 			}
 		}
 	}

@@ -31,31 +31,36 @@ func (c *Copy) distribute(ctx context.Context, nodes []fleet.NodeView) error {
 
 	uplink := &filecopy.Uplink{Rate: c.Rate}
 	return c.repeat(func([]*Host) ([]*Host, error) {
-		var unreadable error
-		serve := func(ctx context.Context, h *Host, conn net.Conn) {
-			err := source.Serve(ctx, conn, uplink, func(n int64) {
-				c.locked(func() {
-					h.present = min(max(n, 0), source.Size)
-					h.total = source.Size
-				})
-			})
-			c.locked(func() { unreadable = cmp.Or(unreadable, err) })
-		}
-
-		a := &attempt{Copy: c, order: c.order(), finished: c.record, connected: serve}
-		a.order.Manifest = source.Digest()
-		a.order.Route, a.hosts, a.attached = plan(c.result.Hosts, source.Fanout)
-		err := a.run(ctx)
-		c.result.Sent = uplink.Sent.Load()
-
-		// The client cannot read its own files, so no host is retried.
-		if unreadable != nil {
-			for _, h := range c.pending() {
-				c.locked(func() { h.fail(unreadable.Error(), false) })
-			}
-		}
-		return a.hosts, err
+		return c.distributeOnce(ctx, source, uplink)
 	})
+}
+
+// distributeOnce makes one attempt for the pending hosts, and returns the hosts on its route.
+func (c *Copy) distributeOnce(ctx context.Context, source *filecopy.Source, uplink *filecopy.Uplink) ([]*Host, error) {
+	var unreadable error // the first failure to read the source; guarded by c.mu during the attempt
+	serve := func(ctx context.Context, h *Host, conn net.Conn) {
+		err := source.Serve(ctx, conn, uplink, func(present int64) {
+			c.mu.Lock()
+			defer c.mu.Unlock()
+			h.present = min(max(present, 0), source.Size)
+			h.total = source.Size
+		})
+		c.locked(func() { unreadable = cmp.Or(unreadable, err) })
+	}
+
+	a := &attempt{Copy: c, order: c.order(), finished: c.record, connected: serve}
+	a.order.Manifest = source.Digest()
+	a.order.Route, a.hosts, a.attached = plan(c.result.Hosts, source.Fanout)
+	err := a.run(ctx)
+	c.result.Sent = uplink.Sent.Load()
+
+	// The client cannot read its own files, so no host is retried.
+	if unreadable != nil {
+		for _, h := range c.pending() {
+			c.locked(func() { h.fail(unreadable.Error(), giveUp) })
+		}
+	}
+	return a.hosts, err
 }
 
 // record adds the result of one attempt to a host.
@@ -100,7 +105,7 @@ func (c *Copy) record(h *Host, result *fleet.InvocationEvent) {
 	case result.StatusDetails != fleet.Success.Details():
 		h.fail(h.failure(result))
 	case c.DryRun && unreadable != nil:
-		h.fail("the host's report is unavailable", false)
+		h.fail("the host's report is unavailable", giveUp)
 	case c.DryRun && h.Changed > 0:
 		h.Status, h.Reason = WouldChange, ""
 	case unreadable != nil:

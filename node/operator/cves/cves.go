@@ -122,19 +122,21 @@ func (im *Import) Run(ctx context.Context, api *client.Client, sources []string)
 		}
 	}
 
-	r := &Reducer{Now: im.Now(), Progress: im.Progress, Keep: func(r advisory.Release) bool { return all[r] != nil }}
-	defer r.Close()
-	reduced, err := r.Read(ctx, sources)
+	reducer := &Reducer{
+		Now:      im.Now(),
+		Progress: im.Progress,
+		Keep:     func(release advisory.Release) bool { return all[release] != nil },
+	}
+	defer reducer.Close()
+	reduced, err := reducer.Read(ctx, sources)
 	if err != nil {
 		return nil, err
 	}
 	if len(reduced) == 0 {
-		skipped := operator.Map(slices.Sorted(maps.Keys(r.Skipped)), func(r advisory.Release) string { return string(r) })
-		return nil, fleet.Errorf(fleet.Conflict, "the advisories are for %s, which no host has", strings.Join(skipped, ", ")).
-			WithHint("to import one anyway, add --release %s", skipped[0])
+		return nil, allSkippedError(reducer.Skipped)
 	}
 
-	var items []stores.Item
+	var items []stores.Item // in the same order as imported
 	var rejected error
 	for _, one := range reduced {
 		d := all[one.Release]
@@ -142,23 +144,7 @@ func (im *Import) Run(ctx context.Context, api *client.Client, sources []string)
 			rejected = im.chooseRejection(rejected, err)
 			continue
 		}
-
-		set := &advisory.Set{
-			Newest:     one.Newest.Format(time.RFC3339),
-			Records:    one.Records,
-			MaxAgeDays: cmp.Or(im.MaxAgeDays, d.MaxAgeDays, advisory.DefaultMaxAgeDays),
-		}
-		content := func(files fleet.FileSet, _ fileset.File) []byte {
-			set.FileSet = files
-			return advisory.Encode(set)
-		}
-		items = append(items, stores.Item{Name: string(one.Release), Path: one.Path, Content: content})
-
-		d.describe(set, im.Now())
-		if d.Problem != "" {
-			im.Notes = append(im.Notes, set.TooOld(d.Release, im.Now())+", so hosts are unknown: import newer data, or raise --max-age")
-		}
-		d.Result = "checked"
+		items = append(items, im.stage(d, one))
 		imported = append(imported, d)
 	}
 
@@ -185,6 +171,38 @@ func (im *Import) Run(ctx context.Context, api *client.Client, sources []string)
 	return imported, rejected
 }
 
+// allSkippedError explains that the sources have only releases that the fleet does not need.
+func allSkippedError(skipped map[advisory.Release]bool) error {
+	var names []string
+	for _, release := range slices.Sorted(maps.Keys(skipped)) {
+		names = append(names, string(release))
+	}
+	return fleet.Errorf(fleet.Conflict, "the advisories are for %s, which no host has", strings.Join(names, ", ")).
+		WithHint("to import one anyway, add --release %s", names[0])
+}
+
+// stage returns the item that stores next, and updates d to describe it. It adds a note if the new
+// data is already too old.
+func (im *Import) stage(d *Data, next *Reduced) stores.Item {
+	set := &advisory.Set{
+		Newest:     next.Newest.Format(time.RFC3339),
+		Records:    next.Records,
+		MaxAgeDays: cmp.Or(im.MaxAgeDays, d.MaxAgeDays, advisory.DefaultMaxAgeDays),
+	}
+
+	d.describe(set, im.Now())
+	if d.Problem != "" {
+		im.Notes = append(im.Notes, set.TooOld(d.Release, im.Now())+", so hosts are unknown: import newer data, or raise --max-age")
+	}
+	d.Result = "checked"
+
+	content := func(files fleet.FileSet, _ fileset.File) []byte {
+		set.FileSet = files
+		return advisory.Encode(set)
+	}
+	return stores.Item{Name: string(next.Release), Path: next.Path, Content: content}
+}
+
 // chooseRejection returns the error that Run reports, and turns the other into a note.
 // Callers may tolerate ErrOlder, so it must not hide another cause.
 func (im *Import) chooseRejection(earlier, next error) error {
@@ -205,10 +223,11 @@ func (im *Import) check(have *Data, next *Reduced) error {
 	const hint = "an import replaces all data of a release, so include the vendor's complete data; to replace it anyway, use: fleet cve import --force"
 	switch {
 	case im.Force:
+		return nil
 	case next.Newest.Before(have.Newest):
 		return fleet.Errorf(fleet.Conflict, "the new data for %s ends on %s, and the fleet's on %s: %w", have.Release,
 			next.Newest.Format(time.DateTime), have.Newest.UTC().Format(time.DateTime), ErrOlder).WithHint(hint)
-	case next.Records < have.Records-have.Records/10:
+	case next.Records < have.Records-have.Records/10: // more than a tenth is missing
 		return fleet.Errorf(fleet.Conflict, "the new data for %s has %s, and the fleet's has %d",
 			have.Release, operator.Count(next.Records, "record"), have.Records).WithHint(hint)
 	}
@@ -237,6 +256,7 @@ func ParseID(text string) (string, error) {
 func Exposure(ctx context.Context, api *client.Client, req fleet.DescribeExposureRequest) (*fleet.DescribeExposureResult, error) {
 	result, err := api.Exposure(ctx, req)
 	if err != nil {
+		// If the voters are too old to know advisories, report that as the cause.
 		if _, old := definitions.All(ctx, api, fleet.AdvisoriesType); errors.Is(old, definitions.ErrOldVoters) {
 			return nil, old
 		}
@@ -256,7 +276,10 @@ func Accept(ctx context.Context, api *client.Client, cve string, a *advisory.Acc
 		return false, operator.Usagef("%v", err)
 	}
 	done, err := definitions.Put(ctx, api, fleet.RiskAcceptanceType, []client.Change{definitions.NewVersion(cve, content, nil)}, nil)
-	return err == nil && !done[0].Unchanged, err
+	if err != nil {
+		return false, err
+	}
+	return !done[0].Unchanged, nil
 }
 
 // Fixable reports whether an update, restart or reboot fixes a vulnerability on some host.

@@ -5,7 +5,6 @@ import (
 	"archive/zip"
 	"bufio"
 	"bytes"
-	"cmp"
 	"compress/gzip"
 	"context"
 	"errors"
@@ -76,20 +75,12 @@ func (r *Reducer) Read(ctx context.Context, sources []string) (all []*Reduced, e
 	}
 
 	for _, source := range sources {
-		name := source
-		before := r.seen
-		if strings.Contains(source, "://") {
-			name, err = r.download(ctx, source)
-		} else {
-			err = r.readPath(ctx, source)
+		name, err := r.readSource(ctx, source)
+		if ctx.Err() != nil {
+			return nil, context.Cause(ctx)
 		}
-		if err == nil && r.seen == before {
-			err = errors.New("it has no advisories for Debian, Ubuntu, AlmaLinux, Rocky Linux, Red Hat or SUSE, and is not CISA's catalog")
-		}
-
-		// A PathError already names its file.
-		if _, named := errors.AsType[*fs.PathError](err); named || ctx.Err() != nil {
-			return nil, cmp.Or(context.Cause(ctx), err)
+		if _, namesFile := errors.AsType[*fs.PathError](err); namesFile {
+			return nil, err
 		}
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", name, err)
@@ -104,6 +95,25 @@ func (r *Reducer) Read(ctx context.Context, sources []string) (all []*Reduced, e
 		all = append(all, one)
 	}
 	return all, nil
+}
+
+// readSource reads one file, folder or URL. It also returns the name to use for it in errors.
+func (r *Reducer) readSource(ctx context.Context, source string) (name string, err error) {
+	name = source
+	before := r.seen
+	if strings.Contains(source, "://") {
+		name, err = r.download(ctx, source)
+	} else {
+		err = r.readPath(ctx, source)
+	}
+	if err != nil {
+		return name, err
+	}
+
+	if r.seen == before {
+		return name, errors.New("it has no advisories for Debian, Ubuntu, AlmaLinux, Rocky Linux, Red Hat or SUSE, and is not CISA's catalog")
+	}
+	return name, nil
 }
 
 // finish closes the file of a release, and checks that it can be imported.
@@ -250,7 +260,8 @@ func isTarHeader(block []byte) bool {
 	return bytes.HasPrefix(block[tarMagicOffset:], []byte("ustar")) && bytes.IndexByte(block, 0) >= 0
 }
 
-// readStream recognizes a format by its first bytes.
+// readStream recognizes a format by its first bytes. It removes one layer of compression or encoding
+// at a time, and calls itself for the content. depth counts the layers around in.
 func (r *Reducer) readStream(ctx context.Context, in *bufio.Reader, depth int) (err error) {
 	const (
 		maxDepth     = 4
@@ -269,8 +280,10 @@ func (r *Reducer) readStream(ctx context.Context, in *bufio.Reader, depth int) (
 	case has(gzipMagic):
 		inner, err = gzip.NewReader(in)
 	case has(xzMagic):
-		// The reader accepts input that ends after any block. Padding is valid only after the last.
-		inner, err = xz.NewReader(io.MultiReader(in, bytes.NewReader(make([]byte, 4))))
+		// The xz reader accepts input that is cut off after any block. Append stream padding, which is
+		// valid only after a complete stream, so that a truncated file fails.
+		padding := bytes.NewReader(make([]byte, 4))
+		inner, err = xz.NewReader(io.MultiReader(in, padding))
 	case has(utf16LEBOM), has(utf16BEBOM): // as PowerShell saves a download
 		var b []byte
 		b, err = bounded.Read(in, maxUTF16Size)
@@ -284,7 +297,8 @@ func (r *Reducer) readStream(ctx context.Context, in *bufio.Reader, depth int) (
 		return advisory.ReadReduced(in, r.take)
 	case len(text) > 0 && (text[0] == '{' || text[0] == '['):
 		_, _ = in.Discard(len(start) - len(text)) //nolint:errcheck // they are buffered
-		return advisory.ReadJSON(in, text[0] == '[', func(release advisory.Release, record *advisory.Record) error {
+		isArray := text[0] == '['
+		return advisory.ReadJSON(in, isArray, func(release advisory.Release, record *advisory.Record) error {
 			if err := context.Cause(ctx); err != nil {
 				return err
 			}
@@ -318,7 +332,7 @@ func (s *sticky) Read(b []byte) (n int, _ error) {
 }
 
 func (r *Reducer) readTar(ctx context.Context, in io.Reader, depth int) error {
-	// Package tar accepts an archive without its end marker.
+	// Package tar accepts an archive without its end marker, so turn an early EOF into an error.
 	archive := tar.NewReader(&sticky{r: in, end: io.ErrUnexpectedEOF})
 	for {
 		member, err := archive.Next()
@@ -340,6 +354,7 @@ func (r *Reducer) readTar(ctx context.Context, in io.Reader, depth int) error {
 	}
 }
 
+// take appends a record to the file of its release, which it creates on first use.
 func (r *Reducer) take(release advisory.Release, record *advisory.Record) (err error) {
 	r.seen++
 	if r.seen%1000 == 0 {
