@@ -158,8 +158,11 @@ func (d Dir) Check(name string) error {
 		return err
 	}
 	found, err := d.Contexts()
-	if err != nil || slices.Contains(found, name) {
+	if err != nil {
 		return err
+	}
+	if slices.Contains(found, name) {
+		return nil
 	}
 
 	refused := fleet.Errorf(fleet.NotFound, "context %q not found in %s", name, d)
@@ -269,40 +272,54 @@ func (d Dir) Choose(name, reason string) (Choice, error) {
 		return Choice{}, noCredential("no operator credential: cannot determine the home directory")
 	}
 
-	found, err := d.Contexts()
+	contexts, err := d.Contexts()
 	if err != nil {
 		return Choice{}, err
 	}
-	if name == "" && len(found) > 0 {
-		if name, err = d.current(); err != nil {
-			return Choice{}, err
-		}
-		reason = "current"
-		if name != "" && !slices.Contains(found, name) {
-			return Choice{}, fleet.Errorf(fleet.NotFound, "the current context is %s, but %s has no credential for it", name, d).
-				WithHint("select another with: fleet context use NAME (available: %s)", strings.Join(found, ", "))
-		}
+	if name == "" {
+		return d.chooseDefault(contexts)
+	}
+	if !slices.Contains(contexts, name) {
+		return Choice{}, d.unknownContextError(name, contexts)
+	}
+	return Choice{Path: d.Path(name), Name: name, Reason: reason}, nil
+}
+
+// chooseDefault selects the current context, or else the only one.
+func (d Dir) chooseDefault(contexts []string) (Choice, error) {
+	if len(contexts) == 0 {
+		return Choice{}, noCredential("no operator credential in %s", d)
+	}
+	current, err := d.current()
+	if err != nil {
+		return Choice{}, err
 	}
 
 	switch {
-	case name != "" && slices.Contains(found, name):
-		return Choice{Path: d.Path(name), Name: name, Reason: reason}, nil
-	case name != "" && len(found) > 0:
-		refused := fleet.Errorf(fleet.NotFound, "no operator credential for %s in %s", name, d)
-		if s := nodeset.Nearest(found, name); s != "" {
-			return Choice{}, refused.WithHint("did you mean %s? Available contexts: %s", s, strings.Join(found, ", "))
-		}
-		return Choice{}, refused.WithHint("available contexts: %s", strings.Join(found, ", "))
-	case name != "": // not ErrNone, because Explain would suggest the local agent's fleet
-		return Choice{}, fleet.Errorf(fleet.Unauthenticated, "no operator credential for %s: %s contains no credentials", name, d).
-			WithHint(credentialHint)
-	case len(found) == 0:
-		return Choice{}, noCredential("no operator credential in %s", d)
-	case len(found) == 1:
-		return Choice{Path: d.Path(found[0]), Name: found[0], Reason: "the only one"}, nil
+	case slices.Contains(contexts, current):
+		return Choice{Path: d.Path(current), Name: current, Reason: "current"}, nil
+	case current != "":
+		return Choice{}, fleet.Errorf(fleet.NotFound, "the current context is %s, but %s has no credential for it", current, d).
+			WithHint("select another with: fleet context use NAME (available: %s)", strings.Join(contexts, ", "))
+	case len(contexts) == 1:
+		return Choice{Path: d.Path(contexts[0]), Name: contexts[0], Reason: "the only one"}, nil
 	}
-	return Choice{}, operator.Usagef("%d contexts exist and none is selected", len(found)).
-		WithHint("select one with fleet context use NAME, --context NAME or FLEET_CONTEXT (available: %s)", strings.Join(found, ", "))
+	return Choice{}, operator.Usagef("%d contexts exist and none is selected", len(contexts)).
+		WithHint("select one with fleet context use NAME, --context NAME or FLEET_CONTEXT (available: %s)", strings.Join(contexts, ", "))
+}
+
+// unknownContextError explains that the requested name is not among contexts.
+func (d Dir) unknownContextError(name string, contexts []string) error {
+	if len(contexts) == 0 { // not ErrNone, because Explain would suggest the local agent's fleet
+		return fleet.Errorf(fleet.Unauthenticated, "no operator credential for %s: %s contains no credentials", name, d).
+			WithHint(credentialHint)
+	}
+
+	refused := fleet.Errorf(fleet.NotFound, "no operator credential for %s in %s", name, d)
+	if similar := nodeset.Nearest(contexts, name); similar != "" {
+		return refused.WithHint("did you mean %s? Available contexts: %s", similar, strings.Join(contexts, ", "))
+	}
+	return refused.WithHint("available contexts: %s", strings.Join(contexts, ", "))
 }
 
 const credentialHint = "run fleet login HOST (with single sign-on: fleet login --sso HOST), or select one with --credential FILE or FLEET_CREDENTIAL; " +

@@ -88,30 +88,9 @@ type LoginResult struct {
 // nor the agent identifies the fleet, Find calls confirm to have the root key accepted.
 func (l Login) Find(ctx context.Context, local *client.Local, host string, pinned fleet.ID,
 	confirm func(address string, seen transport.Seen) error) (*Target, error) {
-	t := &Target{Fleet: pinned}
-	reason := "--fleet"
-
-	// The local agent can supply the fleet ID and resolve host names.
-	status, statusErr := local.Status(ctx)
-	if statusErr == nil {
-		if id, err := fleet.ParseID(string(status.FleetId)); err == nil && pinAllows(pinned, id) {
-			if addresses := LocalVoters(ctx, local, host); len(addresses) > 0 {
-				t.Fleet = id
-				t.Addresses = addresses
-				reason = "this host's agent"
-			}
-		}
-	}
-
-	if len(t.Addresses) == 0 {
-		if host == "" {
-			return nil, l.noFleetError(statusErr)
-		}
-		var err error
-		t.Addresses, err = client.Resolve(ctx, host)
-		if err != nil {
-			return nil, err
-		}
+	t, reason, err := l.locate(ctx, local, host, pinned)
+	if err != nil {
+		return nil, err
 	}
 
 	seen, address, err := l.peek(ctx, t.Addresses)
@@ -133,6 +112,29 @@ func (l Login) Find(ctx context.Context, local *client.Local, host string, pinne
 
 	t.Name = cmp.Or(seen.Name, "fleet-"+string(id)[:8])
 	return t, l.checkFree(t.Name, t.Fleet, nil)
+}
+
+// locate returns the addresses to contact, and the fleet to expect there if that is known. reason
+// names the source of the fleet ID.
+func (l Login) locate(ctx context.Context, local *client.Local, host string, pinned fleet.ID) (_ *Target, reason string, _ error) {
+	// The local agent can supply the fleet ID and resolve host names.
+	status, statusErr := local.Status(ctx)
+	if statusErr == nil {
+		if id, err := fleet.ParseID(string(status.FleetId)); err == nil && pinAllows(pinned, id) {
+			if addresses := LocalVoters(ctx, local, host); len(addresses) > 0 {
+				return &Target{Fleet: id, Addresses: addresses}, "this host's agent", nil
+			}
+		}
+	}
+
+	if host == "" {
+		return nil, "", l.noFleetError(statusErr)
+	}
+	addresses, err := client.Resolve(ctx, host)
+	if err != nil {
+		return nil, "", err
+	}
+	return &Target{Fleet: pinned, Addresses: addresses}, "--fleet", nil
 }
 
 // pinAllows reports whether id is the pinned fleet, or no fleet is pinned.
@@ -216,11 +218,16 @@ func (l Login) checkFree(fleetName string, id fleet.ID, own *identity.Credential
 func (l Login) Begin(t *Target, name, fallback string, own *identity.PrivateKey) (cred identity.Credential, path string, err error) {
 	path = l.Dir.Path(pendingPrefix + string(t.Fleet))
 	cred, err = identity.LoadCredential(path)
-	switch {
-	case err == nil:
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return cred, "", err
+	}
+
+	hasEarlierAttempt := err == nil
+	if hasEarlierAttempt {
 		sameName := name == "" || name == string(cred.Operator)
 		sameKey := own == nil || own.Public() == cred.Key.Public()
 		if sameName && sameKey {
+			// The same key can come in two forms. Never replace the stored one with an unprotected one.
 			if own != nil && own.Protection() != identity.Unprotected {
 				cred.Key = *own
 			}
@@ -230,8 +237,6 @@ func (l Login) Begin(t *Target, name, fallback string, own *identity.PrivateKey)
 		if err := os.Remove(path); err != nil {
 			return cred, "", fmt.Errorf("replace the key of an earlier login attempt: %w", err)
 		}
-	case !errors.Is(err, fs.ErrNotExist):
-		return cred, "", err
 	}
 
 	who, err := fleet.ParseOperatorName(cmp.Or(name, fallback))
@@ -283,9 +288,13 @@ func LoadKeyFile(path string) (*identity.Credential, *identity.PrivateKey, error
 // Adopt checks that an existing credential can be stored and returns the addresses
 // to try: those of host, which it adds to cred, or else the credential's.
 func (l Login) Adopt(ctx context.Context, cred *identity.Credential, host string) ([]string, error) {
-	if err := l.checkFree(cred.Name, cred.Fleet, cred); err != nil || host == "" {
+	if err := l.checkFree(cred.Name, cred.Fleet, cred); err != nil {
 		return cred.Addresses, err
 	}
+	if host == "" {
+		return cred.Addresses, nil
+	}
+
 	addresses, err := client.Resolve(ctx, host)
 	cred.Addresses = MergeAddresses(addresses, cred.Addresses)
 	return addresses, err

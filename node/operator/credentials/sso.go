@@ -147,7 +147,7 @@ func (d Dir) target(name string) *Target {
 // Recall finds the fleet for single sign-on when no host is given. It tries l.Context, then
 // the selected credential (which may be zero), then earlier logins. If l.Context is empty,
 // Recall sets it to the context of the latest login to that fleet. It returns nil if no fleet
-// is known.
+// is known. If another credential has identified the fleet, Guest later inherits its pinned trust.
 func (l *Login) Recall(selected Choice, pinned fleet.ID) (*Target, error) {
 	t := l.Dir.target(l.Context)
 	if t != nil {
@@ -162,6 +162,8 @@ func (l *Login) Recall(selected Choice, pinned fleet.ID) (*Target, error) {
 		t = targetOf(cred)
 		pinned = cred.Fleet
 		l.trusted = selected.Path
+
+		// If the selected context is itself a login, renew that one instead of the latest.
 		if slices.Contains(earlier, selected.Name) {
 			earlier = []string{selected.Name}
 		}
@@ -256,6 +258,8 @@ func (l Login) save(name string, cred identity.Credential, until fleet.Instant) 
 	if !replace {
 		return identity.SaveCredential(path, cred)
 	}
+
+	// SaveCredential refuses to overwrite a different key.
 	if b, err = identity.EncodeCredential(cred); err != nil {
 		return err
 	}

@@ -67,10 +67,13 @@ func (c *conn) authenticate(n name, password string) (*account, error) {
 	}
 
 	own, err := c.find(n) // the user may see more of the entry than an anonymous client
-	if err == nil && own.DN != a.DN {
+	if err != nil {
+		return nil, err
+	}
+	if own.DN != a.DN {
 		return nil, rejected("the user name matches several entries: %.200q and %.200q", a.DN, own.DN)
 	}
-	return own, err
+	return own, nil
 }
 
 // authenticateFirst binds as the user and then searches for their entry. Active Directory
@@ -87,10 +90,13 @@ func (c *conn) authenticateFirst(n name, password string) (*account, error) {
 	}
 
 	sids, err := c.rootValues("tokenGroups")
-	if err == nil && !slices.Contains(sids, a.value("objectSid")) {
+	if err != nil {
+		return a, err
+	}
+	if !slices.Contains(sids, a.value("objectSid")) {
 		return nil, rejected("cannot confirm that the password belongs to %.200q", a.DN)
 	}
-	return a, err
+	return a, nil
 }
 
 // lookUp finds an account without its password, so it must also reject the accounts that a
@@ -123,8 +129,12 @@ func (c *conn) bindAndFind(n name) (*account, error) {
 
 // find returns the single entry that matches a user name. It fails if that account cannot log in.
 func (c *conn) find(n name) (*account, error) {
-	if own, err := c.isOwnDomain(n.domain); !own {
-		return nil, cmp.Or(err, rejected("the user name has a domain other than %s", c.domain))
+	ownDomain, err := c.isOwnDomain(n.domain)
+	if err != nil {
+		return nil, err
+	}
+	if !ownDomain {
+		return nil, rejected("the user name has a domain other than %s", c.domain)
 	}
 
 	attributes := slices.Concat(c.idAttributes, accountAttributes)
@@ -161,38 +171,49 @@ func (c *conn) find(n name) (*account, error) {
 	return a, nil
 }
 
+// attributeReader parses an account's attributes. Its results are valid only if malformed is empty.
+type attributeReader struct {
+	account   *account
+	malformed string // describes the last attribute that did not parse
+}
+
+// number returns an integer attribute, or absent if the account does not have it.
+func (r *attributeReader) number(attribute string, absent int64) int64 {
+	text := r.account.value(attribute)
+	if text == "" {
+		return absent
+	}
+	n, err := strconv.ParseInt(text, 10, 64)
+	if err != nil {
+		r.malformed = "the account's " + attribute + " is not a number"
+	}
+	return n
+}
+
+// expired reports whether a Kerberos expiration time is set and has passed.
+func (r *attributeReader) expired(attribute string, now time.Time) bool {
+	text := cmp.Or(r.account.value(attribute), kerberosNever)
+	at, err := ber.ParseGeneralizedTime([]byte(text))
+	if err != nil {
+		r.malformed = "the account's " + attribute + " is not a time"
+	}
+	return at.Unix() != 0 && !at.After(now)
+}
+
 // obstacle returns why the account cannot log in even if a bind succeeds, or "".
 func (a *account) obstacle(now time.Time) string {
-	malformed := ""
-	number := func(attribute string, absent int64) int64 {
-		text := a.value(attribute)
-		if text == "" {
-			return absent
-		}
-		n, err := strconv.ParseInt(text, 10, 64)
-		if err != nil {
-			malformed = "the account's " + attribute + " is not a number"
-		}
-		return n
-	}
-	passed := func(attribute string) bool {
-		at, err := ber.ParseGeneralizedTime([]byte(cmp.Or(a.value(attribute), kerberosNever)))
-		if err != nil {
-			malformed = "the account's " + attribute + " is not a time"
-		}
-		return at.Unix() != 0 && !at.After(now)
-	}
+	read := attributeReader{account: a}
 
 	// FreeIPA lets an expired password bind, and expires a password that an administrator sets.
-	principalEnded := passed("krbPrincipalExpiration")
-	passwordEnded := passed("krbPasswordExpiration")
+	principalEnded := read.expired("krbPrincipalExpiration", now)
+	passwordEnded := read.expired("krbPasswordExpiration", now)
 
-	flags := number("userAccountControl", 0) | number(computedControl, 0)
-	expiryTicks := number("accountExpires", 0)
-	expiryDay := number("shadowExpire", -1)
-	passwordSet := number("pwdLastSet", -1)
-	if malformed != "" {
-		return malformed
+	flags := read.number("userAccountControl", 0) | read.number(computedControl, 0)
+	expiryTicks := read.number("accountExpires", 0)
+	expiryDay := read.number("shadowExpire", -1)
+	passwordSet := read.number("pwdLastSet", -1)
+	if read.malformed != "" {
+		return read.malformed
 	}
 
 	windowsExpired := expiryTicks > 0 && expiryTicks/ticksPerSecond-windowsEpoch <= now.Unix()
@@ -241,7 +262,8 @@ func spelling(e *ldap.Entry, attribute string) string {
 func (s *schema) stableID(e *ldap.Entry) string {
 	for _, attribute := range s.idAttributes {
 		switch id := e.GetEqualFoldRawAttributeValue(attribute); {
-		case attribute == "objectGUID" && len(id) == 16: // as Windows prints it
+		case attribute == "objectGUID" && len(id) == 16:
+			// Print it as Windows does: the first three fields are stored in little-endian order.
 			le := binary.LittleEndian
 			return fmt.Sprintf("%08x-%04x-%04x-%x-%x", le.Uint32(id), le.Uint16(id[4:]), le.Uint16(id[6:]), id[8:10], id[10:])
 		case attribute != "objectGUID" && len(id) > 0:

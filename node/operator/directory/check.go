@@ -24,47 +24,59 @@ func (d Directory) Check(ctx context.Context) (servers []ServerCheck, warnings [
 	ctx, cancel := context.WithTimeout(ctx, totalTimeout)
 	defer cancel()
 
-	refused := false // a server rejected the bind account
-	checked := false // the groups are checked on only one server
+	var check checker
 	for _, server := range s.servers {
-		err := s.connect(ctx, server, func(c *conn) (err error) {
-			if refused {
-				return errors.New("the bind account was not tried here, to avoid a lockout")
-			}
-			if err = c.bindReader(); err != nil {
-				refused = isFinal(err)
-				return err
-			}
-			if err = c.checkBases(); err != nil {
-				return err
-			}
-
-			if !checked {
-				warnings, err = c.checkGroups()
-				checked = err == nil
-			}
-			return err
-		})
-
 		result := ServerCheck{Server: server}
-		if err != nil {
+		if err := s.connect(ctx, server, check.server); err != nil {
 			result.Problem = describe(err)
 		}
 		servers = append(servers, result)
 	}
-	return servers, warnings
+	return servers, check.warnings
+}
+
+// checker carries what Check has learned from one server to the next.
+type checker struct {
+	bindRefused   bool // a server rejected the bind account
+	groupsChecked bool // the groups are checked on only one server
+	warnings      []string
+}
+
+func (k *checker) server(c *conn) error {
+	if k.bindRefused {
+		return errors.New("the bind account was not tried here, to avoid a lockout")
+	}
+	if err := c.bindReader(); err != nil {
+		k.bindRefused = isFinal(err)
+		return err
+	}
+	if err := c.checkBases(); err != nil {
+		return err
+	}
+	if k.groupsChecked {
+		return nil
+	}
+
+	warnings, err := c.checkGroups()
+	if err != nil {
+		return err
+	}
+	k.warnings = warnings
+	k.groupsChecked = true
+	return nil
 }
 
 // checkBases verifies that the base DNs exist. It skips those that cannot be read without a
 // user's password.
 func (c *conn) checkBases() error {
-	bases := []string{c.userBase.String(), c.groupBase.String()}
+	var bases []string
 	switch {
 	case c.bindName != "":
+		bases = []string{c.userBase.String(), c.groupBase.String()}
 	case c.domain != "":
-		bases = []string{""}
+		bases = []string{""} // Active Directory shows only the root DSE to an anonymous client
 	default:
-		bases = bases[:1]
+		bases = []string{c.userBase.String()} // groups are searched only after the user's bind
 	}
 
 	for _, base := range bases {

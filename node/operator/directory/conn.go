@@ -94,7 +94,10 @@ func (s *settings) connect(ctx context.Context, server string, use func(*conn) e
 	if err != nil {
 		return err
 	}
-	defer context.AfterFunc(ctx, func() { raw.Close() })()
+
+	// The LDAP client's requests take no context, so closing the socket is what interrupts them.
+	stopWatching := context.AfterFunc(ctx, func() { raw.Close() })
+	defer stopWatching()
 	raw.SetDeadline(deadline)
 
 	c := &conn{settings: s, socket: &socket{Conn: raw}}
@@ -108,8 +111,11 @@ func (s *settings) connect(ctx context.Context, server string, use func(*conn) e
 		_ = c.client.Close()
 	}
 
+	// If a limit or ctx ended the connection, report that instead of the resulting read error.
 	switch {
-	case err == nil || isFinal(err):
+	case err == nil:
+		return nil
+	case isFinal(err):
 		return err
 	case exceeded != nil:
 		return *exceeded
@@ -165,7 +171,7 @@ func (c *conn) searchTwo(base *ldap.DN, scope int, filter string, attributes ...
 	entries, err := c.search(base.String(), scope, filter, 3, attributes...) // one may be a copy
 	entries = slices.DeleteFunc(entries, func(e *ldap.Entry) bool { return isCompatCopy(base, e) })
 	if len(entries) >= 2 {
-		return entries[:2], nil
+		return entries[:2], nil // the name is ambiguous, even if the search then exceeded its limit
 	}
 	return entries, err
 }
@@ -173,6 +179,7 @@ func (c *conn) searchTwo(base *ldap.DN, scope int, filter string, attributes ...
 // isCompatCopy reports whether an entry is in cn=users or cn=groups of a cn=compat tree directly
 // below base. FreeIPA copies its users and groups there, without the attributes that disable an account.
 func isCompatCopy(base *ldap.DN, e *ldap.Entry) bool {
+	// Such a DN has the form NAME,cn=users,cn=compat,BASE.
 	dn, err := ldap.ParseDN(e.DN)
 	if err != nil || len(dn.RDNs) != len(base.RDNs)+3 {
 		return false
@@ -198,14 +205,20 @@ func (c *conn) isOwnDomain(domain string) (bool, error) {
 
 	if c.netBIOS == "" {
 		contexts, err := c.rootValues("configurationNamingContext")
-		if err != nil || len(contexts) == 0 {
-			return false, cmp.Or(err, errors.New("the server is not a domain controller"))
+		if err != nil {
+			return false, err
+		}
+		if len(contexts) == 0 {
+			return false, errors.New("the server is not a domain controller")
 		}
 
 		filter := "(&(nETBIOSName=*)" + equal("dnsRoot", c.domain) + ")"
 		entries, err := c.search("CN=Partitions,"+contexts[0], ldap.ScopeSingleLevel, filter, 1, "nETBIOSName")
-		if err != nil || len(entries) == 0 {
-			return false, cmp.Or(err, fmt.Errorf("cannot find the NetBIOS name of %s", c.domain))
+		if err != nil {
+			return false, err
+		}
+		if len(entries) == 0 {
+			return false, fmt.Errorf("cannot find the NetBIOS name of %s", c.domain)
 		}
 		c.netBIOS = entries[0].GetEqualFoldAttributeValue("nETBIOSName")
 	}
@@ -260,6 +273,14 @@ func (c *conn) bind(who, password string) (reason string, _ error) {
 		}
 	}
 
+	if err == nil {
+		return "", nil
+	}
+	return classifyBindError(err)
+}
+
+// classifyBindError turns a failed bind into the reason for a rejection, or else an error.
+func classifyBindError(err error) (reason string, _ error) {
 	var answer *ldap.Error
 	if !errors.As(err, &answer) {
 		return "", err
@@ -296,7 +317,7 @@ func (c *conn) bindReader() error {
 	return err
 }
 
-// bindUser checks a user's password.
+// bindUser checks a user's password. locked is the account's timedLock, if that is known.
 func (c *conn) bindUser(who, password, locked string) error {
 	c.sent = true
 	reason, err := c.bind(who, password)

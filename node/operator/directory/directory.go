@@ -42,22 +42,28 @@ func (d Directory) Find(ctx context.Context, user string) (*fleet.Person, error)
 	return d.identify(ctx, user, (*conn).lookUp)
 }
 
-// identify asks one server after another, until one gives a final answer.
-func (d Directory) identify(ctx context.Context, user string, find func(*conn, name) (*account, error)) (_ *fleet.Person, err error) {
-	sent := false
-	defer func() {
-		if err != nil && !sent && fleet.KindOf(err) != fleet.Unauthenticated {
-			err = untried{err}
-		}
-	}()
+// An accountFinder returns the account with a name, if it may log in.
+type accountFinder func(*conn, name) (*account, error)
 
+// identify returns the person with a user name. It marks the errors that Untried reports.
+func (d Directory) identify(ctx context.Context, user string, find accountFinder) (*fleet.Person, error) {
+	person, sent, err := d.askServers(ctx, user, find)
+	if err != nil && !sent && fleet.KindOf(err) != fleet.Unauthenticated {
+		return nil, untried{err}
+	}
+	return person, err
+}
+
+// askServers asks one server after another, until one gives a final answer. sent reports whether
+// the user's password may have reached any of them.
+func (d Directory) askServers(ctx context.Context, user string, find accountFinder) (_ *fleet.Person, sent bool, _ error) {
 	s, err := d.settings()
 	if err != nil {
-		return nil, err
+		return nil, false, err
 	}
 	n, err := parseName(user, s.domain != "")
 	if err != nil {
-		return nil, err
+		return nil, false, err
 	}
 
 	ctx, cancel := context.WithTimeout(ctx, totalTimeout)
@@ -65,19 +71,19 @@ func (d Directory) identify(ctx context.Context, user string, find func(*conn, n
 	var problems []string
 	for _, server := range s.servers {
 		var person *fleet.Person
-		err := s.connect(ctx, server, func(c *conn) error {
-			a, err := find(c, n)
+		err := s.connect(ctx, server, func(c *conn) (err error) {
+			person, err = c.findPerson(n, find)
 			sent = sent || c.sent
-			if err == nil {
-				person, err = c.person(a)
-			}
 			if c.found && isFinal(err) {
 				return knownUser{err}
 			}
 			return err
 		})
-		if isFinal(err) || err == nil {
-			return person, err
+		if err == nil {
+			return person, sent, nil
+		}
+		if isFinal(err) {
+			return nil, sent, err
 		}
 
 		problems = append(problems, server+": "+describe(err))
@@ -85,7 +91,15 @@ func (d Directory) identify(ctx context.Context, user string, find func(*conn, n
 			break
 		}
 	}
-	return nil, fleet.Errorf(fleet.Unavailable, "the directory is unavailable: %s", strings.Join(problems, "; "))
+	return nil, sent, fleet.Errorf(fleet.Unavailable, "the directory is unavailable: %s", strings.Join(problems, "; "))
+}
+
+func (c *conn) findPerson(n name, find accountFinder) (*fleet.Person, error) {
+	a, err := find(c, n)
+	if err != nil {
+		return nil, err
+	}
+	return c.person(a)
 }
 
 type knownUser struct{ error }

@@ -81,66 +81,106 @@ func (d Directory) settings() (*settings, error) {
 		ca:           d.Provider.CA,
 		domain:       p.Domain,
 		showDNs:      d.ShowDNs,
-		bindName:     p.BindDN,
 		bindPassword: strings.TrimRight(d.BindPassword, "\r\n"), // a secret from a file ends with a newline
 	}
 
-	var problem error
-	parse := func(field, text string) *ldap.DN {
-		dn, err := ldap.ParseDN(text)
-		if problem == nil && (err != nil || len(dn.RDNs) == 0) {
-			problem = invalid(field, `%.200q is not a DN: expected a form such as cn=Doe\, Jane,dc=example,dc=com`, text)
-		}
-		return dn
-	}
-
-	root := ""
 	if s.domain != "" {
 		s.schema = activeDirectory
-		root = "dc=" + strings.ReplaceAll(s.domain, ".", ",dc=")
 	}
 	s.userAttribute = cmp.Or(p.UserAttribute, s.userAttribute)
-	s.userBase = parse("BaseDN", cmp.Or(p.BaseDN, root))
-	s.groupBase = parse("GroupBaseDN", cmp.Or(p.GroupBaseDN, p.BaseDN, root))
-	s.walkBase = parse("Domain", cmp.Or(root, p.GroupBaseDN, p.BaseDN))
 
-	isDN := strings.Contains(s.bindName, "=")
-	hasDomain := strings.ContainsAny(s.bindName, `@\`)
-	switch {
-	case s.bindName == "":
-	case s.domain == "" && !isDN && hasDomain:
-		err := invalid("BindDN", "%.200q is not a DN: that form requires the Domain (--domain) of an Active Directory", s.bindName)
-		problem = cmp.Or(problem, err)
-	case s.domain == "" || isDN:
-		parse("BindDN", s.bindName)
-	case !hasDomain:
-		s.bindName += "@" + s.domain
+	var err error
+	s.userFilter, err = parseUserFilter(p.UserFilter)
+	if err != nil {
+		return nil, err
+	}
+	if err := s.setBases(p.BaseDN, p.GroupBaseDN); err != nil {
+		return nil, err
+	}
+	s.bindName, err = parseBindName(p.BindDN, s.domain)
+	if err != nil {
+		return nil, err
 	}
 
 	for _, g := range d.Provider.Groups {
 		m := mapping{text: g.Group}
 		if strings.Contains(g.Group, "=") {
-			m.dn = parse("Groups", g.Group)
+			m.dn, err = parseDN("Groups", g.Group)
+			if err != nil {
+				return nil, err
+			}
 		} else {
 			m.name = splitName(g.Group, s.domain != "")
 		}
 		s.mappings = append(s.mappings, m)
 	}
+	return s, nil
+}
 
-	s.userFilter = strings.TrimSpace(p.UserFilter)
-	if s.userFilter == "" {
-		return s, problem
+// setBases sets the search bases. In Active Directory, they default to the root of the domain.
+func (s *settings) setBases(baseDN, groupBaseDN string) (err error) {
+	root := ""
+	if s.domain != "" {
+		root = "dc=" + strings.ReplaceAll(s.domain, ".", ",dc=")
 	}
-	if s.userFilter[0] != '(' {
-		s.userFilter = "(" + s.userFilter + ")"
+
+	s.userBase, err = parseDN("BaseDN", cmp.Or(baseDN, root))
+	if err != nil {
+		return err
 	}
-	if placeholder.MatchString(s.userFilter) {
-		return nil, invalid("UserFilter", "remove the placeholder: the user's name is compared with the user attribute")
+	s.groupBase, err = parseDN("GroupBaseDN", cmp.Or(groupBaseDN, baseDN, root))
+	if err != nil {
+		return err
 	}
-	if !isFilter(s.userFilter) {
-		return nil, invalid("UserFilter", "%.200q is not an LDAP filter: expected a form such as (&(objectClass=person)(ou=ops))", p.UserFilter)
+	s.walkBase, err = parseDN("Domain", cmp.Or(root, groupBaseDN, baseDN))
+	return err
+}
+
+// parseDN parses the value of a provider's field, which must not be empty.
+func parseDN(field, text string) (*ldap.DN, error) {
+	dn, err := ldap.ParseDN(text)
+	if err != nil || len(dn.RDNs) == 0 {
+		return nil, invalid(field, `%.200q is not a DN: expected a form such as cn=Doe\, Jane,dc=example,dc=com`, text)
 	}
-	return s, problem
+	return dn, nil
+}
+
+// parseBindName returns the name to bind with. It must be empty or a DN, except that Active
+// Directory also accepts logon names.
+func parseBindName(text, domain string) (string, error) {
+	isDN := strings.Contains(text, "=")
+	hasDomain := strings.ContainsAny(text, `@\`)
+	switch {
+	case text == "":
+		return "", nil
+	case domain == "" && !isDN && hasDomain:
+		return "", invalid("BindDN", "%.200q is not a DN: that form requires the Domain (--domain) of an Active Directory", text)
+	case domain == "" || isDN:
+		_, err := parseDN("BindDN", text)
+		return text, err
+	case !hasDomain:
+		return text + "@" + domain, nil
+	}
+	return text, nil
+}
+
+// parseUserFilter validates an optional filter, and returns it in parentheses.
+func parseUserFilter(text string) (string, error) {
+	filter := strings.TrimSpace(text)
+	if filter == "" {
+		return "", nil
+	}
+	if filter[0] != '(' {
+		filter = "(" + filter + ")"
+	}
+
+	if placeholder.MatchString(filter) {
+		return "", invalid("UserFilter", "remove the placeholder: the user's name is compared with the user attribute")
+	}
+	if !isFilter(filter) {
+		return "", invalid("UserFilter", "%.200q is not an LDAP filter: expected a form such as (&(objectClass=person)(ou=ops))", text)
+	}
+	return filter, nil
 }
 
 // isFilter reports whether text is exactly one filter. The compiler alone accepts some

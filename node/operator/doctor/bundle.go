@@ -328,23 +328,21 @@ var secretForms = []*regexp.Regexp{
 	regexp.MustCompile(`(?s)-----BEGIN [A-Z ]*(PRIVATE|SECRET) KEY-----.*?(-----END [A-Z ]*KEY-----|$)`),
 	regexp.MustCompile(`fleet1_[A-Za-z0-9_.=-]+`), // join tokens
 	regexp.MustCompile(`AGE-SECRET-KEY-1[A-Z0-9]+`),
-	regexp.MustCompile(`(?i)\b(password|passphrase|passwd|secret|token|seed|authorization)(["']?\s*[=:]\s*)("[^"]*"|[^\s,;]+)`),
 }
+
+// secretAssignment matches NAME=VALUE or NAME: VALUE with a name that suggests a secret. Its
+// groups are the name, the separator and the value.
+var secretAssignment = regexp.MustCompile(`(?i)\b(password|passphrase|passwd|secret|token|seed|authorization)(["']?\s*[=:]\s*)("[^"]*"|[^\s,;]+)`)
 
 func (r *redactor) text(s string) string {
 	for _, word := range r.words {
 		s = strings.ReplaceAll(s, word, Redacted)
 	}
 
-	for i, form := range secretForms {
-		to := Redacted
-		if i == len(secretForms)-1 {
-			// The last form matches NAME=VALUE, of which only the value is secret.
-			to = "${1}${2}" + Redacted
-		}
-		s = form.ReplaceAllString(s, to)
+	for _, form := range secretForms {
+		s = form.ReplaceAllString(s, Redacted)
 	}
-	return s
+	return secretAssignment.ReplaceAllString(s, "${1}${2}"+Redacted)
 }
 
 func readStart(path string, n int64) ([]byte, error) {

@@ -71,14 +71,15 @@ func (r *remote) examine(ctx context.Context) {
 		return
 	}
 
-	if err == nil {
+	tcpOK := err == nil
+	if tcpOK {
 		r.reportCallBack(answer, callBack)
 	}
-	r.udp(ctx, net.JoinHostPort(ip, port), err == nil)
+	r.udp(ctx, net.JoinHostPort(ip, port), tcpOK)
 }
 
 // probeAddresses probes the addresses of a name until one answers. It warns about the others, which
-// delay every connection to that name.
+// delay every connection to that name. If none answers, it returns the last address and its error.
 func (r *remote) probeAddresses(ctx context.Context, ips []string, port string, callBack bool) (answer *enrollment.ProbeResult, ip string, err error) {
 	probe := enrollment.ProbeOptions{Now: r.e.Now, Dial: r.e.Dial}
 	if callBack {
@@ -220,7 +221,8 @@ func (r *remote) udp(ctx context.Context, addr string, tcpOK bool) {
 	}
 
 	const small, large = 64, gossip.PacketSize
-	took, err := transport.ProbeUDP(ctx, conn, to, small, false)
+	const directReply, unsolicitedReply = false, true
+	took, err := transport.ProbeUDP(ctx, conn, to, small, directReply)
 	if err != nil {
 		if tcpOK {
 			r.add("udp", Warning, "packets to port "+port+" get no reply: a firewall drops them, or that host is not a gossip member",
@@ -234,7 +236,7 @@ func (r *remote) udp(ctx context.Context, addr string, tcpOK bool) {
 	r.add("udp", OK, fmt.Sprintf("packets to port %s get a reply in %s", port, took.Round(100*time.Microsecond)), "")
 
 	if r.e.packet != nil {
-		if _, err := transport.ProbeUDP(ctx, conn, to, small, true); err != nil {
+		if _, err := transport.ProbeUDP(ctx, conn, to, small, unsolicitedReply); err != nil {
 			r.add("udp in", Warning, "unsolicited UDP packets do not reach this host on port "+own,
 				"on this host: "+firewallRule(own)+"; otherwise other hosts take longer to detect that this host is online")
 		} else {
@@ -244,7 +246,7 @@ func (r *remote) udp(ctx context.Context, addr string, tcpOK bool) {
 		r.add("udp in", Skipped, "not checked: port "+own+" is in use; fleet status shows whether this host is a gossip member", "")
 	}
 
-	if _, err := transport.ProbeUDP(ctx, conn, to, large, false); err != nil {
+	if _, err := transport.ProbeUDP(ctx, conn, to, large, directReply); err != nil {
 		r.add("mtu", Warning, fmt.Sprintf("large packets (%d bytes) are dropped between these hosts, but small ones arrive", large),
 			"check the MTU of the VPN or tunnel, or allow ICMP \"fragmentation needed\" messages")
 	} else {

@@ -148,8 +148,11 @@ func OpenDirectory(ctx context.Context, api *client.Client, name string) (d dire
 			WithHint("it may have just changed: try again")
 	}
 	d.Provider, err = sso.Parse(stored.Bytes())
-	if err != nil || d.Provider.LDAP.BindPassword == "" {
+	if err != nil {
 		return d, err
+	}
+	if d.Provider.LDAP.BindPassword == "" {
+		return d, nil
 	}
 
 	secret, err := params.Get(ctx, api, "", []string{notification.SecretName(d.Provider.LDAP.BindPassword)}, true)

@@ -43,6 +43,8 @@ func (b BrowserLogin) Run(ctx context.Context) (result *fleet.FinishLoginResult,
 	callback, listenErr := browser.Listen(attempt.RedirectURL, attempt.State())
 	if listenErr == nil {
 		redirected = callback.Query
+
+		// The browser waits for its last page, which shows the results that Run returns.
 		defer func() { callback.Close(outcome(result, err, b.Test)) }()
 	}
 
