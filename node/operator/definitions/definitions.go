@@ -3,7 +3,6 @@
 package definitions
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -83,7 +82,7 @@ func FindVerbatim(ctx context.Context, api *client.Client, typ string, asked str
 }
 
 // lookUp finds one version. If the name does not exist, the error suggests
-// a similar one.
+// a similar one. With eitherSpelling, a parameter also matches with or without its leading slash.
 func lookUp(ctx context.Context, api *client.Client, typ string, asked string, eitherSpelling bool) (*fleet.DefinitionView, error) {
 	found, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: typ, Names: []string{asked}, Contents: true})
 	if err != nil {
@@ -106,7 +105,8 @@ func lookUp(ctx context.Context, api *client.Client, typ string, asked string, e
 			WithHint("list them with: fleet %s versions %s", noun, name)
 	}
 	if other := definition.OtherSpelling(name); eitherSpelling && slices.Contains(names, other) {
-		return lookUp(ctx, api, typ, other+asked[len(name):], false)
+		versionSuffix := asked[len(name):]
+		return lookUp(ctx, api, typ, other+versionSuffix, false)
 	}
 
 	list := fmt.Sprintf("list them with: %s ls", Command(typ))
@@ -171,6 +171,7 @@ func Versions(ctx context.Context, api *client.Client, typ, name string) ([]flee
 		return nil, err
 	}
 	if len(all.Definitions) == 0 {
+		// lookUp is called only for its error, which suggests a similar name.
 		_, err := lookUp(ctx, api, typ, name, false)
 		return nil, err
 	}
@@ -229,18 +230,23 @@ func Label(ctx context.Context, api *client.Client, typ, reference string, label
 		}
 	}
 
-	// The selector is a label, a version number or empty.
+	// The selector is empty, a label or a version number.
 	newest := all[len(all)-1].Version
-	to := cmp.Or(versionOf[selector], newest)
-	if selector != "" && versionOf[selector] == 0 {
-		v, err := strconv.ParseUint(selector, 10, 32)
+	var to uint32
+	switch {
+	case selector == "":
+		to = newest
+	case versionOf[selector] != 0:
+		to = versionOf[selector]
+	default:
+		number, err := strconv.ParseUint(selector, 10, 32)
 		if err != nil {
 			return false, fleet.Errorf(fleet.NotFound, "%s %s has no version %q", Noun(typ), name, selector).Because(fleet.NoSuchVersion)
 		}
-		to = uint32(v)
+		to = uint32(number)
 	}
 	if remove {
-		to = 0
+		to = 0 // a move to version 0 removes the label
 	}
 
 	item := fleet.DefineItem{Name: name, Expect: newest}
@@ -249,10 +255,11 @@ func Label(ctx context.Context, api *client.Client, typ, reference string, label
 			item.Labels = append(item.Labels, fleet.LabelMove{Label: label, From: from, To: to})
 		}
 	}
-	if len(item.Labels) > 0 {
-		_, err = api.Define(ctx, typ, []client.Change{{DefineItem: item}})
+	if len(item.Labels) == 0 {
+		return false, nil
 	}
-	return len(item.Labels) > 0, err
+	_, err = api.Define(ctx, typ, []client.Change{{DefineItem: item}})
+	return true, err
 }
 
 // Remove deletes definitions with all their versions. gone has a NotFound error for

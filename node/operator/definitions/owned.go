@@ -57,51 +57,60 @@ func SettleOwner(api *client.Client, attributes map[string]string) fleet.Operato
 // Put stores the version. It creates no new version if the content and owner are unchanged,
 // unless the status reports a problem: an owner who was removed and added again needs a new
 // version.
-func (o Owned) Put(ctx context.Context, api *client.Client) (none PutResult, _ error) {
+func (o Owned) Put(ctx context.Context, api *client.Client) (PutResult, error) {
 	for try := 1; ; try++ {
-		// Read the status first, because with older voters its error tells the user to upgrade.
-		status, err := o.Status()
+		change, result, err := o.plan(ctx, api)
 		if err != nil {
-			return none, err
+			return PutResult{}, err
 		}
-		newest, err := Newest(ctx, api, o.Type, true, o.Name)
-		if err != nil {
-			return none, err
-		}
-
-		old := newest[o.Name]
-		attributes, err := o.Attributes(&old)
-		if err != nil {
-			return none, err
-		}
-		owner := SettleOwner(api, attributes)
-		if err := Check(o.Type, o.Name, o.Content, attributes); err != nil {
-			return none, err
-		}
-
-		change := NewVersion(o.Name, o.Content, attributes)
-		done := PutResult{Name: o.Name, Version: old.Version + 1}
-		if status.Owner == owner && status.Problem == "" && Matches(&old, o.Content, attributes) {
-			// Keep the current version, which may still have to be paused.
-			change = NewVersion(o.Name, nil, nil)
-			done.Version = old.Version
-		}
-		change.Expect = old.Version
-		if o.Pause && !status.Paused {
-			change.Labels = []fleet.LabelMove{{Label: fleet.PausedLabel, To: done.Version}}
-		}
-		if change.Content == nil && change.Labels == nil {
-			done.Unchanged = true
-			return done, nil
+		if result.Unchanged {
+			return result, nil
 		}
 
 		if _, err = api.Define(ctx, o.Type, []client.Change{change}); err == nil {
-			return done, nil
+			return result, nil
 		}
 		if fleet.KindOf(err) != fleet.Conflict || try == MaxTries {
-			return none, err
+			return PutResult{}, err
 		}
 	}
+}
+
+// plan reads the current state, and returns the change to send and the result if it succeeds.
+func (o Owned) plan(ctx context.Context, api *client.Client) (change client.Change, result PutResult, _ error) {
+	// Read the status first, because with older voters its error tells the user to upgrade.
+	status, err := o.Status()
+	if err != nil {
+		return change, result, err
+	}
+	newest, err := Newest(ctx, api, o.Type, true, o.Name)
+	if err != nil {
+		return change, result, err
+	}
+
+	old := newest[o.Name]
+	attributes, err := o.Attributes(&old)
+	if err != nil {
+		return change, result, err
+	}
+	owner := SettleOwner(api, attributes)
+	if err := Check(o.Type, o.Name, o.Content, attributes); err != nil {
+		return change, result, err
+	}
+
+	change = NewVersion(o.Name, o.Content, attributes)
+	result = PutResult{Name: o.Name, Version: old.Version + 1}
+	if status.Owner == owner && status.Problem == "" && Matches(&old, o.Content, attributes) {
+		// Keep the current version, which may still have to be paused.
+		change = NewVersion(o.Name, nil, nil)
+		result.Version = old.Version
+	}
+	change.Expect = old.Version
+	if o.Pause && !status.Paused {
+		change.Labels = []fleet.LabelMove{{Label: fleet.PausedLabel, To: result.Version}}
+	}
+	result.Unchanged = change.Content == nil && change.Labels == nil
+	return change, result, nil
 }
 
 // SetPaused pauses or resumes a window or association.

@@ -75,6 +75,9 @@ func Put(ctx context.Context, api *client.Client, typ string, items []client.Cha
 		}
 
 		done, err := api.Define(ctx, typ, changes)
+		if err == nil {
+			return results, nil
+		}
 		if fleet.KindOf(err) != fleet.Conflict || ifVersion != nil || try == MaxTries {
 			return results, err
 		}

@@ -98,8 +98,10 @@ func (d *Draft) File() (string, error) {
 // unfiled removes the name of the draft's file from a message, because the user has not seen it.
 func (d *Draft) unfiled(text string) string {
 	file := d.Name + ".yaml"
-	if d.Fields != "" { // a form has no lines
-		text = regexp.MustCompile(regexp.QuoteMeta(file)+`(:\d+)+: `).ReplaceAllString(text, "")
+	if d.Fields != "" {
+		// A form has no lines, so remove all of "FILE:LINE:COLUMN: ".
+		position := regexp.MustCompile(regexp.QuoteMeta(file) + `(:\d+)+: `)
+		text = position.ReplaceAllString(text, "")
 	}
 	return strings.NewReplacer(
 		file+": ", "",
@@ -115,12 +117,17 @@ func mayDefine(ctx context.Context, api *client.Client, typ, name string) error 
 		return access.Require(ctx, api, definition.Of(typ).Operation(), name)
 	}
 	may, err := providers.MayDefine(ctx, api)
-	if err == nil && !may {
+	if err != nil {
+		return err
+	}
+	if !may {
 		return policy.Denied("changing %s %s requires a key with all permissions and no expiry", definitions.TypeName(typ), name)
 	}
-	return err
+	return nil
 }
 
+// plan trims d.Name, validates the draft, and compares it with the fleet. It fails if saving would
+// replace another version than the one that was opened.
 func (d *Draft) plan(ctx context.Context, api *client.Client) (*Plan, error) {
 	d.Name = strings.TrimSpace(d.Name)
 	text, err := d.File()
@@ -142,7 +149,8 @@ func (d *Draft) plan(ctx context.Context, api *client.Client) (*Plan, error) {
 		return nil, err
 	}
 
-	r, err := Compare(ctx, api, "", []*folder.Item{item}, Scope{}, true)
+	const withContents = true
+	r, err := Compare(ctx, api, "", []*folder.Item{item}, Scope{}, withContents)
 	if err != nil {
 		if text := d.unfiled(err.Error()); text != err.Error() {
 			err = fleet.Errorf(fleet.KindOf(err), "%s", text).WithHint("%s", d.unfiled(fleet.HintOf(err)))
@@ -330,6 +338,7 @@ func (d *Draft) Save(ctx context.Context, api *client.Client) (warnings []fleet.
 		return nil, err
 	}
 
+	// Changing a provider can suspend logins. Finding those needs the state before the change.
 	suspended := func() []fleet.Warning { return nil }
 	if d.Type == fleet.ProviderType {
 		suspended = providers.WatchLogins(ctx, api)

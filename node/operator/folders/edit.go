@@ -66,38 +66,57 @@ func PlanExport(ctx context.Context, api *client.Client, dir string, prune Scope
 
 	inFleet := map[string]bool{} // by Item.Key
 	for _, typ := range definition.InFolders() {
-		have, err := storedOf(ctx, api, typ.Name, true)
-		if unsupported(typ.Name, err) {
-			continue
-		}
-		if err == nil && isConverted(typ.Name) {
-			err = x.exportConverted(ctx, api, typ.Name, have.newest)
-			have.newest = nil
-		}
-		if err != nil {
+		if err := x.exportType(ctx, api, typ.Name, inFleet); err != nil {
 			return nil, err
 		}
-
-		x.skipUnreadable(typ.Name, have, inFleet)
-		for _, name := range slices.Sorted(maps.Keys(have.newest)) {
-			if v := have.newest[name]; !definitions.IsSecret(v.Attributes) {
-				item := &folder.Item{Type: typ.Name, Name: name, Content: v.Bytes(), Attributes: v.Attributes}
-				x.Items = append(x.Items, item)
-				x.PinWarnings = append(x.PinWarnings, definitions.Warnings(have.pinOf(item))...)
-			}
-		}
 	}
-
 	for _, item := range x.Items {
 		inFleet[item.Key()] = true
 	}
-	for _, item := range f.Items {
+	if err := x.planLeftovers(ctx, api, inFleet, prune); err != nil {
+		return nil, err
+	}
+
+	x.Items = slices.DeleteFunc(x.Items, x.skipUnreadableFile)
+	x.Remove = slices.DeleteFunc(x.Remove, x.skipUnreadableFile)
+	return x, nil
+}
+
+// exportType adds the stored definitions of a type to x.Items. It adds the keys of unreadable ones
+// to inFleet, so that their files are not pruned.
+func (x *Edit) exportType(ctx context.Context, api *client.Client, typ string, inFleet map[string]bool) error {
+	have, err := storedOf(ctx, api, typ, true)
+	if unsupported(typ, err) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+
+	x.skipUnreadable(typ, have, inFleet)
+	if isConverted(typ) {
+		return x.exportConverted(ctx, api, typ, have.newest)
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(have.newest)) {
+		if v := have.newest[name]; !definitions.IsSecret(v.Attributes) {
+			item := &folder.Item{Type: typ, Name: name, Content: v.Bytes(), Attributes: v.Attributes}
+			x.Items = append(x.Items, item)
+			x.PinWarnings = append(x.PinWarnings, definitions.Warnings(have.pinOf(item))...)
+		}
+	}
+	return nil
+}
+
+// planLeftovers prunes the items that exist only in the folder, or lists them in x.Extra.
+func (x *Edit) planLeftovers(ctx context.Context, api *client.Client, inFleet map[string]bool, prune Scope) error {
+	for _, item := range x.Folder.Items {
 		if inFleet[item.Key()] {
 			continue
 		}
 		switch hidden, err := mayBeHidden(ctx, api, item); {
 		case err != nil:
-			return nil, err
+			return err
 		case hidden: // keep the file, because the definition may still exist
 		case prune.covers(item.Name):
 			x.remove(item)
@@ -105,10 +124,7 @@ func PlanExport(ctx context.Context, api *client.Client, dir string, prune Scope
 			x.Extra = append(x.Extra, item)
 		}
 	}
-
-	x.Items = slices.DeleteFunc(x.Items, x.skipUnreadableFile)
-	x.Remove = slices.DeleteFunc(x.Remove, x.skipUnreadableFile)
-	return x, nil
+	return nil
 }
 
 // mayBeHidden reports whether an item that was not exported may exist outside the caller's roles.
@@ -125,7 +141,7 @@ func mayBeHidden(ctx context.Context, api *client.Client, item *folder.Item) (bo
 
 // PlanImport plans to write the imported items to dir, and to remove any plaintext copies of
 // the imported secrets from dir. If dir is empty, the edit is empty and only im.Secrets are
-// imported.
+// imported. Items that cannot be imported are dropped, also from im.Secrets, and noted in im.Left.
 func PlanImport(im *folder.Import, dir string) (*Edit, error) {
 	if err := errors.Join(im.Failed...); err != nil {
 		return nil, err
@@ -141,7 +157,7 @@ func PlanImport(im *folder.Import, dir string) (*Edit, error) {
 		im.Existing = f.Items
 	}
 
-	items := im.Items()
+	items := im.Items() // can add to im.Failed
 	if err := errors.Join(im.Failed...); err != nil {
 		return nil, err
 	}
@@ -183,18 +199,10 @@ func (x *Edit) removePlaintextSecrets(im *folder.Import) {
 }
 
 // storable leaves out the items that the fleet would refuse: a single one would keep
-// the whole folder from being applied.
+// the whole folder from being applied. It adds a note about each to im.Left.
 func storable(im *folder.Import, items []*folder.Item, maxSize int) []*folder.Item {
 	return slices.DeleteFunc(items, func(item *folder.Item) bool {
-		err := check(item)
-		if err != nil {
-			err = fmt.Errorf("%s: %w", item.Name, err)
-		} else {
-			err = entry.CheckDefinitionName(item.Name)
-		}
-		if err == nil && len(item.Content) > maxSize {
-			err = fmt.Errorf("%s: %d bytes exceeds the limit of %d", item.Name, len(item.Content), maxSize)
-		}
+		err := checkStorable(item, maxSize)
 		if err == nil {
 			return false
 		}
@@ -209,6 +217,19 @@ func storable(im *folder.Import, items []*folder.Item, maxSize int) []*folder.It
 		im.Left = append(im.Left, folder.Note{Text: err.Error(), Next: next})
 		return true
 	})
+}
+
+func checkStorable(item *folder.Item, maxSize int) error {
+	if err := check(item); err != nil {
+		return fmt.Errorf("%s: %w", item.Name, err)
+	}
+	if err := entry.CheckDefinitionName(item.Name); err != nil {
+		return err
+	}
+	if len(item.Content) > maxSize {
+		return fmt.Errorf("%s: %d bytes exceeds the limit of %d", item.Name, len(item.Content), maxSize)
+	}
+	return nil
 }
 
 // PutSecrets encrypts the secrets of an import and stores them in the fleet. Descriptions

@@ -123,23 +123,28 @@ func Compare(ctx context.Context, api *client.Client, dir string, items []*folde
 		// Newer fields show in the content, except for parameters.
 		needsContents := contents || t.Name != definition.Parameter
 		have, err := storedOf(ctx, api, t.Name, needsContents && managed)
-		if err == nil && managed {
-			items = r.skipUnreadable(t, have, items, prune)
-			byType[t.Name] = slices.DeleteFunc(slices.Clone(items), func(item *folder.Item) bool { return item.Type != t.Name })
-		}
-
 		switch {
 		case unsupported(t.Name, err) && !managed:
 			continue
 		case unsupported(t.Name, err):
-			err = fleet.Errorf(fleet.Unavailable, "the voters do not support %s yet", definitions.Plural(t.Name)).
+			return nil, fleet.Errorf(fleet.Unavailable, "the voters do not support %s yet", definitions.Plural(t.Name)).
 				WithHint("upgrade them: fleet upgrade --help")
 		case err != nil:
+			return nil, err
+		}
+
+		if managed {
+			items = r.skipUnreadable(t, have, items, prune)
+			byType[t.Name] = itemsOfType(items, t.Name)
+		}
+
+		// Replace the files with their stored form. definition.Types is in dependency order, so the
+		// definitions that they refer to are already planned.
+		switch {
 		case t.Name == fleet.RoleType:
-			// definition.Types is in dependency order, so referenced definitions are already planned.
 			byType[t.Name], err = r.pinRoles(ctx, api, byType[t.Name], byType[folder.Document], have)
 		case isConverted(t.Name):
-			byType[t.Name], err = r.convert(ctx, api, t.Name, items, have)
+			byType[t.Name], err = r.planConversions(ctx, api, t.Name, items, have)
 		}
 		if err != nil {
 			return nil, err
@@ -156,6 +161,10 @@ func Compare(ctx context.Context, api *client.Client, dir string, items []*folde
 	slices.SortStableFunc(r.Changes, compareChanges)
 	r.lint(ctx, api, dir, items, byType)
 	return r, r.checkPrunedChildren(byType[fleet.RunbookType])
+}
+
+func itemsOfType(items []*folder.Item, typ string) []*folder.Item {
+	return slices.DeleteFunc(slices.Clone(items), func(item *folder.Item) bool { return item.Type != typ })
 }
 
 // planItems plans to create or update the items of one type. It deletes them from have.newest,
@@ -252,40 +261,62 @@ func compareChanges(a, b Change) int {
 }
 
 // Apply makes the changes and records the new versions in them.
-func (r *Plan) Apply(ctx context.Context, api *client.Client) (err error) {
+func (r *Plan) Apply(ctx context.Context, api *client.Client) error {
 	for rest := r.Changes; len(rest) > 0; {
-		// One request takes changes of one type: new versions, or removals.
-		typ := rest[0].Type
-		remove := rest[0].Change == Remove
-		var batch []client.Change
-		for _, f := range rest {
-			if f.Type != typ || (f.Change == Remove) != remove {
-				break
-			}
-			if remove {
-				batch = append(batch, client.Change{DefineItem: fleet.DefineItem{Name: f.Name, Expect: f.From, Remove: true}})
-			} else {
-				batch = append(batch, definitions.NewVersion(f.Name, f.Item.Content, f.Item.Attributes))
-			}
-		}
+		batch := firstBatch(rest)
+		rest = rest[len(batch):]
 
-		var done []definitions.PutResult
-		switch {
-		case remove:
-			_, err = api.Define(ctx, typ, batch)
+		var err error
+		switch typ := batch[0].Type; {
+		case batch[0].Change == Remove:
+			err = removeBatch(ctx, api, typ, batch)
 		case isOwned(typ):
-			err = putOwned(ctx, api, typ, rest[:len(batch)])
+			err = putOwned(ctx, api, typ, batch)
 		default:
-			done, err = definitions.Put(ctx, api, typ, batch, nil)
+			err = putBatch(ctx, api, typ, batch)
 		}
 		if err != nil {
 			return err
 		}
+	}
+	return nil
+}
 
-		for i := range done {
-			rest[i].To = done[i].Version
+// firstBatch returns the leading changes that one request can take. They have the same type, and
+// are either all new versions or all removals.
+func firstBatch(changes []Change) []Change {
+	typ := changes[0].Type
+	remove := changes[0].Change == Remove
+	for i, c := range changes {
+		if c.Type != typ || (c.Change == Remove) != remove {
+			return changes[:i]
 		}
-		rest = rest[len(batch):]
+	}
+	return changes
+}
+
+func removeBatch(ctx context.Context, api *client.Client, typ string, changes []Change) error {
+	var removals []client.Change
+	for _, c := range changes {
+		removals = append(removals, client.Change{DefineItem: fleet.DefineItem{Name: c.Name, Expect: c.From, Remove: true}})
+	}
+	_, err := api.Define(ctx, typ, removals)
+	return err
+}
+
+// putBatch stores new versions, and records their numbers in changes.
+func putBatch(ctx context.Context, api *client.Client, typ string, changes []Change) error {
+	var versions []client.Change
+	for _, c := range changes {
+		versions = append(versions, definitions.NewVersion(c.Name, c.Item.Content, c.Item.Attributes))
+	}
+	done, err := definitions.Put(ctx, api, typ, versions, nil)
+	if err != nil {
+		return err
+	}
+
+	for i := range done {
+		changes[i].To = done[i].Version
 	}
 	return nil
 }
@@ -373,6 +404,14 @@ func storedOf(ctx context.Context, api *client.Client, typ string, contents bool
 	maps.DeleteFunc(s.newest, func(_ string, v fleet.DefinitionView) bool { return v.Removed })
 	s.setAsideUnreadable(typ)
 	return s, err
+}
+
+// keepFromPruning hides the definitions that the caller may not change from planRemovals. Those in
+// compared stay, because planItems needs their stored versions.
+func (s *stored) keepFromPruning(typ string, compared []*folder.Item, mayDefine func(name string) bool) {
+	maps.DeleteFunc(s.newest, func(name string, _ fleet.DefinitionView) bool {
+		return !mayDefine(name) && find(compared, typ, name) == nil
+	})
 }
 
 // pinOf returns the pin that overrides an item, if there is one.

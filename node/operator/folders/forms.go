@@ -22,7 +22,7 @@ type form struct {
 	// check validates a file offline. If it is nil, the file is validated as stored content.
 	check func(*folder.Item) error
 
-	// convert returns the item as it would be stored.
+	// convert returns the item as it would be stored. It can add warnings and pauses to the plan.
 	convert func(context.Context, *Plan, pair) (*folder.Item, error)
 
 	// export returns the file content. It keeps the existing file if that is equivalent.
@@ -37,12 +37,13 @@ type form struct {
 
 // A pair is one definition in the folder and in the fleet.
 type pair struct {
-	api    *client.Client
-	item   *folder.Item          // nil if it has no file
-	stored *fleet.DefinitionView // zero if it is new
-	state  definitions.Status
-	items  []*folder.Item // the whole folder
-	pinner *access.Pinner // only in an export
+	api     *client.Client
+	item    *folder.Item          // nil if it has no file
+	stored  *fleet.DefinitionView // zero if it is new
+	state   definitions.Status
+	planned *[]Change      // the changes planned so far; nil in an export
+	items   []*folder.Item // the whole folder
+	pinner  *access.Pinner // only in an export
 }
 
 // statuses maps definition names to their status.
@@ -65,14 +66,14 @@ var forms = map[string]form{
 	},
 	fleet.WindowType: {
 		check:    parsedBy(folder.ParseWindowFile),
-		convert:  convertOwned,
+		convert:  planOwned,
 		export:   exportWindow,
 		text:     windowText,
 		statuses: listedBy((*client.Client).Windows, windows.StatusOf, func(v *fleet.WindowView) string { return v.Name }),
 	},
 	fleet.AssociationType: {
 		check:    parsedBy(folder.ParseAssociationFile),
-		convert:  convertOwned,
+		convert:  planOwned,
 		export:   exportAssociation,
 		text:     associationText,
 		statuses: listedBy((*client.Client).Associations, associations.StatusOf, func(v *fleet.AssociationView) string { return v.Name }),

@@ -34,11 +34,15 @@ func (r *Plan) CheckLimits(ctx context.Context, api *client.Client) error {
 
 // rejection returns the voters' reason to reject changes, or nil if they cannot preview them.
 func rejection(ctx context.Context, api *client.Client, changes []fleet.ProposedChange) error {
-	_, reason := standing.Preview(ctx, api, changes, true)
-	if reason != nil {
-		if _, err := standing.Preview(ctx, api, changes, false); err == nil {
-			return reason
-		}
+	const withCheck, withoutCheck = true, false
+	_, reason := standing.Preview(ctx, api, changes, withCheck)
+	if reason == nil {
+		return nil
 	}
-	return nil
+
+	// If the preview also fails without the check, the changes are not the cause.
+	if _, err := standing.Preview(ctx, api, changes, withoutCheck); err != nil {
+		return nil
+	}
+	return reason
 }

@@ -20,7 +20,7 @@ import (
 // lint sets r.Mistakes, and pauses each changed check that could change hosts. items are the
 // files in dir, and converted has them by type as they would be stored.
 func (r *Plan) lint(ctx context.Context, api *client.Client, dir string, items []*folder.Item, converted map[string][]*folder.Item) {
-	linter := associations.NewLinter(ctx, api, r.store(ctx, api))
+	linter := associations.NewLinter(ctx, api, storeAfter(ctx, api, r.Changes))
 	files := map[string]definitions.File{}
 	for _, item := range items {
 		f := definitions.File{Path: filepath.Join(dir, item.File), Content: item.Content}
@@ -37,9 +37,14 @@ func (r *Plan) lint(ctx context.Context, api *client.Client, dir string, items [
 		}
 	}
 	r.warnOfOpenRuns(ctx, api)
+	r.lintAssociations(ctx, api, linter, converted[fleet.AssociationType], files)
+}
 
+// lintAssociations is the part of lint for associations. files has their source, by Item.Key.
+func (r *Plan) lintAssociations(ctx context.Context, api *client.Client, linter *associations.Linter,
+	items []*folder.Item, files map[string]definitions.File) {
 	drafts := map[string]*associations.Draft{}
-	for _, item := range converted[fleet.AssociationType] {
+	for _, item := range items {
 		if a, err := association.Parse(item.Content); err == nil {
 			drafts[item.Name] = linter.Add(item.Name, a, files[item.Key()])
 		}
@@ -70,7 +75,8 @@ func (r *Plan) lint(ctx context.Context, api *client.Client, dir string, items [
 		}
 	}
 
-	r.States, _ = api.Associations(ctx, "") // convert has just read them
+	// Apply starts no rollout for an unchanged association, so report one that failed earlier.
+	r.States, _ = api.Associations(ctx, "") // the same call has just succeeded in planConversions
 	for _, v := range r.States {
 		if drafts[v.Name] == nil || changed[v.Name] || !rolloutFailed(&v) {
 			continue

@@ -21,7 +21,7 @@ func convertNotification(ctx context.Context, r *Plan, d pair) (*folder.Item, er
 
 	keepsOwner := f.Owner == "" || f.Owner == string(d.state.Owner)
 	if matchesNotification(f, d.stored) && keepsOwner {
-		if d.state.Problem != "" && len(r.Changes) == 0 { // a planned change might fix the problem
+		if d.state.Problem != "" && len(*d.planned) == 0 { // a planned change might fix the problem
 			r.warnf("for details: fleet notify show "+d.item.Name, "notification %s cannot send: %s", d.item.Name, d.state.Problem)
 		}
 		return asStored(d.item, d.stored), nil

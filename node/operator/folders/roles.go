@@ -58,7 +58,7 @@ func (r *Plan) pinRoles(ctx context.Context, api *client.Client, items, document
 		return nil, err
 	}
 
-	pinner := access.NewPinner(r.store(ctx, api))
+	pinner := access.NewPinner(storeAfter(ctx, api, r.Changes))
 	var skipped []string
 	r.RoleFiles = map[string]string{}
 	for _, item := range items {
@@ -89,11 +89,7 @@ func (r *Plan) pinRoles(ctx context.Context, api *client.Client, items, document
 		pinned = append(pinned, role)
 	}
 
-	if !mayDefine {
-		maps.DeleteFunc(have.newest, func(name string, _ fleet.DefinitionView) bool {
-			return !slices.ContainsFunc(pinned, func(item *folder.Item) bool { return item.Name == name })
-		})
-	}
+	have.keepFromPruning(fleet.RoleType, pinned, func(string) bool { return mayDefine })
 	if len(skipped) > 0 {
 		r.warnings = append(r.warnings, fleet.Warning{
 			Message: "skipped roles that you cannot read, or whose documents you cannot read: " + folder.Sample(skipped),

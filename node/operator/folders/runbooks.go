@@ -55,18 +55,18 @@ func childrenFirst(items []*folder.Item) (ordered []*folder.Item) {
 	return ordered
 }
 
-// convertRunbook returns a runbook's item as it would be stored. It temporarily adds a new
-// version to r.Changes, so that runbooks converted later pin that version. The caller removes
-// those entries.
+// convertRunbook returns a runbook's item as it would be stored. It adds a new version to
+// d.planned, so that runbooks converted later pin that version.
 func convertRunbook(ctx context.Context, r *Plan, d pair) (_ *folder.Item, err error) {
 	converted := *keepLineEnds(d.item, d.stored)
 	draft := runbooks.Draft{Name: d.item.Name, Content: converted.Content, Path: d.item.File}
-	converted.Attributes, err = runbooks.AttributesWith(ctx, d.api, r.store(ctx, d.api), draft, d.stored)
+	store := storeAfter(ctx, d.api, *d.planned)
+	converted.Attributes, err = runbooks.AttributesWith(ctx, d.api, store, draft, d.stored)
 	if err != nil {
 		return nil, err
 	}
 	if definitions.Matches(d.stored, converted.Content, converted.Attributes) {
-		if d.state.Problem != "" && len(r.Changes) == 0 { // a planned change might fix the problem
+		if d.state.Problem != "" && len(*d.planned) == 0 { // a planned change might fix the problem
 			r.warnf("for details: fleet runbook show "+d.item.Name,
 				"runbook %s cannot run as %s: %s", d.item.Name, d.state.Owner, d.state.Problem)
 		}
@@ -95,7 +95,7 @@ func convertRunbook(ctx context.Context, r *Plan, d pair) (_ *folder.Item, err e
 	}
 	r.warnOfOutsidePins(d.stored, &converted, d.items)
 
-	r.Changes = append(r.Changes, Change{Change: Update, Type: d.item.Type, Name: d.item.Name, Item: &converted})
+	*d.planned = append(*d.planned, Change{Change: Update, Type: d.item.Type, Name: d.item.Name, Item: &converted})
 	return &converted, nil
 }
 

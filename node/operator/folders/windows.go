@@ -26,13 +26,13 @@ import (
 	"fleet/node/spec/window"
 )
 
-// convert returns the folder's freezes or owned definitions as they would be stored.
-// Definitions that the caller may not change are never pruned, and are skipped if they cannot
-// be compared.
-func (r *Plan) convert(ctx context.Context, api *client.Client, typ string, items []*folder.Item,
+// planConversions returns the folder's items of one type as they would be stored, and adds their
+// warnings and pauses to the plan. Definitions that the caller may not change are skipped if they
+// cannot be compared. It deletes those that must not be pruned from have.newest.
+func (r *Plan) planConversions(ctx context.Context, api *client.Client, typ string, items []*folder.Item,
 	have *stored) (converted []*folder.Item, _ error) {
-	own := slices.DeleteFunc(slices.Clone(items), func(item *folder.Item) bool { return item.Type != typ })
-	if len(own)+len(have.newest) == 0 {
+	ofType := itemsOfType(items, typ)
+	if len(ofType) == 0 && len(have.newest) == 0 {
 		return nil, nil
 	}
 
@@ -41,25 +41,27 @@ func (r *Plan) convert(ctx context.Context, api *client.Client, typ string, item
 		return nil, err
 	}
 	var states map[string]definitions.Status
-	if len(own) > 0 {
+	if len(ofType) > 0 {
 		if states, err = statusesOf(ctx, api, typ); err != nil {
 			return nil, err
 		}
 	}
 
 	if typ == fleet.RunbookType {
-		own = childrenFirst(own)
-
-		// Discard the temporary entries that convertRunbook adds.
-		planned := r.Changes
-		defer func() { r.Changes = planned }()
+		ofType = childrenFirst(ofType)
 	}
+
+	// convertRunbook adds provisional changes to this copy. planItems later adds the final ones to r.
+	planned := slices.Clone(r.Changes)
 
 	var skipped []string
 	var problems []error
-	for _, item := range own {
+	for _, item := range ofType {
 		old, visible := have.newest[item.Name]
-		result, err := forms[typ].convert(ctx, r, pair{api: api, item: item, stored: &old, state: states[item.Name], items: items})
+		d := pair{api: api, item: item, stored: &old, state: states[item.Name], planned: &planned, items: items}
+		result, err := forms[typ].convert(ctx, r, d)
+
+		// A caller with limited roles cannot tell what is missing from what they may not read.
 		hidden := api.Limited() && (!visible || err != nil)
 		denied := fleet.KindOf(err) == fleet.Denied
 		switch {
@@ -74,9 +76,7 @@ func (r *Plan) convert(ctx context.Context, api *client.Client, typ string, item
 		}
 	}
 
-	maps.DeleteFunc(have.newest, func(name string, _ fleet.DefinitionView) bool {
-		return !mayDefine(name) && find(converted, typ, name) == nil
-	})
+	have.keepFromPruning(typ, converted, mayDefine)
 	if len(skipped) > 0 {
 		r.warnf("to apply them, use an operator with "+permissionFor(typ),
 			"skipped %s that you cannot read, or that refer to what you cannot read: %s", definitions.Plural(typ), folder.Sample(skipped))
@@ -159,59 +159,89 @@ func checkBaselinesExist(store commandbuild.Store, typ string, tasks []fleet.Win
 	return nil
 }
 
-// convertOwned returns the item of a window or association as it would be stored after the
-// planned changes.
-func convertOwned(ctx context.Context, r *Plan, d pair) (*folder.Item, error) {
-	store := r.store(ctx, d.api)
-	resolve := resolveWindow
-	if d.item.Type == fleet.AssociationType {
-		resolve = resolveAssociation
-	}
-	f, err := resolve(ctx, d.api, store, d.item.Content, d.stored)
+// planOwned returns the item of a window or association as it would be stored after the
+// planned changes. It adds the item's warnings to the plan, and whether to pause it.
+func planOwned(ctx context.Context, r *Plan, d pair) (*folder.Item, error) {
+	file, err := resolveOwned(ctx, d)
 	if err != nil {
 		return nil, err
 	}
-	if err := checkBaselinesExist(store, d.item.Type, f.window.Tasks); err != nil {
-		return nil, err
-	}
+	r.warnings = append(r.warnings, bashism.Warnings(d.title(), file.window.Tasks)...)
+	r.planPause(d, file.paused)
 
-	what := definitions.TypeName(d.item.Type) + " " + d.item.Name
-	command := definitions.Command(d.item.Type)
-	r.warnings = append(r.warnings, bashism.Warnings(what, f.window.Tasks)...)
-	r.pauses[d.item.Key()] = f.paused && !d.state.Paused
-	if d.state.Paused && !f.paused {
-		r.warnf("to resume it: "+command+" resume "+d.item.Name, "%s is paused, and apply does not resume it", what)
-	}
-
-	keepsOwner := f.owner == "" || f.owner == string(d.state.Owner)
-	if bytes.Equal(f.content, d.stored.Bytes()) && keepsOwner {
-		if d.state.Problem != "" && len(r.Changes) == 0 { // a planned change might fix the problem
-			r.warnf("for details: "+command+" show "+d.item.Name, "%s cannot run: %s", what, d.state.Problem)
-		}
+	keepsOwner := file.owner == "" || file.owner == string(d.state.Owner)
+	if bytes.Equal(file.content, d.stored.Bytes()) && keepsOwner {
+		r.warnIfCannotRun(d)
 		return asStored(d.item, d.stored), nil
 	}
 
-	converted := *d.item
-	converted.Content, converted.Attributes = f.content, f.attributes
-	owner := definitions.SettleOwner(d.api, converted.Attributes)
-	if f.badSchedule != nil {
-		return nil, f.badSchedule
+	// The file becomes a new version.
+	if file.badSchedule != nil {
+		return nil, file.badSchedule
 	}
+	converted := *d.item
+	converted.Content, converted.Attributes = file.content, file.attributes
+	owner := definitions.SettleOwner(d.api, converted.Attributes)
 	if err := definitions.Check(d.item.Type, d.item.Name, converted.Content, converted.Attributes); err != nil {
 		return nil, err
 	}
 
-	for _, note := range f.notes {
-		r.warnf("", "%s: %s", what, note)
-	}
-	if f.owner == "" && d.state.Owner != "" && d.state.Owner != owner {
-		r.warnf("to keep one owner, name a service account as Owner in "+d.item.File,
-			"%s: with this change it runs as %s instead of %s", what, owner, d.state.Owner)
-	}
-	if was, err := storedWindow(d.item.Type, d.stored.Bytes()); err == nil {
-		r.warnOfOutsideChanges(what, was, f.window, d.items)
-	}
+	r.warnOfNewVersion(d, file, owner)
 	return &converted, nil
+}
+
+// title names the definition in messages, as in "window nightly".
+func (d pair) title() string { return definitions.TypeName(d.item.Type) + " " + d.item.Name }
+
+// resolveOwned resolves the file of a window or association as if the planned changes were made.
+func resolveOwned(ctx context.Context, d pair) (*resolved, error) {
+	store := storeAfter(ctx, d.api, *d.planned)
+	resolve := resolveWindow
+	if d.item.Type == fleet.AssociationType {
+		resolve = resolveAssociation
+	}
+
+	file, err := resolve(ctx, d.api, store, d.item.Content, d.stored)
+	if err != nil {
+		return nil, err
+	}
+	if err := checkBaselinesExist(store, d.item.Type, file.window.Tasks); err != nil {
+		return nil, err
+	}
+	return file, nil
+}
+
+// planPause plans to pause a definition if its file asks for that. A file never resumes one.
+func (r *Plan) planPause(d pair, pausedInFile bool) {
+	r.pauses[d.item.Key()] = pausedInFile && !d.state.Paused
+	if d.state.Paused && !pausedInFile {
+		remedy := "to resume it: " + definitions.Command(d.item.Type) + " resume " + d.item.Name
+		r.warnf(remedy, "%s is paused, and apply does not resume it", d.title())
+	}
+}
+
+// warnIfCannotRun reports the problem of an unchanged definition, unless a planned change might fix it.
+func (r *Plan) warnIfCannotRun(d pair) {
+	if d.state.Problem != "" && len(*d.planned) == 0 {
+		remedy := "for details: " + definitions.Command(d.item.Type) + " show " + d.item.Name
+		r.warnf(remedy, "%s cannot run: %s", d.title(), d.state.Problem)
+	}
+}
+
+// warnOfNewVersion reports the effects of a new version that its file does not show.
+func (r *Plan) warnOfNewVersion(d pair, file *resolved, newOwner fleet.OperatorName) {
+	for _, note := range file.notes {
+		r.warnf("", "%s: %s", d.title(), note)
+	}
+	if file.owner == "" && d.state.Owner != "" && d.state.Owner != newOwner {
+		r.warnf("to keep one owner, name a service account as Owner in "+d.item.File,
+			"%s: with this change it runs as %s instead of %s", d.title(), newOwner, d.state.Owner)
+	}
+
+	// A new definition has no stored content, which fails to parse.
+	if was, err := storedWindow(d.item.Type, d.stored.Bytes()); err == nil {
+		r.warnOfOutsideChanges(d.title(), was, file.window, d.items)
+	}
 }
 
 // Kinds of names that a window resolves.
@@ -309,31 +339,34 @@ func withResolutions(text []byte, w *fleet.Window) []byte {
 // putOwned stores windows or associations and records their new versions. Each is paused by the request
 // that stores it, so it cannot start in between. Pausing alone creates no version.
 func putOwned(ctx context.Context, api *client.Client, typ string, changes []Change) error {
-	newest, err := definitions.Newest(ctx, api, typ, false, operator.Map(changes, func(f Change) string { return f.Name })...)
+	names := operator.Map(changes, func(c Change) string { return c.Name })
+	newest, err := definitions.Newest(ctx, api, typ, false, names...)
 	if err != nil {
 		return err
 	}
 
 	var batch []client.Change
 	for i := range changes {
-		f := &changes[i]
-		c := client.Change{DefineItem: fleet.DefineItem{Name: f.Name, Expect: f.From}}
-		if v := newest[f.Name]; f.Change == Create && v.Removed {
-			c.Expect = v.Version // version numbers continue after a removal
+		change := &changes[i]
+		request := client.Change{DefineItem: fleet.DefineItem{Name: change.Name, Expect: change.From}}
+		if v := newest[change.Name]; change.Change == Create && v.Removed {
+			request.Expect = v.Version // version numbers continue after a removal
 		}
-		if f.Have == nil || !definitions.Matches(f.Have, f.Item.Content, f.Item.Attributes) {
-			c.Content, c.Attributes = f.Item.Content, f.Item.Attributes
-			f.To = c.Expect + 1
+		if change.Have == nil || !definitions.Matches(change.Have, change.Item.Content, change.Item.Attributes) {
+			request.Content, request.Attributes = change.Item.Content, change.Item.Attributes
+			change.To = request.Expect + 1
 		}
-		if f.Pause {
-			c.Labels = []fleet.LabelMove{{Label: fleet.PausedLabel, To: cmp.Or(f.To, f.From)}}
+		if change.Pause {
+			request.Labels = []fleet.LabelMove{{Label: fleet.PausedLabel, To: cmp.Or(change.To, change.From)}}
 		}
-		batch = append(batch, c)
+		batch = append(batch, request)
 	}
 	_, err = api.Define(ctx, typ, batch)
 	return err
 }
 
+// exportWindow returns the file content for a stored window. An existing file that is equivalent
+// is kept as it is.
 func exportWindow(ctx context.Context, _ *Edit, d pair) ([]byte, error) {
 	w, err := window.Parse(d.stored.Bytes())
 	if err != nil {

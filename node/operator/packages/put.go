@@ -85,20 +85,10 @@ func Upload(ctx context.Context, api *client.Client, s Source, t stores.Transfer
 	}
 
 	u := &Uploaded{Version: m.Version, Notes: voters.Notes, Newest: newest[s.Name].Version}
-	sizes := map[string]int64{} // of the stored archives, by checksum
-	for _, v := range earlier {
-		if v.Name == s.Name && bytes.Equal(v.Stored.Source, s.Manifest) {
-			u.Existing = v.Number
-			u.Restored = v.Status == Unconfirmed
-		} else if v.Name == s.Name && v.Version == m.Version {
-			return nil, fleet.CodeErrorf(fleet.Conflict, "DuplicateDocumentVersionName",
-				"%s already has a version %s, with a different manifest", s.Name, m.Version).
-				WithHint("change the version in %s", distributor.ManifestName)
-		}
-		for name, size := range v.Stored.Sizes {
-			sizes[v.Manifest.Files[name].Checksums.SHA256] = size
-		}
+	if err := u.findExisting(s, earlier); err != nil {
+		return nil, err
 	}
+	sizes := archiveSizes(earlier)
 
 	dir, err := os.MkdirTemp("", "fleet-package-")
 	if err != nil {
@@ -132,7 +122,40 @@ func Upload(ctx context.Context, api *client.Client, s Source, t stores.Transfer
 	list := fileset.NewManifest(entries).Encode()
 	p.Manifest = fleet.Sum(list).String()
 	u.Content = p.Encode()
-	return u, voters.Store(ctx, [][]byte{list}, slices.Compact(slices.Sorted(slices.Values(paths))))
+
+	slices.Sort(paths)
+	paths = slices.Compact(paths) // archives with the same checksum share a path
+	return u, voters.Store(ctx, [][]byte{list}, paths)
+}
+
+// findExisting sets u.Existing and u.Restored if the package already has the manifest of s. It
+// fails if a different manifest has the same version.
+func (u *Uploaded) findExisting(s Source, earlier []Version) error {
+	for _, v := range earlier {
+		if v.Name != s.Name {
+			continue
+		}
+		if bytes.Equal(v.Stored.Source, s.Manifest) {
+			u.Existing = v.Number
+			u.Restored = v.Status == Unconfirmed
+		} else if v.Version == u.Version {
+			return fleet.CodeErrorf(fleet.Conflict, "DuplicateDocumentVersionName",
+				"%s already has a version %s, with a different manifest", s.Name, u.Version).
+				WithHint("change the version in %s", distributor.ManifestName)
+		}
+	}
+	return nil
+}
+
+// archiveSizes returns the sizes of the stored archives, by checksum.
+func archiveSizes(versions []Version) map[string]int64 {
+	sizes := map[string]int64{}
+	for _, v := range versions {
+		for name, size := range v.Stored.Sizes {
+			sizes[v.Manifest.Files[name].Checksums.SHA256] = size
+		}
+	}
+	return sizes
 }
 
 // reusableVersions returns the unexpired versions of the package and of those in s.Reuse.

@@ -1,6 +1,7 @@
 package params
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"fmt"
@@ -85,26 +86,14 @@ func PutGrant(ctx context.Context, api *client.Client, name string, reader *flee
 			return none, err
 		}
 		stored := newest[name]
-		grant := new(fleet.ReadGrant)
-		if stored.Version > 0 && !stored.Removed {
-			grant, err = parseForEdit(&stored)
-			if err != nil {
-				return none, err
-			}
-		} else if reader == nil {
-			return none, fleet.Errorf(fleet.NotFound, "no grant found for %s", name).WithHint("to create it, add --label KEY=VALUE or --all")
+		before, after, err := withReader(name, &stored, reader)
+		if err != nil {
+			return none, err
 		}
-
-		before := string(grant.Encode())
-		if reader != nil {
-			others := slices.DeleteFunc(grant.Readers, func(r fleet.Reader) bool { return r.Hosts() == reader.Hosts() })
-			grant.Readers = append(others, *reader)
-		}
-		after := grant.Encode()
 		nextOwner := cmp.Or(owner, ServiceOwner(&stored), api.Operator())
 
 		// Storing a dormant grant again can restore it, even without a change.
-		unchanged := string(after) == before && nextOwner == ownerOf(&stored)
+		unchanged := bytes.Equal(before, after) && nextOwner == ownerOf(&stored)
 		if unchanged && stored.GrantStatus != fleet.GrantDormant {
 			return definitions.PutResult{Name: name, Version: stored.Version, Unchanged: true}, nil
 		}
@@ -127,6 +116,27 @@ func PutGrant(ctx context.Context, api *client.Client, name string, reader *flee
 			return none, err
 		}
 	}
+}
+
+// withReader returns the encoded grant before and after reader replaces any other for the same
+// hosts. If reader is nil, the two are equal, and the grant must exist.
+func withReader(name string, stored *fleet.DefinitionView, reader *fleet.Reader) (before, after []byte, err error) {
+	grant := new(fleet.ReadGrant)
+	if stored.Version > 0 && !stored.Removed {
+		grant, err = parseForEdit(stored)
+		if err != nil {
+			return nil, nil, err
+		}
+	} else if reader == nil {
+		return nil, nil, fleet.Errorf(fleet.NotFound, "no grant found for %s", name).WithHint("to create it, add --label KEY=VALUE or --all")
+	}
+
+	before = grant.Encode()
+	if reader != nil {
+		others := slices.DeleteFunc(grant.Readers, func(r fleet.Reader) bool { return r.Hosts() == reader.Hosts() })
+		grant.Readers = append(others, *reader)
+	}
+	return before, grant.Encode(), nil
 }
 
 // parseForEdit returns a stored grant that is about to be changed.
@@ -213,27 +223,42 @@ func spellingWarnings(ctx context.Context, api *client.Client, name string) ([]f
 		return nil, nil
 	}
 
-	covers := func(grant string) (bool, error) {
-		req := fleet.DescribeDefinitionsRequest{Type: definition.Parameter, Names: []string{grant}}
-		found, err := api.Definitions(ctx, req)
-		if err == nil && len(found.Definitions) == 0 && grant[0] == '/' {
-			req.Names = nil
-			req.Path = grant + "/"
-			found, err = api.Definitions(ctx, req)
-		}
-		return err == nil && len(found.Definitions) > 0, err
+	otherCovers, err := coversParameters(ctx, api, other)
+	if err != nil {
+		return nil, err
+	}
+	if !otherCovers {
+		return nil, nil
 	}
 
-	if some, err := covers(other); err != nil || !some {
+	nameCovers, err := coversParameters(ctx, api, name)
+	if err != nil {
 		return nil, err
 	}
-	if some, err := covers(name); err != nil || some {
-		return nil, err
+	if nameCovers {
+		return nil, nil
 	}
 	return []fleet.Warning{{
 		Message: fmt.Sprintf("the grant for %s covers no parameter: it does not include %s", name, other),
 		Remedy:  "if you meant that, run fleet param grant put " + other + " with the same flags, and fleet param grant rm " + name,
 	}}, nil
+}
+
+// coversParameters reports whether a parameter has the grant's name, or is below its path.
+func coversParameters(ctx context.Context, api *client.Client, grant string) (bool, error) {
+	named, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: definition.Parameter, Names: []string{grant}})
+	if err != nil {
+		return false, err
+	}
+	if len(named.Definitions) > 0 {
+		return true, nil
+	}
+	if !strings.HasPrefix(grant, "/") {
+		return false, nil
+	}
+
+	below, err := List(ctx, api, grant+"/")
+	return len(below) > 0, err
 }
 
 // Access is the current effect of a grant for one of its readers.
@@ -275,7 +300,7 @@ func Grants(ctx context.Context, api *client.Client, now time.Time) (*fleet.Desc
 			if v.GrantStatus == fleet.GrantDormant {
 				what = fmt.Sprintf("nothing: %s may not read secrets", ownerOf(v))
 			}
-			access = append(access, Access{v, r, what})
+			access = append(access, Access{Grant: v, Reader: r, Gives: what})
 		}
 	}
 	return all, access, nil

@@ -118,6 +118,7 @@ func Get(ctx context.Context, api *client.Client, path string, names []string, o
 		return nil, err
 	}
 
+	// Find also tries a name's other spelling, and explains what is missing.
 	if len(all.Missing) > 0 {
 		all.Definitions = nil
 		for _, name := range names {

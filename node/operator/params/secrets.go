@@ -37,20 +37,25 @@ func seal(ctx context.Context, api *client.Client, i *client.Change) error {
 		return Encrypt(ctx, api, i)
 	}
 
-	same, err := hasValue(ctx, api, &stored, i.Content)
+	same, compareErr := hasValue(ctx, api, &stored, i.Content)
+
+	// The stored ciphertext needs its own key. Encrypt replaces this with the current one.
 	i.Attributes[definition.ParameterKey] = stored.Attributes[definition.ParameterKey]
 	if same {
 		keep, err := keepsCiphertext(ctx, api, &stored, i.Attributes)
-		if keep || err != nil {
-			i.Content = stored.Bytes()
+		if err != nil {
 			return err
+		}
+		if keep {
+			i.Content = stored.Bytes()
+			return nil
 		}
 	}
 
 	// An operator who cannot read the old value can still replace it.
-	unreadable := fleet.KindOf(err) == fleet.Denied || fleet.KindOf(err) == fleet.NotFound
-	if err != nil && !unreadable {
-		return err
+	unreadable := fleet.KindOf(compareErr) == fleet.Denied || fleet.KindOf(compareErr) == fleet.NotFound
+	if compareErr != nil && !unreadable {
+		return compareErr
 	}
 	return Encrypt(ctx, api, i)
 }
