@@ -99,7 +99,10 @@ func (c *Content) Put(ctx context.Context, api *client.Client, path string, t st
 		return c.Encode()
 	}
 	done, err := voters.Put(ctx, []stores.Item{{Name: c.Name, Path: copyPath, Content: encode}})
-	return err == nil && done[0], voters.Notes, err
+	if err != nil {
+		return false, voters.Notes, err
+	}
+	return done[0], voters.Notes, nil
 }
 
 // Scan is a request to scan hosts, or to remove their results.
@@ -115,6 +118,7 @@ type Scan struct {
 }
 
 // Prepare checks the content and profile, and stores a local file that the fleet does not have.
+// It replaces s.Content and s.Profile with the names that hosts are sent.
 func (s *Scan) Prepare(ctx context.Context, api *client.Client, t stores.Transfer) error {
 	all, err := Contents(ctx, api)
 	if err != nil {
@@ -132,12 +136,12 @@ func (s *Scan) Prepare(ctx context.Context, api *client.Client, t stores.Transfe
 	c := stored
 	if local {
 		c, err = ReadContent(s.Content)
+		if err != nil {
+			return err
+		}
 	} else if stored == nil {
-		err = fleet.Errorf(fleet.NotFound, "%.120q is neither a file nor stored content", s.Content).
+		return fleet.Errorf(fleet.NotFound, "%.120q is neither a file nor stored content", s.Content).
 			WithHint("list the stored content with: fleet hardening content ls")
-	}
-	if err != nil {
-		return err
 	}
 
 	s.Profile, err = scap.FindProfile(c.Profiles, s.Profile)
@@ -198,8 +202,11 @@ const indexTime = 30 * time.Second
 // Run returns the results of the profile, and describes the hosts on which the command failed.
 func (s *Scan) Run(ctx context.Context, api *client.Client, hosts []fleet.NodeView) (results []Summary, failures []string, _ error) {
 	able, failures, err := run.Able(ctx, api, hosts, "hardening scans")
-	if err != nil || len(able) == 0 {
+	if err != nil {
 		return []Summary{}, failures, err
+	}
+	if len(able) == 0 {
+		return []Summary{}, failures, nil
 	}
 
 	succeeded := map[fleet.NodeID]bool{}
@@ -214,27 +221,45 @@ func (s *Scan) Run(ctx context.Context, api *client.Client, hosts []fleet.NodeVi
 		return nil, failures, err
 	}
 
-	if len(failed) > 0 { // their reasons usually arrive within this time, but a host may have none
+	// A host whose scan failed usually reports the reason to the inventory within a second. It may
+	// report none, so polling could not tell when to stop.
+	if len(failed) > 0 {
 		sleep.For(ctx, time.Second)
 	}
+	results, late, err := s.awaitIndexed(ctx, api, id, able, succeeded)
+	if err != nil {
+		return nil, failures, err
+	}
+	if len(late) > 0 {
+		failures = append(failures, fleet.FewOf(late)+": the result has not reached the inventory yet")
+	}
+
+	results = slices.DeleteFunc(results, func(r Summary) bool { return r.command != id })
+	return results, failures, nil
+}
+
+// awaitIndexed polls the summaries of hosts until they show the command's effect wherever it
+// succeeded, for at most indexTime. late names the hosts that it was still waiting for.
+func (s *Scan) awaitIndexed(ctx context.Context, api *client.Client, command fleet.CommandID, hosts []fleet.NodeView,
+	succeeded map[fleet.NodeID]bool) (results []Summary, late []string, err error) {
+	ids := operator.Map(hosts, func(n fleet.NodeView) fleet.NodeID { return n.InstanceId })
 	deadline := time.Now().Add(indexTime)
 	for {
-		results, err := Summaries(ctx, api, s.Profile, operator.Map(able, func(n fleet.NodeView) fleet.NodeID { return n.InstanceId }))
-		var late []string
+		results, err = Summaries(ctx, api, s.Profile, ids)
+		if err != nil {
+			return nil, nil, err
+		}
+
+		late = nil
 		for _, r := range results {
-			if succeeded[r.InstanceId] && !s.indexed(r, id) {
+			if succeeded[r.InstanceId] && !s.indexed(r, command) {
 				late = append(late, r.Name)
 			}
 		}
-		retry := err == nil && len(late) > 0 && time.Now().Before(deadline)
-		if retry && sleep.For(ctx, 200*time.Millisecond) {
-			continue
+		retry := len(late) > 0 && time.Now().Before(deadline)
+		if !retry || !sleep.For(ctx, 200*time.Millisecond) {
+			return results, late, nil
 		}
-
-		if len(late) > 0 {
-			failures = append(failures, fleet.FewOf(late)+": the result has not reached the inventory yet")
-		}
-		return slices.DeleteFunc(results, func(r Summary) bool { return r.command != id }), failures, err
 	}
 }
 
@@ -304,9 +329,15 @@ func summaryOf(row patchspec.Row) Summary {
 	return s
 }
 
+// checkVoters returns definitions.ErrOldVoters if the voters do not support hardening scans.
+func checkVoters(ctx context.Context, api *client.Client) error {
+	_, err := definitions.All(ctx, api, fleet.HardeningContentType)
+	return err
+}
+
 // Summaries returns the scans of some hosts, or of all.
 func Summaries(ctx context.Context, api *client.Client, profile string, hosts []fleet.NodeID) ([]Summary, error) {
-	if _, err := definitions.All(ctx, api, fleet.HardeningContentType); err != nil {
+	if err := checkVoters(ctx, api); err != nil {
 		return nil, err
 	}
 
@@ -349,7 +380,7 @@ func Summaries(ctx context.Context, api *client.Client, profile string, hosts []
 
 // Rules returns the rules that did not pass, or all rules. For several hosts, it counts the hosts of each result.
 func Rules(ctx context.Context, api *client.Client, profile string, all bool, hosts []fleet.NodeID) (*fleet.QueryInventoryResult, error) {
-	if _, err := definitions.All(ctx, api, fleet.HardeningContentType); err != nil {
+	if err := checkVoters(ctx, api); err != nil {
 		return nil, err
 	}
 
@@ -357,6 +388,8 @@ func Rules(ctx context.Context, api *client.Client, profile string, all bool, ho
 	if !all {
 		condition += " AND Result NOT IN ('pass', 'notapplicable')"
 	}
+
+	// instr gives a value's position in each list, which sorts the worst results and severities first.
 	sql := `SELECT Rule, Result, Severity, count(*) AS Hosts, Profile, Title FROM scap_result WHERE ` + condition + `
 GROUP BY Profile, Rule, Result ORDER BY Profile, instr('fail error unknown manual pass notapplicable', Result), instr('high medium low info unknown', Severity), Hosts DESC, Rule`
 	return query.Ask(ctx, api, fleet.QueryInventoryRequest{Only: hosts, Query: sql})

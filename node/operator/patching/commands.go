@@ -57,7 +57,8 @@ var parameterFlags = map[string]string{
 	"Health":              "--health",
 }
 
-// parameters converts options to parameters of the patch document.
+// parameters converts options to parameters of the patch document. It also records o.Baseline
+// in p, so that checkBaselines can later report the hosts that used another one.
 func (p *Set) parameters(ctx context.Context, api *client.Client, operation string, o Options) (map[string][]string, error) {
 	params := map[string][]string{"Operation": {operation}, "Format": {"json"}}
 	maps.Copy(params, o.extra)
@@ -97,15 +98,19 @@ func (p *Set) parameters(ctx context.Context, api *client.Client, operation stri
 	if o.Baseline == "" {
 		return params, nil
 	}
-	v, err := commandbuild.BuiltInBaseline(o.Baseline)
-	if !definition.BuiltIn(o.Baseline) {
-		v, err = definitions.Find(ctx, api, baselineType, o.Baseline)
-	}
+	v, err := findBaseline(ctx, api, o.Baseline)
 	if err != nil {
 		return nil, err
 	}
 	params["Baselines"] = []string{definition.Carry(fmt.Sprintf("%s:%d", v.Name, v.Version), nil, v.Bytes())}
 	return params, nil
+}
+
+func findBaseline(ctx context.Context, api *client.Client, name string) (*fleet.DefinitionView, error) {
+	if definition.BuiltIn(name) {
+		return commandbuild.BuiltInBaseline(name)
+	}
+	return definitions.Find(ctx, api, baselineType, name)
 }
 
 // restrict keeps the hosts on which the caller's roles allow a command with these parameters.
@@ -169,10 +174,11 @@ func (p *Set) Scan(ctx context.Context, api *client.Client, o Options, preview b
 		}
 	}
 
+	// Test the parameter instead of preview, because sendScan may have fallen back to a plain scan.
 	if params["Preview"] == nil {
 		p.awaitIndex(ctx, api)
 	}
-	return p.checkBaselines(ctx, api, false)
+	return p.checkBaselines(ctx, api, freshReports)
 }
 
 // sendScan scans nodes and waits for their reports. If it has to fall back to a plain scan for
@@ -257,10 +263,6 @@ func (p *Set) Prepare(ctx context.Context, api *client.Client, o Options, i Inst
 func (i *Installation) Run(ctx context.Context, api *client.Client, plan rollout.Plan, limits rollout.Options,
 	progress rollout.Progress[Host]) error {
 	p := i.set
-	comment := "install missing patches: "
-	if i.params["Undo"] != nil {
-		comment = "undo patches: "
-	}
 
 	// Ask only once: all commands of a run must use the same form.
 	typed, err := run.SupportsPatchRun(ctx, api)
@@ -270,61 +272,105 @@ func (i *Installation) Run(ctx context.Context, api *client.Client, plan rollout
 
 	plan = plan.LeaderOrdered()
 	p.RunID = ""
-	err = plan.Run(ctx, api, func(phase rollout.Phase, hosts []rollout.Host) (int, error) {
-		canaries := phase.Name == rollout.Canaries
-		o := run.Options{
-			DeliverWithin: run.PatchDelivery,
-			Comment:       comment + phase.Name,
-			Concurrency:   limits.AtOnce.String(),
-			MaxErrors:     limits.MaxErrors.String(),
-		}
-		i.params["WatchServices"] = run.Seconds(i.Watch)
-		if canaries {
-			o.Concurrency = fleet.Unlimited
-			o.MaxErrors = "0"
-			i.params["WatchServices"] = run.Seconds(i.CanaryWatch)
-		}
-
-		// The first command identifies the run, and lists the hosts that it does not target.
-		part := runPart{typed: typed, canaries: canaries && i.params["Undo"] == nil}
-		params := i.params
-		if p.RunID == "" {
-			part.others, params = i.listOthers(ctx, api, plan, typed)
-		}
-
-		// An oversized command is sent in rounds, in the order of hosts.
-		waiting := hosts
-		sent := func(id string, to []fleet.NodeView) {
-			p.RunID = cmp.Or(p.RunID, id)
-			round := waiting[:len(to)]
-			waiting = waiting[len(to):]
-			name := phase.Name
-			if len(waiting) > 0 {
-				name += fmt.Sprintf(" (keep this client running to start %d more)", len(waiting))
-			}
-			progress.Sent(name, round, id)
-		}
-		if err := p.run(ctx, api, rollout.Nodes(hosts, p.nodes), params, o, part, sent, progress.Finished); err != nil {
-			return 0, err
-		}
-
-		for _, host := range hosts {
-			if h := p.Hosts[host.ID]; h.Status != "Success" && canaries {
-				return 0, &rollout.Stopped{Phase: phase.Name, Reason: h.Name + ": " + cmp.Or(h.Reason, h.Status)}
-			}
-		}
-		return 0, nil
+	driver := phaseDriver{installation: i, api: api, plan: plan, limits: limits, progress: progress, typed: typed}
+	runErr := plan.Run(ctx, api, func(phase rollout.Phase, hosts []rollout.Host) (failed int, _ error) {
+		// Each command enforces its own error limit, so the plan need not count failures.
+		return 0, driver.install(ctx, phase, hosts)
 	})
-	if _, stopped := errors.AsType[*rollout.Stopped](err); err != nil && !stopped {
-		return err
+	if _, stopped := errors.AsType[*rollout.Stopped](runErr); runErr != nil && !stopped {
+		return runErr
 	}
 
+	// Even a rollout that has stopped has results for the hosts that it reached.
 	maps.DeleteFunc(p.Hosts, func(_ fleet.NodeID, h *Host) bool { return h.Report == nil && h.Untouched() })
 	p.awaitIndex(ctx, api)
-	if err := p.checkBaselines(ctx, api, false); err != nil {
+	if err := p.checkBaselines(ctx, api, freshReports); err != nil {
 		p.Notes = append(p.Notes, "patch groups were not checked: "+err.Error())
 	}
-	return err
+	return runErr
+}
+
+// phaseDriver holds what the phases of one Installation.Run share.
+type phaseDriver struct {
+	installation *Installation
+	api          *client.Client
+	plan         rollout.Plan
+	limits       rollout.Options
+	progress     rollout.Progress[Host]
+	typed        bool // see runPart
+}
+
+// install patches the hosts of one phase, and waits for their reports.
+func (d phaseDriver) install(ctx context.Context, phase rollout.Phase, hosts []rollout.Host) error {
+	i := d.installation
+	set := i.set
+	canaries := phase.Name == rollout.Canaries
+	undo := i.params["Undo"] != nil
+
+	i.params["WatchServices"] = run.Seconds(i.Watch)
+	if canaries {
+		i.params["WatchServices"] = run.Seconds(i.CanaryWatch)
+	}
+
+	// The first command identifies the run, and lists the hosts that it does not target.
+	part := runPart{typed: d.typed, canaries: canaries && !undo}
+	params := i.params
+	if set.RunID == "" {
+		part.others, params = i.listOthers(ctx, d.api, d.plan, d.typed)
+	}
+
+	// An oversized command is sent in rounds, in the order of hosts.
+	waiting := hosts
+	sent := func(id string, to []fleet.NodeView) {
+		set.RunID = cmp.Or(set.RunID, id)
+		round := waiting[:len(to)]
+		waiting = waiting[len(to):]
+		name := phase.Name
+		if len(waiting) > 0 {
+			name += fmt.Sprintf(" (keep this client running to start %d more)", len(waiting))
+		}
+		d.progress.Sent(name, round, id)
+	}
+
+	nodes := rollout.Nodes(hosts, set.nodes)
+	options := d.commandOptions(phase, undo)
+	if err := set.run(ctx, d.api, nodes, params, options, part, sent, d.progress.Finished); err != nil {
+		return err
+	}
+	if canaries {
+		return set.checkCanaries(hosts)
+	}
+	return nil
+}
+
+// commandOptions returns the comment and rate control of a phase.
+func (d phaseDriver) commandOptions(phase rollout.Phase, undo bool) run.Options {
+	comment := "install missing patches: "
+	if undo {
+		comment = "undo patches: "
+	}
+
+	o := run.Options{
+		DeliverWithin: run.PatchDelivery,
+		Comment:       comment + phase.Name,
+		Concurrency:   d.limits.AtOnce.String(),
+		MaxErrors:     d.limits.MaxErrors.String(),
+	}
+	if phase.Name == rollout.Canaries {
+		o.Concurrency = fleet.Unlimited
+		o.MaxErrors = "0"
+	}
+	return o
+}
+
+// checkCanaries returns *rollout.Stopped unless all canaries have succeeded.
+func (p *Set) checkCanaries(canaries []rollout.Host) error {
+	for _, canary := range canaries {
+		if h := p.Hosts[canary.ID]; h.Status != "Success" {
+			return &rollout.Stopped{Phase: rollout.Canaries, Reason: h.Name + ": " + cmp.Or(h.Reason, h.Status)}
+		}
+	}
+	return nil
 }
 
 // maxRollout is how long a client waits while no voter answers.
@@ -340,7 +386,7 @@ type runPart struct {
 // run sends one command, or several in the order of nodes, and records the reports as they arrive.
 func (p *Set) run(ctx context.Context, api *client.Client, nodes []fleet.NodeView, params map[string][]string,
 	o run.Options, part runPart, sent func(id string, to []fleet.NodeView), done func(*Host)) error {
-	// The comment is the same in both forms, because "patch history" prints it.
+	// The comment has the position even if the field PatchRun does too, because "patch history" prints it.
 	position := patchwire.Position{Run: fleet.CommandID(p.RunID), Canaries: part.canaries}
 	linked := o
 	linked.Comment = position.Comment(o.Comment)
@@ -373,9 +419,13 @@ func (p *Set) run(ctx context.Context, api *client.Client, nodes []fleet.NodeVie
 		stop := p.followDelays(ctx, api, id)
 		defer stop()
 	}
+	return p.awaitReports(ctx, api, id, done)
+}
 
+// awaitReports records each host's result of a command, and then passes the host to done.
+func (p *Set) awaitReports(ctx context.Context, api *client.Client, id string, done func(*Host)) error {
 	watch := fleet.WatchCommandRequest{CommandId: fleet.CommandID(id), Output: true}
-	err = run.Wait(ctx, api, watch, maxRollout, func(i *fleet.InvocationEvent) error {
+	err := run.Wait(ctx, api, watch, maxRollout, func(i *fleet.InvocationEvent) error {
 		h := p.Hosts[i.InstanceId]
 		if h == nil {
 			return nil

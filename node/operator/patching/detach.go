@@ -48,15 +48,20 @@ func (i *Installation) Detach(ctx context.Context, api *client.Client, plan roll
 	task.Targets = []fleet.WindowTarget{{InstanceIds: hostIDs(hosts)}}
 	task.MaxConcurrency, task.MaxErrors = plan.Limits(limits)
 
+	// Both steps fail with TooLarge if there are too many host IDs, and the retry below covers both.
 	err := i.addFirstSeen(ctx, api, &task)
 	if err == nil {
 		id, err = i.start(ctx, api, task, len(hosts), nil)
 	}
-	if fleet.KindOf(err) != fleet.TooLarge || len(hosts) < minSplit {
+	if err == nil {
+		return id, nil
+	}
+	tooManyHosts := fleet.KindOf(err) == fleet.TooLarge && len(hosts) >= minSplit
+	if !tooManyHosts {
 		return id, err
 	}
 
-	// Voters that accept packed IDs also split a command that is too large.
+	// Retry with packed IDs. Voters that accept those also split a command that is too large.
 	tooLarge := err
 	packed, err := entry.PackIDs(operator.Map(hosts, func(h rollout.Host) string { return string(h.ID) }))
 	if err != nil {

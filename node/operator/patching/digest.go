@@ -80,7 +80,7 @@ func Digests(ctx context.Context, api *client.Client, hosts func(context.Context
 		h.Report = reports[id]
 	}
 	p.markUnknown(summary.Unknown)
-	err := p.checkBaselines(ctx, api, true)
+	err := p.checkBaselines(ctx, api, storedReports)
 
 	digests := operator.Map(nodes, func(n fleet.NodeView) HostDigest {
 		h := p.Hosts[n.InstanceId]

@@ -31,8 +31,10 @@ func Runs(ctx context.Context, api *client.Client, req fleet.DescribePatchRunsRe
 	switch {
 	case fleet.KindOf(err) == fleet.NotFound:
 		return nil, entry.ErrPatchLevel
-	case err != nil || req.Since != 0:
+	case err != nil:
 		return runs, err
+	case req.Since != 0:
+		return runs, nil
 	case len(runs) == 0 && req.RunId != "":
 		return nil, fleet.Errorf(fleet.NotFound, "no patch installation has the ID %.64q", req.RunId).WithHint(hint)
 	case len(runs) == 0:
@@ -71,8 +73,8 @@ func (p *Set) followDelays(ctx context.Context, api *client.Client, command stri
 }
 
 // listOthers returns the hosts that a rollout's first command does not target, and that command's
-// parameters. Unless typed is set, those list the hosts. If the rollout stops early, the voters then
-// know which hosts it did not reach.
+// parameters. Unless typed is set, the parameters list those hosts. If the rollout stops early, the
+// voters then know which hosts it did not reach.
 func (i *Installation) listOthers(ctx context.Context, api *client.Client, plan rollout.Plan,
 	typed bool) (patchwire.Others, map[string][]string) {
 	others := patchwire.Others{Offline: hostIDs(plan.Away)}
@@ -89,21 +91,23 @@ func (i *Installation) listOthers(ctx context.Context, api *client.Client, plan 
 		others.AddTo(params)
 	}
 
-	// The caller's roles must permit these parameters on all hosts of the rollout.
-	trial := Set{nodes: i.set.nodes}
-	if i.set.Selection != nil {
-		trial.Selection = new(*i.set.Selection)
-		trial.Selection.Nodes = slices.Clone(trial.Selection.Nodes)
-	}
-	permitted := func() bool {
-		err := trial.restrict(ctx, api, params)
-		return err == nil && len(trial.nodes) == len(i.set.nodes)
-	}
-	if count > entry.MaxPatchRunHosts || !permitted() {
+	if count > entry.MaxPatchRunHosts || !i.set.permittedOnAll(ctx, api, params) {
 		i.set.Notes = append(i.set.Notes, "hosts that this rollout does not reach keep the status of their last scan, and are not in its report")
 		return patchwire.Others{}, i.params
 	}
 	return others, params
+}
+
+// permittedOnAll reports whether the caller's roles allow these parameters on every host of p.
+func (p *Set) permittedOnAll(ctx context.Context, api *client.Client, params map[string][]string) bool {
+	// restrict drops hosts from its set and selection, so try it on a copy.
+	trial := Set{nodes: p.nodes}
+	if p.Selection != nil {
+		trial.Selection = new(*p.Selection)
+		trial.Selection.Nodes = slices.Clone(trial.Selection.Nodes)
+	}
+	err := trial.restrict(ctx, api, params)
+	return err == nil && len(trial.nodes) == len(p.nodes)
 }
 
 // ClusterWarnings names the offline members of the hosts' clusters, and invalid limits.
@@ -139,6 +143,7 @@ func (p *Set) ClusterWarnings(ctx context.Context, api *client.Client) (warnings
 }
 
 // beingPatched reports whether a scan will have to wait for an installation on one of the hosts.
+// It also passes each such host to p.Delayed.
 func (p *Set) beingPatched(ctx context.Context, api *client.Client) (waits bool) {
 	req := fleet.DescribePatchRunsRequest{Since: fleet.InstantOf(p.Now.UnixNano())}
 	runs, _ := api.PatchRuns(ctx, req, 0) //nolint:errcheck // older voters lack this operation

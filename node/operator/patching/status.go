@@ -43,9 +43,8 @@ type MaxAge struct {
 
 // Load reads the hosts' stored reports from the inventory.
 func (p *Set) Load(ctx context.Context, api *client.Client, maxAge MaxAge) error {
-	noData := fleet.Errorf(fleet.Invalid, "no data for %s: the history of these hosts starts later", p.At)
 	if len(p.Hosts) == 0 {
-		return noData
+		return p.noDataError()
 	}
 
 	past := p.At != "" && p.At < p.Now.UTC().Format(time.DateOnly)
@@ -58,36 +57,7 @@ func (p *Set) Load(ctx context.Context, api *client.Client, maxAge MaxAge) error
 			return err
 		})
 	}
-	reads.Go(func() error {
-		summaries := query.HostRows{
-			Table: "patch_summary",
-			At:    p.At,
-			Own:   []string{"OperationStartTime", "OperationEndTime", "LastNoRebootInstallOperationTime", "ExecutionId"},
-		}
-		a, err := summaries.Each(reading, api, ids, func(id fleet.NodeID, row patchspec.Row) {
-			h := p.Hosts[id]
-			h.Report = row.Report()
-			h.Summary = row
-			if past {
-				h.PatchGroup = row["PatchGroup"]
-			}
-			if maxAge.Duration > 0 && p.AsOf().Sub(h.Report.Ended) > maxAge.Duration {
-				h.Report.Stale = cmp.Or(h.Report.Stale, "the scan is older than "+maxAge.Text+"; run fleet patch scan")
-			}
-		})
-
-		if err != nil {
-			return err
-		}
-		if a.NoData {
-			return noData
-		}
-		for _, h := range p.Hosts {
-			h.Warnings = slices.Clone(a.Warnings)
-		}
-		p.markUnknown(a.Unknown)
-		return nil
-	})
+	reads.Go(func() error { return p.loadSummaries(reading, api, ids, maxAge, past) })
 	if err := reads.Wait(); err != nil {
 		return err
 	}
@@ -98,8 +68,45 @@ func (p *Set) Load(ctx context.Context, api *client.Client, maxAge MaxAge) error
 		}
 	}
 	if !past { // which baselines applied on a past day is not stored
-		return p.checkBaselines(ctx, api, true)
+		return p.checkBaselines(ctx, api, storedReports)
 	}
+	return nil
+}
+
+func (p *Set) noDataError() error {
+	return fleet.Errorf(fleet.Invalid, "no data for %s: the history of these hosts starts later", p.At)
+}
+
+// loadSummaries sets each host's report, without its list of patches. For a past day, it also
+// restores the patch group that the host had then.
+func (p *Set) loadSummaries(ctx context.Context, api *client.Client, ids []fleet.NodeID, maxAge MaxAge, past bool) error {
+	summaries := query.HostRows{
+		Table: "patch_summary",
+		At:    p.At,
+		Own:   []string{"OperationStartTime", "OperationEndTime", "LastNoRebootInstallOperationTime", "ExecutionId"},
+	}
+	result, err := summaries.Each(ctx, api, ids, func(id fleet.NodeID, row patchspec.Row) {
+		h := p.Hosts[id]
+		h.Report = row.Report()
+		h.Summary = row
+		if past {
+			h.PatchGroup = row["PatchGroup"]
+		}
+		if maxAge.Duration > 0 && p.AsOf().Sub(h.Report.Ended) > maxAge.Duration {
+			h.Report.Stale = cmp.Or(h.Report.Stale, "the scan is older than "+maxAge.Text+"; run fleet patch scan")
+		}
+	})
+	if err != nil {
+		return err
+	}
+	if result.NoData {
+		return p.noDataError()
+	}
+
+	for _, h := range p.Hosts {
+		h.Warnings = slices.Clone(result.Warnings)
+	}
+	p.markUnknown(result.Unknown)
 	return nil
 }
 
@@ -107,10 +114,10 @@ func (p *Set) Load(ctx context.Context, api *client.Client, maxAge MaxAge) error
 func (p *Set) markUnknown(hosts []fleet.UnknownFacts) {
 	for _, u := range hosts {
 		switch h := p.Hosts[u.InstanceId]; {
-		case h == nil:
+		case h == nil: // the result can include hosts outside the set
 		case h.Report == nil && fleet.HostDrained.In(u.Problem):
 			h.Reason = u.Problem
-		case h.Report == nil:
+		case h.Report == nil: // Doubt reports it as never scanned
 		case !u.Current:
 			h.Silent, h.Reason = true, query.UnknownCause(u)
 		case fleet.PatchRunMissed.In(u.Problem):
@@ -132,7 +139,14 @@ func (p *Set) PatchLists(ctx context.Context, api *client.Client, hosts []fleet.
 	return lists, nil
 }
 
-// checkBaselines compares the baseline of each report with the one that its host has now.
+// Values for the stored argument of checkBaselines.
+const (
+	storedReports = true  // from the inventory
+	freshReports  = false // from the command that just ran
+)
+
+// checkBaselines compares the baseline of each report with the one that its host has now. It adds
+// warnings to the hosts, and marks a stored report as stale if its baseline has changed.
 func (p *Set) checkBaselines(ctx context.Context, api *client.Client, stored bool) error {
 	all, err := api.Definitions(ctx, fleet.DescribeDefinitionsRequest{Type: baselineType, Contents: true})
 	if err != nil {
@@ -140,71 +154,92 @@ func (p *Set) checkBaselines(ctx context.Context, api *client.Client, stored boo
 	}
 	definitions.NoteUnreadable(ctx, baselineType, all.Definitions...)
 
-	type claim struct{ system, group string } // an empty group is the system's default
-	assigned := map[claim]string{}
-	unassigned := map[string]bool{"BaselineOverride": true}
-	current := map[string]currentBaseline{}
-	for _, v := range all.Definitions {
-		b, err := definition.ParseBaseline(v.Bytes())
-		if err != nil {
-			continue // a baseline from a newer release; patch commands report the error
-		}
-		name := fmt.Sprintf("%s:%d", v.Name, v.Version)
-		for _, group := range b.PatchGroups {
-			assigned[claim{b.OperatingSystem, group}] = name
-		}
-		if b.Default {
-			assigned[claim{system: b.OperatingSystem}] = name
-		}
-		unassigned[name] = !b.Default && len(b.PatchGroups) == 0
-		current[v.Name] = currentBaseline{name, approvals(*b)}
-	}
-
-	var equivalent map[string]earlierBaseline
+	index := indexBaselines(all.Definitions)
 	if stored {
-		if equivalent, err = p.equivalentBaselines(ctx, api, current); err != nil {
+		index.equivalent, err = p.equivalentBaselines(ctx, api, index.current)
+		if err != nil {
 			return err
 		}
-	}
-	for name, old := range equivalent {
-		unassigned[name] = old.unassigned && unassigned[old.successor]
+		for reference, old := range index.equivalent {
+			index.unassigned[reference] = old.unassigned && index.unassigned[old.successor]
+		}
 	}
 
 	chosen, _ := fleet.CutSelector(p.baseline)
 	for _, h := range p.Hosts {
-		r := h.Report
-		if r == nil || r.System() == "" {
-			continue
-		}
-
-		warn := func(format string, args ...any) { h.Warnings = append(h.Warnings, fmt.Sprintf(format, args...)) }
-		used, _ := fleet.CutSelector(r.Baseline)
-		own := assigned[claim{r.System(), h.PatchGroup}]
-		if own == "" && h.PatchGroup != "" && chosen == "" {
-			warn("no %s baseline names the patch group %q (letter case matters); %s was used", r.System(), h.PatchGroup, r.Baseline)
-		}
-
-		own = cmp.Or(own, assigned[claim{system: r.System()}])
-		switch {
-		case chosen != "" && !strings.EqualFold(chosen, used):
-			warn("the baseline %s is not for %s; %s was used", chosen, r.System(), r.Baseline)
-		case !stored:
-		// The report comes from the command that just ran.
-		case own == r.Baseline:
-		// The host's baseline has not changed.
-		case own == "" && definition.BuiltIn(used):
-		// The host still uses a predefined baseline.
-		case own != "" && own == equivalent[r.Baseline].successor:
-			// The new version approves the same patches.
-		case unassigned[r.Baseline] && own == "":
-			warn("scanned with %s instead of the default baseline", r.Baseline)
-		default:
-			changed := fmt.Sprintf("scanned with %s, but the baseline is now %s; run fleet patch scan",
-				r.Baseline, cmp.Or(own, "the default"))
-			r.Stale = cmp.Or(r.Stale, changed)
+		if h.Report != nil && h.Report.System() != "" {
+			index.annotate(h, chosen, stored)
 		}
 	}
 	return nil
+}
+
+// A baselineScope is the hosts that a baseline is assigned to. An empty group is the system's default.
+type baselineScope struct{ system, group string }
+
+// baselineIndex describes the stored baselines. A reference has the form NAME:VERSION.
+type baselineIndex struct {
+	assigned   map[baselineScope]string   // the reference for each scope
+	unassigned map[string]bool            // the references that apply only if a command names them
+	current    map[string]currentBaseline // by name
+	equivalent map[string]earlierBaseline // by reference; only for stored reports
+}
+
+func indexBaselines(all []fleet.DefinitionView) *baselineIndex {
+	index := &baselineIndex{
+		assigned:   map[baselineScope]string{},
+		unassigned: map[string]bool{"BaselineOverride": true},
+		current:    map[string]currentBaseline{},
+	}
+	for _, v := range all {
+		b, err := definition.ParseBaseline(v.Bytes())
+		if err != nil {
+			continue // a baseline from a newer release; patch commands report the error
+		}
+
+		reference := fmt.Sprintf("%s:%d", v.Name, v.Version)
+		for _, group := range b.PatchGroups {
+			index.assigned[baselineScope{system: b.OperatingSystem, group: group}] = reference
+		}
+		if b.Default {
+			index.assigned[baselineScope{system: b.OperatingSystem}] = reference
+		}
+		index.unassigned[reference] = !b.Default && len(b.PatchGroups) == 0
+		index.current[v.Name] = currentBaseline{reference: reference, approvals: approvals(*b)}
+	}
+	return index
+}
+
+// annotate is checkBaselines for one host. chosen is the baseline that the operator named, if any.
+func (index *baselineIndex) annotate(h *Host, chosen string, stored bool) {
+	warn := func(format string, args ...any) { h.Warnings = append(h.Warnings, fmt.Sprintf(format, args...)) }
+	r := h.Report
+	used, _ := fleet.CutSelector(r.Baseline)
+
+	ofGroup := index.assigned[baselineScope{system: r.System(), group: h.PatchGroup}]
+	if ofGroup == "" && h.PatchGroup != "" && chosen == "" {
+		warn("no %s baseline names the patch group %q (letter case matters); %s was used", r.System(), h.PatchGroup, r.Baseline)
+	}
+
+	assigned := cmp.Or(ofGroup, index.assigned[baselineScope{system: r.System()}])
+	switch {
+	case chosen != "" && !strings.EqualFold(chosen, used):
+		warn("the baseline %s is not for %s; %s was used", chosen, r.System(), r.Baseline)
+	case !stored:
+		// The report comes from the command that just ran.
+	case assigned == r.Baseline:
+		// The host's baseline has not changed.
+	case assigned == "" && definition.BuiltIn(used):
+		// The host still uses a predefined baseline.
+	case assigned != "" && assigned == index.equivalent[r.Baseline].successor:
+		// The new version approves the same patches.
+	case index.unassigned[r.Baseline] && assigned == "":
+		warn("scanned with %s instead of the default baseline", r.Baseline)
+	default:
+		changed := fmt.Sprintf("scanned with %s, but the baseline is now %s; run fleet patch scan",
+			r.Baseline, cmp.Or(assigned, "the default"))
+		r.Stale = cmp.Or(r.Stale, changed)
+	}
 }
 
 // indexWait is how long a command waits for its results to reach the inventory.

@@ -56,6 +56,7 @@ func counted(what string, items []string, limit int) string {
 	return fmt.Sprintf("%d %s (%s)", len(items), what, listed)
 }
 
+// String returns the package with its old and new versions.
 func (c Change) String() string { return c.Package + " " + join(" -> ", c.OldVersion, c.NewVersion) }
 
 var participles = map[string]string{
@@ -147,12 +148,7 @@ func (r *Report) Text() string {
 		var order []string
 		hosts := map[string][]string{}
 		for _, h := range run.Hosts {
-			// Leave out the name in cells[0], so that equal results have equal texts.
-			cells := operator.Map(h.Cells(maxTextItems), oneLine)
-			text := cells[1] + "\n"
-			for i := 2; i < len(cells); i++ {
-				text += when(cells[i] != "", "  "+Columns[i]+": "+cells[i]+"\n")
-			}
+			text := h.paragraph()
 			if hosts[text] == nil {
 				order = append(order, text)
 			}
@@ -169,6 +165,20 @@ func (r *Report) Text() string {
 		fmt.Fprintf(&b, "\nFull report: fleet patch report %.8s -o html\n", run.RunId)
 	}
 	return b.String()
+}
+
+// paragraph describes a host without its name, so that equal results have equal texts.
+func (h *Host) paragraph() string {
+	const outcomeColumn = 1 // after the name, and before the details
+	cells := operator.Map(h.Cells(maxTextItems), oneLine)
+
+	text := cells[outcomeColumn] + "\n"
+	for i := outcomeColumn + 1; i < len(cells); i++ {
+		if cells[i] != "" {
+			text += "  " + Columns[i] + ": " + cells[i] + "\n"
+		}
+	}
+	return text
 }
 
 func oneLine(text string) string { return strings.Join(strings.Fields(text), " ") }

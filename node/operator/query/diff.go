@@ -15,22 +15,24 @@ import (
 	"fleet/node/spec/nodeset"
 )
 
-// diffColumns lists, for each table, the key columns that identify a row and the value columns
-// that are compared.
-var diffColumns = map[string][2][]string{
-	"instance":    {{"PlatformName"}, {"PlatformVersion", "AgentVersion", "TimeZone"}},
-	"application": {{"Name", "Architecture"}, {"FullVersion"}},
-	"kernel":      {{"Running"}, {"Release"}},
-	"service":     {{"Name"}, {"Status", "StartType"}},
-	"port":        {{"Protocol", "Address", "Port"}, {"Program", "Owner"}},
-	"mount":       {{"Path"}, {"FileSystem", "Options"}},
-	"user":        {{"Name"}, {"UID", "Shell", "Groups", "Password"}},
-	"certificate": {{"Path", "Subject"}, {"Fingerprint"}},
-	"timer":       {{"Name"}, {"Schedule", "Command", "Enabled"}},
-	"file":        {{"Path"}, {"SHA256", "Mode", "Owner"}},
-	"patch":       {{"Title"}, {"State"}},
+// comparedColumns are the key columns that identify a row, and the value columns that are compared.
+type comparedColumns struct{ keys, values []string }
 
-	"windows_update": {{"HotFixId"}, {"Description"}},
+// diffColumns has the tables that can be compared.
+var diffColumns = map[string]comparedColumns{
+	"instance":    {keys: []string{"PlatformName"}, values: []string{"PlatformVersion", "AgentVersion", "TimeZone"}},
+	"application": {keys: []string{"Name", "Architecture"}, values: []string{"FullVersion"}},
+	"kernel":      {keys: []string{"Running"}, values: []string{"Release"}},
+	"service":     {keys: []string{"Name"}, values: []string{"Status", "StartType"}},
+	"port":        {keys: []string{"Protocol", "Address", "Port"}, values: []string{"Program", "Owner"}},
+	"mount":       {keys: []string{"Path"}, values: []string{"FileSystem", "Options"}},
+	"user":        {keys: []string{"Name"}, values: []string{"UID", "Shell", "Groups", "Password"}},
+	"certificate": {keys: []string{"Path", "Subject"}, values: []string{"Fingerprint"}},
+	"timer":       {keys: []string{"Name"}, values: []string{"Schedule", "Command", "Enabled"}},
+	"file":        {keys: []string{"Path"}, values: []string{"SHA256", "Mode", "Owner"}},
+	"patch":       {keys: []string{"Title"}, values: []string{"State"}},
+
+	"windows_update": {keys: []string{"HotFixId"}, values: []string{"Description"}},
 }
 
 // DiffTables returns the named tables, or those that Diff compares by default.
@@ -112,12 +114,12 @@ func Diff(ctx context.Context, api *client.Client, tables []inventoryspec.Type, 
 	return out, nil
 }
 
-// rowsBy returns a host's rows in a table as a map from the key columns (by[0]) to the value
-// columns (by[1]).
-func rowsBy(ctx context.Context, api *client.Client, table string, by [2][]string, host fleet.NodeID,
+// rowsBy returns a host's rows in a table as a map from the key columns to the value columns.
+// If the host's data is not current, it also adds the host to all.Unknown, once.
+func rowsBy(ctx context.Context, api *client.Client, table string, by comparedColumns, host fleet.NodeID,
 	req fleet.QueryInventoryRequest, all *fleet.QueryInventoryResult) (map[string]string, error) {
 	req.MaxRows = 100_000
-	columns := strings.Join(slices.Concat(by[0], by[1]), ", ")
+	columns := strings.Join(slices.Concat(by.keys, by.values), ", ")
 	req.Query = "SELECT " + columns + " FROM " + table + " WHERE node_id = " + Literal(string(host)) + " ORDER BY 1, 2"
 	a, err := Ask(ctx, api, req)
 	if err != nil {
@@ -133,7 +135,7 @@ func rowsBy(ctx context.Context, api *client.Client, table string, by [2][]strin
 
 	rows := map[string]string{}
 	for _, texts := range Texts(a) {
-		n := len(by[0])
+		n := len(by.keys)
 		key := strings.TrimSpace(strings.Join(texts[:n], " "))
 		value := strings.TrimSpace(strings.Join(texts[n:], " "))
 		if value == "" {

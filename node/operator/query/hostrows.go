@@ -60,21 +60,13 @@ func (q HostRows) Each(ctx context.Context, api *client.Client, hosts []fleet.No
 		return eachRow(ctx, api, req, infallible(takeWanted))
 	}
 
-	noRows := fleet.QueryInventoryRequest{Query: "SELECT * FROM " + q.Table + " LIMIT 0", Only: hosts[:1], RowsOnly: true}
-	shape, err := Ask(ctx, api, noRows)
+	own, shared, err := q.splitColumns(ctx, api, hosts[0])
 	if err != nil {
 		return nil, err
 	}
-	own := []string{"node_id"}
-	var shared []string
-	for _, column := range shape.Columns { // they depend on the voter's release
-		if slices.Contains(q.Own, column) {
-			own = append(own, column)
-		} else if column != "node" && column != "node_id" && column != "labels" {
-			shared = append(shared, column)
-		}
-	}
 
+	// Each result row has one combination of the shared columns, and in "hosts" a JSON array with
+	// the own columns of each host that has it. The unary + keeps SQLite from using an index on node_id.
 	// Grouping by JSON text ignores the columns' collations, under which different values are equal.
 	req.Query = fmt.Sprintf(`SELECT json_group_array(json_array(%s)) AS hosts, %s FROM %s WHERE +node_id BETWEEN %s AND %s GROUP BY json_array(%[2]s) ORDER BY %[6]sjson_array(%[2]s)`,
 		identifiers(own), identifiers(shared), q.Table, literal(hosts[0]), literal(hosts[len(hosts)-1]), order)
@@ -94,6 +86,26 @@ func (q HostRows) Each(ctx context.Context, api *client.Client, hosts []fleet.No
 		}
 		return nil
 	})
+}
+
+// splitColumns divides the table's columns into those of each host and those that hosts tend to
+// share. It reads them with an empty query about one host, because they depend on the voter's release.
+func (q HostRows) splitColumns(ctx context.Context, api *client.Client, host fleet.NodeID) (own, shared []string, _ error) {
+	noRows := fleet.QueryInventoryRequest{Query: "SELECT * FROM " + q.Table + " LIMIT 0", Only: []fleet.NodeID{host}, RowsOnly: true}
+	shape, err := Ask(ctx, api, noRows)
+	if err != nil {
+		return nil, nil, err
+	}
+
+	own = []string{"node_id"}
+	for _, column := range shape.Columns {
+		if slices.Contains(q.Own, column) {
+			own = append(own, column)
+		} else if column != "node" && column != "node_id" && column != "labels" {
+			shared = append(shared, column)
+		}
+	}
+	return own, shared, nil
 }
 
 func identifiers(names []string) string {

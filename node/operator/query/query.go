@@ -127,6 +127,12 @@ func OutliersSQL(labels, without []fleet.LabelFilter) string {
 		chosen += " AND NOT coalesce(" + labelSQL(l) + ", 0)"
 	}
 
+	// The query builds these tables:
+	//   - has: the package versions on each chosen host
+	//   - told: the chosen hosts that have reported any package
+	//   - most: the number of hosts with each version
+	//   - usual: the versions that more than half of the reporting hosts have
+	// It returns the versions that fewer than half have, and the usual packages that a host lacks.
 	return `WITH chosen AS MATERIALIZED (SELECT node, node_id FROM node WHERE ` + chosen + `),
 has AS MATERIALIZED (SELECT DISTINCT node, node_id, Name AS name, FullVersion AS version FROM application WHERE node_id IN (SELECT node_id FROM chosen)),
 told AS MATERIALIZED (SELECT DISTINCT node, node_id FROM has),

@@ -71,6 +71,7 @@ func ParsePortion(s string, least int) (Portion, error) {
 	return Portion{n, percent}, nil
 }
 
+// String returns the form that ParsePortion accepts.
 func (p Portion) String() string {
 	if p.Percent {
 		return fmt.Sprintf("%d%%", p.N)
@@ -135,87 +136,95 @@ type Options struct {
 // makePlan divides hosts into phases: canaries, other hosts, then voters one at a time with
 // the leader last. Canaries are chosen deterministically, so that a retry after a failure
 // resumes where it stopped.
-func makePlan(hosts []Host, c Options) Plan {
+func makePlan(hosts []Host, o Options) Plan {
+	canaries, rest, voters, skipped := o.divide(hosts)
+	slices.SortStableFunc(voters, leaderLast)
+
+	firstOnline := slices.IndexFunc(voters, func(h Host) bool { return h.Online })
+	lacksCanary := o.Canary > 0 && len(canaries) == 0
+	if o.VoterCanary && lacksCanary && len(voters) > 1 && firstOnline >= 0 {
+		canaries = []Host{voters[firstOnline]}
+		voters = slices.Delete(voters, firstOnline, firstOnline+1)
+	}
+
+	// If the canaries include a voter, they also go one at a time.
+	canariesAtOnce := len(canaries)
+	if slices.ContainsFunc(canaries, func(h Host) bool { return h.Voter }) {
+		canariesAtOnce = 1
+	}
+
+	// A percentage of concurrency does not count the offline hosts that are left out.
+	counted := 0
+	for _, h := range rest {
+		if h.Online || o.Plain {
+			counted++
+		}
+	}
+
+	p := Plan{skipped: skipped}
+	p.addPhase(o, Phase{Name: Canaries, Hosts: canaries, AtOnce: canariesAtOnce})
+	p.addPhase(o, Phase{Name: Rest, Hosts: rest, AtOnce: o.AtOnce.of(counted, 1), MaxErrors: o.MaxErrors.of(len(rest), 0)})
+	p.addPhase(o, Phase{Name: Voters, Hosts: voters, AtOnce: 1})
+	return p
+}
+
+// divide puts each host in one group. See Options.Plain for their order.
+func (o Options) divide(hosts []Host) (canaries, rest, voters, skipped []Host) {
 	hosts = slices.SortedFunc(slices.Values(hosts), func(a, b Host) int {
-		if c.Plain {
+		if o.Plain {
 			return cmp.Or(nodeset.Compare(a.Name, b.Name), cmp.Compare(a.ID, b.ID))
 		}
 		return cmp.Compare(a.ID, b.ID)
 	})
 
-	var p Plan
-	var canaries, rest, voters []Host
-	left := c.Canary
 	for _, h := range hosts {
-		h.Voter = h.Voter && !c.Plain
-		named := slices.Contains(c.named, h.ID)
+		h.Voter = h.Voter && !o.Plain
 		switch {
-		case c.skips(h):
-			p.skipped = append(p.skipped, h)
-		case named:
+		case o.skips(h):
+			skipped = append(skipped, h)
+		case slices.Contains(o.named, h.ID):
 			canaries = append(canaries, h)
 		case h.Voter:
 			voters = append(voters, h)
-		case len(c.named) == 0 && left > 0 && h.Online:
-			left--
+		case len(o.named) == 0 && len(canaries) < o.Canary && h.Online:
 			canaries = append(canaries, h)
 		default:
 			rest = append(rest, h)
 		}
 	}
+	return canaries, rest, voters, skipped
+}
 
-	slices.SortStableFunc(voters, func(a, b Host) int {
+func leaderLast(a, b Host) int {
+	switch {
+	case a.Leader == b.Leader:
+		return 0
+	case a.Leader:
+		return 1
+	}
+	return -1
+}
+
+// addPhase moves the hosts that take no part to p.Done and p.Away, and adds the phase if any remain.
+func (p *Plan) addPhase(o Options, phase Phase) {
+	var todo []Host
+	for _, h := range phase.Hosts {
 		switch {
-		case a.Leader == b.Leader:
-			return 0
-		case a.Leader:
-			return 1
-		}
-		return -1
-	})
-
-	firstOnline := slices.IndexFunc(voters, func(h Host) bool { return h.Online })
-	lacksCanary := c.Canary > 0 && len(canaries) == 0
-	if c.VoterCanary && lacksCanary && len(voters) > 1 && firstOnline >= 0 {
-		canaries = []Host{voters[firstOnline]}
-		voters = slices.Delete(voters, firstOnline, firstOnline+1)
-	}
-
-	add := func(name string, all []Host, atOnce, maxErrors int) {
-		var todo []Host
-		for _, h := range all {
-			switch {
-			case c.installed[h.Digest]:
-				p.Done = append(p.Done, h)
-			case !h.Online && !c.Plain:
-				p.Away = append(p.Away, h)
-			default:
-				todo = append(todo, h)
-			}
-		}
-		if len(todo) > 0 {
-			atOnce = max(1, min(atOnce, len(todo)))
-			p.Phases = append(p.Phases, Phase{Name: name, Hosts: todo, AtOnce: atOnce, MaxErrors: maxErrors})
+		case o.installed[h.Digest]:
+			p.Done = append(p.Done, h)
+		case !h.Online && !o.Plain:
+			p.Away = append(p.Away, h)
+		default:
+			todo = append(todo, h)
 		}
 	}
-
-	// If the canaries include a voter, they also go one at a time.
-	atOnce := len(canaries)
-	if slices.ContainsFunc(canaries, func(h Host) bool { return h.Voter }) {
-		atOnce = 1
+	if len(todo) == 0 {
+		return
 	}
-	add(Canaries, canaries, atOnce, 0)
 
-	// A percentage of concurrency does not count the offline hosts that are left out.
-	counted := 0
-	for _, h := range rest {
-		if h.Online || c.Plain {
-			counted++
-		}
-	}
-	add(Rest, rest, c.AtOnce.of(counted, 1), c.MaxErrors.of(len(rest), 0))
-	add(Voters, voters, 1, 0)
-	return p
+	phase.Hosts = todo
+	phase.AtOnce = max(1, min(phase.AtOnce, len(todo)))
+	p.Phases = append(p.Phases, phase)
 }
 
 // Hosts returns the number of hosts in all phases.

@@ -99,6 +99,7 @@ func PlanUpgrade(ctx context.Context, api *client.Client, b *Binaries, o Options
 }
 
 // selected returns the hosts of o.Selector that the caller's roles allow upgrading, or nil for all.
+// It adds the upgrade's permission to o.For, so that named canaries are checked for it too.
 func (u *Upgrade) selected(ctx context.Context, api *client.Client, o *Options) ([]fleet.NodeView, error) {
 	selector := targets.Selector{All: true}
 	if o.Selector != nil {
