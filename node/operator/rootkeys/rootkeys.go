@@ -49,11 +49,12 @@ type Change struct {
 	Passphrase func(create bool) ([]byte, error) // returns the passphrase for Path; empty for none
 	Confirm    func(*Impact) error               // is called before the fleet changes
 
-	first    fleet.PublicKey
+	// These fields are set by load.
+	first    fleet.PublicKey // the fleet's original root key, from which its successors are verified
 	trust    *identity.Trust
 	eligible []fleet.NodeID
-	file     *identity.RootKeyFile // nil until it exists
-	key      identity.PrivateKey
+	file     *identity.RootKeyFile // the new key's file; nil until it exists
+	key      identity.PrivateKey   // the new key
 }
 
 // Key returns the new key, or zero if its file does not exist.
@@ -78,7 +79,7 @@ func (c *Change) load(ctx context.Context) (done bool, err error) {
 	c.file, c.key, err = identity.OpenSuccessorFile(c.Path, func() ([]byte, error) { return c.Passphrase(false) })
 	switch s := c.trust.Succession; {
 	case errors.Is(err, fs.ErrNotExist):
-		return false, nil
+		return false, nil // the first attempt; create writes the file
 	case err != nil:
 		return false, err
 	case s != nil && s.Key(c.first) == c.Key():
@@ -133,12 +134,15 @@ func (c *Change) impact(ctx context.Context) (*Impact, error) {
 	}
 
 	activations, err := access.Activations(ctx, c.API)
+	if err != nil {
+		return nil, err
+	}
 	for _, a := range activations {
 		if access.Usable(a) {
 			impact.Activations++
 		}
 	}
-	return impact, err
+	return impact, nil
 }
 
 func (c *Change) confirm(ctx context.Context) error {
@@ -149,7 +153,8 @@ func (c *Change) confirm(ctx context.Context) error {
 	return c.Confirm(impact)
 }
 
-// commit activates the new key's file, and has it sign the next trust.json.
+// commit activates the new key's file, and has it sign the next trust.json. inherited and previous
+// come from the old key, and are nil if that is lost.
 func (c *Change) commit(ctx context.Context, by identity.Approvals, inherited []byte, previous *identity.RootKeyFile) error {
 	s, err := c.trust.Succeed(c.first, c.API.FleetName(), c.key, by, c.Now())
 	if err != nil {
@@ -196,7 +201,8 @@ func (c *Change) Rotate(ctx context.Context, file *identity.RootKeyFile, root id
 	if err != nil {
 		return false, err
 	}
-	return true, c.commit(ctx, identity.Approvals{Root: c.trust.ApproveRoot(root, c.Key())}, inherited, file)
+	approvals := identity.Approvals{Root: c.trust.ApproveRoot(root, c.Key())}
+	return true, c.commit(ctx, approvals, inherited, file)
 }
 
 // Replace has all voters appoint the new key. Until they approve it, it only creates the key's
@@ -274,19 +280,23 @@ func (c *Change) inheritSecrets(ctx context.Context, s *identity.Succession) err
 		return nil
 	}
 
-	var inherited []byte
-	key, err := c.API.SecretKey(ctx)
-	if err == nil {
-		inherited, err = secrets.InheritRing(key, c.key)
-	}
-	if err == nil {
-		err = c.file.Activate(s, inherited, nil)
-	}
-	if err != nil {
+	if err := c.storeSecretKeys(ctx, s); err != nil {
 		return fleet.Errorf(fleet.KindOf(err), "the root key is replaced, but %s cannot restore earlier backups yet: %w", c.Path, err).
 			WithHint("repeat this command")
 	}
 	return nil
+}
+
+func (c *Change) storeSecretKeys(ctx context.Context, s *identity.Succession) error {
+	key, err := c.API.SecretKey(ctx)
+	if err != nil {
+		return err
+	}
+	inherited, err := secrets.InheritRing(key, c.key)
+	if err != nil {
+		return err
+	}
+	return c.file.Activate(s, inherited, nil)
 }
 
 // Veto cancels all confirmations of a replacement, by signing the next trust.json.

@@ -268,7 +268,7 @@ const cancelNotice = 3 * time.Second
 // AwaitCancelled waits until a command has ended on these hosts, or on all. If that takes
 // long, it calls slow once with the hosts that it is waiting for.
 func AwaitCancelled(ctx context.Context, api *client.Client, id fleet.CommandID, nodes []fleet.NodeID, slow func(missing []string)) error {
-	over := errors.New("over")
+	errAllEnded := errors.New("over") // stops the watch while the command continues on other hosts
 	waiting := map[fleet.NodeID]bool{}
 	for _, n := range nodes {
 		waiting[n] = true
@@ -301,11 +301,11 @@ func AwaitCancelled(ctx context.Context, api *client.Client, id fleet.CommandID,
 			delete(waiting, ev.Invocation.InstanceId)
 		}
 		if len(nodes) > 0 && len(waiting) == 0 {
-			return over
+			return errAllEnded
 		}
 		return nil
 	})
-	if errors.Is(err, over) {
+	if errors.Is(err, errAllEnded) {
 		return nil
 	}
 	return err

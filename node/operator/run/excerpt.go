@@ -67,24 +67,27 @@ type Excerpt struct {
 }
 
 // ReadExcerpt returns up to limit bytes from each end of a stream.
-func ReadExcerpt(ctx context.Context, api *client.Client, req fleet.GetCommandOutputRequest, limit int) (x Excerpt, _ error) {
-	var b bytes.Buffer // hosts limit what they store
-	kept, total, err := Copy(ctx, api, req, &b)
-	x.Total = total
-	switch {
-	case err != nil:
-		return x, err
-	case kept < total:
-		x.End, err = EndOf(ctx, api, req)
-	case b.Len() > 2*limit:
-		x.End = string(b.Bytes()[b.Len()-limit:])
-	default:
-		return Excerpt{Start: b.String(), Total: total}, nil
+func ReadExcerpt(ctx context.Context, api *client.Client, req fleet.GetCommandOutputRequest, limit int) (Excerpt, error) {
+	var stored bytes.Buffer // hosts limit what they store
+	kept, total, err := Copy(ctx, api, req, &stored)
+	if err != nil {
+		return Excerpt{Total: total}, err
 	}
 
-	x.Start = string(b.Next(limit))
-	x.Cut = true
-	return x, err
+	text := stored.Bytes()
+	truncated := kept < total
+	if !truncated && len(text) <= 2*limit {
+		return Excerpt{Start: string(text), Total: total}, nil
+	}
+
+	excerpt := Excerpt{Start: string(text[:min(limit, len(text))]), Cut: true, Total: total}
+	if truncated {
+		// The stored part lacks the end, which the host reports separately.
+		excerpt.End, err = EndOf(ctx, api, req)
+		return excerpt, err
+	}
+	excerpt.End = string(text[len(text)-limit:])
+	return excerpt, nil
 }
 
 // presentGroups returns the results so far.
@@ -163,47 +166,68 @@ func FindText(ctx context.Context, api *client.Client, id fleet.CommandID, text 
 	}
 
 	_, groups, err := presentGroups(ctx, api, id)
+	if err != nil {
+		return f, err
+	}
+
 	for _, g := range groups {
-		if err != nil {
+		err := f.searchGroup(ctx, api, id, g, pattern, limit)
+		if errors.Is(err, errTooManyMatches) {
+			f.More = true
 			break
 		}
+		if err != nil {
+			return f, err
+		}
+	}
+	return f, nil
+}
 
-		i := g.Example
-		hosts := nodeset.Fold(g.Hosts)
-		s := Search{Pattern: pattern, Each: func(m Match) error {
-			if len(f.Matches) == limit {
-				return errTooManyMatches
-			}
-			f.Matches = append(f.Matches, GroupMatch{m, g.Hosts})
-			return nil
-		}}
-		_, err = s.Host(ctx, api, id, i, func(err error) {
-			f.Unread = append(f.Unread, fmt.Sprintf("%s: %s", hosts, err))
-		})
+// searchGroup adds the matches in one group's output. It returns errTooManyMatches if f would
+// have more than limit.
+func (f *Found) searchGroup(ctx context.Context, api *client.Client, id fleet.CommandID, g Group, pattern *regexp.Regexp, limit int) error {
+	hosts := nodeset.Fold(g.Hosts)
+	addMatch := func(m Match) error {
+		if len(f.Matches) == limit {
+			return errTooManyMatches
+		}
+		f.Matches = append(f.Matches, GroupMatch{Match: m, Hosts: g.Hosts})
+		return nil
+	}
+	addUnread := func(err error) {
+		f.Unread = append(f.Unread, fmt.Sprintf("%s: %s", hosts, err))
+	}
 
-		// Host searches only the stored output. The end of a truncated stream is in the event.
-		for _, stream := range []string{fleet.StreamStdout, fleet.StreamStderr} {
-			o := Stream(&i, stream)
-			if o.Kept < o.Total {
-				f.Unread = append(f.Unread, fmt.Sprintf("%s: a part of %s was not stored, and cannot be searched", hosts, stream))
+	search := Search{Pattern: pattern, Each: addMatch}
+	_, searchErr := search.Host(ctx, api, id, g.Example, addUnread)
+
+	// Report the gaps even if the search stopped early.
+	for _, stream := range []string{fleet.StreamStdout, fleet.StreamStderr} {
+		if output := Stream(&g.Example, stream); output.Kept < output.Total {
+			f.Unread = append(f.Unread, fmt.Sprintf("%s: a part of %s was not stored, and cannot be searched", hosts, stream))
+		}
+	}
+	if searchErr != nil {
+		return searchErr
+	}
+	return searchEnds(id, &g.Example, pattern, addMatch)
+}
+
+// searchEnds calls each for the matches in the ends of truncated streams. Search.Host misses
+// those, because they are in the event and not in the stored output.
+func searchEnds(id fleet.CommandID, i *fleet.InvocationEvent, pattern *regexp.Regexp, each func(Match) error) error {
+	for _, stream := range []string{fleet.StreamStdout, fleet.StreamStderr} {
+		for line := range strings.Lines(Stream(i, stream).End) {
+			if !pattern.MatchString(line) {
+				continue
 			}
-			for line := range strings.Lines(o.End) {
-				if err == nil && pattern.MatchString(line) {
-					err = s.Each(Match{
-						CommandId:  id,
-						InstanceId: i.InstanceId,
-						Name:       i.Name,
-						Stream:     stream,
-						Text:       strings.TrimSuffix(line, "\n"),
-					})
-				}
+
+			text := strings.TrimSuffix(line, "\n")
+			match := Match{CommandId: id, InstanceId: i.InstanceId, Name: i.Name, Stream: stream, Text: text}
+			if err := each(match); err != nil {
+				return err
 			}
 		}
 	}
-
-	if errors.Is(err, errTooManyMatches) {
-		f.More = true
-		return f, nil
-	}
-	return f, err
+	return nil
 }

@@ -102,19 +102,15 @@ func Copy(ctx context.Context, api *client.Client, req fleet.GetCommandOutputReq
 func Whole(ctx context.Context, api *client.Client, id fleet.CommandID, i fleet.InvocationEvent,
 	unread func(stream string, err error)) (fleet.InvocationEvent, error) {
 	for _, stream := range []string{fleet.StreamStdout, fleet.StreamStderr} {
-		var b []byte
-		r, err := open(ctx, api, id, i, stream)
-		if err == nil {
-			b, err = io.ReadAll(r)
-			_ = r.Close() // read-only stream
-		}
-
+		b, err := readStream(ctx, api, id, i, stream)
 		text := Stream(&i, stream)
-		switch kind := fleet.KindOf(err); {
-		case err == nil:
-		case ctx.Err() != nil, kind == fleet.NoQuorum, kind == fleet.Denied, kind == fleet.Unauthenticated:
-			return i, err
-		default:
+		if err != nil {
+			// These failures are not specific to one stream.
+			kind := fleet.KindOf(err)
+			if ctx.Err() != nil || kind == fleet.NoQuorum || kind == fleet.Denied || kind == fleet.Unauthenticated {
+				return i, err
+			}
+
 			unread(stream, err)
 			b = []byte(Text(*text))
 		}
@@ -128,6 +124,15 @@ func Whole(ctx context.Context, api *client.Client, id fleet.CommandID, i fleet.
 		text.Truncated = uint64(len(b)) < text.Total
 	}
 	return i, nil
+}
+
+func readStream(ctx context.Context, api *client.Client, id fleet.CommandID, i fleet.InvocationEvent, stream string) ([]byte, error) {
+	r, err := open(ctx, api, id, i, stream)
+	if err != nil {
+		return nil, err
+	}
+	defer r.Close() //nolint:errcheck // read only
+	return io.ReadAll(r)
 }
 
 const (
@@ -165,27 +170,35 @@ func (s *Search) Host(ctx context.Context, api *client.Client, id fleet.CommandI
 			continue
 		}
 
-		r, err := open(ctx, api, id, i, stream)
-		if err == nil {
-			err = eachLine(r, func(n int, line []byte) error {
-				if s.Pattern.Match(line) == s.Invert {
-					return nil
-				}
-				found++
-				return s.take(Match{id, i.InstanceId, i.Name, stream, n, string(line)})
-			})
-			_ = r.Close() // read-only stream
-		}
-
-		switch {
-		case err == nil:
-		case errors.Is(err, errTooManyMatches), ctx.Err() != nil, fleet.KindOf(err) == fleet.NoQuorum:
-			return found, err
-		default:
+		matches, err := s.searchStream(ctx, api, id, i, stream)
+		found += matches
+		if err != nil {
+			if errors.Is(err, errTooManyMatches) || ctx.Err() != nil || fleet.KindOf(err) == fleet.NoQuorum {
+				return found, err
+			}
 			unread(err)
 		}
 	}
 	return found, nil
+}
+
+// searchStream returns the number of matching lines in one stream, including those before an error.
+func (s *Search) searchStream(ctx context.Context, api *client.Client, id fleet.CommandID, i fleet.InvocationEvent,
+	stream string) (matches int, _ error) {
+	r, err := open(ctx, api, id, i, stream)
+	if err != nil {
+		return 0, err
+	}
+	defer r.Close() //nolint:errcheck // read only
+
+	err = eachLine(r, func(n int, line []byte) error {
+		if s.Pattern.Match(line) == s.Invert {
+			return nil
+		}
+		matches++
+		return s.take(Match{CommandId: id, InstanceId: i.InstanceId, Name: i.Name, Stream: stream, Line: n, Text: string(line)})
+	})
+	return matches, err
 }
 
 func (s *Search) take(m Match) error {

@@ -59,6 +59,8 @@ func (c *Command) BindReboot(ctx context.Context, api *client.Client, hosts *tar
 	return append(notes, rebootWarnings(targets.NamesByID(hosts.Nodes), all, asked)...), nil
 }
 
+// rebootWarnings describes the selected hosts on untested platforms, and the offline hosts that
+// share the quorum or a cluster with a selected one. all is the node list at the time asked.
 func rebootWarnings(selected map[fleet.NodeID]string, all []fleet.NodeView, asked time.Time) []string {
 	rebootsVoter := false
 	affected := map[string]bool{} // clusters with a selected member
@@ -88,7 +90,7 @@ func rebootWarnings(selected map[fleet.NodeID]string, all []fleet.NodeView, aske
 			warn(n, "offline; a voter reboots only while all other voters are online")
 		}
 		switch cluster := n.Labels[fleet.ClusterLabel]; {
-		case !affected[cluster]:
+		case !affected[cluster]: // no member of its cluster reboots
 		case limited[cluster]:
 			warn(n, "offline; the rest of cluster "+cluster+" waits while "+fleet.MaxDownLabel+" is reached")
 		default:
@@ -111,6 +113,9 @@ const (
 
 // rebootCall matches the usual ways to reboot, at the start of a statement. It only selects advice,
 // so it need not understand quoting.
+//
+// The first line matches the start of a statement, wrappers such as sudo with their options, and a
+// directory. The second matches the program with the arguments that make it reboot, up to a word's end.
 var rebootCall = lazyregexp.New(`(?im)(^|[;&({]|\|\||\b(then|else) )\s*((sudo|nohup|exec) +(-\S+ +)*)*(/[\w/]*/)?` +
 	`(reboot|systemctl +(-\S+ +)*reboot|shutdown(\.exe)? +([^\s;&|]+ +)*(-r|--reboot|/r)|(tel)?init +6|Restart-Computer)($|[\s;&)])`)
 

@@ -65,36 +65,56 @@ func Put(ctx context.Context, api *client.Client, d Draft) (none definitions.Put
 		Type:    fleet.RunbookType,
 		Name:    d.Name,
 		Content: d.Content,
-		Status: func() (definitions.Status, error) {
-			found, err := api.Runbooks(ctx, d.Name)
-			if len(found) == 0 || d.Force { // a zero status makes Owned.Put create a new version
-				return definitions.Status{}, err
-			}
-			return StatusOf(&found[0]), nil
-		},
+		Status:  func() (definitions.Status, error) { return draftStatus(ctx, api, d) },
 		Attributes: func(old *fleet.DefinitionView) (map[string]string, error) {
 			attributes, err := Attributes(ctx, api, d, old)
-			if err == nil && kept != nil {
-				delete(attributes, runbook.PinnedAttribute)
-				if pins := kept.Attributes[runbook.PinnedAttribute]; pins != "" {
-					attributes[runbook.PinnedAttribute] = pins
-				}
+			if err != nil {
+				return nil, err
 			}
-			return attributes, err
+			if kept != nil {
+				replacePins(attributes, kept)
+			}
+			return attributes, nil
 		},
 	}
 	done, err := version.Put(ctx, api)
-	if err != nil || done.Version == 1 {
+	if err != nil {
 		return done, err
 	}
-
-	// If an older version has the label "default", removing the label puts the newest one in use.
-	inUse, err := find(ctx, api, d.Name)
-	if err == nil && inUse.Version < done.Version {
-		done.Unchanged = false
-		_, err = definitions.Label(ctx, api, fleet.RunbookType, d.Name, []string{fleet.DefaultLabel}, true)
+	if done.Version == 1 { // the only version is the default
+		return done, nil
 	}
+
+	inUse, err := find(ctx, api, d.Name)
+	if err != nil {
+		return done, err
+	}
+	if inUse.Version >= done.Version {
+		return done, nil
+	}
+
+	// An older version has the label "default". Removing the label puts the newest one in use.
+	done.Unchanged = false
+	_, err = definitions.Label(ctx, api, fleet.RunbookType, d.Name, []string{fleet.DefaultLabel}, true)
 	return done, err
+}
+
+// draftStatus returns the status of the runbook that d replaces. It is zero if there is none or
+// d is forced, which makes Owned.Put create a new version.
+func draftStatus(ctx context.Context, api *client.Client, d Draft) (definitions.Status, error) {
+	found, err := api.Runbooks(ctx, d.Name)
+	if len(found) == 0 || d.Force {
+		return definitions.Status{}, err
+	}
+	return StatusOf(&found[0]), nil
+}
+
+// replacePins replaces the pins in attributes with those of a stored version, which may have none.
+func replacePins(attributes map[string]string, from *fleet.DefinitionView) {
+	delete(attributes, runbook.PinnedAttribute)
+	if pins := from.Attributes[runbook.PinnedAttribute]; pins != "" {
+		attributes[runbook.PinnedAttribute] = pins
+	}
 }
 
 // StatusOf returns the status of a runbook.

@@ -206,35 +206,13 @@ func withoutChildren(runs []fleet.ExecutionView) []fleet.ExecutionView {
 // StopAll stops the runs of some runbooks, including those that start meanwhile, and waits until
 // they have ended. It fails if their cleanup does. report receives each run when it is stopped
 // and when it has ended.
-func StopAll(ctx context.Context, api *client.Client, names []string, report func(*fleet.ExecutionView)) (failure error) {
-	var stopped []string
-	for {
-		open, err := unfinishedOf(ctx, api, names)
-		// Once a run has been stopped, wait out an outage to learn how it ended.
-		retry := len(stopped) > 0 && executions.Transient(err)
-		if err != nil && !retry {
-			return err
-		}
-		if err == nil && len(open) == 0 {
-			break
-		}
-
-		for i := range open {
-			if slices.Contains(stopped, open[i].ExecutionId) {
-				continue
-			}
-			if _, err := executions.Stop(ctx, api, &open[i]); err != nil {
-				return err
-			}
-			stopped = append(stopped, open[i].ExecutionId)
-			report(&open[i])
-		}
-
-		if !sleep.For(ctx, time.Second/4) {
-			return context.Cause(ctx)
-		}
+func StopAll(ctx context.Context, api *client.Client, names []string, report func(*fleet.ExecutionView)) error {
+	stopped, err := stopAndWait(ctx, api, names, report)
+	if err != nil {
+		return err
 	}
 
+	var failure error // does not end the loop, so that every run is reported
 	for _, id := range stopped {
 		ended, err := Find(ctx, api, id)
 		if err != nil {
@@ -252,6 +230,36 @@ func StopAll(ctx context.Context, api *client.Client, names []string, report fun
 		}
 	}
 	return failure
+}
+
+// stopAndWait stops the runs of some runbooks until none is unfinished, and returns their IDs.
+func stopAndWait(ctx context.Context, api *client.Client, names []string, report func(*fleet.ExecutionView)) (stopped []string, _ error) {
+	for {
+		open, err := unfinishedOf(ctx, api, names)
+		switch {
+		case err != nil && len(stopped) > 0 && executions.Transient(err):
+			// Once a run has been stopped, wait out an outage to learn how it ended.
+		case err != nil:
+			return nil, err
+		case len(open) == 0:
+			return stopped, nil
+		}
+
+		for i := range open {
+			if slices.Contains(stopped, open[i].ExecutionId) {
+				continue
+			}
+			if _, err := executions.Stop(ctx, api, &open[i]); err != nil {
+				return nil, err
+			}
+			stopped = append(stopped, open[i].ExecutionId)
+			report(&open[i])
+		}
+
+		if !sleep.For(ctx, time.Second/4) {
+			return nil, context.Cause(ctx)
+		}
+	}
 }
 
 func unfinishedOf(ctx context.Context, api *client.Client, names []string) (open []fleet.ExecutionView, _ error) {

@@ -97,6 +97,7 @@ func resultText(r *fleet.ExecutionView, index int) string {
 	case s.Action == runbook.ActionLoop && s.Status == fleet.ExecutionSuccess && s.Reason == "":
 		return iterationsText(r, index)
 	case s.Action == "" || s.Status == fleet.ExecutionSuccess:
+		return windows.StepSummary(s)
 	case total <= 1 || n.Succeeded == total:
 		return s.Reason
 	case s.Status != fleet.ExecutionFailed: // n.Failed includes cancelled hosts
@@ -105,6 +106,7 @@ func resultText(r *fleet.ExecutionView, index int) string {
 	return windows.StepSummary(s)
 }
 
+// iterationsText counts the iterations of the loop at an index. StepView.Loop counts from 1.
 func iterationsText(r *fleet.ExecutionView, loop int) string {
 	for _, s := range slices.Backward(r.Steps) {
 		if s.Loop == loop+1 {

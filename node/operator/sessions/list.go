@@ -139,7 +139,7 @@ type Reader struct {
 
 // commands reads the newest sessions that still have a command. user may be empty.
 func (r Reader) commands(ctx context.Context, of ssm.ListCommandsRequest, user string, limit int) ([]View, error) {
-	asked := of
+	asked := of // for a retry, without the filters and the page token that are added below
 	of.Filters = slices.Concat(run.Sessions.Filters, of.Filters)
 
 	count := 0
@@ -285,30 +285,10 @@ func (r Reader) List(ctx context.Context, q fleet.ListSessionSummariesRequest, f
 		return nil, err
 	}
 
-	var newest fleet.Instant
-	for i := range all {
-		all[i].addSummary(summaries[all[i].CommandId])
-		delete(summaries, all[i].CommandId)
-		newest = max(newest, all[i].Began)
+	all, err = r.joinSummaries(ctx, all, summaries)
+	if err != nil {
+		return nil, err
 	}
-
-	for id, m := range summaries {
-		s := viewOfSummary(m)
-		if !m.Emergency && m.Began >= newest && r.Now().Sub(time.Unix(0, m.Began.Nanos())) < 24*time.Hour {
-			// This recent summary has no command. The session probably started after the commands were
-			// listed, so look it up again before treating it as archived.
-			late, err := r.commands(ctx, ssm.ListCommandsRequest{CommandId: id}, "", 1)
-			if err != nil && fleet.KindOf(err) != fleet.NotFound {
-				return nil, err
-			}
-			if len(late) > 0 {
-				s = late[0]
-				s.addSummary(m)
-			}
-		}
-		all = append(all, s)
-	}
-
 	if len(all) == 0 {
 		return nil, noHost
 	}
@@ -316,22 +296,72 @@ func (r Reader) List(ctx context.Context, q fleet.ListSessionSummariesRequest, f
 	return all[:min(len(all), limit)], nil
 }
 
+// joinSummaries moves each session's summary from summaries into its view, and then appends a
+// view for each summary that is left.
+func (r Reader) joinSummaries(ctx context.Context, views []View, summaries map[string]fleet.SessionSummary) ([]View, error) {
+	var newest fleet.Instant
+	for i := range views {
+		view := &views[i]
+		view.addSummary(summaries[view.CommandId])
+		delete(summaries, view.CommandId)
+		newest = max(newest, view.Began)
+	}
+
+	for id, summary := range summaries {
+		view := viewOfSummary(summary)
+		began := time.Unix(0, summary.Began.Nanos())
+		if !summary.Emergency && summary.Began >= newest && r.Now().Sub(began) < 24*time.Hour {
+			// This recent summary has no command. The session probably started after the commands were
+			// listed, so look it up again before treating it as archived.
+			late, err := r.commandWithID(ctx, id)
+			if err != nil && fleet.KindOf(err) != fleet.NotFound {
+				return nil, err
+			}
+			if late != nil {
+				view = *late
+				view.addSummary(summary)
+			}
+		}
+		views = append(views, view)
+	}
+	return views, nil
+}
+
+// commandWithID reads one session from its command. It returns nil if the command is not a session.
+func (r Reader) commandWithID(ctx context.Context, id string) (*View, error) {
+	views, err := r.commands(ctx, ssm.ListCommandsRequest{CommandId: id}, "", 1)
+	if err != nil {
+		return nil, err
+	}
+	if len(views) == 0 {
+		return nil, nil
+	}
+	return &views[0], nil
+}
+
 // FindID resolves a session ID, a prefix of one, or "last".
 func (r Reader) FindID(ctx context.Context, text string) (fleet.CommandID, error) {
 	id, noCommand := run.Find(ctx, r.API, text, run.Sessions)
+	if noCommand == nil {
+		return id, nil
+	}
 	if fleet.KindOf(noCommand) != fleet.NotFound || !run.IDPrefix.MatchString(text) {
-		return id, noCommand
+		return "", noCommand
 	}
 
+	// An archived or emergency session has only a summary. Two are enough to detect an ambiguous prefix.
 	found, err := r.summaries(ctx, fleet.ListSessionSummariesRequest{Prefix: text}, 2)
+	if err != nil {
+		return "", err
+	}
 	if len(found) > 1 {
 		return "", fleet.Errorf(fleet.Conflict, "several sessions have an ID that starts with %s", text).
 			WithHint("list the full IDs: fleet session ls -o name")
 	}
-	for _, m := range found {
-		return m.CommandId, nil
+	for _, only := range found {
+		return only.CommandId, nil
 	}
-	return "", cmp.Or(err, noCommand)
+	return "", noCommand
 }
 
 // Find reads the session that text names, as for FindID. Without details, it
@@ -343,19 +373,20 @@ func (r Reader) Find(ctx context.Context, text string, details bool) (*View, err
 	}
 
 	q := fleet.ListSessionSummariesRequest{Prefix: string(id)}
-	all, err := r.commands(ctx, ssm.ListCommandsRequest{CommandId: string(id)}, "", 1)
+	view, err := r.commandWithID(ctx, string(id))
 	switch {
 	case fleet.KindOf(err) == fleet.NotFound:
 		// An archived or emergency session has only a summary.
 	case err != nil:
 		return nil, err
-	case len(all) == 0:
+	case view == nil:
 		return nil, fleet.Errorf(fleet.NotFound, "%s is not a session", id).
 			WithHint("list sessions with: fleet session ls; for a command, use: fleet command show %s", id)
 	case !details:
-		return &all[0], nil
+		return view, nil
 	default:
-		q.Since, q.Until = all[0].Began-1, all[0].Began+1
+		// Search only the summaries from around the start of the session.
+		q.Since, q.Until = view.Began-1, view.Began+1
 	}
 
 	summaries, err := r.summaries(ctx, q, 2) // with a limit of 1, the search would stop at the first version of the summary
@@ -364,9 +395,9 @@ func (r Reader) Find(ctx context.Context, text string, details bool) (*View, err
 	}
 	m, ok := summaries[string(id)]
 	switch {
-	case len(all) > 0:
-		all[0].addSummary(m)
-		return &all[0], nil
+	case view != nil:
+		view.addSummary(m)
+		return view, nil
 	case ok:
 		return new(viewOfSummary(m)), nil
 	}
@@ -418,13 +449,15 @@ func (r Reader) Describe(ctx context.Context, text string) (*View, error) {
 			InstanceId: fleet.NodeID(s.InstanceId),
 			Stream:     "stdout",
 		})
-		if err == nil {
-			b, readErr := io.ReadAll(out)
-			if err := errors.Join(readErr, out.Close()); err != nil {
-				return nil, err
-			}
-			s.Did = events(string(b))
+		if err != nil {
+			return s, nil //nolint:nilerr // fall back to that start
 		}
+
+		b, readErr := io.ReadAll(out)
+		if err := errors.Join(readErr, out.Close()); err != nil {
+			return nil, err
+		}
+		s.Did = events(string(b))
 	}
 	return s, nil
 }

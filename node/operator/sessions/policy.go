@@ -43,6 +43,7 @@ func PolicyOf(ctx context.Context, api *client.Client, id fleet.NodeID) *Policy 
 	return &Policy{Recording: on(0), RecordingRequired: on(1), RemoteForwarding: on(2), AgentForwarding: on(3)}
 }
 
+// String describes the policy in one line. A nil policy is unknown.
 func (p *Policy) String() string {
 	if p == nil {
 		return "unknown"

@@ -109,16 +109,16 @@ func Open(ctx context.Context, api *client.Client, host string, o Options) (*Ses
 	case fleet.KindOf(err) == fleet.Denied:
 		// Prefer the error from a local check of the roles. It gives the same reason as the voters,
 		// and also lists the accounts that are allowed.
-		err = cmp.Or(access.Check(need, node), err)
+		return nil, cmp.Or(access.Check(need, node), err)
 	case err != nil && strings.Contains(err.Error(), policy.TunnelsParameter):
-		err = fleet.Errorf(fleet.Unavailable, "your roles allow only tunnels on %s, and its agent is too old to enforce that", node.Name).
+		return nil, fleet.Errorf(fleet.Unavailable, "your roles allow only tunnels on %s, and its agent is too old to enforce that", node.Name).
 			WithHint("upgrade it: fleet upgrade --help")
+	case err != nil:
+		return nil, err
 	}
 
-	if err == nil {
-		o.early.remember(node)
-	}
-	return s, err
+	o.early.remember(node)
+	return s, nil
 }
 
 // findHost resolves the host of Open. For qualified, see Options.
@@ -209,7 +209,7 @@ func (o *Options) request(ctx context.Context, api *client.Client, node *fleet.N
 
 // open requests a session on a host and connects to it. The quorum checks that the host's name
 // matches its ID. With tunnels, the session can only forward connections to those.
-func (o *Options) open(ctx context.Context, api *client.Client, node *fleet.NodeView, tunnels []string) (_ *Session, err error) {
+func (o *Options) open(ctx context.Context, api *client.Client, node *fleet.NodeView, tunnels []string) (*Session, error) {
 	req, handshake, err := o.request(ctx, api, node, tunnels)
 	if err != nil {
 		return nil, err
@@ -217,20 +217,39 @@ func (o *Options) open(ctx context.Context, api *client.Client, node *fleet.Node
 	user := cmp.Or(o.User, "root")
 
 	ctx, cancel := context.WithCancelCause(ctx)
-	var watching, dialling sync.WaitGroup
+	var watching sync.WaitGroup
 	defer watching.Wait()
 	defer cancel(nil)
 	watching.Go(func() { o.watchHost(ctx, api, node, cancel) })
 
-	// Connect while the quorum commits the command, so that the two delays overlap.
-	var conn *transport.Conn
-	defer func() {
-		if err != nil && conn != nil {
-			_ = conn.Close() // already returning an error
-		}
-	}()
-	var dialErr error
-	dialling.Go(func() {
+	id, conn, err := o.sendAndConnect(ctx, cancel, api, node, req, handshake)
+	if err != nil {
+		return nil, err
+	}
+
+	welcome, err := enter(ctx, api, id, handshake, conn)
+	if err != nil {
+		_ = conn.Close() // already returning an error
+		return nil, err
+	}
+	hostKey, err := ssh.ParsePublicKey(welcome.HostKey)
+	if err != nil {
+		_ = conn.Close() // already returning an error
+		return nil, fmt.Errorf("invalid SSH host key: %w", err)
+	}
+	return &Session{ID: id, Host: node.Name, User: user, Conn: conn, HostKey: hostKey, framed: welcome.Framed && o.OneProgram}, nil
+}
+
+// sendAndConnect connects to the host while the quorum commits the session's command, so that the
+// two delays overlap. If the command fails, it cancels ctx to stop connecting.
+func (o *Options) sendAndConnect(ctx context.Context, cancel context.CancelCauseFunc, api *client.Client, node *fleet.NodeView,
+	req *ssm.SendCommandRequest, handshake *sessionwire.Handshake) (fleet.CommandID, *transport.Conn, error) {
+	var (
+		dialing sync.WaitGroup
+		conn    *transport.Conn
+		dialErr error
+	)
+	dialing.Go(func() {
 		conn, dialErr = o.Connect(ctx, api, node)
 		if dialErr == nil {
 			dialErr = handshake.SendHello(conn)
@@ -238,38 +257,29 @@ func (o *Options) open(ctx context.Context, api *client.Client, node *fleet.Node
 	})
 
 	var sent ssm.SendCommandResult
-	err = ops.SendCommand.Call(ctx, api, *req, &sent)
-	if err != nil {
-		cancel(sessionDenied(err, api.Operator(), user))
+	sendErr := ops.SendCommand.Call(ctx, api, *req, &sent)
+	if sendErr != nil {
+		cancel(sessionDenied(sendErr, api.Operator(), cmp.Or(o.User, "root")))
 	}
 
-	dialling.Wait()
-	if err == nil { // otherwise dialErr only reflects the cancellation
-		err = dialErr
-	}
-	if err != nil && ctx.Err() != nil {
-		err = context.Cause(ctx)
-	}
-	if err != nil {
-		return nil, err
+	dialing.Wait()
+	if sendErr == nil && dialErr == nil {
+		return fleet.CommandID(sent.Command.CommandId), conn, nil
 	}
 
-	id := fleet.CommandID(sent.Command.CommandId)
-	welcome, err := enter(ctx, api, id, handshake, conn)
-	if err != nil {
-		return nil, err
+	// If ctx was canceled, above or by watchHost, dialErr only reflects that cancellation.
+	failure := cmp.Or(context.Cause(ctx), dialErr)
+	if conn != nil {
+		_ = conn.Close() // already returning an error
 	}
-	hostKey, err := ssh.ParsePublicKey(welcome.HostKey)
-	if err != nil {
-		return nil, fmt.Errorf("invalid SSH host key: %w", err)
-	}
-	return &Session{ID: id, Host: node.Name, User: user, Conn: conn, HostKey: hostKey, framed: welcome.Framed && o.OneProgram}, nil
+	return "", nil, failure
 }
 
 // watchHost runs while a session is starting. It calls o.Waiting if the start is slow, and
 // cancels the attempt if the fleet reports the host as offline.
 func (o *Options) watchHost(ctx context.Context, api *client.Client, node *fleet.NodeView, end context.CancelCauseFunc) {
-	for n := 1; sleep.For(ctx, statusInterval); n++ {
+	const slowAfterChecks = 2
+	for checks := 1; sleep.For(ctx, statusInterval); checks++ {
 		offline, err := targets.Offline(ctx, api, map[fleet.NodeID]string{node.InstanceId: node.Name}, true)
 		if ctx.Err() != nil {
 			return
@@ -283,7 +293,7 @@ func (o *Options) watchHost(ctx context.Context, api *client.Client, node *fleet
 			return
 		}
 
-		if n == 2 && o.Waiting != nil {
+		if checks == slowAfterChecks && o.Waiting != nil {
 			o.Waiting(node.Name, sessionDelivery)
 		}
 	}
@@ -357,14 +367,15 @@ func dialAnyRoute[T any](ctx context.Context, routes int, dial func(ctx context.
 
 // enter waits for the host's welcome message. If that is delayed, it watches the session's
 // command to find out whether it failed.
-func enter(ctx context.Context, api *client.Client, id fleet.CommandID, v *sessionwire.Handshake,
+func enter(ctx context.Context, api *client.Client, id fleet.CommandID, handshake *sessionwire.Handshake,
 	conn *transport.Conn) (*sessionwire.Welcome, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	var listening sync.WaitGroup
 	defer listening.Wait()
 	defer cancel(nil)
 
-	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) }) // unblocks AwaitWelcome
+	// AwaitWelcome takes no context. A deadline in the past interrupts it.
+	stop := context.AfterFunc(ctx, func() { _ = conn.SetDeadline(time.Unix(1, 0)) })
 	listening.Go(func() {
 		if !sleep.For(ctx, statusInterval) {
 			return
@@ -378,9 +389,10 @@ func enter(ctx context.Context, api *client.Client, id fleet.CommandID, v *sessi
 		cancel(err)
 	})
 
-	w, err := v.AwaitWelcome(conn)
-	if !stop() && context.Cause(ctx) != nil {
+	welcome, err := handshake.AwaitWelcome(conn)
+	interrupted := !stop()
+	if interrupted && context.Cause(ctx) != nil {
 		return nil, context.Cause(ctx)
 	}
-	return w, err
+	return welcome, err
 }

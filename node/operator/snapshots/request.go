@@ -84,14 +84,27 @@ func stdout(ctx context.Context, api *client.Client, id fleet.CommandID, i *flee
 	return &b, err
 }
 
+// addDefinitions adds the fleet's signers, baselines and stored files to the request. It warns
+// about the definitions that had to be omitted.
 func (c *Collected) addDefinitions(ctx context.Context, api *client.Client) error {
 	ctx, omissions := operator.WithOmissions(ctx)
-	defer func() {
-		for _, w := range omissions.Warnings() {
-			c.Warnings = append(c.Warnings, w.Message+"; "+w.Remedy)
-		}
-	}()
+	if err := c.addSigners(ctx, api); err != nil {
+		return err
+	}
+	if err := c.addBaselines(ctx, api); err != nil {
+		return err
+	}
+	if err := c.addStoredFiles(ctx, api); err != nil {
+		return err
+	}
 
+	for _, w := range omissions.Warnings() {
+		c.Warnings = append(c.Warnings, w.Message+"; "+w.Remedy)
+	}
+	return nil
+}
+
+func (c *Collected) addSigners(ctx context.Context, api *client.Client) error {
 	signers, err := Stored(ctx, api, fleet.BundleSignerType)
 	if err != nil {
 		return err
@@ -101,7 +114,10 @@ func (c *Collected) addDefinitions(ctx context.Context, api *client.Client) erro
 			c.Signers = append(c.Signers, s.Key)
 		}
 	}
+	return nil
+}
 
+func (c *Collected) addBaselines(ctx context.Context, api *client.Client) error {
 	baselines, err := Stored(ctx, api, "Baseline")
 	if err != nil {
 		return err
@@ -113,8 +129,16 @@ func (c *Collected) addDefinitions(ctx context.Context, api *client.Client) erro
 			c.Baselines = append(c.Baselines, b.JSON())
 		}
 	}
+	return nil
+}
 
+// addStoredFiles lists the files of complete snapshots, which need not be downloaded again.
+func (c *Collected) addStoredFiles(ctx context.Context, api *client.Client) error {
 	all, _, err := WithCopies(ctx, api)
+	if err != nil {
+		return err
+	}
+
 	var complete []*View
 	for _, v := range all {
 		if len(v.Complete()) == 0 {
@@ -124,7 +148,7 @@ func (c *Collected) addDefinitions(ctx context.Context, api *client.Client) erro
 		complete = append(complete, v)
 	}
 	c.Have, _, c.Warnings = heldBy(ctx, api, complete, c.Warnings)
-	return err
+	return nil
 }
 
 // Create has a peer download what a request needs, and stores that as the snapshot.

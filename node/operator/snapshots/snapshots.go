@@ -89,18 +89,24 @@ func List(ctx context.Context, api *client.Client) ([]*View, error) {
 // voters and of more hosts.
 func WithCopies(ctx context.Context, api *client.Client, more ...fleet.NodeID) ([]*View, []fleet.StoreView, error) {
 	all, err := List(ctx, api)
-	var found fleet.DescribeStoresResult
-	if err == nil {
-		err = ops.DescribeStores.Call(ctx, api, fleet.DescribeStoresRequest{Type: fleet.SnapshotType, Hosts: more}, &found)
+	if err != nil {
+		return nil, nil, err
 	}
+
+	// If this call fails, the snapshots are still returned, together with its error.
+	var found fleet.DescribeStoresResult
+	err = ops.DescribeStores.Call(ctx, api, fleet.DescribeStoresRequest{Type: fleet.SnapshotType, Hosts: more}, &found)
 	slices.SortFunc(found.Stores, func(a, b fleet.StoreView) int { return nodeset.Compare(a.Name, b.Name) })
 
 	for _, v := range all {
 		for _, store := range found.Stores {
-			c := Copy{store.InstanceId, store.Name, store.Error}
-			switch missing, stores := store.Missing[v.Name]; {
-			case !stores:
+			missing, isStore := store.Missing[v.Name]
+			if !isStore {
 				continue
+			}
+
+			c := Copy{InstanceId: store.InstanceId, Name: store.Name, Problem: store.Error}
+			switch {
 			case missing == fleet.UnknownFiles:
 				c.Problem = cmp.Or(c.Problem, "not checked yet")
 			case missing > 0:
@@ -149,29 +155,66 @@ func Label(ctx context.Context, api *client.Client, name string, labels []string
 	if err != nil {
 		return nil, nil, err
 	}
-	to, err := Find(all, name)
+	target, err := Find(all, name)
 	if err != nil {
 		return nil, nil, err
 	}
 
-	var changed []string
-	var items []client.Change
-	for _, label := range slices.Compact(slices.Sorted(slices.Values(labels))) {
-		if err := snapshot.CheckName(label); err != nil {
-			return nil, nil, err
-		}
+	labels = slices.Compact(slices.Sorted(slices.Values(labels)))
+	if remove {
+		lines, err = removeLabels(ctx, api, all, target, labels)
+		return lines, nil, err
+	}
+	return moveLabels(ctx, api, all, target, labels, now)
+}
 
-		from, _ := Find(all, label) //nolint:errcheck // nil for a new label
+// labelHolder validates a label, and returns the snapshot that has it, or nil.
+func labelHolder(all []*View, label string) (*View, error) {
+	if err := snapshot.CheckName(label); err != nil {
+		return nil, err
+	}
+
+	holder, _ := Find(all, label) //nolint:errcheck // nil for a new label
+	if holder != nil && holder.Name == label {
+		return nil, fleet.Errorf(fleet.Invalid, "%s is a snapshot, so it cannot be a label", label).
+			WithHint("the order is: fleet snapshot label SNAPSHOT LABEL")
+	}
+	return holder, nil
+}
+
+func removeLabels(ctx context.Context, api *client.Client, all []*View, from *View, labels []string) (lines []string, err error) {
+	var existing []string
+	for _, label := range labels {
+		holder, err := labelHolder(all, label)
 		switch {
-		case from != nil && from.Name == label:
-			return nil, nil, fleet.Errorf(fleet.Invalid, "%s is a snapshot, so it cannot be a label", label).
-				WithHint("the order is: fleet snapshot label SNAPSHOT LABEL")
-		case remove && from != nil && from != to:
-			return nil, nil, fleet.Errorf(fleet.Conflict, "the label %s is on snapshot %s, not %s", label, from.Name, to.Name)
-		case remove && from == nil, !remove && from == to:
+		case err != nil:
+			return nil, err
+		case holder == nil:
 			continue // already as requested
-		case remove:
-			lines = append(lines, label+": removed from "+to.Name)
+		case holder != from:
+			return nil, fleet.Errorf(fleet.Conflict, "the label %s is on snapshot %s, not %s", label, holder.Name, from.Name)
+		}
+		existing = append(existing, label)
+		lines = append(lines, label+": removed from "+from.Name)
+	}
+	if len(existing) == 0 {
+		return nil, nil
+	}
+
+	_, err = definitions.Remove(ctx, api, fleet.SnapshotLabelType, existing)
+	return lines, err
+}
+
+func moveLabels(ctx context.Context, api *client.Client, all []*View, to *View, labels []string,
+	now time.Time) (lines, warnings []string, err error) {
+	var changes []client.Change
+	for _, label := range labels {
+		from, err := labelHolder(all, label)
+		switch {
+		case err != nil:
+			return nil, nil, err
+		case from == to:
+			continue // already as requested
 		case from == nil:
 			lines = append(lines, label+": "+to.Name)
 		default:
@@ -181,23 +224,20 @@ func Label(ctx context.Context, api *client.Client, name string, labels []string
 			}
 		}
 
-		changed = append(changed, label)
-		items = append(items, definitions.NewVersion(label, snapshot.Encode(&snapshot.Label{Snapshot: to.Name}), nil))
+		content := snapshot.Encode(&snapshot.Label{Snapshot: to.Name})
+		changes = append(changes, definitions.NewVersion(label, content, nil))
+	}
+	if len(changes) == 0 {
+		return nil, nil, nil
 	}
 
-	switch {
-	case len(changed) == 0:
-	case remove:
-		_, err = definitions.Remove(ctx, api, fleet.SnapshotLabelType, changed)
-	default:
-		if now.After(to.Expires()) {
-			warnings = append(warnings, fmt.Sprintf("snapshot %s is more than %d days old, so the hosts that use it are unknown",
-				to.Name, to.MaxAgeDays))
-		}
-		if len(to.Complete()) == 0 {
-			warnings = append(warnings, "no host is known to have a complete copy; see: fleet snapshot show "+to.Name)
-		}
-		_, err = definitions.Put(ctx, api, fleet.SnapshotLabelType, items, nil)
+	if now.After(to.Expires()) {
+		warnings = append(warnings, fmt.Sprintf("snapshot %s is more than %d days old, so the hosts that use it are unknown",
+			to.Name, to.MaxAgeDays))
 	}
+	if len(to.Complete()) == 0 {
+		warnings = append(warnings, "no host is known to have a complete copy; see: fleet snapshot show "+to.Name)
+	}
+	_, err = definitions.Put(ctx, api, fleet.SnapshotLabelType, changes, nil)
 	return lines, warnings, err
 }

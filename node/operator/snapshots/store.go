@@ -33,6 +33,9 @@ type Options struct {
 const Voters = "voters"
 
 // Storing stores one snapshot: on its hosts first, and then in the log.
+//
+// Options and View both have Stores and MaxAgeDays. Options holds what the user asked for, and
+// View what is written.
 type Storing struct {
 	Options
 	View           // the caller sets Manifest, Created, Size, Skip and Origin of a new snapshot
@@ -51,7 +54,7 @@ type Storing struct {
 func Begin(ctx context.Context, api *client.Client, name string, o Options) (*Storing, error) {
 	s := &Storing{Options: o, api: api}
 	named, err := s.namedStores(ctx)
-	if err := cmp.Or(snapshot.CheckName(name), err); err != nil {
+	if err := cmp.Or(snapshot.CheckName(name), err); err != nil { // an invalid name is reported first
 		return nil, err
 	}
 	all, states, err := WithCopies(ctx, api, named...)
@@ -84,12 +87,13 @@ func Begin(ctx context.Context, api *client.Client, name string, o Options) (*St
 		s.View.Stores = named
 	}
 
-	permissionErr := s.mayDefine(ctx)
+	permissionErr := s.loadPermissions(ctx)
 	storesErr := s.chooseStores(states)
 	return s, cmp.Or(permissionErr, storesErr)
 }
 
-func (s *Storing) mayDefine(ctx context.Context) (err error) {
+// loadPermissions sets s.may, and fails unless the caller may define snapshots.
+func (s *Storing) loadPermissions(ctx context.Context) (err error) {
 	s.may, err = stores.Permissions(ctx, s.api)
 	if err != nil {
 		return err
@@ -100,6 +104,7 @@ func (s *Storing) mayDefine(ctx context.Context) (err error) {
 // MayUpload fails if the caller cannot store files on any host.
 func (s *Storing) MayUpload() error { return stores.MayUpload(s.may) }
 
+// namedStores resolves Options.Stores to sorted IDs. It returns nil for the voters.
 func (s *Storing) namedStores(ctx context.Context) ([]fleet.NodeID, error) {
 	if len(s.Options.Stores) == 0 || slices.Equal(s.Options.Stores, []string{Voters}) {
 		return nil, nil
@@ -127,6 +132,8 @@ func (s *Storing) namedStores(ctx context.Context) ([]fleet.NodeID, error) {
 	return ids, nil
 }
 
+// chooseStores sets s.stores to the snapshot's store hosts that respond. If some do not, at
+// least two must.
 func (s *Storing) chooseStores(states []fleet.StoreView) error {
 	var absent []string
 	for _, store := range states {
@@ -134,11 +141,13 @@ func (s *Storing) chooseStores(states []fleet.StoreView) error {
 		if len(s.View.Stores) > 0 {
 			selected = slices.Contains(s.View.Stores, store.InstanceId)
 		}
-		switch {
-		case !selected:
-		case store.Error != "":
+		if !selected {
+			continue
+		}
+
+		if store.Error != "" {
 			absent = append(absent, store.Name+": "+store.Error)
-		default:
+		} else {
 			s.stores = append(s.stores, store)
 		}
 	}
@@ -176,7 +185,8 @@ func (s *Storing) Describe(manifest string, size int64, created time.Time, skip 
 	return err
 }
 
-// Held returns the files of the earlier snapshots.
+// Held returns the files of the earlier snapshots. It keeps their manifests for CheckSpace, and
+// adds a note for each one that it cannot read.
 func (s *Storing) Held(ctx context.Context) (held []exportspec.Held) {
 	held, s.manifests, s.Notes = heldBy(ctx, s.api, s.Earlier, s.Notes)
 	return held
@@ -215,7 +225,8 @@ func (s *Storing) CheckSpace(m *fileset.Manifest) error {
 	for _, store := range s.stores {
 		has := map[fileset.File]bool{}
 		for v, earlier := range s.manifests {
-			if _, stores := store.Missing[v.Name]; stores {
+			// Missing has an entry, possibly zero, for each snapshot that the host stores.
+			if _, isStore := store.Missing[v.Name]; isStore {
 				for _, e := range earlier.Files {
 					has[e.File] = true
 				}
@@ -276,8 +287,12 @@ func (s *Storing) define(ctx context.Context) (changed bool, _ error) {
 	if err := definitions.Check(fleet.SnapshotType, s.Name, content, nil); err != nil {
 		return false, err
 	}
-	done, err := definitions.Put(ctx, s.api, fleet.SnapshotType, []client.Change{definitions.NewVersion(s.Name, content, nil)}, nil)
-	return err == nil && !done[0].Unchanged, err
+	version := definitions.NewVersion(s.Name, content, nil)
+	done, err := definitions.Put(ctx, s.api, fleet.SnapshotType, []client.Change{version}, nil)
+	if err != nil {
+		return false, err
+	}
+	return !done[0].Unchanged, nil
 }
 
 // Set changes the stores or the age limit of a snapshot. New stores get their copy first.

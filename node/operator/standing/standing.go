@@ -32,24 +32,33 @@ func Remarks(ctx context.Context, api *client.Client, typ, name string) (warning
 	}
 
 	for _, c := range all {
-		named := slices.ContainsFunc(c.Warnings, func(w fleet.Warning) bool {
-			return w.Code == warning.HostsDropped.Code || w.Code == warning.HostsLeftOut.Code || w.Code == warning.SecretNotGranted.Code
-		})
-		if c.Stopped == "" || c.InStep { // a listing does not examine steps
+		// A listing already reports work that has stopped, unless the cause is in a step.
+		if c.Stopped == "" || c.InStep {
 			for _, w := range c.Warnings {
 				if name == "" || w.Code != warning.NoHosts.Code {
 					warnings = append(warnings, w)
 				}
 			}
 		}
+		warnings = append(warnings, leftOutWarnings(c)...)
+	}
+	return warnings
+}
 
-		unreported := c.Stopped == "" && !named
-		if unreported || c.Type == "grant" {
-			for _, g := range c.LeftOut {
-				message := fmt.Sprintf("%s %s leaves out %s: %s", c.Type, c.Name, g.Hosts, g.Reason)
-				warnings = append(warnings, fleet.Warning{Message: message})
-			}
-		}
+// leftOutWarnings describes the hosts that work leaves out. Except for a grant, it returns nothing
+// if the work has stopped altogether, or if its own warnings already name those hosts.
+func leftOutWarnings(c fleet.Coverage) (warnings []fleet.Warning) {
+	namesHosts := func(w fleet.Warning) bool {
+		return w.Code == warning.HostsDropped.Code || w.Code == warning.HostsLeftOut.Code || w.Code == warning.SecretNotGranted.Code
+	}
+	reported := c.Stopped != "" || slices.ContainsFunc(c.Warnings, namesHosts)
+	if reported && c.Type != "grant" {
+		return nil
+	}
+
+	for _, group := range c.LeftOut {
+		message := fmt.Sprintf("%s %s leaves out %s: %s", c.Type, c.Name, group.Hosts, group.Reason)
+		warnings = append(warnings, fleet.Warning{Message: message})
 	}
 	return warnings
 }
@@ -130,7 +139,7 @@ func IndirectEffects(ctx context.Context, api *client.Client, names []fleet.Oper
 
 	result, err := Preview(ctx, api, changes, false)
 	if fleet.UnknownOperation.In(err) {
-		err = nil
+		err = nil // older voters have no preview
 	}
 
 	return slices.DeleteFunc(result.Consequences, func(c fleet.Consequence) bool {

@@ -139,7 +139,7 @@ type OnVoters struct {
 	voters []fleet.NodeView
 
 	versions map[string]uint32 // as of Begin
-	lost     map[string]bool
+	lost     map[string]bool   // see Lost
 }
 
 // Lost returns the definitions of a type of which no voter has confirmed a complete copy.
@@ -153,9 +153,11 @@ func lostOf(stores []fleet.StoreView) map[string]bool {
 	lost := map[string]bool{}
 	for _, v := range stores {
 		for name, missing := range v.Missing {
-			lostSoFar, seen := lost[name]
-			completeElsewhere := seen && !lostSoFar
-			lost[name] = missing != 0 && !completeElsewhere
+			if missing == 0 {
+				lost[name] = false // one complete copy is enough
+			} else if _, seen := lost[name]; !seen {
+				lost[name] = true
+			}
 		}
 	}
 	return lost
@@ -258,16 +260,21 @@ func (s *OnVoters) Put(ctx context.Context, items []Item) (changed []bool, _ err
 	if err := s.Store(ctx, manifests, paths); err != nil {
 		return nil, err
 	}
+	return s.define(ctx, changes)
+}
 
+// define writes definitions whose files are stored. Its results are those of Put.
+func (s *OnVoters) define(ctx context.Context, changes []client.Change) (changed []bool, _ error) {
 	for _, change := range changes {
-		now, err := definitions.Newest(ctx, s.api, s.typ, false, change.Name)
+		newest, err := definitions.Newest(ctx, s.api, s.typ, false, change.Name)
 		if err != nil {
 			return nil, err
 		}
-		v := now[change.Name]
+		v := newest[change.Name]
 		if !v.Removed && v.Version != s.versions[change.Name] {
 			return nil, fleet.Errorf(fleet.Conflict, "another command has replaced %s meanwhile", change.Name).WithHint("repeat this one")
 		}
+
 		done, err := definitions.Put(ctx, s.api, s.typ, []client.Change{change}, &v.Version)
 		if err != nil {
 			return nil, err

@@ -189,8 +189,11 @@ func (a *Access) require(ctx context.Context, api *client.Client, r policy.Reque
 func (s *Selection) Restrict(ctx context.Context, api *client.Client, r policy.Request) (err error) {
 	if s.access == nil {
 		s.access, err = AccessOf(ctx, api)
+		if err != nil {
+			return err
+		}
 		if s.access == nil {
-			return err // nil if roles do not limit the caller
+			return nil // roles do not limit the caller
 		}
 	}
 

@@ -105,7 +105,7 @@ func (d *Directory) Expand(option string, sets []string) ([]fleet.NodeView, erro
 			return nil, d.unknown(missing)
 		case len(ids) == 0:
 			// An empty set must not fall back to other selectors.
-			empty := fleet.Errorf(fleet.NotFound, "%s matches no hosts%s", text, d.within())
+			empty := fleet.Errorf(fleet.NotFound, "%s matches no hosts%s", text, d.rolesSuffix())
 			return nil, operator.InOption(option, empty.WithHint("list them with: fleet node ls"))
 		}
 
@@ -149,7 +149,7 @@ func (d *Directory) members(name string, within []string) ([]string, error) {
 			return nil, err
 		}
 		if len(missing) > 0 {
-			note := fmt.Sprintf("target %s names hosts that are not in the fleet%s: %s", name, d.within(), nodeset.Fold(missing))
+			note := fmt.Sprintf("target %s names hosts that are not in the fleet%s: %s", name, d.rolesSuffix(), nodeset.Fold(missing))
 			d.notes = append(d.notes, note)
 		}
 	}
@@ -160,63 +160,82 @@ func (d *Directory) members(name string, within []string) ([]string, error) {
 }
 
 // ids returns the node IDs in a node set, and all names in it that match no node, including
-// those in exclusions.
+// those in exclusions. within lists the saved targets that enclose the set.
 func (d *Directory) ids(text string, within []string) (ids, missing []string, err error) {
-	var ambiguous error
-	names, err := nodeset.Expand(text, max(maxNamed, d.limit), nodeset.Fleet{
-		Group: func(name string) ([]string, error) {
-			if name == everyNode {
-				return IDs(d.all), nil
-			}
-			return d.members(name, within)
-		},
-		Match: func(pattern string) (ids []string) {
-			for _, n := range d.all {
-				if ok, err := path.Match(strings.ToLower(pattern), strings.ToLower(n.Name)); ok && err == nil {
-					ids = append(ids, string(n.InstanceId))
-				}
-			}
-			return ids
-		},
-		Name: func(word string) string {
-			switch found := d.named(word); len(found) {
-			case 0:
-				missing = append(missing, word)
-				return word
-			case 1:
-				// Mark only hosts that the user named. Group members also reach this point, as IDs that do not
-				// appear in text.
-				id := found[0].InstanceId
-				if d.access != nil && len(within) == 0 {
-					isGroupMember := word == string(id) && !strings.Contains(text, word)
-					if !isGroupMember {
-						d.explicit[id] = true
-					}
-				}
-				return string(id)
-			default:
-				if ambiguous == nil {
-					ambiguous = sameName(found, word)
-				}
-				return word
-			}
-		},
-	})
-	switch {
-	case err != nil:
+	e := &expansion{dir: d, text: text, within: within}
+	lookups := nodeset.Fleet{Group: e.group, Match: d.matching, Name: e.resolve}
+	words, err := nodeset.Expand(text, max(maxNamed, d.limit), lookups)
+	if err != nil {
 		return nil, nil, err
-	case ambiguous != nil:
-		return nil, nil, ambiguous
+	}
+	if e.ambiguous != nil {
+		return nil, nil, e.ambiguous
 	}
 
-	slices.Sort(missing)
-	missing = slices.Compact(missing)
-	for _, id := range names {
-		if _, is := slices.BinarySearch(missing, id); !is {
-			ids = append(ids, id)
+	// Each word is now an ID, or a name that matches no node.
+	slices.Sort(e.missing)
+	missing = slices.Compact(e.missing)
+	for _, word := range words {
+		if _, isMissing := slices.BinarySearch(missing, word); !isMissing {
+			ids = append(ids, word)
 		}
 	}
 	return ids, missing, nil
+}
+
+// matching returns the IDs of the nodes whose names match a glob pattern, ignoring case.
+func (d *Directory) matching(pattern string) (ids []string) {
+	for _, n := range d.all {
+		if ok, err := path.Match(strings.ToLower(pattern), strings.ToLower(n.Name)); ok && err == nil {
+			ids = append(ids, string(n.InstanceId))
+		}
+	}
+	return ids
+}
+
+// An expansion looks up the names in one node set, and collects those that it cannot resolve.
+type expansion struct {
+	dir    *Directory
+	text   string   // the node set
+	within []string // the saved targets that enclose it
+
+	missing   []string // names that match no node
+	ambiguous error    // for the first name that matches several
+}
+
+// group returns the node IDs of @name.
+func (e *expansion) group(name string) ([]string, error) {
+	if name == everyNode {
+		return IDs(e.dir.all), nil
+	}
+	return e.dir.members(name, e.within)
+}
+
+// resolve returns the ID of the one node that word names, or else word itself. It also fills
+// Directory.explicit.
+func (e *expansion) resolve(word string) string {
+	nodes := e.dir.named(word)
+	if len(nodes) == 0 {
+		e.missing = append(e.missing, word)
+		return word
+	}
+	if len(nodes) > 1 {
+		if e.ambiguous == nil {
+			e.ambiguous = sameName(nodes, word)
+		}
+		return word
+	}
+
+	// Mark only hosts that the user named. Group members also reach this point, as IDs that do not
+	// appear in the text.
+	id := nodes[0].InstanceId
+	if e.dir.access != nil && len(e.within) == 0 {
+		isGroupMember := word == string(id) && !strings.Contains(e.text, word)
+		if !isGroupMember {
+			e.dir.explicit[id] = true
+		}
+	}
+	return string(id)
 }
 
 func sameName(nodes []*fleet.NodeView, name string) error {
@@ -225,8 +244,8 @@ func sameName(nodes []*fleet.NodeView, name string) error {
 	return err
 }
 
-// within returns a suffix for "not found" messages if the caller's roles may hide hosts.
-func (d *Directory) within() string {
+// rolesSuffix returns a suffix for "not found" messages if the caller's roles may hide hosts.
+func (d *Directory) rolesSuffix() string {
 	if !d.access.HidesHosts() {
 		return ""
 	}
@@ -242,7 +261,7 @@ func (d *Directory) unknown(missing []string) error {
 
 	if len(missing) > 1 {
 		if d.access.HidesHosts() {
-			return fleet.Errorf(fleet.Denied, "hosts %s are not%s", nodeset.Fold(missing), d.within()).WithHint(hint)
+			return fleet.Errorf(fleet.Denied, "hosts %s are not%s", nodeset.Fold(missing), d.rolesSuffix()).WithHint(hint)
 		}
 		return fleet.Errorf(fleet.NotFound, "hosts not found: %s", nodeset.Fold(missing)).WithHint(hint)
 	}
@@ -250,7 +269,7 @@ func (d *Directory) unknown(missing []string) error {
 	known := operator.Map(d.all, func(n fleet.NodeView) string { return n.Name })
 	e := fleet.Errorf(fleet.NotFound, "host %q not found", missing[0])
 	if d.access.HidesHosts() {
-		e = fleet.Errorf(fleet.Denied, "host %q is not%s", missing[0], d.within())
+		e = fleet.Errorf(fleet.Denied, "host %q is not%s", missing[0], d.rolesSuffix())
 	}
 
 	if missing[0] == "all" {

@@ -49,47 +49,82 @@ func CheckLabels(ctx context.Context, api *client.Client, with, without []fleet.
 }
 
 func (known labelValues) check(with, without []fleet.LabelFilter) (notes []string, _ error) {
-	for n, f := range slices.Concat(with, without) {
-		negated := n >= len(with)
-		op := "="
-		if negated {
-			op = "!="
-		}
-		typed := f.Key + op + strings.Join(f.Values, ",")
+	var filters []typedFilter
+	for _, f := range with {
+		filters = append(filters, typedFilter{LabelFilter: f})
+	}
+	for _, f := range without {
+		filters = append(filters, typedFilter{LabelFilter: f, negated: true})
+	}
 
-		for i, value := range f.Values {
-			if known[f.Key][value] {
-				continue
+	for _, f := range filters {
+		for i := range f.Values {
+			note, err := known.checkValue(f, i, without)
+			if err != nil {
+				return nil, err
 			}
-
-			key, near := known.nearest(f.Key, value)
-			misspelled := near != "" && sameWord(near, value)
-			afterComma := i > 0
-			switch {
-			case misspelled && listed(slices.Concat(without, []fleet.LabelFilter{f}), key, near):
-				// The filter deliberately lists several spellings.
-			case afterComma && known.isSelector(f.Key, value):
-				return nil, operator.Usagef("label %s: a comma separates alternative values of %s, and no host has the value %q", typed, f.Key, value).
-					WithHint("to require several labels, repeat the flag: --label %s", SplitLabels(typed))
-			case negated && strings.Contains(value, " ") && known.isSelector(f.Key, value):
-				return nil, operator.Usagef("label %s: no host has the value %q, so it excludes nothing", typed, value).
-					WithHint("to require several labels, repeat --label for each")
-			case negated && fleet.CheckLabel(f.Key, value) != nil, afterComma && strings.HasPrefix(value, "!"):
-				return nil, operator.Usagef("label %s: no host can have the value %q, so it excludes nothing", typed, value).
-					WithHint("values are not patterns; list them as in --label KEY!=A,B")
-			case negated && misspelled && sameWord(key, f.Key):
-				return nil, operator.Usagef("label %s: no host has %s=%s, so it excludes nothing", typed, f.Key, value).
-					WithHint("did you mean %s!=%s?", key, near)
-			case near != "":
-				notes = append(notes, fmt.Sprintf("no host has %s=%s; did you mean %s?", f.Key, value, key+op+near))
-			case negated:
-				notes = append(notes, fmt.Sprintf("%s!=%s excludes nothing: no host has that label; list the labels with: fleet node ls", f.Key, value))
-			case afterComma && known[value] != nil:
-				notes = append(notes, fmt.Sprintf("label %s: %q is read as a value of %s, which no host has", typed, value, f.Key))
+			if note != "" {
+				notes = append(notes, note)
 			}
 		}
 	}
 	return notes, nil
+}
+
+// typedFilter is one label selector: KEY=A,B or, if it is negated, KEY!=A,B.
+type typedFilter struct {
+	fleet.LabelFilter
+	negated bool
+}
+
+// checkValue returns an error if the value of f at an index is evidently a mistake, and a note
+// if it may be one. without has all negated filters.
+func (known labelValues) checkValue(f typedFilter, index int, without []fleet.LabelFilter) (note string, _ error) {
+	value := f.Values[index]
+	if known[f.Key][value] {
+		return "", nil
+	}
+
+	nearKey, nearValue := known.nearest(f.Key, value)
+	misspelled := nearValue != "" && sameWord(nearValue, value)
+	if misspelled && listed(slices.Concat(without, []fleet.LabelFilter{f.LabelFilter}), nearKey, nearValue) {
+		return "", nil // the filters deliberately list several spellings
+	}
+
+	op := "="
+	if f.negated {
+		op = "!="
+	}
+	typed := f.Key + op + strings.Join(f.Values, ",")
+	afterComma := index > 0
+
+	// These mistakes would select more hosts than intended.
+	switch {
+	case afterComma && known.isSelector(f.Key, value): // role=web,env=prod
+		return "", operator.Usagef("label %s: a comma separates alternative values of %s, and no host has the value %q", typed, f.Key, value).
+			WithHint("to require several labels, repeat the flag: --label %s", SplitLabels(typed))
+	case f.negated && strings.Contains(value, " ") && known.isSelector(f.Key, value): // role!=db env=prod
+		return "", operator.Usagef("label %s: no host has the value %q, so it excludes nothing", typed, value).
+			WithHint("to require several labels, repeat --label for each")
+	case f.negated && fleet.CheckLabel(f.Key, value) != nil,
+		afterComma && strings.HasPrefix(value, "!"): // role=web,!db
+		return "", operator.Usagef("label %s: no host can have the value %q, so it excludes nothing", typed, value).
+			WithHint("values are not patterns; list them as in --label KEY!=A,B")
+	case f.negated && misspelled && sameWord(nearKey, f.Key): // env!=Prod, where hosts have env=prod
+		return "", operator.Usagef("label %s: no host has %s=%s, so it excludes nothing", typed, f.Key, value).
+			WithHint("did you mean %s!=%s?", nearKey, nearValue)
+	}
+
+	// Any other unknown value may be intended.
+	switch {
+	case nearValue != "":
+		return fmt.Sprintf("no host has %s=%s; did you mean %s?", f.Key, value, nearKey+op+nearValue), nil
+	case f.negated:
+		return fmt.Sprintf("%s!=%s excludes nothing: no host has that label; list the labels with: fleet node ls", f.Key, value), nil
+	case afterComma && known[value] != nil: // role=web,env, where env is a key
+		return fmt.Sprintf("label %s: %q is read as a value of %s, which no host has", typed, value, f.Key), nil
+	}
+	return "", nil
 }
 
 func listed(filters []fleet.LabelFilter, key, value string) bool {
@@ -182,7 +217,7 @@ func SuggestLabelAmong(nodes []fleet.NodeView, filters ...fleet.LabelFilter) str
 		}
 
 		switch key, value := known.nearest(f.Key, strings.Join(f.Values, ",")); {
-		case key == "":
+		case key == "": // no key is similar, so try the next filter
 		case len(f.Values) == 0:
 			return fmt.Sprintf("did you mean the label %s?", key)
 		case value != "":

@@ -104,8 +104,11 @@ func Resolve(ctx context.Context, api *client.Client, sel Selector) (*Selection,
 		s.suggestion = SuggestLabel(ctx, api, s.labels)
 	}
 
-	if err := s.Restrict(ctx, api, sel.For); err != nil || !s.named {
+	if err := s.Restrict(ctx, api, sel.For); err != nil {
 		return s, err
+	}
+	if !s.named {
+		return s, nil // only a list of IDs has a size limit
 	}
 	return s, s.checkSize()
 }
@@ -194,8 +197,11 @@ func (s *Selection) checkSize() error {
 // KeepOnline removes the offline hosts from the selection and returns them.
 func (s *Selection) KeepOnline(ctx context.Context, api *client.Client) ([]fleet.NodeView, error) {
 	offline, err := Offline(ctx, api, NamesByID(s.Nodes), false)
-	if err != nil || len(offline) == 0 {
+	if err != nil {
 		return nil, err
+	}
+	if len(offline) == 0 {
+		return nil, nil // Keep would needlessly turn a selection by label into a list of IDs
 	}
 
 	err = s.Keep(func(n fleet.NodeView) bool {

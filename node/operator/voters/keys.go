@@ -57,7 +57,7 @@ func issuersOf(trust *identity.Trust, names map[fleet.NodeID]string) []Issuer {
 // RotateIssuers gives every voter a new issuing key, if confirm returns nil, and
 // returns all issuing keys.
 func (r *Change) RotateIssuers(ctx context.Context, confirm func() error) ([]Issuer, error) {
-	candidates, err := r.candidates(ctx, r.voters(), true)
+	candidates, err := r.candidates(ctx, r.voters(), newIssuingKey)
 	if err != nil {
 		return nil, err
 	}

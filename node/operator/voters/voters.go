@@ -34,7 +34,7 @@ type Change struct {
 	Trust    *identity.Trust
 	Names    map[fleet.NodeID]string
 	eligible []fleet.NodeID
-	warned   []fleet.NodeID
+	warned   []fleet.NodeID // hosts whose warnings were reported
 	nodes    []fleet.NodeView
 }
 
@@ -84,7 +84,13 @@ func (r *Change) votes(id fleet.NodeID) bool {
 	return slices.Contains(r.voters(), id)
 }
 
-// candidates fetches the hosts' certificate requests.
+// Values of the argument newIssuer of candidates.
+const (
+	keepIssuingKey = false
+	newIssuingKey  = true
+)
+
+// candidates fetches the hosts' certificate requests, and reports each host's warnings once.
 func (r *Change) candidates(ctx context.Context, ids []fleet.NodeID, newIssuer bool) ([][]byte, error) {
 	var all [][]byte
 	for _, id := range ids {
@@ -123,9 +129,11 @@ func (r *Change) keys(asked []fleet.NodeID) voterplan.KeyOf {
 
 // PlanAdd plans to make hosts voters. The plan is nil if all of them vote already.
 func (r *Change) PlanAdd(ctx context.Context, names []string) (*voterplan.Plan, error) {
-	ids := slices.Clone(r.eligible) // hosts left eligible by an earlier call
+	// Hosts that an earlier call left eligible are part of the plan too. Ask each one separately,
+	// so that the error can name an unreachable one. Other errors recur when all are asked below.
+	ids := slices.Clone(r.eligible)
 	for _, id := range ids {
-		if _, err := r.candidates(ctx, []fleet.NodeID{id}, false); fleet.KindOf(err) == fleet.Unavailable {
+		if _, err := r.candidates(ctx, []fleet.NodeID{id}, keepIssuingKey); fleet.KindOf(err) == fleet.Unavailable {
 			name := cmp.Or(r.Names[id], string(id))
 			return nil, fleet.Errorf(fleet.Conflict, "%s is eligible and would also become a voter, but is unreachable", name).
 				WithHint("start its agent, or if the host is gone, remove it first: fleet quorum remove %s", name)
@@ -152,7 +160,7 @@ func (r *Change) PlanAdd(ctx context.Context, names []string) (*voterplan.Plan, 
 		return nil, nil
 	}
 
-	candidates, err := r.candidates(ctx, ids, false)
+	candidates, err := r.candidates(ctx, ids, keepIssuingKey)
 	if err != nil {
 		return nil, err
 	}
@@ -208,7 +216,7 @@ func (r *Change) PlanReplace(ctx context.Context, oldName, newName string, compr
 	}
 
 	ids := []fleet.NodeID{by.InstanceId}
-	candidates, err := r.candidates(ctx, ids, false)
+	candidates, err := r.candidates(ctx, ids, keepIssuingKey)
 	if err != nil {
 		return nil, err
 	}
@@ -276,7 +284,7 @@ func (r *Change) Renew(ctx context.Context, names []string) (*fleet.ChangeQuorum
 		ids = r.voters()
 	}
 
-	candidates, err := r.candidates(ctx, ids, false)
+	candidates, err := r.candidates(ctx, ids, keepIssuingKey)
 	if err != nil {
 		return nil, err
 	}

@@ -45,10 +45,7 @@ func (r *resolver) checkPatching(ctx context.Context, w *fleet.Window, t *fleet.
 	if err != nil {
 		return err
 	}
-	among := func(all ...fleet.WindowTarget) []fleet.NodeView {
-		return Matching(nodes, &fleet.Window{Targets: all, Tasks: []fleet.WindowTask{{}}})
-	}
-	hosts := among(window.TargetsOf(w, t)...)
+	hosts := selectedBy(nodes, window.TargetsOf(w, t)...)
 	for _, n := range hosts {
 		switch {
 		case n.Platform != "" && usesOtherHosts:
@@ -62,7 +59,7 @@ func (r *resolver) checkPatching(ctx context.Context, w *fleet.Window, t *fleet.
 
 	r.noteUnmatched(ctx, t, only)
 	if t.Via != nil && t.Patch == fleet.PatchInstall && len(hosts) > 1 {
-		if peers := among(*t.Via); len(peers) == 1 && targets.NamesByID(hosts)[peers[0].InstanceId] != "" {
+		if peers := selectedBy(nodes, *t.Via); len(peers) == 1 && targets.NamesByID(hosts)[peers[0].InstanceId] != "" {
 			r.notef("warning: task %s also patches its only peer, %s; hosts that need it during its reboot fail", t.Name, peers[0].Name)
 		}
 	}
@@ -70,7 +67,7 @@ func (r *resolver) checkPatching(ctx context.Context, w *fleet.Window, t *fleet.
 	if t.Like == nil {
 		return nil
 	}
-	references := among(*t.Like)
+	references := selectedBy(nodes, *t.Like)
 	if len(references) == 0 { // the voters reject a Like that matches no host
 		return nil
 	}
@@ -105,8 +102,10 @@ func (r *resolver) checkReferences(ctx context.Context, t *fleet.WindowTask, hos
 	return nil
 }
 
+// plainPackage matches a bare package name, without a wildcard, a version or an architecture.
 var plainPackage = lazyregexp.New(`^[a-z][a-z0-9+-]*$`)
 
+// noteUnmatched warns about the packages in a task's override list that no host has.
 func (r *resolver) noteUnmatched(ctx context.Context, t *fleet.WindowTask, only []string) {
 	for _, name := range only {
 		if !plainPackage.MatchString(name) || definition.NamesAdvisory(name) {

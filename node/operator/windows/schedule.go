@@ -104,11 +104,13 @@ func readTimetable(ctx context.Context, api *client.Client, name string) (*timet
 		}
 
 		s := scheduled{WindowView: states[i]}
-		if err := s.parse(v.Bytes(), v.Attributes, v.Modified.Nanos()); err == nil {
-			t.windows = append(t.windows, s)
-		} else if v.Name == name {
-			return nil, fleet.Errorf(fleet.Invalid, "cannot read window %s: %w", name, err).WithHint("upgrade the client")
+		if err := s.parse(v.Bytes(), v.Attributes, v.Modified.Nanos()); err != nil {
+			if v.Name == name {
+				return nil, fleet.Errorf(fleet.Invalid, "cannot read window %s: %w", name, err).WithHint("upgrade the client")
+			}
+			continue
 		}
+		t.windows = append(t.windows, s)
 	}
 
 	if name != "" && t.find(name) == nil {
@@ -233,7 +235,7 @@ func Describe(ctx context.Context, api *client.Client, name string, now time.Tim
 	if len(counted) == 1 {
 		d.Hosts = counted[0].Hosts
 	}
-	return d, d.check(ctx, api, t)
+	return d, d.addWarnings(ctx, api, t)
 }
 
 // DescribeDraft is Describe for the stored form of a window that is not stored yet.
@@ -258,11 +260,11 @@ func DescribeDraft(ctx context.Context, api *client.Client, name string, content
 	s.Schedule = s.content.Schedule
 
 	d := &Detail{WindowView: s.WindowView, Content: s.content, Upcoming: t.upcoming(&s, now, upcomingRuns)}
-	return d, d.check(ctx, api, t)
+	return d, d.addWarnings(ctx, api, t)
 }
 
-// check adds the warnings.
-func (d *Detail) check(ctx context.Context, api *client.Client, t *timetable) error {
+// addWarnings sets d.Warnings. It omits those about hosts if the caller may not list hosts.
+func (d *Detail) addWarnings(ctx context.Context, api *client.Client, t *timetable) error {
 	d.checkState()
 	d.Warnings = append(d.Warnings, bashism.Warnings("window "+d.Name, d.Content.Tasks)...)
 
@@ -346,7 +348,11 @@ func Matching(nodes []fleet.NodeView, w *fleet.Window) []fleet.NodeView {
 			all = append(all, window.TargetsOf(w, &w.Tasks[i])...)
 		}
 	}
+	return selectedBy(nodes, all...)
+}
 
+// selectedBy returns the hosts that any of the targets selects.
+func selectedBy(nodes []fleet.NodeView, all ...fleet.WindowTarget) []fleet.NodeView {
 	return slices.DeleteFunc(slices.Clone(nodes), func(n fleet.NodeView) bool {
 		return !slices.ContainsFunc(all, func(t fleet.WindowTarget) bool { return targetSelects(t, n) })
 	})
