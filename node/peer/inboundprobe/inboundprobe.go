@@ -95,8 +95,12 @@ func (p *Prober) due(id fleet.NodeID, interval time.Duration) bool {
 	if !reach.Reverse && !p.host.Live(p.host.Heard(id)) {
 		return false // the host appears to be offline
 	}
-	// Add per-host jitter, so that probes spread out over time.
-	wait := interval - interval/4*time.Duration(fleet.Sum([]byte(id))[0])/256
+
+	// Shorten the interval by up to a quarter, by a fraction that is fixed for each host, so that
+	// probes spread out over time.
+	hashByte := fleet.Sum([]byte(id))[0]
+	jitter := interval / 4 * time.Duration(hashByte) / 256
+	wait := interval - jitter
 	switch {
 	case reach.Dialled.IsZero():
 		return true
@@ -116,6 +120,7 @@ func (p *Prober) Of(id fleet.NodeID) presence.Reach {
 	case id == p.host.ID():
 		reach.Dial = presence.DialOK
 	case r.Dialled.IsZero() || r.Fails == 1:
+		reach.Dial = presence.NotDialled // a single failure is inconclusive
 	case r.Fails == 0:
 		reach.Dial = presence.DialOK
 	default:

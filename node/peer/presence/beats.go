@@ -126,54 +126,59 @@ func (b *Beats) round(ctx context.Context) bool {
 	defer cancel()
 
 	outcomes := make(chan outcome, 2*len(order)) // each voter can produce a timeout and then a late response
-	next := 0
-	start := func() {
-		voter := order[next]
-		next++
-		wg.Go(func() {
-			timeout := time.AfterFunc(answerTimeout, func() { outcomes <- unanswered })
-			good := b.ask(ctx, voter)
-			inTime := timeout.Stop()
-			switch {
-			case good && inTime:
-				outcomes <- answered
-			case good:
-				outcomes <- answeredLate
-			case inTime:
-				outcomes <- unanswered
-			}
-		})
+	untried := order
+	askNext := func() {
+		voter := untried[0]
+		untried = untried[1:]
+		wg.Go(func() { b.askAndReport(ctx, voter, outcomes) })
 	}
 
-	good, open := 0, 0
-	for next < wanted {
-		start()
-		open++
+	for range wanted {
+		askNext()
 	}
-	for open > 0 && good < wanted {
+
+	answers := 0
+	pending := wanted // heartbeats without an outcome
+	for pending > 0 && answers < wanted {
 		switch <-outcomes {
 		case answered:
-			good++
-			open--
+			answers++
+			pending--
 		case answeredLate:
-			good++
+			answers++ // it stopped being pending at its timeout
 		case unanswered:
-			open--
-			if next < len(order) {
-				start()
-				open++
+			pending--
+			if len(untried) > 0 {
+				askNext()
+				pending++
 			}
 		}
 	}
 
 	// If the voters' times do not agree yet, ask the remaining voters one at a time.
-	for !b.cfg.Clock.lasting() && next < len(order) {
-		start()
+	for !b.cfg.Clock.lasting() && len(untried) > 0 {
+		askNext()
 		if <-outcomes != unanswered {
-			good++
+			answers++
 		}
 	}
-	return good >= wanted && b.cfg.Clock.lasting()
+	return answers >= wanted && b.cfg.Clock.lasting()
+}
+
+// askAndReport sends one heartbeat, and reports its outcome within answerTimeout. If the voter
+// answers after that, it reports a second outcome, answeredLate.
+func (b *Beats) askAndReport(ctx context.Context, voter fleet.NodeID, outcomes chan<- outcome) {
+	timeout := time.AfterFunc(answerTimeout, func() { outcomes <- unanswered })
+	good := b.ask(ctx, voter)
+	inTime := timeout.Stop()
+	switch {
+	case good && inTime:
+		outcomes <- answered
+	case good:
+		outcomes <- answeredLate
+	case inTime:
+		outcomes <- unanswered
+	}
 }
 
 // ask sends one heartbeat and reports whether the voter answered it.
@@ -224,7 +229,7 @@ func (b *Beats) order() []fleet.NodeID {
 			return 0
 		}
 		sum := sha256.Sum256([]byte(string(b.cfg.Self) + "\x00" + string(v)))
-		return binary.BigEndian.Uint64(sum[:8]) | 1
+		return binary.BigEndian.Uint64(sum[:8]) | 1 // never 0, which is the leader's weight
 	}
 	return slices.SortedFunc(slices.Values(voters), func(x, y fleet.NodeID) int { return cmp.Compare(weight(x), weight(y)) })
 }

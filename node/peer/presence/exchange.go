@@ -101,14 +101,7 @@ func (m *Merger) Add(voter fleet.NodeID, table *rpc.PresenceResponse) {
 		m.hosts = make(map[fleet.NodeID]merged, size)
 	}
 
-	// Hosts share their Reach maps, so a map is never changed. It is copied once for each way in
-	// which this voter reaches those hosts.
-	type step struct {
-		from *map[fleet.NodeID]Reach
-		by   Reach
-	}
-	extended := map[step]*map[fleet.NodeID]Reach{}
-
+	reaches := reachExtender{voter: voter, copies: map[reachExtension]*map[fleet.NodeID]Reach{}}
 	for i := range groups {
 		row := &groups[i].Row
 		for j, id := range groups[i].IDs {
@@ -120,20 +113,38 @@ func (m *Merger) Add(voter fleet.NodeID, table *rpc.PresenceResponse) {
 				h.clones = &row.Clones
 			}
 
-			s := step{h.reach, Reach{row.Reverse, Dial(row.Dial)}}
-			h.reach = extended[s]
-			if h.reach == nil {
-				h.reach = &map[fleet.NodeID]Reach{voter: s.by}
-				extended[s] = h.reach
-				if s.from != nil {
-					maps.Copy(*h.reach, *s.from)
-				}
-			}
-
+			h.reach = reaches.extend(h.reach, Reach{Reverse: row.Reverse, Dial: Dial(row.Dial)})
 			h.starts = max(h.starts, row.Starts)
 			m.hosts[fleet.NodeID(id)] = h
 		}
 	}
+}
+
+// A reachExtender adds one voter to the Reach maps of hosts. Hosts share those maps, so a map is
+// never changed. It is copied once for each way in which the voter reaches its hosts.
+type reachExtender struct {
+	voter  fleet.NodeID
+	copies map[reachExtension]*map[fleet.NodeID]Reach
+}
+
+type reachExtension struct {
+	from  *map[fleet.NodeID]Reach // a pointer, because maps cannot be compared
+	added Reach
+}
+
+// extend returns a shared map with the entries of from, which may be nil, and one for the voter.
+func (e *reachExtender) extend(from *map[fleet.NodeID]Reach, added Reach) *map[fleet.NodeID]Reach {
+	key := reachExtension{from: from, added: added}
+	if shared := e.copies[key]; shared != nil {
+		return shared
+	}
+
+	extended := map[fleet.NodeID]Reach{e.voter: added}
+	if from != nil {
+		maps.Copy(extended, *from)
+	}
+	e.copies[key] = &extended
+	return &extended
 }
 
 // Result returns the state of each host. Hosts share slices and maps, which must not be changed.

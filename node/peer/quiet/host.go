@@ -23,6 +23,7 @@ type excuse struct {
 	until  time.Time
 }
 
+// reportOf returns a digest of a heartbeat, without the fields that change even if the host has no news.
 func reportOf(req *rpc.HeartbeatRequest) fleet.Digest {
 	same := *req
 	same.Nonce, same.ViewIndex = [16]byte{}, 0

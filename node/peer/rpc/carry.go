@@ -76,9 +76,9 @@ func (o *CarryOrder) Validate() error {
 		return err
 	}
 	err := checkSizes(
-		size{"ticket", len(o.Ticket), 8 << 10},
-		size{"document", len(o.Document), 64 << 10},
-		size{"parameters", len(o.Parameters), 192 << 10},
+		size{"ticket", len(o.Ticket), maxTicketBytes},
+		size{"document", len(o.Document), maxDocumentBytes},
+		size{"parameters", len(o.Parameters), maxParametersBytes},
 	)
 	if err != nil {
 		return err
@@ -90,7 +90,7 @@ func (o *CarryOrder) Validate() error {
 		if err := checkNode(item.Node); err != nil {
 			return err
 		}
-		if err := checkSizes(size{"path", len(item.Path), 32}); err != nil {
+		if err := checkSizes(size{"path", len(item.Path), maxPathHashes}); err != nil {
 			return err
 		}
 

@@ -50,6 +50,7 @@ func Agent(id fleet.NodeID) Target { return Target{Node: id, Role: fleet.RoleAge
 // QuorumHost returns the Target for a host's quorum identity.
 func QuorumHost(id fleet.NodeID) Target { return Target{Node: id, Role: fleet.RoleQuorum} }
 
+// String returns the role and the node ID, for messages.
 func (t Target) String() string { return t.Role.String() + " " + t.Node.String() }
 
 // Client calls peers. It keeps connections warm, one per target, and closes
@@ -356,7 +357,8 @@ func roundTrip(ctx context.Context, pc *peerConn, m Method, length int64, conten
 	return resp, nil
 }
 
-// readError decodes an error response. A malformed one is treated as no response.
+// readError decodes an error response. A malformed one is treated as no response, so only the text
+// of the decoding error is kept: callers would mistake a *fleet.Error for the peer's own.
 func readError(status int, r io.Reader) error {
 	body, err := readFrame(r, maxErrorBody)
 	if err != nil {
@@ -373,7 +375,8 @@ func noAnswer(to Target, name string, err error) error {
 	return fleet.Errorf(fleet.Unknown, "no response from %s to %s: %w", to, name, err)
 }
 
-// conn returns a new or pooled connection to a target. The caller must call release.
+// conn returns a connection to a target, and whether it was already in the pool. The caller must
+// call release.
 func (c *Client) conn(ctx context.Context, to Target) (pc *peerConn, kept bool, err error) {
 	c.mu.Lock()
 	if c.ctx.Err() != nil {

@@ -111,6 +111,7 @@ func (c *Client) uplinkFor(to Target, m Method, size int) *uplink {
 	return u
 }
 
+// call sends a request and waits for the complete reply. An error means that none arrived.
 func (u *uplink) call(ctx context.Context, m Method, frame []byte) (*pendingCall, error) {
 	select {
 	case u.slots <- struct{}{}:
@@ -125,7 +126,8 @@ func (u *uplink) call(ctx context.Context, m Method, frame []byte) (*pendingCall
 	u.pending[id] = p
 	u.mu.Unlock()
 
-	// Send in a goroutine, because a write can block past the caller's deadline.
+	// Send in a goroutine, because a write can block past the caller's deadline. The same goroutine
+	// cancels the call if this function returns without a reply, so a cancel cannot overtake its call.
 	began := time.Now()
 	returned := make(chan struct{})
 	defer close(returned)
@@ -171,6 +173,7 @@ func (u *uplink) takeReply(kind segmentKind, id uint32, payload []byte) error {
 		u.wakes.Add(1)
 		return nil
 	case segmentPart, segmentReply, segmentError:
+		// These belong to a call, and are handled below.
 	default:
 		return errSegment
 	}

@@ -23,6 +23,18 @@ const (
 	maxShortText   = 64  // bytes of a version or a boot ID
 )
 
+// Limits of the fields that several messages have.
+const (
+	maxTicketBytes     = 8 << 10
+	maxResultBytes     = 8 << 10
+	maxDetailBytes     = 64 << 10
+	maxTrustBytes      = 64 << 10
+	maxDocumentBytes   = 64 << 10
+	maxParametersBytes = 192 << 10
+	maxRecordingBytes  = 192 << 10 // of one piece
+	maxPathHashes      = 32        // in the proof that a ticket names a host
+)
+
 // HeartbeatRequest is the status that a host sends periodically to a quorum member.
 type HeartbeatRequest struct {
 	Nonce        [16]byte `msgpack:"n"` // echoed in the response, to prove that its time is fresh
@@ -170,9 +182,13 @@ type ViewRow struct {
 }
 
 func (r *ViewRow) validate() error {
-	if err := checkNode(r.ID); err != nil || r.Removed {
+	if err := checkNode(r.ID); err != nil {
 		return err
 	}
+	if r.Removed {
+		return nil
+	}
+
 	if err := fleet.CheckNodeName(r.Name); err != nil {
 		return err
 	}
@@ -192,7 +208,7 @@ type ReportRequest struct {
 
 // Validate checks the sizes.
 func (r *ReportRequest) Validate() error {
-	return checkSizes(size{"result", len(r.Result), 8 << 10}, size{"detail", len(r.Detail), 64 << 10})
+	return checkSizes(size{"result", len(r.Result), maxResultBytes}, size{"detail", len(r.Detail), maxDetailBytes})
 }
 
 // ReportResponse confirms that the result was committed.
@@ -253,7 +269,7 @@ type CopyDetailsRequest struct {
 // Validate checks the sizes.
 func (r *CopyDetailsRequest) Validate() error {
 	for _, d := range r.Details {
-		if err := checkSizes(size{"detail", len(d), 64 << 10}); err != nil {
+		if err := checkSizes(size{"detail", len(d), maxDetailBytes}); err != nil {
 			return err
 		}
 	}
@@ -342,7 +358,9 @@ type ListedResponse struct {
 }
 
 // Validate checks the sizes.
-func (r *ListedResponse) Validate() error { return checkSizes(size{"trust", len(r.Trust), 64 << 10}) }
+func (r *ListedResponse) Validate() error {
+	return checkSizes(size{"trust", len(r.Trust), maxTrustBytes})
+}
 
 // LeaveResponse confirms that the removal was committed.
 type LeaveResponse struct {
@@ -374,11 +392,11 @@ func (r *DeliverRequest) Validate() error {
 		return err
 	}
 	return checkSizes(
-		size{"ticket", len(r.Ticket), 8 << 10},
-		size{"path", len(r.Path), 32},
-		size{"document", len(r.Document), 64 << 10},
-		size{"parameters", len(r.Parameters), 192 << 10},
-		size{"trust", len(r.Trust), 64 << 10},
+		size{"ticket", len(r.Ticket), maxTicketBytes},
+		size{"path", len(r.Path), maxPathHashes},
+		size{"document", len(r.Document), maxDocumentBytes},
+		size{"parameters", len(r.Parameters), maxParametersBytes},
+		size{"trust", len(r.Trust), maxTrustBytes},
 	)
 }
 
@@ -406,7 +424,7 @@ func (r *RecordRequest) Validate() error {
 	if _, err := fleet.ParseCommandID(string(r.Command)); err != nil {
 		return err
 	}
-	return checkSizes(size{"piece", len(r.Sealed), 192 << 10})
+	return checkSizes(size{"piece", len(r.Sealed), maxRecordingBytes})
 }
 
 // RecordResponse tells a host when the access of a session's operator expires. Voters up to
@@ -440,7 +458,7 @@ func (r *SessionReport) Validate() error {
 	if err := r.Summary.Validate(); err != nil {
 		return err
 	}
-	return checkSizes(size{"signature", len(r.Signature), 64}, size{"piece", len(r.Sealed), 192 << 10})
+	return checkSizes(size{"signature", len(r.Signature), 64}, size{"piece", len(r.Sealed), maxRecordingBytes})
 }
 
 // SessionsRequest asks a voter for one page of its session summaries.
@@ -476,7 +494,7 @@ type CancelRequest struct {
 
 // Validate checks the sizes.
 func (r *CancelRequest) Validate() error {
-	return checkSizes(size{"cancel", len(r.Cancel), 4 << 10}, size{"path", len(r.Path), 32}, size{"trust", len(r.Trust), 64 << 10})
+	return checkSizes(size{"cancel", len(r.Cancel), 4 << 10}, size{"path", len(r.Path), maxPathHashes}, size{"trust", len(r.Trust), maxTrustBytes})
 }
 
 // ReleaseRequest lets a host start a staged command. The host trusts only the signed Release,
@@ -490,7 +508,7 @@ type ReleaseRequest struct {
 
 // Validate checks the sizes.
 func (r *ReleaseRequest) Validate() error {
-	return checkSizes(size{"release", len(r.Release), 4 << 10}, size{"trust", len(r.Trust), 64 << 10})
+	return checkSizes(size{"release", len(r.Release), 4 << 10}, size{"trust", len(r.Trust), maxTrustBytes})
 }
 
 // DeliverState is the state of a command on a host.
@@ -521,7 +539,7 @@ func (r *DeliverResponse) Validate() error {
 		return fleet.Errorf(fleet.Invalid, "unknown delivery state %d", r.State)
 	}
 	r.Reason = shorten.Printable(r.Reason, MaxWarningText)
-	return checkSizes(size{"result", len(r.Result), 8 << 10}, size{"detail", len(r.Detail), 64 << 10})
+	return checkSizes(size{"result", len(r.Result), maxResultBytes}, size{"detail", len(r.Detail), maxDetailBytes})
 }
 
 // QueryCommandRequest asks a host for the state of a command. An unknown command returns NotFound.
@@ -669,7 +687,9 @@ type TrustRequest struct {
 }
 
 // Validate checks the size.
-func (r *TrustRequest) Validate() error { return checkSizes(size{"trust", len(r.Trust), 64 << 10}) }
+func (r *TrustRequest) Validate() error {
+	return checkSizes(size{"trust", len(r.Trust), maxTrustBytes})
+}
 
 // TrustResponse is the host's trust.json after it has processed the caller's.
 type TrustResponse struct {
@@ -677,7 +697,9 @@ type TrustResponse struct {
 }
 
 // Validate checks the size.
-func (r *TrustResponse) Validate() error { return checkSizes(size{"trust", len(r.Trust), 64 << 10}) }
+func (r *TrustResponse) Validate() error {
+	return checkSizes(size{"trust", len(r.Trust), maxTrustBytes})
+}
 
 // CandidateRequest fetches a host's request to become a voter or, with NewIssuer, a voter's
 // request to rotate its issuing key.
@@ -953,12 +975,14 @@ func checkText(what, s string, max int) error {
 	if len(s) > max {
 		return fleet.Errorf(fleet.Invalid, "%s has %d bytes, expected at most %d", what, len(s), max)
 	}
+	// Escaping leaves printable text unchanged. The limit has room for an ellipsis, so such text is not cut.
 	if shorten.Printable(s, len(s)+len("…")) != s {
 		return fleet.Errorf(fleet.Invalid, "%s %.80q contains non-printable characters", what, s)
 	}
 	return nil
 }
 
+// size is a field's name for errors, its length and its limit.
 type size struct {
 	what string
 	n    int

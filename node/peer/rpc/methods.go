@@ -62,7 +62,11 @@ var (
 	fromHosts  = []fleet.Role{fleet.RoleAgent, fleet.RoleQuorum}
 )
 
-// All methods between hosts.
+// All methods between hosts. Each line has these columns, which Method describes:
+//
+//	name, caller roles, quota, request limit, response limit, concurrent calls per peer, timeout
+//
+// The limits are in bytes: 4<<10 is 4 KiB, and 4<<20 is 4 MiB.
 var (
 	// Called by a host on quorum members, with its agent identity.
 	MethodHeartbeat     = unary[HeartbeatRequest, HeartbeatResponse]("Heartbeat", fromAgents, generalQuota, 4<<10, 4<<20, 2, 10*time.Second)

@@ -121,6 +121,12 @@ func (c *Client) openReverse(pc *peerConn, conn net.Conn) {
 	}
 }
 
+// Values of the argument allowSuspect.
+const (
+	unlessSuspect = false
+	evenIfSuspect = true
+)
+
 // reverseTo acquires the connection that a host opened, or returns nil if there is none. A
 // suspect connection is returned only if allowSuspect is set.
 func (c *Client) reverseTo(node fleet.NodeID, allowSuspect bool) *peerConn {
@@ -219,7 +225,7 @@ func (c *Client) toHost(ctx context.Context, to Target, m Method, frame []byte) 
 
 // tryRoutes tries each route in turn, and reports whether the host responded on one.
 func (t *hostCall) tryRoutes(known routeState) bool {
-	if t.overReverse(false) {
+	if t.overReverse(unlessSuspect) {
 		return true
 	}
 
@@ -234,7 +240,7 @@ func (t *hostCall) tryRoutes(known routeState) bool {
 	}
 
 	// A suspect connection was skipped above, but may still work.
-	if t.overReverse(true) {
+	if t.overReverse(evenIfSuspect) {
 		return true
 	}
 	return dialLast && t.dial()
@@ -362,7 +368,7 @@ func (c *Client) Relay(ctx context.Context, req *RelayRequest) (*RelayResponse, 
 		return nil, fleet.Errorf(fleet.TooLarge, "%s request has %d bytes, expected at most %d", m.Name, len(req.Body), m.MaxRequest)
 	}
 
-	pc := c.reverseTo(req.Node, true)
+	pc := c.reverseTo(req.Node, evenIfSuspect)
 	if pc == nil {
 		return &RelayResponse{}, nil
 	}
@@ -383,7 +389,8 @@ func (c *Client) Relay(ctx context.Context, req *RelayRequest) (*RelayResponse, 
 // streamConn picks the connection for a stream. Streams are never relayed or retried on another route.
 func (c *Client) streamConn(ctx context.Context, to Target) (*peerConn, error) {
 	if to.Role == fleet.RoleAgent {
-		if pc := c.reverseTo(to.Node, c.routeTo(to.Node).dialFails()); pc != nil {
+		allowSuspect := c.routeTo(to.Node).dialFails()
+		if pc := c.reverseTo(to.Node, allowSuspect); pc != nil {
 			return pc, nil
 		}
 	}

@@ -33,6 +33,12 @@ const (
 	writeTimeout         = 15 * time.Second // for a write that makes no progress
 )
 
+// The values with which net/http turns off the idle timeout and pings.
+const (
+	noIdleTimeout time.Duration = -1
+	noPings       time.Duration = 0
+)
+
 // statusError is the HTTP status of every answer whose frame is an error; the
 // kind is in the frame.
 const statusError = http.StatusInternalServerError
@@ -186,17 +192,19 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 // ServeReverse is like Serve for connections that this host opened for its peers to call it.
 // They have no idle timeout, and are closed when a ping fails.
 func (s *Server) ServeReverse(ctx context.Context, l net.Listener) error {
-	return s.serve(ctx, l, -1, pingAfter)
+	return s.serve(ctx, l, noIdleTimeout, pingAfter)
 }
 
 // ServeUplinks is like ServeReverse, but serves connections returned by Client.UseDuplex,
 // which send their own keepalive pings.
 func (s *Server) ServeUplinks(ctx context.Context, l net.Listener) error {
-	return s.serve(ctx, l, -1, 0)
+	return s.serve(ctx, l, noIdleTimeout, noPings)
 }
 
 func (s *Server) serve(ctx context.Context, l net.Listener, idle, ping time.Duration) error {
 	work := &service{Server: s, ended: make(chan struct{})}
+
+	// Calls do not inherit the cancellation of ctx, so that they can finish during the grace period.
 	base, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 
@@ -492,6 +500,7 @@ func (b *bodyReader) Read(p []byte) (int, error) {
 	if len(p) == 0 {
 		return 0, nil
 	}
+	// Read at most one byte past the limit, which shows whether the body exceeds it.
 	if len(p) > b.left+1 {
 		p = p[:b.left+1]
 	}
