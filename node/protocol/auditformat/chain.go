@@ -44,12 +44,13 @@ type Chain struct {
 
 // A piece is a run of chained audit lines, or a run of other text.
 type piece struct {
-	fleet.AuditRange     // zero for text that is not an audit line
-	line, lines      int // where it starts in the file, and its length
-	prev, hash       fleet.Digest
-	good, bad        uint64 // the first altered line is in the range (good, bad]
-	cut              bool   // the text is a truncated audit line
-	used             bool
+	fleet.AuditRange              // zero for text that is not an audit line
+	line, lines      int          // where it starts in the file, and its length
+	prev             fleet.Digest // the hash that its first line claims for the line before
+	hash             fleet.Digest // the hash of its last line
+	good, bad        uint64       // the first altered line is in the range (good, bad]; bad is 0 if none is known
+	cut              bool         // the text is a truncated audit line
+	used             bool         // follow has accounted for it
 }
 
 func (p *piece) lineOf(seq uint64) int { return p.line + int(seq-p.First) }
@@ -154,7 +155,7 @@ func (c *Chain) Finish() (before fleet.Digest, known bool) {
 
 	for _, p := range c.pieces {
 		switch {
-		case p.used:
+		case p.used: // follow has reported its problems
 		case p.First == 0:
 			c.report(p.line, "inserted: text that is not an audit line")
 		default:
@@ -167,28 +168,30 @@ func (c *Chain) Finish() (before fleet.Digest, known bool) {
 }
 
 // follow verifies a span backward, because each line contains the hash of the previous one.
-// The argument after is the index of the piece that follows the span.
+// The argument after is the index of the piece that follows the span. It returns the hash of the
+// line before the span, whether the file proves that hash, and the value of after for the previous span.
 func (c *Chain) follow(s Span, after int) (_ fleet.Digest, proven bool, first int) {
-	want, known := s.Hash, s.Known // the expected hash of line seq
-	proven = true                  // want does not come from an edited line
-	for seq := s.Last; seq >= s.First; {
-		i := c.find(s.First, seq, want, after)
-		if i < 0 || c.pieces[i].Last < seq {
-			lost := fleet.AuditRange{First: s.First, Last: seq}
+	want := expectedLine{seq: s.Last, hash: s.Hash, known: s.Known, proven: true}
+	for want.seq >= s.First {
+		i := c.find(s.First, want.seq, want.hash, after)
+		if i < 0 || c.pieces[i].Last < want.seq {
+			// No piece has the line. Skip back to the end of the closest piece, or out of the span.
+			lost := fleet.AuditRange{First: s.First, Last: want.seq}
 			if i >= 0 {
 				lost.First = c.pieces[i].Last + 1
 			}
 			c.reportLost(lost, i, after)
-			seq = lost.First - 1
-			known = false
+			want.seq = lost.First - 1
+			want.known = false
 			continue
 		}
 
 		p := &c.pieces[i]
 		p.used = true
-		if p.Last > seq {
-			c.report(p.lineOf(seq+1), "inserted: Seq %s appears twice", fleet.AuditRange{First: seq + 1, Last: p.Last})
-			known = false
+		if p.Last > want.seq {
+			repeated := fleet.AuditRange{First: want.seq + 1, Last: p.Last}
+			c.report(p.lineOf(repeated.First), "inserted: Seq %s appears twice", repeated)
+			want.known = false // p.hash belongs to a later line, so it cannot be compared
 		}
 		if i > after {
 			// Either piece could have moved. Report the shorter one.
@@ -199,24 +202,38 @@ func (c *Chain) follow(s Span, after int) (_ fleet.Digest, proven bool, first in
 			c.report(moved.line, "reordered: Seq %s is out of place", moved.AuditRange)
 		}
 
-		differs := known && p.hash != want
-		edited := p.bad != 0 && p.bad <= seq
-		switch {
-		case edited && p.bad < seq:
-			c.report(p.lineOf(p.good+1), "edited: the first change is at Seq %s, and the chain was recomputed up to Seq %d",
-				fleet.AuditRange{First: p.good + 1, Last: p.bad}, seq)
-		case edited, differs && proven:
-			c.report(p.lineOf(seq), "edited: Seq %d does not match its hash", seq)
-		case differs && p.good != seq:
-			c.report(p.lineOf(seq), "possibly edited: Seq %d does not match the hash in the next line, which was edited", seq)
-		}
-
-		seq = p.First - 1
-		want, known = p.prev, true
-		proven = !edited && !differs
+		intact := c.reportEdits(p, want)
+		want = expectedLine{seq: p.First - 1, hash: p.prev, known: true, proven: intact}
 		after = i
 	}
-	return want, known && proven, after
+	return want.hash, want.known && want.proven, after
+}
+
+// An expectedLine is the line that follow looks for next.
+type expectedLine struct {
+	seq    uint64
+	hash   fleet.Digest
+	known  bool // hash can be compared
+	proven bool // hash does not come from an edited line
+}
+
+// reportEdits reports the edits in a piece up to the expected line. It returns true if the piece
+// shows no sign of any.
+func (c *Chain) reportEdits(p *piece, want expectedLine) (intact bool) {
+	seq := want.seq
+	differs := want.known && p.hash != want.hash // according to the next line, or to the span
+	edited := p.bad != 0 && p.bad <= seq         // according to Chain.Original
+
+	switch {
+	case edited && p.bad < seq:
+		c.report(p.lineOf(p.good+1), "edited: the first change is at Seq %s, and the chain was recomputed up to Seq %d",
+			fleet.AuditRange{First: p.good + 1, Last: p.bad}, seq)
+	case edited, differs && want.proven:
+		c.report(p.lineOf(seq), "edited: Seq %d does not match its hash", seq)
+	case differs && p.good != seq:
+		c.report(p.lineOf(seq), "possibly edited: Seq %d does not match the hash in the next line, which was edited", seq)
+	}
+	return !edited && !differs
 }
 
 // find returns the unused piece that holds line seq or else ends closest before it, or -1.

@@ -140,6 +140,7 @@ func (report *ExportReport) begin(c *Chain, line []byte) bool {
 
 	c.Spans = p.spans
 	c.Original = func(seq uint64, hash fleet.Digest) (same, known bool) {
+		// Marks has dashes for a line in a gap.
 		at := p.Mark(seq)
 		known = at >= 0 && at < len(p.Marks) && p.Marks[at] != '-'
 		return known && strings.HasPrefix(p.Marks[at:], MarkOf(hash)), known
@@ -147,7 +148,7 @@ func (report *ExportReport) begin(c *Chain, line []byte) bool {
 	return true
 }
 
-// decodeExport returns the text of an export as uncompressed UTF-8.
+// decodeExport returns the text of an export as uncompressed UTF-8. It sets report.UTF16 if it converts it.
 func decodeExport(r io.Reader, report *ExportReport) (*bufio.Reader, error) {
 	in := bufio.NewReader(r)
 	start, err := in.Peek(2)

@@ -52,6 +52,7 @@ func (p *Peer) SendCollected(ctx context.Context, t *Task, o *Order) error {
 }
 
 // expand replaces patterns with their matches. As in a shell, a pattern without any stays as it is.
+// It also sets s.parents to the folders between each pattern's fixed part and its matches.
 func (s *Source) expand(sources []string) (paths []string) {
 	s.parents = map[string][]string{}
 	for _, source := range sources {
@@ -170,7 +171,7 @@ func Collect(ctx context.Context, conn net.Conn, parent *os.Root, name string,
 		}
 	}
 
-	keep := permissions{unset, unset, unset}
+	keep := permissions{uid: unset, gid: unset, mode: unset}
 	if err := keep.mkdir(parent, name, 0o700); err != nil {
 		return c, pathError(parent, name, err)
 	}
@@ -192,21 +193,31 @@ func Collect(ctx context.Context, conn net.Conn, parent *os.Root, name string,
 	})
 	d.omitted = &omissions{}
 
-	if err = d.survey(ctx, nil); err == nil {
-		err = d.prepare(ctx)
-	}
-	if err == nil && d.missing() != nil {
-		c.Received, err = d.fetch(ctx, conn, "")
-	}
-	if err == nil {
-		err = d.commit(ctx)
-	}
-
+	c.Received, err = d.collectFrom(ctx, conn)
 	c.Changed = d.changed
 	d.close(err)
-	if err == nil {
-		_ = ask(conn, &request{Done: true}) // the files are stored either way
-		err = d.omitted.err(m)
+	if err != nil {
+		return c, err
 	}
-	return c, err
+
+	_ = ask(conn, &request{Done: true}) // the files are stored either way
+	return c, d.omitted.err(m)
+}
+
+// collectFrom gets the missing chunks from a host, and puts the files in place. It returns the
+// number of bytes received, even with an error.
+func (d *destination) collectFrom(ctx context.Context, conn net.Conn) (received int64, err error) {
+	if err := d.survey(ctx, nil); err != nil {
+		return 0, err
+	}
+	if err := d.prepare(ctx); err != nil {
+		return 0, err
+	}
+	if d.missing() != nil {
+		received, err = d.fetch(ctx, conn, "")
+		if err != nil {
+			return received, err
+		}
+	}
+	return received, d.commit(ctx)
 }

@@ -125,6 +125,7 @@ func (d *destination) swap(e *entry) error {
 	return pathError(dir, name, cmp.Or(renameErr, syncErr))
 }
 
+// finishPartial verifies a complete partial file, and gives it its final attributes.
 func (d *destination) finishPartial(ctx context.Context, e *entry, dir *os.Root, name string, f *os.File) error {
 	if err := f.Truncate(e.Size); err != nil {
 		return err
@@ -139,13 +140,15 @@ func (d *destination) finishPartial(ctx context.Context, e *entry, dir *os.Root,
 	}
 
 	old, info, err := d.openOld(dir, name)
-	if old != nil {
-		err = errors.Join(private.CopyAttributes(old, f), old.Close())
-	}
-	if err == nil {
-		err = dir.Chtimes(d.partialName(name), time.Time{}, time.Unix(e.Modified, 0))
-	}
 	if err != nil {
+		return err
+	}
+	if old != nil {
+		if err := errors.Join(private.CopyAttributes(old, f), old.Close()); err != nil {
+			return err
+		}
+	}
+	if err := dir.Chtimes(d.partialName(name), time.Time{}, time.Unix(e.Modified, 0)); err != nil {
 		return err
 	}
 
@@ -154,6 +157,7 @@ func (d *destination) finishPartial(ctx context.Context, e *entry, dir *os.Root,
 	return want.apply(f)
 }
 
+// replace puts one entry in place, and reports whether that changed anything.
 func (d *destination) replace(ctx context.Context, e *entry, dir *os.Root, name string) (changed bool, err error) {
 	// A file or link cannot be renamed over a folder.
 	if e.Kind != kindFolder && isFolder(dir, name) {
@@ -184,8 +188,11 @@ func (d *destination) replace(ctx context.Context, e *entry, dir *os.Root, name 
 		}
 		return true, dir.Rename(partial, name)
 	}
+	return d.updatePermissions(e, dir, name)
+}
 
-	// The content is already right, so only the permissions can differ.
+// updatePermissions sets the owner and mode of a folder, or of a file whose content is already right.
+func (d *destination) updatePermissions(e *entry, dir *os.Root, name string) (changed bool, _ error) {
 	f, info, err := openExisting(dir, name, e.Kind)
 	if err != nil {
 		return false, err

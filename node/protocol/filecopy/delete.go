@@ -30,6 +30,9 @@ func (x deletion) run(ctx context.Context, m *Manifest, base *os.Root) error {
 	return x.walk(ctx, base, ".", children, m.hasContents())
 }
 
+// walk descends from dir, whose path in the manifest is at. children has the manifest's entries by
+// folder. copied is false only for a base that merely contains the copied folders: nothing is
+// deleted from it, and those folders may be mount points.
 func (x deletion) walk(ctx context.Context, dir *os.Root, at string, children map[string][]*entry, copied bool) error {
 	if copied {
 		names, err := extraNames(dir, children[at])
@@ -101,11 +104,17 @@ func (x deletion) remove(ctx context.Context, dir *os.Root, name, at string) (go
 		return true, nil
 	case err != nil:
 		return false, pathError(dir, name, err)
-	case ctx.Err() != nil || x.exclude.match(at, info.IsDir()):
+	case ctx.Err() != nil:
 		return false, ctx.Err()
+	case x.exclude.match(at, info.IsDir()):
+		return false, nil
 	case info.IsDir():
-		if emptied, err := x.empty(ctx, dir, name, at); !emptied {
+		emptied, err := x.empty(ctx, dir, name, at)
+		if err != nil {
 			return false, err
+		}
+		if !emptied {
+			return false, nil
 		}
 	}
 
@@ -119,6 +128,7 @@ func (x deletion) remove(ctx context.Context, dir *os.Root, name, at string) (go
 	return true, nil
 }
 
+// empty removes the contents of a folder, and reports whether nothing is left.
 func (x deletion) empty(ctx context.Context, parent *os.Root, name, at string) (emptied bool, _ error) {
 	dir, err := openChild(parent, name)
 	if err != nil {
@@ -129,8 +139,9 @@ func (x deletion) empty(ctx context.Context, parent *os.Root, name, at string) (
 		return false, nil
 	}
 
-	names, err := readNames(dir)
-	emptied = err == nil
+	// If the listing fails partway, still remove the names that it returned.
+	names, listErr := readNames(dir)
+	emptied = listErr == nil
 	for _, name := range names {
 		gone, err := x.remove(ctx, dir, name, at+"/"+name)
 		if err != nil {
@@ -138,7 +149,7 @@ func (x deletion) empty(ctx context.Context, parent *os.Root, name, at string) (
 		}
 		emptied = emptied && gone
 	}
-	return emptied, err
+	return emptied, listErr
 }
 
 // sameMount reports whether a folder is on its parent's mount, and records it if not.

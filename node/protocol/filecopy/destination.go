@@ -105,6 +105,7 @@ func resumable(err error) bool {
 	return Retryable(err) || errors.Is(err, context.Canceled) || errors.Is(err, context.DeadlineExceeded)
 }
 
+// pathOf returns the path below d.base at which an entry is written.
 func (d *destination) pathOf(e *entry) string {
 	return cmp.Or(d.rename, d.staged[e.Path], e.Path)
 }
@@ -114,6 +115,8 @@ func (d *destination) swaps(e *entry) bool {
 	return d.staged[e.Path] != "" && d.staged[path.Dir(e.Path)] == ""
 }
 
+// partialName returns the name of a file's partial file. It is the same in every attempt, so that
+// a copy can resume, and its length does not depend on the name.
 func (d *destination) partialName(name string) string {
 	return partialPrefix + fleet.Sum([]byte(d.writer + "/" + name)).String()[:24] + "~"
 }
@@ -176,6 +179,7 @@ func (d *destination) prepare(ctx context.Context) error {
 	})
 }
 
+// prepareFile gives a file a partial file, unless it already has the right content.
 func (d *destination) prepareFile(ctx context.Context, e *entry, dir *os.Root, name string) error {
 	old, info, err := d.openOld(dir, name)
 	if err != nil {
@@ -206,11 +210,20 @@ func (d *destination) prepareFile(ctx context.Context, e *entry, dir *os.Root, n
 		}
 	}
 
+	if err := d.reuseChunks(ctx, e, dir, f, old); err != nil {
+		return err
+	}
+	return f.Close()
+}
+
+// reuseChunks finds the chunks of a file that are already on this host, and checks that the rest
+// fits on the disk. old is the file that is being replaced, or nil.
+func (d *destination) reuseChunks(ctx context.Context, e *entry, dir *os.Root, partial, old *os.File) error {
 	// An earlier attempt may have left some chunks in the partial file.
 	var missing []chunk
 	device := d.partials[e].device
 	for c := range d.m.chunksOf(e) {
-		if ctx.Err() == nil && c.read(f, d.buffer) == nil {
+		if ctx.Err() == nil && c.read(partial, d.buffer) == nil {
 			d.mark(c)
 		} else {
 			missing = append(missing, c)
@@ -227,13 +240,13 @@ func (d *destination) prepareFile(ctx context.Context, e *entry, dir *os.Root, n
 	// Chunks that are unchanged in the old file need not be transferred.
 	for _, c := range missing {
 		if old != nil && ctx.Err() == nil && c.read(old, d.buffer) == nil {
-			if err := d.write(f, c); err != nil {
+			if err := d.write(partial, c); err != nil {
 				return err
 			}
 			d.needed[device] -= c.size
 		}
 	}
-	return f.Close()
+	return nil
 }
 
 // checkSpace fails if a folder's file system has no room for the needed bytes.
@@ -244,7 +257,8 @@ func (d *destination) checkSpace(dir *os.Root, needed int64) error {
 		return nil
 	}
 
-	free := max(0, space.Free-min(disk.Floor, space.Total/100))
+	reserve := min(disk.Floor, space.Total/100)
+	free := max(0, space.Free-reserve)
 	if d.store {
 		free = space.Spare()
 	}
@@ -265,14 +279,23 @@ func (d *destination) openOld(dir *os.Root, name string) (*os.File, fs.FileInfo,
 	}
 
 	f, info, err := openRegular(dir, name, os.O_RDONLY)
-	if err == nil && !trusted(info) && idOf(info).uid != d.want.uid {
-		// Ignore another user's file in a sticky directory such as /tmp. Otherwise anyone could create
-		// the file in advance and become the owner of the new content.
-		if parent, err := dir.Stat("."); err != nil || parent.Mode()&fs.ModeSticky != 0 {
-			return nil, nil, errors.Join(err, f.Close())
-		}
+	if err != nil {
+		return nil, nil, err
 	}
-	return f, info, err
+	if trusted(info) || idOf(info).uid == d.want.uid {
+		return f, info, nil
+	}
+
+	// Ignore another user's file in a sticky directory such as /tmp. Otherwise anyone could create
+	// the file in advance and become the owner of the new content.
+	parent, err := dir.Stat(".")
+	if err != nil {
+		return nil, nil, errors.Join(err, f.Close())
+	}
+	if parent.Mode()&fs.ModeSticky != 0 {
+		return nil, nil, f.Close()
+	}
+	return f, info, nil
 }
 
 // createPartial creates a partial file. It reuses one from an earlier attempt if no other user
@@ -280,23 +303,29 @@ func (d *destination) openOld(dir *os.Root, name string) (*os.File, fs.FileInfo,
 // may be more private than the folder.
 func (d *destination) createPartial(e *entry, dir *os.Root, name string, replaces bool) (*os.File, error) {
 	f, info, err := openRegular(dir, name, os.O_RDWR)
-	isPrivate := err == nil && trusted(info) && info.Mode() == 0o600 && idOf(info).links == 1
-	if !isPrivate || info.Size() > e.Size {
-		_ = f.Close()        // unused, or nil
-		_ = dir.Remove(name) // if the removal fails, creating the file reports an error
-		if replaces {
-			f, err = private.CreateIn(dir, name)
-		} else {
-			f, err = dir.OpenFile(name, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
+	if err == nil {
+		isPrivate := trusted(info) && info.Mode() == 0o600 && idOf(info).links == 1
+		if isPrivate && info.Size() <= e.Size {
+			d.partials[e] = idOf(info)
+			return f, nil
 		}
-		if err != nil {
-			return nil, err
-		}
-		if info, err = f.Stat(); err != nil {
-			return nil, errors.Join(err, f.Close())
-		}
+		_ = f.Close() // unused
 	}
 
+	_ = dir.Remove(name) // if the removal fails, creating the file reports an error
+	if replaces {
+		f, err = private.CreateIn(dir, name)
+	} else {
+		f, err = dir.OpenFile(name, os.O_RDWR|os.O_CREATE|os.O_EXCL, 0o600)
+	}
+	if err != nil {
+		return nil, err
+	}
+
+	info, err = f.Stat()
+	if err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
 	d.partials[e] = idOf(info)
 	return f, nil
 }

@@ -22,6 +22,8 @@ type exclusion struct {
 }
 
 var (
+	// globToken matches a run of stars, an escaped character, a class, or any other character. A
+	// class may be negated, may start with a literal ], and may contain [:name:] and escapes.
 	globToken  = lazyregexp.New(`(?s)\*+|\\.|\[[!^]?]?(?:\[:\w+:]|\\.|[^]\\])*]|.`)
 	globEscape = lazyregexp.New(`(?s)\\.`)
 )
@@ -39,29 +41,32 @@ func parseExclusions(patterns []string) (all exclusions, _ error) {
 		if err != nil {
 			return nil, fmt.Errorf("invalid file pattern %.100q: %w", pattern, err)
 		}
-		all = append(all, exclusion{path, onlyFolders, strings.HasSuffix(glob, "***")})
+		all = append(all, exclusion{path: path, onlyFolders: onlyFolders, withFolder: strings.HasSuffix(glob, "***")})
 	}
 	return all, nil
 }
 
-// compileGlob rejects what never matches in rsync, because it would protect nothing from deletion.
+// compileGlob translates a pattern to a regular expression for exclusion.path. It rejects what
+// never matches in rsync, because that would protect nothing from deletion.
 func compileGlob(glob string) (*regexp.Regexp, error) {
 	glob, anchored := strings.CutPrefix(glob, "/")
-	parts := []string{"(?s)/"}
+	start := "/" // by default, a match starts at any component of the path
 	switch {
 	case !fs.ValidPath(glob) || glob == "." || strings.ContainsAny(glob, "\r\n"):
 		return nil, errors.New("expected a name or path in UTF-8, without ./ or ../; /NAME matches only at the top of the copy")
 	case anchored:
-		parts[0] = "(?s)^/"
+		start = "^/"
 	case glob == "!" || strings.HasPrefix(glob, "+ ") || strings.HasPrefix(glob, "- "):
 		return nil, errors.New("rsync's filter rules are not supported")
 	case strings.HasPrefix(glob, "**"):
-		parts[0] = "(?s)"
+		start = "" // the stars can match the leading slash too
 	}
 
 	if !strings.ContainsAny(glob, "*?[") { // a backslash escapes only in a pattern with wildcards
 		glob = strings.ReplaceAll(glob, `\`, `\\`)
 	}
+
+	parts := []string{"(?s)", start} // with (?s), a dot also matches a newline in a name
 	for _, token := range globToken.FindAllString(bytewise(glob), -1) {
 		switch {
 		case token == "?":

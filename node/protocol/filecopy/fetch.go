@@ -29,15 +29,15 @@ func fetchManifest(conn net.Conn, command fleet.CommandID, digest fleet.Digest) 
 	}
 
 	n, err := readData(timedReader{conn}, maxManifest)
-	b := make([]byte, n)
-	if err == nil {
-		_, err = io.ReadFull(timedReader{conn}, b)
-	}
-	if err == nil && !digest.IsZero() && fleet.Sum(b) != digest {
-		err = errMismatch
-	}
 	if err != nil {
 		return nil, sourceError{err}
+	}
+	b := make([]byte, n)
+	if _, err := io.ReadFull(timedReader{conn}, b); err != nil {
+		return nil, sourceError{err}
+	}
+	if !digest.IsZero() && fleet.Sum(b) != digest {
+		return nil, sourceError{errMismatch}
 	}
 
 	m, err := parseManifest(b)
@@ -105,11 +105,14 @@ func (d *destination) fetch(ctx context.Context, conn net.Conn, command fleet.Co
 // receive reads the chunk's record into buffer, and verifies it.
 func (c chunk) receive(r io.Reader, buffer []byte) error {
 	n, err := readData(r, c.size)
-	if err == nil {
-		_, err = io.ReadFull(r, buffer[:n])
+	if err != nil {
+		return err
 	}
-	if err == nil && (n != c.size || fleet.Sum(buffer[:n]) != c.sum) {
+	if _, err := io.ReadFull(r, buffer[:n]); err != nil {
+		return err
+	}
+	if n != c.size || fleet.Sum(buffer[:n]) != c.sum {
 		return errMismatch
 	}
-	return err
+	return nil
 }

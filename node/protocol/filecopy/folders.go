@@ -129,48 +129,67 @@ type folderMaker func(dir *os.Root, name string, last bool) error
 // resolve opens the folder that contains an absolute path, and returns the name in it, which
 // is not a link. It follows only links that no other user controls. If mkdir is not nil, it
 // creates missing folders.
-func resolve(path string, mkdir folderMaker) (dir *os.Root, name string, err error) {
+func resolve(path string, mkdir folderMaker) (*os.Root, string, error) {
 	for range maxLinks {
-		top := filepath.VolumeName(path) + string(filepath.Separator)
-		if dir, err = os.OpenRoot(top); err != nil {
+		dir, name, redirect, err := descend(path, mkdir)
+		if err != nil {
 			return nil, "", err
 		}
-
-		names := strings.Split(strings.TrimPrefix(filepath.Clean(path), top), string(filepath.Separator))
-		for i, name := range names {
-			name = cmp.Or(name, ".")
-			last := i == len(names)-1
-			target, err := examine(dir, name)
-			if errors.Is(err, fs.ErrNotExist) && mkdir != nil {
-				err = mkdir(dir, name, last)
-			}
-
-			parent := dir
-			if err == nil && target == "" {
-				if last {
-					return dir, name, nil
-				}
-				dir, err = openChild(parent, name)
-			}
-			_ = parent.Close() // read-only
-			if err != nil {
-				return nil, "", pathError(parent, name, err)
-			}
-
-			if target != "" { // start again from the top, with the link replaced by its target
-				path = filepath.Join(target, filepath.Join(names[i+1:]...))
-				break
-			}
+		if redirect == "" {
+			return dir, name, nil
 		}
+		path = redirect
 	}
 	return nil, "", pathError(nil, path, syscall.ELOOP)
+}
+
+// descend is one pass of resolve, from the top of the file system. If it meets a link, it leaves
+// nothing open and returns only redirect: the path with that link replaced by its target.
+func descend(path string, mkdir folderMaker) (dir *os.Root, name, redirect string, err error) {
+	top := filepath.VolumeName(path) + string(filepath.Separator)
+	dir, err = os.OpenRoot(top)
+	if err != nil {
+		return nil, "", "", err
+	}
+
+	rest := strings.Split(strings.TrimPrefix(filepath.Clean(path), top), string(filepath.Separator))
+	for {
+		name = cmp.Or(rest[0], ".") // empty if the path is the top itself
+		rest = rest[1:]
+		last := len(rest) == 0
+
+		target, err := examine(dir, name)
+		if errors.Is(err, fs.ErrNotExist) && mkdir != nil {
+			err = mkdir(dir, name, last)
+		}
+		switch {
+		case err != nil:
+			_ = dir.Close() // read-only
+			return nil, "", "", pathError(dir, name, err)
+		case target != "":
+			_ = dir.Close() // read-only
+			return nil, "", filepath.Join(target, filepath.Join(rest...)), nil
+		case last:
+			return dir, name, "", nil
+		}
+
+		child, err := openChild(dir, name)
+		_ = dir.Close() // read-only
+		if err != nil {
+			return nil, "", "", pathError(dir, name, err)
+		}
+		dir = child
+	}
 }
 
 // examine returns the absolute target of a link that is safe to follow, or "" for anything but a link.
 func examine(dir *os.Root, name string) (target string, err error) {
 	info, err := dir.Lstat(name)
-	if err != nil || info.Mode().Type() != fs.ModeSymlink {
+	if err != nil {
 		return "", err
+	}
+	if info.Mode().Type() != fs.ModeSymlink {
+		return "", nil
 	}
 	parent, err := dir.Stat(".")
 	if err != nil {
@@ -206,6 +225,8 @@ type cursor struct {
 	open  []*os.Root // the first is the base
 	names []string   // names of open[1:]
 }
+
+func (c *cursor) base() *os.Root { return c.open[0] }
 
 // at returns the folder that contains a path of the manifest, and the name in it.
 func (c *cursor) at(path string) (*os.Root, string, error) {

@@ -17,13 +17,13 @@ import (
 // listing is a scan in progress.
 type listing struct {
 	*Source
-	list      []entry
-	index     map[string]int
+	list      []entry        // in the same order as Source.originals
+	index     map[string]int // position in list, by path
 	size      int64
-	folders   bool
+	folders   bool // some source is a folder
 	notes     []string
-	moreNotes int
-	mode      uint32
+	moreNotes int    // notes beyond maxNotes, which are only counted
+	mode      uint32 // see header.Mode
 	omitted   omissions
 }
 
@@ -48,6 +48,7 @@ func (l *listing) skip(path, why string) {
 	}
 }
 
+// addSource lists one source as the user gave it, with everything below it.
 func (l *listing) addSource(ctx context.Context, source string) error {
 	dir, name, err := l.locate(source)
 	if err != nil {
@@ -60,7 +61,7 @@ func (l *listing) addSource(ctx context.Context, source string) error {
 	switch {
 	case err != nil:
 		return pathError(nil, source, err)
-	case as == "" || as == "." || as == "..":
+	case as == "" || as == "." || as == "..": // the source stands for its contents, as "site/" does
 		// When several source folders are merged, use the most restrictive combination of their modes.
 		common := cmp.Or(l.mode, folderBits) & modeOf(info)
 		sticky := (l.mode | modeOf(info)) & 0o1000
@@ -70,6 +71,7 @@ func (l *listing) addSource(ctx context.Context, source string) error {
 		return fmt.Errorf("%s is not a file or folder", source)
 	}
 
+	// A match of a pattern keeps the folders that the wildcards matched; see Source.expand.
 	folder := ""
 	for _, parent := range l.parents[source] {
 		folder = path.Join(folder, parent)
@@ -117,6 +119,7 @@ func (l *listing) locate(source string) (*os.Root, string, error) {
 	return dir, name, pathError(nil, parent, err)
 }
 
+// add lists the file, link or tree name in dir. as is its path in the manifest.
 func (l *listing) add(ctx context.Context, dir *os.Root, name, as string) error {
 	full := filepath.Join(dir.Name(), name)
 	info, err := dir.Lstat(name)

@@ -30,7 +30,7 @@ const (
 
 const (
 	manifestVersion = 1
-	folderBits      = 0o3777
+	folderBits      = 0o3777 // the permissions, and the setgid and sticky bits
 )
 
 // Kinds of entries.
@@ -138,13 +138,16 @@ var errTooLarge = fleet.Errorf(fleet.TooLarge,
 // parseManifest reads an untrusted manifest. All of its paths stay below the destination.
 func parseManifest(b []byte) (*Manifest, error) {
 	const maxHeader = 128 << 10
+	if len(b) > maxManifest {
+		return nil, errTooLarge
+	}
+
 	m := &Manifest{encoded: b}
 	r := bytes.NewReader(b)
-	switch err := wire.ReadMessage(r, maxHeader, &m.header); {
-	case len(b) > maxManifest:
-		return nil, errTooLarge
-	case err != nil:
+	if err := wire.ReadMessage(r, maxHeader, &m.header); err != nil {
 		return nil, fmt.Errorf("invalid file list: %w", err)
+	}
+	switch {
 	case m.Version != manifestVersion:
 		return nil, fmt.Errorf("the file list has version %d, which this release cannot read", m.Version)
 	case m.ChunkSize < minChunk || m.ChunkSize > maxChunk || m.Mode > folderBits || len(m.Notes) > maxNotes+1:
@@ -164,10 +167,11 @@ func parseManifest(b []byte) (*Manifest, error) {
 			return nil, fmt.Errorf("invalid file name %.100q", e.Path)
 		case kinds[e.Path] != 0 || !e.consistent(m.ChunkSize):
 			return nil, fmt.Errorf("invalid file list: bad entry for %.100q", e.Path)
-		case e.Kind != kindFolder:
-			m.Files++
 		}
 
+		if e.Kind != kindFolder {
+			m.Files++
+		}
 		kinds[e.Path] = e.Kind
 		e.first = m.chunks
 		m.entries = append(m.entries, e)

@@ -121,22 +121,27 @@ func (p *partialFiles) sweep(now time.Time) error {
 	return err
 }
 
+// removeLocked removes the partial files that a list names, and then the list.
 func (p *partialFiles) removeLocked(file string) error {
 	b, err := os.ReadFile(file)
-	list, known := strings.CutPrefix(string(b), listVersion)
-	if err != nil || !known {
+	if err != nil {
 		return err
 	}
+	list, known := strings.CutPrefix(string(b), listVersion)
+	if !known {
+		return nil // leave a list in another release's format alone
+	}
 
+	var lastFailure error
 	for path := range strings.SplitSeq(list, "\x00") {
 		if p.writers[path] != "" {
-			return nil
+			return nil // a copy is writing these files again, so keep the list
 		}
 		if strings.HasPrefix(filepath.Base(path), partialPrefix) {
-			if failed := rmtree.All(path); failed != nil {
-				err = failed
+			if err := rmtree.All(path); err != nil {
+				lastFailure = err
 			}
 		}
 	}
-	return errors.Join(err, os.Remove(file))
+	return errors.Join(lastFailure, os.Remove(file))
 }

@@ -15,9 +15,10 @@ import (
 // PreserveMode gives existing files the mode of their source too.
 const PreserveMode = "preserve"
 
+// Special values in the permissions that a copy asks for.
 const (
-	unset      = -1
-	sourceMode = -2
+	unset      = -1 // the owner, group or mode was not specified
+	sourceMode = -2 // the mode is PreserveMode
 )
 
 // permissions are those of a file, or those that a copy asks for. mode has the bits of chmod.
@@ -27,6 +28,7 @@ var specialBits = map[int]fs.FileMode{0o4000: fs.ModeSetuid, 0o2000: fs.ModeSetg
 
 // CheckPermissions checks the form of an owner and a mode, which may be empty.
 func CheckPermissions(owner, mode string) error {
+	// Both names have up to 128 characters, without colons or control characters.
 	if !regexp.MustCompile(`^[^:\pC]{0,128}(:[^:\pC]{1,128})?$`).MatchString(owner) {
 		return fmt.Errorf("invalid owner %.80q: expected USER, USER:GROUP or :GROUP", owner)
 	}
@@ -92,7 +94,7 @@ func (p permissions) of(e *entry, old fs.FileInfo) permissions {
 	case e.Kind == kindFolder, p.mode == unset && sameOwner:
 		p.mode = has.mode
 	case p.mode == unset:
-		p.mode = has.mode &^ 0o6000 // as chown does
+		p.mode = has.mode &^ 0o6000 // a new owner clears the setuid and setgid bits, as chown does
 	case p.mode == sourceMode:
 		p.mode = int(e.Mode)
 	}

@@ -67,8 +67,10 @@ func Retryable(err error) bool {
 // Refusal is an error that the sender reported.
 type Refusal string
 
+// Error returns the sender's text.
 func (r Refusal) Error() string { return string(r) }
 
+// omission is a Refusal of only the current file; see recordOmitted.
 type omission struct{ Refusal }
 
 // writeError sends an error record. A long message is truncated from the front, because the

@@ -32,8 +32,8 @@ type receiver struct {
 	report  Report
 	present atomic.Int64 // bytes
 
-	sources []fleet.NodeID // senders that have not failed yet
-	client  func() (net.Conn, error)
+	sources []fleet.NodeID           // senders that have not failed yet
+	client  func() (net.Conn, error) // waits for the client's connection; nil unless attach was called
 }
 
 // Receive gets the files of a copy from peers or the client, installs them, and writes a Report.
@@ -116,12 +116,21 @@ func (r *receiver) run(ctx context.Context) (err error) {
 	r.offer.update(func() { r.offer.m = m })
 
 	d, err := r.openDestination(m, want)
-	if d == nil {
+	if err != nil {
 		return err
 	}
-	if err := r.inspect(ctx, d); err != nil || r.DryRun {
+	if d == nil {
+		return nil // a dry run into a missing folder, which openDestination has reported
+	}
+
+	// Until the claim succeeds, any partial files may belong to another copy. close(nil) keeps them.
+	if err := r.inspect(ctx, d); err != nil {
 		d.close(nil)
 		return err
+	}
+	if r.DryRun {
+		d.close(nil)
+		return nil
 	}
 
 	release, err := r.partials.claim(ctx, r.command, d)
@@ -129,19 +138,27 @@ func (r *receiver) run(ctx context.Context) (err error) {
 		d.close(nil)
 		return err
 	}
+
+	// The agent survives a panic in a step, so the claim is released in a defer. The result of
+	// install decides whether the partial files stay for another attempt.
 	defer func() {
 		r.report.Changed += d.changed
 		d.close(err)
 		release(err == nil)
 	}()
+	return r.install(ctx, d)
+}
 
+// install gets the missing chunks, puts the files in place, and then deletes extra ones if the
+// order asks for that. The caller must have claimed the partial files.
+func (r *receiver) install(ctx context.Context, d *destination) error {
 	// From here on, peers get each chunk as soon as this host has it.
 	r.offer.update(func() { r.offer.content = d })
 	if err := d.prepare(ctx); err != nil {
 		return err
 	}
 	if d.missing() != nil {
-		err = r.fromAnySource(ctx, func(conn net.Conn, from fleet.NodeID) error {
+		err := r.fromAnySource(ctx, func(conn net.Conn, from fleet.NodeID) error {
 			n, err := d.fetch(ctx, conn, r.command)
 			if n > 0 {
 				r.report.From[from] += n
@@ -159,27 +176,27 @@ func (r *receiver) run(ctx context.Context) (err error) {
 	if !r.Delete {
 		return nil
 	}
-	return d.deletion.run(ctx, m, d.folders.open[0])
+	return d.deletion.run(ctx, d.m, d.folders.base())
 }
 
-// inspect does the read-only part of a copy, which is all of a dry run.
+// inspect does the read-only part of a copy, which is all of a dry run. It sets d.deletion.
 func (r *receiver) inspect(ctx context.Context, d *destination) error {
 	if r.Delete {
 		exclude, err := parseExclusions(r.Exclude)
 		if err != nil {
 			return err
 		}
-		if d.m.hasContents() && isRoot(d.folders.open[0]) {
+		if d.m.hasContents() && isRoot(d.folders.base()) {
 			return errors.New("refusing to delete from the root folder; check the destination")
 		}
-		d.deletion = &deletion{exclude, r.DryRun, &r.report}
+		d.deletion = &deletion{exclude: exclude, dryRun: r.DryRun, report: &r.report}
 	}
 
 	if !r.DryRun {
 		return d.survey(ctx, nil)
 	}
 	if r.Delete { // list deletions first, because the output may be truncated
-		if err := d.deletion.run(ctx, d.m, d.folders.open[0]); err != nil {
+		if err := d.deletion.run(ctx, d.m, d.folders.base()); err != nil {
 			return err
 		}
 	}
@@ -242,8 +259,11 @@ func (r *receiver) fromAnySource(ctx context.Context, fetch func(conn net.Conn, 
 			err = fetch(conn, peer)
 			stop()
 			conn.Close()
+			if err == nil {
+				return nil
+			}
 			if !errors.As(err, new(sourceError)) {
-				return err
+				return err // a local problem, which another sender would not solve
 			}
 			r.sources = r.sources[1:]
 		}
@@ -274,6 +294,7 @@ func (r *receiver) dial(ctx context.Context, peer fleet.NodeID) (net.Conn, error
 }
 
 // reachable tests all peers at once, because a firewall that drops packets costs a timeout for each.
+// It filters peers in place.
 func (r *receiver) reachable(ctx context.Context, peers []fleet.NodeID) []fleet.NodeID {
 	var dialling sync.WaitGroup
 	for i, peer := range peers {

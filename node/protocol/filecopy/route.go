@@ -101,6 +101,7 @@ func (r Route) find(id fleet.NodeID) (site, stop int, ok bool) {
 	return 0, 0, false
 }
 
+// servers returns the hosts of a site that can be dialed.
 func (s *Site) servers() []Stop {
 	if i := slices.IndexFunc(s.Stops, func(s Stop) bool { return s.Outbound }); i >= 0 {
 		return s.Stops[:i]
@@ -116,14 +117,18 @@ func (r Route) Sources(site, stop int) (sources []fleet.NodeID) {
 		sources = append(sources, servers[i].ID)
 	}
 
+	// Only the sites before the first one without servers can send to other sites.
 	serving := 0
 	for serving < len(r) && len(r[serving].servers()) > 0 {
 		serving++
 	}
 	for _, i := range upstream(site, serving, 2) {
 		// Prefer the last hosts of the upstream site, which have no receivers within their own site.
+		// The two sites below it, and their hosts, start at different ones to spread the load. The
+		// first host of the upstream site is the fallback.
 		servers := r[i].servers()
-		fromEnd := ((site+1)%2 + stop) % len(servers)
+		sibling := (site + 1) % 2 // 0 for a left child in the tree of sites, and 1 for a right one
+		fromEnd := (sibling + stop) % len(servers)
 		sources = append(sources, servers[len(servers)-1-fromEnd].ID, servers[0].ID)
 	}
 	return slices.Compact(sources)
@@ -142,7 +147,7 @@ func upstream(i, n, fanout int) (sources []int) {
 	}
 
 	for at > 0 && at < n && len(sources) < fallbacks {
-		at = (at - 1) / fanout
+		at = (at - 1) / fanout // the parent, as in a heap
 		sources = append(sources, at)
 	}
 

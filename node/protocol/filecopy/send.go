@@ -65,8 +65,11 @@ func (o *offer) await(ctx context.Context, w *bufio.Writer, ready func() bool) e
 		}
 		changed := o.changed
 		o.mu.Unlock()
-		if ok || err != nil {
+		if err != nil {
 			return err
+		}
+		if ok {
+			return nil
 		}
 
 		if time.Since(alive) >= waitEvery {
@@ -127,7 +130,9 @@ func (o *offer) send(ctx context.Context, w *bufio.Writer, req *request) error {
 	return nil
 }
 
+// sendFile sends the chunks of entry i that are in wanted, a bitmap as in request.Chunks.
 func (o *offer) sendFile(ctx context.Context, w *bufio.Writer, i int, wanted, buffer []byte) error {
+	// Open the file only once a chunk is available. Before that, it may not exist on this host.
 	var f *os.File
 	defer func() { _ = f.Close() }() // read-only, or nil
 
@@ -142,11 +147,11 @@ func (o *offer) sendFile(ctx context.Context, w *bufio.Writer, i int, wanted, bu
 
 		if f == nil {
 			f, err = o.content.open(i)
+			if err != nil {
+				return readError{pathError(nil, o.m.entries[i].Path, err)}
+			}
 		}
-		if err == nil {
-			err = o.content.read(i, f, c, buffer)
-		}
-		if err != nil {
+		if err := o.content.read(i, f, c, buffer); err != nil {
 			return readError{pathError(nil, o.m.entries[i].Path, err)}
 		}
 
@@ -168,23 +173,9 @@ func (o *offer) serve(ctx context.Context, conn net.Conn, present func(bytes int
 
 	requests := make(chan *request, 1)
 	reading.Go(func() {
-		defer close(requests)
-		for {
-			req := &request{}
-			if wire.ReadMessage(conn, maxRequest, req) != nil {
-				cancel()
-				return
-			}
-			isProgress := !req.Manifest && !req.Done && req.Chunks == nil
-			if isProgress {
-				present(req.Present)
-				continue
-			}
-			select {
-			case requests <- req:
-			case <-ctx.Done():
-			}
-		}
+		readRequests(ctx, conn, requests, present)
+		cancel() // the receiver is gone, so interrupt the current answer
+		close(requests)
 	})
 
 	for req := range requests {
@@ -200,6 +191,27 @@ func (o *offer) serve(ctx context.Context, conn net.Conn, present func(bytes int
 		}
 	}
 	return errDisconnected
+}
+
+// readRequests reads from conn until that fails. It passes progress reports to present, and
+// everything else to requests.
+func readRequests(ctx context.Context, conn net.Conn, requests chan<- *request, present func(bytes int64)) {
+	for {
+		req := &request{}
+		if wire.ReadMessage(conn, maxRequest, req) != nil {
+			return
+		}
+
+		isProgress := !req.Manifest && !req.Done && req.Chunks == nil
+		if isProgress {
+			present(req.Present)
+			continue
+		}
+		select {
+		case requests <- req:
+		case <-ctx.Done():
+		}
+	}
 }
 
 // Serve sends a host what it asks for until it disconnects, and closes conn. present is told how

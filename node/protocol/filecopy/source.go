@@ -113,7 +113,8 @@ func (l *listing) hashAll(ctx context.Context, chunkSize int64, progress func(re
 // errVirtual is for files such as those in /proc, which would otherwise be copied as empty.
 var errVirtual = errors.New("it is a virtual file without a real size; read it with a command such as cat")
 
-func (l *listing) hash(i int, buffer []byte, read func(n int) error) error {
+// hash sets the checksums of entry i. buffer has the size of a chunk, and onRead is called after each one.
+func (l *listing) hash(i int, buffer []byte, onRead func(n int) error) error {
 	e := &l.list[i]
 	if e.Kind != kindFile {
 		return nil
@@ -124,7 +125,7 @@ func (l *listing) hash(i int, buffer []byte, read func(n int) error) error {
 	}
 	defer f.Close()
 
-	short := false
+	short := false // the file ended before its listed size
 	for left := e.Size; left > 0 && !short; left -= int64(len(buffer)) {
 		n, err := io.ReadFull(f, buffer[:min(left, int64(len(buffer)))])
 		short = err == io.EOF || errors.Is(err, io.ErrUnexpectedEOF)
@@ -133,7 +134,7 @@ func (l *listing) hash(i int, buffer []byte, read func(n int) error) error {
 		}
 		sum := fleet.Sum(buffer[:n])
 		e.Sums = append(e.Sums, sum[:]...)
-		if err := read(n); err != nil {
+		if err := onRead(n); err != nil {
 			return err
 		}
 	}
@@ -168,8 +169,11 @@ func (s *Source) open(i int) (*os.File, error) {
 // changes to that part.
 func (s *Source) check(i int, f *os.File) error {
 	now, err := f.Stat()
-	if err != nil || s.collected {
+	if err != nil {
 		return err
+	}
+	if s.collected {
+		return nil
 	}
 
 	listed := s.originals[i].info

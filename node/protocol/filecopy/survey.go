@@ -73,7 +73,11 @@ func (d *destination) compare(ctx context.Context, e *entry, dir *os.Root, name 
 	case preview == nil:
 		return "", nil
 	}
+	return d.previewUpdate(ctx, e, dir, name, old)
+}
 
+// previewUpdate returns "update" if an entry differs from the existing one, and otherwise "".
+func (d *destination) previewUpdate(ctx context.Context, e *entry, dir *os.Root, name string, old fs.FileInfo) (string, error) {
 	same := !hasPermissions || d.want.of(e, old) == permissionsOf(old)
 	switch e.Kind {
 	case kindLink:
@@ -81,8 +85,11 @@ func (d *destination) compare(ctx context.Context, e *entry, dir *os.Root, name 
 		same = target == e.Target
 	case kindFile:
 		f, _, err := d.openOld(dir, name)
-		if f == nil {
-			return "update", err
+		if err != nil {
+			return "", err
+		}
+		if f == nil { // for example, a file replaces a link
+			return "update", nil
 		}
 		defer f.Close()
 		same = same && old.Size() == e.Size && d.verify(ctx, e, f) == nil
@@ -105,12 +112,19 @@ func (d *destination) checkFolderCanGo(ctx context.Context, e *entry, dir *os.Ro
 		problem = "is not empty, so remove it, or copy to hosts with --delete"
 	}
 
+	const mismatch = "it is a folder, and the source is not; it "
 	if d.deletion != nil && x.exclude.match(e.Path, true) {
-		problem = "is excluded, so remove it yourself"
-	} else if emptied, err := x.empty(ctx, dir, name, e.Path); emptied || err != nil {
+		return errors.New(mismatch + "is excluded, so remove it yourself")
+	}
+
+	emptied, err := x.empty(ctx, dir, name, e.Path)
+	if err != nil {
 		return err
 	}
-	return errors.New("it is a folder, and the source is not; it " + problem)
+	if !emptied {
+		return errors.New(mismatch + problem)
+	}
+	return nil
 }
 
 func isRoot(dir *os.Root) bool {
