@@ -30,6 +30,8 @@ func pattern(expression string) func() *regexp.Regexp {
 	return sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(expression) })
 }
 
+// accountForm matches an account name: no spaces, control characters, separators or wildcards, and
+// no leading hyphen.
 const accountForm = `[^\x00-\x20\x7f:/*?,-][^\x00-\x20\x7f:/*?,]{0,127}`
 
 var (

@@ -17,6 +17,7 @@ import (
 // it, so hosts and voters below feature level 6 reject the session instead of opening a shell.
 const TunnelsParameter = "FleetTunnelsNeedUpgrade"
 
+// tunnelPattern matches NAME:PORT or [IPv6]:PORT in lower case, or the absolute path of a Unix socket.
 var tunnelPattern = pattern(`^(([a-z0-9_][a-z0-9_.-]{0,252}|\[[0-9a-f:.]{2,45}\]):[1-9][0-9]{0,4}|/[^\x00-\x20\x7f*?,]{1,107})$`)
 
 func checkTunnels(r *fleet.AccessRule) error {

@@ -40,33 +40,61 @@ func (r *reader) operation(at document.Spot, s *Step, m map[string]any) string {
 
 	service := r.Text(at, m, "Service")
 	api := r.Text(at, m, "Api")
-	is := func(name string) bool { return strings.EqualFold(name, strings.ReplaceAll(api, "_", "")) }
-	known := slices.DeleteFunc(slices.Concat(Reads, []string{AddTags, RemoveTags}), func(name string) bool { return name == DescribeEC2 })
-
-	switch i := slices.IndexFunc(known, is); {
+	var operation string
+	switch {
 	case len(referencesIn([]any{service, api})) > 0:
 		r.Fail(at, "Service and Api cannot contain references")
-	case strings.EqualFold(service, "ec2") && is(DescribeEC2):
-		m["Service"] = "ec2"
-		m["Api"] = DescribeEC2
-		return DescribeEC2
-	case strings.EqualFold(service, "ec2") && is("CreateTags"):
-		r.Fail(at.Key("Api"), "runbooks cannot call CreateTags: use %s", ActionTags)
 	case strings.EqualFold(service, "ec2"):
-		r.Fail(at.Key("Api"), "%.64q needs AWS, and ec2 has only %s: %s", api, DescribeEC2, useOwnTool)
-	case !strings.EqualFold(service, "ssm"):
-		r.Fail(at.Key("Service"), "the service %.64q needs AWS, and only ssm and ec2 are available: %s", service, useOwnTool)
-	case is("SendCommand"):
-		r.Fail(at.Key("Api"), "runbooks cannot call SendCommand: use %s", ActionCommand)
-	case is("StartAutomationExecution"):
-		r.Fail(at.Key("Api"), "runbooks cannot call StartAutomationExecution: use %s", ActionRunbook)
-	case i < 0:
-		r.Fail(at.Key("Api"), "runbooks cannot call %.64q: the operations are %s", api, strings.Join(known, ", "))
-	case !slices.Contains(Reads, known[i]) && s.Action != ActionAPI:
-		r.Fail(at.Key("Api"), "%s changes labels: call it with %s", known[i], ActionAPI)
+		service = "ec2"
+		operation = r.ec2Operation(at.Key("Api"), api)
+	case strings.EqualFold(service, "ssm"):
+		service = "ssm"
+		operation = r.ssmOperation(at.Key("Api"), s, api)
 	default:
-		m["Service"] = "ssm"
-		m["Api"] = known[i]
+		r.Fail(at.Key("Service"), "the service %.64q needs AWS, and only ssm and ec2 are available: %s", service, useOwnTool)
+	}
+
+	if operation != "" {
+		m["Service"] = service
+		m["Api"] = operation
+	}
+	return operation
+}
+
+// spellsOperation reports whether api names an operation, ignoring case and underscores.
+func spellsOperation(api, operation string) bool {
+	return strings.EqualFold(operation, strings.ReplaceAll(api, "_", ""))
+}
+
+// ec2Operation returns the canonical name of api, or reports why a runbook cannot call it and returns "".
+func (r *reader) ec2Operation(at document.Spot, api string) string {
+	switch {
+	case spellsOperation(api, DescribeEC2):
+		return DescribeEC2
+	case spellsOperation(api, "CreateTags"):
+		r.Fail(at, "runbooks cannot call CreateTags: use %s", ActionTags)
+	default:
+		r.Fail(at, "%.64q needs AWS, and ec2 has only %s: %s", api, DescribeEC2, useOwnTool)
+	}
+	return ""
+}
+
+// ssmOperation is like ec2Operation, for the service ssm.
+func (r *reader) ssmOperation(at document.Spot, s *Step, api string) string {
+	known := slices.Concat(Reads, []string{AddTags, RemoveTags})
+	known = slices.DeleteFunc(known, func(name string) bool { return name == DescribeEC2 })
+	i := slices.IndexFunc(known, func(name string) bool { return spellsOperation(api, name) })
+
+	switch {
+	case spellsOperation(api, "SendCommand"):
+		r.Fail(at, "runbooks cannot call SendCommand: use %s", ActionCommand)
+	case spellsOperation(api, "StartAutomationExecution"):
+		r.Fail(at, "runbooks cannot call StartAutomationExecution: use %s", ActionRunbook)
+	case i < 0:
+		r.Fail(at, "runbooks cannot call %.64q: the operations are %s", api, strings.Join(known, ", "))
+	case !slices.Contains(Reads, known[i]) && s.Action != ActionAPI:
+		r.Fail(at, "%s changes labels: call it with %s", known[i], ActionAPI)
+	default:
 		return known[i]
 	}
 	return ""
@@ -76,6 +104,8 @@ func changesLabels(s *Step) bool {
 	return s.Inputs["Api"] == AddTags || s.Inputs["Api"] == RemoveTags || s.Action == ActionTags
 }
 
+// checkCall checks a step that calls an operation. It also normalizes the step's inputs: a fixed
+// PropertySelector gets its leading "$.", and a fixed Temporary becomes a boolean.
 func (r *reader) checkCall(at document.Spot, s *Step) {
 	if v := s.Inputs["PropertySelector"]; v != nil && len(referencesIn(v)) == 0 {
 		s.Inputs["PropertySelector"] = r.selector(at.Key("PropertySelector"), toText(v))
@@ -135,6 +165,7 @@ func (r *reader) checkLabel(at document.Spot, key, value any) {
 
 	label := tagkey.Either(written(key))
 	if label != written(key) {
+		// The key is a tag key that has to be translated, which release 0.3.0 cannot do.
 		r.rb.Extended = true
 	}
 	if err := cmp.Or(tagkey.CheckSettable(written(key)), fleet.CheckLabel(label, written(value))); err != nil {

@@ -49,8 +49,8 @@ func (o origins) of(reference string) Origin {
 // checkOrigins finds unsafe uses of untrusted values. It reports an error if every run would
 // fail on one, and a warning if only runs started by a trigger would.
 func (r *reader) checkOrigins() {
-	always := origins{r.rb, map[string]Origin{}}
-	triggered := origins{r.rb, map[string]Origin{}}
+	always := origins{rb: r.rb, known: map[string]Origin{}}
+	triggered := origins{rb: r.rb, known: map[string]Origin{}}
 	for _, t := range r.rb.Triggers {
 		for name, texts := range t.Parameters {
 			for _, text := range texts {
@@ -60,18 +60,27 @@ func (r *reader) checkOrigins() {
 	}
 
 	for _, s := range r.rb.Steps {
-		refused := false
-		r.checkStepOrigins(s, always, func(at document.Spot, text string) {
-			r.Fail(at, "%s", text)
-			refused = true
-		})
-		if !refused && !r.sources[s].rejected {
-			refused = !r.checkScriptDefaults(s, always)
+		if r.sources[s].rejected {
+			continue
 		}
-		if !refused && len(r.rb.Triggers) > 0 {
-			r.checkStepOrigins(s, triggered, func(at document.Spot, text string) {
-				r.Warn(at, "a run that a trigger starts fails here: %s", text)
-			})
+
+		// Each step gets the reports of only the first of these three checks that it fails.
+		problems := r.originProblems(s, always)
+		for _, p := range problems {
+			r.Fail(p.at, "%s", p.text)
+		}
+		if len(problems) > 0 {
+			continue
+		}
+
+		if !r.checkScriptDefaults(s, always) {
+			continue
+		}
+
+		if len(r.rb.Triggers) > 0 {
+			for _, p := range r.originProblems(s, triggered) {
+				r.Warn(p.at, "a run that a trigger starts fails here: %s", p.text)
+			}
 		}
 	}
 }
@@ -83,7 +92,7 @@ func (r *reader) checkScriptDefaults(s *Step, o origins) (ok bool) {
 		if v, err := r.rb.defaults(name); err == nil && strings.Join(v.Texts(), "") != "" {
 			return v, nil
 		}
-		return Value{"x", o.of(name)}, nil
+		return Value{Data: "x", Origin: o.of(name)}, nil // a harmless placeholder
 	})
 	if err != nil {
 		_, _, at, text := r.locate(s, err)
@@ -99,26 +108,14 @@ var personInputs = []string{
 	"IntegrationName", "Runtime", "Handler", "Approvers", "MinRequiredApprovals", "MaxIterations", "IteratorDataType",
 }
 
-func (r *reader) checkStepOrigins(s *Step, o origins, report func(at document.Spot, text string)) {
-	if r.sources[s].rejected {
-		return
-	}
+// An originProblem is a use of a value that is not trusted enough for its input.
+type originProblem struct {
+	at   document.Spot
+	text string
+}
 
-	limit := func(at document.Spot, v any, most Origin) {
-		eachReference(at, v, func(at document.Spot, name string) {
-			switch {
-			case o.of(name) <= most:
-				return
-			case most == fleet.FromFleet && !strings.Contains(name, "."):
-				report(at, "{{ "+name+" }} is a field of an event that cannot select hosts: use an ID, such as $.detail.instance-id")
-			case most == fleet.FromFleet:
-				report(at, "{{ "+name+" }} is the output of a host, which cannot select hosts: use a parameter or labels")
-			default:
-				report(at, "{{ "+name+" }} comes from a step, an event or stored data, and only a person can choose this: use a fixed value or a parameter, or choose between steps with "+ActionBranch)
-			}
-		})
-	}
-
+// originProblems returns the problems of a step, given the origins of its references.
+func (r *reader) originProblems(s *Step, o origins) (problems []originProblem) {
 	isCall := s.Inputs["Api"] != nil || s.Action == ActionTags
 	onlyReads := isCall && !changesLabels(s)
 	for _, key := range slices.Sorted(maps.Keys(s.Inputs)) {
@@ -127,35 +124,60 @@ func (r *reader) checkStepOrigins(s *Step, o origins, report func(at document.Sp
 		switch {
 		case onlyReads && key != "PropertySelector": // the request of a read can have any origin
 		case key == "InstanceIds", key == "InstanceId", key == "ResourceId", key == "ResourceIds":
-			limit(at, v, fleet.FromFleet)
+			problems = append(problems, o.exceeding(at, v, fleet.FromFleet)...)
 		case isCall, slices.Contains(personInputs, key), key == "Parameters" && isReference(v):
-			limit(at, v, fleet.FromPerson)
+			problems = append(problems, o.exceeding(at, v, fleet.FromPerson)...)
 		case key == "Targets":
-			limitTargets(at, v, limit)
+			problems = append(problems, o.targetProblems(at, v)...)
 		}
 	}
 
 	if err := s.CheckScript(o.of); err != nil {
 		_, _, at, text := r.locate(s, err)
-		report(at, text)
+		problems = append(problems, originProblem{at: at, text: text})
 	}
+	return problems
 }
 
-func limitTargets(at document.Spot, v any, limit func(at document.Spot, v any, most Origin)) {
+// exceeding returns a problem for each reference in v that is less trusted than limit.
+func (o origins) exceeding(at document.Spot, v any, limit Origin) (problems []originProblem) {
+	eachReference(at, v, func(at document.Spot, name string) {
+		if o.of(name) > limit {
+			problems = append(problems, originProblem{at: at, text: explainOriginLimit(name, limit)})
+		}
+	})
+	return problems
+}
+
+func explainOriginLimit(name string, limit Origin) string {
+	selectsHosts := limit == fleet.FromFleet // no other input has this limit
+	isOutput := strings.Contains(name, ".")
+	switch {
+	case selectsHosts && !isOutput:
+		return "{{ " + name + " }} is a field of an event that cannot select hosts: use an ID, such as $.detail.instance-id"
+	case selectsHosts:
+		return "{{ " + name + " }} is the output of a host, which cannot select hosts: use a parameter or labels"
+	}
+	return "{{ " + name + " }} comes from a step, an event or stored data, and only a person can choose this: use a fixed value or a parameter, or choose between steps with " + ActionBranch
+}
+
+// targetProblems returns the problems of one target or a list of targets. The fleet can supply host
+// IDs, but only a person can select hosts in other ways.
+func (o origins) targetProblems(at document.Spot, v any) (problems []originProblem) {
 	if list, isList := v.([]any); isList {
 		for i, item := range list {
-			limitTargets(at.Item(i), item, limit)
+			problems = append(problems, o.targetProblems(at.Item(i), item)...)
 		}
-		return
+		return problems
 	}
 
 	switch m, _ := v.(map[string]any); {
-	case m["Key"] == "ParameterValues": // these are passed to child runs, and select no hosts here
+	case m["Key"] == "ParameterValues":
+		return nil // these are passed to child runs, and select no hosts here
 	case strings.EqualFold(toText(m["Key"]), "InstanceIds"):
-		limit(at.Key("Values"), m["Values"], fleet.FromFleet)
+		return o.exceeding(at.Key("Values"), m["Values"], fleet.FromFleet)
 	case len(referencesIn(m["Key"])) > 0:
-		limit(at.Key("Key"), m["Key"], fleet.FromPerson)
-	default:
-		limit(at, v, fleet.FromPerson)
+		return o.exceeding(at.Key("Key"), m["Key"], fleet.FromPerson)
 	}
+	return o.exceeding(at, v, fleet.FromPerson)
 }

@@ -105,7 +105,10 @@ func (r *reader) try(s *Step, evaluate func(*Step) error) {
 		if replaced[input] {
 			return // the error is about the stand-in, which the author did not write
 		}
-		missing := s.Inputs[input] == nil && slices.Contains(slices.Concat(rule.required, rule.oneOf), input) // already reported
+
+		// inputKeys has already reported the required inputs that are missing.
+		required := slices.Contains(rule.required, input) || slices.Contains(rule.oneOf, input)
+		missing := required && s.Inputs[input] == nil
 		if !missing && !errors.Is(err, errNotYetKnown) {
 			r.Fail(at, "%s", text)
 		}
@@ -180,7 +183,8 @@ func (r *reader) checkDocument(at document.Spot, s *Step) {
 	}
 }
 
-// secondsPattern is the start of the allowedPattern of the built-in documents' timeouts.
+// secondsPattern is the start of the allowedPattern of the built-in documents' timeouts. An error
+// that quotes this regular expression is replaced with the range that it stands for.
 const secondsPattern = "^([5-9]|[1-9][0-9]{1,4}|1[0-6]"
 
 func (r *reader) checkDocumentParameters(at document.Spot, given map[string]any, name string, d *document.Document) {
@@ -236,7 +240,7 @@ func (r *reader) checkChoices(list document.Spot, v any) {
 	for i, choice := range choices {
 		if m := r.Object(list.Item(i), choice); m != nil {
 			r.require(list.Item(i), m, "NextStep")
-			delete(m, "NextStep")
+			delete(m, "NextStep") // m is a copy, and the rest of it is the condition
 			r.checkCondition(list.Item(i), m)
 		}
 	}

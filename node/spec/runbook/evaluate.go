@@ -21,6 +21,7 @@ import (
 // The evaluating functions wrap its errors.
 type Scope func(name string) (Value, error)
 
+// placeholder matches {{ NAME }} for each form of name that Scope lists, and captures the name.
 var placeholder = regexp.MustCompile(`\{\{\s*(\w+(?:\.[\w-]+)?|(?:variable|global|automation):\w+|ssm:[\w./:-]+)\s*\}\}`)
 
 // maxSubstituted limits the bytes that references add to the inputs of one step.
@@ -76,16 +77,17 @@ type segment struct {
 
 // split returns the segments of text, omitting empty literal segments.
 func (e *evaluator) split(text string) (segments []segment) {
-	end := 0
+	consumed := 0 // bytes of text that segments covers
 	for _, m := range placeholder.FindAllStringSubmatchIndex(text, -1) {
 		if e.err != nil {
 			return nil
 		}
 
+		start, end := m[0], m[1] // including the braces
 		name := text[m[2]:m[3]]
 		v, err := e.scope(name)
 		if err != nil && isTemplateWord(name) {
-			continue
+			continue // it belongs to a Go template, and stays in the literal text
 		}
 		if err != nil {
 			e.fail("{{ %s }}: %w", name, err)
@@ -96,15 +98,15 @@ func (e *evaluator) split(text string) (segments []segment) {
 			e.fail("the values of the step's references exceed %d bytes", maxSubstituted)
 		}
 
-		if m[0] > end {
-			segments = append(segments, segment{Value: Value{Data: text[end:m[0]]}})
+		if start > consumed {
+			segments = append(segments, segment{Value: Value{Data: text[consumed:start]}})
 		}
-		segments = append(segments, segment{v, name})
-		end = m[1]
+		segments = append(segments, segment{Value: v, name: name})
+		consumed = end
 	}
 
-	if end < len(text) {
-		segments = append(segments, segment{Value: Value{Data: text[end:]}})
+	if consumed < len(text) {
+		segments = append(segments, segment{Value: Value{Data: text[consumed:]}})
 	}
 	return segments
 }
@@ -180,18 +182,22 @@ func (e *evaluator) items(input any) (items []any) {
 	}
 
 	for _, item := range list {
-		v, _ := item.(verbatim)
-		if text, ok := item.(string); ok {
-			whole, _ := wholeValue(e.split(text))
-			v = verbatim(whole)
+		// An item that stands for a list is replaced with the items of that list.
+		var resolved Value
+		switch item := item.(type) {
+		case verbatim:
+			resolved = Value(item)
+		case string:
+			resolved, _ = wholeValue(e.split(item))
 		}
 
-		spliced, ok := v.Data.([]any)
-		if !ok {
+		spliced, isList := resolved.Data.([]any)
+		if !isList {
 			items = append(items, item)
+			continue
 		}
 		for _, data := range spliced {
-			items = append(items, verbatim{data, v.Origin})
+			items = append(items, verbatim{Data: data, Origin: resolved.Origin})
 		}
 	}
 	return items
@@ -294,6 +300,7 @@ func (e *evaluator) jsonText(input any) string {
 	return out.String()
 }
 
+// storedReference matches a reference to a secret or a stored parameter, even without its closing braces.
 var storedReference = lazyregexp.New(`\{\{\s*(?:fleet-secret|ssm)[^{}]*(?:\}\})?`)
 
 var errAddsReference = errors.New("a value cannot refer to a secret or a stored parameter: refer to it in the document that the step runs")
@@ -304,24 +311,29 @@ var errAddsReference = errors.New("a value cannot refer to a secret or a stored 
 func (e *evaluator) texts(input any) ([]string, Origin) {
 	v := e.value(input)
 
-	// Evaluating the input again with every value masked shows which references the author wrote.
-	own := evaluator{scope: func(name string) (Value, error) {
-		_, err := e.scope(name)
-		return Value{Data: "\x00"}, err
-	}}
-	find := func(v Value) (all []string) {
-		for _, text := range v.Texts() {
-			all = append(all, storedReference.FindAllString(text, -1)...)
-		}
-		return all
-	}
-
 	var written []string
 	if _, isValue := input.(verbatim); !isValue && e.err == nil {
-		written = find(own.value(input))
+		written = storedReferencesIn(e.masked(input))
 	}
-	if !slices.Equal(written, find(v)) {
+	if !slices.Equal(written, storedReferencesIn(v)) {
 		e.check(errAddsReference)
 	}
 	return v.Texts(), v.Origin
+}
+
+// masked evaluates an input with a NUL in place of every value, which leaves only what the
+// runbook's author wrote.
+func (e *evaluator) masked(input any) Value {
+	masking := evaluator{scope: func(name string) (Value, error) {
+		_, err := e.scope(name)
+		return Value{Data: "\x00"}, err
+	}}
+	return masking.value(input)
+}
+
+func storedReferencesIn(v Value) (all []string) {
+	for _, text := range v.Texts() {
+		all = append(all, storedReference.FindAllString(text, -1)...)
+	}
+	return all
 }

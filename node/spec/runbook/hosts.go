@@ -27,39 +27,52 @@ func (s *Step) ReleasedHosts(scope Scope) (*Hosts, error) {
 }
 
 func (s *Step) hosts(e *evaluator) (*Hosts, error) {
-	switch {
-	case s.Action == ActionRunbook:
+	var hosts *Hosts
+	switch s.Action {
+	case ActionCommand:
+		hosts = e.listedHosts(s)
+	case ActionLock:
+		if s.locksHosts() {
+			hosts = e.listedHosts(s)
+		}
+	case ActionRunbook:
 		targets := e.targets(s)
-		if len(targets) == 0 || slices.ContainsFunc(targets, target.isValues) {
-			return evaluated[*Hosts](e, nil)
+		if len(targets) > 0 && !slices.ContainsFunc(targets, target.isValues) {
+			hosts = e.targetHosts(targets)
 		}
-		return evaluated(e, e.targetHosts(targets))
-	case s.Action == ActionLock:
-		if !s.locksHosts() {
-			return nil, nil
-		}
-	case s.Action != ActionCommand: // a script or webhook, which runs on one host
-		text, origin := e.scalar(e.at(s.Inputs, "InstanceId"))
-		if text == "" && origin == fleet.FromPerson {
-			return evaluated[*Hosts](e, nil)
-		}
-		if origin == fleet.FromPerson && nodeset.IsExpression(text) {
-			e.fail("expected the name or ID of one host, got %.80q", text)
-		}
-		return evaluated(e, &Hosts{Nodes: []string{e.host(verbatim{text, origin})}})
+	default:
+		hosts = e.singleHost(s)
+	}
+	return evaluated(e, hosts)
+}
+
+// singleHost evaluates the InstanceId of a script or webhook. It returns nil if a person left it empty.
+func (e *evaluator) singleHost(s *Step) *Hosts {
+	text, origin := e.scalar(e.at(s.Inputs, "InstanceId"))
+	if text == "" && origin == fleet.FromPerson {
+		return nil
+	}
+	if origin == fleet.FromPerson && nodeset.IsExpression(text) {
+		e.fail("expected the name or ID of one host, got %.80q", text)
 	}
 
+	host := e.host(verbatim{Data: text, Origin: origin})
+	return &Hosts{Nodes: []string{host}}
+}
+
+// listedHosts evaluates whichever of InstanceIds and Targets a step has.
+func (e *evaluator) listedHosts(s *Step) *Hosts {
 	targets := e.targets(s)
 	ids := e.items(e.at(s.Inputs, "InstanceIds"))
 	switch {
 	case len(ids) > 0 && len(targets) > 0:
 		e.fail("specify either InstanceIds or Targets")
 	case len(targets) == 0:
-		targets = []target{{"InstanceIds", ids}}
+		targets = []target{{key: "InstanceIds", values: ids}}
 	default:
-		e.input = "Targets"
+		e.input = "Targets" // errors would otherwise name InstanceIds, which was read last
 	}
-	return evaluated(e, e.targetHosts(targets))
+	return e.targetHosts(targets)
 }
 
 // target is one of Targets. Its values are not evaluated yet.
@@ -114,6 +127,7 @@ func (e *evaluator) targetHosts(targets []target) *Hosts {
 		}
 	}
 
+	// Translate tag keys to label keys. Release 0.3.0 translates only "Patch Group".
 	for i := range h.Labels {
 		if h.Labels[i].Key == "Patch Group" {
 			h.Labels[i].Key = "PatchGroup"
@@ -156,12 +170,15 @@ var HostResourceTypes = []string{"AWS::SSM::ManagedInstance", "AWS::EC2::Instanc
 
 // extendsTargets reports whether a step has Targets that release 0.3.0 rejects.
 func (s *Step) extendsTargets() bool {
-	accepts := func(released bool) bool {
-		e := &evaluator{scope: func(string) (Value, error) { return Value{Data: "x"}, nil }, released: released}
+	anyValue := func(string) (Value, error) { return Value{Data: "x"}, nil }
+	accepts := func(e *evaluator) bool {
 		e.targetHosts(e.targets(s))
 		return e.err == nil
 	}
-	return accepts(false) && !accepts(true)
+
+	current := &evaluator{scope: anyValue}
+	released := &evaluator{scope: anyValue, released: true}
+	return accepts(current) && !accepts(released)
 }
 
 // host evaluates an ID, name or node set.

@@ -62,8 +62,11 @@ func (rb *Runbook) Inputs(given map[string]Value, scope Scope) (map[string]Value
 // checked against the parameter's constraints only if it contains references.
 func initialValue(p document.Parameter, parameters map[string]Value, scope Scope) (Value, error) {
 	data, err := fromJSON(toJSON(p.Default))
-	if err != nil || len(referencesIn(data)) == 0 {
-		return Value{Data: data}, err
+	if err != nil {
+		return Value{}, err
+	}
+	if len(referencesIn(data)) == 0 {
+		return Value{Data: data}, nil
 	}
 
 	e := &evaluator{input: "default", scope: func(name string) (Value, error) {

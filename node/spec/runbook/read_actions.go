@@ -106,22 +106,30 @@ var refusedInputs = map[[2]string]string{
 	{ActionApprove, "EnhancedApprovals"}:  "Change Manager needs AWS: use Approvers and MinRequiredApprovals",
 }
 
-// action reads a step's inputs, and reports whether its action can run here.
-func (r *reader) action(s *Step) bool {
+// ruleOf returns the rule for a step's action, or reports why a runbook cannot use that action.
+func (r *reader) ruleOf(s *Step) (rule actionRule, known bool) {
 	source := r.sources[s]
-	rule, known := actionRules[s.Action]
+	rule, known = actionRules[s.Action]
 	switch at := source.at.Key("action"); {
 	case awsActions[s.Action] != "":
 		r.Fail(at, "%s needs AWS %s", s.Action, awsActions[s.Action])
 	case s.Action == "aws:runShellScript" || s.Action == "aws:runPowerShellScript":
+		// The built-in document is named after the action: AWS-RunShellScript for aws:runShellScript.
 		r.Fail(at, "%s is an action of Command documents: use %s with the DocumentName AWS-R%s", s.Action, ActionCommand, s.Action[len("aws:r"):])
 	case !known && source.keys["action"] != nil:
 		r.Fail(at, "unknown action %.64q: %s", s.Action, suggest(s.Action, slices.Sorted(maps.Keys(actionRules))))
 	}
+	return rule, known
+}
+
+// action reads a step's inputs, and reports whether its action can run here.
+func (r *reader) action(s *Step) bool {
+	rule, known := r.ruleOf(s)
 	if !known {
 		return false
 	}
 
+	source := r.sources[s]
 	at := source.at.Key("inputs")
 	m := map[string]any{}
 	if v := source.keys["inputs"]; v != nil {
@@ -129,7 +137,7 @@ func (r *reader) action(s *Step) bool {
 			return false
 		}
 	} else if misspelled(source.keys, "inputs") {
-		return false
+		return false // the misspelled key has its own error, so do not report each input as missing
 	}
 
 	// The inputs of a call depend on its operation.
@@ -197,6 +205,8 @@ func (r *reader) inputKeys(at document.Spot, s *Step, rule actionRule, m map[str
 	}
 }
 
+// These match a line that imports an AWS SDK, and capture the module's name. In Python, the import
+// can follow another statement or other modules, but not a #.
 var (
 	pythonSDK     = regexp.MustCompile(`(?m)^(?:[^#\n]*[;:])?[ \t]*(?:from[ \t]+|import[ \t]+(?:[\w. \t]+,[ \t]*)*)(boto3|botocore)\b`)
 	powerShellSDK = regexp.MustCompile(`(?im)^[ \t]*(?:Install|Import)-Module[ \t]+(?:-Name[ \t]+)?['"]?(AWS\.Tools|AWSPowerShell)`)

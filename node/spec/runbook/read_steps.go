@@ -194,7 +194,12 @@ func (r *reader) linkStep(s *Step) {
 	}
 	r.checkLoopFailure(at, s)
 	r.checkCleanup(at, s)
+	r.recordSuccessors(s)
+}
 
+// recordSuccessors stores the steps that can run directly after s. The list can contain nil.
+func (r *reader) recordSuccessors(s *Step) {
+	source := r.sources[s]
 	source.successors = []*Step{s.OnFailure, s.OnCancel, s.Body, s.Loop}
 	alwaysJumps := s.Action == ActionBranch && s.Inputs["Default"] != nil && !s.Continue
 	if !alwaysJumps {
@@ -243,6 +248,8 @@ func (r *reader) handler(s *Step, key string, words ...string) *Step {
 	return r.rb.Step(text) // if only "step:" is missing, avoid also reporting that step as unreachable
 }
 
+// branchTargets returns the steps that a branch can choose. It also converts their names in the
+// inputs to strings, which Step.Branch expects: YAML reads a name such as 1 as a number.
 func (r *reader) branchTargets(s *Step) (targets []*Step) {
 	follow := func(at document.Spot, m map[string]any, key string) {
 		if m[key] != nil {
@@ -286,11 +293,15 @@ func (r *reader) stepNames() (names []string) {
 // after returns the steps that can run after a step. A path ends at a step for which ends is true.
 func (r *reader) after(first *Step, ends func(*Step) bool) map[*Step]bool {
 	reached := map[*Step]bool{}
-	for queue := []*Step{first}; len(queue) > 0; queue = queue[1:] {
-		if ends != nil && ends(queue[0]) {
+	queue := []*Step{first}
+	for len(queue) > 0 {
+		current := queue[0]
+		queue = queue[1:]
+		if ends != nil && ends(current) {
 			continue
 		}
-		for _, s := range r.sources[queue[0]].successors {
+
+		for _, s := range r.sources[current].successors {
 			if s != nil && !reached[s] {
 				reached[s] = true
 				queue = append(queue, s)

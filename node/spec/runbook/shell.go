@@ -69,8 +69,10 @@ var variableAssignment = lazyregexp.New(`^(\w+)=`)
 func (e *evaluator) variableName(item any) string {
 	text, _ := item.(string)
 	segments := e.split(text)
-	if i := slices.IndexFunc(segments, func(s segment) bool { return s.Origin != fleet.FromPerson }); i >= 0 {
-		if m := variableAssignment.FindStringSubmatch(toText(joinSegments(segments[:i]).Data)); m != nil {
+	firstUntrusted := slices.IndexFunc(segments, func(s segment) bool { return s.Origin != fleet.FromPerson })
+	if firstUntrusted >= 0 {
+		trustedPrefix := joinSegments(segments[:firstUntrusted])
+		if m := variableAssignment.FindStringSubmatch(toText(trustedPrefix.Data)); m != nil {
 			return m[1]
 		}
 	}

@@ -12,6 +12,8 @@ import (
 	"fleet/node/lib/lazyregexp"
 )
 
+// isoPeriod matches a duration such as P1W2DT3H4M5.5S, and captures its weeks, days, hours, minutes
+// and seconds. Each of them is optional.
 var isoPeriod = lazyregexp.New(`^P(?:(\d{1,3})W)?(?:(\d{1,4})D)?(?:T(?:(\d{1,5})H)?(?:(\d{1,7})M)?(?:(\d{1,9}(?:\.\d{1,9})?)S)?)?$`)
 
 // Wake returns when an ActionSleep step ends.
@@ -59,6 +61,7 @@ const (
 	messageLimit  = 4096 // characters
 )
 
+// iamPrincipal matches an IAM ARN, and captures "user" or "role", and the name without its path.
 var iamPrincipal = lazyregexp.New(`^arn:[a-z-]+:iam::[^:]*:(user|role)/(?:.*/)?([^/]+)$`)
 
 // Approval returns the approvers and the message of an ActionApprove step.

@@ -42,11 +42,10 @@ func (c *Content) Encode() []byte {
 // ParseContent reads the stored form.
 func ParseContent(content []byte) (*Content, error) {
 	c := new(Content)
-	err := wire.StrictJSON(content, c)
-	if err == nil {
-		_, err = fleet.ParseDigest(c.SHA256)
+	if err := wire.StrictJSON(content, c); err != nil {
+		return nil, fleet.Errorf(fleet.Invalid, "%v", err)
 	}
-	if err != nil {
+	if _, err := fleet.ParseDigest(c.SHA256); err != nil {
 		return nil, fleet.Errorf(fleet.Invalid, "%v", err)
 	}
 	return c, c.CheckOnVoters()
@@ -139,43 +138,76 @@ type Result struct{ Rule, Result, Severity, Title string }
 
 // ParseResults reads the file of "oscap xccdf eval --results". It omits the rules that the profile does not select.
 func ParseResults(r io.Reader) (version string, results []Result, _ error) {
-	titles := map[string]string{}
-	tests := 0
-	err := walk(r, func(in *xml.Decoder, e *xml.StartElement) (err error) {
-		var element struct {
-			ID       string   `xml:"id,attr"`
-			IDRef    string   `xml:"idref,attr"`
-			Severity string   `xml:"severity,attr"`
-			Titles   []string `xml:"title"`
-			Result   string   `xml:"result"`
-		}
-
-		switch e.Name.Local {
-		case "TestResult": // the content can have earlier ones
-			tests++
-			results = nil
-			if i := slices.IndexFunc(e.Attr, func(a xml.Attr) bool { return a.Name.Local == "version" }); i >= 0 {
-				version = e.Attr[i].Value
-			}
-		case "Rule":
-			err = in.DecodeElement(&element, e)
-			if len(element.Titles) > 0 {
-				titles[element.ID] = strings.Join(strings.Fields(element.Titles[0]), " ")
-			}
-		case "rule-result":
-			err = in.DecodeElement(&element, e)
-			if result := strings.Replace(strings.TrimSpace(element.Result), "notchecked", Manual, 1); result != "notselected" {
-				results = append(results, Result{ShortID(element.IDRef), result, element.Severity, titles[element.IDRef]})
-			}
-			if len(results) > MaxRules {
-				return fmt.Errorf("the profile has more than %d rules", MaxRules)
-			}
-		}
-		return err
-	})
-
-	if err == nil && tests == 0 {
-		err = errors.New("there is no TestResult")
+	p := resultsParser{titles: map[string]string{}}
+	if err := walk(r, p.visit); err != nil {
+		return p.version, p.results, err
 	}
-	return version, results, err
+	if !p.sawTestResult {
+		return p.version, p.results, errors.New("there is no TestResult")
+	}
+	return p.version, p.results, nil
+}
+
+// resultsParser collects the last TestResult of a file.
+type resultsParser struct {
+	titles        map[string]string // by the full ID of the rule
+	sawTestResult bool
+	version       string
+	results       []Result
+}
+
+func (p *resultsParser) visit(in *xml.Decoder, e *xml.StartElement) error {
+	switch e.Name.Local {
+	case "Rule":
+		return p.readTitle(in, e)
+	case "rule-result":
+		return p.readResult(in, e)
+	case "TestResult":
+		p.sawTestResult = true
+		p.results = nil // the content can include the results of earlier scans
+		if i := slices.IndexFunc(e.Attr, func(a xml.Attr) bool { return a.Name.Local == "version" }); i >= 0 {
+			p.version = e.Attr[i].Value
+		}
+	}
+	return nil
+}
+
+// readTitle records the first title of a Rule element as a single line.
+func (p *resultsParser) readTitle(in *xml.Decoder, e *xml.StartElement) error {
+	var rule struct {
+		ID     string   `xml:"id,attr"`
+		Titles []string `xml:"title"`
+	}
+	if err := in.DecodeElement(&rule, e); err != nil {
+		return err
+	}
+
+	if len(rule.Titles) > 0 {
+		p.titles[rule.ID] = strings.Join(strings.Fields(rule.Titles[0]), " ")
+	}
+	return nil
+}
+
+// readResult records a rule-result element, as far as it can be decoded.
+func (p *resultsParser) readResult(in *xml.Decoder, e *xml.StartElement) error {
+	var element struct {
+		IDRef    string `xml:"idref,attr"`
+		Severity string `xml:"severity,attr"`
+		Result   string `xml:"result"`
+	}
+	decodeErr := in.DecodeElement(&element, e)
+
+	result := strings.Replace(strings.TrimSpace(element.Result), "notchecked", Manual, 1)
+	if result != "notselected" {
+		p.results = append(p.results, Result{
+			Rule:     ShortID(element.IDRef),
+			Result:   result,
+			Severity: element.Severity,
+			Title:    p.titles[element.IDRef],
+		})
+	}
+	if len(p.results) > MaxRules {
+		return fmt.Errorf("the profile has more than %d rules", MaxRules)
+	}
+	return decodeErr
 }

@@ -268,31 +268,23 @@ func (f *field) refuse(item string) error {
 // such as 22-2 wraps around the end of the field, and its step continues from there.
 func (s *Schedule) add(f field, item string, to *set) error {
 	span, step, stepped := strings.Cut(item, "/")
-	first, last, ranged := strings.Cut(span, "-")
-	size := f.hi - f.lo + 1
+	if span == "" && stepped {
+		span = "*"
+		s.extended = true
+	}
+	first, last, ok := f.bounds(span, stepped)
+	if !ok {
+		return f.refuse(item)
+	}
 
-	lo, ok := f.value(first)
-	hi := lo
-	switch {
-	case span == "*", span == "" && stepped:
-		lo, hi = f.lo, f.hi
-		ok = true
-		if span == "" {
-			s.extended = true
+	// A range that wraps is counted past the end of the field: the hours 22-2 become 22-26.
+	size := f.hi - f.lo + 1
+	if first > last {
+		if f.name == yearField.name {
+			return fleet.Errorf(fleet.Invalid, "range of years %.40q ends before it starts", item)
 		}
-	case ranged:
-		var known bool
-		hi, known = f.value(last)
-		ok = ok && known
-		if ok && lo > hi {
-			if f.name == yearField.name {
-				return fleet.Errorf(fleet.Invalid, "range of years %.40q ends before it starts", item)
-			}
-			hi += size
-			s.extended = true
-		}
-	case stepped:
-		hi = f.hi
+		last += size
+		s.extended = true
 	}
 
 	by := 1
@@ -303,14 +295,32 @@ func (s *Schedule) add(f field, item string, to *set) error {
 		}
 		by = int(n)
 	}
-	if !ok {
-		return f.refuse(item)
-	}
 
-	for ; lo <= hi; lo += by {
-		to[f.lo+(lo-f.lo)%size] = true
+	for n := first; n <= last; n += by {
+		wrapped := f.lo + (n-f.lo)%size
+		to[wrapped] = true
 	}
 	return nil
+}
+
+// bounds reads *, a range or a value. With a step, a value runs to the end of the field.
+func (f *field) bounds(span string, stepped bool) (first, last int, ok bool) {
+	if span == "*" {
+		return f.lo, f.hi, true
+	}
+
+	firstText, lastText, isRange := strings.Cut(span, "-")
+	first, ok = f.value(firstText)
+	switch {
+	case !ok:
+		return 0, 0, false
+	case isRange:
+		last, ok = f.value(lastText)
+		return first, last, ok
+	case stepped:
+		return first, f.hi, true
+	}
+	return first, first, true
 }
 
 // value reads a number or name.
@@ -325,19 +335,33 @@ func (f *field) value(text string) (int, bool) {
 // lastDayForm matches L, L-0 to L-30, and either of them with W.
 var lastDayForm = lazyregexp.New(`^L(?:-([012]?[0-9]|30))?(W?)$`)
 
+// A movableDay is a day of the month whose number varies between months, such as L or 15W.
+type movableDay struct {
+	n    int  // 0 is the last day, and -1 the day before it
+	near bool // W
+}
+
+func (d movableDay) fallsOn(day time.Time) bool {
+	month := day.Month()
+	if d.n <= 0 {
+		month++ // for time.Date, day 0 of the next month is the last day of this one
+	}
+	due := time.Date(day.Year(), month, d.n, 0, 0, 0, 0, time.UTC)
+	if d.near {
+		due = workday(due)
+	}
+	return day.Equal(due)
+}
+
 // parseMonthDays parses the day-of-month field. L is the last day, and L-2 is two days before
 // it. 15W is the weekday (Monday to Friday) nearest to the 15th, and LW the last weekday.
 func (s *Schedule) parseMonthDays(text string) (func(time.Time) bool, error) {
-	type rule struct {
-		n    int  // 0 is the last day, and -1 the day before it
-		near bool // W
-	}
 	var days set
-	var rules []rule
+	var movable []movableDay
 	for item := range strings.SplitSeq(text, ",") {
 		if m := lastDayForm.FindStringSubmatch(item); m != nil {
 			n, _ := strconv.Atoi(m[1]) // 0 if it is absent
-			rules = append(rules, rule{n: -n, near: m[2] != ""})
+			movable = append(movable, movableDay{n: -n, near: m[2] != ""})
 			if item != "L" {
 				s.extended = true
 			}
@@ -346,7 +370,7 @@ func (s *Schedule) parseMonthDays(text string) (func(time.Time) bool, error) {
 
 		number, near := strings.CutSuffix(item, "W")
 		if n, ok := monthDay.value(number); ok && near {
-			rules = append(rules, rule{n: n, near: true})
+			movable = append(movable, movableDay{n: n, near: true})
 			continue
 		}
 
@@ -356,17 +380,7 @@ func (s *Schedule) parseMonthDays(text string) (func(time.Time) bool, error) {
 	}
 
 	return func(day time.Time) bool {
-		return days[day.Day()] || slices.ContainsFunc(rules, func(r rule) bool {
-			month := day.Month()
-			if r.n <= 0 {
-				month++ // for time.Date, day 0 of the next month is the last day of this one
-			}
-			due := time.Date(day.Year(), month, r.n, 0, 0, 0, 0, time.UTC)
-			if r.near {
-				due = workday(due)
-			}
-			return day.Equal(due)
-		})
+		return days[day.Day()] || slices.ContainsFunc(movable, func(d movableDay) bool { return d.fallsOn(day) })
 	}, nil
 }
 
@@ -393,32 +407,37 @@ func (s *Schedule) parseWeekdays(text string) (func(time.Time) bool, error) {
 	var days, last set
 	var nth [6]set // indexed by occurrence in the month
 	for item := range strings.SplitSeq(text, ",") {
-		to, rest := &days, item
-		if day, n, ok := strings.Cut(item, "#"); ok {
-			i := strings.Index("12345", n)
-			if len(n) != 1 || i < 0 {
-				return nil, weekdayField.refuse(item)
-			}
-			to, rest = &nth[i+1], day
-		} else if item == "L" {
-			rest = "SAT"
-		} else if day, ok := strings.CutSuffix(item, "L"); ok {
-			to, rest = &last, day
+		if item == "L" {
+			item = "SAT"
 		}
 
-		if to != &days { // # and L take a single day, not a range
-			if _, ok := weekdayField.value(rest); !ok {
+		// # and L take a single day, not a range.
+		if name, digit, isNth := strings.Cut(item, "#"); isNth {
+			weekday, ok := weekdayField.value(name)
+			if !ok || len(digit) != 1 || digit < "1" || digit > "5" {
 				return nil, weekdayField.refuse(item)
 			}
+			occurrence := digit[0] - '0'
+			nth[occurrence][weekday] = true
+			continue
 		}
-		if err := s.add(weekdayField, rest, to); err != nil {
+		if name, isLast := strings.CutSuffix(item, "L"); isLast {
+			weekday, ok := weekdayField.value(name)
+			if !ok {
+				return nil, weekdayField.refuse(item)
+			}
+			last[weekday] = true
+			continue
+		}
+
+		if err := s.add(weekdayField, item, &days); err != nil {
 			return nil, err
 		}
 	}
 
 	return func(day time.Time) bool {
-		d := int(day.Weekday()) + 1
-		occurrence := (day.Day() + 6) / 7
+		d := int(day.Weekday()) + 1       // Sunday is 0 in package time, and 1 here
+		occurrence := (day.Day() + 6) / 7 // 1 for days 1 to 7, 2 for days 8 to 14, and so on
 		dueAsLast := last[d] && day.AddDate(0, 0, 7).Month() != day.Month()
 		return days[d] || nth[occurrence][d] || dueAsLast
 	}, nil

@@ -156,17 +156,25 @@ func normalizeCA(text string) string {
 
 // DecodeCA returns a certificate file as PEM. Windows exports DER and UTF-16.
 func DecodeCA(file []byte) (string, error) {
-	text, err := savedtext.Decode(file)
-	if certificates, notDER := x509.ParseCertificates(file); notDER == nil {
-		text, err = nil, nil
-		for _, c := range certificates {
-			text = append(text, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Raw})...)
-		}
-	}
+	text, err := asPEM(file)
 	if err != nil || !strings.Contains(string(text), "-----BEGIN") {
 		return "", fleet.Errorf(fleet.Invalid, "expected certificates in PEM or DER format")
 	}
 	return string(text), nil
+}
+
+// asPEM converts a DER file to PEM. Any other file is assumed to be PEM, and is decoded as text.
+func asPEM(file []byte) ([]byte, error) {
+	certificates, err := x509.ParseCertificates(file)
+	if err != nil {
+		return savedtext.Decode(file)
+	}
+
+	var text []byte
+	for _, c := range certificates {
+		text = append(text, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: c.Raw})...)
+	}
+	return text, nil
 }
 
 // ParseGroup reads GROUP=ROLE[,ROLE]. The group can be a DN, so it ends at the last "=".
@@ -183,16 +191,21 @@ func ParseGroup(text string) (g fleet.GroupRoles, _ error) {
 // ParseLifetime reads a duration such as 8h or 2d, and returns its seconds.
 func ParseLifetime(text string) (int64, error) {
 	compact := strings.ToLower(strings.Join(strings.Fields(text), ""))
-	d, err := time.ParseDuration(compact)
-	if days, ok := strings.CutSuffix(compact, "d"); ok {
-		var n uint64
-		n, err = strconv.ParseUint(days, 10, 12)
-		d = time.Duration(n) * 24 * time.Hour
-	}
+	d, err := parseDaysOrDuration(compact)
 	if err != nil || d < time.Second || d > MaxLifetime {
 		return 0, fleet.Errorf(fleet.Invalid, "expected a duration of at most 7d, such as 30m or 8h, not %.40q", text)
 	}
 	return int64(d / time.Second), nil
+}
+
+// parseDaysOrDuration is like time.ParseDuration, but also accepts whole days, such as 2d.
+func parseDaysOrDuration(text string) (time.Duration, error) {
+	days, inDays := strings.CutSuffix(text, "d")
+	if !inDays {
+		return time.ParseDuration(text)
+	}
+	n, err := strconv.ParseUint(days, 10, 12) // with 12 bits, the product cannot overflow
+	return time.Duration(n) * 24 * time.Hour, err
 }
 
 // FormatLifetime is the inverse of ParseLifetime.

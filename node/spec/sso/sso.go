@@ -122,15 +122,23 @@ func checkGroups(groups []fleet.GroupRoles) error {
 	return nil
 }
 
-// checkURL accepts a URL without a query. With bare, it cannot have a path either.
-func checkURL(field, text string, bare bool, schemes ...string) error {
+// A pathRule says whether a URL can have a path.
+type pathRule int
+
+const (
+	pathAllowed pathRule = iota
+	pathForbidden
+)
+
+// checkURL accepts a URL without a query.
+func checkURL(field, text string, rule pathRule, schemes ...string) error {
 	u, err := notification.ParseURL(text, schemes...)
 	switch {
 	case err != nil:
 		return window.In(field, err)
 	case strings.ContainsAny(text, "?#"):
 		return invalid(field, "the URL cannot contain ? or #")
-	case bare && u.Path != "":
+	case rule == pathForbidden && u.Path != "":
 		return invalid(field, "expected %s://HOST[:PORT] without a path", u.Scheme)
 	}
 	return checkLine(field, text)
@@ -152,8 +160,8 @@ func checkOIDC(p *fleet.OIDCProvider) error {
 	}
 
 	return cmp.Or(
-		checkURL("Issuer", p.Issuer, false, "https"),
-		checkURL("RedirectURL", redirect, false, "http"),
+		checkURL("Issuer", p.Issuer, pathAllowed, "https"),
+		checkURL("RedirectURL", redirect, pathAllowed, "http"),
 		checkLine("ClientID", p.ClientID),
 		checkLine("UserClaim", p.UserClaim),
 		checkLine("GroupsClaim", p.GroupsClaim),
@@ -186,7 +194,7 @@ func checkLDAP(p *fleet.LDAPProvider) error {
 	}
 
 	problems := []error{
-		checkURL("ConsoleURL", p.ConsoleURL, true, "https"),
+		checkURL("ConsoleURL", p.ConsoleURL, pathForbidden, "https"),
 		window.In("ConsoleCA", notification.CheckCA(p.ConsoleCA)),
 		window.In("BindPassword", notification.CheckSecret(p.BindPassword)),
 		checkLine("Domain", p.Domain),
@@ -196,7 +204,7 @@ func checkLDAP(p *fleet.LDAPProvider) error {
 		checkLine("GroupBaseDN", p.GroupBaseDN),
 	}
 	for _, server := range p.Servers {
-		problems = append(problems, checkURL("Servers", server, true, "ldaps", "ldap"))
+		problems = append(problems, checkURL("Servers", server, pathForbidden, "ldaps", "ldap"))
 	}
 	for _, name := range p.Consoles {
 		_, err := fleet.ParseOperatorName(name)

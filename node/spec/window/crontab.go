@@ -22,7 +22,9 @@ var (
 		"@ANNUALLY": "0 0 1 1 *",
 	}
 	crontabDays = strings.Fields("SUN MON TUE WED THU FRI SAT SUN")
-	crontabDay  = lazyregexp.New(`[/#]?[0-9]+`)
+
+	// crontabDay includes a leading / or #, so that a step or an occurrence is not mistaken for a day.
+	crontabDay = lazyregexp.New(`[/#]?[0-9]+`)
 )
 
 // suggest returns an error that shows the cron expression that text stands for, or err if

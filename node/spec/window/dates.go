@@ -23,6 +23,8 @@ const (
 var (
 	endOfTime = time.Date(lastYear+1, time.January, 2, 0, 0, 0, 0, time.UTC)
 
+	// dateForm captures the date, the time without seconds, the seconds with their colon, and the
+	// offset. Only the date is required. Fractions of a second are dropped.
 	dateForm = lazyregexp.New(`^([0-9]{4}-[0-9]{1,2}-[0-9]{1,2})(?:[T ]([0-9]{1,2}:[0-9]{2})(?:(:[0-9]{2})(?:\.[0-9]+)?)? ?(Z|UTC|[+-][0-9]{2}(?::?[0-9]{2})?)?)?$`)
 )
 
@@ -47,58 +49,63 @@ func ParsePeriod(from, until string, zone *time.Location) (p fleet.FreezePeriod,
 // ParseTime reads a time in ISO 8601, or the start of a date. The default zone is UTC.
 func ParseTime(text string) (time.Time, error) { return parseStart(text, time.UTC) }
 
+// What a date without a time of day stands for, in days after the start of that date.
+const (
+	startOfDay = 0
+	endOfDay   = 1
+)
+
 // parseStart returns a time, or the start of a date.
 func parseStart(text string, zone *time.Location) (time.Time, error) {
-	t, _, err := parseDate(text, zone, 0)
+	t, _, err := parseDate(text, zone, startOfDay)
 	return t, err
 }
 
 // parseEnd returns a time, or the start of the day after a date.
 func parseEnd(text string, zone *time.Location) (time.Time, error) {
-	t, _, err := parseDate(text, zone, 1)
+	t, _, err := parseDate(text, zone, endOfDay)
 	return t, err
 }
 
 // parseInstant returns a time, and rejects a date.
 func parseInstant(text string, zone *time.Location) (time.Time, error) {
-	t, timed, err := parseDate(text, zone, 0)
-	if err == nil && !timed {
+	t, timed, err := parseDate(text, zone, startOfDay)
+	if err != nil {
+		return time.Time{}, err
+	}
+	if !timed {
 		return time.Time{}, fleet.Errorf(fleet.Invalid, "%s requires a time of day, such as %sT02:00:00", text, t.Format(time.DateOnly))
 	}
-	return t, err
+	return t, nil
 }
 
-// parseDate parses a date with an optional time of day. If there is no time, it adds days to
-// the date. A time skipped by a daylight saving change becomes the next valid time, and a
-// repeated time resolves to its first occurrence.
-func parseDate(text string, zone *time.Location, days int) (t time.Time, timed bool, err error) {
-	m := dateForm.FindStringSubmatch(strings.ToUpper(strings.Join(strings.Fields(text), " ")))
+// parseDate parses a date with an optional time of day. If there is no time, it uses defaultTime,
+// which is startOfDay or endOfDay. A time skipped by a daylight saving change becomes the next
+// valid time, and a repeated time resolves to its first occurrence.
+func parseDate(text string, zone *time.Location, defaultTime int) (t time.Time, timed bool, err error) {
+	singleSpaced := strings.Join(strings.Fields(text), " ")
+	m := dateForm.FindStringSubmatch(strings.ToUpper(singleSpaced))
 	if m == nil {
 		return t, false, fleet.Errorf(fleet.Invalid, "invalid date %.40q: expected a form such as 2027-12-20, 2027-12-20T18:00 or 2027-12-20T18:00:00+01:00", text)
 	}
 
-	date, clock, seconds := m[1], m[2], m[3]
+	date, clock, seconds, offset := m[1], m[2], m[3], m[4]
 	timed = clock != ""
+	days := 0 // to add after parsing
 	switch {
 	case !timed:
 		clock = "00:00"
+		days = defaultTime
 	case clock == "24:00" && strings.Trim(seconds, ":0") == "": // package time rejects the hour 24
 		clock = "00:00"
-		days = 1
-	default:
-		days = 0
+		days = endOfDay
 	}
 	if seconds == "" {
 		seconds = ":00"
 	}
 
-	offset := strings.ReplaceAll(m[4], ":", "")
-	numeric := offset + "00" // the minutes are optional
-	if offset == "" || offset == "Z" || offset == "UTC" {
-		numeric = "+0000"
-	}
-
-	t, err = time.ParseInLocation("2006-1-2 15:04:05 -0700", date+" "+clock+seconds+" "+numeric[:5], time.UTC)
+	complete := date + " " + clock + seconds + " " + numericOffset(offset)
+	t, err = time.ParseInLocation("2006-1-2 15:04:05 -0700", complete, time.UTC)
 	switch {
 	case err != nil:
 		return time.Time{}, false, fleet.Errorf(fleet.Invalid, "invalid date %.40q: there is no such day or time", text)
@@ -108,4 +115,15 @@ func parseDate(text string, zone *time.Location, days int) (t time.Time, timed b
 		return schedule.FirstOccurrence(t.AddDate(0, 0, days), zone), timed, nil
 	}
 	return t.AddDate(0, 0, days).In(zone), timed, nil
+}
+
+// numericOffset converts an offset that dateForm has captured to the form +hhmm.
+func numericOffset(offset string) string {
+	if offset == "" || offset == "Z" || offset == "UTC" {
+		return "+0000"
+	}
+	if len(offset) == len("+hh") {
+		return offset + "00"
+	}
+	return strings.ReplaceAll(offset, ":", "")
 }

@@ -60,6 +60,7 @@ func Frozen(f *fleet.Freeze, window string, t time.Time) *fleet.FreezePeriod {
 }
 
 // NextTransition reports whether a period covers a time, and when that changes; zero is never.
+// It sorts periods in place.
 func NextTransition(periods []fleet.FreezePeriod, at time.Time) (closed bool, next time.Time) {
 	slices.SortFunc(periods, func(a, b fleet.FreezePeriod) int { return a.From.Compare(b.From) })
 	for _, p := range periods {

@@ -227,18 +227,31 @@ func checkTask(w *fleet.Window, t *fleet.WindowTask) error {
 		return invalid("Targets", "neither the task nor the window selects hosts")
 	}
 
-	// These fields are optional, so an empty one is replaced with any valid value.
-	_, err := between("DeliverWithin", cmp.Or(t.DeliverWithin, "1m"), minDelivery, MaxDuration)
-	for field, hosts := range OtherHosts(t) {
-		err = cmp.Or(err, In(field, checkTarget(hosts)))
+	if t.DeliverWithin != "" {
+		if _, err := between("DeliverWithin", t.DeliverWithin, minDelivery, MaxDuration); err != nil {
+			return err
+		}
 	}
-	return cmp.Or(err,
-		In("MaxConcurrency", fleet.CheckConcurrency(cmp.Or(t.MaxConcurrency, "1"))),
-		In("MaxErrors", fleet.CheckMaxErrors(cmp.Or(t.MaxErrors, "0"))),
-		In("Targets", checkTargets(t.Targets, w)))
+	for field, hosts := range OtherHosts(t) {
+		if err := checkTarget(hosts); err != nil {
+			return In(field, err)
+		}
+	}
+
+	if t.MaxConcurrency != "" {
+		if err := fleet.CheckConcurrency(t.MaxConcurrency); err != nil {
+			return In("MaxConcurrency", err)
+		}
+	}
+	if t.MaxErrors != "" {
+		if err := fleet.CheckMaxErrors(t.MaxErrors); err != nil {
+			return In("MaxErrors", err)
+		}
+	}
+	return In("Targets", checkTargets(t.Targets, w))
 }
 
-// checkTargets validates the targets of a window, or those of a task in window w.
+// checkTargets validates the targets of a task in window w or, if w is nil, a window's own targets.
 func checkTargets(targets []fleet.WindowTarget, w *fleet.Window) error {
 	if len(targets) > MaxTargets {
 		return fleet.Errorf(fleet.Invalid, "%d targets exceed the limit of %d", len(targets), MaxTargets)
@@ -257,7 +270,12 @@ func checkTargets(targets []fleet.WindowTarget, w *fleet.Window) error {
 		case t.Name != "" && named(targets[:i], t.Name) != nil:
 			return fleet.Errorf(fleet.Invalid, "two targets are named %.140q", t.Name)
 		default:
-			if err := cmp.Or(CheckName(cmp.Or(t.Name, "unnamed")), checkTarget(t)); err != nil {
+			if t.Name != "" {
+				if err := CheckName(t.Name); err != nil {
+					return err
+				}
+			}
+			if err := checkTarget(t); err != nil {
 				return err
 			}
 		}
