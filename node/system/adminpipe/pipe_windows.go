@@ -32,12 +32,16 @@ func Listen(socket string) (net.Listener, error) {
 		return nil, errors.ErrUnsupported
 	}
 	l, err := winio.ListenPipe(nameOf(socket), &winio.PipeConfig{
-		SecurityDescriptor: "D:P(A;;GA;;;SY)(A;;GA;;;BA)", InputBufferSize: 64 << 10, OutputBufferSize: 64 << 10,
+		SecurityDescriptor: "D:P(A;;GA;;;SY)(A;;GA;;;BA)", // full access for SYSTEM and Administrators only
+		InputBufferSize:    64 << 10,
+		OutputBufferSize:   64 << 10,
 	})
-	if err == nil {
-		Exists(socket) // make a throwaway connection, because under Wine the first client is never served
+	if err != nil {
+		return nil, err
 	}
-	return l, err
+
+	Exists(socket) // make a throwaway connection, because under Wine the first client is never served
+	return l, nil
 }
 
 // Dial connects to the pipe, or else to the socket. If both fail, it returns the pipe's error.

@@ -123,7 +123,7 @@ func (s *Store) scan() error {
 	}
 	var packs []fs.FileInfo
 	for _, e := range entries {
-		if numbers, ok := strings.CutPrefix(e.Name(), tempPrefix); ok && strings.Trim(numbers, "0123456789") == "-" {
+		if isTempName(e.Name()) {
 			if err := s.root.Remove(e.Name()); err != nil {
 				return err
 			}
@@ -160,6 +160,12 @@ func (s *Store) addLocked(d fleet.Digest, b *blob) {
 	if b.size <= packBelow {
 		s.small[d] = struct{}{}
 	}
+}
+
+// isTempName reports whether a file name has the form that tempName returns: tmp-PID-COUNTER.
+func isTempName(name string) bool {
+	numbers, ok := strings.CutPrefix(name, tempPrefix)
+	return ok && strings.Trim(numbers, "0123456789") == "-"
 }
 
 // parseName reads the name of a blob's file: 64 lower-case hex digits.
@@ -674,19 +680,12 @@ func (w *Writer) Commit() (Ref, error) {
 func (s *Store) adopt(w *Writer, ref Ref) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	b, exists := s.blobs[ref.Digest]
-	var err error
-	if exists && b.pack != nil {
-		err = s.root.Remove(w.name)
-	} else if err = s.root.Rename(w.name, ref.Digest.String()); exists && errors.Is(err, fs.ErrPermission) {
-		// Windows cannot replace an open file. The existing file has the same content.
-		err = s.root.Remove(w.name)
-	}
-	if err != nil {
+	if err := s.renameLocked(w.name, ref.Digest); err != nil {
 		return s.diskError("store a blob", err)
 	}
 
 	s.used -= w.reserved
+	b, exists := s.blobs[ref.Digest]
 	if !exists {
 		b = &blob{size: ref.Size}
 		s.addLocked(ref.Digest, b)
@@ -696,6 +695,21 @@ func (s *Store) adopt(w *Writer, ref Ref) error {
 		b.pins++
 	}
 	return nil
+}
+
+// renameLocked names a temporary file after its digest, or removes it if a pack has that content.
+func (s *Store) renameLocked(temp string, d fleet.Digest) error {
+	b, exists := s.blobs[d]
+	if exists && b.pack != nil {
+		return s.root.Remove(temp)
+	}
+
+	err := s.root.Rename(temp, d.String())
+	if exists && errors.Is(err, fs.ErrPermission) {
+		// Windows cannot replace an open file. The existing file has the same content.
+		return s.root.Remove(temp)
+	}
+	return err
 }
 
 // diskError wraps an I/O error, with a specific message for a full or read-only disk.

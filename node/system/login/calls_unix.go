@@ -17,49 +17,57 @@ import (
 
 // call sends a request to the login process. It returns the call's connection and,
 // unless the request is a command, the socket that was opened.
-func (l *Login) call(ctx context.Context, req request, stdio ...*os.File) (_ *net.UnixConn, socket *os.File, err error) {
+func (l *Login) call(ctx context.Context, req request, stdio ...*os.File) (*net.UnixConn, *os.File, error) {
 	conn, theirs, err := socketPair()
 	if err != nil {
 		return nil, nil, err
 	}
 
+	// Closing the connection interrupts the exchange when ctx ends.
 	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
-	defer func() {
-		stop()
-		if err != nil {
-			_ = conn.Close()
-			if ctx.Err() != nil {
-				err = context.Cause(ctx)
-			}
+	socket, err := l.exchange(conn, theirs, req, stdio)
+	stop()
+	if err != nil {
+		_ = conn.Close()
+		if ctx.Err() != nil {
+			return nil, nil, context.Cause(ctx)
 		}
-	}()
+		return nil, nil, err
+	}
+	return conn, socket, nil
+}
 
-	// Each call has its own connection, whose other end is passed over the control socket.
+// exchange sends a request on conn, and returns the socket that the login process opened, if any.
+// theirs is the other end of conn, which exchange passes to that process and closes.
+func (l *Login) exchange(conn *net.UnixConn, theirs *os.File, req request, stdio []*os.File) (*os.File, error) {
+	const noReply = "the login process did not reply: %w"
+
 	passed := append([]*os.File{theirs}, stdio...)
-	err = sendFiles(l.control, passed...)
-	err = errors.Join(err, theirs.Close())
-	if err == nil {
-		err = send(conn, req)
+	sendErr := sendFiles(l.control, passed...)
+	if err := errors.Join(sendErr, theirs.Close()); err != nil {
+		return nil, fmt.Errorf(noReply, err)
 	}
+	if err := send(conn, req); err != nil {
+		return nil, fmt.Errorf(noReply, err)
+	}
+
 	var r reply
-	if err == nil {
-		err = wire.ReadMessage(conn, maxReply, &r)
+	if err := wire.ReadMessage(conn, maxReply, &r); err != nil {
+		return nil, fmt.Errorf(noReply, err)
 	}
-	switch {
-	case err != nil:
-		return nil, nil, fmt.Errorf("the login process did not reply: %w", err)
-	case r.Error != "":
-		return nil, nil, errors.New(r.Error)
-	case req.Command != nil:
-		return conn, nil, nil
+	if r.Error != "" {
+		return nil, errors.New(r.Error)
+	}
+	if req.Command != nil {
+		return nil, nil
 	}
 
 	files, err := receiveFiles(conn)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
-	closeAll(files[1:])
-	return conn, files[0], nil
+	closeAll(files[1:]) // the login process is untrusted, and may send more than one
+	return files[0], nil
 }
 
 // Dial opens a connection as the account.

@@ -74,7 +74,7 @@ func (c *children) reap() bool {
 			if status.Signaled() {
 				sig := status.Signal()
 				name := strings.TrimPrefix(unix.SignalName(sig), "SIG")
-				e = Exit{128 + int(sig), name, status.CoreDump()}
+				e = Exit{Code: 128 + int(sig), Signal: name, Core: status.CoreDump()}
 			}
 			_ = send(call, e) // the agent may have closed the connection
 		}
@@ -94,6 +94,8 @@ func (c *children) signal(call net.Conn, sig syscall.Signal) {
 
 // run starts a command and passes on signals until the agent closes the call.
 func (c *children) run(call net.Conn, cmd *Command, files []*os.File) error {
+	// The agent sends the standard streams and, with HangUp, the input. Fewer files arrive if this
+	// process has run out of descriptors, so a missing one is reported as EMFILE.
 	stdio := files[:min(len(files), len(cmd.Stdio))]
 	input := files[len(stdio):] // the caller closes it
 	if cmd.HangUp && len(input) == 0 {

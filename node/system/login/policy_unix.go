@@ -59,14 +59,21 @@ func (p policy) rules(typ, service string, seen map[string]bool) (rules []string
 
 	for line := range strings.Lines(strings.ReplaceAll(text, "\\\n", " ")) {
 		line, _, _ = strings.Cut(line, "#")
-		switch f := strings.Fields(line); {
-		case len(f) >= 2 && f[0] == "@include":
-			rules = append(rules, p.rules(typ, f[1], seen)...)
-		case len(f) < 3 || !strings.EqualFold(strings.TrimPrefix(f[0], "-"), typ):
-		case strings.EqualFold(f[1], "include") || strings.EqualFold(f[1], "substack"):
-			rules = append(rules, p.rules(typ, f[2], seen)...)
-		default:
-			rules = append(rules, strings.Join(f[1:], " "))
+		words := strings.Fields(line)
+		if len(words) >= 2 && words[0] == "@include" {
+			rules = append(rules, p.rules(typ, words[1], seen)...)
+			continue
+		}
+
+		// A rule is "[-]TYPE CONTROL MODULE [ARGUMENTS]". An include has a service in place of the module.
+		if len(words) < 3 || !strings.EqualFold(strings.TrimPrefix(words[0], "-"), typ) {
+			continue
+		}
+		control, included := words[1], words[2]
+		if strings.EqualFold(control, "include") || strings.EqualFold(control, "substack") {
+			rules = append(rules, p.rules(typ, included, seen)...)
+		} else {
+			rules = append(rules, strings.Join(words[1:], " "))
 		}
 	}
 	return rules

@@ -83,23 +83,30 @@ func serveCall(ctx context.Context, children *children, files []*os.File) {
 	stop := context.AfterFunc(ctx, func() { _ = call.CloseRead() })
 	defer stop()
 
+	if err := serveRequest(ctx, children, call, files[1:]); err != nil {
+		_ = send(call, reply{Error: fmt.Sprintf("%.1000s", err)}) // the agent may have given up
+	}
+}
+
+// serveRequest reads and runs the request of a call. streams are the files for a command.
+func serveRequest(ctx context.Context, children *children, call *net.UnixConn, streams []*os.File) error {
 	var req request
-	err = wire.ReadMessage(call, maxRequest, &req)
+	if err := wire.ReadMessage(call, maxRequest, &req); err != nil {
+		return err
+	}
+
 	switch {
-	case err != nil:
 	case req.Command != nil:
-		err = children.run(call, req.Command, files[1:])
+		return children.run(call, req.Command, streams)
 	case req.Listen:
-		err = listen(ctx, call, req.Network, req.Address)
-	default:
-		var conn net.Conn
-		if conn, err = new(net.Dialer).DialContext(ctx, req.Network, req.Address); err == nil {
-			err = handOver(call, conn.(socket))
-		}
+		return listen(ctx, call, req.Network, req.Address)
 	}
+
+	conn, err := new(net.Dialer).DialContext(ctx, req.Network, req.Address)
 	if err != nil {
-		_ = send(call, reply{fmt.Sprintf("%.1000s", err)}) // the agent may have given up
+		return err
 	}
+	return handOver(call, conn.(socket))
 }
 
 type socket interface {
@@ -141,6 +148,8 @@ func listen(ctx context.Context, call *net.UnixConn, network, address string) er
 	}
 
 	if unix, ok := l.(*net.UnixListener); ok {
+		// handOver closes this listener while the agent's copy still needs the file. Remove the file
+		// on return instead, unless it has been replaced.
 		unix.SetUnlinkOnClose(false)
 		created, err := os.Lstat(address)
 		if err != nil { // rejects abstract sockets, which have no file permissions to protect them

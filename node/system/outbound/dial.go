@@ -52,27 +52,46 @@ func (r Route) Dial(ctx context.Context, network, address string) (net.Conn, err
 // handshake starts TLS. It closes conn if that fails.
 func (r Route) handshake(ctx context.Context, conn net.Conn, serverName string) (net.Conn, error) {
 	config, err := r.TLSConfig(serverName)
-	if err == nil {
-		secure := tls.Client(conn, config)
-		if err = secure.HandshakeContext(ctx); err == nil {
-			return secure, nil
-		}
+	if err != nil {
+		conn.Close()
+		return nil, err
 	}
-	conn.Close()
-	return nil, err
+
+	secure := tls.Client(conn, config)
+	if err := secure.HandshakeContext(ctx); err != nil {
+		conn.Close()
+		return nil, err
+	}
+	return secure, nil
 }
 
 // tunnel connects to an address with HTTP CONNECT.
 func (r Route) tunnel(ctx context.Context, proxy *url.URL, address string) (net.Conn, error) {
-	port := cmp.Or(proxy.Port(), defaultPorts[proxy.Scheme])
-	conn, err := r.dialDirect(ctx, "tcp", net.JoinHostPort(proxy.Hostname(), port))
-	if err == nil && proxy.Scheme == "https" {
-		conn, err = r.handshake(ctx, conn, proxy.Hostname())
-	}
+	conn, err := r.dialProxy(ctx, proxy)
 	if err != nil {
 		return nil, fmt.Errorf("connect to the proxy: %w", err)
 	}
+	if err := requestTunnel(ctx, conn, proxy, address); err != nil {
+		conn.Close()
+		return nil, err
+	}
+	return conn, nil
+}
 
+func (r Route) dialProxy(ctx context.Context, proxy *url.URL) (net.Conn, error) {
+	port := cmp.Or(proxy.Port(), defaultPorts[proxy.Scheme])
+	conn, err := r.dialDirect(ctx, "tcp", net.JoinHostPort(proxy.Hostname(), port))
+	if err != nil {
+		return nil, err
+	}
+	if proxy.Scheme == "https" {
+		return r.handshake(ctx, conn, proxy.Hostname())
+	}
+	return conn, nil
+}
+
+// requestTunnel asks the proxy on conn to connect to address. It closes conn if ctx ends first.
+func requestTunnel(ctx context.Context, conn net.Conn, proxy *url.URL, address string) error {
 	request := &http.Request{
 		Method: http.MethodConnect,
 		URL:    &url.URL{Opaque: address},
@@ -86,25 +105,24 @@ func (r Route) tunnel(ctx context.Context, proxy *url.URL, address string) (net.
 	}
 
 	stop := context.AfterFunc(ctx, func() { conn.Close() })
-	var response *http.Response
-	if err = request.Write(conn); err == nil {
-		// An SMTP server speaks first, so nothing after the header may be consumed.
-		header := bufio.NewReader(byteReader{bounded.Reader(conn, maxHeaderBytes)})
-		response, err = http.ReadResponse(header, request) //nolint:bodyclose // the body is the tunnel
-	}
-	switch {
-	case !stop():
-		err = fmt.Errorf("wait for the proxy %s: %w", proxy.Host, context.Cause(ctx))
-	case err != nil:
-		err = fmt.Errorf("the proxy %s sent no valid HTTP response", proxy.Host) // err may quote an echoed password
-	default:
-		err = checkTunnel(ctx, proxy, request, response)
+	response, err := exchangeHeaders(conn, request) //nolint:bodyclose // the body is the tunnel
+	if interrupted := !stop(); interrupted {
+		return fmt.Errorf("wait for the proxy %s: %w", proxy.Host, context.Cause(ctx))
 	}
 	if err != nil {
-		conn.Close()
+		return fmt.Errorf("the proxy %s sent no valid HTTP response", proxy.Host) // err may quote an echoed password
+	}
+	return checkTunnel(ctx, proxy, request, response)
+}
+
+// exchangeHeaders sends a request and reads the header of the response. An SMTP server speaks
+// first, so nothing after the header may be consumed.
+func exchangeHeaders(conn net.Conn, request *http.Request) (*http.Response, error) {
+	if err := request.Write(conn); err != nil {
 		return nil, err
 	}
-	return conn, nil
+	header := bufio.NewReader(byteReader{bounded.Reader(conn, maxHeaderBytes)})
+	return http.ReadResponse(header, request)
 }
 
 // byteReader reads one byte at a time, which keeps a bufio.Reader from reading ahead.

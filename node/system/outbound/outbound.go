@@ -122,9 +122,13 @@ func get(ctx context.Context, client *http.Client, u *url.URL) (*http.Response, 
 	}
 	for attempt := 1; ; attempt++ {
 		response, err := client.Do(request)
-		if err != nil || !slices.Contains(temporary, response.StatusCode) {
+		if err != nil {
 			return response, err
 		}
+		if !slices.Contains(temporary, response.StatusCode) {
+			return response, nil
+		}
+
 		_ = response.Body.Close()
 		if attempt == maxAttempts {
 			return nil, fmt.Errorf("%s answered %s, after %d attempts", u.Host, response.Status, attempt)

@@ -144,12 +144,15 @@ func (s *S3) Get(ctx context.Context, key string, limit int64, w io.Writer) (int
 	}
 	defer response.Body.Close()
 
-	n := response.ContentLength
-	if n <= limit {
-		n, err = io.Copy(w, io.LimitReader(response.Body, limit+1))
+	const tooLarge = "object %.200q exceeds the limit of %d bytes"
+	if response.ContentLength > limit {
+		return 0, fmt.Errorf(tooLarge, key, limit)
 	}
+
+	// The server may omit Content-Length, so read one extra byte to detect an oversized object.
+	n, err := io.Copy(w, io.LimitReader(response.Body, limit+1))
 	if n > limit {
-		return 0, fmt.Errorf("object %.200q exceeds the limit of %d bytes", key, limit)
+		return 0, fmt.Errorf(tooLarge, key, limit)
 	}
 	return n, err
 }
@@ -215,9 +218,13 @@ func (s *S3) listPage(ctx context.Context, query url.Values) (*s3Page, error) {
 func parseS3Page(r io.Reader) (*s3Page, error) {
 	var page s3Page
 	err := xml.NewDecoder(bounded.Reader(r, maxS3Listing)).Decode(&page)
-	if err != nil || page.EncodingType != "url" {
+	if err != nil {
 		return &page, err
 	}
+	if page.EncodingType != "url" {
+		return &page, nil // the server ignored encoding-type, so the keys are not escaped
+	}
+
 	for i, entry := range page.Contents {
 		page.Contents[i].Key, err = url.QueryUnescape(entry.Key)
 		if err != nil {
@@ -238,15 +245,22 @@ func (s *S3) get(ctx context.Context, key string, query url.Values) (*http.Respo
 			return nil, err
 		}
 		response, err := s.send(request, b, empty[:])
+		if err == nil {
+			return response, nil
+		}
+
 		var refusal *S3Error
-		switch {
-		case !errors.As(err, &refusal) || attempt == maxAttempts:
-			return response, err
-		case b.anyRegion && refusal.region != "":
-			b = awsBucket(b.name, refusal.region)
-		case !slices.Contains(temporary, refusal.Status):
+		if !errors.As(err, &refusal) || attempt == maxAttempts {
 			return nil, err
-		case !sleep.For(ctx, retryDelay(attempt, refusal.retryAfter)):
+		}
+		if b.anyRegion && refusal.region != "" {
+			b = awsBucket(b.name, refusal.region)
+			continue
+		}
+		if !slices.Contains(temporary, refusal.Status) {
+			return nil, err
+		}
+		if !sleep.For(ctx, retryDelay(attempt, refusal.retryAfter)) {
 			return nil, context.Cause(ctx)
 		}
 	}

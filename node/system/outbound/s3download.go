@@ -53,38 +53,26 @@ func FetchS3(ctx context.Context, r S3Request, save func(S3File) error) error {
 	}
 	defer s.Close()
 
-	folder := s.Key == "" || strings.HasSuffix(s.Key, "/")
 	digest, err := hex.DecodeString(r.SHA256)
 	validDigest := err == nil && len(digest) == sha256.Size
 	switch {
 	case r.SHA256 != "" && !validDigest:
 		return errors.New("sha256 is not 64 hex digits")
-	case r.SHA256 != "" && folder:
+	case r.SHA256 != "" && s.isFolder():
 		return errors.New("sha256 applies to one object, but path is a folder")
 	case s.bucket.base.Scheme != "https" && r.SHA256 == "" && !r.Insecure:
 		return errors.New("plain HTTP does not protect the content: use https, specify sha256, or set allowInsecureDownload")
 	}
 
-	var files []S3File
-	if r.SHA256 == "" {
-		// If the listing is rejected and the key may be a single object, continue: reading an object
-		// does not require list permission.
-		files, err = s.listFolder(ctx)
-		var refusal *S3Error
-		rejected := errors.As(err, &refusal) && refusal.Status < http.StatusInternalServerError
-		tryAsObject := rejected && !folder
-		if err != nil && !tryAsObject {
+	files := []S3File{{Key: s.Key}}
+	if r.SHA256 == "" { // a digest implies a single object
+		files, err = s.filesAtKey(ctx)
+		if err != nil {
 			return err
 		}
 	}
-	if len(files) == 0 {
-		if folder {
-			return fmt.Errorf("bucket %s has no objects in folder %.200q", s.bucket.name, s.Key)
-		}
-		files = []S3File{{Key: s.Key}}
-	}
 
-	left := int64(MaxSize)
+	left := int64(MaxSize) // shared by all files
 	for _, file := range files {
 		file.Fetch = func(w io.Writer) error {
 			sum := sha256.New()
@@ -104,6 +92,31 @@ func FetchS3(ctx context.Context, r S3Request, save func(S3File) error) error {
 		}
 	}
 	return nil
+}
+
+// isFolder reports whether the location's key can only name a folder.
+func (s *S3) isFolder() bool { return s.Key == "" || strings.HasSuffix(s.Key, "/") }
+
+// filesAtKey returns the files below the location's key or, if there are none, that object itself.
+func (s *S3) filesAtKey(ctx context.Context) ([]S3File, error) {
+	object := []S3File{{Key: s.Key}}
+	files, err := s.listFolder(ctx)
+	if err != nil {
+		var refusal *S3Error
+		rejected := errors.As(err, &refusal) && refusal.Status < http.StatusInternalServerError
+		if rejected && !s.isFolder() {
+			return object, nil // reading an object does not require list permission
+		}
+		return nil, err
+	}
+
+	switch {
+	case len(files) > 0:
+		return files, nil
+	case s.isFolder():
+		return nil, fmt.Errorf("bucket %s has no objects in folder %.200q", s.bucket.name, s.Key)
+	}
+	return object, nil
 }
 
 // listFolder returns the files below the location's key.

@@ -36,9 +36,10 @@ type KnownFix struct {
 	Origin  string `json:"Origin,omitempty"`
 }
 
-// Recall adds the security fixes of earlier scans, and returns those to remember. A fix
-// without an advisory is known only by its source, and point releases move it elsewhere.
-// The installed fix is remembered too, in case the package is downgraded.
+// Recall adds the security fixes that earlier scans found (known) to f.Fixes, and returns those to
+// store for the next scan. A fix without an advisory is recognized only because a security source
+// offers it, and a point release moves it to another source. The installed fix is stored too, in
+// case the package is downgraded.
 //
 // With a snapshot, a fix that it does not offer is only remembered: it is from a later date.
 func (f *Found) Recall(known map[string][]KnownFix, snapshot bool) map[string][]KnownFix {
@@ -155,6 +156,7 @@ func (f *Found) Decide(r *patchspec.Report, b *definition.Baseline, only []strin
 
 	offered := FirstSeen{}
 	for _, p := range f.Newest() {
+		// firstSeen also records the version as still offered.
 		firstSeen := func(version string) time.Time {
 			key := p.ID() + " " + version
 			offered[key] = cmp.Or(seen[key], now)
@@ -165,28 +167,13 @@ func (f *Found) Decide(r *patchspec.Report, b *definition.Baseline, only []strin
 			all = append(all, f.approve(b, p, o, now))
 		}
 
-		patch := patchspec.Patch{Name: p.ID(), Version: p.Version, State: patchspec.Installed, InstalledTime: p.InstalledTime}
 		if len(all) > 0 {
-			choose(&patch, p, all, only, f.Like)
 			r.Pending++
 			countWithheld(&r.Security, all)
-		} else if !f.covers(b, p) {
-			patch.State = patchspec.InstalledOther
 		}
 
-		if patch.State != patchspec.Missing {
-			for _, v := range all {
-				due = earlier(due, v.due)
-			}
-			if b.Block && patchspec.MatchesList(b.Rejected, p.Target, nil) {
-				patch.State = patchspec.InstalledRejects
-				patch.Reason = "rejected, and installed"
-			}
-		}
-		if p.Broken != "" {
-			patch.State = patchspec.Failed
-			patch.Reason = p.Broken
-		}
+		patch, nextApproval := f.decidePackage(b, p, all, only)
+		due = earlier(due, nextApproval)
 
 		r.Counts[patch.State]++
 		if patch.Offered != "" || !patch.State.Compliant() {
@@ -207,6 +194,34 @@ func (f *Found) Decide(r *patchspec.Report, b *definition.Baseline, only []strin
 	clear(seen)
 	maps.Copy(seen, offered)
 	return due
+}
+
+// decidePackage returns the state of a package, given the verdicts on its offers. Unless an update
+// is already missing, it also returns when the next waiting offer is approved.
+func (f *Found) decidePackage(
+	b *definition.Baseline, p *patchspec.Package, verdicts []verdict, only []string,
+) (patch patchspec.Patch, due time.Time) {
+	patch = patchspec.Patch{Name: p.ID(), Version: p.Version, State: patchspec.Installed, InstalledTime: p.InstalledTime}
+	if len(verdicts) > 0 {
+		choose(&patch, p, verdicts, only, f.Like)
+	} else if !f.covers(b, p) {
+		patch.State = patchspec.InstalledOther
+	}
+
+	if patch.State != patchspec.Missing {
+		for _, v := range verdicts {
+			due = earlier(due, v.due)
+		}
+		if b.Block && patchspec.MatchesList(b.Rejected, p.Target, nil) {
+			patch.State = patchspec.InstalledRejects
+			patch.Reason = "rejected, and installed"
+		}
+	}
+	if p.Broken != "" {
+		patch.State = patchspec.Failed
+		patch.Reason = p.Broken
+	}
+	return patch, due
 }
 
 // Ranks of a package's offers, best first.

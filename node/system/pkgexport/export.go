@@ -108,7 +108,8 @@ func (x *Export) Run(ctx context.Context) (files []fileset.Entry, err error) {
 	return files, nil
 }
 
-// readOptions rejects options that would have no effect.
+// readOptions rejects options that would have no effect. It also enters the packages of x.Add in
+// x.added, each with an error that stays until choose has tried the package.
 func (x *Export) readOptions() error {
 	var urls, ids []string
 	for _, s := range x.Request.Systems {
@@ -271,37 +272,52 @@ func choices(f *patchscan.Found, baselines []*definition.Baseline, today time.Ti
 	return all
 }
 
+// A resolver collects the versions that installations on one kind of host would need.
+type resolver struct {
+	manager imitation
+	host    *patchscan.Found
+	wanted  map[patchspec.Target]bool // receives the versions
+	note    func(format string, args ...any)
+}
+
+// add collects what installing some versions and named packages would install.
+func (r *resolver) add(ctx context.Context, versions []patchspec.Target, names ...patchspec.Named) error {
+	steps, err := r.manager.Closure(ctx, r.host.Packages, versions, names)
+	for _, s := range steps {
+		if s.To != "" {
+			r.wanted[s.Target()] = true
+		}
+	}
+	return err
+}
+
+// addOrBisect is like add, but bisects after a failure, so that one conflict does not hide the
+// dependencies of the rest. It stops silently if ctx ends.
+func (r *resolver) addOrBisect(ctx context.Context, versions []patchspec.Target) {
+	err := r.add(ctx, versions)
+	if err == nil || ctx.Err() != nil {
+		return
+	}
+	if len(versions) == 1 {
+		r.note("%s: some hosts cannot install %s: %v", r.host.Product, versions[0].Line(), err)
+		return
+	}
+
+	half := len(versions) / 2
+	r.addOrBisect(ctx, versions[:half])
+	r.addOrBisect(ctx, versions[half:])
+}
+
 // choose adds to wanted what one host may install.
 func (x *Export) choose(
 	ctx context.Context, im imitation, f *patchscan.Found, baselines []*definition.Baseline, wanted map[patchspec.Target]bool,
 ) error {
-	try := func(versions []patchspec.Target, names ...patchspec.Named) error {
-		steps, err := im.Closure(ctx, f.Packages, versions, names)
-		for _, s := range steps {
-			if s.To != "" {
-				wanted[s.Target()] = true
-			}
-		}
-		return err
-	}
-
-	// Bisect after a failure, so that one conflict does not hide the dependencies of the rest.
-	var resolve func(versions []patchspec.Target)
-	resolve = func(versions []patchspec.Target) {
-		switch err := try(versions); {
-		case err == nil || ctx.Err() != nil:
-		case len(versions) == 1:
-			x.note("%s: some hosts cannot install %s: %v", f.Product, versions[0].Line(), err)
-		default:
-			resolve(versions[:len(versions)/2])
-			resolve(versions[len(versions)/2:])
-		}
-	}
+	dependencies := &resolver{manager: im, host: f, wanted: wanted, note: x.note}
 
 	resolved := map[patchspec.Target]bool{}
 	for _, versions := range choices(f, baselines, now()) {
 		if slices.ContainsFunc(versions, func(t patchspec.Target) bool { return !resolved[t] }) {
-			resolve(versions)
+			dependencies.addOrBisect(ctx, versions)
 		}
 		for _, t := range versions {
 			wanted[t] = true
@@ -312,10 +328,14 @@ func (x *Export) choose(
 	// An added package is an error only if no host can install it.
 	for n, failure := range x.added {
 		installableElsewhere := failure == nil
-		if err := try(nil, n); err == nil || !installableElsewhere {
-			x.added[n] = err
-		} else {
+		err := dependencies.add(ctx, nil, n)
+		switch {
+		case err == nil:
+			x.added[n] = nil
+		case installableElsewhere:
 			x.note("%s: some hosts cannot install %s: %v", f.Product, n, err)
+		default:
+			x.added[n] = err
 		}
 	}
 	return context.Cause(ctx)

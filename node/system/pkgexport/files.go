@@ -33,9 +33,10 @@ type downloads struct {
 	done   map[patchspec.Target]bool         // the versions that are in the snapshot
 }
 
-// fetch saves the wanted versions, and the optional ones that the indexes list. It also adds the
-// room's packages that they still list, for hosts that the request does not describe.
-func (x *Export) fetch(ctx context.Context, im imitation, product string, wanted, optional map[patchspec.Target]bool) error {
+// planDownloads records the versions whose files are already available, and returns what is left
+// to download. It also records the packages that the receiving fleet has and the indexes still
+// list, for hosts that the request does not describe.
+func (x *Export) planDownloads(ctx context.Context, im imitation, wanted, optional map[patchspec.Target]bool) (*downloads, error) {
 	all := maps.Clone(optional)
 	maps.Copy(all, wanted)
 	held := map[fileset.File]bool{}
@@ -49,7 +50,7 @@ func (x *Export) fetch(ctx context.Context, im imitation, product string, wanted
 	}
 	locations, err := im.Locate(ctx, all)
 	if err != nil {
-		return err
+		return nil, err
 	}
 
 	d := &downloads{
@@ -75,6 +76,15 @@ func (x *Export) fetch(ctx context.Context, im imitation, product string, wanted
 
 	// Several repositories can have a version, and one of their files is enough.
 	maps.DeleteFunc(d.absent, func(t patchspec.Target, _ int64) bool { return d.done[t] })
+	return d, nil
+}
+
+// fetch saves the wanted versions, and the optional ones that the indexes list.
+func (x *Export) fetch(ctx context.Context, im imitation, product string, wanted, optional map[patchspec.Target]bool) error {
+	d, err := x.planDownloads(ctx, im, wanted, optional)
+	if err != nil {
+		return err
+	}
 	if err := x.downloadAll(ctx, im, product, d); err != nil {
 		return err
 	}
@@ -178,7 +188,7 @@ func (x *Export) addIndex(name, path string, compress bool) error {
 
 	e := fileset.Entry{Name: exportspec.IndexPrefix + fileset.IndexKey(name), File: plain}
 
-	// Reuse a compressed copy that the room already has.
+	// Reuse a compressed copy that the receiving fleet already has.
 	for _, held := range x.Request.Have {
 		i := slices.IndexFunc(held.Files, func(h fileset.Entry) bool { return h.Plain != nil && *h.Plain == plain })
 		if i >= 0 && x.Has(held.Files[i].File) {

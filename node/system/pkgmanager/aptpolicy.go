@@ -28,8 +28,12 @@ type policyVersion struct {
 }
 
 var (
+	// policyVersionLine captures the version and priority in " *** 1.2-3 500". Only the installed
+	// version has the stars.
 	policyVersionLine = lazyregexp.New(`^ (?:\*\*\*|   ) (\S+) (-?\d{1,9})(?: |$)`)
-	policyListLine    = lazyregexp.New(`^ {6,}(-?\d{1,9}) (.+)`)
+
+	// policyListLine captures the priority and description of a list that has the version above it.
+	policyListLine = lazyregexp.New(`^ {6,}(-?\d{1,9}) (.+)`)
 )
 
 // parsePolicy reads the output of "apt-cache policy". A line without indentation starts a package.
@@ -94,6 +98,8 @@ func (p *policy) excludesUpdates(f *patchscan.Found, installed *patchspec.Packag
 // offer adds the updates and fixes of a package. Versions that apt would not take are
 // listed as pinned, except those of lists that the host uses only on request, such as
 // backports. Like apt-get upgrade, it leaves out a deferred version unless that has a security fix.
+//
+// It also records the package in each list that has it, which addSources needs.
 func (p *policy) offer(f *patchscan.Found, installed *patchspec.Package, lists map[string]*aptList) {
 	id := installed.ID()
 	var candidate policyVersion

@@ -37,6 +37,7 @@ const aptOld = "/old/Packages"
 
 var aptReleaseFiles = []string{"InRelease", "Release", "Release.gpg"}
 
+// newAptSharer replaces the options of a, so that it keeps its lists and caches in dir.
 func newAptSharer(a *apt, dir string) *aptSharer {
 	options := []string{
 		"-o", "Dir::State::lists=" + dir + "/lists",
@@ -88,7 +89,7 @@ Acquire { GzipIndexes false; IndexTargets::deb::Packages::KeepCompressed false; 
 `
 	for stanza := range strings.SplitSeq(out, "\n\n") {
 		switch t := pkgtool.ParseFields(stanza); t["Created-By"] {
-		case "":
+		case "": // the empty text after the last stanza
 		case "Packages":
 			if !s.Snapshot.Skips("", exportspec.WithoutUser(t["Repo-URI"])) {
 				lists = append(lists, t)
@@ -135,7 +136,11 @@ func (s *aptSharer) Download(ctx context.Context, pkg, dir string) error {
 }
 
 var (
-	aptScheme   = lazyregexp.New(`(?m)([\s\]"]|^(?i:URIs):)(?:[a-z]+\+)?(?:[a-z0-9]+:/{2,}|(?:file|copy):/)(?:[^\s/]*@)?`)
+	// aptScheme matches the scheme and credentials of a source's URI, such as "tor+https://user@"
+	// or "file:/". It captures the separator or the "URIs:" before them.
+	aptScheme = lazyregexp.New(`(?m)([\s\]"]|^(?i:URIs):)(?:[a-z]+\+)?(?:[a-z0-9]+:/{2,}|(?:file|copy):/)(?:[^\s/]*@)?`)
+
+	// aptInsecure matches the options that localSources disables, in both formats of sources files.
 	aptInsecure = lazyregexp.New(`(?i)\b(?:trusted|allow-insecure|allow-weak|allow-downgrade-to-insecure|by-hash)\s*[=:]`)
 )
 
@@ -186,10 +191,17 @@ func (s *aptSharer) verifier(targets []aptTarget) (*aptSharer, error) {
 	return v, err
 }
 
+// indexAge distinguishes a peer's current indexes from earlier ones that it has kept.
+type indexAge int
+
+const (
+	currentIndexes indexAge = iota
+	oldIndexes              // they may have expired, and may lack sources that were added since
+)
+
 // verify has apt verify a peer's index files, and calls keep for each accepted file with its
-// name in the host's lists directory. If old is set, the indexes may have expired, and may
-// lack sources that were added since.
-func (s *aptSharer) verify(ctx context.Context, get IndexGetter, old bool, keep func(name, path string) error) error {
+// name in the host's lists directory.
+func (s *aptSharer) verify(ctx context.Context, get IndexGetter, age indexAge, keep func(name, path string) error) error {
 	own, err := s.targets(ctx)
 	if err != nil {
 		return err
@@ -204,45 +216,62 @@ func (s *aptSharer) verify(ctx context.Context, get IndexGetter, old bool, keep 
 		return err
 	}
 
+	paths, err := s.placeLists(get, own, copies, age)
+	if err != nil {
+		return err
+	}
+
+	// Continue after a failed update, because the lists that apt did accept are kept.
+	failures := v.updateFromCopies(ctx, age)
+	if err := s.checkSuites(ctx, copies); err != nil {
+		return errors.Join(failures, err)
+	}
+
+	for name, path := range paths {
+		if _, err := os.Stat(path); err == nil {
+			failures = errors.Join(failures, keep(name, path))
+		}
+	}
+	return failures
+}
+
+// updateFromCopies has a verifier's apt read the peer's files, which checks their signatures.
+func (s *aptSharer) updateFromCopies(ctx context.Context, age indexAge) error {
+	if age == oldIndexes {
+		s.addOptions("-o", "Acquire::Check-Valid-Until=false")
+	} else if s.Snapshot != nil { // checkAge compares the expiry with the time of the snapshot, which has its own limit
+		const twentyYears = 20 * 365 * 24 * 60 * 60
+		s.addOptions("-o", fmt.Sprint("Acquire::Min-ValidTime=", twentyYears))
+	}
+
+	if err := s.update(ctx); err != nil {
+		reason := strings.ReplaceAll(err.Error(), "copy:"+s.dir+"/mirror/", "")
+		return fmt.Errorf("its indexes failed verification: %s", reason)
+	}
+	return nil
+}
+
+// placeLists gets the peer's files for each of the host's own targets. It returns where the verifier
+// will store them if it accepts them, by their names in the host's lists directory.
+func (s *aptSharer) placeLists(get IndexGetter, own, copies []aptTarget, age indexAge) (map[string]string, error) {
 	paths := map[string]string{}
 	for _, t := range own {
 		// apt names a list after its URL, so the copy's name ends with the original's.
 		suffix := "_verify_mirror_" + strings.TrimPrefix(filepath.Base(t["Filename"]), "_")
 		i := slices.IndexFunc(copies, func(c aptTarget) bool { return strings.HasSuffix(c["Filename"], suffix) })
 		if i < 0 {
-			return fmt.Errorf("the source at %s cannot be read from a peer", t["Sourcesentry"])
+			return nil, fmt.Errorf("the source at %s cannot be read from a peer", t["Sourcesentry"])
 		}
 
 		found, err := placeList(get, t, copies[i], paths)
 		if err != nil {
-			return err
+			return nil, err
 		}
-		if !found && !old {
-			return notOnPeer(s.Tools, "at "+t["Sourcesentry"])
-		}
-	}
-
-	if old {
-		v.addOptions("-o", "Acquire::Check-Valid-Until=false")
-	} else if s.Snapshot != nil { // checkAge compares the expiry with the time of the snapshot, which has its own limit
-		const twentyYears = 20 * 365 * 24 * 60 * 60
-		v.addOptions("-o", fmt.Sprint("Acquire::Min-ValidTime=", twentyYears))
-	}
-	if err = v.update(ctx); err != nil {
-		err = fmt.Errorf("its indexes failed verification: %s", strings.ReplaceAll(err.Error(), "copy:"+v.dir+"/mirror/", ""))
-	}
-
-	// This also follows a failed update, because the lists that apt did accept are kept.
-	if wrongSuite := s.checkSuites(ctx, copies); wrongSuite != nil {
-		return errors.Join(err, wrongSuite)
-	}
-
-	for name, path := range paths {
-		if _, statErr := os.Stat(path); statErr == nil {
-			err = errors.Join(err, keep(name, path))
+		if !found && age == currentIndexes {
+			return nil, notOnPeer(s.Tools, "at "+t["Sourcesentry"])
 		}
 	}
-	return err
+	return paths, nil
 }
 
 // placeList puts the files of a target where its local copy reads them, and adds to paths
@@ -272,7 +301,7 @@ func placeList(get IndexGetter, own, local aptTarget, paths map[string]string) (
 func (s *aptSharer) ImportCurrent(ctx context.Context, get IndexGetter) (map[string]time.Time, error) {
 	newAptSharer(s.apt, s.dir) // reset apt's options, to drop the old versions of the previous import
 	dates := map[string]time.Time{}
-	err := s.verify(ctx, get, false, func(name, path string) error {
+	err := s.verify(ctx, get, currentIndexes, func(name, path string) error {
 		if suite, ok := strings.CutSuffix(name, "Release"); ok {
 			dates[strings.TrimSuffix(suite, "In")] = releaseDate(string(pkgtool.ReadSmall(path)))
 		}
@@ -308,7 +337,7 @@ func releaseDate(text string) time.Time {
 
 func (s *aptSharer) ImportOld(ctx context.Context, get IndexGetter, wanted map[patchspec.Target]bool) error {
 	list := pkgtool.ReadSmall(s.dir + aptOld)
-	err := s.verify(ctx, get, true, func(name, path string) error {
+	err := s.verify(ctx, get, oldIndexes, func(name, path string) error {
 		if !strings.HasSuffix(name, "_Packages") {
 			return nil
 		}

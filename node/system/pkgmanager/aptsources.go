@@ -35,8 +35,11 @@ func (a *apt) config(ctx context.Context, key string) (string, error) {
 // addSources adds the host's package lists to f, once their packages are known.
 func (a *apt) addSources(ctx context.Context, f *patchscan.Found, all []*aptList) error {
 	check, err := a.config(ctx, "Acquire::Check-Valid-Until/b")
-	if err != nil || len(all) == 0 {
+	if err != nil {
 		return err
+	}
+	if len(all) == 0 {
+		return nil
 	}
 
 	// If the distribution's security suite is configured, updates from other suites can be

@@ -133,8 +133,11 @@ func (e *Ensurer) MarkManual(ctx context.Context) ([]string, error) {
 		return nil, err
 	}
 	found, texts, err := e.automatic(ctx, packages)
+	if err != nil {
+		return nil, err
+	}
 	if len(found) == 0 || e.Check {
-		return texts, err
+		return texts, nil
 	}
 
 	for i, t := range found {
@@ -144,10 +147,13 @@ func (e *Ensurer) MarkManual(ctx context.Context) ([]string, error) {
 	}
 
 	_, left, err := e.automatic(ctx, packages)
+	if err != nil {
+		return texts, err
+	}
 	if len(left) > 0 {
 		return nil, fmt.Errorf("the package manager reported success but did not %s", textlist.Abbreviate(left))
 	}
-	return texts, err
+	return texts, nil
 }
 
 func (e *Ensurer) mark(ctx context.Context, t patchspec.Target) error {

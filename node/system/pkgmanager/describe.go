@@ -81,7 +81,8 @@ func (s *aptSharer) describe(ctx context.Context, d *exportspec.Description) err
 		configErr = cmp.Or(configErr, err)
 		return value
 	}
-	// configFiles lists the file of a setting, and the files in its parts directory.
+	// configFiles lists the file of a setting, and the files in its parts directory. The suffixes
+	// /f and /d make apt-config print the full path of a file or directory.
 	configFiles := func(key string) []string {
 		return append([]string{config(key + "/f")}, pkgtool.MatchingFiles(config(key+"parts/d")+"*")...)
 	}

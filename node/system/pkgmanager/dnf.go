@@ -78,11 +78,19 @@ func (d *dnf) query(ctx context.Context, args ...string) (string, error) {
 	return d.Read(ctx, d.command(append([]string{"-q", "-C"}, args...)...)...)
 }
 
-// repoquery lists builds. excludes is whether the host's excludes apply.
-func (d *dnf) repoquery(ctx context.Context, excludes bool, args ...string) ([]build, error) {
+// excludeMode says whether a query applies the host's excludes.
+type excludeMode int
+
+const (
+	applyExcludes excludeMode = iota
+	ignoreExcludes
+)
+
+// repoquery lists builds.
+func (d *dnf) repoquery(ctx context.Context, excludes excludeMode, args ...string) ([]build, error) {
 	args = append([]string{"repoquery", "--queryformat=" + dnfFormat}, args...)
 	switch {
-	case excludes:
+	case excludes == applyExcludes: // dnf's default
 	case d.five:
 		args = slices.Insert(args, 0, "--setopt=disable_excludes=*")
 	default:
@@ -114,7 +122,6 @@ func (d *dnf) listRepos(ctx context.Context) error {
 }
 
 func (d *dnf) UpdateLists(ctx context.Context) error {
-	download := func() error { return d.Do(ctx, d.command("-y", "--refresh", "makecache")...) }
 	d.ids = nil
 	removeErr := rmtree.All(d.cacheDir() + noLatest)
 	if err := errors.Join(removeErr, d.listRepos(ctx)); err != nil {
@@ -124,41 +131,67 @@ func (d *dnf) UpdateLists(ctx context.Context) error {
 		return nil
 	}
 
-	// Fall back to the installed release only if the mirror definitely has no release "latest".
-	// Doing so during an outage would hide the updates of later releases.
-	err := download()
-	notFound := pkgtool.FailedWith(err, "Status code: 404", "Status code: 403", "Curl error (37)")
-	if notFound && d.amazon && d.ownRelease() == "" {
-		err = os.WriteFile(d.cacheDir()+noLatest, []byte(`the mirror has no release "latest"`), 0o600)
-		if err == nil {
-			err = download()
-		}
-	}
-	if err != nil {
+	if err := d.makeCacheWithFallback(ctx); err != nil {
 		return err
 	}
 
-	// If a repository has several cache directories, delete all: dnf does not show which is current.
-	moved := false
+	removed, err := d.removeAmbiguousCaches()
+	if err != nil {
+		return err
+	}
+	if removed {
+		return d.makeCache(ctx)
+	}
+	return nil
+}
+
+func (d *dnf) makeCache(ctx context.Context) error {
+	return d.Do(ctx, d.command("-y", "--refresh", "makecache")...)
+}
+
+// makeCacheWithFallback downloads the metadata. On Amazon Linux, it falls back to the installed
+// release only if the mirror definitely has no release "latest". Doing so during an outage would
+// hide the updates of later releases.
+func (d *dnf) makeCacheWithFallback(ctx context.Context) error {
+	err := d.makeCache(ctx)
+	if err == nil {
+		return nil
+	}
+	notFound := pkgtool.FailedWith(err, "Status code: 404", "Status code: 403", "Curl error (37)")
+	lacksLatest := notFound && d.amazon && d.ownRelease() == ""
+	if !lacksLatest {
+		return err
+	}
+
+	// While this file exists, d.command omits --releasever=latest.
+	if err := os.WriteFile(d.cacheDir()+noLatest, []byte(`the mirror has no release "latest"`), 0o600); err != nil {
+		return err
+	}
+	return d.makeCache(ctx)
+}
+
+// removeAmbiguousCaches deletes all cache directories of each repository that has several,
+// because dnf does not show which is current.
+func (d *dnf) removeAmbiguousCaches() (removed bool, err error) {
 	for _, id := range d.ids {
 		if paths := d.cached(id); len(paths) > 1 {
-			moved = true
+			removed = true
 			for _, path := range paths {
 				dir := filepath.Dir(filepath.Dir(path))
 				err = errors.Join(err, rmtree.All(dir))
 			}
 		}
 	}
-	if err != nil || !moved {
-		return err
-	}
-	return download()
+	return removed, err
 }
 
 func (d *dnf) catalog(ctx context.Context) (c *catalog, err error) {
 	c = &catalog{repos: map[string]*rpmRepo{}}
-	if err := d.listRepos(ctx); err != nil || len(d.ids) == 0 {
+	if err := d.listRepos(ctx); err != nil {
 		return c, err
+	}
+	if len(d.ids) == 0 {
+		return c, nil
 	}
 	if why := d.ownRelease(); d.amazon && why != "" {
 		c.notes = append(c.notes, "later Amazon Linux releases are not assessed, because "+why)
@@ -177,7 +210,7 @@ func (d *dnf) catalog(ctx context.Context) (c *catalog, err error) {
 		c.repos[id] = &rpmRepo{Source: patchscan.Source{Names: []string{id}}, repomd: paths[0], priority: priority}
 	}
 
-	c.builds, err = d.repoquery(ctx, false)
+	c.builds, err = d.repoquery(ctx, ignoreExcludes)
 	return c, err
 }
 
@@ -185,7 +218,7 @@ func (d *dnf) catalog(ctx context.Context) (c *catalog, err error) {
 // version, but ignores version locks and priorities. check-update applies all three, but lists
 // only the newest version.
 func (d *dnf) holds(ctx context.Context, c *catalog) (func(*patchspec.Package, *build) string, error) {
-	builds, err := d.repoquery(ctx, true)
+	builds, err := d.repoquery(ctx, applyExcludes)
 	if err != nil {
 		return nil, err
 	}
@@ -322,7 +355,7 @@ func (d *dnf) leftBehind(ctx context.Context, installed []patchspec.Package) (ol
 		return nil, nil
 	}
 
-	duplicates, err := d.repoquery(ctx, false, "--duplicates", "--disablerepo=*") // omits kernels
+	duplicates, err := d.repoquery(ctx, ignoreExcludes, "--duplicates", "--disablerepo=*") // omits kernels
 	old = slices.DeleteFunc(old, func(t patchspec.Target) bool {
 		return !slices.ContainsFunc(duplicates, func(b build) bool { return b.Target == t })
 	})
@@ -347,8 +380,11 @@ func (d *dnf) markDuplicates(ctx context.Context, installed []patchspec.Package)
 // also change other packages.
 func (d *dnf) repair(ctx context.Context, installed []patchspec.Package) error {
 	old, err := d.leftBehind(ctx, installed)
-	if err != nil || len(old) == 0 {
+	if err != nil {
 		return err
+	}
+	if len(old) == 0 {
+		return nil
 	}
 
 	labels := rpmLabels(old)

@@ -74,7 +74,7 @@ func (im *DnfImitation) Become(packages []string) (Manager, error) {
 func (im *DnfImitation) Closure(
 	ctx context.Context, installed []patchspec.Package, versions []patchspec.Target, names []patchspec.Named,
 ) ([]patchspec.Step, error) {
-	builds, err := im.repoquery(ctx, true)
+	builds, err := im.repoquery(ctx, applyExcludes)
 	if err != nil {
 		return nil, err
 	}

@@ -15,6 +15,7 @@ import (
 
 // This file parses the output of dnf 4, dnf5 and yum 3.
 
+// rpmVersion matches [EPOCH:]VERSION-RELEASE.
 var rpmVersion = lazyregexp.New(`^([0-9]+:)?[^-:\s]+-[^-:\s]+$`)
 
 // parseRepolist returns the repository IDs. yum decorates them: "!base/7/x86_64".
@@ -62,6 +63,7 @@ func parseRepoquery(out string) (all []build, err error) {
 	return all, nil
 }
 
+// listingText matches the lines of a listing that are not packages: headings, notices and blank lines.
 var listingText = lazyregexp.New(`^((Available|Obsoleting) [Pp]ackages|Upgrades|Security: .*|)\s*$`)
 
 // parseListing reads rows of "name.arch version repository", which may be wrapped. An
@@ -101,9 +103,13 @@ func parseListing(out string) (all []build, err error) {
 }
 
 var (
-	tableHeader  = regexp.MustCompile(`(?m)^ ?Package\s+Arch(itecture)?\s+Version\s+Repo(sitory)?\s+Size *\n(=+\n)?`)
-	emptyTable   = lazyregexp.New(`(?m)^(Nothing to do\.|No packages marked for update)$`)
-	summaryLine  = lazyregexp.New(`(?m)^ ?([A-Z][a-z]+):? +(?:([0-9]+) [Pp]ackages? *)?(?:\([+ ] *([0-9]+) Dependent packages?\))?$`)
+	tableHeader = regexp.MustCompile(`(?m)^ ?Package\s+Arch(itecture)?\s+Version\s+Repo(sitory)?\s+Size *\n(=+\n)?`)
+	emptyTable  = lazyregexp.New(`(?m)^(Nothing to do\.|No packages marked for update)$`)
+
+	// summaryLine captures the verb and the counts in lines such as " Upgrading: 3 packages" and
+	// yum's "Install  1 Package (+2 Dependent packages)".
+	summaryLine = lazyregexp.New(`(?m)^ ?([A-Z][a-z]+):? +(?:([0-9]+) [Pp]ackages? *)?(?:\([+ ] *([0-9]+) Dependent packages?\))?$`)
+
 	tableActions = map[string]string{
 		"Install":     patchspec.Add,
 		"Installing":  patchspec.Add,
@@ -195,26 +201,37 @@ func parseTable(table string) (rows []tableRow, err error) {
 			continue // no package changes
 		}
 
-		kind := words[0]
-		if kind == "replacing" && len(words) == 3 { // only dnf5 has a column for the architecture
+		replacing := words[0] == "replacing"
+		if replacing && len(words) == 3 { // only dnf5 has a column for the architecture
 			name, arch := patchspec.SplitID(words[1])
-			words = []string{kind, name, arch, words[2]}
+			words = []string{"replacing", name, arch, words[2]}
 		}
 
-		// The name, architecture and version may be followed by the repository, the size and its unit.
-		hasColumns := len(words) >= 4 && len(words) <= 7 && rpmVersion.MatchString(words[3])
-		valid := hasColumns && tableActions[heading] != ""
+		marker, columns := words[0], words[1:]
+		target, ok := parseColumns(columns)
+		action := tableActions[heading]
+		valid := ok && action != ""
 		switch {
-		case valid && kind == "":
-			rows = append(rows, tableRow{Target: rpmTarget(words[1], words[2], words[3]), action: tableActions[heading]})
-		case valid && kind == "replacing" && len(rows) > 0:
-			r := &rows[len(rows)-1]
-			r.replaces = append(r.replaces, rpmTarget(words[1], words[2], words[3]))
+		case valid && marker == "":
+			rows = append(rows, tableRow{Target: target, action: action})
+		case valid && replacing && len(rows) > 0:
+			above := &rows[len(rows)-1]
+			above.replaces = append(above.replaces, target)
 		default:
 			return nil, unparsed("the transaction", heading+":"+strings.Join(words, " "))
 		}
 	}
 	return rows, nil
+}
+
+// parseColumns reads a name, architecture and version. They may be followed by the repository, the
+// size and its unit.
+func parseColumns(columns []string) (_ patchspec.Target, ok bool) {
+	if len(columns) < 3 || len(columns) > 6 {
+		return patchspec.Target{}, false
+	}
+	name, arch, version := columns[0], columns[1], columns[2]
+	return rpmTarget(name, arch, version), rpmVersion.MatchString(version)
 }
 
 // replaceInstalled adds the installed versions of the row's package to r.replaces, and returns the newest.

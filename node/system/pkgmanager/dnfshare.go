@@ -33,6 +33,8 @@ const (
 	oldRepo    = "-fleet-old-" // separates a repository's ID from the number of an earlier copy
 )
 
+// View also rebuilds dnf's options from the directories in s.dir/repos. Call it again after adding
+// or removing one.
 func (s *dnfSharer) View() Manager {
 	config := pkgtool.ReadSections(s.Path("/etc/yum.repos.d/*.repo"))
 	var options []string
@@ -197,8 +199,11 @@ func (l rpmLocation) below(dir string) (string, error) {
 // placeRepo copies the metadata of a repository into dir, and returns its date.
 func placeRepo(ctx context.Context, get IndexGetter, name, dir string) (date time.Time, found bool, err error) {
 	found, err = get(name+"repomd.xml", dir+repomdPath)
-	if err != nil || !found {
+	if err != nil {
 		return date, false, err
+	}
+	if !found {
+		return date, false, nil
 	}
 	if _, err := get(name+"repomd.xml.asc", dir+repomdPath+".asc"); err != nil {
 		return date, false, err
@@ -259,22 +264,42 @@ func (s *dnfSharer) ImportOld(ctx context.Context, get IndexGetter, wanted map[p
 	for id, name := range names {
 		number := len(pkgtool.MatchingFiles(s.dir + "/repos/*"))
 		dir := fmt.Sprint(s.dir, "/repos/", id, oldRepo, number)
-		var versions []Location
-		_, found, err := placeRepo(ctx, get, name, dir)
-		if found && err == nil {
-			versions, err = locateRPMs(ctx, dir, dir+repomdPath, wanted)
-		}
-		if len(versions) > 0 && err == nil {
-			err = s.verify(ctx)
-		}
+		usable, err := s.importOldRepo(ctx, get, name, dir, wanted)
 
 		// Every directory is a repository of the view, so remove a copy that is useless or rejected.
-		if len(versions) == 0 || err != nil {
+		if !usable {
 			failures = append(failures, err, rmtree.All(dir))
 			s.View()
 		}
 	}
 	return errors.Join(failures...)
+}
+
+// importOldRepo copies a repository's earlier metadata into dir. The copy is usable if it has a
+// wanted version and dnf accepts it.
+func (s *dnfSharer) importOldRepo(
+	ctx context.Context, get IndexGetter, name, dir string, wanted map[patchspec.Target]bool,
+) (usable bool, _ error) {
+	_, found, err := placeRepo(ctx, get, name, dir)
+	if err != nil {
+		return false, err
+	}
+	if !found {
+		return false, nil
+	}
+
+	versions, err := locateRPMs(ctx, dir, dir+repomdPath, wanted)
+	if err != nil {
+		return false, err
+	}
+	if len(versions) == 0 {
+		return false, nil
+	}
+
+	if err := s.verify(ctx); err != nil {
+		return false, err
+	}
+	return true, nil
 }
 
 // Locate reads dnf's own copy of the metadata, which it has verified.

@@ -173,12 +173,15 @@ func (e *Ensurer) Unmet(packages []patchspec.Package) (unmet []patchspec.Named, 
 		var text string
 		have := e.matching(n, packages)
 		i := slices.IndexFunc(have, func(p patchspec.Package) bool { return e.satisfies(n, p.Target) })
+		installed := i >= 0
 		switch {
-		case e.State == patchspec.Absent && i >= 0:
-			text = fmt.Sprintf("remove %s %s", have[i].ID(), have[i].Version)
-		case e.State == patchspec.Absent, i >= 0 && have[i].Broken == "":
+		case e.State == patchspec.Absent && !installed:
 			continue
-		case i >= 0:
+		case e.State == patchspec.Absent:
+			text = fmt.Sprintf("remove %s %s", have[i].ID(), have[i].Version)
+		case installed && have[i].Broken == "":
+			continue
+		case installed:
 			text = fmt.Sprintf("configure %s %s", have[i].ID(), have[i].Version)
 		case len(have) > 0:
 			text = patchspec.NewStep(have[0].ID(), have[0].Version, n.Version, e.compare).String()
@@ -243,44 +246,72 @@ func (e *Ensurer) Change(ctx context.Context, action string, names []patchspec.N
 		return nil, nil
 	}
 
-	var before []patchspec.Package
-	var plan []patchspec.Step
-	started := false
-	// Plan before every attempt: the previous lock holder may have changed the packages.
-	err = pkgtool.RetryWhileLocked(ctx, func() (err error) {
-		before, err = e.m.Installed(ctx)
-		if err != nil {
-			return err
-		}
-		tx := &transaction{Ensurer: e, action: action, named: names, installed: before}
-		plan, err = tx.plan(ctx)
-		if err != nil || e.Check {
-			return err
-		}
-		if len(plan) == 0 && !tx.repairs(plan) {
-			return nil
-		}
-		started = true
-		return tx.commit(ctx, plan)
-	})
-	if !started {
-		if e.Check && err == nil {
-			for _, s := range plan {
-				changes = append(changes, s.String())
-			}
-		}
-		return changes, err
+	c := &packageChange{ensurer: e, action: action, names: names}
+	err = pkgtool.RetryWhileLocked(ctx, func() error { return c.attempt(ctx) })
+	if c.started {
+		return c.outcome(ctx, err)
+	}
+	if err != nil {
+		return nil, err
 	}
 
-	// A failed or canceled transaction may have changed packages too.
-	after, unread := e.m.Installed(context.WithoutCancel(ctx))
-	if unread != nil {
-		return nil, errors.Join(err, unread)
+	if e.Check {
+		for _, s := range c.plan {
+			changes = append(changes, s.String())
+		}
 	}
-	if err == nil {
-		err = e.verify(plan, after)
+	return changes, nil
+}
+
+// packageChange is one call of Change. It takes several attempts if the package database is locked.
+type packageChange struct {
+	ensurer *Ensurer
+	action  string
+	names   []patchspec.Named
+
+	before  []patchspec.Package // installed at the start of the last attempt
+	plan    []patchspec.Step    // of the last attempt
+	started bool                // some attempt began to commit
+}
+
+// attempt plans the transaction and, unless the goal is only a check, commits it. Every attempt
+// plans again, because the previous lock holder may have changed the packages.
+func (c *packageChange) attempt(ctx context.Context) (err error) {
+	e := c.ensurer
+	c.before, err = e.m.Installed(ctx)
+	if err != nil {
+		return err
 	}
-	return e.changes(before, after), err
+	tx := &transaction{Ensurer: e, action: c.action, named: c.names, installed: c.before}
+	c.plan, err = tx.plan(ctx)
+	if err != nil {
+		return err
+	}
+
+	if e.Check {
+		return nil
+	}
+	if len(c.plan) == 0 && !tx.repairs(c.plan) {
+		return nil
+	}
+	c.started = true
+	return tx.commit(ctx, c.plan)
+}
+
+// outcome returns what actually changed. It does so even with a failure, because a failed or
+// canceled transaction may have changed packages too.
+func (c *packageChange) outcome(ctx context.Context, failure error) ([]string, error) {
+	e := c.ensurer
+	after, err := e.m.Installed(context.WithoutCancel(ctx))
+	if err != nil {
+		return nil, errors.Join(failure, err)
+	}
+
+	changes := e.changes(c.before, after)
+	if failure != nil {
+		return changes, failure
+	}
+	return changes, e.verify(c.plan, after)
 }
 
 // verify checks the installed packages against the desired state and the plan.

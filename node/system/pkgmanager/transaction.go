@@ -100,7 +100,7 @@ func (tx *transaction) checkPlanned(ctx context.Context, n patchspec.Named, step
 func (tx *transaction) providers(ctx context.Context, n patchspec.Named, steps []patchspec.Step) string {
 	out, err := tx.Read(ctx, "rpm", "-q", "--qf", `%{NAME}\n`, "--whatprovides", "--", n.Name)
 	names := strings.Fields(out)
-	if err != nil {
+	if err != nil { // no installed package provides the name, so list those of the plan
 		names = nil
 		for _, s := range steps {
 			names = append(names, s.Target().Name)
@@ -194,7 +194,7 @@ func (tx *transaction) aptVersion(ctx context.Context, n patchspec.Named, have [
 
 	version := n.Version
 	switch {
-	case version != "":
+	case version != "": // the goal names the version
 	case tx.State == patchspec.Present && len(have) > 0: // it only needs a repair
 		return nil, nil
 	case answers[i].candidate == "(none)":
@@ -335,30 +335,22 @@ func (tx *transaction) aptCommand(m mode) []string {
 
 func (tx *transaction) simulate(ctx context.Context) ([]patchspec.Step, error) {
 	if z, ok := tx.frontend().(*zypper); ok {
-		o, err := z.query(ctx, tx.command(dryRun)...)
-		if err != nil {
-			return nil, err
-		}
-		if o.Summary == nil { // nothing to do
-			return nil, nil
-		}
-		rows, err := o.transaction()
-		if err != nil {
-			return nil, err
-		}
-		return tableSteps(rows, tx.installed)
+		return tx.simulateZypper(ctx, z)
 	}
 
 	out, stderr, err := tx.ReadBoth(ctx, tx.command(dryRun)...)
 	// With --assumeno, dnf and yum print the transaction and then fail.
 	aborted := strings.Contains(stderr, "Operation aborted") || strings.Contains(out, "Exiting on user command")
 	declined := aborted && pkgtool.ExitedWith(err, 1)
-	switch {
-	case err != nil && unmet(out, err) != "":
-		return nil, fmt.Errorf("unmet dependencies: %s", unmet(out, err))
-	case err != nil && !declined:
-		return nil, err
-	case tx.apt == nil:
+	if err != nil {
+		if dependencies := unmet(out, err); dependencies != "" {
+			return nil, fmt.Errorf("unmet dependencies: %s", dependencies)
+		}
+		if !declined {
+			return nil, err
+		}
+	}
+	if tx.apt == nil {
 		return parseTransaction(out, tx.installed)
 	}
 
@@ -367,6 +359,21 @@ func (tx *transaction) simulate(ctx context.Context) ([]patchspec.Step, error) {
 		return nil, err
 	}
 	return parseSimulation(out, native, tx.installed)
+}
+
+func (tx *transaction) simulateZypper(ctx context.Context, z *zypper) ([]patchspec.Step, error) {
+	output, err := z.query(ctx, tx.command(dryRun)...)
+	if err != nil {
+		return nil, err
+	}
+	if output.Summary == nil { // nothing to do
+		return nil, nil
+	}
+	rows, err := output.transaction()
+	if err != nil {
+		return nil, err
+	}
+	return tableSteps(rows, tx.installed)
 }
 
 // repairs reports whether dpkg has to finish installing a named package that the plan
@@ -391,6 +398,7 @@ func (tx *transaction) repairs(plan []patchspec.Step) bool {
 // commit downloads the packages and runs the transaction. Only the download can be stopped:
 // a killed package manager can leave a host that does not boot.
 func (tx *transaction) commit(ctx context.Context, plan []patchspec.Step) error {
+	// The manager resolves the transaction again. If the accepted plan has no removals, forbid them.
 	if !slices.ContainsFunc(plan, func(s patchspec.Step) bool { return s.Action == patchspec.Remove }) {
 		tx.removes = false
 	}

@@ -67,8 +67,11 @@ func (y *yum) catalog(ctx context.Context) (*catalog, error) {
 
 	c := &catalog{repos: map[string]*rpmRepo{}}
 	ids, err := parseRepolist(out)
-	if err != nil || len(ids) == 0 {
+	if err != nil {
 		return c, err
+	}
+	if len(ids) == 0 {
+		return c, nil
 	}
 	for _, id := range ids {
 		c.repos[id] = &rpmRepo{Source: patchscan.Source{Names: []string{id}}, repomd: y.Path(yumCache + "/" + id + "/repomd.xml")}

@@ -45,19 +45,27 @@ func zypperError(err error) error {
 func (z *zypper) query(ctx context.Context, args ...string) (o *zypperOutput, err error) {
 	command := z.command(append([]string{"--xmlout"}, args...)...)
 	err = pkgtool.RetryWhileLocked(ctx, func() error {
-		out, err := z.Read(ctx, command...)
-		err = zypperError(err)
-
 		o = &zypperOutput{}
-		malformed := xml.Unmarshal([]byte(out), o)
-		if failure, ok := errors.AsType[*pkgtool.ExitError](err); ok {
-			failure.Message = cmp.Or(pkgtool.ErrorSummary(o.errors()), failure.Message)
-		} else if err == nil && malformed != nil {
-			err = fmt.Errorf("cannot parse zypper's output: %w", malformed)
-		}
-		return err
+		return z.readXML(ctx, command, o)
 	})
 	return o, err
+}
+
+// readXML runs a command and decodes its output into o, even if the command fails.
+func (z *zypper) readXML(ctx context.Context, command []string, o *zypperOutput) error {
+	out, runErr := z.Read(ctx, command...)
+	parseErr := xml.Unmarshal([]byte(out), o)
+
+	if err := zypperError(runErr); err != nil {
+		if failure, ok := errors.AsType[*pkgtool.ExitError](err); ok {
+			failure.Message = cmp.Or(pkgtool.ErrorSummary(o.errors()), failure.Message)
+		}
+		return err
+	}
+	if parseErr != nil {
+		return fmt.Errorf("cannot parse zypper's output: %w", parseErr)
+	}
+	return nil
 }
 
 func (z *zypper) UpdateLists(ctx context.Context) error {
@@ -224,33 +232,52 @@ func (z *zypper) simulate(ctx context.Context, req InstallRequest, installed []p
 	return tableSteps(rows, installed)
 }
 
-// apply restores the "automatically installed" marks that zypper takes from named packages.
+// apply restores the "automatically installed" marks that zypper takes from named packages. It
+// does so after a failure too, because zypper may have installed some of them.
 func (z *zypper) apply(ctx context.Context, req InstallRequest, downloadOnly bool) error {
 	if downloadOnly {
-		return zypperError(z.Once(ctx, z.command(z.installArgs(req, "--download-only")...)...))
+		return z.install(ctx, req, "--download-only")
+	}
+
+	automatic := z.automaticNames()
+	installErr := z.install(ctx, req)
+	if err := z.restoreAutomatic(automatic, req.Install); err != nil {
+		return errors.Join(installErr, err)
+	}
+	return installErr
+}
+
+func (z *zypper) install(ctx context.Context, req InstallRequest, options ...string) error {
+	command := z.command(z.installArgs(req, options...)...)
+	return zypperError(z.Once(ctx, command...))
+}
+
+// automaticNames returns the lines of zypper's list of automatically installed packages.
+func (z *zypper) automaticNames() []string {
+	return strings.Split(pkgtool.ReadLine(z.Path(zyppAutomatic)), "\n")
+}
+
+// restoreAutomatic marks those of targets as automatically installed that had the mark before.
+func (z *zypper) restoreAutomatic(before []string, targets []patchspec.Target) error {
+	names := z.automaticNames()
+	changed := false
+	for _, t := range targets {
+		if slices.Contains(before, t.Name) && !slices.Contains(names, t.Name) {
+			names = append(names, t.Name)
+			changed = true
+		}
+	}
+	if !changed {
+		return nil
 	}
 
 	path := z.Path(zyppAutomatic)
-	before := strings.Split(pkgtool.ReadLine(path), "\n")
-	err := zypperError(z.Once(ctx, z.command(z.installArgs(req)...)...))
-	after := strings.Split(pkgtool.ReadLine(path), "\n")
-
-	kept := len(after)
-	for _, t := range req.Install {
-		if slices.Contains(before, t.Name) && !slices.Contains(after, t.Name) {
-			after = append(after, t.Name)
-		}
-	}
-	if len(after) == kept {
+	temporary := path + ".fleet"
+	content := strings.Join(names, "\n") + "\n"
+	if err := os.WriteFile(temporary, []byte(content), 0o644); err != nil {
 		return err
 	}
-
-	temporary := path + ".fleet"
-	content := strings.Join(after, "\n") + "\n"
-	if writeErr := os.WriteFile(temporary, []byte(content), 0o644); writeErr != nil {
-		return errors.Join(err, writeErr)
-	}
-	return errors.Join(err, os.Rename(temporary, path))
+	return os.Rename(temporary, path)
 }
 
 // repair is a no-op: zypper runs one rpm transaction per package, so it has no journal to replay.
