@@ -170,33 +170,10 @@ func openCgroups(f files, own, mounts []byte) *Cgroups {
 	delegated := delegatedGroup(f, all, ours)
 
 	for _, m := range all {
-		if !m.wanted() {
-			continue
+		if m.wanted() {
+			ownDir := m.dirOf(ours[m.key()])
+			c.addHierarchy(m, ownDir, delegated)
 		}
-		h := &hierarchy{v2: m.v2, base: path.Join(m.point, groupRoot), controllers: m.controllers}
-		err := c.prepare(h, m)
-
-		// If the root is not usable, fall back to the subtree that was delegated to this process.
-		ownDir := m.dirOf(ours[m.key()])
-		delegatedDir := path.Join(m.point, delegated)
-		inDelegated := ownDir == delegatedDir || ownDir == path.Join(delegatedDir, agentLeaf)
-		if err != nil && delegated != "" && inDelegated {
-			h.base = delegatedDir
-			h.controllers = m.controllers
-			c.inService = true
-			err = c.prepare(h, m)
-		}
-		if err != nil {
-			c.inService = c.inService || m.tracks()
-			c.problems = append(c.problems, err.Error())
-			continue
-		}
-
-		if slice := sliceOf(ownDir); slice != "" && m.tracks() && f.managed() {
-			h.slice = slice
-			c.scope = &scope{start: c.startScope}
-		}
-		c.hierarchies = append(c.hierarchies, h)
 	}
 	if len(all) == 0 {
 		c.problems = append(c.problems, "no control groups are mounted")
@@ -204,6 +181,35 @@ func openCgroups(f files, own, mounts []byte) *Cgroups {
 
 	c.sweepAll()
 	return c
+}
+
+// addHierarchy prepares a mounted hierarchy and adds it to c, or records why it is unusable. ownDir
+// is the directory of this process's group in it, and delegated is the result of delegatedGroup.
+func (c *Cgroups) addHierarchy(m mount, ownDir, delegated string) {
+	delegatedDir := path.Join(m.point, delegated)
+	inDelegated := ownDir == delegatedDir || ownDir == path.Join(delegatedDir, agentLeaf)
+	canFallBack := delegated != "" && inDelegated
+
+	h, err := c.prepare(m, path.Join(m.point, groupRoot))
+	if err != nil && canFallBack {
+		// The root is not usable, so use the subtree that was delegated to this process.
+		c.inService = true
+		h, err = c.prepare(m, delegatedDir)
+	}
+	if err != nil {
+		if m.tracks() { // systemd will count the children as part of the service
+			c.inService = true
+		}
+		c.problems = append(c.problems, err.Error())
+		return
+	}
+
+	// If this process is the systemd service, its children get a scope; see scope_linux.go.
+	if slice := sliceOf(ownDir); slice != "" && m.tracks() && c.files.managed() {
+		h.slice = slice
+		c.scope = &scope{start: c.startScope}
+	}
+	c.hierarchies = append(c.hierarchies, h)
 }
 
 // delegatedGroup returns the group that the service manager delegated to this process, relative
@@ -225,10 +231,11 @@ func delegatedGroup(f files, mounts []mount, ours map[string]string) string {
 	return ""
 }
 
-// prepare makes a hierarchy ready for groups below its base.
-func (c *Cgroups) prepare(h *hierarchy, m mount) error {
+// prepare creates the directory base in m, and returns a hierarchy that is ready for groups below it.
+func (c *Cgroups) prepare(m mount, base string) (*hierarchy, error) {
+	h := &hierarchy{v2: m.v2, base: base, controllers: m.controllers}
 	if err := c.files.mkdir(h.base); err != nil && !errors.Is(err, fs.ErrExist) {
-		return err
+		return nil, err
 	}
 	if h.v2 {
 		h.controllers = c.enableControllers(h, m)
@@ -237,15 +244,17 @@ func (c *Cgroups) prepare(h *hierarchy, m mount) error {
 	// Create a probe group to test that the kernel permits it.
 	probe := path.Join(h.base, "probe-"+strconv.Itoa(os.Getpid()))
 	if err := c.files.mkdir(probe); err != nil && !errors.Is(err, fs.ErrExist) {
-		return err
+		return nil, err
 	}
-	if err := c.files.rmdir(probe); !errors.Is(err, fs.ErrNotExist) { // a concurrent probe may have removed it
-		return err
+	if err := c.files.rmdir(probe); err != nil && !errors.Is(err, fs.ErrNotExist) { // a concurrent probe may have removed it
+		return nil, err
 	}
-	return nil
+	return h, nil
 }
 
 // enableControllers enables controllers for the groups below a v2 base, and returns the enabled ones.
+// It records failures in c.problems. Unless the base is groupRoot in m, it first moves the base's
+// own processes to agentLeaf.
 func (c *Cgroups) enableControllers(h *hierarchy, m mount) (have []string) {
 	belowRoot := h.base == path.Join(m.point, groupRoot)
 	if belowRoot {
@@ -417,25 +426,33 @@ func (c *Cgroups) sweepLocked() {
 func (c *Cgroups) remove(name string) bool {
 	gone := true
 	for _, h := range c.hierarchies {
-		top := path.Join(h.base, name)
-		release, err := c.files.lock(top, true)
-		if err != nil {
-			gone = gone && errors.Is(err, fs.ErrNotExist)
-			continue
+		if !c.removeTree(path.Join(h.base, name)) {
+			gone = false
 		}
-		if c.files.rmdir(top) == nil { // usually it has no subgroups
-			release()
-			continue
-		}
+	}
+	return gone
+}
 
-		dirs := c.subtree(top)
-		slices.Reverse(dirs) // the deepest first
-		for _, dir := range dirs {
-			if err := c.files.rmdir(dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
-				gone = false
-			}
+// removeTree removes a group's directory and those below it, and reports whether they are gone.
+func (c *Cgroups) removeTree(top string) bool {
+	const exclusive = true // fails while an agent that uses the group holds a shared lock
+	release, err := c.files.lock(top, exclusive)
+	if err != nil {
+		return errors.Is(err, fs.ErrNotExist)
+	}
+	defer release()
+
+	if c.files.rmdir(top) == nil { // usually it has no subgroups
+		return true
+	}
+
+	gone := true
+	dirs := c.subtree(top)
+	slices.Reverse(dirs) // the deepest first
+	for _, dir := range dirs {
+		if err := c.files.rmdir(dir); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			gone = false
 		}
-		release()
 	}
 	return gone
 }
@@ -462,6 +479,7 @@ func groupName(mark string) string {
 	return groupPrefix + hex.EncodeToString(sum[:16])
 }
 
+// ourName reports whether name has the form that groupName returns.
 func ourName(name string) bool {
 	rest, ok := strings.CutPrefix(name, groupPrefix)
 	_, err := hex.DecodeString(rest)
@@ -512,7 +530,7 @@ func (m mount) wanted() bool {
 func parseOwnGroups(b []byte) map[string]string {
 	own := map[string]string{}
 	for s := bufio.NewScanner(bytes.NewReader(b)); s.Scan(); {
-		parts := strings.SplitN(s.Text(), ":", 3)
+		parts := strings.SplitN(s.Text(), ":", 3) // ID:CONTROLLERS:GROUP
 		if len(parts) != 3 || !path.IsAbs(parts[2]) {
 			continue
 		}

@@ -21,18 +21,27 @@ func blockingDir(c *syscall.Credential, dir string) string {
 			return closed
 		}
 	}
+
 	info, err := os.Stat(dir)
 	if err != nil {
 		return ""
 	}
-	bit := os.FileMode(0o001)
-	if s, ok := info.Sys().(*syscall.Stat_t); ok && s.Uid == c.Uid {
-		bit = 0o100
-	} else if ok && (s.Gid == c.Gid || slices.Contains(c.Groups, s.Gid)) {
-		bit = 0o010
-	}
-	if info.Mode()&bit != 0 {
+	if info.Mode()&searchBit(c, info) != 0 {
 		return ""
 	}
 	return fmt.Sprintf("%s (%s)", dir, info.Mode())
+}
+
+// searchBit returns the bit of a directory's mode that decides whether c may enter it.
+func searchBit(c *syscall.Credential, dir os.FileInfo) os.FileMode {
+	s, ok := dir.Sys().(*syscall.Stat_t)
+	switch {
+	case !ok:
+		return syscall.S_IXOTH
+	case s.Uid == c.Uid:
+		return syscall.S_IXUSR
+	case s.Gid == c.Gid || slices.Contains(c.Groups, s.Gid):
+		return syscall.S_IXGRP
+	}
+	return syscall.S_IXOTH
 }

@@ -97,7 +97,7 @@ func forkElsewhere(cmd *exec.Cmd, stdout, stderr *os.File) (bool, error) {
 		// children must not share a gate.
 		return false, fmt.Errorf("no reply from the forker: %w", err)
 	}
-	if pid == 0 {
+	if pid == 0 { // the forker's own fork failed
 		return false, nil
 	}
 	cmd.Process, err = os.FindProcess(int(pid))
@@ -112,14 +112,17 @@ func serveForks() error {
 	}
 
 	b := make([]byte, maxForkRequest)
-	control := make([]byte, syscall.CmsgSpace(4*forkFiles))
+	control := make([]byte, syscall.CmsgSpace(4*forkFiles)) // a descriptor takes 4 bytes
 	for {
 		n, controlLen, _, _, err := syscall.Recvmsg(syscall.Stdin, b, control, syscall.MSG_CMSG_CLOEXEC)
 		if errors.Is(err, syscall.EINTR) {
 			continue
 		}
-		if err != nil || n == 0 {
+		if err != nil {
 			return err
+		}
+		if n == 0 { // the parent closed the connection
+			return nil
 		}
 
 		messages, err := syscall.ParseSocketControlMessage(control[:controlLen])
@@ -134,18 +137,26 @@ func serveForks() error {
 		if err := wire.Unmarshal(b[:n], &r); err != nil {
 			return err
 		}
+		r.fork(null, fds)
+	}
+}
 
-		// On failure, send PID 0. The parent then forks the child itself and reports any error.
-		pid, _ := syscall.ForkExec(shell, r.Args, &syscall.ProcAttr{
-			Dir:   r.Dir,
-			Env:   r.Env,
-			Files: []uintptr{uintptr(null), uintptr(fds[0]), uintptr(fds[1]), uintptr(fds[2])},
-			Sys:   &syscall.SysProcAttr{Setsid: true, Cloneflags: syscall.CLONE_PARENT},
-		})
-		reply := binary.NativeEndian.AppendUint32(nil, uint32(pid))
-		_, _ = syscall.Write(fds[3], reply) // if the parent has died, the child exits without running the command
-		for _, fd := range fds {
-			_ = syscall.Close(fd) // the child has its own copy
-		}
+// fork starts the requested child and replies with its PID. fds are the forkFiles descriptors that
+// came with the request, which fork closes.
+func (r forkRequest) fork(stdin int, fds []int) {
+	stdout, stderr, gatePipe, replyPipe := fds[0], fds[1], fds[2], fds[3]
+
+	// On failure, send PID 0. The parent then forks the child itself and reports any error.
+	pid, _ := syscall.ForkExec(shell, r.Args, &syscall.ProcAttr{
+		Dir:   r.Dir,
+		Env:   r.Env,
+		Files: []uintptr{uintptr(stdin), uintptr(stdout), uintptr(stderr), uintptr(gatePipe)},
+		Sys:   &syscall.SysProcAttr{Setsid: true, Cloneflags: syscall.CLONE_PARENT},
+	})
+	reply := binary.NativeEndian.AppendUint32(nil, uint32(pid))
+	_, _ = syscall.Write(replyPipe, reply) // if the parent has died, the child exits without running the command
+
+	for _, fd := range fds {
+		_ = syscall.Close(fd) // the child has its own copy
 	}
 }

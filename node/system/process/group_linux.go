@@ -106,9 +106,11 @@ func (g *group) unlock() {
 	g.held = nil
 }
 
+// makeOnce is one attempt of make. It first discards the locks and errors of the previous attempt.
 func (g *group) makeOnce(l Limits) error {
 	g.unlock()
 	g.refused = nil
+
 	for _, h := range g.c.hierarchies {
 		dir := path.Join(h.base, g.name)
 		if err := g.c.files.mkdir(dir); errors.Is(err, fs.ErrExist) {
@@ -116,27 +118,41 @@ func (g *group) makeOnce(l Limits) error {
 		} else if err != nil {
 			return err
 		}
-		release, err := g.c.files.lock(dir, false)
+
+		const exclusive = false // a shared lock keeps sweeps out, but admits children with the same mark
+		release, err := g.c.files.lock(dir, exclusive)
 		if err != nil {
 			return err
 		}
 		g.held = append(g.held, release)
 
-		for _, s := range settings(h, l) {
-			if !g.reused && s.isDefault() {
-				continue
-			}
-			err := g.c.files.write(path.Join(dir, s.file), s.value)
-			switch {
-			case err == nil:
-			case errors.Is(err, syscall.EBUSY):
-				// Processes left by an earlier step already exceed the new limit. Keep the old one.
-			case swept(err) && g.gone(dir):
-				return err
-			case s.wanted:
-				// The limit is unsupported or exceeds the parent's. Keep the group and apply the other limits.
-				g.refused = append(g.refused, fmt.Errorf("%s: %w", s.file, err))
-			}
+		if err := g.writeSettings(dir, settings(h, l)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// writeSettings sets the limits in one of the group's directories, and adds those that the kernel
+// rejects to g.refused. It fails only if the directory has been removed.
+func (g *group) writeSettings(dir string, all []setting) error {
+	for _, s := range all {
+		if !g.reused && s.isDefault() {
+			continue
+		}
+		err := g.c.files.write(path.Join(dir, s.file), s.value)
+		if err == nil {
+			continue
+		}
+
+		switch {
+		case errors.Is(err, syscall.EBUSY):
+			// Processes left by an earlier step already exceed the new limit. Keep the old one.
+		case swept(err) && g.gone(dir):
+			return err
+		case s.wanted:
+			// The limit is unsupported or exceeds the parent's. Keep the group and apply the other limits.
+			g.refused = append(g.refused, fmt.Errorf("%s: %w", s.file, err))
 		}
 	}
 	return nil
@@ -187,7 +203,8 @@ func settings(h *hierarchy, l Limits) (all []setting) {
 		swap = "0" // disable swap, which would bypass the limit
 	}
 	if l.CPU > 0 {
-		quota = strconv.FormatUint(uint64(max(1000, l.CPU*cpuPeriod)), 10)
+		const minQuota = 1000 // in microseconds; the kernel rejects less
+		quota = strconv.FormatUint(uint64(max(minQuota, l.CPU*cpuPeriod)), 10)
 	}
 
 	add("pids", "pids.max", tasks, l.Tasks > 0)
@@ -241,6 +258,8 @@ func (g *group) place(pid int, createdInGroup bool, l Limits) (err error) {
 		if err = g.placeOnce(pid, createdInGroup); !swept(err) {
 			return err
 		}
+
+		// Another agent removed the group, so create it again. The process is not in the new one.
 		createdInGroup = false
 		if err := g.make(l); err != nil {
 			return err
@@ -289,17 +308,20 @@ func (g *group) kill() {
 		if h.has("pids") {
 			_ = g.c.files.write(path.Join(dir, "pids.max"), "0") // best effort: a fork bomb stops growing
 		}
-		if !h.v2 || g.c.files.write(path.Join(dir, "cgroup.kill"), "1") != nil {
-			g.killEach(h, dir)
+		if h.v2 {
+			if err := g.c.files.write(path.Join(dir, "cgroup.kill"), "1"); err == nil {
+				continue
+			}
 		}
+		g.killEach(h, dir)
 	}
 }
 
+// killEach kills the processes in and below dir one by one, while they are frozen if h supports that.
 func (g *group) killEach(h *hierarchy, dir string) {
-	freeze := freezer(h)
-	if freeze != nil {
-		freeze(g.c.files, dir, true)
-		defer freeze(g.c.files, dir, false) // cgroup v1 delivers signals only after the thaw
+	if f := freezerOf(h); f != nil {
+		f.freeze(g.c.files, dir)
+		defer f.thaw(g.c.files, dir) // cgroup v1 delivers signals only after the thaw
 	}
 	for _, d := range g.c.subtree(dir) {
 		for _, pid := range g.c.procs(d) {
@@ -308,43 +330,44 @@ func (g *group) killEach(h *hierarchy, dir string) {
 	}
 }
 
-// freezer returns a function that freezes or thaws a group, or nil if the hierarchy has no freezer.
-func freezer(h *hierarchy) func(f files, dir string, stop bool) {
-	var file, stopped, thawed string // the control file and its two values
-	var status, done string          // the status file, and its line once the group is frozen
+// freezer describes the files with which one version of cgroups suspends a group's processes.
+type freezer struct {
+	control, frozen, thawed string // the control file and its two values
+	status, done            string // the status file, and its line once the group is frozen
+}
+
+// freezerOf returns the hierarchy's freezer, or nil if it has none.
+func freezerOf(h *hierarchy) *freezer {
 	switch {
 	case h.v2:
-		file = "cgroup.freeze"
-		stopped, thawed = "1", "0"
-		status = "cgroup.events"
-		done = "frozen 1"
+		return &freezer{control: "cgroup.freeze", frozen: "1", thawed: "0", status: "cgroup.events", done: "frozen 1"}
 	case h.has("freezer"):
-		file = "freezer.state"
-		stopped, thawed = "FROZEN", "THAWED"
-		status = "freezer.state"
-		done = "FROZEN"
-	default:
-		return nil
+		return &freezer{control: "freezer.state", frozen: "FROZEN", thawed: "THAWED", status: "freezer.state", done: "FROZEN"}
+	}
+	return nil
+}
+
+// freeze suspends a group, and waits up to freezeTimeout for that to take effect.
+func (f *freezer) freeze(fsys files, dir string) {
+	if fsys.write(path.Join(dir, f.control), f.frozen) != nil {
+		return // kill without freezing
 	}
 
-	return func(f files, dir string, stop bool) {
-		if !stop {
-			_ = f.write(path.Join(dir, file), thawed) // retried by the next kill
+	deadline := time.Now().Add(freezeTimeout)
+	for time.Now().Before(deadline) {
+		status, err := fsys.read(path.Join(dir, f.status))
+		if err != nil {
 			return
 		}
-		if f.write(path.Join(dir, file), stopped) != nil {
-			return // kill without freezing
+		if strings.Contains("\n"+string(status), "\n"+f.done) { // at the start of a line
+			return
 		}
-
-		deadline := time.Now().Add(freezeTimeout)
-		for time.Now().Before(deadline) {
-			b, err := f.read(path.Join(dir, status))
-			if err != nil || strings.Contains("\n"+string(b), "\n"+done) {
-				return
-			}
-			<-time.After(time.Millisecond)
-		}
+		<-time.After(time.Millisecond)
 	}
+}
+
+func (f *freezer) thaw(fsys files, dir string) {
+	_ = fsys.write(path.Join(dir, f.control), f.thawed) // retried by the next kill
 }
 
 // pressure reads the group's counters of OOM kills and rejected forks.

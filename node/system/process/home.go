@@ -11,12 +11,17 @@ func HomeOf(name string) (string, error) {
 	if name == "" {
 		return os.UserHomeDir()
 	}
-	u, err := user.Lookup(name)
-	if err == nil {
+	u, localErr := user.Lookup(name)
+	if localErr == nil {
 		return u.HomeDir, nil
 	}
-	if a, ok, err := directoryUser(runTool, name); ok || err != nil {
-		return a.Home, err
+
+	account, found, err := directoryUser(runTool, name)
+	if err != nil {
+		return "", err
 	}
-	return "", err
+	if !found {
+		return "", localErr
+	}
+	return account.Home, nil
 }

@@ -2,7 +2,6 @@ package process
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"runtime"
 	"time"
@@ -165,7 +164,9 @@ func (g *group) terminate() (survivors int) {
 		case err == nil && a.activeProcesses == 0:
 			return 0
 		case time.Now().Before(deadline):
-		case errors.Join(err, terminateErr) != nil:
+			continue
+		case err != nil || terminateErr != nil:
+			// The count may be missing, and the job must not be reported as empty.
 			return max(1, int(a.activeProcesses))
 		default:
 			return int(a.activeProcesses)

@@ -70,13 +70,16 @@ func (k kept) path(name string) string { return filepath.Join(string(k), name) }
 
 func (k kept) record() (r keptRecord, err error) {
 	b, err := os.ReadFile(k.path("record"))
-	if err == nil {
-		err = wire.Unmarshal(b, &r)
+	if err != nil {
+		return r, err
 	}
-	if err == nil && r.Version != keptVersion {
-		err = fmt.Errorf("the keeper's record has version %d, which this release does not support", r.Version)
+	if err := wire.Unmarshal(b, &r); err != nil {
+		return r, err
 	}
-	return r, err
+	if r.Version != keptVersion {
+		return r, fmt.Errorf("the keeper's record has version %d, which this release does not support", r.Version)
+	}
+	return r, nil
 }
 
 func (k kept) write(r keptRecord) error {
@@ -88,6 +91,7 @@ func (k kept) write(r keptRecord) error {
 	return os.Rename(tmp, k.path("record"))
 }
 
+// runKept is Run for a child with a keeper.
 func runKept(ctx context.Context, spec Spec) (Exit, error) {
 	if err := ctx.Err(); err != nil {
 		return Exit{}, context.Cause(ctx)
@@ -143,7 +147,7 @@ func (k kept) start(spec Spec, exited exitNotifier) error {
 	}}
 	spec.Cgroups = spec.Cgroups.current()
 	for _, h := range spec.Cgroups.hierarchies {
-		order.Groups = append(order.Groups, keptGroups{h.v2, h.base, h.controllers})
+		order.Groups = append(order.Groups, keptGroups{V2: h.v2, Base: h.base, Controllers: h.controllers})
 	}
 
 	// Send the keeper its instructions through a pipe instead of a file, because the environment
@@ -163,8 +167,11 @@ func (k kept) start(spec Spec, exited exitNotifier) error {
 		awaitsOrder: true,
 		Spawned: func(id Identity) error {
 			id.Mark = spec.Mark // the child's mark, which identifies its descendants
-			if err := k.write(keptRecord{Keeper: id}); err != nil || spec.Spawned == nil {
+			if err := k.write(keptRecord{Keeper: id}); err != nil {
 				return err
+			}
+			if spec.Spawned == nil {
+				return nil
 			}
 			return spec.Spawned(id)
 		},
@@ -211,23 +218,17 @@ func (k kept) follow(ctx context.Context, spec Spec, exited exitNotifier) (Exit,
 	defer ticker.Stop()
 
 	for {
-		r, err := k.record()
-		if err == nil && !r.Over && !alive(r.Keeper) {
-			// The keeper may have written the final record just before exiting.
-			r, err = k.record()
-			if !r.Over {
-				err = ErrLost
-			}
-		}
+		r, err := k.poll()
 
 		// Read the output after the record, so that it is complete if the record is final.
 		stdout.forward()
 		stderr.forward()
 		switch {
 		case err != nil:
-			cancelled := ctx.Err() != nil && !errors.Is(context.Cause(ctx), ErrDetached)
-			_, killed := spec.Cgroups.killLeftover(context.WithoutCancel(ctx), r.Keeper, !cancelled)
-			return Exit{Code: -1}, errors.Join(ErrLost, killed)
+			// Only a cancellation also kills the daemons of earlier children with the same mark.
+			spareOlder := ctx.Err() == nil || errors.Is(context.Cause(ctx), ErrDetached)
+			_, killErr := spec.Cgroups.killLeftover(context.WithoutCancel(ctx), r.Keeper, spareOlder)
+			return Exit{Code: -1}, errors.Join(ErrLost, killErr)
 		case r.Failed != "":
 			return Exit{}, errors.New(r.Failed)
 		case r.Over:
@@ -244,16 +245,37 @@ func (k kept) follow(ctx context.Context, spec Spec, exited exitNotifier) (Exit,
 			if errors.Is(context.Cause(ctx), ErrDetached) {
 				return Exit{}, ErrDetached
 			}
+
+			// Ask the keeper once to stop the child, and keep polling for its final record.
 			done = nil
 			signalOne(stat{pid: r.Keeper.PID, start: r.Keeper.Start}, syscall.SIGTERM)
 			if !spec.StopsItself {
 				stopDeadline = time.After(spec.Grace + keeperStopTimeout)
 			}
 		case <-stopDeadline:
-			_, killed := spec.Cgroups.KillLeftover(context.WithoutCancel(ctx), r.Keeper)
-			return Exit{Code: -1}, errors.Join(ErrLost, killed)
+			_, killErr := spec.Cgroups.KillLeftover(context.WithoutCancel(ctx), r.Keeper)
+			return Exit{Code: -1}, errors.Join(ErrLost, killErr)
 		}
 	}
+}
+
+// poll returns the current record. If the keeper died without completing it, poll returns ErrLost
+// along with the record, which identifies the processes to kill.
+func (k kept) poll() (keptRecord, error) {
+	r, err := k.record()
+	if err != nil {
+		return r, err
+	}
+	if r.Over || alive(r.Keeper) {
+		return r, nil
+	}
+
+	// The keeper may have written the final record just before exiting.
+	r, err = k.record()
+	if !r.Over {
+		return r, ErrLost
+	}
+	return r, err
 }
 
 // alive reports whether the process is running. The start time guards against PID reuse.
@@ -293,7 +315,8 @@ func (t *tail) close() {
 	}
 }
 
-// Keep is the keeper's main function. It stops the child when ctx is done.
+// Keep is the main function of KeeperCommand. It runs the keeper for the state directory dir,
+// unless dir names one of the other two helper processes: a scope's anchor or the forker.
 func Keep(ctx context.Context, dir string) error {
 	_ = os.WriteFile("/proc/self/comm", []byte("fleet-keeper"), 0) // name shown by ps
 	if dir == anchorArgument {
@@ -303,8 +326,12 @@ func Keep(ctx context.Context, dir string) error {
 	if dir == forkerArgument {
 		return serveForks()
 	}
+	return kept(dir).runKeeper(ctx)
+}
 
-	k := kept(dir)
+// runKeeper reads an order from stdin, runs the child and records how it exited. It stops the
+// child when ctx is done.
+func (k kept) runKeeper(ctx context.Context) error {
 	b, err := io.ReadAll(os.Stdin)
 	if err != nil {
 		return err
@@ -324,8 +351,8 @@ func Keep(ctx context.Context, dir string) error {
 	}
 
 	s := order.Spec
-	stdout := k.keep("stdout", s.KeptOutput)
-	stderr := k.keep("stderr", s.KeptOutput)
+	stdout := k.createOutput("stdout", s.KeptOutput)
+	stderr := k.createOutput("stderr", s.KeptOutput)
 	r.Exit, err = Run(ctx, Spec{
 		Args:        s.Args,
 		Env:         s.Env,
@@ -378,7 +405,7 @@ type outputFile struct {
 	err   error // first file error; nothing is saved after it
 }
 
-func (k kept) keep(name string, limit int64) *outputFile {
+func (k kept) createOutput(name string, limit int64) *outputFile {
 	f, err := os.OpenFile(k.path(name), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	return &outputFile{f: f, left: limit, hash: sha256.New(), tail: Buffer{Limit: MaxTail, Tail: true}, err: err}
 }
@@ -386,6 +413,8 @@ func (k kept) keep(name string, limit int64) *outputFile {
 func (s *outputFile) Write(b []byte) (int, error) {
 	_, _ = s.hash.Write(b) // a hash never fails
 	s.total += uint64(len(b))
+
+	// The first n bytes fit in the file. Of the rest, only the end is kept.
 	n := min(int64(len(b)), s.left)
 	s.left -= n
 	if n > 0 && s.err == nil {
@@ -396,5 +425,5 @@ func (s *outputFile) Write(b []byte) (int, error) {
 }
 
 func (s *outputFile) printed() Printed {
-	return Printed{s.total, fleet.Digest(s.hash.Sum(nil)), s.tail.String()}
+	return Printed{Total: s.total, Digest: fleet.Digest(s.hash.Sum(nil)), Tail: s.tail.String()}
 }

@@ -33,10 +33,17 @@ func readKernelFile(name string) ([]byte, error) {
 		return nil, err
 	}
 	defer unix.Close(fd) //nolint:errcheck // only read
-	for b := make([]byte, 0, 512); len(b) < maxFile; b = slices.Grow(b, 1) {
-		n, err := kernelCall("read", name, func() (int, error) { return unix.Read(fd, b[len(b):cap(b)]) })
-		if n == 0 {
+
+	b := make([]byte, 0, 512)
+	for len(b) < maxFile {
+		b = slices.Grow(b, 1) // reallocates only when b is full
+		free := b[len(b):cap(b)]
+		n, err := kernelCall("read", name, func() (int, error) { return unix.Read(fd, free) })
+		if err != nil {
 			return b, err
+		}
+		if n == 0 { // end of file
+			return b, nil
 		}
 		b = b[:len(b)+n]
 	}

@@ -31,6 +31,7 @@ type Buffer struct {
 	Truncated bool
 }
 
+// Write adds p to the buffer, and drops what exceeds Limit.
 func (b *Buffer) Write(p []byte) (int, error) {
 	over := max(0, len(b.Bytes)+len(p)-b.Limit)
 	if over > 0 {
@@ -44,6 +45,7 @@ func (b *Buffer) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
+// String returns the bytes that were kept.
 func (b *Buffer) String() string { return string(b.Bytes) }
 
 func (b *Buffer) tee(w io.Writer) io.Writer {

@@ -397,34 +397,22 @@ func (p *Process) supervise(ctx context.Context) {
 		p.interrupted = errors.Is(context.Cause(ctx), ErrDetached)
 	}
 
-	var before pressure
-	select {
-	case <-w.ended:
+	var beforeKill pressure
+	if isClosed(w.ended) {
 		// The child has already exited, so its own status takes precedence.
 		p.exit.TimedOut, p.exit.Cancelled = false, false
-	default:
-		before = p.group.since() // read now: an older agent on this host could sweep the group once it is empty
-		if p.spec.StopsItself && p.cmd.Process.Signal(syscall.SIGTERM) == nil {
-			<-w.ended
-			break
-		}
-		// Reap the child only after its tree is gone, so that its PID cannot be reused.
-		p.exit.Survivors = p.killTree(w.ended)
+	} else {
+		beforeKill = p.group.since() // read now: an older agent on this host could sweep the group once it is empty
+		p.exit.Survivors = p.stop(w.ended)
 	}
 
-	p.exit.Code = -1
-	close(w.reap)
-	select {
-	case <-w.ended:
-		<-w.reaped
-		p.exit.Code, p.exit.Signal = exitCode(p.cmd.ProcessState)
-	default: // in uninterruptible sleep; the watcher reaps it later
-	}
+	// A killed child is reaped only after its tree is gone, so that its PID cannot be reused.
+	p.exit.Code, p.exit.Signal = p.reap(w)
 
 	p.drain(ctx, deadline)
 	after := p.group.since()
-	p.exit.MemoryKills = max(after.kills, before.kills)
-	p.exit.TasksRefused = max(after.refusals, before.refusals)
+	p.exit.MemoryKills = max(after.kills, beforeKill.kills)
+	p.exit.TasksRefused = max(after.refusals, beforeKill.refusals)
 
 	// A fork bomb's first process exits at once, so a child that reached the task limit may not
 	// leave daemons behind.
@@ -432,9 +420,42 @@ func (p *Process) supervise(ctx context.Context) {
 	if after.refusals > 0 && exitedByItself && !p.spec.SpareDaemons {
 		p.exit.Overrun, p.exit.Survivors = p.killLeft()
 	} else if p.spec.Attached != nil {
+		// Nothing that a session started may outlive it.
 		_, p.exit.Survivors = p.killLeft()
 	}
 	p.group.leave()
+}
+
+// stop ends a child that has timed out or was canceled. ended is closed when it has exited.
+func (p *Process) stop(ended <-chan struct{}) (survivors int) {
+	if p.spec.StopsItself {
+		if err := p.cmd.Process.Signal(syscall.SIGTERM); err == nil {
+			<-ended
+			return 0
+		}
+	}
+	return p.killTree(ended)
+}
+
+// reap lets the watcher reap the child, and returns the values of Exit.Code and Exit.Signal.
+func (p *Process) reap(w *watcher) (code, signal int) {
+	close(w.reap)
+	if !isClosed(w.ended) {
+		// The child is in uninterruptible sleep. The watcher reaps it later.
+		return -1, 0
+	}
+	<-w.reaped
+	return exitCode(p.cmd.ProcessState)
+}
+
+// isClosed reports, without blocking, whether a channel that carries no values is closed.
+func isClosed(c <-chan struct{}) bool {
+	select {
+	case <-c:
+		return true
+	default:
+		return false
+	}
 }
 
 // awaitOutput returns when both outputs are closed or must be cut off.
@@ -526,44 +547,56 @@ type pump struct {
 	once sync.Once
 }
 
+// run copies the output until the pipe is closed or interrupt is called.
 func (p *pump) run(wrote chan<- struct{}) {
 	defer close(p.done)
+
 	buf := make([]byte, firstPumpSize)
-	grow := sync.OnceFunc(func() { buf = make([]byte, pumpSize) })
-
-	last := false // interrupt was called, so only buffered data is still read
 	for {
-		if last {
-			// Read the data still buffered in the pipe, even if a slow writer used up the drain period.
-			_ = p.r.SetReadDeadline(time.Now().Add(finalReadTimeout)) // deadlines already worked on this pipe
-		}
-
-		n, err := p.r.Read(buf)
-		if n > 0 && p.w != nil && p.err == nil {
-			_, p.err = p.w.Write(buf[:n])
-		}
-		if n > 0 {
-			select {
-			case wrote <- struct{}{}:
-			default:
-			}
-		}
-
-		switch {
-		case err != nil && !last && errors.Is(err, os.ErrDeadlineExceeded):
-			last = true
-			grow()
-		case err != nil:
+		n, err := p.copyOnce(buf, wrote)
+		if errors.Is(err, os.ErrDeadlineExceeded) { // interrupt was called
+			p.copyBuffered(wrote)
 			return
-		case last:
-			buf = buf[n:]
-			if len(buf) == 0 { // stop after one pipe buffer
-				return
-			}
-		case n == len(buf):
-			grow()
+		}
+		if err != nil {
+			return
+		}
+		if n == len(buf) && len(buf) < pumpSize {
+			buf = make([]byte, pumpSize)
 		}
 	}
+}
+
+// copyBuffered copies the data that is still in the pipe, even if a slow writer used up the drain
+// period. It stops after the capacity of one pipe, because a descendant may never stop writing.
+func (p *pump) copyBuffered(wrote chan<- struct{}) {
+	buf := make([]byte, pumpSize)
+	for len(buf) > 0 {
+		_ = p.r.SetReadDeadline(time.Now().Add(finalReadTimeout)) // deadlines already worked on this pipe
+		n, err := p.copyOnce(buf, wrote)
+		if err != nil {
+			return
+		}
+		buf = buf[n:]
+	}
+}
+
+// copyOnce reads into buf, passes the data to the writer and signals wrote. It returns the result
+// of the read. A write error is only recorded, so that the pipe is still drained.
+func (p *pump) copyOnce(buf []byte, wrote chan<- struct{}) (int, error) {
+	n, err := p.r.Read(buf)
+	if n == 0 {
+		return 0, err
+	}
+
+	if p.w != nil && p.err == nil {
+		_, p.err = p.w.Write(buf[:n])
+	}
+	select {
+	case wrote <- struct{}{}:
+	default: // a signal is already pending
+	}
+	return n, err
 }
 
 // interrupt makes run return after reading the buffered data, even though the pipe is still open.

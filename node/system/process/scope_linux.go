@@ -59,7 +59,8 @@ func sliceOf(own string) string {
 	return slice
 }
 
-// current returns where new groups are created: in the scope if possible, else in c.
+// current returns where new groups are created: in the scope if possible, else in c. It starts a
+// scope if there is none, unless that failed within the last scopeRetry.
 func (c *Cgroups) current() *Cgroups {
 	if c == nil || c.scope == nil {
 		return c
@@ -68,10 +69,8 @@ func (c *Cgroups) current() *Cgroups {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 
-	select {
-	case <-s.ended:
+	if isClosed(s.ended) { // without its anchor, the scope can disappear at any time
 		s.groups = nil
-	default:
 	}
 	if s.groups == nil && !time.Now().Before(s.retry) {
 		unit := scopePrefix + strings.ToLower(rand.Text()[:8]) + ".scope"
@@ -97,6 +96,7 @@ func (c *Cgroups) inScope(unit string) *Cgroups {
 		if h.slice != "" {
 			h = &hierarchy{v2: h.v2, base: path.Join(h.slice, unit), controllers: h.controllers}
 			if h.v2 {
+				// The empty mount makes this treat the scope as a delegated subtree.
 				// A controller that could not be enabled is reported in Exit.Unbound.
 				in.enableControllers(h, mount{})
 			}
@@ -184,7 +184,8 @@ func (c *Cgroups) moveToScope(ctx context.Context, unit string, pid int) error {
 		return err
 	}
 	defer bus.Close() //nolint:errcheck // the reply was read
-	if err := bus.Auth([]dbus.Auth{dbus.AuthExternal("0")}); err != nil {
+
+	if err := bus.Auth([]dbus.Auth{dbus.AuthExternal("0")}); err != nil { // as UID 0
 		return err
 	}
 
@@ -202,6 +203,7 @@ func (c *Cgroups) moveToScope(ctx context.Context, unit string, pid int) error {
 		// The agent stops first, so that it does not report a reboot as a failed script.
 		{"Before", []string{serviceUnit}},
 	}
+	// The method's last argument must be an empty list of this type.
 	var auxiliary []struct {
 		Name       string
 		Properties []property
@@ -213,6 +215,7 @@ func (c *Cgroups) moveToScope(ctx context.Context, unit string, pid int) error {
 		return err
 	}
 
+	// The call only queues a job, so the process may not have been moved yet.
 	for _, h := range tracked {
 		for !slices.Contains(c.procs(path.Join(h.slice, unit)), pid) {
 			if !sleep.For(ctx, time.Millisecond) {

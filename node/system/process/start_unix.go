@@ -102,10 +102,10 @@ func (p *Process) spawn() (*gate, error) {
 	var credential *syscall.Credential
 	if !p.spec.SwitchesUser && p.spec.User != "" {
 		credential, err = credentialOf(p.spec.User)
-	}
-	if err != nil {
-		g.shut()
-		return nil, err
+		if err != nil {
+			g.shut()
+			return nil, err
+		}
 	}
 	if credential != nil {
 		// Linux checks the pipe's owner when /dev/stdout or /dev/stderr is opened. If this
@@ -116,6 +116,8 @@ func (p *Process) spawn() (*gate, error) {
 
 	closeOnExec()
 	resetIgnoredSignals()
+
+	// An exec.Cmd can be started only once, and fork may need a second attempt.
 	command := func() *exec.Cmd {
 		return &exec.Cmd{
 			Path:       shell,
@@ -156,9 +158,14 @@ func (p *Process) spawn() (*gate, error) {
 // fork starts p.cmd, and reports whether it was created inside its v2 cgroup.
 func (p *Process) fork(command func() *exec.Cmd, stdout, stderr *os.File) (createdInGroup bool, err error) {
 	p.cmd = command()
-	if done, err := forkElsewhere(p.cmd, stdout, stderr); done || err != nil {
+	started, err := forkElsewhere(p.cmd, stdout, stderr)
+	if err != nil {
 		return false, err
 	}
+	if started {
+		return false, nil
+	}
+
 	if dir := p.group.directory(); dir != nil {
 		defer dir.Close()
 		createIn(p.cmd.SysProcAttr, dir)
@@ -205,9 +212,13 @@ func outputPipe() (r, w *os.File, err error) { return os.Pipe() }
 // credentialOf returns the credential to run a child as a user, or nil for the current user.
 func credentialOf(name string) (*syscall.Credential, error) {
 	account, err := LookupUser(name)
-	if err != nil || account.Own {
+	if err != nil {
 		return nil, err
 	}
+	if account.Own {
+		return nil, nil
+	}
+
 	uid, err := strconv.ParseUint(account.UID, 10, 32)
 	if err != nil {
 		return nil, fmt.Errorf("run as user %.64q: user ID %w", name, err)

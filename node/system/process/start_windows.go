@@ -74,18 +74,29 @@ func (p *Process) spawn() (gate, error) {
 		}
 	}
 
-	thread, err := threadOf(p.cmd.Process.Pid)
-	if err == nil && p.spec.Attached != nil && p.exit.Uncontained != "" {
-		// Without a job object, the child could outlive its session.
-		gate{thread}.shut()
-		err = errors.New(p.exit.Uncontained)
-	}
+	g, err := p.findGate()
 	if err != nil {
 		_ = p.cmd.Process.Kill() // still suspended; report the original error
 		_ = p.cmd.Wait()
 		return gate{}, fmt.Errorf("start %s: %w", p.spec.Args[0], err)
 	}
-	return gate{thread}, nil
+	return g, nil
+}
+
+// findGate returns the gate of the suspended child, or an error if the child must not run.
+func (p *Process) findGate() (gate, error) {
+	thread, err := threadOf(p.cmd.Process.Pid)
+	if err != nil {
+		return gate{}, err
+	}
+
+	g := gate{thread: thread}
+	if p.spec.Attached != nil && p.exit.Uncontained != "" {
+		// Without a job object, the child could outlive its session.
+		g.shut()
+		return gate{}, errors.New(p.exit.Uncontained)
+	}
+	return g, nil
 }
 
 // create starts p.cmd with the options that only Windows has.
@@ -176,9 +187,15 @@ func outputPipe() (r, w *os.File, err error) {
 		return nil, nil, err
 	}
 	sa := &windows.SecurityAttributes{Length: uint32(unsafe.Sizeof(windows.SecurityAttributes{})), SecurityDescriptor: sd}
-	reading, err := windows.CreateNamedPipe(name,
-		windows.PIPE_ACCESS_INBOUND|windows.FILE_FLAG_OVERLAPPED|windows.FILE_FLAG_FIRST_PIPE_INSTANCE,
-		windows.PIPE_TYPE_BYTE|windows.PIPE_REJECT_REMOTE_CLIENTS, 1, 0, pumpSize, 0, sa)
+
+	const (
+		openMode       = windows.PIPE_ACCESS_INBOUND | windows.FILE_FLAG_OVERLAPPED | windows.FILE_FLAG_FIRST_PIPE_INSTANCE
+		pipeMode       = windows.PIPE_TYPE_BYTE | windows.PIPE_REJECT_REMOTE_CLIENTS
+		maxInstances   = 1
+		outboundSize   = 0
+		defaultTimeout = 0
+	)
+	reading, err := windows.CreateNamedPipe(name, openMode, pipeMode, maxInstances, outboundSize, pumpSize, defaultTimeout, sa)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -47,8 +47,11 @@ func parseStat(line string) (stat, error) {
 	if err != nil {
 		return stat{}, fmt.Errorf("stat: %w", err)
 	}
-	fields := strings.Fields(line[end+1:]) // from the third field on
-	if len(fields) < 20 || len(fields[0]) != 1 {
+
+	// After the name come the state, the parent, the process group and the session; see proc(5).
+	fields := strings.Fields(line[end+1:])
+	const startTimeField = 19
+	if len(fields) <= startTimeField || len(fields[0]) != 1 {
 		return stat{}, fmt.Errorf("stat of %d: %d fields after the name", pid, len(fields))
 	}
 
@@ -59,7 +62,7 @@ func parseStat(line string) (stat, error) {
 			return stat{}, fmt.Errorf("stat of %d: %w", pid, err)
 		}
 	}
-	s.start, err = strconv.ParseUint(fields[19], 10, 64)
+	s.start, err = strconv.ParseUint(fields[startTimeField], 10, 64)
 	if err != nil {
 		return stat{}, fmt.Errorf("stat of %d: %w", pid, err)
 	}
@@ -127,16 +130,40 @@ func (t tree) members() []stat {
 	return members
 }
 
-// walk returns the members, and whether spareOlder excluded any process.
+// walk returns the members, and whether spareOlder excluded any process. It also records the
+// members in t.seen.
 func (t tree) walk() (members []stat, spared bool) {
+	living, inTree := t.scan()
+
+	older := map[int]bool{}
+	if t.spareOlder {
+		for _, s := range living {
+			if inTree[s.pid] && s.predates(t.id) {
+				older[s.pid] = true
+			}
+		}
+		addDescendants(older, living)
+	}
+	members = slices.DeleteFunc(living, func(s stat) bool { return !inTree[s.pid] || older[s.pid] })
+
+	if t.seen != nil {
+		for _, s := range members {
+			t.seen[s.pid] = s.start
+		}
+	}
+	return members, len(older) > 0
+}
+
+// scan returns the host's living processes other than init and this one, and which of their PIDs
+// belong to the tree.
+func (t tree) scan() (living []stat, inTree map[int]bool) {
 	pids := listPIDs()
-	inside := t.group.processes()
-	maps.Copy(pids, inside) // may include processes started after /proc was listed
+	inCgroup := t.group.processes()
+	maps.Copy(pids, inCgroup) // may include processes started after /proc was listed
 
 	self := os.Getpid()
 	ours := t.ownsPID()
-	var all []stat
-	in := map[int]bool{}
+	inTree = map[int]bool{}
 	for pid := range pids {
 		if pid <= 1 || pid == self {
 			continue
@@ -145,32 +172,17 @@ func (t tree) walk() (members []stat, spared bool) {
 		if err != nil || s.dead() {
 			continue
 		}
-		all = append(all, s)
+		living = append(living, s)
 
 		relatedByID := pid == t.id.PID || s.group == t.id.PID || s.session == t.id.PID
 		related := ours && relatedByID
-		in[pid] = inside[pid] || related || marked(pid, t.id.Mark)
+		inTree[pid] = inCgroup[pid] || related || marked(pid, t.id.Mark)
 		if start, ok := t.seen[pid]; ok && start == s.start {
-			in[pid] = true
+			inTree[pid] = true
 		}
 	}
-	addDescendants(in, all)
-
-	older := map[int]bool{}
-	for _, s := range all {
-		if t.spareOlder && in[s.pid] && s.predates(t.id) {
-			older[s.pid] = true
-		}
-	}
-	addDescendants(older, all)
-	all = slices.DeleteFunc(all, func(s stat) bool { return !in[s.pid] || older[s.pid] })
-
-	for _, s := range all {
-		if t.seen != nil {
-			t.seen[s.pid] = s.start
-		}
-	}
-	return all, len(older) > 0
+	addDescendants(inTree, living)
+	return living, inTree
 }
 
 // listPIDs returns the processes in /proc, as far as it can be read.
@@ -215,8 +227,11 @@ func addDescendants(set map[int]bool, all []stat) {
 // ownsPID reports whether the child's PID still refers to the child, its process group or its
 // session. The kernel does not reuse a PID while any of them exists.
 func (t tree) ownsPID() bool {
-	if !t.ours || !t.reaped {
-		return t.ours
+	if !t.ours {
+		return false
+	}
+	if !t.reaped {
+		return true
 	}
 	if s, err := readStat(t.id.PID); err == nil {
 		return s.start == t.id.Start
@@ -301,6 +316,7 @@ func (t tree) kill(ended <-chan struct{}) (killed, survivors int) {
 	for {
 		members, spared := t.walk() // walk before killing, since descendants are found through their parents
 		if !spared {
+			// This kills the whole cgroup, so it cannot be used if any process must be spared.
 			t.group.kill()
 		}
 		if t.ownsPID() {
@@ -327,12 +343,7 @@ func (t tree) waitGone(ended <-chan struct{}, timeout time.Duration) bool {
 	deadline := time.Now().Add(timeout)
 	var empty time.Time // when the tree was first found empty
 	for wait := time.Millisecond; ; wait = min(2*wait, 100*time.Millisecond) {
-		gone := len(t.members()) == 0
-		select {
-		case <-ended:
-		default:
-			gone = false
-		}
+		gone := len(t.members()) == 0 && isClosed(ended)
 		switch {
 		case !gone && time.Now().After(deadline):
 			return false

@@ -24,6 +24,7 @@ import (
 // directoryTimeout bounds getent and id, which may query a directory service (LDAP, SSSD).
 const directoryTimeout = 5 * time.Second
 
+// namePattern matches Unicode user names, including forms such as user@domain and DOMAIN\user.
 var namePattern = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[\pL\pN_][\pL\pM\pN_.@\\$+-]*$`) })
 
 // safeName reports whether a name can be passed to getent or id without being parsed as an option.
@@ -44,7 +45,7 @@ func directoryUser(runTool func(program string, args ...string) (string, error),
 		return Account{}, false, nil
 	}
 
-	number := ""
+	wantUID := "" // set if the lookup is by number
 	if numberPattern.MatchString(name) {
 		// Digits can also be a user name, but getent always treats them as a UID. Reject UID 0, which
 		// would bypass rules that match root by name.
@@ -55,8 +56,8 @@ func directoryUser(runTool func(program string, args ...string) (string, error),
 		if err != nil || n == 0 {
 			return Account{}, false, nil
 		}
-		number = strconv.FormatUint(n, 10)
-		name = number
+		wantUID = strconv.FormatUint(n, 10)
+		name = wantUID
 	}
 
 	out, err := runTool("getent", "passwd", name)
@@ -68,10 +69,10 @@ func directoryUser(runTool func(program string, args ...string) (string, error),
 		return Account{}, false, err
 	}
 	a, ok := parsePasswd(strings.TrimSuffix(out, "\n"))
-	return a, ok && (number == "" || a.UID == number), nil
+	return a, ok && (wantUID == "" || a.UID == wantUID), nil
 }
 
-// parsePasswd reads one line of passwd(5).
+// parsePasswd reads one line of passwd(5): NAME:PASSWORD:UID:GID:COMMENT:HOME:SHELL.
 func parsePasswd(line string) (Account, bool) {
 	f := strings.Split(line, ":")
 	if len(f) != passwdFields || f[0] == "" {
@@ -104,25 +105,9 @@ func loginShell(name string) string {
 // service. An unresponsive directory service is an error, because the script may need the
 // missing groups.
 func groupsOf(runTool func(program string, args ...string) (string, error), name, primary string) ([]uint32, error) {
-	var ids []string
-	if safeName(name) {
-		out, err := runTool("id", "-G", name)
-		if err != nil && !errors.Is(err, os.ErrNotExist) && !errors.As(err, new(*exec.ExitError)) {
-			return nil, fmt.Errorf("groups of user %.64q: %w", name, err)
-		}
-		if err == nil {
-			ids = strings.Fields(out)
-		}
-	}
-
-	if len(ids) == 0 { // id is missing or does not know the user; fall back to /etc/group
-		u, err := user.Lookup(name)
-		if err == nil {
-			ids, err = u.GroupIds()
-		}
-		if err != nil {
-			return nil, fmt.Errorf("groups of user %.64q: %w", name, err)
-		}
+	ids, err := groupIDs(runTool, name)
+	if err != nil {
+		return nil, fmt.Errorf("groups of user %.64q: %w", name, err)
 	}
 
 	groups := make([]uint32, 0, len(ids)+1)
@@ -134,6 +119,30 @@ func groupsOf(runTool func(program string, args ...string) (string, error), name
 		groups = append(groups, uint32(n))
 	}
 	return groups, nil
+}
+
+// groupIDs asks id(1) for a user's groups. It falls back to /etc/group if that program is missing
+// or does not know the user.
+func groupIDs(runTool func(program string, args ...string) (string, error), name string) ([]string, error) {
+	if safeName(name) {
+		out, err := runTool("id", "-G", name)
+		switch {
+		case err == nil:
+			if ids := strings.Fields(out); len(ids) > 0 {
+				return ids, nil
+			}
+		case errors.Is(err, os.ErrNotExist), errors.As(err, new(*exec.ExitError)):
+			// Use the fallback.
+		default:
+			return nil, err
+		}
+	}
+
+	u, err := user.Lookup(name)
+	if err != nil {
+		return nil, err
+	}
+	return u.GroupIds()
 }
 
 // runTool runs a system utility and returns its stdout.
