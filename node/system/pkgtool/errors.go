@@ -16,6 +16,7 @@ type ExitError struct {
 	Code          int
 }
 
+// Error returns the program's name with its message, or with its exit code if it has none.
 func (e *ExitError) Error() string {
 	if e.Message == "" {
 		return fmt.Sprintf("%s: exit code %d", e.what, e.Code)

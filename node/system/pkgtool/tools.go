@@ -163,7 +163,8 @@ func (t *Tools) start(ctx context.Context, limit int, log io.Writer, args ...str
 	return out.String(), errs.String(), err
 }
 
-// Capture returns what programs log while f runs.
+// Capture returns what programs log while f runs. The output still reaches t.Log, which Capture
+// wraps until f returns, so other goroutines must not use t meanwhile.
 func (t *Tools) Capture(f func() error) (string, error) {
 	var mu sync.Mutex // stdout and stderr arrive concurrently
 	var output []byte

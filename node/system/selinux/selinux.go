@@ -55,31 +55,40 @@ func HasModule() bool {
 
 // MayConfine reports whether the policy can map an account to another SELinux user than unconfined_u.
 func MayConfine(account string) bool {
-	groups, err := run("/usr/bin/id", "-Gnz", "--", account) // it knows the groups of a directory service
-	return mayConfine(os.DirFS("/"), account, func(group string) bool {
-		return err != nil || slices.Contains(strings.Split(groups, "\x00"), group)
-	})
+	out, err := run("/usr/bin/id", "-Gnz", "--", account) // it knows the groups of a directory service
+	groups := strings.Split(out, "\x00")
+	isMember := func(group string) bool {
+		if err != nil { // the groups are unknown, so any mapping of a group may apply
+			return true
+		}
+		return slices.Contains(groups, group)
+	}
+	return mayConfine(os.DirFS("/"), account, isMember)
 }
 
 func mayConfine(root fs.FS, account string, isMember func(group string) bool) bool {
+	// A line such as SELINUXTYPE=targeted names the policy in use.
 	config, _ := fs.ReadFile(root, "etc/selinux/config") // without it, the policy is unknown
-	name := regexp.MustCompile(`(?m)^\s*SELINUXTYPE=["']?([\w.-]+)`).FindSubmatch(config)
-	if name == nil {
+	match := regexp.MustCompile(`(?m)^\s*SELINUXTYPE=["']?([\w.-]+)`).FindSubmatch(config)
+	if match == nil {
 		return true
 	}
+	policy := string(match[1])
 
-	text, _ := fs.ReadFile(root, "etc/selinux/"+string(name[1])+"/seusers") // without it, no account is unconfined
+	// Each line of seusers is LOGIN:USER[:RANGE], where LOGIN is an account, %GROUP or __default__.
+	text, _ := fs.ReadFile(root, "etc/selinux/"+policy+"/seusers") // without it, no account is unconfined
 	byDefault := true
 	byGroup := false
 	for line := range strings.Lines(string(text)) {
 		login, user, _ := strings.Cut(strings.TrimSpace(line), ":")
+		group, isGroup := strings.CutPrefix(login, "%")
 		confined := user != "unconfined_u" && !strings.HasPrefix(user, "unconfined_u:")
 		switch {
 		case login == account:
 			return confined
 		case login == "__default__":
 			byDefault = confined
-		case strings.HasPrefix(login, "%") && isMember(login[1:]):
+		case isGroup && isMember(group):
 			byGroup = byGroup || confined
 		}
 	}

@@ -72,14 +72,18 @@ func parseProperties(out string) Unit {
 // Unit has a unit's properties. Id is the unit that an alias refers to.
 type Unit map[string]string
 
+// Running reports whether the unit has finished starting and has not begun to stop.
 func (u Unit) Running() bool {
 	return slices.Contains([]string{"active", "reloading", "refreshing"}, u["ActiveState"])
 }
 
+// Stopped reports whether the unit is inactive or has failed. A unit that is starting or stopping
+// is neither Running nor Stopped.
 func (u Unit) Stopped() bool {
 	return u["ActiveState"] == "inactive" || u["ActiveState"] == "failed"
 }
 
+// String returns the unit's state, followed by the result of its last run if that failed.
 func (u Unit) String() string {
 	if result := u["Result"]; result != "" && result != "success" {
 		return u["ActiveState"] + ", " + result

@@ -51,8 +51,9 @@ func InstallConsole(ctx context.Context, c Console) error {
 	if err != nil {
 		return err
 	}
-	_, missing := user.LookupGroup(agentGroup)
-	return s.installConsole(ctx, c, missing == nil)
+	_, err = user.LookupGroup(agentGroup)
+	hasAgentGroup := err == nil
+	return s.installConsole(ctx, c, hasAgentGroup)
 }
 
 // UninstallConsole stops and removes the service, and reports whether there was one. The binary stays.
@@ -90,17 +91,11 @@ func consoleUnit(c Console, group bool) (string, error) {
 
 	var settings []string
 	for _, flag := range slices.Sorted(maps.Keys(c.Files)) {
-		path, err := filepath.Abs(c.Files[flag])
-		if err == nil {
-			_, err = unitWord(path)
-		}
+		path, err := credentialPath(c.Files[flag])
 		if err != nil {
 			return "", err
 		}
-		if strings.Contains(path, `\`) || strings.HasSuffix(path, " ") { // LoadCredential has no quoting
-			return "", fleet.Errorf(fleet.Invalid, "the path %.200q cannot be used in a service file: it contains a backslash or ends in a space", path)
-		}
-		settings = append(settings, "LoadCredential="+flag+":"+strings.ReplaceAll(path, "%", "%%"))
+		settings = append(settings, "LoadCredential="+flag+":"+path)
 		start += " --" + flag + " ${CREDENTIALS_DIRECTORY}/" + flag
 	}
 	settings = append(settings, start)
@@ -116,7 +111,23 @@ func consoleUnit(c Console, group bool) (string, error) {
 	return strings.Replace(consoleTemplate, "@SETTINGS@", strings.Join(settings, "\n"), 1), nil
 }
 
-// hasConsole fails for a service file that fleet did not write.
+// credentialPath returns a file's absolute path, escaped for the LoadCredential setting.
+func credentialPath(file string) (string, error) {
+	path, err := filepath.Abs(file)
+	if err != nil {
+		return "", err
+	}
+	if _, err := unitWord(path); err != nil { // only to reject control characters
+		return "", err
+	}
+	if strings.Contains(path, `\`) || strings.HasSuffix(path, " ") { // LoadCredential has no quoting
+		return "", fleet.Errorf(fleet.Invalid, "the path %.200q cannot be used in a service file: it contains a backslash or ends in a space", path)
+	}
+	return strings.ReplaceAll(path, "%", "%%"), nil
+}
+
+// hasConsole reports whether the console's service file exists. It fails for one that fleet did
+// not write.
 func (s *systemd) hasConsole() (bool, error) {
 	b, err := os.ReadFile(s.path(consoleUnitPath))
 	switch {
@@ -136,7 +147,7 @@ func (s *systemd) installConsole(ctx context.Context, c Console, group bool) err
 	if err != nil {
 		return err
 	}
-	if _, err := s.hasConsole(); err != nil {
+	if _, err := s.hasConsole(); err != nil { // never overwrite an administrator's own unit
 		return err
 	}
 
@@ -186,11 +197,16 @@ func (s *systemd) consoleFailed(ctx context.Context, cause error) error {
 	return fleet.Errorf(fleet.Other, "%s did not start: %s", consoleUnitName, details).WithHint("%s", hint)
 }
 
-// installConsoleBinary never replaces the agent's binary: only an upgrade can roll that back.
+// installConsoleBinary copies the running binary to ProgramPath. It never replaces the agent's
+// binary: only an upgrade can roll that back.
 func (s *systemd) installConsoleBinary(ctx context.Context, spec Spec) error {
 	if s.exists(ProgramPath) {
-		if same, err := sameContent(spec.Binary, s.path(ProgramPath)); err != nil || same {
+		same, err := sameContent(spec.Binary, s.path(ProgramPath))
+		if err != nil {
 			return err
+		}
+		if same {
+			return nil
 		}
 		if s.exists(ownUnit) || s.packaged() != "" {
 			return fleet.Errorf(fleet.Conflict, "the service runs %s, which is the agent's binary and differs from this one", ProgramPath).
@@ -206,9 +222,14 @@ func (s *systemd) installConsoleBinary(ctx context.Context, spec Spec) error {
 }
 
 func (s *systemd) uninstallConsole(ctx context.Context) (bool, error) {
-	if there, err := s.hasConsole(); err != nil || !there {
+	installed, err := s.hasConsole()
+	if err != nil {
 		return false, err
 	}
+	if !installed {
+		return false, nil
+	}
+
 	if _, err := s.ctl(ctx, "disable", "--now", consoleUnitName); err != nil {
 		return false, err
 	}
@@ -216,6 +237,6 @@ func (s *systemd) uninstallConsole(ctx context.Context) (bool, error) {
 	if err := os.Remove(s.path(consoleUnitPath)); err != nil {
 		return false, fmt.Errorf("remove service file: %w", err)
 	}
-	_, err := s.ctl(ctx, "daemon-reload")
+	_, err = s.ctl(ctx, "daemon-reload")
 	return true, err
 }

@@ -86,20 +86,28 @@ func (s *systemd) Guard(ctx context.Context, args []string) error {
 		return fmt.Errorf("write the guard's service file: %w", err)
 	}
 
-	_, err := s.ctl(ctx, "daemon-reload")
-	if err == nil {
-		_, err = s.ctl(ctx, "enable", guardName)
-	}
-	if err == nil && s.exists(guardWants) {
-		err = private.SyncDir(s.path(guardWants)) // systemd does not fsync the symlink
-	}
-	if err == nil {
-		_, err = s.ctl(ctx, "restart", guardName)
-	}
-	if err != nil {
-		return fmt.Errorf("start the guard: %w", errors.Join(err, s.Unguard(ctx)))
+	if err := s.startGuard(ctx); err != nil {
+		cleanupErr := s.Unguard(ctx)
+		return fmt.Errorf("start the guard: %w", errors.Join(err, cleanupErr))
 	}
 	return nil
+}
+
+// startGuard loads the guard's service file, enables it at boot and starts it.
+func (s *systemd) startGuard(ctx context.Context) error {
+	if _, err := s.ctl(ctx, "daemon-reload"); err != nil {
+		return err
+	}
+	if _, err := s.ctl(ctx, "enable", guardName); err != nil {
+		return err
+	}
+	if s.exists(guardWants) {
+		if err := private.SyncDir(s.path(guardWants)); err != nil { // systemd does not fsync the symlink
+			return err
+		}
+	}
+	_, err := s.ctl(ctx, "restart", guardName)
+	return err
 }
 
 // Unguard removes the guard's service.

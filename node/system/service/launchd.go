@@ -185,17 +185,18 @@ func (l *launchd) unload(ctx context.Context) error {
 	if _, loaded := l.job(ctx); !loaded {
 		return nil
 	}
-	_, bootout := l.ctl(ctx, "bootout", launchdTarget)
+	_, bootoutErr := l.ctl(ctx, "bootout", launchdTarget) // matters only if the service stays loaded
 
 	ctx, cancel := context.WithTimeout(ctx, launchdStopTimeout)
 	defer cancel()
 	for {
+		// Once ctx is done, the query fails, which looks as if the service were not loaded.
 		if _, loaded := l.job(ctx); !loaded && ctx.Err() == nil {
 			return nil
 		}
 		if !sleep.For(ctx, launchdPoll) {
 			timedOut := fleet.Errorf(fleet.Unavailable, "launchd has not unloaded %s after %s", launchdTarget, launchdStopTimeout)
-			return errors.Join(timedOut, bootout)
+			return errors.Join(timedOut, bootoutErr)
 		}
 	}
 }
@@ -203,8 +204,11 @@ func (l *launchd) unload(ctx context.Context) error {
 // Status combines launchd's status with the service file.
 func (l *launchd) Status(ctx context.Context) (Status, error) {
 	facts, content, err := l.readPlist()
-	if err != nil || content == nil {
+	if err != nil {
 		return Status{}, err
+	}
+	if content == nil { // not installed
+		return Status{}, nil
 	}
 
 	st := Status{
@@ -222,7 +226,7 @@ func (l *launchd) Status(ctx context.Context) (Status, error) {
 		st.Running = j.running
 		st.State = j.state
 		st.Result = j.result
-		st.Restarts = max(0, j.runs-1-l.base)
+		st.Restarts = max(0, j.runs-1-l.base) // the first run is not a restart
 	}
 	return st, nil
 }
@@ -230,9 +234,13 @@ func (l *launchd) Status(ctx context.Context) (Status, error) {
 // Removes lists what Uninstall removes.
 func (l *launchd) Removes(ctx context.Context) ([]string, error) {
 	st, err := l.Status(ctx)
-	if err != nil || st.Foreign || !st.Installed {
+	if err != nil {
 		return nil, err
 	}
+	if st.Foreign || !st.Installed {
+		return nil, nil
+	}
+
 	paths := []string{launchdPlist}
 	if st.Copied && l.exists(launchdProgram) {
 		paths = append(paths, launchdProgram)
@@ -243,8 +251,11 @@ func (l *launchd) Removes(ctx context.Context) ([]string, error) {
 // Uninstall stops the service and removes what Install wrote. The log stays.
 func (l *launchd) Uninstall(ctx context.Context) error {
 	st, err := l.Status(ctx)
-	if err != nil || !st.Installed {
+	if err != nil {
 		return err
+	}
+	if !st.Installed {
+		return nil
 	}
 	if st.Foreign {
 		return fleet.Errorf(fleet.Conflict, "the service file %s was not created by fleet", st.File).

@@ -93,22 +93,25 @@ func parsePlist(content []byte) unitFacts {
 			continue
 		}
 
-		name := start.Name.Local
-		isConfigValue := name == "string" && key == plistConfig
-		switch {
-		case name == "key" || isConfigValue:
-			var text string
-			if err := d.DecodeElement(&text, &start); err != nil {
+		// A dictionary alternates between <key> elements and their values.
+		element := start.Name.Local
+		if element == "key" {
+			if err := d.DecodeElement(&key, &start); err != nil {
 				return f
 			}
-			if name == "key" {
-				key = text
-				continue
+			continue
+		}
+
+		switch {
+		case key == plistConfig && element == "string":
+			var path string
+			if err := d.DecodeElement(&path, &start); err != nil {
+				return f
 			}
-			f.config = text
+			f.config = path
 			f.ours = true
 		case key == plistCopied:
-			f.copied = name == "true"
+			f.copied = element == "true" // a Boolean is <true/> or <false/>
 		}
 		key = ""
 	}

@@ -45,8 +45,11 @@ func (p program) mustCopy(ctx context.Context, spec Spec) (bool, error) {
 		return false, nil
 	}
 	same, err := sameContent(spec.Binary, p.path)
-	if err != nil || same {
+	if err != nil {
 		return false, err
+	}
+	if same {
+		return false, nil
 	}
 	if spec.Force {
 		return true, nil
@@ -100,19 +103,26 @@ var described = lazyregexp.New(`-([0-9]{1,9})-g[0-9a-f]+$`)
 // earlyReleases report their commit instead of their number.
 var earlyReleases = map[string]string{"98d06d4": "0.1.0", "143d6b2": "0.2.0", "4abf8fc": "0.3.0"}
 
-// release parses a version into major, minor, patch, a flag that is 0 for a prerelease, and
-// the number of commits since the tag.
+// release parses a version into numbers that are compared in order: major, minor, patch, a flag
+// that is 0 for a prerelease, and the number of commits since the tag.
 func release(v string) (r [5]int, ok bool) {
-	commit := v[:min(7, len(v))]
-	v = cmp.Or(earlyReleases[commit], v)
-	v, _, _ = strings.Cut(strings.TrimPrefix(v, "v"), "+")
-	v = strings.TrimSuffix(v, "-dirty")
-	if after := described.FindStringSubmatch(v); after != nil {
-		r[4], _ = strconv.Atoi(after[1]) // the pattern matches only digits
-		v = strings.TrimSuffix(v, after[0])
-	}
+	const finalAt, commitsAt = 3, 4 // indexes in r
+	const shortCommitLen = 7
 
-	v, _, early := strings.Cut(v, "-")
+	commit := v[:min(shortCommitLen, len(v))]
+	v = cmp.Or(earlyReleases[commit], v)
+
+	// The longest form is v1.2.3-rc.1-5-gabcdef0-dirty+build. Remove its suffixes from the right.
+	v = strings.TrimPrefix(v, "v")
+	v, _, _ = strings.Cut(v, "+")
+	v = strings.TrimSuffix(v, "-dirty")
+	if match := described.FindStringSubmatch(v); match != nil {
+		suffix, commits := match[0], match[1]
+		r[commitsAt], _ = strconv.Atoi(commits) // the pattern matches only digits
+		v = strings.TrimSuffix(v, suffix)
+	}
+	v, _, prerelease := strings.Cut(v, "-")
+
 	parts := strings.Split(v, ".")
 	if len(parts) != 3 {
 		return r, false
@@ -124,8 +134,8 @@ func release(v string) (r [5]int, ok bool) {
 		}
 		r[i] = int(n)
 	}
-	if !early {
-		r[3] = 1
+	if !prerelease {
+		r[finalAt] = 1
 	}
 	return r, true
 }
@@ -201,8 +211,12 @@ func replaceFile(path string, content io.Reader, mode fs.FileMode, like fs.FileI
 
 // install copies the binary into place if mustCopy requires it, and reports whether it did.
 func (p program) install(ctx context.Context, spec Spec) (copied bool, err error) {
-	if must, err := p.mustCopy(ctx, spec); err != nil || !must {
+	needed, err := p.mustCopy(ctx, spec)
+	if err != nil {
 		return false, err
+	}
+	if !needed {
+		return false, nil
 	}
 	if err := copyProgram(spec.Binary, p.path); err != nil {
 		return false, fmt.Errorf("install the binary: %w", err)

@@ -163,8 +163,11 @@ func (s scm) Check(ctx context.Context, spec Spec) error {
 // state returns whether the service exists, and its installation metadata.
 func (s scm) state() (exists bool, facts unitFacts, err error) {
 	exists, err = s.with(windows.SERVICE_QUERY_STATUS, func(*mgr.Service) error { return nil })
-	if err != nil || !exists {
-		return false, facts, err
+	if err != nil {
+		return false, unitFacts{}, err
+	}
+	if !exists {
+		return false, unitFacts{}, nil
 	}
 	facts, err = s.facts()
 	return true, facts, err
@@ -331,6 +334,7 @@ func stopService(ctx context.Context, s *mgr.Service) error {
 		case svc.Stopped:
 			return nil
 		case svc.StopPending:
+			// The service is already stopping, so only wait.
 		default:
 			// A starting service rejects the request, which is retried on the next poll.
 			_, err := s.Control(svc.Stop)
@@ -376,8 +380,11 @@ func (s scm) Status(context.Context) (Status, error) {
 		reported.describe(&st)
 		return nil
 	})
-	if err != nil || !exists {
+	if err != nil {
 		return Status{}, err
+	}
+	if !exists {
+		return Status{}, nil
 	}
 
 	facts, err := s.facts()
@@ -398,9 +405,13 @@ func (s scm) Status(context.Context) (Status, error) {
 // Removes lists what Uninstall removes.
 func (s scm) Removes(ctx context.Context) ([]string, error) {
 	st, err := s.Status(ctx)
-	if err != nil || st.Foreign || !st.Installed {
+	if err != nil {
 		return nil, err
 	}
+	if st.Foreign || !st.Installed {
+		return nil, nil
+	}
+
 	paths := []string{st.File, `HKLM\` + eventsKey}
 	if st.Copied && st.Program != "" {
 		paths = append(paths, st.Program)
@@ -411,8 +422,11 @@ func (s scm) Removes(ctx context.Context) ([]string, error) {
 // Uninstall stops the service and removes what Install wrote. The events stay.
 func (s scm) Uninstall(ctx context.Context) error {
 	st, err := s.Status(ctx)
-	if err != nil || !st.Installed {
+	if err != nil {
 		return err
+	}
+	if !st.Installed {
+		return nil
 	}
 	if st.Foreign {
 		return fleet.Errorf(fleet.Conflict, "the service %q was not installed by fleet", scmName).
@@ -456,7 +470,7 @@ func removeProgram(path string) error {
 	aside := path + asideSuffix
 	err := os.Remove(path)
 	switch {
-	case errors.Is(err, fs.ErrPermission):
+	case errors.Is(err, fs.ErrPermission): // the binary is running
 		if err := os.Remove(aside); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
@@ -468,6 +482,7 @@ func removeProgram(path string) error {
 		return err
 	}
 
+	// An older binary that swap moved aside may still be running.
 	if err := os.Remove(aside); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return errors.Join(removeAtBoot(aside), removeAtBoot(dir))
 	}

@@ -26,14 +26,15 @@ func Shadows(ctx context.Context, m Manager) (all []fleet.Warning) {
 		}
 
 		shadow := program{path: s.path(path), run: s.run}
-		typed := shadow.installedVersion(ctx)
-		served := s.program().installedVersion(ctx)
+		shellVersion := shadow.installedVersion(ctx)
+		serviceVersion := s.program().installedVersion(ctx)
 		w := fleet.Warning{
 			Message: fmt.Sprintf("your shell runs %s (%s), but the service runs a different binary, %s (%s)",
-				path, cmp.Or(typed, "unknown version"), ProgramPath, cmp.Or(served, "unknown version")),
+				path, cmp.Or(shellVersion, "unknown version"), ProgramPath, cmp.Or(serviceVersion, "unknown version")),
 			Remedy: "to use the service's binary: rm " + path + " && hash -r",
 		}
-		if older, _ := NewerVersion(served, typed); !older && s.packaged() == "" {
+		serviceIsNewer, _ := NewerVersion(serviceVersion, shellVersion)
+		if !serviceIsNewer && s.packaged() == "" {
 			w.Remedy = "to upgrade the service: " + path + " agent --service; " + w.Remedy
 		}
 		all = append(all, w)

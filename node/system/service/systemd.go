@@ -260,9 +260,13 @@ func (s *systemd) Status(ctx context.Context) (Status, error) {
 // Removes lists what Uninstall removes.
 func (s *systemd) Removes(ctx context.Context) ([]string, error) {
 	st, err := s.Status(ctx)
-	if err != nil || st.Packaged || st.Foreign || !st.Installed {
+	if err != nil {
 		return nil, err
 	}
+	if st.Packaged || st.Foreign || !st.Installed {
+		return nil, nil
+	}
+
 	paths := []string{ownUnit}
 	if st.Copied && s.exists(ProgramPath) {
 		paths = append(paths, ProgramPath)
@@ -276,8 +280,11 @@ func (s *systemd) Removes(ctx context.Context) ([]string, error) {
 // Uninstall stops the service and removes what Install wrote.
 func (s *systemd) Uninstall(ctx context.Context) error {
 	st, err := s.Status(ctx)
-	if err != nil || !st.Installed {
+	if err != nil {
 		return err
+	}
+	if !st.Installed {
+		return nil
 	}
 	if st.Foreign {
 		return fleet.Errorf(fleet.Conflict, "the service file %s was not created by fleet", st.File).
@@ -312,7 +319,7 @@ func (s *systemd) Uninstall(ctx context.Context) error {
 	return err
 }
 
-// replaceLinks turns the links that an upgrade made (upgrade.Follow) back into
+// replaceLinks turns the links that node/feature/upgrade made back into
 // copies of the binary, so that the fleet command outlives ProgramPath.
 func (s *systemd) replaceLinks() error {
 	for _, link := range localBinaries {

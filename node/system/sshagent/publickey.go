@@ -13,14 +13,16 @@ import (
 // text, which may be a private key.
 func ParsePublicKey(text []byte) (fleet.PublicKey, error) {
 	key, _, options, rest, err := ssh.ParseAuthorizedKey(text)
-	_, _, _, _, noSecond := ssh.ParseAuthorizedKey(rest)
+	_, _, _, _, restErr := ssh.ParseAuthorizedKey(rest)
+	hasSecondKey := restErr == nil
+
 	var problem string
 	switch {
 	case bytes.Contains(text, []byte("PRIVATE KEY-----")):
 		problem = "this is a private key; use its .pub file"
 	case err != nil:
 		problem = `expected a public key such as "ssh-ed25519 AAAA... comment"`
-	case noSecond == nil:
+	case hasSecondKey:
 		problem = "expected one public key, but found several"
 	case len(options) > 0:
 		problem = "remove the text before the key type: fleet does not enforce authorized_keys options"

@@ -46,18 +46,8 @@ func (a Agent) call(ctx context.Context, f func(agent.Agent) error) error {
 	began := time.Now()
 	ctx, cancel := context.WithTimeout(ctx, answerTimeout)
 	defer cancel()
-	conn, err := dial(ctx, socket)
-	if err == nil {
-		defer conn.Close()
-		stop := context.AfterFunc(ctx, func() { _ = conn.Close() }) // interrupts f
-		defer stop()
-		if a.Waiting != nil {
-			timer := time.AfterFunc(waitingAfter, a.Waiting)
-			defer timer.Stop()
-		}
-		err = f(agent.NewClient(conn))
-	}
 
+	err := a.exchange(ctx, socket, f)
 	switch {
 	case err == nil:
 		return nil
@@ -71,6 +61,23 @@ func (a Agent) call(ctx context.Context, f func(agent.Agent) error) error {
 			WithHint("start the agent, or correct %s; check it with: ssh-add -l", SocketVariable)
 	}
 	return err
+}
+
+// exchange connects to socket and runs f, which it interrupts when ctx is done.
+func (a Agent) exchange(ctx context.Context, socket string, f func(agent.Agent) error) error {
+	conn, err := dial(ctx, socket)
+	if err != nil {
+		return err
+	}
+	defer conn.Close()
+	stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
+	defer stop()
+
+	if a.Waiting != nil {
+		timer := time.AfterFunc(waitingAfter, a.Waiting)
+		defer timer.Stop()
+	}
+	return f(agent.NewClient(conn))
 }
 
 // Sign returns the plain Ed25519 signature of msg.
@@ -96,14 +103,18 @@ func (a Agent) Check(ctx context.Context, key fleet.PublicKey) error {
 	return a.call(ctx, func(client agent.Agent) error { return holds(client, key) })
 }
 
+// holds returns an error unless the agent lists the key.
 func holds(client agent.Agent, key fleet.PublicKey) error {
 	keys, err := list(client)
+	if err != nil {
+		return err
+	}
 	isKey := func(k *agent.Key) bool { return ssh.FingerprintSHA256(k) == Fingerprint(key) }
-	if err == nil && !slices.ContainsFunc(keys, isKey) {
+	if !slices.ContainsFunc(keys, isKey) {
 		return fleet.Errorf(fleet.Denied, "ssh-agent does not hold key %s", Fingerprint(key)).
 			WithHint("add it with ssh-add, or insert its device; list the agent's keys with: ssh-add -l")
 	}
-	return err
+	return nil
 }
 
 // list returns at least one key. A locked agent reports an empty list.
@@ -128,9 +139,9 @@ func (a Agent) Select(ctx context.Context, name string) (fleet.PublicKey, error)
 		return fleet.PublicKey{}, err
 	}
 
-	var listing strings.Builder
+	var listing strings.Builder // all keys, for error messages
 	var found []fleet.PublicKey
-	var unusable error
+	var unusable error // why the last rejected match cannot be used
 	for _, k := range keys {
 		fingerprint := ssh.FingerprintSHA256(k)
 		fmt.Fprintf(&listing, "\n%s %.40s %.80q", fingerprint, k.Type(), k.Comment)
@@ -141,9 +152,15 @@ func (a Agent) Select(ctx context.Context, name string) (fleet.PublicKey, error)
 		}
 		if name == "" && strings.HasPrefix(k.Comment, RootKeyComment) {
 			unusable = errors.New("a root key cannot be an operator's key")
-		} else if public, err := publicKey(k); err != nil {
+			continue
+		}
+
+		public, err := publicKey(k)
+		if err != nil {
 			unusable = err
-		} else if !slices.Contains(found, public) {
+			continue
+		}
+		if !slices.Contains(found, public) {
 			found = append(found, public)
 		}
 	}

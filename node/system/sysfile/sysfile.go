@@ -85,6 +85,9 @@ type Socket struct {
 // ParseSocket parses a line of /proc/net/TABLE, where table is tcp, tcp6, udp or udp6.
 func ParseSocket(table, line string) (Socket, bool) {
 	const listening, unconnected = "0A", "07"
+
+	// The columns are slot, local address, remote address, state, queues, timer, retransmits, UID,
+	// timeout and inode. An address is IP:PORT, in hex.
 	f := strings.Fields(line)
 	if len(f) < 10 {
 		return Socket{}, false

@@ -21,8 +21,10 @@ func newCalls() *com.Calls {
 	return &com.Calls{Explain: func(h com.HRESULT) error { return HRESULT(h) }}
 }
 
+// failed reports whether the severity bit is set, as the FAILED macro does.
 func (h HRESULT) failed() bool { return h>>31 != 0 }
 
+// Error returns the code's name, its number and a remedy.
 func (h HRESULT) Error() string {
 	known := results[h]
 	return fmt.Sprintf("%s (0x%08X); %s", cmp.Or(known.name, "HRESULT"), uint32(h), cmp.Or(known.remedy, readLog))

@@ -82,23 +82,31 @@ func readUpdate(c *com.Calls, o com.Object) *Update {
 	return u
 }
 
+// readCategories sets Classification, Products, Families and Application.
 func (u *Update) readCategories(c *com.Calls) {
-	id := func(category com.Object) string { return strings.ToLower(com.Value[string](c, category, "CategoryID")) }
-	windows := false
+	text := func(category com.Object, property string) string { return com.Value[string](c, category, property) }
+	id := func(category com.Object) string { return strings.ToLower(text(category, "CategoryID")) }
+
+	forWindows := false
 	for _, category := range list[com.Object](c, u.object, "Categories") {
-		switch com.Value[string](c, category, "Type") {
+		// A product family is either listed itself, or is the parent of a listed product.
+		family := category
+		switch text(category, "Type") {
 		case "UpdateClassification":
-			u.Classification = cmp.Or(classifications[id(category)], u.Classification, com.Value[string](c, category, "Name"))
+			// The translated name is a last resort, which never replaces an earlier classification.
+			standardName := classifications[id(category)]
+			u.Classification = cmp.Or(standardName, u.Classification, text(category, "Name"))
 		case "Product":
-			u.Products = append(u.Products, com.Value[string](c, category, "Name"))
-			category = c.Object(category, com.Get, "Parent")
+			u.Products = append(u.Products, text(category, "Name"))
+			family = c.Object(category, com.Get, "Parent")
 		}
-		if category != nil && com.Value[string](c, category, "Type") == "ProductFamily" {
-			u.Families = append(u.Families, com.Value[string](c, category, "Name"))
-			windows = windows || id(category) == windowsFamily
+
+		if family != nil && text(family, "Type") == "ProductFamily" {
+			u.Families = append(u.Families, text(family, "Name"))
+			forWindows = forWindows || id(family) == windowsFamily
 		}
 	}
-	u.Application = len(u.Families) > 0 && !windows
+	u.Application = len(u.Families) > 0 && !forWindows
 }
 
 // list reads a property that is a collection. Null is empty.

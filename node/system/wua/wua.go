@@ -1,6 +1,6 @@
 // Package wua searches for, downloads and installs updates with the Windows Update Agent.
 //
-// It reports facts and decides nothing. Only com_windows.go calls Windows; the rest is
+// It reports facts and decides nothing. Only package com calls Windows; this one is
 // written against com.Object, so that it runs on any system against package wuatest.
 // All calls are synchronous and cannot be cancelled.
 package wua
@@ -116,9 +116,12 @@ func (a *Agent) Download(u *Update) error {
 // Install installs a downloaded update, and reports whether it needs a reboot. Updates
 // are installed singly because some cannot share an installation with others.
 func (a *Agent) Install(u *Update) (reboot bool, err error) {
-	if reboot, err = a.install(u); !errors.Is(err, errNeedsDownload) {
+	reboot, err = a.install(u)
+	if !errors.Is(err, errNeedsDownload) {
 		return reboot, err
 	}
+
+	// The installer needs more content than the first download fetched.
 	if err := a.Download(u); err != nil {
 		return false, err
 	}
@@ -150,8 +153,8 @@ func (a *Agent) operation(c *com.Calls, factory string, u *Update) com.Object {
 	return operation
 }
 
-// run runs an operation and checks its result. The update's own code comes first: that of
-// the operation is often only WU_E_ALL_UPDATES_FAILED.
+// run runs an operation, and records a failure in c.Err. It prefers the update's own code, because
+// that of the operation is often only WU_E_ALL_UPDATES_FAILED.
 func run(c *com.Calls, operation com.Object, method string) (result com.Object) {
 	result = c.Object(operation, com.Method, method)
 	own := c.Object(result, com.Method, "GetUpdateResult", int32(0))

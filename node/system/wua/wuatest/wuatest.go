@@ -20,6 +20,18 @@ const (
 	Upgrades = "3689BDC8-B205-4AF4-8D4A-A63924C5E9D5"
 )
 
+// Values of the enumerations in wuapi.h.
+const (
+	orcSucceeded int32 = 2
+	orcFailed    int32 = 4
+
+	irbNeverReboots     int32 = 0
+	irbCanRequestReboot int32 = 2
+
+	iiNormal                    int32 = 0
+	iiRequiresExclusiveHandling int32 = 2
+)
+
 // Update is a simulated update.
 type Update struct {
 	ID, KB, Class, Severity string
@@ -87,6 +99,8 @@ func (o *object) String() string {
 // memberForms has the format of a key in members for each kind of invocation.
 var memberForms = map[com.Kind]string{com.Get: "%s[%s]", com.Put: "%s=(%s)", com.Method: "%s(%s)"}
 
+// Invoke finds a member by its name, the kind of invocation and the types of the arguments. It
+// calls a member that is a function, and returns any other as it is.
 func (o *object) Invoke(kind com.Kind, name string, args ...any) (any, error) {
 	var types []string
 	for _, arg := range args {
@@ -94,11 +108,13 @@ func (o *object) Invoke(kind com.Kind, name string, args ...any) (any, error) {
 	}
 	form := memberForms[kind]
 	if kind != com.Get {
-		o.host.Calls = append(o.host.Calls, fmt.Sprintf(form, name, strings.TrimSpace(fmt.Sprintln(args...))))
+		values := strings.TrimSpace(fmt.Sprintln(args...)) // unlike Sprint, it also separates strings
+		o.host.Calls = append(o.host.Calls, fmt.Sprintf(form, name, values))
 	}
 
 	signature := fmt.Sprintf(form, name, strings.Join(types, ","))
-	v, ok := o.members[strings.TrimSuffix(signature, "[]")]
+	signature = strings.TrimSuffix(signature, "[]") // a plain property has no brackets
+	v, ok := o.members[signature]
 	if !ok {
 		return nil, com.HRESULT(0x80020006) // DISP_E_UNKNOWNNAME
 	}
@@ -175,7 +191,7 @@ func (h *Host) search([]any) any {
 	}
 
 	return h.object(members{
-		"ResultCode": choose(h.SearchCode == 0, 2, h.SearchCode),
+		"ResultCode": choose(h.SearchCode == 0, orcSucceeded, h.SearchCode),
 		"Updates":    collection(h, updates...),
 		"Warnings":   collection(h, warnings...),
 	})
@@ -198,8 +214,8 @@ func (h *Host) update(u *Update) *object {
 	}
 
 	behavior := h.object(members{
-		"RebootBehavior":      choose[int32](u.Reboots, 2, 0),
-		"Impact":              choose[int32](u.Exclusive, 2, 0),
+		"RebootBehavior":      choose(u.Reboots, irbCanRequestReboot, irbNeverReboots),
+		"Impact":              choose(u.Exclusive, iiRequiresExclusiveHandling, iiNormal),
 		"CanRequestUserInput": u.Interactive,
 	})
 	return h.object(members{
@@ -224,7 +240,8 @@ func (h *Host) update(u *Update) *object {
 	}, u)
 }
 
-// operation is a downloader or an installer.
+// operation returns a downloader or an installer. It adds two members to m: the assignment of
+// Updates, and the named method, which calls do for the first of those updates.
 func (h *Host) operation(name string, do func(*Update) wua.HRESULT, m members) *object {
 	o := h.object(m)
 	m["Updates=(object)"] = func(args []any) any {
@@ -234,10 +251,17 @@ func (h *Host) operation(name string, do func(*Update) wua.HRESULT, m members) *
 	m[name] = func([]any) any {
 		u := o.updates[0]
 		hr := do(u)
+
+		code := orcSucceeded
+		var overall wua.HRESULT
+		if hr != 0 {
+			code = orcFailed
+			overall = 0x80240022 // WU_E_ALL_UPDATES_FAILED
+		}
 		return h.object(members{
-			"HResult":                int32(choose[wua.HRESULT](hr == 0, 0, 0x80240022)), // WU_E_ALL_UPDATES_FAILED
+			"HResult":                int32(overall),
 			"RebootRequired":         u.pending,
-			"GetUpdateResult(int32)": h.object(members{"ResultCode": choose[int32](hr == 0, 2, 4), "HResult": int32(hr)}),
+			"GetUpdateResult(int32)": h.object(members{"ResultCode": code, "HResult": int32(hr)}),
 		})
 	}
 	return o
