@@ -17,7 +17,10 @@ const (
 // Write writes to the connection. On a host, a session's records are sent in one system call.
 func (c *Conn) Write(b []byte) (int, error) {
 	if under, ok := c.NetConn().(*helloConn); ok && c.Proto == Session && len(b) > maxRecord {
-		under.batch.due.Store(int64(len(b) + len(b)/maxRecord*recordOverhead))
+		// This is a lower bound, because crypto/tls may split b into more records.
+		fullRecords := len(b) / maxRecord
+		encryptedSize := len(b) + fullRecords*recordOverhead
+		under.batch.due.Store(int64(encryptedSize))
 	}
 	return c.Conn.Write(b)
 }

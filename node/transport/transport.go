@@ -230,24 +230,27 @@ func (t *Transport) Packet() net.PacketConn { return t.packet }
 // Recheck closes every open connection whose peer's certificate has expired or that Admit now
 // refuses. Call it after a revocation or a change to trust.json.
 func (t *Transport) Recheck() {
-	t.mu.Lock()
-	open := slices.Collect(maps.Keys(t.open))
-	t.mu.Unlock()
-
-	for _, c := range open {
+	for _, c := range t.Open() {
 		if c.Peer.Role == fleet.RoleNone {
 			continue
 		}
-		err := t.admit(c.Proto, c.Peer)
-		if now := t.cfg.Now(); err == nil && now.After(c.Peer.NotAfter) {
-			err = fleet.Errorf(fleet.Expired, "the certificate expired at %s", c.Peer.NotAfter.UTC().Format(time.RFC3339))
-		}
-		if err != nil {
+		if err := t.readmit(c); err != nil {
 			t.cfg.Logger.Info("connection closed: peer no longer admitted",
 				"peer", c.Peer.Node, "role", c.Peer.Role.String(), "proto", string(c.Proto), "err", err)
 			c.abort()
 		}
 	}
+}
+
+// readmit returns an error if the peer of an open connection may no longer use it.
+func (t *Transport) readmit(c *Conn) error {
+	if err := t.admit(c.Proto, c.Peer); err != nil {
+		return err
+	}
+	if t.cfg.Now().After(c.Peer.NotAfter) {
+		return fleet.Errorf(fleet.Expired, "the certificate expired at %s", c.Peer.NotAfter.UTC().Format(time.RFC3339))
+	}
+	return nil
 }
 
 // Abandon aborts every open connection for which dead returns true, such as those using an

@@ -26,6 +26,7 @@ var classNames = map[Class]string{Signed: "signed", Read: "read", Guarded: "guar
 // Granted reports whether operations of this class must be granted explicitly.
 func (c Class) Granted() bool { return c == Signed || c == Guarded }
 
+// String returns the name of the class in lower case.
 func (c Class) String() string { return classNames[c] }
 
 // Everything is the permission that includes all others.

@@ -9,7 +9,8 @@ type Quota struct {
 	Total     int
 }
 
-// perConnection leaves a number to the limits on connections, each of which carries one request.
+// perConnection is too high to be reached. Only the limits on connections then apply, since each
+// connection carries one request.
 const perConnection = 1 << 30
 
 var (

@@ -14,6 +14,7 @@ const (
 	// MaxCancelled is the maximum number of targets listed in one Cancel.
 	MaxCancelled = fleet.ShardSize
 
+	// cancelFixed adds up the encoded fields of a Cancel in order, up to the count of Indexes.
 	cancelFixed = 1 + 16 + 4 + 16 + 4 + 4 + 32 + 8 + 8 + 8 + 2
 
 	// MaxSignedCancel is the size of the largest Cancel with its signature, in

@@ -56,7 +56,8 @@ func (t *Tree) Path(index int) [][32]byte {
 
 	var path [][32]byte
 	for _, level := range t.levels[:len(t.levels)-1] {
-		if sibling := index ^ 1; sibling < len(level) {
+		sibling := index ^ 1 // the other node of the pair: 0 and 1, 2 and 3, and so on
+		if sibling < len(level) {
 			path = append(path, level[sibling])
 		}
 		index /= 2

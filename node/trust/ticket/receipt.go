@@ -18,13 +18,13 @@ const (
 )
 
 const (
-	receiptFixed = 1 + 16 + 16 + 4 + 4 + 1
-	receiptSize  = receiptFixed + 64
+	receiptFixed = 1 + 16 + 16 + 4 + 4 + 1 // the version, then the fields of a Receipt in order
+	receiptSize  = receiptFixed + 64       // with the Ed25519 signature
 
 	// MaxAcked is the maximum number of results in one acknowledgement.
 	MaxAcked = fleet.ShardSize
 
-	ackFixed = 1 + 16 + 4 + 8 + 2
+	ackFixed = 1 + 16 + 4 + 8 + 2 // the version, Fleet, Epoch, Index and the count of Results
 
 	// MaxSignedAck is the size of the largest acknowledgement with its
 	// signature, in bytes.

@@ -14,6 +14,7 @@ const (
 	// MaxReleased is the maximum number of targets in one Release.
 	MaxReleased = fleet.ShardSize
 
+	// releaseFixed adds up the encoded fields of a Release in order, up to the count of Indexes.
 	releaseFixed = 1 + 16 + 4 + 16 + 4 + 4 + 32 + 8 + 8 + 2
 
 	// MaxSignedRelease is the size of the largest Release with its signature, in

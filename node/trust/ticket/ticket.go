@@ -1,6 +1,6 @@
 // Package ticket defines the signed orders that hosts act on, and their signed results.
 //
-// A ticket is a pure function of a command's committed row and its newest mint. Each voter
+// A ticket is a pure function of a command's committed row and its newest fleet.Mint. Each voter
 // builds and signs the same bytes from its own state, and never signs bytes sent by another. A
 // ticket identifies its targets by a Merkle root, so one ticket serves a whole command and
 // each host needs only its own path. A relay can drop or delay a ticket but cannot widen,
@@ -48,6 +48,8 @@ const (
 	MaxTicket = fixedSize + maxNested*32 + maxRunAs
 	MaxSigned = MaxTicket + maxSignatures*signatureSize
 
+	// fixedSize adds up the encoded fields of a Ticket in order. Of Nested and RunAs, it includes
+	// only the count bytes.
 	fixedSize = 1 + 1 + 16 + 4 + 16 + 4 + 32 + 1 + 32 + 1 + 4 + 32 + 8 + 4 + 8 + 8 + 8
 )
 
