@@ -59,9 +59,12 @@ func InheritRing(k *identity.SecretKey, successor identity.PrivateKey) ([]byte, 
 // OpenInherited decrypts k with a root key, like OpenRing. If k predates that root key, it
 // falls back to the keys inherited from earlier ones.
 func OpenInherited(k *identity.SecretKey, root identity.PrivateKey, inherited []byte) (Ring, error) {
-	ring, direct := OpenRing(k, root)
-	if direct == nil || len(inherited) == 0 {
-		return ring, direct
+	ring, directErr := OpenRing(k, root)
+	if directErr == nil {
+		return ring, nil
+	}
+	if len(inherited) == 0 {
+		return Ring{}, directErr
 	}
 
 	in, err := openInheritance(inherited, root)
@@ -77,13 +80,14 @@ func OpenInherited(k *identity.SecretKey, root identity.PrivateKey, inherited []
 		rings = append(rings, in.Ring)
 	}
 
-	isK := func(one *age.X25519Identity) bool { return one.Recipient().String() == k.Public }
+	// Try every root key on every ring. The inherited ring helps only if it includes k.
+	isWanted := func(one *age.X25519Identity) bool { return one.Recipient().String() == k.Public }
 	for _, sealed := range rings {
 		for _, key := range keys {
-			if ring, err := OpenRing(sealed, key); err == nil && slices.ContainsFunc(ring.all(), isK) {
+			if ring, err := OpenRing(sealed, key); err == nil && slices.ContainsFunc(ring.all(), isWanted) {
 				return ring, nil
 			}
 		}
 	}
-	return Ring{}, fmt.Errorf("cannot decrypt with the current or any former root key: %w", direct)
+	return Ring{}, fmt.Errorf("cannot decrypt with the current or any former root key: %w", directErr)
 }

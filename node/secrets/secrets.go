@@ -56,13 +56,13 @@ func Seal(to *identity.SecretKey, name string, value []byte) ([]byte, error) {
 func seal(plain []byte, to ...age.Recipient) ([]byte, error) {
 	var out bytes.Buffer
 	w, err := age.Encrypt(&out, to...)
-	if err == nil {
-		_, err = w.Write(plain)
-	}
-	if err == nil {
-		err = w.Close()
-	}
 	if err != nil {
+		return nil, fmt.Errorf("encrypt secret: %w", err)
+	}
+	if _, err := w.Write(plain); err != nil {
+		return nil, fmt.Errorf("encrypt secret: %w", err)
+	}
+	if err := w.Close(); err != nil {
 		return nil, fmt.Errorf("encrypt secret: %w", err)
 	}
 	return out.Bytes(), nil

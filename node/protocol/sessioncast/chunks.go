@@ -77,13 +77,14 @@ func OpenFile(r io.Reader, keys ...age.Identity) io.Reader {
 	return &opened{r: r, keys: keys, needsEnd: true}
 }
 
+// opened reads the plaintext of a recording, one chunk at a time.
 type opened struct {
-	needsEnd bool
+	needsEnd bool // the marker from WriteEnd is required, and has not been read yet
 
 	r     io.Reader
 	keys  []age.Identity
-	n     uint32
-	plain []byte
+	n     uint32 // the number of the next chunk
+	plain []byte // the unread rest of the current chunk
 }
 
 func (o *opened) Read(b []byte) (int, error) {

@@ -46,7 +46,7 @@ type Header struct {
 	Env       map[string]string `json:"env,omitempty"`
 }
 
-// maxLine limits a line of a recording. It fits maxStreamBytes in base64, or one terminal read
+// maxLine limits a line of a recording. It fits MaxStreamBytes in base64, or one terminal read
 // with every byte escaped.
 const maxLine = 2 << 20
 

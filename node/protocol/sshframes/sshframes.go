@@ -32,6 +32,13 @@ const (
 	framePong
 )
 
+// The header is a big-endian uint32, with the kind in its top byte and the length below it.
+const (
+	headerSize = 4
+	lengthBits = 24
+	lengthMask = 1<<lengthBits - 1
+)
+
 // Limits, in bytes.
 const (
 	MaxFrame = 256 << 10
@@ -116,7 +123,7 @@ func (c *framedConn) send(kind byte, payload []byte) error {
 
 	c.writing.Lock()
 	defer c.writing.Unlock()
-	header := uint32(kind)<<24 | uint32(len(payload))
+	header := uint32(kind)<<lengthBits | uint32(len(payload))
 	c.out = binary.BigEndian.AppendUint32(c.out[:0], header)
 	c.out = append(c.out, payload...)
 	_, err := c.Write(c.out)
@@ -127,14 +134,14 @@ var errFrame = errors.New("invalid session frame")
 
 // receive handles frames until the connection ends. Only its goroutine sets c.closed.
 func (c *framedConn) receive() error {
-	header := make([]byte, 4)
+	header := make([]byte, headerSize)
 	var b []byte
 	for {
 		if _, err := io.ReadFull(c.Conn, header); err != nil {
 			return err
 		}
 		kind := header[0]
-		n := int(binary.BigEndian.Uint32(header) & (1<<24 - 1))
+		n := int(binary.BigEndian.Uint32(header) & lengthMask)
 		if n > MaxFrame {
 			return errFrame
 		}
@@ -168,6 +175,7 @@ func (c *framedConn) receive() error {
 	}
 }
 
+// offer sends v without blocking, and drops it if the channel is full.
 func offer[T any](to chan<- T, v T) {
 	select {
 	case to <- v:
@@ -181,13 +189,23 @@ func (c *framedConn) receiveData(kind byte, b []byte) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 
-	switch {
-	case kind <= frameStderr && c.received+len(b) <= Window:
+	switch kind {
+	case frameData, frameStderr:
+		if c.received+len(b) > Window {
+			return false
+		}
 		c.received += len(b)
 		c.in[kind].Write(b)
-	case kind == frameCredit && len(b) == 4 && binary.BigEndian.Uint32(b) <= uint32(c.sent):
-		c.sent -= int(binary.BigEndian.Uint32(b))
-	case kind == frameEOF:
+	case frameCredit:
+		if len(b) != 4 {
+			return false
+		}
+		credit := binary.BigEndian.Uint32(b)
+		if credit > uint32(c.sent) {
+			return false
+		}
+		c.sent -= int(credit)
+	case frameEOF:
 		c.eof = true
 	default:
 		return false
@@ -301,12 +319,15 @@ func (ch framedChannel) Read(b []byte) (int, error) {
 	c.received -= consumed
 	c.mu.Unlock()
 
-	_ = c.send(frameCredit, binary.BigEndian.AppendUint32(nil, uint32(consumed))) // buffered data outlives the connection
+	// Ignore a failure, because buffered data must stay readable after the connection has ended.
+	credit := binary.BigEndian.AppendUint32(nil, uint32(consumed))
+	_ = c.send(frameCredit, credit)
 	return n, err
 }
 
 // WriteTo makes io.Copy use a buffer that holds a whole frame.
 func (ch framedChannel) WriteTo(w io.Writer) (int64, error) {
+	// The wrapper hides this method, which io.CopyBuffer would otherwise call again.
 	return io.CopyBuffer(w, struct{ io.Reader }{ch}, make([]byte, MaxFrame))
 }
 

@@ -91,8 +91,8 @@ func Removal(trust *identity.Trust, remove []fleet.NodeID, compromised bool, now
 	}
 
 	switch left := len(plan.next.Voters); left {
-	case 1, 3:
-	case len(trust.Voters): // only former voters are revoked
+	case 1, 3: // a valid size
+	case len(trust.Voters): // the size is unchanged, because only former voters are revoked
 	case 0:
 		return nil, fleet.Errorf(fleet.Invalid, "no voters would remain").
 			WithHint("replace the voter with another host: fleet quorum replace OLD NEW --root-key FILE")
@@ -171,7 +171,7 @@ func Rotation(trust *identity.Trust, candidates [][]byte, keys KeyOf, now time.T
 			return nil, fleet.Errorf(fleet.Conflict, "the issuing key that %s presented is not new", c.Node)
 		}
 
-		plan.retireIssuers(c.Node, false, now)
+		plan.retireIssuers(c.Node, notCompromised, now)
 		plan.next.Issuers = append(plan.next.Issuers, identity.TrustIssuer{Node: c.Node, Key: c.Issuer})
 	}
 	plan.Voters = trust.VoterIDs()
@@ -191,13 +191,13 @@ func Recovery(trust *identity.Trust, self fleet.NodeID, issuer fleet.PublicKey, 
 	plan.next.Epoch++
 	for _, v := range trust.Voters {
 		if v.Node != self {
-			plan.removeVoter(v.Node, false, now)
+			plan.removeVoter(v.Node, notCompromised, now)
 		}
 	}
 
 	// After an interrupted key rotation, list the issuing key that the host actually has.
 	if !slices.Contains(plan.next.Issuers, identity.TrustIssuer{Node: self, Key: issuer}) {
-		plan.retireIssuers(self, false, now)
+		plan.retireIssuers(self, notCompromised, now)
 		plan.next.Issuers = slices.DeleteFunc(plan.next.Issuers, func(i identity.TrustIssuer) bool { return i.Key == issuer })
 		plan.next.Issuers = append(plan.next.Issuers, identity.TrustIssuer{Node: self, Key: issuer})
 	}
@@ -252,6 +252,9 @@ func (p *Plan) addVoter(c *identity.SignedCandidate) {
 	p.next.Issuers = append(p.next.Issuers, identity.TrustIssuer{Node: c.Node, Key: c.Issuer})
 	p.next.K = identity.ThresholdFor(len(p.next.Voters))
 }
+
+// notCompromised makes removeVoter and retireIssuers keep a host's issuing keys for IssuerOverlap.
+const notCompromised = false
 
 func (p *Plan) removeVoter(id fleet.NodeID, compromised bool, now time.Time) {
 	p.next.Voters = slices.DeleteFunc(p.next.Voters, func(v identity.TrustVoter) bool { return v.Node == id })
@@ -348,7 +351,7 @@ func Restore(trust *identity.Trust, self fleet.NodeID, quorumKey, issuerKey flee
 	plan.startFrom(trust)
 	plan.next.Epoch++
 	for _, v := range trust.Voters {
-		plan.removeVoter(v.Node, false, now)
+		plan.removeVoter(v.Node, notCompromised, now)
 	}
 
 	c := &identity.SignedCandidate{}
