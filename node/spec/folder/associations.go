@@ -46,22 +46,38 @@ func ParseAssociationFile(content []byte) (*AssociationFile, error) {
 	return f, nil
 }
 
-func (f *AssociationFile) read(tree *value) error {
-	a := &f.Association
-
-	// Collect the keys that an association shares with a task. readTask reads them below.
-	var t fleet.WindowTask
-	task := &value{Kind: datafile.Map}
-	forTask := func(key string, v *value) error {
-		task.Pairs = append(task.Pairs, datafile.Pair{Key: key, Value: v})
-		return nil
-	}
-	shared := new(taskReader).fields(&t).pick(
+// collectTaskFields returns the keys that an association shares with a task. Their readers only
+// copy each pair to the map task, so that readTask can interpret them together.
+func collectTaskFields(task *value) fieldTable {
+	// Only the names and aliases of these fields are needed, because their readers are replaced.
+	var unused fleet.WindowTask
+	shared := new(taskReader).fields(&unused).pick(
 		"Document", "Script", "Patch", "Parameters", "FollowDocuments", "Pinned", "Baseline", "RunAs",
 		"MaxConcurrency", "MaxErrors", "Canary", "CanaryHosts", "Timeout", "Shell", "Env", "Workdir",
 	)
-	shared = append(shared, targetFields(&t.Targets)...)
-	shared = shared.wrap(func(keyReader) keyReader { return forTask })
+	shared = append(shared, targetFields(&unused.Targets)...)
+
+	for i := range shared {
+		shared[i].read = func(key string, v *value) error {
+			task.Pairs = append(task.Pairs, datafile.Pair{Key: key, Value: v})
+			return nil
+		}
+	}
+	return shared
+}
+
+// recordLine wraps a reader so that it saves the line of its key for Locate.
+func (f *AssociationFile) recordLine(read keyReader) keyReader {
+	return func(key string, v *value) error {
+		f.lines[key] = int(v.Line)
+		return read(key, v)
+	}
+}
+
+func (f *AssociationFile) read(tree *value) error {
+	a := &f.Association
+	task := &value{Kind: datafile.Map}
+	shared := collectTaskFields(task)
 
 	own := fieldTable{
 		{"kind", ignored},
@@ -75,15 +91,10 @@ func (f *AssociationFile) read(tree *value) error {
 		{"ApplyOnlyAtCronInterval|OnlyAtSchedule", into(&a.ApplyOnlyAtCronInterval, boolOf)},
 		{"ComplianceSeverity|Severity", into(&a.ComplianceSeverity, stringOf)},
 	}
-	recordLine := func(read keyReader) keyReader {
-		return func(key string, v *value) error {
-			f.lines[key] = int(v.Line)
-			return read(key, v)
-		}
-	}
-	fields := append(shared, own...).wrap(recordLine)
+	fields := append(shared, own...).wrap(f.recordLine)
 
-	fieldsErr := fields.read(tree)
+	var t fleet.WindowTask
+	fieldsErr := fields.read(tree) // also fills task
 	taskErr := readTask(&t, task)
 	if err := errors.Join(fieldsErr, taskErr); err != nil {
 		return err
@@ -98,6 +109,8 @@ func (f *AssociationFile) read(tree *value) error {
 
 // Locate adds the line to an error that starts with the name of a field.
 func (f *AssociationFile) Locate(err error) error {
+	// The message can start with several nested fields, separated by colons. Continue past
+	// Targets even if it has no line, because a file can have Labels at its top level.
 	line := 0
 	for field := range strings.SplitSeq(err.Error(), ": ") {
 		if f.lines[field] == 0 && field != "Targets" {

@@ -15,9 +15,16 @@ import (
 
 const exportValues = "aws ssm get-parameters-by-path --path / --recursive --with-decryption"
 
+const nextNoTags = "parameters and documents have no tags; group them by path, or use the description"
+
 // awsListings are outputs with nothing to import, by their top-level key.
-var awsListings = []struct{ key, name, what, next string }{
-	{"TagList", "Key", "tag", "parameters and documents have no tags; group them by path, or use the description"},
+var awsListings = []struct {
+	key  string // of the list
+	name string // the key that names an element
+	what string // describes an element in the note
+	next string // as in Note
+}{
+	{"TagList", "Key", "tag", nextNoTags},
 	{"DocumentIdentifiers", "Name", "content of the document", `import the output of "aws ssm get-document --name NAME"`},
 	{"BaselineIdentities", "BaselineName", "content of the baseline", `import the output of "aws ssm get-patch-baseline --baseline-id ID"`},
 	{"Associations", "Name", "association of", `import the output of "aws ssm describe-association --association-id ID"`},
@@ -37,18 +44,21 @@ func elements(v *value, key string) []*value {
 
 // aws imports a tree if it is output of the AWS CLI, and reports whether it was.
 func (im *Import) aws(source string, tree *value) bool {
+	content := get(tree, "Content")
+	described := get(tree, "Document")
+	single := get(tree, "Parameter")
 	list := get(tree, "Parameters")
 	emptyList := list != nil && list.Kind == datafile.List && len(list.Items) == 0
 	emptyExport := emptyList && len(foreignKeys(tree, "Parameters")) == 0
 
 	switch {
-	case get(tree, "Content") != nil && get(tree, "Name") != nil && isText(get(tree, "Content")):
+	case hasName(tree) && content != nil && isText(content): // get-document
 		im.awsDocument(source, tree)
-	case get(tree, "Document") != nil && get(get(tree, "Document"), "Name") != nil:
-		name := field(get(tree, "Document"), "Name")
+	case hasName(described): // describe-document
+		name := field(described, "Name")
 		im.skip(`import the output of "aws ssm get-document --name NAME"`, "%s: describe-document has no content for %.140s", source, name)
-	case get(tree, "Parameter") != nil && get(get(tree, "Parameter"), "Name") != nil:
-		im.awsParameters(source, []*value{get(tree, "Parameter")})
+	case hasName(single): // get-parameter
+		im.awsParameters(source, []*value{single})
 	case isAWSList(list) || emptyExport:
 		im.awsParameters(source, list.Items)
 		for _, key := range foreignKeys(tree, "Parameters") {
@@ -59,7 +69,7 @@ func (im *Import) aws(source string, tree *value) bool {
 		}
 	case isAWSList(tree): // --query Parameters
 		im.awsParameters(source, tree.Items)
-	case get(tree, "Name") != nil && slices.Contains([]string{"String", stringList, secureString}, field(tree, "Type")): // --query Parameter
+	case hasName(tree) && slices.Contains([]string{"String", stringList, secureString}, field(tree, "Type")): // --query Parameter
 		im.awsParameters(source, []*value{tree})
 	default:
 		if !im.awsListing(source, tree) {
@@ -73,6 +83,8 @@ func (im *Import) aws(source string, tree *value) bool {
 	}
 	return true
 }
+
+func hasName(v *value) bool { return v != nil && get(v, "Name") != nil }
 
 func isAWSList(v *value) bool {
 	if v == nil || len(v.Items) == 0 {
@@ -94,6 +106,7 @@ func foreignKeys(tree *value, list string) (keys []string) {
 	return keys
 }
 
+// awsListing reports whether a tree is one of awsListings. If so, it notes each element as not imported.
 func (im *Import) awsListing(source string, tree *value) bool {
 	for _, l := range awsListings {
 		list := get(tree, l.key)
@@ -119,47 +132,60 @@ func (im *Import) awsParameters(source string, list []*value) {
 			im.skip(nextFixInput, "%s: %sa parameter has no name", source, at(p))
 			continue
 		}
-		if _, path, ok := strings.Cut(name, ":parameter/"); ok && strings.HasPrefix(name, "arn:") { // shared by another account
-			name = path
-			if strings.Contains(path, "/") {
-				name = "/" + path
-			}
-		}
+		name = withoutParameterARN(name)
 		if typ == "" && im.Prefix != "" {
 			name = im.prefixed(name)
 		}
 
-		n := &imported{
-			Item:    Item{Type: Parameter, Name: name},
-			version: field(p, "Version"),
-			fromAWS: true,
-			typed:   typ != "",
-			secret:  strings.EqualFold(typ, secureString),
-		}
-		if typ == stringList {
-			n.set(AttributeType, stringList)
-		}
-		n.set(AttributeDescription, field(p, "Description"))
-		n.set(AttributePattern, field(p, "AllowedPattern"))
-
-		// Only describe-parameters and get-parameter-history return these.
-		metadata := []string{"Description", "AllowedPattern", "Tier", "LastModifiedUser"}
-		if slices.ContainsFunc(metadata, func(key string) bool { return get(p, key) != nil }) {
-			n.described = cmp.Or(n.version, "0")
-		}
-
-		if v := get(p, "Value"); v != nil && isText(v) {
-			n.Content = []byte(textOf(v))
-			n.known = true
-			if typ == "" && isCiphertext(n.Content) {
-				n.secret = true
-			}
-		}
-
 		im.linkScalars(source, name, p)
 		im.awsExtras(source, name, p)
-		im.add(source, n)
+		im.add(source, awsParameter(name, p))
 	}
+}
+
+// withoutParameterARN returns the plain name of a parameter that another account has shared, which
+// AWS names by its ARN. It returns any other name unchanged.
+func withoutParameterARN(name string) string {
+	_, path, ok := strings.Cut(name, ":parameter/")
+	switch {
+	case !ok || !strings.HasPrefix(name, "arn:"):
+		return name
+	case strings.Contains(path, "/"):
+		return "/" + path
+	}
+	return path
+}
+
+// awsParameter converts one parameter of an export, which may lack its type or its value.
+func awsParameter(name string, p *value) *imported {
+	typ := field(p, "Type")
+	n := &imported{
+		Item:    Item{Type: Parameter, Name: name},
+		version: field(p, "Version"),
+		fromAWS: true,
+		typed:   typ != "",
+		secret:  strings.EqualFold(typ, secureString),
+	}
+	if typ == stringList {
+		n.set(AttributeType, stringList)
+	}
+	n.set(AttributeDescription, field(p, "Description"))
+	n.set(AttributePattern, field(p, "AllowedPattern"))
+
+	// Only describe-parameters and get-parameter-history return these.
+	metadata := []string{"Description", "AllowedPattern", "Tier", "LastModifiedUser"}
+	if slices.ContainsFunc(metadata, func(key string) bool { return get(p, key) != nil }) {
+		n.described = cmp.Or(n.version, "0")
+	}
+
+	if v := get(p, "Value"); v != nil && isText(v) {
+		n.Content = []byte(textOf(v))
+		n.known = true
+		if typ == "" && isCiphertext(n.Content) {
+			n.secret = true
+		}
+	}
+	return n
 }
 
 // awsExtras reports the properties of a parameter that fleet does not import.
@@ -173,7 +199,7 @@ func (im *Import) awsExtras(source, name string, p *value) {
 			"%s: the label %.100s on version %.20s of %.140s", source, textOf(label), field(p, "Version"), name)
 	}
 	for _, tag := range elements(p, "Tags") {
-		im.skip(awsListings[0].next, "%s: the tag %.140s of %.140s", source, field(tag, "Key"), name)
+		im.skip(nextNoTags, "%s: the tag %.140s of %.140s", source, field(tag, "Key"), name)
 	}
 	if t := field(p, "DataType"); t != "" && t != "text" {
 		im.skip("the value is imported as text; use a pattern to validate later values",

@@ -138,8 +138,8 @@ func (im *Import) csv(source string, text, exact []byte) error {
 	}
 }
 
-// csvRow imports the row that r has just returned.
-func (im *Import) csvRow(source string, h *header, r *csv.Reader, lines *lineCursor, row []string) {
+// rowValue converts the row that r has just returned to a map of its nonempty cells, by column name.
+func (im *Import) rowValue(source string, h *header, r *csv.Reader, lines *lineCursor, row []string) *value {
 	line, _ := r.FieldPos(0)
 	v := &value{Kind: datafile.Map, Position: datafile.Position{Line: int32(line + h.line)}}
 	for column, i := range h.at {
@@ -156,7 +156,12 @@ func (im *Import) csvRow(source string, h *header, r *csv.Reader, lines *lineCur
 		}
 		v.Pairs = append(v.Pairs, datafile.Pair{Key: column, Value: &value{Kind: datafile.String, Text: text}})
 	}
+	return v
+}
 
+// csvRow imports the row that r has just returned.
+func (im *Import) csvRow(source string, h *header, r *csv.Reader, lines *lineCursor, row []string) {
+	v := im.rowValue(source, h, r, lines, row)
 	name, typ := get(v, "name"), get(v, "type")
 	switch {
 	case len(v.Pairs) == 0: // an empty row
@@ -166,6 +171,7 @@ func (im *Import) csvRow(source string, h *header, r *csv.Reader, lines *lineCur
 		im.skip("put double quotes around values that contain the separator, and import again",
 			"%s: %s%.100s: the row has more cells than the header", source, at(v), textOf(name))
 	default:
+		// define reads the syntax of a parameter file, which has neither a name key nor SecureString.
 		secret := typ != nil && strings.EqualFold(textOf(typ), secureString)
 		v.Pairs = slices.DeleteFunc(v.Pairs, func(p datafile.Pair) bool {
 			marksSecret := p.Key == "type" && secret
@@ -196,15 +202,26 @@ func (c *lineCursor) line(number int) []byte {
 func (h *header) restore(r *csv.Reader, lines *lineCursor, cell string) (text, warning string) {
 	number, column := r.FieldPos(h.at["value"])
 	line := lines.line(number)
-	before := line[:min(column-1, len(line))]
-	if !bytes.HasPrefix(line[len(before):], []byte(`"`)) {
-		space := before[len(bytes.TrimRightFunc(before, unicode.IsSpace)):]
-		if h.spaced || h.comma == '\t' || len(space) == 0 {
-			return cell, ""
-		}
-		return string(space) + cell, "the value starts with a space or tab, which was kept"
+	start := min(column-1, len(line)) // columns count from 1
+	if bytes.HasPrefix(line[start:], []byte(`"`)) {
+		return restoreLineEndings(lines, number, cell)
 	}
+	return h.restoreLeadingSpace(line[:start], cell)
+}
 
+// restoreLeadingSpace handles a cell without quotes. before is the part of its line that precedes it.
+func (h *header) restoreLeadingSpace(before []byte, cell string) (text, warning string) {
+	trimmed := bytes.TrimRightFunc(before, unicode.IsSpace)
+	space := before[len(trimmed):]
+	partOfSeparator := h.spaced || h.comma == '\t'
+	if partOfSeparator || len(space) == 0 {
+		return cell, ""
+	}
+	return string(space) + cell, "the value starts with a space or tab, which was kept"
+}
+
+// restoreLineEndings handles a quoted cell that starts on the line with the given number.
+func restoreLineEndings(lines *lineCursor, number int, cell string) (text, warning string) {
 	var b strings.Builder
 	for part := range strings.Lines(cell) {
 		if body, ok := strings.CutSuffix(part, "\n"); ok && bytes.HasSuffix(lines.line(number), []byte("\r")) {
@@ -213,7 +230,9 @@ func (h *header) restore(r *csv.Reader, lines *lineCursor, cell string) (text, w
 		b.WriteString(part)
 		number++
 	}
-	if b.Len() > len(cell) && lines.crlf {
+
+	hadCRLF := b.Len() > len(cell)
+	if hadCRLF && lines.crlf {
 		return cell, "CRLF in the value was read as LF, because the file ends its lines with CRLF"
 	}
 	return b.String(), ""

@@ -32,11 +32,18 @@ const envUnsupported = "a $ was kept as written, because this form of ${...} is 
 const envBlanks = " \t\v\f\u0085\u00a0"
 
 var (
+	// envAssignment matches "NAME=", "NAME:" or "export NAME=", and captures the name.
 	envAssignment = lazyregexp.New(`^(?:export[` + envBlanks + `]+)?([\pL\pN_.][\pL\pN_. -]*?)[` + envBlanks + `]*[=:]`)
-	envComment    = regexp.MustCompile(`[` + envBlanks + `]#`)
-	envReference  = lazyregexp.New(`^\$(?:(\w+)|\{([\w.]+)(?:(:?[-+])([^${}]*))?\})`)
-	envCommands   = lazyregexp.New(`;|\s(&&|\|\||[A-Za-z_]\w*=)`)
-	windowsPath   = lazyregexp.New(`^[A-Za-z]:\\[^\\]`)
+
+	// envReference matches $NAME, ${NAME} or ${NAME:-word}. It captures a bare name, a name in
+	// braces, the operator (-, +, :- or :+) and the word.
+	envReference = lazyregexp.New(`^\$(?:(\w+)|\{([\w.]+)(?:(:?[-+])([^${}]*))?\})`)
+
+	// envCommands matches what starts another command or assignment in a shell.
+	envCommands = lazyregexp.New(`;|\s(&&|\|\||[A-Za-z_]\w*=)`)
+
+	envComment  = regexp.MustCompile(`[` + envBlanks + `]#`)
+	windowsPath = lazyregexp.New(`^[A-Za-z]:\\[^\\]`)
 )
 
 type envParser struct {
@@ -51,7 +58,8 @@ type envParser struct {
 func parseEnv(text string) ([]envEntry, error) {
 	p := &envParser{rest: text, values: map[string]string{}}
 	var entries []envEntry
-	line, counted := 1, 0
+	line := 1
+	counted := 0 // the offset up to which line breaks have been counted
 	for {
 		p.rest = strings.TrimLeft(p.rest, envBlanks+"\r\n")
 		if p.rest == "" {
@@ -108,23 +116,52 @@ func (p *envParser) value() (string, error) {
 	}
 
 	text := p.restOfLine()
-	if at := envComment.FindStringIndex(text); at != nil {
-		if comment := text[at[1]:]; comment != "" && comment == strings.TrimLeft(comment, envBlanks) {
+	if match := envComment.FindStringIndex(text); match != nil {
+		start, end := match[0], match[1]
+		comment := text[end:]
+		text = text[:start]
+
+		// Without a space after it, the # may have been meant as part of the value.
+		if comment != "" && comment == strings.TrimLeft(comment, envBlanks) {
 			p.warn("the text from # on was read as a comment")
 		}
-		text = text[:at[0]]
 	}
 	if envCommands.MatchString(text) {
 		p.warn("the rest of the line was read as one value, but a shell would end it at a semicolon or space")
 	}
-	return p.expand(strings.Trim(text, envBlanks), false)
+	return p.expand(strings.Trim(text, envBlanks), nil) // only double quotes have escapes
 }
 
-// quoted reads a quoted value. As in a shell it may have several parts, which is how
-// "fleet param env" writes a single quote.
+// quoted reads a quoted value, and any comment after it.
 func (p *envParser) quoted() (string, error) {
+	value, lastQuote, err := p.quotedParts()
+	if err != nil {
+		return "", err
+	}
+
+	after := strings.TrimLeft(p.rest, envBlanks)
+	endsLine := after == "" || after[0] == '#' || after[0] == '\r' || after[0] == '\n'
+	if !endsLine {
+		// As in a shell, another assignment can follow after a space.
+		separated := after != p.rest
+		if !separated || !envAssignment.MatchString(after) {
+			return "", errors.New(`text follows the closing quote: write a quote inside a value as \" in double quotes`)
+		}
+		return value, nil
+	}
+	p.restOfLine()
+
+	// A CRLF is part of the value only if the file does not use CRLF line endings.
+	if !strings.HasPrefix(p.rest, "\n") && lastQuote == '\'' {
+		value = strings.ReplaceAll(value, "\r\n", "\n")
+	}
+	return value, nil
+}
+
+// quotedParts joins adjacent quoted parts as a shell does, which is how "fleet param env" writes a
+// single quote. last is the quote character of the last part, or 0 if that part is \'.
+func (p *envParser) quotedParts() (value string, last byte, err error) {
 	var b strings.Builder
-	var last byte // the quote of the previous part
 	for p.rest != "" {
 		if strings.HasPrefix(p.rest, `\'`) {
 			b.WriteByte('\'')
@@ -133,6 +170,7 @@ func (p *envParser) quoted() (string, error) {
 			continue
 		}
 
+		// A doubled quote may be meant as an escape, so stop there and let the caller reject it.
 		quote := p.rest[0]
 		isQuote := quote == '\'' || quote == '"'
 		if !isQuote || quote == last {
@@ -140,36 +178,25 @@ func (p *envParser) quoted() (string, error) {
 		}
 		end := closingQuote(p.rest)
 		if end < 0 {
-			return "", errors.New("the closing quote is missing")
+			return "", 0, errors.New("the closing quote is missing")
 		}
 		part := p.rest[1:end]
 		p.rest = p.rest[end+1:]
 		last = quote
 
 		if quote == '"' {
-			var err error
-			part, err = p.expand(strings.ReplaceAll(part, "\r\n", "\n"), true)
+			part = strings.ReplaceAll(part, "\r\n", "\n")
+			if windowsPath.MatchString(part) {
+				p.warn(`it looks like a Windows path, but \n, \r and \t are escapes in double quotes`)
+			}
+			part, err = p.expand(part, envEscapes)
 			if err != nil {
-				return "", err
+				return "", 0, err
 			}
 		}
 		b.WriteString(part)
 	}
-
-	value := b.String()
-	after := strings.TrimLeft(p.rest, envBlanks)
-	switch {
-	case after == "" || after[0] == '#' || after[0] == '\r' || after[0] == '\n':
-		p.restOfLine()
-
-		// A CRLF is part of the value only if the file does not use CRLF line endings.
-		if !strings.HasPrefix(p.rest, "\n") && last == '\'' {
-			value = strings.ReplaceAll(value, "\r\n", "\n")
-		}
-	case after == p.rest || !envAssignment.MatchString(after):
-		return "", errors.New(`text follows the closing quote: write a quote inside a value as \" in double quotes`)
-	}
-	return value, nil
+	return b.String(), last, nil
 }
 
 // closingQuote returns the index of the quote that closes the one at the start of text, or -1.
@@ -189,26 +216,27 @@ func closingQuote(text string) int {
 // envEscapes are the backslash escapes in double quotes.
 var envEscapes = map[byte]string{'n': "\n", 'r': "\r", 't': "\t", '"': `"`, '\'': `'`, '\\': `\`, '`': "`", '\n': ""}
 
-// expand replaces escapes, and references to variables that earlier lines define.
-func (p *envParser) expand(text string, quoted bool) (string, error) {
-	if quoted && windowsPath.MatchString(text) {
-		p.warn(`it looks like a Windows path, but \n, \r and \t are escapes in double quotes`)
+// backslash reads the escape at the start of text, and returns its value and length in bytes.
+func (p *envParser) backslash(text string, escapes map[byte]string) (string, int) {
+	if len(text) > 1 {
+		if escaped, ok := escapes[text[1]]; ok {
+			return escaped, 2
+		}
 	}
+	p.warn("a backslash was kept as written")
+	return `\`, 1
+}
 
+// expand replaces \$, the given escapes, and references to variables that earlier lines define.
+func (p *envParser) expand(text string, escapes map[byte]string) (string, error) {
 	var b strings.Builder
 	for text != "" {
-		part, size := text[:1], 1
+		part, size := text[:1], 1 // what to write, and how many bytes of text it replaces
 		switch {
 		case strings.HasPrefix(text, `\$`):
 			part, size = "$", 2
 		case text[0] == '\\':
-			if quoted && len(text) > 1 {
-				if escaped, ok := envEscapes[text[1]]; ok {
-					part, size = escaped, 2
-					break
-				}
-			}
-			p.warn("a backslash was kept as written")
+			part, size = p.backslash(text, escapes)
 		case text[0] == '`' || strings.HasPrefix(text, "$("):
 			p.warn("a command substitution was kept as written")
 		case strings.HasPrefix(text, "$$"):
@@ -268,7 +296,8 @@ func (im *Import) env(source string, entries []envEntry) {
 	for _, e := range entries {
 		for _, name := range slices.Sorted(maps.Keys(e.uses)) {
 			if used := e.uses[name]; used != "" {
-				im.link(im.prefixed(name), im.prefixed(e.name), used == e.value)
+				equal := used == e.value
+				im.link(im.prefixed(name), im.prefixed(e.name), equal)
 			}
 		}
 		for _, doubt := range e.warnings {
@@ -277,7 +306,8 @@ func (im *Import) env(source string, entries []envEntry) {
 
 		switch winner := last[e.name]; {
 		case winner.line == e.line && winner.value == e.value:
-			im.define(source, e.name, &value{Kind: datafile.String, Text: e.value, Position: datafile.Position{Line: int32(e.line)}}, false)
+			v := &value{Kind: datafile.String, Text: e.value, Position: datafile.Position{Line: int32(e.line)}}
+			im.define(source, e.name, v, notSecret)
 		case winner.value != e.value:
 			im.warn("remove the line that you do not want", "%s: line %d: %.100s is overridden on line %d", source, e.line, e.name, winner.line)
 		}

@@ -88,6 +88,8 @@ func ReadExcept(dir string, newerKinds []string) (*Folder, error) {
 	return readFolder(dir, false, newerKinds)
 }
 
+// readFolder returns what it could read even after an error. If lenient is set, it is not an error
+// that the source files of a document cannot be embedded.
 func readFolder(dir string, lenient bool, newerKinds []string) (*Folder, error) {
 	f := &Folder{Dir: dir}
 	info, err := os.Stat(dir)

@@ -89,31 +89,35 @@ func (im *Import) warn(next, format string, args ...any) {
 }
 
 // add merges what a file says about a definition with what earlier files said.
-func (im *Import) add(source string, n *imported) {
+func (im *Import) add(source string, incoming *imported) {
 	if im.items == nil {
 		im.items = map[string]*imported{}
 	}
-	n.source = source
-	o := im.items[n.Key()]
-	if o == nil {
-		im.items[n.Key()] = n
+	incoming.source = source
+	key := incoming.Key()
+	if im.items[key] == nil {
+		im.items[key] = incoming
 		return
 	}
 
-	// From here on, n is the newer of the two, whichever file came first.
-	if newer(o.version, n.version) {
-		o, n = n, o
-	}
-	switch differs := o.known && n.known && !bytes.Equal(o.Content, n.Content); {
-	case differs && n.version == o.version:
-		im.Failed = append(im.Failed, fmt.Errorf("%s: %s has a different value in %s", n.source, n.Name, o.source))
-	case differs && o.version == "":
-		im.skip("remove it from one of the files", "%s: the value of %s, because %s has a different one", o.source, n.Name, n.source)
+	// The higher version wins, whichever file came first.
+	older, latest := im.items[key], incoming
+	if newer(older.version, latest.version) {
+		older, latest = latest, older
 	}
 
-	n.inherit(o)
-	n.secret = n.secret || o.secret
-	im.items[n.Key()] = n
+	differs := older.known && latest.known && !bytes.Equal(older.Content, latest.Content)
+	switch {
+	case differs && latest.version == older.version:
+		im.Failed = append(im.Failed, fmt.Errorf("%s: %s has a different value in %s", latest.source, latest.Name, older.source))
+	case differs && older.version == "":
+		im.skip("remove it from one of the files", "%s: the value of %s, because %s has a different one",
+			older.source, latest.Name, latest.source)
+	}
+
+	latest.inherit(older)
+	latest.secret = latest.secret || older.secret
+	im.items[key] = latest
 }
 
 // inherit fills in the fields that n lacks from an older record of the same definition.
@@ -130,13 +134,19 @@ func (n *imported) inherit(o *imported) {
 	n.typed = n.typed || o.typed
 	n.fromAWS = n.fromAWS || o.fromAWS
 
-	if o.described != "" && newer(n.described, o.described) {
-		return // attributes missing from the newer version were removed
-	}
-	for _, key := range []string{AttributeDescription, AttributePattern} {
-		if n.described != "" && newer(o.described, n.described) {
-			delete(n.Attributes, key)
+	// If both records state the description and pattern, only the later statement counts: an
+	// attribute that it lacks was removed.
+	if n.described != "" && o.described != "" {
+		if newer(n.described, o.described) {
+			return
 		}
+		if newer(o.described, n.described) {
+			delete(n.Attributes, AttributeDescription)
+			delete(n.Attributes, AttributePattern)
+		}
+	}
+
+	for _, key := range []string{AttributeDescription, AttributePattern} {
 		if n.Attributes[key] == "" {
 			n.set(key, o.Attributes[key])
 		}
@@ -168,7 +178,9 @@ func (im *Import) Items() []*Item {
 	var secrets []*imported
 	for _, key := range slices.Sorted(maps.Keys(im.items)) {
 		n := im.items[key]
-		im.checkPattern(n)
+		im.dropUnusablePattern(n)
+
+		// The folder supplies what the files omit, but never the value of a secret.
 		if old := existing[key]; old != nil && (n.known || !n.secret) {
 			n.inherit(&imported{Item: *old, known: true, source: n.source})
 		}
@@ -215,27 +227,28 @@ func (im *Import) markSecrets() {
 	}
 }
 
-// checkPattern drops a pattern that fleet cannot enforce, so that the value is
+// dropUnusablePattern drops a pattern that fleet cannot enforce, so that the value is
 // still imported. SSM's patterns are Java's, and fleet's are RE2.
-func (im *Import) checkPattern(n *imported) {
+func (im *Import) dropUnusablePattern(n *imported) {
 	pattern := n.Attributes[AttributePattern]
 	if pattern == "" {
 		return
 	}
 
+	encrypted := n.secret && isCiphertext(n.Content)
+	hasValueFromAWS := n.fromAWS && n.known && !encrypted
+
+	var why string
 	allowed, err := regexp.Compile(pattern)
-	if err == nil {
-		encrypted := n.secret && isCiphertext(n.Content)
-		hasValueFromAWS := n.fromAWS && n.known && !encrypted
-		if !hasValueFromAWS || allowed.Match(n.Content) {
-			return
-		}
+	switch {
+	case err != nil:
+		why = "RE2 does not support its syntax"
+	case hasValueFromAWS && !allowed.Match(n.Content): // SSM accepted this value
+		why = "the value does not match it under RE2"
+	default:
+		return
 	}
 
-	why := "RE2 does not support its syntax"
-	if err == nil {
-		why = "the value does not match it under RE2"
-	}
 	delete(n.Attributes, AttributePattern)
 	im.skip("the value is kept; add a pattern in RE2 syntax, which has no look-around or backreferences",
 		"%s: the pattern %.200s of %s: %s", n.source, pattern, n.Name, why)
@@ -243,6 +256,8 @@ func (im *Import) checkPattern(n *imported) {
 
 // collectSecrets fills Secrets, and refuses values that are still encrypted.
 func (im *Import) collectSecrets(secrets []*imported) {
+	// A file in which every secret is ciphertext fails as a whole. In any other file, only the
+	// encrypted values are skipped.
 	decrypted := map[string]bool{} // by source
 	for _, n := range secrets {
 		decrypted[n.source] = decrypted[n.source] || !isCiphertext(n.Content)
@@ -309,7 +324,11 @@ func (im *Import) file(name string, b []byte) error {
 		text = bytes.ReplaceAll(text, []byte("\r"), []byte("\n")) // some Mac programs use CR line endings
 		exact = text
 	}
+	return im.byFormat(name, text, exact)
+}
 
+// byFormat detects the format of a file and imports it. exact is text with its original line endings.
+func (im *Import) byFormat(name string, text, exact []byte) error {
 	base := strings.ToLower(filepath.Base(name))
 	extension := path.Ext(base)
 	if extension == ".csv" || extension == ".tsv" {
@@ -318,11 +337,16 @@ func (im *Import) file(name string, b []byte) error {
 
 	// Also check the content, because standard input has no file name. Try .env first, because
 	// many .env files are valid YAML too.
-	named := strings.HasPrefix(base, ".env") || extension == ".env" || extension == ".properties"
-	if named || envFile.Match(text) {
+	namedEnv := strings.HasPrefix(base, ".env") || extension == ".env" || extension == ".properties"
+	if namedEnv || envFile.Match(text) {
 		entries, err := parseEnv(string(exact))
-		if err == nil || named || !looksLikeTable(text) {
+		if err == nil {
 			im.env(name, entries)
+			return nil
+		}
+
+		// A table's title row can look like an assignment, so a table gets another chance below.
+		if namedEnv || !looksLikeTable(text) {
 			return err
 		}
 	}
@@ -330,49 +354,62 @@ func (im *Import) file(name string, b []byte) error {
 		return im.csv(name, text, exact)
 	}
 
+	// YAML reads most plain text as one scalar, so only another result shows that the file is YAML.
 	tree, err := parseTree(text)
-	if err != nil || isText(tree) {
-		if looksLikeTable(text) {
-			return im.csv(name, text, exact)
-		}
-		if err == nil {
-			err = errors.New("unrecognized format: expected AWS CLI output (JSON or YAML), .env, JSON, YAML, or CSV with name and value")
-		}
-		return err
+	if err == nil && !isText(tree) {
+		im.mayHaveAliases = bytes.Contains(text, []byte("&")) && !json.Valid(text)
+		return im.tree(name, text, tree)
 	}
 
-	im.mayHaveAliases = bytes.Contains(text, []byte("&")) && !json.Valid(text)
-	return im.tree(name, text, tree)
+	if looksLikeTable(text) {
+		return im.csv(name, text, exact)
+	}
+	if err != nil {
+		return err
+	}
+	return errors.New("unrecognized format: expected AWS CLI output (JSON or YAML), .env, JSON, YAML, or CSV with name and value")
+}
+
+// isListFile recognizes a folder's file of parameters or grants, whose list is under a key named like its kind.
+func isListFile(tree *value, kind string) bool {
+	return strings.EqualFold(field(tree, "kind"), kind) && get(tree, kind) != nil
+}
+
+// listFile imports such a file. It keeps the items that read returns beside an error.
+func (im *Import) listFile(source string, tree *value, kind string, read func(*value) ([]*Item, error)) error {
+	items, err := read(tree)
+	for _, item := range items {
+		im.add(source, &imported{Item: *item, known: true, typed: true})
+	}
+	for _, p := range get(tree, kind).Pairs {
+		im.linkScalars(source, p.Key, p.Value)
+	}
+	return err
 }
 
 // tree imports JSON or YAML.
 func (im *Import) tree(source string, text []byte, tree *value) error {
-	readers := map[string]func(*value) ([]*Item, error){kindParameters: parameters, kindGrants: grants}
-	for kind, read := range readers {
-		if strings.EqualFold(field(tree, "kind"), kind) && get(tree, kind) != nil {
-			items, err := read(tree)
-			for _, item := range items {
-				im.add(source, &imported{Item: *item, known: true, typed: true})
-			}
-			for _, p := range get(tree, kind).Pairs {
-				im.linkScalars(source, p.Key, p.Value)
-			}
-			return err
-		}
+	fileName := strings.TrimSuffix(filepath.Base(source), filepath.Ext(source))
+	statedName := cmp.Or(field(tree, "Name"), fileName)
+	addWholeFile := func(typ, name string) {
+		im.add(source, &imported{Item: Item{Type: typ, Name: name, Content: text}, known: true})
 	}
 
-	name := strings.TrimSuffix(filepath.Base(source), filepath.Ext(source))
 	switch {
+	case isListFile(tree, kindParameters):
+		return im.listFile(source, tree, kindParameters, parameters)
+	case isListFile(tree, kindGrants):
+		return im.listFile(source, tree, kindGrants, grants)
 	case get(tree, "schemaVersion") != nil:
-		im.add(source, &imported{Item: Item{Type: DocumentType(text), Name: name, Content: text}, known: true})
+		addWholeFile(DocumentType(text), fileName)
 	case isAWSWindow(tree):
 		return im.awsWindow(source, text)
 	case awsAssociation(tree) != nil:
 		return im.awsAssociation(source, text, awsAssociation(tree))
 	case typeOf(tree) != "":
-		im.add(source, &imported{Item: Item{Type: typeOf(tree), Name: cmp.Or(field(tree, "Name"), name), Content: text}, known: true})
-	case isBaseline(tree) && (get(tree, "Name") != nil || get(tree, "kind") != nil):
-		im.add(source, &imported{Item: Item{Type: Baseline, Name: cmp.Or(field(tree, "Name"), name), Content: text}, known: true})
+		addWholeFile(typeOf(tree), statedName)
+	case isBaseline(tree) && (hasName(tree) || get(tree, "kind") != nil):
+		addWholeFile(Baseline, statedName)
 	case im.aws(source, tree): // imports the tree if it recognizes it
 	case tree.Kind == datafile.List && len(tree.Items) > 0:
 		return errors.New("list entries have no names: each needs Name and Value, as from --query 'Parameters[].{Name:Name,Type:Type,Value:Value}'")
@@ -387,7 +424,7 @@ func (im *Import) tree(source string, text []byte, tree *value) error {
 // plain imports nested values, naming each by its key path.
 func (im *Import) plain(source, name string, v *value) {
 	if v.Kind != datafile.Map || len(name) > maxName {
-		im.define(source, name, v, false)
+		im.define(source, name, v, notSecret)
 		return
 	}
 	for _, p := range v.Pairs {
@@ -400,8 +437,15 @@ func (im *Import) prefixed(name string) string {
 	if strings.HasPrefix(name, "/") {
 		return name
 	}
-	return strings.TrimSuffix("/"+strings.Trim(im.Prefix, "/"), "/") + "/" + name
+	prefix := strings.Trim(im.Prefix, "/")
+	if prefix == "" {
+		return "/" + name
+	}
+	return "/" + prefix + "/" + name
 }
+
+// notSecret is the last argument of define for a format that cannot mark secrets.
+const notSecret = false
 
 // define imports a parameter from a source other than AWS.
 func (im *Import) define(source, name string, v *value, secret bool) {

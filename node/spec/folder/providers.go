@@ -82,7 +82,8 @@ func readProtocol(p *fleet.IdentityProvider, protocol string, v *value) error {
 		if f.Text != nil {
 			fields = append(fields, tableField{f.Name, into(f.Text, stringOf)})
 		} else {
-			fields = append(fields, tableField{f.Name + "|" + strings.TrimSuffix(f.Name, "s"), skipEmpty(into(f.List, textsOf))})
+			singular := strings.TrimSuffix(f.Name, "s")
+			fields = append(fields, tableField{f.Name + "|" + singular, skipEmpty(into(f.List, textsOf))})
 		}
 	}
 	return fields.read(v)
@@ -92,26 +93,35 @@ func readProtocol(p *fleet.IdentityProvider, protocol string, v *value) error {
 // with the keys Group and Roles.
 func groupsOf(_ string, v *value) (groups []fleet.GroupRoles, _ error) {
 	err := each(listOf(v), func(item *value) error {
-		if item.Kind != datafile.Map {
-			g, err := sso.ParseGroup(textOf(item))
-			if err != nil {
-				return item.Errorf("Groups: %v", err)
-			}
-			groups = append(groups, g)
-			return nil
-		}
+		some, err := groupsOfItem(item)
+		groups = append(groups, some...)
+		return err
+	})
+	return groups, err
+}
 
-		if !slices.ContainsFunc(item.Pairs, func(p datafile.Pair) bool { return sameWord(p.Key, "Group") }) {
-			return each(item.Pairs, func(p datafile.Pair) error {
-				roles, err := textsOf("the roles of "+p.Key, p.Value)
-				groups = append(groups, fleet.GroupRoles{Group: p.Key, Roles: roles})
-				return err
-			})
+func groupsOfItem(item *value) (groups []fleet.GroupRoles, _ error) {
+	// GROUP=ROLE
+	if item.Kind != datafile.Map {
+		g, err := sso.ParseGroup(textOf(item))
+		if err != nil {
+			return nil, item.Errorf("Groups: %v", err)
 		}
+		return []fleet.GroupRoles{g}, nil
+	}
 
+	// {Group: GROUP, Roles: [ROLE]}
+	if slices.ContainsFunc(item.Pairs, func(p datafile.Pair) bool { return sameWord(p.Key, "Group") }) {
 		var g fleet.GroupRoles
-		err := fieldTable{{"Group", into(&g.Group, stringOf)}, {"Roles|Role", into(&g.Roles, textsOf)}}.read(item)
-		groups = append(groups, g)
+		fields := fieldTable{{"Group", into(&g.Group, stringOf)}, {"Roles|Role", into(&g.Roles, textsOf)}}
+		err := fields.read(item)
+		return []fleet.GroupRoles{g}, err
+	}
+
+	// {GROUP: [ROLE], ...}
+	err := each(item.Pairs, func(p datafile.Pair) error {
+		roles, err := textsOf("the roles of "+p.Key, p.Value)
+		groups = append(groups, fleet.GroupRoles{Group: p.Key, Roles: roles})
 		return err
 	})
 	return groups, err

@@ -46,7 +46,7 @@ func ParseRole(b []byte) (*fleet.AccessRole, error) {
 	}
 
 	role := new(fleet.AccessRole)
-	err = fieldTable{
+	fields := fieldTable{
 		{"kind", func(_ string, v *value) error {
 			if !isRole(tree) {
 				return v.Errorf("invalid kind %.40q: expected role", textOf(v))
@@ -54,65 +54,78 @@ func ParseRole(b []byte) (*fleet.AccessRole, error) {
 			return nil
 		}},
 		{"Description", into(&role.Description, stringOf)},
-		{"Rules", func(_ string, v *value) error {
-			for _, item := range listOf(v) {
-				rules, err := rulesOf(item)
-				if err != nil {
-					return err
-				}
-				role.Rules = append(role.Rules, rules...)
-				if len(role.Rules) > policy.MaxRules {
-					return item.Errorf("the role exceeds the limit of %d rules", policy.MaxRules)
-				}
-			}
-			return nil
-		}},
+		{"Rules", into(&role.Rules, ruleListOf)},
 		{"Approvers", into(&role.Approvers, approversOf)},
-		{"MaxDuration", func(key string, v *value) (err error) {
-			role.MaxDuration, err = stringOf(key, v)
-			if err == nil && strings.TrimSpace(role.MaxDuration) == "" { // it must not mean "no limit"
-				err = v.Errorf("MaxDuration is empty: set a duration such as 2h, or remove the key")
-			}
-			return err
-		}},
+		{"MaxDuration", into(&role.MaxDuration, maxDurationOf)},
 		{"KillAtExpiry", into(&role.KillAtExpiry, boolOf)},
 		{"Name", ignored}, {"Version", ignored}, {"BuiltIn", ignored}, // printed by "fleet role show"
-	}.read(tree)
-	if err == nil && len(role.Rules) == 0 {
-		err = errors.New("no rules defined: expected a list under Rules")
 	}
-	if err != nil {
+	if err := fields.read(tree); err != nil {
 		return nil, datafile.ExplainSpace(b, err)
 	}
+
+	if len(role.Rules) == 0 {
+		return nil, datafile.ExplainSpace(b, errors.New("no rules defined: expected a list under Rules"))
+	}
 	return role, nil
+}
+
+func ruleListOf(_ string, v *value) (all []fleet.AccessRule, _ error) {
+	for _, item := range listOf(v) {
+		rules, err := rulesOf(item)
+		if err != nil {
+			return nil, err
+		}
+		all = append(all, rules...)
+		if len(all) > policy.MaxRules {
+			return nil, item.Errorf("the role exceeds the limit of %d rules", policy.MaxRules)
+		}
+	}
+	return all, nil
+}
+
+func maxDurationOf(key string, v *value) (string, error) {
+	text, err := stringOf(key, v)
+	if err != nil {
+		return "", err
+	}
+	if strings.TrimSpace(text) == "" { // it must not mean "no limit"
+		return "", v.Errorf("MaxDuration is empty: set a duration such as 2h, or remove the key")
+	}
+	return text, nil
 }
 
 // approversOf reads a map with the keys of fleet.Approvers, or only the names. Required defaults to 1.
 func approversOf(key string, v *value) (a *fleet.Approvers, err error) {
 	a = &fleet.Approvers{Required: 1}
-	from := func(_ string, v *value) error {
-		for _, item := range listOf(v) {
-			switch {
-			case isRolePair(item):
-				a.From = append(a.From, fleet.RolePrefix+item.Pairs[0].Value.Text)
-			case isText(item):
-				a.From = append(a.From, item.Text)
-			default:
-				return item.Errorf("invalid approver: expected an operator or role:NAME")
-			}
-		}
-		return nil
+	if v.Kind == datafile.Map {
+		fields := fieldTable{{"From", into(&a.From, approverNamesOf)}, {"Required", into(&a.Required, countOf)}}
+		err = fields.read(v)
+	} else {
+		a.From, err = approverNamesOf(key, v)
+	}
+	if err != nil {
+		return nil, err
 	}
 
-	if v.Kind != datafile.Map {
-		err = from(key, v)
-	} else {
-		err = fieldTable{{"From", from}, {"Required", into(&a.Required, countOf)}}.read(v)
+	if len(a.From) == 0 { // an empty list must not mean "no approval needed"
+		return nil, v.Errorf("Approvers is empty: list the approvers under From, or remove the key")
 	}
-	if err == nil && len(a.From) == 0 { // an empty list must not mean "no approval needed"
-		err = v.Errorf("Approvers is empty: list the approvers under From, or remove the key")
+	return a, nil
+}
+
+func approverNamesOf(_ string, v *value) (names []string, _ error) {
+	for _, item := range listOf(v) {
+		switch {
+		case isRolePair(item):
+			names = append(names, fleet.RolePrefix+item.Pairs[0].Value.Text)
+		case isText(item):
+			names = append(names, item.Text)
+		default:
+			return nil, item.Errorf("invalid approver: expected an operator or role:NAME")
+		}
 	}
-	return a, err
+	return names, nil
 }
 
 // isRolePair recognizes "role: NAME", which YAML reads as a map because of the space.
@@ -140,16 +153,7 @@ func rulesOf(v *value) ([]fleet.AccessRule, error) {
 	err := fieldTable{
 		{"Operations", into(&r.Operations, textsOf)},
 		{"Labels", into(&labels, labelsOf)},
-		{"Documents", func(_ string, v *value) error {
-			for _, item := range listOf(v) {
-				d, err := documentRuleOf(item)
-				if err != nil {
-					return err
-				}
-				r.Documents = append(r.Documents, d)
-			}
-			return nil
-		}},
+		{"Documents", into(&r.Documents, documentRulesOf)},
 		{"Voters", into(&r.Voters, boolOf)},
 		{"Accounts", into(&r.Accounts, textsOf)},
 		{"Paths", into(&r.Paths, textsOf)},
@@ -248,45 +252,76 @@ func splitLabel(label string) (key string, values []string, err error) {
 	return key, slices.Compact(values), nil
 }
 
+func documentRulesOf(_ string, v *value) (rules []fleet.DocumentRule, _ error) {
+	for _, item := range listOf(v) {
+		d, err := documentRuleOf(item)
+		if err != nil {
+			return nil, err
+		}
+		rules = append(rules, d)
+	}
+	return rules, nil
+}
+
 // documentRuleOf reads a document's name, or a map with the keys of fleet.DocumentRule.
 func documentRuleOf(v *value) (d fleet.DocumentRule, err error) {
 	if isText(v) {
 		return fleet.DocumentRule{Name: v.Text}, nil
 	}
 
-	notMap := func(v *value) bool { return v.Kind != datafile.Map }
-	reject := func(key string, v *value) error { return v.Errorf("%s must be a map; use {} for none", key) }
-	err = fieldTable{
+	fields := fieldTable{
 		{"Name", func(_ string, v *value) error {
 			d.Name = textOf(v)
 			return nil
 		}},
-		{"Parameters", when(notMap, reject, func(key string, v *value) (err error) {
-			d.Parameters, err = parameterValuesOf(key, v)
-			if err != nil {
-				err = fmt.Errorf("%w; use [] to allow any value", err)
-			}
-			return err
-		})},
-		{"SHA256", func(key string, v *value) (err error) {
-			d.SHA256, err = textsOf(key, v)
-			if err == nil && len(d.SHA256) == 0 {
-				err = v.Errorf("SHA256 is empty: remove the key to allow the current version")
-			}
-			return err
-		}},
-		{"Includes", when(notMap, reject, func(_ string, v *value) error {
-			d.Includes = map[string]string{}
-			for _, p := range v.Pairs {
-				d.Includes[p.Key] = textOf(p.Value)
-			}
-			return nil
-		})},
-	}.read(v)
-	if err == nil && len(d.Includes) > 0 && len(d.SHA256) == 0 {
-		err = v.Errorf("Includes requires SHA256: remove both to allow the current versions")
+		{"Parameters", requireMap(into(&d.Parameters, allowedValuesOf))},
+		{"SHA256", into(&d.SHA256, digestsOf)},
+		{"Includes", requireMap(into(&d.Includes, includesOf))},
 	}
-	return d, err
+	if err := fields.read(v); err != nil {
+		return d, err
+	}
+
+	if len(d.Includes) > 0 && len(d.SHA256) == 0 {
+		return d, v.Errorf("Includes requires SHA256: remove both to allow the current versions")
+	}
+	return d, nil
+}
+
+func requireMap(read keyReader) keyReader {
+	return func(key string, v *value) error {
+		if v.Kind != datafile.Map {
+			return v.Errorf("%s must be a map; use {} for none", key)
+		}
+		return read(key, v)
+	}
+}
+
+func allowedValuesOf(key string, v *value) (map[string][]string, error) {
+	values, err := parameterValuesOf(key, v)
+	if err != nil {
+		return nil, fmt.Errorf("%w; use [] to allow any value", err)
+	}
+	return values, nil
+}
+
+func digestsOf(key string, v *value) ([]string, error) {
+	digests, err := textsOf(key, v)
+	if err != nil {
+		return nil, err
+	}
+	if len(digests) == 0 {
+		return nil, v.Errorf("SHA256 is empty: remove the key to allow the current version")
+	}
+	return digests, nil
+}
+
+func includesOf(_ string, v *value) (map[string]string, error) {
+	includes := map[string]string{}
+	for _, p := range v.Pairs {
+		includes[p.Key] = textOf(p.Value)
+	}
+	return includes, nil
 }
 
 func parameterValuesOf(key string, v *value) (map[string][]string, error) {

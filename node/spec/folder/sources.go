@@ -54,7 +54,7 @@ type sourceReader struct {
 	dir   string
 	files map[string]document.SourceFile
 	paths []string
-	room  int // bytes
+	room  int // bytes that are left for further names and contents
 }
 
 func (r *sourceReader) path(name string) string {
@@ -86,27 +86,39 @@ func (r *sourceReader) read(name string) error {
 	case within(file, r.dir):
 		return fmt.Errorf("%s contains the document itself", name)
 	case info.IsDir():
-		r.files[name] = document.SourceFile{Type: document.SourceDirectory}
-		entries, err := os.ReadDir(file)
-		for _, e := range entries {
-			if err == nil && e.Name() != ".git" {
-				err = r.read(name + "/" + e.Name())
-			}
-		}
-		return err
+		return r.readDirectory(name, file)
 	case !info.Mode().IsRegular():
 		return fmt.Errorf("%s is not a regular file", name)
 	}
 
 	b, err := bounded.ReadFile(file, document.MaxContent)
 	f := document.SourceFile{Type: document.SourceRegular, Content: string(b)}
-	if info.Mode()&0o100 != 0 {
+	if info.Mode()&0o100 != 0 { // the owner can execute it
 		f.Type = document.SourceExecutable
 	}
 	r.files[name] = f
 	r.paths = append(r.paths, file)
 	r.room -= len(b)
 	return err
+}
+
+// readDirectory adds the directory name, whose real path is dir, with everything in it except .git.
+func (r *sourceReader) readDirectory(name, dir string) error {
+	r.files[name] = document.SourceFile{Type: document.SourceDirectory}
+	entries, err := os.ReadDir(dir)
+	if err != nil {
+		return err
+	}
+
+	for _, e := range entries {
+		if e.Name() == ".git" {
+			continue
+		}
+		if err := r.read(name + "/" + e.Name()); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 // parsedFile is the result of reading one file of a folder.

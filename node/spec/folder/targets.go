@@ -15,30 +15,39 @@ import (
 
 // selectorFields returns the keys that select a target's hosts.
 func selectorFields(t *fleet.WindowTarget) fieldTable {
-	hosts := func(read keyReader, key string, v *value) error {
-		defer forgetIDs(t)
-		return read(key, v)
+	// Names take precedence over IDs, in whichever order the file has their keys.
+	preferNames := func(read keyReader) keyReader {
+		return func(key string, v *value) error {
+			err := read(key, v)
+			forgetIDs(t)
+			return err
+		}
 	}
+	readNodes := preferNames(into(&t.Nodes, textsOf))
+
 	return fieldTable{
 		{"Labels|Label", with(t, readLabels)},
 		{"Nodes|Node|Hosts", func(key string, v *value) error {
 			if len(t.Nodes) > 0 {
 				return v.Errorf("the target names hosts twice: list them in one place")
 			}
-			return hosts(into(&t.Nodes, textsOf), key, v)
+			return readNodes(key, v)
 		}},
 		{"All", into(&t.All, boolOf)},
 		{"Without", with(t, readLabels)},
-		{"Exclude", with(into(&t.Exclude, textsOf), hosts)},
-		{"InstanceIds", with(into(&t.InstanceIds, nodeIDsOf), hosts)},
-		{"ExcludeIds", with(into(&t.ExcludeIds, nodeIDsOf), hosts)},
+		{"Exclude", preferNames(into(&t.Exclude, textsOf))},
+		{"InstanceIds", preferNames(into(&t.InstanceIds, nodeIDsOf))},
+		{"ExcludeIds", preferNames(into(&t.ExcludeIds, nodeIDsOf))},
 	}.wrap(rejectEmpty)
 }
 
 // targetFields select the hosts of a window or task: either Targets, or the fields of its only target.
 func targetFields(targets *[]fleet.WindowTarget) fieldTable {
+	// Keys such as Labels fill only[0]. It becomes *targets when the first key is read, so that
+	// *targets stays empty in a file without any. The key Targets then replaces it with its own list.
 	only := make([]fleet.WindowTarget, 1)
-	fields := append(fieldTable{{"Targets|Target", rejectEmpty(into(targets, targetsOf))}}, selectorFields(&only[0])...)
+	fields := fieldTable{{"Targets|Target", rejectEmpty(into(targets, targetsOf))}}
+	fields = append(fields, selectorFields(&only[0])...)
 
 	first := "" // the key that was read first
 	return fields.wrap(func(read keyReader) keyReader {
@@ -81,10 +90,11 @@ func targetOf(v *value) (t fleet.WindowTarget, err error) {
 		return fleet.WindowTarget{Name: v.Text}, err
 	}
 
-	err = append(selectorFields(&t), fieldTable{
+	fields := append(selectorFields(&t), fieldTable{
 		{"Name", into(&t.Name, stringOf)},
 		{"Targets", func(_ string, v *value) error { return readConditions(&t, v) }}, // as SSM registers a named target
-	}...).read(v)
+	}...)
+	err = fields.read(v)
 	return t, err
 }
 
@@ -122,10 +132,12 @@ func filterOf(v *value) (f fleet.LabelFilter, err error) {
 func readConditions(t *fleet.WindowTarget, v *value) error {
 	return each(listOf(v), func(item *value) error {
 		f, err := filterOf(item)
+		if err != nil {
+			return err
+		}
+
 		label, isTag := strings.CutPrefix(f.Key, "tag:")
 		switch {
-		case err != nil:
-			return err
 		case len(f.Values) == 0:
 			return item.Errorf("the target has no Values")
 		case isTag:
@@ -148,20 +160,9 @@ func readConditions(t *fleet.WindowTarget, v *value) error {
 
 // readLabels adds the filters under Labels or Without to t.
 func readLabels(t *fleet.WindowTarget, key string, v *value) error {
-	add := func(f fleet.LabelFilter, negated bool) {
-		if negated || key == "Without" {
-			t.Without = append(t.Without, f)
-		} else {
-			t.Labels = append(t.Labels, f)
-		}
-	}
-
 	previous := new(value)
 	return each(listOf(v), func(item *value) error {
-		// YAML splits [role=web,api] at the comma.
-		adjacent := item.Line == previous.Line && int(item.Column-previous.Column) == utf8.RuneCountInString(previous.Text)+1
-		bareWord := isText(item) && !strings.Contains(item.Text, "=")
-		if adjacent && bareWord && strings.Contains(previous.Text, "=") {
+		if splitAtComma(previous, item) {
 			return item.Errorf(`ambiguous label: write "%.140s,%.140s" in quotes, or put a space after the comma for two labels`, previous.Text, item.Text)
 		}
 		previous = item
@@ -170,26 +171,54 @@ func readLabels(t *fleet.WindowTarget, key string, v *value) error {
 		inList := item != v
 		if get(item, "Key") != nil && (inList || get(item, "Values") != nil) {
 			f, err := filterOf(item)
-			add(f, false)
+			addFilter(t, key, f)
 			return err
 		}
-
-		if isEmpty(item) {
-			return emptySelector(key, item)
-		}
-		labels, err := labelsOf("Labels", item)
-		for _, label := range labels {
-			f, negated, err := parseFilter(label)
-			if err == nil && negated && key == "Without" {
-				err = errors.New("Without already negates its labels: write KEY=VALUE") //nolint:staticcheck // the name of a key
-			}
-			if err != nil {
-				return item.Errorf("invalid label %.140q: %v", label, err)
-			}
-			add(f, negated)
-		}
-		return err
+		return readShortLabels(t, key, item)
 	})
+}
+
+// splitAtComma recognizes the two items into which YAML splits [role=web,api].
+func splitAtComma(previous, item *value) bool {
+	widthWithComma := utf8.RuneCountInString(previous.Text) + 1
+	adjacent := item.Line == previous.Line && int(item.Column-previous.Column) == widthWithComma
+	bareWord := isText(item) && !strings.Contains(item.Text, "=")
+	return adjacent && bareWord && strings.Contains(previous.Text, "=")
+}
+
+// readShortLabels adds the filters of an item such as role=web, role!=db or {role: web} to t.
+func readShortLabels(t *fleet.WindowTarget, key string, item *value) error {
+	if isEmpty(item) {
+		return emptySelector(key, item)
+	}
+	labels, err := labelsOf("Labels", item)
+	if err != nil {
+		return err
+	}
+
+	for _, label := range labels {
+		f, negated, err := parseFilter(label)
+		switch {
+		case err != nil:
+			return item.Errorf("invalid label %.140q: %v", label, err)
+		case negated && key == "Without":
+			return item.Errorf("invalid label %.140q: Without already negates its labels: write KEY=VALUE", label)
+		case negated:
+			addFilter(t, "Without", f)
+		default:
+			addFilter(t, key, f)
+		}
+	}
+	return nil
+}
+
+// addFilter adds a filter to the list of t that key names: Labels or Without.
+func addFilter(t *fleet.WindowTarget, key string, f fleet.LabelFilter) {
+	if key == "Without" {
+		t.Without = append(t.Without, f)
+	} else {
+		t.Labels = append(t.Labels, f)
+	}
 }
 
 // parseFilter reads KEY, KEY=A,B or KEY!=A,B.

@@ -24,24 +24,30 @@ type taskOption struct {
 	parameter string
 	requires  string // the task kinds that accept this option
 	read      func(key string, v *value) ([]string, error)
+
+	// The option as it appears in the file.
+	key   string
+	value *value
 }
 
 // taskReader parses one task. It defers the options that can be applied only after all keys are read.
 type taskReader struct {
-	options      []func() error
+	options      []taskOption
 	canaryStated bool
+}
+
+// option returns a keyReader that saves an option for readTask to apply.
+func (r *taskReader) option(parameter, requires string, read func(string, *value) ([]string, error)) keyReader {
+	return func(key string, v *value) error {
+		r.options = append(r.options, taskOption{parameter: parameter, requires: requires, read: read, key: key, value: v})
+		return nil
+	}
 }
 
 // fields returns the keys of a task, except for targetFields.
 func (r *taskReader) fields(t *fleet.WindowTask) fieldTable {
 	// An empty value would default to root, or to no limit.
 	text := func(to *string) keyReader { return rejectEmpty(into(to, stringOf)) }
-	option := func(parameter, requires string, read func(string, *value) ([]string, error)) keyReader {
-		return func(key string, v *value) error {
-			r.options = append(r.options, func() error { return taskOption{parameter, requires, read}.set(t, key, v) })
-			return nil
-		}
-	}
 
 	return fieldTable{
 		{"Script|Command|Commands", into(&t.Script, scriptOf)},
@@ -63,17 +69,17 @@ func (r *taskReader) fields(t *fleet.WindowTask) fieldTable {
 		{"DeliverWithin", text(&t.DeliverWithin)},
 		{"CutoffBehavior", into(&t.CutoffBehavior, oneOf(fleet.ContinueTask+"|continue", fleet.CancelTask+"|cancel"))},
 		{"StopOnFailure", into(&t.StopOnFailure, boolOf)},
-		{"Timeout", option("executionTimeout", "Script or Patch", secondsOf)},
-		{"Shell", option("shell", "Script", textsOf)},
-		{"Env|Environment", option("environment", "Script", variablesOf)},
-		{"Workdir|WorkingDirectory", option("workingDirectory", "Script", textsOf)},
-		{"Reboot|RebootOption", option("RebootOption", "Patch", rebootOf)},
-		{"Only", option("InstallOverrideList", "Patch", commaListOf)},
-		{"AllowRemove", option("AllowRemove", "Patch", commaListOf)},
-		{"Before", option("Before", "Patch", textsOf)},
-		{"After", option("After", "Patch", textsOf)},
-		{"Watch", option("WatchServices", "Patch", secondsOf)},
-		{"Health", option("Health", "Patch", textsOf)},
+		{"Timeout", r.option("executionTimeout", "Script or Patch", secondsOf)},
+		{"Shell", r.option("shell", "Script", textsOf)},
+		{"Env|Environment", r.option("environment", "Script", variablesOf)},
+		{"Workdir|WorkingDirectory", r.option("workingDirectory", "Script", textsOf)},
+		{"Reboot|RebootOption", r.option("RebootOption", "Patch", rebootOf)},
+		{"Only", r.option("InstallOverrideList", "Patch", commaListOf)},
+		{"AllowRemove", r.option("AllowRemove", "Patch", commaListOf)},
+		{"Before", r.option("Before", "Patch", textsOf)},
+		{"After", r.option("After", "Patch", textsOf)},
+		{"Watch", r.option("WatchServices", "Patch", secondsOf)},
+		{"Health", r.option("Health", "Patch", textsOf)},
 		{"Like", into(&t.Like, otherHostsOf)},
 		{"Via", into(&t.Via, otherHostsOf)},
 	}
@@ -91,10 +97,13 @@ func tasksOf(_ string, v *value) (tasks []fleet.WindowTask, err error) {
 		t := fleet.WindowTask{Priority: len(tasks) + 1}
 		err := readTask(&t, item)
 		tasks = append(tasks, t)
-		if err == nil && prioritized && get(item, "Priority") == nil {
+		if err != nil {
+			return err
+		}
+		if prioritized && get(item, "Priority") == nil {
 			return item.Errorf("the task has no Priority: give one to every task, or to none to run them in order")
 		}
-		return err
+		return nil
 	})
 
 	// Generate names last, so that they cannot collide with the name of a later task.
@@ -124,6 +133,7 @@ func unusedName(tasks []fleet.WindowTask, t *fleet.WindowTask) string {
 	return name
 }
 
+// readTask reads a task's keys and then applies its options. It reports the problems of both together.
 func readTask(t *fleet.WindowTask, v *value) error {
 	var r taskReader
 	fields := append(r.fields(t), targetFields(&t.Targets)...)
@@ -137,7 +147,7 @@ func readTask(t *fleet.WindowTask, v *value) error {
 	if err != nil && !hasKind {
 		return err
 	}
-	optionsErr := each(r.options, func(set func() error) error { return set() })
+	optionsErr := each(r.options, func(o taskOption) error { return o.set(t) })
 	return errors.Join(err, optionsErr)
 }
 
@@ -187,7 +197,9 @@ func otherHostsOf(key string, v *value) (_ *fleet.WindowTarget, err error) {
 	return &hosts, err
 }
 
-func (o taskOption) set(t *fleet.WindowTask, key string, v *value) error {
+// set stores the option in the task's parameters.
+func (o taskOption) set(t *fleet.WindowTask) error {
+	key, v := o.key, o.value
 	fitsScript := t.Script != "" && strings.Contains(o.requires, "Script")
 	fitsPatch := t.Patch != "" && strings.Contains(o.requires, "Patch")
 	if !fitsScript && !fitsPatch {
@@ -282,35 +294,40 @@ func writtenTasks(tasks []fleet.WindowTask) []writtenTask {
 
 	written := make([]writtenTask, len(tasks))
 	for i := range tasks {
-		t := new(bashism.TypedTask(tasks[i]))
-		w := &written[i]
-		*w = writtenTask{WindowTask: *t, Targets: writtenTargets(t.Targets...), Parameters: map[string]any{}}
-		w.Pinned = nil
-		if !inOrder {
-			w.Priority = &t.Priority
-		}
-
-		others := map[string]*writtenTarget{}
-		for field, hosts := range window.OtherHosts(t) {
-			others[field] = &writtenTargets(*hosts)[0]
-		}
-		w.CanaryHosts = others["CanaryHosts"]
-		w.Like = others["Like"]
-		w.Via = others["Via"]
-
-		// Write even a zero if readTask would otherwise default to one canary.
-		canaryByDefault := installs(t) && t.CanaryHosts == nil
-		if t.Canary != 0 || canaryByDefault {
-			w.Canary = &t.Canary
-		}
-
-		for name, values := range t.Parameters {
-			if len(values) == 1 {
-				w.Parameters[name] = values[0]
-			} else {
-				w.Parameters[name] = append([]string{}, values...) // an empty list must not become null
-			}
+		t := bashism.TypedTask(tasks[i])
+		written[i] = writtenTaskOf(&t)
+		if !inOrder { // otherwise tasksOf derives the same priorities from the order
+			written[i].Priority = &t.Priority
 		}
 	}
 	return written
+}
+
+// writtenTaskOf converts everything except the task's priority and pins.
+func writtenTaskOf(t *fleet.WindowTask) writtenTask {
+	w := writtenTask{WindowTask: *t, Targets: writtenTargets(t.Targets...), Parameters: map[string]any{}}
+	w.Pinned = nil
+
+	others := map[string]*writtenTarget{}
+	for field, hosts := range window.OtherHosts(t) {
+		others[field] = &writtenTargets(*hosts)[0]
+	}
+	w.CanaryHosts = others["CanaryHosts"]
+	w.Like = others["Like"]
+	w.Via = others["Via"]
+
+	// Write even a zero if readTask would otherwise default to one canary.
+	canaryByDefault := installs(t) && t.CanaryHosts == nil
+	if t.Canary != 0 || canaryByDefault {
+		w.Canary = &t.Canary
+	}
+
+	for name, values := range t.Parameters {
+		if len(values) == 1 {
+			w.Parameters[name] = values[0]
+		} else {
+			w.Parameters[name] = append([]string{}, values...) // an empty list must not become null
+		}
+	}
+	return w
 }

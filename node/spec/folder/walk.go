@@ -82,13 +82,18 @@ func (w *walker) walk(rel string, parents []string) {
 // realPath returns the absolute path of a file, without symbolic links.
 func realPath(name string) (string, error) {
 	name, err := filepath.EvalSymlinks(name)
-	if err != nil || filepath.IsAbs(name) {
+	if err != nil {
 		return name, err
 	}
-	wd, err := os.Getwd()
-	if err == nil {
-		wd, err = filepath.EvalSymlinks(wd) // resolve symlinks in $PWD first, because Join handles ".." lexically
+	if filepath.IsAbs(name) {
+		return name, nil
 	}
+
+	wd, err := os.Getwd()
+	if err != nil {
+		return name, err
+	}
+	wd, err = filepath.EvalSymlinks(wd) // resolve symlinks in $PWD first, because Join handles ".." lexically
 	return filepath.Join(wd, name), err
 }
 

@@ -50,13 +50,7 @@ var (
 func ParseWindowFile(content []byte) (*WindowFile, error) {
 	f := new(WindowFile)
 	w := &f.Window
-	pauseIf := func(paused bool, key string, v *value) error {
-		set, err := boolOf(key, v)
-		if set == paused {
-			f.Paused = true
-		}
-		return err
-	}
+	paused, enabled := false, true // the defaults; Enabled is SSM's key
 
 	err := parseKind(content, kindWindow, func(tree *value) error {
 		tree.Pairs = slices.DeleteFunc(tree.Pairs, func(p datafile.Pair) bool {
@@ -71,8 +65,8 @@ func ParseWindowFile(content []byte) (*WindowFile, error) {
 			{"Name", into(&f.Name, stringOf)},
 			{"Description", into(&w.Description, stringOf)},
 			{"Owner", into(&f.Owner, stringOf)},
-			{"Paused", with(true, pauseIf)},
-			{"Enabled", with(false, pauseIf)},
+			{"Paused", into(&paused, boolOf)},
+			{"Enabled", into(&enabled, boolOf)},
 			{"ScheduleTimezone|Timezone", into(&w.ScheduleTimezone, stringOf)},
 			{"ScheduleOffset|Offset", into(&w.ScheduleOffset, countOf)},
 			{"StartDate", into(&w.StartDate, stringOf)},
@@ -85,6 +79,7 @@ func ParseWindowFile(content []byte) (*WindowFile, error) {
 	if err != nil {
 		return nil, err
 	}
+	f.Paused = paused || !enabled
 
 	for _, text := range []*string{&w.Duration, &w.Cutoff} {
 		if *text != "0" && plainNumber.MatchString(*text) { // a bare number means hours, as in SSM

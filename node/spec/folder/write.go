@@ -110,6 +110,7 @@ func (f *Folder) arrange(items, remove []*Item) (map[string][]*Item, error) {
 		wanted[item.Key()] = item
 	}
 
+	// Existing items keep their files. Afterward, wanted holds only the items that still need one.
 	l := &layout{files: map[string][]*Item{}, sizes: map[string]int{}, spelling: map[string]string{}}
 	for _, old := range f.Items {
 		item, changed := wanted[old.Key()]
