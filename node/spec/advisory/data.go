@@ -155,6 +155,8 @@ func Load(r io.Reader) (*Data, error) {
 	return d, nil
 }
 
+// index adds a record to the maps, and takes ownership of it: it completes each Affected entry, and
+// drops the entry's Names, which have become keys of byName.
 func (d *Data) index(r *Record) {
 	tracker := trackerID.MatchString(r.ID)
 	kernel := false

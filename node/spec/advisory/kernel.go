@@ -64,8 +64,10 @@ func (r Release) RunningKernel(uname, build string, images []Package) (running, 
 		running = images[i]
 	}
 
+	// Debian's uname -v includes the package version that was booted. If that is not the installed
+	// version, the package was replaced or removed since, so describe the one that still runs.
 	source, version := running.Upstream()
-	if m := debianBuild.FindStringSubmatch(build); m != nil && m[1] != version { // the package was replaced or removed
+	if m := debianBuild.FindStringSubmatch(build); m != nil && m[1] != version {
 		source = cmp.Or(source, "linux")
 		version = m[1]
 		running = Package{Name: "linux-image-" + uname, Version: version, Source: source, SourceVersion: version}
@@ -77,10 +79,15 @@ func (r Release) RunningKernel(uname, build string, images []Package) (running, 
 	case strings.Contains(version, "bpo"):
 		return running, running, "the running kernel " + uname + " is from backports, which has no advisory data"
 	}
+	return running, r.newestKernel(running, uname, images), ""
+}
 
-	newest = running
+// newestKernel returns the newest image of the same kind as running, or running itself.
+func (r Release) newestKernel(running Package, uname string, images []Package) Package {
+	newest := running
 	flavour, _ := pkgversion.Kernel(uname)
 	for _, p := range images {
+		// The name of a deb includes the kernel's version, so only its flavor can be compared.
 		same := p.Name == running.Name
 		if m := debImage.FindStringSubmatch(p.Name); m != nil {
 			other, _ := pkgversion.Kernel(m[1])
@@ -90,7 +97,7 @@ func (r Release) RunningKernel(uname, build string, images []Package) (running, 
 			newest = p
 		}
 	}
-	return running, newest, ""
+	return newest
 }
 
 // boots reports whether an image has a kernel with this uname -r.
@@ -105,6 +112,11 @@ func boots(p Package, uname string) bool {
 		return strings.Contains(p.Name, flavour)
 	}
 
-	i := strings.LastIndexByte(uname, '-') // 5.14.21-150500.55.7-default, from the release 150500.55.7.1
-	return i > 0 && strings.HasPrefix(p.Name, "kernel"+uname[i:]) && strings.HasPrefix(version, uname[:i]+".")
+	// SUSE: 5.14.21-150500.55.7-default is from kernel-default, version 5.14.21-150500.55.7.1.
+	dash := strings.LastIndexByte(uname, '-')
+	if dash <= 0 {
+		return false
+	}
+	shortVersion, flavor := uname[:dash], uname[dash+1:]
+	return strings.HasPrefix(p.Name, "kernel-"+flavor) && strings.HasPrefix(version, shortVersion+".")
 }

@@ -27,7 +27,11 @@ type Finding struct {
 }
 
 var (
-	builtUsing    = lazyregexp.New(`^(\S+) \(= ([^)]+)\)`)
+	// builtUsing captures the name and version in "linux (= 6.1.76-1)".
+	builtUsing = lazyregexp.New(`^(\S+) \(= ([^)]+)\)`)
+
+	// kernelWrapper matches the sources that only sign or select a kernel. It captures the variant
+	// without the architecture: "-aws" in linux-signed-aws, and "" in linux-signed-amd64.
 	kernelWrapper = lazyregexp.New(`^linux-(?:signed|meta)(.*?)(?:-(?:amd64|arm64|i386))?$`)
 )
 
@@ -63,10 +67,10 @@ func (d *Data) Effort(p Package) int {
 	return d.effort[name]
 }
 
-// Lists reports whether any record that only accepts names a package.
-func (d *Data) Lists(p Package, only func(cve string) bool) bool {
+// Lists reports whether any record names the package, for a CVE for which wanted returns true.
+func (d *Data) Lists(p Package, wanted func(cve string) bool) bool {
 	name, _ := d.Release.Key(p)
-	return slices.ContainsFunc(d.byName[name], func(a *Affected) bool { return slices.ContainsFunc(a.CVEs, only) })
+	return slices.ContainsFunc(d.byName[name], func(a *Affected) bool { return slices.ContainsFunc(a.CVEs, wanted) })
 }
 
 // OnlyOtherStreams reports whether a CVE is fixed in a package of this name, but not in its module
@@ -88,15 +92,15 @@ func (d *Data) OnlyOtherStreams(p Package, cve string) (other bool) {
 	return other
 }
 
-// Match returns the CVEs that affect a package on a host with some channels, among those that
-// only accepts.
-func (d *Data) Match(p Package, channels []string, only func(cve string) bool) (all []Finding) {
+// Match returns the CVEs that affect a package on a host with the given channels. It considers
+// only the CVEs for which wanted returns true.
+func (d *Data) Match(p Package, channels []string, wanted func(cve string) bool) (all []Finding) {
 	name, version := d.Release.Key(p)
 	deb := d.Release.distribution().deb
 	candidates := map[string][]*Affected{}
 	for _, a := range d.byName[name] {
 		for _, cve := range a.CVEs {
-			if only(cve) && (deb || a.fitsModule(p, version)) {
+			if wanted(cve) && (deb || a.fitsModule(p, version)) {
 				candidates[cve] = append(candidates[cve], a)
 			}
 		}
@@ -195,27 +199,33 @@ func (m *matcher) contains(a *Affected) bool {
 	return a.Last == "" || m.compare(a.Last) <= 0
 }
 
-// decide returns the entry by which one CVE affects the package, or nil.
-func (m *matcher) decide(entries []*Affected) (*Affected, fleet.ExposureStatus) {
-	in := func(channels ...string) (some []*Affected) {
-		for _, a := range entries {
-			if slices.Contains(channels, a.Channel) {
-				some = append(some, a)
-			}
+func inChannels(entries []*Affected, channels ...string) (some []*Affected) {
+	for _, a := range entries {
+		if slices.Contains(channels, a.Channel) {
+			some = append(some, a)
 		}
-		return some
+	}
+	return some
+}
+
+// forHost returns the entries that apply to the host, and those that a subscription would add.
+func (m *matcher) forHost(entries []*Affected) (applying, paid []*Affected) {
+	general := inChannels(entries, "") // the release's own entries have no channel
+	own := inChannels(entries, m.channels...)
+	if len(own) == 0 {
+		return general, inChannels(entries, subscription)
 	}
 
 	// The entries of the host's own channels replace the release's, unless none of them has a fix.
-	applying := in("")
-	paid := in(subscription)
-	if own := in(m.channels...); len(own) > 0 {
-		if !slices.ContainsFunc(own, func(a *Affected) bool { return a.Fixed != "" }) {
-			own = append(own, applying...)
-		}
-		applying = own
-		paid = nil
+	if slices.ContainsFunc(own, func(a *Affected) bool { return a.Fixed != "" }) {
+		return own, nil
 	}
+	return append(own, general...), nil
+}
+
+// decide returns the entry by which one CVE affects the package, or nil.
+func (m *matcher) decide(entries []*Affected) (*Affected, fleet.ExposureStatus) {
+	applying, paid := m.forHost(entries)
 
 	a := m.worst(applying)
 	unfixed := a != nil && a.Fixed == ""
@@ -238,23 +248,34 @@ func (m *matcher) decide(entries []*Affected) (*Affected, fleet.ExposureStatus) 
 	return a, fleet.FixAvailable
 }
 
-// worst returns the entry that contains the package and has the highest fixed version, or nil. A
-// notice can list CVEs that concern only its other packages, so the tracker overrules it.
-func (m *matcher) worst(entries []*Affected) (worst *Affected) {
-	var tracked, affected, readable bool
+// clearedByTracker reports whether the vendor's tracker has readable entries for the CVE, and none
+// of them contains the package.
+func (m *matcher) clearedByTracker(entries []*Affected) bool {
+	tracked := false
 	for _, a := range entries {
-		readable = readable || !a.Unreadable
-		if a.tracker && !a.Unreadable {
-			tracked = true
-			affected = affected || m.contains(a)
+		if !a.tracker || a.Unreadable {
+			continue
 		}
+		if m.contains(a) {
+			return false
+		}
+		tracked = true
 	}
-	if tracked && !affected {
+	return tracked
+}
+
+// worst returns the entry that contains the package and has the highest fixed version, or nil.
+func (m *matcher) worst(entries []*Affected) (worst *Affected) {
+	// The notice of an update can list CVEs that concern only its other packages. The tracker has a
+	// record for each CVE, so it overrules the notice.
+	if m.clearedByTracker(entries) {
 		return nil
 	}
 
+	// An unreadable entry contains every version, so it counts only if there is nothing better.
+	anyReadable := slices.ContainsFunc(entries, func(a *Affected) bool { return !a.Unreadable })
 	for _, a := range entries {
-		if a.Unreadable && readable {
+		if a.Unreadable && anyReadable {
 			continue
 		}
 		if m.contains(a) && m.outranks(a, worst) {
@@ -299,7 +320,7 @@ func (d *Data) Fixes(wanted func(id string) bool, limit int) (all []Fix) {
 
 		for _, id := range slices.Sorted(maps.Keys(entries)) {
 			if a, _ := anyVersion.decide(entries[id]); a != nil {
-				all = append(all, Fix{id, name, a.Fixed})
+				all = append(all, Fix{ID: id, Source: name, Fixed: a.Fixed})
 			}
 			if len(all) == limit {
 				return all

@@ -65,16 +65,20 @@ func ReadJSON(r io.Reader, isArray bool, take func(Release, *Record) error) erro
 
 	for first := true; in.More(); first = false {
 		var d document
-		err := in.Decode(&d)
-		_, otherShape := errors.AsType[*json.UnmarshalTypeError](err)
-		switch {
-		case limited.N == 0:
+		decodeErr := in.Decode(&d)
+		if limited.N == 0 {
 			return fleet.Errorf(fleet.TooLarge, "a record exceeds %d MiB", maxRecord>>20)
-		case otherShape && d.Modified == "":
-			err = ErrNoAdvisories
-		case err != nil:
-			return fmt.Errorf("invalid or incomplete JSON in the record at byte %d: %w", in.InputOffset(), err)
-		default:
+		}
+
+		// Every OSV record has a modified time. Without one, a wrong type suggests an unrelated file.
+		_, wrongType := errors.AsType[*json.UnmarshalTypeError](decodeErr)
+		unrelated := wrongType && d.Modified == ""
+		if decodeErr != nil && !unrelated {
+			return fmt.Errorf("invalid or incomplete JSON in the record at byte %d: %w", in.InputOffset(), decodeErr)
+		}
+
+		err := ErrNoAdvisories
+		if !unrelated {
 			err = d.reduce(take)
 		}
 
@@ -86,39 +90,53 @@ func ReadJSON(r io.Reader, isArray bool, take func(Release, *Record) error) erro
 		if err != nil {
 			return err
 		}
-		limited.N = maxRecord
+		limited.N = maxRecord // the limit applies to each record
 	}
 
-	end, err := in.Token()
-	if isArray && end == json.Delim(']') {
-		isArray = false
-		_, err = in.Token()
-	}
-	if isArray || !errors.Is(err, io.EOF) {
+	if !readEnd(in, isArray) {
 		return fmt.Errorf("invalid or incomplete JSON after byte %d", in.InputOffset())
 	}
 	return nil
 }
 
+// readEnd consumes the closing bracket of an array, and reports whether the input ends properly.
+func readEnd(in *json.Decoder, isArray bool) bool {
+	if isArray {
+		if end, err := in.Token(); err != nil || end != json.Delim(']') {
+			return false
+		}
+	}
+	_, err := in.Token()
+	return errors.Is(err, io.EOF)
+}
+
 var (
-	cveID     = lazyregexp.New(`^CVE-[0-9]{4}-[0-9]{4,12}$`)
+	cveID    = lazyregexp.New(`^CVE-[0-9]{4}-[0-9]{4,12}$`)
+	recordID = lazyregexp.New(`^[A-Za-z][A-Za-z0-9_.:-]{2,63}$`)
+
+	// trackerID captures the CVE in the ID of a record about one CVE, such as DEBIAN-CVE-2024-6387.
 	trackerID = lazyregexp.New(`^(?:[A-Z]+-)?(CVE-[0-9]{4}-[0-9]{4,12})$`)
-	recordID  = lazyregexp.New(`^[A-Za-z][A-Za-z0-9_.:-]{2,63}$`)
 
 	// securityNotice matches the advisories that count even without a CVE.
 	securityNotice = lazyregexp.New(`SA-|-SU-|^(USN|DLA)-`)
-	stream         = lazyregexp.New(`\b[0-9]*[a-zA-Z][\w.+-]*:\w[\w.]*`)
-	vendorRating   = lazyregexp.New(`(?i)^(critical|important|moderate|low):|classification/#(\w+)$`)
+
+	// stream matches a module stream in a summary, such as nodejs:20.
+	stream = lazyregexp.New(`\b[0-9]*[a-zA-Z][\w.+-]*:\w[\w.]*`)
+
+	// vendorRating captures the rating that starts a summary, or else the one that ends a URL.
+	vendorRating = lazyregexp.New(`(?i)^(critical|important|moderate|low):|classification/#(\w+)$`)
 )
 
 // IsCVE reports whether id has the form CVE-2024-6387.
 func IsCVE(id string) bool { return cveID.MatchString(id) }
 
+// onlyCVEs returns the distinct CVEs among ids, sorted. It overwrites ids.
 func onlyCVEs(ids []string) []string {
 	cves := slices.DeleteFunc(ids, func(id string) bool { return !IsCVE(id) })
 	return slices.Compact(slices.Sorted(slices.Values(cves)))
 }
 
+// parseTime returns a Unix time, or 0 if text is invalid.
 func parseTime(text string) int64 {
 	for _, layout := range []string{time.RFC3339, time.DateOnly} {
 		if t, err := time.Parse(layout, text); err == nil {
@@ -128,7 +146,21 @@ func parseTime(text string) int64 {
 	return 0
 }
 
+// reduce passes on the records of a document. It returns ErrNoAdvisories if the document is invalid.
 func (d *document) reduce(take func(Release, *Record) error) error {
+	switch {
+	case len(d.Vulnerabilities) > 0:
+		return d.reduceCatalog(take)
+	case strings.HasPrefix(d.ID, "LSN-"): // live patches do not change a package
+		return nil
+	case !recordID.MatchString(d.ID) || parseTime(d.Modified) == 0:
+		return ErrNoAdvisories
+	}
+	return d.reduceOSV(take)
+}
+
+// reduceCatalog passes on one Record for each vulnerability in CISA's catalog.
+func (d *document) reduceCatalog(take func(Release, *Record) error) error {
 	for _, v := range d.Vulnerabilities {
 		if !IsCVE(v.CVEID) {
 			return ErrNoAdvisories
@@ -143,14 +175,7 @@ func (d *document) reduce(take func(Release, *Record) error) error {
 			return err
 		}
 	}
-
-	switch {
-	case len(d.Vulnerabilities) > 0, strings.HasPrefix(d.ID, "LSN-"): // live patches do not change a package
-		return nil
-	case !recordID.MatchString(d.ID) || parseTime(d.Modified) == 0:
-		return ErrNoAdvisories
-	}
-	return d.reduceOSV(take)
+	return nil
 }
 
 // reduceOSV passes on one Record for each supported release that a valid OSV record affects.
@@ -201,7 +226,7 @@ func (d *document) reduceOSV(take func(Release, *Record) error) error {
 // cves returns the vulnerabilities that a record is about. A tracker's record can list others as related.
 func (d *document) cves() []string {
 	if m := trackerID.FindStringSubmatch(d.ID); m != nil {
-		return m[1:]
+		return []string{m[1]}
 	}
 
 	related := d.Related
@@ -222,9 +247,14 @@ func (d *document) cves() []string {
 	return nil
 }
 
+// summary shortens text to one line.
 func summary(text string) string {
-	const limit = 160
-	runes := []rune(strings.Join(strings.Fields(text[:min(len(text), 8*limit)]), " "))
+	const limit = 160 // characters
+
+	// Examine only the start of a long text, with room for multibyte characters and extra spaces.
+	start := text[:min(len(text), 8*limit)]
+	oneLine := strings.Join(strings.Fields(start), " ")
+	runes := []rune(oneLine)
 	if len(runes) > limit {
 		return string(runes[:limit-3]) + "..."
 	}
@@ -252,18 +282,15 @@ func rating(word string) string {
 }
 
 // severity prefers the vendor's rating to the CVSS score.
-func (d *document) severity() string {
-	var vendor, scored string
+func (d *document) severity() string { return cmp.Or(d.vendorSeverity(), d.cvssSeverity()) }
+
+// vendorSeverity returns the first rating in words, or "". Vendors put it in place of a score, in
+// the summary, or in a link.
+func (d *document) vendorSeverity() string {
 	for _, s := range d.Severity {
-		var score float64
-		if v, err := cvss31.ParseVector(s.Score); err == nil {
-			score = v.BaseScore()
-		} else if v, err := cvss30.ParseVector(s.Score); err == nil {
-			score = v.BaseScore()
+		if severity := rating(s.Score); severity != "" {
+			return severity
 		}
-		word, _ := cvss31.Rating(score) //nolint:errcheck // a base score is in range
-		vendor = cmp.Or(vendor, rating(s.Score))
-		scored = cmp.Or(scored, rating(word))
 	}
 
 	texts := []string{d.Summary}
@@ -271,11 +298,34 @@ func (d *document) severity() string {
 		texts = append(texts, r.URL)
 	}
 	for _, text := range texts {
-		if m := vendorRating.FindStringSubmatch(text); m != nil {
-			vendor = cmp.Or(vendor, rating(m[1]+m[2]))
+		m := vendorRating.FindStringSubmatch(text)
+		if m == nil {
+			continue
+		}
+		inSummary, inURL := m[1], m[2]
+		if severity := rating(cmp.Or(inSummary, inURL)); severity != "" {
+			return severity
 		}
 	}
-	return cmp.Or(vendor, scored)
+	return ""
+}
+
+// cvssSeverity returns the rating of the first CVSS 3 vector that has one, or "".
+func (d *document) cvssSeverity() string {
+	for _, s := range d.Severity {
+		var score float64
+		if v, err := cvss31.ParseVector(s.Score); err == nil {
+			score = v.BaseScore()
+		} else if v, err := cvss30.ParseVector(s.Score); err == nil {
+			score = v.BaseScore()
+		}
+
+		word, _ := cvss31.Rating(score) //nolint:errcheck // a base score is in range
+		if severity := rating(word); severity != "" {
+			return severity
+		}
+	}
+	return ""
 }
 
 var (
@@ -366,7 +416,7 @@ func sortedEvents(release Release, raw []map[string]string) (events []rangeEvent
 
 	slices.SortStableFunc(events, func(a, b rangeEvent) int {
 		if a.version == "" || b.version == "" {
-			return len(a.version) - len(b.version)
+			return len(a.version) - len(b.version) // the open lower bound sorts first
 		}
 		return release.compare(a.version, b.version)
 	})

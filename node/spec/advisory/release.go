@@ -103,9 +103,12 @@ const (
 )
 
 var (
+	// Groups: Pro, a variant before the version, the version, and a variant after it.
 	ubuntuEcosystem = lazyregexp.New(`^Ubuntu:(Pro:)?([^:]+:)?([0-9]{2}\.[0-9]{2})(?::LTS)?(:.+)?$`)
+	// Groups: the product and its version.
 	redHatEcosystem = lazyregexp.New(`^Red Hat:(enterprise_linux|rhel_els|enterprise_linux_eus|rhel_(?:eus|e4s|aus|tus)):([0-9.]+)(:|$)`)
-	suseEcosystem   = lazyregexp.New(`^SUSE:Linux Enterprise (Server|Module for .+|[A-Za-z ]+ Extension|Software Development Kit|Server LTSS[^0-9]*|Server for SAP [Aa]pplications) ([0-9.]+)(?: SP([0-9]+))?(-LTSS)?$`)
+	// Groups: the product, its version and its service pack.
+	suseEcosystem = lazyregexp.New(`^SUSE:Linux Enterprise (Server|Module for .+|[A-Za-z ]+ Extension|Software Development Kit|Server LTSS[^0-9]*|Server for SAP [Aa]pplications) ([0-9.]+)(?: SP([0-9]+))?(-LTSS)?$`)
 
 	plainEcosystems = map[string]string{
 		"Debian:":        "debian",
@@ -138,21 +141,23 @@ func parseEcosystem(ecosystem, name string) (_ Release, channel string) {
 	}
 
 	if m := redHatEcosystem.FindStringSubmatch(ecosystem); m != nil {
-		if m[1] == "rhel_els" {
+		product, version := m[1], m[2]
+		if product == "rhel_els" {
 			channel = subscription
-		} else if m[1] != "enterprise_linux" {
-			channel = eusPrefix + m[2]
+		} else if product != "enterprise_linux" {
+			channel = eusPrefix + version
 		}
-		return ReleaseOf("rhel", m[2]), channel
+		return ReleaseOf("rhel", version), channel
 	}
 
 	if m := suseEcosystem.FindStringSubmatch(ecosystem); m != nil {
+		product, version, servicePack := m[1], m[2], m[3]
 		if strings.Contains(ecosystem, "LTSS") {
 			channel = subscription
-		} else if strings.HasPrefix(m[1], "Server for SAP") {
+		} else if strings.HasPrefix(product, "Server for SAP") {
 			channel = sap
 		}
-		return ReleaseOf("sles", m[2]+"."+cmp.Or(m[3], "0")), channel
+		return ReleaseOf("sles", version+"."+cmp.Or(servicePack, "0")), channel
 	}
 	return "", ""
 }

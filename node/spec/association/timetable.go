@@ -65,7 +65,8 @@ func TimetableOf(s Schedule, since time.Time) (*Timetable, error) {
 	}
 
 	if m := shortRate.FindStringSubmatch(s.Expression); m != nil {
-		return &Timetable{rate: time.Duration(m[1][0]-'0') * time.Minute}, nil
+		minutes := m[1][0] - '0' // shortRate captures one digit
+		return &Timetable{rate: time.Duration(minutes) * time.Minute}, nil
 	}
 
 	asWindow := &fleet.Window{Schedule: s.Expression, ScheduleTimezone: s.Timezone, ScheduleOffset: s.Offset}
@@ -84,7 +85,9 @@ func TimetableOf(s Schedule, since time.Time) (*Timetable, error) {
 // seconds, so that the rounded end of a very short run does not precede its due time.
 func Share(host fleet.NodeID, name string, limit time.Duration) time.Duration {
 	sum := fleet.Sum([]byte(string(host) + "/" + name))
-	return time.Duration(binary.BigEndian.Uint64(sum[:]) % uint64(max(limit, 1))).Truncate(time.Second)
+	hash := binary.BigEndian.Uint64(sum[:])
+	jitter := time.Duration(hash % uint64(max(limit, 1)))
+	return jitter.Truncate(time.Second)
 }
 
 // Next returns the host's first run time after t, or zero if there is none. Each host gets a
@@ -92,8 +95,10 @@ func Share(host fleet.NodeID, name string, limit time.Duration) time.Duration {
 // the gap to the following run, up to MaxSpread.
 func (tt *Timetable) Next(host fleet.NodeID, name string, t time.Time) time.Time {
 	if tt.rate > 0 {
+		// The host runs at every multiple of the rate, shifted by its phase.
 		phase := Share(host, name, tt.rate)
-		return t.Add(-phase).Truncate(tt.rate).Add(phase + tt.rate)
+		periodStart := t.Add(-phase).Truncate(tt.rate)
+		return periodStart.Add(phase + tt.rate)
 	}
 
 	// Start early, because jitter can move a time from before t to after it.

@@ -37,24 +37,16 @@ func (a assignments) followAll(statements []*syntax.Stmt, assigned names) names 
 	return assigned
 }
 
-// follow records a node and those below it. It returns what is assigned afterward.
+// follow records a node and those below it. It returns the variables that are assigned afterward:
+// in any case, and if the node exits with status 0. Assignments in a subshell, or in a body that
+// may not run, do not count afterward, so those results are discarded.
 func (a assignments) follow(node syntax.Node, before names) (always, onSuccess names) {
 	a[node] = before
 	after := before
 
 	switch n := node.(type) {
 	case *syntax.Stmt:
-		for _, redirect := range n.Redirs {
-			a.follow(redirect, before)
-		}
-		if n.Cmd == nil {
-			break
-		}
-		always, onSuccess = a.follow(n.Cmd, before)
-		if !n.Background && !n.Negated {
-			return always, onSuccess
-		}
-
+		return a.followStatement(n, before)
 	case *syntax.BinaryCmd:
 		return a.followBinary(n, before)
 	case *syntax.Block:
@@ -79,6 +71,7 @@ func (a assignments) follow(node syntax.Node, before names) (always, onSuccess n
 		a.followAll(n.Do, inLoop)
 
 	default:
+		// Visit only the direct children, because follow descends by itself.
 		syntax.Walk(node, func(child syntax.Node) bool {
 			if child != node && child != nil {
 				a.follow(child, before)
@@ -90,6 +83,23 @@ func (a assignments) follow(node syntax.Node, before names) (always, onSuccess n
 		}
 	}
 	return after, after
+}
+
+func (a assignments) followStatement(n *syntax.Stmt, before names) (always, onSuccess names) {
+	for _, redirect := range n.Redirs {
+		a.follow(redirect, before)
+	}
+	if n.Cmd == nil {
+		return before, before
+	}
+
+	always, onSuccess = a.follow(n.Cmd, before)
+
+	// A background command runs in a subshell, and "!" reverses the meaning of success.
+	if n.Background || n.Negated {
+		return before, before
+	}
+	return always, onSuccess
 }
 
 func (a assignments) followBinary(n *syntax.BinaryCmd, before names) (always, onSuccess names) {

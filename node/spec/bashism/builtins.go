@@ -67,7 +67,9 @@ func (f finder) isBashCommand(words []*syntax.Word) bool {
 		}
 		return len(args) > 0 && echoOption.MatchString(args[0])
 	case "printf":
-		return bashFormat.MatchString(strings.NewReplacer(`\\`, "", "%%", "").Replace(args[0]))
+		// An escaped backslash or percent sign starts no directive.
+		format := strings.NewReplacer(`\\`, "", "%%", "").Replace(args[0])
+		return bashFormat.MatchString(format)
 	case "[", "test":
 		return isBashTest(args)
 	case "read":
@@ -78,7 +80,8 @@ func (f finder) isBashCommand(words []*syntax.Word) bool {
 		namesJob := strings.HasPrefix(args[len(args)-1], "%")
 		return namesJob || slices.ContainsFunc(args, bashSignal.MatchString)
 	case "trap":
-		return slices.ContainsFunc(args[1:], bashSignal.MatchString) || f.stringNeedsBash(args[0])
+		handler, signals := args[0], args[1:]
+		return slices.ContainsFunc(signals, bashSignal.MatchString) || f.stringNeedsBash(handler)
 	case "eval":
 		return f.stringNeedsBash(strings.Join(args, " "))
 	case ".":
@@ -93,7 +96,7 @@ func (f finder) stringNeedsBash(code string) bool {
 	if f.inString {
 		return false
 	}
-	f.inString = true
+	f.inString = true // f is a copy, so this affects only the nested search
 	return f.search(code) != ""
 }
 
@@ -110,6 +113,7 @@ func hasOption(args []string, letters string) bool {
 	return false
 }
 
+// isBashTest recognizes the operators of test that dash lacks: three unary ones, and == between operands.
 func isBashTest(args []string) bool {
 	args = slices.DeleteFunc(slices.Clone(args), func(arg string) bool { return arg == "!" || arg == "]" })
 	if len(args) == 2 {

@@ -47,6 +47,8 @@ func (f finder) search(script string) string {
 	for _, statement := range statements {
 		nodes = slices.AppendSeq(nodes, syntax.Preorder(statement))
 	}
+
+	// Collect all definitions first, because a function or loop can use one that comes later.
 	for _, node := range nodes {
 		f.noteDefinition(node)
 	}
@@ -68,6 +70,7 @@ func sourceOf(node syntax.Node, script string) string {
 	return script[start:end]
 }
 
+// noteDefinition records the function that a node defines, or the values that it gives a variable.
 func (f finder) noteDefinition(node syntax.Node) {
 	switch n := node.(type) {
 	case *syntax.FuncDecl:
@@ -81,6 +84,7 @@ func (f finder) noteDefinition(node syntax.Node) {
 	case *syntax.WordIter:
 		f.noteItems(n.Name.Value, n.Items)
 	case *syntax.CallExpr:
+		// The arguments of set and of a function become the positional parameters.
 		if name := commandName(n); name == "set" || f.functions[name] {
 			f.noteItems("@", n.Args[1:])
 		}
@@ -198,15 +202,21 @@ func (f finder) isBashOperand(operand syntax.ArithmExpr) bool {
 }
 
 var (
-	braces     = lazyregexp.New(`\{.*,.*\}|\{(-?\d+\.\.-?\d+|[a-zA-Z]\.\.[a-zA-Z])(\.\.-?\d+)?\}`)
-	bashTilde  = lazyregexp.New(`^~[-+](/|$)|^[a-zA-Z_]\w*=~/`)
-	caretRange = lazyregexp.New(`\[\^.+\]`)
-	escaped    = lazyregexp.New(`(?s)\\.`)
+	// braces matches a brace expansion: {a,b}, {1..9} or {a..z..2}.
+	braces = lazyregexp.New(`\{.*,.*\}|\{(-?\d+\.\.-?\d+|[a-zA-Z]\.\.[a-zA-Z])(\.\.-?\d+)?\}`)
+
+	bashTilde  = lazyregexp.New(`^~[-+](/|$)|^[a-zA-Z_]\w*=~/`) // ~+, ~-, or an argument such as of=~/file
+	caretRange = lazyregexp.New(`\[\^.+\]`)                     // [^a]
+	escaped    = lazyregexp.New(`(?s)\\.`)                      // a backslash and the character after it
 )
 
+// expandsInBash reports whether bash may expand a word differently from dash.
 func (f finder) expandsInBash(word *syntax.Word) bool {
 	text := unquotedText(word)
-	return braces.MatchString(text) || bashTilde.MatchString(text) || f.wordTraits(word)&(matchesDots|negatesWithCaret) != 0
+	if braces.MatchString(text) || bashTilde.MatchString(text) {
+		return true
+	}
+	return f.wordTraits(word)&(matchesDots|negatesWithCaret) != 0
 }
 
 // hasCaretRange recognizes [^a], which dash can read as "^ or a": the opposite of what bash does.

@@ -37,7 +37,8 @@ func textTraits(text string) (t traits) {
 	if caretRange.MatchString(text) {
 		t |= negatesWithCaret
 	}
-	if slices.ContainsFunc(strings.Fields(strings.ReplaceAll(text, "/", " ")), isDotPattern) {
+	pathElements := strings.Fields(strings.ReplaceAll(text, "/", " "))
+	if slices.ContainsFunc(pathElements, isDotPattern) {
 		t |= matchesDots
 	}
 	return t
@@ -53,13 +54,15 @@ func isDotPattern(element string) bool {
 
 // wordTraits judges an argument, in which quotes protect what they enclose.
 func (f finder) wordTraits(word *syntax.Word) (t traits) {
+	// Rebuild the word with a neutral "_" for each special character that is escaped or quoted.
 	var text strings.Builder
 	for i, part := range word.Parts {
 		if literal, ok := part.(*syntax.Lit); ok {
 			text.WriteString(escaped.ReplaceAllString(literal.Value, "_"))
 			continue
 		}
-		text.WriteString(special.ReplaceAllString(textOf(word.Parts[i:i+1]), "_"))
+		protected := textOf(word.Parts[i : i+1])
+		text.WriteString(special.ReplaceAllString(protected, "_"))
 		t |= f.substitutionTraits(part)
 	}
 	return t | textTraits(text.String())

@@ -28,16 +28,35 @@ type Store interface {
 
 // Document binds a document, NAME or NAME:VERSION, and everything that it refers to.
 func Document(store Store, asked string, req *ssm.SendCommandRequest) (*document.Document, error) {
-	return bindDocument(store, asked, req, false)
+	r := newResolver(store, req)
+	d, err := r.selectDocument(asked)
+	if err != nil {
+		return nil, err
+	}
+	return d, r.bindParameters(d, r.read)
 }
 
 // DocumentAsSSM is like Document, but first expands {{ssm:NAME}} in the caller's values. It
 // rejects secret references that would be left unresolved.
 func DocumentAsSSM(store Store, asked string, req *ssm.SendCommandRequest) (*document.Document, error) {
-	d, err := bindDocument(store, asked, req, true)
+	r := newResolver(store, req)
+	d, err := r.selectDocument(asked)
 	if err != nil {
 		return nil, err
 	}
+	expanded, err := r.expandParameters(d)
+	if err != nil {
+		return nil, err
+	}
+
+	read := r.read
+	if expanded {
+		read = r.readNamed // JSON escapes can hide a reference from ExpandStored
+	}
+	if err := r.bindParameters(d, read); err != nil {
+		return nil, err
+	}
+
 	if all := document.Literals(d, req.Parameters); len(all) > 0 {
 		return nil, fleet.CodeErrorf(fleet.Invalid, "InvalidParameters",
 			"parameter %s: %s: SecureString parameters and ssm-secure are not supported in this value",
@@ -56,17 +75,23 @@ type resolver struct {
 	named [][]byte          // texts that may name a secret: documents, the caller's values and secret placeholders
 }
 
+func newResolver(store Store, req *ssm.SendCommandRequest) *resolver {
+	return &resolver{store: store, req: req, types: map[string]string{}}
+}
+
 // read returns a document, or the value or type of a stored parameter. For a secret, it returns a placeholder.
 func (r *resolver) read(kind, asked string) ([]byte, error) {
-	typ := documentType
 	switch kind {
 	case document.StoredTypes:
 		return []byte(r.types[asked]), nil
 	case document.Stored:
-		typ = definition.Parameter
+		return r.readParameter(asked)
 	}
+	return r.readDocument(asked)
+}
 
-	if typ == documentType && definition.BuiltIn(asked) {
+func (r *resolver) readDocument(asked string) ([]byte, error) {
+	if definition.BuiltIn(asked) {
 		v, err := BuiltInDocument(asked)
 		if err != nil {
 			return nil, err
@@ -74,34 +99,55 @@ func (r *resolver) read(kind, asked string) ([]byte, error) {
 		return v.Bytes(), nil
 	}
 
-	v, err := r.store.Find(typ, asked)
-	if typ == documentType && fleet.KindOf(err) == fleet.NotFound && document.Equivalent(asked) != "" {
+	v, err := r.store.Find(documentType, asked)
+	if fleet.KindOf(err) == fleet.NotFound && document.Equivalent(asked) != "" {
 		_, err = BuiltInDocument(asked) // suggest fleet's equivalent for an AWS document whose name is not reserved
 	}
 	if err != nil {
 		return nil, err
 	}
+	r.recordUse(documentType, asked, v)
 
-	_, selector := fleet.CutSelector(asked)
-	r.req.Uses = append(r.req.Uses, ssm.Use{Type: typ, Name: v.Name, Selector: selector, Version: v.Version, SHA256: v.SHA256})
-	if typ == definition.Parameter {
-		r.types[asked] = v.Attributes[definition.ParameterType]
+	if isSecret(v) {
+		return r.recordSecret(v), nil
+	}
+	r.named = append(r.named, v.Bytes())
+	return v.Bytes(), nil
+}
+
+func (r *resolver) readParameter(asked string) ([]byte, error) {
+	v, err := r.store.Find(definition.Parameter, asked)
+	if err != nil {
+		return nil, err
+	}
+	r.recordUse(definition.Parameter, asked, v)
+	r.types[asked] = v.Attributes[definition.ParameterType]
+
+	if isSecret(v) {
+		return r.recordSecret(v), nil
 	}
 
-	if v.Attributes[definition.ParameterType] == definition.TypeSecureString {
-		mark := []byte(document.SecretMark(v.Name, v.Version))
-		r.named = append(r.named, mark)
-		return mark, nil
-	}
-	if typ == documentType {
-		r.named = append(r.named, v.Bytes())
-	}
-
-	// The parameter's author may not be allowed to read that secret.
-	if typ == definition.Parameter && document.HasSecretMark(v.Bytes()) {
+	// A plain value must not contain a secret's placeholder: its author may not be allowed to read that secret.
+	if document.HasSecretMark(v.Bytes()) {
 		return nil, fleet.CodeErrorf(fleet.Invalid, "InvalidParameters", "the value of parameter %s cannot refer to a secret", v.Name)
 	}
 	return v.Bytes(), nil
+}
+
+func (r *resolver) recordUse(typ, asked string, v *fleet.DefinitionView) {
+	_, selector := fleet.CutSelector(asked)
+	r.req.Uses = append(r.req.Uses, ssm.Use{Type: typ, Name: v.Name, Selector: selector, Version: v.Version, SHA256: v.SHA256})
+}
+
+func isSecret(v *fleet.DefinitionView) bool {
+	return v.Attributes[definition.ParameterType] == definition.TypeSecureString
+}
+
+// recordSecret adds a secret's placeholder to r.named, and returns it.
+func (r *resolver) recordSecret(v *fleet.DefinitionView) []byte {
+	mark := []byte(document.SecretMark(v.Name, v.Version))
+	r.named = append(r.named, mark)
+	return mark
 }
 
 // readNamed is like read, but rejects a stored parameter that none of r.named refers to.
@@ -113,10 +159,12 @@ func (r *resolver) readNamed(kind, asked string) ([]byte, error) {
 	return r.read(kind, asked)
 }
 
-func bindDocument(store Store, asked string, req *ssm.SendCommandRequest, expand bool) (*document.Document, error) {
-	r := &resolver{store: store, req: req, types: map[string]string{}}
+// selectDocument reads the document to run, and sets the request's fields that identify it. It also
+// records the caller's values in r.named, before anything is substituted in them.
+func (r *resolver) selectDocument(asked string) (*document.Document, error) {
+	req := r.req
 	asked = document.NameOf(asked)
-	content, err := r.read(document.Documents, withBuiltInVersion(asked, req.Parameters))
+	content, err := r.readDocument(withBuiltInVersion(asked, req.Parameters))
 	if err != nil {
 		return nil, err
 	}
@@ -124,7 +172,7 @@ func bindDocument(store Store, asked string, req *ssm.SendCommandRequest, expand
 	req.DocumentName, _ = fleet.CutSelector(asked)
 	req.DocumentHash = fleet.Sum(content).String()
 	req.DocumentHashType = "Sha256"
-	if len(req.Uses) > 0 {
+	if len(req.Uses) > 0 { // readDocument records a use only for a stored document
 		req.DocumentVersion = fmt.Sprint(req.Uses[0].Version)
 	}
 
@@ -133,27 +181,34 @@ func bindDocument(store Store, asked string, req *ssm.SendCommandRequest, expand
 		return nil, err
 	}
 	r.named = append(r.named, fmt.Append(nil, req.Parameters))
+	return d, nil
+}
 
-	find := r.read
-	if expand {
-		// Expanded values become part of the caller's input, so they are not recorded in req.Uses.
-		uses := req.Uses
-		given := req.Parameters
-		req.Parameters, err = document.ExpandStored(d, given, r.read)
-		if err != nil {
-			return nil, err
-		}
-		req.Uses = uses
-		if !maps.EqualFunc(given, req.Parameters, slices.Equal) {
-			find = r.readNamed // JSON escapes can hide a reference from ExpandStored
-		}
+// expandParameters replaces {{ssm:NAME}} in the request's values, and reports whether any changed.
+func (r *resolver) expandParameters(d *document.Document) (changed bool, err error) {
+	earlierUses := r.req.Uses
+	given := r.req.Parameters
+	r.req.Parameters, err = document.ExpandStored(d, given, r.read)
+	if err != nil {
+		return false, err
 	}
 
-	req.Parameters, err = document.Bind(d, req.Parameters, find)
-	if err == nil && len(r.types) > 0 {
-		err = refuseComposed(d, req.Parameters, r.named)
+	// Expanded values become part of the caller's input, so discard the uses that read has recorded.
+	r.req.Uses = earlierUses
+	return !maps.EqualFunc(given, r.req.Parameters, slices.Equal), nil
+}
+
+// bindParameters resolves the references of the document, and stores the results in the request.
+func (r *resolver) bindParameters(d *document.Document, read func(kind, asked string) ([]byte, error)) (err error) {
+	r.req.Parameters, err = document.Bind(d, r.req.Parameters, read)
+	if err != nil {
+		return err
 	}
-	return d, err
+
+	if len(r.types) == 0 { // no stored value was read, so none can have formed a placeholder
+		return nil
+	}
+	return refuseComposed(d, r.req.Parameters, r.named)
 }
 
 // refuseComposed rejects a command that uses a secret whose placeholder is in none of the

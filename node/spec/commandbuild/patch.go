@@ -32,8 +32,11 @@ func Baselines(req *ssm.SendCommandRequest, stored []fleet.DefinitionView, nodes
 		groups[n.InstanceId] = n.Labels[definition.PatchGroup]
 	}
 	entries, err := definition.BindBaselines(stored, groups)
-	if err != nil || len(entries) == 0 {
+	if err != nil {
 		return err
+	}
+	if len(entries) == 0 {
+		return nil
 	}
 
 	parameters := map[string][]string{} // copy, because the caller may reuse its map
@@ -42,6 +45,7 @@ func Baselines(req *ssm.SendCommandRequest, stored []fleet.DefinitionView, nodes
 		parameters["Baselines"] = entries
 	}
 
+	// The request carries the documents that its steps run. Give each patch document the baselines too.
 	carried := slices.Clone(req.Parameters[document.Documents])
 	for i := range carried {
 		if isPatchDocument(carried[i]) {
@@ -73,6 +77,7 @@ func withDefaultBaselines(carried string, entries []string) (string, error) {
 		return "", err
 	}
 
+	// isPatchDocument has verified that this is the built-in text, so both searches succeed.
 	at := strings.Index(carried, `"Baselines": {`)
 	carried = carried[:at] + strings.Replace(carried[at:], `"default": []`, `"default": `+string(list), 1)
 	if len(carried) > document.MaxContent {

@@ -25,20 +25,21 @@ func pinRunbook(store Store, t *fleet.WindowTask) error {
 	if t.TargetParameter != "" {
 		given = append(given, t.TargetParameter)
 	}
-	for _, name := range slices.Concat(given, slices.Sorted(maps.Keys(rb.Parameters))) {
-		p, declared := rb.Parameters[name]
-		var problem string
-		switch {
-		case !declared:
-			problem = "has no"
-		case p.Default == nil && !slices.Contains(given, name):
-			problem = "requires the"
-		default:
-			continue
+	invalid := func(format, parameter string) error {
+		err := fleet.CodeErrorf(fleet.Invalid, "InvalidParameters", format, v.Name, parameter).
+			WithHint("list its parameters with: fleet runbook show %s", t.Runbook)
+		return window.In("Runbook", err)
+	}
+
+	for _, name := range given {
+		if _, declared := rb.Parameters[name]; !declared {
+			return invalid("runbook %s has no parameter %.140q", name)
 		}
-		return window.In("Runbook", fleet.CodeErrorf(fleet.Invalid, "InvalidParameters",
-			"runbook %s %s parameter %.140q", v.Name, problem, name).
-			WithHint("list its parameters with: fleet runbook show %s", t.Runbook))
+	}
+	for _, name := range slices.Sorted(maps.Keys(rb.Parameters)) {
+		if rb.Parameters[name].Default == nil && !slices.Contains(given, name) {
+			return invalid("runbook %s requires the parameter %.140q", name)
+		}
 	}
 
 	if !t.FollowDocuments {

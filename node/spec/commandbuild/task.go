@@ -71,15 +71,20 @@ func Task(store Store, t *fleet.WindowTask, pseudo map[string]string) (*ssm.Send
 	return req, BuiltIn(req)
 }
 
+func findBaseline(store Store, name string) (*fleet.DefinitionView, error) {
+	if definition.BuiltIn(name) {
+		return BuiltInBaseline(name)
+	}
+	return store.Find("Baseline", name)
+}
+
+// chooseBaseline makes all hosts of a request use the named baseline, unless name is empty.
 func chooseBaseline(store Store, name string, req *ssm.SendCommandRequest) error {
 	if name == "" {
 		return nil
 	}
 
-	v, err := BuiltInBaseline(name)
-	if !definition.BuiltIn(name) {
-		v, err = store.Find("Baseline", name)
-	}
+	v, err := findBaseline(store, name)
 	if err != nil {
 		return err
 	}
@@ -87,7 +92,8 @@ func chooseBaseline(store Store, name string, req *ssm.SendCommandRequest) error
 	if b, err := definition.ParseBaseline(v.Bytes()); err == nil && !definition.Patchable(b.OperatingSystem) {
 		return fleet.Errorf(fleet.Invalid, "fleet cannot patch %s", b.OperatingSystem)
 	}
-	req.Parameters["Baselines"] = []string{definition.Carry(fmt.Sprintf("%s:%d", v.Name, v.Version), nil, v.Bytes())}
+	reference := fmt.Sprintf("%s:%d", v.Name, v.Version)
+	req.Parameters["Baselines"] = []string{definition.Carry(reference, nil, v.Bytes())}
 	return nil
 }
 
@@ -99,6 +105,8 @@ func (f StoreFunc) Find(typ, reference string) (*fleet.DefinitionView, error) {
 	return f(typ, reference)
 }
 
+// pinnedDocument binds a task's document to req. Unless the task follows documents, it reads each
+// stored document at its pinned version.
 func pinnedDocument(store Store, t *fleet.WindowTask, req *ssm.SendCommandRequest) error {
 	findPinned := func(typ, reference string) (*fleet.DefinitionView, error) {
 		if typ != documentType || t.FollowDocuments {
@@ -111,11 +119,16 @@ func pinnedDocument(store Store, t *fleet.WindowTask, req *ssm.SendCommandReques
 			reference = fmt.Sprintf("%s:%d", name, pin.Version)
 		}
 		v, err := store.Find(typ, reference)
-		if err == nil && v.SHA256 != pin.SHA256 {
-			err = fleet.Errorf(fleet.Conflict, "this content of document %s is not pinned", reference).
+		if err != nil {
+			return v, err
+		}
+
+		// A document without a pin fails here too, because the zero pin has no digest.
+		if v.SHA256 != pin.SHA256 {
+			return v, fleet.Errorf(fleet.Conflict, "this content of document %s is not pinned", reference).
 				WithHint("put the window or association again")
 		}
-		return v, err
+		return v, nil
 	}
 
 	_, err := Document(StoreFunc(findPinned), t.Document, req)
@@ -170,6 +183,10 @@ func SamplePseudoParameters(task string) map[string]string {
 // Installs reports whether a bound command may install patches, in any step.
 func Installs(d *document.Document, parameters map[string][]string) (bool, error) {
 	steps, err := definition.PatchSteps(d, parameters)
+	if err != nil {
+		return false, err
+	}
+
 	for _, s := range steps {
 		if s.Inputs["operation"] == fleet.PatchScan {
 			continue
@@ -179,5 +196,5 @@ func Installs(d *document.Document, parameters map[string][]string) (bool, error
 		}
 		return true, nil
 	}
-	return false, err
+	return false, nil
 }

@@ -142,6 +142,7 @@ func plainKey(k string) string {
 	return strings.NewReplacer("_", "", "-", "", " ", "").Replace(strings.ToLower(k))
 }
 
+// take removes a key from m and returns its value, so that rejectUnknown sees only unread keys.
 func take(m map[string]any, key string) any {
 	v := m[key]
 	delete(m, key)
@@ -191,11 +192,14 @@ func (r *baselineReader) boolean(what string, v any) bool {
 	return b
 }
 
+// enum reads one of the allowed words. It ignores case, and accepts a space or hyphen for an underscore.
 func (r *baselineReader) enum(what string, v any, allowed []string) string {
 	if v == nil {
 		return ""
 	}
-	word := strings.ToUpper(strings.NewReplacer(" ", "_", "-", "_").Replace(strings.TrimSpace(fmt.Sprint(v))))
+	text := strings.TrimSpace(fmt.Sprint(v))
+	toUnderscores := strings.NewReplacer(" ", "_", "-", "_")
+	word := strings.ToUpper(toUnderscores.Replace(text))
 	if !slices.Contains(allowed, word) {
 		r.errorf("%s %.40q is invalid: expected one of %s", what, word, strings.Join(allowed, ", "))
 	}
@@ -210,8 +214,9 @@ func (r *baselineReader) baseline(m map[string]any) *Baseline {
 		Approved:        r.texts("ApprovedPatches", take(m, "approvedpatches"), maxPatches),
 		Rejected:        r.texts("RejectedPatches", take(m, "rejectedpatches"), maxPatches),
 		Level:           r.enum("ApprovedPatchesComplianceLevel", take(m, "approvedpatchescompliancelevel"), Levels),
-		Block:           r.enum("RejectedPatchesAction", take(m, "rejectedpatchesaction"), []string{"ALLOW_AS_DEPENDENCY", "BLOCK"}) == "BLOCK",
 	}
+	action := r.enum("RejectedPatchesAction", take(m, "rejectedpatchesaction"), []string{"ALLOW_AS_DEPENDENCY", "BLOCK"})
+	b.Block = action == "BLOCK"
 
 	if b.OperatingSystem == "" {
 		r.errorf("OperatingSystem is required: expected one of %s", strings.Join(patchSystems, ", "))
@@ -306,13 +311,13 @@ func (r *baselineReader) filters(where string, v any) (all []Filter) {
 		r.errorf("%s: too many filters: %d, the limit is %d", where, len(list), maxFilters)
 	}
 
-	for _, v := range list {
-		m := r.table(where, v)
+	for _, item := range list {
+		fields := r.table(where, item)
 		all = append(all, Filter{
-			Key:    r.enum(where+": Key", take(m, "key"), r.keys),
-			Values: r.texts(where+": Values", take(m, "values"), maxValues),
+			Key:    r.enum(where+": Key", take(fields, "key"), r.keys),
+			Values: r.texts(where+": Values", take(fields, "values"), maxValues),
 		})
-		r.rejectUnknown(where+": ", m, "Key and Values")
+		r.rejectUnknown(where+": ", fields, "Key and Values")
 	}
 	return all
 }

@@ -17,6 +17,7 @@ func UsesApt(system string) bool {
 // Fits reports whether a baseline's glob pattern matches any of values, ignoring case. "*"
 // matches even if values is empty.
 func Fits(pattern string, values []string) bool {
+	// The wildcards of path.Match do not match a slash, so replace it on both sides.
 	plain := func(s string) string { return strings.ToLower(strings.ReplaceAll(s, "/", "|")) }
 	pattern = plain(pattern)
 	return pattern == "*" || slices.ContainsFunc(values, func(v string) bool {

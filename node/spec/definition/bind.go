@@ -56,12 +56,12 @@ var originalSystems = []string{
 // hosts is empty, the entry applies to all hosts. A host uses the first entry that matches its
 // ID and operating system.
 func Carry(name string, hosts []fleet.NodeID, content []byte) string {
-	ids := []string{everyHost}
-	if len(hosts) > 0 {
-		ids = nil
-	}
+	var ids []string
 	for _, h := range hosts {
 		ids = append(ids, string(h))
+	}
+	if len(ids) == 0 {
+		ids = []string{everyHost}
 	}
 	return name + "\n" + strings.Join(ids, " ") + "\n" + string(content)
 }
@@ -77,6 +77,8 @@ func Carried(entry string) (name, hosts string, content []byte) {
 // baseline of its patch group, or else the stored default for its system. groups
 // maps each target to its patch group. The result is nil if no baseline applies.
 func BindBaselines(stored []fleet.DefinitionView, groups map[fleet.NodeID]string) ([]string, error) {
+	// A host uses the first entry that matches, so the entries are collected in the order in which
+	// they must be read: originalSystems before newer ones, and patch groups before defaults.
 	var original, newer struct{ groups, defaults []string }
 	owners := claims{}
 	ids := slices.Sorted(maps.Keys(groups))
@@ -97,8 +99,15 @@ func BindBaselines(stored []fleet.DefinitionView, groups map[fleet.NodeID]string
 		if slices.Contains(originalSystems, b.OperatingSystem) {
 			to = &original
 		}
+
+		var hosts []fleet.NodeID
+		for _, id := range ids {
+			if slices.Contains(b.PatchGroups, groups[id]) {
+				hosts = append(hosts, id)
+			}
+		}
+
 		name := fmt.Sprintf("%s:%d", v.Name, v.Version)
-		hosts := slices.DeleteFunc(slices.Clone(ids), func(id fleet.NodeID) bool { return !slices.Contains(b.PatchGroups, groups[id]) })
 		if len(hosts) > 0 {
 			to.groups = append(to.groups, Carry(name, hosts, v.Bytes()))
 		}
