@@ -47,6 +47,7 @@ type File struct {
 // Platform is a kind of host, with the names that manifests use.
 type Platform struct{ Name, Release, Architecture string }
 
+// String returns NAME/RELEASE/ARCHITECTURE.
 func (p Platform) String() string { return p.Name + "/" + p.Release + "/" + p.Architecture }
 
 var (
@@ -60,11 +61,13 @@ func decodeManifest(b []byte) (*Manifest, error) {
 		return nil, invalid("the manifest has %d bytes; the limit is %d", len(b), MaxManifest)
 	}
 
-	m := new(Manifest)
 	b, err := savedtext.Decode(b)
-	if err == nil {
-		err = json.Unmarshal(b, m)
+	if err != nil {
+		return nil, invalid("cannot read the manifest: %v", err)
 	}
+
+	m := new(Manifest)
+	err = json.Unmarshal(b, m)
 
 	lineAt := func(offset int64) int { return 1 + bytes.Count(b[:offset], []byte("\n")) }
 	var syntax *json.SyntaxError
@@ -72,9 +75,10 @@ func decodeManifest(b []byte) (*Manifest, error) {
 	switch {
 	case errors.As(err, &syntax):
 		return nil, invalid("the manifest is not valid JSON: line %d: %v", lineAt(syntax.Offset), err)
-	case errors.As(err, &mistyped) && mistyped.Type.String() == "string":
-		return nil, invalid("the manifest's %s must be a string, in quotes", mistyped.Field)
-	case mistyped != nil:
+	case errors.As(err, &mistyped):
+		if mistyped.Type.String() == "string" {
+			return nil, invalid("the manifest's %s must be a string, in quotes", mistyped.Field)
+		}
 		return nil, invalid("line %d of the manifest has a JSON %s where an object is required", lineAt(mistyped.Offset), mistyped.Value)
 	case err != nil:
 		return nil, invalid("cannot read the manifest: %v", err)

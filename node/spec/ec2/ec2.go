@@ -116,7 +116,7 @@ func (q Query) Describe(h Host, region string) (_ Reservation, matches bool) {
 	}
 
 	// The filters on the state come last, so that Online is called only for hosts that match the others.
-	if !q.matches(&i, false) {
+	if !q.matchesExceptState(&i) {
 		return Reservation{}, false
 	}
 	i.State = running
@@ -130,5 +130,5 @@ func (q Query) Describe(h Host, region string) (_ Reservation, matches bool) {
 		OwnerId:       ssm.Account,
 		Instances:     []Instance{i},
 	}
-	return reservation, q.matches(&i, true)
+	return reservation, q.matchesState(&i)
 }

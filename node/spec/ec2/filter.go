@@ -38,12 +38,17 @@ type field struct {
 	values func(*Instance) []string
 }
 
+// single returns a field with one value. An empty value is absent, so not even * matches it.
 func single(source Source, value func(*Instance) string) field {
 	return field{source, func(i *Instance) []string {
-		return slices.DeleteFunc([]string{value(i)}, func(v string) bool { return v == "" })
+		if v := value(i); v != "" {
+			return []string{v}
+		}
+		return nil
 	}}
 }
 
+// ofTags returns a field with a value for each tag for which value returns true.
 func ofTags(value func(Tag) (string, bool)) field {
 	return field{Committed, func(i *Instance) (all []string) {
 		for _, t := range i.Tags {
@@ -122,13 +127,15 @@ func expression(value string) string {
 	var out strings.Builder
 	escaped := false
 	for i, r := range value {
+		special := strings.ContainsRune(`\*?`, r)
+		trailingBackslash := value[i:] == `\`
 		switch {
-		case escaped, !strings.ContainsRune(`\*?`, r), value[i:] == `\`:
+		case escaped, !special, trailingBackslash:
 			out.WriteString(regexp.QuoteMeta(string(r)))
 			escaped = false
 		case r == '\\':
 			escaped = true
-		default:
+		default: // * becomes .* and ? becomes .?
 			out.WriteString("." + string(r))
 		}
 	}
@@ -140,11 +147,24 @@ func (q Query) Uses(source Source) bool {
 	return slices.ContainsFunc(q, func(c condition) bool { return c.source == source })
 }
 
-// matches applies either the filters on the state, or the others.
-func (q Query) matches(i *Instance, state bool) bool {
+func (c condition) matches(i *Instance) bool {
+	return slices.ContainsFunc(c.values(i), c.pattern.MatchString)
+}
+
+// matchesState applies only the filters on the instance's state.
+func (q Query) matchesState(i *Instance) bool {
 	for _, c := range q {
-		testsState := c.source == Heartbeats
-		if testsState == state && !slices.ContainsFunc(c.values(i), c.pattern.MatchString) {
+		if c.source == Heartbeats && !c.matches(i) {
+			return false
+		}
+	}
+	return true
+}
+
+// matchesExceptState applies all other filters.
+func (q Query) matchesExceptState(i *Instance) bool {
+	for _, c := range q {
+		if c.source != Heartbeats && !c.matches(i) {
 			return false
 		}
 	}

@@ -80,11 +80,11 @@ func parseOperator(name string, argument any) (test, error) {
 		if inner, text, ok := operatorOf(argument); ok && inner == "equals-ignore-case" {
 			return parseText(name, text, foldCase)
 		}
+		return parseText(name, argument, keepCase)
 	case "equals-ignore-case", "wildcard", "cidr":
-	default:
-		return nil, errors.New("unknown operator: expected prefix, suffix, equals-ignore-case, wildcard, anything-but, numeric, cidr or exists")
+		return parseText(name, argument, keepCase)
 	}
-	return parseText(name, argument, keepCase)
+	return nil, errors.New("unknown operator: expected prefix, suffix, equals-ignore-case, wildcard, anything-but, numeric, cidr or exists")
 }
 
 func keepCase(s string) string { return s }
@@ -161,11 +161,19 @@ func matchWildcard(parts []string, s string) bool {
 	if len(parts) == 1 {
 		return s == parts[0]
 	}
-	s, ok := strings.CutPrefix(s, parts[0])
-	for i := 1; ok && i < len(parts)-1; i++ {
-		_, s, ok = strings.Cut(s, parts[i])
+
+	last := len(parts) - 1
+	rest, ok := strings.CutPrefix(s, parts[0])
+	if !ok {
+		return false
 	}
-	return ok && strings.HasSuffix(s, parts[len(parts)-1])
+	for _, inner := range parts[1:last] {
+		_, rest, ok = strings.Cut(rest, inner)
+		if !ok {
+			return false
+		}
+	}
+	return strings.HasSuffix(rest, parts[last])
 }
 
 func parseAnythingBut(argument any) (test, error) {

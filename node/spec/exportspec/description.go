@@ -19,12 +19,13 @@ const maxDescription = 64 << 20
 
 // ReadDescription reads the output of fleet:describePackages.
 func ReadDescription(r io.Reader) (*Description, error) {
-	d := new(Description)
 	z, err := gzip.NewReader(base64.NewDecoder(base64.StdEncoding, r))
-	if err == nil {
-		err = json.NewDecoder(bounded.Reader(z, maxDescription)).Decode(d)
-	}
 	if err != nil {
+		return nil, fmt.Errorf("cannot read the host's description: %w", err)
+	}
+
+	d := new(Description)
+	if err := json.NewDecoder(bounded.Reader(z, maxDescription)).Decode(d); err != nil {
 		return nil, fmt.Errorf("cannot read the host's description: %w", err)
 	}
 	return d, d.Check()

@@ -1,7 +1,7 @@
 package exportspec
 
-// A request tells a connected machine what the hosts of a room have, so that it can download
-// what they need (node/system/pkgexport). It names no host.
+// A request tells a connected machine what the hosts of a room (an air-gapped network) have, so
+// that it can download what they need (node/system/pkgexport). It names no host.
 
 import (
 	"bytes"
@@ -112,14 +112,18 @@ func (r *Request) Add(d *Description) {
 		i = len(r.Systems)
 		r.Systems = append(r.Systems, &HostSystem{Sources: d.Sources})
 	}
-	s := r.Systems[i]
+	r.Systems[i].addHost(d.Packages)
+}
 
+// addHost adds a host's bitmap, in which bit n%8 of byte n/8 is set if the host has s.Packages[n].
+// It only appends to s.Packages, so the bitmaps of earlier hosts stay valid.
+func (s *HostSystem) addHost(packages []string) {
 	numbers := map[string]int{}
 	for n, text := range s.Packages {
 		numbers[text] = n
 	}
 	var bitmap []byte
-	for _, text := range d.Packages {
+	for _, text := range packages {
 		n, known := numbers[text]
 		if !known {
 			n = len(s.Packages)
@@ -192,15 +196,21 @@ func (r *Request) Encode() []byte {
 
 // ParseRequest reads a request.
 func ParseRequest(b []byte) (*Request, error) {
+	incomplete := fleet.Errorf(fleet.Invalid, "it is not a complete bundle request").
+		WithHint("create one with: fleet bundle request --all > FILE")
+
 	text, err := savedtext.UTF8(b)
-	r := new(Request)
-	if err == nil {
-		err = json.Unmarshal(text, r)
+	if err != nil {
+		return nil, incomplete
 	}
+	r := new(Request)
+	if err := json.Unmarshal(text, r); err != nil {
+		return nil, incomplete
+	}
+
 	switch {
-	case err != nil || !strings.HasPrefix(r.Format, "fleet bundle request "):
-		return nil, fleet.Errorf(fleet.Invalid, "it is not a complete bundle request").
-			WithHint("create one with: fleet bundle request --all > FILE")
+	case !strings.HasPrefix(r.Format, "fleet bundle request "):
+		return nil, incomplete
 	case r.Format != requestFormat:
 		return nil, fleet.Errorf(fleet.Invalid, "it has the unknown format %.40q", r.Format).
 			WithHint("use the room's release of fleet, or a later one")
@@ -223,42 +233,62 @@ func ParseRequest(b []byte) (*Request, error) {
 
 var (
 	plainWord  = lazyregexp.New(`^[A-Za-z0-9_][A-Za-z0-9_.:+-]{0,199}$`)
-	sourceWord = lazyregexp.New(`^[^\s\x00"#\[\]]*$`)
-	plainLine  = lazyregexp.New(`^[^\x00-\x1f"\\]*$`)
+	sourceWord = lazyregexp.New(`^[^\s\x00"#\[\]]*$`) // nothing that starts another word, a comment or options in sources.list
+	plainLine  = lazyregexp.New(`^[^\x00-\x1f"\\]*$`) // no control characters, double quotes or backslashes
 )
 
 // Check rejects values that would change the meaning of the configuration files made from them.
-func (s *Sources) Check() (err error) {
-	expect := func(ok bool, what, value string) {
-		if !ok && err == nil {
-			err = fleet.Errorf(fleet.Invalid, "invalid %s %.100q", what, value)
-		}
-	}
-	settings := func(values map[string]string, keys []string) {
-		for key, value := range values {
-			expect(slices.Contains(keys, key) && plainLine.MatchString(value), "setting", key+"="+value)
-		}
+func (s *Sources) Check() error {
+	if s.Product() == "" || len(s.Architectures) == 0 {
+		return invalidValue("system", fmt.Sprint(s.Release))
 	}
 
-	expect(s.Product() != "" && len(s.Architectures) > 0, "system", fmt.Sprint(s.Release))
-	settings(s.Release, ReleaseKeys)
-	settings(s.Settings, slices.Concat(AptSettings, DnfSettings))
-	settings(s.Variables, slices.Collect(maps.Keys(s.Variables)))
+	if err := checkSettings(s.Release, ReleaseKeys); err != nil {
+		return err
+	}
+	if err := checkSettings(s.Settings, slices.Concat(AptSettings, DnfSettings)); err != nil {
+		return err
+	}
+	variables := slices.Collect(maps.Keys(s.Variables)) // there is no fixed list; the names are checked below
+	if err := checkSettings(s.Variables, variables); err != nil {
+		return err
+	}
 
 	// These become file names, section names or command-line options.
-	names := slices.Concat(s.Architectures, slices.Collect(maps.Keys(s.Variables)), slices.Collect(maps.Keys(s.Modules)))
+	names := slices.Concat(s.Architectures, variables, slices.Collect(maps.Keys(s.Modules)))
 	for _, repo := range s.Repositories {
-		settings(repo.Settings, RepoSettings)
-		expect(repo.ID != "main", "repository", repo.ID) // that section has dnf's global settings
+		if err := checkSettings(repo.Settings, RepoSettings); err != nil {
+			return err
+		}
+		if repo.ID == "main" { // that section has dnf's global settings
+			return invalidValue("repository", repo.ID)
+		}
 		names = append(names, repo.ID)
 	}
 	for _, name := range names {
-		expect(plainWord.MatchString(name), "name", name)
+		if !plainWord.MatchString(name) {
+			return invalidValue("name", name)
+		}
 	}
 
 	for _, l := range s.Lists {
 		text := l.Name + l.URL + l.Mirror + l.Suite + l.Component + l.Architecture
-		expect(sourceWord.MatchString(text) && l.Suite != "", "source", l.URL+" "+l.Suite)
+		if !sourceWord.MatchString(text) || l.Suite == "" {
+			return invalidValue("source", l.URL+" "+l.Suite)
+		}
 	}
-	return err
+	return nil
+}
+
+func checkSettings(values map[string]string, allowedKeys []string) error {
+	for key, value := range values {
+		if !slices.Contains(allowedKeys, key) || !plainLine.MatchString(value) {
+			return invalidValue("setting", key+"="+value)
+		}
+	}
+	return nil
+}
+
+func invalidValue(what, value string) error {
+	return fleet.Errorf(fleet.Invalid, "invalid %s %.100q", what, value)
 }

@@ -21,9 +21,17 @@ var (
 func (r *Request) ServersWithTokens() (servers []string) {
 	for _, s := range r.Systems {
 		for _, url := range s.everyURL() {
-			parts := serverAndRest.FindStringSubmatch(WithoutUser(ExpandVariables(url, s.Variables)))
-			if parts != nil && (namedToken.MatchString(url) || looksRandom(parts[2])) {
-				servers = append(servers, parts[1])
+			expanded := WithoutUser(ExpandVariables(url, s.Variables))
+			m := serverAndRest.FindStringSubmatch(expanded)
+			if m == nil {
+				continue
+			}
+
+			// namedToken matches a variable such as $token or a query such as ?key=, so it needs
+			// the URL as it was written.
+			server, pathAndQuery := m[1], m[2]
+			if namedToken.MatchString(url) || looksRandom(pathAndQuery) {
+				servers = append(servers, server)
 			}
 		}
 	}

@@ -141,11 +141,12 @@ func Compress(from, to string) error {
 		zstd.WithEncoderLevel(zstd.SpeedBestCompression),
 		zstd.WithEncoderConcurrency(1),
 		zstd.WithWindowSize(compressionWindow))
-	if err == nil {
-		_, err = io.Copy(z, in)
-		err = errors.Join(err, z.Close())
+	if err != nil {
+		return errors.Join(err, out.Close())
 	}
-	return errors.Join(err, out.Close())
+
+	_, err = io.Copy(z, in)
+	return errors.Join(err, z.Close(), out.Close())
 }
 
 // Unpack writes the content of an entry, given its stored form.

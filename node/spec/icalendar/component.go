@@ -127,7 +127,8 @@ func parseProperty(text string) (property, error) {
 		return property{name: name, value: text}, fmt.Errorf("%s is too long", name)
 	}
 
-	parsed, err := ics.ParseProperty(ics.ContentLine(name + unquotedZone.ReplaceAllString(text[end:], `$1"$2"`)))
+	rest := unquotedZone.ReplaceAllString(text[end:], `$1"$2"`)
+	parsed, err := ics.ParseProperty(ics.ContentLine(name + rest))
 	if err != nil || parsed == nil {
 		return property{name: name, value: text}, fmt.Errorf("invalid line %.80q", text)
 	}
@@ -151,17 +152,21 @@ func parse(b []byte) ([]*component, error) {
 		}
 		return nil, errors.New("not an iCalendar file: the first line must be BEGIN:VCALENDAR")
 	}
+	return buildComponents(lines)
+}
 
+// buildComponents nests lines by their BEGIN and END, and returns the outermost components.
+func buildComponents(lines []line) ([]*component, error) {
 	file := &component{name: "text"}
-	open := []*component{file}
+	open := []*component{file} // the components that have not ended yet, innermost last
 	for _, l := range lines {
 		c := open[len(open)-1]
 		p, err := parseProperty(l.text)
-		if err == nil && p.name == "" {
+		if err == nil && p.name == "" { // not one of the relevant properties
 			continue
 		}
 
-		name := strings.ToUpper(p.value)
+		name := strings.ToUpper(p.value) // of the component, if this line begins or ends one
 		begins := p.name == "BEGIN"
 		ends := p.name == "END"
 		startsCalendar := begins && name == "VCALENDAR"

@@ -15,7 +15,7 @@ import (
 const assumedLength = 366 * day
 
 var (
-	yearInText   = lazyregexp.New(`(?:^|[^\dT])(\d{4})`)
+	yearInText   = lazyregexp.New(`(?:^|[^\dT])(\d{4})`)     // the first four digits of a number, except a time after T
 	longDuration = lazyregexp.New(`Y|P[^T]*(?:\d\dM|\d{3})`) // may exceed assumedLength
 	untilInRule  = lazyregexp.New(`\bUNTIL=([^;]+)`)
 )
@@ -39,8 +39,10 @@ func (r *reader) endedBefore(c *component, t time.Time) bool {
 		return err == nil && m.wall.Before(limit)
 	}
 	for _, p := range slices.Concat(c.properties["DTSTART"], c.properties["RDATE"]) {
-		if slices.ContainsFunc(strings.Split(p.value, ","), func(text string) bool { return !early(text) }) {
-			return false
+		for text := range strings.SplitSeq(p.value, ",") {
+			if !early(text) {
+				return false
+			}
 		}
 	}
 
@@ -48,10 +50,13 @@ func (r *reader) endedBefore(c *component, t time.Time) bool {
 		if p.value == "" {
 			continue
 		}
+
+		// An early UNTIL is enough, even if the rest of the rule is invalid.
 		if m := untilInRule.FindStringSubmatch(strings.ToUpper(p.value)); m != nil && early(m[1]) {
 			continue
 		}
-		if more, err := r.repeat(p.value, start, limit, func(moment) error { return nil }); more || err != nil {
+		more, err := r.repeat(p.value, start, limit, func(moment) error { return nil })
+		if more || err != nil {
 			return false
 		}
 	}

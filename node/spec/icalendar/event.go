@@ -55,7 +55,9 @@ func (r *reader) expand(c *component, changes []*component) error {
 
 func (r *reader) newEvent(c *component) (e *event, err error) {
 	for _, name := range []string{"DTSTART", "DTEND", "DURATION"} {
-		if all := c.properties[name]; slices.ContainsFunc(all, func(p property) bool { return p.value != all[0].value }) {
+		all := c.properties[name]
+		contradictsFirst := func(p property) bool { return p.value != all[0].value }
+		if slices.ContainsFunc(all, contradictsFirst) {
 			return nil, fmt.Errorf("it has more than one %s", name)
 		}
 	}
@@ -76,10 +78,14 @@ func (r *reader) newEvent(c *component) (e *event, err error) {
 	case c.text("DURATION") != "":
 		e.length, err = parseDuration(c.text("DURATION"))
 	}
-	if e.start.date && e.length == (length{}) {
+	if err != nil {
+		return nil, err
+	}
+
+	if e.start.date && e.length == (length{}) { // an all-day event without a length lasts one day
 		e.length.wall = day
 	}
-	return e, err
+	return e, nil
 }
 
 // until returns the length from start to the time in text.
@@ -180,9 +186,12 @@ func (e *event) each(p property, visit func(moment, length) error) error {
 
 // exclude removes an occurrence. Outlook uses a date-time even for an occurrence of an all-day event.
 func (e *event) exclude(m moment, _ length) error {
+	isMidnight := m.wall.Equal(m.wall.Truncate(day))
 	switch {
-	case e.start.date && m.zone == utc && !m.wall.Equal(m.wall.Truncate(day)): // local midnight, written in UTC
-		e.withoutDays[m.wall.Add(e.start.zone.offset(m.wall)).Round(day).Unix()] = true
+	case e.start.date && m.zone == utc && !isMidnight:
+		// This is local midnight, written in UTC. Convert it back to find the day.
+		local := m.wall.Add(e.start.zone.offset(m.wall))
+		e.withoutDays[local.Round(day).Unix()] = true
 	case e.start.date || m.date:
 		e.withoutDays[m.wall.Truncate(day).Unix()] = true
 	default:

@@ -53,9 +53,9 @@ type reader struct {
 	steps  int
 
 	// State of the calendar being read.
-	floating    *zone
-	zones       map[string]*zone
-	definitions map[string]*component
+	floating    *zone                 // for values that specify no zone
+	zones       map[string]*zone      // those already resolved, by TZID
+	definitions map[string]*component // the VTIMEZONEs, by TZID
 }
 
 // Read returns the current and future periods of a file. Errors are of kind Invalid or
@@ -140,55 +140,74 @@ func (r *reader) open(c *component) (events []*component, _ error) {
 	return events, nil
 }
 
+// eventID is shared by all revisions of a series, or of the override of one occurrence.
+type eventID struct{ uid, recurrence string }
+
+// revision returns which event c is a revision of, and its sequence number.
+func (c *component) revision() (id eventID, sequence int) {
+	sequence, _ = strconv.Atoi(c.text("SEQUENCE")) // the default is 0
+	return eventID{uid: c.text("UID"), recurrence: c.text("RECURRENCE-ID")}, sequence
+}
+
+// eventIndex relates the events of a calendar that have the same UID.
+type eventIndex struct {
+	newest    map[eventID]int         // the highest sequence number
+	overrides map[string][]*component // of single occurrences, by UID
+}
+
+func indexEvents(events []*component) eventIndex {
+	index := eventIndex{newest: map[eventID]int{}, overrides: map[string][]*component{}}
+	for _, c := range events {
+		id, sequence := c.revision()
+		if id.uid == "" {
+			continue
+		}
+
+		if highest, ok := index.newest[id]; !ok || sequence > highest {
+			index.newest[id] = sequence
+		}
+		if id.recurrence != "" {
+			index.overrides[id.uid] = append(index.overrides[id.uid], c)
+		}
+	}
+	return index
+}
+
 func (r *reader) readEvents(events []*component) error {
-	identity := func(c *component) [2]string { return [2]string{c.text("UID"), c.text("RECURRENCE-ID")} }
-	sequence := func(c *component) int {
-		n, _ := strconv.Atoi(c.text("SEQUENCE")) // the default is 0
-		return n
-	}
-
-	newest := map[[2]string]int{}        // the highest sequence of each identity
-	changes := map[string][]*component{} // the overrides of single occurrences, by UID
+	index := indexEvents(events)
+	shifted := r.shiftedSeries(events)
 	for _, c := range events {
-		if uid := c.text("UID"); uid != "" {
-			if n, ok := newest[identity(c)]; !ok || sequence(c) > n {
-				newest[identity(c)] = sequence(c)
-			}
-			if c.text("RECURRENCE-ID") != "" {
-				changes[uid] = append(changes[uid], c)
-			}
-		}
-	}
-
-	current := r.shiftedSeries(events)
-	for _, c := range events {
-		var err error
-		switch {
-		case c.changesRange():
-			err = errors.New("a change to this and all future occurrences (RANGE) is not supported: make it a separate series")
-			if current[c.text("UID")] {
-				return c.fail(err)
-			}
-		case c.invalid != nil:
-			err = c.invalid
-		case c.text("UID") != "" && sequence(c) < newest[identity(c)]:
-			r.result.Superseded++
-		case c.is("STATUS", "CANCELLED"):
-			r.result.Cancelled++
-		default:
-			err = r.expand(c, changes[c.text("UID")])
-		}
+		err := r.readEvent(c, index)
 		if err == nil {
 			continue
 		}
 
 		// Skipping an event that has not ended would let a window run during a freeze.
-		if fleet.KindOf(err) == fleet.TooLarge || !r.endedBefore(c, r.Now) {
+		shiftsCurrentSeries := c.changesRange() && shifted[c.text("UID")]
+		if shiftsCurrentSeries || fleet.KindOf(err) == fleet.TooLarge || !r.endedBefore(c, r.Now) {
 			return c.fail(err)
 		}
 		r.skip(c, err)
 	}
 	return nil
+}
+
+// readEvent adds the periods of an event, or counts it as omitted.
+func (r *reader) readEvent(c *component, index eventIndex) error {
+	id, sequence := c.revision()
+	switch {
+	case c.changesRange():
+		return errors.New("a change to this and all future occurrences (RANGE) is not supported: make it a separate series")
+	case c.invalid != nil:
+		return c.invalid
+	case id.uid != "" && sequence < index.newest[id]:
+		r.result.Superseded++
+		return nil
+	case c.is("STATUS", "CANCELLED"):
+		r.result.Cancelled++
+		return nil
+	}
+	return r.expand(c, index.overrides[id.uid])
 }
 
 func (r *reader) skip(c *component, why error) {

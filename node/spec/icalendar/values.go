@@ -62,9 +62,15 @@ func parseMoment(text string, z *zone) (moment, error) {
 // that specifies none.
 func (r *reader) moment(p property, text string, floating *zone) (m moment, err error) {
 	m, err = parseMoment(text, floating)
-	if id := strings.TrimSpace(p.params["TZID"]); err == nil && id != "" && m.zone != utc {
-		m.zone, err = r.zone(id)
+	if err != nil {
+		return m, fmt.Errorf("%s: %w", p.name, err)
 	}
+
+	id := strings.TrimSpace(p.params["TZID"])
+	if id == "" || m.zone == utc { // a trailing Z overrides the TZID
+		return m, nil
+	}
+	m.zone, err = r.zone(id)
 	if err != nil {
 		return m, fmt.Errorf("%s: %w", p.name, err)
 	}
@@ -100,10 +106,13 @@ func parseDuration(text string) (length, error) {
 		value, _ := strconv.Atoi(m[i]) // 0 if the part is absent
 		return time.Duration(value)
 	}
+	weeks, days, hours, minutes, seconds := n(1), n(2), n(3), n(4), n(5)
+
 	const maxDays = 99999 // keeps the length within the range of time.Duration
-	days := min(7*n(1)+n(2), maxDays)
-	exact := n(3)*time.Hour + n(4)*time.Minute + n(5)*time.Second
-	return length{wall: days * day, exact: exact}, nil
+	return length{
+		wall:  min(7*weeks+days, maxDays) * day,
+		exact: hours*time.Hour + minutes*time.Minute + seconds*time.Second,
+	}, nil
 }
 
 // parseRule parses an RRULE. It returns UNTIL separately, because comparing it depends on the
@@ -114,7 +123,8 @@ func parseRule(text string, start moment) (_ *rrule.RRule, until *moment, _ erro
 	}
 
 	var parts []string
-	for part := range strings.SplitSeq(strings.ToUpper(strings.Join(strings.Fields(text), "")), ";") {
+	withoutSpaces := strings.Join(strings.Fields(text), "")
+	for part := range strings.SplitSeq(strings.ToUpper(withoutSpaces), ";") {
 		switch key, value, _ := strings.Cut(part, "="); {
 		case key == "UNTIL":
 			m, err := parseMoment(value, start.zone)
@@ -168,11 +178,12 @@ func (r *reader) repeat(text string, start moment, limit time.Time, visit func(m
 	}
 
 	for ; ok; wall, ok = next() {
-		m := moment{wall, start.zone, start.date}
+		m := moment{wall: wall, zone: start.zone, date: start.date}
+		nearLimit := wall.After(limit.Add(-day)) // offsets are below a day, so earlier times need no conversion
 		switch {
 		case until != nil && m.after(*until):
 			return false, nil
-		case wall.After(limit.Add(-day)) && !m.instant().Before(limit):
+		case nearLimit && !m.instant().Before(limit):
 			return true, nil
 		}
 		if err := r.spend(); err != nil {

@@ -34,8 +34,11 @@ func zoneOf(location *time.Location) *zone {
 // instant converts a wall-clock time, stored as UTC, to an instant in z. As RFC 5545 requires,
 // a skipped or repeated time has the offset from before the change.
 func (z *zone) instant(wall time.Time) time.Time {
+	// Try the offsets of the previous and the next day. One fits if the zone really has it at the
+	// instant that it gives. Both fit a repeated time, and neither fits a skipped one.
 	before, after := z.offset(wall.Add(-day)), z.offset(wall.Add(day))
-	if z.offset(wall.Add(-before)) != before && z.offset(wall.Add(-after)) == after {
+	fits := func(offset time.Duration) bool { return z.offset(wall.Add(-offset)) == offset }
+	if !fits(before) && fits(after) {
 		return wall.Add(-after)
 	}
 	return wall.Add(-before)
@@ -56,8 +59,9 @@ func namedZone(name string) *time.Location {
 		return time.UTC
 	}
 
+	const maxParts = 3 // as in America/Argentina/Salta
 	parts := strings.Split(name, "/")
-	for i := max(0, len(parts)-3); i < len(parts); i++ {
+	for i := max(0, len(parts)-maxParts); i < len(parts); i++ {
 		if suffix := strings.Join(parts[i:], "/"); suffix != "" {
 			if location, err := schedule.Zone(suffix); err == nil {
 				return location
@@ -78,27 +82,34 @@ func displayedZone(name string, year int) *time.Location {
 		return nil
 	}
 
-	standard, _ := time.ParseDuration(cmp.Or(m[1], "0") + "h" + cmp.Or(m[2], "0") + "m") // the pattern admits only numbers
-	for place := range strings.SplitSeq(m[3], ",") {
-		place = strings.TrimSpace(place)
-		region, _, _ := strings.Cut(place, " Time (") // Pacific Time (US & Canada)
-		names := []string{region + " Standard Time"}
-		for area := range strings.FieldsSeq("Africa America Asia Atlantic Australia Europe Indian Pacific US") {
-			names = append(names, area+"/"+strings.ReplaceAll(place, " ", "_"))
-		}
-
-		for _, name := range names {
-			if location := namedZone(name); location != nil {
-				// In either hemisphere, standard time has the smaller of the offsets in January and July.
-				offset := zoneOf(location).offset
-				january := time.Date(year, time.January, 1, 0, 0, 0, 0, time.UTC)
-				if min(offset(january), offset(january.AddDate(0, 6, 0))) == standard {
-					return location
-				}
+	hours, minutes, places := cmp.Or(m[1], "0"), cmp.Or(m[2], "0"), m[3]
+	standard, _ := time.ParseDuration(hours + "h" + minutes + "m") // the pattern admits only numbers
+	for place := range strings.SplitSeq(places, ",") {
+		for _, candidate := range zoneNamesFor(strings.TrimSpace(place)) {
+			location := namedZone(candidate)
+			if location != nil && standardOffset(location, year) == standard {
+				return location
 			}
 		}
 	}
 	return nil
+}
+
+// zoneNamesFor guesses the Windows name and the IANA names that a place's zone could have.
+func zoneNamesFor(place string) []string {
+	region, _, _ := strings.Cut(place, " Time (") // Pacific Time (US & Canada)
+	names := []string{region + " Standard Time"}
+	for area := range strings.FieldsSeq("Africa America Asia Atlantic Australia Europe Indian Pacific US") {
+		names = append(names, area+"/"+strings.ReplaceAll(place, " ", "_"))
+	}
+	return names
+}
+
+func standardOffset(location *time.Location, year int) time.Duration {
+	// In either hemisphere, standard time has the smaller of the offsets in January and July.
+	offset := zoneOf(location).offset
+	january := time.Date(year, time.January, 1, 0, 0, 0, 0, time.UTC)
+	return min(offset(january), offset(january.AddDate(0, 6, 0)))
 }
 
 // zone returns the zone of a TZID. A well-known name takes precedence over the file's
@@ -158,6 +169,7 @@ func (r *reader) define(c *component) (*zone, error) {
 	}}, nil
 }
 
+// transitions returns the changes of offset that a STANDARD or DAYLIGHT component describes.
 func (r *reader) transitions(c *component) (all []transition, _ error) {
 	from, err := parseOffset(c, "TZOFFSETFROM")
 	if err != nil {
@@ -168,6 +180,7 @@ func (r *reader) transitions(c *component) (all []transition, _ error) {
 		return nil, err
 	}
 
+	// The component's times are local times with the offset that applies before the change.
 	before := &zone{func(time.Time) time.Duration { return from }}
 	start, err := parseMoment(c.text("DTSTART"), before)
 	if err != nil {

@@ -20,6 +20,7 @@ const (
 	Moment      // an RFC 3339 time in UTC: 2026-12-21T06:55:54Z
 )
 
+// String returns "text", "number" or "time".
 func (k Kind) String() string { return [...]string{"text", "number", "time"}[k] }
 
 // Attribute is one column of a type.

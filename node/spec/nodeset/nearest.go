@@ -29,13 +29,13 @@ func Nearest(words []string, typed string) string {
 		if len(w) > maxNearest {
 			continue
 		}
-		begins := len(typed) >= 3 && strings.HasPrefix(w, typed)
-		if difference := len(w) - len(typed); !begins && (difference > 2 || difference < -2) {
-			continue
-		}
-
-		d := 1
-		if !begins {
+		var d int
+		switch difference := len(w) - len(typed); {
+		case len(typed) >= 3 && strings.HasPrefix(w, typed):
+			d = 1 // a completion counts as one edit
+		case difference > 2 || difference < -2:
+			continue // the lengths alone are too many edits apart
+		default:
 			d = fleet.Slips(w, typed)
 		}
 		if d < distance {

@@ -166,7 +166,10 @@ func (p *parser) operand(op byte) ([]string, error) {
 		return p.match(start, end)
 	}
 	names, err := p.names(op, start)
-	return p.canonical(names), err
+	if err != nil {
+		return nil, err
+	}
+	return p.canonical(names), nil
 }
 
 // operandEnd returns the end offset of the operand at pos, which is the next operator outside
@@ -220,7 +223,10 @@ func (p *parser) match(start, end int) ([]string, error) {
 	if i := strings.IndexAny(pattern, "[]@"); i >= 0 {
 		return nil, p.fail(start+i, "%q cannot be combined with a wildcard", string(pattern[i])).WithHint("use either web* or web[1-3]")
 	}
-	if err := p.checkText(strings.NewReplacer("*", "x", "?", "x").Replace(pattern), start); err != nil {
+
+	// Validate the rest of the pattern, with a letter in place of each wildcard.
+	asName := strings.NewReplacer("*", "x", "?", "x").Replace(pattern)
+	if err := p.checkText(asName, start); err != nil {
 		return nil, err
 	}
 	p.pos = end
@@ -335,43 +341,14 @@ func (p *parser) checkText(text string, pos int) error {
 // expand returns an operand's names, the Cartesian product of its parts. It checks sizes
 // before allocating.
 func (p *parser) expand(parts []part) ([]string, error) {
-	count := 1   // of names
-	longest := 0 // the length of the longest name
-	var first strings.Builder
-	for i := range parts {
-		part := &parts[i]
-		if part.text != "" {
-			longest += len(part.text)
-			first.WriteString(part.text)
-			continue
-		}
-
-		if err := p.checkNeighbours(parts, i); err != nil {
-			return nil, err
-		}
-		var err error
-		part.numbers, err = p.numbers(part, parts, i, p.max/count)
-		if err != nil {
-			return nil, err
-		}
-		count *= len(part.numbers) // cannot exceed p.max, given the limit passed above
-
-		most := 0
-		for _, n := range part.numbers {
-			most = max(most, len(n))
-		}
-		longest += most
-		first.WriteString(part.numbers[0])
+	count, err := p.fillNumbers(parts)
+	if err != nil {
+		return nil, err
+	}
+	if err := p.checkNames(parts); err != nil {
+		return nil, err
 	}
 
-	if longest > maxName {
-		return nil, p.fail(parts[0].pos, "name too long: %d characters", longest).
-			WithHint("a host name can have at most %d characters", maxName)
-	}
-	if err := fleet.CheckNodeName(first.String()); err != nil {
-		return nil, p.fail(parts[0].pos, "invalid host name %q", first.String()).
-			WithHint("a name must begin and end with a letter or digit")
-	}
 	if count > p.max {
 		return nil, p.tooMany(parts[0].pos)
 	}
@@ -382,14 +359,67 @@ func (p *parser) expand(parts []part) ([]string, error) {
 	return productOf(parts), nil
 }
 
+// fillNumbers sets the numbers of each range in parts, and returns how many names they give together.
+func (p *parser) fillNumbers(parts []part) (count int, _ error) {
+	count = 1
+	for i := range parts {
+		if parts[i].text != "" {
+			continue
+		}
+		if err := p.checkNeighbours(parts, i); err != nil {
+			return 0, err
+		}
+
+		numbers, err := p.numbers(parts, i, p.max/count)
+		if err != nil {
+			return 0, err
+		}
+		parts[i].numbers = numbers
+		count *= len(numbers) // cannot exceed p.max, given the limit passed above
+	}
+	return count, nil
+}
+
+// checkNames validates the names of an operand without building them all. They differ only in
+// their digits, so it checks the length of the longest and the form of the first.
+func (p *parser) checkNames(parts []part) error {
+	longest := 0
+	var firstName strings.Builder
+	for _, part := range parts {
+		choices := part.choices()
+		firstName.WriteString(choices[0])
+
+		widest := 0
+		for _, choice := range choices {
+			widest = max(widest, len(choice))
+		}
+		longest += widest
+	}
+
+	if longest > maxName {
+		return p.fail(parts[0].pos, "name too long: %d characters", longest).
+			WithHint("a host name can have at most %d characters", maxName)
+	}
+	if err := fleet.CheckNodeName(firstName.String()); err != nil {
+		return p.fail(parts[0].pos, "invalid host name %q", firstName.String()).
+			WithHint("a name must begin and end with a letter or digit")
+	}
+	return nil
+}
+
+// choices returns the texts that a part can contribute to a name.
+func (p part) choices() []string {
+	if p.text != "" {
+		return []string{p.text}
+	}
+	return p.numbers
+}
+
 // productOf returns every name that results from choosing one number of each range.
 func productOf(parts []part) []string {
 	names := []string{""}
 	for _, part := range parts {
-		choices := part.numbers
-		if part.text != "" {
-			choices = []string{part.text}
-		}
+		choices := part.choices()
 		next := make([]string, 0, len(names)*len(choices))
 		for _, name := range names {
 			for _, c := range choices {
@@ -415,73 +445,82 @@ func (p *parser) checkNeighbours(parts []part, i int) error {
 	return nil
 }
 
-// numbers expands a bracketed list to at most room numbers, counting duplicates.
-func (p *parser) numbers(own *part, parts []part, i, room int) ([]string, error) {
+// numbers expands the bracketed list parts[i] to at most room numbers, counting duplicates.
+func (p *parser) numbers(parts []part, i, room int) ([]string, error) {
 	// Digits next to the brackets become part of each number.
-	leading := i > 0 && endsInDigit(parts[i-1].text)
-	trailing := i+1 < len(parts) && parts[i+1].text != "" && isDigit(parts[i+1].text[0])
+	digitsBefore := i > 0 && endsInDigit(parts[i-1].text)
+	digitsAfter := i+1 < len(parts) && parts[i+1].text != "" && isDigit(parts[i+1].text[0])
 
 	var out []string
 	seen := map[string]bool{}
-	pos := own.pos + 1
-	for item := range strings.SplitSeq(own.ranges, ",") {
-		begin, end, step, err := p.span(item, pos, trailing)
+	pos := parts[i].pos + len("[")
+	for item := range strings.SplitSeq(parts[i].ranges, ",") {
+		s, err := p.span(item, pos, digitsAfter)
 		if err != nil {
 			return nil, err
 		}
 
-		n := uint64(1)
-		var low uint64
-		if begin != end {
-			low, _ = strconv.ParseUint(begin, 10, 64) // span has checked both
-			high, _ := strconv.ParseUint(end, 10, 64)
-			n = (high-low)/step + 1
-		}
-		if n > uint64(max(room, 0)) {
+		count := s.count()
+		if count > uint64(max(room, 0)) {
 			return nil, p.tooMany(pos)
 		}
-		room -= int(n)
+		room -= int(count)
 
-		for k := range n {
-			text := begin
-			if k > 0 {
-				text = pad(strconv.FormatUint(low+k*step, 10), len(begin))
-			}
-			if !seen[text] {
+		for k := range count {
+			if text := s.number(k); !seen[text] {
 				seen[text] = true
 				out = append(out, text)
 			}
 		}
-		pos += len(item) + 1
+		pos += len(item) + len(",")
 	}
 
-	if leading && !trailing {
-		for _, n := range out {
-			// The range crosses from 9 to 10, 99 to 100, and so on.
-			if strings.Trim(n, "9") == "" && seen["1"+strings.Repeat("0", len(n))] {
-				return nil, p.fail(own.pos, "digits before a range from %s to 1%s are ambiguous", n, strings.Repeat("0", len(n))).
-					WithHint("put all digits inside the brackets: instead of web1[8-12], write web[18-19,110-112] or web[18-112]")
-			}
+	if digitsBefore && !digitsAfter {
+		if err := p.rejectCarry(out, seen, parts[i].pos); err != nil {
+			return nil, err
 		}
 	}
 	return out, nil
 }
 
-// span reads one item of a range: "7", "01-20" or "1-9/2".
-func (p *parser) span(item string, pos int, trailing bool) (begin, end string, step uint64, err error) {
+// rejectCarry rejects numbers that cross from 9 to 10, 99 to 100, and so on. present is the same
+// numbers as a set.
+func (p *parser) rejectCarry(numbers []string, present map[string]bool, pos int) error {
+	for _, n := range numbers {
+		if strings.Trim(n, "9") != "" {
+			continue
+		}
+		if next := "1" + strings.Repeat("0", len(n)); present[next] {
+			return p.fail(pos, "digits before a range from %s to %s are ambiguous", n, next).
+				WithHint("put all digits inside the brackets: instead of web1[8-12], write web[18-19,110-112] or web[18-112]")
+		}
+	}
+	return nil
+}
+
+// span is one item of a bracketed list: "7", "01-20" or "1-9/2".
+type span struct {
+	begin     string // the first number as it was written, with any leading zeros
+	low, high uint64 // both zero for a single number, which may not fit in 64 bits
+	step      uint64
+}
+
+func (s span) count() uint64 { return (s.high-s.low)/s.step + 1 }
+
+// number returns the number with index k, padded to the width of the first.
+func (s span) number(k uint64) string {
+	if k == 0 {
+		return s.begin
+	}
+	return pad(strconv.FormatUint(s.low+k*s.step, 10), len(s.begin))
+}
+
+// span parses an item. digitsAfter means that digits follow the closing bracket.
+func (p *parser) span(item string, pos int, digitsAfter bool) (span, error) {
 	const how = "use numbers and ranges: web[1,3-5], web[01-20], web[1-9/2]"
-	bounds, stepText, stepped := strings.Cut(item, "/")
-	step = 1
-	if stepped {
-		stepText = strings.Trim(stepText, space)
-		if trailing {
-			return "", "", 0, p.fail(pos, "a step cannot be combined with digits after the brackets").
-				WithHint("put the digits inside the brackets: instead of web[1-5/2]0, write web[10-50/20]")
-		}
-		if !isNumber(stepText) || len(stepText) > maxDigits || strings.Trim(stepText, "0") == "" {
-			return "", "", 0, p.fail(pos, "invalid step %s", quote(stepText)).WithHint("write a step as web[1-9/2]")
-		}
-		step, _ = strconv.ParseUint(stepText, 10, 64)
+	bounds, step, err := p.cutStep(item, pos, digitsAfter)
+	if err != nil {
+		return span{}, err
 	}
 
 	begin, end, ranged := strings.Cut(bounds, "-")
@@ -491,35 +530,64 @@ func (p *parser) span(item string, pos int, trailing bool) (begin, end string, s
 	}
 	switch {
 	case strings.Trim(item, space) == "":
-		return "", "", 0, p.fail(pos, "empty range").WithHint(how)
+		return span{}, p.fail(pos, "empty range").WithHint(how)
 	case ranged && begin == "":
-		return "", "", 0, p.fail(pos, "negative numbers are not allowed").WithHint("write the hyphen before the brackets: web-[1-3]")
+		return span{}, p.fail(pos, "negative numbers are not allowed").WithHint("write the hyphen before the brackets: web-[1-3]")
 	case !isNumber(begin) || !isNumber(end):
-		return "", "", 0, p.fail(pos, "invalid numeric range %s", quote(item)).WithHint(how)
+		return span{}, p.fail(pos, "invalid numeric range %s", quote(item)).WithHint(how)
 	case !ranged && step != 1:
-		return "", "", 0, p.fail(pos, "a step requires a range").WithHint("write a step as web[1-9/2]")
+		return span{}, p.fail(pos, "a step requires a range").WithHint("write a step as web[1-9/2]")
 	case !ranged && len(begin) > maxName:
-		return "", "", 0, p.fail(pos, "number too long: %d digits", len(begin)).
+		return span{}, p.fail(pos, "number too long: %d digits", len(begin)).
 			WithHint("a host name can have at most %d characters", maxName)
 	case !ranged:
-		return begin, end, step, nil
+		return span{begin: begin, step: step}, nil
 	}
 
+	if err := p.checkBounds(begin, end, pos, digitsAfter); err != nil {
+		return span{}, err
+	}
+	low, _ := strconv.ParseUint(begin, 10, 64) // both have at most maxDigits digits
+	high, _ := strconv.ParseUint(end, 10, 64)
+	return span{begin: begin, low: low, high: high, step: step}, nil
+}
+
+// cutStep splits "1-9/2" into "1-9" and 2. The default step is 1.
+func (p *parser) cutStep(item string, pos int, digitsAfter bool) (bounds string, step uint64, _ error) {
+	bounds, text, stepped := strings.Cut(item, "/")
+	if !stepped {
+		return bounds, 1, nil
+	}
+	if digitsAfter {
+		return "", 0, p.fail(pos, "a step cannot be combined with digits after the brackets").
+			WithHint("put the digits inside the brackets: instead of web[1-5/2]0, write web[10-50/20]")
+	}
+
+	text = strings.Trim(text, space)
+	if !isNumber(text) || len(text) > maxDigits || strings.Trim(text, "0") == "" {
+		return "", 0, p.fail(pos, "invalid step %s", quote(text)).WithHint("write a step as web[1-9/2]")
+	}
+	step, _ = strconv.ParseUint(text, 10, 64)
+	return bounds, step, nil
+}
+
+// checkBounds checks the length, padding and order of the two numbers of a range.
+func (p *parser) checkBounds(begin, end string, pos int, digitsAfter bool) error {
 	// With digits after the brackets, even a single 0 is a leading zero.
-	zeroBeforeDigits := trailing && begin == "0"
+	zeroBeforeDigits := digitsAfter && begin == "0"
 	hasLeadingZeros := padded(begin) || padded(end) || zeroBeforeDigits
 	sameLength := len(begin) == len(end)
 	switch {
 	case len(begin) > maxDigits || len(end) > maxDigits:
-		return "", "", 0, p.fail(pos, "numbers in a range can have at most %d digits", maxDigits).WithHint("list these numbers individually")
+		return p.fail(pos, "numbers in a range can have at most %d digits", maxDigits).WithHint("list these numbers individually")
 	case hasLeadingZeros && !sameLength:
 		width := max(len(begin), len(end))
-		return "", "", 0, p.fail(pos, "%s and %s differ in length, and one has leading zeros", begin, end).
+		return p.fail(pos, "%s and %s differ in length, and one has leading zeros", begin, end).
 			WithHint("write %s-%s, or the numbers without leading zeros", pad(begin, width), pad(end, width))
 	case len(begin) > len(end), sameLength && begin > end:
-		return "", "", 0, p.fail(pos, "range start %s is greater than its end %s", begin, end).WithHint("write %s-%s", end, begin)
+		return p.fail(pos, "range start %s is greater than its end %s", begin, end).WithHint("write %s-%s", end, begin)
 	}
-	return begin, end, step, nil
+	return nil
 }
 
 func isDigit(c byte) bool { return c >= '0' && c <= '9' }

@@ -76,8 +76,8 @@ func checkSinks(n *fleet.Notification) (sinks []error) {
 
 // Check validates a notification. An error about one field is a *window.FieldError.
 func Check(n *fleet.Notification) error {
-	sinks := checkSinks(n)
-	if len(sinks) != 1 {
+	sinkErrs := checkSinks(n)
+	if len(sinkErrs) != 1 {
 		return problem("specify exactly one of Webhook, Slack, Teams, Mail, Syslog and S3")
 	}
 
@@ -100,8 +100,14 @@ func Check(n *fleet.Notification) error {
 		return invalid("On", "%s requires a webhook, and no other preset or pattern", Heartbeat)
 	}
 
-	_, err := NewFilter(n)
-	return cmp.Or(sinks[0], err, checkClientCert(n),
+	if err := sinkErrs[0]; err != nil {
+		return err
+	}
+	if _, err := NewFilter(n); err != nil {
+		return err
+	}
+	return cmp.Or(
+		checkClientCert(n),
 		window.In("Description", CheckText(n.Description, maxDescription)),
 		window.In("CA", CheckCA(n.CA)),
 		window.In("Proxy", CheckProxy(n.Proxy)))
@@ -156,8 +162,10 @@ func ParseURL(text string, schemes ...string) (*url.URL, error) {
 		return nil, problem("a URL cannot contain a user or password").
 			WithHint("store credentials in a secret parameter: fleet param put NAME --secret")
 	}
-	if port, err := strconv.ParseUint(cmp.Or(u.Port(), "1"), 10, 16); err != nil || port == 0 {
-		return nil, problem("the port must be from 1 to 65535")
+	if u.Port() != "" {
+		if port, err := strconv.ParseUint(u.Port(), 10, 16); err != nil || port == 0 {
+			return nil, problem("the port must be from 1 to 65535")
+		}
 	}
 	return u, nil
 }
@@ -173,10 +181,15 @@ func checkWebURL(text string) error {
 // checkServer accepts SCHEME://HOST[:PORT].
 func checkServer(text string, schemes ...string) error {
 	u, err := ParseURL(text, schemes...)
-	if err == nil && strings.TrimPrefix(u.Path, "/")+u.RawQuery+u.Fragment != "" {
+	if err != nil {
+		return err
+	}
+
+	hasPath := u.Path != "" && u.Path != "/"
+	if hasPath || u.RawQuery != "" || u.Fragment != "" {
 		return problem("expected only a host and port after %s://", u.Scheme)
 	}
-	return err
+	return nil
 }
 
 // CheckProxy accepts the URL of a proxy, a reference to one, NoProxy or nothing.
@@ -187,11 +200,19 @@ func CheckProxy(text string) error {
 	return checkServer(text, "http", "https")
 }
 
+// checkOptional applies check to a field unless it is empty.
+func checkOptional(text string, check func(string) error) error {
+	if text == "" {
+		return nil
+	}
+	return check(text)
+}
+
 func checkMail(s *fleet.MailSink) error {
 	err := cmp.Or(
 		window.In("Mail.Server", checkServer(s.Server, "smtp", "smtps", "smtp+insecure")),
 		window.In("Mail.From", checkAddress(s.From)),
-		window.In("Mail.User", checkPlain(cmp.Or(s.User, "unset"))),
+		window.In("Mail.User", checkOptional(s.User, checkPlain)),
 		window.In("Mail.Password", CheckSecret(s.Password)))
 	switch {
 	case err != nil:
@@ -207,9 +228,11 @@ func checkMail(s *fleet.MailSink) error {
 	}
 
 	for _, to := range s.To {
-		err = cmp.Or(err, window.In("Mail.To", checkAddress(to)))
+		if err := checkAddress(to); err != nil {
+			return window.In("Mail.To", err)
+		}
 	}
-	return err
+	return nil
 }
 
 func checkAddress(text string) error {
@@ -266,13 +289,14 @@ func checkS3(s *fleet.S3Sink) error {
 		return invalid("S3.SecretKey", "a value is required")
 	}
 
+	checkEndpoint := func(text string) error { return checkServer(text, "https", "http") }
 	checkAccessKey := checkPlain
 	if SecretName(s.AccessKey) != "" {
 		checkAccessKey = CheckSecret
 	}
 	return cmp.Or(
 		window.In("S3.Location", cmp.Or(checkPlain(s.Location), CheckText(prefix, maxPrefix))),
-		window.In("S3.Endpoint", checkServer(cmp.Or(s.Endpoint, "https://unset"), "https", "http")),
+		window.In("S3.Endpoint", checkOptional(s.Endpoint, checkEndpoint)),
 		window.In("S3.AccessKey", checkAccessKey(s.AccessKey)),
 		window.In("S3.SecretKey", CheckSecret(s.SecretKey)))
 }
@@ -311,35 +335,49 @@ func hasScheme(text, scheme string) bool {
 
 // Notes returns warnings about settings that are valid but may not do what the author expects.
 func Notes(n *fleet.Notification) (notes []string) {
-	add := func(applies bool, note string) {
-		if applies {
-			notes = append(notes, note)
-		}
-	}
-
-	switch {
-	case len(n.On) > 0 || n.Pattern != "": // it selects events
-	case n.S3 != nil:
-		add(!n.S3.Output && !n.S3.Recordings, `it selects no events, so it stores only the results and output of "fleet run --notify"`)
-		add(n.S3.Output || n.S3.Recordings, `it selects no events, so it stores only output, recordings and the results of "fleet run --notify"`)
-	default:
-		add(true, `it selects no events, so it reports only the results of "fleet run --notify"`)
+	if len(n.On) == 0 && n.Pattern == "" {
+		notes = append(notes, noEventsNote(n))
 	}
 	if p, err := eventpattern.Parse([]byte(n.Pattern)); err == nil {
 		notes = append(notes, patternNotes(p)...)
 	}
+	return append(notes, sinkNotes(n)...)
+}
+
+func noEventsNote(n *fleet.Notification) string {
+	switch {
+	case n.S3 == nil:
+		return `it selects no events, so it reports only the results of "fleet run --notify"`
+	case n.S3.Output || n.S3.Recordings:
+		return `it selects no events, so it stores only output, recordings and the results of "fleet run --notify"`
+	}
+	return `it selects no events, so it stores only the results and output of "fleet run --notify"`
+}
+
+func sinkNotes(n *fleet.Notification) (notes []string) {
+	const unencrypted = "http:// is not encrypted"
+	if hasScheme(WebURL(n), "http") {
+		notes = append(notes, unencrypted)
+	}
 
 	switch {
 	case n.Webhook != nil:
-		add(hasScheme(n.Webhook.URL, "http"), "http:// is not encrypted")
-		add(n.Webhook.SigningKey+n.Webhook.Authorization == "", "requests are not signed")
+		if n.Webhook.SigningKey == "" && n.Webhook.Authorization == "" {
+			notes = append(notes, "requests are not signed")
+		}
 	case n.Slack != nil, n.Teams != nil:
-		add(hasScheme(WebURL(n), "http"), "http:// is not encrypted")
-		add(SecretName(WebURL(n)) == "", "anyone who can read the notification can post to its URL; store the URL as a secret parameter instead")
+		if SecretName(WebURL(n)) == "" {
+			notes = append(notes, "anyone who can read the notification can post to its URL; store the URL as a secret parameter instead")
+		}
 	case n.S3 != nil:
-		add(hasScheme(n.S3.Endpoint, "http"), "http:// is not encrypted")
+		if hasScheme(n.S3.Endpoint, "http") {
+			notes = append(notes, unencrypted)
+		}
 	}
-	add(looksLikeTeams(n), teamsNote)
+
+	if looksLikeTeams(n) {
+		notes = append(notes, teamsNote)
+	}
 	return notes
 }
 

@@ -26,7 +26,7 @@ type Topic struct {
 	NotificationType   string   `json:",omitzero"`
 }
 
-// LogsGroup is a log group of CloudWatch. No notification can stand for one.
+// LogsGroup is a log group of CloudWatch. fleet cannot deliver to one.
 type LogsGroup struct {
 	CloudWatchLogGroupName  string `json:",omitzero"`
 	CloudWatchOutputEnabled bool   `json:",omitzero"`
@@ -44,7 +44,7 @@ func ParseDestinations(text string) (d Destinations) {
 	return d
 }
 
-// Uploads reports whether a notification stands for the bucket.
+// Uploads reports whether a notification uploads to the bucket.
 func (d *Destinations) Uploads(n *fleet.Notification) bool {
 	if n.S3 == nil || d.OutputS3BucketName == "" {
 		return false
@@ -53,7 +53,7 @@ func (d *Destinations) Uploads(n *fleet.Notification) bool {
 	return bucket == d.OutputS3BucketName
 }
 
-// Name returns the name of the topic, which is that of the notification that stands for it.
+// Name returns the last part of the topic's ARN. The notification with that name gets the topic's events.
 func (t *Topic) Name() string { return t.NotificationArn[strings.LastIndex(t.NotificationArn, ":")+1:] }
 
 // Wants reports whether the topic gets a status of a command, or else of one of its invocations.
@@ -77,7 +77,7 @@ func (d *Destinations) Gaps(notifications map[string]*fleet.Notification, recurs
 		uploaded = uploaded || d.Uploads(n)
 	}
 	switch bucket := fmt.Sprintf("the bucket %.63q", d.OutputS3BucketName); {
-	case d.OutputS3BucketName == "":
+	case d.OutputS3BucketName == "": // no bucket was requested
 	case !uploaded:
 		all = append(all, Gap{bucket, "has no effect", `create a notification for it with "fleet notify put NAME --s3 s3://BUCKET"`})
 	case recurs:
@@ -91,7 +91,7 @@ func (d *Destinations) Gaps(notifications map[string]*fleet.Notification, recurs
 	t := &d.NotificationConfig
 	topic := fmt.Sprintf("the topic %.256q", t.Name())
 	switch {
-	case t.Name() == "":
+	case t.Name() == "": // no topic was requested
 	case notifications[t.Name()] == nil:
 		all = append(all, Gap{topic, "has no effect", `create a notification of that name with "fleet notify put"`})
 	case t.NotificationType == "Invocation" && slices.Contains(t.NotificationEvents, "InProgress"):

@@ -129,15 +129,18 @@ func (f *Filter) Matches(e *fleet.Event) bool {
 // Reads returns the read permissions that can decide which events a notification receives.
 func Reads(n *fleet.Notification) (permissions []string) {
 	f, err := NewFilter(n)
-	if err != nil || len(f.patterns) == 0 { // commands can still name it
+	if err != nil || len(f.patterns) == 0 { // it still gets the results of "fleet run --notify"
 		return []string{policy.ReadHosts, policy.ReadCommands}
 	}
 
+	// The sample is not a failure, because the preset "failure" would otherwise match it.
+	sampleChange := map[string]any{"detail-type": parameterChange, "detail": map[string]any{"failure": false}}
 	for _, p := range f.patterns {
-		if p.MayMatch(map[string]any{"detail-type": parameterChange, "detail": map[string]any{"failure": false}}) {
+		if p.MayMatch(sampleChange) {
 			permissions = append(permissions, policy.ReadParameters)
 		}
-		if !slices.Equal(p.Texts("detail-type"), []string{parameterChange}) {
+		onlyParameters := slices.Equal(p.Texts("detail-type"), []string{parameterChange})
+		if !onlyParameters {
 			permissions = append(permissions, policy.ReadHosts, policy.ReadCommands)
 		}
 	}

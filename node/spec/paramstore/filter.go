@@ -81,7 +81,12 @@ func (s Store) compileFilters(filters []ssm.ParameterStringFilter) (filter, erro
 		all = append(all, one)
 	}
 	return func(v *Version) bool {
-		return !slices.ContainsFunc(all, func(f filter) bool { return !f(v) })
+		for _, matches := range all {
+			if !matches(v) {
+				return false
+			}
+		}
+		return true
 	}, nil
 }
 
@@ -135,13 +140,15 @@ func normalizedValues(f ssm.ParameterStringFilter, option string) ([]string, err
 
 	values := slices.Clone(f.Values)
 	for i := range values {
-		var err error
 		if f.Key == "Name" || f.Key == "Path" {
-			values[i], err = trimName(values[i])
+			trimmed, err := trimName(values[i])
+			if err != nil {
+				return nil, err
+			}
+			values[i] = trimmed
 		}
+
 		switch enum := filterEnums[f.Key]; {
-		case err != nil:
-			return nil, err
 		case f.Key == "Path" && values[i][0] != '/':
 			return nil, awsjson.Errorf("InvalidFilterValue", "the path %.200q does not begin with /", values[i])
 		case enum != nil && option == "Equals" && !slices.Contains(enum, values[i]):
@@ -157,19 +164,24 @@ func normalizedValues(f ssm.ParameterStringFilter, option string) ([]string, err
 // candidate names or a prefix that they share. A top-level name yields no prefix, because it
 // can be stored as "name" or "/name".
 func narrow(filters []ssm.ParameterStringFilter) (names []string, prefix string) {
+	// All filters must match, so the prefix of any one is safe. Of two nested prefixes, max picks
+	// the longer.
 	for _, f := range filters {
 		switch {
 		case f.Key == "Name" && cmp.Or(f.Option, "Equals") == "Equals":
 			for _, value := range f.Values {
-				names = append(names, spellings(rooted(strings.TrimSpace(value)))...)
+				name := rooted(strings.TrimSpace(value))
+				names = append(names, spellings(name)...)
 			}
-			return slices.Compact(slices.Sorted(slices.Values(names))), ""
+			slices.Sort(names)
+			return slices.Compact(names), ""
 		case len(f.Values) != 1:
-			continue
+			continue // alternatives need not share a prefix
 		case f.Key == "Path":
 			prefix = max(prefix, prefixOf(strings.TrimSpace(f.Values[0])))
 		case f.Key == "Name" && f.Option == "BeginsWith":
-			if start := rooted(strings.TrimSpace(f.Values[0])); strings.Contains(start[1:], "/") {
+			start := rooted(strings.TrimSpace(f.Values[0]))
+			if nested := strings.Count(start, "/") > 1; nested {
 				prefix = max(prefix, start)
 			}
 		}

@@ -27,24 +27,38 @@ func parseOne(asked string) (reference, error) {
 	return r, checkName(r.name)
 }
 
-// lookUp fetches all references in one request and returns an accessor for the results. The
-// accessor returns the selected version, or nil, and whether the parameter exists at all.
-func (s Store) lookUp(ctx context.Context, references ...reference) (func(reference) (*Version, bool), error) {
+// foundVersions is a result of Source.Find, by NAME or NAME:SELECTOR.
+type foundVersions map[string]*Version
+
+// get returns the version that r selects, or nil, and whether the parameter exists at all.
+func (found foundVersions) get(r reference) (_ *Version, exists bool) {
+	for _, name := range spellings(r.name) {
+		if found[name] != nil {
+			return found[name+r.selector], true
+		}
+	}
+	return nil, false
+}
+
+// lookUp fetches all references in one request. It also asks for each name without its selector,
+// to tell a missing version from a missing parameter.
+func (s Store) lookUp(ctx context.Context, references ...reference) (foundVersions, error) {
 	var wanted []string
 	for _, r := range references {
 		for _, name := range spellings(r.name) {
 			wanted = append(wanted, name, name+r.selector)
 		}
 	}
-	found, err := s.Find(ctx, slices.Compact(wanted))
-	return func(r reference) (*Version, bool) {
-		for _, name := range spellings(r.name) {
-			if found[name] != nil {
-				return found[name+r.selector], true
-			}
-		}
-		return nil, false
-	}, err
+	return s.Find(ctx, slices.Compact(wanted))
+}
+
+// deniedOrNotFound returns the error for a parameter that the source has omitted, which it also
+// does if the caller may not read it.
+func (s Store) deniedOrNotFound(name string) error {
+	if err := s.Allow(name); err != nil {
+		return err
+	}
+	return NotFound(name)
 }
 
 // GetParameter returns one version of one parameter.
@@ -53,14 +67,14 @@ func (s Store) GetParameter(ctx context.Context, req *ssm.GetParameterRequest) (
 	if err != nil {
 		return nil, err
 	}
-	find, err := s.lookUp(ctx, r)
+	found, err := s.lookUp(ctx, r)
 	if err != nil {
 		return nil, err
 	}
 
-	v, exists := find(r)
+	v, exists := found.get(r)
 	if !exists {
-		return nil, cmp.Or(s.Allow(r.name), NotFound(r.name))
+		return nil, s.deniedOrNotFound(r.name)
 	}
 	if v == nil {
 		return nil, awsjson.Errorf("ParameterVersionNotFound", "parameter %s has no version or label %s", r.name, strings.TrimPrefix(r.selector, ":"))
@@ -92,13 +106,13 @@ func (s Store) GetParameters(ctx context.Context, req *ssm.GetParametersRequest)
 		}
 	}
 
-	find, err := s.lookUp(ctx, valid...)
+	found, err := s.lookUp(ctx, valid...)
 	if err != nil {
 		return nil, err
 	}
 	var versions []Version
 	for _, r := range valid {
-		v, exists := find(r)
+		v, exists := found.get(r)
 		if v != nil {
 			existing = append(existing, r)
 			versions = append(versions, *v)
@@ -149,16 +163,17 @@ func (s Store) GetParameterHistory(ctx context.Context, req *ssm.GetParameterHis
 	}
 	all = FirstHistory(all)
 	if len(all) == 0 {
-		return nil, cmp.Or(s.Allow(r.name), NotFound(r.name))
+		return nil, s.deniedOrNotFound(r.name)
 	}
 
 	newest := all[len(all)-1]
 	position := func(v *Version) string { return fmt.Sprintf("%010d", v.Version) } // padded, to sort as text
-	page, next, err := awsjson.Page(all, position, "GetParameterHistory"+newest.Name, req.NextToken, req.MaxResults, 50)
-	if err == nil {
-		err = s.decryptIf(ctx, req.WithDecryption, page)
-	}
+	const maxPage = 50
+	page, next, err := awsjson.Page(all, position, "GetParameterHistory"+newest.Name, req.NextToken, req.MaxResults, maxPage)
 	if err != nil {
+		return nil, err
+	}
+	if err := s.decryptIf(ctx, req.WithDecryption, page); err != nil {
 		return nil, err
 	}
 

@@ -27,9 +27,15 @@ func (p paging) cut(all []Version) ([]Version, string, error) {
 	return awsjson.Page(all, func(v *Version) string { return v.Name }, p.listing, p.token, p.size, p.limit)
 }
 
+// check validates the token and size.
+func (p paging) check() error {
+	_, _, err := p.cut(nil)
+	return err
+}
+
 // scan reads batches and filters each with choose, stopping as soon as it has a full page.
 func (s Store) scan(ctx context.Context, r Range, p paging, choose func([]Version) ([]Version, error)) (all []Version, next string, err error) {
-	if _, _, err := p.cut(nil); err != nil { // validates the token and size
+	if err := p.check(); err != nil {
 		return nil, "", err
 	}
 
@@ -39,15 +45,19 @@ func (s Store) scan(ctx context.Context, r Range, p paging, choose func([]Versio
 	// Read beyond a full page, to learn whether another one follows.
 	for len(all) <= cmp.Or(p.size, p.limit) {
 		batch, more, err := s.List(ctx, r)
-		if err == nil && len(batch) > 0 {
-			r.After = batch[len(batch)-1].Name
-			batch, err = choose(batch)
-		}
 		if err != nil {
 			return nil, "", err
 		}
 
-		all = append(all, batch...)
+		if len(batch) > 0 {
+			r.After = batch[len(batch)-1].Name
+			chosen, err := choose(batch)
+			if err != nil {
+				return nil, "", err
+			}
+			all = append(all, chosen...)
+		}
+
 		if !more {
 			break
 		}
@@ -56,6 +66,7 @@ func (s Store) scan(ctx context.Context, r Range, p paging, choose func([]Versio
 	return p.cut(all)
 }
 
+// keep removes the versions that do not match, in place.
 func (f filter) keep(all []Version) []Version {
 	return slices.DeleteFunc(all, func(v Version) bool { return !f(&v) })
 }
@@ -71,6 +82,10 @@ func (s Store) labelled(ctx context.Context, parameters []Version, labels []stri
 	}
 
 	found, err := s.Find(ctx, wanted)
+	if err != nil {
+		return nil, err
+	}
+
 	for i := range parameters {
 		for _, label := range labels {
 			v := found[parameters[i].Name+":"+label]
@@ -80,23 +95,41 @@ func (s Store) labelled(ctx context.Context, parameters []Version, labels []stri
 			}
 		}
 	}
-	return all, err
+	return all, nil
+}
+
+// allowedPath validates a path, and checks that the caller may read it. It returns the path without
+// trailing slashes, so the root is "".
+func (s Store) allowedPath(asked string) (string, error) {
+	path, err := trimName(asked)
+	if err != nil {
+		return "", err
+	}
+	if path[0] != '/' {
+		return "", awsjson.Invalidf("the path %.200q does not begin with /", path)
+	}
+
+	path = strings.TrimRight(path, "/")
+	if path == "" { // the root lists whatever the caller may read
+		return path, s.Allow(path)
+	}
+	return path, cmp.Or(checkName(path), s.Allow(path))
+}
+
+// labelSelector returns ":LABEL" for the first of labels that a version has, or "".
+func labelSelector(v *Version, labels []string) string {
+	for _, label := range labels {
+		if slices.Contains(v.Labels, label) {
+			return ":" + label
+		}
+	}
+	return ""
 }
 
 // GetParametersByPath returns a page of the parameters below a path.
 func (s Store) GetParametersByPath(ctx context.Context, req *ssm.GetParametersByPathRequest) (*ssm.GetParametersByPathResult, error) {
-	path, err := trimName(req.Path)
+	path, err := s.allowedPath(req.Path)
 	if err != nil {
-		return nil, err
-	}
-	if path[0] != '/' {
-		return nil, awsjson.Invalidf("the path %.200q does not begin with /", path)
-	}
-	path = strings.TrimRight(path, "/")
-	if path != "" { // the root lists whatever the caller may read
-		err = checkName(path)
-	}
-	if err = cmp.Or(err, s.Allow(path)); err != nil {
 		return nil, err
 	}
 
@@ -113,33 +146,34 @@ func (s Store) GetParametersByPath(ctx context.Context, req *ssm.GetParametersBy
 		batch = below.keep(batch)
 		if len(labels) > 0 {
 			batch, err = s.labelled(ctx, batch, labels)
+			if err != nil {
+				return nil, err
+			}
 		}
-		return matches.keep(batch), err
+		return matches.keep(batch), nil
 	}
 
 	// With labels, other versions replace the listed ones, whose values are then not needed.
 	listed := Range{Prefix: prefixOf(path), Values: len(labels) == 0}
 	p := paging{listing: "GetParametersByPath" + path, token: req.NextToken, size: req.MaxResults, limit: 10}
 	page, next, err := s.scan(ctx, listed, p, choose)
-	if err == nil {
-		err = s.decryptIf(ctx, req.WithDecryption, page)
-	}
 	if err != nil {
+		return nil, err
+	}
+	if err := s.decryptIf(ctx, req.WithDecryption, page); err != nil {
 		return nil, err
 	}
 
 	result := &ssm.GetParametersByPathResult{Parameters: []ssm.Parameter{}, NextToken: next}
 	for i := range page {
 		v := &page[i]
-		selector := ""
-		if n := slices.IndexFunc(labels, func(label string) bool { return slices.Contains(v.Labels, label) }); n >= 0 {
-			selector = ":" + labels[n]
-		}
+		selector := labelSelector(v, labels)
 		result.Parameters = append(result.Parameters, parameterOf(v.Name, selector, v, req.WithDecryption))
 	}
 	return result, nil
 }
 
+// metadataOf converts a version, and reports it to s.Described.
 func (s Store) metadataOf(name string, v *Version) ssm.ParameterMetadata {
 	if s.Described != nil {
 		s.Described(name, v)
@@ -179,37 +213,54 @@ func (s Store) DescribeParameters(ctx context.Context, req *ssm.DescribeParamete
 		return nil, err
 	}
 
-	var page []Version
 	result := &ssm.DescribeParametersResult{Parameters: []ssm.ParameterMetadata{}}
 	p := paging{listing: "DescribeParameters", token: req.NextToken, size: req.MaxResults, limit: 50}
-	switch names, prefix := narrow(filters); {
-	case req.Shared: // nothing is shared between fleets
-		_, _, err = p.cut(nil)
-	case names != nil:
-		if page, err = s.named(ctx, names); err == nil {
-			page, result.NextToken, err = p.cut(matches.keep(page))
+	if req.Shared { // nothing is shared between fleets
+		if err := p.check(); err != nil {
+			return nil, err
 		}
-	default:
-		choose := func(batch []Version) ([]Version, error) { return matches.keep(batch), nil }
-		page, result.NextToken, err = s.scan(ctx, Range{Prefix: prefix}, p, choose)
+		return result, nil
 	}
+
+	page, next, err := s.matchingPage(ctx, filters, matches, p)
 	if err != nil {
 		return nil, err
 	}
-
+	result.NextToken = next
 	for i := range page {
 		result.Parameters = append(result.Parameters, s.metadataOf(page[i].Name, &page[i]))
 	}
 	return result, nil
 }
 
+// matchingPage returns a page of the parameters that match filters, of which matches is the
+// compiled form. If the filters list exact names, it looks those up instead of scanning.
+func (s Store) matchingPage(ctx context.Context, filters []ssm.ParameterStringFilter, matches filter,
+	p paging) (page []Version, next string, _ error) {
+	names, prefix := narrow(filters)
+	if names == nil {
+		choose := func(batch []Version) ([]Version, error) { return matches.keep(batch), nil }
+		return s.scan(ctx, Range{Prefix: prefix}, p, choose)
+	}
+
+	all, err := s.named(ctx, names)
+	if err != nil {
+		return nil, "", err
+	}
+	return p.cut(matches.keep(all))
+}
+
 // named returns the default version of each name that exists.
 func (s Store) named(ctx context.Context, names []string) (all []Version, _ error) {
 	found, err := s.Find(ctx, names)
+	if err != nil {
+		return nil, err
+	}
+
 	for _, name := range names {
 		if v := found[name]; v != nil && v.Name == name { // Find also resolves NAME:SELECTOR, which a filter must not match
 			all = append(all, *v)
 		}
 	}
-	return all, err
+	return all, nil
 }

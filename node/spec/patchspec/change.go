@@ -16,7 +16,8 @@ type Change struct {
 	IDs     []string  `json:"IDs,omitempty"`
 }
 
-// Incomplete reports whether recordReboot is still to come. Older agents set neither field.
+// Incomplete reports whether the agent has yet to record in Reboot whether it rebooted. Older agents
+// set neither field.
 func (c *Change) Incomplete() bool { return c.Action != "" && c.Reboot == "" }
 
 // Result is Success or Failed.

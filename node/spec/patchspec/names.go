@@ -22,6 +22,7 @@ const OwnPackage = "fleet"
 // Named is a package as a user names it. Name may include an architecture.
 type Named struct{ Name, Version string }
 
+// String returns NAME or NAME=VERSION.
 func (n Named) String() string { return strings.TrimSuffix(n.Name+"="+n.Version, "=") }
 
 // namedPackage admits no option, path, group or wildcard.

@@ -58,6 +58,7 @@ func (s Step) Target() Target {
 	return Target{Name: name, Arch: arch, Version: cmp.Or(s.To, s.From)}
 }
 
+// String returns a text such as "upgrade openssl.amd64 3.0.16 -> 3.0.17".
 func (s Step) String() string {
 	if s.From != "" && s.To != "" {
 		return fmt.Sprintf("%s %s %s -> %s", s.Action, s.Name, s.From, s.To)

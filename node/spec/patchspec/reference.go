@@ -32,9 +32,12 @@ func PlatformOf(product string, packages []string) string {
 	}
 
 	// Sort the packages, so that the client and the host break a tie in the same way.
+	sorted := slices.Sorted(slices.Values(packages))
+	targets := TargetsWithout(sorted, nil) // only parses the lines, since nothing is excluded
+
 	native := NoArch
 	count := map[string]int{}
-	for _, t := range TargetsWithout(slices.Sorted(slices.Values(packages)), nil) {
+	for _, t := range targets {
 		if t.archIndependent() {
 			continue
 		}
@@ -132,7 +135,7 @@ func (r *Reference) Absent(packages []Package) (all []Target) {
 }
 
 // Permits returns an error if a step installs a dependency at a different version than the
-// reference hosts have.
+// reference hosts have. If they lack the package, it permits the step and notes that in s.Reason.
 func (r *Reference) Permits(s *Step) error {
 	if r == nil || s.To == "" {
 		return nil
