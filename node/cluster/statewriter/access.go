@@ -169,10 +169,9 @@ func (c *Control) checkEligibleTargets(ctx context.Context, req *entry.SendComma
 		return nil
 	}
 
-	// A dry run resolves the targets. If it fails, proposing the command reports why.
-	cmd, _ := c.cfg.FSM.Try(e).Value.(*fleet.Command)
-	if cmd == nil {
-		return nil
+	cmd, err := c.resolveCommand(ctx, e)
+	if err != nil {
+		return err
 	}
 
 	for _, id := range eligible {

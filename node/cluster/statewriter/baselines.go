@@ -1,6 +1,7 @@
 package statewriter
 
 import (
+	"context"
 	"strings"
 
 	"fleet/node/command/engine"
@@ -14,7 +15,7 @@ import (
 
 // checkPatchSteps rejects a command that would scan or install by the wrong
 // baselines. The leader cannot add the right ones, because the request is signed.
-func (c *Control) checkPatchSteps(req *entry.SendCommandV1, doc *document.Document, e *entry.SendCommand) error {
+func (c *Control) checkPatchSteps(ctx context.Context, req *entry.SendCommandV1, doc *document.Document, e *entry.SendCommand) error {
 	if definition.BuiltIn(req.DocumentName) && req.DocumentName != definition.PatchDocument {
 		return nil
 	}
@@ -26,12 +27,16 @@ func (c *Control) checkPatchSteps(req *entry.SendCommandV1, doc *document.Docume
 		return nil
 	}
 
-	// A dry run resolves the targets, whose patch groups select the baselines.
-	store := c.cfg.FSM.Store().Snapshot()
-	cmd, _ := c.cfg.FSM.Try(e).Value.(*fleet.Command)
-	if cmd == nil || string(cmd.ID) != e.ID {
-		return nil // Apply will reject the request or, for a retry, return the original response
+	cmd, err := c.resolveCommand(ctx, e)
+	if err != nil {
+		return err
 	}
+	if string(cmd.ID) != e.ID {
+		return nil // a retry, for which Apply returns the original response
+	}
+
+	// The patch groups of the targets select the baselines.
+	store := c.cfg.FSM.Store().Snapshot()
 	groups := map[fleet.NodeID]string{}
 	for _, id := range cmd.Targets {
 		if n := store.Node(id); n != nil {

@@ -178,7 +178,7 @@ func (c *Control) sendCommand(ctx context.Context, body, proof []byte) ([]byte, 
 	if err := c.checkEligibleTargets(ctx, req, e); err != nil {
 		return nil, err
 	}
-	if err := c.checkPatchSteps(req, doc, e); err != nil {
+	if err := c.checkPatchSteps(ctx, req, doc, e); err != nil {
 		return nil, err
 	}
 

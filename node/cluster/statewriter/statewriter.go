@@ -15,6 +15,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"slices"
 	"strings"
@@ -391,7 +392,7 @@ func (c *Control) propose(ctx context.Context, body entry.Body) (any, error) {
 		return nil, err
 	}
 
-	if err := c.dryRun(ctx, body); err != nil {
+	if _, err := c.dryRun(ctx, body); err != nil {
 		return nil, err
 	}
 
@@ -402,22 +403,39 @@ func (c *Control) propose(ctx context.Context, body entry.Body) (any, error) {
 	return a.Value, a.Err
 }
 
-// dryRun returns the error with which Apply would reject an entry.
-func (c *Control) dryRun(ctx context.Context, body entry.Body) error {
-	if c.cfg.FSM.Try(body).Err == nil {
-		return nil
+// dryRun returns what Apply would return for an entry.
+func (c *Control) dryRun(ctx context.Context, body entry.Body) (any, error) {
+	a := c.cfg.FSM.Try(body)
+	if a.Err == nil || c.cfg.FSM.IsDraft() { // a draft has no log to catch up with
+		return a.Value, a.Err
 	}
 
 	// A rejection such as "target not found" is a read, and must reflect every acknowledged write.
 	// A leader that was paused may not know what a newer leader has committed.
 	index, err := c.cfg.Quorum.ReadIndex(ctx)
 	if err != nil {
-		return err
+		return nil, err
 	}
 	if err := c.cfg.FSM.WaitApplied(ctx, index); err != nil {
-		return fleet.Errorf(fleet.Unavailable, "this host has not caught up with the committed log: %w", err)
+		return nil, fleet.Errorf(fleet.Unavailable, "this host has not caught up with the committed log: %w", err)
 	}
-	return c.cfg.FSM.Try(body).Err
+
+	a = c.cfg.FSM.Try(body)
+	return a.Value, a.Err
+}
+
+// resolveCommand returns the command that Apply would create, with its targets. After an error,
+// the caller must not propose the entry: the state may change so that Apply accepts it unchecked.
+func (c *Control) resolveCommand(ctx context.Context, e *entry.SendCommand) (*fleet.Command, error) {
+	value, err := c.dryRun(ctx, e)
+	if err != nil {
+		return nil, err
+	}
+	cmd, ok := value.(*fleet.Command)
+	if !ok {
+		return nil, fmt.Errorf("apply returned %T, want %T", value, cmd)
+	}
+	return cmd, nil
 }
 
 // Propose commits the leader's own entries (results, mints, expirations), which need no
