@@ -96,14 +96,14 @@ func (f *Facts) replaceCopies(old []string, today day) error {
 }
 
 // restore creates the index from the newest intact copy. It returns nil if there is none.
-func (f *Facts) restore(ctx context.Context) *index {
+func (f *Facts) restore() *index {
 	for _, name := range f.copies() {
 		var x *index
 		err := copyRows(name, f.indexFile())
 		if err == nil {
 			x, err = openIndex(f.indexFile())
 		}
-		if err == nil && ctx.Err() == nil {
+		if err == nil {
 			return x
 		}
 		f.host.Log("facts").Warn("cannot use a copy of the inventory index", "file", name, "err", err)

@@ -198,7 +198,7 @@ func (f *Facts) rebuild(ctx context.Context, why error) error {
 		return err
 	}
 
-	index := f.restore(ctx)
+	index := f.restore()
 	if index == nil {
 		var err error
 		if index, err = createIndex(f.indexFile()); err != nil {
@@ -213,6 +213,10 @@ func (f *Facts) rebuild(ctx context.Context, why error) error {
 	})
 	if err != nil {
 		_ = index.close() // the first error is more useful
+		if ctx.Err() != nil {
+			// Otherwise the next start would use an index that lacks the latest reports.
+			return errors.Join(err, remove(f.indexFile()))
+		}
 		return err
 	}
 	f.index = index

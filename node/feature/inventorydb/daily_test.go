@@ -1,0 +1,32 @@
+package inventorydb
+
+import (
+	"context"
+	"errors"
+	"testing"
+	"time"
+)
+
+func TestCanceledRebuildLosesNothing(t *testing.T) {
+	h := newQuorumHost(t)
+	h.enrol(t, "web1", nil)
+	f, stop := h.start(t)
+	h.packages(t, f, "web1", "openssl=3.0.9-1")
+	h.now = h.now.Add(24 * time.Hour)
+	h.packages(t, f, "web1", "openssl=3.0.13-1")
+
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	f.mu.Lock()
+	err := f.rebuild(ctx, errors.New("corrupt"))
+	f.mu.Unlock()
+	if err == nil {
+		t.Fatal("the rebuild was not canceled")
+	}
+	stop()
+
+	f, _ = h.start(t)
+	const query = "SELECT name, FullVersion FROM application"
+	h.want(t, f, query, "2026-12-20", "openssl 3.0.9-1")
+	h.want(t, f, query, "", "openssl 3.0.13-1")
+}
