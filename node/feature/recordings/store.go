@@ -302,6 +302,9 @@ func count(path string) (uint32, error) {
 	var whole int64 // the length of the complete chunks
 	for {
 		n, sealed, err := sessioncast.ReadFrame(f)
+		if _, ioFailed := errors.AsType[*fs.PathError](err); ioFailed { // the rest may be intact
+			return 0, fmt.Errorf("read the recording: %w", err)
+		}
 		if err != nil {
 			return have, f.Truncate(whole) // usually a no-op
 		}
