@@ -166,7 +166,12 @@ func (w *worker) install(ctx context.Context) (restart bool, err error) {
 	if !open.Restarts && len(w.r.Reboot) > 0 {
 		if w.reboots() {
 			open.Restarts = true
-			return true, w.saved.save(w.o.Dir)
+			if err := w.saved.save(w.o.Dir); err != nil {
+				// The resumed run would not know that it has rebooted, and could do so again.
+				open.Restarts = false
+				return false, w.finish(ctx, fmt.Errorf("not rebooted, because the state cannot be saved: %w", err))
+			}
+			return true, nil
 		}
 
 		if err := w.unbootable(); err != nil {
