@@ -30,6 +30,9 @@ import (
 // for the journal.
 const retryDelay = 500 * time.Millisecond
 
+// lookupRetryDelay is how long a worker waits before asking an unreachable user directory again.
+const lookupRetryDelay = 5 * time.Second
+
 // work runs each command from the queue in its own goroutine until ctx ends, and waits
 // for them. nextLocked decides which may start.
 func (r *Runner) work(ctx context.Context) {
@@ -99,6 +102,17 @@ func (r *Runner) execute(ctx, running context.Context, k journal.Key) {
 	}
 
 	j, err := r.loadJob(&e)
+	for fleet.KindOf(err) == fleet.Unavailable && r.canWait(&e) { // the user directory is unreachable
+		stopped := !sleep.For(running, lookupRetryDelay)
+		e.Cancel = r.cancelOf(k)
+		if e.Cancel != nil || departed(running) {
+			break
+		}
+		if stopped {
+			return // the next agent tries again
+		}
+		j, err = r.loadJob(&e)
+	}
 	if err != nil {
 		r.finishUnloadable(ctx, &e, err)
 		return
@@ -111,6 +125,26 @@ func (r *Runner) execute(ctx, running context.Context, k journal.Key) {
 
 	leftover := r.cleanUpEarlierStart(ctx, &e)
 	r.startOrFinish(ctx, running, &e, j, leftover)
+}
+
+// canWait reports whether a command could still start or resume later.
+func (r *Runner) canWait(e *journal.Entry) bool {
+	t, err := ticket.ParseUnverified(e.Ticket)
+	if err != nil || e.Cancel != nil {
+		return false
+	}
+
+	deadline := latestStart(e, t)
+	if e.Starts > 0 {
+		resumesFrom := []string{restartName(e.Key), r.keepName(e.Key), yieldingName(e.Key)}
+		if !slices.ContainsFunc(resumesFrom, r.exists) {
+			return false // its leftover processes must be killed now
+		}
+		deadline = t.Expires
+	}
+
+	now, known := r.cfg.Clock.FleetTime()
+	return !known || now.UnixNano() <= deadline
 }
 
 // cleanUpEarlierStart removes the processes and files that an earlier start of a command left, and
@@ -126,7 +160,7 @@ func (r *Runner) cleanUpEarlierStart(ctx context.Context, e *journal.Entry) (lef
 }
 
 // finishUnloadable ends a command for which loadJob failed. The command parsed when it was
-// accepted, but this release may parse it differently.
+// accepted, but this release may parse it differently, or its user may no longer be found.
 func (r *Runner) finishUnloadable(ctx context.Context, e *journal.Entry, cause error) {
 	leftover := r.cleanUpEarlierStart(ctx, e)
 
