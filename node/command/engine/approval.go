@@ -397,30 +397,6 @@ func CheckStart(v state.View, req *entry.SignalV1, by *fleet.Operator, in Input)
 		return err
 	case r.e.Run.Spreads:
 		return r.startChildren(&fleet.ExecutionStep{}, r.book.Steps[0])
-	case req.Role != "":
-		return r.checkFirstHosts()
 	}
 	return nil
-}
-
-// checkFirstHosts rejects a run before approval is requested if its first step names hosts
-// that it cannot use.
-func (r *run) checkFirstHosts() error {
-	s := r.book.Steps[0]
-	if !s.SendsCommand() || s.OnFailure != nil {
-		return nil
-	}
-
-	// An error counts only if the hosts do not depend on a value that is still unknown.
-	known := true
-	fixed := r.fixedScope(r.book.Steps)
-	_, err := r.targetOf(s, func(name string) (runbook.Value, error) {
-		v, err := fixed(name)
-		known = known && err == nil
-		return v, err
-	})
-	if !known {
-		return nil
-	}
-	return err
 }
