@@ -371,16 +371,18 @@ func (p *Parent) detach(ctx context.Context, c *child) (left []rpc.CarryItem) {
 // first time.
 func (p *Parent) handleReports(c *child, reports []rpc.CarrySaid, failure *Failure) (fresh int) {
 	var news []rpc.CarrySaid
+	inMessage := map[uint32]rpc.DeliverState{} // not in c.known until OnReports has accepted them
 	for _, s := range reports {
 		before, mine := c.known[s.Index]
 		switch {
 		case !mine:
 			failure.Invalid++
 			continue
-		case rank(s.State) <= rank(before):
+		case rank(s.State) <= max(rank(before), rank(inMessage[s.Index])):
 			failure.Duplicates++
 			continue
 		}
+		inMessage[s.Index] = s.State
 		news = append(news, s)
 	}
 	if len(news) == 0 {
