@@ -560,8 +560,9 @@ func (s *Scheduler) write(ctx context.Context, dir *os.Root, spec *fleet.BackupS
 	if err != nil {
 		return file{}, fmt.Errorf("write a backup: %w", err)
 	}
+	renamed := false
 	defer func() {
-		if err != nil {
+		if err != nil && !renamed {
 			err = errors.Join(err, dir.Remove(partial))
 		}
 	}()
@@ -587,6 +588,7 @@ func (s *Scheduler) write(ctx context.Context, dir *os.Root, spec *fleet.BackupS
 	if err := dir.Rename(partial, made.name); err != nil {
 		return file{}, fmt.Errorf("write a backup: %w", err)
 	}
+	renamed = true
 
 	// Some file systems cannot fsync a directory, and return EINVAL.
 	if err := private.SyncRoot(dir); err != nil && !errors.Is(err, syscall.EINVAL) {
