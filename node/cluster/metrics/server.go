@@ -69,6 +69,7 @@ func (s *Server) Run(ctx context.Context) error {
 	}
 
 	log := s.Log("metrics")
+	var logged string // the last error, which is not logged again
 	for {
 		err := serve(ctx, s.addr, sink, s, log)
 		if ctx.Err() != nil {
@@ -76,7 +77,9 @@ func (s *Server) Run(ctx context.Context) error {
 		}
 
 		notServed := warning.MetricsNotServed.With(err)
-		if previous := s.listenWarning.Swap(&notServed); previous == nil {
+		s.listenWarning.Store(&notServed)
+		if err.Error() != logged {
+			logged = err.Error()
 			log.Error("cannot serve metrics; retrying", "err", err)
 		}
 		if !sleep.For(ctx, listenRetry) {
