@@ -181,10 +181,13 @@ func listen(network, address string) (net.Listener, error) {
 		return nil, err
 	}
 	l, err := net.Listen(network, address)
-	if err == nil {
-		err = os.Chmod(address, 0o666)
+	if err != nil {
+		return nil, err
 	}
-	return l, err
+	if err := os.Chmod(address, 0o666); err != nil {
+		return nil, errors.Join(err, l.Close())
+	}
+	return l, nil
 }
 
 type callerKey struct{}
