@@ -184,10 +184,14 @@ func (p *Part) keepResults(results, profile string, s *state) error {
 	}
 
 	file, err := digestfile.Identify(results)
+	if err != nil {
+		return err
+	}
+	if err := os.Chmod(results, 0o600); err != nil {
+		return err
+	}
 	kept := p.path(profile + ".xml")
-	chmodErr := os.Chmod(results, 0o600)
-	renameErr := os.Rename(results, kept)
-	if err := cmp.Or(err, chmodErr, renameErr); err != nil {
+	if err := os.Rename(results, kept); err != nil {
 		return err
 	}
 
