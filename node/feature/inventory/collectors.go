@@ -149,13 +149,13 @@ func (c *collector) run(ctx context.Context, log *slog.Logger) found {
 	defer cancel()
 	result := make(chan found, 1)
 	go func() { // exits when the collector returns
-		defer c.busy.Store(false)
 		f := found{typ: c.typ}
 		defer func() {
 			if recovered := recover(); recovered != nil { // a malformed file must not stop the other collectors
 				f.err = fmt.Errorf("the collector panicked: %v", recovered)
 				log.Error("inventory collector panicked", "type", c.typ, "err", f.err, "stack", string(debug.Stack()))
 			}
+			c.busy.Store(false) // first, because the caller may collect again at once
 			result <- f
 		}()
 		f.content, f.err = c.collect(ctx)
