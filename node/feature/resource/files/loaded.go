@@ -4,7 +4,6 @@ package files
 // each change leaves a record of the services that have loaded it since, one on each line.
 
 import (
-	"cmp"
 	"fmt"
 	"os"
 	"path/filepath"
@@ -63,14 +62,32 @@ func (s *fileStep) recordLoaded() error {
 
 	// If the file is unchanged, its record is extended. Otherwise the record starts again.
 	var services []byte
-	records, err := os.ReadDir(filepath.Dir(path))
+	var err error
 	if len(s.step.Reported) == 0 {
 		services, err = os.ReadFile(path)
-	} else if len(records) >= maxLoaded {
-		err = os.Remove(filepath.Join(filepath.Dir(path), records[0].Name()))
+		if err != nil {
+			return err
+		}
 	}
 
 	// A truncated record would restart the service, so it is replaced atomically.
-	writeErr := private.Replace(path, fmt.Appendln(services, s.service), 0o600)
-	return cmp.Or(err, writeErr)
+	if err := private.Replace(path, fmt.Appendln(services, s.service), 0o600); err != nil {
+		return err
+	}
+	return evictLoaded(path)
+}
+
+// evictLoaded removes one record other than keep, if there are too many.
+func evictLoaded(keep string) error {
+	dir, name := filepath.Split(keep)
+	records, err := os.ReadDir(dir)
+	if err != nil {
+		return err
+	}
+	if len(records) <= maxLoaded {
+		return nil
+	}
+
+	other := slices.IndexFunc(records, func(e os.DirEntry) bool { return e.Name() != name })
+	return os.Remove(filepath.Join(dir, records[other].Name()))
 }
