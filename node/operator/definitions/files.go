@@ -92,7 +92,7 @@ func Report(path string, problems []document.Problem) (warnings []string, err er
 // CheckBaseline validates a baseline. It returns a one-line summary, and a warning for
 // each part that can never match.
 func CheckBaseline(path string, content []byte) (summary string, warnings []string, err error) {
-	b, err := definition.ParseBaseline(content)
+	b, err := definition.ParseNewBaseline(content)
 	if err != nil {
 		return "", nil, fleet.Errorf(fleet.Invalid, "%s: %w", path, err)
 	}

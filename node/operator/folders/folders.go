@@ -157,6 +157,10 @@ func Compare(ctx context.Context, api *client.Client, dir string, items []*folde
 		r.planRemovals(t, have, prune, managed)
 	}
 
+	if err := r.checkBaselines(dir, byType[folder.Baseline]); err != nil {
+		return nil, err
+	}
+
 	r.keepInputsOfSkippedWork()
 	slices.SortStableFunc(r.Changes, compareChanges)
 	r.lint(ctx, api, dir, items, byType)

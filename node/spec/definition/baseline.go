@@ -6,6 +6,7 @@ import (
 	"maps"
 	"path"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -96,13 +97,26 @@ func checkBaseline(name string, content []byte, _ map[string]string) error {
 func CheckBaselineName(name string) error { return checkName("baseline", name) }
 
 // ParseBaseline reads a baseline, JSON or YAML. The error has all problems.
+//
+// It ignores some malformed parts, and must keep doing so: stored baselines can have them, and
+// voters of all releases must read those alike. Use ParseNewBaseline for new input.
 func ParseBaseline(content []byte) (*Baseline, error) {
+	r := &baselineReader{keys: filterKeys}
+	return r.parse(content)
+}
+
+// ParseNewBaseline is like ParseBaseline, but rejects the malformed parts that it ignores.
+func ParseNewBaseline(content []byte) (*Baseline, error) {
+	r := &baselineReader{keys: filterKeys, strict: true}
+	return r.parse(content)
+}
+
+func (r *baselineReader) parse(content []byte) (*Baseline, error) {
 	tree, err := document.Tree(content)
 	if err != nil {
 		return nil, fleet.CodeErrorf(fleet.Invalid, "ValidationException", "baseline: %w", err)
 	}
 
-	r := &baselineReader{keys: filterKeys}
 	b := r.baseline(r.table("the content", tree))
 	if len(r.problems) > 0 {
 		problems := errors.New(strings.Join(r.problems, "; "))
@@ -115,6 +129,7 @@ func ParseBaseline(content []byte) (*Baseline, error) {
 type baselineReader struct {
 	problems []string
 	keys     []string // valid filter keys; older hosts cannot parse a Linux baseline with Windows keys
+	strict   bool     // see ParseNewBaseline
 }
 
 func (r *baselineReader) errorf(format string, args ...any) {
@@ -131,11 +146,26 @@ func (r *baselineReader) table(what string, v any) map[string]any {
 		return map[string]any{}
 	}
 
+	if r.strict {
+		r.rejectDuplicates(what, m)
+	}
+
 	low := make(map[string]any, len(m))
 	for k, v := range m {
 		low[plainKey(k)] = v
 	}
 	return low
+}
+
+// rejectDuplicates reports keys that differ only in spelling, of which table keeps an arbitrary one.
+func (r *baselineReader) rejectDuplicates(what string, m map[string]any) {
+	spellings := map[string]string{}
+	for _, key := range slices.Sorted(maps.Keys(m)) {
+		if other, seen := spellings[plainKey(key)]; seen {
+			r.errorf("%s: %.64q and %.64q are the same key", what, other, key)
+		}
+		spellings[plainKey(key)] = key
+	}
 }
 
 func plainKey(k string) string {
@@ -227,7 +257,11 @@ func (r *baselineReader) baseline(m map[string]any) *Baseline {
 	if text := take(m, "description"); text != nil {
 		b.Description = fmt.Sprint(text)
 	}
-	if list, _ := take(m, "sources").([]any); len(list) > 0 { //nolint:errcheck // a missing key is an empty list
+
+	sources := take(m, "sources")
+	list, isList := sources.([]any)
+	malformed := sources != nil && !isList
+	if len(list) > 0 || (r.strict && malformed) {
 		r.errorf("Sources is not supported: hosts get patches from their configured repositories")
 	}
 
@@ -273,10 +307,7 @@ func (r *baselineReader) rule(where string, v any) Rule {
 
 	days := take(m, "approveafterdays")
 	if days != nil {
-		n, err := fmt.Sscan(fmt.Sprint(days), &rule.AfterDays)
-		if n != 1 || err != nil || rule.AfterDays < 0 || rule.AfterDays > maxDays {
-			r.errorf("%sinvalid ApproveAfterDays %.20v: expected a number from 0 to %d", where, days, maxDays)
-		}
+		rule.AfterDays = r.afterDays(where, days)
 	}
 
 	if until := take(m, "approveuntildate"); until != nil {
@@ -292,20 +323,43 @@ func (r *baselineReader) rule(where string, v any) Rule {
 
 	// The short form has its filters as keys of the rule.
 	for _, key := range r.keys {
+		_, present := m[plainKey(key)]
 		if v := take(m, plainKey(key)); v != nil {
 			rule.Filters = append(rule.Filters, Filter{key, r.texts(where+key, v, maxValues)})
+		} else if r.strict && present {
+			r.errorf("%s%s has no values", where, key)
 		}
 	}
 	r.rejectUnknown(where, m, "PatchFilterGroup, ComplianceLevel, ApproveAfterDays, ApproveUntilDate, EnableNonSecurity and "+strings.Join(r.keys, ", "))
 	return rule
 }
 
+// afterDays reads the value of ApproveAfterDays.
+func (r *baselineReader) afterDays(where string, v any) (days int) {
+	text := fmt.Sprint(v)
+	_, err := fmt.Sscan(text, &days)
+	valid := err == nil && days >= 0 && days <= maxDays
+
+	// Sscan stops after the digits, so it reads "2 weeks" as 2.
+	exact := text == strconv.Itoa(days)
+	if !valid || (r.strict && !exact) {
+		r.errorf("%sinvalid ApproveAfterDays %.20v: expected a number from 0 to %d", where, v, maxDays)
+	}
+	return days
+}
+
 // filters reads {PatchFilters: [{Key, Values}]}.
 func (r *baselineReader) filters(where string, v any) (all []Filter) {
 	m := r.table(where, v)
-	list, ok := take(m, "patchfilters").([]any)
-	if !ok && v != nil && len(m) > 0 {
+	filters := take(m, "patchfilters")
+	list, isList := filters.([]any)
+	switch {
+	case !isList && len(m) > 0:
 		r.errorf("%s has no PatchFilters", where)
+	case r.strict && !isList && filters != nil:
+		r.errorf("%s: PatchFilters must be a list of filters", where)
+	case r.strict:
+		r.rejectUnknown(where+": ", m, "PatchFilters")
 	}
 	if len(list) > maxFilters {
 		r.errorf("%s: too many filters: %d, the limit is %d", where, len(list), maxFilters)

@@ -59,6 +59,9 @@ func TestGoldenBaseline(t *testing.T) {
 		},
 		Approved: []string{"CVE-2026-0001"}, Level: "CRITICAL", Rejected: []string{"linux-*"}, Block: true,
 	}
+	if got, err := ParseNewBaseline([]byte(goldenBaseline)); err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("as new input: got %+v, %v; want %+v", got, err, want)
+	}
 	if got, err := ParseBaseline([]byte(goldenBaseline)); err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, %v\nwant %+v", got, err, want)
 	}
