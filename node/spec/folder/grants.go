@@ -94,6 +94,10 @@ func readerOf(v *value) (r fleet.Reader, err error) {
 				if !pair {
 					return r, fmt.Errorf("invalid label %.80q: expected KEY=VALUE", textOf(t))
 				}
+				if old, repeated := r.Labels[key]; repeated && old != text {
+					return r, fmt.Errorf("label %.80q has more than one value: list a separate reader for each value", key)
+				}
+
 				if r.Labels == nil {
 					r.Labels = map[string]string{}
 				}

@@ -57,3 +57,19 @@ func TestGrants(t *testing.T) {
 		}
 	}
 }
+
+func TestGrantWithRepeatedLabel(t *testing.T) {
+	parse := func(reader string) error {
+		_, err := parseFile("who.yaml", "who.yaml", []byte("kind: grants\ngrants:\n  /a: "+reader))
+		return err
+	}
+
+	for _, reader := range []string{"{label: [role=web, role=db]}", "{label: role=web, labels: role=db}"} {
+		if err := parse(reader); err == nil || !strings.Contains(err.Error(), "more than one value") {
+			t.Errorf("%s: got %v, want an error about the label's values", reader, err)
+		}
+	}
+
+	testcheck.NoError(t, parse("{label: [role=web, role=web]}"))
+	testcheck.NoError(t, parse("[{label: role=web}, {label: role=db}]"))
+}
