@@ -9,6 +9,7 @@ import (
 	"testing"
 
 	"fleet/node/lib/testcheck"
+	"fleet/node/spec/definition"
 )
 
 func write(t *testing.T, dir string, files map[string]string) {
@@ -208,5 +209,14 @@ func TestWriteChoosesReadableFiles(t *testing.T) {
 	w, err = save(t, t.TempDir(), []*Item{{Type: Document, Name: ".dot", Content: []byte(doc)}})
 	if err != nil || !slices.Equal(w.Hidden, []string{"documents/.dot.yaml"}) {
 		t.Errorf("a document with a hidden name: %+v, %v", w, err)
+	}
+}
+
+func TestUnknownKindListsAllKinds(t *testing.T) {
+	message := (&UnknownKindError{Kind: "Deployment"}).Error()
+	for _, typ := range definition.InFolders() {
+		if !strings.Contains(message, typ.Kind) {
+			t.Errorf("%q omits %s", message, typ.Kind)
+		}
 	}
 }

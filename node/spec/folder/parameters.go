@@ -26,7 +26,7 @@ type UnknownKindError struct {
 }
 
 func (e *UnknownKindError) Error() string {
-	return fmt.Sprintf("%sunknown kind %.40q: expected parameters, grants, baseline, role, window, freeze, association, notification, recording or sso", e.position, e.Kind)
+	return fmt.Sprintf("%sunknown kind %.40q: expected %s", e.position, e.Kind, kinds())
 }
 
 // parameters reads a file with parameters.
