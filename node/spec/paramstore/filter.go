@@ -54,6 +54,9 @@ func cutLabelFilter(filters []ssm.ParameterStringFilter) (labels []string, other
 		if err := checkValues(f); err != nil {
 			return nil, nil, err
 		}
+		if labels != nil && !slices.Equal(labels, f.Values) {
+			return nil, nil, awsjson.Errorf("InvalidFilterKey", "only one Label filter is supported: to match any of several labels, list them as its values")
+		}
 		labels = f.Values
 	}
 	return labels, others, nil
