@@ -108,6 +108,8 @@ func (r *resolver) readDocument(asked string) ([]byte, error) {
 	}
 	r.recordUse(documentType, asked, v)
 
+	// Documents are never encrypted, but an API client can give one a secret's Type attribute. The
+	// placeholder is then an invalid document. Voters of all releases must agree on that result.
 	if isSecret(v) {
 		return r.recordSecret(v), nil
 	}
