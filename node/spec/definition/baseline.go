@@ -6,7 +6,6 @@ import (
 	"maps"
 	"path"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -151,13 +150,13 @@ func (r *baselineReader) table(what string, v any) map[string]any {
 	}
 
 	low := make(map[string]any, len(m))
-	for k, v := range m {
-		low[plainKey(k)] = v
+	for _, key := range slices.Sorted(maps.Keys(m)) { // of two spellings, all voters must keep the same
+		low[plainKey(key)] = m[key]
 	}
 	return low
 }
 
-// rejectDuplicates reports keys that differ only in spelling, of which table keeps an arbitrary one.
+// rejectDuplicates reports keys that differ only in spelling, of which table keeps only one.
 func (r *baselineReader) rejectDuplicates(what string, m map[string]any) {
 	spellings := map[string]string{}
 	for _, key := range slices.Sorted(maps.Keys(m)) {
@@ -341,7 +340,8 @@ func (r *baselineReader) afterDays(where string, v any) (days int) {
 	valid := err == nil && days >= 0 && days <= maxDays
 
 	// Sscan stops after the digits, so it reads "2 weeks" as 2.
-	exact := text == strconv.Itoa(days)
+	unit := strings.TrimSpace(strings.TrimLeft(text, " +0123456789"))
+	exact := slices.Contains([]string{"", ".0", "d", "day", "days"}, strings.ToLower(unit))
 	if !valid || (r.strict && !exact) {
 		r.errorf("%sinvalid ApproveAfterDays %.20v: expected a number from 0 to %d", where, v, maxDays)
 	}

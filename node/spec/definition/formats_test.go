@@ -137,3 +137,21 @@ func FuzzCheckParameter(f *testing.F) {
 		}
 	})
 }
+
+func TestApproveAfterDaysWithUnit(t *testing.T) {
+	for _, days := range []string{"7", "7d", "7 days", "'7.0'"} {
+		b, err := ParseNewBaseline([]byte("OperatingSystem: SUSE\nApprovalRules: [{ApproveAfterDays: " + days + "}]"))
+		if err != nil || b.Rules[0].AfterDays != 7 {
+			t.Errorf("%s: got %+v, %v", days, b, err)
+		}
+	}
+}
+
+func TestKeyWithTwoSpellingsIsDeterministic(t *testing.T) {
+	for range 100 {
+		b, err := ParseBaseline([]byte("OperatingSystem: SUSE\nApprovedPatches: [a]\napproved_patches: [b]"))
+		if err != nil || b.Approved[0] != "b" {
+			t.Fatalf("got %+v, %v", b, err)
+		}
+	}
+}
