@@ -95,23 +95,30 @@ func (f *Facts) replaceCopies(old []string, today day) error {
 	return nil
 }
 
-// restore creates the index from the newest intact copy. It returns nil if there is none.
-func (f *Facts) restore() *index {
+// restore creates the index from the newest intact copy. If there is none, the index is empty.
+func (f *Facts) restore() (*index, error) {
 	for _, name := range f.copies() {
-		var x *index
-		err := copyRows(name, f.indexFile())
+		x, err := f.restoreFrom(name)
 		if err == nil {
-			x, err = openIndex(f.indexFile())
+			return x, nil
 		}
-		if err == nil {
-			return x
+		if isDiskProblem(err) { // the copy may be intact, and is all that is left of the history
+			return nil, errors.Join(err, remove(f.indexFile()))
 		}
+
 		f.host.Log("facts").Warn("cannot use a copy of the inventory index", "file", name, "err", err)
 		if err := errors.Join(remove(name), remove(f.indexFile())); err != nil {
 			f.host.Log("facts").Warn("failed to remove an unusable copy of the inventory index", "err", err)
 		}
 	}
-	return nil
+	return createIndex(f.indexFile())
+}
+
+func (f *Facts) restoreFrom(name string) (*index, error) {
+	if err := copyRows(name, f.indexFile()); err != nil {
+		return nil, err
+	}
+	return openIndex(f.indexFile())
 }
 
 // forget deletes the reports of removed hosts.
@@ -189,4 +196,12 @@ AND "row id" NOT IN (SELECT row FROM undo WHERE type = ?)`, t.Table), nil, t.Nam
 
 		return x.db.run("UPDATE host SET first = ?1 WHERE first < ?1", nil, since)
 	})
+}
+
+// isDiskProblem reports whether err has a cause outside the database file, such as a full disk.
+func isDiskProblem(err error) bool {
+	if isCorrupt(err) {
+		return false
+	}
+	return errors.Is(err, sqlite3.FULL) || errors.Is(err, sqlite3.IOERR) || errors.Is(err, sqlite3.CANTOPEN)
 }

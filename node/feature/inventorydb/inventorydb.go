@@ -198,16 +198,13 @@ func (f *Facts) rebuild(ctx context.Context, why error) error {
 		return err
 	}
 
-	index := f.restore()
-	if index == nil {
-		var err error
-		if index, err = createIndex(f.indexFile()); err != nil {
-			return err
-		}
+	index, err := f.restore()
+	if err != nil {
+		return err
 	}
 
 	hosts := 0
-	err := f.reports.each(ctx, func(list *inventory.Signed) error {
+	err = f.reports.each(ctx, func(list *inventory.Signed) error {
 		hosts++
 		return index.ingest(list, f.reports.content, f.host.Store(), f.host.Stamp())
 	})
