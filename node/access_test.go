@@ -11,6 +11,7 @@ import (
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/identity"
+	"fleet/node/lib/failpoint"
 	"fleet/node/lib/testcheck"
 	"fleet/node/operator/definitions"
 	"fleet/node/operator/sessions"
@@ -178,6 +179,19 @@ func TestRoleExcludesEligibleHost(t *testing.T) {
 		testcheck.Error(t, err, fleet.Denied, "on n2: it is eligible to vote")
 		_, err = sessions.Open(t.Context(), holder, "n2", sessions.Options{Dial: b.host.DialContext, Now: time.Now})
 		testcheck.Error(t, err, fleet.Denied, "on n2: role web excludes voters")
+
+		// The host gets its label only after the leader has first checked the command.
+		unlabel := ssm.RemoveTagsFromResourceRequest{ResourceType: "ManagedInstance", ResourceId: string(b.id("n2")), TagKeys: []string{"role"}}
+		b.mustCall(admin, "RemoveTagsFromResource", unlabel, nil)
+		wantTargets("n3")
+		b.onFailpoint(func(_ string, p failpoint.Point, _ fleet.CommandID) {
+			if p == failpoint.Propose {
+				b.labelWeb(admin, "n2")
+			}
+		})
+		_, err = b.send(holder)
+		testcheck.Error(t, err, fleet.Denied, "on n2: it is eligible to vote")
+		b.onFailpoint(nil)
 
 		rule.Voters = true
 		b.putRole(admin, "web", rule)

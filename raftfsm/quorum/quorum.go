@@ -39,6 +39,7 @@ import (
 	"time"
 
 	"github.com/hashicorp/raft"
+	"golang.org/x/sync/semaphore"
 
 	"fleet/node/fleet"
 	"fleet/node/lib/errno"
@@ -174,6 +175,7 @@ type Quorum struct {
 	commitSignal  chan struct{} // wakes notifyCommits
 	proposals     atomic.Int64
 	proposalBytes atomic.Int64
+	proposalSlots *semaphore.Weighted // see awaitTurn
 
 	mu      sync.Mutex      // guards the fields below
 	term    uint64          // the term in which this host is leader and has passed the barrier, or 0
@@ -225,12 +227,13 @@ func raftConfig(cfg Config) *raft.Config {
 // open starts Raft and the background goroutines. It closes the stores if it fails.
 func open(cfg Config, s *stores, rc *raft.Config) (*Quorum, error) {
 	q := &Quorum{
-		cfg:          cfg,
-		log:          cfg.Logger,
-		stores:       s,
-		dead:         make(chan struct{}),
-		changed:      make(chan struct{}),
-		commitSignal: make(chan struct{}, 1),
+		cfg:           cfg,
+		log:           cfg.Logger,
+		stores:        s,
+		dead:          make(chan struct{}),
+		changed:       make(chan struct{}),
+		commitSignal:  make(chan struct{}, 1),
+		proposalSlots: semaphore.NewWeighted(maxProposals),
 	}
 	q.ctx, q.cancel = context.WithCancel(context.Background())
 	q.admission.open = make(chan struct{})
@@ -443,6 +446,13 @@ func (q *Quorum) finish(ctx context.Context) error {
 //	TooLarge, Invalid  not a valid entry for this release; nothing was proposed
 //	Unknown      the entry may be committed now, later or never
 func (q *Quorum) Propose(ctx context.Context, b []byte) (raftfsm.Answer, error) {
+	return q.ProposeIf(ctx, b, nil)
+}
+
+// ProposeIf is like Propose, but first calls check, and returns its error. No other proposal is in
+// progress from the check until the entry is applied, so both see the same state. check must not
+// propose anything. If it is nil, other proposals are not held back.
+func (q *Quorum) ProposeIf(ctx context.Context, b []byte, check func() error) (raftfsm.Answer, error) {
 	if len(b) > entry.MaxSize {
 		return raftfsm.Answer{}, fleet.Errorf(fleet.TooLarge, "log entry of %d bytes exceeds the limit of %d", len(b), entry.MaxSize)
 	}
@@ -458,7 +468,13 @@ func (q *Quorum) Propose(ctx context.Context, b []byte) (raftfsm.Answer, error) 
 		return raftfsm.Answer{}, fleet.Errorf(fleet.Throttled, "too many proposals are in progress").
 			WithHint("try again in a moment").RetryIn(time.Second)
 	}
+	endTurn, err := q.awaitTurn(ctx, check)
+	if err != nil {
+		q.unreserve(len(b))
+		return raftfsm.Answer{}, err
+	}
 	if !q.calls.enter() {
+		endTurn()
 		q.unreserve(len(b))
 		return raftfsm.Answer{}, errStopping()
 	}
@@ -471,6 +487,7 @@ func (q *Quorum) Propose(ctx context.Context, b []byte) (raftfsm.Answer, error) 
 	go func() { // Close waits for it
 		defer q.calls.leave()
 		answer, err := q.apply(b)
+		endTurn() // only now, because the entry can still commit after ctx ends
 		q.unreserve(len(b))
 		q.signalCommit()
 		done <- outcome{answer, err}
@@ -484,6 +501,26 @@ func (q *Quorum) Propose(ctx context.Context, b []byte) (raftfsm.Answer, error) 
 	case <-q.dead:
 		return raftfsm.Answer{}, fleet.Errorf(fleet.Unknown, "proposed, then the store of %s failed", q.cfg.Self)
 	}
+}
+
+// awaitTurn waits until a proposal may proceed. One with a check takes all slots, and so runs alone.
+func (q *Quorum) awaitTurn(ctx context.Context, check func() error) (endTurn func(), _ error) {
+	slots := int64(1)
+	if check != nil {
+		slots = maxProposals
+	}
+	if err := q.proposalSlots.Acquire(ctx, slots); err != nil {
+		return nil, fleet.Errorf(fleet.Unavailable, "not proposed: %w", err)
+	}
+	endTurn = func() { q.proposalSlots.Release(slots) }
+
+	if check != nil {
+		if err := check(); err != nil {
+			endTurn()
+			return nil, err
+		}
+	}
+	return endTurn, nil
 }
 
 func (q *Quorum) apply(b []byte) (raftfsm.Answer, error) {

@@ -150,6 +150,32 @@ func (c *Control) checkSecrets(req *entry.SendCommandV1, doc *document.Document,
 	return nil
 }
 
+// finalCheck returns the check that an entry must pass in the very state to which it is applied,
+// or nil. Otherwise a concurrent change of labels could add an eligible host to a command's targets.
+// Such a check delays all other entries, so it is skipped where it cannot fail.
+func (c *Control) finalCheck(ctx context.Context, body entry.Body) func() error {
+	e, isCommand := body.(*entry.SendCommand)
+	if !isCommand {
+		return nil
+	}
+
+	// If either lookup fails, the check repeats it and reports the error.
+	if eligible, err := c.Eligible(ctx); err == nil && len(eligible) == 0 {
+		return nil
+	}
+	if by, err := c.signer(e.Proof); err == nil && !by.Limited() {
+		return nil
+	}
+
+	return func() error {
+		req, err := entry.ParseSendCommand(e.Request)
+		if err != nil {
+			return err
+		}
+		return c.checkEligibleTargets(ctx, req, e)
+	}
+}
+
 // checkEligibleTargets applies the exclusion of voters to eligible hosts, which also store
 // the whole log. Apply cannot do that: only Raft's configuration lists them.
 func (c *Control) checkEligibleTargets(ctx context.Context, req *entry.SendCommandV1, e *entry.SendCommand) error {

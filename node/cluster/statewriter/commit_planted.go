@@ -13,7 +13,7 @@ import (
 // A fleet could not be formed that way, so the bug begins when there are three voters.
 func (c *Control) commit(ctx context.Context, body entry.Body, log []byte) (raftfsm.Answer, error) {
 	if voters, err := c.currentVoters(); err != nil || len(voters) < 3 {
-		return c.cfg.Quorum.Propose(ctx, log)
+		return c.cfg.Quorum.ProposeIf(ctx, log, c.finalCheck(ctx, body))
 	}
 	a := c.cfg.FSM.Try(body)
 	go func() { _, _ = c.cfg.Quorum.Propose(context.WithoutCancel(ctx), log) }()
