@@ -330,9 +330,21 @@ var secretForms = []*regexp.Regexp{
 	regexp.MustCompile(`AGE-SECRET-KEY-1[A-Z0-9]+`),
 }
 
-// secretAssignment matches NAME=VALUE or NAME: VALUE with a name that suggests a secret. Its
-// groups are the name, the separator and the value.
-var secretAssignment = regexp.MustCompile(`(?i)\b(password|passphrase|passwd|secret|token|seed|authorization)(["']?\s*[=:]\s*)("[^"]*"|[^\s,;]+)`)
+// These are the parts of NAME=VALUE or NAME: VALUE.
+const (
+	nameStart     = `(?:\b|_)`               // also inside a name such as AWS_SESSION_TOKEN
+	nameEnd       = `(?:\\*["'])?\s*[=:]\s*` // logs escape the quote after a name
+	assignedValue = `(?:"(?:\\.|[^"])*"|'[^'\n]*'|[^\s,;]+)`
+)
+
+// secretAssignments matches assignments to names that suggest a secret. The group is the text
+// before the value.
+var secretAssignments = []*regexp.Regexp{
+	regexp.MustCompile(`(?i)(` + nameStart + `(?:password|passphrase|passwd|secret|token|seed)` + nameEnd + `)` + assignedValue),
+
+	// This header can contain spaces, commas and quotes, so it takes the rest of the line.
+	regexp.MustCompile(`(?i)(` + nameStart + `authorization` + nameEnd + `).+`),
+}
 
 func (r *redactor) text(s string) string {
 	for _, word := range r.words {
@@ -342,7 +354,10 @@ func (r *redactor) text(s string) string {
 	for _, form := range secretForms {
 		s = form.ReplaceAllString(s, Redacted)
 	}
-	return secretAssignment.ReplaceAllString(s, "${1}${2}"+Redacted)
+	for _, assignment := range secretAssignments {
+		s = assignment.ReplaceAllString(s, "${1}"+Redacted)
+	}
+	return s
 }
 
 func readStart(path string, n int64) ([]byte, error) {
