@@ -217,8 +217,20 @@ func (k kept) follow(ctx context.Context, spec Spec, exited exitNotifier) (Exit,
 	ticker := time.NewTicker(keeperPollInterval)
 	defer ticker.Stop()
 
+	var keeper Identity // remembered, so that it can be killed even if the record disappears
 	for {
 		r, err := k.poll()
+		if outOfResources(err) {
+			// The child is unaffected. Even a cancellation must wait, because killing reads files too.
+			if errors.Is(context.Cause(ctx), ErrDetached) {
+				return Exit{}, ErrDetached
+			}
+			<-ticker.C
+			continue
+		}
+		if r.Keeper.PID != 0 {
+			keeper = r.Keeper
+		}
 
 		// Read the output after the record, so that it is complete if the record is final.
 		stdout.forward()
@@ -227,8 +239,11 @@ func (k kept) follow(ctx context.Context, spec Spec, exited exitNotifier) (Exit,
 		case err != nil:
 			// Only a cancellation also kills the daemons of earlier children with the same mark.
 			spareOlder := ctx.Err() == nil || errors.Is(context.Cause(ctx), ErrDetached)
-			_, killErr := spec.Cgroups.killLeftover(context.WithoutCancel(ctx), r.Keeper, spareOlder)
-			return Exit{Code: -1}, errors.Join(ErrLost, killErr)
+			_, killErr := spec.Cgroups.killLeftover(context.WithoutCancel(ctx), keeper, spareOlder)
+			if !errors.Is(err, ErrLost) {
+				err = fmt.Errorf("%w: cannot read its record: %w", ErrLost, err)
+			}
+			return Exit{Code: -1}, errors.Join(err, killErr)
 		case r.Failed != "":
 			return Exit{}, errors.New(r.Failed)
 		case r.Over:
@@ -271,16 +286,27 @@ func (k kept) poll() (keptRecord, error) {
 	}
 
 	// The keeper may have written the final record just before exiting.
-	r, err = k.record()
-	if !r.Over {
+	final, err := k.record()
+	if err != nil {
+		return r, err
+	}
+	if !final.Over {
 		return r, ErrLost
 	}
-	return r, err
+	return final, nil
+}
+
+// outOfResources reports whether err is a temporary shortage of file descriptors or memory.
+func outOfResources(err error) bool {
+	return errors.Is(err, syscall.EMFILE) || errors.Is(err, syscall.ENFILE) || errors.Is(err, syscall.ENOMEM)
 }
 
 // alive reports whether the process is running. The start time guards against PID reuse.
 func alive(id Identity) bool {
 	s, err := readStat(id.PID)
+	if outOfResources(err) {
+		return true // unknown, so leave it to the next poll
+	}
 	return err == nil && s.start == id.Start && !s.dead()
 }
 

@@ -8,7 +8,9 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"fleet/node/lib/testcheck"
@@ -158,5 +160,62 @@ wait; wait; exit 7`)
 	}()
 	if exit, err := Run(ctx, spec); err != nil || !exit.Cancelled || exit.Code != 7 || stdout.String() != "finished\n" {
 		t.Errorf("exit %+v, error %v, output %q", exit, err, stdout)
+	}
+}
+
+// fakeKeeper returns a directory whose record names an idle process as the keeper.
+func fakeKeeper(t *testing.T) (k kept, keeper Identity) {
+	spec := script(t, "exec sleep 600")
+	spec.Spawned = func(id Identity) error {
+		keeper = id
+		return nil
+	}
+	_, err := Start(t.Context(), spec)
+	testcheck.NoError(t, err)
+	t.Cleanup(func() { waitFor(t, "the keeper has exited", func() bool { return dead(keeper.PID) }) })
+
+	k = kept(t.TempDir())
+	testcheck.NoError(t, k.write(keptRecord{Keeper: keeper}))
+	return k, keeper
+}
+
+func TestFollowWaitsForFileDescriptors(t *testing.T) {
+	k := kept(t.TempDir())
+	testcheck.NoError(t, k.write(keptRecord{Over: true, Exit: Exit{Code: 7}}))
+	self := identify(os.Getpid(), "")
+
+	var limit syscall.Rlimit
+	testcheck.NoError(t, syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit))
+	restore := func() { testcheck.NoError(t, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &limit)) }
+	defer restore()
+	testcheck.NoError(t, syscall.Setrlimit(syscall.RLIMIT_NOFILE, &syscall.Rlimit{Max: limit.Max}))
+
+	if !alive(self) {
+		t.Error("a running process is reported as dead")
+	}
+	synctest.Test(t, func(t *testing.T) {
+		time.AfterFunc(time.Second, restore)
+		if exit, err := k.follow(t.Context(), Spec{}, nil); err != nil || exit.Code != 7 {
+			t.Errorf("exit code %d, error %v; want 7", exit.Code, err)
+		}
+	})
+}
+
+// fileRemover removes a file when it is written to.
+type fileRemover string
+
+func (path fileRemover) Write(b []byte) (int, error) { return len(b), os.Remove(string(path)) }
+
+func TestFollowKillsKeeperWithoutRecord(t *testing.T) {
+	k, keeper := fakeKeeper(t)
+
+	// Output is forwarded after the first read of the record.
+	testcheck.NoError(t, os.WriteFile(k.path("stdout"), []byte("x"), 0o600))
+	_, err := k.follow(t.Context(), Spec{Stdout: fileRemover(k.path("record"))}, nil)
+	if !errors.Is(err, ErrLost) || !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("error %v, want ErrLost with its cause", err)
+	}
+	if !dead(keeper.PID) {
+		t.Error("the keeper survived")
 	}
 }

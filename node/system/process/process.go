@@ -243,7 +243,7 @@ var (
 	ErrDetached = errors.New("detached from the process, which keeps running")
 
 	// ErrLost is returned by Run if a child started but its exit status is unknown. Its remaining
-	// processes were killed.
+	// processes were killed, unless the record that identifies them was never readable.
 	ErrLost = errors.New("the supervising process (fleet-keeper) was killed")
 )
 
