@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io/fs"
 	"log/slog"
 	"slices"
 	"strings"
@@ -43,7 +44,10 @@ func (g *Guard) Run(ctx context.Context) error {
 	}
 	restarts() // take the baseline before Ready lets the agent restart
 
-	r, err := Load(g.DataDir)
+	r, err := g.load(ctx)
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
 	if err != nil || r == nil {
 		return errors.Join(err, g.Manager.Unguard(ctx))
 	}
@@ -53,7 +57,10 @@ func (g *Guard) Run(ctx context.Context) error {
 	g.Log.Info("guarding", "version", r.To.Version, "previous", r.From.Version, "within", r.Healthy)
 
 	for {
-		r, err := Load(g.DataDir)
+		r, err := g.load(ctx)
+		if ctx.Err() != nil {
+			return context.Cause(ctx)
+		}
 		if err != nil || r == nil {
 			return errors.Join(err, g.Manager.Unguard(ctx))
 		}
@@ -74,6 +81,24 @@ func (g *Guard) Run(ctx context.Context) error {
 
 		if !sleep.For(ctx, guardPoll) {
 			return context.Cause(ctx)
+		}
+	}
+}
+
+// load is like Load, but retries I/O errors until ctx is done, because the upgrade may still need
+// a rollback. It does not retry invalid content, which waiting cannot fix.
+func (g *Guard) load(ctx context.Context) (*Record, error) {
+	for attempt := 0; ; attempt++ {
+		r, err := Load(g.DataDir)
+		if _, isIOError := errors.AsType[*fs.PathError](err); !isIOError {
+			return r, err
+		}
+
+		if attempt == 0 {
+			g.Log.Warn("cannot read the upgrade record; retrying", "err", err)
+		}
+		if !sleep.For(ctx, guardPoll) {
+			return nil, context.Cause(ctx)
 		}
 	}
 }

@@ -429,6 +429,29 @@ func TestGuardRetries(t *testing.T) {
 	})
 }
 
+func TestGuardSurvivesReadErrors(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newHost(t)
+		if err := h.run(order(), 1); !errors.Is(err, ErrRestarting) {
+			t.Fatal(err)
+		}
+
+		err := h.guard(func() {
+			// A directory in the record's place makes reads fail, even for root.
+			path := filepath.Join(h.data, RecordFile)
+			testcheck.NoError(t, os.Rename(path, path+".saved"))
+			testcheck.NoError(t, os.Mkdir(path, 0o700))
+			time.Sleep(3 * guardPoll)
+			synctest.Wait()
+			testcheck.NoError(t, os.Remove(path))
+			testcheck.NoError(t, os.Rename(path+".saved", path))
+		})
+		if err != nil || h.record().Stage != RolledBack {
+			t.Errorf("error %v, stage %v; want a rollback", err, h.record().Stage)
+		}
+	})
+}
+
 // fullDisk makes writing the record fail, until the returned function is called.
 func (h *host) fullDisk() (room func()) {
 	h.t.Helper()
