@@ -278,10 +278,12 @@ type packageChange struct {
 // plans again, because the previous lock holder may have changed the packages.
 func (c *packageChange) attempt(ctx context.Context) (err error) {
 	e := c.ensurer
-	c.before, err = e.m.Installed(ctx)
+	installed, err := e.m.Installed(ctx)
 	if err != nil {
-		return err
+		return err // outcome still needs c.before from the previous attempt
 	}
+	c.before = installed
+
 	tx := &transaction{Ensurer: e, action: c.action, named: c.names, installed: c.before}
 	c.plan, err = tx.plan(ctx)
 	if err != nil {
