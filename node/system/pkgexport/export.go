@@ -329,12 +329,16 @@ func (x *Export) choose(
 	for n, failure := range x.added {
 		installableElsewhere := failure == nil
 		err := dependencies.add(ctx, nil, n)
-		switch {
-		case err == nil:
+		if ctx.Err() != nil {
+			break
+		}
+		if err == nil {
 			x.added[n] = nil
-		case installableElsewhere:
-			x.note("%s: some hosts cannot install %s: %v", f.Product, n, err)
-		default:
+			continue
+		}
+
+		x.note("%s: some hosts cannot install %s: %v", f.Product, n, err)
+		if !installableElsewhere {
 			x.added[n] = err
 		}
 	}
