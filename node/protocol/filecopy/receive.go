@@ -141,12 +141,15 @@ func (r *receiver) run(ctx context.Context) (err error) {
 
 	// The agent survives a panic in a step, so the claim is released in a defer. The result of
 	// install decides whether the partial files stay for another attempt.
+	finished := false // err is also nil during a panic
 	defer func() {
 		r.report.Changed += d.changed
 		d.close(err)
-		release(err == nil)
+		release(finished)
 	}()
-	return r.install(ctx, d)
+	err = r.install(ctx, d)
+	finished = err == nil
+	return err
 }
 
 // install gets the missing chunks, puts the files in place, and then deletes extra ones if the
