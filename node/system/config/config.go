@@ -165,7 +165,7 @@ var settings = []setting{
 		env:     "FLEET_SOCKET",
 		field:   func(c *Config) *string { return &c.Socket },
 		check:   optional(checkSocket),
-		allowed: "an absolute path of at most 107 bytes",
+		allowed: fmt.Sprintf("an absolute path of at most %d bytes", maxSocketPath),
 	},
 	{
 		key:     "log.level",
