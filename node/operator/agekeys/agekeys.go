@@ -55,7 +55,7 @@ func GenerateKey(path string, now time.Time) (recipient string, created bool, _ 
 		return "", false, fleet.Errorf(fleet.Invalid, "write the key: %w", err)
 	}
 	if err := RenameNoReplace(tmpPath, path); err != nil {
-		return "", false, errors.Join(err, os.Remove(tmpPath))
+		return "", false, errors.Join(fmt.Errorf("write the key: %w", err), os.Remove(tmpPath))
 	}
 	return key.Recipient().String(), true, nil
 }
@@ -112,12 +112,12 @@ func RenameNoReplace(tmpPath, path string) error {
 		err = os.Rename(tmpPath, path)
 	}
 	if err != nil {
-		return fmt.Errorf("write the backup: %w", err)
+		return err
 	}
 
 	// Some file systems cannot fsync a directory.
 	if err := private.SyncDir(filepath.Dir(path)); err != nil && !errors.Is(err, syscall.EINVAL) {
-		return fmt.Errorf("write the backup: %w", err)
+		return err
 	}
 	return nil
 }

@@ -241,7 +241,10 @@ func write(path string, cred identity.Credential, state io.Reader, keys map[stri
 	if err = errors.Join(err, f.Close()); err != nil {
 		return nil, fmt.Errorf("write the backup: %w", err)
 	}
-	return b, agekeys.RenameNoReplace(f.Name(), path)
+	if err := agekeys.RenameNoReplace(f.Name(), path); err != nil {
+		return b, fmt.Errorf("write the backup: %w", err)
+	}
+	return b, nil
 }
 
 // writeContents encrypts the state and the parts of b to f, and signs them. It sets b.FSM.
