@@ -21,6 +21,7 @@ func Text(text string, limit int) string {
 // truncates s to max bytes.
 func Printable(s string, max int) string {
 	var b strings.Builder
+	cut := 0 // the end of the last piece that leaves room for the ellipsis
 	for i, r := range s {
 		piece := string(r)
 		if r == utf8.RuneError || !unicode.IsPrint(r) {
@@ -28,11 +29,14 @@ func Printable(s string, max int) string {
 			quoted := strconv.QuoteToASCII(s[i : i+size])
 			piece = quoted[1 : len(quoted)-1]
 		}
-		if b.Len()+len(piece) > max-len("…") {
-			b.WriteString("…")
-			break
-		}
+
 		b.WriteString(piece)
+		if b.Len() > max {
+			return b.String()[:cut] + "…"
+		}
+		if b.Len()+len("…") <= max {
+			cut = b.Len()
+		}
 	}
 	return b.String()
 }

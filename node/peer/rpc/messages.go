@@ -975,8 +975,8 @@ func checkText(what, s string, max int) error {
 	if len(s) > max {
 		return fleet.Errorf(fleet.Invalid, "%s has %d bytes, expected at most %d", what, len(s), max)
 	}
-	// Escaping leaves printable text unchanged. The limit has room for an ellipsis, so such text is not cut.
-	if shorten.Printable(s, len(s)+len("…")) != s {
+	// Escaping leaves printable text unchanged.
+	if shorten.Printable(s, max) != s {
 		return fleet.Errorf(fleet.Invalid, "%s %.80q contains non-printable characters", what, s)
 	}
 	return nil
