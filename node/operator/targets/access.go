@@ -85,6 +85,7 @@ func (a *Access) ReadsHosts() bool { return a.ReadsAll() || a.may.Has(policy.Rea
 func (a *Access) HidesHosts() bool { return a != nil && !a.may.Unlimited(policy.ReadHosts) }
 
 // Extent completes a sentence about hosts with "within the roles of ..." and what those allow.
+// Call it only if HidesHosts is true.
 func (a *Access) Extent(operation string) string {
 	verb := operation + " on"
 	if operation == policy.ReadHosts {

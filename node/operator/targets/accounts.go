@@ -15,6 +15,9 @@ import (
 // Accounts returns the accounts, other than r.Account, for which the caller's roles allow the
 // request on all of nodes. If nodes is empty, one permitted host is enough.
 func (a *Access) Accounts(r policy.Request, nodes []fleet.NodeView) []string {
+	if a == nil {
+		return nil // no role names an account
+	}
 	return slices.DeleteFunc(slices.Clone(a.accounts), func(account string) bool {
 		other := r
 		other.Account = account
