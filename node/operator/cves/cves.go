@@ -108,6 +108,10 @@ var ErrOlder = errors.New("it is older")
 // Run imports from files, folders and URLs, and returns the releases that it has imported. If one release
 // is rejected, it imports the others and also returns an error: that one must not let all data age.
 func (im *Import) Run(ctx context.Context, api *client.Client, sources []string) (imported []*Data, _ error) {
+	if len(sources) == 0 {
+		return nil, fleet.Errorf(fleet.Invalid, "no advisories to import")
+	}
+
 	voters, err := stores.Begin(ctx, api, fleet.AdvisoriesType, im.Transfer)
 	if err != nil {
 		return nil, err
