@@ -240,6 +240,8 @@ func listFolder(dir, prefix string, paths map[string]string) error {
 	if err != nil {
 		return err
 	}
+
+	// This check only bounds the walk. Signing the bundle enforces the exact limit on files.
 	const maxDepth = 32
 	if strings.Count(prefix, "/") > maxDepth || len(paths) > fileset.MaxFiles {
 		return fleet.Errorf(fleet.TooLarge, "%s has too many files or levels; check for a loop of links", dir)
