@@ -102,8 +102,11 @@ func (f *follower) readNew(ctx context.Context, store *state.Store) error {
 	oldest := time.Unix(0, cutoff).UTC().Format(fleet.AuditTimeLayout)
 	first := max(f.next, f.host.Trail().DerivedFrom(head.Seq))
 
-	// Events during a pause are skipped, not postponed.
+	// Each line gets one attempt. ReadConfirmed fails only when ctx ends: it omits the lines that
+	// it cannot read, and relabelled reports the gap.
 	f.next = head.Seq + 1
+
+	// Events during a pause are skipped, not postponed.
 	if store.PausedSince() != 0 {
 		return nil
 	}
