@@ -115,10 +115,11 @@ type streamConn struct {
 	accepted bool
 	once     sync.Once
 
-	// For an accepted connection, these track how many more bytes the current request may have.
+	// For an accepted connection, these track the size of the current request, in bytes.
 	// Writing the response ends the request. Only the handler goroutine uses them.
 	inRequest bool
-	left      int64
+	size      int64
+	limit     int64
 }
 
 // Read enforces the request size limit on accepted connections.
@@ -130,15 +131,16 @@ func (c *streamConn) Read(b []byte) (int, error) {
 
 	if !c.inRequest {
 		c.inRequest = true
-		c.left = maxRequest
+		c.size = 0
+		c.limit = maxRequest
 		if b[0] == rpcInstallSnapshot {
-			c.left = maxSnapshot
+			c.limit = maxSnapshot
 		}
 	}
 
-	c.left -= int64(n)
-	if c.left < 0 {
-		return 0, fmt.Errorf("a peer's request exceeds the limit of %d bytes", maxRequest)
+	c.size += int64(n)
+	if c.size > c.limit {
+		return 0, fmt.Errorf("a peer's request exceeds the limit of %d bytes", c.limit)
 	}
 	return n, err
 }
