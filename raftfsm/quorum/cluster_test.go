@@ -244,19 +244,19 @@ func (m *member) start() {
 }
 
 // ask implements Config.Ask, and fails if the peer is unreachable.
-func (m *member) ask(ctx context.Context, node fleet.NodeID, s Standing) (string, error) {
+func (m *member) ask(ctx context.Context, node fleet.NodeID, s Standing) (Verdict, error) {
 	to := m.c.byID(node)
 	if to == nil {
-		return "", fmt.Errorf("no node %s", node)
+		return Verdict{}, fmt.Errorf("no node %s", node)
 	}
 	conn, err := m.host.DialContext(ctx, "tcp", fmt.Sprintf("%s:%d", to.host.Addr(), raftPort))
 	if err != nil {
-		return "", err
+		return Verdict{}, err
 	}
 	defer conn.Close()
 	q := to.up.Load()
 	if q == nil {
-		return "", fmt.Errorf("%s is not up", node)
+		return Verdict{}, fmt.Errorf("%s is not up", node)
 	}
 	return q.Vouch(m.id, s)
 }

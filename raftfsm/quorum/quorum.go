@@ -123,11 +123,10 @@ type Config struct {
 	Listener net.Listener
 	Dial     func(ctx context.Context, node fleet.NodeID) (net.Conn, error)
 
-	// These support rollback detection. Ask calls Vouch on another quorum member and returns what
-	// this host's store is missing, or "". Voters returns the voters in trust.json. Mark returns a
-	// voter's log progress from the state machine. If Ask is nil, as in tests, the check is
-	// skipped.
-	Ask    func(ctx context.Context, node fleet.NodeID, s Standing) (missing string, err error)
+	// These support rollback detection. Ask calls Vouch on another quorum member. Voters returns
+	// the voters in trust.json. Mark returns a voter's log progress from the state machine. If Ask
+	// is nil, as in tests, the check is skipped.
+	Ask    func(ctx context.Context, node fleet.NodeID, s Standing) (Verdict, error)
 	Voters func() []fleet.NodeID
 	Mark   func(node fleet.NodeID) fleet.VoterMark
 

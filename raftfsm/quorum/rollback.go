@@ -25,7 +25,7 @@ import (
 // asks its peers to check its progress:
 //
 //   - It is admitted once every peer has responded, or once askPatience has
-//     passed and enough have responded to form a majority with it.
+//     passed and enough voters have responded to form a majority with it.
 //   - If any peer reports that acknowledged data is missing, the store is
 //     permanently fenced.
 //
@@ -202,17 +202,24 @@ func newestMarks(logs raft.LogStore) ([]fleet.VoterMark, error) {
 	return nil, nil
 }
 
-// Vouch checks the progress of a quorum member that has just started, and describes what its
-// store is missing, or returns "". Non-voters always pass, because commits do not depend on
-// them.
-func (q *Quorum) Vouch(id fleet.NodeID, s Standing) (missing string, err error) {
+// Verdict is a peer's response to a rollback check.
+type Verdict struct {
+	Missing  string // what the caller's store has lost, or ""
+	Nonvoter bool   // the peer is not a voter in its own Raft configuration
+}
+
+// Vouch checks the progress of a quorum member that has just started. Non-voters always pass,
+// because commits do not depend on them.
+func (q *Quorum) Vouch(id fleet.NodeID, s Standing) (Verdict, error) {
 	voters, _, err := q.voters()
 	if err != nil {
-		return "", err
+		return Verdict{}, err
 	}
+	verdict := Verdict{Nonvoter: !slices.Contains(voters, q.cfg.Self)}
+
 	q.marks.keep(voters)
 	if !slices.Contains(voters, id) {
-		return "", nil
+		return verdict, nil
 	}
 
 	m := q.marks.of(id)
@@ -223,11 +230,11 @@ func (q *Quorum) Vouch(id fleet.NodeID, s Standing) (missing string, err error) 
 		}
 	}
 
-	missing = m.missing(s)
-	if missing != "" {
-		q.log.Warn("a voter restarted with data older than it had acknowledged", "peer", id, "missing", missing)
+	verdict.Missing = m.missing(s)
+	if verdict.Missing != "" {
+		q.log.Warn("a voter restarted with data older than it had acknowledged", "peer", id, "missing", verdict.Missing)
 	}
-	return missing, nil
+	return verdict, nil
 }
 
 // RolledBack returns the voters whose responses to this leader showed that they lost
@@ -362,27 +369,27 @@ func (q *Quorum) tryAdmission(s Standing, began time.Time) (done bool) {
 	others := q.peersToAsk(voters, nonvoters)
 	emptyStore := s.Index == 0
 
-	answered, behind, failure := q.askOthers(others, s)
-	if behind != "" {
-		q.admission.explain(behind)
+	got := q.askOthers(others, voters, s)
+	if got.behind != "" {
+		q.admission.explain(got.behind)
 		if emptyStore {
 			// Keep waiting. Either a voter's store was wiped, or this host was removed and is being added
 			// again, and the peer has not seen the removal yet.
 			return false
 		}
-		q.fence(behind)
+		q.fence(got.behind)
 		return true
 	}
-	if failure != nil {
-		q.admission.explain(fmt.Sprintf("%d of %d other quorum members responded: %v", answered, len(others), failure))
+	if got.failure != nil {
+		q.admission.explain(fmt.Sprintf("%d of %d other quorum members responded: %v", got.members, len(others), got.failure))
 	}
 
 	need := len(voters) / 2 // a majority, counting this host
 	if emptyStore && len(others) > 0 {
 		need = max(need, 1) // at least the leader that is adding this host must be reachable
 	}
-	majoritySuffices := answered >= need && time.Since(began) >= askPatience
-	if answered == len(others) || majoritySuffices {
+	majoritySuffices := got.voters >= need && time.Since(began) >= askPatience
+	if got.members == len(others) || majoritySuffices {
 		close(q.admission.open)
 		return true
 	}
@@ -402,31 +409,44 @@ func (q *Quorum) peersToAsk(voters, nonvoters []fleet.NodeID) []fleet.NodeID {
 	return slices.DeleteFunc(peers, func(id fleet.NodeID) bool { return id == q.cfg.Self })
 }
 
-// askOthers queries all peers once. It returns how many responded, and the first report of
-// missing data, in ID order.
-func (q *Quorum) askOthers(others []fleet.NodeID, s Standing) (answered int, behind string, failure error) {
+// responses summarizes one round of the rollback check.
+type responses struct {
+	members int    // how many peers responded
+	voters  int    // how many of those are voters
+	behind  string // the first report of missing data, in ID order
+	failure error  // from a peer that did not respond
+}
+
+// askOthers queries all peers once. voters are those of this host's Raft configuration.
+func (q *Quorum) askOthers(others, voters []fleet.NodeID, s Standing) (got responses) {
 	ctx, cancel := context.WithTimeout(q.ctx, askTime)
 	defer cancel()
 
-	missing := make([]string, len(others))
+	verdicts := make([]Verdict, len(others))
 	errs := make([]error, len(others))
 	var wg sync.WaitGroup
 	for i, id := range others {
-		wg.Go(func() { missing[i], errs[i] = q.cfg.Ask(ctx, id, s) })
+		wg.Go(func() { verdicts[i], errs[i] = q.cfg.Ask(ctx, id, s) })
 	}
 	wg.Wait()
 
 	for i, id := range others {
 		switch {
 		case errs[i] != nil:
-			failure = fmt.Errorf("%s: %w", id, errs[i])
+			got.failure = fmt.Errorf("%s: %w", id, errs[i])
 			continue
-		case missing[i] != "" && behind == "":
-			behind = fmt.Sprintf("according to %s, %s", id, missing[i])
+		case verdicts[i].Missing != "" && got.behind == "":
+			got.behind = fmt.Sprintf("according to %s, %s", id, verdicts[i].Missing)
 		}
-		answered++
+		got.members++
+
+		// Either host may have missed the peer's promotion, and this one cannot catch up until it
+		// is admitted. So the peer counts if either configuration lists it as a voter.
+		if slices.Contains(voters, id) || !verdicts[i].Nonvoter {
+			got.voters++
+		}
 	}
-	return answered, behind, failure
+	return got
 }
 
 // fencedFile marks a quorum directory as rolled back, and contains the evidence.

@@ -358,3 +358,39 @@ func TestNoFalseRollbackDetection(t *testing.T) {
 		t.Logf("%d starts, none mistaken for a rollback", starts)
 	})
 }
+
+// Only voters count toward the majority that admits a host, including those that were promoted
+// while it was offline.
+func TestAdmissionCountsOnlyVoters(t *testing.T) {
+	for _, promoted := range []bool{false, true} {
+		simulate(t, fmt.Sprintf("promoted=%t", promoted), func(t *testing.T) {
+			c := newCluster(t, 3)
+			c.propose("k", 1)
+			added := c.add()
+			c.trusts(added)
+			added.start()
+			testcheck.NoError(t, c.leader().q.AddNonvoter(t.Context(), added.id))
+			c.propose("k", 2)
+			c.converge()
+
+			restarted := c.nodes[0]
+			restarted.crash()
+			c.propose("k", 3)
+			if promoted {
+				testcheck.NoError(t, c.leader().q.AddVoter(t.Context(), added.id))
+			}
+
+			// It can reach only the added host.
+			c.net.Cut(restarted.host, c.nodes[1].host)
+			c.net.Cut(restarted.host, c.nodes[2].host)
+			restarted.start()
+			time.Sleep(10 * askPatience)
+			if admitted := restarted.q.admission.opened(); admitted != promoted {
+				t.Errorf("admitted is %t, want %t", admitted, promoted)
+			}
+
+			c.net.HealAll()
+			eventually(t, "the host is admitted", restarted.q.admission.opened)
+		})
+	}
+}

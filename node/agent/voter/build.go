@@ -304,11 +304,11 @@ func (v *Voter) applied(ctx context.Context, node fleet.NodeID) (uint64, error) 
 }
 
 // askVouch asks another quorum member whether this host's Raft store has lost data.
-func (v *Voter) askVouch(ctx context.Context, node fleet.NodeID, s quorum.Standing) (string, error) {
+func (v *Voter) askVouch(ctx context.Context, node fleet.NodeID, s quorum.Standing) (quorum.Verdict, error) {
 	req := &rpc.VouchRequest{Term: s.Term, Index: s.Index, Vote: s.Vote}
 	resp, err := rpc.MethodVouch.Call(ctx, v.Member.RPC, rpc.QuorumHost(node), req)
 	if err != nil {
-		return "", err
+		return quorum.Verdict{}, err
 	}
-	return resp.Missing, nil
+	return quorum.Verdict{Missing: resp.Missing, Nonvoter: resp.Nonvoter}, nil
 }

@@ -112,8 +112,8 @@ func (v *Voter) handleApplied(context.Context, *rpc.Empty) (*rpc.AppliedResponse
 }
 
 func (v *Voter) handleVouch(_ context.Context, peer identity.Peer, req *rpc.VouchRequest) (*rpc.VouchResponse, error) {
-	missing, err := v.Member.Raft.Vouch(peer.Node, quorum.Standing{Term: req.Term, Index: req.Index, Vote: req.Vote})
-	return &rpc.VouchResponse{Missing: missing}, err
+	verdict, err := v.Member.Raft.Vouch(peer.Node, quorum.Standing{Term: req.Term, Index: req.Index, Vote: req.Vote})
+	return &rpc.VouchResponse{Missing: verdict.Missing, Nonvoter: verdict.Nonvoter}, err
 }
 
 func (v *Voter) handleNextRoot(context.Context, identity.Peer, *rpc.Empty) (*fleet.RootKeyConfirmation, error) {

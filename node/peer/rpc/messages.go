@@ -897,10 +897,11 @@ type VouchRequest struct {
 // maxMissing bounds the text of a VouchResponse.
 const maxMissing = 256
 
-// VouchResponse describes data that the caller once acknowledged but no longer has. It is
-// empty if the responder knows of none.
+// VouchResponse describes data that the caller once acknowledged but no longer has. Missing
+// is empty if the responder knows of none.
 type VouchResponse struct {
-	Missing string `msgpack:"m,omitempty"`
+	Missing  string `msgpack:"m,omitempty"`
+	Nonvoter bool   `msgpack:"n,omitempty"` // the responder has no vote; absent up to release 0.4.0
 }
 
 // Validate checks the text.

@@ -184,6 +184,7 @@ func samples() []any {
 		&HeartbeatRequest{Regular: true},
 		&HeartbeatResponse{Quiet: 90, Excused: true},
 		&PresenceResponse{Groups: []PresenceGroup{{Row: PresenceRow{Version: "1.2.3"}, IDs: []string{string(nodeA)}, LastSeen: []int64{1790000000000000000}}}},
+		&VouchResponse{Nonvoter: true},
 	}
 }
 
