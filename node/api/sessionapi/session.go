@@ -87,7 +87,7 @@ func (h *Handlers) ReplaySession(ctx context.Context, c *apicall.Call, req *flee
 	}
 
 	c.Writer.Header().Set("Content-Type", "application/octet-stream")
-	err = h.Recording(ctx, id, c.Writer)
+	err = h.Recording(ctx, id, c.StreamWriter())
 	if fleet.KindOf(err) == fleet.NotFound && !c.Scope.SeesAllHosts() {
 		return fleet.Errorf(fleet.NotFound, "%s", err.Error()) // the hint can name hidden hosts
 	}
