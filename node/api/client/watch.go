@@ -156,7 +156,12 @@ func (c *Client) stream(ctx context.Context, body []byte, f func(fleet.WatchEven
 	}
 	defer res.Body.Close() //nolint:errcheck // nothing is written
 
-	events, done, err := readEvents(res.Body, func() { idleTimer.Reset(streamIdleTimeout) }, f)
+	alive := func() { idleTimer.Reset(streamIdleTimeout) }
+	events, done, err := readEvents(res.Body, alive, func(e fleet.WatchEvent) error {
+		idleTimer.Stop() // the callback may block on a pager
+		defer alive()
+		return f(e)
+	})
 	if err != nil {
 		return events, err
 	}
