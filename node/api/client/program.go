@@ -53,7 +53,7 @@ func (c *Client) putOnce(ctx context.Context, d fleet.Digest, size int64, body i
 	c.setAuditHeaders(req)
 
 	// Use a copy of the HTTP client, so that the longer timeout applies only to this upload.
-	uploader := *c.link.Load().http
+	uploader := *c.currentLink().http
 	if t, ok := uploader.Transport.(*http.Transport); ok {
 		t = t.Clone()
 		t.ResponseHeaderTimeout = UploadTime(size) // the response waits for the second copy
