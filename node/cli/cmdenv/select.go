@@ -82,12 +82,12 @@ func ReadSelectionExcept(c *cli.Context, exclude []string) (s targets.Selector, 
 
 // checkSelector rejects a selection that is empty, contradictory or malformed, without connecting.
 func checkSelector(c *cli.Context, s *targets.Selector) error {
-	for flag, sets := range map[string][]string{"--node": s.Sets, "--exclude": s.Exclude} {
-		for _, set := range sets {
-			if strings.TrimSpace(set) == "" {
-				return Usagef("%s is empty", flag)
-			}
-		}
+	blank := func(set string) bool { return strings.TrimSpace(set) == "" }
+	if slices.ContainsFunc(s.Sets, blank) {
+		return Usagef("--node is empty")
+	}
+	if slices.ContainsFunc(s.Exclude, blank) {
+		return Usagef("--exclude is empty")
 	}
 
 	labels := len(s.Labels) + len(s.Without)

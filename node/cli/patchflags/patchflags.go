@@ -46,16 +46,13 @@ func ReadOptions(c *cli.Context) (o patching.Options, err error) {
 		Reboot:      patching.RebootOptions[Opt.Reboot.Get(c)],
 	}
 
-	for flag, sets := range map[string]*[]string{Opt.Like.Name: &o.Like, Opt.Via.Name: &o.Via} {
-		if !c.IsSet(flag) {
-			continue
-		}
-		if slices.ContainsFunc(c.StringSlice(flag), func(set string) bool { return strings.TrimSpace(set) == "" }) {
-			return o, cmdenv.Usagef("--%s is empty", flag)
-		}
-		if *sets, err = cmdenv.HostSets(c.StringSlice(flag)); err != nil {
-			return o, err
-		}
+	o.Like, err = readHostSets(c, Opt.Like)
+	if err != nil {
+		return o, err
+	}
+	o.Via, err = readHostSets(c, Opt.Via)
+	if err != nil {
+		return o, err
 	}
 
 	o.Timeout, err = cmdenv.Opt.Timeout.Duration(c)
@@ -78,6 +75,18 @@ func ReadOptions(c *cli.Context) (o patching.Options, err error) {
 		err = cmdenv.Usagef("invalid --reboot %q: expected if-needed or never", Opt.Reboot.Get(c))
 	}
 	return o, err
+}
+
+// readHostSets returns the host sets of flag f, or nil if it is not set.
+func readHostSets(c *cli.Context, f flagdef.List) ([]string, error) {
+	if !f.IsSet(c) {
+		return nil, nil
+	}
+	sets := c.StringSlice(f.Name)
+	if slices.ContainsFunc(sets, func(set string) bool { return strings.TrimSpace(set) == "" }) {
+		return nil, cmdenv.Usagef("--%s is empty", f.Name)
+	}
+	return cmdenv.HostSets(sets)
 }
 
 const maxHook = 32 << 10 // maximum size of each hook script, in bytes
