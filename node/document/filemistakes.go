@@ -99,7 +99,7 @@ func lintEffect(s *Step, paths []string, warn, advise warnFunc) {
 		advise(inputs.key("path"), "a running service gets most settings of a drop-in only when it restarts; set the input restart")
 	}
 
-	if line := s.inputLine("line"); strings.Contains(line, "{{ssm") && s.Inputs["regexp"] == nil {
+	if line := s.inputLine("line"); storeReference.MatchString(line) && s.Inputs["regexp"] == nil {
 		warn(inputs.key("line"), "when the value changes, the old line stays; set regexp to replace it")
 	} else if strings.Contains(line, `\1`) && s.Inputs["regexp"] != nil {
 		advise(inputs.key("line"), `\1 is written as it is; backreferences are not supported`)

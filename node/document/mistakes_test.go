@@ -51,6 +51,7 @@ func TestMistakes(t *testing.T) {
 		"fleet:tree {path: /a/b, keep: [/a/b/c]}":                                 "input keep",
 		"fleet:user {name: a, authorizedKeys: a.pub}":                             "not a file name",
 		"fleet:line {path: /f, line: 'a={{ssm:/a}}'}":                             "old line stays",
+		"fleet:line {path: /f, line: 'a={{ ssm:/a }}'}":                           "old line stays",
 		"fleet:tree {path: /a/b, keep: '[[:digit:]]'}":                            "input keep",
 		"fleet:tree {path: /etc/, purge: true}":                                   "system directory",
 		"fleet:user {name: a, authorizedKeys: ssh-ed25519 AAAAC3}":                "not an SSH public key",
