@@ -7,6 +7,8 @@ import (
 	"fmt"
 	"slices"
 
+	"filippo.io/age"
+
 	"fleet/node/api/client"
 	"fleet/node/fleet"
 	"fleet/node/operator"
@@ -77,16 +79,18 @@ func PutRecordingPolicy(ctx context.Context, api *client.Client, name string, p 
 		return none, operator.Usagef("%v", err)
 	}
 
-	content, err := recording.Encode(p)
-	mayBeValid := err == nil || len(p.Auditors) == 0 // the new key may be all that is missing
-	if newKey != nil && mayBeValid {
-		key, failure := newKey()
-		if failure != nil {
-			return none, failure
+	if newKey != nil {
+		if err := checkWithNewAuditor(p); err != nil {
+			return none, err
+		}
+		key, err := newKey()
+		if err != nil {
+			return none, err
 		}
 		p.Auditors = append(slices.Clip(p.Auditors), key)
-		content, err = recording.Encode(p)
 	}
+
+	content, err := recording.Encode(p)
 	if err != nil {
 		return none, operator.Usagef("%v", err)
 	}
@@ -96,4 +100,18 @@ func PutRecordingPolicy(ctx context.Context, api *client.Client, name string, p 
 		return none, err
 	}
 	return done[0], nil
+}
+
+// checkWithNewAuditor checks that p would be valid with one more auditor, using a throwaway key.
+func checkWithNewAuditor(p fleet.RecordingPolicy) error {
+	key, err := age.GenerateX25519Identity()
+	if err != nil {
+		return err
+	}
+
+	p.Auditors = append(slices.Clip(p.Auditors), key.Recipient().String())
+	if _, err := recording.Encode(p); err != nil {
+		return operator.Usagef("%v", err)
+	}
+	return nil
 }
