@@ -127,13 +127,15 @@ func (r Rerun) hosts(ctx context.Context, api *client.Client, old ssm.Command, i
 	var nodes []fleet.NodeView
 	var gone []string
 	anyFailed := false
+	anyWanted := false
 	for _, i := range invocations {
 		failed := IsFinal(i.Status) && i.Status != "Success"
 		anyFailed = anyFailed || failed
-		if r.Failed && !failed {
+		if _, isWanted := wanted[fleet.NodeID(i.InstanceId)]; len(wanted) > 0 && !isWanted {
 			continue
 		}
-		if _, isWanted := wanted[fleet.NodeID(i.InstanceId)]; len(wanted) > 0 && !isWanted {
+		anyWanted = true
+		if r.Failed && !failed {
 			continue
 		}
 
@@ -150,9 +152,12 @@ func (r Rerun) hosts(ctx context.Context, api *client.Client, old ssm.Command, i
 			WithHint("check its status with: fleet command show %s", old.CommandId)
 	case len(gone) > 0 && len(nodes) == 0:
 		return nil, fleet.Errorf(fleet.NotFound, "the command's hosts are no longer in the fleet: %s", nodeset.Fold(gone))
-	case len(nodes) == 0:
+	case !anyWanted:
 		return nil, fleet.Errorf(fleet.NotFound, "the command was not sent to any of these hosts").
 			WithHint("list its hosts with: fleet command show %s", old.CommandId)
+	case len(nodes) == 0:
+		return nil, fleet.Errorf(fleet.NotFound, "the command has not failed on any of these hosts").
+			WithHint("check its status with: fleet command show %s", old.CommandId)
 	}
 
 	hosts := targets.Named(nodes)
