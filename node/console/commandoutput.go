@@ -76,6 +76,8 @@ func commandOutput(ctx context.Context, c *caller, ref commandStreamRef) (o comm
 func commandDownload(
 	ctx context.Context, c *caller, ref commandStreamRef, send func(struct{ Kept, Total uint64 }) error, s *socket,
 ) error {
+	go s.discardInput()
+
 	if ref.Host == "" {
 		return run.WriteResults(ctx, c.api, ref.ID, &limitedDownload{s, commandMaxDownload})
 	}

@@ -108,7 +108,7 @@ func stream[Req, Event any](name string, f func(ctx context.Context, c *caller, 
 }
 
 // duplex returns a stream whose handler also sends bytes and receives messages.
-// It must keep calling receive in order to notice that the page has closed it.
+// It must keep calling receive, because an unread frame blocks the page's confirmations.
 func duplex[Req, Event any](
 	name string, f func(ctx context.Context, c *caller, req Req, send func(Event) error, s *socket) error,
 ) Route {

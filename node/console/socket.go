@@ -152,6 +152,15 @@ func (s *socket) receive() (b []byte, binary bool, _ error) {
 	}
 }
 
+// discardInput drops the page's frames until the socket is closed.
+func (s *socket) discardInput() {
+	for {
+		if _, _, err := s.receive(); err != nil {
+			return
+		}
+	}
+}
+
 // deliver passes a frame to receive, unless it is not the next one.
 func (s *socket) deliver(number int64, f frame) {
 	s.delivering.Lock()
