@@ -25,7 +25,6 @@ import (
 	"fleet/node/gateway/ssmpatching"
 	"fleet/node/gateway/ssmsessions"
 	"fleet/node/inbound"
-	"fleet/node/operator/credentials"
 	"fleet/node/transport"
 )
 
@@ -42,10 +41,9 @@ type Config struct {
 	// Ready reports whether requests can succeed. Nil means always.
 	Ready func(context.Context) error
 
-	TLS       *tls.Config        // nil is plain HTTP
-	Dial      transport.DialFunc // connects to hosts for sessions; nil is the system's
-	Directory credentials.Dir    // records which saved targets the operator has seen; may be empty
-	Log       *log.Logger        // for warnings, which SSM's responses have no place for
+	TLS  *tls.Config        // nil is plain HTTP
+	Dial transport.DialFunc // connects to hosts for sessions; nil is the system's
+	Log  *log.Logger        // for warnings, which SSM's responses have no place for
 
 	RequireDigest bool // reject an approval that does not name the digest of what it permits
 

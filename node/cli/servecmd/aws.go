@@ -84,7 +84,6 @@ func aws(env *cmdenv.Env, c *cli.Context) error {
 	}
 	code, err := awsrun.RunCommand(c.Context, cmd, key, gateway.Config{
 		Dial:          env.Dial,
-		Directory:     env.Store(),
 		Log:           log.New(env.Err, "warning: ", 0),
 		RequireDigest: opt.RequireDigest.Get(c),
 		Services:      services,

@@ -27,8 +27,6 @@ type Operation struct {
 	Rejects string // unsupported fields that are nested in a field of Uses, written as A.B
 	Note    string // what differs from SSM, in Markdown
 
-	Hints map[string]string // for some rejected fields, what to do instead
-
 	mustBeEmpty []string // cached result of Rejected
 }
 
@@ -95,7 +93,7 @@ func (op *Operation) Validate(body []byte) (fields map[string]any, _ error) {
 	}
 	for _, path := range op.mustBeEmpty {
 		if shapes.IsSet(fields, path) {
-			return nil, awserr.Unsupported("the field %s of %s", path, op.Name).WithHint("%s", op.Hints[path])
+			return nil, awserr.Unsupported("the field %s of %s", path, op.Name)
 		}
 	}
 	return fields, nil
