@@ -81,6 +81,9 @@ func (r *Recorder) Work(ctx context.Context, c Caller, keys Keys, seed *mathrand
 			} else if made < maxActivations {
 				made++
 				activation = activate(ctx, p, c, value)
+				res.Unknown = activation == ""
+			} else {
+				continue // no operation ran
 			}
 
 		case onParameter:
