@@ -331,7 +331,17 @@ func (k *Store) Read(ctx context.Context, id fleet.CommandID, to io.Writer) erro
 	if fleet.KindOf(err) == fleet.NotFound {
 		return k.explainMissing(ctx, id, m.unreachable, err)
 	}
-	return err
+	if err != nil {
+		return err
+	}
+
+	// A recording can be replayed while voters are unreachable. But if a transfer breaks, the output
+	// would look like a shorter session. One failure is harmless, because two voters have each chunk.
+	transferBroke := len(m.failures) > len(m.unreachable)
+	if transferBroke && len(m.failures) > 1 {
+		return fleet.Errorf(fleet.Unavailable, "cannot read the whole recording of session %s: %w", id, errors.Join(m.failures...))
+	}
+	return nil
 }
 
 // ReadComplete is like Read, but fails if unreachable voters may have more chunks. After an
