@@ -16,18 +16,24 @@ import (
 	"fleet/node/spec/nodeset"
 )
 
+// This file prints the results of a command in three layouts: folded, where hosts with the same
+// result share a heading such as "web[01-20] (20)"; as diffs against the most common result; and
+// plain, for a single host. Output is untrusted, so it is escaped unless raw (--raw) is set.
+//
+// A result carries only the start of a long output. That is enough for a table on a terminal. For
+// a pipe, a file or JSON, the rest is fetched, as far as it was stored.
+
 // Answers holds the results of one command and tracks which have been printed.
 type Answers struct {
 	*run.Answers
 	sent    bool                  // this process sent the command, so it runs even if the watch fails
 	written map[fleet.NodeID]bool // hosts whose results have been printed
 
-	// fetchFull fetches the full stored output of a truncated result; it is nil on a terminal.
-	// incomplete is set if some output is missing.
-	fetchFull  func(fleet.InvocationEvent) fleet.InvocationEvent
-	incomplete bool
+	// fetchFull fetches the stored output of a truncated result. It is nil if the start is enough.
+	fetchFull func(fleet.InvocationEvent) fleet.InvocationEvent
 
-	altered Alterations
+	incomplete bool        // some output is missing, which changes the exit code
+	altered    Alterations // how the printed output differs from what the hosts wrote
 
 	// patience is how long to keep watching while no voter responds.
 	patience time.Duration
@@ -46,16 +52,23 @@ func (a *Answers) expectHosts(nodes []fleet.NodeView) {
 	}
 }
 
+func (a *Answers) needsFullOutput() bool { return a.fetchFull != nil }
+
+// unwrittenGroups groups the results that have not been printed, the largest group first.
+func (a *Answers) unwrittenGroups() []run.Group {
+	return a.Groups(a.written, a.needsFullOutput())
+}
+
 // WriteFolded writes all results, grouping identical ones. Output is indented, so that a host
 // cannot spoof another host's heading.
 func WriteFolded(env *cmdenv.Env, w io.Writer, a *Answers, raw bool) {
-	for _, f := range a.Groups(a.written, a.fetchFull != nil) {
-		i := f.Example
-		noOutput := i.OutputError == "" && i.Stdout.Total == 0 && i.Stderr.Total == 0
-		if noOutput && i.Status != "Success" {
+	for _, group := range a.unwrittenGroups() {
+		result := group.Example
+		noOutput := result.OutputError == "" && result.Stdout.Total == 0 && result.Stderr.Total == 0
+		if noOutput && result.Status != "Success" {
 			continue // WriteFailures prints the reason
 		}
-		writeFold(env, w, a, f, raw)
+		writeFold(env, w, a, group, raw)
 	}
 }
 
@@ -69,6 +82,7 @@ func writeHead(env *cmdenv.Env, w io.Writer, f run.Group, more string) {
 	fmt.Fprintln(w, display.EscapeCell(more))
 }
 
+// writeFold writes the heading of a group, and the output that its hosts share.
 func writeFold(env *cmdenv.Env, w io.Writer, a *Answers, f run.Group, raw bool) {
 	i := a.full(f.Example)
 	writeHead(env, w, f, "")
@@ -86,27 +100,30 @@ func writeFold(env *cmdenv.Env, w io.Writer, a *Answers, f run.Group, raw bool) 
 // full returns i with its full output, if it is truncated and fetchFull is set.
 func (a *Answers) full(i fleet.InvocationEvent) fleet.InvocationEvent {
 	truncated := i.Stdout.Truncated || i.Stderr.Truncated
-	if a.fetchFull == nil || !truncated {
+	if !a.needsFullOutput() || !truncated {
 		return i
 	}
 	return a.fetchFull(i)
 }
 
 // writePlain writes the output of a single-host command without heading or indentation, for a
-// pipe or file. sole is false if another command's output goes there too.
-func writePlain(env *cmdenv.Env, a *Answers, raw, sole bool) {
+// pipe or file. onlyCommand is false if another command's output goes there too.
+func writePlain(env *cmdenv.Env, a *Answers, raw, onlyCommand bool) {
 	for _, i := range a.Final {
 		i = a.full(i)
 
+		// Binary data that has a file to itself is saved unescaped, even without --raw.
 		stdout := run.Text(i.Stdout)
-		exact := raw || (sole && SavesExactly(env, stdout))
-		fmt.Fprint(env.Out, a.altered.Verbatim(nameOf(i), stdout, exact))
+		rawStdout := raw || (onlyCommand && SavesExactly(env, stdout))
+		fmt.Fprint(env.Out, a.altered.Verbatim(nameOf(i), stdout, rawStdout))
 		noteTruncation(env, env.Err, "", a, i, fleet.StreamStdout)
 
-		fmt.Fprint(env.Err, a.altered.Verbatim(nameOf(i), run.Text(i.Stderr), raw && !env.ErrTTY))
+		rawStderr := raw && !env.ErrTTY
+		fmt.Fprint(env.Err, a.altered.Verbatim(nameOf(i), run.Text(i.Stderr), rawStderr))
 		noteTruncation(env, env.Err, "", a, i, fleet.StreamStderr)
 
-		// The end of the data may be missing. WriteFailures prints the host's warning.
+		// OutputCut means that a background process kept the output open, so its end may be missing.
+		// For text, the warning from WriteFailures is enough, but binary data would be corrupt.
 		if fleet.OutputCut.In(i.Reason) && IsBinary(stdout) {
 			a.incomplete = true
 		}
@@ -118,7 +135,7 @@ func writePlain(env *cmdenv.Env, a *Answers, raw, sole bool) {
 
 // writeDiff writes the most common result, and a diff against it for each other group.
 func writeDiff(env *cmdenv.Env, w io.Writer, a *Answers, raw bool) {
-	folds := a.Groups(a.written, a.fetchFull != nil)
+	folds := a.unwrittenGroups()
 	if len(folds) == 0 {
 		return
 	}
@@ -192,35 +209,41 @@ func writeStream(env *cmdenv.Env, w io.Writer, indent string, a *Answers, i flee
 // noteTruncation reports that a stream is truncated: inline on a terminal, and otherwise on
 // stderr so that piped output stays intact. In the second case, it also sets a.incomplete.
 func noteTruncation(env *cmdenv.Env, w io.Writer, indent string, a *Answers, i fleet.InvocationEvent, stream string) {
-	o := run.Stream(&i, stream)
-	if !o.Truncated {
+	output := run.Stream(&i, stream)
+	if !output.Truncated {
 		return
 	}
 
-	name := display.EscapeCell(a.Argument(i))
-	more := fmt.Sprintf("fleet command output %s %s", a.Command, name)
-	if stream == fleet.StreamStderr {
-		more += " --stderr"
-	}
-
-	piped := a.fetchFull != nil
-	if piped {
+	host := display.EscapeCell(a.Argument(i))
+	note := a.truncationNote(host, stream, output)
+	if a.needsFullOutput() {
 		a.incomplete = true
-		w = env.Err
-		indent = name + ": " + stream + " "
+		fmt.Fprintf(env.Err, "%s: %s %s\n", host, stream, note)
+	} else {
+		fmt.Fprintf(w, "%s%s\n", indent, note)
+	}
+	ShowEnd(env.Err, host, stream, output.End)
+}
+
+// truncationNote returns the size of a truncated stream and, if that helps, the command that
+// prints more of it.
+func (a *Answers) truncationNote(host, stream string, output *fleet.OutputText) string {
+	command := fmt.Sprintf("fleet command output %s %s", a.Command, host)
+	if stream == fleet.StreamStderr {
+		command += " --stderr"
 	}
 
+	total := display.Size(output.Total)
+	partlyStored := output.Kept < output.Total
 	switch {
-	case o.Kept == 0:
-		fmt.Fprintf(w, "%s... truncated: %s in total, none stored\n", indent, display.Size(o.Total))
-	case o.Kept < o.Total && piped:
-		fmt.Fprintf(w, "%s... truncated: %s in total, first %s stored\n", indent, display.Size(o.Total), display.Size(o.Kept))
-	case o.Kept < o.Total:
-		fmt.Fprintf(w, "%s... truncated: %s in total, first %s stored: %s\n", indent, display.Size(o.Total), display.Size(o.Kept), more)
-	default:
-		fmt.Fprintf(w, "%s... truncated: %s in total: %s\n", indent, display.Size(o.Total), more)
+	case output.Kept == 0:
+		return fmt.Sprintf("... truncated: %s in total, none stored", total)
+	case partlyStored && a.needsFullOutput():
+		return fmt.Sprintf("... truncated: %s in total, first %s stored", total, display.Size(output.Kept))
+	case partlyStored:
+		return fmt.Sprintf("... truncated: %s in total, first %s stored: %s", total, display.Size(output.Kept), command)
 	}
-	ShowEnd(env.Err, name, stream, o.End)
+	return fmt.Sprintf("... truncated: %s in total: %s", total, command)
 }
 
 // ShowEnd prints the last lines of output that was too long to store.

@@ -2,7 +2,6 @@ package remoterun
 
 import (
 	"bufio"
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -19,9 +18,7 @@ import (
 	"fleet/node/cli/display"
 	"fleet/node/fleet"
 	"fleet/node/lib/bounded"
-	"fleet/node/lib/sleep"
 	"fleet/node/operator/run"
-	"fleet/node/operator/targets"
 	"fleet/node/spec/nodeset"
 	"fleet/node/ssm"
 )
@@ -83,13 +80,17 @@ const (
 )
 
 // viewer displays the results of one command.
+//
+// Several goroutines share it. The watch receives events from a voter and prints results. await
+// redraws the progress and handles Ctrl-C. Background checks find out why hosts have not answered
+// (see offline.go). When all of them have stopped, finish prints the rest without the lock.
 type viewer struct {
 	env *cmdenv.Env
 	c   *cli.Context
 	api *client.Client
-	raw bool
+	raw bool // do not escape output
 
-	table  bool
+	table  bool        // the output form is the default one, and not JSON, YAML or names
 	quiet  bool        // print nothing for hosts that succeed
 	stream bool        // print each result as its host finishes
 	live   *liveOutput // nil without --live
@@ -126,14 +127,19 @@ func Follow(env *cmdenv.Env, c *cli.Context, api *client.Client, a *Answers) err
 
 	began := env.Now()
 	v.progress = newProgress(env, v.table && !v.quiet, began)
+
+	// Output normally arrives with each host's result. With --live, it is streamed instead. The
+	// progress display needs only the newest output of each running host.
 	req := fleet.WatchCommandRequest{CommandId: a.Command, Output: true}
 	if Opt.Live.Get(c) {
 		v.live = newLiveOutput(env.Out, v.raw, &a.altered)
 		req.Live = &fleet.LiveOutput{}
 		req.Output = false
-	} else if v.progress.W != nil {
+	} else if v.progress.enabled() {
 		req.Live = &fleet.LiveOutput{Newest: true}
 	}
+
+	// Results have only the start of a long output. A script that reads them needs all of it.
 	if !env.OutTTY || !v.table {
 		a.fetchFull = v.fetchFull
 	}
@@ -159,13 +165,13 @@ func (v *viewer) collect(req fleet.WatchCommandRequest, rebooting bool) error {
 		v.checks.Go(func() { v.explainWait(ctx) })
 	}
 
-	older := func() {
+	onOlderVoter := func() {
 		if v.live != nil {
 			fmt.Fprintln(v.env.Err, "no live output: the voter runs an older release; output is shown as each host finishes")
 		}
 	}
 	ended := make(chan error, 1)
-	go func() { ended <- v.watch(ctx, req, older) }()
+	go func() { ended <- v.watch(ctx, req, onOlderVoter) }()
 
 	err := v.await(ctx, ended, stop)
 	stop(nil)
@@ -332,7 +338,8 @@ func (v *viewer) write() {
 	case Opt.Diff.Get(v.c):
 		writeDiff(v.env, v.env.Out, v.a, v.raw)
 	case !v.env.OutTTY && !linesArePrefixed && v.a.Counts.TargetCount == 1:
-		writePlain(v.env, v.a, v.raw, Opt.Canary.Get(v.c) == "")
+		onlyCommand := Opt.Canary.Get(v.c) == "" // --canary sends two commands
+		writePlain(v.env, v.a, v.raw, onlyCommand)
 	default:
 		WriteFolded(v.env, v.env.Out, v.a, v.raw)
 	}
@@ -377,6 +384,7 @@ func (v *viewer) await(ctx context.Context, ended <-chan error, stop context.Can
 	ticker := time.NewTicker(tick)
 	defer ticker.Stop()
 
+	// A context reports only one signal, so interrupt is replaced whenever the user keeps waiting.
 	interrupt := v.c.Context
 	offlineHosts := make(chan map[fleet.NodeID]fleet.NodeView, 1)
 
@@ -426,116 +434,6 @@ func (v *viewer) prompt(cause error) func() (context.Context, context.CancelFunc
 
 	cancel := func(ctx context.Context) error { return run.Cancel(ctx, v.api, v.a.Command, nil) }
 	return PromptOnInterrupt(v.env, v.a, cause, v.progress, cancel)
-}
-
-// onlyUnreachableLeft reports whether all pending hosts are offline and the delivery deadline
-// has passed. The caller holds the screen lock.
-func (v *viewer) onlyUnreachableLeft() bool {
-	pending := v.a.Counts.TargetCount - v.a.Counts.CompletedCount
-	onlyOffline := v.offlineCount > 0 && pending == v.offlineCount
-	return onlyOffline && !v.api.Time().Before(run.ReachBy(v.a.Counts))
-}
-
-// errNotReached ends the wait once the delivery deadline has passed and only offline hosts are
-// pending. Their final status is committed a minute later, to allow for clock skew, and the
-// user need not wait for that.
-var errNotReached = errors.New("not reached in time")
-
-// offlineCheckInterval is how often pending hosts are checked for being offline.
-const offlineCheckInterval = 5 * time.Second
-
-// busyFrom is the number of new results above which a check for offline hosts is skipped. Each
-// check makes the voters exchange heartbeat data for all hosts.
-const busyFrom = 100
-
-// checkOffline checks whether the pending hosts are offline, once no host is running the
-// command. If a pending host is online, the wait continues until its result is committed with
-// a reason.
-func (v *viewer) checkOffline(ctx context.Context, found chan<- map[fleet.NodeID]fleet.NodeView) {
-	now := v.env.Now()
-	counts := v.a.Counts
-	pending := counts.TargetCount - counts.CompletedCount
-	if counts.TargetCount == 0 || pending == 0 {
-		return
-	}
-
-	active := counts.InProgressCount + counts.CancellingCount + counts.StagedCount + counts.ReleasedCount
-	resultsInFlight := len(v.a.Final) < counts.CompletedCount
-	checkedRecently := !v.lastCheck.IsZero() && now.Sub(v.lastCheck) < offlineCheckInterval
-	if active > 0 || resultsInFlight || checkedRecently {
-		return
-	}
-
-	v.lastCheck = now
-	newResults := counts.CompletedCount - v.resultsAtCheck
-	v.resultsAtCheck = counts.CompletedCount
-	if newResults > busyFrom && pending > busyFrom {
-		return
-	}
-
-	late := v.api.Time().After(run.ReachBy(counts))
-	var names map[fleet.NodeID]string
-	if v.a.Expected != nil {
-		names = v.a.Undelivered()
-	}
-
-	// The caller holds the screen lock, so the requests run in the background.
-	v.checks.Go(func() {
-		ctx, cancel := context.WithTimeout(ctx, offlineCheckInterval)
-		defer cancel()
-
-		if names == nil {
-			names = run.Pending(ctx, v.api, v.a.Command)
-		}
-		if len(names) != pending {
-			return
-		}
-
-		if all, err := targets.Offline(ctx, v.api, names, late); err == nil && len(all) == pending {
-			select {
-			case found <- all:
-			case <-ctx.Done(): // the watch has ended
-			}
-		}
-	})
-}
-
-// reportOffline is called when only offline hosts are pending. It prints the results so far
-// and the delivery deadline.
-func (v *viewer) reportOffline(lost map[fleet.NodeID]fleet.NodeView) {
-	var names []string
-	for id, n := range lost {
-		if _, answered := v.a.Final[id]; answered {
-			return // the host reconnected
-		}
-		names = append(names, cmdenv.FirstOf(n.Name, string(id)))
-	}
-
-	text := nodeset.Fold(names)
-	v.offlineCount = len(lost)
-	known := text == v.offlineNames
-	v.offlineNames = text
-
-	until := run.ReachBy(v.a.Counts)
-	left := until.Sub(v.api.Time())
-	if known || left <= 0 || !v.table || v.quiet {
-		return
-	}
-
-	v.progress.Clear()
-	if !Opt.Diff.Get(v.c) {
-		v.write()
-	}
-	fmt.Fprintf(v.env.Err, "waiting until %s (%s) for offline hosts: %s\n",
-		until.Format("15:04:05"), display.Short(left), offlineAdvice(display.EscapeCell(text), cmdenv.Opt.Online.Get(v.c)))
-}
-
-// offlineAdvice appends a hint about --online to a list of hosts, unless that flag is already set.
-func offlineAdvice(hosts string, online bool) string {
-	if online {
-		return hosts
-	}
-	return hosts + "; use --online to skip them"
 }
 
 // PromptOnInterrupt asks the user whether to detach, cancel or keep waiting after Ctrl-C. It
@@ -618,165 +516,4 @@ func writeStreamed(env *cmdenv.Env, a *Answers, i fleet.InvocationEvent, raw boo
 	if i.OutputError != "" {
 		fmt.Fprintf(env.Err, "%s: %s\n", name, display.EscapeCell(i.OutputError))
 	}
-}
-
-// progressWidth is the line limit if the terminal width is unknown. A wrapped line could not
-// be erased.
-const progressWidth = 79
-
-// Progress is a multi-line progress display that is redrawn in place.
-type Progress struct {
-	W     io.Writer // nil disables the display
-	width int       // 0 if unknown
-	Began time.Time
-	last  time.Time // time of the last redraw
-	rows  int       // number of rows on the screen
-}
-
-func newProgress(env *cmdenv.Env, wanted bool, began time.Time) *Progress {
-	if !wanted || !env.ErrTTY || env.Getenv("TERM") == "dumb" {
-		return &Progress{}
-	}
-
-	width := 0
-	if env.OutTTY && env.Width > 1 {
-		width = env.Width - 1
-	}
-	return &Progress{W: env.Err, width: width, Began: began}
-}
-
-// Show redraws the display, unless it is disabled or was just drawn.
-func (p *Progress) Show(a *Answers, now time.Time) {
-	drawnRecently := p.rows > 0 && now.Sub(p.last) < minRedrawInterval
-	if p.W == nil || drawnRecently {
-		return
-	}
-
-	lines := append([]string{progressText(a, now.Sub(p.Began), now)}, a.running(now)...)
-	for i, line := range lines {
-		lines[i] = display.CutWidth(display.EscapeCell(line), cmp.Or(p.width, progressWidth))
-	}
-	_, _ = io.WriteString(p.W, p.wipe()+strings.Join(lines, "\n"))
-	p.last = now
-	p.rows = len(lines)
-}
-
-// wipe returns the escape sequences that erase the display.
-func (p *Progress) wipe() string {
-	const eraseLine, cursorUp = "\x1b[K", "\x1b[A"
-	return "\r" + eraseLine + strings.Repeat(cursorUp+eraseLine, max(0, p.rows-1))
-}
-
-// explainAfter is how long a wait lasts before its cause is shown.
-const explainAfter = 5 * time.Second
-
-// minDoneForEstimate is how many hosts must finish before the time left is estimated.
-const minDoneForEstimate = 5
-
-// progressText returns the counts and the elapsed time and, once a few hosts have finished,
-// the rate and the estimated time left.
-func progressText(a *Answers, elapsed time.Duration, now time.Time) string {
-	done, all := a.Counts.CompletedCount, a.Counts.TargetCount
-	text := fmt.Sprintf("%d of %d done", done, all)
-	text += CountIfAny(a.Counts.ErrorCount, "failed") + CountIfAny(a.Counts.InProgressCount, "running")
-	text += CountIfAny(a.Counts.ReleasedCount, "starting") + CountIfAny(a.Counts.StagedCount, "queued")
-	if a.Counts.TerminatedCount > 0 {
-		text += ", stopped after too many errors"
-	}
-
-	text += ", " + display.Short(elapsed)
-	if done >= minDoneForEstimate && done < all && elapsed >= time.Second {
-		rate := float64(done) / elapsed.Seconds()
-		left := time.Duration(float64(all-done) / rate * float64(time.Second))
-		text += fmt.Sprintf(" (%.1f/s, about %s left)", rate, display.Short(left))
-	}
-
-	// An offline host is awaited until the delivery deadline. Show the deadline so that the
-	// command does not appear to hang.
-	pending := all - done - a.Counts.InProgressCount - a.Counts.CancellingCount - a.Counts.StagedCount - a.Counts.ReleasedCount
-	if left := run.ReachBy(a.Counts).Sub(now); pending > 0 && elapsed >= explainAfter && left > 0 {
-		text += fmt.Sprintf(", %d not reached, giving up in %s", pending, display.Short(left))
-	}
-
-	// A host can be counted as done before its result arrives. Name the remaining hosts only if
-	// the list agrees with the counts.
-	if missing := a.Busy(); len(missing) > 0 && len(missing) <= all-done && len(a.Active) == 0 {
-		text += ", waiting for " + nodeset.Fold(missing)
-	}
-	return text
-}
-
-// Clear erases the display, so that other output can take its place.
-func (p *Progress) Clear() {
-	if p.rows > 0 {
-		_, _ = io.WriteString(p.W, p.wipe())
-		p.rows = 0
-	}
-}
-
-// maxChecked is how many running hosts are checked for missed heartbeats at a time.
-const maxChecked = 1000
-
-// explainWait reports hosts that go offline after accepting the command, until ctx ends.
-func (v *viewer) explainWait(ctx context.Context) {
-	reported := map[fleet.NodeID]bool{}
-	explainPause := v.live != nil && v.progress.W == nil // a progress line would already name the remaining hosts
-	completed := 0
-
-	for sleep.For(ctx, offlineCheckInterval) {
-		v.screen.Lock()
-		newResults := len(v.a.Final) - completed
-		completed = len(v.a.Final)
-		if newResults > busyFrom {
-			v.screen.Unlock()
-			continue
-		}
-
-		open := v.hostsToCheck(reported)
-		if explainPause && len(open) > 0 && v.env.Now().Sub(v.lastEvent) >= explainAfter {
-			explainPause = false
-			fmt.Fprintf(v.env.Err, "no new output; waiting for %s\n", display.EscapeCell(nodeset.Fold(v.a.Busy())))
-		}
-		v.screen.Unlock()
-
-		for _, id := range v.reportMissedHeartbeats(ctx, open) {
-			reported[id] = true
-		}
-	}
-}
-
-// hostsToCheck returns the names, by ID, of up to maxChecked unfinished hosts that have not been
-// reported as offline. The caller holds the screen lock.
-func (v *viewer) hostsToCheck(reported map[fleet.NodeID]bool) map[fleet.NodeID]string {
-	open := map[fleet.NodeID]string{}
-	for id, i := range v.a.Open {
-		if !reported[id] && len(open) < maxChecked {
-			open[id] = cmdenv.FirstOf(i.Name, string(id))
-		}
-	}
-	return open
-}
-
-// reportMissedHeartbeats asks the voters which of the hosts are offline. It prints and returns
-// those that still have no result.
-func (v *viewer) reportMissedHeartbeats(ctx context.Context, hosts map[fleet.NodeID]string) (reported []fleet.NodeID) {
-	asking, cancel := context.WithTimeout(ctx, offlineCheckInterval)
-	offline, _ := targets.Offline(asking, v.api, hosts, true) // retried in the next round
-	cancel()
-
-	v.screen.Lock()
-	defer v.screen.Unlock()
-
-	var names []string
-	for id := range offline {
-		if _, waiting := v.a.Open[id]; waiting {
-			reported = append(reported, id)
-			names = append(names, hosts[id])
-		}
-	}
-	if len(names) > 0 {
-		v.progress.Clear()
-		fmt.Fprintf(v.env.Err, "no recent heartbeat from %s; waiting for a reconnect or the command's timeout\n", display.EscapeCell(nodeset.Fold(names)))
-	}
-	return reported
 }

@@ -58,53 +58,75 @@ type liveOutput struct {
 	raw     bool
 	altered *Alterations
 
-	// These are keyed by host ID and stream.
-	partial  map[string]*bytes.Buffer
-	sniffers map[string]sniffer
+	partial  map[hostStream]*bytes.Buffer // output that is not printed yet, because its line has not ended
+	sniffers map[hostStream]sniffer       // statistics of the printed output, which show whether it is binary
+}
+
+// A hostStream is the stdout or the stderr of one host.
+type hostStream struct {
+	host   fleet.NodeID
+	stream string
 }
 
 func newLiveOutput(out io.Writer, raw bool, altered *Alterations) *liveOutput {
-	return &liveOutput{out: out, raw: raw, altered: altered, partial: map[string]*bytes.Buffer{}, sniffers: map[string]sniffer{}}
+	return &liveOutput{
+		out:      out,
+		raw:      raw,
+		altered:  altered,
+		partial:  map[hostStream]*bytes.Buffer{},
+		sniffers: map[hostStream]sniffer{},
+	}
 }
 
 // add writes the lines that p completes, and buffers the rest.
 func (l *liveOutput) add(p *fleet.OutputPiece) {
-	l.write(p.Next.InstanceId, p.Name, fleet.StreamStdout, p.Stdout, false)
-	l.write(p.Next.InstanceId, p.Name, fleet.StreamStderr, p.Stderr, false)
+	l.write(hostStream{p.Next.InstanceId, fleet.StreamStdout}, p.Name, p.Stdout)
+	l.write(hostStream{p.Next.InstanceId, fleet.StreamStderr}, p.Name, p.Stderr)
 }
 
 // end flushes a finished host's unterminated lines.
 func (l *liveOutput) end(i *fleet.InvocationEvent) {
 	for _, stream := range []string{fleet.StreamStdout, fleet.StreamStderr} {
-		l.write(i.InstanceId, i.Name, stream, nil, true)
+		key := hostStream{i.InstanceId, stream}
+		if rest := l.partial[key]; rest != nil {
+			delete(l.partial, key)
+			l.printLines(key, i.Name, rest.String())
+		}
 
-		// Judge the whole stream, so that the result does not depend on how it was split.
-		if seen := l.sniffers[string(i.InstanceId)+stream]; seen.binary() {
+		// Line prefixes corrupt binary output, which the user is told afterward. Decide only now
+		// whether it is binary, so that the result does not depend on how the stream was split.
+		if seen := l.sniffers[key]; seen.binary() {
 			l.altered.binaryHost = cmp.Or(l.altered.binaryHost, nameOf(*i))
 		}
 	}
 }
 
-func (l *liveOutput) write(id fleet.NodeID, name, stream string, b []byte, end bool) {
-	key := string(id) + stream
-	line := l.partial[key]
-	if line == nil {
-		if len(b) == 0 {
-			return
-		}
-		line = &bytes.Buffer{}
-		l.partial[key] = line
+// write appends output to a stream's buffer, and prints the lines that are now complete.
+func (l *liveOutput) write(key hostStream, hostName string, output []byte) {
+	if len(output) == 0 {
+		return
 	}
 
-	line.Write(b)
-	whole := bytes.LastIndexByte(line.Bytes(), '\n') + 1
-	if end || line.Len()-whole > maxLine {
-		whole = line.Len()
+	buffer := l.partial[key]
+	if buffer == nil {
+		buffer = &bytes.Buffer{}
+		l.partial[key] = buffer
 	}
-	text := string(line.Next(whole))
-	if line.Len() == 0 {
+	buffer.Write(output)
+
+	printable := bytes.LastIndexByte(buffer.Bytes(), '\n') + 1
+	if unterminated := buffer.Len() - printable; unterminated > maxLine {
+		printable = buffer.Len()
+	}
+	l.printLines(key, hostName, string(buffer.Next(printable)))
+
+	if buffer.Len() == 0 {
 		delete(l.partial, key)
 	}
+}
+
+// printLines prints each line of text after a prefix: "web1: " for stdout, or "web1! " for stderr.
+func (l *liveOutput) printLines(key hostStream, hostName, text string) {
 	if text == "" {
 		return
 	}
@@ -116,16 +138,16 @@ func (l *liveOutput) write(id fleet.NodeID, name, stream string, b []byte, end b
 	if !l.raw {
 		text = l.altered.escape(text)
 	}
-	prefix := display.EscapeCell(cmdenv.FirstOf(name, string(id))) + StreamMarks[stream] + " "
+	prefix := display.EscapeCell(cmdenv.FirstOf(hostName, string(key.host))) + StreamMarks[key.stream] + " "
 	fmt.Fprint(l.out, prefixLines(prefix, text))
 }
 
 // shownHosts is how many hosts have a line of their own below the progress.
 const shownHosts = 5
 
-// running returns a progress line for each of the longest-running hosts, with its elapsed time
-// and latest output.
-func (a *Answers) running(now time.Time) (lines []string) {
+// runningHostLines returns a progress line for each of the longest-running hosts, with its
+// elapsed time and latest output.
+func (a *Answers) runningHostLines(now time.Time) (lines []string) {
 	all := slices.SortedFunc(maps.Values(a.Active), func(x, y *run.Activity) int {
 		return cmp.Or(x.Started.Compare(y.Started), nodeset.Compare(x.Name, y.Name))
 	})
@@ -141,7 +163,8 @@ func (a *Answers) running(now time.Time) (lines []string) {
 		if !n.Started.IsZero() {
 			since = display.Short(max(0, now.Sub(n.Started)))
 		}
-		lines = append(lines, fmt.Sprintf("  %s%s  %5s  %s", n.Name, strings.Repeat(" ", width-display.TextWidth(n.Name)), since, n.Line))
+		padding := strings.Repeat(" ", width-display.TextWidth(n.Name))
+		lines = append(lines, fmt.Sprintf("  %s%s  %5s  %s", n.Name, padding, since, n.Line))
 	}
 	return lines
 }

@@ -40,6 +40,7 @@ func (a *Answers) expectReboot(documentName string, parameters map[string][]stri
 var outageKinds = []fleet.Kind{fleet.Unavailable, fleet.Unknown, fleet.NoQuorum, fleet.NotLeader}
 
 // watch displays the command's events until it ends. It survives an outage of up to v.a.patience.
+// older is called if the voter's release is too old for live output.
 func (v *viewer) watch(ctx context.Context, req fleet.WatchCommandRequest, older func()) error {
 	var outageBegan time.Time
 	finished := map[fleet.NodeID]bool{}

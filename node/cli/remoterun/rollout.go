@@ -54,6 +54,7 @@ func CheckCanary(env *cmdenv.Env, c *cli.Context) error {
 }
 
 // ReadCanary parses --canary, which is either a node set or a number in the range [least, most].
+// It sets o.Canary or o.CanarySets. allowed describes the range for the error, as in "of 1 or more".
 func ReadCanary(c *cli.Context, o *rollout.Options, least, most int, allowed string) (err error) {
 	text := Opt.Canary.Get(c)
 	o.Canary, err = strconv.Atoi(text)
@@ -75,17 +76,9 @@ func Launch(env *cmdenv.Env, c *cli.Context, api *client.Client, command *run.Co
 		env.Notes([]string{`a reboot interrupts this command; "fleet reboot" waits until each host is back`})
 	}
 
-	var plan rollout.Plan
-	if Opt.Canary.Get(c) != "" {
-		o := rollout.Options{Plain: true, For: []policy.Request{command.Permission()}}
-		err := ReadCanary(c, &o, 1, math.MaxInt, "of 1 or more")
-		if err != nil {
-			return err
-		}
-		plan, err = rollout.New(c.Context, api, command.Nodes, o)
-		if err != nil {
-			return err
-		}
+	plan, err := planCanaries(c, api, command)
+	if err != nil {
+		return err
 	}
 
 	// There is no second phase without --canary, or if all hosts are canaries.
@@ -115,30 +108,57 @@ func Launch(env *cmdenv.Env, c *cli.Context, api *client.Client, command *run.Co
 	return sendCanariesFirst(env, c, api, command, plan, others)
 }
 
+// planCanaries divides a command's hosts into the canaries and the rest. Without --canary, the
+// plan is empty.
+func planCanaries(c *cli.Context, api *client.Client, command *run.Command) (rollout.Plan, error) {
+	if Opt.Canary.Get(c) == "" {
+		return rollout.Plan{}, nil
+	}
+
+	options := rollout.Options{
+		Plain: true, // voters and offline hosts are treated like any other host
+		For:   []policy.Request{command.Permission()},
+	}
+	if err := ReadCanary(c, &options, 1, math.MaxInt, "of 1 or more"); err != nil {
+		return rollout.Plan{}, err
+	}
+	return rollout.New(c.Context, api, command.Nodes, options)
+}
+
 // sendCanariesFirst sends the command once for each of the plan's two phases. others describes
 // the hosts of the second phase in messages.
 func sendCanariesFirst(env *cmdenv.Env, c *cli.Context, api *client.Client,
 	command *run.Command, plan rollout.Plan, others string) error {
-	var incomplete error // the canaries succeeded, but some of their output is missing
-	return plan.Run(c.Context, api, func(phase rollout.Phase, hosts []rollout.Host) (int, error) {
-		part := command.On(rollout.Nodes(hosts, command.Nodes))
-		if phase.Name != rollout.Canaries {
-			if err := proceedAfterCanaries(env, c, others); err != nil {
-				return 0, err
-			}
-			err := send(env, c, api, part)
-			return 0, errors.Join(err, incomplete)
-		}
-
+	// ExitPart means that the canaries succeeded, but some of their output is missing. That does
+	// not stop the rollout, so it is saved for the exit status.
+	var missingOutput error
+	sendToCanaries := func(part *run.Command) error {
 		err := send(env, c, api, part)
 		if errors.Is(err, cmdenv.ExitError(cmdenv.ExitPart)) {
-			incomplete = err
-			return 0, nil
+			missingOutput = err
+			return nil
 		}
 		if err != nil {
 			fmt.Fprintf(env.Err, "not started on %s: %s\n", others, display.EscapeCell(FoldHosts(plan.Phases[1].Hosts)))
 		}
-		return 0, err
+		return err
+	}
+
+	sendToOthers := func(part *run.Command) error {
+		if err := proceedAfterCanaries(env, c, others); err != nil {
+			return err
+		}
+		err := send(env, c, api, part)
+		return errors.Join(err, missingOutput)
+	}
+
+	// send returns an error if any host fails, which ends the plan, so failed hosts are not counted.
+	return plan.Run(c.Context, api, func(phase rollout.Phase, hosts []rollout.Host) (failedHosts int, _ error) {
+		part := command.On(rollout.Nodes(hosts, command.Nodes))
+		if phase.Name == rollout.Canaries {
+			return 0, sendToCanaries(part)
+		}
+		return 0, sendToOthers(part)
 	})
 }
 
@@ -230,18 +250,23 @@ func dryRun(env *cmdenv.Env, c *cli.Context, command *run.Command) error {
 
 		text := display.Count(len(nodes), "host") + " would run it"
 		concurrency, maxErrors := command.Limits()
-		if pace := RateControlText(concurrency, maxErrors, len(nodes)); pace != "" {
-			// The wording of RateControlText is fixed because "command show" prints it on stdout.
-			reword := strings.NewReplacer(
-				"all at once when the first ones have begun", "no concurrency limit",
-				", whatever fails", "; continues after failures",
-				", until one fails", "; stops after the first failure",
-				", until ", "; stops after ",
-				" fail", " failures",
-			)
-			text += ": " + reword.Replace(pace)
+		if limits := RateControlText(concurrency, maxErrors, len(nodes)); limits != "" {
+			text += ": " + rewordLimits(limits)
 		}
 		fmt.Fprintln(env.Err, text)
 	}
 	return env.Print(c, cmdenv.Result{Value: fleet.DescribeNodesResult{Nodes: nodes}, Names: targets.IDs(nodes), Table: table})
+}
+
+// rewordLimits makes a result of RateControlText easier to read. That function's own wording
+// cannot change, because "command show" prints it on stdout, where scripts may read it.
+// For example, "at most 5 at once, until 3 fail" becomes "at most 5 at once; stops after 3 failures".
+func rewordLimits(text string) string {
+	return strings.NewReplacer(
+		"all at once when the first ones have begun", "no concurrency limit",
+		", whatever fails", "; continues after failures",
+		", until one fails", "; stops after the first failure",
+		", until ", "; stops after ",
+		" fail", " failures",
+	).Replace(text)
 }

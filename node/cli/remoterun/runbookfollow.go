@@ -30,7 +30,7 @@ func FollowRunbook(env *cmdenv.Env, c *cli.Context, api *client.Client, id strin
 		fmt.Fprintf(env.Err, "run %.8[1]s was not stopped; follow it with: fleet runbook show %.8[1]s --follow, or stop it with: fleet runbook stop %.8[1]s\n", display.EscapeCell(id))
 		return err
 	}
-	log.progress(r, nil)
+	log.progress(r, nil) // the final state
 
 	err = env.Print(c, cmdenv.Result{Value: r, Names: []string{r.ExecutionId}, Table: func(w io.Writer) {
 		if r.Run != nil {
@@ -49,14 +49,14 @@ func FollowRunbook(env *cmdenv.Env, c *cli.Context, api *client.Client, id strin
 		return nil
 	}
 
-	err = fleet.Errorf(fleet.Other, "the run ended as %s", display.JoinSet(": ", string(r.Status), r.Reason)).
+	failure := fleet.Errorf(fleet.Other, "the run ended as %s", display.JoinSet(": ", string(r.Status), r.Reason)).
 		WithHint("see its steps with: fleet runbook show %s", display.ShortRunID(r))
 	hostsFailed := r.Status != fleet.ExecutionCancelled && slices.ContainsFunc(r.Steps, failedOnHosts)
 	if r.Status == fleet.ExecutionIncomplete || hostsFailed {
-		env.Fail(err)
+		env.Fail(failure) // an ExitError has no message, so print it here
 		return cmdenv.ExitError(cmdenv.ExitSome)
 	}
-	return err
+	return failure
 }
 
 func failedOnHosts(s fleet.StepView) bool {
@@ -65,12 +65,16 @@ func failedOnHosts(s fleet.StepView) bool {
 }
 
 // stepLog writes a line to stderr whenever a step of a run, or of a child run, changes.
+//
+// Each update has the whole state of a run, not only what is new. stepLog walks all of it, and
+// relies on ProgressLog to drop the lines that have not changed. A step can start other runbooks
+// as child runs, whose lines have a prefix such as "web1 > ".
 type stepLog struct {
 	ProgressLog
 	c        *cli.Context
 	api      *client.Client
 	hostName func(id string) string
-	ended    map[string]bool // the runs and steps whose end has been reported
+	ended    map[string]bool // the runs (by ID) and steps (by stepKey) whose end has been reported
 }
 
 func newStepLog(env *cmdenv.Env, c *cli.Context, api *client.Client) *stepLog {
@@ -103,18 +107,21 @@ func HostNamer(c *cli.Context, api *client.Client) func(text string) string {
 	}
 }
 
+// progress handles one update from executions.Wait: the state of the run, or why it cannot be read.
 func (l *stepLog) progress(r *fleet.ExecutionView, err error) {
 	if l.reachable(err) {
-		l.steps("", r)
+		l.reportSteps("", r)
 	}
 }
 
-// steps reports what has changed in a run. prefix names the parents of a child run.
-func (l *stepLog) steps(prefix string, r *fleet.ExecutionView) {
+// reportSteps reports what has changed in a run. prefix names the parents of a child run.
+func (l *stepLog) reportSteps(prefix string, r *fleet.ExecutionView) {
 	l.reportAs(r.ExecutionId+"/role", prefix+"role "+r.Role, roleWaitText(r))
 	l.reportAs(r.ExecutionId+"/stop", prefix+"run "+display.ShortRunID(r), runbooks.Stopping(r))
 
-	// A loop is listed before its steps, but its end is reported after them.
+	// A loop is listed before the steps of its body, but its end should be printed after them:
+	// "loop, body1, body2, next" is reported as "body1, body2, loop, next". So a loop that has
+	// ended waits on a stack until the first step outside of it.
 	var endedLoops []int // indexes in r.Steps; the innermost is last
 	for i := range r.Steps {
 		s := &r.Steps[i]
@@ -122,52 +129,66 @@ func (l *stepLog) steps(prefix string, r *fleet.ExecutionView) {
 		if s.Action == runbook.ActionLoop && s.Status.Final() {
 			endedLoops = append(endedLoops, i)
 		} else {
-			l.step(prefix, r, i)
+			l.reportStep(prefix, r, i)
 		}
 	}
-	l.leaveLoops(prefix, r, endedLoops, 0)
+	l.leaveLoops(prefix, r, endedLoops, noLoop)
 }
 
+// A step's number is its index plus 1, which leaves 0 for these meanings.
+const (
+	noLoop      = 0 // as StepView.Loop: the step is outside of all loops
+	roleRequest = 0 // as the step of an approval: the run's request for a role, before any step
+)
+
 // leaveLoops reports the loops that the next step is outside of, innermost first, and returns the
-// others. enclosing is the number of that step's loop, counted from 1, or 0 if it is in none.
+// others. loops has indexes in r.Steps. enclosing is the step number of the next step's loop.
 func (l *stepLog) leaveLoops(prefix string, r *fleet.ExecutionView, loops []int, enclosing int) []int {
+	enclosingIndex := enclosing - 1
 	for len(loops) > 0 {
 		innermost := loops[len(loops)-1]
-		if innermost < enclosing {
+		if innermost <= enclosingIndex { // the step's own loop, or one around that
 			break
 		}
-		l.step(prefix, r, innermost)
+		l.reportStep(prefix, r, innermost)
 		loops = loops[:len(loops)-1]
 	}
 	return loops
 }
 
-func (l *stepLog) step(prefix string, r *fleet.ExecutionView, i int) {
+// stepKey identifies a step among those of all runs. Names are not unique, because loops repeat steps.
+func stepKey(r *fleet.ExecutionView, index int) string {
+	return fmt.Sprint(r.ExecutionId, "/", index)
+}
+
+// reportStep reports the child runs of r.Steps[i], and then the step itself.
+func (l *stepLog) reportStep(prefix string, r *fleet.ExecutionView, i int) {
 	s := &r.Steps[i]
-	key := fmt.Sprint(r.ExecutionId, "/", i)
+	key := stepKey(r, i)
 	if l.ended[key] {
 		return
 	}
 
-	l.children(prefix, r, i)
+	l.reportChildren(prefix, r, i)
 	l.reportAs(key, prefix+runbooks.StepName(s), stepProgress(r, i))
 	l.ended[key] = s.Status.Final()
 	if failedOnHosts(*s) && s.CommandId != "" {
-		l.failures(s)
+		l.printFailedOutput(s)
 	}
 }
 
-// tasks reports the child runs of a window's run.
-func (l *stepLog) tasks(r *fleet.ExecutionView) {
+// reportChildRuns reports the runbooks that a window's run has started, without its own steps.
+func (l *stepLog) reportChildRuns(r *fleet.ExecutionView) {
 	for i := range r.Steps {
-		if key := fmt.Sprint(r.ExecutionId, "/", i); !l.ended[key] {
-			l.children("", r, i)
+		if key := stepKey(r, i); !l.ended[key] {
+			l.reportChildren("", r, i)
 			l.ended[key] = r.Steps[i].Status.Final()
 		}
 	}
 }
 
-func (l *stepLog) children(prefix string, r *fleet.ExecutionView, step int) {
+// reportChildren reports the runs that r.Steps[step] has started.
+func (l *stepLog) reportChildren(prefix string, r *fleet.ExecutionView, step int) {
 	if r.Steps[step].Runbook == "" {
 		return
 	}
@@ -175,11 +196,11 @@ func (l *stepLog) children(prefix string, r *fleet.ExecutionView, step int) {
 	// Best effort: the step's summary still shows the number of child runs.
 	all, _ := runbooks.Children(l.c.Context, l.api, r.ExecutionId)
 	for _, child := range runbooks.StartedBy(r, step, all) {
-		l.child(prefix, &child)
+		l.reportChild(prefix, &child)
 	}
 }
 
-func (l *stepLog) child(prefix string, r *fleet.ExecutionView) {
+func (l *stepLog) reportChild(prefix string, r *fleet.ExecutionView) {
 	if l.ended[r.ExecutionId] {
 		return
 	}
@@ -188,7 +209,7 @@ func (l *stepLog) child(prefix string, r *fleet.ExecutionView) {
 	if r.Run != nil && r.Run.Target != "" {
 		name = prefix + l.hostName(r.Run.Target)
 	}
-	l.steps(name+" > ", r)
+	l.reportSteps(name+" > ", r)
 
 	l.ended[r.ExecutionId] = r.Status.Final()
 	if r.Status.Final() {
@@ -196,32 +217,42 @@ func (l *stepLog) child(prefix string, r *fleet.ExecutionView) {
 	}
 }
 
-// failures prints the output of the hosts on which a command failed.
-func (l *stepLog) failures(s *fleet.StepView) {
-	const maxGroups = 5
+// printFailedOutput prints the output of the hosts on which a step's command failed, if it can be read.
+func (l *stepLog) printFailedOutput(s *fleet.StepView) {
 	if s.CommandHidden {
 		l.Env.Notes([]string{hiddenOutputText(s)})
 		return
 	}
 
-	// All of this goes to stderr. Work on a copy, so that piped results are not formatted for a terminal.
-	env := new(*l.Env)
+	if results, err := run.Present(l.c.Context, l.api, s.CommandId); err == nil {
+		l.printFailedGroups(s, &Answers{Answers: results})
+	}
+	l.Env.Notes([]string{"see all of its output with: fleet command output " + string(s.CommandId)})
+}
+
+// printFailedGroups prints the most common results of a step's failed hosts to stderr.
+func (l *stepLog) printFailedGroups(s *fleet.StepView, a *Answers) {
+	const maxGroups = 5
+	const raw = false
+
+	// writeFold uses colors if stdout is a terminal, but here it writes to stderr.
+	env := *l.Env
 	env.OutTTY = env.ErrTTY
-	if present, err := run.Present(l.c.Context, l.api, s.CommandId); err == nil {
-		a := &Answers{Answers: present}
-		failed := slices.DeleteFunc(a.Groups(nil, false), func(g run.Group) bool { return g.Example.Status == "Success" })
-		for _, g := range failed[:min(len(failed), maxGroups)] {
-			if s.Status == fleet.ExecutionCutOff && g.Example.Status == "Cancelled" { // the timeout cancelled it
-				g.Example.StatusDetails = string(s.Status)
-			}
-			writeFold(env, env.Err, a, g, false)
-			if g.Example.Reason != "" && g.Example.ResponseCode <= 0 {
-				env.Say("  " + g.Example.Reason)
-			}
+
+	succeeded := func(g run.Group) bool { return g.Example.Status == "Success" }
+	failed := slices.DeleteFunc(a.unwrittenGroups(), succeeded)
+	for _, group := range failed[:min(len(failed), maxGroups)] {
+		// A step that times out cancels its command. Show that cause instead of "Cancelled".
+		if s.Status == fleet.ExecutionCutOff && group.Example.Status == "Cancelled" {
+			group.Example.StatusDetails = string(s.Status)
+		}
+		writeFold(&env, env.Err, a, group, raw)
+
+		failedWithExitCode := group.Example.ResponseCode > 0
+		if group.Example.Reason != "" && !failedWithExitCode {
+			env.Say("  " + group.Example.Reason)
 		}
 	}
-
-	env.Notes([]string{"see all of its output with: fleet command output " + string(s.CommandId)})
 }
 
 // hiddenOutputText returns the note to print if the caller lacks permission to read a step's output.
@@ -230,19 +261,20 @@ func hiddenOutputText(s *fleet.StepView) string {
 }
 
 // stepProgress describes the state of a step, and what it waits for.
-func stepProgress(r *fleet.ExecutionView, step int) string {
-	if s := &r.Steps[step]; s.Status.Final() {
-		return display.JoinSet(": ", string(s.Status), runbooks.StepSummary(r, step))
+func stepProgress(r *fleet.ExecutionView, index int) string {
+	summary := runbooks.StepSummary(r, index)
+	if status := r.Steps[index].Status; status.Final() {
+		return display.JoinSet(": ", string(status), summary)
 	}
-	return display.JoinSet("; ", cmdenv.FirstOf(runbooks.StepSummary(r, step), "running"), nextAction(r, step+1))
+	return display.JoinSet("; ", cmdenv.FirstOf(summary, "running"), nextAction(r, index+1))
 }
 
 // roleWaitText describes the wait for the approvers of a role, before any step.
 func roleWaitText(r *fleet.ExecutionView) string {
-	if !runbooks.AwaitsApproval(r, 0) {
+	if !runbooks.AwaitsApproval(r, roleRequest) {
 		return ""
 	}
-	return runbooks.ApprovalText(r.Approval) + "; " + nextAction(r, 0)
+	return runbooks.ApprovalText(r.Approval) + "; " + nextAction(r, roleRequest)
 }
 
 // nextAction returns a hint with the CLI command that approves or continues a waiting step, or

@@ -68,7 +68,7 @@ func FollowRun(env *cmdenv.Env, c *cli.Context, api *client.Client, id string) e
 	run, err := executions.Wait(c.Context, api, id, func(r *fleet.ExecutionView, err error) {
 		log.Run(r, err, windows.StepName)
 		if err == nil {
-			log.tasks(r)
+			log.reportChildRuns(r)
 		}
 	})
 	if err != nil {
@@ -76,7 +76,7 @@ func FollowRun(env *cmdenv.Env, c *cli.Context, api *client.Client, id string) e
 		return err
 	}
 
-	log.tasks(run)
+	log.reportChildRuns(run)
 	if err := PrintRun(env, c, api, run); err != nil {
 		return err
 	}

@@ -28,13 +28,18 @@ func tookText(started, ended fleet.Instant) string {
 }
 
 // valuePairs formats a run's parameters, variables or outputs as alternating keys and values,
-// one pair per printed line. Each key is label+name. A value is printed as a list if run.Lists
-// contains prefix+name.
-func valuePairs(run *fleet.RunView, label, prefix string, values map[string][]string) (pairs []string) {
+// one pair per printed line. Each key is label+name.
+//
+// Every value is stored as a slice, so only run.Lists tells a list with one item from a string.
+// It has qualified names, such as "variable:Hosts" or "myStep.Hosts"; qualifier is the part
+// before the name.
+func valuePairs(run *fleet.RunView, label, qualifier string, values map[string][]string) (pairs []string) {
+	const blank = " " // an empty cell would be omitted, or shown as "-"
+
 	for _, name := range slices.Sorted(maps.Keys(values)) {
 		key := display.EscapeCell(label + name)
 		text := strings.Join(values[name], ", ")
-		if slices.Contains(run.Lists, prefix+name) {
+		if slices.Contains(run.Lists, qualifier+name) {
 			pairs = append(pairs, key, "["+text+"]")
 			continue
 		}
@@ -42,8 +47,8 @@ func valuePairs(run *fleet.RunView, label, prefix string, values map[string][]st
 		text = cmdenv.FirstOf(strings.TrimRight(text, "\r\n"), "(empty)")
 		for line := range strings.SplitSeq(text, "\n") {
 			line = strings.TrimSuffix(line, "\r")
-			pairs = append(pairs, key, cmdenv.FirstOf(line, " "))
-			key = " " // only the first line shows the key
+			pairs = append(pairs, key, cmdenv.FirstOf(line, blank))
+			key = blank // only the first line shows the key
 		}
 	}
 	return pairs
@@ -57,10 +62,11 @@ func PrintRunbookRun(env *cmdenv.Env, c *cli.Context, api *client.Client, r *fle
 			details = new(fleet.RunView)
 		}
 
+		hostName := HostNamer(c, api)
 		pairs := []string{
 			"run", r.ExecutionId,
 			"runbook", fmt.Sprintf("%s version %d", r.Name, r.Version),
-			"target", HostNamer(c, api)(details.Target),
+			"target", hostName(details.Target),
 			"started by", runbooks.Starter(r),
 			"runs as", string(r.Owner),
 			"role", r.Role,
@@ -76,25 +82,42 @@ func PrintRunbookRun(env *cmdenv.Env, c *cli.Context, api *client.Client, r *fle
 		pairs = append(pairs, valuePairs(details, "output ", "", details.Outputs)...)
 		display.Properties(w, pairs...)
 
-		steps := display.NewTable("STEP", "ACTION", "STATUS", "TOOK", "COMMAND", "RESULT")
-		outputs := display.NewTable("STEP OUTPUT", "VALUE")
-		var notes []string
-		for i := range r.Steps {
-			s := &r.Steps[i]
-			took := tookText(s.Started, s.Ended)
-			steps.Add(runbooks.StepName(s), s.Action, string(s.Status), took, string(s.CommandId), runbooks.StepSummary(r, i))
-			for pair := range slices.Chunk(valuePairs(details, s.Task+".", s.Task+".", s.Outputs), 2) {
-				outputs.Add(pair...)
-			}
-			if next := nextAction(r, i+1); next != "" {
-				notes = append(notes, next)
-			}
-		}
-
-		display.WriteTables(w, steps, outputs, childRuns(env, c, api, r), answersTable(r.Approval))
+		display.WriteTables(w, stepsTable(r), stepOutputsTable(r, details), childRuns(env, c, api, r), answersTable(r.Approval))
 		noteOutput(env, r)
-		env.Notes(notes)
+		env.Notes(nextActions(r))
 	}})
+}
+
+func stepsTable(r *fleet.ExecutionView) *display.Table {
+	t := display.NewTable("STEP", "ACTION", "STATUS", "TOOK", "COMMAND", "RESULT")
+	for i := range r.Steps {
+		s := &r.Steps[i]
+		took := tookText(s.Started, s.Ended)
+		t.Add(runbooks.StepName(s), s.Action, string(s.Status), took, string(s.CommandId), runbooks.StepSummary(r, i))
+	}
+	return t
+}
+
+func stepOutputsTable(r *fleet.ExecutionView, details *fleet.RunView) *display.Table {
+	t := display.NewTable("STEP OUTPUT", "VALUE")
+	for _, step := range r.Steps {
+		qualifier := step.Task + "." // also the label, so that outputs are shown as STEP.NAME
+		pairs := valuePairs(details, qualifier, qualifier, step.Outputs)
+		for pair := range slices.Chunk(pairs, 2) {
+			t.Add(pair...)
+		}
+	}
+	return t
+}
+
+// nextActions returns a hint for each step that waits to be approved or continued.
+func nextActions(r *fleet.ExecutionView) (hints []string) {
+	for number := 1; number <= len(r.Steps); number++ {
+		if hint := nextAction(r, number); hint != "" {
+			hints = append(hints, hint)
+		}
+	}
+	return hints
 }
 
 // childRuns lists the runs that the steps of a runbook or window have started.
@@ -155,6 +178,18 @@ func RunZones(c *cli.Context, api *client.Client, name string) func(*fleet.Execu
 	}
 }
 
+// sourceProperty returns the property that names what a run belongs to, such as "window" and
+// "sunday version 3".
+func sourceProperty(r *fleet.ExecutionView) (key, value string) {
+	switch {
+	case r.Type == fleet.RolloutType:
+		return "type", "rollout"
+	case r.Version > 0:
+		return strings.ToLower(r.Type), fmt.Sprintf("%s version %d", r.Name, r.Version)
+	}
+	return strings.ToLower(r.Type), r.Name
+}
+
 // PrintRun prints a run of a window, rollout, association or runbook.
 func PrintRun(env *cmdenv.Env, c *cli.Context, api *client.Client, r *fleet.ExecutionView) error {
 	if r.Type == fleet.RunbookType {
@@ -162,14 +197,9 @@ func PrintRun(env *cmdenv.Env, c *cli.Context, api *client.Client, r *fleet.Exec
 	}
 
 	return env.Print(c, cmdenv.Result{Value: r, Names: []string{r.ExecutionId}, Table: func(w io.Writer) {
-		zone := RunZones(c, api, r.Name)(r)
-		kind := strings.ToLower(r.Type)
-		source := r.Name
-		if r.Type == fleet.RolloutType {
-			kind, source = "type", "rollout"
-		} else if r.Version > 0 {
-			source += fmt.Sprintf(" version %d", r.Version)
-		}
+		zoneOf := RunZones(c, api, r.Name)
+		zone := zoneOf(r)
+		kind, source := sourceProperty(r)
 		trigger := "the schedule"
 		if r.Type == fleet.AssociationType {
 			trigger = "a change"
