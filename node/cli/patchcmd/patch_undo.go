@@ -51,6 +51,8 @@ func findUndo(env *cmdenv.Env, c *cli.Context, api *client.Client) (*patching.Un
 	if err != nil {
 		return nil, err
 	}
+
+	// ReadSelection reads only flags, so the argument SET is turned into --node.
 	if c.NArg() > 1 {
 		if err := c.Set(cmdenv.Opt.Node.Name, c.Args().Get(1)); err != nil {
 			return nil, err
@@ -81,41 +83,47 @@ func patchUndo(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		return err
 	}
 
-	u, err := findUndo(env, c, api)
+	undo, err := findUndo(env, c, api)
 	if err != nil {
 		return err
 	}
 	if !cmdenv.Opt.DryRun.Get(c) {
-		if err := u.CheckStopped(); err != nil {
+		if err := undo.CheckStopped(); err != nil {
 			return err
 		}
 	}
 
 	p := &patchView{env: env, c: c, api: api}
 	stopWaiting := env.WhileWaiting("waiting for the hosts' plans")
-	p.Set, err = u.Plan(c.Context, api, options)
+	p.Set, err = undo.Plan(c.Context, api, options)
 	stopWaiting()
 	p.report(err)
 	if err != nil {
 		return err
 	}
 
-	// A host without a plan, or a package that must be kept, sets the exit code. The rest is still undone.
-	incomplete := p.failures("cannot plan the undo")
-	for _, h := range p.Hosts {
-		if h.Report != nil && h.Report.Plan != nil && len(h.Report.Plan.Kept) > 0 {
-			incomplete = cmdenv.ExitError(cmdenv.ExitSome)
-		}
+	// A host without a plan, or a change that cannot be undone, sets the exit code. The rest is still undone.
+	exitStatus := p.reportFailedHosts("cannot plan the undo")
+	if slices.ContainsFunc(p.Sorted(), hasIrreversibleChanges) {
+		exitStatus = cmdenv.ExitError(cmdenv.ExitSome)
 	}
 
-	if cmdenv.Opt.DryRun.Get(c) || len(u.Changed.Hosts) == 0 {
+	// If nothing will run, the plan is the command's result, so it goes to stdout.
+	if cmdenv.Opt.DryRun.Get(c) || len(undo.Changed.Hosts) == 0 {
 		p.notesToStderr = true
-		err = p.show(func(w io.Writer) { p.writeUndoPlan(w, u) })
-	} else {
-		p.writeUndoPlan(env.Err, u)
-		err = p.runUndo(u, options, install)
+		printErr := p.show(func(w io.Writer) { p.writeUndoPlan(w, undo) })
+		return cmp.Or(printErr, exitStatus)
 	}
-	return cmp.Or(err, incomplete)
+
+	p.writeUndoPlan(env.Err, undo)
+	if err := p.runUndo(undo, options, install); err != nil {
+		return err
+	}
+	return exitStatus
+}
+
+func hasIrreversibleChanges(h *patching.Host) bool {
+	return h.Report != nil && h.Report.Plan != nil && len(h.Report.Plan.Kept) > 0
 }
 
 // withHosts returns a copy of the view for another set of hosts.
@@ -134,7 +142,7 @@ func (p *patchView) runUndo(u *patching.Undo, options patching.Options, install 
 		return err
 	}
 
-	plan, limits, err := changed.order()
+	plan, limits, err := changed.planPhases()
 	if err != nil {
 		return err
 	}
@@ -143,15 +151,17 @@ func (p *patchView) runUndo(u *patching.Undo, options patching.Options, install 
 		return err
 	}
 
-	p.env.IgnoreBrokenPipe()
+	p.env.IgnoreBrokenPipe() // a closed stdout must not stop the rollout halfway
 	others, err := u.HoldOthers(p.c.Context, p.api, options, p.Set)
 	if err != nil {
 		return err
 	}
-	unheld := p.withHosts(others).failures("cannot put the versions on hold")
-	err = changed.install(prepared, plan, limits)
+	holdErr := p.withHosts(others).reportFailedHosts("cannot put the versions on hold")
+
+	// The changed hosts are downgraded even if a hold has failed on another host.
+	downgradeErr := changed.install(prepared, plan, limits)
 	p.env.Say("undone versions stay on hold until: fleet patch release SET")
-	return cmp.Or(err, unheld)
+	return cmp.Or(downgradeErr, holdErr)
 }
 
 func (p *patchView) writeUndoPlan(w io.Writer, u *patching.Undo) {
@@ -159,37 +169,53 @@ func (p *patchView) writeUndoPlan(w io.Writer, u *patching.Undo) {
 	fmt.Fprintf(w, "run %.8s changed packages on %d of the %s that answered\n",
 		u.Run.RunId, len(u.Changed.Hosts), display.Count(len(answered), "host"))
 
-	p.hostTable(w, []string{"ACTION", "PACKAGE", "NOW", "EARLIER", "REASON"}, func(r *patchspec.Report) (rows [][]string) {
-		plan := cmp.Or(r.Plan, new(patchspec.Plan))
-		for _, s := range slices.Concat(plan.Steps, plan.Kept, plan.Added) {
-			rows = append(rows, []string{s.Action, s.Name, s.From, s.To, s.Reason})
-		}
-		for _, why := range plan.Reboot {
-			rows = append(rows, []string{patching.Reboot, "", "", "", why})
-		}
-		return rows
-	})
+	p.hostTable(w, []string{"ACTION", "PACKAGE", "NOW", "EARLIER", "REASON"}, undoRows)
 
 	if len(u.Others) > 0 && len(u.Changed.Hosts) > 0 {
 		others := slices.Collect(maps.Values(targets.NamesByID(u.Others)))
 		fmt.Fprintln(w, "also puts these versions on hold on:", display.EscapeCell(nodeset.Fold(others)))
 	}
-	for _, name := range []string{"Before", "After", "Health"} {
-		if flag := strings.ToLower(name); u.Inherited[name] != nil && !p.c.IsSet(flag) {
+
+	// The undo reuses each script of the original run, unless a flag replaces it.
+	for _, parameter := range []string{"Before", "After", "Health"} {
+		flag := strings.ToLower(parameter)
+		if u.Inherited[parameter] != nil && !p.c.IsSet(flag) {
 			fmt.Fprintf(w, "uses the run's --%s script\n", flag)
 		}
 	}
 }
 
-// failures prints the hosts on which a scan did not succeed, and returns the exit code for them.
-func (p *patchView) failures(what string) (err error) {
-	for _, h := range p.Sorted() {
-		if h.Status != "Success" && (h.Report == nil || h.Report.Error != "") { // a host that is only drained has not failed
-			p.env.Say(h.Name + ": " + what + ": " + cmdenv.FirstOf(h.Reason, h.Status))
-			err = cmdenv.ExitError(cmdenv.ExitSome)
-		}
+// undoRows returns the table rows of one host's plan: what is undone, what cannot be undone,
+// the new dependencies that stay installed, and the reasons for a reboot.
+func undoRows(r *patchspec.Report) (rows [][]string) {
+	if r.Plan == nil {
+		return nil
 	}
-	return err
+
+	for _, s := range slices.Concat(r.Plan.Steps, r.Plan.Kept, r.Plan.Added) {
+		rows = append(rows, []string{s.Action, s.Name, s.From, s.To, s.Reason})
+	}
+	for _, why := range r.Plan.Reboot {
+		rows = append(rows, []string{patching.Reboot, "", "", "", why})
+	}
+	return rows
+}
+
+// reportFailedHosts prints message and the reason for each host on which a scan failed. It
+// returns the exit status for them, or nil if there are none.
+func (p *patchView) reportFailedHosts(message string) (exitStatus error) {
+	for _, h := range p.Sorted() {
+		// The status alone is not enough: a host that is still drained (out of service since a
+		// --before script) can be unsuccessful although the scan itself worked.
+		scanWorked := h.Report != nil && h.Report.Error == ""
+		if h.Status == "Success" || scanWorked {
+			continue
+		}
+
+		p.env.Say(h.Name + ": " + message + ": " + cmdenv.FirstOf(h.Reason, h.Status))
+		exitStatus = cmdenv.ExitError(cmdenv.ExitSome)
+	}
+	return exitStatus
 }
 
 func patchReleaseCommand(env *cmdenv.Env) *cli.Command {
@@ -224,15 +250,18 @@ func patchRelease(env *cmdenv.Env, c *cli.Context) error {
 	}
 
 	p.notesToStderr = true
-	err = p.show(func(w io.Writer) {
-		released := slices.DeleteFunc(p.Sorted(), func(h *patching.Host) bool {
-			return h.Report == nil || len(h.Report.Released) == 0
-		})
-		fmt.Fprintln(w, "ended holds on", display.Count(len(released), "host"))
-		p.hostTable(w, []string{"RELEASED"}, func(r *patchspec.Report) [][]string {
-			return operator.Map(r.Released, func(version string) []string { return []string{version} })
-		})
+	printErr := p.show(p.writeReleasedVersions)
+	exitStatus := p.reportFailedHosts("cannot release")
+	return cmp.Or(printErr, exitStatus)
+}
+
+func (p *patchView) writeReleasedVersions(w io.Writer) {
+	released := slices.DeleteFunc(p.Sorted(), func(h *patching.Host) bool {
+		return h.Report == nil || len(h.Report.Released) == 0
 	})
-	failed := p.failures("cannot release")
-	return cmp.Or(err, failed)
+	fmt.Fprintln(w, "ended holds on", display.Count(len(released), "host"))
+
+	p.hostTable(w, []string{"RELEASED"}, func(r *patchspec.Report) [][]string {
+		return operator.Map(r.Released, func(version string) []string { return []string{version} })
+	})
 }

@@ -25,58 +25,71 @@ import (
 	"fleet/node/spec/patchspec"
 )
 
-// order plans the phases and prints them.
-func (p *patchView) order() (plan rollout.Plan, o rollout.Options, err error) {
-	if o, err = remoterun.RolloutOptions(p.c); err != nil {
-		return plan, o, err
+// planPhases divides the hosts into the phases of a rollout, and prints those to stderr. It also
+// returns the canary and rate control flags on which the plan is based.
+func (p *patchView) planPhases() (plan rollout.Plan, limits rollout.Options, err error) {
+	if limits, err = remoterun.RolloutOptions(p.c); err != nil {
+		return plan, limits, err
 	}
-	if plan, err = p.Plan(p.c.Context, p.api, o); err != nil {
-		return plan, o, err
+	if plan, err = p.Plan(p.c.Context, p.api, limits); err != nil {
+		return plan, limits, err
 	}
 
 	remoterun.Phases(p.env, plan)
 	warnings, err := p.ClusterWarnings(p.c.Context, p.api)
 	p.env.Notes(warnings)
-	return plan, o, err
+	return plan, limits, err
 }
 
+// printPlan prints the result of "fleet patch plan".
 func (p *patchView) printPlan() error {
-	if _, _, err := p.order(); err != nil {
+	if _, _, err := p.planPhases(); err != nil { // called only to print the phases
 		return err
 	}
 	return p.show(func(w io.Writer) {
-		wanted := p.Wanted()
-		on := map[string]bool{}
-		for _, m := range wanted {
-			for _, name := range m.Hosts {
-				on[name] = true
-			}
-		}
-		fmt.Fprintf(w, "%s would be brought up to date on %s\n", display.Count(len(wanted), "package"), display.Count(len(on), "host"))
-		p.patchTable(w, wanted)
-
-		with := map[string][]string{} // host names by additional package
-		for _, h := range p.Sorted() {
-			if h.Report == nil {
-				continue
-			}
-			for _, name := range h.Report.With {
-				with[name] = append(with[name], h.Name)
-			}
-		}
-		for _, name := range slices.Sorted(maps.Keys(with)) {
-			fmt.Fprintf(w, "%s  comes with them: %s\n", display.EscapeCell(nodeset.Fold(with[name])), display.EscapeCell(name))
-		}
-
+		p.writeWantedPatches(w)
+		p.writeAdditionalPackages(w)
 		p.hostTable(w, []string{"ACTION", "PACKAGE", "OLD", "NEW", "REASON"}, p.planRows)
 	})
+}
+
+// writeWantedPatches counts and lists the patches that an installation would install.
+func (p *patchView) writeWantedPatches(w io.Writer) {
+	wanted := p.Wanted()
+	hosts := map[string]bool{}
+	for _, patch := range wanted {
+		for _, name := range patch.Hosts {
+			hosts[name] = true
+		}
+	}
+
+	fmt.Fprintf(w, "%s would be brought up to date on %s\n", display.Count(len(wanted), "package"), display.Count(len(hosts), "host"))
+	p.patchTable(w, wanted)
+}
+
+// writeAdditionalPackages lists the packages that would be installed along with the patches.
+func (p *patchView) writeAdditionalPackages(w io.Writer) {
+	hostsByPackage := map[string][]string{}
+	for _, h := range p.Sorted() {
+		if h.Report == nil {
+			continue
+		}
+		for _, name := range h.Report.With {
+			hostsByPackage[name] = append(hostsByPackage[name], h.Name)
+		}
+	}
+
+	for _, name := range slices.Sorted(maps.Keys(hostsByPackage)) {
+		hosts := nodeset.Fold(hostsByPackage[name])
+		fmt.Fprintf(w, "%s  comes with them: %s\n", display.EscapeCell(hosts), display.EscapeCell(name))
+	}
 }
 
 // planRows returns a table row for each step of a host's planned package transaction, and for
 // each missing patch that the plan skips.
 func (p *patchView) planRows(r *patchspec.Report) [][]string {
 	mayReboot := patchflags.Opt.Reboot.Get(p.c) != "never"
-	steps := patching.Steps(r, r.Legacy() && mayReboot)
+	steps := patching.Steps(r, mayReboot)
 	return operator.Map(steps, func(s patchspec.Step) []string {
 		reason := cmdenv.FirstOf(s.Reason, "patch")
 		if s.Action == patching.Repair || s.Action == patching.Skip {
@@ -120,6 +133,7 @@ func patchInstall(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 	defer p.api.Close()
+
 	options, err := patchflags.ReadOptions(c)
 	if err != nil {
 		return err
@@ -131,7 +145,7 @@ func patchInstall(env *cmdenv.Env, c *cli.Context) error {
 	env.Notes(p.Notes)
 	p.Notes = nil // so that they are not printed again after the rollout
 
-	plan, limits, err := p.order()
+	plan, limits, err := p.planPhases()
 	if err != nil {
 		return err
 	}
@@ -140,14 +154,17 @@ func patchInstall(env *cmdenv.Env, c *cli.Context) error {
 			WithHint("see when they were last seen with: fleet node ls")
 	}
 
-	env.WarningLines(access.Outlives(c.Context, p.api, "", env.Now()))
+	// Warn if the caller's access may expire before the rollout ends.
+	const noRunbook = ""
+	env.WarningLines(access.Outlives(c.Context, p.api, noRunbook, env.Now()))
 	if err := env.ConfirmUnlessYes(c, fmt.Sprintf("Install missing patches on %s?", display.Count(plan.Hosts(), "host"))); err != nil {
 		return err
 	}
 
-	env.IgnoreBrokenPipe()
-	if remoterun.Opt.Detach.Get(c) || install.Role != "" {
-		return p.detach(prepared, plan, limits)
+	env.IgnoreBrokenPipe() // a closed stdout must not stop the rollout halfway
+	needsApproval := install.Role != ""
+	if remoterun.Opt.Detach.Get(c) || needsApproval {
+		return p.handToVoters(prepared, plan, limits)
 	}
 	return p.install(prepared, plan, limits)
 }
@@ -166,21 +183,21 @@ func (p *patchView) install(prepared *patching.Installation, plan rollout.Plan, 
 		Sent: func(phase string, hosts []rollout.Host, _ string) {
 			fmt.Fprintf(p.env.Err, "%s: %s\n", phase, display.EscapeCell(remoterun.FoldHosts(hosts)))
 		},
-		Finished: func(h *patching.Host) { line(h.Name, p.installed(h)) },
+		Finished: func(h *patching.Host) { line(h.Name, p.outcomeText(h)) },
 	})
 	return p.finish(plan, err)
 }
 
-// detach starts a rollout that the voters run, and prints its ID. If the rollout needs
+// handToVoters starts a rollout that the voters run, and prints its ID. If the rollout needs
 // approval and --detach is not set, it instead waits for the approval and follows the rollout.
-func (p *patchView) detach(i *patching.Installation, plan rollout.Plan, limits rollout.Options) error {
-	id, err := i.Detach(p.c.Context, p.api, plan, limits)
+func (p *patchView) handToVoters(prepared *patching.Installation, plan rollout.Plan, limits rollout.Options) error {
+	id, err := prepared.Detach(p.c.Context, p.api, plan, limits)
 	p.env.Notes(p.Notes)
 	if err != nil {
 		return err
 	}
 
-	if i.Role != "" {
+	if prepared.Role != "" {
 		if remoterun.Opt.Detach.Get(p.c) {
 			return remoterun.PrintRequestID(p.env, p.c, id)
 		}
@@ -198,8 +215,8 @@ func (p *patchView) detach(i *patching.Installation, plan rollout.Plan, limits r
 	})
 }
 
-// installed describes the result of one host.
-func (p *patchView) installed(h *patching.Host) string {
+// outcomeText describes the result of one host, such as "ok, rebooted".
+func (p *patchView) outcomeText(h *patching.Host) string {
 	mark := remoterun.HostMark(p.env, h.Status, h.Reason)
 	switch {
 	case h.Untouched():
@@ -214,6 +231,7 @@ func (p *patchView) installed(h *patching.Host) string {
 		mark = "ok, rebooted"
 	}
 
+	// A successful host's Reason names what is left to do. A pending reboot is already in mark.
 	remark := fleet.ParsePatchRemark(h.Reason)
 	if remark.Left != "" && h.Status == "Success" && !remark.AwaitsReboot() {
 		mark += ", but " + display.EscapeCell(remark.Left)
@@ -221,50 +239,71 @@ func (p *patchView) installed(h *patching.Host) string {
 	return mark
 }
 
-// finish prints the result of an installation that ended with err.
-func (p *patchView) finish(plan rollout.Plan, err error) error {
-	p.report(err)
-	stopped, early := errors.AsType[*rollout.Stopped](err)
-	if err != nil && !early {
-		return err
-	}
+// hostCounts has the number of hosts with each outcome of a rollout.
+type hostCounts struct {
+	complete   int
+	partial    int // succeeded, but something is left to do
+	failed     int
+	notStarted int
+	offline    int
+}
 
-	var good, partly, bad, untouched int
+// countHosts counts the hosts of a plan by outcome. A host that had nothing to do because --only
+// matches nothing there is not counted.
+func (p *patchView) countHosts(plan rollout.Plan) hostCounts {
+	counts := hostCounts{offline: len(plan.Away)}
 	for _, phase := range plan.Phases {
 		for _, host := range phase.Hosts {
 			switch h := p.Hosts[host.ID]; {
 			case h == nil || h.Untouched():
-				untouched++
+				counts.notStarted++
 			case h.Status != "Success":
-				bad++
+				counts.failed++
 			case fleet.ParsePatchRemark(h.Reason).Left != "":
-				partly++
+				counts.partial++
 			case !h.Unmatched():
-				good++
+				counts.complete++
 			}
 		}
 	}
+	return counts
+}
 
-	done := "patched"
-	if p.c.Command.Name == "undo" {
-		done = "undone"
+// summary returns a line such as "8 hosts patched, 1 failed".
+func (n hostCounts) summary(verb string) string {
+	return display.Count(n.complete, "host") + " " + verb +
+		remoterun.CountIfAny(n.partial, "not fully "+verb) +
+		remoterun.CountIfAny(n.failed, "failed") +
+		remoterun.CountIfAny(n.notStarted, "not started") +
+		remoterun.CountIfAny(n.offline, "offline")
+}
+
+// finish prints the result of an installation or undo that ended with runErr, and returns the
+// exit status. A rollout that stopped itself, as after too many failures, still has a result.
+func (p *patchView) finish(plan rollout.Plan, runErr error) error {
+	p.report(runErr)
+	stopReason, stoppedEarly := errors.AsType[*rollout.Stopped](runErr)
+	if runErr != nil && !stoppedEarly {
+		return runErr
 	}
-	summary := display.Count(good, "host") + " " + done +
-		remoterun.CountIfAny(partly, "not fully "+done) +
-		remoterun.CountIfAny(bad, "failed") +
-		remoterun.CountIfAny(untouched, "not started") +
-		remoterun.CountIfAny(len(plan.Away), "offline")
-	fmt.Fprintln(p.env.Err, summary)
-	if early {
-		fmt.Fprintln(p.env.Err, display.EscapeCell(stopped.Error()))
+
+	verb := "patched"
+	if p.c.Command.Name == "undo" {
+		verb = "undone"
+	}
+	counts := p.countHosts(plan)
+	fmt.Fprintln(p.env.Err, counts.summary(verb))
+	if stoppedEarly {
+		fmt.Fprintln(p.env.Err, display.EscapeCell(stopReason.Error()))
 	}
 
 	if err := p.printStatus(); err != nil {
 		return err
 	}
 	fmt.Fprintf(p.env.Err, "see this run again with: fleet patch report %.8s\n", p.RunID)
+
 	unmatched := p.warnOfUnmatchedPatterns()
-	if unmatched || bad+untouched+len(plan.Away) > 0 {
+	if unmatched || counts.failed+counts.notStarted+counts.offline > 0 {
 		fmt.Fprintln(p.env.Err, "fix the cause and run the command again to resume")
 		return cmdenv.ExitError(cmdenv.ExitSome)
 	}

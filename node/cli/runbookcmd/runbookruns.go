@@ -54,6 +54,26 @@ Examples:
 	}, 1, -1, runbookRun)
 }
 
+// checkRunFlags rejects flags that lack another one. Each Require names what is needed, whether
+// it is present, and the flags that need it.
+func checkRunFlags(c *cli.Context) error {
+	requestsRole := remoterun.Opt.Request.IsSet(c)
+	if requestsRole && strings.TrimSpace(remoterun.Opt.Request.Get(c)) == "" {
+		return cmdenv.Usagef("--request is empty")
+	}
+
+	hasTargets := opt.Values.IsSet(c) || cmdenv.SelectsHosts(c)
+	hasReason := strings.TrimSpace(remoterun.Opt.Reason.Get(c)) != ""
+	return defverbs.CheckTaskFlags(c, []defverbs.FlagGroup{
+		defverbs.Require("--each PARAMETER", defverbs.Opt.Each.IsSet(c),
+			cmdenv.Opt.All, cmdenv.Opt.Node, cmdenv.Opt.Target, cmdenv.Opt.Exclude, cmdenv.Opt.Label,
+			opt.Values, remoterun.Opt.Concurrency, remoterun.Opt.MaxErrors),
+		defverbs.Require("--values or hosts: "+cmdenv.SelectTargetsHint, hasTargets, defverbs.Opt.Each),
+		defverbs.Require("--request", requestsRole, remoterun.Opt.Reason),
+		defverbs.Require("--reason", hasReason, remoterun.Opt.Request),
+	})
+}
+
 // readRunRequest reads the command line. hosts is nil unless the runbook runs for each host.
 func readRunRequest(env *cmdenv.Env, c *cli.Context) (req runbooks.Request, hosts *targets.Selector, err error) {
 	words := slices.DeleteFunc(c.Args().Tail(), func(word string) bool { return word == "--" })
@@ -64,18 +84,7 @@ func readRunRequest(env *cmdenv.Env, c *cli.Context) (req runbooks.Request, host
 		}
 	}
 
-	if remoterun.Opt.Request.IsSet(c) && strings.TrimSpace(remoterun.Opt.Request.Get(c)) == "" {
-		return req, nil, cmdenv.Usagef("--request is empty")
-	}
-	err = defverbs.CheckTaskFlags(c, []defverbs.FlagGroup{
-		defverbs.Require("--each PARAMETER", defverbs.Opt.Each.IsSet(c),
-			cmdenv.Opt.All, cmdenv.Opt.Node, cmdenv.Opt.Target, cmdenv.Opt.Exclude, cmdenv.Opt.Label,
-			opt.Values, remoterun.Opt.Concurrency, remoterun.Opt.MaxErrors),
-		defverbs.Require("--values or hosts: "+cmdenv.SelectTargetsHint, opt.Values.IsSet(c) || cmdenv.SelectsHosts(c), defverbs.Opt.Each),
-		defverbs.Require("--request", remoterun.Opt.Request.IsSet(c), remoterun.Opt.Reason),
-		defverbs.Require("--reason", strings.TrimSpace(remoterun.Opt.Reason.Get(c)) != "", remoterun.Opt.Request),
-	})
-	if err != nil {
+	if err := checkRunFlags(c); err != nil {
 		return req, nil, err
 	}
 
@@ -111,6 +120,7 @@ func readRunRequest(env *cmdenv.Env, c *cli.Context) (req runbooks.Request, host
 	return req, hosts, remoterun.CheckRateControl(c)
 }
 
+// withoutRepeats removes duplicates, and prints one note for each value that has any.
 func withoutRepeats(env *cmdenv.Env, values []string) (unique []string) {
 	seen := map[string]int{}
 	for _, value := range values {
@@ -133,21 +143,21 @@ func runbookRun(env *cmdenv.Env, c *cli.Context) error {
 
 	return env.WithClient(c, func(api *client.Client) error {
 		if hosts != nil {
-			var notes []string
-			req.Input.Targets, notes, err = runbooks.HostTargets(c.Context, api, *hosts)
-			env.Notes(notes)
+			hostTargets, notes, err := runbooks.HostTargets(c.Context, api, *hosts)
+			env.Notes(notes) // they also apply if no host matches, which is an error
 			if err != nil {
 				return err
 			}
+			req.Input.Targets = hostTargets
 		}
 		env.Notes(platforms.OfFleet(c.Context, api))
 		warnIfOutlived(env, c, api, req.Runbook)
 
 		id, err := runbooks.Start(c.Context, api, req)
-		if hosts != nil && fleet.KindOf(err) == fleet.Invalid && fleet.BadParameter.For(req.Input.TargetParameterName).In(err) {
-			env.Notes([]string{"--each passes the ID of each host, such as " + req.Input.Targets[0].Values[0] + "; to pass names, use --values"})
-		}
 		if err != nil {
+			if hosts != nil {
+				explainRejectedHostID(env, req.Input, err)
+			}
 			return err
 		}
 
@@ -159,6 +169,16 @@ func runbookRun(env *cmdenv.Env, c *cli.Context) error {
 	})
 }
 
+// explainRejectedHostID prints a note if a run did not start because the parameter of --each
+// does not accept a host's ID. input must have at least one host.
+func explainRejectedHostID(env *cmdenv.Env, input fleet.RunbookInput, startErr error) {
+	if fleet.KindOf(startErr) != fleet.Invalid || !fleet.BadParameter.For(input.TargetParameterName).In(startErr) {
+		return
+	}
+	firstID := input.Targets[0].Values[0]
+	env.Notes([]string{"--each passes the ID of each host, such as " + firstID + "; to pass names, use --values"})
+}
+
 // warnIfOutlived warns if a run needs the caller's permissions, and may take longer than they last.
 func warnIfOutlived(env *cmdenv.Env, c *cli.Context, api *client.Client, reference string) {
 	name, version := fleet.CutSelector(reference)
@@ -168,9 +188,11 @@ func warnIfOutlived(env *cmdenv.Env, c *cli.Context, api *client.Client, referen
 	}
 	book, err := runbooks.State(c.Context, api, name)
 	if err != nil {
-		return
+		return // the warning is only advice
 	}
 
+	// A delegated runbook runs with its owner's permissions, so the caller's may expire. The state
+	// describes only one version, however, so the warning stays for all others.
 	otherVersion := version != "" && version != fmt.Sprint(book.Version)
 	if !book.Delegated || otherVersion {
 		env.WarningLines(warnings)
@@ -199,7 +221,7 @@ func runbookHistory(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 			t.Add(display.ShortRunID(r), fmt.Sprintf("%s:%d", r.Name, r.Version), display.Date(r.Due), runbooks.Starter(r),
 				string(r.Status), runbooks.Summary(r), display.PersonCell(r.Person, r.StartedBy))
 		}
-		t.DropEmpty(1).Write(w)
+		t.DropEmpty(1).Write(w) // the last column, PERSON, is shown only if a run has one
 	}})
 }
 
@@ -227,8 +249,10 @@ func runbookStop(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 		return nil
 	}
 
-	if n := len(run.Steps); n > 0 && run.Steps[n-1].Cleanup && !opt.Force.Get(c) {
-		env.Notes([]string{fmt.Sprintf("cleanup step %s finishes first; to cancel it, add --force", run.Steps[n-1].Task)})
+	if len(run.Steps) > 0 && !opt.Force.Get(c) {
+		if latest := run.Steps[len(run.Steps)-1]; latest.Cleanup {
+			env.Notes([]string{fmt.Sprintf("cleanup step %s finishes first; to cancel it, add --force", latest.Task)})
+		}
 	}
 	env.Say(fmt.Sprintf("stopping run %[1]s; wait for it with: fleet runbook show %[1]s --follow", display.ShortRunID(run)))
 	return nil

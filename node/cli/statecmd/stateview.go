@@ -91,7 +91,8 @@ func writeAssociation(w io.Writer, d *associations.Detail, unapplied []string) {
 	}
 }
 
-// writeRollouts lists the first n rollouts.
+// writeRollouts lists the first n rollouts. The rest of all is needed only to compare each rollout
+// with the previous one. The table has the NAME column only if named is set.
 func writeRollouts(w io.Writer, all []fleet.ExecutionView, n int, named bool) {
 	t := display.NewTable("NAME", "ROLLOUT", "TIME", "VERSION", "STARTED BY", "STATUS", "ACTIVATED", "RESULT", "PERSON")
 	for i, r := range all[:n] {

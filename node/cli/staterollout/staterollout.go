@@ -1,5 +1,10 @@
 // Package staterollout follows the rollout of an association and prints its result, for
 // "fleet state" and "fleet apply --wait".
+//
+// An association is a desired state that hosts apply on their own schedule. Each change is stored
+// as a new version, which the voters first roll out: on the canaries, then on the other hosts.
+// The version becomes the active one only if that rollout passes. Until then, hosts keep the
+// version that was active before.
 package staterollout
 
 import (
@@ -87,9 +92,9 @@ func Follow(env *cmdenv.Env, c *cli.Context, api *client.Client, put definitions
 	r := Result{AssociationView: v, Unchanged: put.Unchanged}
 	ofOtherVersion := v.Rollout != nil && v.Rollout.Version != 0 && v.Rollout.Version != put.Version
 	if v.Pending || v.Rollout == nil || ofOtherVersion {
-		return notStarted(env, c, r)
+		return reportNotStarted(env, c, r)
 	}
-	return rolloutEnded(env, c, api, r)
+	return reportEnd(env, c, api, r)
 }
 
 // progressOf returns the callbacks that report the rollout of a version on stderr.
@@ -128,7 +133,8 @@ func inEffect(v *fleet.AssociationView) string {
 	return fmt.Sprintf("version %d stays active", v.ActiveVersion)
 }
 
-func notStarted(env *cmdenv.Env, c *cli.Context, r Result) error {
+// reportNotStarted prints why a rollout has not started, and returns its exit code.
+func reportNotStarted(env *cmdenv.Env, c *cli.Context, r Result) error {
 	line := fmt.Sprintf("the rollout of version %d has not started; %s", r.Version, inEffect(r.AssociationView))
 	if err := Print(env, c, r, line); err != nil {
 		return err
@@ -156,8 +162,8 @@ func summaryLines(rollout *fleet.ExecutionView, failures []associations.Failure)
 	return lines
 }
 
-// rolloutEnded prints the result of a finished rollout, and returns its exit code.
-func rolloutEnded(env *cmdenv.Env, c *cli.Context, api *client.Client, r Result) (err error) {
+// reportEnd prints the result of a finished rollout, and returns its exit code.
+func reportEnd(env *cmdenv.Env, c *cli.Context, api *client.Client, r Result) (err error) {
 	rollout := r.Rollout
 	r.Failures, err = associations.Failures(c.Context, api, rollout)
 	if err != nil {
@@ -191,7 +197,7 @@ func rolloutEnded(env *cmdenv.Env, c *cli.Context, api *client.Client, r Result)
 	if len(r.Failures) > 0 {
 		env.Notes([]string{"see the output with: fleet command output " + string(r.Failures[0].CommandId)})
 	}
-	if rollout.Activated && rollout.Hosts.Offline > 0 && !installs(c, api, r.AssociationView) {
+	if rollout.Activated && rollout.Hosts.Offline > 0 && !installsPatches(c, api, r.AssociationView) {
 		env.Notes([]string{
 			"offline hosts that have not applied this version do so when they reconnect; the others keep their schedule",
 			"older agents count as offline until you upgrade them",
@@ -213,16 +219,17 @@ func rolloutExit(rollout *fleet.ExecutionView) error {
 	return nil
 }
 
-// installs reports whether the active version installs patches, which hosts never do on their own.
-func installs(c *cli.Context, api *client.Client, v *fleet.AssociationView) bool {
+// installsPatches reports whether the active version installs patches, which hosts never do on their own.
+func installsPatches(c *cli.Context, api *client.Client, v *fleet.AssociationView) bool {
 	a, err := associations.Active(c.Context, api, v)
 	return err == nil && association.Installs(a)
 }
 
 // fallbackText describes what happens to hosts that ran a version whose rollout failed.
 func fallbackText(c *cli.Context, api *client.Client, v *fleet.AssociationView) string {
-	switch n := v.Rollout.Hosts; {
-	case n.Succeeded+n.Failed == 0 || v.Paused || v.ActiveVersion == v.Version:
+	hostsThatRan := v.Rollout.Hosts.Succeeded + v.Rollout.Hosts.Failed
+	switch {
+	case hostsThatRan == 0 || v.Paused || v.ActiveVersion == v.Version:
 		return ""
 	case v.ActiveVersion != 0 && associations.Reapplies(c.Context, api, v):
 		return fmt.Sprintf("; the hosts that ran version %d return to it", v.Version)
@@ -232,7 +239,8 @@ func fallbackText(c *cli.Context, api *client.Client, v *fleet.AssociationView) 
 
 // printDiffs prints on stderr how a rollout changed files, or would change them.
 func printDiffs(env *cmdenv.Env, c *cli.Context, api *client.Client, rollout *fleet.ExecutionView) {
-	diffs, more, err := associations.Diffs(c.Context, api, rollout)
+	// Diffs that were read before an error are printed too.
+	diffs, commandWithMore, err := associations.Diffs(c.Context, api, rollout)
 	for _, d := range diffs {
 		env.Say(display.Cut(nodeset.Fold(d.Hosts), display.MaxHostList) + ":")
 		for line := range strings.Lines(d.Text) {
@@ -242,8 +250,8 @@ func printDiffs(env *cmdenv.Env, c *cli.Context, api *client.Client, rollout *fl
 
 	if err != nil {
 		env.Notes([]string{"cannot read the diffs of files: " + err.Error()})
-	} else if more != "" && len(diffs) > 0 {
-		env.Notes([]string{"see the other hosts with: fleet command output " + string(more)})
+	} else if commandWithMore != "" && len(diffs) > 0 {
+		env.Notes([]string{"see the other hosts with: fleet command output " + string(commandWithMore)})
 	}
 }
 
@@ -257,13 +265,18 @@ func AwaitAll(env *cmdenv.Env, c *cli.Context, api *client.Client, names []strin
 		}
 
 		err = awaitOne(env, c, api, v, before)
-		if err != nil && !errors.As(err, new(cmdenv.ExitError)) {
+		if isFatal(err) {
 			return err
 		}
-		// An ExitError is a failed rollout that has been reported, so the others are still followed.
 		failure = cmp.Or(failure, err)
 	}
 	return failure
+}
+
+// isFatal reports whether err ends the wait for all associations. An ExitError does not: it is
+// only the exit code of a failed rollout that has already been printed.
+func isFatal(err error) bool {
+	return err != nil && !errors.As(err, new(cmdenv.ExitError))
 }
 
 // awaitOne follows or retries the rollout of one association, unless it needs none.
@@ -291,7 +304,7 @@ func awaitOne(env *cmdenv.Env, c *cli.Context, api *client.Client, v *fleet.Asso
 	}
 
 	err := retryNewest(env, c, api, v)
-	if err != nil && !errors.As(err, new(cmdenv.ExitError)) {
+	if isFatal(err) {
 		return err
 	}
 	return cmp.Or(problem, err)

@@ -17,6 +17,7 @@ import (
 	"fleet/node/cli/patchflags"
 	"fleet/node/cli/remoterun"
 	"fleet/node/fleet"
+	"fleet/node/operator/patching"
 	"fleet/node/operator/rollout"
 	"fleet/node/operator/run"
 	"fleet/node/operator/windows"
@@ -30,8 +31,12 @@ var Opt = flagdef.Bind[struct {
 	File, User flagdef.String
 }]()
 
-// ReadPutLine reads the arguments of "window put" or "state put". content lists the flags that
-// define the content, and so cannot be combined with a file.
+// ReadPutLine reads the arguments of "window put" or "state put", which have one of these forms:
+//
+//	NAME [KEY=VALUE...] [-- COMMAND...]
+//	FILE.yaml
+//
+// content lists the flags that define the content, and so cannot be combined with a file.
 func ReadPutLine(c *cli.Context, noun string, content []cli.Flag) (defverbs.PutLine, error) {
 	l := defverbs.PutLine{Noun: noun, Path: Opt.File.Get(c)}
 	words := c.Args().Slice()
@@ -41,7 +46,9 @@ func ReadPutLine(c *cli.Context, noun string, content []cli.Flag) (defverbs.PutL
 	if len(words) > 0 {
 		l.Name, l.Parameters = words[0], words[1:]
 	}
-	if !Opt.File.IsSet(c) && slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(l.Name)) {
+
+	namesFile := slices.Contains([]string{".yaml", ".yml", ".json"}, filepath.Ext(l.Name))
+	if namesFile && !Opt.File.IsSet(c) {
 		l.Path, l.Name = l.Name, "" // as in "fleet document put FILE"
 	}
 
@@ -53,10 +60,12 @@ func ReadPutLine(c *cli.Context, noun string, content []cli.Flag) (defverbs.PutL
 		}
 	}
 
-	defined := len(l.Command) > 0 || slices.ContainsFunc(content, func(f cli.Flag) bool { return c.IsSet(f.Names()[0]) })
-	l.OwnerOnly = !defined && cmdenv.Opt.Owner.IsSet(c)
+	isSet := func(f cli.Flag) bool { return c.IsSet(f.Names()[0]) }
+	definesContent := len(l.Command) > 0 || slices.ContainsFunc(content, isSet)
+	l.OwnerOnly = !definesContent && cmdenv.Opt.Owner.IsSet(c)
+
 	switch {
-	case l.Path != "" && defined:
+	case l.Path != "" && definesContent:
 		return l, cmdenv.Usagef("%s defines the whole %s: only --owner and --paused can be added", l.Path, noun)
 	case l.Path == "" && l.Name == "":
 		command := cmdenv.CommandName(c)
@@ -113,23 +122,29 @@ func ReadTasks(env *cmdenv.Env, c *cli.Context, l defverbs.PutLine) ([]fleet.Win
 		t := &tasks[i]
 		t.Priority = i + 1
 		t.StopOnFailure = Opt.StopOnFailure.Get(c)
-		if !windows.RunsOnce(t) {
-			t.MaxConcurrency = remoterun.Opt.Concurrency.Get(c)
-			t.MaxErrors = remoterun.Opt.MaxErrors.Get(c)
-		}
-		if t.Runbook != "" {
-			continue
-		}
-
-		t.DeliverWithin = remoterun.Opt.DeliverWithin.Get(c)
-		if remoterun.Opt.Canary.IsSet(c) {
-			t.Canary = canary.Canary
-		}
-		if canary.CanarySets != nil {
-			t.CanaryHosts = &fleet.WindowTarget{Nodes: canary.CanarySets}
-		}
+		setRateControl(c, t, canary)
 	}
 	return selected, tasks, nil
+}
+
+// setRateControl gives a task the limits that apply to its kind. A runbook has no canaries and
+// no delivery deadline. If it runs once instead of for each host, it has no limits at all.
+func setRateControl(c *cli.Context, t *fleet.WindowTask, canary rollout.Options) {
+	if !windows.RunsOnce(t) {
+		t.MaxConcurrency = remoterun.Opt.Concurrency.Get(c)
+		t.MaxErrors = remoterun.Opt.MaxErrors.Get(c)
+	}
+	if t.Runbook != "" {
+		return
+	}
+
+	t.DeliverWithin = remoterun.Opt.DeliverWithin.Get(c)
+	if remoterun.Opt.Canary.IsSet(c) { // otherwise the task keeps its default
+		t.Canary = canary.Canary
+	}
+	if canary.CanarySets != nil {
+		t.CanaryHosts = &fleet.WindowTarget{Nodes: canary.CanarySets}
+	}
 }
 
 // orderedTasks returns the tasks that the flags define, in the order in which they run.
@@ -168,6 +183,8 @@ func orderedTasks(env *cmdenv.Env, c *cli.Context, parameters, command []string)
 		if err != nil {
 			return nil, err
 		}
+
+		// ScriptToRun puts the script in the parameter "commands", but a task has a field for it.
 		values := maps.Clone(script.Parameters())
 		delete(values, "commands")
 		tasks = append(tasks, fleet.WindowTask{
@@ -180,13 +197,14 @@ func orderedTasks(env *cmdenv.Env, c *cli.Context, parameters, command []string)
 	return tasks, nil
 }
 
+// patchTask returns the task of --patch or --scan. By default, only --patch has a canary.
 func patchTask(c *cli.Context) (t fleet.WindowTask, _ error) {
 	o, err := patchflags.ReadOptions(c)
 	if err != nil {
 		return t, err
 	}
 
-	t = fleet.WindowTask{Name: "patch", Patch: fleet.PatchInstall, Baseline: o.Baseline, Canary: 1, Parameters: map[string][]string{}}
+	t = fleet.WindowTask{Name: "patch", Patch: fleet.PatchInstall, Baseline: o.Baseline, Canary: 1}
 	if Opt.Scan.Get(c) {
 		t.Name = "scan"
 		t.Patch = fleet.PatchScan
@@ -199,15 +217,23 @@ func patchTask(c *cli.Context) (t fleet.WindowTask, _ error) {
 		t.Via = &fleet.WindowTarget{Nodes: o.Via}
 	}
 
+	t.Parameters, err = patchParameters(c, o)
+	return t, err
+}
+
+// patchParameters returns the parameters of a patch task, without those that are not set.
+func patchParameters(c *cli.Context, o patching.Options) (map[string][]string, error) {
 	watch, err := patchflags.Opt.Watch.Duration(c)
 	if err != nil || watch > 10*time.Minute {
-		return t, cmdenv.Usagef("invalid --watch %s: expected a duration of at most 10m", patchflags.Opt.Watch.Get(c))
+		return nil, cmdenv.Usagef("invalid --watch %s: expected a duration of at most 10m", patchflags.Opt.Watch.Get(c))
 	}
+
+	parameters := map[string][]string{}
 	if o.Timeout != 0 {
-		t.Parameters["executionTimeout"] = run.Seconds(o.Timeout)
+		parameters["executionTimeout"] = run.Seconds(o.Timeout)
 	}
 	if watch != 0 {
-		t.Parameters["WatchServices"] = run.Seconds(watch)
+		parameters["WatchServices"] = run.Seconds(watch)
 	}
 
 	optional := map[string]string{
@@ -218,7 +244,7 @@ func patchTask(c *cli.Context) (t fleet.WindowTask, _ error) {
 	}
 	for name, value := range optional {
 		if value != "" {
-			t.Parameters[name] = []string{value}
+			parameters[name] = []string{value}
 		}
 	}
 
@@ -233,13 +259,13 @@ func patchTask(c *cli.Context) (t fleet.WindowTask, _ error) {
 	for _, hook := range hooks {
 		lines, err := patchflags.ReadHook(c, hook.flag)
 		if err != nil {
-			return t, err
+			return nil, err
 		}
 		if lines != nil {
-			t.Parameters[hook.parameter] = lines
+			parameters[hook.parameter] = lines
 		}
 	}
-	return t, nil
+	return parameters, nil
 }
 
 // flagOfField names the flag that sets each field of a window or association.
