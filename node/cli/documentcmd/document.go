@@ -81,6 +81,8 @@ func documentValidate(env *cmdenv.Env, c *cli.Context) error {
 	bad := false
 	for _, path := range c.Args().Slice() {
 		name, content, err := env.ReadDocument(path)
+
+		// The argument may name an AWS document instead of a file, so this note precedes a read error.
 		if equivalent := document.Equivalent(cmdenv.FirstOf(name, path)); equivalent != "" {
 			env.Notes([]string{fmt.Sprintf("fleet does not include %s; %s", cmdenv.FirstOf(name, path), equivalent)})
 		}
@@ -133,6 +135,8 @@ func parametersOf(v *fleet.DefinitionView) (all []string) {
 	return all
 }
 
+// checkDocument prints a document's notes and likely mistakes, even if it is invalid, and returns
+// a summary. With --strict, a mistake is an error.
 func checkDocument(env *cmdenv.Env, c *cli.Context, path string, content []byte) (string, error) {
 	summary, notes, err := definitions.CheckDocument(path, content)
 	mistakes := definitions.DocumentMistakes(path, content)

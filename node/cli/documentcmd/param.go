@@ -26,6 +26,7 @@ import (
 	"fleet/raftfsm/entry"
 )
 
+// parameters configures the subcommands that all kinds of definitions share, such as ls and show.
 var parameters = &defverbs.Noun{
 	Type: "Parameter", Name: "param", Example: "/app/db/url", Paths: true,
 	Columns: []string{"VALUE"},
@@ -248,13 +249,17 @@ type paramQuery struct {
 }
 
 // values returns the selected parameters, and fails if there are none.
+//
+// There are two ways to read them: from the voters with an operator's credential, or from the
+// local agent, which serves what is granted to this host. The commands that applications use
+// (get, env and exec, which are those that decrypt) fall back from the first to the second.
 func values(env *cmdenv.Env, c *cli.Context, query paramQuery) ([]fleet.DefinitionView, error) {
 	all, err := readAsOperator(env, c, query)
 	if err != nil {
 		if !query.decrypt || !shouldUseGrants(env, c, err) {
 			return nil, withSecretsHint(err)
 		}
-		all, err = granted(env, c, err, query.path, query.names)
+		all, err = readAsHost(env, c, query, err)
 		if err != nil {
 			return nil, err
 		}
@@ -300,27 +305,42 @@ func paramTree(env *cmdenv.Env, c *cli.Context) error {
 		return err
 	}
 
-	return env.Print(c, cmdenv.Result{Value: all, Names: definitions.Names(all), Table: func(w io.Writer) {
-		fmt.Fprintln(w, path)
-		var last []string
-		for i := range all {
-			v := &all[i]
-			parts := strings.Split(strings.TrimPrefix(v.Name, path), "/")
+	table := func(w io.Writer) { writeTree(w, path, all) }
+	return env.Print(c, cmdenv.Result{Value: all, Names: definitions.Names(all), Table: table})
+}
 
-			// The folders that this name shares with the previous one are already printed.
-			same := 0
-			for same < len(parts)-1 && same < len(last)-1 && parts[same] == last[same] {
-				same++
-			}
-			for ; same < len(parts)-1; same++ {
-				fmt.Fprintf(w, "%s%s/\n", strings.Repeat("  ", same+1), parts[same])
-			}
+// writeTree writes the parameters under root, which must be sorted by name:
+//
+//	/app/
+//	  db/
+//	    url = postgres://db1/app
+//	  motd = hello
+func writeTree(w io.Writer, root string, all []fleet.DefinitionView) {
+	fmt.Fprintln(w, root)
+	indent := func(depth int) string { return strings.Repeat("  ", depth+1) }
 
-			line := fmt.Sprintf("%s%s = %s", strings.Repeat("  ", same+1), parts[same], shortValue(v))
-			fmt.Fprintln(w, display.EscapeCell(line))
-			last = parts
+	var previousDirs []string
+	for i := range all {
+		parts := strings.Split(strings.TrimPrefix(all[i].Name, root), "/")
+		dirs, leaf := parts[:len(parts)-1], parts[len(parts)-1]
+
+		// The folders that this name shares with the previous one are already printed.
+		for depth := commonPrefixLength(dirs, previousDirs); depth < len(dirs); depth++ {
+			fmt.Fprintf(w, "%s%s/\n", indent(depth), dirs[depth])
 		}
-	}})
+		previousDirs = dirs
+
+		line := fmt.Sprintf("%s%s = %s", indent(len(dirs)), leaf, shortValue(&all[i]))
+		fmt.Fprintln(w, display.EscapeCell(line))
+	}
+}
+
+func commonPrefixLength(a, b []string) int {
+	n := 0
+	for n < min(len(a), len(b)) && a[n] == b[n] {
+		n++
+	}
+	return n
 }
 
 // shortValue returns as much of shownValue as a list shows.
@@ -394,9 +414,10 @@ func readValueFile(env *cmdenv.Env, c *cli.Context, path string) ([]byte, error)
 // shouldUseGrants reports whether a failed operator read should fall back to this host's
 // grants: either there is no credential, or it belongs to this host's fleet and there is no
 // quorum.
-func shouldUseGrants(env *cmdenv.Env, c *cli.Context, err error) bool {
-	if cmdenv.ExitCode(cmdenv.UnavailableAsNoQuorum(err)) != cmdenv.ExitNoQuorum {
-		return cmdenv.IsNoCredential(err)
+func shouldUseGrants(env *cmdenv.Env, c *cli.Context, operatorErr error) bool {
+	noQuorum := cmdenv.ExitCode(cmdenv.UnavailableAsNoQuorum(operatorErr)) == cmdenv.ExitNoQuorum
+	if !noQuorum {
+		return cmdenv.IsNoCredential(operatorErr)
 	}
 
 	cred, _, err := env.Credential(c)
@@ -407,10 +428,10 @@ func shouldUseGrants(env *cmdenv.Env, c *cli.Context, err error) bool {
 	return err == nil && host.FleetId == cred.Fleet
 }
 
-// granted reads the parameters granted to this host and account. operatorErr is the error from
+// readAsHost reads the parameters granted to this host and account. operatorErr is the error from
 // the attempt to read them as an operator.
-func granted(env *cmdenv.Env, c *cli.Context, operatorErr error, path string, names []string) ([]fleet.DefinitionView, error) {
-	all, age, err := env.Local(c).Granted(c.Context, path, names)
+func readAsHost(env *cmdenv.Env, c *cli.Context, query paramQuery, operatorErr error) ([]fleet.DefinitionView, error) {
+	all, age, err := env.Local(c).Granted(c.Context, query.path, query.names)
 	if err != nil {
 		return nil, grantFailure(env, c, operatorErr, err)
 	}
@@ -418,7 +439,7 @@ func granted(env *cmdenv.Env, c *cli.Context, operatorErr error, path string, na
 	if age > 0 {
 		fmt.Fprintf(env.Err, "no voter is reachable: these cached values are %s old\n", age)
 	}
-	return params.FromHost(all, path), nil
+	return params.FromHost(all, query.path), nil
 }
 
 // grantFailure chooses the error to report after both the operator's read and the host's failed.

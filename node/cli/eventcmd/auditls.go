@@ -16,12 +16,15 @@ import (
 )
 
 const (
-	auditLimit = 100
+	auditLimit = 100  // lines that are listed without --limit or --since
 	auditRows  = 1000 // rows aligned at a time; longer tables are streamed in batches
 )
 
+// auditRequest reads the flags of "audit ls".
 func auditRequest(env *cmdenv.Env, c *cli.Context) (req fleet.ListAuditRequest, err error) {
 	f := audit.Filter{Text: opt.Grep.Get(c), All: cmdenv.Opt.All.Get(c)}
+
+	// Each entry of Lists pairs a flag, such as --host, with the field of f that takes its values.
 	for _, list := range f.Lists() {
 		*list.Values = c.StringSlice(list.Flag)
 		if c.IsSet(list.Flag) && len(operator.SplitCommas(*list.Values)) == 0 {
@@ -55,51 +58,75 @@ func auditLs(env *cmdenv.Env, c *cli.Context) error {
 	}
 	defer end()
 
-	form := cmdenv.Opt.Output.Get(c)
-	out := bufio.NewWriter(env.Out)
-	listed := 0
-	t := display.NewTable("TIME", "OPERATOR", "ACTION", "OUTCOME", "DETAILS")
-	found, err := audit.List(c.Context, api, req, func(r *fleet.AuditRecord, line []byte) (err error) {
-		listed++
-		switch form {
-		case cmdenv.FormJSON:
-			_, err = fmt.Fprintln(out, display.EscapeJSON(string(line)))
-		case cmdenv.FormName:
-			_, err = fmt.Fprintln(out, r.Seq)
-		case cmdenv.FormYAML:
-			var text string
-			if text, err = cmdenv.EncodeResult(json.RawMessage(line), form); err == nil {
-				_, err = fmt.Fprint(out, "---\n", text)
-			}
-		default:
-			t.Add(audit.Date(r.Time), audit.Who(r), r.Action, r.Outcome, audit.Summary(r, req.Targets))
-			if len(t.Rows) == auditRows {
-				t.Write(env.Out)
-				t.Rows = t.Rows[:0]
-			}
-		}
-		return err
-	})
-
-	// Lines that arrived before a failure are printed too.
-	if form == cmdenv.FormTable && listed > 0 {
-		t.Write(env.Out)
+	printer := &auditPrinter{
+		env:     env,
+		form:    cmdenv.Opt.Output.Get(c),
+		targets: req.Targets,
+		table:   display.NewTable("TIME", "OPERATOR", "ACTION", "OUTCOME", "DETAILS"),
+		out:     bufio.NewWriter(env.Out),
 	}
-	flushErr := out.Flush()
-	if err := cmp.Or(err, flushErr); err != nil {
+	found, listErr := audit.List(c.Context, api, req, printer.add)
+	flushErr := printer.flush() // lines that arrived before a failure are printed too
+	if err := cmp.Or(listErr, flushErr); err != nil {
 		return err
 	}
 
-	err = auditLsNotes(env, &req, found, listed)
-	if listed == 0 {
+	exitStatus := auditLsNotes(env, &req, found, printer.listed)
+	if printer.listed == 0 {
 		for _, note := range audit.Misspellings(c.Context, api, &req) {
 			env.Say(note)
 		}
 	}
-	return err
+	return exitStatus
 }
 
-// auditLsNotes reports what the list leaves out.
+// An auditPrinter prints records as they arrive, because the list can be long.
+type auditPrinter struct {
+	env     *cmdenv.Env
+	form    string   // the value of --output
+	targets []string // the values of --target
+
+	table  *display.Table // buffers the rows of the table form
+	out    *bufio.Writer  // buffers all other forms
+	listed int
+}
+
+// add prints or buffers one record. line is its JSON text.
+func (p *auditPrinter) add(r *fleet.AuditRecord, line []byte) error {
+	p.listed++
+
+	switch p.form {
+	case cmdenv.FormJSON:
+		_, err := fmt.Fprintln(p.out, display.EscapeJSON(string(line)))
+		return err
+	case cmdenv.FormName:
+		_, err := fmt.Fprintln(p.out, r.Seq)
+		return err
+	case cmdenv.FormYAML:
+		text, err := cmdenv.EncodeResult(json.RawMessage(line), p.form)
+		if err != nil {
+			return err
+		}
+		_, err = fmt.Fprint(p.out, "---\n", text)
+		return err
+	}
+
+	p.table.Add(audit.Date(r.Time), audit.Who(r), r.Action, r.Outcome, audit.Summary(r, p.targets))
+	if len(p.table.Rows) == auditRows {
+		p.table.Write(p.env.Out)
+		p.table.Rows = p.table.Rows[:0] // also drops the header, which only the first batch has
+	}
+	return nil
+}
+
+func (p *auditPrinter) flush() error {
+	if p.form == cmdenv.FormTable && p.listed > 0 {
+		p.table.Write(p.env.Out)
+	}
+	return p.out.Flush()
+}
+
+// auditLsNotes reports what the list leaves out. It returns an exit status if the trail has gaps.
 func auditLsNotes(env *cmdenv.Env, req *fleet.ListAuditRequest, found *fleet.ListAuditResult, listed int) error {
 	switch {
 	case found.More:

@@ -15,6 +15,7 @@ import (
 	"fleet/node/cli/display"
 	"fleet/node/fleet"
 	"fleet/node/operator"
+	"fleet/node/operator/definitions"
 	"fleet/node/operator/packages"
 	"fleet/node/operator/stores"
 	"fleet/node/spec/distributor"
@@ -79,6 +80,7 @@ Example:
 	}
 }
 
+// put uploads the archives in a folder, and stores them as a version of a package.
 func put(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	source, err := packages.Folder(c.Args().First())
 	if err != nil {
@@ -86,34 +88,48 @@ func put(env *cmdenv.Env, c *cli.Context, api *client.Client) error {
 	}
 	source.Name = cmdenv.FirstOf(defverbs.Opt.Name.Get(c), source.Name)
 
-	progress, stop := env.Progress()
-	ctx := client.WithReviewer(c.Context, func(ctx context.Context, api *client.Client, changes []fleet.ProposedChange) error {
-		stop() // the upload has ended
-		return env.WarnOfConsequences(ctx, api, changes)
-	})
-	u, done, err := packages.Put(ctx, api, source, stores.Transfer{Dial: env.Dial, Now: env.Now, Progress: progress})
-	stop()
+	upload, stored, err := putWithProgress(c.Context, env, api, source)
 	if err != nil {
 		return err
 	}
-	env.QueryWarnings(u.Notes...)
+	env.QueryWarnings(upload.Notes...)
 
 	all, err := packages.Versions(c.Context, api, source.Name)
 	if err != nil {
 		return err
 	}
 	for _, v := range all {
-		pushedOut := !done.Unchanged && v.Number+distributor.MaxVersions == done.Version
-		if v.Default && v.Number != done.Version {
-			env.Say(fmt.Sprintf("the default version remains %s; change it with: fleet package default %s %s", v.Version, v.Name, u.Version))
-		} else if v.Status == packages.Expired && pushedOut {
+		// A package keeps MaxVersions versions, so each new one displaces one old one.
+		displacedNow := !stored.Unchanged && v.Number+distributor.MaxVersions == stored.Version
+		switch {
+		case v.Default && v.Number != stored.Version:
+			env.Say(fmt.Sprintf("the default version remains %s; change it with: fleet package default %s %s", v.Version, v.Name, upload.Version))
+		case v.Status == packages.Expired && displacedNow:
 			env.Say(fmt.Sprintf("version %s has expired: a package keeps its newest %d versions", v.Version, distributor.MaxVersions))
 		}
 	}
 
-	all = slices.DeleteFunc(all, func(v packages.Version) bool { return v.Number != done.Version })
-	err = printVersions(env, c, all)
-	return defverbs.IfUnchanged(env, !done.Unchanged || u.Restored, err)
+	onlyStored := slices.DeleteFunc(all, func(v packages.Version) bool { return v.Number != stored.Version })
+	printErr := printVersions(env, c, onlyStored)
+
+	// Uploading archives that the voters lacked is a change, even if the version already existed.
+	changed := !stored.Unchanged || upload.Restored
+	return defverbs.IfUnchanged(env, changed, printErr)
+}
+
+// putWithProgress calls packages.Put, and shows the progress of the upload.
+func putWithProgress(ctx context.Context, env *cmdenv.Env, api *client.Client,
+	source packages.Source) (*packages.Uploaded, definitions.PutResult, error) {
+	progress, stopProgress := env.Progress()
+	defer stopProgress()
+
+	// The review runs after the upload, and may print warnings, so erase the progress line first.
+	review := func(ctx context.Context, api *client.Client, changes []fleet.ProposedChange) error {
+		stopProgress()
+		return env.WarnOfConsequences(ctx, api, changes)
+	}
+	transfer := stores.Transfer{Dial: env.Dial, Now: env.Now, Progress: progress}
+	return packages.Put(client.WithReviewer(ctx, review), api, source, transfer)
 }
 
 func ls(env *cmdenv.Env, c *cli.Context, api *client.Client) error {

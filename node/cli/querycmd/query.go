@@ -119,35 +119,54 @@ func printRows(env *cmdenv.Env, c *cli.Context, a *fleet.QueryInventoryResult) e
 	return nil
 }
 
-// schema prints the tables, or the columns of the given tables. It contacts the fleet only for
-// custom inventory tables.
+// schema prints the tables, or the columns of the tables that the arguments name.
 func schema(env *cmdenv.Env, c *cli.Context) error {
-	named := c.Args().Slice()
-	tables := slices.Concat(query.FleetTables, inventoryspec.Types)
-	isCustom := func(name string) bool { return strings.HasPrefix(strings.ToLower(name), "custom") }
-	if len(named) == 0 || slices.ContainsFunc(named, isCustom) {
-		api, err := env.Connect(c)
-		if err == nil {
-			defer api.Close()
-			tables, err = query.Tables(c.Context, api)
-		}
-		if err != nil && len(named) > 0 {
-			return err
-		}
-		if err != nil {
-			env.Notes([]string{"custom inventory tables are not shown: " + err.Error()})
-		}
+	if c.NArg() == 0 {
+		return listTables(env, c)
+	}
+	return listColumns(env, c, c.Args().Slice())
+}
+
+func builtInTables() []inventoryspec.Type {
+	return slices.Concat(query.FleetTables, inventoryspec.Types)
+}
+
+// allTables returns the built-in tables and the custom ones, for which it contacts the fleet.
+// With an error, it still returns the built-in ones.
+func allTables(env *cmdenv.Env, c *cli.Context) ([]inventoryspec.Type, error) {
+	api, err := env.Connect(c)
+	if err != nil {
+		return builtInTables(), err
+	}
+	defer api.Close()
+	return query.Tables(c.Context, api)
+}
+
+func listTables(env *cmdenv.Env, c *cli.Context) error {
+	tables, err := allTables(env, c)
+	if err != nil {
+		env.Notes([]string{"custom inventory tables are not shown: " + err.Error()})
 	}
 
-	if len(named) == 0 {
-		return env.Print(c, cmdenv.Result{Value: tables, Names: query.TableNames(tables), Table: func(w io.Writer) {
-			t := display.NewTable("TABLE", "ROWS", "TYPE")
-			for _, typ := range tables {
-				t.Add(typ.Table, typ.Help, typ.Name)
-			}
-			t.Write(w)
-			fmt.Fprintln(w, "\nColumns: fleet query --schema application")
-		}})
+	return env.Print(c, cmdenv.Result{Value: tables, Names: query.TableNames(tables), Table: func(w io.Writer) {
+		t := display.NewTable("TABLE", "ROWS", "TYPE")
+		for _, typ := range tables {
+			t.Add(typ.Table, typ.Help, typ.Name)
+		}
+		t.Write(w)
+		fmt.Fprintln(w, "\nColumns: fleet query --schema application")
+	}})
+}
+
+// listColumns prints the columns of the named tables. It contacts the fleet only for custom ones.
+func listColumns(env *cmdenv.Env, c *cli.Context, named []string) error {
+	tables := builtInTables()
+	isCustom := func(name string) bool { return strings.HasPrefix(strings.ToLower(name), "custom") }
+	if slices.ContainsFunc(named, isCustom) {
+		var err error
+		if tables, err = allTables(env, c); err != nil {
+			return err
+		}
 	}
 
 	types, err := query.FindTables(tables, named)
