@@ -31,9 +31,9 @@ const (
 	firstReport = 10 * time.Minute // how far back to look if no run has been announced yet
 )
 
-// ended returns the notes about the patch runs that have ended. more reports whether the monitor
-// must keep checking, because a run is open or its announcement is not committed yet.
-func (g *Gate) ended(ctx context.Context, v state.View) (notes []entry.Note, more bool) {
+// announceEndedRuns returns the notes about the patch runs that have ended. more reports whether the
+// monitor must keep checking, because a run is open or its announcement is not committed yet.
+func (g *Gate) announceEndedRuns(ctx context.Context, v state.View) (notes []entry.Note, more bool) {
 	now := g.host.Stamp()
 	var reported int64
 	if _, err := fmt.Sscan(v.ConditionValue(reportedKey), &reported); err != nil {
@@ -116,8 +116,8 @@ func leadTimes(v state.View) map[time.Duration]bool {
 	return leads
 }
 
-// upcoming announces the next run of each window, once for each lead time that a notification has.
-func upcoming(v state.View, now time.Time) (notes []entry.Note) {
+// announceWindows announces the next run of each window, once for each lead time that a notification has.
+func announceWindows(v state.View, now time.Time) (notes []entry.Note) {
 	current := map[string]bool{}
 	for lead := range leadTimes(v) {
 		for _, d := range v.Definitions(fleet.WindowType, "", "", 0) {

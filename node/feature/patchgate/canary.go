@@ -16,13 +16,15 @@ import (
 )
 
 // In a run with canaries, the first host to install a version is the canary for it, and hosts
-// with the same version wait for its result. A new leader has the versions tested again.
+// with the same version wait for its result. After installing, a canary watches its services for a
+// while. Canaries are tracked only in memory, so a new leader has the versions tested again.
 //
 // The leader cannot verify which versions a host installs, or how they fared. If the error limit
 // allows it, a second host therefore tests a version whose canary fails or stalls.
 
 const (
-	canaryWatch = 60 // seconds
+	canaryWatch = 60 // default for canaryRun.watchSeconds
+
 	// A host waits only for the canaries that start within chainTime of its first request, because
 	// waiting uses up its timeout. After that it becomes a canary itself.
 	chainTime = 5 * time.Minute
@@ -46,78 +48,79 @@ type trial struct {
 	second bool // it replaced another canary for the version
 }
 
-// canaries returns a key for the patch run that c belongs to, or "" if the run uses no
-// canaries. watch is how many seconds a canary watches its services. chosen reports whether c
-// targets the initial canaries, which start together.
-func canaries(v state.View, c *fleet.Command) (run string, watch int, chosen bool) {
-	var seconds []string
+// canaryRun is how a command takes part in a patch run with canaries.
+type canaryRun struct {
+	key          string // identifies the run; "" if it uses no canaries
+	watchSeconds int    // how long a canary watches its services
+	initial      bool   // the command targets the initial canaries, which start together
+}
+
+// readCanaryRun finds the run that c belongs to. A run is either a task of an execution, such as a
+// maintenance window, or a series of commands from a client, of which the first targets the canaries.
+func readCanaryRun(v state.View, c *fleet.Command) canaryRun {
+	run := canaryRun{watchSeconds: canaryWatch}
+	var watchParameter []string // has one value, if it is set
 	if e := v.Execution(c.Execution); e != nil {
 		tasks, _ := engine.InstallTasks(v, e)
 		step := e.Step(c.ID)
 		for _, t := range tasks {
 			hasCanaries := t.Canary > 0 || t.CanaryHosts != nil
 			if hasCanaries && step != nil && t.Name == step.Task {
-				run = e.ID + t.Name
-				seconds = t.Parameters["WatchServices"]
-				chosen = step.Canaries
+				run.key = e.ID + t.Name
+				run.initial = step.Canaries
+				watchParameter = t.Parameters["WatchServices"]
 			}
 		}
 	} else if first := patchrun.First(v, c); patchwire.PositionOf(first).Canaries {
-		run = string(first.ID)
-		seconds = engine.Parameter(first, "WatchServices")
-		chosen = first.ID == c.ID
+		run.key = string(first.ID)
+		run.initial = first.ID == c.ID
+		watchParameter = engine.Parameter(first, "WatchServices")
 	}
 
-	watch, err := strconv.Atoi(strings.Join(seconds, ""))
-	if err != nil {
-		watch = canaryWatch
+	if seconds, err := strconv.Atoi(strings.Join(watchParameter, "")); err == nil {
+		run.watchSeconds = seconds
 	}
-	return run, watch, chosen
+	return run
 }
 
-// canaryRun holds the results of canaries for a command.
-type canaryRun struct {
-	key    string
-	watch  int
-	chosen bool
-}
-
-// canariesOf caches canaries, which parses all host IDs of a rollout and is needed for each host.
-func (g *Gate) canariesOf(v state.View, id fleet.CommandID) (run string, watch int, chosen bool) {
+// canaryRunOf caches readCanaryRun, which parses all host IDs of a rollout and is needed for each host.
+func (g *Gate) canaryRunOf(v state.View, id fleet.CommandID) canaryRun {
 	g.parsing.Lock()
 	defer g.parsing.Unlock()
 
-	c, known := g.canaryRuns[id]
+	run, known := g.canaryRuns[id]
 	if !known {
 		if g.canaryRuns == nil || len(g.canaryRuns) >= maxParsed {
 			g.canaryRuns = map[fleet.CommandID]canaryRun{}
 		}
-		c.key, c.watch, c.chosen = canaries(v, v.Command(id))
-		g.canaryRuns[id] = c
+		run = readCanaryRun(v, v.Command(id))
+		g.canaryRuns[id] = run
 	}
-	return c.key, c.watch, c.chosen
+	return run
 }
 
-// tryOut decides whether a host may install some versions, and for how long it watches them.
+// tryOut decides whether a host may install the package versions in req. The response tells it to
+// Wait for a canary, to Stop because one has failed, or to install them as a canary and Watch its
+// services. An empty response lets it install them as an ordinary host.
 func (g *Gate) tryOut(v state.View, t target, req *rpc.PatchBeginRequest) *rpc.PatchBeginResponse {
-	run, watch, chosen := g.canariesOf(v, t.command)
-	if run == "" {
+	run := g.canaryRunOf(v, t.command)
+	if run.key == "" {
 		return new(rpc.PatchBeginResponse)
 	}
 
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	all := g.trialsOf(run)
+	all := g.trialsOf(run.key)
 
 	// The host asks again if it missed the first response.
 	if all.byHost[t] {
-		return &rpc.PatchBeginResponse{Watch: watch}
+		return &rpc.PatchBeginResponse{Watch: run.watchSeconds}
 	}
 
 	c := v.Command(t.command)
 	resp := new(rpc.PatchBeginResponse)
 	var untested []string
-	watches := false // the host becomes a canary even if every version already has one
+	extraCanary := false // the host becomes a canary even if every version already has one
 	for _, name := range req.Packages {
 		canary := all.byPackage[name]
 		if canary == nil {
@@ -125,12 +128,12 @@ func (g *Gate) tryOut(v state.View, t target, req *rpc.PatchBeginRequest) *rpc.P
 			continue
 		}
 
-		row := canary.row(v)
-		// The difference is the time from this host's first request to the canary's start.
-		startedLate := time.Duration(req.Waited)-time.Since(canary.began) >= chainTime
+		row := canary.row(v) // nil if the canary's command is archived
+		waitedBeforeCanary := time.Duration(req.Waited) - time.Since(canary.began)
+		startedLate := waitedBeforeCanary >= chainTime
 		switch {
-		case chosen:
-			watches = true
+		case run.initial: // the initial canaries do not wait for each other
+			extraCanary = true
 		case row == nil || row.State == fleet.Success:
 			// The version has passed. An archived command has passed too, or the run would have ended.
 		case canary.replaceable(c, row):
@@ -138,15 +141,15 @@ func (g *Gate) tryOut(v state.View, t target, req *rpc.PatchBeginRequest) *rpc.P
 		case row.State.Final():
 			return &rpc.PatchBeginResponse{Stop: fmt.Sprintf("%s, the canary for %.100s, did not succeed", canary.node, name)}
 		case startedLate && !canary.second: // a version that is in doubt gets no further canaries
-			watches = true
+			extraCanary = true
 		default:
 			resp.Wait = fmt.Sprintf("%s, the canary for %.100s", canary.node, name)
 		}
 	}
 
-	if resp.Wait == "" && (watches || len(untested) > 0) {
+	if resp.Wait == "" && (extraCanary || len(untested) > 0) {
 		all.appoint(t, untested)
-		resp.Watch = watch
+		resp.Watch = run.watchSeconds
 	}
 	return resp
 }
@@ -187,5 +190,6 @@ func (canary *trial) replaceable(c *fleet.Command, row *fleet.Invocation) bool {
 
 	// Hosts wait for half of their timeout, and each of the two canaries gets half of that.
 	stalled := time.Since(canary.began) > time.Duration(c.ExecutionSeconds)*time.Second/4
-	return stalled && c.Failures()+2 <= tolerated
+	const bothCanaries = 2 // neither has a result yet, so both can still fail
+	return stalled && c.Failures()+bothCanaries <= tolerated
 }

@@ -15,6 +15,14 @@ import (
 	"fleet/raftfsm/state"
 )
 
+// This file keeps a patch run from taking a whole cluster out of service. A cluster is the hosts
+// that have the same cluster label. Before one of them starts, the leader asks all of them for
+// their state:
+//
+//   - If patching has harmed another member, the host waits, because it could be harmed too.
+//   - If a member is down for another reason, the host proceeds with a warning, unless the cluster
+//     has the label fleet.MaxDownLabel. Then it waits while that many members are down.
+
 const (
 	askTime            = 3 * time.Second
 	unreachableBackoff = 15 * time.Second // how long an unreachable host is not queried again
@@ -51,7 +59,7 @@ func (g *Gate) askOne(ctx context.Context, t target) (a answer) {
 	resp, err := g.host.PatchState(ctx, t.node, &rpc.PatchStateRequest{Command: t.command})
 	if err == nil {
 		a = answer{PatchStateResponse: *resp, up: true}
-	} else if fleet.KindOf(err) == fleet.NotFound {
+	} else if fleet.KindOf(err) == fleet.NotFound { // the host is online, but lacks this RPC
 		a = g.fromInventory(ctx, t.node)
 	}
 
@@ -63,19 +71,21 @@ func (g *Gate) askOne(ctx context.Context, t target) (a answer) {
 	}
 	delete(g.unreachable, t.node)
 	if a.legacy && t.command != "" {
-		g.started[t.node] = time.Now() // an older agent's inventory can arrive after its command result
+		// An older agent's inventory can arrive after its command result, so have the monitor
+		// query the host for a while longer.
+		g.started[t.node] = time.Now()
 	}
 	return a
 }
 
 // fromInventory derives the state of an online host whose release is too old to report it.
 func (g *Gate) fromInventory(ctx context.Context, id fleet.NodeID) answer {
-	drained, stopped, err := g.host.PatchHarm(ctx, id)
-	a := answer{up: err == nil, legacy: true}
-	a.Drained = drained != ""
-	a.Trouble = drained
-	if stopped != "" {
-		a.Trouble = "services that ran before do not run: " + stopped
+	drainProblem, stoppedServices, err := g.host.PatchHarm(ctx, id)
+	a := answer{up: err == nil, legacy: true} // a host whose state is unknown counts as down
+	a.Drained = drainProblem != ""
+	a.Trouble = drainProblem
+	if stoppedServices != "" {
+		a.Trouble = "services that ran before do not run: " + stoppedServices
 	}
 	return a
 }
@@ -85,7 +95,7 @@ type survey struct {
 	*Gate
 	v       state.View
 	c       *fleet.Command
-	members func() map[string][]*fleet.Node
+	members func() map[string][]*fleet.Node // by cluster; computed on first use
 	answers map[fleet.NodeID]answer
 }
 
@@ -130,6 +140,7 @@ func (s *survey) askMembers(ctx context.Context, members []*fleet.Node) {
 }
 
 // harm describes the problem that patching or a reboot caused on a cluster member, or returns "".
+// It prefers the member's own answer, and falls back to what the voters have recorded.
 func (s *survey) harm(id fleet.NodeID) string {
 	a := s.answers[id]
 	conclusive := !a.legacy || a.Trouble != "" // an older agent's inventory may lag behind a failure
@@ -156,17 +167,18 @@ type verdict struct {
 	risk string // the warning to raise if the host proceeds
 }
 
-func (s *survey) judge(ctx context.Context, id fleet.NodeID) (v verdict) {
+// judge applies the rules at the top of this file to a host. The zero verdict lets it proceed.
+func (s *survey) judge(ctx context.Context, id fleet.NodeID) verdict {
 	cluster := clusterOf(s.v, id)
 	if cluster == "" {
-		return v
+		return verdict{}
 	}
 	members := s.members()[cluster]
 	s.askMembers(ctx, members)
 
 	needsRepair := s.harm(id) != ""
 	if needsRepair && s.outOfService(id) {
-		return v // patching it takes nothing more from the cluster
+		return verdict{} // patching it takes nothing more from the cluster
 	}
 
 	var down []fleet.NodeID
@@ -179,24 +191,25 @@ func (s *survey) judge(ctx context.Context, id fleet.NodeID) (v verdict) {
 		up := s.answers[n.ID].up
 		wouldDeadlock := needsRepair && up
 		if harm := s.harm(n.ID); harm != "" && !wouldDeadlock {
-			v.wait = fmt.Sprintf("%s: %s", n.ID, harm)
-			return v
+			return verdict{wait: fmt.Sprintf("%s: %s", n.ID, harm)}
 		}
 		if !up {
 			down = append(down, n.ID)
 		}
 	}
 	if len(down) == 0 {
-		return v
+		return verdict{}
 	}
 
-	limit, binding := maxDown(members)
-	if !binding {
-		v.risk = fmt.Sprintf("patched while %s of its cluster was down; the label %s=1 prevents that", down[0], fleet.MaxDownLabel)
-	} else if len(down) >= limit {
-		v.wait = fmt.Sprintf("%s: it is down, and %s is %d", down[0], fleet.MaxDownLabel, limit)
+	limit, hasLimit := maxDown(members)
+	if !hasLimit {
+		risk := fmt.Sprintf("patched while %s of its cluster was down; the label %s=1 prevents that", down[0], fleet.MaxDownLabel)
+		return verdict{risk: risk}
 	}
-	return v
+	if len(down) >= limit {
+		return verdict{wait: fmt.Sprintf("%s: it is down, and %s is %d", down[0], fleet.MaxDownLabel, limit)}
+	}
+	return verdict{}
 }
 
 // outOfService reports whether a host is drained. For an undo, a stopped service is enough.
@@ -209,14 +222,14 @@ func (s *survey) outOfService(id fleet.NodeID) bool {
 }
 
 // maxDown returns the lowest limit that any member has. Anything but a positive number counts as 1.
-func maxDown(members []*fleet.Node) (limit int, binding bool) {
+func maxDown(members []*fleet.Node) (limit int, hasLimit bool) {
 	limit = math.MaxInt
 	for _, n := range members {
 		if text, ok := n.Labels[fleet.MaxDownLabel]; ok {
 			number, _ := strconv.Atoi(text) //nolint:errcheck // see above
 			limit = min(limit, max(1, number))
-			binding = true
+			hasLimit = true
 		}
 	}
-	return limit, binding
+	return limit, hasLimit
 }

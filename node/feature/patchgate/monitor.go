@@ -19,6 +19,14 @@ import (
 )
 
 // The leader monitors the hosts that are being patched, and commits their problems as conditions.
+//
+// A condition is a key and a value in the replicated state, so it survives a change of leader. A
+// note is a request to set a condition, or to end it if the value is empty. Each pass of the monitor
+// collects notes and commits them together. The main conditions are:
+//
+//   - PatchHostPrefix + HOST: the host is installing, has stalled, has failed, or is overdue.
+//   - PatchDelayPrefix + COMMAND/HOST: why the host has no result for the command yet.
+//   - PatchRiskPrefix + COMMAND/HOST: it was patched while a member of its cluster was down.
 
 const (
 	busyPoll = 2 * time.Second
@@ -36,61 +44,74 @@ type monitor struct {
 	offlineSince map[fleet.NodeID]time.Time // when each host stopped responding
 }
 
-// Lead keeps the conditions up to date until ctx is done.
+// Lead keeps the conditions up to date until ctx is done. It polls often while a patch run is open
+// or not yet announced, and slowly otherwise.
 func (g *Gate) Lead(ctx context.Context) {
 	m := &monitor{Gate: g, offlineSince: map[fleet.NodeID]time.Time{}}
-	var executions <-chan struct{}
-	busy := true // a run may be open, or not yet announced
+	var executionsChanged <-chan struct{} // since the last search for runs
+	busy := true                          // a run may be open, or not yet announced
 	for sleep.For(ctx, busyPoll) {
 		began := time.Now()
 		store := g.host.Store().Snapshot()
 
 		notes := m.follow(ctx, store.View)
-		notes = append(notes, obsolete(store.View)...)
-		notes = append(notes, upcoming(store.View, g.host.Now())...)
+		notes = append(notes, endObsoleteConditions(store.View)...)
+		notes = append(notes, announceWindows(store.View, g.host.Now())...)
 		if busy {
-			var ended []entry.Note
-			executions = store.WatchExecutions()
-			ended, busy = g.ended(ctx, store.View)
-			notes = append(notes, ended...)
+			executionsChanged = store.WatchExecutions()
+			announcements, moreToCome := g.announceEndedRuns(ctx, store.View)
+			notes = append(notes, announcements...)
+			busy = moreToCome
 		}
 		if err := g.host.SetConditions(ctx, notes); err != nil && ctx.Err() == nil {
-			busy = true
+			busy = true // retry soon
 			g.host.Log("patch").Warn("cannot record the state of patching", "err", err)
 		}
 
 		// Pause for as long as the pass took, to limit the load on the leader.
 		sleep.For(ctx, min(time.Since(began), idlePoll))
-		if busy {
-			continue
-		}
-		select {
-		case <-ctx.Done():
-		case <-time.After(idlePoll):
-		case <-executions:
-			busy = true
-		case <-g.wake:
-			busy = true
+		if !busy {
+			busy = g.waitForRun(ctx, executionsChanged)
 		}
 	}
 }
+
+// waitForRun waits for up to idlePoll, and reports whether a patch run may have started.
+func (g *Gate) waitForRun(ctx context.Context, executionsChanged <-chan struct{}) bool {
+	select {
+	case <-ctx.Done():
+		return false
+	case <-time.After(idlePoll):
+		return false
+	case <-executionsChanged:
+		return true
+	case <-g.wake:
+		return true
+	}
+}
+
+// noCommand is the command of a followed host that is not installing anything.
+const noCommand fleet.CommandID = ""
 
 // follow returns the conditions of all hosts that wait, install, or were left out of service.
 func (m *monitor) follow(ctx context.Context, v state.View) (notes []entry.Note) {
 	followed := map[fleet.NodeID]fleet.CommandID{} // the hosts to query, with their running command, if any
 	harmed := map[string]string{}                  // by cluster, a member's problem
+
+	// A host that has a condition is followed until it recovers, even after its command has ended.
 	for _, c := range v.Conditions(state.PatchHostPrefix) {
 		id := fleet.NodeID(strings.TrimPrefix(c.Key, state.PatchHostPrefix))
-		followed[id] = ""
+		followed[id] = noCommand
 		cluster := clusterOf(v, id)
 		if problem := v.PatchHost(id).Problem(); cluster != "" && problem != "" {
 			harmed[cluster] = fmt.Sprintf("%s: %s", id, problem)
 		}
 	}
 
+	// A short installation can start and end between two passes, so recent starts are followed too.
 	waits, started := m.prune(v)
 	for _, id := range started {
-		followed[id] = ""
+		followed[id] = noCommand
 	}
 
 	for _, c := range v.OpenCommands() {
@@ -111,7 +132,8 @@ func (m *monitor) follow(ctx context.Context, v state.View) (notes []entry.Note)
 // rebootDelays returns why the unfinished targets of a reboot have no result yet.
 func (m *monitor) rebootDelays(ctx context.Context, v state.View, c *fleet.Command, waits map[target]string) (notes []entry.Note) {
 	for t, obstacle := range m.rebootObstacles(ctx, v, c) {
-		// The gate is not asked after the deadline, so a new leader keeps its predecessor's reason.
+		// m.waits is only in memory, and is not filled after the delivery deadline. A new leader
+		// therefore has no reason of its own, and must not erase the one that is committed.
 		if waits[t] == "" && m.missedDelivery(v, t) {
 			continue
 		}
@@ -192,7 +214,7 @@ func (m *monitor) poll(
 		if status != v.PatchHost(t.node) { // rewriting an unchanged value could overwrite a newer one from Gate.begin
 			notes = append(notes, note(state.PatchHostPrefix+string(t.node), status.Value()))
 		}
-		if t.command != "" {
+		if t.command != noCommand {
 			notes = append(notes, delayNote(t, cmp.Or(status.Text, a.Waiting), waits[t]))
 		}
 	}
@@ -217,7 +239,7 @@ func (m *monitor) assess(v state.View, t target, a answer) state.PatchHost {
 	switch {
 	case a.Stalled != "":
 		return state.PatchHost{Kind: state.PatchStalled, Drained: a.Drained, Text: "the installation hangs at: " + a.Stalled}
-	case t.command != "":
+	case t.command != noCommand:
 		// Gate.begin records the drain before the host itself does.
 		return state.PatchHost{Kind: state.PatchInstalling, Drained: a.Drained || v.PatchHost(t.node).Drained}
 	case a.Trouble != "":
@@ -248,8 +270,8 @@ func (m *monitor) assessOffline(v state.View, t target) state.PatchHost {
 	}
 }
 
-// obsolete ends the conditions of removed hosts and commands, and delays that are over.
-func obsolete(v state.View) (notes []entry.Note) {
+// endObsoleteConditions ends the conditions of removed hosts and commands, and delays that are over.
+func endObsoleteConditions(v state.View) (notes []entry.Note) {
 	for _, c := range slices.Concat(v.Conditions(state.PatchHostPrefix), v.Conditions(state.PatchUnreachedPrefix)) {
 		if v.Node(fleet.NodeID(path.Base(c.Key))) == nil {
 			notes = append(notes, note(c.Key, ""))
@@ -293,6 +315,7 @@ func (g *Gate) FleetWarnings() (all []fleet.Warning) {
 		}
 	}
 
+	// Of the risks that open commands have taken, only the first is reported.
 	for _, c := range v.Conditions(state.PatchRiskPrefix) {
 		t := targetOf(c)
 		if command := v.Command(t.command); command != nil && command.Open() {

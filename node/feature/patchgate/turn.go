@@ -15,10 +15,17 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// Which host starts next, within one command and across all of them.
+// This file decides which host may start to install patches or to reboot.
+//
+// Hosts with the same cluster label go one at a time, even if they are targets of different
+// commands. The permission to go is a turn. The voters form a cluster too, and go after a
+// command's other targets. The leader, on which this code runs, goes last.
+//
+// The targets of a staged command wait until the leader releases them, and their invocations
+// record that. The targets of any other command start as soon as they receive it.
 
-// voting is the implicit cluster of the voters. No label can have this value.
-const voting = "\x00"
+// votersCluster is the implicit cluster of the voters. No label can have this value.
+const votersCluster = "\x00"
 
 // turn is the latest permission to start within a cluster. Two commands can be evaluated
 // concurrently, before either has an invocation that shows the start.
@@ -27,12 +34,12 @@ type turn struct {
 	at time.Time
 }
 
-// turnKnown is the time after which the invocation reflects a turn, if the host used it.
-const turnKnown = time.Minute
+// turnRecordedAfter is the time after which the invocation reflects a turn, if the host used it.
+const turnRecordedAfter = time.Minute
 
-// has returns the turn's host while its invocation may not show the start yet, or "".
-func (t turn) has(store state.View) fleet.NodeID {
-	if time.Since(t.at) > turnKnown {
+// holder returns the turn's host while its invocation may not show the start yet, or "".
+func (t turn) holder(store state.View) fleet.NodeID {
+	if time.Since(t.at) > turnRecordedAfter {
 		return ""
 	}
 	if row := t.row(store); row == nil || row.State.Final() {
@@ -74,12 +81,13 @@ func openTargets(store state.View, c *fleet.Command, voters []fleet.NodeID, lead
 // A decision holds the state of all open installations and reboots, for deciding which targets of
 // one command may start.
 type decision struct {
-	*survey
+	*survey // provides the Gate, the state v, and the command c
+
 	voters []fleet.NodeID
 
-	installing map[fleet.NodeID]fleet.CommandID
-	busy       map[string]fleet.NodeID // the member of each cluster that has started
-	first      map[string]target       // the first member of each cluster that needs no turn, and so may have started
+	installing map[fleet.NodeID]fleet.CommandID // the command that each host has started
+	busy       map[string]fleet.NodeID          // the member of each cluster that has started
+	first      map[string]target                // each cluster's first target that is not staged, and so may have started
 
 	// Counts of this command's unfinished voters and other targets, except those that wait for a
 	// broken cluster.
@@ -102,7 +110,7 @@ func (g *Gate) Apart(ctx context.Context, c *fleet.Command) func(fleet.NodeID) b
 	default: // the monitor has been woken already
 	}
 
-	d := g.decide(v, c)
+	d := g.newDecision(v, c)
 	return func(id fleet.NodeID) (held bool) {
 		blocker := ""
 		if other := d.installing[id]; other != "" && other != c.ID {
@@ -113,14 +121,14 @@ func (g *Gate) Apart(ctx context.Context, c *fleet.Command) func(fleet.NodeID) b
 			held = true
 			blocker = fmt.Sprintf("command %s, which is %s", other, activity)
 		} else if disrupts {
-			held, blocker = d.holds(ctx, id)
+			held, blocker = d.requestTurn(ctx, id)
 		}
 		g.setWait(target{c.ID, id}, blocker)
 		return held
 	}
 }
 
-func (g *Gate) decide(v state.View, c *fleet.Command) *decision {
+func (g *Gate) newDecision(v state.View, c *fleet.Command) *decision {
 	d := &decision{
 		survey:     g.survey(v, c),
 		installing: map[fleet.NodeID]fleet.CommandID{},
@@ -172,7 +180,9 @@ func (d *decision) addTargets(open *fleet.Command) {
 			}
 		case precedes:
 			for _, cluster := range d.clusters(id) {
-				d.first[cluster] = cmp.Or(d.first[cluster], target{open.ID, id})
+				if _, taken := d.first[cluster]; !taken {
+					d.first[cluster] = target{open.ID, id}
+				}
 			}
 		}
 	}
@@ -184,15 +194,14 @@ func (d *decision) clusters(id fleet.NodeID) (all []string) {
 		all = append(all, cluster)
 	}
 	if slices.Contains(d.voters, id) {
-		all = append(all, voting)
+		all = append(all, votersCluster)
 	}
 	return all
 }
 
-// holds reports whether a host must wait. blocker is the reason, or "" if the wait is part of
-// the command's normal order. Voters go one at a time after all other hosts, and the leader
-// last. If the host need not wait, holds gives it the turn.
-func (d *decision) holds(ctx context.Context, id fleet.NodeID) (held bool, blocker string) {
+// requestTurn gives a host its turn, or reports that it is held back. blocker is the reason, or ""
+// if the wait is part of the command's normal order.
+func (d *decision) requestTurn(ctx context.Context, id fleet.NodeID) (held bool, blocker string) {
 	if held, blocker := d.behindMember(id); held {
 		return true, blocker
 	}
@@ -200,12 +209,12 @@ func (d *decision) holds(ctx context.Context, id fleet.NodeID) (held bool, block
 		return true, ""
 	}
 
-	votes := slices.Contains(d.voters, id)
-	if votes && d.openOthers > 0 {
-		return true, ""
+	isVoter := slices.Contains(d.voters, id)
+	if isVoter && d.openOthers > 0 {
+		return true, "" // voters go after all other hosts
 	}
-	if votes && id == d.host.ID() && d.openVoters > 1 {
-		return true, ""
+	if isVoter && id == d.host.ID() && d.openVoters > 1 {
+		return true, "" // the leader goes after all other voters
 	}
 
 	// These checks query other hosts, so they come last, and run without the lock.
@@ -215,8 +224,8 @@ func (d *decision) holds(ctx context.Context, id fleet.NodeID) (held bool, block
 	}
 
 	// Other hosts may overtake one that waits for those reasons, but not one that waits for a voter.
-	blocked := blocker != ""
-	if !blocked && votes {
+	mayBeOvertaken := blocker != ""
+	if blocker == "" && isVoter {
 		if absent := d.host.AbsentVoter(ctx); absent != "" {
 			blocker = fmt.Sprintf("%s: that voter is down", absent)
 		}
@@ -225,8 +234,8 @@ func (d *decision) holds(ctx context.Context, id fleet.NodeID) (held bool, block
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	t := target{d.c.ID, id}
-	if blocked {
-		d.blocked[t] = true
+	if mayBeOvertaken {
+		d.blocked[t] = true // later decisions skip it in addTargets
 	} else {
 		delete(d.blocked, t)
 	}
@@ -238,7 +247,8 @@ func (d *decision) holds(ctx context.Context, id fleet.NodeID) (held bool, block
 	return !given, ""
 }
 
-// behindMember is the part of holds for a host that waits for another member of its cluster.
+// behindMember reports whether another member of one of the host's clusters has started, or may
+// have. Its results are those of requestTurn.
 func (d *decision) behindMember(id fleet.NodeID) (held bool, blocker string) {
 	for _, cluster := range d.clusters(id) {
 		first := d.first[cluster]
@@ -270,7 +280,7 @@ func (d *decision) behindMember(id fleet.NodeID) (held bool, blocker string) {
 func (d *decision) giveTurn(t target) bool {
 	clusters := d.clusters(t.node)
 	for _, cluster := range clusters {
-		if holder := d.given[cluster].has(d.v); holder != "" && holder != t.node {
+		if holder := d.given[cluster].holder(d.v); holder != "" && holder != t.node {
 			return false
 		}
 	}
@@ -290,6 +300,7 @@ func freeSlots(c *fleet.Command, voters []fleet.NodeID) int {
 		return math.MaxInt
 	}
 
+	// Compute the limit that the command would have without its voters.
 	others := fleet.Command{MaxConcurrency: c.MaxConcurrency}
 	others.Targets = slices.DeleteFunc(slices.Clone(c.Targets), func(id fleet.NodeID) bool { return slices.Contains(voters, id) })
 	if len(others.Targets) == len(c.Targets) {
