@@ -1,6 +1,10 @@
 package accounts
 
 // A user's SSH authorized keys.
+//
+// sshd can read a user's keys from several files. The wanted keys are added to one of them, the
+// primary file. Unwanted keys would work from any of them, so they are removed from the user's other
+// files too. A file that several accounts share is never edited.
 
 import (
 	"context"
@@ -20,6 +24,9 @@ import (
 
 const maxKeysFile = 4 << 20 // bytes
 
+// kindAbsent is the result of safefile.Entry.Kind for a path that does not exist.
+const kindAbsent = 0
+
 // keyOf returns the fingerprint of the key in a line of authorized_keys; "" if it has none.
 func keyOf(line string) string {
 	key, _, _, _, err := ssh.ParseAuthorizedKey([]byte(line))
@@ -35,7 +42,8 @@ func isComment(line string) bool {
 }
 
 // mergeKeys returns the new content of authorized_keys. A line that has a wanted key with other
-// options is replaced.
+// options is replaced. If exclusive is set, all other keys are removed. The added keys come last,
+// one on each line.
 func mergeKeys(old string, keys []string, exclusive bool) (content string, added, removed int) {
 	wanted := map[string]bool{} // by fingerprint
 	for _, key := range keys {
@@ -71,8 +79,8 @@ func openUserEntry(path string, kind uint32, uid int) (*safefile.Entry, error) {
 	if err != nil {
 		return e, err
 	}
-	if e.Kind() == 0 {
-		return e, nil // it does not exist, and the caller may create it
+	if e.Kind() == kindAbsent {
+		return e, nil // the caller may create it
 	}
 
 	switch {
@@ -111,7 +119,7 @@ func (u *userSpec) ensureKeys(ctx context.Context, s *converge.Step, account []s
 	case primary != "" && len(u.keys) > 0:
 		err = u.addKeys(s, primary, home, uid, gid)
 	case primary != "":
-		err = u.removeKeys(s, primary, uid, false)
+		err = u.removeKeys(s, primary, uid, personalFile)
 	case len(u.keys) > 0:
 		err = fmt.Errorf("%s: sshd's AuthorizedKeysFile names no file for this user alone", s.Subject)
 	}
@@ -134,27 +142,32 @@ func (u *userSpec) ensureKeys(ctx context.Context, s *converge.Step, account []s
 
 // cleanOtherKeyFiles applies removeKeys to the files that sshd reads besides primary.
 func (u *userSpec) cleanOtherKeyFiles(s *converge.Step, primary string, others, shared []string, uid int) error {
+	isPrimary := func(path string) bool { return safefile.FollowLinks(path) == safefile.FollowLinks(primary) }
+
 	var err error
-	for i, path := range slices.Concat(others, shared) {
-		if safefile.FollowLinks(path) == safefile.FollowLinks(primary) {
-			continue
+	for _, path := range others {
+		if !isPrimary(path) {
+			err = errors.Join(err, u.removeKeys(s, path, uid, personalFile))
 		}
-		isShared := i >= len(others)
-		if isShared && !u.exclusive {
-			continue
+	}
+
+	// Shared files matter only if no other keys may work.
+	for _, path := range shared {
+		if u.exclusive && !isPrimary(path) {
+			err = errors.Join(err, u.removeKeys(s, path, uid, sharedFile))
 		}
-		err = errors.Join(err, u.removeKeys(s, path, uid, isShared))
 	}
 	return err
 }
 
-// readKeys opens a file of keys, which need not exist.
+// readKeys opens a file of keys, which need not exist. It returns fs.ErrNotExist only if the
+// directory is missing. On success, the caller must close the entry.
 func readKeys(path string, uid int) (*safefile.Entry, string, error) {
 	e, err := openUserEntry(path, unix.S_IFREG, uid)
 	if err != nil {
 		return e, "", err
 	}
-	if e.Kind() == 0 {
+	if e.Kind() == kindAbsent {
 		return e, "", nil
 	}
 
@@ -184,7 +197,7 @@ func ensureKeyDir(s *converge.Step, path string, uid, gid int) (exists bool, err
 
 	mode := dir.Permissions().Mode
 	safeMode := (mode &^ 0o022) | 0o100 // the owner can enter, and no other user can write
-	if dir.Kind() == 0 {
+	if dir.Kind() == kindAbsent {
 		err = s.Change("create "+path, func() error {
 			return dir.Mkdir(safefile.Permissions{UID: uid, GID: gid, Mode: 0o700})
 		})
@@ -193,10 +206,13 @@ func ensureKeyDir(s *converge.Step, path string, uid, gid int) (exists bool, err
 			return safefile.Permissions{UID: -1, GID: -1, Mode: safeMode}.Apply(dir.File)
 		})
 	}
-	return dir.Kind() != 0, err
+
+	// Mkdir updates the entry. In check mode it is not called, so the directory can still be absent.
+	return dir.Kind() != kindAbsent, err
 }
 
 // ensureKeyDirs calls ensureKeyDir for each directory in the path of file, which is relative to home.
+// For ".ssh/keys/main", those are ".ssh" and ".ssh/keys".
 func ensureKeyDirs(s *converge.Step, home, file string, uid, gid int) (exist bool, err error) {
 	for i, c := range file {
 		if c != '/' || i == 0 {
@@ -237,7 +253,7 @@ func (u *userSpec) addKeys(s *converge.Step, path, home string, uid, gid int) er
 	}
 	defer e.Close()
 
-	if e.Kind() != 0 {
+	if e.Kind() != kindAbsent {
 		perms = e.Permissions()
 		perms.Mode = (perms.Mode & 0o644) | 0o400 // sshd ignores a file that others can write to
 	}
@@ -255,11 +271,18 @@ func (u *userSpec) addKeys(s *converge.Step, path, home string, uid, gid int) er
 	return s.Change(what, func() error { return e.Write([]byte(content), perms, nil) })
 }
 
+// Values for the argument shared of removeKeys.
+const (
+	personalFile = false
+	sharedFile   = true
+)
+
 // removeKeys removes the lines that addKeys would, and adds none. If other accounts share the
 // file, it fails instead of editing it.
 func (u *userSpec) removeKeys(s *converge.Step, path string, uid int, shared bool) error {
 	e, old, err := readKeys(path, uid)
 	if err != nil {
+		// An unusable file is an error only if the step must ensure that it has no other keys.
 		if errors.Is(err, fs.ErrNotExist) || !u.exclusive {
 			return nil
 		}

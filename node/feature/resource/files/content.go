@@ -1,6 +1,10 @@
 package files
 
 // The content of files: inputs, sources, templates and secrets.
+//
+// The text of a step has a placeholder (document.SecretMark) for each secret. A template is executed
+// with those placeholders, and the values are filled in afterward. A second, masked copy is made for
+// diffs, with lines such as "password = (secret /db/password)".
 
 import (
 	"context"
@@ -25,6 +29,10 @@ type content struct {
 	secret     bool
 	executable bool
 }
+
+// isTemplate reports whether the step's content is a template. Only such a step is given the
+// document's parameters.
+func (s *fileStep) isTemplate() bool { return s.step.Step.Parameters != nil }
 
 // sources returns the files that the input source names.
 func (s *fileStep) sources() ([]document.SourceFile, error) {
@@ -55,7 +63,7 @@ func (s *fileStep) inputContent(ctx context.Context, input string) (content, err
 	if sources[0].Type == document.SourceDirectory {
 		return content{}, errors.New("input source is a directory; use the action fleet:tree")
 	}
-	if s.step.Step.Parameters != nil && !sources[0].IsText() {
+	if s.isTemplate() && !sources[0].IsText() {
 		return content{}, errors.New("input source: a template must be UTF-8 text")
 	}
 	return s.sourceContent(ctx, sources[0])
@@ -64,7 +72,7 @@ func (s *fileStep) inputContent(ctx context.Context, input string) (content, err
 // sourceContent returns a source file byte for byte, unless it is a template.
 func (s *fileStep) sourceContent(ctx context.Context, f document.SourceFile) (c content, err error) {
 	c = content{bytes: append([]byte{}, f.Content...), masked: f.Content}
-	if s.step.Step.Parameters != nil && f.IsText() {
+	if s.isTemplate() && f.IsText() {
 		c, err = s.render(ctx, path.Join(s.step.Step.SourcePath(), f.Path), f.Content)
 	}
 	c.executable = f.Type == document.SourceExecutable
@@ -78,8 +86,10 @@ func (s *fileStep) render(ctx context.Context, name, text string) (c content, er
 		return c, nil
 	}
 
+	// The result may use the secrets whose placeholders are in the text or in the document's
+	// parameters, and those that the template looks up with templateHost.Parameter.
 	host := &templateHost{file: s, permitted: text}
-	if s.step.Step.Parameters != nil {
+	if s.isTemplate() {
 		host.permitted += fmt.Sprint(s.step.Step.Parameters)
 		if text, err = host.execute(ctx, name, text); err != nil {
 			return c, err
@@ -87,15 +97,7 @@ func (s *fileStep) render(ctx context.Context, name, text string) (c content, er
 	}
 
 	// The masked copy comes first, because this pass also checks that each secret is permitted.
-	masked, _, err := document.OpenSecrets([]string{text}, func(name string, version uint32) (string, error) {
-		mark := document.SecretMark(name, version)
-		if !strings.Contains(host.permitted, mark) {
-			return "", errImitatedSecret
-		}
-		value, _, err := s.step.OpenSecrets(ctx, mark)
-		s.tx.secrets = append(s.tx.secrets, value)
-		return anyLine.ReplaceAllStringFunc(value, func(string) string { return "(secret " + name + ")" }), err
-	})
+	masked, err := s.maskPlaceholders(ctx, text, host.permitted)
 	if err != nil {
 		return c, err
 	}
@@ -104,9 +106,27 @@ func (s *fileStep) render(ctx context.Context, name, text string) (c content, er
 		return c, err
 	}
 	c.bytes = append([]byte{}, text...) // not nil, even if text is empty
-	c.masked = masked[0]
+	c.masked = masked
 	s.rendered[name] = c
 	return c, nil
+}
+
+// maskPlaceholders replaces each placeholder in text with "(secret NAME)", once for each line of the
+// secret, and adds the values to s.tx.secrets. It fails if a placeholder does not occur in permitted.
+func (s *fileStep) maskPlaceholders(ctx context.Context, text, permitted string) (string, error) {
+	masked, _, err := document.OpenSecrets([]string{text}, func(name string, version uint32) (string, error) {
+		mark := document.SecretMark(name, version)
+		if !strings.Contains(permitted, mark) {
+			return "", errImitatedSecret
+		}
+		value, _, err := s.step.OpenSecrets(ctx, mark)
+		s.tx.secrets = append(s.tx.secrets, value)
+		return anyLine.ReplaceAllStringFunc(value, func(string) string { return "(secret " + name + ")" }), err
+	})
+	if err != nil {
+		return "", err
+	}
+	return masked[0], nil
 }
 
 var anyLine = lazyregexp.New(`[^\n]+`)
@@ -125,10 +145,13 @@ type templateHost struct {
 	tag       markTag
 }
 
-func (h *templateHost) Record(ctx context.Context) (_ string, _ map[string]string, err error) {
+// Record returns the host's name and labels, which are fetched once for each transaction.
+func (h *templateHost) Record(ctx context.Context) (name string, labels map[string]string, err error) {
 	tx := h.file.tx
 	if tx.record == nil {
-		if tx.record, err = tx.actions.Values.Record(ctx, len(h.file.step.Ticket) == 0); err != nil {
+		scheduled := len(h.file.step.Ticket) == 0 // only a command has a ticket
+		tx.record, err = tx.actions.Values.Record(ctx, scheduled)
+		if err != nil {
 			return "", nil, err
 		}
 	}
@@ -155,6 +178,8 @@ func (h *templateHost) Inventory(ctx context.Context, table string) ([]map[strin
 	return h.file.tx.actions.Values.Table(ctx, table)
 }
 
+// Parameter returns the value of NAME or NAME:SELECTOR. For a secret, it returns a placeholder
+// instead, and permits its use.
 func (h *templateHost) Parameter(ctx context.Context, name string) (string, error) {
 	name, selector, _ := strings.Cut(name, ":")
 	v, err := h.file.tx.actions.Values.Parameter(ctx, name, selector)

@@ -1,6 +1,13 @@
 package files
 
 // Which file steps run together, and how they report their results.
+//
+// The runner executes a document one step at a time, but the files of one service must change in
+// one transaction. So the first step of such a group runs the whole group. It leaves the results of
+// the others in Task.Siblings.Results, and they only print those when the runner reaches them.
+//
+// A fleet:service step that directly follows the group and starts its service is the starter. If the
+// service is stopped, the transaction runs that step too, so that a failed start rolls the files back.
 
 import (
 	"cmp"
@@ -60,30 +67,38 @@ func (a *Actions) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 		tx.steps = append(tx.steps, f)
 	}
 
-	var started strings.Builder
+	var starterReport strings.Builder // stays empty unless the transaction runs the starter
 	if next := starterOf(t, group); next != nil {
 		task := *t
 		task.Step = next
-		task.Stdout = &started
-		task.Start = process.Run // as for a reload, no process outlives the agent
+		task.Stdout = &starterReport
+		task.Start = process.Run // a restarted agent rolls back, so no process may outlive this one
 		tx.starter = &converge.Step{Task: &task, Host: a.Host}
 	}
 
-	o := converge.RunLimited(ctx, t, group, tx.run)
-	if o.State == fleet.Success && started.Len() > 0 {
-		t.Siblings.Results[tx.starter.Step] = runcmd.Result{Outcome: o, Stdout: started.String()}
+	outcome := converge.RunLimited(ctx, t, group, tx.run)
+	if outcome.State == fleet.Success && starterReport.Len() > 0 {
+		t.Siblings.Results[tx.starter.Step] = runcmd.Result{Outcome: outcome, Stdout: starterReport.String()}
 	}
 	if len(group) > 1 {
-		o.LastStep = group[len(group)-1].Name
+		outcome.LastStep = group[len(group)-1].Name
 	}
+
+	// The checks of later steps can print these secrets too, and must mask them.
 	if tx.secrets != nil && t.Siblings.Secrets != nil {
 		t.Siblings.Secrets[t.Step] = tx.secrets
 	}
 
-	// Only the first step reports now. The other results wait until the runner reaches their steps.
+	tx.reportResults(t, outcome)
+	return outcome
+}
+
+// reportResults prints the report of the first step, whose task is t, and stores those of the others.
+func (tx *transaction) reportResults(t *runcmd.Task, outcome runcmd.Outcome) {
+	rolledBack := tx.protected && outcome.State != fleet.Success
 	for i, s := range tx.steps {
-		result := runcmd.Result{Outcome: o}
-		if o.State == fleet.Success || !tx.protected {
+		result := runcmd.Result{Outcome: outcome}
+		if !rolledBack {
 			result.Stdout = s.report.String()
 		}
 		if i == 0 {
@@ -92,19 +107,13 @@ func (a *Actions) Run(ctx context.Context, t *runcmd.Task) runcmd.Outcome {
 			t.Siblings.Results[s.step.Step] = result
 		}
 	}
-	return o
 }
 
 // groupOf returns t's step, the consecutive file steps that name the same service, and any file
-// steps without a service between them. Errors in inputs are reported later.
+// steps without a service between them. For example, if four file steps reload nginx, nothing, nginx
+// and nothing, the first three are a group. Errors in inputs are reported later.
 func groupOf(t *runcmd.Task) []*document.Step {
-	key := func(d *document.Step) (unit string, check bool) {
-		in := inputsOf(d)
-		unit, _ = services.ParseName(cmp.Or(in.Line("reload"), in.Line("restart")))
-		return unit, in.Flag("check", false)
-	}
-
-	unit, check := key(t.Step)
+	unit := unitOf(t.Step)
 	first := slices.Index(t.Siblings.Steps, t.Step)
 	if unit == "" || first < 0 {
 		return []*document.Step{t.Step}
@@ -113,9 +122,10 @@ func groupOf(t *runcmd.Task) []*document.Step {
 	steps := t.Siblings.Steps[first:]
 	size := 1
 	for i := 1; i < len(steps); i++ {
-		nextUnit, nextCheck := key(steps[i])
+		nextUnit := unitOf(steps[i])
 		otherService := nextUnit != "" && nextUnit != unit
-		if !actions.All[steps[i].Action].ChangesFiles() || otherService || nextCheck != check {
+		otherMode := inCheckMode(steps[i]) != inCheckMode(t.Step)
+		if !actions.All[steps[i].Action].ChangesFiles() || otherService || otherMode {
 			break
 		}
 		// These steps do not run under the same conditions as the one before them.
@@ -128,6 +138,15 @@ func groupOf(t *runcmd.Task) []*document.Step {
 	}
 	return steps[:size]
 }
+
+// unitOf returns the service that a file step reloads or restarts, or "".
+func unitOf(d *document.Step) string {
+	in := inputsOf(d)
+	unit, _ := services.ParseName(cmp.Or(in.Line("reload"), in.Line("restart")))
+	return unit
+}
+
+func inCheckMode(d *document.Step) bool { return inputsOf(d).Flag("check", false) }
 
 func inputsOf(d *document.Step) *converge.InputReader {
 	s := &converge.Step{Task: &runcmd.Task{Step: d}}
@@ -143,17 +162,18 @@ func starterOf(t *runcmd.Task, group []*document.Step) *document.Step {
 		return nil
 	}
 
-	files, in := inputsOf(last), inputsOf(rest[0])
-	own, _ := services.ParseName(cmp.Or(files.Line("reload"), files.Line("restart")))
+	next := rest[0]
+	in := inputsOf(next)
 	unit, err := services.ParseName(in.Line("name"))
-	if err != nil || unit != own || in.Flag("check", false) {
+	if err != nil || unit != unitOf(last) || inCheckMode(next) {
 		return nil
 	}
 
+	// fleet:service starts its service by default, unless the step sets only the input enabled.
 	state := in.Choice("state", "")
 	onlyEnabled := state == "" && in.Line("enabled") != ""
 	if state == "stopped" || onlyEnabled {
 		return nil
 	}
-	return rest[0]
+	return next
 }

@@ -2,6 +2,19 @@ package files
 
 // File steps that name the same service change together: write all, verify, reload once and
 // check the service. If any of that fails, the guard restores the files and reloads again.
+//
+// The guard (package guard) keeps an undo record on disk, which it also applies after a crash. Each
+// file is added to the record before it changes. What the record does to the service depends on
+// how far the transaction has come:
+//
+//  1. While files are written, it reloads the service. If the host reboots now, the service starts
+//     with only some of the new files (undoAfterCrash).
+//  2. Once writing and verifying have ended without a crash, it leaves the service alone, because
+//     that has not read the new files (dropServiceUndo).
+//  3. From the reload on, it reloads the service again (reload), or stops it if the transaction
+//     started it (start).
+//
+// Only flush and reload write the amended record to disk.
 
 import (
 	"context"
@@ -26,16 +39,16 @@ type transaction struct {
 	steps   []*fileStep
 	starter *converge.Step // the next step, if it starts the service
 
-	network   bool // a changed file can cut the host off
-	protected bool // the guard rolls the changes back if they fail
-	newUnit   bool // the service did not exist before
-	job       bool // the service is a oneshot unit that never stays active
-	orphaned  bool // the service is running, but the transaction removed its unit
-	saved     int  // bytes in the undo record
-	changed   []string
+	network   bool     // a changed file can cut the host off
+	protected bool     // the guard rolls the changes back if they fail
+	newUnit   bool     // the service did not exist before
+	job       bool     // the service is a oneshot unit that never stays active
+	orphaned  bool     // the service is running, but the transaction removed its unit
+	saved     int      // bytes in the undo record
+	changed   []string // paths
 
-	record  *rpc.OwnRecord
-	secrets []string
+	record  *rpc.OwnRecord // the host's name and labels, cached for templates
+	secrets []string       // values to mask in the output of checks
 }
 
 func (tx *transaction) run(ctx context.Context) (err error) {
@@ -93,7 +106,7 @@ func (tx *transaction) runUnderGuard(ctx context.Context) error {
 	return tx.apply(ctx)
 }
 
-// blame names the step that caused an error, unless the runner does.
+// blame adds the name of the step that caused an error, if there are several steps.
 func (tx *transaction) blame(s *fileStep, err error) error {
 	if len(tx.steps) == 1 {
 		return err
@@ -105,9 +118,11 @@ func (tx *transaction) blame(s *fileStep, err error) error {
 // It sets tx.network, and each step's fields pending and unloaded.
 func (tx *transaction) compare(ctx context.Context) (differs bool, err error) {
 	for _, s := range tx.steps {
-		s.step.Verifying = true
+		s.step.Verifying = true // Step.Change only collects the differences
 		failure := s.ensure(ctx, s.step)
-		if failure != nil && !differs { // otherwise an earlier step may remove the cause
+
+		// An error is final only if no earlier step has work to do. Such work could remove its cause.
+		if failure != nil && !differs {
 			return false, tx.blame(s, failure)
 		}
 
@@ -134,15 +149,15 @@ func (tx *transaction) write(ctx context.Context) error {
 	return nil
 }
 
-// trigger returns the last step that needs the service reloaded, or nil. A restart takes precedence.
-func (tx *transaction) trigger() (found *fileStep) {
+// stepToReload returns the last step that needs the service reloaded, or nil. A restart takes precedence.
+func (tx *transaction) stepToReload() (found *fileStep) {
 	for _, s := range tx.steps {
-		v := s.service
-		needsReload := len(s.step.Reported) > 0 || s.pending || s.unloaded
-		if v.unit == "" || !needsReload {
+		fileChanged := len(s.step.Reported) > 0
+		needsReload := fileChanged || s.pending || s.unloaded
+		if s.service.unit == "" || !needsReload {
 			continue
 		}
-		if found == nil || v.verb == "restart" || found.service.verb == v.verb {
+		if found == nil || s.service.verb == "restart" || found.service.verb == "reload" {
 			found = s
 		}
 	}
@@ -155,7 +170,7 @@ func (tx *transaction) check(ctx context.Context) error {
 	if err := tx.write(ctx); err != nil {
 		return err
 	}
-	s := tx.trigger()
+	s := tx.stepToReload()
 	if s == nil {
 		return nil
 	}
@@ -190,7 +205,10 @@ func (s *fileStep) reportReload(prefix string) {
 func (tx *transaction) guardedChange() guard.Change {
 	lead := tx.steps[0]
 	change := guard.Change{Local: !tx.network, Undo: lead.service.undoAfterCrash()}
-	for _, s := range tx.steps { // these have each secret's name and version, but not its value
+
+	// By the ID, the guard recognizes a change that it has rolled back before. The ID includes each
+	// secret's name and version, but not its value.
+	for _, s := range tx.steps {
 		change.ID += fmt.Sprint(s.step.Step.Inputs, s.step.Step.Sources)
 		for _, name := range slices.Sorted(maps.Keys(s.rendered)) {
 			change.ID += s.rendered[name].masked
@@ -207,7 +225,10 @@ func (tx *transaction) apply(ctx context.Context) error {
 		// The files may be about to create the unit. If the error persists, prepare reports it.
 		_, running, err := v.due(ctx, lead)
 		tx.newUnit = err != nil
-		change.Retry = !running && !tx.network // a service that is down cannot be interrupted
+
+		// After a rollback, the guard delays further attempts, to avoid repeated outages. That is
+		// pointless if the service is down anyway.
+		change.Retry = !running && !tx.network
 	}
 
 	tx.protected = true
@@ -235,18 +256,18 @@ func (tx *transaction) apply(ctx context.Context) error {
 
 // commit makes the changes under the guard.
 func (tx *transaction) commit(ctx context.Context) error {
-	due, running, err := tx.prepare(ctx)
+	dueStep, running, err := tx.prepare(ctx)
 	// The service has not read the files yet, so if prepare failed, the rollback leaves it alone.
 	tx.dropServiceUndo()
 	if err != nil {
 		return err
 	}
 
-	if due != nil {
-		if err := tx.reload(ctx, due, running); err != nil {
+	if dueStep != nil {
+		if err := tx.reload(ctx, dueStep, running); err != nil {
 			return err
 		}
-	} else if idle := tx.trigger(); idle != nil {
+	} else if idle := tx.stepToReload(); idle != nil {
 		// The files need a reload, but none is due in the service's current state.
 		if tx.orphaned {
 			fmt.Fprintf(idle.step.Stderr, "%s is still running, although its unit file is removed; stop it with a fleet:service step before this one\n", idle.service.unit)
@@ -261,6 +282,8 @@ func (tx *transaction) commit(ctx context.Context) error {
 		}
 	}
 
+	// If the change broke a running service, the guard delays the next attempt. A check that was
+	// merely canceled is no evidence of that.
 	err = tx.checkHealth(ctx)
 	return guard.DisruptionIf(running && ctx.Err() == nil, err)
 }
@@ -316,7 +339,7 @@ func (tx *transaction) prepare(ctx context.Context) (s *fileStep, running bool, 
 		return nil, false, err
 	}
 
-	s = tx.trigger()
+	s = tx.stepToReload()
 	if s == nil {
 		return nil, false, nil
 	}
@@ -372,6 +395,7 @@ func (s *fileStep) proceedWithoutUndo(path string, err error) error {
 	return s.service.markPending(s, s.key())
 }
 
+// flush writes the undo record to disk.
 func (tx *transaction) flush() error {
 	if !tx.protected {
 		return nil

@@ -2,7 +2,14 @@
 
 package files
 
-// The action fleet:tree.
+// The action fleet:tree copies a directory from the document to the host.
+//
+// With the input purge, it also removes what the source does not have. It plans all removals before
+// it changes anything, so that it can refuse a dangerous purge. It then works in three phases:
+//
+//  1. Remove the obstacles, such as a file where the source has a directory.
+//  2. Write the source's files and directories.
+//  3. Remove the extra paths.
 
 import (
 	"cmp"
@@ -37,7 +44,7 @@ func ensureTree(ctx context.Context, s *fileStep) error {
 	in := s.step.InputReader()
 	purge := in.Flag("purge", false)
 	keep, err := document.KeepPatterns(in.Texts("keep"))
-	in.Note(err)
+	in.Note(err) // treeSpecs reports the errors of all inputs
 	specs, err := treeSpecs(ctx, s, in)
 	if err != nil {
 		return err
@@ -77,7 +84,7 @@ func treeSpecs(ctx context.Context, s *fileStep, in *converge.InputReader) (spec
 	if err := cmp.Or(in.Err(), modeErr, specErr, sourcesErr); err != nil {
 		return nil, err
 	}
-	if sources[0].Type != document.SourceDirectory {
+	if sources[0].Type != document.SourceDirectory { // the first source is the root
 		return nil, errors.New("input source is not a directory; use the action fleet:file")
 	}
 
@@ -115,13 +122,7 @@ func (p *purger) plan(specs []fileSpec) error {
 	for i := range specs {
 		p.wanted[specs[i].path] = specs[i].kind
 	}
-	for _, other := range p.file.step.Siblings.Steps {
-		if file, ok := other.Inputs["path"].(string); ok && actions.All[other.Action].ChangesFiles() {
-			file = path.Clean(strings.TrimSpace(file))
-			p.others = append(p.others, file)
-			p.spareSources(other, file)
-		}
-	}
+	p.spareOtherSteps()
 
 	root, err := filepath.EvalSymlinks(p.file.path)
 	if errors.Is(err, fs.ErrNotExist) {
@@ -130,7 +131,7 @@ func (p *purger) plan(specs []fileSpec) error {
 	if err != nil {
 		return err
 	}
-	data, err := filepath.EvalSymlinks(p.file.step.Host.File("."))
+	dataDir, err := filepath.EvalSymlinks(p.file.step.Host.File("."))
 	if err != nil {
 		return err
 	}
@@ -141,7 +142,7 @@ func (p *purger) plan(specs []fileSpec) error {
 	}
 
 	isSystemDir := path.Dir(root) == "/" || path.Dir(root) == "/usr"
-	overlapsData := isWithin(data, root) || isWithin(root, data)
+	overlapsData := isWithin(dataDir, root) || isWithin(root, dataDir)
 	if isSystemDir || overlapsData {
 		return errors.New("it is a system directory, or overlaps fleet's data directory")
 	}
@@ -160,6 +161,20 @@ func mountPoints() (paths []string, err error) {
 		}
 	}
 	return paths, nil
+}
+
+// spareOtherSteps keeps the paths that the document's file steps manage. Otherwise every run would
+// remove them and create them again.
+func (p *purger) spareOtherSteps() {
+	for _, other := range p.file.step.Siblings.Steps {
+		file, ok := other.Inputs["path"].(string)
+		if !ok || !actions.All[other.Action].ChangesFiles() {
+			continue
+		}
+		file = path.Clean(strings.TrimSpace(file))
+		p.others = append(p.others, file)
+		p.spareSources(other, file)
+	}
 }
 
 // spareSources keeps the files of another tree, which may share directories with this one.
@@ -182,6 +197,8 @@ func (p *purger) spareSources(other *document.Step, root string) {
 var vital = lazyregexp.New(`/systemd/system/(.*/)?fleet\.service|^/etc/fleet/fleet\.yaml$|^/etc/ssh/ssh_host_`)
 
 // visit adds what must be removed at or below a path to list, and reports whether the path stays.
+// list starts as &p.extra, and becomes &p.obstacles for an obstacle and everything below it. A
+// directory stays if anything in it does.
 func (p *purger) visit(file string, list *[]string) (stays bool, err error) {
 	isRoot := file == p.file.path
 	kept := slices.Contains(p.others, file) || p.isKept(file)
@@ -198,9 +215,9 @@ func (p *purger) visit(file string, list *[]string) (stays bool, err error) {
 		return false, fmt.Errorf("%s is a mount point; add it to the input keep", file)
 	}
 
-	kind, wanted := p.wanted[file]
-	stays = kind == e.Kind() || isRoot
-	if wanted && !stays { // the source has another kind of file at this path
+	wantedKind, inSource := p.wanted[file]
+	stays = wantedKind == e.Kind() || isRoot
+	if inSource && !stays { // the source has another kind of file at this path
 		list = &p.obstacles
 	}
 	if e.Kind() == unix.S_IFDIR {

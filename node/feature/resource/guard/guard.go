@@ -6,6 +6,9 @@
 //	defer release()
 //	...
 //	err = g.Protect(ctx, s, guard.Change{ID: ..., Undo: ...}, apply)
+//
+// Connectivity is tested with witnesses, which are other hosts of the fleet. The guard probes its
+// links with them before and after the change, and compares the results.
 package guard
 
 import (
@@ -282,7 +285,7 @@ func (g *Guard) Protect(ctx context.Context, s *converge.Step, c Change, apply f
 		st.Rollbacks = append(st.Rollbacks, last)
 	}
 
-	scheduled := len(s.Ticket) == 0
+	scheduled := len(s.Ticket) == 0 // only a command has a ticket
 	if scheduled && !c.Retry {
 		if err := last.checkBackoff(); err != nil {
 			return err
@@ -388,8 +391,9 @@ func (g *Guard) rollBack(ctx context.Context, st *guardState, cause error, attem
 }
 
 // baseline returns the links that work before a change. A link that it misses is not
-// protected, so it tries twice. For a command, which proves that the fleet was just reachable,
-// it also waits out a witness that is about to roll back a change of its own.
+// protected, so it tries twice. If the step came in a command, the fleet was reachable a moment
+// ago. The witnesses may then have cut themselves off with a change of their own, so baseline waits
+// long enough for them to roll it back.
 func baseline(ctx context.Context, w netcheck.Witnesses, scheduled bool) netcheck.Report {
 	r := netcheck.Report{}
 	start := time.Now()

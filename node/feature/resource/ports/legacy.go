@@ -1,6 +1,10 @@
 package ports
 
 // Translates the rules of iptables-legacy, which nft cannot list, into those of a ruleset.
+//
+// The result is never loaded into the kernel. It is only input for packet.trace, which simulates
+// the first packet of a connection from a typical client. So a translation need only be right for
+// that packet, and many options become a condition that is always true or always false.
 
 import (
 	"context"
@@ -17,7 +21,7 @@ import (
 // quotedWords matches the words of a line. Double quotes protect spaces.
 var quotedWords = lazyregexp.New(`(?:"(?:\\.|[^"\\])*"|\S)+`)
 
-// readLegacy starts a program only if the kernel has legacy tables.
+// readLegacy adds the kernel's legacy rules to rs. It starts a program only if there are legacy tables.
 func (rs *ruleset) readLegacy(ctx context.Context, s *converge.Step) error {
 	for _, family := range []string{"ip", "ip6"} {
 		if tables, _ := os.ReadFile("/proc/net/" + family + "_tables_names"); len(tables) == 0 { // absent without the module
@@ -71,7 +75,8 @@ func (rs *ruleset) addLegacy(family, listing string) {
 	}
 }
 
-// legacyRule translates the options of one rule into statements as nft -j prints them.
+// legacyRule translates the options of one rule into statements as nft -j prints them. For example,
+// "-p tcp ! --dport 22 -j DROP" becomes the JSON form of "meta l4proto tcp th dport != 22 drop".
 func legacyRule(family string, words []string) (expr []map[string]any) {
 	for i := 0; i+1 < len(words); i++ {
 		switch option, value := words[i], words[i+1]; {
@@ -84,23 +89,30 @@ func legacyRule(family string, words []string) (expr []map[string]any) {
 		case option == "--comment", option == "--limit", option == "--limit-burst":
 			i++ // ignore the option and its value
 		case option == "-m" && value != "socket" && value != "rpfilter":
-			i++ // only those two modules are conditions without any option
+			// Loading a module tests nothing; the options that follow do. The exceptions are socket
+			// and rpfilter, which the next case turns into conditions that are not understood.
+			i++
 		case option[0] == '-':
+			// The number of values varies, so i does not skip them. They match none of these cases.
 			second := words[min(i+2, len(words)-1)] // a few options take two values
+			negated := i > 0 && words[i-1] == "!"
 			key, values := legacyMatch(family, option, value, second)
-			header, field, _ := strings.Cut(key, " ")
-			match := map[string]any{
-				"op":    "==",
-				"left":  map[string]any{"payload": map[string]any{"protocol": header, "field": field}},
-				"right": values,
-			}
-			if i > 0 && words[i-1] == "!" {
-				match["op"] = "!="
-			}
-			expr = append(expr, map[string]any{"match": match})
+			expr = append(expr, matchStatement(key, values, negated))
 		}
 	}
 	return expr
+}
+
+// matchStatement returns a statement that compares a field, such as "ip saddr", with values. It
+// writes every field as a payload, even "ct state", because selector returns the same key for that.
+func matchStatement(key string, values []any, negated bool) map[string]any {
+	op := "=="
+	if negated {
+		op = "!="
+	}
+	header, field, _ := strings.Cut(key, " ")
+	left := map[string]any{"payload": map[string]any{"protocol": header, "field": field}}
+	return map[string]any{"match": map[string]any{"op": op, "left": left, "right": values}}
 }
 
 // legacyMatch returns an option's selector, or "" if it is not understood, and its values.
@@ -116,7 +128,7 @@ func legacyMatch(family, option, value, second string) (key string, values []any
 	switch option {
 	case "-p":
 		return "meta l4proto", []any{value}
-	case "-i":
+	case "-i": // the wildcard eth+ is eth* in nftables
 		return "meta iifname", []any{strings.Replace(value, "+", "*", 1)}
 	case "-s":
 		return family + " saddr", legacyPrefix(value)
@@ -127,13 +139,7 @@ func legacyMatch(family, option, value, second string) (key string, values []any
 	case "--dst-range":
 		return family + " daddr", legacyRange(value)
 	case "--dport", "--dports", "--ports":
-		for ports := range strings.SplitSeq(value, ",") {
-			low, high, _ := strings.Cut(ports, ":")
-			first, _ := strconv.Atoi(low)
-			last, _ := strconv.Atoi(high) // 0 for a single port
-			values = append(values, map[string]any{"range": []any{float64(first), float64(max(first, last))}})
-		}
-		return "th dport", values
+		return "th dport", legacyPorts(value)
 	case "--state", "--ctstate":
 		return constant(strings.Contains(value, "NEW"))
 	case "--dst-type":
@@ -147,11 +153,24 @@ func legacyMatch(family, option, value, second string) (key string, values []any
 	case "--rcheck", "--update", "--connlimit-above", "--hashlimit-above", "--mac-source", "--string", "--hex-string":
 		return constant(false) // these single out some clients
 	case "--match-set":
-		if second == "src" {
+		if second == "src" { // a set of source addresses also singles out some clients
 			return constant(false)
 		}
 	}
 	return "", nil
+}
+
+// legacyPorts translates a list such as 22,8000:8080 into the values of a match. The numbers are
+// float64, as in decoded JSON.
+func legacyPorts(text string) (values []any) {
+	for ports := range strings.SplitSeq(text, ",") {
+		low, high, _ := strings.Cut(ports, ":")
+		first, _ := strconv.Atoi(low)
+		last, _ := strconv.Atoi(high) // 0 for a single port
+		bounds := []any{float64(first), float64(max(first, last))}
+		values = append(values, map[string]any{"range": bounds})
+	}
+	return values
 }
 
 // legacyPrefix translates ADDRESS/BITS into the values of a match.

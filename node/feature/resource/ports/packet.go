@@ -1,10 +1,18 @@
 package ports
 
-// Evaluates nftables rules for one packet.
+// This file simulates how the kernel's nftables rules treat one packet, to find out whether a port
+// is really open or closed. It works on the decoded output of nft -j, in which a rule is a list of
+// statements. For example, "tcp dport 22 accept" is:
 //
-// The packet comes from an address of the source that no rule singles out, so a ban of some
-// addresses does not make a port closed. A rule with a condition that is not understood applies
-// only if it also names the port, or if it returns from a chain. It never proves a port closed.
+//	[{"match": {"op": "==", "left": {"payload": {"protocol": "tcp", "field": "dport"}}, "right": 22}},
+//	 {"accept": null}]
+//
+// The packet stands for a typical client. A condition on the source address matches only if it
+// covers the whole source network, so a ban of some addresses does not make a port closed.
+//
+// Only common conditions are understood. A rule with any other condition is skipped, unless it
+// returns from a chain or explicitly names the port. Even then, its drop does not count as proof
+// that a port is closed.
 
 import (
 	"cmp"
@@ -28,11 +36,11 @@ var protocolNumbers = map[string]float64{"tcp": 6, "udp": 17}
 type packet struct {
 	*ruleset
 
-	rule     portRule
+	rule     portRule // the rule under test, which gives the packet its protocol and source
 	to       target
 	port     int
 	nextPort int // the lowest port above port that a visited rule treats differently
-	budget   int
+	budget   int // how many more rules may be visited
 }
 
 // trace reports whether the packet is dropped, and by what it is dropped or last accepted.
@@ -64,7 +72,8 @@ func (p *packet) family(v4, v6 string) string {
 	return v6
 }
 
-// walk returns accept, drop, or "" if the chain returns.
+// walk follows the packet through a chain. verdict is "accept", "drop", or "" if the chain returns
+// without deciding. by names the rule that decided.
 func (p *packet) walk(chain nftName, depth int) (verdict, by string) {
 	for _, rule := range p.rules[chain] {
 		p.budget--
@@ -79,12 +88,14 @@ func (p *packet) walk(chain nftName, depth int) (verdict, by string) {
 			return "", ""
 		case "jump", "goto":
 			to := nftName{chain.family, chain.table, next}
+			// The caller has checked ufw's user rules in its files, so assume the wanted result.
 			if p.trustUFW && next == p.family("ufw-user-input", "ufw6-user-input") {
 				return p.rule.verdict(), to.String()
 			}
 			// Unlike a jump, a goto does not come back to this chain.
-			if inner, by := p.walk(to, depth+1); inner != "" || verdict == "goto" {
-				return inner, by
+			innerVerdict, innerRule := p.walk(to, depth+1)
+			if innerVerdict != "" || verdict == "goto" {
+				return innerVerdict, innerRule
 			}
 		}
 	}
@@ -129,7 +140,7 @@ func (p *packet) evaluate(e *evaluation, chain nftName, rule nftObject, kind str
 	switch kind {
 	case "match":
 		return p.evaluateMatch(e, chain, body)
-	case "vmap":
+	case "vmap": // such as: tcp dport vmap { 22 : accept, 23 : drop }
 		key := selector(body["key"])
 		if entry, ok := p.lookUpVerdict(chain, key, body["data"]); ok {
 			e.verdict, e.next = verdictOf(entry)
@@ -154,14 +165,14 @@ func (p *packet) evaluate(e *evaluation, chain nftName, rule nftObject, kind str
 // evaluateMatch is evaluate for a comparison of one of the packet's fields with some values.
 func (p *packet) evaluateMatch(e *evaluation, chain nftName, match map[string]any) bool {
 	key := selector(match["left"])
-	listed, knownField := p.is(chain, key, match["right"])
+	listed, knownField := p.fieldIsIn(chain, key, match["right"])
 
 	op := match["op"]
 	negated := op == "!="
 	knownOp := op == "==" || op == "in" || negated
 
 	switch {
-	case p.lacks(key):
+	case p.lacksHeader(key):
 		return false
 	case !knownField || !knownOp:
 		e.unsure = true
@@ -175,7 +186,7 @@ func (p *packet) evaluateMatch(e *evaluation, chain nftName, match map[string]an
 
 // lookUpVerdict returns the statement that a verdict map has for the packet's field key.
 func (p *packet) lookUpVerdict(chain nftName, key string, data any) (statement map[string]any, ok bool) {
-	if p.lacks(key) {
+	if p.lacksHeader(key) {
 		return nil, false
 	}
 	for _, element := range p.elements(chain, data) {
@@ -183,8 +194,9 @@ func (p *packet) lookUpVerdict(chain nftName, key string, data any) (statement m
 		if len(pair) != 2 {
 			continue
 		}
-		if is, _ := p.is(chain, key, pair[0]); is {
-			return object(pair[1]), true
+		value, verdict := pair[0], pair[1]
+		if listed, _ := p.fieldIsIn(chain, key, value); listed {
+			return object(verdict), true
 		}
 	}
 	return nil, false
@@ -195,6 +207,8 @@ func isDrop(statement map[string]any) bool {
 	return verdict == "drop"
 }
 
+// verdictOf reads a statement such as {"drop": null} or {"jump": {"target": "next"}}. It treats
+// reject as drop, and returns "" for a statement that is not a verdict.
 func verdictOf(statement map[string]any) (verdict, next string) {
 	for _, kind := range []string{"accept", "drop", "reject", "return", "jump", "goto"} {
 		if body, ok := statement[kind]; ok {
@@ -205,6 +219,7 @@ func verdictOf(statement map[string]any) (verdict, next string) {
 	return "", ""
 }
 
+// object returns v if it is a JSON object, and otherwise nil, in which every lookup fails.
 func object(v any) map[string]any {
 	m, _ := v.(map[string]any)
 	return m
@@ -224,8 +239,8 @@ func selector(expr any) string {
 	return ""
 }
 
-// lacks reports whether a selector reads a header that the packet does not have.
-func (p *packet) lacks(key string) bool {
+// lacksHeader reports whether a selector reads a header that the packet does not have.
+func (p *packet) lacksHeader(key string) bool {
 	header, _, _ := strings.Cut(key, " ")
 	switch header {
 	case "ip", "ip6", "tcp", "udp", "udplite", "sctp", "dccp", "icmp", "icmpv6", "igmp":
@@ -234,7 +249,8 @@ func (p *packet) lacks(key string) bool {
 	return false
 }
 
-// elements returns the members of a list or set, or else the value itself.
+// elements returns the members of a named set ("@name"), an inline set ({"set": [...]}) or a list,
+// or else the value itself.
 func (p *packet) elements(chain nftName, v any) []any {
 	if name, ok := v.(string); ok && strings.HasPrefix(name, "@") {
 		return p.sets[nftName{chain.family, chain.table, name[1:]}]
@@ -248,40 +264,30 @@ func (p *packet) elements(chain nftName, v any) []any {
 	return []any{v}
 }
 
-// is reports whether the selected field is among the values.
-func (p *packet) is(chain nftName, key string, values any) (is, known bool) {
-	word := func(want string) func(any) bool { return func(v any) bool { return v == want } }
+// fieldIsIn reports whether the packet's field key is among the values. known is false for a field
+// that is not simulated.
+func (p *packet) fieldIsIn(chain nftName, key string, values any) (listed, known bool) {
+	equals := func(want string) func(any) bool { return func(v any) bool { return v == want } }
 	var matches func(any) bool
 	switch key {
 	case "tcp dport", "udp dport", "th dport":
 		matches = p.hasPort
 	case "ip saddr", "ip6 saddr":
-		matches = func(v any) bool {
-			anySource := netip.PrefixFrom(p.to.addr, 0).Masked()
-			return holds(v, cmp.Or(p.rule.source, anySource))
-		}
+		matches = p.hasSource
 	case "ip daddr", "ip6 daddr":
-		matches = func(v any) bool { return holds(v, netip.PrefixFrom(p.to.addr, p.to.addr.BitLen())) }
+		matches = p.hasDestination
 	case "meta l4proto", "ip protocol", "ip6 nexthdr":
-		matches = func(v any) bool {
-			return v == p.rule.protocol || v == protocolNumbers[p.rule.protocol]
-		}
+		matches = p.hasProtocol
 	case "meta nfproto":
-		matches = word(p.family("ipv4", "ipv6"))
+		matches = equals(p.family("ipv4", "ipv6"))
 	case "meta pkttype":
-		matches = word("host")
+		matches = equals("host")
 	case "ct state":
-		matches = word("new")
+		matches = equals("new")
 	case "ct status", "tcp sport", "udp sport", "th sport": // no address translation, and no particular client port
 		matches = func(any) bool { return false }
 	case "meta iif", "meta iifname":
-		matches = func(v any) bool {
-			name, _ := v.(string)
-			if prefix, wildcard := strings.CutSuffix(name, "*"); wildcard {
-				return strings.HasPrefix(p.to.device, prefix)
-			}
-			return name == p.to.device
-		}
+		matches = p.hasInterface
 	default:
 		return false, false
 	}
@@ -295,6 +301,27 @@ func (p *packet) is(chain nftName, key string, values any) (is, known bool) {
 		}
 	}
 	return false, true
+}
+
+func (p *packet) hasSource(v any) bool {
+	anySource := netip.PrefixFrom(p.to.addr, 0).Masked() // 0.0.0.0/0 or ::/0
+	return includesNetwork(v, cmp.Or(p.rule.source, anySource))
+}
+
+func (p *packet) hasDestination(v any) bool {
+	return includesNetwork(v, netip.PrefixFrom(p.to.addr, p.to.addr.BitLen()))
+}
+
+func (p *packet) hasProtocol(v any) bool {
+	return v == p.rule.protocol || v == protocolNumbers[p.rule.protocol]
+}
+
+func (p *packet) hasInterface(v any) bool {
+	name, _ := v.(string)
+	if prefix, wildcard := strings.CutSuffix(name, "*"); wildcard {
+		return strings.HasPrefix(p.to.device, prefix)
+	}
+	return name == p.to.device
 }
 
 // bounds returns the ends of a range, or the value twice.
@@ -319,8 +346,8 @@ func (p *packet) hasPort(v any) bool {
 	return int(first) <= p.port && p.port <= int(last)
 }
 
-// holds reports whether an address, prefix or range holds all of a network.
-func holds(v any, network netip.Prefix) bool {
+// includesNetwork reports whether an address, prefix or range includes all of a network.
+func includesNetwork(v any, network netip.Prefix) bool {
 	if prefix := object(object(v)["prefix"]); prefix != nil {
 		outer, ok := document.ParseNetwork(fmt.Sprint(prefix["addr"], "/", prefix["len"]))
 		return ok && covers(outer, network)

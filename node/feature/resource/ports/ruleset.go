@@ -57,6 +57,10 @@ func readRuleset(ctx context.Context, s *converge.Step) (*ruleset, error) {
 	return parseRuleset(listing)
 }
 
+// parseRuleset reads the output of nft -j. That is a flat list in which each item has one key, and
+// a table precedes its contents:
+//
+//	{"nftables": [{"table": {...}}, {"chain": {...}}, {"rule": {...}}]}
 func parseRuleset(listing string) (*ruleset, error) {
 	var all struct {
 		Nftables []struct{ Table, Chain, Rule, Set, Map *nftObject }
@@ -66,31 +70,48 @@ func parseRuleset(listing string) (*ruleset, error) {
 	}
 
 	rs := &ruleset{rules: map[nftName][]nftObject{}, sets: map[nftName][]any{}}
-	dormant := map[[2]string]bool{}
+	type tableName struct{ family, name string }
+	dormantTables := map[tableName]bool{}
 	for _, item := range all.Nftables {
-		if o := item.Table; o != nil && o.Flags != nil {
-			flags := fmt.Sprint(o.Flags)
-			has := func(flag string) bool { return strings.Contains(flags, flag) }
-			if !has("dormant") && !has("owner") && !has("persist") {
-				return nil, errListing
+		if table := item.Table; table != nil && table.Flags != nil {
+			dormant, err := hasDormantFlag(table.Flags)
+			if err != nil {
+				return nil, err
 			}
-			dormant[[2]string{o.Family, o.Name}] = has("dormant")
+			dormantTables[tableName{table.Family, table.Name}] = dormant
 		}
-		if o := item.Chain; o != nil && o.filtersInbound() && !dormant[[2]string{o.Family, o.Table}] {
-			rs.bases = append(rs.bases, *o)
+		if chain := item.Chain; chain != nil {
+			dormant := dormantTables[tableName{chain.Family, chain.Table}]
+			if chain.filtersInbound() && !dormant {
+				rs.bases = append(rs.bases, *chain)
+			}
 		}
-		if o := item.Rule; o != nil {
-			name := nftName{o.Family, o.Table, o.Chain}
-			rs.rules[name] = append(rs.rules[name], *o)
+		if rule := item.Rule; rule != nil {
+			name := nftName{rule.Family, rule.Table, rule.Chain}
+			rs.rules[name] = append(rs.rules[name], *rule)
 		}
-		if o := cmp.Or(item.Set, item.Map); o != nil {
-			rs.sets[nftName{o.Family, o.Table, o.Name}] = o.Elem
+		if set := cmp.Or(item.Set, item.Map); set != nil {
+			rs.sets[nftName{set.Family, set.Table, set.Name}] = set.Elem
 		}
 	}
 	return rs, nil
 }
 
-// has reports whether the ruleset includes the rules of firewalld or ufw.
+// hasDormantFlag reports whether a table's flags, a string or a list, make the kernel skip it.
+// Some versions of nft garble the flags, so it fails if it recognizes none of them.
+func hasDormantFlag(flags any) (bool, error) {
+	text := fmt.Sprint(flags)
+	switch {
+	case strings.Contains(text, "dormant"):
+		return true, nil
+	case strings.Contains(text, "owner"), strings.Contains(text, "persist"):
+		return false, nil
+	}
+	return false, errListing
+}
+
+// has reports whether the ruleset includes the rules of firewalld or ufw. It recognizes a table
+// such as "firewalld", a chain such as "ufw-user-input", and firewalld's chain in iptables.
 func (rs *ruleset) has(backend string) bool {
 	for name := range rs.rules {
 		if name.table == backend || strings.HasPrefix(name.name, backend+"-") {
@@ -116,8 +137,9 @@ type target struct {
 	addr   netip.Addr
 }
 
-// localTargets returns where r must hold. A closed port is closed on every interface. An open
-// port is open on the interface of the source's network, or else on the one that fleet uses.
+// localTargets returns the addresses at which to test r. A closed port must be closed on every
+// interface. An open port need only be open on the interface of the source's network, or else on
+// the one that has fleet's own address.
 func localTargets(r portRule, own netip.Addr) ([]target, error) {
 	devices, err := net.Interfaces()
 	if err != nil {
@@ -125,30 +147,33 @@ func localTargets(r portRule, own netip.Addr) ([]target, error) {
 	}
 
 	var targets []target
-	var facing, primary string
+	var sourceDevice, fleetDevice string
 	for _, device := range devices {
 		addrs, err := device.Addrs()
 		if err != nil || device.Flags&net.FlagLoopback != 0 { // an error means that the interface was just removed
 			continue
 		}
 		for _, a := range addrs {
-			p, err := netip.ParsePrefix(a.String())
-			if err != nil || !p.Addr().IsGlobalUnicast() {
+			local, err := netip.ParsePrefix(a.String())
+			if err != nil || !local.Addr().IsGlobalUnicast() {
 				continue
 			}
-			if p.Addr() == own {
-				primary = device.Name
+
+			if local.Addr() == own {
+				fleetDevice = device.Name
 			}
-			if covers(p, r.source) {
-				facing = device.Name
+			if covers(local, r.source) {
+				sourceDevice = device.Name
 			}
-			if !r.source.IsValid() || r.source.Addr().Is4() == p.Addr().Is4() {
-				targets = append(targets, target{device.Name, p.Addr()})
+			anySource := !r.source.IsValid()
+			sameFamily := r.source.Addr().Is4() == local.Addr().Is4()
+			if anySource || sameFamily {
+				targets = append(targets, target{device.Name, local.Addr()})
 			}
 		}
 	}
 
-	if device := cmp.Or(facing, primary); r.open && device != "" {
+	if device := cmp.Or(sourceDevice, fleetDevice); r.open && device != "" {
 		targets = slices.DeleteFunc(targets, func(t target) bool { return t.device != device })
 	}
 	if len(targets) == 0 { // the network is not up yet
@@ -158,6 +183,9 @@ func localTargets(r portRule, own netip.Addr) ([]target, error) {
 }
 
 // check returns an error that names the cause unless r holds for all its ports at all targets.
+//
+// It does not trace every port of a range. Each trace lowers packet.nextPort to the next port that
+// some rule treats differently, and the ports before that one have the same result.
 func (rs *ruleset) check(r portRule, targets []target) error {
 	for _, to := range targets {
 		for port := r.first; port <= r.last; {

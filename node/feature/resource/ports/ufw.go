@@ -2,6 +2,9 @@ package ports
 
 // The ufw backend reads ufw's rule files, and changes them with ufw. The first matching rule
 // wins, so a rule is inserted before the first one that contradicts it.
+//
+// "ufw insert" and "ufw delete" refer to rules by number. The files have no numbers, so this code
+// counts as ufw does: from 1, through the IPv4 rules and then the IPv6 rules.
 
 import (
 	"context"
@@ -19,10 +22,10 @@ import (
 
 const (
 	ufwComment    = "fleet"
-	ufwCommentHex = "comment=666c656574"
+	ufwCommentHex = "comment=666c656574" // ufwComment, as the rule files encode it
 )
 
-// The fields of a tuple in ufw's rule files. The direction is the last one.
+// A tuple is ufw's own summary of a rule; see parseUFW. These are its fields, followed by the direction.
 const (
 	tupleAction = iota
 	tupleProtocol
@@ -48,8 +51,8 @@ type ufwRule struct {
 //	-A ufw-user-input -p tcp --dport 22 -j ACCEPT
 func parseUFW(content string) (rules []ufwRule) {
 	content, _, _ = strings.Cut(content, "### END RULES ###")
-	profiles := map[string]int{}
-	current := -1 // index of the rule that has the latest tuple
+	ruleOfProfile := map[string]int{} // indexes in rules
+	current := -1                     // index of the rule that has the latest tuple
 	for line := range strings.Lines(content) {
 		if args, ok := strings.CutPrefix(line, "-A "); ok && current >= 0 {
 			rules[current].iptables = append(rules[current].iptables, strings.Fields(args))
@@ -59,24 +62,28 @@ func parseUFW(content string) (rules []ufwRule) {
 		if !ok {
 			continue
 		}
-		t := slices.DeleteFunc(strings.Fields(text), func(f string) bool { return strings.HasPrefix(f, "comment=") })
-		if len(t) != plainTupleLen && len(t) != profileTupleLen {
+		fields := strings.Fields(text)
+		own := slices.Contains(fields, ufwCommentHex)
+		tuple := slices.DeleteFunc(fields, func(f string) bool { return strings.HasPrefix(f, "comment=") })
+		if len(tuple) != plainTupleLen && len(tuple) != profileTupleLen {
 			continue
 		}
 
-		current = len(rules)
-		if len(t) == profileTupleLen {
-			// Tuples with the same addresses, profiles and direction share a number.
-			key := t[tupleDestination] + " " + strings.Join(t[tupleSource:], " ")
-			if i, seen := profiles[key]; seen {
-				current = i
+		// A tuple starts a new rule, unless an earlier one has the same addresses, application
+		// profiles and direction. ufw gives such tuples one number.
+		newRule := len(rules)
+		current = newRule
+		if len(tuple) == profileTupleLen {
+			key := tuple[tupleDestination] + " " + strings.Join(tuple[tupleSource:], " ")
+			if earlier, seen := ruleOfProfile[key]; seen {
+				current = earlier
 			}
-			profiles[key] = current
+			ruleOfProfile[key] = current
 		}
-		if current == len(rules) {
-			rules = append(rules, ufwRule{own: slices.Contains(strings.Fields(text), ufwCommentHex)})
+		if current == newRule {
+			rules = append(rules, ufwRule{own: own})
 		}
-		rules[current].tuples = append(rules[current].tuples, t)
+		rules[current].tuples = append(rules[current].tuples, tuple)
 	}
 	return rules
 }
@@ -101,8 +108,9 @@ func (u ufwRule) sameMatch(r portRule) bool {
 	return samePorts && anyDestination && source == r.source
 }
 
-// contradicts reports whether u would defeat r. Bans, and fleet's own rules for a narrower
-// source, are exceptions that stay.
+// contradicts reports whether u would defeat r if it came first. A rule for only a part of r's
+// source is a deliberate exception if it is a ban or one of fleet's own. For example, opening a
+// port to everyone must not lift "deny from 192.0.2.7".
 func (u ufwRule) contradicts(r portRule) bool {
 	if u.routes() || u.allows() == r.open {
 		return false
@@ -115,18 +123,23 @@ func (u ufwRule) contradicts(r portRule) bool {
 		}
 
 		source, _ := document.ParseNetwork(t[tupleSource])
-		exception := (u.own || r.open) && !covers(source, r.source)
+		isBan := !u.allows()
+		exception := (u.own || isBan) && !covers(source, r.source)
 		if !source.Overlaps(r.source) || exception {
 			return false
 		}
+		return ufwPortsOverlap(t[tuplePorts], r)
+	})
+}
 
-		return slices.ContainsFunc(strings.Split(t[tuplePorts], ","), func(ports string) bool {
-			first, last, ok := document.ParsePorts(ports)
-			if !ok { // any port
-				return true
-			}
-			return first <= r.last && r.first <= last
-		})
+// ufwPortsOverlap reports whether a list such as "80,8000:8080" or "any" has one of r's ports.
+func ufwPortsOverlap(list string, r portRule) bool {
+	return slices.ContainsFunc(strings.Split(list, ","), func(ports string) bool {
+		first, last, ok := document.ParsePorts(ports)
+		if !ok { // any port
+			return true
+		}
+		return first <= r.last && r.first <= last
 	})
 }
 
@@ -135,18 +148,22 @@ func (u ufwRule) contradicts(r portRule) bool {
 // numbers from offset+1.
 func planUFW(rules []ufwRule, offset int, r portRule) (commands [][]string, found *ufwRule) {
 	conflict := func(u ufwRule) bool { return u.contradicts(r) }
+	numberOf := func(index int) string { return strconv.Itoa(offset + index + 1) }
+
+	// An existing rule for the same traffic suffices, unless it or an earlier one contradicts r. In
+	// that case, it is deleted and r is added in the right place.
 	same := slices.IndexFunc(rules, func(u ufwRule) bool { return u.sameMatch(r) })
 	if same >= 0 {
 		if !slices.ContainsFunc(rules[:same+1], conflict) {
 			return nil, &rules[same]
 		}
-		commands = append(commands, []string{"ufw", "--force", "delete", strconv.Itoa(offset + same + 1)})
+		commands = append(commands, []string{"ufw", "--force", "delete", numberOf(same)})
 		rules = slices.Delete(slices.Clone(rules), same, same+1)
 	}
 
 	add := []string{"ufw"}
 	if i := slices.IndexFunc(rules, conflict); i >= 0 {
-		add = append(add, "insert", strconv.Itoa(offset+i+1))
+		add = append(add, "insert", numberOf(i))
 	}
 	action := "deny"
 	if r.open {
@@ -193,9 +210,9 @@ func (a *Action) ensureUFW(ctx context.Context, s *converge.Step, r portRule) er
 	}
 
 	reload := []string{"ufw", "reload"}
-	u := guard.Undo{Commands: [][]string{reload}}
+	undo := guard.Undo{Commands: [][]string{reload}}
 	var commands [][]string
-	offset := 0
+	offset := 0    // how many rules the previous family has
 	stale := false // a rule is in ufw's files, but not in the kernel
 	for _, family := range ufwFamilies {
 		if family.all.Is6() && !ipv6 {
@@ -205,7 +222,7 @@ func (a *Action) ensureUFW(ctx context.Context, s *converge.Step, r portRule) er
 		if err != nil {
 			return err
 		}
-		u.Files = append(u.Files, guard.SavedFile{Path: family.path, Content: content, Mode: 0o640}) // as ufw writes them
+		undo.Files = append(undo.Files, guard.SavedFile{Path: family.path, Content: content, Mode: 0o640}) // as ufw writes them
 		rules := parseUFW(string(content))
 
 		// A rule without a source is needed once in each family.
@@ -229,5 +246,5 @@ func (a *Action) ensureUFW(ctx context.Context, s *converge.Step, r portRule) er
 	if len(commands) == 0 {
 		return nil
 	}
-	return a.changePort(ctx, s, r, "ufw", u, nil, commands)
+	return a.changePort(ctx, s, r, "ufw", undo, nil, commands)
 }
