@@ -1,6 +1,14 @@
 package recordings
 
 // Whether an open session may go on.
+//
+// A host regularly asks a voter whether the operator of a session still has access. If not, the
+// cause in the error tells the host how to end the session:
+//
+//   - fleet.SessionRevoked kills all of its processes. The operator was revoked, or their roles no
+//     longer allow the session.
+//   - fleet.SessionExpired only hangs up, so programs such as tmux survive. The roles still allow
+//     the session, but the access has ended, as at a logout. A policy can ask for a kill instead.
 
 import (
 	"errors"
@@ -49,8 +57,8 @@ func SessionTerms(v state.View, c *fleet.Command, now int64) (*rpc.RecordRespons
 	}, nil
 }
 
-// sessionOperator returns the operator of a session, and why their key no longer works. Both
-// can be set; see lostAccess.
+// sessionOperator returns the operator of a session, and why their key no longer works, if so. It
+// can return both, because the operator's roles then decide how the session ends.
 func sessionOperator(v state.View, c *fleet.Command, now int64) (operator *fleet.Operator, problem error) {
 	operator, problem = v.Sponsor(entry.KindSendCommand, string(c.ID), now)
 	lease := leaseOf(v, c)
@@ -81,6 +89,7 @@ func unknownSession() error {
 	return fleet.Errorf(fleet.NotFound, text).Because(fleet.SessionExpired)
 }
 
+// leaseOf returns the lease (temporary access) whose key signed a command, or nil.
 func leaseOf(v state.View, c *fleet.Command) *state.Lease {
 	if r := v.Request(entry.KindSendCommand, string(c.ID)); r != nil {
 		if p, err := identity.ParseProof(r.Proof); err == nil {

@@ -1,6 +1,12 @@
 package review
 
 // What happens to someone's work when their access is revoked.
+//
+// The functions here compare the state before and after a change, and only describe its effects.
+// OpenWork covers what is running, and Created covers what the person leaves behind.
+//
+// A run depends on two principals: its starter, who asked for it, and its owner, whose permissions
+// it uses. The sponsor of a request is the operator who signed it.
 
 import (
 	"fmt"
@@ -104,7 +110,7 @@ func (a accessChange) effectOnRun(e *fleet.Execution) *affectedWork {
 		work.details += ", without its cleanup steps"
 		work.Remedy = "to run them first: fleet runbook stop " + e.ID[:shortID]
 	case !a.revokesStarter(e):
-		if !isRunbook || !narrowed(a.before, a.after, e, a.now) {
+		if !isRunbook || !a.narrows(e) {
 			return nil
 		}
 		work.Effect = fleet.EffectNarrows
@@ -179,83 +185,42 @@ func (a accessChange) effectOnSession(c *fleet.Command) *affectedWork {
 	}
 }
 
-// narrowed reports whether a run loses a permission or a host, or its access expires at once.
-func narrowed(before, after state.View, e *fleet.Execution, now int64) bool {
-	had, err := before.ExecutionOwner(e, now)
+// narrows reports whether a run loses a permission or a host, or its access expires at once.
+func (a accessChange) narrows(e *fleet.Execution) bool {
+	ownerBefore, err := a.before.ExecutionOwner(e, a.now)
 	if err != nil {
-		return false
+		return false // it had nothing to lose
 	}
-	has, err := after.ExecutionOwner(e, now)
+	ownerAfter, err := a.after.ExecutionOwner(e, a.now)
 	if err != nil {
 		return true
 	}
-	if has.Over(now) && !had.Over(now) {
+	if ownerAfter.Over(a.now) && !ownerBefore.Over(a.now) {
 		return true
 	}
 
-	may := policy.Of(has)
-	if _, lacks := may.Lacks(policy.Of(had)); lacks {
+	may := policy.Of(ownerAfter)
+	if _, lacks := may.Lacks(policy.Of(ownerBefore)); lacks {
 		return true
 	}
 
+	// With the same permissions, the run can still lose a host whose labels change.
 	reaches := func(host *policy.Host) bool {
 		return slices.ContainsFunc(may.Grants(), func(g policy.Grant) bool { return g.Operation == policy.SendCommand && g.Covers(*host) })
 	}
-	return slices.ContainsFunc(after.Nodes(), func(n *fleet.Node) bool {
-		old := before.Node(n.ID)
+	return slices.ContainsFunc(a.after.Nodes(), func(n *fleet.Node) bool {
+		old := a.before.Node(n.ID)
 		relabeled := old != nil && !maps.Equal(old.Labels, n.Labels)
-		return relabeled && reaches(before.Host(n.ID)) && !reaches(after.Host(n.ID))
+		return relabeled && reaches(a.before.Host(n.ID)) && !reaches(a.after.Host(n.ID))
 	})
 }
 
 // Created returns what a person has set up that still exists in after, and that does not depend on them.
-func Created(before, after state.View, person fleet.OperatorName, now int64) (all []fleet.Consequence) {
-	add := func(typ, name, remedy, format string, args ...any) {
-		message := fmt.Sprintf(format, args...)
-		all = append(all, fleet.Consequence{Type: typ, Name: name, Effect: fleet.EffectRemains, Message: message, Remedy: remedy})
-	}
-
-	verbs := appointedBy(before, person)
-	for _, name := range slices.Sorted(maps.Keys(verbs)) {
-		if o := after.Operator(name); o != nil && !o.Over(now) {
-			noun := fleet.WhoOperator
-			if o.Service() {
-				noun = fleet.WhoService
-			}
-			remedy := "to remove it: fleet operator rm " + string(name)
-			add(noun, string(name), remedy, "%s %s, which %s %s, keeps its access: %s", noun, name, person, verbs[name], held(o))
-		}
-	}
-
-	for _, l := range after.Leases() {
-		if l.Creator == "" || !after.LeaseInUse(l, now) { // only a service account's lease has a creator
-			continue
-		}
-		if l.Creator == person || signer(l.Proof) == person {
-			remedy := "they may know its key; to end it: fleet revoke " + string(l.Name)
-			add("lease", string(l.Name), remedy,
-				"lease %s of service account %s, which %s issued or renewed, keeps its access: %s", l.Name, l.Parent, person, held(l.Holder()))
-		}
-	}
-
-	for _, t := range definition.Types {
-		var names []string
-		for _, d := range after.Definitions(t.Name, "", "", 0) {
-			v := d.Newest()
-			needsOwner := (t.Owned && t.Name != fleet.RunbookType) || t.Name == fleet.GrantType
-			stops := needsOwner && state.OwnerName(v) == person // without its owner, it has no effect
-			if v.Removed || stops {
-				continue
-			}
-			if r := after.DefineRequest(v.Index); r != nil && before.PersonOf(r.Proof) == person {
-				names = append(names, d.Name)
-			}
-		}
-		if len(names) > 0 {
-			remedy := fmt.Sprintf("to review their changes: fleet audit ls --operator %s --action %s", person, t.Operation())
-			add(t.Noun, fleet.FewOf(names), remedy, "%s last changed %s %s", person, t.Noun, fleet.FewOf(names))
-		}
-	}
+func Created(before, after state.View, person fleet.OperatorName, now int64) []fleet.Consequence {
+	change := accessChange{before: before, after: after, now: now}
+	all := change.remainingOperators(person)
+	all = append(all, change.remainingLeases(person)...)
+	all = append(all, change.remainingDefinitions(person)...)
 
 	var targets []string
 	for _, t := range after.SavedTargets() {
@@ -264,13 +229,82 @@ func Created(before, after state.View, person fleet.OperatorName, now int64) (al
 		}
 	}
 	if len(targets) > 0 {
-		add("target", fleet.FewOf(targets), "to review them: fleet target ls", "%s last changed target %s", person, fleet.FewOf(targets))
+		message := fmt.Sprintf("%s last changed target %s", person, fleet.FewOf(targets))
+		all = append(all, leftover("target", fleet.FewOf(targets), message, "to review them: fleet target ls"))
 	}
 
 	if hosts := nodeset.Fold(visitedHosts(before, person)); hosts != "" {
+		message := fmt.Sprintf("%s had earlier sessions on %s; any processes that those left behind, such as tmux, keep running", person, hosts)
 		remedy := fmt.Sprintf("to list the sessions: fleet audit ls --operator %s --kind session", person)
-		add("host", hosts, remedy,
-			"%s had earlier sessions on %s; any processes that those left behind, such as tmux, keep running", person, hosts)
+		all = append(all, leftover("host", hosts, message, remedy))
+	}
+	return all
+}
+
+func leftover(typ, name, message, remedy string) fleet.Consequence {
+	return fleet.Consequence{Type: typ, Name: name, Effect: fleet.EffectRemains, Message: message, Remedy: remedy}
+}
+
+// remainingOperators returns the unexpired operators and service accounts that a person created or changed.
+func (a accessChange) remainingOperators(person fleet.OperatorName) (all []fleet.Consequence) {
+	verbs := appointedBy(a.before, person)
+	for _, name := range slices.Sorted(maps.Keys(verbs)) {
+		o := a.after.Operator(name)
+		if o == nil || o.Over(a.now) {
+			continue
+		}
+
+		noun := fleet.WhoOperator
+		if o.Service() {
+			noun = fleet.WhoService
+		}
+		message := fmt.Sprintf("%s %s, which %s %s, keeps its access: %s", noun, name, person, verbs[name], describeAccess(o))
+		remedy := "to remove it: fleet operator rm " + string(name)
+		all = append(all, leftover(noun, string(name), message, remedy))
+	}
+	return all
+}
+
+// remainingLeases returns the leases of service accounts that a person issued or renewed.
+func (a accessChange) remainingLeases(person fleet.OperatorName) (all []fleet.Consequence) {
+	for _, l := range a.after.Leases() {
+		if l.Creator == "" || !a.after.LeaseInUse(l, a.now) { // only a service account's lease has a creator
+			continue
+		}
+		if l.Creator == person || signer(l.Proof) == person {
+			message := fmt.Sprintf("lease %s of service account %s, which %s issued or renewed, keeps its access: %s",
+				l.Name, l.Parent, person, describeAccess(l.Holder()))
+			remedy := "they may know its key; to end it: fleet revoke " + string(l.Name)
+			all = append(all, leftover("lease", string(l.Name), message, remedy))
+		}
+	}
+	return all
+}
+
+// remainingDefinitions returns, by type, the definitions whose newest version a person wrote.
+func (a accessChange) remainingDefinitions(person fleet.OperatorName) (all []fleet.Consequence) {
+	for _, typ := range definition.Types {
+		// A definition of such a type has no effect once its owner is revoked.
+		needsOwner := (typ.Owned && typ.Name != fleet.RunbookType) || typ.Name == fleet.GrantType
+
+		var names []string
+		for _, d := range a.after.Definitions(typ.Name, "", "", 0) {
+			newest := d.Newest()
+			losesOwner := needsOwner && state.OwnerName(newest) == person
+			if newest.Removed || losesOwner {
+				continue
+			}
+			request := a.after.DefineRequest(newest.Index)
+			if request != nil && a.before.PersonOf(request.Proof) == person {
+				names = append(names, d.Name)
+			}
+		}
+
+		if len(names) > 0 {
+			message := fmt.Sprintf("%s last changed %s %s", person, typ.Noun, fleet.FewOf(names))
+			remedy := fmt.Sprintf("to review their changes: fleet audit ls --operator %s --action %s", person, typ.Operation())
+			all = append(all, leftover(typ.Noun, fleet.FewOf(names), message, remedy))
+		}
 	}
 	return all
 }
@@ -304,10 +338,15 @@ func appointedBy(v state.View, person fleet.OperatorName) map[fleet.OperatorName
 	verbs := map[fleet.OperatorName]string{}
 	for _, a := range v.Appointments() {
 		var name string
-		if req, err := entry.ParseCreateOperator(a.Request); a.Kind == entry.KindCreateOperator && err == nil {
-			name = req.Name
-		} else if req, err := entry.ParsePutOperator(a.Request); a.Kind == entry.KindPutOperator && err == nil {
-			name = req.Name
+		switch a.Kind {
+		case entry.KindCreateOperator:
+			if req, err := entry.ParseCreateOperator(a.Request); err == nil {
+				name = req.Name
+			}
+		case entry.KindPutOperator:
+			if req, err := entry.ParsePutOperator(a.Request); err == nil {
+				name = req.Name
+			}
 		}
 
 		switch o := v.Operator(fleet.OperatorName(name)); {
@@ -329,8 +368,8 @@ func signer(proof []byte) fleet.OperatorName {
 	return ""
 }
 
-// held describes an operator's roles or permissions.
-func held(o *fleet.Operator) string {
+// describeAccess describes an operator's roles or permissions.
+func describeAccess(o *fleet.Operator) string {
 	switch {
 	case slices.Contains(o.May, policy.All):
 		return "all permissions"

@@ -1,7 +1,9 @@
 package review
 
-// Windows, associations and runbooks run with their owner's permissions. Others reach those hosts
-// by starting them, or by editing them or something that they use without a pin.
+// Windows, associations and runbooks are stored work, which runs with its owner's permissions.
+// Someone without access to a host can therefore still affect it: by starting such work, by editing
+// it, or by editing a document or other definition that it uses without pinning a version. This file
+// adds these indirect ways to an access review.
 
 import (
 	"cmp"
@@ -29,63 +31,84 @@ func (a *Access) addStoredWork(holders []*holder) {
 	}
 }
 
+// storedWork is one version of a window, association or runbook.
+type storedWork struct {
+	noun        string // such as "runbook"
+	title       string // such as "runbook deploy"
+	description string // such as "runbook deploy, which runs as ci"
+}
+
 // addWork adds a way for each holder who can start or influence one version of stored work.
 func (a *Access) addWork(holders []*holder, d *fleet.Definition, version *fleet.DefinitionVersion) {
 	owner, err := a.view.ActiveOwner(version, a.in.Stamp)
 	if err != nil {
-		return
+		return // without an active owner, the work cannot run
 	}
 
-	noun := state.DefinitionNoun(d.Type)
-	work := fmt.Sprintf("%s %s, which runs as %s", noun, d.Name, owner.Name)
-	exposures := engine.Exposures(a.view, d, version, a.in)
-	add := func(h *holder, e *engine.Exposure, allows, how string) {
-		row := h.row
-		row.Via = noun
-		row.Allows = allows
-		row.How = join(how, row.How)
-		if e.Account != "" && allows != fleet.AllowsAnything {
-			row.Accounts = []string{e.Account}
-		}
-		reaches := func(n *fleet.Node) bool { return e.Reach(n) == engine.Covered }
-		a.ways = append(a.ways, way{row: row, holder: h, indirect: true, reaches: reaches})
-	}
-
+	work := storedWork{noun: state.DefinitionNoun(d.Type)}
+	work.title = work.noun + " " + d.Name
+	work.description = fmt.Sprintf("%s, which runs as %s", work.title, owner.Name)
 	paused := a.view.Paused(d.Type, d.Name)
 	if paused {
-		work += " (paused)"
+		work.description += " (paused)"
 	}
+
+	// Each command that the work sends can reach different hosts, so each is a separate way.
+	commands := engine.Exposures(a.view, d, version, a.in)
 	if d.Type == fleet.RunbookType && a.hasTriggers(version) {
 		events := &holder{row: fleet.HostAccess{Who: "(trigger)", Kind: fleet.WhoEvent}}
-		for i := range exposures {
-			add(events, &exposures[i], noun+" "+d.Name, "an event can start "+work)
+		for _, command := range commands {
+			a.ways = append(a.ways, work.newWay(events, command, work.title, "an event can start "))
 		}
 	}
 
 	for _, h := range holders {
-		starts := a.startsAsOwner(h, d, version)
-		defines := h.may.Allows(policy.Request{Operation: entry.DefineOperation + d.Type, Name: d.Name})
-		edits := defines && a.keepsOwner(h, owner)
+		mayDefine := h.may.Allows(policy.Request{Operation: entry.DefineOperation + d.Type, Name: d.Name})
+		ability := "" // the most that the holder can do to the work itself
+		switch {
+		case mayDefine && a.keepsOwner(h, owner):
+			ability = "can edit "
+		case a.startsAsOwner(h, d, version):
+			ability = "can start "
+		case mayDefine && paused:
+			ability = "can resume "
+		}
 
-		for i := range exposures {
-			switch e := &exposures[i]; {
-			case edits:
-				add(h, e, noun+" "+d.Name, "can edit "+work)
-			case starts:
-				add(h, e, noun+" "+d.Name, "can start "+work)
-			case defines && paused:
-				add(h, e, noun+" "+d.Name, "can resume "+work)
+		for _, command := range commands {
+			if ability != "" {
+				a.ways = append(a.ways, work.newWay(h, command, work.title, ability))
 			}
-
-			// The work uses these definitions without a pin, so editing one changes what it does.
-			for _, used := range exposures[i].Follows {
-				if h.may.Allows(policy.Request{Operation: entry.DefineOperation + used.Type, Name: used.Name, Partial: true}) {
-					what := state.DefinitionNoun(used.Type) + " " + cmp.Or(used.Name, "(any)")
-					add(h, &exposures[i], editAllows(used.Type, what), "can edit "+what+", used by "+work)
-				}
-			}
+			a.ways = append(a.ways, work.waysThroughDefinitions(h, command)...)
 		}
 	}
+}
+
+// waysThroughDefinitions returns a way for each unpinned definition that a command uses and that
+// the holder can edit.
+func (w storedWork) waysThroughDefinitions(h *holder, command engine.Exposure) (ways []way) {
+	for _, used := range command.Follows {
+		edit := policy.Request{Operation: entry.DefineOperation + used.Type, Name: used.Name, Partial: true}
+		if h.may.Allows(edit) {
+			what := state.DefinitionNoun(used.Type) + " " + cmp.Or(used.Name, "(any)")
+			ways = append(ways, w.newWay(h, command, editAllows(used.Type, what), "can edit "+what+", used by "))
+		}
+	}
+	return ways
+}
+
+// newWay returns a holder's way to the hosts of one command. allows is what they can run there.
+// ability, such as "can start ", precedes the work's description in the explanation.
+func (w storedWork) newWay(h *holder, command engine.Exposure, allows, ability string) way {
+	row := h.row
+	row.Via = w.noun
+	row.Allows = allows
+	row.How = join(ability+w.description, row.How)
+	if command.Account != "" && allows != fleet.AllowsAnything {
+		row.Accounts = []string{command.Account}
+	}
+
+	reaches := func(n *fleet.Node) bool { return command.Reach(n) == engine.Covered }
+	return way{row: row, holder: h, indirect: true, reaches: reaches}
 }
 
 // startsAsOwner reports whether a holder can start the work with its owner's permissions.
@@ -109,6 +132,7 @@ func (a *Access) keepsOwner(h *holder, owner *fleet.Operator) bool {
 	return err == nil || h.Name == owner.Name
 }
 
+// editAllows describes what the editor of a definition gains. Documents and runbooks contain code.
 func editAllows(typ, what string) string {
 	if typ == entry.DocumentType || typ == fleet.RunbookType {
 		return fleet.AllowsAnything

@@ -12,14 +12,15 @@ const (
 	minMaskedLine = 8 // shortest line of a multi-line secret that is masked
 )
 
-// masker replaces secrets in a stream. Close writes the rest.
+// masker replaces secrets in a stream. A secret can span two writes, so the masker holds back as
+// many bytes as the longest secret has, until Close.
 type masker struct {
 	to      io.Writer
 	secrets map[[minMasked]byte][][]byte // by their first bytes
 	longest int
 
-	pending []byte
-	covered int // the first bytes of pending belong to a secret that is already masked
+	pending []byte // received, but not yet written
+	covered int    // how many bytes at the start of pending are hidden by a mask that was already emitted
 }
 
 func newMasker(to io.Writer, secrets [][]byte) *masker {
@@ -56,29 +57,42 @@ func (m *masker) Write(p []byte) (int, error) {
 
 func (m *masker) Close() error { return m.flush(len(m.pending)) }
 
-// flush writes the first n pending bytes. Secrets that overlap become one mask.
+// flush writes the first n pending bytes. Secrets that overlap become one mask: with the secrets
+// "abcd" and "cdef", "xabcdefy" becomes "x***y".
 func (m *masker) flush(n int) error {
 	out := make([]byte, 0, n)
 	for i := range n {
-		if rest := m.pending[i:]; len(rest) >= minMasked {
-			for _, s := range m.secrets[[minMasked]byte(rest)] {
-				if !bytes.HasPrefix(rest, s) {
-					continue
-				}
-				if i >= m.covered {
-					out = append(out, mask...)
-				}
-				m.covered = max(m.covered, i+len(s))
-			}
-		}
-		if i >= m.covered {
+		secretLength := m.longestSecretAt(m.pending[i:])
+		switch {
+		case i < m.covered:
+			// The previous mask hides this byte. A secret that starts here only extends it.
+		case secretLength > 0:
+			out = append(out, mask...)
+		default:
 			out = append(out, m.pending[i])
+		}
+		if secretLength > 0 {
+			m.covered = max(m.covered, i+secretLength)
 		}
 	}
 
+	// The last secret may extend into the bytes that remain.
 	remaining := copy(m.pending, m.pending[n:])
 	m.pending = m.pending[:remaining]
 	m.covered = max(0, m.covered-n)
 	_, err := m.to.Write(out)
 	return err
+}
+
+// longestSecretAt returns the length of the longest secret that text starts with, or 0.
+func (m *masker) longestSecretAt(text []byte) (length int) {
+	if len(text) < minMasked {
+		return 0
+	}
+	for _, secret := range m.secrets[[minMasked]byte(text)] {
+		if bytes.HasPrefix(text, secret) {
+			length = max(length, len(secret))
+		}
+	}
+	return length
 }

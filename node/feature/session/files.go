@@ -17,7 +17,8 @@ var errTooManyFiles = errors.New("too many pending SFTP requests and open files"
 
 // trackedSize estimates the memory of an entry that holds these strings.
 func trackedSize(texts ...string) int {
-	n := 256
+	const entryOverhead = 256
+	n := entryOverhead
 	for _, s := range texts {
 		n += len(s)
 	}
@@ -26,6 +27,10 @@ func trackedSize(texts ...string) int {
 
 // files derives audit events from the SFTP packets of one channel. The server does
 // not report them itself because it runs as the session's user.
+//
+// A reply has only the ID of its request, and reads and writes name a handle instead of a path. So
+// files remembers each request until its reply, and each handle until it is closed. A transfer
+// becomes one event at its close, such as "put /tmp/a (512 bytes)".
 type files struct {
 	event func(line string) error
 
@@ -67,6 +72,7 @@ func (f *files) request(p packet) error {
 	return f.track(r.extension, r.name, r.to)
 }
 
+// track counts a new entry with these strings toward maxTracked.
 func (f *files) track(texts ...string) error {
 	f.tracked += trackedSize(texts...)
 	if f.tracked > maxTracked {
@@ -82,15 +88,11 @@ func (f *files) forget(handle string) {
 	}
 }
 
-// answer processes a packet from the SFTP server.
-func (f *files) answer(p packet) error {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-
-	id := p.number()
+// takeRequest removes and returns the oldest pending request with an ID. The caller holds f.mu.
+func (f *files) takeRequest(id uint32) (sftpRequest, bool) {
 	queue := f.asked[id]
-	if len(queue) == 0 || p.kind == sftpVersion {
-		return nil
+	if len(queue) == 0 {
+		return sftpRequest{}, false
 	}
 
 	r := queue[0]
@@ -100,6 +102,22 @@ func (f *files) answer(p packet) error {
 		delete(f.asked, id)
 	}
 	f.tracked -= trackedSize(r.extension, r.name, r.to)
+	return r, true
+}
+
+// answer processes a packet from the SFTP server.
+func (f *files) answer(p packet) error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+
+	if p.kind == sftpVersion { // the reply to sftpInit has no request ID
+		return nil
+	}
+	id := p.number()
+	r, ok := f.takeRequest(id)
+	if !ok {
+		return nil
+	}
 
 	switch {
 	case p.kind == sftpHandle && r.kind == sftpOpen:
@@ -108,9 +126,10 @@ func (f *files) answer(p packet) error {
 		f.open[handle] = &file{name: r.name, writes: r.writes()}
 		return f.track(handle, r.name)
 	case p.kind == sftpData && f.open[r.name] != nil:
-		f.open[r.name].read += int64(p.number())
+		length := p.number()
+		f.open[r.name].read += int64(length)
 	case p.kind == sftpStatus:
-		return f.finished(r, sftpCode(p.number()))
+		return f.handleStatus(r, sftpCode(p.number()))
 	}
 	return nil
 }
@@ -123,11 +142,17 @@ var quietVerbs = map[byte]string{
 	sftpStat: "stat", sftpLstat: "stat", sftpRealpath: "stat", sftpReadlink: "stat",
 }
 
-// finished reports a request that was answered with a status.
-func (f *files) finished(r sftpRequest, code sftpCode) error {
+// onlyConfirmsSize reports whether attrs just set the file's size to the number of bytes written.
+func (f *file) onlyConfirmsSize(attrs fileAttrs) bool {
+	return f.written > 0 && attrs == fileAttrs{flags: attrSize, size: f.written}
+}
+
+// handleStatus updates the open file of a request that was answered with a status, and emits the
+// request's event, if it has one.
+func (f *files) handleStatus(r sftpRequest, code sftpCode) error {
 	line := f.describe(r)
 	opened := f.open[r.name] // nil unless the request names a handle
-	setsWrittenSize := opened != nil && opened.written > 0 && r.attrs == fileAttrs{flags: attrSize, size: opened.written}
+	setsWrittenSize := opened != nil && opened.onlyConfirmsSize(r.attrs)
 
 	switch {
 	case r.kind == sftpClose && opened != nil:
@@ -137,7 +162,8 @@ func (f *files) finished(r sftpRequest, code sftpCode) error {
 		opened.written += r.length
 	case r.kind == sftpRead || r.kind == sftpWrite:
 		// Report one failure for each file, since clients pipeline many requests.
-		if opened != nil && code > sftpEOF && !opened.failed {
+		failed := code != sftpOK && code != sftpEOF
+		if opened != nil && failed && !opened.failed {
 			line = quietVerbs[r.kind] + " " + opened.name
 			opened.failed = true
 		}

@@ -19,47 +19,62 @@ var execSilence, execDrain = 10 * time.Second, time.Minute // idle timeout and t
 const maxBuffered = 1 << 20
 
 // outputs copies what a command writes to the client.
+//
+// Copying normally ends at EOF. But a background process can inherit the output and keep it open
+// after the command has exited. For that case, limit sets a read deadline, after which only the
+// data that is already buffered is copied.
 type outputs struct {
 	files   []*os.File // stdout first
 	copying sync.WaitGroup
 
 	reads, writes atomic.Int64 // unequal while a write to the client is blocked
-	cut           atomic.Bool
+	cut           atomic.Bool  // the copying of a file was stopped before EOF
 }
 
+// copy starts copying a file in the background.
 func (o *outputs) copy(to io.Writer, from *os.File) {
 	o.files = append(o.files, from)
 	o.copying.Go(func() {
-		buf := make([]byte, 64<<10)
-		for left := maxBuffered; left >= 0; {
-			n, err := from.Read(buf)
-			if errors.Is(err, os.ErrDeadlineExceeded) {
-				// outputs.limit set the deadline. Still copy the buffered output, but only as much as
-				// a buffer holds, because a background process may keep refilling it.
-				n, err = readBuffered(from, buf)
-				if n == 0 && err == nil {
-					break
-				}
-				left -= n
-			}
-			if err != nil {
-				return
-			}
-
-			o.reads.Add(1)
-			_, err = to.Write(buf[:n])
-			o.writes.Add(1)
-			if err != nil {
-				return
-			}
-
-			if n == len(buf) && n < sshframes.MaxFrame { // bulk output
-				buf = make([]byte, sshframes.MaxFrame)
-				enlargePipe(from)
-			}
+		if cutOff := o.copyUntilEnd(to, from); cutOff {
+			o.cut.Store(true)
 		}
-		o.cut.Store(true)
 	})
+}
+
+// copyUntilEnd copies until EOF, an error, or the deadline that limit sets. It reports whether the
+// deadline cut the output off.
+func (o *outputs) copyUntilEnd(to io.Writer, from *os.File) (cutOff bool) {
+	buf := make([]byte, 64<<10)
+
+	// A background process may keep refilling the pipe, so the bytes after the deadline are limited.
+	lateBytes := 0
+	for lateBytes <= maxBuffered {
+		n, err := from.Read(buf)
+		if errors.Is(err, os.ErrDeadlineExceeded) {
+			n, err = readBuffered(from, buf)
+			if n == 0 && err == nil {
+				return true // the file is empty, but still open
+			}
+			lateBytes += n
+		}
+		if err != nil {
+			return false
+		}
+
+		o.reads.Add(1)
+		_, err = to.Write(buf[:n])
+		o.writes.Add(1)
+		if err != nil {
+			return false
+		}
+
+		// A full buffer suggests bulk output, which is faster in larger pieces.
+		if n == len(buf) && n < sshframes.MaxFrame {
+			buf = make([]byte, sshframes.MaxFrame)
+			enlargePipe(from)
+		}
+	}
+	return true
 }
 
 // wait waits for the end of the output, and reports whether limit cut it off.
@@ -75,26 +90,30 @@ func (o *outputs) limit(done <-chan struct{}, silence, total time.Duration) {
 	tick := time.NewTicker(step)
 	defer tick.Stop()
 
-	quiet := silence
-	seen := o.writes.Load()
-	for quiet > 0 && total > 0 {
+	var idle, elapsed time.Duration
+	lastWrites := o.writes.Load()
+	for idle < silence && elapsed < total {
 		select {
 		case <-done:
 			return
 		case <-tick.C:
 		}
 
-		if writes := o.writes.Load(); writes != seen {
-			seen = writes
-			quiet = silence
-			total -= step
-		} else if o.reads.Load() == writes { // not blocked on the client
-			quiet -= step
-			total -= step
+		writes := o.writes.Load()
+		switch {
+		case writes != lastWrites: // there was output
+			lastWrites = writes
+			idle = 0
+			elapsed += step
+		case o.reads.Load() != writes:
+			// A write is blocked on the client, so neither timeout advances.
+		default:
+			idle += step
+			elapsed += step
 		}
 	}
 
-	// A deadline in the past interrupts the reads.
+	// A deadline in the past interrupts the reads. A file that supports no deadlines is closed instead.
 	for _, f := range o.files {
 		if f.SetReadDeadline(time.Unix(1, 0)) != nil {
 			closeFiles(f)
