@@ -28,6 +28,7 @@ type outputs struct {
 	copying sync.WaitGroup
 
 	reads, writes atomic.Int64 // unequal while a write to the client is blocked
+	timedOut      atomic.Bool  // limit has interrupted the reads
 	cut           atomic.Bool  // the copying of a file was stopped before EOF
 }
 
@@ -58,7 +59,9 @@ func (o *outputs) copyUntilEnd(to io.Writer, from *os.File) (cutOff bool) {
 			lateBytes += n
 		}
 		if err != nil {
-			return false
+			// On Windows, limit ends the read with an error, and what is buffered cannot be read.
+			interrupted := errors.Is(err, os.ErrClosed) || errors.Is(err, errors.ErrUnsupported)
+			return interrupted && o.timedOut.Load()
 		}
 
 		o.reads.Add(1)
@@ -114,6 +117,7 @@ func (o *outputs) limit(done <-chan struct{}, silence, total time.Duration) {
 	}
 
 	// A deadline in the past interrupts the reads. A file that supports no deadlines is closed instead.
+	o.timedOut.Store(true)
 	for _, f := range o.files {
 		if f.SetReadDeadline(time.Unix(1, 0)) != nil {
 			closeFiles(f)
