@@ -1,7 +1,9 @@
 package engine
 
-// Counting approvals. An approval is a signature over the subject, and counts only while this
-// voter derives the same subject.
+// This file counts approvals. An execution can wait for them before it starts, if it requests a
+// role, and at the approval steps of a runbook. Approvers answer with signed requests (signals).
+// An approval names the digest of the subject, which describes what would run. It lapses if this
+// voter derives a different subject, or if its author is no longer an approver.
 
 import (
 	"cmp"
@@ -23,6 +25,10 @@ import (
 
 // RequestLife is how long a request for a role waits for its approvers.
 const RequestLife = 24 * time.Hour
+
+// roleStep is the step number of the request for a role. The steps of a runbook are numbered from
+// 1, so step n is Steps[n-1].
+const roleStep = 0
 
 // checkQuorum returns an error if too few approvers are eligible to reach the required count.
 func (r *run) checkQuorum(approvers *fleet.Approvers) error {
@@ -85,18 +91,13 @@ func (r *run) answers(step int, approvers *fleet.Approvers, digest func() string
 				Time:     fleet.InstantOf(signal.Stamp),
 			}
 
-			by, err := r.signer(signal)
-			switch {
-			case digest == nil:
-				if a.Approved && err == nil {
-					a.Lapsed = r.lapsedAtEnd(step, approvers, signal, by)
+			if digest != nil {
+				a.Lapsed = r.lapsedWhileWaiting(approvers, signal, a.Approved)
+				if a.Lapsed == "" && a.Approved && req.SHA256 != digest() {
+					a.Lapsed = lapsedSubject
 				}
-			case err != nil || raftfsm.MayAnswer(r.View, by, &r.e, approvers, signal.Stamp) != nil:
-				a.Lapsed = lapsedApprover
-			case a.Approved && !r.stillApproves(by, approvers, signal.Stamp): // a denial outlasts its author's role
-				a.Lapsed = lapsedApprover
-			case a.Approved && req.SHA256 != digest():
-				a.Lapsed = lapsedSubject
+			} else if a.Approved {
+				a.Lapsed = r.lapsedAtEnd(step, approvers, signal)
 			}
 			all = append(all, a)
 		}
@@ -104,6 +105,23 @@ func (r *run) answers(step int, approvers *fleet.Approvers, digest func() string
 
 	slices.SortStableFunc(all, func(a, b fleet.AnswerView) int { return cmp.Compare(a.Time, b.Time) })
 	return all
+}
+
+// lapsedWhileWaiting returns lapsedApprover if an answer does not count because of its author, or "".
+func (r *run) lapsedWhileWaiting(approvers *fleet.Approvers, signal *state.Request, isApproval bool) string {
+	by, err := r.signer(signal)
+	if err != nil {
+		return lapsedApprover
+	}
+	if err := raftfsm.MayAnswer(r.View, by, &r.e, approvers, signal.Stamp); err != nil {
+		return lapsedApprover
+	}
+
+	// A denial that was valid when it was signed still counts after its author loses the role.
+	if isApproval && !r.stillApproves(by, approvers, signal.Stamp) {
+		return lapsedApprover
+	}
+	return ""
 }
 
 // stillApproves reports whether the person who answered at stamp is still an approver.
@@ -118,7 +136,7 @@ func (r *run) stillApproves(by *fleet.Operator, approvers *fleet.Approvers, stam
 // waitedUntil returns the stamp at which a step stopped waiting for approvals.
 func (r *run) waitedUntil(step int) int64 {
 	at := r.e.Ended
-	if step > 0 {
+	if step > roleStep {
 		at = r.e.Steps[step-1].Ended
 	} else if r.e.Approved != nil {
 		at = r.e.Due
@@ -132,7 +150,11 @@ func (r *run) waitedUntil(step int) int64 {
 // lapsedAtEnd returns why an approval did not count when its step ended, or "". It is for
 // display only: the subject can no longer be derived, so the newest approval's digest is used
 // instead.
-func (r *run) lapsedAtEnd(step int, approvers *fleet.Approvers, signal *state.Request, by *fleet.Operator) string {
+func (r *run) lapsedAtEnd(step int, approvers *fleet.Approvers, signal *state.Request) string {
+	by, err := r.signer(signal)
+	if err != nil {
+		return ""
+	}
 	end := max(r.waitedUntil(step), signal.Stamp)
 	if !r.wasApproverAt(by, approvers, end) {
 		return lapsedApprover
@@ -156,6 +178,7 @@ func (r *run) wasApproverAt(by *fleet.Operator, approvers *fleet.Approvers, stam
 		return r.ApprovalsValid(lease, stamp) && policy.IsApprover(approvers, by)
 	}
 
+	// A lease is a temporary key, so check the operator that it belongs to.
 	if lease != nil {
 		name, key = lease.Parent, lease.ParentKey
 	}
@@ -163,10 +186,11 @@ func (r *run) wasApproverAt(by *fleet.Operator, approvers *fleet.Approvers, stam
 	return err == nil && !person.Over(stamp) && policy.IsApprover(approvers, person)
 }
 
-// decide counts the answers to a step. Steps are numbered from 1, and step 0 is the request for a
-// role. It returns what was approved, or the denial, or neither if more approvals are needed.
+// decide counts the answers to a step. It returns what was approved, or the denial, or neither if
+// more approvals are needed.
 func (r *run) decide(step int, approvers *fleet.Approvers) (approved *plan, counted []fleet.AnswerView, denial error) {
-	// The subject is derived only if there is an approval to compare it with.
+	// The subject is derived only if there is an approval to compare it with, so p is set by the
+	// time that any approval counts.
 	var p *plan
 	digest := func() string {
 		if p == nil {
@@ -224,12 +248,14 @@ func decisionText(approved bool) string {
 	return "Rejected"
 }
 
+// pollApproval ends the approval step at index i once it is approved or denied.
 func (r *run) pollApproval(i int, s *runbook.Step) {
-	approved, counted, err := r.decide(i+1, r.e.Steps[i].Approvers)
-	if approved == nil && err == nil {
+	approved, counted, denial := r.decide(i+1, r.e.Steps[i].Approvers)
+	if approved == nil && denial == nil {
 		return // more approvals are needed
 	}
 
+	// The step has outputs even if it was denied.
 	decisions := []map[string]string{}
 	for _, a := range counted {
 		decisions = append(decisions, map[string]string{
@@ -238,26 +264,27 @@ func (r *run) pollApproval(i int, s *runbook.Step) {
 			"Comment":  a.Comment,
 		})
 	}
-	result := map[string]any{"ApprovalStatus": decisionText(err == nil), "ApproverDecisions": decisions}
-	problem := r.keepResults(s, valueOf(result, fleet.FromFleet))
-	if err = cmp.Or(err, problem); err != nil {
+	result := map[string]any{"ApprovalStatus": decisionText(denial == nil), "ApproverDecisions": decisions}
+	outputErr := r.keepResults(s, valueOf(result, fleet.FromFleet))
+	if err := cmp.Or(denial, outputErr); err != nil {
 		r.endStep(i, fleet.ExecutionFailed, err)
 		return
 	}
 
 	r.e.Approved = r.approvedWith(approved, r.in.Index)
-	r.endStep(i, fleet.ExecutionSuccess, errors.New(approvedBy(counted)))
+	reason := errors.New(approvedBy(counted)) // endStep takes the reason as an error, even for a success
+	r.endStep(i, fleet.ExecutionSuccess, reason)
 }
 
-// recordAsked stores the digest of what a waiting step first asks for, so that an approver who
-// names no digest can be told of a later change. If this record has an effect, which may change
-// the subject, the next record does that.
+// recordAsked stores the digest of a waiting step's original subject, so that an approver who
+// names no digest can be warned if it has changed. If this update of the execution has an effect,
+// such as a label change, that may alter the subject, so the next update stores the digest instead.
 func (r *run) recordAsked() {
 	if r.effect != nil || r.Features() < entry.GuardLevel {
 		return
 	}
 	step, approvers := raftfsm.Awaited(r.View, &r.e)
-	stepWaits := approvers != nil && step != 0
+	stepWaits := approvers != nil && step != roleStep
 	if !stepWaits || r.e.Steps[step-1].Asked != "" {
 		return
 	}
@@ -271,7 +298,7 @@ func (r *run) recordAsked() {
 // awaitRole reports whether the approvers of a pending execution's role have agreed. If not,
 // the execution has ended or stays pending.
 func (r *run) awaitRole() bool {
-	approved, _, err := r.decide(0, r.ApproversAt(r.e.Role, state.Present))
+	approved, _, err := r.decide(roleStep, r.ApproversAt(r.e.Role, state.Present))
 	switch {
 	case err != nil:
 		r.decline(fleet.ExecutionFailed, err.Error())
@@ -305,7 +332,7 @@ func Approval(v state.View, row *state.Execution, in Input, detailed bool) *flee
 	var digest func() string
 	if view.Waiting {
 		view.Expires = fleet.InstantOf(r.e.Due + int64(RequestLife))
-		if step > 0 {
+		if step > roleStep {
 			view.Expires = fleet.InstantOf(r.e.Steps[step-1].Deadline)
 		}
 
@@ -331,10 +358,10 @@ func (r *run) lastApprovalRequest() (step int, approvers *fleet.Approvers) {
 		return 0, nil
 	}
 
-	// Step 0 is the request for the role. If the role had no approvers by the end, use the original ones.
+	// If the role had no approvers by the end of the request, use the original ones.
 	asked := r.Signal(r.e.ID, fleet.SignalStart).Stamp
-	ended := max(asked, r.waitedUntil(0))
-	return 0, cmp.Or(r.ApproversAt(r.e.Role, ended), r.ApproversAt(r.e.Role, asked))
+	ended := max(asked, r.waitedUntil(roleStep))
+	return roleStep, cmp.Or(r.ApproversAt(r.e.Role, ended), r.ApproversAt(r.e.Role, asked))
 }
 
 // describeSubject adds the current subject of a waiting request to its view.
@@ -344,7 +371,7 @@ func (r *run) describeSubject(view *fleet.ApprovalView, subject *plan) {
 		view.Obstacle = subject.err.Error()
 		return
 	}
-	if view.Step > 0 {
+	if view.Step > roleStep {
 		asked := r.e.Steps[view.Step-1].Asked
 		view.Changed = asked != "" && asked != subject.digest
 	}
@@ -352,7 +379,7 @@ func (r *run) describeSubject(view *fleet.ApprovalView, subject *plan) {
 
 // planOf loads the stored execution and returns the result of r.plan for a step.
 func (r *run) planOf(step int) *plan {
-	if r.e.Sequence == 0 {
+	if r.e.Sequence == 0 { // requested, but not started yet
 		r.broken = r.prepare()
 	} else {
 		r.load()

@@ -1,6 +1,11 @@
 package engine
 
-// The list of associations for each host.
+// An association is a document that hosts apply by themselves, on a schedule. A change to it is
+// first tried in a rollout. If that passes, its revision (the association's version, with the
+// versions of the documents and parameters that it uses) becomes the active one.
+//
+// This file builds the list that each host receives: the active revisions that target it, and for
+// each one a job, which is the document and its parameters.
 
 import (
 	"math"
@@ -22,7 +27,7 @@ type Catalog struct {
 
 	PausedSince int64 // the catalog is stale once the state's value differs
 
-	changed    int64
+	changed    int64 // the stamp of the latest change, by which hosts recognize a stale list
 	baselines  []fleet.DefinitionView
 	recordings []recordingPolicy // by name
 }
@@ -40,7 +45,7 @@ type Active struct {
 	Owner       fleet.OperatorName
 	Err         error // reported to hosts as Problem
 
-	bound     *bound
+	bound     *bound                 // the resolved document and parameters; nil if Err is set
 	permitted func(*fleet.Node) bool // nil if the owner has no permission on any host
 	job       []byte                 // nil if it depends on the host
 }
@@ -66,7 +71,7 @@ func NewCatalog(v state.View, eligible []fleet.NodeID) *Catalog {
 func (c *Catalog) addAssociation(v state.View, d *fleet.Definition, eligible []fleet.NodeID) {
 	c.changed = max(c.changed, d.Versions[0].Stamp) // when it was removed, or re-created after a removal
 
-	// A removed association's rollout may be pruned, and List.Changed must not decrease early.
+	// The rollouts of a removed association do not count, or c.changed would decrease when they are pruned.
 	rollouts := v.Rollouts(d.Name)
 	if rollouts.Last != nil && !d.Newest().Removed {
 		c.changed = max(c.changed, rollouts.Last.Stamp)
@@ -76,15 +81,12 @@ func (c *Catalog) addAssociation(v state.View, d *fleet.Definition, eligible []f
 	}
 
 	r := &run{View: v, e: rollouts.Active.Execution, in: Input{Eligible: eligible}}
-	a := r.active(rollouts.Last.Stamp)
+	a := r.bindActive(rollouts.Last.Stamp)
 	if a == nil {
 		return
 	}
 
-	// Changes made during the pause roll out first, or hosts would briefly revert to the old revision.
-	predatesResume := max(rollouts.Last.Due, d.Newest().Stamp) <= v.ResumedAt()
-	superseded := predatesResume && (rollouts.Open != nil || Outdated(v, d.Name))
-	if c.PausedSince != 0 || superseded {
+	if c.PausedSince != 0 || awaitsRolloutAfterPause(v, d, rollouts) {
 		a.Paused = true
 	}
 	if i := slices.IndexFunc(d.Labels, func(l fleet.DefinitionLabel) bool { return l.Label == fleet.PausedLabel }); i >= 0 {
@@ -99,6 +101,17 @@ func (c *Catalog) addAssociation(v state.View, d *fleet.Definition, eligible []f
 		c.baselines = Baselines(v)
 	}
 	c.Active = append(c.Active, a)
+}
+
+// awaitsRolloutAfterPause reports whether an association was changed while automation was paused
+// after a restore, and that change has not finished rolling out. The association stays paused until
+// then, or hosts would briefly revert to the old revision. rollouts.Last must not be nil.
+func awaitsRolloutAfterPause(v state.View, d *fleet.Definition, rollouts state.Rollouts) bool {
+	lastActivity := max(rollouts.Last.Due, d.Newest().Stamp)
+	if lastActivity > v.ResumedAt() {
+		return false
+	}
+	return rollouts.Open != nil || Outdated(v, d.Name)
 }
 
 func (c *Catalog) addRecordingPolicy(v state.View, d *fleet.Definition) {
@@ -116,8 +129,9 @@ func (c *Catalog) addRecordingPolicy(v state.View, d *fleet.Definition) {
 // Unused reports whether every host's list has the digest association.Unused.
 func (c *Catalog) Unused() bool { return c.changed == 0 }
 
-// active binds the revision that r.e rolled out. It returns nil if this release cannot read it.
-func (r *run) active(settled int64) *Active {
+// bindActive binds the revision that r.e rolled out. It returns nil if this release cannot read it.
+// settled is the stamp of the association's last rollout.
+func (r *run) bindActive(settled int64) *Active {
 	version := r.SourceOf(&r.e)
 	content, err := association.Parse(r.DefinedContent(version.Content))
 	if err != nil {
@@ -138,9 +152,12 @@ func (r *run) active(settled int64) *Active {
 
 	r.association = content
 	r.window = association.Rollout(content)
-	r.pins = append([]fleet.ExecutionUse{}, r.e.Uses...) // not nil, even if the rollout read nothing
+
+	// Use only the versions that the rollout read. Nil pins would allow any version, which is right
+	// only for patch installations: each of those reads the current baseline.
+	r.pins = append([]fleet.ExecutionUse{}, r.e.Uses...)
 	if r.installs() {
-		r.pins = nil // each installation reads the current baseline
+		r.pins = nil
 	}
 
 	task := &r.window.Tasks[0]
@@ -228,12 +245,14 @@ func (c *Catalog) List(v state.View, n *fleet.Node) (*association.List, map[flee
 // assign returns an association as one host receives it. job is nil if the host must not run it.
 func (c *Catalog) assign(a *Active, n *fleet.Node) (assigned association.Assignment, job []byte) {
 	assigned = a.Assignment
-	if a.bound != nil && a.bound.installs {
+	switch {
+	case a.bound == nil: // Problem has the reason
+		return assigned, nil
+	case a.bound.installs: // the voters start patch installations, not the host
 		assigned.Problem = association.VotersInstall
 		assigned.Job = fleet.Digest{}
 		return assigned, nil
-	}
-	if a.bound == nil || a.job != nil {
+	case a.job != nil: // all hosts have the same job
 		return assigned, a.job
 	}
 

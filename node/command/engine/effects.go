@@ -1,6 +1,10 @@
 package engine
 
-// The labels and leases that an execution creates.
+// Besides sending commands, an execution can change a host's labels or issue a lease (temporary
+// access). Such a change is an effect: a request that the voters sign in place of an operator, and
+// that is committed with the execution's next record. A record has at most one.
+//
+// A temporary label is held by its run, and is removed when the run ends.
 
 import (
 	"encoding/base64"
@@ -19,8 +23,8 @@ import (
 // maxHeld limits the temporary labels of one run.
 const maxHeld = 100
 
-// change sets request as this record's effect, if the owner has permission for it.
-func (r *run) change(kind entry.Kind, request any) error {
+// setEffect sets request as this record's effect, if the owner has permission for it.
+func (r *run) setEffect(kind entry.Kind, request any) error {
 	b, err := json.Marshal(request)
 	if err != nil {
 		return err
@@ -66,8 +70,10 @@ func (r *run) labelChange(request any) (req labelChange, hosts []fleet.NodeID, _
 		return req, nil, fleet.Errorf(fleet.Invalid, "invalid inputs: %v", err)
 	}
 
+	// Convert tag keys to label keys. A key that must not be set is left as it is, and is rejected
+	// later as an invalid label key.
 	for i, t := range req.Tags {
-		if tagkey.CheckSettable(t.Key) == nil { // otherwise it is rejected as a label key
+		if tagkey.CheckSettable(t.Key) == nil {
 			req.Tags[i].Key = r.labelKey(t.Key)
 		}
 	}
@@ -97,7 +103,8 @@ func (r *run) createTags(i int, s *runbook.Step) {
 	}
 
 	counts := &r.e.Steps[i].Counts
-	last, err := r.relabel(api, request.Data, counts.Succeeded)
+	nextHost := counts.Succeeded
+	last, err := r.relabel(api, request.Data, nextHost)
 	if err != nil {
 		r.endStep(i, fleet.ExecutionFailed, err)
 		return
@@ -109,8 +116,8 @@ func (r *run) createTags(i int, s *runbook.Step) {
 	}
 }
 
-// relabel adds or removes the labels of host i of the newest step, and reports whether that is its last.
-func (r *run) relabel(api string, request any, i int) (last bool, _ error) {
+// relabel applies the current step's request to one of its hosts, and reports whether that is the last.
+func (r *run) relabel(api string, request any, hostIndex int) (last bool, _ error) {
 	req, hosts, err := r.labelChange(request)
 	if err != nil {
 		return false, err
@@ -119,36 +126,37 @@ func (r *run) relabel(api string, request any, i int) (last bool, _ error) {
 	if err := r.checkApprovedHosts(step, []fleet.WindowTarget{{InstanceIds: hosts}}); err != nil {
 		return false, err
 	}
-	if i >= len(hosts) {
+	if hostIndex >= len(hosts) {
 		return false, fleet.Errorf(fleet.Conflict, "its hosts changed while it ran")
 	}
 
 	// The request supersedes the run's earlier temporary labels with the same keys.
-	n := r.Node(hosts[i])
+	n := r.Node(hosts[hostIndex])
 	held := slices.DeleteFunc(slices.Clone(r.e.Run.Labels), func(l fleet.HeldLabel) bool {
 		return l.Host == n.ID && req.touches(l.Key)
 	})
 
 	if api == runbook.RemoveTags {
 		remove := entry.RemoveTagsFromResourceV1{ResourceType: req.ResourceType, ResourceId: string(n.ID), TagKeys: req.TagKeys}
-		err = r.change(entry.KindRemoveTags, remove)
+		err = r.setEffect(entry.KindRemoveTags, remove)
 	} else {
 		held, err = r.hold(held, n, req.Tags, req.Temporary)
 		if err != nil {
 			return false, err
 		}
 		add := entry.AddTagsToResourceV1{ResourceType: req.ResourceType, ResourceId: string(n.ID), Tags: req.Tags}
-		err = r.change(entry.KindAddTags, add)
+		err = r.setEffect(entry.KindAddTags, add)
 	}
 	if err != nil {
 		return false, err
 	}
 
 	r.e.Run.Labels = held
-	return i == len(hosts)-1, nil
+	return hostIndex == len(hosts)-1, nil
 }
 
-// hold adds the temporary labels to held. A label that the host already had is kept after the run.
+// hold checks that n has room for tags and, if they are temporary, appends them to held. A label
+// that the host already has permanently is not held, so that it stays after the run.
 func (r *run) hold(held []fleet.HeldLabel, n *fleet.Node, tags []entry.Tag, temporary bool) ([]fleet.HeldLabel, error) {
 	count := len(n.Labels)
 	for _, t := range tags {
@@ -200,7 +208,7 @@ func (r *run) issueLease(req *entry.SignalV1) error {
 	if r.owner.Until != 0 {
 		until = min(until, r.owner.Until/int64(time.Second))
 	}
-	return r.change(entry.KindCreateLease, entry.CreateLeaseV1{
+	return r.setEffect(entry.KindCreateLease, entry.CreateLeaseV1{
 		Name:      access.Name,
 		PublicKey: base64.StdEncoding.EncodeToString(access.PublicKey),
 		Roles:     []string{req.Role},

@@ -1,7 +1,11 @@
 // Package engine computes the next step of an execution from a voter's state.
 //
-// It is pure: voters with the same state and the same Input produce the same bytes, also
-// across releases (TestGolden). The leader supplies the Input. A voter checks its times
+// An execution is a run of a maintenance window, rollout or runbook. Each change to it is a new
+// record in the log. The leader is not trusted to write one alone, so other voters compute
+// ("derive") the same record and sign it.
+//
+// The package is therefore pure: voters with the same state and the same Input produce the same
+// bytes, also across releases (TestGolden). The leader supplies the Input. A voter checks its times
 // against its own clocks; the rest of it can only hold hosts back, fail them, explain a missed run
 // or give a runbook a host's PingStatus.
 package engine
@@ -65,7 +69,7 @@ func Next(v state.View, in Input) (*entry.Derive, error) {
 		if !row.Open() {
 			return nil, nil
 		}
-		var before []byte
+		var before []byte // stays nil if the run must be signed again even without a change
 		if !r.needsSpare(row) {
 			before = wire.MustMarshal(&row.Execution)
 		}
@@ -96,11 +100,11 @@ func Next(v state.View, in Input) (*entry.Derive, error) {
 func (r *run) startIfDue() (due bool, _ error) {
 	switch {
 	case r.in.Trigger != nil:
-		return r.triggered()
+		return r.startTriggered()
 	case r.in.Association != "":
 		return r.changed()
 	default:
-		return r.scheduled()
+		return r.startScheduled()
 	}
 }
 
@@ -144,8 +148,8 @@ func (r *run) nextEntry(before []byte) (*entry.Derive, error) {
 // resignAfter is how often a run that lacks a spare signature is signed again.
 const resignAfter = 5 * time.Minute
 
-// needsSpare reports whether a waiting run should be signed again. Without a spare signature,
-// replacing one voter could end the run.
+// needsSpare reports whether a waiting run should be signed again. Its record is valid only while
+// K current voters have signed it, so without a spare signature, replacing one could end the run.
 func (r *run) needsSpare(row *state.Execution) bool {
 	if row.Run == nil || r.in.Stamp < row.Stamp+int64(resignAfter) {
 		return false
@@ -236,7 +240,7 @@ func (r *run) resume(row *state.Execution) {
 
 	switch {
 	case row.Sequence == 0: // requested by an operator, and not yet signed by the voters
-		r.requested()
+		r.startRequested()
 	case r.Endorsed(row):
 		r.load()
 	case row.Run != nil: // a runbook's run, whose signatures no longer count
@@ -342,8 +346,8 @@ func (r *run) authorizeStart(req *entry.SignalV1) (by *fleet.Operator, err error
 	return by, raftfsm.MayStart(r.View, by, req)
 }
 
-// requested starts or declines an execution that an operator asked for.
-func (r *run) requested() {
+// startRequested starts or declines an execution that an operator asked for.
+func (r *run) startRequested() {
 	req := r.startSignal()
 	err := r.prepare()
 	switch {
@@ -361,7 +365,7 @@ func (r *run) requested() {
 		return
 	}
 
-	frozen := r.frozen()
+	frozen := r.freezeReason()
 	switch {
 	case req.Type == fleet.RunbookType:
 		r.beginRun(nil)
@@ -378,16 +382,16 @@ func (r *run) requested() {
 	case frozen != "" && req.Type == fleet.WindowType && !req.IgnoreFreeze:
 		r.decline(fleet.ExecutionSkipped, frozen)
 	default:
-		r.begin(1)
+		r.begin()
 	}
 }
 
 // maxMissed is the maximum number of missed runs that one record covers.
 const maxMissed = 1000
 
-// scheduled starts or declines the next run of a window, and reports whether one is due.
+// startScheduled starts or declines the next run of a window, and reports whether one is due.
 // Missed runs are recorded first, together in one record.
-func (r *run) scheduled() (bool, error) {
+func (r *run) startScheduled() (bool, error) {
 	version := r.Window(r.in.Window)
 	if version == nil {
 		return false, nil
@@ -403,25 +407,10 @@ func (r *run) scheduled() (bool, error) {
 		return false, nil
 	}
 
-	// If several runs are due, only the last can start.
-	passed := func(t time.Time) bool { return !t.IsZero() && !t.After(now) }
-	late := func(t time.Time) bool {
-		if !passed(t) {
-			return false
-		}
-		pastCutoff := !now.Before(t.Add(window.StartWithin(w)))
-		return pastCutoff || passed(calendar.Next(t))
-	}
-
-	missed := late(due)
+	missed := tooLate(w, calendar, due, now)
 	runs := 1
-	for missed && runs < maxMissed {
-		next := calendar.Next(due)
-		if !late(next) || recorded(r.View, r.in.Window, next) {
-			break
-		}
-		due = next
-		runs++
+	if missed {
+		due, runs = r.lastMissed(w, calendar, due, now)
 	}
 
 	r.e = fleet.Execution{
@@ -434,7 +423,7 @@ func (r *run) scheduled() (bool, error) {
 	r.load()
 
 	// A freeze excuses a missed run only if it already applied when the run was due.
-	frozen := r.frozen()
+	frozen := r.freezeReason()
 	skippedByFreeze := frozen != "" && runs == 1
 	if skippedByFreeze && missed {
 		skippedByFreeze = Frozen(r.View, r.e.Name, due) != ""
@@ -448,9 +437,35 @@ func (r *run) scheduled() (bool, error) {
 	case missed:
 		r.miss(runs)
 	default:
-		r.begin(runs)
+		r.begin()
 	}
 	return true, nil
+}
+
+// tooLate reports whether the run that was scheduled for due can no longer start: its cutoff has
+// passed, or the following run is due as well. due is zero if there is no such run.
+func tooLate(w *fleet.Window, calendar *window.Calendar, due, now time.Time) bool {
+	if due.IsZero() || due.After(now) {
+		return false
+	}
+	if cutoff := due.Add(window.StartWithin(w)); !now.Before(cutoff) {
+		return true
+	}
+	following := calendar.Next(due)
+	return !following.IsZero() && !following.After(now)
+}
+
+// lastMissed returns the last of the consecutive missed runs that begin at first, and their number.
+func (r *run) lastMissed(w *fleet.Window, calendar *window.Calendar, first, now time.Time) (last time.Time, runs int) {
+	last = first
+	for runs = 1; runs < maxMissed; runs++ {
+		next := calendar.Next(last)
+		if !tooLate(w, calendar, next, now) || recorded(r.View, r.in.Window, next) {
+			break
+		}
+		last = next
+	}
+	return last, runs
 }
 
 // earlier returns the suffix for the reason of a record that covers this many scheduled runs.
@@ -464,6 +479,7 @@ func earlier(runs int) string {
 	return fmt.Sprintf("; this also covers the %d runs before it", runs-1)
 }
 
+// miss ends the execution as missed. runs is how many scheduled runs its record covers.
 func (r *run) miss(runs int) {
 	obstacle := cmp.Or(r.in.Obstacle, "the fleet had no quorum, or the clocks were changed")
 	reason := "it could not start in time" + earlier(runs) + ": " + obstacle
@@ -474,8 +490,8 @@ func (r *run) miss(runs int) {
 	r.decline(fleet.ExecutionMissed, reason)
 }
 
-// begin starts an execution, unless something prevents it. runs is how many runs its record covers.
-func (r *run) begin(runs int) {
+// begin starts an execution, unless something prevents it.
+func (r *run) begin() {
 	if r.broken != nil {
 		r.decline(fleet.ExecutionFailed, r.broken.Error())
 		return
@@ -485,7 +501,7 @@ func (r *run) begin(runs int) {
 	other := raftfsm.OtherOpen(r.View, &r.e)
 	switch {
 	case r.in.Time >= r.e.StartBy:
-		r.miss(runs)
+		r.miss(1)
 	case other != nil && r.e.Type == fleet.WindowType:
 		r.decline(fleet.ExecutionSkipped, "it overlaps run "+other.ID[:8]+", which had not finished")
 	case len(r.window.Tasks) == 0:
@@ -496,15 +512,15 @@ func (r *run) begin(runs int) {
 	}
 }
 
-// decline ends an execution that has not started.
+// decline gives an execution its final status, whether or not it has started.
 func (r *run) decline(status fleet.ExecutionStatus, reason string) {
 	r.e.Status = status
 	r.e.Reason = short(reason)
 	r.e.Ended = r.in.Time
 }
 
-// frozen describes the change freeze, if any, that covers the due time or the current time.
-func (r *run) frozen() string {
+// freezeReason describes the change freeze, if any, that covers the due time or the current time.
+func (r *run) freezeReason() string {
 	whenDue := Frozen(r.View, r.e.Name, time.Unix(0, r.e.Due))
 	current := Frozen(r.View, r.e.Name, time.Unix(0, r.in.Time))
 	if name := cmp.Or(whenDue, current); name != "" {

@@ -1,6 +1,9 @@
 package engine
 
-// What people other than its owner can make stored work do. No record depends on this file.
+// A window, association or runbook runs with its owner's permissions, but may use the latest
+// version of a document, parameter or baseline, which is called following it. Anyone who can edit
+// that definition then influences what runs as the owner. This file lists those dependencies,
+// while an outlook examines the work. No signed record depends on it.
 
 import (
 	"slices"
@@ -15,7 +18,7 @@ import (
 
 // An Exposure is a command that stored work sends with its owner's permissions.
 type Exposure struct {
-	Reach   Reach
+	Reach   Reach  // the hosts that it can run on
 	Account string // empty if it depends on the run
 
 	// Follows lists the definitions whose editors decide what the command does. An empty name
@@ -37,6 +40,8 @@ func (o *outlook) expose(r *run, b *bound, reach Reach, followsDocuments bool) {
 		return
 	}
 
+	// r.uses has the definitions that the command reads. Editing a document changes what runs only
+	// if neither the work nor the owner's roles pin it.
 	follows := slices.DeleteFunc(slices.Clone(r.uses), func(u fleet.ExecutionUse) bool {
 		return u.Type == entry.DocumentType && (!followsDocuments || !r.runsAnyDocument())
 	})
@@ -52,6 +57,7 @@ func (o *outlook) exposeStep(r *run, s *runbook.Step, command *bound, reach Reac
 		return
 	}
 
+	// If the hosts are unknown, assume those of the calling task, or else all of the owner's.
 	if reach == nil {
 		reach = o.taskHosts
 	}
@@ -63,6 +69,7 @@ func (o *outlook) exposeStep(r *run, s *runbook.Step, command *bound, reach Reac
 		return
 	}
 
+	// The command is unknown, but the name of its document may not be.
 	e := Exposure{Reach: reach}
 	if s.Action == runbook.ActionCommand && r.book.FollowDocuments && r.runsAnyDocument() {
 		name, _ := fleet.CutSelector(s.Reference(scope).Name)

@@ -22,6 +22,8 @@ func (r *run) addGroup(hosts *runbook.Hosts) (err error) {
 		return hidden
 	}
 
+	// A selector is {Key: "tag:env", Values: ["prod"]} for a label with one of those values, or
+	// {Key: "tag-key", Values: ["env"]} for a label with any value.
 	var labels []fleet.LabelFilter
 	for _, t := range saved.Selectors {
 		if key, hasValues := strings.CutPrefix(t.Key, "tag:"); hasValues {
@@ -37,7 +39,8 @@ func (r *run) addGroup(hosts *runbook.Hosts) (err error) {
 		return err
 	}
 
-	// Any other error would reveal the saved target's names and labels.
+	// An owner with limited read access may use the saved target only if they can read a host with
+	// its labels. Every failure looks the same to them, or it would reveal host names and labels.
 	hasLabels := func(n *fleet.Node) bool { return fleet.HasLabels(n.Labels, labels) }
 	if err != nil || !slices.ContainsFunc(new(hostQuery).candidates(r), hasLabels) {
 		return hidden

@@ -102,7 +102,7 @@ func (r *run) selected(targets []fleet.WindowTarget, need policy.Request) []*fle
 	return slices.SortedFunc(maps.Values(found), func(a, b *fleet.Node) int { return cmp.Compare(a.ID, b.ID) })
 }
 
-// remaining returns the hosts of a task that were not its canaries, by ID.
+// remaining returns the hosts of a task that none of its commands has targeted yet, sorted by ID.
 func (r *run) remaining(task *fleet.WindowTask, need policy.Request) []*fleet.Node {
 	if task.Runbook != "" && task.TargetParameter == "" {
 		return nil

@@ -70,8 +70,8 @@ func (r *run) installObstacle() (fleet.ExecutionStatus, string) {
 	switch {
 	case !r.installs():
 		return "", ""
-	case r.frozen() != "":
-		return fleet.ExecutionSkipped, r.frozen()
+	case r.freezeReason() != "":
+		return fleet.ExecutionSkipped, r.freezeReason()
 	case r.in.Time >= r.e.Due+int64(association.InstallTime):
 		obstacle := cmp.Or(r.in.Obstacle, "it was paused, the fleet had no quorum, or the clocks were changed")
 		return fleet.ExecutionMissed, "it could not start in time: " + obstacle

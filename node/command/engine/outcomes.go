@@ -1,6 +1,7 @@
 package engine
 
-// This file computes the outcome of an execution on each host.
+// This file computes the outcome of an execution on each host. Each step sends a command, which
+// has one invocation row per target. A host's outcome is the worst of its rows.
 
 import (
 	"maps"
@@ -29,13 +30,15 @@ const (
 // outcomes holds the worst outcome of each host.
 type outcomes map[fleet.NodeID]outcome
 
+// set merges the outcome of one step into that of a host.
 func (o outcomes) set(id fleet.NodeID, to outcome) {
 	// A host that succeeded in one step and did not start another is partly done.
 	was, known := o[id]
-	if known && min(was, to) == succeeded && max(was, to) == notStarted {
+	better, worse := min(was, to), max(was, to)
+	if known && better == succeeded && worse == notStarted {
 		to = partial
 	}
-	o[id] = max(o[id], to)
+	o[id] = max(was, to)
 }
 
 // verify adds the host outcomes of step i's command to o. Two kinds of success count as
@@ -44,25 +47,31 @@ func (o outcomes) set(id fleet.NodeID, to outcome) {
 func (r *run) verify(o outcomes, i int, c *fleet.Command) (forged, doubtful int) {
 	patches := r.e.Steps[i].Installs || c.DocumentName == definition.PatchDocument
 	for _, row := range r.Invocations(c.ID) {
-		to := outcomeOf(&row)
-		key := uint32(i)<<16 | row.Index // identifies the invocation within the execution
-		switch {
-		case to != succeeded:
-		// Only a success needs proof.
-		case !signedByHost(r.View, c, &row):
-			to = failed
-			forged++
-		case patches && r.in.Doubtful(key, c, &row):
-			to = failed
-			doubtful++
+		result := outcomeOf(&row)
+		if result == succeeded {
+			switch {
+			case !signedByHost(r.View, c, &row):
+				result = failed
+				forged++
+			case patches && r.in.Doubtful(doubtfulKey(i, row.Index), c, &row):
+				result = failed
+				doubtful++
+			}
 		}
-		o.set(c.Targets[row.Index], to)
+		o.set(c.Targets[row.Index], result)
 	}
 	return forged, doubtful
 }
 
-// recall is verify for a step that may have ended. If that step counted every success, their
-// signatures are not verified again: those of a large window would outlast the leader's request.
+// doubtfulKey identifies an invocation within its execution, by the indexes of its step and target.
+func doubtfulKey(step int, target uint32) uint32 {
+	const targetBits = 16
+	return uint32(step)<<targetBits | target
+}
+
+// recall is like verify, but avoids repeating its work when the execution ends. A step's counts
+// come from verify, so if they include every success of the command, all signatures were valid.
+// For a large window, verifying them again would take longer than the leader waits for this voter.
 func (r *run) recall(o outcomes, i int, c *fleet.Command) {
 	verified := !c.Open() && r.e.Steps[i].Counts.Succeeded == c.Count(fleet.Success)
 	if !verified || r.Features() < entry.RoundLevel {
@@ -74,26 +83,44 @@ func (r *run) recall(o outcomes, i int, c *fleet.Command) {
 	}
 }
 
+// outcomeOf classifies a row, without verifying it.
 func outcomeOf(row *fleet.Invocation) outcome {
-	switch s := row.State; {
-	case !s.Final():
+	switch {
+	case !row.State.Final():
 		return running
-	case s == fleet.Success:
+	case row.State == fleet.Success:
 		return succeeded
-	case s == fleet.Undeliverable && fleet.HostOffline.In(row.Reason):
+	case endedOffline(row):
 		return offline
-	case s == fleet.DeliveryTimedOut && fleet.HostNotReached.In(row.Reason):
-		return offline
-	case s == fleet.Terminated:
-		return notStarted
-	case row.Started != 0:
-		return failed
-	case s == fleet.Cancelled:
-		return notStarted
-	case s == fleet.DeliveryTimedOut && !fleet.HostSilent.In(row.Reason) && !fleet.HostDeclined.In(row.Reason):
+	case endedUnstarted(row):
 		return notStarted
 	}
 	return failed
+}
+
+// endedOffline reports whether a row ended because its host could not be reached.
+func endedOffline(row *fleet.Invocation) bool {
+	switch row.State {
+	case fleet.Undeliverable:
+		return fleet.HostOffline.In(row.Reason)
+	case fleet.DeliveryTimedOut:
+		return fleet.HostNotReached.In(row.Reason)
+	}
+	return false
+}
+
+// endedUnstarted reports whether a row ended before the command started, through no fault of its host.
+func endedUnstarted(row *fleet.Invocation) bool {
+	switch row.State {
+	case fleet.Terminated: // too many other hosts failed
+		return true
+	case fleet.Cancelled:
+		return row.Started == 0
+	case fleet.DeliveryTimedOut:
+		hostAtFault := fleet.HostSilent.In(row.Reason) || fleet.HostDeclined.In(row.Reason)
+		return row.Started == 0 && !hostAtFault
+	}
+	return false
 }
 
 // signedByHost reports whether a row has a valid signature of its host, which may have been removed since.
@@ -124,6 +151,8 @@ func signedByHost(v state.View, c *fleet.Command, row *fleet.Invocation) bool {
 	return identity.Verify(n.Key, identity.UseResult, result.Encode(), row.Signature)
 }
 
+// sum counts the hosts by outcome. For each unsuccessful outcome, it also lists the first
+// fleet.MaxListedHosts of them.
 func (o outcomes) sum() (h fleet.HostOutcomes) {
 	for _, id := range slices.Sorted(maps.Keys(o)) {
 		list := func(count *int, names *[]fleet.NodeID) {

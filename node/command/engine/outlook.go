@@ -1,6 +1,10 @@
 package engine
 
-// What stored work would do if it ran now. No record depends on this file.
+// An outlook predicts what a stored window, association or runbook would do if it ran now: which
+// hosts it would reach, which secrets and packages it would use, and why it would fail.
+//
+// Some inputs are known only during a run, such as the outputs of earlier steps. An error that
+// they could explain is not reported. No signed record depends on this file.
 
 import (
 	"fmt"
@@ -89,13 +93,14 @@ const maxOutlookRunbooks = 100
 
 // outlook collects the parts and the first problem of one definition.
 type outlook struct {
-	of      *fleet.Definition
+	of      *fleet.Definition // the definition that is examined
 	parts   Parts
 	problem error
 	called  []Called
 	author  fleet.OperatorName         // who cannot approve scheduled or triggered runs
 	callers []*fleet.DefinitionVersion // the runbooks that are being examined
 
+	// These fields are for Exposures, which also lists each command that the definition sends.
 	exposing  bool
 	exposures []Exposure
 	taskHosts Reach // of the task that is being examined, if it passes each host to a runbook
@@ -109,12 +114,14 @@ func Outlook(v state.View, d *fleet.Definition, version *fleet.DefinitionVersion
 	return o.parts, o.called, o.problem
 }
 
+// examine fills in o from a version of its definition.
 func (o *outlook) examine(v state.View, version *fleet.DefinitionVersion, in Input) {
 	d := o.of
 	content := v.DefinedContent(version.Content)
 	r := &run{View: v, in: in, owner: v.Owner(state.OwnerName(version), version.Stamp)}
 
-	switch d.Type { // each problem includes the error of parsing
+	// Parse errors are ignored below, because o.problem already has them.
+	switch d.Type {
 	case fleet.WindowType:
 		o.problem = Problem(v, version, in.Stamp)
 		r.window, _ = window.Parse(content)
@@ -141,6 +148,7 @@ func authorOf(v state.View, version *fleet.DefinitionVersion) fleet.OperatorName
 	return v.PersonOf(v.DefineRequest(version.Index).Proof)
 }
 
+// addTask adds a task of a window or association.
 func (o *outlook) addTask(r *run, task *fleet.WindowTask) {
 	part := Part{Name: "task " + task.Name}
 	need := partialPermission(task)
@@ -151,6 +159,8 @@ func (o *outlook) addTask(r *run, task *fleet.WindowTask) {
 	case task.Runbook != "":
 		part.Secrets = o.addRunbookTask(r, task, part.Name)
 	case r.owner.Limited() || task.Document != "" || o.exposing:
+		// The actual command matters only for limited roles, for a document's secrets and packages,
+		// and for Exposures. If it cannot be built, examine has already recorded a problem.
 		if b, err := r.bind(task, commandbuild.SamplePseudoParameters(task.Name)); err == nil {
 			need = b.need
 			part.Secrets = b.secrets
@@ -159,6 +169,7 @@ func (o *outlook) addTask(r *run, task *fleet.WindowTask) {
 		}
 	}
 
+	// A runbook task has hosts of its own only if it passes each one to the runbook.
 	if task.Runbook == "" || task.TargetParameter != "" {
 		part.Reach = r.reach(o.of, window.TargetsOf(r.window, task), need)
 		o.parts = append(o.parts, part)
@@ -257,13 +268,15 @@ func (o *outlook) addStep(r *run, s *runbook.Step, start *runbook.Child, suffix 
 		return nil
 	}
 
-	// A step whose hosts come from the target parameter runs on the hosts of its caller.
+	// A step whose hosts come from the target parameter runs on the hosts of its caller, so those
+	// need its secrets. To detect that, watch which names are read to evaluate the hosts.
 	hostScope := func(name string) (runbook.Value, error) {
 		if start != nil && name == start.TargetParameter {
 			secrets = append(secrets, part.Secrets...)
 		}
 		return step.inputs.scope(name)
 	}
+
 	target, err := r.targetOf(s, hostScope)
 	step.noteProblem(err)
 	if err == nil && target != nil {
@@ -337,7 +350,8 @@ func (in *expectedInputs) scope(name string) (runbook.Value, error) {
 	in.referenced = true
 
 	supplied := in.inWindow && in.start.Parameters[name].Data != nil
-	if !supplied || strings.Contains(fmt.Sprint(value.Data), "{{") {
+	isTemplate := supplied && strings.Contains(fmt.Sprint(value.Data), "{{")
+	if !supplied || isTemplate {
 		in.guessed = true
 	}
 	return value, err
@@ -360,15 +374,19 @@ func (in *expectedInputs) reset() {
 	in.guessed = false
 }
 
-// expectedValue returns the value that a parameter has in every unattended run.
+// expectedValue returns the value that a parameter has in every unattended run, or errLater if that
+// varies. start has the inputs from the calling task or step, and is nil if there is none.
 func expectedValue(book *runbook.Runbook, start *runbook.Child, name string) (runbook.Value, error) {
-	varies := slices.ContainsFunc(book.Triggers, func(t runbook.Trigger) bool { return t.Parameters[name] != nil })
-	if start != nil {
+	var varies bool
+	if start == nil {
+		varies = slices.ContainsFunc(book.Triggers, func(t runbook.Trigger) bool { return t.Parameters[name] != nil })
+	} else {
 		if value, given := start.Parameters[name]; given {
 			return value, nil
 		}
 		varies = name == start.TargetParameter || len(start.Each) > 0
 	}
+
 	if value := book.Parameters[name].Default; value != nil && !varies {
 		return runbook.Value{Data: value}, nil
 	}

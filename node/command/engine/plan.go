@@ -1,6 +1,13 @@
 package engine
 
-// The subject of an approval: what would run, as far as it is known before it runs.
+// This file builds the subject of an approval: the commands, hosts and definitions that an
+// execution would use. Approvers review it and sign its digest.
+//
+// The subject comes from a dry run of the steps that can still start. A step often cannot be
+// evaluated yet, for example because it uses an earlier step's output. So an error in a step does
+// not stop the planning: the step is listed with whatever is known, and the error is shown beside it.
+//
+// Evaluating a step records the definitions that it reads in run.uses. addUses moves them to the plan.
 
 import (
 	"cmp"
@@ -25,18 +32,19 @@ import (
 
 // Size limits of an approval subject. A larger one is impractical to review and cannot be approved.
 const (
-	maxSubject = 512 << 10 // bytes
-	maxPlanned = 300       // commands, and definitions
+	maxSubject = 512 << 10   // bytes
+	maxPlanned = 300         // commands, and definitions
+	maxPinned  = 2 * maxUses // bytes of the approved versions and hosts, as stored in the execution
 )
 
 // plan is the subject of an approval, with its encoding and the digest that approvers sign.
 type plan struct {
 	fleet.Subject
-	uses []fleet.ExecutionUse
+	uses []fleet.ExecutionUse // the versions of the definitions that would be read
 
-	text   []byte
+	text   []byte // Subject as JSON
 	digest string
-	err    error
+	err    error // why the subject cannot be approved
 }
 
 // plan returns the subject of the approval that a step waits for.
@@ -59,20 +67,20 @@ func (r *run) plan(step int) *plan {
 		p.Lease, p.err = AccessOf(r.startSignal())
 		p.EndsWithLogin = r.IsPerson(p.Requester)
 	case fleet.RunbookType:
-		p.Values = Texts(r.e.Run, func(name string) (string, bool) { return name, true })
+		keepEveryName := func(name string) (string, bool) { return name, true }
+		p.Values = Texts(r.e.Run, keepEveryName)
 		p.define(r, fleet.RunbookType, r.e.Name, r.source)
 		r.planRunbook(p, "")
 	default:
 		for _, task := range r.tasks() {
-			b, err := r.bind(&task, nil)
-			r.planCommand(p, task.Name, &task, window.TargetsOf(r.window, &task), err)
-			r.planRate(&p.Commands[len(p.Commands)-1], &task, b)
+			b, unknown := r.bind(&task, nil)
+			r.planCommand(p, task.Name, &task, window.TargetsOf(r.window, &task), unknown)
+			r.planRate(p.lastCommand(), &task, b)
 		}
 	}
 
 	p.text, _ = json.Marshal(&p.Subject) // cannot fail: the subject has only strings, numbers and maps
-	tooLongToReview := len(p.text) > maxSubject || max(len(p.Commands), len(p.uses)) > maxPlanned
-	if tooLongToReview || len(wire.MustMarshal(r.approvedWith(p, 0))) > 2*maxUses {
+	if r.exceedsApprovalLimits(p) {
 		p.text = nil
 		p.err = fleet.Errorf(fleet.TooLarge, "what would run exceeds the limits of an approval: %d commands and %d KiB",
 			maxPlanned, maxSubject>>10)
@@ -80,6 +88,20 @@ func (r *run) plan(step int) *plan {
 	p.digest = fleet.Sum(p.text).String()
 	return p
 }
+
+// exceedsApprovalLimits reports whether an encoded plan is too large to review or to store.
+func (r *run) exceedsApprovalLimits(p *plan) bool {
+	if len(p.text) > maxSubject || len(p.Commands) > maxPlanned || len(p.uses) > maxPlanned {
+		return true
+	}
+
+	const placeholderIndex = 0 // the approval has no log index yet
+	pinned := wire.MustMarshal(r.approvedWith(p, placeholderIndex))
+	return len(pinned) > maxPinned
+}
+
+// lastCommand returns the command that planCommand added last.
+func (p *plan) lastCommand() *fleet.PlannedCommand { return &p.Commands[len(p.Commands)-1] }
 
 // define adds a definition to the subject. It omits the content of a parameter.
 func (p *plan) define(r *run, typ, name string, v *fleet.DefinitionVersion) {
@@ -141,7 +163,7 @@ func (r *run) planCommand(p *plan, step string, task *fleet.WindowTask, targets 
 // plannedDocument returns the document or runbook of a task and its parameters, with the
 // shorthands Script, Patch and Baseline expanded.
 func plannedDocument(task *fleet.WindowTask) (name string, parameters map[string][]string) {
-	name = task.Document + task.Runbook
+	name = task.Document + task.Runbook // at most one is set
 	parameters = map[string][]string{}
 	maps.Copy(parameters, task.Parameters)
 
@@ -164,7 +186,8 @@ func plannedDocument(task *fleet.WindowTask) (name string, parameters map[string
 func (r *run) planRate(c *fleet.PlannedCommand, task *fleet.WindowTask, b *bound) {
 	c.MaxConcurrency, c.MaxErrors = task.MaxConcurrency, task.MaxErrors
 	if b != nil && b.req != nil {
-		limit(task, b, false, c.HostCount)
+		const forCanaries = false
+		limit(task, b, forCanaries, c.HostCount) // fills in b.req, with the defaults
 		c.MaxConcurrency, c.MaxErrors = b.req.MaxConcurrency, b.req.MaxErrors
 	}
 
@@ -183,6 +206,7 @@ func (r *run) planRate(c *fleet.PlannedCommand, task *fleet.WindowTask, b *bound
 	}
 }
 
+// hostsDigest identifies a list of hosts, so that a change after the approval can be detected.
 func hostsDigest(hosts []*fleet.Node) string {
 	var ids []byte
 	for _, n := range hosts {
@@ -213,11 +237,13 @@ func (r *run) fixedScope(reachable []*runbook.Step) runbook.Scope {
 		if r.mayChange(name, reachable) {
 			return runbook.Value{}, errLater
 		}
-		return r.lookUp(name, 0)
+		const noTime = 0 // only the date variables need one, and they may change
+		return r.lookUp(name, noTime)
 	}
 }
 
 // mayChange reports whether a named value can be different by the time that a step reads it.
+// Names look like "Version" (a parameter), "build.Output" (a step's output) or "global:DATE".
 func (r *run) mayChange(name string, reachable []*runbook.Step) bool {
 	step, _, isOutput := strings.Cut(name, ".")
 	switch {
@@ -231,9 +257,11 @@ func (r *run) mayChange(name string, reachable []*runbook.Step) bool {
 		return true
 	}
 
-	// A sample lacks the parameters that differ between the child runs; see planChild.
+	// A sample stands for all child runs of a step, and lacks the parameters that differ between
+	// them; see planChild.
 	_, found := r.value(name)
-	return !found && !strings.Contains(name, ":")
+	hasNamespace := strings.Contains(name, ":")
+	return !found && !hasNamespace
 }
 
 // reachable returns the steps that can still start, in the order of the file.
@@ -286,7 +314,8 @@ func mentions(tree any, text string) bool {
 	return tree == text
 }
 
-// planRunbook adds the commands and definitions of a run and its children.
+// planRunbook adds the commands and definitions of a run and its children. prefix is empty for the
+// top-level run, and "deploy/" for a child that its step deploy starts.
 func (r *run) planRunbook(p *plan, prefix string) {
 	reachable := r.reachable()
 	scope := r.fixedScope(reachable)
@@ -306,19 +335,19 @@ func (r *run) planStep(p *plan, prefix string, s *runbook.Step, scope runbook.Sc
 	r.planReference(p, s.Reference(scope)) // even if other inputs are not known yet
 
 	var targets []fleet.WindowTarget
-	target, noHosts := r.targetOf(s, scope)
+	target, targetErr := r.targetOf(s, scope)
 	if target != nil {
 		targets = []fleet.WindowTarget{*target}
 	}
 	p.addUses(r) // now, because binding resets r.uses
 
 	if s.Action == runbook.ActionRunbook {
-		r.planChild(p, prefix, s, scope, targets, noHosts)
+		r.planChild(p, prefix, s, scope, targets, targetErr)
 		return
 	}
 
 	var task *fleet.WindowTask
-	command, _, err := r.bindStep(s, scope)
+	command, _, bindErr := r.bindStep(s, scope) // may return the command despite an error
 	if command != nil {
 		task = &command.Task
 		if s.Action != runbook.ActionCommand {
@@ -326,7 +355,7 @@ func (r *run) planStep(p *plan, prefix string, s *runbook.Step, scope runbook.Sc
 			task = &fleet.WindowTask{Document: s.Action, RunAs: command.Task.RunAs}
 		}
 	}
-	r.planCommand(p, prefix+s.Name, task, targets, cmp.Or(err, noHosts))
+	r.planCommand(p, prefix+s.Name, task, targets, cmp.Or(bindErr, targetErr))
 }
 
 // planReference adds a document or runbook to the plan. For a runbook, it also adds the documents
@@ -336,11 +365,13 @@ func (r *run) planReference(p *plan, ref runbook.Reference) {
 		return
 	}
 
+	// Resolving ref adds a use unless it is in the plan already. Stopping in that case ends the
+	// recursion between runbooks that refer to each other.
 	p.addUses(r)
-	known := len(p.uses)
+	usesBefore := len(p.uses)
 	version, err := r.reference(ref)
 	p.addUses(r)
-	alreadyPlanned := len(p.uses) == known // this also ends the recursion between runbooks
+	alreadyPlanned := len(p.uses) == usesBefore
 	if err != nil || ref.Type != fleet.RunbookType || alreadyPlanned {
 		return
 	}
@@ -364,17 +395,17 @@ func (r *run) planReference(p *plan, ref runbook.Reference) {
 
 // planLabels adds a step that changes labels, because those can grant access.
 func (r *run) planLabels(p *plan, step string, s *runbook.Step, scope runbook.Scope) {
-	api, request, err := s.Call(scope)
-	if err != nil { // the inputs may not be known yet, but a literal Api still identifies a label change
+	api, request, inputErr := s.Call(scope)
+	if inputErr != nil { // the inputs may not be known yet, but a literal Api still identifies a label change
 		api, _ = s.Inputs["Api"].(string)
 	}
 	if api != runbook.AddTags && api != runbook.RemoveTags && s.Action != runbook.ActionTags {
 		return
 	}
 
-	req, hosts, problem := r.labelChange(request.Data)
-	if err = cmp.Or(err, problem); err != nil {
-		r.planCommand(p, step, nil, nil, err)
+	req, hosts, requestErr := r.labelChange(request.Data)
+	if unknown := cmp.Or(inputErr, requestErr); unknown != nil {
+		r.planCommand(p, step, nil, nil, unknown)
 		return
 	}
 
@@ -403,10 +434,10 @@ func (r *run) reference(ref runbook.Reference) (*fleet.DefinitionVersion, error)
 	return r.Definition(entry.DocumentType, view.Name).Version(view.Version), nil
 }
 
-// planChild adds a step that starts child runs, and the steps of their runbook. noHosts is the
+// planChild adds a step that starts child runs, and the steps of their runbook. targetErr is the
 // reason why targets could not be determined.
 func (r *run) planChild(
-	p *plan, prefix string, s *runbook.Step, scope runbook.Scope, targets []fleet.WindowTarget, noHosts error,
+	p *plan, prefix string, s *runbook.Step, scope runbook.Scope, targets []fleet.WindowTarget, targetErr error,
 ) {
 	c, err := s.Child(scope)
 	if err != nil {
@@ -414,6 +445,7 @@ func (r *run) planChild(
 		return
 	}
 
+	// For each parameter, show the values of all child runs together.
 	task := &fleet.WindowTask{Runbook: c.Runbook, Parameters: map[string][]string{}}
 	for _, values := range append([]map[string]runbook.Value{c.Parameters}, c.Each...) {
 		for name, v := range values {
@@ -426,12 +458,13 @@ func (r *run) planChild(
 		hosts = r.selected(targets, anyCommand)
 	}
 	all, err := r.children(c, hosts)
-	r.planCommand(p, prefix+s.Name, task, targets, cmp.Or(noHosts, err))
+	r.planCommand(p, prefix+s.Name, task, targets, cmp.Or(targetErr, err))
 	if err != nil {
 		return
 	}
+
 	if all.Count > 1 {
-		planned := &p.Commands[len(p.Commands)-1]
+		planned := p.lastCommand()
 		planned.MaxConcurrency = fmt.Sprint(all.Parallel)
 		planned.MaxErrors = fmt.Sprint(all.MaxErrors)
 	}

@@ -93,7 +93,8 @@ func decodeRequest[Request any](request any) (*Request, error) {
 }
 
 // coerce converts the scalars and lists in v to the types in t, where YAML or a parameter gave
-// them another. It leaves the rest for the decoder to reject.
+// them another. For example, 80 becomes "80" for a string, "True" becomes true for a bool, and
+// "web1" becomes ["web1"] for a list. It leaves the rest for the decoder to reject.
 func coerce(v any, t reflect.Type) any {
 	switch t.Kind() {
 	case reflect.Struct:

@@ -33,9 +33,12 @@ func (r *run) describeEC2(req *ec2.Request) (any, error) {
 		}
 		hosts = append(hosts, n)
 	}
+
+	// Omitting InstanceIds selects all readable hosts, but an empty list is an error. EC2 would
+	// return all instances for that too, which a later step might then change.
 	if req.InstanceIds == nil {
 		hosts = new(hostQuery).candidates(r)
-	} else if hosts == nil { // EC2 would return all instances, which a later step might then change
+	} else if len(hosts) == 0 {
 		return nil, fleet.Errorf(fleet.Invalid, "the list for InstanceIds is empty, so it selects no hosts")
 	}
 	slices.SortFunc(hosts, func(a, b *fleet.Node) int { return cmp.Compare(a.ID, b.ID) })
@@ -61,8 +64,12 @@ func (r *run) describeEC2(req *ec2.Request) (any, error) {
 	return map[string]any{"Reservations": list}, nil
 }
 
-// trustInstances is trustCommitted for describeEC2. No output is trusted if a host can decide
-// whether the filters match it.
+// trustInstances marks the outputs of a DescribeInstances step that no host can influence.
+//
+// The response counts as untrusted, because hosts report some of its fields themselves. An output
+// that is the same with those fields blanked, such as a list of IDs, does not depend on them, so
+// later steps may use it as a target. All outputs stay untrusted after an error, or if a host can
+// decide whether the filters match it.
 func trustInstances(outputs map[string]runbook.Value, s *runbook.Step, response any, request runbook.Value) {
 	req, err := decodeRequest[ec2.Request](request.Data)
 	if err != nil {

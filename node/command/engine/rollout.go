@@ -1,7 +1,9 @@
 package engine
 
-// The rollout of an association is a window with one task. It starts whenever the association,
-// or a definition that it uses, has changed.
+// An association is a document that hosts apply by themselves, on a schedule. Whenever it or a
+// definition that it uses changes, the voters first try the new revision in a rollout, which runs
+// like a maintenance window with one task. If the rollout passes, the revision is activated.
+// Otherwise hosts keep applying the previous one.
 
 import (
 	"cmp"
@@ -170,7 +172,9 @@ func (r *run) beginRollout() error {
 		return err
 	}
 
-	if b.installs { // as in a window, each installation reads the current baseline, and editing that starts none
+	// Changing a recorded use starts a rollout. Editing a baseline must not start a patch
+	// installation, so that records no uses, and reads the current baseline each time.
+	if b.installs {
 		r.uses = nil
 	}
 	slices.SortFunc(r.uses, func(a, b fleet.ExecutionUse) int {
@@ -181,7 +185,7 @@ func (r *run) beginRollout() error {
 		return err
 	}
 
-	status, skipped, err := r.rolloutSkipped(task, b)
+	status, skipReason, err := r.rolloutSkipped(task, b)
 	if err != nil {
 		return err
 	}
@@ -203,9 +207,9 @@ func (r *run) beginRollout() error {
 		r.e.StartBy = r.e.Due + int64(association.InstallTime)
 	}
 
-	if skipped != "" {
+	if skipReason != "" {
 		r.noteLeftOut(r.association.Targets, b.need)
-		r.decline(r.withLeftOut(status, skipped))
+		r.decline(r.withLeftOut(status, skipReason))
 		frozenOnSchedule := status == fleet.ExecutionSkipped && r.e.Scheduled()
 		r.e.Activated = status == fleet.ExecutionSuccess || frozenOnSchedule
 	}
@@ -217,7 +221,7 @@ func (r *run) beginRollout() error {
 func (r *run) rolloutSkipped(task *fleet.WindowTask, b *bound) (_ fleet.ExecutionStatus, reason string, _ error) {
 	hosts := r.remaining(task, b.need)
 	obstacle, why := r.installObstacle()
-	canaries, err := r.canaries(task, hosts, b.installs)
+	canaries, canaryErr := r.canaries(task, hosts, b.installs) // matters only if the rollout is not skipped
 	isOffline := func(n *fleet.Node) bool { return r.in.Offline(n.ID) }
 
 	switch {
@@ -227,12 +231,12 @@ func (r *run) rolloutSkipped(task *fleet.WindowTask, b *bound) (_ fleet.Executio
 		return fleet.ExecutionSuccess, "hosts apply it at the next scheduled time", nil
 	case obstacle != "":
 		return obstacle, why, nil
-	case errors.Is(err, errNoCanary):
+	case errors.Is(canaryErr, errNoCanary):
 		return "", "", ErrWaiting
 	case slices.ContainsFunc(canaries, isOffline): // an offline voter is not replaced by another canary
 		return "", "", ErrWaiting
-	case err != nil:
-		return "", "", window.In("CanaryHosts", err)
+	case canaryErr != nil:
+		return "", "", window.In("CanaryHosts", canaryErr)
 	}
 	return "", "", nil
 }
@@ -250,7 +254,8 @@ func checkUses(encoded []byte) error {
 func (r *run) rolloutHosts(task *fleet.WindowTask, b *bound, hosts []*fleet.Node, first bool) []*fleet.Node {
 	var canaries []*fleet.Node
 	if first {
-		canaries, _ = r.canaries(task, hosts, false) // send reports the error
+		const installs = false                          // the hosts of a patch installation are never limited
+		canaries, _ = r.canaries(task, hosts, installs) // send reports the error
 	}
 
 	room := entry.MaxTargetNodes - len(canaries)
@@ -275,8 +280,6 @@ func (r *run) rolloutHosts(task *fleet.WindowTask, b *bound, hosts []*fleet.Node
 func (r *run) activate() {
 	task := &r.window.Tasks[0]
 	hasCanaries := task.Canary > 0 || task.CanaryHosts != nil
-	last := r.lastStep(association.TaskName)
-	all := r.tally(association.TaskName)
 
 	switch {
 	case r.e.Status == fleet.ExecutionIncomplete && r.e.Steps[0].Counts.Offline > 0 && hasCanaries:
@@ -286,17 +289,34 @@ func (r *run) activate() {
 		r.e.Reason = "a canary was unreachable"
 	case r.e.Status == fleet.ExecutionSuccess, r.e.Status == fleet.ExecutionIncomplete:
 		r.e.Activated = true
-	case all.hosts == 0 || all.status != fleet.ExecutionFailed || all.reason != "":
-		// It has not passed. Reason is already set for a failed canary or a forged result.
-	case all.cancelled > 0:
+	default:
+		r.activateIfTolerated(hasCanaries)
+	}
+}
+
+// activateIfTolerated passes an unsuccessful rollout if every host was started, no canary failed,
+// and the failures are within MaxErrors.
+func (r *run) activateIfTolerated(hasCanaries bool) {
+	rounds := r.tally(association.TaskName)
+	if rounds.hosts == 0 || rounds.status != fleet.ExecutionFailed {
+		return // it did not get past its canaries, or was canceled or cut off
+	}
+	if rounds.reason != "" {
+		return // more went wrong than ordinary failures, such as a forged result
+	}
+
+	// If no step followed the first, all hosts were canaries.
+	onlyCanaries := hasCanaries && r.lastStep(association.TaskName) == &r.e.Steps[0]
+	switch {
+	case rounds.cancelled > 0:
 		r.e.Reason = "its command was cancelled"
-	case last == &r.e.Steps[0] && hasCanaries:
+	case onlyCanaries:
 		r.e.Reason = "a canary did not succeed"
-	case all.failed > all.allowed(all.hosts):
-		r.e.Reason = all.exceeded()
-	case !all.unstarted:
+	case rounds.failed > rounds.allowed(rounds.hosts):
+		r.e.Reason = rounds.exceeded()
+	case !rounds.unstarted:
 		r.e.Activated = true
-		r.e.Reason = "the failures are within MaxErrors " + all.maxErrors
+		r.e.Reason = "the failures are within MaxErrors " + rounds.maxErrors
 	}
 }
 

@@ -1,8 +1,9 @@
 package engine
 
-// A command lists its hosts, and so does each baseline of a patch group. From entry.RoundLevel,
-// a task whose hosts do not fit in one command runs in rounds: consecutive steps that share its
-// rate control. Hosts see ordinary commands, so their release does not matter.
+// A command lists its hosts and must fit in a log entry, which limits their number. From
+// entry.RoundLevel, a task with more hosts runs in rounds: consecutive steps, each with a command
+// for some of the hosts. MaxConcurrency and MaxErrors apply to all rounds together. Hosts receive
+// ordinary commands, so older agents need no support for this.
 
 import (
 	"cmp"
@@ -30,7 +31,8 @@ func (r *run) maxHosts() int {
 	return fleet.MaxHosts
 }
 
-// encode returns a request for some hosts.
+// encode returns req as JSON, addressed to ids. A list that is too long for SSM's InstanceIds is
+// packed in binary form or, if older voters must read it, put in Targets.
 func (r *run) encode(req ssm.SendCommandRequest, ids []string) (_ []byte, err error) {
 	listed := struct {
 		*ssm.SendCommandRequest
@@ -53,14 +55,16 @@ func (r *run) encode(req ssm.SendCommandRequest, ids []string) (_ []byte, err er
 
 // A tally sums the rounds of a task, or describes its only step. It ignores the canaries.
 type tally struct {
-	status    fleet.ExecutionStatus // the worst
+	status    fleet.ExecutionStatus // the worst status of any round
 	reason    string                // the first reason of a failed round
-	maxErrors string                // for all rounds together
+	maxErrors string                // the first round's MaxErrors, which is the limit for all rounds
 
-	rounds, hosts, cancelled int
-	failures                 int  // as in fleet.Command.Failures
-	failed                   int  // as in fleet.HostCounts
-	unstarted                bool // some hosts were not started
+	rounds    int
+	hosts     int  // hosts that were sent a command
+	cancelled int  // hosts on which it was canceled
+	failures  int  // results that count against MaxErrors; see fleet.Command.Failures
+	failed    int  // hosts that the steps report as failed; see fleet.HostCounts
+	unstarted bool // some hosts were not started
 }
 
 func (r *run) tally(task string) (t tally) {
@@ -88,20 +92,29 @@ func (r *run) tally(task string) (t tally) {
 			t.hosts += len(c.Targets)
 			t.failures += c.Failures()
 			t.cancelled += c.Count(fleet.Cancelled)
-		} else if step.Command != "" { // only in a forged snapshot; another round would repeat its hosts
+		} else if step.Command != "" {
+			// The command is missing, which happens only in a forged snapshot. Its hosts are unknown
+			// and another round would repeat them, so make stopRounds end the task.
 			t.cancelled++
 		}
 	}
 	return t
 }
 
+// absoluteLimits converts a rate control, such as "10%", to numbers for a task with this many
+// hosts. It uses a placeholder command, so that the rounding is the same as for a real one.
+func absoluteLimits(maxConcurrency, maxErrors string, hosts int) (concurrency, failures int) {
+	placeholder := fleet.Command{MaxConcurrency: maxConcurrency, MaxErrors: maxErrors, Targets: make([]fleet.NodeID, hosts)}
+	return placeholder.Limits()
+}
+
 // allowed returns how many failures MaxErrors allows among this many hosts.
 func (t tally) allowed(hosts int) int {
-	whole := fleet.Command{MaxErrors: t.maxErrors, Targets: make([]fleet.NodeID, hosts)}
-	_, allowed := whole.Limits()
+	_, allowed := absoluteLimits("", t.maxErrors, hosts)
 	return allowed
 }
 
+// exceeded returns the reason to show for a task that had too many failures.
 func (t tally) exceeded() string {
 	return "more hosts failed than MaxErrors " + t.maxErrors + " allows"
 }
@@ -124,23 +137,20 @@ func stopRounds(step *fleet.ExecutionStep, earlier tally, remaining int) bool {
 }
 
 // nextRound returns the hosts that the next command of a task can hold, by ID, and the command.
-// Voters go last. The rate control in b is for the whole task.
+// Voters go last. b.req has the rate control of the whole task, and is changed to that of the round.
 func (r *run) nextRound(b *bound, hosts []*fleet.Node, earlier tally) ([]*fleet.Node, *entry.DerivedCommand, error) {
-	whole := fleet.Command{
-		MaxConcurrency: b.req.MaxConcurrency,
-		MaxErrors:      cmp.Or(earlier.maxErrors, b.req.MaxErrors),
-		Targets:        make([]fleet.NodeID, earlier.hosts+len(hosts)),
-	}
-	concurrency, allowed := whole.Limits()
+	total := earlier.hosts + len(hosts)
+	maxErrors := cmp.Or(earlier.maxErrors, b.req.MaxErrors)
+	concurrency, allowed := absoluteLimits(b.req.MaxConcurrency, maxErrors, total)
 	ordered := r.votersLast(hosts)
 
 	// Try all hosts, and then smaller and smaller rounds.
 	size := len(hosts)
 	for {
 		// A percentage refers to the whole task, so a round gets absolute numbers.
-		if size < len(whole.Targets) {
+		if size < total {
 			b.req.MaxConcurrency = strconv.Itoa(concurrency)
-			if whole.MaxErrors != fleet.Unlimited {
+			if maxErrors != fleet.Unlimited {
 				b.req.MaxErrors = strconv.Itoa(allowed - earlier.failures)
 			}
 		}

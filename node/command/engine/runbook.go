@@ -3,6 +3,15 @@ package engine
 // The order of a runbook's steps. One step runs at a time, inside any number of open loops.
 // A record sends at most one command or makes one change; all other steps that can end at
 // once are part of the same record.
+//
+// Stopping a run interrupts its current step, and continues at that step's onCancel, if any. Two
+// kinds of step survive a stop, unless it is forced:
+//   - A step that the runbook marks as Cleanup. It is recorded as Protected, and the stop waits for it.
+//   - A step that starts after the stop. It is recorded as Cleanup and, unless it is also
+//     protected, must end within cleanupTime.
+//
+// Run.Stopping is the time at which a stop took effect, or 0. A halted run, such as one whose owner
+// was removed, starts no further step at all.
 
 import (
 	"cmp"
@@ -28,10 +37,12 @@ type errFinal struct{ error }
 
 func (e errFinal) Unwrap() error { return e.error }
 
-// advanceRunbook ends and starts steps until one has to wait.
+// advanceRunbook ends and starts steps until one has to wait, or the record has its command or change.
 func (r *run) advanceRunbook() {
 	for r.e.Open() && r.command == nil && r.effect == nil && r.retry == nil {
-		r.e.Halted = r.e.Halted || r.broken != nil
+		if r.broken != nil {
+			r.e.Halted = true
+		}
 		if r.startsStopping() {
 			r.e.Run.Stopping = r.in.Time
 		}
@@ -116,7 +127,8 @@ func (r *run) mustLeave() bool {
 	return r.e.Run.Next != ""
 }
 
-// outlivedStarter reports whether a run is in state.CleanupGrace, and is not part of a cleanup.
+// outlivedStarter reports whether the run's operator has expired or logged out, so that it may
+// only clean up (state.CleanupGrace). It is false for a run that an ancestor's cleanup step started.
 func (r *run) outlivedStarter() bool {
 	if r.broken != nil || r.owner == nil || !r.owner.Over(r.in.Stamp) {
 		return false
@@ -170,15 +182,10 @@ func (r *run) startNext() bool {
 		return false
 	}
 
-	// After a stop, the run continues with the onCancel step of the last step, if it has one.
 	cleaning := progress.Stopping != 0
-	if cleaning && !slices.ContainsFunc(r.e.Steps, func(s fleet.ExecutionStep) bool { return s.Cleanup }) {
-		r.closeLoops(nil, fleet.ExecutionCancelled)
-		r.goTo(nil)
-		if len(r.e.Steps) > 0 {
-			last := r.book.Step(r.e.Steps[len(r.e.Steps)-1].Task)
-			r.goTo(last.OnCancel)
-		}
+	cleanupBegan := slices.ContainsFunc(r.e.Steps, func(s fleet.ExecutionStep) bool { return s.Cleanup })
+	if cleaning && !cleanupBegan {
+		r.goToOnCancel()
 	}
 
 	s := r.book.Step(progress.Next)
@@ -201,6 +208,17 @@ func (r *run) startNext() bool {
 	return true
 }
 
+// goToOnCancel makes a stopped run continue with the onCancel step of its last step, if there is one.
+func (r *run) goToOnCancel() {
+	r.closeLoops(nil, fleet.ExecutionCancelled)
+
+	var next *runbook.Step
+	if n := len(r.e.Steps); n > 0 {
+		next = r.book.Step(r.e.Steps[n-1].Task).OnCancel
+	}
+	r.goTo(next)
+}
+
 func (r *run) endStoppedRun() {
 	status := fleet.ExecutionCancelled
 	reason := stopReason(r.View, &r.e)
@@ -219,6 +237,7 @@ func (r *run) limit() int64 {
 	return r.e.StartBy
 }
 
+// startStep adds an attempt of s to the record, and starts its action.
 func (r *run) startStep(s *runbook.Step) {
 	progress := r.e.Run
 	step := fleet.ExecutionStep{
@@ -242,15 +261,7 @@ func (r *run) startStep(s *runbook.Step) {
 
 	before := *progress
 	if err := r.act(i, s); err != nil {
-		// Later steps may read the Status output, even if this one never started its work.
-		hasStatus := s.SendsCommand() || s.Action == runbook.ActionRunbook
-		if hasStatus && slices.Contains(s.Used, "Status") {
-			status := map[string]runbook.Value{s.Name + ".Status": valueOf(fleet.ExecutionFailed, fleet.FromFleet)}
-			if setErr := r.set(status); setErr != nil {
-				err = setErr
-			}
-		}
-		r.endStep(i, fleet.ExecutionFailed, err)
+		r.failToStart(i, s, err)
 	}
 
 	if err := r.checkSize(); err != nil {
@@ -261,6 +272,18 @@ func (r *run) startStep(s *runbook.Step) {
 		r.effect = nil
 		r.endRun(fleet.ExecutionFailed, err.Error())
 	}
+}
+
+// failToStart ends step i, whose action could not start. Later steps may still read its Status output.
+func (r *run) failToStart(i int, s *runbook.Step, cause error) {
+	hasStatus := s.SendsCommand() || s.Action == runbook.ActionRunbook
+	if hasStatus && slices.Contains(s.Used, "Status") {
+		status := map[string]runbook.Value{s.Name + ".Status": valueOf(fleet.ExecutionFailed, fleet.FromFleet)}
+		if err := r.set(status); err != nil {
+			cause = err
+		}
+	}
+	r.endStep(i, fleet.ExecutionFailed, cause)
 }
 
 // endStep records the end of an attempt, and chooses what follows. With a successful status, err
@@ -329,7 +352,7 @@ func (r *run) noteFailure(s *runbook.Step, step *fleet.ExecutionStep) {
 		progress.Failure = fleet.ExecutionCutOff
 	}
 	r.e.Reason = short("step " + s.Name + ": " + step.Reason)
-	if progress.Spreads {
+	if progress.Spreads { // a rate-controlled run has only a generated step, so omit its name
 		r.e.Reason = step.Reason
 	}
 }
@@ -394,13 +417,14 @@ const (
 )
 
 func (r *run) startLoop(i int, s *runbook.Step) error {
-	items, err := s.Items(r.scope)
+	// The counter is part of the record even if the items are invalid, so itemsErr is checked last.
+	items, itemsErr := s.Items(r.scope)
 	values := map[string]runbook.Value{s.Name + loopIteration: valueOf(0, fleet.FromPerson)}
 	if items != nil {
 		values[s.Name+loopItems] = *items
 	}
-	setErr := r.set(values) // the counter is part of the record, even if the items are invalid
-	if err := cmp.Or(err, setErr); err != nil {
+	setErr := r.set(values)
+	if err := cmp.Or(itemsErr, setErr); err != nil {
 		return err
 	}
 	return r.iterate(i, s)

@@ -131,43 +131,58 @@ func (r *run) beginRun(problem error) {
 	r.goTo(r.book.Steps[0])
 }
 
-// allowedVersion resolves a reference of a run, or of an execution that was approved.
+// allowedVersion resolves a reference to a definition, such as "deploy" or "deploy:3", in a
+// runbook's run or an approved execution. selector is the part after the colon.
+//
+// A delegated run has the permissions of the runbook's owner. Someone who can edit a document or
+// runbook that it uses must not gain them, so the run is restricted to the versions that were
+// recorded (pinned) when the runbook was stored. An approval restricts versions in the same way.
 func (r *run) allowedVersion(typ, name, selector string) (*fleet.DefinitionVersion, error) {
-	// A document's editor must not gain the permissions of a runbook's owner.
 	executable := typ == entry.DocumentType || typ == fleet.RunbookType
 	delegated := r.book != nil && r.e.Run.Delegated
-	pinned := executable && delegated && !r.book.FollowDocuments
 
-	var pin fleet.DocumentPin
-	var hasPin bool
-	if pinned {
-		pin, hasPin = r.pinOf(typ, name, selector)
-	}
+	var v *fleet.DefinitionVersion
+	var err error
 	resolved := selector
-	if hasPin {
-		resolved = fmt.Sprint(pin.Version)
+	if executable && delegated && !r.book.FollowDocuments {
+		v, resolved, err = r.pinnedVersion(typ, name, selector)
+	} else {
+		v, err = r.FindVersion(typ, name, selector)
 	}
-	v, err := r.FindVersion(typ, name, resolved)
 	if err != nil {
 		return nil, err
-	}
-
-	// A reference without a pin must still resolve as it did when the runbook was stored.
-	changed := false
-	if hasPin {
-		changed = !isPinned(typ, v, pin, r.source)
-	} else if pinned {
-		changed = r.changedAfter(typ, name, resolved, v, r.source.Index)
-	}
-	if changed {
-		return nil, fleet.Errorf(fleet.Conflict, "%s %s changed after runbook %s was stored", state.DefinitionNoun(typ), name, r.e.Name).
-			WithHint("put the runbook again, with --force")
 	}
 
 	if r.e.Approved != nil && !r.approvalCovers(typ, name, selector, resolved, v) {
 		return nil, errFinal{fleet.Errorf(fleet.Conflict, "%s %s changed after the approval", state.DefinitionNoun(typ), name)}
 	}
 	return v, nil
+}
+
+// pinnedVersion resolves a reference, and fails if the result has changed since the runbook was
+// stored. resolved is the pinned version number, or selector if the reference has no pin.
+func (r *run) pinnedVersion(typ, name, selector string) (v *fleet.DefinitionVersion, resolved string, err error) {
+	resolved = selector
+	pin, hasPin := r.pinOf(typ, name, selector)
+	if hasPin {
+		resolved = fmt.Sprint(pin.Version)
+	}
+	v, err = r.FindVersion(typ, name, resolved)
+	if err != nil {
+		return nil, "", err
+	}
+
+	var changed bool
+	if hasPin {
+		changed = !isPinned(typ, v, pin, r.source)
+	} else {
+		changed = r.changedAfter(typ, name, selector, v, r.source.Index)
+	}
+	if changed {
+		return nil, "", fleet.Errorf(fleet.Conflict, "%s %s changed after runbook %s was stored", state.DefinitionNoun(typ), name, r.e.Name).
+			WithHint("put the runbook again, with --force")
+	}
+	return v, resolved, nil
 }
 
 // approvalCovers reports whether the approvers saw version v for a reference. If they saw no version,
@@ -199,17 +214,19 @@ func (r *run) pinOf(typ, name, selector string) (fleet.DocumentPin, bool) {
 	return pin, found
 }
 
-// isPinned reports whether v is the version pinned by the definition by, which is nil if not
-// yet stored. The digest does not cover a runbook's own pins and host, so its version number
-// must not have been reused.
-func isPinned(typ string, v *fleet.DefinitionVersion, pin fleet.DocumentPin, by *fleet.DefinitionVersion) bool {
+// isPinned reports whether v is the version that pin refers to. holder is the definition that has
+// the pin, or nil if that is not stored yet.
+func isPinned(typ string, v *fleet.DefinitionVersion, pin fleet.DocumentPin, holder *fleet.DefinitionVersion) bool {
 	if v.Content.String() != pin.SHA256 {
 		return false
 	}
-	if typ != fleet.RunbookType || by == nil {
+	if typ != fleet.RunbookType || holder == nil {
 		return true
 	}
-	return v.Stamp < by.Stamp+int64(entry.KeptRemoval)
+
+	// A runbook's digest does not cover its own pins and default host, so v must not be a new
+	// runbook that reuses the version number. That is possible only entry.KeptRemoval after a removal.
+	return v.Stamp < holder.Stamp+int64(entry.KeptRemoval)
 }
 
 // changedAfter reports whether a reference started resolving to v after the given log index.
@@ -222,7 +239,8 @@ func (r *run) changedAfter(typ, name, selector string, v *fleet.DefinitionVersio
 		return true
 	}
 
-	// find falls back to the other spelling of a removed name.
+	// "/name" and "name" are two spellings of a parameter. find falls back from one to the other,
+	// so removing the other one may have redirected the reference to v.
 	if typ == definition.Parameter && r.Features() >= entry.GuardLevel {
 		other := r.Definition(typ, definition.OtherSpelling(name))
 		if other != nil && other.Newest().Removed && other.Newest().Index > index {

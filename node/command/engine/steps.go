@@ -1,6 +1,8 @@
 package engine
 
-// The order of tasks, and the end of an execution.
+// This file runs the tasks of a maintenance window or rollout, in order of priority. A task has one
+// step, or several if it tries canary hosts first or needs several rounds. Each step sends a command
+// or starts child runs. No step starts after the cutoff, Execution.StartBy.
 
 import (
 	"cmp"
@@ -53,7 +55,7 @@ func (r *run) advance() {
 	case r.e.Halted && !r.complete():
 		r.finish(fleet.ExecutionFailed, r.haltReason())
 	default:
-		r.finish("", "")
+		r.finish("", "") // the steps determine the status and the reason
 		if r.association != nil {
 			r.activate()
 		}

@@ -35,14 +35,14 @@ var ErrQueued = errors.New("a run with the same parameters has not ended")
 // queued. coveredBy is the run that makes it unnecessary, if any. It uses only the trigger and the times from in.
 func TriggerDue(v state.View, in Input) (due, queued bool, coveredBy string) {
 	r := &run{View: v, in: in}
-	due, err := r.triggered()
+	due, err := r.startTriggered()
 	return due || err != nil, errors.Is(err, ErrQueued), r.coveredBy
 }
 
-// triggered starts the run for an event, and reports whether one is due. The hourly rate limit
+// startTriggered starts the run for an event, and reports whether one is due. The hourly rate limit
 // is measured from the event's time instead of the current time, so that a dropped event
 // cannot start a run later.
-func (r *run) triggered() (due bool, err error) {
+func (r *run) startTriggered() (due bool, err error) {
 	t := r.in.Trigger
 	version := raftfsm.DefaultRunbook(r.View, t.Runbook)
 	id := fleet.TriggeredID(r.Fleet().ID, t.Runbook, t.Event)
