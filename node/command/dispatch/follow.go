@@ -18,7 +18,9 @@ import (
 	"fleet/raftfsm/state"
 )
 
-// follower is the leader's in-memory delivery state for one command. It is safe to lose.
+// follower is the leader's in-memory delivery state for one command; it is unrelated to Raft's
+// followers. Each step reads the committed row of every target, and sends the order that the row
+// calls for, with retries until the row advances. So this state is safe to lose.
 type follower struct {
 	d      *Dispatcher
 	ticket []byte             // encoded signed ticket
@@ -228,7 +230,7 @@ func (f *follower) step(lead, ctx context.Context, store *state.Store, c *fleet.
 // are many. It returns wait, or a shorter time if it must retry sooner to get the ticket.
 func (f *follower) deliverDue(lead, ctx context.Context, store *state.Store, c *fleet.Command, ready []uint32,
 	now time.Time, wait time.Duration) (time.Duration, error) {
-	waiting := f.waiting(c, f.rows)
+	waiting := f.stagedTargets(c, f.rows)
 	if len(ready)+len(waiting) == 0 || f.busy >= maxPerCommand {
 		return wait, nil
 	}
@@ -424,7 +426,7 @@ func (f *follower) notified(index uint32) bool {
 	if h := f.hosts[index]; h != nil && h.cancelAcked {
 		return true
 	}
-	return f.fanout != nil && f.fanout.has(index)
+	return f.fanout != nil && f.fanout.hasResult(index)
 }
 
 // allNotified reports whether every stranded host knows that it will not be released.
@@ -668,7 +670,7 @@ func (f *follower) scheduleNext(h *host, o outcome, answered bool, now time.Time
 	case answered:
 		h.cancelAcked = o.kind == orderCancel
 		if h.relayed && !h.queued && o.kind == orderRelease {
-			f.fanout.released(o.index)
+			f.fanout.noteLateRelease(o.index)
 		}
 		h.next = now.Add(redeliver)
 		h.backoff = firstRetry

@@ -1,5 +1,9 @@
 package dispatch
 
+// This file implements rate control. A command with limits is staged: every host receives it, but
+// waits. The leader then commits which targets may start, and sends each a signed release. The
+// targets that one log entry releases are a turn.
+
 import (
 	"cmp"
 	"context"
@@ -76,16 +80,21 @@ func nextTurns(c *fleet.Command, rows []fleet.Invocation, now int64, held func(i
 // confirmed the command but this is not committed yet; cancelled is when this leader first saw
 // the cancellation.
 func giveUpAt(c *fleet.Command, row *fleet.Invocation, accepted bool, cancelled time.Time) int64 {
-	unconfirmed := row.State == fleet.Pending || row.State == fleet.CancelPending
+	pending := row.State == fleet.Pending
+	cancelPending := row.State == fleet.CancelPending
+
 	switch {
 	case row.State.Holds() && row.Released != 0:
+		// It occupies a concurrency slot, and its time to finish counts from its release.
 		return c.OverBy(row.Released)
-	case row.State == fleet.Staged, row.State == fleet.Pending && accepted && c.Staged():
+	case row.State == fleet.Staged, pending && accepted && c.Staged():
+		// The host has the command, and waits for a release until the latest start time.
 		return c.NotAfter
-	case row.State == fleet.CancelPending && c.Staged():
+	case cancelPending && c.Staged():
 		// The command can no longer start, but allow time for the host's signed result.
 		return max(c.ReachBy(), cancelled.UnixNano())
-	case unconfirmed && !accepted:
+	case (pending || cancelPending) && !accepted:
+		// The host has not confirmed the command, so the delivery deadline applies.
 		return c.ReachBy()
 	}
 	return c.Expires
@@ -110,12 +119,14 @@ func (f *follower) releaseNext(
 	held := func(index uint32) bool { return f.holds(c, index) || apart(c.Targets[index]) }
 	next := nextTurns(c, rows, now.UnixNano(), held)
 
-	limit, _ := c.Limits()
-	switch {
-	case len(next) == 0 || now.UnixNano() >= c.NotAfter:
+	if len(next) == 0 || now.UnixNano() >= c.NotAfter {
 		f.turnAt = time.Time{}
 		return maxRetry, nil // poll, because a lifted hold or a missed start deadline does not wake the follower
-	case f.turnAt.IsZero() && len(next) < limit:
+	}
+
+	// Unless this turn already fills every slot, wait once for more targets to join it.
+	maxConcurrency, _ := c.Limits()
+	if f.turnAt.IsZero() && len(next) < maxConcurrency {
 		f.turnAt = now.Add(turnBatch)
 	}
 	if now.Before(f.turnAt) {
@@ -145,11 +156,13 @@ func sourceRemoved(store *state.Store, c *fleet.Command) bool {
 	return store.SourceOf(&run.Execution) == nil
 }
 
+// holds reports whether deliveries to a target are suspended.
 func (f *follower) holds(c *fleet.Command, index uint32) bool {
 	return f.d.cfg.Hold != nil && f.d.cfg.Hold(c.Targets[index])
 }
 
-// apart returns the Config.Apart predicate for one scheduling pass. It never returns nil.
+// apart returns a predicate, valid for one scheduling pass, for the targets that must wait for
+// other hosts to finish; see Config.Apart. It never returns nil.
 func (f *follower) apart(c *fleet.Command) func(fleet.NodeID) bool {
 	if f.d.cfg.Apart != nil {
 		if apart := f.d.cfg.Apart(c); apart != nil {

@@ -1,5 +1,15 @@
 package dispatch
 
+// The leader does not connect to every target of a large command. It sends the command to a few
+// of them, the relays, which forward it down a tree and pass the targets' reports back up.
+// Cancellations, releases (orders to start a staged command) and acknowledgements use the same tree.
+//
+// Relays are ordinary hosts and are not trusted, so targets sign their receipts and results. If a
+// relay fails, the leader contacts its targets directly, and records the failure (blames it).
+//
+// A follower is the leader's delivery loop for one command, not a Raft follower. Where a function
+// takes two contexts, lead lasts as long as the leadership, and ctx as long as that loop.
+
 import (
 	"cmp"
 	"context"
@@ -32,6 +42,9 @@ const (
 	// lastAcks is how long a tree stays up after its command ends, to deliver the final
 	// acknowledgements. Without them every host would report again.
 	lastAcks = 500 * time.Millisecond
+
+	// invalidReport is the State with which a handler marks a report as rejected, for relay.Parent.
+	invalidReport = 0
 )
 
 // TreeConfig configures delivery through relays.
@@ -60,7 +73,7 @@ type fanout struct {
 	d        *Dispatcher
 	cmd      *fleet.Command
 	parent   *relay.Parent
-	deliver  func(outcome)
+	deliver  func(outcome) // passes an outcome to the follower
 	ended    chan struct{} // closed when the command has ended
 	answered chan struct{} // signaled when unanswered decreases
 
@@ -83,10 +96,10 @@ type relayedTarget struct {
 	started  bool         // the target's branch was handed to a relay
 }
 
-// waiting returns the targets that were staged under a previous leader, if there are enough to
+// stagedTargets returns the targets that were staged under a previous leader, if there are enough to
 // justify sending their releases through a tree. Building the tree redelivers the command,
 // which is harmless. This is tried only once.
-func (f *follower) waiting(c *fleet.Command, rows []fleet.Invocation) (indexes []uint32) {
+func (f *follower) stagedTargets(c *fleet.Command, rows []fleet.Invocation) (indexes []uint32) {
 	cfg := f.d.cfg.Tree
 	if cfg == nil || f.fanout != nil || f.redelivered {
 		return nil
@@ -113,14 +126,16 @@ func (f *follower) carry(lead, ctx context.Context, store *state.Store, c *fleet
 		return ready
 	}
 
+	// A host that may need a newer trust.json, or that has failed as a relay, stays out of the tree.
 	fit := cfg.Fit()
 	var items []rpc.CarryItem
 	for i, index := range slices.Concat(ready, waiting) {
 		h := f.host(index)
 		node := c.Targets[index]
+		needsCommand := i < len(ready) // a waiting target already has it
 		if !h.stale && !f.d.unfit(node) && fit(node) {
 			items = append(items, rpc.CarryItem{Node: node, Index: index, Path: f.paths(c).Path(int(index))})
-		} else if i < len(ready) { // a waiting target already has the command
+		} else if needsCommand {
 			direct = append(direct, index)
 		}
 	}
@@ -173,7 +188,7 @@ func (f *follower) newFanout(lead, ctx context.Context, store *state.Store, c *f
 		Open:      f.d.cfg.Tree.Open,
 		OnReports: k.reportHandler(lead),
 		Lost: func(item rpc.CarryItem, why string) {
-			k.first(item.Index, outcome{err: fleet.Errorf(fleet.Unavailable, "delivery through relays failed: %s", why)})
+			k.passFirstOutcome(item.Index, outcome{err: fleet.Errorf(fleet.Unavailable, "delivery through relays failed: %s", why)})
 		},
 		OnDetached: k.detachAll,
 		Failed:     func(failure relay.Failure) { k.d.blame(failure, c.ID) },
@@ -222,10 +237,11 @@ func (f *follower) endFanout(id fleet.CommandID) {
 	close(f.fanout.ended)
 }
 
-// first passes o to the follower if it is the first outcome for the target, and reports
+// passFirstOutcome passes o to the follower if it is the first outcome for the target, and reports
 // whether it was.
-func (k *fanout) first(index uint32, o outcome) bool {
-	if !k.markReported(index, o.err == nil) {
+func (k *fanout) passFirstOutcome(index uint32, o outcome) bool {
+	answered := o.err == nil
+	if !k.markReported(index, answered) {
 		return false
 	}
 	o.index = index
@@ -253,7 +269,7 @@ func (k *fanout) reportHandler(lead context.Context) func(fleet.NodeID, []rpc.Ca
 }
 
 // handleReport handles one report that child forwarded. It returns a pendingAck if it submitted a
-// result. It rejects an invalid report by clearing its State, which relay.Parent checks.
+// result. It rejects a report by setting its State to invalidReport.
 func (k *fanout) handleReport(lead context.Context, child fleet.NodeID, report *rpc.CarrySaid) *pendingAck {
 	node := k.cmd.Targets[report.Index]
 	var o outcome
@@ -263,9 +279,9 @@ func (k *fanout) handleReport(lead context.Context, child fleet.NodeID, report *
 		return k.handleResult(lead, child, report)
 
 	case report.State == rpc.DeliverAccepted || report.State == rpc.DeliverStaged:
-		if err := k.receipt(node, report); err != nil {
+		if err := k.verifyReceipt(node, report); err != nil {
 			k.d.cfg.Logger.Warn("rejected invalid delivery receipt", "command", k.cmd.ID, "node", node, "relay", child, "err", err)
-			report.State = 0
+			report.State = invalidReport
 			return nil
 		}
 		o.resp = &rpc.DeliverResponse{State: report.State}
@@ -286,8 +302,8 @@ func (k *fanout) handleReport(lead context.Context, child fleet.NodeID, report *
 
 // handleResult implements handleReport for a report that carries a result.
 func (k *fanout) handleResult(lead context.Context, child fleet.NodeID, report *rpc.CarrySaid) *pendingAck {
-	if k.has(report.Index) {
-		k.note(report, child)
+	if k.hasResult(report.Index) {
+		k.updateTarget(report, child)
 		return nil // the result already arrived by another route and is being acknowledged
 	}
 
@@ -296,9 +312,9 @@ func (k *fanout) handleResult(lead context.Context, child fleet.NodeID, report *
 	if err := k.d.submit(lead, k.cmd, node, report.Result, report.Detail, reply); err != nil {
 		k.d.cfg.Logger.Warn("failed to accept result from host", "command", k.cmd.ID, "node", node, "relay", child, "err", err)
 		if fleet.KindOf(err) == fleet.Unavailable {
-			k.first(report.Index, outcome{err: err}) // a local failure, not the relay's; retry directly
+			k.passFirstOutcome(report.Index, outcome{err: err}) // a local failure, not the relay's; retry directly
 		} else {
-			report.State = 0 // marks the report as invalid for relay.Parent
+			report.State = invalidReport
 		}
 		return nil
 	}
@@ -310,23 +326,23 @@ func (k *fanout) handleResult(lead context.Context, child fleet.NodeID, report *
 // recordReport updates a target from a report that was not rejected. The follower gets only the
 // target's first outcome, so a later report that the command has started is recorded here.
 func (k *fanout) recordReport(child fleet.NodeID, report *rpc.CarrySaid, o outcome) {
-	k.note(report, child)
-	wasFirst := k.first(report.Index, o)
+	k.updateTarget(report, child)
+	wasFirst := k.passFirstOutcome(report.Index, o)
 	if !wasFirst && report.State == rpc.DeliverAccepted {
 		k.d.recordAccepted(k.cmd, report.Index, fleet.InProgress, "") // a staged target has started
 	}
 }
 
-// has reports whether a target's result has arrived.
-func (k *fanout) has(index uint32) bool {
+// hasResult reports whether a target's result has arrived.
+func (k *fanout) hasResult(index uint32) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	it := k.items[index]
 	return it != nil && it.result
 }
 
-// note updates a target's state from a report forwarded by child.
-func (k *fanout) note(s *rpc.CarrySaid, child fleet.NodeID) {
+// updateTarget updates a target's state from a report forwarded by child.
+func (k *fanout) updateTarget(s *rpc.CarrySaid, child fleet.NodeID) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	it := k.items[s.Index]
@@ -357,8 +373,8 @@ func (k *fanout) detachAll(items []rpc.CarryItem) {
 	}
 }
 
-// receipt verifies a host's signed receipt for the command.
-func (k *fanout) receipt(node fleet.NodeID, s *rpc.CarrySaid) error {
+// verifyReceipt verifies a host's signed receipt for the command.
+func (k *fanout) verifyReceipt(node fleet.NodeID, s *rpc.CarrySaid) error {
 	store := k.d.cfg.Store()
 	row := store.Node(node)
 	if row == nil {
@@ -375,6 +391,7 @@ func (k *fanout) receipt(node fleet.NodeID, s *rpc.CarrySaid) error {
 	return ticket.VerifyReceipt(s.Receipt, want, row.Key)
 }
 
+// A pendingAck is a submitted result, to be acknowledged once reply reports that it is committed.
 type pendingAck struct {
 	result ticket.ResultID
 	reply  <-chan commitResult
@@ -500,10 +517,10 @@ func (k *fanout) blameWithholders() {
 	}
 }
 
-// released records that a target started only after its relayed release was resent directly. That
+// noteLateRelease records that a target started only after its relayed release was resent directly. That
 // counts against the relay, unless it had already reported the start. After maxLate such cases, the
 // relay is blamed, and its targets get their orders directly.
-func (k *fanout) released(index uint32) {
+func (k *fanout) noteLateRelease(index uint32) {
 	k.mu.Lock()
 	it := k.items[index]
 	if it == nil || it.via == "" || it.began {

@@ -1,7 +1,9 @@
 package dispatch
 
-// A large command starts its relays gradually, so that answers arrive no faster than the
-// leader can process them. Otherwise they would queue up, time out and be resent.
+// The targets of a large command are divided into branches. The leader sends each branch to one
+// host, its relay, which forwards the command and returns the answers. The branches start
+// gradually, so that answers arrive no faster than the leader can process them. Otherwise they
+// would queue up, time out and be resent.
 
 import (
 	"context"
@@ -31,19 +33,18 @@ func (k *fanout) startBranches(ctx context.Context, wg *sync.WaitGroup, plan [][
 	period := time.Unix(0, k.cmd.ReachBy()).Sub(k.d.cfg.Now()) / 2
 
 	for i, branch := range plan {
-		turn := began.Add(period / time.Duration(len(plan)) * time.Duration(i))
-		late := time.After(time.Until(turn))
-		for len(branch) > 0 && k.windowFull() {
-			select {
-			case <-k.answered:
-			case <-late:
-				for _, item := range branch {
-					k.first(item.Index, outcome{err: errBehind})
-				}
-				branch = nil // the follower now delivers to these targets, so none is left to start
-			case <-ctx.Done():
-				return
+		interval := period / time.Duration(len(plan))
+		deadline := began.Add(interval * time.Duration(i))
+		inTime, err := k.awaitWindow(ctx, deadline)
+		if err != nil {
+			return
+		}
+		if !inTime {
+			// Reporting a failure makes the leader deliver to these targets directly.
+			for _, item := range branch {
+				k.passFirstOutcome(item.Index, outcome{err: errBehind})
 			}
+			continue
 		}
 
 		if items := k.start(branch); len(items) > 0 {
@@ -52,6 +53,23 @@ func (k *fanout) startBranches(ctx context.Context, wg *sync.WaitGroup, plan [][
 	}
 }
 
+// awaitWindow waits until the window has room, or the deadline passes. It fails only if ctx is done.
+func (k *fanout) awaitWindow(ctx context.Context, deadline time.Time) (inTime bool, _ error) {
+	late := time.After(time.Until(deadline))
+	for k.windowFull() {
+		select {
+		case <-k.answered:
+		case <-late:
+			return false, nil
+		case <-ctx.Done():
+			return false, ctx.Err()
+		}
+	}
+	return true, nil
+}
+
+// windowFull discards the answer times that are over a second old, and reports whether too many
+// targets are unanswered. A command with at most relay.Crowd targets has no limit.
 func (k *fanout) windowFull() bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -85,8 +103,9 @@ func (k *fanout) start(branch []rpc.CarryItem) []rpc.CarryItem {
 	return items
 }
 
-// markReported records that the follower no longer needs a first answer for a target from the
-// tree. It returns false if that was already recorded.
+// markReported stops waiting for a target's first answer through its relay, and frees its place
+// in the window. answered is false if the delivery failed or was superseded. Only the first call
+// for a target has an effect, and returns true.
 func (k *fanout) markReported(index uint32, answered bool) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
