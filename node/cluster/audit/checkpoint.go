@@ -59,7 +59,9 @@ func (s *Store) Checkpoint(ctx context.Context, id fleet.ID, head state.Audit, r
 	return builder.finish()
 }
 
-// A checkpointBuilder fills in the hashes and marks of a checkpoint from ascending lines.
+// A checkpointBuilder fills in a checkpoint from ascending lines. Its Hashes are those of the last
+// line of each span, which verify the chain before them. Its Marks are shortened hashes of lines,
+// concatenated, which locate a change.
 type checkpointBuilder struct {
 	point *auditformat.Checkpoint
 	spans []auditformat.Span // the runs of lines between the gaps that are not complete yet
@@ -73,7 +75,7 @@ func (b *checkpointBuilder) add(seq uint64, hash fleet.Digest) {
 	if len(b.spans) == 0 || seq != b.next {
 		return
 	}
-	if at := b.point.Mark(seq); at >= 0 {
+	if at := b.point.Mark(seq); at >= 0 { // the line has a mark, at this offset
 		for len(b.marks) < at { // dashes replace the marks of lines in gaps
 			b.marks = append(b.marks, '-')
 		}

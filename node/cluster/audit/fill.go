@@ -1,5 +1,11 @@
 package audit
 
+// A voter derives its audit lines from the Raft log, so it misses some when it catches up from a
+// snapshot. This file copies them from other voters, one segment (a file's worth of lines) at a time.
+//
+// Those voters are not trusted. The replicated state has the hash of the newest line, and each line
+// has the hash of the one before it, so copies can be verified only from the newest line backwards.
+
 import (
 	"context"
 	"fmt"
@@ -19,11 +25,11 @@ const refetchInterval = time.Hour
 
 // fillPass is the state of one pass over the segments.
 type fillPass struct {
-	head        state.Audit
+	head        state.Audit    // the number and hash of the trail's last line
 	voters      []fleet.NodeID // voters that have not failed in this pass
 	unreachable []fleet.NodeID
-	copied      int
-	start       uint64 // the earliest line that an answering voter keeps
+	copied      int    // lines
+	start       uint64 // the earliest line that an answering voter keeps; 0 until one answers
 }
 
 // fill copies missing lines from other voters, newest first, so that each segment is checked
@@ -38,7 +44,7 @@ func (m *Maintainer) fill(ctx context.Context) (missed []fleet.NodeID) {
 	oldest, _ := locate(m.Start())
 	held := m.Segments()
 	for next := newest + 1; next > oldest && ctx.Err() == nil; next-- {
-		n := next - 1
+		n := next - 1 // n is unsigned, so it cannot itself count down past segment 0
 		if !m.shouldFill(n, pass.head.Seq) {
 			continue
 		}
@@ -56,11 +62,13 @@ func (m *Maintainer) fill(ctx context.Context) (missed []fleet.NodeID) {
 
 		switch {
 		case whole:
-			m.verified = m.verified || n == newest
+			if n == newest {
+				m.verified = true
+			}
 		case len(pass.unreachable) > 0:
 			missed = pass.unreachable
 		default:
-			m.lacking[n] = time.Now()
+			m.lacking[n] = time.Now() // no voter has the lines, so wait for refetchInterval
 		}
 
 		// Do not go on to copy older segments that trim would delete.
@@ -79,13 +87,21 @@ func (m *Maintainer) fill(ctx context.Context) (missed []fleet.NodeID) {
 func (m *Maintainer) shouldFill(n, head uint64) bool {
 	newest, last := locate(head)
 	own := m.file(n)
-	switch {
-	case own.compressed, time.Since(m.lacking[n]) < refetchInterval:
+	if own.compressed {
+		return false // only complete segments are compressed
+	}
+	if time.Since(m.lacking[n]) < refetchInterval {
 		return false
-	case n < newest && own.size == 0 && m.file(n+1).size == 0:
-		return false // a copy cannot be verified without the next segment
-	case n == newest && m.verified && own.size > 0 && m.has(n, last):
-		return false // watch repairs damage to the open file
+	}
+
+	hasFile := own.size > 0
+	switch {
+	case n < newest && !hasFile:
+		// A copy cannot be verified without the next segment.
+		return m.file(n+1).size > 0
+	case n == newest && hasFile && m.verified:
+		// An earlier pass verified the newest segment, so only gaps matter. watch repairs damage.
+		return !m.has(n, last)
 	}
 	return true
 }
@@ -104,10 +120,13 @@ func (m *Maintainer) advanceStart(seq uint64) {
 
 // finishFill records the results of a pass.
 func (m *Maintainer) finishFill(ctx context.Context, pass *fillPass) {
-	// Lines that every other voter has deleted do not count as missing.
-	if len(pass.unreachable) == 0 && pass.start > m.Start() && pass.start == m.firstHeld(ctx) {
+	// If this voter's lines begin where the longest of the other trails does, all voters have
+	// deleted the earlier ones. Those no longer count as missing.
+	allAnswered := len(pass.unreachable) == 0
+	if allAnswered && pass.start > m.Start() && pass.start == m.firstHeld(ctx) {
 		m.advanceStart(pass.start)
 	}
+
 	if m.Err() != nil {
 		m.Sync() // clears the error of an earlier pass
 	}
@@ -116,7 +135,7 @@ func (m *Maintainer) finishFill(ctx context.Context, pass *fillPass) {
 	}
 
 	if _, unrepaired := m.damage(); unrepaired > 0 {
-		m.checkSoon()
+		m.checkSoon() // the new lines may make a repair possible
 	}
 	m.Notes.Add(fleet.Activity{
 		Kind:    fleet.AuditEvent,
@@ -146,16 +165,20 @@ func (s *Store) has(k uint64, last int) bool {
 	return !slices.ContainsFunc(lines, func(line []byte) bool { return line == nil })
 }
 
+// segmentEnd returns the position of the last line of segment n, and the hash that it must have.
+// That comes from head, or from the first line of the next segment, and is zero if that is missing.
+func (s *Store) segmentEnd(n uint64, head state.Audit) (last int, hash fleet.Digest) {
+	if newest, at := locate(head.Seq); n == newest {
+		return at, head.Hash
+	}
+	following := s.segment(n + 1)
+	hash, _ = auditformat.PrevOf(following[0])
+	return auditformat.SegmentLines - 1, hash
+}
+
 // fillSegment fetches a segment from one voter after another until it is complete.
 func (m *Maintainer) fillSegment(ctx context.Context, pass *fillPass, n uint64) (whole bool, err error) {
-	// The trusted hash of the segment's last line is in the state, or in the next segment.
-	last := auditformat.SegmentLines - 1
-	want := pass.head.Hash
-	if newest, at := locate(pass.head.Seq); n == newest {
-		last = at
-	} else {
-		want, _ = auditformat.PrevOf(m.segment(n + 1)[0])
-	}
+	last, want := m.segmentEnd(n, pass.head)
 
 	// Merging an empty copy shows whether this voter's own lines are enough.
 	_, whole, err = m.merge(n, new(segment), last, want)
@@ -189,7 +212,8 @@ func (m *Maintainer) fillSegment(ctx context.Context, pass *fillPass, n uint64) 
 }
 
 // merge adds the verifiable lines of another copy to a segment. want is the hash of the line at
-// position last, or zero.
+// position last, or zero if unknown. It returns the number of lines added, and whether the segment
+// now has every retained line up to last.
 func (s *Store) merge(k uint64, theirs *segment, last int, want fleet.Digest) (taken int, whole bool, err error) {
 	s.disk.Lock()
 	defer s.disk.Unlock()
@@ -199,9 +223,12 @@ func (s *Store) merge(k uint64, theirs *segment, last int, want fleet.Digest) (t
 		return 0, false, err
 	}
 
-	taken = lines.merge(theirs, last, want, !want.IsZero())
-	endMatches := want.IsZero() || fleet.Sum(lines[last]) == want
-	whole = endMatches && lines.chained(min(s.firstKept(k), last), last+1)
+	hashKnown := !want.IsZero()
+	taken = lines.merge(theirs, last, want, hashKnown)
+
+	first := min(s.firstKept(k), last)
+	endMatches := !hashKnown || fleet.Sum(lines[last]) == want
+	whole = endMatches && lines.chained(first, last+1)
 
 	// Without new lines, a whole segment is saved only to compress it, or because it has no file.
 	if taken == 0 {

@@ -31,9 +31,13 @@ const (
 	notePause = 100 * time.Millisecond
 	noteRetry = time.Second
 
-	// Above noteRate, identical activities of one operator are counted and written as one line.
-	countEvery = 30 * time.Second
-	maxCounted = 5000
+	// Above noteRate, identical activities of one operator are counted and written as one line,
+	// every countEvery.
+	countEvery    = 30 * time.Second
+	maxCounted    = 5000           // with this many aggregates, new ones no longer distinguish targets
+	maxAggregates = 2 * maxCounted // with this many, activities that need a new one are dropped
+
+	maxRateKeys = 4096 // keys that the rate limiter tracks
 )
 
 var noteRate = quota.Rate{PerSecond: 1, Burst: 200}
@@ -49,16 +53,18 @@ type Notes struct {
 
 	mu      sync.Mutex // guards the fields below
 	waiting []entry.Note
-	size    int   // bytes that the waiting notes take in the file
-	last    int64 // the time of the newest queued note
-	lost    int   // dropped activities that are not yet reported
-	counted map[countKey]*entry.Note
-	changed chan struct{} // closed when notes are confirmed
+	size    int                      // bytes that the waiting notes take in the file
+	last    int64                    // the time of the newest queued note
+	lost    int                      // dropped activities that are not yet reported
+	counted map[countKey]*entry.Note // aggregates of the notes over the rate limit
+	changed chan struct{}            // closed when notes are confirmed
 }
 
+// A countKey identifies the activities that share one aggregate.
 type countKey struct {
-	action, outcome, target, claimed string
-	operator                         fleet.OperatorName
+	action, outcome, target string
+	claimed                 string // the client address that the request claims
+	operator                fleet.OperatorName
 }
 
 func openNotes(h Host, dir string, log *slog.Logger) *Notes {
@@ -66,19 +72,17 @@ func openNotes(h Host, dir string, log *slog.Logger) *Notes {
 		host:    h,
 		path:    filepath.Join(dir, notesFile),
 		log:     log,
-		rate:    quota.New[string](noteRate, 4096),
+		rate:    quota.New[string](noteRate, maxRateKeys),
 		wake:    make(chan struct{}, 1),
 		counted: map[countKey]*entry.Note{},
 		changed: make(chan struct{}),
 	}
 
+	// Load the notes that were still queued when the agent stopped. Usually there is no file.
 	text, _ := os.ReadFile(n.path)
 	for line := range bytes.Lines(text) {
-		var note entry.Note
-		err := json.Unmarshal(line, &note)
-		validTime := 0 < note.At && note.At <= entry.MaxStamp
-		isCondition := note.Condition != "" || note.Value != "" // SetConditions does not use the queue
-		if err != nil || !validTime || isCondition {
+		note, ok := parseQueuedNote(line)
+		if !ok {
 			n.lost++
 			continue
 		}
@@ -93,7 +97,17 @@ func openNotes(h Host, dir string, log *slog.Logger) *Notes {
 	return n
 }
 
-// clipped applies the size limits of an audit line to a note.
+// parseQueuedNote decodes a line of the queue's file, and reports whether it is valid.
+func parseQueuedNote(line []byte) (note entry.Note, ok bool) {
+	if err := json.Unmarshal(line, &note); err != nil {
+		return note, false
+	}
+	validTime := 0 < note.At && note.At <= entry.MaxStamp
+	isCondition := note.Condition != "" || note.Value != "" // SetConditions does not use the queue
+	return note, validTime && !isCondition
+}
+
+// clipped applies the size limits of an audit line to a note, by encoding it as one and decoding that.
 func clipped(note entry.Note) entry.Note {
 	var r fleet.AuditRecord
 	if err := json.Unmarshal(entry.EncodeLine(&fleet.AuditRecord{Activity: note.Activity}), &r); err != nil {
@@ -109,11 +123,7 @@ func clipped(note entry.Note) entry.Note {
 // Operator empty unless it was authenticated.
 func (n *Notes) Add(a fleet.Activity) {
 	note := clipped(entry.Note{Activity: a, At: n.host.Stamp().UnixNano()})
-	who := string(a.Kind) + "/" + string(cmp.Or(a.Parent, a.Operator))
-	if a.Parent != "" && n.host.Store().IsPerson(a.Operator) {
-		// A flood from one person must not cause other people's lines to be aggregated.
-		who = string(a.Kind) + "/" + string(a.Operator)
-	}
+	who := n.rateKey(a)
 
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -123,6 +133,17 @@ func (n *Notes) Add(a fleet.Activity) {
 		return
 	}
 	n.aggregate(countKey{action: a.Action, outcome: a.Outcome, operator: a.Operator}, note)
+}
+
+// rateKey selects the rate limit for an activity. Temporary credentials share the limit of the
+// operator that issued them (Parent). A person's login has its own, so that a flood from one person
+// does not cause other people's lines to be aggregated.
+func (n *Notes) rateKey(a fleet.Activity) string {
+	operator := a.Operator
+	if a.Parent != "" && !n.host.Store().IsPerson(a.Operator) {
+		operator = a.Parent
+	}
+	return string(a.Kind) + "/" + string(operator)
 }
 
 // aggregate counts a note that is over the rate limit. The caller holds n.mu.
@@ -137,7 +158,7 @@ func (n *Notes) aggregate(key countKey, note entry.Note) {
 	count := max(1, note.Count)
 	total := n.counted[key]
 	if total == nil {
-		if len(n.counted) >= 2*maxCounted {
+		if len(n.counted) >= maxAggregates {
 			n.lost += count
 			return
 		}
@@ -174,7 +195,7 @@ func mergeNote(total, note *entry.Note) {
 	}
 }
 
-// hostOf returns the IP address that two addresses share, without a port.
+// hostOf returns the IP address that two addresses share, without a port, or else "(several)".
 func hostOf(a, b string) string {
 	host := func(address string) string {
 		if ip, _, err := net.SplitHostPort(address); err == nil {
@@ -369,8 +390,9 @@ func (n *Notes) propose(ctx context.Context, voter fleet.NodeID, notes []entry.N
 	return cmp.Or(err, a.Err)
 }
 
-// SetConditions commits notes with conditions, on the leader. It skips those that would change
-// nothing, so an unchanged fleet writes no log entry.
+// SetConditions commits notes with conditions, on the leader. A condition is a named value in the
+// replicated state, which an empty Value clears. Notes that would change nothing are skipped, so an
+// unchanged fleet writes no log entry.
 func (n *Notes) SetConditions(ctx context.Context, notes []entry.Note) error {
 	store := n.host.Store().Snapshot()
 	if store.Features() < entry.AuditLevel {

@@ -1,5 +1,9 @@
 package audit
 
+// Every voter stores the same audit trail, as one file per segment of consecutive lines. The lines
+// are chained by hash, so a voter can detect a damaged file, and verify the lines that other voters
+// send in its place. This file schedules those checks, and rewrites the damaged files.
+
 import (
 	"bytes"
 	"context"
@@ -32,6 +36,7 @@ func (s *Store) suspect(k uint64) {
 	}
 }
 
+// checkSoon wakes up watch, without blocking.
 func (s *Store) checkSoon() {
 	select {
 	case s.suspected <- struct{}{}:
@@ -41,7 +46,7 @@ func (s *Store) checkSoon() {
 
 // watch checks and repairs the files daily, and when a reader finds damage.
 func (m *Maintainer) watch(ctx context.Context) {
-	retry := firstCheck
+	backoff := firstCheck
 	timer := time.NewTimer(firstCheck)
 	defer timer.Stop()
 
@@ -53,15 +58,18 @@ func (m *Maintainer) watch(ctx context.Context) {
 		case <-m.suspected:
 		}
 
-		if err := m.repairFiles(ctx); err != nil && ctx.Err() == nil {
+		err := m.repairFiles(ctx)
+		_, unrepaired := m.damage()
+		switch {
+		case err != nil && ctx.Err() == nil:
 			m.log.Warn("cannot check the audit trail", "err", err)
 			timer.Reset(refetchInterval)
-		} else if _, unrepaired := m.damage(); unrepaired > 0 {
-			timer.Reset(retry)
-			retry = min(2*retry, refetchInterval)
-		} else {
+		case unrepaired > 0: // a voter with an intact copy may become reachable
+			timer.Reset(backoff)
+			backoff = min(2*backoff, refetchInterval)
+		default:
 			timer.Reset(checkEvery)
-			retry = firstCheck
+			backoff = firstCheck
 		}
 
 		m.noteRepairs()
@@ -69,8 +77,8 @@ func (m *Maintainer) watch(ctx context.Context) {
 	}
 }
 
-// repairFiles replaces the damaged files of which an intact copy exists. It ignores lines after
-// the state's last one, because after a restart the files are ahead of the log's replay.
+// repairFiles replaces the damaged files of which an intact copy exists, and lists the other
+// damaged segments in m.unrepaired.
 func (m *Maintainer) repairFiles(ctx context.Context) error {
 	if err := m.Err(); err != nil {
 		return err
@@ -85,6 +93,9 @@ func (m *Maintainer) repairFiles(ctx context.Context) error {
 			unrepaired = append(unrepaired, n)
 		}
 	}
+
+	// After a restart, the files have lines that the log's replay has not reached yet. Claim that
+	// every line is applied, so that the check skips those instead of reporting them.
 	allApplied := func() state.Audit { return state.Audit{Seq: math.MaxInt64} }
 	options := checkOptions{head: m.host.Store().Audit(), current: allApplied, copies: m.copiesOf, repair: repair}
 	if _, err := m.checkFiles(ctx, options); err != nil {
@@ -97,40 +108,55 @@ func (m *Maintainer) repairFiles(ctx context.Context) error {
 	return nil
 }
 
-// repair writes the original lines of a segment. Lines that were never written are left to
-// Maintainer.fill.
+// repair replaces f, the file of segment k in which a check found problems, with the verified lines
+// in original. A file that only lacks lines that were never written is left to Maintainer.fill.
 func (s *Store) repair(k uint64, f checkedFile, problems []fleet.AuditProblem, original *segment) error {
 	s.disk.Lock()
 	defer s.disk.Unlock()
 
+	// Other read errors are ignored, because an unreadable file needs repair too.
 	path, text, err := s.readFile(k)
 	if errors.Is(err, fs.ErrNotExist) || path != f.path || !bytes.HasPrefix(text, f.text) {
 		return nil // deleted or replaced since the check
 	}
 
-	// A snapshot can skip lines, so a missing line is damage only if it was once written: the file
-	// is compressed, and hence was complete, or the line came from the log.
-	altered := slices.ContainsFunc(problems, func(p fleet.AuditProblem) bool { return !fleet.LinesRemoved.In(p.Message) })
-	damaged := altered || s.file(k).compressed
-	stored := parseSegment(k, f.text)
-	logged := s.inMemory(k)
+	if !s.isDamaged(k, f, problems, original) {
+		return nil
+	}
 
+	// Start from the current lines, to keep any that were appended after the check.
 	lines, _ := s.load(k) // unreadable lines are replaced below
 	for at, line := range original {
-		if line == nil {
-			continue
+		if line != nil {
+			lines[at] = line
 		}
-		lines[at] = line
-		if stored[at] == nil && logged[at] != nil {
-			damaged = true
-		}
-	}
-	if !damaged {
-		return nil
 	}
 
 	s.stopAppending(k)
 	return s.replace(k, lines, f.path, problems)
+}
+
+// isDamaged distinguishes a damaged file from an incomplete one. A voter that catches up from a
+// Raft snapshot skips lines, so a missing line is damage only if it was once written.
+func (s *Store) isDamaged(k uint64, f checkedFile, problems []fleet.AuditProblem, original *segment) bool {
+	for _, p := range problems {
+		if !fleet.LinesRemoved.In(p.Message) {
+			return true
+		}
+	}
+	if s.file(k).compressed {
+		return true // only complete segments are compressed
+	}
+
+	// A line in memory came from the log, so it was not skipped.
+	onDisk := parseSegment(k, f.text)
+	inMemory := s.inMemory(k)
+	for at, line := range original {
+		if line != nil && inMemory[at] != nil && onDisk[at] == nil {
+			return true
+		}
+	}
+	return false
 }
 
 // noteRepairs records the replaced files in the trail.

@@ -13,6 +13,7 @@ import (
 	"fleet/raftfsm/state"
 )
 
+// A patch task with Like installs the package versions that some reference hosts already have.
 // Each voter reads the versions of a task's reference hosts from its own inventory. The leader
 // alone decides when to wait for them, and when to give up.
 
@@ -43,7 +44,8 @@ func (s *Scheduler) leaderLike(ctx context.Context, v state.View, req *rpc.Deriv
 			return nil, fmt.Errorf("%w: %w", engine.ErrPostponed, err)
 		}
 
-		// The other voters need the same text to derive the same record.
+		// Give up. The other voters need the same text to derive the same record, so it goes in the
+		// request as "TASK TEXT", for voterLike.
 		text := fmt.Sprintf("%.200s", err)
 		req.Unlike = append(req.Unlike, task+" "+text)
 		return nil, errors.New(text)
