@@ -11,37 +11,63 @@ import (
 	"fleet/node/lib/lazyregexp"
 )
 
-// keyOption matches the options of authorized_keys. sshd ignores a key that has any other.
-var keyOption = lazyregexp.New(`(?i)^(restrict|cert-authority|(no-)?((agent|port|x11)-forwarding|(touch|verify)-required|pty|user-rc)|` +
-	`(command|permitlisten|principals)=".*"|environment="\w+=.*"|expiry-time="\d{8}(\d{4}|\d{6})?(Z|UTC)?"|` +
-	`from=".+"|permitopen="(\[.+]|[^:/]+)[:/](\*|0*[1-9]\d*|[a-z][\w-]*)"|tunnel="(\d+|any)")$`)
+// keyOptionPatterns has the options that can precede a key in authorized_keys; see sshd(8).
+var keyOptionPatterns = []string{
+	`restrict`,
+	`cert-authority`,
+	`(no-)?((agent|port|x11)-forwarding|(touch|verify)-required|pty|user-rc)`,
+	`(command|permitlisten|principals)=".*"`,
+	`environment="\w+=.*"`,
+	`expiry-time="\d{8}(\d{4}|\d{6})?(Z|UTC)?"`, // YYYYMMDD, then optionally HHMM or HHMMSS
+	`from=".+"`,
+	`permitopen="(\[.+]|[^:/]+)[:/](\*|0*[1-9]\d*|[a-z][\w-]*)"`, // [IPv6] or a host, then *, a port or a service
+	`tunnel="(\d+|any)"`,
+}
+
+// keyOption matches one valid option. sshd ignores a key that has any other.
+var keyOption = lazyregexp.New(`(?i)^(` + strings.Join(keyOptionPatterns, "|") + `)$`)
+
+// unrepeatableKeyOptions can occur only once for each key.
+var unrepeatableKeyOptions = []string{"command", "from", "principals"}
 
 // invalidKeyOption returns the index of an option for which sshd refuses a key, or -1.
 func invalidKeyOption(options []string) int {
 	seen := map[string]bool{}
-	return slices.IndexFunc(options, func(option string) bool {
-		name, value, _ := strings.Cut(strings.ToLower(option), "=")
-		repeated := seen[name] && slices.Contains([]string{"command", "from", "principals"}, name)
-		seen[name] = true
-		if repeated || !keyOption.MatchString(option) {
-			return true
+	for i, option := range options {
+		if !keyOption.MatchString(option) {
+			return i
 		}
 
-		if name != "from" {
-			return false
+		name, value, _ := strings.Cut(strings.ToLower(option), "=")
+		if seen[name] && slices.Contains(unrepeatableKeyOptions, name) {
+			return i
 		}
-		sources := strings.Split(strings.Trim(value, `"`), ",")
-		return slices.ContainsFunc(sources, isInvalidSource)
-	})
+		seen[name] = true
+
+		if name == "from" {
+			sources := strings.Split(strings.Trim(value, `"`), ",")
+			if slices.ContainsFunc(sources, isInvalidSource) {
+				return i
+			}
+		}
+	}
+	return -1
 }
 
-// isInvalidSource checks one pattern of the option from.
+// isInvalidSource checks one pattern of an option such as from="10.0.0.0/8,!*.example.com".
 func isInvalidSource(pattern string) bool {
 	pattern = strings.TrimPrefix(pattern, "!")
-	address, _, isNetwork := strings.Cut(pattern, "/")
-	if _, err := netip.ParseAddr(address); err != nil || !isNetwork {
-		return pattern == ""
+	if pattern == "" {
+		return true
 	}
+
+	// Anything but ADDRESS/BITS is a single address or a host pattern, and is accepted as it is.
+	address, _, hasBits := strings.Cut(pattern, "/")
+	if _, err := netip.ParseAddr(address); err != nil || !hasBits {
+		return false
+	}
+
+	// A network must not have host bits set, as 10.0.0.1/8 does.
 	network, err := netip.ParsePrefix(pattern)
 	return err != nil || network != network.Masked()
 }
@@ -49,9 +75,11 @@ func isInvalidSource(pattern string) bool {
 // AuthorizedKeys returns one line for each key in the input authorizedKeys. A value can have
 // several lines. Errors quote nothing, because a line may be a private key.
 func AuthorizedKeys(values []string) (keys []string, _ error) {
+	const byteOrderMark = "\ufeff"
+
 	lines := strings.FieldsFunc(strings.Join(values, "\n"), func(c rune) bool { return c == '\n' || c == '\r' })
 	for _, line := range lines {
-		line = strings.TrimSpace(strings.TrimPrefix(line, "\ufeff"))
+		line = strings.TrimSpace(strings.TrimPrefix(line, byteOrderMark))
 		if line == "" || line[0] == '#' || slices.Contains(keys, line) {
 			continue
 		}

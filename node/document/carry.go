@@ -1,5 +1,9 @@
 package document
 
+// A document can refer to other documents and to stored parameters. Before a command is signed,
+// Bind looks these up and copies their content into reserved parameters: the command "carries"
+// them. Hosts read the copies through CarriedBy, so they run exactly what was signed.
+
 import (
 	"fmt"
 	"maps"
@@ -107,9 +111,9 @@ func Bind(d *Document, parameters map[string][]string, other Find) (map[string][
 		}
 	}
 
-	// Computing the timeout resolves every step, including nested ones, and so finds all references.
+	// Validation resolves every step, including nested ones, so b.find sees all references.
 	b := &binder{other: other, carried: map[referenceKey][]byte{}}
-	if _, err := seconds(d, parameters, b.find, 0); err != nil {
+	if _, err := validateSteps(d, parameters, b.find, topLevel); err != nil {
 		return nil, err
 	}
 	return b.embed(parameters)
@@ -124,7 +128,8 @@ type binder struct {
 	needsUpgrade bool
 }
 
-// find is a Find that records its results.
+// find is a Find that records its results. The kind NeedsUpgrade is not a lookup: with it,
+// Step.validate reports that the command needs that marker.
 func (b *binder) find(kind, name string) ([]byte, error) {
 	if kind == NeedsUpgrade {
 		b.needsUpgrade = true
@@ -139,7 +144,7 @@ func (b *binder) find(kind, name string) ([]byte, error) {
 		return nil, err
 	}
 	if kind == StoredTypes && string(content) != string(StringList) {
-		return nil, nil
+		return nil, nil // only the type of a list is carried; see StoredTypes
 	}
 	b.carried[referenceKey{kind, name}] = content
 	return content, nil
@@ -184,6 +189,7 @@ func (b *binder) embed(parameters map[string][]string) (map[string][]string, err
 		all[key.kind] = append(all[key.kind], key.name+"\n"+string(content))
 		size += len(key.name) + 1 + len(content)
 
+		// Release 0.2.0 neither splits stored lists nor opens secrets whose names lack a leading slash.
 		flatSecret := key.kind == Stored && isFlatSecret(content)
 		if key.kind == StoredTypes || flatSecret {
 			needsUpgrade = true
@@ -224,11 +230,14 @@ func CarriedBy(parameters map[string][]string) Find {
 // ExecutionSeconds returns the sum of the step timeouts for these parameters. It performs the
 // same validation as Resolve, including on embedded documents.
 func ExecutionSeconds(d *Document, parameters map[string][]string) (int, error) {
-	return seconds(d, parameters, CarriedBy(parameters), 0)
+	return validateSteps(d, parameters, CarriedBy(parameters), topLevel)
 }
 
-// seconds resolves and validates a document at a nesting depth, and returns the sum of its timeouts.
-func seconds(d *Document, parameters map[string][]string, find Find, depth int) (sum int, err error) {
+// topLevel is the nesting depth of a command's own document.
+const topLevel = 0
+
+// validateSteps resolves and validates a document at a nesting depth, and returns the sum of its timeouts.
+func validateSteps(d *Document, parameters map[string][]string, find Find, depth int) (totalSeconds int, err error) {
 	steps, _, err := Resolve(d, parameters, find)
 	if err != nil {
 		return 0, err
@@ -239,13 +248,13 @@ func seconds(d *Document, parameters map[string][]string, find Find, depth int) 
 		if !slices.ContainsFunc(platforms, s.appliesTo) {
 			continue // the precondition is false on every platform
 		}
-		own, err := s.seconds(find, depth)
+		seconds, err := s.validate(find, depth)
 		if err != nil {
 			return 0, err
 		}
-		sum += own
+		totalSeconds += seconds
 	}
-	return sum, nil
+	return totalSeconds, nil
 }
 
 // appliesTo reports whether the step's precondition is met on a platform.
@@ -254,15 +263,15 @@ func (s *Step) appliesTo(platform string) bool {
 	return met
 }
 
-// seconds validates a resolved step, and returns its timeout, or that of the document that it runs.
-func (s *Step) seconds(find Find, depth int) (int, error) {
+// validate checks a resolved step, and returns its timeout, or that of the document that it runs.
+func (s *Step) validate(find Find, depth int) (seconds int, _ error) {
 	if s.needsUpgrade {
 		_, _ = find(NeedsUpgrade, "") // not a lookup: this makes Bind add the NeedsUpgrade marker
 	}
 	if err := s.checkResource(); err != nil {
 		return 0, fleet.CodeErrorf(fleet.Invalid, codeParameters, "step %s: %v", s.Name, err)
 	}
-	t, err := s.Timeout()
+	ownTimeout, err := s.Timeout()
 	if err != nil {
 		return 0, err
 	}
@@ -291,16 +300,17 @@ func (s *Step) seconds(find Find, depth int) (int, error) {
 		if err != nil {
 			return 0, fmt.Errorf("step %s: %w", s.Name, err)
 		}
-		inner, err := nested(content, in.Parameters, find, depth+1)
+		innerSeconds, err := validateNested(content, in.Parameters, find, depth+1)
 		if err != nil {
 			return 0, fmt.Errorf("step %s runs document %s: %w", s.Name, clip(in.Path), err)
 		}
-		return inner, nil
+		return innerSeconds, nil
 	}
-	return int(t.Seconds()), nil
+	return int(ownTimeout.Seconds()), nil
 }
 
-func nested(content []byte, parameters map[string][]string, find Find, depth int) (int, error) {
+// validateNested is validateSteps for the text of a document that a step runs.
+func validateNested(content []byte, parameters map[string][]string, find Find, depth int) (int, error) {
 	if depth > MaxNesting {
 		return 0, fleet.CodeErrorf(fleet.Invalid, codeContent, "documents are nested more than %d levels deep", MaxNesting)
 	}
@@ -308,7 +318,7 @@ func nested(content []byte, parameters map[string][]string, find Find, depth int
 	if err != nil {
 		return 0, err
 	}
-	return seconds(d, parameters, find, depth)
+	return validateSteps(d, parameters, find, depth)
 }
 
 // NameOf returns NAME or NAME:VERSION from the ARN of a document. Any other text is
@@ -336,7 +346,9 @@ func (s *Step) inputError(name, format string, args ...any) error {
 func (s *Step) Document(find Find) (Inner, error) {
 	in := Inner{Parameters: map[string][]string{}}
 	in.Path, _ = s.Inputs["documentPath"].(string)
-	switch kind, _ := s.Inputs["documentType"].(string); {
+	kind, _ := s.Inputs["documentType"].(string)
+
+	switch {
 	case s.Action == ActionRemoteDocument:
 		source, err := s.Download(find)
 		if err != nil {
@@ -367,6 +379,7 @@ func (s *Step) Document(find Find) (Inner, error) {
 		in.Parameters[name] = parameterTexts(v)
 	}
 
+	// The step is resolved, so the nested document must not expand what still looks like a reference.
 	if len(storeReferences(parameters)) > 0 {
 		in.Parameters[fromStep] = []string{}
 	}

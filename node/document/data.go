@@ -1,5 +1,9 @@
 package document
 
+// A runbook can set a document's parameters to values that no person wrote: the output of a host,
+// an event or stored data. This file calls such untrusted values "data", and checks that the
+// document uses them only where they can neither run as code nor select a secret.
+
 import (
 	"errors"
 	"fmt"
@@ -30,8 +34,11 @@ func CheckData(d *Document, parameters map[string][]string, data []string) error
 	if err != nil {
 		return err
 	}
+
 	for _, name := range data {
-		if t := d.Parameters[name].Type; (t == StringMap || t == MapList) && secretMark.MatchString(asText(values[name])) {
+		kind := d.Parameters[name].Type
+		holdsMaps := kind == StringMap || kind == MapList
+		if holdsMaps && secretMark.MatchString(asText(values[name])) {
 			return fleet.CodeErrorf(fleet.Invalid, codeParameters, "parameter %s: %v", name, errFormsSecret)
 		}
 	}
@@ -43,7 +50,7 @@ func CheckData(d *Document, parameters map[string][]string, data []string) error
 	for i := range d.Steps {
 		s := &d.Steps[i]
 		for _, key := range slices.Sorted(maps.Keys(s.Inputs)) {
-			if err := c.input(s, key); err != nil {
+			if err := c.checkInput(s, key); err != nil {
 				return fleet.CodeErrorf(fleet.Invalid, codeParameters, "step %s of the document: %s: %v", s.Name, key, err)
 			}
 		}
@@ -84,7 +91,8 @@ func (c *dataCheck) firstIn(v any) string {
 	return ""
 }
 
-func (c *dataCheck) input(s *Step, key string) error {
+// checkInput rejects an input of a step that uses an untrusted parameter unsafely.
+func (c *dataCheck) checkInput(s *Step, key string) error {
 	v := s.Inputs[key]
 	if err := loadStored(v, c.values, c.find); err != nil {
 		return err
@@ -94,15 +102,18 @@ func (c *dataCheck) input(s *Step, key string) error {
 	}
 
 	name := c.firstIn(v)
+	if name == "" {
+		return nil
+	}
+
 	action := actions.All[s.Action]
 	acceptsData := action.Resource || action.AcceptsData
-	isCommand := key == "validate" || key == "verify" || key == "health"
+	isCommand := key == "validate" || key == "verify" || key == "health" // a file step runs these
 	switch {
-	case name == "":
-		return nil
 	case s.takesSecret(key) && action.Resource:
 		return c.checkSecrets(v)
 	case s.Action == "fleet:runScript" && key == "environment":
+		// Only the variables' names are checked here. checkScript checks how the script uses them.
 		_, err := c.environment(s)
 		return err
 	case acceptsData && !isCommand && !slices.Contains(controlKeys, key):
@@ -111,7 +122,8 @@ func (c *dataCheck) input(s *Step, key string) error {
 	return fmt.Errorf("parameter %s comes from a host, an event or stored data, and cannot set this input: give the parameter allowedValues, or use a fixed value", name)
 }
 
-// checkSecrets rejects data that combines with the surrounding text to form a secret placeholder.
+// checkSecrets rejects data that combines with the surrounding text to form a secret placeholder,
+// such as {{fleet-secret:NAME:1}}, which the host would replace with the secret.
 func (c *dataCheck) checkSecrets(v any) error {
 	// A placeholder cannot contain NUL, so one that spans the edge of a value disappears in this copy.
 	apart := c.resolver
@@ -133,12 +145,16 @@ func (c *dataCheck) checkSecrets(v any) error {
 func (c *dataCheck) environment(s *Step) (names []string, err error) {
 	entries, _ := Strings(s.Inputs["environment"])
 	for _, entry := range entries {
-		if name := c.firstIn(entry); name != "" {
-			if !assignment.MatchString(entry) {
-				return nil, fmt.Errorf("parameter %s comes from a host, an event or stored data, and cannot name a variable: write NAME={{ %s }}", name, name)
-			}
-			names = append(names, entry[:strings.Index(entry, "=")])
+		parameter := c.firstIn(entry)
+		if parameter == "" {
+			continue
 		}
+		if !assignment.MatchString(entry) {
+			return nil, fmt.Errorf("parameter %s comes from a host, an event or stored data, and cannot name a variable: write NAME={{ %s }}", parameter, parameter)
+		}
+
+		name, _, _ := strings.Cut(entry, "=")
+		names = append(names, name)
 	}
 	return names, nil
 }
@@ -146,6 +162,8 @@ func (c *dataCheck) environment(s *Step) (names []string, err error) {
 // checkScript resolves a script with a placeholder for each data reference, and checks the
 // shell context of each placeholder.
 func (c *dataCheck) checkScript(s *Step, v any, sh shell) error {
+	// Without any reference, a script can read data from its environment: in the variables that the
+	// step sets, and in each parameter's own variable.
 	variables, err := c.environment(s)
 	if err != nil {
 		return err
@@ -156,36 +174,42 @@ func (c *dataCheck) checkScript(s *Step, v any, sh shell) error {
 		}
 	}
 
+	// Placeholders must differ from all text in the script and in the values that are pasted into it.
+	placeholders := newMarks([]any{asText(v), asText(c.values)})
+	tracker := &scriptData{marks: placeholders, variables: variables, pasted: true}
+
 	lines, _ := Strings(v)
-	d := &scriptData{marks: newMarks([]any{asText(v), asText(c.values)}), variables: variables, pasted: true}
 	marked := make([]any, len(lines))
 	for i, line := range lines {
 		if name := c.firstPasted(line); name != "" {
 			return untrustedAt("parameter "+name, "the text of a script")
 		}
-		marked[i] = c.markUntrusted(line, d)
+		marked[i] = c.markUntrusted(line, tracker)
 	}
-	if len(d.untrusted) > maxScriptValues {
+	if len(tracker.untrusted) > maxScriptValues {
 		return fmt.Errorf("the script has more than %d references to values that no person wrote", maxScriptValues)
 	}
 
+	// Substitute the trusted parameters too, because they can change the syntax around a placeholder.
 	resolved, err := c.script(s, marked, sh)
 	if err != nil {
 		return err
 	}
-	lines, _ = Strings(resolved)
-	script := strings.Join(lines, "\n") + "\n"
+	resolvedLines, _ := Strings(resolved)
+	script := strings.Join(resolvedLines, "\n") + "\n"
 
 	isPowerShell := actions.All[s.Action].Shell == actions.PowerShell || c.replace(s.Inputs["shell"]) == "powershell"
 	if isPowerShell {
 		sh = powerShell
 	}
-	for i, where := range sh.places(script, d.marks) {
-		if where != "" {
-			return untrustedAt("{{ "+d.marks.names[i]+" }}", where)
+
+	// First check the position of each placeholder, and then follow the values through variables.
+	for i, unsafePlace := range sh.places(script, placeholders) {
+		if unsafePlace != "" {
+			return untrustedAt("{{ "+placeholders.names[i]+" }}", unsafePlace)
 		}
 	}
-	return d.check(script, isPowerShell)
+	return tracker.check(script, isPowerShell)
 }
 
 // firstPasted returns the first untrusted parameter that a script line inserts as text whatever

@@ -9,27 +9,37 @@ import (
 	"fleet/node/fleet"
 )
 
-// ExpandStored replaces {{ssm:NAME}} in a caller's values in one pass, as SSM does. References
-// to secrets remain, as do the parameters that Bind expands itself. find must return a secret
-// placeholder only for a secret.
+// ExpandStored replaces each {{ssm:NAME}} in a caller's values with the stored parameter NAME, in
+// one pass, as SSM does. For example, "--port={{ssm:/app/port}}" becomes "--port=8080".
+//
+// A reference to a secret is left as it is. find must return a secret placeholder only for a
+// secret, because that is how secrets are recognized. Parameters that are declared WithStored are
+// also left alone, because Bind expands them.
 func ExpandStored(d *Document, parameters map[string][]string, find Find) (map[string][]string, error) {
 	expanded := maps.Clone(parameters)
 	r := resolver{values: map[string]any{}, find: find}
 	for _, name := range slices.Sorted(maps.Keys(parameters)) {
 		p, declared := d.Parameters[name]
-		if !declared || p.Interpolation == WithStored || len(storeReferences(strings.Join(parameters[name], "\n"))) == 0 {
+		if !declared || p.Interpolation == WithStored {
+			continue
+		}
+		if references := storeReferences(strings.Join(parameters[name], "\n")); len(references) == 0 {
 			continue
 		}
 
-		r.escapeJSON = p.Type != StringList
-		expanded[name] = nil
+		// Except in a list, a text may be a JSON object, whose structure a stored value must not change.
+		isList := p.Type == StringList
+		r.escapeJSON = !isList
+
+		var values []string
 		for _, text := range parameters[name] {
-			texts, err := r.expand(text, p.Type == StringList)
+			texts, err := r.expand(text, isList)
 			if err != nil {
 				return nil, fmt.Errorf("parameter %s: %w", name, err)
 			}
-			expanded[name] = append(expanded[name], texts...)
+			values = append(values, texts...)
 		}
+		expanded[name] = values
 	}
 	return expanded, nil
 }
@@ -37,38 +47,61 @@ func ExpandStored(d *Document, parameters map[string][]string, find Find) (map[s
 // expand replaces the {{ssm:NAME}} references in text. If inList is set and text is a single
 // reference to a StringList, it returns the list's elements.
 func (r *resolver) expand(text string, inList bool) ([]string, error) {
-	for _, m := range reference.FindAllStringSubmatch(text, -1) {
-		if name, plain := strings.CutPrefix(m[1], "ssm:"); plain && r.values[m[1]] == nil {
-			value, err := r.find(Stored, name)
-			if err != nil {
-				return nil, err
-			}
-			if !HasSecretMark(value) {
-				r.values[m[1]] = string(value)
-			}
-		}
+	if err := r.loadNonSecrets(text); err != nil {
+		return nil, err
 	}
 
-	// The values must not add a reference, even in combination with the text around them. To
-	// detect that, compare the result with a copy that has NUL in place of each value.
-	own := reference.ReplaceAllStringFunc(text, func(ref string) string {
-		if r.values[reference.FindStringSubmatch(ref)[1]] != nil {
+	expanded := r.text(text)
+	if r.addsReference(text, expanded) {
+		return nil, ErrNestedReference()
+	}
+
+	// r.list may look up the stored parameter's type, and records a failure in r.findErr.
+	const inScript = false
+	if elements, ok := r.list(text, inScript); ok && inList {
+		texts, _ := Strings(elements) // the elements of a StringList are strings
+		return texts, nil
+	}
+	return []string{expanded}, r.findErr
+}
+
+// loadNonSecrets adds the stored parameters that text refers to as {{ssm:NAME}} to r.values.
+// It leaves out secrets, so that their references are not replaced.
+func (r *resolver) loadNonSecrets(text string) error {
+	for _, match := range reference.FindAllStringSubmatch(text, -1) {
+		key := match[1] // such as "ssm:/app/port"
+		name, isStored := strings.CutPrefix(key, "ssm:")
+		if !isStored || r.values[key] != nil {
+			continue
+		}
+
+		value, err := r.find(Stored, name)
+		if err != nil {
+			return err
+		}
+		if !HasSecretMark(value) {
+			r.values[key] = string(value)
+		}
+	}
+	return nil
+}
+
+// addsReference reports whether expanding original has formed a new reference or secret
+// placeholder. Checking each value alone is not enough: if the stored parameter a is
+// "{{ssm-", then "{{ssm:a}}secure:key}}" expands to "{{ssm-secure:key}}".
+func (r *resolver) addsReference(original, expanded string) bool {
+	// With NUL in place of each value, only the references that the caller wrote remain.
+	withoutValues := reference.ReplaceAllStringFunc(original, func(ref string) string {
+		key := reference.FindStringSubmatch(ref)[1]
+		if r.values[key] != nil {
 			return "\x00"
 		}
 		return ref
 	})
-	expanded := r.text(text)
-	sameReferences := slices.Equal(storeReferences(own), storeReferences(expanded))
-	sameSecrets := slices.Equal(secretMark.FindAllString(own, -1), secretMark.FindAllString(expanded, -1))
-	if !sameReferences || !sameSecrets {
-		return nil, ErrNestedReference()
-	}
 
-	if elements, ok := r.list(text, false); ok && inList {
-		texts, _ := Strings(elements)
-		return texts, nil
-	}
-	return []string{expanded}, r.findErr
+	sameReferences := slices.Equal(storeReferences(withoutValues), storeReferences(expanded))
+	sameSecrets := slices.Equal(secretMark.FindAllString(withoutValues, -1), secretMark.FindAllString(expanded, -1))
+	return !sameReferences || !sameSecrets
 }
 
 // ErrNestedReference returns the error for a stored parameter whose value refers to a secret

@@ -1,6 +1,12 @@
 package document
 
-// This file predicts what a bound command does to a host, and whether a check only checks.
+// This file predicts what a command does to a host, and whether a check leaves the host unchanged.
+//
+// A check is a dry run, which a caller requests with the parameter Check. Each step must honor it:
+//   - A resource step, such as fleet:file, has the input check. If the author omits it, hosts of
+//     release 0.4.0 or later can take it from Check (see resolver.impliesCheck). Older hosts cannot.
+//   - A script is assumed to honor Check if it refers to it.
+//   - A step that runs another document must pass Check on.
 
 import (
 	"fmt"
@@ -32,7 +38,7 @@ type Inspection struct {
 
 // Inspect examines the steps of a command whose parameters Bind has returned.
 func Inspect(d *Document, parameters map[string][]string) (x Inspection) {
-	x.walk(d, "", parameters, CarriedBy(parameters), platforms, false)
+	x.walk(invocation{doc: d, parameters: parameters, platforms: platforms}, CarriedBy(parameters))
 	if !AsksForCheck(parameters) {
 		x.Unchecked, x.Implied = nil, nil
 	}
@@ -48,39 +54,63 @@ func isTrue(text string) bool {
 	return slices.Contains([]string{"true", "yes"}, strings.ToLower(strings.TrimSpace(text)))
 }
 
-// walk inspects one document on some platforms. passed is set if the step that runs it uses Check.
-func (x *Inspection) walk(d *Document, name string, parameters map[string][]string, find Find, on []string, passed bool) {
-	steps, _, _ := Resolve(d, parameters, find) // Bind has reported any error
-	values, _ := d.values(parameters, find)     // the same
-	value, declared := values["Check"]
-	checks := declared && isTrue(asText(value))
+// An invocation is one use of a document, by the command itself or by a step of another document.
+type invocation struct {
+	doc             *Document
+	name            string // "" for the command's own document
+	parameters      map[string][]string
+	platforms       []string // those that the preconditions of the calling steps allow
+	callerUsesCheck bool     // the calling step refers to Check
+}
+
+// walk inspects the steps of a document, and those of the documents that it runs.
+func (x *Inspection) walk(call invocation, find Find) {
+	steps, _, _ := Resolve(call.doc, call.parameters, find) // Bind has reported any error
+	values, _ := call.doc.values(call.parameters, find)     // the same
+	checkValue, declaresCheck := values["Check"]
+	receivesCheck := declaresCheck && isTrue(asText(checkValue))
 
 	for i := range steps {
 		s := &steps[i]
-		written := &d.Steps[i]
-		stepPlatforms := slices.DeleteFunc(slices.Clone(on), func(p string) bool { return !s.appliesTo(p) })
+		unresolved := &call.doc.Steps[i] // the same step, with its references still in place
+		stepPlatforms := slices.DeleteFunc(slices.Clone(call.platforms), func(p string) bool { return !s.appliesTo(p) })
 		if len(stepPlatforms) == 0 {
 			continue
 		}
 
-		x.inspectInputs(s, name)
+		x.inspectInputs(s, call.name)
 
-		// A document without Check, such as AWS-RunShellScript, can receive it in another parameter.
-		indirect := !declared && passed && isTemplate(fmt.Sprint(written.Inputs))
-		direct := checks && written.usesCheck()
-		aware := direct || indirect
-		if inner, in := s.carriedDocument(find); inner != nil {
-			x.walk(inner, in.Path, in.Parameters, find, stepPlatforms, aware)
+		var seesCheck bool
+		if declaresCheck {
+			seesCheck = receivesCheck && unresolved.usesCheck()
+		} else {
+			// A document without Check, such as AWS-RunShellScript, can receive it in any other parameter.
+			seesCheck = call.callerUsesCheck && isTemplate(fmt.Sprint(unresolved.Inputs))
+		}
+
+		if doc, inner := s.carriedDocument(find); doc != nil {
+			x.walk(invocation{
+				doc:             doc,
+				name:            inner.Path,
+				parameters:      inner.Parameters,
+				platforms:       stepPlatforms,
+				callerUsesCheck: seesCheck,
+			}, find)
 			continue
 		}
 
-		checkImplied := written.Inputs["check"] == nil && s.Inputs["check"] != nil // see resolver.impliesCheck
-		handlesCheck := aware && !s.hasCheckMode() && !s.runsDocument() && !s.downloads()
+		// Resolve has added an input that the author omitted. An older host would not.
+		checkImplied := unresolved.Inputs["check"] == nil && s.Inputs["check"] != nil
+
+		// A reference to Check is not enough for a resource or a download, which readOnly judges by
+		// its inputs, nor for a document that could not be inspected above.
+		handlesCheck := seesCheck && !s.hasCheckMode() && !s.runsDocument() && !s.downloads()
+
 		switch {
 		case checkImplied:
-			x.Implied = append(x.Implied, Finding{s.lacksCheck(), name})
+			x.Implied = append(x.Implied, Finding{s.missingCheckWarning(), call.name})
 		case !s.readOnly() && !handlesCheck:
-			x.Unchecked = append(x.Unchecked, Finding{s.ignoresCheck(checks), name})
+			x.Unchecked = append(x.Unchecked, Finding{s.ignoredCheckWarning(receivesCheck), call.name})
 			x.Claims = append(x.Claims, s.claims(stepPlatforms)...)
 		}
 	}
@@ -89,10 +119,11 @@ func (x *Inspection) walk(d *Document, name string, parameters map[string][]stri
 // inspectInputs adds the Mistakes of a resolved step, and lists it in Recent if it needs release 0.4.0.
 func (x *Inspection) inspectInputs(s *Step, document string) {
 	s.lintInputs(func(at spot, format string, args ...any) {
-		x.Mistakes = append(x.Mistakes, Finding{at.problem(true, format, args...), document})
+		x.Mistakes = append(x.Mistakes, Finding{at.warning(format, args...), document})
 	})
 
-	// These two are not part of isRecent, which also decides how a document resolves.
+	// These also need release 0.4.0. Adding them to isRecent would change how documents resolve,
+	// because resolver.impliesCheck calls it.
 	installsSoftware := s.Action == ActionConfigurePackage
 	usesSnapshot := s.Action == ActionPackage && s.Inputs["snapshot"] != nil && s.Inputs["snapshot"] != ""
 	if s.isRecent() || installsSoftware || usesSnapshot {
@@ -119,6 +150,8 @@ func (s *Step) carriedDocument(find Find) (*Document, Inner) {
 	return inner, in
 }
 
+// checkReference matches {{ Check }}, the environment variable that holds it, and the prefix with
+// which a script reports what it would change.
 var checkReference = lazyregexp.New(`\{\{\s*Check\s*\}\}|\b` + EnvPrefix + `Check\b|` + fleet.WouldChangePrefix)
 
 // usesCheck reports whether an unresolved step refers to the parameter Check, or reports drift.
@@ -147,23 +180,23 @@ func (s *Step) readOnly() bool {
 	return false
 }
 
-// ignoresCheck describes a step that can change a host during a check. received is false if its
-// document is not told about the check.
-func (s *Step) ignoresCheck(received bool) Problem {
+// ignoredCheckWarning describes a step that can change a host during a check. receivesCheck is
+// false if Check is not passed to its document.
+func (s *Step) ignoredCheckWarning(receivesCheck bool) Problem {
 	advice := `skip it with precondition: {StringEquals: ["{{ Check }}", "False"]}`
 	switch {
-	case !received:
+	case !receivesCheck:
 		advice = `pass Check: "{{ Check }}" in documentParameters, or ` + advice + " on the step that runs this document"
 	case s.hasCheckMode():
 		advice = `set the input check: "{{ Check }}"`
 	case actions.All[s.Action].Shell != "":
 		advice = "test {{ Check }} in the script, or " + advice
 	}
-	return s.spot.problem(true, "step %s can change the host during a check; %s", s.Name, advice)
+	return s.spot.warning("step %s can change the host during a check; %s", s.Name, advice)
 }
 
-func (s *Step) lacksCheck() Problem {
-	return s.spot.problem(true, `step %s ignores Check on hosts older than 0.4.0; add the input check: "{{ Check }}"`, s.Name)
+func (s *Step) missingCheckWarning() Problem {
+	return s.spot.warning(`step %s ignores Check on hosts older than 0.4.0; add the input check: "{{ Check }}"`, s.Name)
 }
 
 // lintCheck finds the steps that ignore the parameter Check whatever the other parameters are.
@@ -171,29 +204,34 @@ func (d *Document) lintCheck() (all []Problem) {
 	if _, declared := d.Parameters["Check"]; !declared {
 		return nil
 	}
-	checking := &resolver{doc: d, values: map[string]any{"Check": true}}
-	explicit := slices.ContainsFunc(d.Steps, func(s Step) bool { return isTemplate(s.Inputs["check"]) })
+	duringCheck := &resolver{doc: d, values: map[string]any{"Check": true}}
+	someStepHasInput := slices.ContainsFunc(d.Steps, func(s Step) bool { return isTemplate(s.Inputs["check"]) })
 
 	for _, s := range d.Steps {
 		if s.usesCheck() {
 			continue
 		}
+		receivesCheck := !s.runsDocument() // this step does not pass Check to a nested document
 
+		// A recent step needs no input, because it requires a host that implies one.
 		lacksInput := s.hasCheckMode() && s.Inputs["check"] == nil && !s.isRecent()
+
 		// If no step has the input, the author relies on current hosts, and one note is enough.
-		if lacksInput && (explicit || len(all) == 0) {
-			p := s.ignoresCheck(true)
-			if checking.impliesCheck(&s) {
-				p = s.lacksCheck()
-				p.Advice = !explicit
+		worthReporting := someStepHasInput || len(all) == 0
+		if lacksInput && worthReporting {
+			if duringCheck.impliesCheck(&s) {
+				warning := s.missingCheckWarning()
+				warning.Advice = !someStepHasInput
+				all = append(all, warning)
+			} else {
+				all = append(all, s.ignoredCheckWarning(receivesCheck))
 			}
-			all = append(all, p)
 		}
 
-		overrides := s.hasCheckMode() && s.Inputs["check"] != nil && !isTemplate(s.Inputs["check"])
+		hasFixedInput := s.hasCheckMode() && s.Inputs["check"] != nil && !isTemplate(s.Inputs["check"])
 		mayChangeAnything := actions.All[s.Action].Shell != "" || s.runsDocument() || s.downloads()
-		if !s.readOnly() && (overrides || mayChangeAnything) {
-			all = append(all, s.ignoresCheck(!s.runsDocument()))
+		if !s.readOnly() && (hasFixedInput || mayChangeAnything) {
+			all = append(all, s.ignoredCheckWarning(receivesCheck))
 		}
 	}
 	return all

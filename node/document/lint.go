@@ -12,10 +12,15 @@ var platforms = []string{PlatformLinux, PlatformMacOS, PlatformWindows}
 
 // lint warns about constructs that are valid but behave unexpectedly, both here and in SSM.
 func (d *Document) lint() (all []Problem) {
-	warn := func(s spot, format string, args ...any) { all = append(all, s.problem(true, format, args...)) }
-	advise := func(s spot, format string, args ...any) {
-		warn(s, format, args...)
-		all[len(all)-1].Advice = true
+	warn := func(at spot, format string, args ...any) {
+		all = append(all, at.warning(format, args...))
+	}
+
+	// Advice is a warning about something that is often intended, so --strict accepts it.
+	advise := func(at spot, format string, args ...any) {
+		problem := at.warning(format, args...)
+		problem.Advice = true
+		all = append(all, problem)
 	}
 
 	for i := range d.Steps {
@@ -26,7 +31,11 @@ func (d *Document) lint() (all []Problem) {
 				warn(inputs, "the document will be rejected at run time: %v", err)
 			}
 		}
-		if v, ok := s.Inputs["finallyStep"]; ok && i < len(d.Steps)-1 && v != false && v != "false" {
+
+		finally, hasFinally := s.Inputs["finallyStep"]
+		mayBeFinally := hasFinally && finally != false && finally != "false" // it can be a reference
+		isLast := i == len(d.Steps)-1
+		if mayBeFinally && !isLast {
 			warn(inputs.key("finallyStep"), "has no effect here: only the last step can be a finallyStep")
 		}
 
@@ -40,7 +49,7 @@ func (d *Document) lint() (all []Problem) {
 			d.lintFileStep(i, warn, advise)
 		}
 
-		if next := d.after(i); next != nil && s.Inputs["onFailure"] == nil {
+		if next := d.nextOrdinaryStep(i); next != nil && s.Inputs["onFailure"] == nil {
 			advise(s.spot, "if step %s fails, %s still runs; to stop the document, set inputs.onFailure: exit", s.Name, next.Name)
 		}
 		if script, sh := s.scriptInput(); script != "" {
@@ -50,11 +59,14 @@ func (d *Document) lint() (all []Problem) {
 	return all
 }
 
+// lintPrecondition warns about an invalid precondition, unless it depends on a parameter's value.
 func (s *Step) lintPrecondition(warn warnFunc) {
-	if s.Precondition == nil || s.usesParameters() {
+	if s.Precondition == nil || s.preconditionUsesParameters() {
 		return
 	}
+
 	for _, platform := range platforms {
+		// An invalid precondition counts as met, so that the step fails instead of being skipped.
 		if met, problems := s.Precondition.Met(platform); met && len(problems) > 0 {
 			warn(s.spot.key("precondition"), "the step fails on every host: %s", strings.Join(problems, ", "))
 			return
@@ -66,7 +78,7 @@ func (s *Step) lintPrecondition(warn warnFunc) {
 func (s *Step) lintAction(warn warnFunc) {
 	key, text := s.unsupported()
 	switch {
-	case text == "":
+	case text == "": // not a missing SSM feature, but the action may be misspelled
 		if advice := s.actionAdvice(); advice != "" {
 			warn(s.spot.key("action"), "fleet has no action %s%s", s.Action, advice)
 		}
@@ -77,14 +89,17 @@ func (s *Step) lintAction(warn warnFunc) {
 	}
 }
 
-// after returns the first step after step i that runs on the same platform and is not a
+// nextOrdinaryStep returns the first step after step i that runs on the same platform and is not a
 // finallyStep, or nil.
-func (d *Document) after(i int) *Step {
+func (d *Document) nextOrdinaryStep(i int) *Step {
 	for j := i + 1; j < len(d.Steps); j++ {
 		next := &d.Steps[j]
-		if v := next.Inputs["finallyStep"]; j == len(d.Steps)-1 && (v == true || v == "true") {
+		finally := next.Inputs["finallyStep"]
+		isLast := j == len(d.Steps)-1
+		if isLast && (finally == true || finally == "true") {
 			continue
 		}
+
 		bothApply := func(platform string) bool { return d.Steps[i].appliesTo(platform) && next.appliesTo(platform) }
 		if slices.ContainsFunc(platforms, bothApply) {
 			return next
@@ -93,7 +108,7 @@ func (d *Document) after(i int) *Step {
 	return nil
 }
 
-func (s *Step) usesParameters() bool {
+func (s *Step) preconditionUsesParameters() bool {
 	for _, arguments := range s.Precondition {
 		if slices.ContainsFunc(arguments, func(a Argument) bool { return isTemplate(a.Initial) }) {
 			return true
@@ -102,11 +117,13 @@ func (s *Step) usesParameters() bool {
 	return false
 }
 
-// lintScript checks the references in a script, and warns at most once per parameter.
-func (d *Document) lintScript(s spot, v any, sh shell, warn, advise warnFunc) {
-	lines, isList := v.([]any)
+// lintScript checks the references in a script. A value with special characters is passed in a
+// variable, and is rejected where that is unsafe, as after eval. lintScript points out such
+// references in advance, at most once per parameter.
+func (d *Document) lintScript(scriptAt spot, script any, sh shell, warn, advise warnFunc) {
+	lines, isList := script.([]any)
 	if !isList {
-		lines = []any{v}
+		lines = []any{script}
 	}
 
 	// Replace each reference whose position in the script matters with a placeholder.
@@ -115,10 +132,11 @@ func (d *Document) lintScript(s spot, v any, sh shell, warn, advise warnFunc) {
 	var where []spot // the line of each placeholder
 	for i, line := range lines {
 		text, _ := line.(string)
-		at := s
+		at := scriptAt
 		if isList {
-			at = s.item(i)
+			at = scriptAt.item(i)
 		}
+
 		marked := reference.ReplaceAllStringFunc(text, func(ref string) string {
 			name, mayNeedVariable := d.lintScriptReference(at, ref, warn, advise)
 			if !mayNeedVariable {
@@ -133,6 +151,7 @@ func (d *Document) lintScript(s spot, v any, sh shell, warn, advise warnFunc) {
 		return
 	}
 
+	// A place describes why a variable is unsafe at a placeholder, and is "" if it is safe.
 	warned := map[string]bool{}
 	places, _, _ := sh.requote(strings.Join(texts, "\n")+"\n", marks)
 	for i, place := range places {

@@ -1,5 +1,16 @@
 package document
 
+// This file resolves inputs that are maps written as JSON or YAML text, such as
+//
+//	sourceInfo: '{"url": "{{ Url }}"}'
+//
+// If a value were pasted into that text, a quote in it could end the string and add keys. So each
+// reference is first replaced with a placeholder, then the text is parsed, and only then are the
+// placeholders in the parsed tree replaced with their values.
+//
+// Release 0.2.0 pastes first and parses afterward. If that gives a different result, the step gets
+// the flag needsUpgrade, which makes that release reject the command instead of misreading it.
+
 import (
 	"encoding/json"
 	"fmt"
@@ -33,7 +44,11 @@ func (r *resolver) mapValue(s *Step, input string, v any) (any, error) {
 		escaping := *r
 		escaping.escapeJSON = true
 		resolved := escaping.replace(v)
-		s.needsUpgrade = s.needsUpgrade || asText(resolved) != asText(r.replace(v))
+
+		// Release 0.2.0 substitutes without escaping, as r does.
+		if !s.needsUpgrade && asText(resolved) != asText(r.replace(v)) {
+			s.needsUpgrade = true
+		}
 		return resolved, nil
 	}
 
@@ -44,19 +59,23 @@ func (r *resolver) mapValue(s *Step, input string, v any) (any, error) {
 }
 
 // mapFromParameter is mapValue for ref, a single reference, whose parameter supplies the whole map.
-// References inside that value are resolved only if it is the parameter's default.
+//
+// A caller's value is used as it is. The parameter's default, however, can be a text such as
+// {"url": "{{ssm:/url}}"}, and r.values has it with the stored parameter already pasted in. In that
+// case the default is resolved again from its source, this time with placeholders.
 func (r *resolver) mapFromParameter(s *Step, input, ref, parameter string) (any, error) {
 	defaultText, _ := r.doc.Parameters[parameter].Default.(string)
-	stored := resolver{doc: r.doc, values: map[string]any{}, find: r.find}
-	if err := loadStored(defaultText, stored.values, r.find); err != nil {
+	storedOnly := resolver{doc: r.doc, values: map[string]any{}, find: r.find}
+	if err := loadStored(defaultText, storedOnly.values, r.find); err != nil {
 		return r.replace(ref), nil //nolint:nilerr // a caller's value does not depend on the default
 	}
 
-	isDefault := r.values[parameter] == stored.text(defaultText)
+	// A default that is a single reference has no surrounding structure to protect.
+	isDefault := r.values[parameter] == storedOnly.text(defaultText)
 	if !isDefault || wholeReference.MatchString(defaultText) {
 		return r.replace(ref), nil
 	}
-	return stored.mapValue(s, input, defaultText)
+	return storedOnly.mapValue(s, input, defaultText)
 }
 
 // mapFromText is mapValue for a map that is written as JSON or YAML text.
@@ -65,6 +84,7 @@ func (r *resolver) mapFromText(s *Step, input, text string) (any, error) {
 	if len(t.values) == 0 {
 		return text, nil
 	}
+
 	resolved, err := t.parse(input)
 	if err != nil { // retry with text parameters pasted in, since one may expand to several map entries
 		resolved, err = r.template(text, r.isText).parse(input)
@@ -76,7 +96,9 @@ func (r *resolver) mapFromText(s *Step, input, text string) (any, error) {
 
 	// Release 0.2.0 pastes the values first, and then parses the text.
 	pasted, err := mapInput(r.text(text))
-	s.needsUpgrade = s.needsUpgrade || err != nil || !strings.EqualFold(asText(pasted), asText(resolved))
+	if err != nil || !strings.EqualFold(asText(pasted), asText(resolved)) {
+		s.needsUpgrade = true
+	}
 	return resolved, nil
 }
 
@@ -85,11 +107,12 @@ func (r *resolver) mapFromText(s *Step, input, text string) (any, error) {
 // quoted.
 type template struct {
 	text   string
-	mark   *regexp.Regexp
+	mark   *regexp.Regexp // matches a placeholder
 	values map[string]any // by placeholder
 }
 
-// template replaces the references in text with placeholders, except those that paste selects.
+// template replaces the references in text with placeholders. If paste is not nil, the references
+// that it selects are replaced with their values instead.
 func (r *resolver) template(text string, paste func(name string) bool) *template {
 	// A placeholder is an arbitrary number that does not occur in text, followed by a five-digit index.
 	prefix := "9081726354"
@@ -114,6 +137,8 @@ func (r *resolver) template(text string, paste func(name string) bool) *template
 	return t
 }
 
+// parse reads the text as JSON, or else as YAML, and returns the map with its values filled in.
+// input is the name of the step's input.
 func (t *template) parse(input string) (map[string]any, error) {
 	o := datafile.Options{Format: datafile.JSON, MaxSize: len(t.text) + 1, MaxValues: maxNodes, Frozen: true}
 	root, err := datafile.Parse([]byte(t.text), o)
@@ -139,13 +164,16 @@ func (t *template) value(n *datafile.Node, input string) (any, error) {
 	case datafile.Map:
 		m := make(map[string]any, len(n.Pairs))
 		for _, p := range n.Pairs {
-			if _, marked := t.values[p.Key]; marked && p.Value.Kind == datafile.Null {
+			// YAML parses a lone placeholder in braces as a key without a value.
+			if _, isPlaceholder := t.values[p.Key]; isPlaceholder && p.Value.Kind == datafile.Null {
 				return nil, p.Errorf("a reference cannot replace a whole key-value pair")
 			}
+
 			key := t.fill(p.Key)
 			if _, repeated := m[key]; repeated {
 				return nil, p.Errorf("duplicate key")
 			}
+
 			var err error
 			if m[key], err = t.value(p.Value, input); err != nil {
 				return nil, err
@@ -170,47 +198,69 @@ func (t *template) value(n *datafile.Node, input string) (any, error) {
 }
 
 // bracketedList handles a list written as [{{ Items }}], where the value supplies all its items.
+// For example, the value "a, b" gives two items.
 func (t *template) bracketedList(n *datafile.Node) (items []any, ok bool) {
 	if len(n.Items) != 1 {
 		return nil, false
 	}
 	mark := n.Items[0].Text
 	text, isText := t.values[mark].(string)
-	if !isText || !regexp.MustCompile(`\[\s*`+mark+`\s*\]`).MatchString(t.text) {
+	if !isText {
 		return nil, false
 	}
 
-	items, ok = unquoted("[" + text + "]").([]any)
+	// Look at the source, to exclude a quoted item and YAML's "- item" notation.
+	bareInBrackets := regexp.MustCompile(`\[\s*` + mark + `\s*\]`)
+	if !bareInBrackets.MatchString(t.text) {
+		return nil, false
+	}
+
+	items, ok = parseBareValue("[" + text + "]").([]any)
 	return items, ok
 }
 
-// scalar is value for a node that is neither a map nor a list.
+// scalar converts a node that is neither a map nor a list. The quotes around a reference decide
+// the type of the result:
+//
+//	{{ X }}      a string value is parsed, so "5" becomes a number
+//	"{{ X }}"    the value keeps its own type
+//	'{{ X }}'    text; a list or map is written as JSON
+//	a-{{ X }}    text
 func (t *template) scalar(n *datafile.Node, input string) (any, error) {
-	value, whole := t.values[n.Text] // whole means that the scalar is exactly one placeholder
-	text, isText := value.(string)
-	bare := n.Kind != datafile.String // without quotes, a placeholder parses as a number
+	if value, isPlaceholder := t.values[n.Text]; isPlaceholder {
+		text, isText := value.(string)
+		bare := n.Kind != datafile.String // without quotes, a placeholder parses as a number
+		if bare && isText {
+			// A null sha256 fails the download, whereas "" would mean that there is no checksum.
+			if text == "" && input == "sourceInfo" {
+				return nil, nil //nolint:nilnil // JSON's null
+			}
+			return parseBareValue(text), nil
+		}
 
-	switch {
-	case whole && bare && value == "" && input == "sourceInfo":
-		return nil, nil //nolint:nilnil // null, so that an empty sha256 fails
-	case whole && bare && isText:
-		return unquoted(text), nil
-	case whole && !strings.Contains(t.text, "'"+n.Text+"'"): // in YAML's single quotes, a list or map is JSON text
-		return value, nil
-	case t.mark.MatchString(n.Text):
+		singleQuoted := strings.Contains(t.text, "'"+n.Text+"'")
+		if !singleQuoted {
+			return value, nil
+		}
+	}
+
+	if t.mark.MatchString(n.Text) {
 		return t.fill(n.Text), nil
 	}
 	v, _, err := typed(n)
 	return v, err
 }
 
-// unquoted parses text as a JSON value, or as a YAML flow list or map. If it is neither, it
+// parseBareValue parses text as a JSON value, or as a YAML flow list or map. If it is neither, it
 // returns text unchanged.
-func unquoted(text string) any {
+func parseBareValue(text string) any {
 	if v, _, err := parseJSON([]byte(text)); err == nil {
 		return v
 	}
-	if strings.IndexAny(text, "[{") == 0 && !strings.HasPrefix(text, "{{") {
+
+	startsCollection := strings.HasPrefix(text, "[") || strings.HasPrefix(text, "{")
+	startsReference := strings.HasPrefix(text, "{{")
+	if startsCollection && !startsReference {
 		if v, _, err := parseYAML([]byte(text)); err == nil {
 			return v
 		}
@@ -221,37 +271,49 @@ func unquoted(text string) any {
 // fill replaces the placeholders in s. If s is a JSON object, such as the value of a nested
 // document's StringMap, the result is a JSON object with the same keys.
 func (t *template) fill(s string) string {
-	object := strings.HasPrefix(strings.TrimSpace(s), "{") && json.Valid([]byte(s))
+	isObject := strings.HasPrefix(strings.TrimSpace(s), "{") && json.Valid([]byte(s))
+
 	var out strings.Builder
 	inString := false
-	end := 0
-	for _, at := range t.mark.FindAllStringIndex(s, -1) {
-		value, ok := t.values[s[at[0]:at[1]]]
+	copied := 0 // bytes of s
+	for _, match := range t.mark.FindAllStringIndex(s, -1) {
+		start, end := match[0], match[1]
+		value, ok := t.values[s[start:end]]
 		if !ok {
 			continue
 		}
 
 		// Each unescaped quote since the last placeholder opens or closes a JSON string.
-		before := s[end:at[0]]
+		before := s[copied:start]
 		quotes := strings.Count(jsonEscape.ReplaceAllString(before, ""), `"`)
 		if quotes%2 == 1 {
 			inString = !inString
 		}
 
 		text := asText(value)
-		if object && (inString || !json.Valid([]byte(text))) {
-			text = asJSON(text)
-			if inString {
-				text = text[1 : len(text)-1] // the quotes are already there
-			}
+		if isObject {
+			text = escapeForJSON(text, inString)
 		}
 		out.WriteString(before + text)
-		end = at[1]
+		copied = end
 	}
-	return out.String() + s[end:]
+	return out.String() + s[copied:]
 }
 
 var jsonEscape = lazyregexp.New(`\\.`)
+
+// escapeForJSON returns text as part of a JSON string if inString is set, and otherwise as exactly
+// one JSON value.
+func escapeForJSON(text string, inString bool) string {
+	if inString {
+		withQuotes := asJSON(text)
+		return withQuotes[1 : len(withQuotes)-1]
+	}
+	if json.Valid([]byte(text)) {
+		return text
+	}
+	return asJSON(text)
+}
 
 // spelledNumber is a number that a float64 would print differently, such as 1.10.
 type spelledNumber struct {

@@ -1,7 +1,14 @@
 package document
 
-// A shell does not expand variables in single quotes. This file moves placeholders from there
-// into double quotes, where that changes nothing else and the value cannot become code.
+// A value with special characters reaches a script in a variable, but a shell does not expand
+// variables in single quotes. This file moves such references into double quotes ("requoting"),
+// if that changes nothing else and the value cannot become code:
+//
+//	echo '{{ Name }}'       becomes  echo "{{ Name }}"
+//	echo 'Hi {{ Name }}!'   becomes  echo 'Hi '"{{ Name }}"'!'
+//
+// The code sees each reference as a placeholder (see marks). shell.places returns the "place" of
+// each placeholder: "" if a variable is safe there, and otherwise the reason why it is not.
 
 import (
 	"regexp"
@@ -11,33 +18,40 @@ import (
 	"mvdan.cc/sh/v3/syntax"
 )
 
+// singleQuotedSyntax matches the only character that is special in single quotes.
 var singleQuotedSyntax = regexp.MustCompile("'")
 
-// requote is like places, but also accepts placeholders in single quotes if all of them are only
-// data. The script must then be rewritten with the returned replacer, which is otherwise nil.
-// before is the result of places.
-func (sh shell) requote(script string, m *marks) (places, before []string, _ *strings.Replacer) {
+// requote returns the places of a script's placeholders after and before requoting, and the
+// replacer that the caller must apply to the script. If there is nothing to requote, or if any
+// requoted value could be executed, the two lists are the same and the replacer is nil.
+func (sh shell) requote(script string, m *marks) (after, before []string, _ *strings.Replacer) {
+	// sh.places also collects the candidates, through requoteBourne or requotePowerShell. Keep the
+	// list as it is now, because the second call can add to it.
 	before = sh.places(script, m)
-	quoted := m.quoted // the second call of places can add to m.quoted
-	if len(quoted) == 0 {
+	candidates := m.quoted
+	if len(candidates) == 0 {
 		return before, before, nil
 	}
 
 	replacer := strings.NewReplacer(m.requotes...)
-	script = replacer.Replace(script)
-	places = sh.places(script, m)
-	if slices.ContainsFunc(quoted, func(i int) bool { return places[i] != "" }) {
-		return before, before, nil
-	}
-	data := &scriptData{marks: m, untrusted: quoted}
-	if data.check(script, sh.isPowerShell) != nil {
+	rewritten := replacer.Replace(script)
+	after = sh.places(rewritten, m)
+	isUnsafe := func(i int) bool { return after[i] != "" }
+	if slices.ContainsFunc(candidates, isUnsafe) {
 		return before, before, nil
 	}
 
-	for _, i := range quoted {
+	// Also apply the stricter check for untrusted values, which follows them through variables.
+	data := &scriptData{marks: m, untrusted: candidates}
+	if data.check(rewritten, sh.isPowerShell) != nil {
+		return before, before, nil
+	}
+
+	// m.syntax lists the special characters where the author put the reference, not where it is now.
+	for _, i := range candidates {
 		m.syntax[i] = singleQuotedSyntax
 	}
-	return places, before, replacer
+	return after, before, replacer
 }
 
 // addRequote records that replacing the text from with to puts placeholder i in double quotes.
@@ -54,8 +68,13 @@ func (m *marks) requoteBourne(q *syntax.SglQuoted, above []syntax.Node) {
 		return ok
 	}
 	m.each(q.Value, func(i int) {
-		switch mark := m.mark(i); {
-		case q.Dollar || slices.ContainsFunc(above, isExpansion): // quotes have other rules there
+		// Quotes follow other rules in $'...' and inside ${...}.
+		if q.Dollar || slices.ContainsFunc(above, isExpansion) {
+			return
+		}
+
+		mark := m.mark(i)
+		switch {
 		case q.Value == mark:
 			m.addRequote(i, "'"+mark+"'", `"`+mark+`"`)
 		case !followsCodeOption(above):
@@ -72,6 +91,8 @@ func followsCodeOption(nodes []syntax.Node) bool {
 	if !ok {
 		return false
 	}
+
+	// The -e of echo only enables escapes.
 	at := slices.Index(call.Args, word)
 	return at > 0 && call.Args[0].Lit() != "echo" && codeOption.MatchString(call.Args[at-1].Lit())
 }
@@ -82,9 +103,11 @@ func (m *marks) requotePowerShell(script string, from, to int) {
 	text := script[from:to]
 	unterminated := to == len(script)
 	besideEscapedQuote := strings.HasSuffix(script[:from], "''") || strings.HasPrefix(script[to:], "''")
-	if unterminated || besideEscapedQuote || strings.ContainsAny(text, "\"$`\n‘’‚‛“”„") {
+	hasSpecialCharacter := strings.ContainsAny(text, "\"$`\n‘’‚‛“”„")
+	if unterminated || besideEscapedQuote || hasSpecialCharacter {
 		return
 	}
+
 	m.each(text, func(i int) {
 		m.addRequote(i, "'"+text+"'", `"`+text+`"`)
 	})

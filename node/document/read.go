@@ -150,12 +150,19 @@ func (s spot) item(i int) spot {
 	return inner
 }
 
-// problem returns a Problem at this location.
-func (s spot) problem(warning bool, format string, args ...any) Problem {
-	p := Problem{Where: s.path, Text: fmt.Sprintf(format, args...), Warning: warning}
+// problem returns an error at this location.
+func (s spot) problem(format string, args ...any) Problem {
+	p := Problem{Where: s.path, Text: fmt.Sprintf(format, args...)}
 	if s.at != nil {
 		p.Line, p.Column = s.at.line, s.at.column
 	}
+	return p
+}
+
+// warning returns a warning at this location.
+func (s spot) warning(format string, args ...any) Problem {
+	p := s.problem(format, args...)
+	p.Warning = true
 	return p
 }
 
@@ -163,11 +170,11 @@ func (s spot) problem(warning bool, format string, args ...any) Problem {
 type reader struct{ problems []Problem }
 
 func (r *reader) fail(s spot, format string, args ...any) {
-	r.problems = append(r.problems, s.problem(false, format, args...))
+	r.problems = append(r.problems, s.problem(format, args...))
 }
 
 func (r *reader) warn(s spot, format string, args ...any) {
-	r.problems = append(r.problems, s.problem(true, format, args...))
+	r.problems = append(r.problems, s.warning(format, args...))
 }
 
 // object returns v as a map, without the keys whose value is null.
@@ -218,7 +225,7 @@ func closestMatch(word string, known []string) string {
 
 	best, least := "", 3
 	for _, k := range known {
-		// Allow fewer edits for short words.
+		// Allow one edit for every four letters of the known word, and at most two.
 		if distance := fleet.Slips(plain(word), plain(k)); distance < min(least, 1+len(k)/4) {
 			best, least = k, distance
 		}

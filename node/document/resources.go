@@ -44,26 +44,31 @@ func (s *Step) lintResource(inputs spot, warn func(s spot, format string, args .
 	}
 }
 
+// takesSecret reports whether input is the one input of the action that may contain secrets,
+// such as a file's content.
 func (s *Step) takesSecret(input string) bool {
 	return input != "" && input == actions.All[s.Action].Secret
 }
 
-// exactText resolves a secret input. Unlike replace, it keeps the white space around a
-// reference. An omitted parameter with an empty default gives nil, so that a file's content
-// can be either unset or empty.
+// exactText resolves an input for which takesSecret is true. Unlike replace, it keeps the white
+// space around a reference, which matters in a file.
 func (r *resolver) exactText(v any) (any, error) {
 	text, ok := v.(string)
 	if !ok {
 		return r.replace(v), nil
 	}
 
-	if m := wholeReference.FindStringSubmatch(text); m != nil {
-		if _, given := r.given[m[1]]; !given && r.doc.Parameters[m[1]].Default == "" {
+	// A caller must be able both to leave a file's content alone and to make it empty. So with
+	// content: "{{ Content }}" and an empty default, only an explicit "" means an empty file.
+	if match := wholeReference.FindStringSubmatch(text); match != nil {
+		name := match[1]
+		_, given := r.given[name]
+		if !given && r.doc.Parameters[name].Default == "" {
 			return nil, nil //nolint:nilnil // the input is unset
 		}
 	}
 
-	// Only the check for imitated secrets is needed here.
+	// expandStored is called only to reject forged secret placeholders. r.text does the substitution.
 	if _, err := expandStored([]string{text}, r.find); err != nil {
 		return nil, err
 	}
@@ -82,20 +87,27 @@ func expandStored(texts []string, find Find) ([]string, error) {
 		}
 		expanded[i] = r.text(text)
 
-		// Count the legitimate placeholders: those in the text, and one for each reference to a secret.
-		marks := len(secretMark.FindAllString(text, -1))
-		for _, ref := range reference.FindAllStringSubmatch(text, -1) {
-			value, _ := r.values[ref[1]].(string)
-			asked, _ := cutStored(ref[1])
-			if isSecretMarkOf(value, asked) {
-				marks++
-			}
-		}
-		if marks != len(secretMark.FindAllString(expanded[i], -1)) {
+		actualMarks := len(secretMark.FindAllString(expanded[i], -1))
+		if actualMarks != expectedSecretMarks(text, r.values) {
 			return nil, fleet.CodeErrorf(fleet.Invalid, codeParameters, "the value of a stored parameter cannot refer to a secret")
 		}
 	}
 	return expanded, nil
+}
+
+// expectedSecretMarks returns how many secret placeholders text should have after its references
+// are replaced with values: those that it has already, and one for each reference to a secret.
+func expectedSecretMarks(text string, values map[string]any) int {
+	count := len(secretMark.FindAllString(text, -1))
+	for _, match := range reference.FindAllStringSubmatch(text, -1) {
+		key := match[1] // such as "ssm-secure:/db/password"
+		value, _ := values[key].(string)
+		name, _ := cutStored(key)
+		if isSecretMarkOf(value, name) {
+			count++
+		}
+	}
+	return count
 }
 
 // isSecretMarkOf reports whether value is exactly the placeholder of a secret, which is given as
@@ -119,9 +131,11 @@ func Spelled(v any) any {
 	return v
 }
 
-// impliesCheck reports whether a resource step without the input check follows the parameter
-// Check. It does unless that is false, or the document could have used it for another purpose in
-// release 0.3.0.
+// impliesCheck reports whether a resource step that omits the input check, which selects a dry
+// run, takes it from the document's parameter Check.
+//
+// Release 0.3.0 did not do that, so an older document may use the name Check for something else.
+// The input is therefore implied only if no step uses Check, or if one shows that it means a dry run.
 func (r *resolver) impliesCheck(s *Step) bool {
 	value, declared := r.values["Check"]
 	if !declared || s.Inputs["check"] != nil || !s.hasCheckMode() {
@@ -130,25 +144,32 @@ func (r *resolver) impliesCheck(s *Step) bool {
 	if slices.Contains([]string{"", "false", "no"}, strings.ToLower(asText(value))) {
 		return false
 	}
-	if !slices.ContainsFunc(r.doc.Steps, func(other Step) bool { return other.usesCheck() }) {
-		return true
-	}
 
-	// A step uses Check. Look for evidence that it means check mode.
-	return slices.ContainsFunc(r.doc.Steps, func(other Step) bool {
-		if checkReference.MatchString(asText(other.Inputs["check"])) || other.isRecent() {
-			return true
-		}
-		return strings.Contains(asText(other.Inputs), fleet.WouldChangePrefix)
-	})
+	checkIsUsed := slices.ContainsFunc(r.doc.Steps, func(other Step) bool { return other.usesCheck() })
+	return !checkIsUsed || slices.ContainsFunc(r.doc.Steps, showsCheckIsDryRun)
 }
 
-// fileStep sets the Sources and Parameters of a resolved step.
+// showsCheckIsDryRun reports whether a step is evidence that its document uses Check for dry runs.
+func showsCheckIsDryRun(s Step) bool {
+	if checkReference.MatchString(asText(s.Inputs["check"])) {
+		return true
+	}
+	if s.isRecent() {
+		return true // the document was not written for release 0.3.0
+	}
+
+	// A script prints this prefix to report what it would change.
+	return strings.Contains(asText(s.Inputs), fleet.WouldChangePrefix)
+}
+
+// fileStep adds the source files of s to out, its resolved copy. If they are
+// templates, it also resolves the references in them, and adds the parameters that they can read.
 func (r *resolver) fileStep(s, out *Step) (err error) {
 	if !actions.All[s.Action].ChangesFiles() {
 		return nil
 	}
 	out.Sources = r.doc.sourcesOf(s)
+
 	template := r.replace(s.Inputs["template"])
 	if !isTrue(asText(template)) {
 		return nil
@@ -158,6 +179,7 @@ func (r *resolver) fileStep(s, out *Step) (err error) {
 	for name := range r.doc.Parameters {
 		out.Parameters[name] = r.values[name]
 	}
+
 	for i, f := range out.Sources {
 		if !f.IsText() {
 			continue

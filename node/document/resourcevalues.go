@@ -23,8 +23,9 @@ func ParseMode(text string) (int, error) {
 		return -1, nil
 	}
 
+	const modeBits = 12 // four octal digits
 	digits := strings.TrimPrefix(text, "0o")
-	mode, err := strconv.ParseUint(digits, 8, 12)
+	mode, err := strconv.ParseUint(digits, 8, modeBits)
 	if err != nil || len(digits) < 3 {
 		return 0, fmt.Errorf("input mode: invalid value %.40q: expected 3 or 4 octal digits, such as 0644", text)
 	}
@@ -39,7 +40,7 @@ func ParseMode(text string) (int, error) {
 
 var serviceName = sync.OnceValue(func() *regexp.Regexp { return regexp.MustCompile(`^[A-Za-z0-9_][A-Za-z0-9:_.@\\-]{0,246}$`) })
 
-// ServiceUnit returns the full name of a unit.
+// ServiceUnit returns the full name of a systemd unit: "nginx.service" for "nginx".
 func ServiceUnit(name string) (string, error) {
 	name = strings.TrimSpace(name)
 	if !serviceName().MatchString(name) {
@@ -73,7 +74,7 @@ var windowsPath = sync.OnceValue(func() *regexp.Regexp {
 // streams, and names that end in a dot or a space, which most programs cannot open.
 func IsWindowsPath(path string) bool { return windowsPath().MatchString(path) }
 
-// ParsePorts reads a port or a range.
+// ParsePorts reads a port, or a range such as 6000-6010 or 6000:6010.
 func ParsePorts(text string) (first, last int, ok bool) {
 	from, to, isRange := strings.Cut(strings.Replace(text, ":", "-", 1), "-")
 	if !isRange {
@@ -86,7 +87,8 @@ func ParsePorts(text string) (first, last int, ok bool) {
 	return first, last, firstErr == nil && lastErr == nil && inRange
 }
 
-// ParseNetwork reads an address or a CIDR.
+// ParseNetwork reads an address or a CIDR. It rejects an address with a zone, such as fe80::1%eth0,
+// and an IPv4 network in IPv6 notation, such as ::ffff:10.0.0.0/104.
 func ParseNetwork(text string) (netip.Prefix, bool) {
 	if addr, err := netip.ParseAddr(text); err == nil {
 		return netip.PrefixFrom(addr.Unmap(), addr.Unmap().BitLen()), addr.Zone() == ""
@@ -135,21 +137,36 @@ func CheckPasswordHash(hash string) error {
 	return nil
 }
 
-// KeepPatterns checks the input keep of a tree. A text with commas or spaces could be one name or
-// several, so it keeps both.
+// KeepPatterns converts the input keep of fleet:tree, which lists the files that a purge must not
+// delete, to patterns for path.Match. A text with commas or spaces could be one name or several, so
+// both readings count: "a,b" protects the files "a,b", "a" and "b".
 func KeepPatterns(texts []string) (patterns []string, _ error) {
+	// A shell negates a class with "[!", but path.Match only with "[^". The first two pairs consume
+	// escapes unchanged, so that the literal bracket in `\[!` is not taken for a class.
+	toMatchSyntax := strings.NewReplacer(`\\`, `\\`, `\[`, `\[`, "[!", "[^")
+
 	for _, text := range texts {
-		for _, pattern := range slices.Concat([]string{text}, strings.Split(text, ","), strings.Fields(text)) {
-			pattern = strings.TrimSpace(pattern)
-			unsupported := strings.Contains(pattern, "**") || strings.Contains(pattern, "{") ||
-				strings.Contains(pattern, "[:") || strings.HasPrefix(pattern, "!")
-			if _, err := path.Match(pattern, ""); err != nil || path.IsAbs(pattern) || unsupported {
+		readings := slices.Concat([]string{text}, strings.Split(text, ","), strings.Fields(text))
+		for _, reading := range readings {
+			pattern := strings.TrimSpace(reading)
+			if !isKeepPattern(pattern) {
 				return nil, fmt.Errorf("input keep: %.80q is not a name or relative path with the wildcards *, ? and [...]", pattern)
 			}
-
-			// A shell negates a class with "!", but path.Match only with "^".
-			patterns = append(patterns, strings.NewReplacer(`\\`, `\\`, `\[`, `\[`, "[!", "[^").Replace(path.Clean(pattern)))
+			patterns = append(patterns, toMatchSyntax.Replace(path.Clean(pattern)))
 		}
 	}
 	return patterns, nil
+}
+
+// isKeepPattern reports whether pattern is a relative path that path.Match reads as intended.
+func isKeepPattern(pattern string) bool {
+	// path.Match accepts **, {a,b}, [[:digit:]] and !name, but not with their usual meaning.
+	unsupported := strings.Contains(pattern, "**") || strings.Contains(pattern, "{") ||
+		strings.Contains(pattern, "[:") || strings.HasPrefix(pattern, "!")
+	if unsupported || path.IsAbs(pattern) {
+		return false
+	}
+
+	_, err := path.Match(pattern, "") // only checks the syntax
+	return err == nil
 }

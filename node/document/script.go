@@ -1,6 +1,14 @@
 package document
 
-// This file composes runbook scripts. Their values follow the same rules as document parameters.
+// This file inserts values into the scripts of runbooks, by the same rules as for document
+// parameters. A trusted value without special characters is pasted in as text. Others are passed
+// in environment variables, so that the shell does not parse them:
+//
+//	echo {{ step.Output }}   becomes   echo "${RUNBOOK_VALUE_1}"
+//
+// A variable is not safe everywhere, for example after eval. So each such value is first replaced
+// with a placeholder (see marks), and shell.places returns the "place" of each placeholder: "" if
+// a variable is only data there, and otherwise a description of the position.
 
 import (
 	"errors"
@@ -28,11 +36,12 @@ type Script struct {
 // IsHarmless reports whether a value has no character that a shell or language interprets.
 func IsHarmless(value string) bool { return !strings.ContainsFunc(value, harmful) }
 
+// hereDocument matches the start of a here-document, such as <<-'EOF', and captures its delimiter.
 var hereDocument = lazyregexp.New(`<<-?[ \t]*["'\\]?([^\s"';&|<>()]+)`)
 
-// marked returns the script's lines with a placeholder for each value that is not inserted as
-// text, and those values by placeholder index.
-func (s *Script) marked(isText func(*ScriptPart) bool) (lines []string, m *marks, values []*ScriptPart) {
+// withPlaceholders returns the script's lines with a placeholder for each value that is not inserted
+// as text, and those values by placeholder index. Trusted values in codeLines are always text.
+func (s *Script) withPlaceholders(codeLines []*ScriptPart) (lines []string, m *marks, values []*ScriptPart) {
 	texts := s.pastedLines()
 	m = newMarks(texts)
 
@@ -43,7 +52,7 @@ func (s *Script) marked(isText func(*ScriptPart) bool) (lines []string, m *marks
 			return false
 		}
 		harmless := IsHarmless(p.Text) && !delimiters[p.Text]
-		return harmless || isText(p)
+		return harmless || slices.Contains(codeLines, p)
 	}
 
 	for _, line := range s.Lines {
@@ -83,9 +92,10 @@ func hereDocumentDelimiters(lines []any) map[string]bool {
 	return delimiters
 }
 
-// wholeLines returns the values that are alone on a line, unless that line is data, as in a here-document.
+// wholeLines returns the values that are alone on a line, and so are meant as code. It leaves out
+// lines that are data, as in a here-document.
 func (s *Script) wholeLines(sh shell) (whole []*ScriptPart, err error) {
-	lines, m, values := s.marked(func(*ScriptPart) bool { return false })
+	lines, m, values := s.withPlaceholders(nil)
 	if len(values) > maxScriptValues {
 		return nil, fmt.Errorf("the script has %d references that need a variable; the limit is %d", len(values), maxScriptValues)
 	}
@@ -98,17 +108,27 @@ func (s *Script) wholeLines(sh shell) (whole []*ScriptPart, err error) {
 	continued := false // the previous line ends in a backtick, which continues it in PowerShell
 	for line := range strings.SplitSeq(script, "\n") {
 		m.each(line, func(i int) {
-			isCode := places[i] == asCommand || strings.HasPrefix(places[i], "in a script for ") || strings.HasSuffix(places[i], "run it as code")
-			if s.PowerShell {
-				isCode = places[i] == "" && m.syntax[i] != quotedSyntax
-			}
-			if isCode && !continued && strings.TrimSpace(line) == m.mark(i) {
+			alone := !continued && strings.TrimSpace(line) == m.mark(i)
+			inQuotes := m.syntax[i] == quotedSyntax
+			if alone && s.isCodeAt(places[i], inQuotes) {
 				whole = append(whole, values[i])
 			}
 		})
 		continued = s.PowerShell && strings.HasSuffix(strings.TrimRight(line, "\r"), "`")
 	}
 	return whole, nil
+}
+
+// isCodeAt reports whether a line that consists of one placeholder at this place would be executed.
+func (s *Script) isCodeAt(place string, inQuotes bool) bool {
+	// PowerShell is only scanned for strings and comments. Everything else is code.
+	if s.PowerShell {
+		return place == "" && !inQuotes
+	}
+
+	inOtherLanguage := strings.HasPrefix(place, "in a script for ")
+	passedToInterpreter := strings.HasSuffix(place, "run it as code")
+	return place == asCommand || inOtherLanguage || passedToInterpreter
 }
 
 // Compose returns the lines of the script, and the variables ("NAME=value") that they read. A
@@ -124,8 +144,8 @@ func (s *Script) Compose() (lines, env []string, err error) {
 	if err != nil {
 		return nil, nil, err
 	}
-	lines, m, values := s.marked(func(p *ScriptPart) bool { return slices.Contains(whole, p) })
-	if len(values)+len(s.Untrusted) == 0 {
+	lines, m, values := s.withPlaceholders(whole)
+	if len(values) == 0 && len(s.Untrusted) == 0 {
 		return lines, nil, nil
 	}
 
@@ -135,17 +155,24 @@ func (s *Script) Compose() (lines, env []string, err error) {
 	}
 
 	// All references to one name share a variable. Variables are numbered from 1, in order of first use.
-	var names, replacements []string
-	for i, p := range values {
-		if !slices.Contains(names, p.Name) {
-			names = append(names, p.Name)
-			env = append(env, fmt.Sprintf("%s%d=%s", scriptVariable, len(names), p.Text))
+	variables := map[string]string{} // by the name of the reference
+	var replacements []string
+	for i, value := range values {
+		name, ok := variables[value.Name]
+		if !ok {
+			name = fmt.Sprintf("%s%d", scriptVariable, len(variables)+1)
+			variables[value.Name] = name
+			env = append(env, name+"="+value.Text)
 		}
-		read := sh.read(fmt.Sprint(scriptVariable, slices.Index(names, p.Name)+1))
-		if p.Untrusted && m.syntax[i] == unquotedSyntax && !slices.Contains(iterated, i) {
-			read = `"` + read + `"` // unquoted, the value could inject arguments
+
+		// Without quotes, the shell splits a value into words, so it could inject arguments. Only the
+		// list of a for loop is meant to be split.
+		expansion := sh.read(name)
+		lacksQuotes := m.syntax[i] == unquotedSyntax
+		if value.Untrusted && lacksQuotes && !slices.Contains(iterated, i) {
+			expansion = `"` + expansion + `"`
 		}
-		replacements = append(replacements, m.mark(i), read)
+		replacements = append(replacements, m.mark(i), expansion)
 	}
 
 	replacer := strings.NewReplacer(replacements...)
@@ -158,40 +185,53 @@ func (s *Script) Compose() (lines, env []string, err error) {
 // checkValues fails if a script could execute the value of a placeholder. It returns the
 // placeholders that a for loop iterates over.
 func (s *Script) checkValues(script string, sh shell, m *marks, values []*ScriptPart) (iterated []int, _ error) {
-	data := &scriptData{marks: m, variables: slices.Clone(s.Untrusted)}
-	special := &scriptData{marks: m} // user-supplied values, possibly from the operator who started a delegated runbook
-	var interpreter string
+	// Two groups of values are followed through the script, because their errors differ: untrusted
+	// values, and those that a person supplied but that have special characters. That person may only
+	// have started the runbook, which can run with its owner's permissions.
+	untrustedValues := &scriptData{marks: m, variables: slices.Clone(s.Untrusted)}
+	specialValues := &scriptData{marks: m}
+
+	var evaluator string // a PowerShell construct that runs text as code, such as Invoke-Expression
 	if s.PowerShell {
-		interpreter = powerShellInterpreter.FindString(script)
+		evaluator = powerShellInterpreter.FindString(script)
 	}
 
-	for i, where := range sh.places(script, m) {
-		switch p := values[i]; {
-		case p.Untrusted && where != "":
-			return nil, untrustedAt("{{ "+p.Name+" }}", where)
-		case p.Untrusted:
-			data.untrusted = append(data.untrusted, i)
-		case !allowsVariable(where, p.Text):
-			return nil, specialAt("{{ "+p.Name+" }}", where)
-		case !isWords(p.Text) && !s.PowerShell:
-			special.untrusted = append(special.untrusted, i)
-		case s.PowerShell && interpreter != "" && !isWords(strings.ReplaceAll(p.Text, `\`, "/")):
-			// This is looser than checkPowerShell, which would reject too many file paths.
-			return nil, specialAt("{{ "+p.Name+" }}", usedInPowerShell(interpreter))
+	for i, place := range sh.places(script, m) {
+		value := values[i]
+		ref := "{{ " + value.Name + " }}"
+		switch {
+		case value.Untrusted:
+			if place != "" {
+				return nil, untrustedAt(ref, place)
+			}
+			untrustedValues.untrusted = append(untrustedValues.untrusted, i)
+
+		case !allowsVariable(place, value.Text):
+			return nil, specialAt(ref, place)
+
+		case s.PowerShell:
+			// The full check would reject too many file paths, so this one is looser and allows backslashes.
+			if evaluator != "" && !isWords(strings.ReplaceAll(value.Text, `\`, "/")) {
+				return nil, specialAt(ref, usedInPowerShell(evaluator))
+			}
+
+		case !isWords(value.Text):
+			specialValues.untrusted = append(specialValues.untrusted, i)
 		}
 	}
 
-	if err := data.check(script, s.PowerShell); err != nil {
+	if err := untrustedValues.check(script, s.PowerShell); err != nil {
 		return nil, err
 	}
-	if err := special.check(script, s.PowerShell); err != nil {
+	if err := specialValues.check(script, s.PowerShell); err != nil {
+		// The error blames the value's origin, but here its characters are the cause.
 		if at, ok := errors.AsType[*placeError](err); ok {
 			err = specialAt(at.what, at.where)
 		}
 		return nil, err
 	}
 
-	return data.iterated, nil
+	return untrustedValues.iterated, nil
 }
 
 const (

@@ -10,7 +10,10 @@ import (
 )
 
 // placeError reports an untrusted value at a position where it could be executed.
-type placeError struct{ what, where string }
+type placeError struct {
+	what  string // names the value, such as "{{ Name }}"
+	where string // describes its position in the script; see withAdvice
+}
 
 func (e *placeError) Error() string {
 	return fmt.Sprintf("%s comes from a host, an event or stored data, and cannot be %s", e.what, withAdvice(e.where))
@@ -18,18 +21,27 @@ func (e *placeError) Error() string {
 
 func untrustedAt(what, where string) error { return &placeError{what, where} }
 
+// specialAt returns the error for a trusted value that is unsafe only because of its special characters.
 func specialAt(what, where string) error {
 	return fmt.Errorf("%s contains special characters, and it is %s; or use only letters, digits and %s",
 		what, withAdvice(where), strings.ReplaceAll(safePunctuation, " ", ""))
 }
 
-// withAdvice replaces the explanation in a shell context's description with a suggested fix.
-func withAdvice(where string) string {
-	place, _, _ := strings.Cut(where, ", wh") // the explanation starts with "where" or "which"
-	name, isArgument := strings.CutPrefix(place, "in an argument of ")
-	name = program(name)
+// defaultAdvice applies if there is no more specific fix.
+const defaultAdvice = "pass it as an argument to a fixed command"
 
-	advice := "pass it as an argument to a fixed command"
+// withAdvice adds a suggested fix to the description of a position in a script. The descriptions
+// come from shell.go and script_data.go. Each names a place, and may go on with an explanation that
+// starts with ", where" or ", which". To save space, the fix replaces the explanation:
+//
+//	before: in single quotes, where the shell does not expand variables
+//	after:  in single quotes: use double quotes
+func withAdvice(where string) string {
+	const explanationStart = ", wh"
+	place, _, _ := strings.Cut(where, explanationStart)
+	command, isArgument := strings.CutPrefix(place, "in an argument of ")
+
+	advice := defaultAdvice
 	switch {
 	case place == asCommand:
 		advice = "choose between fixed commands with aws:branch"
@@ -44,18 +56,26 @@ func withAdvice(where string) string {
 	case strings.HasPrefix(place, "in a script for "):
 		advice = "pass it in the environment of Fleet-RunShellScript"
 	case strings.HasPrefix(place, "in a script that "):
-		return where
-	case !isArgument:
-	case slices.Contains(shells, name):
-		advice = "write " + name + ` -c 'echo "$1"' _ "VALUE"`
-	case name == "su", name == "runuser":
-		advice = `use RunAs, or sudo -u USER COMMAND "VALUE"`
-	case name == "ssh":
-		advice = "run the step on that host instead"
-	case strings.HasSuffix(name, "awk"):
-		advice = `write awk -v name="VALUE" 'PROGRAM'`
-	case slices.Contains([]string{"python", "perl", "ruby", "node", "php", "pwsh"}, name):
-		advice = `export NAME="VALUE", and read it in the program`
+		return where // the script is too large or cannot be parsed, so moving the value would not help
+	case isArgument:
+		advice = argumentAdvice(program(command))
 	}
 	return place + ": " + advice
+}
+
+// argumentAdvice explains how to pass a value as data to a program that runs its arguments as code.
+func argumentAdvice(name string) string {
+	switch {
+	case slices.Contains(shells, name):
+		return "write " + name + ` -c 'echo "$1"' _ "VALUE"`
+	case name == "su", name == "runuser":
+		return `use RunAs, or sudo -u USER COMMAND "VALUE"`
+	case name == "ssh":
+		return "run the step on that host instead"
+	case strings.HasSuffix(name, "awk"):
+		return `write awk -v name="VALUE" 'PROGRAM'`
+	case slices.Contains([]string{"python", "perl", "ruby", "node", "php", "pwsh"}, name):
+		return `export NAME="VALUE", and read it in the program`
+	}
+	return defaultAdvice
 }

@@ -1,8 +1,15 @@
 package document
 
-// This file checks where a script uses untrusted values. It is stricter than shell.places, and
-// tracks values through assignments. It cannot know what a program does with its arguments or
-// with a file.
+// This file checks that a script cannot execute an untrusted value, such as the output of a host.
+//
+// The caller replaces each such value with a placeholder (see marks). shell.places looks only at
+// the construct directly around a placeholder. This check looks at all enclosing constructs, and
+// follows the value through variables, so it also rejects
+//
+//	name="{{ Value }}"; eval "$name"
+//
+// It ignores the order of statements: a variable that is assigned an untrusted value anywhere is
+// untrusted everywhere. It cannot know what a program does with its arguments or with a file.
 
 import (
 	"cmp"
@@ -30,8 +37,8 @@ type scriptData struct {
 	examined uint  // total bytes of shell commands scanned; see maxExamined
 }
 
-// first returns the first untrusted reference in a text, or "".
-func (d *scriptData) first(text string) string {
+// firstReference returns the first untrusted reference in a text, such as "{{ Name }}", or "".
+func (d *scriptData) firstReference(text string) string {
 	if !strings.Contains(text, d.marks.prefix) {
 		return ""
 	}
@@ -57,10 +64,14 @@ func (d *scriptData) check(script string, isPowerShell bool) error {
 
 // checkBourne is check for a script that does not run in PowerShell.
 func (d *scriptData) checkBourne(script string) error {
-	if line, _, _ := strings.Cut(script, "\n"); strings.HasPrefix(line, "#!") && d.first(line) != "" {
-		return untrustedAt(d.first(line), "in the #! line")
+	if line, _, _ := strings.Cut(script, "\n"); strings.HasPrefix(line, "#!") {
+		if what := d.firstReference(line); what != "" {
+			return untrustedAt(what, "in the #! line")
+		}
 	}
-	if d.first(script) == "" && !slices.ContainsFunc(d.variables, func(v string) bool { return strings.Contains(script, v) }) {
+
+	isMentioned := func(name string) bool { return strings.Contains(script, name) }
+	if d.firstReference(script) == "" && !slices.ContainsFunc(d.variables, isMentioned) {
 		return nil
 	}
 
@@ -73,7 +84,7 @@ func (d *scriptData) checkBourne(script string) error {
 		return nil // a non-shell script gets values only through its environment
 	}
 	if where != "" {
-		return untrustedAt(cmp.Or(d.first(script), "a variable"), where)
+		return untrustedAt(cmp.Or(d.firstReference(script), "a variable"), where)
 	}
 
 	file, err := syntax.NewParser(syntax.Variant(syntax.LangBash)).Parse(strings.NewReader(script), "")
@@ -116,17 +127,17 @@ func (d *scriptData) walk(file *syntax.File) (err error) {
 		}
 		nodes = append(nodes, n)
 		if lit, ok := n.(*syntax.Lit); ok && err == nil {
-			err = d.use(lit, nodes)
+			err = d.checkLiteral(lit, nodes)
 		}
 		return true
 	})
 	return err
 }
 
-// use returns an error if lit is an untrusted value or variable in an unsafe context. nodes is
+// checkLiteral returns an error if lit is an untrusted value or variable in an unsafe context. nodes is
 // the path from the root of the syntax tree to lit.
-func (d *scriptData) use(lit *syntax.Lit, nodes []syntax.Node) error {
-	if what := d.first(lit.Value); what != "" {
+func (d *scriptData) checkLiteral(lit *syntax.Lit, nodes []syntax.Node) error {
+	if what := d.firstReference(lit.Value); what != "" {
 		return d.follow(what, lit, nodes)
 	}
 	if !slices.Contains(d.variables, lit.Value) {
@@ -137,15 +148,17 @@ func (d *scriptData) use(lit *syntax.Lit, nodes []syntax.Node) error {
 	switch parent := nodes[len(nodes)-2].(type) {
 	case *syntax.ParamExp:
 		if parent.Length {
-			return nil
+			return nil // ${#name} is only a number
 		}
 		transforms := parent.Exp != nil && parent.Exp.Op == syntax.OtherParamOps // such as ${name@P}
-		if parent.Excl || transforms {
+		indirect := parent.Excl                                                  // ${!name}
+		if indirect || transforms {
 			return untrustedAt(what, "in an expansion that would evaluate it")
 		}
 		return d.follow(what, lit, nodes)
 	case *syntax.Word: // in arithmetic, a bare name refers to a variable
-		if isArithmetic(nodes[len(nodes)-3], parent) && syntax.ValidName(lit.Value) {
+		grandparent := nodes[len(nodes)-3]
+		if isArithmetic(grandparent, parent) && syntax.ValidName(lit.Value) {
 			return untrustedAt(what, inArithmetic)
 		}
 	}
@@ -172,7 +185,9 @@ func (d *scriptData) follow(what string, lit *syntax.Lit, nodes []syntax.Node) e
 				return nil // only a number leaves this substitution
 			}
 		case *syntax.WordIter:
-			if i == len(nodes)-3 { // lit is an unquoted part of a word in the loop's list
+			// If only a word is between the loop's list and lit, then lit has no quotes.
+			isGrandparent := i == len(nodes)-3
+			if isGrandparent {
 				d.marks.each(lit.Value, func(mark int) { d.iterated = append(d.iterated, mark) })
 			}
 		case *syntax.Redirect:
@@ -203,11 +218,11 @@ func examinationCost(nodes []syntax.Node) uint {
 func (d *scriptData) assignReceivers(n, child syntax.Node) {
 	switch n := n.(type) {
 	case *syntax.BinaryCmd:
-		if (n.Op == syntax.Pipe || n.Op == syntax.PipeAll) && n.X == child {
+		if pipesFrom(n, child) {
 			d.assignRead(n.Y)
 		}
 	case *syntax.Stmt:
-		if r, ok := child.(*syntax.Redirect); ok && n.Cmd != nil && slices.Contains(inputOperators, r.Op) {
+		if readsFrom(n, child) {
 			d.assignRead(n.Cmd)
 		}
 	case *syntax.CallExpr:
@@ -224,6 +239,19 @@ func (d *scriptData) assignReceivers(n, child syntax.Node) {
 	}
 }
 
+// pipesFrom reports whether cmd has the form "child | ...".
+func pipesFrom(cmd *syntax.BinaryCmd, child syntax.Node) bool {
+	isPipe := cmd.Op == syntax.Pipe || cmd.Op == syntax.PipeAll
+	return isPipe && cmd.X == child
+}
+
+// readsFrom reports whether child redirects the input of the statement's command, as a here-document does.
+func readsFrom(statement *syntax.Stmt, child syntax.Node) bool {
+	redirect, ok := child.(*syntax.Redirect)
+	return ok && statement.Cmd != nil && slices.Contains(inputOperators, redirect.Op)
+}
+
+// assign marks a variable as untrusted.
 func (d *scriptData) assign(name *syntax.Lit) {
 	if name != nil && !slices.Contains(d.variables, name.Value) {
 		d.variables = append(d.variables, name.Value)
@@ -233,11 +261,14 @@ func (d *scriptData) assign(name *syntax.Lit) {
 // assignRead marks as untrusted the variables that commands in n read from standard input.
 func (d *scriptData) assignRead(n syntax.Node) {
 	syntax.Walk(n, func(n syntax.Node) bool {
-		if call, ok := n.(*syntax.CallExpr); ok && len(call.Args) > 0 && slices.Contains(readers, call.Args[0].Lit()) {
-			for _, word := range call.Args[1:] {
-				if name := word.Lit(); syntax.ValidName(name) && len(d.variables) <= maxScriptValues {
-					d.assign(&syntax.Lit{Value: name})
-				}
+		call, ok := n.(*syntax.CallExpr)
+		if !ok || len(call.Args) == 0 || !slices.Contains(readers, call.Args[0].Lit()) {
+			return true
+		}
+
+		for _, word := range call.Args[1:] {
+			if name := word.Lit(); syntax.ValidName(name) && len(d.variables) <= maxScriptValues {
+				d.assign(&syntax.Lit{Value: name})
 			}
 		}
 		return true
@@ -256,7 +287,7 @@ func printsCount(s *syntax.Stmt) bool {
 // canEqual reports whether substituting untrusted values could make any line in lines equal to word.
 func (d *scriptData) canEqual(lines, word string) bool {
 	for line := range strings.SplitSeq(lines, "\n") {
-		if d.first(line) == "" {
+		if d.firstReference(line) == "" {
 			continue
 		}
 
@@ -313,12 +344,8 @@ func codePlace(nodes []syntax.Node, child syntax.Node) string {
 		if !ok {
 			return ""
 		}
-		// These options declare an integer, a name reference or an array.
-		evaluates := slices.ContainsFunc(n.Args, func(a *syntax.Assign) bool {
-			return a.Name == nil && strings.HasPrefix(wordText(a.Value), "-") && strings.ContainsAny(wordText(a.Value), "inaA")
-		})
 		inName := a.Name == nil && !assignment.MatchString(wordText(a.Value))
-		if evaluates || inName {
+		if inName || slices.ContainsFunc(n.Args, isEvaluatingOption) {
 			return asVariableName
 		}
 	case *syntax.Assign:
@@ -334,15 +361,25 @@ func codePlace(nodes []syntax.Node, child syntax.Node) string {
 			return argumentPlace(wordTexts(n.Args[:at]), wordText(word))
 		}
 	case *syntax.BinaryCmd:
-		if (n.Op == syntax.Pipe || n.Op == syntax.PipeAll) && n.X == child {
+		if pipesFrom(n, child) {
 			return inputPlace(n.Y)
 		}
 	case *syntax.Stmt:
-		if r, ok := child.(*syntax.Redirect); ok && n.Cmd != nil && slices.Contains(inputOperators, r.Op) {
+		if readsFrom(n, child) {
 			return inputPlace(n.Cmd)
 		}
 	}
 	return ""
+}
+
+// isEvaluatingOption reports whether an argument of a command such as declare makes the shell
+// evaluate the value: as an integer (-i), a name reference (-n) or an array (-a, -A).
+func isEvaluatingOption(argument *syntax.Assign) bool {
+	if argument.Name != nil {
+		return false
+	}
+	text := wordText(argument.Value)
+	return strings.HasPrefix(text, "-") && strings.ContainsAny(text, "inaA")
 }
 
 var (
@@ -398,13 +435,15 @@ func wordTexts(words []*syntax.Word) []string {
 	return texts
 }
 
-// program returns the name of a command without its directory and version.
+// program returns the name of a command without its directory and version: "python" for
+// /usr/bin/python3.12.
 func program(word string) string {
 	return cmp.Or(strings.TrimRight(path.Base(word), "0123456789."), word)
 }
 
-// launched returns the words of a command without the launchers that precede it.
-func launched(words []string) []string {
+// withoutLaunchers returns the words of a command without the launchers that precede it: "ls -l"
+// for "sudo -u app nice ls -l".
+func withoutLaunchers(words []string) []string {
 	for len(words) > 0 && slices.Contains(launchers, program(words[0])) {
 		words = skipLauncherArguments(program(words[0]), words[1:])
 	}
@@ -441,10 +480,12 @@ var valueOptions = map[string]string{
 // argumentPlace describes how a command that starts with before would execute word, or returns
 // "" if it would not.
 func argumentPlace(before []string, word string) string {
-	words := launched(before)
+	words := withoutLaunchers(before)
 	if len(words) == 0 {
 		// A launcher such as env can set a variable for the command that follows.
-		if len(before) > 0 && assignment.MatchString(word) && !codeVariable.MatchString(word[:strings.Index(word, "=")]) {
+		setsVariable := len(before) > 0 && assignment.MatchString(word)
+		variableName, _, _ := strings.Cut(word, "=")
+		if setsVariable && !codeVariable.MatchString(variableName) {
 			return ""
 		}
 		return asCommand
@@ -504,6 +545,8 @@ func hasProgram(arguments []string) bool {
 			return false
 		}
 
+		// The interpreter's options are unknown, so guess: a word after an option is that option's
+		// value, as in "bash -o pipefail", unless it looks like a path or code, as in "bash -x run.sh".
 		afterOption := strings.HasPrefix(previous, "-") && !codeOption.MatchString(previous)
 		looksLikeProgram := len(w) >= 3 && strings.ContainsAny(w, "./{") && !assignment.MatchString(w)
 		isValue := afterOption && !looksLikeProgram
@@ -527,7 +570,7 @@ func inputPlace(n syntax.Node) (where string) {
 		}
 
 		all := wordTexts(call.Args)
-		words := launched(all)
+		words := withoutLaunchers(all)
 		if len(words) == 0 {
 			words = []string{"sh"} // a launcher with no command, such as "sudo -s", may start a shell
 		}
@@ -566,7 +609,7 @@ func usedInPowerShell(evaluator string) string {
 // PowerShell parser, so it conservatively rejects a script that has such a value and evaluates
 // text anywhere.
 func (d *scriptData) checkPowerShell(script string) error {
-	what := d.first(script)
+	what := d.firstReference(script)
 	for _, v := range d.variables {
 		if what == "" && strings.Contains(strings.ToUpper(script), "ENV:"+strings.ToUpper(v)) {
 			what = "$env:" + v
@@ -586,16 +629,18 @@ func (d *scriptData) checkPowerShell(script string) error {
 				continue
 			}
 
+			// A double-quoted string is data, except inside a subexpression: "$(...)".
 			inString := d.marks.syntax[i] == quotedSyntax && !strings.Contains(before, "$(")
 			if inString {
 				continue
 			}
 
+			// & and . are the call operators, which run the word that follows them.
 			start := strings.TrimSpace(before)
 			startsCommand := start == "" || strings.HasSuffix(start, "&") || strings.HasSuffix(start, ".")
 			pastedOutsideArgument := d.pasted && !powerShellArgument.MatchString(before)
 			if startsCommand || pastedOutsideArgument {
-				return untrustedAt(d.first(d.marks.mark(i)), asCommand)
+				return untrustedAt(d.firstReference(d.marks.mark(i)), asCommand)
 			}
 		}
 	}

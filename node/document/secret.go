@@ -14,6 +14,8 @@ import (
 // the secret if a grant allows it to read it. A placeholder contains special characters, so it
 // always reaches a script as a variable and never as text.
 
+// secretMark matches a placeholder such as {{fleet-secret:/db/password:3}}. Its groups are the
+// secret's name and version.
 var secretMark = regexp.MustCompile(`\{\{fleet-secret:([a-zA-Z0-9_./-]+):([1-9][0-9]{0,8})\}\}`)
 
 // SecretMarkPrefix starts every placeholder.
@@ -44,23 +46,32 @@ func isFlatSecret(value []byte) bool {
 	return m != nil && m[1][0] != '/'
 }
 
-// OpenSecrets replaces the secret placeholders in env with their values. An environment
-// without placeholders is returned unchanged.
-func OpenSecrets(env []string, find func(name string, version uint32) (string, error)) (opened []string, any bool, err error) {
+// OpenSecrets replaces the secret placeholders in env with the values that find returns, and
+// reports whether there were any. It calls find for every placeholder, even after a failure, and
+// returns the first error.
+func OpenSecrets(env []string, find func(name string, version uint32) (string, error)) (opened []string, hasSecrets bool, firstErr error) {
+	open := func(mark string) string {
+		hasSecrets = true
+
+		value, err := find(parseSecretMark(mark))
+		if firstErr == nil {
+			firstErr = err
+		}
+		return value
+	}
+
 	opened = make([]string, len(env))
 	for i, variable := range env {
-		opened[i] = secretMark.ReplaceAllStringFunc(variable, func(mark string) string {
-			m := secretMark.FindStringSubmatch(mark)
-			n, _ := strconv.ParseUint(m[2], 10, 32) //nolint:errcheck // the pattern has digits only
-			value, failed := find(m[1], uint32(n))
-			if failed != nil && err == nil {
-				err = failed
-			}
-			any = true
-			return value
-		})
+		opened[i] = secretMark.ReplaceAllStringFunc(variable, open)
 	}
-	return opened, any, err
+	return opened, hasSecrets, firstErr
+}
+
+// parseSecretMark is the inverse of SecretMark. mark must match secretMark.
+func parseSecretMark(mark string) (name string, version uint32) {
+	match := secretMark.FindStringSubmatch(mark)
+	n, _ := strconv.ParseUint(match[2], 10, 32) //nolint:errcheck // the pattern has digits only
+	return match[1], uint32(n)
 }
 
 // SecretsOf returns the sorted names of the secrets that a command can make a host decrypt.
@@ -73,40 +84,34 @@ func SecretsOf(d *Document, parameters map[string][]string) ([]string, error) {
 // ExposesSecret reports whether a command uses a secret other than as a download credential.
 // Download credentials do not count, because scripts cannot read them.
 func ExposesSecret(d *Document, parameters map[string][]string) (bool, error) {
-	names, err := secretsOf(d, parameters, nil)
+	var noCredentials []string
+	names, err := secretsOf(d, parameters, noCredentials)
 	return len(names) > 0, err
 }
 
 // secretsOf returns the sorted names of the secrets that a command uses. A download credential
 // counts only if its sourceInfo key is listed in credentials.
 func secretsOf(d *Document, parameters map[string][]string, credentials []string) ([]string, error) {
+	// Collect every text in which a host replaces placeholders, starting with the scripts' environment.
 	find := CarriedBy(parameters)
 	_, texts, err := Resolve(d, parameters, find)
 	if err != nil {
 		return nil, err
 	}
 
+	// Preconditions select different steps on each platform.
 	for _, platform := range platforms {
 		steps, err := StepsOf(d, parameters, platform, anyAction)
 		if err != nil {
 			return nil, err
 		}
 		for i := range steps {
-			more, err := steps[i].passedOn(find, credentials)
+			forwarded, err := steps[i].forwardedValues(find, credentials)
 			if err != nil {
 				return nil, err
 			}
-			texts = append(texts, more...)
-
-			if steps[i].Parameters != nil { // a template
-				texts = append(texts, asText(steps[i].Parameters))
-				for _, f := range steps[i].Sources {
-					texts = append(texts, f.Content)
-				}
-			}
-			if input := actions.All[steps[i].Action].Secret; input != "" {
-				texts = append(texts, asText(steps[i].Inputs[input]))
-			}
+			texts = append(texts, forwarded...)
+			texts = append(texts, steps[i].ownSecretTexts()...)
 		}
 	}
 
@@ -120,9 +125,26 @@ func secretsOf(d *Document, parameters map[string][]string, credentials []string
 	return slices.Compact(names), nil
 }
 
-// passedOn returns the credentials of a step's download, and the values that it gives to
+// ownSecretTexts returns the texts in which the step's own action accepts secrets.
+func (s *Step) ownSecretTexts() (texts []string) {
+	// Resolve sets Parameters only for a step that renders templates.
+	if s.Parameters != nil {
+		texts = append(texts, asText(s.Parameters))
+		for _, file := range s.Sources {
+			texts = append(texts, file.Content)
+		}
+	}
+
+	// An action has at most one input that accepts secrets, such as a file's content.
+	if input := actions.All[s.Action].Secret; input != "" {
+		texts = append(texts, asText(s.Inputs[input]))
+	}
+	return texts
+}
+
+// forwardedValues returns the credentials of a step's download, and the values that it passes to
 // another document.
-func (s *Step) passedOn(find Find, credentials []string) (texts []string, err error) {
+func (s *Step) forwardedValues(find Find, credentials []string) (texts []string, err error) {
 	if s.downloads() || s.Action == ActionRemoteDocument {
 		source, err := s.Download(find)
 		if err != nil {
@@ -140,6 +162,8 @@ func (s *Step) passedOn(find Find, credentials []string) (texts []string, err er
 	if err != nil {
 		return nil, err
 	}
+
+	// Only the host can read a local document, so assume that it uses all its parameters.
 	if in.Local {
 		for _, values := range in.Parameters {
 			texts = append(texts, values...)
@@ -147,6 +171,7 @@ func (s *Step) passedOn(find Find, credentials []string) (texts []string, err er
 		return texts, nil
 	}
 
+	// StepsOf already includes the steps of an embedded document. Only its environment is missing.
 	content, err := find(Documents, in.Path)
 	if err != nil {
 		return nil, err

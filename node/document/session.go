@@ -22,6 +22,13 @@ const (
 // SessionSchema is the only schema version of Session documents.
 const SessionSchema = "1.0"
 
+// Upper limits of a session's numeric settings.
+const (
+	maxIdleMinutes    = 60
+	maxSessionMinutes = 24 * 60
+	maxSessionPort    = 65535
+)
+
 var (
 	sessionTypes     = []string{SessionShell, SessionInteractive, SessionNonInteractive, SessionPort}
 	sessionPlatforms = []string{"linux", "macos", "windows"}
@@ -40,7 +47,7 @@ type Session struct {
 	Parameters  map[string]Parameter
 	Warnings    []string
 
-	tree map[string]any
+	tree map[string]any // the document as parsed, with its references still in place
 }
 
 // SessionSettings are what a Session document specifies, with its parameters substituted.
@@ -68,6 +75,7 @@ type SessionCommand struct {
 func ParseSession(content []byte) (*Session, error) {
 	tree, at, problems := readTree(content)
 	if len(content) > MaxContent {
+		// readTree reports the size as its only problem. It needs an error code of its own.
 		return nil, fleet.CodeErrorf(fleet.TooLarge, codeSize, "session document: %s", problems[0])
 	}
 
@@ -95,6 +103,7 @@ func (d *Session) Resolve(given map[string][]string) (*SessionSettings, error) {
 		}
 	}
 
+	// Validate as for a Command document. No Find is needed: ParseSession rejects stored parameters.
 	declared := &Document{Parameters: d.Parameters}
 	values, err := declared.values(given, nil)
 	if err != nil {
@@ -111,11 +120,17 @@ func (d *Session) Resolve(given map[string][]string) (*SessionSettings, error) {
 	return settings, nil
 }
 
+// A sessionReader reads the settings of a Session document. That happens twice: in ParseSession
+// only to find errors, and in Resolve with the parameters substituted.
+//
+// Its methods take a map m of the document and its position s. They record errors in the embedded
+// reader and continue, instead of returning them.
 type sessionReader struct {
 	reader
 	unresolved bool // values that refer to parameters cannot be checked yet
 }
 
+// session validates a whole document and fills in d.
 func (r *sessionReader) session(s spot, d *Session, tree any) {
 	m := r.object(s, tree)
 	r.keys(s, m, []string{"schemaVersion", "description", "sessionType", "parameters", "inputs", "properties"}, nil)
@@ -147,7 +162,7 @@ func (r *sessionReader) session(s spot, d *Session, tree any) {
 		}
 	}
 
-	r.settings(s, d.Type, m)
+	r.settings(s, d.Type, m) // only to record errors
 }
 
 // section returns the optional map at key, and checks its keys unless known is nil.
@@ -166,31 +181,37 @@ func (r *sessionReader) section(s spot, m map[string]any, key string, known []st
 
 func (r *sessionReader) settings(s spot, sessionType string, m map[string]any) *SessionSettings {
 	settings := &SessionSettings{Commands: map[string]SessionCommand{}}
-	if s, m := r.section(s, m, "inputs", sessionInputs); len(m) > 0 {
-		settings.Inputs = r.preferences(s, m)
+	inputsAt, inputs := r.section(s, m, "inputs", sessionInputs)
+	if len(inputs) > 0 {
+		settings.Inputs = r.preferences(inputsAt, inputs)
 	}
+
+	// The properties describe the port of a Port session, and otherwise a command for each platform.
 	if sessionType == SessionPort {
 		settings.Port = r.port(r.section(s, m, "properties", sessionPortKeys))
 		return settings
 	}
 
-	s, m = r.section(s, m, "properties", sessionPlatforms)
+	propertiesAt, properties := r.section(s, m, "properties", sessionPlatforms)
 	for _, platform := range sessionPlatforms {
-		s, m := r.section(s, m, platform, []string{"commands", "runAsElevated"})
-		lines, ok := Strings(m["commands"])
-		if !ok && m["commands"] != nil {
-			r.fail(s.key("commands"), "expected a string or a list of strings")
-		}
-		command := SessionCommand{Script: strings.Join(lines, "\n"), Elevated: r.flag(s, m, "runAsElevated")}
-		if command.Script != "" {
+		at, fields := r.section(propertiesAt, properties, platform, []string{"commands", "runAsElevated"})
+		if command := r.command(at, fields); command.Script != "" {
 			settings.Commands[platform] = command
 		}
 	}
 
 	if len(settings.Commands) == 0 && sessionType != SessionShell {
-		r.fail(s, "%s requires commands for at least one of %s", sessionType, strings.Join(sessionPlatforms, ", "))
+		r.fail(propertiesAt, "%s requires commands for at least one of %s", sessionType, strings.Join(sessionPlatforms, ", "))
 	}
 	return settings
+}
+
+func (r *sessionReader) command(s spot, m map[string]any) SessionCommand {
+	lines, ok := Strings(m["commands"])
+	if !ok && m["commands"] != nil {
+		r.fail(s.key("commands"), "expected a string or a list of strings")
+	}
+	return SessionCommand{Script: strings.Join(lines, "\n"), Elevated: r.flag(s, m, "runAsElevated")}
 }
 
 func (r *sessionReader) preferences(s spot, m map[string]any) *SessionInputs {
@@ -207,8 +228,8 @@ func (r *sessionReader) preferences(s spot, m map[string]any) *SessionInputs {
 	return &SessionInputs{
 		RunAs:          r.flag(s, m, "runAsEnabled"),
 		User:           r.text(s, m, "runAsDefaultUser"),
-		Idle:           time.Duration(r.number(s, m, "idleSessionTimeout", 1, 60)) * time.Minute,
-		MaxDuration:    time.Duration(r.number(s, m, "maxSessionDuration", 1, 1440)) * time.Minute,
+		Idle:           time.Duration(r.number(s, m, "idleSessionTimeout", 1, maxIdleMinutes)) * time.Minute,
+		MaxDuration:    time.Duration(r.number(s, m, "maxSessionDuration", 1, maxSessionMinutes)) * time.Minute,
 		LinuxProfile:   r.text(at, profiles, "linux"),
 		WindowsProfile: r.text(at, profiles, "windows"),
 	}
@@ -222,8 +243,9 @@ func (r *sessionReader) port(s spot, m map[string]any) map[string]string {
 		}
 	}
 
-	r.number(s, m, "localPortNumber", 0, 65535)
-	r.number(s, m, "portNumber", 1, 65535)
+	// The ports are returned as text, so these calls only check their range.
+	r.number(s, m, "localPortNumber", 0, maxSessionPort)
+	r.number(s, m, "portNumber", 1, maxSessionPort)
 	if port["portNumber"] == "" {
 		r.fail(s, "a Port session requires portNumber")
 	}
@@ -252,8 +274,12 @@ func (r *sessionReader) flag(s spot, m map[string]any, key string) bool {
 // number returns 0 for an absent or empty value.
 func (r *sessionReader) number(s spot, m map[string]any, key string, low, high uint64) uint64 {
 	text := r.literal(s, m, key)
+	if text == "" {
+		return 0
+	}
+
 	n, err := strconv.ParseUint(text, 10, 16)
-	if text != "" && (err != nil || n < low || n > high) {
+	if err != nil || n < low || n > high {
 		r.fail(s.key(key), "expected a number from %d to %d", low, high)
 	}
 	return n

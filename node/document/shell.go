@@ -1,5 +1,13 @@
 package document
 
+// A value with special characters reaches a script in an environment variable. This file finds
+// out whether that is safe where the script refers to the value. Each reference is replaced with a
+// placeholder, the script is parsed, and each placeholder gets a "place". That is "" if a variable
+// is only data there, and otherwise a phrase for an error message:
+//
+//	echo "Xmark0x"    ""
+//	sh -c "Xmark0x"   "in an argument of sh, which would run it as code"
+
 import (
 	"fmt"
 	"path"
@@ -50,13 +58,15 @@ type marks struct {
 	// their meaning in a variable. shell.places sets it.
 	syntax []*regexp.Regexp
 
-	// quoted lists the placeholders in single quotes that requotes, pairs of old and new text, put
-	// in double quotes. shell.places sets both.
+	// shell.places sets these for the placeholders that can move from single to double quotes. quoted
+	// has their indexes, and requotes the edits, as pairs of old and new text. See quotes.go.
 	quoted   []int
 	requotes []string
 }
 
-// Characters that a shell interprets in script text, by context.
+// Characters that a shell interprets in script text, by context. Without quotes, these include a #
+// or ~ that starts a word, and brace expansions such as {a,b} and {1..3}. In double quotes and
+// here-documents, a backslash counts before another one, before a line feed, and at the end.
 var (
 	anySyntax      = regexp.MustCompile(`(?s).`)
 	unquotedSyntax = regexp.MustCompile("[\"'`$\\\\;&|<>()\n]|(^|\\s)[#~]|\\{.*(,|\\.\\.).*\\}")
@@ -258,7 +268,7 @@ func wordPlace(lit *syntax.Lit, word *syntax.Word, outside []syntax.Node) string
 		*syntax.BinaryArithm, *syntax.UnaryArithm, *syntax.ParenArithm:
 		return inArithmetic
 	case *syntax.BinaryTest:
-		if n.Op >= syntax.TsEql && n.Op <= syntax.TsGtr {
+		if n.Op >= syntax.TsEql && n.Op <= syntax.TsGtr { // -eq, -ne, -le, -ge, -lt and -gt
 			return "in a numeric comparison, where the shell would evaluate it"
 		}
 	case *syntax.Redirect:
@@ -302,6 +312,8 @@ func callPlace(call *syntax.CallExpr, word *syntax.Word, lit *syntax.Lit) string
 	if name == "" {
 		return ""
 	}
+
+	// A whole argument after the program is data, as in: python3 tool.py "VALUE".
 	mayBeCode := !isWholeWord(word, lit) || takesCode(call.Args[at-1])
 	if mayBeCode && !setsAwkVariable(call, at) {
 		return "in an argument of " + name + ", which would run it as code"

@@ -58,62 +58,99 @@ var credentialKeys = []string{"username", "password", "privateSSHKey", "tokenInf
 // Download reads the inputs of a resolved step that downloads. It looks up
 // credentials with find.
 func (s *Step) Download(find Find) (Source, error) {
-	in := Source{Info: map[string]string{}}
-	kind, _ := s.Inputs["sourceType"].(string)
-	in.Type = spelling(sourceTypes, kind)
-	if in.Type == "" {
-		return in, s.inputError("sourceType", "expected one of %s", strings.Join(sourceTypes, ", "))
+	sourceType, _ := s.Inputs["sourceType"].(string)
+	source := Source{Type: spelling(sourceTypes, sourceType), Info: map[string]string{}}
+	if source.Type == "" {
+		return source, s.inputError("sourceType", "expected one of %s", strings.Join(sourceTypes, ", "))
 	}
+
+	if err := s.readSourceInfo(&source, find); err != nil {
+		return source, err
+	}
+	if err := s.checkSourceInfo(source); err != nil {
+		return source, err
+	}
+
+	isGitHub := source.Type == "GitHub"
+	if source.Type == "Git" || isGitHub {
+		repository, err := parseRepository(isGitHub, source.Info)
+		if err != nil {
+			return source, s.inputError("sourceInfo", "%w", err)
+		}
+		source.Git = repository
+	}
+
+	source.Destination, _ = s.Inputs["destinationPath"].(string)
+	if s.Action == ActionDownloadScripts && source.Destination != "" {
+		source.Destination += "/" // this action always downloads into a directory
+	}
+	return source, nil
+}
+
+// readSourceInfo fills source.Info from the input sourceInfo, with the keys spelled as in sourceKeys.
+func (s *Step) readSourceInfo(source *Source, find Find) error {
 	info, err := mapInput(s.Inputs["sourceInfo"])
 	if err != nil {
-		return in, s.inputError("sourceInfo", "%w", err)
+		return s.inputError("sourceInfo", "%w", err)
 	}
 
-	keys := sourceKeys[in.Type]
-	for _, given := range slices.Sorted(maps.Keys(info)) {
-		key := spelling(keys, given)
-		value := asText(info[given])
-		credential := slices.Contains(credentialKeys, key)
-		// A null sha256 is not skipped, so that it fails validation.
-		unset := info[given] == nil && in.Type != "HTTP" && key != "sha256"
-
-		switch {
-		case key == "" && !in.Carried():
-			return in, s.inputError("sourceInfo", "unknown key %.64q: expected one of %s", given, strings.Join(keys, ", "))
-		case key == "" || unset:
-			continue
-		case !credential && secretMark.MatchString(value):
-			return in, s.inputError("sourceInfo", "%s cannot be a secret parameter", key)
-		case credential && isStoredReference(value):
-			name, _ := cutStored(wholeReference.FindStringSubmatch(value)[1])
-			stored, err := find(Stored, name)
-			if err != nil {
-				return in, err
+	validKeys := sourceKeys[source.Type]
+	for _, givenKey := range slices.Sorted(maps.Keys(info)) {
+		key := spelling(validKeys, givenKey)
+		if key == "" {
+			if source.Carried() {
+				continue // a stored document has no optional keys to misspell
 			}
-			value = string(stored)
+			return s.inputError("sourceInfo", "unknown key %.64q: expected one of %s", givenKey, strings.Join(validKeys, ", "))
 		}
-		in.Info[key] = value
+
+		// A null that is kept becomes the text "null". As a sha256, that fails the download instead
+		// of turning off its verification.
+		keepsNull := source.Type == "HTTP" || key == "sha256"
+		if info[givenKey] == nil && !keepsNull {
+			continue
+		}
+
+		value, err := s.resolveSourceValue(key, asText(info[givenKey]), find)
+		if err != nil {
+			return err
+		}
+		source.Info[key] = value
+	}
+	return nil
+}
+
+// resolveSourceValue looks up a credential that is given as a reference, such as
+// {{ssm-secure:/git/token}}. It rejects a secret under any key that is not a credential.
+func (s *Step) resolveSourceValue(key, value string, find Find) (string, error) {
+	isCredential := slices.Contains(credentialKeys, key)
+	if !isCredential && secretMark.MatchString(value) {
+		return "", s.inputError("sourceInfo", "%s cannot be a secret parameter", key)
+	}
+	if !isCredential || !isStoredReference(value) {
+		return value, nil
 	}
 
+	name, _ := cutStored(wholeReference.FindStringSubmatch(value)[1])
+	stored, err := find(Stored, name)
+	return string(stored), err
+}
+
+// checkSourceInfo rejects a source that lacks its required key or has an unknown authMethod.
+func (s *Step) checkSourceInfo(source Source) error {
 	// Accept an S3 download step without a path here, and let it fail on the host: a custom
 	// document may be written to continue after that step fails.
-	if in.Info[keys[0]] == "" && (in.Type != "S3" || s.Action != ActionDownload) {
-		return in, s.inputError("sourceInfo", "%s is required", keys[0])
-	}
-	if m := in.Info["authMethod"]; m != "" && !strings.EqualFold(m, "None") && !strings.EqualFold(m, "Basic") {
-		return in, s.inputError("sourceInfo", "authMethod must be None or Basic")
-	}
-	if in.Type == "Git" || in.Type == "GitHub" {
-		if in.Git, err = parseRepository(in.Type == "GitHub", in.Info); err != nil {
-			return in, s.inputError("sourceInfo", "%w", err)
-		}
+	checkedByHost := source.Type == "S3" && s.Action == ActionDownload
+	requiredKey := sourceKeys[source.Type][0]
+	if source.Info[requiredKey] == "" && !checkedByHost {
+		return s.inputError("sourceInfo", "%s is required", requiredKey)
 	}
 
-	in.Destination, _ = s.Inputs["destinationPath"].(string)
-	if s.Action == ActionDownloadScripts && in.Destination != "" {
-		in.Destination += "/"
+	method := source.Info["authMethod"]
+	if method != "" && !strings.EqualFold(method, "None") && !strings.EqualFold(method, "Basic") {
+		return s.inputError("sourceInfo", "authMethod must be None or Basic")
 	}
-	return in, nil
+	return nil
 }
 
 // spelling returns the entry of known that matches word case-insensitively, or "".

@@ -46,8 +46,8 @@ func (f SourceFile) IsText() bool {
 	return utf8.ValidString(f.Content) && !strings.ContainsRune(f.Content, 0)
 }
 
-// storedSource is the stored form of a SourceFile. Type is last, because the parser trims the
-// end of a document.
+// storedSource is the stored form of a SourceFile. Type is last because the parser trims white
+// space from the end of a document, which would otherwise change the text of the last file.
 type storedSource struct {
 	Text   string     `json:"text,omitempty"`
 	Base64 []byte     `json:"base64,omitempty"`
@@ -104,12 +104,19 @@ func readSource(entry any) (f SourceFile, ok bool) {
 
 // SourcePath returns the path that a file step's input source names, or "".
 func (s *Step) SourcePath() string {
-	if a := actions.All[s.Action]; !a.ChangesFiles() || !slices.Contains(a.Inputs, "source") || s.inputLine("source") == "" {
+	action := actions.All[s.Action]
+	if !action.ChangesFiles() || !slices.Contains(action.Inputs, "source") {
 		return ""
 	}
-	return path.Clean(s.inputLine("source"))
+
+	source := s.inputLine("source")
+	if source == "" {
+		return ""
+	}
+	return path.Clean(source)
 }
 
+// sourcesOf returns the file or directory that a step's source names, followed by everything below it.
 func (d *Document) sourcesOf(s *Step) []SourceFile {
 	root := s.SourcePath()
 	top, ok := d.sources[root]
@@ -121,7 +128,9 @@ func (d *Document) sourcesOf(s *Step) []SourceFile {
 	all := []SourceFile{top}
 	for _, name := range slices.Sorted(maps.Keys(d.sources)) {
 		if rest, below := strings.CutPrefix(name, root+"/"); below && fs.ValidPath(rest) {
-			all = append(all, SourceFile{rest, d.sources[name].Type, d.sources[name].Content})
+			file := d.sources[name]
+			file.Path = rest
+			all = append(all, file)
 		}
 	}
 	return all
@@ -130,12 +139,13 @@ func (d *Document) sourcesOf(s *Step) []SourceFile {
 // WithSources returns content, the text of d, with files appended. Their keys are paths
 // relative to the document.
 func (d *Document) WithSources(content []byte, files map[string]SourceFile) ([]byte, error) {
-	switch {
-	case len(files) == 0 || maps.Equal(files, d.sources):
+	if len(files) == 0 || maps.Equal(files, d.sources) {
 		return content, nil
-	case d.sources != nil:
-		names := slices.Concat(slices.Sorted(maps.Keys(files)), slices.Sorted(maps.Keys(d.sources)))
-		name := names[slices.IndexFunc(names, func(name string) bool { return files[name] != d.sources[name] })]
+	}
+
+	// An exported document already has the section, so it is unclear which version the user wants.
+	if d.sources != nil {
+		name := firstDifferentSource(files, d.sources)
 		return nil, fmt.Errorf("the section %s differs from %s: remove the section to use the files beside the document, or the files to use the exported version", sourcesKey, name)
 	}
 
@@ -144,7 +154,8 @@ func (d *Document) WithSources(content []byte, files map[string]SourceFile) ([]b
 		return joined, err
 	}
 
-	// The YAML is indented or ends with "...", or the parser misreads a value. Try again as JSON.
+	// Appending to YAML fails if the document is indented or ends with the marker "...", or if the
+	// parser misreads a value. Convert it to JSON and try again.
 	text, err := ToJSON(content)
 	if err != nil {
 		return nil, err
@@ -152,9 +163,21 @@ func (d *Document) WithSources(content []byte, files map[string]SourceFile) ([]b
 	return appendSources([]byte(text), files)
 }
 
+// firstDifferentSource returns the path of a file that differs between a and b, or that one of them lacks.
+func firstDifferentSource(a, b map[string]SourceFile) string {
+	names := slices.Concat(slices.Sorted(maps.Keys(a)), slices.Sorted(maps.Keys(b)))
+	for _, name := range names {
+		if a[name] != b[name] {
+			return name
+		}
+	}
+	return ""
+}
+
 var errAltered = errors.New("cannot add the source files to the document; remove its section " + sourcesKey + " if it has one")
 
-// appendSources verifies that hosts will read the files back exactly.
+// appendSources adds a section with files to the end of a document's text. It parses the result,
+// and returns errAltered unless hosts will read the files back exactly.
 func appendSources(content []byte, files map[string]SourceFile) ([]byte, error) {
 	stored := map[string]storedSource{}
 	for name, f := range files {
@@ -196,37 +219,57 @@ var ErrSourcesTooLarge = fmt.Errorf("a document and its source files can have %d
 // Readable returns a document with its source files as plain lines, so that a diff shows what
 // changed in them. Any other text is returned unchanged.
 func Readable(text string) string {
-	inYAML := strings.LastIndex(text, "\n"+sourcesKey+":\n")
-	inJSON := strings.LastIndex(text, ",\n  \""+sourcesKey+"\": {\n")
-	at := max(inYAML, inJSON)
-	if at < 0 {
+	authorText, files, ok := cutSources(text)
+	if !ok {
 		return text
 	}
 
-	own := text[:at] + "\n"
-	if IsJSON([]byte(text)) {
-		own += "}\n"
-	}
-
-	d, _ := read([]byte(text))
-	if d == nil {
-		return text
-	}
-	if again, _ := appendSources([]byte(own), d.sources); string(again) != text { // other keys may follow the section
-		return text
-	}
-	lines := []string{own}
-	for _, name := range slices.Sorted(maps.Keys(d.sources)) {
-		f := d.sources[name]
-		if !f.IsText() {
-			f.Content = fmt.Sprintf("(binary, SHA-256 %s)\n", fleet.Sum([]byte(f.Content)))
-		} else if f.Content != "" && !strings.HasSuffix(f.Content, "\n") {
-			f.Content += "\n(no newline at the end)\n"
-		}
-		lines = append(lines, fmt.Sprintf("%s (%s)\n", name, f.Type))
-		for line := range strings.Lines(f.Content) {
+	lines := []string{authorText}
+	for _, name := range slices.Sorted(maps.Keys(files)) {
+		lines = append(lines, fmt.Sprintf("%s (%s)\n", name, files[name].Type))
+		for line := range strings.Lines(files[name].displayText()) {
 			lines = append(lines, name+": "+line)
 		}
 	}
 	return strings.Join(lines, "")
+}
+
+// cutSources is the inverse of appendSources. ok is false if that function did not produce text.
+func cutSources(text string) (authorText string, files map[string]SourceFile, ok bool) {
+	// Look for the start of the section as appendSources writes it, in either format.
+	inYAML := strings.LastIndex(text, "\n"+sourcesKey+":\n")
+	inJSON := strings.LastIndex(text, ",\n  \""+sourcesKey+"\": {\n")
+	sectionStart := max(inYAML, inJSON)
+	if sectionStart < 0 {
+		return "", nil, false
+	}
+
+	authorText = text[:sectionStart] + "\n"
+	if IsJSON([]byte(text)) {
+		authorText += "}\n"
+	}
+
+	d, _ := read([]byte(text))
+	if d == nil {
+		return "", nil, false
+	}
+
+	// Other keys may follow the section, and a diff must not hide them. Nothing was lost if the two
+	// parts give the same text again.
+	rejoined, err := appendSources([]byte(authorText), d.sources)
+	if err != nil || string(rejoined) != text {
+		return "", nil, false
+	}
+	return authorText, d.sources, true
+}
+
+// displayText returns the file's content as complete lines, or its digest if it is binary.
+func (f SourceFile) displayText() string {
+	if !f.IsText() {
+		return fmt.Sprintf("(binary, SHA-256 %s)\n", fleet.Sum([]byte(f.Content)))
+	}
+	if f.Content != "" && !strings.HasSuffix(f.Content, "\n") {
+		return f.Content + "\n(no newline at the end)\n"
+	}
+	return f.Content
 }
