@@ -1,17 +1,23 @@
+// Keeps the session token, and keeps all tabs of the browser in step when one logs in or out.
+//
+// A "console" is the server of this page. A personal one prints a login link, which the page exchanges for a token.
+// A shared one uses an identity provider (see signon.ts), and several can run behind one load balancer. Only the
+// console that issued a token knows its session, so a request that reaches another one is repeated.
+
 import { Store } from "../store";
 import { actWith, usedLease } from "./access";
 import { discardSaved } from "./saved";
 import { zone } from "./zone";
 
 // localStorage is shared by the tabs of this origin and, unlike cookies, not with other ports.
-const key = "fleet.token";
+const tokenKey = "fleet.token";
 
 const reasonKey = "fleet.ended";
 
 /** Identifies the last logout. Each tab keeps the value that it last saw in its sessionStorage. */
 const logoutKey = "fleet.logout";
 
-/** The start of the last token. That console has the keys of the person's approved access. */
+/** Identifies the console of the last login. The next one prefers it, because it has the keys of approved access. */
 export const consoleKey = "fleet.console";
 /** Set after a logout or a refused login, so that the provider does not log the same person in again unasked. */
 export const reauthenticateKey = "fleet.reauthenticate";
@@ -30,14 +36,14 @@ export const login = new Store<Login>("none");
 export const expiry = new Store(Number.POSITIVE_INFINITY);
 
 /** The token of the newest login in any tab. */
-const newestToken = () => localStorage.getItem(key) ?? "";
+const newestToken = () => localStorage.getItem(tokenKey) ?? "";
 
 // A tab has its own copy, so that what one person prepared is never sent with the next one's token.
 let ownToken = "";
 
 export const token = () => ownToken;
 
-/** Returns the start of a token, which identifies the console that issued it. */
+/** Returns a token up to and including its first dot. That part identifies the console that issued it. */
 const consoleOf = (token: string) => token.replace(/\..*/, ".");
 
 /** How often a request may reach another console behind the same load balancer. */
@@ -46,7 +52,7 @@ export const maxMisses = 40;
 /** The HTTP status with which a console rejects a token that another console issued. */
 export const wrongConsole = 409;
 
-/** Sends a request, and follows what the response says about the session. */
+/** Sends a request. It also updates the session's expiry from the response, and forgets a token that is rejected. */
 export async function post(
   route: string,
   bearer: string,
@@ -63,7 +69,7 @@ export async function post(
   const response = await fetch(`/api/${route}`, request).catch((e) => {
     // An idle console stops, so it cannot report that the session has expired.
     const expired = Date.now() > expiry.value;
-    if (expired && !options.signal?.aborted) rejected(bearer);
+    if (expired && !options.signal?.aborted) forgetToken(bearer);
     throw e;
   });
 
@@ -74,10 +80,10 @@ export async function post(
   }
 
   if (response.status === wrongConsole) {
-    rejected(bearer, "The console that had your session was restarted, or cannot be reached.");
+    forgetToken(bearer, "The console that had your session was restarted, or cannot be reached.");
   } else if (response.status === 401) {
     const { Message } = await response.clone().json(); // the caller reads the body too
-    rejected(bearer, Message);
+    forgetToken(bearer, Message);
   }
 
   const idle = response.headers.get("Fleet-Idle");
@@ -93,7 +99,7 @@ export async function logIn(): Promise<void> {
     const response = await post("login", link.trim()).catch(() => undefined);
     if (response?.ok) {
       const { Token } = await response.json();
-      localStorage.setItem(key, Token);
+      localStorage.setItem(tokenKey, Token);
     }
   }
 
@@ -153,11 +159,11 @@ function followOtherTabs(): void {
 }
 
 /** Forgets a token that the console rejected. It keeps a newer one that another tab has stored. */
-function rejected(used: string, reason = "The console did not respond."): void {
+function forgetToken(used: string, reason = "The console did not respond."): void {
   if (used !== ownToken || login.value !== "in") return;
   if (used === newestToken()) {
     if (shared) localStorage.setItem(reasonKey, reason);
-    localStorage.removeItem(key);
+    localStorage.removeItem(tokenKey);
   }
   followOtherTabs();
 }
@@ -166,7 +172,7 @@ function rejected(used: string, reason = "The console did not respond."): void {
 export async function keepToken(next: string): Promise<void> {
   const old = newestToken();
   localStorage.removeItem(reasonKey);
-  localStorage.setItem(key, next);
+  localStorage.setItem(tokenKey, next);
   localStorage.setItem(consoleKey, consoleOf(next));
   if (old) await post("logout", old).catch(() => undefined); // otherwise it ends when it is idle
 }
@@ -176,7 +182,7 @@ export async function logOut(): Promise<void> {
 
   // Other tabs react to the removal of the token, so the logout is recorded first.
   localStorage.setItem(logoutKey, crypto.randomUUID());
-  localStorage.removeItem(key);
+  localStorage.removeItem(tokenKey);
   if (shared) localStorage.setItem(reauthenticateKey, "true");
   applyLogout();
 
@@ -190,7 +196,7 @@ addEventListener("hashchange", () => {
 
 addEventListener("storage", (e) => {
   const allCleared = e.key === null;
-  if (allCleared || e.key === key) followOtherTabs();
+  if (allCleared || e.key === tokenKey) followOtherTabs();
 });
 
 // A page in the back/forward cache gets no events.

@@ -1,5 +1,9 @@
 // Logs in to a shared console. The routes are in node/console/signon.go.
-import { consoleKey, keepToken, maxMisses, post, reauthenticateKey, shared, wrongConsole } from "./login";
+//
+// Several consoles can run behind one load balancer. A request asks for one of them by sending its ID in place of a
+// token. The others respond with wrongConsole, and post then tries again.
+
+import { consoleKey, keepToken, post, reauthenticateKey, shared, wrongConsole } from "./login";
 import { disconnected, Problem } from "./problem";
 
 export interface Provider {
@@ -19,15 +23,22 @@ export let redirectProblem: Problem | undefined;
 /** How often a request tries to reach the console that was used last, before it accepts any. */
 const lastConsoleTries = 8;
 
-/** Calls the given console or else, if it can, the one that was used last. */
-async function ask<T>(route: string, body: object, console?: string): Promise<T> {
+const anyConsole = "";
+
+/** Prefers the console of the last login, because it has the keys of the person's approved access. */
+async function postToLastConsole(route: string, body: object): Promise<Response> {
+  // Listing the providers starts no session, so any console will do.
+  const last = route === "providers" ? null : localStorage.getItem(consoleKey);
+  const response = await post(`sso.${route}`, last ?? anyConsole, body, {}, lastConsoleTries);
+  if (response.status !== wrongConsole) return response;
+
+  return post(`sso.${route}`, anyConsole, body);
+}
+
+/** Calls a login route. Only the console that started a login can finish it, so that step passes requiredConsole. */
+async function ask<T>(route: string, body: object, requiredConsole?: string): Promise<T> {
   try {
-    const last = route === "providers" ? null : localStorage.getItem(consoleKey);
-    const tries = console ? maxMisses : lastConsoleTries;
-    let response = await post(`sso.${route}`, console ?? last ?? "", body, {}, tries);
-    if (response.status === wrongConsole && !console) {
-      response = await post(`sso.${route}`, "", body);
-    }
+    const response = requiredConsole ? await post(`sso.${route}`, requiredConsole, body) : await postToLastConsole(route, body);
 
     const result = await response.json();
     if (!response.ok) throw Problem.of(result);

@@ -1,4 +1,11 @@
-// The page's end of a stream. See node/console/socket.go and streams.go for the protocol.
+// The page's end of a stream. The server, called the console, has its end in node/console/socket.go and streams.go.
+//
+// A stream is a sequence of frames in each direction, and survives a lost connection. Each side numbers its frames,
+// and keeps them until the other confirms how many it has received. Every connection starts with a "hello" that has
+// the stream's ID and these counts, and then the unconfirmed frames are sent again.
+//
+// A WebSocket carries the stream if possible. Behind a proxy that blocks WebSockets, HTTP requests do: a "poll" waits
+// for frames from the console, while a "push" sends frames to it.
 import type { Streams } from "../../api.gen";
 import { usedLease } from "./access";
 import { maxMisses, post, token } from "./login";
@@ -30,8 +37,10 @@ interface EncodedFrame {
 
 /** The response to a poll. */
 interface Batch {
+  /** The number of the first of Frames. */
   First: number;
   Frames: EncodedFrame[] | null;
+  /** How many of the page's frames the console has received. */
   Received: number;
 }
 
@@ -39,6 +48,11 @@ interface Batch {
 const resumeWithin = 120_000;
 const connectWithin = 10_000;
 const silenceLimit = 35_000;
+
+// Delays, in milliseconds.
+const reconnectDelay = 200;
+const retryDelay = 1000;
+const shortPollInterval = 300;
 
 /** The WebSocket close code with which the page leaves a connection, but keeps its stream. */
 const closeResuming = 4000;
@@ -50,6 +64,8 @@ const maxFramesPerPush = 16;
 /** Browsers allow six requests at once, so only a few polls may wait for news. */
 const maxWaitingPolls = 3;
 let waitingPolls = 0;
+
+/** Set once any WebSocket of this page has opened, which shows that no proxy blocks them. */
 let hasWebSockets = false;
 
 const pause = (ms: number) => new Promise((resolve) => setTimeout(resolve, ms));
@@ -71,7 +87,7 @@ class Link<Event> {
   #first = 0;
   #received = 0;
   /** When the console last responded. It is undefined until the stream has started. */
-  #heard?: number;
+  #lastResponseAt?: number;
   #interrupted = false;
   #closed = false;
   #socket?: WebSocket;
@@ -108,7 +124,7 @@ class Link<Event> {
 
     // Without an open socket to close, the console needs a request to learn that the stream has ended.
     const connected = this.#socket?.readyState === WebSocket.OPEN;
-    const mayHaveStarted = this.#heard || this.#polling;
+    const mayHaveStarted = this.#lastResponseAt || this.#polling;
     if (mayHaveStarted && !connected) {
       const body = { ID: this.#id, Close: true };
       post("poll", token(), body, { keepalive: true }).catch(() => undefined); // otherwise the console gives up later
@@ -125,7 +141,7 @@ class Link<Event> {
   /** Returns the message that starts or resumes the stream. */
   #hello() {
     const position = { ID: this.#id, First: this.#first, Received: this.#received };
-    if (this.#heard) return position;
+    if (this.#lastResponseAt) return position;
     return { ...position, Request: this.request, Zone: zone.value, Lease: this.lease };
   }
 
@@ -133,19 +149,22 @@ class Link<Event> {
   #confirm(count: number): void {
     const confirmed = this.#outbox.splice(0, count - this.#first);
     this.#first += confirmed.length;
-
-    this.#heard = Date.now();
-    this.#interrupt(false);
+    this.#noteResponse();
   }
 
-  #interrupt(interrupted: boolean): void {
+  #noteResponse(): void {
+    this.#lastResponseAt = Date.now();
+    this.#setInterrupted(false);
+  }
+
+  #setInterrupted(interrupted: boolean): void {
     if (this.#interrupted !== interrupted && !this.#closed) this.on.interrupted?.(interrupted);
     this.#interrupted = interrupted;
   }
 
   #handle(frame: Frame): void {
     this.#received++;
-    this.#confirm(0);
+    this.#noteResponse();
 
     if (this.#closed) return;
     const message = typeof frame === "string" ? JSON.parse(frame) : undefined;
@@ -172,20 +191,20 @@ class Link<Event> {
         misses++;
         if (misses < maxMisses) continue;
       }
-      const missed = misses >= maxMisses;
+      const outOfTries = misses >= maxMisses;
       misses = 0;
 
-      // Unlike a failed WebSocket, a request shows why. It also gets through any proxy.
-      if (!opened || missed) {
+      // A browser does not report why a WebSocket failed. An HTTP request gets the console's error, and passes any proxy.
+      if (!opened || outOfTries) {
         const reached = await this.#poll();
         if (reached) continue;
       }
 
-      const silentFor = Date.now() - (this.#heard ?? 0);
+      const silentFor = Date.now() - (this.#lastResponseAt ?? 0);
       if (silentFor > resumeWithin) return this.#end(disconnected());
 
-      this.#interrupt(true);
-      await pause(opened ? 200 : 1000);
+      this.#setInterrupted(true);
+      await pause(opened ? reconnectDelay : retryDelay);
     }
   }
 
@@ -237,39 +256,39 @@ class Link<Event> {
   /** Carries the stream in requests, for as long as WebSockets have never worked. It returns false after a failure. */
   async #poll(): Promise<boolean> {
     this.#polling = true;
-    let ok = await this.#exchange(false, []);
+    let ok = await this.#exchange({ wait: false });
     while (ok && !this.#closed && !hasWebSockets) {
       void this.#push();
       if (waitingPolls < maxWaitingPolls) {
         waitingPolls++;
-        ok = await this.#exchange(true, []);
+        ok = await this.#exchange({ wait: true });
         waitingPolls--;
       } else {
-        await pause(300);
-        ok = await this.#exchange(false, []);
+        await pause(shortPollInterval);
+        ok = await this.#exchange({ wait: false });
       }
     }
 
     this.#polling = false;
-    if (ok && !this.#closed) await pause(200);
+    if (ok && !this.#closed) await pause(reconnectDelay);
     return ok;
   }
 
   /** Sends the outbox in requests of its own, since the current poll may be waiting. */
   async #push(): Promise<void> {
-    if (this.#pushing || !this.#heard) return;
+    if (this.#pushing || !this.#lastResponseAt) return;
 
     this.#pushing = true;
     while (this.#polling && !this.#closed && this.#outbox.length) {
-      const sent = await this.#exchange(false, this.#outbox.slice(0, maxFramesPerPush));
-      if (!sent) await pause(1000);
+      const sent = await this.#exchange({ wait: false, frames: this.#outbox.slice(0, maxFramesPerPush) });
+      if (!sent) await pause(retryDelay);
     }
     this.#pushing = false;
   }
 
-  /** Sends and receives frames in one request. It returns false after a failure. */
-  async #exchange(Wait: boolean, frames: Frame[]): Promise<boolean> {
-    const body = { ...this.#hello(), Route: this.route, Wait, Frames: frames.map(encode) };
+  /** Sends and receives frames in one request. With wait, it is a long poll. It returns false after a failure. */
+  async #exchange({ wait, frames = [] }: { wait: boolean; frames?: Frame[] }): Promise<boolean> {
+    const body = { ...this.#hello(), Route: this.route, Wait: wait, Frames: frames.map(encode) };
     const response = await post("poll", token(), body, { signal: AbortSignal.timeout(silenceLimit) }).catch(() => undefined);
     const result = await response?.json().catch(() => undefined);
     if (!result) return false;

@@ -33,7 +33,7 @@ export function RequestPage({ id }: { id: string }) {
   );
 }
 
-/** A subject with the digest of its bytes. */
+/** A subject is everything that an approval permits. An approval names it by the digest of its bytes. */
 interface Shown {
   subject: FleetSubject;
   digest: string;
@@ -41,21 +41,31 @@ interface Shown {
   changes?: string[];
 }
 
-function Request({ request, onAnswer }: { request: ApprovalDetail; onAnswer(): void }) {
-  // Polling never replaces the subject, so that nobody approves one that they did not choose to see.
-  const current: Shown | null = request.Subject && { subject: request.Subject, digest: request.Digest };
-  const first = useRef(current);
-  first.current ??= current;
-  const [chosen, choose] = useState<Shown>();
-  const shown = current && (chosen ?? first.current);
+/**
+ * The page polls, and the subject can change while an approver reads it. So that nobody approves what they have not
+ * seen, the page keeps showing the first subject, until the approver asks for the latest one.
+ */
+function usePinnedSubject(request: ApprovalDetail): { shown?: Shown; newer?: Required<Shown>; show(next: Shown): void } {
+  const first = useRef<Shown>(undefined);
+  const [chosen, show] = useState<Shown>();
+  if (!request.Subject) return { show };
 
-  const outdated = current && shown && current.digest !== shown.digest;
-  const changes = outdated ? differences(shown.subject, current.subject) : undefined;
+  const latest = { subject: request.Subject, digest: request.Digest };
+  first.current ??= latest;
+  const shown = chosen ?? first.current;
+  if (shown.digest === latest.digest) return { shown, show };
+
+  const changes = differences(shown.subject, latest.subject);
+  return { shown, newer: { ...latest, changes }, show };
+}
+
+function Request({ request, onAnswer }: { request: ApprovalDetail; onAnswer(): void }) {
+  const { shown, newer, show } = usePinnedSubject(request);
 
   return (
     <>
-      {current && changes && <ChangedNotice changes={changes} onShow={() => choose({ ...current, changes })} />}
-      {!changes && shown?.changes && <Notice>Review what has changed: {shown.changes.join(", ")}.</Notice>}
+      {newer && <ChangedNotice changes={newer.changes} onShow={() => show(newer)} />}
+      {!newer && shown?.changes && <Notice>Review what has changed: {shown.changes.join(", ")}.</Notice>}
       <Card title="Approvers" actions={request.Type !== "Access" && <a href={runHref(request.ID)}>Show the run</a>}>
         <Facts
           facts={{
@@ -75,7 +85,7 @@ function Request({ request, onAnswer }: { request: ApprovalDetail; onAnswer(): v
           {request.Approval.Obstacle ? (
             <Notice tone="info">You cannot answer: {request.Approval.Obstacle}</Notice>
           ) : (
-            <Answer shown={shown} outdated={!!changes} last={request.Missing === 1} onAnswer={onAnswer} />
+            <Answer shown={shown} outdated={!!newer} last={request.Missing === 1} onAnswer={onAnswer} />
           )}
         </Card>
       )}
@@ -127,6 +137,7 @@ const answerColumns: Column<FleetAnswerView>[] = [
 interface AnswerProps {
   shown: Shown;
   outdated: boolean;
+  /** Only one more approval is required. */
   last: boolean;
   onAnswer(): void;
 }

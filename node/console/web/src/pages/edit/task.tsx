@@ -1,4 +1,6 @@
-// The hosts and the task of a window or an association.
+// The form fields for the hosts and the task of a window or an association.
+//
+// Each component edits a Part, which is one object in the definition's file. Setting a key to "" removes it.
 import { useRef, useState } from "preact/hooks";
 import { useQuery } from "../../api/hooks";
 import { Check, Field } from "../../ui/forms";
@@ -27,9 +29,10 @@ function Target({ target }: { target: Part }) {
   const without = listOf(target, "Without");
   const byID = listOf(target, "InstanceIds").length;
 
-  // The field shows a label under Without as key!=value, so each must be a string with a value.
+  // The file lists required labels under Labels and excluded ones under Without. One field edits both, and shows an
+  // excluded env=test as env!=test. It cannot show a label that is not a string, or an excluded one without a value.
   const allStrings = [...labels, ...without].every((label) => typeof label === "string");
-  const simple = allStrings && without.every((label) => label.includes("="));
+  const labelsEditable = allStrings && without.every((label) => label.includes("="));
 
   return (
     <>
@@ -39,7 +42,7 @@ function Target({ target }: { target: Part }) {
         onChange={(All) => target.set({ All, Labels: "", Without: "", Nodes: "", InstanceIds: "" })}
       />
       <div class="fields">
-        {!target.value.All && simple && (
+        {!target.value.All && labelsEditable && (
           <ListField
             label="Labels"
             items={[...labels, ...without.map((l) => l.replace("=", "!="))]}
@@ -55,7 +58,7 @@ function Target({ target }: { target: Part }) {
         )}
         <ListField label="Exclude" {...list(target, "Exclude")} suggestions={choices?.Sets} />
       </div>
-      {!simple && <p class="muted">These labels can be edited only in the YAML.</p>}
+      {!labelsEditable && <p class="muted">These labels can be edited only in the YAML.</p>}
       {byID > 0 && <p class="muted">The YAML lists {count(byID, "host")} by ID. Host names replace them.</p>}
     </>
   );
@@ -70,6 +73,7 @@ const actions = {
 };
 type Action = keyof typeof actions;
 
+/** Finds a task's action by its keys: {Patch: "Scan"} gives Scan, and {Script: "uptime"} gives Script. */
 function actionOf({ value }: Part): Action | undefined {
   const named = ["Script", "Document", "Runbook"].find((key) => key in value);
   return (value.Patch ?? named) as Action | undefined;
@@ -94,23 +98,27 @@ const actionKeys = [
 
 const rebootOptions = Object.entries({ "": "If needed", NoReboot: "Never" });
 
-export function TaskFields({ task, inWindow }: { task: Part; inWindow?: boolean }) {
-  const [chosen, setChosen] = useState<Action>("Document"); // applies while the action's own field is empty
+/** Tracks which action a task has, and switches between actions without losing what was typed. */
+function useTaskAction(task: Part, inWindow?: boolean) {
+  // Until a script, document or runbook is entered, the task has no key that shows the user's choice.
+  const [chosen, setChosen] = useState<Action>("Document");
   const action = actionOf(task) ?? chosen;
-  const earlier = useRef<Partial<Record<string, Tree>>>({}); // the settings of the actions that were chosen before
+  const settingsByAction = useRef<Partial<Record<string, Tree>>>({});
 
   const choose = (next: string) => {
     setChosen(next as Action);
+
+    // Put the current action's settings aside, in case the user switches back.
     const keys = inWindow ? [...actionKeys, "Name", "Canary"] : actionKeys;
-    earlier.current[action] = Object.fromEntries(keys.map((key) => [key, task.value[key] ?? ""]));
+    settingsByAction.current[action] = Object.fromEntries(keys.map((key) => [key, task.value[key] ?? ""]));
 
     const blank = Object.fromEntries(keys.map((key) => [key, ""]));
     if (isPatching(next)) blank.Patch = next;
-    task.set(earlier.current[next] ?? blank);
+    task.set(settingsByAction.current[next] ?? blank);
   };
 
   /** Binds the field that holds an action's script, document or runbook. */
-  const own = (key: Action) => ({
+  const actionField = (key: Action) => ({
     ...text(task, key),
     onChange(typed: string) {
       setChosen(key);
@@ -119,6 +127,12 @@ export function TaskFields({ task, inWindow }: { task: Part; inWindow?: boolean 
       task.set(changes);
     },
   });
+
+  return { action, choose, actionField };
+}
+
+export function TaskFields({ task, inWindow }: { task: Part; inWindow?: boolean }) {
+  const { action, choose, actionField } = useTaskAction(task, inWindow);
 
   const actionOptions = Object.entries(actions).filter(([key]) => inWindow || key !== "Runbook");
   const reboot = text(partOf(task, "Parameters"), "RebootOption");
@@ -129,8 +143,8 @@ export function TaskFields({ task, inWindow }: { task: Part; inWindow?: boolean 
     <>
       <div class="fields">
         <Field label="Action" value={action} options={actionOptions} onChange={choose} />
-        {action === "Document" && <DocumentName {...own("Document")} />}
-        {action === "Runbook" && <RunbookName {...own("Runbook")} />}
+        {action === "Document" && <DocumentName {...actionField("Document")} />}
+        {action === "Runbook" && <RunbookName {...actionField("Runbook")} />}
         {action === "Runbook" && (
           <Field label="Host parameter" {...text(task, "TargetParameter")} help="If set, it runs once for each host" />
         )}
@@ -140,7 +154,7 @@ export function TaskFields({ task, inWindow }: { task: Part; inWindow?: boolean 
         {patches && <Field label="Baseline" {...text(task, "Baseline")} placeholder="Each host's own" />}
         {!patches && action !== "Runbook" && <Field label="Account" {...text(task, "RunAs")} placeholder="root" />}
       </div>
-      {action === "Script" && <Field label="Script" {...own("Script")} rows={5} />}
+      {action === "Script" && <Field label="Script" {...actionField("Script")} rows={5} />}
       {takesParameters && <Parameters task={task} />}
       <RateFields task={task} action={action} inWindow={inWindow} />
       {inWindow && <Check label="If this task fails, skip the later ones" {...checked(task, "StopOnFailure")} />}
@@ -202,6 +216,8 @@ function Parameters({ task }: { task: Part }) {
   const Reference = String(task.value.Document ?? task.value.Runbook);
   const query = useQuery(task.value.Document ? "run.document" : "runbooks.describe", { Reference });
   const values = partOf(task, "Parameters");
+
+  // The file has normalized values, so the fields show the raw text. Otherwise, a new line would vanish as it is typed.
   const [typed, setTyped] = useState<Record<string, string>>({});
 
   const declared = query.data?.Parameters ?? [];
@@ -217,8 +233,10 @@ function Parameters({ task }: { task: Part }) {
     const change = (next: string) => {
       setTyped({ ...typed, [key]: next });
 
-      // An empty value stays in a list, because setting "" would remove the key.
+      // parameterWords returns NAME=VALUE for each value.
       const items = parameterWords(parameter, next).map((word) => word.slice(`${name}=`.length));
+
+      // An empty value stays in a list, because setting "" would remove the key.
       const isSingle = items.length === 1 && items[0] !== "";
       values.set({ [name]: isSingle ? items[0] : items });
     };

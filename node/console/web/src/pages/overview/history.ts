@@ -24,8 +24,9 @@ function daysBefore(day: string, days: number): string {
 }
 
 /**
- * Returns the days before today, oldest first. It reads one at a time, back to the start of the history.
- * version names whatever else the results depend on.
+ * Returns the days before today, oldest first. It reads them one at a time, newest first, and makes no more calls
+ * after the first day that the history lacks.
+ * version is part of the cache key. It names whatever else the results depend on, such as the versions of the rules.
  */
 export function usePastDays(route: "overview.patchesOn" | "overview.complianceOn", today: string, version: string): Query<Day[]> {
   const [attempt, setAttempt] = useState(0);
@@ -45,7 +46,7 @@ export function usePastDays(route: "overview.patchesOn" | "overview.complianceOn
         if (abort.signal.aborted) return;
 
         beforeHistory = known.get(key(day)) === null;
-        setState({}); // renders the new day
+        setState({}); // the cache is not state, so a new object is needed to render the day
       }
     };
 

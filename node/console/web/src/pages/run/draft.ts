@@ -1,3 +1,6 @@
+// The draft of the Run page's form. It is kept outside the page, so that it survives visits to other pages. While it
+// has a script or parameter that was not sent, it is also saved in the tab, so that it survives a reload or a new login.
+
 import type { RunParameter } from "../../../api.gen";
 import { login } from "../../api/login";
 import { readSaved, save } from "../../api/saved";
@@ -14,6 +17,7 @@ const unsent = new Set<string>();
 
 interface SavedDraft {
   typed: [field: string, text: string][];
+  /** The contents of unsent. */
   fields: string[];
 }
 
@@ -27,11 +31,11 @@ export function edit(field: string, text: string): void {
   } else {
     unsent.delete(field);
   }
-  keep();
+  saveDraft();
 }
 
 /** Keeps the form in the tab for as long as something in it is unsent. */
-function keep(): void {
+function saveDraft(): void {
   const saved: SavedDraft = { typed: [...draft.value], fields: [...unsent] };
   save("run", unsent.size ? saved : null);
 }
@@ -44,7 +48,7 @@ fleetStatus.subscribe((status) => {
 
   // What has been typed in the meantime takes precedence.
   const saved = readSaved<SavedDraft>("run");
-  if (!saved || unsent.size) return keep();
+  if (!saved || unsent.size) return saveDraft();
 
   draft.set(new Map(saved.typed));
   for (const field of saved.fields) unsent.add(field);
@@ -56,10 +60,11 @@ export function markSent(document: string): void {
     const wasSent = document ? field.startsWith(`${document} `) : field === "Script";
     if (wasSent) unsent.delete(field);
   }
-  keep();
+  saveDraft();
 }
 
-// The next person in this browser must not find it. The same one gets the saved copy back.
+// When the session ends, clear the draft so that the next person in this browser cannot read it. If the same person
+// logs in again after an expiry, the saved copy is restored above.
 login.subscribe((state) => {
   if (state === "in") return;
   draft.set(new Map());
@@ -67,7 +72,7 @@ login.subscribe((state) => {
   restoredFor = undefined;
 });
 
-// The draft outlives its page, so the warning does too.
+// Warn before the tab closes with unsent text, even if another page is open by then.
 addEventListener("beforeunload", (e) => {
   if (unsent.size > 0) e.preventDefault();
 });
