@@ -1,5 +1,10 @@
 package copying
 
+// An attempt talks to hosts in two ways. The command and its results go through the voters, as for
+// any command. The files go over separate connections, which the client opens to some of the
+// hosts: the attached ones. The command carries a new public key, by which a host recognizes the
+// client on such a connection.
+
 import (
 	"cmp"
 	"context"
@@ -26,7 +31,7 @@ import (
 )
 
 const (
-	offlineEvery  = 3 * time.Second
+	offlineEvery  = 3 * time.Second // interval between checks for offline hosts
 	cancelTimeout = 5 * time.Second
 	drainTimeout  = 10 * time.Second // time to read the data that a host sent before its result
 	voterTimeout  = 5 * time.Minute  // how long to wait while no voter responds
@@ -42,11 +47,14 @@ type attempt struct {
 	// connected is called with the connection to each attached host, and must close it.
 	connected func(ctx context.Context, h *Host, conn net.Conn)
 
-	// finished is called once for each host, with the lock held.
+	// finished is called once for each host, with Copy.mu held.
 	finished func(h *Host, result *fleet.InvocationEvent)
 
-	id      fleet.CommandID
-	running map[fleet.NodeID]func() // stops connecting to the host; guarded by the lock
+	id fleet.CommandID
+
+	// running has the hosts without a result. The value ends the client's connection to the host,
+	// if it has one. Guarded by Copy.mu.
+	running map[fleet.NodeID]func()
 }
 
 // run returns when each host has reported or gone offline.
@@ -65,26 +73,7 @@ func (a *attempt) run(ctx context.Context) error {
 	defer cancel()
 	var connections sync.WaitGroup
 	for _, h := range a.attached {
-		// A host's result ends the first context at once, and the second after drainTimeout.
-		connecting, stop := context.WithCancel(ctx)
-		reading, stopReading := context.WithCancel(ctx)
-		a.running[h.InstanceId] = func() {
-			stop()
-			time.AfterFunc(drainTimeout, stopReading)
-		}
-		connections.Go(func() {
-			conn := a.connect(connecting, handshake, h)
-			if conn == nil {
-				return
-			}
-
-			if a.Collect {
-				// The host's result can arrive before the last of its data.
-				a.connected(reading, h, conn)
-			} else {
-				a.connected(connecting, h, conn)
-			}
-		})
+		a.running[h.InstanceId] = a.startTransfer(ctx, &connections, handshake, h)
 	}
 
 	abandoned, err := a.wait(ctx)
@@ -100,6 +89,32 @@ func (a *attempt) run(ctx context.Context) error {
 	return err
 }
 
+// startTransfer connects to h in the background, and passes the connection to a.connected. Call
+// stop once the host has a result.
+func (a *attempt) startTransfer(ctx context.Context, connections *sync.WaitGroup, handshake sessionwire.Handshake, h *Host) (stop func()) {
+	untilResult, cancelNow := context.WithCancel(ctx)
+	untilDrained, cancelLater := context.WithCancel(ctx)
+
+	connections.Go(func() {
+		conn := a.connect(untilResult, handshake, h)
+		if conn == nil {
+			return
+		}
+
+		if a.Collect {
+			// The host's result can arrive before the last of its data.
+			a.connected(untilDrained, h, conn)
+		} else {
+			a.connected(untilResult, h, conn)
+		}
+	})
+
+	return func() {
+		cancelNow()
+		time.AfterFunc(drainTimeout, cancelLater)
+	}
+}
+
 // cancelCommand cancels the command, even if ctx is done. A failure becomes a note of the result.
 func (a *attempt) cancelCommand(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), cancelTimeout)
@@ -113,57 +128,62 @@ func (a *attempt) cancelCommand(ctx context.Context) {
 }
 
 // send sends the command and sets a.id. It returns the handshake for connecting to the hosts.
-func (a *attempt) send(ctx context.Context) (v sessionwire.Handshake, err error) {
+func (a *attempt) send(ctx context.Context) (handshake sessionwire.Handshake, err error) {
 	if a.api.Trust() == nil {
-		return v, errors.New("a copy needs a client with Options.KeepTrust, to verify the hosts' tickets")
+		return handshake, errors.New("a copy needs a client with Options.KeepTrust, to verify the hosts' tickets")
 	}
-	v.Key, err = identity.GenerateKey()
+	handshake.Key, err = identity.GenerateKey()
 	if err != nil {
-		return v, err
+		return handshake, err
 	}
-	a.order.ClientKey = v.Key.Public()
+	a.order.ClientKey = handshake.Key.Public()
 
 	name, parameters := a.order.Command()
 	command, err := run.BuiltIn(name, parameters, run.Options{Comment: a.Comment})
 	if err != nil {
-		return v, err
+		return handshake, err
 	}
 	nodes := operator.Map(a.hosts, func(h *Host) fleet.NodeView { return h.node })
 	if _, err := command.Bind(ctx, a.api, targets.Named(nodes)); err != nil {
-		return v, err
+		return handshake, err
 	}
-	v.Document, err = fleet.ParseDigest(command.Permission().SHA256)
+	handshake.Document, err = fleet.ParseDigest(command.Permission().SHA256)
 	if err != nil {
-		return v, err
+		return handshake, err
 	}
 
 	sent, err := command.Send(ctx, a.api)
 	if err != nil {
-		return v, err
+		return handshake, err
 	}
 	a.id = fleet.CommandID(sent.CommandId)
 	a.result.Commands = append(a.result.Commands, sent.CommandId)
 
+	// A host answers the handshake with its ticket, which is the voters' proof of the command. These
+	// fields describe the ticket to expect.
 	ids := operator.Map(a.hosts, func(h *Host) fleet.NodeID { return h.InstanceId })
 	slices.Sort(ids)
-	v.Parameters = fleet.Sum(wire.MustMarshal(wire.StringMap(parameters)))
-	v.Targets = ticket.Root(ids)
-	v.Trust = a.api.Trust()
-	return v, nil
+	handshake.Parameters = fleet.Sum(wire.MustMarshal(wire.StringMap(parameters)))
+	handshake.Targets = ticket.Root(ids)
+	handshake.Trust = a.api.Trust()
+	return handshake, nil
 }
 
 // connect connects to h. It retries until ctx is done, because a busy host may start the command late.
-func (a *attempt) connect(ctx context.Context, v sessionwire.Handshake, h *Host) net.Conn {
-	v.Node = h.InstanceId
+// It then returns nil. h.dialErr keeps the last failure, for the host's error message.
+func (a *attempt) connect(ctx context.Context, handshake sessionwire.Handshake, h *Host) net.Conn {
+	handshake.Node = h.InstanceId
 	dialer := &sessions.Options{Dial: a.Dial, Now: a.Now}
 	for {
 		conn, err := dialer.Connect(ctx, a.api, &h.node)
 		if err == nil {
-			stop := context.AfterFunc(ctx, func() { _ = conn.Close() }) // unblocks the handshake
-			if err = v.SendHello(conn); err == nil {
-				_, err = v.AwaitWelcome(conn)
+			// The handshake takes no context, so closing the connection is what interrupts it.
+			stopWatching := context.AfterFunc(ctx, func() { _ = conn.Close() })
+			if err = handshake.SendHello(conn); err == nil {
+				_, err = handshake.AwaitWelcome(conn)
 			}
-			if stop() && err == nil {
+			stillOpen := stopWatching()
+			if stillOpen && err == nil {
 				a.locked(func() { h.dialErr = nil })
 				return conn
 			}
@@ -183,6 +203,8 @@ var errAllFinished = errors.New("all hosts have finished")
 
 // wait follows the command. It abandons hosts that go offline, whose result might take a day.
 func (a *attempt) wait(ctx context.Context) (abandoned bool, _ error) {
+	// Hosts finish in two goroutines: this one receives results, and the other abandons hosts.
+	// Either can stop both by calling end, with errAllFinished or with a failure.
 	ctx, end := context.WithCancelCause(ctx)
 
 	var watching sync.WaitGroup
@@ -234,13 +256,15 @@ func (a *attempt) abandonLostHosts(ctx context.Context, end context.CancelCauseF
 			}
 		})
 
-		offline, err := targets.Offline(ctx, a.api, names, false)
+		const strict = false // one missed heartbeat does not make a host offline
+		offline, err := targets.Offline(ctx, a.api, names, strict)
 		if err == nil {
 			answered = time.Now()
 		} else if time.Since(answered) > voterTimeout {
 			end(err)
 		}
 
+		// Continue after a failed lookup, because hosts can still time out.
 		for id := range names {
 			var reason string
 			switch {
@@ -261,6 +285,8 @@ func (a *attempt) abandonLostHosts(ctx context.Context, end context.CancelCauseF
 // failure returns why a host's step failed, and whether another attempt may resume it.
 func (h *Host) failure(result *fleet.InvocationEvent) (reason string, retry bool) {
 	reason = cmp.Or(strings.TrimSpace(run.Text(result.Stderr)), result.Reason, result.StatusDetails)
+
+	// An older host rejects the action by name, which does not tell the user which flag needs it.
 	if strings.HasPrefix(reason, document.ActionCopyV2+" is ") {
 		reason += "; --delete and --dry-run need release 0.4.0"
 	}
