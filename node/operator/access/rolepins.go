@@ -1,6 +1,8 @@
 package access
 
-// This file pins the documents of a role to their content.
+// This file pins the documents of a role to their content. A rule stores the SHA-256 of each
+// document that it allows, and of those that the document runs or downloads. Editing a document
+// therefore does not change what the role's holders can run.
 
 import (
 	"context"
@@ -48,8 +50,8 @@ func (p *Pinner) find(reference string) (v *fleet.DefinitionView, err error) {
 	return v, err
 }
 
-// carried returns the text of a nested document as it is embedded in a command.
-func (p *Pinner) carried(reference string) ([]byte, error) {
+// embeddedText returns the text of a nested document as it is embedded in a command.
+func (p *Pinner) embeddedText(reference string) ([]byte, error) {
 	v, err := p.find(document.NameOf(reference))
 	if err != nil {
 		return nil, err
@@ -114,7 +116,7 @@ func (p *Pinner) Pin(name string, role *fleet.AccessRole, o PinOptions) ([]fleet
 	for _, parameter := range slices.Sorted(maps.Keys(chosen)) {
 		if !declared[parameter] {
 			return nil, operator.Usagef("no document of the role has the parameter %.64q", parameter).
-				WithHint("%s", available(declared))
+				WithHint("%s", parametersHint(declared))
 		}
 	}
 	return withoutRepeats(warnings), nil
@@ -130,7 +132,7 @@ func withoutRepeats(warnings []fleet.Warning) []fleet.Warning {
 	})
 }
 
-func available[V any](parameters map[string]V) string {
+func parametersHint[V any](parameters map[string]V) string {
 	if len(parameters) == 0 {
 		return "there are no parameters to limit"
 	}
@@ -143,7 +145,8 @@ func parseParameters(list []string) (map[string][]string, error) {
 	for _, word := range list {
 		name, value, restricted := strings.Cut(word, "=")
 		values, repeated := chosen[name]
-		if repeated && restricted != (len(values) > 0) {
+		wasRestricted := len(values) > 0
+		if repeated && restricted != wasRestricted {
 			return nil, operator.Usagef("parameter %.64q is specified both with and without a value", name)
 		}
 		if err := operator.CheckText(value); err != nil {
@@ -273,25 +276,31 @@ func (p *pinning) loadVersions(contents [][]byte) (versions []*document.Document
 // allows them only by name, so that its file means the same in every release.
 var byNameOnly = map[string][]string{document.Copy: {"delete", "exclude", "dryRun"}, "Fleet-Package": {"Snapshot"}}
 
-// dropUnusedVersions restricts a rule for the patch document to the versions that the built-in
-// patcher role pins, unless the rule allows a parameter that only a later version has. With
-// the extra versions, the holder of an older role could not delegate the new role. The same
-// applies to version 1 of the documents in byNameOnly.
+// patcherDocument returns the built-in patcher role's rule for the patch document.
+func patcherDocument() fleet.DocumentRule { return policy.BuiltIn("patcher").Rules[0].Documents[0] }
+
+// dropUnusedVersions unpins the later versions of a built-in document if the rule does not need them.
+//
+// A new rule starts with all versions, oldest first. But an operator can delegate only what their
+// own roles allow, and a role from an earlier release lacks the versions that were added since. Its
+// holder could not delegate the new role, even if both were written the same way.
 func dropUnusedVersions(d *fleet.DocumentRule) {
-	// d.SHA256 lists the versions of a built-in document oldest first.
+	// This is the oldest version that has all the parameters that the rule allows.
 	content, version, _ := document.BuiltinFor(d.Name, d.Parameters)
 	if byNameOnly[d.Name] != nil && version == "1" {
 		d.SHA256 = d.SHA256[:1]
 	}
 
-	patcher := policy.BuiltIn("patcher").Rules[0].Documents[0]
+	// The patcher role pins the first few versions of the patch document. No other document matches.
+	patcher := patcherDocument()
 	patcherSuffices := slices.Contains(patcher.SHA256, fleet.Sum(content).String())
 	if patcherSuffices && len(d.SHA256) > len(patcher.SHA256) {
 		d.SHA256 = d.SHA256[:len(patcher.SHA256)]
 	}
 }
 
-// setParameters decides which parameters and values the rule allows for the document.
+// setParameters decides which parameters and values the rule allows for the document. pinned is
+// set if the rule keeps the digests that it came with.
 func (p *pinning) setParameters(pinned bool) error {
 	d := p.doc
 	if d.Parameters == nil {
@@ -306,14 +315,14 @@ func (p *pinning) setParameters(pinned bool) error {
 			d.Parameters[name] = values
 		}
 	}
-	return p.checkParameters(pinned)
+	return p.reconcileParameters(pinned)
 }
 
 // allowDeclaredParameters allows any value for the document's parameters, except those that a role
 // must name. For the patch document, it allows only those of the built-in patcher role.
 func (p *pinning) allowDeclaredParameters() {
 	d := p.doc
-	patcher := policy.BuiltIn("patcher").Rules[0].Documents[0]
+	patcher := patcherDocument()
 	for name := range p.declared {
 		if slices.Contains(byNameOnly[d.Name], name) {
 			continue
@@ -324,9 +333,9 @@ func (p *pinning) allowDeclaredParameters() {
 	}
 }
 
-// checkParameters rejects parameters and values that the document does not accept. A refresh drops
+// reconcileParameters rejects parameters and values that the document does not accept. A refresh drops
 // the unrestricted parameters that the document no longer has.
-func (p *pinning) checkParameters(pinned bool) error {
+func (p *pinning) reconcileParameters(pinned bool) error {
 	d := p.doc
 	for _, name := range slices.Sorted(maps.Keys(d.Parameters)) {
 		parameter, declared := p.declared[name]
@@ -346,7 +355,7 @@ func (p *pinning) checkParameters(pinned bool) error {
 			return fleet.Errorf(fleet.Conflict, "%s no longer has the parameter %s, which the role restricts", d.Name, name).
 				WithHint("review the document, and put the role again without --refresh")
 		default:
-			return operator.Usagef("document %s has no parameter %.64q", d.Name, name).WithHint("%s", available(p.declared))
+			return operator.Usagef("document %s has no parameter %.64q", d.Name, name).WithHint("%s", parametersHint(p.declared))
 		}
 	}
 	return nil
@@ -411,7 +420,9 @@ func (p *Pinner) staleDocuments(role *Role, names []string) (stale []string) {
 	return stale
 }
 
-// markCurrent records in current whether a rule allows the current version of the named documents.
+// markCurrent adds to current each of the named documents that d pins, directly or as a nested one.
+// The value is whether the pin is the current version. One such rule is enough, so a value that is
+// already true stays true. Documents that cannot be read are left out.
 func (p *Pinner) markCurrent(d *fleet.DocumentRule, names []string, current map[string]bool) {
 	if slices.Contains(names, d.Name) {
 		if v, err := p.find(d.Name); err == nil {
@@ -420,11 +431,13 @@ func (p *Pinner) markCurrent(d *fleet.DocumentRule, names []string, current map[
 	}
 
 	for reference, digest := range d.Includes {
-		if name, _ := fleet.CutSelector(document.NameOf(reference)); slices.Contains(names, name) {
-			if content, err := p.carried(reference); err == nil {
-				key := name + " (used by " + d.Name + ")"
-				current[key] = current[key] || fleet.Sum(content).String() == digest
-			}
+		name, _ := fleet.CutSelector(document.NameOf(reference))
+		if !slices.Contains(names, name) {
+			continue
+		}
+		if content, err := p.embeddedText(reference); err == nil {
+			key := name + " (used by " + d.Name + ")"
+			current[key] = current[key] || fleet.Sum(content).String() == digest
 		}
 	}
 }

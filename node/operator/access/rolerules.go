@@ -26,15 +26,16 @@ var scriptDocuments = []string{"Fleet-RunShellScript", "AWS-RunShellScript", "AW
 // run" uses, and also gets StartSession.
 func NormalizeRole(name string, role *fleet.AccessRole) error {
 	if a := role.Approvers; a != nil {
-		a.From = words(a.From, canonicalApprover)
+		a.From = canonicalList(a.From, canonicalApprover)
 	}
 	duration := strings.ToLower(strings.ReplaceAll(role.MaxDuration, " ", ""))
 	if d, err := operator.ParseDuration(duration); err == nil && d > 0 {
 		role.MaxDuration = policy.FormatDuration(d)
 	}
 
-	// The parser requires pins, which are added later, so validate a copy with placeholder pins.
-	check := fleet.AccessRole{Description: role.Description, Approvers: role.Approvers, RoleTerms: role.RoleTerms}
+	// A stored role pins each document to a digest, and policy.Parse requires that. The digests are
+	// looked up later, so validate a copy with placeholders.
+	trial := fleet.AccessRole{Description: role.Description, Approvers: role.Approvers, RoleTerms: role.RoleTerms}
 	for i := range role.Rules {
 		r := &role.Rules[i]
 		if err := normalizeRule(r); err != nil {
@@ -42,24 +43,26 @@ func NormalizeRole(name string, role *fleet.AccessRole) error {
 		}
 
 		pinned := *r
-		pinned.Documents = operator.Map(r.Documents, func(d fleet.DocumentRule) fleet.DocumentRule {
-			if len(d.SHA256) == 0 {
-				d.Name, _ = fleet.CutSelector(d.Name)
-				d.SHA256 = []string{fleet.Sum(nil).String()}
-			}
-			return d
-		})
-		check.Rules = append(check.Rules, pinned)
+		pinned.Documents = operator.Map(r.Documents, withPlaceholderPin)
+		trial.Rules = append(trial.Rules, pinned)
 	}
 
-	if _, err := policy.Parse(name, policy.Encode(&check)); err != nil {
+	if _, err := policy.Parse(name, policy.Encode(&trial)); err != nil {
 		return operator.Usagef("%v", err)
 	}
 	return nil
 }
 
+func withPlaceholderPin(d fleet.DocumentRule) fleet.DocumentRule {
+	if len(d.SHA256) == 0 {
+		d.Name, _ = fleet.CutSelector(d.Name)
+		d.SHA256 = []string{fleet.Sum(nil).String()}
+	}
+	return d
+}
+
 func normalizeRule(r *fleet.AccessRule) error {
-	r.Operations = words(r.Operations, canonicalOperation)
+	r.Operations = canonicalList(r.Operations, canonicalOperation)
 	for _, word := range r.Operations {
 		if _, err := ParsePermissions([]string{word}); err != nil {
 			advice := "expected StartSession:ACCOUNT or one of " + strings.Join(Grantable(), ", ")
@@ -70,10 +73,10 @@ func normalizeRule(r *fleet.AccessRule) error {
 		}
 	}
 
-	r.Accounts = words(r.Accounts, strings.TrimSpace)
-	r.Paths = words(r.Paths, canonicalPath)
-	r.Prefixes = words(r.Prefixes, canonicalPrefix)
-	r.Tunnels = words(r.Tunnels, policy.CanonicalTunnel)
+	r.Accounts = canonicalList(r.Accounts, strings.TrimSpace)
+	r.Paths = canonicalList(r.Paths, canonicalPath)
+	r.Prefixes = canonicalList(r.Prefixes, canonicalPrefix)
+	r.Tunnels = canonicalList(r.Tunnels, policy.CanonicalTunnel)
 
 	if len(r.Accounts) > 0 && len(r.Documents) == 0 && slices.Contains(r.Operations, policy.SendCommand) {
 		r.Documents = documentRules(scriptDocuments[:1])
@@ -96,8 +99,8 @@ func namesStartSession(r *fleet.AccessRule) bool {
 	return slices.ContainsFunc(r.Operations, func(word string) bool { return strings.HasPrefix(word, policy.StartSession) })
 }
 
-// words splits comma lists, and returns the canonical items without duplicates.
-func words(lists []string, canonical func(string) string) (all []string) {
+// canonicalList splits comma lists, and returns the canonical items without duplicates.
+func canonicalList(lists []string, canonical func(string) string) (all []string) {
 	seen := map[string]bool{}
 	for _, list := range lists {
 		list = strings.TrimSuffix(strings.TrimSpace(list), ",")
@@ -142,8 +145,11 @@ func canonicalPath(path string) string {
 	return cmp.Or(strings.TrimRight(path, "/"), "/")
 }
 
+// canonicalPrefix reads web-* as web-. A lone * stays.
 func canonicalPrefix(prefix string) string { return cmp.Or(strings.TrimRight(prefix, "*"), prefix) }
 
+// canonicalDocument corrects the case of a built-in document's name, and keeps any version:
+// aws-runshellscript:1 becomes AWS-RunShellScript:1.
 func canonicalDocument(reference string) string {
 	reference = document.NameOf(strings.TrimSpace(reference))
 	name, _, _ := strings.Cut(reference, ":")
@@ -176,7 +182,7 @@ func (l Limits) Apply(role *fleet.AccessRole) error {
 	var all []fleet.AccessRule
 	unused := l
 	for _, r := range role.Rules {
-		r.Operations = words(r.Operations, canonicalOperation)
+		r.Operations = canonicalList(r.Operations, canonicalOperation)
 		own := l.forRule(&r, &unused)
 		rules, err := own.narrow(r)
 		if err != nil {
@@ -185,20 +191,31 @@ func (l Limits) Apply(role *fleet.AccessRole) error {
 		all = append(all, rules...)
 	}
 
-	// Add the limits that fit no rule to the first one, so that NormalizeRole rejects them with its usual message.
 	if len(all) > 0 {
-		rules, err := unused.narrow(all[0])
+		first, err := unused.forceOnto(all[0])
 		if err != nil {
-			return operator.Usagef("%v", err)
+			return err
 		}
-		if ActsOnHosts(&rules[0]) && !ActsOnHosts(&all[0]) {
-			return operator.Usagef("the copied role covers no hosts: a limit on hosts or commands would widen it")
-		}
-		all = append(rules, all[1:]...)
+		all = append(first, all[1:]...)
 	}
 
 	role.Rules = all
 	return nil
+}
+
+// forceOnto adds limits that fit none of a role's rules to r anyway. NormalizeRole then rejects
+// them with its usual message, so they are not silently ignored.
+func (l Limits) forceOnto(r fleet.AccessRule) ([]fleet.AccessRule, error) {
+	rules, err := l.narrow(r)
+	if err != nil {
+		return nil, operator.Usagef("%v", err)
+	}
+
+	// A limit can also add access. Read with only Paths covers no hosts, but with Labels it does.
+	if ActsOnHosts(&rules[0]) && !ActsOnHosts(&r) {
+		return nil, operator.Usagef("the copied role covers no hosts: a limit on hosts or commands would widen it")
+	}
+	return rules, nil
 }
 
 // forRule returns the limits that apply to a rule, and clears them in unused.
@@ -241,7 +258,8 @@ func (l Limits) forRule(r *fleet.AccessRule, unused *Limits) (own Limits) {
 	return own
 }
 
-// narrow returns the rules that result from adding all limits to r. It fails if a list exceeds that of r.
+// narrow adds all limits to r. It fails if a limit lists something that r does not allow. A label
+// with several values, such as env=dev,test, results in one rule for each.
 func (l Limits) narrow(r fleet.AccessRule) ([]fleet.AccessRule, error) {
 	equal := func(have, want string) bool { return have == want }
 	coversPath := func(have, want string) bool { return have == "/" || fleet.Covers(have, want) }
@@ -249,11 +267,11 @@ func (l Limits) narrow(r fleet.AccessRule) ([]fleet.AccessRule, error) {
 
 	names := operator.Map(r.Documents, func(d fleet.DocumentRule) string { return d.Name })
 	lists := []listLimit{
-		{field: "Documents", have: &names, want: words(l.Documents, canonicalDocument), covers: equal},
-		{field: "Tunnels", have: &r.Tunnels, want: words(l.Tunnels, policy.CanonicalTunnel), covers: equal},
-		{field: "Prefixes", have: &r.Prefixes, want: words(l.Prefixes, canonicalPrefix), covers: coversPrefix},
-		{field: "Paths", have: &r.Paths, want: words(l.Paths, canonicalPath), covers: coversPath},
-		{field: "Accounts", have: &r.Accounts, want: words(l.Accounts, strings.TrimSpace), covers: equal},
+		{field: "Documents", have: &names, want: canonicalList(l.Documents, canonicalDocument), covers: equal},
+		{field: "Tunnels", have: &r.Tunnels, want: canonicalList(l.Tunnels, policy.CanonicalTunnel), covers: equal},
+		{field: "Prefixes", have: &r.Prefixes, want: canonicalList(l.Prefixes, canonicalPrefix), covers: coversPrefix},
+		{field: "Paths", have: &r.Paths, want: canonicalList(l.Paths, canonicalPath), covers: coversPath},
+		{field: "Accounts", have: &r.Accounts, want: canonicalList(l.Accounts, strings.TrimSpace), covers: equal},
 	}
 	for _, list := range lists {
 		if err := list.apply(); err != nil {

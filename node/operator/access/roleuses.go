@@ -3,6 +3,11 @@ package access
 // This file finds what a document can use with the parameter values that a rule allows.
 // Only the warnings depend on its completeness: a nested document that it misses is not
 // pinned, and so is denied.
+//
+// The method is taint tracking. Each parameter has a list of possible values. If the rule allows
+// any value for the parameter url, its list has the marker "fleetunknown_free_url_". The values are
+// substituted into the steps, and passed on to nested documents. Wherever the marker turns up in a
+// script or in the source of a download, a holder of the role controls that input through url.
 
 import (
 	"fmt"
@@ -74,21 +79,27 @@ func (p *Pinner) inspect(versions []*document.Document, allowed map[string][]str
 	}
 
 	for _, d := range versions {
-		given := maps.Clone(allowed)
-		for name, values := range allowed {
-			if len(values) == 0 {
-				// An unrestricted parameter can get any value, or keep its default.
-				given[name] = []string{freeMark + name + "_"}
-				if parameter := d.Parameters[name]; parameter.Default != nil {
-					given[name] = append(given[name], u.withoutStored(parameter.DefaultText()))
-				}
-			}
-		}
-		if err := u.walk(d, given, 0); err != nil {
+		if err := u.walk(d, u.initialValues(d, allowed), 0); err != nil {
 			return u, err
 		}
 	}
 	return u, nil
+}
+
+// initialValues returns the values that a rule lets its holder pass to a document. In allowed, an
+// empty list means that the parameter is unrestricted: it can get any value, or keep its default.
+func (u *uses) initialValues(d *document.Document, allowed map[string][]string) map[string][]string {
+	given := maps.Clone(allowed)
+	for name, values := range allowed {
+		if len(values) > 0 {
+			continue
+		}
+		given[name] = []string{freeMark + name + "_"}
+		if parameter := d.Parameters[name]; parameter.Default != nil {
+			given[name] = append(given[name], u.withoutStored(parameter.DefaultText()))
+		}
+	}
+	return given
 }
 
 // withoutStored records the stored parameter references in text, and replaces them with a placeholder.
@@ -103,9 +114,9 @@ func (u *uses) withoutStored(text string) string {
 	})
 }
 
-// possible returns the values that parameter p can have when it is passed one of the values in
+// possibleValues returns the values that parameter p can have when it is passed one of the values in
 // given. If given is empty, it returns the default.
-func (u *uses) possible(p *document.Parameter, given []string) (values []string) {
+func (u *uses) possibleValues(p *document.Parameter, given []string) (values []string) {
 	if len(given) == 0 {
 		return []string{u.withoutStored(p.DefaultText())}
 	}
@@ -129,7 +140,8 @@ func (u *uses) possible(p *document.Parameter, given []string) (values []string)
 
 // restricts reports whether a pattern rejects shell syntax, which ".*" does not.
 func restricts(pattern string) bool {
-	matches, _ := regexp.MatchString(`^(?:`+pattern+`)$`, "a; $(b)") // the document's parser has checked it
+	const shellInjection = "a; $(b)"
+	matches, _ := regexp.MatchString(`^(?:`+pattern+`)$`, shellInjection) // the document's parser has checked the pattern
 	return pattern != "" && !matches
 }
 
@@ -141,27 +153,28 @@ func (u *uses) walk(d *document.Document, given map[string][]string, depth int) 
 
 	values := map[string][]string{}
 	for name, p := range d.Parameters {
-		values[name] = u.possible(&p, given[name])
+		values[name] = u.possibleValues(&p, given[name])
 	}
 
 	for _, s := range d.Steps {
 		u.actions[s.Action] = true
 		s.Inputs, _ = mapStrings(s.Inputs, u.withoutStored).(map[string]any)
+
 		switch s.Action {
 		case document.ActionDocument, document.ActionRemoteDocument, document.ActionDownload, document.ActionDownloadScripts:
 			follow := func(s *document.Step) error { return u.follow(s, depth) }
-			if err := u.eachVariant(s, values, referenced(s.Inputs, values), follow); err != nil {
+			if err := u.eachVariant(s, values, referencedParameters(s.Inputs, values), follow); err != nil {
 				return err
 			}
 		case definition.PatchAction, definition.PatchActionV2, definition.PatchActionV3:
-			mark(u.scripts, values, s.Inputs["before"], s.Inputs["after"], s.Inputs["health"])
-			mark(u.sources, values,
+			collectUnrestricted(u.scripts, values, s.Inputs["before"], s.Inputs["after"], s.Inputs["health"])
+			collectUnrestricted(u.sources, values,
 				s.Inputs["installOverrideList"], s.Inputs["baselineOverride"], s.Inputs["like"], s.Inputs["via"], s.Inputs["undo"])
 		default:
 			if s.Inputs["runCommand"] != nil && s.Action != "fleet:runScript" {
 				u.canReboot = true
 			}
-			mark(u.scripts, values, s.Inputs["runCommand"], s.Inputs["environment"], s.Inputs["workingDirectory"])
+			collectUnrestricted(u.scripts, values, s.Inputs["runCommand"], s.Inputs["environment"], s.Inputs["workingDirectory"])
 		}
 	}
 	return nil
@@ -188,8 +201,8 @@ func mapStrings(input any, f func(string) string) any {
 	return input
 }
 
-// referenced returns the parameters that an input reads, as {{ NAME }} or from the environment.
-func referenced(input any, values map[string][]string) []string {
+// referencedParameters returns the parameters that an input reads, as {{ NAME }} or from the environment.
+func referencedParameters(input any, values map[string][]string) []string {
 	names := map[string]bool{}
 	mapStrings(input, func(text string) string {
 		for _, match := range placeholder().FindAllStringSubmatch(text, -1) {
@@ -208,21 +221,24 @@ func referenced(input any, values map[string][]string) []string {
 	return slices.Sorted(maps.Keys(names))
 }
 
-// mark adds to a set the unrestricted parameters that reach the inputs.
-func mark(set map[string]bool, values map[string][]string, inputs ...any) {
-	for _, name := range referenced(inputs, values) {
-		markIn(set, strings.Join(values[name], " "))
+// collectUnrestricted adds to a set the unrestricted parameters that reach the inputs.
+func collectUnrestricted(set map[string]bool, values map[string][]string, inputs ...any) {
+	for _, name := range referencedParameters(inputs, values) {
+		collectMarkers(set, strings.Join(values[name], " "))
 	}
 }
 
-// markIn adds to a set the unrestricted parameters whose placeholders occur in text.
-func markIn(set map[string]bool, text string) {
+// collectMarkers adds to a set the unrestricted parameters whose placeholders occur in text.
+func collectMarkers(set map[string]bool, text string) {
 	for _, match := range freeName().FindAllStringSubmatch(text, -1) {
 		set[match[1]] = true
 	}
 }
 
 // eachVariant visits a step with each combination of values of the named parameters.
+//
+// For the values [a b] and [x y z], those are ax, bx, ay, by, az and bz. If there are more than
+// maxExhaustive, it advances all parameters together instead, which still tries each value: ax, by, az.
 func (u *uses) eachVariant(s document.Step, values map[string][]string, names []string, visit func(*document.Step) error) error {
 	total, longest := 1, 1
 	for _, name := range names {
@@ -230,7 +246,6 @@ func (u *uses) eachVariant(s document.Step, values map[string][]string, names []
 		longest = max(longest, len(values[name]))
 	}
 
-	// With many combinations, each value is tried once instead.
 	exhaustive := total <= maxExhaustive
 	if !exhaustive {
 		total = longest
@@ -278,7 +293,7 @@ func substitute(text string, values map[string]string) string {
 // follow records what a step downloads or runs.
 func (u *uses) follow(s *document.Step, depth int) error {
 	origin := fmt.Sprint(s.Inputs["sourceType"], " ", s.Inputs["sourceInfo"], " ", s.Inputs["documentType"], " ", s.Inputs["documentPath"])
-	markIn(u.sources, origin)
+	collectMarkers(u.sources, origin)
 
 	name, parameters := u.locate(s)
 	if name == "" {
@@ -289,7 +304,7 @@ func (u *uses) follow(s *document.Step, depth int) error {
 		return nil
 	}
 
-	content, err := u.pinner.carried(name)
+	content, err := u.pinner.embeddedText(name)
 	if err != nil {
 		return fmt.Errorf("step %s: %w", s.Name, err)
 	}
@@ -346,11 +361,11 @@ func (u *uses) locateNested(s *document.Step) (name string, parameters map[strin
 	// Parameters that cannot be parsed, such as a placeholder instead of the map, may have any value.
 	inner, err := s.Document(u.recordCredential)
 	if err != nil {
-		markIn(u.scripts, fmt.Sprint(s.Inputs["documentParameters"]))
+		collectMarkers(u.scripts, fmt.Sprint(s.Inputs["documentParameters"]))
 	}
 	if inner.Local {
 		// A file on the host cannot be inspected, so assume that its parameters reach a script.
-		markIn(u.scripts, fmt.Sprint(inner.Parameters))
+		collectMarkers(u.scripts, fmt.Sprint(inner.Parameters))
 		absolute := strings.HasPrefix(inner.Path, "/") || strings.Contains(inner.Path, `:\`)
 		u.outside = u.outside || absolute
 		return "", nil

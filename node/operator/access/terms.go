@@ -15,9 +15,11 @@ import (
 	"fleet/node/trust/ops"
 )
 
-// Uncapped warns about the operators whose own keys have a role with a MaxDuration, which does not
-// apply to them. An empty role or name matches all. It is best effort.
+// Uncapped warns about operators who keep a role for longer than its MaxDuration. That limit applies
+// to leases and logins, but not to an operator's own key. An empty role or name matches all.
+// The warnings are only advice, so what cannot be read is skipped.
 func Uncapped(ctx context.Context, api *client.Client, role string, name fleet.OperatorName) (warnings []fleet.Warning) {
+	// The list omits roles that only a newer release can decode. Name them if all roles were requested.
 	ctx, omissions := operator.WithOmissions(ctx)
 	roles, _ := Roles(ctx, api)
 	if role == "" {
@@ -28,23 +30,34 @@ func Uncapped(ctx context.Context, api *client.Client, role string, name fleet.O
 		if role != "" && r.Name != role {
 			continue
 		}
-		if r.MaxDuration == "" || r.Approvers != nil {
+
+		// A role with approvers gives a key no standing access.
+		if r.MaxDuration != "" && r.Approvers == nil {
+			warnings = append(warnings, uncappedHolders(ctx, api, r, name)...)
+		}
+	}
+	return warnings
+}
+
+// uncappedHolders is Uncapped for one role that has a MaxDuration.
+func uncappedHolders(ctx context.Context, api *client.Client, role *Role, name fleet.OperatorName) (warnings []fleet.Warning) {
+	all, _ := Operators(ctx, api) // never nil, even after an error
+	for _, o := range all.Operators {
+		if name != "" && o.Name != name {
+			continue
+		}
+		if o.Service || !slices.Contains(o.Roles, role.Name) {
 			continue
 		}
 
-		all, _ := Operators(ctx, api)
-		for _, o := range all.Operators {
-			if name != "" && o.Name != name {
-				continue
-			}
-			outlasts := o.Until == 0 || time.Until(time.Unix(0, o.Until.Nanos())) > policy.MaxDuration(r.RoleTerms)
-			if !o.Service && outlasts && slices.Contains(o.Roles, r.Name) {
-				warnings = append(warnings, fleet.Warning{
-					Message: fmt.Sprintf("role %s limits leases and logins to %s, but not the key of operator %s",
-						r.Name, r.MaxDuration, o.Name),
-					Remedy: "give the role approvers, or issue a lease instead: fleet lease create",
-				})
-			}
+		neverExpires := o.Until == 0
+		timeLeft := time.Until(time.Unix(0, o.Until.Nanos()))
+		if neverExpires || timeLeft > policy.MaxDuration(role.RoleTerms) {
+			warnings = append(warnings, fleet.Warning{
+				Message: fmt.Sprintf("role %s limits leases and logins to %s, but not the key of operator %s",
+					role.Name, role.MaxDuration, o.Name),
+				Remedy: "give the role approvers, or issue a lease instead: fleet lease create",
+			})
 		}
 	}
 	return warnings
@@ -52,18 +65,6 @@ func Uncapped(ctx context.Context, api *client.Client, role string, name fleet.O
 
 // DroppedLimits warns if the new version of a role lacks a limit that the old one had.
 func DroppedLimits(name string, before, after *fleet.AccessRole) (warnings []fleet.Warning) {
-	limitsTunnels := func(role *fleet.AccessRole) bool {
-		return slices.ContainsFunc(role.Rules, func(rule fleet.AccessRule) bool { return len(rule.Tunnels) > 0 })
-	}
-	grants := func(role *fleet.AccessRole) []policy.Grant {
-		holder := &fleet.Operator{Roles: []string{name}, Held: []fleet.HeldRole{{Name: name, Rules: role.Rules}}}
-		return policy.Of(holder).Grants()
-	}
-	limitsAccounts := func(role *fleet.AccessRole) bool {
-		all := grants(role)
-		asRoot := func(g policy.Grant) bool { return len(g.Accounts) == 0 || slices.Contains(g.Accounts, "root") }
-		return len(all) > 0 && !slices.ContainsFunc(all, asRoot)
-	}
 	warn := func(what string) {
 		warnings = append(warnings, fleet.Warning{Message: fmt.Sprintf("role %s: this change removes %s", name, what)})
 	}
@@ -77,10 +78,28 @@ func DroppedLimits(name string, before, after *fleet.AccessRole) (warnings []fle
 	if limitsTunnels(before) && !limitsTunnels(after) {
 		warn("its limit to tunnels")
 	}
-	if limitsAccounts(before) && !limitsAccounts(after) && len(grants(after)) > 0 {
+
+	oldGrants, newGrants := grantsOfRole(name, before), grantsOfRole(name, after)
+	excludedRoot := len(oldGrants) > 0 && !slices.ContainsFunc(oldGrants, grantsRoot)
+	if excludedRoot && slices.ContainsFunc(newGrants, grantsRoot) {
 		warn("its limit to some accounts, so it allows root")
 	}
 	return warnings
+}
+
+func limitsTunnels(role *fleet.AccessRole) bool {
+	return slices.ContainsFunc(role.Rules, func(rule fleet.AccessRule) bool { return len(rule.Tunnels) > 0 })
+}
+
+// grantsOfRole returns the access to hosts of an operator who holds only this role.
+func grantsOfRole(name string, role *fleet.AccessRole) []policy.Grant {
+	holder := &fleet.Operator{Roles: []string{name}, Held: []fleet.HeldRole{{Name: name, Rules: role.Rules}}}
+	return policy.Of(holder).Grants()
+}
+
+// grantsRoot reports whether a grant includes root. One that lists no accounts includes all.
+func grantsRoot(g policy.Grant) bool {
+	return len(g.Accounts) == 0 || slices.Contains(g.Accounts, "root")
 }
 
 // unknownLength is how long work is assumed to take if it has not succeeded before.
@@ -105,7 +124,7 @@ func Outlives(ctx context.Context, api *client.Client, runbook string, now time.
 			what = "the run stops without its cleanup steps"
 		}
 		if longest := longestRun(ctx, api, runbook); longest > 0 {
-			need = 2*longest + time.Minute
+			need = 2*longest + time.Minute // leave a margin for a slower run
 		}
 	}
 
@@ -127,7 +146,8 @@ func longestRun(ctx context.Context, api *client.Client, runbook string) (longes
 	runs, _ := api.Executions(ctx, fleet.DescribeExecutionsRequest{Type: fleet.RunbookType, Name: runbook}, recentRuns)
 	for i := range runs {
 		if r := &runs[i]; r.Status == fleet.ExecutionSuccess {
-			longest = max(longest, time.Duration(r.Ended.Nanos()-r.Started.Nanos()), 1)
+			took := time.Duration(r.Ended.Nanos() - r.Started.Nanos())
+			longest = max(longest, took, time.Nanosecond) // an instant run must not look like none
 		}
 	}
 	return longest

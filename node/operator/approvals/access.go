@@ -74,15 +74,22 @@ type Terms struct {
 	Duration     time.Duration // measured from the time of approval
 }
 
-// leaseName derives the name from the key, so that it is unique and identifies a credential as
-// belonging to an access request. It has at most 64 characters: 57, a hyphen, and 6 of the key's ID.
+// The lengths of the two parts of a lease's name. With a hyphen, they add up to 64 characters.
+const (
+	maxLeasePrefix = 57
+	leaseKeyDigits = 6
+)
+
+// leaseName returns REQUESTER-ROLE-KEYID, such as alice-dba-3f9a1c. The key's ID makes the name
+// unique, and identifies a credential as belonging to an access request.
 func leaseName(requester fleet.OperatorName, role string, key fleet.PublicKey) fleet.OperatorName {
-	return fleet.OperatorName(fmt.Sprintf("%.57s-%.6s", string(requester)+"-"+role, key.ID().String()))
+	prefix := string(requester) + "-" + role
+	return fleet.OperatorName(fmt.Sprintf("%.*s-%.*s", maxLeasePrefix, prefix, leaseKeyDigits, key.ID().String()))
 }
 
-// requestedBy reports whether a lease has the name of one that an operator requests.
+// requestedBy reports whether a lease's name starts as leaseName would start it for requester.
 func requestedBy(requester, lease fleet.OperatorName) bool {
-	return strings.HasPrefix(string(lease), fmt.Sprintf("%.57s", requester+"-"))
+	return strings.HasPrefix(string(lease), fmt.Sprintf("%.*s", maxLeasePrefix, requester+"-"))
 }
 
 // newCredential returns a new key for a lease with a role.
@@ -116,6 +123,11 @@ func certainlyFailed(ctx context.Context, err error) bool {
 	return err != nil && fleet.KindOf(err) != fleet.Unknown && ctx.Err() == nil
 }
 
+// isRequestKey reports whether newCredential created cred for this caller and role.
+func isRequestKey(api *client.Client, cred identity.Credential, role string) bool {
+	return cred.Fleet == api.Fleet() && cred.Operator == leaseName(api.Operator(), role, cred.Key.Public())
+}
+
 // RequestAccessFile saves a new credential at path, then requests its lease. If path holds the
 // credential of an identical request that is pending or has an active lease, it returns that
 // request. The only file that it overwrites is the credential of a finished request for the
@@ -123,9 +135,10 @@ func certainlyFailed(ctx context.Context, err error) bool {
 func RequestAccessFile(ctx context.Context, api *client.Client, t Terms, path string) (id string, lease fleet.OperatorName, err error) {
 	if _, err := os.Lstat(path); !errors.Is(err, fs.ErrNotExist) {
 		old, err := identity.LoadCredential(path)
-		if err != nil || old.Fleet != api.Fleet() || old.Operator != leaseName(api.Operator(), t.Role, old.Key.Public()) {
+		if err != nil || !isRequestKey(api, old, t.Role) {
 			return "", "", fleet.Errorf(fleet.Conflict, "%s already exists", path).WithHint("choose another file with --new FILE")
 		}
+
 		id, err := existingRequest(ctx, api, old.Operator, t, path)
 		if err != nil {
 			return "", old.Operator, err
@@ -133,6 +146,8 @@ func RequestAccessFile(ctx context.Context, api *client.Client, t Terms, path st
 		if id != "" {
 			return id, old.Operator, nil
 		}
+
+		// The old key has neither a usable lease nor a pending request.
 		if err := os.Remove(path); err != nil {
 			return "", "", err
 		}
@@ -199,9 +214,13 @@ func existingRequest(ctx context.Context, api *client.Client, lease fleet.Operat
 
 // match reports whether a request has t's reason and duration. granted is its lease, or nil.
 func (t Terms) match(r *Request, granted *fleet.LeaseView) bool {
+	// Only a pending request shows the duration that was asked for. After approval, it has to be
+	// inferred from the lifetime of the lease.
 	var duration, shortfall time.Duration
 	if granted != nil {
-		// A lease can be shorter than requested: its end is a whole second, chosen before it was committed.
+		// That lifetime can be a little shorter. The lease's end is a whole second, and is chosen up
+		// to entry.DerivedLife before the lease is committed. Tolerate at most 5% for that delay, so
+		// that short durations can still be told apart.
 		shortfall = time.Second + min(entry.DerivedLife, t.Duration/20)
 		duration = time.Duration(granted.Until.Nanos() - granted.Created.Nanos())
 	}

@@ -21,22 +21,13 @@ const (
 // It walks nested groups one level at a time, even in Active Directory. The in-chain matching
 // rule would pass through distribution groups, through which Windows grants no access.
 func (c *conn) groupsOf(a *account) (map[string]*ldap.Entry, error) {
-	terms := c.memberTerms(a.DN)
-	if c.domain != "" {
-		sid := []byte(a.value("objectSid"))
-		rid, err := strconv.ParseUint(a.value("primaryGroupID"), 10, 32)
-		if err != nil || len(sid) < 12 {
-			return nil, fleet.Errorf(fleet.Unavailable, "cannot read the objectSid and primaryGroupID of %.200q", a.DN)
-		}
-
-		// The primary group does not list its members. Its SID is the user's, with another
-		// relative ID in the last four bytes.
-		primaryGroup := binary.LittleEndian.AppendUint32(sid[:len(sid)-4], uint32(rid))
-		terms += equal("objectSid", string(primaryGroup))
-	} else if uid := spelling(a.Entry, "uid"); uid != "" {
-		terms += equal("memberUid", uid)
+	terms, err := c.directGroupTerms(a)
+	if err != nil {
+		return nil, err
 	}
 
+	// Each search finds the groups that match any of the terms. A new group can itself be a member
+	// of others, so the terms that find those wait in pending for a later search.
 	groups := map[string]*ldap.Entry{}
 	var pending []string
 	for terms != "" {
@@ -49,7 +40,8 @@ func (c *conn) groupsOf(a *account) (map[string]*ldap.Entry, error) {
 			}
 		}
 
-		// Too many groups also make the search fail, with a less helpful error.
+		// Count the partial result before checking err. Too many groups also make the search fail,
+		// but with a less helpful error.
 		if len(groups) > maxGroups {
 			return nil, fleet.Errorf(fleet.Unavailable, "%.200q is in more than %d groups", a.DN, maxGroups)
 		}
@@ -64,6 +56,30 @@ func (c *conn) groupsOf(a *account) (map[string]*ldap.Entry, error) {
 	return groups, nil
 }
 
+// directGroupTerms returns the filter terms for the groups that an account is directly in, such as
+// "(member=DN)(uniqueMember=DN)(memberUid=jane)".
+func (s *settings) directGroupTerms(a *account) (string, error) {
+	terms := s.memberTerms(a.DN)
+	if s.domain == "" { // not Active Directory
+		if uid := spelling(a.Entry, "uid"); uid != "" {
+			terms += equal("memberUid", uid) // a POSIX group lists names instead of DNs
+		}
+		return terms, nil
+	}
+
+	// In Active Directory, a user's primary group does not list them as a member, so it is found by
+	// its security ID (SID). That is the user's SID, with another relative ID (RID) at the end.
+	const sidHeaderSize, ridSize = 8, 4
+	sid := []byte(a.value("objectSid"))
+	rid, err := strconv.ParseUint(a.value("primaryGroupID"), 10, 32)
+	if err != nil || len(sid) < sidHeaderSize+ridSize {
+		return "", fleet.Errorf(fleet.Unavailable, "cannot read the objectSid and primaryGroupID of %.200q", a.DN)
+	}
+	primaryGroup := binary.LittleEndian.AppendUint32(sid[:len(sid)-ridSize], uint32(rid))
+	return terms + equal("objectSid", string(primaryGroup)), nil
+}
+
+// memberTerms returns the filter terms for the groups that list a DN as a member.
 func (s *settings) memberTerms(dn string) string {
 	if s.domain != "" {
 		return equal("member", dn)
@@ -91,9 +107,12 @@ func (c *conn) match(groups map[string]*ldap.Entry) ([]string, error) {
 
 	matched := []string{}
 	for _, m := range c.mappings {
-		if !similar[fold(cmp.Or(m.name.text, firstValue(m.text)))] {
+		// A mapping has either a name, such as web, or a DN, such as cn=web,dc=example,dc=com.
+		groupName := cmp.Or(m.name.text, firstValue(m.text))
+		if !similar[fold(groupName)] {
 			continue
 		}
+
 		entries, err := c.resolve(m)
 		if err != nil {
 			return nil, err
@@ -115,9 +134,14 @@ func (c *conn) resolve(m mapping) ([]*ldap.Entry, error) {
 		return entries, err
 	}
 
-	if own, err := c.isOwnDomain(m.name.domain); !own {
+	ownDomain, err := c.isOwnDomain(m.name.domain)
+	if err != nil {
 		return nil, err
 	}
+	if !ownDomain {
+		return nil, nil
+	}
+
 	filter := "(&" + c.groupClass + equal(c.groupAttribute, m.name.text) + ")"
 	return c.searchTwo(c.groupBase, ldap.ScopeWholeSubtree, filter, c.groupAttributes()...)
 }

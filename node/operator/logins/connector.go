@@ -24,10 +24,12 @@ type Connector struct {
 	agent  *client.Local
 	dialer func(fleet.OperatorName) transport.DialFunc
 
-	listed chan struct{} // held while the providers are read; guards the next three
-	offers []fleet.ProviderOffer
-	err    error
-	until  time.Time
+	// offersLock guards the cached result of Providers, and is held while that is fetched. It is a
+	// channel, so that a caller can stop waiting when its context ends.
+	offersLock   chan struct{}
+	offers       []fleet.ProviderOffer
+	offersErr    error
+	offersExpiry time.Time
 
 	mu    sync.Mutex // guards what follows
 	opts  client.Options
@@ -40,27 +42,34 @@ type Connector struct {
 // instead of opts.Dial: it returns the dial function for an operator, or for a guest if the
 // name is empty.
 func NewConnector(id fleet.ID, opts client.Options, dialer func(fleet.OperatorName) transport.DialFunc) *Connector {
-	c := &Connector{id: id, agent: opts.Agent, dialer: dialer, listed: make(chan struct{}, 1)}
+	c := &Connector{id: id, agent: opts.Agent, dialer: dialer, offersLock: make(chan struct{}, 1)}
 	opts.Dial = dialer("")
 
-	keep := opts.KeepTrust
+	// Clients report the fleet's signed list of voters, trust.json, through KeepTrust. Intercept
+	// that, so that later clients start from the newest list that any of them has seen.
+	saveTrust := opts.KeepTrust
 	opts.KeepTrust = func(root fleet.PublicKey, t *identity.Trust) {
 		c.mu.Lock()
 		defer c.mu.Unlock()
 		if c.trust == nil || t.Replaces(c.trust) {
-			c.trust = t
-			c.opts.SeenTrust = t.Raw()
-
-			renewed := c.opts // the guest client also needs the new trust.json
-			renewed.Addresses = c.guest.Addresses()
-			c.guest = client.NewGuest(c.id, renewed)
-			keep(root, t)
+			c.setTrustLocked(t)
+			saveTrust(root, t)
 		}
 	}
 
 	c.opts = opts
 	c.guest = client.NewGuest(id, opts)
 	return c
+}
+
+// setTrustLocked makes future clients use t. It replaces the guest client, but keeps its addresses.
+func (c *Connector) setTrustLocked(t *identity.Trust) {
+	c.trust = t
+	c.opts.SeenTrust = t.Raw()
+
+	opts := c.opts
+	opts.Addresses = c.guest.Addresses()
+	c.guest = client.NewGuest(c.id, opts)
 }
 
 // ID returns the fleet's ID.
@@ -76,25 +85,25 @@ func (c *Connector) Guest() *client.Guest {
 // Providers returns the identity providers. The list can be a few seconds old.
 func (c *Connector) Providers(ctx context.Context) ([]fleet.ProviderOffer, error) {
 	select {
-	case c.listed <- struct{}{}:
-		defer func() { <-c.listed }()
+	case c.offersLock <- struct{}{}:
+		defer func() { <-c.offersLock }()
 	case <-ctx.Done():
 		return nil, ctx.Err()
 	}
 
-	if time.Now().Before(c.until) {
-		return c.offers, c.err
+	if time.Now().Before(c.offersExpiry) {
+		return c.offers, c.offersErr
 	}
 
-	if c.err != nil {
+	if c.offersErr != nil { // the last attempt may have used outdated addresses
 		c.askAgent(ctx)
 	}
 	offers, err := c.Guest().Providers(ctx, "")
 
 	// One caller's cancellation must not become the cached answer for the others.
 	if ctx.Err() == nil {
-		c.offers, c.err = offers, err
-		c.until = time.Now().Add(offersAge)
+		c.offers, c.offersErr = offers, err
+		c.offersExpiry = time.Now().Add(offersAge)
 	}
 	return offers, err
 }
@@ -132,8 +141,10 @@ func (c *Connector) Open(ctx context.Context, cred identity.Credential, stale bo
 
 // Credential returns the credential of a lease that was just issued, once the fleet accepts it.
 func (c *Connector) Credential(ctx context.Context, name fleet.OperatorName, key identity.PrivateKey) (identity.Credential, error) {
+	// The fleet's name is a placeholder until a voter reports it.
 	cred := identity.Credential{Fleet: c.id, Name: "the fleet", Operator: name, Key: key}
-	api, err := c.Open(ctx, cred, false)
+	const allowStale = false
+	api, err := c.Open(ctx, cred, allowStale)
 	if err != nil {
 		return cred, err
 	}
@@ -154,7 +165,8 @@ func Rejected(ctx context.Context, api *client.Client) error {
 		return nil
 	}
 
-	// Reconnect. On a new connection the voter reports the reason, and checks with the others if it lags.
+	// Ask again on a new connection, where the voter reports the reason, and checks with the others
+	// if it lags. Close only drops the connections, so the next call reconnects.
 	api.Close()
 	err = ops.GetCallerIdentity.CallStale(ctx, api, fleet.GetCallerIdentityRequest{}, nil)
 	if fleet.KindOf(err) != fleet.Unauthenticated {
