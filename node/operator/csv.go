@@ -1,5 +1,16 @@
 package operator
 
+// A spreadsheet evaluates a cell that starts with =, +, - or @ as a formula, which can run
+// programs. Cells can hold untrusted input, so this file puts an apostrophe before those characters.
+//
+// Depending on its settings, a spreadsheet splits at semicolons or tabs instead of commas. It then
+// ignores the double quotes around our cells, and starts a cell of its own after each semicolon,
+// tab or newline inside them. Those places need an apostrophe too:
+//
+//	=SUM(A1)      becomes  '=SUM(A1)
+//	ok;=SUM(A1)   becomes  ok;'=SUM(A1)
+//	-1.5          stays, because it is a number
+
 import (
 	"bufio"
 	"io"
@@ -12,11 +23,12 @@ import (
 )
 
 var (
-	// innerFormula matches a formula after a separator inside a cell. Quoting does not prevent
-	// it: a spreadsheet that does not split at commas ignores the quotes that follow one.
+	// innerFormula matches the start of a line or a separator (group 1), followed by the start of
+	// a formula (group 2).
 	innerFormula = lazyregexp.New(`(^|[;\t])([ "]*[=+@-])`)
 
-	// harmlessLine matches a complete line that can call no function or program, such as one of ls -l.
+	// harmlessLine matches a complete line without the characters that call a function or program.
+	// This keeps output such as "-rw-r--r-- 1 root root" unchanged.
 	harmlessLine = lazyregexp.New(`^[^=(|!]*\n$`)
 )
 
@@ -24,7 +36,9 @@ var (
 // split at those as well as at commas.
 func needsQuotes(cell string) bool {
 	first, _ := utf8.DecodeRuneInString(cell)
-	return strings.ContainsAny(cell, ",;\"\t\n") || unicode.Is(unicode.Z, first) || cell == `\.`
+	startsWithSpace := unicode.Is(unicode.Z, first)
+	const postgresEndOfData = `\.`
+	return strings.ContainsAny(cell, ",;\"\t\n") || startsWithSpace || cell == postgresEndOfData
 }
 
 // WriteCSV writes rows, with the CSVCell of each cell.

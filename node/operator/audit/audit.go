@@ -96,6 +96,10 @@ func ExportFile(ctx context.Context, api *client.Client, period fleet.AuditPerio
 }
 
 // A Report is the result of verifying an export.
+//
+// An export includes trust.json, the list of the voters who may sign it. Old versions of that file
+// stay validly signed, so the keys of former voters could forge an export. A trust floor guards
+// against that: it names the oldest version to accept.
 type Report struct {
 	auditformat.ExportReport
 

@@ -42,65 +42,85 @@ func Who(r *fleet.AuditRecord) string {
 	return fmt.Sprintf("%s (%s)", r.Operator, behind)
 }
 
-// Summary summarizes a line, most important part first, because a terminal cuts the end. targets
-// are those that the user searched for.
+// Limits on the width of one value in a summary, in terminal columns.
+const (
+	maxDetailWidth = 60
+	maxChangeWidth = 100
+)
+
+// summaryParts collects the phrases of a summary.
+type summaryParts []string
+
+// add appends a phrase with a shortened value. It does nothing if the value is empty, as most
+// fields of any one line are.
+func (p *summaryParts) add(format, value string) {
+	if value != "" {
+		*p = append(*p, fmt.Sprintf(format, operator.CutWidth(value, maxDetailWidth)))
+	}
+}
+
+// Summary summarizes a line of the audit trail, as in "1f0c9a2e uptime on web[1-3] from 10.0.0.5".
+// The most important part comes first, because a terminal cuts the end. targets are those that the
+// user searched for.
 func Summary(r *fleet.AuditRecord, targets []string) string {
-	var parts []string
-	add := func(format, value string) {
-		if value != "" {
-			parts = append(parts, fmt.Sprintf(format, operator.CutWidth(value, 60)))
-		}
-	}
-
+	var parts summaryParts
 	if r.Count > 1 {
-		add("%s times:", fmt.Sprint(r.Count))
+		parts.add("%s times:", fmt.Sprint(r.Count))
 	}
-	add("(at %s)", Date(r.Observed))
-	add("[fleet %s]", r.Detail["ClaimedCommand"])
+	parts.add("(at %s)", Date(r.Observed))
+	parts.add("[fleet %s]", r.Detail["ClaimedCommand"])
 
+	// A target can list many names. Show those that were searched for, which might otherwise be cut off.
 	target := shortTarget(r)
 	if found, others := matchingNames(target, targets); len(found) > 0 && others > 0 {
-		add("%s", strings.Join(found, " "))
-		add("(and %s more)", fmt.Sprint(others))
+		parts.add("%s", strings.Join(found, " "))
+		parts.add("(and %s more)", fmt.Sprint(others))
 	} else {
-		add("%s", target)
+		parts.add("%s", target)
 	}
 
-	summarizeAction(r, add)
-	add("(%s)", strings.ToLower(r.Detail["Operation"]))
-
-	hosts := nodeset.Fold(operator.Map(r.Hosts, func(h fleet.AuditHost) string { return h.Name }))
-	switch total := r.Detail["HostCount"]; {
-	case r.Action == fleet.ActionEndCommand:
-		add("%s succeeded", cmp.Or(r.Detail["Succeeded"], "0")+" of "+total)
-		add("(not %s)", hosts)
-	case total != "" && total != fmt.Sprint(len(r.Hosts)):
-		add("on %s hosts", total)
-	case target == "":
-		add("%s", hosts)
-	default:
-		add("on %s", hosts)
-	}
-	parts = append(parts, changes(r)...)
+	parts.addAction(r)
+	parts.add("(%s)", strings.ToLower(r.Detail["Operation"]))
+	parts.addHosts(r, target)
+	parts = append(parts, describeChanges(r)...)
 
 	address, _, err := net.SplitHostPort(r.Address)
 	if err != nil {
 		address = r.Address
 	}
-	add("from %s", address)
-	add("for client %s", r.Detail[fleet.DetailClaimedAddress])
-	add("(%s)", cmp.Or(r.Detail["Reason"], r.Detail["Message"], r.Detail["Error"]))
+	parts.add("from %s", address)
+	parts.add("for client %s", r.Detail[fleet.DetailClaimedAddress])
+	parts.add("(%s)", cmp.Or(r.Detail["Reason"], r.Detail["Message"], r.Detail["Error"]))
 	return strings.Join(parts, " ")
+}
+
+// addHosts names or counts the hosts of a line. target is its shortTarget.
+func (p *summaryParts) addHosts(r *fleet.AuditRecord, target string) {
+	hosts := nodeset.Fold(operator.Map(r.Hosts, func(h fleet.AuditHost) string { return h.Name }))
+	switch total := r.Detail["HostCount"]; {
+	case r.Action == fleet.ActionEndCommand: // lists only the hosts that did not succeed
+		p.add("%s succeeded", cmp.Or(r.Detail["Succeeded"], "0")+" of "+total)
+		p.add("(not %s)", hosts)
+	case total != "" && total != fmt.Sprint(len(r.Hosts)): // the list is incomplete
+		p.add("on %s hosts", total)
+	case target == "":
+		p.add("%s", hosts)
+	default:
+		p.add("on %s", hosts)
+	}
 }
 
 // shortTarget returns a line's target for display. It is empty if it would only repeat the host.
 func shortTarget(r *fleet.AuditRecord) string {
 	if _, err := fleet.ParseCommandID(r.Target); err == nil {
-		return r.Target[:8]
+		const shortIDLength = 8
+		return r.Target[:shortIDLength]
 	}
 	if len(r.Hosts) == 1 && string(r.Hosts[0].ID) == r.Target {
 		return ""
 	}
+
+	// A public key identifies a lease, whose name is in the request.
 	if _, err := fleet.ParsePublicKey(r.Target); err == nil {
 		var lease struct{ Name string }
 		_ = json.Unmarshal([]byte(r.Detail["Request"]), &lease) // if the request was truncated, show the key instead of the name
@@ -109,39 +129,40 @@ func shortTarget(r *fleet.AuditRecord) string {
 	return r.Target
 }
 
-// summarizeAction passes the details that are specific to a line's action to add, which skips empty values.
-func summarizeAction(r *fleet.AuditRecord, add func(format, value string)) {
+// addAction adds the details that are specific to a line's action.
+func (p *summaryParts) addAction(r *fleet.AuditRecord) {
 	switch r.Action {
 	case "SendCommand":
 		name := r.Detail["Document"]
-		add("%s", cmp.Or(bashism.Typed(r.Parameters["commands"]), name))
+		p.add("%s", cmp.Or(bashism.Typed(r.Parameters["commands"]), name))
 		if name == document.Copy || name == document.Collect {
 			if r.Parameters["delete"] == "true" {
-				add("%s", "--delete")
+				*p = append(*p, "--delete")
 			}
 			if r.Parameters["dryRun"] == "true" {
-				add("%s", "--dry-run")
+				*p = append(*p, "--dry-run")
 			}
-			add("%s", r.Parameters["destination"]+r.Parameters["source"])
+			p.add("%s", r.Parameters["destination"]+r.Parameters["source"]) // each document has one of them
 		}
 
 	case fleet.ActionLogin:
-		add("user %s", r.Detail["User"])
-		add("roles %s", r.Detail["Roles"])
-		add("until %s", Date(r.Detail["Until"]))
-		add("subject %s", r.Detail["Subject"])
+		p.add("user %s", r.Detail["User"])
+		p.add("roles %s", r.Detail["Roles"])
+		p.add("until %s", Date(r.Detail["Until"]))
+		p.add("subject %s", r.Detail["Subject"])
 
 	case ops.SilenceWarning.Name:
-		add("for %s", r.Detail["Subject"])
+		p.add("for %s", r.Detail["Subject"])
 		if until := r.Detail["Until"]; until == "ended" {
-			add("%s", until)
+			p.add("%s", until)
 		} else {
-			add("until %s", Date(until))
+			p.add("until %s", Date(until))
 		}
 	}
 }
 
-// namePattern matches one name in a line's target, with the versions of a secret.
+// namePattern matches one name in a line's target, with the versions of a secret. For example,
+// "/db/password (v1,v2) /db/user" has two matches.
 var namePattern = lazyregexp.New(`\S+( \(v[v\d,]+\))?`)
 
 // matchingNames returns the names in a line's target that match a search, and counts the others.
@@ -156,8 +177,9 @@ func matchingNames(target string, wanted []string) (found []string, others int) 
 	return found, others
 }
 
-// changes returns the essentials of a signed request or a definition.
-func changes(r *fleet.AuditRecord) (parts []string) {
+// describeChanges returns phrases for what a request or definition sets, such as "roles dba,web".
+func describeChanges(r *fleet.AuditRecord) (parts []string) {
+	// These fields come from many types of request. Any one request has only a few of them.
 	var req struct {
 		May, Roles, TagKeys                                  []string
 		NodeSet, Replaces, Action, Name, Schedule, Directory string
@@ -169,7 +191,7 @@ func changes(r *fleet.AuditRecord) (parts []string) {
 
 	add := func(prefix string, values ...string) {
 		if text := strings.Join(values, ","); text != "" {
-			parts = append(parts, prefix+operator.CutWidth(text, 100))
+			parts = append(parts, prefix+operator.CutWidth(text, maxChangeWidth))
 		}
 	}
 

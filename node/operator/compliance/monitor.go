@@ -1,5 +1,9 @@
 package compliance
 
+// The leader keeps evaluating all compliance rules. For each rule and host, it compares the result,
+// called a finding, with the one in the replicated state, and commits only the differences. Those
+// become lines in the audit trail. See transitions.go for how findings are stored.
+
 import (
 	"context"
 	"iter"
@@ -100,6 +104,9 @@ func (m *Monitor) Lead(ctx context.Context) {
 	defer m.last.Store(nil)
 	defer m.warning.Store(nil)
 
+	minRest := m.Settle / 3
+	debounce := m.Settle / 9 // the wait after a change, so that a burst of reports causes one evaluation
+
 	pause := m.Settle
 	failures := 0
 	for sleep.For(ctx, pause) {
@@ -112,7 +119,7 @@ func (m *Monitor) Lead(ctx context.Context) {
 		nodes := store.WatchNodes()
 
 		err := m.evaluate(ctx)
-		rest := max(m.Settle/3, restFactor*time.Since(began))
+		rest := max(minRest, restFactor*time.Since(began))
 		if err != nil && ctx.Err() == nil {
 			m.last.Store(nil)
 			failures++
@@ -122,7 +129,8 @@ func (m *Monitor) Lead(ctx context.Context) {
 			}
 
 			// Back off with each failure, and retry without waiting for a change.
-			pause = max(rest, min(time.Duration(failures)*m.Settle, maxInterval))
+			backoff := min(time.Duration(failures)*m.Settle, maxInterval)
+			pause = max(rest, backoff)
 			continue
 		}
 		failures = 0
@@ -136,12 +144,15 @@ func (m *Monitor) Lead(ctx context.Context) {
 		case <-store.Abandoned():
 		case <-time.After(maxInterval):
 		}
-		pause = max(m.Settle/9, rest-time.Since(ended)) // debounce: a burst of reports causes one evaluation
+		pause = max(debounce, rest-time.Since(ended)) // the wait for a change counts as rest
 	}
 }
 
 // standings passes the standing of each rule to take, one at a time to bound memory. It runs no
 // query in a fleet without rules, associations, advisories and scans.
+//
+// hadPatches is set if patch findings are recorded. The patch rule is then evaluated even without
+// scans, because the findings of a rule that is left out are archived.
 func (m *Monitor) standings(ctx context.Context, v View, hadPatches bool, take func(*Standing) error) error {
 	defined := func(typ string) bool {
 		return slices.ContainsFunc(v.Definitions(typ, "", "", 0), func(d *fleet.Definition) bool { return !d.Newest().Removed })
@@ -269,53 +280,62 @@ func (m *Monitor) commit(ctx context.Context, t *transitions) error {
 func (r *round) compare(s *Standing) (findingspec.RuleCount, *transitions) {
 	count := findingspec.RuleCount{Rule: s.Rule, Type: findingspec.RuleType(s.Rule), Severity: s.Severity, Failed: s.Problem != ""}
 	changes := &transitions{}
+
+	// Hosts are deleted from unseen as they turn up. The rule no longer applies to the rest, or they
+	// have left the fleet, so their findings are archived at the end.
 	unseen := r.recorded[s.Rule]
 	delete(r.recorded, s.Rule)
 
 	for i := range s.Hosts {
-		v := &s.Hosts[i]
-		f := s.finding(v)
-		old, exists := unseen[v.ID]
-		reported, enrolled := r.reported[v.ID]
-		if enrolled {
-			delete(unseen, v.ID)
-		}
-		if enrolled && reported < old.reported { // an earlier leader had a newer report
-			f.Status = findingspec.Unknown
+		verdict := &s.Hosts[i]
+		finding := s.finding(verdict)
+		old, hasRecord := unseen[verdict.ID]
+		if reportTime, enrolled := r.reported[verdict.ID]; enrolled {
+			delete(unseen, verdict.ID)
+
+			// A new leader may not have the report that the recorded finding is based on yet. Its
+			// older data must not undo that finding.
+			if reportTime < old.reported {
+				finding.Status = findingspec.Unknown
+			}
 		}
 
 		switch {
-		case f.Status == findingspec.Compliant:
+		case finding.Status == findingspec.Compliant:
 			count.Compliant++
-		case f.Status.Violated():
+		case finding.Status.Violated():
 			count.NonCompliant++
 		default:
 			count.Unknown++
-			if s.Rule == ExploitedRule && v.Status == patching.Unknown {
-				changes.forgetCVEs(v.ID, old)
+			if s.Rule == ExploitedRule && verdict.Status == patching.Unknown {
+				changes.forgetCVEs(verdict.ID, old)
 			}
 			continue
 		}
 
-		if !r.needsRecord(v, f, old) {
+		if !r.needsRecord(verdict, finding, old) {
 			continue
 		}
-		if !exists {
+		if !hasRecord {
 			r.room--
 			if r.room < 0 {
-				continue
+				continue // evaluate warns that findings were dropped
 			}
 		}
-
-		// Cap the report time at now. If the host's clock is ahead, its later reports could otherwise
-		// be ignored as older than this one.
-		reportTime := min(r.Reports.Reported(v.ID), r.Now().UnixNano())
-		value := recorded{status: f.Status, severity: f.Severity, digest: digest(f), reported: reportTime}
-		changes.add(fleet.AuditHost{ID: v.ID, Name: v.Name}, f, old.status, value.String())
+		host := fleet.AuditHost{ID: verdict.ID, Name: verdict.Name}
+		changes.add(host, finding, old.status, r.newRecord(host.ID, finding).String())
 	}
 
 	changes.archive(r.view, s.Rule, s.Title, unseen)
 	return count, changes
+}
+
+// newRecord returns the form in which a host's finding is stored.
+func (r *round) newRecord(host fleet.NodeID, f *findingspec.Finding) recorded {
+	// Cap the report time at now. If the host's clock is ahead, its later reports could otherwise
+	// be ignored as older than this one.
+	reportTime := min(r.Reports.Reported(host), r.Now().UnixNano())
+	return recorded{status: f.Status, severity: f.Severity, digest: digest(f), reported: reportTime}
 }
 
 // needsRecord reports whether a host's finding f must be committed in place of old, which is zero

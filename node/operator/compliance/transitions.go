@@ -1,8 +1,15 @@
 package compliance
 
-// Findings are recorded as conditions. A rule and host pair has a condition from its first
-// violation until the rule no longer applies to the host, so compliant fleets store and report
-// nothing.
+// A finding is the status of one rule on one host. To report only changes, even across a change of
+// leader, findings are kept in the replicated state as conditions, which are key-value pairs:
+//
+//	finding/HOST-ID/RULE = STATUS SEVERITY DIGEST REPORT-TIME
+//
+// A condition exists from the first violation until the rule no longer applies to the host, so
+// compliant fleets store and report nothing.
+//
+// Committing an entry.Note sets one condition, and can also write a line to the audit trail. Hosts
+// with the same change share one line.
 
 import (
 	"encoding/json"
@@ -28,6 +35,13 @@ const (
 	// single log entry.
 	maxEntry = 150 << 10
 )
+
+// clearCondition is the value that deletes a condition.
+const clearCondition = ""
+
+func conditionKey(host fleet.NodeID, rule string) string {
+	return conditionPrefix + string(host) + "/" + rule
+}
 
 // recorded is a committed finding, which is stored as the value of a condition.
 type recorded struct {
@@ -63,7 +77,10 @@ func digest(f *findingspec.Finding) string {
 	if p := f.Patches; p != nil {
 		patches = []any{p.Baseline, p.Missing, p.Failed, p.InstalledRejected, p.PendingReboot}
 	}
-	return fleet.Sum(fmt.Append(nil, f.Title+f.CVEs, "\n", f.Severity, patches)).String()[:16]
+
+	const hexDigits = 16
+	text := fmt.Append(nil, f.Title+f.CVEs, "\n", f.Severity, patches)
+	return fleet.Sum(text).String()[:hexDigits]
 }
 
 // transitions groups the hosts that have the same change.
@@ -72,14 +89,16 @@ type transitions struct {
 	open   map[string]int // index of the group being filled, by audit line
 }
 
-// add records a change. An empty value ends the condition.
+// add records that a host's finding has changed from previous to f. value is the new value of its condition.
 func (t *transitions) add(h fleet.AuditHost, f *findingspec.Finding, previous findingspec.Status, value string) {
 	line := f.Activity(previous)
 	key, _ := json.Marshal(line) // cannot fail: the line has only strings
-	note := entry.Note{Condition: conditionPrefix + string(h.ID) + "/" + f.Rule, Value: value}
+	note := entry.Note{Condition: conditionKey(h.ID, f.Rule), Value: value}
 
+	// Join the group with the same audit line, unless that line cannot list another host.
 	if i, ok := t.open[string(key)]; ok && len(t.groups[i]) < entry.MaxLineHosts {
-		t.groups[i][0].Hosts = append(t.groups[i][0].Hosts, h)
+		first := &t.groups[i][0]
+		first.Hosts = append(first.Hosts, h)
 		t.groups[i] = append(t.groups[i], note)
 		return
 	}
@@ -93,15 +112,17 @@ func (t *transitions) add(h fleet.AuditHost, f *findingspec.Finding, previous fi
 	t.groups = append(t.groups, []entry.Note{note})
 }
 
-// forgetCVEs is for a host that no longer has its exploited CVEs, but is unknown instead of
-// compliant, as some hosts always are. The violation remains, but loses its digest, so that the
-// same CVEs are reported if they return.
+// forgetCVEs clears the digest of a host's violation of ExploitedRule, without an audit line.
+//
+// A host with incomplete data becomes unknown, not compliant, when its exploited CVEs are fixed.
+// An unknown host keeps its recorded violation. If the same CVEs returned, they would match the
+// old digest and go unreported.
 func (t *transitions) forgetCVEs(host fleet.NodeID, old recorded) {
 	if !old.status.Violated() || old.digest == noDigest {
 		return
 	}
 	old.digest = noDigest
-	note := entry.Note{Condition: conditionPrefix + string(host) + "/" + ExploitedRule, Value: old.String()}
+	note := entry.Note{Condition: conditionKey(host, ExploitedRule), Value: old.String()}
 	t.groups = append(t.groups, []entry.Note{note})
 }
 
@@ -115,24 +136,24 @@ func (t *transitions) archive(v View, rule, title string, hosts map[fleet.NodeID
 
 		old := hosts[id]
 		finding := &findingspec.Finding{Rule: rule, Title: title, Severity: old.severity, Status: old.status, Archived: true}
-		t.add(h, finding, old.status, "")
+		t.add(h, finding, old.status, clearCondition)
 	}
 }
 
 // entries packs whole groups into log entries. A line is thus committed together with the
 // conditions of all its hosts, and a leader change can neither lose nor repeat it.
 func (t *transitions) entries() (all [][]entry.Note) {
-	size := 0
+	lastSize := 0 // bytes in the last entry
 	for _, group := range t.groups {
-		bytes := len(wire.MustMarshal(group))
+		groupSize := len(wire.MustMarshal(group))
 		last := len(all) - 1
-		fits := last >= 0 && size+bytes <= maxEntry && len(all[last])+len(group) <= entry.MaxNotes
+		fits := last >= 0 && lastSize+groupSize <= maxEntry && len(all[last])+len(group) <= entry.MaxNotes
 		if fits {
 			all[last] = append(all[last], group...)
-			size += bytes
+			lastSize += groupSize
 		} else {
 			all = append(all, group)
-			size = bytes
+			lastSize = groupSize
 		}
 	}
 	return all

@@ -11,29 +11,42 @@ import (
 
 // CheckLimits returns the limit or invalid definition at which Apply would stop partway, if any.
 func (r *Plan) CheckLimits(ctx context.Context, api *client.Client) error {
+	if err := r.checkCounts(); err != nil {
+		return err
+	}
+
+	// Rehearse Apply. The client collects its requests instead of sending them, and passes them to
+	// previewRejection.
+	ctx = client.WithReviewer(ctx, previewRejection)
+	_, err := api.Review(ctx, r.Rehearsal(api))
+	if kind := fleet.KindOf(err); kind == fleet.TooLarge || kind == fleet.Invalid {
+		return err
+	}
+	return nil // other failures, such as a missing permission, are left for Apply to report
+}
+
+// checkCounts fails if the plan would exceed the maximum number of definitions of a type. The client
+// checks this itself, because older voters cannot preview changes.
+func (r *Plan) checkCounts() error {
 	added := map[string]int{}
-	for _, f := range r.Changes {
-		if f.Change == Create {
-			added[f.Type]++
+	for _, change := range r.Changes {
+		if change.Change == Create {
+			added[change.Type]++
 		}
 	}
-	for _, t := range definition.InFolders() { // counted here, because older voters have no preview
+
+	for _, t := range definition.InFolders() {
 		if n := added[t.Name]; n > 0 && t.Max > 0 && r.counts[t.Name]+n > t.Max {
 			return fleet.Errorf(fleet.TooLarge, "the limit is %d %s: the fleet has %d, and the folder adds %d",
 				t.Max, t.Plural(), r.counts[t.Name], n).
 				WithHint("combine some, or remove some first: apply prunes only after it has stored everything")
 		}
 	}
-
-	_, err := api.Review(client.WithReviewer(ctx, rejection), r.Rehearsal(api))
-	if kind := fleet.KindOf(err); err != nil && (kind == fleet.TooLarge || kind == fleet.Invalid) {
-		return err
-	}
 	return nil
 }
 
-// rejection returns the voters' reason to reject changes, or nil if they cannot preview them.
-func rejection(ctx context.Context, api *client.Client, changes []fleet.ProposedChange) error {
+// previewRejection returns the voters' reason to reject changes, or nil if they cannot preview them.
+func previewRejection(ctx context.Context, api *client.Client, changes []fleet.ProposedChange) error {
 	const withCheck, withoutCheck = true, false
 	_, reason := standing.Preview(ctx, api, changes, withCheck)
 	if reason == nil {

@@ -2,6 +2,9 @@ package folders
 
 // A runbook's file is its stored content. The owner and the host are not in the file, so a new
 // version keeps the stored ones.
+//
+// A stored runbook also pins the versions of the documents and child runbooks that it uses. The
+// pins are in its attributes, so an unchanged file needs a new version if one of those changes.
 
 import (
 	"context"
@@ -36,10 +39,10 @@ func childrenOf(item *folder.Item) (names []string) {
 
 // childrenFirst orders runbooks so that each follows those that it pins.
 func childrenFirst(items []*folder.Item) (ordered []*folder.Item) {
-	seen := map[*folder.Item]bool{nil: true} // find returns nil for a child outside the folder
+	seen := map[*folder.Item]bool{}
 	var visit func(item *folder.Item)
 	visit = func(item *folder.Item) {
-		if seen[item] {
+		if item == nil || seen[item] { // nil is a child outside the folder
 			return
 		}
 		seen[item] = true
@@ -65,6 +68,7 @@ func convertRunbook(ctx context.Context, r *Plan, d pair) (_ *folder.Item, err e
 	if err != nil {
 		return nil, err
 	}
+
 	if definitions.Matches(d.stored, converted.Content, converted.Attributes) {
 		if d.state.Problem != "" && len(*d.planned) == 0 { // a planned change might fix the problem
 			r.warnf("for details: fleet runbook show "+d.item.Name,
@@ -82,14 +86,15 @@ func convertRunbook(ctx context.Context, r *Plan, d pair) (_ *folder.Item, err e
 		r.warnf("", "%s", text)
 	}
 
+	// SettleOwner also deletes the owner attribute if it names the caller.
 	newOwner := definitions.SettleOwner(d.api, converted.Attributes)
 	ownerChanges := d.state.Owner != "" && d.state.Owner != newOwner
 	if len(rb.Triggers) > 0 && ownerChanges {
 		r.warnf("to keep one owner: fleet runbook put "+d.item.Name+" --owner SERVICE",
 			"runbook %s: with this change its triggers run as %s instead of %s", d.item.Name, newOwner, d.state.Owner)
 	}
-	if owner := converted.Attributes[fleet.OwnerAttribute]; owner != "" {
-		for _, w := range runbooks.Unrestricted(d.item.Name, fleet.OperatorName(owner), rb) {
+	if serviceAccount := converted.Attributes[fleet.OwnerAttribute]; serviceAccount != "" {
+		for _, w := range runbooks.Unrestricted(d.item.Name, fleet.OperatorName(serviceAccount), rb) {
 			r.warnf(w.Remedy, "%s", w.Message)
 		}
 	}
@@ -105,9 +110,15 @@ func (r *Plan) warnOfOutsidePins(old *fleet.DefinitionView, item *folder.Item, i
 	before, _ := runbooks.PinsOf(old) // unreadable pins are replaced
 	after, _ := runbooks.PinsOf(&fleet.DefinitionView{Attributes: item.Attributes})
 	for _, key := range slices.Sorted(maps.Keys(before)) {
+		newPin, stillUsed := after[key]
+		if !stillUsed || newPin == before[key] {
+			continue
+		}
+
+		// A key is TYPE/REFERENCE, such as "Document/deploy:3" for the document deploy.
 		typ, reference, _ := strings.Cut(key, "/")
 		name, _ := fleet.CutSelector(document.NameOf(reference))
-		if pin, kept := after[key]; kept && pin != before[key] && find(items, typ, name) == nil {
+		if find(items, typ, name) == nil {
 			r.warnf("review it with: "+definitions.Command(typ)+" diff "+name,
 				"runbook %s: this change runs another version of %s, which is not in the folder", item.Name, name)
 		}
@@ -130,6 +141,7 @@ func (r *Plan) checkPrunedChildren(items []*folder.Item) error {
 // exportRunbook returns the file content for a stored runbook. An existing file is kept if it
 // differs only in line endings.
 func exportRunbook(_ context.Context, x *Edit, d pair) ([]byte, error) {
+	// keepLineEnds returns a copy if the texts match, and otherwise its argument.
 	if d.item != nil && keepLineEnds(d.item, d.stored) != d.item {
 		return d.item.Content, nil
 	}
