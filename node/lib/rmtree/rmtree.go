@@ -37,7 +37,7 @@ func In(parent *os.Root, name string) error {
 		return parent.RemoveAll(name)
 	}
 	dir, err := Enter(parent, name)
-	if dir == nil {
+	if dir == nil { // name is gone, or cannot be removed
 		return err
 	}
 	defer dir.Close()
@@ -58,22 +58,27 @@ func In(parent *os.Root, name string) error {
 // Mount points are detected by rmdir, which returns EBUSY for them instead of ENOTEMPTY.
 // Comparing device numbers would miss bind mounts.
 func Enter(parent *os.Root, name string) (*os.Root, error) {
-	notEmpty := parent.Remove(name)
-	if failed, ok := errors.AsType[*fs.PathError](notEmpty); ok {
+	removeErr := parent.Remove(name)
+	if failed, ok := errors.AsType[*fs.PathError](removeErr); ok {
+		// Report the full path, as os.Remove does.
 		failed.Op = "remove"
 		failed.Path = filepath.Join(parent.Name(), name)
 	}
-	if !errors.Is(notEmpty, fs.ErrExist) {
-		return nil, ignoreMissing(notEmpty)
+	if !errors.Is(removeErr, fs.ErrExist) { // ErrExist includes ENOTEMPTY
+		return nil, ignoreMissing(removeErr)
 	}
 
 	dir, err := parent.OpenRoot(name)
 	if err != nil {
 		return nil, ignoreMissing(err)
 	}
+
+	// OpenRoot follows symbolic links, and one may have replaced the directory since the call of
+	// Remove. Do not empty its target. SameFile is also false if either lookup fails.
 	named, _ := parent.Lstat(name)
-	if opened, _ := dir.Stat("."); !os.SameFile(named, opened) { // it was replaced by a link
-		return nil, errors.Join(notEmpty, dir.Close())
+	opened, _ := dir.Stat(".")
+	if !os.SameFile(named, opened) {
+		return nil, errors.Join(removeErr, dir.Close())
 	}
 	return dir, nil
 }
